@@ -18,7 +18,7 @@ COMPILE := GOGC=400 $(GO)
 MAKEFLAGS += --no-print-directory
 
 .PHONY: build build-core demo help clean test test-race test-e2e test-systems test-connect test-all test-kubernetes test-upgrade soak
-.PHONY: fmt check rules mutants screenshots site sim sim-mutants jepsen jepsen-short jepsen-mutants jepsen-chaos bin/report bin/jepsen bin/sim
+.PHONY: fmt format check rules mutants screenshots site sim sim-mutants jepsen jepsen-short jepsen-mutants jepsen-chaos bin/report bin/jepsen bin/sim
 
 build: build-core ## bin/penstock, and the connectors in bin/penstock-connect
 	$(COMPILE) -C connect build -ldflags '$(LDFLAGS)' -o ../bin/penstock-connect ./cmd/penstock-connect
@@ -65,7 +65,17 @@ soak: all-deps build bin/report ## the long forms of tests, in hours and 40 GiB 
 test-kubernetes: kubernetes-deps build ## the Kubernetes manual on real kubelets, in 20 minutes; needs root and cgroups v1
 	test/kubernetes/cluster/run.sh $(CURDIR)/bin/servers/kubernetes-$(KUBERNETES) $(ARGS)
 
-check: fmt bin/staticcheck ## gofmt, go vet and staticcheck, in all modules with product code; go vet also in bench
+RUFF     := bin/servers/ruff/bin/ruff format --no-cache client/python/penstock
+PRETTIER := bin/servers/prettier/node_modules/.bin/prettier client/typescript/lib client/typescript/penstock.d.ts
+
+format: format-deps ## format the Go code, and the libraries for Python and TypeScript
+	@"$$($(GO) env GOROOT)/bin/gofmt" -w $$(git ls-files '*.go')
+	$(RUFF)
+	$(PRETTIER) --write
+
+check: fmt format-deps bin/staticcheck ## formatting, go vet and staticcheck, in all modules with product code; go vet also in bench
+	$(RUFF) --check
+	$(PRETTIER) --check
 	$(COMPILE) vet ./... penstock/client/... penstock/plugin/...
 	$(COMPILE) -C connect vet ./...
 	$(COMPILE) -C bench vet ./...

@@ -100,7 +100,7 @@ services:
 networks:
   penstock: {}
 
-# Data and dead letters apart. If a data volume is lost, see docs/operate/troubleshooting.md#a-lost-disk.
+# Data and dead letters apart. If a data volume is lost, see docs/operate/runbook.md#a-lost-disk.
 volumes:
   n1-data: {}
   n1-dlq: {}

@@ -3,22 +3,22 @@
 
 SECONDS   ?= 3
 ROUNDS    ?= 5
-PARTS     ?= single,slow,queues,ingest,emit,filters,transforms,outbox,tls,traces,connectors,distant,scale
+PARTS     ?= single,slow,queues,ingest,webhooks,emit,filters,transforms,outbox,tls,traces,connectors,distant,scale
 # The benchmarks measure the disk of this directory.
 BENCH_DIR ?= $(CURDIR)/bin
 
 .PHONY: bench bench-builds bench-bucket bench-backup bin/compare
 
-bench: e2e-deps build-core bin/compare ## compare with other systems, and write the tables of docs/reference/benchmarks.md
-	bin/compare -binary bin/penstock -dir $(BENCH_DIR) -doc docs/reference/benchmarks.md -seconds $(SECONDS) -rounds $(ROUNDS) -parts $(PARTS) $(ARGS)
+bench: e2e-deps build-core bin/compare ## compare with other systems, and write the tables of bench/RESULTS.md
+	bin/compare -binary bin/penstock -dir $(BENCH_DIR) -doc bench/RESULTS.md -seconds $(SECONDS) -rounds $(ROUNDS) -parts $(PARTS) $(ARGS)
 
-bench: $(if $(findstring outbox,$(PARTS))$(findstring single,$(PARTS)),postgresql-deps)
+bench: $(if $(findstring outbox,$(PARTS))$(findstring single,$(PARTS))$(findstring webhooks,$(PARTS)),postgresql-deps)
 bench: $(if $(findstring connectors,$(PARTS))$(findstring distant,$(PARTS)),build connect-deps)
 
 bench-builds: build bin/compare ## compare with another binary: make bench-builds OLD=path/to/penstock
 	bin/compare -binary bin/penstock -old '$(OLD)' -dir $(BENCH_DIR) -seconds $(SECONDS) -parts builds $(ARGS)
 
-bench-bucket: build bin/versitygw ## the measurements of docs/operate/bucket.md, in six minutes
+bench-bucket: build bin/versitygw ## the measurements of docs/reference/bucket.md, in six minutes
 	PENSTOCK_FULL=1 $(GO) test -count=1 -timeout 30m -run TestBucketMeasure -v ./test/e2e
 
 bench-backup: build-core ## the costs in docs/operate/backup.md, in three minutes

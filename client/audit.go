@@ -22,15 +22,21 @@ type AuditOptions struct {
 	OpenOnly bool   // only records without a result
 	Newest   bool   // newest first
 	Limit    int    // up to 1000, and 100 by default
-	// After and Before are exclusive bounds of Seq. They take Next and Before of the previous page.
+
+	// After and Before are exclusive bounds on Seq. To paginate, set them to Next and Before of the previous page.
 	After, Before uint64
 }
 
 // AuditPage returns one page of the audit trail.
 func (c *Client) AuditPage(ctx context.Context, o AuditOptions) (apitype.AuditPage, error) {
 	q := queryOf(map[string]string{
-		"action": o.Action, "actor": o.Actor, "target": o.Target, "result": o.Result,
-		"limit": unlessZero(o.Limit), "after": unlessZero(o.After), "before": unlessZero(o.Before),
+		"action": o.Action,
+		"actor":  o.Actor,
+		"target": o.Target,
+		"result": o.Result,
+		"limit":  unlessZero(o.Limit),
+		"after":  unlessZero(o.After),
+		"before": unlessZero(o.Before),
 	})
 	if o.OpenOnly {
 		q.Set("open", "1")
@@ -38,6 +44,7 @@ func (c *Client) AuditPage(ctx context.Context, o AuditOptions) (apitype.AuditPa
 	if o.Newest {
 		q.Set("order", "newest")
 	}
+
 	var out apitype.AuditPage
 	err := c.read(ctx, path("audit"), q, &out)
 	return out, err

@@ -23,12 +23,16 @@ type BackupStream struct {
 // Backup starts a backup on the first node that can take one. The caller must verify and close the stream.
 func (c *Client) Backup(ctx context.Context, reason string) (*BackupStream, error) {
 	resp, err := c.do(ctx, request{
-		method: http.MethodPost, path: path("cluster", "backup"), query: url.Values{"reason": {reason}},
-		stream: true, wait: backupWait,
+		method: http.MethodPost,
+		path:   path("cluster", "backup"),
+		query:  url.Values{"reason": {reason}},
+		stream: true,
+		wait:   backupWait,
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	_, disposition, _ := mime.ParseMediaType(resp.Header.Get("Content-Disposition"))
 	return &BackupStream{ReadCloser: resp.Body, Encrypted: strings.HasSuffix(disposition["filename"], ".age")}, nil
 }

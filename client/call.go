@@ -25,13 +25,14 @@ func (c *Client) get(ctx context.Context, p string, q url.Values, out any) error
 	return c.call(ctx, request{method: http.MethodGet, path: p, query: q}, out)
 }
 
+// change sends a write that is not idempotent, so it is never retried after an unknown outcome.
 func (c *Client) change(ctx context.Context, method, p string, q url.Values, body, out any) error {
 	return c.send(ctx, request{method: method, path: p, query: q, write: true}, body, out)
 }
 
-// settle is change for idempotent requests, which may be retried at another node.
-func (c *Client) settle(ctx context.Context, method, p string, q url.Values, body, out any) error {
-	return c.send(ctx, request{method: method, path: p, query: q, write: true, again: true}, body, out)
+// changeIdempotent is change for idempotent requests, which may be retried at another node.
+func (c *Client) changeIdempotent(ctx context.Context, method, p string, q url.Values, body, out any) error {
+	return c.send(ctx, request{method: method, path: p, query: q, write: true, idempotent: true}, body, out)
 }
 
 func (c *Client) send(ctx context.Context, r request, body, out any) error {
@@ -49,13 +50,14 @@ func (c *Client) send(ctx context.Context, r request, body, out any) error {
 	return c.call(ctx, r, out)
 }
 
-// call sends a request and decodes a JSON response into out (nil: the response is dropped).
+// call sends a request and decodes the JSON response into out. If out is nil, the response is discarded.
 func (c *Client) call(ctx context.Context, r request, out any) error {
 	resp, err := c.do(ctx, r)
 	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()
+
 	b, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse))
 	if err == nil && out != nil {
 		err = json.Unmarshal(b, out)

@@ -54,15 +54,22 @@ func (o PutOptions) query() url.Values {
 
 // request returns a change of a channel. It is idempotent, so it may be retried at another node.
 func (o PutOptions) request(method, name string) request {
-	r := request{method: method, path: path("channels", name), query: o.query(), header: http.Header{}, write: true, again: true}
+	r := request{
+		method:     method,
+		path:       path("channels", name),
+		query:      o.query(),
+		header:     http.Header{},
+		write:      true,
+		idempotent: true,
+	}
 	if o.IfMatch != "" {
 		r.header.Set("If-Match", o.IfMatch)
 	}
 	return r
 }
 
-// ChangedMeanwhile reports whether a node rejected a change, because the channel is no longer the one of
-// PutOptions.IfMatch. It is false after an unknown outcome, because the call itself may have changed the channel.
+// ChangedMeanwhile reports whether a change was rejected because the channel no longer matches PutOptions.IfMatch. It
+// returns false after an unknown outcome, because the call itself may have changed the channel.
 func ChangedMeanwhile(err error) bool {
 	return kindOf(err) == apitype.KindPrecondition && !Unknown(err)
 }
@@ -82,26 +89,31 @@ func (c *Client) PutChannel(ctx context.Context, name string, specJSON json.RawM
 func (c *Client) PreviewChannel(ctx context.Context, name string, specJSON json.RawMessage, o PutOptions) (apitype.ChannelPreview, error) {
 	r := o.request(http.MethodPut, name)
 	r.query.Set("dry_run", "1")
+
 	var out apitype.ChannelPreview
 	err := c.send(ctx, r, specJSON, &out)
 	if p, ok := AsProblem(err); ok && p.Kind() == apitype.KindPrecondition {
-		return out, p // no earlier attempt of a dry run can be the cause
+		// A dry run changes nothing, so an earlier attempt with an unknown outcome cannot be the cause.
+		return out, p
 	}
 	return out, err
 }
 
-// UnchangedChannels returns what PutChannel would return, for those JSON specs that would change nothing. Each spec must
-// have its name. The node may leave out some that are unchanged, so put all the others. It needs one request for up to
-// apitype.MaxComparedBytes of specs.
-func (c *Client) UnchangedChannels(ctx context.Context, specs []json.RawMessage) (all []apitype.Applied, _ error) {
+// UnchangedChannels finds the JSON specs that would change nothing, and returns what PutChannel would return for them. Each
+// spec must include its name. The node may omit some unchanged specs, so call PutChannel for all the others. It sends one
+// request per apitype.MaxComparedBytes of specs.
+func (c *Client) UnchangedChannels(ctx context.Context, specs []json.RawMessage) ([]apitype.Applied, error) {
+	var all []apitype.Applied
 	for len(specs) > 0 {
 		count, size := 1, len(specs[0])
 		for count < len(specs) && size+len(specs[count]) < apitype.MaxComparedBytes {
 			size += len(specs[count]) + len(",")
 			count++
 		}
+
 		var out apitype.UnchangedChannels
-		if err := c.send(ctx, request{method: http.MethodPost, path: path("channels", "compare")}, apitype.CompareRequest{Channels: specs[:count]}, &out); err != nil {
+		r := request{method: http.MethodPost, path: path("channels", "compare")}
+		if err := c.send(ctx, r, apitype.CompareRequest{Channels: specs[:count]}, &out); err != nil {
 			return nil, err
 		}
 		all = append(all, out.Unchanged...)
@@ -157,8 +169,9 @@ func (c *Client) CheckConnectors(ctx context.Context, channel string, specJSON j
 	if specJSON != nil {
 		body = specJSON
 	}
+
 	var out apitype.ConnectorCheck
-	err := c.settle(ctx, http.MethodPost, path("channels", channel, "check"), nil, body, &out)
+	err := c.changeIdempotent(ctx, http.MethodPost, path("channels", channel, "check"), nil, body, &out)
 	return out, err
 }
 

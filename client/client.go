@@ -19,7 +19,7 @@ import (
 
 // Config configures a Client.
 type Config struct {
-	// Addresses are the nodes: host:port, or a URL with scheme http or https. At least one.
+	// Addresses lists one or more nodes, each as host:port or as an http or https URL.
 	Addresses []string
 	// Timeout limits one attempt at one node, not counting any wait that the request asks for. The default of
 	// 15s exceeds the server's deadline, so that the server's definite response arrives first.
@@ -30,8 +30,10 @@ type Config struct {
 	Stale bool
 	// TLS configures the default transport. If it is set, an address without a scheme means https.
 	TLS *tls.Config
-	// Transport is http.DefaultTransport's clone when nil, which follows HTTPS_PROXY and NO_PROXY. Another one must not retry
-	// requests, and must report WroteHeaders to httptrace, as an http.Transport does. Otherwise an error cannot tell what was sent.
+
+	// Transport defaults to a clone of http.DefaultTransport that follows HTTPS_PROXY and NO_PROXY. A custom transport must
+	// not retry requests, and must report WroteHeaders to httptrace as http.Transport does. Otherwise the client cannot
+	// tell whether a failed request was sent.
 	Transport http.RoundTripper
 }
 
@@ -53,13 +55,17 @@ func New(cfg Config) (*Client, error) {
 	if len(cfg.Addresses) == 0 {
 		return nil, errors.New("client: no address given")
 	}
-	if cfg.Transport == nil && strings.ContainsFunc(cfg.Token, unicode.IsControl) { // no retry could send it
+
+	// Reject a token that net/http would never send, because retrying could not help.
+	if cfg.Transport == nil && strings.ContainsFunc(cfg.Token, unicode.IsControl) {
 		return nil, errors.New("client: the token has a line break or another control character")
 	}
+
 	c := &Client{timeout: cfg.Timeout, token: cfg.Token, stale: cfg.Stale}
 	if c.timeout <= 0 {
 		c.timeout = 15 * time.Second
 	}
+
 	for _, a := range cfg.Addresses {
 		base, err := baseURL(a, cfg.TLS != nil)
 		if err != nil {
@@ -67,6 +73,7 @@ func New(cfg Config) (*Client, error) {
 		}
 		c.bases = append(c.bases, base)
 	}
+
 	transport := cfg.Transport
 	if transport == nil {
 		t := http.DefaultTransport.(*http.Transport).Clone()
@@ -92,7 +99,7 @@ func proxyForTLS(r *http.Request) (*url.URL, error) {
 	return http.ProxyFromEnvironment(r)
 }
 
-// SplitAddresses reads the comma list of --addr and PENSTOCK_ADDR.
+// SplitAddresses splits a comma-separated list of addresses, as used by --addr and PENSTOCK_ADDR.
 func SplitAddresses(list string) []string {
 	var out []string
 	for a := range strings.SplitSeq(list, ",") {
@@ -104,9 +111,11 @@ func SplitAddresses(list string) []string {
 }
 
 func baseURL(a string, secure bool) (string, error) {
-	if strings.Contains(a, "@") { // the error must not quote a password
+	// Check this first, because the errors below quote the address and would reveal a password.
+	if strings.Contains(a, "@") {
 		return "", errors.New("client: an address has a user or a password: pass the token by itself")
 	}
+
 	raw := a
 	if !strings.Contains(a, "://") {
 		raw = "http://" + a
@@ -118,6 +127,7 @@ func baseURL(a string, secure bool) (string, error) {
 	if u.Port() == "" && u.Scheme == "http" {
 		return "", fmt.Errorf("client: address %q: want host:port, it has no port", a)
 	}
+
 	if secure && raw != a {
 		u.Scheme = "https"
 	}
@@ -129,15 +139,15 @@ func (c *Client) Close() { c.http.CloseIdleConnections() }
 
 // request is one call of the API, before a node is chosen.
 type request struct {
-	method string
-	path   string // escaped
-	query  url.Values
-	header http.Header
-	body   []byte
-	write  bool          // may change state, so it is not retried once sent
-	again  bool          // an idempotent write, which may be retried
-	wait   time.Duration // how long the server was asked to wait
-	stream bool          // the response has no deadline as long as data keeps arriving
+	method     string
+	path       string // escaped
+	query      url.Values
+	header     http.Header
+	body       []byte
+	write      bool          // may change state, so it is not retried once sent
+	idempotent bool          // the write may be retried anyway
+	wait       time.Duration // how long the server was asked to wait
+	stream     bool          // the response has no deadline as long as data keeps arriving
 }
 
 // do tries each node at most once, starting with the one that responded last. On success the status is 2xx and
@@ -151,33 +161,38 @@ func (c *Client) do(ctx context.Context, r request) (*http.Response, error) {
 	for i := range c.bases {
 		n := (start + i) % len(c.bases)
 		resp, err := c.attempt(ctx, c.bases[n], r)
-		if err == nil && r.again {
-			err = whole(resp)
+		if err == nil && r.idempotent {
+			err = bufferBody(resp)
 		}
 		if err == nil {
 			c.current.Store(int64(n))
 			return resp, nil
 		}
+
 		err = fmt.Errorf("%s: %w", c.bases[n], err)
 		if first == nil || errors.Is(first, errNotSent) {
 			first = err // a node's response is more useful than a connection error
 		}
-		if ctx.Err() != nil || !movesOn(err, r.write) && !(r.again && Unknown(err)) {
+
+		canFailOver := mayTryNextNode(err, r.write) || (r.idempotent && Unknown(err))
+		if ctx.Err() != nil || !canFailOver {
 			return nil, stillUnknown(err, unknown)
 		}
+
 		if unknown == nil && Unknown(err) {
 			unknown = err
 		}
 		c.current.Store(int64((n + 1) % len(c.bases)))
 	}
+
 	if unknown != nil {
 		return nil, unknown
 	}
 	return nil, first
 }
 
-// whole reads the entire response, so that a truncated one fails the attempt.
-func whole(resp *http.Response) error {
+// bufferBody reads the entire response into memory, so that a truncated one fails the attempt.
+func bufferBody(resp *http.Response) error {
 	b, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse))
 	err = errors.Join(err, resp.Body.Close())
 	resp.Body = io.NopCloser(bytes.NewReader(b))
@@ -199,23 +214,26 @@ func stillUnknown(err, unknown error) error {
 // errNotSent means that no byte of the request can have reached the node.
 var errNotSent = errors.New("not sent")
 
-// movesOn reports whether the next node may be asked after err.
-func movesOn(err error, write bool) bool {
+// mayTryNextNode reports whether the next node may be asked after err.
+func mayTryNextNode(err error, write bool) bool {
 	var p *Problem
 	if errors.As(err, &p) {
-		return p.Status == http.StatusServiceUnavailable && p.typed || !write && p.Status >= 500
+		return (p.Status == http.StatusServiceUnavailable && p.fromNode) || (!write && p.Status >= 500)
 	}
 	return errors.Is(err, errNotSent) || !write
 }
 
-// attempt asks one node.
+// attempt sends the request to one node. On success, the caller must close the response body.
 func (c *Client) attempt(ctx context.Context, base string, r request) (*http.Response, error) {
-	ctx, progress, cancel := within(ctx, c.timeout+r.wait, r.stream)
+	ctx, progress, cancel := attemptContext(ctx, c.timeout+r.wait, r.stream)
+
 	u := base + r.path
 	if len(r.query) > 0 {
 		u += "?" + r.query.Encode()
 	}
-	var wrote atomic.Bool // the whole header was handed to a connection: from then on a node may act on it
+
+	// Once the headers are written to a connection, the node may act on the request.
+	var wrote atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { wrote.Store(true) }})
 	req, err := http.NewRequestWithContext(ctx, r.method, u, bytes.NewReader(r.body))
 	if err != nil {
@@ -225,38 +243,45 @@ func (c *Client) attempt(ctx context.Context, base string, r request) (*http.Res
 	if r.body == nil {
 		req.Body, req.ContentLength = nil, 0
 	}
-	req.GetBody = nil // without it net/http cannot resend a write by itself, which it would with an Idempotency-Key
+
+	// Keep net/http from resending the request by itself, as it otherwise would if there is an Idempotency-Key.
+	req.GetBody = nil
+
 	for k, v := range r.header {
 		req.Header[k] = v
 	}
 	if c.token != "" {
 		req.Header.Set("Authorization", "Bearer "+c.token)
 	}
+
 	resp, err := c.http.Do(req)
 	if err != nil {
 		cancel()
 		return nil, transportError(err, r.write, wrote.Load(), c.token)
 	}
+
 	resp.Body = &cancelBody{ReadCloser: resp.Body, ctx: ctx, token: c.token, progress: progress, cancel: cancel}
 	if resp.StatusCode >= 200 && resp.StatusCode < 300 {
 		return resp, nil
 	}
+
 	defer resp.Body.Close()
 	return nil, readProblem(resp, r.write, c.token)
 }
 
-// within sets the deadline of an attempt. For a stream, each call of progress restarts it.
-func within(parent context.Context, d time.Duration, stream bool) (ctx context.Context, progress, cancel func()) {
+// attemptContext sets the deadline of an attempt. For a stream, each call of progress restarts it.
+func attemptContext(parent context.Context, d time.Duration, stream bool) (ctx context.Context, progress, cancel func()) {
 	if !stream {
 		ctx, stop := context.WithTimeout(parent, d)
 		return ctx, func() {}, stop
 	}
+
 	ctx, end := context.WithCancelCause(parent)
 	timer := time.AfterFunc(d, func() { end(fmt.Errorf("no data received for %s", d)) })
 	return ctx, func() { timer.Reset(d) }, func() { timer.Stop(); end(context.Canceled) }
 }
 
-// cancelBody ends the attempt's deadline with the body.
+// cancelBody is a response body that reports progress as it is read, and cancels the attempt's context when it is closed.
 type cancelBody struct {
 	io.ReadCloser
 	ctx      context.Context
@@ -270,13 +295,14 @@ func (b *cancelBody) Read(p []byte) (int, error) {
 	if n > 0 && err == nil {
 		b.progress()
 	}
+
 	if err == nil || err == io.EOF {
 		return n, err
 	}
 	if b.ctx.Err() != nil {
 		return n, context.Cause(b.ctx)
 	}
-	return n, errorWithoutToken(err, b.token)
+	return n, redactError(err, b.token)
 }
 
 func (b *cancelBody) Close() error {
@@ -291,7 +317,8 @@ func transportError(err error, write, wrote bool, token string) error {
 	if errors.As(err, &u) {
 		err = u.Err // the caller adds the address
 	}
-	err = errorWithoutToken(err, token)
+	err = redactError(err, token)
+
 	switch {
 	case !wrote:
 		return fmt.Errorf("%w: %w", errNotSent, err)

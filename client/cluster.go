@@ -19,7 +19,7 @@ func (c *Client) Cluster(ctx context.Context) (apitype.Cluster, error) {
 // SetMember adds a nonvoter, or promotes or demotes a member. After an unknown outcome it tries the next
 // node.
 func (c *Client) SetMember(ctx context.Context, id, suffrage string) error {
-	return c.settle(ctx, http.MethodPost, path("cluster", "members"), nil, apitype.MemberRequest{ID: id, Suffrage: suffrage}, nil)
+	return c.changeIdempotent(ctx, http.MethodPost, path("cluster", "members"), nil, apitype.MemberRequest{ID: id, Suffrage: suffrage}, nil)
 }
 
 // MemberOptions are the options of a membership change.
@@ -29,8 +29,8 @@ type MemberOptions struct {
 	Reason string // for the audit trail
 }
 
-// vacateWait is the extra time for a node to hand over its emitters before it loses its vote.
-const vacateWait = 15 * time.Second
+// handoverWait is the extra time for a node to hand over its emitters before it loses its vote.
+const handoverWait = 15 * time.Second
 
 // RemoveMember removes a node from the cluster.
 func (c *Client) RemoveMember(ctx context.Context, id string, o MemberOptions) error {
@@ -41,7 +41,14 @@ func (c *Client) RemoveMember(ctx context.Context, id string, o MemberOptions) e
 	if o.Reason != "" {
 		q.Set("reason", o.Reason)
 	}
-	return c.send(ctx, request{method: http.MethodDelete, path: path("cluster", "members", id), query: q, write: true, wait: vacateWait}, nil, nil)
+
+	return c.send(ctx, request{
+		method: http.MethodDelete,
+		path:   path("cluster", "members", id),
+		query:  q,
+		write:  true,
+		wait:   handoverWait,
+	}, nil, nil)
 }
 
 // ReplaceMember moves a node's vote from its lost data directory to its new one.
@@ -53,7 +60,12 @@ func (c *Client) ReplaceMember(ctx context.Context, id, reason string) error {
 // DemoteMember makes a voter a nonvoter.
 func (c *Client) DemoteMember(ctx context.Context, id string, o MemberOptions) error {
 	body := apitype.DemoteRequest{Force: o.Force, Reason: o.Reason}
-	return c.send(ctx, request{method: http.MethodPost, path: path("cluster", "members", id, "demote"), write: true, wait: vacateWait}, body, nil)
+	return c.send(ctx, request{
+		method: http.MethodPost,
+		path:   path("cluster", "members", id, "demote"),
+		write:  true,
+		wait:   handoverWait,
+	}, body, nil)
 }
 
 // Transfer hands leadership to a node, or to the best one when to is empty.
@@ -61,14 +73,30 @@ func (c *Client) Transfer(ctx context.Context, to string) error {
 	return c.change(ctx, http.MethodPost, path("cluster", "transfer"), nil, apitype.TransferRequest{To: to}, nil)
 }
 
-// BoundDedup changes how much memory the ids of all channels may take on each node.
-func (c *Client) BoundDedup(ctx context.Context, bound apitype.Size, reason string) (d apitype.Dedup, err error) {
+// BoundDedup sets how much memory each node may use to remember event IDs, across all channels.
+func (c *Client) BoundDedup(ctx context.Context, bound apitype.Size, reason string) (apitype.Dedup, error) {
 	query := url.Values{}
 	if reason != "" {
 		query.Set("reason", reason)
 	}
-	err = c.change(ctx, http.MethodPut, path("cluster", "dedup"), query, apitype.DedupRequest{Bound: bound}, &d)
-	return d, err
+
+	var out apitype.Dedup
+	err := c.change(ctx, http.MethodPut, path("cluster", "dedup"), query, apitype.DedupRequest{Bound: bound}, &out)
+	return out, err
+}
+
+// ConfirmTime accepts the time of the nodes' clocks after they have jumped by more than seven days.
+func (c *Client) ConfirmTime(ctx context.Context, reason string) (apitype.ConfirmedTime, error) {
+	var out apitype.ConfirmedTime
+	err := c.change(ctx, http.MethodPost, path("cluster", "confirm-time"), nil, apitype.ReasonRequest{Reason: reason}, &out)
+	return out, err
+}
+
+// StartBackup asks the leader for a full backup to the bucket. It does not wait for the upload.
+func (c *Client) StartBackup(ctx context.Context, reason string) (apitype.BackupStarted, error) {
+	var out apitype.BackupStarted
+	err := c.change(ctx, http.MethodPost, path("cluster", "backup", "start"), nil, apitype.ReasonRequest{Reason: reason}, &out)
+	return out, err
 }
 
 // Snapshot asks the responding node to take a snapshot now.

@@ -29,31 +29,42 @@ const maxPage = 1000
 
 func selectorQuery(s apitype.Selector) url.Values {
 	return queryOf(map[string]string{
-		"channel": s.Channel, "emitter": s.Emitter, "state": s.State, "type": s.Type, "error": s.Error,
-		"fingerprint": s.Fingerprint, "since": s.Since, "until": s.Until,
+		"channel":     s.Channel,
+		"emitter":     s.Emitter,
+		"state":       s.State,
+		"type":        s.Type,
+		"error":       s.Error,
+		"fingerprint": s.Fingerprint,
+		"since":       s.Since,
+		"until":       s.Until,
 	})
 }
 
 func (f DeadLetterFilter) query() url.Values { return selectorQuery(f.Selector) }
 
-// NewestDeadLetters returns one page of up to limit dead letters with their events' names, the latest events first.
-// after is "", or the Next of the page before.
-func (c *Client) NewestDeadLetters(ctx context.Context, s apitype.Selector, limit int, after string) (out apitype.DeadLetterPage, err error) {
+// NewestDeadLetters returns one page of up to limit dead letters, newest event first, with each event's ID, source and
+// type. Pass "" as after for the first page, and the previous page's Next after that.
+func (c *Client) NewestDeadLetters(ctx context.Context, s apitype.Selector, limit int, after string) (apitype.DeadLetterPage, error) {
 	q := selectorQuery(s)
 	maps.Copy(q, queryOf(map[string]string{"order": "newest", "events": "1", "limit": strconv.Itoa(limit), "after": after}))
-	err = c.read(ctx, path("dlq"), q, &out)
+
+	var out apitype.DeadLetterPage
+	err := c.read(ctx, path("dlq"), q, &out)
 	return out, err
 }
 
-// Groups returns the selected dead letters by cause.
-func (c *Client) Groups(ctx context.Context, s apitype.Selector) (out apitype.Groups, err error) {
-	err = c.read(ctx, path("dlq", "groups"), selectorQuery(s), &out)
+// Groups returns the selected dead letters, grouped by cause.
+func (c *Client) Groups(ctx context.Context, s apitype.Selector) (apitype.Groups, error) {
+	var out apitype.Groups
+	err := c.read(ctx, path("dlq", "groups"), selectorQuery(s), &out)
 	return out, err
 }
 
-// DiscardSelected gives up the selected dead letters of one emitter, as far as one request can.
-func (c *Client) DiscardSelected(ctx context.Context, r apitype.DiscardRequest) (out apitype.Discarded, err error) {
-	err = c.change(ctx, http.MethodPost, path("dlq", "discard", "selected"), nil, r, &out)
+// DiscardSelected discards as many of an emitter's selected dead letters as one request allows. The result says how many
+// remain.
+func (c *Client) DiscardSelected(ctx context.Context, r apitype.DiscardRequest) (apitype.Discarded, error) {
+	var out apitype.Discarded
+	err := c.change(ctx, http.MethodPost, path("dlq", "discard", "selected"), nil, r, &out)
 	return out, err
 }
 
@@ -63,17 +74,20 @@ func (c *Client) DeadLetters(ctx context.Context, f DeadLetterFilter) ([]apitype
 	if f.Events {
 		q.Set("events", "1")
 	}
+
 	all := []apitype.DeadLetter{}
 	for {
 		if f.Limit > 0 {
 			q.Set("limit", strconv.Itoa(min(f.Limit-len(all), maxPage)))
 		}
+
 		var page apitype.DeadLetterPage
 		if err := c.read(ctx, path("dlq"), q, &page); err != nil {
 			return nil, err
 		}
 		all = append(all, page.DeadLetters...)
-		if page.Next == "" || f.Limit > 0 && len(all) >= f.Limit {
+
+		if page.Next == "" || (f.Limit > 0 && len(all) >= f.Limit) {
 			return all, nil
 		}
 		q.Set("after", page.Next)
@@ -92,14 +106,15 @@ func (c *Client) Replay(ctx context.Context, r apitype.ActionRequest) (apitype.A
 	return c.perform(ctx, path("dlq", "replay"), r)
 }
 
-// Discard gives up 1 to 50 dead letters.
+// Discard discards 1 to 50 dead letters.
 func (c *Client) Discard(ctx context.Context, r apitype.ActionRequest) (apitype.ActionResult, error) {
 	return c.perform(ctx, path("dlq", "discard"), r)
 }
 
 func (c *Client) perform(ctx context.Context, p string, r apitype.ActionRequest) (apitype.ActionResult, error) {
-	// The node's deadline expires first, so that its response can list the ids with an unknown outcome.
+	// Give the node a shorter deadline than ours, so that it can still report which IDs have an unknown outcome.
 	q := url.Values{"timeout": {(c.timeout * 8 / 10).Round(time.Millisecond).String()}}
+
 	var out apitype.ActionResult
 	err := c.change(ctx, http.MethodPost, p, q, r, &out)
 	if err == nil && len(out.Results) != len(r.IDs) {
@@ -111,17 +126,26 @@ func (c *Client) perform(ctx context.Context, p string, r apitype.ActionRequest)
 // exportWait gives the node time to skip records that do not match the filter.
 const exportWait = 45 * time.Second
 
-// Export copies the records in the responding node's dead-letter volume, byte for byte, for as long as there is progress.
+// Export copies the records in the responding node's dead-letter volume to w, byte for byte. It does not time out as long
+// as data keeps arriving.
 func (c *Client) Export(ctx context.Context, f DeadLetterFilter, w io.Writer) error {
 	q := f.query()
 	if f.AllNodes {
 		q.Set("all_nodes", "1")
 	}
-	resp, err := c.do(ctx, request{method: http.MethodGet, path: path("dlq", "export"), query: q, stream: true, wait: exportWait})
+
+	resp, err := c.do(ctx, request{
+		method: http.MethodGet,
+		path:   path("dlq", "export"),
+		query:  q,
+		stream: true,
+		wait:   exportWait,
+	})
 	if err != nil {
 		return err
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	if _, err := io.Copy(w, resp.Body); err != nil {
 		return fmt.Errorf("export ended early: %w", err)
 	}

@@ -28,15 +28,24 @@ type Delivery struct {
 func newDelivery(attributes map[string]string, data []byte) Delivery {
 	id, source := attributes["id"], attributes["source"]
 	sum := sha256.Sum256(append(binary.BigEndian.AppendUint64(nil, uint64(len(source))), source+id...))
-	return Delivery{ID: id, Source: source, Type: attributes["type"], Mark: fmt.Sprintf("evt_%x", sum[:16]), Attributes: attributes, Data: data}
+	return Delivery{
+		ID:         id,
+		Source:     source,
+		Type:       attributes["type"],
+		Mark:       fmt.Sprintf("evt_%x", sum[:16]),
+		Attributes: attributes,
+		Data:       data,
+	}
 }
 
-// deliveries tells a batch by the webhook-id, because the content type is not signed.
+// deliveries parses the events of a webhook request. It recognises a batch by its webhook-id, because the content type is
+// not signed.
 func deliveries(header http.Header, body []byte, structuredOnly bool) ([]Delivery, error) {
 	id := header.Get("Webhook-Id")
 	if !strings.HasPrefix(id, "evt_") {
 		return batchMode(body)
 	}
+
 	var d Delivery
 	var err error
 	switch {
@@ -47,21 +56,25 @@ func deliveries(header http.Header, body []byte, structuredOnly bool) ([]Deliver
 	default:
 		d, err = binaryMode(header, body)
 	}
+
 	if err == nil && d.Mark != id {
 		err = errors.New("the event does not match webhook-id")
 	}
 	return []Delivery{d}, err
 }
 
-func binaryMode(header http.Header, body []byte) (d Delivery, err error) {
+func binaryMode(header http.Header, body []byte) (Delivery, error) {
 	attributes := map[string]string{}
 	for name := range header {
 		if attribute, ok := strings.CutPrefix(strings.ToLower(name), "ce-"); ok {
-			if attributes[attribute], err = url.PathUnescape(header.Get(name)); err != nil {
-				return d, fmt.Errorf("read attribute: %w", err)
+			value, err := url.PathUnescape(header.Get(name))
+			if err != nil {
+				return Delivery{}, fmt.Errorf("read attribute: %w", err)
 			}
+			attributes[attribute] = value
 		}
 	}
+
 	if contentType := header.Get("Content-Type"); contentType != "" {
 		attributes["datacontenttype"] = contentType
 	}
@@ -73,6 +86,7 @@ func batchMode(body []byte) (out []Delivery, err error) {
 	if err := json.Unmarshal(body, &texts); err != nil {
 		return nil, fmt.Errorf("read batch: %w", err)
 	}
+
 	out = make([]Delivery, len(texts))
 	for i, text := range texts {
 		if out[i], err = structuredMode(text); err != nil {
@@ -87,12 +101,14 @@ func structuredMode(text []byte) (Delivery, error) {
 	if err := json.Unmarshal(text, &members); err != nil {
 		return Delivery{}, fmt.Errorf("read event: %w", err)
 	}
+
 	attributes := map[string]string{}
 	for name, value := range members {
 		if name != "data" && name != "data_base64" {
 			attributes[name] = unquoted(value)
 		}
 	}
+
 	data := []byte(members["data"])
 	if encoded, ok := members["data_base64"]; ok {
 		if err := json.Unmarshal(encoded, &data); err != nil {
@@ -101,6 +117,7 @@ func structuredMode(text []byte) (Delivery, error) {
 	} else if contentType := attributes["datacontenttype"]; contentType != "" && !isJSON(contentType) {
 		data = []byte(unquoted(data))
 	}
+
 	d := newDelivery(attributes, data)
 	d.AttributesSigned = true
 	return d, nil

@@ -4,8 +4,8 @@
 // To send events, use a [Producer]. It gathers them into requests, and retries those until it knows the outcome.
 // To read them, range over [Client.Events]. To receive webhooks, use a [Verifier].
 //
-// The methods of a [Client] make one call of the HTTP API each. They fail over between nodes and limit every wait. Their
-// errors distinguish three outcomes (P7): permanently rejected, certainly not committed, and unknown. [Retryable] and
-// [Unknown] tell them apart, and a [Problem] has the node's response. A Client retries only idempotent changes, such as a
-// channel's spec, at the next node. [Retry] retries other calls.
+// Each method of a [Client] makes one call to the HTTP API, with a timeout and failover between nodes. Errors distinguish
+// three outcomes: permanently rejected, certainly not committed, and unknown. Use [Retryable] and [Unknown] to tell them
+// apart, and [Problem] to inspect the node's response. A Client only retries idempotent changes, such as a channel's spec,
+// at the next node. Use [Retry] for other calls.
 package client

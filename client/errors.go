@@ -18,9 +18,9 @@ import (
 type Problem struct {
 	apitype.Problem
 
-	// RetryAfter is the header of that name; 0 when absent.
+	// RetryAfter is the value of the Retry-After header, or 0 if there is none.
 	RetryAfter time.Duration `json:"-"`
-	typed      bool          // sent by a Penstock node, not by a proxy
+	fromNode   bool          // sent by a Penstock node, not by a proxy
 }
 
 // Kind returns the problem's stable name, such as apitype.KindBadEvent. It is empty for errors from other servers.
@@ -42,6 +42,7 @@ func (p *Problem) Error() string {
 	if title == "" {
 		title = p.Title
 	}
+
 	s := fmt.Sprintf("%d %s", p.Status, title)
 	if p.Detail != "" {
 		s += ": " + p.Detail
@@ -80,6 +81,7 @@ func Unknown(err error) bool {
 	if errors.As(err, &u) {
 		return true
 	}
+
 	var p *Problem
 	return errors.As(err, &p) && (p.Kind() == apitype.KindUnknownOutcome || p.Committed == "unknown")
 }
@@ -90,6 +92,7 @@ func Retryable(err error) bool {
 	if Unknown(err) || errors.Is(err, errNotSent) {
 		return true
 	}
+
 	var p *Problem
 	if !errors.As(err, &p) {
 		return false
@@ -128,39 +131,43 @@ func Gone(err error) (first uint64, ok bool) {
 // readProblem converts a non-2xx response to an error. A proxy's 5xx or 408 for a write is an unknown outcome.
 func readProblem(resp *http.Response, write bool, token string) error {
 	b, _ := io.ReadAll(io.LimitReader(resp.Body, 64<<10))
+
 	p := &Problem{}
 	media, _, _ := mime.ParseMediaType(resp.Header.Get("Content-Type"))
 	if media == "application/problem+json" && json.Unmarshal(b, p) == nil && strings.HasPrefix(p.Type, apitype.ProblemPrefix) {
-		p.typed = true
+		p.fromNode = true
 	} else {
-		p.Problem = apitype.Problem{Title: http.StatusText(resp.StatusCode), Detail: firstLine(withoutToken(string(b), token))}
+		p.Problem = apitype.Problem{Title: http.StatusText(resp.StatusCode), Detail: firstLine(redactToken(string(b), token))}
 	}
+
 	p.Status = resp.StatusCode
 	p.RetryAfter = parseRetryAfter(resp.Header.Get("Retry-After"))
-	if write && !p.typed && (p.Status >= 500 || p.Status == http.StatusRequestTimeout) {
+
+	if write && !p.fromNode && (p.Status >= 500 || p.Status == http.StatusRequestTimeout) {
 		return &UnknownError{Err: p}
 	}
 	return p
 }
 
-// tokenPiece is the length from which a part of the token is hidden.
-const tokenPiece = 8
+// minTokenFragment is the length of the shortest token fragment that is redacted.
+const minTokenFragment = 8
 
-// withoutToken hides the token in a text that is not from a node, because a proxy may quote the request. It looks for
-// pieces, because the proxy may also cut the token, or escape some of its characters.
-func withoutToken(text, token string) string {
-	shown, piece := []byte(text), min(len(token), tokenPiece)
+// redactToken redacts the token from text that did not come from a node, because a proxy may quote the request. It matches
+// fragments, since the proxy may also truncate the token or escape some of its characters.
+func redactToken(text, token string) string {
+	redacted := []byte(text)
+	piece := min(len(token), minTokenFragment)
 	for at := 0; at+piece <= len(text); at++ {
 		if strings.Contains(token, text[at:at+piece]) {
-			copy(shown[at:], strings.Repeat("*", piece))
+			copy(redacted[at:], strings.Repeat("*", piece))
 		}
 	}
-	return string(shown)
+	return string(redacted)
 }
 
-// errorWithoutToken is for the errors of net/http, which quote a malformed response.
-func errorWithoutToken(err error, token string) error {
-	if text := withoutToken(err.Error(), token); text != err.Error() {
+// redactError redacts the token from an error of net/http, which may quote a malformed response.
+func redactError(err error, token string) error {
+	if text := redactToken(err.Error(), token); text != err.Error() {
 		return errors.New(text)
 	}
 	return err

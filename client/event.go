@@ -22,10 +22,13 @@ type Event struct {
 	ID string
 	// Key is the order key, the attribute partitionkey.
 	Key string
-	// Data is encoded as JSON. A json.RawMessage is sent as it is, and a []byte as binary data. nil means no data.
-	// A value that encoding/json would lose fails the event: an error, a struct without exported fields, invalid UTF-8.
+
+	// Data is encoded as JSON. A json.RawMessage is sent unchanged, a []byte is sent as binary data, and nil means no data.
+	// The event fails if encoding/json would silently lose part of the value, as it does with errors, structs without
+	// exported fields, and invalid UTF-8.
 	Data any
-	// ContentType is that of Data. The default is application/json, or application/octet-stream for a []byte.
+
+	// ContentType is the media type of Data. The default is application/json, or application/octet-stream for a []byte.
 	ContentType string
 	Subject     string
 	Schema      string // the attribute dataschema
@@ -54,6 +57,7 @@ func (e Event) encode(source string) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("data: %w", err)
 	}
+
 	const usualAttributeBytes = 256
 	o := object{text: append(make([]byte, 0, len(data)+usualAttributeBytes), `{"specversion":"1.0"`...)}
 	o.add("id", e.ID)
@@ -66,12 +70,14 @@ func (e Event) encode(source string) ([]byte, error) {
 	if !e.Time.IsZero() {
 		o.add("time", e.Time.Format(time.RFC3339Nano))
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(e.Extensions)) {
 		if slices.Contains(reservedNames, name) {
 			return nil, fmt.Errorf("extension %s: the name belongs to a field of the event", name)
 		}
 		o.add(name, e.Extensions[name])
 	}
+
 	if data != nil {
 		o.addName(member)
 		o.text = append(o.text, data...)
@@ -79,20 +85,23 @@ func (e Event) encode(source string) ([]byte, error) {
 	return append(o.text, '}'), o.err
 }
 
-// object is a JSON object that has its first member, and is not closed yet.
+// object builds a JSON object. Its text already has the first member, but no closing brace.
 type object struct {
 	text []byte
 	err  error
 }
 
-// add leaves an empty attribute out.
+// add appends an attribute, unless its value is empty.
 func (o *object) add(name, value string) {
 	if value == "" {
 		return
 	}
-	if !utf8.ValidString(value) { // json.Marshal would replace the bytes, and two ids could become one
+
+	// json.Marshal would replace invalid bytes, which could make two different IDs equal.
+	if !utf8.ValidString(value) {
 		o.err = fmt.Errorf("attribute %.64q: not valid UTF-8", name)
 	}
+
 	o.addName(name)
 	o.addString(value)
 }
@@ -106,10 +115,11 @@ func (o *object) addName(name string) {
 func (o *object) addString(s string) {
 	needsEscape := func(r rune) bool { return r < ' ' || r == '"' || r == '\\' || r == utf8.RuneError }
 	if strings.ContainsFunc(s, needsEscape) {
-		quoted, _ := json.Marshal(s) // it takes every string
+		quoted, _ := json.Marshal(s) // a string cannot fail
 		o.text = append(o.text, quoted...)
 		return
 	}
+
 	o.text = append(o.text, '"')
 	o.text = append(o.text, s...)
 	o.text = append(o.text, '"')
@@ -118,22 +128,25 @@ func (o *object) addString(s string) {
 // maxDepth is how deep encoding/json lets data nest. Nodes allow less.
 const maxDepth = 10_000
 
+// encodeData returns the name of the JSON member that carries data, its encoded value, and its default content type.
 func encodeData(data any) (member string, text []byte, contentType string, err error) {
 	switch data := data.(type) {
 	case nil:
 		return "", nil, "", nil
 	case json.RawMessage:
 		if bad := jsonscan.Check(data, maxDepth); bad != nil {
-			err = fmt.Errorf("not valid JSON at byte %d", bad.At) // its reason may quote the data
+			// Leave out bad.Reason, because it may quote the data.
+			err = fmt.Errorf("not valid JSON at byte %d", bad.At)
 		}
 		return "data", data, "application/json", err
 	case []byte:
 		text, err = json.Marshal(data)
 		return "data_base64", text, "application/octet-stream", err
 	}
+
 	text, err = json.Marshal(data)
 	if err == nil {
-		err = rejectLoss(reflect.ValueOf(data), 0)
+		err = checkLossless(reflect.ValueOf(data), 0)
 	}
 	return "data", text, "application/json", err
 }

@@ -9,21 +9,24 @@ import (
 
 // StartJob starts a replay job. After an Unknown error, list the jobs instead of retrying the call.
 // For a dry run, call PreviewJob.
-func (c *Client) StartJob(ctx context.Context, r apitype.JobRequest) (out apitype.Job, err error) {
-	err = c.change(ctx, http.MethodPost, path("jobs"), nil, r, &out)
+func (c *Client) StartJob(ctx context.Context, r apitype.JobRequest) (apitype.Job, error) {
+	var out apitype.Job
+	err := c.change(ctx, http.MethodPost, path("jobs"), nil, r, &out)
 	return out, err
 }
 
-// MoveQueue starts a move task at a queue. Job and ControlJob follow and cancel it.
-func (c *Client) MoveQueue(ctx context.Context, channel, emitter string, r apitype.MoveRequest) (out apitype.Job, err error) {
-	err = c.change(ctx, http.MethodPost, path("emitters", channel, emitter, "move"), nil, r, &out)
+// MoveQueue starts a move task for a queue. Use Job to follow its progress, and ControlJob to cancel it.
+func (c *Client) MoveQueue(ctx context.Context, channel, emitter string, r apitype.MoveRequest) (apitype.Job, error) {
+	var out apitype.Job
+	err := c.change(ctx, http.MethodPost, path("emitters", channel, emitter, "move"), nil, r, &out)
 	return out, err
 }
 
 // PreviewJob counts the events that StartJob would send.
-func (c *Client) PreviewJob(ctx context.Context, r apitype.JobRequest) (out apitype.JobPreview, err error) {
+func (c *Client) PreviewJob(ctx context.Context, r apitype.JobRequest) (apitype.JobPreview, error) {
 	r.DryRun = true
-	err = c.change(ctx, http.MethodPost, path("jobs"), nil, r, &out)
+	var out apitype.JobPreview
+	err := c.change(ctx, http.MethodPost, path("jobs"), nil, r, &out)
 	return out, err
 }
 
@@ -35,8 +38,9 @@ func (c *Client) Jobs(ctx context.Context) ([]apitype.Job, error) {
 }
 
 // Job returns one job with its failures.
-func (c *Client) Job(ctx context.Context, id string) (out apitype.Job, err error) {
-	err = c.read(ctx, path("jobs", id), nil, &out)
+func (c *Client) Job(ctx context.Context, id string) (apitype.Job, error) {
+	var out apitype.Job
+	err := c.read(ctx, path("jobs", id), nil, &out)
 	return out, err
 }
 

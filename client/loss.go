@@ -13,31 +13,34 @@ import (
 	"unicode/utf8"
 )
 
-// maxLossDepth ends a cycle that json.Marshal did not see, because it left out a field. No node takes data this deep.
+// maxLossDepth stops the recursion on a cycle that json.Marshal missed because it omitted a field. No node accepts data
+// that is nested this deeply.
 const maxLossDepth = 100_000
 
-// rejectLoss returns an error if json.Marshal, which has accepted v, has dropped or changed a part of it. A type with its
-// own MarshalJSON or MarshalText decides for itself, and a struct may keep unexported fields beside its exported ones.
-func rejectLoss(v reflect.Value, depth int) error {
+// checkLossless returns an error if json.Marshal silently drops or alters part of v, which it must already have accepted.
+// Types with their own MarshalJSON or MarshalText are trusted, and a struct may have unexported fields as long as it also
+// has exported ones.
+func checkLossless(v reflect.Value, depth int) error {
 	if depth > maxLossDepth {
 		return errors.New("the value has a cycle")
 	}
+
 	switch v.Kind() {
 	case reflect.Interface, reflect.Pointer:
-		return rejectLoss(v.Elem(), depth+1)
+		return checkLossless(v.Elem(), depth+1)
 	case reflect.String:
 		if !utf8.ValidString(v.String()) && !shapeOf(v.Type()).encodesItself(v) {
 			return errors.New("a string is not valid UTF-8: use []byte")
 		}
 	case reflect.Slice, reflect.Array, reflect.Map, reflect.Struct:
 		if s := shapeOf(v.Type()); !s.encodesItself(v) {
-			return cmp.Or(s.loss, s.rejectLossInside(v, depth+1))
+			return cmp.Or(s.loss, s.checkElements(v, depth+1))
 		}
 	}
 	return nil
 }
 
-// shape is what rejectLoss needs to know of a type.
+// shape is what checkLossless needs to know of a type.
 type shape struct {
 	marshals, pointerMarshals bool
 	loss                      error   // set if every value of the type loses something
@@ -52,13 +55,14 @@ type field struct {
 	omitZero bool
 }
 
-// shapes has a *shape for each reflect.Type that was sent.
+// shapes caches a *shape for each reflect.Type that has been sent.
 var shapes sync.Map
 
 func shapeOf(t reflect.Type) *shape {
 	if known, ok := shapes.Load(t); ok {
 		return known.(*shape)
 	}
+
 	s := &shape{marshals: marshals(t), pointerMarshals: marshals(reflect.PointerTo(t))}
 	if t.Kind() == reflect.Struct {
 		s.fields, s.loss = encodedFields(t)
@@ -72,39 +76,41 @@ func marshals(t reflect.Type) bool {
 }
 
 func (s *shape) encodesItself(v reflect.Value) bool {
-	return s.marshals || s.pointerMarshals && v.CanAddr()
+	return s.marshals || (s.pointerMarshals && v.CanAddr())
 }
 
-func (s *shape) rejectLossInside(v reflect.Value, depth int) (err error) {
+// checkElements applies checkLossless to the fields or elements of v.
+func (s *shape) checkElements(v reflect.Value, depth int) (err error) {
 	switch v.Kind() {
 	case reflect.Struct:
 		for _, f := range s.fields {
-			member, behindNil := v.FieldByIndexErr(f.index)
-			if behindNil != nil || f.omitZero && member.IsZero() {
+			member, nilPointerErr := v.FieldByIndexErr(f.index)
+			if nilPointerErr != nil || (f.omitZero && member.IsZero()) {
 				continue
 			}
-			if err := rejectLoss(member, depth); err != nil {
+			if err := checkLossless(member, depth); err != nil {
 				return err
 			}
 		}
 	case reflect.Map:
 		if v.CanInterface() {
 			if object, ok := v.Interface().(map[string]any); ok {
-				return rejectLossInObject(object, depth)
+				return checkObject(object, depth)
 			}
 		}
+
 		for entries := v.MapRange(); err == nil && entries.Next(); {
 			if key := entries.Key(); key.Kind() == reflect.String && !utf8.ValidString(key.String()) {
 				return errInvalidKey
 			}
-			err = rejectLoss(entries.Value(), depth)
+			err = checkLossless(entries.Value(), depth)
 		}
 	default:
 		if v.Type().Elem().Kind() <= reflect.Complex128 { // booleans and numbers
 			return nil
 		}
 		for i := 0; err == nil && i < v.Len(); i++ {
-			err = rejectLoss(v.Index(i), depth)
+			err = checkLossless(v.Index(i), depth)
 		}
 	}
 	return err
@@ -112,22 +118,24 @@ func (s *shape) rejectLossInside(v reflect.Value, depth int) (err error) {
 
 var errInvalidKey = errors.New("a key is not valid UTF-8")
 
-// rejectLossInObject is for the most common kind of map, which it reads without allocating.
-func rejectLossInObject(object map[string]any, depth int) error {
+// checkObject is an allocation-free fast path for the most common kind of map.
+func checkObject(object map[string]any, depth int) error {
 	for key, member := range object {
 		if !utf8.ValidString(key) {
 			return errInvalidKey
 		}
-		if err := rejectLoss(reflect.ValueOf(member), depth); err != nil {
+		if err := checkLossless(reflect.ValueOf(member), depth); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// encodedFields follows the rules of json.Marshal: of the fields with one name, the least nested wins, and then a tagged one.
+// encodedFields returns the fields of a struct type that json.Marshal encodes, or an error if encoding loses data. Among
+// fields with the same name, the least nested one wins, and a tag breaks ties.
 func encodedFields(t reflect.Type) (encoded []field, loss error) {
 	all, hasUnexported := listFields(t, nil, nil)
+
 	isError := reflect.PointerTo(t).Implements(reflect.TypeFor[error]())
 	switch {
 	case isError && (hasUnexported || len(all) == 0):
@@ -135,6 +143,7 @@ func encodedFields(t reflect.Type) (encoded []field, loss error) {
 	case hasUnexported && len(all) == 0:
 		return nil, fmt.Errorf("JSON would have {} for %s, which has no exported field", t)
 	}
+
 	rank := func(f field) int {
 		if f.tagged {
 			return 2 * len(f.index)
@@ -142,6 +151,7 @@ func encodedFields(t reflect.Type) (encoded []field, loss error) {
 		return 2*len(f.index) + 1
 	}
 	slices.SortStableFunc(all, func(a, b field) int { return rank(a) - rank(b) })
+
 	for _, f := range all {
 		winner := slices.IndexFunc(encoded, func(other field) bool { return other.name == f.name })
 		if winner < 0 {
@@ -153,18 +163,23 @@ func encodedFields(t reflect.Type) (encoded []field, loss error) {
 	return encoded, nil
 }
 
-// listFields includes the fields of embedded structs. index leads to t, through the structs in outer.
+// listFields returns the fields of t, including those of embedded structs. outer lists the structs that embed t, and index
+// is the path through them.
 func listFields(t reflect.Type, index []int, outer []reflect.Type) (all []field, hasUnexported bool) {
 	if slices.Contains(outer, t) {
 		return nil, false
 	}
+
 	for f := range t.Fields() {
 		tag := f.Tag.Get("json")
 		name, options, _ := strings.Cut(tag, ",")
-		path, inner := slices.Concat(index, f.Index), f.Type
+		path := slices.Concat(index, f.Index)
+
+		inner := f.Type
 		if inner.Kind() == reflect.Pointer {
 			inner = inner.Elem()
 		}
+
 		embedsStruct := f.Anonymous && inner.Kind() == reflect.Struct
 		switch {
 		case tag == "-" || f.Name == "_":

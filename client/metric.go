@@ -16,9 +16,12 @@ func (c *Client) Metric(ctx context.Context, name string) (float64, error) {
 		return 0, err
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	var value string
 	lines := bufio.NewScanner(resp.Body)
-	for lines.Scan() { // reads to the end, so that the connection can be reused
+
+	// Read to the end, so that the connection can be reused.
+	for lines.Scan() {
 		if rest, ok := strings.CutPrefix(lines.Text(), name+" "); ok {
 			value = rest
 		}
@@ -26,6 +29,7 @@ func (c *Client) Metric(ctx context.Context, name string) (float64, error) {
 	if err := lines.Err(); err != nil {
 		return 0, fmt.Errorf("read metrics: %w", err)
 	}
+
 	if value == "" {
 		return 0, fmt.Errorf("the node has no metric %s", name)
 	}

@@ -9,40 +9,47 @@ import (
 	"time"
 )
 
-// ProducerOptions change the limits of a Producer. A field that is not positive has its default.
+// ProducerOptions configures a Producer. A limit that is zero or negative gets its default.
 type ProducerOptions struct {
 	// MaxEvents and MaxBytes bound the events that have no outcome yet. The defaults are 10,000 and 16 MiB.
 	MaxEvents, MaxBytes int
 	// RetryFor is how long the producer retries an event after a request with an unknown outcome. Keep it below the
 	// channel's dedup.window, or a retry may be stored again. The default is 5 minutes.
 	RetryFor time.Duration
-	// OnRetry, if set, is told why a request will be retried. The producer waits for it, so it must not block, send or close.
+
+	// OnRetry, if set, is called with the reason whenever a request will be retried. It runs synchronously, so it must not
+	// block, send events or close the producer. Cancel calls it too, possibly concurrently.
 	OnRetry func(error)
 }
 
-// Producer sends the events of one source to one channel, in the order in which it took them. It is safe for concurrent
-// use. docs/guides/sending.md has its rules.
+// Producer sends the events of one source to one channel, in the order in which they were enqueued. It is safe for
+// concurrent use. See docs/guides/sending.md for its guarantees.
 //
-// The error of an event is either a *NotCommittedError or an *UnknownError. Later events are sent all the same.
+// An event fails with either a *NotCommittedError or an *UnknownError. A failure does not stop later events from being
+// sent.
 type Producer struct {
 	client          *Client
 	channel, source string
 	options         ProducerOptions
 
-	turn        chan struct{} // held by the one caller that may wait for capacity, so that small events cannot starve a large one
-	freed, work chan struct{} // wake that caller, and the sender
-	closing     chan struct{} // closed by Close
-	drained     chan struct{} // closed when the queue is empty after that
-	stop        context.CancelFunc
-	stopped     chan struct{}
-	// resuming counts the calls of Send whose event is committed, and which have not run since.
+	// turn is held by the one caller that may wait for capacity, so that small events cannot starve a large one.
+	turn  chan struct{}
+	freed chan struct{} // wakes the holder of turn
+	work  chan struct{} // wakes the sender
+
+	closing chan struct{} // closed by Close
+	drained chan struct{} // closed once the queue is empty after Close
+	stop    context.CancelFunc
+	stopped chan struct{}
+
+	// resuming counts the calls to Send whose event is committed, but whose goroutine has not woken up yet.
 	resuming sync.WaitGroup
 
-	mu      sync.Mutex
-	queue   list.List // of *Future, oldest first; it includes the events of the request under way
-	bytes   int
-	closed  bool
-	trouble error // why the last request failed
+	mu          sync.Mutex
+	queue       list.List // of *Future, oldest first, including the events in flight
+	bytes       int
+	closed      bool
+	lastFailure error // why the last request failed
 }
 
 // Future is the outcome of an event. It is safe for concurrent use.
@@ -52,25 +59,26 @@ type Future struct {
 	err     error
 	awaited bool // by a call of Send
 
-	// The producer's lock guards the rest.
-	ctx     context.Context
-	unwatch func() bool
-	text    []byte
-	place   *list.Element // nil once the event has its outcome
-	sending bool          // the request under way holds it
-	doubted time.Time     // the start of its first request with an unknown outcome
+	// The remaining fields are guarded by Producer.mu.
+	ctx          context.Context
+	unwatch      func() bool
+	text         []byte
+	element      *list.Element // nil once the event has its outcome
+	sending      bool          // the event is part of the request in flight
+	unknownSince time.Time     // the start of its first request with an unknown outcome
 }
 
 // Done returns a channel that is closed when the event has its outcome.
 func (f *Future) Done() <-chan struct{} { return f.done }
 
-// Wait returns the outcome. It ends no later than the context that Enqueue got.
+// Wait blocks until the event has an outcome, which is at the latest when the context passed to Enqueue ends.
 func (f *Future) Wait() (Receipt, error) {
 	<-f.done
 	return f.receipt, f.err
 }
 
-// Producer starts a producer, which the caller must close. source is the attribute of all its events, such as "/shop".
+// Producer starts a producer, which the caller must close. source is the source attribute of all its events, such as
+// "/shop".
 func (c *Client) Producer(channel, source string, o ProducerOptions) *Producer {
 	if o.MaxEvents <= 0 {
 		o.MaxEvents = 10_000
@@ -81,12 +89,22 @@ func (c *Client) Producer(channel, source string, o ProducerOptions) *Producer {
 	if o.RetryFor <= 0 {
 		o.RetryFor = 5 * time.Minute
 	}
+
 	ctx, stop := context.WithCancel(context.Background())
 	p := &Producer{
-		client: c, channel: channel, source: source, options: o,
-		turn: make(chan struct{}, 1), freed: make(chan struct{}, 1), work: make(chan struct{}, 1),
-		closing: make(chan struct{}), drained: make(chan struct{}), stop: stop, stopped: make(chan struct{}),
+		client:  c,
+		channel: channel,
+		source:  source,
+		options: o,
+		turn:    make(chan struct{}, 1),
+		freed:   make(chan struct{}, 1),
+		work:    make(chan struct{}, 1),
+		closing: make(chan struct{}),
+		drained: make(chan struct{}),
+		stop:    stop,
+		stopped: make(chan struct{}),
 	}
+
 	go func() {
 		defer close(p.stopped)
 		newSender(p).run(ctx)
@@ -106,14 +124,17 @@ func (p *Producer) Send(ctx context.Context, e Event) (Receipt, error) {
 
 // Enqueue returns as soon as the producer has capacity for the event. It keeps no reference to e.
 //
-// ctx applies until the event has its outcome, so it must outlive the call. Without a deadline, the producer tries for
-// as long as the cluster is away or overloaded.
+// ctx applies until the event has an outcome, so it must outlive the call. Without a deadline, the producer keeps retrying
+// for as long as the cluster is unreachable or overloaded.
 func (p *Producer) Enqueue(ctx context.Context, e Event) *Future { return p.enqueue(ctx, e, false) }
 
+// enqueue queues an event, giving it a random ID if it has none. If the event cannot be queued, the returned Future has
+// already failed.
 func (p *Producer) enqueue(ctx context.Context, e Event, awaited bool) *Future {
 	if e.ID == "" {
 		e.ID = rand.Text()
 	}
+
 	f := &Future{done: make(chan struct{}), receipt: Receipt{ID: e.ID}, awaited: awaited, ctx: ctx}
 	text, err := e.encode(p.source)
 	if err == nil {
@@ -131,16 +152,19 @@ func (p *Producer) admit(f *Future, text []byte) error {
 	if len(text) > p.options.MaxBytes {
 		return fmt.Errorf("the event has %d bytes, and the producer's MaxBytes is %d", len(text), p.options.MaxBytes)
 	}
+
 	select {
 	case p.turn <- struct{}{}:
 		defer func() { <-p.turn }()
 	case <-f.ctx.Done():
 		return f.ctx.Err()
 	}
+
 	for {
 		if added, err := p.add(f, text); added || err != nil {
 			return err
 		}
+
 		select {
 		case <-p.freed:
 		case <-p.closing:
@@ -149,23 +173,28 @@ func (p *Producer) admit(f *Future, text []byte) error {
 	}
 }
 
+// add queues the event if there is capacity, and reports whether it did.
 func (p *Producer) add(f *Future, text []byte) (added bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	switch {
 	case p.closed:
 		return false, ErrClosed
 	case f.ctx.Err() != nil:
-		return false, p.withTrouble(f.ctx.Err())
+		return false, p.withLastFailure(f.ctx.Err())
 	case p.queue.Len() >= p.options.MaxEvents || p.bytes+len(text) > p.options.MaxBytes:
 		return false, nil
 	}
-	f.text, f.place = text, p.queue.PushBack(f)
+
+	f.text = text
+	f.element = p.queue.PushBack(f)
 	p.bytes += len(text)
+
 	f.unwatch = context.AfterFunc(f.ctx, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.fail(f, p.withTrouble(f.ctx.Err()))
+		p.fail(f, p.withLastFailure(f.ctx.Err()))
 	})
 	wake(p.work)
 	return true, nil
@@ -181,53 +210,62 @@ func (p *Producer) Close(ctx context.Context) error {
 		p.noteDrained()
 	}
 	p.mu.Unlock()
+
 	select {
 	case <-p.drained:
 	case <-ctx.Done():
 	}
+
 	left := p.abandon()
 	p.stop()
 	<-p.stopped
+
 	if left > 0 {
 		return fmt.Errorf("close producer: gave up %d events: %w", left, ctx.Err())
 	}
 	return nil
 }
 
+// abandon fails all queued events with ErrClosed, and returns how many there were.
 func (p *Producer) abandon() (events int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for ; p.queue.Len() > 0; events++ {
-		p.fail(p.queue.Front().Value.(*Future), p.withTrouble(ErrClosed))
+		p.fail(p.queue.Front().Value.(*Future), p.withLastFailure(ErrClosed))
 	}
 	return events
 }
 
-// fail is the one place that chooses between the two errors. The caller holds the lock, as for all methods below.
+// fail ends an event with an UnknownError if any request may have committed it, and with a NotCommittedError otherwise. The
+// caller must hold p.mu, as for all methods below.
 func (p *Producer) fail(f *Future, cause error) {
-	if f.sending || !f.doubted.IsZero() {
+	if f.sending || !f.unknownSince.IsZero() {
 		p.finish(f, f.receipt, &UnknownError{Err: cause})
 		return
 	}
 	p.finish(f, f.receipt, &NotCommittedError{Err: cause})
 }
 
-// finish gives an event its outcome, unless it has one. No later request holds the event.
+// finish sets the outcome of an event, unless it already has one, and removes it from the queue so that it is never sent
+// again.
 func (p *Producer) finish(f *Future, r Receipt, err error) {
-	if f.place == nil {
+	if f.element == nil {
 		return
 	}
-	p.queue.Remove(f.place)
+
+	p.queue.Remove(f.element)
 	p.bytes -= len(f.text)
 	f.unwatch()
-	f.place = nil
+	f.element = nil
 	f.text = nil
+
 	f.receipt = r
 	f.err = err
 	if f.awaited && err == nil {
 		p.resuming.Add(1)
 	}
 	close(f.done)
+
 	wake(p.freed)
 	p.noteDrained()
 }
@@ -238,12 +276,13 @@ func (p *Producer) noteDrained() {
 	}
 }
 
-// withTrouble adds the last failure as mere text, because the outcome of that request may not be this event's.
-func (p *Producer) withTrouble(err error) error {
-	if p.trouble == nil {
+// withLastFailure adds the last request's failure to the text of err. It does not wrap that failure, because the request's
+// outcome may not apply to this event.
+func (p *Producer) withLastFailure(err error) error {
+	if p.lastFailure == nil {
 		return err
 	}
-	return fmt.Errorf("%w (the last request failed: %v)", err, p.trouble)
+	return fmt.Errorf("%w (the last request failed: %v)", err, p.lastFailure)
 }
 
 func wake(c chan<- struct{}) {

@@ -23,18 +23,21 @@ import (
 
 // producerOf returns a producer for a node in memory. respond may commit the request by calling commit.
 func producerOf(t *testing.T, o ProducerOptions, response func(ids []string, commit func())) *Producer {
-	c, err := New(Config{Addresses: []string{"n1:7070"}, Transport: inMemory(t, func(w http.ResponseWriter, r *http.Request) {
-		var result apitype.SendResult
-		body, _ := io.ReadAll(r.Body)
-		if json.Unmarshal(body, &result.Events) != nil {
-			return // Close has cut the request
-		}
-		var ids []string
-		for _, e := range result.Events {
-			ids = append(ids, e.ID)
-		}
-		response(ids, func() { _ = json.NewEncoder(w).Encode(result) })
-	})})
+	c, err := New(Config{
+		Addresses: []string{"n1:7070"},
+		Transport: inMemory(t, func(w http.ResponseWriter, r *http.Request) {
+			var result apitype.SendResult
+			body, _ := io.ReadAll(r.Body)
+			if json.Unmarshal(body, &result.Events) != nil {
+				return // Close has cut the request
+			}
+			var ids []string
+			for _, e := range result.Events {
+				ids = append(ids, e.ID)
+			}
+			response(ids, func() { _ = json.NewEncoder(w).Encode(result) })
+		}),
+	})
 	noError(t, err)
 	t.Cleanup(c.Close)
 	return c.Producer("c", "/s", o)
@@ -104,17 +107,20 @@ func TestSmallEventsDoNotOvertakeALargeOneThatWaitsForCapacity(t *testing.T) {
 
 func TestEachEventOfARequestGetsItsOwnResult(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, err := New(Config{Addresses: []string{"n1:7070"}, Transport: inMemory(t, func(w http.ResponseWriter, r *http.Request) {
-			var result apitype.SendResult
-			_ = json.NewDecoder(r.Body).Decode(&result.Events)
-			for i := range result.Events {
-				e := &result.Events[i]
-				e.Conflict = e.ID == "conflict"
-				e.Poisoned = e.ID == "poison"
-			}
-			time.Sleep(time.Second)
-			_ = json.NewEncoder(w).Encode(result)
-		})})
+		c, err := New(Config{
+			Addresses: []string{"n1:7070"},
+			Transport: inMemory(t, func(w http.ResponseWriter, r *http.Request) {
+				var result apitype.SendResult
+				_ = json.NewDecoder(r.Body).Decode(&result.Events)
+				for i := range result.Events {
+					e := &result.Events[i]
+					e.Conflict = e.ID == "conflict"
+					e.Poisoned = e.ID == "poison"
+				}
+				time.Sleep(time.Second)
+				_ = json.NewEncoder(w).Encode(result)
+			}),
+		})
 		noError(t, err)
 		defer c.Close()
 		p := c.Producer("c", "/s", ProducerOptions{})

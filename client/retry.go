@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Retry makes a call again after temporary failures and unknown outcomes. So the call must be safe to retry.
+// Retry repeats a call after temporary failures and unknown outcomes, so the call must be idempotent.
 type Retry struct {
 	// For is the time after which no further attempt begins. With 0, there is one attempt.
 	For time.Duration
@@ -15,8 +15,8 @@ type Retry struct {
 	Waiting func(error)
 }
 
-// Do calls until the call succeeds, its error is not Retryable, or the time or ctx ends. It honours Retry-After. If any
-// attempt had an unknown outcome, the error is Unknown.
+// Do runs call until it succeeds, fails with an error that is not Retryable, or runs out of time, or until ctx ends. It
+// honours Retry-After. If any attempt had an unknown outcome, so does the returned error.
 func (r Retry) Do(ctx context.Context, call func() error) error {
 	deadline := time.Now().Add(r.For)
 	var unknown error
@@ -25,16 +25,19 @@ func (r Retry) Do(ctx context.Context, call func() error) error {
 		if err == nil {
 			return nil
 		}
+
 		if Unknown(err) {
 			unknown = err
 		}
 		if ctx.Err() != nil || !Retryable(err) {
 			return stillUnknown(err, unknown)
 		}
-		wait := pause(failures, err)
+
+		wait := retryDelay(failures, err)
 		if time.Now().Add(wait).After(deadline) {
 			return fmt.Errorf("gave up after %s: %w", r.For, stillUnknown(err, unknown))
 		}
+
 		if r.Waiting != nil {
 			r.Waiting(err)
 		}
@@ -45,19 +48,19 @@ func (r Retry) Do(ctx context.Context, call func() error) error {
 }
 
 const (
-	firstPause    = 100 * time.Millisecond
-	maxPause      = 3 * time.Second
+	minBackoff    = 100 * time.Millisecond
+	maxBackoff    = 3 * time.Second
 	maxRetryAfter = 30 * time.Second
 )
 
-// pause returns the wait after some failures in a row, of which err was the last. The random part comes on top of
-// Retry-After, because a node gives all its clients the same value.
-func pause(failures int, err error) time.Duration {
-	backoff := min(firstPause<<min(failures-1, 5), maxPause)
+// retryDelay returns how long to wait after a number of consecutive failures, of which err was the last. The jitter is added on
+// top of Retry-After, because a node gives all its clients the same value.
+func retryDelay(failures int, err error) time.Duration {
+	backoff := min(minBackoff<<min(failures-1, 5), maxBackoff)
 	return min(RetryAfter(err), maxRetryAfter) + backoff/2 + rand.N(backoff/2)
 }
 
-// sleep reports whether d has passed before ctx ended.
+// sleep waits for d, and returns false if ctx has ended.
 func sleep(ctx context.Context, d time.Duration) bool {
 	if d > 0 {
 		select {

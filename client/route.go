@@ -5,23 +5,24 @@ import (
 	"time"
 )
 
-// route chooses among the given addresses of a producer. Responses name nodes only by id, so no response can lead it
-// elsewhere.
+// route chooses which of its configured addresses a producer sends to. Responses identify nodes only by ID, so they cannot
+// redirect the producer to any other address.
 type route struct {
 	addresses []address
 	current   int
 }
 
 type address struct {
-	base     string
-	node     string    // the node that last responded here; empty if none has
-	failures int       // in a row
-	rests    time.Time // it gets no request before
-	shunned  time.Time // a producer that has a working address does not look for the leader here before
+	base       string
+	node       string    // the node that last responded here; empty if none has
+	failures   int       // consecutive
+	retryAt    time.Time // no request is sent here before this time
+	avoidUntil time.Time // until then, a producer with a working address does not look for the leader here
 }
 
-// firstShun doubles with each failure, four times at most. A look at an unreachable address holds events up for seconds.
-const firstShun = 30 * time.Second
+// minAvoidTime is how long the search for the leader avoids an address after one failure. It doubles with each further
+// failure, up to four times, because trying an unreachable address delays events by seconds.
+const minAvoidTime = 30 * time.Second
 
 func newRoute(bases []string) *route {
 	r := &route{}
@@ -32,26 +33,30 @@ func newRoute(bases []string) *route {
 }
 
 func (r *route) base() string        { return r.addresses[r.current].base }
-func (r *route) wait() time.Duration { return time.Until(r.addresses[r.current].rests) }
+func (r *route) wait() time.Duration { return time.Until(r.addresses[r.current].retryAt) }
 func (r *route) next()               { r.current = (r.current + 1) % len(r.addresses) }
 
-// rest gives the current address a pause after a failure.
-func (r *route) rest(err error) {
-	a, now := &r.addresses[r.current], time.Now()
+// backOff records a failure at the current address, and delays the next request to it.
+func (r *route) backOff(err error) {
+	a := &r.addresses[r.current]
+	now := time.Now()
+
 	a.failures++
-	a.rests = now.Add(pause(a.failures, err))
-	a.shunned = a.rests.Add(firstShun << min(a.failures-1, 4))
+	a.retryAt = now.Add(retryDelay(a.failures, err))
+	a.avoidUntil = a.retryAt.Add(minAvoidTime << min(a.failures-1, 4))
 }
 
-// succeeded moves to the leader's address, or else to one whose node is not known yet. It leaves an address only after
-// another node than the leader has responded there. So behind load balancers it comes to rest, too.
+// succeeded records a successful response from node. If that node is not the leader, it switches to the leader's address,
+// or else to one whose node is not known yet. Because it only leaves an address after a follower has responded there, the
+// route also settles behind load balancers.
 func (r *route) succeeded(node, leader string) {
 	r.addresses[r.current] = address{base: r.base(), node: node}
 	if leader == "" || leader == node {
 		return
 	}
+
 	for _, wanted := range []string{leader, ""} {
-		if i := slices.IndexFunc(r.addresses, func(a address) bool { return a.node == wanted && time.Now().After(a.shunned) }); i >= 0 {
+		if i := slices.IndexFunc(r.addresses, func(a address) bool { return a.node == wanted && time.Now().After(a.avoidUntil) }); i >= 0 {
 			r.current = i
 			return
 		}

@@ -30,10 +30,21 @@ type SearchOptions struct {
 // Next until that is zero, because a page may be empty although older events match.
 func (c *Client) Search(ctx context.Context, channel string, o SearchOptions) (apitype.SearchResult, error) {
 	q := queryOf(map[string]string{
-		"type": o.Type, "key": o.Key, "id": o.ID, "filter": o.Filter, "since": o.Since, "until": o.Until,
-		"word": o.Word, "field": o.Field, "delivery": o.State, "emitter": o.Emitter,
-		"limit": unlessZero(o.Limit), "before": unlessZero(o.Before), "after": unlessZero(o.After),
+		"type":     o.Type,
+		"key":      o.Key,
+		"id":       o.ID,
+		"filter":   o.Filter,
+		"since":    o.Since,
+		"until":    o.Until,
+		"word":     o.Word,
+		"field":    o.Field,
+		"delivery": o.State,
+		"emitter":  o.Emitter,
+		"limit":    unlessZero(o.Limit),
+		"before":   unlessZero(o.Before),
+		"after":    unlessZero(o.After),
 	})
+
 	var out apitype.SearchResult
 	err := c.read(ctx, path("channels", channel, "search"), q, &out)
 	return out, err
@@ -42,8 +53,8 @@ func (c *Client) Search(ctx context.Context, channel string, o SearchOptions) (a
 // EventAt returns the state of the channel's event at a position, and for a consumer the event itself. NotFound and
 // Gone tell its errors apart.
 //
-// The node scans its log for the outcomes of finished deliveries for the time scan; 0 means 200 ms. A delivery whose
-// outcome it has not found has the state "resolved".
+// scan limits how long the node searches its log for the outcomes of finished deliveries, and defaults to 200 ms if it is
+// 0. A delivery whose outcome is not found in time has the state "resolved".
 func (c *Client) EventAt(ctx context.Context, channel string, p apitype.Position, scan time.Duration) (apitype.Event, error) {
 	var out apitype.Event
 	err := c.read(ctx, path("channels", channel, "events", p.String()), queryOf(map[string]string{"scan": unlessZero(scan)}), &out)
@@ -51,12 +62,13 @@ func (c *Client) EventAt(ctx context.Context, channel string, p apitype.Position
 }
 
 // Preview returns what emitters would send. It sends and stores nothing, and needs the role consumer.
-func (c *Client) Preview(ctx context.Context, channel string, req apitype.PreviewRequest) (out apitype.Previews, err error) {
-	err = c.send(ctx, request{method: http.MethodPost, path: path("channels", channel, "preview")}, req, &out)
+func (c *Client) Preview(ctx context.Context, channel string, req apitype.PreviewRequest) (apitype.Previews, error) {
+	var out apitype.Previews
+	err := c.send(ctx, request{method: http.MethodPost, path: path("channels", channel, "preview")}, req, &out)
 	return out, err
 }
 
-// queryOf leaves out the empty parameters.
+// queryOf builds a query from the parameters that are not empty.
 func queryOf(parameters map[string]string) url.Values {
 	q := url.Values{}
 	for name, value := range parameters {

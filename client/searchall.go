@@ -16,8 +16,9 @@ var (
 	expressionTerm = regexp.MustCompile(`==.|[!<>]=|\s[<>]\s|&&|\|\||\bhas\(|\b(data|event)[.\[].*([<>(]| in )`)
 )
 
-// SetTerm sets Field, Filter or Word, by the form of a text that a person has typed: order=4711 is a field's value, also
-// with spaces around the sign, and data.cents > 100 is an expression. Anything else is a word.
+// SetTerm sets Field, Filter or Word, depending on the form of a search term that a user has typed. For example, order=4711
+// is a field (with or without spaces around the equals sign), and data.cents > 100 is a filter expression. Anything else is
+// a word.
 func (o *SearchOptions) SetTerm(text string) {
 	switch {
 	case fieldTerm.MatchString(text):
@@ -54,19 +55,22 @@ type SearchProgress struct {
 	PartlyDeleted bool
 }
 
-// SearchAll searches channels to their end, and yields their events newest first. It also yields a step after each
-// page, which takes a node about 150 ms. An error ends it. It keeps at most one page of each channel.
+// SearchAll searches the channels exhaustively, and yields the matching events newest first. It also yields a progress step
+// after each page, which takes a node about 150 ms. It stops at the first error, and holds at most one page per channel in
+// memory.
 func (c *Client) SearchAll(ctx context.Context, channels []string, o SearchOptions) iter.Seq2[SearchStep, error] {
 	return func(yield func(SearchStep, error) bool) {
 		cursors := make(searchCursors, len(channels))
 		for i, name := range channels {
 			cursors[i].channel = name
 		}
+
 		var progress SearchProgress
 		for cursor := cursors.newest(); cursor != nil; cursor = cursors.newest() {
 			var step SearchStep
 			if cursor.page != nil && len(cursor.page.Events) > 0 {
-				step.Channel, step.Event = cursor.channel, &cursor.page.Events[0]
+				step.Channel = cursor.channel
+				step.Event = &cursor.page.Events[0]
 				cursor.page.Events = cursor.page.Events[1:]
 			} else {
 				if err := cursor.read(ctx, c, o); err != nil {
@@ -76,6 +80,7 @@ func (c *Client) SearchAll(ctx context.Context, channels []string, o SearchOptio
 				progress.count(cursor.page)
 				progress.locate(cursors)
 			}
+
 			step.Progress = progress
 			if !yield(step, nil) {
 				return
@@ -99,6 +104,7 @@ func (s *searchCursor) read(ctx context.Context, c *Client, o SearchOptions) err
 	if err != nil {
 		return fmt.Errorf("search %s: %w", s.channel, err)
 	}
+
 	s.page = &page
 	s.historyFrom, _ = time.Parse(time.RFC3339, page.HistoryFrom) // zero if it is empty
 	if at, err := time.Parse(time.RFC3339, page.ReachedAt); err == nil {
@@ -134,11 +140,12 @@ func (s *searchCursor) yieldedBackTo() (at time.Time) {
 
 type searchCursors []searchCursor
 
-// newest returns the cursor with the highest head, or nil if all have ended. All channels share one log.
+// newest returns the cursor with the highest head, or nil if all have ended. Positions are comparable across channels,
+// because they share one log.
 func (all searchCursors) newest() (newest *searchCursor) {
 	var highest apitype.Position
 	for i := range all {
-		if head := all[i].head(); head.Index > highest.Index || head.Index == highest.Index && head.Ordinal > highest.Ordinal {
+		if head := all[i].head(); head.Compare(highest) > 0 {
 			newest, highest = &all[i], head
 		}
 	}
@@ -153,7 +160,7 @@ func (p *SearchProgress) count(page *apitype.SearchResult) {
 	}
 }
 
-// locate sets how far the search has come. The channel that is furthest behind decides.
+// locate updates the progress from the cursors. It is determined by the channel that is furthest behind.
 func (p *SearchProgress) locate(cursors searchCursors) {
 	var oldest, deletedUntil time.Time
 	p.Percent, p.ReachedAt = 100, time.Time{}
@@ -162,20 +169,24 @@ func (p *SearchProgress) locate(cursors searchCursors) {
 			p.Percent, p.ReachedAt = 0, time.Time{}
 			return
 		}
+
 		if page := s.page; !page.Next.IsZero() {
 			p.Percent = min(p.Percent, int(100*(page.ToIndex-page.ReachedIndex)/(page.ToIndex-page.FromIndex+1)))
 		}
 		if at := s.yieldedBackTo(); at.After(p.ReachedAt) {
 			p.ReachedAt = at
 		}
+
 		if s.page.PartlyDeleted && s.historyFrom.After(deletedUntil) {
 			deletedUntil = s.historyFrom
 		}
-		if oldest.IsZero() || !s.historyFrom.IsZero() && s.historyFrom.Before(oldest) {
+		if oldest.IsZero() || (!s.historyFrom.IsZero() && s.historyFrom.Before(oldest)) {
 			oldest = s.historyFrom
 		}
 	}
-	p.HistoryFrom, p.PartlyDeleted = oldest, !deletedUntil.IsZero()
+
+	p.HistoryFrom = oldest
+	p.PartlyDeleted = !deletedUntil.IsZero()
 	if p.PartlyDeleted {
 		p.HistoryFrom = deletedUntil
 	}

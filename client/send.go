@@ -42,6 +42,7 @@ func (c *Client) Send(ctx context.Context, channel string, body []byte, contentT
 	if o.ContentEncoding != "" {
 		h.Set("Content-Encoding", o.ContentEncoding)
 	}
+
 	q := url.Values{}
 	if o.Offset != nil {
 		q.Set("source", o.Source)
@@ -51,11 +52,19 @@ func (c *Client) Send(ctx context.Context, channel string, body []byte, contentT
 	if o.Detail {
 		q.Set("detail", "1")
 	}
+
 	if body == nil {
 		body = []byte{}
 	}
 	var out apitype.SendResult
-	err := c.call(ctx, request{method: http.MethodPost, path: path("channels", channel, "events"), query: q, header: h, body: body, write: true}, &out)
+	err := c.call(ctx, request{
+		method: http.MethodPost,
+		path:   path("channels", channel, "events"),
+		query:  q,
+		header: h,
+		body:   body,
+		write:  true,
+	}, &out)
 	return out, err
 }
 
@@ -80,7 +89,8 @@ func (c *Client) Offsets(ctx context.Context, channel string) ([]apitype.Offset,
 }
 
 // PublishOffsets waits until the leader has brought the offsets table up to date.
-func (c *Client) PublishOffsets(ctx context.Context, o apitype.PublishRequest, reason string) (out apitype.Published, err error) {
-	err = c.change(ctx, http.MethodPost, path("offsets", "publish"), url.Values{"reason": {reason}}, o, &out)
+func (c *Client) PublishOffsets(ctx context.Context, o apitype.PublishRequest, reason string) (apitype.Published, error) {
+	var out apitype.Published
+	err := c.change(ctx, http.MethodPost, path("offsets", "publish"), url.Values{"reason": {reason}}, o, &out)
 	return out, err
 }

@@ -20,15 +20,19 @@ const (
 	requestBytes  = 1 << 20
 )
 
-// sender is the goroutine of a Producer. It has one request under way, which holds the oldest events of the queue.
-// So a lost request that arrives late has only duplicates, the next events in order, or events that ended as unknown.
+// sender is the background goroutine of a Producer. It keeps one request in flight, which holds the oldest events of the
+// queue. This preserves order: if a lost request arrives late, it can only contain duplicates, the next events in order, or
+// events whose outcome was reported as unknown.
 type sender struct {
 	*Producer
 	route *route
-	// events bounds the next request. It halves after a failure and doubles after an outcome. So the bytes of rejected
-	// requests stay in proportion to the events, and a request that is too slow for its timeout shrinks until it fits.
+
+	// events limits the number of events in the next request. It halves after a failure and doubles after a definite
+	// outcome. This keeps the bytes wasted on rejected requests proportional to the number of events, and shrinks a request
+	// that times out until it fits.
 	events int
-	// bodyBytes bounds the next request too. It falls with each 413, and never rises.
+
+	// bodyBytes limits the size of the next request. It decreases with each 413 response, and never increases.
 	bodyBytes int
 }
 
@@ -46,17 +50,21 @@ func (s *sender) run(ctx context.Context) {
 			}
 			continue
 		}
+
 		began := time.Now()
 		results, err := s.post(ctx, body, len(batch))
 		if err == nil {
 			s.commit(batch, results)
-			// Callers that send in a loop are back at once. Without this wait, they would miss the next request, and form two
-			// groups that take turns. It needs no timer, because it waits only for goroutines that are ready to run.
+
+			// Let callers that send in a loop enqueue their next event. Otherwise they would miss the next request, and
+			// split into two groups that take turns. No timeout is needed, because these goroutines are ready to run.
 			s.resuming.Wait()
 			continue
 		}
+
 		err = fmt.Errorf("%s: %w", s.route.base(), err)
-		if again := s.reject(batch, len(body), began, err); again && s.options.OnRetry != nil && ctx.Err() == nil {
+		willRetry := s.reject(batch, len(body), began, err)
+		if willRetry && s.options.OnRetry != nil && ctx.Err() == nil {
 			s.options.OnRetry(err)
 		}
 	}
@@ -66,21 +74,25 @@ func (s *sender) run(ctx context.Context) {
 func (s *sender) take() (batch []*Future, body []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	size := 1
 	for next := s.queue.Front(); next != nil && len(batch) < s.events; {
 		f := next.Value.(*Future)
 		next = next.Next()
 		if err := s.overdue(f); err != nil {
-			s.fail(f, s.withTrouble(err))
+			s.fail(f, s.withLastFailure(err))
 			continue
 		}
 		if len(batch) > 0 && size+len(f.text)+1 > s.bodyBytes {
 			break
 		}
+
 		f.sending = true
 		batch = append(batch, f)
 		size += len(f.text) + 1
 	}
+
+	// Put a comma before each event, and then turn the first one into the opening bracket.
 	body = make([]byte, 0, size)
 	for _, f := range batch {
 		body = append(append(body, ','), f.text...)
@@ -92,26 +104,33 @@ func (s *sender) take() (batch []*Future, body []byte) {
 
 // overdue returns the reason why an event must not be sent any more, or nil.
 func (s *sender) overdue(f *Future) error {
-	if !f.doubted.IsZero() && time.Since(f.doubted) > s.options.RetryFor {
+	if !f.unknownSince.IsZero() && time.Since(f.unknownSince) > s.options.RetryFor {
 		return fmt.Errorf("not retried after %s, because the channel may have forgotten its id", s.options.RetryFor)
 	}
 	return f.ctx.Err()
 }
 
-// post makes one request. A 200 counts only if it has a result for each event, which the page of a proxy has not.
+// post makes one request. A 200 response counts only if it has a result for each event, because it could otherwise be a
+// proxy's page.
 func (s *sender) post(ctx context.Context, body []byte, events int) ([]apitype.SentEvent, error) {
 	resp, err := s.client.attempt(ctx, s.route.base(), request{
-		method: http.MethodPost, path: path("channels", s.channel, "events"), query: url.Values{"detail": {"1"}},
-		header: http.Header{"Content-Type": {"application/cloudevents-batch+json"}}, body: body, write: true,
+		method: http.MethodPost,
+		path:   path("channels", s.channel, "events"),
+		query:  url.Values{"detail": {"1"}},
+		header: http.Header{"Content-Type": {"application/cloudevents-batch+json"}},
+		body:   body,
+		write:  true,
 	})
 	if errors.Is(err, ErrConflict) {
-		// Every event is a conflict. Each ends as it would have in a 200, so its error does not depend on its neighbours.
+		// Every event is a conflict. Report them as a 200 would, so that an event's error does not depend on the rest of
+		// its batch.
 		return slices.Repeat([]apitype.SentEvent{{Conflict: true}}, events), nil
 	}
 	if err != nil {
 		return nil, err
 	}
 	defer resp.Body.Close()
+
 	var response apitype.SendResult
 	text, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse))
 	if err == nil {
@@ -123,14 +142,19 @@ func (s *sender) post(ctx context.Context, body []byte, events int) ([]apitype.S
 	if err != nil {
 		return nil, &UnknownError{Err: fmt.Errorf("read response: %w", err)}
 	}
+
 	s.route.succeeded(resp.Header.Get(apitype.HeaderNode), resp.Header.Get(apitype.HeaderLeader))
 	return response.Events, nil
 }
 
+// commit completes the futures of a committed batch, and doubles the batch size up to requestEvents.
 func (s *sender) commit(batch []*Future, results []apitype.SentEvent) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.trouble, s.events = nil, min(2*s.events, requestEvents)
+
+	s.lastFailure = nil
+	s.events = min(2*s.events, requestEvents)
+
 	for i, f := range batch {
 		f.sending = false
 		if r := results[i]; r.Conflict {
@@ -142,32 +166,39 @@ func (s *sender) commit(batch []*Future, results []apitype.SentEvent) {
 }
 
 // reject handles a failed request. It reports whether all its events stay in the queue.
-func (s *sender) reject(batch []*Future, size int, began time.Time, err error) (again bool) {
+func (s *sender) reject(batch []*Future, size int, began time.Time, err error) (willRetry bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	unknown, half := Unknown(err), max(len(batch)/2, 1)
+
+	unknown := Unknown(err)
+	half := max(len(batch)/2, 1)
 	for _, f := range batch {
 		f.sending = false
-		if unknown && f.doubted.IsZero() {
-			f.doubted = began
+		if unknown && f.unknownSince.IsZero() {
+			f.unknownSince = began
 		}
 	}
+
 	switch p, responded := AsProblem(err); {
 	case unknown || !responded || p.Status == http.StatusServiceUnavailable || p.Status == http.StatusRequestTimeout:
 		s.events = half
-		s.route.rest(err)
+		s.route.backOff(err)
 		s.route.next()
 	case p.Ordinal != nil && *p.Ordinal >= 0 && *p.Ordinal < len(batch):
+		// The node has named the bad event, so fail only that one.
 		s.events = half
 		s.fail(batch[*p.Ordinal], err)
 		return false
 	case p.Status == http.StatusTooManyRequests || p.Status == http.StatusInsufficientStorage:
-		s.events = half   // the whole request may never fit, for example into dedup.max_keys
-		s.route.rest(err) // to go elsewhere would evade a quota, and spread an overload
+		// Shrink the request, which may never fit a limit such as dedup.max_keys. Stay with this node, because
+		// moving on would evade a quota and spread an overload.
+		s.events = half
+		s.route.backOff(err)
 	case p.Status == http.StatusRequestEntityTooLarge && len(batch) > 1:
 		s.bodyBytes = size / 2
 	case p.Status == http.StatusBadRequest && len(batch) > 1:
-		s.events = half // finds the event that a proxy dislikes
+		// Bisect to find the event that a proxy rejects.
+		s.events = half
 	default:
 		s.events = min(2*s.events, requestEvents)
 		for _, f := range batch {
@@ -175,6 +206,7 @@ func (s *sender) reject(batch []*Future, size int, began time.Time, err error) (
 		}
 		return false
 	}
-	s.trouble = err
+
+	s.lastFailure = err
 	return true
 }

@@ -21,13 +21,14 @@ type TailOptions struct {
 	From  apitype.Position // first position; zero means the oldest readable event
 	Since time.Time        // if set, events accepted earlier are skipped
 	Limit int              // of one page; 0 means the server's default
-	Wait  time.Duration    // how long a page may wait for its first event; 0 is not at all
+	Wait  time.Duration    // how long to wait for the first event of a page; 0 means no waiting
 	// Follow makes Events wait for new events. Tail ignores it.
 	Follow bool
 	// AcceptedAt asks for the time at which each event was accepted. Raw then has the extension penstockaccepted.
 	AcceptedAt bool
-	// OnMissing, if set, is called with the log indexes of kept events that no reachable node has. Only a read without
-	// From skips such events.
+
+	// OnMissing, if set, is called with the range of log indexes whose events are retained but not available on any
+	// reachable node. Such events are only skipped if From is unset.
 	OnMissing func(first, last uint64)
 }
 
@@ -56,6 +57,7 @@ const maxLine = 128 << 20
 // points just after the last event passed to fn, so resuming there neither duplicates nor skips events.
 func (c *Client) Tail(ctx context.Context, channel string, o TailOptions, fn func(TailEvent) error) (TailEnd, error) {
 	end := TailEnd{Next: o.From}
+
 	q := url.Values{}
 	if !o.From.IsZero() {
 		q.Set("from", o.From.String())
@@ -72,20 +74,29 @@ func (c *Client) Tail(ctx context.Context, channel string, o TailOptions, fn fun
 	if o.Wait > 0 {
 		q.Set("wait", o.Wait.String())
 	}
-	resp, err := c.do(ctx, request{method: http.MethodGet, path: path("channels", channel, "events"), query: q, wait: o.Wait})
+
+	resp, err := c.do(ctx, request{
+		method: http.MethodGet,
+		path:   path("channels", channel, "events"),
+		query:  q,
+		wait:   o.Wait,
+	})
 	if err != nil {
 		return end, err
 	}
 	defer resp.Body.Close()
+
 	end.First, _ = strconv.ParseUint(resp.Header.Get("Penstock-First"), 10, 64)
 	end.Applied, _ = strconv.ParseUint(resp.Header.Get("Penstock-Applied"), 10, 64)
 	var first, last uint64
 	if _, err := fmt.Sscanf(resp.Header.Get("Penstock-Missing"), "%d-%d", &first, &last); err == nil && o.OnMissing != nil {
 		o.OnMissing(first, last)
 	}
+
 	if err := readLines(resp.Body, &end, fn); err != nil {
 		return end, err
 	}
+
 	// After a complete page, the server's position may also skip entries of other channels.
 	if next, err := apitype.ParsePosition(resp.Header.Get("Penstock-Next")); err == nil && next.Compare(end.Next) > 0 {
 		end.Next = next
@@ -106,6 +117,7 @@ func readLines(body io.Reader, end *TailEnd, fn func(TailEvent) error) error {
 		if len(bytes.TrimSpace(line)) == 0 {
 			continue
 		}
+
 		e, err := parseTailLine(line)
 		if err != nil {
 			return err
@@ -113,6 +125,7 @@ func readLines(body io.Reader, end *TailEnd, fn func(TailEvent) error) error {
 		if err := fn(e); err != nil {
 			return err
 		}
+
 		end.Events++
 		end.Next = apitype.Position{Index: e.Position.Index, Ordinal: e.Position.Ordinal + 1}
 	}
@@ -121,7 +134,8 @@ func readLines(body io.Reader, end *TailEnd, fn func(TailEvent) error) error {
 // errLineTooLong reports an oversized line. Lines are never truncated.
 var errLineTooLong = errors.New("line is longer than the limit")
 
-// readLine reads one line of any length up to limit, without the newline. A last line without newline is a broken page.
+// readLine reads a line of up to limit bytes, and strips its newline. A final line without a newline means that the page
+// was truncated.
 func readLine(r *bufio.Reader, limit int) ([]byte, error) {
 	var long []byte
 	for {
@@ -129,6 +143,7 @@ func readLine(r *bufio.Reader, limit int) ([]byte, error) {
 		if len(long)+len(part) > limit {
 			return nil, errLineTooLong
 		}
+
 		switch {
 		case err == nil && long == nil:
 			return part[:len(part)-1], nil
@@ -155,5 +170,12 @@ func parseTailLine(line []byte) (TailEvent, error) {
 	if err := json.Unmarshal(line, &head); err != nil {
 		return TailEvent{}, fmt.Errorf("read event of page: %w", err)
 	}
-	return TailEvent{Position: apitype.Position{Index: head.Index, Ordinal: head.Ordinal}, ID: head.ID, Source: head.Source, Raw: line, AcceptedAt: head.Accepted}, nil
+
+	return TailEvent{
+		Position:   apitype.Position{Index: head.Index, Ordinal: head.Ordinal},
+		ID:         head.ID,
+		Source:     head.Source,
+		Raw:        line,
+		AcceptedAt: head.Accepted,
+	}, nil
 }

@@ -16,9 +16,11 @@ import (
 
 // VerifierConfig configures a Verifier.
 type VerifierConfig struct {
-	// Secrets are whsec_ and at least 16 bytes in base64. At least one. A request passes if any of them has signed it.
+	// Secrets lists one or more signing secrets, each of which is whsec_ followed by at least 16 bytes in base64. A request
+	// is accepted if it is signed with any of them.
 	Secrets []string
-	// Tolerance is how far a request's timestamp may be from this clock. The default is 5 minutes.
+
+	// Tolerance is how far a request's timestamp may differ from the local clock. The default is 5 minutes.
 	Tolerance time.Duration
 	// MaxBytes bounds the body. The default of 16 MiB holds an emitter's default batch.
 	MaxBytes int64
@@ -38,15 +40,17 @@ type Verifier struct {
 var (
 	// ErrUnverified is wrapped by every error of Verify.
 	ErrUnverified = errors.New("webhook not verified")
-	// ErrUnprocessable is for the function of a Handler to return, if an event can never work.
+
+	// ErrUnprocessable can be returned by the function passed to Handler, if an event can never be processed.
 	ErrUnprocessable = errors.New("unprocessable event")
 )
 
-// NewVerifier returns an error if a secret is missing or malformed.
+// NewVerifier creates a Verifier. It returns an error if a secret is missing or malformed.
 func NewVerifier(cfg VerifierConfig) (*Verifier, error) {
 	if len(cfg.Secrets) == 0 {
 		return nil, errors.New("client: no webhook secret given")
 	}
+
 	v := &Verifier{tolerance: cfg.Tolerance, maxBytes: cfg.MaxBytes, structuredOnly: cfg.StructuredOnly}
 	if v.tolerance <= 0 {
 		v.tolerance = 5 * time.Minute
@@ -54,8 +58,10 @@ func NewVerifier(cfg VerifierConfig) (*Verifier, error) {
 	if v.maxBytes <= 0 {
 		v.maxBytes = 16 << 20
 	}
+
 	for i, secret := range cfg.Secrets {
-		key, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(strings.TrimPrefix(strings.TrimSpace(secret), "whsec_"), "="))
+		encoded := strings.TrimPrefix(strings.TrimSpace(secret), "whsec_")
+		key, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(encoded, "="))
 		if err != nil || len(key) < 16 {
 			return nil, fmt.Errorf("client: webhook secret %d: want whsec_ followed by at least 16 bytes in base64", i+1)
 		}
@@ -65,28 +71,36 @@ func NewVerifier(cfg VerifierConfig) (*Verifier, error) {
 }
 
 // Verify checks a request and returns its events. body must be the bytes as received.
-func (v *Verifier) Verify(header http.Header, body []byte) (events []Delivery, err error) {
-	if err = v.check(header, body); err == nil {
-		events, err = deliveries(header, body, v.structuredOnly)
+func (v *Verifier) Verify(header http.Header, body []byte) ([]Delivery, error) {
+	if err := v.check(header, body); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrUnverified, err)
 	}
+
+	events, err := deliveries(header, body, v.structuredOnly)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrUnverified, err)
 	}
 	return events, nil
 }
 
+// check verifies a webhook request's size, ID, timestamp and signature.
 func (v *Verifier) check(header http.Header, body []byte) error {
 	if int64(len(body)) > v.maxBytes {
 		return fmt.Errorf("the body has more than %d bytes", v.maxBytes)
 	}
+
+	// Dots separate the parts of the signed text, so one in the ID would make that text ambiguous.
 	id, timestamp := header.Get("Webhook-Id"), header.Get("Webhook-Timestamp")
-	if id == "" || strings.Contains(id, ".") { // a dot would shift the parts of the signed text
+	if id == "" || strings.Contains(id, ".") {
 		return errors.New("webhook-id is missing or has a dot")
 	}
+
+	// Accept at most 40 bits, so that the conversion to a time cannot overflow.
 	sent, err := strconv.ParseUint(timestamp, 10, 40)
 	if err != nil || time.Since(time.Unix(int64(sent), 0)).Abs() > v.tolerance {
 		return fmt.Errorf("webhook-timestamp is not within %s of this clock", v.tolerance)
 	}
+
 	for _, key := range v.keys {
 		mac := hmac.New(sha256.New, key)
 		mac.Write([]byte(id + "." + timestamp + "."))
@@ -114,24 +128,30 @@ func (v *Verifier) Handler(process func(context.Context, Delivery) error) http.H
 			http.Error(w, fmt.Sprintf("the body has more than %d bytes", v.maxBytes), http.StatusRequestEntityTooLarge)
 			return
 		}
-		if err != nil { // not 400, which would make a dead letter
+		if err != nil {
+			// Don't respond with 400, which would turn the request into a dead letter.
 			http.Error(w, "the body did not arrive", http.StatusRequestTimeout)
 			return
 		}
+
 		events, err := v.Verify(r.Header, body)
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusUnauthorized)
 			return
 		}
+
 		for _, e := range events {
-			if err := process(r.Context(), e); errors.Is(err, ErrUnprocessable) {
+			err := process(r.Context(), e)
+			if errors.Is(err, ErrUnprocessable) {
 				http.Error(w, ErrUnprocessable.Error(), http.StatusUnprocessableEntity)
 				return
-			} else if err != nil {
+			}
+			if err != nil {
 				http.Error(w, "the event was not processed", http.StatusInternalServerError)
 				return
 			}
 		}
+
 		w.WriteHeader(http.StatusNoContent)
 	})
 }

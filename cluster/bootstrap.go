@@ -18,30 +18,36 @@ func (j *joiner) findCluster(ours *hello, responses []helloResponse) error {
 	if j.cfg.Single {
 		return j.replica.Bootstrap([]string{ours.Self.VoterID()})
 	}
+
 	var found uid.ID
-	for _, a := range responses {
-		if a.err != nil || a.ClusterID.IsZero() {
+	for _, resp := range responses {
+		if resp.err != nil || resp.ClusterID.IsZero() {
 			continue
 		}
-		if !found.IsZero() && found != a.ClusterID {
-			j.life.waitingFor(fmt.Sprintf("agreement: the seeds belong to two clusters, %s and %s", found, a.ClusterID))
+		if !found.IsZero() && found != resp.ClusterID {
+			j.life.waitingFor(fmt.Sprintf("agreement: the seeds belong to two clusters, %s and %s", found, resp.ClusterID))
 			return nil
 		}
-		found = a.ClusterID
+		found = resp.ClusterID
 	}
+
 	if !found.IsZero() {
 		j.logger.Info("joining a cluster", "cluster_id", found.String())
 		return j.replica.Identity.Update(func(id *replica.Identity) { id.ClusterID = found })
 	}
+
 	members, missing := bootstrapMembers(j.cfg.Seeds, ours, responses)
 	if missing != "" {
 		j.life.waitingFor(missing)
 		return nil
 	}
+
+	// Only the seed with the lowest voter ID bootstraps. The others join it.
 	if first := peer.NameOf(members[0]); first != ours.Self.ID {
 		j.life.waitingFor(fmt.Sprintf("node %s to make the cluster", first))
 		return nil
 	}
+
 	return j.replica.Bootstrap(members)
 }
 
@@ -49,31 +55,34 @@ func (j *joiner) findCluster(ours *hello, responses []helloResponse) error {
 // it describes the obstacle.
 func bootstrapMembers(seeds []string, ours *hello, responses []helloResponse) (members []string, missing string) {
 	byAddr := map[string]helloResponse{}
-	for _, a := range responses {
-		byAddr[a.addr] = a
+	for _, resp := range responses {
+		byAddr[resp.addr] = resp
 	}
+
 	var absent []string
 	for _, seed := range slices.Compact(slices.Sorted(slices.Values(seeds))) {
-		a := byAddr[seed]
+		resp := byAddr[seed]
 		switch {
-		case a.err != nil:
-			absent = append(absent, fmt.Sprintf("seed %s: %v", seed, a.err))
-		case a.hello == nil:
+		case resp.err != nil:
+			absent = append(absent, fmt.Sprintf("seed %s: %v", seed, resp.err))
+		case resp.hello == nil:
 			absent = append(absent, fmt.Sprintf("seed %s: not asked", seed))
-		case a.SeedsHash != ours.SeedsHash:
-			absent = append(absent, fmt.Sprintf("seed %s (%s): %s", seed, a.Self.ID, otherSeeds(seeds, a.Seeds)))
-		case hasName(members, a.Self.ID):
-			absent = append(absent, fmt.Sprintf("seed %s: is node %s, as another seed is", seed, a.Self.ID))
+		case resp.SeedsHash != ours.SeedsHash:
+			absent = append(absent, fmt.Sprintf("seed %s (%s): %s", seed, resp.Self.ID, otherSeeds(seeds, resp.Seeds)))
+		case hasName(members, resp.Self.ID):
+			absent = append(absent, fmt.Sprintf("seed %s: is node %s, as another seed is", seed, resp.Self.ID))
 		default:
-			members = append(members, a.Self.VoterID())
+			members = append(members, resp.Self.VoterID())
 		}
 	}
+
 	if len(absent) == 0 && !slices.Contains(members, ours.Self.VoterID()) {
 		absent = append(absent, "a seed with state: this node is not among the seeds and cannot bootstrap a cluster")
 	}
 	if len(absent) > 0 {
 		return nil, strings.Join(absent, "; ")
 	}
+
 	slices.Sort(members)
 	return members, ""
 }
@@ -94,11 +103,13 @@ func canonicalAddr(addr string) string {
 	if err != nil {
 		return addr
 	}
+
 	if ip, err := netip.ParseAddr(host); err == nil {
 		host = ip.Unmap().String()
 	} else {
 		host = strings.ToLower(host)
 	}
+
 	if n, err := strconv.ParseUint(port, 10, 16); err == nil {
 		port = strconv.FormatUint(n, 10)
 	}
@@ -110,6 +121,7 @@ func otherSeeds(ours, theirs []string) string {
 	if len(theirs) == 0 {
 		return "was given other seeds"
 	}
+
 	var parts []string
 	for _, d := range []struct {
 		what      string
@@ -120,5 +132,6 @@ func otherSeeds(ours, theirs []string) string {
 			parts = append(parts, d.what+" "+strings.Join(only, ", "))
 		}
 	}
+
 	return fmt.Sprintf("was given other seeds: %.500s", strings.Join(parts, "; "))
 }

@@ -43,7 +43,7 @@ func TestSeedsMayStartInAnyOrderAndAgain(t *testing.T) {
 			return strings.Contains(nodes[2].c.Status().Waiting, nodes[0].cfg.GossipAddr)
 		}, "the missing seed is named")
 		nodes[1].start()
-		time.Sleep(2 * joinPause)
+		time.Sleep(2 * joinInterval)
 		require.Empty(t, nodes[1].c.Status().ClusterID, "no node forms a cluster while a seed is silent")
 		nodes[2].stop() // and again
 		nodes[2].start()

@@ -16,13 +16,16 @@ import (
 type Boundary interface {
 	// Confirm returns nil if no process outside Raft had taken over when the call began.
 	Confirm(ctx context.Context) error
+
 	// CheckLease returns an error unless the leader may grant an owner lease of the given length now.
 	CheckLease(length time.Duration) error
-	// CheckWrite returns an error if a new entry would probably not become durable. A rejection serves the client
-	// better than an unknown outcome.
+
+	// CheckWrite returns an error if a new entry would probably not become durable, because a rejection is more useful to
+	// the client than an unknown outcome.
 	CheckWrite() error
-	// EntrySpacing returns the interval at which group commit sends further entries while earlier ones are in flight.
-	// With 0 it waits for those.
+
+	// EntrySpacing returns the interval at which group commit sends further entries while earlier ones are in flight. Zero
+	// means that it waits for the earlier entries.
 	EntrySpacing() time.Duration
 }
 

@@ -9,7 +9,7 @@ import (
 	"penstock/cluster/peer"
 )
 
-// The methods of this package that act for a client. Its other methods also begin with MethodPrefix.
+// These are the peer methods that act on behalf of a client. All methods of this package begin with MethodPrefix.
 const (
 	MethodPrefix  = "cluster."
 	MethodPropose = methodPropose // the body is the command
@@ -24,13 +24,16 @@ func (c *Cluster) Call(ctx context.Context, nodeID, method string, body []byte) 
 	if nodeID != c.cfg.NodeID {
 		return c.net.client.Call(ctx, peer.LaneBulk, nodeID, method, body)
 	}
+
 	handler, ok := c.net.server.Method(method)
 	if !ok {
 		return nil, &peer.CallError{Node: nodeID, Method: method, Err: peer.ErrNoMethod}
 	}
+
 	if err := c.net.admit(ctx, method, body); err != nil {
 		return nil, &peer.CallError{Node: nodeID, Method: method, Err: err}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, peer.TimeLeft(ctx))
 	defer cancel()
 	b, err := handler(ctx, nodeID, body)
@@ -40,7 +43,7 @@ func (c *Cluster) Call(ctx context.Context, nodeID, method string, body []byte) 
 	return b, nil
 }
 
-// Handle serves the requests of other nodes for one method. Names that begin with "cluster." are this package's.
+// Handle registers the handler for a peer method. Names that begin with "cluster." are reserved for this package.
 func (c *Cluster) Handle(method string, fn func(ctx context.Context, from string, body []byte) ([]byte, error)) {
 	c.net.server.Handle(method, peer.FewSlots, fn)
 }
@@ -52,22 +55,24 @@ func (c *Cluster) HandleWaits(method string, fn func(ctx context.Context, from s
 
 // admit asks Config.Admit about a request that this node makes and carries out itself.
 func (n *network) admit(ctx context.Context, method string, body []byte) error {
-	q := peer.Request{From: n.cfg.NodeID, Member: true, Method: method, Grant: peer.GrantOf(ctx), Body: body}
-	return peer.Admit(n.cfg.Admit, q, n.cfg.NodeID)
+	req := peer.Request{From: n.cfg.NodeID, Member: true, Method: method, Grant: peer.GrantOf(ctx), Body: body}
+	return peer.Admit(n.cfg.Admit, req, n.cfg.NodeID)
 }
 
 // admitPeer rejects a removed node, and asks Config.Admit about the requests of all others.
-func (n *network) admitPeer(q peer.Request) error {
-	if q.Member = n.hasMember(q.From); !q.Member {
-		q.Leaving = IsProposal(q.Method) && n.leaving(q.From)
-		if !q.Leaving && n.isRemoved(q.From) {
-			return errRemovedPeer(q.From)
+func (n *network) admitPeer(req peer.Request) error {
+	req.Member = n.hasMember(req.From)
+	if !req.Member {
+		req.Leaving = IsProposal(req.Method) && n.leaving(req.From)
+		if !req.Leaving && n.isRemoved(req.From) {
+			return errRemovedPeer(req.From)
 		}
 	}
+
 	if n.cfg.Admit == nil {
 		return nil
 	}
-	return n.cfg.Admit(q)
+	return n.cfg.Admit(req)
 }
 
 // hasMember reports whether the node is in the latest Raft configuration, with or without a vote.

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	closeGrace    = time.Second // for entries in flight if the caller did not drain
-	transferAfter = 5 * time.Second
+	closeGrace      = time.Second // for entries in flight if the caller did not drain
+	transferTimeout = 5 * time.Second
 )
 
 // Leave announces that this node is about to stop. It only silences the log lines about unreachable peers.
@@ -23,6 +23,7 @@ func (c *Cluster) Leave() { c.raftLogger.Leaves.Store(true) }
 // spare the others an election. Drain fails only if ctx ends with proposals in flight. Call Close afterwards.
 func (c *Cluster) Drain(ctx context.Context) error {
 	c.stopping.Store(true)
+
 	t := c.view.leaderTerm()
 	if t == nil {
 		return c.awaitIdle(ctx, nil)
@@ -30,19 +31,24 @@ func (c *Cluster) Drain(ctx context.Context) error {
 	if err := c.awaitIdle(ctx, t); err != nil {
 		return err
 	}
+
 	if t.ctx.Err() != nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, transferAfter)
+
+	ctx, cancel := context.WithTimeout(ctx, transferTimeout)
 	defer cancel()
 	to := t.successor()
 	if to == "" {
 		return nil
 	}
-	if err := await(ctx, t.raft.LeadershipTransferToServer(raft.ServerID(to), raft.ServerAddress(to))); err != nil && t.ctx.Err() == nil {
+
+	transfer := t.raft.LeadershipTransferToServer(raft.ServerID(to), raft.ServerAddress(to))
+	if err := await(ctx, transfer); err != nil && t.ctx.Err() == nil {
 		c.logger.Info("leadership was not handed over", "error", err)
 		return nil
 	}
+
 	c.awaitElection(ctx)
 	return nil
 }
@@ -55,6 +61,7 @@ func (c *Cluster) awaitElection(ctx context.Context) {
 		if leader := c.Leader(); leader != "" && leader != c.cfg.NodeID {
 			return
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -72,6 +79,7 @@ func (c *Cluster) awaitIdle(ctx context.Context, t *leaderTerm) error {
 		if c.inFlight.Used() == 0 && (t == nil || t.commits.idle()) {
 			return nil
 		}
+
 		if !loop.Sleep(ctx, 5*time.Millisecond) {
 			return fmt.Errorf("wait for proposals in flight: %w", ctx.Err())
 		}
@@ -88,19 +96,25 @@ func (c *Cluster) Close() error {
 		c.awaitIdle(ctx, t)
 		cancel()
 	}
+
 	previous := c.life.close()
 	if previous == phaseClosed {
 		return nil
 	}
+
 	errs := []error{c.stopRaft()}
 	c.net.client.Close()
 	c.gossip.leave()
 	c.net.closePorts()
 	c.repair.Close()
+
 	c.life.wg.Wait()
 	c.gossip.stop()
 	c.lease.drop()
-	errs = append(errs, c.stopRaft()) // an instance may have started meanwhile
+
+	// A new Raft instance may have started while we were waiting.
+	errs = append(errs, c.stopRaft())
+
 	if c.life.failure() == nil {
 		errs = append(errs, c.savePeers(previous), c.clock.save())
 	}
@@ -112,6 +126,7 @@ func (c *Cluster) savePeers(last phase) error {
 	if !last.started() {
 		return c.replica.Peers.Save()
 	}
+
 	end, err := c.replica.DurableEnd()
 	if err != nil {
 		return fmt.Errorf("read the end of the log: %w", err)
@@ -121,7 +136,8 @@ func (c *Cluster) savePeers(last phase) error {
 }
 
 // release frees the resources that assemble has taken, even if it failed halfway.
-func (c *Cluster) release() (err error) {
+func (c *Cluster) release() error {
+	var err error
 	if c.replica != nil && c.instances.Load() == 0 {
 		err = c.replica.Close()
 	}

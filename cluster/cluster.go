@@ -60,14 +60,16 @@ type Cluster struct {
 	opened     time.Time
 	raftLogger *hraft.Logger
 	lease      *ownerLease
-	inFlight   *peer.Slots    // the bytes of proposals
-	stopping   atomic.Bool    // the node accepts no new proposals
-	reads      readGroup      // of a follower
-	changing   waitlock.Mutex // one membership change at a time
-	rebuilds   chan struct{}  // asks for a new Raft instance
-	instances  atomic.Int32   // Raft instances that have not stopped, and so still use the stores
-	caughtUp   atomic.Bool    // set once the node has applied everything committed before its start
-	installs   atomic.Uint64  // snapshots received and installed
+
+	inFlight *peer.Slots    // the bytes of proposals
+	stopping atomic.Bool    // the node accepts no new proposals
+	reads    readGroup      // batches this node's reads while it is a follower
+	changing waitlock.Mutex // one membership change at a time
+
+	rebuilds  chan struct{} // asks for a new Raft instance
+	instances atomic.Int32  // Raft instances that have not stopped, and so still use the stores
+	caughtUp  atomic.Bool   // set once the node has applied everything committed before its start
+	installs  atomic.Uint64 // snapshots received and installed
 }
 
 // Open checks the data directory, starts to respond to peers, and returns. The node joins its cluster and starts
@@ -76,13 +78,18 @@ func Open(cfg Config, log replica.Log, sm replica.StateMachine) (*Cluster, error
 	if err := cfg.Validate(); err != nil {
 		return nil, fmt.Errorf("cluster configuration: %w", err)
 	}
+
 	cfg = cfg.withDefaults()
 	c := &Cluster{
 		opened:     time.Now(),
 		base:       &base{cfg: cfg, logger: cfg.Logger, life: newLifecycle(cfg.Logger, cfg.Fatal)},
-		raftLogger: hraft.NewLogger(cfg.Logger), lease: newOwnerLease(time.Now),
-		inFlight: peer.NewSlots(cfg.InFlightBytes), reads: readGroup{wake: make(chan struct{}, 1)}, rebuilds: make(chan struct{}, 1),
+		raftLogger: hraft.NewLogger(cfg.Logger),
+		lease:      newOwnerLease(time.Now),
+		inFlight:   peer.NewSlots(cfg.InFlightBytes),
+		reads:      readGroup{wake: make(chan struct{}, 1)},
+		rebuilds:   make(chan struct{}, 1),
 	}
+
 	if err := c.assemble(log, sm); err != nil {
 		c.life.close()
 		c.release()
@@ -103,26 +110,38 @@ func (c *Cluster) assemble(log replica.Log, sm replica.StateMachine) (err error)
 			return err
 		}
 	}
+
 	if c.metrics, err = newMetrics(c.cfg.Registerer); err != nil {
 		return fmt.Errorf("register metrics: %w", err)
 	}
+
 	if c.net, err = newNetwork(c.base); err != nil {
 		return err
 	}
+
 	if c.replica, err = replica.Open(replica.Config{
-		Dir: dir, NodeID: c.cfg.NodeID, Name: c.cfg.Name, Single: c.cfg.Single, Logger: c.logger,
-		Certified: c.cfg.TLS.Required(),
-		Fatal:     c.life.fatal, PeerMoved: c.net.moved, SnapshotDamaged: c.metrics.damagedSnapshots.Inc,
+		Dir:             dir,
+		NodeID:          c.cfg.NodeID,
+		Name:            c.cfg.Name,
+		Single:          c.cfg.Single,
+		Logger:          c.logger,
+		Certified:       c.cfg.TLS.Required(),
+		Fatal:           c.life.fatal,
+		PeerMoved:       c.net.moved,
+		SnapshotDamaged: c.metrics.damagedSnapshots.Inc,
 	}, log, sm); err != nil {
 		return err
 	}
+
 	if c.cfg.Boundary == nil {
 		c.cfg.Boundary = disks{c.replica.Log}
 	}
+
 	c.view = &view{replica: c.replica}
 	c.replica.Log.Leads = c.view.leads
 	c.replica.Floor.Stalled = c.net.dropStalled
 	c.replica.Floor.MustYield = c.transferMustYield
+
 	c.gossip = &gossiper{base: c.base, net: c.net, news: make(chan struct{}, 1)}
 	c.repair = repair.New(c.replica, repairNode{c.base}, c.net.client, c.net.server, c.metrics.repaired)
 	c.votes = &voteGuard{base: c.base, net: c.net, voters: map[string]voterReport{}}
@@ -130,7 +149,13 @@ func (c *Cluster) assemble(log replica.Log, sm replica.StateMachine) (err error)
 	c.reports = &reporter{base: c.base, net: c.net, gossip: c.gossip, clock: c.clock}
 	c.snapshots = &snapshotter{base: c.base}
 	c.joiner = &joiner{
-		base: c.base, net: c.net, gossip: c.gossip, repair: c.repair, startRaft: c.startRaft, boot: uid.New(), opened: time.Now(),
+		base:      c.base,
+		net:       c.net,
+		gossip:    c.gossip,
+		repair:    c.repair,
+		startRaft: c.startRaft,
+		boot:      uid.New(),
+		opened:    time.Now(),
 	}
 	return c.clock.open()
 }
@@ -141,15 +166,18 @@ func (c *Cluster) start() error {
 	if err != nil {
 		return err
 	}
+
 	c.life.enter(phaseFor[need])
 	if err := c.replica.FinishBootstrap(); err != nil {
 		return err
 	}
+
 	ctx := c.life.ctx
 	c.replica.Log.Heal = func(index uint64, e *raft.Log, err error) error { return c.repair.WaitRepaired(ctx, index, e, err) }
 	if err := c.listen(); err != nil {
 		return err
 	}
+
 	for _, loop := range []func(context.Context){
 		c.joiner.run, c.repair.Run, c.votes.run, c.reports.run, c.snapshots.run,
 		c.net.endpoint.Renew, c.rebuildLoop, c.renewals, c.watchFiles, c.catchUp, c.forwardReads, c.net.dropRemoved,
@@ -162,6 +190,7 @@ func (c *Cluster) start() error {
 	return nil
 }
 
+// listen registers the handlers for requests from peers, and opens the cluster's ports.
 func (c *Cluster) listen() error {
 	server := c.net.server
 	server.Handle(methodPropose, peer.ManySlots, c.servePropose)
@@ -174,9 +203,11 @@ func (c *Cluster) listen() error {
 	server.Handle(methodReport, peer.FewSlots, c.reports.serve)
 	server.Handle(methodClock, peer.FewSlots, c.clock.serve)
 	server.Handle(methodLogState, peer.FewSlots, c.votes.serve)
+
 	if err := c.net.listen(); err != nil || c.net.gossipPort == nil {
 		return err
 	}
+
 	c.net.gossipPort.Handle(peer.KindHello, c.joiner.respondToHello)
 	c.net.gossipPort.Handle(peer.KindGossip, c.gossip.serve)
 	return nil
@@ -194,12 +225,12 @@ func (c *Cluster) catchUp(ctx context.Context) {
 	}
 }
 
-const lookEvery = time.Second
+const fileCheckInterval = time.Second
 
 // watchFiles ends the node if its files are removed while it runs. A vote written to an unlinked file would be
 // forgotten at the next start. The log watches its own files.
 func (c *Cluster) watchFiles(ctx context.Context) {
-	for range loop.Ticks(ctx, lookEvery) {
+	for range loop.Ticks(ctx, fileCheckInterval) {
 		if err := c.replica.CheckFiles(); err != nil {
 			c.life.fatal(datadir.ExitDisk, fmt.Errorf("check the node's files: %w", err))
 			return
@@ -210,8 +241,8 @@ func (c *Cluster) watchFiles(ctx context.Context) {
 // Repair starts to repair an unreadable log entry from other nodes. Reads of it fail until that is done.
 func (c *Cluster) Repair(index uint64) { c.repair.Request(index) }
 
-// Committed returns the index up to which this node's log has only committed entries. After a snapshot from another
-// node, it can be below the applied index until the leader has checked the log.
+// Committed returns the index up to which this node's log holds only committed entries. After installing a snapshot from
+// another node, it can be below the applied index until the leader has checked the log.
 func (c *Cluster) Committed() uint64 { return c.view.committed() }
 
 // repairNode implements repair.Node.
@@ -228,6 +259,7 @@ func (n repairNode) PeersByContact() (ids []string) {
 		ids = append(ids, p.ID)
 		heard[p.ID] = r.heard
 	}
+
 	ids = slices.Compact(slices.Sorted(slices.Values(ids))) // a name may have several records
 	slices.SortStableFunc(ids, func(a, b string) int { return heard[b].Compare(heard[a]) })
 	return ids

@@ -13,15 +13,16 @@ import (
 	"penstock/cluster/clock"
 	"penstock/cluster/datadir"
 	"penstock/cluster/peer"
+	"penstock/internal/calendar"
 	"penstock/internal/vfs"
 	"penstock/internal/vnet"
 )
 
-// Timers are Raft's timeouts. Zero values select the defaults of DESIGN 4.3.
+// Timers are Raft's timeouts. Zero values select the defaults in docs/internals/design.md#raft-transport.
 type Timers struct {
 	Heartbeat time.Duration // silence after which a follower looks for a leader; 400 ms
-	Election  time.Duration // length of one election round; 400 ms, not below Heartbeat
-	Lease     time.Duration // silence of a majority after which a leader steps down; 400 ms, not above Heartbeat
+	Election  time.Duration // length of one election round; Heartbeat, and never less
+	Lease     time.Duration // silence of a majority after which a leader steps down; Heartbeat, and never more
 	Commit    time.Duration // idle time after which followers are told the commit index; 10 ms
 }
 
@@ -37,12 +38,14 @@ type Config struct {
 	GossipAdvertise string
 	HTTPAdvertise   string   // shown to the others, not used here
 	Seeds           []string // gossip addresses, the same list on each node that may bootstrap, self among them
+
 	// GossipKeys authenticate nodes and encrypt gossip. Each has 16, 24 or 32 random bytes. The node sends with the
 	// first and accepts all. Only a Single node may have none, and it then accepts no peers.
 	GossipKeys [][]byte
-	TLS        peer.TLS // the zero value turns TLS off
-	NodeInfo            // published by gossip; each text has at most 64 bytes
-	Single     bool     // a cluster of one, which bootstraps without peers
+
+	TLS      peer.TLS // the zero value turns TLS off
+	NodeInfo          // published by gossip; each text has at most 64 bytes
+	Single   bool     // a cluster of one, which bootstraps without peers
 
 	Timers        Timers
 	SnapshotBytes int64 // log bytes after which a snapshot is due; 128 MiB
@@ -50,8 +53,10 @@ type Config struct {
 	InFlightBytes int64 // proposals of clients waiting on this node, in bytes, and as many of nodes; 64 MiB
 	AppendBytes   int   // most bytes of entries in one AppendEntries; 4 MiB
 	TrailingLogs  uint64
-	LeaderWait    time.Duration // how long a proposal waits for a leader to appear; 3 s, never past its own deadline
-	LeaseTTL      time.Duration // owner lease; 2 s
+
+	LeaderWait time.Duration // how long a proposal waits for a leader to appear; 3 s, never past its own deadline
+	LeaseTTL   time.Duration // owner lease; 2 s
+
 	// RepairPatience is how long a start with a damaged log waits for nodes that do not respond; 30 s.
 	RepairPatience time.Duration
 	// ScrubEvery is the interval for checking old segments and snapshots for damage; 24 h. Negative turns it off.
@@ -60,7 +65,7 @@ type Config struct {
 	// Boundary is set if entries become durable elsewhere than on the voters' disks.
 	Boundary Boundary
 
-	// The machine; clock.System, vfs.OS and vnet.OS.
+	// These give access to the machine. They default to clock.System, vfs.OS and vnet.OS.
 	Clock   clock.Source
 	FS      vfs.FS
 	Network vnet.Network
@@ -73,6 +78,11 @@ type Config struct {
 	InitCommand  func(clusterID [16]byte, name string) []byte // the first command of a new cluster; nil for none
 	ReportExtra  func() json.RawMessage                       // shown in Members of every node; nil for none
 
+	// Calendar returns the calendar of the replicated state, and CalendarCommand encodes a change of it. Both are nil
+	// for a state without a calendar.
+	Calendar        func() calendar.Calendar
+	CalendarCommand func(calendar.Change) []byte
+
 	// LogAlmostFull reports whether new events will soon be rejected for lack of space. It may be nil.
 	LogAlmostFull func() bool
 
@@ -82,8 +92,8 @@ type Config struct {
 	// Admit may reject any request that this node is about to carry out; nil admits all. It must not block.
 	Admit func(peer.Request) error
 
-	// QuotaOwners names the caller and the channel against whose quotas a request counts, and none for a node's own request.
-	// It runs before Admit, and must not block. nil names none.
+	// QuotaOwners returns the caller and the channel whose quotas a request counts against, or nothing for a node's own
+	// request. It runs before Admit and must not block. It may be nil.
 	QuotaOwners func(peer.Request) []string
 
 	// RemovedNodes returns the removed nodes that the replicated state lists (removed.go); nil for none.
@@ -110,14 +120,16 @@ func (c Config) withDefaults() Config {
 		c.Clock = clock.System()
 	}
 	c.Network = cmp.Or(c.Network, vnet.OS)
+
 	setDuration(&c.Timers.Heartbeat, 400*time.Millisecond)
-	setDuration(&c.Timers.Election, max(400*time.Millisecond, c.Timers.Heartbeat))
-	setDuration(&c.Timers.Lease, min(400*time.Millisecond, c.Timers.Heartbeat))
+	setDuration(&c.Timers.Election, c.Timers.Heartbeat)
+	setDuration(&c.Timers.Lease, c.Timers.Heartbeat)
 	setDuration(&c.Timers.Commit, 10*time.Millisecond)
 	setDuration(&c.LeaderWait, 3*time.Second)
 	setDuration(&c.LeaseTTL, 2*time.Second)
 	setDuration(&c.RepairPatience, 30*time.Second)
 	setDuration(&c.ScrubEvery, 24*time.Hour)
+
 	if c.SnapshotBytes == 0 {
 		c.SnapshotBytes = 128 << 20
 	}
@@ -133,12 +145,17 @@ func (c Config) withDefaults() Config {
 	if c.TrailingLogs == 0 {
 		c.TrailingLogs = 8192
 	}
+
 	if c.QuotaOwners == nil {
 		c.QuotaOwners = func(peer.Request) []string { return nil }
+	}
+	if c.Calendar == nil {
+		c.Calendar = func() calendar.Calendar { return calendar.Calendar{} }
 	}
 	if c.RemovedNodes == nil {
 		c.RemovedNodes = func() []string { return nil }
 	}
+
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -173,6 +190,7 @@ func (c Config) Validate() error {
 	if c.RaftAddr == "" {
 		errs = append(errs, errors.New("raft address: empty"))
 	}
+
 	if !c.Single && c.GossipAddr == "" {
 		errs = append(errs, errors.New("gossip address: empty, and the node is not a cluster of one"))
 	}

@@ -52,7 +52,7 @@ func TestDoubtEndsOnlyWithTheLeadersOwnEntries(t *testing.T) {
 		victim.start()
 		wait.Until(t, 10*time.Second, func() bool { return victim.c.Leader() != "" }, "it hears the leader")
 		require.True(t, victim.c.replica.InDoubt())
-		never(t, 4*doubtPause, func() bool { return !victim.c.replica.InDoubt() }, "its own old tail ended the doubt")
+		never(t, 4*doubtCheckInterval, func() bool { return !victim.c.replica.InDoubt() }, "its own old tail ended the doubt")
 		victim.log.mu.Lock()
 		victim.log.cut = nil
 		victim.log.mu.Unlock()

@@ -11,9 +11,10 @@ func (c *Config) checkFeatureLevel(p replica.Peer) error {
 	if c.FeatureLevel == nil {
 		return nil
 	}
-	if level, most := c.FeatureLevel(), p.FeatureMax; uint64(most) < level {
+
+	if level, maxLevel := c.FeatureLevel(), p.FeatureMax; uint64(maxLevel) < level {
 		return fmt.Errorf("%w: the cluster is at feature level %d, but node %s allows at most %d; "+
-			"upgrade it, or remove its cluster.max_feature_level", ErrRejected, level, p.ID, most)
+			"upgrade it, or remove its cluster.max_feature_level", ErrRejected, level, p.ID, maxLevel)
 	}
 	return nil
 }

@@ -28,7 +28,7 @@ func TestNodeBelowTheFeatureLevelJoinsOnlyAfterItsUpgrade(t *testing.T) {
 		n4 := newTestNode(t, "n4")
 		n4.cfg.Seeds, n4.cfg.FeatureMax = []string{leader.cfg.GossipAddr}, 2
 		n4.start()
-		wait.Until(t, busyPatience, func() bool {
+		wait.Until(t, previousAddressTimeout, func() bool {
 			err := join()
 			require.Error(t, err)
 			return strings.Contains(err.Error(), "allows at most 2")
@@ -37,14 +37,14 @@ func TestNodeBelowTheFeatureLevelJoinsOnlyAfterItsUpgrade(t *testing.T) {
 		n4.stop()
 		n4.cfg.FeatureMax = 3
 		n4.start()
-		wait.Until(t, busyPatience, func() bool {
+		wait.Until(t, previousAddressTimeout, func() bool {
 			_ = join() // the members show the result
 			members := leader.c.Members()
 			return len(members) == 4 && members[3].Health == HealthAlive && members[3].FeatureLimit() == 3
 		}, "n4 joins and reports")
 
 		n4.stop()
-		wait.Until(t, busyPatience, func() bool { return leader.c.Members()[3].FeatureLimit() == 0 }, "a stopped member allows no level")
+		wait.Until(t, previousAddressTimeout, func() bool { return leader.c.Members()[3].FeatureLimit() == 0 }, "a stopped member allows no level")
 	})
 }
 
@@ -79,7 +79,7 @@ func TestGossipCannotChangeTheFeatureLevelOfAMember(t *testing.T) {
 		startAll(nodes)
 		commit(t, "all three have met", nodes...)
 		observer := nodes[0].c
-		wait.Until(t, busyPatience, func() bool {
+		wait.Until(t, previousAddressTimeout, func() bool {
 			gossiped, _ := observer.gossip.node("n2")
 			return gossiped.FeatureMax == 9
 		}, "n1 has the gossip of n2")
@@ -101,7 +101,7 @@ func TestARemovedNodeKeepsItsLevelAndLosesItsRights(t *testing.T) {
 	p, _ := r.Peers.Get("n2")
 	cfg := Config{FeatureLevel: func() uint64 { return 4 }}
 	require.NoError(t, cfg.checkFeatureLevel(p), "it can be added again while it is down")
-	require.True(t, r.Peers.MemberWithin("n2", leavingFor))
+	require.True(t, r.Peers.MemberWithin("n2", leavingGrace))
 	require.False(t, r.Peers.MemberWithin("n2", 0))
-	require.False(t, r.Peers.MemberWithin("n3", leavingFor))
+	require.False(t, r.Peers.MemberWithin("n3", leavingGrace))
 }

@@ -69,7 +69,7 @@ func TestCallsBetweenNodesKeepTheirFields(t *testing.T) {
 		methodReport + ":request":    report{},
 		methodReport + ":response":   reportResponse{},
 		methodClock + ":response":    clock.Reading{},
-		methodLogState + ":request":  logStateQuestion{},
+		methodLogState + ":request":  logStateRequest{},
 		methodLogState + ":response": logState{},
 	})
 }

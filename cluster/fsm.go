@@ -17,38 +17,44 @@ var errCatchingUp = errors.New("the log has not reached the installed state yet"
 // fsmAdapter presents the state machine to Raft. Its methods run on Raft's FSM goroutine.
 type fsmAdapter struct {
 	c     *Cluster
-	abort *atomic.Bool // of the instance
+	abort *atomic.Bool // set when the Raft instance stops
 }
 
 // Apply implements raft.FSM. The response is [][]byte, one result per command, or the error that ends the process.
 func (a *fsmAdapter) Apply(e *raft.Log) any {
+	// Apply nothing after a fatal error. In production, the process has already exited.
 	if err := a.c.life.failure(); err != nil {
-		return err // in production the process is gone; nothing is applied after a failure
+		return err
 	}
-	// Raft counts the leader's copy before its fsync. The entry must have no effect until it is durable (I1).
+
+	// Raft counts the leader's copy before its fsync, so wait for it here. The entry must have no effect, and must not be
+	// acknowledged, until it is durable (I1).
 	if err := a.c.replica.Log.AwaitDurable(e.Index, nil); err != nil {
 		err = fmt.Errorf("wait for entry %d to be durable: %w", e.Index, err)
 		a.c.life.fatal(datadir.ExitCodeOf(err, datadir.ExitDisk), err)
 		return err
 	}
+
 	e, err := a.withPayload(e)
 	if err != nil {
 		err = fmt.Errorf("read an entry to apply it: %w", err)
 		a.c.life.fatal(datadir.ExitCodeOf(err, datadir.ExitDisk), err)
 		return err
 	}
+
 	results, err := a.c.replica.State.Apply(e.Index, e.Term, e.Data)
 	if err != nil {
 		err = fmt.Errorf("apply entry %d: %w", e.Index, err)
 		a.c.life.fatal(datadir.ExitCodeOf(err, datadir.ExitFailed), err)
 		return err
 	}
+
 	a.c.view.applied.Fire()
 	a.c.tellOwners(e)
 	return results
 }
 
-// withPayload reads the payload that hraft.LazyLog left on disk. The state needs none for an entry that it has applied.
+// withPayload reads the payload that hraft.LazyLog left on disk, unless the state machine has already applied the entry.
 func (a *fsmAdapter) withPayload(e *raft.Log) (*raft.Log, error) {
 	if applied, _ := a.c.replica.State.Applied(); e.Index <= applied {
 		return e, nil
@@ -56,28 +62,33 @@ func (a *fsmAdapter) withPayload(e *raft.Log) (*raft.Log, error) {
 	return a.c.replica.Log.Whole(e)
 }
 
-// tellOwners spares the followers that have work in an applied entry the wait for the next one.
+// tellOwners sends the commit index to the followers that have work in an applied entry, so that they don't have to wait
+// for the next entry to learn it.
 func (c *Cluster) tellOwners(e *raft.Log) {
 	t := c.view.leaderTerm()
 	if t == nil || c.cfg.OwnersWithWork == nil || t.commits.entryFollows() {
 		return
 	}
+
 	for _, node := range c.cfg.OwnersWithWork() {
 		t.trans.TellCommit(node, e.Index, e.Term)
 	}
 }
 
-// StoreConfiguration implements raft.ConfigurationStore. Raft calls it for each committed configuration.
+// StoreConfiguration implements raft.ConfigurationStore. It saves each committed configuration in the peer store, and ends
+// the process if that fails.
 func (a *fsmAdapter) StoreConfiguration(index uint64, conf raft.Configuration) {
 	err := a.c.replica.Peers.Configure(conf, index)
 	for _, s := range seatsOf(conf.Servers) {
-		if err == nil && s.swapped() { // the last applied command is the audit intent, or a later one
+		// The stamp is that of the last applied command, which is the audit intent or a later one.
+		if err == nil && s.swapped() {
 			err = a.c.replica.Peers.NoteReplacement(s.voter(), a.c.replica.State.Stamp())
 		}
 	}
 	if err != nil {
 		a.c.life.fatal(datadir.ExitDisk, fmt.Errorf("store the members as of %d: %w", index, err))
 	}
+
 	a.c.view.changed.Fire()
 }
 
@@ -87,47 +98,54 @@ func (a *fsmAdapter) Snapshot() (raft.FSMSnapshot, error) {
 	if a.c.replica.Snapshots.Pending() != nil {
 		return nil, errCatchingUp
 	}
+
 	// Raft labels the snapshot with the last entry that it handed out, which may be a barrier that Apply never saw.
 	last, err := a.c.replica.Log.LastIndex()
-	if err == nil {
-		err = a.c.replica.Log.AwaitDurable(last, nil)
-	}
 	if err != nil {
 		return nil, fmt.Errorf("snapshot the state machine: %w", err)
 	}
+	if err := a.c.replica.Log.AwaitDurable(last, nil); err != nil {
+		return nil, fmt.Errorf("snapshot the state machine: %w", err)
+	}
+
 	gen := a.c.replica.Snapshots.Generation()
 	index, _ := a.c.replica.State.Applied()
 	newest := a.c.replica.Snapshots.Newest()
-	if index < 2 || newest != nil && newest.StateIndex >= index {
+	if index < 2 || (newest != nil && newest.StateIndex >= index) {
 		return nil, raft.ErrNothingNewToSnapshot
 	}
+
 	return a.c.replica.Freeze(gen, a.abort)
 }
 
-// Restore implements raft.FSM. It is only reached for an installation: Raft is told not to restore at start, and
-// raft.Restore is never called.
+// Restore implements raft.FSM. It completes the installation of a received snapshot, and ends the process if that fails. It
+// has no other use, because Raft is told not to restore at start, and raft.Restore is never called.
 func (a *fsmAdapter) Restore(data io.ReadCloser) error {
 	c := a.c
 	marker := c.replica.Snapshots.Pending()
 	if marker == nil || marker.Phase != snapshot.PhaseInstalling {
 		return errors.New("restore without an installation")
 	}
+
 	stale, err := c.replica.Snapshots.CompleteInstall(c.replica.State, marker, data)
 	if err != nil {
 		err = fmt.Errorf("install a snapshot at %d: %w", marker.LabelIndex, err)
 		c.life.fatal(datadir.ExitCodeOf(err, datadir.ExitDisk), err)
 		return err
 	}
+
 	if m := c.replica.Snapshots.Newest(); m != nil {
 		if err := c.replica.Peers.Configure(raft.DecodeConfiguration(m.Configuration), m.ConfigurationIndex); err != nil {
 			c.life.fatal(datadir.ExitDisk, err)
 			return err
 		}
 	}
+
 	applied, _ := c.replica.State.Applied()
 	c.logger.Info("a snapshot was installed", "label", marker.LabelIndex, "applied", applied, "rebuild", stale)
 	c.installs.Add(1)
 	c.metrics.installs.WithLabelValues("received").Inc()
+
 	c.replica.Log.Grown.Store(0)
 	c.replica.Log.Between.Store(0)
 	c.view.applied.Fire()

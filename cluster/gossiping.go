@@ -35,6 +35,7 @@ func (s *gossiper) round(responses []helloResponse) {
 	if s.net.gossipPort == nil || !s.net.keys.Sealed() || s.replica.ClusterID().IsZero() {
 		return
 	}
+
 	g := s.running.Load()
 	if g == nil {
 		var err error
@@ -43,47 +44,65 @@ func (s *gossiper) round(responses []helloResponse) {
 			return
 		}
 	}
+
 	var addrs []string
-	for _, a := range responses {
-		if a.err != nil || a.Self.ID == s.cfg.NodeID || a.ClusterID.IsZero() {
+	for _, resp := range responses {
+		if resp.err != nil || resp.Self.ID == s.cfg.NodeID || resp.ClusterID.IsZero() {
 			continue
 		}
-		if n, ok := g.Node(a.Self.ID); !ok || n.State != gossip.Alive || n.Incarnation < a.Self.Incarnation {
-			addrs = append(addrs, a.remote)
+		if n, ok := g.Node(resp.Self.ID); !ok || n.State != gossip.Alive || n.Incarnation < resp.Self.Incarnation {
+			addrs = append(addrs, resp.remote)
 		}
 	}
+
 	if err := g.Join(addrs); err != nil {
 		s.logger.Debug("join gossip", "addresses", addrs, "error", err)
 	}
 }
 
 func (s *gossiper) start() (*gossip.Gossip, error) {
-	if s.net.packets == nil { // an attempt that failed closed it
+	// A failed attempt closes the socket, so it may have to be reopened.
+	if s.net.packets == nil {
 		packets, err := s.cfg.Network.ListenPacket(s.net.gossipPort.Addr().String())
 		if err != nil {
 			return nil, err
 		}
 		s.net.packets = packets
 	}
+
 	self := s.net.self()
 	cluster := s.replica.ClusterID()
 	packets := s.net.packets
 	s.net.packets = nil
+
 	g, err := gossip.Start(gossip.Config{
 		Self: gossip.Meta{
-			ID: self.ID, Directory: self.Directory.Shown(), Incarnation: self.Incarnation, Cluster: cluster, Raft: self.Raft, HTTP: self.HTTP,
-			Version: s.cfg.Version, Zone: s.cfg.Zone, FeatureMin: s.cfg.FeatureMin, FeatureMax: s.cfg.FeatureMax,
+			ID:          self.ID,
+			Directory:   self.Directory.Shown(),
+			Incarnation: self.Incarnation,
+			Cluster:     cluster,
+			Raft:        self.Raft,
+			HTTP:        self.HTTP,
+			Version:     s.cfg.Version,
+			FeatureMin:  s.cfg.FeatureMin,
+			FeatureMax:  s.cfg.FeatureMax,
 		},
-		Label: s.cfg.Name + "/" + cluster.String(), Keys: s.net.keys, Packets: packets,
+		Label:   s.cfg.Name + "/" + cluster.String(),
+		Keys:    s.net.keys,
+		Packets: packets,
 		Dial: func(ctx context.Context, addr string) (net.Conn, error) {
 			return s.net.endpoint.Dial(ctx, addr, peer.Header{Kind: peer.KindGossip, Cluster: cluster, From: s.cfg.NodeID})
 		},
-		Advertise: s.advertise, Allow: s.allow, Confirmed: s.confirmed, Logger: s.logger,
-		Changed: func() { loop.Poke(s.news) },
+		Advertise: s.advertise,
+		Allow:     s.allow,
+		Confirmed: s.confirmed,
+		Logger:    s.logger,
+		Changed:   func() { loop.Poke(s.news) },
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	s.running.Store(g)
 	return g, nil
 }
@@ -115,15 +134,18 @@ func (s *gossiper) advertise() (netip.AddrPort, error) {
 	if err != nil {
 		return netip.AddrPort{}, fmt.Errorf("port of %s: %w", s.net.gossipAddr, err)
 	}
+
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return netip.AddrPortFrom(ip, uint16(port)), nil
 	}
+
 	ctx, cancel := context.WithTimeout(s.life.ctx, helloTimeout)
 	defer cancel()
 	found, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	if err != nil {
 		return netip.AddrPort{}, fmt.Errorf("resolve the advertised gossip address: %w", err)
 	}
+
 	bound := s.net.gossipPort.Addr().AddrPort().Addr()
 	for _, ip := range found {
 		if bound.Is4() == ip.Unmap().Is4() {
@@ -139,6 +161,7 @@ func (s *gossiper) hints() []string {
 	if g == nil {
 		return nil
 	}
+
 	var addrs []string
 	for _, n := range g.Nodes() {
 		if n.ID == s.cfg.NodeID || n.State != gossip.Alive {
@@ -151,7 +174,7 @@ func (s *gossiper) hints() []string {
 	return addrs
 }
 
-var errPast = errors.New("an earlier start of a node")
+var errStaleIncarnation = errors.New("an earlier start of a node")
 
 // allow rejects gossip that contradicts first-hand knowledge. memberlist calls it under its lock.
 func (s *gossiper) allow(m gossip.Meta) error {
@@ -162,21 +185,22 @@ func (s *gossiper) allow(m gossip.Meta) error {
 	case s.net.isRemoved(m.ID):
 		return errRemovedPeer(m.ID)
 	case s.replica.Certified: // a name may move to another directory, so only the incarnation counts
-		if m.ID == s.cfg.NodeID || ok && known.Incarnation > m.Incarnation {
-			return errPast
+		if m.ID == s.cfg.NodeID || (ok && known.Incarnation > m.Incarnation) {
+			return errStaleIncarnation
 		}
 	case m.ID == s.cfg.NodeID && m.Directory != s.replica.Identity.Get().Directory.Shown():
 		return s.net.reject("conflict", m.ID, "another node gossips with this node's id and a different data directory; its Raft address is "+m.Raft)
 	case m.ID == s.cfg.NodeID:
-		return errPast
+		return errStaleIncarnation
 	case ok && known.Member && !known.Directory.IsZero() && known.Directory.Shown() != m.Directory:
 		return s.net.reject("conflict", m.ID, fmt.Sprintf("a node gossips with the id %s and an unknown data directory; its Raft address is %s", m.ID, m.Raft))
 	case ok && known.Directory.Shown() == m.Directory && known.Incarnation > m.Incarnation:
-		return errPast
+		return errStaleIncarnation
 	}
 	return nil
 }
 
+// confirmed reports whether the peer store has the same incarnation and data directory for the node as gossip does.
 func (s *gossiper) confirmed(m gossip.Meta) bool {
 	known, ok := s.replica.Peers.Get(m.ID)
 	return ok && known.Incarnation == m.Incarnation && known.Directory.Shown() == m.Directory
@@ -190,6 +214,7 @@ func (s *gossiper) node(id string) (gossip.Node, bool) {
 	return g.Node(id)
 }
 
+// count updates the gauge of gossip nodes by state.
 func (s *gossiper) count() {
 	counts := map[gossip.State]int{gossip.Alive: 0, gossip.Dead: 0, gossip.Left: 0}
 	if g := s.running.Load(); g != nil {
@@ -197,6 +222,7 @@ func (s *gossiper) count() {
 			counts[n.State]++
 		}
 	}
+
 	for state, n := range counts {
 		s.metrics.gossipNodes.WithLabelValues(string(state)).Set(float64(n))
 	}

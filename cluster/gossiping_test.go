@@ -37,8 +37,8 @@ func TestGossipListsLiveNodesAndSuspectsDeadOnes(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes := newTestNodes(t, 3)
-		for i, n := range nodes {
-			n.cfg.NodeInfo = NodeInfo{Version: "v9", Zone: string(rune('a' + i)), FeatureMin: 1, FeatureMax: 3}
+		for _, n := range nodes {
+			n.cfg.NodeInfo = NodeInfo{Version: "v9", FeatureMin: 1, FeatureMax: 3}
 		}
 		startAll(nodes)
 		awaitLeader(t, nodes...)
@@ -187,7 +187,7 @@ func TestStartingNodeWaitsForAResponseFromItsKnownAddress(t *testing.T) {
 		ln := bubble.Listen(t, before)
 		moved.cfg.GossipAddr = bubble.FreeAddr(t)
 		moved.start()
-		wait.Until(t, busyPatience, func() bool { return strings.Contains(moved.c.Status().Waiting, "a response from "+before) }, "it waits")
+		wait.Until(t, previousAddressTimeout, func() bool { return strings.Contains(moved.c.Status().Waiting, "a response from "+before) }, "it waits")
 		require.EqualValues(t, 1, moved.c.Status().Incarnation, "and has not appeared")
 		require.NoError(t, ln.Close())
 		commit(t, "y", nodes...)

@@ -15,23 +15,29 @@ import (
 )
 
 const (
-	// An entry costs as much CPU as dozens of the commands in it. So commands gather while an entry is in flight, and
-	// an idle leader adds no delay. But with distant followers, a command would then wait for two round trips. So after
-	// patience the next entry goes out anyway, up to entriesAtWork. It does not while the disk is busy, because it
-	// would only queue there and cost another fsync. A full entry never waits.
-	patience      = 3 * time.Millisecond
-	entriesAtWork = 3
-	// entriesAtMost bounds full entries. It is below MaxAppendEntries, the capacity of Raft's apply channel, so that
+	// An entry costs as much CPU as dozens of the commands in it, so commands are batched while an entry is in flight. An
+	// idle leader adds no delay.
+	//
+	// With distant followers, batching would make a command wait for two round trips, so the next entry goes out anyway
+	// after batchDelay, up to targetInFlight entries. That doesn't apply while the disk is busy, because the entry would
+	// only queue there and cost another fsync. A full entry never waits.
+	batchDelay     = 3 * time.Millisecond
+	targetInFlight = 3
+
+	// maxInFlight bounds full entries. It is below MaxAppendEntries, the capacity of Raft's apply channel, so that
 	// Apply never waits.
-	entriesAtMost = 32
-	applyEnqueue  = 2 * time.Second
-	commandExtra  = 128 // overhead of one command, counted for admission
-	// deferredAtMost commands are worth an entry. It also keeps those of other nodes far from using up their slots.
-	deferredAtMost = 128
+	maxInFlight = 32
+
+	enqueueTimeout = 2 * time.Second
+	commandExtra   = 128 // overhead of one command, counted for admission
+
+	// maxDeferred is the number of deferred commands that justifies an entry of their own. The limit also keeps deferred
+	// commands from other nodes well below their share of request slots.
+	maxDeferred = 128
 )
 
-// A queued proposal is either taken into an entry or dropped. One compare-and-swap decides. When the caller times
-// out, this separates "certainly not committed" from "unknown".
+// A single compare-and-swap decides whether a queued proposal is taken into an entry or dropped. When the caller times out,
+// the state distinguishes "certainly not committed" from "unknown".
 const (
 	stateQueued int32 = iota
 	stateTaken
@@ -64,59 +70,77 @@ type groupCommit struct {
 	pace    *hraft.Pacer                   // observes each entry; may be nil
 	spacing time.Duration                  // see Boundary.EntrySpacing
 	syncing func() bool                    // reports whether the disk is busy with an earlier entry
-	notify  chan struct{}
-	wg      sync.WaitGroup
+
+	notify chan struct{}
+	wg     sync.WaitGroup
 
 	mu struct {
 		sync.Mutex
-		closed *ProposeError
-		queue  []*proposal
-		bytes  int
-		atWork int
-		tookAt time.Time // of the latest entry
-		// deferredUntil is when the queue needs an entry, while all its commands are deferred. Otherwise it is zero.
+		closed   *ProposeError
+		queue    []*proposal
+		bytes    int
+		inFlight int
+		tookAt   time.Time // when the latest entry was taken from the queue
+
+		// deferredUntil is the time by which an entry must be built if all queued commands are deferred. Otherwise it is
+		// zero.
 		deferredUntil time.Time
 	}
 }
 
 func newGroupCommit(target int, build func([][]byte) []byte, apply func([]byte, time.Duration) raft.ApplyFuture) *groupCommit {
-	return &groupCommit{apply: apply, build: build, target: target, syncing: func() bool { return false }, notify: make(chan struct{}, 1)}
+	return &groupCommit{
+		apply:   apply,
+		build:   build,
+		target:  target,
+		syncing: func() bool { return false },
+		notify:  make(chan struct{}, 1),
+	}
 }
 
 func (g *groupCommit) wake() { loop.Poke(g.notify) }
 
-// propose waits for the result of command or the end of ctx. leave is called once, when the command is no longer held:
-// that is later than the return if ctx ends first. A deferred command waits for another one (package deferral).
+// propose waits for the result of command or the end of ctx. It calls leave exactly once, when the command is no longer
+// held, which can be after propose returns if ctx ends first. A deferred command waits to share an entry with another
+// command (see package deferral).
 func (g *groupCommit) propose(ctx context.Context, command []byte, deferred bool, leave func()) ([]byte, *ProposeError) {
 	p := &proposal{ctx: ctx, command: command, done: make(chan proposalResult, 1), leave: leave}
+
 	g.mu.Lock()
 	if err := g.mu.closed; err != nil {
 		g.mu.Unlock()
 		leave()
 		return nil, err
 	}
+
 	g.mu.queue = append(g.mu.queue, p)
 	g.mu.bytes += len(command)
-	news := len(g.mu.queue) == 1 || g.mu.bytes >= g.target
-	switch mayWait := deferred && len(g.mu.queue) < deferredAtMost && g.mu.bytes < g.target; {
+	needsWake := len(g.mu.queue) == 1 || g.mu.bytes >= g.target
+	mayWait := deferred && len(g.mu.queue) < maxDeferred && g.mu.bytes < g.target
+	switch {
 	case mayWait && len(g.mu.queue) == 1:
 		g.mu.deferredUntil = time.Now().Add(deferral.Limit)
 	case !mayWait && !g.mu.deferredUntil.IsZero():
 		g.mu.deferredUntil = time.Time{}
-		news = true
+		needsWake = true
 	}
 	g.mu.Unlock()
-	if news {
+
+	if needsWake {
 		g.wake()
 	}
+
 	select {
 	case r := <-p.done:
 		return r.result, r.err
 	case <-ctx.Done():
 	}
+
+	// The caller has given up. The outcome is only certain if the command is not in an entry, or its result has arrived.
 	if p.state.CompareAndSwap(stateQueued, stateDropped) {
 		return nil, notCommitted(ReasonDeadline, ctx.Err())
 	}
+
 	select {
 	case r := <-p.done:
 		return r.result, r.err
@@ -139,7 +163,9 @@ func (g *groupCommit) hurry() {
 // run builds entries until ctx ends. Commands that are still queued then fail with why.
 func (g *groupCommit) run(ctx context.Context, why *ProposeError) {
 	defer g.close(why)
-	for ctx.Err() == nil { // stop at once, because a later leader's stamps may be ahead of ours
+
+	// Stop as soon as ctx ends, because a later leader's stamps may be ahead of ours.
+	for ctx.Err() == nil {
 		var due <-chan time.Time
 		switch wait, ok := g.untilNext(); {
 		case ok && wait <= 0:
@@ -150,6 +176,7 @@ func (g *groupCommit) run(ctx context.Context, why *ProposeError) {
 		case ok:
 			due = time.After(wait)
 		}
+
 		select {
 		case <-g.notify:
 		case <-due:
@@ -162,25 +189,27 @@ func (g *groupCommit) run(ctx context.Context, why *ProposeError) {
 func (g *groupCommit) untilNext() (wait time.Duration, ok bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	if !g.mu.deferredUntil.IsZero() {
 		if wait := time.Until(g.mu.deferredUntil); wait > 0 {
 			return wait, true
 		}
 		g.mu.deferredUntil = time.Time{}
 	}
+
 	switch {
-	case len(g.mu.queue) == 0 || g.mu.atWork >= entriesAtMost:
+	case len(g.mu.queue) == 0 || g.mu.inFlight >= maxInFlight:
 		return 0, false
-	case g.mu.atWork == 0 || g.mu.bytes >= g.target:
+	case g.mu.inFlight == 0 || g.mu.bytes >= g.target:
 		return 0, true
-	case g.mu.atWork >= entriesAtWork:
+	case g.mu.inFlight >= targetInFlight:
 		return g.spacing - time.Since(g.mu.tookAt), g.spacing > 0
 	case g.spacing > 0: // uploads run side by side, and cost far more time than CPU
 		return 0, true
 	case g.syncing():
-		return patience, true
+		return batchDelay, true
 	}
-	return patience - time.Since(g.mu.tookAt), true
+	return batchDelay - time.Since(g.mu.tookAt), true
 }
 
 // take removes the commands of the next entry from the queue. A command past its deadline is dropped here, the last
@@ -188,14 +217,17 @@ func (g *groupCommit) untilNext() (wait time.Duration, ok bool) {
 func (g *groupCommit) take() []*proposal {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	var batch []*proposal
 	size, n := 0, 0
 	for _, p := range g.mu.queue {
 		if len(batch) > 0 && size+len(p.command) > g.target {
 			break
 		}
+
 		n++
 		g.mu.bytes -= len(p.command)
+
 		if err := p.ctx.Err(); err != nil {
 			if p.state.CompareAndSwap(stateQueued, stateDropped) {
 				p.end(nil, notCommitted(ReasonDeadline, err))
@@ -204,6 +236,7 @@ func (g *groupCommit) take() []*proposal {
 			}
 			continue
 		}
+
 		if p.state.CompareAndSwap(stateQueued, stateTaken) {
 			batch = append(batch, p)
 			size += len(p.command)
@@ -211,39 +244,49 @@ func (g *groupCommit) take() []*proposal {
 			p.leave() // its caller left a moment ago
 		}
 	}
+
 	clear(g.mu.queue[:n])
 	g.mu.queue = g.mu.queue[n:]
 	if len(g.mu.queue) == 0 {
 		g.mu.queue = nil
 	}
+
 	if len(batch) > 0 {
-		g.mu.atWork++
+		g.mu.inFlight++
 		g.mu.tookAt = time.Now()
 	}
 	return batch
 }
 
+// submit hands a batch of proposals to Raft as one log entry, and waits for the outcome in the background.
 func (g *groupCommit) submit(batch []*proposal) {
 	commands := make([][]byte, len(batch))
 	for i, p := range batch {
 		commands[i] = p.command
 	}
-	entry, began := g.build(commands), time.Now()
+
+	entry := g.build(commands)
+	began := time.Now()
 	if g.pace != nil {
 		g.pace.Began()
 	}
-	size, future := len(entry), g.apply(entry, applyEnqueue)
+	size := len(entry)
+	future := g.apply(entry, enqueueTimeout)
+
 	// A future may never complete (hashicorp/raft#498). Only this goroutine waits for it; callers have their own deadlines.
 	g.wg.Go(func() {
 		committed := g.finish(batch, future)
 		if g.pace != nil {
 			g.pace.Ended(size, time.Since(began), committed)
 		}
+
 		g.mu.Lock()
-		g.mu.atWork--
+		g.mu.inFlight--
 		waiting := len(g.mu.queue) > 0
 		g.mu.Unlock()
-		if waiting { // a needless wake-up would run ahead of the callers that just got their results
+
+		// Avoid a needless wake-up, which would run ahead of the callers that just got their results.
+		if waiting {
 			g.wake()
 		}
 	})
@@ -266,6 +309,7 @@ func (g *groupCommit) finish(batch []*proposal, future raft.ApplyFuture) bool {
 			perr = unknown(ReasonInternal, errNoResult)
 		}
 	}
+
 	for i, p := range batch {
 		if perr != nil {
 			p.end(nil, perr)
@@ -280,6 +324,7 @@ func (g *groupCommit) finish(batch []*proposal, future raft.ApplyFuture) bool {
 func (g *groupCommit) close(why *ProposeError) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	g.mu.closed = why
 	for _, p := range g.mu.queue {
 		if p.state.CompareAndSwap(stateQueued, stateDropped) {
@@ -295,12 +340,12 @@ func (g *groupCommit) close(why *ProposeError) {
 func (g *groupCommit) entryFollows() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return len(g.mu.queue) > 0 && g.mu.deferredUntil.IsZero() && g.mu.atWork == 1
+	return len(g.mu.queue) > 0 && g.mu.deferredUntil.IsZero() && g.mu.inFlight == 1
 }
 
 // idle reports whether no command is queued or in flight.
 func (g *groupCommit) idle() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return len(g.mu.queue) == 0 && g.mu.atWork == 0
+	return len(g.mu.queue) == 0 && g.mu.inFlight == 0
 }

@@ -63,7 +63,7 @@ func TestWithSpacingABusyLeaderDoesNotWaitForEarlierEntries(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 		time.Sleep(time.Second)
-		require.Len(t, futures, entriesAtWork+5)
+		require.Len(t, futures, targetInFlight+5)
 		for len(futures) > 0 {
 			(<-futures).commit()
 		}
@@ -85,20 +85,20 @@ func TestIdleLeaderSendsAtOnceAndABusyOneGathers(t *testing.T) {
 			}()
 			synctest.Wait()
 		}
-		for i := range entriesAtWork { // each goes out without any wait, because the one before takes long
+		for i := range targetInFlight { // each goes out without any wait, because the one before takes long
 			propose()
 			require.Len(t, futures, i+1)
-			time.Sleep(patience)
+			time.Sleep(batchDelay)
 		}
 		for range 5 { // then they gather
 			propose()
 		}
-		require.Len(t, futures, entriesAtWork)
+		require.Len(t, futures, targetInFlight)
 		first := <-futures
 		first.commit()
 		synctest.Wait()
 		require.Equal(t, "entry1/0", <-results)
-		for range entriesAtWork - 1 {
+		for range targetInFlight - 1 {
 			f := <-futures
 			require.Equal(t, 1, f.commands)
 			f.commit()
@@ -127,7 +127,7 @@ func TestCommandsGatherBehindOneEntryUnlessOnlyTheFollowersAreSlow(t *testing.T)
 	}{
 		"a fast commit":     {time.Millisecond, false, 1},
 		"a slow disk":       {20 * time.Millisecond, true, 1},
-		"distant followers": {20 * time.Millisecond, false, entriesAtWork},
+		"distant followers": {20 * time.Millisecond, false, targetInFlight},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			g, futures := fakeGatherer(10_000)
@@ -151,12 +151,12 @@ func TestFullEntriesDoNotWait(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go g.run(ctx, notCommitted(ReasonNoLeader, nil))
-		for range entriesAtWork + 20 {
+		for range targetInFlight + 20 {
 			go g.propose(ctx, make([]byte, 100), false, func() {})
 			synctest.Wait()
 		}
-		require.Len(t, futures, entriesAtWork+20)
-		for range entriesAtWork + 20 {
+		require.Len(t, futures, targetInFlight+20)
+		for range targetInFlight + 20 {
 			(<-futures).commit()
 		}
 	})
@@ -181,9 +181,9 @@ func TestDeadlineBeforeApplyIsCertainAndAfterItIsNot(t *testing.T) {
 			return out
 		}
 		var taken []chan *ProposeError
-		for range entriesAtWork {
+		for range targetInFlight {
 			taken = append(taken, propose(time.Second))
-			time.Sleep(patience)
+			time.Sleep(batchDelay)
 		}
 		waiting := propose(time.Second)
 		time.Sleep(2 * time.Second)
@@ -197,11 +197,11 @@ func TestDeadlineBeforeApplyIsCertainAndAfterItIsNot(t *testing.T) {
 		require.Equal(t, NotCommitted, err.Outcome)
 		require.Equal(t, ReasonDeadline, err.Reason)
 		require.Zero(t, left.Load(), "bytes that Raft may still hold count as in flight")
-		for range entriesAtWork {
+		for range targetInFlight {
 			(<-futures).commit()
 		}
 		synctest.Wait()
-		require.EqualValues(t, entriesAtWork+1, left.Load(), "and is given back once")
+		require.EqualValues(t, targetInFlight+1, left.Load(), "and is given back once")
 		require.Empty(t, futures, "the dropped one never reached Raft")
 	})
 }
@@ -212,21 +212,21 @@ func TestQueuedProposalsFailDefinitelyWhenTheLeadershipEnds(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		go g.run(ctx, notCommitted(ReasonNoLeader, nil))
 		out := make(chan *ProposeError, 100)
-		for range entriesAtWork + 2 {
+		for range targetInFlight + 2 {
 			go func() {
 				_, err := g.propose(t.Context(), []byte("x"), false, func() {})
 				out <- err
 			}()
-			time.Sleep(2 * patience)
+			time.Sleep(2 * batchDelay)
 		}
 		cancel()
 		synctest.Wait()
 		for range 2 {
 			err := <-out
 			require.Equal(t, NotCommitted, err.Outcome)
-			require.True(t, err.again())
+			require.True(t, err.retryable())
 		}
-		for range entriesAtWork {
+		for range targetInFlight {
 			(<-futures).done <- raft.ErrLeadershipLost
 			require.Equal(t, Unknown, (<-out).Outcome)
 		}
@@ -249,7 +249,7 @@ func TestAProposalSucceedsOnlyWithAResultOfItsOwn(t *testing.T) {
 	}
 	first, second := finish([][]byte{{1}, {2}})
 	require.Equal(t, []proposalResult{{result: []byte{1}}, {result: []byte{2}}}, []proposalResult{first, second})
-	for _, response := range []any{nil, errPast, [][]byte{{1}}, [][]byte{{1}, {2}, {3}}} {
+	for _, response := range []any{nil, errStaleIncarnation, [][]byte{{1}}, [][]byte{{1}, {2}, {3}}} {
 		first, second = finish(response)
 		require.Equal(t, []Outcome{Unknown, Unknown}, []Outcome{first.err.Outcome, second.err.Outcome}, "%v", response)
 	}
@@ -285,10 +285,10 @@ func TestADeferredCommandWaitsForAnotherOneWithinALimit(t *testing.T) {
 		"an ordinary one follows":  {func(_ *groupCommit, propose func(bool)) { propose(false) }, 2, 100 * time.Millisecond},
 		"its caller needs it soon": {func(g *groupCommit, _ func(bool)) { g.hurry() }, 1, 100 * time.Millisecond},
 		"many follow": {func(_ *groupCommit, propose func(bool)) {
-			for range deferredAtMost - 1 {
+			for range maxDeferred - 1 {
 				propose(true)
 			}
-		}, deferredAtMost, 100 * time.Millisecond},
+		}, maxDeferred, 100 * time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

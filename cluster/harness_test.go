@@ -348,12 +348,20 @@ var testKey = []byte("a key of thirty-two random bytes")
 func newTestNode(t *testing.T, id string) *testNode {
 	n := &testNode{t: t, id: id, dir: filepath.Join(t.TempDir(), id), log: &memLog{}, sm: &toySM{}, fatals: make(chan int, 16)}
 	n.cfg = Config{
-		NodeID: id, Name: "test", DataDir: n.dir, RaftAddr: bubble.FreeAddr(t), GossipAddr: bubble.FreeAddr(t), HTTPAdvertise: "http-" + id,
-		Network: bubble.Network(t), Clock: testClock(),
-		AppendEntry:  toyAppendEntry,
-		InitCommand:  func(id [16]byte, name string) []byte { return []byte("init " + name) },
-		TrailingLogs: 1, Logger: testLogger(id), GossipKeys: [][]byte{testKey},
-		Fatal: func(code int, err error) { n.fatals <- code },
+		NodeID:        id,
+		Name:          "test",
+		DataDir:       n.dir,
+		RaftAddr:      bubble.FreeAddr(t),
+		GossipAddr:    bubble.FreeAddr(t),
+		HTTPAdvertise: "http-" + id,
+		Network:       bubble.Network(t),
+		Clock:         testClock(),
+		AppendEntry:   toyAppendEntry,
+		InitCommand:   func(id [16]byte, name string) []byte { return []byte("init " + name) },
+		TrailingLogs:  1,
+		Logger:        testLogger(id),
+		GossipKeys:    [][]byte{testKey},
+		Fatal:         func(code int, err error) { n.fatals <- code },
 	}
 	t.Cleanup(n.stop)
 	return n

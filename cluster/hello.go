@@ -38,27 +38,32 @@ type hello struct {
 	SeedsHash   uint64       `json:"seeds_hash"`
 	// Seeds is sent until the node has a cluster.
 	Seeds []string `json:"seeds,omitempty"`
+
 	// Voters are the voter ids of the newest configuration the node holds, as of ConfigIndex.
 	Voters      []string `json:"voters,omitempty"`
 	ConfigIndex uint64   `json:"config_index,omitempty"`
-	// Members are all of that configuration, with or without a vote.
+
+	// Members lists all nodes of that configuration, with or without a vote.
 	Members []string       `json:"members,omitempty"`
 	Peers   []replica.Peer `json:"peers,omitempty"` // without their directory ids
+
 	// You is the responder's earlier record of the sender. Unlike says why the sender cannot be that node.
 	You    *replica.Peer `json:"you,omitempty"`
 	Unlike string        `json:"unlike,omitempty"`
 	// Namesake is the responder's latest record of the sender's name under another voter id.
 	Namesake *replica.Peer `json:"namesake,omitempty"`
+
 	// Boot identifies the process. It reveals a second process with our node id.
 	Boot uid.ID `json:"boot"`
 	// Supersedes are the clusters that were recovered as this one.
 	Supersedes []uid.ID `json:"supersedes,omitempty"`
 }
 
-// helloBound is authenticated with a sealed hello, so that nothing else of the port can be passed off as one.
+// helloBound is the associated data of an encrypted hello. It prevents other messages on the gossip port from being passed
+// off as one.
 var helloBound = []byte("penstock hello")
 
-// seedsHash reports whether two nodes were given the same seeds; the order does not matter.
+// seedsHash hashes a seed list regardless of its order, so that two nodes can check that they were given the same seeds.
 func seedsHash(seeds []string) uint64 {
 	sorted := slices.Clone(seeds)
 	slices.Sort(sorted)
@@ -73,6 +78,7 @@ func writeHello(w io.Writer, h *hello, keys *gossip.Keyring) error {
 	if body, err = keys.Seal(body, helloBound); err != nil {
 		return fmt.Errorf("seal hello: %w", err)
 	}
+
 	_, err = w.Write(append(binary.LittleEndian.AppendUint32(nil, uint32(len(body))), body...))
 	return err
 }
@@ -86,10 +92,12 @@ func readHello(r io.Reader, keys *gossip.Keyring) (*hello, error) {
 	if n > maxHello {
 		return nil, fmt.Errorf("read hello: %d bytes", n)
 	}
+
 	body, err := peer.ReadGrowing(r, int(n))
 	if err != nil {
 		return nil, fmt.Errorf("read hello: %w", err)
 	}
+
 	opened, err := keys.Open(body, helloBound)
 	if err != nil {
 		return nil, fmt.Errorf("hello: %w", err)
@@ -114,15 +122,22 @@ func (j *joiner) ourHello() *hello {
 	conf, index := j.replica.Peers.Configuration()
 	h := &hello{
 		Self:        j.net.self(),
-		ClusterName: j.cfg.Name, ClusterID: id.ClusterID, HasState: !id.ClusterID.IsZero(),
-		SeedsHash: seedsHash(j.cfg.Seeds), ConfigIndex: index, Boot: j.boot, Supersedes: id.Supersedes,
+		ClusterName: j.cfg.Name,
+		ClusterID:   id.ClusterID,
+		HasState:    !id.ClusterID.IsZero(),
+		SeedsHash:   seedsHash(j.cfg.Seeds),
+		ConfigIndex: index,
+		Boot:        j.boot,
+		Supersedes:  id.Supersedes,
 	}
 	if !h.HasState {
 		h.Seeds = j.cfg.Seeds
 	}
+
 	for _, p := range j.replica.Peers.All() {
 		h.Peers = append(h.Peers, p.Public())
 	}
+
 	for _, s := range conf.Servers {
 		h.Members = append(h.Members, string(s.ID))
 		if s.Suffrage == raft.Voter {
@@ -135,31 +150,35 @@ func (j *joiner) ourHello() *hello {
 // respondToHello serves one hello. A sender with a false identity gets the reason, and is not remembered.
 func (j *joiner) respondToHello(conn net.Conn, h peer.Header) {
 	conn.SetDeadline(time.Now().Add(helloTimeout))
-	asked, err := readHello(conn, j.net.keys)
+	theirs, err := readHello(conn, j.net.keys)
 	if err != nil {
 		j.logger.Debug("hello not understood", "remote", conn.RemoteAddr().String(), "error", err)
 		return
 	}
-	if asked.Self.ID != h.From {
-		j.logger.Debug("hello not taken", "remote", conn.RemoteAddr().String(), "from", h.From, "says", asked.Self.ID)
+	if theirs.Self.ID != h.From {
+		j.logger.Debug("hello not taken", "remote", conn.RemoteAddr().String(), "from", h.From, "says", theirs.Self.ID)
 		return
 	}
+
 	// The record is read before the configuration. In the other order, a node that was just added would look removed.
-	you, unlike := j.replica.Peers.Check(asked.Self)
+	you, unlike := j.replica.Peers.Check(theirs.Self)
 	ours := j.ourHello()
 	ours.You, ours.Unlike = you, unlike
-	if other, ok := j.replica.Peers.Namesake(asked.Self); ok {
+	if other, ok := j.replica.Peers.Namesake(theirs.Self); ok {
 		ours.Namesake = new(other.Public())
 	}
 	if err := writeHello(conn, ours, j.net.keys); err != nil {
 		return
 	}
-	if asked.Self.ID == j.cfg.NodeID && asked.Boot != j.boot {
-		j.net.reject("conflict", asked.Self.ID, "another process uses the id of this node: hello from "+conn.RemoteAddr().String())
+
+	if theirs.Self.ID == j.cfg.NodeID && theirs.Boot != j.boot {
+		j.net.reject("conflict", theirs.Self.ID, "another process uses the id of this node: hello from "+conn.RemoteAddr().String())
 		return
 	}
-	if asked.ClusterName == j.cfg.Name && (asked.ClusterID.IsZero() || ours.ClusterID.IsZero() || asked.ClusterID == ours.ClusterID) {
-		j.learnFrom(asked)
+
+	clusterIDsAgree := theirs.ClusterID.IsZero() || ours.ClusterID.IsZero() || theirs.ClusterID == ours.ClusterID
+	if theirs.ClusterName == j.cfg.Name && clusterIDsAgree {
+		j.learnFrom(theirs)
 	}
 }
 
@@ -171,6 +190,7 @@ func (j *joiner) learnFrom(h *hello) error {
 	if j.net.isRemoved(h.Self.ID) {
 		return nil
 	}
+
 	for _, p := range h.Peers {
 		j.replica.Peers.UpdateSecondHand(p)
 	}
@@ -184,6 +204,8 @@ type helloResponse struct {
 	*hello
 	err  error
 	mute bool // the address accepted the connection but did not respond in time
+	// foreign means that the node belongs to another cluster of the same name. filterResponses sets it, along with err.
+	foreign bool
 }
 
 // askAll says hello to all seeds, known peers and gossip hints. Before it claims its incarnation, a node also asks
@@ -199,6 +221,7 @@ func (j *joiner) askAll(ctx context.Context) []helloResponse {
 		}
 	}
 	addrs = append(addrs, j.gossip.hints()...)
+
 	responses := j.askEach(ctx, addrs)
 	previous := slices.DeleteFunc(j.previousAddresses(responses), func(addr string) bool { return slices.Contains(addrs, addr) })
 	return append(responses, j.askEach(ctx, previous)...)
@@ -206,24 +229,26 @@ func (j *joiner) askAll(ctx context.Context) []helloResponse {
 
 // previousAddresses returns the addresses at which another process may still run under this starting node's name.
 func (j *joiner) previousAddresses(responses []helloResponse) (addrs []string) {
-	for _, a := range responses {
-		if a.err != nil || j.life.phase().started() {
+	for _, resp := range responses {
+		if resp.err != nil || j.life.phase().started() {
 			continue
 		}
-		if a.You != nil && a.You.Gossip != "" && (!j.claimed || a.Unlike != "") {
-			addrs = append(addrs, a.You.Gossip)
+
+		if resp.You != nil && resp.You.Gossip != "" && (!j.claimed || resp.Unlike != "") {
+			addrs = append(addrs, resp.You.Gossip)
 		}
-		if a.Namesake != nil && a.Namesake.Gossip != "" {
-			addrs = append(addrs, a.Namesake.Gossip)
+		if resp.Namesake != nil && resp.Namesake.Gossip != "" {
+			addrs = append(addrs, resp.Namesake.Gossip)
 		}
 	}
 	return addrs
 }
 
-// askEach asks all addresses at once and gives the responses in their order.
+// askEach sends a hello to all addresses concurrently, and returns the responses sorted by address.
 func (j *joiner) askEach(ctx context.Context, addrs []string) []helloResponse {
 	addrs = slices.Compact(slices.Sorted(slices.Values(addrs)))
 	responses := make([]helloResponse, len(addrs))
+
 	var wg sync.WaitGroup
 	for i, addr := range addrs {
 		wg.Go(func() {
@@ -234,26 +259,33 @@ func (j *joiner) askEach(ctx context.Context, addrs []string) []helloResponse {
 	return responses
 }
 
-func (j *joiner) ask(ctx context.Context, addr string) (a helloResponse) {
-	a.addr = addr
+// ask exchanges hellos with the node at addr. Any failure is reported in the response's err field.
+func (j *joiner) ask(ctx context.Context, addr string) (resp helloResponse) {
+	resp.addr = addr
 	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
 	defer cancel()
+
 	var conn net.Conn
-	if conn, a.err = j.net.endpoint.Dial(ctx, addr, peer.Header{Kind: peer.KindHello, From: j.cfg.NodeID}); a.err != nil {
-		a.mute = errors.Is(a.err, peer.ErrSilent)
-		return a
+	if conn, resp.err = j.net.endpoint.Dial(ctx, addr, peer.Header{Kind: peer.KindHello, From: j.cfg.NodeID}); resp.err != nil {
+		resp.mute = errors.Is(resp.err, peer.ErrSilent)
+		return resp
 	}
 	defer conn.Close()
-	a.remote = conn.RemoteAddr().String()
-	defer func() { a.mute = a.err != nil && (ctx.Err() != nil || errors.Is(a.err, os.ErrDeadlineExceeded)) }() // either of the two may be first
+	resp.remote = conn.RemoteAddr().String()
+
+	// Either the context or the connection's deadline may expire first.
+	defer func() {
+		resp.mute = resp.err != nil && (ctx.Err() != nil || errors.Is(resp.err, os.ErrDeadlineExceeded))
+	}()
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
+
 	conn.SetDeadline(time.Now().Add(helloTimeout))
-	if a.err = writeHello(conn, j.ourHello(), j.net.keys); a.err != nil {
-		return a
+	if resp.err = writeHello(conn, j.ourHello(), j.net.keys); resp.err != nil {
+		return resp
 	}
-	if a.hello, a.err = readHello(conn, j.net.keys); a.err == nil {
-		a.err = peer.CheckName(conn, a.Self.ID)
+	if resp.hello, resp.err = readHello(conn, j.net.keys); resp.err == nil {
+		resp.err = peer.CheckName(conn, resp.Self.ID)
 	}
-	return a
+	return resp
 }

@@ -19,7 +19,7 @@ func says(voter string, index uint64, voters ...string) helloResponse {
 }
 
 func (a helloResponse) rejected() helloResponse {
-	a.err = errPast
+	a.err = errStaleIncarnation
 	return a
 }
 

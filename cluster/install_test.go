@@ -53,8 +53,14 @@ func (b *storeBench) replica(t *testing.T) *replica.Replica {
 	d, err := replica.OpenDoubt(datadir.On(nil, b.dir))
 	require.NoError(t, err)
 	return &replica.Replica{
-		Config: replica.Config{Logger: slog.New(slog.DiscardHandler)},
-		Log:    hraft.NewLogStore(b.log), WAL: b.log, State: b.sm, Snapshots: b.store, Peers: bk, Doubt: d, Identity: &replica.IdentityFile{},
+		Config:    replica.Config{Logger: slog.New(slog.DiscardHandler)},
+		Log:       hraft.NewLogStore(b.log),
+		WAL:       b.log,
+		State:     b.sm,
+		Snapshots: b.store,
+		Peers:     bk,
+		Doubt:     d,
+		Identity:  &replica.IdentityFile{},
 	}
 }
 

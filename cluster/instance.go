@@ -56,14 +56,14 @@ func (in *raftInstance) learner(id string) bool {
 	})
 }
 
-// stop ends the instance. The connections go before the wait: Raft's goroutines may sit in an RPC.
-//
-// A local snapshot that is being written ends with an error: a large one would hold the wait.
+// stop ends the instance. It closes the connections before it waits, because Raft's goroutines may be blocked in an RPC. It
+// also aborts a local snapshot that is being written, since a large one would delay the shutdown.
 func (in *raftInstance) stop() error {
 	in.abort.Store(true)
 	in.raft.DeregisterObserver(in.obs)
 	future := in.raft.Shutdown()
 	in.trans.Close()
+
 	done := make(chan error, 1)
 	go func() { done <- future.Error() }()
 	select {
@@ -80,7 +80,8 @@ type transportNode struct {
 	in *raftInstance
 }
 
-// Term is 0 while the instance starts. The sender retries a request that is rejected for that reason.
+// Term returns the current Raft term, or 0 while the instance starts. The sender retries a request that is rejected for
+// that reason.
 func (n transportNode) Term() uint64 {
 	if r := n.in.running.Load(); r != nil {
 		return r.CurrentTerm()
@@ -106,12 +107,23 @@ func (n transportNode) SendingSnapshot(peer string) {
 func (c *Cluster) raftConfig() *raft.Config {
 	t := c.cfg.Timers
 	return &raft.Config{
-		ProtocolVersion: raft.ProtocolVersionMax, LocalID: raft.ServerID(c.replica.VoterID()),
-		HeartbeatTimeout: t.Heartbeat, ElectionTimeout: t.Election, LeaderLeaseTimeout: t.Lease, CommitTimeout: t.Commit,
-		MaxAppendEntries: 64, BatchApplyCh: true, ShutdownOnRemove: false,
-		// Snapshots are ours to trigger. TrailingLogs keeps a compaction from ever being a whole-log delete.
-		SnapshotInterval: 24 * time.Hour, SnapshotThreshold: math.MaxUint64, TrailingLogs: c.cfg.TrailingLogs,
-		NoSnapshotRestoreOnStart: true, NoLegacyTelemetry: true, Logger: c.raftLogger,
+		ProtocolVersion:    raft.ProtocolVersionMax,
+		LocalID:            raft.ServerID(c.replica.VoterID()),
+		HeartbeatTimeout:   t.Heartbeat,
+		ElectionTimeout:    t.Election,
+		LeaderLeaseTimeout: t.Lease,
+		CommitTimeout:      t.Commit,
+		MaxAppendEntries:   64,
+		BatchApplyCh:       true,
+		ShutdownOnRemove:   false,
+
+		// We trigger snapshots ourselves. TrailingLogs keeps a compaction from ever deleting the whole log.
+		SnapshotInterval:         24 * time.Hour,
+		SnapshotThreshold:        math.MaxUint64,
+		TrailingLogs:             c.cfg.TrailingLogs,
+		NoSnapshotRestoreOnStart: true,
+		NoLegacyTelemetry:        true,
+		Logger:                   c.raftLogger,
 	}
 }
 
@@ -120,17 +132,24 @@ func (c *Cluster) newInstance() (*raftInstance, error) {
 	applied, _ := c.replica.State.Applied()
 	log := &hraft.LazyLog{LogStore: c.replica.Log, Leads: in.leading, Over: c.life.over, Applied: applied}
 	in.trans = hraft.NewTransport(hraft.TransportConfig{
-		Stream: in.stream, MaxBytes: c.cfg.AppendBytes, Node: transportNode{c, in}, Log: c.replica.Log, Logger: c.raftLogger,
+		Stream:   in.stream,
+		MaxBytes: c.cfg.AppendBytes,
+		Node:     transportNode{c, in},
+		Log:      c.replica.Log,
+		Logger:   c.raftLogger,
 	})
+
 	index, term := c.replica.Snapshots.Start()
 	c.replica.Log.StandIn = raft.Log{Index: index, Term: term, Type: raft.LogNoop}
 	c.replica.Log.Grown.Store(c.replica.Log.SizeFrom(index + 1))
+
 	r, err := c.newRaft(in, log)
 	if err != nil {
 		return nil, fmt.Errorf("start raft: %w", err)
 	}
 	in.raft = r
 	in.running.Store(r)
+
 	in.obs = raft.NewObserver(in.events, false, func(o *raft.Observation) bool {
 		switch o.Data.(type) {
 		case raft.RaftState, raft.LeaderObservation:
@@ -142,7 +161,7 @@ func (c *Cluster) newInstance() (*raftInstance, error) {
 	return in, nil
 }
 
-// newRaft makes the library's part of an instance. It may not return: see lazyLog.GetLog.
+// newRaft starts the Raft library for an instance. It might never return (see hraft.LazyLog.GetLog).
 func (c *Cluster) newRaft(in *raftInstance, log raft.LogStore) (r *raft.Raft, err error) {
 	c.replica.Log.Scan.Store(true) // NewRaft reads all entries after the snapshot
 	defer func() {
@@ -151,6 +170,7 @@ func (c *Cluster) newRaft(in *raftInstance, log raft.LogStore) (r *raft.Raft, er
 			in.trans.Close()
 		}
 	}()
+
 	return raft.NewRaft(c.raftConfig(), &fsmAdapter{c: c, abort: &in.abort}, log, c.replica.Stable, c.replica.Snapshots, in.trans)
 }
 
@@ -159,10 +179,12 @@ func (c *Cluster) startRaft() error {
 	if !c.life.enter(phaseRunning) {
 		return nil
 	}
+
 	in, err := c.newInstance()
 	if err != nil {
 		return &datadir.ExitError{Code: datadir.ExitCodeOf(err, datadir.ExitDisk), Err: err}
 	}
+
 	c.instances.Add(1)
 	c.view.current.Store(in)
 	c.life.wg.Go(func() { c.watch(in) })
@@ -176,6 +198,7 @@ func (c *Cluster) stopRaft() error {
 	if in == nil {
 		return nil
 	}
+
 	if err := in.stop(); err != nil {
 		return err
 	}
@@ -189,8 +212,8 @@ func (c *Cluster) askRebuild() {
 	loop.Poke(c.rebuilds)
 }
 
-// rebuildLoop replaces the instance after a snapshot was installed over a longer log. Raft's cached last index
-// is then beyond the end of the log, and every append would fail forever (hashicorp/raft#697).
+// rebuildLoop replaces the instance after a snapshot was installed over a longer log. Raft's cached last index is then
+// beyond the end of the log, and every append would fail forever (hashicorp/raft#697). A failed rebuild ends the process.
 func (c *Cluster) rebuildLoop(ctx context.Context) {
 	for {
 		select {
@@ -198,12 +221,14 @@ func (c *Cluster) rebuildLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+
 		// Let the response to the installation go out. It can even arrive before startRaft has stored the instance.
 		for loop.Sleep(ctx, rebuildGrace) && c.view.instance() == nil {
 		}
 		if ctx.Err() != nil {
 			return
 		}
+
 		c.logger.Info("restarting raft on the installed snapshot")
 		if err := c.stopRaft(); err != nil {
 			c.life.fatal(datadir.ExitCodeOf(err, datadir.ExitFailed), fmt.Errorf("rebuild raft: %w", err))
@@ -213,11 +238,12 @@ func (c *Cluster) rebuildLoop(ctx context.Context) {
 	}
 }
 
-// await waits for a future no longer than ctx. Some futures of Raft never complete when it shuts down; each of those costs a
-// goroutine.
+// await waits until the future completes or ctx ends. Some Raft futures never complete after a shutdown, and each of those
+// leaks a goroutine.
 func await(ctx context.Context, f raft.Future) error {
 	done := make(chan error, 1)
 	go func() { done <- f.Error() }()
+
 	select {
 	case err := <-done:
 		return err

@@ -17,11 +17,13 @@ import (
 )
 
 const (
-	joinPause  = 250 * time.Millisecond // between rounds before Raft runs
-	helloPause = 5 * time.Second        // between rounds after that, with a leader
-	alonePause = time.Second            // and without one
-	// busyPatience limits the wait for a response from this node's previous address, which may have a new user.
-	busyPatience = 10 * time.Second
+	joinInterval       = 250 * time.Millisecond // between rounds before Raft runs
+	helloInterval      = 5 * time.Second        // between rounds once Raft runs and has a leader
+	leaderlessInterval = time.Second            // between rounds while Raft has no leader
+
+	// previousAddressTimeout limits the wait for a response from this node's previous address, which an unrelated process
+	// may be using by now.
+	previousAddressTimeout = 10 * time.Second
 )
 
 // joiner exchanges hellos with the other nodes. It takes a node from its start to phaseRunning, and then
@@ -32,7 +34,7 @@ type joiner struct {
 	gossip    *gossiper
 	repair    *repair.Repairer
 	startRaft func() error
-	boot      uid.ID // of this process
+	boot      uid.ID // identifies this process
 	opened    time.Time
 
 	// Only the goroutine of run uses these.
@@ -42,7 +44,7 @@ type joiner struct {
 	remembered replica.RememberedEnd
 }
 
-// run exchanges rounds of hellos until ctx ends. Startup goes like this:
+// run exchanges rounds of hellos until ctx ends. An error from a round ends the process. Startup goes like this:
 //
 //	no state: ask all seeds ── any has state ──> take its cluster id ──┐
 //	             │ all empty, same seeds, we are the smallest          │
@@ -50,20 +52,22 @@ type joiner struct {
 //	state: ────────────────────────────────────────────────────────────┴─> a majority of the voters, itself included,
 //	                                                                       has responded and none knows us better ──> Raft
 //
-// An empty node bootstraps only if all seeds agree. So a wiped majority waits for the remaining nodes.
+// An empty node bootstraps only if all seeds agree, so a wiped majority waits for the remaining nodes.
 func (j *joiner) run(ctx context.Context) {
 	for ctx.Err() == nil {
-		pause := joinPause
+		pause := joinInterval
 		if j.life.phase().started() {
-			pause = helloPause
+			pause = helloInterval
 			if j.view.leader() == "" {
-				pause = alonePause
+				pause = leaderlessInterval
 			}
 		}
+
 		if err := j.round(ctx); err != nil && ctx.Err() == nil {
 			j.life.fatal(datadir.ExitCodeOf(err, datadir.ExitFailed), err)
 			return
 		}
+
 		select {
 		case <-time.After(pause):
 		case <-j.gossip.news:
@@ -72,40 +76,55 @@ func (j *joiner) run(ctx context.Context) {
 	}
 }
 
+// round exchanges hellos with all known nodes and acts on their responses. An error ends the process.
 func (j *joiner) round(ctx context.Context) error {
 	responses := j.askAll(ctx)
 	if ctx.Err() != nil {
 		return nil
 	}
+
 	ours := j.ourHello()
 	j.distrustRemoved(ours, responses)
 	responses, err := j.filterResponses(ours, responses)
 	if err != nil {
 		return err
 	}
-	if busy := j.silentAddress(responses); busy != "" && time.Since(j.opened) < busyPatience {
+	j.noteSeeds(ours, responses)
+
+	if busy := j.silentAddress(responses); busy != "" && time.Since(j.opened) < previousAddressTimeout {
 		j.life.waitingFor("a response from " + busy + ", this node's previous address")
 		return nil
 	}
-	if !j.claimed && ours.HasState && len(peersWithState(ours, responses)) == 0 && quorumMissing(ours, responses) != "" {
-		// No peer has compared the incarnation yet. By raising it, an old copy would pass for a later start.
+
+	// Don't raise the incarnation until a peer has checked it, or an old copy of the directory would pass for a later start.
+	unchecked := !j.claimed && ours.HasState && len(peersWithState(ours, responses)) == 0
+	if unchecked && quorumMissing(ours, responses) != "" {
 		j.noteStanding(ours, responses)
 		return j.startUp(ctx, ours, responses)
 	}
+
 	renewed, err := j.renewIfLost(ours, responses)
 	if err == nil && !renewed {
 		err = j.claimIncarnation(responses)
 	}
-	if vfs.IsNoSpace(err) { // there may be space in a moment
+	if vfs.IsNoSpace(err) {
+		// Disk space may have been freed by the next round.
 		j.life.waitingFor(err.Error())
 		return nil
-	} else if err != nil || renewed { // the responses were about the old voter id
+	}
+	if err != nil {
 		return err
 	}
+	if renewed {
+		// The responses were about the old voter id, so another round is needed.
+		return nil
+	}
+
 	if index, ok := removedAt(ours, responses); ok {
 		j.removal.Do(func() { j.removed(index) })
 		return nil
 	}
+
 	j.noteStanding(ours, responses)
 	j.gossip.round(responses)
 	if j.life.phase().started() {
@@ -119,6 +138,7 @@ func (j *joiner) startUp(ctx context.Context, ours *hello, responses []helloResp
 	if err := j.compareEnd(); err != nil {
 		return err
 	}
+
 	if ours.ClusterID.IsZero() {
 		if err := j.findCluster(ours, responses); err != nil {
 			return err
@@ -127,6 +147,7 @@ func (j *joiner) startUp(ctx context.Context, ours *hello, responses []helloResp
 			return nil
 		}
 	}
+
 	if missing := quorumMissing(ours, responses); missing != "" {
 		j.life.waitingFor(missing)
 		return nil
@@ -135,15 +156,18 @@ func (j *joiner) startUp(ctx context.Context, ours *hello, responses []helloResp
 		j.life.waitingFor("a majority to confirm that this node's voter id was replaced")
 		return nil
 	}
+
 	// Repairs and fetched snapshots raise the term, which would hide an old vote store.
 	if err := j.replica.CheckTerm(); err != nil || j.replica.VoterID() != ours.Self.VoterID() {
 		return err
 	}
+
 	if j.life.phase() == phaseRepairing {
 		if err := j.repairLog(ctx, peersWithState(ours, responses)); err != nil {
 			return err
 		}
 	}
+
 	if j.life.phase() == phaseFetching {
 		need, err := j.repair.FetchSnapshot(ctx, peersWithState(ours, responses))
 		if err != nil {
@@ -152,6 +176,7 @@ func (j *joiner) startUp(ctx context.Context, ours *hello, responses []helloResp
 		}
 		j.life.enter(phaseFor[need])
 	}
+
 	if j.life.phase() != phaseJoining {
 		return nil
 	}
@@ -172,8 +197,10 @@ func (j *joiner) repairLog(ctx context.Context, nodes []string) error {
 		j.life.waitingFor(waiting)
 		return nil
 	}
+
 	lasted, _ = j.life.progress()
 	j.logger.Warn("the log is repaired as far as it can be", "took", lasted.Round(time.Millisecond).String(), "holes", j.replica.LostEntries())
+
 	need, err := j.replica.CheckState()
 	if err != nil {
 		return err
@@ -182,7 +209,7 @@ func (j *joiner) repairLog(ctx context.Context, nodes []string) error {
 	return j.compareEnd()
 }
 
-// compareEnd checks the end of the log against the memory of peers. A damaged log is checked after its repair.
+// compareEnd checks the end of the log against the end that peers remember. A damaged log is checked after its repair.
 func (j *joiner) compareEnd() error {
 	if p := j.life.phase(); p != phaseJoining && p != phaseFetching {
 		return nil
@@ -192,11 +219,12 @@ func (j *joiner) compareEnd() error {
 
 // peersWithState returns the sorted ids of the peers that responded and belong to the cluster.
 func peersWithState(ours *hello, responses []helloResponse) (ids []string) {
-	for _, a := range responses {
-		if a.err == nil && a.Self.ID != ours.Self.ID && !a.ClusterID.IsZero() {
-			ids = append(ids, a.Self.ID)
+	for _, resp := range responses {
+		if resp.err == nil && resp.Self.ID != ours.Self.ID && !resp.ClusterID.IsZero() {
+			ids = append(ids, resp.Self.ID)
 		}
 	}
+
 	slices.Sort(ids)
 	return slices.Compact(ids)
 }
@@ -206,40 +234,43 @@ func peersWithState(ours *hello, responses []helloResponse) (ids []string) {
 func (j *joiner) filterResponses(ours *hello, responses []helloResponse) ([]helloResponse, error) {
 	var rejected error // returned last, because a running process with our id is the more useful error
 	for i := range responses {
-		a := &responses[i]
-		if a.err != nil {
+		resp := &responses[i]
+		if resp.err != nil {
 			continue
 		}
+
 		switch {
-		case a.ClusterName != ours.ClusterName:
-			a.err = fmt.Errorf("belongs to cluster %q", a.ClusterName)
-		case slices.Contains(a.Supersedes, ours.ClusterID) && !ours.ClusterID.IsZero():
+		case resp.ClusterName != ours.ClusterName:
+			resp.err = fmt.Errorf("belongs to cluster %q", resp.ClusterName)
+		case slices.Contains(resp.Supersedes, ours.ClusterID) && !ours.ClusterID.IsZero():
 			return nil, datadir.Foreign("this directory belongs to cluster %s, which was recovered as %s (node %s); bring the node back under a new id; %s",
-				ours.ClusterID, a.ClusterID, a.Self.ID, datadir.KeepName)
-		case !a.ClusterID.IsZero() && !ours.ClusterID.IsZero() && a.ClusterID != ours.ClusterID:
-			j.net.reject("foreign", a.Self.ID, fmt.Sprintf("node %s at %s belongs to another cluster named %q", a.Self.ID, a.addr, a.ClusterName))
-			a.err = fmt.Errorf("belongs to another cluster, %s, named %q", a.ClusterID, a.ClusterName)
-		case a.Self.ID == ours.Self.ID && a.Boot != j.boot:
-			a.err = j.sameID(ours, a)
+				ours.ClusterID, resp.ClusterID, resp.Self.ID, datadir.KeepName)
+		case !resp.ClusterID.IsZero() && !ours.ClusterID.IsZero() && resp.ClusterID != ours.ClusterID:
+			j.net.reject("foreign", resp.Self.ID, fmt.Sprintf("node %s at %s belongs to another cluster named %q", resp.Self.ID, resp.addr, resp.ClusterName))
+			resp.err = fmt.Errorf("belongs to another cluster, %s, named %q", resp.ClusterID, resp.ClusterName)
+			resp.foreign = true
+		case resp.Self.ID == ours.Self.ID && resp.Boot != j.boot:
+			resp.err = j.sameID(ours, resp)
 			if !j.life.phase().started() {
-				return nil, a.err
+				return nil, resp.err
 			}
-		case a.You != nil && a.Self.ID != ours.Self.ID:
+		case resp.You != nil && resp.Self.ID != ours.Self.ID:
 			switch {
-			case a.Unlike == "":
-				j.remembered.Add(a.Self.ID, a.You.LogEnd())
+			case resp.Unlike == "":
+				j.remembered.Add(resp.Self.ID, resp.You.LogEnd())
 			case j.life.phase().started(): // it was compared when it started, and has not changed its disk since
-				j.net.reject("conflict", a.Self.ID, fmt.Sprintf("node %s has a conflicting record of this node, which keeps running: %s", a.Self.ID, a.Unlike))
-			case j.mayRenew() && a.You.VoterID() == ours.Self.VoterID():
-				j.outdated = fmt.Sprintf("node %s says: %s", a.Self.ID, a.Unlike)
+				j.net.reject("conflict", resp.Self.ID, fmt.Sprintf("node %s has a conflicting record of this node, which keeps running: %s", resp.Self.ID, resp.Unlike))
+			case j.mayRenew() && resp.You.VoterID() == ours.Self.VoterID():
+				j.outdated = fmt.Sprintf("node %s says: %s", resp.Self.ID, resp.Unlike)
 			default:
 				rejected = fmt.Errorf("rejected by node %s: %w; bring the node back under a new id; %s",
-					a.Self.ID, datadir.Wiped("%s", a.Unlike), datadir.KeepName)
+					resp.Self.ID, datadir.Wiped("%s", resp.Unlike), datadir.KeepName)
 				continue
 			}
 		}
-		if a.err == nil && a.Self.ID != ours.Self.ID {
-			a.err = j.learnFrom(a.hello)
+
+		if resp.err == nil && resp.Self.ID != ours.Self.ID {
+			resp.err = j.learnFrom(resp.hello)
 		}
 	}
 	return responses, rejected
@@ -251,6 +282,7 @@ func (j *joiner) claimIncarnation(responses []helloResponse) error {
 	if j.claimed {
 		return j.claimName(responses)
 	}
+
 	if err := j.replica.Identity.Update(func(id *replica.Identity) { id.Incarnation++ }); err != nil {
 		return err
 	}
@@ -271,12 +303,12 @@ func (j *joiner) silentAddress(responses []helloResponse) string {
 }
 
 // sameID returns the error for another process that uses this node's id.
-func (j *joiner) sameID(ours *hello, a *helloResponse) error {
-	j.net.reject("conflict", a.Self.ID, fmt.Sprintf("another process uses the id %s at %s", a.Self.ID, a.addr))
-	if a.Self.Directory == ours.Self.Directory {
-		return datadir.Exit(datadir.ExitInUse, datadir.ErrInUse, "node %s runs at %s on a copy of this directory", a.Self.ID, a.addr)
+func (j *joiner) sameID(ours *hello, resp *helloResponse) error {
+	j.net.reject("conflict", resp.Self.ID, fmt.Sprintf("another process uses the id %s at %s", resp.Self.ID, resp.addr))
+	if resp.Self.Directory == ours.Self.Directory {
+		return datadir.Exit(datadir.ExitInUse, datadir.ErrInUse, "node %s runs at %s on a copy of this directory", resp.Self.ID, resp.addr)
 	}
-	return datadir.Foreign("the id %s is used by a node that runs at %s; start this one under a new id", a.Self.ID, a.addr)
+	return datadir.Foreign("the id %s is used by a node that runs at %s; start this one under a new id", resp.Self.ID, resp.addr)
 }
 
 // removedAt reports whether this node's voter id was a member and is confirmed to be absent now.
@@ -292,21 +324,23 @@ func removedAt(ours *hello, responses []helloResponse) (index uint64, removed bo
 // A majority of its voters must confirm it.
 func absentAt(ours *hello, responses []helloResponse) (index uint64, absent bool) {
 	var newest *hello
-	for _, a := range responses {
-		if a.err != nil || a.Self.ID == ours.Self.ID {
+	for _, resp := range responses {
+		if resp.err != nil || resp.Self.ID == ours.Self.ID {
 			continue
 		}
-		if newest == nil || a.ConfigIndex > newest.ConfigIndex {
-			newest = a.hello
+		if newest == nil || resp.ConfigIndex > newest.ConfigIndex {
+			newest = resp.hello
 		}
 	}
+
 	if newest == nil || newest.ConfigIndex < ours.ConfigIndex || len(newest.Voters) == 0 || slices.Contains(newest.Members, ours.Self.VoterID()) {
 		return 0, false
 	}
-	agree := map[string]bool{} // one may have responded at several addresses
-	for _, a := range responses {
-		if a.err == nil && a.ConfigIndex == newest.ConfigIndex && slices.Contains(newest.Voters, a.Self.VoterID()) {
-			agree[a.Self.ID] = true
+
+	agree := map[string]bool{} // a set, because a node may have responded at several addresses
+	for _, resp := range responses {
+		if resp.err == nil && resp.ConfigIndex == newest.ConfigIndex && slices.Contains(newest.Voters, resp.Self.VoterID()) {
+			agree[resp.Self.ID] = true
 		}
 	}
 	return newest.ConfigIndex, len(agree) > len(newest.Voters)/2
@@ -321,9 +355,9 @@ func notMember(ours *hello, responses []helloResponse) bool {
 // newestConfig returns the hello with the newest configuration.
 func newestConfig(ours *hello, responses []helloResponse) *hello {
 	newest := ours
-	for _, a := range responses {
-		if a.err == nil && !a.ClusterID.IsZero() && len(a.Members) > 0 && a.ConfigIndex > newest.ConfigIndex {
-			newest = a.hello
+	for _, resp := range responses {
+		if resp.err == nil && !resp.ClusterID.IsZero() && len(resp.Members) > 0 && resp.ConfigIndex > newest.ConfigIndex {
+			newest = resp.hello
 		}
 	}
 	return newest
@@ -341,32 +375,34 @@ func (j *joiner) removed(index uint64) {
 	j.cfg.Removed(err)
 }
 
-// quorumMissing describes the responses that Raft's start still waits for, or returns "".
+// quorumMissing describes the responses that are still needed before Raft can start, or returns "" if there are none.
 func quorumMissing(ours *hello, responses []helloResponse) string {
 	voters, index := ours.Voters, ours.ConfigIndex
 	present := map[string]bool{ours.Self.VoterID(): true}
 	var silent []string
-	for _, a := range responses {
-		if a.err != nil {
-			silent = append(silent, fmt.Sprintf("%s: %v", a.addr, a.err))
+	for _, resp := range responses {
+		if resp.err != nil {
+			silent = append(silent, fmt.Sprintf("%s: %v", resp.addr, resp.err))
 			continue
 		}
-		present[a.Self.VoterID()] = true
-		if a.ConfigIndex > index || voters == nil {
-			voters, index = a.Voters, a.ConfigIndex
+		present[resp.Self.VoterID()] = true
+		if resp.ConfigIndex > index || voters == nil {
+			voters, index = resp.Voters, resp.ConfigIndex
 		}
 	}
+
 	if len(voters) == 0 {
 		return "a node that knows the members: " + strings.Join(silent, "; ")
 	}
-	have := 0
+
+	responded := 0
 	for _, v := range voters {
 		if present[v] {
-			have++
+			responded++
 		}
 	}
-	if have >= len(voters)/2+1 {
+	if responded >= len(voters)/2+1 {
 		return ""
 	}
-	return fmt.Sprintf("a majority of the voters %v, %d responded: %s", voters, have, strings.Join(silent, "; "))
+	return fmt.Sprintf("a majority of the voters %v, %d responded: %s", voters, responded, strings.Join(silent, "; "))
 }

@@ -65,9 +65,9 @@ func TestNodeIsOutsideOnlyIfTheNewestMembersOmitIt(t *testing.T) {
 	}
 	fresh := &hello{Self: replica.Peer{ID: "n4"}}
 	require.False(t, notMember(fresh, nil))
-	require.False(t, notMember(fresh, []helloResponse{{err: errPast}, {hello: &hello{}}}), "no peer has a cluster")
+	require.False(t, notMember(fresh, []helloResponse{{err: errStaleIncarnation}, {hello: &hello{}}}), "no peer has a cluster")
 	require.False(t, notMember(fresh, []helloResponse{respond(1, "n1", "n4")}))
-	require.True(t, notMember(fresh, []helloResponse{respond(1, "n1", "n2"), {err: errPast}}))
+	require.True(t, notMember(fresh, []helloResponse{respond(1, "n1", "n2"), {err: errStaleIncarnation}}))
 	require.False(t, notMember(fresh, []helloResponse{respond(9, "n1", "n4"), respond(1, "n1")}), "the older list does not count")
 }
 
@@ -196,7 +196,8 @@ func TestInstallBelowTheEndOfADivergentLogRestartsRaft(t *testing.T) {
 	})
 }
 
-// DESIGN 4.4: with every snapshot and the state lost, and the log's front gone, one is fetched before Raft starts.
+// With every snapshot and the state lost, and the log's front gone, one is fetched before Raft starts
+// (docs/internals/design.md#snapshots-and-new-nodes).
 func TestLostSnapshotsAndStateAreFetchedFromAPeer(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {

@@ -19,11 +19,12 @@ import (
 // entries are applied, the clock is set, and the cluster's first command is committed.
 type leaderTerm struct {
 	*base
-	self    string // this node's voter id
-	term    uint64
-	since   time.Time
-	raft    *raft.Raft
-	trans   *hraft.Transport
+	self  string // this node's voter id
+	term  uint64
+	since time.Time
+	raft  *raft.Raft
+	trans *hraft.Transport
+
 	ctx     context.Context
 	cancel  context.CancelFunc
 	ready   chan struct{}
@@ -43,15 +44,17 @@ func (t *leaderTerm) isReady() bool {
 
 // commitBarrier commits an empty entry in this term and returns its position.
 func (t *leaderTerm) commitBarrier(ctx context.Context) (replica.Position, error) {
-	future := t.raft.Barrier(applyEnqueue)
+	future := t.raft.Barrier(enqueueTimeout)
 	if err := await(ctx, future); err != nil {
 		return replica.Position{}, err
 	}
+
 	index := future.(raft.IndexFuture).Index()
 	// Raft counts the leader's copy before its fsync, so the entry may not be on a majority of disks yet.
 	if err := t.replica.Log.AwaitDurable(index, ctx.Done()); err != nil {
 		return replica.Position{}, err
 	}
+
 	if t.raft.CurrentTerm() != t.term {
 		return replica.Position{}, ErrNoLeader
 	}
@@ -62,6 +65,7 @@ func (t *leaderTerm) commitBarrier(ctx context.Context) (replica.Position, error
 func (c *Cluster) watch(in *raftInstance) {
 	tick := time.NewTicker(time.Second) // a fallback, because Raft may drop observations
 	defer tick.Stop()
+
 	for {
 		c.updateView(in)
 		select {
@@ -72,6 +76,7 @@ func (c *Cluster) watch(in *raftInstance) {
 			c.endLeaderTerm(in)
 			return
 		}
+
 		if c.view.instance() != in {
 			c.endLeaderTerm(in)
 			return
@@ -88,19 +93,22 @@ func (c *Cluster) updateView(in *raftInstance) {
 	if in.raft.CurrentTerm() != term {
 		return // the term changed while reading; the next call follows soon
 	}
+
 	leads := state == raft.Leader
 	c.view.st.Lock()
 	t := c.view.st.leaderTerm
 	changed := c.view.st.state != state || c.view.st.leader != leader || c.view.st.term != term
-	if c.view.st.leader != leader || leads && c.view.st.term != term {
+	if c.view.st.leader != leader || (leads && c.view.st.term != term) {
 		c.view.st.leaderSince = time.Now()
 		if leader != "" {
 			c.metrics.leaderChanges.Inc()
 		}
 	}
+
 	c.view.st.state = state
 	c.view.st.leader = leader
 	c.view.st.term = term
+
 	var ended *leaderTerm
 	if t != nil && (!leads || t.term != term || t.raft != in.raft) {
 		ended = t
@@ -112,18 +120,23 @@ func (c *Cluster) updateView(in *raftInstance) {
 		c.view.st.leaderTerm = t
 		c.life.wg.Go(func() { c.lead(t) })
 	}
+
 	before := c.view.st.forwardTo
 	if leader != "" {
 		c.view.st.forwardTo = leader
 	}
 	c.view.st.Unlock()
+
 	if ended != nil {
 		ended.cancel()
 		ended.trans.SteppedDown.Fire()
 	}
-	if before != "" && leader != "" && before != leader && before != c.cfg.NodeID {
+
+	remoteLeaderReplaced := before != "" && leader != "" && before != leader && before != c.cfg.NodeID
+	if remoteLeaderReplaced {
 		c.life.wg.Go(func() { c.abandonProposals(before) })
 	}
+
 	if changed {
 		c.metrics.observe(leads, term)
 		c.logger.Info("raft state", "state", state.String(), "term", term, "leader", leader)
@@ -153,11 +166,13 @@ func (c *Cluster) endLeaderTerm(in *raftInstance) {
 		c.view.st.Unlock()
 		return
 	}
+
 	c.view.st.leaderTerm = nil
 	c.view.st.leader = ""
 	c.view.st.state = raft.Follower
 	term := c.view.st.term
 	c.view.st.Unlock()
+
 	if t != nil {
 		t.cancel()
 	}
@@ -166,13 +181,22 @@ func (c *Cluster) endLeaderTerm(in *raftInstance) {
 }
 
 func (c *Cluster) newLeaderTerm(in *raftInstance, term uint64) *leaderTerm {
-	t := &leaderTerm{base: c.base, term: term, since: time.Now(), raft: in.raft, trans: in.trans, ready: make(chan struct{}), grants: newGrants()}
+	t := &leaderTerm{
+		base:   c.base,
+		term:   term,
+		since:  time.Now(),
+		raft:   in.raft,
+		trans:  in.trans,
+		ready:  make(chan struct{}),
+		grants: newGrants(),
+	}
 	t.self = string(in.trans.LocalAddr())
 	t.reads.wake = make(chan struct{}, 1)
 	t.ctx, t.cancel = context.WithCancel(c.life.ctx)
 	t.commits = newGroupCommit(c.cfg.EntryBytes, c.buildEntry, func(data []byte, timeout time.Duration) raft.ApplyFuture {
 		return in.raft.Apply(data, timeout)
 	})
+
 	in.trans.Pace.Reset()
 	t.commits.pace = in.trans.Pace
 	t.commits.spacing = c.cfg.Boundary.EntrySpacing()
@@ -191,57 +215,73 @@ func (c *Cluster) lead(t *leaderTerm) {
 		t.commits.close(why)
 		return
 	}
+
 	close(t.ready)
 	c.logger.Info("this node leads", "term", t.term, "after", time.Since(t.since).Round(time.Millisecond).String())
 	c.view.changed.Fire()
+
 	c.life.wg.Go(func() { t.serveReads() })
+	c.life.wg.Go(func() { c.keepCalendar(t) })
 	t.commits.run(t.ctx, why)
 }
 
-// prepare passes the barrier, sets the clock and proposes the first command of a new cluster.
+// prepare passes the barrier, sets the clock and the calendar, and proposes the first command of a new cluster. It
+// reports whether the term is ready for proposals. It ends the process if a leadership transfer hangs or the clock
+// cannot be saved.
 func (c *Cluster) prepare(t *leaderTerm) bool {
-	var transfer hraft.TransferGuard // one of an earlier term of this node
+	// A leadership transfer from one of this node's earlier terms may still be blocking the barrier.
+	var transfer hraft.TransferGuard
 	for {
-		err := await(t.ctx, t.raft.Barrier(applyEnqueue))
+		err := await(t.ctx, t.raft.Barrier(enqueueTimeout))
 		if err == nil {
 			break
 		}
 		if t.ctx.Err() != nil {
 			return false
 		}
+
 		if transfer.Hangs(err, time.Now()) {
 			c.life.fatal(datadir.ExitFailed, fmt.Errorf("lead in term %d: %w", t.term, hraft.ErrTransferHung))
 			return false
 		}
-		if !loop.Sleep(t.ctx, 20*time.Millisecond) { // deposed or busy; watch cancels the term if deposed
+
+		// This node is either busy or deposed. If it was deposed, watch cancels the term.
+		if !loop.Sleep(t.ctx, 20*time.Millisecond) {
 			return false
 		}
 	}
-	switch err := c.clock.takeOver(t); {
-	case t.ctx.Err() != nil:
+
+	change, err := c.clock.takeOver(t)
+	if t.ctx.Err() != nil {
 		return false
-	case err != nil:
+	}
+	if err != nil {
 		c.life.fatal(datadir.ExitDisk, err)
 		return false
 	}
-	return c.proposeInit(t)
+
+	return c.proposeInit(t) && c.openCalendar(t, change)
 }
 
-// proposeInit commits the first command of a new cluster, unless an earlier leader has done so.
+// proposeInit commits the first command of a new cluster, unless an earlier leader has done so. It reports false if the
+// term ends first. An invalid command ends the process.
 func (c *Cluster) proposeInit(t *leaderTerm) bool {
 	for c.cfg.InitCommand != nil {
 		if applied, _ := c.replica.State.Applied(); applied != 0 {
 			return true
 		}
+
 		command := c.cfg.InitCommand(c.replica.ClusterID(), c.cfg.Name)
 		if err := c.check(command); err != nil {
 			c.life.fatal(datadir.ExitFailed, fmt.Errorf("the first command of the cluster: %w", err))
 			return false
 		}
-		err := await(t.ctx, t.raft.Apply(c.buildEntry([][]byte{command}), applyEnqueue))
+
+		err := await(t.ctx, t.raft.Apply(c.buildEntry([][]byte{command}), enqueueTimeout))
 		if err == nil {
 			continue
 		}
+
 		c.logger.Info("the first command was not committed", "term", t.term, "error", err)
 		if !loop.Sleep(t.ctx, 20*time.Millisecond) {
 			return false
@@ -251,11 +291,12 @@ func (c *Cluster) proposeInit(t *leaderTerm) bool {
 }
 
 // guardTransfer watches a leadership transfer until this node is deposed or accepts entries again. Even a transfer
-// that Raft has completed can hang.
+// that Raft has completed can leave its "transfer in progress" flag stuck (hashicorp/raft#696). Only a restart clears
+// the flag, so guardTransfer ends the process if Raft keeps rejecting barriers for that reason.
 func (t *leaderTerm) guardTransfer() {
 	var guard hraft.TransferGuard
 	for t.ctx.Err() == nil {
-		err := await(t.ctx, t.raft.Barrier(applyEnqueue))
+		err := await(t.ctx, t.raft.Barrier(enqueueTimeout))
 		if guard.Hangs(err, time.Now()) {
 			t.life.fatal(datadir.ExitFailed, fmt.Errorf("lead in term %d: %w", t.term, hraft.ErrTransferHung))
 			return

@@ -41,7 +41,8 @@ func TestHeartbeatOfAHigherTermNeverStampsAnEntry(t *testing.T) {
 			fake := raft.NewNetworkTransport(stream, 1, 10*time.Second, io.Discard)
 			var resp raft.AppendEntriesResponse
 			err := fake.AppendEntries("n1", "n1", &raft.AppendEntriesRequest{
-				RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte("n2"), Addr: []byte("n2")}, Term: term + 1,
+				RPCHeader: raft.RPCHeader{ProtocolVersion: 3, ID: []byte("n2"), Addr: []byte("n2")},
+				Term:      term + 1,
 			}, &resp)
 			require.NoError(t, err)
 			future := in.raft.Apply(toyAppendEntry(nil, n.c.Now().UnixNano(), [][]byte{fmt.Append(nil, "r", round)}), time.Second)
@@ -479,7 +480,9 @@ func TestMembersChangeOneByOne(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		nodes, leader := startCalm(t, 3)
-		require.ErrorContains(t, leader.c.AddNonvoter(within(t, 2*time.Second), "n9"), "has not said hello")
+		unknown := leader.c.AddNonvoter(within(t, 2*time.Second), "n9")
+		require.ErrorIs(t, unknown, ErrRejected)
+		require.ErrorIs(t, decodeChange(encodeChange(unknown)), ErrUnknownNode, "a follower learns the kind too")
 		require.ErrorContains(t, leader.c.Promote(within(t, 2*time.Second), "n9"), "not a member")
 		n4 := newTestNode(t, "n4")
 		calm([]*testNode{n4})

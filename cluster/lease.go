@@ -7,8 +7,9 @@ import (
 	"time"
 )
 
-// Lease is the owner lease: this node's right to run the emitters it owns (DESIGN 4.17). It runs on the monotonic clock from
-// before the node asked for it. A node whose lease lapsed stops, keeps its epochs, and resumes when the lease is renewed.
+// Lease is the owner lease, which gives this node the right to run the emitters it owns
+// (docs/internals/design.md#emitter-owners). It is measured on the monotonic clock, starting before the node requested
+// it. A node whose lease has lapsed pauses, keeps its epochs, and resumes when the lease is renewed.
 type Lease interface {
 	// Valid reports whether the lease holds now.
 	Valid() bool
@@ -58,17 +59,20 @@ func (l *ownerLease) Held() <-chan struct{} {
 func (l *ownerLease) extend(until time.Time) (gained bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	now := l.now()
 	l.lapseAtLocked(now)
 	if !until.After(now) || until.Before(l.until) {
 		return false
 	}
+
 	gained = !now.Before(l.until)
 	l.until = until
 	if gained {
 		l.lost = make(chan struct{})
 		close(l.held)
 	}
+
 	if l.timer != nil {
 		l.timer.Stop()
 	}
@@ -80,7 +84,7 @@ func (l *ownerLease) extend(until time.Time) (gained bool) {
 	return gained
 }
 
-// lapseLocked closes the channel of a lease whose time is over.
+// lapseLocked closes the lost channel if the lease has expired.
 func (l *ownerLease) lapseLocked() { l.lapseAtLocked(l.now()) }
 
 func (l *ownerLease) lapseAtLocked(now time.Time) {
@@ -104,6 +108,7 @@ func (l *ownerLease) logChanges(ctx context.Context, log *slog.Logger) {
 		}
 		return ctx.Err() == nil
 	}
+
 	await(l.Held())
 	for await(l.Lost()) {
 		log.Warn("lease lost; this node's emitters and sources are paused")
@@ -124,37 +129,48 @@ func (l *ownerLease) drop() {
 	l.lapseLocked()
 }
 
-// grants records the leases that the leader has granted in one term. A "look" is one call of Owners that allows
-// moves. It starts a round of emitter placement.
+// grants records the leases that the leader has granted in one term. It also tracks the rounds of emitter placement, each
+// of which starts with a call of Owners that allows moves.
 type grants struct {
 	mu    sync.Mutex
 	until map[string]time.Time
 	asked map[string]time.Time
-	// looked is set by the first look. From then on, a node whose lease lapsed waits in returning for the next look.
-	looked    bool
-	returning map[string]time.Time // when it was cleared; zero: not yet
+
+	// placementStarted is set by the first round. From then on, a node whose lease lapsed waits in returning until the next
+	// round clears it.
+	placementStarted bool
+	returning        map[string]time.Time // when each node was cleared, or zero if it is still waiting
+
 	// votes marks the nodes that got their last lease as voters. A demoted or removed node keeps that lease, and its
 	// emitters, until the lease expires.
 	votes map[string]bool
-	looks uint64            // how many have begun
-	after map[string]uint64 // the look from which on a node without a vote may have a lease again
+
+	rounds uint64            // the number of rounds that have started
+	after  map[string]uint64 // the first round in which a former voter may have a lease again
 }
 
 func newGrants() *grants {
-	return &grants{until: map[string]time.Time{}, asked: map[string]time.Time{}, returning: map[string]time.Time{}, votes: map[string]bool{}, after: map[string]uint64{}}
+	return &grants{
+		until:     map[string]time.Time{},
+		asked:     map[string]time.Time{},
+		returning: map[string]time.Time{},
+		votes:     map[string]bool{},
+		after:     map[string]uint64{},
+	}
 }
 
 // clearedFor is how long a cleared node may take to ask again.
 const clearedFor = time.Second
 
-// comesBack reports whether a node whose lease lapsed may get a new one. It must wait for the next look, because
+// mayReturn reports whether a node whose lease lapsed may get a new one. It must wait for the next placement round, because
 // the current one may be moving its emitters.
-func (g *grants) comesBack(id string, now time.Time) bool {
+func (g *grants) mayReturn(id string, now time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	cleared, waits := g.returning[id]
 	switch {
-	case !g.looked:
+	case !g.placementStarted:
 		return true
 	case waits && !cleared.IsZero() && now.Sub(cleared) < clearedFor:
 		delete(g.returning, id)
@@ -165,12 +181,13 @@ func (g *grants) comesBack(id string, now time.Time) bool {
 	return false
 }
 
-// look starts a round of placement.
-func (g *grants) look(now time.Time) {
+// startRound starts a round of placement.
+func (g *grants) startRound(now time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.looked = true
-	g.looks++
+
+	g.placementStarted = true
+	g.rounds++
 	for id, cleared := range g.returning {
 		if cleared.IsZero() {
 			g.returning[id] = now
@@ -179,25 +196,27 @@ func (g *grants) look(now time.Time) {
 	}
 }
 
-// withoutVote reports whether a nonvoter may have a lease, which it needs only for readiness. Its last lease as a
-// voter must have expired, and two looks must have started since. The first one reassigned its emitters.
+// withoutVote reports whether a nonvoter may have a lease, which it needs only for readiness. Its last lease as a voter
+// must have expired, and two placement rounds must have started since, because the first one reassigns its emitters.
 func (g *grants) withoutVote(id string, now time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	switch {
 	case g.votes[id] && now.Before(g.until[id]):
 		return false
 	case g.votes[id]:
 		g.votes[id] = false
-		g.after[id] = g.looks + 2
+		g.after[id] = g.rounds + 2
 	}
-	return g.looks >= g.after[id]
+	return g.rounds >= g.after[id]
 }
 
 // outlasts returns the former voters whose last lease as a voter has not expired.
 func (g *grants) outlasts(voters map[string]bool, now time.Time) []string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	var out []string
 	for id, until := range g.until {
 		if g.votes[id] && !voters[id] && now.Before(until) {
@@ -219,6 +238,7 @@ func (g *grants) grant(id string, votes bool, now time.Time, ttl time.Duration) 
 func (g *grants) state(id string, now, since time.Time) (live bool, silent time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	last := since
 	if t, ok := g.asked[id]; ok {
 		last = t

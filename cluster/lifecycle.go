@@ -35,7 +35,9 @@ var nextPhases = map[phase][]phase{
 
 // phaseFor maps the result of a replica's check to the phase that deals with it.
 var phaseFor = map[replica.Need]phase{
-	replica.NeedNothing: phaseJoining, replica.NeedEntries: phaseRepairing, replica.NeedSnapshot: phaseFetching,
+	replica.NeedNothing:  phaseJoining,
+	replica.NeedEntries:  phaseRepairing,
+	replica.NeedSnapshot: phaseFetching,
 }
 
 // started reports whether startup is over and the node is not closed.
@@ -80,6 +82,7 @@ func (l *lifecycle) progress() (lasted time.Duration, waiting string) {
 func (l *lifecycle) enter(next phase) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	switch {
 	case l.current == phaseClosed:
 		return false
@@ -88,6 +91,7 @@ func (l *lifecycle) enter(next phase) bool {
 	case !slices.Contains(nextPhases[l.current], next):
 		panic(fmt.Sprintf("cluster: illegal change of phase from %s to %s", l.current, next))
 	}
+
 	l.current = next
 	l.since = time.Now()
 	l.waiting = ""
@@ -99,7 +103,8 @@ func (l *lifecycle) close() (previous phase) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.cancel()
-	previous, l.current = l.current, phaseClosed
+	previous = l.current
+	l.current = phaseClosed
 	return previous
 }
 
@@ -119,6 +124,7 @@ func (l *lifecycle) waitingFor(obstacle string) {
 	same := l.waiting == obstacle
 	l.waiting = obstacle
 	l.mu.Unlock()
+
 	if !same {
 		l.logger.Info("waiting", "for", obstacle)
 	}
@@ -133,10 +139,12 @@ func (l *lifecycle) fatal(code int, err error) {
 		l.failed = &datadir.ExitError{Code: code, Err: err}
 	}
 	l.mu.Unlock()
+
 	if !first {
 		<-l.exited
 		return
 	}
+
 	defer close(l.exited)
 	l.logger.Error("this node cannot continue", "exit_code", code, "error", err)
 	l.exit(code, err)

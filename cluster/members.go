@@ -13,13 +13,15 @@ const reachableAfter = 2 * time.Second
 
 // Member is one node of Raft's newest configuration as this node knows it.
 type Member struct {
-	ID              string
-	VoterID         string // Raft's id for the node; the other fields describe this id
-	Replacement     string // the new voter id that is taking the place of VoterID, or ""
-	Suffrage        string // voter or nonvoter
-	RaftAddr        string
-	GossipAddr      string
-	HTTPAddr        string
+	ID          string
+	VoterID     string // Raft's id for the node; the other fields describe this id
+	Replacement string // the new voter id that is taking the place of VoterID, or ""
+	Suffrage    string // voter or nonvoter
+
+	RaftAddr   string
+	GossipAddr string
+	HTTPAddr   string
+
 	Leader          bool
 	Reachable       bool
 	LastContact     time.Duration // since its last report; negative when there was none
@@ -28,15 +30,19 @@ type Member struct {
 	Incarnation     uint64
 	PayloadComplete bool
 	Extra           json.RawMessage
-	Health          Health
-	Down            bool // according to gossip alone
+
+	Health Health
+	Down   bool // according to gossip alone
 	NodeInfo
 }
+
+// CertificateExpiry returns when the last certificate that a member has presented to this node expires. It returns
+// zero without TLS, or if the two have had no contact since this node started.
+func (c *Cluster) CertificateExpiry(id string) time.Time { return c.net.endpoint.CertificateExpiry(id) }
 
 // NodeInfo is a node's description of itself. Only FeatureMax is authenticated; the rest arrives by gossip.
 type NodeInfo struct {
 	Version string
-	Zone    string
 	// FeatureMin and FeatureMax are the feature levels it can run at.
 	FeatureMin, FeatureMax uint32
 }
@@ -58,15 +64,23 @@ func (c *Cluster) Members() []Member {
 	if in != nil {
 		conf = in.raft.GetConfiguration().Configuration()
 	}
+
 	leader := c.Leader()
 	now := time.Now()
 	out := make([]Member, 0, len(conf.Servers))
 	self := c.replica.VoterID()
 	for _, s := range seatsOf(conf.Servers) {
-		m := Member{ID: s.name(), VoterID: s.oldest(), Suffrage: suffrage(s[0].Suffrage), Leader: s.name() == leader, LastContact: -1}
+		m := Member{
+			ID:          s.name(),
+			VoterID:     s.oldest(),
+			Suffrage:    suffrage(s[0].Suffrage),
+			Leader:      s.name() == leader,
+			LastContact: -1,
+		}
 		if s.replacing() {
 			m.Replacement = s.newest()
 		}
+
 		info, known := c.replica.Peers.Voter(m.VoterID)
 		if m.VoterID == self {
 			info, known = c.net.self(), true
@@ -78,6 +92,7 @@ func (c *Cluster) Members() []Member {
 			m.Incarnation = info.Incarnation
 			m.LastIndex = info.LastIndex
 		}
+
 		if r, ok := c.view.reports.ofVoter(m.VoterID); ok {
 			m.LastContact = now.Sub(r.heard)
 			m.LastIndex = r.Self.LastIndex
@@ -85,12 +100,14 @@ func (c *Cluster) Members() []Member {
 			m.Incarnation = max(m.Incarnation, r.Self.Incarnation) // the last report may be from before a restart
 			m.PayloadComplete = r.PayloadComplete
 			m.Extra = r.Extra
-			m.Reachable = m.LastContact < reachableAfter+reportPause
+			m.Reachable = m.LastContact < reachableAfter+reportInterval
 		}
 		m.Reachable = m.Reachable || m.VoterID == self
+
 		g, gossiped := c.gossip.node(m.ID)
-		m.NodeInfo = told(g)
+		m.NodeInfo = gossipedInfo(g)
 		m.Down = gossiped && g.State != gossip.Alive
+
 		current, _ := c.replica.Peers.Get(m.ID) // during a replacement, the new voter id runs the node's binary
 		// The level comes from the hello, because gossip needs no certificate. A forged level would make the leader
 		// enable commands that stop the node.
@@ -98,10 +115,13 @@ func (c *Cluster) Members() []Member {
 		if m.ID == c.cfg.NodeID {
 			m.NodeInfo = c.cfg.NodeInfo // a cluster of one may not gossip
 		}
+
 		m.Health = healthOf(m.Reachable, m.LastContact >= 0, g.State, gossiped)
-		if m.Health == HealthSuspect && !m.Reachable && m.LastContact < 0 && now.Sub(c.opened) < firstReports {
+		awaitingFirstReport := !m.Reachable && m.LastContact < 0 && now.Sub(c.opened) < firstReports
+		if m.Health == HealthSuspect && awaitingFirstReport {
 			m.Health = HealthStarting
 		}
+
 		out = append(out, m)
 	}
 	return out
@@ -124,14 +144,15 @@ const (
 // firstReports is how long after its own start a node waits for the first report of each member.
 const firstReports = 30 * time.Second
 
-// healthOf never calls a reporting node dead, because a firewall may drop gossip packets.
-func healthOf(reports, reported bool, state gossip.State, gossiped bool) Health {
+// healthOf derives a member's health from its reports and its gossip state. A node that still reports is never considered
+// dead, because a firewall may drop gossip packets.
+func healthOf(reporting, everReported bool, state gossip.State, gossiped bool) Health {
 	switch {
-	case reports && (!gossiped || state == gossip.Alive):
+	case reporting && (!gossiped || state == gossip.Alive):
 		return HealthAlive
-	case reports:
+	case reporting:
 		return HealthSuspect
-	case !gossiped && !reported:
+	case !gossiped && !everReported:
 		return HealthUnknown
 	case !gossiped:
 		return HealthSuspect
@@ -158,6 +179,7 @@ func (c *Cluster) Outsiders() []Outsider {
 	for _, m := range c.Members() {
 		members[m.ID] = true
 	}
+
 	var out []Outsider
 	g := c.gossip.running.Load()
 	if g == nil {
@@ -167,8 +189,9 @@ func (c *Cluster) Outsiders() []Outsider {
 		if members[n.ID] {
 			continue
 		}
+
 		p, _ := c.replica.Peers.Get(n.ID)
-		o := Outsider{ID: n.ID, RaftAddr: n.Raft, HTTPAddr: n.HTTP, Was: p.Member, Health: HealthAlive, NodeInfo: told(n)}
+		o := Outsider{ID: n.ID, RaftAddr: n.Raft, HTTPAddr: n.HTTP, Was: p.Member, Health: HealthAlive, NodeInfo: gossipedInfo(n)}
 		if n.State != gossip.Alive {
 			o.Health = Health(n.State)
 		}
@@ -177,8 +200,8 @@ func (c *Cluster) Outsiders() []Outsider {
 	return out
 }
 
-func told(n gossip.Node) NodeInfo {
-	return NodeInfo{Version: n.Version, Zone: n.Zone, FeatureMin: n.FeatureMin, FeatureMax: n.FeatureMax}
+func gossipedInfo(n gossip.Node) NodeInfo {
+	return NodeInfo{Version: n.Version, FeatureMin: n.FeatureMin, FeatureMax: n.FeatureMax}
 }
 
 func suffrage(s raft.ServerSuffrage) string {

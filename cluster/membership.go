@@ -42,6 +42,9 @@ func (m memberChange) fromVoter() bool { return m.Op == opRemove || m.Op == opDe
 // ErrRejected means that a membership change was rejected and had no effect.
 var ErrRejected = errors.New("rejected")
 
+// ErrUnknownNode is the ErrRejected for a node that has not contacted the leader yet, so a later request may succeed.
+var ErrUnknownNode = fmt.Errorf("%w: unknown node", ErrRejected)
+
 // AddNonvoter adds a member without a vote and starts replication to it. The node must have sent a hello.
 func (c *Cluster) AddNonvoter(ctx context.Context, id string) error {
 	return c.change(ctx, memberChange{Op: opNonvoter, ID: id})
@@ -79,10 +82,12 @@ func (c *Cluster) TransferTo(ctx context.Context, id string) error {
 	return c.change(ctx, memberChange{Op: opTransfer, ID: id})
 }
 
-// change carries a membership change to the leader. Changes go one at a time, each against the configuration it was made for.
+// change sends a membership change to the leader, and retries while that is safe. Changes are made one at a time, each
+// against the configuration that it was planned for.
 func (c *Cluster) change(ctx context.Context, m memberChange) error {
 	ctx, cancel := context.WithTimeout(ctx, min(memberTimeout, peer.TimeLeft(ctx)))
 	defer cancel()
+
 	for {
 		changed := c.view.changed.Wait()
 		leader := c.Leader()
@@ -102,14 +107,21 @@ func (c *Cluster) change(ctx context.Context, m memberChange) error {
 			if err != nil {
 				return fmt.Errorf("encode member change: %w", err)
 			}
+
 			b, err := c.net.client.Call(ctx, peer.LaneControl, leader, methodMember, body)
 			if err == nil {
 				err = decodeChange(b)
 			}
-			if !errors.Is(err, ErrNoLeader) && (err == nil || c.Leader() == leader || mayBeMade(err)) {
+			if err == nil {
+				return nil
+			}
+
+			canRetry := errors.Is(err, ErrNoLeader) || (c.Leader() != leader && !mayTakeEffect(err))
+			if !canRetry {
 				return err
 			}
 		}
+
 		select {
 		case <-changed:
 		case <-time.After(50 * time.Millisecond):
@@ -121,9 +133,9 @@ func (c *Cluster) change(ctx context.Context, m memberChange) error {
 	}
 }
 
-// mayBeMade reports whether a failed change may still take effect. It must not be retried then, because the next
+// mayTakeEffect reports whether a failed change may still take effect. It must not be retried then, because the next
 // leader could reject the retry, and "rejected" promises that nothing changed.
-func mayBeMade(err error) bool {
+func mayTakeEffect(err error) bool {
 	var call *peer.CallError
 	if errors.As(err, &call) {
 		return call.Started
@@ -134,12 +146,16 @@ func mayBeMade(err error) bool {
 // stepAside hands leadership over before the leader loses its vote. It first checks that the change is allowed.
 func (c *Cluster) stepAside(ctx context.Context, m memberChange) error {
 	if t := c.view.readyTerm(); t != nil {
-		if _, err := t.planChange(m); errors.Is(err, ErrNoLeader) {
-			return nil // too early to tell: change asks again
-		} else if err != nil {
+		_, err := t.planChange(m)
+		if errors.Is(err, ErrNoLeader) {
+			// It is too early to tell, and the caller will retry.
+			return nil
+		}
+		if err != nil {
 			return err
 		}
 	}
+
 	if err := c.changeHere(ctx, memberChange{Op: opTransfer}); err != nil && !errors.Is(err, ErrNoLeader) {
 		return fmt.Errorf("hand over before the leader loses its vote: %w", err)
 	}
@@ -151,6 +167,7 @@ func (c *Cluster) serveMember(ctx context.Context, from string, body []byte) ([]
 	if err := json.Unmarshal(body, &m); err != nil {
 		return nil, fmt.Errorf("decode member change: %w", err)
 	}
+
 	if m.fromVoter() && m.ID == c.cfg.NodeID {
 		return encodeChange(c.change(ctx, m)), nil
 	}
@@ -158,12 +175,14 @@ func (c *Cluster) serveMember(ctx context.Context, from string, body []byte) ([]
 }
 
 // The response to a membership change is one byte for the kind of error, followed by its text.
-var changeErrors = []error{1: ErrRejected, 2: ErrNoLeader, 3: errors.New("failed")}
+var changeErrors = []error{1: ErrRejected, 2: ErrNoLeader, 3: errors.New("failed"), 4: ErrUnknownNode}
 
 func encodeChange(err error) []byte {
 	switch {
 	case err == nil:
 		return []byte{0}
+	case errors.Is(err, ErrUnknownNode):
+		return append([]byte{4}, err.Error()...)
 	case errors.Is(err, ErrRejected):
 		return append([]byte{1}, err.Error()...)
 	case errors.Is(err, ErrNoLeader):
@@ -180,6 +199,7 @@ func decodeChange(b []byte) error {
 	case b[0] == 0:
 		return nil
 	}
+
 	kind := changeErrors[b[0]]
 	return fmt.Errorf("%w: %s", kind, strings.TrimPrefix(string(b[1:]), kind.Error()+": "))
 }
@@ -191,14 +211,17 @@ func (c *Cluster) changeHere(ctx context.Context, m memberChange) error {
 	if t == nil {
 		return ErrNoLeader
 	}
+
 	if !c.changing.TryLock() {
 		return fmt.Errorf("%w: another change of the members is under way", ErrRejected)
 	}
 	defer c.changing.Unlock()
+
 	_, prev := c.replica.Peers.Configuration()
 	if m.Op == opTransfer && m.ID == c.cfg.NodeID {
 		return nil
 	}
+
 	changes, err := t.planChange(m)
 	if err != nil {
 		return err
@@ -208,14 +231,17 @@ func (c *Cluster) changeHere(ctx context.Context, m memberChange) error {
 
 // commitChanges commits changes in order. The first applies only to the configuration at index prev, and each
 // later one only to the result of its predecessor. The caller holds Cluster.changing.
-func (t *leaderTerm) commitChanges(ctx context.Context, prev uint64, changes []memberChange) (err error) {
+func (t *leaderTerm) commitChanges(ctx context.Context, prev uint64, changes []memberChange) error {
 	for i, m := range changes {
-		if prev, err = t.commitChange(ctx, prev, m); err != nil && i > 0 {
-			// Not wrapped, because ErrRejected and ErrNoLeader promise that nothing changed.
+		index, err := t.commitChange(ctx, prev, m)
+		if err != nil && i > 0 {
+			// Don't wrap the error, because ErrRejected and ErrNoLeader promise that nothing changed.
 			return fmt.Errorf("interrupted after %d of %d steps: %v", i, len(changes), err)
-		} else if err != nil {
+		}
+		if err != nil {
 			return err
 		}
+		prev = index
 	}
 	return nil
 }
@@ -225,6 +251,7 @@ func (t *leaderTerm) commitChange(ctx context.Context, prev uint64, m memberChan
 	deadline, _ := ctx.Deadline()
 	wait := max(time.Until(deadline), time.Millisecond)
 	id, addr := raft.ServerID(m.ID), raft.ServerAddress(m.ID)
+
 	var f raft.Future
 	switch m.Op {
 	case opNonvoter:
@@ -240,6 +267,7 @@ func (t *leaderTerm) commitChange(ctx context.Context, prev uint64, m memberChan
 	default:
 		return 0, fmt.Errorf("%w: unknown member change %q", ErrRejected, m.Op)
 	}
+
 	err = await(ctx, f)
 	if m.Op == opTransfer {
 		t.life.spawn(func() { t.guardTransfer() })
@@ -247,6 +275,7 @@ func (t *leaderTerm) commitChange(ctx context.Context, prev uint64, m memberChan
 	if err != nil {
 		return 0, changeError(m, err)
 	}
+
 	t.logger.Info("members changed", "change", string(m.Op), "peer", m.ID, "forced", m.Force)
 	t.view.changed.Fire()
 	if m.Op == opTransfer {

@@ -10,13 +10,14 @@ import (
 	"penstock/cluster/peer"
 )
 
-// promoteMaxLag is how many entries a node may be behind the leader when it becomes a voter, or is to lead.
+// promoteMaxLag is how many entries a node may be behind the leader when it is promoted or is handed leadership.
 const promoteMaxLag = 1024
 
 // planChange turns a request about a node into checked changes of its voter ids.
 func (t *leaderTerm) planChange(m memberChange) ([]memberChange, error) {
 	servers := t.raft.GetConfiguration().Configuration().Servers
 	s := seatOf(servers, m.ID)
+
 	switch {
 	case m.Op == opTransfer && m.ID == "":
 		m.ID = t.successor()
@@ -30,7 +31,9 @@ func (t *leaderTerm) planChange(m memberChange) ([]memberChange, error) {
 		return nil, fmt.Errorf("%w: the voter id of %s is being replaced", ErrRejected, m.ID)
 	default:
 		var changes []memberChange
-		for _, server := range slices.Backward(s) { // the oldest goes last, so no other id inherits its owner lease (V5)
+
+		// Change the oldest id last, so that no other id inherits its owner lease (V5).
+		for _, server := range slices.Backward(s) {
 			m.ID = string(server.ID)
 			if err := t.allowed(servers, m); err != nil {
 				return nil, err
@@ -50,6 +53,7 @@ func (t *leaderTerm) allowed(servers []raft.Server, m memberChange) error {
 			found = &s
 		}
 	}
+
 	switch {
 	case m.Op == opTransfer && m.ID == "":
 		return fmt.Errorf("%w: there is no other live voter to lead", ErrRejected)
@@ -76,9 +80,10 @@ func (t *leaderTerm) joinable(servers []raft.Server, id string) error {
 	if len(seatOf(servers, id)) > 0 {
 		return fmt.Errorf("%w: %s is a member already", ErrRejected, id)
 	}
+
 	p, ok := t.replica.Peers.Get(id)
 	if !ok || p.Raft == "" {
-		return fmt.Errorf("%w: node %s has not said hello yet; check that this is its node.id, and start it with this cluster's seeds", ErrRejected, id)
+		return fmt.Errorf("%w: %s has not contacted the cluster yet; check that this is its node.id, and start it with this cluster's seeds", ErrUnknownNode, id)
 	}
 	return t.cfg.checkFeatureLevel(p)
 }
@@ -112,11 +117,12 @@ func (t *leaderTerm) mayLead(s raft.Server) error {
 	if !t.inContact(string(s.ID)) {
 		return fmt.Errorf("%w: this leader has no contact with %s", ErrRejected, s.ID)
 	}
+
 	r, reported := t.view.reports.ofVoter(string(s.ID))
 	if reported && r.InDoubt {
 		return inDoubt(string(s.ID))
 	}
-	if !reported || r.heard.Before(t.since) && time.Since(r.heard) > reportFresh {
+	if !reported || (r.heard.Before(t.since) && time.Since(r.heard) > reportFresh) {
 		return nil // no report has reached this new leader yet; Raft catches the target up itself
 	}
 	return t.upToDate(string(s.ID))
@@ -124,14 +130,14 @@ func (t *leaderTerm) mayLead(s raft.Server) error {
 
 // successor returns the live voter with the longest log, or "". The library might pick a dead one.
 func (t *leaderTerm) successor() string {
-	best, most := "", uint64(0)
+	best, bestIndex := "", uint64(0)
 	for _, s := range t.raft.GetConfiguration().Configuration().Servers {
 		id := string(s.ID)
 		if id == t.self || t.mayLead(s) != nil {
 			continue
 		}
-		if r, _ := t.view.reports.ofVoter(id); best == "" || r.Self.LastIndex > most {
-			best, most = id, r.Self.LastIndex
+		if r, _ := t.view.reports.ofVoter(id); best == "" || r.Self.LastIndex > bestIndex {
+			best, bestIndex = id, r.Self.LastIndex
 		}
 	}
 	return best
@@ -154,19 +160,21 @@ func (t *tally) count(votes, live bool) {
 	}
 }
 
-// keepsQuorum rejects a change that would leave no quorum. Unless forced, it also will not give up the last
-// tolerated failure or to leave a single voter. A new leader that has not heard every voter asks for a retry.
+// keepsQuorum rejects a change that would leave no quorum. Unless the change is forced, it also rejects one that gives up
+// the last tolerated failure or leaves a single voter. A new leader that has not heard from every voter asks for a retry.
 func (t *leaderTerm) keepsQuorum(servers []raft.Server, m memberChange) error {
 	var before, after tally
 	for _, s := range servers {
-		votes, changed := s.Suffrage == raft.Voter, string(s.ID) == m.ID
+		votes := s.Suffrage == raft.Voter
+		changed := string(s.ID) == m.ID
 		before.count(votes, t.inContact(string(s.ID)))
-		after.count(votes && !changed || changed && m.Op == opPromote, t.inContact(string(s.ID)))
+		after.count((votes && !changed) || (changed && m.Op == opPromote), t.inContact(string(s.ID)))
 	}
+
 	if after.voters != before.voters && before.live < before.voters && time.Since(t.since) < reachableAfter {
 		return fmt.Errorf("%w that has heard from every voter yet", ErrNoLeader)
 	}
-	return spares(m.ID, before, after, m.Force)
+	return checkTolerance(m.ID, before, after, m.Force)
 }
 
 // MayLoseVote predicts from members whether the leader would let a live voter lose its vote.
@@ -177,14 +185,15 @@ func MayLoseVote(members []Member, id string, force bool) bool {
 		votes := m.Suffrage == "voter"
 		before.count(votes, m.Reachable)
 		after.count(votes && m.ID != id, m.Reachable)
-		live = live || m.ID == id && votes && m.Reachable
+		live = live || (m.ID == id && votes && m.Reachable)
 	}
-	return live && spares(id, before, after, force) == nil
+	return live && checkTolerance(id, before, after, force) == nil
 }
 
-func spares(id string, before, after tally, force bool) error {
+// checkTolerance applies the rules of keepsQuorum to the voter counts before and after a change.
+func checkTolerance(id string, before, after tally, force bool) error {
 	switch {
-	case after.voters == before.voters: // of a nonvoter
+	case after.voters == before.voters: // the change concerns a nonvoter
 		return nil
 	case after.voters == 0:
 		return fmt.Errorf("%w: %s is the only voter", ErrRejected, id)
@@ -202,7 +211,7 @@ func spares(id string, before, after tally, force bool) error {
 	return nil
 }
 
-// inContact reports whether a voter id has lately accepted something from this leader.
+// inContact reports whether a voter id has recently accepted a request from this leader.
 func (t *leaderTerm) inContact(id string) bool {
 	return id == t.self || time.Since(t.trans.Contacts.At(id, t.term)) < reachableAfter
 }

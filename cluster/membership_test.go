@@ -21,7 +21,7 @@ func TestDemotedNodeKeepsItsEmittersUntilItsLeaseExpires(t *testing.T) {
 	t.Parallel()
 	g, now := newGrants(), time.Now()
 	const ttl = 2 * time.Second
-	g.look(now)
+	g.startRound(now)
 	g.grant("n2", true, now, ttl)
 	g.grant("n1", true, now, ttl)
 	voters := map[string]bool{"n1": true}
@@ -30,9 +30,9 @@ func TestDemotedNodeKeepsItsEmittersUntilItsLeaseExpires(t *testing.T) {
 	require.Empty(t, g.outlasts(voters, now.Add(ttl)))
 	now = now.Add(ttl)
 	require.False(t, g.withoutVote("n2", now), "its emitters are still to be given away")
-	g.look(now)
+	g.startRound(now)
 	require.False(t, g.withoutVote("n2", now), "that look's moves may be on their way")
-	g.look(now)
+	g.startRound(now)
 	require.True(t, g.withoutVote("n2", now))
 	g.grant("n2", false, now, ttl)
 	require.Empty(t, g.outlasts(voters, now), "a lease without a vote holds nothing")

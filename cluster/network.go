@@ -39,6 +39,7 @@ func newNetwork(b *base) (*network, error) {
 	if err != nil {
 		return nil, fmt.Errorf("gossip keys: %w", err)
 	}
+
 	n := &network{base: b, keys: keys, endpoint: peer.NewEndpoint(b.cfg.Network, keys, b.cfg.TLS, b.logger)}
 	n.server = peer.NewServer(b.life.ctx, b.cfg.NodeID, n.admitPeer, b.cfg.QuotaOwners)
 	n.client = peer.NewClient(n.dialPeer)
@@ -53,6 +54,7 @@ func (n *network) listen() error {
 	if n.raftAddr, err = n.advertised("raft", n.cfg.RaftAdvertise, n.raftPort); err != nil {
 		return err
 	}
+
 	n.raftPort.Handle(peer.KindPeer, n.server.Serve)
 	n.raftPort.Handle(peer.KindRaft, func(conn net.Conn, h peer.Header) {
 		// The voter id may have changed during the handshake, but not after Raft has started.
@@ -60,6 +62,7 @@ func (n *network) listen() error {
 			in.stream.Serve(conn, h)
 		}
 	})
+
 	if n.cfg.GossipAddr == "" {
 		return nil
 	}
@@ -72,14 +75,15 @@ func (n *network) listen() error {
 	return nil
 }
 
-// listenGossip opens the gossip port: TCP for hellos and the streams of gossip, told apart by their header, and UDP under the same
-// number for its packets.
+// listenGossip opens the gossip port. TCP carries hellos and gossip streams, which are told apart by their header, and UDP
+// on the same port number carries gossip packets.
 func (n *network) listenGossip() error {
 	for try := 0; ; try++ {
 		l, err := n.endpoint.Listen("gossip", n.cfg.GossipAddr, peer.Policy{Allowed: n.acceptGossip, Rejected: n.rejectUnauthenticated})
 		if err != nil {
 			return err
 		}
+
 		packets, err := n.cfg.Network.ListenPacket(l.Addr().String())
 		if err == nil {
 			n.gossipPort = l
@@ -87,7 +91,9 @@ func (n *network) listenGossip() error {
 			return nil
 		}
 		l.Close()
-		if _, port, _ := net.SplitHostPort(n.cfg.GossipAddr); port != "0" || try == 10 { // port 0 picks one that is free for TCP only
+
+		// Port 0 picks a port that is free for TCP but may be taken for UDP, so it is worth retrying.
+		if _, port, _ := net.SplitHostPort(n.cfg.GossipAddr); port != "0" || try == 10 {
 			return &peer.ListenError{Port: "gossip", Addr: n.cfg.GossipAddr, Err: err}
 		}
 	}
@@ -107,9 +113,15 @@ func (n *network) closePorts() {
 func (n *network) self() replica.Peer {
 	id := n.replica.Identity.Get()
 	return replica.Peer{
-		ID: id.NodeID, Directory: id.Directory, Incarnation: id.Incarnation,
-		Voter: id.Voter, NewVoter: id.NewVoter, FeatureMax: n.cfg.FeatureMax,
-		Raft: n.raftAddr, Gossip: n.gossipAddr, HTTP: n.cfg.HTTPAdvertise,
+		ID:          id.NodeID,
+		Directory:   id.Directory,
+		Incarnation: id.Incarnation,
+		Voter:       id.Voter,
+		NewVoter:    id.NewVoter,
+		FeatureMax:  n.cfg.FeatureMax,
+		Raft:        n.raftAddr,
+		Gossip:      n.gossipAddr,
+		HTTP:        n.cfg.HTTPAdvertise,
 	}
 }
 
@@ -119,13 +131,18 @@ func (n *network) advertised(what, configured string, l *peer.Listener) (string,
 	if configured == "" {
 		configured = bound.String()
 	}
+
 	host, port, err := net.SplitHostPort(configured)
 	if err != nil {
 		return "", fmt.Errorf("advertised %s address: %w", what, err)
 	}
-	if ip := net.ParseIP(host); !n.cfg.Single && (host == "" || ip != nil && ip.IsUnspecified()) {
+
+	ip := net.ParseIP(host)
+	unspecified := host == "" || (ip != nil && ip.IsUnspecified())
+	if unspecified && !n.cfg.Single {
 		return "", fmt.Errorf("advertised %s address %s: other nodes cannot dial it; set the address that they should use", what, configured)
 	}
+
 	if port == "0" {
 		port = strconv.Itoa(bound.Port)
 	}
@@ -180,10 +197,12 @@ func (n *network) dialRaft(ctx context.Context, node string) (net.Conn, error) {
 
 // dialNode connects to a voter id for Raft, and to a name otherwise.
 func (n *network) dialNode(ctx context.Context, node string, kind peer.Kind) (net.Conn, error) {
-	addr, find := n.raftAddr, n.replica.Peers.Get
+	addr := n.raftAddr
+	find := n.replica.Peers.Get
 	if kind == peer.KindRaft {
 		find = n.replica.Peers.Voter
 	}
+
 	if node != n.cfg.NodeID {
 		p, ok := find(node)
 		if !ok || p.Raft == "" {
@@ -191,13 +210,20 @@ func (n *network) dialNode(ctx context.Context, node string, kind peer.Kind) (ne
 		}
 		addr = p.Raft
 	}
+
 	if err := n.linkUp(peer.NameOf(node)); err != nil {
 		return nil, err
 	}
 	if n.isRemoved(peer.NameOf(node)) {
 		return nil, errRemovedPeer(peer.NameOf(node))
 	}
-	conn, err := n.endpoint.Dial(ctx, addr, peer.Header{Kind: kind, Cluster: n.replica.ClusterID(), From: n.cfg.NodeID, To: node})
+
+	conn, err := n.endpoint.Dial(ctx, addr, peer.Header{
+		Kind:    kind,
+		Cluster: n.replica.ClusterID(),
+		From:    n.cfg.NodeID,
+		To:      node,
+	})
 	if err != nil {
 		return nil, fmt.Errorf("dial node %s: %w", node, err)
 	}
@@ -226,16 +252,19 @@ type rejectionLog struct {
 }
 
 const (
-	rejectionPause   = time.Minute
-	maxRejectionSeen = 256
+	rejectionLogInterval = time.Minute
+	maxRejectionSeen     = 256
 )
 
+// first reports whether a rejection should be logged, because none with the same key was logged recently.
 func (r *rejectionLog) first(key string, now time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if last, ok := r.last[key]; ok && now.Sub(last) < rejectionPause {
+
+	if last, ok := r.last[key]; ok && now.Sub(last) < rejectionLogInterval {
 		return false
 	}
+
 	if r.last == nil || len(r.last) >= maxRejectionSeen {
 		r.last = map[string]time.Time{}
 	}

@@ -56,3 +56,29 @@ func TestRetriedMembershipChangeSucceedsWithoutAnEntry(t *testing.T) {
 		require.False(t, noop)
 	})
 }
+
+// "cluster join --voter" asks for the promotion until the node has caught up, and only a no-op leaves no audit record.
+func TestPromotionIsANoopUntilTheNodeHasCaughtUp(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startCalm(t, 3)
+		late := followerOf(nodes, leader)
+		require.NoError(t, leader.c.Demote(within(t, 5*time.Second), late.id, true))
+		late.stop()
+		time.Sleep(2 * reportFresh)
+
+		for _, n := range otherNodes(nodes, late) {
+			noop, err := n.c.ChangeIsNoop(t.Context(), "promote", late.id)
+			require.True(t, noop, n.id)
+			require.ErrorIs(t, err, ErrRejected)
+			require.ErrorContains(t, err, "needs a fresh report")
+		}
+
+		late.start()
+		wait.Until(t, 15*time.Second, func() bool {
+			noop, _ := leader.c.ChangeIsNoop(t.Context(), "promote", late.id)
+			return !noop
+		}, "the promotion would take effect")
+		require.NoError(t, leader.c.Promote(within(t, 5*time.Second), late.id))
+	})
+}

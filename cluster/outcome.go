@@ -60,8 +60,10 @@ func (e *ProposeError) Error() string {
 
 func (e *ProposeError) Unwrap() error { return e.Err }
 
-// again reports whether the proposal can safely be retried with the next leader.
-func (e *ProposeError) again() bool { return e.Outcome == NotCommitted && e.Reason == ReasonNoLeader }
+// retryable reports whether the proposal can safely be retried with the next leader.
+func (e *ProposeError) retryable() bool {
+	return e.Outcome == NotCommitted && e.Reason == ReasonNoLeader
+}
 
 func notCommitted(r Reason, err error) *ProposeError {
 	return &ProposeError{Outcome: NotCommitted, Reason: r, Err: err}
@@ -71,15 +73,15 @@ func unknown(r Reason, err error) *ProposeError {
 	return &ProposeError{Outcome: Unknown, Reason: r, Err: err}
 }
 
-// classifyApply maps the result of raft.Apply. It is read off raft v1.7.3; the only errors that are certain are those given before
-// dispatchLogs touches the log:
+// classifyApply maps the result of raft.Apply to an outcome, based on the source of raft v1.7.3. The outcome is only
+// certain for errors that are returned before dispatchLogs touches the log:
 //
-//	ErrEnqueueTimeout                never left our hands
+//	ErrEnqueueTimeout                never reached Raft's main loop
 //	ErrNotLeader                     rejected by the main loop of a node that does not lead
 //	ErrLeadershipTransferInProgress  rejected by the leader's loop before dispatch
 //
-// ErrRaftShutdown is not among them: processLogs gives it for an entry that is committed and only not applied here. Nor is
-// a raw store error: a write whose fsync failed may be on disk and commit later.
+// ErrRaftShutdown is not among them, because processLogs returns it for an entry that is committed but not yet applied
+// here. Neither is a raw store error, because a write whose fsync failed may be on disk and commit later.
 func classifyApply(err error) *ProposeError {
 	switch {
 	case err == nil:
@@ -107,6 +109,7 @@ func classifyCall(err error) *ProposeError {
 	if !errors.As(err, &call) {
 		return unknown(ReasonInternal, err)
 	}
+
 	expired := errors.Is(call.Err, context.DeadlineExceeded) || errors.Is(call.Err, context.Canceled)
 	switch {
 	case !call.Started && errors.Is(call.Err, peer.ErrBusy):
@@ -126,18 +129,19 @@ func classifyCall(err error) *ProposeError {
 	}
 }
 
-// The response to a forwarded proposal:
+// encodeOutcome encodes the response to a forwarded proposal:
 //
 //	+---------+------------+--------+------------------------------+
 //	| outcome | reason len | reason | result, or text of the error |
 //	| u8      | u8         |        |                              |
 //	+---------+------------+--------+------------------------------+
 //
-// outcome 0 is committed.
+// An outcome of 0 means that the command was committed.
 func encodeOutcome(result []byte, err *ProposeError) []byte {
 	if err == nil {
 		return append([]byte{0, 0}, result...)
 	}
+
 	text := ""
 	if err.Err != nil {
 		text = err.Err.Error()
@@ -150,6 +154,7 @@ func decodeOutcome(b []byte) ([]byte, *ProposeError) {
 	if len(b) < 2 || len(b) < 2+int(b[1]) || b[0] > byte(Unknown) {
 		return nil, unknown(ReasonInternal, fmt.Errorf("%w: outcome of %d bytes", peer.ErrFrame, len(b)))
 	}
+
 	reason, rest := Reason(b[2:2+int(b[1])]), b[2+int(b[1]):]
 	if b[0] == 0 {
 		return rest, nil

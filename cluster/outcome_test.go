@@ -13,7 +13,7 @@ import (
 	"penstock/cluster/peer"
 )
 
-// This is the table in section 4 of the notes on Raft as a log: the response to a client for each result of Apply.
+// Each result of Apply determines the response that the client gets.
 func TestEachResultOfApplyHasItsOutcome(t *testing.T) {
 	for _, c := range []struct {
 		err     error
@@ -87,7 +87,7 @@ func TestOutcomeSurvivesTheWire(t *testing.T) {
 }
 
 func TestANodeNeverRetriesAProposalThatMayBeCommitted(t *testing.T) {
-	require.True(t, notCommitted(ReasonNoLeader, nil).again())
-	require.False(t, unknown(ReasonNoLeader, nil).again())
-	require.False(t, notCommitted(ReasonOverloaded, nil).again())
+	require.True(t, notCommitted(ReasonNoLeader, nil).retryable())
+	require.False(t, unknown(ReasonNoLeader, nil).retryable())
+	require.False(t, notCommitted(ReasonOverloaded, nil).retryable())
 }

@@ -60,7 +60,10 @@ func (n *powerNode) start() {
 	})
 	var err error
 	n.wal, err = wal.Open("/wal", wal.Config{
-		FS: n.fsys, SegmentBytes: walSegment, MarkInterval: 5 * time.Millisecond, Logger: slog.New(slog.DiscardHandler),
+		FS:           n.fsys,
+		SegmentBytes: walSegment,
+		MarkInterval: 5 * time.Millisecond,
+		Logger:       slog.New(slog.DiscardHandler),
 		Fatal: func(err error) {
 			if !errors.Is(err, errPower) {
 				n.t.Errorf("%s: %v", n.id, err)

@@ -23,33 +23,36 @@ func (c *Cluster) renewals(ctx context.Context) {
 	var logging sync.WaitGroup
 	defer logging.Wait()
 	logging.Go(func() { c.lease.logChanges(ctx, c.logger) })
+
 	for {
 		pause := c.cfg.LeaseTTL / 4
 		leader := c.Leader()
 		aboutToLead := leader == "" && c.cfg.Single
-		if aboutToLead || leader != "" && !c.renew(ctx, leader) {
+		if aboutToLead || (leader != "" && !c.renew(ctx, leader)) {
 			pause = catchUpPoll
 		}
+
 		if !loop.Sleep(ctx, pause) {
 			return
 		}
 	}
 }
 
-// catchUpPoll is how soon a node that is behind looks again whether it may take its lease.
+// catchUpPoll is how soon a node that is behind asks for its lease again.
 const catchUpPoll = 50 * time.Millisecond
 
 // renew asks the leader once. It returns false if the node should ask again soon.
 func (c *Cluster) renew(ctx context.Context, leader string) bool {
 	asked := time.Now()
 	granted, err := c.askLease(ctx, leader)
-	switch {
-	case err != nil:
+	if err != nil {
 		c.logger.Debug("lease not renewed", "leader", leader, "error", err)
 		return true
-	case !granted:
+	}
+	if !granted {
 		return false
 	}
+
 	if c.lease.extend(asked.Add(c.cfg.LeaseTTL)) {
 		c.view.changed.Fire()
 	}
@@ -69,17 +72,19 @@ func encodeLeaseRequest(held bool, applied uint64, voter string) []byte {
 	return append(b, voter...)
 }
 
-// askLease sends the leader this node's lease state and applied index.
+// askLease asks the leader for the owner lease, which a node needs to run its emitters. If granted is false without an
+// error, the node must wait, for example because it has not yet applied every emitter move (see serveLease).
 func (c *Cluster) askLease(ctx context.Context, leader string) (granted bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.LeaseTTL/2)
 	defer cancel()
+
 	applied, _ := c.replica.State.Applied()
-	question := encodeLeaseRequest(c.lease.Valid(), applied, c.replica.Identity.Get().Voter)
+	request := encodeLeaseRequest(c.lease.Valid(), applied, c.replica.Identity.Get().Voter)
 	var response []byte
 	if leader == c.cfg.NodeID {
-		response, err = c.serveLease(ctx, leader, question)
+		response, err = c.serveLease(ctx, leader, request)
 	} else {
-		response, err = c.net.client.Call(ctx, peer.LaneControl, leader, methodLease, question)
+		response, err = c.net.client.Call(ctx, peer.LaneControl, leader, methodLease, request)
 	}
 	if err != nil {
 		return false, err
@@ -87,21 +92,23 @@ func (c *Cluster) askLease(ctx context.Context, leader string) (granted bool, er
 	return len(response) == 1 && response[0] == 1, nil
 }
 
-// serveLease grants a lease. The leader first confirms its leadership with requests sent after the question
-// arrived. It records the grant before it responds.
+// serveLease grants a lease. The leader first confirms its leadership with messages sent after the request arrived, and
+// records the grant before it responds.
 //
 // A node without a valid lease must have applied every emitter move. Otherwise it could deliver for an emitter
 // that has a new owner. The leader itself knows every move only once it has applied the entries of earlier terms.
-func (c *Cluster) serveLease(ctx context.Context, from string, question []byte) ([]byte, error) {
-	came := time.Now()
-	if len(question) < 9 {
-		return nil, fmt.Errorf("lease request of %d bytes, want at least 9", len(question))
+func (c *Cluster) serveLease(ctx context.Context, from string, request []byte) ([]byte, error) {
+	arrived := time.Now()
+	if len(request) < 9 {
+		return nil, fmt.Errorf("lease request of %d bytes, want at least 9", len(request))
 	}
+
 	t := c.view.leaderTerm()
 	if t == nil {
 		return nil, ErrNoLeader
 	}
-	for heard := t.trans.Contacts.News.Wait(); !t.heardQuorum(came); heard = t.trans.Contacts.News.Wait() {
+
+	for heard := t.trans.Contacts.News.Wait(); !t.heardQuorum(arrived); heard = t.trans.Contacts.News.Wait() {
 		select {
 		case <-heard:
 		case <-t.ctx.Done():
@@ -110,13 +117,15 @@ func (c *Cluster) serveLease(ctx context.Context, from string, question []byte) 
 			return nil, fmt.Errorf("no contact with a quorum: %w", ctx.Err())
 		}
 	}
+
 	if err := c.cfg.Boundary.CheckLease(c.cfg.LeaseTTL + leaseMargin); err != nil {
 		return nil, err
 	}
 	if t.ctx.Err() != nil {
 		return nil, ErrNoLeader
 	}
-	voter := cmp.Or(string(question[9:]), from)
+
+	voter := cmp.Or(string(request[9:]), from)
 	s := seatOf(t.raft.GetConfiguration().Configuration().Servers, from)
 	if len(s) == 0 {
 		return nil, fmt.Errorf("%w: %s is not a member", ErrRejected, from)
@@ -124,20 +133,24 @@ func (c *Cluster) serveLease(ctx context.Context, from string, question []byte) 
 	if !s.mayLease(voter) {
 		return nil, fmt.Errorf("%w: the voter id of %s is being replaced", ErrRejected, from)
 	}
+
 	votes := s.voter() == voter
 	if !votes && !t.grants.withoutVote(from, time.Now()) {
 		return []byte{0}, nil
 	}
-	knows := t.isReady() && binary.LittleEndian.Uint64(question[1:]) >= c.replica.State.OwnersIndex()
-	if question[0] != 1 && !(t.grants.comesBack(from, time.Now()) && knows) {
+
+	stillHeld := request[0] == 1
+	appliedAllMoves := t.isReady() && binary.LittleEndian.Uint64(request[1:]) >= c.replica.State.OwnersIndex()
+	if !stillHeld && !(t.grants.mayReturn(from, time.Now()) && appliedAllMoves) {
 		return []byte{0}, nil
 	}
+
 	t.grants.grant(from, votes, time.Now(), c.cfg.LeaseTTL)
 	return []byte{1}, nil
 }
 
-// forEver is a silence after which every emitter moves.
-const forEver = time.Hour
+// longSilence is long enough that every emitter moves away from a node that has been silent for this time.
+const longSilence = time.Hour
 
 // OwnerNode is a node that emitters may be given to, or taken from.
 type OwnerNode struct {
@@ -161,35 +174,43 @@ func (c *Cluster) Owners() (nodes []OwnerNode, mayMove bool) {
 	if t == nil || !t.isReady() {
 		return nil, false
 	}
-	if mayMove = now.Sub(t.since) >= c.cfg.LeaseTTL+leaseMargin; mayMove {
-		t.grants.look(now)
+
+	mayMove = now.Sub(t.since) >= c.cfg.LeaseTTL+leaseMargin
+	if mayMove {
+		t.grants.startRound(now)
 	}
+
 	seats := seatsOf(t.raft.GetConfiguration().Configuration().Servers)
 	voters := map[string]bool{}
 	for _, s := range seats {
 		voters[s.name()] = s[0].Suffrage == raft.Voter
 	}
+
 	// A former voter keeps its emitters until its lease expires.
 	held := t.grants.outlasts(voters, now)
 	for _, id := range held {
 		nodes = append(nodes, OwnerNode{ID: id})
 	}
+
 	for _, s := range seats {
 		id := s.name()
 		if slices.Contains(held, id) {
 			continue
 		}
+
 		n := OwnerNode{ID: id}
 		n.Live, n.Silent = t.grants.state(id, now, t.since)
 		if !n.Live && !voters[id] {
-			n.Silent = forEver // move its emitters at once, before it gets another lease
+			n.Silent = longSilence // move its emitters at once, before it gets another lease
 		}
+
 		// A returning node has a lease before it reports. Until then it keeps its emitters and gets no new ones.
 		r, known := c.view.reports.ofVoter(s.oldest())
 		n.Live = n.Live && known && now.Sub(r.heard) < reportFresh
 		n.Eligible = n.Live && voters[id] && r.PayloadComplete
 		nodes = append(nodes, n)
 	}
+
 	slices.SortFunc(nodes, func(a, b OwnerNode) int { return cmp.Compare(a.ID, b.ID) })
 	return nodes, mayMove
 }

@@ -15,31 +15,36 @@ const (
 	methodPropose = "cluster.propose"
 	methodDefer   = "cluster.defer" // like methodPropose, for a deferred command
 	methodHurry   = "cluster.hurry" // ends the deferral of the leader's commands; it has no body
-	// hurryAgain is the first pause between two requests to hurry. A request may have overtaken its command.
-	hurryAgain = 20 * time.Millisecond
-	// maxCommand fits into a frame between nodes. It holds a request at the default limits: 4 MiB of data that does not
-	// compress, in 100,000 events with an envelope and an id each. event.MostEventsIn keeps other limits within it.
-	maxCommand     = 15 << 20
-	defaultPropose = 10 * time.Second
+
+	// hurryRetryDelay is the initial delay before a request to hurry is repeated. It has to be repeated because it may have
+	// overtaken its command.
+	hurryRetryDelay = 20 * time.Millisecond
+
+	// maxCommand fits into a frame between nodes. It holds a request at the highest limits: 8 MiB of data that does not
+	// compress, in 10,000 events with an envelope and an id each.
+	maxCommand            = 15 << 20
+	defaultProposeTimeout = 10 * time.Second
 )
 
 // Propose commits one command and returns the state machine's result for it, from any node. It waits no longer than ctx,
 // or 10 s when ctx has no deadline, and no longer than Config.LeaderWait for a leader. Every error is a *ProposeError.
 //
-// If ctx is from deferral.Until, the command waits for the entry of another one.
+// If ctx is from deferral.Until, the command waits to share a log entry with another command.
 //
 // The caller must not modify command, even after an error, because it may still be in flight.
 func (c *Cluster) Propose(ctx context.Context, command []byte) ([]byte, error) {
 	if _, ok := ctx.Deadline(); !ok {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, defaultPropose)
+		ctx, cancel = context.WithTimeout(ctx, defaultProposeTimeout)
 		defer cancel()
 	}
+
 	if hurry := deferral.Of(ctx); hurry != nil {
 		proposing, ended := context.WithCancel(ctx)
 		defer ended()
 		go c.hurryOn(proposing, hurry)
 	}
+
 	result, err := c.propose(ctx, command)
 	c.metrics.proposal(err)
 	if err != nil {
@@ -54,7 +59,8 @@ func (c *Cluster) hurryOn(ctx context.Context, hurry <-chan struct{}) {
 	case <-hurry:
 	case <-ctx.Done():
 	}
-	for pause := hurryAgain; pause < deferral.Limit && ctx.Err() == nil; pause *= 2 {
+
+	for pause := hurryRetryDelay; pause < deferral.Limit && ctx.Err() == nil; pause *= 2 {
 		if t := c.view.leaderTerm(); t != nil {
 			t.commits.hurry()
 		} else if leader := c.Leader(); leader != "" && leader != c.cfg.NodeID {
@@ -71,23 +77,27 @@ func (c *Cluster) serveHurry(context.Context, string, []byte) ([]byte, error) {
 	return nil, nil
 }
 
+// propose commits a command and returns its result. It retries for up to LeaderWait while the error is retryable.
 func (c *Cluster) propose(ctx context.Context, command []byte) ([]byte, *ProposeError) {
 	if err := checkSize(command); err != nil {
 		return nil, err
 	}
-	giveUp := time.Now().Add(c.cfg.LeaderWait)
+
+	leaderDeadline := time.Now().Add(c.cfg.LeaderWait)
 	for {
 		if c.stopping.Load() || c.life.ctx.Err() != nil {
 			return nil, notCommitted(ReasonShutdown, ErrClosed)
 		}
+
 		changed := c.view.changed.Wait()
 		result, err := c.proposeOnce(ctx, command)
-		if err == nil || !err.again() {
+		if err == nil || !err.retryable() {
 			return result, err
 		}
-		if time.Now().After(giveUp) {
+		if time.Now().After(leaderDeadline) {
 			return nil, err
 		}
+
 		select {
 		case <-changed:
 		case <-time.After(20 * time.Millisecond):
@@ -104,6 +114,7 @@ func (c *Cluster) proposeOnce(ctx context.Context, command []byte) ([]byte, *Pro
 	if err := ctx.Err(); err != nil {
 		return nil, notCommitted(ReasonDeadline, err)
 	}
+
 	deferred := deferral.Of(ctx) != nil
 	if t := c.view.leaderTerm(); t != nil {
 		if err := c.net.admit(ctx, methodPropose, command); err != nil {
@@ -111,15 +122,18 @@ func (c *Cluster) proposeOnce(ctx context.Context, command []byte) ([]byte, *Pro
 		}
 		return c.proposeHere(ctx, t, command, deferred)
 	}
+
 	leader := c.Leader()
 	if leader == "" || leader == c.cfg.NodeID {
 		return nil, notCommitted(ReasonNoLeader, ErrNoLeader)
 	}
+
 	leave, ok := c.enterInFlight(ctx, command)
 	if !ok {
 		return nil, notCommitted(ReasonOverloaded, errOverloaded)
 	}
 	defer leave()
+
 	method := methodPropose
 	if deferred {
 		method = methodDefer
@@ -161,7 +175,9 @@ func (c *Cluster) proposeHere(ctx context.Context, t *leaderTerm, command []byte
 	if !t.isReady() {
 		return nil, notCommitted(ReasonNoLeader, fmt.Errorf("%w: this node is about to lead", ErrNoLeader))
 	}
-	if err := checkSize(command); err != nil { // the sender may have a different limit
+
+	// Check the size again, because the sender may have a different limit.
+	if err := checkSize(command); err != nil {
 		return nil, err
 	}
 	if err := c.check(command); err != nil {
@@ -170,6 +186,7 @@ func (c *Cluster) proposeHere(ctx context.Context, t *leaderTerm, command []byte
 	if err := c.cfg.Boundary.CheckWrite(); err != nil {
 		return nil, notCommitted(ReasonStorage, err)
 	}
+
 	leave, ok := c.enterInFlight(ctx, command)
 	if !ok {
 		return nil, notCommitted(ReasonOverloaded, errOverloaded)

@@ -16,8 +16,8 @@ import (
 
 const methodReadIndex = "cluster.read-index"
 
-// readGroup coalesces linearizable reads: all that arrive while one round is under way share the next one. A round
-// is one of heartbeats on the leader, and one request to the leader on a follower.
+// readGroup coalesces linearizable reads, so that all reads that arrive during one round share the next. A round is a set
+// of heartbeats on the leader, and a single request to the leader on a follower.
 type readGroup struct {
 	mu   sync.Mutex
 	next *readBatch
@@ -33,6 +33,7 @@ type readBatch struct {
 func (g *readGroup) join() *readBatch {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	if g.next == nil {
 		g.next = &readBatch{done: make(chan struct{})}
 	}
@@ -60,6 +61,7 @@ func (t *leaderTerm) serveReads() {
 			}
 			return
 		}
+
 		b := t.reads.takeBatch()
 		if b == nil {
 			continue
@@ -79,12 +81,14 @@ func (t *leaderTerm) serveReads() {
 //
 //   - In this term only this node commits, and Raft moves the commit index before any client sees the entry.
 //     The index may count this node's copy before its fsync. That can only make it higher
-//     (docs/internals/decisions/0006-the-leader-sends-while-its-fsync-runs.md).
+//     (docs/internals/decisions/leader-fsync.md).
 //   - Entries of earlier terms lie before the barrier that made this term ready (Raft thesis, 6.4).
 //   - No later term had begun. A majority was still in this term after the reads arrived, and a later leader
 //     needs a vote from it. Majorities also overlap across membership changes, because Raft makes one at a time.
 func (t *leaderTerm) readRound() (uint64, error) {
-	began, last := time.Now(), t.raft.LastIndex()
+	began := time.Now()
+	last := t.raft.LastIndex()
+
 	if err := t.awaitQuorum(t.ctx, began); err != nil {
 		return 0, err
 	}
@@ -101,10 +105,12 @@ func (t *leaderTerm) awaitQuorum(ctx context.Context, since time.Time) error {
 		if t.heardQuorum(since) {
 			return nil
 		}
+
 		if !asked {
 			// This triggers heartbeats at once. Its result is useless, because it also counts earlier heartbeats.
 			t.raft.VerifyLeader()
 		}
+
 		select {
 		case <-heard:
 		case <-t.ctx.Done():
@@ -121,6 +127,7 @@ func (t *leaderTerm) heardQuorum(since time.Time) bool {
 	if t.raft.CurrentTerm() != t.term {
 		return false
 	}
+
 	have, voters := 0, 0
 	for _, s := range t.raft.GetConfiguration().Configuration().Servers {
 		if s.Suffrage != raft.Voter {
@@ -137,12 +144,14 @@ func (t *leaderTerm) heardQuorum(since time.Time) bool {
 // awaitCommand waits until every command up to commit is applied, and returns the index of the last one. Nodes
 // cannot wait for commit itself, because Raft's own entries never reach the state machine.
 func (t *leaderTerm) awaitCommand(commit uint64) (uint64, error) {
-	for looked := uint64(0); ; {
+	for previous := uint64(0); ; {
 		moved := t.view.applied.Wait()
 		applied, _ := t.replica.State.Applied()
 		through, behind := t.view.appliedThrough(applied, commit)
+
 		switch {
-		case through >= commit: // as of now: applied may be older than that
+		case through >= commit:
+			// Read the applied index again, because it may have advanced in the meantime.
 			applied, _ = t.replica.State.Applied()
 			return applied, nil
 		case behind:
@@ -151,14 +160,14 @@ func (t *leaderTerm) awaitCommand(commit uint64) (uint64, error) {
 			case <-t.ctx.Done():
 				return 0, ErrNoLeader
 			}
-		case through == looked: // the next entry is unreadable, so wait until Raft has passed it
-			if err := await(t.ctx, t.raft.Barrier(applyEnqueue)); err != nil {
+		case through == previous: // the next entry is unreadable, so wait until Raft has passed it
+			if err := await(t.ctx, t.raft.Barrier(enqueueTimeout)); err != nil {
 				return 0, err
 			}
 			applied, _ = t.replica.State.Applied()
 			return applied, nil
 		}
-		looked = through
+		previous = through
 	}
 }
 
@@ -168,6 +177,7 @@ func (c *Cluster) leaderReadIndex(ctx context.Context) (uint64, error) {
 	if t == nil {
 		return 0, ErrNoLeader
 	}
+
 	b := t.reads.join()
 	select {
 	case <-b.done:
@@ -184,7 +194,9 @@ func (c *Cluster) serveReadIndex(ctx context.Context, from string, _ []byte) ([]
 	if err != nil {
 		return nil, err
 	}
-	if t := c.view.leaderTerm(); t != nil { // the follower will wait until it has applied index
+
+	// The follower will wait until it has applied index, so send it the commit index right away.
+	if t := c.view.leaderTerm(); t != nil {
 		applied, term := c.replica.State.Applied()
 		t.trans.TellCommit(from, applied, term)
 	}
@@ -197,6 +209,7 @@ func (c *Cluster) serveReadIndex(ctx context.Context, from string, _ []byte) ([]
 func (c *Cluster) ReadIndex(ctx context.Context) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, peer.TimeLeft(ctx))
 	defer cancel()
+
 	index, err := c.findReadIndex(ctx)
 	if err != nil {
 		return 0, fmt.Errorf("read index: %w", err)
@@ -208,6 +221,7 @@ func (c *Cluster) ReadIndex(ctx context.Context) (uint64, error) {
 func (c *Cluster) TryReadIndex(ctx context.Context) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, peer.TimeLeft(ctx))
 	defer cancel()
+
 	began := time.Now()
 	index, err := c.tryReadIndex(ctx)
 	if err != nil {
@@ -220,6 +234,7 @@ func (c *Cluster) TryReadIndex(ctx context.Context) (uint64, error) {
 func (c *Cluster) findReadIndex(ctx context.Context) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.LeaderWait)
 	defer cancel()
+
 	began := time.Now()
 	for {
 		changed := c.view.changed.Wait()
@@ -227,6 +242,7 @@ func (c *Cluster) findReadIndex(ctx context.Context) (uint64, error) {
 		if err == nil {
 			return index, nil
 		}
+
 		select {
 		case <-changed:
 		case <-time.After(50 * time.Millisecond):
@@ -255,6 +271,7 @@ func (c *Cluster) tryReadIndex(ctx context.Context) (uint64, error) {
 	case c.cfg.NodeID:
 		return c.leaderReadIndex(ctx)
 	}
+
 	b := c.reads.join()
 	select {
 	case <-b.done:
@@ -274,6 +291,7 @@ func (c *Cluster) forwardReads(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+
 		if b := c.reads.takeBatch(); b != nil {
 			b.index, b.err = c.askReadIndex(ctx, c.Leader())
 			close(b.done)
@@ -281,11 +299,13 @@ func (c *Cluster) forwardReads(ctx context.Context) {
 	}
 }
 
-// askReadIndex gives up on a leader that has a successor, because all later reads wait for it.
+// askReadIndex requests a read index from the leader. It gives up as soon as another node leads, because all later reads
+// are waiting for this request.
 func (c *Cluster) askReadIndex(ctx context.Context, leader string) (uint64, error) {
 	if leader == "" || leader == c.cfg.NodeID {
 		return 0, ErrNoLeader
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	go func() {
@@ -298,6 +318,7 @@ func (c *Cluster) askReadIndex(ctx context.Context, leader string) (uint64, erro
 			}
 		}
 	}()
+
 	b, err := c.net.client.Call(ctx, peer.LaneControl, leader, methodReadIndex, nil)
 	if err != nil {
 		return 0, err
@@ -315,6 +336,7 @@ func (c *Cluster) waitApplied(ctx context.Context, index uint64) error {
 		if applied, _ := c.replica.State.Applied(); applied >= index {
 			return nil
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():

@@ -272,10 +272,15 @@ func TestANodeIsRecoveredFromASnapshotAlone(t *testing.T) {
 		members, _ := b.Configuration()
 		require.NoError(t, b.Configure(members, want+100), "the lost entries include a later membership change")
 		fresh := &memLog{}
-		cfg := rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir, Rewrite: func(found rescue.Recovery, to uint64) (replica.Log, error) {
-			require.Equal(t, before, n.sm.commands(), "the state says from where on the log is needed")
-			return fresh, fresh.Reset(to, found.StateTerms[to])
-		}}
+		cfg := rescue.Config{
+			NodeID:  n.id,
+			Name:    "test",
+			DataDir: n.dir,
+			Rewrite: func(found rescue.Recovery, to uint64) (replica.Log, error) {
+				require.Equal(t, before, n.sm.commands(), "the state says from where on the log is needed")
+				return fresh, fresh.Reset(to, found.StateTerms[to])
+			},
+		}
 		done, err := rescue.Recover(cfg, n.log, n.sm)
 		require.NoError(t, err)
 		require.Equal(t, want, done.State)
@@ -421,9 +426,14 @@ func TestANodeThatWaitedForTheEndOfItsLogIsRecovered(t *testing.T) {
 		n.stop()
 
 		fresh := &memLog{}
-		cfg := rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir, Rewrite: func(found rescue.Recovery, to uint64) (replica.Log, error) {
-			return fresh, fresh.Reset(to, found.StateTerms[to])
-		}}
+		cfg := rescue.Config{
+			NodeID:  n.id,
+			Name:    "test",
+			DataDir: n.dir,
+			Rewrite: func(found rescue.Recovery, to uint64) (replica.Log, error) {
+				return fresh, fresh.Reset(to, found.StateTerms[to])
+			},
+		}
 		plan, err := rescue.Plan(cfg, n.log, n.sm)
 		require.NoError(t, err)
 		require.Equal(t, []rescue.LostEntries{{First: 3, Last: state}}, plan.Holes)

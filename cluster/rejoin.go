@@ -30,12 +30,14 @@ func (j *joiner) renewIfLost(ours *hello, responses []helloResponse) (renewed bo
 	if why == "" {
 		return false, nil
 	}
+
 	if !j.mayRenew() {
 		return false, datadir.Foreign("%s: another data directory has taken this one's place", why)
 	}
 	if err := j.replica.Renew(why); err != nil {
 		return false, err
 	}
+
 	j.outdated = ""
 	j.remembered = replica.RememberedEnd{}
 	return true, nil
@@ -69,19 +71,23 @@ func (j *joiner) claimName(responses []helloResponse) error {
 	if j.life.phase().started() && (j.view.leader() == "" || !slices.Contains(j.replica.Voters(), j.replica.VoterID())) {
 		return nil
 	}
+
 	var highest uint64
-	for _, a := range responses {
-		if a.err == nil && a.Namesake != nil && a.Namesake.Incarnation < maxIncarnation {
-			highest = max(highest, a.Namesake.Incarnation)
+	for _, resp := range responses {
+		if resp.err == nil && resp.Namesake != nil && resp.Namesake.Incarnation < maxIncarnation {
+			highest = max(highest, resp.Namesake.Incarnation)
 		}
 	}
 	if highest < j.replica.Identity.Get().Incarnation {
 		return nil
 	}
+
 	if err := j.replica.Identity.Update(func(id *replica.Identity) { id.Incarnation = highest + 1 }); err != nil {
 		return err
 	}
-	j.gossip.leave() // the incarnation is part of the name in gossip, which the next round starts again
+
+	// The incarnation is part of the node's name in gossip, so stop gossip and let the next round restart it.
+	j.gossip.leave()
 	loop.Poke(j.gossip.news)
 	return nil
 }
@@ -90,11 +96,12 @@ func (j *joiner) claimName(responses []helloResponse) error {
 // leader. Otherwise it returns "".
 func majorityLost(ours *hello, responses []helloResponse) string {
 	running := []string{ours.Self.VoterID()}
-	for _, a := range responses {
-		if a.err == nil {
-			running = append(running, a.Self.VoterID())
+	for _, resp := range responses {
+		if resp.err == nil {
+			running = append(running, resp.Self.VoterID())
 		}
 	}
+
 	voters := newestConfig(ours, responses).Voters
 	var lost []string
 	for _, id := range voters {
@@ -102,6 +109,7 @@ func majorityLost(ours *hello, responses []helloResponse) string {
 			lost = append(lost, name)
 		}
 	}
+
 	if len(lost) == 0 || len(voters)-len(lost) > len(voters)/2 {
 		return ""
 	}
@@ -112,7 +120,9 @@ func majorityLost(ours *hello, responses []helloResponse) string {
 
 // noteStanding publishes the conclusions from a round of hellos for Status.
 func (j *joiner) noteStanding(ours *hello, responses []helloResponse) {
-	advice, waits := majorityLost(ours, responses), displaced(ours, responses)
+	advice := majorityLost(ours, responses)
+	waits := displaced(ours, responses)
+
 	st := &j.view.st
 	st.Lock()
 	oldAdvice, waited := st.majorityLost, st.displaced
@@ -120,6 +130,7 @@ func (j *joiner) noteStanding(ours *hello, responses []helloResponse) {
 	st.displaced = waits
 	st.majorityLost = advice
 	st.Unlock()
+
 	if waits && !waited {
 		j.logger.Warn("the cluster knows this node with another data directory; it has no vote until the leader has replaced that one",
 			"voter", ours.Self.VoterID())

@@ -11,16 +11,17 @@ import (
 	"penstock/cluster/peer"
 )
 
-// A node is removed if it was a member once, and is none now. It still has its keys, so this node rejects it by name
-// (DESIGN 4.7). A node that was never a member is not rejected, because this node may have missed its join.
+// A node counts as removed if it used to be a member and no longer is. It still has its keys, so this node rejects it by
+// name (docs/internals/design.md#removed-nodes). A node that was never a member is not rejected, because this node may
+// have missed its join.
 //
 // The peer store knows the former members that this node has seen. The replicated state lists the others.
 //
 // This node's configuration may be old, and Raft alone cannot bring it up to date: the leader may be a node that has
 // joined again, and that this node still rejects. So the newer configurations in the hellos of others count first.
 
-// leavingFor is how long a removed node may still forward the requests that it has accepted.
-const leavingFor = 10 * time.Second
+// leavingGrace is how long a removed node may still forward the requests that it has accepted.
+const leavingGrace = 10 * time.Second
 
 // maxHeard bounds the nodes whose configurations are remembered.
 const maxHeard = 1024
@@ -39,6 +40,7 @@ type heardConfig struct {
 func (h *heardMembers) note(from *hello) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	if h.by == nil {
 		h.by = map[string]heardConfig{}
 	}
@@ -60,7 +62,8 @@ func (n *network) isRemoved(name string) bool {
 	return name != n.cfg.NodeID && !n.isMember(name) && n.wasMember(name)
 }
 
-// isMember follows the majority of the nodes that know a newer configuration. No node has a say about itself.
+// isMember reports whether a node is a member according to the majority of the nodes that know a newer configuration, or
+// else according to our own. What a node says about itself is ignored.
 func (n *network) isMember(name string) bool {
 	_, index := n.replica.Peers.Configuration()
 	yes, no := 0, 0
@@ -73,6 +76,7 @@ func (n *network) isMember(name string) bool {
 			no++
 		}
 	}
+
 	if yes+no == 0 {
 		return n.inOwnConfiguration(name)
 	}
@@ -105,8 +109,8 @@ func (n *network) removedNodes() (names []string) {
 // members come first.
 func (c *Cluster) RemovedNodes() []string { return c.net.removedNodes() }
 
-// leaving reports whether a node was removed so lately that it may still forward requests.
-func (n *network) leaving(name string) bool { return n.replica.Peers.MemberWithin(name, leavingFor) }
+// leaving reports whether a node was removed so recently that it may still forward requests.
+func (n *network) leaving(name string) bool { return n.replica.Peers.MemberWithin(name, leavingGrace) }
 
 // rejectRemoved returns an error for a connection from a removed node. Its hellos get a response, because it learns of
 // its removal from them, and because a join needs its address.
@@ -114,24 +118,28 @@ func (n *network) rejectRemoved(h peer.Header) error {
 	if h.Kind == peer.KindHello || !n.isRemoved(h.From) {
 		return nil
 	}
+
 	switch {
 	case !n.leaving(h.From):
 		return n.reject("removed", h.From, errRemovedPeer(h.From).Error())
 	case h.Kind == peer.KindPeer:
 		return nil
 	}
-	return errRemovedPeer(h.From) // it does not know yet, so this is no news for the operator
+
+	// The node doesn't know about its removal yet, so the attempt is not worth logging.
+	return errRemovedPeer(h.From)
 }
 
 func errRemovedPeer(name string) error {
 	return fmt.Errorf("node %s was removed from the cluster; `penstock cluster join %[1]s` adds it again", name)
 }
 
-// dropRemoved closes the connections of removed nodes. It also looks every second, because a connection may have been
-// in its handshake.
+// dropRemoved closes the connections of removed nodes whenever the view changes. It also checks every second, because a
+// connection may have been in its handshake at the time.
 func (n *network) dropRemoved(ctx context.Context) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
+
 	for {
 		changed := n.view.changed.Wait()
 		for _, name := range n.removedNodes() {
@@ -143,6 +151,7 @@ func (n *network) dropRemoved(ctx context.Context) {
 				n.client.Drop(name)
 			}
 		}
+
 		select {
 		case <-changed:
 		case <-tick.C:
@@ -155,14 +164,15 @@ func (n *network) dropRemoved(ctx context.Context) {
 // distrustRemoved notes the configurations in a round of hellos, and then marks the responses of removed nodes as failed.
 // Such a response could otherwise tell this node that it is removed itself, or that its cluster was replaced.
 func (j *joiner) distrustRemoved(ours *hello, responses []helloResponse) {
-	for _, a := range responses {
-		if a.err == nil && a.Self.ID != ours.Self.ID && a.ClusterID == ours.ClusterID {
-			j.net.heard.note(a.hello)
+	for _, resp := range responses {
+		if resp.err == nil && resp.Self.ID != ours.Self.ID && resp.ClusterID == ours.ClusterID {
+			j.net.heard.note(resp.hello)
 		}
 	}
-	for i, a := range responses {
-		if a.err == nil && j.net.isRemoved(a.Self.ID) {
-			responses[i].err = errRemovedPeer(a.Self.ID)
+
+	for i, resp := range responses {
+		if resp.err == nil && j.net.isRemoved(resp.Self.ID) {
+			responses[i].err = errRemovedPeer(resp.Self.ID)
 		}
 	}
 }

@@ -53,9 +53,13 @@ func (n *walNode) walDir() string { return filepath.Join(n.dir, "wal") }
 func (n *walNode) open() error {
 	var err error
 	n.wal, err = wal.Open(n.walDir(), wal.Config{
-		SegmentBytes: walSegment, MarkInterval: 5 * time.Millisecond, CacheBytes: -1, AllowDamage: true, Logger: slog.New(slog.DiscardHandler),
-		MarkLost: func(error) error { return replica.NoteDoubt(datadir.On(nil, n.dir), "the mark is lost") },
-		Fatal:    func(err error) { n.t.Errorf("%s: %v", n.id, err) },
+		SegmentBytes: walSegment,
+		MarkInterval: 5 * time.Millisecond,
+		CacheBytes:   -1,
+		AllowDamage:  true,
+		Logger:       slog.New(slog.DiscardHandler),
+		MarkLost:     func(error) error { return replica.NoteDoubt(datadir.On(nil, n.dir), "the mark is lost") },
+		Fatal:        func(err error) { n.t.Errorf("%s: %v", n.id, err) },
 	})
 	if err != nil {
 		return err
@@ -90,8 +94,16 @@ type realLog struct{ *wal.Log }
 func (l realLog) Damage() []replica.LogDamage {
 	var out []replica.LogDamage
 	for _, d := range l.Log.Damage() {
-		out = append(out, replica.LogDamage{First: d.First, Last: d.Last, OpenEnd: d.OpenEnd, Known: d.Known, Term: d.Term, PayloadCRC: d.PayloadCRC,
-			Hole: d.Kind == wal.DamageHole, Text: d.String()})
+		out = append(out, replica.LogDamage{
+			First:      d.First,
+			Last:       d.Last,
+			OpenEnd:    d.OpenEnd,
+			Known:      d.Known,
+			Term:       d.Term,
+			PayloadCRC: d.PayloadCRC,
+			Hole:       d.Kind == wal.DamageHole,
+			Text:       d.String(),
+		})
 	}
 	return out
 }

@@ -338,8 +338,8 @@ func TestAnyDamageOfAMinorityAndItsNeighbourIsRepaired(t *testing.T) {
 	})
 }
 
-// An older copy of the log is restored (DESIGN 4.7), and the node starts with a peer that was down. Together they would
-// be a majority that lacks committed entries.
+// An older copy of the log is restored (docs/internals/design.md#identity-and-bootstrap), and the node starts with a
+// peer that was down. Together they would be a majority that lacks committed entries.
 func TestRestoredOlderLogNeverMakesAMajority(t *testing.T) {
 	t.Parallel()
 	for _, what := range []string{"state kept", "state lost too"} {

@@ -11,13 +11,14 @@ import (
 )
 
 const (
-	replacePause   = 250 * time.Millisecond
-	replaceBackoff = 5 * time.Second // after a failed step, because each attempt may write an audit record
-	replaceAtMost  = time.Hour       // between automatic replacements of one node
+	replaceCheckInterval = 250 * time.Millisecond
+	replaceBackoff       = 5 * time.Second // after a failed step, because each attempt may write an audit record
+	minReplaceInterval   = time.Hour       // between automatic replacements of one node
 )
 
-// Replacer gives a node that lost its vote store its place back under a new voter id (DESIGN 4.7). It runs on
-// every node and acts on the leader. The node's seat goes through these configurations:
+// Replacer gives a node that lost its vote store its place back under a new voter id
+// (docs/internals/design.md#voter-ids). It runs on every node and acts on the leader. The node's seat goes through
+// these configurations:
 //
 //	old id     new id
 //	voter      -          the new id says hello with the node's certificate
@@ -44,7 +45,7 @@ type Replacer struct {
 
 // Run works until ctx ends. Call it once.
 func (r *Replacer) Run(ctx context.Context) {
-	for loop.Sleep(ctx, replacePause) {
+	for loop.Sleep(ctx, replaceCheckInterval) {
 		if err := r.step(ctx); err != nil && ctx.Err() == nil {
 			r.Cluster.logger.Warn("a step in the replacement of a voter failed; will retry", "error", err)
 			loop.Sleep(ctx, replaceBackoff)
@@ -56,9 +57,12 @@ func (r *Replacer) Run(ctx context.Context) {
 func (r *Replacer) step(ctx context.Context) error {
 	c := r.Cluster
 	t := c.view.readyTerm()
-	if t == nil || time.Since(t.since) < reachableAfter { // a new leader cannot tell yet which ids are silent
+
+	// A new leader cannot tell yet which ids are silent.
+	if t == nil || time.Since(t.since) < reachableAfter {
 		return nil
 	}
+
 	conf, index := c.replica.Peers.Configuration()
 	if t != r.term || index != r.index {
 		r.term = t
@@ -66,6 +70,7 @@ func (r *Replacer) step(ctx context.Context) error {
 		r.since = time.Now()
 		r.waiting = map[string]string{}
 	}
+
 	for _, s := range seatsOf(conf.Servers) {
 		changes, obstacle := r.plan(conf.Servers, s)
 		if len(changes) > 0 {
@@ -108,15 +113,16 @@ func (r *Replacer) plan(servers []raft.Server, s seat) ([]memberChange, error) {
 	return t.planSwap(servers, s)
 }
 
-// due returns nil if the old id of a seat may lose its vote without an operator.
+// due checks whether the old id of a seat may lose its vote without an operator. If not, the error says why.
 func (r *Replacer) due(s seat) error {
 	t := r.term
 	old, _ := t.replica.Peers.Voter(s.oldest())
 	silent := min(time.Since(t.since), time.Since(t.trans.Contacts.At(s.oldest(), t.term)))
+
 	switch {
 	case r.After == 0:
 		return fmt.Errorf("cluster.replace_lost is off, so voter %s stays", s.oldest())
-	case old.TookOver != 0 && r.Cluster.Now().Sub(time.Unix(0, old.TookOver)) < replaceAtMost:
+	case old.TookOver != 0 && r.Cluster.Now().Sub(time.Unix(0, old.TookOver)) < minReplaceInterval:
 		return fmt.Errorf("voter %s replaced another one less than an hour ago", s.oldest())
 	case silent < r.After:
 		return fmt.Errorf("voter %s has not been silent for %s yet", s.oldest(), r.After)
@@ -130,6 +136,7 @@ func (r *Replacer) commit(ctx context.Context, s seat, changes []memberChange) e
 		return nil // an operator's change comes first
 	}
 	defer r.Cluster.changing.Unlock()
+
 	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
 	defer cancel()
 	do := func() error { return r.term.commitChanges(ctx, r.index, changes) }
@@ -150,8 +157,8 @@ func (t *leaderTerm) currentVoter(name string) string {
 	return name
 }
 
-// planAdmission adds a new voter id to a seat, without a vote. The id must be as young as the process that
-// presents it, so it cannot come from an old copy of a directory.
+// planAdmission adds a new voter id to a seat, without a vote. The id must have been created by the process that presents
+// it, so that it cannot come from an old copy of a directory.
 func (t *leaderTerm) planAdmission(servers []raft.Server, s seat, id string) ([]memberChange, error) {
 	p, _ := t.replica.Peers.Voter(id)
 	if !t.replica.Certified || !p.NewVoter || p.Member {
@@ -163,6 +170,7 @@ func (t *leaderTerm) planAdmission(servers []raft.Server, s seat, id string) ([]
 	if err := t.cfg.checkFeatureLevel(p); err != nil {
 		return nil, err
 	}
+
 	add := memberChange{Op: opNonvoter, ID: id}
 	// A vacant seat must keep two ids at all times, because a single nonvoter has no claim to a vote.
 	if s.newest() == s.voter() || s.vacant() {
@@ -185,12 +193,15 @@ func (t *leaderTerm) planSwap(servers []raft.Server, s seat) ([]memberChange, er
 	case t.inContact(s.oldest()):
 		return nil, fmt.Errorf("%w: the old voter %s still responds", ErrRejected, s.oldest())
 	}
+
 	for _, other := range seatsOf(servers) {
 		if other.vacant() {
 			return nil, fmt.Errorf("%w: the replacement of %s must finish first", ErrRejected, other.name())
 		}
 	}
-	demote := memberChange{Op: opDemote, ID: s.oldest(), Force: true} // the silent voter was no spare anyway
+
+	// Forcing is harmless, because the silent voter added no fault tolerance.
+	demote := memberChange{Op: opDemote, ID: s.oldest(), Force: true}
 	if err := t.keepsQuorum(servers, demote); err != nil {
 		return nil, err
 	}

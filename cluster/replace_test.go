@@ -164,7 +164,9 @@ func oldCopyGetsNewID(t *testing.T) {
 	n.stop()
 	last := n.log.entries[len(n.log.entries)-1]
 	n.log.entries = append(n.log.entries, raft.Log{
-		Index: last.Index + 1, Term: last.Term, Data: toyAppendEntry(nil, n.sm.Stamp(), [][]byte{[]byte("never committed")}),
+		Index: last.Index + 1,
+		Term:  last.Term,
+		Data:  toyAppendEntry(nil, n.sm.Stamp(), [][]byte{[]byte("never committed")}),
 	})
 	mount := n.copyDisk()
 	n.log.entries = n.log.entries[:len(n.log.entries)-1]
@@ -350,7 +352,11 @@ func nonvoterStaysNonvoter(t *testing.T) {
 func (n *testNode) openReplica(fs vfs.FS) (*replica.Replica, error) {
 	require.NoError(n.t, os.MkdirAll(n.dir, 0o700))
 	r, err := replica.Open(replica.Config{
-		Dir: datadir.Dir{FS: fs, Path: n.dir}, NodeID: n.id, Name: "test", Certified: true, Logger: n.cfg.Logger,
+		Dir:       datadir.Dir{FS: fs, Path: n.dir},
+		NodeID:    n.id,
+		Name:      "test",
+		Certified: true,
+		Logger:    n.cfg.Logger,
 	}, n.log, n.sm)
 	if err != nil {
 		return nil, err

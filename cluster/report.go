@@ -19,9 +19,9 @@ const (
 	methodReport = "cluster.report"
 	methodLease  = "cluster.lease"
 
-	reportPause    = time.Second
-	reportFresh    = 3500 * time.Millisecond // a report older than this says nothing about now
-	savePeersPause = 5 * time.Second
+	reportInterval    = time.Second
+	reportFresh       = 3500 * time.Millisecond // an older report is considered stale
+	savePeersInterval = 5 * time.Second
 )
 
 // report is each node's status, sent to the leader every second. The leader's response holds all reports.
@@ -55,6 +55,7 @@ func (t *reportTable) put(r report) {
 	r.Self = r.Self.Public() // the leader passes it on to all
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	if t.byID == nil {
 		t.byID = map[string]report{}
 	}
@@ -81,6 +82,7 @@ func (t *reportTable) ofVoter(id string) (report, bool) {
 func (t *reportTable) all(now time.Time) []report {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	out := make([]report, 0, len(t.byID))
 	for _, r := range t.byID {
 		r.Age = now.Sub(r.heard)
@@ -104,13 +106,23 @@ func (p *reporter) own() (report, error) {
 	if err != nil {
 		return report{}, fmt.Errorf("read the end of the log: %w", err)
 	}
+
 	base, _ := p.replica.Log.Base()
 	applied, _ := p.replica.State.Applied()
 	complete, err := p.view.payloadComplete()
 	if err != nil {
 		return report{}, err
 	}
-	r := report{Term: p.view.term(), Applied: applied, Base: base, PayloadComplete: complete, InDoubt: p.replica.InDoubt(), Wall: p.clock.wall(), heard: time.Now()}
+
+	r := report{
+		Term:            p.view.term(),
+		Applied:         applied,
+		Base:            base,
+		PayloadComplete: complete,
+		InDoubt:         p.replica.InDoubt(),
+		Wall:            p.clock.wall(),
+		heard:           time.Now(),
+	}
 	r.Self = p.net.self()
 	r.Self.LastIndex, r.Self.LastTerm = end.Index, end.Term
 	if p.cfg.ReportExtra != nil {
@@ -119,7 +131,8 @@ func (p *reporter) own() (report, error) {
 	return r, nil
 }
 
-// run sends a report every second. It also saves the clock and the peers, moves the floor and updates metrics.
+// run sends a report every second. It also saves the clock and the peers, moves the floor and updates metrics. A failed
+// save ends the process.
 func (p *reporter) run(ctx context.Context) {
 	saved := time.Now()
 	for {
@@ -129,21 +142,26 @@ func (p *reporter) run(ctx context.Context) {
 		if err := p.clock.save(); err != nil {
 			p.life.fatal(datadir.ExitDisk, err)
 		}
+
 		p.replica.Floor.Advance()
 		p.metrics.progress(p.base)
 		p.gossip.count()
-		if time.Since(saved) > savePeersPause {
+
+		if time.Since(saved) > savePeersInterval {
 			saved = time.Now()
 			if err := p.replica.Peers.Save(); err != nil {
 				p.life.fatal(datadir.ExitDisk, fmt.Errorf("save the peer store: %w", err))
 			}
 		}
-		if !loop.Sleep(ctx, reportPause) {
+
+		if !loop.Sleep(ctx, reportInterval) {
 			return
 		}
 	}
 }
 
+// send records this node's report. On a follower it also sends the report to the leader, and takes the cluster's time and
+// the other nodes' reports from the response.
 func (p *reporter) send(ctx context.Context) error {
 	own, err := p.own()
 	if err != nil {
@@ -152,14 +170,17 @@ func (p *reporter) send(ctx context.Context) error {
 	p.view.reports.put(own)
 	p.replica.Peers.NoteOwnEnd(own.Self.LogEnd())
 	p.clock.adjust()
+
 	leader := p.view.leader()
 	if leader == "" || leader == p.cfg.NodeID {
 		return nil
 	}
+
 	body, err := json.Marshal(own)
 	if err != nil {
 		return fmt.Errorf("encode report: %w", err)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	sent := time.Now()
@@ -167,26 +188,30 @@ func (p *reporter) send(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	var a reportResponse
-	if err := json.Unmarshal(b, &a); err != nil {
+
+	var resp reportResponse
+	if err := json.Unmarshal(b, &resp); err != nil {
 		return fmt.Errorf("decode the response to a report: %w", err)
 	}
-	if a.Now != 0 {
-		p.clock.Follow(a.Now, time.Since(sent))
+
+	if resp.Now != 0 {
+		p.clock.Follow(resp.Now, time.Since(sent))
 	}
-	for _, r := range a.Reports {
-		r.heard = sent.Add(-r.Age) // errs towards older, so it never replaces a newer report
+	for _, r := range resp.Reports {
+		// Overestimate the age, so that a relayed report never replaces a newer one.
+		r.heard = sent.Add(-r.Age)
 		p.updateSecondHand(r)
 	}
 	return nil
 }
 
-// learnTime asks the leader for the cluster's time if necessary. Until then Now is the last applied stamp, which
-// is too old for deliveries.
+// learnTime asks the leader for the cluster's time if necessary, and reports whether this node has it. Until then Now is
+// the last applied stamp, which is too old for deliveries.
 func (p *reporter) learnTime(ctx context.Context) bool {
 	if _, ok := p.clock.Now(); ok {
 		return true
 	}
+
 	if err := p.send(ctx); err != nil {
 		p.logger.Debug("ask the leader for the time", "error", err)
 	}
@@ -212,10 +237,12 @@ func (p *reporter) serve(_ context.Context, from string, body []byte) ([]byte, e
 	if r.Self.ID != from || !peer.IsVoterOf(from, r.Self.VoterID()) {
 		return nil, fmt.Errorf("report of %q from %q", r.Self.VoterID(), from)
 	}
+
 	t := p.view.leaderTerm()
 	if t == nil {
 		return nil, ErrNoLeader
 	}
+
 	if err := p.replica.Peers.UpdateFirstHand(r.Self); err != nil {
 		return nil, err
 	}
@@ -223,10 +250,11 @@ func (p *reporter) serve(_ context.Context, from string, body []byte) ([]byte, e
 	p.view.reports.put(r)
 	p.replica.Peers.NoteEnd(r.Self.VoterID(), r.Self.LogEnd())
 	p.replica.Floor.Reached(r.Self.VoterID(), r.Base, r.Self.LastIndex)
-	a := reportResponse{Term: t.term}
+
+	resp := reportResponse{Term: t.term}
 	if t.isReady() {
-		a.Now, _ = p.clock.Now()
+		resp.Now, _ = p.clock.Now()
 	}
-	a.Reports = p.view.reports.all(time.Now())
-	return json.Marshal(a)
+	resp.Reports = p.view.reports.all(time.Now())
+	return json.Marshal(resp)
 }

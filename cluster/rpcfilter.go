@@ -33,41 +33,48 @@ func (c *Cluster) filterRPC(rpc raft.RPC) bool {
 	if c.filterElection(rpc) {
 		return true
 	}
+
 	in := c.view.instance()
 	req, ok := rpc.Command.(*raft.InstallSnapshotRequest)
 	if !ok || in == nil || req.Term < in.raft.CurrentTerm() || !c.replica.Log.Holds(req.LastLogIndex, req.LastLogTerm) {
 		return false
 	}
-	if c.replica.Log.Durable() < req.LastLogIndex { // held, and about to be durable: the leader asks again
+
+	// The entry is about to become durable, and the leader will retry.
+	if c.replica.Log.Durable() < req.LastLogIndex {
 		discard(rpc, nil, errUnsynced)
 		return true
 	}
+
 	c.logger.Info("a snapshot is not needed: the log holds its label", "label", req.LastLogIndex)
 	discard(rpc, &raft.InstallSnapshotResponse{Term: in.raft.CurrentTerm(), Success: true}, nil)
 	return true
 }
 
+// filterElection rejects the election RPCs that this node must not act on, and reports whether it responded.
 func (c *Cluster) filterElection(rpc raft.RPC) bool {
 	var candidate replica.Position
-	switch q := rpc.Command.(type) {
+	switch req := rpc.Command.(type) {
 	case *raft.RequestVoteRequest:
-		candidate = replica.Position{Index: q.LastLogIndex, Term: q.LastLogTerm}
+		candidate = replica.Position{Index: req.LastLogIndex, Term: req.LastLogTerm}
 	case *raft.RequestPreVoteRequest:
-		candidate = replica.Position{Index: q.LastLogIndex, Term: q.LastLogTerm}
+		candidate = replica.Position{Index: req.LastLogIndex, Term: req.LastLogTerm}
 	case *raft.TimeoutNowRequest:
 		if !c.replica.InDoubt() {
 			return false
 		}
-		rpc.Respond(nil, hraft.ErrMuzzled)
+		rpc.Respond(nil, hraft.ErrInDoubt)
 		return true
 	default:
 		return false
 	}
+
 	reason := c.votes.mayVote(candidate)
 	if reason == nil {
 		return false
 	}
 	c.logger.Debug("vote rejected", "reason", reason)
+
 	term := uint64(0)
 	if in := c.view.instance(); in != nil {
 		term = in.raft.CurrentTerm()
@@ -88,6 +95,7 @@ func discard(rpc raft.RPC, resp any, err error) {
 		rpc.Respond(resp, err)
 		return
 	}
+
 	go func() {
 		io.Copy(io.Discard, rpc.Reader)
 		rpc.Respond(resp, err)

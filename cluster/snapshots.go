@@ -21,22 +21,29 @@ type snapshotter struct {
 }
 
 const (
-	snapshotLook    = 50 * time.Millisecond // the log keeps at least two such intervals of writes
-	snapshotTimeout = 10 * time.Minute
-	snapshotRetry   = 30 * time.Second // after one that failed
+	snapshotCheckInterval = 50 * time.Millisecond // the log keeps at least two such intervals of writes
+	snapshotTimeout       = 10 * time.Minute
+	snapshotRetry         = 30 * time.Second // after one that failed
 )
 
 var errNoSpace = errors.New("not enough free space")
 
 // run takes snapshots when they are due.
 func (s *snapshotter) run(ctx context.Context) {
-	var rest quietLog
+	var quiet quietLog
 	log := s.replica.Log
-	for range loop.Changes(ctx, snapshotLook, time.Second, s.view.applied.Wait) {
-		grown, due := log.Grown.Load(), s.interval()
-		if s.view.instance() == nil || grown < due && !rest.due(grown, log.Between.Load(), log.Payload.Load(), due) || !s.mu.TryLock() {
+	for range loop.Changes(ctx, snapshotCheckInterval, time.Second, s.view.applied.Wait) {
+		grown := log.Grown.Load()
+		interval := s.interval()
+		if s.view.instance() == nil {
 			continue
 		}
+
+		due := grown >= interval || quiet.due(grown, log.Between.Load(), log.Payload.Load(), interval)
+		if !due || !s.mu.TryLock() {
+			continue
+		}
+
 		err := s.take()
 		s.mu.Unlock()
 		if err != nil && ctx.Err() == nil {
@@ -46,20 +53,25 @@ func (s *snapshotter) run(ctx context.Context) {
 	}
 }
 
+// take has Raft write a snapshot, and then advances the floor. It returns errNoSpace if the snapshot is unlikely to fit.
 func (s *snapshotter) take() error {
 	in := s.view.instance()
 	if in == nil {
 		return fmt.Errorf("take snapshot: %w", ErrNoLeader)
 	}
+
 	if m := s.replica.Snapshots.Newest(); m != nil && s.cfg.SnapshotSpace != nil {
 		if space := s.cfg.SnapshotSpace(); m.Size > space { // the next one will be about as large
 			return fmt.Errorf("take snapshot: %w: the last one has %d bytes, and only %d are available", errNoSpace, m.Size, max(0, space))
 		}
 	}
-	// Raft applies nothing while the state machine writes the snapshot's checkpoint. This one leaves it little to write.
+
+	// Raft applies nothing while the state machine writes the snapshot's checkpoint. Taking a checkpoint first leaves
+	// little to write at that point.
 	if err := s.replica.State.Checkpoint(); err != nil {
 		return fmt.Errorf("take snapshot: %w", err)
 	}
+
 	ctx, cancel := context.WithTimeout(s.life.ctx, snapshotTimeout)
 	defer cancel()
 	grown := s.replica.Log.Grown.Load()
@@ -71,6 +83,7 @@ func (s *snapshotter) take() error {
 	default:
 		s.replica.Log.Between.Store(grown)
 	}
+
 	s.replica.Log.Grown.Add(-grown)
 	s.replica.Floor.Advance()
 	return nil
@@ -110,10 +123,11 @@ func (c *Cluster) LogMayGo() uint64 {
 	return behind + 1
 }
 
-// quietLog detects the end of a burst. Two early snapshots then free its log, and spare a restart the replay.
+// quietLog detects the end of a burst of writes. Two early snapshots then free the log of that burst, so that a restart
+// doesn't have to replay it.
 type quietLog struct {
 	since          time.Time
-	grown, payload int64 // then
+	grown, payload int64 // as of since
 }
 
 const (
@@ -134,13 +148,14 @@ func (q *quietLog) due(grown, between, payload, interval int64) bool {
 	return grown > 0 && grown+between >= interval/quietWorth && time.Since(q.since) >= quietFor
 }
 
-// transferMustYield implements snapshot.Floor.MustYield. A distant nonvoter may be slower than ingest for ever, and must
-// not stop it. A transfer that restores a vote goes on, because the cluster's safety comes first.
+// transferMustYield implements snapshot.Floor.MustYield. A distant nonvoter may never keep up with ingest, and must not
+// stop it. A transfer that restores a vote continues, because the cluster's safety comes first.
 func (c *Cluster) transferMustYield(id string) bool {
 	in := c.view.instance()
 	if in == nil || c.cfg.LogAlmostFull == nil || !c.cfg.LogAlmostFull() {
 		return false
 	}
+
 	s := seatOf(in.raft.GetConfiguration().Configuration().Servers, peer.NameOf(id))
 	return s.voter() == "" && !s.replacing()
 }

@@ -11,16 +11,23 @@ type Status struct {
 	NodeID, ClusterName string
 	ClusterID           string   // hex; empty before there is a cluster
 	Supersedes          []string // the ids that the cluster had before its recoveries
+
 	// State is starting, follower, candidate, leader or closed.
 	State string
 	// Waiting describes the obstacle that holds up startup, and names missing nodes.
 	Waiting string
+
 	// Outside means that this node has not been added to the cluster yet.
 	Outside bool
 	// Replacing means that this node has a new voter id, which has not taken the place of the old one yet.
 	Replacing bool
 	// MajorityLost holds advice for the operator if too many voters have lost their data.
 	MajorityLost string
+
+	// ForeignSeeds are the seeds that belong to another cluster of the same name, and WaitingSeeds those that run but
+	// have not been added to this cluster. Both are as of the last round of hellos, and must not be modified.
+	ForeignSeeds, WaitingSeeds []Seed
+
 	// Ready means that this node has caught up once since its start, and knows a leader.
 	Ready       bool
 	Leader      string
@@ -38,23 +45,32 @@ type Status struct {
 	FirstIndex, LastIndex, BaseIndex uint64
 	Floor, Horizon                   uint64
 	SnapshotIndex                    uint64
-	Lease                            bool
-	Incarnation                      uint64
-	PayloadComplete                  bool
-	CatchingUp                       uint64 // the index an installation must still reach; 0 for none
-	InDoubt                          bool   // it may lack entries that it acknowledged, and neither votes nor leads
-	DamagedEntries                   uint64 // of the log, not repaired yet
-	Installs                         uint64 // snapshots received and installed since this process started
-	RaftAddr, GossipAddr             string
-	InFlightBytes                    int64
+
+	Lease           bool
+	Incarnation     uint64
+	PayloadComplete bool
+	CatchingUp      uint64 // the index an installation must still reach; 0 for none
+	InDoubt         bool   // it may lack entries that it acknowledged, and neither votes nor leads
+	DamagedEntries  uint64 // of the log, not repaired yet
+	Installs        uint64 // snapshots received and installed since this process started
+
+	RaftAddr, GossipAddr string
+	InFlightBytes        int64
 }
 
 // Status returns the status as of now.
 func (c *Cluster) Status() Status {
 	s := Status{
-		NodeID: c.cfg.NodeID, ClusterName: c.cfg.Name, RaftAddr: c.net.raftAddr, GossipAddr: c.net.gossipAddr,
-		Floor: c.replica.State.Floor(), Horizon: c.replica.State.Horizon(), Lease: c.lease.Valid(), Ready: c.caughtUp.Load(), InFlightBytes: c.inFlight.Used(),
-		Installs: c.installs.Load(),
+		NodeID:        c.cfg.NodeID,
+		ClusterName:   c.cfg.Name,
+		RaftAddr:      c.net.raftAddr,
+		GossipAddr:    c.net.gossipAddr,
+		Floor:         c.replica.State.Floor(),
+		Horizon:       c.replica.State.Horizon(),
+		Lease:         c.lease.Valid(),
+		Ready:         c.caughtUp.Load(),
+		InFlightBytes: c.inFlight.Used(),
+		Installs:      c.installs.Load(),
 	}
 	s.Incarnation = c.replica.Identity.Get().Incarnation
 	for _, id := range c.replica.Identity.Get().Supersedes {
@@ -63,23 +79,28 @@ func (c *Cluster) Status() Status {
 	if !c.replica.ClusterID().IsZero() {
 		s.ClusterID = c.replica.ClusterID().String()
 	}
+
 	c.view.st.Lock()
 	s.State = strings.ToLower(c.view.st.state.String())
 	s.Leader = c.view.st.leader
 	s.LeaderSince = c.view.st.leaderSince
 	s.Term = c.view.st.term
+	s.ForeignSeeds = c.view.st.foreignSeeds
+	s.WaitingSeeds = c.view.st.waitingSeeds
 	s.Outside = c.view.st.outside && s.Leader == "" // it may have been joined since the last hello
 	if s.Leader == "" {
 		s.Replacing = c.view.st.displaced
 		s.MajorityLost = c.view.st.majorityLost
 	}
 	c.view.st.Unlock()
+
 	if in := c.view.instance(); in != nil {
 		own := seatOf(in.raft.GetConfiguration().Configuration().Servers, c.cfg.NodeID)
-		s.Replacing = s.Replacing || len(own) > 0 && own.oldest() != c.replica.VoterID()
+		s.Replacing = s.Replacing || (len(own) > 0 && own.oldest() != c.replica.VoterID())
 	}
 	_, s.Waiting = c.life.progress()
 	s.Ready = s.Ready && s.Leader != ""
+
 	s.AppliedIndex, _ = c.replica.State.Applied()
 	s.FirstIndex, _ = c.replica.Log.FirstIndex()
 	s.LastIndex, _ = c.replica.Log.LastIndex()
@@ -87,12 +108,14 @@ func (c *Cluster) Status() Status {
 	if m := c.replica.Snapshots.Newest(); m != nil {
 		s.SnapshotIndex = m.StateIndex
 	}
+
 	s.PayloadComplete, _ = c.view.payloadComplete()
 	s.InDoubt = c.replica.InDoubt()
 	s.DamagedEntries = c.replica.LostEntries()
 	if m := c.replica.Snapshots.Pending(); m != nil {
 		s.CatchingUp = m.Until
 	}
+
 	switch in := c.view.instance(); {
 	case c.life.ctx.Err() != nil:
 		s.State = "closed"
@@ -132,9 +155,10 @@ func (c *Cluster) LeaderSince() time.Time {
 // reading those.
 func (c *Cluster) Changed() <-chan struct{} { return c.view.changed.Wait() }
 
-// RaftAddr and GossipAddr return the advertised addresses.
+// RaftAddr returns the advertised Raft address.
 func (c *Cluster) RaftAddr() string { return c.net.raftAddr }
 
+// GossipAddr returns the advertised gossip address.
 func (c *Cluster) GossipAddr() string { return c.net.gossipAddr }
 
 // ClusterID returns the cluster's id once there is one.

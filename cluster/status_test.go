@@ -110,7 +110,7 @@ func TestAReportFromBeforeARestartDoesNotLowerAMembersIncarnation(t *testing.T) 
 		beforeRestart := n1.c.net.self()
 		n1.stop()
 		n1.start()
-		wait.Until(t, busyPatience, func() bool { return n1.c.Status().Ready }, "n1 is back")
+		wait.Until(t, previousAddressTimeout, func() bool { return n1.c.Status().Ready }, "n1 is back")
 
 		n1.c.view.reports.put(report{Self: beforeRestart, heard: time.Now()})
 		members := n1.c.Members()

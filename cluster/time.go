@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -17,6 +15,8 @@ import (
 	"penstock/cluster/clock"
 	"penstock/cluster/datadir"
 	"penstock/cluster/peer"
+	"penstock/internal/calendar"
+	"penstock/internal/loop"
 	"penstock/internal/mutant"
 	"penstock/internal/vfs"
 )
@@ -24,25 +24,32 @@ import (
 const (
 	methodClock = "cluster.clock"
 
-	clockWait  = 500 * time.Millisecond // for a better reading of the time than a new leader has itself
-	clockFirst = 3 * time.Second        // for a majority, when nothing but wall clocks tells the time
-	clockAlarm = 5 * time.Second        // a wall clock this far from the median is an error
+	// clockWait is how long a new leader waits for a better reading of the time than its own.
+	clockWait = 500 * time.Millisecond
+	// clockQuorumTimeout is how long it waits for a majority when only wall clocks are available.
+	clockQuorumTimeout = 3 * time.Second
+	// clockAlarm is the distance from the median at which a wall clock is logged as wrong.
+	clockAlarm = 5 * time.Second
 
 	clockName    = "clock"
 	clockMagic   = "PScl"
 	clockVersion = 1
 )
 
-// timekeeper connects this node's copy of the cluster's time to its file and to the other nodes (DESIGN 4.15).
+// timekeeper connects this node's copy of the cluster's time to its file and to the other nodes
+// (docs/internals/design.md#time).
 type timekeeper struct {
 	*base
 	*clock.Clock
+
 	net      *network
 	saving   sync.Mutex  // one writer of the file at a time
 	deviates atomic.Bool // the wall clock is far from the others', which has been logged
+	adjusted loop.Signal // fires after each comparison of the wall clocks
 }
 
-// Now returns the cluster's time: on the leader the stamp of an entry made now, elsewhere this node's copy of it.
+// Now returns the cluster's time. On the leader, that is the stamp a new entry would get. Other nodes return their copy of
+// the leader's clock.
 func (c *Cluster) Now() time.Time {
 	now, _ := c.clock.Now()
 	return time.Unix(0, max(now, c.replica.State.Stamp()))
@@ -53,6 +60,7 @@ func (c *Cluster) Now() time.Time {
 func SaveTime(dir datadir.Dir, machine clock.Source, now time.Time) error {
 	c := clock.New(machine, clock.Saved{})
 	c.Follow(now.UnixNano(), 0)
+
 	s, _ := c.ToSave()
 	if err := clockFile(dir).Save(s); err != nil {
 		return fmt.Errorf("save the cluster's time: %w", err)
@@ -75,6 +83,7 @@ func (k *timekeeper) open() error {
 	case err != nil:
 		return fmt.Errorf("read the cluster's time: %w", err)
 	}
+
 	k.Clock = clock.New(k.cfg.Clock, saved)
 	return nil
 }
@@ -83,58 +92,86 @@ func (k *timekeeper) open() error {
 func (k *timekeeper) save() error {
 	k.saving.Lock()
 	defer k.saving.Unlock()
+
 	s, due := k.Clock.ToSave()
 	if !due {
 		return nil
 	}
-	switch err := clockFile(k.replica.Dir).Save(s); {
-	case vfs.IsNoSpace(err):
+
+	err := clockFile(k.replica.Dir).Save(s)
+	if vfs.IsNoSpace(err) {
 		return nil
-	case err != nil:
+	}
+	if err != nil {
 		return fmt.Errorf("save the cluster's time: %w", err)
 	}
+
 	k.Clock.DidSave(s)
 	return nil
 }
 
 // takeOver sets and saves a new leader's clock. A leader that followed its predecessor until just now has the time
 // already. Any other asks the voters, because all later leaders would inherit a wrong wall clock.
-func (k *timekeeper) takeOver(t *leaderTerm) error {
+//
+// It returns the calendar change that must be committed before the term begins, or zero if there is none.
+func (k *timekeeper) takeOver(t *leaderTerm) (calendar.Change, error) {
 	var others []clock.Reading
 	asked := !k.Clock.Reading().Precise()
 	for known := !asked; !known; {
 		others, known = k.readings(t)
 		if t.ctx.Err() != nil {
-			return t.ctx.Err()
+			return calendar.Change{}, t.ctx.Err()
 		}
 	}
+
 	stamp := k.replica.State.Stamp()
-	now := clock.Decide(append(others, k.Clock.Reading()), stamp)
+	cal := k.cfg.Calendar()
+	now, change := clock.Decide(append(others, k.Clock.Reading()), stamp, cal)
 	if mutant.On(mutant.WallClockLeads) {
 		now = max(k.wall(), stamp)
 	}
 	k.Clock.Lead(now)
+
 	if asked {
-		attrs := []any{"responses", len(others) + 1, "time", time.Unix(0, now).UTC()}
+		attrs := []any{"responses", len(others) + 1, "time", cal.Time(now)}
 		if stamp != 0 { // a new cluster has no entry yet
 			attrs = append(attrs, "since_last_entry", time.Duration(now-stamp).String())
 		}
 		k.logger.Info("the cluster's time was read from the voters", attrs...)
 	}
-	return k.save()
+
+	if change == (calendar.Change{}) {
+		change = k.firstCorrection(t, cal, others)
+	}
+	return change, k.save()
+}
+
+// firstCorrection returns the correction that is due at the start of a term, or zero. It prefers the readings that the
+// leader has just asked for, because after a restart no reports have arrived yet.
+func (k *timekeeper) firstCorrection(t *leaderTerm, cal calendar.Calendar, others []clock.Reading) calendar.Change {
+	comparison, _ := k.compare(t.raft) // A leader always has the time.
+	if len(others) > 0 {
+		comparison.Walls = []int64{comparison.Own}
+		for _, r := range others {
+			comparison.Walls = append(comparison.Walls, r.Wall)
+		}
+	}
+	change, _ := new(clock.Corrector).Next(cal, comparison)
+	return change
 }
 
 // readings asks the other voters for the time, until one responds precisely, all have responded, or the wait ends.
 // known is true if some node has measured the time, or a majority has reported its wall clocks.
 func (k *timekeeper) readings(t *leaderTerm) (others []clock.Reading, known bool) {
 	ids, voters := k.otherVoters(t.raft)
-	ctx, cancel := context.WithTimeout(t.ctx, clockFirst)
+	ctx, cancel := context.WithTimeout(t.ctx, clockQuorumTimeout)
 	defer cancel()
+
 	type response struct {
 		clock.Reading
 		at time.Time
 	}
-	responses, got := make(chan response, len(ids)), []response{}
+	responses := make(chan response, len(ids))
 	for _, id := range ids {
 		k.life.wg.Go(func() {
 			if r, err := k.ask(ctx, id); err == nil {
@@ -142,20 +179,31 @@ func (k *timekeeper) readings(t *leaderTerm) (others []clock.Reading, known bool
 			}
 		})
 	}
-	measured, precise := k.Clock.Reading().Basis == clock.Measured, false
-	for soon := time.After(clockWait); len(got) < len(ids) && !precise && ctx.Err() == nil && (soon != nil || !measured && len(got)+1 <= voters/2); {
+
+	var got []response
+	measured := k.Clock.Reading().Basis == clock.Measured
+	precise := false
+	shortWait := time.After(clockWait)
+	for len(got) < len(ids) && !precise && ctx.Err() == nil {
+		// Once clockWait has passed, settle for any usable result.
+		usable := measured || len(got)+1 > voters/2
+		if shortWait == nil && usable {
+			break
+		}
+
 		select {
-		case a := <-responses:
-			got = append(got, a)
-			measured = measured || a.Basis == clock.Measured
-			precise = a.Precise()
-		case <-soon:
-			soon = nil
+		case resp := <-responses:
+			got = append(got, resp)
+			measured = measured || resp.Basis == clock.Measured
+			precise = resp.Precise()
+		case <-shortWait:
+			shortWait = nil
 		case <-ctx.Done():
 		}
 	}
-	for _, a := range got {
-		others = append(others, a.After(time.Since(a.at)))
+
+	for _, resp := range got {
+		others = append(others, resp.After(time.Since(resp.at)))
 	}
 	return others, measured || len(got)+1 > voters/2
 }
@@ -180,6 +228,7 @@ func (k *timekeeper) ask(ctx context.Context, id string) (clock.Reading, error) 
 	if err != nil {
 		return clock.Reading{}, err
 	}
+
 	var r clock.Reading
 	if err := json.Unmarshal(b, &r); err != nil {
 		return clock.Reading{}, fmt.Errorf("decode the reading of node %s: %w", id, err)
@@ -200,32 +249,51 @@ func (k *timekeeper) adjust() {
 	if in == nil {
 		return
 	}
+
 	own := k.wall()
-	walls, voters := k.votersWalls(in, own)
+	others, voters := k.otherVoters(in.raft)
+	walls := append(k.reportedWalls(others), own)
+	cal := k.cfg.Calendar()
+
 	if t := k.view.readyTerm(); t != nil {
-		k.Clock.Steer(walls, voters)
+		k.Clock.Steer(steeringTargets(walls, cal), voters)
+		k.adjusted.Fire()
 	}
+
 	median, _ := clock.Median(walls)
 	off := time.Duration(own - median)
 	k.metrics.clockDeviation.Set(off.Seconds())
 	if now, ok := k.Clock.Now(); ok {
-		k.metrics.timeOffset.Set(time.Duration(now - median).Seconds())
+		k.metrics.timeOffset.Set(cal.Time(now).Sub(time.Unix(0, median)).Seconds())
 	}
+
 	far := off.Abs() > clockAlarm
-	if far != k.deviates.Swap(far) && far {
+	wasFar := k.deviates.Swap(far)
+	if far && !wasFar {
 		k.logger.Error("this node's wall clock deviates from the others'", "by", off.Round(time.Millisecond).String())
 	}
 }
 
-// votersWalls returns the wall clocks of the voters that reported lately, this node's among them, and how many voters there are.
-func (k *timekeeper) votersWalls(in *raftInstance, own int64) (walls []int64, voters int) {
+// steeringTargets converts wall clocks to the cluster's time. It returns none while the calendar is in doubt, because the
+// wall clocks are not trusted then.
+func steeringTargets(walls []int64, cal calendar.Calendar) (stamps []int64) {
+	if cal.InDoubt() {
+		return nil
+	}
+
+	for _, wall := range walls {
+		stamps = append(stamps, wall-int64(cal.Offset))
+	}
+	return stamps
+}
+
+// reportedWalls returns the wall clocks of those nodes that have reported lately.
+func (k *timekeeper) reportedWalls(ids []string) (walls []int64) {
 	now := time.Now()
-	others, voters := k.otherVoters(in.raft)
-	byID := map[string]int64{k.cfg.NodeID: own}
-	for _, id := range others {
+	for _, id := range ids {
 		if r, ok := k.view.reports.get(id); ok && now.Sub(r.heard) < reportFresh {
-			byID[id] = r.Wall + int64(now.Sub(r.heard))
+			walls = append(walls, r.Wall+int64(now.Sub(r.heard)))
 		}
 	}
-	return slices.Collect(maps.Values(byID)), voters
+	return walls
 }

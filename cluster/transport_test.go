@@ -58,8 +58,11 @@ func TestRequestCommitsNothingAfterItsLastEntry(t *testing.T) {
 		term := to.c.view.instance().raft.CurrentTerm()
 		send := func(term, commit uint64, command string) {
 			req := &raft.AppendEntriesRequest{
-				RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(from.id), Addr: []byte(from.id)},
-				Term:      term, PrevLogEntry: last, PrevLogTerm: lastTerm, LeaderCommitIndex: commit,
+				RPCHeader:         raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(from.id), Addr: []byte(from.id)},
+				Term:              term,
+				PrevLogEntry:      last,
+				PrevLogTerm:       lastTerm,
+				LeaderCommitIndex: commit,
 			}
 			if command != "" {
 				data := toyAppendEntry(nil, to.sm.Stamp()+1, [][]byte{[]byte(command)})

@@ -19,18 +19,23 @@ type view struct {
 	reports reportTable
 	changed loop.Signal // fires when leadership, members or the owner lease change
 	applied loop.Signal // fires when the state machine advances
-	st      struct {
+
+	st struct {
 		sync.Mutex
-		state        raft.RaftState
-		term         uint64
-		leader       string // "" if unknown
-		leaderSince  time.Time
-		leaderTerm   *leaderTerm // nil unless this node leads
-		forwardTo    string      // the last known leader, which may still have proposals from this node
-		outside      bool        // this node has not been added to the cluster yet
-		displaced    bool        // another voter id has this node's seat
-		majorityLost string      // advice for the operator if too many voters have lost their data
-		scanned      uint64      // no command lies between the applied index and this one
+		state       raft.RaftState
+		term        uint64
+		leader      string // "" if unknown
+		leaderSince time.Time
+		leaderTerm  *leaderTerm // nil unless this node leads
+		forwardTo   string      // the last known leader, which may still have proposals from this node
+
+		outside      bool   // this node has not been added to the cluster yet
+		displaced    bool   // another voter id has this node's seat
+		majorityLost string // advice for the operator if too many voters have lost their data
+		foreignSeeds []Seed // see Status
+		waitingSeeds []Seed // see Status
+
+		scanned uint64 // no command lies between the applied index and this one
 	}
 }
 
@@ -68,8 +73,8 @@ func (v *view) term() uint64 {
 	return v.st.term
 }
 
-// committed is the index up to which this node's log has only committed entries. A leader's Raft counts its own copy
-// before its fsync.
+// committed returns the index up to which this node's log holds only committed entries. Raft's commit index is capped at
+// the durable index, because a leader counts its own copy before the fsync.
 func (v *view) committed() (index uint64) {
 	applied, term := v.replica.State.Applied()
 	if in := v.instance(); in != nil {
@@ -85,12 +90,13 @@ func (v *view) committed() (index uint64) {
 // a node that fetches a snapshot keeps its own log, which may end with entries that were never committed.
 func (v *view) provenBy(applied, term uint64) uint64 {
 	inLog, err := v.replica.Log.RawTermOf(applied)
-	switch {
-	case err == nil && inLog == term:
-		return applied
-	case err == nil:
+	if err == nil {
+		if inLog == term {
+			return applied
+		}
 		return 0
 	}
+
 	marker := v.replica.Snapshots.Pending()
 	installing := marker != nil && !marker.Own
 	switch {
@@ -112,15 +118,18 @@ func (v *view) appliedThrough(applied, commit uint64) (through uint64, behind bo
 	v.st.Lock()
 	through = max(applied, v.st.scanned)
 	v.st.Unlock()
+
 	for end := min(commit, through+lookAhead); through < end; through++ {
 		var e raft.Log
 		if err := v.replica.Log.Log.GetLog(through+1, &e); err != nil {
 			break
 		}
-		if behind = e.Type == raft.LogCommand; behind {
+		behind = e.Type == raft.LogCommand
+		if behind {
 			break
 		}
 	}
+
 	v.st.Lock()
 	defer v.st.Unlock()
 	v.st.scanned = max(v.st.scanned, through)
@@ -134,10 +143,12 @@ func (v *view) payloadComplete() (bool, error) {
 	if err != nil || catching {
 		return false, err
 	}
+
 	last, err := v.replica.Log.LastIndex()
 	if err != nil {
 		return false, fmt.Errorf("read the end of the log: %w", err)
 	}
+
 	applied, _ := v.replica.State.Applied()
 	return last >= applied && v.instance() != nil && v.replica.LostEntries() == 0, nil
 }

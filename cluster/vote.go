@@ -18,11 +18,12 @@ import (
 const (
 	methodLogState = "cluster.log-state"
 
-	doubtPause       = 250 * time.Millisecond // between attempts to end a doubt
-	voterReportFresh = 2 * time.Second
+	doubtCheckInterval = 250 * time.Millisecond // between attempts to end a doubt
+	voterReportFresh   = 2 * time.Second
 )
 
-// voteGuard decides whether this node may take part in elections, and ends its doubt (DESIGN 4.6).
+// voteGuard decides whether this node may take part in elections, and ends its doubt
+// (docs/internals/design.md#repair-and-doubt).
 //
 // A node that may have lost the end of its log does not vote until it holds an entry that was committed after
 // it started. It asks the leader to commit a barrier, and waits for that entry. This is enough because:
@@ -39,10 +40,11 @@ type voteGuard struct {
 	net *network
 
 	warnAhead sync.Once
-	mu        sync.Mutex
-	barrier   replica.Position       // the entry that ends the doubt; zero until the leader has responded
-	voters    map[string]voterReport // collected while there is no leader
-	alarmed   bool                   // this node has joined an election despite its doubt
+
+	mu      sync.Mutex
+	barrier replica.Position       // the entry that ends the doubt; zero until the leader has responded
+	voters  map[string]voterReport // collected while there is no leader
+	alarmed bool                   // this node has joined an election despite its doubt
 }
 
 // logState is a node's response to a node in doubt.
@@ -57,7 +59,7 @@ type logState struct {
 	Barrier  replica.Position `json:"barrier,omitzero"` // committed after the question arrived
 }
 
-type logStateQuestion struct {
+type logStateRequest struct {
 	Barrier bool `json:"barrier,omitempty"` // asks the leader to commit a barrier
 }
 
@@ -87,7 +89,8 @@ func (v *voteGuard) mayVote(candidate replica.Position) error {
 
 // mayStand reports whether this node may ask for votes, which includes a vote for itself.
 func (v *voteGuard) mayStand() bool {
-	end, _ := v.replica.LogEnd() // only lastResort uses it, and denies the vote if the log is unreadable
+	// The error can be ignored, because only lastResort uses the position, and it denies the vote if the log is unreadable.
+	end, _ := v.replica.LogEnd()
 	return v.mayVote(end) == nil
 }
 
@@ -98,17 +101,20 @@ func (v *voteGuard) lastResort(candidate replica.Position) error {
 	if own, err := v.replica.LogEnd(); err != nil || own.After(candidate) {
 		return errors.New("its own log may be ahead of the candidate's")
 	}
-	// Such a leader would reuse indexes that this node has already applied.
+
+	// A candidate whose log ends before our state would reuse indexes that this node has already applied.
 	if applied, _ := v.replica.State.Applied(); applied > candidate.Index {
 		v.warnAhead.Do(func() {
-			v.logger.Error("this node is in doubt and rejects candidates whose log ends before its own state; start the missing voters, or see docs/operate/troubleshooting.md#damage",
+			v.logger.Error("this node is in doubt and rejects candidates whose log ends before its own state; start the missing voters, or see docs/operate/runbook.md#disk-corruption",
 				"last", candidate.Index, "applied", applied)
 		})
 		return errors.New("its state is ahead of the candidate's log")
 	}
+
 	self := v.replica.VoterID()
 	voters := v.replica.Voters()
-	sure := 0
+	notInDoubt := 0
+
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	for _, id := range voters {
@@ -119,12 +125,14 @@ func (v *voteGuard) lastResort(candidate replica.Position) error {
 		case r.Leading || (replica.Position{Index: r.Last, Term: r.LastTerm}).After(candidate):
 			return fmt.Errorf("voter %s leads or has a better log", id)
 		case !r.InDoubt:
-			sure++
+			notInDoubt++
 		}
 	}
-	if sure > len(voters)/2 {
+
+	if notInDoubt > len(voters)/2 {
 		return errors.New("the other voters can elect a leader without it")
 	}
+
 	if !v.alarmed {
 		v.alarmed = true
 		v.metrics.doubtElections.Inc()
@@ -133,16 +141,18 @@ func (v *voteGuard) lastResort(candidate replica.Position) error {
 	return nil
 }
 
-// run works towards the end of the doubt, as long as there is one.
+// run tries to end this node's doubt whenever it is in doubt.
 func (v *voteGuard) run(ctx context.Context) {
-	for loop.Sleep(ctx, doubtPause) {
+	for loop.Sleep(ctx, doubtCheckInterval) {
 		in := v.view.instance()
 		if !v.replica.InDoubt() || in == nil {
 			continue
 		}
+
 		v.mu.Lock()
 		barrier := v.barrier
 		v.mu.Unlock()
+
 		switch leader := v.view.leader(); {
 		case barrier.Index > 0 && v.replica.HoldsCommitted(barrier):
 			v.endDoubt("the log has caught up")
@@ -151,7 +161,7 @@ func (v *voteGuard) run(ctx context.Context) {
 		case leader == "":
 			v.pollVoters(ctx)
 		case barrier.Term < in.raft.CurrentTerm() && leader != v.cfg.NodeID:
-			// Once per term, because an election of last resort can lose even a committed barrier.
+			// Ask again in each term, because an election of last resort can lose even a committed barrier.
 			v.askBarrier(ctx, in, leader)
 		}
 	}
@@ -159,28 +169,32 @@ func (v *voteGuard) run(ctx context.Context) {
 
 // askBarrier asks the leader for the entry that ends the doubt.
 func (v *voteGuard) askBarrier(ctx context.Context, in *raftInstance, leader string) {
-	s, err := v.ask(ctx, leader, logStateQuestion{Barrier: true})
+	s, err := v.ask(ctx, leader, logStateRequest{Barrier: true})
 	if err != nil || s.Barrier.Index == 0 || s.Barrier.Term < in.raft.CurrentTerm() {
 		v.logger.Debug("the leader committed no barrier", "leader", leader, "error", err)
 		return
 	}
+
 	v.logger.Info("in doubt: catching up with the leader", "leader", leader, "until", s.Barrier.Index)
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.barrier = s.Barrier
 }
 
+// endDoubt records that this node is no longer in doubt. It ends the process if that cannot be stored.
 func (v *voteGuard) endDoubt(why string) {
 	if err := v.replica.Doubt.End(); err != nil {
 		v.life.fatal(datadir.ExitDisk, err)
 		return
 	}
 	v.logger.Warn("this node is no longer in doubt", "because", why)
+
 	v.mu.Lock()
 	alarmed := v.alarmed
 	v.barrier = replica.Position{}
 	v.alarmed = false
 	v.mu.Unlock()
+
 	if alarmed && v.cfg.Audit != nil {
 		v.cfg.Audit("cluster.elect-in-doubt", "too many voters were in doubt for a normal election, so the longest log leads; entries that the damaged logs had acknowledged may be lost")
 	}
@@ -191,6 +205,7 @@ func (v *voteGuard) endDoubt(why string) {
 func (v *voteGuard) pollVoters(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
+
 	var wg sync.WaitGroup
 	for _, id := range v.replica.Voters() {
 		name := peer.NameOf(id)
@@ -199,7 +214,7 @@ func (v *voteGuard) pollVoters(ctx context.Context) {
 		}
 		wg.Go(func() {
 			// A new disk under the same name cannot speak for the log of the old one.
-			if s, err := v.ask(ctx, name, logStateQuestion{}); err == nil && cmp.Or(s.Voter, name) == id {
+			if s, err := v.ask(ctx, name, logStateRequest{}); err == nil && cmp.Or(s.Voter, name) == id {
 				v.mu.Lock()
 				defer v.mu.Unlock()
 				v.voters[id] = voterReport{s, time.Now()}
@@ -209,38 +224,46 @@ func (v *voteGuard) pollVoters(ctx context.Context) {
 	wg.Wait()
 }
 
-func (v *voteGuard) ask(ctx context.Context, node string, q logStateQuestion) (s logState, err error) {
+// ask requests the state of another node's log.
+func (v *voteGuard) ask(ctx context.Context, node string, q logStateRequest) (logState, error) {
 	body, err := json.Marshal(q)
 	if err != nil {
-		return s, fmt.Errorf("encode question: %w", err)
+		return logState{}, fmt.Errorf("encode question: %w", err)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	b, err := v.net.client.Call(ctx, peer.LaneControl, node, methodLogState, body)
 	if err != nil {
-		return s, err
+		return logState{}, err
 	}
+
+	var s logState
 	if err := json.Unmarshal(b, &s); err != nil {
 		return s, fmt.Errorf("decode log state: %w", err)
 	}
 	return s, nil
 }
 
+// serve responds with the state of this node's log. A leader also commits a barrier if the request asks for one.
 func (v *voteGuard) serve(ctx context.Context, _ string, body []byte) ([]byte, error) {
-	var q logStateQuestion
+	var q logStateRequest
 	if err := json.Unmarshal(body, &q); err != nil {
 		return nil, fmt.Errorf("decode question: %w", err)
 	}
+
 	end, err := v.replica.LogEnd()
 	if err != nil {
 		return nil, err
 	}
+
 	t := v.view.readyTerm()
 	s := logState{Last: end.Index, LastTerm: end.Term, InDoubt: v.replica.InDoubt(), Started: v.view.instance() != nil}
 	s.Voter = v.replica.Identity.Get().Voter
 	if t != nil {
 		s.Leading, s.Term = true, t.term
 	}
+
 	if t != nil && q.Barrier {
 		if s.Barrier, err = t.commitBarrier(ctx); err != nil {
 			return nil, fmt.Errorf("commit a barrier: %w", err)

@@ -86,7 +86,7 @@ func TestANodeRespondsInRaftsPlaceOnlyWhenItsDoubtOrItsDurableLogDecides(t *test
 
 		require.Nil(t, filter(&raft.TimeoutNowRequest{}))
 		require.NoError(t, own.replica.Doubt.Raise(0, "a test"))
-		require.ErrorIs(t, filter(&raft.TimeoutNowRequest{}).Error, hraft.ErrMuzzled)
+		require.ErrorIs(t, filter(&raft.TimeoutNowRequest{}).Error, hraft.ErrInDoubt)
 		vote := filter(&raft.RequestVoteRequest{Term: 9, LastLogIndex: 60, LastLogTerm: 2})
 		require.False(t, vote.Response.(*raft.RequestVoteResponse).Granted)
 		preVote := filter(&raft.RequestPreVoteRequest{Term: 9, LastLogIndex: 60, LastLogTerm: 2})

@@ -28,8 +28,8 @@ PLATFORMS ?= linux/amd64 linux/arm64 darwin/arm64
 # Releases are built with this Go, which the go command downloads. go.mod does not name it, so that every other target
 # works with any Go 1.26. Raise it when "make vulncheck" reports the standard library.
 RELEASE_GO ?= go1.26.12
-release_toolchain = $(shell if GOTOOLCHAIN=$(RELEASE_GO) $(GO) version >/dev/null; then echo $(RELEASE_GO); else echo local; \
-	echo "warning: $(RELEASE_GO) cannot be had; using $$($(GO) env GOVERSION), which may have known advisories" >&2; fi)
+release_toolchain = $(or $(shell GOTOOLCHAIN=$(RELEASE_GO) $(GO) version >/dev/null && echo $(RELEASE_GO)), \
+	$(error $(RELEASE_GO) is not available; RELEASE_GO=local uses your own Go, which may have known advisories))
 
 release: release-deps ## binaries, packages, images, SBOMs and checksums, in dist/
 	GOTOOLCHAIN=$(release_toolchain) GOGC=400 deploy/release/build.sh $(DIST) $(PLATFORMS)
@@ -43,7 +43,7 @@ publish-image publish-chart publish-files: publish-deps
 $(PUBLISH_STEPS):
 	deploy/release/publish.sh $@ $(DIST)
 
-# The database is on the internet, so this is not part of CI. VULNDB=file:///PATH uses a copy.
+# The database is on the internet, so only the release workflow runs this. VULNDB=file:///PATH uses a copy.
 vulncheck: bin/govulncheck ## known advisories for the code of a release and its Go
 	export GOTOOLCHAIN=$(release_toolchain); status=0; \
 	bin/govulncheck $(if $(VULNDB),-db $(VULNDB)) ./cmd/penstock penstock/client/... penstock/plugin/... || status=1; \

@@ -48,6 +48,7 @@ func (v *Volume) Maintain(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("maintain dead-letter volume: %w", err)
 	}
+
 	if v.cfg.Overflow == DropOldest && v.cfg.MaxAge > 0 {
 		return v.dropExpired(ctx)
 	}
@@ -77,6 +78,7 @@ func (v *Volume) Failing() error {
 func (v *Volume) Probe() error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+
 	if v.closed {
 		return ErrClosed
 	}
@@ -84,11 +86,14 @@ func (v *Volume) Probe() error {
 		if err := v.open(); err != nil {
 			return fmt.Errorf("open dead-letter volume: %w", err)
 		}
-		v.failing = errors.New("the volume has not been written since it was opened") // until the probe below
+
+		// The volume counts as failing until the write below succeeds.
+		v.failing = errors.New("the volume has not been written since it was opened")
 	}
 	if err := v.checkDirectory(); err != nil {
 		return fmt.Errorf("open dead-letter volume: %w", err)
 	}
+
 	name := v.path(activeName + tmpSuffix)
 	err := v.writeTo(name, func(f vfs.File) error {
 		_, err := f.Write(make([]byte, 4096))
@@ -104,12 +109,13 @@ func (v *Volume) Probe() error {
 		v.failing = err
 		return fmt.Errorf("probe dead-letter volume: %w", err)
 	}
-	v.works()
+
+	v.markHealthy()
 	return nil
 }
 
-// works notes a successful write. An append may come before the next probe.
-func (v *Volume) works() {
+// markHealthy records a successful write, which may be a probe or an append.
+func (v *Volume) markHealthy() {
 	if v.failing != nil {
 		v.log.Info("dead-letter volume works again")
 	}
@@ -126,16 +132,19 @@ func (v *Volume) maintainLocked() error {
 	if err := v.syncDirIfNeeded(); err != nil {
 		return err
 	}
+
 	if v.broken {
 		if err := v.repairActive(); err != nil {
 			return err
 		}
 	}
+
 	if v.active.size > 0 && v.cfg.Now().Sub(v.activeSince) >= v.cfg.SealAge {
 		if err := v.sealActive(); err != nil {
 			return err
 		}
 	}
+
 	if err := v.refresh(); err != nil {
 		return err
 	}
@@ -165,6 +174,7 @@ func (v *Volume) vanished(i int, err error) error {
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	gone := v.sealed[i]
 	v.log.Warn("dead-letter file was deleted externally", "file", sealedName(gone.number), "records", gone.records)
 	v.sealed = slices.Delete(v.sealed, i, i+1)
@@ -172,13 +182,14 @@ func (v *Volume) vanished(i int, err error) error {
 	return v.reindex()
 }
 
-// reindex makes records visible again whose replacement is gone.
+// reindex makes superseded records visible again if the records that replaced them are gone.
 func (v *Volume) reindex() error {
 	for i := range v.sealed {
 		s := &v.sealed[i]
 		if s.replaced == 0 {
 			continue
 		}
+
 		s.replaced = 0
 		err := v.eachLine(sealedName(s.number), -1, func(_ span, line []byte, whole bool) error {
 			if id, state, ok := headOf(line); ok && whole {
@@ -208,6 +219,7 @@ func (v *Volume) checkActive() error {
 	if v.active.size == 0 || v.broken {
 		return nil
 	}
+
 	info, err := v.fs.Stat(v.path(activeName))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -246,6 +258,7 @@ func (v *Volume) compact() error {
 			return err
 		}
 	}
+
 	for i := 0; i+1 < len(v.sealed); {
 		if v.sealed[i].size+v.sealed[i+1].size > v.cfg.SegmentBytes {
 			i++
@@ -261,37 +274,42 @@ func (v *Volume) compact() error {
 // merge joins the i-th sealed file into the next one. The result is durable before the older file is deleted,
 // so a crash only leaves harmless duplicates.
 func (v *Volume) merge(i int) error {
-	a, b := v.sealed[i], v.sealed[i+1]
-	tmp := v.path(sealedName(b.number) + tmpSuffix)
+	older, newer := v.sealed[i], v.sealed[i+1]
+	tmp := v.path(sealedName(newer.number) + tmpSuffix)
 	err := v.writeTo(tmp, func(to vfs.File) error {
-		return errors.Join(v.copyFile(to, a), v.copyFile(to, b))
+		return errors.Join(v.copyFile(to, older), v.copyFile(to, newer))
 	})
 	if err != nil {
 		return err
 	}
-	if err := v.fs.Rename(tmp, v.path(sealedName(b.number))); err != nil {
+	if err := v.fs.Rename(tmp, v.path(sealedName(newer.number))); err != nil {
 		return err
 	}
+
 	// From here on the newer file also contains every record of the older one.
 	for h, p := range v.index.at {
-		if p.number() == a.number {
-			v.index.at[h] = indexEntry(b.number<<1) | p&1
+		if p.number() == older.number {
+			v.index.at[h] = indexEntry(newer.number<<1) | p&1
 		}
 	}
-	b.size += a.size
-	b.records += a.records
-	b.replaced += a.replaced
-	for channel, bytes := range a.channels {
-		b.charge(channel, bytes)
+
+	newer.size += older.size
+	newer.records += older.records
+	newer.replaced += older.replaced
+	for channel, bytes := range older.channels {
+		newer.charge(channel, bytes)
 	}
-	b.oldestDead, b.oldestPoisoned = oldest(a.oldestDead, b.oldestDead), oldest(a.oldestPoisoned, b.oldestPoisoned)
-	v.sealed[i].replaced = a.records
-	v.sealed[i+1] = b
+	newer.oldestDead = oldest(older.oldestDead, newer.oldestDead)
+	newer.oldestPoisoned = oldest(older.oldestPoisoned, newer.oldestPoisoned)
+	v.sealed[i].replaced = older.records
+	v.sealed[i+1] = newer
+
 	v.dirUnsynced = true
 	if err := v.syncDirIfNeeded(); err != nil {
 		return err
 	}
-	if err := v.fs.Remove(v.path(sealedName(a.number))); err != nil && !errors.Is(err, fs.ErrNotExist) {
+
+	if err := v.fs.Remove(v.path(sealedName(older.number))); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	v.sealed = slices.Delete(v.sealed, i, i+1)
@@ -307,6 +325,7 @@ func (v *Volume) copyFile(to vfs.File, s segment) error {
 	return errors.Join(copySpans(to, from, []span{{0, s.size}}), from.Close())
 }
 
+// oldest returns the earlier of two times, ignoring a zero one.
 func oldest(a, b time.Time) time.Time {
 	if a.IsZero() || (!b.IsZero() && b.Before(a)) {
 		return b
@@ -327,14 +346,17 @@ func (v *Volume) bytes() int64 {
 func (v *Volume) dropExpired(ctx context.Context) error {
 	v.dropMu.Lock()
 	defer v.dropMu.Unlock()
+
 	if v.cfg.Now().Before(v.nextExpiry) {
 		return nil
 	}
+
 	limit := v.cfg.Now().Add(-v.cfg.MaxAge)
 	expired := func(s *segment) bool {
 		t := oldest(s.oldestDead, s.oldestPoisoned)
 		return !t.IsZero() && t.Before(limit)
 	}
+
 	var files []uint64
 	v.mu.Lock()
 	for i := range v.sealed {
@@ -346,6 +368,7 @@ func (v *Volume) dropExpired(ctx context.Context) error {
 		files = append(files, v.next)
 	}
 	v.mu.Unlock()
+
 	for _, number := range files {
 		if _, err := v.dropFrom(ctx, number, "max_age", func(r *Record) bool { return r.At.Before(limit) }); err != nil {
 			return err
@@ -363,12 +386,22 @@ func (v *Volume) dropFrom(ctx context.Context, number uint64, cause string, choo
 	v.mu.Lock()
 	name := v.nameOf(number)
 	v.mu.Unlock()
+
 	err := v.records(name, -1, func(r Record) error {
 		if choose(&r) && v.isLatest(r.ID, number) {
 			chosen[r.ID] = true
 			drops = append(drops, Drop{
-				ID: r.ID, State: r.State, Channel: r.Channel, Emitter: r.Emitter, EmitterRef: r.EmitterRef,
-				Seq: r.Seq, Position: r.Position, Owner: r.Owner, Epoch: r.Epoch, At: r.At, Cause: cause,
+				ID:         r.ID,
+				State:      r.State,
+				Channel:    r.Channel,
+				Emitter:    r.Emitter,
+				EmitterRef: r.EmitterRef,
+				Seq:        r.Seq,
+				Position:   r.Position,
+				Owner:      r.Owner,
+				Epoch:      r.Epoch,
+				At:         r.At,
+				Cause:      cause,
 			})
 		}
 		return nil
@@ -376,6 +409,7 @@ func (v *Volume) dropFrom(ctx context.Context, number uint64, cause string, choo
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return 0, err
 	}
+
 	if len(drops) > 0 {
 		if err := v.cfg.Discard(ctx, drops); err != nil {
 			return 0, fmt.Errorf("drop %d dead letters: %w", len(drops), err)
@@ -383,6 +417,7 @@ func (v *Volume) dropFrom(ctx context.Context, number uint64, cause string, choo
 		v.log.Warn("dead letters dropped", "cause", cause, "records", len(drops))
 		v.metrics.dropped.Add(float64(len(drops)))
 	}
+
 	return len(drops), v.updateFile(ctx, number, func(id []byte) edit { return edit{remove: chosen[string(id)]} })
 }
 

@@ -107,8 +107,14 @@ func TestVolumeNoticesRemovedFilesAndExpiredRecords(t *testing.T) {
 	var dropped int
 	config := func(overflow string) Config {
 		return Config{
-			NodeID: "n1", FS: vfs.OS, MaxBytes: 64 << 10, SegmentBytes: 8 << 10, Now: c.Now, MaxAge: time.Minute, Overflow: overflow,
-			Discard: func(_ context.Context, drops []Drop) error { dropped += len(drops); return nil },
+			NodeID:       "n1",
+			FS:           vfs.OS,
+			MaxBytes:     64 << 10,
+			SegmentBytes: 8 << 10,
+			Now:          c.Now,
+			MaxAge:       time.Minute,
+			Overflow:     overflow,
+			Discard:      func(_ context.Context, drops []Drop) error { dropped += len(drops); return nil },
 		}
 	}
 	du := func() (n int64) {
@@ -240,8 +246,17 @@ func TestMaxAgeDropsOnlyExpiredRecordsAndNamesEachInFull(t *testing.T) {
 	require.NoError(t, v.Append(t.Context(), []Record{poison, failedAgain, record(5)}))
 	require.NoError(t, v.Maintain(t.Context()))
 	require.Equal(t, []Drop{{
-		ID: poison.ID, State: Poison, Channel: "orders", Emitter: "billing", EmitterRef: poison.EmitterRef,
-		Seq: 1, Position: poison.Position, Owner: "n1", Epoch: 7, At: poison.At, Cause: "max_age",
+		ID:         poison.ID,
+		State:      Poison,
+		Channel:    "orders",
+		Emitter:    "billing",
+		EmitterRef: poison.EmitterRef,
+		Seq:        1,
+		Position:   poison.Position,
+		Owner:      "n1",
+		Epoch:      7,
+		At:         poison.At,
+		Cause:      "max_age",
 	}}, dropped)
 	require.Equal(t, map[string]Record{failedAgain.ID: failedAgain, record(3).ID: record(3), record(5).ID: record(5)}, latest(t, v))
 }

@@ -31,34 +31,38 @@ var ErrTooNew = errors.New("dead-letter format is too new for this version")
 // The data is stored verbatim if it is single-line JSON that reads back identically, and as base64 otherwise.
 // Either way its bytes are preserved. Times are RFC 3339 with nanoseconds, in UTC.
 type line struct {
-	V               int         `json:"v"`
-	ID              string      `json:"id"`
-	State           State       `json:"state"`
-	DeadLetteredAt  *time.Time  `json:"deadLetteredAt,omitempty"`
-	PoisonedAt      *time.Time  `json:"poisonedAt,omitempty"`
-	Channel         string      `json:"channel"`
-	Emitter         string      `json:"emitter"`
-	ChannelIndex    uint64      `json:"channelIndex"`
-	EmitterIndex    uint64      `json:"emitterIndex"`
-	Seq             uint64      `json:"seq"`
-	Position        string      `json:"position"`
-	BatchID         string      `json:"compactionId"`
-	Owner           string      `json:"owner"`
-	Epoch           uint64      `json:"epoch"`
-	Class           string      `json:"class"`
-	Status          int         `json:"status,omitempty"`
-	Cause           string      `json:"cause,omitempty"`
-	Reason          string      `json:"reason"`
-	RedeliveryCount int         `json:"redeliveryCount"`
-	Limits          lineLimits  `json:"limits"`
-	AttemptCount    uint32      `json:"attemptCount"`
-	FirstFailedAt   *time.Time  `json:"firstFailedAt,omitempty"`
-	LastFailedAt    *time.Time  `json:"lastFailedAt,omitempty"`
-	Attempts        []lineTry   `json:"attempts,omitempty"`
-	Event           lineEvent   `json:"event"`
-	Data            rawData     `json:"data,omitempty"`
-	DataBase64      *base64Data `json:"dataBase64,omitempty"`
-	CRC             string      `json:"crc,omitempty"`
+	V              int        `json:"v"`
+	ID             string     `json:"id"`
+	State          State      `json:"state"`
+	DeadLetteredAt *time.Time `json:"deadLetteredAt,omitempty"`
+	PoisonedAt     *time.Time `json:"poisonedAt,omitempty"`
+
+	Channel      string `json:"channel"`
+	Emitter      string `json:"emitter"`
+	ChannelIndex uint64 `json:"channelIndex"`
+	EmitterIndex uint64 `json:"emitterIndex"`
+	Seq          uint64 `json:"seq"`
+	Position     string `json:"position"`
+	BatchID      string `json:"compactionId"`
+	Owner        string `json:"owner"`
+	Epoch        uint64 `json:"epoch"`
+
+	Class           string     `json:"class"`
+	Status          int        `json:"status,omitempty"`
+	Cause           string     `json:"cause,omitempty"`
+	Reason          string     `json:"reason"`
+	RedeliveryCount int        `json:"redeliveryCount"`
+	Limits          lineLimits `json:"limits"`
+
+	AttemptCount  uint32     `json:"attemptCount"`
+	FirstFailedAt *time.Time `json:"firstFailedAt,omitempty"`
+	LastFailedAt  *time.Time `json:"lastFailedAt,omitempty"`
+	Attempts      []lineTry  `json:"attempts,omitempty"`
+
+	Event      lineEvent   `json:"event"`
+	Data       rawData     `json:"data,omitempty"`
+	DataBase64 *base64Data `json:"dataBase64,omitempty"`
+	CRC        string      `json:"crc,omitempty"`
 }
 
 type lineLimits struct {
@@ -100,7 +104,12 @@ type (
 	base64Data = []byte
 )
 
-var dataKinds = [...]string{event.DataNone: "none", event.DataJSON: "json", event.DataText: "text", event.DataBinary: "binary"}
+var dataKinds = [...]string{
+	event.DataNone:   "none",
+	event.DataJSON:   "json",
+	event.DataText:   "text",
+	event.DataBinary: "binary",
+}
 
 const (
 	crcPrefix = `,"crc":"`
@@ -117,12 +126,14 @@ func (r *Record) AppendLine(dst []byte) ([]byte, error) {
 	if !verbatim && len(r.Event.Data) > 0 {
 		head.DataBase64 = &r.Event.Data
 	}
+
 	var buf bytes.Buffer
 	enc := json.NewEncoder(&buf)
 	enc.SetEscapeHTML(false)
 	if err := enc.Encode(head); err != nil {
 		return dst, fmt.Errorf("encode dead letter %s: %w", r.ID, err)
 	}
+
 	start := len(dst)
 	dst = append(dst, bytes.TrimSuffix(buf.Bytes(), []byte("}\n"))...)
 	if verbatim {
@@ -157,6 +168,7 @@ func ParseLine(b []byte) (Record, error) {
 	if err := checkLine(b); err != nil {
 		return Record{}, err
 	}
+
 	var version struct {
 		V int `json:"v"`
 	}
@@ -166,6 +178,7 @@ func ParseLine(b []byte) (Record, error) {
 	if version.V > Version {
 		return Record{}, fmt.Errorf("%w: version %d", ErrTooNew, version.V)
 	}
+
 	var l line
 	if err := json.Unmarshal(b, &l); err != nil {
 		return Record{}, fmt.Errorf("dead letter: %w", err)
@@ -179,6 +192,7 @@ func checkLine(b []byte) error {
 	if len(b) < crcSize {
 		return errors.New("dead letter: too short")
 	}
+
 	body, tail := b[:len(b)-crcSize], b[len(b)-crcSize:]
 	var sum [4]byte
 	if !bytes.HasPrefix(tail, []byte(crcPrefix)) || !bytes.HasSuffix(tail, []byte(crcSuffix)) {

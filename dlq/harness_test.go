@@ -12,7 +12,7 @@ import (
 
 	"penstock/event"
 	"penstock/internal/delivery"
-	"penstock/internal/foreign"
+	"penstock/internal/untrusted"
 	"penstock/internal/vfs"
 )
 
@@ -34,22 +34,41 @@ var at = time.Date(2026, 1, 2, 3, 4, 5, 600700800, time.UTC)
 // record returns a complete record, which n makes unique.
 func record(n int) Record {
 	return Record{
-		ID: fmt.Sprintf("%032x", n), State: Dead, At: at.Add(time.Duration(n) * time.Second),
-		Channel: "orders", Emitter: "billing", EmitterRef: delivery.EmitterRef{ChannelIndex: 5, EmitterIndex: 2},
-		Seq: uint64(n), Position: event.Position{Index: 100 + uint64(n), Ordinal: 3}, BatchID: "c0ffee",
-		Owner: "n1", Epoch: 7, Class: delivery.ClassTransient, Status: 503,
-		Cause: "retry.ttl 30m0s used up after 12 attempts", Reason: "503 Service Unavailable",
-		RedeliveryCount: 1, Limits: delivery.Limits{TTL: 30 * time.Minute, MaxAttempts: 0, MaxRetries: 5},
-		AttemptCount: 12, FirstFailedAt: at.Add(-time.Hour), LastFailedAt: at,
+		ID:              fmt.Sprintf("%032x", n),
+		State:           Dead,
+		At:              at.Add(time.Duration(n) * time.Second),
+		Channel:         "orders",
+		Emitter:         "billing",
+		EmitterRef:      delivery.EmitterRef{ChannelIndex: 5, EmitterIndex: 2},
+		Seq:             uint64(n),
+		Position:        event.Position{Index: 100 + uint64(n), Ordinal: 3},
+		BatchID:         "c0ffee",
+		Owner:           "n1",
+		Epoch:           7,
+		Class:           delivery.ClassTransient,
+		Status:          503,
+		Cause:           "retry.ttl 30m0s used up after 12 attempts",
+		Reason:          "503 Service Unavailable",
+		RedeliveryCount: 1,
+		Limits:          delivery.Limits{TTL: 30 * time.Minute, MaxAttempts: 0, MaxRetries: 5},
+		AttemptCount:    12,
+		FirstFailedAt:   at.Add(-time.Hour),
+		LastFailedAt:    at,
 		Attempts: []delivery.Attempt{
-			{At: at.Add(-time.Hour), Class: delivery.ClassTransient, Status: 503, Reason: "503 Service Unavailable", Body: foreign.Stored([]byte("try <later> & again"))},
-			{At: at, Class: delivery.ClassTransient, Reason: "connection refused", Body: foreign.Stored([]byte{0xff, 0})},
+			{At: at.Add(-time.Hour), Class: delivery.ClassTransient, Status: 503, Reason: "503 Service Unavailable", Body: untrusted.Stored([]byte("try <later> & again"))},
+			{At: at, Class: delivery.ClassTransient, Reason: "connection refused", Body: untrusted.Stored([]byte{0xff, 0})},
 		},
 		Event: event.Event{
-			ID: fmt.Sprintf("e%d", n), Source: "/shop", Type: "order.created", Subject: "käse\u2028", Time: "2026-01-02T03:04:05Z",
-			DataContentType: "application/json", DataSchema: "https://example.com/s",
-			Extensions: []event.Extension{{Name: "partitionkey", Value: "k"}, {Name: "sequence", Value: "12", Kind: event.ExtensionInteger}},
-			DataKind:   event.DataJSON, Data: []byte(fmt.Sprintf(`{"n":%d,"big":228930314431312345,"a":1,"a":2}`, n)),
+			ID:              fmt.Sprintf("e%d", n),
+			Source:          "/shop",
+			Type:            "order.created",
+			Subject:         "käse\u2028",
+			Time:            "2026-01-02T03:04:05Z",
+			DataContentType: "application/json",
+			DataSchema:      "https://example.com/s",
+			Extensions:      []event.Extension{{Name: "partitionkey", Value: "k"}, {Name: "sequence", Value: "12", Kind: event.ExtensionInteger}},
+			DataKind:        event.DataJSON,
+			Data:            []byte(fmt.Sprintf(`{"n":%d,"big":228930314431312345,"a":1,"a":2}`, n)),
 		},
 	}
 }

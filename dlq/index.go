@@ -31,12 +31,14 @@ func newIndex() index { return index{at: map[uint64]indexEntry{}} }
 
 func hashID(id []byte) uint64 { return xxhash.Sum64(id) }
 
-// put notes the record as the latest of its id, and returns the number of the file that held the one before.
+// put records an entry as the latest of its id. If the id was already indexed, it returns the number of the file that held
+// the previous record.
 func (x *index) put(h uint64, p indexEntry) (before uint64, duplicate bool) {
 	old, duplicate := x.at[h]
 	if duplicate {
 		x.sub(old)
 	}
+
 	x.at[h] = p
 	if p.poison() {
 		x.poison++
@@ -77,10 +79,12 @@ func headOf(line []byte) (id []byte, state State, ok bool) {
 	if !ok {
 		return nil, "", false
 	}
+
 	id, rest, ok = bytes.Cut(rest, []byte(`","state":"`))
 	if !ok || bytes.IndexByte(id, '\\') >= 0 {
 		return nil, "", false
 	}
+
 	word, _, ok := bytes.Cut(rest, []byte(`"`))
 	switch {
 	case ok && string(word) == string(Dead):

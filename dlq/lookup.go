@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"penstock/internal/chaos"
-	"penstock/internal/cores"
+	"penstock/internal/limit/cores"
 	"penstock/internal/vfs"
 )
 
@@ -24,54 +24,47 @@ func (v *Volume) Get(id string) (Record, bool, error) {
 		return Record{}, false, ErrClosed
 	}
 	p, ok := v.index.at[hashID([]byte(id))]
-	name, size := v.nameOf(p.number()), v.active.size
-	sealed := name != activeName
 	v.mu.Unlock()
 	if !ok {
 		return Record{}, false, nil
 	}
-	if sealed {
-		size = -1
-	}
-	r, found, err := v.find(name, size, id)
-	if errors.Is(err, fs.ErrNotExist) && !sealed {
-		r, found, err = v.find(sealedName(p.number()), size, id) // sealed since
-	}
-	if errors.Is(err, fs.ErrNotExist) {
-		return Record{}, false, nil // deleted externally
-	}
-	return r, found, err
+
+	return v.find(p.number(), id)
 }
 
-func (v *Volume) find(name string, size int64, id string) (r Record, found bool, err error) {
-	err = v.eachLine(name, size, func(_ span, line []byte, whole bool) error {
-		have, _, ok := headOf(line)
-		if !ok || !whole || string(have) != id {
+// find returns the last record of an id in the file with the given number.
+func (v *Volume) find(number uint64, id string) (r Record, found bool, err error) {
+	err = v.eachLineOf(number, func(_ span, line []byte, whole bool) error {
+		lineID, _, ok := headOf(line)
+		if !ok || !whole || string(lineID) != id {
 			return nil
 		}
-		x, err := ParseLine(line)
+
+		parsed, err := ParseLine(line)
 		if err != nil {
-			return fmt.Errorf("dead letter %s in %s: %w", id, name, err)
+			return fmt.Errorf("dead letter %s in file %d: %w", id, number, err)
 		}
-		r, found = x, true
+		r, found = parsed, true
 		return nil
 	})
 	return r, found, err
 }
 
-// Lines returns the latest records of these ids as Export writes them, and the ids that it has found. It reads each file
-// once, and stops after the record with which the lines reach enough bytes.
+// Lines returns the ids that it has found and their latest records, in the format of Export. It reads each file once, and
+// stops as soon as it has collected at least enough bytes.
 func (v *Volume) Lines(ctx context.Context, ids []string, enough int) (found []string, lines []byte, err error) {
 	wanted := map[uint64]string{}
 	for _, id := range ids {
 		wanted[hashID([]byte(id))] = id
 	}
+
 	errEnough := errors.New("enough")
 	add := func(hash uint64, line []byte) error {
 		id, ok := wanted[hash]
 		if !ok {
 			return cores.Step(ctx)
 		}
+
 		delete(wanted, hash)
 		found = append(found, id)
 		lines = append(lines, line...)
@@ -80,6 +73,7 @@ func (v *Volume) Lines(ctx context.Context, ids []string, enough int) (found []s
 		}
 		return nil
 	}
+
 	for _, id := range ids {
 		hash := hashID([]byte(id))
 		v.mu.Lock()
@@ -88,6 +82,7 @@ func (v *Volume) Lines(ctx context.Context, ids []string, enough int) (found []s
 		if _, missing := wanted[hash]; !missing || !held {
 			continue
 		}
+
 		if err := v.latestOf(p.number(), add); errors.Is(err, errEnough) {
 			break
 		} else if err != nil {
@@ -117,6 +112,7 @@ func (v *Volume) Export(ctx context.Context, w io.Writer, keep func(*Record) boo
 			return nil
 		}
 		done[id] = true
+
 		if keep != nil {
 			r, err := ParseLine(line)
 			if err != nil {
@@ -126,10 +122,12 @@ func (v *Volume) Export(ctx context.Context, w io.Writer, keep func(*Record) boo
 				return nil
 			}
 		}
+
 		n++
 		_, err := w.Write(line)
 		return err
 	}
+
 	numbers := v.numbers()
 	for passes := 0; len(numbers) > 0 && passes < exportPasses; passes++ {
 		for _, number := range numbers {
@@ -149,6 +147,7 @@ const exportPasses = 4
 func (v *Volume) numbersOf(done map[uint64]bool) []uint64 {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+
 	left := map[uint64]bool{}
 	for id, p := range v.index.at {
 		if !done[id] {
@@ -162,6 +161,7 @@ func (v *Volume) numbersOf(done map[uint64]bool) []uint64 {
 func (v *Volume) numbers() []uint64 {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+
 	all := make([]uint64, 0, len(v.sealed)+1)
 	for _, s := range v.sealed {
 		all = append(all, s.number)
@@ -183,10 +183,12 @@ func (v *Volume) latestOf(number uint64, fn func(id uint64, line []byte) error) 
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
+
 	p, err := v.planIn(f, name, size)
 	if err != nil {
 		return err
 	}
+
 	return v.eachLineIn(f, name, size, func(at span, line []byte, whole bool) error {
 		id, _, ok := headOf(line)
 		if !ok || !whole || checkLine(line) != nil {
@@ -201,8 +203,10 @@ func (v *Volume) latestOf(number uint64, fn func(id uint64, line []byte) error) 
 
 // openNumbered opens a file by number. size is its durable length, or -1 for the whole file.
 func (v *Volume) openNumbered(number uint64) (f vfs.File, name string, size int64, err error) {
-	v.mu.Lock() // prevents a rename before the file is open
+	// The lock prevents the file from being renamed before it is open.
+	v.mu.Lock()
 	defer v.mu.Unlock()
+
 	name, size = v.nameOf(number), -1
 	if name == activeName {
 		size = v.active.size
@@ -227,6 +231,7 @@ func (v *Volume) Rebuild(ctx context.Context, records iter.Seq2[Record, error]) 
 		batch, size = batch[:0], 0
 		return err
 	}
+
 	for r, err := range records {
 		if err != nil {
 			return added, fmt.Errorf("rebuild dead-letter volume: %w", err)
@@ -234,13 +239,16 @@ func (v *Volume) Rebuild(ctx context.Context, records iter.Seq2[Record, error]) 
 		if v.Holds(r.ID) {
 			continue
 		}
+
 		batch = append(batch, r)
-		if size += 1024 + len(r.Event.Data); size >= 1<<20 || len(batch) >= 256 {
+		size += 1024 + r.Event.StructuredSize()
+		if size >= 1<<20 || len(batch) >= 256 {
 			if err := flush(); err != nil {
 				return added, fmt.Errorf("rebuild dead-letter volume: %w", err)
 			}
 		}
 	}
+
 	if err := flush(); err != nil {
 		return added, fmt.Errorf("rebuild dead-letter volume: %w", err)
 	}
@@ -262,6 +270,7 @@ func (v *Volume) Prune(ctx context.Context, open func(id string) bool, keep func
 		if err := ctx.Err(); err != nil {
 			return removed, err
 		}
+
 		gone, err := v.unwanted(number, open, keep)
 		if err != nil {
 			return removed, fmt.Errorf("prune dead-letter volume: %w", err)
@@ -269,11 +278,13 @@ func (v *Volume) Prune(ctx context.Context, open func(id string) bool, keep func
 		if len(gone) == 0 {
 			continue
 		}
+
 		changes := make([]Change, 0, len(gone))
 		for id := range gone {
 			changes = append(changes, Change{ID: id, Resolved: true})
 		}
 		slices.SortFunc(changes, func(a, b Change) int { return strings.Compare(a.ID, b.ID) })
+
 		if err := v.Update(ctx, changes); err != nil {
 			return removed, err
 		}
@@ -290,13 +301,20 @@ func (v *Volume) unwanted(number uint64, open func(id string) bool, keep func(*R
 		if !ok || !whole || !v.isLatest(string(id), number) || open(string(id)) {
 			return nil
 		}
-		if r, err := ParseLine(line); errors.Is(err, ErrTooNew) {
+
+		r, err := ParseLine(line)
+		if errors.Is(err, ErrTooNew) {
 			return err
-		} else if err == nil { // the next Open handles damaged lines
-			delete(gone, r.ID) // the file may repeat an id, and the last record decides
-			if !keep(&r) {
-				gone[r.ID] = true
-			}
+		}
+		if err != nil {
+			// The next Open handles damaged lines.
+			return nil
+		}
+
+		// The file may repeat an id, in which case the last record decides.
+		delete(gone, r.ID)
+		if !keep(&r) {
+			gone[r.ID] = true
 		}
 		return nil
 	})

@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"iter"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"penstock/internal/vfs"
 	"penstock/internal/vfs/errfs"
 	"penstock/internal/vfs/memfs"
 )
@@ -217,4 +219,37 @@ func TestEveryReaderJudgesAnIDByItsLatestRecord(t *testing.T) {
 		check()
 		require.Equal(t, 1, v.Len())
 	}
+}
+
+// beforeOpen calls its hook before the next Open.
+type beforeOpen struct {
+	vfs.FS
+	hook atomic.Pointer[func()]
+}
+
+func (f *beforeOpen) Open(name string) (vfs.File, error) {
+	if hook := f.hook.Swap(nil); hook != nil {
+		(*hook)()
+	}
+	return f.FS.Open(name)
+}
+
+func TestGetFindsARecordWhoseFileIsSealedMeanwhile(t *testing.T) {
+	fsys := &beforeOpen{FS: memfs.New()}
+	v := open(t, fsys)
+	require.NoError(t, v.Append(t.Context(), []Record{record(1)}))
+
+	// The active file is replaced at the worst moment, unless Get's lock rules that out.
+	fsys.hook.Store(new(func() {
+		if !v.mu.TryLock() {
+			return
+		}
+		v.mu.Unlock()
+		require.NoError(t, v.sealActive())
+		require.NoError(t, v.Append(t.Context(), []Record{record(2)}))
+	}))
+
+	_, found, err := v.Get(record(1).ID)
+	require.NoError(t, err)
+	require.True(t, found)
 }

@@ -21,19 +21,21 @@ type Stats struct {
 func (v *Volume) Stats() (Stats, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+
 	if v.closed {
 		return Stats{}, ErrClosed
 	}
 	if err := v.refresh(); err != nil {
 		return Stats{}, err
 	}
+
 	st := Stats{Bytes: v.bytes(), SealedFiles: len(v.sealed)}
 	st.Dead, st.Poison = v.index.dead, v.index.poison
 	for _, s := range append([]segment{v.active}, v.sealed...) {
 		st.OldestDead = oldest(st.OldestDead, s.oldestDead)
 		st.OldestPoisoned = oldest(st.OldestPoisoned, s.oldestPoisoned)
 	}
-	st.Full = v.rejecting() || v.cfg.Overflow == Block && v.checkSpace(v.largest("", 0), 4<<10) != nil
+	st.Full = v.rejecting() || (v.cfg.Overflow == Block && v.checkSpace(v.largest("", 0), 4<<10) != nil)
 	return st, nil
 }
 
@@ -89,10 +91,12 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 	m.writeFailures.Collect(ch)
 	m.quarantined.Collect(ch)
 	m.dropped.Collect(ch)
+
 	st, err := m.v.Stats()
 	if err != nil {
 		return
 	}
+
 	now := m.v.cfg.Now()
 	age := func(t time.Time) float64 {
 		if t.IsZero() {
@@ -101,11 +105,13 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 		return max(0, now.Sub(t).Seconds())
 	}
 	gauge := func(d *prometheus.Desc, x float64) { ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, x) }
+
 	gauge(depthDesc, float64(st.Dead))
 	gauge(sizeDesc, float64(st.Bytes))
 	gauge(maxBytesDesc, float64(m.v.cfg.MaxBytes))
 	gauge(oldestDesc, age(st.OldestDead))
 	gauge(maxAgeDesc, m.v.cfg.MaxAge.Seconds())
+
 	full := 0.0
 	if st.Full {
 		full = 1

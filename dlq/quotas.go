@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	"penstock/internal/fairshare"
+	"penstock/internal/limit/fairshare"
 )
 
 // checkSpace returns ErrFull if n more bytes of a channel do not fit, even after checking for deleted files and compacting.
@@ -14,6 +14,7 @@ func (v *Volume) checkSpace(channel string, n int64) error {
 	if v.over(channel, n) == "" {
 		return nil
 	}
+
 	if err := v.refresh(); err != nil {
 		return err
 	}
@@ -22,6 +23,7 @@ func (v *Volume) checkSpace(channel string, n int64) error {
 			return err
 		}
 	}
+
 	if bound := v.over(channel, n); bound != "" {
 		return fmt.Errorf("%w for channel %s, which holds %d of %d bytes in %d sealed files: replay or discard its dead letters, or raise dead_letter.%s",
 			ErrFull, channel, v.bytesOf(channel), v.bytes(), len(v.sealed), bound)
@@ -31,13 +33,15 @@ func (v *Volume) checkSpace(channel string, n int64) error {
 
 // over returns the name of the limit whose quota n more bytes of a channel would exceed, or "".
 func (v *Volume) over(channel string, n int64) string {
-	own, file := v.bytesOf(channel), v.cfg.SegmentBytes
+	own := v.bytesOf(channel)
+	fileSize := v.cfg.SegmentBytes
+
 	// A sealed file counts as a full one, because it takes no more records.
-	files := fairshare.Use{Limit: int64(v.cfg.MaxFiles) * file, Used: int64(len(v.sealed))*file + v.active.size, Own: own}
+	files := fairshare.Use{Limit: int64(v.cfg.MaxFiles) * fileSize, Used: int64(len(v.sealed))*fileSize + v.active.size, Own: own}
 	switch {
 	case !(fairshare.Use{Limit: v.cfg.MaxBytes, Used: v.bytes(), Own: own}).Fits(n):
 		return "max_bytes"
-	case !files.Fits(min(n, file)): // one append never starts two files
+	case !files.Fits(min(n, fileSize)): // one append never starts two files
 		return "max_files"
 	}
 	return ""
@@ -60,6 +64,7 @@ func (v *Volume) largest(channel string, n int64) string {
 			held[name] += bytes
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(held)) {
 		if held[name] > held[channel] {
 			channel = name
@@ -73,18 +78,21 @@ func (v *Volume) largest(channel string, n int64) string {
 func (v *Volume) freeSpace(ctx context.Context, channel string, n int64) error {
 	v.dropMu.Lock()
 	defer v.dropMu.Unlock()
+
 	v.mu.Lock()
-	bound, loser := v.over(channel, n), v.largest(channel, n)
+	bound := v.over(channel, n)
+	victim := v.largest(channel, n)
 	if bound == "" { // another drop has freed space
 		v.mu.Unlock()
 		return nil
 	}
-	number, err := v.oldestFileOf(loser)
+	number, err := v.oldestFileOf(victim)
 	v.mu.Unlock()
 	if err != nil {
 		return err
 	}
-	_, err = v.dropFrom(ctx, number, bound, func(r *Record) bool { return r.Channel == loser })
+
+	_, err = v.dropFrom(ctx, number, bound, func(r *Record) bool { return r.Channel == victim })
 	return err
 }
 
@@ -96,6 +104,7 @@ func (v *Volume) oldestFileOf(channel string) (uint64, error) {
 	if v.active.channels[channel] == 0 {
 		return 0, fmt.Errorf("%w: channel %s has nothing to drop", ErrFull, channel)
 	}
+
 	number := v.next
 	return number, v.sealActive()
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/delivery"
-	"penstock/internal/foreign"
+	"penstock/internal/untrusted"
 	"penstock/internal/vfs/memfs"
 )
 
@@ -61,15 +61,18 @@ func TestChannelsThatFillTheVolumeLeaveSpaceForOthers(t *testing.T) {
 
 func TestDropOldestTakesFromTheLargestChannel(t *testing.T) {
 	lost := map[string]int{}
-	w := &writer{t: t, Volume: open(t, memfs.New(), func(c *Config) {
-		c.MaxBytes, c.SegmentBytes, c.Overflow = 128<<10, 16<<10, DropOldest
-		c.Discard = func(_ context.Context, drops []Drop) error {
-			for _, d := range drops {
-				lost[d.Channel]++
+	w := &writer{
+		t: t,
+		Volume: open(t, memfs.New(), func(c *Config) {
+			c.MaxBytes, c.SegmentBytes, c.Overflow = 128<<10, 16<<10, DropOldest
+			c.Discard = func(_ context.Context, drops []Drop) error {
+				for _, d := range drops {
+					lost[d.Channel]++
+				}
+				return nil
 			}
-			return nil
-		}
-	})}
+		}),
+	}
 	require.NoError(t, w.write("honest"))
 	for range 200 {
 		require.NoError(t, w.write("evil"))
@@ -86,9 +89,15 @@ func TestFailedReplaysDoNotGrowAChannelBeyondItsQuota(t *testing.T) {
 	_ = w.fill("evil")
 	var changes []Change
 	for n := range w.n {
-		changes = append(changes, Change{ID: record(n).ID, RedeliveryCount: 2, Attempt: &delivery.Attempt{
-			At: at, Class: delivery.ClassTransient, Body: foreign.Stored(bytes.Repeat([]byte("x"), 1024)),
-		}})
+		changes = append(changes, Change{
+			ID:              record(n).ID,
+			RedeliveryCount: 2,
+			Attempt: &delivery.Attempt{
+				At:    at,
+				Class: delivery.ClassTransient,
+				Body:  untrusted.Stored(bytes.Repeat([]byte("x"), 1024)),
+			},
+		})
 	}
 	require.NoError(t, w.Update(t.Context(), changes))
 	require.NoError(t, w.write("honest"))

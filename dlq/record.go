@@ -9,7 +9,7 @@ import (
 
 	"penstock/event"
 	"penstock/internal/delivery"
-	"penstock/internal/foreign"
+	"penstock/internal/untrusted"
 )
 
 // State distinguishes dead letters from poison.
@@ -56,22 +56,53 @@ type Record struct {
 	Event event.Event
 }
 
+// ConvertTimes applies convert to every time in the record, including zero times.
+func (r *Record) ConvertTimes(convert func(time.Time) time.Time) {
+	r.At = convert(r.At)
+	r.FirstFailedAt = convert(r.FirstFailedAt)
+	r.LastFailedAt = convert(r.LastFailedAt)
+	for i := range r.Attempts {
+		r.Attempts[i].At = convert(r.Attempts[i].At)
+	}
+}
+
 // line returns the JSON form, without the data.
 func (r *Record) line() *line {
 	l := &line{
-		V: Version, ID: r.ID, State: r.State,
-		Channel: r.Channel, Emitter: r.Emitter, ChannelIndex: r.ChannelIndex, EmitterIndex: r.EmitterIndex,
-		Seq: r.Seq, Position: r.Position.String(), BatchID: r.BatchID, Owner: r.Owner, Epoch: r.Epoch,
-		Class: r.Class.String(), Status: r.Status, Cause: r.Cause, Reason: r.Reason, RedeliveryCount: r.RedeliveryCount,
-		Limits:       lineLimits{TTL: r.Limits.TTL.String(), MaxAttempts: r.Limits.MaxAttempts, MaxRetries: r.Limits.MaxRetries},
-		AttemptCount: r.AttemptCount, FirstFailedAt: optional(r.FirstFailedAt), LastFailedAt: optional(r.LastFailedAt),
-		Event: eventLine(&r.Event),
+		V:               Version,
+		ID:              r.ID,
+		State:           r.State,
+		Channel:         r.Channel,
+		Emitter:         r.Emitter,
+		ChannelIndex:    r.ChannelIndex,
+		EmitterIndex:    r.EmitterIndex,
+		Seq:             r.Seq,
+		Position:        r.Position.String(),
+		BatchID:         r.BatchID,
+		Owner:           r.Owner,
+		Epoch:           r.Epoch,
+		Class:           r.Class.String(),
+		Status:          r.Status,
+		Cause:           r.Cause,
+		Reason:          r.Reason,
+		RedeliveryCount: r.RedeliveryCount,
+		Limits: lineLimits{
+			TTL:         r.Limits.TTL.String(),
+			MaxAttempts: r.Limits.MaxAttempts,
+			MaxRetries:  r.Limits.MaxRetries,
+		},
+		AttemptCount:  r.AttemptCount,
+		FirstFailedAt: optional(r.FirstFailedAt),
+		LastFailedAt:  optional(r.LastFailedAt),
+		Event:         eventLine(&r.Event),
 	}
+
 	if r.State == Poison {
 		l.PoisonedAt = optional(r.At)
 	} else {
 		l.DeadLetteredAt = optional(r.At)
 	}
+
 	for _, a := range r.Attempts {
 		t := lineTry{At: a.At.UTC(), Class: a.Class.String(), Status: a.Status, Error: a.Reason}
 		if body := a.Body.Bytes(); utf8.Valid(body) {
@@ -86,9 +117,16 @@ func (r *Record) line() *line {
 
 func eventLine(e *event.Event) lineEvent {
 	l := lineEvent{
-		ID: e.ID, Source: e.Source, Type: e.Type, Subject: e.Subject, Time: e.Time,
-		DataContentType: e.DataContentType, DataSchema: e.DataSchema, ServerID: e.ServerID,
+		ID:              e.ID,
+		Source:          e.Source,
+		Type:            e.Type,
+		Subject:         e.Subject,
+		Time:            e.Time,
+		DataContentType: e.DataContentType,
+		DataSchema:      e.DataSchema,
+		ServerID:        e.ServerID,
 	}
+
 	if int(e.DataKind) < len(dataKinds) {
 		l.DataKind = dataKinds[e.DataKind]
 	}
@@ -101,12 +139,24 @@ func eventLine(e *event.Event) lineEvent {
 // record checks the JSON form and returns the record.
 func (l *line) record() (Record, error) {
 	r := Record{
-		ID: l.ID, State: l.State, Channel: l.Channel, Emitter: l.Emitter,
-		EmitterRef: delivery.EmitterRef{ChannelIndex: l.ChannelIndex, EmitterIndex: l.EmitterIndex}, Seq: l.Seq,
-		BatchID: l.BatchID, Owner: l.Owner, Epoch: l.Epoch,
-		Status: l.Status, Cause: l.Cause, Reason: l.Reason, RedeliveryCount: l.RedeliveryCount,
-		AttemptCount: l.AttemptCount, FirstFailedAt: value(l.FirstFailedAt), LastFailedAt: value(l.LastFailedAt),
+		ID:              l.ID,
+		State:           l.State,
+		Channel:         l.Channel,
+		Emitter:         l.Emitter,
+		EmitterRef:      delivery.EmitterRef{ChannelIndex: l.ChannelIndex, EmitterIndex: l.EmitterIndex},
+		Seq:             l.Seq,
+		BatchID:         l.BatchID,
+		Owner:           l.Owner,
+		Epoch:           l.Epoch,
+		Status:          l.Status,
+		Cause:           l.Cause,
+		Reason:          l.Reason,
+		RedeliveryCount: l.RedeliveryCount,
+		AttemptCount:    l.AttemptCount,
+		FirstFailedAt:   value(l.FirstFailedAt),
+		LastFailedAt:    value(l.LastFailedAt),
 	}
+
 	switch l.State {
 	case Dead:
 		r.At = value(l.DeadLetteredAt)
@@ -118,6 +168,7 @@ func (l *line) record() (Record, error) {
 	if l.ID == "" {
 		return Record{}, errors.New("dead letter: no id")
 	}
+
 	var err error
 	if r.Class, err = parseClass(l.Class); err != nil {
 		return Record{}, fmt.Errorf("dead letter: %w", err)
@@ -125,22 +176,31 @@ func (l *line) record() (Record, error) {
 	if r.Position, err = event.ParsePosition(l.Position); err != nil {
 		return Record{}, fmt.Errorf("dead letter: %w", err)
 	}
+
 	ttl, err := time.ParseDuration(l.Limits.TTL)
 	if err != nil {
 		return Record{}, fmt.Errorf("dead letter: limits: %w", err)
 	}
 	r.Limits = delivery.Limits{TTL: ttl, MaxAttempts: l.Limits.MaxAttempts, MaxRetries: l.Limits.MaxRetries}
+
 	for _, t := range l.Attempts {
 		class, err := parseClass(t.Class)
 		if err != nil {
 			return Record{}, fmt.Errorf("dead letter: attempt: %w", err)
 		}
-		a := delivery.Attempt{At: t.At, Class: class, Status: t.Status, Reason: t.Error, Body: foreign.Stored(t.ResponseBase64)}
+		a := delivery.Attempt{
+			At:     t.At,
+			Class:  class,
+			Status: t.Status,
+			Reason: t.Error,
+			Body:   untrusted.Stored(t.ResponseBase64),
+		}
 		if t.Response != "" {
-			a.Body = foreign.Stored([]byte(t.Response))
+			a.Body = untrusted.Stored([]byte(t.Response))
 		}
 		r.Attempts = append(r.Attempts, a)
 	}
+
 	r.Event, err = l.event()
 	return r, err
 }
@@ -150,11 +210,19 @@ func (l *line) event() (event.Event, error) {
 	if kind < 0 {
 		return event.Event{}, fmt.Errorf("dead letter: data kind %q", l.Event.DataKind)
 	}
+
 	x := &l.Event
 	e := event.Event{
-		ID: x.ID, Source: x.Source, Type: x.Type, Subject: x.Subject, Time: x.Time,
-		DataContentType: x.DataContentType, DataSchema: x.DataSchema, ServerID: x.ServerID,
-		DataKind: event.DataKind(kind), Data: l.Data,
+		ID:              x.ID,
+		Source:          x.Source,
+		Type:            x.Type,
+		Subject:         x.Subject,
+		Time:            x.Time,
+		DataContentType: x.DataContentType,
+		DataSchema:      x.DataSchema,
+		ServerID:        x.ServerID,
+		DataKind:        event.DataKind(kind),
+		Data:            l.Data,
 	}
 	if l.DataBase64 != nil {
 		e.Data = *l.DataBase64

@@ -18,7 +18,9 @@ func (v *Volume) recover() error {
 	if err != nil {
 		return err
 	}
-	for _, e := range entries { // first: a rewrite below uses the same names
+
+	// Clean up first, because a rewrite below uses the same temporary names.
+	for _, e := range entries {
 		if e.IsDir() && isOurs(e.Name()) {
 			if err := v.moveAside(e.Name()); err != nil {
 				return err
@@ -32,11 +34,14 @@ func (v *Volume) recover() error {
 			v.log.Info("removed the temporary file of an interrupted rewrite", "file", e.Name())
 		}
 	}
-	for _, e := range entries { // sorted, so sealed files come by number
+
+	// The entries are sorted by name, so sealed files are loaded in numerical order.
+	for _, e := range entries {
 		number, ok := sealedNumber(e.Name())
 		if !ok || !e.Type().IsRegular() {
-			continue // put aside, if it is a directory
+			continue // a directory with such a name was moved aside above
 		}
+
 		s, err := v.scrub(number, e.Name(), e.Name())
 		if err != nil {
 			return err
@@ -46,6 +51,7 @@ func (v *Volume) recover() error {
 			v.addSealed(s, number)
 		}
 	}
+
 	return v.recoverActive()
 }
 
@@ -53,10 +59,12 @@ func (v *Volume) recoverActive() error {
 	if _, err := v.fs.Stat(v.path(activeName)); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+
 	number := v.next
 	if err := v.moveAside(sealedName(number)); err != nil {
 		return err
 	}
+
 	s, err := v.scrub(number, activeName, sealedName(number))
 	if err != nil {
 		return err
@@ -95,6 +103,7 @@ func (v *Volume) scrub(number uint64, name, target string) (segment, error) {
 	if err != nil {
 		return s, fmt.Errorf("scan %s: %w", name, err)
 	}
+
 	if len(bad) > 0 {
 		if err := v.quarantine(name, bad); err != nil {
 			return s, fmt.Errorf("quarantine %d lines of %s: %w", len(bad), name, err)
@@ -147,7 +156,7 @@ func (v *Volume) keep(name, target string, good int64, bad []span) error {
 	return v.fs.SyncDir(v.dir)
 }
 
-func (v *Volume) syncFile(name string) (err error) {
+func (v *Volume) syncFile(name string) error {
 	f, err := v.fs.OpenFile(v.path(name), os.O_RDWR, fileMode)
 	if err != nil {
 		return err
@@ -155,18 +164,20 @@ func (v *Volume) syncFile(name string) (err error) {
 	return errors.Join(f.Sync(), f.Close())
 }
 
-// rewrite copies a file without the bad spans to target: temporary file, fsync, rename, fsync of the directory.
+// rewrite atomically and durably replaces target with a copy of a file that omits the bad spans.
 func (v *Volume) rewrite(name, target string, bad []span) (err error) {
 	from, err := v.fs.Open(v.path(name))
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, from.Close()) }()
+
 	tmp := v.path(target + tmpSuffix)
 	to, err := v.fs.OpenFile(tmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, fileMode)
 	if err != nil {
 		return err
 	}
+
 	info, err := from.Stat()
 	if err == nil {
 		err = copySpans(to, from, goodSpans(bad, info.Size()))
@@ -177,6 +188,7 @@ func (v *Volume) rewrite(name, target string, bad []span) (err error) {
 	if err = errors.Join(err, to.Close()); err != nil {
 		return err
 	}
+
 	if err := v.fs.Rename(tmp, v.path(target)); err != nil {
 		return err
 	}
@@ -215,6 +227,7 @@ func (v *Volume) quarantine(name string, bad []span) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, from.Close()) }()
+
 	to, err := v.fs.OpenFile(v.path(quarantineName), os.O_RDWR|os.O_CREATE, fileMode)
 	if err != nil {
 		return err
@@ -223,26 +236,31 @@ func (v *Volume) quarantine(name string, bad []span) (err error) {
 	if _, err := to.Seek(0, io.SeekEnd); err != nil {
 		return err
 	}
+
 	for _, b := range bad {
 		if err := copySpans(to, from, []span{b}); err != nil {
 			return err
 		}
+
+		// Terminate a torn line, so that it doesn't merge with the next one.
 		var last [1]byte
 		if _, err := from.ReadAt(last[:], b.to-1); err != nil && !errors.Is(err, io.EOF) {
 			return err
 		}
-		if last[0] != '\n' { // a torn line must not merge with the next one here either
+		if last[0] != '\n' {
 			if _, err := to.Write([]byte{'\n'}); err != nil {
 				return err
 			}
 		}
 	}
+
 	if err := to.Sync(); err != nil {
 		return err
 	}
 	if err := v.fs.SyncDir(v.dir); err != nil {
 		return err
 	}
+
 	v.metrics.quarantined.Add(float64(len(bad)))
 	v.log.Error("moved invalid lines to the quarantine file", "file", name, "lines", len(bad))
 	return nil

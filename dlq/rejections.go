@@ -11,8 +11,9 @@ type rejection struct {
 	at    time.Time
 }
 
-// rejectionLasts is longer than a blocked emitter waits between two appends. After it, the writer is taken to be gone.
-const rejectionLasts = time.Minute
+// rejectionTTL is how long a rejection is remembered. A blocked emitter retries sooner than that, so the writer is then
+// assumed to be gone.
+const rejectionTTL = time.Minute
 
 // Rejecting reports whether a recent append was rejected for lack of space, and would be rejected again.
 func (v *Volume) Rejecting() bool {
@@ -23,7 +24,7 @@ func (v *Volume) Rejecting() bool {
 
 func (v *Volume) rejecting() bool {
 	maps.DeleteFunc(v.rejected, func(channel string, r rejection) bool {
-		return v.cfg.Now().Sub(r.at) > rejectionLasts || v.over(channel, r.bytes) == ""
+		return v.cfg.Now().Sub(r.at) > rejectionTTL || v.over(channel, r.bytes) == ""
 	})
 	return len(v.rejected) > 0
 }

@@ -9,6 +9,7 @@ import (
 	"math"
 )
 
+// records calls fn for each valid record in a file, and logs and skips damaged lines.
 func (v *Volume) records(name string, size int64, fn func(Record) error) error {
 	return v.eachLine(name, size, func(at span, line []byte, whole bool) error {
 		err := errors.New("line is too long or torn")
@@ -27,9 +28,9 @@ func (v *Volume) records(name string, size int64, fn func(Record) error) error {
 	})
 }
 
-// eachLine calls fn for each line of the first size bytes of a file, all of it when size is negative. line
-// holds its newline, and is nil when the line is longer than MaxLineBytes; whole is false for a last line
-// without a newline. line is reused.
+// eachLine calls fn for each line in the first size bytes of a file, or in the whole file if size is negative. The line
+// includes its newline and is only valid during the call. It is nil if it exceeds MaxLineBytes. whole is false for a last
+// line without a newline.
 func (v *Volume) eachLine(name string, size int64, fn func(at span, line []byte, whole bool) error) (err error) {
 	f, err := v.fs.Open(v.path(name))
 	if err != nil {
@@ -46,37 +47,42 @@ func (v *Volume) eachLineIn(f io.ReaderAt, name string, size int64, fn func(at s
 	}
 	src := io.NewSectionReader(f, 0, size)
 	var (
-		r    = bufio.NewReaderSize(src, 64<<10)
-		buf  []byte
-		at   span
-		long bool
+		r       = bufio.NewReaderSize(src, 64<<10)
+		buf     []byte
+		at      span
+		tooLong bool
 	)
+
 	for {
-		chunk, rerr := r.ReadSlice('\n')
+		chunk, readErr := r.ReadSlice('\n')
 		at.to += int64(len(chunk))
-		if long = long || len(buf)+len(chunk) > v.cfg.MaxLineBytes; !long {
+		tooLong = tooLong || len(buf)+len(chunk) > v.cfg.MaxLineBytes
+		if !tooLong {
 			buf = append(buf, chunk...)
 		}
-		if errors.Is(rerr, bufio.ErrBufferFull) {
+
+		if errors.Is(readErr, bufio.ErrBufferFull) {
 			continue
 		}
-		if rerr != nil && !errors.Is(rerr, io.EOF) {
-			return fmt.Errorf("read %s: %w", name, rerr)
+		if readErr != nil && !errors.Is(readErr, io.EOF) {
+			return fmt.Errorf("read %s: %w", name, readErr)
 		}
+
 		if at.to > at.from {
 			line := buf
-			if long {
+			if tooLong {
 				line = nil
 			}
 			if err := fn(at, line, bytes.HasSuffix(chunk, []byte{'\n'})); err != nil {
 				return err
 			}
 		}
-		if rerr != nil {
+		if readErr != nil {
 			return nil
 		}
+
 		buf = buf[:0]
-		long = false
+		tooLong = false
 		at.from = at.to
 	}
 }

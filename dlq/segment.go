@@ -51,10 +51,12 @@ func sealedNumber(name string) (number uint64, ok bool) {
 	if !ok {
 		return 0, false
 	}
+
 	digits, ok = strings.CutSuffix(digits, sealedSuffix)
 	if !ok || len(digits) != numberDigits {
 		return 0, false
 	}
+
 	number, err := strconv.ParseUint(digits, 10, 64)
 	return number, err == nil && number > 0
 }
@@ -79,6 +81,7 @@ func (v *Volume) moveAside(name string) error {
 	if err != nil {
 		return err
 	}
+
 	aside := fmt.Sprintf("%s.aside-%d", name, time.Now().UnixNano())
 	if err := v.fs.Rename(v.path(name), v.path(aside)); err != nil {
 		return fmt.Errorf("move foreign file %s aside: %w", name, err)

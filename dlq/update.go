@@ -36,6 +36,7 @@ const attemptsKept = 8
 func (v *Volume) Update(ctx context.Context, changes []Change) error {
 	byFile := map[uint64]bool{}
 	byID := make(map[string]*Change, len(changes))
+
 	v.mu.Lock()
 	for i := range changes {
 		byID[changes[i].ID] = &changes[i]
@@ -51,7 +52,9 @@ func (v *Volume) Update(ctx context.Context, changes []Change) error {
 	if err != nil {
 		return fmt.Errorf("update dead-letter volume: %w", err)
 	}
-	for _, number := range slices.Sorted(maps.Keys(byFile)) { // oldest first, so that a crash cannot revive a duplicate
+
+	// Rewrite the oldest file first, so that a crash cannot revive a duplicate.
+	for _, number := range slices.Sorted(maps.Keys(byFile)) {
 		if err := v.updateFile(ctx, number, func(id []byte) edit {
 			c := byID[string(id)]
 			switch {
@@ -73,6 +76,7 @@ func (c *Change) apply(r *Record) {
 	if c.Attempt == nil {
 		return
 	}
+
 	r.AttemptCount++
 	r.LastFailedAt = c.Attempt.At
 	r.Attempts = append(r.Attempts, *c.Attempt)
@@ -100,17 +104,20 @@ func (v *Volume) addFilesWithDuplicates(files map[uint64]bool) {
 func (v *Volume) updateFile(ctx context.Context, number uint64, decide func(id []byte) edit) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 	if v.closed {
 		return ErrClosed
 	}
+
 	if number == v.next && v.active.size > 0 {
 		if err := v.sealActive(); err != nil {
 			return err
 		}
 	}
+
 	i := slices.IndexFunc(v.sealed, func(s segment) bool { return s.number == number })
 	if i < 0 {
 		return nil
@@ -167,11 +174,14 @@ func (v *Volume) rewriteSealed(i int, decide func(id []byte) edit) error {
 	if err != nil {
 		return v.vanished(i, err)
 	}
-	if len(p.bad) > 0 { // damaged since the start
+
+	// Quarantine lines that have been damaged since the volume was opened.
+	if len(p.bad) > 0 {
 		if err := v.quarantine(name, p.bad); err != nil {
 			return fmt.Errorf("quarantine lines of %s: %w", name, err)
 		}
 	}
+
 	next := segment{number: old.number}
 	var removed []uint64
 	var grown int64
@@ -184,11 +194,10 @@ func (v *Volume) rewriteSealed(i int, decide func(id []byte) edit) error {
 			if last, good := p.last[h]; !ok || !whole || !good || last != at.from {
 				return nil // damaged, or a later record in this file replaced it
 			}
-			if v.index.at[h].number() != old.number {
-				if _, held := v.index.at[h]; held {
-					return nil // a later file replaced it
-				}
+			if latest, held := v.index.at[h]; held && latest.number() != old.number {
+				return nil // a later file replaced it
 			}
+
 			e := decide(id)
 			switch {
 			case e.remove:
@@ -209,6 +218,7 @@ func (v *Volume) rewriteSealed(i int, decide func(id []byte) edit) error {
 	if err != nil {
 		return fmt.Errorf("rewrite %s: %w", name, err)
 	}
+
 	return v.replaceSealed(i, tmp, next, removed)
 }
 
@@ -220,12 +230,14 @@ func (v *Volume) changeLine(line []byte, change func(*Record), grown int64) ([]b
 	if err != nil {
 		return nil, err
 	}
+
 	before := slices.Clone(r.Attempts)
 	change(&r)
 	changed, err := r.AppendLine(nil)
 	if err != nil || v.over(r.Channel, grown+int64(len(changed)-len(line))) == "" {
 		return changed, err
 	}
+
 	r.Attempts = before
 	return r.AppendLine(nil)
 }
@@ -242,7 +254,8 @@ func (v *Volume) replaceSealed(i int, tmp string, next segment, removed []uint64
 	if err != nil {
 		return fmt.Errorf("rewrite %s: %w", name, err)
 	}
-	// The point of no return: the new file has the name.
+
+	// The old file is gone, so the in-memory state must follow even if the directory sync fails.
 	for _, h := range removed {
 		v.index.drop(h)
 	}
@@ -252,6 +265,7 @@ func (v *Volume) replaceSealed(i int, tmp string, next segment, removed []uint64
 	} else {
 		v.sealed[i] = next
 	}
+
 	v.dirUnsynced = true
 	return v.syncDirIfNeeded()
 }
@@ -291,6 +305,7 @@ func (w *lineWriter) add(s *segment, line []byte, state State, at time.Time) err
 	s.size += int64(len(line))
 	s.note(state, at)
 	s.charge(channelOf(line), int64(len(line)))
+
 	w.buf = append(w.buf, line...)
 	if len(w.buf) < 1<<20 {
 		return nil

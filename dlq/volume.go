@@ -27,9 +27,11 @@ var (
 	// ErrFull means that the volume is at its limit or the channel at its quota, and nothing was written. To free space,
 	// replay or discard records, or remove sealed files.
 	ErrFull = errors.New("dead-letter volume is full")
-	// ErrForeign: the directory is the volume of another node.
+
+	// ErrForeign means that the directory is the volume of another node.
 	ErrForeign = errors.New("dead-letter volume belongs to another node")
-	// ErrClosed: the volume was closed.
+
+	// ErrClosed means that the volume was closed.
 	ErrClosed = errors.New("dead-letter volume is closed")
 )
 
@@ -40,19 +42,23 @@ var errIdentity = errors.New("is damaged")
 type Config struct {
 	NodeID string
 	FS     vfs.FS // nil: the real one
+
 	// MaxFiles limits the number of sealed files (default 100), and MaxBytes the total size (default 5 GiB).
 	MaxFiles int
 	MaxBytes int64
+
 	// SegmentBytes is the size at which the active file is sealed. Default 32 MiB.
 	SegmentBytes int64
 	// SealAge is the age at which Maintain seals the active file. Default 10 minutes.
 	SealAge time.Duration
+
 	// MaxAge limits the age of records; 0 means no limit. Overflow is Block (the default) or DropOldest.
 	// DropOldest requires Discard, which must commit the discard of the given records before it returns nil.
 	// Discard is called without the volume's main lock, and may see a record again after a crash.
 	MaxAge   time.Duration
 	Overflow string
 	Discard  func(ctx context.Context, drops []Drop) error
+
 	// MaxLineBytes is the maximum length of a record. Default 64 MiB.
 	MaxLineBytes int
 	Now          func() time.Time // for ages in metrics; nil: time.Now
@@ -69,7 +75,7 @@ type Volume struct {
 	lock    io.Closer
 	metrics *metrics
 
-	// mu is held during I/O: appends are serial, and a slow disk is a slow volume.
+	// mu is held during I/O, so appends are serialized and a slow disk delays every caller.
 	mu          waitlock.Mutex
 	sealed      []segment     // in order of number
 	next        uint64        // the number that the active file will get; never reused by this process
@@ -78,12 +84,13 @@ type Volume struct {
 	file        vfs.File      // of the active segment; nil while there is none open
 	place       vfs.PathCheck // of file
 	index       index
+
 	broken      bool  // the active file may hold more than its durable size
 	dirUnsynced bool  // a name may not be durable yet
 	failing     error // the last write error, other than ErrFull
 	unopened    bool  // not opened yet; failing has the reason
 	closed      bool
-	rejected    map[string]rejection // the last one of each channel, for rejectionLasts
+	rejected    map[string]rejection // the last one of each channel, for rejectionTTL
 
 	dropMu     waitlock.Mutex // one drop at a time; taken before mu
 	nextExpiry time.Time      // earliest time of the next drop by max_age; guarded by dropMu
@@ -95,8 +102,9 @@ const (
 	activeName     = "active.jsonl"
 	quarantineName = "quarantine.jsonl"
 	tmpSuffix      = ".tmp"
-	fileMode       = 0o600 // records hold payloads
-	dirMode        = 0o700
+
+	fileMode = 0o600 // records hold payloads
+	dirMode  = 0o700
 )
 
 // Open locks and recovers the volume.
@@ -108,18 +116,21 @@ func Open(dir string, cfg Config) (*Volume, error) {
 	v.fs = v.cfg.FS
 	v.log = v.cfg.Logger.With("volume", dir)
 	v.metrics = newMetrics(v)
+
 	if cfg.NodeID == "" {
 		return nil, errors.New("open dead-letter volume: no node id")
 	}
 	if o := v.cfg.Overflow; o != Block && (o != DropOldest || cfg.Discard == nil) {
 		return nil, fmt.Errorf("open dead-letter volume: overflow %q: want %s, or %s with a Discard function", o, Block, DropOldest)
 	}
+
 	if err := v.open(); err != nil {
-		if !v.mayComeBack(err) {
+		if !v.isTransient(err) {
 			return nil, errors.Join(fmt.Errorf("open dead-letter volume %s: %w", dir, err), v.unlock())
 		}
 		v.log.Error("dead-letter volume cannot be opened; this node owns no emitters until it can", "error", err)
 	}
+
 	if reg := v.cfg.Registerer; reg != nil {
 		if err := reg.Register(v.metrics); err != nil {
 			return nil, errors.Join(fmt.Errorf("open dead-letter volume: %w", err), v.unlock())
@@ -128,12 +139,13 @@ func Open(dir string, cfg Config) (*Volume, error) {
 	return v, nil
 }
 
-// open may be called again after an error; the lock is kept.
+// open locks the directory and loads its files. It may be called again after an error, and keeps the lock in between.
 func (v *Volume) open() (err error) {
 	v.sealed = nil
 	v.next = 1
 	v.active = segment{}
 	v.index = newIndex()
+
 	defer func() {
 		v.failing = err
 		v.unopened = err != nil
@@ -141,6 +153,7 @@ func (v *Volume) open() (err error) {
 			v.sealed, v.index = nil, newIndex() // do not expose a partial index
 		}
 	}()
+
 	if err := v.fs.MkdirAll(v.dir, dirMode); err != nil {
 		return err
 	}
@@ -150,6 +163,7 @@ func (v *Volume) open() (err error) {
 			return err
 		}
 	}
+
 	if err := v.checkIdentity(); err != nil {
 		return err
 	}
@@ -161,25 +175,28 @@ func (v *Volume) checkDirectory() error {
 	if _, err := v.fs.Stat(v.path(identityName)); !errors.Is(err, fs.ErrNotExist) {
 		return nil // the caller's next operation reports any other error
 	}
+
 	v.log.Warn("dead-letter directory was moved or removed externally; creating it again")
 	if err := errors.Join(v.closeFile(), v.unlock()); err != nil {
 		v.log.Debug("close the files of the previous dead-letter directory", "error", err)
 	}
 	v.lock = nil
 	v.broken = false
+
 	next := v.next + 1
 	err := v.open()
 	v.next = max(v.next, next)
 	return err
 }
 
-// mayComeBack reports whether err is a disk fault on an existing volume, not a configuration error.
-func (v *Volume) mayComeBack(err error) bool {
-	for _, never := range []error{vfs.ErrLocked, ErrForeign, ErrTooNew, formats.ErrTooOld, fs.ErrPermission} {
-		if errors.Is(err, never) {
+// isTransient reports whether err is a disk fault on an existing volume, not a configuration error.
+func (v *Volume) isTransient(err error) bool {
+	for _, permanent := range []error{vfs.ErrLocked, ErrForeign, ErrTooNew, formats.ErrTooOld, fs.ErrPermission} {
+		if errors.Is(err, permanent) {
 			return false
 		}
 	}
+
 	_, err = v.fs.Stat(v.path(identityName))
 	return !errors.Is(err, fs.ErrNotExist)
 }
@@ -257,6 +274,7 @@ func CheckIdentified(fsys vfs.FS, dir string) error {
 	if b, err := vfs.ReadFile(fsys, filepath.Join(dir, identityName)); err == nil && json.Unmarshal(b, new(identity)) == nil {
 		return nil
 	}
+
 	entries, _ := fsys.ReadDir(dir)
 	for _, entry := range entries {
 		if info, err := entry.Info(); err == nil && info.Size() > 0 && strings.HasSuffix(entry.Name(), sealedSuffix) {
@@ -279,6 +297,7 @@ func (v *Volume) checkIdentity() error {
 	if err != nil {
 		return err
 	}
+
 	var id identity
 	if err := json.Unmarshal(b, &id); err != nil {
 		return fmt.Errorf("%s %w (%w); if the volume belongs to node %s, remove that file", identityName, errIdentity, err, v.cfg.NodeID)
@@ -292,12 +311,15 @@ func (v *Volume) checkIdentity() error {
 	return nil
 }
 
-// Append returns nil once the records and their file's name are durable. After an error, any of them may have
-// been written. Retrying is safe, because the latest record of an id wins. All records must be of one channel.
+// Append writes records to the volume, and returns nil once they and their file's name are durable. All records must be of
+// one channel. If the volume is full and its policy is DropOldest, older records are dropped to make room.
+//
+// After an error, any of the records may have been written. Retrying is safe, because the latest record of an id wins.
 func (v *Volume) Append(ctx context.Context, records []Record) error {
 	if len(records) == 0 {
 		return nil
 	}
+
 	var lines []byte
 	var err error
 	for i := range records {
@@ -305,12 +327,15 @@ func (v *Volume) Append(ctx context.Context, records []Record) error {
 			return err
 		}
 	}
+
 	for {
 		err := v.appendLines(ctx, lines, records)
 		if !errors.Is(err, ErrFull) {
 			return err
 		}
-		channel, n := records[0].Channel, int64(len(lines))
+
+		channel := records[0].Channel
+		n := int64(len(lines))
 		if v.cfg.Overflow != DropOldest || n > v.cfg.MaxBytes {
 			v.noteRejection(channel, n)
 			return err
@@ -325,6 +350,7 @@ func (v *Volume) Append(ctx context.Context, records []Record) error {
 func (v *Volume) appendLines(ctx context.Context, lines []byte, records []Record) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -334,6 +360,7 @@ func (v *Volume) appendLines(ctx context.Context, lines []byte, records []Record
 	if v.unopened {
 		return fmt.Errorf("append to dead-letter volume: not open: %w", v.failing)
 	}
+
 	if err := v.append(records[0].Channel, lines); err != nil {
 		if v.cfg.Overflow != DropOldest || !errors.Is(err, ErrFull) {
 			v.metrics.writeFailures.Inc()
@@ -343,10 +370,12 @@ func (v *Volume) appendLines(ctx context.Context, lines []byte, records []Record
 		}
 		return fmt.Errorf("append to dead-letter volume: %w", err)
 	}
-	v.works()
+
+	v.markHealthy()
 	for i := range records {
 		v.count(&v.active, v.next, &records[i])
 	}
+
 	if v.active.size >= v.cfg.SegmentBytes {
 		if err := v.seal(); err != nil {
 			// The records are durable. The next append repairs the file first.
@@ -357,7 +386,7 @@ func (v *Volume) appendLines(ctx context.Context, lines []byte, records []Record
 	return nil
 }
 
-// count notes a record of the file with that number.
+// count adds a record to the index and to the statistics of segment s, which has the given number.
 func (v *Volume) count(s *segment, number uint64, r *Record) {
 	s.note(r.State, r.At)
 	before, duplicate := v.index.put(hashID([]byte(r.ID)), newIndexEntry(number, r.State))
@@ -390,6 +419,7 @@ func (v *Volume) append(channel string, lines []byte) error {
 	if err := v.checkSpace(channel, int64(len(lines))); err != nil {
 		return err
 	}
+
 	fresh := v.file == nil
 	if fresh {
 		f, err := v.fs.OpenFile(v.path(activeName), os.O_RDWR|os.O_CREATE|os.O_TRUNC, fileMode)
@@ -400,8 +430,11 @@ func (v *Volume) append(channel string, lines []byte) error {
 		v.active = segment{}
 		v.activeSince = v.cfg.Now()
 		v.place = vfs.PathCheck{}
-		v.activeReplaced() // the first look learns the identity of the file
+
+		// The first check records the identity of the file, which later checks compare against.
+		v.activeReplaced()
 	}
+
 	_, err := v.file.WriteAt(lines, v.active.size)
 	if err == nil && !mutant.On(mutant.OutcomeBeforeDLQSync) {
 		err = v.file.Sync()
@@ -414,7 +447,9 @@ func (v *Volume) append(channel string, lines []byte) error {
 		v.broken = true
 		return errors.Join(err, v.closeFile())
 	}
-	v.active.size += int64(len(lines)) // the point of no return
+
+	// The lines are durable, so they now count towards the file's size.
+	v.active.size += int64(len(lines))
 	v.active.charge(channel, int64(len(lines)))
 	chaos.Point("dlq.after_fsync")
 	return nil
@@ -425,6 +460,7 @@ func (v *Volume) repairActive() error {
 	if err := v.closeFile(); err != nil {
 		v.log.Debug("close active dead-letter file", "error", err)
 	}
+
 	f, err := v.fs.OpenFile(v.path(activeName), os.O_RDWR, fileMode)
 	if errors.Is(err, fs.ErrNotExist) && v.active.size == 0 {
 		v.broken = false
@@ -433,6 +469,7 @@ func (v *Volume) repairActive() error {
 	if err != nil {
 		return err
 	}
+
 	err = f.Truncate(v.active.size)
 	if err == nil {
 		err = f.Sync()
@@ -440,6 +477,7 @@ func (v *Volume) repairActive() error {
 	if err = errors.Join(err, f.Close()); err != nil {
 		return err
 	}
+
 	if v.active.size > 0 {
 		if err := v.seal(); err != nil {
 			return err
@@ -461,6 +499,7 @@ func (v *Volume) seal() error {
 		return err
 	}
 	chaos.Point("dlq.in_rotation")
+
 	v.addSealed(v.active, v.next)
 	v.active = segment{}
 	return v.fs.SyncDir(v.dir)
@@ -485,9 +524,11 @@ func (v *Volume) closeFile() error {
 func (v *Volume) Close() error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+
 	if v.closed {
 		return nil
 	}
+
 	v.closed = true
 	if v.cfg.Registerer != nil {
 		v.cfg.Registerer.Unregister(v.metrics)

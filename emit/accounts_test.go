@@ -13,8 +13,8 @@ import (
 
 	"penstock/emit/sink"
 	"penstock/internal/delivery"
-	"penstock/internal/foreign"
 	"penstock/internal/spec"
+	"penstock/internal/untrusted"
 )
 
 // look calls f in the loop of the harness's Run.
@@ -63,7 +63,7 @@ func (m erratic) JoinsBatches() bool { return m.joins }
 func (m erratic) respond(_ context.Context, b *Batch) Result {
 	time.Sleep(time.Duration(m.dice.roll(200)) * time.Millisecond)
 	failure := transient()
-	failure.Body = foreign.Stored([]byte("later"))
+	failure.Body = untrusted.Stored([]byte("later"))
 	switch roll := m.dice.roll(30); {
 	case roll < 3, b.Deliveries[0].OrderKey == 1 && time.Since(m.began) < time.Minute:
 		return failure
@@ -146,7 +146,7 @@ func TestEveryByteOfAnEventCountsAgainstTheMemory(t *testing.T) {
 	before := weight(w.batches[0].Deliveries)
 	e.Data = append(e.Data, "abc"...)
 	require.Equal(t, before+3, weight(w.batches[0].Deliveries))
-	require.Equal(t, attemptBytes(delivery.Attempt{})+5, attemptBytes(delivery.Attempt{Reason: "no", Body: foreign.Stored([]byte("abc"))}))
+	require.Equal(t, attemptBytes(delivery.Attempt{})+5, attemptBytes(delivery.Attempt{Reason: "no", Body: untrusted.Stored([]byte("abc"))}))
 }
 
 func TestADeadLetterHasItsLatestAttemptsAndOnlyTheLastWhenMemoryIsShort(t *testing.T) {
@@ -156,7 +156,7 @@ func TestADeadLetterHasItsLatestAttemptsAndOnlyTheLastWhenMemoryIsShort(t *testi
 			cfg.MemoryBytes, cfg.Emitter.Retry.MaxAttempts = memory, 12
 			w.add(1)
 			w.deliver = func(context.Context, *Batch) Result {
-				return Result{Class: delivery.ClassTransient, Status: 500, Reason: fmt.Sprintf("%250d", len(w.sent("c1"))), Body: foreign.Stored([]byte("body"))}
+				return Result{Class: delivery.ClassTransient, Status: 500, Reason: fmt.Sprintf("%250d", len(w.sent("c1"))), Body: untrusted.Stored([]byte("body"))}
 			}
 			stop := w.startTo(cfg, w.targetWithoutBreaker(cfg))
 			time.Sleep(time.Hour)
@@ -214,7 +214,7 @@ func TestHistoriesCountTheirBytesWhileAttemptsComeAndGo(t *testing.T) {
 		require.Equal(t, []int{want, want * attemptBytes(delivery.Attempt{})}, []int{len(batch.history), m.remembered})
 	}
 	for n := range historyKept + 2 {
-		m.remember(batch, Outcome{}, foreign.Text{})
+		m.remember(batch, Outcome{}, untrusted.Text{})
 		check(min(n+1, historyKept))
 	}
 	for n := range historyKept + 2 {

@@ -10,6 +10,7 @@ import (
 )
 
 func (r *runner) startReads(now time.Time) {
+	r.deps.Control.delayed.Store(uint64(r.delays.events))
 	if !r.stop.stopping {
 		r.readDue()
 		r.refill(now)
@@ -19,7 +20,12 @@ func (r *runner) startReads(now time.Time) {
 
 // wantsMore reports whether the mode needs another batch, and there is memory and capacity for it.
 func (r *runner) wantsMore() bool {
-	return !r.memory.full() && (!r.letters.blocks() && r.mode.wantsMore() || r.mode.mustRead()) && r.hasCapacity()
+	if r.memory.full() {
+		return false
+	}
+
+	wanted := !r.letters.blocks() && r.mode.wantsMore()
+	return (wanted || r.mode.mustRead()) && r.hasCapacity()
 }
 
 // readMore reads the next batch if it is wanted and the window allows it.
@@ -29,7 +35,8 @@ func (r *runner) readMore(now time.Time) {
 	}
 }
 
-// farAhead reports whether there is a single lane, and so much has been read that more cannot find anything to send.
+// farAhead reports whether the channel is totally ordered and enough batches are already queued in its single lane, so that
+// reading more would not find anything to send.
 func (r *runner) farAhead() bool {
 	return r.cfg.Order == spec.OrderTotal && (r.admitted.len() >= totalAhead || r.memory.loaded >= r.cfg.MemoryBytes/2)
 }
@@ -54,7 +61,9 @@ func (r *runner) oldest(seq uint64) uint64 {
 	if r.delays.len() > 0 {
 		seq = min(seq, r.delays.oldest)
 	}
-	if r.spill.count == 0 { // even an empty map is slow to iterate
+
+	// Even an empty map is slow to iterate, so skip it.
+	if r.spill.count == 0 {
 		return seq
 	}
 	for _, firsts := range r.spill.byKey {
@@ -69,6 +78,7 @@ func (r *runner) onRead() {
 	if !ok || r.stop.stopping {
 		return
 	}
+
 	last := lastRangeStart(c.Deliveries)
 	if r.cfg.Emitter.Kind == spec.KindPlugin { // each event may get an outcome of its own
 		last = c.Last
@@ -78,6 +88,7 @@ func (r *runner) onRead() {
 		r.ahead = last
 		return
 	}
+
 	if r.tryDelay(&c) {
 		r.reader.advance(&c)
 		return
@@ -86,48 +97,79 @@ func (r *runner) onRead() {
 		r.reader.delay(time.Second)
 		return
 	}
+
 	r.reader.advance(&c)
 	if !r.trySpill(&c) {
 		r.admit(c)
 	}
 }
 
-// admit starts tracking a batch. Poison and the events of other emitters are resolved at once. The mode gets the rest,
-// which admit returns if there is any.
+// admit starts tracking a batch. Poison events and events meant for other emitters are resolved immediately. The rest are
+// handed to the mode and returned. If there are none, admit returns nil.
 func (r *runner) admit(b Batch) *trackedBatch {
 	good, unsendable := split(b.Deliveries)
 	for _, alike := range byReason(unsendable) {
 		batch := r.track(&b, alike)
-		reason := cmp.Or(oneLine(alike[0].Reason), delivery.ReasonNeverSent)
+		reason := cmp.Or(OneLine(alike[0].Reason), delivery.ReasonInvalid)
 		if alike[0].Foreign {
 			r.resolve(batch, delivery.Filtered, Outcome{At: r.cfg.Now(), Reason: reason})
 			continue
 		}
-		r.letters.add(batch, delivery.Poison, delivery.ClassPoison, reason, batch.newOutcome(r.cfg.Now()))
+
+		out := batch.newOutcome(r.cfg.Now())
+		switch {
+		case alike[0].ExpressionFailed:
+			out.Cause = delivery.CauseExpression
+			r.noteFailedExpression(len(alike), reason)
+		case alike[0].Reason == "": // the channel accepted it as poison
+			out.Cause = delivery.CauseInvalid
+		}
+		r.letters.add(batch, delivery.Poison, delivery.ClassPoison, reason, out)
 	}
+
 	if len(good) == 0 {
 		return nil
 	}
+
 	batch := r.track(&b, good)
 	r.mode.enter(batch, b.Prior)
 	return batch
 }
 
+// noteFailedExpression counts events for which the filter or the transform failed, and logs the first failure of the Run.
+func (r *runner) noteFailedExpression(events int, reason string) {
+	r.meter.expressionsFailed(events)
+	if !r.expressionHasFailed {
+		r.expressionHasFailed = true
+		r.log.Warn("an expression fails for some events, which become poison", "reason", reason)
+	}
+}
+
+// track starts tracking the given deliveries of b, and adds them to r.admitted in log order.
 func (r *runner) track(b *Batch, deliveries []Delivery) *trackedBatch {
 	batch := &trackedBatch{
-		id: b.ID, first: b.First, last: b.Last, seed: Seed(r.cfg.EmitterRef, b.First),
-		key: commonKey(r.cfg.Order, deliveries), accepted: deliveries[0].Accepted,
+		id:       b.ID,
+		first:    b.First,
+		last:     b.Last,
+		seed:     Seed(r.cfg.EmitterRef, b.First),
+		key:      commonKey(r.cfg.Order, deliveries),
+		accepted: deliveries[0].Accepted,
 	}
-	if due := latestDue(deliveries); due != 0 { // after an early attempt, it is still ahead
+
+	// The due time is still in the future if an operator has sent the batch early.
+	if due := LatestDue(deliveries); due != 0 {
 		batch.dueAt = min(due, r.cfg.Now().UnixNano())
 	}
+
 	r.memory.load(batch, deliveries)
 	r.waiting++
+	// A batch that returns from the spill or from a delay may be older than those already admitted.
 	all := r.admitted.all()
-	if n := len(all); n > 0 && all[n-1].first > batch.first { // it comes from the spill or the delays
+	if n := len(all); n > 0 && all[n-1].first > batch.first {
 		r.admitted.insert(sort.Search(n, func(i int) bool { return all[i].first > batch.first }), batch)
 		return batch
 	}
+
 	r.admitted.push(batch)
 	return batch
 }
@@ -137,22 +179,28 @@ func (r *runner) finish(batch *trackedBatch) {
 	r.waiting--
 	batch.respond(ReplayDelivered, "")
 	r.mode.forget(batch)
+
 	batch.phase = phaseFinished
 	r.memory.unload(batch)
 	r.memory.forget(batch)
 	r.leaveLanes(batch)
+
 	for r.admitted.len() > 0 && r.admitted.front().phase == phaseFinished {
 		r.admitted.pop()
 	}
-	if r.admitted.len() > r.waiting+r.waiting/4+1024 { // finished ones pile up behind one that waits
+
+	// Finished batches pile up behind one that is still waiting, so remove them from time to time.
+	if r.admitted.len() > r.waiting+r.waiting/4+1024 {
 		r.admitted.deleteFunc(func(batch *trackedBatch) bool { return batch.phase == phaseFinished })
 	}
 }
 
+// leaveLanes removes the batch from its lanes and unblocks the batches that were waiting for it.
 func (r *runner) leaveLanes(batch *trackedBatch) {
 	if batch.keys == nil {
 		return
 	}
+
 	now := time.Now()
 	delete(r.stuck, batch)
 	for _, free := range r.lanes.leave(batch) {

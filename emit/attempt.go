@@ -12,7 +12,7 @@ type attemptDone struct {
 	batch      *trackedBatch
 	deliveries []Delivery
 	join       *join        // nil for a single batch
-	payloads   [][]Delivery // instead of deliveries, of the members of a join
+	payloads   [][]Delivery // for a join, the deliveries of each member; replaces deliveries
 	sent       target.Sent
 	err        error  // the payload could not be reloaded
 	gone       bool   // the batch is no longer pending
@@ -30,15 +30,18 @@ func (p *push) startAttempts(now time.Time) {
 		if batch == nil {
 			return
 		}
+
 		if j := p.joinTo(batch); j != nil {
 			p.launchJoin(j)
 			continue
 		}
+
 		if p.cfg.atMostOnce() && !batch.pushed.announced {
 			// Keep the slot during the commit, so that an announced attempt can be sent immediately.
 			p.run.outbox.note(batch, delivery.Attempted, batch.newOutcome(p.cfg.Now()))
 			continue
 		}
+
 		p.launch(batch, "")
 	}
 }
@@ -49,13 +52,21 @@ func (p *push) launch(batch *trackedBatch, cause string) {
 	deliveries := batch.deliveries
 	prior := Prior{Attempts: batch.attempts}
 	p.run.memory.reserve(batch)
+
 	p.run.background(func() func() {
 		d := attemptDone{batch: batch, deliveries: deliveries, cause: cause}
 		if d.deliveries == nil {
 			d.deliveries, d.gone, d.err = p.run.reader.reload(p.run.attemptCtx, batch.first)
 		}
+
 		if d.err == nil && !d.gone && cause == "" {
-			d.sent = batch.pushed.permit.Send(p.run.attemptCtx, &Batch{ID: batch.id, First: batch.first, Last: batch.last, Deliveries: d.deliveries, Prior: prior})
+			d.sent = batch.pushed.permit.Send(p.run.attemptCtx, &Batch{
+				ID:         batch.id,
+				First:      batch.first,
+				Last:       batch.last,
+				Deliveries: d.deliveries,
+				Prior:      prior,
+			})
 		}
 		return func() { p.onAttempt(d) }
 	})
@@ -67,22 +78,26 @@ func (p *push) onAttempt(d attemptDone) {
 	batch := d.batch
 	now := time.Now()
 	p.run.memory.unreserve(batch)
+
 	if d.cause == "" {
 		batch.pushed.permit.End(now, d.sent)
 		if batch.operator != nil {
 			p.onRequested(&d)
 		}
 	}
+
 	if d.sent.Fate == target.Responded && !d.sent.Unsent {
 		p.chooser.learn(batch, !d.sent.OK && !target.Rejected(d.sent.Class))
 	}
 	p.run.slots.release(batch)
+
 	if d.sent.OK || d.sent.Failures != nil {
 		p.joinLimit = min(2*p.joinLimit, max(1, p.cfg.Emitter.Batch.Events))
 	}
 	if d.sent.OK && batch.attempts > 0 {
 		p.hurryRest(now)
 	}
+
 	switch {
 	case d.join != nil:
 		p.onJoin(d.join, &d, now)
@@ -95,7 +110,8 @@ func (p *push) onAttempt(d attemptDone) {
 		p.run.memory.load(batch, d.deliveries)
 		p.onBacklog(batch, d.cause)
 	case d.sent.Fate == target.Withheld:
-		if p.run.deps.Lease.Valid() { // the epoch has ended, so nothing else keeps the loop from spinning
+		// If the lease is valid, the attempt was withheld because the epoch has ended. Pause, or the loop would spin.
+		if p.run.deps.Lease.Valid() {
 			batch.due = now.Add(withheldPause)
 		}
 		p.putBack(batch, now)
@@ -135,6 +151,7 @@ func (p *push) onDelivered(batch *trackedBatch) {
 	batch.attempts++
 	batch.unreported++
 	p.failures.succeeded()
+
 	out := batch.newOutcome(p.cfg.Now())
 	p.run.resolve(batch, delivery.Delivered, out)
 	p.run.leaveLanes(batch)
@@ -142,18 +159,22 @@ func (p *push) onDelivered(batch *trackedBatch) {
 
 const causePoison = "the event cannot be encoded for this destination"
 
+// onFailed records a failed attempt, and then either schedules a retry or gives up on the batch.
 func (p *push) onFailed(batch *trackedBatch, res Result) {
-	res.Reason = oneLine(res.Reason)
+	res.Reason = OneLine(res.Reason)
 	p.failures.failed(&res)
 
 	batch.attempts++
 	batch.unreported++
 	batch.pushed.failedHere = true
 	p.anyFailed = true
+
 	out := batch.newOutcome(p.cfg.Now())
 	out.Class = res.Class
 	out.Status = res.Status
+	out.Cause = res.Cause
 	out.Reason = res.Reason
+
 	batch.lastFailed = out.At
 	if batch.firstFailed.IsZero() {
 		batch.firstFailed = out.At
@@ -165,15 +186,19 @@ func (p *push) onFailed(batch *trackedBatch, res Result) {
 		p.run.resolve(batch, delivery.Lost, out)
 		return
 	}
-	if p.cfg.Resolved != nil && p.cfg.Resolved(batch.first, batch.last) { // by a discard, or by a late outcome of the previous Run
+
+	// A discard, or a late outcome from the previous Run, may have resolved the batch in the meantime.
+	if p.cfg.Resolved != nil && p.cfg.Resolved(batch.first, batch.last) {
 		batch.respond(ReplayResolved, "")
 		p.run.finish(batch)
 		return
 	}
+
 	if res.Class == delivery.ClassPoison {
 		p.run.letters.add(batch, delivery.Poison, res.Class, causePoison, out)
 		return
 	}
+
 	cause := p.spent(batch, res.Class)
 	if cause == "" || p.run.parks(batch) {
 		out.RetryAfter = res.RetryAfter
@@ -200,6 +225,7 @@ func (p *push) retryLater(batch *trackedBatch, out Outcome) {
 		out.Parked = next.Parked
 	}
 	p.run.outbox.note(batch, delivery.Failed, out)
+
 	now := time.Now()
 	batch.due = now.Add(next.At.Sub(batch.lastFailed))
 	p.schedule.add(batch, now)
@@ -218,5 +244,5 @@ func (p *push) plan(batch *trackedBatch, class delivery.Class, asked time.Durati
 	return next
 }
 
-// withheldPause is the wait of a batch whose emitter has moved, until the Run is stopped.
+// withheldPause is how long a batch waits between tries when its emitter has moved but the Run has not yet stopped.
 const withheldPause = 50 * time.Millisecond

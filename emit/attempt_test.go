@@ -12,7 +12,7 @@ import (
 
 	"penstock/emit/sink"
 	"penstock/internal/delivery"
-	"penstock/internal/foreign"
+	"penstock/internal/untrusted"
 )
 
 // runAndStop runs the emitter, and stops it after d.
@@ -77,7 +77,7 @@ func TestOnlyFailuresOtherThanRejectionsMakeAnEmitterLookPastTheOldestEvents(t *
 func TestTheDeadLetterOfOneEventOfABatchHasEveryAttemptAtTheBatch(t *testing.T) {
 	for earlier := range 2 {
 		synctest.Test(t, func(t *testing.T) {
-			w, rejection := newHarness(t), sink.Failure{Class: delivery.ClassPermanent, Reason: "no", Body: foreign.Stored([]byte("words"))}
+			w, rejection := newHarness(t), sink.Failure{Class: delivery.ClassPermanent, Reason: "no", Body: untrusted.Stored([]byte("words"))}
 			w.add(2)
 			w.deliver = func(_ context.Context, b *Batch) Result {
 				if int(b.Prior.Attempts) < earlier {

@@ -277,23 +277,6 @@ func TestRetryAfterHoldsTheEventAndItsKeyInTheNextRun(t *testing.T) {
 	}
 }
 
-func TestAScheduledReplayWaitsForAHeldKey(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newMemoryLetters(8) // letters 4 and 8 have the key 1
-		w.control = NewControl()
-		w.gateway(0, tooMany(40*time.Second), func(Delivery) bool { return time.Since(w.began) > 0 })
-		w.add(1, 1)
-		defer noError(t, w.start(defaultWebhook(spec.OrderNone)))
-		time.Sleep(time.Second)
-		r := replayer(t, w, g)
-		r.scan(t.Context(), 0)
-		require.Equal(t, 2, g.open())
-		time.Sleep(time.Minute)
-		r.scan(t.Context(), 0)
-		require.Zero(t, g.open())
-	})
-}
-
 func TestTheBacklogOfAThrottledKeyDoesNotStarveTheOthers(t *testing.T) {
 	for _, order := range []spec.Order{spec.OrderNone, spec.OrderKey} {
 		synctest.Test(t, func(t *testing.T) {
@@ -349,21 +332,6 @@ func TestTheDefaultsCoverAnOutageOfThreeDays(t *testing.T) {
 			}
 		})
 	}
-}
-
-func TestScheduledReplaysCountOnlyWhileTheDestinationWorks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w, letters := newHarness(t), newMemoryLetters(8)
-		g := w.gateway(0, transient(), func(d Delivery) bool { return time.Since(w.began) > 3*time.Hour && d.Seq != 8 })
-		r := replayer(t, w, letters, func(c *ReplayConfig) { c.Order = spec.OrderKey })
-		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Hour)
-		defer cancel()
-		r.Run(ctx)
-		require.Len(t, g.accepted, 7)
-		g.requireKeyOrder(t, 4)
-		require.Zero(t, letters.letters[0].Redeliveries)
-		require.NotZero(t, letters.letters[7].Redeliveries, "the letter failed while the others were accepted")
-	})
 }
 
 // fraction returns a fixed point in [0, 1) for each seed and number.

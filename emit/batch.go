@@ -64,7 +64,7 @@ const (
 
 // pushRecord is what push remembers about the attempts at a batch.
 type pushRecord struct {
-	// These four are facts about earlier attempts, and no states. They are independent of each other, and outlast the phases.
+	// These flags record facts about earlier attempts. They are independent of each other and of the batch's phase.
 	failedHere bool // an attempt failed in this Run
 	limited    bool // the last attempt was rate-limited
 	alone      bool // it has led a join that failed
@@ -76,22 +76,28 @@ type pushRecord struct {
 	partOf     *division     // nil for a whole batch
 }
 
-// waitsSince returns the time from which its age counts.
+// waitsSince returns the time from which the batch's age is measured.
 func (batch *trackedBatch) waitsSince() time.Time {
 	return time.Unix(0, max(batch.accepted, batch.dueAt))
 }
 
 func (batch *trackedBatch) tried(class delivery.Class) Tried {
-	return Tried{Attempts: batch.attempts, FirstFailed: batch.firstFailed, LastFailed: batch.lastFailed, Class: class, Paused: batch.paused}
+	return Tried{
+		Attempts:    batch.attempts,
+		FirstFailed: batch.firstFailed,
+		LastFailed:  batch.lastFailed,
+		Class:       class,
+		Paused:      batch.paused,
+	}
 }
 
-// contiguousRange is a range of sequence numbers without a gap, with its deliveries.
-type contiguousRange struct {
-	first, last uint64
+// ContiguousRange is a range of sequence numbers without a gap, with its deliveries.
+type ContiguousRange struct {
+	First, Last uint64
 	deliveries  []Delivery
 }
 
-func (s contiguousRange) positions() []event.Position {
+func (s ContiguousRange) positions() []event.Position {
 	out := make([]event.Position, len(s.deliveries))
 	for i := range s.deliveries {
 		out[i] = s.deliveries[i].Position
@@ -99,13 +105,13 @@ func (s contiguousRange) positions() []event.Position {
 	return out
 }
 
-// contiguousRanges splits deliveries where a sequence number is missing.
-func contiguousRanges(deliveries []Delivery) []contiguousRange {
-	var out []contiguousRange
+// ContiguousRanges splits deliveries where a sequence number is missing.
+func ContiguousRanges(deliveries []Delivery) []ContiguousRange {
+	var out []ContiguousRange
 	from := 0
 	for i := range deliveries {
 		if last := deliveries[i].Seq; i+1 == len(deliveries) || deliveries[i+1].Seq != last+1 {
-			out = append(out, contiguousRange{first: deliveries[from].Seq, last: last, deliveries: deliveries[from : i+1]})
+			out = append(out, ContiguousRange{First: deliveries[from].Seq, Last: last, deliveries: deliveries[from : i+1]})
 			from = i + 1
 		}
 	}
@@ -116,9 +122,11 @@ func contiguousRanges(deliveries []Delivery) []contiguousRange {
 // the start of the last contiguous range that is either free of poison, or all poison for one reason.
 func lastRangeStart(deliveries []Delivery) uint64 {
 	i := len(deliveries) - 1
-	for i > 0 && deliveries[i-1].Seq+1 == deliveries[i].Seq && deliveries[i-1].Poison == deliveries[i].Poison &&
-		deliveries[i-1].Reason == deliveries[i].Reason {
-		i--
+	for ; i > 0; i-- {
+		prev, cur := &deliveries[i-1], &deliveries[i]
+		if prev.Seq+1 != cur.Seq || prev.Poison != cur.Poison || prev.Reason != cur.Reason {
+			break
+		}
 	}
 	return deliveries[i].Seq
 }
@@ -141,9 +149,11 @@ func split(deliveries []Delivery) (good, bad []Delivery) {
 			bad = append(bad, deliveries[i])
 		}
 	}
+
 	if len(bad) == 0 {
 		return deliveries, nil
 	}
+
 	for i := range deliveries {
 		if !unsendable(&deliveries[i]) {
 			good = append(good, deliveries[i])
@@ -165,17 +175,19 @@ func byReason(poison []Delivery) (groups [][]Delivery) {
 	return groups
 }
 
-// oneLine sanitises a reason: valid UTF-8, no control characters, at most MaxReason bytes.
-func oneLine(s string) string {
+// OneLine sanitises a reason: valid UTF-8, no control characters, at most MaxReason bytes.
+func OneLine(s string) string {
 	s = strings.Map(func(r rune) rune {
 		if r < 0x20 || r == 0x7f {
 			return ' '
 		}
 		return r
 	}, strings.ToValidUTF8(s, "�"))
+
 	if len(s) <= delivery.MaxReason {
 		return s
 	}
+
 	cut := delivery.MaxReason - len("…")
 	for cut > 0 && !utf8.RuneStart(s[cut]) {
 		cut--

@@ -9,7 +9,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/emit/target"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
@@ -38,38 +37,6 @@ func TestAPauseUnderAnEarlierOwnerCostsNoRetries(t *testing.T) {
 			time.Sleep(time.Minute)
 			noError(t, stop)
 			require.Equal(t, want, w.kind(1))
-		})
-	}
-}
-
-func TestAFailedReplayCountsOnlyWithEvidenceAgainstItsBatch(t *testing.T) {
-	limited, asked := Result{Class: delivery.ClassRateLimited, Status: 429}, Result{Class: delivery.ClassTransient, Status: 500, RetryAfter: time.Second}
-	for name, c := range map[string]struct {
-		kind   target.Kind
-		res    Result
-		worked time.Duration // when the destination accepted another request, after the first failure
-		now    time.Duration
-		counts bool
-	}{
-		"by id":                   {target.Manual, limited, 0, 0, true},
-		"poison":                  {target.Job, Result{Class: delivery.ClassPoison}, 0, 0, true},
-		"a rate limit":            {target.Scheduled, limited, 0, 0, false},
-		"a recent success":        {target.Scheduled, transient(), 0, time.Minute - 1, true},
-		"an old success":          {target.Scheduled, transient(), 0, time.Minute, false},
-		"a late response":         {target.Job, transient(), lateResponses, lateResponses, false},
-		"a later success":         {target.Job, transient(), lateResponses + 1, lateResponses + 1, true},
-		"a 500 that asks to wait": {target.Job, asked, 0, errorWait, false},
-		"an outage within a ttl":  {target.Job, transient(), 0, 2*outageWait - 1, false},
-		"an outage of a ttl":      {target.Job, transient(), 0, 2 * outageWait, true},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			w, cfg := newHarness(t), config()
-			cfg.Emitter.Retry.TTL = spec.Duration(2 * outageWait)
-			b := replayBudget{Replay: newReplay(t.Context(), c.kind, cfg, Deps{Target: w.target(cfg)}), firstFailed: w.began}
-			b.scan = time.Minute
-			time.Sleep(c.worked)
-			tell(b.deps.Target, Result{OK: true})
-			require.Equal(t, c.counts, b.countsFailure(c.res, w.began.Add(c.now)), name)
 		})
 	}
 }

@@ -3,13 +3,14 @@ package emit
 import (
 	"sync"
 
-	"penstock/internal/fairshare"
+	"penstock/internal/limit/fairshare"
 )
 
 // Capacity bounds the unresolved batches that all Runs of a node track. Each takes about 500 bytes, without its payload.
 // A Run has ownCapacity batches of its own, and reserves the rest in steps. It is safe for concurrent use.
 //
-// Channels divide it by the quotas of package fairshare. The second half is only for Runs that must get past failing events.
+// Channels share the capacity according to the quotas of package fairshare. The second half is set aside for Runs that need
+// to read past failing events.
 type Capacity struct {
 	size int
 
@@ -33,10 +34,12 @@ func NewCapacity(size int) *Capacity { return &Capacity{size: size, byChannel: m
 func (c *Capacity) reserve(channel string, pastFailures bool) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	use := fairshare.Use{Limit: int64(c.size), Used: int64(c.reserved), Own: int64(c.byChannel[channel])}
-	if !use.Fits(capacityStep) || !pastFailures && c.reserved+capacityStep > c.size/2 {
+	if !use.Fits(capacityStep) || (!pastFailures && c.reserved+capacityStep > c.size/2) {
 		return false
 	}
+
 	c.reserved += capacityStep
 	c.byChannel[channel] += capacityStep
 	return true
@@ -52,6 +55,7 @@ func (c *Capacity) halfUsed() bool {
 func (c *Capacity) release(channel string, n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.reserved -= n
 	c.byChannel[channel] -= n
 	if c.byChannel[channel] == 0 {
@@ -62,16 +66,17 @@ func (c *Capacity) release(channel string, n int) {
 // reservation is the part of the node's Capacity that one Run holds.
 type reservation struct {
 	size   int
-	denied bool // the Run needs more to get past failing events
+	denied bool // the Run needs more to get past failing or delayed events
 }
 
-// hasCapacity reports whether the Run may track another batch, and reserves capacity for it if need be. Beyond
-// Config.MaxWaiting it goes on only if it has nothing else to send, and most of its batches wait because of failures.
+// hasCapacity reports whether the Run may track another batch, and reserves capacity for it if necessary. A Run may exceed
+// Config.MaxWaiting only if it has nothing else to send and most of its batches are waiting because of failures.
 func (r *runner) hasCapacity() bool {
 	used := r.capacityUsed()
 	if used < min(ownCapacity+r.reservation.size, r.cfg.MaxWaiting) {
 		return true
 	}
+
 	waiting := r.mode.waiting()
 	pastFailures := waiting.untried == 0 && 2*(waiting.deferred+r.behindStuck) >= r.waiting
 	switch {
@@ -84,9 +89,14 @@ func (r *runner) hasCapacity() bool {
 		return true
 	case pastFailures && !r.reservation.denied:
 		r.reservation.denied = true
-		r.log.Warn("too many failing events wait; later events wait too", "waiting", r.waiting)
+		r.log.Warn("too many failing or delayed events wait; later events wait too", "waiting", r.waiting, "delayed", r.delays.events)
 	}
 	return false
+}
+
+// fullOfDelayed reports whether the Run is out of capacity, and delayed events take most of what it has.
+func (r *runner) fullOfDelayed() bool {
+	return r.reservation.denied && r.delays.asBatches() > r.waiting
 }
 
 func (r *runner) capacityUsed() int { return r.waiting + len(r.delays.reading) + r.delays.asBatches() }
@@ -98,6 +108,7 @@ func (r *runner) releaseCapacity() {
 		r.reservation.denied = false
 		r.log.Info("there is capacity for later events again")
 	}
+
 	if n := min(r.reservation.size, (spare/capacityStep-1)*capacityStep); n > 0 {
 		r.reservation.size -= n
 		r.deps.Capacity.release(r.cfg.Channel, n)

@@ -21,7 +21,7 @@ import (
 //  6. A payload that was dropped must fit into memory again.
 //  7. The throttle must grant a permit. It has the breakers, the slow start, the rate and the pacer (package target).
 //
-// An operator's retry passes the chooser by (urgent.go), and so do the batches that a join takes along (join.go).
+// An operator's retry bypasses the chooser (urgent.go), and so do the additional batches of a join (join.go).
 type chooser struct {
 	schedule  *schedule
 	slots     *slots
@@ -31,11 +31,11 @@ type chooser struct {
 
 	throttled throttledKeys // rule 2
 
-	// rule 3
+	// These fields implement rule 3.
 	lastWasRetry bool
 	turnsToSkip  int // first attempts that go before the next retry
 
-	// rule 5
+	// These fields implement rule 5.
 	failedRetries  int
 	headFailures   int // failed first attempts from the head of their queue, in a row
 	turnsSinceHead int // first attempts from elsewhere, in a row
@@ -74,21 +74,25 @@ func (c *chooser) next(now time.Time) (chosen *trackedBatch, askAgain time.Time)
 	if !c.slots.anyFree() {
 		return nil, time.Time{}
 	}
+
 	c.deferThrottled(now)
 	for _, kind := range c.turnOrder() {
 		if !c.offers(kind) {
 			continue
 		}
+
 		batch := c.candidate(kind)
 		if c.payloads.exceedsMemory(batch) {
 			continue
 		}
+
 		permit, again := c.throttle.Admit(now, c.request(batch, kind))
 		if permit.Granted() {
 			batch.pushed.permit = permit
 			c.grant(kind)
 			return batch, askAgain
 		}
+
 		if again.IsZero() {
 			again = now.Add(throttlePoll) // a replay may have the slot, and its end will not wake the loop
 		}
@@ -175,6 +179,7 @@ func (c *chooser) grant(kind queueKind) {
 		c.slots.take(batch, phaseRetrying)
 		return
 	}
+
 	c.slots.take(batch, phaseSending)
 	c.turnsToSkip = max(0, c.turnsToSkip-1)
 	if batch.pushed.origin == oldest {
@@ -194,6 +199,7 @@ func (c *chooser) learn(batch *trackedBatch, failed bool) {
 			c.preferNewestRetry()
 		}
 	case batch.attempts > 0:
+		// A successful retry changes nothing.
 	case batch.pushed.origin != oldest:
 		c.search.learn(batch, failed)
 	case failed:
@@ -204,14 +210,15 @@ func (c *chooser) learn(batch *trackedBatch, failed bool) {
 	}
 }
 
-// preferNewestRetry lets the newest event among the latest due retries go next. It has probably met a passing fault,
-// and must not wait behind thousands of events that always fail.
+// preferNewestRetry lets the newest event among the latest due retries go next. It probably hit a transient fault, and
+// should not wait behind thousands of events that always fail.
 func (c *chooser) preferNewestRetry() {
 	retries := &c.schedule.retries
 	all := retries.all()
 	if len(all) < 2 {
 		return
 	}
+
 	newest := len(all) - 1
 	for i := max(0, len(all)-latestRetries); i < len(all); i++ {
 		if all[i].first > all[newest].first {

@@ -9,6 +9,7 @@ import (
 
 	"penstock/emit/target"
 	"penstock/event"
+	"penstock/internal/calendar"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
@@ -17,16 +18,19 @@ import (
 type Config struct {
 	Channel string
 	delivery.EmitterRef
+
 	// Emitter is the spec with defaults applied. Run uses Retry, Concurrency and DeadLetter.
 	Emitter      spec.Emitter
 	Semantics    spec.Semantics
 	Order        spec.Order
 	OnKeyFailure string // park or skip; applies to order key and total
+
 	// IDKey is the channel's key, for the fingerprints of failures.
 	IDKey event.IDKey
 	// Node and Epoch identify the owner in dead-letter records and logs.
 	Node  string
 	Epoch uint64
+
 	// Paused keeps a queue from leasing. Its workers can still finish. Other emitters have no Run while they are paused.
 	Paused bool
 	// Moved, if set, reports whether Epoch has ended in this node's state. No attempt begins after that.
@@ -42,11 +46,13 @@ type Config struct {
 	MaxWaiting int
 	// MemoryBytes limits the payload kept in memory. The rest is reloaded when needed. Default 32 MiB.
 	MemoryBytes int
+
 	// Outcomes are proposed after OutcomeInterval (default 50 ms), and may then be deferred (package deferral). They go
 	// after OutcomeLinger (default 3 ms) if the emitter waits for one, and at once if there are OutcomeBatch of them
 	// (default 1024).
 	OutcomeInterval, OutcomeLinger time.Duration
 	OutcomeBatch                   int
+
 	// Grace is how long attempts in flight may continue after Run is cancelled (default 2 s). They are then
 	// aborted and not counted. HandoverGrace replaces it if the cause is ErrHandover, so that the next Run
 	// need not send slow requests again (default 10 s). Drain is the time allowed after that for committing
@@ -54,9 +60,13 @@ type Config struct {
 	Grace, HandoverGrace, Drain time.Duration
 	// Closing Hurry shortens the remaining HandoverGrace to at most Grace.
 	Hurry <-chan struct{}
+
 	// Now is the cluster's clock, used for records and the TTL. Waits use the local monotonic clock. Default
 	// time.Now.
 	Now func() time.Time
+	// Calendar converts the wall clock to the time of Now. An emitter with delayed events needs a new Run when it changes.
+	Calendar calendar.Calendar
+
 	// Pending, if set, counts the unresolved deliveries. Run polls it for penstock_emit_lag_events.
 	Pending func() uint64
 	// Accepted, if set, returns a channel that is closed when Pending may have risen. It wakes an idle Run.
@@ -76,18 +86,26 @@ type Deps struct {
 	DeadLetters DeadLetterWriter
 	Lease       Lease
 	Target      *target.Target // from NewTarget; share it with the emitter's replays and jobs
-	Queue       QueueDeps      // only for a queue
-	Transformer *Transformer   // only for a queue with a transform; other emitters have it in their sink
-	Control     *Control       // optional
-	Capacity    *Capacity      // optional; share it between all Runs of a node
-	Metrics     *Metrics       // optional
-	Logger      *slog.Logger   // optional
+
+	Queue       QueueDeps    // only for a queue
+	Transformer *Transformer // only for a queue with a transform; other emitters have it in their sink
+
+	Control  *Control     // optional
+	Capacity *Capacity    // optional; share it between all Runs of a node
+	Metrics  *Metrics     // optional
+	Logger   *slog.Logger // optional
 }
 
 // NewTarget returns a Target that sends the attempts of cfg's emitter to s. m may be nil. The caller closes s
 // after all senders have ended.
 func NewTarget(cfg Config, s Sink, lease Lease, m *Metrics) *target.Target {
-	c := target.Config{Channel: cfg.Channel, Emitter: cfg.Emitter, Seed: Seed(cfg.EmitterRef, 0), Recent: cfg.Recent, Ref: cfg.EmitterRef}
+	c := target.Config{
+		Channel: cfg.Channel,
+		Emitter: cfg.Emitter,
+		Seed:    Seed(cfg.EmitterRef, 0),
+		Recent:  cfg.Recent,
+		Ref:     cfg.EmitterRef,
+	}
 	if m != nil {
 		c.Metrics = m.attempts
 	}
@@ -101,10 +119,11 @@ type epochLease struct {
 	moved func() bool
 }
 
-// Valid asks for the lease first, because a lease returns only after the node has applied every move.
+// Valid checks the node's lease first, because a node regains its lease only after it has applied every move.
 func (l epochLease) Valid() bool { return l.node.Valid() && (l.moved == nil || !l.moved()) }
 
-func (c Config) withDefaults() Config {
+// WithDefaults returns a copy of c in which unset fields have their default values.
+func (c Config) WithDefaults() Config {
 	if c.Window == 0 {
 		c.Window = math.MaxUint64
 	}
@@ -141,8 +160,8 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// validate rejects settings that would retry without a pause or forever.
-func (c Config) validate() error {
+// Validate rejects settings that would retry without a pause or forever.
+func (c Config) Validate() error {
 	var errs []error
 	if c.Emitter.Retry.Backoff.Min <= 0 {
 		errs = append(errs, errors.New("retry.backoff.min must be above 0"))

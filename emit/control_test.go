@@ -12,8 +12,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/delivery"
-	"penstock/internal/foreign"
 	"penstock/internal/spec"
+	"penstock/internal/untrusted"
 )
 
 // withStuckKey runs an emitter whose batch 1-2 has failed, and must wait for 50 s. The batch 3-4 waits behind it
@@ -28,7 +28,7 @@ func withStuckKey(t *testing.T, test func(t *testing.T, w *harness, stop func() 
 		w.add(2, 1, 2)
 		w.add(1, 2)
 		w.control = NewControl()
-		w.deliver = result(Result{Class: delivery.ClassRateLimited, Status: 429, RetryAfter: 50 * time.Second, Reason: "slow\ndown", Body: foreign.Stored([]byte("body"))})
+		w.deliver = result(Result{Class: delivery.ClassRateLimited, Status: 429, RetryAfter: 50 * time.Second, Reason: "slow\ndown", Body: untrusted.Stored([]byte("body"))})
 		stop := w.start(cfg)
 		time.Sleep(time.Second)
 		test(t, w, stop)
@@ -54,8 +54,16 @@ func TestTheOwnerNamesTheBatchAtTheHeadOfAChainOfLanes(t *testing.T) {
 			require.Equal(t, c.seq <= 2, len(got.Failures) == 1 && got.Failures[0].Status == 429, "only the failed batch has failures: %v", c)
 		}
 		require.Equal(t, Outcome{
-			First: 1, Last: 2, Kind: delivery.Failed, Attempts: 1, At: w.began, Class: delivery.ClassRateLimited, Status: 429, Reason: "slow down",
-			RetryAfter: 50 * time.Second, Head: w.batches[0].Deliveries[0].Position,
+			First:      1,
+			Last:       2,
+			Kind:       delivery.Failed,
+			Attempts:   1,
+			At:         w.began,
+			Class:      delivery.ClassRateLimited,
+			Status:     429,
+			Reason:     "slow down",
+			RetryAfter: 50 * time.Second,
+			Head:       w.batches[0].Deliveries[0].Position,
 		}, w.outcomes[0])
 		w.look(func(r *runner) {
 			parked, behind, longest := r.stuckTotals()
@@ -122,11 +130,11 @@ func TestADiscardedBatchFreesItsLaneWithoutAnotherAttempt(t *testing.T) {
 }
 
 func TestAReasonBecomesOneValidLineOfLimitedLength(t *testing.T) {
-	require.Equal(t, "a b c d~�", oneLine("a\nb\x7fc\x1fd~\xff"))
+	require.Equal(t, "a b c d~�", OneLine("a\nb\x7fc\x1fd~\xff"))
 	fits := strings.Repeat("a", delivery.MaxReason)
-	require.Equal(t, fits, oneLine(fits))
+	require.Equal(t, fits, OneLine(fits))
 	for shift := range 4 {
-		got := oneLine(fits[:shift] + strings.Repeat("😀", delivery.MaxReason))
+		got := OneLine(fits[:shift] + strings.Repeat("😀", delivery.MaxReason))
 		require.True(t, utf8.ValidString(got) && strings.HasSuffix(got, "😀…"))
 		require.InDelta(t, delivery.MaxReason-2, len(got), 2)
 	}
@@ -156,8 +164,8 @@ func TestAStopTakesNoLongerThanItsLimits(t *testing.T) {
 		"idle":                   {nil, result(Result{OK: true}), nil, 0},
 		"the grace":              {nil, hang, nil, 2 * time.Second},
 		"a handover's grace":     {ErrHandover, hang, nil, 10 * time.Second},
-		"a sink that never ends": {nil, deaf, nil, 2*time.Second + 2*stuckWait},
-		"the drain":              {nil, result(Result{OK: true}), reject, 2*time.Second + stuckWait + 5*time.Second},
+		"a sink that never ends": {nil, deaf, nil, 2*time.Second + 2*cancelTimeout},
+		"the drain":              {nil, result(Result{OK: true}), reject, 2*time.Second + cancelTimeout + 5*time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newHarness(t)
@@ -214,10 +222,10 @@ func TestAProposalIsBoundedInOutcomesAndPositions(t *testing.T) {
 	for _, c := range []struct{ events, outcomeBatch, want int }{{1, 3, 3}, {positionsPerProposal / 2, 0, 2}} {
 		cfg := config()
 		cfg.OutcomeBatch = c.outcomeBatch
-		cfg = cfg.withDefaults()
+		cfg = cfg.WithDefaults()
 		o := &outbox{cfg: &cfg}
 		for range 5 {
-			o.note(&trackedBatch{}, delivery.Dead, Outcome{Positions: contiguousRange{deliveries: make([]Delivery, c.events)}.positions()})
+			o.note(&trackedBatch{}, delivery.Dead, Outcome{Positions: ContiguousRange{deliveries: make([]Delivery, c.events)}.positions()})
 		}
 		require.Equal(t, c.want, o.nextSize())
 	}
@@ -239,7 +247,7 @@ func TestEachReasonOfPoisonGetsItsOwnOutcomeAndNothingIsSent(t *testing.T) {
 		for _, o := range w.outcomes {
 			got = append(got, o.First, o.Last, o.Reason)
 		}
-		require.Equal(t, []any{uint64(1), uint64(1), "a", uint64(2), uint64(3), "b", uint64(4), uint64(4), delivery.ReasonNeverSent}, got)
+		require.Equal(t, []any{uint64(1), uint64(1), "a", uint64(2), uint64(3), "b", uint64(4), uint64(4), delivery.ReasonInvalid}, got)
 	})
 }
 

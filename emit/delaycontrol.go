@@ -5,6 +5,7 @@ import (
 	"container/heap"
 	"context"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"penstock/internal/spec"
@@ -22,7 +23,8 @@ func (b DelayedBatch) Compare(o DelayedBatch) int {
 	return cmp.Or(cmp.Compare(b.Due, o.Due), cmp.Compare(b.Last, o.Last))
 }
 
-// Delayed returns the first batches after a cursor that are not due, at most limit. The cursor needs only Due and Last.
+// Delayed returns up to limit batches that are not yet due, starting after the given cursor. Only Due and Last need to be
+// set in the cursor.
 func (c *Control) Delayed(ctx context.Context, after DelayedBatch, limit int) ([]DelayedBatch, error) {
 	response := make(chan []DelayedBatch, 1)
 	if err := c.call(ctx, func(r *runner) { response <- r.delays.heap.list(r.cfg.Now().UnixNano(), after, limit) }); err != nil {
@@ -31,25 +33,30 @@ func (c *Control) Delayed(ctx context.Context, after DelayedBatch, limit int) ([
 	return <-response, nil
 }
 
-// list skips each subtree whose root is later than all that it has chosen.
+// list returns the earliest batches that follow the cursor and are not yet due. Once it has limit of them, it skips every
+// subtree whose root is later than all of those.
 func (h delayHeap) list(now int64, after DelayedBatch, limit int) (chosen []DelayedBatch) {
 	var visit func(i int)
 	visit = func(i int) {
 		if i >= len(h) {
 			return
 		}
+
 		b := DelayedBatch{Due: h[i].due, First: h[i].first, Last: h[i].last()}
 		at, _ := slices.BinarySearchFunc(chosen, b, DelayedBatch.Compare)
 		if at >= limit {
 			return
 		}
+
 		if b.Due > now && b.Compare(after) > 0 {
 			chosen = slices.Insert(chosen, at, b)
 			chosen = chosen[:min(len(chosen), limit)]
 		}
+
 		visit(2*i + 1)
 		visit(2*i + 2)
 	}
+
 	visit(0)
 	return chosen
 }
@@ -59,51 +66,89 @@ func (h delayHeap) find(seq uint64) int {
 	return slices.IndexFunc(h, func(d delayed) bool { return d.first <= seq && seq <= d.last() })
 }
 
-// DropDiscarded stops counting these delayed events, if this node's state has their discard. Without the call, the Run
-// notices a discard only at the event's time.
-func (c *Control) DropDiscarded(ctx context.Context, seqs []uint64) error {
+// cancelledAtOnce balances the cost of a pass over the heap against how current the counts are. A heap of up to this many
+// batches is updated after each cancellation. A larger one waits for the next periodic visit, or for this many events.
+const cancelledAtOnce = 1 << 14
+
+// DropCancelled frees the memory and the capacity of delayed events whose cancellation is in this node's state. Without
+// the call, the Run notices a cancellation only at the event's due time.
+func (c *Control) DropCancelled(ctx context.Context, seqs []uint64) error {
 	return c.call(ctx, func(r *runner) {
-		for _, seq := range seqs {
-			r.recountDelayed(seq)
+		d := &r.delays
+		d.cancelled = append(d.cancelled, seqs...)
+
+		if len(d.heap) <= cancelledAtOnce || len(d.cancelled) >= cancelledAtOnce {
+			r.refreshAt = time.Time{} // This makes everySecond due.
 		}
-		r.lagAt = time.Time{} // refresh the window and the gauges now
 	})
 }
 
-func (r *runner) recountDelayed(seq uint64) {
-	i := r.delays.heap.find(seq)
-	if i < 0 || r.cfg.Resolved == nil {
+// dropCancelled counts the batches with cancelled events again, and removes those that have no event left.
+func (r *runner) dropCancelled() {
+	d := &r.delays
+	cancelled := d.cancelled
+	d.cancelled = nil
+	if len(cancelled) == 0 || r.cfg.Resolved == nil {
 		return
 	}
-	e := &r.delays.heap[i]
-	r.delays.events -= int(e.events)
-	e.events = 0
-	for member := e.first; member <= e.last(); member++ {
-		if !r.cfg.Resolved(member, member) {
-			e.events++
+	slices.Sort(cancelled)
+
+	kept := d.heap[:0]
+	for _, batch := range d.heap {
+		if anyIn(cancelled, batch.first, batch.last()) {
+			d.events -= int(batch.events)
+			batch.events = r.countPending(batch.first, batch.last())
+			d.events += int(batch.events)
+		}
+		if batch.events > 0 {
+			kept = append(kept, batch)
 		}
 	}
-	r.delays.events += int(e.events)
-	if e.events == 0 {
-		heap.Remove(&r.delays.heap, i)
+
+	if len(kept) < cap(kept)/4 {
+		kept = slices.Clone(kept)
 	}
+	d.heap = kept
+	heap.Init(&d.heap)
+}
+
+// anyIn reports whether a sorted list, which must not be empty, has a number in first..last.
+func anyIn(sorted []uint64, first, last uint64) bool {
+	if last < sorted[0] || first > sorted[len(sorted)-1] {
+		return false
+	}
+	i, _ := slices.BinarySearch(sorted, first)
+	return sorted[i] <= last
+}
+
+func (r *runner) countPending(first, last uint64) (n uint32) {
+	for seq := first; seq <= last; seq++ {
+		if !r.cfg.Resolved(seq, seq) {
+			n++
+		}
+	}
+	return n
 }
 
 // SendNow ends the delay of the batch that contains seq, and waits for the result of its first attempt. For a queue it
-// waits until the workers can receive the event, also under another owner. The status has no ID.
-func (c *Control) SendNow(ctx context.Context, seq uint64) ReplayStatus {
-	return c.awaitAttempt(ctx, func(r *runner, response chan<- ReplayStatus) { r.sendNow(seq, response) })
+// waits until the workers can receive the event, also under another owner. The status has no ID. If mayHaveEnded is false,
+// the call has changed nothing.
+func (c *Control) SendNow(ctx context.Context, seq uint64) (status ReplayStatus, mayHaveEnded bool) {
+	var ended atomic.Bool
+	status = c.awaitAttempt(ctx, func(r *runner, response chan<- ReplayStatus) { ended.Store(r.sendNow(seq, response)) })
+	return status, ended.Load() || status.State == ReplayUnknown
 }
 
-// EarlyNeedsNoOrder is the reason why an event of an ordered channel cannot be sent early.
-const EarlyNeedsNoOrder = "not sent: sending early needs order: none, because the event would overtake earlier ones"
+// earlyNeedsNoOrder is the reason why an event of an ordered channel cannot be sent early.
+const earlyNeedsNoOrder = "not sent: sending early needs order: none, because the event would overtake earlier ones"
 
-func (r *runner) sendNow(seq uint64, response chan<- ReplayStatus) {
+// sendNow reports whether it has ended the delay. The response then follows after the attempt.
+func (r *runner) sendNow(seq uint64, response chan<- ReplayStatus) bool {
 	d := &r.delays
 	i := d.heap.find(seq)
 	switch {
 	case r.cfg.Order != spec.OrderNone:
-		response <- ReplayStatus{State: ReplayForbidden, Detail: EarlyNeedsNoOrder}
+		response <- ReplayStatus{State: ReplayForbidden, Detail: earlyNeedsNoOrder}
 	case i < 0 && seq <= r.reader.after:
 		response <- ReplayStatus{State: ReplayInProgress}
 	case i < 0 || !r.mayStart():
@@ -114,11 +159,14 @@ func (r *runner) sendNow(seq uint64, response chan<- ReplayStatus) {
 			d.dueSince = r.cfg.Now().UnixNano()
 		}
 		d.due.pushFront(e)
+
 		if d.early == nil {
 			d.early = map[uint64]chan<- ReplayStatus{}
 		}
 		d.early[e.first] = response
+		return true
 	}
+	return false
 }
 
 // admitEarly admits a batch whose operator waits for the result.
@@ -128,15 +176,17 @@ func (r *runner) admitEarly(b *Batch, operator chan<- ReplayStatus) {
 		operator <- ReplayStatus{State: ReplayResolved}
 		return
 	}
+
 	batch.dueAt = r.cfg.Now().UnixNano()
 	batch.operator = operator
 	r.mode.released(batch)
 }
 
-// The operator gets the result of the first attempt. The next Run knows of that only if it has failed.
+// released does nothing, because the operator waits for the result of the first attempt. The next Run learns of the early
+// release only if that attempt fails.
 func (*push) released(*trackedBatch) {}
 
-// A worker may come tomorrow, so the log must say that the event has no delay any more.
+// released records in the log that the event is no longer delayed, because a worker may not receive it until much later.
 func (p *pull) released(batch *trackedBatch) {
 	m := p.messages[batch.first]
 	m.firstDue = time.Unix(0, batch.dueAt)

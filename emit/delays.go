@@ -19,14 +19,17 @@ import (
 // Invariant: on an ordered channel all events have the same delay, and none is admitted before an earlier one.
 type delays struct {
 	heap delayHeap
-	// due is in log order, because the order of their times would decode a log entry for each event.
+
+	// due is sorted in log order, because reading in order of due time would decode a log entry for each event.
 	due      fifo[delayed]
 	dueSince int64 // the earliest time in due and reading
 	reading  []delayed
-	readAt   time.Time // not before
+	readAt   time.Time // the earliest time for the next read
 
-	events int    // in all three
-	oldest uint64 // no batch begins earlier; it may have left since the last findOldest
+	events int    // total in heap, due and reading
+	oldest uint64 // lower bound on the first sequence numbers; see findOldest
+
+	cancelled []uint64 // sequence numbers that dropCancelled has yet to take out of the heap
 
 	early map[uint64]chan<- ReplayStatus // the operators who wait for a batch, by its first sequence number
 }
@@ -44,16 +47,21 @@ func (d *delayed) last() uint64 { return d.first + uint64(d.span) }
 const (
 	// delaysPerBatch delayed batches take the memory of one tracked batch in the Capacity.
 	delaysPerBatch = 8
+
 	// dueAtOnce bounds the batches that are sorted into log order together, and so how far one can fall behind a later time.
 	dueAtOnce = 1 << 16
+
 	// One read takes at most readDueBatches, and ends at readDueBytes.
 	readDueBatches = 64
 	readDueBytes   = 1 << 20
+
 	// longestSleep bounds how late an event is if the cluster's time is corrected during the wait.
 	longestSleep = time.Minute
+
 	// clockMargin is how long after the time of a deliver_at its batch is read. The receiver judges by its own clock, which
 	// may be a little behind this node's.
 	clockMargin = 25 * time.Millisecond
+
 	// longestWallWait is how far this node's wall clock may be behind the cluster's time before it counts as wrong.
 	longestWallWait = 5 * time.Second
 )
@@ -74,7 +82,7 @@ func (d *delays) notDue(now time.Time) int {
 	return n
 }
 
-// overdueSince returns the earliest time that has passed, or zero.
+// overdueSince returns the earliest due time that has already passed, or zero if there is none.
 func (d *delays) overdueSince(now time.Time) time.Time {
 	switch {
 	case d.len() > len(d.heap):
@@ -85,7 +93,18 @@ func (d *delays) overdueSince(now time.Time) time.Time {
 	return time.Time{}
 }
 
-// add takes the batches in log order.
+// nextDue returns the first sequence number of the batch that is admitted next. There must be one.
+func (d *delays) nextDue() uint64 {
+	switch {
+	case len(d.reading) > 0:
+		return d.reading[0].first
+	case d.due.len() > 0:
+		return d.due.front().first
+	}
+	return d.heap[0].first
+}
+
+// add inserts a batch. Batches must be added in log order.
 func (d *delays) add(e delayed) {
 	if d.len() == 0 {
 		d.oldest = e.first
@@ -112,20 +131,23 @@ func (d *delays) takeDue(now int64) {
 		}
 		slices.SortFunc(d.due.all(), func(a, b delayed) int { return cmp.Compare(a.first, b.first) })
 	}
+
 	for bytes := 0; d.due.len() > 0 && len(d.reading) < readDueBatches && bytes < readDueBytes; {
 		bytes += d.due.front().bytes
 		d.reading = append(d.reading, d.due.pop())
 	}
 }
 
-// dueBy returns the latest due time that has come. A deliver_at waits for the wall clock too, because a copy of the
-// cluster's time can be ahead by half of a slow round trip, and a new leader keeps that error for minutes.
+// dueBy returns the time up to which batches count as due. With deliver_at it also waits for the wall clock, because this
+// node's copy of the cluster's time can be ahead by half of a slow round trip, and a new leader keeps that error for
+// minutes.
 func (r *runner) dueBy() int64 {
 	now := r.cfg.Now()
 	if r.cfg.Emitter.DeliverAt == "" {
 		return now.UnixNano()
 	}
-	if wall := time.Now(); wall.Before(now) && now.Sub(wall) <= longestWallWait {
+
+	if wall := time.Unix(0, r.cfg.Calendar.Stamp(time.Now())); wall.Before(now) && now.Sub(wall) <= longestWallWait {
 		now = wall
 	}
 	return now.Add(-clockMargin).UnixNano()
@@ -134,21 +156,31 @@ func (r *runner) dueBy() int64 {
 // tryDelay reports whether it has put b into the delays. A batch that had an attempt, or that an operator has released, is
 // not delayed again.
 func (r *runner) tryDelay(b *Batch) bool {
-	due := latestDue(b.Deliveries)
-	// A caller that waits for a read must pass as many delayed events as the earlier Run, even if they are due by now.
-	keep := r.cfg.Order != spec.OrderNone && r.delays.len() > 0 || r.mode.mustRead()
-	if !keep && (due == 0 || due <= r.dueBy()) {
+	due := LatestDue(b.Deliveries)
+
+	// A batch that could be cancelled when it was read must be read again before it is sent. While a caller waits for a
+	// read, this Run must get as far in the log as the earlier one did, so it also keeps the batches that are due by now.
+	behindDelayed := r.cfg.Order != spec.OrderNone && r.delays.len() > 0
+	mustKeep := b.Cancellable || behindDelayed || r.mode.mustRead()
+	if !mustKeep && (due == 0 || due <= r.dueBy()) {
 		return false
 	}
-	tried := b.Prior.Attempts > 0 || b.Prior.Attempted || !b.Prior.LastFailed.IsZero()
-	if tried || !slices.ContainsFunc(b.Deliveries, func(d Delivery) bool { return !unsendable(&d) }) {
+
+	if b.Prior.Tried() || !slices.ContainsFunc(b.Deliveries, func(d Delivery) bool { return !unsendable(&d) }) {
 		return false
 	}
 	if mutant.On(mutant.DelaysForgotten) && b.Deliveries[0].Accepted < r.cfg.Now().Add(-time.Since(r.began)).UnixNano() {
 		return false
 	}
+
 	due = max(due, b.Deliveries[0].Accepted)
-	r.delays.add(delayed{due: due, first: b.First, span: uint32(b.Last - b.First), events: uint32(len(b.Deliveries)), bytes: weight(b.Deliveries)})
+	r.delays.add(delayed{
+		due:    due,
+		first:  b.First,
+		span:   uint32(b.Last - b.First),
+		events: uint32(len(b.Deliveries)),
+		bytes:  weight(b.Deliveries),
+	})
 	return true
 }
 
@@ -159,17 +191,23 @@ func (r *runner) nextDelay() (wait time.Duration, ok bool) {
 	if d.len() == 0 || len(d.reading) > 0 || r.stop.stopping || r.memory.full() || r.letters.blocks() {
 		return 0, false
 	}
-	if !r.mode.wantsMore() && len(d.early) == 0 { // an operator does not wait for a backlog
+
+	// An operator's request to send early does not wait behind a backlog.
+	if !r.mode.wantsMore() && len(d.early) == 0 {
 		return 0, false
 	}
-	if r.waiting >= ownCapacity && !r.hasCapacity() || r.farAhead() {
+	if (r.waiting >= ownCapacity && !r.hasCapacity()) || r.farAhead() {
 		return 0, false
 	}
+
 	if d.due.len() > 0 {
 		return time.Until(d.readAt), true
 	}
+
 	wait = time.Duration(d.heap[0].due - r.dueBy())
-	if wait > time.Second { // the cluster's time may run 0.4 % faster than the timer
+
+	// Wake up slightly early, because the cluster's time may run 0.4 % faster than the timer.
+	if wait > time.Second {
 		wait = min(wait-wait/128, longestSleep)
 	}
 	return wait, true
@@ -191,6 +229,7 @@ func (r *runner) onDueRead(read dueRead) {
 	d := &r.delays
 	rest := d.reading
 	d.reading = nil
+
 	for i := range read.batches {
 		b := &read.batches[i]
 		if r.stop.stopping || r.mustAwaitSpill(b) {
@@ -199,9 +238,11 @@ func (r *runner) onDueRead(read dueRead) {
 		r.admitDue(rest[0], b)
 		rest = rest[1:]
 	}
+
 	for _, e := range slices.Backward(rest) {
 		d.due.pushFront(e)
 	}
+
 	if read.err != nil && d.readAt.IsZero() && !r.reader.stopped() {
 		r.log.Error("delayed deliveries cannot be read", "error", read.err)
 	}
@@ -237,7 +278,7 @@ func (h delayHeap) overdue(i int, now int64) int {
 
 func (h delayHeap) Len() int { return len(h) }
 func (h delayHeap) Less(i, j int) bool {
-	return h[i].due < h[j].due || h[i].due == h[j].due && h[i].first < h[j].first
+	return h[i].due < h[j].due || (h[i].due == h[j].due && h[i].first < h[j].first)
 }
 func (h delayHeap) Swap(i, j int) { h[i], h[j] = h[j], h[i] }
 func (h *delayHeap) Push(x any)   { *h = append(*h, x.(delayed)) }

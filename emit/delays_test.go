@@ -219,7 +219,7 @@ func TestALongDelayHoldsTheWindowUntilItIsCancelled(t *testing.T) {
 		require.Len(t, w.order(), 99)
 
 		w.set(func() { w.resolved[1] = delivery.Discarded })
-		require.NoError(t, w.control.DropDiscarded(t.Context(), []uint64{1}))
+		require.NoError(t, w.control.DropCancelled(t.Context(), []uint64{1}))
 		time.Sleep(time.Minute)
 		require.Len(t, w.order(), 150)
 		require.Empty(t, w.sent("c1"))
@@ -253,5 +253,23 @@ func TestADueBatchThatCannotBeReadIsReadAgainAndKeepsItsPlace(t *testing.T) {
 		w.set(func() { w.source = nil })
 		time.Sleep(2 * time.Second)
 		require.Equal(t, []string{"c1", "c2"}, w.order())
+	})
+}
+
+func TestARunThatIsFullOfDelayedEventsSaysSoAndHowFarItHasRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const fits = ownCapacity * delaysPerBatch
+		w, cfg := newHarness(t), config()
+		cfg.Order = spec.OrderNone
+		w.control, w.capacity = NewControl(), NewCapacity(0)
+		for range fits + 1 {
+			w.addDue(24*time.Hour, 1)
+		}
+		stop := w.start(cfg)
+
+		s := w.statusAt(time.Minute)
+		require.True(t, s.FullOfDelayed)
+		require.EqualValues(t, fits, s.ReadTo)
+		noError(t, stop)
 	})
 }

@@ -60,21 +60,38 @@ func behaviours() map[string]behaviour {
 		"resets after 200":          {steps: []destination.Step{{Fault: destination.ResetAfter}}, end: delivery.Delivered, attempts: 1},
 		"fails twice, then works":   {steps: []destination.Step{{Status: 500, Times: 2}, {}}, end: delivery.Delivered, attempts: 3},
 		"redirects":                 {steps: []destination.Step{{Status: 307, Location: "/hook/elsewhere"}}, end: delivery.Dead, class: delivery.ClassPermanent, attempts: 1},
-		"has an unknown certificate": {url: func(t *testing.T, _ string) string {
-			s := httptest.NewUnstartedServer(nil)
-			s.Config.ErrorLog = quiet()
-			s.StartTLS()
-			t.Cleanup(s.Close)
-			return s.URL
-		}, end: delivery.Dead, class: delivery.ClassTransient, attempts: tries, unseen: true},
-		"is not there": {url: func(t *testing.T, _ string) string {
-			l, err := net.Listen("tcp", "127.0.0.2:0") // where no other test's server may get the port
-			require.NoError(t, err)
-			defer l.Close()
-			return "http://" + l.Addr().String()
-		}, end: delivery.Dead, class: delivery.ClassTransient, attempts: tries, unseen: true},
-		"has no name": {url: func(*testing.T, string) string { return "http://nobody.invalid/" },
-			end: delivery.Dead, class: delivery.ClassTransient, attempts: tries, unseen: true},
+		"has an unknown certificate": {
+			url: func(t *testing.T, _ string) string {
+				s := httptest.NewUnstartedServer(nil)
+				s.Config.ErrorLog = quiet()
+				s.StartTLS()
+				t.Cleanup(s.Close)
+				return s.URL
+			},
+			end:      delivery.Dead,
+			class:    delivery.ClassTransient,
+			attempts: tries,
+			unseen:   true,
+		},
+		"is not there": {
+			url: func(t *testing.T, _ string) string {
+				l, err := net.Listen("tcp", "127.0.0.2:0") // where no other test's server may get the port
+				require.NoError(t, err)
+				defer l.Close()
+				return "http://" + l.Addr().String()
+			},
+			end:      delivery.Dead,
+			class:    delivery.ClassTransient,
+			attempts: tries,
+			unseen:   true,
+		},
+		"has no name": {
+			url:      func(*testing.T, string) string { return "http://nobody.invalid/" },
+			end:      delivery.Dead,
+			class:    delivery.ClassTransient,
+			attempts: tries,
+			unseen:   true,
+		},
 	}
 	for _, status := range []int{200, 201, 202, 204, 206, 299} {
 		rows[fmt.Sprint("responds with ", status)] = behaviour{steps: responses(status), end: delivery.Delivered, attempts: 1}

@@ -22,8 +22,10 @@ import (
 
 func channel(change func(*spec.Channel)) error {
 	c := spec.Channel{
-		Name: "orders", Semantics: spec.AtLeastOnce, Order: spec.OrderNone,
-		Emitters: []spec.Emitter{{Name: "billing", Kind: "webhook", Webhook: &spec.Webhook{URL: "https://billing.example/"}}},
+		Name:      "orders",
+		Semantics: spec.AtLeastOnce,
+		Order:     spec.OrderNone,
+		Emitters:  []spec.Emitter{{Name: "billing", Kind: "webhook", Webhook: &spec.Webhook{URL: "https://billing.example/"}}},
 	}
 	c.ApplyDefaults()
 	change(&c)
@@ -35,7 +37,7 @@ func TestAChannelMustStateItsSemantics(t *testing.T) {
 	require.ErrorContains(t, channel(func(c *spec.Channel) { c.Semantics = "" }), "semantics")
 	cfg := config()
 	cfg.Semantics = ""
-	require.ErrorContains(t, cfg.validate(), "semantics")
+	require.ErrorContains(t, cfg.Validate(), "semantics")
 }
 
 func TestAtLeastOnceNeedsAnIdempotentConsumer(t *testing.T) {
@@ -78,19 +80,19 @@ func TestRetriesAlwaysBackOff(t *testing.T) {
 	require.ErrorContains(t, channel(func(c *spec.Channel) { c.Emitters[0].Retry.Backoff.Min = 0 }), "backoff.min")
 	cfg := config()
 	cfg.Emitter.Retry.Backoff.Min = 0
-	require.ErrorContains(t, cfg.validate(), "backoff.min")
+	require.ErrorContains(t, cfg.Validate(), "backoff.min")
 }
 
 func TestARetryBudgetIsNeverUnbounded(t *testing.T) {
 	require.ErrorContains(t, channel(func(c *spec.Channel) { c.Emitters[0].Retry.TTL, c.Emitters[0].Retry.MaxAttempts = 0, 0 }), "forever")
 	cfg := config()
 	cfg.Emitter.Retry.TTL, cfg.Emitter.Retry.MaxAttempts = 0, 0
-	require.ErrorContains(t, cfg.validate(), "cannot both be unlimited")
+	require.ErrorContains(t, cfg.Validate(), "cannot both be unlimited")
 }
 
 func TestPoisonIsKeptAndNotRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newMemoryLetters(1)
+		w := newHarness(t)
 		w.add(2)
 		w.batches[0].Deliveries[0].Poison = true
 		stop := w.start(config())
@@ -100,13 +102,6 @@ func TestPoisonIsKeptAndNotRetried(t *testing.T) {
 		require.Len(t, w.letters, 1)
 		require.True(t, w.letters[0].Poison)
 		require.Equal(t, []string{"c1"}, w.order(), "the other event of the batch was sent once")
-
-		g.letters[0].Poison = true
-		r := replayer(t, w, g)
-		ctx, cancel := context.WithTimeout(t.Context(), 24*time.Hour)
-		defer cancel()
-		r.Run(ctx)
-		require.Len(t, w.order(), 1, "no scan attempts poison")
 	})
 }
 

@@ -1,5 +1,5 @@
 // Package emit delivers the pending batches of one emitter through a sink. A batch is a group of
-// events delivered together. The package handles ordering, retries, dead letters and replay.
+// events delivered together. The package handles ordering, retries and dead letters.
 // Package emit/sink defines the interface to a destination, and package emit/target makes every attempt.
 //
 // # The parts of a Run
@@ -23,10 +23,9 @@
 //     [DeadLetter] per event to this node's volume (package dlq).
 //  4. Only then does Run commit the outcome (outbox.go). From here on the state machine is the authority
 //     on the dead letter (fsm/letters.go), and the log keeps its event. The volume is just a copy.
-//  5. An operator (replayids.go) or the schedule (rescan.go) starts a replay. The [Replayer] looks up the
-//     [OpenLetter] and commits a claim on it, which excludes other replays and discards (fsm/replay.go).
-//  6. A [Replay] sends the event with its original ids (replay.go), as it does for a job. The Replayer commits the
-//     outcome, and finally updates the volume (replaygroup.go).
+//  5. An operator or the schedule starts a replay (package emit/replay). It commits a claim on the dead letter, which
+//     excludes other replays and discards (fsm/replay.go).
+//  6. The replay sends the event with its original ids, commits the outcome, and finally updates the volume.
 //
 // # From a receive to its acknowledgement
 //
@@ -82,14 +81,10 @@
 //	pullspent.go         events whose attempts are used up
 //	pullstatus.go
 //
-// Replay:
+// For package emit/replay:
 //
-//	replay.go, replayorder.go, replayslots.go     the waits, attempts and order of every replay
-//	replayrules.go                                the differences between replays, and their budget
-//	replayids.go, rescan.go                       two suppliers of dead letters: an operator's ids, and the schedule
-//	replayer.go, replaygroup.go, replaychoice.go  their claims, filters and outcomes
-//	postpone.go                                   the replay of an event that is not due
-//	letterstore.go, replaystatus.go               what a Replayer needs from the state, and its result for each id
+//	postpone.go          the replay of an event that is not due
+//	replaystatus.go      the result for each id
 //
 // newsink.go opens a sink of one of the kinds in webhook/, file/, stdout/ and pluginsink/. trial.go tests a destination.
 //

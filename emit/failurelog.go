@@ -6,30 +6,34 @@ import (
 
 	"penstock/emit/target"
 	"penstock/internal/delivery"
-	"penstock/internal/foreign"
+	"penstock/internal/untrusted"
 )
 
 // failureLog remembers why a destination fails, and logs the changes of its state. The loop goroutine owns it.
 type failureLog struct {
 	log    *slog.Logger
 	reason string // of the latest failed attempt
-	// rejection is the message of a plugin or a token server about the credentials. The log may have it, because it concerns no event.
-	rejection foreign.Text
-	failing   bool
-	loggedAt  time.Time
-	down      bool
+
+	// rejection is what a plugin or a token server said about the credentials. It is safe to log because it concerns no
+	// event.
+	rejection untrusted.Text
+
+	failing  bool
+	loggedAt time.Time
+	down     bool
 }
 
-// downAfter keeps a breaker that opens only between two events out of the log.
+// downAfter is how long the breaker must stay open before an outage is logged. It hides a breaker that opens only briefly.
 const downAfter = 10 * time.Second
 
 // failed logs at most once a minute, because a destination may fail only some events.
 func (l *failureLog) failed(res *Result) {
 	l.reason = res.Reason
-	l.rejection = foreign.Text{}
+	l.rejection = untrusted.Text{}
 	if res.Class == delivery.ClassAuth && res.Status == 0 {
 		l.rejection = res.Body
 	}
+
 	if !l.failing && time.Since(l.loggedAt) >= time.Minute {
 		l.warn()
 	}

@@ -13,8 +13,8 @@ import (
 
 	"penstock/emit/target"
 	"penstock/internal/delivery"
-	"penstock/internal/foreign"
 	"penstock/internal/spec"
+	"penstock/internal/untrusted"
 )
 
 func TestAnOutageSoonAfterAPassingFailureIsLoggedWithItsOwnReason(t *testing.T) {
@@ -64,7 +64,7 @@ func TestFailuresAreLoggedOnceAMinuteAndQuoteOnlyARejectionOfCredentials(t *test
 		l := failureLog{log: slog.New(slog.NewTextHandler(&log, nil))}
 		fail := func(class delivery.Class, status int) func() {
 			return func() {
-				l.failed(&Result{Class: class, Status: status, Reason: "no", Body: foreign.Stored([]byte("words"))})
+				l.failed(&Result{Class: class, Status: status, Reason: "no", Body: untrusted.Stored([]byte("words"))})
 			}
 		}
 		openFor := func(d time.Duration) func() {

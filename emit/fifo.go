@@ -45,6 +45,7 @@ func (q *fifo[T]) take(i int) T {
 	if i == 0 {
 		return q.pop()
 	}
+
 	x := q.all()[i]
 	q.items = slices.Delete(q.items, q.head+i, q.head+i+1)
 	return x

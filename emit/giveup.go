@@ -24,10 +24,12 @@ func (p *push) giveUpBacklog(now time.Time) {
 	if p.cfg.Overfull == nil || !p.anyFailed || p.cfg.atMostOnce() || now.Before(p.backlogAt) {
 		return
 	}
+
 	healthy := p.run.deps.Target.Status().Healthy(now)
 	if healthy && len(p.schedule.notDue) == 0 {
 		return
 	}
+
 	for p.mayGiveUp() && p.cfg.Overfull() {
 		batch := p.schedule.takeOldest(func(batch *trackedBatch) bool {
 			return !p.run.exceedsMemory(batch) && (!healthy || batch.attempts >= keepsFailing)
@@ -47,6 +49,7 @@ const backlogPause = 5 * time.Second
 func (p *push) writeFailed(letters []unwrittenLetter) (others []unwrittenLetter) {
 	now := time.Now()
 	p.backlogAt = now.Add(backlogPause)
+
 	for _, l := range letters {
 		if l.cause != causeBacklog {
 			others = append(others, l)
@@ -75,6 +78,7 @@ func (p *push) onBacklog(batch *trackedBatch, cause string) {
 	out := batch.newOutcome(p.cfg.Now())
 	if n := len(batch.history); n > 0 {
 		out.Status = batch.history[n-1].Status
+		out.Cause = batch.history[n-1].Cause
 		out.Reason = batch.history[n-1].Reason
 	}
 	p.run.letters.add(batch, delivery.Dead, delivery.ClassTransient, cause, out)
@@ -105,12 +109,16 @@ func (p *push) giveUpSpent(now time.Time) {
 		p.outage.samples = nil
 		return
 	}
+
 	p.sampleOutage(now, ttl)
 	expired := func(batch *trackedBatch) bool { return p.expiredInOutage(batch, status.OpenSince, now, ttl) }
-	if !now.Before(p.outage.sortAt) { // retries do not wait in the order of their age
-		p.outage.sortAt = now.Add(max(visitEvery(p.schedule.retries.len()), ttl/(outageSamples*outageSamples)))
+
+	// Retries are not queued in order of age, so periodically move the expired ones to the front.
+	if !now.Before(p.outage.sortAt) {
+		p.outage.sortAt = now.Add(max(visitInterval(p.schedule.retries.len()), ttl/(outageSamples*outageSamples)))
 		p.schedule.retries.moveToFront(expired)
 	}
+
 	for p.mayGiveUp() {
 		batch := p.schedule.takeFront(expired)
 		if batch == nil {
@@ -124,28 +132,36 @@ func (p *push) expiredInOutage(batch *trackedBatch, since, now time.Time, ttl ti
 	if p.run.parks(batch) || p.run.exceedsMemory(batch) {
 		return false
 	}
-	own := batch.pushed.failedHere && p.cfg.Now().Sub(batch.firstFailed)-batch.paused >= ttl
+
+	ownTTLExpired := batch.pushed.failedHere && p.cfg.Now().Sub(batch.firstFailed)-batch.paused >= ttl
 	dueForLong := batch.dueAt == 0 || p.cfg.Now().Sub(batch.waitsSince()) >= ttl
-	return own || (dueForLong && now.Sub(since) >= ttl && batch.last <= p.outage.backlogEndAt(now.Add(-ttl)))
+	return ownTTLExpired || (dueForLong && now.Sub(since) >= ttl && batch.last <= p.outage.backlogEndAt(now.Add(-ttl)))
 }
 
-// sampleOutage takes a sample. Everything before the oldest admitted batch is resolved, so adding the
-// pending count gives a lower bound for the end of the backlog.
+// sampleOutage records where the backlog ends now, so that expiredInOutage can later tell which deliveries have waited
+// for a whole TTL. Everything before the oldest admitted batch is resolved, so adding the pending count gives a lower
+// bound for that end.
 func (p *push) sampleOutage(now time.Time, ttl time.Duration) {
 	o := &p.outage
 	n := len(o.samples)
 	if p.cfg.Pending == nil || p.run.admitted.len() == 0 || (n > 0 && now.Sub(o.samples[n-1].at) < ttl/outageSamples) {
 		return
 	}
+
 	pending := p.cfg.Pending()
 	end := p.run.oldest(p.run.reader.after) - 1 + pending
-	if p.cfg.Emitter.DeliverAt != "" { // an old delayed event would keep that bound low, and its batches are single events
+
+	// An old delayed event would keep that bound low. With deliver_at, every batch is a single event, so count from the
+	// reader's position instead.
+	if p.cfg.Emitter.DeliverAt != "" {
 		read := uint64(p.run.waiting + p.run.spill.count + p.run.delays.events)
 		end = p.run.reader.after + pending - min(read, pending)
 	}
 	if n > 0 {
 		end = max(end, o.samples[n-1].end)
 	}
+
+	// Of the samples that are at least one TTL old, keep only the newest, because that is the one expiredInOutage needs.
 	for len(o.samples) > 1 && now.Sub(o.samples[1].at) >= ttl {
 		o.samples = o.samples[1:]
 	}

@@ -9,7 +9,7 @@ import (
 
 	"penstock/event"
 	"penstock/internal/delivery"
-	"penstock/internal/foreign"
+	"penstock/internal/untrusted"
 )
 
 // overfull returns an idle runner that has seen a failure, and whose backlog is over its limit. It has one batch for each
@@ -90,7 +90,7 @@ func TestABacklogThatTheVolumeRejectsIsOfferedAgainAfterAPauseWithItsLastRespons
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		r := w.overfull(true, Prior{}, Prior{})
-		last := delivery.Attempt{Class: delivery.ClassTransient, Status: 503, Reason: "503", Body: foreign.Stored([]byte("in maintenance"))}
+		last := delivery.Attempt{Class: delivery.ClassTransient, Status: 503, Reason: "503", Body: untrusted.Stored([]byte("in maintenance"))}
 		r.memory.limit, r.admitted.front().history = 2000, []delivery.Attempt{{Status: 500}, last}
 		round := func(after time.Duration) int {
 			time.Sleep(after)

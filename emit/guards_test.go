@@ -1,7 +1,6 @@
 package emit
 
 import (
-	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,7 +15,7 @@ import (
 
 // idleRunner returns a runner without a loop, so that a test can take its steps one by one.
 func (w *harness) idleRunner(cfg Config) *runner {
-	r := newRunner(w.t.Context(), cfg.withDefaults(), Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Target: w.target(cfg)})
+	r := newRunner(w.t.Context(), cfg.WithDefaults(), Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Target: w.target(cfg)})
 	w.t.Cleanup(func() { r.cutOff(); r.stopWrites(); r.reader.close(); r.attempts.Close() })
 	return r
 }
@@ -91,9 +90,25 @@ func TestTheRecordOfADeadLetterHasAllThatTheEmitterKnows(t *testing.T) {
 		got, d, last := w.letters[1], w.batches[0].Deliveries[1], w.began.Add(w.sent("c1")[1])
 		require.Len(t, got.History, 2)
 		require.Equal(t, DeadLetter{
-			Channel: "ch", Emitter: "em", EmitterRef: cfg.EmitterRef, Node: "n1", Epoch: 7, BatchID: "c1", Seq: 2, Position: d.Position, Event: d.Event,
-			Class: delivery.ClassTransient, Status: 503, Cause: "retry.max_attempts 2 used up", Reason: "503", Attempts: 2, History: got.History,
-			FirstFailed: w.began, LastFailed: last, At: last, Limits: delivery.Limits{TTL: 30 * time.Minute, MaxAttempts: 2, MaxRetries: 5},
+			Channel:     "ch",
+			Emitter:     "em",
+			EmitterRef:  cfg.EmitterRef,
+			Node:        "n1",
+			Epoch:       7,
+			BatchID:     "c1",
+			Seq:         2,
+			Position:    d.Position,
+			Event:       d.Event,
+			Class:       delivery.ClassTransient,
+			Status:      503,
+			Cause:       "retry.max_attempts 2 used up",
+			Reason:      "503",
+			Attempts:    2,
+			History:     got.History,
+			FirstFailed: w.began,
+			LastFailed:  last,
+			At:          last,
+			Limits:      delivery.Limits{TTL: 30 * time.Minute, MaxAttempts: 2, MaxRetries: 5},
 		}, got)
 	})
 }
@@ -369,93 +384,5 @@ func TestAJoinSendsNothingIfAnyMemberCannotBeReloaded(t *testing.T) {
 		d := r.push().sendJoin(j, make([][]Delivery, len(j.members)))
 		require.Empty(t, w.order())
 		require.False(t, d.concernsMembers())
-	}
-}
-
-func TestAReplayWaitsForEachOfItsLanesAndIsBlockedByAny(t *testing.T) {
-	for _, failed := range []int{0, 1} {
-		synctest.Test(t, func(t *testing.T) {
-			cfg := config()
-			cfg.Order = spec.OrderKey
-			first, second := NewJobReplay(t.Context(), cfg, Deps{}, nil), NewJobReplay(t.Context(), cfg, Deps{}, nil)
-			second.order = first.order
-			queue := func(p *Replay, keys ...uint64) *Turn {
-				b := new(Batch)
-				for _, k := range keys {
-					b.Deliveries = append(b.Deliveries, Delivery{OrderKey: k})
-				}
-				return p.Queue(b)
-			}
-			earlier, both := []*Turn{queue(first, 1), queue(first, 2)}, queue(second, 1, 2)
-			waited := make(chan error, 1)
-			go func() { waited <- both.wait(t.Context()) }()
-			earlier[failed].End("a failure")
-			synctest.Wait()
-			require.Empty(t, waited)
-			earlier[1-failed].End("")
-			require.ErrorIs(t, <-waited, ErrBehind)
-			require.Equal(t, []*Turn{both}, queue(first, 1).behind, "the end of an older turn does not free the lane")
-			require.Equal(t, []uint64{1, 2}, both.End("it"))
-			require.NotEmpty(t, second.blockerOf([]uint64{3, 2, 4}))
-		})
-	}
-}
-
-func TestAScanLeavesABatchAloneIfAnyOfItsLettersIsNotDue(t *testing.T) {
-	for name, edit := range map[string]func(*storedLetter){
-		"without replays left": func(l *storedLetter) { l.Redeliveries = 5 },
-		"claimed":              func(l *storedLetter) { l.Claimed = true },
-		"newer than the scan":  func(l *storedLetter) { l.Stamp = time.Now().UnixNano() + 1 },
-	} {
-		for seq := 1; seq <= 3; seq++ {
-			withBatchOfLetters(t, nil, func(t *testing.T, _ *harness, g *faultyLetters, r *Replayer) {
-				g.change(edit, seq)
-				r.scan(t.Context(), 0)
-				require.Zero(t, g.claims, "letter %d is %s", seq, name)
-			})
-		}
-	}
-}
-
-func TestAScheduledReplayCommitsWhatArrivedAlsoDuringAnOutage(t *testing.T) {
-	withBatchOfLetters(t, nil, func(t *testing.T, w *harness, g *faultyLetters, r *Replayer) {
-		busy := sink.Failure{Class: delivery.ClassRateLimited}
-		w.deliver = result(Result{Class: busy.Class, Status: 429, Failures: map[uint64]sink.Failure{1: busy, 3: busy}})
-		r.scan(t.Context(), 0)
-		require.Equal(t, 2, g.open())
-		require.Equal(t, []bool{false, true, false}, []bool{g.volume[0].Closed, g.volume[1].Closed, g.volume[2].Closed})
-	})
-}
-
-func TestAReplayCommitsNothingForALetterThatItLeftOut(t *testing.T) {
-	withBatchOfLetters(t, choices(Choice{}, Choice{Rejection: "no"}, Choice{}), func(t *testing.T, w *harness, g *faultyLetters, r *Replayer) {
-		w.deliver = func(_ context.Context, b *Batch) Result {
-			return Result{OK: b.Replay && b.Part && b.First == 1 && b.Last == 3}
-		}
-		require.Equal(t, []ReplayState{ReplayDelivered, ReplayForbidden, ReplayDelivered}, replayAll(t, r, operator, false))
-		require.Equal(t, 1, g.open())
-	})
-}
-
-func TestACopyReportsEachLetterAndLeavesNoTrace(t *testing.T) {
-	withBatchOfLetters(t, nil, func(t *testing.T, w *harness, g *faultyLetters, r *Replayer) {
-		w.deliver = result(Result{Class: delivery.ClassPermanent, Failures: map[uint64]sink.Failure{2: {Class: delivery.ClassPermanent}}})
-		all, err := r.ReplayTo(t.Context(), Receiver{Name: "other", Copy: true, Target: w.target(config())}, operator, []string{"id1", "id2", "id3"}, false)
-		require.NoError(t, err)
-		require.Equal(t, []ReplayState{ReplayDelivered, ReplayNotDelivered, ReplayDelivered}, states(all))
-		require.Equal(t, []int{0, 0, 0}, []int{len(g.outcomes), len(g.volume), g.claimed()})
-	})
-}
-
-func TestOnlyALetterThatStaysOpenBlocksItsLaneInAReplay(t *testing.T) {
-	for state, blocks := range map[ReplayState]bool{
-		ReplayDelivered: false, ReplayResolved: false, ReplayFiltered: false,
-		ReplayNotDelivered: true, ReplayInProgress: true, ReplayForbidden: true, ReplayUnknown: true,
-	} {
-		g := replayGroup{report: func(ReplayStatus) {}}
-		for _, s := range []ReplayState{ReplayDelivered, state, ReplayDelivered} {
-			g.respond(ReplayStatus{State: s})
-		}
-		require.Equal(t, blocks, g.undelivered != "", state)
 	}
 }

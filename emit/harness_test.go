@@ -61,9 +61,14 @@ type send struct {
 
 func newHarness(t *testing.T) *harness {
 	return &harness{
-		t: t, resolved: map[uint64]delivery.Kind{}, prior: map[uint64]Prior{}, changed: make(chan struct{}),
-		valid: true, lost: make(chan struct{}), began: time.Now(),
-		deliver: func(context.Context, *Batch) Result { return Result{OK: true, Status: 200} },
+		t:        t,
+		resolved: map[uint64]delivery.Kind{},
+		prior:    map[uint64]Prior{},
+		changed:  make(chan struct{}),
+		valid:    true,
+		lost:     make(chan struct{}),
+		began:    time.Now(),
+		deliver:  func(context.Context, *Batch) Result { return Result{OK: true, Status: 200} },
 	}
 }
 
@@ -79,8 +84,9 @@ func (w *harness) add(n int, keys ...uint64) {
 	for i := range n {
 		seq := first + uint64(i)
 		d := Delivery{
-			Seq: seq, Position: event.Position{Index: 100 + seq},
-			Event: event.Event{ID: fmt.Sprintf("e%d", seq), Source: "/s", Type: "t", DataKind: event.DataJSON, Data: []byte(fmt.Sprint(seq))},
+			Seq:      seq,
+			Position: event.Position{Index: 100 + seq},
+			Event:    event.Event{ID: fmt.Sprintf("e%d", seq), Source: "/s", Type: "t", DataKind: event.DataJSON, Data: []byte(fmt.Sprint(seq))},
 		}
 		if len(keys) > 0 {
 			d.OrderKey = keys[i%len(keys)]
@@ -236,13 +242,24 @@ func (w *harness) Close() error { return nil }
 // config is an emitter with plain retries: 1 s doubling to 1 m without jitter, ttl 30 m.
 func config() Config {
 	return Config{
-		Channel: "ch", EmitterRef: delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 2}, Node: "n1", Epoch: 7,
-		Semantics: spec.AtLeastOnce, Order: spec.OrderNone, OnKeyFailure: "park",
+		Channel:      "ch",
+		EmitterRef:   delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 2},
+		Node:         "n1",
+		Epoch:        7,
+		Semantics:    spec.AtLeastOnce,
+		Order:        spec.OrderNone,
+		OnKeyFailure: "park",
 		Emitter: spec.Emitter{
-			Name: "em", Kind: "webhook", Concurrency: 4,
-			Retry: spec.Retry{TTL: spec.Duration(30 * time.Minute), Backoff: spec.Backoff{
-				Min: spec.Duration(time.Second), Max: spec.Duration(time.Minute),
-			}},
+			Name:        "em",
+			Kind:        "webhook",
+			Concurrency: 4,
+			Retry: spec.Retry{
+				TTL: spec.Duration(30 * time.Minute),
+				Backoff: spec.Backoff{
+					Min: spec.Duration(time.Second),
+					Max: spec.Duration(time.Minute),
+				},
+			},
 			DeadLetter: spec.DeadLetter{MaxRetries: 5},
 		},
 	}
@@ -370,5 +387,50 @@ func (w *harness) openBreaker(to *target.Target) {
 	for n := 0; !to.Status().Open; n++ {
 		require.Less(w.t, n, 1000, "the breaker stays closed")
 		tell(to, transient())
+	}
+}
+
+func (w *harness) sentSeqs() (seqs []uint64) {
+	w.set(func() {
+		for _, s := range w.sends {
+			seqs = append(seqs, s.seqs...)
+		}
+	})
+	return seqs
+}
+
+func (w *harness) sendTimes() (at []time.Duration) {
+	w.set(func() {
+		for _, s := range w.sends {
+			at = append(at, s.at)
+		}
+	})
+	return at
+}
+
+func inMillis(all ...time.Duration) []time.Duration {
+	for i := range all {
+		all[i] *= time.Millisecond
+	}
+	return all
+}
+
+// acceptAfter is a destination that needs d for each batch.
+func acceptAfter(d time.Duration) func(context.Context, *Batch) Result {
+	return func(ctx context.Context, _ *Batch) Result { return Result{OK: loop.Sleep(ctx, d)} }
+}
+
+func limitedTo(t *testing.T, text string) Config {
+	cfg := config()
+	var err error
+	cfg.Emitter.Rate, err = spec.ParseRate(text)
+	require.NoError(t, err)
+	return cfg
+}
+
+// rejectMarked rejects the events whose place in the pattern has an x.
+func rejectMarked(pattern string) func(context.Context, *Batch) Result {
+	return func(_ context.Context, b *Batch) Result {
+		return Result{OK: pattern[b.First-1] != 'x', Class: delivery.ClassPermanent}
 	}
 }

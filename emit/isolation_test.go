@@ -11,9 +11,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/delivery"
-	"penstock/internal/foreign"
 	"penstock/internal/loop"
 	"penstock/internal/spec"
+	"penstock/internal/untrusted"
 )
 
 func TestFailingEmitterSlowsNoOther(t *testing.T) {
@@ -180,7 +180,7 @@ func TestPayloadOfWaitingDeliveriesIsShedAndReadAgain(t *testing.T) {
 	for _, order := range []spec.Order{spec.OrderNone, spec.OrderKey} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newHarness(t)
-			w.deliver = result(Result{Class: delivery.ClassTransient, Reason: "503", Body: foreign.Stored(make([]byte, 1024))})
+			w.deliver = result(Result{Class: delivery.ClassTransient, Reason: "503", Body: untrusted.Stored(make([]byte, 1024))})
 			cfg := config()
 			cfg.Order = order
 			cfg.MemoryBytes = 10_000
@@ -188,7 +188,7 @@ func TestPayloadOfWaitingDeliveriesIsShedAndReadAgain(t *testing.T) {
 				w.add(1, 9)
 				w.batches[len(w.batches)-1].Deliveries[0].Event.Data = make([]byte, 1000)
 			}
-			r := newRunner(t.Context(), cfg.withDefaults(), Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Target: w.targetWithoutBreaker(cfg)})
+			r := newRunner(t.Context(), cfg.WithDefaults(), Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Target: w.targetWithoutBreaker(cfg)})
 			ctx, cancel := context.WithCancel(t.Context())
 			ended := make(chan error, 1)
 			go func() { ended <- r.loop(ctx) }()

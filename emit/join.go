@@ -11,13 +11,14 @@ import (
 
 // join is one attempt at several batches, for a sink that recognises duplicates event by event.
 //
-// Batches close by arrival time, so a slow trickle makes small ones, and a distant destination takes only a few attempts
-// a second. So the batch whose turn it is, the leader, takes others along, up to the limits of one batch. They are those
-// that wait in its queue, and those that wait in a lane only for other members. The attempt has the leader's slot and
-// permit. Afterwards each member gets its own part of the response, as if it had been sent alone.
+// Batches are closed by arrival time, so a slow trickle of events produces small ones, while a distant destination can take
+// only a few attempts a second. To make up for that, the batch whose turn it is (the leader) takes others along, up to the
+// size limits of one batch. The candidates are the batches in its queue, and those that wait in a lane only for other
+// members. The attempt uses the leader's slot and permit. Afterwards each member gets its own part of the response, as if
+// it had been sent alone.
 //
-// A failure counts only against the batch that has caused it. If the whole attempt fails, nobody knows which that is.
-// Then all members wait again, the leader goes alone, and joins start small and double with each success.
+// A failure counts only against the batch that caused it. If the whole attempt fails, that batch is unknown, so all members
+// are queued again and the leader is sent alone. Joins then start small and double in size with each success.
 type join struct {
 	leader  *trackedBatch
 	members []*trackedBatch // in log order, with the leader
@@ -34,28 +35,33 @@ func (p *push) fillsJoin() bool {
 	return len(queued) > 0 && len(queued)*queued[len(queued)-1].events() < p.cfg.Emitter.Batch.Events && p.joins()
 }
 
-// joins is false under at-most-once, where a failed join would lose all its members, also those never tried.
+// joins reports whether batches may be joined. They never are under at-most-once, where a failed join would lose all its
+// members, including those that were never tried.
 func (p *push) joins() bool { return !p.cfg.atMostOnce() && p.run.deps.Target.JoinsBatches() }
 
 // joinTo returns the join that leader leads, or nil if it goes alone. The retry of a stuck batch goes alone, because its
 // failure would fail all later events.
 func (p *push) joinTo(leader *trackedBatch) *join {
 	ordered := leader.keys != nil
-	if p.joinLimit < 2 || leader.pushed.alone || ordered && leader.phase == phaseRetrying || !p.joins() {
+	if p.joinLimit < 2 || leader.pushed.alone || (ordered && leader.phase == phaseRetrying) || !p.joins() {
 		return nil
 	}
+
 	queue := p.schedule.queue(firstQueue)
 	if leader.phase == phaseRetrying {
 		queue = p.schedule.queue(retryQueue)
 	}
+
 	j := &join{leader: leader}
 	behind := p.run.lanes.walk()
 	events := p.cfg.Emitter.Batch.Events
 	bytes := cmp.Or(int(p.cfg.Emitter.Batch.Bytes), p.cfg.MemoryBytes)
 	fits := func(batch *trackedBatch) bool {
-		return len(j.members) < p.joinLimit && batch.events() <= events && batch.bytes <= bytes && !p.run.exceedsMemory(batch) &&
-			!batch.pushed.alone && batch.pushed.joinResult == nil && (batch.keys == nil || batch.attempts == 0)
+		withinLimits := len(j.members) < p.joinLimit && batch.events() <= events && batch.bytes <= bytes
+		joinable := !batch.pushed.alone && batch.pushed.joinResult == nil && (batch.keys == nil || batch.attempts == 0)
+		return withinLimits && joinable && !p.run.exceedsMemory(batch)
 	}
+
 	for next := leader; next != nil; {
 		j.members = append(j.members, next)
 		events -= next.events()
@@ -66,6 +72,7 @@ func (p *push) joinTo(leader *trackedBatch) *join {
 			next = queue.pop()
 		}
 	}
+
 	if len(j.members) == 1 {
 		p.run.memory.unreserve(leader)
 		return nil
@@ -80,6 +87,7 @@ func (p *push) launchJoin(j *join) {
 	for i, batch := range j.members {
 		payloads[i] = batch.deliveries
 	}
+
 	p.run.background(func() func() {
 		d := p.sendJoin(j, payloads)
 		return func() { p.onAttempt(d) }
@@ -97,6 +105,7 @@ func (p *push) sendJoin(j *join, payloads [][]Delivery) attemptDone {
 			return d
 		}
 	}
+
 	first, last := j.members[0], j.members[len(j.members)-1]
 	all := &Batch{ID: first.id, First: first.first, Last: last.last, Deliveries: slices.Concat(payloads...), Joined: true}
 	d.sent = j.leader.pushed.permit.Send(p.run.attemptCtx, all)
@@ -112,17 +121,19 @@ func (p *push) onJoin(j *join, d *attemptDone, now time.Time) {
 			free = append(free, batch)
 		}
 	}
+
 	if d.concernsMembers() {
 		p.shareResponse(j, d)
 	} else {
 		if d.sent.Fate == target.Responded {
 			res := d.sent.Result
-			res.Reason = oneLine(res.Reason)
+			res.Reason = OneLine(res.Reason)
 			p.failures.failed(&res)
 		}
 		j.leader.pushed.alone = true
 		p.joinLimit = 1
 	}
+
 	var again []*trackedBatch
 	for _, batch := range free {
 		if !p.applyJoinResult(batch, now) {
@@ -136,7 +147,7 @@ func (p *push) onJoin(j *join, d *attemptDone, now time.Time) {
 
 // concernsMembers reports whether the result says something about each member.
 func (d *attemptDone) concernsMembers() bool {
-	if d.sent.Fate != target.Responded || !d.sent.OK && d.sent.Failures == nil {
+	if d.sent.Fate != target.Responded || (!d.sent.OK && d.sent.Failures == nil) {
 		return false
 	}
 	for _, payload := range d.payloads {
@@ -162,6 +173,7 @@ func (p *push) shareResponse(j *join, d *attemptDone) {
 				retried = retried || !p.isFinal(batch, res.Class)
 			}
 		}
+
 		if delivered {
 			own.Result = Result{OK: true}
 		}

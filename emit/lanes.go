@@ -49,6 +49,7 @@ func (l *lanes) leave(batch *trackedBatch) (free []*trackedBatch) {
 			delete(l.byKey, k)
 			continue
 		}
+
 		l.byKey[k] = rest
 		rest[0].blocked--
 		if rest[0].blocked == 0 {
@@ -83,7 +84,7 @@ func (l *lanes) walk() *walk {
 	return &walk{lanes: l, passed: map[uint64]int{}, cleared: map[*trackedBatch]int{}}
 }
 
-// after lets a free batch leave, and returns another free one that take accepts, or nil.
+// after simulates the batch leaving its lanes. It returns the next unblocked batch that take accepts, or nil.
 func (w *walk) after(batch *trackedBatch, take func(*trackedBatch) bool) *trackedBatch {
 	for _, k := range batch.keys {
 		w.passed[k]++
@@ -94,6 +95,7 @@ func (w *walk) after(batch *trackedBatch, take func(*trackedBatch) bool) *tracke
 			}
 		}
 	}
+
 	for len(w.free) > 0 {
 		next := w.free[0]
 		w.free = w.free[1:]
@@ -113,12 +115,14 @@ func LaneKeys(order spec.Order, deliveries []Delivery) []uint64 {
 	default:
 		return nil
 	}
+
 	if len(deliveries) == 1 {
 		if k := deliveries[0].OrderKey; k != 0 {
 			return []uint64{k}
 		}
 		return nil
 	}
+
 	var keys []uint64
 	seen := map[uint64]bool{0: true}
 	for i := range deliveries {

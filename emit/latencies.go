@@ -10,20 +10,21 @@ import (
 // latencyBounds are the buckets of the time from accepting an event to delivering it, in seconds.
 var latencyBounds = [...]float64{0.005, 0.025, 0.1, 0.25, 1, 5, 30, 300, 3600, 86_400, 259_200}
 
-// Latencies counts the deliveries of one emitter on this node by their time. The counts only rise.
+// Latencies is a cumulative histogram of the delivery latencies of one emitter on this node.
 type Latencies struct {
 	Count   uint64
 	Seconds float64 // their sum
-	// slowest is the longest time among the deliveries of at least the last slowestFor, in seconds.
+	// slowest is the longest time among the deliveries of at least the last slowestWindow, in seconds.
 	slowest float64
 	within  [len(latencyBounds)]uint64 // the deliveries up to each bound
 }
 
-// Since returns the deliveries after an earlier reading. If the counts have begun anew meanwhile, it returns l.
+// Since returns the deliveries since an earlier reading. If the counts have been reset in the meantime, it returns l.
 func (l Latencies) Since(before Latencies) Latencies {
 	if l.Count < before.Count {
 		return l
 	}
+
 	l.Count -= before.Count
 	l.Seconds -= before.Seconds
 	for i := range l.within {
@@ -32,8 +33,8 @@ func (l Latencies) Since(before Latencies) Latencies {
 	return l
 }
 
-// P99 returns a time that 99 in 100 deliveries kept, in seconds: the lowest such bound, or the time of the slowest recent
-// delivery if that is less. It holds for the deliveries of the last 15 seconds.
+// P99 returns an upper bound on the 99th percentile, in seconds. That is the bound of its bucket, or the latency of the
+// slowest recent delivery if that is lower. It is valid for the deliveries of the last 15 seconds.
 func (l Latencies) P99() float64 {
 	for i, n := range l.within {
 		if l.Count > 0 && n*100 >= l.Count*99 {
@@ -43,10 +44,10 @@ func (l Latencies) P99() float64 {
 	return min(l.Seconds, l.slowest)
 }
 
-// slowestFor covers the longest time between two samples of the history.
-const slowestFor = 15 * time.Second
+// slowestWindow covers the longest time between two samples of the history.
+const slowestWindow = 15 * time.Second
 
-// slowestDelivery keeps the longest time of the current period of slowestFor, and of the one before it.
+// slowestDelivery keeps the longest time of the current period of slowestWindow, and of the one before it.
 type slowestDelivery struct {
 	since             time.Time
 	current, previous float64
@@ -54,9 +55,9 @@ type slowestDelivery struct {
 
 func (s *slowestDelivery) add(at time.Time, seconds float64) {
 	switch age := at.Sub(s.since); {
-	case age >= 2*slowestFor:
+	case age >= 2*slowestWindow:
 		*s = slowestDelivery{since: at}
-	case age >= slowestFor:
+	case age >= slowestWindow:
 		*s = slowestDelivery{since: at, previous: s.current}
 	}
 	s.current = max(s.current, seconds)
@@ -68,6 +69,7 @@ func (m *meter) latencies() (l Latencies) {
 	if metric, ok := m.latency.(prometheus.Metric); !ok || metric.Write(&out) != nil {
 		return l
 	}
+
 	l.slowest = max(m.slowest.current, m.slowest.previous)
 	l.Count = out.Histogram.GetSampleCount()
 	l.Seconds = out.Histogram.GetSampleSum()

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"penstock/internal/delivery"
+	"penstock/internal/loop"
 )
 
 // letterWriter writes dead letters to the volume, one write at a time. The loop goroutine calls its methods.
@@ -44,6 +45,7 @@ func (w *letterWriter) add(batch *trackedBatch, kind delivery.Kind, class delive
 	if out.Reason == "" {
 		out.Reason = cause
 	}
+
 	failure := delivery.Attempt{Class: class, Status: out.Status, Reason: out.Reason}
 	if n := len(batch.history); n > 0 && batch.history[n-1].Reason == out.Reason {
 		failure.Body = batch.history[n-1].Body
@@ -70,6 +72,7 @@ func (w *letterWriter) flush(ctx context.Context, now time.Time) {
 	if at, ok := w.due(); !ok || now.Before(at) {
 		return
 	}
+
 	w.writing = w.queued
 	w.queued = nil
 	if n := w.limit; n > 0 && n < len(w.writing) {
@@ -78,6 +81,7 @@ func (w *letterWriter) flush(ctx context.Context, now time.Time) {
 	} else {
 		w.limit = 0
 	}
+
 	var records []DeadLetter
 	for i := range w.writing {
 		records = w.appendRecords(records, &w.writing[i])
@@ -108,10 +112,14 @@ func (w *letterWriter) failed(letters []unwrittenLetter, err error) {
 	if len(letters) == 0 {
 		return
 	}
+
 	w.queued = append(letters, w.queued...)
-	w.limit = max(1, len(letters)/2) // together they may be larger than the whole volume
+
+	// Halve the size of the next write, because together the letters may be larger than the whole volume.
+	w.limit = max(1, len(letters)/2)
 	w.failures++
-	w.notBefore = time.Now().Add(pause(250*time.Millisecond, 5*time.Second, w.failures))
+	w.notBefore = time.Now().Add(loop.Backoff(250*time.Millisecond, 5*time.Second, w.failures))
+
 	if !w.blocked {
 		w.log.Error("cannot write dead letters; emitter is blocked", "error", err)
 	}
@@ -131,14 +139,25 @@ func (w *letterWriter) abandon() (letters []unwrittenLetter) {
 func (w *letterWriter) appendRecords(records []DeadLetter, l *unwrittenLetter) []DeadLetter {
 	for _, d := range l.batch.deliveries {
 		records = append(records, DeadLetter{
-			Channel: w.cfg.Channel, Emitter: w.cfg.Emitter.Name,
-			EmitterRef: w.cfg.EmitterRef,
-			Node:       w.cfg.Node, Epoch: w.cfg.Epoch,
-			BatchID: l.batch.id, Seq: d.Seq, Position: d.Position, Event: d.Event,
-			Poison: l.kind == delivery.Poison, Class: l.outcome.Class, Status: l.outcome.Status,
-			Cause: l.cause, Reason: l.outcome.Reason,
-			Attempts: l.batch.attempts, History: l.batch.history,
-			FirstFailed: l.batch.firstFailed, LastFailed: l.batch.lastFailed, At: l.outcome.At,
+			Channel:     w.cfg.Channel,
+			Emitter:     w.cfg.Emitter.Name,
+			EmitterRef:  w.cfg.EmitterRef,
+			Node:        w.cfg.Node,
+			Epoch:       w.cfg.Epoch,
+			BatchID:     l.batch.id,
+			Seq:         d.Seq,
+			Position:    d.Position,
+			Event:       d.Event,
+			Poison:      l.kind == delivery.Poison,
+			Class:       l.outcome.Class,
+			Status:      l.outcome.Status,
+			Cause:       l.cause,
+			Reason:      l.outcome.Reason,
+			Attempts:    l.batch.attempts,
+			History:     l.batch.history,
+			FirstFailed: l.batch.firstFailed,
+			LastFailed:  l.batch.lastFailed,
+			At:          l.outcome.At,
 			Limits: delivery.Limits{
 				TTL:         time.Duration(w.cfg.Emitter.Retry.TTL),
 				MaxAttempts: w.cfg.Emitter.Retry.MaxAttempts,

@@ -4,10 +4,10 @@ import (
 	"slices"
 
 	"penstock/internal/delivery"
-	"penstock/internal/foreign"
+	"penstock/internal/untrusted"
 )
 
-// memory counts the bytes that the batches of a Run keep, and drops those that can be read again or spared.
+// memory counts the bytes that the batches of a Run hold, and drops data that can be read again or is not essential.
 type memory struct {
 	limit      int // Config.MemoryBytes
 	loaded     int // payload
@@ -61,11 +61,19 @@ const historyKept = 8
 
 // remember adds an attempt to the history kept for a dead letter. When memory is short, only the latest
 // attempt is kept, without the response body.
-func (m *memory) remember(batch *trackedBatch, out Outcome, body foreign.Text) {
-	a := delivery.Attempt{At: out.At, Class: out.Class, Status: out.Status, Reason: out.Reason, Body: body}
+func (m *memory) remember(batch *trackedBatch, out Outcome, body untrusted.Text) {
+	a := delivery.Attempt{
+		At:     out.At,
+		Class:  out.Class,
+		Status: out.Status,
+		Cause:  out.Cause,
+		Reason: out.Reason,
+		Body:   body,
+	}
+
 	if m.remembered > m.limit/2 {
 		m.forget(batch)
-		a.Body = foreign.Text{}
+		a.Body = untrusted.Text{}
 	}
 	if len(batch.history) == historyKept {
 		m.remembered -= attemptBytes(batch.history[0])

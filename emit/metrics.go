@@ -13,6 +13,7 @@ import (
 type Metrics struct {
 	attempts      *target.Metrics
 	outcomes      *prometheus.CounterVec
+	expressions   *prometheus.CounterVec
 	latency       *prometheus.HistogramVec
 	lag           *prometheus.GaugeVec
 	inFlight      *prometheus.GaugeVec
@@ -44,8 +45,13 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Name: "penstock_emit_deliveries_total",
 			Help: "Finished deliveries with a committed result: delivered, dead, poison, lost; with queues also moved and filtered.",
 		}, []string{"channel", "emitter", "outcome"}),
+		expressions: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "penstock_emit_filter_errors_total",
+			Help: "Events for which the emitter's filter or transform failed, counted when the emitter reads them and makes them poison. A missing or null field is no failure of a filter.",
+		}, labels),
 		latency: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "penstock_emit_delivery_seconds", Help: "Time from accepting an event to delivering it, with retries but without replays.",
+			Name:    "penstock_emit_delivery_seconds",
+			Help:    "Time from accepting an event to delivering it, with retries but without replays.",
 			Buckets: latencyBounds[:],
 		}, labels),
 		lag:           gauge("penstock_emit_lag_events", "Unresolved deliveries that are not delayed, as counted by the emitter's owner."),
@@ -57,29 +63,34 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		pace:          gauge("penstock_emit_pace", "Requests per second to which 429 responses have slowed the whole emitter; 0 if they have not."),
 		stuck:         gauge("penstock_emit_oldest_stuck_key_seconds", "The longest time for which a failing batch has been blocking its order key."),
 		breaker:       gauge("penstock_emit_breaker_open", "1 while the circuit breaker is open: Penstock only probes the destination."),
-		outOfCapacity: gauge("penstock_emit_out_of_capacity", "1 while the emitter reads no further events, because too many failing ones wait."),
+		outOfCapacity: gauge("penstock_emit_out_of_capacity", "1 while the emitter reads no further events, because too many failing or delayed ones wait."),
 		replays: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "penstock_emit_replays_total",
 			Help: "Replays of dead letters with a committed result: delivered, failed, filtered.",
 		}, []string{"channel", "emitter", "outcome"}),
 		proposals: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "penstock_emit_proposals_total", Help: "Proposals with delivery results, by outcome: committed, failed.",
+			Name: "penstock_emit_proposals_total",
+			Help: "Proposals with delivery results, by outcome: committed, failed.",
 		}, []string{"channel", "emitter", "outcome"}),
 		wakeups: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "penstock_emit_wakeups_total", Help: "Times that an emitter of this node woke up, for any reason. Idle emitters add nothing.",
+			Name: "penstock_emit_wakeups_total",
+			Help: "Times that an emitter of this node woke up, for any reason. Idle emitters add nothing.",
 		}),
 
 		queued: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "penstock_emit_queue_events", Help: "Pending events of a queue, by state: waiting, leased, delayed.",
+			Name: "penstock_emit_queue_events",
+			Help: "Pending events of a queue, by state: waiting, leased, delayed.",
 		}, []string{"channel", "emitter", "state"}),
 		queueWait:  gauge("penstock_emit_queue_oldest_ready_seconds", "The longest time for which an event of a queue has been ready for a worker."),
 		queueOften: gauge("penstock_emit_queue_often_received", "Pending events of a queue that were received 100 times or more."),
 		receives: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "penstock_emit_queue_leases_total", Help: "Leases that a queue has given to workers.",
+			Name: "penstock_emit_queue_leases_total",
+			Help: "Leases that a queue has given to workers.",
 		}, labels),
 	}
+
 	if reg != nil {
-		reg.MustRegister(m.wakeups)
+		reg.MustRegister(m.wakeups, m.expressions)
 		reg.MustRegister(m.queued, m.queueWait, m.queueOften, m.receives)
 		reg.MustRegister(m.limited, m.pace, m.stuck, m.outOfCapacity)
 		reg.MustRegister(m.outcomes, m.latency, m.lag, m.inFlight, m.waiting, m.blocked, m.parked, m.breaker, m.replays, m.proposals)
@@ -95,13 +106,15 @@ func (m *Metrics) Forget(channel, emitter string) {
 	m.proposals.DeletePartialMatch(labels)
 	m.replays.DeletePartialMatch(labels)
 	m.receives.DeletePartialMatch(labels)
+	m.expressions.DeleteLabelValues(channel, emitter)
 	m.latency.DeletePartialMatch(labels)
 	m.forgetGauges(channel, emitter)
 }
 
 // forgetGauges deletes the gauges, because a former owner would export stale values.
 func (m *Metrics) forgetGauges(channel, emitter string) {
-	for _, state := range []string{"waiting", "leased", "delayed"} { // a partial match would visit every queue
+	// Delete each series by name, because a partial match would visit every queue.
+	for _, state := range []string{"waiting", "leased", "delayed"} {
 		m.queued.DeleteLabelValues(channel, emitter, state)
 	}
 	for _, g := range []*prometheus.GaugeVec{
@@ -123,6 +136,7 @@ func newMeter(m *Metrics, channel, emitter string) *meter {
 	if m == nil {
 		m = NewMetrics(nil)
 	}
+
 	// Create the counters at zero, because Prometheus does not count a series' first value as an increase.
 	for _, outcome := range []delivery.Kind{delivery.Delivered, delivery.Dead, delivery.Poison, delivery.Lost} {
 		m.outcomes.WithLabelValues(channel, emitter, outcome.String())
@@ -144,8 +158,8 @@ func (m *meter) resolved(kind delivery.Kind, deliveries int) {
 	m.m.outcomes.WithLabelValues(m.channel, m.emitter, kind.String()).Add(float64(deliveries))
 }
 
-func (m *meter) replayed(outcome string) {
-	m.m.replays.WithLabelValues(m.channel, m.emitter, outcome).Inc()
+func (m *meter) expressionsFailed(events int) {
+	m.m.expressions.WithLabelValues(m.channel, m.emitter).Add(float64(events))
 }
 
 func (m *meter) proposed(result string) {
@@ -178,7 +192,8 @@ func (m *meter) leased(events int) {
 }
 
 func (m *meter) queue(s *QueueStatus, pending uint64) {
-	m.leased(0) // a queue without workers has a rate of 0, not none
+	// Create the counter, so that a queue without workers reports a rate of 0.
+	m.leased(0)
 	waiting, leased, delayed := s.Divide(pending)
 	for state, n := range map[string]uint64{"waiting": waiting, "leased": leased, "delayed": delayed} {
 		m.m.queued.WithLabelValues(m.channel, m.emitter, state).Set(float64(n))
@@ -194,4 +209,11 @@ func asFloat(on bool) float64 {
 		return 1
 	}
 	return 0
+}
+
+// Replayed counts the result of one dead letter's replay. It does nothing if m is nil.
+func (m *Metrics) Replayed(channel, emitter string, result ReplayState) {
+	if m != nil {
+		m.replays.WithLabelValues(channel, emitter, string(result)).Inc()
+	}
 }

@@ -14,8 +14,9 @@ import (
 	"penstock/emit/sink"
 	"penstock/emit/stdout"
 	"penstock/emit/webhook"
+	"penstock/internal/calendar"
 	"penstock/internal/delivery"
-	"penstock/internal/semaphore"
+	"penstock/internal/limit/semaphore"
 	"penstock/internal/spec"
 	"penstock/internal/vfs"
 	"penstock/internal/vnet"
@@ -31,23 +32,28 @@ type SinkDeps struct {
 	OwnDirs []string
 	// FileDirs, unless empty, are the only places outside DataDir where file emitters may write.
 	FileDirs []string
-	NodeID   string
+
+	NodeID string
 	// Secrets is required for webhooks whose spec has references.
 	Secrets webhook.Secrets
 	// DenyPrivate turns deny_private on for every webhook.
 	DenyPrivate bool
 	// AWSNodeRole lets webhooks sign with the node's own AWS credentials.
 	AWSNodeRole bool
-	// Proxy is the way out for webhooks; nil means none.
+
+	// Proxy is the outbound proxy for webhooks; nil means none.
 	Proxy *webhook.Proxy
+
 	// Scan is the interval of scheduled replays, a part of the retry window.
 	Scan time.Duration
 	// FS is the file system of file emitters; nil means the real one.
 	FS vfs.FS
-	// Network is that of webhooks; nil means the real one.
+
+	// Network is the network that webhooks use; nil means the real one.
 	Network vnet.Network
 	// Stdout is required for stdout emitters.
 	Stdout io.Writer
+
 	// Plugins and Sender are required for plugin emitters.
 	Plugins PluginSinks
 	Sender  Sender
@@ -55,7 +61,12 @@ type SinkDeps struct {
 	Queue func(e spec.Emitter, sender Sender) Sink
 	// Postponer, if set, takes the replays of events that are not due.
 	Postponer Postponer
-	// TransformTurns, if set, gives the transforms and webhook.classify of each channel one core between them. Its owners are channels.
+
+	// Calendar returns the present calendar, for due times. nil means that calendar times are equal to stamps.
+	Calendar func() calendar.Calendar
+
+	// TransformTurns, if set, limits each channel to one core for its transforms and webhook.classify expressions. The
+	// semaphore's owners are channels.
 	TransformTurns *semaphore.Fair
 	// Trace, if set, wraps each new sink, so that its attempts get spans.
 	Trace func(s Sink, sender Sender, emitter string) Sink
@@ -173,11 +184,14 @@ func (d SinkDeps) CheckDirectory(e spec.Emitter) error {
 	if e.File == nil {
 		return nil
 	}
+
+	inData := d.InDataDir(e)
 	allows := func(dir string) bool { return within(dir, e.File.Directory) }
-	switch inData := d.InDataDir(e); {
-	case !inData && len(d.FileDirs) > 0 && !slices.ContainsFunc(d.FileDirs, allows):
+	if !inData && len(d.FileDirs) > 0 && !slices.ContainsFunc(d.FileDirs, allows) {
 		return fmt.Errorf("emitter %q: file.directory %q: want a path below one of the node's emitters.file_dirs", e.Name, e.File.Directory)
-	case !inData || !d.DataDirIsCache:
+	}
+
+	if !inData || !d.DataDirIsCache {
 		return nil
 	}
 	return fmt.Errorf("emitter %q: file.directory %q: node.data_dir is only a cache with wal.storage: s3; want an absolute path on a volume that outlives the node",

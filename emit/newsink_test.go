@@ -68,9 +68,10 @@ func (labelled) Open(_ spec.Emitter, s Sender) (Sink, error) { return labelled{n
 func TestASinkIsMadeForItsSenderAndOnlyIfSpecAndNodeHaveItsParts(t *testing.T) {
 	sender := Sender{config().EmitterRef, 7}
 	deps := SinkDeps{
-		Plugins: labelled{}, Stdout: os.Stdout,
-		Queue: func(_ spec.Emitter, s Sender) Sink { return labelled{nil, "queue", s} },
-		Trace: func(inner Sink, s Sender, emitter string) Sink { return labelled{inner, "trace of " + emitter, s} },
+		Plugins: labelled{},
+		Stdout:  os.Stdout,
+		Queue:   func(_ spec.Emitter, s Sender) Sink { return labelled{nil, "queue", s} },
+		Trace:   func(inner Sink, s Sender, emitter string) Sink { return labelled{inner, "trace of " + emitter, s} },
 	}.For(sender.EmitterRef, sender.Epoch)
 	plugin, queue := spec.Emitter{Name: "plugin", Kind: spec.KindPlugin, Plugin: new(spec.Plugin)}, spec.Emitter{Name: "queue", Kind: spec.KindQueue}
 	for _, e := range []spec.Emitter{plugin, queue} {

@@ -40,16 +40,3 @@ func TestUnsentRequestDoesNotCountAsAnAttempt(t *testing.T) {
 		})
 	}
 }
-
-func TestAReplayWithoutADescriptorUsesNoRedelivery(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newMemoryLetters(1)
-		w.deliver = func(context.Context, *Batch) Result { return sink.NoDescriptor }
-		all, err := replayer(t, w, g).Replay(t.Context(), operator, []string{"id1"}, false)
-		require.NoError(t, err)
-		synctest.Wait()
-		require.Equal(t, []ReplayState{ReplayNotDelivered}, states(all))
-		require.Zero(t, g.letters[0].Redeliveries)
-		require.Zero(t, g.letters[0].holder, "the claim is released")
-	})
-}

@@ -61,6 +61,7 @@ func (o *outbox) add(rep report) {
 		rep.outcomes[i].Kind = rep.kind
 	}
 	rep.batch.unreported = 0
+
 	if len(o.queued) == 0 {
 		o.since = time.Now()
 	}
@@ -88,10 +89,14 @@ func (o *outbox) notify() {
 	}
 }
 
-// awaited reports whether the report should be committed soon. The rest of a divided batch waits for its parts. And
-// after a crash, an announced delivery without its outcome counts as lost.
+// awaited reports whether the report should be committed soon. Failures and ordinary deliveries can wait. A delivered part
+// cannot, because the rest of its batch waits for it. Neither can an announced delivery, which would count as lost after a
+// crash.
 func (rep *report) awaited() bool {
-	return rep.kind != delivery.Failed && (rep.kind != delivery.Delivered || rep.batch.pushed.partOf != nil || rep.batch.pushed.announced)
+	if rep.kind == delivery.Delivered {
+		return rep.batch.pushed.partOf != nil || rep.batch.pushed.announced
+	}
+	return rep.kind != delivery.Failed
 }
 
 // dropAnnouncements removes the at-most-once announcements that are not proposed yet, and returns their batches.
@@ -119,8 +124,8 @@ func (o *outbox) uncommitted() (n int) {
 
 // due returns when a partly filled outbox must be proposed. ok is false if it is empty or a proposal is running.
 //
-// Every command costs each node an fsync, so outcomes gather. They gather only briefly if the emitter is waiting for
-// one of them, such as an announcement or an outcome that frees a lane.
+// Every command costs each node an fsync, so outcomes are collected for a while. The wait is short if the emitter is
+// waiting for one of them, such as an announcement or an outcome that frees a lane.
 func (o *outbox) due() (at time.Time, ok bool) {
 	if o.proposing != nil || len(o.queued) == 0 {
 		return time.Time{}, false
@@ -140,18 +145,22 @@ func (o *outbox) flush(ctx context.Context, now time.Time, hurry bool) {
 		close(o.hurry)
 		o.hurry = nil
 	}
+
 	at, ok := o.due()
-	if !ok || len(o.queued) < o.cfg.OutcomeBatch && now.Before(at) && !hurry {
+	if !ok || (len(o.queued) < o.cfg.OutcomeBatch && now.Before(at) && !hurry) {
 		return
 	}
+
 	if !hurry && o.mayDefer() {
 		o.hurry = make(chan struct{})
 		ctx = deferral.Until(ctx, o.hurry)
 	}
+
 	n := o.nextSize()
 	o.proposing = o.queued[:n:n]
 	o.queued = o.queued[n:]
 	o.since = now
+
 	// Sort into log order. The state machine only advances a mark for deliveries resolved in order, but
 	// stores a bit for each of the others.
 	slices.SortStableFunc(o.proposing, func(a, b report) int { return cmp.Compare(a.batch.first, b.batch.first) })
@@ -166,7 +175,8 @@ func (o *outbox) flush(ctx context.Context, now time.Time, hurry bool) {
 	o.running.Go(func() { o.done <- o.propose(ctx, outcomes) })
 }
 
-// maxDeferred is the number of deliveries that is worth an entry. So an emitter with a backlog never waits for a deferral.
+// maxDeferred is the number of deliveries that justifies a log entry of their own, so that an emitter with a backlog never
+// waits for a deferral.
 const maxDeferred = 64
 
 // mayDefer reports whether nobody waits for the uncommitted reports. The workers of a queue wait for nearly all of them.
@@ -174,6 +184,7 @@ func (o *outbox) mayDefer() bool {
 	if o.awaited > 0 || o.waiters.len() > 0 || o.cfg.Emitter.Queue != nil {
 		return false
 	}
+
 	deliveries := 0
 	for _, reports := range [...][]report{o.proposing, o.queued} {
 		for i := range reports {
@@ -199,8 +210,8 @@ func (o *outbox) nextSize() (n int) {
 	return n
 }
 
-// proposeTimeout bounds one proposal; after it the result is unknown and the same outcomes are proposed again.
-const proposeTimeout = 10 * time.Second
+// ProposeTimeout bounds one proposal; after it the result is unknown and the same outcomes are proposed again.
+const ProposeTimeout = 10 * time.Second
 
 // propose retries until the outcomes are committed, and pauses while the lease is lost. It returns nil,
 // ErrStaleEpoch, or the error of ctx.
@@ -213,8 +224,9 @@ func (o *outbox) propose(ctx context.Context, outcomes []Outcome) error {
 			}
 			continue
 		}
-		once, cancel := context.WithTimeout(ctx, proposeTimeout)
-		err := o.proposer.Propose(once, outcomes)
+
+		callCtx, cancel := context.WithTimeout(ctx, ProposeTimeout)
+		err := o.proposer.Propose(callCtx, outcomes)
 		cancel()
 		if err == nil {
 			chaos.Point("emit.after_outcome")
@@ -227,12 +239,13 @@ func (o *outbox) propose(ctx context.Context, outcomes []Outcome) error {
 		if errors.Is(err, ErrStaleEpoch) {
 			return err
 		}
+
 		o.meter.proposed("failed")
 		failures++
 		if failures == 1 {
 			o.log.Warn("cannot commit outcomes; retrying", "error", err)
 		}
-		loop.Sleep(ctx, pause(20*time.Millisecond, 2*time.Second, failures))
+		loop.Sleep(ctx, loop.Backoff(20*time.Millisecond, 2*time.Second, failures))
 	}
 	return ctx.Err()
 }
@@ -243,10 +256,12 @@ func (o *outbox) take(err error) (committed []report) {
 	reports := o.proposing
 	o.proposing = nil
 	o.hurry = nil
+
 	if err == nil {
 		o.committed += len(reports)
 		return reports
 	}
+
 	o.queued = append(reports, o.queued...)
 	for i := range reports {
 		if reports[i].awaited() {

@@ -11,26 +11,27 @@ func (batch *trackedBatch) newOutcome(now time.Time) Outcome {
 	if !now.After(batch.lastFailed) {
 		now = batch.lastFailed.Add(1)
 	}
-	out := Outcome{First: batch.first, Last: batch.last, Attempts: batch.unreported, At: now}
-	return out
+	return Outcome{First: batch.first, Last: batch.last, Attempts: batch.unreported, At: now}
 }
 
 // resolve queues the final outcomes of the batch, one per contiguous range. Its deliveries must be loaded.
-func (r *runner) resolve(batch *trackedBatch, kind delivery.Kind, like Outcome) {
-	parts := contiguousRanges(batch.deliveries)
+func (r *runner) resolve(batch *trackedBatch, kind delivery.Kind, template Outcome) {
+	parts := ContiguousRanges(batch.deliveries)
 	outcomes := make([]Outcome, len(parts))
 	for i, p := range parts {
-		out := like
-		out.First, out.Last = p.first, p.last
+		out := template
+		out.First, out.Last = p.First, p.Last
 		if kind == delivery.Dead || kind == delivery.Poison {
 			out.Positions = p.positions()
 			out.BatchID = batch.id
 		}
 		outcomes[i] = out
 	}
+
 	if kind == delivery.Delivered {
-		r.meter.delivered(batch.deliveries, like.At)
+		r.meter.delivered(batch.deliveries, template.At)
 	}
+
 	n := len(batch.deliveries)
 	r.memory.unload(batch)
 	r.outbox.add(report{batch: batch, kind: kind, outcomes: outcomes, n: n})
@@ -58,7 +59,8 @@ func (r *runner) onWritten(err error) {
 			r.resolve(l.batch, l.kind, l.outcome)
 		}
 	}
+
 	if r.letters.blocked != wasBlocked {
-		r.lagAt = time.Time{} // refresh the gauge now
+		r.refreshAt = time.Time{} // refresh the gauge now
 	}
 }

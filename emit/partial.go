@@ -33,7 +33,9 @@ func (p *push) divide(batch *trackedBatch, response Result) {
 			div.rest = append(div.rest, run...)
 		}
 	}
-	if len(delivered) > 0 { // one part, so that they are committed together
+
+	// The delivered events form a single part, so that they are committed together.
+	if len(delivered) > 0 {
 		part := div.newPart(delivered)
 		p.run.resolve(part, delivery.Delivered, part.newOutcome(p.cfg.Now()))
 	}
@@ -42,7 +44,7 @@ func (p *push) divide(batch *trackedBatch, response Result) {
 
 // isFinal reports whether an event of the batch that has failed with this class is not tried again.
 func (p *push) isFinal(batch *trackedBatch, class delivery.Class) bool {
-	return p.cfg.atMostOnce() || class == delivery.ClassPoison || class == delivery.ClassPermanent && !p.run.parks(batch)
+	return p.cfg.atMostOnce() || class == delivery.ClassPoison || (class == delivery.ClassPermanent && !p.run.parks(batch))
 }
 
 // newPart returns a part that includes the attempt. Its memory stays counted with the whole.
@@ -50,9 +52,16 @@ func (div *division) newPart(deliveries []Delivery) *trackedBatch {
 	div.parts++
 	batch := div.whole
 	return &trackedBatch{
-		pushed: pushRecord{partOf: div}, id: batch.id, first: batch.first, last: batch.last, deliveries: deliveries,
-		attempts: batch.attempts + 1, unreported: batch.unreported + 1,
-		firstFailed: batch.firstFailed, lastFailed: batch.lastFailed, history: slices.Clip(batch.history),
+		pushed:      pushRecord{partOf: div},
+		id:          batch.id,
+		first:       batch.first,
+		last:        batch.last,
+		deliveries:  deliveries,
+		attempts:    batch.attempts + 1,
+		unreported:  batch.unreported + 1,
+		firstFailed: batch.firstFailed,
+		lastFailed:  batch.lastFailed,
+		history:     slices.Clip(batch.history),
 	}
 }
 
@@ -60,12 +69,22 @@ func (p *push) failPart(part *trackedBatch, res Result) {
 	out := part.newOutcome(p.cfg.Now())
 	out.Class = res.Class
 	out.Status = res.Status
-	out.Reason = oneLine(res.Reason)
+	out.Cause = res.Cause
+	out.Reason = OneLine(res.Reason)
+
 	part.lastFailed = out.At
 	if part.firstFailed.IsZero() {
 		part.firstFailed = out.At
 	}
-	part.history = append(part.history, delivery.Attempt{At: out.At, Class: out.Class, Status: out.Status, Reason: out.Reason, Body: res.Body})
+	part.history = append(part.history, delivery.Attempt{
+		At:     out.At,
+		Class:  out.Class,
+		Status: out.Status,
+		Cause:  out.Cause,
+		Reason: out.Reason,
+		Body:   res.Body,
+	})
+
 	switch {
 	case p.cfg.atMostOnce():
 		p.run.resolve(part, delivery.Lost, out)
@@ -88,13 +107,17 @@ func (p *push) finishReported(batch *trackedBatch) {
 
 // continueWhole finishes the batch or retries its rest, once all parts are committed.
 func (p *push) continueWhole(div *division) {
-	switch batch := div.whole; {
-	case div.parts > 0:
-	case div.rest == nil:
-		p.run.finish(batch)
-	default:
-		p.run.memory.unload(batch)
-		p.run.memory.load(batch, detach(div.rest))
-		p.onFailed(batch, div.failure)
+	if div.parts > 0 {
+		return
 	}
+
+	batch := div.whole
+	if div.rest == nil {
+		p.run.finish(batch)
+		return
+	}
+
+	p.run.memory.unload(batch)
+	p.run.memory.load(batch, detach(div.rest))
+	p.onFailed(batch, div.failure)
 }

@@ -19,11 +19,15 @@ func mixedOnce(w *harness) {
 		if len(w.order()) > 1 {
 			return Result{OK: true}
 		}
-		return Result{Class: delivery.ClassTransient, Reason: "busy", Failures: map[uint64]sink.Failure{
-			2: {Class: delivery.ClassPoison, Reason: "no such column"},
-			3: {Class: delivery.ClassPermanent, Reason: "constraint"},
-			5: {Class: delivery.ClassTransient, Reason: "busy"},
-		}}
+		return Result{
+			Class:  delivery.ClassTransient,
+			Reason: "busy",
+			Failures: map[uint64]sink.Failure{
+				2: {Class: delivery.ClassPoison, Reason: "no such column"},
+				3: {Class: delivery.ClassPermanent, Reason: "constraint"},
+				5: {Class: delivery.ClassTransient, Reason: "busy"},
+			},
+		}
 	}
 }
 
@@ -79,10 +83,13 @@ func TestADeadLetterAndARetryUseTheResponseToTheirOwnEvent(t *testing.T) {
 			if len(w.order()) > 1 {
 				return Result{OK: true}
 			}
-			return Result{Class: delivery.ClassTransient, Failures: map[uint64]sink.Failure{
-				1: {Class: delivery.ClassPermanent, Status: 422},
-				2: {Class: delivery.ClassRateLimited, Status: 429, RetryAfter: 30 * time.Second},
-			}}
+			return Result{
+				Class: delivery.ClassTransient,
+				Failures: map[uint64]sink.Failure{
+					1: {Class: delivery.ClassPermanent, Status: 422},
+					2: {Class: delivery.ClassRateLimited, Status: 429, RetryAfter: 30 * time.Second},
+				},
+			}
 		}
 		w.add(2, 0)
 		stop := w.start(config())
@@ -107,18 +114,5 @@ func TestTheRestOfABatchWaitsUntilItsPartsAreCommitted(t *testing.T) {
 		w.set(func() { w.propose = nil })
 		time.Sleep(2 * time.Minute)
 		require.Equal(t, []string{"c1", "c1"}, w.order())
-	})
-}
-
-func TestAReplayResolvesOnlyTheLettersThatArrived(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w, g := newHarness(t), newMemoryLetters(2)
-		g.letters[0].Shared, g.letters[1].Shared = true, true
-		mixedOnce(w)
-		all, err := replayer(t, w, g).Replay(t.Context(), operator, []string{"id1", "id2"}, false)
-		require.NoError(t, err)
-		require.Equal(t, []ReplayState{ReplayDelivered, ReplayNotDelivered}, states(all))
-		require.Equal(t, "no such column", all[1].Detail)
-		require.Equal(t, 1, g.open())
 	})
 }

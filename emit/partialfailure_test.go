@@ -256,7 +256,7 @@ func TestAnEventThatFailedOnceDoesNotWaitBehindThoseThatAlwaysFail(t *testing.T)
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		g := w.gateway(responseTime, serverError, func(d Delivery) bool {
-			return d.Seq%2 == 0 || d.Seq == 601 && time.Since(w.began) > 20*time.Minute
+			return d.Seq%2 == 0 || (d.Seq == 601 && time.Since(w.began) > 20*time.Minute)
 		})
 		for range 600 {
 			w.add(1)

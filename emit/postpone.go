@@ -10,7 +10,7 @@ import (
 )
 
 // Postponer keeps a replay for later. A replay cannot wait for days, so it appends copies of the events that are addressed
-// to the emitter, as it does for a queue (decision 0064).
+// to the emitter, as it does for a queue (docs/internals/design.md#delayed-events).
 type Postponer interface {
 	// Order returns the order of the sender's channel, and Now the cluster's time in Unix nanoseconds.
 	Order(Sender) spec.Order
@@ -31,11 +31,13 @@ type postponingSink struct {
 	timetable *Timetable // nil unless the emitter delays
 }
 
-// withPostponing also wraps an emitter without a delay, because copies from under an earlier spec may be pending.
+// withPostponing wraps s in a postponingSink, unless the emitter is a queue or there is no Postponer. It also wraps an
+// emitter without a delay, because copies from under an earlier spec may be pending.
 func withPostponing(s Sink, e *spec.Emitter, deps SinkDeps) Sink {
 	if deps.Postponer == nil || e.Kind == spec.KindQueue {
 		return s
 	}
+
 	wrapped := &postponingSink{Sink: s, emitter: e.Name, sender: deps.Sender, postponer: deps.Postponer}
 	if e.Delays() {
 		wrapped.timetable = NewTimetable(e, deps.Postponer.Order(deps.Sender), deps)
@@ -52,29 +54,38 @@ func (s *postponingSink) JoinsBatches() bool {
 // Deliver postpones the whole batch if any of its events is not due.
 func (s *postponingSink) Deliver(ctx context.Context, b *Batch) Result {
 	if isReplay := b.Replay || b.Job != ""; isReplay && s.timetable != nil {
-		if res, kept := s.keepBack(ctx, b); kept {
+		if res, kept := s.postponeIfNotDue(ctx, b); kept {
 			return res
 		}
 	}
 	return s.Sink.Deliver(ctx, asOriginals(b))
 }
 
-// keepBack reports false if all events are due.
-func (s *postponingSink) keepBack(ctx context.Context, b *Batch) (_ Result, kept bool) {
+// postponeIfNotDue postpones the batch if any of its events is not due. It returns true with a result if the batch must not be sent
+// now, and false if all its events are due.
+func (s *postponingSink) postponeIfNotDue(ctx context.Context, b *Batch) (Result, bool) {
 	now := s.postponer.Now()
 	dueBy := now
-	// With order, a job divides its events once. One that became due during the job would overtake the copies before it.
+
+	// On an ordered channel, a job decides what is due by its start time. Otherwise an event that became due during the job
+	// would overtake the postponed copies before it.
 	if b.Job != "" && s.timetable.order != spec.OrderNone {
 		if started, ok := s.postponer.JobStarted(s.sender); ok {
 			dueBy = started
 		}
 	}
+
 	for i := range b.Deliveries {
 		switch due, err := s.timetable.Due(ctx, &b.Deliveries[i], now); {
 		case ctx.Err() != nil:
 			return Result{Unsent: true, Class: delivery.ClassTransient, Reason: delivery.NothingSent + "cut off"}, true
 		case err != nil:
-			return Result{Unsent: true, Class: delivery.ClassPermanent, Reason: delivery.NothingSent + err.Error()}, true
+			return Result{
+				Unsent: true,
+				Class:  delivery.ClassPermanent,
+				Cause:  delivery.CauseRequest,
+				Reason: delivery.NothingSent + err.Error(),
+			}, true
 		case due > dueBy:
 			res := s.postponer.Postpone(ctx, s.emitter, s.sender, b)
 			res.Unsent = true
@@ -89,9 +100,10 @@ func (s *postponingSink) keepBack(ctx context.Context, b *Batch) (_ Result, kept
 func asOriginals(b *Batch) *Batch {
 	plain := b
 	for i := range b.Deliveries {
-		if b.Deliveries[i].Event.Addressee() == "" {
+		if b.Deliveries[i].Event.Addressees() == "" {
 			continue
 		}
+
 		if plain == b {
 			plain = new(*b)
 			plain.Deliveries = slices.Clone(b.Deliveries)

@@ -10,8 +10,8 @@ import (
 
 	"penstock/event"
 	"penstock/internal/delivery"
-	"penstock/internal/foreign"
 	"penstock/internal/mutant"
+	"penstock/internal/untrusted"
 )
 
 // pull is the mode of a queue. It sends nothing: an attempt begins when a worker receives an event (pullserve.go).
@@ -56,6 +56,9 @@ type pull struct {
 	lastReceive, lastAck time.Time
 	giveUpFailure        *delivery.Attempt // why spent events cannot leave
 	gaugesDue            bool
+
+	firstReceives, repeatedReceives uint64
+	lastRepeated                    event.Position
 }
 
 // message is a batch of a queue, which is always one event.
@@ -90,7 +93,8 @@ const (
 )
 
 const (
-	// readyAhead fresh events keep a few dozen receives from waiting for the reader. Of large ones, readyBytes do.
+	// The queue keeps readyAhead fresh events ready, or readyBytes if they are large, so that a few dozen receives need not
+	// wait for the reader.
 	readyAhead = 256
 	readyBytes = 4 << 20
 	// paceBurst is the part of the emitter's rate that workers may take at once.
@@ -100,45 +104,60 @@ const (
 func newPull(r *runner) *pull {
 	every := r.cfg.Emitter.Rate.Interval()
 	return &pull{
-		run: r, cfg: &r.cfg, messages: map[uint64]*message{}, often: map[uint64]*message{}, watchers: map[string]chan struct{}{},
-		pace: rate.NewLimiter(rate.Every(every), max(1, int(paceBurst/max(every, 1)))),
+		run:      r,
+		cfg:      &r.cfg,
+		messages: map[uint64]*message{},
+		often:    map[uint64]*message{},
+		watchers: map[string]chan struct{}{},
+		pace:     rate.NewLimiter(rate.Every(every), max(1, int(paceBurst/max(every, 1)))),
 	}
 }
 
 func (p *pull) mustRead() bool {
-	return slices.ContainsFunc(p.calls, p.unread) || p.unreadLeases() && p.leaseIsOver(time.Now())
+	return slices.ContainsFunc(p.calls, p.unread) || (p.unreadLeases() && p.leaseIsOver(time.Now()))
 }
 
 func (p *pull) leaseIsOver(now time.Time) bool {
 	return len(p.leases) > 0 && !p.leases[0].ends.After(now)
 }
 
-// A long run of blocked events is passed only once workers are busy with what blocks it, and have little else to do.
+// wantsMore reads past a long run of blocked events only once workers are busy with what blocks them and have little else
+// to do.
 func (p *pull) wantsMore() bool {
-	if n := p.fresh.Len(); n >= readyAhead || n >= MaxReceive && p.run.memory.loaded >= readyBytes {
+	if n := p.fresh.Len(); n >= readyAhead || (n >= MaxReceive && p.run.memory.loaded >= readyBytes) {
 		return false
 	}
-	return p.counts[blocked] < ownCapacity/2 || p.fresh.Len() < MaxReceive && p.deferred() > 0
+	return p.counts[blocked] < ownCapacity/2 || (p.fresh.Len() < MaxReceive && p.deferred() > 0)
 }
 
-// A queue cannot tell a slow key from a stuck one, because it reads on before a worker has tried the head.
+// mayBeStuck is always true. A queue cannot tell a slow key from a stuck one, because it reads on before a worker has tried
+// the head.
 func (*pull) mayBeStuck(*trackedBatch) bool { return true }
 
-// Workers cannot rate-limit a key.
+// throttledUntil never reports a limit, because workers cannot rate-limit a key.
 func (*pull) throttledUntil(uint64) (time.Time, bool) { return time.Time{}, false }
 
+// enter adds a batch to the queue as a message, and restores its attempts and any lease from prior.
 func (p *pull) enter(batch *trackedBatch, prior Prior) {
-	m := &message{trackedBatch: batch, position: batch.deliveries[0].Position, index: -1, received: prior.LastFailed, reason: prior.Reason}
+	m := &message{
+		trackedBatch: batch,
+		position:     batch.deliveries[0].Position,
+		index:        -1,
+		received:     prior.LastFailed,
+		reason:       prior.Reason,
+	}
 	m.firstDue = batch.waitsSince()
 	m.excused = prior.Excused
 	batch.attempts = prior.Attempts
 	batch.firstFailed = prior.FirstFailed
 	batch.lastFailed = prior.LastFailed
+
 	p.messages[batch.first] = m
 	p.counts[blocked]++
 	p.run.lanes.enter(batch)
 	p.noteIfOften(m)
 	p.run.memory.shed(batch)
+
 	switch {
 	case prior.Class == delivery.ClassLease:
 		p.resumeLease(m, prior)
@@ -154,6 +173,7 @@ func (p *pull) enter(batch *trackedBatch, prior Prior) {
 func (p *pull) resumeLease(m *message, prior Prior) {
 	p.run.memory.unload(m.trackedBatch)
 	p.setState(m, leased)
+
 	left := prior.RetryAfter - max(0, p.cfg.Now().Sub(prior.LastFailed))
 	if mutant.On(mutant.LeasesForgotten) {
 		left = 0
@@ -162,6 +182,8 @@ func (p *pull) resumeLease(m *message, prior Prior) {
 	heap.Push(&p.leases, m)
 }
 
+// start implements mode, so the runner's loop calls it repeatedly to do the work that is due at now. It ends expired
+// leases, hands out ready events, and schedules the next wake-up.
 func (p *pull) start(now time.Time) {
 	p.wakeAt = time.Time{}
 	p.offerUnblocked()
@@ -169,12 +191,18 @@ func (p *pull) start(now time.Time) {
 	for p.leaseIsOver(now) && p.mayEndLeases() {
 		p.endLease(p.leases[0])
 	}
+
 	p.giveUp(now)
 	p.serve(now)
-	p.run.startReads(now)                                               // serve has taken ready events
-	if len(p.leases) > 0 && (!p.leaseIsOver(now) || p.mayEndLeases()) { // or else the reader wakes the loop
+
+	// Replace the ready events that serve has handed out.
+	p.run.startReads(now)
+
+	// Wake up when the next lease ends. If an expired lease is waiting for the reader, the reader wakes the loop instead.
+	if len(p.leases) > 0 && (!p.leaseIsOver(now) || p.mayEndLeases()) {
 		p.wakeBy(p.leases[0].ends)
 	}
+
 	if p.gaugesDue && p.cfg.Pending != nil {
 		p.gaugesDue = false
 		p.run.meter.queue(p.queueStatus(), p.cfg.Pending())
@@ -185,14 +213,15 @@ func (p *pull) wakeBy(at time.Time) { p.wakeAt = earliest(p.wakeAt, at) }
 
 func (p *pull) nextStart() time.Time { return p.wakeAt }
 
-// The gauges are set by start, after the ended leases have returned.
+// everySecond only marks the gauges as due, so that start sets them after it has ended the expired leases.
 func (p *pull) everySecond(time.Time) { p.gaugesDue = true }
 
 func (p *pull) idle() bool { return len(p.calls) == 0 }
 
 func (p *pull) unblock(batch *trackedBatch, _ time.Time) { p.unblocked.push(batch) }
 
-// offerUnblocked passes over events that a worker had leased before the channel became ordered.
+// offerUnblocked offers the messages that their lanes have freed. It skips those that a worker had leased before the
+// channel became ordered.
 func (p *pull) offerUnblocked() {
 	for p.unblocked.len() > 0 {
 		if m := p.messages[p.unblocked.pop().first]; m != nil && m.state == blocked {
@@ -204,7 +233,7 @@ func (p *pull) offerUnblocked() {
 func (p *pull) endLease(m *message) {
 	p.excuse(m)
 	m.reason = delivery.LeaseEnded(m.reason)
-	p.run.memory.remember(m.trackedBatch, Outcome{At: m.received, Class: delivery.ClassLease, Reason: m.reason}, foreign.Text{})
+	p.run.memory.remember(m.trackedBatch, Outcome{At: m.received, Class: delivery.ClassLease, Reason: m.reason}, untrusted.Text{})
 	p.offer(m)
 	if m.blocked > 0 {
 		p.offerHead(m.keys)
@@ -249,6 +278,7 @@ func (p *pull) setState(m *message, to messageState) {
 	if m.index >= 0 {
 		heap.Remove(&p.leases, m.index)
 	}
+
 	p.counts[m.state]--
 	p.counts[to]++
 	m.state = to
@@ -258,6 +288,7 @@ func (p *pull) committed(rep report) {
 	if !rep.kind.Final() {
 		return
 	}
+
 	keys := rep.batch.keys
 	p.run.finish(rep.batch)
 	if rep.batch.blocked > 0 {
@@ -265,10 +296,10 @@ func (p *pull) committed(rep report) {
 	}
 }
 
-// A dead letter of a queue has no attempts left, so it cannot be taken back.
+// writeFailed takes no letters back, because a queue's dead letter has no attempts left.
 func (*pull) writeFailed(letters []unwrittenLetter) []unwrittenLetter { return letters }
 
-// Leases outlast the Run, and serve ends the waiting calls.
+// stop does nothing, because leases outlast the Run and serve ends the waiting calls.
 func (*pull) stop(time.Time) {}
 
 func (p *pull) forget(batch *trackedBatch) {

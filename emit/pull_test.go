@@ -17,8 +17,14 @@ func TestALeaseCountsFromItsCommitAndEndsOnTime(t *testing.T) {
 		q.run()
 		require.Len(t, q.receive(1, time.Second), 1)
 		require.Equal(t, Outcome{
-			First: 1, Last: 1, Kind: delivery.Failed, Class: delivery.ClassLease, Attempts: 1, At: q.began,
-			RetryAfter: time.Second, Reason: delivery.LeaseBegun("ann", time.Second),
+			First:      1,
+			Last:       1,
+			Kind:       delivery.Failed,
+			Class:      delivery.ClassLease,
+			Attempts:   1,
+			At:         q.began,
+			RetryAfter: time.Second,
+			Reason:     delivery.LeaseBegun("ann", time.Second),
 		}, q.lastOutcome(), "the worker gets its response after the commit")
 		require.True(t, <-q.watch("n1"))
 		require.Equal(t, 4100*time.Millisecond, time.Since(q.began))

@@ -11,7 +11,7 @@ import (
 )
 
 // A group is the messages of one lane. A receive takes its head, which is the only one that is ever ready, and up to
-// queue.per_key - 1 followers. Each has a lease of its own (decision 0066).
+// queue.per_key - 1 followers. Each has a lease of its own (docs/internals/design.md#queues).
 //
 // Invariant (P12): while a message of a group is leased, the head is neither offered nor given up. That rule does not
 // read queue.per_key, so it also covers the leases from before a change of the spec.
@@ -38,15 +38,15 @@ func (p *pull) followers(head *message) (all []*message) {
 	return all
 }
 
-// available counts the messages that a receive could get, up to most.
-func (p *pull) available(most int) int {
+// available counts the messages that a receive could get, up to limit.
+func (p *pull) available(limit int) int {
 	n := p.counts[ready]
 	for _, heads := range [...]*list.List{&p.fresh, &p.returned} {
-		for e := heads.Front(); e != nil && n < most; e = e.Next() {
+		for e := heads.Front(); e != nil && n < limit; e = e.Next() {
 			n += len(p.followers(e.Value.(*message)))
 		}
 	}
-	return min(n, most)
+	return min(n, limit)
 }
 
 // awaitsFollowers reports whether a worker still has a message behind head, or its acknowledgement is not committed.
@@ -85,12 +85,14 @@ func (p *pull) predecessor(m *message) (before *message) {
 	return before
 }
 
-// excuse keeps the receives of m from counting, if its lease ends behind an unfinished message. A worker that keeps the
-// order has not tried m then. The outcome precedes the one with which the head leaves, so the next Run knows it too.
+// excuse stops the receives of m from counting as attempts if its lease ends behind an unfinished message, because a worker
+// that respects the order cannot have tried m yet. The outcome is committed before the one that removes the head, so the
+// next Run knows about it too.
 func (p *pull) excuse(m *message) {
 	if m.excused == m.attempts || p.cfg.atMostOnce() || p.predecessor(m) == nil {
 		return
 	}
+
 	m.excused = m.attempts
 	delete(p.often, m.first)
 	p.note(m, Outcome{Class: delivery.ClassLease, Reason: m.reason})
@@ -118,8 +120,9 @@ func (p *pull) unreadLeases() bool {
 	return after < p.inherited.last && p.run.deps.Queue.PendingAfter(after)
 }
 
-// mayEndLeases is false while a head could be offered or given up without a look at its followers. A reader that cannot
-// get to them, such as for lack of capacity, stops the queue only for as long as their leases last.
+// mayEndLeases reports whether expired leases may be ended. They may not while a head could be offered or given up before
+// its followers have been read. If the reader cannot reach them, for example for lack of capacity, the queue stops only
+// until their leases expire.
 func (p *pull) mayEndLeases() bool {
-	return !p.unreadLeases() || !p.catchingUp() && p.cfg.Now().After(p.inherited.end)
+	return !p.unreadLeases() || (!p.catchingUp() && p.cfg.Now().After(p.inherited.end))
 }

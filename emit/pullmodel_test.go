@@ -74,7 +74,7 @@ func (m *queueModel) available() (seqs []uint64) {
 		if e.fate != 0 {
 			continue
 		}
-		behind := m.cfg.Order == spec.OrderTotal && len(pending) > 0 || m.cfg.Order == spec.OrderKey && e.key != 0 && pending[e.key]
+		behind := (m.cfg.Order == spec.OrderTotal && len(pending) > 0) || (m.cfg.Order == spec.OrderKey && e.key != 0 && pending[e.key])
 		pending[e.key] = true
 		if !behind && !e.hidden() {
 			seqs = append(seqs, e.seq)
@@ -99,8 +99,11 @@ func (m *queueModel) take() {
 		}
 		e.hiddenUntil = now.Add(length)
 		require.Equal(m.t, Received{
-			Receipt: Receipt{e.seq, e.receives}, Position: queuePosition(e.seq), Accepted: e.accepted.UnixNano(), First: e.first.UnixNano(),
-			Event: &m.batches[e.seq-1].Deliveries[0].Event,
+			Receipt:  Receipt{e.seq, e.receives},
+			Position: queuePosition(e.seq),
+			Accepted: e.accepted.UnixNano(),
+			First:    e.first.UnixNano(),
+			Event:    &m.batches[e.seq-1].Deliveries[0].Event,
 		}, r)
 	}
 }
@@ -122,7 +125,7 @@ func (m *queueModel) respond() {
 	switch {
 	case e.fate != 0:
 		want = NotPending
-	case s.Acknowledge && (unordered || latest && e.hidden()):
+	case s.Acknowledge && (unordered || (latest && e.hidden())):
 		e.fate = delivery.Delivered
 	case !s.Acknowledge && latest && (unordered || e.hidden()):
 		e.hiddenUntil = time.Now().Add(s.Lease)

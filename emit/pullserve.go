@@ -21,11 +21,13 @@ type call struct {
 }
 
 const (
-	// catchUpFor is how long an empty receive and a count wait for the reader. A receive that has something waits fillFor.
-	catchUpFor = time.Second
-	fillFor    = 5 * time.Millisecond
+	// catchUpTimeout is how long an empty receive and a count wait for the reader. A receive that has something waits fillTimeout.
+	catchUpTimeout = time.Second
+	fillTimeout    = 5 * time.Millisecond
+
 	// receiveBytes limits the events of one receive, except the first.
 	receiveBytes = 1 << 20
+
 	// rowStep is the number of leases for which one result of QueueDeps.MayLease holds.
 	rowStep = 64
 )
@@ -39,9 +41,12 @@ func (p *pull) serve(now time.Time) {
 		}
 		return !p.unread(c) && c.try(p, c, now)
 	})
-	if len(p.calls) > 0 { // nothing signals that the filter has dropped the unread events
-		p.wakeBy(now.Add(fillFor))
+
+	// Poll while calls are waiting, because nothing signals that the filter has dropped the unread events.
+	if len(p.calls) > 0 {
+		p.wakeBy(now.Add(fillTimeout))
 	}
+
 	if len(p.watchers) > 0 && (p.run.stop.stopping || p.offers(now)) {
 		for node, wake := range p.watchers {
 			close(wake)
@@ -68,6 +73,7 @@ func (p *pull) mayLease(now time.Time) bool {
 	if p.cfg.Emitter.Rate.IsZero() {
 		return true
 	}
+
 	lacking := 1 - p.pace.TokensAt(now)
 	if lacking > 0 {
 		p.wakeBy(now.Add(time.Duration(lacking*float64(p.cfg.Emitter.Rate.Interval())) + time.Microsecond))
@@ -77,13 +83,14 @@ func (p *pull) mayLease(now time.Time) bool {
 
 // catchingUp reports whether the reader is about to bring further events.
 func (p *pull) catchingUp() bool {
-	return p.run.spill.reading || len(p.run.delays.reading) > 0 || p.run.reader.busy && p.run.deps.Queue.PendingAfter(p.run.reader.after)
+	return p.run.spill.reading || len(p.run.delays.reading) > 0 || (p.run.reader.busy && p.run.deps.Queue.PendingAfter(p.run.reader.after))
 }
 
 // awaitsReader reports whether a receive should wait. Clients send and then receive at once, and expect their event.
 func (p *pull) awaitsReader(q Receive, waited time.Duration) bool {
 	have := p.available(q.Most)
-	return have < q.Most && (waited < fillFor || have == 0 && waited < catchUpFor) && p.catchingUp()
+	mayWait := waited < fillTimeout || (have == 0 && waited < catchUpTimeout)
+	return have < q.Most && mayWait && p.catchingUp()
 }
 
 // receive queues the leases for one worker.
@@ -91,9 +98,10 @@ func (p *pull) receive(q Receive, now time.Time) (got []Received, err error) {
 	if q.AllOrNone && p.available(q.Most) < q.Most {
 		return nil, nil
 	}
+
 	full := p.counts[ready] == 0 && p.run.reservation.denied
 	bytes := 0
-	reason := oneLine(delivery.LeaseBegun(q.Worker, q.Lease))
+	reason := OneLine(delivery.LeaseBegun(q.Worker, q.Lease))
 	var followers []*message // of the latest head; they come before any other group
 	for len(got) < q.Most && (len(followers) > 0 || p.counts[ready] > 0) && p.mayLease(now) {
 		var m *message
@@ -106,6 +114,7 @@ func (p *pull) receive(q Receive, now time.Time) (got []Received, err error) {
 			full = true
 			break
 		}
+
 		bytes += m.bytes
 		if bytes > receiveBytes && len(got) > 0 {
 			break
@@ -113,6 +122,7 @@ func (p *pull) receive(q Receive, now time.Time) (got []Received, err error) {
 		p.pace.AllowN(now, 1)
 		got = append(got, p.lease(m, q, reason))
 	}
+
 	if len(got) == 0 && full {
 		return nil, ErrTooManyLeases
 	}
@@ -120,7 +130,8 @@ func (p *pull) receive(q Receive, now time.Time) (got []Received, err error) {
 	return got, nil
 }
 
-// nextReady returns nil if the only ready events would each need another row in the replicated state, and there is none.
+// nextReady returns the next message to lease. It returns nil if every ready message needs a new row in the replicated
+// state and none is available.
 func (p *pull) nextReady() *message {
 	if p.fresh.Len() > 0 && (p.freshIsNext || p.returned.Len() == 0) {
 		if m := p.fresh.Front().Value.(*message); p.hasRow(m) {
@@ -146,28 +157,33 @@ func (p *pull) lease(m *message, q Receive, reason string) Received {
 	if m.state == ready { // a follower takes no turn
 		p.freshIsNext = m.attempts > 0
 	}
+
 	p.setState(m, leased)
 	m.attempts++
 	m.unreported++
 	p.setLease(m, q.Lease, reason, q.ID)
 	m.received = m.lastFailed
 	p.lastReceive = m.lastFailed
+
 	if m.attempts == 1 {
 		m.firstFailed = m.received
 		p.rows--
 	}
+
+	p.countReceive(m)
 	p.noteIfOften(m)
 	return p.handOut(m)
 }
 
-// renew queues the full length for those of the leases that still last. It begins no attempt. It leaves out a message
-// whose predecessor the worker would not get.
+// renew restarts the given leases at their full length, unless they have ended. It begins no new attempt, and it leaves out
+// any message whose predecessor the worker would not get.
 func (p *pull) renew(q Receive, leases []Settlement) (got []Received) {
 	for _, l := range leases {
 		m := p.messages[l.Seq]
 		if m == nil || m.state != leased || m.attempts != l.Attempt {
 			continue
 		}
+
 		if before := p.predecessor(m); before == nil || includes(got, before.first) {
 			p.setState(m, leased)
 			p.setLease(m, q.Lease, m.reason, q.ID)
@@ -179,13 +195,20 @@ func (p *pull) renew(q Receive, leases []Settlement) (got []Received) {
 
 // handOut describes a leased message. The result has no event if its payload is not in memory.
 func (p *pull) handOut(m *message) Received {
-	got := Received{Receipt: Receipt{m.first, m.attempts}, Position: m.position, Accepted: m.accepted, First: m.firstFailed.UnixNano()}
+	got := Received{
+		Receipt:  Receipt{m.first, m.attempts},
+		Position: m.position,
+		Accepted: m.accepted,
+		First:    m.firstFailed.UnixNano(),
+	}
+
 	if before := p.predecessor(m); before != nil {
 		got.follows = before.first
 	}
 	if m.deliveries != nil {
 		got.Event = &m.deliveries[0].Event
 	}
+
 	p.run.memory.unload(m.trackedBatch)
 	return got
 }
@@ -215,6 +238,7 @@ func (p *pull) settle(s Settlement, worker string) Settled {
 	if m == nil || m.state == acknowledged {
 		return NotPending
 	}
+
 	latest := m.attempts == s.Attempt
 	hasLease := latest && m.state == leased
 	lateAllowed := p.cfg.Order == spec.OrderNone && (m.state == ready || m.state == leased)
@@ -225,8 +249,9 @@ func (p *pull) settle(s Settlement, worker string) Settled {
 		p.lastAck = p.cfg.Now()
 	case s.Acknowledge:
 		return LeaseOver
-	case s.Lease == 0 && (!hasLease || m.uncommitted > 0 && m.length == 0): // it is back already, or on its way
-	case hasLease || latest && lateAllowed:
+	case s.Lease == 0 && (!hasLease || (m.uncommitted > 0 && m.length == 0)):
+		// The message is already back in the queue, or on its way there.
+	case hasLease || (latest && lateAllowed):
 		if !hasLease {
 			p.run.memory.forgetLatest(m.trackedBatch) // the lease has not run out after all
 		}

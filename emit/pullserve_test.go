@@ -72,9 +72,9 @@ func TestAReceiveWaitsBrieflyForEventsThatAreAcceptedButNotRead(t *testing.T) {
 	}{
 		"it has enough":            {2, 2, ms, 0},
 		"a quick read fills it":    {1, 2, ms, ms},
-		"a slow read does not":     {1, 1, 302 * ms, fillFor},
+		"a slow read does not":     {1, 1, 302 * ms, fillTimeout},
 		"unless it would be empty": {0, 1, 302 * ms, 302 * ms},
-		"the reader hangs":         {0, 0, time.Minute, catchUpFor},
+		"the reader hangs":         {0, 0, time.Minute, catchUpTimeout},
 	} {
 		queueCase(t, name, func(t *testing.T, q *queueHarness) {
 			q.put(c.ready)
@@ -102,7 +102,7 @@ func TestTheNextOwnerReadsEachEventOfACallBeforeItSettlesThem(t *testing.T) {
 }
 
 func TestACountWaitsBrieflyForEventsThatAreAcceptedButNotRead(t *testing.T) {
-	for readTakes, want := range map[time.Duration]int{catchUpFor / 2: 1, time.Minute: 0} {
+	for readTakes, want := range map[time.Duration]int{catchUpTimeout / 2: 1, time.Minute: 0} {
 		queueTest(t, func(t *testing.T, q *queueHarness) {
 			q.readTakes = readTakes
 			q.put(1, queueDelay(900))
@@ -110,21 +110,21 @@ func TestACountWaitsBrieflyForEventsThatAreAcceptedButNotRead(t *testing.T) {
 			s, err := q.control.Count(t.Context())
 			require.NoError(t, err)
 			require.Equal(t, want, s.Delayed)
-			require.Equal(t, min(readTakes, catchUpFor), time.Since(q.began))
+			require.Equal(t, min(readTakes, catchUpTimeout), time.Since(q.began))
 		})
 	}
 }
 
 func TestAReceiveWhoseClientHasLeftLeasesNothing(t *testing.T) {
 	queueTest(t, func(t *testing.T, q *queueHarness) {
-		q.readTakes = catchUpFor / 2
+		q.readTakes = catchUpTimeout / 2
 		q.put(1)
 		q.run()
-		ctx, cancel := context.WithTimeout(t.Context(), catchUpFor/4)
+		ctx, cancel := context.WithTimeout(t.Context(), catchUpTimeout/4)
 		defer cancel()
 		_, err := q.control.Receive(ctx, Receive{Most: 1, Lease: time.Hour})
 		require.ErrorIs(t, err, ErrNotServing)
-		q.pass(catchUpFor)
+		q.pass(catchUpTimeout)
 		q.gives(1)
 	})
 }

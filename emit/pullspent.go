@@ -17,12 +17,13 @@ const giveUpPause = time.Second
 // an event pending has a class, so the next Run can tell them apart.
 const classUnparked = delivery.ClassNone
 
+// usedUp reports whether m has no attempts left.
 func (p *pull) usedUp(m *message) bool {
 	if p.cfg.atMostOnce() {
 		return m.attempts > 0
 	}
-	most := uint32(p.cfg.Emitter.Retry.MaxAttempts)
-	return most > 0 && m.counted() >= most
+	limit := uint32(p.cfg.Emitter.Retry.MaxAttempts)
+	return limit > 0 && m.counted() >= limit
 }
 
 // giveUp starts to take the spent events out of the queue. A pause keeps them, so that an operator can allow more attempts.
@@ -34,12 +35,14 @@ func (p *pull) giveUp(now time.Time) {
 		p.wakeBy(p.giveUpAt)
 		return
 	}
+
 	for p.toGiveUp.len() > 0 && p.run.mayStart() && p.run.slots.anyFree() && !p.run.exceedsMemory(p.toGiveUp.front().trackedBatch) {
 		m := p.toGiveUp.pop()
 		if p.cfg.atMostOnce() {
 			p.conclude(m, delivery.Lost, m.reason)
 			continue
 		}
+
 		p.run.slots.used++
 		p.run.memory.reserve(m.trackedBatch)
 		p.run.background(func() func() {
@@ -52,11 +55,12 @@ func (p *pull) giveUp(now time.Time) {
 	}
 }
 
-// onSpent continues after the event was read and, with a redrive, moved. If the other queue is gone or does not allow
-// the redrive, the event takes the way of a queue without one.
+// onSpent continues after a spent event has been read and, if the queue has a redrive, moved. If the other queue is gone or
+// does not allow the redrive, the event is treated as if no redrive were configured.
 func (p *pull) onSpent(m *message, b Batch, err error) {
 	p.run.slots.used--
 	p.run.memory.unreserve(m.trackedBatch)
+
 	to := p.cfg.Emitter.Queue.Redrive
 	cause := fmt.Sprintf("retry.max_attempts %d used up", p.cfg.Emitter.Retry.MaxAttempts)
 	switch {
@@ -88,14 +92,15 @@ func spentReason(m *message, redriveErr error) string {
 	if redriveErr == nil {
 		return reason
 	}
-	return oneLine(reason + separator + redriveErr.Error())
+	return OneLine(reason + separator + redriveErr.Error())
 }
 
 func (p *pull) giveUpLater(m *message, err error) {
 	if p.giveUpFailure == nil && !p.run.stop.stopping {
 		p.run.log.Warn("events with used-up attempts cannot leave the queue; retrying", "error", err)
 	}
-	p.giveUpFailure = &delivery.Attempt{At: p.cfg.Now(), Class: delivery.ClassTransient, Reason: oneLine(err.Error())}
+
+	p.giveUpFailure = &delivery.Attempt{At: p.cfg.Now(), Class: delivery.ClassTransient, Reason: OneLine(err.Error())}
 	p.giveUpAt = time.Now().Add(giveUpPause)
 	p.toGiveUp.push(m)
 }
@@ -117,6 +122,7 @@ func (p *pull) withdraw(match func(*trackedBatch) bool) (withdrawn []*trackedBat
 		withdrawn = append(withdrawn, batch)
 		return true
 	}
+
 	p.unblocked.deleteFunc(take)
 	p.parkedList = slices.DeleteFunc(p.parkedList, take)
 	return withdrawn
@@ -148,6 +154,7 @@ func (p *pull) unpark(m *message) {
 		p.run.finish(m.trackedBatch)
 		return
 	}
+
 	delete(p.run.stuck, m.trackedBatch)
 	p.note(m, Outcome{Class: classUnparked, Reason: m.reason})
 	p.run.outbox.afterCommit(func() { m.respond(ReplayDelivered, "the queue offers it once more") })

@@ -7,7 +7,7 @@ import (
 	"penstock/event"
 )
 
-// OftenReceived is the number of receives from which an event probably fails for good.
+// OftenReceived is the number of receives after which an event is probably failing permanently.
 const OftenReceived = 100
 
 // QueueStatus is the owner's knowledge of a queue. It covers only the events that the owner has read.
@@ -20,6 +20,10 @@ type QueueStatus struct {
 	// Often counts the events with OftenReceived receives or more, and Example is the oldest of them.
 	Often   int            `json:"often,omitempty"`
 	Example event.Position `json:"example,omitzero"`
+	// These count the receives since Run began. LastRepeated is the latest event that a worker has received again.
+	FirstReceives    uint64         `json:"first_receives,omitempty"`
+	RepeatedReceives uint64         `json:"repeated_receives,omitempty"`
+	LastRepeated     event.Position `json:"last_repeated,omitzero"`
 }
 
 // Divide returns three counts whose sum is pending. Events that the owner has not read count as waiting.
@@ -32,14 +36,21 @@ func (s *QueueStatus) Divide(pending uint64) (waiting, leased, delayed uint64) {
 func (p *pull) queueStatus() *QueueStatus {
 	now := p.cfg.Now()
 	s := &QueueStatus{
-		Leased: p.counts[leased] + p.counts[acknowledged], Delayed: p.run.delays.notDue(now),
-		LastReceive: p.lastReceive, Often: len(p.often),
+		Leased:           p.counts[leased] + p.counts[acknowledged],
+		Delayed:          p.run.delays.notDue(now),
+		LastReceive:      p.lastReceive,
+		Often:            len(p.often),
+		FirstReceives:    p.firstReceives,
+		RepeatedReceives: p.repeatedReceives,
+		LastRepeated:     p.lastRepeated,
 	}
+
 	for _, first := range [...]*list.Element{p.fresh.Front(), p.returned.Front()} {
 		if first != nil {
 			s.ReadyFor = max(s.ReadyFor, now.Sub(first.Value.(*message).since))
 		}
 	}
+
 	for _, m := range p.often {
 		if s.Example.IsZero() || m.position.Compare(s.Example) < 0 {
 			s.Example = m.position
@@ -70,20 +81,23 @@ func (p *pull) oldestHeldUp() *message {
 func (p *pull) describeOldest(s *Status) {
 	for _, first := range [...]*list.Element{p.fresh.Front(), p.returned.Front()} {
 		if first != nil {
-			s.Oldest = earliest(s.Oldest, first.Value.(*message).since)
+			m := first.Value.(*message)
+			s.noteWaiting(m.since, m.first)
 		}
 	}
+
 	m := p.oldestHeldUp()
-	if m == nil || !s.Oldest.IsZero() && !m.firstDue.Before(s.Oldest) {
+	if m == nil || (!s.Oldest.IsZero() && !m.firstDue.Before(s.Oldest)) {
 		return
 	}
-	s.Oldest = m.firstDue
+	s.noteWaiting(m.firstDue, m.first)
 	if head := p.run.lanes.before(m.trackedBatch); head != nil && p.messages[head.first] != nil {
 		s.OldestAwaitsKey = p.messages[head.first].state != ready
 	}
 }
 
-// A lease that ends is no failure of the emitter. Only a redrive can fail.
+// describe reports only failures to remove spent events, such as a failed redrive. An expired lease is not a failure of the
+// emitter.
 func (p *pull) describe(s *Status, _ time.Time) {
 	s.Queue = p.queueStatus()
 	p.describeOldest(s)
@@ -95,5 +109,15 @@ func (p *pull) describe(s *Status, _ time.Time) {
 	}
 }
 
-// A queue has no destination.
+// lastFailure is always empty, because a queue has no destination.
 func (*pull) lastFailure() string { return "" }
+
+// countReceive counts a receive of m that has just begun.
+func (p *pull) countReceive(m *message) {
+	if m.attempts == 1 {
+		p.firstReceives++
+		return
+	}
+	p.repeatedReceives++
+	p.lastRepeated = m.position
+}

@@ -49,7 +49,7 @@ func TestTheStatusAndTheGaugesOfAQueueShowWhatItsWorkersDo(t *testing.T) {
 		q.acknowledge(2, 1)
 		q.pass(time.Second)
 		s := q.status()
-		require.Equal(t, &QueueStatus{Leased: 2, Delayed: 1, ReadyFor: 2 * time.Second, LastReceive: q.began}, s.Queue)
+		require.Equal(t, &QueueStatus{Leased: 2, Delayed: 1, ReadyFor: 2 * time.Second, LastReceive: q.began, FirstReceives: 3}, s.Queue)
 		require.Equal(t, []any{2, q.began.Add(time.Second)}, []any{s.InFlight, s.LastSuccess})
 		for state, want := range map[string]float64{"waiting": 3, "leased": 2, "delayed": 1} {
 			require.Equal(t, want, testutil.ToFloat64(q.metrics.queued.WithLabelValues("ch", "em", state)), state)

@@ -12,26 +12,29 @@ type push struct {
 	run *runner
 	cfg *Config
 
-	// the choice of the next attempt
+	// These fields choose the next attempt.
 	schedule  schedule
 	chooser   chooser
 	wakeAt    time.Time // when to ask the throttle again; zero if no timer is needed
 	joinLimit int       // the most batches in one attempt, if the sink joins them
 
-	// operators (urgent.go)
+	// These fields track the retries that operators ask for (urgent.go).
 	requested  fifo[*trackedBatch] // waiting for a slot
 	hurryUntil time.Time           // see Control.RetryAll
 
-	// giving up without an attempt (giveup.go)
+	// These fields are for giving up on batches without an attempt (giveup.go).
 	anyFailed bool      // an attempt of this Run failed
 	givingUp  int       // batches in phaseGivingUp
 	backlogAt time.Time // no backlog is given up before
 	outage    outage
 
-	// for the log, the status and the gauges
+	// These fields feed the log, the status and the gauges.
 	failures  failureLog
 	limited   int              // batches whose last attempt was rate-limited
 	inherited delivery.Attempt // the latest failure that earlier Runs have left to this one
+
+	// failedAt is the time of the last failure that describe has reported, by both clocks.
+	failedAt struct{ local, inCluster time.Time }
 }
 
 func newPush(r *runner) *push {
@@ -50,10 +53,10 @@ func newPush(r *runner) *push {
 	return p
 }
 
-// No caller waits for a read.
+// mustRead is always false, because no caller waits for a read.
 func (*push) mustRead() bool { return false }
 
-// A key whose first batch has not failed is merely slow.
+// mayBeStuck reports whether head has failed. A key whose first batch has not failed is merely slow.
 func (*push) mayBeStuck(head *trackedBatch) bool { return head.attempts > 0 }
 
 func (p *push) throttledUntil(key uint64) (time.Time, bool) {
@@ -61,8 +64,8 @@ func (p *push) throttledUntil(key uint64) (time.Time, bool) {
 	return until, listed
 }
 
-// The queue of first attempts only needs to keep the slots busy, unless push is looking for newer events or joins
-// batches.
+// wantsMore asks for just enough first attempts to keep the slots busy, unless push is looking for newer events or filling
+// a join.
 func (p *push) wantsMore() bool {
 	return p.schedule.firstAttempts.len() < max(32, 2*p.run.slots.size) || p.looksAhead() || p.fillsJoin()
 }
@@ -71,7 +74,8 @@ func (p *push) wantsMore() bool {
 // large batches that would read too much of the log in every outage.
 func (p *push) looksAhead() bool { return p.chooser.searching() && p.cfg.Emitter.Batch.Events <= 1 }
 
-// Under at-most-once, deliveries that were already announced are lost.
+// enter puts the batch into its lanes and schedules it. Under at-most-once, a batch that was already announced is resolved
+// as lost instead.
 func (p *push) enter(batch *trackedBatch, prior Prior) {
 	if p.cfg.atMostOnce() && (prior.Attempted || prior.Attempts > 0) {
 		out := batch.newOutcome(p.cfg.Now())
@@ -83,11 +87,13 @@ func (p *push) enter(batch *trackedBatch, prior Prior) {
 		p.run.resolve(batch, delivery.Lost, out)
 		return
 	}
+
 	now := time.Now()
 	free := p.run.lanes.enter(batch)
 	if prior.Attempts > 0 {
 		p.resume(batch, prior, now)
 	}
+
 	if free {
 		p.schedule.add(batch, now)
 	}
@@ -102,10 +108,19 @@ func (p *push) resume(batch *trackedBatch, prior Prior, now time.Time) {
 	batch.firstFailed = prior.FirstFailed
 	batch.lastFailed = prior.LastFailed
 	batch.paused = prior.Paused
+
 	if prior.LastFailed.After(p.inherited.At) {
-		p.inherited = delivery.Attempt{At: prior.LastFailed, Class: prior.Class, Status: prior.Status, Reason: prior.Reason}
+		p.inherited = delivery.Attempt{
+			At:     prior.LastFailed,
+			Class:  prior.Class,
+			Status: prior.Status,
+			Cause:  prior.Cause,
+			Reason: prior.Reason,
+		}
 	}
-	failed := now.Add(-max(0, p.cfg.Now().Sub(prior.LastFailed))) // a clock change must not lengthen the wait
+
+	// Convert the time of the failure to the local clock. A clock change must not lengthen the wait.
+	failed := now.Add(-max(0, p.cfg.Now().Sub(prior.LastFailed)))
 	batch.due = failed.Add(p.plan(batch, prior.Class, prior.RetryAfter).At.Sub(prior.LastFailed))
 	p.noteResponse(batch, failed, prior.Class, prior.RetryAfter)
 }
@@ -120,7 +135,9 @@ func (p *push) start(now time.Time) {
 	p.schedule.promoteDue(now)
 	p.giveUpBacklog(now)
 	p.startAttempts(now)
-	if len(p.chooser.throttled) > 0 { // the chooser may have emptied the queue, and no result would wake the loop
+
+	// The chooser may have emptied the queue by deferring throttled keys, and then no result would wake the loop.
+	if len(p.chooser.throttled) > 0 {
 		p.run.startReads(now)
 	}
 }
@@ -172,5 +189,10 @@ func (p *push) forget(batch *trackedBatch) {
 func (p *push) deferred() int { return len(p.schedule.notDue) + p.schedule.retries.len() }
 
 func (p *push) waiting() waitCounts {
-	return waitCounts{untried: p.schedule.firstAttempts.len(), deferred: p.deferred(), scheduled: len(p.schedule.notDue), limited: p.limited}
+	return waitCounts{
+		untried:   p.schedule.firstAttempts.len(),
+		deferred:  p.deferred(),
+		scheduled: len(p.schedule.notDue),
+		limited:   p.limited,
+	}
 }

@@ -2,6 +2,7 @@ package emit
 
 import "time"
 
+// describe fills in the parts of s that are specific to a push emitter, and converts local times to cluster time.
 func (p *push) describe(s *Status, now time.Time) {
 	t := p.run.deps.Target.Status()
 	clusterNow := p.cfg.Now()
@@ -11,6 +12,7 @@ func (p *push) describe(s *Status, now time.Time) {
 		}
 		return clusterNow.Add(local.Sub(now))
 	}
+
 	s.LastSuccess = inCluster(t.LastOK)
 	s.FailingSince = inCluster(t.FailingSince)
 	s.Down = t.Open && now.Sub(t.OpenSince) >= downAfter
@@ -19,21 +21,34 @@ func (p *push) describe(s *Status, now time.Time) {
 	s.Limited = p.limited
 	s.Pace = t.Pace
 	s.ResponseTime = t.ResponseTime
+
 	if oldest := p.longestWaiting(); oldest != nil {
-		s.Oldest = oldest.waitsSince()
+		s.noteWaiting(oldest.waitsSince(), oldest.first)
 		s.OldestFailed = oldest.firstFailed
+		if p.run.stuck[oldest] != notStuck {
+			s.OldestBlocks = true
+			s.BehindOldest = p.run.batchesBehind(oldest)
+		}
 	}
+
 	if p.run.slots.anyFree() {
 		s.AwaitsRate = p.cfg.Emitter.Rate.Interval() > 0 && p.schedule.anyDue() && !p.wakeAt.IsZero()
 		s.AwaitsKeys = len(p.run.lanes.byKey) > 0 && !p.schedule.anyDue() && p.run.waiting > s.InFlight+s.Retrying
 	}
+
 	if f := t.LastFailure; !f.At.IsZero() {
-		f.At = inCluster(f.At)
-		f.Reason = oneLine(f.Reason)
+		// The two clocks drift, so a second conversion would make the same failure look like a new one.
+		if !f.At.Equal(p.failedAt.local) {
+			p.failedAt.local = f.At
+			p.failedAt.inCluster = inCluster(f.At)
+		}
+		f.At = p.failedAt.inCluster
+		f.Reason = OneLine(f.Reason)
 		s.LastFailure = &f
 	} else if !p.inherited.At.IsZero() {
 		s.LastFailure = new(p.inherited)
 	}
+
 	if next := p.nextAttempt(t.ProbeAt); next.After(now) {
 		s.NextAttempt = inCluster(next)
 	}
@@ -48,6 +63,7 @@ func (p *push) longestWaiting() *trackedBatch {
 	if p.cfg.Emitter.DeliverAt == "" {
 		return oldest
 	}
+
 	for _, batch := range p.run.admitted.all() {
 		if batch.phase != phaseFinished && batch.waitsSince().Before(oldest.waitsSince()) {
 			oldest = batch

@@ -12,7 +12,7 @@ import (
 	"penstock/internal/spec"
 )
 
-// QueueDeps are the further dependencies of a queue's Run. They must be safe for concurrent use.
+// QueueDeps holds the additional dependencies of a queue's Run. They must be safe for concurrent use.
 type QueueDeps interface {
 	// Load reads one pending event as a batch.
 	Load(seq uint64, at event.Position) (Batch, error)
@@ -78,7 +78,8 @@ func includes(all []Received, seq uint64) bool {
 	return slices.ContainsFunc(all, func(r Received) bool { return r.Seq == seq })
 }
 
-// Settlement acknowledges a received event, or else sets the rest of its lease. A rest of 0 gives the event back.
+// Settlement either acknowledges a received event or sets the remaining length of its lease. A length of 0 returns the
+// event to the queue.
 type Settlement struct {
 	Receipt
 	Acknowledge bool
@@ -103,6 +104,7 @@ func (c *Control) Receive(ctx context.Context, q Receive) ([]Received, error) {
 		if p.awaitsReader(q, now.Sub(c.began)) {
 			return false
 		}
+
 		var err error
 		deps = &p.run.deps
 		got, err = p.receive(q, now)
@@ -144,13 +146,14 @@ func (c *Control) ReceiveAgain(ctx context.Context, q Receive, leases []Settleme
 	return withEvents(ctx, got, deps)
 }
 
-// withEvents reads the payloads that were not in memory, and transforms all. An unreadable event keeps only the later
-// ones of its group from the worker.
+// withEvents loads the payloads that were not in memory, and applies the transform. An unreadable event is left out
+// together with the later events of its group. Its error is returned only if no event remains.
 func withEvents(ctx context.Context, leases []Received, deps *Deps) (got []Received, failure error) {
 	for _, l := range leases {
 		if l.follows != 0 && !includes(got, l.follows) {
 			continue
 		}
+
 		if l.Event == nil {
 			b, err := deps.Queue.Load(l.Seq, l.Position)
 			if err != nil {
@@ -159,6 +162,7 @@ func withEvents(ctx context.Context, leases []Received, deps *Deps) (got []Recei
 			}
 			l.Event = &b.Deliveries[0].Event
 		}
+
 		if deps.Transformer != nil {
 			out, err := deps.Transformer.Apply(ctx, *l.Event)
 			if ctx.Err() != nil {
@@ -172,6 +176,7 @@ func withEvents(ctx context.Context, leases []Received, deps *Deps) (got []Recei
 		}
 		got = append(got, l)
 	}
+
 	if mutant.On(mutant.GroupOutOfOrder) {
 		slices.Reverse(got)
 	}
@@ -205,7 +210,7 @@ func (c *Control) Settle(ctx context.Context, worker string, all []Settlement) (
 func (c *Control) Count(ctx context.Context) (*QueueStatus, error) {
 	var s *QueueStatus
 	err := c.ask(ctx, nil, func(p *pull, c *call, now time.Time) bool {
-		if now.Sub(c.began) < catchUpFor && p.catchingUp() {
+		if now.Sub(c.began) < catchUpTimeout && p.catchingUp() {
 			return false
 		}
 		s = p.queueStatus()
@@ -243,25 +248,28 @@ func (c *Control) AwaitReady(ctx context.Context, node string) bool {
 // ask runs try in the loop, once the Run has read the events of the settlements. After an error the loop may still be
 // running try.
 func (c *Control) ask(ctx context.Context, about []Settlement, try func(*pull, *call, time.Time) bool) error {
-	asked := &call{ctx: ctx, began: time.Now(), about: about, try: try, response: make(chan error, 1)}
+	req := &call{ctx: ctx, began: time.Now(), about: about, try: try, response: make(chan error, 1)}
 	err := c.call(ctx, func(r *runner) {
 		if p, ok := r.mode.(*pull); ok {
-			p.calls = append(p.calls, asked)
+			p.calls = append(p.calls, req)
 		} else {
-			asked.response <- ErrNotServing // the emitter has only just become a queue
+			req.response <- ErrNotServing // the emitter has only just become a queue
 		}
 	})
 	if err != nil {
 		return ErrNotServing
 	}
+
 	select {
-	case err := <-asked.response:
+	case err := <-req.response:
 		return err
 	case <-c.ended:
 	case <-ctx.Done():
 	}
+
+	// Check once more, because a Run may end right after its last response.
 	select {
-	case err := <-asked.response: // a Run ends right after its last response
+	case err := <-req.response:
 		return err
 	default:
 		return ErrNotServing

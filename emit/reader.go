@@ -35,7 +35,13 @@ type readDone struct {
 
 // newReader returns a reader that stops reading when ctx ends.
 func newReader(ctx context.Context, source Source, log *slog.Logger) *reader {
-	r := &reader{source: source, log: log, running: loop.NewWorkers(1), done: make(chan *readDone, 2), dueDone: make(chan dueRead, 1)}
+	r := &reader{
+		source:  source,
+		log:     log,
+		running: loop.NewWorkers(1),
+		done:    make(chan *readDone, 2),
+		dueDone: make(chan dueRead, 1),
+	}
 	r.ctx, r.cancel = context.WithCancel(ctx)
 	return r
 }
@@ -70,17 +76,19 @@ func (r *reader) take() (c Batch, ok bool) {
 	if r.stopped() {
 		return Batch{}, false
 	}
+
 	if err == nil && c.First <= r.after {
 		err = errors.New("the source went backwards")
 	}
 	if err != nil {
 		r.failures++
-		r.delay(pause(100*time.Millisecond, 5*time.Second, r.failures))
+		r.delay(loop.Backoff(100*time.Millisecond, 5*time.Second, r.failures))
 		if r.failures == 1 {
 			r.log.Error("pending deliveries cannot be read", "after", r.after, "error", err)
 		}
 		return Batch{}, false
 	}
+
 	if r.failures > 0 {
 		r.log.Info("pending deliveries can be read again")
 	}
@@ -106,7 +114,8 @@ func (r *reader) readSpilled(key, first uint64) {
 	})
 }
 
-// dueRead has the first batches of a readDelayed, and the error of the next. A batch that is no longer pending is empty.
+// dueRead is the result of readDelayed: the batches that were read, and the error that stopped it, if any. A batch that is
+// no longer pending is empty.
 type dueRead struct {
 	batches []Batch
 	err     error

@@ -43,8 +43,10 @@ func Next(retry spec.Retry, seed uint64, t Tried, parks bool, asked time.Duratio
 	if t.Attempts == 0 {
 		return NextAttempt{}
 	}
+
 	n := NextAttempt{Spent: Spent(retry, t)}
 	n.Parked = n.Spent != "" && parks
+
 	wait := target.RetryDelay(retry, seed, int(min(t.Attempts, 1<<30)), asked)
 	if n.Parked {
 		wait = max(wait, target.Backoff(retry, seed, 1<<30))

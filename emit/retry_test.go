@@ -11,9 +11,14 @@ import (
 )
 
 func TestNextAttemptIsAPureFunctionOfTheRetryState(t *testing.T) {
-	retry := spec.Retry{TTL: spec.Duration(10 * time.Minute), MaxAttempts: 8, Backoff: spec.Backoff{
-		Min: spec.Duration(time.Second), Max: spec.Duration(4 * time.Minute),
-	}}
+	retry := spec.Retry{
+		TTL:         spec.Duration(10 * time.Minute),
+		MaxAttempts: 8,
+		Backoff: spec.Backoff{
+			Min: spec.Duration(time.Second),
+			Max: spec.Duration(4 * time.Minute),
+		},
+	}
 	at := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	tried := func(n uint32, age time.Duration, class delivery.Class) Tried {
 		return Tried{Attempts: n, FirstFailed: at.Add(-age), LastFailed: at, Class: class}

@@ -16,13 +16,15 @@ import (
 // After ctx ends, Run returns nil if it committed all its outcomes, and ErrNotDrained otherwise. It returns
 // ErrStaleEpoch if the state machine rejects an outcome because the epoch has changed.
 func Run(ctx context.Context, cfg Config, deps Deps) error {
-	if err := errors.Join(cfg.withDefaults().validate(), deps.validate()); err != nil {
+	if err := errors.Join(cfg.WithDefaults().Validate(), deps.validate()); err != nil {
 		return fmt.Errorf("run emitter %s/%s: %w", cfg.Channel, cfg.Emitter.Name, err)
 	}
-	r := newRunner(ctx, cfg.withDefaults(), deps)
+
+	r := newRunner(ctx, cfg.WithDefaults(), deps)
 	defer r.meter.stop()
 	r.log.Debug("emitter loop started")
 	err := r.loop(ctx)
+
 	r.deps.Control.idle.Store(nil)
 	close(r.deps.Control.ended)
 	r.cutOff()
@@ -62,7 +64,7 @@ type runner struct {
 	results    chan func() // see background
 	slots      slots
 
-	// the unresolved batches
+	// These fields track the unresolved batches.
 	admitted    fifo[*trackedBatch] // in log order, starting with the oldest unresolved
 	waiting     int                 // admitted and not finished
 	reservation reservation
@@ -70,15 +72,17 @@ type runner struct {
 	delays      delays
 	ahead       uint64 // the window must reach this sequence number before reading resumes
 
-	// their order
+	// These fields keep the batches in order.
 	lanes       *lanes
 	stuck       map[*trackedBatch]stuckState // have failed, and are in a lane
 	behindStuck int                          // batches behind them, counted every second
 
 	began     time.Time
 	leaseLost bool
-	lagAt     time.Time
+	refreshAt time.Time
 	stop      stopState
+
+	expressionHasFailed bool // Only the first failure is logged.
 }
 
 func newRunner(ctx context.Context, cfg Config, deps Deps) *runner {
@@ -87,7 +91,9 @@ func newRunner(ctx context.Context, cfg Config, deps Deps) *runner {
 		logger = slog.New(slog.DiscardHandler)
 	}
 	r := &runner{
-		cfg: cfg, deps: deps, began: time.Now(),
+		cfg:      cfg,
+		deps:     deps,
+		began:    time.Now(),
 		meter:    newMeter(deps.Metrics, cfg.Channel, cfg.Emitter.Name),
 		log:      logger.With("channel", cfg.Channel, "emitter", cfg.Emitter.Name, "epoch", cfg.Epoch),
 		memory:   memory{limit: cfg.MemoryBytes},
@@ -98,12 +104,17 @@ func newRunner(ctx context.Context, cfg Config, deps Deps) *runner {
 		spill:    spill{byKey: map[uint64]*fifo[uint64]{}},
 		stuck:    map[*trackedBatch]stuckState{},
 	}
+
+	if cfg.Emitter.Filter != "" || cfg.Emitter.Transforms() {
+		r.meter.expressionsFailed(0) // Prometheus does not count the first value of a series as an increase.
+	}
 	if deps.Control == nil {
 		r.deps.Control = NewControl()
 	}
 	if deps.Capacity == nil {
 		r.deps.Capacity = NewCapacity(NodeCapacity)
 	}
+
 	if cfg.Emitter.Queue != nil {
 		p := newPull(r)
 		p.inheritLeases()
@@ -111,9 +122,11 @@ func newRunner(ctx context.Context, cfg Config, deps Deps) *runner {
 	} else {
 		r.mode = newPush(r)
 	}
+
 	r.reader = newReader(ctx, deps.Source, r.log)
 	r.outbox = newOutbox(&r.cfg, deps, r.meter, r.log)
 	r.letters = newLetterWriter(&r.cfg, deps.DeadLetters, r.log)
+
 	detached := context.WithoutCancel(ctx)
 	r.attemptCtx, r.cutOff = context.WithCancel(detached)
 	r.writeCtx, r.stopWrites = context.WithCancel(detached)
@@ -126,6 +139,7 @@ func (r *runner) loop(ctx context.Context) error {
 	defer timer.Stop()
 	ended := ctx.Done()
 	hurry := r.cfg.Hurry
+
 	for {
 		now := time.Now()
 		leaseChanged := r.checkLease()
@@ -135,6 +149,7 @@ func (r *runner) loop(ctx context.Context) error {
 				return err
 			}
 		}
+
 		var accepted, attempted <-chan struct{}
 		if idle == nil {
 			timer.Reset(r.untilNext(now))
@@ -147,6 +162,7 @@ func (r *runner) loop(ctx context.Context) error {
 			attempted = idle.attempted
 			leaseChanged = nil
 		}
+
 		r.deps.Control.idle.Store(idle)
 		select {
 		case <-accepted:
@@ -154,7 +170,7 @@ func (r *runner) loop(ctx context.Context) error {
 		case <-r.deps.Control.wake:
 		case <-ended:
 			ended = nil
-			r.beginStop(time.Now(), r.cfg.graceOf(ctx))
+			r.beginStop(time.Now(), r.cfg.GraceOf(ctx))
 		case <-hurry:
 			hurry = nil
 			if r.stop.stopping {
@@ -170,8 +186,9 @@ func (r *runner) loop(ctx context.Context) error {
 		case read := <-r.reader.dueDone:
 			r.onDueRead(read)
 		case call := <-r.deps.Control.calls:
-			r.deps.Control.idle.Store(nil) // before the caller has its response
-			r.checkLease()                 // an idle Run does not follow it
+			// Clear the idle status before the caller gets its response. Check the lease again, because an idle Run does not watch it.
+			r.deps.Control.idle.Store(nil)
+			r.checkLease()
 			call(r)
 		case then := <-r.results:
 			then()
@@ -185,6 +202,7 @@ func (r *runner) loop(ctx context.Context) error {
 			r.onWritten(err)
 		case <-timer.C:
 		}
+
 		r.deps.Control.idle.Store(nil)
 		r.meter.wokeUp()
 	}
@@ -193,14 +211,16 @@ func (r *runner) loop(ctx context.Context) error {
 // startDue starts the reads, attempts and writes that can start now. It returns nil unless the Run is idle.
 func (r *runner) startDue(now time.Time) *idleState {
 	var idle *idleState
-	if !now.Before(r.lagAt) {
+	if !now.Before(r.refreshAt) {
 		idle = r.watchIdle()
 		r.everySecond(now)
 	}
+
 	r.startReads(now)
 	r.mode.start(now)
 	r.letters.flush(r.writeCtx, now)
 	r.outbox.flush(r.writeCtx, now, r.stop.stopping)
+
 	if idle == nil || !r.isIdle() {
 		return nil
 	}
@@ -216,7 +236,8 @@ func (r *runner) background(work func() (then func())) {
 
 // checkLease updates leaseLost, and returns a channel that is closed when it is out of date. The node logs the changes.
 func (r *runner) checkLease() <-chan struct{} {
-	lost := r.deps.Lease.Lost() // first, so that no loss goes unnoticed
+	// Get the channel before checking the lease, so that no loss goes unnoticed.
+	lost := r.deps.Lease.Lost()
 	r.leaseLost = !r.deps.Lease.Valid()
 	if r.leaseLost {
 		return r.deps.Lease.Held()
@@ -226,12 +247,13 @@ func (r *runner) checkLease() <-chan struct{} {
 
 // untilNext returns how long the loop may sleep when nothing comes in.
 func (r *runner) untilNext(now time.Time) time.Duration {
-	next := r.lagAt
+	next := r.refreshAt
 	sooner := func(t time.Time) {
 		if t.Before(next) {
 			next = t
 		}
 	}
+
 	if at, ok := r.outbox.due(); ok {
 		sooner(at)
 	}
@@ -255,24 +277,27 @@ func (r *runner) untilNext(now time.Time) time.Duration {
 
 // earliest returns the earlier time. Zero stands for never.
 func earliest(a, b time.Time) time.Time {
-	if a.IsZero() || !b.IsZero() && b.Before(a) {
+	if a.IsZero() || (!b.IsZero() && b.Before(a)) {
 		return b
 	}
 	return a
 }
 
-// visitEvery returns the pause between two visits to n batches. It grows with n, which bounds their cost.
-func visitEvery(n int) time.Duration { return time.Second * time.Duration(1+n/65_536) }
+// visitInterval returns the pause between two visits to n batches. It grows with n, which bounds their cost.
+func visitInterval(n int) time.Duration { return time.Second * time.Duration(1+n/65_536) }
 
 // everySecond does the work that nothing signals, and refreshes the gauges.
 func (r *runner) everySecond(now time.Time) {
-	r.lagAt = now.Add(visitEvery(len(r.stuck) + r.delays.asBatches()))
+	r.refreshAt = now.Add(visitInterval(len(r.stuck) + r.delays.asBatches()))
+	r.dropCancelled()
 	r.delays.findOldest()
 	r.mode.everySecond(now)
 	r.dropDiscarded()
 	r.releaseCapacity()
+
 	parked, behind, stuckFor := r.stuckTotals()
 	r.behindStuck = behind
+
 	status := r.deps.Target.Status()
 	waiting := r.mode.waiting()
 	r.meter.waits(waiting.limited, status.Pace, stuckFor, r.reservation.denied)
@@ -282,14 +307,6 @@ func (r *runner) everySecond(now time.Time) {
 		delayed := min(pending, uint64(r.delays.notDue(r.cfg.Now())))
 		r.meter.lag(pending - delayed)
 	}
-}
-
-// pause returns an exponential backoff from lo to hi for internal operations. Deliveries use target.Backoff.
-func pause(lo, hi time.Duration, failures int) time.Duration {
-	for i := 1; i < failures && lo < hi; i++ {
-		lo *= 2
-	}
-	return min(lo, hi)
 }
 
 // mayStart reports whether the runner may start new attempts.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/delivery"
-	"penstock/internal/foreign"
 	"penstock/internal/spec"
+	"penstock/internal/untrusted"
 )
 
 func TestDeliveredIsReportedOnceAndInBatches(t *testing.T) {
@@ -178,14 +177,14 @@ func TestClockStepsDoNotMoveRetries(t *testing.T) {
 func TestPermanentIsADeadLetterAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
-		w.deliver = result(Result{Class: delivery.ClassPermanent, Status: 404, Reason: "404 Not Found", Body: foreign.Stored([]byte("gone"))})
+		w.deliver = result(Result{Class: delivery.ClassPermanent, Status: 404, Reason: "404 Not Found", Body: untrusted.Stored([]byte("gone"))})
 		w.add(3)
 		stop := w.start(config())
 		time.Sleep(time.Minute)
 		noError(t, stop)
 		require.Len(t, w.sends, 1)
 		require.Len(t, w.letters, 3)
-		require.Equal(t, foreign.Stored([]byte("gone")), w.letters[0].History[0].Body)
+		require.Equal(t, untrusted.Stored([]byte("gone")), w.letters[0].History[0].Body)
 		require.Len(t, w.outcomes, 1)
 		o := w.outcomes[0]
 		require.Equal(t, delivery.Dead, o.Kind)
@@ -366,51 +365,6 @@ func TestStopCutsOffAttemptsAtNoCost(t *testing.T) {
 		require.Equal(t, 2*time.Second, time.Since(began).Round(100*time.Millisecond), "the grace")
 		require.Empty(t, w.outcomes, "no attempt is counted")
 	})
-}
-
-// An owner that hands over keeps its longer grace only until it is told to hurry.
-func TestAHandoverThatIsHurriedCutsOffSooner(t *testing.T) {
-	for name, test := range map[string]struct{ hurryAfter, ends time.Duration }{
-		"never": {time.Hour, 10 * time.Second}, "before it ends": {-time.Second, 2 * time.Second}, "meanwhile": {3 * time.Second, 5 * time.Second},
-		"late": {9 * time.Second, 10 * time.Second},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				w, g := newHarness(t), newMemoryLetters(1)
-				w.deliver = func(ctx context.Context, _ *Batch) Result {
-					<-ctx.Done()
-					return transient()
-				}
-				w.add(1)
-				hurry := make(chan struct{})
-				cfg := config()
-				cfg.Hurry = hurry
-				ctx, stop := context.WithCancelCause(t.Context())
-				var parts sync.WaitGroup
-				parts.Go(func() {
-					require.NoError(t, Run(ctx, cfg, Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Target: w.target(cfg)}))
-				})
-				r, err := NewReplayer(ctx, ReplayConfig{Config: cfg}, ReplayDeps{Deps: Deps{Proposer: g, Lease: w, Target: w.target(cfg)}, Letters: g})
-				require.NoError(t, err)
-				parts.Go(func() { _, _ = r.Replay(t.Context(), operator, []string{"id1"}, false) })
-				time.Sleep(2 * time.Second)
-				parts.Go(func() {
-					time.Sleep(test.hurryAfter)
-					close(hurry)
-				})
-				synctest.Wait()
-				began := time.Now()
-				stop(ErrHandover)
-				r.Close()
-				require.Equal(t, test.ends, time.Since(began).Round(100*time.Millisecond))
-				parts.Wait()
-				if test.hurryAfter < time.Hour {
-					require.Equal(t, max(test.ends, test.hurryAfter), time.Since(began).Round(100*time.Millisecond))
-				}
-				require.Empty(t, w.outcomes, "no attempt is counted")
-			})
-		})
-	}
 }
 
 func TestStopLetsAttemptsFinishWithinTheGraceAndCommitsThem(t *testing.T) {

@@ -47,6 +47,7 @@ func (s *schedule) remove(match func(*trackedBatch) bool) (removed []*trackedBat
 		removed = append(removed, batch)
 		return true
 	}
+
 	s.retries.deleteFunc(take)
 	s.notDue = slices.DeleteFunc(s.notDue, take)
 	if len(removed) > 0 {

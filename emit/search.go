@@ -34,10 +34,13 @@ func (s *search) next(queue []*trackedBatch) (int, origin) {
 	case s.samples%2 == 0:
 		return len(queue) - 1, sample
 	}
-	_, place := math.Modf(float64(s.samples/2+1) * math.Phi) // each falls into one of the largest gaps so far
+
+	// Multiples of the golden ratio place each sample in one of the largest remaining gaps.
+	_, place := math.Modf(float64(s.samples/2+1) * math.Phi)
 	return int(place * float64(len(queue))), sample
 }
 
+// learn updates the search with the result of an attempt at a sample or a neighbour.
 func (s *search) learn(batch *trackedBatch, failed bool) {
 	switch {
 	case batch.pushed.origin == sample && !failed:
@@ -45,6 +48,7 @@ func (s *search) learn(batch *trackedBatch, failed bool) {
 		s.up = true
 		s.down = true
 	case batch.pushed.origin == sample || !failed:
+		// A failed sample or a successful neighbour changes nothing.
 	case batch.first > s.found:
 		s.up = false
 	default:

@@ -22,7 +22,8 @@ type spill struct {
 const (
 	spillKeys    = 256
 	spillBatches = 1 << 22 // 32 MiB
-	// A shorter lane does not spill, and is refilled.
+
+	// spillLane is the length at which a lane starts to spill. Shorter lanes are refilled from the spill.
 	spillLane = 16
 )
 
@@ -37,10 +38,11 @@ func (r *runner) mustAwaitSpill(b *Batch) bool {
 
 // trySpill reports whether it has put b into the spill.
 func (r *runner) trySpill(b *Batch) bool {
-	crowded := r.waiting >= r.cfg.MaxWaiting/2 || r.waiting >= ownCapacity/2 && r.deps.Capacity.halfUsed()
-	if !crowded && r.spill.count == 0 || r.spill.count >= spillBatches {
+	crowded := r.waiting >= r.cfg.MaxWaiting/2 || (r.waiting >= ownCapacity/2 && r.deps.Capacity.halfUsed())
+	if (!crowded && r.spill.count == 0) || r.spill.count >= spillBatches {
 		return false
 	}
+
 	key := commonKey(r.cfg.Order, b.Deliveries)
 	if r.spill.byKey[key] == nil {
 		lane := r.lanes.byKey[key]
@@ -51,6 +53,7 @@ func (r *runner) trySpill(b *Batch) bool {
 		}
 		r.spill.byKey[key] = new(fifo[uint64])
 	}
+
 	r.spill.byKey[key].push(b.First)
 	r.spill.count++
 	return true
@@ -70,6 +73,7 @@ func (r *runner) refill(now time.Time) {
 	if r.spill.count == 0 || r.spill.reading || now.Before(r.spill.readAt) || !r.wantsMore() {
 		return
 	}
+
 	for key, firsts := range r.spill.byKey {
 		if r.backedUp(key) || r.dropResolvedSpill(key) {
 			continue
@@ -87,16 +91,19 @@ func (r *runner) dropResolvedSpill(key uint64) bool {
 	if r.cfg.Resolved == nil || !r.cfg.Resolved(firsts.front(), r.reader.after) {
 		return false
 	}
+
 	r.spill.count -= firsts.len()
 	delete(r.spill.byKey, key)
 	return true
 }
 
+// onRefill admits a batch that was read back from the spill.
 func (r *runner) onRefill(d *readDone) {
 	r.spill.reading = false
 	if r.stop.stopping || r.reader.stopped() {
 		return
 	}
+
 	firsts := r.spill.byKey[d.spillKey]
 	if d.err != nil {
 		if r.dropResolvedSpill(d.spillKey) {
@@ -108,6 +115,7 @@ func (r *runner) onRefill(d *readDone) {
 		r.spill.readAt = time.Now().Add(time.Second)
 		return
 	}
+
 	if !r.spill.readAt.IsZero() {
 		r.log.Info("pending deliveries can be read again")
 	}

@@ -7,22 +7,33 @@ import (
 	"penstock/internal/delivery"
 )
 
-// Status is the owner's knowledge of how an emitter fares. Its times are those of Config.Now, and zero if there is none.
+// Status is what an emitter's owner knows about its health. Its times come from Config.Now, and are zero if there is none.
 type Status struct {
 	RunsFor     time.Duration     `json:"runs_for"`
 	LastSuccess time.Time         `json:"last_success,omitzero"`
 	LastFailure *delivery.Attempt `json:"last_failure,omitempty"`
+
 	// FailingSince is the first of the failures in a row. Down means that so many have failed that only probes are sent.
 	FailingSince time.Time `json:"failing_since,omitzero"`
 	Down         bool      `json:"down,omitempty"`
 	// NextAttempt is the time of the next probe, or else of the next retry.
 	NextAttempt time.Time `json:"next_attempt,omitzero"`
+
 	// Oldest is when the oldest due event that Run has read became due. An event that
 	// is leased or delayed is not due.
 	Oldest time.Time `json:"oldest,omitzero"`
+	// OldestSeq is the first sequence number of that event's batch.
+	OldestSeq uint64 `json:"oldest_seq,omitempty"`
+	// OldestBlocks means that the batch has failed and blocks its order key. BehindOldest counts the batches that Run has
+	// read and that wait for it.
+	OldestBlocks bool `json:"oldest_blocks,omitempty"`
+	BehindOldest int  `json:"behind_oldest,omitempty"`
 	// OldestFailed is that event's first failure. OldestAwaitsKey means that a worker holds an earlier event of its key.
 	OldestFailed    time.Time `json:"oldest_failed,omitzero"`
 	OldestAwaitsKey bool      `json:"oldest_awaits_key,omitempty"`
+
+	// ReadTo is the last sequence number that Run has read. The Status says nothing about later events.
+	ReadTo uint64 `json:"read_to,omitempty"`
 
 	// ResponseTime is the destination's recent mean.
 	ResponseTime time.Duration `json:"response_time,omitempty"`
@@ -35,9 +46,11 @@ type Status struct {
 	Retrying int     `json:"retrying,omitempty"` // batches that wait for the time or the slot of their next attempt
 	Limited  int     `json:"limited,omitempty"`  // batches whose last attempt was rate-limited
 	Pace     float64 `json:"pace,omitempty"`     // as in Waiting
+
 	// Blocked is the reason why the emitter starts nothing, whatever the destination does.
 	Blocked       string `json:"blocked,omitempty"`
 	OutOfCapacity bool   `json:"out_of_capacity,omitempty"` // as in Waiting
+	FullOfDelayed bool   `json:"full_of_delayed,omitempty"` // as in Waiting
 
 	Queue *QueueStatus `json:"queue,omitempty"`
 
@@ -45,7 +58,31 @@ type Status struct {
 }
 
 // HoldsBack reports whether some pending events are not due. The oldest pending event then says nothing about a delay.
-func (s *Status) HoldsBack() bool { return s.Delayed > 0 || s.Queue != nil && s.Queue.Leased > 0 }
+func (s *Status) HoldsBack() bool { return s.Delayed > 0 || (s.Queue != nil && s.Queue.Leased > 0) }
+
+// noteWaiting makes the batch that begins at seq the oldest, unless another one has waited for longer.
+func (s *Status) noteWaiting(since time.Time, seq uint64) {
+	if !s.Oldest.IsZero() && !since.Before(s.Oldest) {
+		return
+	}
+	s.Oldest = since
+	s.OldestSeq = seq
+	s.OldestBlocks = false
+	s.BehindOldest = 0
+}
+
+// batchesBehind counts the batches in the lanes of a batch that is at their heads, and in the spill. It counts only the
+// longest lane, because a batch may be in several.
+func (r *runner) batchesBehind(head *trackedBatch) (most int) {
+	for _, key := range head.keys {
+		behind := len(r.lanes.byKey[key]) - 1
+		if spilled := r.spill.byKey[key]; spilled != nil {
+			behind += spilled.len()
+		}
+		most = max(most, behind)
+	}
+	return most
+}
 
 // withoutLease is a reason for Status.Blocked.
 const withoutLease = "its node has no contact with a leader"
@@ -55,6 +92,7 @@ func (c *Control) Status(ctx context.Context) (Status, error) {
 	if idle := c.idle.Load(); idle != nil {
 		return idle.currentStatus(), nil
 	}
+
 	response := make(chan Status, 1)
 	if err := c.call(ctx, func(r *runner) { response <- r.status(time.Now()) }); err != nil {
 		return Status{}, err
@@ -63,12 +101,20 @@ func (c *Control) Status(ctx context.Context) (Status, error) {
 }
 
 func (r *runner) status(now time.Time) Status {
-	s := Status{RunsFor: now.Sub(r.began), OutOfCapacity: r.reservation.denied, Latencies: r.meter.latencies()}
+	s := Status{
+		RunsFor:       now.Sub(r.began),
+		ReadTo:        r.reader.after,
+		OutOfCapacity: r.reservation.denied,
+		FullOfDelayed: r.fullOfDelayed(),
+		Latencies:     r.meter.latencies(),
+	}
 	r.mode.describe(&s, now)
+
 	s.Delayed = r.delays.notDue(r.cfg.Now())
 	if overdue := r.delays.overdueSince(r.cfg.Now()); !overdue.IsZero() {
-		s.Oldest = earliest(s.Oldest, overdue)
+		s.noteWaiting(overdue, r.delays.nextDue())
 	}
+
 	switch {
 	case r.leaseLost:
 		s.Blocked = withoutLease
@@ -96,6 +142,7 @@ func (c *Control) RetryAll(ctx context.Context) (stuck int, probe bool, err erro
 	if err != nil {
 		return 0, false, err
 	}
+
 	<-done
 	return stuck, probe, nil
 }

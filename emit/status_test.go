@@ -79,18 +79,18 @@ func TestTheStatusFollowsAnEventFromAnEarlierOwnerToItsDeliveryByTheClustersCloc
 			w.notify()
 		})
 		failure := &delivery.Attempt{At: at(-s), Status: 500, Reason: "earlier"}
-		require.Equal(t, Status{RunsFor: s, LastFailure: failure, NextAttempt: at(3 * s), Oldest: accepted, OldestFailed: at(-s), Retrying: 1}, w.statusAt(s))
+		require.Equal(t, Status{RunsFor: s, LastFailure: failure, NextAttempt: at(3 * s), Oldest: accepted, OldestSeq: 1, ReadTo: 1, OldestFailed: at(-s), Retrying: 1}, w.statusAt(s))
 		failure = &delivery.Attempt{At: at(3 * s), Class: delivery.ClassTransient, Status: 503, Reason: "503"}
-		require.Equal(t, Status{RunsFor: 4 * s, LastFailure: failure, FailingSince: at(3 * s), NextAttempt: at(11 * s), Oldest: accepted, OldestFailed: at(-s), Retrying: 1}, w.statusAt(4*s))
+		require.Equal(t, Status{RunsFor: 4 * s, LastFailure: failure, FailingSince: at(3 * s), NextAttempt: at(11 * s), Oldest: accepted, OldestSeq: 1, ReadTo: 1, OldestFailed: at(-s), Retrying: 1}, w.statusAt(4*s))
 		w.respondWith(acceptAfter(2 * s))
-		require.Equal(t, Status{RunsFor: 12 * s, LastFailure: failure, FailingSince: at(3 * s), Oldest: accepted, OldestFailed: at(-s), InFlight: 1}, w.statusAt(12*s))
+		require.Equal(t, Status{RunsFor: 12 * s, LastFailure: failure, FailingSince: at(3 * s), Oldest: accepted, OldestSeq: 1, ReadTo: 1, OldestFailed: at(-s), InFlight: 1}, w.statusAt(12*s))
 		got := w.statusAt(14 * s)
-		require.Equal(t, Status{RunsFor: 14 * s, LastFailure: failure, LastSuccess: at(13 * s), ResponseTime: 2 * s, Latencies: Latencies{1, 13, got.Latencies.slowest, got.Latencies.within}}, got)
+		require.Equal(t, Status{RunsFor: 14 * s, LastFailure: failure, LastSuccess: at(13 * s), ReadTo: 1, ResponseTime: 2 * s, Latencies: Latencies{1, 13, got.Latencies.slowest, got.Latencies.within}}, got)
 		noError(t, stop)
 		_, err := w.control.Status(t.Context())
-		require.ErrorIs(t, err, errStopping)
+		require.ErrorIs(t, err, ErrStopping)
 		_, _, err = w.control.RetryAll(t.Context())
-		require.ErrorIs(t, err, errStopping)
+		require.ErrorIs(t, err, ErrStopping)
 	})
 }
 

@@ -17,8 +17,8 @@ type stopState struct {
 	cut                     bool
 }
 
-// stuckWait is how long a sink may take to notice cancellation. After that its result is ignored.
-const stuckWait = 2 * time.Second
+// cancelTimeout is how long a sink may take to notice cancellation. After that its result is ignored.
+const cancelTimeout = 2 * time.Second
 
 func (s *stopState) next(now time.Time) time.Time {
 	for _, t := range []time.Time{s.cutAt, s.leaveAt} {
@@ -29,13 +29,14 @@ func (s *stopState) next(now time.Time) time.Time {
 	return s.drainAt
 }
 
-// graceOf returns how long attempts in flight may continue after ctx is cancelled.
-func (c Config) graceOf(ctx context.Context) time.Duration {
+// GraceOf returns how long attempts in flight may continue after ctx is cancelled.
+func (c Config) GraceOf(ctx context.Context) time.Duration {
 	select {
 	case <-c.Hurry:
 		return c.Grace
 	default:
 	}
+
 	if errors.Is(context.Cause(ctx), ErrHandover) {
 		return c.HandoverGrace
 	}
@@ -46,8 +47,8 @@ func (c Config) graceOf(ctx context.Context) time.Duration {
 func (s *stopState) within(now time.Time, grace, drain time.Duration) {
 	if cut := now.Add(grace); s.cutAt.IsZero() || cut.Before(s.cutAt) {
 		s.cutAt = cut
-		s.leaveAt = cut.Add(stuckWait)
-		s.drainAt = cut.Add(stuckWait + drain)
+		s.leaveAt = cut.Add(cancelTimeout)
+		s.drainAt = cut.Add(cancelTimeout + drain)
 	}
 }
 
@@ -64,6 +65,7 @@ func (r *runner) drained(now time.Time) (bool, error) {
 		r.stop.cut = true
 		r.cutOff()
 	}
+
 	r.reportUnwritten()
 	busy := r.slots.used > 0 && now.Before(r.stop.leaveAt)
 	if !busy && r.letters.unwritten() == 0 && r.outbox.empty() {
@@ -72,6 +74,7 @@ func (r *runner) drained(now time.Time) (bool, error) {
 	if now.Before(r.stop.drainAt) {
 		return false, nil
 	}
+
 	r.stopWrites()
 	left := r.letters.unwritten() + r.outbox.uncommitted()
 	return true, fmt.Errorf("%w: %d left", ErrNotDrained, left)
@@ -89,14 +92,15 @@ func (r *runner) reportUnwritten() {
 	}
 }
 
-// waitAttempts waits up to stuckWait for cancelled attempts, so that the sink can be closed.
+// waitAttempts waits up to cancelTimeout for cancelled attempts, so that the sink can be closed.
 func (r *runner) waitAttempts() {
 	ended := make(chan struct{})
 	go func() {
 		r.attempts.Close()
 		close(ended)
 	}()
-	timer := time.NewTimer(stuckWait)
+
+	timer := time.NewTimer(cancelTimeout)
 	defer timer.Stop()
 	select {
 	case <-ended:
@@ -104,3 +108,6 @@ func (r *runner) waitAttempts() {
 		r.log.Error("abandoning an attempt that ignored cancellation")
 	}
 }
+
+// ErrStopping means that the emitter accepts no more work on this node. Operators read its text.
+var ErrStopping = errors.New("the emitter is stopping on this node")

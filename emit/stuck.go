@@ -7,12 +7,12 @@ import (
 	"time"
 
 	"penstock/internal/delivery"
-	"penstock/internal/foreign"
 	"penstock/internal/loop"
+	"penstock/internal/untrusted"
 )
 
-// stuckState says how a batch that has failed blocks its lanes. It is independent of the batch's phase: a stuck batch stays
-// so during its further attempts.
+// stuckState says how a failed batch blocks its lanes. It is independent of the batch's phase, so a batch remains stuck
+// while it is being retried.
 //
 //	notStuck ── a failure ──> stuckRetrying ── its retries are used up ──> stuckParked
 //
@@ -33,6 +33,8 @@ type Control struct {
 	ended chan struct{}
 	wake  chan struct{}
 	idle  atomic.Pointer[idleState] // nil unless the Run is idle
+
+	delayed atomic.Uint64 // the events in the Run's delays
 }
 
 // NewControl returns a Control for Deps.Control.
@@ -43,13 +45,21 @@ func NewControl() *Control {
 // RefreshGauges makes even an idle Run set its gauges again soon. It does not block.
 func (c *Control) RefreshGauges() { loop.Poke(c.wake) }
 
+// DelayedEvents returns how many pending events only wait for their time. It returns 0 without a Run.
+func (c *Control) DelayedEvents() uint64 {
+	if c == nil {
+		return 0
+	}
+	return c.delayed.Load()
+}
+
 // call hands f to the loop goroutine. If it returns nil, the loop is running f.
 func (c *Control) call(ctx context.Context, f func(*runner)) error {
 	select {
 	case c.calls <- f:
 		return nil
 	case <-c.ended:
-		return errStopping
+		return ErrStopping
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -60,7 +70,7 @@ type Waiting struct {
 	// Behind is the first sequence number of the batch that blocks its lane, or 0.
 	Behind uint64 `json:"behind,omitempty"`
 	// Response is the start of the last response to that batch, or else to its own. It may quote the event.
-	Response foreign.Text `json:"response,omitzero"`
+	Response untrusted.Text `json:"response,omitzero"`
 	// Failures are the latest failed attempts at its own batch, oldest first.
 	Failures []delivery.Attempt `json:"failures,omitempty"`
 	// KeyThrottled is the remaining time for which the destination has rate-limited its key.
@@ -68,8 +78,10 @@ type Waiting struct {
 	// Pace is the number of requests per second to which 429 responses have slowed the emitter, or 0.
 	Pace        float64 `json:"pace,omitempty"`
 	BreakerOpen bool    `json:"breaker_open,omitempty"`
-	// OutOfCapacity means that the emitter reads no further events, because too many failing ones wait.
+	// OutOfCapacity means that the emitter reads no further events, because too many failing or delayed ones wait.
+	// FullOfDelayed means that it is mostly the delayed ones.
 	OutOfCapacity bool `json:"out_of_capacity,omitempty"`
+	FullOfDelayed bool `json:"full_of_delayed,omitempty"`
 	// LastFailure is the reason of the emitter's latest failed attempt, with any event.
 	LastFailure string `json:"last_failure,omitempty"`
 	// Blocked is the reason why the emitter cannot write dead letters, and so starts nothing.
@@ -88,20 +100,28 @@ func (c *Control) Inspect(ctx context.Context, seq, orderKey uint64) (Waiting, e
 	return <-response, nil
 }
 
+// inspect reports what the event with the given sequence number is waiting for, even if it has not been read yet.
 func (r *runner) inspect(seq, orderKey uint64) Waiting {
 	own := r.find(seq)
 	if own == nil {
 		unread := []Delivery{{OrderKey: orderKey}}
 		own = &trackedBatch{first: seq, key: commonKey(r.cfg.Order, unread), keys: LaneKeys(r.cfg.Order, unread)}
 	}
+
 	status := r.deps.Target.Status()
 	throttledUntil, _ := r.mode.throttledUntil(own.key)
 	w := Waiting{
-		KeyThrottled: max(0, time.Until(throttledUntil)), ReplaysThrottled: max(0, time.Until(status.ReplaysAt)),
-		Pace: status.Pace, BreakerOpen: status.Open, OutOfCapacity: r.reservation.denied,
-		LastFailure: r.mode.lastFailure(), Blocked: r.letters.cause,
+		KeyThrottled:     max(0, time.Until(throttledUntil)),
+		ReplaysThrottled: max(0, time.Until(status.ReplaysAt)),
+		Pace:             status.Pace,
+		BreakerOpen:      status.Open,
+		OutOfCapacity:    r.reservation.denied,
+		FullOfDelayed:    r.fullOfDelayed(),
+		LastFailure:      r.mode.lastFailure(),
+		Blocked:          r.letters.cause,
 	}
 	w.Failures = slices.Clone(own.history)
+
 	head := own
 	for before := r.lanes.before(head); before != nil; before = r.lanes.before(head) {
 		head = before
@@ -129,7 +149,8 @@ func (c *Control) ThrottledFor(ctx context.Context, deliveries []Delivery) time.
 
 // find returns the unfinished batch that contains seq, or nil.
 func (r *runner) find(seq uint64) *trackedBatch {
-	for _, batch := range slices.Backward(r.admitted.all()) { // its poison part comes first
+	// Search backwards, because a batch's poison part covers the same range and comes first.
+	for _, batch := range slices.Backward(r.admitted.all()) {
 		if batch.first <= seq && seq <= batch.last && batch.phase != phaseFinished {
 			return batch
 		}
@@ -149,6 +170,7 @@ func (c *Control) awaitAttempt(ctx context.Context, request func(*runner, chan<-
 	if err := c.call(ctx, func(r *runner) { request(r, response) }); err != nil {
 		return ReplayStatus{State: ReplayNotDelivered, Detail: "not sent: " + err.Error()}
 	}
+
 	select {
 	case status := <-response:
 		return status
@@ -185,6 +207,7 @@ func (r *runner) dropDiscarded() {
 	if r.cfg.Resolved == nil || len(r.stuck) == 0 {
 		return
 	}
+
 	discarded := func(batch *trackedBatch) bool {
 		return batch.attempts > 0 && batch.keys != nil && r.cfg.Resolved(batch.first, batch.last)
 	}

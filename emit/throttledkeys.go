@@ -37,7 +37,9 @@ func (p *push) noteResponse(batch *trackedBatch, at time.Time, class delivery.Cl
 	if !batch.pushed.limited || batch.key == 0 || len(p.chooser.throttled) >= p.cfg.MaxWaiting {
 		return
 	}
-	if until := at.Add(target.RetryDelay(p.cfg.Emitter.Retry, batch.seed, 1, retryAfter)); until.After(p.chooser.throttled[batch.key]) {
+
+	delay := target.RetryDelay(p.cfg.Emitter.Retry, batch.seed, 1, retryAfter)
+	if until := at.Add(delay); until.After(p.chooser.throttled[batch.key]) {
 		p.chooser.throttled[batch.key] = until
 	}
 }

@@ -49,7 +49,7 @@ func TestASinkGetsATransformedCopyOfAllOfABatchOrNothing(t *testing.T) {
 	require.Equal(t, sinktest.Batch("b", `{"a":1}`, `{"a":2}`), b, "retries and dead letters need the original")
 
 	res := s.Deliver(t.Context(), sinktest.Batch("b", `{"a":3}`, `{}`))
-	require.Equal(t, Result{Unsent: true, Class: delivery.ClassPermanent, Reason: res.Reason}, res)
+	require.Equal(t, Result{Unsent: true, Class: delivery.ClassPermanent, Cause: delivery.CauseTransform, Reason: res.Reason}, res)
 	require.Contains(t, res.Reason, "nothing was sent: the transform failed: 1:")
 	require.Equal(t, []string{"[1]", "[2]"}, got)
 	require.True(t, target.New(s, unleased{}, target.Config{}).JoinsBatches())
@@ -106,9 +106,15 @@ func TestTheResultsOfRunningAttemptsShareOneLimit(t *testing.T) {
 func webhookWithPath(t *testing.T, h http.HandlerFunc) Sink {
 	server := httptest.NewServer(h)
 	t.Cleanup(server.Close)
-	s, err := NewSink(spec.Emitter{Kind: spec.KindWebhook, Transform: `[data.a]`, Webhook: &spec.Webhook{
-		URL: server.URL + "/v%2F1/?q=1", Path: `["to", data.a]`, HeaderFrom: map[string]string{"Idempotency-Key": "event.id"},
-	}}, SinkDeps{})
+	s, err := NewSink(spec.Emitter{
+		Kind:      spec.KindWebhook,
+		Transform: `[data.a]`,
+		Webhook: &spec.Webhook{
+			URL:        server.URL + "/v%2F1/?q=1",
+			Path:       `["to", data.a]`,
+			HeaderFrom: map[string]string{"Idempotency-Key": "event.id"},
+		},
+	}, SinkDeps{})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, s.Close()) })
 	return s

@@ -24,8 +24,13 @@ func TestEvent(id, eventType string, data []byte) event.Event {
 		data = []byte(`{"test":true}`)
 	}
 	return event.Event{
-		ID: id, Source: "/penstock/test", Type: cmp.Or(eventType, TestEventType), Time: time.Now().UTC().Format(time.RFC3339Nano),
-		DataContentType: "application/json", DataKind: event.DataJSON, Data: data,
+		ID:              id,
+		Source:          "/penstock/test",
+		Type:            cmp.Or(eventType, TestEventType),
+		Time:            time.Now().UTC().Format(time.RFC3339Nano),
+		DataContentType: "application/json",
+		DataKind:        event.DataJSON,
+		Data:            data,
 	}
 }
 
@@ -43,7 +48,7 @@ func Try(ctx context.Context, e spec.Emitter, deps SinkDeps, test event.Event) R
 	return Result{OK: true, Reason: "it writes to the node's standard output"}
 }
 
-// unleased lets a test pass, because it delivers no event of the log.
+// unleased is a lease that is always valid. A test needs no real lease, because it delivers no event from the log.
 type unleased struct{}
 
 func (unleased) Valid() bool { return true }
@@ -55,9 +60,11 @@ func tryWebhook(ctx context.Context, e spec.Emitter, deps SinkDeps, test event.E
 		return Result{Class: delivery.ClassPermanent, Reason: err.Error()}
 	}
 	defer s.Close() // it only drops idle connections
+
 	permit, _ := target.New(s, unleased{}, target.Config{Emitter: e}).Admit(time.Now(), target.Request{Kind: target.Manual})
 	sent := permit.Send(ctx, &Batch{ID: test.ID, Deliveries: []Delivery{{Event: test}}})
 	permit.End(time.Now(), sent)
+
 	switch {
 	case sent.OK:
 		sent.Reason = fmt.Sprint("the destination responded with ", sent.Status)
@@ -72,7 +79,9 @@ func tryDirectory(e spec.Emitter, deps SinkDeps) Result {
 	if err != nil {
 		return Result{Class: delivery.ClassPermanent, Reason: err.Error()}
 	}
-	switch info, err := cmp.Or[vfs.FS](deps.FS, vfs.OS).Stat(dir); {
+
+	info, err := cmp.Or[vfs.FS](deps.FS, vfs.OS).Stat(dir)
+	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return Result{OK: true, Reason: dir + " does not exist yet; the emitter creates it"}
 	case err != nil:

@@ -34,6 +34,7 @@ type Outcome struct {
 	At     time.Time
 	Class  delivery.Class
 	Status int
+	Cause  delivery.Cause
 	// Reason is at most MaxReason bytes of valid UTF-8.
 	Reason string
 	// Positions lists the positions of First..Last. It is set for Dead and Poison.

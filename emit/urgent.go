@@ -34,15 +34,15 @@ func (p *push) onRequested(d *attemptDone) {
 	case d.sent.OK:
 		delete(p.chooser.throttled, d.batch.key)
 	default:
-		d.batch.respond(ReplayNotDelivered, oneLine(d.sent.Reason))
+		d.batch.respond(ReplayNotDelivered, OneLine(d.sent.Reason))
 	}
 }
 
-// hurryFor is how long after RetryAll a successful retry ends the waits of the other retries.
-const hurryFor = time.Minute
+// hurryWindow is how long after RetryAll a successful retry ends the waits of the other retries.
+const hurryWindow = time.Minute
 
 func (p *push) retryAll(now time.Time) (stuck int) {
-	p.hurryUntil = now.Add(hurryFor)
+	p.hurryUntil = now.Add(hurryWindow)
 	others := 0
 	p.hurry(now, func(batch *trackedBatch) bool {
 		if p.run.stuck[batch] != notStuck {
@@ -55,7 +55,8 @@ func (p *push) retryAll(now time.Time) (stuck int) {
 	return stuck
 }
 
-// hurryRest follows the success of a batch that had failed. A new event proves nothing about those.
+// hurryRest makes all remaining retries due if an operator has recently called RetryAll. It is called only when a retry
+// succeeds, because the success of a new event proves nothing about the failed ones.
 func (p *push) hurryRest(now time.Time) {
 	if now.Before(p.hurryUntil) {
 		p.hurryUntil = time.Time{}
@@ -65,7 +66,8 @@ func (p *push) hurryRest(now time.Time) {
 
 // hurry makes the chosen retries due.
 func (p *push) hurry(now time.Time, chosen func(*trackedBatch) bool) {
-	for _, batch := range p.schedule.remove(func(batch *trackedBatch) bool { return batch.attempts > 0 && !batch.pushed.limited && chosen(batch) }) {
+	match := func(batch *trackedBatch) bool { return batch.attempts > 0 && !batch.pushed.limited && chosen(batch) }
+	for _, batch := range p.schedule.remove(match) {
 		batch.due = time.Time{}
 		p.schedule.add(batch, now)
 	}

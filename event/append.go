@@ -19,6 +19,7 @@ func (e *Event) AppendStructured(dst []byte, extra ...Extension) []byte {
 			dst = AppendQuoted(dst, value)
 		}
 	}
+
 	dst = append(dst, `{"specversion":"1.0"`...)
 	member("id", e.ID)
 	member("source", e.Source)
@@ -27,6 +28,7 @@ func (e *Event) AppendStructured(dst []byte, extra ...Extension) []byte {
 	member("time", e.Time)
 	member("datacontenttype", e.DataContentType)
 	member("dataschema", e.DataSchema)
+
 	for _, x := range e.Extensions {
 		if !hasExtension(extra, x.Name) {
 			dst = appendExtension(dst, x)
@@ -35,6 +37,7 @@ func (e *Event) AppendStructured(dst []byte, extra ...Extension) []byte {
 	for _, x := range extra {
 		dst = appendExtension(dst, x)
 	}
+
 	switch e.DataKind {
 	case DataJSON:
 		dst = append(dst, `,"data":`...)
@@ -88,6 +91,7 @@ func AppendBatchJSON(dst []byte, events iter.Seq[Event]) []byte {
 		size += e.StructuredSize() + 1
 	}
 	dst = append(slices.Grow(dst, size), '[')
+
 	first := true
 	for e := range events {
 		if !first {

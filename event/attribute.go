@@ -28,6 +28,12 @@ const ExtensionKey = "partitionkey"
 
 // setAttribute validates and sets an attribute. It rejects duplicates.
 func (e *Event) setAttribute(name, value string, kind ExtensionKind, seen *attributeSet) *Error {
+	// Message attributes are exempt from the checks below. Only a stored event keeps them, because ingest drops the
+	// server's extensions.
+	if name == ExtensionMessageAttributes {
+		return e.addExtension(name, value, kind)
+	}
+
 	if len(value) > MaxAttributeBytes {
 		err := tooLarge(MaxAttributeBytes, "%d bytes, more than the limit of %d for an attribute", len(value), MaxAttributeBytes)
 		err.Field = name
@@ -36,6 +42,7 @@ func (e *Event) setAttribute(name, value string, kind ExtensionKind, seen *attri
 	if reason := checkText(value); reason != "" {
 		return reject(BadEvent, name, "%s", reason)
 	}
+
 	field, bit := e.core(name)
 	if field == nil {
 		return e.addExtension(name, value, kind)
@@ -46,6 +53,7 @@ func (e *Event) setAttribute(name, value string, kind ExtensionKind, seen *attri
 	if !seen.add(bit) {
 		return reject(BadEvent, name, "given more than once")
 	}
+
 	*field = value
 	return nil
 }
@@ -96,18 +104,24 @@ func (e *Event) core(name string) (*string, attributeSet) {
 	return nil, 0
 }
 
-// addExtension keeps the extensions sorted by name.
+// addExtension adds an extension attribute, keeping the extensions sorted by name. It rejects an invalid or repeated name,
+// and an attribute beyond the limit.
 func (e *Event) addExtension(name, value string, kind ExtensionKind) *Error {
 	if reason := checkName(name); reason != "" {
 		return reject(BadEvent, shown(name), "%s", reason)
 	}
+
 	at, found := slices.BinarySearchFunc(e.Extensions, name, func(x Extension, n string) int { return strings.Compare(x.Name, n) })
 	if found {
 		return reject(BadEvent, name, "given more than once")
 	}
-	if n := len(e.Extensions); n >= maxStoredExtensions || n >= MaxExtensions && !isOwn(name) && e.producers() >= MaxExtensions {
+
+	n := len(e.Extensions)
+	producerLimitReached := n >= MaxExtensions && !isOwn(name) && e.producers() >= MaxExtensions
+	if n >= maxStoredExtensions || producerLimitReached {
 		return tooLarge(MaxExtensions, "more than %d extension attributes", MaxExtensions)
 	}
+
 	e.Extensions = slices.Insert(e.Extensions, at, Extension{Name: name, Value: value, Kind: kind})
 	return nil
 }
@@ -138,6 +152,7 @@ func checkName(name string) string {
 	if name == "data" {
 		return "an attribute must not be called data"
 	}
+
 	for i := 0; i < len(name); i++ {
 		if c := name[i]; (c < 'a' || c > 'z') && (c < '0' || c > '9') {
 			return "an attribute name may contain only the letters a to z and digits"
@@ -148,9 +163,9 @@ func checkName(name string) string {
 
 // shown shortens a name from a request for use in a message.
 func shown(name string) string {
-	const most = 80
-	if len(name) > most {
-		name = strings.ToValidUTF8(name[:most], "") + "..."
+	const maxLen = 80
+	if len(name) > maxLen {
+		name = strings.ToValidUTF8(name[:maxLen], "") + "..."
 	}
 	return name
 }
@@ -164,13 +179,14 @@ func checkText(value string) string {
 			i++
 			continue
 		}
+
 		r, size := utf8.DecodeRuneInString(value[i:])
 		switch {
 		case r == utf8.RuneError && size <= 1:
 			return "not valid UTF-8"
-		case r < 0x20 || 0x7F <= r && r <= 0x9F:
+		case r < 0x20 || (0x7F <= r && r <= 0x9F):
 			return "contains a control character"
-		case 0xFDD0 <= r && r <= 0xFDEF || r&0xFFFE == 0xFFFE:
+		case (0xFDD0 <= r && r <= 0xFDEF) || r&0xFFFE == 0xFFFE:
 			return "contains a Unicode noncharacter"
 		}
 		i += size
@@ -193,13 +209,14 @@ func (e *Event) checkAttributes() *Error {
 	return nil
 }
 
-// validTime reports whether s is an RFC 3339 time. The standard library accepts more (one digit of hours, a
-// comma, any zone) and less (no leap second, no lower-case t and z).
+// validTime reports whether s is an RFC 3339 time. time.Parse alone is too lenient about one-digit hours, decimal commas
+// and out-of-range zones, and it rejects leap seconds and a lower-case t or z.
 func validTime(s string) bool {
 	s = strings.ToUpper(s)
 	if len(s) < len("2006-01-02T15:04:05Z") || s[13] != ':' || strings.Contains(s, ",") {
 		return false
 	}
+
 	if s[16:19] == ":60" {
 		s = s[:16] + ":59" + s[19:]
 	}
@@ -208,6 +225,7 @@ func validTime(s string) bool {
 			return false
 		}
 	}
+
 	_, err := time.Parse(time.RFC3339, s)
 	return err == nil
 }

@@ -23,8 +23,8 @@ const compressedSlack = 64 << 10
 // a slow client cannot hold much more memory than it has sent.
 const firstBuffer = 8 << 10
 
-// grownBy is how many times larger a buffer becomes when it is full.
-const grownBy = 4
+// growthFactor is how many times larger a buffer becomes when it is full.
+const growthFactor = 4
 
 // maxHint caps the initial buffer for a decompressed body.
 const maxHint = 512 << 10
@@ -71,30 +71,33 @@ func readBody(h http.Header, body io.Reader, limit int, what string) ([]byte, er
 	if rejected != nil {
 		return nil, rejected
 	}
-	over := overLimit(what, limit)
-	most := limit
+
+	errTooLarge := overLimit(what, limit)
+	wireLimit := limit
 	if encoding != "" {
-		most += compressedSlack - 1 // read goes one byte past the limit
+		wireLimit += compressedSlack - 1 // read goes one byte past the limit
 	}
+
 	hint := 0
 	if n, err := strconv.ParseInt(h.Get("Content-Length"), 10, 64); err == nil && n > 0 {
 		if encoding == "" && n > int64(limit) {
-			return nil, over()
+			return nil, errTooLarge()
 		}
-		hint = int(min(n, int64(most)))
+		hint = int(min(n, int64(wireLimit)))
 	}
+
 	grow := growOf(body)
-	b, err := bodyBuffer{limit: most, hint: hint, first: firstBuffer, grow: grow}.read(body)
+	b, err := bodyBuffer{limit: wireLimit, hint: hint, first: firstBuffer, grow: grow}.read(body)
 	var tooLong *http.MaxBytesError
 	switch {
 	case errors.As(err, &tooLong), errors.Is(err, errLimit):
-		return nil, over()
+		return nil, errTooLarge()
 	case err != nil: // the connection, not the content
 		return nil, fmt.Errorf("read body: %w", err)
 	case encoding == "":
 		return b, nil
 	}
-	return inflate(encoding, b, limit, over, grow, workOf(body))
+	return inflate(encoding, b, limit, errTooLarge, grow, workOf(body))
 }
 
 // ReadRaw reads a body of at most lim.BodyBytes, without decompressing it. Errors are as for ParseHTTP.
@@ -106,16 +109,19 @@ func ReadRaw(body io.Reader, lim Limits) ([]byte, error) {
 // no encoding. Errors are as for ParseHTTP.
 func Decompress(h http.Header, wire []byte, body io.Reader, lim Limits) ([]byte, error) {
 	encoding, rejected := contentEncoding(h)
-	switch {
-	case rejected != nil:
+	if rejected != nil {
 		return nil, rejected
-	case encoding == "":
+	}
+	if encoding == "" {
 		return wire, nil
 	}
+
 	limit := lim.WithDefaults().BodyBytes
 	grow := growOf(body)
 	work := workOf(body)
-	// Work for the whole limit is dear before a signature is known. So the stated size comes first, as a limit of its own.
+
+	// Requesting work for the whole limit is expensive while the signature is still unverified, so first try with the size
+	// that the stream states.
 	if size := statedSize(encoding, wire); smallBody < size && size < limit {
 		if plain, err := inflate(encoding, wire, size, func() error { return errLimit }, grow, work); !errors.Is(err, errLimit) {
 			return plain, err
@@ -152,6 +158,7 @@ func inflate(encoding string, wire []byte, limit int, over func() error, grow gr
 			return b, nil
 		}
 	}
+
 	if err := work(limit); err != nil {
 		return nil, err
 	}
@@ -163,15 +170,21 @@ func inflateTo(encoding string, wire []byte, limit, window int, over func() erro
 	in, done, err := decoder(encoding, bytes.NewReader(wire), window)
 	if err == nil {
 		var b []byte
-		b, err = bodyBuffer{limit: limit, hint: 4 * len(wire), first: maxHint, grow: func(b []byte, size int) ([]byte, error) {
-			b, noSpace = grow(b, size)
-			return b, noSpace
-		}}.read(inParts{in, work})
+		b, err = bodyBuffer{
+			limit: limit,
+			hint:  4 * len(wire),
+			first: maxHint,
+			grow: func(b []byte, size int) ([]byte, error) {
+				b, noSpace = grow(b, size)
+				return b, noSpace
+			},
+		}.read(inParts{in, work})
 		done()
 		if err == nil {
 			return b, nil
 		}
 	}
+
 	switch {
 	case errors.Is(err, errLimit):
 		return nil, over()
@@ -186,7 +199,7 @@ func inflateTo(encoding string, wire []byte, limit, window int, over func() erro
 // workPart is the number of bytes between two calls of Work(0).
 const workPart = 128 << 10
 
-// pauses interrupts a parser, which would otherwise keep its core for several milliseconds.
+// pauses makes a parser yield regularly, because it would otherwise occupy its core for several milliseconds.
 type pauses struct {
 	work  func(int) error
 	bytes int // since the last pause
@@ -194,13 +207,14 @@ type pauses struct {
 
 // after counts n parsed bytes.
 func (p *pauses) after(n int) {
-	if p.bytes += n; p.bytes >= workPart {
+	p.bytes += n
+	if p.bytes >= workPart {
 		p.bytes = 0
 		_ = p.work(0)
 	}
 }
 
-// inParts interrupts a decoder, which would otherwise fill megabytes in one call.
+// inParts makes a decoder yield regularly, because it would otherwise fill megabytes in one call.
 type inParts struct {
 	decoder io.Reader
 	work    func(int) error
@@ -233,7 +247,7 @@ var errLimit = errors.New("limit exceeded")
 
 // bodyBuffer holds the parameters for reading a stream into memory.
 type bodyBuffer struct {
-	limit int // of bytes; one more is errLimit
+	limit int // maximum size in bytes
 	hint  int // expected size
 	first int // maximum initial allocation
 	grow  growFunc
@@ -246,6 +260,7 @@ func (g bodyBuffer) read(r io.Reader) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for {
 		n, err := r.Read(b[len(b):min(cap(b), g.limit+1)])
 		b = b[:len(b)+n]
@@ -258,8 +273,9 @@ func (g bodyBuffer) read(r io.Reader) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		if len(b) == size {
-			next := min(grownBy*size, g.limit+1)
+			next := min(growthFactor*size, g.limit+1)
 			if g.hint >= size {
 				next = min(next, g.hint+1)
 			}
@@ -277,6 +293,7 @@ var (
 	zstdPools = map[int]*sync.Pool{smallBody: new(sync.Pool), maxWindow: new(sync.Pool)} // by window
 )
 
+// decoder returns a pooled decompressor for src. The caller must call done when it has finished reading.
 func decoder(encoding string, src io.Reader, window int) (r io.Reader, done func(), err error) {
 	switch encoding {
 	case "gzip":
@@ -292,7 +309,7 @@ func decoder(encoding string, src io.Reader, window int) (r io.Reader, done func
 		pool := zstdPools[window]
 		z, ok := pool.Get().(*zstd.Decoder)
 		if !ok {
-			// Concurrency 1 decodes in the calling goroutine: nothing to leak when the pool drops a decoder.
+			// With a concurrency of 1 the decoder starts no goroutines, so nothing leaks when the pool drops it.
 			z, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true),
 				zstd.WithDecoderMaxMemory(uint64(window)), zstd.WithDecoderMaxWindow(uint64(window)))
 			if err != nil {

@@ -11,9 +11,12 @@ func (e *Event) Clone() Event {
 	for _, text := range [...]*string{&c.ID, &c.Source, &c.Type, &c.Subject, &c.Time, &c.DataContentType, &c.DataSchema} {
 		*text = strings.Clone(*text)
 	}
-	c.Data, c.Extensions = slices.Clone(e.Data), slices.Clone(e.Extensions)
+	c.Data = slices.Clone(e.Data)
+
+	c.Extensions = slices.Clone(e.Extensions)
 	for i, x := range c.Extensions {
-		c.Extensions[i].Name, c.Extensions[i].Value = strings.Clone(x.Name), strings.Clone(x.Value)
+		c.Extensions[i].Name = strings.Clone(x.Name)
+		c.Extensions[i].Value = strings.Clone(x.Value)
 	}
 	return c
 }

@@ -27,13 +27,16 @@ func compress(scratch *buffer, payload []byte) (stored []byte, compressed bool) 
 	if len(payload) < compressFrom {
 		return payload, false
 	}
+
 	if n := s2.MaxEncodedLen(len(payload)); cap(scratch.b) < n {
 		scratch.b = make([]byte, n)
 	}
+
 	space := scratch.b[:cap(scratch.b)]
 	if len(payload) >= sampledFrom && dense(space, payload) {
 		return payload, false
 	}
+
 	out := s2.Encode(space, payload)
 	if !worth(len(out), len(payload)) {
 		return payload, false
@@ -58,12 +61,14 @@ var errSize = errors.New("the payload size does not match its header")
 
 // decompress undoes compress. It never allocates more than raw, which the caller has bounded.
 func decompress(b []byte, raw int) ([]byte, error) {
-	switch n, err := s2.DecodedLen(b); {
-	case err != nil:
+	n, err := s2.DecodedLen(b)
+	if err != nil {
 		return nil, fmt.Errorf("payload: %w", err)
-	case n != raw:
+	}
+	if n != raw {
 		return nil, errSize
 	}
+
 	out, err := s2.Decode(make([]byte, raw), b)
 	if err != nil {
 		return nil, fmt.Errorf("payload: %w", err)

@@ -13,13 +13,16 @@ type ErrorKind uint8
 
 // The kinds of rejection.
 const (
-	// BadEvent: an event, or the body around it, is malformed (400).
+	// BadEvent means that an event, or the body around it, is malformed (400).
 	BadEvent ErrorKind = iota + 1
-	// TooLarge: the request exceeds Error.Limit (413).
+
+	// TooLarge means that the request exceeds Error.Limit (413).
 	TooLarge
-	// UnsupportedType: the Content-Type is not supported (415).
+
+	// UnsupportedType means that the Content-Type is not supported (415).
 	UnsupportedType
-	// UnsupportedEncoding: the Content-Encoding is not exactly one of gzip, zstd and identity (415).
+
+	// UnsupportedEncoding means that the Content-Encoding is not exactly one of gzip, zstd and identity (415).
 	UnsupportedEncoding
 )
 
@@ -47,12 +50,14 @@ const (
 // Error describes why and where a request was rejected. None of its events was accepted.
 type Error struct {
 	Kind ErrorKind
+
 	// Ordinal is the zero-based index of the event in the request, or NoOrdinal.
 	Ordinal int
 	// Line and Column (in characters) locate the error in the decompressed body, from 1. 0 means unknown.
 	Line, Column int
 	// Byte is the same location as a zero-based offset, or NoByte.
 	Byte int64
+
 	// Field names the invalid attribute or header, if any.
 	Field string
 	// Reason explains the error to the producer.

@@ -18,10 +18,12 @@ type Event struct {
 	Subject, Time, DataContentType, DataSchema string
 	// Extensions are the extension attributes, sorted by name, names unique.
 	Extensions []Extension
+
 	// Data is the payload, byte for byte as the producer sent it.
 	Data []byte
 	// DataKind determines how Data is represented in a structured event.
 	DataKind DataKind
+
 	// ServerID is true when the producer gave no id and the receiving node made one. Such an event is not
 	// deduplicated.
 	ServerID bool
@@ -32,13 +34,16 @@ type DataKind uint8
 
 // The kinds of data. They are part of the request format (docs/internals/format/request.md) and never change.
 const (
-	// DataNone: the event has no data member at all (different from JSON null).
+	// DataNone means that the event has no data at all, which is different from JSON null.
 	DataNone DataKind = 0
-	// DataJSON: Data is one JSON text; in a structured event it is the member "data".
+
+	// DataJSON means that Data is one JSON text. In a structured event, it is the member "data".
 	DataJSON DataKind = 1
-	// DataText: Data is UTF-8 text that is not JSON; in a structured event it is the JSON string "data".
+
+	// DataText means that Data is UTF-8 text that is not JSON. In a structured event, it is the JSON string "data".
 	DataText DataKind = 2
-	// DataBinary: any bytes; in a structured event they are "data_base64".
+
+	// DataBinary means that Data holds arbitrary bytes. In a structured event, they are the member "data_base64".
 	DataBinary DataKind = 3
 )
 

@@ -29,6 +29,7 @@ func checkRecord(r Event, lim Limits) (Event, *Error) {
 	if len(r.Data) > lim.EventBytes {
 		return e, tooLarge(lim.EventBytes, "%d bytes, more than the limit of %d for an event", len(r.Data), lim.EventBytes)
 	}
+
 	var seen attributeSet
 	for _, name := range [...]string{"id", "source", "type", "subject", "time", "datacontenttype", "dataschema"} {
 		value, _ := r.core(name)
@@ -36,6 +37,7 @@ func checkRecord(r Event, lim Limits) (Event, *Error) {
 			return e, err
 		}
 	}
+
 	for _, x := range r.Extensions {
 		if x.Name == "specversion" {
 			return e, reject(BadEvent, x.Name, "is not an extension")
@@ -45,9 +47,11 @@ func checkRecord(r Event, lim Limits) (Event, *Error) {
 		}
 	}
 	e.dropOwn()
+
 	if err := e.checkAttributes(); err != nil {
 		return e, err
 	}
+
 	err := e.takeRecordData(&r, lim.Depth)
 	return e, err
 }
@@ -60,6 +64,7 @@ func (e *Event) takeRecordData(r *Event, depth int) *Error {
 		}
 		return nil
 	}
+
 	err := e.takeBody(r.Data, depth)
 	if err != nil && r.DataKind == DataBinary {
 		e.DataContentType, e.DataKind = octetStream, DataBinary
@@ -82,14 +87,20 @@ func Invalid(r Event, reason string) Event {
 	if reason == "" || len(reason) > maxReason || checkText(reason) != "" {
 		reason = quoted
 	}
+
 	e := Event{
-		ID: attributeOrHash(r.ID), Source: attributeOrHash(r.Source), Type: attributeOrHash(r.Type),
+		ID:              attributeOrHash(r.ID),
+		Source:          attributeOrHash(r.Source),
+		Type:            attributeOrHash(r.Type),
 		ServerID:        r.ServerID || r.ID == "", // records without an id are not duplicates of each other
-		DataContentType: octetStream, Data: r.Data, DataKind: DataBinary,
-		Extensions: []Extension{{Name: ExtensionInvalid, Value: reason}},
+		DataContentType: octetStream,
+		Data:            r.Data,
+		DataKind:        DataBinary,
+		Extensions:      []Extension{{Name: ExtensionInvalid, Value: reason}},
 	}
 	if len(r.Data) == 0 && r.DataKind == DataNone {
-		e.DataKind = DataNone // a replay of a tombstone must still delete
+		// Keep a tombstone without data, so that replaying it still deletes.
+		e.DataKind = DataNone
 	}
 	e.SetKey(r.OrderKey())
 	return e
@@ -102,6 +113,7 @@ func (e *Event) SetKey(key string) bool {
 	if key == "" {
 		return true
 	}
+
 	e.Extensions = slices.DeleteFunc(slices.Clone(e.Extensions), func(x Extension) bool { return x.Name == ExtensionKey })
 	return e.addExtension(ExtensionKey, attributeOrHash(key), ExtensionString) == nil
 }
@@ -121,6 +133,7 @@ func attributeOrHash(value string) string {
 	if value != "" && FitsAttribute(value) {
 		return value
 	}
+
 	sum := sha256.Sum256([]byte(value))
 	return hex.EncodeToString(sum[:16])
 }

@@ -21,6 +21,7 @@ func DedupKeyOf(k HashKey, channelIndex uint64, source, id string) [16]byte {
 	b = binary.LittleEndian.AppendUint32(b, uint32(len(source)))
 	b = append(b, source...)
 	b = append(b, id...)
+
 	sum := sha256.Sum256(b)
 	return [16]byte(sum[:16])
 }
@@ -29,7 +30,8 @@ func DedupKeyOf(k HashKey, channelIndex uint64, source, id string) [16]byte {
 // the key, nobody can test a guess against the result. It is the same on all nodes, and after a restore.
 type IDKey [32]byte
 
-// IDKey returns the key of one channel. So the producers of another channel cannot have a guess computed for them.
+// IDKey returns the key of one channel. Each channel has its own, so that the producers of another channel cannot have a
+// guess computed for them.
 //
 //	HMAC-SHA256(cluster's key, "penstock ids" | channel u64le)
 func (k HashKey) IDKey(channelIndex uint64) IDKey {
@@ -38,7 +40,8 @@ func (k HashKey) IDKey(channelIndex uint64) IDKey {
 	return IDKey(mac.Sum(nil))
 }
 
-// Sum returns the keyed hash of the parts. Each use has a purpose of its own. Results are stored, so it never changes.
+// Sum returns the keyed hash of the parts. Each use must pass a distinct purpose. The results are stored, so the algorithm
+// must never change.
 //
 //	HMAC-SHA256(k, purpose | { length u64le | part } ...), first 16 bytes
 func (k IDKey) Sum(purpose string, parts ...[]byte) [16]byte {
@@ -66,6 +69,7 @@ func IDHashOf(id string) uint64 { return xxhash.Sum64String(id) }
 func ContentHashOf(e *Event) uint64 {
 	var d xxhash.Digest
 	d.Reset()
+
 	var stack [512]byte
 	b := appendAttributes(stack[:0], e, false)
 	_, _ = d.Write(b)

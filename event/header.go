@@ -15,6 +15,7 @@ func (e *Event) BinaryHeaders() http.Header {
 			h[key] = []string{encodeHeader(value)}
 		}
 	}
+
 	h["Ce-Specversion"] = []string{"1.0"}
 	set("Ce-Id", e.ID)
 	set("Ce-Source", e.Source)
@@ -25,6 +26,7 @@ func (e *Event) BinaryHeaders() http.Header {
 	for _, x := range e.Extensions {
 		h[http.CanonicalHeaderKey("ce-"+x.Name)] = []string{encodeHeader(x.Value)}
 	}
+
 	switch {
 	case e.DataContentType != "":
 		h["Content-Type"] = []string{e.DataContentType}
@@ -39,6 +41,7 @@ func (e *Event) BinaryHeaders() http.Header {
 func encodeHeader(value string) string {
 	const hex = "0123456789ABCDEF"
 	plain := func(c byte) bool { return c > 0x20 && c < 0x7F && c != '"' && c != '%' }
+
 	i := 0
 	for i < len(value) && plain(value[i]) {
 		i++
@@ -46,6 +49,7 @@ func encodeHeader(value string) string {
 	if i == len(value) {
 		return value
 	}
+
 	out := make([]byte, i, len(value)+16)
 	copy(out, value)
 	for ; i < len(value); i++ {
@@ -68,6 +72,7 @@ func decodeHeader(value string) string {
 	if strings.IndexByte(value, '%') < 0 {
 		return value
 	}
+
 	out := make([]byte, 0, len(value))
 	for i := 0; i < len(value); i++ {
 		if value[i] == '%' && i+2 < len(value) && isHex(value[i+1]) && isHex(value[i+2]) {
@@ -85,6 +90,7 @@ func unescapeQuoted(s string) string {
 	if strings.IndexByte(s, '\\') < 0 {
 		return s
 	}
+
 	out := make([]byte, 0, len(s))
 	for i := 0; i < len(s); i++ {
 		if s[i] == '\\' && i+1 < len(s) {
@@ -110,11 +116,14 @@ func oneHeader(name string, values []string) (string, *Error) {
 	if len(values) != 1 {
 		return "", reject(BadEvent, name, "given more than once")
 	}
-	if len(values[0]) > 3*MaxAttributeBytes+2 { // percent-encoding triples at most
+
+	// Percent-encoding at most triples the length.
+	if len(values[0]) > 3*MaxAttributeBytes+2 {
 		err := tooLarge(MaxAttributeBytes, "more than the limit of %d bytes for an attribute", MaxAttributeBytes)
 		err.Field = name
 		return "", err
 	}
+
 	value := decodeHeader(values[0])
 	if !utf8.ValidString(value) {
 		return "", reject(BadEvent, name, "is not valid UTF-8 after percent-decoding")
@@ -144,10 +153,8 @@ func idempotencyKey(h http.Header) (string, *Error) {
 	if len(values) > 1 {
 		return "", reject(BadEvent, name, "given more than once")
 	}
-	key := strings.TrimSpace(values[0])
-	if len(key) >= 2 && key[0] == '"' && key[len(key)-1] == '"' {
-		key = unescapeQuoted(key[1 : len(key)-1])
-	}
+
+	key := UnquoteKey(values[0])
 	switch {
 	case key == "":
 		return "", reject(BadEvent, name, "is empty")
@@ -162,4 +169,15 @@ func idempotencyKey(h http.Header) (string, *Error) {
 	return key, nil
 }
 
-func isHex(c byte) bool { return '0' <= c && c <= '9' || 'a' <= c && c <= 'f' || 'A' <= c && c <= 'F' }
+func isHex(c byte) bool {
+	return ('0' <= c && c <= '9') || ('a' <= c && c <= 'f') || ('A' <= c && c <= 'F')
+}
+
+// UnquoteKey returns the key in the value of an Idempotency-Key header, which may be a quoted string.
+func UnquoteKey(value string) string {
+	key := strings.TrimSpace(value)
+	if len(key) >= 2 && key[0] == '"' && key[len(key)-1] == '"' {
+		return unescapeQuoted(key[1 : len(key)-1])
+	}
+	return key
+}

@@ -35,8 +35,9 @@ func ParseHTTP(h http.Header, body io.Reader, lim Limits, def Defaults, newID fu
 	if rejected != nil {
 		return nil, rejected
 	}
+
 	limit, what := lim.BodyBytes, "body"
-	oneEvent := m == modeBinary || m == modeStructured || m == modeJSON && def.Split == ""
+	oneEvent := m == modeBinary || m == modeStructured || (m == modeJSON && def.Split == "")
 	if oneEvent && lim.EventBytes < limit {
 		limit, what = lim.EventBytes, "event"
 	}
@@ -47,6 +48,7 @@ func ParseHTTP(h http.Header, body io.Reader, lim Limits, def Defaults, newID fu
 	if err := workOf(body)(len(b)); err != nil {
 		return nil, err
 	}
+
 	var events []Event
 	switch m {
 	case modeBinary:
@@ -64,6 +66,7 @@ func ParseHTTP(h http.Header, body io.Reader, lim Limits, def Defaults, newID fu
 			events, rejected = w.whole(b, contentType, lim)
 			break
 		}
+
 		w.reserver, _ = body.(Reserver)
 		if m == modeJSON {
 			events, err = w.elements(b, def.Split, lim, &pauses{work: workOf(body)})
@@ -77,6 +80,7 @@ func ParseHTTP(h http.Header, body io.Reader, lim Limits, def Defaults, newID fu
 	if rejected != nil {
 		return nil, rejected
 	}
+
 	for i := range events {
 		events[i].dropOwn()
 	}
@@ -87,15 +91,19 @@ func parseBinary(h http.Header, contentType string, body []byte, lim Limits) ([]
 	var e Event
 	var seen attributeSet
 	specVersion := ""
+
 	for header, values := range h {
 		if !isAttributeHeader(header) {
 			continue
 		}
-		header = shown(header) // errors quote it; a name that this shortens is too long anyway
+
+		// Errors quote the name, so shorten it. Any name that this affects is too long to be valid.
+		header = shown(header)
 		value, err := oneHeader(header, values)
 		if err != nil {
 			return nil, err.of(0)
 		}
+
 		name := strings.ToLower(header[len("ce-"):])
 		switch name {
 		case "specversion":
@@ -108,6 +116,7 @@ func parseBinary(h http.Header, contentType string, body []byte, lim Limits) ([]
 			return nil, err.of(0)
 		}
 	}
+
 	e.DataContentType = contentType
 	env := envelope{specVersion: specVersion}
 	if err := env.check(); err != nil {
@@ -117,6 +126,7 @@ func parseBinary(h http.Header, contentType string, body []byte, lim Limits) ([]
 	if err := e.checkAttributes(); err != nil {
 		return nil, err.of(0)
 	}
+
 	if err := e.takeBody(body, lim.Depth); err != nil {
 		return nil, err.of(0)
 	}
@@ -130,6 +140,7 @@ func parseStructured(b []byte, lim Limits) ([]Event, *Error) {
 	if err != nil {
 		return nil, err.of(0)
 	}
+
 	if i = s.Space(i); i < len(b) {
 		s.Unexpected(i, "the end of the body")
 		return nil, s.rejection().of(0)
@@ -147,6 +158,7 @@ func parseBatch(b []byte, lim Limits, pause *pauses) ([]Event, *Error) {
 		s.Unexpected(i, "a JSON array of CloudEvents")
 		return nil, s.rejection()
 	}
+
 	events := []Event{}
 	var rejected *Error
 	i = s.Array(i, 1, func(start int) int {
@@ -154,6 +166,7 @@ func parseBatch(b []byte, lim Limits, pause *pauses) ([]Event, *Error) {
 			rejected = tooLarge(lim.Events, "more than the limit of %d events in one request", lim.Events).at(b, start)
 			return s.Fail(start, "rejected")
 		}
+
 		events = append(events, Event{})
 		end, err := s.structured(start, &events[len(events)-1])
 		if err == nil && end-start > lim.EventBytes {
@@ -163,8 +176,11 @@ func parseBatch(b []byte, lim Limits, pause *pauses) ([]Event, *Error) {
 			rejected = err.of(len(events) - 1)
 			return s.Fail(start, "rejected")
 		}
+
 		pause.after(end - start)
-		if len(events) == 1 { // the others are probably as long as the first
+
+		// Reserve space on the assumption that the other events are as long as the first.
+		if len(events) == 1 {
 			events = slices.Grow(events, min((len(b)-end)/(end-start), expectedEvents))
 		}
 		return end
@@ -172,6 +188,7 @@ func parseBatch(b []byte, lim Limits, pause *pauses) ([]Event, *Error) {
 	if rejected != nil {
 		return nil, rejected
 	}
+
 	if s.Err == nil {
 		if i = s.Space(i); i < len(b) {
 			s.Unexpected(i, "the end of the body")
@@ -198,6 +215,7 @@ type wrapper struct {
 
 func newWrapper(h http.Header, def Defaults, newID func() string) (*wrapper, *Error) {
 	w := &wrapper{base: Event{DataKind: DataJSON}, newID: newID}
+
 	var seen attributeSet
 	for _, a := range []struct{ name, ifAbsent string }{{"source", def.Source}, {"type", def.Type}} {
 		value, header, err := firstHeader(h, "Penstock-"+a.name, "Ce-"+a.name)
@@ -215,14 +233,17 @@ func newWrapper(h http.Header, def Defaults, newID func() string) (*wrapper, *Er
 			return nil, err
 		}
 	}
+
 	orderKey, _, err := firstHeader(h, "Penstock-Key", "Ce-Partitionkey")
 	if err != nil {
 		return nil, err
 	}
 	w.base.SetKey(orderKey)
+
 	if !def.Time.IsZero() {
 		w.base.SetServerTime(def.Time)
 	}
+
 	w.key, err = idempotencyKey(h)
 	if def.IDFromData {
 		w.key = ""
@@ -230,11 +251,14 @@ func newWrapper(h http.Header, def Defaults, newID func() string) (*wrapper, *Er
 	return w, err
 }
 
+// IDFromKey returns the id that an event gets from its request's Idempotency-Key. Ordinals count from 0.
+func IDFromKey(key string, ordinal int) string { return key + "/" + strconv.Itoa(ordinal) }
+
 func (w *wrapper) wrap(data []byte, contentType string, ordinal int) Event {
 	e := w.base
 	e.Data, e.DataContentType = data, contentType
 	if w.key != "" {
-		e.ID = w.key + "/" + strconv.Itoa(ordinal)
+		e.ID = IDFromKey(w.key, ordinal)
 	} else {
 		e.ID, e.ServerID = w.newID(), true
 	}
@@ -252,7 +276,7 @@ func (w *wrapper) whole(b []byte, contentType string, lim Limits) ([]Event, *Err
 // copied returns the size of the attributes of which each event gets its own copy.
 func (w *wrapper) copied() int { return len(w.base.Source) + len(w.base.Type) + len(w.base.OrderKey()) }
 
-// payFor asks the Worker and the Reserver before the wrapper makes up to n events.
+// payFor requests CPU from the Worker and memory from the Reserver before the wrapper creates up to n events.
 func (w *wrapper) payFor(n int, work func(int) error) error {
 	added := n * (w.base.StructuredSize() + len(w.key))
 	if added <= cheapWrapping {
@@ -266,20 +290,24 @@ func (w *wrapper) payFor(n int, work func(int) error) error {
 
 // lines wraps each non-blank line as an event. The event size limit applies to each line.
 func (w *wrapper) lines(b []byte, m mode, lim Limits, pause *pauses) ([]Event, error) {
-	most := min(bytes.Count(b, []byte{'\n'})+1, lim.Events)
-	if err := w.payFor(most, pause.work); err != nil {
+	maxEvents := min(bytes.Count(b, []byte{'\n'})+1, lim.Events)
+	if err := w.payFor(maxEvents, pause.work); err != nil {
 		return nil, err
 	}
-	events, copied := make([]Event, 0, most), w.copied()
+
+	events := make([]Event, 0, maxEvents)
+	copied := w.copied()
 	for start := 0; start < len(b); {
 		end := len(b)
 		if n := bytes.IndexByte(b[start:], '\n'); n >= 0 {
 			end = start + n
 		}
+
 		from, to := trimSpace(b, start, end, pause)
 		if from < to {
 			ordinal := len(events)
-			if m == modeText { // its white space is data
+			if m == modeText {
+				// In plain text, the white space around a line is part of its data.
 				from, to = start, withoutCR(b, end)
 			}
 			if rejected := lim.spaceFor(ordinal+1, copied); rejected != nil {
@@ -289,6 +317,7 @@ func (w *wrapper) lines(b []byte, m mode, lim Limits, pause *pauses) ([]Event, e
 				return nil, tooLarge(lim.EventBytes, "the line is larger than the limit of %d bytes for an event", lim.EventBytes).
 					at(b, from).of(ordinal)
 			}
+
 			line := b[from:to:to]
 			if m == modeText {
 				events = append(events, w.textLine(line, ordinal))
@@ -298,10 +327,13 @@ func (w *wrapper) lines(b []byte, m mode, lim Limits, pause *pauses) ([]Event, e
 				events = append(events, w.wrap(line, "application/json", ordinal))
 			}
 		}
+
 		pause.after(to - from + 1)
 		start = end + 1
 	}
-	if len(events) < most/2 { // free the space of blank lines
+
+	// Release the space that was reserved for blank lines.
+	if len(events) < maxEvents/2 {
 		events = append([]Event{}, events...)
 	}
 	return events, nil

@@ -51,9 +51,16 @@ func TestBinaryModeKeepsEachByte(t *testing.T) {
 		"ce-dataschema", "http://x/y", "X-Other", "z"), body)
 	require.NoError(t, err)
 	require.Equal(t, []Event{{
-		ID: `A "b%`, Source: "/s", Type: "t", Subject: `quoted " text`, Time: "2018-04-05T17:31:00.123Z",
-		DataContentType: "application/json; charset=utf-8", DataSchema: "http://x/y",
-		Extensions: []Extension{{Name: "partitionkey", Value: "€"}}, Data: body, DataKind: DataJSON,
+		ID:              `A "b%`,
+		Source:          "/s",
+		Type:            "t",
+		Subject:         `quoted " text`,
+		Time:            "2018-04-05T17:31:00.123Z",
+		DataContentType: "application/json; charset=utf-8",
+		DataSchema:      "http://x/y",
+		Extensions:      []Extension{{Name: "partitionkey", Value: "€"}},
+		Data:            body,
+		DataKind:        DataJSON,
 	}}, events)
 	require.Equal(t, "€", events[0].OrderKey())
 }
@@ -92,9 +99,16 @@ func TestStructuredModeSlicesTheDataOut(t *testing.T) {
 	events, err := parse(t, header("Content-Type", "Application/CloudEvents+JSON; charset=UTF-8"), []byte(
 		`{"data":`+data+`,"specversion":"1.0","i\u0064":"1","source":"s","type":"t","n":-7,"b":true,"x":"v","subject":null,"dataschema":""}`))
 	require.NoError(t, err)
-	require.Equal(t, []Event{{ID: "1", Source: "s", Type: "t", Data: []byte(data), DataKind: DataJSON, Extensions: []Extension{
-		{Name: "b", Value: "true", Kind: ExtensionBoolean}, {Name: "n", Value: "-7", Kind: ExtensionInteger}, {Name: "x", Value: "v"},
-	}}}, events)
+	require.Equal(t, []Event{{
+		ID:       "1",
+		Source:   "s",
+		Type:     "t",
+		Data:     []byte(data),
+		DataKind: DataJSON,
+		Extensions: []Extension{
+			{Name: "b", Value: "true", Kind: ExtensionBoolean}, {Name: "n", Value: "-7", Kind: ExtensionInteger}, {Name: "x", Value: "v"},
+		},
+	}}, events)
 }
 
 func TestStructuredDataKinds(t *testing.T) {
@@ -200,8 +214,13 @@ func TestNDJSONWrapsEachLine(t *testing.T) {
 	require.Len(t, events, 3)
 	for i, want := range []string{`{"a":1}`, `[2]`, `null`} {
 		require.Equal(t, Event{
-			ID: "made-" + strconv.Itoa(i+1), ServerID: true, Source: "/from/header", Type: "my.type",
-			DataContentType: "application/json", Data: []byte(want), DataKind: DataJSON,
+			ID:              "made-" + strconv.Itoa(i+1),
+			ServerID:        true,
+			Source:          "/from/header",
+			Type:            "my.type",
+			DataContentType: "application/json",
+			Data:            []byte(want),
+			DataKind:        DataJSON,
 		}, events[i])
 	}
 	_, err = parse(t, h, []byte("1\n\n{\"ä\":1,}\n3"))

@@ -23,12 +23,13 @@ func (j *Joiner) Add(req *Request, i int) error {
 			return err
 		}
 	}
+
 	j.envelopes = append(j.envelopes, req.envelopes[i*envelopeSize:][:envelopeSize]...)
 	j.payload = append(j.payload, j.plain[j.starts[i]:j.starts[i+1]]...)
 	return nil
 }
 
-// AddErased appends the place of an event, without anything of its content.
+// AddErased appends a placeholder for an event whose content has been erased.
 func (j *Joiner) AddErased() {
 	var envelope [envelopeSize]byte
 	envelope[44] = byte(FlagErased)
@@ -38,6 +39,7 @@ func (j *Joiner) AddErased() {
 // Erased reports whether the envelope comes from Joiner.AddErased.
 func (x Envelope) Erased() bool { return x.Flags&FlagErased != 0 }
 
+// open makes req the current request. It decompresses the payload if necessary, and finds where each event starts.
 func (j *Joiner) open(req *Request) error {
 	j.from = nil
 	j.plain = req.payload
@@ -48,6 +50,7 @@ func (j *Joiner) open(req *Request) error {
 			return fmt.Errorf("%w: %w", ErrNotRequest, err)
 		}
 	}
+
 	at := 0
 	for i := range req.Len() {
 		at += int(req.Envelope(i).Length)
@@ -56,6 +59,7 @@ func (j *Joiner) open(req *Request) error {
 	if at != len(j.plain) {
 		return fmt.Errorf("%w: the events have %d bytes, the payload %d", ErrNotRequest, at, len(j.plain))
 	}
+
 	j.from = req
 	return nil
 }
@@ -66,7 +70,7 @@ func (j *Joiner) Len() int { return len(j.envelopes) / envelopeSize }
 // Bytes returns the uncompressed size of the events added.
 func (j *Joiner) Bytes() int { return len(j.payload) }
 
-// Reset makes it empty again.
+// Reset removes all events from the Joiner.
 func (j *Joiner) Reset() { j.envelopes, j.payload = j.envelopes[:0], j.payload[:0] }
 
 // Encode returns the request. It omits the spec version and source offset, which are already committed.
@@ -78,6 +82,7 @@ func (j *Joiner) Encode(channelIndex uint64) []byte {
 	if compressed {
 		flags |= flagS2
 	}
+
 	dst := make([]byte, 0, requestHeader+len(j.envelopes)+len(stored))
 	dst = append(dst, requestVersion, flags, 0, 0)
 	dst = binary.LittleEndian.AppendUint32(dst, uint32(j.Len()))

@@ -151,8 +151,18 @@ func FuzzJSON(f *testing.F) {
 func TestStructuredSizeIsEnoughAndNotMuchMore(t *testing.T) {
 	for _, e := range []Event{
 		{ID: "1", Source: "/s", Type: "t", DataKind: DataJSON, Data: []byte(`{"a":1}`)},
-		{ID: "1", Source: "/s", Type: "t", Subject: "x", Time: "2026-01-01T00:00:00Z", DataContentType: "application/json", DataSchema: "urn:x", DataKind: DataJSON, Data: []byte(`[]`),
-			Extensions: []Extension{{Name: "partitionkey", Value: "k"}, {Name: "traceparent", Value: "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"}}},
+		{
+			ID:              "1",
+			Source:          "/s",
+			Type:            "t",
+			Subject:         "x",
+			Time:            "2026-01-01T00:00:00Z",
+			DataContentType: "application/json",
+			DataSchema:      "urn:x",
+			DataKind:        DataJSON,
+			Data:            []byte(`[]`),
+			Extensions:      []Extension{{Name: "partitionkey", Value: "k"}, {Name: "traceparent", Value: "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"}},
+		},
 		{ID: "1", Source: "/s", Type: "t", DataKind: DataBinary, Data: make([]byte, 1000)},
 		{ID: "1", Source: "/s", Type: "t", DataKind: DataText, Data: []byte("plain")},
 	} {

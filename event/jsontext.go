@@ -14,6 +14,7 @@ func unquote(quoted []byte) (text string, ok bool) {
 	if bytes.IndexByte(in, '\\') < 0 {
 		return string(in), true
 	}
+
 	out := make([]byte, 0, len(in))
 	for len(in) > 0 {
 		k := bytes.IndexByte(in, '\\')
@@ -23,11 +24,13 @@ func unquote(quoted []byte) (text string, ok bool) {
 		}
 		out = append(out, in[:k]...)
 		in = in[k:]
+
 		if in[1] != 'u' {
 			out = append(out, unescaped(in[1]))
 			in = in[2:]
 			continue
 		}
+
 		r := hex4(in[2:])
 		in = in[6:]
 		if utf16.IsSurrogate(r) {
@@ -68,6 +71,7 @@ func hex4(b []byte) rune {
 // AppendQuoted appends text as a JSON string, with minimal escaping. text must be valid UTF-8.
 func AppendQuoted[T string | []byte](dst []byte, text T) []byte {
 	const hex = "0123456789abcdef"
+
 	dst = append(dst, '"')
 	from := 0
 	for i := unescapedWords(text); i < len(text); i++ {
@@ -75,6 +79,7 @@ func AppendQuoted[T string | []byte](dst []byte, text T) []byte {
 		if c >= 0x20 && c != '"' && c != '\\' {
 			continue
 		}
+
 		dst = append(dst, text[from:i]...)
 		from = i + 1
 		switch c {
@@ -90,6 +95,7 @@ func AppendQuoted[T string | []byte](dst []byte, text T) []byte {
 			dst = append(dst, '\\', 'u', '0', '0', hex[c>>4], hex[c&15])
 		}
 	}
+
 	dst = append(dst, text[from:]...)
 	return append(dst, '"')
 }
@@ -102,7 +108,11 @@ func unescapedWords[T string | []byte](text T) (n int) {
 		b := text[n : n+8]
 		w := uint64(b[0]) | uint64(b[1])<<8 | uint64(b[2])<<16 | uint64(b[3])<<24 |
 			uint64(b[4])<<32 | uint64(b[5])<<40 | uint64(b[6])<<48 | uint64(b[7])<<56
-		if quote, slash := w^(ones*'"'), w^(ones*'\\'); ((w-ones*0x20)|(quote-ones)|(slash-ones))&^w&highs != 0 {
+
+		quote := w ^ (ones * '"')
+		slash := w ^ (ones * '\\')
+		needsEscape := ((w-ones*0x20)|(quote-ones)|(slash-ones))&^w&highs != 0
+		if needsEscape {
 			break
 		}
 	}
@@ -114,6 +124,7 @@ func appendOneLine(dst, b []byte) []byte {
 	if bytes.IndexByte(b, '\n') < 0 && bytes.IndexByte(b, '\r') < 0 {
 		return append(dst, b...)
 	}
+
 	for i := 0; i < len(b); {
 		switch b[i] {
 		case ' ', '\t', '\n', '\r':

@@ -9,7 +9,8 @@ type Limits struct {
 	EventBytes int
 	// BodyBytes bounds the body of a request after decompression. Default 4 MiB.
 	BodyBytes int
-	// Events bounds the events of one request. Default 100,000, so that the body's limit comes first for lines of 42 bytes.
+	// Events bounds the events of one request. Default 10,000. Readers decode a request as a whole, so this bounds what
+	// reading a single event can cost.
 	Events int
 	// Depth bounds how deep arrays and objects are nested. Default 512.
 	Depth int
@@ -25,7 +26,7 @@ const (
 
 	// MaxBodyBytes, MaxEvents and MaxDepth cap the configurable limits. An event of MaxBodyBytes fits into a queue.
 	MaxBodyBytes = 8 << 20
-	MaxEvents    = 100_000
+	MaxEvents    = 10_000
 	MaxDepth     = 10_000
 
 	// MaxAttributeBytes bounds the value of one attribute.
@@ -40,12 +41,13 @@ const (
 
 // WithDefaults returns l with zero fields set to their defaults, and all fields capped at their maximums.
 func (l Limits) WithDefaults() Limits {
-	pick := func(value, ifZero, most int) int {
+	pick := func(value, ifZero, maximum int) int {
 		if value <= 0 {
 			return ifZero
 		}
-		return min(value, most)
+		return min(value, maximum)
 	}
+
 	l.EventBytes = pick(l.EventBytes, DefaultEventBytes, MaxBodyBytes)
 	l.BodyBytes = pick(l.BodyBytes, DefaultBodyBytes, MaxBodyBytes)
 	l.Events = pick(l.Events, DefaultEvents, MaxEvents)
@@ -63,9 +65,9 @@ func (l Limits) spaceFor(events, copied int) *Error {
 	if events > l.Events {
 		return tooLarge(l.Events, "more than the limit of %d events in one request", l.Events)
 	}
-	if most := max(l.BodyBytes, DefaultBodyBytes); copied > ordinaryCopy && events*copied > most {
-		return tooLarge(most, "the key, source and type, repeated for each event, exceed the limit of %d bytes; "+
-			"send fewer events in one request", most)
+	if maxBytes := max(l.BodyBytes, DefaultBodyBytes); copied > ordinaryCopy && events*copied > maxBytes {
+		return tooLarge(maxBytes, "the key, source and type, repeated for each event, exceed the limit of %d bytes; "+
+			"send fewer events in one request", maxBytes)
 	}
 	return nil
 }
@@ -79,13 +81,4 @@ type Defaults struct {
 	IDFromData bool
 	// Split is empty, or the valid JSON Pointer of an array whose elements are the events. It may be SplitRoot.
 	Split string
-}
-
-// MostEventsIn returns how many events fit into one command of the log, if their body has bodyBytes and does not compress.
-func MostEventsIn(bodyBytes int) int {
-	const (
-		commandBytes  = 15 << 20 // the limit of package cluster
-		envelopeBytes = 100      // of an event with a generated id and a short key
-	)
-	return min(MaxEvents, (commandBytes-bodyBytes)/envelopeBytes)
 }

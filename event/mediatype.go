@@ -16,6 +16,7 @@ func parseMediaType(s string) (mediaType, error) {
 	case "application/json", "application/x-ndjson":
 		return mediaType{name: s}, nil
 	}
+
 	name, params, err := mime.ParseMediaType(s)
 	if err != nil {
 		return mediaType{}, err
@@ -35,6 +36,7 @@ func (m mediaType) isText() bool {
 	if !m.isUTF8() {
 		return false
 	}
+
 	_, sub, _ := strings.Cut(m.name, "/")
 	switch sub {
 	case "xml", "yaml", "x-yaml", "toml", "javascript", "x-www-form-urlencoded", "x-ndjson", "ndjson", "jsonl":
@@ -76,6 +78,7 @@ func contentMode(h http.Header) (mode, string, *Error) {
 	if len(h["Content-Type"]) > 1 {
 		return 0, "", reject(BadEvent, "Content-Type", "given more than once")
 	}
+
 	raw := strings.TrimSpace(h.Get("Content-Type"))
 	binary := hasBinaryHeaders(h)
 	if raw == "" {
@@ -84,6 +87,7 @@ func contentMode(h http.Header) (mode, string, *Error) {
 		}
 		return 0, "", reject(UnsupportedType, "Content-Type", "is missing; send %s", accepted)
 	}
+
 	if len(raw) > MaxAttributeBytes || checkText(raw) != "" {
 		return 0, "", reject(UnsupportedType, "Content-Type", "is not a valid media type")
 	}
@@ -91,6 +95,7 @@ func contentMode(h http.Header) (mode, string, *Error) {
 	if err != nil {
 		return 0, "", reject(UnsupportedType, "Content-Type", "%q is not a valid media type: %v", shown(raw), err)
 	}
+
 	m := modeBinary
 	switch {
 	case strings.HasPrefix(media.name, "application/cloudevents-batch"):
@@ -114,6 +119,7 @@ func contentMode(h http.Header) (mode, string, *Error) {
 	default:
 		return 0, "", reject(UnsupportedType, "Content-Type", "%q is not supported; send %s", shown(media.name), accepted)
 	}
+
 	if !media.isUTF8() {
 		return 0, "", reject(UnsupportedType, "Content-Type", "charset %q is not supported; send UTF-8", shown(media.charset))
 	}

@@ -7,7 +7,7 @@ import (
 	"penstock/client/jsonscan"
 )
 
-// ErrNoObject means that a value is not a JSON object. Its message lacks the subject.
+// ErrNoObject means that a value is not a JSON object. The caller should put the value's name in front of the message.
 var ErrNoObject = errors.New("is not a JSON object")
 
 // SetString returns a copy of a JSON object that has the string value at a valid, non-empty JSON Pointer. It creates the
@@ -26,6 +26,7 @@ func setMember(object []byte, tokens []string, value []byte) ([]byte, error) {
 	if start == len(object) || object[start] != '{' {
 		return nil, ErrNoObject
 	}
+
 	name := tokens[0]
 	inner := []byte("{}")
 	out := append(make([]byte, 0, len(object)+len(name)+len(value)+len(`,"":`)), '{')
@@ -43,12 +44,14 @@ func setMember(object []byte, tokens []string, value []byte) ([]byte, error) {
 	if scanner.Err != nil {
 		return nil, ErrNoObject
 	}
+
 	if len(tokens) > 1 {
 		var err error
 		if value, err = setMember(inner, tokens[1:], value); err != nil {
 			return nil, err
 		}
 	}
+
 	out = AppendQuoted(out, name)
 	out = append(out, ':')
 	out = append(out, value...)

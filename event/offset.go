@@ -29,13 +29,18 @@ type SourceOffset struct {
 
 // Merge returns the field-wise maximum of both offsets, so an offset never decreases (I7).
 func (o SourceOffset) Merge(p SourceOffset) SourceOffset {
-	return SourceOffset{Position: max(o.Position, p.Position), Record: max(o.Record, p.Record), Closed: o.Closed || p.Closed}
+	return SourceOffset{
+		Position: max(o.Position, p.Position),
+		Record:   max(o.Record, p.Record),
+		Closed:   o.Closed || p.Closed,
+	}
 }
 
 // Append appends the 24 bytes.
 func (o SourceOffset) Append(dst []byte) []byte {
 	dst = binary.LittleEndian.AppendUint64(dst, o.Position)
 	dst = binary.LittleEndian.AppendUint64(dst, o.Record)
+
 	closed := uint64(0)
 	if o.Closed {
 		closed = 1
@@ -48,12 +53,15 @@ func DecodeSourceOffset(b []byte) (SourceOffset, error) {
 	if len(b) != SourceOffsetSize {
 		return SourceOffset{}, fmt.Errorf("source offset: %d bytes, want %d", len(b), SourceOffsetSize)
 	}
+
 	closed := binary.LittleEndian.Uint64(b[16:])
 	if closed > 1 {
 		return SourceOffset{}, fmt.Errorf("source offset: closed is %d, want 0 or 1", closed)
 	}
 	return SourceOffset{
-		Position: binary.LittleEndian.Uint64(b), Record: binary.LittleEndian.Uint64(b[8:]), Closed: closed == 1,
+		Position: binary.LittleEndian.Uint64(b),
+		Record:   binary.LittleEndian.Uint64(b[8:]),
+		Closed:   closed == 1,
 	}, nil
 }
 
@@ -71,10 +79,12 @@ func ParseSourceOffset(s string) (SourceOffset, error) {
 	bad := func() (SourceOffset, error) {
 		return SourceOffset{}, fmt.Errorf("source offset %q: want POSITION:RECORD or POSITION:RECORD:closed", shown(s))
 	}
+
 	parts := strings.Split(s, ":")
 	if len(parts) < 2 || len(parts) > 3 || (len(parts) == 3 && parts[2] != "closed") {
 		return bad()
 	}
+
 	position, err := strconv.ParseUint(parts[0], 10, 64)
 	if err != nil {
 		return bad()

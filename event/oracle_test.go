@@ -20,7 +20,9 @@ import (
 func genPlainEvent(t *rapid.T) Event {
 	word := rapid.StringMatching(`[a-zA-Z0-9/:._-]{1,20}`)
 	e := Event{
-		ID: word.Draw(t, "id"), Source: "/" + rapid.StringMatching(`[a-z]{1,5}(/[a-z]{1,5})?`).Draw(t, "source"), Type: word.Draw(t, "type"),
+		ID:      word.Draw(t, "id"),
+		Source:  "/" + rapid.StringMatching(`[a-z]{1,5}(/[a-z]{1,5})?`).Draw(t, "source"),
+		Type:    word.Draw(t, "type"),
 		Subject: rapid.OneOf(rapid.Just(""), word).Draw(t, "subject"),
 		Time:    rapid.SampledFrom([]string{"", "2018-04-05T17:31:00Z", "2024-02-29T23:59:59.25Z"}).Draw(t, "time"),
 	}

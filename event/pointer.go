@@ -8,7 +8,8 @@ import (
 // ValidPointer reports whether s is a non-empty JSON Pointer (RFC 6901) without control characters.
 func ValidPointer(s string) bool {
 	for i := range len(s) {
-		if s[i] == '~' && (i+1 == len(s) || s[i+1] != '0' && s[i+1] != '1') || s[i] < 0x20 {
+		badEscape := s[i] == '~' && (i+1 == len(s) || (s[i+1] != '0' && s[i+1] != '1'))
+		if badEscape || s[i] < 0x20 {
 			return false
 		}
 	}

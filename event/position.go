@@ -48,15 +48,16 @@ func (p *Position) UnmarshalText(b []byte) error {
 
 // ParsePosition reads INDEX or INDEX.ORD; a missing ordinal is 0.
 func ParsePosition(s string) (Position, error) {
-	is, os, dotted := strings.Cut(s, ".")
-	index, err := strconv.ParseUint(is, 10, 64)
+	indexText, ordinalText, dotted := strings.Cut(s, ".")
+	index, err := strconv.ParseUint(indexText, 10, 64)
 	if err != nil {
 		return Position{}, fmt.Errorf("position %q: want INDEX or INDEX.ORD, both unsigned decimal numbers", s)
 	}
 	if !dotted {
 		return Position{Index: index}, nil
 	}
-	ordinal, err := strconv.ParseUint(os, 10, 32)
+
+	ordinal, err := strconv.ParseUint(ordinalText, 10, 32)
 	if err != nil {
 		return Position{}, fmt.Errorf("position %q: want INDEX or INDEX.ORD, both unsigned decimal numbers", s)
 	}

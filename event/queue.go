@@ -10,39 +10,76 @@ import (
 // The extensions of an event that is addressed to one queue (docs/internals/format/queue.md). Every name that begins
 // with ExtensionQueue is reserved for the server.
 const (
-	// ExtensionQueue names the only emitter of the channel that gets the event, whatever its filter says.
+	// ExtensionQueue names the only emitter of the channel that gets the event, whatever its filter says. A copy from a
+	// backup may name several, separated by commas. Even the longest possible list passes FitsAttribute.
 	ExtensionQueue = "penstockqueue"
 	// ExtensionDelay is the number of seconds after the commit for which the queue keeps the event from its workers.
 	ExtensionDelay = ExtensionQueue + "delay"
 	// ExtensionDedup is the MessageDeduplicationId that the workers of a FIFO queue see.
 	ExtensionDedup = ExtensionQueue + "dedup"
+
 	// ExtensionCopy names the operation that has made this copy, and the delivery that it has copied.
 	ExtensionCopy = ExtensionQueue + "copy"
+
 	// ExtensionSender names the caller that has sent a message through the SQS port. No other event has it.
 	ExtensionSender = ExtensionQueue + "sender"
+	// ExtensionMessageAttributes holds the attributes of an SQS message as JSON. It is the only extension that need not
+	// pass FitsAttribute, because the attributes may take up most of a message.
+	ExtensionMessageAttributes = ExtensionQueue + "attributes"
 	// ExtensionAWSTrace is the AWSTraceHeader of a message.
 	ExtensionAWSTrace = ExtensionQueue + "awstrace"
+
 	// A copy keeps the message id of its original, and the time of that commit in Unix milliseconds.
 	ExtensionMessageID = ExtensionQueue + "id"
 	ExtensionSent      = ExtensionQueue + "sent"
 	// ExtensionFrom names the queue whose redrive has made the copy.
 	ExtensionFrom = ExtensionQueue + "from"
-	// ExtensionReplay marks the copy of a replay, or one that is back at its source. The replay of a range leaves it
-	// out, or each would double the last.
+
+	// ExtensionReplay marks a copy that a replay has made, or one that is back at its source. Replaying a range skips such
+	// copies, because each replay would otherwise double the number of events.
 	ExtensionReplay = ExtensionQueue + "replay"
+	// ExtensionRestored marks a copy from a backup. It holds the stamp of its original's commit, from which a delay counts.
+	ExtensionRestored = ExtensionQueue + "restored"
 )
 
 // maxStoredExtensions leaves space for a queue's extensions, so that every event can be copied.
 const maxStoredExtensions = MaxExtensions + 16
 
-// Addressee returns the only emitter that may get the event, or "" if the event is for all.
-func (e *Event) Addressee() string {
-	name, _ := e.Extension(ExtensionQueue)
-	return name
+// Addressees names the only emitters that may get an event. It is empty if the event is for all.
+type Addressees string
+
+// AddressedTo returns the value of ExtensionQueue for these emitters.
+func AddressedTo(emitters ...string) string { return strings.Join(emitters, ",") }
+
+// Addressees returns the value of ExtensionQueue.
+func (e *Event) Addressees() Addressees {
+	names, _ := e.Extension(ExtensionQueue)
+	return Addressees(names)
 }
 
+// Names returns the emitters.
+func (a Addressees) Names() []string {
+	if a == "" {
+		return nil
+	}
+	return strings.Split(string(a), ",")
+}
+
+// Includes reports whether the event is addressed to the emitter, which then gets it whatever its filter says.
+func (a Addressees) Includes(emitter string) bool {
+	for name := range strings.SplitSeq(string(a), ",") {
+		if name == emitter {
+			return true
+		}
+	}
+	return false
+}
+
+// Excludes reports whether the event is only for other emitters.
+func (a Addressees) Excludes(emitter string) bool { return a != "" && !a.Includes(emitter) }
+
 // SetOwn sets an extension whose name begins with ExtensionQueue. An empty value removes it. The value must pass
-// FitsAttribute. SetOwn writes to the array of e.Extensions.
+// FitsAttribute, except for ExtensionMessageAttributes. SetOwn writes to the array of e.Extensions.
 func (e *Event) SetOwn(name, value string) {
 	at, found := slices.BinarySearchFunc(e.Extensions, name, func(x Extension, n string) int { return strings.Compare(x.Name, n) })
 	if found {
@@ -63,9 +100,13 @@ func FitsAttribute(value string) bool {
 	return len(value) <= MaxAttributeBytes && checkText(value) == ""
 }
 
-// SetText makes valid UTF-8 the event's data: as JSON if it is that, so that filters and schemas see its fields.
+// SetText sets the event's data to text, which must be valid UTF-8. If it is valid JSON, it is marked as such, so that
+// filters and schemas can see its fields.
 func (e *Event) SetText(text []byte) {
-	e.Data, e.DataKind, e.DataContentType = text, DataText, "text/plain"
+	e.Data = text
+	e.DataKind = DataText
+	e.DataContentType = "text/plain"
+
 	if jsonscan.Check(text, DefaultDepth) == nil {
 		e.DataKind, e.DataContentType = DataJSON, "application/json"
 	}
@@ -74,7 +115,7 @@ func (e *Event) SetText(text []byte) {
 // dedupID returns the id that the dedup key covers. Each queue has ids of its own, and a copy is no duplicate of its
 // original. No attribute contains a line feed, so a producer cannot imitate these forms.
 func (e *Event) dedupID() string {
-	to := e.Addressee()
+	to := string(e.Addressees())
 	if to == "" {
 		return e.ID
 	}

@@ -18,12 +18,12 @@ func TestAProducerCannotAddressAnEventButEveryEventCanBeCopied(t *testing.T) {
 	require.NoError(t, err)
 	e := all[0]
 	require.Len(t, e.Extensions, MaxExtensions)
-	require.Empty(t, e.Addressee())
+	require.Empty(t, e.Addressees())
 
 	e.SetOwn(ExtensionQueue, "q")
 	stored, err := DecodeRecord(e.AppendRecord(nil))
 	require.NoError(t, err)
-	require.Equal(t, "q", stored.Addressee())
+	require.EqualValues(t, "q", stored.Addressees())
 	letter, err := ParseStructured(e.AppendStructured(nil))
 	require.NoError(t, err)
 	require.Equal(t, e, letter)

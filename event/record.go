@@ -26,8 +26,9 @@ func appendEvent(dst []byte, e *Event) []byte {
 func (e *Event) AppendRecord(dst []byte) []byte { return appendEvent(dst, e) }
 
 // DecodeRecord is the inverse of AppendRecord. The event's data shares b.
-func DecodeRecord(b []byte) (e Event, err error) {
-	err = decodeEvent(b, &e)
+func DecodeRecord(b []byte) (Event, error) {
+	var e Event
+	err := decodeEvent(b, &e)
 	return e, err
 }
 
@@ -61,6 +62,7 @@ func appendAttributes(dst []byte, e *Event, identity bool) []byte {
 	}
 	dst = appendString(dst, e.DataContentType)
 	dst = appendString(dst, e.DataSchema)
+
 	count := len(e.Extensions)
 	for _, x := range e.Extensions {
 		if !identity && variesBetweenRetries(x.Name) {
@@ -68,6 +70,7 @@ func appendAttributes(dst []byte, e *Event, identity bool) []byte {
 		}
 	}
 	dst = binary.AppendUvarint(dst, uint64(count))
+
 	for _, x := range e.Extensions {
 		if !identity && variesBetweenRetries(x.Name) {
 			continue
@@ -92,26 +95,30 @@ func decodeEvent(b []byte, e *Event) error {
 	if err != nil {
 		return err
 	}
+
 	r := stringReader{s: string(b[:end])}
 	e.DataKind = DataKind(r.byte())
 	for _, field := range []*string{&e.ID, &e.Source, &e.Type, &e.Subject, &e.Time, &e.DataContentType, &e.DataSchema} {
 		*field = r.string()
 	}
+
 	if n := r.uvarint(); n > 0 {
 		e.Extensions = make([]Extension, n)
 		for i := range e.Extensions {
 			x := &e.Extensions[i]
 			x.Kind = ExtensionKind(r.byte())
-			x.Name, x.Value = r.string(), r.string()
+			x.Name = r.string()
+			x.Value = r.string()
 			if x.Kind > ExtensionBoolean {
 				return fmt.Errorf("extension %d has the unknown kind %d", i, x.Kind)
 			}
 		}
 	}
+
 	if end < len(b) || e.DataKind == DataText || e.DataKind == DataBinary || e.DataKind == DataJSON {
 		e.Data = b[end:len(b):len(b)]
 	}
-	if e.DataKind > DataBinary || e.DataKind == DataNone && len(e.Data) > 0 {
+	if e.DataKind > DataBinary || (e.DataKind == DataNone && len(e.Data) > 0) {
 		return fmt.Errorf("data of kind %d, %d bytes", e.DataKind, len(e.Data))
 	}
 	return nil
@@ -131,20 +138,24 @@ func attributesEnd(b []byte) (int, error) {
 		i += size + int(n)
 		return true
 	}
+
 	for range 7 {
 		if !skip() {
 			return 0, errShort
 		}
 	}
+
 	count, size := binary.Uvarint(b[i:])
 	if size <= 0 || count > maxStoredExtensions {
 		return 0, errShort
 	}
 	i += size
+
 	for range count {
 		i++ // kind
-		name := skip()
-		if value := skip(); !name || !value {
+		nameOK := skip()
+		valueOK := skip()
+		if !nameOK || !valueOK {
 			return 0, errShort
 		}
 	}

@@ -28,12 +28,13 @@ import (
 //	| 16 bytes       | u64     | u64          | u64       | u32    | u8    | 3  |
 //	+----------------+---------+--------------+-----------+--------+-------+----+
 //
-// The request has no checksum of its own: it never leaves a log record, a Raft message or a peer message, and each of those
-// has one. What DecodeRequest checks is the structure: every length adds up, nothing is left over, nothing reserved is set.
+// The request has no checksum of its own, because it is always inside a log record, a Raft message or a peer message, and
+// each of those has one. DecodeRequest checks the structure: all lengths must add up, and no reserved bit may be set.
 const (
 	requestVersion = 1
 	requestHeader  = 32
 	envelopeSize   = 48
+
 	flagS2         = 1 << 0
 	flagOffset     = 1 << 1
 	knownFlags     = flagS2 | flagOffset
@@ -66,11 +67,14 @@ type RequestHeader struct {
 type Flags uint8
 
 const (
-	// FlagServerID: the id was made by the server; the event is not deduplicated and its dedup key is zero.
+	// FlagServerID means that the server generated the id. The event is not deduplicated, and its dedup key is zero.
 	FlagServerID Flags = 1 << 0
-	// FlagPoison: the event is stored although it is invalid for its channel. No emitter delivers it.
+
+	// FlagPoison means that the event is stored although it is invalid for its channel. No emitter delivers it.
 	FlagPoison Flags = 1 << 1
-	// FlagErased: a carried copy holds only the event's place. It has no bytes, and decodes as the zero Event.
+
+	// FlagErased marks the placeholder of an erased event in a copy of a request. It has no bytes, and decodes as the zero
+	// Event.
 	FlagErased Flags = 1 << 2
 )
 
@@ -91,14 +95,17 @@ func EncodeRequest(dst []byte, hdr RequestHeader, key HashKey, events []Event, p
 	if poison != nil && len(poison) != len(events) {
 		return nil, fmt.Errorf("encode batch: %d events, %d poison marks", len(events), len(poison))
 	}
+
 	size := 0
 	flags := byte(0)
 	offset := []byte(nil)
 	for i := range events {
-		if size += recordBound(&events[i]); size > MaxPayloadBytes {
+		size += recordBound(&events[i])
+		if size > MaxPayloadBytes {
 			return nil, tooLarge(MaxPayloadBytes, "the events with their attributes are larger than the limit of %d bytes", MaxPayloadBytes)
 		}
 	}
+
 	if hdr.Offset != nil {
 		flags |= flagOffset
 		var err error
@@ -106,19 +113,24 @@ func EncodeRequest(dst []byte, hdr RequestHeader, key HashKey, events []Event, p
 			return nil, fmt.Errorf("encode batch: %w", err)
 		}
 	}
+
 	envelopes := getBuffer(len(events) * envelopeSize)
 	payload := getBuffer(size)
 	scratch := getBuffer(0)
 	defer func() { putBuffer(envelopes); putBuffer(payload); putBuffer(scratch) }()
+
 	for i := range events {
-		e, before := &events[i], len(payload.b)
+		e := &events[i]
+		before := len(payload.b)
 		payload.b = appendEvent(payload.b, e)
 		envelopes.b = appendEnvelope(envelopes.b, envelopeOf(hdr.ChannelIndex, key, e, poison != nil && poison[i], len(payload.b)-before))
 	}
+
 	stored, compressed := compress(scratch, payload.b)
 	if compressed {
 		flags |= flagS2
 	}
+
 	dst = slices.Grow(dst, requestHeader+len(offset)+len(envelopes.b)+len(stored))
 	dst = append(dst, requestVersion, flags, 0, 0)
 	dst = binary.LittleEndian.AppendUint32(dst, uint32(len(events)))
@@ -132,7 +144,10 @@ func EncodeRequest(dst []byte, hdr RequestHeader, key HashKey, events []Event, p
 
 func envelopeOf(channelIndex uint64, key HashKey, e *Event, poison bool, length int) Envelope {
 	x := Envelope{
-		IDHash: IDHashOf(e.ID), ContentHash: ContentHashOf(e), OrderKey: orderKeyOf(e), Length: uint32(length),
+		IDHash:      IDHashOf(e.ID),
+		ContentHash: ContentHashOf(e),
+		OrderKey:    orderKeyOf(e),
+		Length:      uint32(length),
 	}
 	if e.ServerID {
 		x.Flags |= FlagServerID
@@ -160,6 +175,7 @@ func appendOffset(dst []byte, o *Offset) ([]byte, error) {
 			return nil, fmt.Errorf("the source or partition of an offset has %d bytes, more than %d", len(name), MaxOffsetNameBytes)
 		}
 	}
+
 	dst = o.SourceOffset.Append(dst)
 	dst = binary.LittleEndian.AppendUint16(dst, uint16(len(o.Source)))
 	dst = binary.LittleEndian.AppendUint16(dst, uint16(len(o.Partition)))

@@ -56,13 +56,16 @@ func DecodeRequest(b []byte) (*Request, error) {
 	if flags&^knownFlags != 0 || b[2] != 0 || b[3] != 0 {
 		return nil, fmt.Errorf("%w: unknown flags %#x, reserved bytes %#x", ErrNotRequest, flags, b[2:4])
 	}
+
 	count := uint64(binary.LittleEndian.Uint32(b[4:]))
 	stored := uint64(binary.LittleEndian.Uint32(b[24:]))
 	raw := uint64(binary.LittleEndian.Uint32(b[28:]))
 	out := &Request{
-		hdr: RequestHeader{ChannelIndex: binary.LittleEndian.Uint64(b[8:]), SpecVersion: binary.LittleEndian.Uint64(b[16:])},
-		raw: int(raw), compressed: flags&flagS2 != 0,
+		hdr:        RequestHeader{ChannelIndex: binary.LittleEndian.Uint64(b[8:]), SpecVersion: binary.LittleEndian.Uint64(b[16:])},
+		raw:        int(raw),
+		compressed: flags&flagS2 != 0,
 	}
+
 	rest := b[requestHeader:]
 	if flags&flagOffset != 0 {
 		var err error
@@ -70,12 +73,14 @@ func DecodeRequest(b []byte) (*Request, error) {
 			return nil, fmt.Errorf("%w: %w", ErrNotRequest, err)
 		}
 	}
+
 	if count*envelopeSize+stored != uint64(len(rest)) {
 		return nil, fmt.Errorf("%w: %d events and %d bytes of payload do not fill %d bytes", ErrNotRequest, count, stored, len(rest))
 	}
-	if raw > MaxPayloadBytes || !out.compressed && raw != stored || out.compressed && stored >= raw {
+	if raw > MaxPayloadBytes || (!out.compressed && raw != stored) || (out.compressed && stored >= raw) {
 		return nil, fmt.Errorf("%w: payload of %d bytes stored in %d", ErrNotRequest, raw, stored)
 	}
+
 	out.envelopes, out.payload = rest[:count*envelopeSize], rest[count*envelopeSize:]
 	return out, out.checkEnvelopes()
 }
@@ -99,16 +104,19 @@ func decodeOffset(b []byte) (*Offset, []byte, error) {
 	if len(b) < fixed {
 		return nil, nil, fmt.Errorf("%d bytes for a source offset", len(b))
 	}
+
 	so, err := DecodeSourceOffset(b[:SourceOffsetSize])
 	if err != nil {
 		return nil, nil, err
 	}
+
 	source := int(binary.LittleEndian.Uint16(b[SourceOffsetSize:]))
 	partition := int(binary.LittleEndian.Uint16(b[SourceOffsetSize+2:]))
 	b = b[fixed:]
 	if source > MaxOffsetNameBytes || partition > MaxOffsetNameBytes || source+partition > len(b) {
 		return nil, nil, fmt.Errorf("a source of %d and a partition of %d bytes in %d", source, partition, len(b))
 	}
+
 	names := string(b[:source+partition])
 	return &Offset{Source: names[:source], Partition: names[source:], SourceOffset: so}, b[source+partition:], nil
 }
@@ -123,12 +131,14 @@ func (req *Request) Events() ([]Event, error) {
 			return nil, fmt.Errorf("%w: %w", ErrNotRequest, err)
 		}
 	}
+
 	events := make([]Event, req.Len())
 	for i := range events {
 		x := req.Envelope(i)
 		if x.Erased() && x.Length == 0 {
 			continue
 		}
+
 		if err := decodeEvent(payload[:x.Length:x.Length], &events[i]); err != nil {
 			return nil, fmt.Errorf("%w: event %d: %w", ErrNotRequest, i, err)
 		}

@@ -27,7 +27,10 @@ func genEvent(t *rapid.T) Event {
 	text := rapid.StringOfN(rapid.RuneFrom([]rune("abc /:%\"\\é€😀\u2028")), 1, 12, -1)
 	optional := rapid.OneOf(rapid.Just(""), text)
 	e := Event{
-		ID: text.Draw(t, "id"), Source: text.Draw(t, "source"), Type: text.Draw(t, "type"), Subject: optional.Draw(t, "subject"),
+		ID:         text.Draw(t, "id"),
+		Source:     text.Draw(t, "source"),
+		Type:       text.Draw(t, "type"),
+		Subject:    optional.Draw(t, "subject"),
 		Time:       rapid.SampledFrom([]string{"", "2018-04-05T17:31:00Z", "2024-12-31T23:59:60.5+01:00"}).Draw(t, "time"),
 		DataSchema: optional.Draw(t, "dataschema"),
 		ServerID:   rapid.Bool().Draw(t, "server id"),
@@ -132,9 +135,16 @@ func goldenEvents() (RequestHeader, []Event, []bool) {
 	hdr := RequestHeader{ChannelIndex: 7, SpecVersion: 3, Offset: &Offset{Source: "file://a", Partition: "0", SourceOffset: SourceOffset{Position: 1 << 40, Record: 2, Closed: true}}}
 	return hdr, []Event{
 		{
-			ID: "1", Source: "/s", Type: "t", Subject: "sub", Time: "2018-04-05T17:31:00Z", DataContentType: "application/json", DataSchema: "http://x/y",
-			Extensions: []Extension{{"flag", "true", ExtensionBoolean}, {"n", "-7", ExtensionInteger}, {"partitionkey", "k", ExtensionString}},
-			Data:       []byte(`{"big":12345678901234567890123456789,"a":1,"a":2}`), DataKind: DataJSON,
+			ID:              "1",
+			Source:          "/s",
+			Type:            "t",
+			Subject:         "sub",
+			Time:            "2018-04-05T17:31:00Z",
+			DataContentType: "application/json",
+			DataSchema:      "http://x/y",
+			Extensions:      []Extension{{"flag", "true", ExtensionBoolean}, {"n", "-7", ExtensionInteger}, {"partitionkey", "k", ExtensionString}},
+			Data:            []byte(`{"big":12345678901234567890123456789,"a":1,"a":2}`),
+			DataKind:        DataJSON,
 		},
 		{ID: "made", Source: "/s", Type: "t", DataContentType: "text/plain", Data: []byte("grüße"), DataKind: DataText, ServerID: true},
 		{ID: "3", Source: "/s", Type: "t", Data: []byte{0, 255}, DataKind: DataBinary},

@@ -16,6 +16,7 @@ func Split(body []byte, pointer string, copied int, lim Limits) (parts [][]byte,
 	if rejected := s.split(body); rejected != nil {
 		return nil, rejected
 	}
+
 	for _, p := range s.parts {
 		parts = append(parts, body[p.from:p.to:p.to])
 	}
@@ -31,6 +32,7 @@ func (w *wrapper) elements(b []byte, pointer string, lim Limits, pause *pauses) 
 	if err := w.payFor(len(s.parts), pause.work); err != nil {
 		return nil, err
 	}
+
 	events := make([]Event, len(s.parts))
 	for i, p := range s.parts {
 		if p.to-p.from > lim.EventBytes {
@@ -62,9 +64,11 @@ func (s *splitter) split(b []byte) *Error {
 	if s.pointer != SplitRoot {
 		path = slices.Collect(PointerTokens(s.pointer))
 	}
+
 	if i := s.Space(s.follow(s.Space(0), s.Depth, path)); i < len(b) {
 		s.Unexpected(i, "the end of the body")
 	}
+
 	switch {
 	case s.rejected != nil:
 		return s.rejected
@@ -81,7 +85,9 @@ func (s *splitter) follow(i, depth int, path []string) int {
 	if len(path) == 0 {
 		return s.collect(i, depth)
 	}
-	seen, index := false, -1
+
+	seen := false
+	index := -1
 	child := func(name string, at int) int {
 		switch {
 		case name != path[0]:
@@ -92,6 +98,7 @@ func (s *splitter) follow(i, depth int, path []string) int {
 		seen = true
 		return s.follow(at, depth-1, path[1:])
 	}
+
 	switch {
 	case s.opens(i, '{'):
 		return s.Object(i, depth, func(key, keyEnd, at int) int {
@@ -113,10 +120,12 @@ func (s *splitter) collect(i, depth int) int {
 	if !s.opens(i, '[') {
 		return s.stop(reject(BadEvent, "split", "the channel expects an array at %s", s.pointer).at(s.Text, i))
 	}
+
 	return s.Array(i, depth, func(at int) int {
 		if rejected := s.lim.spaceFor(len(s.parts)+1, s.copied); rejected != nil {
 			return s.stop(rejected.at(s.Text, at))
 		}
+
 		end := s.skip(at, depth-1)
 		if s.Err != nil {
 			return s.stop(s.rejection().of(len(s.parts)))

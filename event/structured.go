@@ -18,6 +18,7 @@ func ParseStructured(b []byte) (Event, error) {
 	if err != nil {
 		return Event{}, err
 	}
+
 	if i = s.Space(i); i < len(b) {
 		s.Unexpected(i, "the end of the text")
 		return Event{}, s.rejection()
@@ -56,17 +57,18 @@ func (s *scanner) structured(i int, e *Event) (int, *Error) {
 		s.Unexpected(i, "a CloudEvent, a JSON object")
 		return i, s.rejection()
 	}
+
 	var env envelope
 	var rejected *Error
 	end := s.Object(i, 1, func(key, keyEnd, value int) int {
-		behind := s.Value(value, s.Depth) // the envelope does not count towards the depth
+		valueEnd := s.Value(value, s.Depth) // the envelope does not count towards the depth
 		if s.Err != nil {
-			return behind
+			return valueEnd
 		}
-		if rejected = s.member(e, &env, key, keyEnd, value, behind); rejected != nil {
+		if rejected = s.member(e, &env, key, keyEnd, value, valueEnd); rejected != nil {
 			return s.Fail(value, "rejected")
 		}
-		return behind
+		return valueEnd
 	})
 	if rejected != nil {
 		return i, rejected
@@ -74,6 +76,7 @@ func (s *scanner) structured(i int, e *Event) (int, *Error) {
 	if s.Err != nil {
 		return i, s.rejection()
 	}
+
 	if err := env.check(); err != nil {
 		return i, err.at(s.Text, i)
 	}
@@ -86,7 +89,7 @@ func (s *scanner) structured(i int, e *Event) (int, *Error) {
 	return end, nil
 }
 
-// member takes in one member whose value is valid JSON.
+// member records one member of a structured event. The scanner has already checked that its value is valid JSON.
 func (s *scanner) member(e *Event, env *envelope, key, keyEnd, start, end int) *Error {
 	name, ok := attributeText(s.Text[key:keyEnd])
 	if !ok {
@@ -95,39 +98,42 @@ func (s *scanner) member(e *Event, env *envelope, key, keyEnd, start, end int) *
 	if len(name) > MaxNameBytes {
 		return reject(BadEvent, shown(name), "an attribute name must have at most 64 characters").at(s.Text, key)
 	}
-	again := func() *Error { return reject(BadEvent, name, "given more than once").at(s.Text, key) }
+
+	duplicate := func() *Error { return reject(BadEvent, name, "given more than once").at(s.Text, key) }
 	switch name {
 	case "data":
 		if !env.seen.add(attrData) {
-			return again()
+			return duplicate()
 		}
 		env.data = member{true, start, end}
 		return nil
 	case "data_base64":
 		if !env.seen.add(attrBase64) {
-			return again()
+			return duplicate()
 		}
 		env.base64 = member{s.Text[start] != 'n', start, end} // null is absent
 		return nil
 	}
+
 	value, kind, null, err := s.attribute(start, end)
 	if err != nil {
 		err.Field = shown(name)
 		return err.at(s.Text, start)
 	}
+
 	switch {
 	case name == "specversion":
 		if !env.seen.add(attrSpecVersion) {
-			return again()
+			return duplicate()
 		}
 		if kind != ExtensionString {
 			return reject(BadEvent, name, "must be a string").at(s.Text, start)
 		}
 		env.specVersion = value
 	case null:
-		// Absent, but it counts as given: {"id": null, "id": "x"} has a duplicate key.
+		// A null attribute is absent, but still counts as given, so {"id": null, "id": "x"} has a duplicate key.
 		if _, bit := e.core(name); bit != 0 && !env.seen.add(bit) {
-			return again()
+			return duplicate()
 		}
 		if reason := checkName(name); reason != "" {
 			return reject(BadEvent, shown(name), "%s", reason).at(s.Text, key)
@@ -157,6 +163,7 @@ func (s *scanner) attribute(start, end int) (value string, kind ExtensionKind, n
 	case '{', '[':
 		return "", 0, false, reject(BadEvent, "", "an attribute must be a string, an integer or a boolean, not an object or array")
 	}
+
 	n, parseErr := strconv.ParseInt(string(raw), 10, 64)
 	if parseErr != nil {
 		return "", 0, false, reject(BadEvent, "", "%s is not a 64-bit integer; send it as a string", shown(string(raw)))
@@ -215,6 +222,7 @@ func (s *scanner) takeData(e *Event, env *envelope) *Error {
 	case !env.data.set:
 		return nil
 	}
+
 	raw := s.Text[env.data.start:env.data.end]
 	media := mediaType{name: "application/json"}
 	if e.DataContentType != "" {
@@ -223,10 +231,12 @@ func (s *scanner) takeData(e *Event, env *envelope) *Error {
 			return reject(BadEvent, "datacontenttype", "%q is not a valid media type", shown(e.DataContentType)).at(s.Text, env.data.start)
 		}
 	}
+
 	if media.isJSON() {
 		e.Data, e.DataKind = raw, DataJSON
 		return nil
 	}
+
 	if raw[0] == 'n' { // null is absent
 		return nil
 	}
@@ -238,6 +248,7 @@ func (s *scanner) takeData(e *Event, env *envelope) *Error {
 		return reject(BadEvent, "data", "text in a JSON event is UTF-8, but datacontenttype says %q; use data_base64",
 			shown(e.DataContentType)).at(s.Text, env.data.start)
 	}
+
 	text, ok := unquote(raw)
 	if !ok {
 		return reject(BadEvent, "data", "a lone surrogate cannot be UTF-8 text").at(s.Text, env.data.start)
@@ -251,6 +262,7 @@ func (s *scanner) takeBase64(e *Event, m member) *Error {
 	if raw[0] != '"' {
 		return reject(BadEvent, "data_base64", "must be a string").at(s.Text, m.start)
 	}
+
 	in := raw[1 : len(raw)-1]
 	if bytes.IndexByte(in, '\\') >= 0 { // rare, because base64 needs no escapes
 		text, ok := unquote(raw)
@@ -259,6 +271,7 @@ func (s *scanner) takeBase64(e *Event, m member) *Error {
 		}
 		in = []byte(text)
 	}
+
 	data := make([]byte, base64.StdEncoding.DecodedLen(len(in)))
 	n, err := base64.StdEncoding.Decode(data, in)
 	if err != nil {
@@ -274,10 +287,12 @@ func (e *Event) takeBody(body []byte, depth int) *Error {
 	if len(body) == 0 {
 		return nil
 	}
+
 	e.Data, e.DataKind = body, DataBinary
 	if e.DataContentType == "" {
 		return nil
 	}
+
 	media, err := parseMediaType(e.DataContentType)
 	switch {
 	case err != nil:

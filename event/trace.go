@@ -66,7 +66,9 @@ func parseTrace(parent, state string) Trace {
 	if !validTraceParent(parent) {
 		return Trace{}
 	}
-	if parent[:2] != "00" { // a later version begins like this one
+
+	// Later versions start with the same fields, so they can be truncated to version 00.
+	if parent[:2] != "00" {
 		parent = "00" + parent[2:traceParentBytes]
 	}
 	return Trace{Parent: parent, State: usableTraceState(state)}
@@ -79,12 +81,17 @@ func validTraceParent(p string) bool {
 	if len(p) > traceParentBytes && (p[:2] == "00" || p[traceParentBytes] != '-') {
 		return false
 	}
+
 	for i := range traceParentBytes {
-		c, separator := p[i], i == 2 || i == 35 || i == 52
-		if separator && c != '-' || !separator && (c < '0' || c > '9') && (c < 'a' || c > 'f') {
+		c := p[i]
+		separator := i == 2 || i == 35 || i == 52
+		lowerHex := ('0' <= c && c <= '9') || ('a' <= c && c <= 'f')
+		if (separator && c != '-') || (!separator && !lowerHex) {
 			return false
 		}
 	}
+
+	// Neither the trace id nor the span id may be all zeros.
 	return strings.Trim(p[3:35], "0") != "" && strings.Trim(p[36:52], "0") != ""
 }
 
@@ -116,8 +123,11 @@ func AddTrace(events []Event, t Trace) {
 	if t.Parent == "" {
 		return
 	}
+
 	added := t.extensionsFor(events)
-	var before, after []Extension // most events of a request have the same extensions, and so can share the result
+
+	// Most events of a request have the same extensions, so they can share the result.
+	var before, after []Extension
 	for i := range events {
 		e := &events[i]
 		if i == 0 || !slices.Equal(e.Extensions, before) {
@@ -133,10 +143,12 @@ func (t Trace) extensionsFor(events []Event) []Extension {
 	for i := range events {
 		space -= envelopeSize + recordBound(&events[i])
 	}
-	const around = 4 // the kind and the two lengths
-	parents := len(events) * (around + len(ExtensionTraceParent) + len(t.Parent))
-	states := len(events) * (around + len(ExtensionTraceState) + len(t.State))
+
+	const overhead = 4 // the kind and the two lengths
+	parents := len(events) * (overhead + len(ExtensionTraceParent) + len(t.Parent))
+	states := len(events) * (overhead + len(ExtensionTraceState) + len(t.State))
 	both := []Extension{{Name: ExtensionTraceParent, Value: t.Parent}, {Name: ExtensionTraceState, Value: t.State}}
+
 	switch {
 	case parents > space:
 		return nil
@@ -146,7 +158,8 @@ func (t Trace) extensionsFor(events []Event) []Extension {
 	return both
 }
 
-// withTrace keeps one place free for the order key, which the channel may still derive.
+// withTrace returns an event's extensions with the trace context added. It leaves room for the order key, which the channel
+// may still derive.
 func withTrace(own, added []Extension) []Extension {
 	space := MaxExtensions - len(own)
 	if !hasExtension(own, ExtensionKey) {
@@ -155,6 +168,7 @@ func withTrace(own, added []Extension) []Extension {
 	if space <= 0 || slices.ContainsFunc(own, func(x Extension) bool { return isTrace(x.Name) }) {
 		return own
 	}
+
 	all := slices.Concat(own, added[:min(space, len(added))])
 	slices.SortFunc(all, func(a, b Extension) int { return strings.Compare(a.Name, b.Name) })
 	return all
@@ -165,6 +179,7 @@ func SharedTrace(n int, at func(i int) *Event) Trace {
 	if n == 0 {
 		return Trace{}
 	}
+
 	first, ok := at(0).Extension(ExtensionTraceParent)
 	for i := 1; ok && i < n; i++ {
 		parent, _ := at(i).Extension(ExtensionTraceParent)

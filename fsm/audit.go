@@ -14,7 +14,7 @@ const (
 	maxTargets      = 1_000
 	MaxAuditRecords = 25_000           // records kept; open intents are never dropped
 	MaxAuditBytes   = 40 << 20         // of their text
-	intentLife      = 10 * 60 * second // after this time an open intent is closed as unknown
+	intentTimeout   = 10 * 60 * second // after this time an open intent is closed as unknown
 )
 
 // The results of an intent.
@@ -33,10 +33,11 @@ type AuditRecord struct {
 	At                               int64 // stamp of the intent, unix nanoseconds
 	Actor, Action, Reason, RequestID string
 	Targets                          []string
-	Open                             bool   // without an outcome yet
-	Result                           string // success | failure | rejected | timeout | unknown
-	Detail                           string
-	ClosedAt                         int64
+
+	Open     bool   // without an outcome yet
+	Result   string // success | failure | rejected | timeout | unknown
+	Detail   string
+	ClosedAt int64
 }
 
 // audit is the trail, ascending by number.
@@ -89,15 +90,18 @@ func appendAuditRecord(dst []byte, s *state, id rowID) ([]byte, bool) {
 	if !ok {
 		return dst, false
 	}
+
 	r := s.audit.records[i]
 	dst = wire.AppendInt(append(dst, r.ID[:]...), r.At)
 	for _, t := range [...]string{r.Actor, r.Action, r.Reason, r.RequestID} {
 		dst = wire.AppendString(dst, t)
 	}
+
 	dst = wire.AppendUint(dst, uint64(len(r.Targets)))
 	for _, t := range r.Targets {
 		dst = wire.AppendString(dst, t)
 	}
+
 	dst = wire.AppendString(wire.AppendString(wire.AppendBool(dst, r.Open), r.Result), r.Detail)
 	return wire.AppendInt(dst, r.ClosedAt), true
 }
@@ -114,10 +118,12 @@ func readAuditRecord(s *state, id rowID, r *wire.Reader) {
 	for range r.Count(1) {
 		rec.Targets = append(rec.Targets, r.String(text))
 	}
+
 	rec.Open = r.Bool()
 	rec.Result = r.String(text)
 	rec.Detail = r.String(text)
 	rec.ClosedAt = r.Int()
+
 	if r.Err() == nil {
 		s.audit.add(rec)
 	}
@@ -139,9 +145,11 @@ type AuditQuery struct {
 func (m *Machine) Audit(q AuditQuery) []AuditRecord {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	if q.Limit <= 0 {
 		q.Limit = 100
 	}
+
 	records := m.mu.audit.records
 	from, found := m.mu.audit.find(q.After)
 	if found {
@@ -152,15 +160,18 @@ func (m *Machine) Audit(q AuditQuery) []AuditRecord {
 		to, _ = m.mu.audit.find(q.Before)
 	}
 	records = records[from:max(from, to)]
+
 	var all []AuditRecord
 	take := func(r *AuditRecord) bool {
-		if (!q.OpenOnly || r.Open) && matches(q.Action, r.Action) && (q.Match == nil || q.Match(r)) {
+		wanted := (!q.OpenOnly || r.Open) && matches(q.Action, r.Action)
+		if wanted && (q.Match == nil || q.Match(r)) {
 			c := *r
 			c.Targets = slices.Clone(r.Targets)
 			all = append(all, c)
 		}
 		return len(all) < q.Limit
 	}
+
 	if q.Newest {
 		for i := len(records) - 1; i >= 0 && take(records[i]); i-- {
 		}
@@ -175,6 +186,7 @@ func (m *Machine) Audit(q AuditQuery) []AuditRecord {
 func (m *Machine) ScanAudit(fn func(*AuditRecord)) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	for _, r := range m.mu.audit.records {
 		fn(r)
 	}
@@ -198,10 +210,12 @@ func matches(pattern, s string) bool {
 func (m *Machine) AuditOf(id [16]byte) (AuditRecord, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	r := m.mu.audit.byID[id]
 	if r == nil {
 		return AuditRecord{}, false
 	}
+
 	c := *r
 	c.Targets = slices.Clone(r.Targets)
 	return c, true
@@ -211,9 +225,11 @@ func (m *Machine) AuditOf(id [16]byte) (AuditRecord, bool) {
 func (m *Machine) OpenIntents() (n int, oldest int64) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	if m.mu.audit.open == 0 {
 		return 0, 0
 	}
+
 	for _, r := range m.mu.audit.records {
 		if r.Open {
 			return m.mu.audit.open, r.At

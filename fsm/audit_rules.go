@@ -17,9 +17,16 @@ func (s *state) applyIntent(c command.AuditIntent) command.PlainResult {
 	case s.audit.open >= MaxOpenIntents:
 		return command.PlainResult{Status: command.TooMany, Message: fmt.Sprintf("%d intents have no outcome yet", s.audit.open)}
 	}
+
 	s.appendAudit(&AuditRecord{
-		ID: c.ID, At: s.stamp, Actor: c.Actor, Action: c.Action, Reason: c.Reason, RequestID: c.RequestID,
-		Targets: slices.Clone(c.Targets), Open: true,
+		ID:        c.ID,
+		At:        s.stamp,
+		Actor:     c.Actor,
+		Action:    c.Action,
+		Reason:    c.Reason,
+		RequestID: c.RequestID,
+		Targets:   slices.Clone(c.Targets),
+		Open:      true,
 	})
 	return command.PlainResult{Status: command.OK}
 }
@@ -30,6 +37,7 @@ func (s *state) appendAudit(r *AuditRecord) {
 	if n := len(s.audit.records); n > 0 {
 		r.Seq = s.audit.records[n-1].Seq + 1
 	}
+
 	s.audit.add(r)
 	s.mark(auditRow(r.Seq))
 	s.pruneAudit()
@@ -48,6 +56,7 @@ func (s *state) applyAuditOutcome(c command.AuditOutcome) command.PlainResult {
 	case !r.Open:
 		return command.PlainResult{Status: command.AlreadyClosed, Message: "the intent is closed as " + r.Result}
 	}
+
 	s.closeIntent(r, c.Result, c.Detail)
 	s.pruneAudit()
 	return command.PlainResult{Status: command.OK}
@@ -60,6 +69,7 @@ func (s *state) closeIntent(r *AuditRecord, result, detail string) {
 	r.Detail = detail
 	r.ClosedAt = s.stamp
 	s.audit.bytes += r.Size()
+
 	s.audit.open--
 	s.mark(auditRow(r.Seq))
 }
@@ -71,16 +81,18 @@ func (s *state) abandonIntent(id [16]byte, why string) {
 	}
 }
 
-// expireIntents closes intents older than intentLife, whose proposers are presumed gone.
+// expireIntents closes intents older than intentTimeout, whose proposers are presumed gone.
 func (s *state) expireIntents() {
 	if s.audit.open == 0 {
 		return
 	}
+
 	for _, r := range s.audit.records {
-		if r.Open && s.stamp-r.At >= intentLife {
+		if r.Open && s.stamp-r.At >= intentTimeout {
 			s.closeIntent(r, AuditUnknown, "no outcome was reported in time")
 		}
 	}
+
 	s.pruneAudit()
 }
 
@@ -91,11 +103,13 @@ func (s *state) pruneAudit() {
 	if extra <= 0 && a.bytes <= MaxAuditBytes {
 		return
 	}
+
 	last := a.records[len(a.records)-1]
 	a.records = slices.DeleteFunc(a.records, func(r *AuditRecord) bool {
 		if r.Open || r == last || (extra <= 0 && a.bytes <= MaxAuditBytes) {
 			return false
 		}
+
 		extra--
 		a.bytes -= r.Size()
 		delete(a.byID, r.ID)

@@ -89,7 +89,7 @@ func TestOpenIntentsAreBoundedAndExpire(t *testing.T) {
 		r.applyIntent(n)
 	}
 	require.Equal(t, command.TooMany, r.plain(command.AuditIntent{ID: intentID(MaxOpenIntents)}))
-	r.stamp += intentLife
+	r.stamp += intentTimeout
 	r.apply(command.Tick{})
 	open, _ := r.m.OpenIntents()
 	require.Zero(t, open, "an intent whose outcome never came closes as unknown")

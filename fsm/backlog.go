@@ -12,10 +12,12 @@ import (
 func (e *emitter) unresolvedBytes() uint64 {
 	var bytes, events uint64
 	if e.frontier() < e.ch.seq {
-		bytes, events = e.ch.bytes-e.need.bytes, e.ch.seq+1-e.need.seq
+		bytes = e.ch.bytes - e.need.bytes
+		events = e.ch.seq + 1 - e.need.seq
 	}
 	if e.held > 0 {
-		bytes, events = bytes+e.ch.carried.bytes, events+e.ch.carried.events
+		bytes += e.ch.carried.bytes
+		events += e.ch.carried.events
 	}
 	return fraction(bytes, e.pending(), events)
 }
@@ -35,11 +37,38 @@ func fraction(bytes, part, of uint64) uint64 {
 func (m *Machine) OldestPending(ref delivery.EmitterRef) (stamp int64, ok bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	e := m.mu.emitter(ref)
 	if e == nil || e.pending() == 0 {
 		return 0, false
 	}
-	c, seq := e.ch, e.low+1
+	return e.ch.estimateStamp(e.low + 1)
+}
+
+// StampError is the most by which the stamps of OldestPending and PendingFrom are too early, in nanoseconds.
+const StampError = pointSpan
+
+// PendingFrom is like OldestPending for the events from a sequence number on, and also returns the event's sequence
+// number. The event may still wait for its verdict.
+func (m *Machine) PendingFrom(ref delivery.EmitterRef, from uint64) (seq uint64, stamp int64, ok bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+
+	e := m.mu.emitter(ref)
+	if e == nil || e.pending() == 0 {
+		return 0, 0, false
+	}
+
+	seq = e.nextUnresolved(max(from, e.low+1), e.ch.seq)
+	if seq > e.ch.seq {
+		return 0, 0, false
+	}
+	stamp, ok = e.ch.estimateStamp(seq)
+	return seq, stamp, ok
+}
+
+// estimateStamp returns the stamp of a pending event if it was carried, and otherwise that of the point before it.
+func (c *channel) estimateStamp(seq uint64) (stamp int64, ok bool) {
 	if i := c.carried.from(seq); i < len(c.carried.runs) {
 		run := c.carried.runs[i].info()
 		first := run.First
@@ -50,6 +79,7 @@ func (m *Machine) OldestPending(ref delivery.EmitterRef) (stamp int64, ok bool) 
 			first += uint64(span.Count)
 		}
 	}
+
 	p, ok := c.pointAt(seq)
 	return p.stamp, ok
 }

@@ -20,7 +20,8 @@ type batchPair struct{ length, count uint64 }
 
 const pairsPerRow = 256
 
-// batchChunk covers the sequence numbers first..last. Only the last chunk ever changes.
+// batchChunk covers the sequence numbers first..last. Only the last chunk takes new batches, and it is closed once
+// it has pairsPerRow pairs.
 type batchChunk struct {
 	first, last uint64
 	pairs       []batchPair
@@ -38,27 +39,36 @@ func (r *batches) add(e *emitter, first, length, count uint64) string {
 			return c.row
 		}
 	}
+
 	if n == 0 || len(r.chunks[n-1].pairs) == pairsPerRow {
 		r.chunks = append(r.chunks, &batchChunk{
-			first: first, last: first - 1, row: rowKey(tableBatches, e.ch.index, e.index, first),
+			first: first,
+			last:  first - 1,
+			row:   rowKey(tableBatches, e.ch.index, e.index, first),
 		})
 	}
+
 	c := r.chunks[len(r.chunks)-1]
 	c.pairs = append(c.pairs, batchPair{length, count})
 	c.last += length * count
 	return c.row
 }
 
+// chunkFrom returns the index of the first chunk that ends at or after seq.
+func (r *batches) chunkFrom(seq uint64) int {
+	return sort.Search(len(r.chunks), func(i int) bool { return r.chunks[i].last >= seq })
+}
+
 // each calls f for the batches that end at or after seq, in order, until f returns false.
 func (r *batches) each(seq uint64, f func(Batch) bool) {
-	i := sort.Search(len(r.chunks), func(i int) bool { return r.chunks[i].last >= seq })
-	for ; i < len(r.chunks); i++ {
+	for i := r.chunkFrom(seq); i < len(r.chunks); i++ {
 		if !r.chunks[i].each(seq, f) {
 			return
 		}
 	}
 }
 
+// each calls f for the chunk's batches that end at or after seq. It stops and returns false as soon as f does.
 func (c *batchChunk) each(seq uint64, f func(Batch) bool) bool {
 	first := c.first
 	for _, p := range c.pairs {
@@ -67,6 +77,7 @@ func (c *batchChunk) each(seq uint64, f func(Batch) bool) bool {
 			first = end
 			continue
 		}
+
 		if seq > first {
 			first += (seq - first) / p.length * p.length
 		}
@@ -98,6 +109,33 @@ func (r *batches) prune(low uint64) (rows []string) {
 	return rows
 }
 
+// collapsed reports whether chunk i has lost the boundaries of its batches. Any other closed chunk has pairsPerRow pairs.
+func (r *batches) collapsed(i int) bool {
+	return 0 <= i && i < len(r.chunks)-1 && len(r.chunks[i].pairs) == 1
+}
+
+// collapse replaces the closed chunk i and its collapsed neighbours by one run of single events, which keeps the list
+// contiguous. It returns the rows that have changed.
+func (r *batches) collapse(i int) (rows []string) {
+	from, to := i, i
+	if r.collapsed(i - 1) {
+		from--
+	}
+	if r.collapsed(i + 1) {
+		to++
+	}
+
+	for _, c := range r.chunks[from : to+1] {
+		rows = append(rows, c.row)
+	}
+
+	merged := r.chunks[from]
+	merged.last = r.chunks[to].last
+	merged.pairs = []batchPair{{length: 1, count: merged.last - merged.first + 1}}
+	r.chunks = slices.Delete(r.chunks, from+1, to+1)
+	return rows
+}
+
 // appendBatches encodes a chunk of closed batches.
 //
 //	key    channel, emitter, first seq
@@ -108,6 +146,7 @@ func appendBatches(dst []byte, e *emitter, id rowID) ([]byte, bool) {
 	if !ok {
 		return dst, false
 	}
+
 	dst = wire.AppendUint(dst, uint64(len(rs.chunks[i].pairs)))
 	for _, p := range rs.chunks[i].pairs {
 		dst = wire.AppendUint(wire.AppendUint(dst, p.length), p.count)
@@ -127,10 +166,12 @@ func readBatches(_ *state, e *emitter, id rowID, r *wire.Reader) {
 		c.pairs = append(c.pairs, p)
 		c.last += p.length * p.count
 	}
+
 	if len(c.pairs) == 0 {
 		r.Fail("no runs")
 		return
 	}
+
 	e.batches.chunks = append(e.batches.chunks, c)
 }
 
@@ -145,6 +186,7 @@ func markBatches(s *state, e *emitter, _ table) {
 func (m *Machine) Batches(ref delivery.EmitterRef, fromSeq uint64, limit int) []Batch {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	e := m.mu.emitter(ref)
 	if e == nil || limit <= 0 || e.low >= e.cut {
 		return nil
@@ -152,9 +194,11 @@ func (m *Machine) Batches(ref delivery.EmitterRef, fromSeq uint64, limit int) []
 	if e.routes() {
 		return e.decidedBatches(fromSeq, limit)
 	}
+
+	// Restart the iteration after each run of resolved deliveries, because millions may follow a stuck one.
 	var all []Batch
 	for seq, gap := e.nextUnresolved(fromSeq, e.cut), true; gap && len(all) < limit; {
-		gap = false // jump over resolved deliveries, because millions may follow a stuck one
+		gap = false
 		e.batches.each(seq, func(r Batch) bool {
 			all = append(all, r)
 			seq = e.nextUnresolved(r.Last+1, e.cut)
@@ -162,6 +206,7 @@ func (m *Machine) Batches(ref delivery.EmitterRef, fromSeq uint64, limit int) []
 			return !gap && len(all) < limit
 		})
 	}
+
 	return all
 }
 
@@ -169,8 +214,9 @@ func (m *Machine) Batches(ref delivery.EmitterRef, fromSeq uint64, limit int) []
 func (m *Machine) BatchOf(ref delivery.EmitterRef, seq uint64) (Batch, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	e := m.mu.emitter(ref)
-	if e == nil {
+	if e == nil || e.batches.collapsed(e.batches.chunkFrom(seq)) {
 		return Batch{}, false
 	}
 	return e.batches.find(seq)

@@ -17,11 +17,39 @@ func (s *state) cutOpen(e *emitter) {
 	if e.open.events == 0 {
 		return
 	}
+
 	s.mark(e.batches.add(e, e.cut+1, e.open.events, 1))
 	s.mark(e.rowProgress)
 	e.cut += e.open.events
 	e.open = openBatch{}
 	s.entry.news.work(e)
+}
+
+// forgetBatches frees the chunks that are no longer needed after events in first..last were resolved. That includes
+// chunks above the low-water mark, because the list would otherwise grow for as long as one old event is pending.
+func (s *state) forgetBatches(e *emitter, first, last uint64) {
+	list := &e.batches
+	for _, row := range list.prune(e.low) {
+		s.mark(row)
+	}
+
+	// Start one event earlier, because the previous chunk may have been resolved before it was closed.
+	for seq := max(first, 1) - 1; seq <= last; {
+		i := list.chunkFrom(seq)
+		if i >= len(list.chunks)-1 {
+			return
+		}
+		c := list.chunks[i]
+		seq = c.last + 1
+
+		// Checking the last event first saves the scan while a backlog is delivered in order.
+		if list.collapsed(i) || !e.has(c.last) || e.nextUnresolved(c.first, c.last) <= c.last {
+			continue
+		}
+		for _, row := range list.collapse(i) {
+			s.mark(row)
+		}
+	}
 }
 
 // due reports whether the open batch is past its linger time.
@@ -35,12 +63,16 @@ func (s *state) gather(e *emitter, bytes uint64) {
 	if limit.Bytes > 0 && e.open.events > 0 && e.open.bytes+bytes > uint64(limit.Bytes) {
 		s.cutOpen(e)
 	}
+
 	if e.open.events == 0 {
 		e.open.since = s.stamp
 	}
 	e.open.events++
 	e.open.bytes += bytes
-	if e.open.events >= uint64(max(limit.Events, 1)) || (limit.Bytes > 0 && e.open.bytes >= uint64(limit.Bytes)) {
+
+	atEventLimit := e.open.events >= uint64(max(limit.Events, 1))
+	atByteLimit := limit.Bytes > 0 && e.open.bytes >= uint64(limit.Bytes)
+	if atEventLimit || atByteLimit {
 		s.cutOpen(e)
 	}
 }
@@ -65,6 +97,7 @@ func (s *state) cutBacklog(e *emitter) {
 		e.cut = c.seq
 		return
 	}
+
 	from := e.need
 	for from.seq <= c.seq {
 		to, ok := c.points.after(func(p *point) bool { return p.seq <= from.seq })
@@ -74,27 +107,33 @@ func (s *state) cutBacklog(e *emitter) {
 		s.gatherStretch(e, to.seq-from.seq, to.bytes-from.bytes)
 		from = to
 	}
+
 	s.cutOpen(e)
 }
 
 // gatherStretch adds a stretch of events of which only the total size is known.
 func (s *state) gatherStretch(e *emitter, events, bytes uint64) {
-	limit, most := &e.spec.Batch, uint64(max(e.spec.Batch.Events, 1))
-	if e.open.events+events > most || (limit.Bytes > 0 && e.open.bytes+bytes > uint64(limit.Bytes)) {
+	limit := &e.spec.Batch
+	maxEvents := uint64(max(limit.Events, 1))
+	if e.open.events+events > maxEvents || (limit.Bytes > 0 && e.open.bytes+bytes > uint64(limit.Bytes)) {
 		s.cutOpen(e)
 	}
-	part := min(events, most)
+
+	part := min(events, maxEvents)
 	if limit.Bytes > 0 && bytes > uint64(limit.Bytes) {
 		parts := min((bytes+uint64(limit.Bytes)-1)/uint64(limit.Bytes), events)
 		part = min(part, max(events/parts, 1))
 	}
+
 	average := bytes / events
 	for events > 0 {
 		n := min(part, events)
 		e.open.events += n
 		e.open.bytes += average * n
 		e.open.since = s.stamp
-		if events -= n; events > 0 {
+
+		events -= n
+		if events > 0 {
 			s.cutOpen(e)
 		}
 	}
@@ -118,6 +157,7 @@ func (s *state) tick(command.Tick) command.PlainResult {
 func (m *Machine) NextTick() int64 {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	next := int64(math.MaxInt64)
 	for _, c := range m.mu.active {
 		for _, e := range c.emitters {

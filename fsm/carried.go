@@ -14,8 +14,8 @@ import (
 // limit carrying stops, and only deliveries advance the floor.
 const MaxCarriedSpans = 1 << 20
 
-// carried tracks a channel's events that were copied to the end of the log (DESIGN 4.8), as runs of
-// consecutive sequence numbers. A run is kept while an emitter needs any of its events.
+// carried tracks a channel's events that were copied to the end of the log (docs/internals/design.md#carrying), as runs
+// of consecutive sequence numbers. A run is kept while an emitter needs any of its events.
 //
 // Invariant: runs do not overlap, and ascend in both sequence number and position.
 type carried struct {
@@ -37,7 +37,7 @@ type carriedRun struct {
 	spans    []command.Span
 	location uint64 // entry of the carry command
 	bytes    uint64 // uncompressed
-	erased   bool   // it may hold only the place of some events
+	erased   bool   // the payloads of some events may have been left out
 	row      string
 }
 
@@ -63,7 +63,9 @@ func (r *carriedRun) part(lo, hi uint64) (spans []command.Span) {
 		end := at + uint64(x.Count) - 1
 		if from, to := max(at, lo), min(end, hi); from <= to {
 			spans = append(spans, command.Span{
-				Position: event.Position{Index: x.Index, Ordinal: x.Ordinal + uint32(from-at)}, Count: uint32(to - from + 1), Stamp: x.Stamp,
+				Position: event.Position{Index: x.Index, Ordinal: x.Ordinal + uint32(from-at)},
+				Count:    uint32(to - from + 1),
+				Stamp:    x.Stamp,
 			})
 		}
 		at = end + 1
@@ -86,9 +88,11 @@ type locations struct {
 
 func (l *locations) add(r *carriedRun) {
 	l.spans += len(r.spans)
-	if l.counts[r.location]++; l.counts[r.location] > 1 {
+	l.counts[r.location]++
+	if l.counts[r.location] > 1 {
 		return
 	}
+
 	at, found := slices.BinarySearch(l.order, r.location)
 	if !found {
 		l.order = slices.Insert(l.order, at, r.location)
@@ -97,9 +101,11 @@ func (l *locations) add(r *carriedRun) {
 
 func (l *locations) remove(r *carriedRun) {
 	l.spans -= len(r.spans)
-	if l.counts[r.location]--; l.counts[r.location] == 0 {
+	l.counts[r.location]--
+	if l.counts[r.location] == 0 {
 		delete(l.counts, r.location)
 	}
+
 	for len(l.order) > 0 && l.counts[l.order[0]] == 0 {
 		l.order = l.order[1:]
 	}
@@ -120,6 +126,7 @@ func (c *carried) replace(from, to int, runs []*carriedRun) {
 		c.runs = slices.Replace(c.runs, from, to, runs...)
 		return
 	}
+
 	copy(c.runs[from+gap:], runs)
 	copy(c.runs[gap:], c.runs[:from])
 	clear(c.runs[:gap])
@@ -152,6 +159,7 @@ func appendCarried(dst []byte, c *channel, id rowID) ([]byte, bool) {
 	if !ok {
 		return dst, false
 	}
+
 	r := c.carried.runs[i]
 	dst = wire.AppendUint(wire.AppendUint(dst, r.location), r.bytes)
 	dst = command.AppendSpans(dst, r.spans)
@@ -163,11 +171,13 @@ func appendCarried(dst []byte, c *channel, id rowID) ([]byte, bool) {
 
 func readCarried(s *state, c *channel, id rowID, in *wire.Reader) {
 	r := &carriedRun{first: id.nums[1], row: id.row, location: in.Uint(), bytes: in.Uint(), spans: command.ReadSpans(in)}
-	if r.count = command.CountSpans(r.spans); in.Err() != nil || r.count == 0 {
+	r.count = command.CountSpans(r.spans)
+	if in.Err() != nil || r.count == 0 {
 		in.Fail("no carried events")
 		return
 	}
 	r.erased = in.Len() > 0 && in.Bool()
+
 	c.carried.runs = append(c.carried.runs, r)
 	c.carried.count(r)
 	s.locations.add(r)
@@ -233,10 +243,12 @@ func (r *carriedRun) info() CarriedRun { // spans is immutable
 func (m *Machine) Carried(channelIndex, seq uint64) (CarriedRun, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	c := m.mu.channels[channelIndex]
 	if c == nil {
 		return CarriedRun{}, false
 	}
+
 	i := c.carried.from(seq)
 	if i == len(c.carried.runs) {
 		return CarriedRun{}, false
@@ -248,10 +260,12 @@ func (m *Machine) Carried(channelIndex, seq uint64) (CarriedRun, bool) {
 func (m *Machine) CarriedBefore(channelIndex uint64, p event.Position) (CarriedRun, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	c := m.mu.channels[channelIndex]
 	if c == nil {
 		return CarriedRun{}, false
 	}
+
 	i, _ := slices.BinarySearchFunc(c.carried.runs, p, func(r *carriedRun, p event.Position) int { return r.spans[0].Compare(p) })
 	if i == 0 {
 		return CarriedRun{}, false
@@ -263,10 +277,12 @@ func (m *Machine) CarriedBefore(channelIndex uint64, p event.Position) (CarriedR
 func (m *Machine) CarriedAt(channelIndex uint64, p event.Position) (CarriedRun, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	c := m.mu.channels[channelIndex]
 	if c == nil {
 		return CarriedRun{}, false
 	}
+
 	i, _ := slices.BinarySearchFunc(c.carried.runs, p, func(r *carriedRun, p event.Position) int { return lastOf(r.spans).Compare(p) })
 	if i == len(c.carried.runs) {
 		return CarriedRun{}, false
@@ -281,6 +297,7 @@ type CarriedTotal struct{ Events, Bytes, Spans uint64 }
 func (m *Machine) CarriedTotal() (t CarriedTotal) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	t.Spans = uint64(m.mu.locations.spans)
 	for _, c := range m.mu.order {
 		t.Bytes += c.carried.bytes

@@ -15,17 +15,21 @@ func (s *state) applyCarry(c command.Carry) command.PlainResult {
 		s.noteChange() // this entry has payloads that nothing needs
 		return command.PlainResult{Status: command.NoSuchChannel}
 	}
+
 	b, err := event.DecodeRequest(c.Body)
 	n := command.CountSpans(c.Spans)
 	last := c.First + n - 1
-	if err != nil || n == 0 || uint64(b.Len()) != n || b.Header().ChannelIndex != ch.index || c.First == 0 || last > ch.seq ||
-		last < c.First || lastOf(c.Spans).Index >= s.entry.index {
+	validBody := err == nil && n > 0 && uint64(b.Len()) == n && b.Header().ChannelIndex == ch.index
+	validRange := c.First > 0 && c.First <= last && last <= ch.seq
+	if !validBody || !validRange || lastOf(c.Spans).Index >= s.entry.index {
 		return command.PlainResult{Status: command.Malformed, Message: "carry"}
 	}
+
 	payloads := ch.checkPayloads(b, c.First)
 	if payloads.needless {
 		s.noteChange()
 	}
+
 	old, ok := ch.checkLocation(&c, last)
 	if !ok || payloads.missing || !ch.needs(c.First, last) {
 		return command.PlainResult{Status: command.NotNeeded}
@@ -33,7 +37,17 @@ func (s *state) applyCarry(c command.Carry) command.PlainResult {
 	if s.locations.spans+len(c.Spans) > MaxCarriedSpans {
 		return command.PlainResult{Status: command.TooMany, Message: "carried events"}
 	}
-	runs := []*carriedRun{{first: c.First, count: n, spans: slices.Clone(c.Spans), location: s.entry.index, bytes: uint64(b.PayloadBytes()), erased: payloads.erased}}
+
+	runs := []*carriedRun{{
+		first:    c.First,
+		count:    n,
+		spans:    slices.Clone(c.Spans),
+		location: s.entry.index,
+		bytes:    uint64(b.PayloadBytes()),
+		erased:   payloads.erased,
+	}}
+
+	// If the events were carried before, split their old run around them.
 	from := ch.carried.from(c.First)
 	to := from
 	if old != nil {
@@ -41,11 +55,13 @@ func (s *state) applyCarry(c command.Carry) command.PlainResult {
 		runs = slices.Concat(ch.neededPart(old, old.first, c.First-1), runs, ch.neededPart(old, last+1, old.last()))
 		to++
 	}
+
 	for _, r := range runs {
 		s.countCarried(ch, r)
 	}
 	ch.carried.replace(from, to, runs)
 	s.weight += int64(len(c.Spans)) * 32
+
 	for _, e := range ch.emitters {
 		s.moveNeed(e)
 	}
@@ -58,8 +74,10 @@ func (c *channel) checkLocation(x *command.Carry, last uint64) (old *carriedRun,
 	i := c.carried.from(x.First)
 	if i < len(c.carried.runs) && c.carried.runs[i].first <= last { // all must come from this one run
 		old = c.carried.runs[i]
-		return old, old.first <= x.First && last <= old.last() && old.location == x.Old && slices.Equal(old.part(x.First, last), x.Spans)
+		contained := old.first <= x.First && last <= old.last()
+		return old, contained && old.location == x.Old && slices.Equal(old.part(x.First, last), x.Spans)
 	}
+
 	before := i == 0 || lastOf(c.carried.runs[i-1].spans).Compare(x.Spans[0].Position) < 0
 	after := i == len(c.carried.runs) || lastOf(x.Spans).Compare(c.carried.runs[i].spans[0].Position) < 0
 	return nil, x.Old == 0 && before && after
@@ -86,6 +104,7 @@ func (s *state) dropCarried(c *channel, first, last uint64) {
 			s.uncountCarried(c, r)
 		}
 	}
+
 	if len(kept) < to-from {
 		c.carried.replace(from, to, kept)
 	}
@@ -106,6 +125,7 @@ func (e *emitter) needs(first, last uint64) bool {
 	if last > e.cut || e.hasPendingBatch(first, last) {
 		return true
 	}
+
 	for _, d := range e.letters[max(e.lettersAt(first)-1, 0):] {
 		if d.first > last {
 			break
@@ -120,19 +140,20 @@ func (e *emitter) needs(first, last uint64) bool {
 }
 
 // hasPendingBatch reports whether a partly unresolved batch needs an event in first..last.
-func (e *emitter) hasPendingBatch(first, last uint64) (yes bool) {
+func (e *emitter) hasPendingBatch(first, last uint64) (pending bool) {
 	if e.sparse() {
 		return e.nextNeeded(first, last) <= last
 	}
+
 	// Everything up to low is resolved, but the batch containing low may extend beyond it.
 	e.batches.each(min(max(first, e.low), last), func(r Batch) bool {
 		if r.First > last {
 			return false
 		}
-		yes = r.Last > e.low && !e.hasAll(r.First, r.Last)
-		return !yes
+		pending = r.Last > e.low && !e.hasAll(r.First, r.Last)
+		return !pending
 	})
-	return yes
+	return pending
 }
 
 // frontier returns a sequence number up to which every delivery is resolved or carried.
@@ -162,6 +183,7 @@ func (s *state) moveNeed(e *emitter) {
 			}
 		}
 	}
+
 	if at == base {
 		at = 0
 	}
@@ -169,6 +191,7 @@ func (s *state) moveNeed(e *emitter) {
 		e.held = at
 		s.mark(rowKey(tableHeld, e.ch.index, e.index))
 	}
+
 	if p, ok := e.ch.points.find(func(p *point) bool { return p.seq <= max(base, at)+1 }); ok && p.seq > e.need.seq {
 		e.need = p
 		s.mark(e.rowProgress)
@@ -193,6 +216,7 @@ func (e *emitter) pendingBatch(first, last uint64) (Batch, bool) {
 	if !ok || first > last {
 		return Batch{}, false
 	}
+
 	seq := e.nextUnresolved(e.batchStart(first), end.Last)
 	if seq > end.Last {
 		return Batch{}, false

@@ -188,11 +188,16 @@ func TestGoldenSnapshotWithCarriedEventsRestoresForEver(t *testing.T) {
 	require.True(t, ok)
 	got, ok := m.Carried(c.Index, 1)
 	require.True(t, ok)
-	require.Equal(t, CarriedRun{First: 1, Last: 3, Location: 6, Spans: []command.Span{
-		{Position: event.Position{Index: 4}, Count: 1, Stamp: 1_000 * second},
-		{Position: event.Position{Index: 4, Ordinal: 1}, Count: 1, Stamp: 1_000 * second},
-		{Position: event.Position{Index: 5}, Count: 1, Stamp: 1_000 * second},
-	}}, got)
+	require.Equal(t, CarriedRun{
+		First:    1,
+		Last:     3,
+		Location: 6,
+		Spans: []command.Span{
+			{Position: event.Position{Index: 4}, Count: 1, Stamp: 1_000 * second},
+			{Position: event.Position{Index: 4, Ordinal: 1}, Count: 1, Stamp: 1_000 * second},
+			{Position: event.Position{Index: 5}, Count: 1, Stamp: 1_000 * second},
+		},
+	}, got)
 	require.EqualValues(t, 4, m.Floor())
 	require.Equal(t, b, snapshotOf(t, m), "a new snapshot has the same bytes")
 }
@@ -263,4 +268,26 @@ func TestTheFirstFilteredEventOfAnEmitterFreesTheCarriedEventsThatItNoLongerNeed
 
 	require.Empty(t, r.m.NeededBelow(goal, 10))
 	require.GreaterOrEqual(t, r.m.Floor(), goal, "nothing is left to carry")
+}
+
+func TestANewEmitterDoesNotHoldTheFloorForEventsThatAreCarriedAlready(t *testing.T) {
+	r, e, at := carryRig(t)
+	r.put(channelOf("older", fileEmitter("a", 1, 0, 0)))
+	older := r.own(r.emitter("older", 0))
+	r.send("older", "")
+
+	// An erasure carries the pending events of one channel, while the other still holds the floor.
+	require.Equal(t, command.OK, r.report(e, command.Outcome{First: 1, Last: 4, Kind: delivery.Delivered}))
+	r.stamp += pointSpan
+	at = append(at, positions(r.send("c", "", "").Index, 0, 2)...)
+	goal := r.index + 1
+	require.Equal(t, command.OK, r.carry(r.carryOf("c", 5, 6, 0, at)))
+
+	late := fileEmitter("late", 1, 0, 0)
+	late.Start = "earliest"
+	r.put(channelOf("c", fileEmitter("a", 2, 0, 0), late))
+	require.Equal(t, command.OK, r.report(older, command.Outcome{First: 1, Last: 1, Kind: delivery.Delivered}))
+
+	require.Empty(t, r.m.NeededBelow(goal, 10))
+	require.GreaterOrEqual(t, r.m.Floor(), goal)
 }

@@ -7,12 +7,13 @@ import (
 )
 
 // A change is a command that may write a payload or end the need for one. The state remembers when changes happened, so
-// that each node can tell whether its log may hold a payload that nothing needs, and since when (DESIGN 4.30).
+// that each node can tell whether its log may hold a payload that nothing needs, and since when
+// (docs/internals/design.md#erasure).
 //
 // Invariant: a payload that became unneeded in a period has no copy in the log after the period's last entry.
 
-// periodParts bounds a period that is longer than a second to that part of its age. Ten years then take fewer than
-// 2,000 periods. It affects the replicated state and must never change.
+// periodParts limits a period that is longer than a second to 1/periodParts of its age, so ten years take fewer than 2,000
+// periods. It affects the replicated state and must never change.
 const periodParts = 64
 
 // period is a span of time with changes.
@@ -29,12 +30,14 @@ func (s *state) noteChange() {
 	if n > 0 && s.changes[n-1].last == s.entry.index {
 		return
 	}
+
 	s.mark(rowChanges)
 	if n > 0 && s.stamp-s.changes[n-1].from < second {
 		s.changes[n-1].to = s.stamp
 		s.changes[n-1].last = s.entry.index
 		return
 	}
+
 	s.mergePeriods()
 	s.changes = append(s.changes, period{from: s.stamp, to: s.stamp, last: s.entry.index})
 }
@@ -60,6 +63,7 @@ func appendChanges(dst []byte, s *state, _ rowID) ([]byte, bool) {
 	if len(s.changes) == 0 {
 		return dst, false
 	}
+
 	dst = wire.AppendUint(dst, uint64(len(s.changes)))
 	var before period
 	for _, p := range s.changes {
@@ -78,6 +82,7 @@ func readChanges(s *state, _ rowID, r *wire.Reader) {
 		p.last += r.Uint()
 		s.changes = append(s.changes, p)
 	}
+
 	if len(s.changes) == 0 {
 		r.Fail("no periods")
 	}
@@ -88,6 +93,7 @@ func readChanges(s *state, _ rowID, r *wire.Reader) {
 func (m *Machine) ChangedUpTo(stamp int64) uint64 {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	all := m.mu.changes
 	i := sort.Search(len(all), func(i int) bool { return all[i].from > stamp })
 	if i == 0 {
@@ -101,6 +107,7 @@ func (m *Machine) ChangedUpTo(stamp int64) uint64 {
 func (m *Machine) ChangedSince(index uint64) (stamp int64, ok bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	all := m.mu.changes
 	i := sort.Search(len(all), func(i int) bool { return all[i].last >= index })
 	if i == len(all) {

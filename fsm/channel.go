@@ -30,15 +30,17 @@ type channel struct {
 	carried  carried
 	offsets  map[offsetID]*offset
 	retired  []LedgerRow // of removed emitters, oldest first
+	restore  Restore
 
 	// entry is the entry being applied, and entryPoint locates its first event for this channel. Both are
 	// scratch values outside the replicated state.
 	entry      uint64
 	entryPoint point
 
-	offsetEdits uint64  // for OffsetsVersion; also outside the replicated state
-	written     written // likewise
-	active      bool    // likewise: it is in state.active
+	// These fields are also outside the replicated state.
+	offsetEdits uint64
+	written     written
+	active      bool // whether the channel is in state.active
 
 	changed, accepted, batchesChanged loop.Signal // see signals.go
 
@@ -47,9 +49,13 @@ type channel struct {
 
 func newChannel(index uint64) *channel {
 	return &channel{
-		index: index, offsets: map[offsetID]*offset{}, dedup: newDedup(),
-		rowSpec: rowKey(tableChannel, index), rowTally: rowKey(tableTally, index),
-		rowGenerations: rowKey(tableGenerations, index), rowRetired: rowKey(tableRetired, index),
+		index:          index,
+		offsets:        map[offsetID]*offset{},
+		dedup:          newDedup(),
+		rowSpec:        rowKey(tableChannel, index),
+		rowTally:       rowKey(tableTally, index),
+		rowGenerations: rowKey(tableGenerations, index),
+		rowRetired:     rowKey(tableRetired, index),
 	}
 }
 
@@ -82,6 +88,7 @@ func (s *state) insertChannel(c *channel) {
 	s.channels[c.index] = c
 	s.names[c.spec.Name] = c
 	s.order = insertByIndex(s.order, c)
+
 	at, _ := slices.BinarySearchFunc(s.byName, c.spec.Name, func(c *channel, name string) int { return cmp.Compare(c.spec.Name, name) })
 	s.byName = slices.Insert(s.byName, at, c)
 }
@@ -89,6 +96,7 @@ func (s *state) insertChannel(c *channel) {
 func (s *state) removeChannel(c *channel) {
 	delete(s.channels, c.index)
 	delete(s.names, c.spec.Name)
+
 	same := func(o *channel) bool { return o == c }
 	s.order = slices.DeleteFunc(s.order, same)
 	s.byName = slices.DeleteFunc(s.byName, same)
@@ -104,6 +112,7 @@ func appendChannel(dst []byte, s *state, id rowID) ([]byte, bool) {
 	if c == nil {
 		return dst, false
 	}
+
 	dst = wire.AppendBytes(wire.AppendUint(dst, c.version), c.canonical)
 	dst = wire.AppendUint(dst, uint64(len(c.emitters)))
 	for _, e := range c.emitters {
@@ -116,11 +125,13 @@ func readChannel(s *state, id rowID, r *wire.Reader) {
 	c := newChannel(id.nums[0])
 	c.version = r.Uint()
 	c.canonical = bytes.Clone(r.Bytes())
+
 	var err error
 	if c.spec, err = spec.ParseJSON(c.canonical); err != nil {
 		r.Fail("spec: %v", err)
 		return
 	}
+
 	for range r.Count(2) {
 		e := newEmitter(c, r.Uint(), r.String(1024))
 		i := slices.IndexFunc(c.spec.Emitters, func(x spec.Emitter) bool { return x.Name == e.name })
@@ -131,18 +142,20 @@ func readChannel(s *state, id rowID, r *wire.Reader) {
 		s.setSpec(e, &c.spec.Emitters[i])
 		c.emitters = append(c.emitters, e)
 	}
+
 	s.insertChannel(c)
 }
 
 // appendTally encodes a channel's counters.
 //
 //	key    channel
-//	value  seq n, duplicates n, poisoned n, bytes n, last stamp z, gaps of the last stretch s
+//	value  seq n, duplicates n, poisoned n, bytes n, last stamp z, gaps of the last stretch s; if set: the restore
 func appendTally(dst []byte, c *channel, _ rowID) ([]byte, bool) {
 	dst = wire.AppendUint(wire.AppendUint(dst, c.seq), c.duplicates)
 	dst = wire.AppendUint(wire.AppendUint(dst, c.poisoned), c.bytes)
 	dst = wire.AppendInt(dst, c.lastStamp)
-	return wire.AppendBytes(dst, c.points.open), true
+	dst = wire.AppendBytes(dst, c.points.open)
+	return c.restore.append(dst), true
 }
 
 func readTally(_ *state, c *channel, _ rowID, r *wire.Reader) {
@@ -152,20 +165,23 @@ func readTally(_ *state, c *channel, _ rowID, r *wire.Reader) {
 	c.bytes = r.Uint()
 	c.lastStamp = r.Int()
 	c.points.open = readGaps(r)
+	c.restore = readRestore(r)
 }
 
 // ChannelInfo describes a channel.
 type ChannelInfo struct {
-	Name       string
-	Index      uint64 // creation index
-	Version    uint64 // of the spec
-	Spec       spec.Channel
+	Name    string
+	Index   uint64 // creation index
+	Version uint64 // of the spec
+	Spec    spec.Channel
+
 	Accepted   uint64
 	Duplicates uint64
 	Poisoned   uint64 // included in Accepted
 	Bytes      uint64 // uncompressed, of all accepted events
 	Seq        uint64 // sequence number of the last accepted event
 	LastStamp  int64  // of the last accepted event; 0 without one
+	Restore    Restore
 
 	DedupKeys   uint64
 	DedupWindow int64   // effective window in nanoseconds, at most the declared one
@@ -177,6 +193,7 @@ type ChannelInfo struct {
 func (m *Machine) Channel(name string) (ChannelInfo, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	c := m.mu.names[name]
 	if c == nil {
 		return ChannelInfo{}, false
@@ -188,6 +205,7 @@ func (m *Machine) Channel(name string) (ChannelInfo, bool) {
 func (m *Machine) ChannelByIndex(index uint64) (ChannelInfo, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	c := m.mu.channels[index]
 	if c == nil {
 		return ChannelInfo{}, false
@@ -199,6 +217,7 @@ func (m *Machine) ChannelByIndex(index uint64) (ChannelInfo, bool) {
 func (m *Machine) ChannelIs(name string, canonical []byte) (ChannelInfo, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	c := m.mu.names[name]
 	if c == nil || !bytes.Equal(c.canonical, canonical) {
 		return ChannelInfo{}, false
@@ -210,6 +229,7 @@ func (m *Machine) ChannelIs(name string, canonical []byte) (ChannelInfo, bool) {
 func (m *Machine) Channels() []ChannelInfo {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	all := make([]ChannelInfo, 0, len(m.mu.order))
 	for _, c := range m.mu.byName {
 		all = append(all, m.mu.info(c))
@@ -221,6 +241,7 @@ func (m *Machine) Channels() []ChannelInfo {
 func (m *Machine) ChannelsWithIDs() (all []ChannelInfo) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	for _, c := range m.mu.order {
 		if c.dedup.keys > 0 || c.dedup.shortened > 0 {
 			all = append(all, m.mu.info(c))
@@ -231,12 +252,26 @@ func (m *Machine) ChannelsWithIDs() (all []ChannelInfo) {
 
 func (s *state) info(c *channel) ChannelInfo {
 	info := ChannelInfo{
-		Name: c.spec.Name, Index: c.index, Version: c.version, Spec: c.spec, Accepted: c.seq, Duplicates: c.duplicates,
-		Poisoned: c.poisoned, Bytes: c.bytes, Seq: c.seq, DedupKeys: c.dedup.keys, DedupWindow: int64(c.spec.Dedup.Window),
-		DedupBytes: c.held.bytes, DedupFull: s.dedupFull(c), LastStamp: c.lastStamp,
+		Name:        c.spec.Name,
+		Index:       c.index,
+		Version:     c.version,
+		Spec:        c.spec,
+		Accepted:    c.seq,
+		Duplicates:  c.duplicates,
+		Poisoned:    c.poisoned,
+		Bytes:       c.bytes,
+		Seq:         c.seq,
+		DedupKeys:   c.dedup.keys,
+		DedupWindow: int64(c.spec.Dedup.Window),
+		DedupBytes:  c.held.bytes,
+		DedupFull:   s.dedupFull(c),
+		LastStamp:   c.lastStamp,
+		Restore:     c.restore,
 	}
-	if c.dedup.shortened > 0 { // older keys were dropped, by a limit or an earlier, shorter window
-		info.DedupWindow = min(info.DedupWindow, s.stamp-c.dedup.shortened)
+
+	// The effective window is shorter if older keys were dropped, whether by a limit or under an earlier spec.
+	if c.dedup.shortened > 0 {
+		info.DedupWindow = min(info.DedupWindow, int64(s.calendar.Time(s.stamp).Sub(s.calendar.Time(c.dedup.shortened))))
 	}
 	return info
 }

@@ -14,13 +14,14 @@ import (
 //
 // Emitters are matched by name. An existing one keeps its creation index, owner, epoch and progress, even if
 // its kind changes. A new one has its start resolved now. A removed one must have no pending or dead
-// deliveries, unless Discard is set. Changing or removing an emitter closes its open batch (DESIGN
-// 4.11).
+// deliveries, unless Discard is set. Changing or removing an emitter closes its open batch
+// (docs/internals/design.md#batches).
 func (s *state) putChannel(p command.ChannelPut) command.ChannelResult {
 	want, err := s.parseSpec(p.Spec)
 	if err != nil || want.Name == "" {
 		return command.ChannelResult{Status: command.Malformed, Message: fmt.Sprintf("spec: %v", err)}
 	}
+
 	c := s.names[want.Name]
 	if res, rejected := s.rejectPut(c, &want, p); rejected {
 		return res
@@ -28,12 +29,14 @@ func (s *state) putChannel(p command.ChannelPut) command.ChannelResult {
 	if c != nil && bytes.Equal(c.canonical, p.Spec) {
 		return command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version}
 	}
+
 	if c == nil {
 		c = newChannel(s.create())
 		c.spec.Name = want.Name
 		s.insertChannel(c)
 		s.mark(c.rowGenerations)
 	}
+
 	s.lengthenDedup(c, &want)
 	old := c.emitters
 	c.spec = want
@@ -48,24 +51,29 @@ func (s *state) putChannel(p command.ChannelPut) command.ChannelResult {
 		next = append(next, s.putEmitter(c, &c.spec.Emitters[i]))
 	}
 	c.emitters = next
+
 	for _, e := range old {
 		if !slices.Contains(c.emitters, e) {
 			s.retireEmitter(c, e)
 		}
 	}
+
 	s.putSources(c)
 	s.dropCarried(c, 1, c.seq)
+
 	if !dedups(&c.spec) {
 		// Events are no longer checked against the old keys, so those keys would give wrong results later.
 		for len(c.dedup.generations) > 0 {
 			s.dropGeneration(c)
 		}
 	}
-	rejected := c.held.reject
+
+	wasRejecting := c.held.reject
 	s.countDedup(c)
-	if !rejected {
+	if !wasRejecting {
 		s.fitRejecting(c)
 	}
+
 	s.mark(c.rowSpec)
 	s.mark(c.rowTally)
 	s.activate(c)
@@ -73,6 +81,7 @@ func (s *state) putChannel(p command.ChannelPut) command.ChannelResult {
 	return command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version, Changed: true}
 }
 
+// rejectPut returns a failure and true if the spec cannot be applied. c is nil for a new channel.
 func (s *state) rejectPut(c *channel, want *spec.Channel, p command.ChannelPut) (command.ChannelResult, bool) {
 	var res command.ChannelResult
 	var version uint64
@@ -81,6 +90,7 @@ func (s *state) rejectPut(c *channel, want *spec.Channel, p command.ChannelPut) 
 		res.Version = c.version
 		version = c.version
 	}
+
 	switch {
 	case p.IfVersion == command.IfAbsent && c != nil:
 		res.Status, res.Message = command.VersionMismatch, "the channel exists"
@@ -103,6 +113,7 @@ func (s *state) rejectPut(c *channel, want *spec.Channel, p command.ChannelPut) 
 			res.Status = command.HasDeliveries
 		}
 	}
+
 	if res.Status == 0 {
 		res.Status, res.Message = s.rejectSources(c, want)
 	}
@@ -110,10 +121,10 @@ func (s *state) rejectPut(c *channel, want *spec.Channel, p command.ChannelPut) 
 }
 
 // blockers describes the emitters whose removal would lose deliveries, or returns "".
-func blockers(c *channel, goes func(*emitter) bool) string {
+func blockers(c *channel, removed func(*emitter) bool) string {
 	var all []string
 	for _, e := range c.emitters {
-		if l := e.ledger(); goes(e) && l.Pending+l.Dead+l.Poison > 0 {
+		if l := e.ledger(); removed(e) && l.Pending+l.Dead+l.Poison > 0 {
 			all = append(all, fmt.Sprintf("emitter %s has %d pending, %d dead and %d poison deliveries",
 				e.name, l.Pending, l.Dead, l.Poison))
 		}
@@ -135,16 +146,20 @@ func (s *state) putEmitter(c *channel, want *spec.Emitter) *emitter {
 		s.mark(e.rowProgress)
 		return e
 	}
+
 	e := newEmitter(c, s.create(), want.Name)
 	s.setSpec(e, want)
+
 	e.need = s.startPoint(c, want.Start)
 	e.start = e.need.seq - 1
 	e.low = e.start
 	e.cut = e.start
 	s.mark(e.rowEmitter)
 	s.mark(e.rowProgress)
+
 	if c.seq > e.start {
 		s.cutBacklog(e)
+		s.moveNeed(e) // its first events may be carried already
 	}
 	return e
 }
@@ -152,6 +167,7 @@ func (s *state) putEmitter(c *channel, want *spec.Emitter) *emitter {
 // retireEmitter removes an emitter and discards its open deliveries. The ledger keeps its final row.
 func (s *state) retireEmitter(c *channel, e *emitter) {
 	s.cutOpen(e)
+
 	row := e.ledger()
 	if e.drained(s) { // only events that it does not want are undecided
 		row.Filtered += row.Pending
@@ -162,39 +178,51 @@ func (s *state) retireEmitter(c *channel, e *emitter) {
 	row.Dead = 0
 	row.Poison = 0
 	row.Removed = true
+
 	c.retired = append(c.retired, row)
 	if extra := len(c.retired) - maxRetired; extra > 0 {
 		c.retired = slices.Delete(c.retired, 0, extra)
 	}
 	s.mark(c.rowRetired)
+
 	s.forget(e)
+}
+
+// rejectDelete reports whether the command must leave c, which may be nil, as it is.
+func rejectDelete(c *channel, d command.ChannelDelete) (command.ChannelResult, bool) {
+	if c == nil {
+		return command.ChannelResult{Status: command.NoSuchChannel, Message: "no channel of that name"}, true
+	}
+
+	res := command.ChannelResult{Index: c.index, Version: c.version}
+	if d.IfIndex != 0 && (d.IfIndex != c.index || d.IfVersion != c.version) {
+		res.Status, res.Message = command.VersionMismatch, "the channel has changed"
+		return res, true
+	}
+	if why := blockers(c, func(*emitter) bool { return !d.Discard }); why != "" {
+		res.Status, res.Message = command.HasDeliveries, why
+		return res, true
+	}
+	return res, false
 }
 
 // deleteChannel removes a channel and all its state.
 func (s *state) deleteChannel(d command.ChannelDelete) command.ChannelResult {
 	c := s.names[d.Name]
-	if c == nil {
-		return command.ChannelResult{Status: command.NoSuchChannel, Message: "no channel of that name"}
+	if res, rejected := rejectDelete(c, d); rejected {
+		return res
 	}
+
 	res := command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version, Changed: true}
-	if d.IfIndex != 0 && (d.IfIndex != c.index || d.IfVersion != c.version) {
-		return command.ChannelResult{Status: command.VersionMismatch, Index: c.index, Version: c.version, Message: "the channel has changed"}
-	}
-	if !d.Discard {
-		if why := blockers(c, func(*emitter) bool { return true }); why != "" {
-			res.Status = command.HasDeliveries
-			res.Changed = false
-			res.Message = why
-			return res
-		}
-	}
 	for _, e := range c.emitters {
 		s.forget(e)
 	}
+
 	s.removeSources(c, func(string) bool { return false })
 	s.markChannel(c)
 	s.uncountDedup(c)
 	s.removeChannel(c)
+
 	s.entry.news.setupOf(c)
 	return res
 }
@@ -203,13 +231,16 @@ func (s *state) deleteChannel(d command.ChannelDelete) command.ChannelResult {
 func (s *state) forget(e *emitter) {
 	s.unlistQueue(e)
 	s.endClaims(e, "the emitter was removed")
+
 	if j := s.jobs.using(e.ref()); j != nil {
 		s.endJob(j, command.JobAborted, "emitter "+e.name+" was removed")
 	}
+
 	for _, d := range e.letters {
 		for i := range d.letters {
 			delete(s.open, letterID(e.ref(), d.letters[i].position))
 		}
 	}
+
 	s.markEmitter(e)
 }

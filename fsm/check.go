@@ -14,14 +14,17 @@ func Check(b []byte) error {
 	if err != nil {
 		return err
 	}
+
 	if request, ok := command.RequestBody(kind, body); ok {
 		return checkRequestFormat(request)
 	}
+
 	switch kind {
 	case command.KindCarry, command.KindFeature:
 	default:
 		return nil
 	}
+
 	c, err := command.Decode(b)
 	if err != nil {
 		return nil
@@ -41,6 +44,7 @@ func CheckEntry(data []byte) error {
 	if err != nil {
 		return err
 	}
+
 	for i, c := range entry.Commands {
 		if err := Check(c); err != nil {
 			return fmt.Errorf("command %d: %w", i, err)

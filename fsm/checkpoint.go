@@ -28,10 +28,10 @@ func (m *Machine) CheckpointDue() bool {
 func (m *Machine) Unsaved() int64 {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	return m.mu.weight + m.mu.putOff
+	return m.mu.weight + m.mu.postponed
 }
 
-// checkpointLocked needs storeMu.
+// checkpointLocked writes a checkpoint. The caller must hold storeMu.
 func (m *Machine) checkpointLocked() error {
 	m.mu.Lock()
 	if err := m.mu.err; err != nil {
@@ -42,33 +42,39 @@ func (m *Machine) checkpointLocked() error {
 	weight := s.weight
 	h, rows := s.takeUnsaved()
 	m.mu.Unlock()
+
 	err := m.store.Write(h.encode(), rows)
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if err != nil {
-		if errors.Is(err, ErrNoSpace) {
-			// s is still current, because Restore needs storeMu. Leave weight reset, so that Apply does not
-			// retry at every entry.
-			for i := range rows {
-				s.unsaved[string(append([]byte{rows[i].Table}, rows[i].Key...))] = struct{}{}
-			}
-			s.putOff += weight
-			return fmt.Errorf("checkpoint: %w", err)
+
+	if errors.Is(err, ErrNoSpace) {
+		// s is still current, because Restore needs storeMu. Leave weight reset, so that Apply does not
+		// retry at every entry.
+		for i := range rows {
+			s.unsaved[string(append([]byte{rows[i].Table}, rows[i].Key...))] = struct{}{}
 		}
+		s.postponed += weight
+		return fmt.Errorf("checkpoint: %w", err)
+	}
+	if err != nil {
 		return m.failLocked(fmt.Errorf("checkpoint: %w", err))
 	}
-	s.putOff = 0
+
+	s.postponed = 0
 	return nil
 }
 
 // takeUnsaved returns the rows to write, sorted, and counts them as saved.
 func (s *state) takeUnsaved() (head, []Row) {
 	s.flush()
+
 	keys := make([]string, 0, len(s.unsaved))
 	for key := range s.unsaved {
 		keys = append(keys, key)
 	}
 	slices.Sort(keys)
+
 	rows := make([]Row, 0, len(keys))
 	value, exists := []byte{}, false
 	for _, key := range keys {
@@ -78,6 +84,7 @@ func (s *state) takeUnsaved() (head, []Row) {
 		}
 		rows = append(rows, r)
 	}
+
 	clear(s.unsaved)
 	s.weight = 0
 	return s.head(), rows

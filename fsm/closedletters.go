@@ -50,9 +50,12 @@ func (s *state) rememberClosed(l closedLetter) {
 	}
 	x.add(n-1, l)
 	s.mark(rowKey(tableClosed, x.first+uint64(n-1)))
+
 	if x.size() <= maxClosed {
 		return
 	}
+
+	// Drop the oldest chunk.
 	for i := range x.chunks[0] {
 		if l := &x.chunks[0][i]; x.byID[l.id()] == l {
 			delete(x.byID, l.id())
@@ -78,6 +81,7 @@ func appendClosed(dst []byte, s *state, id rowID) ([]byte, bool) {
 	if number < x.first || number-x.first >= uint64(len(x.chunks)) {
 		return dst, false
 	}
+
 	chunk := x.chunks[number-x.first]
 	dst = wire.AppendUint(dst, uint64(len(chunk)))
 	for i := range chunk {
@@ -94,17 +98,21 @@ func readClosed(s *state, id rowID, r *wire.Reader) {
 	if len(x.chunks) == 0 {
 		x.first = number
 	}
+
 	n := r.Count(7)
 	if number != x.first+uint64(len(x.chunks)) || n > closedChunk || n == 0 {
 		r.Fail("chunk %d of %d letters", number, n)
 		return
 	}
+
 	x.chunks = append(x.chunks, make([]closedLetter, 0, closedChunk))
 	for range n {
 		l := closedLetter{
-			ref: delivery.EmitterRef{ChannelIndex: r.Uint(), EmitterIndex: r.Uint()},
-			seq: r.Uint(), position: event.Position{Index: r.Uint(), Ordinal: r.Uint32()},
-			kind: delivery.Kind(r.Byte()), stamp: r.Int(),
+			ref:      delivery.EmitterRef{ChannelIndex: r.Uint(), EmitterIndex: r.Uint()},
+			seq:      r.Uint(),
+			position: event.Position{Index: r.Uint(), Ordinal: r.Uint32()},
+			kind:     delivery.Kind(r.Byte()),
+			stamp:    r.Int(),
 		}
 		x.add(len(x.chunks)-1, l)
 	}
@@ -114,10 +122,11 @@ func readClosed(s *state, id rowID, r *wire.Reader) {
 // closed too long ago.
 type LetterLookup struct {
 	Open   bool
-	Letter DeadLetter // if Open
+	Letter FailedDelivery // if Open
 	Closed bool
 	Result delivery.Kind // if Closed: Replayed, Discarded or Filtered
 	At     int64         // if Closed: the stamp
+
 	// If Closed, these fields identify the delivery.
 	delivery.EmitterRef
 	Seq      uint64
@@ -130,16 +139,23 @@ func (m *Machine) FindLetter(id string) LetterLookup {
 	if !ok {
 		return LetterLookup{}
 	}
+
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	if ref, ok := m.mu.open[key]; ok {
 		l, ok := m.mu.deadLetterOf(ref.e, ref.seq)
 		return LetterLookup{Open: ok, Letter: l}
 	}
+
 	if l := m.mu.closedLetters.byID[key]; l != nil {
 		return LetterLookup{
-			Closed: true, Result: l.kind, At: l.stamp, EmitterRef: l.ref, Seq: l.seq,
-			Position: l.position,
+			Closed:     true,
+			Result:     l.kind,
+			At:         l.stamp,
+			EmitterRef: l.ref,
+			Seq:        l.seq,
+			Position:   l.position,
 		}
 	}
 	return LetterLookup{}

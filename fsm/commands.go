@@ -5,34 +5,38 @@ import "penstock/fsm/command"
 // commands has one line for each kind of command but KindRequest, which applyCommand handles itself. The rules lie in
 // the file of their subject. Package peerauth says which role may propose a command.
 var commands = [command.LastKind + 1]commandDef{
-	command.KindClusterInit:   {rule: apply((*state).initCluster)},
-	command.KindChannelPut:    {rule: apply((*state).putChannel)},
-	command.KindChannelDelete: {rule: apply((*state).deleteChannel)},
-	command.KindTick:          {rule: apply((*state).tick), routine: true, erases: true},
-	command.KindAssign:        {rule: apply((*state).assign)},
-	command.KindOutcomes:      {rule: apply((*state).applyOutcomes), heavy: true, routine: true},
-	command.KindCarry:         {rule: apply((*state).applyCarry), routine: true, erases: true},
-	command.KindAuditIntent:   {rule: apply((*state).applyIntent), routine: true},
-	command.KindAuditOutcome:  {rule: apply((*state).applyAuditOutcome), routine: true},
-	command.KindFeature:       {rule: applyOrStop((*state).raiseFeature)},
-	command.KindEmitterPause:  {rule: apply((*state).pause)},
-	command.KindReplayClaim:   {rule: apply((*state).claimLetters), routine: true},
-	command.KindReplayRelease: {rule: apply((*state).releaseLetters), routine: true},
-	command.KindDiscard:       {rule: apply((*state).discard), routine: true},
-	command.KindYield:         {rule: apply((*state).yield), routine: true, erases: true},
-	command.KindHandover:      {rule: apply((*state).handover)},
-	command.KindDedupBound:    {rule: apply((*state).boundDedup)},
-	command.KindJobStart:      {rule: apply((*state).startJob)},
-	command.KindJobControl:    {rule: apply((*state).controlJob)},
-	command.KindJobProgress:   {rule: apply((*state).advanceJob), heavy: true, routine: true},
-	command.KindSourceRequest: {rule: applyOrStop((*state).applySourceRequest), routine: true},
-	command.KindSourceForget:  {rule: apply((*state).forgetSource)},
-	command.KindVerdicts:      {rule: apply((*state).applyVerdicts), heavy: true, routine: true},
-	command.KindRemovedNodes:  {rule: apply((*state).setRemovedNodes)},
-	command.KindSourceGap:     {rule: apply((*state).openGap)},
-	command.KindGapDecision:   {rule: apply((*state).decideGap)},
-	command.KindPurge:         {rule: apply((*state).purge)},
-	command.KindJobMove:       {rule: applyOrStop((*state).applyMove), routine: true},
+	command.KindClusterInit:    {rule: apply((*state).initCluster)},
+	command.KindChannelPut:     {rule: apply((*state).putUnlessReserved)},
+	command.KindChannelDelete:  {rule: apply((*state).deleteChannel)},
+	command.KindTick:           {rule: apply((*state).tick), routine: true, erases: true},
+	command.KindAssign:         {rule: apply((*state).assign)},
+	command.KindOutcomes:       {rule: apply((*state).applyOutcomes), heavy: true, routine: true},
+	command.KindCarry:          {rule: apply((*state).applyCarry), routine: true, erases: true},
+	command.KindAuditIntent:    {rule: apply((*state).applyIntent), routine: true},
+	command.KindAuditOutcome:   {rule: apply((*state).applyAuditOutcome), routine: true},
+	command.KindFeature:        {rule: applyOrStop((*state).raiseFeature)},
+	command.KindEmitterPause:   {rule: apply((*state).pause)},
+	command.KindReplayClaim:    {rule: apply((*state).claimLetters), routine: true},
+	command.KindReplayRelease:  {rule: apply((*state).releaseLetters), routine: true},
+	command.KindDiscard:        {rule: apply((*state).discard), routine: true},
+	command.KindYield:          {rule: apply((*state).yield), routine: true, erases: true},
+	command.KindHandover:       {rule: apply((*state).handover)},
+	command.KindDedupBound:     {rule: apply((*state).boundDedup)},
+	command.KindJobStart:       {rule: apply((*state).startJob)},
+	command.KindJobControl:     {rule: apply((*state).controlJob)},
+	command.KindJobProgress:    {rule: apply((*state).advanceJob), heavy: true, routine: true},
+	command.KindSourceRequest:  {rule: applyOrStop((*state).applySourceRequest), routine: true},
+	command.KindSourceForget:   {rule: apply((*state).forgetSource)},
+	command.KindVerdicts:       {rule: apply((*state).applyVerdicts), heavy: true, routine: true},
+	command.KindRemovedNodes:   {rule: apply((*state).setRemovedNodes)},
+	command.KindSourceGap:      {rule: apply((*state).openGap)},
+	command.KindGapDecision:    {rule: apply((*state).decideGap)},
+	command.KindPurge:          {rule: apply((*state).purge)},
+	command.KindJobMove:        {rule: applyOrStop((*state).applyMove), routine: true},
+	command.KindCalendar:       {rule: apply((*state).changeCalendar)},
+	command.KindCancel:         {rule: apply((*state).cancel), heavy: true, routine: true},
+	command.KindRestoreBegin:   {rule: apply((*state).beginRestore)},
+	command.KindRestoreRequest: {rule: applyOrStop((*state).applyRestoreRequest), routine: true},
 }
 
 // commandDef says how the state machine treats one kind of command.
@@ -40,10 +44,13 @@ type commandDef struct {
 	rule
 	needs feature // zero for the commands of firstLevel; never changes after a release
 	heavy bool    // the command's size counts towards the next checkpoint
-	// routine commands come with the traffic. Any other counts as a change of the setup. Its rule names the
-	// channels that it concerns, with news.setupOf.
+
+	// routine is set for commands that are part of normal traffic. Any other command counts as a change of the setup, and
+	// its rule must pass the affected channels to news.setupOf.
 	routine bool
-	// erases is set for the commands that an erasure takes. Any other counts as a change (changes.go), and so causes one.
+
+	// erases is set for the commands that are used to erase old payloads. Any other command counts as a change
+	// (changes.go), which leads to a later erasure.
 	erases bool
 }
 
@@ -59,7 +66,7 @@ func apply[C command.Command, R command.Result[R]](f func(*state, C) R) rule {
 	return applyOrStop(func(s *state, c C) (R, error) { return f(s, c), nil })
 }
 
-// applyOrStop makes a rule that can find the work of a later version in a command. Its error stops the node, so Check
+// applyOrStop makes a rule that fails if the command contains data from a later version. Its error stops the node, so Check
 // must keep such a command out of the log.
 func applyOrStop[C command.Command, R command.Result[R]](f func(*state, C) (R, error)) rule {
 	var zero C
@@ -83,21 +90,26 @@ func (s *state) applyCommand(out, b []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if !commands[kind].erases {
 		s.noteChange()
 	}
-	if kind == command.KindRequest { // the hot path: no command object
+
+	// Requests are the hot path, so they are applied without building a command object.
+	if kind == command.KindRequest {
 		res, err := s.applyRequest(body, nil)
 		if err != nil {
 			return nil, err
 		}
 		return res.Append(out), nil
 	}
+
 	def := &commands[kind]
 	c, err := command.Decode(b)
 	if err != nil {
 		return def.malformed(out, err), nil
 	}
+
 	if def.heavy {
 		s.weight += int64(len(b))
 	}

@@ -26,9 +26,10 @@ type dedup struct {
 	closed      bool          // the last generation takes no more keys
 	keys        uint64        // live keys
 	shortened   int64         // stamp up to which keys were dropped, or 0; without a bound, only early drops count
-	shards      []dedupShard  // nil until the first key
-	zeroed      []uint64      // zeroed slots left by the last rebuild, for reuse
-	shrunk      int           // shards that shrink has looked at
+
+	shards []dedupShard // nil until the first key
+	zeroed []uint64     // zeroed slots left by the last rebuild, for reuse
+	shrunk int          // shards that shrink has looked at
 }
 
 const (
@@ -77,7 +78,8 @@ func (c *dedupChunk) grow(n int) {
 func (c *dedupChunk) at(i int) seen {
 	return seen{
 		position: event.Position{Index: c.baseIndex + uint64(c.index[i]), Ordinal: c.ordinal[i]},
-		content:  c.contents[i], seq: c.baseSeq + uint64(c.seq[i]),
+		content:  c.contents[i],
+		seq:      c.baseSeq + uint64(c.seq[i]),
 	}
 }
 
@@ -90,8 +92,10 @@ func appendDedup(dst []byte, ch *channel, id rowID) ([]byte, bool) {
 	if number < d.firstChunk || number-d.firstChunk >= uint64(len(d.chunks)) {
 		return dst, false
 	}
+
 	c := d.chunks[number-d.firstChunk]
 	dst = wire.AppendUint(wire.AppendUint(wire.AppendUint(dst, c.baseIndex), c.baseSeq), uint64(len(c.keys)))
+
 	dst = slices.Grow(dst, 38*len(c.keys)) // 32 fixed bytes per key, and three varints that are usually short
 	for i := range c.keys {
 		dst = append(dst, c.keys[i][:]...)
@@ -111,6 +115,7 @@ func readDedup(_ *state, ch *channel, id rowID, r *wire.Reader) {
 		r.Fail("%d keys", n)
 		return
 	}
+
 	c.grow(n)
 	for range n {
 		var key [16]byte
@@ -122,6 +127,7 @@ func readDedup(_ *state, ch *channel, id rowID, r *wire.Reader) {
 		c.ordinal = append(c.ordinal, r.Uint32())
 		c.seq = append(c.seq, r.Uint32())
 	}
+
 	ch.dedup.chunks = append(ch.dedup.chunks, c)
 }
 
@@ -152,6 +158,7 @@ func readGenerations(_ *state, ch *channel, _ rowID, r *wire.Reader) {
 	d.firstChunk = r.Uint()
 	d.closed = r.Bool()
 	d.shortened = r.Int()
+
 	chunks := uint64(0)
 	for range r.Count(4) {
 		g := generation{from: r.Int(), to: r.Int(), chunks: r.Uint(), keys: r.Uint()}
@@ -162,6 +169,7 @@ func readGenerations(_ *state, ch *channel, _ rowID, r *wire.Reader) {
 		r.Fail("the generations have %d chunks, the table %d", chunks, len(d.chunks))
 		return
 	}
+
 	for i, c := range d.chunks {
 		if c.number != d.firstChunk+uint64(i) {
 			r.Fail("chunk %d is missing", d.firstChunk+uint64(i))
@@ -169,6 +177,7 @@ func readGenerations(_ *state, ch *channel, _ rowID, r *wire.Reader) {
 		}
 		d.keys += uint64(len(c.keys))
 	}
+
 	d.index()
 }
 
@@ -184,6 +193,7 @@ type Found struct {
 func (m *Machine) Lookup(idHash uint64) []Found {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	var all []Found
 	for _, c := range m.mu.order {
 		for _, chunk := range c.dedup.chunks {
@@ -195,6 +205,7 @@ func (m *Machine) Lookup(idHash uint64) []Found {
 			}
 		}
 	}
+
 	slices.SortStableFunc(all, func(a, b Found) int { return a.Position.Compare(b.Position) })
 	return all
 }

@@ -22,6 +22,7 @@ func (s *state) remember(c *channel, x *event.Envelope, p event.Position, seq ui
 		d.chunks = append(d.chunks, chunk)
 		g.chunks++
 	}
+
 	d.insert(&x.DedupKey, chunk.number, len(chunk.keys))
 	chunk.keys = append(chunk.keys, x.DedupKey)
 	chunk.ids = append(chunk.ids, x.IDHash)
@@ -29,6 +30,7 @@ func (s *state) remember(c *channel, x *event.Envelope, p event.Position, seq ui
 	chunk.index = append(chunk.index, uint32(p.Index-chunk.baseIndex))
 	chunk.ordinal = append(chunk.ordinal, p.Ordinal)
 	chunk.seq = append(chunk.seq, uint32(seq-chunk.baseSeq))
+
 	g.to = s.stamp
 	g.keys++
 	d.keys++
@@ -47,6 +49,7 @@ func (d *dedup) expectedKeys() int {
 	if n == 1 {
 		return 0
 	}
+
 	previous := d.generations[n-2].keys
 	return int(min(chunkKeys, previous+previous/8, d.keys/8)) // the last term bounds the waste after a burst
 }
@@ -56,6 +59,7 @@ func (d *dedup) openChunk(g *generation, index, seq uint64) *dedupChunk {
 	if g.chunks == 0 {
 		return nil
 	}
+
 	c := d.chunks[len(d.chunks)-1]
 	if len(c.keys) == chunkKeys || index-c.baseIndex > math.MaxUint32 || seq-c.baseSeq > math.MaxUint32 {
 		return nil
@@ -66,13 +70,17 @@ func (d *dedup) openChunk(g *generation, index, seq uint64) *dedupChunk {
 // openGeneration ensures that the last generation accepts keys. A generation is closed when it spans 1/16 of
 // the window, or holds 1/16 of the channel's allowed or current keys, so that keys can be dropped in small steps.
 func (s *state) openGeneration(c *channel) {
-	d, limit := &c.dedup, &c.spec.Dedup
+	d := &c.dedup
+	limit := &c.spec.Dedup
+
 	if n := len(d.generations); n > 0 && !d.closed {
 		g := &d.generations[n-1]
-		most := uint64(max(limit.MaxKeys, 0))
-		full := most > 0 && g.keys >= max(most/windowParts, 1) || g.keys >= max(d.keys/windowParts, leastGeneration)
+		maxKeys := uint64(max(limit.MaxKeys, 0))
+		fullForLimit := maxKeys > 0 && g.keys >= max(maxKeys/windowParts, 1)
+		full := fullForLimit || g.keys >= max(d.keys/windowParts, minGenerationKeys)
 		d.closed = full || s.stamp-g.from >= max(int64(limit.Window)/windowParts, 1)
 	}
+
 	if len(d.generations) == 0 || d.closed {
 		d.generations = append(d.generations, generation{from: s.stamp, to: s.stamp})
 		d.closed = false
@@ -83,12 +91,12 @@ func (s *state) openGeneration(c *channel) {
 // expireDedup drops the generations that are wholly older than the window.
 func (s *state) expireDedup(c *channel) {
 	d := &c.dedup
-	for len(d.generations) > 0 && d.generations[0].to+int64(c.spec.Dedup.Window) < s.stamp {
+	for len(d.generations) > 0 && s.calendar.Add(d.generations[0].to, c.spec.Dedup.Window.Duration()) < s.stamp {
 		s.dropGeneration(c)
 	}
 }
 
-// dropGeneration drops the oldest one.
+// dropGeneration drops the channel's oldest generation of keys.
 func (s *state) dropGeneration(c *channel) {
 	d := &c.dedup
 	g := d.generations[0]
@@ -96,12 +104,15 @@ func (s *state) dropGeneration(c *channel) {
 		s.mark(d.chunks[i].row)
 		d.chunks[i] = nil
 	}
+
 	d.chunks = d.chunks[g.chunks:]
 	d.firstChunk += g.chunks
 	d.keys -= g.keys
-	if d.generations = d.generations[1:]; len(d.generations) == 0 {
+	d.generations = d.generations[1:]
+	if len(d.generations) == 0 {
 		d.closed = false
 	}
+
 	d.shortened = g.to
 	d.shrink()
 	s.countDedup(c)

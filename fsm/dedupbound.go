@@ -35,7 +35,7 @@ const (
 	dedupChunkBytes   = 512  // the chunk itself and its row's hash
 	dedupShardBytes   = 64   // the first line of a shard of the index
 	dedupChannelBytes = 8192 // the list of the shards
-	leastGeneration   = 1024 // keys
+	minGenerationKeys = 1024 // keys
 )
 
 // dedupCount is a channel's memory use as of the last countDedup.
@@ -112,10 +112,13 @@ func rejectsFull(c *spec.Channel) bool { return c.Dedup.OnFull != spec.OnFullSho
 
 // countDedup brings the totals up to date after the channel's ids, or its on_full, have changed.
 func (s *state) countDedup(c *channel) {
-	t, old := &s.remembered, c.held
+	t := &s.remembered
+	old := c.held
+
 	c.held.bytes = c.dedup.bytes()
 	c.held.spare = c.dedup.spare()
 	c.held.reject = rejectsFull(&c.spec)
+
 	t.bytes += c.held.bytes - old.bytes
 	if old.reject {
 		t.rejecting -= old.bytes
@@ -123,11 +126,12 @@ func (s *state) countDedup(c *channel) {
 	if c.held.reject {
 		t.rejecting += c.held.bytes
 	}
-	in := !c.held.reject && c.held.bytes > 0
+
+	belongsInHeap := !c.held.reject && c.held.bytes > 0
 	switch {
-	case in && old.heapIndex == 0:
+	case belongsInHeap && old.heapIndex == 0:
 		heap.Push(&t.yielding, c)
-	case in:
+	case belongsInHeap:
 		heap.Fix(&t.yielding, old.heapIndex-1)
 	case old.heapIndex > 0:
 		heap.Remove(&t.yielding, old.heapIndex-1)
@@ -146,6 +150,7 @@ func (s *state) rejectingLimit(c *channel) uint64 {
 	if c.held.reject {
 		others -= c.held.bytes
 	}
+
 	all := s.dedupBound / 8 * 7
 	return (all - min(others, all)) / 8 * 7
 }
@@ -156,15 +161,17 @@ func (s *state) admitKeys(c *channel, req *event.Request) bool {
 	if !rejectsFull(&c.spec) || s.keysFit(c, uint64(req.Len())) {
 		return true
 	}
+
 	fresh := c.dedup.fresh(req)
 	return fresh == 0 || s.keysFit(c, fresh)
 }
 
 // keysFit reports whether a channel with on_full: reject has space for n more ids.
 func (s *state) keysFit(c *channel, n uint64) bool {
-	if most := c.spec.Dedup.MaxKeys; most > 0 && c.dedup.keys+n > uint64(most) {
+	if maxKeys := c.spec.Dedup.MaxKeys; maxKeys > 0 && c.dedup.keys+n > uint64(maxKeys) {
 		return false
 	}
+
 	more := dedupCost(n, n/chunkKeys+2)
 	if c.dedup.keys < dedupShards {
 		more += dedupChannelBytes + dedupShards*dedupShardBytes
@@ -189,13 +196,15 @@ func (d *dedup) fresh(req *event.Request) (n uint64) {
 // fitDedup runs after each entry. It enforces each channel's limit, then the cluster-wide bound.
 func (s *state) fitDedup() {
 	for _, c := range s.crowded {
-		d, most := &c.dedup, uint64(max(c.spec.Dedup.MaxKeys, 0))
-		for !rejectsFull(&c.spec) && most > 0 && d.keys > most && len(d.generations) > 1 {
+		d := &c.dedup
+		maxKeys := uint64(max(c.spec.Dedup.MaxKeys, 0))
+		for !rejectsFull(&c.spec) && maxKeys > 0 && d.keys > maxKeys && len(d.generations) > 1 {
 			s.dropGeneration(c)
 		}
 	}
 	clear(s.crowded)
 	s.crowded = s.crowded[:0]
+
 	for s.remembered.bytes > s.dedupBound && len(s.remembered.yielding) > 0 {
 		s.dropGeneration(s.remembered.yielding[0])
 	}
@@ -204,7 +213,7 @@ func (s *state) fitDedup() {
 // lengthenDedup records, before a window grows, that ids older than the current window are already gone.
 func (s *state) lengthenDedup(c *channel, want *spec.Channel) {
 	if c.seq > 0 && want.Dedup.Window > c.spec.Dedup.Window {
-		c.dedup.shortened = max(c.dedup.shortened, s.stamp-int64(c.spec.Dedup.Window))
+		c.dedup.shortened = max(c.dedup.shortened, s.calendar.Add(s.stamp, -c.spec.Dedup.Window.Duration()))
 		s.mark(c.rowGenerations)
 	}
 }
@@ -223,10 +232,14 @@ func (s *state) boundDedup(b command.DedupBound) command.PlainResult {
 	case b.Bytes < MinDedupBound || b.Bytes > MaxDedupBound:
 		return command.PlainResult{Status: command.Malformed, Message: fmt.Sprintf("%d bytes: want %d to %d", b.Bytes, MinDedupBound, MaxDedupBound)}
 	case s.remembered.rejecting > b.Bytes/8*7:
-		return command.PlainResult{Status: command.DedupFull, Message: fmt.Sprintf(
-			"channels with dedup.on_full: reject hold %d bytes of ids, and may hold seven eighths of the bound: want at least %d",
-			s.remembered.rejecting, s.remembered.rejecting/7*8+8)}
+		return command.PlainResult{
+			Status: command.DedupFull,
+			Message: fmt.Sprintf(
+				"channels with dedup.on_full: reject hold %d bytes of ids, and may hold seven eighths of the bound: want at least %d",
+				s.remembered.rejecting, s.remembered.rejecting/7*8+8),
+		}
 	}
+
 	s.dedupBound = b.Bytes
 	s.mark(rowDedupBound)
 	return command.PlainResult{Status: command.OK}
@@ -264,9 +277,10 @@ func (m *Machine) Dedup() DedupInfo {
 	return DedupInfo{Bytes: m.mu.remembered.bytes, Rejecting: m.mu.remembered.rejecting, Bound: m.mu.dedupBound}
 }
 
+// dedupFull returns the used fraction of the channel's tightest id limit, from 0 to 1.
 func (s *state) dedupFull(c *channel) (full float64) {
-	if most := c.spec.Dedup.MaxKeys; most > 0 {
-		full = float64(c.dedup.keys) / float64(most)
+	if maxKeys := c.spec.Dedup.MaxKeys; maxKeys > 0 {
+		full = float64(c.dedup.keys) / float64(maxKeys)
 	}
 	if c.held.reject {
 		full = max(full, float64(c.held.bytes)/float64(max(s.rejectingLimit(c), 1)))

@@ -28,6 +28,7 @@ func (d *dedup) entry(slot uint64) (*dedupChunk, int) {
 	if i >= uint64(len(d.chunks)) {
 		return nil, 0
 	}
+
 	c, at := d.chunks[i], int(slot&(chunkKeys-1))
 	if at >= len(c.keys) {
 		return nil, 0 // the slot is from an older chunk of the same number
@@ -43,6 +44,7 @@ func (d *dedup) find(key *[16]byte) (seen, bool) {
 	if len(slots) == 0 {
 		return seen{}, false
 	}
+
 	tag := tagOf(key)
 	for i := startOf(tag, len(slots)); slots[i] != 0; i = after(i, len(slots)) {
 		if slots[i]&^uint64(math.MaxUint32) != tag {
@@ -68,6 +70,7 @@ func (d *dedup) insert(key *[16]byte, number uint64, at int) {
 	if d.shards == nil {
 		d.shards = make([]dedupShard, dedupShards)
 	}
+
 	sh := &d.shards[shardOf(key)]
 	if (sh.used+1)*4 > len(sh.slots)*3 {
 		d.rebuild(sh)
@@ -86,22 +89,26 @@ func (sh *dedupShard) put(slot uint64) {
 
 // rebuild resizes a shard to twice its live keys and drops its dead slots.
 func (d *dedup) rebuild(sh *dedupShard) {
-	old, live := sh.slots, 0
+	old := sh.slots
+	live := 0
 	for _, slot := range old {
 		if d.live(slot) {
 			live++
 		}
 	}
+
 	size := spaceFor(live)
 	if cap(d.zeroed) < size || cap(d.zeroed) > 2*size { // do not keep reusing a burst's oversized buffer
 		d.zeroed = make([]uint64, size+size/16)
 	}
+
 	sh.slots, sh.used = d.zeroed[:size], 0
 	for _, slot := range old {
 		if d.live(slot) {
 			sh.put(slot)
 		}
 	}
+
 	clear(old)
 	d.zeroed = old[:cap(old)]
 }
@@ -113,11 +120,12 @@ func (d *dedup) shrink() {
 		d.shards, d.zeroed, d.chunks = nil, nil, nil
 		return
 	}
-	most := 4*spaceFor(int(d.keys/dedupShards)) + 8*lineSlots
+
+	maxSlots := 4*spaceFor(int(d.keys/dedupShards)) + 8*lineSlots
 	for range dedupShards / windowParts {
 		sh := &d.shards[d.shrunk%dedupShards]
 		d.shrunk++
-		if len(sh.slots) > most {
+		if len(sh.slots) > maxSlots {
 			d.rebuild(sh)
 		}
 	}
@@ -137,18 +145,21 @@ func (d *dedup) index() {
 	if d.keys == 0 {
 		return
 	}
+
 	counts := make([]int, dedupShards)
 	for _, c := range d.chunks {
 		for at := range c.keys {
 			counts[shardOf(&c.keys[at])]++
 		}
 	}
+
 	d.shards = make([]dedupShard, dedupShards)
 	for i, n := range counts {
 		if n > 0 {
 			d.shards[i].slots = make([]uint64, spaceFor(n))
 		}
 	}
+
 	for pass := range indexPasses {
 		lo, hi := pass*dedupShards/indexPasses, (pass+1)*dedupShards/indexPasses
 		for _, c := range d.chunks {
@@ -169,6 +180,7 @@ func (d *dedup) touch(req *event.Request) (all uint64) {
 	if d.shards == nil {
 		return 0
 	}
+
 	for i := range req.Len() {
 		key := req.DedupKey(i)
 		if slots := d.shards[shardOf(key)].slots; len(slots) > 0 {

@@ -1,39 +1,86 @@
 package fsm
 
 import (
-	"fmt"
-
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
 )
 
-// StateDelayed is the state of a pending event that is not due. The state machine does not know which these are, because
-// the time follows from the event's content. Operators address one like a dead letter, by its DelayedID.
-const StateDelayed = "delayed"
-
-const delayedIDFormat = "delayed-%d-%d-%d"
-
-// DelayedID names a pending delivery. Unlike a DeadLetterID it can be taken apart, because no table could look it up.
-func DelayedID(ref delivery.EmitterRef, seq uint64) string {
-	return fmt.Sprintf(delayedIDFormat, ref.ChannelIndex, ref.EmitterIndex, seq)
-}
-
-// ParseDelayedID is the inverse of DelayedID. It accepts only that spelling.
-func ParseDelayedID(id string) (ref delivery.EmitterRef, seq uint64, ok bool) {
-	_, err := fmt.Sscanf(id, delayedIDFormat, &ref.ChannelIndex, &ref.EmitterIndex, &seq)
-	return ref, seq, err == nil && DelayedID(ref, seq) == id
-}
-
-// discardDelayed discards one pending delivery that had no attempt, and reports whether it was one. The proposer has checked
-// that it is not due. It may leave its batch, because no destination has seen that (I6).
-func (s *state) discardDelayed(e *emitter, seq uint64) bool {
-	outcomes := []command.Outcome{{First: seq, Last: seq}}
-	b, closed := e.batches.find(seq)
-	if !e.spec.MayHaveDelayed() || !closed || e.retries[b.First] != nil || !e.validOutcome(&outcomes[0]) {
-		return false
+// cancel discards pending deliveries that the proposer has found to be delayed.
+func (s *state) cancel(c command.Cancel) command.LettersResult {
+	e := s.emitter(c.EmitterRef)
+	if e == nil {
+		return command.LettersResult{Status: command.NoSuchEmitter}
 	}
+	if c.SpecVersion != e.ch.version || c.CalendarRevision != s.calendar.Revision {
+		return command.LettersResult{Status: command.StaleSpec}
+	}
+
+	result := command.LettersResult{Status: command.OK, States: make([]delivery.LetterState, len(c.Seqs))}
+	var ranges []command.Outcome
+	for i, seq := range c.Seqs {
+		// An event that was sent a moment ago may be in the open batch, and only closed batches have outcomes.
+		if seq > e.cut && seq <= e.ch.seq {
+			s.cutOpen(e)
+		}
+
+		result.States[i] = e.cancelState(seq, s.stamp <= c.Deadline)
+		if result.States[i] != command.CancelDone {
+			continue
+		}
+		if last := len(ranges) - 1; last >= 0 && ranges[last].Last == seq-1 {
+			ranges[last].Last = seq
+		} else {
+			ranges = append(ranges, command.Outcome{First: seq, Last: seq})
+		}
+	}
+
 	low := e.low
-	e.discarded += s.resolveRange(e, &outcomes[0], nil)
-	s.releaseResolved(e, low, outcomes)
-	return true
+	for i := range ranges {
+		e.discarded += s.resolveRange(e, &ranges[i], nil)
+	}
+	s.releaseResolved(e, low, ranges)
+	return result
+}
+
+// cancelState returns what a cancellation does to a delivery.
+func (e *emitter) cancelState(seq uint64, inTime bool) delivery.LetterState {
+	if seq > e.ch.seq || e.has(seq) {
+		return command.CancelNotPending
+	}
+
+	// An event may leave its batch only if no destination has seen that batch (I6).
+	tried := e.retries[e.batchStart(seq)] != nil
+	if !inTime || tried || seq > e.low+Window {
+		return command.CancelTooLate
+	}
+
+	if seq > e.lastDecided() {
+		return command.CancelUndecided
+	}
+	return command.CancelDone
+}
+
+// PendingRange returns the first run of consecutive pending deliveries in first..last. It reports false if there is none.
+// A long run may be returned in several parts.
+func (m *Machine) PendingRange(ref delivery.EmitterRef, first, last uint64) (Batch, bool) {
+	const longest = 4096
+
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+
+	e := m.mu.emitter(ref)
+	if e == nil {
+		return Batch{}, false
+	}
+	last = min(last, e.ch.seq)
+	first = e.nextUnresolved(first, last)
+	if first > last {
+		return Batch{}, false
+	}
+
+	end := first
+	for end < min(last, first+longest) && !e.has(end+1) {
+		end++
+	}
+	return Batch{First: first, Last: end}, true
 }

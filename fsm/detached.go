@@ -12,6 +12,7 @@ func Detached(snapshot io.Reader) (*Machine, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	m := &Machine{cfg: Config{DirtyBytes: defaultDirtyBytes}, store: stateAsStore{s}}
 	m.mu.state = s
 	return m, nil

@@ -30,5 +30,6 @@
 // snapshots and the state hash all use these rows, so they cannot disagree. A [Store] persists them.
 //
 // One goroutine calls Apply and Restore. All other methods are safe for concurrent use. Unless documented
-// otherwise, the process must exit after an error from Apply, Checkpoint or Restore (DESIGN 4.13, 4.16, I11).
+// otherwise, the process must exit after an error from Apply, Checkpoint or Restore (see I11,
+// docs/internals/design.md#checkpoints and docs/internals/design.md#versions-and-feature-levels).
 package fsm

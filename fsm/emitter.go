@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"penstock/fsm/internal/wire"
+	"penstock/internal/calendar"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
@@ -44,7 +45,7 @@ type emitter struct {
 	letters []*letterRange    // ascending
 	claims  map[uint64]*claim // replays under way, by sequence number
 
-	// These follow from the rows.
+	// These fields are derived from the rows.
 	letterSlots uint64 // in letters, open and closed
 	carriedTo   uint64 // every open letter up to this sequence number is carried; it only saves searching
 
@@ -53,8 +54,11 @@ type emitter struct {
 
 func newEmitter(c *channel, index uint64, name string) *emitter {
 	return &emitter{
-		ch: c, index: index, name: name,
-		resolvedSet: resolvedSet{blocks: map[uint64]*block{}}, retries: map[uint64]*retry{},
+		ch:          c,
+		index:       index,
+		name:        name,
+		resolvedSet: resolvedSet{blocks: map[uint64]*block{}},
+		retries:     map[uint64]*retry{},
 		claims:      map[uint64]*claim{},
 		rowEmitter:  rowKey(tableEmitter, c.index, index),
 		rowProgress: rowKey(tableProgress, c.index, index),
@@ -111,6 +115,7 @@ func appendProgress(dst []byte, e *emitter, _ rowID) ([]byte, bool) {
 	dst = wire.AppendUint(wire.AppendUint(dst, e.low), e.cut)
 	dst = wire.AppendInt(wire.AppendUint(wire.AppendUint(dst, e.open.events), e.open.bytes), e.open.since)
 	dst = appendPoint(dst, e.need, point{})
+
 	for _, n := range [...]uint64{e.delivered, e.dead, e.poison, e.discarded, e.lost} {
 		dst = wire.AppendUint(dst, n)
 	}
@@ -125,6 +130,7 @@ func readProgress(_ *state, e *emitter, _ rowID, r *wire.Reader) {
 	e.cut = r.Uint()
 	e.open = openBatch{events: r.Uint(), bytes: r.Uint(), since: r.Int()}
 	e.need = readPoint(r, point{})
+
 	e.delivered = r.Uint()
 	e.dead = r.Uint()
 	e.poison = r.Uint()
@@ -139,39 +145,50 @@ func readProgress(_ *state, e *emitter, _ rowID, r *wire.Reader) {
 type EmitterInfo struct {
 	Channel string
 	delivery.EmitterRef
-	ChannelVersion        uint64
-	Emitter               string
-	Spec                  spec.Emitter
-	Semantics             spec.Semantics
-	Order                 spec.Order
-	OnKeyFailure          string
-	Retention             spec.Retention
-	GivesUpBacklog        bool // see spec.Channel.GivesUpBacklog
-	Owner                 string
-	NextOwner             string // the target of a pending handover, or ""
-	Epoch                 uint64
-	Paused                bool
-	PausedAt              int64  // stamp; 0 unless it is paused
-	StartSeq              uint64 // its deliveries are the sequence numbers above it
-	LowWater              uint64 // every delivery up to it is resolved
-	CutSeq                uint64 // every delivery up to it is in a closed batch
-	DecidedSeq            uint64 // no delivery up to it waits for the filter
-	SelectedSeq           uint64 // the last event that its filter has selected
-	SelectionSeq          uint64 // the last event before its selection changed, or 0
-	Filtered              uint64
-	NextSeq               uint64 // the next event's
+	ChannelVersion uint64
+	Emitter        string
+
+	Spec           spec.Emitter
+	Semantics      spec.Semantics
+	Order          spec.Order
+	OnKeyFailure   string
+	Retention      spec.Retention
+	GivesUpBacklog bool // see spec.Channel.GivesUpBacklog
+
+	Owner     string
+	NextOwner string // the target of a pending handover, or ""
+	Epoch     uint64
+	Paused    bool
+	PausedAt  int64 // stamp; 0 unless it is paused
+
+	StartSeq     uint64 // its deliveries are the sequence numbers above it
+	LowWater     uint64 // every delivery up to it is resolved
+	CutSeq       uint64 // every delivery up to it is in a closed batch
+	DecidedSeq   uint64 // no delivery up to it waits for the filter
+	SelectedSeq  uint64 // the last event that its filter has selected
+	SelectionSeq uint64 // the last event before its selection changed, or 0
+	Filtered     uint64
+	NextSeq      uint64 // the next event's
+
 	Pending, Dead, Poison uint64
-	UnresolvedBytes       uint64 // estimated uncompressed size of the pending deliveries
+	UnresolvedBytes       uint64            // estimated uncompressed size of the pending deliveries
+	Calendar              calendar.Calendar // the cluster's, on which its due times depend
 }
 
 // Emitters returns all emitters, sorted by channel name and then in spec order.
 func (m *Machine) Emitters() []EmitterInfo {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	all := slices.Grow([]EmitterInfo(nil), len(m.mu.byName))
+
+	count := 0
+	for _, c := range m.mu.byName {
+		count += len(c.emitters)
+	}
+
+	all := slices.Grow([]EmitterInfo(nil), count)
 	for _, c := range m.mu.byName {
 		for _, e := range c.emitters {
-			all = append(all, e.info())
+			all = append(all, e.info(m.mu.calendar))
 		}
 	}
 	return all
@@ -181,10 +198,11 @@ func (m *Machine) Emitters() []EmitterInfo {
 func (m *Machine) EmittersWithBacklog() (all []EmitterInfo) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	for _, c := range m.mu.order {
 		for _, e := range c.emitters {
 			if e.pending() > 0 {
-				all = append(all, e.info())
+				all = append(all, e.info(m.mu.calendar))
 			}
 		}
 	}
@@ -195,36 +213,61 @@ func (m *Machine) EmittersWithBacklog() (all []EmitterInfo) {
 func (m *Machine) Emitter(ref delivery.EmitterRef) (EmitterInfo, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	e := m.mu.emitter(ref)
 	if e == nil {
 		return EmitterInfo{}, false
 	}
-	return e.info(), true
+	return e.info(m.mu.calendar), true
 }
 
 // EmitterNamed finds an emitter of a channel by its name.
 func (m *Machine) EmitterNamed(channelIndex uint64, name string) (EmitterInfo, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	c := m.mu.channels[channelIndex]
 	if c == nil {
 		return EmitterInfo{}, false
 	}
+
 	e := c.emitterNamed(name)
 	if e == nil {
 		return EmitterInfo{}, false
 	}
-	return e.info(), true
+	return e.info(m.mu.calendar), true
 }
 
-func (e *emitter) info() EmitterInfo {
+func (e *emitter) info(cal calendar.Calendar) EmitterInfo {
 	c := e.ch
 	return EmitterInfo{
-		Channel: c.spec.Name, EmitterRef: e.ref(), ChannelVersion: c.version, Emitter: e.name, Retention: c.spec.Retention,
-		Spec: e.spec, Semantics: c.spec.Semantics, Order: c.spec.Order, OnKeyFailure: c.spec.OnKeyFailure, Owner: e.owner, NextOwner: e.nextOwner,
-		Epoch: e.epoch, Paused: e.paused, StartSeq: e.start, LowWater: e.low, CutSeq: e.cut, NextSeq: c.seq + 1,
-		DecidedSeq: e.lastDecided(), Filtered: e.routing.filtered, GivesUpBacklog: c.spec.GivesUpBacklog(),
-		SelectedSeq: e.routing.selected, SelectionSeq: e.routing.changed, PausedAt: e.pausedAt,
-		Pending: e.pending(), Dead: e.dead, Poison: e.poison, UnresolvedBytes: e.unresolvedBytes(),
+		Channel:         c.spec.Name,
+		EmitterRef:      e.ref(),
+		ChannelVersion:  c.version,
+		Emitter:         e.name,
+		Retention:       c.spec.Retention,
+		Spec:            e.spec,
+		Semantics:       c.spec.Semantics,
+		Order:           c.spec.Order,
+		OnKeyFailure:    c.spec.OnKeyFailure,
+		Owner:           e.owner,
+		NextOwner:       e.nextOwner,
+		Epoch:           e.epoch,
+		Paused:          e.paused,
+		StartSeq:        e.start,
+		LowWater:        e.low,
+		CutSeq:          e.cut,
+		NextSeq:         c.seq + 1,
+		DecidedSeq:      e.lastDecided(),
+		Filtered:        e.routing.filtered,
+		GivesUpBacklog:  c.spec.GivesUpBacklog(),
+		SelectedSeq:     e.routing.selected,
+		SelectionSeq:    e.routing.changed,
+		PausedAt:        e.pausedAt,
+		Pending:         e.pending(),
+		Dead:            e.dead,
+		Poison:          e.poison,
+		UnresolvedBytes: e.unresolvedBytes(),
+		Calendar:        cal,
 	}
 }

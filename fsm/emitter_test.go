@@ -228,13 +228,26 @@ func TestAttemptsAreRememberedUntilTheRunIsResolved(t *testing.T) {
 	info, ok := r.m.Retry(e.EmitterRef, 1)
 	require.True(t, ok, "a part of the run is still open")
 	require.Equal(t, RetryInfo{
-		Attempts: 4, FirstFailed: 100, LastFailed: 200, Class: delivery.ClassTransient, Status: 503, Reason: "r", Attempted: true,
+		Attempts:    4,
+		FirstFailed: 100,
+		LastFailed:  200,
+		Class:       delivery.ClassTransient,
+		Status:      503,
+		Reason:      "r",
+		Attempted:   true,
 	}, info)
 	require.Equal(t, dumpOf(t, r.m), dumpOf(t, r.reopen()))
 
 	id := r.m.BatchID(e.EmitterRef, event.Position{Index: 2}, event.Position{Index: 2, Ordinal: 2})
 	dead := command.Outcome{
-		First: 2, Last: 3, Kind: delivery.Dead, Attempts: 1, Class: delivery.ClassPermanent, Status: 410, Reason: "gone", Positions: positions(2, 1, 2),
+		First:     2,
+		Last:      3,
+		Kind:      delivery.Dead,
+		Attempts:  1,
+		Class:     delivery.ClassPermanent,
+		Status:    410,
+		Reason:    "gone",
+		Positions: positions(2, 1, 2),
 	}
 	_, err := hex.Decode(dead.Batch[:], []byte(id))
 	require.NoError(t, err)

@@ -8,9 +8,10 @@ import (
 	"penstock/fsm/internal/wire"
 )
 
-// gaps lists the entries of one stretch that hold accepted events of its channel, so that a reader need not read other
-// channels' entries (DESIGN 4.9). The first entry is that of the stretch's point. Each further one is its distance to
-// the one before, as a varint. A stretch has fewer than pointEvents of them.
+// gaps lists the log entries that hold a channel's accepted events within one stretch, which runs from one point to the
+// next (points.go). This lets a reader skip other channels' entries (docs/internals/design.md#history-and-search). The
+// first entry is that of the point, and each further one is stored as a varint distance from the previous one. There
+// are fewer than pointEvents of them.
 type gaps []byte
 
 // entries yields the stretch's entries in order. first is the index of its point.
@@ -56,15 +57,17 @@ func (p *points) addEntry(first, index uint64) {
 	}
 }
 
-// stretch returns the first entry and the gaps of the last stretch whose point has begun. See find.
+// stretch returns the first entry and the gaps of the last stretch whose point satisfies begun. See find.
 func (p *points) stretch(begun func(*point) bool) (first uint64, _ gaps, ok bool) {
 	i := sort.Search(len(p.chunks), func(i int) bool { return !begun(&p.chunks[i].points[0]) })
 	if i == 0 {
 		return 0, nil, false
 	}
+
 	c := p.chunks[i-1]
 	j := sort.Search(len(c.points), func(j int) bool { return !begun(&c.points[j]) })
 	first = c.points[j-1].index
+
 	switch {
 	case j < len(c.points):
 		return first, c.closed[j], true
@@ -80,10 +83,12 @@ func (p *points) stretch(begun func(*point) bool) (first uint64, _ gaps, ok bool
 func (m *Machine) EntryFrom(channelIndex, index uint64) uint64 {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	c := m.mu.channels[channelIndex]
 	if c == nil || index < m.mu.horizon || index > m.mu.index {
 		return index
 	}
+
 	begun := func(p *point) bool { return p.index <= index }
 	if first, gaps, ok := c.points.stretch(begun); ok {
 		for own := range gaps.entries(first) {
@@ -92,6 +97,7 @@ func (m *Machine) EntryFrom(channelIndex, index uint64) uint64 {
 			}
 		}
 	}
+
 	if next, ok := c.points.after(begun); ok {
 		return next.index
 	}
@@ -103,10 +109,12 @@ func (m *Machine) EntryFrom(channelIndex, index uint64) uint64 {
 func (m *Machine) EntryUpTo(channelIndex, index uint64, stamp int64) uint64 {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	c := m.mu.channels[channelIndex]
 	if c == nil {
 		return 0
 	}
+
 	first, gaps, ok := c.points.stretch(func(p *point) bool { return p.index <= index && p.stamp <= stamp })
 	if !ok {
 		return 0

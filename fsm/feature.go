@@ -13,14 +13,16 @@ const firstLevel = 1
 // releaseLevel is the FeatureLevel of this release.
 const releaseLevel = firstLevel
 
-// features lists the additions to the spec since firstLevel (DESIGN 4.16). A new command has its level in commands.go.
-// A released line never changes, because every version must apply an old log in the same way.
+// features lists the additions to the spec since firstLevel (docs/internals/design.md#versions-and-feature-levels). A
+// new command has its level in commands.go. A released line never changes, because every version must apply an old log
+// in the same way.
 //
 // The state has no lines of its own. Only a feature may write a new table or row format, so the
 // state stays readable for older versions until the level rises.
 var features = []feature{}
 
-// feature has exactly one of key and value, or neither in the line of a command.
+// feature is an addition that requires a feature level. A spec feature sets exactly one of key and value, and a command
+// sets neither.
 type feature struct {
 	level uint64
 	name  string // for the operator
@@ -40,11 +42,13 @@ func (m *Machine) CheckEnabled(b []byte) error {
 	if err != nil {
 		return err
 	}
+
 	if f := commands[kind].needs; f.level > 0 {
 		if level := m.Feature(); level < f.level {
 			return f.rejection(level)
 		}
 	}
+
 	if kind != command.KindChannelPut {
 		return nil
 	}
@@ -63,10 +67,12 @@ func (f feature) usedByPut(b []byte) bool {
 	if err != nil {
 		return false
 	}
+
 	stored := c.(command.ChannelPut).Spec
 	if f.value == nil {
 		return f.key != "" && spec.HasKey(stored, f.key)
 	}
+
 	channel, err := spec.ParseJSON(stored)
 	return err == nil && f.value(&channel)
 }
@@ -87,6 +93,7 @@ func (s *state) raiseFeature(f command.Feature) (command.PlainResult, error) {
 	if err := checkFeature(f); err != nil {
 		return command.PlainResult{}, err
 	}
+
 	if f.Level > s.feature {
 		s.feature = f.Level
 		s.mark(rowFeature)

@@ -77,7 +77,7 @@ func TestCheckEnabledOfEventsAllocatesNothing(t *testing.T) {
 }
 
 func TestEveryNewCommandIsAFeature(t *testing.T) {
-	const lastOfFirstLevel = command.KindJobMove
+	const lastOfFirstLevel = command.KindRestoreRequest
 	for kind := lastOfFirstLevel + 1; kind <= command.LastKind; kind++ {
 		f := commands[kind].needs
 		require.True(t, f.level > firstLevel && f.name != "", "give the command %s a feature level in commands.go", kind)
@@ -121,7 +121,7 @@ func ungatedKeys(t *testing.T, typ reflect.Type, prefix string) (keys []string) 
 func TestStateFormatChangesOnlyWithAFeature(t *testing.T) {
 	const rule = "older members must be able to read this node's snapshots: write the new format only at its feature level"
 	require.Equal(t, []int{1, 1, 1}, []int{headVersion, snapshotVersion, requestFormat}, rule)
-	require.EqualValues(t, tableChanges+1, tableEnd, rule)
+	require.EqualValues(t, tableCalendar+1, tableEnd, rule)
 }
 
 // After any other error, the node would set its checkpoint aside as damaged.

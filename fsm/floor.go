@@ -31,7 +31,7 @@ func (m *Machine) Kept() uint64 {
 func (s *state) keptAll() uint64 {
 	h := uint64(noIndex)
 	for _, c := range s.order {
-		h = min(h, c.kept(s.stamp))
+		h = min(h, c.kept(s.keepCutoff(c, s.stamp)))
 	}
 	return h
 }
@@ -52,27 +52,35 @@ func (s *state) raiseHorizon(h uint64) {
 	if h <= s.horizon {
 		return
 	}
+
 	s.horizon = h
 	s.mark(rowClock)
+
 	for _, c := range s.order {
 		for _, row := range c.points.prune(h) {
 			s.mark(row)
 		}
 	}
-	for len(s.rejectLine) > 0 && s.rejectLine[0] < h {
-		index := s.rejectLine[0]
+
+	for len(s.rejectIndexes) > 0 && s.rejectIndexes[0] < h {
+		index := s.rejectIndexes[0]
 		delete(s.rejects, index)
 		s.mark(rowKey(tableRejects, index))
-		s.rejectLine = s.rejectLine[1:]
+		s.rejectIndexes = s.rejectIndexes[1:]
 	}
 }
 
-// kept returns the index of the first point with events newer than stamp - keep.
-func (c *channel) kept(stamp int64) uint64 {
-	cutoff := stamp - int64(c.spec.Retention.Keep)
+// keepCutoff returns the stamp up to which the channel's retention.keep has ended at now.
+func (s *state) keepCutoff(c *channel, now int64) int64 {
+	return s.calendar.Add(now, -c.spec.Retention.Keep.Duration())
+}
+
+// kept returns the index of the first point with events newer than cutoff.
+func (c *channel) kept(cutoff int64) uint64 {
 	if c.lastStamp <= cutoff {
 		return noIndex
 	}
+
 	// The last point with prev <= cutoff begins the first stretch to keep: every stretch before it ends by
 	// then.
 	if p, ok := c.points.find(func(p *point) bool { return p.prev <= cutoff }); ok {
@@ -104,6 +112,7 @@ func (m *Machine) Horizon() uint64 {
 func (m *Machine) Passed(node string) uint64 {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	passed := m.mu.index
 	for _, c := range m.mu.active {
 		for _, e := range c.emitters {

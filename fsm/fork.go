@@ -65,6 +65,7 @@ func readFork(s *state, id rowID, r *wire.Reader) {
 func (m *Machine) HistoryID() [16]byte {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	if n := len(m.mu.forks); n > 0 {
 		return m.mu.forks[n-1].id
 	}

@@ -106,8 +106,13 @@ func TestGoldenSnapshotWithAMoveTaskAndLeasesRestoresForEver(t *testing.T) {
 	to := r.emitter("d", 0)
 	for seq := uint64(3); seq <= 4; seq++ { // one receive has both
 		require.Equal(t, command.OK, r.report(from, command.Outcome{
-			First: seq, Last: seq, Kind: delivery.Failed, Class: delivery.ClassLease, Attempts: 1, At: r.stamp,
-			Wait: command.Wait{RetryAfter: 3600 * second, Receive: 77, Excused: 1},
+			First:    seq,
+			Last:     seq,
+			Kind:     delivery.Failed,
+			Class:    delivery.ClassLease,
+			Attempts: 1,
+			At:       r.stamp,
+			Wait:     command.Wait{RetryAfter: 3600 * second, Receive: 77, Excused: 1},
 		}))
 	}
 	start := command.JobStart{ID: [16]byte{1}, EmitterRef: from.EmitterRef, Target: from.EmitterIndex, Move: true, Destination: "R"}

@@ -32,6 +32,7 @@ func (s *state) openGap(c command.SourceGap) command.PlainResult {
 	case x.revision != c.Revision:
 		return command.PlainResult{Status: command.VersionMismatch}
 	}
+
 	s.changeGap(x, Gap{Open: true, FoundAt: s.stamp, Text: c.Text})
 	return command.PlainResult{Status: command.OK}
 }
@@ -83,6 +84,7 @@ func readGap(s *state, id rowID, r *wire.Reader) {
 		r.Fail("the source is missing")
 		return
 	}
+
 	skipping := r.Bool()
 	x.gap = Gap{Open: !skipping, Skipping: skipping, FoundAt: r.Int(), Text: r.String(command.MaxGapBytes)}
 }

@@ -93,7 +93,7 @@ func TestEveryCommandOfAnOwnerNeedsBothItsEpochAndItsNode(t *testing.T) {
 }
 
 func TestAJobSelectsALetterUpToEachOfItsLimits(t *testing.T) {
-	d := DeadLetter{State: StateDead, Stamp: 10, Position: event.Position{Index: 5}, Class: delivery.ClassPermanent, Status: 404}
+	d := FailedDelivery{State: StateDead, Stamp: 10, Position: event.Position{Index: 5}, Class: delivery.ClassPermanent, Status: 404}
 	for start, want := range map[command.JobStart]bool{
 		{Since: 10}: true, {Since: 11}: false, {FromIndex: 5}: true, {FromIndex: 6}: false,
 		{Error: "404"}: true, {Error: "400"}: false, {Error: "4xx"}: true, {Error: "5xx"}: false, {Error: "permanent"}: true, {Error: "auth"}: false,
@@ -177,20 +177,6 @@ func TestADrainingEmitterTakesOnlyAJobOverItsOwnDeadLetters(t *testing.T) {
 	require.Equal(t, command.Malformed, r.jobOn(r.emitter("c", 1), e, command.JobStart{}))
 	require.Equal(t, command.Malformed, r.jobOn(e, e, command.JobStart{FromLog: true}))
 	require.Equal(t, command.OK, r.jobOn(e, e, command.JobStart{}))
-}
-
-func TestAJobOverTheLogEndsBeforeTheFirstPendingEventAndFailsIfAnyIsGone(t *testing.T) {
-	r := newRouted(t, 1, "")
-	r.accept(4)
-	r.deliver(1, 2)
-	r.deliver(4, 4)
-	r.jobOn(r.info, r.info, command.JobStart{FromLog: true, Since: r.stamp})
-	j := r.newestJob()
-	require.Equal(t, []uint64{1, 2, 2}, []uint64{j.Next, j.Last, j.Total})
-	p := r.progressOf(3)
-	p.Delivered, p.Gone = 1, 1
-	r.apply(p)
-	require.Equal(t, AuditFailure, r.m.Audit(AuditQuery{Action: "job.end"})[0].Result)
 }
 
 func TestVerdictsMustLieInTheirRangeAndMayNotBeAttemptedEarly(t *testing.T) {

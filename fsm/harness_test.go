@@ -146,7 +146,9 @@ func channelOf(name string, emitters ...spec.Emitter) spec.Channel {
 // fileEmitter cuts at so many events, bytes or nanoseconds.
 func fileEmitter(name string, events int, bytes spec.Size, linger spec.Duration) spec.Emitter {
 	return spec.Emitter{
-		Name: name, Kind: "file", File: &spec.File{Directory: "out"},
+		Name:  name,
+		Kind:  "file",
+		File:  &spec.File{Directory: "out"},
 		Batch: spec.Batch{Events: events, Bytes: bytes, Linger: linger},
 	}
 }
@@ -167,7 +169,9 @@ func (r *harness) emitter(channel string, i int) EmitterInfo {
 // own assigns an emitter to n1.
 func (r *harness) own(e EmitterInfo) EmitterInfo {
 	r.apply(command.Assign{Items: []command.Assignment{{
-		EmitterRef: e.EmitterRef, Node: "n1", IfEpoch: e.Epoch,
+		EmitterRef: e.EmitterRef,
+		Node:       "n1",
+		IfEpoch:    e.Epoch,
 	}}})
 	e, _ = r.m.Emitter(e.EmitterRef)
 	return e
@@ -175,7 +179,10 @@ func (r *harness) own(e EmitterInfo) EmitterInfo {
 
 func (r *harness) report(e EmitterInfo, outcomes ...command.Outcome) command.Status {
 	res, err := command.DecodeOutcomesResult(r.apply(command.Outcomes{
-		EmitterRef: e.EmitterRef, Epoch: e.Epoch, Node: e.Owner, Outcomes: outcomes,
+		EmitterRef: e.EmitterRef,
+		Epoch:      e.Epoch,
+		Node:       e.Owner,
+		Outcomes:   outcomes,
 	})[0])
 	require.NoError(r.t, err)
 	return res.Status

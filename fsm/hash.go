@@ -15,6 +15,7 @@ func (s *state) hash() (string, map[string]string) {
 	all := sha256.New()
 	b := binary.LittleEndian.AppendUint64(nil, s.index)
 	all.Write(binary.LittleEndian.AppendUint64(b, s.term))
+
 	byTable := make(map[string]string, tableEnd)
 	for _, t := range listed(&s.tracker.sums) {
 		b = append(b[:0], byte(t))
@@ -25,6 +26,7 @@ func (s *state) hash() (string, map[string]string) {
 		h := sha256.Sum256(b)
 		byTable[t.String()] = hex.EncodeToString(h[:8])
 	}
+
 	return hex.EncodeToString(all.Sum(nil)[:16]), byTable
 }
 
@@ -32,6 +34,7 @@ func (s *state) hash() (string, map[string]string) {
 func (m *Machine) StateHash() (index uint64, hash string, tables map[string]string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	m.mu.state.flush()
 	hash, tables = m.mu.state.hash()
 	return m.mu.state.index, hash, tables
@@ -44,17 +47,20 @@ type RingHash struct {
 	Hash     string
 }
 
-// ring records a RingHash every ringEvery indexes, so that nodes can be compared under load.
+// ring records a RingHash every ringInterval indexes, so that nodes can be compared under load.
 func (s *state) ring(index uint64) {
-	k, last := index/ringEvery, uint64(0)
+	k := index / ringInterval
+	var last uint64
 	if n := len(s.hashes); n > 0 {
 		last = s.hashes[n-1].K
 	}
 	if k <= last {
 		return
 	}
+
 	s.flush()
 	h, _ := s.hash()
+
 	first := last + 1
 	if k >= ringHashes {
 		first = max(first, k-ringHashes+1)
@@ -63,6 +69,7 @@ func (s *state) ring(index uint64) {
 		s.hashes = append(s.hashes, RingHash{K: n, Index: s.index, Hash: h})
 		s.mark(rowKey(tableHashes, n))
 	}
+
 	for len(s.hashes) > ringHashes {
 		s.mark(rowKey(tableHashes, s.hashes[0].K))
 		s.hashes = s.hashes[1:]

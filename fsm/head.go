@@ -32,6 +32,7 @@ func (s *state) head() head { return head{index: s.index, term: s.term, sums: s.
 func (h *head) encode() []byte {
 	dst := wire.AppendUint(nil, headVersion)
 	dst = wire.AppendUint(wire.AppendUint(dst, h.index), h.term)
+
 	all := listed(&h.sums)
 	dst = wire.AppendUint(dst, uint64(len(all)))
 	for _, t := range all {
@@ -60,6 +61,7 @@ func decodeHead(b []byte) (h head, err error) {
 	if v := r.Uint(); r.Err() == nil && v != headVersion {
 		return h, &ErrTooNew{Version: v}
 	}
+
 	h.index = r.Uint()
 	h.term = r.Uint()
 	for range r.Count(33) {
@@ -72,6 +74,7 @@ func decodeHead(b []byte) (h head, err error) {
 			h.sums[t][i] = r.Word()
 		}
 	}
+
 	if err := r.Done(); err != nil {
 		return h, fmt.Errorf("head of the state: %w", err)
 	}
@@ -95,6 +98,7 @@ func (l *loader) row(t uint8, key, value []byte) error {
 	if err := l.s.readRow(row, value); err != nil {
 		return err
 	}
+
 	var h sum
 	h, l.s.tracker.buf = hashRow(l.s.tracker.buf, row, value)
 	l.s.tracker.rows[row] = h
@@ -107,15 +111,18 @@ func (l *loader) finish(h head) (*state, error) {
 	l.s.index = h.index
 	l.s.term = h.term
 	l.s.owners = h.index
+
 	for t := tableMeta; t < tableEnd; t++ {
 		if l.s.tracker.sums[t] != h.sums[t] {
 			return nil, fmt.Errorf("the rows of table %s do not match their stored hash", t)
 		}
 	}
-	// Only after the hashes, because a damaged row must not pass for the work of a later version.
+
+	// Check this after the hashes, so that a damaged row is not mistaken for one from a later version.
 	if err := checkFeature(command.Feature{Level: l.s.feature}); err != nil {
 		return nil, err
 	}
+
 	for _, c := range l.s.order {
 		l.s.countDedup(c)
 		l.s.activate(c)

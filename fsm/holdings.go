@@ -7,7 +7,8 @@ type Rows struct {
 	Retries int64 // batches with a failed attempt, also parked ones
 }
 
-// closedPerLetter closed letters take as much memory as an open one. They stay until their whole range is closed.
+// closedPerLetter is how many closed letters take as much memory as one open letter. They stay until their whole range is
+// closed.
 const closedPerLetter = 16
 
 func (r *Rows) add(c *channel) {
@@ -22,6 +23,7 @@ func (r *Rows) add(c *channel) {
 func (m *Machine) RowsOf(channelIndex uint64) (own, all Rows) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	for _, c := range m.mu.active {
 		all.add(c)
 		if c.index == channelIndex {
@@ -45,6 +47,7 @@ type Holding struct {
 func (m *Machine) Holdings() (each []Holding, all Holding) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	for _, c := range m.mu.active {
 		needed, pinned := c.neededBytes()
 		h := Holding{Needed: int64(needed), Pinned: int64(pinned), Ranges: int64(c.carried.spans)}
@@ -52,9 +55,11 @@ func (m *Machine) Holdings() (each []Holding, all Holding) {
 		if h == (Holding{}) {
 			continue
 		}
+
 		h.Channel = c.spec.Name
 		h.ChannelIndex = c.index
 		each = append(each, h)
+
 		all.add(c)
 		all.Needed += h.Needed
 		all.Pinned += h.Pinned
@@ -66,17 +71,21 @@ func (m *Machine) Holdings() (each []Holding, all Holding) {
 // logBytes adds the envelopes to the size of events.
 func logBytes(bytes, events uint64) uint64 { return bytes + 48*events }
 
-// neededBytes is exact for carried events. For the others it assumes the mean size since the oldest of them.
-// pinned assumes that they are all of the bytes since then.
+// neededBytes computes Holding.Needed and Holding.Pinned. For events that were not carried, needed assumes the mean size
+// since the oldest of them, and pinned counts everything that the channel has written since then.
 func (c *channel) neededBytes() (needed, pinned uint64) {
-	var same, selected uint64 // emitters without a filter mostly need the same events, and the others different ones
+	// Emitters without a filter mostly need the same events, so take their maximum. Those with a filter mostly need
+	// different ones, so take their sum.
+	var same, selected uint64
 	from := c.tip()
 	for _, e := range c.emitters {
-		if n := e.pending() + e.dead + e.poison; e.routes() {
+		n := e.pending() + e.dead + e.poison
+		if e.routes() {
 			selected += n
 		} else {
 			same = max(same, n)
 		}
+
 		if e.frontier() < c.seq && e.need.seq < from.seq {
 			from = e.need
 		}
@@ -84,6 +93,7 @@ func (c *channel) neededBytes() (needed, pinned uint64) {
 			from, _ = c.points.find(func(p *point) bool { return p.seq <= seq })
 		}
 	}
+
 	since := c.seq + 1 - from.seq
 	uncarried := min(same+selected-min(same+selected, c.carried.events), since)
 	carried := logBytes(c.carried.bytes, c.carried.events)
@@ -102,13 +112,15 @@ func (m *Machine) CarriedSpans() int64 {
 
 // OldestLetters returns the dead letters and poison among the oldest eighth of what each emitter of a channel has not
 // delivered, up to limit. It leaves out claimed ones, and those whose event is still pending at another emitter.
-func (m *Machine) OldestLetters(channelIndex uint64, limit int) (all []DeadLetter) {
+func (m *Machine) OldestLetters(channelIndex uint64, limit int) (all []FailedDelivery) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	c := m.mu.channels[channelIndex]
 	if c == nil {
 		return nil
 	}
+
 	for _, e := range c.emitters {
 		left := min((e.pending()+e.dead+e.poison+7)/8, uint64(limit/len(c.emitters)))
 		for l := range e.openLetters(LetterQuery{}, 0) {
@@ -117,6 +129,7 @@ func (m *Machine) OldestLetters(channelIndex uint64, limit int) (all []DeadLette
 				break
 			}
 			left--
+
 			if !l.Claimed && !c.isPending(l.Seq) {
 				all = append(all, l)
 			}

@@ -47,9 +47,11 @@ func (m *Machine) MessageID(p event.Position) string {
 	m.mu.RLock()
 	history := m.mu.clusterAt(p.Index)
 	m.mu.RUnlock()
+
 	id := [16]byte{8: 0x80, history[0], history[1], history[2]}
 	binary.BigEndian.PutUint64(id[:], p.Index<<16|0x8000)
 	binary.BigEndian.PutUint32(id[12:], p.Ordinal)
+
 	h := hex.EncodeToString(id[:])
 	return h[:8] + "-" + h[8:12] + "-" + h[12:16] + "-" + h[16:20] + "-" + h[20:]
 }
@@ -60,6 +62,7 @@ func (m *Machine) PositionOfMessage(text string) (p event.Position, ok bool) {
 	if err != nil || len(id) != 16 {
 		return p, false
 	}
+
 	p = event.Position{Index: binary.BigEndian.Uint64(id) >> 16, Ordinal: binary.BigEndian.Uint32(id[12:])}
 	return p, m.MessageID(p) == text
 }

@@ -34,6 +34,7 @@ func SnapshotHash(r io.Reader) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	s := state{index: h.index, term: h.term, tracker: tracker{sums: h.sums}}
 	hash, _ := s.hash()
 	return hash, nil

@@ -31,6 +31,9 @@ type Job struct {
 	Total      uint64 // the events to examine
 	// Expired is an upper bound for the requested events that had left the log at the start. Total excludes them.
 	Expired uint64
+	// LeftOut is an upper bound for the requested events that were resolved, but lie beyond Last because the oldest
+	// pending batch of an ordered channel was failing. Total excludes them too.
+	LeftOut uint64
 	command.JobResults
 
 	index uint64 // creation index
@@ -56,13 +59,22 @@ func (j *Job) readsLetters() bool { return !j.FromLog && !j.Move }
 func (j *Job) SelectsType(eventType string) bool { return matches(j.Type, eventType) }
 
 // SelectsLetter reports whether the job selects a dead letter, apart from its event's type.
-func (j *Job) SelectsLetter(d *DeadLetter) bool {
-	if d.State == StatePoison && !j.Force || d.Stamp < j.Since || d.Stamp > j.Started || d.Position.Index < j.FromIndex {
+func (j *Job) SelectsLetter(d *FailedDelivery) bool {
+	poison := d.State == StatePoison
+	if (poison && !j.Force) || (!poison && j.OnlyPoison) {
 		return false
 	}
-	if j.Until != 0 && d.Stamp > j.Until || j.Fingerprint != 0 && d.Fingerprint != j.Fingerprint || j.OnlyPoison && d.State != StatePoison {
+
+	tooOld := d.Stamp < j.Since || d.Position.Index < j.FromIndex
+	tooNew := d.Stamp > j.Started || (j.Until != 0 && d.Stamp > j.Until)
+	if tooOld || tooNew {
 		return false
 	}
+
+	if j.Fingerprint != 0 && d.Fingerprint != j.Fingerprint {
+		return false
+	}
+
 	if j.Error == "" || j.Error == d.Class.String() {
 		return true
 	}
@@ -90,6 +102,7 @@ func (j *Job) EventID(seq uint64) string {
 func (m *Machine) Jobs() []Job {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	all := make([]Job, len(m.mu.jobs))
 	for i, j := range m.mu.jobs {
 		all[i] = *j
@@ -101,6 +114,7 @@ func (m *Machine) Jobs() []Job {
 func (m *Machine) Job(id [16]byte) (Job, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	if j := m.mu.jobs.byID(id); j != nil {
 		return *j, true
 	}
@@ -111,6 +125,7 @@ func (m *Machine) Job(id [16]byte) (Job, bool) {
 func (m *Machine) JobOf(ref delivery.EmitterRef) (Job, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	if j := m.mu.jobs.using(ref); j != nil {
 		return *j, true
 	}
@@ -144,6 +159,7 @@ func (m *Machine) KeptForJobs() uint64 {
 func (m *Machine) SeqFrom(channelIndex, index uint64) uint64 {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	if c := m.mu.channels[channelIndex]; c != nil {
 		return c.seqBelow(index) + 1
 	}
@@ -199,20 +215,24 @@ func (j *Job) row() string { return rowKey(tableJobs, j.index) }
 //
 //	key    job
 //	value  job-start, job results, state 1, channel, emitter, to, actor, detail, filter: s, started z, ended z, batch
-//	       events, batch bytes, next, last, total, expired: n, count n, { type s }; of a move task: progressed z
+//	       events, batch bytes, next, last, total, expired, left out: n, count n, { type s };
+//	       of a move task: progressed z
 func appendJob(dst []byte, s *state, id rowID) ([]byte, bool) {
 	j := s.jobs.find(func(j *Job) bool { return j.index == id.nums[0] })
 	if j == nil {
 		return dst, false
 	}
+
 	dst = append(command.AppendJobResults(command.AppendJobStart(dst, j.JobStart), j.JobResults), byte(j.State))
 	for _, text := range [...]string{j.Channel, j.Emitter, j.To, j.Actor, j.Detail, j.Filter} {
 		dst = wire.AppendString(dst, text)
 	}
+
 	dst = wire.AppendInt(wire.AppendInt(dst, j.Started), j.Ended)
-	for _, n := range [...]uint64{j.BatchEvents, j.BatchBytes, j.Next, j.Last, j.Total, j.Expired, uint64(len(j.Types))} {
+	for _, n := range [...]uint64{j.BatchEvents, j.BatchBytes, j.Next, j.Last, j.Total, j.Expired, j.LeftOut, uint64(len(j.Types))} {
 		dst = wire.AppendUint(dst, n)
 	}
+
 	for _, t := range j.Types {
 		dst = wire.AppendString(dst, t)
 	}
@@ -225,15 +245,33 @@ func appendJob(dst []byte, s *state, id rowID) ([]byte, bool) {
 func readJob(s *state, id rowID, r *wire.Reader) {
 	text := func() string { return string(r.Bytes()) }
 	j := &Job{
-		index: id.nums[0], JobStart: command.ReadJobStart(r), JobResults: command.ReadJobResults(r), State: command.JobState(r.Byte()),
-		Channel: text(), Emitter: text(), To: text(), Actor: text(), Detail: text(), Filter: text(), Started: r.Int(), Ended: r.Int(),
-		BatchEvents: r.Uint(), BatchBytes: r.Uint(), Next: r.Uint(), Last: r.Uint(), Total: r.Uint(), Expired: r.Uint(),
+		index:       id.nums[0],
+		JobStart:    command.ReadJobStart(r),
+		JobResults:  command.ReadJobResults(r),
+		State:       command.JobState(r.Byte()),
+		Channel:     text(),
+		Emitter:     text(),
+		To:          text(),
+		Actor:       text(),
+		Detail:      text(),
+		Filter:      text(),
+		Started:     r.Int(),
+		Ended:       r.Int(),
+		BatchEvents: r.Uint(),
+		BatchBytes:  r.Uint(),
+		Next:        r.Uint(),
+		Last:        r.Uint(),
+		Total:       r.Uint(),
+		Expired:     r.Uint(),
+		LeftOut:     r.Uint(),
 	}
+
 	for range r.Count(1) {
 		j.Types = append(j.Types, text())
 	}
 	if j.Move {
 		j.Progressed = r.Int()
 	}
+
 	s.jobs = append(s.jobs, j)
 }

@@ -40,30 +40,36 @@ func (s *state) planJob(c command.JobStart, now int64) (Job, command.PlainResult
 	case s.jobs.unfinished() >= maxUnfinishedJobs:
 		return j, jobRejection(command.TooMany, "the cluster has %d unfinished jobs, which is the limit", maxUnfinishedJobs)
 	}
+
 	for _, x := range []*emitter{e, target} {
 		if other := s.jobs.using(x.ref()); other != nil {
 			return j, jobRejection(command.TooMany, "emitter %s is in use by job %s; wait for it or cancel it", x.name, other.Name())
 		}
 	}
+
 	j.Channel = e.ch.spec.Name
 	j.Emitter = e.name
 	j.To = target.name
-	j.BatchEvents, j.BatchBytes = uint64(max(target.spec.Batch.Events, 1)), uint64(target.spec.Batch.Bytes)
+	j.BatchEvents = uint64(max(target.spec.Batch.Events, 1))
+	j.BatchBytes = uint64(target.spec.Batch.Bytes)
+
 	switch {
 	case j.Move:
 		j.coverQueue(e)
 	case j.FromLog:
 		j.Types = e.spec.Types
 		j.Filter = e.spec.Filter
-		j.coverLog(e, max(s.horizon, min(e.ch.kept(now-readGrace), s.index+1)))
+		retained := min(e.ch.kept(s.keepCutoff(e.ch, now-readGrace)), s.index+1)
+		j.coverLog(e, max(s.horizon, retained))
 	default:
 		j.coverLetters(e)
 	}
 	return j, command.PlainResult{Status: command.OK}
 }
 
-// coverLog starts the range at a point, so its first events may be too old to be selected. The range ends at the
-// low-water mark, because the job must not overtake the first delivery of an event.
+// coverLog starts the range at a point, so its first events may be too old to be selected. On an ordered channel the
+// range ends at the low-water mark, because the job must not overtake the first delivery of an event. Otherwise it
+// ends at the channel's last event, and the job's owner skips the events that are still pending.
 func (j *Job) coverLog(e *emitter, horizon uint64) {
 	c := e.ch
 	if j.Seq != 0 { // it is resolved, so earlier pending events do not matter
@@ -72,21 +78,71 @@ func (j *Job) coverLog(e *emitter, horizon uint64) {
 		j.Total = 1
 		return
 	}
-	from, _ := c.points.find(func(p *point) bool { return p.prev < j.Since || p.index <= j.FromIndex })
-	if c.lastStamp < j.Since {
-		from = c.tip()
+
+	wanted := j.firstWanted(c)
+	j.Last = c.seq
+	if c.spec.Order != spec.OrderNone {
+		j.Last = e.low
+		j.LeftOut = e.resolvedBehindFailure(wanted, j.Started)
 	}
-	j.Last = e.low
-	wanted := min(max(from.seq, 1), j.Last+1)
+
+	wanted = min(wanted, j.Last+1)
 	j.Next = min(max(wanted, c.seqBelow(horizon)+1), j.Last+1)
 	j.Expired = j.Next - wanted
 	j.Total = j.Last + 1 - j.Next
 }
 
+// firstWanted returns the start of the first stretch that has an event at or after both Since and FromIndex. It passes
+// a stretch that ends just before them, because the job would count as incomplete if that one had expired.
+func (j *Job) firstWanted(c *channel) uint64 {
+	if c.lastStamp < j.Since {
+		return c.seq + 1
+	}
+	byTime, _ := c.points.find(func(p *point) bool { return p.prev < j.Since })
+
+	begun := func(p *point) bool { return p.index <= j.FromIndex }
+	byIndex, _ := c.points.find(begun)
+	if first, gaps, ok := c.points.stretch(begun); ok && gaps.last(first, noIndex) < j.FromIndex {
+		if byIndex, ok = c.points.after(begun); !ok {
+			return c.seq + 1
+		}
+	}
+	return max(byTime.seq, byIndex.seq, 1)
+}
+
+// resolvedBehindFailure returns an upper bound for the events from first on that were sent after the oldest pending
+// batch, if that batch is failing. It returns 0 for a batch that is merely in flight, as one nearly always is.
+func (e *emitter) resolvedBehindFailure(first uint64, now int64) uint64 {
+	oldest := e.retries[e.batchStart(e.low+1)]
+	if oldest == nil || e.ch.spec.Order == spec.OrderTotal { // with a single key, nothing is sent past the oldest batch
+		return 0
+	}
+	inFirstLease := oldest.Class == delivery.ClassLease && oldest.Attempts <= 1 && now < oldest.LastFailed+oldest.RetryAfter
+	if inFirstLease {
+		return 0
+	}
+
+	first = max(first, e.low+1)
+	last := e.cut
+	if e.routes() {
+		last = e.routing.selected // the later ones are filtered or undecided
+	}
+	if first > last {
+		return 0
+	}
+	return last + 1 - first - e.countUnresolved(first, last)
+}
+
 func (j *Job) coverLetters(e *emitter) {
 	j.Next = 1
 	for _, d := range e.letters {
-		letter := DeadLetter{State: d.state(), Class: d.class, Status: d.status, Stamp: d.stamp, Fingerprint: d.cause()}
+		letter := FailedDelivery{
+			State:       d.state(),
+			Class:       d.class,
+			Status:      d.status,
+			Stamp:       d.stamp,
+			Fingerprint: d.fingerprintOrDefault(),
+		}
 		for i, l := range d.letters {
 			letter.Position = l.position
 			if !l.closed && j.SelectsLetter(&letter) {
@@ -104,20 +160,24 @@ func (s *state) startJob(c command.JobStart) command.PlainResult {
 	if !s.audit.openIntent(c.ID) {
 		return jobRejection(command.NoSuchIntent, "a job needs an open audit intent")
 	}
+
 	j, res := s.planJob(c, s.stamp)
 	if res.Status != command.OK {
 		return res
 	}
+
 	if len(s.jobs) == maxJobs {
 		oldest := slices.IndexFunc(s.jobs, func(j *Job) bool { return j.State.Final() })
 		s.mark(s.jobs[oldest].row())
 		s.jobs = slices.Delete(s.jobs, oldest, oldest+1)
 	}
+
 	j.index = s.create()
 	j.Actor = s.audit.byID[c.ID].Actor
 	s.jobs = append(s.jobs, &j)
 	s.entry.news.setupOf(s.channels[j.ChannelIndex])
 	s.mark(j.row())
+
 	s.restartQueue(&j)
 	if j.Total == 0 {
 		s.endJob(&j, command.JobDone, "")
@@ -144,12 +204,14 @@ func (s *state) controlJob(c command.JobControl) command.PlainResult {
 	return command.PlainResult{Status: command.OK}
 }
 
-// advanceJob also accepts the progress of a job that has ended, because its last attempts may end after it.
+// advanceJob applies a job's progress report, and ends the job if it is complete or too many keys have failed. It also
+// accepts progress for a job that has ended, because its last attempts may end after it.
 func (s *state) advanceJob(c command.JobProgress) command.PlainResult {
 	j := s.jobs.byID(c.ID)
 	if j == nil {
 		return jobRejection(command.Malformed, "no such job")
 	}
+
 	e := s.emitter(j.TargetRef())
 	switch {
 	case e == nil || e.epoch != c.Epoch || e.owner != c.Node || c.Node == "":
@@ -159,11 +221,13 @@ func (s *state) advanceJob(c command.JobProgress) command.PlainResult {
 	case c.From != j.Next || c.Next < c.From || c.Next > j.Last+1:
 		return jobRejection(command.Malformed, "progress from %d to %d, but the job is at %d of %d", c.From, c.Next, j.Next, j.Last)
 	}
+
 	j.Next = c.Next
 	j.noteProgress(s.stamp)
 	j.Add(c.JobResults)
 	j.Total = max(j.Total, j.Events()) // a selected dead letter takes the others of its batch along
 	s.mark(j.row())
+
 	if j.Resolves() && len(c.Resolved) > 0 {
 		s.resolveLetters(e, c.Resolved, delivery.Replayed)
 	}
@@ -171,6 +235,7 @@ func (s *state) advanceJob(c command.JobProgress) command.PlainResult {
 		s.resolveLetters(e, c.Filtered, delivery.Filtered)
 		s.moveNeed(e) // the emitter may have become sparse
 	}
+
 	switch {
 	case j.State.Final():
 		j.Blocked = nil
@@ -191,6 +256,8 @@ func (s *state) resolveLetters(e *emitter, seqs []uint64, as delivery.Kind) {
 			s.updateLetter(e, d, l, seq, &command.Outcome{Kind: as})
 		}
 	}
+
+	// Remove the ranges that are now fully closed.
 	first, last := seqs[0], seqs[len(seqs)-1]
 	from, to := max(e.lettersAt(first)-1, 0), e.lettersAt(last)
 	open := slices.DeleteFunc(e.letters[from:to], func(d *letterRange) bool {
@@ -201,6 +268,7 @@ func (s *state) resolveLetters(e *emitter, seqs []uint64, as delivery.Kind) {
 		return closed
 	})
 	e.letters = slices.Delete(e.letters, from+len(open), to)
+
 	s.dropCarried(e.ch, first, last)
 	s.mark(e.rowProgress)
 }
@@ -214,14 +282,37 @@ func (s *state) endJob(j *Job, state command.JobState, detail string) {
 	j.Blocked = nil
 	s.mark(j.row())
 	s.restartQueue(j)
+
 	result := AuditFailure
-	if state == command.JobDone && j.Failed+j.Gone == 0 {
+	if state == command.JobDone && j.Failed+j.Gone+j.Expired+j.LeftOut == 0 {
 		result = AuditSuccess
 	}
 	s.appendAudit(&AuditRecord{
-		ID: hashID("penstock job end 1", j.ID[:]), At: s.stamp, Actor: j.Actor, Action: "job.end", Reason: detail,
-		Targets: []string{j.Name()}, Result: result, ClosedAt: s.stamp,
-		Detail: fmt.Sprintf("%s: %d delivered, %d failed, %d skipped, %d gone, %d pending",
-			state, j.Delivered, j.Failed, j.Skipped, j.Gone, j.Pending()),
+		ID:       hashID("penstock job end 1", j.ID[:]),
+		At:       s.stamp,
+		Actor:    j.Actor,
+		Action:   "job.end",
+		Reason:   detail,
+		Targets:  []string{j.Name()},
+		Result:   result,
+		ClosedAt: s.stamp,
+		Detail:   j.summary(),
 	})
+}
+
+// summary describes an ended job for the audit trail.
+func (j *Job) summary() string {
+	text := fmt.Sprintf("%s: %d delivered, %d failed, %d skipped, %d gone, %d pending",
+		j.State, j.Delivered, j.Failed, j.Skipped, j.Gone, j.Pending())
+
+	if j.TooEarly > 0 {
+		text += fmt.Sprintf(", %d too early", j.TooEarly)
+	}
+	if j.Expired > 0 {
+		text += fmt.Sprintf(", up to %d expired", j.Expired)
+	}
+	if j.LeftOut > 0 {
+		text += fmt.Sprintf(", up to %d left out", j.LeftOut)
+	}
+	return text
 }

@@ -7,6 +7,7 @@ import (
 
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
+	"penstock/internal/spec"
 )
 
 // withJob returns a state with three dead letters and a job over them.
@@ -33,8 +34,15 @@ func (r *harness) jobStatus(c command.Command) command.Status {
 
 func TestJobProgressCountsOnceAndSurvivesARestart(t *testing.T) {
 	r, e, start := withJob(t)
-	first := command.JobProgress{ID: start.ID, Epoch: e.Epoch, Node: e.Owner, From: 1, Next: 3, Resolved: []uint64{2},
-		JobResults: command.JobResults{Delivered: 1, Failed: 1, Failures: []command.JobFailure{{Events: 1, Reason: "no"}}, Blocked: []uint64{9}}}
+	first := command.JobProgress{
+		ID:         start.ID,
+		Epoch:      e.Epoch,
+		Node:       e.Owner,
+		From:       1,
+		Next:       3,
+		Resolved:   []uint64{2},
+		JobResults: command.JobResults{Delivered: 1, Failed: 1, Failures: []command.JobFailure{{Events: 1, Reason: "no"}}, Blocked: []uint64{9}},
+	}
 	r.reopen()
 	r.apply(first, first)
 	require.Equal(t, first.JobResults, r.m.Jobs()[0].JobResults)
@@ -99,7 +107,13 @@ func TestLettersThatAJobClosesNoLongerCountAgainstTheBound(t *testing.T) {
 	r, e, start := withJob(t)
 	require.Equal(t, []uint64{3}, slotsOf(r.m))
 	require.Equal(t, command.OK, r.jobStatus(command.JobProgress{
-		ID: start.ID, Epoch: e.Epoch, Node: e.Owner, From: 1, Next: 4, Resolved: []uint64{1, 2, 3}, JobResults: command.JobResults{Delivered: 3},
+		ID:         start.ID,
+		Epoch:      e.Epoch,
+		Node:       e.Owner,
+		From:       1,
+		Next:       4,
+		Resolved:   []uint64{1, 2, 3},
+		JobResults: command.JobResults{Delivered: 3},
 	}))
 	require.Equal(t, []uint64{0}, slotsOf(r.m))
 }
@@ -138,4 +152,99 @@ func TestAJobClosesPoisonAsFiltered(t *testing.T) {
 	require.Equal(t, command.OK, r.plain(progress))
 	row := ledgerOf(t, r.reopen(), "c")[0]
 	require.Equal(t, []uint64{1, 0, 1}, []uint64{row.Dead, row.Poison, row.Filtered})
+}
+
+// withPendingInBetween returns an emitter with five events, of which the third and the fifth are pending.
+func withPendingInBetween(t *testing.T, order spec.Order) (*harness, EmitterInfo) {
+	r := newHarness(t)
+	c := channelOf("c", fileEmitter("e", 1, 0, 0))
+	c.Order = order
+	r.put(c)
+	e := r.own(r.emitter("c", 0))
+	r.send("c", make([]string, 5)...)
+	r.report(e, command.Outcome{First: 1, Last: 2, Kind: delivery.Delivered})
+	r.report(e, command.Outcome{First: 4, Last: 4, Kind: delivery.Delivered})
+	return r, e
+}
+
+func TestAJobOverTheLogEndsBeforeAPendingEventOnlyOnAnOrderedChannel(t *testing.T) {
+	const hour = 3600 * second
+	for name, c := range map[string]struct {
+		order         spec.Order
+		attempts      uint32 // of the third event
+		class         delivery.Class
+		last, leftOut uint64
+		result        string
+	}{
+		"no order":        {spec.OrderNone, 1, delivery.ClassTransient, 5, 0, AuditSuccess},
+		"in flight":       {spec.OrderKey, 0, 0, 2, 0, AuditSuccess},
+		"failing":         {spec.OrderKey, 1, delivery.ClassTransient, 2, 1, AuditFailure},
+		"received once":   {spec.OrderKey, 1, delivery.ClassLease, 2, 0, AuditSuccess},
+		"received twice":  {spec.OrderKey, 2, delivery.ClassLease, 2, 1, AuditFailure},
+		"failing in line": {spec.OrderTotal, 1, delivery.ClassTransient, 2, 0, AuditSuccess},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r, e := withPendingInBetween(t, c.order)
+			if c.attempts > 0 {
+				r.report(e, command.Outcome{
+					First:    3,
+					Last:     3,
+					Kind:     delivery.Failed,
+					Class:    c.class,
+					Attempts: c.attempts,
+					At:       r.stamp,
+					Wait:     command.Wait{RetryAfter: hour},
+				})
+			}
+
+			r.jobOn(e, e, command.JobStart{FromLog: true})
+			j := r.reopen().Jobs()[0]
+			require.Equal(t, []uint64{1, c.last, c.last, c.leftOut}, []uint64{j.Next, j.Last, j.Total, j.LeftOut})
+
+			done := r.progressOf(c.last + 1)
+			done.Delivered, done.TooEarly = 2, c.last-2
+			r.apply(done)
+			require.Equal(t, c.last-2, r.reopen().Jobs()[0].TooEarly)
+			require.Equal(t, c.result, r.m.Audit(AuditQuery{Action: "job.end"})[0].Result)
+		})
+	}
+}
+
+func TestAJobFailsIfAnEventIsGone(t *testing.T) {
+	r, e := withPendingInBetween(t, spec.OrderKey)
+	r.jobOn(e, e, command.JobStart{FromLog: true, Since: r.stamp})
+	p := r.progressOf(3)
+	p.Delivered, p.Gone = 1, 1
+	r.apply(p)
+	require.Equal(t, AuditFailure, r.m.Audit(AuditQuery{Action: "job.end"})[0].Result)
+}
+
+func TestAJobFailsForExpiredEventsOnlyIfItAskedForOne(t *testing.T) {
+	r := newRouted(t, 1, "")
+	old := r.accept(2).Index
+	oldStamp := r.stamp
+	r.deliver(1, 2)
+	r.stamp += 100 * 3600 * second // beyond the default of retention.keep
+	r.accept(1)
+	r.deliver(3, 3)
+
+	for _, c := range []struct {
+		start   command.JobStart
+		expired uint64
+		result  string
+	}{
+		{command.JobStart{FromLog: true, FromIndex: old}, 2, AuditFailure},
+		{command.JobStart{FromLog: true, Since: oldStamp}, 2, AuditFailure},
+		{command.JobStart{FromLog: true, FromIndex: old + 1}, 0, AuditSuccess},
+		{command.JobStart{FromLog: true, Since: oldStamp + 1}, 0, AuditSuccess},
+	} {
+		require.Equal(t, command.OK, r.jobOn(r.info, r.info, c.start))
+		require.Equal(t, []uint64{1, c.expired}, []uint64{r.newestJob().Total, r.newestJob().Expired}, "%+v", c.start)
+
+		done := r.progressOf(4)
+		done.Delivered = 1
+		r.apply(done)
+		ends := r.m.Audit(AuditQuery{Action: "job.end"})
+		require.Equal(t, c.result, ends[len(ends)-1].Result, "%+v", c.start)
+	}
 }

@@ -19,8 +19,16 @@ func (l LedgerRow) Balanced() bool {
 
 func (e *emitter) ledger() LedgerRow {
 	return LedgerRow{
-		Emitter: e.name, EmitterIndex: e.index, Accepted: e.ch.seq - e.start, Delivered: e.delivered, Dead: e.dead,
-		Poison: e.poison, Discarded: e.discarded, Lost: e.lost, Filtered: e.routing.filtered, Pending: e.pending(),
+		Emitter:      e.name,
+		EmitterIndex: e.index,
+		Accepted:     e.ch.seq - e.start,
+		Delivered:    e.delivered,
+		Dead:         e.dead,
+		Poison:       e.poison,
+		Discarded:    e.discarded,
+		Lost:         e.lost,
+		Filtered:     e.routing.filtered,
+		Pending:      e.pending(),
 	}
 }
 
@@ -44,8 +52,16 @@ func readRetired(_ *state, c *channel, _ rowID, r *wire.Reader) {
 	var rows []LedgerRow
 	for range r.Count(9) {
 		rows = append(rows, LedgerRow{
-			Emitter: r.String(1024), EmitterIndex: r.Uint(), Accepted: r.Uint(), Delivered: r.Uint(), Dead: r.Uint(),
-			Poison: r.Uint(), Discarded: r.Uint(), Lost: r.Uint(), Filtered: r.Uint(), Removed: true,
+			Emitter:      r.String(1024),
+			EmitterIndex: r.Uint(),
+			Accepted:     r.Uint(),
+			Delivered:    r.Uint(),
+			Dead:         r.Uint(),
+			Poison:       r.Uint(),
+			Discarded:    r.Uint(),
+			Lost:         r.Uint(),
+			Filtered:     r.Uint(),
+			Removed:      true,
 		})
 	}
 	c.retired = rows
@@ -72,14 +88,21 @@ type BalanceRow struct {
 func (m *Machine) LedgerOf(name string) (Balance, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	c := m.mu.names[name]
 	if c == nil {
 		return Balance{}, false
 	}
+
 	b := Balance{AppliedIndex: m.mu.index, Accepted: c.seq, Duplicates: c.duplicates}
 	for _, e := range c.emitters {
 		b.Rows = append(b.Rows, BalanceRow{
-			LedgerRow: e.ledger(), Owner: e.owner, Epoch: e.epoch, Paused: e.paused, Draining: e.spec.Draining, Moved: e.moved,
+			LedgerRow: e.ledger(),
+			Owner:     e.owner,
+			Epoch:     e.epoch,
+			Paused:    e.paused,
+			Draining:  e.spec.Draining,
+			Moved:     e.moved,
 		})
 	}
 	for _, r := range c.retired {

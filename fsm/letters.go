@@ -7,23 +7,28 @@ import (
 	"math"
 
 	"penstock/event"
+	"penstock/fsm/command"
 	"penstock/fsm/internal/wire"
 	"penstock/internal/delivery"
 )
 
 // letterRange is a contiguous range of deliveries that one outcome turned into dead letters or poison.
 type letterRange struct {
-	first    uint64
-	letters  []letterSlot
+	first   uint64
+	letters []letterSlot
+
 	poison   bool
 	class    delivery.Class
+	cause    delivery.Cause
 	status   uint16
 	attempts uint32
 	reason   string
-	at       int64  // time of the last attempt, as reported by the owner
-	stamp    int64  // of the entry with the outcome
-	node     string // the owner that holds the record
-	epoch    uint64
+
+	at    int64  // time of the last attempt, as reported by the owner
+	stamp int64  // of the entry with the outcome
+	node  string // the owner that holds the record
+	epoch uint64
+
 	// batch is the id of their batch, which may contain other deliveries too.
 	batch       [16]byte
 	fingerprint delivery.Fingerprint
@@ -41,19 +46,21 @@ type letterSlot struct {
 //
 //	key    channel, emitter, first seq
 //	value  poison b, class n, status n, attempts n, reason s, at z, stamp z, node s, epoch n, batch [16], count n,
-//	       { index difference n, ordinal n, replays n, closed b }; if set: fingerprint n
+//	       { index difference n, ordinal n, replays n, closed b }; if either is set: fingerprint n; if set: cause n
 func appendLetters(dst []byte, e *emitter, id rowID) ([]byte, bool) {
 	first := id.nums[2]
 	i := e.lettersAt(first) - 1
 	if i < 0 || e.letters[i].first != first {
 		return dst, false
 	}
+
 	d := e.letters[i]
 	dst = append(wire.AppendBool(dst, d.poison), byte(d.class))
 	dst = wire.AppendUint(wire.AppendUint(dst, uint64(d.status)), uint64(d.attempts))
 	dst = wire.AppendInt(wire.AppendInt(wire.AppendString(dst, d.reason), d.at), d.stamp)
 	dst = wire.AppendUint(wire.AppendString(dst, d.node), d.epoch)
 	dst = append(dst, d.batch[:]...)
+
 	dst = wire.AppendUint(dst, uint64(len(d.letters)))
 	last := uint64(0)
 	for _, l := range d.letters {
@@ -61,29 +68,49 @@ func appendLetters(dst []byte, e *emitter, id rowID) ([]byte, bool) {
 		dst = wire.AppendBool(wire.AppendUint(dst, uint64(l.replays)), l.closed)
 		last = l.position.Index
 	}
-	if d.fingerprint != 0 {
+
+	if d.fingerprint != 0 || d.cause != delivery.CauseOther {
 		dst = wire.AppendUint(dst, uint64(d.fingerprint))
+	}
+	if d.cause != delivery.CauseOther {
+		dst = append(dst, byte(d.cause))
 	}
 	return dst, true
 }
 
 func readLetters(s *state, e *emitter, id rowID, r *wire.Reader) {
 	d := &letterRange{
-		first: id.nums[2], row: id.row, poison: r.Bool(), class: delivery.Class(r.Byte()), status: uint16(r.Uint32()),
-		attempts: r.Uint32(), reason: r.String(delivery.MaxReason), at: r.Int(), stamp: r.Int(), node: r.String(1024),
-		epoch: r.Uint(),
+		first:    id.nums[2],
+		row:      id.row,
+		poison:   r.Bool(),
+		class:    delivery.Class(r.Byte()),
+		status:   uint16(r.Uint32()),
+		attempts: r.Uint32(),
+		reason:   r.String(delivery.MaxReason),
+		at:       r.Int(),
+		stamp:    r.Int(),
+		node:     r.String(1024),
+		epoch:    r.Uint(),
 	}
 	copy(d.batch[:], r.Raw(len(d.batch)))
+
 	last := uint64(0)
 	for range r.Count(4) {
 		last += r.Uint()
 		d.letters = append(d.letters, letterSlot{
-			position: event.Position{Index: last, Ordinal: r.Uint32()}, replays: r.Uint32(), closed: r.Bool(),
+			position: event.Position{Index: last, Ordinal: r.Uint32()},
+			replays:  r.Uint32(),
+			closed:   r.Bool(),
 		})
 	}
+
 	if r.Len() > 0 {
 		d.fingerprint = delivery.Fingerprint(r.Uint32())
 	}
+	if r.Len() > 0 {
+		d.cause = command.ReadCause(r)
+	}
+
 	e.letters = append(e.letters, d)
 	e.letterSlots += uint64(len(d.letters))
 	if r.Err() == nil {
@@ -97,40 +124,46 @@ func markLetters(s *state, e *emitter, _ table) {
 	}
 }
 
-// DeadLetter is the replicated record of an open dead letter or poison delivery.
-type DeadLetter struct {
+// FailedDelivery is the replicated record of an open dead letter or poison delivery.
+type FailedDelivery struct {
 	ID               string // stable: DeadLetterID
 	Channel, Emitter string
 	delivery.EmitterRef
-	Seq          uint64
-	Position     event.Position
+	Seq      uint64
+	Position event.Position
+
 	State        string // "dead" or "poison"
 	Class        delivery.Class
+	Cause        delivery.Cause
 	Status       uint16
 	Fingerprint  delivery.Fingerprint // never 0
 	Attempts     uint32
 	Redeliveries uint32 // replays that failed
 	MaxRetries   int    // from the spec: scheduled replays stop when Redeliveries reaches it
-	Claimed      bool   // a replay is running
-	ClaimedAt    int64  // stamp
-	ClaimID      [16]byte
-	Reason       string
-	At           int64  // time of the last attempt as reported by the owner, in Unix nanoseconds
-	Stamp        int64  // of the entry that made it a dead letter
-	Node         string // the owner at that time
-	Epoch        uint64
-	Owner        string // the current owner, whose volume has the record; "" if none
-	BatchID      string // id of the original batch, as reported by the owner
-	StuckEvents  int    // pending events of a stuck batch (see stuck.go); 0 for a real dead letter
-	StuckSince   int64  // time of a stuck batch's first failure, like At
+
+	Claimed   bool  // a replay is running
+	ClaimedAt int64 // stamp
+	ClaimID   [16]byte
+
+	Reason string
+	At     int64 // time of the last attempt as reported by the owner, in Unix nanoseconds
+	Stamp  int64 // of the entry that made it a dead letter
+
+	Node    string // the owner at that time
+	Epoch   uint64
+	Owner   string // the current owner, whose volume has the record; "" if none
+	BatchID string // id of the original batch, as reported by the owner
+
+	StuckEvents int   // pending events of a stuck batch (see stuck.go); 0 for a real dead letter
+	StuckSince  int64 // time of a stuck batch's first failure, like At
 
 	batch [16]byte
 }
 
 // NeverSent reports whether d is poison that was left out of its batch, and so has no verdict of its emitter's
 // selection. invalid is the poison flag of its event.
-func (d *DeadLetter) NeverSent(invalid bool) bool {
-	return d.State == StatePoison && (invalid || delivery.LeftOut(d.Reason))
+func (d *FailedDelivery) NeverSent(invalid bool) bool {
+	return d.State == StatePoison && (invalid || d.Cause.LeftOut())
 }
 
 // The states of a dead letter.
@@ -140,19 +173,20 @@ const (
 )
 
 // DeadLetterOf returns the open dead letter of one delivery.
-func (m *Machine) DeadLetterOf(ref delivery.EmitterRef, seq uint64) (DeadLetter, bool) {
+func (m *Machine) DeadLetterOf(ref delivery.EmitterRef, seq uint64) (FailedDelivery, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return m.mu.deadLetterOf(m.mu.emitter(ref), seq)
 }
 
-func (s *state) deadLetterOf(e *emitter, seq uint64) (DeadLetter, bool) {
+func (s *state) deadLetterOf(e *emitter, seq uint64) (FailedDelivery, bool) {
 	if e == nil {
-		return DeadLetter{}, false
+		return FailedDelivery{}, false
 	}
+
 	d, l := e.letterAt(seq)
 	if l == nil || l.closed {
-		return DeadLetter{}, false
+		return FailedDelivery{}, false
 	}
 	return e.deadLetter(d, int(seq-d.first)), true
 }
@@ -164,33 +198,49 @@ func (d *letterRange) state() string {
 	return StateDead
 }
 
-func (d *letterRange) cause() delivery.Fingerprint {
+func (d *letterRange) fingerprintOrDefault() delivery.Fingerprint {
 	return cmp.Or(d.fingerprint, delivery.StatusFingerprint(d.class, d.status))
 }
 
 // Name fills in ID and BatchID.
-func (d *DeadLetter) Name() {
+func (d *FailedDelivery) Name() {
 	d.ID = DeadLetterID(d.EmitterRef, d.Position)
 	if d.batch != [16]byte{} {
 		d.BatchID = hex.EncodeToString(d.batch[:])
 	}
 }
 
-func (e *emitter) deadLetter(d *letterRange, i int) DeadLetter {
+func (e *emitter) deadLetter(d *letterRange, i int) FailedDelivery {
 	l := e.unnamedLetter(d, i)
 	l.Name()
 	return l
 }
 
-// unnamedLetter leaves out the ids, because they take much longer than the rest.
-func (e *emitter) unnamedLetter(d *letterRange, i int) DeadLetter {
-	l := DeadLetter{
-		Channel: e.ch.spec.Name, Emitter: e.name, EmitterRef: e.ref(),
-		Seq: d.first + uint64(i), Position: d.letters[i].position, State: d.state(), Class: d.class, Status: d.status,
-		Attempts: d.attempts, Redeliveries: d.letters[i].replays, Reason: d.reason, At: d.at, Stamp: d.stamp, Node: d.node,
-		Epoch: d.epoch, Owner: e.owner, Fingerprint: d.cause(), batch: d.batch,
+// unnamedLetter describes a dead letter without its ids, which are expensive to compute.
+func (e *emitter) unnamedLetter(d *letterRange, i int) FailedDelivery {
+	l := FailedDelivery{
+		Channel:      e.ch.spec.Name,
+		Emitter:      e.name,
+		EmitterRef:   e.ref(),
+		Seq:          d.first + uint64(i),
+		Position:     d.letters[i].position,
+		State:        d.state(),
+		Class:        d.class,
+		Cause:        d.cause,
+		Status:       d.status,
+		Attempts:     d.attempts,
+		Redeliveries: d.letters[i].replays,
+		Reason:       d.reason,
+		At:           d.at,
+		Stamp:        d.stamp,
+		Node:         d.node,
+		Epoch:        d.epoch,
+		Owner:        e.owner,
+		Fingerprint:  d.fingerprintOrDefault(),
+		batch:        d.batch,
 	}
 	l.MaxRetries = e.spec.DeadLetter.MaxRetries
+
 	if k := e.claims[l.Seq]; k != nil {
 		l.Claimed = true
 		l.ClaimedAt = k.stamp
@@ -215,7 +265,7 @@ type LetterQuery struct {
 
 // DeadLetterPage returns up to q.Limit open dead letters after the cursor, the next cursor, and whether more
 // follow. It does not scan the letters of earlier pages.
-func (m *Machine) DeadLetterPage(q LetterQuery) (page []DeadLetter, next LetterCursor, more bool) {
+func (m *Machine) DeadLetterPage(q LetterQuery) (page []FailedDelivery, next LetterCursor, more bool) {
 	page, next, more = m.letterPage(nil, q)
 	for i := range page {
 		page[i].Name()
@@ -224,15 +274,16 @@ func (m *Machine) DeadLetterPage(q LetterQuery) (page []DeadLetter, next LetterC
 }
 
 // Letters iterates over all open dead letters that q selects, whatever its Limit. It is fast, because it leaves out
-// their ids: see DeadLetter.Name. Each letter is valid until the next one. The state may change meanwhile.
-func (m *Machine) Letters(q LetterQuery) iter.Seq[*DeadLetter] {
-	return func(yield func(*DeadLetter) bool) {
-		var page []DeadLetter
+// their ids: see FailedDelivery.Name. Each letter is valid until the next one. The state may change meanwhile.
+func (m *Machine) Letters(q LetterQuery) iter.Seq[*FailedDelivery] {
+	return func(yield func(*FailedDelivery) bool) {
+		var page []FailedDelivery
 		q, more := q, true
 		q.Limit = 2048
 		if q.State == StateParked || q.State == StateRetrying {
 			q.Limit = 65_536 // each page sorts all stuck batches
 		}
+
 		for more {
 			page, q.After, more = m.letterPage(page[:0], q)
 			for i := range page {
@@ -244,13 +295,15 @@ func (m *Machine) Letters(q LetterQuery) iter.Seq[*DeadLetter] {
 	}
 }
 
-func (m *Machine) letterPage(page []DeadLetter, q LetterQuery) (_ []DeadLetter, next LetterCursor, more bool) {
+func (m *Machine) letterPage(page []FailedDelivery, q LetterQuery) (_ []FailedDelivery, next LetterCursor, more bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	if q.Limit <= 0 {
 		q.Limit = 100
 	}
 	next = q.After
+
 	channels := m.mu.active // by creation index
 	if q.Channel != "" {
 		channels = nil
@@ -258,14 +311,16 @@ func (m *Machine) letterPage(page []DeadLetter, q LetterQuery) (_ []DeadLetter, 
 			channels = []*channel{c}
 		}
 	}
+
 	for _, c := range channels {
 		if c.index < q.After.ChannelIndex {
 			continue
 		}
 		for _, e := range c.byIndex() {
-			if q.Emitter != "" && e.name != q.Emitter || q.Replayable && m.mu.jobs.overLetters(e.ref()) != nil {
+			if (q.Emitter != "" && e.name != q.Emitter) || (q.Replayable && m.mu.jobs.overLetters(e.ref()) != nil) {
 				continue
 			}
+
 			var after uint64
 			if c.index == q.After.ChannelIndex {
 				if e.index < q.After.EmitterIndex {
@@ -275,6 +330,7 @@ func (m *Machine) letterPage(page []DeadLetter, q LetterQuery) (_ []DeadLetter, 
 					after = q.After.Seq
 				}
 			}
+
 			for l := range e.openLetters(q, after) {
 				if len(page) == q.Limit {
 					return page, next, true
@@ -288,15 +344,17 @@ func (m *Machine) letterPage(page []DeadLetter, q LetterQuery) (_ []DeadLetter, 
 }
 
 // openLetters iterates over the emitter's matching open letters with Seq > after. It leaves out their ids.
-func (e *emitter) openLetters(q LetterQuery, after uint64) func(func(DeadLetter) bool) {
+func (e *emitter) openLetters(q LetterQuery, after uint64) func(func(FailedDelivery) bool) {
 	if q.State == StateParked || q.State == StateRetrying {
 		return e.stuckLetters(q.State, after)
 	}
-	return func(yield func(DeadLetter) bool) {
+
+	return func(yield func(FailedDelivery) bool) {
 		for _, d := range e.letters[max(e.lettersAt(after)-1, 0):] {
 			if (q.State != "" && q.State != d.state()) || (q.Replayable && d.poison) {
 				continue
 			}
+
 			for i := range d.letters {
 				seq := d.first + uint64(i)
 				if d.letters[i].closed || seq <= after {
@@ -326,15 +384,21 @@ type LetterTotals struct {
 func (m *Machine) LetterTotals() []LetterTotals {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	var all []LetterTotals
 	for _, c := range m.mu.active {
 		for _, e := range c.emitters {
 			if e.dead+e.poison == 0 {
 				continue
 			}
+
 			t := LetterTotals{
-				Channel: c.spec.Name, Emitter: e.name, EmitterRef: e.ref(), Dead: e.dead, Poison: e.poison,
-				Claimed: len(e.claims),
+				Channel:    c.spec.Name,
+				Emitter:    e.name,
+				EmitterRef: e.ref(),
+				Dead:       e.dead,
+				Poison:     e.poison,
+				Claimed:    len(e.claims),
 			}
 			for _, d := range e.letters {
 				oldest := &t.OldestDead
@@ -352,7 +416,7 @@ func (m *Machine) LetterTotals() []LetterTotals {
 }
 
 // DeadLetters is DeadLetterPage without a limit. An empty filter matches everything.
-func (m *Machine) DeadLetters(channel, emitter, state string) []DeadLetter {
+func (m *Machine) DeadLetters(channel, emitter, state string) []FailedDelivery {
 	all, _, _ := m.DeadLetterPage(LetterQuery{Channel: channel, Emitter: emitter, State: state, Limit: math.MaxInt})
 	return all
 }
@@ -362,10 +426,12 @@ func (m *Machine) DeadLetters(channel, emitter, state string) []DeadLetter {
 func (m *Machine) SettledBelow(ref delivery.EmitterRef) uint64 {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	e := m.mu.emitter(ref)
 	if e == nil {
 		return 0
 	}
+
 	for oldest := range e.openLetters(LetterQuery{}, 0) {
 		return min(oldest.Seq, e.low+1)
 	}

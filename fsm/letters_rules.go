@@ -12,9 +12,21 @@ import (
 func (s *state) addLetters(e *emitter, o *command.Outcome) {
 	attempts := e.attemptsOf(o)
 	proto := letterRange{
-		poison: o.Kind == delivery.Poison, class: o.Class, status: o.Status, attempts: attempts, reason: o.Reason, at: o.At,
-		stamp: s.stamp, node: e.owner, epoch: e.epoch, batch: o.Batch, fingerprint: o.Fingerprint,
+		poison:      o.Kind == delivery.Poison,
+		class:       o.Class,
+		status:      o.Status,
+		attempts:    attempts,
+		reason:      o.Reason,
+		at:          o.At,
+		stamp:       s.stamp,
+		node:        e.owner,
+		epoch:       e.epoch,
+		batch:       o.Batch,
+		fingerprint: o.Fingerprint,
+		cause:       o.Cause,
 	}
+
+	// Deliveries that are already resolved leave gaps, and each gap starts a new range.
 	var d *letterRange
 	n := s.resolveRange(e, o, func(seq uint64) {
 		if d == nil || d.first+uint64(len(d.letters)) != seq {
@@ -25,12 +37,14 @@ func (s *state) addLetters(e *emitter, o *command.Outcome) {
 			e.insertLetters(d)
 			s.mark(d.row)
 		}
+
 		d.letters = append(d.letters, letterSlot{position: positionOf(o, seq)})
 		s.open[letterID(e.ref(), positionOf(o, seq))] = letterRef{e, seq}
 		if seq <= e.carriedTo && e.ch.carried.covers(seq) == nil {
 			e.carriedTo = seq - 1
 		}
 	})
+
 	s.entry.news.letters.add(e.ch)
 	e.letterSlots += n
 	if proto.poison {
@@ -40,6 +54,7 @@ func (s *state) addLetters(e *emitter, o *command.Outcome) {
 	}
 }
 
+// lettersAt returns the index of the first letter range that starts after seq.
 func (e *emitter) lettersAt(seq uint64) int {
 	return sort.Search(len(e.letters), func(i int) bool { return e.letters[i].first > seq })
 }
@@ -51,7 +66,8 @@ func (e *emitter) insertLetters(d *letterRange) {
 // updateLetters applies a replay outcome or a discard to the open dead letters in its range.
 func (s *state) updateLetters(e *emitter, o *command.Outcome) {
 	for i := max(e.lettersAt(o.First)-1, 0); i < len(e.letters) && e.letters[i].first <= o.Last; {
-		d, open := e.letters[i], false
+		d := e.letters[i]
+		open := false
 		for j := range d.letters {
 			l := &d.letters[j]
 			if seq := d.first + uint64(j); !l.closed && o.First <= seq && seq <= o.Last {
@@ -59,6 +75,7 @@ func (s *state) updateLetters(e *emitter, o *command.Outcome) {
 			}
 			open = open || !l.closed
 		}
+
 		if open {
 			i++
 		} else {
@@ -73,6 +90,7 @@ func (s *state) updateLetters(e *emitter, o *command.Outcome) {
 func (s *state) updateLetter(e *emitter, d *letterRange, l *letterSlot, seq uint64, o *command.Outcome) {
 	claimed := e.claims[seq] != nil
 	s.unclaim(e, seq)
+
 	if o.Kind == delivery.ReplayFailed {
 		if claimed {
 			l.replays += o.Attempts
@@ -80,12 +98,18 @@ func (s *state) updateLetter(e *emitter, d *letterRange, l *letterSlot, seq uint
 		}
 		return
 	}
+
 	s.mark(d.row)
 	l.closed = true
 	delete(s.open, letterID(e.ref(), l.position))
 	s.rememberClosed(closedLetter{
-		ref: e.ref(), seq: seq, position: l.position, kind: o.Kind, stamp: s.stamp,
+		ref:      e.ref(),
+		seq:      seq,
+		position: l.position,
+		kind:     o.Kind,
+		stamp:    s.stamp,
 	})
+
 	if d.poison {
 		e.poison--
 	} else {
@@ -145,7 +169,8 @@ func (e *emitter) oldestUncarried() (seq uint64, _ *letterSlot) {
 	return seq, nil
 }
 
-// skipCarriedLetters keeps floor from visiting a million carried letters again and again.
+// skipCarriedLetters advances each emitter's carriedTo past its carried dead letters, so that floor does not visit them
+// again and again.
 func (s *state) skipCarriedLetters() {
 	for _, c := range s.active {
 		for _, e := range c.emitters {

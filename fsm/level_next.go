@@ -10,7 +10,8 @@ const FeatureLevel = releaseLevel + 1
 
 func init() {
 	features = append(features, feature{
-		level: FeatureLevel, name: "the type next-level",
+		level: FeatureLevel,
+		name:  "the type next-level",
 		value: func(c *spec.Channel) bool { return c.Type == "next-level" },
 	})
 }

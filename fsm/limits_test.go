@@ -213,10 +213,10 @@ func TestAReadOfSomethingUnknownFindsNothing(t *testing.T) {
 }
 
 func TestOnlyPoisonThatWasLeftOutOfItsBatchLacksAVerdict(t *testing.T) {
-	for reason, never := range map[string]bool{delivery.ReasonNeverSent: true, delivery.FilterFailed + "x": true, "rejected by the sink": false} {
-		require.Equal(t, never, (&DeadLetter{State: StatePoison, Reason: reason}).NeverSent(false))
-		require.True(t, (&DeadLetter{State: StatePoison, Reason: reason}).NeverSent(true))
-		require.False(t, (&DeadLetter{State: StateDead, Reason: reason}).NeverSent(true))
+	for cause, never := range map[delivery.Cause]bool{delivery.CauseInvalid: true, delivery.CauseExpression: true, delivery.CauseRequest: false, delivery.CauseOther: false} {
+		require.Equal(t, never, (&FailedDelivery{State: StatePoison, Cause: cause}).NeverSent(false))
+		require.True(t, (&FailedDelivery{State: StatePoison, Cause: cause}).NeverSent(true))
+		require.False(t, (&FailedDelivery{State: StateDead, Cause: cause}).NeverSent(true))
 	}
 }
 
@@ -283,4 +283,19 @@ func TestAClusterWithAllItsChannelsStillTakesChangesToThem(t *testing.T) {
 	require.Equal(t, command.OK, r.put(channelOf("last")).Status)
 	require.Equal(t, command.TooMany, r.put(channelOf("more")).Status)
 	require.Equal(t, command.OK, r.put(channelOf("last", fileEmitter("e", 1, 0, 0))).Status)
+}
+
+func TestGoldenSnapshotWithCausesRestoresForEver(t *testing.T) {
+	r := newHarness(t)
+	r.put(channelOf("c", fileEmitter("e", 1, 0, 0)))
+	sent := r.send("c", "a", "b")
+	e := r.own(r.emitter("c", 0))
+	r.report(e, command.Outcome{First: 1, Last: 1, Kind: delivery.Poison, Positions: positions(sent.Index, 0, 1), Cause: delivery.CauseExpression})
+	r.report(e, command.Outcome{First: 2, Last: 2, Kind: delivery.Failed, Attempts: 1, At: 1, Cause: delivery.CauseTransform})
+
+	m := goldenSnapshot(t, "snapshot-causes.bin", r.m)
+	letter, _ := m.DeadLetterOf(e.EmitterRef, 1)
+	require.Equal(t, delivery.CauseExpression, letter.Cause)
+	retry, _ := m.Retry(e.EmitterRef, 2)
+	require.Equal(t, delivery.CauseTransform, retry.Cause)
 }

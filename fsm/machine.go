@@ -43,6 +43,7 @@ func Open(store Store, cfg Config) (*Machine, error) {
 	if cfg.DirtyBytes <= 0 {
 		cfg.DirtyBytes = defaultDirtyBytes
 	}
+
 	m := &Machine{cfg: cfg, store: store}
 	s, err := load(store)
 	if err != nil {
@@ -52,12 +53,14 @@ func Open(store Store, cfg Config) (*Machine, error) {
 	return m, nil
 }
 
+// load rebuilds the state from the store's checkpoint. It returns a new state if there is none.
 func load(store Store) (s *state, err error) {
 	view, err := store.View()
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, view.Close()) }()
+
 	if view.Head() == nil {
 		return newState(), nil
 	}
@@ -65,6 +68,7 @@ func load(store Store) (s *state, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	l := newLoader()
 	if err := view.Rows(func(r Row) error { return l.row(r.Table, r.Key, r.Value) }); err != nil {
 		return nil, err
@@ -77,22 +81,30 @@ func load(store Store) (s *state, err error) {
 // would diverge from the others.
 func (m *Machine) Apply(index, term uint64, data []byte) ([][]byte, error) {
 	results, heavy, err := m.apply(index, term, data)
-	if err == nil && heavy {
-		if err = m.Checkpoint(); errors.Is(err, ErrNoSpace) {
-			err = nil // the log still has the entry; the checkpoint loop reports the problem
-		}
+	if err != nil || !heavy {
+		return results, err
 	}
-	return results, err
+
+	// A full disk is not fatal, because the log still has the entry. The checkpoint loop reports it.
+	if err := m.Checkpoint(); err != nil && !errors.Is(err, ErrNoSpace) {
+		return results, err
+	}
+	return results, nil
 }
 
+// apply applies an entry in memory. heavy reports that enough has changed to require a checkpoint.
 func (m *Machine) apply(index, term uint64, data []byte) (results [][]byte, heavy bool, err error) {
+	// Wake the readers after the unlock, or they would only wake to wait for it.
 	var changed news
-	defer func() { m.announce(changed) }() // after the unlock, or the readers would wake only to wait for it
+	defer func() { m.announce(changed) }()
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if m.mu.err != nil {
 		return nil, false, m.mu.err
 	}
+
 	s := m.mu.state
 	if index <= s.index {
 		if err := s.terms.check(index, term); err != nil {
@@ -100,10 +112,12 @@ func (m *Machine) apply(index, term uint64, data []byte) (results [][]byte, heav
 		}
 		return nil, false, nil
 	}
+
 	results, err = s.applyEntry(index, term, data)
 	if err != nil {
 		return nil, false, m.failLocked(fmt.Errorf("apply entry %d: %w", index, err))
 	}
+
 	changed = s.entry.news
 	m.noteLocked(changed)
 	return results, s.weight >= m.cfg.DirtyBytes, nil
@@ -125,10 +139,13 @@ func (s *state) applyEntry(index, term uint64, data []byte) ([][]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	s.ring(index)
 	s.advance(entry.Stamp)
 	s.entry = entryState{index: index}
-	results, out := make([][]byte, len(entry.Commands)), []byte(nil)
+
+	results := make([][]byte, len(entry.Commands))
+	var out []byte
 	for i, c := range entry.Commands {
 		from := len(out)
 		if out, err = s.applyCommand(out, c); err != nil {
@@ -138,6 +155,7 @@ func (s *state) applyEntry(index, term uint64, data []byte) ([][]byte, error) {
 		results[i] = out[from:len(out):len(out)]
 	}
 	s.fitDedup()
+
 	s.index, s.term = index, term
 	if s.moved {
 		s.owners = index

@@ -15,7 +15,8 @@ import (
 	"penstock/internal/testkit/frozen"
 )
 
-func TestUnknownCommandsStopTheMachine(t *testing.T) { // DESIGN 4.16
+// Skipping a command would make nodes diverge (docs/internals/design.md#versions-and-feature-levels).
+func TestUnknownCommandsStopTheMachine(t *testing.T) {
 	for name, raw := range map[string][]byte{
 		"kind":         {99, 1},
 		"version":      {byte(command.KindTick), 9},
@@ -107,12 +108,12 @@ func TestTheRingOfHashesIsTheSameHoweverItWasReached(t *testing.T) {
 		r.send("c", "", "")
 		r.index += 3000
 	}
-	r.index += 100 * ringEvery
+	r.index += 100 * ringInterval
 	r.send("c", "")
 	hashes := r.m.Hashes()
 	require.Len(t, hashes, ringHashes)
 	last := hashes[len(hashes)-1]
-	require.Equal(t, r.index/ringEvery, last.K)
+	require.Equal(t, r.index/ringInterval, last.K)
 	require.Equal(t, last.Hash, hashes[0].Hash, "every k that one gap jumps over has the hash before it")
 	require.Equal(t, dumpOf(t, r.m), dumpOf(t, r.reopen()))
 }
@@ -224,8 +225,14 @@ func TestGoldenSnapshotOfAuditAndReplayRestoresForEver(t *testing.T) {
 		e := r.emitter("c", 0)
 		r.apply(command.AuditIntent{ID: [16]byte{1}, Actor: "ops", Action: "dlq.replay", Reason: "fixed", RequestID: "r1", Targets: []string{"x"}})
 		r.apply(command.AuditIntent{ID: [16]byte{2}, Actor: "ops", Action: "dlq.discard"})
-		r.apply(command.ReplayClaim{EmitterRef: e.EmitterRef, Epoch: e.Epoch, Node: e.Owner,
-			ID: [16]byte{1}, Force: true, Seqs: []uint64{6}})
+		r.apply(command.ReplayClaim{
+			EmitterRef: e.EmitterRef,
+			Epoch:      e.Epoch,
+			Node:       e.Owner,
+			ID:         [16]byte{1},
+			Force:      true,
+			Seqs:       []uint64{6},
+		})
 		r.apply(command.Discard{EmitterRef: e.EmitterRef, Intent: [16]byte{2}, Seqs: []uint64{4}})
 		r.apply(command.AuditOutcome{ID: [16]byte{2}, Result: AuditSuccess, Detail: "1 discarded"})
 		require.NoError(t, os.WriteFile(path, snapshotOf(t, r.m), 0o644))
@@ -256,8 +263,17 @@ func goldenLog(r *harness) {
 	at := event.Position{Index: r.index, Ordinal: 4}
 	r.report(e,
 		command.Outcome{First: 1, Last: 1, Kind: delivery.Delivered},
-		command.Outcome{First: 4, Last: 4, Kind: delivery.Dead, Attempts: 3, At: 5, Class: delivery.ClassPermanent, Status: 410, Reason: "gone",
-			Positions: []event.Position{at}},
+		command.Outcome{
+			First:     4,
+			Last:      4,
+			Kind:      delivery.Dead,
+			Attempts:  3,
+			At:        5,
+			Class:     delivery.ClassPermanent,
+			Status:    410,
+			Reason:    "gone",
+			Positions: []event.Position{at},
+		},
 		command.Outcome{First: 6, Last: 6, Kind: delivery.Poison, Class: delivery.ClassPoison, Positions: []event.Position{{Index: at.Index, Ordinal: 6}}},
 		command.Outcome{First: 5, Last: 5, Kind: delivery.Failed, Attempts: 1, At: 6, Class: delivery.ClassTransient, Status: 503, Reason: "slow"},
 		command.Outcome{First: 2, Last: 2, Kind: delivery.Delivered},

@@ -49,6 +49,7 @@ func appendMeta(dst []byte, s *state, id rowID) ([]byte, bool) {
 	case rowFeature:
 		return wire.AppendUint(dst, s.feature), true
 	}
+
 	dst = append(wire.AppendBool(dst, s.cluster.set), s.cluster.id[:]...)
 	return wire.AppendString(append(dst, s.cluster.key[:]...), s.cluster.name), true
 }

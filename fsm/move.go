@@ -7,7 +7,7 @@ import (
 	"penstock/internal/delivery"
 )
 
-// A move task is a job that takes the waiting events out of a queue (DESIGN 4.27).
+// A move task is a job that takes the waiting events out of a queue (docs/internals/design.md#move-tasks).
 //
 // Invariant: a pending event of the queue is either held by the task or open to workers, never both. The task's start and
 // its end each begin a new epoch, so no lease is committed by a Run that has divided the events in another way.
@@ -30,7 +30,8 @@ func (s *state) moveConflict(e *emitter, c command.JobStart) string {
 	return ""
 }
 
-// coverQueue leaves out later events, so a task ends even if the moved events fail again and return.
+// coverQueue sets the job's range to the events that are now pending for e. Later events are left out, so that the job ends
+// even if the moved events fail again and return.
 func (j *Job) coverQueue(e *emitter) {
 	j.Next = e.low + 1
 	j.Last = e.ch.seq
@@ -52,19 +53,21 @@ func (s *state) restartQueue(j *Job) {
 	}
 }
 
-// holds reports whether an event of the task's queue is the task's, unless it is resolved. The queue keeps the events that were
-// leased at the start, and those that its own redrive may have copied already. Any later lease ends after the start too, so the
-// result stays the same.
+// holds reports whether the move task owns the event, assuming that it is unresolved. The queue keeps the events that were
+// leased when the task started, and those that its own redrive may already have copied. The result is stable, because any
+// later lease also ends after the start.
 func (j *Job) holds(e *emitter, seq uint64) bool {
 	if !j.Move || j.State.Final() || seq > j.Last || e.spec.Queue == nil {
 		return false
 	}
+
 	t := e.retries[seq]
 	if t == nil {
 		return true
 	}
-	most := e.spec.Retry.MaxAttempts
-	redriven := e.spec.Queue.Redrive != "" && most > 0 && int(t.Attempts-t.Excused) >= most
+
+	maxAttempts := e.spec.Retry.MaxAttempts
+	redriven := e.spec.Queue.Redrive != "" && maxAttempts > 0 && int(t.Attempts-t.Excused) >= maxAttempts
 	return t.LastFailed+t.RetryAfter < j.Started && !redriven
 }
 
@@ -83,6 +86,7 @@ func (s *state) applyMove(c command.JobMove) (command.RequestResult, error) {
 	if err != nil || res.Status != command.OK {
 		return res, err
 	}
+
 	e := s.emitter(j.EmitterRef)
 	low := e.low
 	outcomes := make([]command.Outcome, len(c.Seqs))
@@ -91,6 +95,7 @@ func (s *state) applyMove(c command.JobMove) (command.RequestResult, error) {
 		s.applyOutcome(e, &outcomes[i])
 	}
 	s.releaseResolved(e, low, outcomes)
+
 	j.Delivered += uint64(len(c.Seqs))
 	j.Total = max(j.Total, j.Events())
 	j.noteProgress(s.stamp)
@@ -103,6 +108,7 @@ func (s *state) fenceMove(j *Job, c *command.JobMove) command.Status {
 	if j == nil || j.State != command.JobRunning || j.EmitterRef != c.EmitterRef || len(c.Seqs) == 0 {
 		return command.AlreadyClosed
 	}
+
 	e := s.emitter(j.EmitterRef) // its removal ends the task
 	next := j.Next
 	for _, seq := range c.Seqs {

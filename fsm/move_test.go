@@ -16,7 +16,13 @@ func TestAMoveStepAddsItsCopiesAndResolvesItsOriginalsOnceOrDoesNeither(t *testi
 	r.put(channelOf("d", spec.NewQueue("e", "R")))
 	to := r.emitter("d", 0)
 	lease := command.Outcome{
-		First: 3, Last: 3, Kind: delivery.Failed, Class: delivery.ClassLease, Attempts: 1, At: r.stamp, Wait: command.Wait{RetryAfter: 3600 * second},
+		First:    3,
+		Last:     3,
+		Kind:     delivery.Failed,
+		Class:    delivery.ClassLease,
+		Attempts: 1,
+		At:       r.stamp,
+		Wait:     command.Wait{RetryAfter: 3600 * second},
 	}
 	require.Equal(t, command.OK, r.report(from, lease))
 	start := command.JobStart{ID: [16]byte{1}, EmitterRef: from.EmitterRef, Target: from.EmitterIndex, Move: true, Destination: "R"}

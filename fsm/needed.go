@@ -20,6 +20,7 @@ const neededPiece = 4096
 func (m *Machine) NeededBelow(index uint64, limit int) (all []Needed) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	for _, c := range m.mu.active {
 		all = c.neededCarried(all, index, limit)
 		all = c.neededPlain(all, index, limit)
@@ -51,6 +52,7 @@ func (c *channel) neededPlain(all []Needed, index uint64, limit int) []Needed {
 	if len(all) >= limit {
 		return all
 	}
+
 	for first, end := c.firstUncarried(), c.seqBelow(index); first <= end; {
 		// Visit only the gaps between carried runs, so that carried events do not use up the limit.
 		last := end
@@ -61,6 +63,7 @@ func (c *channel) neededPlain(all []Needed, index uint64, limit int) []Needed {
 			}
 			last = min(end, c.carried.runs[i].first-1)
 		}
+
 		for _, x := range c.neededRanges(first, last, limit) {
 			all = append(all, Needed{ChannelIndex: c.index, First: x.First, Last: x.Last})
 		}
@@ -101,6 +104,8 @@ func (c *channel) neededRanges(first, last uint64, limit int) []seqRange {
 	for _, e := range c.emitters {
 		all = e.neededRanges(all, first, last, limit)
 	}
+
+	// Remove the overlaps between the ranges of different emitters.
 	slices.SortFunc(all, func(a, b seqRange) int { return cmp.Compare(a.First, b.First) })
 	var out []seqRange
 	for _, r := range all {
@@ -116,6 +121,7 @@ func (c *channel) neededRanges(first, last uint64, limit int) []seqRange {
 
 func (e *emitter) neededRanges(all []seqRange, first, last uint64, limit int) []seqRange {
 	g := ranges{all: all, from: len(all), most: len(all) + limit, first: max(first, e.start+1), last: last}
+
 	if e.sparse() {
 		end := min(last, e.cut)
 		for seq := e.nextNeeded(first, end); seq <= end && g.add(seq, seq); {
@@ -130,6 +136,7 @@ func (e *emitter) neededRanges(all []seqRange, first, last uint64, limit int) []
 	if last > e.cut {
 		g.add(e.cut+1, last)
 	}
+
 	for _, d := range e.letters[max(e.lettersAt(first)-1, 0):] {
 		if d.first > last || len(g.all) >= g.most {
 			break
@@ -160,6 +167,7 @@ func (g *ranges) add(lo, hi uint64) bool {
 		g.all[n-1].Last = max(hi, g.all[n-1].Last)
 		return true
 	}
+
 	for ; lo <= hi && len(g.all) < g.most; lo += neededPiece {
 		g.all = append(g.all, seqRange{lo, min(hi, lo+neededPiece-1)})
 	}
@@ -167,11 +175,12 @@ func (g *ranges) add(lo, hi uint64) bool {
 }
 
 // NeededEstimate estimates the needed and total uncompressed bytes between the floor and index. Their ratio
-// shows whether carrying is worthwhile (DESIGN 4.8). Carried events count only at their current location,
-// because a backlog would otherwise be carried over and over.
+// shows whether carrying is worthwhile (docs/internals/design.md#carrying). Carried events count only at their current
+// location, because a backlog would otherwise be carried over and over.
 func (m *Machine) NeededEstimate(index uint64) (needed, total uint64) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	floor := m.mu.floor()
 	for _, c := range m.mu.order {
 		for _, r := range c.carried.runs {
@@ -180,22 +189,28 @@ func (m *Machine) NeededEstimate(index uint64) (needed, total uint64) {
 				total += r.bytes
 			}
 		}
+
 		end := c.seqBelow(index)
-		most := uint64(0)
+		maxPending := uint64(0)
 		for _, e := range c.emitters {
-			most = max(most, e.pendingBelow(end))
+			maxPending = max(maxPending, e.pendingBelow(end))
 		}
-		first, ok := c.pointFrom(floor, most > 0)
+
+		first, ok := c.pointFrom(floor, maxPending > 0)
 		if !ok || end < first.seq {
 			continue
 		}
-		events, bytes := end-first.seq+1, c.bytesAt(end+1)-first.bytes
+
+		events := end - first.seq + 1
+		bytes := c.bytesAt(end+1) - first.bytes
 		elsewhere, size := c.carried.within(first.seq, end)
-		if events -= elsewhere; events == 0 {
+		events -= elsewhere
+		if events == 0 {
 			continue
 		}
+
 		bytes -= min(bytes, size)
-		needed += min(most, events) * (bytes / events)
+		needed += min(maxPending, events) * (bytes / events)
 		total += bytes
 	}
 	return needed, total
@@ -212,6 +227,7 @@ func (c *channel) pointFrom(floor uint64, needed bool) (first point, ok bool) {
 			}
 		}
 	}
+
 	if !ok {
 		first, ok = c.points.after(func(p *point) bool { return p.index < floor })
 	}
@@ -246,6 +262,7 @@ func (e *emitter) pendingBelow(end uint64) uint64 {
 	if at := e.frontier(); at < end {
 		n = e.countUnresolved(at+1, end)
 	}
+
 	for _, d := range e.letters {
 		if d.first > end {
 			break

@@ -31,6 +31,7 @@ func (s *state) mergeOffset(c *channel, o *event.Offset) {
 		have = &offset{value: o.SourceOffset, row: offsetRow(c.index, id)}
 		c.offsets[id] = have
 	}
+
 	have.value = have.value.Merge(o.SourceOffset)
 	c.offsetEdits++
 	s.mark(have.row)
@@ -43,6 +44,7 @@ func (c *channel) offsetsOf(source string) (all []command.PartitionOffset) {
 			all = append(all, command.PartitionOffset{Partition: id.partition, SourceOffset: o.value})
 		}
 	}
+
 	slices.SortFunc(all, func(a, b command.PartitionOffset) int { return strings.Compare(a.Partition, b.Partition) })
 	return all
 }
@@ -77,11 +79,13 @@ func readOffset(_ *state, c *channel, id rowID, r *wire.Reader) {
 		r.Fail("key: %v", err)
 		return
 	}
+
 	value, err := event.DecodeSourceOffset(r.Rest())
 	if err != nil {
 		r.Fail("%v", err)
 		return
 	}
+
 	c.offsets[key] = &offset{value: value, row: id.row}
 }
 
@@ -101,10 +105,12 @@ type SourceOffset struct {
 func (m *Machine) Offset(channel, source, partition string) (event.SourceOffset, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	c := m.mu.names[channel]
 	if c == nil {
 		return event.SourceOffset{}, false
 	}
+
 	o := c.offsets[offsetID{source, partition}]
 	if o == nil {
 		return event.SourceOffset{}, false
@@ -137,6 +143,7 @@ type OffsetsView struct {
 func (m *Machine) OffsetsVersions() map[string]OffsetsVersion {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	all := make(map[string]OffsetsVersion, len(m.mu.names))
 	for name, c := range m.mu.names {
 		all[name] = OffsetsVersion{c.index, c.offsetEdits}
@@ -148,11 +155,13 @@ func (m *Machine) OffsetsVersions() map[string]OffsetsVersion {
 func (m *Machine) OffsetsView(channel string) OffsetsView {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	v := OffsetsView{Index: m.mu.index, Stamp: m.mu.stamp}
 	c := m.mu.names[channel]
 	if c == nil {
 		return v
 	}
+
 	v.Version = OffsetsVersion{c.index, c.offsetEdits}
 	v.Offsets = make([]SourceOffset, 0, len(c.offsets))
 	for id, o := range c.offsets {

@@ -17,13 +17,15 @@ func (s *state) applyOutcomes(o command.Outcomes) command.OutcomesResult {
 	case !mutant.On(mutant.EmitOldEpoch) && (e.epoch != o.Epoch || e.owner != o.Node || o.Node == ""):
 		return command.OutcomesResult{Status: command.StaleEpoch}
 	}
+
 	for i := range o.Outcomes {
 		if !e.validOutcome(&o.Outcomes[i]) {
 			return command.OutcomesResult{Status: command.Malformed}
 		}
 	}
 
-	low, wasSparse := e.low, e.sparse()
+	low := e.low
+	wasSparse := e.sparse()
 	for i := range o.Outcomes {
 		s.applyOutcome(e, &o.Outcomes[i])
 	}
@@ -40,10 +42,9 @@ func (s *state) releaseResolved(e *emitter, low uint64, outcomes []command.Outco
 		s.moveNeed(e)
 		s.dropCarriedOf(e, outcomes)
 	}
-	if e.low > low {
-		for _, row := range e.batches.prune(e.low) {
-			s.mark(row)
-		}
+
+	for i := range outcomes {
+		s.forgetBatches(e, outcomes[i].First, outcomes[i].Last)
 	}
 }
 
@@ -56,6 +57,7 @@ func (e *emitter) validOutcome(o *command.Outcome) bool {
 	if o.First <= e.start || o.First > o.Last || o.Last > e.lastDecided() || o.First > e.low+Window {
 		return false
 	}
+
 	if o.Kind != delivery.Dead && o.Kind != delivery.Poison {
 		return len(o.Positions) == 0
 	}
@@ -101,6 +103,7 @@ func (s *state) resolveRange(e *emitter, o *command.Outcome, each func(seq uint6
 	} else {
 		n = s.resolveEach(e, max(o.First, e.low+1), o.Last, each)
 	}
+
 	if n > 0 && len(e.retries) > 0 {
 		e.batches.each(o.First, func(r Batch) bool {
 			if r.First > o.Last {

@@ -23,7 +23,7 @@ type owned interface {
 	edit(*state) *placement
 }
 
-// owned returns nil if ref names nothing.
+// owned returns the emitter or source that ref names, or nil if there is none.
 func (s *state) owned(ref delivery.EmitterRef) owned {
 	if e := s.emitter(ref); e != nil {
 		return e
@@ -35,7 +35,16 @@ func (s *state) owned(ref delivery.EmitterRef) owned {
 }
 
 func (p *placement) of(ref delivery.EmitterRef, kind, channel, name string) Ownership {
-	return Ownership{Ref: ref, Kind: kind, Channel: channel, Name: name, Owner: p.owner, NextOwner: p.nextOwner, Epoch: p.epoch, Paused: p.paused}
+	return Ownership{
+		Ref:       ref,
+		Kind:      kind,
+		Channel:   channel,
+		Name:      name,
+		Owner:     p.owner,
+		NextOwner: p.nextOwner,
+		Epoch:     p.epoch,
+		Paused:    p.paused,
+	}
 }
 
 func (e *emitter) ownership() Ownership {
@@ -64,6 +73,7 @@ func (s *state) assign(a command.Assign) command.PlainResult {
 		if e, ok := o.(*emitter); ok {
 			s.endClaims(e, "the emitter got another owner")
 		}
+
 		p := o.edit(s)
 		p.owner = item.Node
 		p.nextOwner = ""
@@ -80,9 +90,10 @@ func (s *state) handover(h command.Handover) command.PlainResult {
 	return s.eachOwned(h.Items, func(o owned, item *command.Assignment) command.Status {
 		p := o.edit(s)
 		stays := item.Node == p.owner
-		if p.owner == "" || item.Node == "" || stays && p.nextOwner == "" {
+		if p.owner == "" || item.Node == "" || (stays && p.nextOwner == "") {
 			return command.Malformed
 		}
+
 		if stays {
 			p.nextOwner = ""
 			return command.OK
@@ -92,10 +103,13 @@ func (s *state) handover(h command.Handover) command.PlainResult {
 	})
 }
 
+// eachOwned calls do for each item that exists and has the expected epoch. It returns the status of the last rejected item,
+// or OK.
 func (s *state) eachOwned(items []command.Assignment, do func(owned, *command.Assignment) command.Status) command.PlainResult {
 	res := command.PlainResult{Status: command.OK}
 	for i := range items {
-		item, status := &items[i], command.OK
+		item := &items[i]
+		var status command.Status
 		switch o := s.owned(item.EmitterRef); {
 		case o == nil:
 			status = command.NoSuchEmitter
@@ -116,6 +130,7 @@ func (s *state) pause(p command.EmitterPause) command.PlainResult {
 	if o == nil {
 		return command.PlainResult{Status: command.NoSuchEmitter}
 	}
+
 	o.edit(s).paused = p.Paused
 	if e, ok := o.(*emitter); ok {
 		s.timePause(e)
@@ -171,6 +186,7 @@ type Ownership struct {
 func (m *Machine) Ownerships() (all []Ownership) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	all = slices.Grow(all, len(m.mu.byName))
 	for _, c := range m.mu.byName {
 		for _, e := range c.emitters {
@@ -187,6 +203,7 @@ func (m *Machine) Ownerships() (all []Ownership) {
 func (m *Machine) OwnershipsIn(channelIndex uint64) (all []Ownership) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	if channelIndex == 0 {
 		for _, x := range m.mu.sources {
 			all = append(all, x.ownership())
@@ -204,6 +221,7 @@ func (m *Machine) OwnershipsIn(channelIndex uint64) (all []Ownership) {
 func (m *Machine) Delivered() map[delivery.EmitterRef]uint64 {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	counts := map[delivery.EmitterRef]uint64{}
 	for _, c := range m.mu.order {
 		for _, e := range c.emitters {
@@ -219,6 +237,7 @@ func (m *Machine) Delivered() map[delivery.EmitterRef]uint64 {
 func (m *Machine) Ownership(ref delivery.EmitterRef) (Ownership, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	o := m.mu.owned(ref)
 	if o == nil {
 		return Ownership{}, false

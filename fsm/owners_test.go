@@ -11,7 +11,9 @@ import (
 
 func (r *harness) handOver(e EmitterInfo, to string, ifEpoch uint64) command.Status {
 	res, err := command.DecodePlainResult(r.apply(command.Handover{Items: []command.Assignment{{
-		EmitterRef: e.EmitterRef, Node: to, IfEpoch: ifEpoch,
+		EmitterRef: e.EmitterRef,
+		Node:       to,
+		IfEpoch:    ifEpoch,
 	}}})[0])
 	require.NoError(r.t, err)
 	return res.Status

@@ -10,15 +10,15 @@ import (
 // nothing would lose the race with the deliveries. It affects the replicated state and must never change.
 const readGrace = 55 * second
 
-// needsPayload reports whether some emitter has the event pending, or as an open dead letter. Once false, it stays so for
-// a payload that was erased (see startPoint). Unlike needs, it is false for an event whose position only its batch needs.
+// needsPayload reports whether some emitter has the event pending, or as an open dead letter. An erased payload is never
+// needed again (see startPoint). Unlike needs, it returns false if a pending batch needs only the event's position.
 func (c *channel) needsPayload(seq uint64) bool {
 	return slices.ContainsFunc(c.emitters, func(e *emitter) bool {
 		if seq <= e.start {
 			return false
 		}
 		_, letter := e.letterAt(seq)
-		return !e.has(seq) || letter != nil && !letter.closed
+		return !e.has(seq) || (letter != nil && !letter.closed)
 	})
 }
 
@@ -26,12 +26,10 @@ func (c *channel) needsPayload(seq uint64) bool {
 func (m *Machine) NeedsPayload(channelIndex, seq uint64) bool {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	c := m.mu.channels[channelIndex]
 	return c != nil && c.needsPayload(seq)
 }
-
-// keptAfter returns the stamp after which the channel's events are readable at now, even if nothing needs them.
-func (c *channel) keptAfter(now int64) int64 { return now - int64(c.spec.Retention.Keep) - readGrace }
 
 // Retention says which events of a channel a client may read at some time.
 type Retention struct {
@@ -45,11 +43,12 @@ type Retention struct {
 func (m *Machine) RetentionAt(channelIndex uint64, now int64) Retention {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	c := m.mu.channels[channelIndex]
 	if c == nil {
 		return Retention{KeptAfter: 1<<63 - 1}
 	}
-	return Retention{KeptAfter: c.keptAfter(now), NeedsSome: !c.idle()}
+	return Retention{KeptAfter: m.mu.keepCutoff(c, now) - readGrace, NeedsSome: !c.idle()}
 }
 
 // erasedTo returns the end of the last carried run that lacks a payload, or 0.
@@ -71,10 +70,11 @@ type carriedPayloads struct {
 
 func (c *channel) checkPayloads(events *event.Request, first uint64) (p carriedPayloads) {
 	for i := range events.Len() {
-		erased, needed := events.Envelope(i).Erased(), c.needsPayload(first+uint64(i))
+		erased := events.Envelope(i).Erased()
+		needed := c.needsPayload(first + uint64(i))
 		p.erased = p.erased || erased
-		p.missing = p.missing || erased && needed
-		p.needless = p.needless || !erased && !needed
+		p.missing = p.missing || (erased && needed)
+		p.needless = p.needless || (!erased && !needed)
 	}
 	return p
 }

@@ -54,6 +54,7 @@ func (p *points) add(channelIndex uint64, pt point) string {
 	if n := len(p.chunks); n == 0 || len(p.chunks[n-1].points) == pointsPerRow {
 		p.chunks = append(p.chunks, &pointChunk{row: rowKey(tablePoints, channelIndex, pt.seq)})
 	}
+
 	c := p.chunks[len(p.chunks)-1]
 	c.points = append(c.points, pt)
 	c.closed = append(c.closed, p.open)
@@ -67,6 +68,7 @@ func (p *points) find(before func(*point) bool) (point, bool) {
 	if i == 0 {
 		return point{}, false
 	}
+
 	c := p.chunks[i-1].points
 	j := sort.Search(len(c), func(j int) bool { return !before(&c[j]) })
 	return c[j-1], true
@@ -81,6 +83,7 @@ func (p *points) after(before func(*point) bool) (point, bool) {
 	if i == len(p.chunks) {
 		return point{}, false
 	}
+
 	c := p.chunks[i].points
 	j := sort.Search(len(c), func(j int) bool { return !before(&c[j]) })
 	return c[j], true
@@ -108,6 +111,7 @@ func (s *state) addPoint(c *channel) {
 		c.points.addEntry(last.index, c.entry)
 		return
 	}
+
 	s.mark(c.points.add(c.index, c.entryPoint))
 }
 
@@ -135,16 +139,20 @@ func (s *state) startPoint(c *channel, start string) point {
 	if start == startLatest || start == "" {
 		return c.tip()
 	}
-	floor, erasedTo := s.floor(), c.carried.erasedTo()
+
+	floor := s.floor()
+	erasedTo := c.carried.erasedTo()
 	first, ok := c.points.after(func(p *point) bool { return p.index < floor || p.seq <= erasedTo })
 	for _, e := range c.emitters {
-		if e.frontier() < c.seq && e.need.index >= floor && e.need.seq > erasedTo && (!ok || e.need.seq < first.seq) {
+		usable := e.frontier() < c.seq && e.need.index >= floor && e.need.seq > erasedTo
+		if usable && (!ok || e.need.seq < first.seq) {
 			first, ok = e.need, true
 		}
 	}
 	if !ok {
 		return c.tip()
 	}
+
 	index, err := strconv.ParseUint(start, 10, 64)
 	if err != nil { // earliest
 		return first
@@ -163,7 +171,10 @@ func appendPoint(dst []byte, p, base point) []byte {
 
 func readPoint(r *wire.Reader, base point) point {
 	return point{
-		seq: base.seq + r.Uint(), index: base.index + r.Uint(), stamp: base.stamp + r.Int(), prev: base.prev + r.Int(),
+		seq:   base.seq + r.Uint(),
+		index: base.index + r.Uint(),
+		stamp: base.stamp + r.Int(),
+		prev:  base.prev + r.Int(),
 		bytes: base.bytes + r.Uint(),
 	}
 }
@@ -179,6 +190,7 @@ func appendPoints(dst []byte, c *channel, id rowID) ([]byte, bool) {
 	if !ok {
 		return dst, false
 	}
+
 	var base point
 	dst = wire.AppendUint(dst, uint64(len(p.chunks[i].points)))
 	for j, pt := range p.chunks[i].points {
@@ -197,6 +209,7 @@ func readPoints(_ *state, c *channel, id rowID, r *wire.Reader) {
 		chunk.points = append(chunk.points, base)
 		chunk.closed = append(chunk.closed, readGaps(r))
 	}
+
 	if len(chunk.points) == 0 {
 		r.Fail("no points")
 		return
@@ -217,10 +230,12 @@ type Point struct{ Seq, Index uint64 }
 func (m *Machine) Point(channelIndex, seq uint64) (Point, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	c := m.mu.channels[channelIndex]
 	if c == nil {
 		return Point{}, false
 	}
+
 	p, ok := c.pointAt(seq)
 	return Point{Seq: p.seq, Index: p.index}, ok
 }
@@ -230,6 +245,7 @@ func (m *Machine) Point(channelIndex, seq uint64) (Point, bool) {
 func (m *Machine) LetterPosition(channelIndex, seq uint64) (event.Position, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	if c := m.mu.channels[channelIndex]; c != nil {
 		for _, e := range c.emitters {
 			if _, l := e.letterAt(seq); l != nil && !l.closed {
@@ -245,10 +261,12 @@ func (m *Machine) LetterPosition(channelIndex, seq uint64) (event.Position, bool
 func (m *Machine) IndexBefore(channelIndex uint64, stamp int64) uint64 {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	c := m.mu.channels[channelIndex]
 	if c == nil {
 		return 0
 	}
+
 	p, _ := c.points.find(func(p *point) bool { return p.stamp < stamp })
 	return p.index
 }
@@ -258,10 +276,12 @@ func (m *Machine) IndexBefore(channelIndex uint64, stamp int64) uint64 {
 func (m *Machine) HistoryFrom(channelIndex, index uint64) int64 {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	c := m.mu.channels[channelIndex]
 	if c == nil || c.seq == 0 {
 		return 0
 	}
+
 	p, ok := c.points.after(func(p *point) bool { return p.index < index })
 	switch {
 	case !ok:
@@ -284,10 +304,12 @@ type Stretch struct {
 func (m *Machine) StretchAt(channelIndex, index uint64) (Stretch, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	c := m.mu.channels[channelIndex]
 	if c == nil {
 		return Stretch{}, false
 	}
+
 	begun := func(p *point) bool { return p.index <= index }
 	first, ok := c.points.find(begun)
 	if next, closed := c.points.after(begun); closed {

@@ -193,7 +193,9 @@ func (d *driver) command() command.Command {
 		var a command.Assign
 		for _, e := range d.m.Emitters() {
 			a.Items = append(a.Items, command.Assignment{
-				EmitterRef: e.EmitterRef, Node: "n1", IfEpoch: e.Epoch + uint64(d.n(0, 5, "wrong")/5),
+				EmitterRef: e.EmitterRef,
+				Node:       "n1",
+				IfEpoch:    e.Epoch + uint64(d.n(0, 5, "wrong")/5),
 			})
 		}
 		if d.n(0, 2, "handover") == 0 {
@@ -225,6 +227,10 @@ func (d *driver) operator() command.Command {
 	switch {
 	case what == 0 && d.n(0, 2, "removal") == 0:
 		return command.RemovedNodes{Names: []string{"n4", "n5"}[:d.n(0, 2, "removed")]}
+	case what == 0 && d.n(0, 2, "calendar") == 0:
+		stamp := d.m.Stamp()
+		walls := []int64{0, stamp - second, stamp + 100*second}
+		return command.Calendar{Stamp: stamp, Wall: walls[d.n(0, 2, "wall")], Stopped: d.n(0, 1, "stopped") == 0}
 	case what == 0:
 		return command.Yield{Index: uint64(d.n(0, int(d.harness.index)+2, "yield"))}
 	case what == 1 || len(emitters) == 0:
@@ -242,14 +248,24 @@ func (d *driver) operator() command.Command {
 	switch what {
 	case 3:
 		return command.Discard{EmitterRef: e.EmitterRef, Intent: id, Seqs: seqs}
-	case 7, 8:
+	case 8:
+		first := uint64(d.n(1, int(e.NextSeq), "first"))
+		cancel := cancelOf(e, first, first+uint64(d.n(1, 3, "gap")))
+		cancel.CalendarRevision = e.Calendar.Revision
+		return cancel
+	case 7:
 		return command.Purge{EmitterRef: e.EmitterRef, Last: uint64(d.n(0, int(e.CutSeq), "last"))}
 	case 4:
 		return command.ReplayRelease{EmitterRef: e.EmitterRef, Epoch: e.Epoch, Node: e.Owner, ID: id, Seqs: seqs}
 	}
 	return command.ReplayClaim{
-		EmitterRef: e.EmitterRef, Epoch: e.Epoch, Node: e.Owner, ID: id,
-		Scheduled: d.n(0, 1, "scheduled") == 0, Force: d.n(0, 1, "force") == 0, Seqs: seqs,
+		EmitterRef: e.EmitterRef,
+		Epoch:      e.Epoch,
+		Node:       e.Owner,
+		ID:         id,
+		Scheduled:  d.n(0, 1, "scheduled") == 0,
+		Force:      d.n(0, 1, "force") == 0,
+		Seqs:       seqs,
 	}
 }
 
@@ -379,9 +395,15 @@ func (d *driver) request(c ChannelInfo) command.Command {
 	}
 	var offset *event.Offset
 	if d.n(0, 2, "offset") == 0 {
-		offset = &event.Offset{Source: "s", Partition: fmt.Sprint(d.n(0, 1, "partition")), SourceOffset: event.SourceOffset{
-			Position: uint64(d.n(0, 9, "position")), Record: uint64(d.n(0, 9, "record")), Closed: d.n(0, 5, "closed") == 0,
-		}}
+		offset = &event.Offset{
+			Source:    "s",
+			Partition: fmt.Sprint(d.n(0, 1, "partition")),
+			SourceOffset: event.SourceOffset{
+				Position: uint64(d.n(0, 9, "position")),
+				Record:   uint64(d.n(0, 9, "record")),
+				Closed:   d.n(0, 5, "closed") == 0,
+			},
+		}
 	}
 	b := requestOf(d.T, c.Index, c.Version+uint64(d.n(0, 9, "stale")/9), offset, ids...)
 	return testRequest{Request: b, channel: c.Index, ids: ids, offset: offset}
@@ -451,6 +473,16 @@ func (d *driver) learn(c command.Command, result []byte, ordinal *uint32) {
 		}
 	case command.Carry:
 		d.learnCarry(c, result)
+	case command.Cancel:
+		res, err := command.DecodeLettersResult(result)
+		require.NoError(d, err)
+		for i, state := range res.States {
+			if state == delivery.LetterOpen {
+				states := d.model.channels[c.ChannelIndex].emitters[c.EmitterIndex].states
+				require.Empty(d, states[c.Seqs[i]], "only a pending delivery is cancelled")
+				states[c.Seqs[i]] = "discarded"
+			}
+		}
 	case command.Purge:
 		res, err := command.DecodePlainResult(result)
 		require.NoError(d, err)
@@ -464,9 +496,12 @@ func (d *driver) learn(c command.Command, result []byte, ordinal *uint32) {
 		require.NoError(d, err)
 		for i, state := range res.States {
 			if state == delivery.LetterOpen {
-				d.learnOutcomes(command.Outcomes{EmitterRef: c.EmitterRef, Outcomes: []command.Outcome{
-					{First: c.Seqs[i], Last: c.Seqs[i], Kind: delivery.Discarded},
-				}})
+				d.learnOutcomes(command.Outcomes{
+					EmitterRef: c.EmitterRef,
+					Outcomes: []command.Outcome{
+						{First: c.Seqs[i], Last: c.Seqs[i], Kind: delivery.Discarded},
+					},
+				})
 			}
 		}
 	}
@@ -475,8 +510,12 @@ func (d *driver) learn(c command.Command, result []byte, ordinal *uint32) {
 func (d *driver) learnChannel(index uint64, p command.ChannelPut) {
 	c := d.model.channels[index]
 	if c == nil {
-		c = &modelChannel{lastOf: map[string]keyAt{}, emitters: map[uint64]*modelEmitter{}, offsets: map[string]event.SourceOffset{},
-			location: map[uint64]uint64{}}
+		c = &modelChannel{
+			lastOf:   map[string]keyAt{},
+			emitters: map[uint64]*modelEmitter{},
+			offsets:  map[string]event.SourceOffset{},
+			location: map[uint64]uint64{},
+		}
 		d.model.channels[index] = c
 	}
 	want, err := spec.ParseJSON(p.Spec)
@@ -637,9 +676,16 @@ func (d *driver) checkEmitter(e EmitterInfo, floor uint64) {
 	for _, row := range ledgerOf(d, d.m, e.Channel) {
 		if row.EmitterIndex == e.EmitterIndex {
 			require.Equal(d, LedgerRow{
-				Emitter: e.Emitter, EmitterIndex: e.EmitterIndex, Accepted: e.NextSeq - 1 - e.StartSeq, Delivered: counts["delivered"],
-				Dead: counts["dead"], Poison: counts["poison"], Discarded: counts["discarded"], Lost: counts["lost"], Pending: counts[""],
-				Filtered: counts["filtered"],
+				Emitter:      e.Emitter,
+				EmitterIndex: e.EmitterIndex,
+				Accepted:     e.NextSeq - 1 - e.StartSeq,
+				Delivered:    counts["delivered"],
+				Dead:         counts["dead"],
+				Poison:       counts["poison"],
+				Discarded:    counts["discarded"],
+				Lost:         counts["lost"],
+				Pending:      counts[""],
+				Filtered:     counts["filtered"],
 			}, row)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"penstock/internal/spec"
 )
 
-// A queue needs no state of its own, because the lease of an event is its retry state (DESIGN 4.27).
+// A queue needs no state of its own, because the lease of an event is its retry state (docs/internals/design.md#queues).
 
 // setSpec gives an emitter its spec, and keeps the index of queues up to date.
 func (s *state) setSpec(e *emitter, want *spec.Emitter) {
@@ -45,6 +45,7 @@ func (s *state) queueConflict(want *spec.Channel) string {
 				return fmt.Sprintf("the RedriveAllowPolicy of the queue %s does not allow a redrive from %s", w.Queue.Redrive, w.Queue.Name)
 			}
 		}
+
 		if c == nil {
 			continue
 		}
@@ -80,12 +81,13 @@ func (s *state) queueAfter(want *spec.Channel, name string) *spec.Queue {
 	return nil
 }
 
-// deniesRedrive reports whether q gets a redrive that its target does not allow. One that it has already must not block
-// other changes. The owner checks that one at each move.
+// deniesRedrive reports whether q is getting a new redrive that its target does not allow. An existing redrive must not
+// block other changes, so the owner checks that at each move instead.
 func (s *state) deniesRedrive(want *spec.Channel, q *spec.Queue) bool {
 	if have := s.queues[q.Name]; have != nil && have.spec.Queue.Redrive == q.Redrive {
 		return false
 	}
+
 	target := s.queueAfter(want, q.Redrive)
 	return target != nil && !target.AllowsRedriveFrom(q.Name)
 }
@@ -109,15 +111,20 @@ func (s *state) purge(p command.Purge) command.PlainResult {
 	case p.Last <= e.low:
 		return command.PlainResult{Status: command.OK, Message: "0"}
 	}
-	if r := &e.routing; e.routes() {
+
+	if e.routes() {
+		r := &e.routing
 		r.decided = max(r.decided, p.Last)
 		r.old = slices.DeleteFunc(r.old, func(o oldSelection) bool { return o.last <= p.Last })
 		s.mark(e.rowRouting())
 	}
-	low, all := e.low, []command.Outcome{{First: e.low + 1, Last: p.Last}}
+
+	low := e.low
+	all := []command.Outcome{{First: e.low + 1, Last: p.Last}}
 	n := s.resolveRange(e, &all[0], nil)
 	e.discarded += n
 	s.releaseResolved(e, low, all)
+
 	s.endClaims(e, "the queue was purged")
 	e.edit(s).epoch++
 	return command.PlainResult{Status: command.OK, Message: strconv.FormatUint(n, 10)}
@@ -127,17 +134,19 @@ func (s *state) purge(p command.Purge) command.PlainResult {
 func (m *Machine) Queue(name string) (EmitterInfo, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	e := m.mu.queues[name]
 	if e == nil {
 		return EmitterInfo{}, false
 	}
-	return e.info(), true
+	return e.info(m.mu.calendar), true
 }
 
 // PendingAfter reports whether an emitter has a pending delivery above seq. It may still wait for the filter.
 func (m *Machine) PendingAfter(ref delivery.EmitterRef, seq uint64) bool {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	e := m.mu.emitter(ref)
 	return e != nil && e.nextUnresolved(seq+1, e.ch.seq) <= e.ch.seq
 }
@@ -147,10 +156,12 @@ func (m *Machine) PendingAfter(ref delivery.EmitterRef, seq uint64) bool {
 func (m *Machine) LeasedBy(ref delivery.EmitterRef, receive uint64) map[uint64]uint32 {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	e := m.mu.emitter(ref)
 	if e == nil || receive == 0 {
 		return nil
 	}
+
 	attempts := map[uint64]uint32{} // by sequence number
 	for seq, t := range e.retries {
 		if t.Receive == receive {
@@ -165,10 +176,12 @@ func (m *Machine) LeasedBy(ref delivery.EmitterRef, receive uint64) map[uint64]u
 func (m *Machine) LastLease(ref delivery.EmitterRef) (last uint64, end int64) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	e := m.mu.emitter(ref)
 	if e == nil {
 		return 0, 0
 	}
+
 	for seq, t := range e.retries {
 		if t.Class == delivery.ClassLease {
 			last = max(last, seq)

@@ -155,8 +155,13 @@ func TestAReceiveFindsAllOfItsLeasesAndNoneOfAnother(t *testing.T) {
 	lease := func(seq, receive uint64) {
 		r.stamp += second
 		require.Equal(t, command.OK, r.report(e, command.Outcome{
-			First: seq, Last: seq, Kind: delivery.Failed, Class: delivery.ClassLease, Attempts: 1, At: r.stamp,
-			Wait: command.Wait{RetryAfter: second, Receive: receive},
+			First:    seq,
+			Last:     seq,
+			Kind:     delivery.Failed,
+			Class:    delivery.ClassLease,
+			Attempts: 1,
+			At:       r.stamp,
+			Wait:     command.Wait{RetryAfter: second, Receive: receive},
 		}))
 	}
 	const first, next = 7, 8

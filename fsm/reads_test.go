@@ -134,7 +134,7 @@ func TestAnOwnerIsOfferedExactlyItsPendingAndDecidedBatches(t *testing.T) {
 }
 
 func (w *world) checkStuck(e EmitterInfo, pending []Batch) {
-	byState := map[string][]DeadLetter{}
+	byState := map[string][]FailedDelivery{}
 	for _, b := range pending {
 		retry, failed := w.m.Retry(e.EmitterRef, b.Last)
 		l, stuck := w.m.StuckAt(e.EmitterRef, b.Last)
@@ -158,9 +158,9 @@ func (w *world) checkStuck(e EmitterInfo, pending []Batch) {
 	same(w, want, got, "the parked batches and events")
 }
 
-func (w *world) paged(q LetterQuery) (all []DeadLetter) {
+func (w *world) paged(q LetterQuery) (all []FailedDelivery) {
 	for more := true; more; {
-		var page []DeadLetter
+		var page []FailedDelivery
 		page, q.After, more = w.m.DeadLetterPage(q)
 		w.holds(len(page) == q.Limit || !more, "a page is full")
 		all = append(all, page...)
@@ -172,14 +172,14 @@ func TestEveryWayToListDeadLettersShowsTheSameOnes(t *testing.T) {
 	afterEntries(t, func(w *world) {
 		all := w.m.DeadLetters("", "", "")
 		same(w, all, w.paged(LetterQuery{Limit: 7}), "all pages")
-		same(w, where(all, func(l DeadLetter) bool { return l.State == StatePoison }), w.m.DeadLetters("", "", StatePoison), "the poison")
-		same(w, where(all, func(l DeadLetter) bool {
+		same(w, where(all, func(l FailedDelivery) bool { return l.State == StatePoison }), w.m.DeadLetters("", "", StatePoison), "the poison")
+		same(w, where(all, func(l FailedDelivery) bool {
 			j, busy := w.m.JobOf(l.EmitterRef)
 			return l.State == StateDead && int(l.Redeliveries) < l.MaxRetries && !(busy && !j.FromLog && j.EmitterRef == l.EmitterRef)
 		}), w.paged(LetterQuery{Limit: 50, Replayable: true}), "the letters for a scheduled replay")
 		totals := w.m.LetterTotals()
 		for _, e := range w.m.Emitters() {
-			own := where(all, func(l DeadLetter) bool { return l.EmitterRef == e.EmitterRef })
+			own := where(all, func(l FailedDelivery) bool { return l.EmitterRef == e.EmitterRef })
 			want, settled := LetterTotals{Channel: e.Channel, Emitter: e.Emitter, EmitterRef: e.EmitterRef}, e.LowWater+1
 			for _, l := range own {
 				want.count(l)
@@ -191,11 +191,11 @@ func TestEveryWayToListDeadLettersShowsTheSameOnes(t *testing.T) {
 				same(w, found(l, true), found(w.m.DeadLetterOf(e.EmitterRef, l.Seq)), "a letter by its number")
 				same(w, found(l.Position, true), found(w.m.LetterPosition(e.ChannelIndex, l.Seq)), "the position of a letter")
 				_, placed := w.m.LetterPosition(e.ChannelIndex, l.Seq+1)
-				same(w, slices.ContainsFunc(all, func(x DeadLetter) bool { return x.ChannelIndex == e.ChannelIndex && x.Seq == l.Seq+1 }), placed, "only a letter has one")
-				batch := where(own, func(x DeadLetter) bool { return x.Seq == l.Seq || x.BatchID == l.BatchID && l.BatchID != "" })
+				same(w, slices.ContainsFunc(all, func(x FailedDelivery) bool { return x.ChannelIndex == e.ChannelIndex && x.Seq == l.Seq+1 }), placed, "only a letter has one")
+				batch := where(own, func(x FailedDelivery) bool { return x.Seq == l.Seq || (x.BatchID == l.BatchID && l.BatchID != "") })
 				same(w, batch, w.m.BatchLetters(e.EmitterRef, l.Seq), "the letters of a batch")
 				_, open := w.m.DeadLetterOf(e.EmitterRef, l.Seq+1)
-				same(w, slices.ContainsFunc(own, func(x DeadLetter) bool { return x.Seq == l.Seq+1 }), open, "the next event is a letter")
+				same(w, slices.ContainsFunc(own, func(x FailedDelivery) bool { return x.Seq == l.Seq+1 }), open, "the next event is a letter")
 				same(w, open, len(w.m.BatchLetters(e.EmitterRef, l.Seq+1)) > 0, "the next event has a batch of letters")
 			}
 		}
@@ -203,7 +203,7 @@ func TestEveryWayToListDeadLettersShowsTheSameOnes(t *testing.T) {
 	})
 }
 
-func (t *LetterTotals) count(l DeadLetter) {
+func (t *LetterTotals) count(l FailedDelivery) {
 	n, oldest := &t.Dead, &t.OldestDead
 	if l.State == StatePoison {
 		n, oldest = &t.Poison, &t.OldestPoison
@@ -216,14 +216,14 @@ func (t *LetterTotals) count(l DeadLetter) {
 	}
 }
 
-func (w *world) checkOldestLetters(all []DeadLetter) {
+func (w *world) checkOldestLetters(all []FailedDelivery) {
 	for _, c := range w.m.Channels() {
 		emitters := where(w.m.Emitters(), func(e EmitterInfo) bool { return e.ChannelIndex == c.Index })
-		var want []DeadLetter
+		var want []FailedDelivery
 		for _, e := range emitters {
-			own := where(all, func(l DeadLetter) bool { return l.EmitterRef == e.EmitterRef })
+			own := where(all, func(l FailedDelivery) bool { return l.EmitterRef == e.EmitterRef })
 			eighth := int(math.Ceil(float64(int(e.Pending)+len(own)) / 8))
-			want = append(want, where(own[:min(len(own), eighth, 12/len(emitters))], func(l DeadLetter) bool {
+			want = append(want, where(own[:min(len(own), eighth, 12/len(emitters))], func(l FailedDelivery) bool {
 				return !l.Claimed && !slices.ContainsFunc(emitters, func(e EmitterInfo) bool { return !w.m.Resolved(e.EmitterRef, l.Seq) })
 			})...)
 		}
@@ -275,7 +275,7 @@ func TestTheLeaderIsToldOfEveryEventThatHoldsTheFloorAndOfNoOther(t *testing.T) 
 					w.checkCarriedAround(c, run, seq)
 				}
 				at, isListed := listed[[2]uint64{c.Index, seq}]
-				w.holds(!isListed || needed[seq] && at == location && at < below, "a listed event is needed, where the list says")
+				w.holds(!isListed || (needed[seq] && at == location && at < below), "a listed event is needed, where the list says")
 				w.holds(!needed[seq] || isListed || max(location, x.Index) >= below, "a needed event is listed")
 				w.holds(!needed[seq] || w.m.Floor() <= max(location, x.Index), "the floor keeps a needed event")
 			}
@@ -324,7 +324,7 @@ func TestAReaderFindsEveryEventAboveTheHorizon(t *testing.T) {
 				w.holds(seq-p.Seq < pointEvents+60, "a point lies near its event")
 				w.holds(w.m.IndexBefore(c.Index, x.stamp) < x.Index && w.m.IndexBefore(c.Index, x.stamp+1) > 0, "the index before a time")
 				from := w.m.SeqFrom(c.Index, x.Index)
-				w.holds(from == c.Seq+1 || events[from-1].Index >= x.Index && events[max(from, 2)-2].Index <= events[from-1].Index, "the first event from an index")
+				w.holds(from == c.Seq+1 || (events[from-1].Index >= x.Index && events[max(from, 2)-2].Index <= events[from-1].Index), "the first event from an index")
 				w.holds(x.stamp <= w.m.Stamp()-int64(c.Spec.Retention.Keep) || w.m.Kept() <= x.Index, "a young event is kept")
 				w.checkStretch(c, seq)
 			}

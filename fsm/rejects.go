@@ -49,7 +49,7 @@ func (s *state) reject() *EntryRejects {
 	if at.rejects == nil {
 		at.rejects = &EntryRejects{}
 		s.rejects[at.index] = at.rejects
-		s.rejectLine = append(s.rejectLine, at.index)
+		s.rejectIndexes = append(s.rejectIndexes, at.index)
 		s.mark(rowKey(tableRejects, at.index))
 	}
 	return at.rejects
@@ -64,6 +64,7 @@ func appendRejects(dst []byte, s *state, id rowID) ([]byte, bool) {
 	if er == nil {
 		return dst, false
 	}
+
 	dst = wire.AppendUint(dst, uint64(len(er.rejected)))
 	for _, n := range er.rejected {
 		dst = wire.AppendUint(dst, uint64(n))
@@ -77,14 +78,16 @@ func readRejects(s *state, id rowID, r *wire.Reader) {
 		er.rejected = append(er.rejected, r.Uint32())
 	}
 	er.bits = bytes.Clone(r.Bytes())
+
 	s.rejects[id.nums[0]] = er
-	s.rejectLine = append(s.rejectLine, id.nums[0])
+	s.rejectIndexes = append(s.rejectIndexes, id.nums[0])
 }
 
 // Rejects returns an entry's rejected events. It returns false if it has none or is below the horizon.
 func (m *Machine) Rejects(index uint64) (EntryRejects, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	r := m.mu.rejects[index]
 	if r == nil {
 		return EntryRejects{}, false

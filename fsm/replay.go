@@ -32,6 +32,7 @@ func (e *emitter) letterAt(seq uint64) (*letterRange, *letterSlot) {
 	if i < 0 {
 		return nil, nil
 	}
+
 	d := e.letters[i]
 	if at := seq - d.first; at < uint64(len(d.letters)) {
 		return d, &d.letters[at]
@@ -41,25 +42,29 @@ func (e *emitter) letterAt(seq uint64) (*letterRange, *letterSlot) {
 
 // BatchLetters returns, in order, the open letters in the same batch as the letter at seq. It
 // returns nil if that letter is not open, and only that letter if its batch is unknown.
-func (m *Machine) BatchLetters(ref delivery.EmitterRef, seq uint64) (all []DeadLetter) {
+func (m *Machine) BatchLetters(ref delivery.EmitterRef, seq uint64) (all []FailedDelivery) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	e := m.mu.emitter(ref)
 	if e == nil {
 		return nil
 	}
+
 	d, l := e.letterAt(seq)
 	if l == nil || l.closed {
 		return nil
 	}
 	if d.batch == [16]byte{} {
-		return []DeadLetter{e.deadLetter(d, int(seq-d.first))}
+		return []FailedDelivery{e.deadLetter(d, int(seq-d.first))}
 	}
+
 	// A batch has no gaps, so its letter ranges are adjacent.
 	from := e.lettersAt(seq) - 1
 	for from > 0 && e.letters[from-1].batch == d.batch {
 		from--
 	}
+
 	for _, x := range e.letters[from:] {
 		if x.batch != d.batch {
 			break
@@ -107,6 +112,7 @@ func (s *state) claimLetters(c command.ReplayClaim) command.LettersResult {
 	case !c.Scheduled && !s.audit.openIntent(c.ID):
 		return command.LettersResult{Status: command.NoSuchIntent}
 	}
+
 	res := command.LettersResult{Status: command.OK}
 	for _, seq := range c.Seqs {
 		res.States = append(res.States, s.claimLetter(e, seq, &c))
@@ -119,21 +125,24 @@ func (s *state) claimLetter(e *emitter, seq uint64, c *command.ReplayClaim) deli
 	if state != delivery.LetterOpen {
 		return state
 	}
+
 	if have := e.claims[seq]; have != nil {
 		if have.id == c.ID && have.scheduled == c.Scheduled {
 			return delivery.LetterOpen // the same claim again, after an unknown outcome
 		}
 		return delivery.LetterInProgress
 	}
-	if j := s.jobs.overLetters(e.ref()); j != nil && (c.Scheduled || j.Next <= seq && seq <= j.Last) {
+	if j := s.jobs.overLetters(e.ref()); j != nil && (c.Scheduled || (j.Next <= seq && seq <= j.Last)) {
 		return delivery.LetterInProgress
 	}
+
 	switch {
 	case e.ch.spec.Semantics == spec.AtMostOnce, d.poison && !c.Force, d.poison && c.Scheduled:
 		return delivery.LetterForbidden
 	case c.Scheduled && e.spec.DeadLetter.Exhausted(l.replays):
 		return delivery.LetterExhausted
 	}
+
 	k := &claim{id: c.ID, scheduled: c.Scheduled, stamp: s.stamp, row: rowKey(tableClaims, e.ch.index, e.index, seq)}
 	e.claims[seq] = k
 	s.mark(k.row)
@@ -149,6 +158,7 @@ func (s *state) releaseLetters(c command.ReplayRelease) command.LettersResult {
 	case e.epoch != c.Epoch || e.owner != c.Node || c.Node == "":
 		return command.LettersResult{Status: command.StaleEpoch}
 	}
+
 	res := command.LettersResult{Status: command.OK}
 	for _, seq := range c.Seqs {
 		_, _, state := e.openLetter(seq)
@@ -184,6 +194,7 @@ func (e *emitter) claimed() []uint64 {
 	if len(e.claims) == 0 {
 		return nil
 	}
+
 	seqs := make([]uint64, 0, len(e.claims))
 	for seq := range e.claims {
 		seqs = append(seqs, seq)
@@ -192,7 +203,7 @@ func (e *emitter) claimed() []uint64 {
 	return seqs
 }
 
-// discard closes dead letters, stuck batches and delayed events under an open intent (P9). It skips claimed letters.
+// discard closes dead letters and stuck batches under an open intent (P9). It skips claimed letters.
 func (s *state) discard(c command.Discard) command.LettersResult {
 	e := s.emitter(c.EmitterRef)
 	switch {
@@ -201,6 +212,7 @@ func (s *state) discard(c command.Discard) command.LettersResult {
 	case !s.audit.openIntent(c.Intent):
 		return command.LettersResult{Status: command.NoSuchIntent}
 	}
+
 	res := command.LettersResult{Status: command.OK}
 	for _, seq := range c.Seqs {
 		_, _, state := e.openLetter(seq)
@@ -210,11 +222,12 @@ func (s *state) discard(c command.Discard) command.LettersResult {
 		if state == delivery.LetterOpen {
 			s.updateLetters(e, &command.Outcome{First: seq, Last: seq, Kind: delivery.Discarded})
 		}
-		if state == delivery.LetterNotFound && (s.discardStuck(e, seq) || s.discardDelayed(e, seq)) {
+		if state == delivery.LetterNotFound && s.discardStuck(e, seq) {
 			state = delivery.LetterOpen
 		}
 		res.States = append(res.States, state)
 	}
+
 	if n := len(c.Seqs); n > 0 {
 		s.dropCarried(e.ch, c.Seqs[0], c.Seqs[n-1]) // ascending
 	}

@@ -185,7 +185,9 @@ func TestAtMostOnceIsNeverReplayed(t *testing.T) {
 	force.Force = true
 	require.Equal(t, []delivery.LetterState{forbidden}, r.letters(force).States)
 	require.Equal(t, []delivery.LetterState{done}, r.letters(command.Discard{
-		EmitterRef: e.EmitterRef, Intent: intentID(1), Seqs: []uint64{1},
+		EmitterRef: e.EmitterRef,
+		Intent:     intentID(1),
+		Seqs:       []uint64{1},
 	}).States)
 }
 

@@ -8,17 +8,35 @@ import (
 // requestFormat is the version of the request format that this binary reads (docs/internals/format/request.md).
 const requestFormat = 1
 
-// applyRequest accepts the events of one request, or rejects them all. Rejected events keep their ordinals, so
-// that positions depend only on the log. Readers skip them by the reject bitmap.
+// applyRequest applies new events, which a channel rejects while a restore holds it.
 // fence can reject the request of a source. It is nil for a producer's request.
 func (s *state) applyRequest(body []byte, fence func(*channel) command.Status) (command.RequestResult, error) {
+	return s.applyEvents(body, func(c *channel, _ *event.Request) command.Status {
+		switch {
+		case c.restore.Holds:
+			return command.Restoring
+		case fence != nil:
+			return fence(c)
+		}
+		return command.OK
+	})
+}
+
+// requestFence returns OK, or the reason why a channel must not take a request.
+type requestFence func(*channel, *event.Request) command.Status
+
+// applyEvents accepts the events of one request, or rejects them all. Rejected events keep their ordinals, so
+// that positions depend only on the log. Readers skip them by the reject bitmap.
+func (s *state) applyEvents(body []byte, fence requestFence) (command.RequestResult, error) {
 	if err := checkRequestFormat(body); err != nil {
 		return command.RequestResult{}, err
 	}
+
 	at := &s.entry
 	number := at.requests
 	at.requests++
 	res := command.RequestResult{Status: command.OK, Index: at.index, FirstOrdinal: at.ordinal}
+
 	b, err := event.DecodeRequest(body)
 	if err != nil {
 		s.reject().rejectRequest(number, at.ordinal, 0)
@@ -27,26 +45,30 @@ func (s *state) applyRequest(body []byte, fence func(*channel) command.Status) (
 	}
 	res.Count = uint32(b.Len())
 	at.ordinal += res.Count
+
 	c := s.channels[b.Header().ChannelIndex]
 	if c != nil {
 		c.written.add(at.index, len(body))
 	}
+
 	if status := s.admit(c, b, fence); status != command.OK {
 		s.reject().rejectRequest(number, res.FirstOrdinal, res.Count)
 		res.Status = status
 		return res, nil
 	}
+
 	s.takeRequest(c, b, &res)
 	return res, nil
 }
 
 // admit returns OK, or the reason to reject the whole request.
-func (s *state) admit(c *channel, req *event.Request, fence func(*channel) command.Status) command.Status {
-	if c != nil && fence != nil {
-		if status := fence(c); status != command.OK {
+func (s *state) admit(c *channel, req *event.Request, fence requestFence) command.Status {
+	if c != nil {
+		if status := fence(c, req); status != command.OK {
 			return status
 		}
 	}
+
 	h := req.Header()
 	switch {
 	case c == nil:
@@ -72,14 +94,17 @@ func (s *state) takeRequest(c *channel, req *event.Request, res *command.Request
 		c.entry = at.index
 		c.entryPoint = point{seq: c.seq + 1, index: at.index, stamp: s.stamp, prev: c.lastStamp, bytes: c.bytes}
 	}
+
 	remember := dedups(&c.spec)
 	if remember {
 		s.openGeneration(c)
 		s.touched ^= c.dedup.touch(req)
 	}
+
 	before := c.seq
 	gathering := s.prepareEmitters(c)
 	s.last = ""
+
 	for i := range req.Len() {
 		x := req.Envelope(i)
 		p := event.Position{Index: at.index, Ordinal: res.FirstOrdinal + uint32(i)}
@@ -87,12 +112,15 @@ func (s *state) takeRequest(c *channel, req *event.Request, res *command.Request
 		if keyed {
 			if first, ok := c.dedup.find(&x.DedupKey); ok {
 				res.Dups = append(res.Dups, command.Dup{
-					Ordinal: p.Ordinal, Of: first.position, Conflict: first.content != x.ContentHash,
+					Ordinal:  p.Ordinal,
+					Of:       first.position,
+					Conflict: first.content != x.ContentHash,
 				})
 				s.reject().set(p.Ordinal)
 				continue
 			}
 		}
+
 		c.seq++
 		c.bytes += uint64(x.Length)
 		s.acceptedBytes += uint64(x.Length)
@@ -102,15 +130,18 @@ func (s *state) takeRequest(c *channel, req *event.Request, res *command.Request
 		if x.Flags&event.FlagPoison != 0 {
 			res.Poisoned++
 		}
+
 		for _, e := range gathering {
 			s.gather(e, uint64(x.Length))
 		}
 	}
+
 	res.Accepted = uint32(c.seq - before)
 	res.Duplicates = uint32(len(res.Dups))
 	c.duplicates += uint64(res.Duplicates)
 	c.poisoned += uint64(res.Poisoned)
 	s.weight += int64(res.Accepted) * dedupWeight
+
 	if c.seq > before {
 		c.lastStamp = s.stamp
 		s.cutAfterRequest(c, c.seq-before)
@@ -118,12 +149,14 @@ func (s *state) takeRequest(c *channel, req *event.Request, res *command.Request
 		s.activate(c)
 		s.entry.news.accepted.add(c)
 	}
+
 	if remember {
 		s.countDedup(c)
-		if most := c.spec.Dedup.MaxKeys; most > 0 && c.dedup.keys > uint64(most) {
+		if maxKeys := c.spec.Dedup.MaxKeys; maxKeys > 0 && c.dedup.keys > uint64(maxKeys) {
 			s.crowded = append(s.crowded, c)
 		}
 	}
+
 	if o := req.Header().Offset; o != nil {
 		s.mergeOffset(c, o)
 	}
@@ -141,10 +174,12 @@ func (s *state) prepareEmitters(c *channel) []*emitter {
 		if e.due(s.stamp) {
 			s.cutOpen(e)
 		}
+
 		if e.frontier() == c.seq {
 			e.need = c.entryPoint
 			s.mark(e.rowProgress)
 		}
+
 		if !e.single() {
 			s.gathering = append(s.gathering, e)
 		}

@@ -41,6 +41,7 @@ func (r *resolvedSet) hasAll(first, last uint64) bool {
 	if len(r.blocks) == 0 {
 		return false
 	}
+
 	for seq := max(first, r.low+1); seq <= last; seq++ {
 		if !r.has(seq) {
 			return false
@@ -91,6 +92,7 @@ func (r *resolvedSet) nextUnresolved(first, last uint64) uint64 {
 				continue
 			}
 		}
+
 		run := bits.TrailingZeros64(^r.word(seq))
 		if run == 0 {
 			return seq
@@ -125,6 +127,7 @@ func appendResolved(dst []byte, e *emitter, id rowID) ([]byte, bool) {
 	if b == nil {
 		return dst, false
 	}
+
 	for _, w := range b.words {
 		dst = wire.AppendWord(dst, w)
 	}
@@ -136,6 +139,7 @@ func readResolved(_ *state, e *emitter, id rowID, r *wire.Reader) {
 	for i := range b.words {
 		b.words[i] = r.Word()
 	}
+
 	e.blocks[id.nums[2]] = b
 	e.count += b.ones()
 }
@@ -151,6 +155,7 @@ func markResolved(s *state, e *emitter, _ table) {
 func (m *Machine) Resolved(ref delivery.EmitterRef, seq uint64) bool {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	e := m.mu.emitter(ref)
 	return e == nil || e.has(seq)
 }
@@ -159,6 +164,7 @@ func (m *Machine) Resolved(ref delivery.EmitterRef, seq uint64) bool {
 func (m *Machine) AllResolved(ref delivery.EmitterRef, first, last uint64) bool {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	e := m.mu.emitter(ref)
 	return e == nil || e.hasAll(first, last)
 }
@@ -174,6 +180,7 @@ func resolvedOf(e *emitter, first, last uint64) (all []uint64) {
 	if e != nil && e.low < first && e.count == 0 {
 		return nil
 	}
+
 	for seq := first; seq <= last; seq++ {
 		if e == nil || e.has(seq) {
 			all = append(all, seq)

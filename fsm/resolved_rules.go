@@ -12,11 +12,13 @@ func (s *state) resolve(e *emitter, seq uint64) {
 			b = &block{row: rowKey(tableResolved, e.ch.index, e.index, n)}
 			r.blocks[n] = b
 		}
+
 		b.words[seq%blockBits/64] |= 1 << (seq % 64)
 		r.count++
 		s.mark(b.row)
 		return
 	}
+
 	r.low = seq
 	if r.count > 0 {
 		s.absorb(e)
@@ -42,6 +44,8 @@ func (s *state) resolveAll(e *emitter, first, last uint64) (n uint64) {
 	if first > last {
 		return 0
 	}
+
+	// If there is a gap after the low-water mark, the range can only be recorded as bits.
 	if first > r.low+1 {
 		s.eachWord(e, first, last, true, func(word *uint64, mask uint64) {
 			added := uint64(bits.OnesCount64(mask &^ *word))
@@ -51,6 +55,8 @@ func (s *state) resolveAll(e *emitter, first, last uint64) (n uint64) {
 		})
 		return n
 	}
+
+	// Otherwise the mark moves over the range. Clear the bits within it, and don't count those deliveries again.
 	n = last - r.low
 	if r.count > 0 {
 		s.eachWord(e, first, last, false, func(word *uint64, mask uint64) {
@@ -60,6 +66,7 @@ func (s *state) resolveAll(e *emitter, first, last uint64) (n uint64) {
 			n -= set
 		})
 	}
+
 	r.low = last
 	s.absorb(e)
 	return n
@@ -78,6 +85,7 @@ func (s *state) eachWord(e *emitter, first, last uint64, create bool, f func(wor
 			b = &block{row: rowKey(tableResolved, e.ch.index, e.index, n)}
 			r.blocks[n] = b
 		}
+
 		for at, to := max(first, n*blockBits), min(last, n*blockBits+blockBits-1); at <= to; at = at/64*64 + 64 {
 			mask := ^uint64(0) << (at % 64)
 			if end := at/64*64 + 63; end > to {
@@ -85,6 +93,7 @@ func (s *state) eachWord(e *emitter, first, last uint64, create bool, f func(wor
 			}
 			f(&b.words[at%blockBits/64], mask)
 		}
+
 		s.mark(b.row)
 		if b.empty() {
 			delete(r.blocks, n)
@@ -101,6 +110,7 @@ func (s *state) absorb(e *emitter) {
 		if b == nil {
 			return
 		}
+
 		if b.full() { // then seq is its first
 			r.count -= blockBits
 			r.low += blockBits
@@ -108,11 +118,13 @@ func (s *state) absorb(e *emitter) {
 			delete(r.blocks, seq/blockBits)
 			continue
 		}
+
 		word := &b.words[seq%blockBits/64]
 		run := uint64(bits.TrailingZeros64(^(*word >> (seq % 64)))) // 64 at most: then the word is full, and seq its first
 		if run == 0 {
 			return
 		}
+
 		*word &^= ^uint64(0) >> (64 - run) << (seq % 64)
 		r.count -= run
 		r.low += run

@@ -18,6 +18,7 @@ type RetryInfo struct {
 	Attempts                uint32
 	FirstFailed, LastFailed int64 // unix nanoseconds, of attempts; 0 = none failed
 	Class                   delivery.Class
+	Cause                   delivery.Cause
 	Status                  uint16
 	Reason                  string
 	Attempted               bool  // at-most-once: the only attempt was allowed, so it may have been made
@@ -31,12 +32,14 @@ func (s *state) noteAttempt(e *emitter, o *command.Outcome) {
 	if !ok || e.hasAll(o.First, o.Last) {
 		return
 	}
+
 	t := e.retries[found.First]
 	if t == nil {
 		t = &retry{row: rowKey(tableRetry, e.ch.index, e.index, found.First)}
 		e.retries[found.First] = t
 	}
 	s.mark(t.row)
+
 	if o.Kind == delivery.Attempted {
 		t.Attempted = true
 		return
@@ -44,12 +47,14 @@ func (s *state) noteAttempt(e *emitter, o *command.Outcome) {
 	if o.At <= t.LastFailed {
 		return // a retried proposal: every new report has a later time
 	}
+
 	t.Attempts += o.Attempts
 	if t.FirstFailed == 0 || o.At < t.FirstFailed {
 		t.FirstFailed = o.At
 	}
 	t.LastFailed = max(t.LastFailed, o.At)
 	t.Class, t.Status, t.Reason = o.Class, o.Status, o.Reason
+	t.Cause = o.Cause
 	t.setWait(e.ref(), o.Wait)
 }
 
@@ -59,6 +64,7 @@ func (e *emitter) attemptsOf(o *command.Outcome) (attempts uint32) {
 	if !ok {
 		found = Batch{o.First, o.Last}
 	}
+
 	attempts = o.Attempts
 	if t := e.retries[found.First]; t != nil {
 		attempts += t.Attempts
@@ -69,31 +75,49 @@ func (e *emitter) attemptsOf(o *command.Outcome) (attempts uint32) {
 // appendRetry encodes the failed attempts of a batch.
 //
 //	key    channel, emitter, first seq
-//	value  attempts n, first failed z, last failed z, class n, status n, reason s, attempted b; if either is set:
-//	       paused z, command.Wait
+//	value  attempts n, first failed z, last failed z, class n, status n, reason s, attempted b; if any of the rest is set:
+//	       paused z, command.Wait; if set: cause n
 func appendRetry(dst []byte, e *emitter, id rowID) ([]byte, bool) {
 	t := e.retries[id.nums[2]]
 	if t == nil {
 		return dst, false
 	}
+
 	dst = wire.AppendInt(wire.AppendInt(wire.AppendUint(dst, uint64(t.Attempts)), t.FirstFailed), t.LastFailed)
 	dst = wire.AppendUint(append(dst, byte(t.Class)), uint64(t.Status))
 	dst = wire.AppendBool(wire.AppendString(dst, t.Reason), t.Attempted)
-	if t.Paused != 0 || t.Wait != (command.Wait{}) {
+
+	if t.Paused != 0 || t.Wait != (command.Wait{}) || t.Cause != delivery.CauseOther {
 		dst = t.Wait.Append(wire.AppendInt(dst, t.Paused))
+	}
+	if t.Cause != delivery.CauseOther {
+		dst = append(dst, byte(t.Cause))
 	}
 	return dst, true
 }
 
 func readRetry(_ *state, e *emitter, id rowID, r *wire.Reader) {
-	t := &retry{row: id.row, RetryInfo: RetryInfo{
-		Attempts: r.Uint32(), FirstFailed: r.Int(), LastFailed: r.Int(), Class: delivery.Class(r.Byte()),
-		Status: uint16(r.Uint32()), Reason: r.String(delivery.MaxReason), Attempted: r.Bool(),
-	}}
+	t := &retry{
+		row: id.row,
+		RetryInfo: RetryInfo{
+			Attempts:    r.Uint32(),
+			FirstFailed: r.Int(),
+			LastFailed:  r.Int(),
+			Class:       delivery.Class(r.Byte()),
+			Status:      uint16(r.Uint32()),
+			Reason:      r.String(delivery.MaxReason),
+			Attempted:   r.Bool(),
+		},
+	}
+
 	if r.Len() > 0 {
 		t.Paused = r.Int()
 		t.setWait(e.ref(), command.ReadWait(r))
 	}
+	if r.Len() > 0 {
+		t.Cause = command.ReadCause(r)
+	}
+
 	e.retries[id.nums[2]] = t
 }
 
@@ -107,14 +131,17 @@ func markRetries(s *state, e *emitter, _ table) {
 func (m *Machine) Retry(ref delivery.EmitterRef, first uint64) (RetryInfo, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	e := m.mu.emitter(ref)
 	if e == nil || len(e.retries) == 0 {
 		return RetryInfo{}, false
 	}
+
 	found, ok := e.batches.find(first)
 	if !ok {
 		return RetryInfo{}, false
 	}
+
 	t := e.retries[found.First]
 	if t == nil {
 		return RetryInfo{}, false

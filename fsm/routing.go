@@ -22,7 +22,7 @@ type routing struct {
 	drainTo  uint64 // while draining: the last event accepted before
 	changed  uint64 // the last event accepted before the present selection; only findings use it
 	old      []oldSelection
-	failed   []uint64 // ascending; the owner turns these pending events into poison
+	failed   []uint64 // ascending; the owner turns these into poison, and the next verdict drops the resolved ones
 }
 
 // oldSelection is a replaced selection, with the last event that it applies to.
@@ -33,7 +33,7 @@ type oldSelection struct {
 
 // routes reports whether the emitter's events need verdicts.
 func (e *emitter) routes() bool {
-	return len(e.routing.old) > 0 || !e.spec.Selection().All() || e.besideQueue || e.spec.Transforms()
+	return len(e.routing.old) > 0 || !e.spec.Selection().All() || e.besideQueue || e.spec.TransformNeedsVerdict()
 }
 
 // besideQueue reports whether e is one of several queues of the channel. It then needs verdicts even without a filter.
@@ -42,7 +42,7 @@ func besideQueue(c *spec.Channel, e *spec.Emitter) bool {
 	return e.Queue != nil && slices.ContainsFunc(c.Emitters, func(other spec.Emitter) bool { return other.Queue != nil && other.Name != e.Name })
 }
 
-// lastDecided returns the last event that may be delivered.
+// lastDecided returns the last event that has no verdict outstanding, and so may be delivered.
 func (e *emitter) lastDecided() uint64 {
 	if e.routes() {
 		return max(e.routing.decided, e.start)
@@ -70,6 +70,22 @@ func (r *routing) failedIn(first, last uint64) []uint64 {
 	from, _ := slices.BinarySearch(r.failed, first)
 	to, _ := slices.BinarySearch(r.failed, last+1)
 	return r.failed[from:to]
+}
+
+// tooManyFailures reports whether the verdicts must wait until the owner has turned failed events into poison. This
+// bounds routing.failed. It cannot deadlock, because so many events include a fully decided batch.
+func (e *emitter) tooManyFailures() bool {
+	if len(e.routing.failed) <= spec.MaxBatchEvents {
+		return false
+	}
+
+	pending := 0
+	for _, seq := range e.routing.failed {
+		if !e.has(seq) {
+			pending++
+		}
+	}
+	return pending > spec.MaxBatchEvents
 }
 
 // sparse reports whether nextNeeded defines the events that the emitter needs. Otherwise it needs whole batches.
@@ -110,6 +126,7 @@ func appendRouting(dst []byte, e *emitter, _ rowID) ([]byte, bool) {
 	for _, n := range [...]uint64{r.decided, r.selected, r.filtered, r.drainTo, uint64(len(r.old))} {
 		dst = wire.AppendUint(dst, n)
 	}
+
 	for _, o := range r.old {
 		dst = wire.AppendString(wire.AppendBool(wire.AppendUint(dst, o.last), o.Draining), o.Filter)
 		dst = wire.AppendUint(dst, uint64(len(o.Types)))
@@ -117,10 +134,12 @@ func appendRouting(dst []byte, e *emitter, _ rowID) ([]byte, bool) {
 			dst = wire.AppendString(dst, t)
 		}
 	}
+
 	dst = wire.AppendUint(dst, uint64(len(r.failed)))
 	for _, seq := range r.failed {
 		dst = wire.AppendUint(dst, seq)
 	}
+
 	dst = wire.AppendUint(dst, r.changed)
 	return dst, r.decided > 0 || r.filtered > 0 || len(r.old) > 0 || r.changed > 0
 }
@@ -131,6 +150,7 @@ func readRouting(_ *state, e *emitter, _ rowID, in *wire.Reader) {
 	r.selected = in.Uint()
 	r.filtered = in.Uint()
 	r.drainTo = in.Uint()
+
 	for range in.Count(4) {
 		var o oldSelection
 		o.last = in.Uint()
@@ -141,6 +161,7 @@ func readRouting(_ *state, e *emitter, _ rowID, in *wire.Reader) {
 		}
 		r.old = append(r.old, o)
 	}
+
 	for range in.Count(1) {
 		r.failed = append(r.failed, in.Uint())
 	}
@@ -158,7 +179,8 @@ type Undecided struct {
 	Epoch            uint64
 	First, Last      uint64
 	Selection        spec.Selection
-	// Transform is the present one, also for events that were accepted under another, because attempts use it too.
+	// Transform is the present one, also for events that were accepted under another, because attempts use it too. It
+	// is empty if all the batches are single events, because the owner checks those when it reads them.
 	Transform spec.Transform
 }
 
@@ -167,6 +189,7 @@ type Undecided struct {
 func (m *Machine) Undecided(node string) (all []Undecided) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	for _, c := range m.mu.active {
 		if !c.idle() {
 			all = c.appendUndecided(all, node)
@@ -179,6 +202,7 @@ func (m *Machine) Undecided(node string) (all []Undecided) {
 func (m *Machine) UndecidedIn(channelIndex uint64, node string) []Undecided {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	c := m.mu.channels[channelIndex]
 	if c == nil {
 		return nil
@@ -199,6 +223,7 @@ func (c *channel) appendUndecided(all []Undecided, node string) []Undecided {
 func (m *Machine) UndecidedOf(ref delivery.EmitterRef) Undecided {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	e := m.mu.emitter(ref)
 	if e == nil {
 		return Undecided{First: 1}
@@ -206,28 +231,42 @@ func (m *Machine) UndecidedOf(ref delivery.EmitterRef) Undecided {
 	return e.undecided()
 }
 
+// undecided returns the next range of events that need a routing decision, and the selection that applies to them.
 func (e *emitter) undecided() Undecided {
 	selection, last := e.nextSelection()
-	// This bounds the list. It cannot deadlock, because so many events include a fully decided batch.
-	if len(e.routing.failedIn(e.low+1, e.cut)) > spec.MaxBatchEvents {
+	if e.tooManyFailures() {
 		last = e.lastDecided()
 	}
-	return Undecided{
-		EmitterRef: e.ref(), Channel: e.ch.spec.Name, Emitter: e.name, Epoch: e.epoch,
-		First: e.lastDecided() + 1, Last: min(last, e.low+decideAhead), Selection: selection, Transform: e.spec.Transformation(),
+
+	u := Undecided{
+		EmitterRef: e.ref(),
+		Channel:    e.ch.spec.Name,
+		Emitter:    e.name,
+		Epoch:      e.epoch,
+		First:      e.lastDecided() + 1,
+		Last:       min(last, e.low+decideAhead),
+		Selection:  selection,
 	}
+
+	// Events from before a change of the spec may still be in larger batches.
+	if e.spec.TransformNeedsVerdict() || len(e.routing.old) > 0 {
+		u.Transform = e.spec.Transformation()
+	}
+	return u
 }
 
 // decidedBatches is Machine.Batches for an emitter with a filter. It skips filtered events a word at a time.
 // It stops at the last selected event, because the rest would otherwise be scanned after every entry.
 func (e *emitter) decidedBatches(from uint64, limit int) (all []Batch) {
-	decided, end := e.lastDecided(), e.routing.selected
+	decided := e.lastDecided()
+	end := e.routing.selected
 	for len(all) < limit {
 		from = e.nextUnresolved(from, end)
 		c, ok := e.batches.find(from)
 		if from > end || !ok || c.Last > decided {
 			break
 		}
+
 		all = append(all, c)
 		from = c.Last + 1
 	}
@@ -239,6 +278,7 @@ func (e *emitter) decidedBatches(from uint64, limit int) (all []Batch) {
 func (m *Machine) Excluded(ref delivery.EmitterRef, b Batch) (resolved, failed []uint64) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	e := m.mu.emitter(ref)
 	if e != nil {
 		failed = slices.Clone(e.routing.failedIn(b.First, b.Last))

@@ -10,29 +10,37 @@ import (
 
 // routingDiffers reports whether want, an emitter of c, has another selection than e or another need for verdicts.
 func (e *emitter) routingDiffers(c *spec.Channel, want *spec.Emitter) bool {
-	return !e.spec.Selection().Equal(want.Selection()) || e.besideQueue != besideQueue(c, want) || e.spec.Transforms() != want.Transforms()
+	return !e.spec.Selection().Equal(want.Selection()) ||
+		e.besideQueue != besideQueue(c, want) ||
+		e.spec.Transforms() != want.Transforms() ||
+		e.spec.TransformNeedsVerdict() != want.TransformNeedsVerdict()
 }
 
 // changeRouting makes want apply to all later events. The earlier ones stay deliverable, or still get their verdicts.
 // Call it after cutOpen, while e has its old spec.
 func (e *emitter) changeRouting(s *state, want spec.Selection) {
-	r, have := &e.routing, e.spec.Selection()
+	r := &e.routing
+	have := e.spec.Selection()
+
 	if !e.routes() {
 		r.selected = e.cut
 	}
 	r.decided = e.lastDecided()
+
 	if e.selectionInUse() {
 		r.old = append(r.old, oldSelection{have, e.ch.seq})
 	}
 	if !have.Equal(want) {
 		r.changed = e.ch.seq
 	}
+
 	switch {
 	case !want.Draining:
 		r.drainTo = 0
 	case !have.Equal(want):
 		r.drainTo = e.ch.seq
 	}
+
 	s.mark(e.rowRouting())
 }
 
@@ -88,16 +96,19 @@ func (s *state) applyVerdicts(c command.Verdicts) command.PlainResult {
 
 func (e *emitter) validVerdicts(v command.VerdictRange) bool {
 	inRange := func(seqs []uint64) bool {
-		return len(seqs) == 0 || seqs[0] >= v.First && seqs[len(seqs)-1] <= v.Last
+		return len(seqs) == 0 || (seqs[0] >= v.First && seqs[len(seqs)-1] <= v.Last)
 	}
 	_, last := e.nextSelection()
-	return v.First == e.lastDecided()+1 && v.First <= v.Last && v.Last <= last && inRange(v.Selected) && inRange(v.Failed)
+	isNext := v.First == e.lastDecided()+1 && v.First <= v.Last && v.Last <= last
+	return isNext && inRange(v.Selected) && inRange(v.Failed)
 }
 
 // decide resolves the events between the selected ones as filtered.
 func (e *emitter) decide(s *state, v command.VerdictRange) {
-	r, from := &e.routing, v.First
+	r := &e.routing
+	from := v.First
 	wasSparse := e.sparse()
+
 	for _, seq := range v.Selected {
 		r.filtered += s.resolveAll(e, from, seq-1)
 		r.selected = seq
@@ -106,16 +117,17 @@ func (e *emitter) decide(s *state, v command.VerdictRange) {
 	r.filtered += s.resolveAll(e, from, v.Last)
 	r.decided = v.Last
 	s.entry.news.work(e)
-	r.failed = append(r.failedIn(e.low+1, v.Last), v.Failed...)
+
+	r.failed = append(slices.DeleteFunc(r.failed, e.has), v.Failed...)
 	if len(r.old) > 0 && r.old[0].last == v.Last {
 		r.old = slices.Delete(r.old, 0, 1)
 	}
+
 	s.mark(e.rowRouting())
 	s.mark(e.rowProgress)
+
 	s.moveNeed(e)
 	s.dropCarried(e.ch, e.batchStart(v.First), v.Last)
 	s.dropCarriedIfNowSparse(e, wasSparse)
-	for _, row := range e.batches.prune(e.low) {
-		s.mark(row)
-	}
+	s.forgetBatches(e, v.First, v.Last)
 }

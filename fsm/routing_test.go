@@ -35,9 +35,12 @@ func (r *routed) setFilter(text string) command.ChannelResult {
 func (r *routed) accept(n int) command.RequestResult { return r.send("c", make([]string, n)...) }
 
 func (r *routed) decide(first, last uint64, selected ...uint64) command.Status {
-	res, err := command.DecodePlainResult(r.apply(command.Verdicts{Node: "n1", Items: []command.VerdictRange{
-		{EmitterRef: r.info.EmitterRef, Epoch: r.info.Epoch, First: first, Last: last, Selected: selected},
-	}})[0])
+	res, err := command.DecodePlainResult(r.apply(command.Verdicts{
+		Node: "n1",
+		Items: []command.VerdictRange{
+			{EmitterRef: r.info.EmitterRef, Epoch: r.info.Epoch, First: first, Last: last, Selected: selected},
+		},
+	})[0])
 	require.NoError(r.t, err)
 	return res.Status
 }
@@ -230,4 +233,27 @@ func TestAnOwnerDecidesNoFurtherWhileTooManyEventsWithAFailedFilterWait(t *testi
 	require.Greater(t, u.First, u.Last)
 	r.deliver(1, 1)
 	require.Equal(t, u.First, r.m.Undecided("n1")[0].Last)
+}
+
+// The first event stays pending, as a delayed or a parked one does.
+func TestFailedVerdictsStopLaterOnesOnlyUntilTheyAreResolved(t *testing.T) {
+	const last = spec.MaxBatchEvents + 2
+	r := newRouted(t, 1, "f")
+	index := r.accept(last).Index
+	verdicts := command.VerdictRange{EmitterRef: r.info.EmitterRef, Epoch: r.info.Epoch, First: 1, Last: last}
+	for seq := range uint64(last) {
+		verdicts.Selected = append(verdicts.Selected, seq+1)
+	}
+	verdicts.Failed = verdicts.Selected[1:]
+	require.Equal(t, command.OK, r.plain(command.Verdicts{Node: "n1", Items: []command.VerdictRange{verdicts}}))
+
+	r.accept(1)
+	require.EqualValues(t, last, r.m.UndecidedOf(r.info.EmitterRef).Last, "the failures are still pending")
+
+	poison := command.Outcome{First: 2, Last: last, Kind: delivery.Poison, Positions: positions(index, 1, last-1)}
+	require.Equal(t, command.OK, r.report(r.info, poison))
+	require.EqualValues(t, last+1, r.m.UndecidedOf(r.info.EmitterRef).Last)
+
+	require.Equal(t, command.OK, r.decide(last+1, last+1, last+1))
+	require.Zero(t, len(r.m.mu.emitter(r.info.EmitterRef).routing.failed))
 }

@@ -7,8 +7,8 @@ import (
 	"slices"
 )
 
-// A row's key within the machine is the table's number and then the key of the row, as one string. Numbers in
-// keys are big-endian, so that keys sort as the numbers do.
+// rowKey builds a row's in-memory key, which is the table's number followed by the row's own key. The numbers are
+// big-endian, so that keys sort numerically.
 func rowKey(t table, parts ...uint64) string {
 	b := make([]byte, 1, 1+8*len(parts))
 	b[0] = byte(t)
@@ -19,7 +19,7 @@ func rowKey(t table, parts ...uint64) string {
 }
 
 // sum is the hash of a row, or the word-by-word sum of a table's row hashes. Addition is commutative, so
-// updating the state hash only requires hashing the changed rows (DESIGN 4.14).
+// updating the state hash only requires hashing the changed rows (docs/internals/design.md#state-hash).
 type sum [4]uint64
 
 func (s *sum) add(o sum) {
@@ -39,6 +39,7 @@ func hashRow(buf []byte, key string, value []byte) (sum, []byte) {
 	buf = binary.LittleEndian.AppendUint32(buf[:0], uint32(len(key)))
 	buf = append(append(buf, key...), value...)
 	h := sha256.Sum256(buf)
+
 	var s sum
 	for i := range s {
 		s[i] = binary.LittleEndian.Uint64(h[8*i:])
@@ -48,14 +49,14 @@ func hashRow(buf []byte, key string, value []byte) (sum, []byte) {
 
 // tracker records which rows have changed.
 type tracker struct {
-	sums    [tableEnd]sum
-	rows    map[string]sum      // every row of the state as of the last flush, with its hash
-	dirty   map[string]struct{} // changed since the last flush
-	unsaved map[string]struct{} // changed since the last checkpoint
-	weight  int64               // estimated bytes of unsaved rows, excluding putOff
-	putOff  int64               // bytes of rows postponed because the disk was full
-	buf     []byte
-	last    string // scratch of remember: the row marked last
+	sums      [tableEnd]sum
+	rows      map[string]sum      // every row of the state as of the last flush, with its hash
+	dirty     map[string]struct{} // changed since the last flush
+	unsaved   map[string]struct{} // changed since the last checkpoint
+	weight    int64               // estimated bytes of unsaved rows, excluding postponed
+	postponed int64               // bytes of rows postponed because the disk was full
+	buf       []byte
+	last      string // scratch of remember: the row marked last
 }
 
 func newTracker() tracker {
@@ -73,6 +74,7 @@ func (s *state) flush() {
 		if old, ok := t.rows[key]; ok {
 			t.sums[key[0]].sub(old)
 		}
+
 		var exists bool
 		if value, exists = s.appendRow(value[:0], key); exists {
 			var h sum

@@ -14,8 +14,8 @@ import (
 // Changed signals the next entry.
 func (m *Machine) Changed() <-chan struct{} { return m.applied.Wait() }
 
-// SetupChanged signals a change of a spec, an owner, a pause or the feature level, and an operator's act on a job.
-// Events and their outcomes leave it alone.
+// SetupChanged signals a change of a spec, an owner, a pause or the feature level, and an operator's action on a job.
+// Events and their outcomes do not trigger it.
 func (m *Machine) SetupChanged() <-chan struct{} { return m.setup.Wait() }
 
 // ChannelChanged signals a change of one channel's setup, and a new dead letter in it.
@@ -28,7 +28,7 @@ func (m *Machine) EventsAccepted(channelIndex uint64) <-chan struct{} {
 	return m.waitIn(channelIndex, func(c *channel) *loop.Signal { return &c.accepted })
 }
 
-// BatchesChanged signals that an emitter of the channel may have a new batch. Other channels leave it alone.
+// BatchesChanged signals that an emitter of the channel may have a new batch. Other channels do not trigger it.
 func (m *Machine) BatchesChanged(channelIndex uint64) <-chan struct{} {
 	return m.waitIn(channelIndex, func(c *channel) *loop.Signal { return &c.batchesChanged })
 }
@@ -36,6 +36,7 @@ func (m *Machine) BatchesChanged(channelIndex uint64) <-chan struct{} {
 func (m *Machine) waitIn(channelIndex uint64, signal func(*channel) *loop.Signal) <-chan struct{} {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	if c := m.mu.channels[channelIndex]; c != nil {
 		return signal(c).Wait()
 	}
@@ -51,7 +52,8 @@ type Watch struct {
 	channels map[uint64]struct{}
 }
 
-// WatchSetup returns a watch for which every existing channel has changed. SetupChanged signals the later changes.
+// WatchSetup returns a watch that initially reports every existing channel as changed. SetupChanged signals the later
+// changes.
 func (m *Machine) WatchSetup() *Watch { return m.watch(&Watch{}) }
 
 // WatchEvents is like WatchSetup, but also collects the channels with new events.
@@ -60,6 +62,7 @@ func (m *Machine) WatchEvents() *Watch { return m.watch(&Watch{events: true}) }
 func (m *Machine) watch(w *Watch) *Watch {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	w.add(m.mu.order)
 	m.mu.watches = append(m.mu.watches, w)
 	return w
@@ -70,6 +73,7 @@ func (m *Machine) watch(w *Watch) *Watch {
 func (w *Watch) Take() []uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	changed := slices.Sorted(maps.Keys(w.channels))
 	w.channels = nil
 	return changed
@@ -79,8 +83,10 @@ func (w *Watch) add(channels []*channel) {
 	if len(channels) == 0 {
 		return
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if w.channels == nil {
 		w.channels = map[uint64]struct{}{}
 	}
@@ -105,7 +111,7 @@ func (m *Machine) OwnersWithWork() []string {
 	return m.mu.entry.news.owners
 }
 
-// news is what an entry has changed for those who wait. It is outside the replicated state.
+// news records what an entry has changed, so that the right readers can be woken. It is outside the replicated state.
 type news struct {
 	setup    bool        // of the cluster, a source or a channel
 	setups   channelList // with a changed setup
@@ -144,6 +150,7 @@ func (m *Machine) announce(n news) {
 	if n.setup {
 		m.setup.Fire()
 	}
+
 	for _, c := range n.setups {
 		c.changed.Fire()
 		c.accepted.Fire()

@@ -13,7 +13,7 @@ import (
 	"penstock/internal/mutant"
 )
 
-// The snapshot stream, docs/internals/format/state.md. Constants of the format: they never change.
+// These constants are part of the snapshot format (docs/internals/format/state.md) and must never change.
 const (
 	snapshotMagic   = "PNSTSNAP"
 	snapshotVersion = 1
@@ -37,13 +37,16 @@ type Snapshot struct {
 func (m *Machine) Snapshot() (*Snapshot, error) {
 	m.storeMu.Lock()
 	defer m.storeMu.Unlock()
+
 	if err := m.checkpointLocked(); err != nil {
 		return nil, fmt.Errorf("snapshot: %w", err)
 	}
+
 	view, err := m.store.View()
 	if err != nil {
 		return nil, fmt.Errorf("snapshot: %w", err)
 	}
+
 	h, err := decodeHead(view.Head())
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("snapshot: %w", err), view.Close())
@@ -72,6 +75,7 @@ func (s *Snapshot) WriteTo(w io.Writer) (int64, error) {
 	sw := &snapshotWriter{w: bufio.NewWriterSize(w, snapshotBlock)}
 	sw.write(binary.LittleEndian.AppendUint32([]byte(snapshotMagic), snapshotVersion))
 	sw.block(s.raw, 0)
+
 	var buf []byte
 	rows := uint64(0)
 	err := s.view.Rows(func(r Row) error {
@@ -90,6 +94,7 @@ func (s *Snapshot) WriteTo(w io.Writer) (int64, error) {
 	if len(buf) > 0 {
 		sw.block(buf, 0)
 	}
+
 	sw.block(binary.LittleEndian.AppendUint64(nil, rows), ^uint32(0))
 	if sw.err == nil {
 		sw.err = sw.w.Flush()
@@ -114,10 +119,11 @@ func (w *snapshotWriter) write(b []byte) {
 	}
 }
 
-func (w *snapshotWriter) block(b []byte, turn uint32) {
+// block writes b with its length and CRC. The CRC is XORed with crcMask, which marks the last block.
+func (w *snapshotWriter) block(b []byte, crcMask uint32) {
 	var h [8]byte
 	binary.LittleEndian.PutUint32(h[:], uint32(len(b)))
-	binary.LittleEndian.PutUint32(h[4:], crc32.Checksum(b, castagnoli)^turn)
+	binary.LittleEndian.PutUint32(h[4:], crc32.Checksum(b, castagnoli)^crcMask)
 	w.write(h[:])
 	w.write(b)
 }
@@ -129,23 +135,29 @@ func (m *Machine) Restore(r io.Reader) error {
 	if err != nil {
 		return fmt.Errorf("restore: %w", err)
 	}
+
 	m.storeMu.Lock()
 	defer m.storeMu.Unlock()
+
 	if err := m.Err(); err != nil {
 		return err
 	}
+
 	h := s.head()
 	if err := m.store.Replace(h.encode(), s.allRows); err != nil {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		return m.failLocked(fmt.Errorf("restore: %w", err))
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	m.noteLocked(m.mu.everything())
 	m.noteLocked(s.everything())
 	m.announce(m.mu.everything())
 	m.mu.state = s
+
 	if mutant.On(mutant.DedupNotInSnapshot) {
 		for _, c := range s.channels {
 			s.uncountDedup(c)
@@ -165,6 +177,7 @@ func readSnapshotHead(r io.Reader) (head, error) {
 	if v := binary.LittleEndian.Uint32(start[len(snapshotMagic):]); v != snapshotVersion {
 		return head{}, &ErrTooNew{Version: uint64(v)}
 	}
+
 	first, _, err := readBlock(r, nil)
 	if err != nil {
 		return head{}, err
@@ -178,13 +191,16 @@ func readSnapshot(r io.Reader) (*state, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var buf []byte
-	l, rows := newLoader(), uint64(0)
+	l := newLoader()
+	var rows uint64
 	for {
 		b, last, err := readBlock(br, buf)
 		if err != nil {
 			return nil, err
 		}
+
 		if last {
 			if binary.LittleEndian.Uint64(b) != rows {
 				return nil, fmt.Errorf("%w: %d rows, but the trailer says %d", ErrSnapshot, rows, binary.LittleEndian.Uint64(b))
@@ -194,6 +210,7 @@ func readSnapshot(r io.Reader) (*state, error) {
 			}
 			return l.finish(h)
 		}
+
 		buf = b
 		for p := wire.NewReader(b); p.Len() > 0; rows++ {
 			t, key, value := p.Byte(), p.Bytes(), p.Bytes()
@@ -217,6 +234,7 @@ func readBlock(r io.Reader, buf []byte) (b []byte, last bool, err error) {
 	if n > snapshotMaximum {
 		return nil, false, fmt.Errorf("%w: block of %d bytes", ErrSnapshot, n)
 	}
+
 	// Grow the buffer as data arrives, so that a damaged length cannot cause a huge allocation.
 	b = buf[:0]
 	for uint32(len(b)) < n {
@@ -227,6 +245,7 @@ func readBlock(r io.Reader, buf []byte) (b []byte, last bool, err error) {
 			return nil, false, fmt.Errorf("%w: %w", ErrSnapshot, noEOF(err))
 		}
 	}
+
 	got := crc32.Checksum(b, castagnoli)
 	if got == ^crc && n == 8 {
 		return b, true, nil

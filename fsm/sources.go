@@ -70,6 +70,7 @@ func appendSource(dst []byte, s *state, id rowID) ([]byte, bool) {
 	if x == nil {
 		return dst, false
 	}
+
 	dst = wire.AppendUint(wire.AppendString(dst, x.channel), x.channelIndex)
 	dst = wire.AppendInt(wire.AppendBool(dst, x.active), x.removedAt)
 	dst = wire.AppendBytes(wire.AppendUint(dst, x.revision), x.canonical)
@@ -79,11 +80,17 @@ func appendSource(dst []byte, s *state, id rowID) ([]byte, bool) {
 
 func readSource(s *state, id rowID, r *wire.Reader) {
 	x := &source{
-		index: id.nums[0], channel: r.String(1024), channelIndex: r.Uint(), active: r.Bool(), removedAt: r.Int(),
-		revision: r.Uint(), canonical: bytes.Clone(r.Bytes()),
-		placement: placement{owner: r.String(1024), nextOwner: r.String(1024), epoch: r.Uint(), paused: r.Bool()},
+		index:        id.nums[0],
+		channel:      r.String(1024),
+		channelIndex: r.Uint(),
+		active:       r.Bool(),
+		removedAt:    r.Int(),
+		revision:     r.Uint(),
+		canonical:    bytes.Clone(r.Bytes()),
+		placement:    placement{owner: r.String(1024), nextOwner: r.String(1024), epoch: r.Uint(), paused: r.Bool()},
 	}
 	s.sources = append(s.sources, x)
+
 	if err := json.Unmarshal(x.canonical, &x.spec); err != nil {
 		r.Fail("spec: %v", err)
 	}
@@ -98,6 +105,7 @@ func appendSourceProgress(dst []byte, s *state, id rowID) ([]byte, bool) {
 	if x == nil {
 		return dst, false
 	}
+
 	p := &x.progress
 	dst = wire.AppendBytes(wire.AppendInt(wire.AppendUint(dst, p.LastRequest), p.LastStamp), p.Checkpoint)
 	return wire.AppendUint(wire.AppendUint(wire.AppendUint(dst, p.Accepted), p.Duplicates), p.Poisoned), true
@@ -109,9 +117,14 @@ func readSourceProgress(s *state, id rowID, r *wire.Reader) {
 		r.Fail("the source is missing")
 		return
 	}
+
 	x.progress = SourceProgress{
-		LastRequest: r.Uint(), LastStamp: r.Int(), Checkpoint: bytes.Clone(r.Bytes()),
-		Accepted: r.Uint(), Duplicates: r.Uint(), Poisoned: r.Uint(),
+		LastRequest: r.Uint(),
+		LastStamp:   r.Int(),
+		Checkpoint:  bytes.Clone(r.Bytes()),
+		Accepted:    r.Uint(),
+		Duplicates:  r.Uint(),
+		Poisoned:    r.Uint(),
 	}
 }
 
@@ -132,6 +145,7 @@ type SourceInfo struct {
 func (m *Machine) Sources() (all []SourceInfo) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	for _, x := range m.mu.sources {
 		all = append(all, x.info())
 	}
@@ -142,6 +156,7 @@ func (m *Machine) Sources() (all []SourceInfo) {
 func (m *Machine) Source(index uint64) (SourceInfo, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	x := m.mu.sources.at(index)
 	if x == nil {
 		return SourceInfo{}, false
@@ -153,6 +168,7 @@ func (m *Machine) Source(index uint64) (SourceInfo, bool) {
 func (m *Machine) ResumePoint(index uint64) (SourceInfo, []command.PartitionOffset, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	x := m.mu.sources.at(index)
 	if x == nil || !x.active {
 		return SourceInfo{}, nil, false
@@ -162,7 +178,14 @@ func (m *Machine) ResumePoint(index uint64) (SourceInfo, []command.PartitionOffs
 
 func (x *source) info() SourceInfo {
 	return SourceInfo{
-		Ownership: x.ownership(), SourceProgress: x.progress, Index: x.index, ChannelIndex: x.channelIndex,
-		Revision: x.revision, Spec: x.spec, Gap: x.gap, Removed: !x.active, RemovedAt: x.removedAt,
+		Ownership:      x.ownership(),
+		SourceProgress: x.progress,
+		Index:          x.index,
+		ChannelIndex:   x.channelIndex,
+		Revision:       x.revision,
+		Spec:           x.spec,
+		Gap:            x.gap,
+		Removed:        !x.active,
+		RemovedAt:      x.removedAt,
 	}
 }

@@ -14,10 +14,12 @@ import (
 // rejectSources returns the reason why channel c cannot get the sources of want, or a zero status. c is nil for a new
 // channel.
 func (s *state) rejectSources(c *channel, want *spec.Channel) (command.Status, string) {
-	count, partitions := len(s.sources), 0
+	count := len(s.sources)
+	partitions := 0
 	if c != nil {
 		partitions = len(c.offsets)
 	}
+
 	for _, w := range want.Sources {
 		switch x := s.sources.named(want.Name, w.Name); {
 		case x == nil:
@@ -25,11 +27,13 @@ func (s *state) rejectSources(c *channel, want *spec.Channel) (command.Status, s
 		case x.active:
 			continue
 		}
+
 		partitions += len(w.StartOffsets)
 		if c != nil && len(c.offsetsOf(w.Name)) > 0 { // the source would skip to these offsets
 			return command.Malformed, fmt.Sprintf("sources[%s].name: a producer has committed offsets under this name", w.Name)
 		}
 	}
+
 	switch {
 	case count > maxSources:
 		return command.TooMany, fmt.Sprintf("more than %d sources in the cluster", maxSources)
@@ -41,12 +45,14 @@ func (s *state) rejectSources(c *channel, want *spec.Channel) (command.Status, s
 
 // putSources makes the sources of c match its spec. Sources are matched by name, and keep their progress.
 //
-// A new source takes the place of a removed namesake, with its owner, and so cancels the cleanup. Otherwise one
+// A new source replaces a removed one of the same name and inherits its owner, which cancels the cleanup. Otherwise one
 // node could drop a replication slot that another has begun to read.
 func (s *state) putSources(c *channel) {
 	s.removeSources(c, c.spec.HasSource)
+
 	var stored struct{ Sources []json.RawMessage }
 	_ = json.Unmarshal(c.canonical, &stored) // parseSpec has accepted it
+
 	for i, want := range c.spec.Sources {
 		x := s.sources.named(c.spec.Name, want.Name)
 		if x == nil {
@@ -56,12 +62,15 @@ func (s *state) putSources(c *channel) {
 		if x.active && bytes.Equal(x.canonical, stored.Sources[i]) {
 			continue
 		}
+
 		x.spec = want
 		x.canonical = stored.Sources[i]
 		x.revision++
-		if x.gap.Skipping { // the operator has accepted a loss in the system that the old spec names
+		// The operator accepted the loss under the old spec, which may name another system, so ask again.
+		if x.gap.Skipping {
 			s.setGap(x, Gap{Open: true, FoundAt: x.gap.FoundAt, Text: x.gap.Text})
 		}
+
 		if !x.active {
 			s.beginSource(x, c)
 		}
@@ -75,6 +84,7 @@ func (s *state) beginSource(x *source, c *channel) {
 	x.active = true
 	x.removedAt = 0
 	x.progress = SourceProgress{LastRequest: x.revision} // no request of a removed namesake follows this one
+
 	for partition, text := range x.spec.StartOffsets {
 		if o, err := event.ParseSourceOffset(text); err == nil { // the proposer has validated it
 			s.mergeOffset(c, &event.Offset{Source: x.spec.Name, Partition: partition, SourceOffset: o})
@@ -89,12 +99,14 @@ func (s *state) removeSources(c *channel, stays func(name string) bool) {
 		if !x.active || x.channelIndex != c.index || stays(x.spec.Name) {
 			continue
 		}
+
 		for _, o := range c.offsetsOf(x.spec.Name) {
 			id := offsetID{x.spec.Name, o.Partition}
 			s.mark(c.offsets[id].row)
 			delete(c.offsets, id)
 			c.offsetEdits++
 		}
+
 		x.active = false
 		x.removedAt = s.stamp
 		s.changeGap(x, Gap{})
@@ -112,6 +124,7 @@ func (s *state) forgetSource(f command.SourceForget) command.PlainResult {
 	case x.active || x.revision != f.Revision:
 		return command.PlainResult{Status: command.VersionMismatch}
 	}
+
 	s.dropSource(x)
 	return command.PlainResult{Status: command.OK}
 }
@@ -133,10 +146,16 @@ func (s *state) applySourceRequest(req command.SourceRequest) (command.RequestRe
 	if err != nil || res.Status != command.OK {
 		return res, err
 	}
+
 	for _, o := range req.Offsets {
-		s.mergeOffset(s.channels[x.channelIndex], &event.Offset{Source: x.spec.Name, Partition: o.Partition, SourceOffset: o.SourceOffset})
+		s.mergeOffset(s.channels[x.channelIndex], &event.Offset{
+			Source:       x.spec.Name,
+			Partition:    o.Partition,
+			SourceOffset: o.SourceOffset,
+		})
 	}
 	s.setGap(x, Gap{})
+
 	p := &x.progress
 	p.LastRequest, p.LastStamp = req.ID, s.stamp
 	if len(req.Checkpoint) > 0 {
@@ -161,6 +180,7 @@ func fence(x *source, c *channel, req *command.SourceRequest) command.Status {
 	case x.progress.LastRequest != req.After, x.gap.Open:
 		return command.VersionMismatch
 	}
+
 	partitions := len(c.offsets)
 	for _, o := range req.Offsets {
 		if c.offsets[offsetID{x.spec.Name, o.Partition}] == nil {

@@ -40,8 +40,13 @@ func (r *harness) nextRequest(n byte) command.SourceRequest {
 	x := r.source()
 	c, _ := r.m.Channel("c")
 	return command.SourceRequest{
-		Source: x.Index, Epoch: x.Epoch, After: x.LastRequest, ID: uint64(n), Checkpoint: []byte{n},
-		Offsets: offsetAt(uint64(n)), Body: requestOf(r.t, c.Index, c.Version, nil, "").Body,
+		Source:     x.Index,
+		Epoch:      x.Epoch,
+		After:      x.LastRequest,
+		ID:         uint64(n),
+		Checkpoint: []byte{n},
+		Offsets:    offsetAt(uint64(n)),
+		Body:       requestOf(r.t, c.Index, c.Version, nil, "").Body,
 	}
 }
 

@@ -1,5 +1,7 @@
 package fsm
 
+import "penstock/internal/calendar"
+
 // These limits affect the replicated state and must never change.
 const (
 	maxChannels   = 10_000
@@ -8,12 +10,12 @@ const (
 	maxRetired    = 64     // removed emitters whose last ledger a channel remembers
 
 	// Window is how far beyond its low-water mark an emitter may report outcomes, in deliveries. It bounds
-	// the resolved set, which takes one bit for each (DESIGN 4.12).
+	// the resolved set, which takes one bit for each (docs/internals/design.md#bounded-memory).
 	Window = 1 << 28
 
-	ringEvery  = 4096 // indexes between two hashes of the ring
-	ringHashes = 64   // hashes kept
-	second     = int64(1e9)
+	ringInterval = 4096 // indexes between two hashes of the ring
+	ringHashes   = 64   // hashes kept
+	second       = int64(1e9)
 )
 
 // state is the result of all applied entries. Only Apply changes it, and every change marks its row.
@@ -25,9 +27,10 @@ type state struct {
 	horizon     uint64 // lowest readable index; never goes down
 	created     uint64 // the last creation index given out
 
-	cluster  cluster
-	forks    []fork // one for each restore, ascending
-	feature  uint64
+	cluster cluster
+	forks   []fork // one for each restore, ascending
+	feature uint64
+
 	channels map[uint64]*channel // by creation index
 	names    map[string]*channel
 	order    []*channel // by creation index
@@ -37,9 +40,10 @@ type state struct {
 	queues   map[string]*emitter // by the queue's name; follows from the rows
 
 	removedNodes []string
+	calendar     calendar.Calendar
 
-	rejects    map[uint64]*EntryRejects
-	rejectLine []uint64 // the keys of rejects, ascending
+	rejects       map[uint64]*EntryRejects
+	rejectIndexes []uint64 // the keys of rejects, ascending
 
 	audit         audit
 	jobs          jobs
@@ -79,10 +83,19 @@ type entryState struct {
 
 func newState() *state {
 	s := &state{
-		tracker: newTracker(), channels: map[uint64]*channel{}, names: map[string]*channel{}, queues: map[string]*emitter{},
-		rejects: map[uint64]*EntryRejects{}, audit: newAudit(), closedLetters: newClosedLetters(), open: map[[16]byte]letterRef{},
-		locations: locations{counts: map[uint64]int{}}, feature: firstLevel, dedupBound: DefaultDedupBound,
+		tracker:       newTracker(),
+		channels:      map[uint64]*channel{},
+		names:         map[string]*channel{},
+		queues:        map[string]*emitter{},
+		rejects:       map[uint64]*EntryRejects{},
+		audit:         newAudit(),
+		closedLetters: newClosedLetters(),
+		open:          map[[16]byte]letterRef{},
+		locations:     locations{counts: map[uint64]int{}},
+		feature:       firstLevel,
+		dedupBound:    DefaultDedupBound,
 	}
+
 	for _, row := range metaRows {
 		s.mark(row)
 	}
@@ -106,6 +119,7 @@ func (s *state) advance(stamp int64) {
 	if before/second == s.stamp/second {
 		return
 	}
+
 	for _, c := range s.order {
 		s.expireDedup(c)
 	}

@@ -37,17 +37,31 @@ func (e *emitter) stuckState(t *retry) string {
 }
 
 // stuckLetter describes the batch that contains seq, if it is stuck.
-func (e *emitter) stuckLetter(seq uint64) (DeadLetter, bool) {
+func (e *emitter) stuckLetter(seq uint64) (FailedDelivery, bool) {
 	c, ok := e.batches.find(seq)
 	t := e.retries[c.First]
 	if !ok || e.stuckState(t) == "" {
-		return DeadLetter{}, false
+		return FailedDelivery{}, false
 	}
-	l := DeadLetter{
-		ID: hex.EncodeToString(t.id[:]), Channel: e.ch.spec.Name, Emitter: e.name, EmitterRef: e.ref(),
-		Seq: e.nextUnresolved(c.First, c.Last), Position: t.Head, State: e.stuckState(t), Class: t.Class, Status: t.Status,
-		Attempts: t.Attempts, Reason: t.Reason, At: t.LastFailed, Epoch: e.epoch, Owner: e.owner,
-		Fingerprint: delivery.StatusFingerprint(t.Class, t.Status), StuckSince: t.FirstFailed,
+
+	l := FailedDelivery{
+		ID:          hex.EncodeToString(t.id[:]),
+		Channel:     e.ch.spec.Name,
+		Emitter:     e.name,
+		EmitterRef:  e.ref(),
+		Seq:         e.nextUnresolved(c.First, c.Last),
+		Position:    t.Head,
+		State:       e.stuckState(t),
+		Class:       t.Class,
+		Status:      t.Status,
+		Attempts:    t.Attempts,
+		Cause:       t.Cause,
+		Reason:      t.Reason,
+		At:          t.LastFailed,
+		Epoch:       e.epoch,
+		Owner:       e.owner,
+		Fingerprint: delivery.StatusFingerprint(t.Class, t.Status),
+		StuckSince:  t.FirstFailed,
 	}
 	l.StuckEvents = e.pendingIn(c)
 	return l, true
@@ -63,8 +77,8 @@ func (e *emitter) pendingIn(b Batch) (n int) {
 }
 
 // stuckLetters iterates in log order over the stuck batches in the given state that start above after.
-func (e *emitter) stuckLetters(state string, after uint64) func(func(DeadLetter) bool) {
-	return func(yield func(DeadLetter) bool) {
+func (e *emitter) stuckLetters(state string, after uint64) func(func(FailedDelivery) bool) {
+	return func(yield func(FailedDelivery) bool) {
 		var firsts []uint64
 		for first, t := range e.retries {
 			if first > after && e.stuckState(t) == state {
@@ -72,6 +86,7 @@ func (e *emitter) stuckLetters(state string, after uint64) func(func(DeadLetter)
 			}
 		}
 		slices.Sort(firsts)
+
 		for _, first := range firsts {
 			if l, ok := e.stuckLetter(first); ok && !yield(l) {
 				return
@@ -81,12 +96,13 @@ func (e *emitter) stuckLetters(state string, after uint64) func(func(DeadLetter)
 }
 
 // StuckAt returns the stuck batch that contains seq.
-func (m *Machine) StuckAt(ref delivery.EmitterRef, seq uint64) (DeadLetter, bool) {
+func (m *Machine) StuckAt(ref delivery.EmitterRef, seq uint64) (FailedDelivery, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	e := m.mu.emitter(ref)
 	if e == nil {
-		return DeadLetter{}, false
+		return FailedDelivery{}, false
 	}
 	return e.stuckLetter(seq)
 }
@@ -95,10 +111,12 @@ func (m *Machine) StuckAt(ref delivery.EmitterRef, seq uint64) (DeadLetter, bool
 func (m *Machine) Parked(ref delivery.EmitterRef) (batches, events uint64) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	e := m.mu.emitter(ref)
 	if e == nil || e.ch.spec.Order == spec.OrderNone {
 		return 0, 0
 	}
+
 	for first, t := range e.retries {
 		if e.stuckState(t) != StateParked {
 			continue
@@ -112,13 +130,15 @@ func (m *Machine) Parked(ref delivery.EmitterRef) (batches, events uint64) {
 }
 
 // FindStuck looks up a stuck batch by id. It visits every batch with a failed attempt.
-func (m *Machine) FindStuck(id string) (DeadLetter, bool) {
+func (m *Machine) FindStuck(id string) (FailedDelivery, bool) {
 	key, ok := parseLetterID(id)
 	if !ok {
-		return DeadLetter{}, false
+		return FailedDelivery{}, false
 	}
+
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	for _, c := range m.mu.order {
 		for _, e := range c.emitters {
 			for first, t := range e.retries {
@@ -128,7 +148,7 @@ func (m *Machine) FindStuck(id string) (DeadLetter, bool) {
 			}
 		}
 	}
-	return DeadLetter{}, false
+	return FailedDelivery{}, false
 }
 
 // discardStuck discards the whole batch of the pending delivery seq, and reports whether it was stuck.
@@ -138,8 +158,10 @@ func (s *state) discardStuck(e *emitter, seq uint64) bool {
 	if !ok {
 		return false
 	}
+
 	c, _ := e.batches.find(seq)
-	low, outcomes := e.low, []command.Outcome{{First: c.First, Last: c.Last}}
+	low := e.low
+	outcomes := []command.Outcome{{First: c.First, Last: c.Last}}
 	e.discarded += s.resolveRange(e, &outcomes[0], nil)
 	s.rememberClosed(closedLetter{ref: e.ref(), seq: l.Seq, position: l.Position, kind: delivery.Discarded, stamp: s.stamp})
 	s.releaseResolved(e, low, outcomes)

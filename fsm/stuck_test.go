@@ -17,8 +17,14 @@ func failingBatch(r *harness) (EmitterInfo, command.Outcome) {
 	r.put(c)
 	sent := r.send("c", "a", "b", "c", "d")
 	return r.own(r.emitter("c", 0)), command.Outcome{
-		First: 1, Last: 2, Kind: delivery.Failed, Attempts: 1, At: r.stamp, Class: delivery.ClassTransient, Status: 429,
-		Wait: command.Wait{RetryAfter: 40 * second, Head: positions(sent.Index, 0, 1)[0], Parked: true},
+		First:    1,
+		Last:     2,
+		Kind:     delivery.Failed,
+		Attempts: 1,
+		At:       r.stamp,
+		Class:    delivery.ClassTransient,
+		Status:   429,
+		Wait:     command.Wait{RetryAfter: 40 * second, Head: positions(sent.Index, 0, 1)[0], Parked: true},
 	}
 }
 
@@ -64,7 +70,7 @@ func TestDiscardResolvesAStuckBatchAndNoOtherPendingOne(t *testing.T) {
 	l, ok := r.reopen().FindStuck(DeadLetterID(e.EmitterRef, failed.Wait.Head))
 	require.True(t, ok)
 	require.Equal(t, 2, l.StuckEvents)
-	require.Equal(t, []DeadLetter{l}, r.m.DeadLetters("", "", StateParked))
+	require.Equal(t, []FailedDelivery{l}, r.m.DeadLetters("", "", StateParked))
 
 	discard := command.Discard{EmitterRef: e.EmitterRef, Intent: [16]byte{1}, Seqs: []uint64{1, 3}}
 	r.apply(command.AuditIntent{ID: discard.Intent, Actor: "ops", Action: "dlq.discard"}, discard, discard)

@@ -44,6 +44,7 @@ const (
 	tableRemovedNodes table = 30
 	tableGaps         table = 31
 	tableChanges      table = 32
+	tableCalendar     table = 33
 
 	tableEnd table = iota + 1 // one more than the lines above
 )
@@ -84,6 +85,7 @@ var tables = [tableEnd]tableDef{
 	tableRemovedNodes: global("removed", appendRemovedNodes, readRemovedNodes),
 	tableGaps:         global("gaps", appendGap, readGap),
 	tableChanges:      global("changes", appendChanges, readChanges),
+	tableCalendar:     global("calendar", appendCalendar, readCalendar),
 }
 
 // tableDef connects a table to the state. Build it with global, perChannel or perEmitter.
@@ -168,6 +170,7 @@ func (s *state) readRow(row string, value []byte) error {
 	if id.table == 0 || id.table >= tableEnd {
 		return fmt.Errorf("row of table %d: no such table in this version", id.table)
 	}
+
 	r := wire.NewReader(value)
 	tables[id.table].decode(s, id, &r)
 	if err := r.Done(); err != nil {

@@ -7,8 +7,8 @@ import (
 	"penstock/fsm/internal/wire"
 )
 
-// After installing a snapshot, a node receives older entries again (DESIGN 4.4). The ring of applied entries
-// lets it verify that they match before it skips them.
+// After installing a snapshot, a node receives older entries again (docs/internals/design.md#snapshots-and-new-nodes).
+// The ring of applied entries lets it verify that they match before it skips them.
 const (
 	termSlots   = 8192
 	termsPerRow = 256
@@ -49,6 +49,7 @@ func (r *termRing) check(index, term uint64) error {
 	if n == 0 || index < r.at(0).index {
 		return nil
 	}
+
 	lo, hi := 0, n
 	for lo < hi {
 		mid := (lo + hi) / 2
@@ -58,6 +59,7 @@ func (r *termRing) check(index, term uint64) error {
 			hi = mid
 		}
 	}
+
 	if lo == n || r.at(lo).index != index {
 		return fmt.Errorf("entry %d term %d is repeated, but no command was applied at that index", index, term)
 	}
@@ -93,6 +95,7 @@ func appendTerms(dst []byte, s *state, id rowID) ([]byte, bool) {
 	if len(entries) == 0 {
 		return dst, false
 	}
+
 	dst = wire.AppendUint(dst, uint64(len(entries)))
 	for _, e := range entries {
 		dst = wire.AppendUint(wire.AppendUint(dst, e.index), e.term)
@@ -105,6 +108,7 @@ func readTerms(s *state, id rowID, r *wire.Reader) {
 	for range cap(entries) {
 		entries = append(entries, appliedEntry{r.Uint(), r.Uint()})
 	}
+
 	if err := s.terms.setRow(id.nums[0], entries); err != nil {
 		r.Fail("%v", err)
 	}

@@ -108,9 +108,12 @@ func deliveryRows(t *testing.T) *Machine {
 	r.info = r.own(r.emitter("c", 0))
 	ref, at := r.info.EmitterRef, positions(r.accept(5).Index, 0, 5)
 	r.setFilter("new")
-	r.apply(command.Verdicts{Node: "n1", Items: []command.VerdictRange{
-		{EmitterRef: ref, Epoch: r.info.Epoch, First: 2, Last: 5, Selected: []uint64{2, 3, 5}, Failed: []uint64{5}},
-	}})
+	r.apply(command.Verdicts{
+		Node: "n1",
+		Items: []command.VerdictRange{
+			{EmitterRef: ref, Epoch: r.info.Epoch, First: 2, Last: 5, Selected: []uint64{2, 3, 5}, Failed: []uint64{5}},
+		},
+	})
 	r.report(r.info,
 		command.Outcome{First: 2, Last: 2, Kind: delivery.Dead, Positions: at[:1]},
 		command.Outcome{First: 3, Last: 3, Kind: delivery.Failed, Attempts: 1, At: r.stamp, Wait: command.Wait{RetryAfter: second, Head: at[1]}})

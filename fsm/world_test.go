@@ -33,8 +33,10 @@ type accepted struct {
 
 func newWorld(t require.TestingT, seed uint64) *world {
 	return &world{
-		harness: newHarness(t), Rand: rand.New(rand.NewPCG(seed, 5)),
-		events: map[uint64][]accepted{}, specs: map[string]spec.Channel{},
+		harness: newHarness(t),
+		Rand:    rand.New(rand.NewPCG(seed, 5)),
+		events:  map[uint64][]accepted{},
+		specs:   map[string]spec.Channel{},
 	}
 }
 
@@ -78,7 +80,7 @@ func (w *world) run(steps int) {
 	for range steps {
 		w.stamp += oneOf[int64](w, 0, 0, 1, 1, 2, 4, 4, 8, 40, 120) * second / 4
 		if w.IntN(60) == 0 {
-			w.index, w.term = w.index+w.Uint64N(3*ringEvery), w.term+1
+			w.index, w.term = w.index+w.Uint64N(3*ringInterval), w.term+1
 		}
 		if emitters := w.m.Emitters(); len(emitters) == 0 {
 			w.changeSpec(EmitterInfo{})
@@ -164,7 +166,7 @@ func (w *world) readSource(e EmitterInfo) {
 		return
 	}
 	switch x := oneOf(w, sources...); {
-	case x.Removed && w.IntN(2) == 0 || w.seldom():
+	case (x.Removed && w.IntN(2) == 0) || w.seldom():
 		w.do(command.SourceForget{Source: x.Index + w.slip(), Revision: x.Revision + w.slip()})
 	case w.seldom():
 		w.do(command.SourceGap{Source: x.Index, Epoch: x.Epoch + w.slip(), Revision: x.Revision + w.slip(), Text: "gone"})
@@ -172,8 +174,13 @@ func (w *world) readSource(e EmitterInfo) {
 		w.do(command.GapDecision{Source: x.Index, Revision: x.Revision + w.slip(), Skip: w.IntN(2) == 0})
 	default:
 		req := command.SourceRequest{
-			Source: x.Index, Epoch: x.Epoch + w.slip(), After: x.LastRequest + w.slip(), ID: 1000 + w.index,
-			Checkpoint: oneOf(w, nil, fmt.Append(nil, w.index)), Offsets: oneOf(w, nil, offsetAt(w.index)), Body: w.request(x.ChannelIndex, nil).Body,
+			Source:     x.Index,
+			Epoch:      x.Epoch + w.slip(),
+			After:      x.LastRequest + w.slip(),
+			ID:         1000 + w.index,
+			Checkpoint: oneOf(w, nil, fmt.Append(nil, w.index)),
+			Offsets:    oneOf(w, nil, offsetAt(w.index)),
+			Body:       w.request(x.ChannelIndex, nil).Body,
 		}
 		w.do([]command.Command{req, req}[:1+w.slip()]...)
 	}
@@ -198,8 +205,13 @@ func (w *world) attempt(e EmitterInfo) {
 			continue
 		}
 		o := command.Outcome{
-			First: b.First, Last: b.Last, Attempts: 1 + w.Uint32N(2), At: w.stamp - int64(w.slip())*second, Reason: "no",
-			Class: oneOf(w, delivery.ClassTransient, delivery.ClassPermanent), Status: oneOf[uint16](w, 404, 503),
+			First:    b.First,
+			Last:     b.Last,
+			Attempts: 1 + w.Uint32N(2),
+			At:       w.stamp - int64(w.slip())*second,
+			Reason:   "no",
+			Class:    oneOf(w, delivery.ClassTransient, delivery.ClassPermanent),
+			Status:   oneOf[uint16](w, 404, 503),
 			Kind: oneOf(w, delivery.Delivered, delivery.Delivered, delivery.Delivered, delivery.Delivered, delivery.Delivered,
 				delivery.Failed, delivery.Failed, delivery.Dead, delivery.Dead, delivery.Poison, delivery.Lost, delivery.Attempted),
 		}
@@ -272,12 +284,18 @@ func (w *world) replay(e EmitterInfo) {
 		return
 	}
 	claim := command.ReplayClaim{
-		EmitterRef: e.EmitterRef, Epoch: e.Epoch + w.slip(), Node: e.Owner, ID: w.newIntent(), Scheduled: w.IntN(2) == 0, Force: w.IntN(2) == 0, Seqs: seqs,
+		EmitterRef: e.EmitterRef,
+		Epoch:      e.Epoch + w.slip(),
+		Node:       e.Owner,
+		ID:         w.newIntent(),
+		Scheduled:  w.IntN(2) == 0,
+		Force:      w.IntN(2) == 0,
+		Seqs:       seqs,
 	}
 	w.do(claim, claim)
 }
 
-func (w *world) endClaim(e EmitterInfo, l DeadLetter) {
+func (w *world) endClaim(e EmitterInfo, l FailedDelivery) {
 	if w.IntN(4) == 0 {
 		l.ClaimID[0] += byte(w.slip())
 		w.do(command.ReplayRelease{EmitterRef: e.EmitterRef, Epoch: e.Epoch + w.slip(), Node: e.Owner, ID: l.ClaimID, Seqs: []uint64{l.Seq}})
@@ -316,8 +334,13 @@ func (w *world) runJob(e EmitterInfo) {
 
 func (w *world) startJob(e EmitterInfo) {
 	start := command.JobStart{
-		ID: w.newIntent(), EmitterRef: e.EmitterRef, Target: oneOf(w, e, e, oneOf(w, w.m.Emitters()...)).EmitterIndex,
-		FromLog: w.IntN(2) == 0, Force: w.IntN(2) == 0, IgnoreFilter: w.seldom(), Error: oneOf(w, "", "", "404", "5xx", "permanent"),
+		ID:           w.newIntent(),
+		EmitterRef:   e.EmitterRef,
+		Target:       oneOf(w, e, e, oneOf(w, w.m.Emitters()...)).EmitterIndex,
+		FromLog:      w.IntN(2) == 0,
+		Force:        w.IntN(2) == 0,
+		IgnoreFilter: w.seldom(),
+		Error:        oneOf(w, "", "", "404", "5xx", "permanent"),
 	}
 	if all := w.events[e.ChannelIndex]; len(all) > 0 {
 		x := oneOf(w, all[len(all)/2:]...)

@@ -51,6 +51,7 @@ func (w *written) since(index uint64) uint64 {
 func (m *Machine) Written(channelIndex, from uint64) int64 {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+
 	c := m.mu.channels[channelIndex]
 	if c == nil {
 		return 0

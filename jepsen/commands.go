@@ -52,7 +52,9 @@ func runFlags(cmd *cobra.Command, o *runner.Options) {
 func runCommand() *cobra.Command {
 	o := runner.Defaults()
 	cmd := &cobra.Command{
-		Use: "run", Short: "one run: faults, heal, verdict", Args: cobra.NoArgs,
+		Use:   "run",
+		Short: "one run: faults, heal, verdict",
+		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !cmd.Flags().Changed("time") {
 				o.Time = o.EnoughTime()
@@ -60,21 +62,27 @@ func runCommand() *cobra.Command {
 			if err := ensureBinary(cmd, &o); err != nil {
 				return err
 			}
+
 			dir, v, err := runner.Run(cmd.Context(), o)
 			if err == nil {
 				return show(cmd.OutOrStdout(), dir, o.Seed, v)
 			}
-			if dir == "" { // it has not begun
+
+			// There is no directory if the run never began.
+			if dir == "" {
 				return fmt.Errorf("%w (seed %d)", err, o.Seed)
 			}
+
 			err = fmt.Errorf("%w (seed %d, evidence in %s)", err, o.Seed, dir)
 			if v.Verdict != check.Fail {
 				return err
 			}
+
 			fmt.Fprintln(cmd.ErrOrStderr(), "jepsen: beside the verdict:", err)
 			return show(cmd.OutOrStdout(), dir, o.Seed, v)
 		},
 	}
+
 	runFlags(cmd, &o)
 	cmd.Flags().BoolVar(&o.KeepData, "keep-data", false, "keep the nodes' directories also when the run passed")
 	cmd.Flags().BoolVar(&o.Bucket.On, "bucket", false, "an active node and a standby with wal.storage: s3, instead of a cluster")
@@ -85,6 +93,7 @@ func runCommand() *cobra.Command {
 	cmd.Flags().StringVar(&o.Listen, "listen", "", "with --endpoints: HOST:PORT of the webhook receiver, as the cluster reaches it; with --compose a port of the network's gateway is taken")
 	cmd.Flags().StringVar(&o.Compose, "compose", "", "a running Compose project instead: kill, pause and disconnect of its containers")
 	cmd.Flags().StringVar(&o.TokenFile, "token-file", "", "with --endpoints and --compose: a file with a token that holds every role")
+
 	return cmd
 }
 
@@ -93,6 +102,7 @@ func ensureBinary(cmd *cobra.Command, o *runner.Options) error {
 	if o.Binary != "" || len(o.Endpoints) > 0 || o.Compose != "" {
 		return nil
 	}
+
 	path, err := build(cmd, "")
 	o.Binary = path
 	return err
@@ -105,10 +115,11 @@ func build(cmd *cobra.Command, tags string) (string, error) {
 	if err := c.Run(); err != nil {
 		return "", fmt.Errorf("build ./cmd/penstock (name one with --binary instead): %w", err)
 	}
+
 	return path, nil
 }
 
-// show prints the verdict and hands it to the exit code.
+// show prints the verdict. Unless it is PASS, it returns an error that sets the exit code.
 func show(w io.Writer, dir string, seed uint64, v check.Verdict) error {
 	for _, c := range v.Checks {
 		fmt.Fprintf(w, "%-22s %-8s %s\n", c.Name, c.Status, numbers(c))
@@ -119,6 +130,7 @@ func show(w io.Writer, dir string, seed uint64, v check.Verdict) error {
 			fmt.Fprintf(w, "    %s\n", c.Why)
 		}
 	}
+
 	fmt.Fprintf(w, "%s  seed %d  %s\n", v.Verdict, seed, filepath.Join(dir, "report.html"))
 	if v.Verdict != check.Pass {
 		return verdictError{v.Verdict}
@@ -131,20 +143,25 @@ func numbers(c check.Result) string {
 	for k, n := range c.Numbers {
 		parts = append(parts, fmt.Sprintf("%s=%d", strings.ReplaceAll(k, " ", "-"), n))
 	}
+
 	sort.Strings(parts)
 	return strings.Join(parts, " ")
 }
 
 func recheckCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "recheck DIR", Short: "judge a stored run again", Args: cobra.ExactArgs(1),
+		Use:   "recheck DIR",
+		Short: "judge a stored run again",
+		Args:  cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if m, ok, err := runner.RecheckFailover(args[0]); ok || err != nil {
-				if err != nil {
-					return err
-				}
+			m, isFailover, err := runner.RecheckFailover(args[0])
+			if err != nil {
+				return err
+			}
+			if isFailover {
 				return showMeasured(cmd.OutOrStdout(), args[0], m)
 			}
+
 			v, err := runner.Recheck(args[0])
 			if err != nil {
 				return err
@@ -156,21 +173,26 @@ func recheckCommand() *cobra.Command {
 
 func listCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "list", Short: "workloads, nemeses and groups", Args: cobra.NoArgs,
+		Use:   "list",
+		Short: "workloads, nemeses and groups",
+		Args:  cobra.NoArgs,
 		Run: func(cmd *cobra.Command, _ []string) {
 			w := cmd.OutOrStdout()
 			fmt.Fprintln(w, "workloads:")
 			for _, name := range sorted(runner.Workloads()) {
 				fmt.Fprintf(w, "  %-17s %s\n", name, runner.Workloads()[name])
 			}
+
 			fmt.Fprintln(w, "nemeses:")
 			for _, f := range nemesis.Kinds() {
 				fmt.Fprintf(w, "  %-17s %s\n  %-17s confirmed: %s\n", f.Name, f.What, "", f.Confirmed)
 			}
+
 			fmt.Fprintln(w, "nemeses of a Compose project:")
 			for _, f := range nemesis.ContainerFaults() {
 				fmt.Fprintf(w, "  %-17s %s\n  %-17s confirmed: %s\n", f.Name, f.What, "", f.Confirmed)
 			}
+
 			fmt.Fprintln(w, "groups:")
 			for _, name := range sorted(nemesis.Groups()) {
 				fmt.Fprintf(w, "  %-17s %s\n", name, strings.Join(nemesis.Groups()[name], ", "))
@@ -184,19 +206,23 @@ func sorted[V any](m map[string]V) []string {
 	for k := range m {
 		keys = append(keys, k)
 	}
+
 	slices.Sort(keys)
 	return keys
 }
 
 func doctorCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "doctor", Short: "try every fault tool once and say what works on this machine", Args: cobra.NoArgs,
+		Use:   "doctor",
+		Short: "try every fault tool once and say what works on this machine",
+		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			unlock, err := control.Lock()
 			if err != nil {
 				return err
 			}
 			defer unlock()
+
 			missing := 0
 			for _, c := range control.Doctor(cmd.Context(), "doc") {
 				state := "ok"
@@ -206,11 +232,13 @@ func doctorCommand() *cobra.Command {
 						missing++
 					}
 				}
+
 				fmt.Fprintf(cmd.OutOrStdout(), "%-28s %-8s %s\n", c.Name, state, c.Detail)
 				if !c.OK {
 					fmt.Fprintf(cmd.OutOrStdout(), "%-28s          needed by: %s\n", "", c.Needed)
 				}
 			}
+
 			if missing > 0 {
 				return lackError{fmt.Errorf("%d of what the harness needs does not work here", missing)}
 			}
@@ -221,13 +249,16 @@ func doctorCommand() *cobra.Command {
 
 func cleanCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "clean", Short: "remove what earlier runs left: processes, mounts, loop devices, namespaces, images", Args: cobra.NoArgs,
+		Use:   "clean",
+		Short: "remove what earlier runs left: processes, mounts, loop devices, namespaces, images",
+		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			unlock, err := control.Lock()
 			if err != nil {
 				return err
 			}
 			defer unlock()
+
 			removed, err := control.Clean(cmd.Context())
 			for _, r := range removed {
 				fmt.Fprintln(cmd.OutOrStdout(), "removed", r)
@@ -241,13 +272,18 @@ func destinationCommand() *cobra.Command {
 	var listen, log string
 	var hosts map[string]string
 	cmd := &cobra.Command{
-		Use: "destination", Short: "a webhook receiver with a log of its own (started by run)", Hidden: true, Args: cobra.NoArgs,
+		Use:    "destination",
+		Short:  "a webhook receiver with a log of its own (started by run)",
+		Hidden: true,
+		Args:   cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return destination.Serve(cmd.Context(), listen, log, hosts)
 		},
 	}
+
 	cmd.Flags().StringVar(&listen, "listen", "", "HOST:PORT")
 	cmd.Flags().StringVar(&log, "log", "", "file")
 	cmd.Flags().StringToStringVar(&hosts, "host", nil, "ADDRESS=NAME of the nodes")
+
 	return cmd
 }

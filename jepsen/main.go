@@ -18,14 +18,13 @@ import (
 	"penstock/jepsen/control"
 )
 
-// Exit codes: 0 PASS, 1 the harness failed, 2 usage, 3 FAIL, 4 INVALID or UNKNOWN, 5 the machine lacks
-// something (doctor).
+// The exit codes. A run that passes exits with 0.
 const (
-	exitLacks   = 5
-	exitHarness = 1
+	exitHarness = 1 // the harness itself failed
 	exitUsage   = 2
-	exitFail    = 3
-	exitInvalid = 4
+	exitFail    = 3 // the verdict is FAIL
+	exitInvalid = 4 // the verdict is INVALID or UNKNOWN
+	exitLacks   = 5 // the machine lacks a capability; see `jepsen doctor`
 )
 
 // verdictError carries a verdict that is not PASS to the exit code.
@@ -36,11 +35,16 @@ func (e verdictError) Error() string { return "verdict " + string(e.verdict) }
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+
 	root := &cobra.Command{
-		Use: "jepsen", Short: "Penstock's black-box fault harness", SilenceUsage: true, SilenceErrors: true,
+		Use:           "jepsen",
+		Short:         "Penstock's black-box fault harness",
+		SilenceUsage:  true,
+		SilenceErrors: true,
 	}
 	root.AddCommand(runCommand(), recheckCommand(), suiteCommand(), failoverCommand(), mutantsCommand(), casesCommand(), listCommand(), doctorCommand(), cleanCommand(), destinationCommand())
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
+
 	if err := root.ExecuteContext(ctx); err != nil {
 		os.Exit(report(err))
 	}
@@ -51,10 +55,12 @@ type usageError struct{ error }
 // lackError means that this machine lacks a capability that the harness needs. It is not a test failure.
 type lackError struct{ error }
 
+// report returns the exit code for err. It also prints err, unless that is a verdict.
 func report(err error) int {
 	var v verdictError
 	var u usageError
 	var lack lackError
+
 	switch {
 	case errors.As(err, &lack), errors.Is(err, control.ErrNoWallClock):
 		fmt.Fprintln(os.Stderr, "jepsen:", err)
@@ -67,6 +73,7 @@ func report(err error) int {
 		fmt.Fprintln(os.Stderr, "jepsen:", err)
 		return exitUsage
 	}
+
 	fmt.Fprintln(os.Stderr, "jepsen:", err)
 	return exitHarness
 }

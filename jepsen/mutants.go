@@ -27,7 +27,7 @@ type hunt struct {
 	nemesis []string
 	time    time.Duration
 	tune    func(*runner.Options)
-	by      []string // the checks of which one must fail: those whose claim the bug breaks
+	by      []string // the bug is caught if one of these checks fails
 }
 
 // hunts returns, for each bug, the faults that should trigger it and the checks that should detect it.
@@ -54,18 +54,17 @@ func hunts() map[mutant.Name]hunt {
 	}
 }
 
-// hunted leaves out the bugs that only the simulator can find, because no workload here edits a transform, delays a
-// webhook or classifies its responses.
+// hunted returns the mutants that this harness should detect. It leaves out those that only the simulator can find, because
+// no workload here edits a transform, delays a webhook or classifies its responses.
 func hunted() []mutant.Name {
-	return slices.DeleteFunc(mutant.All(), func(name mutant.Name) bool {
-		return name == mutant.TransformNoVerdict || name == mutant.DelaysForgotten || name == mutant.ClassifyIgnored
-	})
+	simulatorOnly := []mutant.Name{mutant.TransformNoVerdict, mutant.DelaysForgotten, mutant.CancelNotCommitted, mutant.ClassifyIgnored}
+	return slices.DeleteFunc(mutant.All(), func(name mutant.Name) bool { return slices.Contains(simulatorOnly, name) })
 }
 
 // lost lists the checks that detect the loss of acknowledged events.
 var lost = []string{"set", "positions", "logs"}
 
-// setUp returns the run of a hunt, without the bug.
+// setUp returns the options for the hunt's run. It does not enable the bug.
 func (h hunt) setUp(o runner.Options) runner.Options {
 	o.Nemesis = h.nemesis
 	o.Time = h.time
@@ -73,7 +72,9 @@ func (h hunt) setUp(o runner.Options) runner.Options {
 	if h.tune != nil {
 		h.tune(&o)
 	}
-	o.Resolve = 45 * time.Second // a planted bug may keep them pending for ever
+
+	// Limit the wait, because a planted bug may keep deliveries pending forever.
+	o.Resolve = 45 * time.Second
 	return o
 }
 
@@ -95,7 +96,7 @@ func queues(o *runner.Options) { o.Workload = "queues" }
 // small makes segments and snapshots frequent.
 func small(o *runner.Options) { o.Segment, o.Snapshot = "1MiB", "1MiB" }
 
-// busy lets many acknowledgements come in a short time.
+// busy raises the write rate.
 func busy(o *runner.Options) { o.Think = 10 * time.Millisecond }
 
 // letters makes every event a dead letter. Their records must survive the power cut at the end.
@@ -105,7 +106,7 @@ func letters(o *runner.Options) { o.Workload, o.Think = "letters", 10*time.Milli
 // writers are.
 func unordered(o *runner.Options) { o.Workload = "letters" }
 
-// trimmed also deletes the log as early as possible, so a new node needs a snapshot.
+// trimmed configures a small run that deletes the log as early as possible, so that a new node needs a snapshot.
 func trimmed(o *runner.Options) {
 	small(o)
 	o.Keep = "0s"
@@ -113,20 +114,20 @@ func trimmed(o *runner.Options) {
 	o.Think = 10 * time.Millisecond
 }
 
-// standing also holds the floor still. Each new node then gets its snapshot exactly at the start of the previous
-// node's log.
+// standing configures a trimmed run whose floor does not move. Each new node then gets its snapshot exactly at the start of
+// the previous node's log.
 func standing(o *runner.Options) {
 	trimmed(o)
 	o.Workload = "orders"
 }
 
-// huntBound is the time limit for catching a planted bug.
-const huntBound = 3 * time.Minute
+// huntTimeout is the time limit for catching a planted bug.
+const huntTimeout = 3 * time.Minute
 
 // caught is the result of one hunt, or of a control.
 type caught struct {
 	Mutant  mutant.Name  `json:"mutant"`
-	Build   string       `json:"build"` // of the binary and of the harness; results of others say nothing about these
+	Build   string       `json:"build"` // fingerprint of the server and the harness
 	Caught  bool         `json:"caught"`
 	By      []string     `json:"by,omitempty"`
 	Verdict check.Status `json:"verdict"`
@@ -140,22 +141,28 @@ func mutantsCommand() *cobra.Command {
 	var shard, state string
 	var only []string
 	cmd := &cobra.Command{
-		Use: "mutants", Short: "plant each bug in turn and see which checker finds it; sharded, resumable", Args: cobra.NoArgs,
+		Use:   "mutants",
+		Short: "plant each bug in turn and see which checker finds it; sharded, resumable",
+		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			mine, of, err := parseShard(shard)
+			shardIndex, shardCount, err := parseShard(shard)
 			if err != nil {
 				return usageError{err}
 			}
+
 			if o.Binary == "" {
 				if o.Binary, err = build(cmd, "mutants"); err != nil {
 					return err
 				}
 			}
+
 			done, err := loadState(state)
 			if err != nil {
 				return err
 			}
-			self, err := os.Executable() // a result says something of the checkers as well
+
+			// A saved result is valid only for the server and the checkers that produced it.
+			self, err := os.Executable()
 			if err != nil {
 				return err
 			}
@@ -168,36 +175,43 @@ func mutantsCommand() *cobra.Command {
 					delete(done, name)
 				}
 			}
+
 			wanted := func(i int, name mutant.Name) bool {
-				return i%of == mine && (len(only) == 0 || inList(only, string(name)))
+				return i%shardCount == shardIndex && (len(only) == 0 || inList(only, string(name)))
 			}
 			for i, name := range hunted() {
 				if !wanted(i, name) || cmd.Context().Err() != nil {
 					continue
 				}
+
 				seeded := resumed(o, done, name)
 				for _, one := range []mutant.Name{hunts()[name].control(seeded), name} {
 					if done[one].decided() {
 						continue
 					}
-					c := chase(cmd, seeded, name, one != name)
+
+					c := runHunt(cmd, seeded, name, one != name)
 					c.Build, c.Mutant = id, one
 					if cmd.Context().Err() != nil {
 						return cmd.Context().Err() // an interrupted hunt has no result
 					}
+
 					done[one] = c
 					if err := saveState(state, done); err != nil {
 						return err
 					}
 				}
 			}
-			return tellMutants(cmd, o, done, wanted)
+
+			return printMutants(cmd, o, done, wanted)
 		},
 	}
+
 	runFlags(cmd, &o)
 	cmd.Flags().StringVar(&shard, "shard", "0/1", "I/N: every N-th mutant, from the I-th on")
 	cmd.Flags().StringVar(&state, "state", filepath.Join(runner.RunsDir(), "mutants.json"), "results so far; what stands in it is not run again")
 	cmd.Flags().StringSliceVar(&only, "only", nil, "only these mutants")
+
 	return cmd
 }
 
@@ -210,39 +224,48 @@ func inList(list []string, s string) bool {
 	return false
 }
 
-func parseShard(s string) (mine, of int, err error) {
+func parseShard(s string) (index, count int, err error) {
 	a, b, _ := strings.Cut(s, "/")
-	mine, errA := strconv.Atoi(a)
-	of, errB := strconv.Atoi(b)
-	if errA != nil || errB != nil || of < 1 || mine < 0 || mine >= of {
+	index, errA := strconv.Atoi(a)
+	count, errB := strconv.Atoi(b)
+	if errA != nil || errB != nil || count < 1 || index < 0 || index >= count {
 		return 0, 0, fmt.Errorf("shard %q: want I/N with 0 <= I < N", s)
 	}
-	return mine, of, nil
+	return index, count, nil
 }
 
-// chase runs the hunt of one mutant, or its control without the bug. FAIL by the right check is a catch;
-// INVALID and UNKNOWN are not.
-func chase(cmd *cobra.Command, o runner.Options, name mutant.Name, control bool) caught {
+// runHunt runs the hunt for one mutant, or its control without the bug. The bug counts as caught only if one of the
+// expected checks fails. INVALID and UNKNOWN do not count.
+func runHunt(cmd *cobra.Command, o runner.Options, name mutant.Name, control bool) caught {
 	h := hunts()[name]
 	o = h.setUp(o)
 	o.Name = "control of " + string(name)
 	if !control {
-		o.Name, o.Env = "mutant "+string(name), append([]string{"PENSTOCK_MUTANT=" + string(name)}, o.Env...)
+		o.Name = "mutant " + string(name)
+		o.Env = append([]string{"PENSTOCK_MUTANT=" + string(name)}, o.Env...)
 	}
+
 	start := time.Now()
 	dir, v, err := runner.Run(cmd.Context(), o)
-	c := caught{Mutant: name, Verdict: v.Verdict, Took: time.Since(start).Round(time.Second).String(), Seed: o.Seed, Dir: dir}
+	c := caught{
+		Mutant:  name,
+		Verdict: v.Verdict,
+		Took:    time.Since(start).Round(time.Second).String(),
+		Seed:    o.Seed,
+		Dir:     dir,
+	}
 	if err != nil && v.Verdict != check.Fail {
 		c.Verdict, c.By = check.Invalid, []string{"harness: " + err.Error()}
 		return c
 	}
+
 	c.By = failed(v)
-	c.Caught = h.catches(v) && !control && time.Since(start) <= huntBound
+	c.Caught = h.catches(v) && !control && time.Since(start) <= huntTimeout
 	fmt.Fprintf(cmd.OutOrStdout(), "%-26s caught %-5v %-8s %5s  by %s\n", o.Name, c.Caught, c.Verdict, c.Took, strings.Join(c.By, ", "))
 	return c
 }
 
-// fingerprint names binaries by their bytes.
+// fingerprint returns a short hash of the files' contents.
 func fingerprint(paths ...string) (string, error) {
 	h := sha256.New()
 	for _, path := range paths {
@@ -250,12 +273,14 @@ func fingerprint(paths ...string) (string, error) {
 		if err != nil {
 			return "", err
 		}
+
 		_, err = io.Copy(h, f)
 		f.Close()
 		if err != nil {
 			return "", err
 		}
 	}
+
 	return hex.EncodeToString(h.Sum(nil)[:8]), nil
 }
 
@@ -271,7 +296,7 @@ func resumed(o runner.Options, done map[mutant.Name]caught, name mutant.Name) ru
 // decided reports whether the run had a usable verdict. Otherwise it must be repeated.
 func (c caught) decided() bool { return c.Verdict == check.Fail || c.Verdict == check.Pass }
 
-// decided returns the results that are kept.
+// decided returns the results that have a usable verdict.
 func decided(done map[mutant.Name]caught) map[mutant.Name]caught {
 	kept := map[mutant.Name]caught{}
 	for name, c := range done {
@@ -291,6 +316,7 @@ func loadState(path string) (map[mutant.Name]caught, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return done, json.Unmarshal(b, &done)
 }
 
@@ -300,6 +326,7 @@ func saveState(path string, done map[mutant.Name]caught) error {
 	if err != nil {
 		return err
 	}
+
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
@@ -314,21 +341,24 @@ func counts(done map[mutant.Name]caught, name, control mutant.Name) bool {
 	return done[name].Caught && done[control].Verdict == check.Pass
 }
 
-func tellMutants(cmd *cobra.Command, o runner.Options, done map[mutant.Name]caught, wanted func(int, mutant.Name) bool) error {
+func printMutants(cmd *cobra.Command, o runner.Options, done map[mutant.Name]caught, wanted func(int, mutant.Name) bool) error {
 	missed := 0
 	for i, name := range hunted() {
 		if !wanted(i, name) {
 			continue
 		}
+
 		c, control := done[name], hunts()[name].control(resumed(o, done, name))
 		if !counts(done, name, control) {
 			missed++
 		}
+
 		if without := done[control]; without.Verdict != check.Pass {
 			fmt.Fprintf(cmd.OutOrStdout(), "%s: %s by %s\n", control, without.Verdict, strings.Join(without.By, ", "))
 		}
 		fmt.Fprintf(cmd.OutOrStdout(), "%-26s caught %-5v %-8s %5s  seed %d  by %s\n", name, c.Caught, c.Verdict, c.Took, c.Seed, strings.Join(c.By, ", "))
 	}
+
 	if missed > 0 {
 		return fmt.Errorf("%d planted bugs were not caught, or the same run without the bug did not pass", missed)
 	}

@@ -64,7 +64,8 @@ func TestAnEarlierResultIsJudgedWithItsOwnControlRun(t *testing.T) {
 	earlier.Seed = 51
 	name := mutant.WipedNodeKeepsID
 	done := map[mutant.Name]caught{
-		name: {Verdict: check.Fail, Caught: true, Seed: earlier.Seed}, hunts()[name].control(earlier): {Verdict: check.Pass, Seed: earlier.Seed},
+		name:                           {Verdict: check.Fail, Caught: true, Seed: earlier.Seed},
+		hunts()[name].control(earlier): {Verdict: check.Pass, Seed: earlier.Seed},
 	}
 	now := runner.Defaults()
 	now.Seed = 52
@@ -72,9 +73,9 @@ func TestAnEarlierResultIsJudgedWithItsOwnControlRun(t *testing.T) {
 	cmd := &cobra.Command{}
 	cmd.SetOut(&said)
 	only := func(_ int, n mutant.Name) bool { return n == name }
-	require.NoError(t, tellMutants(cmd, now, done, only), said.String())
+	require.NoError(t, printMutants(cmd, now, done, only), said.String())
 	delete(done, hunts()[name].control(earlier))
-	require.Error(t, tellMutants(cmd, now, done, only), "its control run is still missing")
+	require.Error(t, printMutants(cmd, now, done, only), "its control run is still missing")
 }
 
 func TestOnlyDecidedResultsAreKept(t *testing.T) {

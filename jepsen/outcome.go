@@ -25,10 +25,10 @@ type outcome struct {
 	Seed     uint64       `json:"seed"`
 	Took     string       `json:"took"`
 	Dir      string       `json:"dir"`
-	Open     bool         `json:"open,omitempty"`     // failed in the way that is known to be open; listed, not counted
+	Open     bool         `json:"open,omitempty"`     // a known failure, which is listed but not counted
 	Again    bool         `json:"again,omitempty"`    // the second try, after an INVALID one
-	Vacuous  bool         `json:"vacuous,omitempty"`  // INVALID for no other reason than that too little happened
-	Replayed bool         `json:"replayed,omitempty"` // vacuous, and played again: the second try counts in its place
+	Vacuous  bool         `json:"vacuous,omitempty"`  // INVALID only because too little happened
+	Replayed bool         `json:"replayed,omitempty"` // vacuous and retried; the retry counts instead
 }
 
 // openList maps scenarios to their known failing checks. Any other failure in them counts.
@@ -43,6 +43,7 @@ func parseOpen(list []string) (openList, error) {
 		}
 		open[name] = strings.Split(checks, "+")
 	}
+
 	return open, nil
 }
 
@@ -52,6 +53,7 @@ func (l openList) covers(scenario string, out outcome) bool {
 	if !ok || out.Verdict != check.Fail || len(out.Failed) == 0 {
 		return false
 	}
+
 	for _, name := range out.Failed {
 		if !slices.Contains(allowed, name) {
 			return false
@@ -68,12 +70,22 @@ func (s scenario) play(cmd *cobra.Command, o runner.Options) outcome {
 			return outcome{Scenario: s.name, Verdict: check.LeftOut, Why: []string{err.Error()}}
 		}
 	}
+
 	if s.report != "" {
 		verdict, why := playCase(cmd, s.report, o, caseRounds, caseHold)
-		return outcome{Scenario: s.name, Verdict: verdict, Why: why, Failed: []string{s.name}, Seed: o.Seed, Took: time.Since(start).Round(time.Second).String()}
+		return outcome{
+			Scenario: s.name,
+			Verdict:  verdict,
+			Why:      why,
+			Failed:   []string{s.name},
+			Seed:     o.Seed,
+			Took:     time.Since(start).Round(time.Second).String(),
+		}
 	}
+
 	o.Time = o.EnoughTime()
 	dir, v, err := runner.Run(cmd.Context(), o)
+
 	out := outcomeOf(v, err)
 	out.Scenario = o.Name
 	out.Seed = o.Seed
@@ -89,11 +101,13 @@ func outcomeOf(v check.Verdict, err error) outcome {
 	if err == nil {
 		return out
 	}
+
 	harness := "harness: " + err.Error()
 	if v.Verdict == check.Fail {
 		out.Why = append(slices.Clone(v.Why), harness)
 		return out
 	}
+
 	out.Verdict, out.Why = check.Invalid, append([]string{harness}, v.Why...)
 	return out
 }
@@ -104,6 +118,7 @@ func playCase(cmd *cobra.Command, name string, o runner.Options, rounds int, hol
 		if c.Name != name {
 			continue
 		}
+
 		switch err := c.Run(cmd.Context(), o, rounds, hold); {
 		case runner.Vacuous(err):
 			return check.Invalid, []string{err.Error()}
@@ -112,6 +127,7 @@ func playCase(cmd *cobra.Command, name string, o runner.Options, rounds int, hol
 		}
 		return check.Pass, nil
 	}
+
 	return check.Invalid, []string{"no such case"}
 }
 
@@ -135,28 +151,31 @@ func failed(v check.Verdict) (names []string) {
 	return names
 }
 
-func tell(cmd *cobra.Command, out outcome) {
+func printOutcome(cmd *cobra.Command, out outcome) {
 	fmt.Fprintf(cmd.OutOrStdout(), "%-24s %-8s %6s  seed %d  %s\n", out.Scenario, out.Verdict, out.Took, out.Seed, strings.Join(out.Why[:min(1, len(out.Why))], ""))
 }
 
-// summarize writes the summary and hands the suite's verdict to the exit code.
+// summarize writes the summary. Unless the suite passed, it returns an error that sets the exit code.
 func summarize(cmd *cobra.Command, path string, done []outcome) error {
 	b, err := json.MarshalIndent(done, "", "  ")
 	if err != nil {
 		return err
 	}
+
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
 	if err := os.WriteFile(path, b, 0o644); err != nil {
 		return err
 	}
+
 	// The failures are repeated here because a reader of a long log may see only its end.
 	for _, d := range done {
 		if d.Verdict != check.Pass {
-			tell(cmd, d)
+			printOutcome(cmd, d)
 		}
 	}
+
 	worst, passed, open := overall(done)
 	fmt.Fprintf(cmd.OutOrStdout(), "%s: %d of %d scenarios passed, %d open; %s\n", worst, passed, played(done), open, path)
 	if worst != check.Pass {
@@ -173,6 +192,7 @@ func overall(done []outcome) (worst check.Status, passed, open int) {
 	if len(done) == 0 {
 		worst = check.Invalid
 	}
+
 	for _, d := range done {
 		switch {
 		case d.Replayed, d.Verdict == check.LeftOut:
@@ -184,5 +204,6 @@ func overall(done []outcome) (worst check.Status, passed, open int) {
 			worst = d.Verdict
 		}
 	}
+
 	return worst, passed, open
 }

@@ -20,16 +20,17 @@ type scenario struct {
 	nodes   int
 	fs      string
 	tune    func(*runner.Options)
-	report  string // name of a case instead: rounds and hold scaled down
+	report  string // if set, the name of the case to run instead
 }
 
-// Scaled form of the cases in the suite; `jepsen case` plays them whole.
+// The suite runs shortened cases. `jepsen case` runs them at full length.
 const (
 	caseRounds = 6
 	caseHold   = 30 * time.Second
 )
 
-// scenarios: long is each kind alone, then mixes on both file systems; short is one run per group.
+// scenarios returns the runs of a suite. The long suite runs each kind of fault alone, and then mixes them on both file
+// systems. The short suite has one run per group.
 func scenarios(short bool, each, mixed time.Duration) []scenario {
 	if short {
 		return []scenario{
@@ -41,11 +42,13 @@ func scenarios(short bool, each, mixed time.Duration) []scenario {
 			onBucket("bucket", 24*time.Second, slow),
 		}
 	}
+
 	var list []scenario
 	for _, f := range nemesis.Kinds() {
 		if f.Clocks {
-			continue // 16 seconds are too few for a window to end in
+			continue // the run would be too short for a dedup window to end
 		}
+
 		s := scenario{name: f.Name, nemesis: []string{f.Name}, time: each, nodes: 3, fs: "ext4"}
 		if f.Name == "partition-bridge" {
 			s.nodes = 5
@@ -59,18 +62,50 @@ func scenarios(short bool, each, mixed time.Duration) []scenario {
 		if f.Idle {
 			s.tune = unordered
 		}
+
 		list = append(list, s)
 	}
+
 	list = append(list,
-		scenario{name: "clocks", nemesis: []string{"clocks"}, time: 200 * time.Second, nodes: 3, fs: "ext4", tune: func(o *runner.Options) { apart(o); o.Window = time.Minute }},
-		scenario{name: "clocks, slow start", nemesis: []string{"clocks"}, time: 40 * time.Second, nodes: 3, fs: "ext4", tune: slowStart},
-		scenario{name: "queues", nemesis: []string{"kill", "restart", "partition", "power", "power-all"}, time: 90 * time.Second, nodes: 3, fs: "ext4", tune: queues},
-		scenario{name: "queues, clocks", nemesis: []string{"clocks"}, time: 40 * time.Second, nodes: 3, fs: "ext4", tune: func(o *runner.Options) { apart(o); queues(o) }},
+		scenario{
+			name:    "clocks",
+			nemesis: []string{"clocks"},
+			time:    200 * time.Second,
+			nodes:   3,
+			fs:      "ext4",
+			tune:    func(o *runner.Options) { apart(o); o.Window = time.Minute },
+		},
+		scenario{
+			name:    "clocks, slow start",
+			nemesis: []string{"clocks"},
+			time:    40 * time.Second,
+			nodes:   3,
+			fs:      "ext4",
+			tune:    slowStart,
+		},
+		scenario{
+			name:    "queues",
+			nemesis: []string{"kill", "restart", "partition", "power", "power-all"},
+			time:    90 * time.Second,
+			nodes:   3,
+			fs:      "ext4",
+			tune:    queues,
+		},
+		scenario{
+			name:    "queues, clocks",
+			nemesis: []string{"clocks"},
+			time:    40 * time.Second,
+			nodes:   3,
+			fs:      "ext4",
+			tune:    func(o *runner.Options) { apart(o); queues(o) },
+		},
 		scenario{name: "mixed on ext4", nemesis: []string{"mixed"}, time: mixed, nodes: 3, fs: "ext4"},
 		scenario{name: "mixed on xfs, 5 nodes", nemesis: []string{"mixed"}, time: mixed, nodes: 5, fs: "xfs"})
+
 	for _, c := range runner.Cases() {
 		list = append(list, scenario{name: "case " + c.Name, time: each, nodes: 3, fs: "ext4", report: c.Name})
 	}
+
 	return append(list,
 		onBucket("bucket", 3*time.Minute, func(*runner.Options) {}), // long enough for an outage of a minute
 		onBucket("bucket with a cut log", 24*time.Second, trimmed),
@@ -79,14 +114,21 @@ func scenarios(short bool, each, mixed time.Duration) []scenario {
 
 // onBucket plays every fault of a bucket at least once, which takes about a minute.
 func onBucket(name string, least time.Duration, tune func(*runner.Options)) scenario {
-	return scenario{name: name, nemesis: []string{"mixed"}, time: least, nodes: 2, fs: "ext4", tune: func(o *runner.Options) {
-		o.Bucket.On = true
-		tune(o)
-	}}
+	return scenario{
+		name:    name,
+		nemesis: []string{"mixed"},
+		time:    least,
+		nodes:   2,
+		fs:      "ext4",
+		tune: func(o *runner.Options) {
+			o.Bucket.On = true
+			tune(o)
+		},
+	}
 }
 
-// slow fits the machines of continuous integration: what must not be seen stays the same, but what must come back may take
-// four times as long, so that only a hang misses a limit. As little as ten events a second say something.
+// slow adapts a run to CI machines. The safety checks stay the same, but recovery may take four times as long, so that only
+// a hang exceeds a limit. Ten events per second are enough for a valid run.
 func slow(o *runner.Options) {
 	if o.Patience == 0 {
 		o.Patience = 4
@@ -94,12 +136,12 @@ func slow(o *runner.Options) {
 	o.MinAcks = 10 * int(o.Time.Seconds())
 }
 
-// apart has the nodes form a cluster with wall clocks that differ, and a window that ends several times during the run.
+// apart starts the nodes with different wall clocks, and sets a dedup window that ends several times during the run.
 func apart(o *runner.Options) {
 	o.Clocks, o.Window = []time.Duration{20 * time.Second, 0, -10 * time.Minute}, 20*time.Second
 }
 
-// slowStart has the first leader hear late from the others.
+// slowStart delays new connections, so that the first leader hears from the other nodes late.
 func slowStart(o *runner.Options) {
 	o.SlowStart, o.Window = 450*time.Millisecond, 20*time.Second
 }
@@ -111,32 +153,39 @@ func suiteCommand() *cobra.Command {
 	var open, only []string
 	var again bool
 	var shard string
+
 	cmd := &cobra.Command{
-		Use: "suite", Short: "each nemesis alone, then mixed, then the cases: about 33 minutes; --short: about 7", Args: cobra.NoArgs,
+		Use:   "suite",
+		Short: "each nemesis alone, then mixed, then the cases: about 33 minutes; --short: about 7",
+		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := ensureBinary(cmd, &o); err != nil {
 				return err
 			}
+
 			known, err := parseOpen(open)
 			if err != nil {
 				return usageError{err}
 			}
-			mine, of, err := parseShard(shard)
+			shardIndex, shardCount, err := parseShard(shard)
 			if err != nil {
 				return usageError{err}
 			}
+
 			root := o.Out
 			if root == "" {
 				root = filepath.Join(runner.RunsDir(), "suite-"+time.Now().UTC().Format("20060102-150405"))
 			}
+
 			var done []outcome
 			for i, s := range scenarios(short, each, mixed) {
 				if cmd.Context().Err() != nil {
 					return cmd.Context().Err()
 				}
-				if i%of != mine || len(only) > 0 && !slices.Contains(only, s.name) {
+				if i%shardCount != shardIndex || (len(only) > 0 && !slices.Contains(only, s.name)) {
 					continue
 				}
+
 				one := o
 				one.Name = s.name
 				one.Nemesis = s.nemesis
@@ -148,22 +197,26 @@ func suiteCommand() *cobra.Command {
 				if s.tune != nil {
 					s.tune(&one)
 				}
+
 				out := s.play(cmd, one)
 				if again && out.Vacuous {
-					tell(cmd, out)
+					printOutcome(cmd, out)
 					out.Replayed = true
 					done = append(done, out)
 					one.Seed, one.Out = one.Seed+1000, one.Out+"-again"
 					out = s.play(cmd, one)
 					out.Again = true
 				}
+
 				out.Open = known.covers(s.name, out)
 				done = append(done, out)
-				tell(cmd, out)
+				printOutcome(cmd, out)
 			}
+
 			return summarize(cmd, filepath.Join(root, "summary.json"), done)
 		},
 	}
+
 	runFlags(cmd, &o)
 	cmd.Flags().BoolVar(&short, "short", false, "the seven-minute form")
 	cmd.Flags().DurationVar(&each, "each", 16*time.Second, "time with faults of each nemesis alone")
@@ -172,5 +225,6 @@ func suiteCommand() *cobra.Command {
 	cmd.Flags().BoolVar(&again, "again", true, "play a scenario that did too little, and nothing else, once more with another seed; both are listed. A FAIL or an error of the harness is never played again")
 	cmd.Flags().StringVar(&shard, "shard", "0/1", "I/N: run every N-th scenario, starting with number I")
 	cmd.Flags().StringSliceVar(&only, "only", nil, "only these scenarios")
+
 	return cmd
 }

@@ -43,18 +43,61 @@ func TestAnEventAndItsEmitterShowEveryAttempt(t *testing.T) {
 		require.InDelta(t, 0.04, emitter.Recent.ResponseSeconds, 0.001)
 
 		event := ask[apitype.Event](in.running, "GET /v1/channels/orders/events/"+second.Position.String(), "")
+		for i := range emitter.RecentAttempts {
+			a := &emitter.RecentAttempts[i]
+			require.Equal(t, []string{event.ID, "order.paid"}, []string{a.EventID, a.EventType})
+			a.EventID, a.EventType = "", "" // An event's own attempts do not repeat them.
+		}
 		require.Equal(t, emitter.RecentAttempts, event.Deliveries[0].RecentAttempts)
 		explained := ask[apitype.Explained](in.running, "GET /v1/events/"+url.PathEscape(event.ID), "")
 		require.Equal(t, emitter.RecentAttempts, explained.Events[0].Deliveries[0].RecentAttempts)
 
 		page := in.page("GET", "event?channel=orders&position="+second.Position.String())
-		for _, text := range []string{"An attempt got 503", "An attempt got 200", "It took 40", emitter.Destination, "Copy as curl"} {
+		for _, text := range []string{"Attempt returned 503", "Attempt returned 200", "It took 40", emitter.Destination, "Copy as curl"} {
 			require.Contains(t, page, text)
 		}
 		require.NotContains(t, page, "secret-path")
 		page = in.page("GET", "emitter?channel=orders&name=billing&last=15m")
 		require.Contains(t, page, "failed attempts")
-		require.Contains(t, page, "nothing waits", "no event is pending, although one was a moment ago")
+		require.Contains(t, page, "no pending events", "no event is pending, although one was a moment ago")
+	})
+}
+
+func TestAFailedAttemptIsFoundBehindManySuccesses(t *testing.T) {
+	withIncident(t, "none", func(t *testing.T, in *incident) {
+		in.respondWith(func(w http.ResponseWriter, eventType, _ string) {
+			if eventType == "order.refunded" {
+				w.WriteHeader(http.StatusUnprocessableEntity)
+			}
+		})
+		in.send(1, "order.refunded")
+		time.Sleep(time.Second)
+		in.send(30, "order.paid")
+		time.Sleep(time.Second)
+
+		failures := ask[apitype.EmitterDetail](in.running, "GET /v1/emitters/orders/billing?only_failed=1", "").RecentAttempts
+		require.NotEmpty(t, failures)
+		require.False(t, failures[0].Replay, "the first attempt comes before any redelivery of its dead letter")
+		for _, a := range failures {
+			require.Equal(t, "order.refunded", a.EventType)
+		}
+	})
+}
+
+func TestAChannelsHistoryCountsRejectionsWhileNothingIsAccepted(t *testing.T) {
+	withIncident(t, "none", func(t *testing.T, in *incident) {
+		time.Sleep(10 * time.Second) // The history has begun.
+		in.send(3, "order.paid")
+		time.Sleep(time.Minute)
+		for range 2 {
+			code, _ := in.request("POST", "/v1/channels/orders/events", "application/cloudevents+json", strings.NewReader("{"))
+			require.Equal(t, http.StatusBadRequest, code)
+		}
+		time.Sleep(20 * time.Second)
+
+		h := ask[apitype.History](in.running, "GET /v1/history?channel=orders", "")
+		require.EqualValues(t, 3, h.AcceptedEvents)
+		require.EqualValues(t, 2, h.RejectedRequests)
 	})
 }
 
@@ -76,7 +119,7 @@ func TestOneDeliveredEventIsSentAgainWhileAnOlderOneIsPending(t *testing.T) {
 			positions[a.Result] = a.Position.String()
 		}
 		const resend = "resend?channel=orders&emitter=billing&position="
-		require.Contains(t, in.page("POST", resend+positions["delivered"]), "A replay got 200")
+		require.Contains(t, in.page("POST", resend+positions["delivered"]), "Replay returned 200")
 		require.EqualValues(t, 4, paid.Load())
 		_, trail := in.request("GET", "/v1/audit?action=job.start", "", nil)
 		require.Contains(t, trail, "only event number")
@@ -94,8 +137,8 @@ func TestChannelsShowTheirHealthAndShortSpecs(t *testing.T) {
 		in.send(2, "order.paid")
 		time.Sleep(5 * time.Second)
 		require.NotContains(t, in.page("GET", "channels"), ">OK<")
-		require.NotContains(t, in.page("GET", "channel?name=orders"), "concurrency:")
-		require.Contains(t, in.page("GET", "channel?name=orders&defaults=1"), "concurrency:")
+		require.NotContains(t, in.page("GET", "channel?name=orders&tab=spec"), "concurrency:")
+		require.Contains(t, in.page("GET", "channel?name=orders&tab=spec&defaults=1"), "concurrency:")
 		require.Contains(t, in.page("GET", "channel"), "- name: events")
 	})
 }

@@ -74,7 +74,7 @@ func (b *memoryBucket) request(ctx context.Context, method string, effect func()
 
 func (b *memoryBucket) Put(ctx context.Context, key string, data []byte, ifVersion string) (string, error) {
 	return string(data), b.request(ctx, "PUT", func() error {
-		if string(b.objects[key]) != ifVersion { // the content serves as the version
+		if ifVersion != bucket.Any && string(b.objects[key]) != ifVersion { // the content serves as the version
 			return bucket.ErrCondition
 		}
 		b.objects[key] = slices.Clone(data)
@@ -178,6 +178,13 @@ func runOnBuckets(t *testing.T, cfg config.Config, backups *memoryBucket, log bu
 	}()
 	e := exposed{r, n}
 	t.Cleanup(e.end)
+	return e
+}
+
+// restartOn starts a node with the settings as they are, and waits until it is ready.
+func restartOn(t *testing.T, cfg config.Config, backups *memoryBucket) exposed {
+	e := runOnBuckets(t, cfg, backups, nil)
+	e.until(func() bool { return e.node.ready() == nil })
 	return e
 }
 

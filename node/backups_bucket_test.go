@@ -19,7 +19,6 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/fsm"
-	"penstock/fsm/command"
 	"penstock/internal/spec"
 	"penstock/internal/testkit/agekey"
 	"penstock/internal/testkit/bubble"
@@ -312,7 +311,7 @@ func TestBucketPruningKeepsThePromisedHistoryAndOtherClusters(t *testing.T) {
 
 		stream := slow.Open(t.Context())
 		_, err = new(bytes.Buffer).ReadFrom(stream)
-		require.ErrorContains(t, err, "deleted a moment ago", "a restore that pruning overtakes fails")
+		require.ErrorContains(t, err, "deleted after the listing", "a restore that pruning overtakes fails")
 		require.NoError(t, stream.Close())
 
 		store.inject(func(_ context.Context, method string) error {
@@ -513,44 +512,205 @@ func TestBucketOfAQuietClusterLosesErasedPayloads(t *testing.T) {
 	})
 }
 
-func TestBucketThatIsAheadOfTheClusterIsNamedAndNeverContinued(t *testing.T) {
+func TestBucketThatACloneHasWrittenToStaysRestorable(t *testing.T) {
+	t.Parallel()
+	for name, cloneUploads := range map[string]int{"behind": 1, "ahead": 12} {
+		bubble.Run(t, "the clone is "+name, func(t *testing.T) {
+			store, cfg := newMemoryBucket(), withBackupBucket(single(t))
+			cfg.Backup.Every = spec.Duration(time.Minute)
+			startBackedUp(t, cfg, store).end()
+
+			cloned := cfg
+			cloned.Node.DataDir = filepath.Join(t.TempDir(), "copy")
+			require.NoError(t, os.CopyFS(cloned.Node.DataDir, os.DirFS(cfg.Node.DataDir)))
+			clone := restartOn(t, cloned, store)
+			clone.sendSaved(cloneUploads, "clone")
+			clone.end()
+
+			e := restartOn(t, cfg, store)
+			e.sendSaved(4, "production")
+			finding := e.backupFinding("backup-forked")
+			history := e.node.continuousBackup().Saved.Link
+			require.Contains(t, finding.Consequence, "--history "+history)
+
+			_, _, err := store.fetch(t.Context(), chain.Request{})
+			var fork *chain.ForkError
+			require.ErrorAs(t, err, &fork)
+			require.Len(t, fork.Histories, 2)
+
+			// The name of the history stays valid while the history grows.
+			e.sendSaved(1, "later")
+			got, _, err := store.fetch(t.Context(), chain.Request{History: history})
+			require.NoError(t, err)
+			require.Equal(t, e.node.machine.Overview().Hash, got.StateHash)
+
+			// The other history is pruned in the end.
+			e.sendSaved(cloneUploads, "beyond the clone")
+			time.Sleep(time.Duration(cfg.Backup.Keep+3) * time.Minute)
+			require.Empty(t, e.backupFinding("backup-forked"))
+			got, _, err = store.fetch(t.Context(), chain.Request{})
+			require.NoError(t, err)
+			require.Equal(t, e.node.machine.Overview().Hash, got.StateHash)
+		})
+	}
+}
+
+func TestBucketCountsAsSavedOnlyWhatTheNewKeyRestores(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		store, cfg := newMemoryBucket(), withBackupBucket(single(t))
-		start := func() exposed {
-			e := runOnBuckets(t, cfg, store, nil)
-			e.until(func() bool { return e.node.ready() == nil })
-			return e
-		}
+		store := newMemoryBucket()
+		cfg, _ := encrypting(t, withBackupBucket(single(t)))
 		startBackedUp(t, cfg, store).end()
-		oldCopy := filepath.Join(t.TempDir(), "copy")
-		require.NoError(t, os.CopyFS(oldCopy, os.DirFS(cfg.Node.DataDir)))
-		e := start()
-		e.sendSaved(20, "lost")
-		e.end()
-		before := store.clone()
 
-		cfg.Node.DataDir = oldCopy
-		e = start()
-		e.post("/v1/channels/orders/events", "1\n")
-		time.Sleep(2 * time.Minute)
-		require.Contains(t, e.backupFinding("backup-behind").Cause, "choose another backup.s3.prefix")
-		require.True(t, math.IsInf(e.unsavedSeconds(), 1))
-		require.Equal(t, before.puts, store.clone().puts)
+		cfg, identities := encrypting(t, cfg)
+		store.inject(func(_ context.Context, method string) error {
+			if method == "PUT" {
+				return bucket.ErrRejected
+			}
+			return nil
+		})
+		e := restartOn(t, cfg, store)
+		time.Sleep(5 * time.Second)
+		require.Zero(t, ask[apitype.Status](e.running, "GET /v1/status", "").Backup.Continuous.SavedIndex)
 
-		// The entry at the bucket's last index is that of an election, which has no time.
-		for e.node.cluster.Status().LastIndex < before.summary(t).Spans[0].To.Index-1 {
-			_, err := command.Commit[command.PlainResult](t.Context(), e.node.cluster, command.Tick{})
-			require.NoError(t, err)
-		}
-		e.end()
-		e = start()
-		e.post("/v1/channels/orders/events", "1\n")
-		e.untilSaved()
-		got, _, err := store.fetch(t.Context(), chain.Request{})
+		store.inject(nil)
+		e.sendSaved(2, "new")
+		got, _, err := store.fetch(t.Context(), chain.Request{Identities: identities})
 		require.NoError(t, err)
 		require.Equal(t, e.node.machine.Overview().Hash, got.StateHash)
-		require.Len(t, store.summary(t).Spans, 2)
+		require.Empty(t, e.backupFinding("backup-gap"))
+	})
+}
+
+func TestBucketWithEncryptedBackupsGetsNothingFromALeaderWithoutKeys(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		store := newMemoryBucket()
+		keyed, identities := encrypting(t, single(t))
+		nodes := startThreeBackedUp(t, store, func(i int, cfg *config.Config) {
+			if i < 2 {
+				cfg.Backup.EncryptTo = keyed.Backup.EncryptTo
+			}
+		})
+		require.Contains(t, nodes[0].backupFinding("backup-settings-differ").Cause, "backup.encrypt_to has one value on n1, n2 and another on n3")
+
+		nodes[2].lead()
+		nodes[2].post("/v1/channels/orders/events", `"MARKED"`+"\n")
+		time.Sleep(10 * time.Second)
+		require.False(t, store.contains("MARKED"))
+		require.Equal(t, apitype.Critical, nodes[0].backupFinding("backup-unencrypted").Severity)
+
+		nodes[0].lead()
+		nodes[0].untilSaved()
+		require.Empty(t, nodes[0].backupFinding("backup-unencrypted"))
+		_, data, err := store.fetch(t.Context(), chain.Request{Identities: identities})
+		require.NoError(t, err)
+		require.Contains(t, string(data), "MARKED")
+	})
+}
+
+func TestBucketGetsOneFullBackupOnRequest(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		store := newMemoryBucket()
+		e := startBackedUp(t, single(t), store)
+		before := store.summary(t).FullBackups
+
+		require.Contains(t, e.post("/v1/cluster/backup/start", "{}"), "s3://backups/backups")
+		time.Sleep(10 * time.Second)
+		require.Equal(t, before+1, store.summary(t).FullBackups)
+
+		code, _ := startExposed(t, single(t)).request("POST", "/v1/cluster/backup/start", "application/json", strings.NewReader("{}"))
+		require.Equal(t, 409, code, "a node without a bucket")
+	})
+}
+
+func TestBucketGetsTheRestOfTheLogWhenTheLastNodeStops(t *testing.T) {
+	t.Parallel()
+	rarely := func(_ int, cfg *config.Config) { cfg.Backup.LogEvery = spec.Duration(30 * time.Second) }
+	for name, start := range map[string]func(*testing.T, *memoryBucket) []exposed{
+		"a single node": func(t *testing.T, store *memoryBucket) []exposed {
+			cfg := withBackupBucket(single(t))
+			rarely(0, &cfg)
+			e := restartOn(t, cfg, store)
+			e.putChannel("orders")
+			e.untilSaved()
+			return []exposed{e}
+		},
+		"a leader that has lost its quorum": func(t *testing.T, store *memoryBucket) []exposed {
+			return startThreeBackedUp(t, store, rarely)
+		},
+	} {
+		bubble.Run(t, name, func(t *testing.T) {
+			store := newMemoryBucket()
+			nodes := start(t, store)
+			nodes[0].sendSaved(1, "begins an interval")
+			nodes[0].post("/v1/channels/orders/events", `"MARKED"`+"\n")
+
+			time.Sleep(time.Second) // The delivery's outcome needs the quorum.
+			for _, follower := range nodes[1:] {
+				follower.end()
+			}
+			time.Sleep(5 * time.Second)
+			require.False(t, store.contains("MARKED"))
+			nodes[0].end()
+
+			got, _, err := store.fetch(t.Context(), chain.Request{})
+			require.NoError(t, err)
+			require.Equal(t, nodes[0].node.machine.Overview().Hash, got.StateHash)
+			require.NotContains(t, nodes[0].log.String(), backupIncomplete)
+		})
+	}
+}
+
+func TestBucketThatIsAwayWhenTheLastNodeStopsIsReported(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		store := newMemoryBucket()
+		e := startBackedUp(t, single(t), store)
+		store.inject(hanging)
+		e.post("/v1/channels/orders/events", "1\n")
+
+		e.end()
+		require.Contains(t, e.log.String(), backupIncomplete)
+		require.Contains(t, e.log.String(), "stopped clean")
+	})
+}
+
+func TestBucketThatIsAwayDoesNotHoldUpALeaderThatHasASuccessor(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		store := newMemoryBucket()
+		leader := startThreeBackedUp(t, store, func(int, *config.Config) {})[0]
+		store.inject(hanging)
+		leader.post("/v1/channels/orders/events", "1\n")
+
+		leader.stop()
+		time.Sleep(time.Second)
+		require.False(t, leader.node.cluster.IsLeader())
+
+		require.NoError(t, leader.wait())
+		require.NotContains(t, leader.log.String(), backupIncomplete)
+		store.inject(nil)
+	})
+}
+
+func TestBucketGetsTheRestOfTheLogWhenAllNodesStopAtOnce(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		store := newMemoryBucket()
+		nodes := startThreeBackedUp(t, store, func(_ int, cfg *config.Config) { cfg.Backup.LogEvery = spec.Duration(30 * time.Second) })
+		nodes[0].sendSaved(1, "begins an interval")
+		nodes[0].post("/v1/channels/orders/events", `"MARKED"`+"\n")
+		require.False(t, store.contains("MARKED"))
+
+		for _, e := range nodes {
+			e.stop()
+		}
+		for _, e := range nodes {
+			_ = e.wait() // Without a quorum, a node may be left with outcomes that it cannot commit.
+		}
+		require.True(t, store.contains("MARKED"))
 	})
 }
 

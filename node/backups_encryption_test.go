@@ -1,13 +1,10 @@
 package node
 
 import (
+	"bytes"
 	"io"
 	"net/http"
-	"os"
-	"path/filepath"
-	"strings"
 	"testing"
-	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -29,16 +26,8 @@ func TestNodeWithKeysLetsNoBackupOutUnencrypted(t *testing.T) {
 		require.Contains(t, e.post("/v1/cluster/backup", ""), marked, "without keys, the search finds the payload")
 		e.end()
 
-		cfg.Backup.Directory, cfg.Backup.EncryptTo = t.TempDir(), []string{key.Public}
-		e = startExposed(t, cfg)
-		e.until(func() bool { return !e.node.backups.Metrics.State().Newest.IsZero() })
-		files, _ := filepath.Glob(filepath.Join(cfg.Backup.Directory, "*"))
-		require.Len(t, files, 1)
-		require.True(t, strings.HasSuffix(files[0], ".backup.age"), files[0])
-		scheduled, err := os.ReadFile(files[0])
-		require.NoError(t, err)
-
-		synctest.Wait() // until the scheduled backup has ended
+		cfg.Backup.EncryptTo = []string{key.Public}
+		startExposed(t, cfg)
 		resp, err := bubble.Client(t).Post("http://"+cfg.Node.HTTP+"/v1/cluster/backup", "", http.NoBody)
 		require.NoError(t, err)
 		defer resp.Body.Close()
@@ -48,16 +37,15 @@ func TestNodeWithKeysLetsNoBackupOutUnencrypted(t *testing.T) {
 
 		identities, err := encryption.LoadIdentities(key.File)
 		require.NoError(t, err)
-		for _, stored := range []string{string(scheduled), string(downloaded)} {
-			require.NotContains(t, stored, marked)
-			decrypted, _, err := identities.Decrypt(strings.NewReader(stored))
-			require.NoError(t, err)
-			plain, err := io.ReadAll(decrypted)
-			require.NoError(t, err)
-			require.Contains(t, string(plain), marked)
-			report, err := restoreFrom(single(t), string(plain), backup.RestoreOptions{})
-			require.NoError(t, err)
-			require.EqualValues(t, 1, report.Contents.Pending)
-		}
+		require.NotContains(t, string(downloaded), marked)
+		decrypted, _, err := identities.Decrypt(bytes.NewReader(downloaded))
+		require.NoError(t, err)
+		plain, err := io.ReadAll(decrypted)
+		require.NoError(t, err)
+		require.Contains(t, string(plain), marked)
+
+		report, err := restoreFrom(single(t), string(plain), backup.RestoreOptions{})
+		require.NoError(t, err)
+		require.EqualValues(t, 1, report.Contents.Pending)
 	})
 }

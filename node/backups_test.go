@@ -330,20 +330,3 @@ func TestStopAbortsADownload(t *testing.T) {
 		require.Error(t, err)
 	})
 }
-
-func TestNodeWritesScheduledBackups(t *testing.T) {
-	t.Parallel()
-	bubble.Test(t, func(t *testing.T) {
-		cfg := single(t)
-		cfg.Backup.Directory = t.TempDir()
-		var files []string
-		startExposed(t, cfg).until(func() bool {
-			files, _ = filepath.Glob(filepath.Join(cfg.Backup.Directory, "penstock-*-n1-*.backup"))
-			return len(files) == 1
-		})
-		data, err := os.ReadFile(files[0])
-		require.NoError(t, err)
-		_, err = restoreFrom(single(t), string(data), backup.RestoreOptions{})
-		require.NoError(t, err)
-	})
-}

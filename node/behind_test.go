@@ -71,7 +71,7 @@ func (s *shop) finds(kind, severity, state string) string {
 }
 
 func TestASlowDestinationIsBehindUntilItHasCaughtUp(t *testing.T) {
-	withShop(t, "none", "", func(t *testing.T, s *shop) {
+	withShop(t, "none", `"late_after":"30s",`, func(t *testing.T, s *shop) {
 		s.respondAfter(12 * time.Second)
 		s.sellFor(7 * time.Minute)
 		text := s.finds("emitter-behind", apitype.Critical, apitype.EmitterBehind)
@@ -79,7 +79,7 @@ func TestASlowDestinationIsBehindUntilItHasCaughtUp(t *testing.T) {
 		require.Regexp(t, `concurrency from 16 to 4\d`, text)
 
 		s.respondAfter(3 * time.Second)
-		s.sellFor(70 * time.Second)
+		s.sellFor(190 * time.Second)
 		require.Contains(t, s.finds("emitter-behind", apitype.Warning, apitype.EmitterBehind), "will have caught up in")
 		s.fix()
 		s.sellFor(10 * time.Second)

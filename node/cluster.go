@@ -2,14 +2,122 @@ package node
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
+	"time"
+
+	"github.com/hashicorp/raft"
 
 	"penstock/cluster"
-	"penstock/internal/cores"
+	"penstock/cluster/peer"
+	"penstock/cluster/replica"
+	"penstock/emit"
+	"penstock/fsm"
+	"penstock/fsm/command"
+	"penstock/internal/calendar"
+	"penstock/internal/limit/cores"
+	"penstock/internal/mutant"
+	"penstock/node/access/peerauth"
+	"penstock/node/dispatch/owner"
+	"penstock/node/storage"
+	"penstock/node/storage/backup/chain"
+	"penstock/wal"
 )
 
-// releasingCluster is the cluster as every part of the node gets it. Each method that takes a context may wait for the
-// log or for another node, so it first releases the CPU slot of that context's request. A few slow commits would
-// otherwise hold all slots, and stall every heavy request.
+func (n *Node) openCluster(log replica.Log) error {
+	c := n.cfg
+	keys, err := n.opts.gossipKeys(c)
+	if err != nil {
+		return err
+	}
+	n.gossipKeys.Store(&keys)
+
+	peers := peerauth.New(c.MemberID(), n.access, n.machine)
+	n.cluster.Cluster, err = cluster.Open(n.home.Configure(cluster.Config{
+		NodeID:          c.MemberID(),
+		Name:            c.Cluster.Name,
+		DataDir:         c.Node.DataDir,
+		Clock:           n.opts.Host.Clock,
+		FS:              n.opts.Host.FS,
+		Network:         n.opts.Network,
+		RaftAddr:        c.Node.Raft,
+		RaftAdvertise:   c.RaftAdvertise(),
+		GossipAddr:      c.Node.Gossip,
+		GossipAdvertise: c.GossipAdvertise(),
+		HTTPAdvertise:   c.HTTPAdvertise(),
+		Seeds:           c.Cluster.Seeds,
+		Single:          c.Single(),
+		GossipKeys:      keys,
+		TLS:             peer.TLS{Raft: n.tls.raft, Gossip: n.tls.gossip},
+		NodeInfo:        cluster.NodeInfo{Version: n.opts.Version, FeatureMin: featureMin, FeatureMax: featureMax(c.Cluster)},
+		FeatureLevel:    n.machine.Feature,
+		Timers:          cluster.Timers{Heartbeat: time.Duration(c.Cluster.Heartbeat)},
+		SnapshotBytes:   int64(c.Cluster.SnapshotBytes),
+		TrailingLogs:    uint64(c.Cluster.TrailingEntries),
+		Admit:           peers.Admit,
+		QuotaOwners:     peers.QuotaOwners,
+		RemovedNodes:    n.machine.RemovedNodes,
+		OwnersWithWork:  n.machine.OwnersWithWork,
+		AppendEntry:     command.AppendEntry,
+		Check:           n.checkCommand,
+		InitCommand:     storage.InitCommand,
+		ReportExtra:     n.report,
+		Calendar:        n.machine.Calendar,
+		CalendarCommand: func(c calendar.Change) []byte { return command.Encode(command.Calendar(c)) },
+		SnapshotSpace:   n.storage.SpaceForState,
+		Lock:            n.storage.Lock,
+		Logger:          n.log,
+		Registerer:      n.registry,
+		Fatal:           n.opts.Fatal,
+		Removed:         func(err error) { n.removed <- err },
+		ScrubEvery:      scrubInterval(c.WAL.Scrub),
+		Audit:           n.queueAction,
+		LogAlmostFull:   func() bool { return n.wal.Stats().AlmostFull() },
+	}), log, n.storage.StateMachine())
+	if err != nil {
+		return err
+	}
+
+	n.clock.Store(n.cluster.Cluster)
+	return nil
+}
+
+// reported is the extra status that a node sends to its peers: its latest comparable state hash, whether
+// its volume is failing or it is stopping, and how far the continuous backup is.
+type reported struct {
+	fsm.RingHash
+	VolumeFails bool            `json:",omitempty"`
+	Leaving     bool            `json:",omitempty"`
+	Backup      *chain.Progress `json:",omitempty"`
+}
+
+// report encodes this node's extra status for its peers. It returns nil if there is nothing to report.
+func (n *Node) report() json.RawMessage {
+	r := reported{VolumeFails: n.volume.Failing() != nil, Backup: n.backupProgress()}
+	select {
+	case <-n.leaving:
+		r.Leaving = true
+	default:
+	}
+
+	hashes := n.machine.Hashes()
+	if len(hashes) == 0 && !r.VolumeFails && !r.Leaving && r.Backup == nil {
+		return nil
+	}
+	if len(hashes) > 0 {
+		r.RingHash = hashes[len(hashes)-1]
+	}
+
+	b, err := json.Marshal(r)
+	if err != nil {
+		return nil
+	}
+	return b
+}
+
+// releasingCluster wraps the cluster for all other parts of the node. Each method that takes a context may wait for the log
+// or for another node, so it first releases the CPU slot of that context's request. A few slow commits would otherwise hold
+// all slots and stall every CPU-heavy request.
 type releasingCluster struct{ *cluster.Cluster }
 
 func (c releasingCluster) Propose(ctx context.Context, command []byte) ([]byte, error) {
@@ -76,3 +184,72 @@ func (c releasingCluster) Drain(ctx context.Context) error {
 	cores.Leave(ctx)
 	return c.Cluster.Drain(ctx)
 }
+
+// readableLog adapts wal.Log for readers. Reading a damaged entry starts its repair in the background.
+type readableLog struct {
+	*wal.Log
+	cluster interface {
+		Committed() uint64
+		Repair(index uint64)
+	}
+}
+
+// GetLog implements logread.Log. An entry that the leader may still replace counts as missing.
+func (l readableLog) GetLog(index uint64, out *raft.Log) error {
+	if index > l.cluster.Committed() {
+		return raft.ErrLogNotFound
+	}
+
+	err := l.Log.GetLog(index, out)
+	var damage *wal.DamageError
+	if errors.As(err, &damage) {
+		l.cluster.Repair(index)
+	}
+	return err
+}
+
+// members adapts the cluster's membership for emitter placement.
+func members(c releasingCluster) owner.Members {
+	return func() ([]owner.Node, bool) {
+		nodes, mayMove := c.Owners()
+		if len(nodes) == 0 {
+			return nil, false
+		}
+
+		unfit := map[string]bool{}
+		for _, m := range c.Members() {
+			unfit[m.ID] = unfitOwner(&m)
+		}
+
+		out := make([]owner.Node, len(nodes))
+		for i, n := range nodes {
+			out[i] = owner.Node{ID: n.ID, Live: n.Live, Silent: n.Silent, Eligible: n.Eligible && !unfit[n.ID]}
+		}
+		return out, mayMove
+	}
+}
+
+// unfitOwner reports whether a member has declared that it cannot own emitters.
+func unfitOwner(m *cluster.Member) bool {
+	var r reported
+	return len(m.Extra) > 0 && json.Unmarshal(m.Extra, &r) == nil && (r.VolumeFails || r.Leaving)
+}
+
+// lease adapts the cluster's owner lease to emit.Lease.
+type lease struct{ cluster releasingCluster }
+
+func leaseOf(c releasingCluster) emit.Lease { return lease{c} }
+
+// Valid implements emit.Lease.
+func (l lease) Valid() bool { return mutant.On(mutant.EmitOldEpoch) || l.cluster.Lease().Valid() }
+
+// Lost implements emit.Lease.
+func (l lease) Lost() <-chan struct{} {
+	if mutant.On(mutant.EmitOldEpoch) {
+		return nil
+	}
+	return l.cluster.Lease().Lost()
+}
+
+// Held implements emit.Lease.
+func (l lease) Held() <-chan struct{} { return l.cluster.Lease().Held() }

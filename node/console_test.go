@@ -106,7 +106,7 @@ func TestOnlyAValidTokenWithARoleBeginsASession(t *testing.T) {
 		s := startSiteWithTokens(t)
 		require.Equal(t, "/console/login", s.visit("http://"+s.cfg.Node.HTTP, nil).at())
 		require.Equal(t, 401, s.logIn("nobody").StatusCode)
-		require.Contains(t, s.logIn("producer").html, "needs the role viewer")
+		require.Contains(t, s.logIn("producer").html, "requires the viewer")
 		asked := s.visit("jobs?state=done", nil)
 		require.Equal(t, "/console/login", asked.at())
 
@@ -130,7 +130,7 @@ func TestASessionEndsWithItsToken(t *testing.T) {
 		require.Equal(t, "/console/", s.logIn("viewer").at())
 		delete(s.tokens, "viewer")
 		s.writeTokens(t)
-		time.Sleep(2 * tokensPoll)
+		time.Sleep(2 * tokenPollInterval)
 		require.Contains(t, s.visit("", nil).html, "Your session has ended")
 	})
 }
@@ -274,7 +274,7 @@ func TestEveryPageShowsHostileTextAsTextBehindAProxy(t *testing.T) {
 		s, _ := startTroubledSite(t)
 		s.logIn("root")
 		_, posts := s.crawl()
-		require.Contains(t, s.visit(startingWith(t, "replay?", posts), url.Values{"reason": {hostileText}}).html, "The replay has begun")
+		require.Contains(t, s.visit(startingWith(t, "replay?", posts), url.Values{"reason": {hostileText}}).html, "The replay has started")
 		time.Sleep(5 * time.Second)
 		pages, _ := s.crawl()
 		showing := map[string]bool{}
@@ -299,7 +299,7 @@ func TestAViewerSeesNoPayloadAndCanDoNothing(t *testing.T) {
 		s.logIn("viewer")
 		pages, offered := s.crawl()
 		require.Empty(t, offered)
-		require.Contains(t, pages["dead-letters"].html, "Needs the role operator.")
+		require.Contains(t, pages["dead-letters"].html, "Requires the operator role.")
 		require.Equal(t, 403, pages["audit"].StatusCode)
 		for address, p := range pages {
 			require.NotContains(t, p.html, "SECRET", address)
@@ -307,7 +307,7 @@ func TestAViewerSeesNoPayloadAndCanDoNothing(t *testing.T) {
 		for address := range posts {
 			rejected := s.visit(address, url.Values{"reason": {"why not"}, "data": {"{}"}})
 			require.Equal(t, 403, rejected.StatusCode, address)
-			require.Contains(t, rejected.html, "You may not do this")
+			require.Contains(t, rejected.html, "You do not have permission to do this")
 		}
 		trail, err := api.AuditPage(t.Context(), client.AuditOptions{Result: "rejected"})
 		require.NoError(t, err)
@@ -329,7 +329,7 @@ func TestAnActionOnAGroupTouchesOnlyWhatWasCounted(t *testing.T) {
 		require.Contains(t, s.visit("dead-letters?channel=dead", nil).html, "1 dead letter, 1 cause")
 
 		require.Contains(t, s.visit(startingWith(t, "discard?channel=parked&count=1&", posts), reason).html, "Discarded 1 event")
-		require.Contains(t, s.visit("dead-letters?channel=parked", nil).html, "No dead letter matches")
+		require.Contains(t, s.visit("dead-letters?channel=parked", nil).html, "No dead letters match")
 	})
 }
 

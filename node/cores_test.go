@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/cores"
+	"penstock/internal/limit/cores"
 )
 
 // A method that the adapter lacks is promoted from the cluster, so this also fails for a new method of the cluster.

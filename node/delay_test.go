@@ -42,13 +42,23 @@ func (q queues) emitter(name string) apitype.EmitterDetail {
 	return ask[apitype.EmitterDetail](q.nodes[0], "GET /v1/emitters/c/"+name, "")
 }
 
-func (q queues) cancel(id string) any {
-	return q.operate("dlq/discard", apitype.ActionRequest{IDs: []string{id}, Reason: "test"})["counts"]
+// delayed lists the delayed events of an emitter.
+func (q queues) delayed(emitter string) []apitype.DelayedEvent {
+	time.Sleep(time.Second)
+	return ask[apitype.DelayedPage](q.nodes[0], "GET /v1/channels/c/delayed?emitter="+emitter, "").Events
 }
 
-// fateAtW explains a listed event at the emitter w.
-func (q queues) fateAtW(d apitype.DeadLetter) apitype.Delivery {
-	all := ask[apitype.Explained](q.nodes[0], fmt.Sprint("GET /v1/events/", d.Position), "").Events[0].Deliveries
+// cancel cancels a delayed event as an operator, and returns the status.
+func (q queues) cancel(id string) any {
+	return q.operate("delayed/"+id+"/cancel", `{"reason":"test"}`)["status"]
+}
+
+// sendNow sends a delayed event early, and returns the status.
+func (q queues) sendNow(id string) any { return q.operate("delayed/"+id+"/send", "")["status"] }
+
+// fateAtW explains an event at the emitter w.
+func (q queues) fateAtW(at apitype.Position) apitype.Delivery {
+	all := ask[apitype.Explained](q.nodes[0], fmt.Sprint("GET /v1/events/", at), "").Events[0].Deliveries
 	return all[slices.IndexFunc(all, func(d apitype.Delivery) bool { return d.Emitter == "w" })]
 }
 
@@ -59,37 +69,38 @@ func TestOperatorsListCancelAndSendDelayedEventsOnAnyNode(t *testing.T) {
 		events := []string{dueIn(3 * time.Minute), dueIn(2 * time.Minute), dueIn(time.Minute), dueIn(-time.Hour)}
 		q.operate("channels/c/events", "["+strings.Join(events, ",")+"]")
 		require.Equal(t, events[3:], w.take())
+
 		time.Sleep(20 * time.Second)
 		e := q.emitter("w")
 		require.Equal(t, []any{apitype.EmitterOK, uint64(3), time.Time{}}, []any{e.State, e.Delayed, e.OldestPending})
 		require.Empty(t, e.Findings)
+		require.Empty(t, q.letters("w", ""), "a delayed event is no dead letter")
 
-		delayed := q.letters("w", "delayed")
+		delayed := q.delayed("w")
 		require.Len(t, delayed, 3)
-		for i, n := range q.nodes {
+		for _, n := range q.nodes {
 			after := ""
 			for _, want := range delayed {
-				page := ask[apitype.DeadLetterPage](n, "GET /v1/dlq?channel=c&state=delayed&limit=1"+after, "")
-				require.Equal(t, []apitype.DeadLetter{want}, page.DeadLetters)
+				page := ask[apitype.DelayedPage](n, "GET /v1/channels/c/delayed?limit=1"+after, "")
+				require.Equal(t, []apitype.DelayedEvent{want}, page.Events)
 				after = "&after=" + page.Next
 			}
-			require.Equal(t, delayed[i].DueAt, ask[apitype.DeadLetter](n, "GET /v1/dlq/"+delayed[i].ID, "").DueAt)
+			require.Equal(t, "&after=", after)
 		}
-		require.Equal(t, map[string]any{"discarded": 1.0}, q.cancel(delayed[0].ID))
-		require.Equal(t, map[string]any{"resolved": 1.0}, q.cancel(delayed[0].ID))
+
+		require.Equal(t, apitype.Cancelled, q.cancel(delayed[0].ID))
+		require.Equal(t, apitype.NotPending, q.cancel(delayed[0].ID))
+		require.Equal(t, "resolved", q.sendNow(delayed[0].ID))
 		require.EqualValues(t, 2, q.emitter("w").Delayed)
 
-		last := apitype.ActionRequest{IDs: []string{delayed[2].ID}}
-		require.Equal(t, map[string]int{"forbidden": 1}, q.replay(last))
-		last.Now = true
-		require.Equal(t, map[string]int{"delivered": 1}, q.replay(last))
+		require.Equal(t, "delivered", q.sendNow(delayed[2].ID))
 		require.Equal(t, events[:1], w.take())
 		time.Sleep(3 * time.Minute)
 		require.Equal(t, events[1:2], w.take())
 
 		_, trail := q.nodes[0].request("GET", "/v1/audit", "", nil)
 		require.Contains(t, trail, delayed[0].ID)
-		require.Contains(t, trail, `"now: `)
+		require.Contains(t, trail, `"delayed.send"`)
 		row := q.emitter("w").Ledger
 		require.True(t, row.Balanced && row.Discarded == 1 && row.Delivered == 3, row)
 	})
@@ -100,18 +111,20 @@ func TestOneEventOfAPausedOrderedBatchCanBeCancelledButNotSentEarly(t *testing.T
 		w := newBodies(t)
 		q.declare(inParts+`,"order":"total"`, "", w.timed(`"delay":"1m","batch":{"events":3,"linger":"100ms"}`))
 		q.operate("channels/c/events", `[1,2,3]`)
-		delayed := q.letters("w", "delayed")
+		delayed := q.delayed("w")
 		require.Len(t, delayed, 3)
-		require.Equal(t, map[string]int{"forbidden": 1}, q.replay(apitype.ActionRequest{IDs: []string{delayed[1].ID}, Now: true}))
+		require.Equal(t, "forbidden", q.sendNow(delayed[1].ID))
+
 		q.operate("emitters/c/w/pause", "{}")
 		require.Zero(t, q.emitter("w").OldestPending)
-		require.Equal(t, map[string]any{"discarded": 1.0}, q.cancel(delayed[1].ID))
+		require.Equal(t, apitype.Cancelled, q.cancel(delayed[1].ID))
 		q.operate("emitters/c/w/resume", "{}")
 		require.Empty(t, w.take())
+
 		time.Sleep(time.Minute)
 		require.Equal(t, []string{"[1,3]"}, w.take())
-		require.Equal(t, "discarded", q.fateAtW(delayed[1]).State)
-		require.Equal(t, "delivered", q.fateAtW(delayed[2]).State)
+		require.Equal(t, "discarded", q.fateAtW(delayed[1].Position).State)
+		require.Equal(t, "delivered", q.fateAtW(delayed[2].Position).State)
 	})
 }
 
@@ -129,7 +142,7 @@ func TestAMissingInvalidOrDistantTimeMakesPoison(t *testing.T) {
 		require.Equal(t, map[string]int{"forbidden": 1}, q.replay(tooFar))
 		time.Sleep(time.Minute)
 		require.Equal(t, map[string]int{"delivered": 1}, q.replay(tooFar))
-		require.Len(t, q.letters("w", "delayed"), 2)
+		require.Len(t, q.delayed("w"), 2)
 		require.Empty(t, w.take())
 	})
 }
@@ -176,7 +189,7 @@ func TestAReplayOfAnEventThatIsNotDueWaitsForItsTime(t *testing.T) {
 				replay(q)
 				time.Sleep(2 * time.Second)
 				require.Empty(t, q.letters("w", "poison"))
-				require.Contains(t, q.fateAtW(poison[0]).Next, "waits for its time")
+				require.Contains(t, q.fateAtW(poison[0].Position).Next, "waits for its time")
 				for node := range q.nodes {
 					q.restart(node)
 				}
@@ -222,14 +235,13 @@ func TestAMessageThatIsSentEarlyStaysAvailableAfterARestartAndAPurgeClearsTheRes
 	withTrueTime(t, 1, func(t *testing.T, q queues) {
 		q.declare("", `"delay":"24h"`)
 		q.send("a", "b")
-		early := apitype.ActionRequest{IDs: []string{q.letters("q", "delayed")[0].ID}, Now: true}
-		require.Equal(t, map[string]int{"delivered": 1}, q.replay(early))
+		require.Equal(t, "delivered", q.sendNow(q.delayed("q")[0].ID))
 		q.restart(0)
 		time.Sleep(2 * time.Second)
 		q.gets(60, "a")
 		q.rejects("DelaySeconds", "SendMessage", params{"MessageBody": "c", "DelaySeconds": 901})
 		q.operate("emitters/c/q/purge", `{"reason":"test"}`)
-		require.Empty(t, q.letters("q", "delayed"))
+		require.Empty(t, q.delayed("q"))
 		require.Equal(t, "0 0 0", q.counts())
 	})
 }
@@ -247,16 +259,6 @@ func TestAChangedDelayMovesWaitingEventsAndADryRunSaysSo(t *testing.T) {
 		q.declare("", `"delay":"1s"`)
 		time.Sleep(2 * time.Second)
 		require.Equal(t, "1 0 1", q.counts())
-	})
-}
-
-func TestAnEmitterWithDeliverAtHasAFindingWhileTheClustersTimeIsOff(t *testing.T) {
-	withQueues(t, 1, func(t *testing.T, q queues) { // the cluster does not follow a clock in the year 2000
-		q.declare("", `"delay":"1h"`, newBodies(t).timed(atItsTime))
-		require.Empty(t, q.emitter("q").Findings)
-		findings := q.emitter("w").Findings
-		require.Len(t, findings, 1)
-		require.Equal(t, "due-times-off", findings[0].Kind)
 	})
 }
 
@@ -292,8 +294,7 @@ func TestAMessageCanBeSentEarlyWhileItsQueueHasABacklog(t *testing.T) {
 		q.declare("", "")
 		q.must("SendMessage", params{"MessageBody": "delayed", "DelaySeconds": 900})
 		q.send(manyBodies(300)...)
-		early := apitype.ActionRequest{IDs: []string{q.letters("q", "delayed")[0].ID}, Now: true}
-		require.Equal(t, map[string]int{"delivered": 1}, q.replay(early))
+		require.Equal(t, "delivered", q.sendNow(q.delayed("q")[0].ID))
 		require.Contains(t, q.bodies(), "delayed")
 	})
 }
@@ -302,12 +303,15 @@ func TestAReplayJobKeepsTheOrderOfEventsThatBecomeDueWhileItRuns(t *testing.T) {
 	withTrueTime(t, 1, func(t *testing.T, q queues) {
 		const ordered = inParts + `,"order":"total","retention":{"keep":"1h"}`
 		w := newBodies(t)
-		q.declare(ordered, "", w.timed(`"delay":"1s"`))
+		broken := fmt.Sprintf(`{"name":"broken","kind":"webhook","transform":"data.missing","webhook":{"url":%q}}`, w.url)
+		q.declare(ordered, "", broken)
 		q.operate("channels/c/events", `[1,2,3]`)
 		time.Sleep(5 * time.Second)
-		require.Len(t, w.take(), 3)
-		q.declare(ordered, "", w.timed(`"delay":"1m"`))
-		q.operate("jobs", `{"channel":"c","emitter":"w","kind":"delivered","from_index":1,"rate":"2/m"}`)
+		require.Len(t, q.letters("broken", "poison"), 3)
+
+		// A replay of a range would skip events that are not due, so this job sends dead letters.
+		q.declare(ordered, "", broken, w.timed(`"delay":"1m"`))
+		q.operate("jobs", `{"channel":"c","emitter":"broken","to":"w","kind":"dead_letters","force":true,"rate":"2/m"}`)
 		time.Sleep(3 * time.Minute)
 		require.Equal(t, []string{"1", "2", "3"}, w.take())
 	})

@@ -15,8 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/client/apitype"
+	"penstock/internal/humanize"
 	"penstock/internal/testkit/bubble"
-	"penstock/internal/words"
 )
 
 // incident is a node with the emitter orders/billing, and a destination whose response the test chooses.
@@ -130,7 +130,7 @@ func TestStatusNamesADestinationThatIsDownAndOneRetryFixesIt(t *testing.T) {
 		f := in.onlyFinding("destination-down")
 		require.Regexp(t, `^orders/billing has been down for [23] minutes$`, f.Title)
 		require.Equal(t, "The last attempt failed: 502 Bad Gateway “no upstream”.", f.Cause)
-		require.Regexp(t, `^150 events wait, the oldest for [23] minutes\. At this rate .* is full in `, f.Consequence)
+		require.Regexp(t, `^150 events wait, the oldest for [23] minutes\.`, f.Consequence)
 		require.Equal(t, "penstock emitter retry orders/billing", f.Command)
 
 		e := ask[apitype.EmitterDetail](in.running, "GET /v1/emitters/orders/billing", "")
@@ -138,7 +138,11 @@ func TestStatusNamesADestinationThatIsDownAndOneRetryFixesIt(t *testing.T) {
 		require.NotContains(t, e.Destination, "secret-path")
 		require.Equal(t, 502, e.LastFailure.Status)
 		require.Len(t, e.Findings, 1)
-		require.Contains(t, e.Findings[0].Consequence, "is full in "+words.Seconds(*e.Backlog.CoversSeconds), "one response has one forecast")
+
+		// The forecast depends on the size of this machine's disk.
+		left := *e.Backlog.CoversSeconds
+		isSoon := left <= (4 * 24 * time.Hour).Seconds()
+		require.Equal(t, isSoon, strings.Contains(e.Findings[0].Consequence, "full in "+humanize.Seconds(left)), "a finding has the forecast only if time is short")
 
 		in.fix()
 		require.True(t, ask[apitype.Retried](in.running, "POST /v1/emitters/orders/billing/retry", "").Probe)

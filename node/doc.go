@@ -6,4 +6,11 @@
 //
 // The logic is in the subpackages, such as node/api (HTTP), node/dispatch/owner (running emitters), node/storage
 // (the data directory) and node/config (settings).
+//
+// The files are best read in the order of a node's life:
+//
+//   - run.go is the entry point, and node.go opens the parts in order, while startup.go responds to health checks.
+//   - security.go, storage.go, cluster.go, delivery.go, backup.go and serve.go each wire one layer.
+//   - membership.go and reload.go handle changes while the node runs.
+//   - drain.go shuts it down, and exit.go chooses the exit code.
 package node

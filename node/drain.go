@@ -14,20 +14,21 @@ import (
 const (
 	// uploadGrace is the longest that a drain waits for uploads before it aborts them.
 	uploadGrace = 2 * time.Second
-	// hurryLimit is how long a drain may continue after Options.Hurry is closed.
-	hurryLimit = 5 * time.Second
-	// shutdownLimit bounds the wait for responses to be written, and for handlers whose connection was closed to notice.
-	shutdownLimit = time.Second
+	// hurryTimeout is how long a drain may continue after Options.Hurry is closed.
+	hurryTimeout = 5 * time.Second
+	// shutdownTimeout bounds the wait for responses to be written, and for handlers whose connection was closed to notice.
+	shutdownTimeout = time.Second
 )
 
 // Each phase of a drain gets a share of its time: uploads, attempts in flight, committing outcomes, and
 // handing over emitters. Aborting an upload, attempt or handover does not fail the drain, so a short drain
 // aborts them early.
-func uploadsFor(drain time.Duration) time.Duration    { return min(uploadGrace, drain/4) }
-func emitterGrace(drain time.Duration) time.Duration  { return min(2*time.Second, drain/8) }
-func handoverGrace(drain time.Duration) time.Duration { return min(10*time.Second, drain/3) }
-func emitterFlush(drain time.Duration) time.Duration  { return min(5*time.Second, drain/4) }
-func leaveFor(drain time.Duration) time.Duration      { return min(2*time.Second, drain/8) }
+func uploadTimeout(drain time.Duration) time.Duration      { return min(uploadGrace, drain/4) }
+func emitterGrace(drain time.Duration) time.Duration       { return min(2*time.Second, drain/8) }
+func handoverGrace(drain time.Duration) time.Duration      { return min(10*time.Second, drain/3) }
+func emitterFlush(drain time.Duration) time.Duration       { return min(5*time.Second, drain/4) }
+func leaveTimeout(drain time.Duration) time.Duration       { return min(2*time.Second, drain/8) }
+func finalBackupTimeout(drain time.Duration) time.Duration { return min(5*time.Second, drain/4) }
 
 // delayDrain gives load balancers the time to notice that the node is not ready. They send requests until then, and
 // some senders never retry a rejected webhook.
@@ -44,17 +45,20 @@ func (n *Node) delayDrain() {
 	}
 }
 
-// drain stops the node in the order required by DESIGN 7. It rejects new work, finishes accepted requests,
-// commits known outcomes, transfers leadership, and syncs the log and checkpoint. Only then does it write the
-// clean-stop marker. If it runs out of time, the node exits with code 14 and no marker.
+// drain stops the node in the order required by docs/internals/design.md#clean-shutdown. It rejects new work, finishes
+// accepted requests, commits known outcomes, transfers leadership, and syncs the log and checkpoint. Only then does it
+// write the clean-stop marker. If it runs out of time, the node exits with code 14 and no marker.
 func (n *Node) drain(servers []*http.Server, stopLoops func(), loopsDone <-chan struct{}) error {
 	limit := time.Duration(n.cfg.Drain)
 	n.log.Info("draining", "limit", limit.String())
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
+
 	close(n.leaving)
 	n.cluster.Leave()
-	n.api.BeginDrain() // first, so that aborted uploads get the problem shutting-down
+
+	// This must precede any abort, so that aborted uploads get the problem shutting-down.
+	n.api.BeginDrain()
 	defer n.hurryWith(ctx, cancel)()
 
 	var failures []error
@@ -64,12 +68,19 @@ func (n *Node) drain(servers []*http.Server, stopLoops func(), loopsDone <-chan 
 		}
 	}
 	failed("finish accepted requests", n.finishRequests(ctx))
+
 	// Stop the emitters after the requests that wait for them, but while there still is a leader.
 	stopLoops()
 	failed("commit known outcomes", n.waitOutcomes(ctx, loopsDone))
+
+	wasLeader := n.cluster.IsLeader()
 	if err := n.cluster.Drain(ctx); err != nil {
 		n.log.Warn("leadership not handed over", "error", err)
 	}
+
+	// This follows the handover, so that an unreachable bucket cannot keep a stopping node in the lead.
+	n.finishBackup(ctx, wasLeader)
+
 	n.stopServing(servers)
 	failed("close", n.closeParts())
 	return n.leave(failures)
@@ -83,78 +94,87 @@ func (n *Node) leave(failures []error) error {
 			failures = append(failures, err)
 		}
 	}
+
 	if err := n.storage.Unlock(); err != nil {
 		n.log.Warn("cannot unlock the data directory", "error", err)
 	}
+
 	if len(failures) > 0 {
 		return datadir.ExitDuring(datadir.ExitDrainFailed, "drain failed", errors.Join(failures...))
 	}
+
 	n.log.Info("stopped clean")
 	return nil
 }
 
 // hurryWith shortens the drain once Options.Hurry is closed, until stop is called.
 func (n *Node) hurryWith(ctx context.Context, cancel context.CancelFunc) (stop func()) {
-	over := make(chan struct{})
+	stopped := make(chan struct{})
 	go func() {
 		select {
-		case <-n.opts.Hurry: // nil: never
-		case <-over:
+		case <-n.opts.Hurry: // blocks forever if Hurry is nil
+		case <-stopped:
 			return
 		}
-		n.log.Info("shortening the drain", "limit", hurryLimit.String())
+
+		n.log.Info("shortening the drain", "limit", hurryTimeout.String())
 		n.api.CutBodies()
 		select {
-		case <-time.After(hurryLimit):
+		case <-time.After(hurryTimeout):
 			cancel()
 		case <-ctx.Done():
-		case <-over:
+		case <-stopped:
 		}
 	}()
-	return func() { close(over) }
+	return func() { close(stopped) }
 }
 
 // finishRequests waits for all accepted requests. After the grace period it aborts unfinished uploads, and
 // tells their clients that nothing was committed.
 func (n *Node) finishRequests(ctx context.Context) error {
-	grace := time.AfterFunc(uploadsFor(time.Duration(n.cfg.Drain)), n.api.CutBodies)
+	grace := time.AfterFunc(uploadTimeout(time.Duration(n.cfg.Drain)), n.api.CutBodies)
 	defer grace.Stop()
 	return n.api.WaitDrained(ctx)
 }
 
+// waitOutcomes waits until the emitters have stopped, and returns an error unless their known outcomes were committed.
 func (n *Node) waitOutcomes(ctx context.Context, loopsDone <-chan struct{}) error {
-	if err := waitLoops(ctx, n.runners.AtRest(), loopsDone, leaveFor(time.Duration(n.cfg.Drain))); err != nil {
+	if err := waitLoops(ctx, n.runners.AtRest(), loopsDone, leaveTimeout(time.Duration(n.cfg.Drain))); err != nil {
 		return err
 	}
 	return n.runners.Flushed()
 }
 
-// waitLoops waits for the background loops. If ctx ends after all emitters have stopped, it allows the extra
-// time leave for handing them over.
-func waitLoops(ctx context.Context, atRest, loopsDone <-chan struct{}, leave time.Duration) error {
-	over := errors.New("the drain timed out")
+// waitLoops waits for the background loops. If ctx ends after all emitters have stopped, it allows extraTime for handing
+// them over.
+func waitLoops(ctx context.Context, atRest, loopsDone <-chan struct{}, extraTime time.Duration) error {
+	errTimeout := errors.New("the drain timed out")
 	select {
 	case <-loopsDone:
 		return nil
 	case <-ctx.Done():
 	}
+
 	select {
 	case <-atRest:
 	default:
-		return over
+		return errTimeout
 	}
+
 	select {
 	case <-loopsDone:
 		return nil
-	case <-time.After(leave):
-		return over
+	case <-time.After(extraTime):
+		return errTimeout
 	}
 }
 
 // stopServing flushes responses, closes all connections, and waits for handlers that use the log and state.
+// Each of the two waits gives up after shutdownTimeout, so that a stuck request cannot keep the node from stopping.
 func (n *Node) stopServing(servers []*http.Server) {
-	ctx, cancel := context.WithTimeout(context.Background(), shutdownLimit)
+	ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 	defer cancel()
+
 	var stopping sync.WaitGroup
 	for _, server := range servers {
 		stopping.Go(func() {
@@ -164,7 +184,8 @@ func (n *Node) stopServing(servers []*http.Server) {
 		})
 	}
 	stopping.Wait()
-	quiet, cancelQuiet := context.WithTimeout(context.Background(), shutdownLimit)
+
+	quiet, cancelQuiet := context.WithTimeout(context.Background(), shutdownTimeout)
 	defer cancelQuiet()
 	if err := n.api.WaitQuiet(quiet); err != nil {
 		n.log.Warn("abandoning requests that are still running", "error", err)

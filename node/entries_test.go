@@ -56,6 +56,11 @@ func TestOutcomesThatNobodyWaitsForShareTheEntriesOfEvents(t *testing.T) {
 	checkEntriesPerEvent(t, 1, 1, unfiltered, 1.1)
 }
 
+func TestATransformOfSingleEventsAddsNoLogEntries(t *testing.T) {
+	transformed := func(int) params { return params{"transform": `{"key": data.k}`} }
+	checkEntriesPerEvent(t, 1, 1, transformed, 1.05)
+}
+
 func TestOutcomesAndVerdictsThatNobodyWaitsForShareTheEntriesOfEvents(t *testing.T) {
 	systems.Only(t)
 	t.Run("64 webhooks", func(t *testing.T) { checkEntriesPerEvent(t, 64, 64, unfiltered, 1.1) })
@@ -65,7 +70,7 @@ func TestOutcomesAndVerdictsThatNobodyWaitsForShareTheEntriesOfEvents(t *testing
 // checkEntriesPerEvent sends events to a fan-out that makes the given deliveries for each, and bounds their log entries.
 func checkEntriesPerEvent(t *testing.T, emitters, deliveries int, with func(int) params, most float64) {
 	withQueues(t, 3, func(t *testing.T, q queues) {
-		const events = 30
+		const events = 60
 		f := newFanOut(q, emitters, with)
 		before := q.nodes[0].metric("penstock_fsm_applied_index")
 
@@ -77,7 +82,9 @@ func checkEntriesPerEvent(t *testing.T, emitters, deliveries int, with func(int)
 		time.Sleep(time.Second)
 
 		require.Zero(t, f.pending())
-		require.LessOrEqual(t, (q.nodes[0].metric("penstock_fsm_applied_index")-before)/events, most)
+		perEvent := (q.nodes[0].metric("penstock_fsm_applied_index") - before) / events
+		t.Logf("%.2f log entries per event", perEvent)
+		require.LessOrEqual(t, perEvent, most)
 	})
 }
 

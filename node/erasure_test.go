@@ -46,8 +46,10 @@ func withQuietCluster(t *testing.T, size, spare int, tune func(*config.Config), 
 	bubble.Test(t, func(t *testing.T) {
 		time.Sleep(time.Until(time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)))
 		c := &quietCluster{
-			pilot: &pilot{t: t, net: simnet.New(1), dir: t.TempDir()}, running: size - spare,
-			store: newMemoryBucket(), received: marks{},
+			pilot:    &pilot{t: t, net: simnet.New(1), dir: t.TempDir()},
+			running:  size - spare,
+			store:    newMemoryBucket(),
+			received: marks{},
 		}
 		c.store.inject(func(_ context.Context, method string) error {
 			if method == "PUT" {
@@ -67,7 +69,6 @@ func withQuietCluster(t *testing.T, size, spare int, tune func(*config.Config), 
 		defer destination.Close()
 		c.configureNodes(size, func(cfg *config.Config) {
 			cfg.WAL.MaxAge, cfg.WAL.MaxBytes = spec.Duration(shortMaxAge), 64<<20
-			cfg.Backup.Directory, cfg.Backup.Warn = "", false
 			tune(cfg)
 		})
 		defer func() {

@@ -17,7 +17,6 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/internal/loop"
-	"penstock/internal/spec"
 	"penstock/internal/testkit/sqsclient"
 	"penstock/internal/testkit/systems"
 	"penstock/node/config"
@@ -52,9 +51,34 @@ func billingResponds(code int, text string) func(*pilot) {
 
 func retryBilling(p *pilot) { p.must("POST /v1/emitters/orders/billing/retry", "") }
 
+func replayBilling(p *pilot) {
+	p.must("POST /v1/jobs", `{"channel":"orders","emitter":"billing","kind":"dead_letters","reason":"it is fixed"}`)
+}
+
 func restoreTokens(p *pilot) { p.writeTokens(shopsRights) }
 
 func restoreOrders(p *pilot) { p.declareOrders(`data.cents > 1000`, "") }
+
+// blockOneKey sends events with three order keys to a new channel, whose destination fails only on the first event.
+func blockOneKey(p *pilot) {
+	p.change(func(w *world) {
+		w.billing = func(w http.ResponseWriter, r *http.Request) {
+			if r.Header.Get("ce-id") == "entry-0" {
+				w.WriteHeader(http.StatusInternalServerError)
+			}
+		}
+	})
+	p.must("PUT /v1/channels/ledger", fmt.Sprintf(`{"semantics":"at-least-once","order":"key","emitters":[
+		{"name":"books","kind":"webhook","webhook":{"url":"https://billing.example:8443/","tls":{"ca":"${file:%s}"}}}]}`,
+		filepath.Join(p.dir, "secrets/ca.pem")))
+
+	go func() {
+		for i := 0; p.now().billing != nil && loop.Sleep(p.t.Context(), time.Second); i++ {
+			event := fmt.Sprintf(`{"specversion":"1.0","id":"entry-%d","source":"/shop","type":"booked","partitionkey":"account-%d"}`, i, i%3)
+			p.call(p.t.Context(), "POST /v1/channels/ledger/events", shopToken, event, "Content-Type", "application/cloudevents+json")
+		}
+	}()
+}
 
 // controlMove pauses or resumes the move task of the queue exports.
 func (p *pilot) controlMove(action string) {
@@ -70,45 +94,81 @@ var (
 		begin: inWorld(func(w *world) {
 			w.billing = func(_ http.ResponseWriter, r *http.Request) { loop.Sleep(r.Context(), 12*time.Second) }
 		}),
-		within: otherNamedWithin, kind: "emitter-behind", severity: apitype.Critical, says: []string{"orders/billing", "12 s to respond", "concurrency from 16 to"},
+		within:   otherNamedWithin,
+		kind:     "emitter-behind",
+		severity: apitype.Critical,
+		says:     []string{"orders/billing", "12 s to respond", "concurrency from 16 to"},
 	}
 	deadWorker = trouble{
-		name: "the worker has crashed", begin: inWorld(func(w *world) { w.workerIsDown = true }),
-		within: otherNamedWithin, kind: "emitter-behind", severity: apitype.Critical, says: []string{"orders/fulfil", "worker"},
+		name:     "the worker has crashed",
+		begin:    inWorld(func(w *world) { w.workerIsDown = true }),
+		within:   otherNamedWithin,
+		kind:     "emitter-behind",
+		severity: apitype.Critical,
+		says:     []string{"orders/fulfil", "worker"},
 	}
 	fullLog = trouble{
-		name: "the log is full", tune: func(c *config.Config) { c.WAL.MaxBytes = 32 << 20 },
+		name:  "the log is full",
+		tune:  func(c *config.Config) { c.WAL.MaxBytes = 32 << 20 },
 		begin: inWorld(func(w *world) { w.floodsExports = true }),
 		fix: func(p *pilot) {
 			_, err := p.queue(0, "exports").Call(context.Background(), "PurgeQueue", sqsclient.In{})
 			require.NoError(p.t, err)
 		},
-		within: failureNamedWithin, kind: "channel-full", severity: apitype.Critical, says: []string{"exports is full", "MiB", "shop at 127.0.0.1"},
+		within:   failureNamedWithin,
+		kind:     "channel-full",
+		severity: apitype.Critical,
+		says:     []string{"exports is full", "MiB", "shop at 127.0.0.1"},
 	}
 	destinationOutage = trouble{
-		name: "the destination has an outage, and nobody retries", begin: billingResponds(502, "no upstream"),
-		within: failureNamedWithin, kind: "destination-down", severity: apitype.Critical, says: []string{"orders/billing", "502"},
+		name:     "the destination has an outage, and nobody retries",
+		begin:    billingResponds(502, "no upstream"),
+		within:   failureNamedWithin,
+		kind:     "destination-down",
+		severity: apitype.Critical,
+		says:     []string{"orders/billing", "502"},
 	}
 	revokedToken = trouble{
-		name: "the producer's token is revoked", begin: func(p *pilot) { p.writeTokens("") }, fix: restoreTokens,
-		within: failureNamedWithin, kind: "channel-rejecting", severity: apitype.Critical, says: []string{"orders", "revoked", "the token shop"},
+		name:     "the producer's token is revoked",
+		begin:    func(p *pilot) { p.writeTokens("") },
+		fix:      restoreTokens,
+		within:   failureNamedWithin,
+		kind:     "channel-rejecting",
+		severity: apitype.Critical,
+		says:     []string{"orders", "revoked", "the token shop"},
 	}
 )
 
 var troubles = []trouble{
 	slowDestination, deadWorker, fullLog, destinationOutage, revokedToken,
 	{
-		name: "a node is killed", nodes: 3, begin: func(p *pilot) { p.killNode(2) },
-		fix:    func(p *pilot) { p.nodes[2].stop(); p.startNode(2) },
-		within: failureNamedWithin, kind: "node-silent", severity: apitype.Critical, says: []string{"n3", "one more failure"},
+		name:     "a node is killed",
+		nodes:    3,
+		begin:    func(p *pilot) { p.killNode(2) },
+		fix:      func(p *pilot) { p.nodes[2].stop(); p.startNode(2) },
+		within:   failureNamedWithin,
+		kind:     "node-silent",
+		severity: apitype.Critical,
+		says:     []string{"n3", "one more failure"},
 	},
 	{
-		name: "a node is stopped and forgotten", nodes: 3, begin: func(p *pilot) { p.nodes[1].stop() }, fix: func(p *pilot) { p.startNode(1) },
-		within: failureNamedWithin, kind: "node-silent", severity: apitype.Critical, says: []string{"n2"},
+		name:     "a node is stopped and forgotten",
+		nodes:    3,
+		begin:    func(p *pilot) { p.nodes[1].stop() },
+		fix:      func(p *pilot) { p.startNode(1) },
+		within:   failureNamedWithin,
+		kind:     "node-silent",
+		severity: apitype.Critical,
+		says:     []string{"n2"},
 	},
 	{
-		name: "the destination rejects our signature", begin: billingResponds(401, "bad signature"), fix: retryBilling,
-		within: failureNamedWithin, kind: "credentials-rejected", severity: apitype.Critical, says: []string{"orders/billing", "401", "bad signature"},
+		name:     "the destination rejects our signature",
+		begin:    billingResponds(401, "bad signature"),
+		fix:      retryBilling,
+		within:   failureNamedWithin,
+		kind:     "credentials-rejected",
+		severity: apitype.Critical,
+		says:     []string{"orders/billing", "401", "bad signature"},
 	},
 	{
 		name: "the token server rejects our client secret",
@@ -119,37 +179,87 @@ var troubles = []trouble{
 			p.declareOrdersWith(`data.cents > 1000`, "",
 				fmt.Sprintf(`,"oauth2":{"token_url":"https://billing.example:8443/token","client_id":"shop","client_secret":"${file:%s}"}`, secret))
 		},
-		fix:    func(p *pilot) { restoreOrders(p); retryBilling(p) },
-		within: failureNamedWithin, kind: "credentials-rejected", severity: apitype.Critical,
-		says: []string{"orders/billing", "the token server responded with 401", "secrets/client"},
+		fix:      func(p *pilot) { restoreOrders(p); retryBilling(p) },
+		within:   failureNamedWithin,
+		kind:     "credentials-rejected",
+		severity: apitype.Critical,
+		says:     []string{"orders/billing", "the token server responded with 401", "secrets/client"},
 	},
 	{
-		name: "the token file is damaged", begin: func(p *pilot) { p.writeTokens("[") }, fix: restoreTokens,
-		within: failureNamedWithin, kind: "token-file-invalid", severity: apitype.Warning, says: []string{"n1", "revoked"},
+		name: "the destination redirects to a login page",
+		begin: inWorld(func(w *world) {
+			w.billing = func(w http.ResponseWriter, r *http.Request) { http.Redirect(w, r, "/login", http.StatusFound) }
+		}),
+		fix:      replayBilling,
+		within:   failureNamedWithin,
+		kind:     "dead-letters",
+		severity: apitype.Critical,
+		says:     []string{"orders/billing", "302", "redirects are not followed"},
 	},
 	{
-		name: "the destination's name is gone", begin: inWorld(func(w *world) { w.billingHasNoName = true }), fix: retryBilling,
-		within: failureNamedWithin, kind: "destination-down", severity: apitype.Critical, says: []string{"orders/billing", "no such host"},
+		name:     "the destination allows too few requests a minute",
+		begin:    inWorld(func(w *world) { w.billing = perMinuteLimit(40) }),
+		within:   otherNamedWithin,
+		kind:     "emitter-behind",
+		severity: apitype.Critical,
+		says:     []string{"orders/billing", "429"},
 	},
 	{
-		name: "the destination's certificate has expired", fix: retryBilling,
+		name:     "one event of an ordered channel always fails",
+		begin:    blockOneKey,
+		fix:      func(p *pilot) { p.must("POST /v1/emitters/ledger/books/retry", "") },
+		within:   otherNamedWithin,
+		kind:     "emitter-behind",
+		severity: apitype.Critical,
+		says:     []string{"ledger/books", "Event “entry-0”", "order key “account-0”", "dlq discard"},
+	},
+	{
+		name:     "the token file is damaged",
+		begin:    func(p *pilot) { p.writeTokens("[") },
+		fix:      restoreTokens,
+		within:   failureNamedWithin,
+		kind:     "token-file-invalid",
+		severity: apitype.Warning,
+		says:     []string{"n1", "revoked"},
+	},
+	{
+		name:     "the destination's name is gone",
+		begin:    inWorld(func(w *world) { w.billingHasNoName = true }),
+		fix:      retryBilling,
+		within:   failureNamedWithin,
+		kind:     "destination-down",
+		severity: apitype.Critical,
+		says:     []string{"orders/billing", "no such host"},
+	},
+	{
+		name: "the destination's certificate has expired",
+		fix:  retryBilling,
 		begin: func(p *pilot) {
 			expiring := p.certificate(time.Now().Add(time.Second))
 			p.change(func(w *world) { w.billingCertificate = expiring })
 		},
-		within: failureNamedWithin, kind: "destination-down", severity: apitype.Critical, says: []string{"orders/billing", "expired"},
+		within:   failureNamedWithin,
+		kind:     "destination-down",
+		severity: apitype.Critical,
+		says:     []string{"orders/billing", "expired"},
 	},
 	{
-		name: "the destination rejects the events", begin: billingResponds(422, "currency is required"),
-		fix: func(p *pilot) {
-			p.must("POST /v1/jobs", `{"channel":"orders","emitter":"billing","kind":"dead_letters","reason":"it is fixed"}`)
-		},
-		within: failureNamedWithin, kind: "dead-letters", severity: apitype.Critical, says: []string{"orders/billing", "currency is required"},
+		name:     "the destination rejects the events",
+		begin:    billingResponds(422, "currency is required"),
+		fix:      replayBilling,
+		within:   failureNamedWithin,
+		kind:     "dead-letters",
+		severity: apitype.Critical,
+		says:     []string{"orders/billing", "currency is required"},
 	},
 	{
-		name: "an emitter is paused and forgotten", begin: func(p *pilot) { p.must("POST /v1/emitters/orders/billing/pause", `{"reason":"a test"}`) },
-		fix:    func(p *pilot) { p.must("POST /v1/emitters/orders/billing/resume", `{"reason":"a test"}`) },
-		within: otherNamedWithin, kind: "emitter-paused", severity: apitype.Warning, says: []string{"orders/billing"},
+		name:     "an emitter is paused and forgotten",
+		begin:    func(p *pilot) { p.must("POST /v1/emitters/orders/billing/pause", `{"reason":"a test"}`) },
+		fix:      func(p *pilot) { p.must("POST /v1/emitters/orders/billing/resume", `{"reason":"a test"}`) },
+		within:   otherNamedWithin,
+		kind:     "emitter-paused",
+		severity: apitype.Warning,
+		says:     []string{"orders/billing"},
 	},
 	{
 		name: "a move task is paused and forgotten",
@@ -160,54 +270,101 @@ var troubles = []trouble{
 			p.must("POST /v1/emitters/exports/exports/move", `{"to":"fulfil","rate":"1/s","reason":"a test"}`)
 			p.controlMove("pause")
 		},
-		fix:    func(p *pilot) { p.controlMove("resume") },
-		within: failureNamedWithin, kind: "move-stuck", severity: apitype.Warning, says: []string{"exports/exports", "The task is paused"},
+		fix:      func(p *pilot) { p.controlMove("resume") },
+		within:   failureNamedWithin,
+		kind:     "move-stuck",
+		severity: apitype.Warning,
+		says:     []string{"exports/exports", "The task is paused"},
 	},
 	{
-		name: "a filter has a typo", begin: func(p *pilot) { p.declareOrders(`data.cent > 1000`, "") }, fix: restoreOrders,
-		within: otherNamedWithin, kind: "filter-mismatch", severity: apitype.Critical, says: []string{"orders/large", "cent"},
+		name:     "a filter has a typo",
+		begin:    func(p *pilot) { p.declareOrders(`data.cent > 1000`, "") },
+		fix:      restoreOrders,
+		within:   otherNamedWithin,
+		kind:     "filter-mismatch",
+		severity: apitype.Critical,
+		says:     []string{"orders/large", "cent"},
 	},
 	{
-		name: "a filter has a wrong value", begin: func(p *pilot) { p.declareOrders(`data.cents > 100000`, "") }, fix: restoreOrders,
-		within: otherNamedWithin, kind: "filter-mismatch", severity: apitype.Critical, says: []string{"orders/large", "matches none"},
+		name:     "a filter has a wrong value",
+		begin:    func(p *pilot) { p.declareOrders(`data.cents > 100000`, "") },
+		fix:      restoreOrders,
+		within:   otherNamedWithin,
+		kind:     "filter-mismatch",
+		severity: apitype.Critical,
+		says:     []string{"orders/large", "matches none"},
 	},
 	{
-		name: "the producer renames a field", begin: inWorld(func(w *world) { w.shopSends = func(int64) string { return `{"amount":5000}` } }),
-		within: otherNamedWithin, kind: "filter-mismatch", severity: apitype.Critical, says: []string{"orders/large", "cents"},
+		name:     "the producer renames a field",
+		begin:    inWorld(func(w *world) { w.shopSends = func(int64) string { return `{"amount":5000}` } }),
+		within:   otherNamedWithin,
+		kind:     "filter-mismatch",
+		severity: apitype.Critical,
+		says:     []string{"orders/large", "cents"},
 	},
 	{
-		name: "the producer's token expires", fix: restoreTokens,
+		name: "the producer's token expires",
+		fix:  restoreTokens,
 		begin: func(p *pilot) {
 			p.writeTokens(shopsRights + ", expires: " + time.Now().Add(10*time.Second).UTC().Format(time.RFC3339))
 		},
-		within: failureNamedWithin, kind: "channel-rejecting", severity: apitype.Critical, says: []string{"orders", "expired", "the token shop"},
+		within:   failureNamedWithin,
+		kind:     "channel-rejecting",
+		severity: apitype.Critical,
+		says:     []string{"orders", "expired", "the token shop"},
 	},
 	{
-		name: "the producer loses its role", begin: func(p *pilot) { p.writeTokens(`allow: [viewer]`) }, fix: restoreTokens,
-		within: failureNamedWithin, kind: "channel-rejecting", severity: apitype.Critical, says: []string{"orders", "permission", "shop at"},
+		name:     "the producer loses its role",
+		begin:    func(p *pilot) { p.writeTokens(`allow: [viewer]`) },
+		fix:      restoreTokens,
+		within:   failureNamedWithin,
+		kind:     "channel-rejecting",
+		severity: apitype.Critical,
+		says:     []string{"orders", "permission", "shop at"},
 	},
 	{
-		name: "the producer sends no token", begin: inWorld(func(w *world) { w.shopHasNoToken = true }),
-		within: failureNamedWithin, kind: "channel-rejecting", severity: apitype.Critical, says: []string{"orders", "without a token", "127.0.0.1"},
+		name:     "the producer sends no token",
+		begin:    inWorld(func(w *world) { w.shopHasNoToken = true }),
+		within:   failureNamedWithin,
+		kind:     "channel-rejecting",
+		severity: apitype.Critical,
+		says:     []string{"orders", "without a token", "127.0.0.1"},
 	},
 	{
-		name: "GitHub signs with another secret", nodes: 3, begin: inWorld(func(w *world) { w.githubSecret = "a-new-secret" }),
-		within: failureNamedWithin, kind: "channel-rejecting", severity: apitype.Critical, says: []string{"github", "wrong signature"},
+		name:     "GitHub signs with another secret",
+		nodes:    3,
+		begin:    inWorld(func(w *world) { w.githubSecret = "a-new-secret" }),
+		within:   failureNamedWithin,
+		kind:     "channel-rejecting",
+		severity: apitype.Critical,
+		says:     []string{"github", "wrong signature"},
 	},
 	{
-		name: "a new schema rejects every event", fix: restoreOrders,
+		name: "a new schema rejects every event",
+		fix:  restoreOrders,
 		begin: func(p *pilot) {
 			p.declareOrders(`data.cents > 1000`, `"on_invalid":"reject","schema":{"required":["currency"]},`)
 		},
-		within: failureNamedWithin, kind: "channel-rejecting", severity: apitype.Critical, says: []string{"orders", "invalid event", "shop at"},
+		within:   failureNamedWithin,
+		kind:     "channel-rejecting",
+		severity: apitype.Critical,
+		says:     []string{"orders", "invalid event", "shop at"},
 	},
 	{
-		name: "the producer names a wrong channel", begin: inWorld(func(w *world) { w.shopPath = "/v1/channels/ordres/events" }),
-		within: failureNamedWithin, kind: "channel-unknown", severity: apitype.Critical, says: []string{"ordres", "shop at"},
+		name:     "the producer names a wrong channel",
+		begin:    inWorld(func(w *world) { w.shopPath = "/v1/channels/ordres/events" }),
+		within:   failureNamedWithin,
+		kind:     "channel-unknown",
+		severity: apitype.Critical,
+		says:     []string{"ordres", "shop at"},
 	},
 	{
-		name: "the producer gives all events the same id", begin: inWorld(func(w *world) { w.shopReusesID = true }),
-		within: failureNamedWithin, kind: "channel-rejecting", severity: apitype.Critical, says: []string{"orders", "id of an earlier event", "shop at"},
+		name:     "the producer gives all events the same id",
+		begin:    inWorld(func(w *world) { w.shopReusesID = true }),
+		within:   failureNamedWithin,
+		kind:     "channel-rejecting",
+		severity: apitype.Critical,
+		says:     []string{"orders", "id of an earlier event", "shop at"},
 	},
 	{
 		name: "the producer does not trust the certificate",
@@ -216,7 +373,10 @@ var troubles = []trouble{
 			time.Sleep(time.Minute)
 			p.change(func(w *world) { w.shopDistrustsTLS, w.githubIsDown = true, true })
 		},
-		within: failureNamedWithin, kind: "channel-rejecting", severity: apitype.Critical, says: []string{"TLS handshake", "127.0.0.1"},
+		within:   failureNamedWithin,
+		kind:     "channel-rejecting",
+		severity: apitype.Critical,
+		says:     []string{"TLS handshake", "127.0.0.1"},
 	},
 	{
 		name: "a new schema makes every event poison",
@@ -229,11 +389,18 @@ var troubles = []trouble{
 				p.must("POST /v1/jobs", `{"channel":"orders","emitter":"`+emitter+`","kind":"dead_letters","force":true,"reason":"it is fixed"}`)
 			}
 		},
-		within: failureNamedWithin, kind: "poison", severity: apitype.Critical, says: []string{"orders/billing", "invalid"},
+		within:   failureNamedWithin,
+		kind:     "poison",
+		severity: apitype.Critical,
+		says:     []string{"orders/billing", "invalid"},
 	},
 	{
-		name: "the workers no longer get through", begin: inWorld(func(w *world) { w.workerIsDown = true }),
-		within: otherNamedWithin, kind: "emitter-behind", severity: apitype.Critical, says: []string{"orders/fulfil", "No worker", "access key"},
+		name:     "the workers no longer get through",
+		begin:    inWorld(func(w *world) { w.workerIsDown = true }),
+		within:   otherNamedWithin,
+		kind:     "emitter-behind",
+		severity: apitype.Critical,
+		says:     []string{"orders/fulfil", "No worker", "access key"},
 	},
 	{
 		name: "the producer has died",
@@ -241,19 +408,20 @@ var troubles = []trouble{
 			p.declareOrders(`data.cents > 1000`, `"silent_after":"2m",`)
 			p.change(func(w *world) { w.shopIsDown = true })
 		},
-		within: otherNamedWithin, kind: "channel-silent", severity: apitype.Critical, says: []string{"orders has had no event for 2 minutes"},
+		within:   otherNamedWithin,
+		kind:     "channel-silent",
+		severity: apitype.Critical,
+		says:     []string{"orders has had no event for 2 minutes"},
 	},
 	{
-		name: "the disk for backups is gone", tune: func(c *config.Config) { c.Backup.Every = spec.Duration(2 * time.Minute) },
-		begin:  func(p *pilot) { require.NoError(p.t, os.RemoveAll(filepath.Join(p.dir, "backups"))) },
-		fix:    func(p *pilot) { p.write("backups/keep", "") },
-		within: failureNamedWithin, kind: "backup-failed", severity: apitype.Warning, says: []string{"n1", "no such file"},
-	},
-	{
-		name: "the bucket for backups is away", tune: func(c *config.Config) { c.Backup.S3.Bucket = "backups" },
-		begin:  func(p *pilot) { p.backupBucket.inject(hanging) },
-		fix:    func(p *pilot) { p.backupBucket.inject(nil) },
-		within: failureNamedWithin, kind: "backup-behind", severity: apitype.Warning, says: []string{"bucket", "behind"},
+		name:     "the bucket for backups is away",
+		tune:     func(c *config.Config) { c.Backup.S3.Bucket = "backups" },
+		begin:    func(p *pilot) { p.backupBucket.inject(hanging) },
+		fix:      func(p *pilot) { p.backupBucket.inject(nil) },
+		within:   failureNamedWithin,
+		kind:     "backup-behind",
+		severity: apitype.Warning,
+		says:     []string{"bucket", "behind"},
 	},
 }
 

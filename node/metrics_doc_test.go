@@ -71,17 +71,59 @@ func metricsOf(t *testing.T) []described {
 
 var updateDocument = flag.Bool("update", false, "write docs/reference/metrics.md anew")
 
-// Metric names are public API. The document's table is generated from the registry, with full names so that a search
+var stableRow = regexp.MustCompile("(?m)^\\| `(penstock_\\w+)` \\| \\w+ \\| stable \\|")
+
+// stableMetrics returns the names that the document marks as stable. That column is the only one edited by hand, so a new
+// metric is diagnostic until somebody decides to promise it.
+func stableMetrics(t *testing.T) map[string]bool {
+	text, err := os.ReadFile("../docs/reference/metrics.md")
+	require.NoError(t, err)
+
+	stable := map[string]bool{}
+	for _, row := range stableRow.FindAllStringSubmatch(string(text), -1) {
+		stable[row[1]] = true
+	}
+	return stable
+}
+
+func TestAlertsAndDashboardUseOnlyStableMetrics(t *testing.T) {
+	stable := stableMetrics(t)
+	metricName := regexp.MustCompile(`penstock_\w+`)
+	histogramSuffix := regexp.MustCompile(`_(bucket|sum|count)$`)
+
+	for _, path := range []string{"../deploy/prometheus/alerts.yml", "../deploy/grafana/penstock.json"} {
+		text, err := os.ReadFile(path)
+		require.NoError(t, err)
+
+		names := metricName.FindAllString(string(text), -1)
+		require.NotEmpty(t, names, path)
+		for _, name := range names {
+			family := histogramSuffix.ReplaceAllString(name, "")
+			require.True(t, stable[name] || stable[family], "%s uses %s, which metrics.md does not mark as stable", path, name)
+		}
+	}
+}
+
+// The document's table is generated from the registry, with full names so that a search
 // finds them.
 func TestMetricsDocument(t *testing.T) {
 	const path, begin, end = "../docs/reference/metrics.md", "<!-- table -->\n", "<!-- /table -->"
+	stable := stableMetrics(t)
+
 	var b strings.Builder
-	b.WriteString("\n| metric | type | labels | meaning |\n|---|---|---|---|\n")
+	b.WriteString("\n| metric | type | stability | labels | meaning |\n|---|---|---|---|---|\n")
 	for _, m := range metricsOf(t) {
 		require.NotEmpty(t, m.help, m.name)
-		b.WriteString(strings.ReplaceAll(fmt.Sprintf("| `%s` | %s | %s | %s |\n", m.name, m.kind, m.labels, strings.ReplaceAll(m.help, "|", "\\|")), "|  |", "| |"))
+		stability := "diagnostic"
+		if stable[m.name] {
+			stability = "stable"
+		}
+		delete(stable, m.name)
+		b.WriteString(strings.ReplaceAll(fmt.Sprintf("| `%s` | %s | %s | %s | %s |\n", m.name, m.kind, stability, m.labels, strings.ReplaceAll(m.help, "|", "\\|")), "|  |", "| |"))
 	}
 	b.WriteByte('\n')
+	require.Empty(t, stable, "these metrics are marked as stable, but no longer exist")
+
 	text, err := os.ReadFile(path)
 	require.NoError(t, err)
 	head, rest, ok := strings.Cut(string(text), begin)

@@ -68,10 +68,12 @@ func single(t *testing.T) config.Config {
 func quiet(t *testing.T) Options {
 	sinceBoot := func() time.Duration { return time.Since(time.Unix(0, 0)) }
 	return Options{
-		Logger: slog.New(slog.DiscardHandler), Stdout: io.Discard, Network: bubble.Network(t),
-		Host:  storage.Host{Clock: clock.Source{Wall: time.Now, SinceBoot: sinceBoot, Boot: "test"}},
-		Fatal: func(code int, err error) { t.Errorf("fatal %d: %v", code, err) },
-		Sizes: Sizes{MovePageEvents: 3},
+		Logger:  slog.New(slog.DiscardHandler),
+		Stdout:  io.Discard,
+		Network: bubble.Network(t),
+		Host:    storage.Host{Clock: clock.Source{Wall: time.Now, SinceBoot: sinceBoot, Boot: "test"}},
+		Fatal:   func(code int, err error) { t.Errorf("fatal %d: %v", code, err) },
+		Sizes:   Sizes{MovePageEvents: 3},
 	}
 }
 
@@ -92,15 +94,26 @@ type running struct {
 // start runs a node and waits until it is ready.
 func start(t *testing.T, cfg config.Config) *running { return runNode(t, cfg).awaitReady() }
 
-func runNode(t *testing.T, cfg config.Config) *running {
+func runNode(t *testing.T, cfg config.Config) *running { return runNodeWith(t, cfg, func(*Options) {}) }
+
+func runNodeWith(t *testing.T, cfg config.Config, adjust func(*Options)) *running {
 	ctx, cancel := context.WithCancel(context.Background())
 	r := &running{
-		t: t, cfg: cfg, stop: cancel, hurry: make(chan struct{}),
-		ready: make(chan Info, 1), standby: make(chan struct{}), done: make(chan error, 1),
+		t:       t,
+		cfg:     cfg,
+		stop:    cancel,
+		hurry:   make(chan struct{}),
+		ready:   make(chan Info, 1),
+		standby: make(chan struct{}),
+		done:    make(chan error, 1),
 	}
 	opts := quiet(t)
 	opts.Logger, opts.Stdout, opts.Hurry = slog.New(slog.NewTextHandler(&r.log, nil)), &r.stdout, r.hurry
 	opts.Ready, opts.Standby = func(i Info) { r.ready <- i }, func() { close(r.standby) }
+	if machine, ok := machineClocks.Load(cfg.Node.DataDir); ok {
+		opts.Host.Clock = machine.(*machineClock).source()
+	}
+	adjust(&opts)
 	go func() { r.done <- Run(ctx, cfg, opts) }()
 	return r
 }

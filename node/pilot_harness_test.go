@@ -43,7 +43,7 @@ const (
 	githubSecret = "the-secret-that-github-signs-with"
 )
 
-// pilot is a small production in virtual time, with default settings, tokens and a backup.
+// pilot is a small production in virtual time, with default settings and tokens.
 //
 //	shop ──> orders ──> billing (a webhook over TLS), large (a filtered webhook), fulfil (a queue with a worker)
 //	GitHub ─> github ──> archive (a webhook)
@@ -178,9 +178,7 @@ func (p *pilot) configureNodes(size int, tune func(*config.Config)) {
 			c.Cluster.Seeds = []string{address(0, 2), address(1, 2), address(2, 2)}
 			c.Cluster.GossipKeys = []string{"${file:" + key + "}"}
 		}
-		if i == 0 {
-			c.Backup.Directory = filepath.Dir(p.write("backups/keep", ""))
-		}
+		c.Backup.Warn = false
 		if tune != nil {
 			tune(&c)
 		}
@@ -256,27 +254,33 @@ func (p *pilot) serveDestinations(outside *simnet.Process) (stop func()) {
 	require.NoError(p.t, err)
 	p.write("secrets/ca.pem", string(p.ca.Cert))
 	valid := p.certificate(year)
-	server := &http.Server{ErrorLog: log.New(io.Discard, "", 0), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		body, _ := io.ReadAll(r.Body)
-		r.Body = io.NopCloser(bytes.NewReader(body))
-		switch world := p.now(); {
-		case r.TLS == nil:
-		case world.billingHasNoName || world.billingCertificate != nil:
-			w.Header().Set("Connection", "close") // only a new connection meets these
-		case world.billing != nil:
-			world.billing(w, r)
-		}
-	})}
+	server := &http.Server{
+		ErrorLog: log.New(io.Discard, "", 0),
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			body, _ := io.ReadAll(r.Body)
+			r.Body = io.NopCloser(bytes.NewReader(body))
+			switch world := p.now(); {
+			case r.TLS == nil:
+			case world.billingHasNoName || world.billingCertificate != nil:
+				w.Header().Set("Connection", "close") // only a new connection meets these
+			case world.billing != nil:
+				world.billing(w, r)
+			}
+		}),
+	}
 	plain, err := outside.Listen(net.ListenConfig{}, "127.0.0.1:8080")
 	require.NoError(p.t, err)
 	secure, err := outside.Listen(net.ListenConfig{}, "127.0.0.1:8443")
 	require.NoError(p.t, err)
-	secure = tls.NewListener(secure, &tls.Config{SessionTicketsDisabled: true, GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
-		if c := p.now().billingCertificate; c != nil {
-			return c, nil
-		}
-		return valid, nil
-	}})
+	secure = tls.NewListener(secure, &tls.Config{
+		SessionTicketsDisabled: true,
+		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+			if c := p.now().billingCertificate; c != nil {
+				return c, nil
+			}
+			return valid, nil
+		},
+	})
 	go func() { _ = server.Serve(plain) }()
 	go func() { _ = server.Serve(secure) }()
 	return func() { _ = server.Close() }
@@ -385,7 +389,11 @@ func (p *pilot) acceptTLS() {
 	require.NoError(p.t, err)
 	p.nodes[0].stop()
 	p.nodes[0].cfg.TLS = config.TLS{
-		Cert: p.write("n1.pem", string(pair.Cert)), Key: p.write("n1.key", string(pair.Key)), HTTP: certs.Accept, Raft: certs.Off, Gossip: certs.Off,
+		Cert:   p.write("n1.pem", string(pair.Cert)),
+		Key:    p.write("n1.key", string(pair.Key)),
+		HTTP:   certs.Accept,
+		Raft:   certs.Off,
+		Gossip: certs.Off,
 	}
 	p.startNode(0)
 	p.awaitReady(0)

@@ -180,7 +180,7 @@ func TestNoRequestWithoutACredentialCostsMuchMoreThanItsPrice(t *testing.T) {
 			for _, route := range routes {
 				for _, name := range slices.Sorted(maps.Keys(requests)) {
 					c := requests[name]
-					if c.body != "" && strings.HasPrefix(route, "GET /v1/") || c.parameter != "" && !strings.Contains(route, "{") {
+					if (c.body != "" && strings.HasPrefix(route, "GET /v1/")) || (c.parameter != "" && !strings.Contains(route, "{")) {
 						continue
 					}
 					if !strings.Contains(c.header, "Authorization") {

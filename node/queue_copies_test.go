@@ -127,30 +127,17 @@ func TestTheCopiesThatTwoQueuesRedriveOfOneEventCanBothBeMovedOn(t *testing.T) {
 
 func TestEachReplayIntoAQueueBringsItsOwnCopies(t *testing.T) {
 	withQueues(t, 1, func(t *testing.T, q queues) {
-		q.declare(`"split":"/"`, `"retry":{"max_attempts":1}`, `{"name":"r","kind":"queue","retry":{"max_attempts":1}}`, `{"name":"b","kind":"queue"}`)
+		q.declare(`"split":"/"`, `"retry":{"max_attempts":1}`, `{"name":"b","kind":"queue"}`)
 		q.operate("channels/c/events", "[1,2]")
-		var ids []string // both events, at two emitters
-		for _, name := range []string{"q", "r"} {
-			got := q.on(name).receive(0)
-			time.Sleep(time.Second)
-			for _, m := range got {
-				for _, d := range ask[apitype.Explained](q.nodes[0], "GET /v1/events/"+m.MessageID, "").Events[0].Deliveries {
-					if d.Emitter == name {
-						ids = append(ids, d.DeadLetterID)
-					}
-				}
-			}
-		}
+		q.on("q").receive(0)
+		time.Sleep(time.Second)
+
 		b := q.on("b")
 		require.Equal(t, 2, b.take())
 		for range 2 {
 			q.operate("jobs", fmt.Sprintf(`{"channel":"c","emitter":"q","kind":%q,"to":"b"}`, apitype.JobDeadLetters))
 			time.Sleep(3 * time.Second)
 			require.Equal(t, 2, b.take())
-		}
-		for _, staysOpen := range []bool{true, true, false} {
-			require.Equal(t, map[string]int{"delivered": 4}, q.replay(apitype.ActionRequest{IDs: ids, To: "b", Copy: staysOpen}))
-			require.Equal(t, 4, b.take())
 		}
 	})
 }
@@ -159,14 +146,13 @@ func TestAReplaySendsAMessageToAnotherQueueOnlyWithIgnoreFilter(t *testing.T) {
 	withQueues(t, 1, func(t *testing.T, q queues) {
 		q.declare("", `"retry":{"max_attempts":1}`, `{"name":"b","kind":"queue"}`)
 		q.send("a")
-		request := apitype.ActionRequest{IDs: []string{q.explain(q.fail("a").MessageID).DeadLetterID}, To: "b", Copy: true}
-		require.Equal(t, map[string]int{"forbidden": 1}, q.replay(request))
+		q.fail("a")
 		q.operate("jobs", fmt.Sprintf(`{"channel":"c","emitter":"q","kind":%q,"to":"b"}`, apitype.JobDeadLetters))
 		time.Sleep(3 * time.Second)
 		require.Zero(t, q.on("b").take())
 
-		request.IgnoreFilter = true
-		require.Equal(t, map[string]int{"delivered": 1}, q.replay(request))
+		q.operate("jobs", fmt.Sprintf(`{"channel":"c","emitter":"q","kind":%q,"to":"b","ignore_filter":true}`, apitype.JobDeadLetters))
+		time.Sleep(3 * time.Second)
 		require.Equal(t, 1, q.on("b").take())
 	})
 }

@@ -79,8 +79,10 @@ func TestAMoveTaskReturnsEachMessageToItsSourceInOrderAndKeepsThoseWithoutOne(t 
 
 		dead.startMove(nil)
 		require.Equal(t, sqsclient.MoveTask{
-			Status: "FAILED", FailureReason: "not moved: the queue deleted.fifo is draining or removed",
-			ApproximateNumberOfMessagesMoved: 6, ApproximateNumberOfMessagesToMove: 10,
+			Status:                            "FAILED",
+			FailureReason:                     "not moved: the queue deleted.fifo is draining or removed",
+			ApproximateNumberOfMessagesMoved:  6,
+			ApproximateNumberOfMessagesToMove: 10,
 		}, dead.awaitMove())
 		require.Equal(t, []string{"second.fifo-1", "second.fifo-2", "second.fifo-3"}, second.bodies())
 		require.ElementsMatch(t, []string{"deleted.fifo-1", "deleted.fifo-2", "deleted.fifo-3", "direct"}, dead.bodies())
@@ -298,7 +300,7 @@ func TestAMoveTaskTakesAMessageThatWasSentEarlyAndKeepsTheDelayOfANewQueue(t *te
 		q.declare("", `"delay":"24h","queue":{"redrive":"dead"},"retry":{"max_attempts":1}`,
 			`{"name":"dead","kind":"queue"}`, `{"name":"to","kind":"queue","delay":"1m"}`)
 		q.send("a")
-		q.replay(apitype.ActionRequest{IDs: []string{q.letters("q", "delayed")[0].ID}, Now: true})
+		q.sendNow(q.delayed("q")[0].ID)
 		time.Sleep(time.Second)
 		q.startMove(params{"DestinationArn": q.on("to").ARN()})
 		require.Equal(t, 1, q.awaitMove().ApproximateNumberOfMessagesMoved)

@@ -48,7 +48,6 @@ func TestAQueueCarriesAnEventOfTheHighestLimitThroughEachNode(t *testing.T) {
 	}, func(cfg *config.Config) {
 		cfg.Limits.BodyBytes = event.MaxBodyBytes
 		cfg.Limits.EventBytes = event.MaxBodyBytes
-		cfg.Limits.Events = event.MostEventsIn(event.MaxBodyBytes)
 	})
 }
 
@@ -152,9 +151,9 @@ func TestAFailingEventBecomesADeadLetterAndAReplayBringsItOnlyToItsQueue(t *test
 		story := func(state string) apitype.Delivery {
 			d := q.explain(m.MessageID)
 			require.Equal(t, state, d.State)
-			require.Len(t, d.Failures, 2)
-			require.Equal(t, "received by aworkerkey; given back", d.Failures[0].Error)
-			require.Equal(t, "received by everything; leased for 1s, and the lease ran out", d.Failures[1].Error)
+			require.GreaterOrEqual(t, len(d.RecentAttempts), 2)
+			require.Equal(t, "received by aworkerkey; given back", d.RecentAttempts[0].Error)
+			require.Equal(t, "received by everything; leased for 1s, and the lease ran out", d.RecentAttempts[1].Error)
 			return d
 		}
 		q.operate("dlq/replay", apitype.ActionRequest{IDs: []string{story("dead").DeadLetterID}})
@@ -498,7 +497,9 @@ func TestANodeFetchesTheLeasesOfAReceiveWhoseResponseWasLost(t *testing.T) {
 			q.send("a", "b")
 			service := queue.New(queue.Deps{Machine: n.machine, Cluster: &lossyCluster{n.cluster, meanwhile}})
 			got, err := service.Receive(peer.WithGrant(t.Context(), grant), asked, queue.Poll{
-				Receive: emit.Receive{Most: 10, Lease: time.Minute}, Within: time.Hour, Admit: func() error { return rejection },
+				Receive: emit.Receive{Most: 10, Lease: time.Minute},
+				Within:  time.Hour,
+				Admit:   func() error { return rejection },
 			})
 			require.NoError(t, err)
 			require.Len(t, got, 2)

@@ -9,13 +9,14 @@ import (
 	"penstock/node/config"
 )
 
-// tokensPoll is how often the token file is polled, because updating a mounted secret sends no SIGHUP.
-const tokensPoll = time.Second
+// tokenPollInterval is how often the token file is polled, because updating a mounted secret sends no SIGHUP.
+const tokenPollInterval = time.Second
 
 // reloads applies new configurations, and reloads tokens and certificates when their files change.
 func (n *Node) reloads(ctx context.Context) {
-	tick := time.NewTicker(tokensPoll)
+	tick := time.NewTicker(tokenPollInterval)
 	defer tick.Stop()
+
 	for {
 		select {
 		case next := <-n.opts.Reload:
@@ -31,6 +32,7 @@ func (n *Node) reloads(ctx context.Context) {
 
 func (n *Node) refreshCredentials() {
 	n.tls.reload(n.log)
+
 	changes, err := n.access.Refresh()
 	if err != nil {
 		n.log.Error("cannot reload tokens; the previous tokens remain valid", "error", err)
@@ -46,37 +48,47 @@ func (n *Node) reload(next config.Config) {
 		// A missing auth section must not disable authentication. That requires a deliberate restart.
 		next.Auth.Tokens = n.running.Auth.Tokens
 	}
+
+	const reloadFailed = "configuration not reloaded; only the tokens may have changed"
 	keys, err := n.opts.gossipKeys(next)
-	var tokens []string
-	if err == nil {
-		tokens, err = n.access.Load(next.Auth.Tokens)
-	}
-	if err == nil {
-		err = n.cluster.SetGossipKeys(keys) // can still fail if this would turn encryption on or off
-	}
 	if err != nil {
-		n.log.Error("configuration not reloaded; only the tokens may have changed", "error", err)
+		n.log.Error(reloadFailed, "error", err)
+		return
+	}
+	tokens, err := n.access.Load(next.Auth.Tokens)
+	if err != nil {
+		n.log.Error(reloadFailed, "error", err)
+		return
+	}
+
+	// Even valid keys are rejected if they would turn encryption on or off.
+	if err := n.cluster.SetGossipKeys(keys); err != nil {
+		n.log.Error(reloadFailed, "error", err)
 		return
 	}
 	n.gossipKeys.Store(&keys)
-	now, restart := n.running.Changes(&next)
+
+	applied, restart := n.running.Changes(&next)
 	if tokensOff {
 		restart = append(restart, config.Change{Key: "auth.tokens", From: next.Auth.Tokens, To: "none"})
 		n.log.Warn("keeping the tokens: disabling authentication requires a restart", "auth.tokens", next.Auth.Tokens)
 	}
+
 	n.running = n.running.Reloaded(&next)
 	n.secrets.SetPolicy(n.running.SecretPolicy())
 	n.ingest.SetConfig(ingestConfig(n.running.Limits))
 	n.api.SetTimeout(n.running.Limits.Request.Duration())
 	n.audit.SetWindow(time.Duration(n.running.Limits.AuditWindow))
 	n.fitConnections()
+
 	if n.opts.Level != nil {
 		var level slog.Level
 		if level.UnmarshalText([]byte(n.running.Log.Level)) == nil { // it was validated
 			n.opts.Level.Set(level)
 		}
 	}
-	n.log.Info("configuration reloaded", "changed", lines(now), "tokens", tokens, "needs_restart", lines(restart))
+
+	n.log.Info("configuration reloaded", "changed", lines(applied), "tokens", tokens, "needs_restart", lines(restart))
 }
 
 func lines(changes []config.Change) []string {

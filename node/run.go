@@ -18,6 +18,8 @@ import (
 	"penstock/node/api/listen"
 	"penstock/node/config"
 	"penstock/node/console"
+	"penstock/node/dispatch/owner"
+	"penstock/node/dispatch/routing"
 	"penstock/node/storage"
 	"penstock/node/storage/backup/chain"
 	"penstock/node/storage/retention"
@@ -29,20 +31,24 @@ type Options struct {
 	Logger *slog.Logger
 	// Stdout is where stdout emitters write.
 	Stdout io.Writer
+
 	// Ready is called once, when the node is ready for the first time.
 	Ready func(Info)
 	// Standby is called once if the node has caught up with a bucket whose log another process holds.
 	Standby func()
+
 	// Reload, if set, delivers new configurations for the running node.
 	Reload <-chan config.Config
 	// Level, if set, controls Logger's level, so that a reload can change it.
 	Level *slog.LevelVar
-	// Closing Hurry shortens a drain: uploads are aborted immediately, and the rest within hurryLimit.
+	// Closing Hurry shortens a drain: uploads are aborted immediately, and the rest within hurryTimeout.
 	Hurry <-chan struct{}
-	// Version of the program, shown to the other nodes.
+
+	// Version is the program's version, which is shown to the other nodes.
 	Version string
 	// Traces lets the OTEL_* variables of the process turn tracing on.
 	Traces bool
+
 	// GossipKeys overrides cluster.gossip_keys, for a cluster in one process with temporary keys.
 	GossipKeys [][]byte
 	// Demo gives the console a button for the destination of "penstock dev --demo". No configuration sets it.
@@ -56,6 +62,9 @@ type Options struct {
 	Plugins pluginhost.StandIn
 
 	Sizes Sizes
+
+	// interceptDispatch lets a test replace what the emitters and the filters depend on, to inject faults.
+	interceptDispatch func(*Node, *owner.Deps, *routing.Deps)
 }
 
 // Sizes replaces the sizes at which a node cuts its work into pieces. Tests and the simulator make them small, so that
@@ -86,6 +95,7 @@ func Run(ctx context.Context, cfg config.Config, opts Options) error {
 	if err != nil {
 		return err
 	}
+
 	defer n.spans.Close()
 	return n.run(ctx)
 }
@@ -95,6 +105,7 @@ func (o Options) withDefaults(cfg config.Config) Options {
 		o.Logger = slog.Default()
 	}
 	o.Logger = o.Logger.With("node", cfg.Node.ID)
+
 	o.Network = cmp.Or(o.Network, vnet.OS)
 	if o.Stdout == nil {
 		o.Stdout = os.Stdout
@@ -117,35 +128,44 @@ func (n *Node) run(ctx context.Context) error {
 	if err != nil {
 		return errors.Join(listenError("node.http", n.cfg.Node.HTTP, err), n.close())
 	}
+
 	stopDebug, err := n.startDebug()
 	if err != nil {
 		return errors.Join(err, listener.Close(), n.close())
 	}
 	defer stopDebug()
+
 	var sqs net.Listener
 	if addr := n.cfg.Node.SQS; addr != "" {
 		if sqs, err = n.opts.Network.Listen(net.ListenConfig{}, addr); err != nil {
 			return errors.Join(listenError("node.sqs", addr, err), listener.Close(), n.close())
 		}
 	}
+
 	return n.serve(ctx, listener, sqs)
 }
 
 // serve serves until ctx ends, a listener fails or the node is removed. It then drains the node. sqs may be nil.
 func (n *Node) serve(ctx context.Context, listener, sqs net.Listener) error {
 	server := n.server(n.withConsole(n.api, n.cookieSecrets), n.clientName, n.api.Longest())
-	servers, served := []*http.Server{server}, make(chan error, 2)
-	info, limited := Info{NodeID: n.cfg.Node.ID, HTTP: listener.Addr().String()}, listen.Limit(listener, listen.LimitsOf(n.cfg.Limits))
+	servers := []*http.Server{server}
+	served := make(chan error, 2)
+	info := Info{NodeID: n.cfg.Node.ID, HTTP: listener.Addr().String()}
+
+	limited := listen.Limit(listener, listen.LimitsOf(n.cfg.Limits))
 	n.descriptors = listen.NewDescriptors()
 	n.listeners = []*listen.Listener{limited}
 	n.registry.MustRegister(limited.Metrics()...)
+
 	if sqs != nil {
 		servers = append(servers, n.serveSQS(sqs, served))
 		info.SQS = sqs.Addr().String()
 		n.log.Info("serving queues", "sqs", info.SQS)
 	}
+
 	n.fitConnections()
 	go func() { served <- n.tls.http.Serve(server, limited, listen.Serve) }()
+
 	background, stop := context.WithCancel(context.Background())
 	defer stop()
 	done := n.startLoops(background)
@@ -175,7 +195,7 @@ func (n *Node) origin() []any {
 	return []any{"unclean", !n.storage.CleanStart}
 }
 
-// server returns the server of a port for clients. See listen.Handler for clientName.
+// server returns an HTTP server for a client-facing port. See listen.Handler for clientName.
 func (n *Node) server(handler http.Handler, clientName func(*http.Request) string, longest time.Duration) *http.Server {
 	return &http.Server{
 		Handler:           listen.Handler(listen.LimitAge(handler, time.Duration(n.cfg.Limits.ConnectionAge)), clientName),
@@ -196,6 +216,7 @@ func (n *Node) server(handler http.Handler, clientName func(*http.Request) strin
 func (n *Node) announce(ctx context.Context, info Info) {
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
+
 	for {
 		if n.ready() == nil {
 			n.log.Info("node ready", "http", info.HTTP)
@@ -203,6 +224,7 @@ func (n *Node) announce(ctx context.Context, info Info) {
 			n.opts.Ready(info)
 			return
 		}
+
 		select {
 		case <-tick.C:
 		case <-ctx.Done():

@@ -15,8 +15,8 @@ import (
 	"penstock/wal/bucket"
 )
 
-// progressEvery is the time between two log lines of a slow start.
-const progressEvery = 10 * time.Second
+// progressInterval is the time between two log lines of a slow start.
+const progressInterval = 10 * time.Second
 
 // startup serves the HTTP port while the node opens its parts, and logs the progress. That includes the whole time in
 // which the node is a standby for the log in a bucket.
@@ -26,8 +26,8 @@ type startup struct {
 	server *http.Server
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
-	part   atomic.Pointer[string] // that is being opened; nil on a standby
-	epoch  uint64                 // of the active node that was logged last
+	part   atomic.Pointer[string] // the part being opened; nil on a standby
+	epoch  uint64                 // the active node's epoch when it was last logged
 }
 
 // serve opens the port. If it succeeds, the caller must call stop.
@@ -38,12 +38,15 @@ func (s *startup) serve() error {
 		return listenError("node.http", n.cfg.Node.HTTP, err)
 	}
 	n.log.Info("node starting", "version", n.opts.Version)
+
 	ctx, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
 	s.api = api.NewStandby(n.cfg.Node.ID, n.access, n.cfg.Auth.OpenMetrics, n.registry)
 	s.server = n.server(n.withConsole(s.api, noSecrets), n.clientName, time.Duration(n.cfg.Limits.Request))
+
 	s.wg.Go(func() {
-		if err := n.tls.http.Serve(s.server, listen.Limit(listener, listen.LimitsOf(n.cfg.Limits)), listen.Serve); !errors.Is(err, http.ErrServerClosed) {
+		limited := listen.Limit(listener, listen.LimitsOf(n.cfg.Limits))
+		if err := n.tls.http.Serve(s.server, limited, listen.Serve); !errors.Is(err, http.ErrServerClosed) {
 			n.log.Error("the HTTP port has failed during the start", "error", err)
 		}
 	})
@@ -54,7 +57,7 @@ func (s *startup) serve() error {
 }
 
 func (s *startup) refresh(ctx context.Context) {
-	for loop.Sleep(ctx, tokensPoll) {
+	for loop.Sleep(ctx, tokenPollInterval) {
 		s.node.refreshCredentials()
 	}
 }
@@ -67,7 +70,7 @@ func (s *startup) enter(part string) {
 
 func (s *startup) logProgress(ctx context.Context) {
 	began := time.Now()
-	for loop.Sleep(ctx, progressEvery) {
+	for loop.Sleep(ctx, progressInterval) {
 		if part := s.part.Load(); part != nil {
 			s.node.log.Info("node still starting", "opening", *part, "for", time.Since(began).Round(time.Second).String())
 		}
@@ -79,9 +82,12 @@ func (s *startup) standBy(h bucket.Head) {
 	if h.Epoch == s.epoch {
 		return
 	}
+
 	s.part.Store(nil)
-	s.api.SetActiveNode(h.ActiveNode.Node, h.ActiveNode.Address, h.ActiveNode == bucket.ActiveNode{Node: s.node.cfg.Node.ID, Address: s.node.cfg.HTTPAdvertise()})
+	self := bucket.ActiveNode{Node: s.node.cfg.Node.ID, Address: s.node.cfg.HTTPAdvertise()}
+	s.api.SetActiveNode(h.ActiveNode.Node, h.ActiveNode.Address, h.ActiveNode == self)
 	s.node.log.Info("this node is a standby", "active_node", h.ActiveNode.Node, "active_http", h.ActiveNode.Address, "epoch", h.Epoch)
+
 	if s.epoch == 0 {
 		s.node.opts.Standby()
 	}

@@ -99,7 +99,7 @@ func TestAStartingNodeIsAliveButNotReadyAndLogsItsProgress(t *testing.T) {
 			}
 			return nil
 		})
-		time.Sleep(progressEvery + time.Second)
+		time.Sleep(progressInterval + time.Second)
 		code, _ := r.request("GET", "/healthz", "", nil)
 		require.Equal(t, 200, code)
 		code, body := r.request("GET", "/readyz", "", nil)

@@ -42,7 +42,10 @@ func TestANodeNamesItsOwnExpiredCertificate(t *testing.T) {
 			pair, err := ca.Issue(certs.Node, cfg.Node.ID, []string{"127.0.0.1"}, expiry)
 			require.NoError(t, err)
 			cfg.TLS = config.TLS{
-				Cert: write(cfg.Node.ID+".pem", pair.Cert), Key: write(cfg.Node.ID+".key", pair.Key), CA: caFile, HTTP: certs.Off,
+				Cert: write(cfg.Node.ID+".pem", pair.Cert),
+				Key:  write(cfg.Node.ID+".key", pair.Key),
+				CA:   caFile,
+				HTTP: certs.Off,
 			}
 			nodes = append(nodes, runNode(t, cfg))
 		}
@@ -59,6 +62,7 @@ func TestANodeNamesItsOwnExpiredCertificate(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		_, overview := nodes[0].request("GET", "/v1/status", "", nil)
 		require.Contains(t, overview, "The node certificate of n1 expired")
+		require.Contains(t, overview, "The last certificate that it presented expired at 2000-01-01T00:00:30Z")
 		require.NotContains(t, overview, "expires in")
 
 		for _, n := range nodes {

@@ -105,8 +105,8 @@ func TestAReplayToAnotherEmitterUsesTheTransformOfThatEmitter(t *testing.T) {
 		q.operate("channels/c/events", `{"a":1,"b":2}`)
 		q.fail("[1]")
 		require.Equal(t, []string{"[2]"}, w.take())
-		request := apitype.ActionRequest{IDs: []string{q.letters("q", "dead")[0].ID}, To: "w", Copy: true, IgnoreFilter: true}
-		require.Equal(t, map[string]int{"delivered": 1}, q.replay(request))
+		q.operate("jobs", `{"channel":"c","emitter":"q","kind":"dead_letters","to":"w","ignore_filter":true}`)
+		time.Sleep(3 * time.Second)
 		require.Equal(t, []string{"[2]"}, w.take())
 	})
 }

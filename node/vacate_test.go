@@ -32,7 +32,9 @@ func TestANodeHasAllItsTimeToHandOverBeforeItLosesItsVote(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				leaving := make(chan struct{})
 				v := vacancy{
-					members: func() []cluster.Member { return voters(true, true, true, true) }, limit: limit, leaving: leaving,
+					members: func() []cluster.Member { return voters(true, true, true, true) },
+					limit:   limit,
+					leaving: leaving,
 					vacate: func(ctx context.Context, id string, to []string) {
 						require.Equal(t, "a", id)
 						require.Equal(t, []string{"b", "c", "d"}, to)
@@ -88,8 +90,9 @@ func TestNothingIsHandedOverForAChangeThatIsRejected(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			moved := false
 			v := vacancy{
-				members: func() []cluster.Member { return test.members }, limit: time.Second,
-				vacate: func(context.Context, string, []string) { moved = true },
+				members: func() []cluster.Member { return test.members },
+				limit:   time.Second,
+				vacate:  func(context.Context, string, []string) { moved = true },
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()

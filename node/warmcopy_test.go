@@ -73,8 +73,10 @@ func TestWarmCopyCostsTheVotersNothingAndItsLagIsNamed(t *testing.T) {
 				_, cutOff := p.sendMarked("cut-off")
 				require.Less(t, cutOff, alone+20*time.Millisecond)
 			},
-			fix:  func(*pilot) { heal() },
-			kind: "nonvoter-behind", severity: apitype.Warning, says: []string{"copy has no vote"},
+			fix:      func(*pilot) { heal() },
+			kind:     "nonvoter-behind",
+			severity: apitype.Warning,
+			says:     []string{"copy has no vote"},
 		})
 
 		p.killNode(2)

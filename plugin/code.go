@@ -7,13 +7,13 @@ import (
 	"syscall"
 )
 
-// Only consumers may read a plugin's message, because it may quote an event. A message may begin with a code,
-// as in "[code 22P02] invalid input", which viewers see too.
+// codePrefix matches the optional code at the start of a plugin's message, as in "[code 22P02] invalid input". Viewers can
+// see the code, but only consumers may read the rest, because it may quote an event.
 var codePrefix = regexp.MustCompile(`^\[code ([A-Za-z0-9_.]{1,48})\] `)
 
-// WithCode gives an error the other system's code for it, such as an SQLSTATE: up to 48 letters, digits, dots and
-// underscores. The code survives wrapping. It must not come from an event. Errors of the network, and errors with a
-// method SQLState or ErrorCode, have a code already.
+// WithCode attaches the external system's error code, such as an SQLSTATE, to err. The code can have up to 48 letters,
+// digits, dots and underscores, and must not be derived from an event. It survives wrapping. Network errors, and errors
+// with an SQLState or ErrorCode method, already have a code.
 func WithCode(code string, err error) error { return coded{err, code} }
 
 type coded struct {
@@ -33,7 +33,7 @@ func CutCode(message string) (code, rest string) {
 	return m[1], message[len(m[0]):]
 }
 
-// codedMessage returns the message of err, behind its code if it has one.
+// codedMessage returns the message of err, prefixed with its code if it has one.
 func codedMessage(err error) string {
 	if prefix := "[code " + codeOf(err) + "] "; codePrefix.MatchString(prefix) {
 		return prefix + message(err)
@@ -45,6 +45,7 @@ func codeOf(err error) string {
 	var general interface{ ErrorCode() string }
 	var sql interface{ SQLState() string }
 	var timeout interface{ Timeout() bool }
+
 	switch {
 	case errors.As(err, &general):
 		return general.ErrorCode()

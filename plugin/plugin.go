@@ -6,7 +6,7 @@ package plugin
 
 import "context"
 
-// Connector is the support for one system. Either side may be nil.
+// Connector integrates one external system. Either Source or Sink may be nil.
 type Connector struct {
 	Source SourceConnector
 	Sink   SinkConnector
@@ -31,7 +31,8 @@ type SourceConnector interface {
 
 // Outliner is a SourceConnector that describes its records to the checks of the channel's sinks.
 type Outliner interface {
-	// Outline follows a Check. The sinks find its result in Instance.Upstream, so it must have no secret.
+	// Outline is called after Check. Its result is passed to the sinks in Instance.Upstream, so it must not contain
+	// secrets.
 	Outline(ctx context.Context, in *Instance) ([]byte, error)
 }
 
@@ -55,8 +56,9 @@ type SinkConnector interface {
 // Sink is an open sink. It stays open after an error, so it must reconnect by itself.
 type Sink interface {
 	Schema
-	// Deliver returns one result for each delivery, or one error for all. It must be safe for concurrent use.
-	// A later batch gets the same memory, so Deliver must clone any delivery, event or data that it keeps after its return.
+
+	// Deliver returns one result for each delivery, or one error for all. It must be safe for concurrent use. The batch's
+	// memory is reused after Deliver returns, so clone any delivery, event or data that you keep.
 	Deliver(ctx context.Context, batch *SinkBatch) ([]*Result, error)
 	// Close is called at a clean stop, after all other calls have returned.
 	Close() error

@@ -37,14 +37,15 @@ func Warning(subject string, err error) *Finding {
 	return &Finding{Subject: subject, Ok: true, Warning: true, Detail: message(err)}
 }
 
-// Gap marks the error of a source's Open or Read that says which records may be missing. The source then stays
-// failing until an operator decides. If the operator accepts the loss, the next Open has SkipGap.
+// Gap marks an error from a source's Open or Read as possible data loss. The error should say which records may be missing.
+// The source then keeps failing until an operator intervenes. If the operator accepts the loss, the next Open is called
+// with SkipGap.
 func Gap(err error) error { return classified{err, codes.DataLoss} }
 
 // IsGap reports whether err has the mark of Gap, on either side of the socket.
 func IsGap(err error) bool { return status.Code(err) == codes.DataLoss }
 
-// Permanent marks an error that another attempt would meet too. The mark survives wrapping. Unmarked errors are transient.
+// Permanent marks an error that a retry would not fix. The mark survives wrapping. Unmarked errors are transient.
 func Permanent(err error) error { return classified{err, codes.FailedPrecondition} }
 
 // Auth marks an error as a rejection of the credentials.
@@ -72,7 +73,7 @@ func (c classified) GRPCStatus() *status.Status { return status.New(c.code, c.Er
 // maxMessage keeps a result within the 1 KiB that the node allows on average, with its code.
 const maxMessage = 940
 
-// message returns valid UTF-8, because protobuf rejects any other string.
+// message returns the text of err, truncated to maxMessage bytes. The result is valid UTF-8, as protobuf requires.
 func message(err error) string {
 	text := status.Convert(err).Message()
 	return strings.ToValidUTF8(text[:min(len(text), maxMessage)], "?")

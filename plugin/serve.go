@@ -25,6 +25,7 @@ const streamWorkers = 16
 // node's log. Nothing may be written to standard output before Serve.
 func Serve(connectors map[string]Connector) {
 	slog.SetDefault(slog.New(slog.NewJSONHandler(os.Stderr, nil)))
+
 	s := &server{connectors: connectors}
 	goplugin.Serve(&goplugin.ServeConfig{
 		HandshakeConfig: goplugin.HandshakeConfig{
@@ -42,6 +43,7 @@ func Serve(connectors map[string]Connector) {
 				grpc.NumStreamWorkers(streamWorkers), grpc.ReadBufferSize(wire.BufferBytes), grpc.WriteBufferSize(wire.BufferBytes))...)
 		},
 	})
+
 	if err := s.close(); err != nil {
 		slog.Warn("close failed", "error", err)
 	}
@@ -61,10 +63,11 @@ func (p services) GRPCServer(_ *goplugin.GRPCBroker, g *grpc.Server) error {
 	return nil
 }
 
-// sinkDescription is the generated one, except that Deliver only borrows the memory of its batch.
+// sinkDescription returns the generated service description, modified so that Deliver decodes its batch into pooled memory.
 func sinkDescription() *grpc.ServiceDesc {
 	d := pluginv1.Sink_ServiceDesc
 	d.Methods = slices.Clone(d.Methods)
+
 	i := slices.IndexFunc(d.Methods, func(m grpc.MethodDesc) bool { return m.MethodName == "Deliver" })
 	deliver := d.Methods[i].Handler
 	d.Methods[i].Handler = func(service any, ctx context.Context, decode func(any) error, track grpc.UnaryServerInterceptor) (any, error) {

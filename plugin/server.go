@@ -26,15 +26,19 @@ type server struct {
 	calls      sync.RWMutex // each call holds it for reading, so that close can wait for them
 }
 
+// track intercepts every call. It lets close wait for the call, shortens its deadline, and adds the error code to its error
+// message.
 func (s *server) track(ctx context.Context, req any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
 	s.calls.RLock()
 	defer s.calls.RUnlock()
+
 	// The node kills a plugin that misses the deadline. Giving up earlier lets the connector report the reason.
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/10*9)
 		defer cancel()
 	}
+
 	response, err := handle(ctx, req)
 	if codeOf(err) != "" {
 		err = status.Error(status.Code(err), codedMessage(err))
@@ -45,6 +49,7 @@ func (s *server) track(ctx context.Context, req any, _ *grpc.UnaryServerInfo, ha
 func (s *server) close() error {
 	s.calls.Lock()
 	defer s.calls.Unlock()
+
 	if source := s.source.Swap(nil); source != nil {
 		return (*source).Close()
 	}
@@ -86,6 +91,7 @@ func (s connectorService) Describe(_ context.Context, in *Instance) (*Descriptio
 	if err != nil {
 		return nil, err
 	}
+
 	d, err := c.Describe(in)
 	if err != nil {
 		// Describe depends on the configuration alone, so it would fail again.
@@ -99,9 +105,12 @@ func (s connectorService) Check(ctx context.Context, in *Instance) (*pluginv1.Ch
 	if err != nil {
 		return nil, err
 	}
+
 	response := &pluginv1.CheckResponse{Findings: c.Check(ctx, in)}
-	// After a failed first step, such as the login, another try would only double the wait.
-	if o, ok := c.(Outliner); ok && in.Role == RoleSource && (len(response.Findings) == 0 || response.Findings[0].Ok) {
+
+	// Skip the outline if the first step, such as the login, has failed. Trying again would only double the wait.
+	firstStepOK := len(response.Findings) == 0 || response.Findings[0].GetOk()
+	if o, ok := c.(Outliner); ok && in.Role == RoleSource && firstStepOK {
 		if response.Outline, err = o.Outline(ctx, in); err != nil {
 			response.Findings = append(response.Findings, Warning("outline", err))
 		}
@@ -123,10 +132,12 @@ func (s sourceService) Open(ctx context.Context, req *OpenSourceRequest) (*plugi
 	if err != nil {
 		return nil, err
 	}
+
 	source, err := c.Source.Open(ctx, req)
 	if err != nil {
 		return nil, err
 	}
+
 	s.source.Store(&source)
 	return &pluginv1.Empty{}, nil
 }
@@ -165,10 +176,12 @@ func (s sinkService) Open(ctx context.Context, in *Instance) (*pluginv1.Empty, e
 	if err != nil {
 		return nil, err
 	}
+
 	sink, err := c.Sink.Open(ctx, in)
 	if err != nil {
 		return nil, err
 	}
+
 	s.sink.Store(&sink)
 	return &pluginv1.Empty{}, nil
 }
@@ -178,6 +191,7 @@ func (s sinkService) Deliver(ctx context.Context, batch *SinkBatch) (*pluginv1.D
 	if sink == nil {
 		return nil, errNotOpen
 	}
+
 	results, err := (*sink).Deliver(ctx, batch)
 	return &pluginv1.DeliverResponse{Results: results}, err
 }

@@ -48,7 +48,7 @@ const (
 	ExtensionBoolean = pluginv1.ExtensionKind_EXTENSION_KIND_BOOLEAN
 )
 
-// The ways in which a sink is exact.
+// The mechanisms by which a sink achieves exactly-once delivery.
 const (
 	ExactnessNone        = pluginv1.Exactness_EXACTNESS_NONE
 	ExactnessTransaction = pluginv1.Exactness_EXACTNESS_TRANSACTION

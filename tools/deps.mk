@@ -8,7 +8,7 @@ INSTALL     := tools/servers/install.sh
 
 .PHONY: race-deps e2e-deps systems-deps all-deps connect-deps postgresql-deps receiver-deps client-deps plugin-deps
 .PHONY: scheme-deps console-deps queue-deps tools-deps openapi-deps chart-deps docker-deps jepsen-deps kubernetes-deps release-deps generate
-.PHONY: site-deps library-deps publish-deps workflow-deps
+.PHONY: site-deps library-deps publish-deps workflow-deps format-deps
 
 race-deps:
 	@command -v gcc >/dev/null || $(APT_INSTALL) gcc libc6-dev
@@ -48,6 +48,11 @@ client-deps:
 	@$(APT_INSTALL) python3-venv
 	@{ command -v node && command -v npm; } >/dev/null || $(APT_INSTALL) nodejs npm
 	@$(INSTALL) typescript mypy fastify flask
+
+# The formatters of those two clients.
+format-deps:
+	@$(APT_INSTALL) python3-venv
+	@$(INSTALL) ruff prettier
 
 # The example plugin in Python is tested directly, in an image, and under systemd.
 plugin-deps:
@@ -114,9 +119,10 @@ publish-deps:
 workflow-deps:
 	@$(INSTALL) actionlint
 
-generate: ## the Go and Python code of plugin/proto
+generate: ## update every generated file: references, schemas, alert rules, and the code of plugin/proto
 	@command -v protoc >/dev/null || $(APT_INSTALL) protobuf-compiler
 	plugin/generate.sh
+	tools/generate.sh
 
 bin/staticcheck:
 	GOBIN=$(CURDIR)/bin $(COMPILE) install honnef.co/go/tools/cmd/staticcheck@v0.8.2

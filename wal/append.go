@@ -21,16 +21,18 @@ func (l *Log) StoreLog(e *raft.Log) error { return l.StoreLogs([]*raft.Log{e}) }
 // The tail cache keeps Data and Extensions, so the caller must not modify them.
 func (l *Log) StoreLogs(logs []*raft.Log) error { return l.put(logs, l.storeBatch) }
 
-// put checks entries and stores them, the last batch of them with write.
+// put validates the entries and stores them. It uses write for the last batch.
 func (l *Log) put(logs []*raft.Log, write func(*segment, []*raft.Log) error) error {
 	if err := l.begin(); err != nil {
 		return err
 	}
 	defer l.end()
-	if err := l.whole(); err != nil {
+
+	if err := l.checkAppendable(); err != nil {
 		return err
 	}
-	// Only the turn's holder changes last, so it is read without mu.
+
+	// Only the holder of the writer's turn (see begin) changes last, so it can be read without mu.
 	for i, e := range logs {
 		if want := l.mu.last + 1 + uint64(i); e.Index != want {
 			return fmt.Errorf("%w: got index %d, want %d", ErrNotContiguous, e.Index, want)
@@ -39,11 +41,12 @@ func (l *Log) put(logs []*raft.Log, write func(*segment, []*raft.Log) error) err
 			return err
 		}
 	}
+
 	return l.store(logs, write)
 }
 
-// store writes entries that were checked, each batch but the last durable
-// before the next one is written. The turn must be held.
+// store splits validated entries into batches, and makes each batch durable before it writes the next. It uses write for
+// the last one. The caller must hold the writer's turn.
 func (l *Log) store(logs []*raft.Log, write func(*segment, []*raft.Log) error) error {
 	for len(logs) > 0 {
 		tail := l.tail()
@@ -54,6 +57,7 @@ func (l *Log) store(logs []*raft.Log, write func(*segment, []*raft.Log) error) e
 			}
 			tail = l.tail()
 		}
+
 		n = l.withinSpan(tail, logs[:n])
 		batch := l.storeBatch
 		if n == len(logs) {
@@ -62,13 +66,14 @@ func (l *Log) store(logs []*raft.Log, write func(*segment, []*raft.Log) error) e
 		if err := batch(tail, logs[:n]); err != nil {
 			return err
 		}
+
 		logs = logs[n:]
 	}
 	return nil
 }
 
-// tail is the segment written to. The turn must be held; the lock is for the
-// slice, whose front SetFloor may take away meanwhile.
+// tail returns the segment being written to. The caller must hold the writer's turn. The lock is still needed, because
+// SetFloor may trim the front of the slice concurrently.
 func (l *Log) tail() *segment {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -79,7 +84,9 @@ func (l *Log) tail() *segment {
 // them.
 func (l *Log) fit(tail *segment, logs []*raft.Log) (n int, blocks uint32) {
 	space := max(l.cfg.blocks()-1, tail.blocks-tail.end)
-	total := entryBytes(logs[0]) // an entry too large for any gets its own segment
+
+	// Always take the first entry. If it is too large for a normal segment, it gets one of its own.
+	total := entryBytes(logs[0])
 	for n = 1; n < len(logs); n++ {
 		next := total + entryBytes(logs[n])
 		if blocksFor(next) > space {
@@ -87,13 +94,15 @@ func (l *Log) fit(tail *segment, logs []*raft.Log) (n int, blocks uint32) {
 		}
 		total = next
 	}
+
 	return n, blocksFor(total)
 }
 
-// storeBatch writes one batch that fits. The point of no return for the ack is
-// the Sync inside; memory changes only behind it.
+// storeBatch writes and syncs one batch, which must fit into tail. The in-memory state changes only after the sync has
+// succeeded.
 func (l *Log) storeBatch(tail *segment, logs []*raft.Log) error {
 	raw, offsets := l.writer.enc.encode(&tail.segmentHeader, tail.end, logs)
+
 	marked := l.markRolled()
 	err := l.guard("append", func() error {
 		if err := l.writeBatch(tail, raw); err != nil {
@@ -108,10 +117,12 @@ func (l *Log) storeBatch(tail *segment, logs []*raft.Log) error {
 		return err
 	}
 	chaos.Point("wal.after_fsync")
+
 	l.mu.Lock()
 	l.publishLocked(tail, raw, offsets, logs)
 	l.setDurableLocked()
 	l.mu.Unlock()
+
 	l.appended()
 	return nil
 }
@@ -137,10 +148,12 @@ func (l *Log) syncBatch(seg *segment) error {
 // for writing.
 func (l *Log) publishLocked(tail *segment, raw []byte, offsets []uint32, logs []*raft.Log) {
 	l.metrics.appended.Add(float64(len(raw)))
+
 	last := logs[len(logs)-1]
 	tail.appendLocked(offsets)
 	tail.end += uint32(len(raw) / blockSize)
 	l.mu.last, l.mu.lastTerm = last.Index, last.Term
+
 	for _, e := range logs {
 		l.mu.cache.add(e)
 	}
@@ -153,36 +166,38 @@ func (l *Log) roll(blocks uint32) error {
 	if err != nil {
 		return err
 	}
+
 	l.install(seg, nil)
 	l.writer.rolled = true
 	return nil
 }
 
-// markRolled writes the mark beside the first batch of a segment, so that the
-// mark names the segment before anything in it is acked: losing the file is
-// noticed then. Both flushes run at once; it costs the ack next to nothing,
-// once in a segment. The result is nil at once when there is nothing to do.
+// markRolled starts writing the mark if the next batch is the first of its segment. The mark must name a segment before any
+// entry in it is acknowledged, or the loss of the file would go unnoticed. The two syncs run concurrently, so this adds
+// almost no latency. If no mark is needed, the channel yields nil immediately.
 func (l *Log) markRolled() <-chan error {
 	if !l.writer.rolled {
-		return nilErrors
+		return noError
 	}
+
 	l.writer.rolled = false
-	return l.markAside()
+	return l.markAsync()
 }
 
-// markAside writes the mark in a goroutine of its own.
-func (l *Log) markAside() <-chan error {
+// markAsync writes the mark in a goroutine of its own.
+func (l *Log) markAsync() <-chan error {
 	done := make(chan error, 1)
 	go func() {
 		_, err := l.markNow(false)
 		done <- err
 		l.hurry()
 	}()
+
 	return done
 }
 
-// nilErrors returns nil at once, forever.
-var nilErrors = func() <-chan error {
+// noError is a closed channel, so every receive yields nil immediately.
+var noError = func() <-chan error {
 	c := make(chan error)
 	close(c)
 	return c
@@ -200,23 +215,27 @@ func (l *Log) AppendLogs(logs []*raft.Log) error { return l.put(logs, l.appendBa
 // flushJob is a batch that was written and is to be synced.
 type flushJob struct {
 	seg    *segment
-	rolled bool // it is the first of its segment, which the mark does not name yet
+	rolled bool // the batch is the first in seg, so the mark does not name seg yet
 }
 
-// appendBatch writes one batch that fits and leaves the fsync to the flusher.
-// The turn must be held, and nothing be unsynced.
+// appendBatch writes one batch, which must fit into tail, and leaves the fsync to the flusher. The caller must hold the
+// writer's turn, and all earlier batches must be durable.
 func (l *Log) appendBatch(tail *segment, logs []*raft.Log) error {
 	raw, offsets := l.writer.enc.encode(&tail.segmentHeader, tail.end, logs)
 	if err := l.guard("append", func() error { return l.writeBatch(tail, raw) }); err != nil {
 		return err
 	}
+
 	l.unsynced.Store(max(1, int64(time.Since(l.epoch))))
 	l.mu.Lock()
 	l.publishLocked(tail, raw, offsets, logs)
 	l.mu.Unlock()
+
 	job := flushJob{seg: tail, rolled: l.writer.rolled}
 	l.writer.rolled = false
-	l.flushes <- job // has space: the job before is done, else the turn would not have been ours
+
+	// This cannot block, because begin waited for the previous job to finish.
+	l.flushes <- job
 	return nil
 }
 
@@ -239,10 +258,11 @@ func (l *Log) flush() {
 }
 
 func (l *Log) flushBatch(job flushJob) error {
-	marked := nilErrors
+	marked := noError
 	if job.rolled {
-		marked = l.markAside()
+		marked = l.markAsync()
 	}
+
 	err := l.guard("append", func() error { return l.syncBatch(job.seg) })
 	if merr := <-marked; err == nil {
 		err = merr
@@ -251,9 +271,11 @@ func (l *Log) flushBatch(job flushJob) error {
 		return err
 	}
 	chaos.Point("wal.after_fsync")
+
 	l.mu.Lock()
-	l.setDurableLocked() // nothing was written behind it meanwhile
+	l.setDurableLocked() // writers wait for this sync, so the batch is still the last one
 	l.mu.Unlock()
+
 	l.appended()
 	return nil
 }
@@ -265,6 +287,7 @@ func (l *Log) setDurableLocked() {
 	l.mu.durableEnd = l.mu.segs[len(l.mu.segs)-1].end
 	l.durable.Store(l.mu.durable)
 	l.unsynced.Store(0)
+
 	if l.mu.synced != nil {
 		close(l.mu.synced)
 		l.mu.synced = nil
@@ -292,12 +315,14 @@ func (l *Log) WaitDurable(index uint64, done <-chan struct{}) error {
 		l.mu.Lock()
 		durable, last, synced := l.mu.durable, l.mu.last, l.syncedLocked()
 		l.mu.Unlock()
+
 		if durable >= index {
 			return nil
 		}
 		if index > last {
 			return fmt.Errorf("%w: entry %d is not in the log, which ends at %d", ErrNotContiguous, index, last)
 		}
+
 		select {
 		case <-synced:
 		case <-done:
@@ -312,6 +337,7 @@ func (l *Log) WaitDurable(index uint64, done <-chan struct{}) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -325,11 +351,12 @@ func (l *Log) Unsynced() time.Duration {
 	return max(1, time.Since(l.epoch)-time.Duration(since))
 }
 
-// drain waits until nothing is unsynced. The turn must be held: nothing more comes.
+// drain waits until all entries are durable. The caller must hold the writer's turn, so that none are added.
 func (l *Log) drain() error {
 	if l.unsynced.Load() == 0 {
 		return nil
 	}
+
 	for {
 		l.mu.Lock()
 		done, synced := l.mu.durable == l.mu.last, l.syncedLocked()
@@ -337,6 +364,7 @@ func (l *Log) drain() error {
 		if done {
 			return nil
 		}
+
 		select {
 		case <-synced:
 		case <-l.fuse.blown:

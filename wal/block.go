@@ -8,28 +8,29 @@ import (
 
 // Sizes of the format. They never change; a new version would have its own.
 const (
-	sectorSize      = 512
-	tagSize         = 8
-	sectorData      = sectorSize - tagSize // 504
+	sectorSize = 512
+	tagSize    = 8
+	sectorData = sectorSize - tagSize // 504
+
 	blockSize       = 4096
 	sectorsPerBlock = blockSize / sectorSize
 	blockHeaderSize = 32
 	blockData       = sectorsPerBlock*sectorData - blockHeaderSize // 4000
 )
 
-// Types of block. Zero is never one, so zeroed disk is never a block. The
-// first block of a segment is a segment header (header.go), not one of these.
+// blockRecords is the only block type. Zero is not a valid type, so zeroed disk space is never mistaken for a block. The
+// first block of a segment has a different layout (header.go).
 const blockRecords = 1
 
-// noRecord in a block header: no record starts in this block.
+// noRecord is the value of blockHeader.firstRecord if no record starts in the block.
 const noRecord = 0xffff
 
 var (
-	le     = binary.LittleEndian
-	castag = crc32.MakeTable(crc32.Castagnoli)
+	le         = binary.LittleEndian
+	castagnoli = crc32.MakeTable(crc32.Castagnoli)
 )
 
-func crcOf(b []byte) uint32 { return crc32.Checksum(b, castag) }
+func crcOf(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
 
 // tag is the last eight bytes of every sector ever written to a segment:
 //
@@ -39,14 +40,18 @@ func crcOf(b []byte) uint32 { return crc32.Checksum(b, castag) }
 //	       | ation  | start  |        |
 //	       +--------+--------+--------+
 //
-// generation is that of the segment at the time, batch start the block number
-// where the write batch that the sector belongs to starts, and check binds
-// both to the sector's place in the file. A sector is judged by its tag alone:
-// all eight bytes zero = never written since the file was made; a right check
-// and a lower generation = left from an earlier use of the file; a right check
-// and the segment's own generation = current. Anything else no write of ours
-// can have left. One or two flipped bits never make one right tag of another
-// (TestTagFlipsAreNoticed).
+// The generation is that of the segment at the time of the write. The batch
+// start is the first block of the batch that the sector belongs to. The check
+// binds both to the sector's position in the file.
+//
+// The tag alone determines a sector's state:
+//
+//   - All zeros: it has not been written since the file was created.
+//   - A valid check and a lower generation: it is left from an earlier use of the file.
+//   - A valid check and the segment's generation: it is current.
+//   - Anything else: it is corrupt, because the log never writes such a tag.
+//
+// Flipping one or two bits never yields another valid tag (TestTagFlipsAreNoticed).
 type tag struct {
 	gen   uint32
 	start uint16
@@ -61,19 +66,18 @@ const (
 	sectorBad
 )
 
-// seed is the CRC32C state behind generation and batch start; check goes on
-// with the sector's number and folds the result to 16 bits. Table-driven and in
-// two steps because it is done forevery sector: crc32.Update would cost an
-// allocation and a call for each.
+// seed returns the CRC32C state after the generation and batch start. tagCheck continues from there with the sector number,
+// and folds the result to 16 bits. Both use the table directly, because crc32.Update would cost a call and an allocation
+// for every sector.
 func (t tag) seed() uint32 {
 	c := crcWord(^uint32(0), t.gen)
-	c = castag[byte(c)^byte(t.start)] ^ c>>8
-	return castag[byte(c)^byte(t.start>>8)] ^ c>>8
+	c = castagnoli[byte(c)^byte(t.start)] ^ c>>8
+	return castagnoli[byte(c)^byte(t.start>>8)] ^ c>>8
 }
 
 func crcWord(c, w uint32) uint32 {
 	for range 4 {
-		c = castag[byte(c)^byte(w)] ^ c>>8
+		c = castagnoli[byte(c)^byte(w)] ^ c>>8
 		w >>= 8
 	}
 	return c
@@ -91,7 +95,7 @@ func putTag(sec []byte, t tag, seed, sector uint32) {
 	le.PutUint16(b[6:], tagCheck(seed, sector))
 }
 
-// readTag judges a sector against the generation of its segment.
+// readTag returns a sector's tag and its state, given the generation of its segment.
 func readTag(sec []byte, gen, sector uint32) (tag, sectorState) {
 	b := sec[sectorData:sectorSize]
 	if le.Uint64(b) == 0 {
@@ -119,13 +123,13 @@ func readTag(sec []byte, gen, sector uint32) (tag, sectorState) {
 //	       | of the batch   |              | record |        |
 //	       +----------------+--------------+--------+--------+
 //
-// records counts those of the batch, 0 when they are more than 65535 (or the
-// block was written before the field was): so one good block says which indexes
-// a damaged batch held. The CRC covers the other 4092 bytes of the block, tags
-// included; generation and batch start are in the tags. used counts the record
-// bytes in this block (4000 in all but the last of a batch); first record is
-// the place among them where the first record that starts here does, so that a
-// reader can take up again behind a lost block.
+// The CRC covers the other 4092 bytes of the block, including the tags, which hold the generation and batch start.
+//
+// used is the number of record bytes in this block, which is 4000 in all but the last block of a batch. firstRecord is the
+// offset among them of the first record that starts here, so that a reader can resume after a lost block.
+//
+// records is the number of records in the batch, so one intact block reveals which indexes a damaged batch held. It is 0 if
+// there are more than 65535, or if the block predates the field.
 type blockHeader struct {
 	segment     uint64
 	firstIndex  uint64
@@ -145,6 +149,7 @@ func sealBlock(raw []byte, h blockHeader, t tag, block uint32) {
 	le.PutUint32(raw[24:], h.batchBlocks)
 	le.PutUint16(raw[28:], h.firstRecord)
 	le.PutUint16(raw[30:], h.records)
+
 	putTags(raw, t, block)
 	le.PutUint32(raw[0:], crcOf(raw[4:blockSize]))
 }
@@ -169,9 +174,11 @@ func openBlock(raw []byte, segment uint64, t tag, block uint32) (blockHeader, bo
 			return blockHeader{}, false
 		}
 	}
+
 	if le.Uint32(raw[0:]) != crcOf(raw[4:blockSize]) || raw[4] != blockRecords || raw[5] != 0 {
 		return blockHeader{}, false
 	}
+
 	h := blockHeader{
 		used:        le.Uint16(raw[6:]),
 		segment:     le.Uint64(raw[8:]),
@@ -184,9 +191,9 @@ func openBlock(raw []byte, segment uint64, t tag, block uint32) (blockHeader, bo
 	return h, ok
 }
 
-// A position in a segment is counted in record bytes: block*blockData plus the
-// place among the block's 4000. posRaw says where that byte lies in a buffer
-// that starts at block 0 of the count, and how many more follow in its sector.
+// posRaw converts a record position to an offset in a buffer of raw blocks, and also returns how many record bytes are left
+// in that sector. A record position skips headers and tags: it is block*blockData plus the offset within the block's record
+// bytes, where block 0 is the start of the buffer.
 func posRaw(pos int) (raw, contiguous int) {
 	block, x := pos/blockData, pos%blockData+blockHeaderSize
 	return block*blockSize + x/sectorData*sectorSize + x%sectorData, sectorData - x%sectorData
@@ -210,7 +217,7 @@ func gather(dst, raw []byte, pos int) {
 	}
 }
 
-// isZero is for headers, where "never written" and "bad" differ.
+// isZero reports whether b is all zeros, which distinguishes an unwritten header from a corrupt one.
 func isZero(b []byte) bool {
 	return !slices.ContainsFunc(b, func(c byte) bool { return c != 0 })
 }

@@ -25,7 +25,9 @@ func (p *bufferPool) get(blocks int) *buffer {
 		v.b = v.b[:n]
 		return v
 	}
-	return &buffer{b: make([]byte, n, max(n+n/8, 16*blockSize))} // the next entry may be a little larger
+
+	// Leave some headroom, because the next entry may be a little larger.
+	return &buffer{b: make([]byte, n, max(n+n/8, 16*blockSize))}
 }
 
 func (p *bufferPool) put(b *buffer) {
@@ -55,6 +57,7 @@ func readAround(f vfs.File, b []byte, off int64) (int, error) {
 	if !errors.Is(err, syscall.EIO) {
 		return n, err
 	}
+
 	for at := 0; at < len(b); at += blockSize {
 		block := b[at : at+blockSize]
 		n, err := f.ReadAt(block, off+int64(at))
@@ -64,5 +67,6 @@ func readAround(f vfs.File, b []byte, off int64) (int, error) {
 			return at + n, err
 		}
 	}
+
 	return len(b), nil
 }

@@ -45,7 +45,17 @@ var (
 	copyBytes  = packed([]uint64{21, 22, 23}, []uint32{24, 25})
 	someMark   = mark{seq: 2, first: 3, newest: 4, gen: 5, end: 6, lastIndex: 7, lastTerm: 8, at: 9, head: someCopy, closed: true}
 	someHeader = segmentHeader{
-		kind: kindCut, number: 11, gen: 12, blocks: 2, start: 14, prevTerm: 15, prev: 10, prevGen: 17, prevEnd: 18, created: 19, prevCopy: someCopy,
+		kind:     kindCut,
+		number:   11,
+		gen:      12,
+		blocks:   2,
+		start:    14,
+		prevTerm: 15,
+		prev:     10,
+		prevGen:  17,
+		prevEnd:  18,
+		created:  19,
+		prevCopy: someCopy,
 	}
 )
 

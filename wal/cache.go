@@ -5,13 +5,11 @@ import "github.com/hashicorp/raft"
 // entryOverhead is the memory of a cached entry without its payload.
 const entryOverhead = 128
 
-// tailCache keeps the newest entries, bounded in bytes, as they were stored:
-// Data and Extensions are the caller's slices, shared and read-only from
-// StoreLogs on. (Raft and its transport never write to them again, and hand
-// each entry its own.) Entries enter when they can be read: behind their
-// fsync, or with AppendLogs behind their write.
+// tailCache holds the newest entries, up to a limit in bytes. It shares Data and Extensions with the caller of StoreLogs,
+// which is safe because Raft and its transport neither modify nor reuse them. An entry is added once it is readable: after
+// its fsync or, with AppendLogs, after its write.
 //
-// Guarded by Log.mu: get under the read lock, the rest under the write lock.
+// It is guarded by Log.mu. get needs the read lock, and all other methods need the write lock.
 type tailCache struct {
 	limit int64
 	bytes int64
@@ -35,22 +33,26 @@ func (c *tailCache) get(index uint64, out *raft.Log) bool {
 	return true
 }
 
-// add appends the entry behind the newest; entries come without gaps.
+// add appends an entry, which must directly follow the newest one.
 func (c *tailCache) add(l *raft.Log) {
 	size := cost(l)
 	if size > c.limit {
-		c.clear() // it would leave a gap
+		// Skipping only this entry would leave a gap.
+		c.clear()
 		return
 	}
+
 	for c.count > 0 && c.bytes+size > c.limit {
 		c.evict()
 	}
+
 	if c.count == len(c.ring) {
 		c.grow()
 	}
 	if c.count == 0 {
 		c.first = l.Index
 	}
+
 	*c.at(l.Index) = *l
 	c.count++
 	c.bytes += size
@@ -87,13 +89,14 @@ func (c *tailCache) clear() {
 	c.count, c.bytes = 0, 0
 }
 
-// keptBytes of the newest entries stay in the cache, for readers that Uncache's caller does not know.
+// keptBytes is how much Uncache leaves in the cache, for readers that its caller does not know about.
 const keptBytes = 4 << 20
 
 // Uncache frees the memory of the entries below index. Later reads of them go to the files.
 func (l *Log) Uncache(index uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	for c := &l.mu.cache; c.bytes > keptBytes && c.first < index; {
 		c.evict()
 	}

@@ -16,7 +16,7 @@ import (
 // listing holds the file names in the log's directory.
 type listing struct {
 	dir      string
-	segments []uint64 // ascending; those that a finished repair stands for included
+	segments []uint64 // ascending, including those replaced by a finished repair
 	spares   []uint64 // ascending
 	repairs  []uint64 // finished repairs that have not taken their place yet
 	indexes  []uint64 // the segments that have an index file
@@ -24,7 +24,7 @@ type listing struct {
 	leftover []string // unfinished temporary files of ours
 }
 
-// pathOf is the file of a segment: its finished repair when there is one.
+// pathOf returns the path of a segment, or of its finished repair if there is one.
 func (l *listing) pathOf(number uint64) string {
 	if slices.Contains(l.repairs, number) {
 		return filepath.Join(l.dir, repairName(number))
@@ -32,12 +32,14 @@ func (l *listing) pathOf(number uint64) string {
 	return filepath.Join(l.dir, segmentName(number))
 }
 
+// list reads the log's directory and groups its files by kind. A segment is listed even if only its repair file exists.
 func list(fsys vfs.FS, dir string) (listing, error) {
 	l := listing{dir: dir}
 	entries, err := fsys.ReadDir(dir)
 	if err != nil {
 		return l, fmt.Errorf("wal: %w", err)
 	}
+
 	for _, e := range entries {
 		name := e.Name()
 		if n, ok := parseName(name, segmentPrefix); ok {
@@ -55,6 +57,7 @@ func list(fsys vfs.FS, dir string) (listing, error) {
 			l.leftover = append(l.leftover, filepath.Join(dir, name))
 		}
 	}
+
 	l.segments = append(l.segments, l.repairs...)
 	slices.Sort(l.segments)
 	l.segments = slices.Compact(l.segments)
@@ -69,8 +72,8 @@ type link struct {
 	file     vfs.File
 	sealedAt uint32 // end mark in the next header, 0 for the newest
 	liveEnd  uint64 // start of the next segment, 0 for the newest
-	// rebuilt: the header is bad, this one is from its copy elsewhere; with no
-	// file, it is lost whole.
+
+	// rebuilt is set if the header was unreadable and hdr comes from a copy. If file is nil too, the whole segment is lost.
 	rebuilt *DamageError
 }
 
@@ -92,10 +95,10 @@ type chainLoader struct {
 	doubt    error
 	noMark   bool // m is empty: the chain ends where there are no more files
 	flag     int
-	tolerate bool // go on with the copies of headers that are bad or missing
+	tolerate bool // fall back to the copy of a bad or missing header
 
 	chain []link   // newest first while it is made, then oldest first
-	loose []Damage // of files outside the chain
+	loose []Damage // damage in files outside the chain
 }
 
 // load fills chain. Any other segment file is dead: a newer header superseded it, or it was dropped below
@@ -108,6 +111,7 @@ func (c *chainLoader) load() error {
 		if k, err = c.link(number); err != nil {
 			break
 		}
+
 		c.chain = append(c.chain, k)
 		at := &c.chain[len(c.chain)-1]
 		if len(c.chain) > 1 {
@@ -116,10 +120,13 @@ func (c *chainLoader) load() error {
 		if err == nil {
 			err = agreesWithMark(at, c.m)
 		}
-		if number = k.hdr.prev; number < c.m.first || c.noMark && !slices.Contains(c.dir.segments, number) {
+
+		number = k.hdr.prev
+		if number < c.m.first || (c.noMark && !slices.Contains(c.dir.segments, number)) {
 			break
 		}
 	}
+
 	slices.Reverse(c.chain)
 	return err
 }
@@ -131,15 +138,18 @@ func (c *chainLoader) newest() (uint64, error) {
 	if n := len(c.dir.segments); n > 0 {
 		newest = c.dir.segments[n-1]
 	}
+
 	if !c.tolerate || c.doubt != nil || newest <= c.m.newest {
 		return max(newest, c.m.newest), nil
 	}
+
 	k, err := openLink(c.fs, c.dir.pathOf(newest), newest, os.O_RDONLY)
 	var damage *DamageError
 	if errors.As(err, &damage) && damage.Kind != DamageMissing {
 		c.loose = append(c.loose, damageOf(damage))
 		return c.m.newest, nil
 	}
+
 	closeLinks([]link{k})
 	return newest, nil
 }
@@ -152,9 +162,12 @@ func (c *chainLoader) link(number uint64) (link, error) {
 	if !errors.As(err, &damage) {
 		return k, err
 	}
+
 	if number == c.m.newest && len(c.chain) == 0 && damage.Kind == DamageMissing {
 		damage.Err = fmt.Errorf("the mark confirms it up to index %d", c.m.lastIndex)
 	}
+
+	// The next segment holds a copy of this header. For the newest segment, the mark does.
 	known, gen := c.m.head, c.m.gen
 	if len(c.chain) > 0 {
 		next := c.chain[len(c.chain)-1].hdr
@@ -165,10 +178,12 @@ func (c *chainLoader) link(number uint64) (link, error) {
 	if !c.tolerate || known.start == 0 {
 		return link{}, damage
 	}
+
 	k = link{path: path, rebuilt: damage, hdr: known.header(number, gen, 0)}
 	if damage.Kind == DamageMissing {
 		return k, nil
 	}
+
 	f, err := c.fs.OpenFile(path, c.flag, 0)
 	if err != nil {
 		return link{}, fmt.Errorf("wal: %w", err)
@@ -177,7 +192,9 @@ func (c *chainLoader) link(number uint64) (link, error) {
 	if err != nil {
 		return link{}, errors.Join(fmt.Errorf("wal: %w", err), f.Close())
 	}
-	if k.hdr.blocks = uint32(min(st.Size()/blockSize, maxBlocks)); k.hdr.blocks < 2 {
+
+	k.hdr.blocks = uint32(min(st.Size()/blockSize, maxBlocks))
+	if k.hdr.blocks < 2 {
 		return k, f.Close()
 	}
 	k.file = f
@@ -192,6 +209,7 @@ func openLink(fsys vfs.FS, path string, number uint64, flag int) (link, error) {
 	if err != nil {
 		return link{}, fmt.Errorf("wal: %w", err)
 	}
+
 	raw := make([]byte, blockSize)
 	n, err := readAround(f, raw, 0)
 	k := link{path: path, file: f}
@@ -207,6 +225,7 @@ func openLink(fsys vfs.FS, path string, number uint64, flag int) (link, error) {
 		_ = f.Close()
 		return link{}, err
 	}
+
 	return k, nil
 }
 
@@ -215,6 +234,7 @@ func (k *link) readHeader(raw []byte, number uint64) error {
 	if isOtherVersion(err) {
 		return fmt.Errorf("%s: %w", k.path, err)
 	}
+
 	if err == nil && k.hdr.number != number {
 		err = fmt.Errorf("header is of segment %d", k.hdr.number)
 	}
@@ -224,6 +244,7 @@ func (k *link) readHeader(raw []byte, number uint64) error {
 	if err != nil {
 		return &DamageError{File: k.path, Kind: DamageHeader, Index: k.hdr.start, Err: err}
 	}
+
 	return nil
 }
 
@@ -233,16 +254,21 @@ const maxBlocks = math.MaxUint32 / blockData
 // connect seals k, using the header of the next segment.
 func connect(k *link, next segmentHeader) error {
 	k.sealedAt, k.liveEnd = next.prevEnd, next.start
-	anew := k.hdr.kind == kindRepair || k.rebuilt != nil && !k.lost()
-	if k.hdr.gen != next.prevGen || k.hdr.gen >= next.gen || k.hdr.start >= next.start ||
-		next.prevEnd < 2 || !anew && !k.lost() && next.prevEnd > k.hdr.blocks {
+
+	rewritten := k.hdr.kind == kindRepair || (k.rebuilt != nil && !k.lost())
+	precedes := k.hdr.gen == next.prevGen && k.hdr.gen < next.gen && k.hdr.start < next.start
+	tooShort := !rewritten && !k.lost() && next.prevEnd > k.hdr.blocks
+	if !precedes || next.prevEnd < 2 || tooShort {
 		return &DamageError{
-			File: k.path, Kind: DamageConflict, Index: k.hdr.start,
+			File:  k.path,
+			Kind:  DamageConflict,
+			Index: k.hdr.start,
 			Err: fmt.Errorf("segment %d says generation %d, end %d, start before %d; this is generation %d, %d blocks, start %d",
 				next.number, next.prevGen, next.prevEnd, next.start, k.hdr.gen, k.hdr.blocks, k.hdr.start),
 		}
 	}
-	if anew {
+
+	if rewritten {
 		k.sealedAt = k.hdr.blocks // its live entries end before next.start in any case
 	}
 	return nil
@@ -253,10 +279,14 @@ func agreesWithMark(k *link, m mark) error {
 	if k.hdr.number != m.newest {
 		return nil
 	}
-	anew := k.hdr.kind == kindRepair || k.rebuilt != nil
-	if k.hdr.gen != m.gen || !anew && (m.end > k.hdr.blocks || k.sealedAt > 0 && k.sealedAt < m.end) {
+
+	rewritten := k.hdr.kind == kindRepair || k.rebuilt != nil
+	endsBeforeMark := m.end > k.hdr.blocks || (k.sealedAt > 0 && k.sealedAt < m.end)
+	if k.hdr.gen != m.gen || (!rewritten && endsBeforeMark) {
 		return &DamageError{
-			File: k.path, Kind: DamageConflict, Index: k.hdr.start,
+			File:  k.path,
+			Kind:  DamageConflict,
+			Index: k.hdr.start,
 			Err: fmt.Errorf("the mark says generation %d, end %d; this is generation %d, end %d of %d",
 				m.gen, m.end, k.hdr.gen, k.sealedAt, k.hdr.blocks),
 		}
@@ -272,6 +302,7 @@ func highestTag(fsys vfs.FS, path string) (uint32, error) {
 		return 0, err
 	}
 	defer func() { _ = f.Close() }()
+
 	raw := make([]byte, blockSize)
 	if n, err := readAround(f, raw, 0); n < blockSize {
 		if isEOF(err) {
@@ -279,6 +310,7 @@ func highestTag(fsys vfs.FS, path string) (uint32, error) {
 		}
 		return 0, err
 	}
+
 	high := uint32(0)
 	for s := range uint32(sectorsPerBlock) {
 		if t, state := readTag(raw[s*sectorSize:], math.MaxUint32, s); state != sectorZero && state != sectorBad {

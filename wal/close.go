@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// failedWait is how long Close waits, after a failure, for goroutines that may
+// closeTimeout is how long Close waits, after a failure, for goroutines that may
 // hang in the disk.
-const failedWait = time.Second
+const closeTimeout = time.Second
 
 // Close waits for calls in progress, writes a final mark, stops the goroutines
 // and unlocks the directory. It is idempotent.
@@ -16,17 +16,23 @@ func (l *Log) Close() error {
 	if errors.Is(err, ErrClosed) {
 		return nil
 	}
+
 	if err == nil {
 		defer l.end()
-		// The turn is never released. All stored entries are synced, and no more can follow.
+
+		// All stored entries are synced, and holding the turn until the log is shut keeps more from following.
 		l.markMu.Lock()
 		l.closing = true
 		l.markMu.Unlock()
+
 		err = l.tidy()
 	}
+
+	// A failure has already been reported through Config.Fatal, so only release the resources.
 	if errors.Is(err, ErrFailed) {
-		err = nil // it has been told; what is left is to let go
+		err = nil
 	}
+
 	return errors.Join(err, l.shut())
 }
 
@@ -41,11 +47,14 @@ func (l *Log) shut() error {
 	}
 	close(l.closed)
 	l.mu.Unlock()
+
 	l.waitLoops()
+
 	l.mu.Lock()
-	segs := append(append([]*segment(nil), l.mu.segs...), l.mu.doomed...)
+	segs := append(append([]*segment(nil), l.mu.segs...), l.mu.obsolete...)
 	l.mu.Unlock()
 	l.metrics.unregister(l.cfg.Registerer)
+
 	var errs []error
 	for _, seg := range segs {
 		errs = append(errs, seg.file.release())
@@ -59,12 +68,14 @@ func (l *Log) shut() error {
 func (l *Log) waitLoops() {
 	done := make(chan struct{})
 	go func() { l.loops.Wait(); close(done) }()
+
 	if l.fuse.check() == nil {
 		<-done
 		return
 	}
+
 	select {
 	case <-done:
-	case <-time.After(failedWait):
+	case <-time.After(closeTimeout):
 	}
 }

@@ -32,7 +32,7 @@ type Damage struct {
 
 // PayloadCRC returns the CRC32C of Data followed by Extensions. A repair uses
 // it to match another node's copy with the lost record.
-func PayloadCRC(e *raft.Log) uint32 { return crc32.Update(crcOf(e.Data), castag, e.Extensions) }
+func PayloadCRC(e *raft.Log) uint32 { return crc32.Update(crcOf(e.Data), castagnoli, e.Extensions) }
 
 // damageError returns the error for a read of index.
 func (d *Damage) damageError(index uint64) *DamageError {
@@ -43,7 +43,7 @@ func (d *Damage) covers(index uint64) bool {
 	return d.First > 0 && index >= d.First && (d.OpenEnd || index <= d.Last)
 }
 
-// String is one line for logs and tools.
+// String returns a one-line description for logs and tools.
 func (d Damage) String() string {
 	switch {
 	case d.First == 0:
@@ -63,12 +63,12 @@ func damageOf(e *DamageError) Damage {
 	return d
 }
 
-// damagedAt is the damage that an entry of the segment lies in, nil when none.
-// Log.mu must be held.
+// damagedAt returns the damage that covers the entry at index, or nil. Log.mu must be held.
 func (s *segment) damagedAt(index uint64) *Damage {
 	if len(s.damage) == 0 {
 		return nil
 	}
+
 	i, _ := slices.BinarySearchFunc(s.damage, index, func(d Damage, index uint64) int {
 		if d.First == 0 || d.Last < index {
 			return -1
@@ -86,6 +86,7 @@ func (s *segment) damagedAt(index uint64) *Damage {
 func (l *Log) Damage() []Damage {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
+
 	out := slices.Clone(l.mu.loose)
 	for _, seg := range l.mu.segs {
 		out = append(out, seg.damage...)
@@ -111,12 +112,16 @@ func cutDamage(list []Damage, index uint64) []Damage {
 	return out
 }
 
-// addDamage appends, in one piece with the one before when they are alike.
+// addDamage appends d to list. It merges adjacent holes whose record headers are unknown.
 func addDamage(list []Damage, d Damage) []Damage {
-	if n := len(list); n > 0 && !d.Known && !list[n-1].Known && d.Kind == DamageHole &&
-		list[n-1].Kind == DamageHole && list[n-1].Last+1 == d.First {
-		list[n-1].Last = d.Last
-		return list
+	if n := len(list); n > 0 {
+		prev := &list[n-1]
+		unknownHoles := d.Kind == DamageHole && !d.Known && prev.Kind == DamageHole && !prev.Known
+		if unknownHoles && prev.Last+1 == d.First {
+			prev.Last = d.Last
+			return list
+		}
 	}
+
 	return append(list, d)
 }

@@ -15,9 +15,9 @@ const maxKeptBuffer = 8 << 20
 type encoder struct {
 	buf     []byte
 	offsets []uint32
-	firsts  []uint16 // of each block: where the first record in it starts
+	firsts  []uint16 // the offset of the first record in each block
 	header  [recordHeaderSize]byte
-	holes   map[uint64]recordHeader // only in a repair: what is written for entries that stay lost
+	holes   map[uint64]recordHeader // in a repair, the headers to write for entries that stay lost
 }
 
 // entryBytes is how many record bytes an entry takes.
@@ -40,12 +40,15 @@ func (e *encoder) encode(seg *segmentHeader, start uint32, logs []*raft.Log) (ra
 	}
 	n := blocksFor(total)
 	raw = e.buffer(int(n) * blockSize)
+
 	e.offsets = e.offsets[:0]
 	firsts := e.firsts[:0]
 	for range n {
 		firsts = append(firsts, noRecord)
 	}
 	e.firsts = firsts
+
+	// Lay out the records first, because the block headers depend on where they start.
 	base, pos := int(start)*blockData, 0
 	for _, l := range logs {
 		e.offsets = append(e.offsets, uint32(base+pos))
@@ -56,6 +59,7 @@ func (e *encoder) encode(seg *segmentHeader, start uint32, logs []*raft.Log) (ra
 	}
 	e.offsets = append(e.offsets, uint32(base+pos))
 	zeroFrom(raw, pos)
+
 	t := tag{gen: seg.gen, start: uint16(start)}
 	records := uint16(0)
 	if len(logs) <= math.MaxUint16 {
@@ -72,6 +76,7 @@ func (e *encoder) encode(seg *segmentHeader, start uint32, logs []*raft.Log) (ra
 		}
 		sealBlock(raw[int(b)*blockSize:][:blockSize], h, t, start+b)
 	}
+
 	return raw, e.offsets
 }
 
@@ -81,6 +86,7 @@ func (e *encoder) appendRecord(raw []byte, pos int, l *raft.Log) int {
 	if hole, ok := e.holes[l.Index]; ok {
 		h = hole
 	}
+
 	h.encode(&e.header)
 	scatter(raw, pos, e.header[:])
 	scatter(raw, pos+recordHeaderSize, l.Data)
@@ -97,12 +103,12 @@ func zeroFrom(raw []byte, pos int) {
 	clear(raw[at:])
 }
 
-// buffer returns n bytes that start on a 4 KiB boundary of memory, so that
-// the same code can write around the page cache.
+// buffer returns n bytes aligned to 4 KiB, as writes that bypass the page cache require.
 func (e *encoder) buffer(n int) []byte {
 	if cap(e.buf) >= n {
 		return e.buf[:n]
 	}
+
 	b := alignedBuffer(max(n, 64<<10))
 	if len(b) <= maxKeptBuffer {
 		e.buf = b

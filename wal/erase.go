@@ -8,9 +8,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// This file lets the caller bound the age of the bytes on disk (DESIGN 4.30). Two things would keep them without limit.
-// The log is deleted only in whole segments, and a slow log never fills one. And a recycled file keeps the bytes of its
-// former segment, wherever nothing has overwritten them. These are called leftovers.
+// This file lets the caller bound the age of the bytes on disk (docs/internals/design.md#erasure). They could otherwise
+// stay forever for two reasons. First, only whole segments are deleted, and a quiet log never fills one. Second, a
+// recycled file keeps the bytes of its former segment until they are overwritten. We call those bytes leftovers.
 
 // outlivesTail reports whether the entry belongs into a new segment, because the tail began Config.SegmentSpan before it.
 // The turn must be held.
@@ -18,10 +18,12 @@ func (l *Log) outlivesTail(tail *segment, e *raft.Log) bool {
 	if l.cfg.SegmentSpan == 0 {
 		return false
 	}
+
 	at := l.cfg.TimeOf(e)
 	if at.IsZero() {
 		return false
 	}
+
 	if tail.began.IsZero() {
 		tail.began = l.firstTimeIn(tail, at)
 	}
@@ -39,8 +41,8 @@ func (l *Log) withinSpan(tail *segment, logs []*raft.Log) int {
 	return len(logs)
 }
 
-// firstTimeIn returns the time of the tail's first entry that has one, or else otherwise. The turn must be held.
-func (l *Log) firstTimeIn(tail *segment, otherwise time.Time) time.Time {
+// firstTimeIn returns the time of the tail's first entry that has one, or fallback. The turn must be held.
+func (l *Log) firstTimeIn(tail *segment, fallback time.Time) time.Time {
 	for index := tail.start; index <= l.mu.last; index++ {
 		var e raft.Log
 		if l.GetLog(index, &e) != nil {
@@ -50,10 +52,11 @@ func (l *Log) firstTimeIn(tail *segment, otherwise time.Time) time.Time {
 			return at
 		}
 	}
-	return otherwise
+	return fallback
 }
 
-// hasSpaceForShortSegment keeps segments that are mostly empty from filling the log.
+// hasSpaceForShortSegment reports whether a segment may be ended early. It keeps mostly empty segments from filling the
+// log.
 func (l *Log) hasSpaceForShortSegment() bool {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -67,10 +70,12 @@ func (l *Log) EndSegment(index uint64) (uint64, error) {
 		return 0, err
 	}
 	defer l.end()
+
 	l.mu.RLock()
 	first, seg := l.mu.base+1, l.findLocked(index)
 	next := seg.next()
 	l.mu.RUnlock()
+
 	switch {
 	case index < first:
 		return first, nil
@@ -81,24 +86,26 @@ func (l *Log) EndSegment(index uint64) (uint64, error) {
 	case len(l.prep.ready) == 0: // waiting for one would stop the node if the disk is full
 		return 0, fmt.Errorf("wal: no file is ready for the segment after entry %d", next-1)
 	}
-	if err := l.whole(); err != nil {
+
+	if err := l.checkAppendable(); err != nil {
 		return 0, err
 	}
 	return next, l.roll(1)
 }
 
-// ReleaseBelow lets the entries below index go, although Raft would keep them for followers that lag. The floor still
-// protects them.
+// ReleaseBelow allows the entries below index to be deleted, even if Raft would keep them for lagging followers. The floor
+// still protects them.
 func (l *Log) ReleaseBelow(index uint64) { l.allow(max(index, 1) - 1) }
 
-// firstEraseWithin makes a node that restarts often erase its leftovers too.
-const firstEraseWithin = 10 * time.Minute
+// maxFirstEraseDelay caps the wait for the first pass, so that a node that restarts often still erases its leftovers.
+const maxFirstEraseDelay = 10 * time.Minute
 
-// eraseLeftovers is the goroutine that does so every Config.EraseEvery. Open starts it, and Close stops it.
+// eraseLeftovers runs in a goroutine from Open until Close, and erases leftovers every Config.EraseEvery.
 func (l *Log) eraseLeftovers() {
 	defer l.loops.Done()
-	for pause := min(l.cfg.EraseEvery, firstEraseWithin); l.sleep(pause, nil); pause = l.cfg.EraseEvery {
+	for pause := min(l.cfg.EraseEvery, maxFirstEraseDelay); l.sleep(pause, nil); pause = l.cfg.EraseEvery {
 		l.removeRecycledSpares()
+
 		l.mu.RLock()
 		chain := l.mu.segs
 		l.mu.RUnlock()
@@ -110,11 +117,13 @@ func (l *Log) eraseLeftovers() {
 	}
 }
 
-// removeRecycledSpares leaves it to the preparer to replace them.
+// removeRecycledSpares deletes the spares that hold leftovers, and wakes the preparer to replace them.
 func (l *Log) removeRecycledSpares() {
-	if l.begin() != nil { // so that no writer misses a spare that is only being looked at
+	// Take the turn, so that no writer finds the queue empty while we inspect the spares.
+	if l.begin() != nil {
 		return
 	}
+
 	var recycled []string
 	for range len(l.prep.ready) {
 		s := <-l.prep.ready // only the turn's holder receives
@@ -124,12 +133,14 @@ func (l *Log) removeRecycledSpares() {
 		recycled = append(recycled, s.path)
 	}
 	l.end()
+
 	for _, path := range recycled {
 		l.removeFile(path)
 	}
 	poke(l.prep.taken)
 }
 
+// putBack returns a spare to the queue, and reports whether there was room for it.
 func (l *Log) putBack(s spare) bool {
 	select {
 	case l.prep.ready <- s:
@@ -147,6 +158,7 @@ func (l *Log) zeroUnusedEnd(seg *segment) error {
 		if chunk == nil {
 			chunk = alignedBuffer(zeroChunk)
 		}
+
 		if err := l.begin(); err != nil {
 			return err
 		}
@@ -155,6 +167,7 @@ func (l *Log) zeroUnusedEnd(seg *segment) error {
 		if err != nil || next == 0 {
 			return err
 		}
+
 		block = next
 		seg.zeroed = block >= seg.blocks
 	}
@@ -171,17 +184,22 @@ func (l *Log) zeroChunkOf(seg *segment, block uint32, chunk []byte) (next uint32
 		file.acquire()
 	}
 	block = max(block, seg.end)
-	if n := len(seg.offsets); n > 0 { // live entries are safe whatever a repair has made of end
+
+	// Never overwrite live entries, even if a repair has changed seg.end.
+	if n := len(seg.offsets); n > 0 {
 		block = max(block, (seg.offsets[n-1]+blockData-1)/blockData)
 	}
 	l.mu.RUnlock()
+
 	if !usable {
 		return 0, nil
 	}
 	defer func() { _ = file.release() }() // its writes are synced
+
 	if block >= seg.blocks {
 		return seg.blocks, nil
 	}
+
 	chunk = chunk[:min(len(chunk), int(seg.blocks-block)*blockSize)]
 	at := int64(block) * blockSize
 	n, err := readAround(file, chunk, at)
@@ -189,10 +207,15 @@ func (l *Log) zeroChunkOf(seg *segment, block uint32, chunk []byte) (next uint32
 		l.log.Warn("cannot read the unused end of a log file; will retry", "file", seg.path, "error", err)
 		return 0, nil
 	}
+
 	next = block + uint32(len(chunk)/blockSize)
-	if chunk = chunk[:n]; bytes.Count(chunk, []byte{0}) == n { // a repaired file may be shorter than its header says
+
+	// A repaired file may be shorter than its header says.
+	chunk = chunk[:n]
+	if bytes.Count(chunk, []byte{0}) == n {
 		return next, nil
 	}
+
 	clear(chunk)
 	return next, l.guard("erase leftovers", func() error {
 		if _, err := file.WriteAt(chunk, at); err != nil {

@@ -50,11 +50,11 @@ const (
 
 // DamageError reports missing or corrupt bytes.
 type DamageError struct {
-	File   string     // path of the file
-	Offset int64      // byte offset in it, 0 when the whole file is meant
-	Index  uint64     // first affected index, 0 if unknown
-	Kind   DamageKind //
-	Err    error      // detail or cause, may be nil
+	File   string // path of the file
+	Offset int64  // byte offset in it, 0 when the whole file is meant
+	Index  uint64 // first affected index, 0 if unknown
+	Kind   DamageKind
+	Err    error // detail or cause, may be nil
 }
 
 func (e *DamageError) Error() string {

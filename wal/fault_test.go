@@ -121,7 +121,7 @@ func failNth(t *testing.T, name string, call func(*Log) error, n int, cause erro
 	var fired, removal atomic.Bool
 	fsys.Set(func(op errfs.Op) error {
 		var short *errfs.Short
-		if !op.Kind.Mutates() || errors.As(cause, &short) && op.Kind != errfs.Write || isSpare(op) {
+		if !op.Kind.Mutates() || (errors.As(cause, &short) && op.Kind != errfs.Write) || isSpare(op) {
 			return nil
 		}
 		if seen.Add(1) != int32(n) {
@@ -139,7 +139,7 @@ func failNth(t *testing.T, name string, call func(*Log) error, n int, cause erro
 		require.NoError(t, l.Close())
 		return false
 	}
-	if err == nil && (removal.Load() || vfs.IsNoSpace(cause) && fatals.Load() == 0 && name != "append" && name != "overlap") {
+	if err == nil && (removal.Load() || (vfs.IsNoSpace(cause) && fatals.Load() == 0 && name != "append" && name != "overlap")) {
 		// Either a dead file stays, or the preparer's directory sync failed. The preparer waits out a lack of space.
 		fsys.Set(nil)
 		require.NoError(t, l.Close())

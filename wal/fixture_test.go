@@ -79,8 +79,15 @@ func TestRepairedFormatDecodesForEver(t *testing.T) {
 	require.Len(t, damage, 1)
 	lost := want[hole-1]
 	require.Equal(t, Damage{
-		Kind: DamageHole, File: filepath.Join(testDir, segmentName(1)), Offset: damage[0].Offset,
-		First: hole, Last: hole, Known: true, Term: lost.Term, PayloadCRC: PayloadCRC(lost), Err: errHole,
+		Kind:       DamageHole,
+		File:       filepath.Join(testDir, segmentName(1)),
+		Offset:     damage[0].Offset,
+		First:      hole,
+		Last:       hole,
+		Known:      true,
+		Term:       lost.Term,
+		PayloadCRC: PayloadCRC(lost),
+		Err:        errHole,
 	}, damage[0])
 	require.Equal(t, kindRepair, l.mu.segs[0].kind)
 	require.NotZero(t, l.mu.segs[1].prevCopy.start)

@@ -42,7 +42,7 @@ func TestTagFlipsAreNoticed(t *testing.T) {
 						flip(b)
 					}
 					_, state := readTag(sec, math.MaxUint32, sector)
-					require.True(t, state == sectorBad || state == sectorZero && le.Uint64(sec[sectorData:]) == 0,
+					require.True(t, state == sectorBad || (state == sectorZero && le.Uint64(sec[sectorData:]) == 0),
 						"tag %v sector %d bits %d and %d", want, sector, a, b)
 					if b > a {
 						flip(b)
@@ -94,7 +94,8 @@ func TestScatterAndGatherAreInverse(t *testing.T) {
 func TestRecordHeaderComesBack(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		want := raft.Log{
-			Index: rapid.Uint64().Draw(rt, "index"), Term: rapid.Uint64().Draw(rt, "term"),
+			Index:      rapid.Uint64().Draw(rt, "index"),
+			Term:       rapid.Uint64().Draw(rt, "term"),
 			Type:       raft.LogType(rapid.IntRange(0, 254).Draw(rt, "type")),
 			Data:       rapid.SliceOfN(rapid.Byte(), 1, 50).Draw(rt, "data"),
 			Extensions: rapid.SliceOfN(rapid.Byte(), 1, 50).Draw(rt, "ext"),
@@ -156,7 +157,7 @@ func FuzzSegmentScan(f *testing.F) {
 		}
 		raw := newRawSegment(t, content)
 		raw.write(t, 0, b)
-		if at < blockSize && raw.hdr.decode(b) != nil || raw.hdr.blocks > 1024 {
+		if (at < blockSize && raw.hdr.decode(b) != nil) || raw.hdr.blocks > 1024 {
 			return
 		}
 		out, err := raw.scan(t)

@@ -8,9 +8,8 @@ import (
 	"penstock/internal/watchdog"
 )
 
-// fuse is the fail-stop of I11: it blows once, with the first error, and stays
-// blown. Nothing here ever tries a failed operation again: a failed fsync may
-// have thrown the pages away, so a second one that succeeds proves nothing.
+// fuse stops the log permanently at its first disk error (I11). A failed operation is never retried, because a failed fsync
+// may have discarded the dirty pages, so a later success proves nothing.
 type fuse struct {
 	err   atomic.Pointer[error]
 	blown chan struct{} // closed when fatal has returned
@@ -31,12 +30,14 @@ func (f *fuse) check() error {
 	return nil
 }
 
-// blow records the first failure and reports it; it returns the recorded one.
+// blow records the log's first failure and passes it to the fatal handler. It returns that first failure, even on later
+// calls.
 func (f *fuse) blow(cause error) error {
 	err := fmt.Errorf("%w: %w", ErrFailed, cause)
 	if !f.err.CompareAndSwap(nil, &err) {
 		return f.check()
 	}
+
 	defer close(f.blown)
 	f.fatal(err)
 	return err
@@ -73,6 +74,7 @@ func (l *Log) guardWait(op string, why, fn func() error) error {
 	if err := l.fuse.check(); err != nil {
 		return err
 	}
+
 	watch := watchdog.Start(l.cfg.StallTimeout, func() {
 		_ = l.fuse.blow(fmt.Errorf("%s: %w for %s", op, why(), l.cfg.StallTimeout))
 	})
@@ -84,10 +86,9 @@ func (l *Log) guardWait(op string, why, fn func() error) error {
 	return l.fuse.check()
 }
 
-// begin takes the writer's turn: StoreLogs, DeleteRange, Reset and Close run
-// one at a time, and none before the last is durable (drain). A turn and not a
-// mutex, so that callers behind a write that hangs get their error too. The
-// turn is held across I/O; Log.mu never is.
+// begin takes the writer's turn, and waits until all earlier writes are durable. The turn serializes StoreLogs,
+// DeleteRange, Reset and Close. It is a channel rather than a mutex, so that callers queued behind a hung write get an
+// error too. Unlike Log.mu, it is held across I/O.
 func (l *Log) begin() error {
 	select {
 	case l.turn <- struct{}{}:
@@ -96,6 +97,7 @@ func (l *Log) begin() error {
 	case <-l.closed:
 		return ErrClosed
 	}
+
 	if err := l.usable(); err != nil {
 		<-l.turn
 		return err
@@ -104,14 +106,16 @@ func (l *Log) begin() error {
 		l.end()
 		return err
 	}
+
 	return nil
 }
 
+// end releases the writer's turn.
 func (l *Log) end() {
 	<-l.turn
 }
 
-// usable reports whether calls may go on.
+// usable returns an error if the log has failed or is closed.
 func (l *Log) usable() error {
 	if err := l.fuse.check(); err != nil {
 		return err

@@ -29,13 +29,13 @@ type segmentKind uint8
 // Zero is never a kind.
 const (
 	kindFirst    segmentKind = 1 // a fresh log
-	kindRoll     segmentKind = 2 // the one before is full
-	kindRecover  segmentKind = 3 // behind a torn tail
+	kindRoll     segmentKind = 2 // the previous segment is full
+	kindRecover  segmentKind = 3 // follows a torn tail
 	kindTruncate segmentKind = 4 // a suffix, or everything, was removed
 	kindReset    segmentKind = 5 // a new base
 	kindRepair   segmentKind = 6 // written again in place of a damaged one
-	kindCut      segmentKind = 7 // damage was cut off: what it makes dead is kept apart
-	kindReplace  segmentKind = 8 // a new base over damage: likewise
+	kindCut      segmentKind = 7 // damage was cut off; superseded segments are quarantined
+	kindReplace  segmentKind = 8 // a new base over damage; superseded segments are quarantined
 )
 
 // quarantines reports whether the segments superseded by this kind may be damaged. They are kept for inspection.
@@ -88,21 +88,17 @@ func (k segmentKind) String() string {
 //	       |                 | start-1         |                 | gen.   | end |
 //	       +-----------------+-----------------+-----------------+--------+-----+
 //
-// and zeros, and the eight tags with batch start 0. The first CRC lets a newer
-// version be told from a damaged version field; the first 16 bytes keep their
-// meaning in every version. The second covers everything else. An unknown flag
-// means a newer format.
+// The rest of the block is zeros, apart from the eight tags, whose batch start is 0. The first 16 bytes mean the same in
+// every version, and their CRC distinguishes a newer version from a damaged version field. The second CRC covers everything
+// else. An unknown flag means a newer format.
 //
-// The segment holds entries from start on; entries at or above start in older
-// segments are dead. (start-1, term) is the base of the log once nothing older
-// is left. prev is the segment that holds start-1, and prev end its end mark:
-// the block where it ended when this one was opened. Bytes 80 to 112 repeat
-// what prev's own header says, so that it can be lost without losing more
-// (prev's start 0: not known).
+// The segment holds the entries from start on, and supersedes those at or above start in older segments. Once no older
+// segment is left, (start-1, term) is the base of the log. prev is the segment that holds start-1, and prev end is the
+// block where it ended when this one was opened. Bytes 80 to 112 copy prev's own header, so that losing that header loses
+// no entries. If prev's start is 0, there is no copy.
 //
-// A segment of kind repair stands in for a damaged one under the same number
-// and generation; its batches are laid out anew and fill the file, so that
-// prev end of the next segment does not hold for it.
+// A repair segment replaces a damaged one under the same number and generation. Its batches are laid out again and fill the
+// file, so the next segment's prev end does not apply to it.
 type segmentHeader struct {
 	kind     segmentKind
 	number   uint64
@@ -140,16 +136,25 @@ func (c *headerCopy) encode(raw []byte) {
 
 func (c *headerCopy) decode(raw []byte) {
 	*c = headerCopy{
-		start: le.Uint64(raw[0:]), prevTerm: le.Uint64(raw[8:]), prev: le.Uint64(raw[16:]),
-		prevGen: le.Uint32(raw[24:]), prevEnd: le.Uint32(raw[28:]),
+		start:    le.Uint64(raw[0:]),
+		prevTerm: le.Uint64(raw[8:]),
+		prev:     le.Uint64(raw[16:]),
+		prevGen:  le.Uint32(raw[24:]),
+		prevEnd:  le.Uint32(raw[28:]),
 	}
 }
 
-// header is the header of a segment of which nothing but the copy is left.
+// header rebuilds a segment header from its copy.
 func (c *headerCopy) header(number uint64, gen, blocks uint32) segmentHeader {
 	return segmentHeader{
-		number: number, gen: gen, blocks: blocks,
-		start: c.start, prevTerm: c.prevTerm, prev: c.prev, prevGen: c.prevGen, prevEnd: c.prevEnd,
+		number:   number,
+		gen:      gen,
+		blocks:   blocks,
+		start:    c.start,
+		prevTerm: c.prevTerm,
+		prev:     c.prev,
+		prevGen:  c.prevGen,
+		prevEnd:  c.prevEnd,
 	}
 }
 
@@ -158,6 +163,7 @@ func (h *segmentHeader) encode(raw []byte) {
 	copy(raw, segmentMagic)
 	le.PutUint32(raw[8:], formatVersion)
 	le.PutUint32(raw[12:], crcOf(raw[:12]))
+
 	raw[20] = byte(h.kind)
 	le.PutUint64(raw[24:], h.number)
 	le.PutUint32(raw[32:], h.gen)
@@ -169,6 +175,7 @@ func (h *segmentHeader) encode(raw []byte) {
 	le.PutUint32(raw[68:], h.prevEnd)
 	le.PutUint64(raw[72:], uint64(h.created))
 	h.prevCopy.encode(raw[80:])
+
 	putTags(raw, tag{gen: h.gen}, 0)
 	le.PutUint32(raw[16:], crcOf(raw[20:blockSize]))
 }
@@ -184,6 +191,7 @@ func checkPreamble(raw []byte, magic string) error {
 	if got, want := le.Uint32(raw[12:]), crcOf(raw[:12]); got != want {
 		return fmt.Errorf("preamble CRC is %08x, want %08x", got, want)
 	}
+
 	version := le.Uint32(raw[8:])
 	switch {
 	case version > formatVersion:
@@ -204,6 +212,7 @@ func (h *segmentHeader) decode(raw []byte) error {
 	if raw[21] != 0 || le.Uint16(raw[22:]) != 0 {
 		return fmt.Errorf("%w: unknown segment flags %02x %04x", ErrTooNew, raw[21], le.Uint16(raw[22:]))
 	}
+
 	*h = segmentHeader{
 		kind:     segmentKind(raw[20]),
 		number:   le.Uint64(raw[24:]),
@@ -217,11 +226,13 @@ func (h *segmentHeader) decode(raw []byte) error {
 		created:  int64(le.Uint64(raw[72:])),
 	}
 	h.prevCopy.decode(raw[80:])
+
 	for s := range uint32(sectorsPerBlock) {
 		if t, state := readTag(raw[s*sectorSize:], h.gen, s); state != sectorCurrent || t.start != 0 {
 			return fmt.Errorf("header sector %d has a wrong tag", s)
 		}
 	}
+
 	if h.kind == 0 || h.number == 0 || h.blocks < 2 || h.start == 0 || h.prev >= h.number {
 		return fmt.Errorf("header holds a value that no version writes")
 	}
@@ -240,7 +251,7 @@ func repairName(number uint64) string {
 	return fmt.Sprintf("%s%020d%s", repairPrefix, number, segmentSuffix)
 }
 
-// quarantineName is unique: a segment can be damaged, repaired, and damaged again.
+// quarantineName includes the time, because a segment can be damaged again after a repair.
 func quarantineName(number uint64, at time.Time) string {
 	return fmt.Sprintf("%s%020d-%d%s", lostPrefix, number, at.UnixNano(), segmentSuffix)
 }
@@ -253,10 +264,12 @@ func parseNumber(path, prefix, suffix string) (uint64, bool) {
 	if !ok {
 		return 0, false
 	}
+
 	s, ok = strings.CutSuffix(s, suffix)
 	if !ok || len(s) != 20 {
 		return 0, false
 	}
+
 	n, err := strconv.ParseUint(s, 10, 64)
 	return n, err == nil && n > 0
 }

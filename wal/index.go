@@ -54,6 +54,7 @@ type segmentIndex struct {
 func (x *segmentIndex) encode() []byte {
 	block := make([]byte, blockSize)
 	x.header.encode(block)
+
 	raw := make([]byte, indexHeaderSize, indexHeaderSize+4*len(x.offsets))
 	copy(raw, indexMagic)
 	le.PutUint32(raw[8:], formatVersion)
@@ -65,43 +66,63 @@ func (x *segmentIndex) encode() []byte {
 	le.PutUint32(raw[48:], x.end)
 	le.PutUint32(raw[52:], uint32(len(x.offsets)-1))
 	le.PutUint64(raw[56:], uint64(x.scrubbedAt))
+
 	for _, offset := range x.offsets {
 		raw = le.AppendUint32(raw, offset)
 	}
+
 	le.PutUint32(raw[16:], crcOf(raw[20:]))
 	return raw
 }
 
-// readIndex returns the sealed segment k as its index describes it, or nil if the segment must be scanned. The file
-// becomes the segment's.
+// readIndex builds the sealed segment k from its index file, or returns nil if the segment must be scanned. The returned
+// segment takes ownership of k.file.
 func readIndex(fsys vfs.FS, k link) *segment {
 	if k.rebuilt != nil {
 		return nil
 	}
+
 	entries := k.liveEnd - k.hdr.start
 	size := int64(k.sealedAt) * blockSize
 	if info, err := k.file.Stat(); err != nil || info.Size() < size || entries > uint64(size/recordHeaderSize) {
 		return nil
 	}
+
 	f, err := fsys.Open(filepath.Join(filepath.Dir(k.path), indexName(k.hdr.number)))
 	if err != nil {
 		return nil
 	}
 	defer f.Close() // it was only read
+
 	raw := make([]byte, indexHeaderSize+4*(entries+1))
 	if n, _ := f.ReadAt(raw, 0); n < len(raw) {
 		return nil
 	}
-	x := segmentIndex{header: k.hdr, end: k.sealedAt, scrubbedAt: int64(le.Uint64(raw[56:])), offsets: make([]uint32, entries+1)}
+
+	x := segmentIndex{
+		header:     k.hdr,
+		end:        k.sealedAt,
+		scrubbedAt: int64(le.Uint64(raw[56:])),
+		offsets:    make([]uint32, entries+1),
+	}
 	for i := range x.offsets {
 		x.offsets[i] = le.Uint32(raw[indexHeaderSize+4*i:])
 	}
-	if !bytes.Equal(raw, x.encode()) { // compares the version, the checksums and the binding at once
+
+	// Encoding it again checks the version, the checksums and the binding to the segment all at once.
+	if !bytes.Equal(raw, x.encode()) {
 		return nil
 	}
+
 	return &segment{
-		segmentHeader: k.hdr, path: k.path, file: shareFile(k.file), end: k.sealedAt, offsets: x.offsets, n: int(entries),
-		scrubbedAt: x.scrubbedAt, indexed: true,
+		segmentHeader: k.hdr,
+		path:          k.path,
+		file:          shareFile(k.file),
+		end:           k.sealedAt,
+		offsets:       x.offsets,
+		n:             int(entries),
+		scrubbedAt:    x.scrubbedAt,
+		indexed:       true,
 	}
 }
 
@@ -117,8 +138,11 @@ func (l *Log) writeIndexes() {
 
 // writeNextIndex reports whether an index was due. A failed write is not retried, because it costs only a scan.
 func (l *Log) writeNextIndex() bool {
-	l.placing.Lock() // a segment that is retired or found damaged meanwhile loses its index after this write
+	// If the segment is retired or found damaged concurrently, this lock ensures that its index is removed after we write
+	// it.
+	l.placing.Lock()
 	defer l.placing.Unlock()
+
 	l.mu.Lock()
 	sealed := l.mu.segs[:len(l.mu.segs)-1]
 	i := slices.IndexFunc(sealed, func(seg *segment) bool { return !seg.indexed && seg.intact() })
@@ -130,8 +154,9 @@ func (l *Log) writeNextIndex() bool {
 	seg.indexed = true
 	x := segmentIndex{header: seg.segmentHeader, end: seg.end, scrubbedAt: seg.scrubbedAt, offsets: seg.offsets}
 	l.mu.Unlock()
+
 	return l.guard("write index", func() error {
-		// Not l.fs: its spare descriptors are for the files that the log cannot do without.
+		// Bypass l.fs, whose spare descriptors are reserved for essential files.
 		if err := x.write(l.cfg.FS, l.indexPath(x.header.number)); err != nil {
 			l.log.Warn("cannot write the index of a log segment; the next start reads the segment", "segment", x.header.number, "error", err)
 		}
@@ -163,6 +188,7 @@ func (l *Log) removeStrayIndexes(dir listing) {
 	for i, seg := range l.mu.segs {
 		wanted[seg.number] = seg.intact() && i < len(l.mu.segs)-1
 	}
+
 	for _, number := range dir.indexes {
 		if !wanted[number] {
 			l.removeFile(l.indexPath(number))

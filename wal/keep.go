@@ -15,7 +15,7 @@ func (l *Log) appended() {
 	}
 }
 
-// hurry makes the keeper write a mark and remove doomed files now.
+// hurry makes the keeper write a mark and remove obsolete files now.
 func (l *Log) hurry() {
 	l.urgent.Store(true)
 	poke(l.wake)
@@ -42,9 +42,11 @@ func (l *Log) keep() {
 		case <-l.fuse.blown:
 			return
 		}
+
 		if !l.urgent.Load() && !l.pause(l.cfg.MarkInterval) {
 			return
 		}
+
 		if l.tidy() != nil {
 			return // the fuse has reported the error
 		}
@@ -52,7 +54,7 @@ func (l *Log) keep() {
 	}
 }
 
-// pause waits, less when something urgent comes; false means stop.
+// pause waits for d, or until there is urgent work. It returns false if the log is closed or has failed.
 func (l *Log) pause(d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -76,39 +78,50 @@ func (l *Log) pause(d time.Duration) bool {
 // counts as damage while a slot of the mark requires it.
 func (l *Log) tidy() error {
 	l.urgent.Store(false)
-	doomed, err := l.markNow(true)
+	obsolete, err := l.markNow(true)
 	if err != nil {
 		return err
 	}
-	for _, seg := range doomed {
+
+	for _, seg := range obsolete {
 		l.retire(seg)
 	}
 	return nil
 }
 
-// markNow writes the mark if it has changed. With take it also returns the doomed segments. They all left the chain
+// markNow writes the mark if it has changed. With take it also returns the obsolete segments. They all left the chain
 // before this mark.
-func (l *Log) markNow(take bool) (doomed []*segment, err error) {
+func (l *Log) markNow(take bool) (obsolete []*segment, err error) {
 	l.markMu.Lock()
 	defer l.markMu.Unlock()
+
 	l.dirty.Store(false)
 	l.mu.Lock()
 	if l.mu.stuck != nil {
 		l.mu.Unlock()
-		return nil, nil // the mark on disk knows better what must be here
+
+		// While the end of the log is damaged, keep the existing mark, which records how long the log should be.
+		return nil, nil
 	}
+
 	tail := l.mu.segs[len(l.mu.segs)-1]
 	m := mark{
-		first: l.mu.segs[0].number, newest: tail.number, gen: tail.gen, end: l.mu.durableEnd,
-		lastIndex: l.mu.durable, lastTerm: l.mu.durableTerm, head: tail.copy(),
+		first:     l.mu.segs[0].number,
+		newest:    tail.number,
+		gen:       tail.gen,
+		end:       l.mu.durableEnd,
+		lastIndex: l.mu.durable,
+		lastTerm:  l.mu.durableTerm,
+		head:      tail.copy(),
 	}
 	if l.mu.owed > m.lastIndex {
 		m.lastIndex, m.lastTerm = l.mu.owed, l.mu.owedTerm
 	}
 	if take {
-		doomed, l.mu.doomed = l.mu.doomed, nil
+		obsolete, l.mu.obsolete = l.mu.obsolete, nil
 	}
 	l.mu.Unlock()
+
 	m.closed = l.closing
 	err = l.guard("write mark", func() error {
 		if !l.marker.covers(m) {
@@ -116,18 +129,19 @@ func (l *Log) markNow(take bool) (doomed []*segment, err error) {
 				return err
 			}
 		}
-		if len(doomed) > 0 {
+		if len(obsolete) > 0 {
 			return l.marker.writeBothSlots()
 		}
 		return nil
 	})
 	if err != nil {
 		l.mu.Lock()
-		l.mu.doomed = append(doomed, l.mu.doomed...) // for Close to let go of
+		l.mu.obsolete = append(obsolete, l.mu.obsolete...) // so that Close releases them
 		l.mu.Unlock()
 		return nil, err
 	}
-	return doomed, nil
+
+	return obsolete, nil
 }
 
 // removeFile removes a dead file. A failure costs space and nothing else: the
@@ -142,11 +156,14 @@ func (l *Log) removeFile(path string) {
 // space, because overwriting existing blocks halves the latency. Otherwise it is removed. A file still held by a
 // reader is always removed, because it must not be overwritten.
 func (l *Log) retire(seg *segment) {
-	l.placing.Lock() // a repaired file may be about to take this one's place, and is what is found then
+	// Wait for any repair that is replacing this file, so that we retire the replacement.
+	l.placing.Lock()
 	defer l.placing.Unlock()
-	held := seg.file.held() // once false it stays so: the segment is in no chain
+
+	held := seg.file.held() // no new reader can find the segment, so false is final
 	_ = seg.file.release()  // every write to it was synced, or is dead
 	l.removeFile(l.indexPath(seg.number))
+
 	if seg.quarantine {
 		l.setAside(seg.number, seg.path)
 		return
@@ -164,17 +181,20 @@ func (l *Log) fullSize(path string) bool {
 	return err == nil && info.Size() == int64(l.cfg.blocks())*blockSize
 }
 
-// recycle turns a dead segment file into a spare. The new name must be durable
-// before the file is reused. Otherwise a crash could bring back the old name
-// with a new header, whose generation Open would miss.
+// recycle turns a dead segment file into a spare. It returns false if the file is still at path, for the caller to remove.
+//
+// The new name must be durable before the file is reused. Otherwise a crash could bring back the old name with a new
+// header, whose generation Open would miss.
 func (l *Log) recycle(path string) bool {
-	most := l.cfg.Spares
+	limit := l.cfg.Spares
 	if l.space.low.Load() {
-		most = min(most, 1) // the next segment; the rest is what the disk lacks
+		// Disk space is short, so keep only enough for the next segment.
+		limit = min(limit, 1)
 	}
-	if len(l.prep.ready) >= most || l.usable() != nil {
+	if len(l.prep.ready) >= limit || l.usable() != nil {
 		return false
 	}
+
 	to := filepath.Join(l.dir, spareName(l.prep.seq.Add(1)))
 	if err := l.fs.Rename(path, to); err != nil {
 		l.log.Warn("cannot reuse a dropped log file", "file", path, "error", err)
@@ -183,6 +203,7 @@ func (l *Log) recycle(path string) bool {
 	if l.guard("recycle segment", func() error { return l.fs.SyncDir(l.dir) }) != nil {
 		return true // the fuse has reported the error
 	}
+
 	select {
 	case l.prep.ready <- spare{path: to, blocks: l.cfg.blocks()}:
 		l.metrics.recycled.Inc()

@@ -76,9 +76,21 @@ func TestReleasedSegmentsLeaveTheDiskAtOnceWhicheverLimitMovesLast(t *testing.T)
 			const segment = 8 * blockSize
 			got := l.Stats()
 			require.Equal(t, Stats{
-				First: 7, Last: 9, LastTerm: 1, BaseIndex: 6, BaseTerm: 1, Floor: 8, Allowed: 6, Segments: 2, RetainedBytes: 2 * segment,
-				Spares: DefaultSpares, DiskBytes: (2 + DefaultSpares) * segment, SegmentBytes: segment, LowWaterBytes: 2 * segment,
-				FreeBytes: got.FreeBytes, CacheBytes: entryOverhead + 1,
+				First:         7,
+				Last:          9,
+				LastTerm:      1,
+				BaseIndex:     6,
+				BaseTerm:      1,
+				Floor:         8,
+				Allowed:       6,
+				Segments:      2,
+				RetainedBytes: 2 * segment,
+				Spares:        DefaultSpares,
+				DiskBytes:     (2 + DefaultSpares) * segment,
+				SegmentBytes:  segment,
+				LowWaterBytes: 2 * segment,
+				FreeBytes:     got.FreeBytes,
+				CacheBytes:    entryOverhead + 1,
 			}, got)
 			require.Equal(t, DefaultSpares, spares(t, mem))
 		})
@@ -108,15 +120,23 @@ func TestAStartKeepsTheSparesThatFitAndRemovesOnlyItsOwnLeftovers(t *testing.T) 
 		want := slices.Concat(sp.names(), unrelated, []string{spareName(2), spareName(3), spareName(9)})
 		require.ElementsMatch(t, want, slices.DeleteFunc(names, func(name string) bool { return name == lockName }))
 		require.Equal(t, Recovery{
-			First: sp.base + 1, Last: sp.last, LastTerm: 3, BaseIndex: sp.base, BaseTerm: 2, Segments: 3, Entries: sp.last - sp.base,
-			DeadFiles: 2, MarkIndex: sp.marked, MarkTerm: 3,
+			First:     sp.base + 1,
+			Last:      sp.last,
+			LastTerm:  3,
+			BaseIndex: sp.base,
+			BaseTerm:  2,
+			Segments:  3,
+			Entries:   sp.last - sp.base,
+			DeadFiles: 2,
+			MarkIndex: sp.marked,
+			MarkTerm:  3,
 		}, l.Recovery())
 	})
 }
 
 func TestAFileThatIsRemovedUnderARunningLogEndsItWithinTwoSeconds(t *testing.T) {
-	const segments = 2 * lookSealed
-	for _, name := range []string{markName, segmentName(1), segmentName(lookSealed + 2), segmentName(segments)} {
+	const segments = 2 * sealedPerCheck
+	for _, name := range []string{markName, segmentName(1), segmentName(sealedPerCheck + 2), segmentName(segments)} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			synctest.Test(t, func(t *testing.T) {
@@ -127,10 +147,10 @@ func TestAFileThatIsRemovedUnderARunningLogEndsItWithinTwoSeconds(t *testing.T) 
 				require.NoError(t, err)
 				defer l.Close()
 				fill(t, l, segments)
-				time.Sleep(10 * lookEvery)
+				time.Sleep(10 * fileCheckInterval)
 				require.False(t, fatal.Load())
 				require.NoError(t, vfs.OS.Remove(filepath.Join(dir, name)))
-				time.Sleep(2*lookEvery + 1)
+				time.Sleep(2*fileCheckInterval + 1)
 				require.True(t, fatal.Load())
 			})
 		})

@@ -14,18 +14,21 @@ import (
 // loaded is the content of a directory. Loading writes nothing, but syncs the newest segment if the
 // log is opened for writing.
 type loaded struct {
-	dir      listing
+	dir listing
+
 	m        mark
 	doubt    error // one slot of the mark is bad, or all of it
-	markLost error // all of it
+	markLost error // the whole mark is bad or missing
 	fresh    bool  // there is no log
+
 	segs     []*segment
 	loose    []Damage // of files outside the chain
 	openEnd  *Damage
 	lastTerm uint64
 	entries  uint64
-	torn     bool
-	tornAt   Recovery // the fields about it
+
+	torn   bool
+	tornAt Recovery // only the Torn fields are set
 }
 
 // loadOptions relax load. With the zero value, it verifies every record and fails at the first damage.
@@ -41,6 +44,7 @@ func load(fsys vfs.FS, path string, flag int, opts loadOptions) (*loaded, error)
 	if err != nil {
 		return nil, err
 	}
+
 	ld := &loaded{dir: dir}
 	ld.m, ld.doubt, err = readMark(fsys, path)
 	if errors.Is(err, errNoMark) {
@@ -50,6 +54,7 @@ func load(fsys vfs.FS, path string, flag int, opts loadOptions) (*loaded, error)
 		}
 		err = &DamageError{File: filepath.Join(path, markName), Kind: DamageMark, Err: err}
 	}
+
 	var damage *DamageError
 	if opts.noMark && opts.tolerate && errors.As(err, &damage) && len(dir.segments) > 0 {
 		ld.m = mark{}
@@ -60,12 +65,23 @@ func load(fsys vfs.FS, path string, flag int, opts loadOptions) (*loaded, error)
 	if err != nil {
 		return nil, err
 	}
-	c := chainLoader{fs: fsys, dir: dir, m: ld.m, doubt: ld.doubt, noMark: ld.markLost != nil, flag: flag, tolerate: opts.tolerate}
+
+	c := chainLoader{
+		fs:       fsys,
+		dir:      dir,
+		m:        ld.m,
+		doubt:    ld.doubt,
+		noMark:   ld.markLost != nil,
+		flag:     flag,
+		tolerate: opts.tolerate,
+	}
 	if err := c.load(); err != nil {
 		closeLinks(c.chain)
 		return nil, err
 	}
 	ld.loose = c.loose
+
+	// Return the first error, but finish the loop so that every file gets closed.
 	for i, r := range ld.scanAll(fsys, c.chain, flag, opts) {
 		if r.err == nil && err == nil {
 			ld.add(r)
@@ -80,6 +96,7 @@ func load(fsys vfs.FS, path string, flag int, opts loadOptions) (*loaded, error)
 	if err != nil {
 		return nil, err
 	}
+
 	return ld, nil
 }
 
@@ -98,13 +115,16 @@ func (ld *loaded) scanAll(fsys vfs.FS, chain []link, flag int, opts loadOptions)
 	if len(chain) == 0 {
 		return nil
 	}
+
 	out := make([]scanned, len(chain))
 	newest := len(chain) - 1
 	out[newest] = ld.scanNewest(chain[newest], flag, opts.tolerate)
+
 	holdsLast := newest
 	if seg := out[newest].seg; seg != nil && seg.n == 0 {
 		holdsLast--
 	}
+
 	var wg sync.WaitGroup
 	slots := make(chan struct{}, runtime.GOMAXPROCS(0))
 	for i, k := range chain[:newest] {
@@ -120,6 +140,7 @@ func (ld *loaded) scanAll(fsys vfs.FS, chain []link, flag int, opts loadOptions)
 		})
 	}
 	wg.Wait()
+
 	return out
 }
 
@@ -146,10 +167,13 @@ func (ld *loaded) add(r scanned) {
 	if !r.seg.indexed {
 		ld.entries += uint64(r.seg.n)
 	}
+
 	if r.torn.torn {
 		ld.torn = true
 		ld.tornAt = Recovery{
-			TornBytes: int64(r.torn.tornBlocks) * blockSize, TornFile: r.seg.path, TornOffset: int64(r.seg.end) * blockSize,
+			TornBytes:  int64(r.torn.tornBlocks) * blockSize,
+			TornFile:   r.seg.path,
+			TornOffset: int64(r.seg.end) * blockSize,
 		}
 	}
 	if r.openEnd != nil {
@@ -163,12 +187,13 @@ func (ld *loaded) close() {
 	}
 }
 
-// scan verifies one segment. The file becomes the segment's, but not on error.
-func (ld *loaded) scan(k link, tolerate bool) (r scanned) {
+// scan verifies one segment. On success, the segment takes ownership of k.file.
+func (ld *loaded) scan(k link, tolerate bool) scanned {
 	seg := &segment{segmentHeader: k.hdr, path: k.path}
 	if k.lost() {
 		return ld.lose(seg, k)
 	}
+
 	sc, err := newScanner(k.file, k.path, k.hdr)
 	if err != nil {
 		return scanned{err: err}
@@ -179,6 +204,7 @@ func (ld *loaded) scan(k link, tolerate bool) (r scanned) {
 		sc.markEnd = ld.m.end
 		sc.closed = ld.closedAt(k.hdr)
 	}
+
 	out, err := sc.scan(k.liveEnd)
 	var damage *DamageError
 	if tolerate && errors.As(err, &damage) {
@@ -187,43 +213,50 @@ func (ld *loaded) scan(k link, tolerate bool) (r scanned) {
 	if err != nil {
 		return scanned{err: err}
 	}
+
 	seg.file = shareFile(k.file)
 	seg.adopt(&out, k.rebuilt, damage)
 	if k.liveEnd > 0 {
 		seg.end = k.sealedAt
 	}
-	r = scanned{seg: seg, lastTerm: out.lastTerm, torn: out.torn}
+
+	r := scanned{seg: seg, lastTerm: out.lastTerm, torn: out.torn}
 	if out.open {
 		r.openEnd = openFrom(seg, damage)
 	}
 	return r
 }
 
-// lose makes the segment of a lost file: all of it is damage.
+// lose fills in a segment whose file is lost, marking all its entries as damaged.
 func (ld *loaded) lose(seg *segment, k link) scanned {
 	seg.unsound = true
 	seg.end = max(k.sealedAt, 1)
 	seg.offsets = []uint32{blockData}
+
 	if k.liveEnd == 0 {
 		seg.blocks = max(ld.m.end, 1)
 		return scanned{seg: seg, lastTerm: seg.prevTerm, openEnd: openFrom(seg, k.rebuilt)}
 	}
+
 	seg.blocks = k.sealedAt
 	n := k.liveEnd - k.hdr.start
 	if n > maxLost {
 		return scanned{err: k.rebuilt}
 	}
+
 	seg.n = int(n)
 	seg.offsets = make([]uint32, n+1)
 	for i := range seg.offsets {
 		seg.offsets[i] = blockData
 	}
+
 	d := damageOf(k.rebuilt)
 	d.First, d.Last = k.hdr.start, k.liveEnd-1
 	seg.damage = []Damage{d}
 	return scanned{seg: seg}
 }
 
+// openFrom describes the loss of an unknown number of entries after the last one in seg.
 func openFrom(seg *segment, cause *DamageError) *Damage {
 	d := damageOf(cause)
 	d.First = seg.next()
@@ -236,6 +269,7 @@ func (s *segment) adopt(out *found, rebuilt, cause *DamageError) {
 	s.offsets = out.offsets
 	s.n = out.n
 	s.end = max(out.end, 1)
+
 	s.damage = nil
 	s.unsound = out.unsound || rebuilt != nil
 	if rebuilt != nil {
@@ -252,6 +286,7 @@ func (ld *loaded) stuck() *DamageError {
 	if len(ld.segs) == 0 {
 		return nil
 	}
+
 	tail := ld.segs[len(ld.segs)-1]
 	switch {
 	case ld.openEnd != nil:

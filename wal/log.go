@@ -30,28 +30,32 @@ var (
 //	markMu  one mark at a time; held across I/O
 //	mu      memory only; never held across I/O, so reads never wait for a disk write
 type Log struct {
-	dir         string
-	cfg         Config
-	fs          *vfs.KeepingFS
-	log         *slog.Logger
-	metrics     *metrics
-	lock        io.Closer
-	recovery    Recovery
-	fuse        *fuse
-	closed      chan struct{} // closed by Close, with the turn held
-	turn        chan struct{} // capacity 1: who sent holds the turn
-	loops       sync.WaitGroup
+	dir      string
+	cfg      Config
+	fs       *vfs.KeepingFS
+	log      *slog.Logger
+	metrics  *metrics
+	lock     io.Closer
+	recovery Recovery
+
+	fuse   *fuse
+	closed chan struct{} // closed by Close, with the turn held
+	turn   chan struct{} // capacity 1; sending takes the writer's turn
+	loops  sync.WaitGroup
+
 	prep        preparer
 	space       spaceWatch
-	quarantined int           // files kept apart when the log was opened
-	wake        chan struct{} // keeper: something to do; capacity 1
-	dirty       atomic.Bool   // an append since the last mark; the first one wakes the keeper
-	urgent      atomic.Bool   // the keeper need not wait for the interval
-	scrubbing   atomic.Bool   // one scrub at a time
-	flushes     chan flushJob // what AppendLogs wrote, for the flusher; capacity 1
-	durable     atomic.Uint64 // mu.durable, to be read without mu
-	unsynced    atomic.Int64  // ns since epoch when AppendLogs wrote what is not durable yet, 0 when all is
-	epoch       time.Time     // for unsynced
+	quarantined int // quarantined files found by Open
+
+	wake      chan struct{} // wakes the keeper; capacity 1
+	dirty     atomic.Bool   // an append since the last mark; the first one wakes the keeper
+	urgent    atomic.Bool   // the keeper need not wait for the interval
+	scrubbing atomic.Bool   // one scrub at a time
+
+	flushes  chan flushJob // what AppendLogs wrote, for the flusher; capacity 1
+	durable  atomic.Uint64 // mu.durable, to be read without mu
+	unsynced atomic.Int64  // when the unsynced batch was written, in ns since epoch; 0 if there is none
+	epoch    time.Time     // for unsynced
 
 	// Only touched with the turn held.
 	writer struct {
@@ -59,13 +63,13 @@ type Log struct {
 		gen    uint32 // highest generation ever used
 		number uint64 // highest segment number ever used
 		rolled bool   // the mark does not name the tail yet
-		// pending are entries given to Repair whose segment lacks others still.
+
+		// pending holds the entries given to Repair until their segment is complete.
 		pending map[uint64]*raft.Log
 	}
 
-	// placing is held while files are renamed: while a repaired one takes a
-	// segment's place, none leaves under its name. It also orders the writing and
-	// the removal of an index.
+	// placing keeps a segment file from being retired while a repair replaces it. It also orders the writing and the
+	// removal of an index.
 	placing sync.Mutex
 
 	markMu  sync.Mutex
@@ -82,24 +86,30 @@ type Log struct {
 		baseTerm uint64
 		last     uint64 // == base when empty
 		lastTerm uint64 // term of last
-		// durable is the last entry that an fsync covers, with its term and the
-		// block behind it in the newest segment: last, but for a batch that
-		// AppendLogs wrote. Nothing above it is named by the mark.
+
+		// durable is the last entry covered by an fsync, and durableEnd is the block after it in the newest segment. It
+		// equals last, except while a batch from AppendLogs is unsynced. The mark never confirms an unsynced entry.
 		durable, durableTerm uint64
 		durableEnd           uint32
 		synced               chan struct{} // closed when all is durable; nil without waiters
-		floor                uint64        // 0: never set, nothing may go
-		allowed              uint64        // highest index that Raft let go
-		cache                tailCache
-		segBytes             int64      // of segs; see setSegmentsLocked
-		doomed               []*segment // out of the chain; their files go behind the next mark
-		// owed is how far the log once reached, when damage was cut off below
-		// it: the mark goes on saying so until the log is as long again.
+
+		floor   uint64 // nothing is deleted while this is 0
+		allowed uint64 // highest index that Raft allows to be deleted
+
+		cache    tailCache
+		segBytes int64      // of segs; see setSegmentsLocked
+		obsolete []*segment // no longer in the chain; retired after the next mark
+
+		// owed is the log's former last index, after damage was cut off. The mark keeps recording it until the log is that
+		// long again.
 		owed, owedTerm uint64
+
 		// stuck is why nothing can be appended: the newest segment is damaged.
 		stuck *DamageError
-		// openEnd: an unknown number of entries may be lost from last+1 on.
+
+		// openEnd is set if an unknown number of entries may be lost from last+1 on.
 		openEnd *Damage
+
 		// loose is damage of files that are in no chain.
 		loose []Damage
 	}
@@ -107,24 +117,27 @@ type Log struct {
 
 // Recovery describes the log as Open found it.
 type Recovery struct {
-	Fresh       bool          // there was no log: it was created
-	First, Last uint64        // as FirstIndex and LastIndex
-	LastTerm    uint64        //
-	BaseIndex   uint64        //
-	BaseTerm    uint64        //
-	Segments    int           //
-	Entries     uint64        // entries verified
-	TornBytes   int64         // size of the torn batch that was cut off, 0 if none
-	TornFile    string        // where
-	TornOffset  int64         //
-	DeadFiles   int           // superseded or dropped segment files that were removed
-	MarkIndex   uint64        // last index of the durable mark found
-	MarkTerm    uint64        //
-	MarkBadSlot error         // one of the mark's two slots was bad
-	MarkLost    error         // no valid mark: MarkIndex is 0 and the former length is unknown
-	Damaged     []Damage      // as Damage when the log was opened; only with AllowDamage
-	Short       bool          // a cut left the log shorter than MarkIndex; the node must not vote
-	Duration    time.Duration //
+	Fresh       bool   // there was no log: it was created
+	First, Last uint64 // as FirstIndex and LastIndex
+	LastTerm    uint64
+	BaseIndex   uint64
+	BaseTerm    uint64
+	Segments    int
+	Entries     uint64 // entries verified
+
+	TornBytes  int64 // size of the torn batch that was cut off, 0 if none
+	TornFile   string
+	TornOffset int64
+	DeadFiles  int // superseded or dropped segment files that were removed
+
+	MarkIndex   uint64 // last index of the durable mark found
+	MarkTerm    uint64
+	MarkBadSlot error // one of the mark's two slots was bad
+	MarkLost    error // no valid mark: MarkIndex is 0 and the former length is unknown
+
+	Damaged  []Damage // as Damage when the log was opened; only with AllowDamage
+	Short    bool     // a cut left the log shorter than MarkIndex; the node must not vote
+	Duration time.Duration
 }
 
 // Stats is a snapshot of the log's extent.
@@ -133,25 +146,28 @@ type Stats struct {
 	LastTerm            uint64
 	BaseIndex, BaseTerm uint64
 	Floor               uint64
-	Allowed             uint64 // highest index that Raft let go
-	Segments            int
-	RetainedBytes       int64    // size of the segment files kept
-	Spares              int      // segments ready to be used next
-	ReserveBytes        int64    // of the ballast that is there now
-	DiskBytes           int64    // retained, spares and ballast together
-	MaxBytes            int64    // Config.MaxBytes
-	SegmentBytes        int64    // Config.SegmentBytes
-	FreeBytes           int64    // of the file system at the last look, -1 when not known
-	LowWaterBytes       int64    // the low-water mark, with NeedBeside
-	LowWater            bool     // less is free: take no new events
-	Shortage            Shortage // the cause of LowWater
-	Quarantined         int      // damaged files kept apart when the log was opened
-	CacheBytes          int64
+	Allowed             uint64 // highest index that Raft allows to be deleted
+
+	Segments      int
+	RetainedBytes int64 // size of the segment files kept
+	Spares        int   // segments ready to be used next
+	ReserveBytes  int64 // current size of the reserve file
+	DiskBytes     int64 // retained, spares and reserve together
+	MaxBytes      int64 // Config.MaxBytes
+	SegmentBytes  int64 // Config.SegmentBytes
+
+	FreeBytes     int64    // free space at the last check, or -1 if unknown
+	LowWaterBytes int64    // the low-water mark, with NeedBeside
+	LowWater      bool     // space is short, so new events should be rejected
+	Shortage      Shortage // the cause of LowWater
+
+	Quarantined int // quarantined files found by Open
+	CacheBytes  int64
 }
 
 // AlmostFull reports whether new events will soon be rejected unless old entries are deleted.
 func (s Stats) AlmostFull() bool {
-	return s.LowWater || s.MaxBytes > 0 && s.RetainedBytes >= s.MaxBytes/8*7
+	return s.LowWater || (s.MaxBytes > 0 && s.RetainedBytes >= s.MaxBytes/8*7)
 }
 
 // IsMonotonic implements raft.MonotonicLogStore: entries never have gaps, and
@@ -166,6 +182,7 @@ func (l *Log) FirstIndex() (uint64, error) {
 	if err := l.usable(); err != nil {
 		return 0, err
 	}
+
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return l.firstLocked(), nil
@@ -178,13 +195,13 @@ func (l *Log) firstLocked() uint64 {
 	return l.mu.base + 1
 }
 
-// LastIndex is the last entry's index, or base on an empty log: NewRaft then
-// reads GetLog(base), gets the no-op, and has the right (index, term) for the
-// consistency check; 0 on a log that never held anything.
+// LastIndex returns the last entry's index, or 0 for a new log. If the log has been emptied, it returns the base. NewRaft
+// then reads the no-op at the base, which gives it the right index and term for its consistency check.
 func (l *Log) LastIndex() (uint64, error) {
 	if err := l.usable(); err != nil {
 		return 0, err
 	}
+
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return l.mu.last, nil
@@ -223,10 +240,12 @@ func (l *Log) GetHead(index uint64, out *raft.Log) (left int, err error) {
 	if p.end-p.pos < headFrom {
 		return 0, p.read(out)
 	}
+
 	h, err := p.head()
 	if err != nil {
 		return 0, err
 	}
+
 	*out = raft.Log{}
 	left = h.payload()
 	h.dataLen = 0
@@ -235,35 +254,37 @@ func (l *Log) GetHead(index uint64, out *raft.Log) (left int, err error) {
 	return left, nil
 }
 
-// locate fills out with an entry that is in memory, or says where it lies; the
-// place must then be read.
-func (l *Log) locate(index uint64, out *raft.Log) (p place, err error) {
+// locate fills out and returns the zero place if the entry is in memory. Otherwise it returns the entry's place on disk,
+// which the caller must read in order to release the file.
+func (l *Log) locate(index uint64, out *raft.Log) (place, error) {
 	if err := l.usable(); err != nil {
-		return p, err
+		return place{}, err
 	}
+
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	switch {
 	case index == l.mu.base && index != 0 && !mutant.On(mutant.NoBaseRecord):
 		*out = raft.Log{Index: index, Term: l.mu.baseTerm, Type: raft.LogNoop}
-		return p, nil
+		return place{}, nil
 	case index <= l.mu.base || index > l.mu.last:
-		return p, raft.ErrLogNotFound
+		return place{}, raft.ErrLogNotFound
 	case l.mu.cache.get(index, out):
-		return p, nil
+		return place{}, nil
 	}
+
 	seg := l.findLocked(index)
 	if d := seg.damagedAt(index); d != nil {
-		return p, d.damageError(index)
+		return place{}, d.damageError(index)
 	}
-	p.seg, p.index = seg, index
+
+	p := place{seg: seg, file: seg.file, index: index}
 	p.pos, p.end = seg.span(index)
-	p.file = seg.file
 	p.file.acquire()
 	return p, nil
 }
 
-// place is where an entry lies. It holds the file until it is read, once.
+// place is an entry's location on disk. It holds a reference to the file, and must be read exactly once.
 type place struct {
 	seg      *segment
 	file     *sharedFile
@@ -277,6 +298,7 @@ func (p place) read(out *raft.Log) error {
 	if err != nil {
 		return err
 	}
+
 	h.fill(out, payload)
 	return nil
 }
@@ -308,24 +330,34 @@ func (l *Log) Recovery() Recovery { return l.recovery }
 func (l *Log) Stats() Stats {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
+
 	s := Stats{
-		First: l.firstLocked(), Last: l.mu.last, LastTerm: l.mu.lastTerm,
-		BaseIndex: l.mu.base, BaseTerm: l.mu.baseTerm,
-		Floor: l.mu.floor, Allowed: l.mu.allowed,
-		Segments: len(l.mu.segs), RetainedBytes: l.mu.segBytes, CacheBytes: l.mu.cache.bytes,
+		First:         l.firstLocked(),
+		Last:          l.mu.last,
+		LastTerm:      l.mu.lastTerm,
+		BaseIndex:     l.mu.base,
+		BaseTerm:      l.mu.baseTerm,
+		Floor:         l.mu.floor,
+		Allowed:       l.mu.allowed,
+		Segments:      len(l.mu.segs),
+		RetainedBytes: l.mu.segBytes,
+		CacheBytes:    l.mu.cache.bytes,
 	}
-	for _, seg := range l.mu.doomed {
+	for _, seg := range l.mu.obsolete {
 		s.RetainedBytes += seg.bytes()
 	}
+
 	s.Spares = len(l.prep.ready)
 	s.ReserveBytes = l.space.reserve.Load()
 	s.DiskBytes = s.RetainedBytes + int64(s.Spares)*l.cfg.SegmentBytes + s.ReserveBytes
 	s.MaxBytes, s.SegmentBytes = l.cfg.MaxBytes, l.cfg.SegmentBytes
+
 	s.FreeBytes = l.space.free.Load()
 	s.LowWater = l.space.low.Load()
 	s.Shortage = Shortage(l.space.shortage.Load())
 	s.LowWaterBytes = l.lowWater()
 	s.Quarantined = l.quarantined
+
 	return s
 }
 
@@ -345,19 +377,23 @@ func clampCache(bytes int64) int64 { return min(max(bytes, 0), math.MaxInt64/2) 
 func (l *Log) SizeFrom(index uint64) (bytes int64) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
+
 	if max(index, 1) > l.mu.last {
 		return 0
 	}
+
 	for i := len(l.mu.segs) - 1; i >= 0; i-- {
 		seg := l.mu.segs[i]
 		end := seg.bytes()
 		if i == len(l.mu.segs)-1 {
 			end = int64(seg.end) * blockSize
 		}
+
 		if index > seg.start {
 			pos, _ := seg.span(index)
 			return bytes + end - int64(pos/blockData)*blockSize
 		}
+
 		bytes += end
 		if index == seg.start {
 			break

@@ -20,9 +20,12 @@ const testDir = "/wal"
 // testConfig is a log of small segments whose failure fails the test.
 func testConfig(t testing.TB, fsys vfs.FS) Config {
 	return Config{
-		FS: fsys, SegmentBytes: 8 * blockSize, CacheBytes: 4 << 10, MarkInterval: time.Hour,
-		Logger: slog.New(slog.DiscardHandler),
-		Fatal:  func(err error) { t.Errorf("fatal: %v", err) },
+		FS:           fsys,
+		SegmentBytes: 8 * blockSize,
+		CacheBytes:   4 << 10,
+		MarkInterval: time.Hour,
+		Logger:       slog.New(slog.DiscardHandler),
+		Fatal:        func(err error) { t.Errorf("fatal: %v", err) },
 	}
 }
 

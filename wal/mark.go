@@ -20,9 +20,9 @@ const (
 	markSlots   = 2
 )
 
-// mark is the durable mark: what is known to be on disk, so that a log which
-// ends earlier was damaged and not torn. It is written off the ack path, at
-// most once a second and when the log falls idle, and always before files go.
+// mark records how much of the log is known to be durable, so a log that ends earlier must be damaged rather than torn. It
+// is routinely written in the background, at most once a second and when the log falls idle. It is always written before
+// files are removed.
 //
 // The file has two slots of 4 KiB, written in turn (sequence modulo 2) and
 // synced; each lies within one sector:
@@ -47,18 +47,16 @@ const (
 //	       | 100-136|      |                 | of start-1      |                 | gen.   | end   |
 //	       +--------+------+-----------------+-----------------+-----------------+--------+-------+
 //
-// The last row repeats the header of the newest segment, as each header does
-// for the segment before it; all zero in marks from before it was written.
+// The last row copies the header of the newest segment, as each header does for its predecessor. It is all zeros in marks
+// that predate the field.
 //
-// Segments below first were dropped on purpose; every segment of the chain
-// from first on must be there. The newest segment holds good batches up to
-// end, the last of them ending with (last index, last term). Last index is
-// above the log's end after damage was cut off: so much was here once, and the
-// node that has it not is in doubt. Newest 0: none was ever made.
+// Segments below first were dropped on purpose, and every segment of the chain from first on must exist. The newest segment
+// holds valid batches up to end, and their last entry is (last index, last term). After damage was cut off, last index
+// stays above the end of the log, to show that the node may have lost entries. If newest is 0, no segment has been created
+// yet.
 //
-// Flag 1: the log was closed, everything in it was synced, and nothing lies in
-// the newest segment from end on. It is taken back, durably, before the log is
-// opened to be written.
+// Flag 1 means that the log was closed cleanly: everything was synced, and the newest segment holds nothing from end on.
+// Open durably clears the flag before it appends anything.
 type mark struct {
 	seq       uint64
 	first     uint64
@@ -79,6 +77,7 @@ func (m *mark) encode(raw []byte) {
 	copy(raw, markMagic)
 	le.PutUint32(raw[8:], formatVersion)
 	le.PutUint32(raw[12:], crcOf(raw[:12]))
+
 	if m.closed {
 		le.PutUint32(raw[20:], markClosed)
 	}
@@ -91,6 +90,7 @@ func (m *mark) encode(raw []byte) {
 	le.PutUint64(raw[64:], m.lastTerm)
 	le.PutUint64(raw[72:], uint64(m.at))
 	le.PutUint32(raw[16:], crcOf(raw[20:markUsed]))
+
 	if m.head.start > 0 {
 		m.head.encode(raw[markUsed+8:])
 		le.PutUint32(raw[markUsed:], crcOf(raw[markUsed+4:markEndByte]))
@@ -104,10 +104,12 @@ func (m *mark) decode(raw []byte) error {
 	if got, want := le.Uint32(raw[16:]), crcOf(raw[20:markUsed]); got != want {
 		return fmt.Errorf("CRC is %08x, want %08x", got, want)
 	}
+
 	flags := le.Uint32(raw[20:])
 	if f := flags &^ markClosed; f != 0 {
 		return fmt.Errorf("%w: unknown mark flags %08x", ErrTooNew, f)
 	}
+
 	*m = mark{
 		seq:       le.Uint64(raw[24:]),
 		first:     le.Uint64(raw[32:]),
@@ -119,6 +121,7 @@ func (m *mark) decode(raw []byte) error {
 		at:        int64(le.Uint64(raw[72:])),
 		closed:    flags&markClosed != 0,
 	}
+
 	switch crc := le.Uint32(raw[markUsed:]); {
 	case isZero(raw[markUsed:markEndByte]):
 	case crc != crcOf(raw[markUsed+4:markEndByte]):
@@ -129,7 +132,6 @@ func (m *mark) decode(raw []byte) error {
 	return nil
 }
 
-// errNoMark: there is no mark file.
 var errNoMark = errors.New("mark file is missing")
 
 // readMark returns the newer valid slot. It sets doubt if the other slot is bad, because the mark may then be out
@@ -144,12 +146,14 @@ func readMark(fsys vfs.FS, dir string) (m mark, doubt, err error) {
 		return mark{}, nil, fmt.Errorf("wal: %w", err)
 	}
 	defer func() { _ = f.Close() }()
+
 	b := make([]byte, markSlots*blockSize)
 	n, err := readAround(f, b, 0)
 	if n < len(b) && !isEOF(err) {
 		return mark{}, nil, fmt.Errorf("wal: %w", err)
 	}
 	b = b[:n]
+
 	good := 0
 	for slot := range markSlots {
 		var got mark
@@ -160,6 +164,7 @@ func readMark(fsys vfs.FS, dir string) (m mark, doubt, err error) {
 		if err == nil && got.seq%markSlots != uint64(slot) {
 			err = fmt.Errorf("sequence %d is in slot %d", got.seq, slot)
 		}
+
 		switch {
 		case isOtherVersion(err):
 			return mark{}, nil, fmt.Errorf("%s: %w", path, err)
@@ -172,6 +177,7 @@ func readMark(fsys vfs.FS, dir string) (m mark, doubt, err error) {
 			good++
 		}
 	}
+
 	if good == 0 {
 		return mark{}, nil, &DamageError{File: path, Kind: DamageMark, Err: doubt}
 	}
@@ -189,14 +195,15 @@ func createMark(fsys vfs.FS, dir string, m mark, slots uint64) error {
 	return vfs.WriteFileAtomic(fsys, filepath.Join(dir, markName), b, 0o600)
 }
 
-// marker writes marks. Its caller serialises (Log.markMu).
+// marker writes marks. It is guarded by Log.markMu.
 type marker struct {
 	file vfs.File
 	buf  []byte
 	last mark
 	redo bool // the other slot is bad: write it in any case
 	both bool // the other slot says the same as last
-	// place is watchFiles' alone.
+
+	// place is used only by watchFiles.
 	place vfs.PathCheck
 }
 
@@ -224,16 +231,19 @@ func (w *marker) writeBothSlots() error {
 	return w.write(w.last)
 }
 
+// write stores m in the next slot of the mark file, with a new sequence number and the current time, and syncs the file.
 func (w *marker) write(m mark) error {
 	both := w.covers(m)
 	m.seq, m.at = w.last.seq+1, time.Now().UnixNano()
 	m.encode(w.buf)
+
 	if _, err := w.file.WriteAt(w.buf, int64(m.seq%markSlots)*blockSize); err != nil {
 		return err
 	}
 	if err := w.file.Sync(); err != nil {
 		return err
 	}
+
 	w.last = m
 	w.redo = false
 	w.both = both

@@ -92,6 +92,7 @@ func (m *metrics) register(r prometheus.Registerer) error {
 	if r == nil {
 		return nil
 	}
+
 	for i, c := range m.all() {
 		if err := r.Register(c); err != nil {
 			for _, done := range m.all()[:i] {
@@ -100,6 +101,7 @@ func (m *metrics) register(r prometheus.Registerer) error {
 			return err
 		}
 	}
+
 	return nil
 }
 

@@ -78,7 +78,7 @@ func (m *model) check(l *Log, limit uint64) error {
 		return fmt.Errorf("last index %d, want %d", last, m.last)
 	case base == 1:
 		return errors.New("base is 1")
-	case base < m.base || base > m.last || base > m.base && base+1 > limit:
+	case base < m.base || base > m.last || (base > m.base && base+1 > limit):
 		return fmt.Errorf("base %d, want from %d, limit %d", base, m.base, limit)
 	case base > m.base && baseTerm != m.entries[base].Term, base == m.base && baseTerm != m.baseTerm:
 		return fmt.Errorf("base %d has term %d", base, baseTerm)

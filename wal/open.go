@@ -25,10 +25,12 @@ func Open(dir string, cfg Config) (*Log, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
+
 	began := time.Now()
 	if err := cfg.FS.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("wal: %w", err)
 	}
+
 	lock, err := cfg.FS.Lock(filepath.Join(dir, lockName))
 	if errors.Is(err, vfs.ErrLocked) {
 		return nil, fmt.Errorf("%w: %s", ErrInUse, dir)
@@ -36,11 +38,20 @@ func Open(dir string, cfg Config) (*Log, error) {
 	if err != nil {
 		return nil, fmt.Errorf("wal: %w", err)
 	}
+
 	fsys := vfs.KeepDescriptors(cfg.FS)
 	l := &Log{
-		dir: dir, cfg: cfg, fs: fsys, log: cfg.Logger, lock: lock,
-		closed: make(chan struct{}), turn: make(chan struct{}, 1), wake: make(chan struct{}, 1),
-		prep: newPreparer(cfg.spares()), flushes: make(chan flushJob, 1), epoch: time.Now(),
+		dir:     dir,
+		cfg:     cfg,
+		fs:      fsys,
+		log:     cfg.Logger,
+		lock:    lock,
+		closed:  make(chan struct{}),
+		turn:    make(chan struct{}, 1),
+		wake:    make(chan struct{}, 1),
+		prep:    newPreparer(cfg.spares()),
+		flushes: make(chan flushJob, 1),
+		epoch:   time.Now(),
 	}
 	l.fuse = newFuse(func(err error) {
 		l.log.Error("log failed; no write will be retried", "error", err)
@@ -49,14 +60,17 @@ func Open(dir string, cfg Config) (*Log, error) {
 	l.space.free.Store(-1)
 	l.mu.cache.limit = clampCache(cfg.CacheBytes)
 	l.metrics = newMetrics(l)
+
 	if err := l.recover(); err != nil {
 		return nil, errors.Join(err, l.shut())
 	}
 	if err := l.metrics.register(cfg.Registerer); err != nil {
 		return nil, errors.Join(fmt.Errorf("wal: metrics: %w", err), l.shut())
 	}
+
 	l.recovery.Duration = time.Since(began)
 	l.report()
+
 	if cfg.EraseEvery > 0 {
 		l.loops.Add(1)
 		go l.eraseLeftovers()
@@ -69,23 +83,29 @@ func (l *Log) report() {
 	st := l.Stats()
 	r.First, r.Last, r.LastTerm = st.First, st.Last, st.LastTerm
 	r.BaseIndex, r.BaseTerm, r.Segments = st.BaseIndex, st.BaseTerm, st.Segments
+
 	l.metrics.truncated.Add(float64(r.TornBytes))
 	l.log.Info("log opened", "dir", l.dir, "first", r.First, "last", r.Last, "term", r.LastTerm, "base", r.BaseIndex,
 		"segments", r.Segments, "verified", r.Entries, "torn_bytes", r.TornBytes, "took", r.Duration.Round(time.Millisecond).String())
 }
 
-// recover brings the log into memory, read-only until it is known to be whole,
-// and then makes the directory ready to append to. (A repair that a crash cut
-// short between its two renames is finished first: repair.go.)
+// recover loads the log and prepares the directory for appending. It first finishes any repair that a crash interrupted,
+// and otherwise changes nothing until the log has been verified.
 func (l *Log) recover() error {
 	if err := l.finishRepairs(); err != nil {
 		return err
 	}
-	ld, err := load(l.fs, l.dir, os.O_RDWR, loadOptions{tolerate: l.cfg.AllowDamage, noMark: l.cfg.MarkLost != nil, indexes: l.cfg.Indexes})
+
+	ld, err := load(l.fs, l.dir, os.O_RDWR, loadOptions{
+		tolerate: l.cfg.AllowDamage,
+		noMark:   l.cfg.MarkLost != nil,
+		indexes:  l.cfg.Indexes,
+	})
 	if err != nil {
 		return err
 	}
 	l.adopt(ld)
+
 	if err := l.ensureMark(ld); err != nil {
 		return err
 	}
@@ -95,26 +115,32 @@ func (l *Log) recover() error {
 	if err := l.reopened(); err != nil {
 		return err
 	}
+
 	if err := l.survey(ld.dir, ld.m); err != nil {
 		return err
 	}
 	l.removeStrayIndexes(ld.dir)
 	l.quarantined = len(ld.dir.apart)
+
 	if err := l.openReserve(); err != nil {
 		return err
 	}
+
 	l.loops.Add(5)
 	go l.prepare()
 	go l.keep()
 	go l.flush()
 	go l.watchSpace()
 	go l.watchFiles()
+
 	for _, d := range l.Damage() {
 		l.log.Error("log is damaged", "damage", d.String())
 	}
 	if l.mu.stuck != nil {
-		return nil // nothing is written until it is repaired, cut off, or replaced
+		// Nothing may be written until the damaged end is repaired, cut off or replaced.
+		return nil
 	}
+
 	if err := l.makeAppendable(ld.dir, ld.torn); err != nil {
 		return err
 	}
@@ -133,9 +159,18 @@ func (l *Log) ensureMark(ld *loaded) error {
 		if err := l.cfg.MarkLost(ld.markLost); err != nil {
 			return fmt.Errorf("%w: %w", err, ld.markLost)
 		}
+
 		oldest, newest := ld.segs[0], ld.segs[len(ld.segs)-1]
 		l.log.Error("the log's mark is lost and was recreated; the log's former length is unknown", "error", ld.markLost, "last", l.mu.last)
-		ld.m = mark{first: oldest.number, newest: newest.number, gen: newest.gen, end: 1, lastIndex: newest.start - 1, lastTerm: newest.prevTerm, head: newest.copy()}
+		ld.m = mark{
+			first:     oldest.number,
+			newest:    newest.number,
+			gen:       newest.gen,
+			end:       1,
+			lastIndex: newest.start - 1,
+			lastTerm:  newest.prevTerm,
+			head:      newest.copy(),
+		}
 		if l.mu.stuck == nil {
 			ld.m.end = newest.end
 			ld.m.lastIndex = l.mu.last
@@ -145,6 +180,7 @@ func (l *Log) ensureMark(ld *loaded) error {
 	} else if !ld.fresh {
 		return nil
 	}
+
 	if err := createMark(l.fs, l.dir, ld.m, slots); err != nil {
 		return fmt.Errorf("wal: %w", err)
 	}
@@ -160,6 +196,7 @@ func (l *Log) adopt(ld *loaded) {
 	r.MarkTerm = ld.m.lastTerm
 	r.MarkBadSlot = ld.doubt
 	r.MarkLost = ld.markLost
+
 	l.setSegmentsLocked(ld.segs)
 	l.mu.loose = ld.loose
 	l.mu.openEnd = ld.openEnd
@@ -167,27 +204,31 @@ func (l *Log) adopt(ld *loaded) {
 	if len(ld.segs) == 0 {
 		return
 	}
+
 	oldest, newest := ld.segs[0], ld.segs[len(ld.segs)-1]
 	l.mu.base, l.mu.baseTerm = oldest.start-1, oldest.prevTerm
 	l.mu.last, l.mu.lastTerm = newest.next()-1, ld.lastTerm
+
 	r.Damaged = l.Damage()
 	for _, seg := range ld.segs {
 		// A crash during a truncation also leaves the mark above the end, but loses nothing. Only a cut removes entries
 		// that must come back.
-		r.Short = r.Short || seg.kind == kindCut && ld.m.lastIndex > l.mu.last
+		r.Short = r.Short || (seg.kind == kindCut && ld.m.lastIndex > l.mu.last)
 	}
+
 	l.setDurableLocked() // load synced the newest segment
 	if r.Short || l.mu.stuck != nil {
 		l.mu.owed, l.mu.owedTerm = ld.m.lastIndex, ld.m.lastTerm
 	}
 }
 
-// reopened takes back the mark of a closed log, before anything else is written.
+// reopened clears the mark's closed flag. It must run before anything else is written.
 func (l *Log) reopened() error {
 	m := l.marker.last
 	if !m.closed {
 		return nil
 	}
+
 	m.closed = false
 	if err := l.marker.write(m); err != nil {
 		return fmt.Errorf("wal: write mark: %w", err)
@@ -195,9 +236,8 @@ func (l *Log) reopened() error {
 	return nil
 }
 
-// survey finds the highest generation and numbers in use, and the spares that
-// an earlier run left; unfinished files and spares that do not fit go. It runs
-// before the preparer, which makes files of the same names.
+// survey finds the highest generation and file numbers in use, and adopts the spares of an earlier run. It removes
+// unfinished files and unsuitable spares. It must run before the preparer starts, because their file names could collide.
 func (l *Log) survey(dir listing, m mark) error {
 	l.writer.gen, l.writer.number = m.gen, m.newest
 	for _, seg := range l.mu.segs {
@@ -206,14 +246,17 @@ func (l *Log) survey(dir listing, m mark) error {
 	if n := len(dir.segments); n > 0 {
 		l.writer.number = max(l.writer.number, dir.segments[n-1])
 	}
+
 	for _, n := range l.dead(dir) {
 		if _, err := l.surveyFile(filepath.Join(l.dir, segmentName(n))); err != nil {
 			return err
 		}
 	}
+
 	for _, path := range dir.leftover {
 		l.removeFile(path)
 	}
+
 	for _, n := range dir.spares {
 		l.prep.seq.Store(n)
 		path := filepath.Join(l.dir, spareName(n))
@@ -221,12 +264,14 @@ func (l *Log) survey(dir listing, m mark) error {
 		if err != nil {
 			return err
 		}
+
 		if fits && len(l.prep.ready) < l.cfg.spares() {
 			l.prep.ready <- spare{path: path, blocks: l.cfg.blocks()}
 			continue
 		}
 		l.removeFile(path)
 	}
+
 	return nil
 }
 
@@ -237,6 +282,7 @@ func (l *Log) surveyFile(path string) (fits bool, err error) {
 		return false, fmt.Errorf("wal: %w", err)
 	}
 	l.writer.gen = max(l.writer.gen, gen)
+
 	st, err := l.fs.Stat(path)
 	if err != nil {
 		return false, fmt.Errorf("wal: %w", err)
@@ -247,10 +293,12 @@ func (l *Log) surveyFile(path string) (fits bool, err error) {
 // makeAppendable creates the first segment or cuts off a torn tail. It then writes the mark and removes dead files.
 func (l *Log) makeAppendable(dir listing, torn bool) error {
 	dead := l.dead(dir)
+
 	// The names seen may not be durable yet.
 	if err := l.fs.SyncDir(l.dir); err != nil {
 		return fmt.Errorf("wal: %w", err)
 	}
+
 	switch {
 	case len(l.mu.segs) == 0:
 		l.recovery.Fresh = true
@@ -265,7 +313,8 @@ func (l *Log) makeAppendable(dir listing, torn bool) error {
 			"bytes", l.recovery.TornBytes, "last", l.mu.last)
 		kind := kindRecover
 		if tail := l.tail(); tail.n == 0 && tail.kind.quarantines() {
-			kind = tail.kind // it takes that segment's place, and its duty
+			// The new segment replaces the empty tail, so it must quarantine the same files.
+			kind = tail.kind
 		}
 		seg, err := l.openSegment(kind, l.mu.last+1, term, l.tailOrPrev(), 0)
 		if err != nil {
@@ -273,6 +322,7 @@ func (l *Log) makeAppendable(dir listing, torn bool) error {
 		}
 		l.install(seg, &term)
 	}
+
 	if err := l.tidy(); err != nil {
 		return err
 	}
@@ -285,11 +335,14 @@ func (l *Log) removeDead(dead []uint64) error {
 	if len(l.Damage()) > len(l.mu.loose) {
 		return nil
 	}
-	if len(dead) > 0 { // a crash may have come between the two slots
+
+	// After a crash between the writes of the two slots, the older slot may still require these files.
+	if len(dead) > 0 {
 		if err := l.writeBothMarkSlots(); err != nil {
 			return err
 		}
 	}
+
 	for _, n := range dead {
 		path := filepath.Join(l.dir, segmentName(n))
 		l.recovery.DeadFiles++
@@ -297,6 +350,7 @@ func (l *Log) removeDead(dead []uint64) error {
 			l.setAside(n, path)
 			continue
 		}
+
 		st, err := l.fs.Stat(path)
 		if err != nil {
 			return fmt.Errorf("wal: %w", err)
@@ -305,9 +359,11 @@ func (l *Log) removeDead(dead []uint64) error {
 			l.removeFile(path)
 		}
 	}
+
 	l.mu.Lock()
 	l.mu.loose = nil
 	l.mu.Unlock()
+
 	return l.fuse.check()
 }
 
@@ -324,6 +380,7 @@ func (l *Log) isDamagedDead(n uint64) bool {
 			return true
 		}
 	}
+
 	for _, seg := range l.mu.segs {
 		if seg.number > n {
 			return seg.kind.quarantines() && n > seg.prev
@@ -332,12 +389,13 @@ func (l *Log) isDamagedDead(n uint64) bool {
 	return false
 }
 
-// dead is the segment files that are in no chain.
+// dead returns the numbers of the segment files that are not in the chain.
 func (l *Log) dead(dir listing) (dead []uint64) {
 	live := make(map[uint64]bool, len(l.mu.segs))
 	for _, seg := range l.mu.segs {
 		live[seg.number] = true
 	}
+
 	for _, n := range dir.segments {
 		if !live[n] {
 			dead = append(dead, n)

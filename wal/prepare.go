@@ -12,22 +12,25 @@ import (
 )
 
 const (
-	zeroChunk    = 512 << 10 // bytes per write-out; a concurrent fsync waits for at most this much
-	zeroSync     = 8 << 20   // sync this often, so that no flush is long
-	restMost     = 10 * time.Millisecond
-	noSpaceRetry = time.Second
+	zeroChunk            = 512 << 10 // bytes per write-out; a concurrent fsync waits for at most this much
+	zeroSync             = 8 << 20   // sync this often, so that no flush is long
+	maxRest              = 10 * time.Millisecond
+	noSpaceRetryInterval = time.Second
 )
 
-// preparer keeps segments ready: dropped ones to be used again (keep.go),
-// and when there is none, one of zeros.
+// preparer keeps spare files ready for new segments. It prefers recycled files (keep.go), and creates a zero-filled one if
+// there are none.
 type preparer struct {
-	ready chan spare    // never blocks: space for the bound and one being made
-	taken chan struct{} // the goroutine: look whether one must be made; capacity 1
-	// waiting: a writer cannot go on without one.
+	ready chan spare    // has room for the limit plus the one being created, so sends never block
+	taken chan struct{} // wakes the preparer; capacity 1
+
+	// waiting is set while a writer is blocked on a spare.
 	waiting atomic.Bool
-	// noSpace is why none can be made just now, nil when nothing is known.
+
+	// noSpace is the error that currently prevents creating a spare, or nil.
 	noSpace atomic.Pointer[error]
-	seq     atomic.Uint64 // highest number given to a spare's name
+
+	seq atomic.Uint64 // highest number given to a spare's name
 }
 
 func newPreparer(spares int) preparer {
@@ -60,7 +63,7 @@ func (l *Log) prepare() {
 					continue
 				}
 				l.log.Error("no space for the next log segment", "error", err)
-				if !l.sleep(noSpaceRetry, l.prep.taken) {
+				if !l.sleep(noSpaceRetryInterval, l.prep.taken) {
 					return
 				}
 			case l.usable() != nil:
@@ -70,7 +73,10 @@ func (l *Log) prepare() {
 				return
 			}
 		}
-		l.prep.noSpace.Store(nil) // there is one: made just now, or out of a segment that was dropped
+
+		// A spare is ready, whether new or recycled, so any shortage is over.
+		l.prep.noSpace.Store(nil)
+
 		select {
 		case <-l.prep.taken:
 		case <-l.closed:
@@ -81,10 +87,11 @@ func (l *Log) prepare() {
 	}
 }
 
-// sleep waits, until woken at the longest; false means stop.
+// sleep waits for d or for a signal on wake. It returns false if the log is closed or has failed.
 func (l *Log) sleep(d time.Duration, wake <-chan struct{}) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
+
 	select {
 	case <-timer.C:
 		return true
@@ -107,6 +114,7 @@ func (l *Log) makeSpare(blocks uint32, rest restFunc) (s spare, err error) {
 			_ = l.fs.Remove(tmp)
 		}
 	}()
+
 	if err := l.writeZeros(tmp, int64(blocks)*blockSize, rest); err != nil {
 		return spare{}, err
 	}
@@ -116,26 +124,29 @@ func (l *Log) makeSpare(blocks uint32, rest restFunc) (s spare, err error) {
 	if err := l.fs.SyncDir(l.dir); err != nil {
 		return spare{}, err
 	}
+
 	return spare{path: path, blocks: blocks, zeroed: true}, nil
 }
 
 // restFunc pauses after a step. took is the step's duration, and done is the finished share of the file.
 type restFunc func(took time.Duration, done float64)
 
-// rest pauses for as long as the last step took, up to restMost, to leave the disk to appends. It skips the pause
+// rest pauses for as long as the last step took, up to maxRest, to leave the disk to appends. It skips the pause
 // if a writer is waiting, or if the current segment fills faster than the spare.
 func (l *Log) rest(took time.Duration, done float64) {
 	if l.prep.waiting.Load() {
 		return
 	}
+
 	filled := 1.0
 	l.mu.RLock()
 	if n := len(l.mu.segs); n > 0 { // none while the first one is made
 		filled = float64(l.mu.segs[n-1].end) / float64(l.mu.segs[n-1].blocks)
 	}
 	l.mu.RUnlock()
+
 	if filled < done {
-		l.sleep(min(took, restMost), nil)
+		l.sleep(min(took, maxRest), nil)
 	}
 }
 
@@ -146,12 +157,15 @@ func (l *Log) writeZeros(path string, size int64, rest restFunc) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
+
 	zeros := alignedBuffer(int(min(size, zeroChunk)))
 	for off := int64(0); off < size; {
 		if err := l.usable(); err != nil {
-			return err // closing, or failed: leave it
+			return err
 		}
-		began, n := time.Now(), min(size-off, int64(len(zeros)))
+
+		began := time.Now()
+		n := min(size-off, int64(len(zeros)))
 		if _, err := f.WriteAt(zeros[:n], off); err != nil {
 			return err
 		}
@@ -160,15 +174,19 @@ func (l *Log) writeZeros(path string, size int64, rest restFunc) (err error) {
 				return err
 			}
 		}
-		if off += n; off%zeroSync == 0 || off == size {
+
+		off += n
+		if off%zeroSync == 0 || off == size {
 			if err := f.Sync(); err != nil {
 				return err
 			}
 		}
+
 		if rest != nil && off < size {
 			rest(time.Since(began), float64(off)/float64(size))
 		}
 	}
+
 	return nil
 }
 
@@ -177,13 +195,15 @@ func (l *Log) writeZeros(path string, size int64, rest restFunc) (err error) {
 func (l *Log) takeSpare(batchBlocks uint32) (s spare, err error) {
 	if want := batchBlocks + 1; want > l.cfg.blocks() {
 		err = l.guard("prepare large segment", func() (err error) {
-			if s, err = l.makeSpare(want, nil); vfs.IsNoSpace(err) && !vfs.NoDescriptor(err) && l.ReleaseReserve() {
+			s, err = l.makeSpare(want, nil)
+			if vfs.IsNoSpace(err) && !vfs.NoDescriptor(err) && l.ReleaseReserve() {
 				s, err = l.makeSpare(want, nil)
 			}
 			return err
 		})
 		return s, err
 	}
+
 	select {
 	case s = <-l.prep.ready:
 		poke(l.prep.taken)
@@ -193,6 +213,7 @@ func (l *Log) takeSpare(batchBlocks uint32) (s spare, err error) {
 		defer l.prep.waiting.Store(false)
 		poke(l.prep.taken)
 	}
+
 	err = l.guardWait("wait for a prepared segment", l.whyNoSpare, func() error {
 		select {
 		case s = <-l.prep.ready:
@@ -222,11 +243,17 @@ func (l *Log) openSegment(kind segmentKind, start, prevTerm uint64, prev *segmen
 	if err != nil {
 		return nil, err
 	}
+
 	l.writer.gen++
 	l.writer.number++
 	h := segmentHeader{
-		kind: kind, number: l.writer.number, gen: l.writer.gen, blocks: s.blocks,
-		start: start, prevTerm: prevTerm, created: time.Now().UnixNano(),
+		kind:     kind,
+		number:   l.writer.number,
+		gen:      l.writer.gen,
+		blocks:   s.blocks,
+		start:    start,
+		prevTerm: prevTerm,
+		created:  time.Now().UnixNano(),
 	}
 	if prev != nil {
 		h.prev = prev.number
@@ -234,6 +261,7 @@ func (l *Log) openSegment(kind segmentKind, start, prevTerm uint64, prev *segmen
 		h.prevEnd = prev.end
 		h.prevCopy = prev.copy()
 	}
+
 	path := filepath.Join(l.dir, segmentName(h.number))
 	var file vfs.File
 	err = l.guard("open segment", func() error {
@@ -246,6 +274,7 @@ func (l *Log) openSegment(kind segmentKind, start, prevTerm uint64, prev *segmen
 		if err := l.fs.SyncDir(l.dir); err != nil {
 			return err
 		}
+
 		// Open it under its new name, so that errors and tools show that name.
 		file, err = l.fs.OpenFile(path, os.O_RDWR, 0)
 		return err
@@ -253,6 +282,7 @@ func (l *Log) openSegment(kind segmentKind, start, prevTerm uint64, prev *segmen
 	if err != nil {
 		return nil, err
 	}
+
 	l.log.Info("log segment opened", "segment", h.number, "generation", h.gen, "kind", kind.String(), "start", start)
 	return &segment{segmentHeader: h, path: path, file: shareFile(file), end: 1, zeroed: s.zeroed}, nil
 }
@@ -264,6 +294,7 @@ func (l *Log) writeHeader(path string, h *segmentHeader) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
+
 	raw := alignedBuffer(blockSize)
 	h.encode(raw)
 	if _, err := f.WriteAt(raw, 0); err != nil {

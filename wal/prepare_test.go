@@ -86,7 +86,7 @@ func TestZerosAreWrittenInSmallStepsWithRestsWhileTheLogHasSpace(t *testing.T) {
 	for _, c := range []struct {
 		usedBlocks  int // of 8
 		step, rests time.Duration
-	}{{2, ms, 2 * ms}, {2, 50 * ms, 2 * restMost}, {6, ms, ms}, {8, ms, 0}} {
+	}{{2, ms, 2 * ms}, {2, 50 * ms, 2 * maxRest}, {6, ms, ms}, {8, ms, 0}} {
 		synctest.Test(t, func(t *testing.T) {
 			var steps [][]any
 			begin, done := make(chan struct{}), make(chan struct{})
@@ -163,7 +163,7 @@ func TestAnErrorInAnyStepOfASpareOrTheReserveIsFatalUnlessItIsLackOfSpace(t *tes
 					}
 					require.Empty(t, filesOf(t, mem).leftover, "%s of %s", step, name)
 					require.Equal(t, name == sparePrefix, l.Stats().ReserveBytes > 0, "no writer needs the reserve")
-					time.Sleep(2*noSpaceRetry + 1)
+					time.Sleep(2*noSpaceRetryInterval + 1)
 					s := l.Stats()
 					require.Equal(t, []any{1, true, false}, []any{s.Spares, s.ReserveBytes > 0, s.LowWater}, "%s of %s", step, name)
 				})
@@ -221,7 +221,7 @@ func TestAWriterThatWaitsForASpareOnAHungDiskIsToldOfAStall(t *testing.T) {
 		require.ErrorIs(t, l.Reset(5, 1), ErrStalled)
 		began := time.Now()
 		require.NoError(t, errors.Join(l.Close(), l.Close()))
-		require.Equal(t, failedWait, time.Since(began))
+		require.Equal(t, closeTimeout, time.Since(began))
 	})
 }
 

@@ -12,10 +12,12 @@ import (
 
 const (
 	recordHeaderSize = 48
-	recordHasTime    = 1 << 0
-	recordHole       = 1 << 1
-	recordHoleKnown  = 1 << 2
-	recordFlags      = recordHasTime | recordHole | recordHoleKnown
+
+	recordHasTime   = 1 << 0
+	recordHole      = 1 << 1
+	recordHoleKnown = 1 << 2
+	recordFlags     = recordHasTime | recordHole | recordHoleKnown
+
 	// MaxEntryBytes bounds Data plus Extensions of one entry.
 	MaxEntryBytes = 128 << 20
 )
@@ -34,11 +36,12 @@ const (
 //	       | seconds|                |                | unix seconds   |
 //	       +--------+----------------+----------------+----------------+
 //
-// The header CRC covers bytes 4 to 48, the payload CRC data and extensions.
-// type is Raft's plus one: zero is never a type. group is 0 (one Raft group).
-// flags: 1 = appended-at is set; 2 = a hole: the entry was lost and could not
-// be repaired, a reader gets a *DamageError; 4 = and its term and payload CRC
-// are known. A hole has no data and no extensions.
+// The header CRC covers bytes 4 to 48, and the payload CRC covers data and extensions. The type is Raft's plus one, so zero
+// is never valid. The group is always 0, because there is one Raft group.
+//
+// Flag 1 means that the append time is set. Flag 2 marks a hole, which stands for a lost entry that could not be repaired.
+// A hole has no payload, and reading it returns a *DamageError. Flag 4 means that the hole's term and payload CRC are
+// known.
 type recordHeader struct {
 	payloadCRC uint32
 	typ        raft.LogType
@@ -64,7 +67,7 @@ func headerOf(l *raft.Log) recordHeader {
 		index:   l.Index,
 		term:    l.Term,
 	}
-	h.payloadCRC = crc32.Update(crcOf(l.Data), castag, l.Extensions)
+	h.payloadCRC = crc32.Update(crcOf(l.Data), castagnoli, l.Extensions)
 	if !l.AppendedAt.IsZero() {
 		h.flags |= recordHasTime
 		h.seconds = l.AppendedAt.Unix()
@@ -104,6 +107,7 @@ func (h *recordHeader) decode(b *[recordHeaderSize]byte) error {
 	if b[8] == 0 || b[9]&^recordFlags != 0 {
 		return errRecordField
 	}
+
 	*h = recordHeader{
 		payloadCRC: le.Uint32(b[4:]),
 		typ:        raft.LogType(b[8] - 1),
@@ -115,7 +119,8 @@ func (h *recordHeader) decode(b *[recordHeaderSize]byte) error {
 		term:       le.Uint64(b[32:]),
 		seconds:    int64(le.Uint64(b[40:])),
 	}
-	if h.payload() > MaxEntryBytes || h.hole() && h.payload() > 0 {
+
+	if h.payload() > MaxEntryBytes || (h.hole() && h.payload() > 0) {
 		return errRecordField
 	}
 	return nil
@@ -123,8 +128,8 @@ func (h *recordHeader) decode(b *[recordHeaderSize]byte) error {
 
 func (h *recordHeader) hole() bool { return h.flags&recordHole != 0 }
 
-// fill makes the entry; payload is data followed by extensions, already
-// checked, and becomes the entry's.
+// fill sets l from the header and the verified payload, which is the data followed by the extensions. l keeps a reference
+// to payload.
 func (h *recordHeader) fill(l *raft.Log, payload []byte) {
 	*l = raft.Log{Index: h.index, Term: h.term, Type: h.typ}
 	if h.dataLen > 0 {

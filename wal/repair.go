@@ -17,8 +17,8 @@ import (
 // repairBatch is how many record bytes a batch of a repaired segment takes.
 const repairBatch = 1 << 20
 
-// whole reports whether the end of the log is sound enough to append to it.
-func (l *Log) whole() error {
+// checkAppendable returns the damage that prevents appending, or nil.
+func (l *Log) checkAppendable() error {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	if l.mu.stuck != nil {
@@ -51,6 +51,7 @@ func (l *Log) Repair(entries []*raft.Log) error {
 	if err != nil {
 		return err
 	}
+
 	return l.repairSegments(0)
 }
 
@@ -65,6 +66,7 @@ func (l *Log) accept(e *raft.Log) error {
 	if err := checkEntry(e); err != nil {
 		return err
 	}
+
 	l.mu.RLock()
 	var d *Damage
 	inside := e.Index > l.mu.base && e.Index <= l.mu.last
@@ -75,6 +77,8 @@ func (l *Log) accept(e *raft.Log) error {
 		d = l.mu.openEnd
 	}
 	l.mu.RUnlock()
+
+	// The entry is not lost, so only check that the copy matches it.
 	if d == nil {
 		var have raft.Log
 		if err := l.GetLog(e.Index, &have); err != nil {
@@ -85,10 +89,12 @@ func (l *Log) accept(e *raft.Log) error {
 		}
 		return nil
 	}
+
 	if d.Known && (d.Term != e.Term || d.PayloadCRC != PayloadCRC(e)) {
 		return fmt.Errorf("%w: entry %d of term %d with payload CRC %08x, want term %d and %08x",
 			ErrMismatch, e.Index, e.Term, PayloadCRC(e), d.Term, d.PayloadCRC)
 	}
+
 	if l.writer.pending == nil {
 		l.writer.pending = map[uint64]*raft.Log{}
 	}
@@ -102,7 +108,8 @@ func (l *Log) repairSegments(holes uint64) error {
 	if err := l.inTurn(func() error { return l.repairEnd(holes) }); err != nil {
 		return err
 	}
-	for _, seg := range l.hurt() {
+
+	for _, seg := range l.damagedSegments() {
 		if err := l.repairSegment(seg, holes); err != nil {
 			return err
 		}
@@ -120,11 +127,13 @@ func (l *Log) repairSegment(seg *segment, holes uint64) error {
 		}
 		return l.rewrite(seg)
 	}
+
 	err := l.inTurn(rewrite)
 	var unreadable *DamageError
 	if !errors.As(err, &unreadable) {
 		return err
 	}
+
 	found, err := l.Recheck(context.Background(), unreadable.Index)
 	if err != nil {
 		return err
@@ -132,13 +141,15 @@ func (l *Log) repairSegment(seg *segment, holes uint64) error {
 	if slices.ContainsFunc(found, func(d Damage) bool { return d.First <= unreadable.Index && unreadable.Index <= d.Last }) {
 		return nil
 	}
+
 	return l.inTurn(rewrite)
 }
 
-// hurt returns the sealed segments with damage. Segments sealed after this call were intact.
-func (l *Log) hurt() (out []*segment) {
+// damagedSegments returns the sealed segments with damage. Segments sealed after this call were intact.
+func (l *Log) damagedSegments() (out []*segment) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
+
 	for _, seg := range l.mu.segs[:len(l.mu.segs)-1] {
 		if !seg.intact() {
 			out = append(out, seg)
@@ -164,16 +175,21 @@ func (l *Log) repairEnd(holes uint64) error {
 	if stuck == nil {
 		return nil
 	}
+
+	// If we know where the log ends, start a new segment there.
 	if open == nil {
 		if !l.repairable(l.tail(), holes) {
 			return nil
 		}
+
 		term, known, err := l.knownTerm(last)
 		if !known {
 			return err
 		}
 		return l.cutAt(kindRecover, last+1, term)
 	}
+
+	// Otherwise, cut the log where the loss begins, and append the replacements.
 	var tail []*raft.Log
 	for i := open.First; l.writer.pending[i] != nil; i++ {
 		tail = append(tail, l.writer.pending[i])
@@ -181,6 +197,7 @@ func (l *Log) repairEnd(holes uint64) error {
 	if len(tail) == 0 {
 		return nil
 	}
+
 	term, known, err := l.knownTerm(open.First - 1)
 	if !known {
 		return err // nil if the entry is lost too, and must come first
@@ -188,12 +205,14 @@ func (l *Log) repairEnd(holes uint64) error {
 	if tail[0].Term < term {
 		return fmt.Errorf("%w: entry %d of term %d follows an entry of term %d", ErrMismatch, open.First, tail[0].Term, term)
 	}
+
 	if err := l.cutAt(kindCut, open.First, term); err != nil {
 		return err
 	}
 	if err := l.store(tail, l.storeBatch); err != nil {
 		return err
 	}
+
 	for _, e := range tail {
 		delete(l.writer.pending, e.Index)
 	}
@@ -202,10 +221,11 @@ func (l *Log) repairEnd(holes uint64) error {
 
 // knownTerm returns the term of the base, or of an entry that is intact, waits to be written, or still has its header.
 // known is false if the term is lost with a listed damage, and also with the error of a failed read.
-func (l *Log) knownTerm(index uint64) (term uint64, known bool, _ error) {
+func (l *Log) knownTerm(index uint64) (term uint64, known bool, err error) {
 	if e := l.writer.pending[index]; e != nil {
 		return e.Term, true, nil
 	}
+
 	l.mu.RLock()
 	base := l.mu.base
 	if index > base && index <= l.mu.last {
@@ -215,7 +235,8 @@ func (l *Log) knownTerm(index uint64) (term uint64, known bool, _ error) {
 		}
 	}
 	l.mu.RUnlock()
-	term, err := l.termOf(index)
+
+	term, err = l.termOf(index)
 	return term, err == nil, err
 }
 
@@ -224,60 +245,68 @@ func (l *Log) knownTerm(index uint64) (term uint64, known bool, _ error) {
 // it.
 func (l *Log) repairable(seg *segment, holes uint64) bool {
 	l.mu.RLock()
-	reason, damage := seg.unsound, seg.damage // never changed in place
+	needsRewrite, damage := seg.unsound, seg.damage // never changed in place
 	l.mu.RUnlock()
+
 	for _, d := range damage {
 		if d.First == 0 {
 			continue
 		}
-		reason = reason || d.Kind != DamageHole
+
+		needsRewrite = needsRewrite || d.Kind != DamageHole
 		for i := d.First; i <= d.Last; i++ {
 			if l.writer.pending[i] != nil {
-				reason = true
+				needsRewrite = true
 			} else if i > holes && d.Kind != DamageHole {
 				return false
 			}
 		}
 	}
-	return reason
+
+	return needsRewrite
 }
 
-// rewrite makes the repaired file of a sealed segment and puts it in its place.
-// The segment may leave the chain at any time: the floor needs no turn.
+// rewrite writes a repaired copy of a sealed segment and swaps it in. The segment may leave the chain at any time, because
+// SetFloor does not take the writer's turn.
 func (l *Log) rewrite(seg *segment) error {
 	if !l.hold(seg) {
 		return nil
 	}
 	defer seg.file.release() // it was only read
+
 	tmp := filepath.Join(l.dir, repairName(seg.number)+tmpSuffix)
 	w := repairer{l: l, old: seg, term: seg.prevTerm, left: map[uint64]recordHeader{}}
 	if err := w.write(tmp); err != nil {
 		_ = l.fs.Remove(tmp)
 		return err
 	}
+
 	placed, err := l.place(seg, w.made, tmp)
 	if err != nil {
 		return err
 	}
+
 	for i := seg.start; i < seg.next(); i++ {
 		delete(l.writer.pending, i)
 	}
 	if !placed {
 		return nil
 	}
+
 	l.metrics.repaired.Add(float64(w.repaired))
 	l.log.Warn("log segment repaired", "segment", seg.number, "entries", w.repaired, "holes", len(w.left))
 	return nil
 }
 
-// hold keeps a segment's file open for a repair; false when it left the chain.
+// hold keeps a segment's file open for a repair. It returns false if the segment has left the chain.
 func (l *Log) hold(seg *segment) bool {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
+
 	if !slices.Contains(l.mu.segs, seg) {
 		return false
 	}
-	if seg.file != nil { // else it is lost
+	if seg.file != nil { // nil if the file is lost
 		seg.file.acquire()
 	}
 	return true
@@ -288,6 +317,7 @@ func (l *Log) hold(seg *segment) bool {
 func (l *Log) place(seg, fixed *segment, tmp string) (placed bool, err error) {
 	l.placing.Lock()
 	defer l.placing.Unlock()
+
 	l.mu.RLock()
 	placed = slices.Contains(l.mu.segs, seg)
 	l.mu.RUnlock()
@@ -295,17 +325,22 @@ func (l *Log) place(seg, fixed *segment, tmp string) (placed bool, err error) {
 		l.removeFile(tmp)
 		return false, nil
 	}
+
 	var file vfs.File
 	err = l.guard("repair", func() error {
 		if err := l.fs.Rename(tmp, filepath.Join(l.dir, repairName(seg.number))); err != nil {
 			return err
 		}
-		if err := l.fs.SyncDir(l.dir); err != nil { // here it happens
+
+		// This commits the repair. After a crash, finishRepairs does the rest.
+		if err := l.fs.SyncDir(l.dir); err != nil {
 			return err
 		}
+
 		if err := l.putInPlace(seg.number); err != nil {
 			return err
 		}
+
 		var err error
 		file, err = l.fs.OpenFile(filepath.Join(l.dir, segmentName(seg.number)), seg.openFlag(), 0)
 		return err
@@ -313,6 +348,7 @@ func (l *Log) place(seg, fixed *segment, tmp string) (placed bool, err error) {
 	if err != nil {
 		return false, err
 	}
+
 	fixed.file = shareFile(file)
 	l.mu.Lock()
 	segs := slices.Clone(l.mu.segs)
@@ -322,6 +358,7 @@ func (l *Log) place(seg, fixed *segment, tmp string) (placed bool, err error) {
 		l.setSegmentsLocked(segs)
 	}
 	l.mu.Unlock()
+
 	if i < 0 {
 		_ = fixed.file.release()
 		return false, nil
@@ -330,13 +367,14 @@ func (l *Log) place(seg, fixed *segment, tmp string) (placed bool, err error) {
 	return true, nil
 }
 
-// finishRepairs puts repaired files in place that a crash left beside the
-// damaged ones. They are whole: they got their name after their sync.
+// finishRepairs swaps in the repaired files that a crash left beside the damaged ones. They are complete, because a file
+// gets its repair name only after it is synced.
 func (l *Log) finishRepairs() error {
 	dir, err := list(l.fs, l.dir)
 	if err != nil {
 		return err
 	}
+
 	for _, n := range dir.repairs {
 		if err := l.putInPlace(n); err != nil {
 			return fmt.Errorf("wal: %w", err)
@@ -345,21 +383,22 @@ func (l *Log) finishRepairs() error {
 	return nil
 }
 
-// putInPlace swaps a repaired file for the damaged one, which is kept apart.
-// Between the two renames the repaired one stands for both (listing.pathOf).
+// putInPlace quarantines a damaged file and gives its name to the repaired one. Between the two renames, listing.pathOf
+// finds the segment under its repair name.
 func (l *Log) putInPlace(number uint64) error {
 	path := filepath.Join(l.dir, segmentName(number))
 	err := l.fs.Rename(path, filepath.Join(l.dir, quarantineName(number, time.Now())))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	if err := l.fs.Rename(filepath.Join(l.dir, repairName(number)), path); err != nil {
 		return err
 	}
 	return l.fs.SyncDir(l.dir)
 }
 
-// setAside keeps a damaged file that is in no chain for people to look at.
+// setAside quarantines a damaged file outside the chain, so that an operator can inspect it.
 func (l *Log) setAside(number uint64, path string) {
 	to := filepath.Join(l.dir, quarantineName(number, time.Now()))
 	if err := l.fs.Rename(path, to); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -381,6 +420,7 @@ func (l *Log) CutAt(index, prevTerm uint64) error {
 		return err
 	}
 	defer l.end()
+
 	l.mu.RLock()
 	base, last, floor := l.mu.base, l.mu.last, l.mu.floor
 	l.mu.RUnlock()
@@ -390,6 +430,7 @@ func (l *Log) CutAt(index, prevTerm uint64) error {
 	if index < floor {
 		return fmt.Errorf("%w: cut at %d, floor %d", ErrBelowFloor, index, floor)
 	}
+
 	term, known, err := l.knownTerm(index - 1)
 	switch {
 	case err != nil && prevTerm == 0:
@@ -401,6 +442,7 @@ func (l *Log) CutAt(index, prevTerm uint64) error {
 	case !known:
 		term = prevTerm
 	}
+
 	return l.cutAt(kindCut, index, term)
 }
 
@@ -411,19 +453,22 @@ func (l *Log) GiveUp() error {
 		return err
 	}
 	defer l.end()
+
 	l.mu.Lock()
 	l.mu.owed = 0
 	l.mu.Unlock()
+
 	return l.tidy()
 }
 
-// cutAt opens a segment at index: in a cut, and behind a damaged end that is
-// known to the last entry (kindRecover, nothing is lost by it).
+// cutAt starts a new segment at index. With kindCut, this discards damage. With kindRecover, it seals a damaged segment
+// whose last entry is known, and loses nothing.
 func (l *Log) cutAt(kind segmentKind, index, prevTerm uint64) error {
 	seg, err := l.openSegment(kind, index, prevTerm, l.segmentOf(index-1), 0)
 	if err != nil {
 		return err
 	}
+
 	l.mu.Lock()
 	l.mu.owed = max(l.mu.owed, l.mu.last)
 	if l.mu.owed == l.mu.last {
@@ -434,12 +479,14 @@ func (l *Log) cutAt(kind segmentKind, index, prevTerm uint64) error {
 	}
 	l.mu.stuck, l.mu.openEnd = nil, nil
 	l.mu.Unlock()
+
 	l.install(seg, &prevTerm)
 	for i := range l.writer.pending {
 		if i >= index {
-			delete(l.writer.pending, i) // it comes as an append from here on
+			delete(l.writer.pending, i) // these entries must now be appended instead
 		}
 	}
+
 	l.log.Warn("log truncated because of damage", "at", index, "term", prevTerm, "kind", kind.String())
 	return l.tidy()
 }

@@ -16,16 +16,19 @@ import (
 // matches. Reusing the generation is safe because the file starts as zeros, not
 // as a spare.
 type repairer struct {
-	l        *Log
-	old      *segment
-	file     vfs.File
-	enc      encoder
-	hdr      segmentHeader
-	made     *segment
-	batch    []*raft.Log
-	bytes    int
-	term     uint64 // of the entry before, as far as known
-	left     map[uint64]recordHeader
+	l   *Log
+	old *segment
+
+	file vfs.File
+	enc  encoder
+	hdr  segmentHeader
+	made *segment
+
+	batch []*raft.Log
+	bytes int
+
+	term     uint64                  // last known term so far
+	left     map[uint64]recordHeader // the holes, by index
 	repaired int
 }
 
@@ -38,10 +41,12 @@ func (w *repairer) write(tmp string) (err error) {
 	w.hdr.kind = kindRepair
 	w.made = &segment{segmentHeader: w.hdr, path: filepath.Join(w.l.dir, segmentName(w.hdr.number)), end: 1}
 	w.enc.holes = w.left
+
 	if w.file, err = w.l.fs.OpenFile(tmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600); err != nil {
 		return fmt.Errorf("wal: repair: %w", err)
 	}
 	defer func() { err = errors.Join(err, w.file.Close()) }()
+
 	for i := w.old.start; i < w.old.next(); i++ {
 		if err := w.l.usable(); err != nil {
 			return err
@@ -50,6 +55,7 @@ func (w *repairer) write(tmp string) (err error) {
 		if err != nil {
 			return err
 		}
+
 		size := entryBytes(e)
 		if len(w.batch) > 0 && w.bytes+size > repairBatch {
 			if err := w.flush(); err != nil {
@@ -62,10 +68,13 @@ func (w *repairer) write(tmp string) (err error) {
 	if err := w.flush(); err != nil {
 		return err
 	}
+
 	for i, d := range w.made.damage {
 		at, _ := posRaw(int(w.made.offsets[d.First-w.made.start]))
 		w.made.damage[i].Offset = int64(at)
 	}
+
+	// Write the header last, now that the size is known.
 	w.hdr.blocks = w.made.end
 	w.made.segmentHeader = w.hdr
 	raw := alignedBuffer(blockSize)
@@ -78,12 +87,13 @@ func (w *repairer) write(tmp string) (err error) {
 	})
 }
 
-// entry is the entry to write for an index, or the hole.
+// entry returns what to write at index: the intact entry, its replacement, or a placeholder for a hole.
 func (w *repairer) entry(index uint64) (*raft.Log, error) {
 	w.l.mu.RLock()
 	d := w.old.damagedAt(index)
 	pos, end := w.old.span(index)
 	w.l.mu.RUnlock()
+
 	e := w.l.writer.pending[index]
 	switch {
 	case d == nil:
@@ -97,7 +107,17 @@ func (w *repairer) entry(index uint64) (*raft.Log, error) {
 		w.repaired++
 	default:
 		e = &raft.Log{Index: index, Term: d.Term}
-		hole := Damage{Kind: DamageHole, File: w.made.path, First: index, Last: index, Known: d.Known, Term: d.Term, PayloadCRC: d.PayloadCRC, Err: errHole}
+		hole := Damage{
+			Kind:       DamageHole,
+			File:       w.made.path,
+			First:      index,
+			Last:       index,
+			Known:      d.Known,
+			Term:       d.Term,
+			PayloadCRC: d.PayloadCRC,
+			Err:        errHole,
+		}
+
 		h := recordHeader{flags: recordHole, index: index, term: d.Term, payloadCRC: d.PayloadCRC}
 		if d.Known {
 			h.flags |= recordHoleKnown
@@ -108,6 +128,7 @@ func (w *repairer) entry(index uint64) (*raft.Log, error) {
 			return e, nil
 		}
 	}
+
 	if e.Term < w.term {
 		return nil, fmt.Errorf("%w: entry %d of term %d follows an entry of term %d", ErrMismatch, index, e.Term, w.term)
 	}
@@ -115,6 +136,7 @@ func (w *repairer) entry(index uint64) (*raft.Log, error) {
 	return e, nil
 }
 
+// flush writes the buffered entries to the repair file as one batch. It does not sync the file.
 func (w *repairer) flush() error {
 	if len(w.batch) == 0 {
 		return nil
@@ -122,6 +144,7 @@ func (w *repairer) flush() error {
 	if w.made.end > 0xffff {
 		return fmt.Errorf("wal: repair of segment %d: too many blocks", w.hdr.number)
 	}
+
 	raw, offsets := w.enc.encode(&w.hdr, w.made.end, w.batch)
 	err := w.l.guardBeside("repair", func() error {
 		_, err := w.file.WriteAt(raw, int64(w.made.end)*blockSize)
@@ -130,6 +153,7 @@ func (w *repairer) flush() error {
 	if err != nil {
 		return err
 	}
+
 	w.made.appendLocked(offsets)
 	w.made.end += uint32(len(raw) / blockSize)
 	w.batch, w.bytes = w.batch[:0], 0

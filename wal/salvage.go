@@ -6,15 +6,12 @@ import (
 	"math"
 )
 
-// maxLost bounds how many entries a hole may count, against a header that
-// contradicts itself.
+// maxLost bounds the number of entries in one gap, to guard against an inconsistent header.
 const maxLost = 1 << 28
 
-// salvager reads a damaged segment over its damage: each record that is whole
-// and was written in this use of the file is found, each other entry is in a
-// Damage. It never takes a record for good that the strict scan would not: its
-// header and payload pass their CRCs, and every sector it touches carries the
-// segment's generation, so that nothing of an older use comes back.
+// salvager reads a damaged segment, collecting the intact records and describing all other entries as Damage. It never
+// accepts a record that the strict scan would reject. The header and payload must pass their CRCs, and every sector must
+// carry the segment's generation, so that records from an earlier use of the file cannot reappear.
 type salvager struct {
 	*scanner
 	out     *found
@@ -33,6 +30,7 @@ func (s *scanner) salvage(liveEnd uint64, cause *DamageError) (found, error) {
 	return out, err
 }
 
+// run salvages the whole segment, and returns the block at which it ends.
 func (sv *salvager) run(cause *DamageError) (end uint32, err error) {
 	short := sv.checkSize() != nil
 	p := uint32(1)
@@ -41,6 +39,7 @@ func (sv *salvager) run(cause *DamageError) (end uint32, err error) {
 		if err != nil {
 			return p, err
 		}
+
 		err = b.records(func(*recordHeader, int) error { return nil })
 		if isOtherVersion(err) {
 			return p, fmt.Errorf("%s: %w", sv.path, err)
@@ -50,17 +49,22 @@ func (sv *salvager) run(cause *DamageError) (end uint32, err error) {
 			p += b.blocks
 			continue
 		}
+
+		// In the newest segment, this may just be the end of the log or a torn write.
 		if sv.sealedAt == 0 && !short {
 			var damage *DamageError
 			v, err := sv.judgeEnd(p, sv.next)
 			if err == nil {
 				sv.out.torn = v
 				return p, nil
-			} else if !errors.As(err, &damage) {
+			}
+			if !errors.As(err, &damage) {
 				return p, err
 			}
 			cause = damage
 		}
+
+		// Recover individual records up to the next intact batch.
 		sv.out.unsound = true
 		q, bound, err := sv.nextGood(p + 1)
 		if err != nil {
@@ -70,12 +74,14 @@ func (sv *salvager) run(cause *DamageError) (end uint32, err error) {
 			return p, err
 		}
 	}
+
 	if short {
 		sv.out.unsound = true
 	}
 	if sv.liveEnd > 0 {
 		return sv.limit(), sv.lose(sv.liveEnd, cause)
 	}
+
 	if short {
 		sv.out.open = true
 		sv.out.closed = 0
@@ -89,7 +95,7 @@ func (sv *salvager) run(cause *DamageError) (end uint32, err error) {
 // takeBatch takes over a whole batch, holes in it included.
 func (sv *salvager) takeBatch(b *batch) {
 	at := int(b.start) * blockData
-	_ = b.records(func(h *recordHeader, pos int) error { // just seen to pass
+	_ = b.records(func(h *recordHeader, pos int) error { // the caller has verified the batch
 		if sv.liveEnd > 0 && h.index >= sv.liveEnd {
 			return errStop
 		}
@@ -98,15 +104,22 @@ func (sv *salvager) takeBatch(b *batch) {
 	})
 }
 
-// take counts a record: a good one, or one of which only the header is good.
+// take adds a record with an intact header. Unless good is set, its payload is recorded as lost.
 func (sv *salvager) take(h *recordHeader, pos int, good bool) {
 	if good {
 		sv.out.offsets = append(sv.out.offsets, uint32(pos))
 	} else {
 		at, _ := posRaw(pos)
 		d := Damage{
-			Kind: DamagePayload, File: sv.path, Offset: int64(at), First: h.index, Last: h.index,
-			Known: true, Term: h.term, PayloadCRC: h.payloadCRC, Err: errPayloadCRC,
+			Kind:       DamagePayload,
+			File:       sv.path,
+			Offset:     int64(at),
+			First:      h.index,
+			Last:       h.index,
+			Known:      true,
+			Term:       h.term,
+			PayloadCRC: h.payloadCRC,
+			Err:        errPayloadCRC,
 		}
 		if h.hole() {
 			d.Kind = DamageHole
@@ -116,6 +129,7 @@ func (sv *salvager) take(h *recordHeader, pos int, good bool) {
 		sv.out.damage = addDamage(sv.out.damage, d)
 		sv.out.offsets = append(sv.out.offsets, sv.prevEnd)
 	}
+
 	sv.prevEnd = uint32(pos + h.size())
 	sv.out.n++
 	sv.out.lastTerm = h.term
@@ -130,9 +144,11 @@ func (sv *salvager) lose(to uint64, cause *DamageError) error {
 	if to-sv.next > maxLost {
 		return fmt.Errorf("wal: %s: %d entries missing before %d: %w", sv.path, to-sv.next, to, cause)
 	}
+
 	d := damageOf(cause)
 	d.First, d.Last = sv.next, to-1
 	sv.out.damage = append(sv.out.damage, d)
+
 	for ; sv.next < to; sv.next++ {
 		sv.out.offsets = append(sv.out.offsets, sv.prevEnd)
 		sv.out.n++
@@ -150,6 +166,7 @@ func (sv *salvager) nextGood(p uint32) (q uint32, bound uint64, err error) {
 		if err != nil {
 			return p, 0, err
 		}
+
 		if ok && b.firstIndex > sv.next && b.firstIndex-sv.next <= maxLost {
 			bound = b.firstIndex
 			if sv.liveEnd > 0 {
@@ -158,6 +175,7 @@ func (sv *salvager) nextGood(p uint32) (q uint32, bound uint64, err error) {
 			return p, bound, nil
 		}
 	}
+
 	return sv.limit(), sv.liveEnd, nil
 }
 
@@ -178,33 +196,39 @@ func (sv *salvager) region(p, q uint32, bound uint64, cause *DamageError) (uint3
 	if n, err := readAround(sv.file, raw, int64(p)*blockSize); n < len(raw) && !isEOF(err) {
 		return p, fmt.Errorf("wal: read %s: %w", sv.path, err)
 	}
+
 	r := region{sv: sv, raw: raw, p: p, n: q - p, starts: map[uint32]bool{0: true}}
 	r.survey()
+
 	base, size := int(p)*blockData, int(r.n)*blockData
 	padded := false // the last record found is followed by nothing but padding
 	for pos := 0; pos < size; {
 		h, good, ok := r.recordAt(pos)
-		if !ok || h.index < sv.next || bound > 0 && h.index >= bound || h.index-sv.next > maxLost {
+		if !ok || h.index < sv.next || (bound > 0 && h.index >= bound) || h.index-sv.next > maxLost {
 			pos = r.resume(pos)
 			continue
 		}
+
 		if err := sv.lose(h.index, cause); err != nil {
 			return p, err
 		}
 		sv.take(h, base+pos, good)
+
 		pos += h.size()
-		if padded = r.padding(pos); padded {
+		padded = r.padding(pos)
+		if padded {
 			r.starts[uint32(pos/blockData)+1] = true // a batch ended here
 		}
 	}
+
 	if bound > 0 {
 		return q, sv.lose(bound, cause)
 	}
 	return r.finish(padded, cause)
 }
 
-// finish is for a region behind which nothing good follows, in the newest
-// segment: are the entries that were here known to the last one?
+// finish handles a region of the newest segment that no intact batch follows. It decides whether the last entry is known,
+// or whether an unknown number of entries may be lost.
 func (r *region) finish(padded bool, cause *DamageError) (uint32, error) {
 	sv := r.sv
 	end := r.end
@@ -215,6 +239,7 @@ func (r *region) finish(padded bool, cause *DamageError) (uint32, error) {
 		last = 0
 		known = true
 	}
+
 	if known && end >= sv.markEnd && sv.noTear == nil && r.written(end) {
 		clean, err := sv.cleanFrom(end)
 		if err != nil {
@@ -224,14 +249,19 @@ func (r *region) finish(padded bool, cause *DamageError) (uint32, error) {
 			return sv.limit(), sv.closeAt(end, last, cause)
 		}
 	}
+
 	sv.out.open = true
 	return sv.limit(), nil
 }
 
-// written: every sector up to a block was written, whatever is in it now, and
-// the last one still shows it. Where some look as if they never had been, what
-// came behind them may look so too.
+// written reports whether every sector before block end has been written, even if it is corrupt now, and the last one still
+// has a current tag. If some sectors wrongly look unwritten, later batches may have vanished in the same way.
 func (r *region) written(end uint32) bool {
+	// The end comes from a block's header, which can claim more blocks than the segment has.
+	if end > r.p+r.n {
+		return false
+	}
+
 	state := sectorZero
 	for s := uint32(0); s < (end-r.p)*sectorsPerBlock; s++ {
 		_, state = readTag(r.raw[int(s)*sectorSize:][:sectorSize], r.sv.hdr.gen, r.p*sectorsPerBlock+s)
@@ -242,6 +272,7 @@ func (r *region) written(end uint32) bool {
 	return state == sectorCurrent
 }
 
+// closeAt ends the segment at block end, and records the entries still missing up to last as lost.
 func (sv *salvager) closeAt(end uint32, last uint64, cause *DamageError) error {
 	sv.out.closed = end
 	if last >= sv.next && last-sv.next <= maxLost {
@@ -257,6 +288,7 @@ func (r *region) survey() {
 		if !ok {
 			continue
 		}
+
 		next := uint32(t.start) + h.batchBlocks
 		r.starts[next-r.p] = true
 		if next > r.end {
@@ -275,12 +307,13 @@ func (r *region) block(b uint32) (blockHeader, tag, bool) {
 	if state != sectorCurrent {
 		return blockHeader{}, t, false
 	}
+
 	h, ok := openBlock(raw, r.sv.hdr.number, t, r.p+b)
 	return h, t, ok
 }
 
-// current: every sector of n record bytes from pos on is of this generation,
-// and in a block that the file has whole (readRecord wants it so).
+// current reports whether the n record bytes at pos all lie in sectors of the current generation. Their blocks must also be
+// complete in the file, because readRecord reads whole blocks.
 func (r *region) current(pos, n int) bool {
 	for n > 0 {
 		at, space := posRaw(pos)
@@ -302,17 +335,19 @@ func (r *region) recordAt(pos int) (h *recordHeader, good, ok bool) {
 	if pos+recordHeaderSize > size || !r.current(pos, recordHeaderSize) {
 		return nil, false, false
 	}
+
 	var hb [recordHeaderSize]byte
 	gather(hb[:], r.raw, pos)
 	h = new(recordHeader)
 	if h.decode(&hb) != nil || h.index == math.MaxUint64 || h.size() > size-pos {
 		return nil, false, false
 	}
+
 	good = !h.hole() && r.current(pos, h.size()) && crcSpan(r.raw, pos+recordHeaderSize, h.payload()) == h.payloadCRC
 	return h, good, true
 }
 
-// resume is the next place behind pos where a record is known to start.
+// resume returns the first known record start in a block after that of pos, or the end of the region.
 func (r *region) resume(pos int) int {
 	for b := uint32(pos/blockData) + 1; b < r.n; b++ {
 		h, _, ok := r.block(b)
@@ -326,25 +361,27 @@ func (r *region) resume(pos int) int {
 	return int(r.n) * blockData
 }
 
-// padding: from pos to the end of its block there is space, all of it written
-// in this generation, and zero. A record would not be.
+// padding reports whether the rest of the block from pos is padding: at least one byte, written in this generation, and all
+// zeros, which a record never is.
 func (r *region) padding(pos int) bool {
 	space := (blockData - pos%blockData) % blockData
 	if space == 0 || !r.current(pos, space) {
 		return false
 	}
+
 	rest := make([]byte, space)
 	gather(rest, r.raw, pos)
 	return isZero(rest)
 }
 
-// cleanFrom: no sector from a block on was written in this generation.
+// cleanFrom reports whether all sectors from block on are untouched in this generation.
 func (s *scanner) cleanFrom(block uint32) (bool, error) {
 	for ; block < s.hdr.blocks; block++ {
 		raw, err := s.read(block, 1)
 		if err != nil {
 			return false, err
 		}
+
 		for sec := range uint32(sectorsPerBlock) {
 			if _, state := readTag(raw[sec*sectorSize:], s.hdr.gen, block*sectorsPerBlock+sec); state != sectorZero && state != sectorOld {
 				return false, nil

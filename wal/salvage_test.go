@@ -110,8 +110,15 @@ func TestABadPayloadCostsOneEntryWhoseTermAndChecksumAreKnown(t *testing.T) {
 	for _, r := range y.records {
 		at, _ := posRaw(r.pos)
 		want := Damage{
-			Kind: DamagePayload, File: filepath.Join(testDir, r.file), Offset: int64(at), First: r.Index, Last: r.Index,
-			Known: true, Term: r.Term, PayloadCRC: PayloadCRC(r.Log), Err: errPayloadCRC,
+			Kind:       DamagePayload,
+			File:       filepath.Join(testDir, r.file),
+			Offset:     int64(at),
+			First:      r.Index,
+			Last:       r.Index,
+			Known:      true,
+			Term:       r.Term,
+			PayloadCRC: PayloadCRC(r.Log),
+			Err:        errPayloadCRC,
 		}
 		require.Equal(t, []Damage{want}, y.requireLoss(t, y.flip(r, r.end-r.pos-1), []uint64{r.Index}, fmt.Sprint("entry ", r.Index)))
 	}

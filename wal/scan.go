@@ -25,8 +25,8 @@ type scanner struct {
 	markEnd uint32
 	// closed is set if the mark records a clean close at markEnd. Nothing was written after it.
 	closed bool
-	// noTear is set when the mark itself is in doubt: then nothing may be
-	// called torn.
+
+	// noTear is set if the mark itself is unreliable, in which case no batch may be treated as torn.
 	noTear error
 
 	win      []byte // raw blocks [winAt, winAt+len/blockSize)
@@ -55,8 +55,11 @@ type batch struct {
 
 func (s *scanner) damage(block uint32, index uint64, kind DamageKind, format string, args ...any) error {
 	return &DamageError{
-		File: s.path, Offset: int64(block) * blockSize, Index: index,
-		Kind: kind, Err: fmt.Errorf(format, args...),
+		File:   s.path,
+		Offset: int64(block) * blockSize,
+		Index:  index,
+		Kind:   kind,
+		Err:    fmt.Errorf(format, args...),
 	}
 }
 
@@ -78,18 +81,20 @@ func (s *scanner) read(p, n uint32) ([]byte, error) {
 			s.win = make([]byte, size)
 		}
 		s.win, s.winAt = s.win[:size], p
+
 		got, err := readAround(s.file, s.win, int64(p)*blockSize)
 		if got < size && !isEOF(err) {
 			s.win = s.win[:0]
 			return nil, fmt.Errorf("wal: read %s: %w", s.path, err)
 		}
-		clear(s.win[got:]) // a short file is judged apart (checkSize)
+		clear(s.win[got:]) // checkSize reports a short file
 	}
+
 	off := int(p-s.winAt) * blockSize
 	return s.win[off : off+int(n)*blockSize], nil
 }
 
-// checkSize: a segment is made at its full size before it gets its name.
+// checkSize reports a short file as damage, because a segment has its full size before it gets its name.
 func (s *scanner) checkSize() error {
 	if want := int64(s.limit()) * blockSize; s.fileSize < want {
 		return s.damage(uint32(s.fileSize/blockSize), s.hdr.start, DamageShort,
@@ -103,27 +108,32 @@ func (s *scanner) batchAt(p uint32) (b batch, ok bool, err error) {
 	if p >= s.limit() || p > 0xffff {
 		return batch{}, false, nil
 	}
+
 	raw, err := s.read(p, 1)
 	if err != nil {
 		return batch{}, false, err
 	}
+
 	t := tag{gen: s.hdr.gen, start: uint16(p)}
 	first, ok := openBlock(raw, s.hdr.number, t, p)
 	if !ok || first.batchBlocks > s.limit()-p || int64(p+first.batchBlocks)*blockSize > s.fileSize {
 		return batch{}, false, nil
 	}
+
 	n := first.batchBlocks
 	if raw, err = s.read(p, n); err != nil {
 		return batch{}, false, err
 	}
+
 	b = batch{start: p, blocks: n, firstIndex: first.firstIndex, raw: raw}
 	for i := range n {
 		h, ok := openBlock(raw[int(i)*blockSize:][:blockSize], s.hdr.number, t, p+i)
-		if !ok || h.batchBlocks != n || h.firstIndex != first.firstIndex || i < n-1 && h.used != blockData {
+		if !ok || h.batchBlocks != n || h.firstIndex != first.firstIndex || (i < n-1 && h.used != blockData) {
 			return batch{}, false, nil
 		}
 		b.bytes += int(h.used)
 	}
+
 	return b, true, nil
 }
 
@@ -134,18 +144,21 @@ func (b *batch) records(visit func(h *recordHeader, pos int) error) error {
 		if b.bytes-pos < recordHeaderSize {
 			return fmt.Errorf("%d bytes left over", b.bytes-pos)
 		}
+
 		var hb [recordHeaderSize]byte
 		gather(hb[:], b.raw, pos)
 		var h recordHeader
 		if err := h.decode(&hb); err != nil {
 			return err
 		}
+
 		if h.index != index || h.size() > b.bytes-pos {
 			return fmt.Errorf("record of index %d and %d bytes, want index %d", h.index, h.size(), index)
 		}
 		if !h.hole() && crcSpan(b.raw, pos+recordHeaderSize, h.payload()) != h.payloadCRC {
 			return errPayloadCRC
 		}
+
 		if err := visit(&h, pos); err != nil {
 			return err
 		}
@@ -160,7 +173,7 @@ func crcSpan(raw []byte, pos, n int) uint32 {
 	for n > 0 {
 		at, space := posRaw(pos)
 		k := min(space, n)
-		c = crc32.Update(c, castag, raw[at:at+k])
+		c = crc32.Update(c, castagnoli, raw[at:at+k])
 		pos, n = pos+k, n-k
 	}
 	return c
@@ -172,13 +185,13 @@ type verdict struct {
 	tornBlocks uint32 // how far the torn batch reached
 }
 
-// judgeEnd is called where no good batch starts in the newest segment. It
-// returns whether a batch was torn there, or damage; DESIGN 4.5 word for word:
+// judgeEnd classifies block p of the newest segment, where no valid batch starts, as a clean end, a torn batch or damage
+// (docs/internals/design.md#torn-writes-and-damage).
 //
-// torn: every sector from here on is zero, of an older generation, or of the
-// one batch that starts here; at least one of the last; and no block of it is
-// current in all sectors and yet bad. clean: as torn, without any sector of
-// the batch. Both only at or above the mark.
+// The end is clean if every sector from p on is zero or of an older generation. It is torn if the only other sectors
+// belong to the batch that starts at p, and every fully written block of that batch is valid. Anything else is damage,
+// and so is any end below the mark, an invalid batch whose blocks are all present and valid, and an apparent tear while
+// noTear is set.
 func (s *scanner) judgeEnd(p uint32, index uint64) (verdict, error) {
 	if mutant.On(mutant.TruncateAtBadCRC) {
 		return verdict{torn: true, tornBlocks: s.hdr.blocks - p}, nil
@@ -186,14 +199,16 @@ func (s *scanner) judgeEnd(p uint32, index uint64) (verdict, error) {
 	if p < s.markEnd {
 		return verdict{}, s.badBatch(p, index, s.kindBehind(p))
 	}
+
 	var v verdict
-	var batchBlocks uint32 // as far as a whole block of the batch says
+	var batchBlocks uint32 // the batch's length, once a valid block reveals it
 	want := tag{gen: s.hdr.gen, start: uint16(p)}
 	for block := p; block < s.hdr.blocks; block++ {
 		raw, err := s.read(block, 1)
 		if err != nil {
 			return verdict{}, err
 		}
+
 		current := 0
 		for sec := range uint32(sectorsPerBlock) {
 			t, state := readTag(raw[sec*sectorSize:], s.hdr.gen, block*sectorsPerBlock+sec)
@@ -207,18 +222,21 @@ func (s *scanner) judgeEnd(p uint32, index uint64) (verdict, error) {
 				current++
 			}
 		}
+
 		if current > 0 {
 			v = verdict{torn: true, tornBlocks: block + 1 - p}
 		}
 		if current < sectorsPerBlock {
 			continue
 		}
+
 		h, ok := openBlock(raw, s.hdr.number, want, block)
-		if !ok || batchBlocks != 0 && h.batchBlocks != batchBlocks {
+		if !ok || (batchBlocks != 0 && h.batchBlocks != batchBlocks) {
 			return verdict{}, s.damage(block, index, DamageBlock, "all sectors are current, the block is not good")
 		}
 		batchBlocks = h.batchBlocks
 	}
+
 	if batchBlocks != 0 && v.tornBlocks > batchBlocks {
 		return verdict{}, s.damage(p+batchBlocks, index, DamageStray, "written past the end of its batch of %d blocks", batchBlocks)
 	}
@@ -228,6 +246,7 @@ func (s *scanner) judgeEnd(p uint32, index uint64) (verdict, error) {
 	if v.torn && s.noTear != nil {
 		return verdict{}, s.damage(p, index, DamageMark, "looks torn, but the mark cannot confirm it: %w", s.noTear)
 	}
+
 	return v, nil
 }
 
@@ -237,6 +256,7 @@ func (s *scanner) kindBehind(p uint32) DamageKind {
 	if err != nil {
 		return DamageBehind
 	}
+
 	for sec := range uint32(sectorsPerBlock) {
 		if _, state := readTag(raw[sec*sectorSize:], s.hdr.gen, p*sectorsPerBlock+sec); state == sectorCurrent {
 			return DamageBlock
@@ -251,6 +271,7 @@ func (s *scanner) wholeBatch(p, reached, batchBlocks uint32) bool {
 	if batchBlocks == 0 || reached != batchBlocks {
 		return false
 	}
+
 	t := tag{gen: s.hdr.gen, start: uint16(p)}
 	for b := p; b < p+batchBlocks; b++ {
 		raw, err := s.read(b, 1)
@@ -272,6 +293,7 @@ func (s *scanner) badBatch(p uint32, index uint64, kind DamageKind) error {
 		if err != nil {
 			return err
 		}
+
 		h, ok := openBlock(raw, s.hdr.number, t, b)
 		if !ok {
 			return s.damage(b, index, kind, "this block of the batch at block %d is not good", p)
@@ -280,6 +302,7 @@ func (s *scanner) badBatch(p uint32, index uint64, kind DamageKind) error {
 			break
 		}
 	}
+
 	return s.damage(p, index, kind, "the batch is not good")
 }
 
@@ -293,9 +316,9 @@ type found struct {
 
 	// Only after salvage.
 	damage  []Damage
-	unsound bool   // not all of the file is as it should be: it must be rewritten
-	open    bool   // entries may have been there behind the last one found
-	closed  uint32 // not 0: they may not, and this is the block where the segment ends
+	unsound bool   // the file must be rewritten
+	open    bool   // entries may be lost after the last one found
+	closed  uint32 // if not 0, the block where the segment is known to end
 }
 
 // errStop ends a batch's walk at the first dead record.
@@ -308,16 +331,18 @@ func (s *scanner) scan(liveEnd uint64) (found, error) {
 	if err := s.checkSize(); err != nil {
 		return out, err
 	}
+
 	index, p := s.hdr.start, uint32(1)
 	for {
 		out.end = p
-		if s.sealedAt > 0 && (p >= s.sealedAt || liveEnd > 0 && index >= liveEnd) {
+		if s.sealedAt > 0 && (p >= s.sealedAt || (liveEnd > 0 && index >= liveEnd)) {
 			out.end = s.sealedAt
 			return out, s.checkSealed(index, liveEnd)
 		}
 		if s.closed && p == s.markEnd {
 			return out, nil
 		}
+
 		b, ok, err := s.batchAt(p)
 		if err != nil {
 			return out, err
@@ -329,6 +354,7 @@ func (s *scanner) scan(liveEnd uint64) (found, error) {
 			out.torn, err = s.judgeEnd(p, index)
 			return out, err
 		}
+
 		if err := s.collect(&out, &b, index, liveEnd); err != nil {
 			return out, err
 		}
@@ -342,9 +368,11 @@ func (s *scanner) collect(out *found, b *batch, index, liveEnd uint64) error {
 	if b.firstIndex != index {
 		return s.damage(b.start, index, DamageRecord, "batch starts at index %d", b.firstIndex)
 	}
+
 	if len(out.offsets) > 0 {
 		out.offsets = out.offsets[:len(out.offsets)-1]
 	}
+
 	at := int(b.start) * blockData
 	end := at + b.bytes
 	err := b.records(func(h *recordHeader, pos int) error {
@@ -355,12 +383,14 @@ func (s *scanner) collect(out *found, b *batch, index, liveEnd uint64) error {
 		if h.hole() {
 			return errHole
 		}
+
 		out.offsets = append(out.offsets, uint32(at+pos))
 		out.n++
 		out.lastTerm = h.term
 		return nil
 	})
 	out.offsets = append(out.offsets, uint32(end))
+
 	switch {
 	case err == nil || errors.Is(err, errStop):
 		return nil
@@ -374,7 +404,7 @@ func (s *scanner) collect(out *found, b *batch, index, liveEnd uint64) error {
 	return s.damage(b.start, s.hdr.start+uint64(out.n), DamageRecord, "batch at block %d: %w", b.start, err)
 }
 
-// checkSealed: the next segment may overlap this one, never leave a gap.
+// checkSealed checks that there is no gap before the next segment. An overlap is allowed.
 func (s *scanner) checkSealed(index, liveEnd uint64) error {
 	if index < liveEnd {
 		return s.damage(s.sealedAt, index, DamageConflict, "segment ends before index %d, where the next one starts", liveEnd)

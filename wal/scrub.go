@@ -28,14 +28,17 @@ func (l *Log) Scrub(ctx context.Context, bytesPerSecond int64) (damage []Damage,
 	if err := l.usable(); err != nil {
 		return nil, err
 	}
+
 	if !l.scrubbing.CompareAndSwap(false, true) {
 		return nil, errors.New("wal: a scrub is running")
 	}
 	defer l.scrubbing.Store(false)
+
 	limit := rate.NewLimiter(rate.Inf, scrubChunk)
 	if bytesPerSecond > 0 {
 		limit = rate.NewLimiter(rate.Limit(bytesPerSecond), int(min(max(bytesPerSecond/4, blockSize), scrubChunk)))
 	}
+
 	began := time.Now()
 	visited := map[uint64]bool{}
 	for {
@@ -44,12 +47,14 @@ func (l *Log) Scrub(ctx context.Context, bytesPerSecond int64) (damage []Damage,
 			break
 		}
 		visited[seg.number] = true
+
 		found, err := l.scrubSegment(ctx, limit, seg, next)
 		if err != nil {
 			return damage, err
 		}
 		damage = append(damage, found...)
 	}
+
 	l.metrics.scrubPasses.Inc()
 	l.metrics.scrubSeconds.Set(time.Since(began).Seconds())
 	l.log.Info("log scrubbed", "damages", len(damage), "took", time.Since(began).Round(time.Millisecond).String())
@@ -63,21 +68,26 @@ func (l *Log) Recheck(ctx context.Context, index uint64) ([]Damage, error) {
 	if err := l.seal(index); err != nil {
 		return nil, err
 	}
+
 	l.mu.RLock()
 	if index <= l.mu.base || index > l.mu.last {
 		l.mu.RUnlock()
 		return nil, nil
 	}
+
 	seg := l.findLocked(index)
 	i := slices.Index(l.mu.segs, seg)
 	if seg.damagedAt(index) != nil || i == len(l.mu.segs)-1 {
 		defer l.mu.RUnlock()
 		return slices.Clone(seg.damage), nil
 	}
+
 	next := l.mu.segs[i+1]
 	seg.file.acquire()
 	l.mu.RUnlock()
-	l.forgetIndex(seg.number) // the process may end before the scrub does
+
+	// Remove the index first, in case the process ends before the scrub does.
+	l.forgetIndex(seg.number)
 	return l.scrubSegment(ctx, rate.NewLimiter(rate.Inf, scrubChunk), seg, next)
 }
 
@@ -87,8 +97,9 @@ func (l *Log) seal(index uint64) error {
 		return err
 	}
 	defer l.end()
+
 	tail := l.tail()
-	if index < tail.start || index >= tail.next() || l.whole() != nil {
+	if index < tail.start || index >= tail.next() || l.checkAppendable() != nil {
 		return nil
 	}
 	return l.roll(0)
@@ -99,11 +110,13 @@ func (l *Log) seal(index uint64) error {
 func (l *Log) scrubNext(visited map[uint64]bool) (oldest, next *segment) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
+
 	for i, seg := range l.mu.segs[:len(l.mu.segs)-1] {
 		if seg.intact() && !visited[seg.number] && (oldest == nil || seg.unreadSince() < oldest.unreadSince()) {
 			oldest, next = seg, l.mu.segs[i+1]
 		}
 	}
+
 	if oldest != nil {
 		oldest.file.acquire()
 	}
@@ -112,22 +125,28 @@ func (l *Log) scrubNext(visited map[uint64]bool) (oldest, next *segment) {
 
 func (s *segment) unreadSince() int64 { return cmp.Or(s.scrubbedAt, s.created) }
 
+// scrubSegment verifies one sealed segment, and releases the caller's reference to its file.
 func (l *Log) scrubSegment(ctx context.Context, limit *rate.Limiter, seg, next *segment) ([]Damage, error) {
 	defer func() { _ = seg.file.release() }()
-	if err := dropCache(seg.file.File); err != nil { // what is on the disk is meant
+
+	// Verify what is on the disk, not what is in the page cache.
+	if err := dropCache(seg.file.File); err != nil {
 		return nil, err
 	}
+
 	slow := &slowFile{File: seg.file, ctx: ctx, limit: limit, l: l}
 	cause := l.scrubHeader(slow, seg)
+
 	sc, err := newScanner(slow, seg.path, seg.segmentHeader)
 	if err != nil {
 		return nil, err
 	}
 	k := link{hdr: seg.segmentHeader, path: seg.path, file: slow}
 	if err := connect(&k, next.segmentHeader); err != nil {
-		return nil, err // of memory: cannot be
+		return nil, err // unreachable, because both headers come from memory
 	}
 	sc.sealedAt = k.sealedAt
+
 	out, err := sc.scan(k.liveEnd)
 	var damage *DamageError
 	if errors.As(err, &damage) {
@@ -139,10 +158,12 @@ func (l *Log) scrubSegment(ctx context.Context, limit *rate.Limiter, seg, next *
 	if err != nil {
 		return nil, err
 	}
+
 	if cause == nil {
 		l.foundIntact(seg)
 		return nil, nil
 	}
+
 	found := l.scrubbed(seg, &out, cause)
 	l.forgetIndex(seg.number)
 	return found, nil
@@ -154,6 +175,7 @@ func (l *Log) foundIntact(seg *segment) {
 	seg.scrubbedAt = time.Now().UnixNano()
 	seg.indexed = false
 	l.mu.Unlock()
+
 	if l.cfg.Indexes {
 		l.hurry()
 	}
@@ -167,11 +189,17 @@ func (l *Log) scrubHeader(f vfs.File, seg *segment) *DamageError {
 		return damage
 	}
 	if err != nil {
-		return nil // the scan will meet it
+		return nil // leave I/O errors to the scan
 	}
 	defer func() { _ = k.file.Close() }()
+
 	if k.hdr != seg.segmentHeader {
-		return &DamageError{File: seg.path, Kind: DamageHeader, Index: seg.start, Err: fmt.Errorf("the header has changed since the file was opened")}
+		return &DamageError{
+			File:  seg.path,
+			Kind:  DamageHeader,
+			Index: seg.start,
+			Err:   fmt.Errorf("the header has changed since the file was opened"),
+		}
 	}
 	return nil
 }
@@ -183,12 +211,15 @@ func (l *Log) scrubbed(seg *segment, out *found, cause *DamageError) []Damage {
 		return nil
 	}
 	defer l.end()
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	for i, at := range l.mu.segs {
 		if at != seg || i == len(l.mu.segs)-1 {
 			continue
 		}
+
 		var header *DamageError
 		if cause.Kind == DamageHeader || cause.Kind == DamageMissing {
 			header = cause
@@ -196,10 +227,12 @@ func (l *Log) scrubbed(seg *segment, out *found, cause *DamageError) []Damage {
 		now := segment{segmentHeader: seg.segmentHeader}
 		now.adopt(out, header, cause)
 		now.cutLocked(seg.next()) // a suffix may have gone meanwhile
+
 		seg.offsets = now.offsets
 		seg.n = now.n
 		seg.damage = now.damage
 		seg.unsound = true
+
 		l.metrics.scrubDamages.Add(float64(len(seg.damage)))
 		for _, d := range seg.damage {
 			l.log.Error("log is damaged", "damage", d.String())
@@ -209,7 +242,7 @@ func (l *Log) scrubbed(seg *segment, out *found, cause *DamageError) []Damage {
 	return nil
 }
 
-// slowFile reads no faster than the scrub may.
+// slowFile limits the rate of a scrub's reads.
 type slowFile struct {
 	vfs.File
 	ctx   context.Context
@@ -226,9 +259,11 @@ func (f *slowFile) ReadAt(p []byte, off int64) (n int, err error) {
 		if err := f.l.usable(); err != nil {
 			return n, err
 		}
+
 		k, err := f.File.ReadAt(chunk, off+int64(n))
 		f.l.metrics.scrubBytes.Add(float64(k))
-		if n += k; err != nil {
+		n += k
+		if err != nil {
 			return n, err
 		}
 	}

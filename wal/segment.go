@@ -20,7 +20,9 @@ type segment struct {
 
 	// began is the time of the first entry that has one; zero until the writer needs it. Guarded by the turn.
 	began time.Time
-	// zeroed: the blocks from end on are known to have no leftovers. It is eraseLeftovers' alone once the segment is in the chain.
+
+	// zeroed is set if the blocks from end on are known to hold no bytes of an earlier segment. Once the segment is in the
+	// chain, only eraseLeftovers uses it.
 	zeroed bool
 
 	// Guarded by Log.mu.
@@ -32,16 +34,19 @@ type segment struct {
 	// The offset of an entry that damage covers is the end of the one before.
 	offsets []uint32
 	n       int
-	damage  []Damage // in order of the entries; first those that cost none
-	// unsound: the file must be written again before it can be trusted whole.
+	damage  []Damage // in index order, starting with damage that lost no entry
+
+	// unsound is set if the file must be rewritten before it can be fully trusted.
 	unsound bool
 	// indexed is set if the keeper need not write the segment's index.
 	indexed bool
 	// scrubbedAt is when a scrub last found the segment intact, in unix nanoseconds; 0 if none has.
 	scrubbedAt int64
-	// place is watchFiles' alone.
+
+	// place is used only by watchFiles.
 	place vfs.PathCheck
-	// quarantine: when it has left the chain, the file is kept apart, not removed.
+
+	// quarantine is set if the file must be kept for inspection when it leaves the chain.
 	quarantine bool
 }
 
@@ -67,6 +72,7 @@ func (s *segment) cutLocked(index uint64) {
 	if index >= s.next() {
 		return
 	}
+
 	s.n = int(index - s.start)
 	s.offsets = s.offsets[:s.n+1]
 	s.damage = cutDamage(s.damage, index)
@@ -79,9 +85,8 @@ func (s *segment) span(index uint64) (pos, end int) {
 	return int(s.offsets[i]), int(s.offsets[i+1])
 }
 
-// sharedFile is a file that readers may hold while its segment is removed from
-// the log: the last one out closes it. (And a recycled file must not be written
-// while a reader still has it.)
+// sharedFile is a reference-counted file, so that readers can keep using it while its segment is removed from the log. The
+// last user closes it. It must not be recycled while a reader holds it.
 type sharedFile struct {
 	vfs.File
 	refs atomic.Int64
@@ -116,6 +121,7 @@ func readRecord(f vfs.File, path string, index uint64, pos, end int) (recordHead
 		return h, nil, err
 	}
 	defer readBuffers.put(raw)
+
 	payload := make([]byte, h.payload())
 	gather(payload, raw.b, pos%blockData+recordHeaderSize)
 	if crcOf(payload) != h.payloadCRC {
@@ -133,9 +139,8 @@ func readHead(f vfs.File, path string, index uint64, pos, end int) (recordHeader
 	return h, err
 }
 
-// readStart reads the blocks of a record that ends at end up to position to,
-// and verifies its header. The buffer, which starts with the block that pos is
-// in, is the caller's to put back.
+// readStart reads the blocks from position pos up to position to, and verifies the header of the record in [pos, end). The
+// returned buffer starts with the block that contains pos. The caller must return it to readBuffers.
 func readStart(f vfs.File, path string, index uint64, pos, end, to int) (*buffer, recordHeader, error) {
 	first := pos / blockData
 	raw := readBuffers.get((to-1)/blockData - first + 1)
@@ -143,12 +148,14 @@ func readStart(f vfs.File, path string, index uint64, pos, end, to int) (*buffer
 		readBuffers.put(raw)
 		return nil, recordHeader{}, err
 	}
+
 	if n, err := readAround(f, raw.b, int64(first)*blockSize); n < len(raw.b) {
 		if isEOF(err) {
 			return fail(recordDamage(path, index, pos, DamageShort, err))
 		}
 		return fail(fmt.Errorf("wal: read entry %d: %w", index, err))
 	}
+
 	var hb [recordHeaderSize]byte
 	gather(hb[:], raw.b, pos%blockData)
 	var h recordHeader
@@ -158,6 +165,7 @@ func readStart(f vfs.File, path string, index uint64, pos, end, to int) (*buffer
 	if h.index != index || pos+h.size() > end {
 		return fail(recordDamage(path, index, pos, DamageRecord, fmt.Errorf("record is of index %d and %d bytes", h.index, h.size())))
 	}
+
 	return raw, h, nil
 }
 

@@ -43,23 +43,24 @@ func (s Stats) LackOfSpace() error {
 
 // spaceWatch tracks the free space of the file system.
 type spaceWatch struct {
-	mu       sync.Mutex   // the ballast file is made or removed
-	reserve  atomic.Int64 // size of the ballast that is there
+	mu      sync.Mutex   // held while the reserve file is created or removed
+	reserve atomic.Int64 // current size of the reserve file
+
 	free     atomic.Int64 // -1 when not known
 	low      atomic.Bool
 	shortage atomic.Int32 // a Shortage, while low
-	beside   atomic.Int64 // what others of this node are about to need
-	told     atomic.Bool  // that the ballast cannot be made
-	// quota is when the ballast last met one, which the free space does not
-	// show; zero when it fits. Of watchSpace alone.
+	beside   atomic.Int64 // bytes needed by other parts of the node; see NeedBeside
+	warned   atomic.Bool  // the failure to create the reserve file has been logged
+
+	// quota is when creating the reserve file last exceeded a disk quota, which the free space does not reflect. It is zero
+	// once the file fits. Only watchSpace uses it.
 	quota time.Time
 }
 
-// quotaRetry: each try fills the quota for a moment, and others of this user
-// write, too.
-const quotaRetry = time.Minute
+// quotaRetryInterval is long because each attempt briefly exhausts the quota, which the user's other writers share.
+const quotaRetryInterval = time.Minute
 
-// openReserve takes over the ballast of an earlier run, when it has the size.
+// openReserve adopts the reserve file of an earlier run if it has the right size, and otherwise removes it.
 func (l *Log) openReserve() error {
 	path := filepath.Join(l.dir, reserveName)
 	st, err := l.fs.Stat(path)
@@ -69,10 +70,12 @@ func (l *Log) openReserve() error {
 	if err != nil {
 		return fmt.Errorf("wal: %w", err)
 	}
+
 	if l.cfg.ReserveBytes > 0 && st.Size() == l.cfg.ReserveBytes {
 		l.space.reserve.Store(st.Size())
 		return nil
 	}
+
 	l.removeFile(path)
 	return nil
 }
@@ -85,7 +88,7 @@ func (l *Log) NeedBeside(bytes int64) { l.space.beside.Store(max(0, bytes)) }
 // lowWater is the free space below which no new events should be taken.
 func (l *Log) lowWater() int64 { return l.cfg.LowWaterBytes + l.space.beside.Load() }
 
-// ReleaseReserve deletes the ballast file and reports whether it existed. The
+// ReleaseReserve deletes the reserve file and reports whether it existed. The
 // log calls it when free space falls to a quarter of its own low-water mark, or
 // when a new segment does not fit. Other users of the disk must leave the
 // released space free (see Stats). The log recreates the file when there is
@@ -93,17 +96,19 @@ func (l *Log) lowWater() int64 { return l.cfg.LowWaterBytes + l.space.beside.Loa
 func (l *Log) ReleaseReserve() bool {
 	l.space.mu.Lock()
 	defer l.space.mu.Unlock()
+
 	if l.space.reserve.Load() == 0 {
 		return false
 	}
+
 	l.space.reserve.Store(0)
 	l.removeFile(filepath.Join(l.dir, reserveName))
 	l.log.Warn("disk nearly full: reserve released", "bytes", l.cfg.ReserveBytes)
 	return true
 }
 
-// watchSpace is the goroutine that looks at the free space, and makes and
-// gives back the ballast. Started by Open, stopped by Close.
+// watchSpace runs in a goroutine from Open until Close. It monitors the free space, and creates and releases the reserve
+// file.
 func (l *Log) watchSpace() {
 	defer l.loops.Done()
 	for {
@@ -120,30 +125,38 @@ func (l *Log) checkSpace() {
 		l.space.free.Store(-1)
 		return
 	}
+
 	mark, held := l.cfg.LowWaterBytes, l.space.reserve.Load()
-	if missing := l.cfg.ReserveBytes - held; missing > 0 && free-missing >= mark && l.prep.noSpace.Load() == nil && time.Since(l.space.quota) >= quotaRetry {
+	missing := l.cfg.ReserveBytes - held
+	reserveFits := missing > 0 && free-missing >= mark
+	if reserveFits && l.prep.noSpace.Load() == nil && time.Since(l.space.quota) >= quotaRetryInterval {
 		l.makeReserve()
 	} else if held > 0 && free < mark/4 {
 		l.ReleaseReserve()
 	}
-	if l.space.reserve.Load() != held { // the ballast was made, or given up
+
+	// Measure again if the reserve file was created or released.
+	if l.space.reserve.Load() != held {
 		if free, err = vfs.FreeBytes(l.fs, l.dir); err != nil {
 			l.space.free.Store(-1)
 			return
 		}
 	}
 	l.space.free.Store(free)
-	missing := l.cfg.ReserveBytes - l.space.reserve.Load()
+
+	missing = l.cfg.ReserveBytes - l.space.reserve.Load()
 	rejected := l.prep.noSpace.Load() != nil || !l.space.quota.IsZero()
-	// The space needed to restore the ballast does not count as free. A further margin keeps the state from flapping.
-	all := l.lowWater()
-	low := rejected || free-missing < all
+
+	// The space needed to restore the reserve does not count as free. A further margin keeps the state from flapping.
+	threshold := l.lowWater()
+	low := rejected || free-missing < threshold
 	if l.space.low.Load() && !low {
-		low = free-missing < all+all/8
+		low = free-missing < threshold+threshold/8
 	}
-	l.space.shortage.Store(int32(l.shortage(free-missing >= all)))
+
+	l.space.shortage.Store(int32(l.shortage(free-missing >= threshold)))
 	if l.space.low.Swap(low) != low {
-		l.log.Warn("low-water mark of disk space", "low", low, "free", free, "mark", all)
+		l.log.Warn("low-water mark of disk space", "low", low, "free", free, "mark", threshold)
 	}
 }
 
@@ -153,6 +166,7 @@ func (l *Log) shortage(enoughBytes bool) Shortage {
 	if err := l.prep.noSpace.Load(); err != nil {
 		rejected = *err
 	}
+
 	switch {
 	case !enoughBytes:
 		return OfBytes
@@ -166,10 +180,11 @@ func (l *Log) shortage(enoughBytes bool) Shortage {
 	return OfBytes
 }
 
-// makeReserve writes the ballast. A lack of space for it is no failure of the log.
+// makeReserve writes the reserve. A lack of space for it is no failure of the log.
 func (l *Log) makeReserve() {
 	l.space.mu.Lock()
 	defer l.space.mu.Unlock()
+
 	path := filepath.Join(l.dir, reserveName)
 	err := l.writeZeros(path+tmpSuffix, l.cfg.ReserveBytes, l.rest)
 	if err == nil {
@@ -178,7 +193,7 @@ func (l *Log) makeReserve() {
 	switch {
 	case err == nil:
 		l.space.reserve.Store(l.cfg.ReserveBytes)
-		l.space.told.Store(false)
+		l.space.warned.Store(false)
 		l.space.quota = time.Time{}
 		return
 	case l.usable() != nil:
@@ -187,11 +202,12 @@ func (l *Log) makeReserve() {
 		_ = l.fuse.blow(fmt.Errorf("make reserve: %w", err))
 		return
 	}
+
 	l.removeFile(path + tmpSuffix)
 	if errors.Is(err, syscall.EDQUOT) {
 		l.space.quota = time.Now()
 	}
-	if !l.space.told.Swap(true) {
+	if !l.space.warned.Swap(true) {
 		l.log.Warn("no space for the reserve", "error", err)
 	}
 }

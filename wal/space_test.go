@@ -212,7 +212,7 @@ func TestAReserveThatAQuotaRejectsIsTriedOnceAMinute(t *testing.T) {
 		cfg.ReserveBytes = cfg.SegmentBytes
 		l, err := Open(testDir, cfg)
 		require.NoError(t, err)
-		time.Sleep(quotaRetry - time.Second)
+		time.Sleep(quotaRetryInterval - time.Second)
 		require.EqualValues(t, 1, tries.Load())
 		require.True(t, l.Stats().LowWater)
 		over.Store(false)

@@ -69,12 +69,28 @@ func TestAStartReportsATornBatchAndHowLongItTook(t *testing.T) {
 			return nil
 		}), nil)
 		require.Equal(t, Recovery{
-			First: 1, Last: 2, LastTerm: 1, Segments: 2, Entries: 2, MarkIndex: 2, MarkTerm: 1, Duration: time.Minute,
-			TornFile: filepath.Join(testDir, segmentName(1)), TornOffset: 2 * blockSize, TornBytes: 2 * blockSize,
+			First:      1,
+			Last:       2,
+			LastTerm:   1,
+			Segments:   2,
+			Entries:    2,
+			MarkIndex:  2,
+			MarkTerm:   1,
+			Duration:   time.Minute,
+			TornFile:   filepath.Join(testDir, segmentName(1)),
+			TornOffset: 2 * blockSize,
+			TornBytes:  2 * blockSize,
 		}, l.Recovery())
 		require.Equal(t, mark{
-			seq: 2, first: 1, newest: 2, gen: 6, end: 1, lastIndex: 2, lastTerm: 1, at: time.Now().UnixNano(),
-			head: headerCopy{start: 3, prevTerm: 1, prev: 1, prevGen: 5, prevEnd: 2},
+			seq:       2,
+			first:     1,
+			newest:    2,
+			gen:       6,
+			end:       1,
+			lastIndex: 2,
+			lastTerm:  1,
+			at:        time.Now().UnixNano(),
+			head:      headerCopy{start: 3, prevTerm: 1, prev: 1, prevGen: 5, prevEnd: 2},
 		}, markOf(t, mem.CrashClone(0, 0)))
 	})
 }
@@ -203,7 +219,7 @@ func TestALostHeaderIsRebuiltOnlyFromACopyThatCanBeTrusted(t *testing.T) {
 			cfg := testConfig(t, disk)
 			cfg.AllowDamage = true
 			if l, err := Open(testDir, cfg); err == nil {
-				time.Sleep(2 * lookEvery) // a file that was lost before the start does not end the log
+				time.Sleep(2 * fileCheckInterval) // a file that was lost before the start does not end the log
 				require.NoError(t, errors.Join(l.Reset(9, 9), l.Close()), what)
 			}
 			require.Zero(t, disk.open.Load(), what)

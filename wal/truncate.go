@@ -22,14 +22,17 @@ func (l *Log) DeleteRange(minIndex, maxIndex uint64) error {
 		return err
 	}
 	defer l.end()
+
+	// While we hold the turn, last is fixed, although base and floor may still rise.
 	l.mu.RLock()
-	base, last, floor := l.mu.base, l.mu.last, l.mu.floor // base and floor may rise meanwhile, nothing else
+	base, last, floor := l.mu.base, l.mu.last, l.mu.floor
 	l.mu.RUnlock()
+
 	switch {
 	case minIndex > maxIndex || maxIndex <= base || minIndex > last:
 		return nil
 	case maxIndex >= last:
-		if err := l.whole(); err != nil {
+		if err := l.checkAppendable(); err != nil {
 			return err
 		}
 		return l.truncateSuffix(max(minIndex, base+1), floor)
@@ -46,6 +49,7 @@ func (l *Log) allow(index uint64) {
 	l.mu.allowed = max(l.mu.allowed, index)
 	dropped := l.dropLocked()
 	l.mu.Unlock()
+
 	if dropped {
 		l.hurry()
 	}
@@ -62,6 +66,7 @@ func (l *Log) SetFloor(index uint64) {
 		dropped = l.dropLocked()
 	}
 	l.mu.Unlock()
+
 	if dropped {
 		l.hurry()
 	}
@@ -74,6 +79,7 @@ func (l *Log) dropLocked() bool {
 	if l.mu.floor < 2 || l.mu.stuck != nil || l.usable() != nil {
 		return false
 	}
+
 	limit := min(l.mu.allowed+1, l.mu.floor-1)
 	drop := 0
 	for k := 1; k < len(l.mu.segs) && l.mu.segs[k-1].next() <= limit; k++ {
@@ -84,7 +90,8 @@ func (l *Log) dropLocked() bool {
 	if drop == 0 {
 		return false
 	}
-	l.mu.doomed = append(l.mu.doomed, l.mu.segs[:drop]...)
+
+	l.mu.obsolete = append(l.mu.obsolete, l.mu.segs[:drop]...)
 	l.setSegmentsLocked(append([]*segment(nil), l.mu.segs[drop:]...))
 	l.mu.base, l.mu.baseTerm = l.mu.segs[0].start-1, l.mu.segs[0].prevTerm
 	return true
@@ -95,32 +102,38 @@ func (l *Log) truncateSuffix(from, floor uint64) error {
 	if from < floor {
 		return fmt.Errorf("%w: cut from %d, floor %d", ErrBelowFloor, from, floor)
 	}
+
 	prevTerm, err := l.termOf(from - 1)
 	if err != nil {
 		return err
 	}
+
 	seg, err := l.openSegment(kindTruncate, from, prevTerm, l.segmentOf(from-1), 0)
 	if err != nil {
 		return err
 	}
 	l.install(seg, &prevTerm)
+
 	l.mu.Lock()
-	l.mu.owed = min(l.mu.owed, from-1) // a leader says that those never were
+	l.mu.owed = min(l.mu.owed, from-1) // the leader has overruled the later entries, so they are not lost
 	l.mu.Unlock()
+
 	return l.tidy()
 }
 
-// Reset durably empties the log and gives it a new base (DESIGN 4.4).
+// Reset durably empties the log and gives it a new base (docs/internals/design.md#snapshots-and-new-nodes).
 // Afterwards LastIndex is index, and GetLog(index) returns a no-op of that
 // term. index must be at least 2.
 func (l *Log) Reset(index, term uint64) error {
 	if index < 2 {
 		return fmt.Errorf("wal: reset to index %d: a base is at least 2", index)
 	}
+
 	if err := l.begin(); err != nil {
 		return err
 	}
 	defer l.end()
+
 	kind := kindReset
 	damaged := len(l.Damage()) > 0
 	if damaged {
@@ -130,6 +143,7 @@ func (l *Log) Reset(index, term uint64) error {
 	if err != nil {
 		return err
 	}
+
 	l.mu.Lock()
 	for _, old := range l.mu.segs {
 		old.quarantine = old.unsound || len(old.damage) > 0
@@ -138,7 +152,8 @@ func (l *Log) Reset(index, term uint64) error {
 	l.mu.openEnd = nil
 	l.mu.owed = 0
 	l.writer.pending = nil
-	l.mu.doomed = append(l.mu.doomed, l.mu.segs...)
+
+	l.mu.obsolete = append(l.mu.obsolete, l.mu.segs...)
 	l.setSegmentsLocked([]*segment{seg})
 	l.mu.base, l.mu.baseTerm = index, term
 	l.mu.last, l.mu.lastTerm = index, term
@@ -146,6 +161,7 @@ func (l *Log) Reset(index, term uint64) error {
 	l.mu.cache.clear()
 	l.setDurableLocked()
 	l.mu.Unlock()
+
 	l.log.Info("log reset", "base", index, "term", term)
 	return l.tidy()
 }
@@ -156,25 +172,28 @@ func (l *Log) Reset(index, term uint64) error {
 func (l *Log) install(seg *segment, cutTerm *uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	keep := 0
 	for keep < len(l.mu.segs) && l.mu.segs[keep].start < seg.start {
 		l.mu.segs[keep].cutLocked(seg.start)
 		keep++
 	}
-	l.mu.doomed = append(l.mu.doomed, l.mu.segs[keep:]...)
+	l.mu.obsolete = append(l.mu.obsolete, l.mu.segs[keep:]...)
 	l.setSegmentsLocked(append(append([]*segment(nil), l.mu.segs[:keep]...), seg))
+
 	if cutTerm != nil {
 		l.mu.last, l.mu.lastTerm = seg.start-1, *cutTerm
 		l.mu.cache.truncate(seg.start)
 	}
+
 	l.setDurableLocked() // nothing was unsynced, and the new segment's header is durable
 	if l.dropLocked() {
 		l.urgent.Store(true)
 	}
 }
 
-// segmentOf is the segment of the chain that holds index, nil when index is the
-// base. The turn must be held; base may rise meanwhile (then so does start).
+// segmentOf returns the segment that holds index, or nil if index is at or below the base. The caller must hold the turn,
+// although the base may still rise concurrently.
 func (l *Log) segmentOf(index uint64) *segment {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -193,6 +212,7 @@ func (l *Log) termOf(index uint64) (uint64, error) {
 	if index == 0 {
 		return 0, nil
 	}
+
 	var e raft.Log
 	if err := l.GetLog(index, &e); err != nil {
 		return 0, fmt.Errorf("wal: term of %d: %w", index, err)

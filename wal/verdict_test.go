@@ -318,3 +318,9 @@ func TestAWalkReportsAGapBetweenIntactBatches(t *testing.T) {
 	_, err = walked(flatFS{files: img})
 	require.ErrorContains(t, err, "batch starts at index 8", "earlier damage does not explain it")
 }
+
+// A block's checksum does not show that the length in its header is right, so salvage must not read that far.
+func TestSalvageSurvivesABatchThatClaimsBlocksBeyondTheSegment(t *testing.T) {
+	d := newDraft(5).marked(5).reseal(3, func(h *blockHeader) { h.batchBlocks++ })
+	require.Contains(t, findings(d.image().load(true)), "open")
+}

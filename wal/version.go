@@ -26,6 +26,7 @@ func CheckVersion(fsys vfs.FS, dir string) error {
 		} else if _, isSegment := parseName(entry.Name(), segmentPrefix); !isSegment {
 			continue
 		}
+
 		path := filepath.Join(dir, entry.Name())
 		err := checkPreambleOf(fsys, path, magic)
 		if err == nil {
@@ -44,6 +45,7 @@ func checkPreambleOf(fsys vfs.FS, path, magic string) error {
 		return err
 	}
 	defer f.Close()
+
 	preamble := make([]byte, preambleBytes)
 	if _, err := io.ReadFull(f, preamble); err != nil {
 		return err

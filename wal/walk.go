@@ -36,8 +36,8 @@ func (r Record) DataOffset(n int) int64 {
 }
 
 const (
-	walkTries      = 5    // against a live log that moves under the reader
-	walkMaxDamages = 1000 // reported; the rest is counted only by their absence
+	walkTries      = 5    // retries when a live log changes under the reader
+	walkMaxDamages = 1000 // further damage is not reported
 )
 
 // Walk calls fn for each live entry in index order. It writes nothing and takes
@@ -51,6 +51,7 @@ func Walk(fsys vfs.FS, dir string, fn func(Record) error) error {
 	w := walker{fs: fsys, dir: dir, fn: fn}
 	c, err := w.open()
 	defer func() { closeLinks(c.chain) }()
+
 	for _, d := range c.loose {
 		w.damages = append(w.damages, d.damageError(0))
 	}
@@ -61,6 +62,7 @@ func Walk(fsys vfs.FS, dir string, fn func(Record) error) error {
 	case err != nil:
 		return err
 	}
+
 	for _, k := range c.chain {
 		if k.rebuilt != nil {
 			w.damaged(k.rebuilt)
@@ -72,6 +74,7 @@ func Walk(fsys vfs.FS, dir string, fn func(Record) error) error {
 			return err
 		}
 	}
+
 	return errors.Join(w.damages...)
 }
 
@@ -92,6 +95,7 @@ func (w *walker) open() (c chainLoader, err error) {
 		if c, err = w.openOnce(); err != nil && !isMissing(err) {
 			break
 		}
+
 		if err == nil && !slices.ContainsFunc(c.chain, func(k link) bool { return k.rebuilt != nil && isMissing(k.rebuilt) }) {
 			break
 		}
@@ -104,30 +108,37 @@ func isMissing(err error) bool {
 	return errors.As(err, &damage) && damage.Kind == DamageMissing
 }
 
-func (w *walker) openOnce() (c chainLoader, err error) {
-	if err := CheckVersion(w.fs, w.dir); err != nil { // first, or a lost mark would make it look damaged
-		return c, err
+func (w *walker) openOnce() (chainLoader, error) {
+	// Check the version first, or a log of another version without its mark would look damaged.
+	if err := CheckVersion(w.fs, w.dir); err != nil {
+		return chainLoader{}, err
 	}
+
 	m, doubt, merr := readMark(w.fs, w.dir)
 	dir, err := list(w.fs, w.dir)
 	if err != nil {
-		return c, err
+		return chainLoader{}, err
 	}
+
 	switch {
 	case errors.Is(merr, errNoMark) && len(dir.segments) == 0:
-		return c, fmt.Errorf("wal: no log in %s: %w", w.dir, fs.ErrNotExist)
+		return chainLoader{}, fmt.Errorf("wal: no log in %s: %w", w.dir, fs.ErrNotExist)
 	case errors.Is(merr, errNoMark):
 		merr = &DamageError{File: filepath.Join(w.dir, markName), Kind: DamageMark, Err: errNoMark}
 	case isOtherVersion(merr):
-		return c, merr
+		return chainLoader{}, merr
 	}
+
 	var damage *DamageError
 	lost := errors.As(merr, &damage)
 	if lost {
-		doubt = merr // as when it is opened (load): what the files show is there, and nothing is called torn
+		// As in load, go by the segment files alone, and treat no batch as torn.
+		doubt = merr
 	}
-	c = chainLoader{fs: w.fs, dir: dir, m: m, doubt: doubt, noMark: lost, flag: os.O_RDONLY, tolerate: true}
-	return c, errors.Join(merr, c.load())
+
+	c := chainLoader{fs: w.fs, dir: dir, m: m, doubt: doubt, noMark: lost, flag: os.O_RDONLY, tolerate: true}
+	err = c.load()
+	return c, errors.Join(merr, err)
 }
 
 func (w *walker) damaged(err error) {
@@ -147,9 +158,11 @@ func (w *walker) segment(k link, m mark, doubt error) error {
 	if m.newest == k.hdr.number && k.hdr.kind != kindRepair {
 		s.markEnd = m.end
 	}
+
 	if err := s.checkSize(); err != nil {
 		w.damaged(err)
 	}
+
 	w.skipped = false
 	index, p := k.hdr.start, uint32(1)
 	for p < s.limit() && (k.liveEnd == 0 || index < k.liveEnd) {
@@ -158,7 +171,7 @@ func (w *walker) segment(k link, m mark, doubt error) error {
 			return err
 		}
 		if ok {
-			if b.firstIndex < index || b.firstIndex > index && !w.skipped {
+			if b.firstIndex < index || (b.firstIndex > index && !w.skipped) {
 				w.damaged(s.damage(b.start, index, DamageRecord, "batch starts at index %d", b.firstIndex))
 			}
 			if index, err = w.batch(s, &b, k.liveEnd); err != nil {
@@ -167,6 +180,7 @@ func (w *walker) segment(k link, m mark, doubt error) error {
 			p += b.blocks
 			continue
 		}
+
 		err = w.judge(s, p, index)
 		if err == nil {
 			return nil // the end, torn or not
@@ -178,20 +192,21 @@ func (w *walker) segment(k link, m mark, doubt error) error {
 		if gone(w.fs, k) {
 			return nil
 		}
+
 		w.damaged(err)
 		w.skipped = true
 		if p, ok = s.resync(p + 1); !ok {
 			return nil
 		}
 	}
+
 	if index < k.liveEnd && !w.skipped {
 		w.damaged(s.checkSealed(index, k.liveEnd))
 	}
 	return nil
 }
 
-// gone: the file was dropped from a live log as it was read, and may be in use
-// again as another segment.
+// gone reports whether a live log dropped the file while we were reading it, and may have reused it as another segment.
 func gone(fsys vfs.FS, k link) bool {
 	now, err := openLink(fsys, k.path, k.hdr.number, os.O_RDONLY)
 	if err != nil {
@@ -202,19 +217,23 @@ func gone(fsys vfs.FS, k link) bool {
 	return now.hdr.gen != k.hdr.gen
 }
 
-// judge gives the writer of a live log time to finish, because a write in progress looks like damage.
+// judge decides whether block p is the end of the log or is damaged. It returns nil for the end, and otherwise the damage.
+// It retries for a moment, because a write in progress on a live log looks like damage.
 func (w *walker) judge(s *scanner, p uint32, index uint64) (err error) {
 	if s.sealedAt > 0 {
 		return s.badBatch(p, index, DamageBlock)
 	}
+
 	for try := range walkTries {
 		if _, err = s.judgeEnd(p, index); err == nil {
 			return nil
 		}
+
 		s.win = s.win[:0]
 		if _, ok, _ := s.batchAt(p); ok {
 			return nil // it was being written: the log ended here when we came by
 		}
+
 		time.Sleep(time.Duration(try) * 10 * time.Millisecond)
 	}
 	return err
@@ -239,15 +258,18 @@ func (w *walker) batch(s *scanner, b *batch, liveEnd uint64) (next uint64, err e
 		if liveEnd > 0 && h.index >= liveEnd {
 			return errStop
 		}
+
 		next = h.index + 1
 		w.skipped = false
 		if h.hole() {
 			w.damaged(s.damage(b.start, h.index, DamageHole, "%w", errHole))
 			return nil
 		}
+
 		fnErr = w.fn(w.record(s, b, h, pos))
 		return fnErr
 	})
+
 	switch {
 	case fnErr != nil:
 		return next, fnErr
@@ -265,9 +287,16 @@ func (w *walker) record(s *scanner, b *batch, h *recordHeader, pos int) Record {
 	gather(payload, b.raw, pos+recordHeaderSize)
 	var e raft.Log
 	h.fill(&e, payload)
+
 	at, _ := posRaw(pos)
 	return Record{
-		Index: e.Index, Term: e.Term, Type: e.Type, Data: e.Data, Extensions: e.Extensions, AppendedAt: e.AppendedAt,
-		Segment: s.hdr.number, Offset: int64(b.start)*blockSize + int64(at),
+		Index:      e.Index,
+		Term:       e.Term,
+		Type:       e.Type,
+		Data:       e.Data,
+		Extensions: e.Extensions,
+		AppendedAt: e.AppendedAt,
+		Segment:    s.hdr.number,
+		Offset:     int64(b.start)*blockSize + int64(at),
 	}
 }

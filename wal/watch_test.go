@@ -18,7 +18,7 @@ func TestCheckBeforeTheFirstFileExistsFindsNothingWrong(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		fsys := errfs.Wrap(memfs.New(), func(op errfs.Op) error {
 			if op.Kind == errfs.Open && strings.HasPrefix(filepath.Base(op.Path), sparePrefix) {
-				time.Sleep(lookEvery + 200*time.Millisecond)
+				time.Sleep(fileCheckInterval + 200*time.Millisecond)
 			}
 			return nil
 		})

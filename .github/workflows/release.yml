@@ -27,15 +27,20 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     container: golang:1.26-bookworm # a rebuild needs the same dpkg and rpm
+    # Any job of this run can replace an artifact under its name, so the jobs that publish fetch it by its id.
+    outputs:
+      artifact-id: ${{ steps.upload.outputs.artifact-id }}
     steps:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - uses: ./.github/actions/tools
       - run: make release-check
+      - run: make vulncheck
       - run: make release
       - run: make release-libraries
-      - uses: actions/upload-artifact@v7
+      - id: upload
+        uses: actions/upload-artifact@v7
         with:
           name: dist
           path: dist
@@ -43,6 +48,7 @@ jobs:
 
   # The site's generator is a third party's program, so it does not run beside the files of the release.
   build-site:
+    needs: test # the site is deployed by the name of its artifact, which a running test could replace
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     container: golang:1.26-bookworm
@@ -75,7 +81,7 @@ jobs:
           init-shell: none
       - uses: actions/download-artifact@v8
         with:
-          name: dist
+          artifact-ids: ${{ needs.build.outputs.artifact-id }}
           path: dist
       - id: image
         run: make publish-image
@@ -98,7 +104,7 @@ jobs:
           create-storage-record: false
 
   files:
-    needs: image
+    needs: [build, image]
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     permissions:
@@ -112,7 +118,7 @@ jobs:
           init-shell: none
       - uses: actions/download-artifact@v8
         with:
-          name: dist
+          artifact-ids: ${{ needs.build.outputs.artifact-id }}
           path: dist
       - uses: actions/attest@v4
         with:
@@ -124,7 +130,7 @@ jobs:
 
   pypi:
     if: vars.PYPI_NAME != ''
-    needs: files
+    needs: [build, files]
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     environment: pypi
@@ -133,7 +139,7 @@ jobs:
     steps:
       - uses: actions/download-artifact@v8
         with:
-          name: dist
+          artifact-ids: ${{ needs.build.outputs.artifact-id }}
           path: dist
       - uses: pypa/gh-action-pypi-publish@release/v1 # it also signs
         with:
@@ -141,7 +147,7 @@ jobs:
 
   npm:
     if: vars.NPM_NAME != ''
-    needs: files
+    needs: [build, files]
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     environment: npm
@@ -157,7 +163,7 @@ jobs:
           node-version: 24 # trusted publishing needs npm 11.5.1
       - uses: actions/download-artifact@v8
         with:
-          name: dist
+          artifact-ids: ${{ needs.build.outputs.artifact-id }}
           path: dist
       - run: make publish-npm
         env:

@@ -19,16 +19,19 @@ func compareBuilds(ctx context.Context, o options) (string, error) {
 	if o.old == "" {
 		return "", errors.New("-old must name the older binary")
 	}
+
 	receiver, address, err := startReceiver(o.dir)
 	if err != nil {
 		return "", err
 	}
 	defer receiver.Kill()
+
 	setups := []*penstock{{binary: o.old}, {binary: o.old}, {binary: o.binary}}
 	all, err := inTurn(ctx, o, setups, func(p *penstock) ([]figure, error) {
 		if _, err := p.load(ctx, randomBatches, steadyAfter); err != nil {
 			return nil, fmt.Errorf("warm up: %w", err)
 		}
+
 		ingest, err := ingestFigures(ctx, o, p, jsonBatches, randomBatches)
 		if err != nil {
 			return nil, err
@@ -39,9 +42,12 @@ func compareBuilds(ctx context.Context, o options) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	return seriesCaption(o) + buildsTable(all[0], all[1], all[2]), nil
 }
 
+// deliveryFigures measures one build's ingest rate while it delivers, its delivery rate and CPU cost, and how fast other
+// emitters drain a backlog beside a slow one. receiver is the address that the webhooks are sent to.
 func deliveryFigures(ctx context.Context, o options, p *penstock, receiver string) (out []figure, err error) {
 	for _, kind := range []string{"file", "webhook"} {
 		rate, err := p.rateWithEmitter(ctx, o, "with-"+kind, kind, receiver)
@@ -50,6 +56,7 @@ func deliveryFigures(ctx context.Context, o options, p *penstock, receiver strin
 		}
 		out = append(out, figure{"ingest with delivery to a " + kind + ": events/s", rate, false})
 	}
+
 	for _, r := range emitRows {
 		e, err := p.emit(ctx, o, r)
 		if err != nil {
@@ -57,7 +64,9 @@ func deliveryFigures(ctx context.Context, o options, p *penstock, receiver strin
 		}
 		out = append(out, figure{r.name + ": events/s", e.Rate, false}, figure{r.name + ": server CPU s", e.Per100k, true})
 	}
-	seconds, err := undisturbed(o.host, func() (float64, error) { return p.twenty(ctx, "twenty", receiver, "slow") })
+
+	// Measure again if the hypervisor steals too much CPU time. "slow" is the receiver's path for the twentieth emitter.
+	seconds, err := undisturbed(o.host, func() (float64, error) { return p.timeNineteenEmitters(ctx, "twenty", receiver, "slow") })
 	return append(out, figure{"19 emitters beside a slow one: s", seconds, true}), err
 }
 
@@ -66,17 +75,21 @@ func buildsTable(first, second, current series) string {
 	var b strings.Builder
 	b.WriteString("| | old | old again | new | new ÷ old | two old runs differ by | old series differ by | |\n" +
 		"|---|---:|---:|---:|---:|---:|---:|---|\n")
+
 	for i, f := range current[0] {
 		old := (first.median(i) + second.median(i)) / 2
-		ratio, noise := current.median(i)/old, math.Abs(first.median(i)-second.median(i))/old
+		ratio := current.median(i) / old
+		noise := math.Abs(first.median(i)-second.median(i)) / old
 		loss := 1 - ratio
 		if f.lowerIsBetter {
 			loss = -loss
 		}
+
 		verdict := "holds"
 		if loss > noise {
 			verdict = "**worse**"
 		}
+
 		fmt.Fprintf(&b, "| %s | %s | %s | %s | %.3f | %.1f %% | %.1f %% | %s |\n",
 			f.name, first.cell(i), second.cell(i), current.cell(i), ratio, 100*runGap(first, second, i)/old, 100*noise, verdict)
 	}

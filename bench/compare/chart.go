@@ -17,12 +17,12 @@ const (
 	labelWidth, barWidth  = 90, 240
 )
 
-// drawChart writes images/bench-NAME.svg beside the folder of doc. Without a doc it does nothing.
+// drawChart writes bench-NAME.svg into ../docs/images, relative to the folder of doc. Without a doc it does nothing.
 func drawChart(doc, name string, r *results, setups []string, figures ...string) error {
 	if doc == "" {
 		return nil
 	}
-	return os.WriteFile(filepath.Join(filepath.Dir(doc), "..", "images", "bench-"+name+".svg"), []byte(chart(r, setups, figures)), 0o644)
+	return os.WriteFile(filepath.Join(filepath.Dir(doc), "..", "docs", "images", "bench-"+name+".svg"), []byte(chart(r, setups, figures)), 0o644)
 }
 
 func chart(r *results, setups, figures []string) string {
@@ -37,6 +37,7 @@ func chart(r *results, setups, figures []string) string {
 		}
 		top += titleHeight + most*barPitch + margin
 	}
+
 	return fmt.Sprintf(`<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" viewBox="0 0 %[1]d %[2]d" font-family="sans-serif" font-size="12" fill="#1f2328">
 <rect width="100%%" height="100%%" rx="6" fill="#fff"/>
 %s</svg>
@@ -46,13 +47,17 @@ func chart(r *results, setups, figures []string) string {
 // panel draws one bar for each setup. The bars start at zero.
 func panel(r *results, setups []string, figure string) string {
 	title, unit, _ := strings.Cut(figure, ": ")
-	better, longest := "less", 0.0
+	better := "less"
 	if strings.HasSuffix(figure, perSecond) {
 		better = "more"
 	}
+
+	longest := 0.0
+
 	for _, setup := range setups {
 		longest = max(longest, r.of(setup, figure))
 	}
+
 	var b strings.Builder
 	fmt.Fprintf(&b, `<text y="12" font-size="14" font-weight="bold">%s</text><text y="29" fill="#59636e">%s, %s is better</text>`+"\n",
 		html.EscapeString(title), html.EscapeString(unit), better)
@@ -63,6 +68,7 @@ func panel(r *results, setups []string, figure string) string {
 		if setup == thisBuild {
 			colour = "#0969da"
 		}
+
 		width := int(barWidth * value / longest)
 		fmt.Fprintf(&b, `<text y="%d">%s</text><rect x="%d" y="%d" width="%d" height="15" fill="%s"/><text x="%d" y="%[1]d">%[8]s</text>`+"\n",
 			y+12, setup, labelWidth, y, width, colour, labelWidth+width+6, number(value))

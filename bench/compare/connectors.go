@@ -41,9 +41,11 @@ func goBenchmarks(ctx context.Context, o options, pattern string, n int) (string
 	if err != nil {
 		return "", err
 	}
+
 	cmd := exec.CommandContext(ctx, "go", "-C", "connect", "test", "-vet=off", "-p", "1", "-timeout", "1h", "-run", "^$",
 		"-bench", pattern, "-benchtime", fmt.Sprintf("%dx", n), "./...")
 	cmd.Env = append(os.Environ(), "PENSTOCK_BINARY="+binary)
+
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		return "", fmt.Errorf("run the benchmarks: %w: %s", err, out)
@@ -56,6 +58,7 @@ func connectorTables(out string, o options) (string, error) {
 	var ratios []ratio
 	fmt.Fprintf(&b, "Events per second: median and range of %d runs of %d events.\n\n", o.rounds, o.events)
 	b.WriteString("| connector | the plain client | Penstock | plain client |\n|---|---|---:|---:|\n")
+
 	for _, r := range connectorRows {
 		ours, plain := reportedRates(out, r.benchmark, "events/s"), reportedRates(out, r.benchmark, r.unit)
 		if len(ours) == 0 || len(plain) == 0 {
@@ -64,6 +67,7 @@ func connectorTables(out string, o options) (string, error) {
 		fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", r.name, r.client, ours.cell(0), plain.cell(0))
 		ratios = append(ratios, ratio{r.name + " ÷ a client that " + r.client, ours.median(0) / plain.median(0)})
 	}
+
 	return b.String() + "\n" + ratioTable(ratios), nil
 }
 

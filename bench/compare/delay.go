@@ -15,6 +15,7 @@ func serveEach(serve func(net.Conn)) (net.Listener, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	go func() {
 		for c, err := l.Accept(); err == nil; c, err = l.Accept() {
 			go func() {
@@ -36,9 +37,11 @@ func delayTo(target string, roundTrip time.Duration) (net.Listener, error) {
 	})
 }
 
-// copyLater passes on each piece after delay, and closes to at the end.
+// copyLater copies from one connection to the other, holding back each piece for the delay. It closes the destination at
+// the end.
 func copyLater(to, from net.Conn, delay time.Duration) {
 	defer to.Close()
+
 	// Go's timers may be a millisecond late, which is more than the delay.
 	fd, err := unix.TimerfdCreate(unix.CLOCK_MONOTONIC, unix.TFD_NONBLOCK|unix.TFD_CLOEXEC)
 	if err != nil {
@@ -46,6 +49,7 @@ func copyLater(to, from net.Conn, delay time.Duration) {
 	}
 	timer := os.NewFile(uintptr(fd), "timer")
 	defer timer.Close()
+
 	type piece struct {
 		data []byte
 		due  time.Time
@@ -58,6 +62,7 @@ func copyLater(to, from net.Conn, delay time.Duration) {
 			pieces <- piece{bytes.Clone(b[:n]), time.Now().Add(delay)}
 		}
 	}()
+
 	for p := range pieces {
 		if left := time.Until(p.due); left > 0 && unix.TimerfdSettime(fd, 0, &unix.ItimerSpec{Value: unix.NsecToTimespec(int64(left))}, nil) == nil {
 			_, _ = timer.Read(make([]byte, 8))

@@ -31,6 +31,8 @@ func syncRate(dir string, size, writers int, d time.Duration) (float64, error) {
 	var count atomic.Int64
 	var wg sync.WaitGroup
 	errs := make(chan error, writers)
+
+	// Fill the files first, so that the measured writes allocate no blocks.
 	var files []*os.File
 	for i := range writers {
 		f, err := os.Create(filepath.Join(dir, fmt.Sprintf("sync%d", i)))
@@ -47,7 +49,9 @@ func syncRate(dir string, size, writers int, d time.Duration) (float64, error) {
 		}
 		files = append(files, f)
 	}
-	data, begin := noise(size), time.Now()
+
+	data := noise(size)
+	begin := time.Now()
 	for _, f := range files {
 		wg.Go(func() {
 			for at := int64(0); time.Since(begin) < d; at = (at + int64(size)) % fileBytes {
@@ -64,6 +68,7 @@ func syncRate(dir string, size, writers int, d time.Duration) (float64, error) {
 		})
 	}
 	wg.Wait()
+
 	select {
 	case err := <-errs:
 		return 0, err

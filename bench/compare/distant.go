@@ -15,6 +15,7 @@ func compareDistant(ctx context.Context, o options) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	var b strings.Builder
 	b.WriteString("| sink | order | seconds behind, after 30 s at 200 events/s | seconds for the backlog of an hour |\n|---|---|---:|---:|\n")
 	for _, m := range distantLine.FindAllStringSubmatch(out, -1) {

@@ -46,12 +46,14 @@ func compareEmit(ctx context.Context, o options) (string, error) {
 		return "", err
 	}
 	defer receiver.Kill()
+
 	var b strings.Builder
 	p := &penstock{binary: o.binary}
 	err = withCluster(o, p, func() error {
 		if err := p.emissions(ctx, o, &b); err != nil {
 			return err
 		}
+
 		cost, err := p.deliveryCost(ctx, o, address)
 		if err != nil {
 			return err
@@ -60,6 +62,7 @@ func compareEmit(ctx context.Context, o options) (string, error) {
 		if err != nil {
 			return err
 		}
+
 		fmt.Fprintf(&b, "\nThe ratios compare medians of %d alternating runs.\n%s\n\n%s", emitRounds, o.host, ratioTable(append(cost, slow)))
 		return nil
 	})
@@ -72,9 +75,10 @@ func startReceiver(dir string) (receiver *launch.Process, address string, err er
 	if err != nil {
 		return nil, "", err
 	}
-	if receiver, err = self(dir, "receiver", "receiver", ports[0]); err != nil {
+	if receiver, err = startPeer(dir, "receiver", "receiver", ports[0]); err != nil {
 		return nil, "", err
 	}
+
 	err = wait.Poll(10*time.Second, "a receiver", func() error {
 		c, err := net.Dial("tcp", ports[0])
 		if err == nil {
@@ -89,10 +93,12 @@ func startReceiver(dir string) (receiver *launch.Process, address string, err er
 	return receiver, ports[0], nil
 }
 
+// emissions benchmarks each emitter in emitRows, and writes the results to b as a Markdown table.
 func (p *penstock) emissions(ctx context.Context, o options, b *strings.Builder) error {
 	fmt.Fprintf(b, "Events of 1 KiB go from the log to the destination, and their outcomes are committed. Median of %d runs.\n"+
 		"CPU is the time per 100 000 events, for all three servers or for the receiver.\n\n"+
 		"| emitter | events/s | server CPU s | receiver CPU s |\n|---|---:|---:|---:|\n", o.rounds)
+
 	for _, r := range emitRows {
 		var rate, cpu, client []float64
 		for range o.rounds {
@@ -105,6 +111,7 @@ func (p *penstock) emissions(ctx context.Context, o options, b *strings.Builder)
 			client = append(client, e.ClientCPU/e.Delivered*1e5)
 			fmt.Fprintf(os.Stderr, "emit %-40s %9.0f/s %6.2f CPU s per 100k\n", r.name, e.Rate, e.Per100k)
 		}
+
 		fmt.Fprintf(b, "| %s | %.0f | %.2f | %.2f |\n", r.name, median(rate), median(cpu), median(client))
 	}
 	return nil
@@ -112,7 +119,7 @@ func (p *penstock) emissions(ctx context.Context, o options, b *strings.Builder)
 
 func (p *penstock) emit(ctx context.Context, o options, r emitRow) (emission, error) {
 	return undisturbed(o.host, func() (e emission, err error) {
-		err = p.verb(ctx, &e, "bench", "emit", "--kind", r.kind, "--batch", fmt.Sprint(r.batch), "--events", fmt.Sprint(r.events))
+		err = p.runJSON(ctx, &e, "bench", "emit", "--kind", r.kind, "--batch", fmt.Sprint(r.batch), "--events", fmt.Sprint(r.events))
 		return e, err
 	})
 }
@@ -130,6 +137,7 @@ func (p *penstock) deliveryCost(ctx context.Context, o options, receiver string)
 			fmt.Fprintf(os.Stderr, "ingest with emitter %-8s %9.0f/s\n", kind, rate)
 		}
 	}
+
 	bare := median(rates["none"])
 	return []ratio{
 		{"ingest of 10 × 100 with full delivery to files ÷ without", median(rates["file"]) / bare},
@@ -143,6 +151,7 @@ func (p *penstock) rateWithEmitter(ctx context.Context, o options, channel, kind
 		"file":    `{"name":"d","kind":"file","start":"latest","file":{"directory":"cost"}}`,
 		"webhook": webhookEmitter("d", "latest", receiver+"/"),
 	}[kind]
+
 	s, err := undisturbed(o.host, func() (sent, error) {
 		return p.withEmitters(ctx, channel, "["+emitter+"]", func(channel string) (sent, error) {
 			return p.ingest(ctx, jsonBatches, o.duration(), channel)
@@ -168,16 +177,20 @@ func (p *penstock) withEmitters(ctx context.Context, name, emitters string, load
 		return sent{}, err
 	}
 	defer c.Close()
+
 	spec := fmt.Sprintf(`{"name":%q,"semantics":"at-least-once","order":"none","dedup":{"on_full":"shorten"},"retention":{"keep":"0s"},"emitters":%s}`, name, emitters)
 	if err := putChannel(ctx, c, name, spec); err != nil {
 		return sent{}, err
 	}
 	defer func() { _ = c.DeleteChannel(context.WithoutCancel(ctx), name, client.PutOptions{Discard: true}) }()
-	time.Sleep(500 * time.Millisecond) // lets the leader choose an owner
+
+	// Give the leader time to choose an owner.
+	time.Sleep(500 * time.Millisecond)
 	s, err := load(name)
 	if err != nil {
 		return sent{}, err
 	}
+
 	return s, wait.Poll(2*time.Minute, "all of "+name+" delivered", func() error { return allDelivered(ctx, c, name, "") })
 }
 
@@ -204,7 +217,7 @@ func (p *penstock) slowOfTwenty(ctx context.Context, o options, receiver string)
 	for round := range emitRounds {
 		for _, first := range []string{"fast", "slow"} {
 			seconds, err := undisturbed(o.host, func() (float64, error) {
-				return p.twenty(ctx, fmt.Sprintf("twenty-%s-%d", first, round), receiver, first)
+				return p.timeNineteenEmitters(ctx, fmt.Sprintf("twenty-%s-%d", first, round), receiver, first)
 			})
 			if err != nil {
 				return ratio{}, err
@@ -213,15 +226,19 @@ func (p *penstock) slowOfTwenty(ctx context.Context, o options, receiver string)
 			took[first] = append(took[first], seconds)
 		}
 	}
+
 	return ratio{"time of 19 emitters beside a slow one (1 s per response) ÷ beside a fast one", median(took["slow"]) / median(took["fast"])}, nil
 }
 
-func (p *penstock) twenty(ctx context.Context, name, receiver, first string) (float64, error) {
+// timeNineteenEmitters returns the seconds that 19 emitters need to drain a backlog, while a twentieth sends to the
+// receiver's path first.
+func (p *penstock) timeNineteenEmitters(ctx context.Context, name, receiver, first string) (float64, error) {
 	c, err := p.client()
 	if err != nil {
 		return 0, err
 	}
 	defer c.Close()
+
 	var list []string
 	for i := range 20 {
 		path := "fast"
@@ -230,11 +247,14 @@ func (p *penstock) twenty(ctx context.Context, name, receiver, first string) (fl
 		}
 		list = append(list, webhookEmitter(fmt.Sprintf("e%d", i), "earliest", receiver+"/"+path))
 	}
+
 	spec := fmt.Sprintf(`{"name":%q,"semantics":"at-least-once","order":"none","emitters":[%s]}`, name, strings.Join(list, ","))
 	if err := putChannel(ctx, c, name, spec); err != nil {
 		return 0, err
 	}
 	defer func() { _ = c.DeleteChannel(context.WithoutCancel(ctx), name, client.PutOptions{Discard: true}) }()
+
+	// Build the backlog while all emitters are paused.
 	const events = 10_000
 	pause := func(paused bool) error {
 		for i := range 20 {
@@ -247,10 +267,12 @@ func (p *penstock) twenty(ctx context.Context, name, receiver, first string) (fl
 	if err := pause(true); err != nil {
 		return 0, err
 	}
+
 	var filled load.Result
-	if err := p.verb(ctx, &filled, "bench", "ingest", name, "--events", fmt.Sprint(events), "--batch", "100", "--connections", "4"); err != nil {
+	if err := p.runJSON(ctx, &filled, "bench", "ingest", name, "--events", fmt.Sprint(events), "--batch", "100", "--connections", "4"); err != nil {
 		return 0, err
 	}
+
 	begin := time.Now()
 	if err := pause(false); err != nil {
 		return 0, err

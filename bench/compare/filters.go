@@ -16,22 +16,26 @@ const (
 	filterEmitters = 60
 	filterSenders  = 4
 	filterBatch    = 2 * filterEmitters // events per request
+
+	largeBatches = `{"events":6000,"linger":"100ms"}`
 )
 
-// filterRow is one way to select events. Event n belongs to tenant n % filterEmitters, by its type and by its data.
+// filterRow is one way to select events. Event n belongs to tenant n % emitters, by its type and by its data.
 type filterRow struct {
 	name      string
 	selection string // JSON members with the tenant as %d; empty for a channel without emitters
 	delivers  bool   // otherwise no event matches, which shows the cost of the filters alone
 	requests  int    // of each sender, per second of -seconds
+	emitters  int    // one for each tenant; it must divide filterBatch
+	batch     string // of each emitter, as JSON
 }
 
 var filterRows = []filterRow{
-	{"no emitters", "", false, 80},
-	{"`types`, no event matches", `"types":["other%d.*"]`, false, 80},
-	{"`types`, each event matches one", `"types":["tenant%d.*"]`, true, 60},
-	{"`filter` on data, no event matches", `"filter":"data.tenant == 100 + %d"`, false, 25},
-	{"`filter` on data, each event matches one", `"filter":"data.tenant == %d"`, true, 25},
+	{"no emitters", "", false, 80, filterEmitters, largeBatches},
+	{"`types`, no event matches", `"types":["other%d.*"]`, false, 80, filterEmitters, largeBatches},
+	{"`types`, each event matches one", `"types":["tenant%d.*"]`, true, 60, filterEmitters, largeBatches},
+	{"`filter` on data, no event matches", `"filter":"data.tenant == 100 + %d"`, false, 25, filterEmitters, largeBatches},
+	{"`filter` on data, each event matches one", `"filter":"data.tenant == %d"`, true, 25, filterEmitters, largeBatches},
 }
 
 // filterRun is events per second, and the servers' CPU microseconds per event.
@@ -44,6 +48,7 @@ func compareFilters(ctx context.Context, o options) (string, error) {
 		return "", err
 	}
 	defer receiver.Kill()
+
 	rates, cpu := make([][]float64, len(filterRows)), make([][]float64, len(filterRows))
 	p := &penstock{binary: o.binary}
 	err = withCluster(o, p, func() error {
@@ -62,6 +67,7 @@ func compareFilters(ctx context.Context, o options) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	var b strings.Builder
 	fmt.Fprintf(&b, "Median of %d runs. %s\n\n", o.rounds, o.host)
 	b.WriteString("| selection | events/s | CPU µs per event | added µs per event and emitter |\n|---|---:|---:|---:|\n")
@@ -74,10 +80,10 @@ func compareFilters(ctx context.Context, o options) (string, error) {
 
 func (r filterRow) spec(receiver string) string {
 	var emitters []string
-	for i := 0; i < filterEmitters && r.selection != ""; i++ {
+	for i := 0; i < r.emitters && r.selection != ""; i++ {
 		emitters = append(emitters, fmt.Sprintf(
-			`{"name":"e%d","kind":"webhook",%s,"batch":{"events":6000,"linger":"100ms"},"webhook":{"url":"http://%s/"}}`,
-			i, fmt.Sprintf(r.selection, i), receiver))
+			`{"name":"e%d","kind":"webhook",%s,"batch":%s,"webhook":{"url":"http://%s/"}}`,
+			i, fmt.Sprintf(r.selection, i), r.batch, receiver))
 	}
 	return `{"semantics":"at-least-once","order":"none","retention":{"keep":"0s"},"emitters":[` + strings.Join(emitters, ",") + `]}`
 }
@@ -89,23 +95,29 @@ func (r filterRow) measure(ctx context.Context, o options, p *penstock, receiver
 		return filterRun{}, err
 	}
 	defer c.Close()
+
 	if err := putChannel(ctx, c, "filters", r.spec(receiver)); err != nil {
 		return filterRun{}, err
 	}
 	defer func() { _ = c.DeleteChannel(context.WithoutCancel(ctx), "filters", client.PutOptions{Discard: true}) }()
+
 	settled := func() error { return r.settled(ctx, c) }
 	if err := wait.Poll(time.Minute, "owners", settled); err != nil {
 		return filterRun{}, err
 	}
+
 	before, err := usageOf(p.nodes)
 	if err != nil {
 		return filterRun{}, err
 	}
-	begin, requests := time.Now(), max(1, int(o.seconds*float64(r.requests)))
-	if err := errors.Join(sendTenants(ctx, c, requests), wait.Poll(time.Minute, "all events resolved", settled)); err != nil {
+	requests := max(1, int(o.seconds*float64(r.requests)))
+	begin := time.Now()
+	if err := errors.Join(sendTenants(ctx, c, requests, r.emitters), wait.Poll(time.Minute, "all events resolved", settled)); err != nil {
 		return filterRun{}, err
 	}
-	seconds, events := time.Since(begin).Seconds(), float64(requests*filterSenders*filterBatch)
+
+	seconds := time.Since(begin).Seconds()
+	events := float64(requests * filterSenders * filterBatch)
 	after, err := usageOf(p.nodes)
 	return filterRun{events / seconds, (after.cpu - before.cpu) / events * 1e6}, err
 }
@@ -115,8 +127,9 @@ func (r filterRow) settled(ctx context.Context, c *client.Client) error {
 	l, err := c.Ledger(ctx, "filters")
 	var own uint64
 	if r.delivers {
-		own = l.Accepted / filterEmitters
+		own = l.Accepted / uint64(r.emitters)
 	}
+
 	for _, e := range l.Emitters {
 		if e.Owner == "" || e.Delivered != own || e.Filtered != l.Accepted-own {
 			return fmt.Errorf("%w: %+v", errPending, e)
@@ -125,7 +138,7 @@ func (r filterRow) settled(ctx context.Context, c *client.Client) error {
 	return err
 }
 
-func sendTenants(ctx context.Context, c *client.Client, requests int) error {
+func sendTenants(ctx context.Context, c *client.Client, requests, tenants int) error {
 	var senders sync.WaitGroup
 	errs := make([]error, filterSenders)
 	for s := range filterSenders {
@@ -136,13 +149,14 @@ func sendTenants(ctx context.Context, c *client.Client, requests int) error {
 				body = append(body[:0], '[')
 				for i := range filterBatch {
 					body = fmt.Appendf(body, `{"specversion":"1.0","id":"%d-%d-%d","source":"/bench","type":"tenant%d.order",`+
-						`"data":{"tenant":%[4]d,"order":%s}},`, s, n, i, i%filterEmitters, payload())
+						`"data":{"tenant":%[4]d,"order":%s}},`, s, n, i, i%tenants, payload())
 				}
 				body[len(body)-1] = ']'
 				_, errs[s] = c.Send(ctx, "filters", body, "application/cloudevents-batch+json", client.SendOptions{})
 			}
 		})
 	}
+
 	senders.Wait()
 	return errors.Join(errs...)
 }

@@ -1,6 +1,6 @@
 // Command compare measures Penstock on this machine: against NATS JetStream, hashicorp/raft and PostgreSQL, or against
 // another setup of itself. The servers run on loopback, one system at a time. Every number is
-// a median. "make bench" runs this command, and lets it write its tables into docs/reference/benchmarks.md.
+// a median. "make bench" runs this command, and lets it write its tables into bench/RESULTS.md.
 package main
 
 import (
@@ -27,10 +27,22 @@ type options struct {
 
 // comparisons are the values of -parts. Each returns its tables as Markdown.
 var comparisons = map[string]func(context.Context, options) (string, error){
-	"ingest": compareIngest, "emit": compareEmit, "outbox": compareOutbox, "tls": compareTLS, "builds": compareBuilds,
-	"single": compareSingle, "slow": compareSlow, "filters": compareFilters, "traces": compareTraces,
-	"connectors": compareConnectors, "distant": compareDistant, "queues": compareQueues, "scale": measureScale,
-	"transforms": compareTransforms,
+	"ingest":          compareIngest,
+	"emit":            compareEmit,
+	"outbox":          compareOutbox,
+	"tls":             compareTLS,
+	"builds":          compareBuilds,
+	"single":          compareSingle,
+	"slow":            compareSlow,
+	"filters":         compareFilters,
+	"traces":          compareTraces,
+	"connectors":      compareConnectors,
+	"distant":         compareDistant,
+	"queues":          compareQueues,
+	"scale":           measureScale,
+	"transforms":      compareTransforms,
+	"webhooks":        compareWebhooks,
+	"delivery-builds": compareDeliveryBuilds,
 }
 
 func (o *options) duration() time.Duration { return time.Duration(o.seconds * float64(time.Second)) }
@@ -43,20 +55,22 @@ func main() {
 		}
 		return
 	}
+
 	var o options
 	parts := ""
 	flag.StringVar(&o.binary, "binary", "bin/penstock", "the penstock under test")
 	flag.StringVar(&o.dir, "dir", os.TempDir(), "a directory on the disk to measure")
 	flag.StringVar(&o.doc, "doc", "", "document to write the tables into (default: standard output)")
-	flag.StringVar(&o.old, "old", "", "the penstock that the part builds compares with")
+	flag.StringVar(&o.old, "old", "", "the penstock that the parts builds and delivery-builds compare with")
 	flag.Float64Var(&o.seconds, "seconds", 3, "duration of one measurement")
-	flag.IntVar(&o.rounds, "rounds", 5, "repetitions in the parts single, slow, ingest, emit, filters, outbox and connectors")
+	flag.IntVar(&o.rounds, "rounds", 5, "repetitions in the parts single, slow, webhooks, ingest, emit, filters, outbox and connectors")
 	flag.IntVar(&o.runs, "runs", 7, "repetitions in the other parts")
-	flag.StringVar(&parts, "parts", "ingest,emit,filters,outbox,tls", "comma-separated list of: single, slow, queues, ingest, emit, filters, transforms, outbox, tls, traces, connectors, distant, scale, builds")
+	flag.StringVar(&parts, "parts", "ingest,emit,filters,outbox,tls", "comma-separated list of: single, slow, queues, ingest, webhooks, emit, filters, transforms, outbox, tls, traces, connectors, distant, scale, builds, delivery-builds")
 	flag.IntVar(&o.events, "events", 600_000, "events in one run of the part connectors")
-	flag.StringVar(&o.only, "only", "", "in the parts single, slow and ingest, measure only systems whose name contains this text; in scale, only such steps")
+	flag.StringVar(&o.only, "only", "", "in the parts single, slow, webhooks and ingest, measure only systems whose name contains this text; in scale and delivery-builds, only such rows")
 	flag.Parse()
 	o.parts = strings.Split(parts, ",")
+
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 	if err := run(ctx, o); err != nil {
@@ -77,18 +91,21 @@ func run(ctx context.Context, o options) error {
 	if o.rounds < 1 || o.runs < 1 {
 		return errors.New("-rounds and -runs must be at least 1")
 	}
+
 	dir, err := os.MkdirTemp(o.dir, "penstock-compare-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
 	o.dir = dir
+
 	if err := touchMemory(dir); err != nil {
 		return err
 	}
 	if err := awaitSteadyDisk(dir); err != nil {
 		return err
 	}
+
 	for _, part := range o.parts {
 		o.host = new(disturbance)
 		text, err := comparisons[part](ctx, o)
@@ -108,10 +125,12 @@ func publish(doc, part, text string) error {
 		_, err := fmt.Println(text)
 		return err
 	}
+
 	b, err := os.ReadFile(doc)
 	if err != nil {
 		return err
 	}
+
 	begin, end := "<!-- "+part+": written by make bench -->\n", "<!-- end of "+part+" -->"
 	before, rest, found := strings.Cut(string(b), begin)
 	_, after, closed := strings.Cut(rest, end)

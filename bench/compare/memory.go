@@ -20,19 +20,25 @@ func touchMemory(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	f, err := os.CreateTemp(dir, "memory")
 	if err != nil {
 		return err
 	}
 	defer f.Close()
 	defer os.Remove(f.Name())
-	size, begin := min(free, touchedBytes), time.Now()
-	if err := f.Truncate(size); err != nil { // a sparse file fills the page cache without using the disk
+
+	size := min(free, touchedBytes)
+	begin := time.Now()
+
+	// Reading a sparse file fills the page cache without using the disk.
+	if err := f.Truncate(size); err != nil {
 		return err
 	}
 	if _, err := io.CopyBuffer(struct{ io.Writer }{io.Discard}, struct{ io.Reader }{f}, make([]byte, 1<<20)); err != nil {
 		return fmt.Errorf("touch the memory: %w", err)
 	}
+
 	fmt.Fprintf(os.Stderr, "touched %d MiB of memory in %.0f s\n", size>>20, time.Since(begin).Seconds())
 	return nil
 }
@@ -43,6 +49,7 @@ func freeMemory() (int64, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	for line := range strings.Lines(string(b)) {
 		var kib int64
 		if n, _ := fmt.Sscanf(line, "MemFree: %d kB", &kib); n == 1 {
@@ -61,6 +68,7 @@ func awaitSteadyDisk(dir string) error {
 	}
 	defer f.Close()
 	defer os.Remove(f.Name())
+
 	begin, stalls := time.Now(), 0
 	for last := begin; time.Since(last) < 5*time.Second && time.Since(begin) < 2*time.Minute; {
 		before := time.Now()
@@ -69,10 +77,13 @@ func awaitSteadyDisk(dir string) error {
 		if err := errors.Join(err, f.Sync()); err != nil {
 			return fmt.Errorf("probe the disk: %w", err)
 		}
+
 		if time.Since(before) > 30*time.Millisecond {
-			last, stalls = time.Now(), stalls+1
+			last = time.Now()
+			stalls++
 		}
 	}
+
 	fmt.Fprintf(os.Stderr, "the idle disk stalled %d times in %.0f s\n", stalls, time.Since(begin).Seconds())
 	return nil
 }

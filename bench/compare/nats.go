@@ -60,27 +60,36 @@ func (n *natsSystem) start(dir string) error {
 		return err
 	}
 	n.clients = addresses[:3]
+
 	for i := range 3 {
-		p, err := self(dir, fmt.Sprintf("nats%d", i), append([]string{"nats", fmt.Sprint(i), filepath.Join(dir, fmt.Sprintf("nats%d", i)),
+		p, err := startPeer(dir, fmt.Sprintf("nats%d", i), append([]string{"nats", fmt.Sprint(i), filepath.Join(dir, fmt.Sprintf("nats%d", i)),
 			fmt.Sprint(n.always)}, addresses...)...)
 		if err != nil {
 			return err
 		}
 		n.nodes = append(n.nodes, p)
 	}
+
 	return wait.Poll(time.Minute, "a stream of three replicas", func() error {
 		nc, err := nats.Connect("nats://" + n.clients[0])
 		if err != nil {
 			return err
 		}
 		defer nc.Close()
+
 		js, err := jetstream.New(nc)
 		if err != nil {
 			return err
 		}
 		_, err = js.CreateStream(context.Background(), jetstream.StreamConfig{
-			Name: stream, Subjects: []string{subject}, Replicas: 3, Storage: jetstream.FileStorage,
-			MaxBytes: 8 << 30, Discard: jetstream.DiscardOld, AllowAtomicPublish: true, AllowBatchPublish: true,
+			Name:               stream,
+			Subjects:           []string{subject},
+			Replicas:           3,
+			Storage:            jetstream.FileStorage,
+			MaxBytes:           8 << 30,
+			Discard:            jetstream.DiscardOld,
+			AllowAtomicPublish: true,
+			AllowBatchPublish:  true,
 		})
 		return err
 	})
@@ -102,12 +111,14 @@ func (n *natsSystem) load(ctx context.Context, r row, d time.Duration) (sent, er
 		return sent{}, err
 	}
 	defer nc.Close()
+
 	switch r.mode {
 	case fastBatches:
 		return publishFast(ctx, js, r, d)
 	case atomicBatches:
 		return publishAtomic(ctx, js, r, d)
 	}
+
 	next := r.payloads()
 	return window(ctx, r, d, func() (func() error, error) {
 		f, err := js.PublishAsync(subject, next())
@@ -125,12 +136,14 @@ func (n *natsSystem) load(ctx context.Context, r row, d time.Duration) (sent, er
 	})
 }
 
+// leader connects to the server that leads the stream. The caller closes the connection.
 func (n *natsSystem) leader(inFlight int) (*nats.Conn, jetstream.JetStream, error) {
 	nc, err := nats.Connect("nats://" + n.clients[0])
 	if err != nil {
 		return nil, nil, err
 	}
 	defer nc.Close()
+
 	js, err := nc.JetStream()
 	if err != nil {
 		return nil, nil, err
@@ -139,9 +152,12 @@ func (n *natsSystem) leader(inFlight int) (*nats.Conn, jetstream.JetStream, erro
 	if err != nil {
 		return nil, nil, err
 	}
+
+	// The servers are named n0 to n2, so the second character is an index.
 	if info.Cluster == nil || len(info.Cluster.Leader) != 2 {
 		return nil, nil, fmt.Errorf("the stream has no leader: %+v", info.Cluster)
 	}
+
 	to, err := nats.Connect("nats://"+n.clients[info.Cluster.Leader[1]-'0'], nats.DontRandomize())
 	if err != nil {
 		return nil, nil, err
@@ -154,20 +170,30 @@ func (n *natsSystem) leader(inFlight int) (*nats.Conn, jetstream.JetStream, erro
 	return to, out, nil
 }
 
-// runNATS is one server; addresses are three for clients, then three for routes.
+// runNATS runs one server until it shuts down. The first three addresses are for clients, and the other three for routes.
 func runNATS(i int, dir string, always bool, addresses []string) error {
 	var routes []*url.URL
 	for _, a := range addresses[3:] {
 		routes = append(routes, &url.URL{Scheme: "nats", Host: a})
 	}
+
 	s, err := natsserver.NewServer(&natsserver.Options{
-		ServerName: fmt.Sprintf("n%d", i), Host: "127.0.0.1", Port: port(addresses[i]), JetStream: true, StoreDir: dir, SyncAlways: always,
-		Cluster: natsserver.ClusterOpts{Name: "bench", Host: "127.0.0.1", Port: port(addresses[3+i])}, Routes: routes,
-		NoSigs: true, JetStreamMaxStore: 64 << 30, JetStreamMaxMemory: 1 << 30,
+		ServerName:         fmt.Sprintf("n%d", i),
+		Host:               "127.0.0.1",
+		Port:               port(addresses[i]),
+		JetStream:          true,
+		StoreDir:           dir,
+		SyncAlways:         always,
+		Cluster:            natsserver.ClusterOpts{Name: "bench", Host: "127.0.0.1", Port: port(addresses[3+i])},
+		Routes:             routes,
+		NoSigs:             true,
+		JetStreamMaxStore:  64 << 30,
+		JetStreamMaxMemory: 1 << 30,
 	})
 	if err != nil {
 		return err
 	}
+
 	s.ConfigureLogger()
 	s.Start()
 	s.WaitForShutdown()

@@ -20,7 +20,13 @@ const natsTimeout = time.Minute
 
 // batchRow has as many messages in flight as Penstock's 10 requests of 100 events.
 func batchRow(mode, payload string) row {
-	return row{name: fmt.Sprintf("10 %s of 100, %s", mode, payload), inFlight: 10, batch: 100, payload: payload, mode: mode}
+	return row{
+		name:     fmt.Sprintf("10 %s of 100, %s", mode, payload),
+		inFlight: 10,
+		batch:    100,
+		payload:  payload,
+		mode:     mode,
+	}
 }
 
 // publishAtomic sends batches that NATS stores completely or not at all, as Penstock does with a request.
@@ -32,6 +38,7 @@ func publishAtomic(ctx context.Context, js jetstream.JetStream, r row, d time.Du
 		for i := range messages {
 			messages[i] = &nats.Msg{Subject: subject, Data: next()}
 		}
+
 		done := make(chan error, 1)
 		go func() {
 			_, err := jetstreamext.PublishMsgBatch(ctx, js, messages, flow)
@@ -45,11 +52,14 @@ func publishAtomic(ctx context.Context, js jetstream.JetStream, r row, d time.Du
 // from the first message of such a group until the publisher sees its acknowledgement.
 func publishFast(ctx context.Context, js jetstream.JetStream, r row, d time.Duration) (sent, error) {
 	publisher, err := jetstreamext.NewFastPublisher(js, jetstreamext.FastPublishFlowControl{
-		Flow: uint16(r.batch), MaxOutstandingAcks: uint16(r.inFlight), AckTimeout: natsTimeout,
+		Flow:               uint16(r.batch),
+		MaxOutstandingAcks: uint16(r.inFlight),
+		AckTimeout:         natsTimeout,
 	})
 	if err != nil {
 		return sent{}, err
 	}
+
 	next := r.payloads()
 	watch := startStopwatch()
 	var began []time.Time // one for each group
@@ -61,10 +71,12 @@ func publishFast(ctx context.Context, js jetstream.JetStream, r row, d time.Dura
 		if err != nil {
 			return sent{}, err
 		}
+
 		for ; acked < int(ack.AckSequence)/r.batch; acked++ {
 			watch.record(began[acked])
 		}
 	}
+
 	last, err := publisher.Commit(ctx, subject, next())
 	if err != nil {
 		return sent{}, err

@@ -51,6 +51,7 @@ type outboxRun struct {
 func compareOutbox(ctx context.Context, o options) (string, error) {
 	r := outboxRun{options: o, destination: newDestination(), rows: map[string]string{}}
 	defer r.destination.server.Close()
+
 	p := &penstock{binary: o.binary}
 	if err := withCluster(o, p, func() error { return r.penstock(ctx, p) }); err != nil {
 		return "", err
@@ -58,6 +59,7 @@ func compareOutbox(ctx context.Context, o options) (string, error) {
 	if err := r.postgres(ctx); err != nil {
 		return "", err
 	}
+
 	var b strings.Builder
 	fmt.Fprintf(&b, "Median of %d runs. Times are in ms, and CPU in seconds per 100 000 events.\n\n"+
 		"| load | system | events/s | acknowledged p50 | arrived p50 | arrived p99 | CPU | events per webhook |\n"+
@@ -72,6 +74,7 @@ func (r outboxRun) length() time.Duration { return min(r.duration(), longestTrip
 
 // addRow warms a system up, measures it, and adds the medians to the table.
 func (r outboxRun) addRow(ctx context.Context, name string, t traffic, path route) error {
+	// The first, shorter run only warms up.
 	var trips []trip
 	for _, length := range append([]time.Duration{r.length() / 2}, slices.Repeat([]time.Duration{r.length()}, r.rounds)...) {
 		if err := settle(r.dir); err != nil {
@@ -83,6 +86,7 @@ func (r outboxRun) addRow(ctx context.Context, name string, t traffic, path rout
 		}
 		trips = append(trips, one)
 	}
+
 	mid := func(of func(trip) float64) float64 {
 		var values []float64
 		for _, one := range trips[1:] {
@@ -90,6 +94,7 @@ func (r outboxRun) addRow(ctx context.Context, name string, t traffic, path rout
 		}
 		return median(values)
 	}
+
 	r.rows[t.name] += fmt.Sprintf("| %s | %s | %.0f | %.1f | %.1f | %.1f | %.1f | %.0f |\n", t.name, name,
 		mid(func(t trip) float64 { return t.rate }), mid(func(t trip) float64 { return t.acknowledged }),
 		mid(func(t trip) float64 { return t.p50 }), mid(func(t trip) float64 { return t.p99 }),
@@ -97,6 +102,7 @@ func (r outboxRun) addRow(ctx context.Context, name string, t traffic, path rout
 	return nil
 }
 
+// penstock measures each traffic pattern through the Penstock cluster.
 func (r outboxRun) penstock(ctx context.Context, p *penstock) error {
 	leader, _, err := p.roles(ctx)
 	if err != nil {
@@ -107,6 +113,7 @@ func (r outboxRun) penstock(ctx context.Context, p *penstock) error {
 		return err
 	}
 	defer c.Close()
+
 	for i, t := range traffics {
 		path, err := r.routeThrough(ctx, p, c, fmt.Sprint("outbox", i), t.batch)
 		if err != nil {
@@ -125,23 +132,26 @@ func (r outboxRun) routeThrough(ctx context.Context, p *penstock, c *client.Clie
 		_, err := c.Send(ctx, channel, bytes.Join(events, []byte("\n")), "application/x-ndjson", client.SendOptions{IdempotencyKey: uuid.NewString()})
 		return err
 	}
-	return route{send, p.processes()}, putChannel(ctx, c, channel, fmt.Sprintf(`{"semantics":"at-least-once","order":"none","source":%q,"type":%q,
-		"emitters":[{"name":"e","kind":"webhook","concurrency":%d,"batch":{"events":%d},"webhook":{"url":%q}}]}`,
-		outboxSource, outboxType, webhooksInFlight, batch, r.destination.server.URL))
+
+	return route{send, p.processes(), channel}, putChannel(ctx, c, channel, fmt.Sprintf(`{"semantics":"at-least-once","order":"none","source":%q,"type":%q,
+		"emitters":[{"name":"e","kind":"webhook","concurrency":%d,"batch":{"events":%d},"webhook":%s}]}`,
+		outboxSource, outboxType, webhooksInFlight, batch, r.destination.webhookSpec()))
 }
 
+// postgres measures each traffic pattern through a PostgreSQL outbox, with its best claim size.
 func (r outboxRun) postgres(ctx context.Context) error {
 	db, err := startPostgres(ctx, r.dir)
 	if err != nil {
 		return err
 	}
 	defer db.stop()
+
 	for _, t := range traffics {
 		claim, err := r.bestClaim(ctx, db, t)
 		if err != nil {
 			return err
 		}
-		err = db.withWorker(ctx, r.destination.server.URL, claim, t.batch, func(path route) error {
+		err = db.withWorker(ctx, r.destination.endpoint, claim, t.batch, func(path route) error {
 			return r.addRow(ctx, fmt.Sprintf("PostgreSQL, 1 node, `LIMIT %d`", claim), t, path)
 		})
 		if err != nil {
@@ -155,15 +165,18 @@ func (r outboxRun) postgres(ctx context.Context) error {
 func (r outboxRun) bestClaim(ctx context.Context, db *postgres, t traffic) (claim int, err error) {
 	var best, got trip
 	for _, size := range t.claims {
-		err := db.withWorker(ctx, r.destination.server.URL, size, t.batch, func(path route) (err error) {
-			if _, err = r.destination.measure(ctx, t, path, r.length()/8); err == nil { // opens the connections
-				got, err = r.destination.measure(ctx, t, path, r.length()/2)
+		err := db.withWorker(ctx, r.destination.endpoint, size, t.batch, func(path route) (err error) {
+			// A short run opens the connections.
+			if _, err := r.destination.measure(ctx, t, path, r.length()/8); err != nil {
+				return err
 			}
+			got, err = r.destination.measure(ctx, t, path, r.length()/2)
 			return err
 		})
 		if err != nil {
 			return 0, err
 		}
+
 		fmt.Fprintf(os.Stderr, "outbox %-26s LIMIT %-5d %7.0f/s, p99 %.1f ms\n", t.name, size, got.rate, got.p99)
 		if claim == 0 || t.better(got, best) {
 			claim, best = size, got

@@ -25,14 +25,18 @@ func systems(o options) []system {
 	return out
 }
 
-// peer runs this program as one server of a system, as the outbox worker, or as the receiver of webhooks.
+// peer runs this program as one server of a system, as a worker that sends webhooks, or as their receiver.
 func peer(args []string) error {
 	if len(args) == 2 && args[0] == "receiver" {
 		return receive(args[1])
 	}
-	if len(args) == 5 && args[0] == "worker" {
-		return runWorker(args[1], args[2], args[3], args[4])
+	if len(args) == 6 && args[0] == "worker" {
+		return runWorker(args[1], endpoint{url: args[2], caFile: args[3]}, args[4], args[5])
 	}
+	if len(args) == 4 && args[0] == "nats-worker" {
+		return runNATSWorker(args[1], endpoint{url: args[2], caFile: args[3]})
+	}
+
 	if len(args) != 10 {
 		return fmt.Errorf("%d arguments", len(args))
 	}
@@ -58,6 +62,7 @@ func receive(addr string) error {
 	if err != nil {
 		return err
 	}
+
 	server := load.Receiver{Took: func(path string, _ int64) {
 		if path == "/slow" {
 			time.Sleep(slowResponse)

@@ -60,12 +60,14 @@ func (p *penstock) start(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	p.http, p.layout = nil, nil
 	for i, n := range nodes {
 		n.Env = p.env
 		if p.sqs != nil {
 			n.Env = append([]string{"PENSTOCK_NODE_SQS=" + p.sqs[i]}, p.env...)
 		}
+
 		if p.handicap.roundTrip > 0 {
 			proxy, err := delayTo(n.Raft, p.handicap.roundTrip)
 			if err != nil {
@@ -74,17 +76,27 @@ func (p *penstock) start(dir string) error {
 			p.proxies = append(p.proxies, proxy)
 			n.Raft = proxy.Addr().String()
 		}
+
 		started, err := n.Start(server, "--advertise", n.Raft)
 		if err != nil {
 			return err
 		}
 		p.layout = append(p.layout, n)
-		p.nodes, p.http = append(p.nodes, started), append(p.http, n.HTTP)
+		p.nodes = append(p.nodes, started)
+		p.http = append(p.http, n.HTTP)
 	}
-	if out, err := p.command(context.Background(), "health", "--ready", "--wait", "1m").CombinedOutput(); err != nil {
+
+	if err := p.awaitReady(context.Background()); err != nil {
+		return err
+	}
+	return p.runJSON(context.Background(), new(load.Result), "bench", "ingest", "--events", "1") // creates the channel bench
+}
+
+func (p *penstock) awaitReady(ctx context.Context) error {
+	if out, err := p.command(ctx, "health", "--ready", "--wait", "1m").CombinedOutput(); err != nil {
 		return fmt.Errorf("wait for the nodes: %w: %s", err, out)
 	}
-	return p.verb(context.Background(), new(load.Result), "bench", "ingest", "--events", "1") // creates the channel bench
+	return nil
 }
 
 // command returns a penstock command that talks to the cluster.
@@ -93,6 +105,7 @@ func (p *penstock) command(ctx context.Context, args ...string) *exec.Cmd {
 	if p.tlsDir != "" {
 		flags = append(flags, "--ca", p.caFile())
 	}
+
 	cmd := exec.CommandContext(ctx, p.binary, append(flags, args...)...)
 	cmd.Env = append(os.Environ(), "PENSTOCK_TOKEN="+p.token())
 	return cmd
@@ -140,20 +153,38 @@ func (p *penstock) ingest(ctx context.Context, r row, d time.Duration, channel s
 	if r.mode == throughFollower {
 		to = follower
 	}
+
 	out, err := load.Run(ctx, load.Config{
-		Addresses: []string{to.HTTP}, TLS: p.tls, Token: p.token(), Channel: channel, Events: 1e9, Duration: d, Timeout: 15 * time.Second,
-		Connections: r.inFlight, Batch: r.batch, Size: eventBytes, Payload: r.payload, Seed: payloadSeed,
+		Addresses:   []string{to.HTTP},
+		TLS:         p.tls,
+		Token:       p.token(),
+		Channel:     channel,
+		Events:      1e9,
+		Duration:    d,
+		Timeout:     15 * time.Second,
+		Connections: r.inFlight,
+		Batch:       r.batch,
+		Size:        eventBytes,
+		Payload:     r.payload,
+		Seed:        payloadSeed,
 	})
 	if err != nil {
 		return sent{}, err
 	}
-	if rejected := out.Events - out.Accepted; rejected*maxRejectedOneIn > out.Events {
+
+	rejected := out.Events - out.Accepted
+	if rejected*maxRejectedOneIn > out.Events {
 		return sent{}, fmt.Errorf("too many events were rejected: %+v", out)
-	} else if rejected > 0 {
+	}
+	if rejected > 0 {
 		fmt.Fprintf(os.Stderr, "%d of %d events were not accepted: %v\n", rejected, out.Events, out.Faults)
 	}
+
 	return sent{
-		events: out.Accepted, seconds: out.Seconds, p50: out.Latency.P50, p99: out.Latency.P99,
+		events:    out.Accepted,
+		seconds:   out.Seconds,
+		p50:       out.Latency.P50,
+		p99:       out.Latency.P99,
 		clientCPU: out.ClientCPU,
 	}, nil
 }
@@ -161,8 +192,8 @@ func (p *penstock) ingest(ctx context.Context, r row, d time.Duration, channel s
 // maxRejectedOneIn allows for a change of leader during a row, which a busy machine can cause.
 const maxRejectedOneIn = 50
 
-// verb runs a penstock command and decodes its JSON output. A failed command counts if it printed a result.
-func (p *penstock) verb(ctx context.Context, out any, args ...string) error {
+// runJSON runs a penstock command and decodes its JSON output. A failed command counts if it printed a result.
+func (p *penstock) runJSON(ctx context.Context, out any, args ...string) error {
 	b, err := p.command(ctx, args...).Output()
 	if err != nil && json.Unmarshal(b, out) != nil {
 		var exit *exec.ExitError
@@ -189,10 +220,12 @@ func (p *penstock) roles(ctx context.Context) (leader, follower apitype.Member, 
 		return leader, follower, err
 	}
 	defer c.Close()
+
 	status, err := c.Cluster(ctx)
 	if err != nil {
 		return leader, follower, err
 	}
+
 	for i, m := range status.Members {
 		if m.Leader {
 			return m, status.Members[(i+1)%len(status.Members)], nil

@@ -29,6 +29,7 @@ func startPostgres(ctx context.Context, dir string) (*postgres, error) {
 		return nil, errors.New("PostgreSQL is not installed: make postgresql-deps")
 	}
 	bin, home := filepath.Dir(found[len(found)-1]), filepath.Join(dir, "postgres")
+
 	// The server may run as another user, who must be able to create the data directory.
 	if err := errors.Join(os.Chmod(dir, 0o711), os.Mkdir(home, 0o700), os.Chmod(home, 0o733|os.ModeSticky)); err != nil {
 		return nil, err
@@ -37,6 +38,7 @@ func startPostgres(ctx context.Context, dir string) (*postgres, error) {
 	if out, err := exec.CommandContext(ctx, initdb[0], initdb[1:]...).CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("initdb (the user postgres must be able to reach -dir): %w: %s", err, out)
 	}
+
 	address, err := launch.FreeAddrs(1)
 	if err != nil {
 		return nil, err
@@ -45,11 +47,13 @@ func startPostgres(ctx context.Context, dir string) (*postgres, error) {
 	if db.pool, err = pgxpool.New(ctx, db.url); err != nil {
 		return nil, err
 	}
+
 	server := unprivileged(bin+"/postgres", "-D", home+"/data", "-h", "127.0.0.1", "-p", fmt.Sprint(port(address[0])), "-k", "")
 	if db.server, err = launch.Start(exec.Command(server[0], server[1:]...), home+".log"); err != nil {
 		db.pool.Close()
 		return nil, err
 	}
+
 	err = wait.Poll(30*time.Second, "PostgreSQL", func() error {
 		_, err := db.pool.Exec(ctx, `CREATE TABLE outbox (id bigserial PRIMARY KEY, created timestamptz DEFAULT now(), data bytea)`)
 		return err
@@ -78,16 +82,18 @@ func (db *postgres) stop() {
 
 // withWorker runs a worker process during use. It empties the table first, so that no run pays for the dead rows
 // of another worker.
-func (db *postgres) withWorker(ctx context.Context, webhookURL string, claim, batch int, use func(route) error) error {
+func (db *postgres) withWorker(ctx context.Context, to endpoint, claim, batch int, use func(route) error) error {
 	if _, err := db.pool.Exec(ctx, `TRUNCATE outbox`); err != nil {
 		return err
 	}
-	worker, err := self(db.dir, "worker", "worker", db.url, webhookURL, fmt.Sprint(claim), fmt.Sprint(batch))
+
+	worker, err := startPeer(db.dir, "worker", "worker", db.url, to.url, to.caFile, fmt.Sprint(claim), fmt.Sprint(batch))
 	if err != nil {
 		return err
 	}
 	defer worker.Kill()
-	if err := use(route{db.insert, []*launch.Process{db.server, worker}}); err != nil {
+
+	if err := use(route{send: db.insert, servers: []*launch.Process{db.server, worker}}); err != nil {
 		log, _ := os.ReadFile(filepath.Join(db.dir, "worker.log"))
 		return fmt.Errorf("%w; the worker's output: %q", err, log)
 	}

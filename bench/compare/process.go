@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// self runs this program again as a peer.
-func self(dir, name string, args ...string) (*launch.Process, error) {
+// startPeer runs this program again as a peer.
+func startPeer(dir, name string, args ...string) (*launch.Process, error) {
 	exe, err := os.Executable()
 	if err != nil {
 		return nil, err
@@ -53,7 +53,8 @@ func usageOf(processes []*launch.Process) (usage, error) {
 			return u, fmt.Errorf("read the CPU time of process %d: %w", p.Pid(), err)
 		}
 		u.cpu += cpu
-		peak, err := field(fmt.Sprintf("/proc/%d/status", p.Pid()), "VmHWM:")
+
+		peak, err := procField(fmt.Sprintf("/proc/%d/status", p.Pid()), "VmHWM:")
 		if err != nil {
 			return u, err
 		}
@@ -68,16 +69,25 @@ func familyCPU(processes []*launch.Process) (seconds float64) {
 	for _, p := range processes {
 		pids = append(pids, strconv.Itoa(p.Pid()))
 	}
+
 	all, _ := filepath.Glob("/proc/[0-9]*") // the pattern is valid
 	for _, proc := range all {
 		stat, _ := os.ReadFile(proc + "/stat") // the process may have ended
+
+		// Skip the process's name, which may contain spaces. The parent's id is then the second field.
 		fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
-		if len(fields) < 15 || !slices.Contains(pids, filepath.Base(proc)) && !slices.Contains(pids, fields[1]) {
+		if len(fields) < 15 {
 			continue
 		}
+		inFamily := slices.Contains(pids, filepath.Base(proc)) || slices.Contains(pids, fields[1])
+		if !inFamily {
+			continue
+		}
+
 		pid, _ := strconv.Atoi(filepath.Base(proc))
 		own, _ := cpuOf(pid)
 		seconds += own
+
 		for _, text := range fields[13:15] { // cutime, cstime: proc_pid_stat(5)
 			ticks, _ := strconv.ParseFloat(text, 64)
 			seconds += ticks / clockTicks
@@ -93,11 +103,13 @@ func resetPeak(processes []*launch.Process) {
 	}
 }
 
-func field(file, name string) (int64, error) {
+// procField returns the number after name in a file of /proc.
+func procField(file, name string) (int64, error) {
 	b, err := os.ReadFile(file)
 	if err != nil {
 		return 0, err
 	}
+
 	for line := range strings.Lines(string(b)) {
 		if rest, ok := strings.CutPrefix(line, name); ok {
 			return strconv.ParseInt(strings.Fields(rest)[0], 10, 64)
@@ -117,6 +129,7 @@ func diskWritten(dir string) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	fields := strings.Fields(string(b))
 	if len(fields) < 7 {
 		return 0, fmt.Errorf("block device statistics: %q", b)

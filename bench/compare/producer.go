@@ -20,9 +20,11 @@ func (p *penstock) produce(ctx context.Context, r row, d time.Duration) (sent, e
 	}
 	defer c.Close()
 	producer := c.Producer("bench", "/bench", client.ProducerOptions{})
+
 	var mu sync.Mutex // guards next and watch.latency
 	next := r.payloads()
 	watch := startStopwatch()
+
 	var callers errgroup.Group
 	for range r.inFlight {
 		callers.Go(func() (err error) {
@@ -30,7 +32,9 @@ func (p *penstock) produce(ctx context.Context, r row, d time.Duration) (sent, e
 				mu.Lock()
 				data := next()
 				mu.Unlock()
+
 				_, err = producer.Send(ctx, client.Event{Type: "bench", Data: json.RawMessage(data)})
+
 				mu.Lock()
 				watch.record(began)
 				mu.Unlock()
@@ -38,6 +42,7 @@ func (p *penstock) produce(ctx context.Context, r row, d time.Duration) (sent, e
 			return err
 		})
 	}
+
 	err = errors.Join(callers.Wait(), producer.Close(ctx))
 	return watch.stop(watch.latency.TotalCount()), err
 }

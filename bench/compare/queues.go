@@ -37,6 +37,7 @@ func compareQueues(ctx context.Context, o options) (string, error) {
 		{thisBuild, func(n note) error { return ownQueue(ctx, o, n) }},
 		{theNATS, func(n note) error { return rivalQueue(ctx, o, n) }},
 	})
+
 	return roundsCaption(o) + ratioTable([]ratio{
 		r.against(theNATS, sendBatches+cpuPerEvent),
 		r.against(theNATS, workBatches+cpuPerEvent),
@@ -49,10 +50,12 @@ func compareQueues(ctx context.Context, o options) (string, error) {
 
 // measureQueue fills the queue and empties it, for each kind of load. The first pass warms up.
 func measureQueue(ctx context.Context, o options, q workQueue, n note) error {
-	next, bodies := jsonBatches.payloads(), make([][]byte, 1000)
+	next := jsonBatches.payloads()
+	bodies := make([][]byte, 1000)
 	for i := range bodies {
 		bodies[i] = next()
 	}
+
 	for _, row := range []struct {
 		send, work               string
 		workers, batch, messages int
@@ -62,23 +65,26 @@ func measureQueue(ctx context.Context, o options, q workQueue, n note) error {
 			return q.send(ctx, worker, bodies[i*row.batch%len(bodies):][:row.batch])
 		})
 		if err == nil {
-			err = inParallel(q, n, row.work, row.workers, requests, row.batch, func(worker, _ int) error { return workOff(ctx, q, worker, row.batch) })
+			err = inParallel(q, n, row.work, row.workers, requests, row.batch, func(worker, _ int) error { return consume(ctx, q, worker, row.batch) })
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", cmp.Or(row.send, "warm up"), err)
 		}
 	}
+
+	// Finally, measure the latency of one worker at a time.
 	for some := range slices.Chunk(bodies[:300], 10) {
 		if err := q.send(ctx, 0, some); err != nil {
 			return err
 		}
 	}
-	times, err := timesOf(300, func(i int) error { return workOff(ctx, q, i%3, 1) })
+	times, err := timesOf(300, func(i int) error { return consume(ctx, q, i%3, 1) })
 	n(oneWorker, median(times))
 	return err
 }
 
-func workOff(ctx context.Context, q workQueue, worker, messages int) error {
+// consume receives and acknowledges exactly that many messages.
+func consume(ctx context.Context, q workQueue, worker, messages int) error {
 	for messages > 0 {
 		got, err := q.work(ctx, worker, messages)
 		messages -= got
@@ -95,6 +101,7 @@ func inParallel(q workQueue, n note, name string, workers, requests, batch int, 
 	if err != nil {
 		return err
 	}
+
 	var all errgroup.Group
 	var begun atomic.Int64
 	began := time.Now()
@@ -106,9 +113,11 @@ func inParallel(q workQueue, n note, name string, workers, requests, batch int, 
 			return err
 		})
 	}
+
 	if err := all.Wait(); err != nil || name == "" {
 		return err
 	}
+
 	after, err := usageOf(q.processes())
 	n(name+perSecond, float64(requests*batch)/time.Since(began).Seconds())
 	n(name+cpuPerEvent, 1e6*(after.cpu-before.cpu)/float64(requests*batch))

@@ -32,26 +32,34 @@ func rivalQueue(ctx context.Context, o options, n note) error {
 				return err
 			}
 		}
+
 		return measureQueue(ctx, o, q, n)
 	})
 }
 
+// join adds a worker's connection. The first call also creates the stream and its consumer.
 func (q *natsQueue) join(ctx context.Context, nc *nats.Conn) error {
 	js, err := jetstream.New(nc)
-	if err == nil && q.streams == nil {
-		_, err = js.CreateStream(ctx, jetstream.StreamConfig{Name: "work", Replicas: 3, Retention: jetstream.WorkQueuePolicy})
-	}
-	if err == nil && q.streams == nil {
-		_, err = js.CreateConsumer(ctx, "work", jetstream.ConsumerConfig{Durable: "workers"})
-	}
 	if err != nil {
 		return err
 	}
-	c, err := js.Consumer(ctx, "work", "workers")
-	if err == nil {
-		q.streams, q.consumers = append(q.streams, js), append(q.consumers, c)
+
+	if q.streams == nil {
+		if _, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: "work", Replicas: 3, Retention: jetstream.WorkQueuePolicy}); err != nil {
+			return err
+		}
+		if _, err := js.CreateConsumer(ctx, "work", jetstream.ConsumerConfig{Durable: "workers"}); err != nil {
+			return err
+		}
 	}
-	return err
+
+	c, err := js.Consumer(ctx, "work", "workers")
+	if err != nil {
+		return err
+	}
+	q.streams = append(q.streams, js)
+	q.consumers = append(q.consumers, c)
+	return nil
 }
 
 func (q *natsQueue) send(ctx context.Context, worker int, bodies [][]byte) error {
@@ -70,6 +78,7 @@ func (q *natsQueue) work(ctx context.Context, worker, most int) (got int, _ erro
 	if err != nil {
 		return 0, err
 	}
+
 	var all errgroup.Group
 	for m := range batch.Messages() {
 		got++

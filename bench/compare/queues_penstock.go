@@ -29,11 +29,13 @@ func ownQueue(ctx context.Context, o options, n note) error {
 	if err != nil {
 		return err
 	}
+
 	q := sqsQueue{&penstock{binary: o.binary, env: []string{"PENSTOCK_AUTH_TOKENS=" + tokens}}, &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 1024}}}
 	defer q.web.CloseIdleConnections()
 	if q.sqs, err = launch.FreeAddrs(3); err != nil {
 		return err
 	}
+
 	return withCluster(o, q.penstock, func() error {
 		if _, err := q.at(0).Call(ctx, "CreateQueue", nil); err != nil {
 			return err
@@ -58,12 +60,14 @@ func (q sqsQueue) work(ctx context.Context, worker, most int) (int, error) {
 	return len(out.Messages), errors.Join(err, q.at(worker).Delete(ctx, out.Messages...))
 }
 
-// idlePolls fails if any request is rejected. The polls end at different times, and are then made again.
+// idlePolls measures ingest with and without 3,000 waiting long polls, which end at different times and are then renewed.
+// It fails if any request is rejected.
 func (q sqsQueue) idlePolls(ctx context.Context, o options, n note) error {
 	alone, err := measureWarm(ctx, o, q.penstock, oneRequest)
 	if err != nil {
 		return err
 	}
+
 	ctx, stop := context.WithCancelCause(ctx)
 	var polls sync.WaitGroup
 	defer polls.Wait()
@@ -74,6 +78,7 @@ func (q sqsQueue) idlePolls(ctx context.Context, o options, n note) error {
 		time.Sleep(300 * time.Microsecond)
 		polls.Go(func() { stop(q.poll(ctx, i, got)) })
 	}
+
 	beside, err := measureWarm(ctx, o, q.penstock, oneRequest)
 	times, _ := timesOf(messages, func(i int) error {
 		if err := q.send(ctx, i, [][]byte{[]byte("hello")}); err != nil {
@@ -85,6 +90,7 @@ func (q sqsQueue) idlePolls(ctx context.Context, o options, n note) error {
 		}
 		return ctx.Err()
 	})
+
 	n(withoutPolls, alone.p99)
 	n(besidePolls, beside.p99)
 	n(toPoll, times[len(times)*99/100])

@@ -40,14 +40,16 @@ func (r *raftSystem) start(dir string) error {
 		return err
 	}
 	r.clients = addresses[:3]
+
 	for i := range 3 {
-		p, err := self(dir, fmt.Sprintf("raft%d", i), append([]string{"raft", fmt.Sprint(i), filepath.Join(dir, fmt.Sprintf("raft%d", i)),
+		p, err := startPeer(dir, fmt.Sprintf("raft%d", i), append([]string{"raft", fmt.Sprint(i), filepath.Join(dir, fmt.Sprintf("raft%d", i)),
 			r.store}, addresses...)...)
 		if err != nil {
 			return err
 		}
 		r.nodes = append(r.nodes, p)
 	}
+
 	return wait.Poll(time.Minute, "a leader", func() error {
 		c, err := r.leader()
 		if err == nil {
@@ -73,6 +75,7 @@ func (r *raftSystem) leader() (net.Conn, error) {
 		if err != nil {
 			continue
 		}
+
 		var leads [1]byte
 		_ = c.SetReadDeadline(time.Now().Add(time.Second))
 		if _, err := io.ReadFull(c, leads[:]); err == nil && leads[0] == 1 {
@@ -90,6 +93,7 @@ func (r *raftSystem) load(ctx context.Context, w row, d time.Duration) (sent, er
 		return sent{}, err
 	}
 	defer c.Close()
+
 	in := bufio.NewReader(c)
 	frame := make([]byte, 4+eventBytes)
 	next := w.payloads()
@@ -100,6 +104,7 @@ func (r *raftSystem) load(ctx context.Context, w row, d time.Duration) (sent, er
 		if _, err := c.Write(frame); err != nil {
 			return nil, err
 		}
+
 		return func() error {
 			b, err := in.ReadByte()
 			if err == nil && b != 1 {
@@ -110,15 +115,17 @@ func (r *raftSystem) load(ctx context.Context, w row, d time.Duration) (sent, er
 	})
 }
 
-// runRaft is one node; addresses are three for clients, then three for Raft.
+// runRaft runs one node until it fails. The first three addresses are for clients, and the other three for Raft.
 func runRaft(i int, dir, store string, addresses []string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
+
 	stable, err := raftboltdb.New(raftboltdb.Options{Path: filepath.Join(dir, "stable.db")})
 	if err != nil {
 		return err
 	}
+
 	var logs raft.LogStore = stable
 	if store == "raft-wal" {
 		wal := filepath.Join(dir, "wal")
@@ -133,20 +140,24 @@ func runRaft(i int, dir, store string, addresses []string) error {
 	if err != nil {
 		return err
 	}
+
 	trans, err := raft.NewTCPTransport(addresses[3+i], nil, 3, 10*time.Second, io.Discard)
 	if err != nil {
 		return err
 	}
+
 	cfg := raft.DefaultConfig()
-	cfg.LocalID, cfg.Logger = raft.ServerID(fmt.Sprint(i)), hclog.NewNullLogger()
+	cfg.LocalID = raft.ServerID(fmt.Sprint(i))
+	cfg.Logger = hclog.NewNullLogger()
 	cfg.MaxAppendEntries = 1024
 	cfg.BatchApplyCh = true
 	cfg.SnapshotThreshold = 1 << 20
 	cfg.NoLegacyTelemetry = true
-	r, err := raft.NewRaft(cfg, nothing{}, cache, stable, raft.NewDiscardSnapshotStore(), trans)
+	r, err := raft.NewRaft(cfg, emptyFSM{}, cache, stable, raft.NewDiscardSnapshotStore(), trans)
 	if err != nil {
 		return err
 	}
+
 	if i == 0 {
 		var all raft.Configuration
 		for n, a := range addresses[3:] {
@@ -156,6 +167,7 @@ func runRaft(i int, dir, store string, addresses []string) error {
 			return err
 		}
 	}
+
 	l, err := net.Listen("tcp", addresses[i])
 	if err != nil {
 		return err
@@ -179,6 +191,7 @@ func serveRaft(c net.Conn, r *raft.Raft) {
 	if _, err := c.Write([]byte{leads}); err != nil || leads == 0 {
 		return
 	}
+
 	futures := make(chan raft.ApplyFuture, 4096)
 	defer close(futures)
 	go func() {
@@ -194,6 +207,7 @@ func serveRaft(c net.Conn, r *raft.Raft) {
 			}
 		}
 	}()
+
 	in := bufio.NewReaderSize(c, 64<<10)
 	var head [4]byte
 	for {
@@ -208,11 +222,11 @@ func serveRaft(c net.Conn, r *raft.Raft) {
 	}
 }
 
-// nothing is a state machine without state.
-type nothing struct{}
+// emptyFSM is a state machine without state.
+type emptyFSM struct{}
 
-func (nothing) Apply(*raft.Log) any                  { return nil }
-func (nothing) Restore(r io.ReadCloser) error        { return r.Close() }
-func (nothing) Snapshot() (raft.FSMSnapshot, error)  { return nothing{}, nil }
-func (nothing) Persist(sink raft.SnapshotSink) error { return sink.Close() }
-func (nothing) Release()                             {}
+func (emptyFSM) Apply(*raft.Log) any                  { return nil }
+func (emptyFSM) Restore(r io.ReadCloser) error        { return r.Close() }
+func (emptyFSM) Snapshot() (raft.FSMSnapshot, error)  { return emptyFSM{}, nil }
+func (emptyFSM) Persist(sink raft.SnapshotSink) error { return sink.Close() }
+func (emptyFSM) Release()                             {}

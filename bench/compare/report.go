@@ -28,6 +28,7 @@ func ingestTables(o options, rows map[key][]measured, disk map[string][]float64)
 		"CPU is user and system time per 100 000 events, for all three servers or for the client.\n"+
 		"Written is the bytes sent to the disk per byte of payload: three copies are 3.0.\n"+
 		"Peak is the largest resident set of one server.\n%s\n\n", o.rounds, o.seconds, runtime.Version(), runtime.NumCPU(), o.host)
+
 	b.WriteString("| system | in flight | events/s | MB/s | p50 ms | p99 ms | server CPU s | client CPU s | written | peak MiB |\n|---|---|---:|---:|---:|---:|---:|---:|---:|---:|\n")
 	for _, s := range systems(o) {
 		for _, r := range s.rows() {
@@ -39,16 +40,19 @@ func ingestTables(o options, rows map[key][]measured, disk map[string][]float64)
 				get(func(m measured) float64 { return m.amplification }), get(func(m measured) float64 { return m.peak }))
 		}
 	}
+
 	b.WriteString("\nThe disk: writes with `fdatasync` per second, into existing files.\n\n|")
 	names := make([]string, 0, len(disk))
 	for n := range disk {
 		names = append(names, n)
 	}
 	slices.Sort(names)
+
 	b.WriteString(" " + strings.Join(names, " | ") + " |\n|" + strings.Repeat("---:|", len(names)) + "\n|")
 	for _, n := range names {
 		fmt.Fprintf(&b, " %.0f |", median(disk[n]))
 	}
+
 	b.WriteString("\n\n" + ingestRatios(rows))
 	return b.String()
 }
@@ -71,6 +75,7 @@ func ingestRatios(rows map[key][]measured) string {
 	cpu := func(system string, r row) float64 {
 		return of(rows, system, r.name, func(m measured) float64 { return m.serverCPU })
 	}
+
 	var list []ratio
 	for _, c := range []struct {
 		row           row
@@ -86,6 +91,7 @@ func ingestRatios(rows map[key][]measured) string {
 		if atomic := batchRow(atomicBatches, c.row.payload); rate(c.system, atomic) > rate(c.system, batches) {
 			batches = atomic
 		}
+
 		name := fmt.Sprintf("10 × 100 %s ÷ NATS %s, ", c.row.payload, c.label)
 		list = append(list,
 			ratio{"rate, " + name + batches.mode, rate(ours, c.row) / rate(c.system, batches)},
@@ -96,6 +102,7 @@ func ingestRatios(rows map[key][]measured) string {
 				ratio{"server CPU, " + name + "single messages", cpu(ours, c.row) / cpu(c.system, single)})
 		}
 	}
+
 	return ratioTable(append(list,
 		ratio{"rate, 64 × 1 ÷ NATS `always`", rate(ours, manyRequests) / rate(natsAlways, messageRow(64, load.JSON))},
 		ratio{"p50, 1 × 1 ÷ NATS `always`", p50(ours, oneRequest) / p50(natsAlways, messageRow(1, load.JSON))}))

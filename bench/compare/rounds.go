@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// The setups that the parts single, slow and queues compare.
+// The setups that the parts single, slow, queues and webhooks compare.
 const (
 	thisBuild = "Penstock"
 	theNATS   = "NATS"
@@ -65,6 +65,7 @@ func (r *results) noteFor(setup string) note {
 	if r.values == nil {
 		r.values = map[key][]float64{}
 	}
+
 	return func(figure string, value float64) {
 		if !slices.Contains(r.names, figure) {
 			r.names = append(r.names, figure)
@@ -89,6 +90,7 @@ func (r *results) against(setup, figure string) ratio {
 	for round := range min(len(own), len(other)) {
 		pairs = append(pairs, own[round]/other[round])
 	}
+
 	if len(pairs) == 0 {
 		return ratio{figure + " ÷ " + setup, math.NaN()}
 	}
@@ -99,11 +101,13 @@ func (r *results) against(setup, figure string) ratio {
 func (r *results) table(setups ...string) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "| | %s | its range | %s |\n|---|%s\n", thisBuild, strings.Join(setups, " | "), strings.Repeat("---:|", 2+len(setups)))
+
 	for _, figure := range r.names {
 		span := ""
 		if own := r.values[key{thisBuild, figure}]; len(own) > 0 {
 			span = number(slices.Min(own)) + " to " + number(slices.Max(own))
 		}
+
 		fmt.Fprintf(&b, "| %s | %s | %s |", figure, number(r.of(thisBuild, figure)), span)
 		for _, setup := range setups {
 			fmt.Fprintf(&b, " %s |", number(r.of(setup, figure)))

@@ -41,8 +41,14 @@ func measureScale(ctx context.Context, o options) (string, error) {
 		if !strings.Contains(step.name, o.only) {
 			continue
 		}
-		s := &scaled{penstock: &penstock{binary: o.binary, env: []string{"PENSTOCK_WAL_MAX_BYTES=32GiB"}}, table: &table, arrived: map[string]time.Time{}}
+
+		s := &scaled{
+			penstock: &penstock{binary: o.binary, env: []string{"PENSTOCK_WAL_MAX_BYTES=32GiB"}},
+			table:    &table,
+			arrived:  map[string]time.Time{},
+		}
 		s.receiver = httptest.NewServer(s)
+
 		err := withCluster(o, s.penstock, func() error {
 			if err := s.connect(ctx); err != nil {
 				return err
@@ -81,6 +87,7 @@ func (s *scaled) connect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	s.leader = slices.Index(s.http, leader.HTTP)
 	s.api, err = client.New(client.Config{Addresses: slices.Concat(s.http[s.leader:], s.http[:s.leader])})
 	return err
@@ -93,6 +100,7 @@ func (s *scaled) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if bytes.Contains(body, []byte(markFailing)) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}
+
 	if bytes.Contains(body, []byte(markAwaited)) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -123,6 +131,7 @@ func (s *scaled) declareMany(ctx context.Context, first, end int) error {
 	if err := forEach(first, end, func(i int) error { return s.declare(ctx, channelName(i), "") }); err != nil {
 		return err
 	}
+
 	return wait.Poll(time.Minute, "an owner for the last emitter", func() error {
 		_, err := s.owners(ctx, channelName(end-1))
 		return err
@@ -161,7 +170,9 @@ func (s *scaled) post(ctx context.Context, channel, lines string) error {
 func atRate(perSecond float64, d time.Duration, do func(i int) error) (int, error) {
 	var all errgroup.Group
 	all.SetLimit(256)
-	began, calls := time.Now(), int(perSecond*d.Seconds())
+
+	began := time.Now()
+	calls := int(perSecond * d.Seconds())
 	for i := range calls {
 		time.Sleep(time.Until(began.Add(time.Duration(float64(i) / perSecond * float64(time.Second)))))
 		all.Go(func() error { return do(i) })
@@ -175,11 +186,14 @@ func (s *scaled) restart(ctx context.Context, node int, signal syscall.Signal) (
 		return 0, err
 	}
 	<-s.nodes[node].Done()
-	time.Sleep(3 * time.Second) // its emitters move
+
+	// Give its emitters time to move to the other nodes.
+	time.Sleep(3 * time.Second)
 	began := time.Now()
 	if s.nodes[node], err = s.layout[node].Start(s.binary); err != nil {
 		return 0, err
 	}
+
 	own, err := client.New(client.Config{Addresses: s.http[node : node+1]})
 	if err != nil {
 		return 0, err
@@ -200,6 +214,7 @@ type cost struct {
 
 // costOf returns what the cluster uses while do runs. It reads the metrics outside that time, because that has a cost too.
 func (s *scaled) costOf(ctx context.Context, do func() error) (c cost, err error) {
+	// The counters are read with the sign -1 before the work and +1 after it, which leaves their differences.
 	readLog := func(sign float64) {
 		entries, err1 := s.api.Metric(ctx, "penstock_fsm_applied_index")
 		logBytes, err2 := s.api.Metric(ctx, "penstock_wal_appended_bytes_total")
@@ -207,6 +222,7 @@ func (s *scaled) costOf(ctx context.Context, do func() error) (c cost, err error
 		c.logBytes += sign * logBytes
 		err = errors.Join(err, err1, err2)
 	}
+
 	readProcesses := func(sign float64) {
 		used, usageErr := usageOf(s.nodes)
 		c.cpu += sign * used.cpu
@@ -218,6 +234,7 @@ func (s *scaled) costOf(ctx context.Context, do func() error) (c cost, err error
 			err = errors.Join(err, readErr)
 		}
 	}
+
 	readLog(-1)
 	resetPeak(s.nodes)
 	readProcesses(-1)
@@ -228,6 +245,6 @@ func (s *scaled) costOf(ctx context.Context, do func() error) (c cost, err error
 }
 
 func bytesRead(p *launch.Process) (float64, error) {
-	n, err := field(fmt.Sprintf("/proc/%d/io", p.Pid()), "rchar:")
+	n, err := procField(fmt.Sprintf("/proc/%d/io", p.Pid()), "rchar:")
 	return float64(n), err
 }

@@ -71,6 +71,7 @@ func ingestFigures(ctx context.Context, o options, p *penstock, rows ...row) (ou
 		}
 		out = append(out, figure{r.name + ": events/s", m.rate, false}, figure{r.name + ": server CPU s", m.serverCPU, true})
 	}
+
 	if err := settle(o.dir); err != nil {
 		return nil, err
 	}

@@ -35,24 +35,30 @@ func toWebhook(t traffic) string { return "to a webhook, " + t.name }
 // singleRun measures what a user sees who sends one event at a time.
 type singleRun struct {
 	outboxRun
-	claims map[string]int // the outbox worker's best batch size, by traffic
+	claims  map[string]int // the outbox worker's best batch size, by traffic
+	nodeEnv []string       // further variables of Penstock's nodes
 }
 
 func compareSingle(ctx context.Context, o options) (string, error) {
-	s := singleRun{outboxRun{options: o, destination: newDestination()}, map[string]int{}}
+	s := singleRun{
+		outboxRun: outboxRun{options: o, destination: newDestination()},
+		claims:    map[string]int{},
+	}
 	defer s.destination.server.Close()
+
 	var r results
 	err := r.inRounds(o, []turn{
 		{thisBuild, func(n note) error {
 			return s.onCluster(ctx, n, s.memory, s.quiet, s.forwarding, s.ingest, s.delivery, s.arrival, s.idleEmitters)
 		}},
 		{theNATS, func(n note) error { return s.nats(ctx, n) }},
-		{theOutbox, func(n note) error { return s.outbox(ctx, n) }},
+		{theOutbox, func(n note) error { return s.outbox(ctx, n, steady, flatOut) }},
 		{physics, func(n note) error { return noteLimits(o.dir, handicap{}, n) }},
 	})
 	if err != nil {
 		return "", err
 	}
+
 	text := roundsCaption(o) + ratioTable(singleRatios(&r)) + "\n" + r.table(theNATS, theOutbox, physics)
 	return text, drawChart(o.doc, "single", &r, []string{thisBuild, theNATS, theOutbox},
 		withProducer+perSecond, withProducer+cpuPerEvent, inBatches+perSecond, oneInFlight+latency,
@@ -81,9 +87,11 @@ func singleRatios(r *results) []ratio {
 func (s singleRun) nats(ctx context.Context, n note) error {
 	system := &natsSystem{always: true}
 	return withCluster(s.options, system, func() error {
-		if _, err := system.load(ctx, batchRow(fastBatches, load.JSON), steadyAfter); err != nil { // as Penstock's step memory
+		// This warms the servers up, as the step memory does for Penstock.
+		if _, err := system.load(ctx, batchRow(fastBatches, load.JSON), steadyAfter); err != nil {
 			return fmt.Errorf("warm up: %w", err)
 		}
+
 		var got []measured
 		for _, r := range []row{messageRow(64, load.JSON), messageRow(1, load.JSON), batchRow(fastBatches, load.JSON), batchRow(atomicBatches, load.JSON)} {
 			m, err := measureWarm(ctx, s.options, system, r)
@@ -95,6 +103,7 @@ func (s singleRun) nats(ctx context.Context, n note) error {
 		if got[3].rate > got[2].rate {
 			got[2] = got[3]
 		}
+
 		n.load(manyInFlight, got[0])
 		n.load(withProducer, got[0])
 		n.load(oneInFlight, got[1])
@@ -103,19 +112,21 @@ func (s singleRun) nats(ctx context.Context, n note) error {
 	})
 }
 
-func (s singleRun) outbox(ctx context.Context, n note) error {
+func (s singleRun) outbox(ctx context.Context, n note, loads ...traffic) error {
 	db, err := startPostgres(ctx, s.dir)
 	if err != nil {
 		return err
 	}
 	defer db.stop()
-	for _, t := range []traffic{steady, flatOut} {
+
+	for _, t := range loads {
 		if s.claims[t.name] == 0 {
 			if s.claims[t.name], err = s.bestClaim(ctx, db, t); err != nil {
 				return err
 			}
 		}
-		err := db.withWorker(ctx, s.destination.server.URL, s.claims[t.name], t.batch, func(path route) error { return s.trip(ctx, t, path, n) })
+
+		err := db.withWorker(ctx, s.destination.endpoint, s.claims[t.name], t.batch, func(path route) error { return s.trip(ctx, t, path, n) })
 		if err != nil {
 			return err
 		}

@@ -25,12 +25,13 @@ type running struct {
 
 // onCluster takes the steps on one new cluster.
 func (s singleRun) onCluster(ctx context.Context, n note, steps ...func(context.Context, running) error) error {
-	c := running{penstock: &penstock{binary: s.binary}, note: n}
+	c := running{penstock: &penstock{binary: s.binary, env: s.nodeEnv}, note: n}
 	return withCluster(s.options, c.penstock, func() error {
 		leader, follower, err := c.roles(ctx)
 		if err != nil {
 			return err
 		}
+
 		if c.leader, err = clientOf(leader); err != nil {
 			return err
 		}
@@ -40,6 +41,7 @@ func (s singleRun) onCluster(ctx context.Context, n note, steps ...func(context.
 		}
 		defer c.follower.Close()
 		c.leaderID = leader.ID
+
 		for _, step := range steps {
 			if err := step(ctx, c); err != nil {
 				return err
@@ -49,15 +51,17 @@ func (s singleRun) onCluster(ctx context.Context, n note, steps ...func(context.
 	})
 }
 
-// memory must come first, because it reads the peak since the start.
+// memory measures the peak memory use while 500,000 events are ingested. It must run first, because it reads the peak since
+// the start.
 func (s singleRun) memory(ctx context.Context, c running) error {
 	var out load.Result
-	if err := c.verb(ctx, &out, "bench", "ingest", "--to", "leader", "--events", "500000", "--connections", "10", "--batch", "100"); err != nil {
+	if err := c.runJSON(ctx, &out, "bench", "ingest", "--to", "leader", "--events", "500000", "--connections", "10", "--batch", "100"); err != nil {
 		return err
 	}
 	if out.Accepted != 500_000 {
 		return fmt.Errorf("only %d events were accepted", out.Accepted)
 	}
+
 	if err := settle(s.dir); err != nil {
 		return err
 	}
@@ -66,11 +70,13 @@ func (s singleRun) memory(ctx context.Context, c running) error {
 	return err
 }
 
-// quiet measures a cluster that has hardly any work.
+// quiet measures the latency of follower reads on an otherwise idle cluster, and then the idle CPU usage of all nodes
+// together, as a percentage of one core.
 func (s singleRun) quiet(ctx context.Context, c running) error {
 	if err := s.followerReads(ctx, c); err != nil {
 		return err
 	}
+
 	before, err := usageOf(c.nodes)
 	if err != nil {
 		return err
@@ -88,17 +94,20 @@ func (s singleRun) followerReads(ctx context.Context, c running) error {
 		time.Sleep(pause)
 		return c.leader.Send(ctx, "bench", []byte("{}"), "application/json", client.SendOptions{})
 	}
+
 	reads, tails := startStopwatch(), startStopwatch()
 	for range 15 {
 		written, err := write()
 		if err != nil {
 			return err
 		}
+
 		began := time.Now()
 		if _, err := c.follower.Ledger(ctx, "bench"); err != nil {
 			return err
 		}
 		reads.record(began)
+
 		var tail errgroup.Group
 		began = time.Now().Add(pause)
 		tail.Go(func() error {
@@ -114,6 +123,7 @@ func (s singleRun) followerReads(ctx context.Context, c running) error {
 		}
 		tails.record(began)
 	}
+
 	c.note(followerRead, reads.stop(0).p50)
 	c.note(followerTail, tails.stop(0).p50)
 	return nil
@@ -124,6 +134,7 @@ func (s singleRun) forwarding(ctx context.Context, c running) error {
 	if err != nil {
 		return err
 	}
+
 	forwarded, err := measureWarm(ctx, s.options, c, manyRequests.in(throughFollower))
 	c.note.load(manyInFlight, direct)
 	c.note(forwardingCPU, 10*(forwarded.serverCPU-direct.serverCPU))
@@ -149,6 +160,7 @@ func (s singleRun) ownedRoutes(ctx context.Context, c running) (onLeader, onFoll
 			return onLeader, onFollower, err
 		}
 	}
+
 	err = wait.Poll(time.Minute, "an emitter on each node", func() error {
 		var owners []string
 		for i := range routes {
@@ -162,6 +174,7 @@ func (s singleRun) ownedRoutes(ctx context.Context, c running) (onLeader, onFoll
 			}
 			owners = append(owners, owner)
 		}
+
 		at := slices.Index(owners, c.leaderID)
 		onLeader, onFollower = routes[at], routes[(at+1)%3]
 		return nil
@@ -183,6 +196,7 @@ func (s singleRun) arrival(ctx context.Context, c running) error {
 	if err != nil {
 		return err
 	}
+
 	measure := func(figure string, path route) error {
 		got, err := s.destination.measure(ctx, traffic{producers: 1, batch: 1, perSecond: 20}, path, 2*s.duration())
 		c.note(figure, got.p50)
@@ -196,11 +210,13 @@ func (s singleRun) idleEmitters(ctx context.Context, c running) error {
 	if err := s.row(ctx, c, justBefore, manyRequests); err != nil {
 		return err
 	}
+
 	for i := range emitters {
 		if _, err := s.routeThrough(ctx, c.penstock, c.leader, fmt.Sprint("idle", i), 1); err != nil {
 			return err
 		}
 	}
+
 	err := wait.Poll(time.Minute, "an owner for the last emitter", func() error {
 		l, err := c.leader.Ledger(ctx, fmt.Sprint("idle", emitters-1))
 		if err == nil && l.Emitters[0].Owner == "" {

@@ -36,6 +36,7 @@ func compareSlow(ctx context.Context, o options) (string, error) {
 		}
 		drawn = append(drawn, h.prefix+oneInFlight+latency, h.prefix+manyInFlight+perSecond)
 	}
+
 	text := roundsCaption(o) + r.table(physics)
 	return text, drawChart(o.doc, "slow", &r, []string{thisBuild, physics}, drawn...)
 }
@@ -45,6 +46,7 @@ func measureSlow(ctx context.Context, o options, p *penstock, n note) error {
 		if err := warmUp(ctx, o, p, manyRequests); err != nil {
 			return err
 		}
+
 		for _, r := range ingestRows {
 			m, err := measureRow(ctx, o, p, r.row)
 			if err != nil {
@@ -61,6 +63,7 @@ func (h handicap) wrap(dir, binary string) (string, error) {
 	if h.fsync == 0 {
 		return binary, nil
 	}
+
 	path := filepath.Join(dir, "slow-disk")
 	const script = "#!/bin/sh\nexec strace -D -f --seccomp-bpf -o /dev/null -e trace=fdatasync -e inject=fdatasync:delay_exit=%d %q \"$@\"\n"
 	return path, os.WriteFile(path, fmt.Appendf(nil, script, h.fsync.Microseconds(), binary), 0o755)
@@ -80,6 +83,7 @@ func noteLimits(dir string, h handicap, n note) error {
 	}
 	trip, err := roundTripTime(h.roundTrip, each)
 	commit := 1/syncs + h.fsync.Seconds() + trip.Seconds()
+
 	limit := func(name string, r row) {
 		n(h.prefix+name+latency, 1000*commit)
 		n(h.prefix+name+perSecond, min(float64(r.inFlight*r.batch)/commit, largeSyncs*large/eventBytes/3))
@@ -87,6 +91,7 @@ func noteLimits(dir string, h handicap, n note) error {
 	for _, r := range ingestRows {
 		limit(r.name, r.row)
 	}
+
 	if h == (handicap{}) {
 		limit(withProducer, manyRequests)
 		limit(toWebhook(flatOut), row{inFlight: flatOut.producers, batch: 1})
@@ -105,17 +110,20 @@ func roundTripTime(added, length time.Duration) (time.Duration, error) {
 		return 0, err
 	}
 	defer echo.Close()
+
 	if added > 0 {
 		if echo, err = delayTo(echo.Addr().String(), added); err != nil {
 			return 0, err
 		}
 		defer echo.Close()
 	}
+
 	c, err := net.Dial("tcp", echo.Addr().String())
 	if err != nil {
 		return 0, err
 	}
 	defer c.Close()
+
 	began := time.Now()
 	trips := 0
 	b := []byte{0}

@@ -8,10 +8,10 @@ import (
 )
 
 // A virtual machine shares its cores. The time that the host gives to other machines ("steal") can change a
-// result by a third. So a measurement with more than mostStolen of steal is repeated. The try with the least
+// result by a third. So a measurement with more than maxSteal of steal is repeated. The try with the least
 // steal counts, whatever its result.
 const (
-	mostStolen   = 0.03
+	maxSteal     = 0.03
 	stolenTries  = 4  // for one measurement
 	stolenBudget = 40 // repeats in one part, in case the host is never quiet
 )
@@ -38,14 +38,17 @@ func undisturbed[T any](d *disturbance, measure func() (T, error)) (best T, err 
 		if err != nil {
 			return best, err
 		}
+
 		share := after.since(before)
 		if share < least {
 			best, least = v, share
 		}
-		if least <= mostStolen || try == stolenTries || d.again == stolenBudget {
+
+		if least <= maxSteal || try == stolenTries || d.again == stolenBudget {
 			d.shares = append(d.shares, least)
 			return best, nil
 		}
+
 		d.again++
 		fmt.Fprintf(os.Stderr, "  the host took %.0f %% of the CPU: again\n", 100*share)
 	}
@@ -56,14 +59,15 @@ func (d *disturbance) String() string {
 	if len(d.shares) == 0 {
 		return ""
 	}
+
 	over := 0
 	for _, share := range d.shares {
-		if share > mostStolen {
+		if share > maxSteal {
 			over++
 		}
 	}
 	return fmt.Sprintf("The host took a median of %.1f %% of the CPU for other machines, and more than %.0f %% in %d of %d measurements.",
-		100*median(d.shares), 100*mostStolen, over, len(d.shares))
+		100*median(d.shares), 100*maxSteal, over, len(d.shares))
 }
 
 // cpuTime is the total and the stolen time of all cores since boot, in ticks.
@@ -78,11 +82,13 @@ func cpuTimes() (t cpuTime, err error) {
 	if err != nil {
 		return t, err
 	}
+
 	line, _, _ := strings.Cut(string(b), "\n")
 	var ticks [8]int64 // user, nice, system, idle, iowait, irq, softirq, steal: proc_stat(5)
 	if _, err := fmt.Sscanf(line, "cpu %d %d %d %d %d %d %d %d", &ticks[0], &ticks[1], &ticks[2], &ticks[3], &ticks[4], &ticks[5], &ticks[6], &ticks[7]); err != nil {
 		return t, fmt.Errorf("/proc/stat: %w", err)
 	}
+
 	for _, n := range ticks {
 		t.all += n
 	}

@@ -18,7 +18,7 @@ const (
 	payloadSeed = 1
 )
 
-// system is three processes that keep messages.
+// system is a cluster of three server processes that is being measured.
 type system interface {
 	name() string
 	start(dir string) error
@@ -80,7 +80,9 @@ func compareIngest(ctx context.Context, o options) (string, error) {
 		}
 		list := systems(o)
 		n := len(list)
-		for i := range list { // each round starts with a different system
+
+		// Each round starts with a different system.
+		for i := range list {
 			s := list[(i+round)%n]
 			if err := withCluster(o, s, func() error { return measureSystem(ctx, o, s, out) }); err != nil {
 				return "", fmt.Errorf("%s: %w", s.name(), err)
@@ -97,6 +99,7 @@ func withCluster(o options, s system, use func() error) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
+
 	defer s.stop()
 	if err := s.start(dir); err != nil {
 		return err
@@ -104,7 +107,8 @@ func withCluster(o options, s system, use func() error) error {
 	return use()
 }
 
-// warmUp keeps one-time costs out of a row: new files, connections, tables and the first use of memory.
+// warmUp runs a row's load briefly, to keep one-time costs out of the measurement: new files, connections, tables and the
+// first use of memory.
 func warmUp(ctx context.Context, o options, s system, r row) error {
 	if _, err := s.load(ctx, r, min(time.Second, o.duration()/3)); err != nil {
 		return fmt.Errorf("%s: warm up: %w", r.name, err)
@@ -118,6 +122,7 @@ func measureSystem(ctx context.Context, o options, s system, out map[key][]measu
 		if err != nil {
 			return fmt.Errorf("%s: %w", r.name, err)
 		}
+
 		fmt.Fprintf(os.Stderr, "%-44s %-32s %9.0f/s p50 %7.2f ms, %6.2f CPU s per 100k\n", s.name(), r.name, m.rate, m.p50, m.serverCPU)
 		k := key{s.name(), r.name}
 		out[k] = append(out[k], m)
@@ -127,15 +132,19 @@ func measureSystem(ctx context.Context, o options, s system, out map[key][]measu
 
 // settle waits until the disk is quiet, so that background work of one row does not slow down the next.
 func settle(dir string) error {
-	deadline, last := time.Now().Add(10*time.Second), int64(-1)
+	deadline := time.Now().Add(10 * time.Second)
+	last := int64(-1)
 	for time.Now().Before(deadline) {
 		written, err := diskWritten(dir)
 		if err != nil {
 			return err
 		}
-		if last >= 0 && written-last < 1<<20 { // terms, heartbeats and marks are written all the time
+
+		// Even idle servers write a little, such as terms and heartbeats.
+		if last >= 0 && written-last < 1<<20 {
 			return nil
 		}
+
 		last = written
 		time.Sleep(400 * time.Millisecond)
 	}
@@ -163,10 +172,12 @@ func measureOnce(ctx context.Context, o options, s system, r row) (measured, err
 	if err != nil {
 		return measured{}, err
 	}
+
 	c, err := s.load(ctx, r, o.duration())
 	if err != nil {
 		return measured{}, err
 	}
+
 	written, err := diskWritten(o.dir)
 	if err != nil {
 		return measured{}, err
@@ -175,11 +186,17 @@ func measureOnce(ctx context.Context, o options, s system, r row) (measured, err
 	if err != nil {
 		return measured{}, err
 	}
+
 	n := float64(max(c.events, 1)) / 1e5
 	return measured{
-		rate: float64(c.events) / c.seconds, megabytes: float64(c.events*eventBytes) / c.seconds / 1e6, p50: c.p50, p99: c.p99,
-		serverCPU: (after.cpu - before.cpu) / n, clientCPU: c.clientCPU / n,
-		amplification: float64(written-onDisk) / float64(max(c.events*eventBytes, 1)), peak: float64(after.peak) / (1 << 20),
+		rate:          float64(c.events) / c.seconds,
+		megabytes:     float64(c.events*eventBytes) / c.seconds / 1e6,
+		p50:           c.p50,
+		p99:           c.p99,
+		serverCPU:     (after.cpu - before.cpu) / n,
+		clientCPU:     c.clientCPU / n,
+		amplification: float64(written-onDisk) / float64(max(c.events*eventBytes, 1)),
+		peak:          float64(after.peak) / (1 << 20),
 	}, nil
 }
 

@@ -18,18 +18,21 @@ func compareTLS(ctx context.Context, o options) (string, error) {
 	if out, err := create.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("create certificates: %w: %s", err, out)
 	}
+
 	setups := []*penstock{{binary: o.binary}, {binary: o.binary, tlsDir: dir, tls: &tls.Config{RootCAs: x509.NewCertPool()}}}
 	ca, err := os.ReadFile(setups[1].caFile())
 	if err != nil {
 		return "", err
 	}
 	setups[1].tls.RootCAs.AppendCertsFromPEM(ca)
+
 	all, err := inTurn(ctx, o, setups, func(p *penstock) ([]figure, error) {
 		return ingestFigures(ctx, o, p, jsonBatches, randomBatches)
 	})
 	if err != nil {
 		return "", err
 	}
+
 	plain, secure := all[0], all[1]
 	var b strings.Builder
 	var ratios []ratio

@@ -30,18 +30,24 @@ func compareTraces(ctx context.Context, o options) (string, error) {
 		return "", err
 	}
 	defer receiver.Kill()
+
 	var exports atomic.Int64
 	collector := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)
 		exports.Add(1)
 	}))
 	defer collector.Close()
+
 	off := []string{"OTEL_SDK_DISABLED=true"}
-	sampled := &penstock{binary: o.binary, env: []string{
-		"OTEL_EXPORTER_OTLP_ENDPOINT=" + collector.URL, "OTEL_TRACES_SAMPLER=parentbased_traceidratio", "OTEL_TRACES_SAMPLER_ARG=0.01",
-		"OTEL_BSP_SCHEDULE_DELAY=500", // so that a row pays for its own spans
-	}}
+	sampled := &penstock{
+		binary: o.binary,
+		env: []string{
+			"OTEL_EXPORTER_OTLP_ENDPOINT=" + collector.URL, "OTEL_TRACES_SAMPLER=parentbased_traceidratio", "OTEL_TRACES_SAMPLER_ARG=0.01",
+			"OTEL_BSP_SCHEDULE_DELAY=500", // so that a row pays for its own spans
+		},
+	}
 	setups := []*penstock{{binary: o.binary, env: off}, {binary: o.binary, env: off}, sampled}
+
 	all := make([]series, len(setups))
 	for range o.runs {
 		before := exports.Load()
@@ -52,6 +58,7 @@ func compareTraces(ctx context.Context, o options) (string, error) {
 			return "", errors.New("the collector got no spans")
 		}
 	}
+
 	text := fmt.Sprintf("Median and range of %d runs on new clusters, with %g s for each row. CPU is the time of three servers per 100 000 events.\n\n", o.runs, o.seconds)
 	return text + tracesTable(all[0], all[1], all[2]), nil
 }
@@ -81,6 +88,7 @@ func addTracedRun(ctx context.Context, o options, setups []*penstock, receiver s
 		}
 		err = errors.Join(err, loads.Wait())
 	}
+
 	together("warm-up", func(p *penstock) (float64, error) { return 0, warmUp(ctx, o, p, jsonBatches) })
 	for _, r := range tracedRows {
 		together(r.name, func(p *penstock) (float64, error) {
@@ -91,6 +99,7 @@ func addTracedRun(ctx context.Context, o options, setups []*penstock, receiver s
 			return p.cpuWithDelivery(ctx, r.row, o.duration(), r.perWebhook, receiver)
 		})
 	}
+
 	for i := range all {
 		all[i] = append(all[i], runs[i][1:])
 	}
@@ -110,6 +119,7 @@ func (p *penstock) cpuWithDelivery(ctx context.Context, r row, d time.Duration, 
 	if err != nil {
 		return 0, err
 	}
+
 	after, err := usageOf(p.nodes)
 	return (after.cpu - before.cpu) / float64(max(s.events, 1)) * 1e5, err
 }
@@ -125,6 +135,7 @@ func tracesTable(first, second, sampled series) string {
 			costs = append(costs, sampled[run][i].value/((a+b)/2)-1)
 			gaps = append(gaps, 2*(a-b)/(a+b))
 		}
+
 		cost, noise := median(costs), math.Abs(median(gaps))
 		fmt.Fprintf(&b, "| %s | %s | %s | %s | %+.1f %% | %.1f %% |\n", f.name, first.cell(i), second.cell(i), sampled.cell(i), 100*cost, 100*noise)
 	}

@@ -28,10 +28,12 @@ func compareTransforms(ctx context.Context, o options) (string, error) {
 		return "", err
 	}
 	defer receiver.Kill()
+
 	rows := []transformRow{{name: "no transform"}, {name: "a transform of three fields", transform: threeFields}}
 	if o.old != "" {
 		rows = append(rows, transformRow{name: "no transform, the build before", old: true})
 	}
+
 	batches := []int{1, 100}
 	cpu := map[transformRow]map[int][]float64{}
 	for range o.rounds {
@@ -43,6 +45,7 @@ func compareTransforms(ctx context.Context, o options) (string, error) {
 			if cpu[r] == nil {
 				cpu[r] = map[int][]float64{}
 			}
+
 			err := withCluster(o, p, func() error {
 				for _, batch := range batches {
 					perEvent, err := undisturbed(o.host, func() (float64, error) { return r.measure(ctx, o, p, address, batch) })
@@ -58,6 +61,7 @@ func compareTransforms(ctx context.Context, o options) (string, error) {
 			}
 		}
 	}
+
 	var b strings.Builder
 	fmt.Fprintf(&b, "Median of %d runs in turn, each on a new cluster. %s\n\n", o.rounds, o.host)
 	b.WriteString("| CPU µs per event | 1 event in a request | added | 100 events in a request | added |\n|---|---:|---:|---:|---:|\n")
@@ -78,12 +82,14 @@ func (r transformRow) measure(ctx context.Context, o options, p *penstock, recei
 		return 0, err
 	}
 	defer c.Close()
+
 	declared := fmt.Sprintf(`{"semantics":"at-least-once","order":"none","retention":{"keep":"0s"},"emitters":[`+
 		`{"name":"e","kind":"webhook",%s"batch":{"events":%d},"webhook":{"url":"http://%s/"}}]}`, r.transform, batch, receiver)
 	if err := putChannel(ctx, c, "filters", declared); err != nil {
 		return 0, err
 	}
 	defer func() { _ = c.DeleteChannel(context.WithoutCancel(ctx), "filters", client.PutOptions{Discard: true}) }()
+
 	delivered := func() error {
 		l, err := c.Ledger(ctx, "filters")
 		if err == nil && (l.Emitters[0].Owner == "" || l.Emitters[0].Delivered != l.Accepted) {
@@ -94,14 +100,16 @@ func (r transformRow) measure(ctx context.Context, o options, p *penstock, recei
 	if err := wait.Poll(time.Minute, "an owner", delivered); err != nil {
 		return 0, err
 	}
+
 	before, err := usageOf(p.nodes)
 	if err != nil {
 		return 0, err
 	}
 	requests := max(1, int(o.seconds*30))
-	if err := errors.Join(sendTenants(ctx, c, requests), wait.Poll(time.Minute, "all events delivered", delivered)); err != nil {
+	if err := errors.Join(sendTenants(ctx, c, requests, filterEmitters), wait.Poll(time.Minute, "all events delivered", delivered)); err != nil {
 		return 0, err
 	}
+
 	after, err := usageOf(p.nodes)
 	return (after.cpu - before.cpu) / float64(requests*filterSenders*filterBatch) * 1e6, err
 }

@@ -21,6 +21,7 @@ import (
 type route struct {
 	send    func(ctx context.Context, events [][]byte) error // returns once the events are durable
 	servers []*launch.Process
+	channel string // only for Penstock
 }
 
 // trip is the result of one measurement. Times are in milliseconds since the producer's request was due.
@@ -35,6 +36,7 @@ const eventMark = `{"trip":`
 
 // destination creates the events and receives them, so that one clock times both ends.
 type destination struct {
+	endpoint
 	server *httptest.Server
 
 	mu                    sync.Mutex
@@ -49,16 +51,22 @@ type destination struct {
 func newDestination() *destination {
 	d := &destination{payload: jsonBatches.payloads(), due: map[int]time.Time{}}
 	d.server = httptest.NewServer(d)
+	d.url = d.server.URL
 	return d
 }
 
-// ServeHTTP counts the first arrival of each event.
+// ServeHTTP counts the first arrival of each event. Over TLS, it requires a valid signature.
 func (d *destination) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body := bytes.NewBuffer(make([]byte, 0, r.ContentLength+bytes.MinRead))
 	if _, err := body.ReadFrom(r.Body); err != nil {
 		w.WriteHeader(http.StatusInternalServerError)
 		return
 	}
+	if r.TLS != nil && r.Header.Get("Webhook-Signature") != signature(r.Header, body.Bytes()) {
+		w.WriteHeader(http.StatusUnauthorized)
+		return
+	}
+
 	events := bytes.Split(body.Bytes(), []byte(eventMark))[1:]
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -79,6 +87,7 @@ func (d *destination) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (d *destination) measure(ctx context.Context, t traffic, path route, length time.Duration) (trip, error) {
 	ctx, cancel := context.WithTimeout(ctx, length+time.Minute)
 	defer cancel()
+
 	onTheirWay := int64(max(1000, 100*t.batch))
 	before := familyCPU(path.servers)
 	d.mu.Lock()
@@ -87,19 +96,27 @@ func (d *destination) measure(ctx context.Context, t traffic, path route, length
 	d.acknowledged = startStopwatch()
 	d.webhooks = 0
 	d.mu.Unlock()
+
 	if err := d.produce(ctx, t, path, length); err != nil {
 		return trip{}, err
 	}
+
+	// All capacity is free again only once every event has arrived.
 	if err := d.capacity.Acquire(ctx, onTheirWay); err != nil {
 		return trip{}, fmt.Errorf("wait for the last events: %w", err)
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	s := d.arrived.stop(d.arrived.latency.TotalCount())
 	events := float64(s.events)
 	return trip{
-		rate: events / s.seconds, acknowledged: d.acknowledged.stop(s.events).p50, p50: s.p50, p99: s.p99,
-		cpu: (familyCPU(path.servers) - before) / events * 1e5, perWebhook: events / float64(d.webhooks),
+		rate:         events / s.seconds,
+		acknowledged: d.acknowledged.stop(s.events).p50,
+		p50:          s.p50,
+		p99:          s.p99,
+		cpu:          (familyCPU(path.servers) - before) / events * 1e5,
+		perWebhook:   events / float64(d.webhooks),
 	}, nil
 }
 
@@ -119,6 +136,7 @@ func (d *destination) produce(ctx context.Context, t traffic, path route, length
 				if due.Sub(begin) > length {
 					return nil
 				}
+
 				time.Sleep(time.Until(due))
 				if err := d.request(ctx, path, t.batch, due); err != nil {
 					return err
@@ -129,10 +147,12 @@ func (d *destination) produce(ctx context.Context, t traffic, path route, length
 	return producers.Wait()
 }
 
+// request sends a batch of numbered events, and records the time from due to the response.
 func (d *destination) request(ctx context.Context, path route, batch int, due time.Time) error {
 	if err := d.capacity.Acquire(ctx, int64(batch)); err != nil {
 		return err
 	}
+
 	events := make([][]byte, batch)
 	d.mu.Lock()
 	for i := range events {
@@ -141,7 +161,9 @@ func (d *destination) request(ctx context.Context, path route, batch int, due ti
 		events[i] = fmt.Appendf(nil, `%s%d,"payload":%s}`, eventMark, d.last, d.payload())
 	}
 	d.mu.Unlock()
+
 	err := path.send(ctx, events)
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.acknowledged.record(due)

@@ -17,8 +17,13 @@ func window(ctx context.Context, r row, d time.Duration, publish func() (wait fu
 		at   time.Time
 		wait func() error
 	}
-	queue, slots := make(chan call, r.inFlight), make(chan struct{}, r.inFlight)
-	done, watch := make(chan error), startStopwatch()
+
+	queue := make(chan call, r.inFlight)
+	slots := make(chan struct{}, r.inFlight)
+	done := make(chan error)
+	watch := startStopwatch()
+
+	// This goroutine collects the acknowledgements in order.
 	go func() {
 		var err error
 		for c := range queue { // keeps reading after an error, so that the sender does not block
@@ -30,6 +35,7 @@ func window(ctx context.Context, r row, d time.Duration, publish func() (wait fu
 		}
 		done <- err
 	}()
+
 	var err error
 	for err == nil && ctx.Err() == nil && time.Since(watch.began) < d {
 		slots <- struct{}{}
@@ -38,6 +44,7 @@ func window(ctx context.Context, r row, d time.Duration, publish func() (wait fu
 			queue <- c
 		}
 	}
+
 	close(queue)
 	if err := errors.Join(err, <-done, ctx.Err()); err != nil {
 		return sent{}, err
@@ -62,7 +69,10 @@ func (w *stopwatch) record(sentAt time.Time) {
 
 func (w *stopwatch) stop(events int64) sent {
 	return sent{
-		events: events, seconds: time.Since(w.began).Seconds(), clientCPU: load.CPUSeconds() - w.cpu,
-		p50: float64(w.latency.ValueAtQuantile(50)) / 1000, p99: float64(w.latency.ValueAtQuantile(99)) / 1000,
+		events:    events,
+		seconds:   time.Since(w.began).Seconds(),
+		clientCPU: load.CPUSeconds() - w.cpu,
+		p50:       float64(w.latency.ValueAtQuantile(50)) / 1000,
+		p99:       float64(w.latency.ValueAtQuantile(99)) / 1000,
 	}
 }

@@ -11,14 +11,9 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"golang.org/x/sync/errgroup"
-
-	"penstock/emit/sink"
-	"penstock/emit/webhook"
-	"penstock/event"
-	"penstock/internal/spec"
 )
 
-// Both systems send the same events with the same concurrency.
+// All systems send the same events with the same concurrency.
 const (
 	outboxSource     = "/bench"
 	outboxType       = "bench"
@@ -32,15 +27,15 @@ const (
 	idlePoll = 2 * time.Millisecond
 )
 
-// outboxWorker drains the outbox table. It uses Penstock's webhook code, so the destination gets the same requests.
+// outboxWorker drains the outbox table.
 type outboxWorker struct {
 	pool         *pgxpool.Pool
-	webhook      *webhook.Sink
+	webhook      sender
 	claim, batch int // rows in one transaction, and in one webhook
 }
 
 // runWorker returns only after an error.
-func runWorker(database, webhookURL, claim, batch string) error {
+func runWorker(database string, to endpoint, claim, batch string) error {
 	loops, ctx := errgroup.WithContext(context.Background())
 	var w outboxWorker
 	var errs [4]error
@@ -48,10 +43,11 @@ func runWorker(database, webhookURL, claim, batch string) error {
 	w.batch, errs[1] = strconv.Atoi(batch)
 	// A plan made for the empty table would scan all dead rows in every claim.
 	w.pool, errs[2] = pgxpool.New(ctx, database+"&enable_seqscan=off")
-	w.webhook, errs[3] = webhook.New(webhook.Config{Webhook: spec.Webhook{URL: webhookURL}, Concurrency: webhooksInFlight})
+	w.webhook, errs[3] = newSender(to)
 	if err := errors.Join(errs[:]...); err != nil {
 		return err
 	}
+
 	for range claimers {
 		loops.Go(func() error { return w.drain(ctx) })
 	}
@@ -63,10 +59,10 @@ func (w outboxWorker) drain(ctx context.Context) error {
 	query := fmt.Sprintf(`DELETE FROM outbox WHERE id = ANY(ARRAY(SELECT id FROM outbox ORDER BY id LIMIT %d FOR UPDATE SKIP LOCKED))
 		RETURNING id, created, data`, w.claim)
 	for {
-		var claimed []sink.Delivery
+		var claimed []message
 		err := pgx.BeginFunc(ctx, w.pool, func(tx pgx.Tx) (err error) {
 			rows, _ := tx.Query(ctx, query) // CollectRows returns the error
-			if claimed, err = pgx.CollectRows(rows, deliveryOf); err != nil {
+			if claimed, err = pgx.CollectRows(rows, messageOf); err != nil {
 				return err
 			}
 			return w.send(ctx, claimed)
@@ -74,32 +70,23 @@ func (w outboxWorker) drain(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+
 		if len(claimed) == 0 {
 			time.Sleep(idlePoll)
 		}
 	}
 }
 
-func deliveryOf(row pgx.CollectableRow) (sink.Delivery, error) {
-	d := sink.Delivery{Event: event.Event{Source: outboxSource, Type: outboxType, DataContentType: "application/json", DataKind: event.DataJSON}}
-	var created time.Time
-	err := row.Scan(&d.Seq, &created, &d.Event.Data)
-	d.Position.Index, d.Event.ID = d.Seq, fmt.Sprintf("%036d/0", d.Seq) // as long as Penstock's ids
-	d.Event.SetServerTime(created)
-	return d, err
+func messageOf(row pgx.CollectableRow) (m message, err error) {
+	err = row.Scan(&m.ID, &m.Created, &m.Data)
+	return m, err
 }
 
-func (w outboxWorker) send(ctx context.Context, claimed []sink.Delivery) error {
+func (w outboxWorker) send(ctx context.Context, claimed []message) error {
 	var requests errgroup.Group
-	requests.SetLimit(webhooksInFlight) // the sink's connections bound both claimers together
+	requests.SetLimit(webhooksInFlight) // the sender's connections bound both claimers together
 	for batch := range slices.Chunk(claimed, w.batch) {
-		requests.Go(func() error {
-			c := &sink.Batch{ID: fmt.Sprintf("%032x", batch[0].Seq), First: 1, Last: uint64(len(batch)), Deliveries: batch}
-			if result := w.webhook.Deliver(ctx, c); !result.OK {
-				return fmt.Errorf("deliver: %s", result.Reason)
-			}
-			return nil
-		})
+		requests.Go(func() error { return w.webhook.post(ctx, batch...) })
 	}
 	return requests.Wait()
 }

@@ -23,8 +23,8 @@ type AuditRecord struct {
 	ClosedAt string   `json:"closed_at,omitempty"`
 }
 
-// AuditPage is a part of the audit trail. Next is the value of ?after= for the next page. It is set only in a full
-// page that lists the oldest record first. A full page that lists the newest first has Before, the value of ?before=.
+// AuditPage is one page of the audit trail. A full page has a cursor for the next one: Next, to pass as ?after=, if the
+// oldest record is listed first, or Before, to pass as ?before=, if the newest is.
 type AuditPage struct {
 	Next    uint64        `json:"next,omitempty"`
 	Before  uint64        `json:"before,omitempty"`

@@ -12,7 +12,8 @@ type Caller struct {
 	// OpenNode means that the node has neither tokens nor an issuer. It ignores credentials, and gives the roles
 	// operator and admin to callers on loopback.
 	OpenNode bool `json:"open_node"`
-	// Roles has the roles in effect. So it has viewer for an operator or an admin, and lacks a denied role.
+
+	// Roles lists the effective roles. It includes viewer for an operator or an admin, and excludes denied roles.
 	Roles     []GrantedRole `json:"roles"`
 	ExpiresAt string        `json:"expires_at,omitempty"` // empty if the credential does not expire
 }
@@ -29,11 +30,12 @@ type GrantedRole struct {
 // node still decides each request, so use Has only to choose what to offer.
 func (c Caller) Has(role, channel string) bool {
 	matches := func(pattern string) bool {
-		prefix, open := strings.CutSuffix(pattern, "*")
-		return pattern == channel || open && strings.HasPrefix(channel, prefix)
+		prefix, wildcard := strings.CutSuffix(pattern, "*")
+		return pattern == channel || (wildcard && strings.HasPrefix(channel, prefix))
 	}
+
 	return slices.ContainsFunc(c.Roles, func(r GrantedRole) bool {
-		denied := slices.ContainsFunc(r.Except, matches) || channel == "" && len(r.Except) > 0
+		denied := slices.ContainsFunc(r.Except, matches) || (channel == "" && len(r.Except) > 0)
 		return r.Role == role && !denied && (len(r.Channels) == 0 || slices.ContainsFunc(r.Channels, matches))
 	})
 }

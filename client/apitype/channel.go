@@ -21,11 +21,11 @@ type Channel struct {
 	FilesInDataDir []string `json:"files_in_data_dir,omitempty"`
 }
 
-// ETag returns the channel's header ETag, the value for If-Match.
+// ETag returns the channel's ETag, for use in If-Match.
 func (c Channel) ETag() string { return ChannelETag(c.Index, c.Version) }
 
-// ChannelETag returns the header ETag of a channel, with its quotes. It includes the creation index, because the
-// versions of a recreated channel begin at 1 again.
+// ChannelETag returns the ETag of a channel, with its quotes. It includes the creation index, because the version of a
+// recreated channel starts at 1 again.
 func ChannelETag(index, version uint64) string { return fmt.Sprintf(`"%d-%d"`, index, version) }
 
 // ChannelList has all channels, sorted by name.
@@ -43,7 +43,7 @@ type ChannelDedup struct {
 	Full      float64  `json:"full"` // the used fraction of the channel's quota, from 0 to 1
 }
 
-// Outage tells how long an outage of a destination the limits of the responding node cover.
+// Outage estimates how long a destination can be down before the responding node reaches its limits.
 type Outage struct {
 	OnUnresolved string           `json:"on_unresolved"` // with the default resolved
 	Log          Usage            `json:"log"`
@@ -70,10 +70,10 @@ type Applied struct {
 	Warnings  []string        `json:"warnings,omitempty"`
 }
 
-// MaxComparedBytes limits the specs of a CompareRequest together.
+// MaxComparedBytes limits the total size of the specs in a CompareRequest.
 const MaxComparedBytes = 16 << 20
 
-// CompareRequest asks which specs are those of their channels already. Each spec must have its name.
+// CompareRequest asks which of the given specs already match their channels. Each spec must include its name.
 type CompareRequest struct {
 	Channels []json.RawMessage `json:"channels"`
 }
@@ -97,8 +97,8 @@ type ChannelPreview struct {
 	Warnings  []string `json:"warnings,omitempty"`
 }
 
-// Change is one field that differs between two specs. From is empty for an addition, and To for a removal. From
-// is redacted, as the Spec of a Channel. To is as the request has it.
+// Change is one field that differs between two specs. From is empty for an addition, and To for a removal. From is redacted
+// like the Spec of a Channel, while To is copied from the request.
 type Change struct {
 	Path string          `json:"path"`
 	From json.RawMessage `json:"from,omitempty"`

@@ -2,12 +2,13 @@ package apitype
 
 // Cluster is one node's view of the cluster.
 type Cluster struct {
-	ClusterID    string `json:"cluster_id"`
-	Cluster      string `json:"cluster"` // the name
-	NodeID       string `json:"node_id"`
-	State        string `json:"state"`
-	Leader       string `json:"leader"`
-	Term         uint64 `json:"term"`
+	ClusterID string `json:"cluster_id"`
+	Cluster   string `json:"cluster"` // the name
+	NodeID    string `json:"node_id"`
+	State     string `json:"state"`
+	Leader    string `json:"leader"`
+	Term      uint64 `json:"term"`
+
 	CommitIndex  uint64 `json:"commit_index"`
 	AppliedIndex uint64 `json:"applied_index"`
 	FirstIndex   uint64 `json:"first_index"`
@@ -15,23 +16,25 @@ type Cluster struct {
 	BaseIndex    uint64 `json:"base_index"`
 	Floor        uint64 `json:"floor"`
 	Horizon      uint64 `json:"horizon"`
+
 	Installs     uint64 `json:"installs"` // snapshots that this node has installed since it started
 	Lease        bool   `json:"lease"`
 	FeatureLevel uint64 `json:"feature_level"`
 	// InDoubt means that this node may lack acknowledged entries. It does not vote or lead until it has caught up.
 	InDoubt bool `json:"in_doubt"`
 	// DamagedEntries counts the entries of this node's log that await repair.
-	DamagedEntries uint64     `json:"damaged_entries"`
-	Dedup          Dedup      `json:"dedup"`
-	WaitingFor     string     `json:"waiting_for,omitempty"`
-	StateHash      StateHash  `json:"state_hash"`
-	Hashes         []RingHash `json:"hashes"`
-	Members        []Member   `json:"members"`
+	DamagedEntries uint64 `json:"damaged_entries"`
+
+	Dedup      Dedup      `json:"dedup"`
+	WaitingFor string     `json:"waiting_for,omitempty"`
+	StateHash  StateHash  `json:"state_hash"`
+	Hashes     []RingHash `json:"hashes"`
+	Members    []Member   `json:"members"`
 	// Known lists the nodes seen in gossip that are not members.
 	Known []Outsider `json:"known"`
 }
 
-// StateHash is the hash of the state at Index. Nodes at the same index have the same hash (I4).
+// StateHash is the hash of the state at Index. Nodes at the same index have the same hash.
 type StateHash struct {
 	Index  uint64            `json:"index"`
 	Hash   string            `json:"hash"`
@@ -47,14 +50,15 @@ type RingHash struct {
 
 // Member is one node of the cluster.
 type Member struct {
-	ID              string `json:"id"`
-	Suffrage        string `json:"suffrage"`
-	VoterID         string `json:"voter_id,omitempty"`
-	Replacement     string `json:"replacement,omitempty"` // the new voter id of a node that lost its disk
-	Raft            string `json:"raft"`
-	HTTP            string `json:"http"`
-	Leader          bool   `json:"leader"`
-	Reachable       bool   `json:"reachable"`
+	ID          string `json:"id"`
+	Suffrage    string `json:"suffrage"`
+	VoterID     string `json:"voter_id,omitempty"`
+	Replacement string `json:"replacement,omitempty"` // the new voter id of a node that lost its disk
+	Raft        string `json:"raft"`
+	HTTP        string `json:"http"`
+	Leader      bool   `json:"leader"`
+	Reachable   bool   `json:"reachable"`
+
 	LastIndex       uint64 `json:"last_index"`
 	AppliedIndex    uint64 `json:"applied_index"`
 	Lag             uint64 `json:"lag"` // entries behind the responding node
@@ -74,15 +78,15 @@ type Outsider struct {
 	NodeMeta
 }
 
-// NodeMeta is a node's description of itself. It is empty until gossip has heard the node.
+// NodeMeta is a node's description of itself. It is empty until the node has been seen in gossip.
 type NodeMeta struct {
 	Version    string `json:"version,omitempty"`
-	Zone       string `json:"zone,omitempty"`
 	FeatureMin uint64 `json:"feature_min,omitempty"`
 	FeatureMax uint64 `json:"feature_max,omitempty"`
 }
 
-// Dedup is the memory of producer ids over all channels, in bytes. It is the same on every node at the same index.
+// Dedup describes the memory used for producer ids across all channels, in bytes. It is the same on every node at the same
+// index.
 type Dedup struct {
 	Bytes     uint64 `json:"bytes"`
 	Rejecting uint64 `json:"rejecting_bytes"` // the part used by channels with on_full: reject

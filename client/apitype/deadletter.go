@@ -20,10 +20,8 @@ type DeadLetter struct {
 	InReplay       bool     `json:"in_replay"`
 	Events         int      `json:"events,omitempty"` // the size of a parked or retrying batch
 
-	// DueAt is set in the state delayed. Such an event is pending and has not failed, so the fields about failures are empty.
-	DueAt string `json:"due_at,omitempty"`
-
 	Fingerprint string `json:"fingerprint,omitempty"` // as in Group
+
 	// Set in a lookup by id and with ?events=1, while the log still has the event.
 	EventID     string `json:"event_id,omitempty"`
 	EventSource string `json:"event_source,omitempty"`
@@ -65,11 +63,10 @@ type ActionRequest struct {
 	IDs    []string `json:"ids"`
 	Reason string   `json:"reason,omitempty"`  // required for a discard
 	Force  bool     `json:"force,omitempty"`   // replay: poison too
-	Now    bool     `json:"now,omitempty"`     // replay: send the delayed events among the ids before they are due
 	DryRun bool     `json:"dry_run,omitempty"` // replay: only list the planned attempts
-	To     string   `json:"to,omitempty"`      // replay: another emitter of the channel
-	Copy   bool     `json:"copy,omitempty"`    // replay: with To, the dead letters stay open
-	// IgnoreFilter makes a replay send also what the receiving emitter does not select. It needs the role consumer.
+
+	// IgnoreFilter makes a replay include events that the receiving emitter would filter out. It requires the consumer
+	// role.
 	IgnoreFilter bool `json:"ignore_filter,omitempty"`
 }
 

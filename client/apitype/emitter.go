@@ -2,7 +2,7 @@ package apitype
 
 import "time"
 
-// The states of an Emitter. docs/operate/failing.md explains them.
+// The states of an Emitter. docs/reference/retries.md explains them.
 const (
 	EmitterOK       = "ok"
 	EmitterFailing  = "failing"  // some events fail
@@ -11,12 +11,12 @@ const (
 	EmitterDropping = "dropping" // its types or filter match no event, probably by mistake
 	EmitterParked   = "parked"   // order keys wait for an operator
 	EmitterDown     = "down"     // every request fails
-	EmitterBlocked  = "blocked"  // Penstock itself cannot go on
+	EmitterBlocked  = "blocked"  // Penstock itself cannot make progress
 	EmitterPaused   = "paused"
 	EmitterUnknown  = "unknown" // it is starting, or its owner does not respond
 )
 
-// Emitter is the status of one emitter. What only the owner knows begins anew when the emitter moves or restarts.
+// Emitter is the status of one emitter. Values that only its owner knows are reset when the emitter moves or restarts.
 type Emitter struct {
 	Channel string `json:"channel"`
 	Name    string `json:"name"`
@@ -29,8 +29,8 @@ type Emitter struct {
 	Ledger      LedgerRow `json:"ledger"`
 	Recent      Rates     `json:"recent"`
 
-	// OldestPending is when that event became due: at its commit, or at the end of its delay. Leased and delayed events do
-	// not count. While the emitter does not run, it can be a minute too early, and with deliver_at it is absent.
+	// OldestPending is when the oldest pending event became due, which is at its commit or at the end of its delay. Leased
+	// and delayed events do not count. If the owner has not read the event yet, the time can be up to a minute early.
 	OldestPending time.Time `json:"oldest_pending,omitzero"`
 	// Backlog is set only in the response for one emitter.
 	Backlog *Usage `json:"backlog,omitempty"`
@@ -44,6 +44,7 @@ type Emitter struct {
 	InFlight    int       `json:"in_flight"`             // running attempts
 	Retrying    int       `json:"retrying"`              // batches that wait for their next attempt
 	Delayed     uint64    `json:"delayed,omitempty"`     // pending events that are not due yet
+	Unread      uint64    `json:"unread,omitempty"`      // at most this many pending events may be due or delayed, because it has not read them
 	Pace        float64   `json:"pace,omitempty"`        // requests per second, while rate limits slow it
 	Queue       *Queue    `json:"queue,omitempty"`
 }
@@ -65,19 +66,31 @@ type EmitterDetail struct {
 // AttemptDelivered is the Result of an Attempt that has succeeded.
 const AttemptDelivered = "delivered"
 
-// Attempt is one request to a destination. The node that made it keeps it in memory, until it restarts or newer attempts
-// need the space. A queue has receives instead.
+// AttemptLease is the Result of a queue's receive. Its Error says who has received the event, and how the lease has ended.
+const AttemptLease = "lease"
+
+// Attempt is one request to a destination, or one receive of a queue.
+//
+// The node that made an attempt keeps its details in memory, until it restarts or newer attempts displace them. The log and
+// the dead letters record less, so an attempt that is only known from them has no Node, Took, Events or Position.
 type Attempt struct {
-	At     time.Time `json:"at"` // its start
-	Took   Duration  `json:"took"`
-	Result string    `json:"result"`           // delivered, or the class of the failure
+	At     time.Time `json:"at"` // its start, or its end if it has no Node
+	Took   Duration  `json:"took,omitempty"`
+	Result string    `json:"result"`           // delivered, lease, or the class of the failure
 	Status int       `json:"status,omitempty"` // of an HTTP response
 	Error  string    `json:"error,omitempty"`  // in Penstock's own words
-	Replay bool      `json:"replay,omitempty"`
-	Node   string    `json:"node"`
+	// Response is the beginning of the destination's response to a failed attempt. Only a consumer of the channel gets it,
+	// and only when it asks about one event.
+	Response string `json:"response,omitempty"`
+	Replay   bool   `json:"replay,omitempty"`
+	Node     string `json:"node,omitempty"`
 	// Events counts the events in the request, and Position is that of the first.
-	Events   int      `json:"events"`
-	Position Position `json:"position"`
+	Events   int      `json:"events,omitempty"`
+	Position Position `json:"position,omitzero"`
+	// EventID and EventType describe the first event. They are set only among an emitter's attempts, and only while the
+	// log has the event.
+	EventID   string `json:"event_id,omitempty"`
+	EventType string `json:"event_type,omitempty"`
 }
 
 // Queue is the owner's view of a queue. Waiting, Leased and Delayed add up to the ledger's pending events.
@@ -106,8 +119,8 @@ const (
 	SignInFailed = "failed"
 )
 
-// EmitterTest is the result of one marked request to a webhook. For other kinds it is that of a check which writes
-// nothing.
+// EmitterTest is the result of sending one marked request to a webhook. For other kinds of emitters, it is the result of a
+// read-only check.
 type EmitterTest struct {
 	OK      bool   `json:"ok"`
 	Skipped bool   `json:"skipped,omitempty"` // a queue and standard output have nothing to test

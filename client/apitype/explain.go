@@ -22,10 +22,12 @@ type ExplainedEvent struct {
 	Source   string   `json:"source"`
 	Channel  string   `json:"channel"`
 	Position Position `json:"position"`
-	// Seq is the event's number in its channel, from 1 on.
+
+	// Seq is the event's sequence number in its channel, starting at 1.
 	Seq        uint64 `json:"seq,omitempty"`
 	AcceptedAt string `json:"accepted_at,omitempty"`
-	// WebhookID is the header of that name if the event is sent alone. A batch has its batch id there.
+
+	// WebhookID is the webhook-id header if the event is sent on its own. A batch uses its batch id instead.
 	WebhookID string `json:"webhook_id,omitempty"`
 	// Readable is false once the log no longer holds the event. Its deliveries are then resolved.
 	Readable   bool       `json:"readable"`
@@ -46,34 +48,37 @@ type Delivery struct {
 	State        string `json:"state"`
 	BatchID      string `json:"compaction_id,omitempty"`
 	Attempts     uint32 `json:"attempts"`
-	LastAttempt  string `json:"last_attempt,omitempty"`
-	LastClass    string `json:"last_class,omitempty"`
-	LastStatus   int    `json:"last_status,omitempty"`
-	LastReason   string `json:"last_reason,omitempty"`
-	Next         string `json:"next"` // the next step, in words for people
+	Next         string `json:"next"` // a human-readable description of the next step
 	NextAttempt  string `json:"next_attempt,omitempty"`
 	Owner        string `json:"owner"`
 	Epoch        uint64 `json:"epoch"`
 	DeadLetterID string `json:"dead_letter_id,omitempty"`
-	// DelayedID is set while the event is not due. It is the id for a discard, or for a replay with now. NextAttempt has the time.
+	// DelayedID is set while the event is not due. Operators send or cancel it by this id. NextAttempt has the time.
 	DelayedID string `json:"delayed_id,omitempty"`
 
-	// LastResponse is shown to consumers only, because it may quote the event.
-	LastResponse string   `json:"last_response,omitempty"`
-	WaitsFor     *Blocker `json:"waits_for,omitempty"`
+	WaitsFor *Blocker `json:"waits_for,omitempty"`
+	// Reason says why the delivery is or was dead, poison or lost.
+	Reason string `json:"reason,omitempty"`
 
 	// FirstFailure is the time of the first failed attempt, if it is still known.
 	FirstFailure string `json:"first_failure,omitempty"`
-	// Failures are the latest failed attempts and replays that are still known, oldest first. Attempts may count more.
-	Failures []Failure `json:"failures,omitempty"`
 	// DeadLetteredAt is set if the delivery is or was dead or poison.
 	DeadLetteredAt string `json:"dead_lettered_at,omitempty"`
 
 	// Kind and Destination are those of the emitter now, as in Emitter.
 	Kind        string `json:"kind,omitempty"`
 	Destination string `json:"destination,omitempty"`
-	// RecentAttempts are the latest 20 attempts and replays that the nodes remember, successful or not, oldest first.
+	// RecentAttempts are the latest 20 attempts and replays that are still known, successful or not, oldest first.
+	// For a queue they are its receives. Attempts may count more.
 	RecentAttempts []Attempt `json:"recent_attempts,omitempty"`
+}
+
+// LastAttempt returns the latest attempt that is still known, or the zero value.
+func (d Delivery) LastAttempt() Attempt {
+	if len(d.RecentAttempts) == 0 {
+		return Attempt{}
+	}
+	return d.RecentAttempts[len(d.RecentAttempts)-1]
 }
 
 // ForgottenAttempts counts the attempts that RecentAttempts lacks. It is 0 for a queue, and without a Kind.

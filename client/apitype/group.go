@@ -13,7 +13,8 @@ type Selector struct {
 	State string `json:"state,omitempty"`
 	Type  string `json:"type,omitempty"`  // of the event, or a prefix such as order.*
 	Error string `json:"error,omitempty"` // a status (404), a range (4xx) or a class (transient)
-	// Fingerprint is that of a Group.
+
+	// Fingerprint selects the dead letters of the Group with this fingerprint.
 	Fingerprint string `json:"fingerprint,omitempty"`
 	// Since and Until limit the time of the failure, both inclusive: a time in RFC 3339, or an age such as 2h.
 	Since string `json:"since,omitempty"`
@@ -25,8 +26,10 @@ type Selector struct {
 type Groups struct {
 	Groups []Group `json:"groups"`
 	Events uint64  `json:"events"`
-	// Complete is false while the node still reads types or responses. Ask again for them. Unread counts the events
-	// whose type is missing for that reason. They are in groups without a type, or left out if the selector has one.
+
+	// Complete is false while the node is still reading event types or responses. Repeat the request to get them. Unread
+	// counts the events whose type has not been read yet. They appear in groups without a type, or are omitted if the
+	// selector has a type.
 	Complete bool   `json:"complete"`
 	Unread   uint64 `json:"unread,omitempty"`
 }
@@ -37,8 +40,9 @@ type Group struct {
 	Emitter string `json:"emitter"`
 	State   string `json:"state"`
 	Type    string `json:"type,omitempty"` // empty if it is not known
-	// Fingerprint stands for class, status, reason and the destination's response, apart from ids and numbers in them. It
-	// is empty for the group that collects an emitter's rarest causes, which has no type, class or example either.
+
+	// Fingerprint identifies the combination of class, status, reason and destination response, ignoring ids and numbers in
+	// them. It is empty for the group that collects an emitter's rarest causes, which has no type, class or example either.
 	Fingerprint string `json:"fingerprint,omitempty"`
 	Class       string `json:"class,omitempty"`
 	Status      int    `json:"status,omitempty"`
@@ -54,19 +58,26 @@ type Group struct {
 	Response string `json:"response,omitempty"`
 }
 
-// Selector selects the group's events, and none that fails in a later millisecond. It can select more: if the group has no fingerprint,
-// if the result has no type, or while types are unread. So an action should also pass Events as its AtMost.
+// Selector returns a selector for the group's events, which excludes failures after the millisecond of Last. It can match
+// additional events if the group has no fingerprint, if the selector has no type, or while types are unread. An action
+// should therefore also pass Events as its AtMost.
 func (g Group) Selector() Selector {
-	if strings.Contains(g.Type, "*") { // a selector would reject it, or take it for a prefix
+	// A selector would reject a type with an asterisk, or treat it as a prefix.
+	if strings.Contains(g.Type, "*") {
 		g.Type = ""
 	}
+
 	return Selector{
-		Channel: g.Channel, Emitter: g.Emitter, State: g.State, Type: g.Type, Fingerprint: g.Fingerprint,
-		Until: g.Last.Add(time.Millisecond - 1).Truncate(time.Millisecond).UTC().Format(time.RFC3339Nano),
+		Channel:     g.Channel,
+		Emitter:     g.Emitter,
+		State:       g.State,
+		Type:        g.Type,
+		Fingerprint: g.Fingerprint,
+		Until:       g.Last.Add(time.Millisecond - 1).Truncate(time.Millisecond).UTC().Format(time.RFC3339Nano),
 	}
 }
 
-// DiscardRequest gives up the selected dead letters of one emitter.
+// DiscardRequest discards the selected dead letters of one emitter.
 type DiscardRequest struct {
 	Selector
 	// AtMost, unless it is 0, makes the request fail if it selects more events.
@@ -81,9 +92,12 @@ type Discarded struct {
 	Selected  uint64 `json:"selected"`
 	Discarded uint64 `json:"discarded"`
 	InReplay  uint64 `json:"in_replay"` // these stay
-	// Remaining were beyond the size or the time of one request. Send it again, with Until, until there are none.
+
+	// Remaining counts the events that exceeded the size or time limit of one request. Repeat the request with Until, until
+	// none remain.
 	Remaining uint64 `json:"remaining"`
-	// Until is the time of the latest selected failure. In the next request it protects what fails from now on.
+
+	// Until is the time of the latest selected failure. Pass it in the next request to avoid discarding newer failures.
 	Until    string   `json:"until,omitempty"`
 	Warnings []string `json:"warnings,omitempty"`
 }

@@ -39,7 +39,8 @@ type SentEvent struct {
 	// DuplicateOf is the position of the original. Conflict means that the original has other content.
 	DuplicateOf *Position `json:"duplicate_of,omitempty"`
 	Conflict    bool      `json:"conflict,omitempty"`
-	// Deduplicated is false for an id that the server made. Sending that event again makes another event.
+
+	// Deduplicated is false if the server generated the id, in which case sending the event again creates a second event.
 	Deduplicated bool `json:"deduplicated"`
 	// Poisoned means that the event is invalid for the channel, which keeps it as poison.
 	Poisoned bool `json:"poisoned,omitempty"`

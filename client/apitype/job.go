@@ -7,7 +7,7 @@ const (
 	JobMove        = "move" // a move task; MoveRequest starts it
 )
 
-// JobRequest selects the events of a replay job. docs/guides/replay.md explains the fields.
+// JobRequest selects the events of a replay job. docs/reference/api.md#replay-jobs explains the fields.
 type JobRequest struct {
 	Kind         string   `json:"kind"`
 	Selector              // for delivered events only with Channel, Emitter, Type and Since
@@ -30,7 +30,8 @@ type MoveRequest struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// Job is a replay job or a move task. The To of a move task is that of its request. Total is the sum of the other counts.
+// Job is a replay job or a move task. The To of a move task is that of its request. Total is the sum of the counts from
+// Delivered to Pending.
 type Job struct {
 	ID        string `json:"id"`
 	Kind      string `json:"kind"`
@@ -48,8 +49,15 @@ type Job struct {
 	Delivered uint64 `json:"delivered"`
 	Failed    uint64 `json:"failed"`
 	Skipped   uint64 `json:"skipped"`
+	TooEarly  uint64 `json:"too_early"` // not sent, because they were still pending or not yet due; this is no error
 	Gone      uint64 `json:"gone"`
 	Pending   uint64 `json:"pending"`
+
+	// Expired is an upper bound for the requested events that the log had deleted before the job started.
+	Expired uint64 `json:"expired,omitempty"`
+	// LeftOut is an upper bound for the delivered events that the job omits because an earlier event of an ordered channel
+	// was failing.
+	LeftOut uint64 `json:"left_out,omitempty"`
 
 	Failures []JobFailure `json:"failures,omitempty"` // only in a lookup by id
 	Warnings []string     `json:"warnings,omitempty"` // only in the response to its start
@@ -71,6 +79,7 @@ type JobPreview struct {
 	Selected uint64   `json:"selected"`
 	Batches  uint64   `json:"batches"`
 	Skipped  uint64   `json:"skipped"`
+	TooEarly uint64   `json:"too_early"` // still pending or not yet due
 	Gone     uint64   `json:"gone"`
 	Warnings []string `json:"warnings,omitempty"`
 }

@@ -15,7 +15,7 @@ type LedgerList struct {
 	Ledgers []Ledger `json:"ledgers"`
 }
 
-// LedgerRow counts one emitter's deliveries since its start. It is balanced if Accepted equals Sum (P3).
+// LedgerRow counts one emitter's deliveries since its start. It is balanced if Accepted equals Sum.
 type LedgerRow struct {
 	Emitter   string `json:"emitter"`
 	Owner     string `json:"owner"`
@@ -38,7 +38,7 @@ type LedgerRow struct {
 	Removed  bool   `json:"removed,omitempty"`  // no longer in the spec; these are its final counts
 }
 
-// Sum is the right side of the balance.
+// Sum adds up the deliveries in all states. It equals Accepted if the row is balanced.
 func (r LedgerRow) Sum() uint64 {
 	return r.Delivered + r.Filtered + r.Dead + r.Poison + r.Discarded + r.Lost + r.Pending
 }

@@ -7,10 +7,12 @@ import (
 
 // PreviewRequest asks what emitters would send. Nothing is sent or stored.
 type PreviewRequest struct {
-	// Emitters are those of a spec that need not be applied. Without any, they are the channel's emitters that have a transform.
+	// Emitters are the emitters to preview, which can come from a spec that has not been applied. The default is the
+	// channel's emitters that have a transform.
 	Emitters []PreviewEmitter `json:"emitters,omitempty"`
-	// Position names an event of the channel, and Sample is a made-up one. Neither meets types or filter. Without both, the
-	// events are the latest three that each emitter selects.
+
+	// Position selects an event of the channel, and Sample supplies a made-up one. Both bypass the emitter's types and
+	// filter. If neither is set, the preview uses the latest three events that each emitter selects.
 	Position *Position `json:"position,omitempty"`
 	Sample   *Sample   `json:"sample,omitempty"`
 }
@@ -36,7 +38,8 @@ type Sample struct {
 // Previews is the response to a PreviewRequest.
 type Previews struct {
 	Previews []Preview `json:"previews"`
-	// Incomplete says that the node had no time or space for all emitters.
+
+	// Incomplete means that the node ran out of time or space before it had previewed all emitters.
 	Incomplete bool `json:"incomplete,omitempty"`
 }
 

@@ -11,8 +11,11 @@ const (
 	KindUnsupportedType = "unsupported-media-type"
 	KindNoSuchChannel   = "no-such-channel"
 	KindNotFound        = "not-found"
+	KindNoSuchRoute     = "no-such-route"
 	KindGone            = "gone"
 	KindConflict        = "conflict"
+	KindHasDeliveries   = "has-deliveries"
+	KindUnknownNode     = "unknown-node"
 	KindReusedID        = "reused-id"
 	KindPrecondition    = "precondition-failed"
 	KindUnauthorized    = "unauthorized"
@@ -25,6 +28,8 @@ const (
 	KindStorageFull     = "storage-full"
 	KindShuttingDown    = "shutting-down"
 	KindNotReady        = "not-ready"
+	KindStarting        = "starting"
+	KindStandby         = "standby"
 	KindInternal        = "internal"
 )
 

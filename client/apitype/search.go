@@ -42,6 +42,9 @@ type FoundEvent struct {
 	Preview string `json:"preview,omitempty"`
 	// Deliveries has the state at each emitter. It is empty if a lost log entry keeps the node from knowing.
 	Deliveries []DeliverySummary `json:"deliveries,omitempty"`
+
+	// Seq is the event's sequence number in its channel, starting at 1.
+	Seq uint64 `json:"seq,omitempty"`
 }
 
 // DeliverySummary is the state of an event at one emitter.
@@ -50,6 +53,8 @@ type DeliverySummary struct {
 	// State is pending, delivered, filtered, dead, poison, discarded, lost or not-started. It is resolved if the delivery
 	// has ended, is no open dead letter, and the node has not found its outcome in time.
 	State string `json:"state"`
+	// Replayed is set if the event was filtered or discarded, and a node remembers that a replay has delivered it since.
+	Replayed bool `json:"replayed,omitempty"`
 }
 
 // SearchStates returns the delivery states by which a search can select.

@@ -2,22 +2,26 @@ package apitype
 
 import "time"
 
-// Status says how the whole cluster fares, and what is wrong with it.
+// Status describes the health of the whole cluster.
 type Status struct {
 	Cluster string    `json:"cluster"` // the name
 	NodeID  string    `json:"node_id"` // of the node that responds
-	At      time.Time `json:"at"`      // the cluster's time
-	// Headline is the status in one sentence, and Summary adds the state of the nodes and the ledgers. Beside a critical
-	// finding, Summary counts the findings instead.
+	At      time.Time `json:"at"`      // the current time according to Penstock
+
+	// Headline is the status in one sentence, and Summary adds the state of the nodes and the ledgers. If there is a
+	// critical finding, Summary counts the findings instead.
 	Headline string `json:"headline"`
 	Summary  string `json:"summary"`
-	// Findings has the most urgent first, and at most 100. MoreFindings counts the others.
+
+	// Findings lists up to 100 findings, most urgent first. MoreFindings counts the rest.
 	Findings     []Finding `json:"findings"`
 	MoreFindings int       `json:"more_findings,omitempty"`
 	Nodes        []Node    `json:"nodes"`
 	Totals       Totals    `json:"totals"`
 	Backup       Backup    `json:"backup"`
-	// These have only the first ?top= items: those with trouble, and then the busiest. Totals has their full numbers.
+
+	// These lists are limited to ?top= items, starting with those that have problems and then the busiest. Totals has the
+	// full counts.
 	Channels []ChannelRate   `json:"channels"`
 	Emitters []Emitter       `json:"emitters"`
 	Sources  []ChannelSource `json:"sources"`
@@ -29,32 +33,40 @@ const (
 	Warning  = "warning"
 )
 
-// Finding is one thing that needs an operator. Its texts are sentences for people, and may change between releases.
-// Only for a consumer of the channel do they quote another system.
+// Finding is a problem that needs an operator's attention. Its texts are meant for people, and may change between releases.
+// They quote other systems only if the caller is a consumer of the channel.
 type Finding struct {
-	Kind     string `json:"kind"` // stable; docs/operate/findings.md has a section for each
+	Kind     string `json:"kind"` // stable; docs/operate/runbook.md has a section for each
 	Severity string `json:"severity"`
 	Title    string `json:"title"` // without a full stop
 	// Cause is empty if the title says it all.
 	Cause       string    `json:"cause,omitempty"`
 	Consequence string    `json:"consequence"`
 	Remedy      string    `json:"remedy"`
-	Command     string    `json:"command,omitempty"` // the next thing to type
+	Command     string    `json:"command,omitempty"` // a suggested command to run next
 	Since       time.Time `json:"since,omitzero"`
-	// The subject, as far as the finding has one.
+
+	// These identify what the finding is about, where applicable.
 	Channel string `json:"channel,omitempty"`
 	Emitter string `json:"emitter,omitempty"`
 	Source  string `json:"source,omitempty"`
 	Node    string `json:"node,omitempty"`
+	// Event is one of the affected events. If an order key is blocked, it is the event that blocks it.
+	Event *FindingEvent `json:"event,omitempty"`
+}
+
+// FindingEvent identifies an event in the channel of a finding.
+type FindingEvent struct {
+	Position Position `json:"position"`
+	ID       string   `json:"id,omitempty"`
+	Key      string   `json:"key,omitempty"` // its order key, shown only to consumers of the channel
 }
 
 // Backup describes the backups of the nodes that responded.
 type Backup struct {
-	// Newest is the time of the newest backup, scheduled or requested, and Node has taken it. Both are absent without one.
+	// Newest is the time of the newest backup, and Node has taken it. Both are absent without one.
 	Newest time.Time `json:"newest,omitzero"`
 	Node   string    `json:"node,omitempty"`
-	// Every is the shortest interval of any node's schedule, and absent without a schedule.
-	Every Duration `json:"every,omitzero"`
 	// Continuous is absent if no node has backup.s3.
 	Continuous *ContinuousBackup `json:"continuous,omitempty"`
 }
@@ -68,6 +80,12 @@ type ContinuousBackup struct {
 	// UnsavedSince is the time of the oldest change after that moment, and absent without one.
 	UnsavedSince time.Time `json:"unsaved_since,omitzero"`
 	LogEvery     Duration  `json:"log_every"`
+}
+
+// BackupStarted confirms the request for a full backup to the bucket.
+type BackupStarted struct {
+	// Destination is the bucket and the prefix, as s3://BUCKET/PREFIX.
+	Destination string `json:"destination"`
 }
 
 // Node is one member, as the responding node sees it.
@@ -98,7 +116,7 @@ type Certificate struct {
 	Expires time.Time `json:"expires"`
 }
 
-// The states of a Node. A Status lacks whatever only a silent node knows.
+// The states of a Node. A silent node did not respond, so the Status lacks any information that only that node has.
 const (
 	NodeReady    = "ready"
 	NodeNotReady = "not ready"
@@ -126,13 +144,16 @@ type Rates struct {
 	Accepted  float64 `json:"accepted"`
 	Delivered float64 `json:"delivered"`
 	Failed    float64 `json:"failed"`
+
 	// These are the highest values that were seen.
 	Pending       float64 `json:"pending"`
 	OldestSeconds float64 `json:"oldest_seconds"` // the age of the oldest pending event
-	// These are of the time from accepting an event to delivering it, and are absent without a delivery. P99Seconds is
-	// an upper limit: 99 in 100 events took no longer.
+
+	// These measure the time from accepting an event to delivering it, and are absent if there was no delivery. P99Seconds
+	// is an upper bound for the 99th percentile.
 	MeanSeconds float64 `json:"mean_seconds,omitempty"`
 	P99Seconds  float64 `json:"p99_seconds,omitempty"`
+
 	// FailedAttempts is per second, and includes those that are retried. ResponseSeconds is the mean duration of an
 	// attempt, and is absent without one.
 	FailedAttempts  float64 `json:"failed_attempts,omitempty"`
@@ -155,13 +176,16 @@ type ChannelSource struct {
 	Source
 }
 
-// History has the rates of the cluster, a channel or an emitter, oldest first. A step without a point is a gap: no
-// node that responded has watched it.
+// History lists the rates of the cluster, a channel or an emitter, oldest first. A step has no point if none of the
+// responding nodes has data for it.
 type History struct {
 	From   time.Time `json:"from"`
 	To     time.Time `json:"to"`
 	Step   Duration  `json:"step"`
 	Points []Point   `json:"points"`
+	// AcceptedEvents and RejectedRequests are totals from From to To, without the gaps.
+	AcceptedEvents   uint64 `json:"accepted_events,omitempty"`
+	RejectedRequests uint64 `json:"rejected_requests,omitempty"`
 	// Silent names the nodes that did not respond. The times of their emitters are missing.
 	Silent []string `json:"silent,omitempty"`
 }
@@ -170,4 +194,6 @@ type History struct {
 type Point struct {
 	At time.Time `json:"at"`
 	Rates
+	// Rejected is the number of rejected requests per second. Only a channel's history counts them.
+	Rejected float64 `json:"rejected,omitempty"`
 }

@@ -23,7 +23,9 @@ type Token struct {
 // TokenList has the tokens of all nodes that have responded, sorted by name and then by expiry.
 type TokenList struct {
 	Tokens []Token `json:"tokens"`
-	// CompleteSince is the latest start of a node. An earlier use may be missing, because a node that restarts forgets them.
+
+	// CompleteSince is the most recent start time of any node. Earlier uses of a token may be missing, because a node
+	// forgets them when it restarts.
 	CompleteSince time.Time `json:"complete_since"`
 	// Silent names the members that have not responded. Their uses are missing.
 	Silent []string `json:"silent,omitempty"`

@@ -35,11 +35,30 @@ func (d Duration) String() string {
 // MarshalText encodes d like String.
 func (d Duration) MarshalText() ([]byte, error) { return []byte(d.String()), nil }
 
-// UnmarshalText decodes d like time.ParseDuration.
+// UnmarshalText decodes d like ParseDuration.
 func (d *Duration) UnmarshalText(b []byte) error {
-	parsed, err := time.ParseDuration(string(b))
+	parsed, err := ParseDuration(string(b))
 	*d = Duration(parsed)
 	return err
+}
+
+// ParseDuration is time.ParseDuration, but the text may begin with days of 24 hours, as in "7d" or "1d12h".
+func ParseDuration(s string) (time.Duration, error) {
+	days, rest, hasDays := strings.Cut(s, "d")
+	if !hasDays {
+		return time.ParseDuration(s)
+	}
+
+	if len(days) > 20 || strings.Trim(days, "0123456789.") != "" {
+		return 0, fmt.Errorf("invalid duration %q", s)
+	}
+
+	// Writing the days as 24 terms in hours leaves fractions and overflow to the standard library.
+	d, err := time.ParseDuration(strings.Repeat(days+"h", 24) + rest)
+	if err != nil {
+		return 0, fmt.Errorf("invalid duration %q", s)
+	}
+	return d, nil
 }
 
 // Size is a number of bytes. In JSON it is a string with a unit, as in a spec: "512B", "8MiB" or "1GB".
@@ -67,14 +86,18 @@ func (s Size) String() string {
 func (s Size) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
 // UnmarshalJSON accepts a string. It rejects every number but 0, because a number has no unit.
-func (s *Size) UnmarshalJSON(b []byte) (err error) {
-	switch text := string(b); {
-	case text == "null":
-	case strings.IndexAny(text, "{[tf") == 0:
-		err = errors.New(`want a string, such as "10m" or "8MiB"`)
-	default:
-		*s, err = parseSize(strings.TrimSuffix(strings.TrimPrefix(text, `"`), `"`)) // a valid size has no escapes
+func (s *Size) UnmarshalJSON(b []byte) error {
+	text := string(b)
+	if text == "null" {
+		return nil
 	}
+	if strings.IndexAny(text, "{[tf") == 0 {
+		return errors.New(`want a string, such as "10m" or "8MiB"`)
+	}
+
+	// Trimming the quotes is enough, because a valid size has no escapes.
+	size, err := parseSize(strings.TrimSuffix(strings.TrimPrefix(text, `"`), `"`))
+	*s = size
 	return err
 }
 
@@ -85,6 +108,7 @@ func parseSize(s string) (Size, error) {
 	if _, err := strconv.ParseFloat(s, 64); err == nil && strings.Trim(s, "+-0123456789.") == "" {
 		return 0, fmt.Errorf("size %q has no unit; write for example %[1]sB, %[1]sKiB or %[1]sMiB", s)
 	}
+
 	unit := strings.TrimLeft(s, "0123456789")
 	n, err := strconv.ParseInt(strings.TrimSuffix(s, unit), 10, 64)
 	for _, u := range sizeUnits {

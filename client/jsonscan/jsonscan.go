@@ -1,5 +1,5 @@
-// Package jsonscan checks JSON several times faster than encoding/json. Nodes and the producer share it, so that they
-// agree on what is valid. It is no part of the client's stable API.
+// Package jsonscan validates JSON several times faster than encoding/json. Nodes and the producer share it, so that they
+// agree on what is valid. It is not part of the client's stable API.
 //
 // It accepts exactly the JSON texts of RFC 8259 that are valid UTF-8 and not nested deeper than asked, and
 // says at which byte anything else goes wrong. It never copies and never decodes: what it accepts is kept as it is, so
@@ -44,11 +44,11 @@ func Check(b []byte, depth int) *SyntaxError {
 // an error they set Err and return len(Text).
 type Scanner struct {
 	Text  []byte
-	Depth int // the limit, for the message
+	Depth int // the nesting limit, used only in error messages
 	Err   *SyntaxError
 }
 
-// Fail records an error at the given index, unless there is one.
+// Fail records an error at the given index, unless one is already recorded.
 func (s *Scanner) Fail(at int, format string, args ...any) int {
 	if s.Err == nil {
 		s.Err = &SyntaxError{At: at, Reason: fmt.Sprintf(format, args...)}
@@ -64,9 +64,10 @@ func (s *Scanner) Unexpected(at int, want string) int {
 		return s.Fail(at, "the text ends where %s is expected", want)
 	case len(rest) >= 3 && rest[0] == 0xEF && rest[1] == 0xBB && rest[2] == 0xBF:
 		return s.Fail(at, "a byte order mark (EF BB BF) where %s is expected; send JSON without one", want)
-	case len(rest) >= 2 && (rest[0] == 0xFF && rest[1] == 0xFE || rest[0] == 0xFE && rest[1] == 0xFF):
+	case len(rest) >= 2 && ((rest[0] == 0xFF && rest[1] == 0xFE) || (rest[0] == 0xFE && rest[1] == 0xFF)):
 		return s.Fail(at, "a UTF-16 byte order mark where %s is expected; JSON is UTF-8", want)
 	}
+
 	r, size := utf8.DecodeRune(rest)
 	if r == utf8.RuneError && size <= 1 {
 		return s.Fail(at, "byte 0x%02X is not valid UTF-8, and %s is expected", rest[0], want)
@@ -92,6 +93,7 @@ func (s *Scanner) Value(i, depth int) int {
 	if i >= len(s.Text) {
 		return s.Unexpected(i, "a JSON value")
 	}
+
 	switch c := s.Text[i]; {
 	case c == '"':
 		return s.str(i)
@@ -99,7 +101,7 @@ func (s *Scanner) Value(i, depth int) int {
 		return s.Object(i, depth, nil)
 	case c == '[':
 		return s.Array(i, depth, nil)
-	case c == '-' || '0' <= c && c <= '9':
+	case c == '-' || ('0' <= c && c <= '9'):
 		return s.number(i)
 	case c == 't':
 		return s.literal(i, "true")
@@ -120,16 +122,18 @@ func (s *Scanner) literal(i int, word string) int {
 	return i + len(word)
 }
 
-// Object reads an object. If member is not nil, it reads each value instead. It gets the bounds of the quoted
-// key and the start of the value, and returns the index after the value.
+// Object reads an object. If member is not nil, it is called to read each value. It receives the bounds of the quoted key
+// and the start of the value, and must return the index after the value.
 func (s *Scanner) Object(i, depth int, member func(key, keyEnd, value int) int) int {
 	if depth <= 0 {
 		return s.Fail(i, "nested deeper than the limit of %d levels", s.Depth)
 	}
+
 	i = s.Space(i + 1)
 	if i < len(s.Text) && s.Text[i] == '}' {
 		return i + 1
 	}
+
 	for {
 		if i >= len(s.Text) || s.Text[i] != '"' {
 			return s.Unexpected(i, "a key in double quotes")
@@ -139,10 +143,12 @@ func (s *Scanner) Object(i, depth int, member func(key, keyEnd, value int) int) 
 		if s.Err != nil {
 			return keyEnd
 		}
+
 		i = s.Space(keyEnd)
 		if i >= len(s.Text) || s.Text[i] != ':' {
 			return s.Unexpected(i, "':'")
 		}
+
 		i = s.Space(i + 1)
 		if member != nil {
 			i = member(key, keyEnd, i)
@@ -152,6 +158,7 @@ func (s *Scanner) Object(i, depth int, member func(key, keyEnd, value int) int) 
 		if s.Err != nil {
 			return i
 		}
+
 		i = s.Space(i)
 		if i >= len(s.Text) {
 			return s.Unexpected(i, "',' or '}'")
@@ -167,15 +174,17 @@ func (s *Scanner) Object(i, depth int, member func(key, keyEnd, value int) int) 
 	}
 }
 
-// Array reads an array. If element is not nil, it reads each value instead and returns the index after it.
+// Array reads an array. If element is not nil, it is called to read each value, and must return the index after it.
 func (s *Scanner) Array(i, depth int, element func(value int) int) int {
 	if depth <= 0 {
 		return s.Fail(i, "nested deeper than the limit of %d levels", s.Depth)
 	}
+
 	i = s.Space(i + 1)
 	if i < len(s.Text) && s.Text[i] == ']' {
 		return i + 1
 	}
+
 	for {
 		if element != nil {
 			i = element(i)
@@ -185,6 +194,7 @@ func (s *Scanner) Array(i, depth int, element func(value int) int) int {
 		if s.Err != nil {
 			return i
 		}
+
 		i = s.Space(i)
 		if i >= len(s.Text) {
 			return s.Unexpected(i, "',' or ']'")
@@ -200,10 +210,12 @@ func (s *Scanner) Array(i, depth int, element func(value int) int) int {
 	}
 }
 
+// number scans the JSON number that starts at i, and returns the index after it.
 func (s *Scanner) number(i int) int {
 	if s.Text[i] == '-' {
 		i++
 	}
+
 	if i < len(s.Text) && s.Text[i] == '0' {
 		i++
 		if i < len(s.Text) && '0' <= s.Text[i] && s.Text[i] <= '9' {
@@ -212,11 +224,13 @@ func (s *Scanner) number(i int) int {
 	} else if i = s.digits(i); s.Err != nil {
 		return i
 	}
+
 	if i < len(s.Text) && s.Text[i] == '.' {
 		if i = s.digits(i + 1); s.Err != nil {
 			return i
 		}
 	}
+
 	if i < len(s.Text) && (s.Text[i] == 'e' || s.Text[i] == 'E') {
 		i++
 		if i < len(s.Text) && (s.Text[i] == '+' || s.Text[i] == '-') {
@@ -227,11 +241,12 @@ func (s *Scanner) number(i int) int {
 	return i
 }
 
-// digits reads one or more.
+// digits reads one or more decimal digits.
 func (s *Scanner) digits(i int) int {
 	if i >= len(s.Text) || s.Text[i] < '0' || s.Text[i] > '9' {
 		return s.Unexpected(i, "a digit")
 	}
+
 	for i < len(s.Text) && '0' <= s.Text[i] && s.Text[i] <= '9' {
 		i++
 	}
@@ -247,6 +262,7 @@ func (s *Scanner) str(i int) int {
 		if i >= len(s.Text) {
 			return s.Fail(i, "the text ends inside the string that starts at byte %d", start)
 		}
+
 		switch c := s.Text[i]; {
 		case c == '"':
 			return i + 1
@@ -266,8 +282,8 @@ func (s *Scanner) str(i int) int {
 	}
 }
 
-// plainRun returns the index of the first byte at or after i that is not ASCII, or is a quote, a backslash or
-// a control character. Eight bytes at a time: this loop is where most of the time of ingest goes.
+// plainRun returns the index of the first byte at or after i that is not ASCII, or is a quote, a backslash or a control
+// character. It scans eight bytes at a time, because ingest spends most of its time in this loop.
 func plainRun(b []byte, i int) int {
 	const ones, highs = 0x0101010101010101, 0x8080808080808080
 	for i+8 <= len(b) {
@@ -283,6 +299,7 @@ func plainRun(b []byte, i int) int {
 		}
 		i += 8
 	}
+
 	for i < len(b) && b[i] >= 0x20 && b[i] < utf8.RuneSelf && b[i] != '"' && b[i] != '\\' {
 		i++
 	}
@@ -294,6 +311,7 @@ func (s *Scanner) escape(i int) int {
 	if i+1 >= len(s.Text) {
 		return s.Unexpected(i+1, "the rest of an escape")
 	}
+
 	switch s.Text[i+1] {
 	case '"', '\\', '/', 'b', 'f', 'n', 'r', 't':
 		return i + 2
@@ -309,5 +327,5 @@ func (s *Scanner) escape(i int) int {
 }
 
 func isHex(c byte) bool {
-	return '0' <= c && c <= '9' || 'a' <= c && c <= 'f' || 'A' <= c && c <= 'F'
+	return ('0' <= c && c <= '9') || ('a' <= c && c <= 'f') || ('A' <= c && c <= 'F')
 }

@@ -82,6 +82,18 @@ export interface WaitOptions {
   signal?: AbortSignal | undefined;
 }
 
+/** Names the event to cancel, by either id or idempotencyKey. */
+export interface CancelTarget {
+  id?: string;
+  /** The header Idempotency-Key of a request with a single event. */
+  idempotencyKey?: string;
+  /** The default is the producer's. */
+  source?: string;
+}
+
+/** docs/guides/later.md explains these. */
+export type CancelStatus = "cancelled" | "too_late" | "not_pending";
+
 /** Sends the events of one source to one channel, in the order of the calls. docs/guides/sending.md has the rules. */
 export class Producer {
   constructor(options: ProducerOptions);
@@ -92,6 +104,13 @@ export class Producer {
    * signal applies until then. Await each call before the next: the bounds cannot cover calls that wait for capacity.
    */
   enqueue(event: Event, options?: WaitOptions): Promise<{ receipt: Promise<Receipt> }>;
+  /**
+   * Cancels a delayed event, and resolves to the status at each emitter that has a delay. If the producer still holds an event
+   * with that id, the call first waits for its outcome. It then retries until a node answers or the signal aborts, and close
+   * does not end it. "not_pending" can therefore also mean that an earlier request has cancelled the event, but its response
+   * was lost. Rejects with NotCommitted or UnknownOutcome, and is safe to repeat after both.
+   */
+  cancel(target: CancelTarget, options?: WaitOptions): Promise<Record<string, CancelStatus>>;
   /**
    * Rejects new events, and resolves when all others have their outcome. If the signal aborts first, the remaining events
    * fail, and close rejects with an error that counts them.

@@ -6,8 +6,8 @@ import (
 )
 
 const (
-	maxSlew  = 0.004 // most that a leader's clock runs faster or slower than time passes
-	maxDrift = 0.005 // most that a copy and the leader's clock drift apart: maxSlew, and two oscillators off by 0.05 % each
+	maxSlew  = 0.004 // the largest fraction by which a leader's clock runs fast or slow
+	maxDrift = 0.005 // the largest drift between a copy and the leader's clock: maxSlew plus two oscillators that are off by 0.05 % each
 
 	// slewTime is how long a small deviation from the wall clocks takes to shrink to a third.
 	slewTime = 100 * time.Second
@@ -20,12 +20,12 @@ type Clock struct {
 
 	mu    sync.Mutex
 	at    int64         // the cluster's time at ref
-	ref   time.Duration // since boot
-	rate  float64       // of the cluster's time to the time since boot, from ref on
-	off   time.Duration // how far off at may be
+	ref   time.Duration // the time since boot when the clock was last set
+	rate  float64       // the speed of the cluster's time relative to the time since boot
+	off   time.Duration // the error bound of at
 	basis Basis
-	told  bool  // by a leader, or the node led itself: Now may be given out
-	last  int64 // the highest instant given out
+	told  bool  // the node has heard from a leader or has led, so Now is valid
+	last  int64 // the highest instant that Now has returned
 	saved Saved
 }
 
@@ -41,6 +41,7 @@ func New(src Source, s Saved) *Clock {
 func (c *Clock) Now() (now int64, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if !c.told {
 		return 0, false
 	}
@@ -69,11 +70,12 @@ func (c *Clock) Lead(now int64) {
 	c.told = true
 }
 
-// Steer slews a leader's clock towards the voters' wall clocks if a majority of them agree.
+// Steer slews a leader's clock towards the voters' wall clocks, given as stamps, if a majority of them agree.
 func (c *Clock) Steer(walls []int64, voters int) {
 	median, near := Median(walls)
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	now := c.timeLocked()
 	c.setLocked(now, 0)
 	if near > voters/2 {
@@ -86,10 +88,16 @@ func (c *Clock) Steer(walls []int64, voters int) {
 func (c *Clock) Follow(leader int64, roundTrip time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	at, off := leader+int64(roundTrip/2), roundTrip/2
-	if own := c.readingLocked(); c.told && off > own.Off && time.Duration(at-own.Time).Abs() <= off+own.Off {
+
+	off := roundTrip / 2
+	at := leader + int64(off)
+	own := c.readingLocked()
+	lessPrecise := off > own.Off
+	consistent := time.Duration(at-own.Time).Abs() <= off+own.Off
+	if c.told && lessPrecise && consistent {
 		return
 	}
+
 	c.setLocked(at, off)
 	c.basis = Measured
 	c.told = true
@@ -104,7 +112,7 @@ type Saved struct {
 }
 
 const (
-	saveEvery = time.Minute
+	saveInterval = time.Minute
 	// saveSlack is how far the clock or the wall clock may drift from the saved reading before another save
 	// is due.
 	saveSlack = 25 * time.Millisecond
@@ -115,6 +123,8 @@ func (c *Clock) restore(s Saved) {
 	if s.Time == 0 {
 		return
 	}
+
+	// If the machine has not rebooted, the time since boot measures the outage.
 	if s.Boot != "" && s.Boot == c.src.Boot && s.SinceBoot <= c.src.SinceBoot() {
 		c.at = s.Time
 		c.ref = s.SinceBoot
@@ -122,26 +132,32 @@ func (c *Clock) restore(s Saved) {
 		c.basis = Measured
 		return
 	}
+
+	// Otherwise only the wall clock can measure it.
 	if off := c.src.Wall().UnixNano() - s.Wall; off >= 0 {
 		c.at = s.Time + off
 		c.ref = c.src.SinceBoot()
 		c.basis = ByWall
 		return
 	}
-	c.basis = Unknown // a wall clock that went back says nothing of the outage
+
+	// A wall clock that went backwards says nothing about the length of the outage.
+	c.basis = Unknown
 }
 
 // ToSave returns the reading to save. due is false while the last saved reading still yields the same time.
 func (c *Clock) ToSave() (s Saved, due bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if !c.told {
 		return Saved{}, false
 	}
+
 	s = Saved{Time: c.timeLocked(), Boot: c.src.Boot, SinceBoot: c.src.SinceBoot(), Wall: c.src.Wall().UnixNano()}
 	passed := s.SinceBoot - c.saved.SinceBoot
 	strayed := func(now, then int64) bool { return (time.Duration(now-then) - passed).Abs() > saveSlack }
-	due = s.Boot != c.saved.Boot || passed >= saveEvery || strayed(s.Time, c.saved.Time) || strayed(s.Wall, c.saved.Wall)
+	due = s.Boot != c.saved.Boot || passed >= saveInterval || strayed(s.Time, c.saved.Time) || strayed(s.Wall, c.saved.Wall)
 	return s, due
 }
 

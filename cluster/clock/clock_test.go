@@ -6,6 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"penstock/internal/calendar"
 )
 
 // machine is a computer whose clocks a test moves. Real time is passed to all machines alike.
@@ -31,6 +33,12 @@ func (m *machine) source() Source {
 
 func newMachine(real *time.Duration, boot string) *machine { return &machine{real: real, boot: boot} }
 
+// decide is Decide for a calendar that was never corrected.
+func decide(readings []Reading, applied int64) int64 {
+	now, _ := Decide(readings, applied, calendar.Calendar{})
+	return now
+}
+
 func at(t *testing.T, c *Clock) time.Duration {
 	t.Helper()
 	now, ok := c.Now()
@@ -45,7 +53,7 @@ func TestAStepOfAllWallClocksMovesNoWindow(t *testing.T) {
 	m := newMachine(&real, "a")
 	m.step = -2 * time.Hour
 	c := New(m.source(), Saved{})
-	c.Lead(Decide([]Reading{c.Reading()}, 0))
+	c.Lead(decide([]Reading{c.Reading()}, 0))
 	require.Equal(t, -2*time.Hour, at(t, c), "a new cluster begins at the wall clocks")
 	m.step = 0
 	for range 3600 {
@@ -53,7 +61,7 @@ func TestAStepOfAllWallClocksMovesNoWindow(t *testing.T) {
 		c.Steer([]int64{wall, wall, wall}, 3)
 		real += time.Second
 	}
-	c.Lead(Decide([]Reading{c.Reading()}, 0)) // the next leader
+	c.Lead(decide([]Reading{c.Reading()}, 0)) // the next leader
 	passed := at(t, c) + 2*time.Hour
 	require.InDelta(t, time.Hour.Seconds(), passed.Seconds(), 0.005*3600, "an hour takes an hour")
 	require.Greater(t, passed, time.Hour, "and people's clocks are caught up with")
@@ -92,21 +100,21 @@ func TestANewClusterDoesNotBeginIn1970(t *testing.T) {
 		}
 		return out
 	}
-	require.Equal(t, start.UnixNano(), Decide(walls(time.Unix(7, 0), start, start.Add(time.Second)), 0))
-	require.Equal(t, start.UnixNano(), Decide(walls(start), 0), "a node without a timely response uses its own clock")
-	require.Equal(t, earliest, Decide(walls(time.Unix(7, 0), time.Unix(8, 0)), 0))
-	require.Equal(t, start.UnixNano(), Decide(walls(time.Unix(7, 0)), start.UnixNano()), "never before the applied time")
+	require.Equal(t, start.UnixNano(), decide(walls(time.Unix(7, 0), start, start.Add(time.Second)), 0))
+	require.Equal(t, start.UnixNano(), decide(walls(start), 0), "a node without a timely response uses its own clock")
+	require.Equal(t, earliest, decide(walls(time.Unix(7, 0), time.Unix(8, 0)), 0))
+	require.Equal(t, start.UnixNano(), decide(walls(time.Unix(7, 0)), start.UnixNano()), "never before the applied time")
 }
 
 func TestTheMostPreciseReadingDecides(t *testing.T) {
 	readings := []Reading{
 		{Basis: Unknown, Wall: 100}, {Basis: ByWall, Time: 90}, {Basis: Measured, Time: 50, Off: time.Second}, {Basis: Measured, Time: 40, Off: time.Millisecond},
 	}
-	require.EqualValues(t, 40, Decide(readings, 0))
-	require.EqualValues(t, 45, Decide(readings, 45))
-	require.EqualValues(t, 50, Decide(readings[:3], 0))
-	require.EqualValues(t, 90, Decide(readings[:2], 0))
-	require.EqualValues(t, 20, Decide([]Reading{{Basis: ByWall, Time: 10}, {Basis: ByWall, Time: 20}, {Basis: ByWall, Time: 9000}}, 0), "a minority of wrong wall clocks decides nothing")
+	require.EqualValues(t, 40, decide(readings, 0))
+	require.EqualValues(t, 45, decide(readings, 45))
+	require.EqualValues(t, 50, decide(readings[:3], 0))
+	require.EqualValues(t, 90, decide(readings[:2], 0))
+	require.EqualValues(t, 20, decide([]Reading{{Basis: ByWall, Time: 10}, {Basis: ByWall, Time: 20}, {Basis: ByWall, Time: 9000}}, 0), "a minority of wrong wall clocks decides nothing")
 }
 
 func TestASlowResponseDoesNotSpoilAGoodCopy(t *testing.T) {
@@ -143,14 +151,14 @@ func TestAnOutageIsMeasuredWithoutWallClocks(t *testing.T) {
 	again := New(m.source(), s)
 	_, ok := again.Now()
 	require.False(t, ok, "a node that was away gives out no time before it has heard of a leader's")
-	again.Lead(Decide([]Reading{again.Reading()}, 0))
+	again.Lead(decide([]Reading{again.Reading()}, 0))
 	require.Equal(t, real, at(t, again))
 
 	m.boot, m.began, m.step = "b", real, 0 // the machine itself was off: only its wall clock can tell for how long
 	real += time.Hour
 	after := New(m.source(), s)
 	require.Equal(t, ByWall, after.Reading().Basis)
-	after.Lead(Decide([]Reading{after.Reading()}, 0))
+	after.Lead(decide([]Reading{after.Reading()}, 0))
 	require.Equal(t, real, at(t, after))
 	m.step = -48 * time.Hour
 	last := New(m.source(), s)
@@ -178,7 +186,7 @@ func TestClockAdvancesByTheElapsedTime(t *testing.T) {
 			for _, i := range asked {
 				readings = append(readings, clocks[i].Reading())
 			}
-			clocks[leader].Lead(Decide(readings, 0))
+			clocks[leader].Lead(decide(readings, 0))
 		}
 		lead([]int{0, 1, 2})
 		first, _ := clocks[leader].Now()
@@ -232,7 +240,7 @@ func TestClockAdvancesByTheElapsedTime(t *testing.T) {
 				lead([]int{leader, (leader + 1) % 3})
 			}
 			now, ok := clocks[leader].Now()
-			if !ok || now < last && changes == 0 {
+			if !ok || (now < last && changes == 0) {
 				t.Fatalf("%d after %d", now, last)
 			}
 			last = now

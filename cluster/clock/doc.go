@@ -6,8 +6,11 @@
 // The difference between two instants is the time that passed between them, to within 0.5 % and, for each
 // change of leader in between, the error of the new leader's reading (below 50 ms when it followed its
 // predecessor). Wall clocks may be wrong, disagree, or be stepped, one by one or all at once: they only
-// slew the clock, by at most 0.4 %, towards the wall clocks that a majority of the voters agree on, so that
-// the instants which people read come right in the end.
+// slew the clock, by at most 0.4 %, towards the wall clocks that a majority of the voters agree on.
+//
+// People read and type calendar times, which package calendar derives from these instants. When the wall
+// clocks of a majority are more than 5 s from the calendar, a Corrector has the leader change the calendar,
+// and the cluster's time runs on undisturbed.
 //
 // # Why it holds
 //
@@ -31,4 +34,8 @@
 // majority: a minority of wrong clocks does no harm. Wall clocks that are all wrong after the restart
 // lengthen or shorten the outage by their common error. The same holds for a cluster whose nodes have no
 // saved copy yet.
+//
+// An outage that seems longer than seven days is not counted at all. The time continues from the latest saved
+// copy, which is a lower bound of the truth, and the calendar is in doubt until the wall clocks come back or
+// an operator confirms them. The calendar then records the outage.
 package clock

@@ -3,6 +3,8 @@ package clock
 import (
 	"slices"
 	"time"
+
+	"penstock/internal/calendar"
 )
 
 // Basis is the source of a node's reading of the cluster's time.
@@ -16,13 +18,15 @@ const (
 
 // Reading is one node's knowledge of the cluster's time at this moment.
 type Reading struct {
-	Time  int64         `json:"time"` // Unix nanoseconds; with Unknown it says nothing
-	Off   time.Duration `json:"off"`  // Time is at most so far off; only with Measured
+	Time  int64         `json:"time"` // Unix nanoseconds; meaningless if Basis is Unknown
+	Off   time.Duration `json:"off"`  // the error bound of Time if Basis is Measured
 	Basis Basis         `json:"basis"`
-	Wall  int64         `json:"wall"` // the node's wall clock, Unix nanoseconds
+	Wall  int64         `json:"wall"`            // the node's wall clock, Unix nanoseconds
+	Saved int64         `json:"saved,omitempty"` // the cluster's time that the node saved last, or 0
 }
 
-// Precise is a reading that no other node's can better by much: the node followed the leader until a moment ago.
+// precise is the error bound of a node that followed the leader until a moment ago. No other node's reading can be much
+// better than that.
 const precise = 50 * time.Millisecond
 
 // Precise reports whether a new leader can use the reading without asking other nodes.
@@ -36,24 +40,38 @@ func (c *Clock) Reading() Reading {
 }
 
 func (c *Clock) readingLocked() Reading {
-	if !c.told && c.basis != Measured { // the wall clock may have been set right since the start
+	// The wall clock may have been corrected since the process started.
+	if !c.told && c.basis != Measured {
 		c.restore(c.saved)
 	}
+
 	drift := time.Duration(float64(c.src.SinceBoot()-c.ref) * maxDrift)
-	return Reading{Time: c.timeLocked(), Off: c.off + drift, Basis: c.basis, Wall: c.src.Wall().UnixNano()}
+	return Reading{
+		Time:  c.timeLocked(),
+		Off:   c.off + drift,
+		Basis: c.basis,
+		Wall:  c.src.Wall().UnixNano(),
+		Saved: c.saved.Time,
+	}
 }
 
-// earliest is an instant before which no cluster was ever made: a machine without a battery begins in 1970.
+// earliest predates every cluster. An earlier wall clock is certainly wrong, as on a machine without a battery that starts
+// in 1970.
 var earliest = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC).UnixNano()
 
 // Decide returns the starting time for a new leader's clock, given the voters' readings and the last
-// applied stamp. It prefers the most precise measured reading, then the median of the ByWall readings. If
-// no node ever knew the cluster's time, it uses the median wall clock.
-func Decide(readings []Reading, applied int64) int64 {
+// applied stamp. It prefers the most precise measured reading, then the median of the ByWall readings, and
+// then the median wall clock.
+//
+// If the wall clocks claim an outage of more than calendar.MaxJump, the time continues where it stopped, and
+// the leader must commit the doubt. Otherwise doubt is zero.
+func Decide(readings []Reading, applied int64, cal calendar.Calendar) (now int64, doubt calendar.Change) {
 	var best *Reading
 	var bridged, walls []int64
+	var saved int64
 	for i, r := range readings {
 		walls = append(walls, r.Wall)
+		saved = max(saved, r.Saved)
 		switch {
 		case r.Basis == Measured && (best == nil || r.Off < best.Off):
 			best = &readings[i]
@@ -61,15 +79,24 @@ func Decide(readings []Reading, applied int64) int64 {
 			bridged = append(bridged, r.Time)
 		}
 	}
-	switch {
-	case best != nil:
-		return max(applied, best.Time)
-	case len(bridged) > 0:
-		median, _ := Median(bridged)
-		return max(applied, median)
+
+	if best != nil {
+		return max(applied, best.Time), doubt
 	}
-	median, _ := Median(walls)
-	return max(applied, median, earliest)
+
+	estimate, _ := Median(bridged)
+	if len(bridged) == 0 {
+		wall, _ := Median(walls)
+		estimate = cal.Stamp(time.Unix(0, max(wall, earliest)))
+	}
+
+	// Without a saved time, as after a restore, the last stamp may be old only because the cluster was idle.
+	stopped := max(applied, saved)
+	if saved != 0 && time.Duration(estimate-stopped) > calendar.MaxJump {
+		// The outage gets a stamp of its own, so that every entry is either before or after it.
+		return stopped + 2, calendar.Change{Stamp: stopped + 1, Stopped: true}
+	}
+	return max(stopped, estimate), doubt
 }
 
 // agree is how close instants must be to count as the same.
@@ -80,6 +107,7 @@ func Median(instants []int64) (median int64, near int) {
 	if len(instants) == 0 {
 		return 0, 0
 	}
+
 	sorted := slices.Sorted(slices.Values(instants))
 	median = sorted[(len(sorted)-1)/2]
 	for _, at := range sorted {

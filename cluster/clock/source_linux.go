@@ -13,7 +13,8 @@ import (
 func System() Source {
 	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {
-		boot = nil // hidden from the process: an outage is then measured by wall clocks
+		// If the boot id is hidden from the process, outages are measured by the wall clock.
+		boot = nil
 	}
 	return Source{Wall: time.Now, SinceBoot: sinceBoot, Boot: strings.TrimSpace(string(boot))}
 }

@@ -71,6 +71,7 @@ func (d Dir) Lock() (*DirLock, error) {
 	if err := d.FS.MkdirAll(d.Path, 0o700); err != nil {
 		return nil, fmt.Errorf("make data directory: %w", err)
 	}
+
 	held, err := d.FS.Lock(d.Join("lock"))
 	if errors.Is(err, vfs.ErrLocked) {
 		return nil, Exit(ExitInUse, ErrInUse, "%s", d.Path)

@@ -7,7 +7,7 @@ import (
 	"penstock/internal/vfs"
 )
 
-// Exit codes of a server, DESIGN 6. They are part of the public interface.
+// A server's exit codes are part of the public interface (docs/internals/design.md#public-interface).
 const (
 	ExitFailed      = 1
 	ExitDamage      = 3 // of the log, with no other copy to repair it from
@@ -34,15 +34,19 @@ func (e *ExitError) Unwrap() error { return e.Err }
 func (e *ExitError) ExitCode() int { return e.Code }
 
 var (
-	// ErrWiped: another node knows this node id with a newer incarnation or another directory.
+	// ErrWiped means that another node knows this node id with a newer incarnation or another directory.
 	ErrWiped = errors.New("the data directory was wiped or restored from a copy")
-	// ErrForeign: the directory belongs to another node or another cluster.
+
+	// ErrForeign means that the directory belongs to another node or another cluster.
 	ErrForeign = errors.New("the data directory belongs to another node or cluster")
-	// ErrInUse: another process holds the directory.
+
+	// ErrInUse means that another process holds the directory.
 	ErrInUse = errors.New("the data directory is in use by another process")
-	// ErrTooNew: a newer version wrote the directory.
+
+	// ErrTooNew means that a newer version wrote the directory.
 	ErrTooNew = errors.New("the data directory was written by a newer version")
-	// ErrDamaged: a required file is missing or corrupt.
+
+	// ErrDamaged means that a required file is missing or corrupt.
 	ErrDamaged = errors.New("the data directory is damaged")
 )
 
@@ -72,7 +76,7 @@ func OnlyCopy(what string) error {
 }
 
 // KeepName tells the operator how a node with a lost directory can avoid a new node id.
-const KeepName = "if all nodes require TLS, an empty directory can rejoin under the same name (docs/operate/troubleshooting.md#a-lost-disk)"
+const KeepName = "if all nodes require TLS, an empty directory can rejoin under the same name (docs/operate/runbook.md#a-lost-disk)"
 
 // WithRemedy adds advice for the operator to an error about a damaged vote store or peer store.
 func WithRemedy(err error) error {
@@ -82,7 +86,7 @@ func WithRemedy(err error) error {
 	return fmt.Errorf("%w; bring the node back under a new id, or, if it is the only voter, keep the remaining data with `penstock cluster recover`; %s", err, KeepName)
 }
 
-// Exit makes an error of a kind that ends the process with code.
+// Exit returns an error that wraps kind and ends the process with the given exit code.
 func Exit(code int, kind error, format string, args ...any) error {
 	return &ExitError{Code: code, Err: fmt.Errorf("%w: %s", kind, fmt.Sprintf(format, args...))}
 }

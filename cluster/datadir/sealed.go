@@ -45,6 +45,7 @@ func DecodeSealed(name, magic string, version uint32, b []byte) ([]byte, error) 
 	if len(b) < sealedHeader || string(b[:4]) != magic {
 		return nil, Damaged("%s: not a file of this kind (%d bytes)", name, len(b))
 	}
+
 	length := binary.LittleEndian.Uint32(b[8:])
 	body := b[sealedHeader:]
 	if uint64(length) != uint64(len(body)) || length > sealedMaxBody {
@@ -53,6 +54,7 @@ func DecodeSealed(name, magic string, version uint32, b []byte) ([]byte, error) 
 	if got, want := sealedCRC(b[:12], body), binary.LittleEndian.Uint32(b[12:]); got != want {
 		return nil, Damaged("%s: checksum %08x, expected %08x", name, got, want)
 	}
+
 	found := binary.LittleEndian.Uint32(b[4:])
 	if found == version {
 		return body, nil
@@ -85,10 +87,12 @@ func (s Sealed) Load(v any) error {
 		return err
 	}
 	defer f.Close()
+
 	b, err := io.ReadAll(io.LimitReader(f, sealedHeader+sealedMaxBody+1))
 	if err != nil {
 		return fmt.Errorf("read %s: %w", s.Path(), err)
 	}
+
 	body, err := DecodeSealed(s.Path(), s.magic, s.version, b)
 	if err != nil {
 		return err

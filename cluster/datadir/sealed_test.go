@@ -41,7 +41,7 @@ func TestASealedFileIsOldOrNewAfterAFaultAtAnyStep(t *testing.T) {
 			require.NoError(t, set(disk, c.from))
 			crashtest.Run(t, disk, func(fsys vfs.FS) error { return set(fsys, c.to) }, func(after vfs.FS, done bool) {
 				got := valueOn(t, after)
-				require.True(t, got == c.to || !done && got == c.from, "found %d bytes", len(got))
+				require.True(t, got == c.to || (!done && got == c.from), "found %d bytes", len(got))
 				require.NoError(t, set(after, "next"), "a leftover temporary file must not be in the way")
 				require.Equal(t, "next", valueOn(t, after))
 			})

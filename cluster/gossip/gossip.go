@@ -25,12 +25,16 @@ type Config struct {
 	Keys    *Keyring
 	Packets net.PacketConn // UDP on the gossip port; Close closes it
 	Dial    func(ctx context.Context, addr string) (net.Conn, error)
+
 	// Advertise returns the address that other nodes send to.
 	Advertise func() (netip.AddrPort, error)
+
 	// Allow returns an error to reject another node's metadata.
 	Allow func(Meta) error
-	// Confirmed reports whether this start of the node has said hello. Invented nodes cannot crowd such a node out.
+
+	// Confirmed reports whether this incarnation of the node has sent a hello. Forged nodes cannot crowd such a node out.
 	Confirmed func(Meta) bool
+
 	// Changed is called when a node joins, leaves or changes. It must not block.
 	Changed func()
 	Logger  *slog.Logger
@@ -75,6 +79,7 @@ type Gossip struct {
 // Start starts gossip without contacting any node. The caller must call Close.
 func Start(cfg Config) (*Gossip, error) {
 	g := &Gossip{cfg: cfg, byName: map[string]Node{}, trans: newTransport(cfg)}
+
 	mc := memberlist.DefaultLANConfig()
 	mc.Name = cfg.Self.name()
 	mc.Label = cfg.Label
@@ -87,6 +92,7 @@ func Start(cfg Config) (*Gossip, error) {
 	mc.TCPTimeout = 5 * time.Second
 	mc.EnableCompression = false // messages are short and mostly random
 	mc.Logger = log.New(logWriter{cfg.Logger}, "", 0)
+
 	var err error
 	if g.list, err = memberlist.Create(mc); err != nil {
 		g.trans.Shutdown()
@@ -111,6 +117,7 @@ func (g *Gossip) Join(addrs []string) error {
 func (g *Gossip) Nodes() []Node {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	best := map[string]Node{}
 	for name, n := range g.byName {
 		if n.State != Alive && time.Since(n.Since) > forgetAfter {
@@ -121,6 +128,7 @@ func (g *Gossip) Nodes() []Node {
 			best[n.ID] = n
 		}
 	}
+
 	out := make([]Node, 0, len(best))
 	for _, n := range best {
 		out = append(out, n)
@@ -146,13 +154,13 @@ func (g *Gossip) Node(id string) (Node, bool) {
 	return Node{}, false
 }
 
-// goodbye limits each of the two broadcasts in Close.
-const goodbye = 500 * time.Millisecond
+// leaveTimeout limits each of the two broadcasts in Close.
+const leaveTimeout = 500 * time.Millisecond
 
 // Close announces the shutdown, waits at most a second for that, and stops gossip.
 func (g *Gossip) Close() error {
 	g.leaving.Store(true)
-	if err := errors.Join(g.list.UpdateNode(goodbye), g.list.Leave(goodbye)); err != nil {
+	if err := errors.Join(g.list.UpdateNode(leaveTimeout), g.list.Leave(leaveTimeout)); err != nil {
 		g.cfg.Logger.Debug("gossip: could not announce the shutdown", "error", err)
 	}
 	return g.list.Shutdown()
@@ -163,9 +171,11 @@ func (g *Gossip) set(n *memberlist.Node, state State) {
 	if err != nil {
 		return // NotifyAlive has already rejected it
 	}
+
 	g.mu.Lock()
 	g.byName[n.Name] = Node{Meta: m, Addr: n.Address(), State: state, Since: time.Now()}
 	g.mu.Unlock()
+
 	if g.cfg.Changed != nil {
 		g.cfg.Changed()
 	}
@@ -175,9 +185,11 @@ func (g *Gossip) set(n *memberlist.Node, state State) {
 func (g *Gossip) freeSpace(name string) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	if _, known := g.byName[name]; known || len(g.byName) < maxNodes {
 		return nil
 	}
+
 	oldest := ""
 	for other, n := range g.byName {
 		if n.State != Alive && (oldest == "" || n.Since.Before(g.byName[oldest].Since)) {
@@ -187,6 +199,7 @@ func (g *Gossip) freeSpace(name string) error {
 	if oldest == "" {
 		return fmt.Errorf("gossip already knows %d live nodes", maxNodes)
 	}
+
 	delete(g.byName, oldest)
 	return nil
 }
@@ -222,12 +235,14 @@ func (d *delegate) NotifyAlive(n *memberlist.Node) error {
 	if n.Name != m.name() {
 		return errors.New("the node's name does not match its metadata")
 	}
+
 	if n.Name == d.cfg.Self.name() && m.Directory == d.cfg.Self.Directory {
 		return nil
 	}
 	if err := d.cfg.Allow(m); err != nil {
 		return err
 	}
+
 	err = (*Gossip)(d).freeSpace(n.Name)
 	if err != nil && d.cfg.Confirmed != nil && d.cfg.Confirmed(m) {
 		return nil

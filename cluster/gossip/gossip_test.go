@@ -17,9 +17,14 @@ func TestMetadataSurvivesAndFits(t *testing.T) {
 			return strings.Repeat("x", rapid.IntRange(0, most).Draw(t, label))
 		}
 		m := Meta{
-			ID: "n" + text("id", 62), Incarnation: rapid.Uint64().Draw(t, "incarnation"), Raft: text("raft", 261), HTTP: text("http", 261),
-			Version: text("version", 64), Zone: text("zone", 64), FeatureMin: 1, FeatureMax: rapid.Uint32().Draw(t, "feature"),
-			Leaving: rapid.Bool().Draw(t, "leaving"),
+			ID:          "n" + text("id", 62),
+			Incarnation: rapid.Uint64().Draw(t, "incarnation"),
+			Raft:        text("raft", 261),
+			HTTP:        text("http", 261),
+			Version:     text("version", 64),
+			FeatureMin:  1,
+			FeatureMax:  rapid.Uint32().Draw(t, "feature"),
+			Leaving:     rapid.Bool().Draw(t, "leaving"),
 		}
 		b := m.encode()
 		if len(b) > memberlist.MetaMaxSize {
@@ -31,9 +36,6 @@ func TestMetadataSurvivesAndFits(t *testing.T) {
 		}
 		if got.HTTP == "" { // may have been dropped to fit
 			m.HTTP = ""
-		}
-		if got.Zone == "" && got.HTTP == "" {
-			m.Zone = ""
 		}
 		if got != m {
 			t.Fatalf("%+v became %+v", m, got)
@@ -105,8 +107,16 @@ func TestSetRemovesSeveralKeysAtOnce(t *testing.T) {
 
 func TestMetaKeepsItsBytes(t *testing.T) {
 	want := Meta{
-		ID: "n1", Directory: [16]byte{1}, Incarnation: 300, Cluster: [16]byte{2}, Raft: "h:7071", HTTP: "h:7070",
-		Version: "0.3.0", Zone: "a", FeatureMin: 1, FeatureMax: 2, Leaving: true,
+		ID:          "n1",
+		Directory:   [16]byte{1},
+		Incarnation: 300,
+		Cluster:     [16]byte{2},
+		Raft:        "h:7071",
+		HTTP:        "h:7070",
+		Version:     "0.3.0",
+		FeatureMin:  1,
+		FeatureMax:  2,
+		Leaving:     true,
 	}
 	got, err := decodeMeta(frozen.Equal(t, "../testdata/format/v1/gossip-meta", want.encode()))
 	require.NoError(t, err)

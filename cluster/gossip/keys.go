@@ -56,6 +56,7 @@ func NewKeyring(keys [][]byte) (*Keyring, error) {
 	if len(keys) == 0 {
 		return &Keyring{}, nil
 	}
+
 	ring, err := memberlist.NewKeyring(nil, keys[0])
 	if err != nil {
 		return nil, err
@@ -77,6 +78,7 @@ func (k *Keyring) Set(keys [][]byte) error {
 			return err
 		}
 	}
+
 	for _, key := range keys {
 		if err := k.ring.AddKey(key); err != nil {
 			return err
@@ -85,9 +87,11 @@ func (k *Keyring) Set(keys [][]byte) error {
 	if len(keys) == 0 {
 		return nil
 	}
+
 	if err := k.ring.UseKey(keys[0]); err != nil {
 		return err
 	}
+
 	// Go backwards, because RemoveKey shifts the slice that GetKeys returned.
 	for _, old := range slices.Backward(k.ring.GetKeys()) {
 		if slices.ContainsFunc(keys, func(key []byte) bool { return bytes.Equal(key, old) }) {
@@ -113,10 +117,12 @@ func (k *Keyring) Seal(message, bound []byte) ([]byte, error) {
 	if !k.Sealed() {
 		return nil, errNoKey
 	}
+
 	aead, err := newAEAD(k.ring.GetPrimaryKey())
 	if err != nil {
 		return nil, err
 	}
+
 	out := make([]byte, 1+aead.NonceSize(), 1+aead.NonceSize()+len(message)+aead.Overhead())
 	out[0] = sealedVersion
 	rand.Read(out[1:])
@@ -131,11 +137,13 @@ func (k *Keyring) Open(b, bound []byte) ([]byte, error) {
 	if len(b) == 0 || b[0] != sealedVersion {
 		return nil, fmt.Errorf("%w: the message is not encrypted", ErrKey)
 	}
+
 	for _, key := range k.ring.GetKeys() {
 		aead, err := newAEAD(key)
 		if err != nil {
 			return nil, err
 		}
+
 		n := aead.NonceSize()
 		if len(b) < 1+n+aead.Overhead() {
 			break

@@ -23,6 +23,7 @@ func safePacket(packet []byte, label string, keys *Keyring) bool {
 	if !ok {
 		return false
 	}
+
 	message, err := keys.Open(sealed, []byte(label))
 	return err == nil && uncompressed(message)
 }
@@ -32,6 +33,7 @@ func uncompressed(message []byte) bool {
 	if len(message) < 2 {
 		return false
 	}
+
 	switch message[0] {
 	case typeCompressed:
 		return false
@@ -42,6 +44,7 @@ func uncompressed(message []byte) bool {
 		if start > len(message) {
 			return false
 		}
+
 		for i := range int(message[1]) {
 			end := start + int(binary.BigEndian.Uint16(message[2+2*i:]))
 			if end > len(message) || !uncompressed(message[start:end]) {

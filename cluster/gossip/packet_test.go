@@ -23,7 +23,11 @@ func startAlone(t *testing.T) (*Gossip, net.Conn) {
 	require.NoError(t, err)
 	addr := packets.LocalAddr().String()
 	g, err := Start(Config{
-		Self: Meta{ID: "n1"}, Label: "prod", Keys: keys, Packets: packets, Logger: slog.New(slog.DiscardHandler),
+		Self:      Meta{ID: "n1"},
+		Label:     "prod",
+		Keys:      keys,
+		Packets:   packets,
+		Logger:    slog.New(slog.DiscardHandler),
 		Advertise: func() (netip.AddrPort, error) { return netip.ParseAddrPort(addr) },
 		Allow:     func(Meta) error { return nil },
 	})

@@ -31,15 +31,18 @@ var _ memberlist.NodeAwareTransport = (*transport)(nil)
 
 func newTransport(cfg Config) *transport {
 	t := &transport{
-		packets: cfg.Packets, dial: cfg.Dial, advertise: cfg.Advertise,
-		packetCh: make(chan *memberlist.Packet), streamCh: make(chan net.Conn),
+		packets:   cfg.Packets,
+		dial:      cfg.Dial,
+		advertise: cfg.Advertise,
+		packetCh:  make(chan *memberlist.Packet),
+		streamCh:  make(chan net.Conn),
 	}
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.wg.Go(func() { t.listen(cfg.Label, cfg.Keys) })
 	return t
 }
 
-// listen ends when the socket is closed.
+// listen passes incoming packets to memberlist until the transport shuts down.
 func (t *transport) listen(label string, keys *Keyring) {
 	buf := make([]byte, maxPacket)
 	for {
@@ -47,9 +50,12 @@ func (t *transport) listen(label string, keys *Keyring) {
 		if t.ctx.Err() != nil {
 			return
 		}
-		if err != nil || !safePacket(buf[:n], label, keys) { // err is usually an ICMP error for an earlier packet
+
+		// A read error is usually an ICMP error for an earlier packet.
+		if err != nil || !safePacket(buf[:n], label, keys) {
 			continue
 		}
+
 		select {
 		case t.packetCh <- &memberlist.Packet{Buf: bytes.Clone(buf[:n]), From: from, Timestamp: time.Now()}:
 		case <-t.ctx.Done():
@@ -130,6 +136,7 @@ func (t *transport) serve(conn net.Conn) {
 	case <-t.ctx.Done():
 		return
 	}
+
 	select {
 	case <-held.done:
 	case <-t.ctx.Done():

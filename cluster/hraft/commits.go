@@ -10,20 +10,21 @@ import (
 	"penstock/internal/loop"
 )
 
-// A follower learns of a commit from the next request. Without new entries, the library sends an empty one every 10 to
-// 20 ms. That is too late for a follower that waits, and too often for one that knows everything. So a pipeline sends
-// a notice of its own to the first, and holds back the library's requests to the second.
+// A follower learns of a commit from the leader's next request. Without new entries, the library sends an empty request
+// every 10 to 20 ms, which is too slow for a follower that is waiting and too frequent for one that is up to date. A
+// pipeline therefore sends its own commit notice to a waiting follower, and holds back the library's empty requests to an
+// idle one.
 //
-// A longer CommitTimeout cannot replace the latter. The library also waits that long before it sends the rest of a
-// request that was cut, and before it starts again after a failure.
+// Raising CommitTimeout is no substitute for holding requests back, because the library also waits that long before it
+// sends the rest of a truncated request, and before it starts again after a failure.
 
-// quietPause is the longest that a request without news is held back. The library can neither stop the pipeline nor
-// transfer the leadership to its peer meanwhile. And only this request finds a peer that has restarted.
+// quietPause is the longest time that a request without new information is held back. During that time the library can
+// neither stop the pipeline nor transfer leadership to its peer, and it won't notice that the peer has restarted.
 const quietPause = 250 * time.Millisecond
 
 // progress is what a pipeline knows of its peer.
 type progress struct {
-	noResponse int
+	inFlight int // the number of requests that await a response
 	// matched is an empty request that follows the last entry that the peer has confirmed.
 	matched raft.AppendEntriesRequest
 	// told is the highest commit index that was sent, and wanted the one that the peer waits for.
@@ -62,6 +63,7 @@ func (p *pipeline) current() progress {
 func (p *pipeline) update(change func(*progress)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	change(&p.progress)
 	if p.progress.tellable() > p.progress.told {
 		loop.Poke(p.noticeDue)
@@ -70,16 +72,16 @@ func (p *pipeline) update(change func(*progress)) {
 
 func (s *progress) tellable() uint64 { return min(s.wanted, s.matched.PrevLogEntry) }
 
-func (s *progress) sent(q *raft.AppendEntriesRequest) {
-	s.noResponse++
-	s.told = max(s.told, min(q.LeaderCommitIndex, q.PrevLogEntry+uint64(len(q.Entries))))
+func (s *progress) sent(req *raft.AppendEntriesRequest) {
+	s.inFlight++
+	s.told = max(s.told, min(req.LeaderCommitIndex, req.PrevLogEntry+uint64(len(req.Entries))))
 }
 
-func (s *progress) confirmed(q *raft.AppendEntriesRequest) {
-	s.noResponse--
-	s.matched = *q
-	if n := len(q.Entries); n > 0 {
-		s.matched.PrevLogEntry, s.matched.PrevLogTerm = q.Entries[n-1].Index, q.Entries[n-1].Term
+func (s *progress) confirmed(req *raft.AppendEntriesRequest) {
+	s.inFlight--
+	s.matched = *req
+	if n := len(req.Entries); n > 0 {
+		s.matched.PrevLogEntry, s.matched.PrevLogTerm = req.Entries[n-1].Index, req.Entries[n-1].Term
 	}
 	s.matched.Entries = nil
 }
@@ -93,31 +95,36 @@ func (p *pipeline) sendNotices() {
 		case <-p.done:
 			return
 		}
-		if q, ok := p.nextNotice(); ok && !p.t.own.Silent() {
-			p.t.bound(&q)
+
+		if req, ok := p.nextNotice(); ok && !p.t.own.Silent() {
+			p.t.bound(&req)
 			// One try is enough, because the library's next request carries the index too.
-			_ = p.t.NetworkTransport.AppendEntries(raft.ServerID(p.peer), raft.ServerAddress(p.peer), &q, new(raft.AppendEntriesResponse))
+			_ = p.t.NetworkTransport.AppendEntries(raft.ServerID(p.peer), raft.ServerAddress(p.peer), &req, new(raft.AppendEntriesResponse))
 		}
 	}
 }
 
-func (p *pipeline) nextNotice() (q raft.AppendEntriesRequest, ok bool) {
+func (p *pipeline) nextNotice() (req raft.AppendEntriesRequest, ok bool) {
 	p.update(func(s *progress) {
-		q = s.matched
-		q.LeaderCommitIndex = s.tellable()
-		ok = q.LeaderCommitIndex > s.told
-		s.told = max(s.told, q.LeaderCommitIndex)
+		req = s.matched
+		req.LeaderCommitIndex = s.tellable()
+		ok = req.LeaderCommitIndex > s.told
+		s.told = max(s.told, req.LeaderCommitIndex)
 	})
-	return q, ok
+	return req, ok
 }
 
 // holdBack delays a request that would tell the peer nothing. It reports whether the request has become needless.
-func (p *pipeline) holdBack(q *raft.AppendEntriesRequest) (needless bool) {
-	if s := p.current(); len(q.Entries) > 0 || s.noResponse > 0 || s.matched.Term == 0 || s.matched.LeaderCommitIndex < q.PrevLogEntry {
+func (p *pipeline) holdBack(req *raft.AppendEntriesRequest) (needless bool) {
+	s := p.current()
+	idle := len(req.Entries) == 0 && s.inFlight <= 0
+	knowsCommit := s.matched.Term != 0 && s.matched.LeaderCommitIndex >= req.PrevLogEntry
+	if !idle || !knowsCommit {
 		return false
 	}
+
 	select {
-	case <-p.t.own.Beyond(q.PrevLogEntry):
+	case <-p.t.own.Beyond(req.PrevLogEntry):
 		return true
 	case <-p.t.SteppedDown.Wait(): // the library goes on with its heartbeats until this call returns
 		return true

@@ -51,7 +51,7 @@ func (l growingLog) Beyond(uint64) <-chan struct{} {
 func TestOnlyARequestWithoutNewsIsHeldBack(t *testing.T) {
 	for name, c := range map[string]struct {
 		commit          uint64
-		noResponse      int
+		inFlight        int
 		nextEntry, held time.Duration
 	}{
 		"the peer knows all":    {9, 0, time.Hour, quietPause},
@@ -61,7 +61,7 @@ func TestOnlyARequestWithoutNewsIsHeldBack(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			p, began := confirmedUpTo9(c.commit, growingLog{after: c.nextEntry}), time.Now()
-			p.progress.noResponse = c.noResponse
+			p.progress.inFlight = c.inFlight
 			require.Equal(t, c.held == c.nextEntry, p.holdBack(&raft.AppendEntriesRequest{Term: 3, PrevLogEntry: 9}), name)
 			require.Equal(t, c.held, time.Since(began), name)
 		})

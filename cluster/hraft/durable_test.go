@@ -140,7 +140,11 @@ func wired(t *testing.T, own OwnLog) (a, b *Transport) {
 	t.Helper()
 	open := func(s *StreamLayer, own OwnLog) *Transport {
 		tr := NewTransport(TransportConfig{
-			Stream: s, MaxBytes: 1 << 20, Node: plainNode{}, Log: own, Logger: NewLogger(slog.New(slog.DiscardHandler)),
+			Stream:   s,
+			MaxBytes: 1 << 20,
+			Node:     plainNode{},
+			Log:      own,
+			Logger:   NewLogger(slog.New(slog.DiscardHandler)),
 		})
 		t.Cleanup(func() { tr.Close() })
 		return tr

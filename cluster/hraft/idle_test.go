@@ -24,7 +24,11 @@ func newTestTransport(t *testing.T, id, addr string) *Transport {
 		return bubble.Network(t).Dial(ctx, &net.Dialer{}, addr)
 	})
 	tr := NewTransport(TransportConfig{
-		Stream: stream, MaxBytes: 1 << 20, Node: plainNode{}, Log: NewLogStore(durableLog{}), Logger: NewLogger(slog.New(slog.DiscardHandler)),
+		Stream:   stream,
+		MaxBytes: 1 << 20,
+		Node:     plainNode{},
+		Log:      NewLogStore(durableLog{}),
+		Logger:   NewLogger(slog.New(slog.DiscardHandler)),
 	})
 	t.Cleanup(func() { tr.Close() })
 	return tr
@@ -64,7 +68,7 @@ func TestLeaderPausedDuringAnInstallationDoesNotBlockItsFollower(t *testing.T) {
 		select {
 		case err := <-read:
 			require.Error(t, err)
-		case <-time.After(2 * installPatience):
+		case <-time.After(2 * installIdleTimeout):
 			require.FailNow(t, "the follower waits for a leader that is stopped")
 		}
 		_, err := rpc.Reader.Read(make([]byte, 1))
@@ -90,14 +94,14 @@ func (r *slowReader) Read(p []byte) (int, error) {
 
 func TestInstallationSurvivesASlowSenderOrReceiver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		slow := &slowReader{each: installPatience - time.Millisecond, ended: make(chan struct{})}
+		slow := &slowReader{each: installIdleTimeout - time.Millisecond, ended: make(chan struct{})}
 		r := &idleTimeoutReader{Reader: slow, giveUp: func() { close(slow.ended) }}
 		for range 3 {
 			_, err := r.Read(make([]byte, 10))
 			require.NoError(t, err)
-			time.Sleep(10 * installPatience)
+			time.Sleep(10 * installIdleTimeout)
 		}
-		slow.each = installPatience + time.Millisecond
+		slow.each = installIdleTimeout + time.Millisecond
 		_, err := r.Read(make([]byte, 10))
 		require.ErrorIs(t, err, net.ErrClosed)
 	})

@@ -48,10 +48,13 @@ func (l *LazyLog) failed() bool {
 // Abandoned reports whether LazyLog.GetLog has ended one of Raft's goroutines.
 func (s *LogStore) Abandoned() bool { return s.abandoned.Load() }
 
+// read loads an entry into e. On a leader, during a scan, or up to Applied, it reads only the head of a command and puts a
+// stub in place of the rest.
 func (l *LazyLog) read(index uint64, e *raft.Log) error {
 	if !l.Leads() && !l.Scan.Load() && index > l.Applied {
 		return l.LogStore.GetLog(index, e)
 	}
+
 	left, err := l.GetHead(index, e)
 	switch {
 	case err == nil && left == 0:
@@ -60,10 +63,12 @@ func (l *LazyLog) read(index uint64, e *raft.Log) error {
 		e.Extensions = appendStub(left)
 		return nil
 	}
-	return l.LogStore.GetLog(index, e) // which repairs what is damaged
+
+	// Fall back to a full read, which also repairs a damaged entry.
+	return l.LogStore.GetLog(index, e)
 }
 
-// stubMark begins the extensions of a stub. No entry of ours has extensions.
+// stubMark is the prefix of a stub's Extensions field. Real entries never have extensions.
 const stubMark = "penstock: stub, not an entry\x00\xf1\x8e\x07"
 
 func appendStub(left int) []byte {
@@ -72,10 +77,12 @@ func appendStub(left int) []byte {
 
 // stubOf returns the size of the data behind a stub.
 func stubOf(e *raft.Log) (size int, ok bool) {
-	if x := e.Extensions; len(e.Data) == 0 && len(x) == len(stubMark)+8 && string(x[:len(stubMark)]) == stubMark {
-		return int(binary.LittleEndian.Uint64(x[len(stubMark):])), true
+	ext := e.Extensions
+	marked := len(ext) == len(stubMark)+8 && string(ext[:len(stubMark)]) == stubMark
+	if !marked || len(e.Data) != 0 {
+		return 0, false
 	}
-	return 0, false
+	return int(binary.LittleEndian.Uint64(ext[len(stubMark):])), true
 }
 
 var (
@@ -88,6 +95,7 @@ func (s *LogStore) Whole(e *raft.Log) (*raft.Log, error) {
 	if _, ok := stubOf(e); !ok {
 		return e, nil
 	}
+
 	full := new(raft.Log)
 	if err := s.GetLog(e.Index, full); err != nil {
 		return nil, err
@@ -98,7 +106,7 @@ func (s *LogStore) Whole(e *raft.Log) (*raft.Log, error) {
 	return full, nil
 }
 
-// fill makes the entries of a request whole.
+// fill replaces the stubs in a request with their full entries.
 func (t *Transport) fill(entries []*raft.Log) (err error) {
 	for i, e := range entries {
 		if entries[i], err = t.own.Whole(e); err != nil {

@@ -6,8 +6,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// maxLeap is how far a term in a message may be ahead of the receiver's. The library adopts and stores any higher term.
-// After the highest one it can never hold an election again. Honest nodes need decades of elections for such a leap.
+// maxLeap is how far a term in a message may be ahead of the receiver's. The library adopts and stores any higher term, and
+// once it reaches the maximum it can never hold an election again. Honest nodes would need decades of elections to get this
+// far ahead.
 const maxLeap = 1 << 32
 
 func checkLeap(own, other uint64) error {
@@ -38,10 +39,10 @@ func highestTerm(command any) (term uint64) {
 	return term
 }
 
-// checkResponse returns the error of an RPC, or else an error if the term of its response leaps.
-func checkResponse(err error, asked, responded uint64) error {
+// checkResponse returns the error of an RPC, or else an error if the term of its response is too far ahead.
+func checkResponse(err error, requestTerm, responseTerm uint64) error {
 	if err != nil {
 		return err
 	}
-	return checkLeap(asked, responded)
+	return checkLeap(requestTerm, responseTerm)
 }

@@ -49,17 +49,22 @@ type Log interface {
 // snapshot.
 type LogStore struct {
 	Log
+
 	Writing atomic.Int64 // monotonic nanoseconds since epoch when the running write began, 0 when none runs
 	epoch   time.Time
+
 	Grown   atomic.Int64 // bytes of disk that were written since the last snapshot
 	Payload atomic.Int64 // bytes of entries stored since startup, without padding
 	Between atomic.Int64 // bytes of disk written between the two newest snapshots: only the older one holds them
 	Scan    atomic.Bool  // Raft starts, and reads the log from the last snapshot on
+
 	// Heal waits for the repair of a damaged entry and reads it again. The default returns the damage.
 	Heal func(index uint64, e *raft.Log, err error) error
+
 	// StandIn replaces the entry at Raft's starting index if that entry is a hole. During startup, Raft
 	// needs only its term.
 	StandIn raft.Log
+
 	// Leads reports whether this node is the leader. Raft's main goroutine calls it. The default is false.
 	Leads func() bool
 
@@ -70,7 +75,8 @@ type LogStore struct {
 // NewLogStore wraps a log for Raft.
 func NewLogStore(l Log) *LogStore {
 	return &LogStore{
-		Log: l, epoch: time.Now(),
+		Log:   l,
+		epoch: time.Now(),
 		Heal:  func(_ uint64, _ *raft.Log, damage error) error { return damage },
 		Leads: func() bool { return false },
 	}
@@ -86,7 +92,7 @@ func (s *LogStore) StoreLog(e *raft.Log) error { return s.StoreLogs([]*raft.Log{
 // StoreLogs implements raft.LogStore. Only Raft's main goroutine calls it.
 //
 // On a leader it returns before the fsync, so that replication overlaps with it
-// (docs/internals/decisions/0006-the-leader-sends-while-its-fsync-runs.md). Raft then wrongly counts the local copy as
+// (docs/internals/design.md#sending-before-the-fsync). Raft then wrongly counts the local copy as
 // durable. Three guards keep that safe: applying an entry waits for AwaitDurable, so does a successful response to
 // AppendEntries, and Durable caps every commit index that leaves the node.
 func (s *LogStore) StoreLogs(entries []*raft.Log) error {
@@ -95,8 +101,10 @@ func (s *LogStore) StoreLogs(entries []*raft.Log) error {
 			return fmt.Errorf("store entry %d: %w", e.Index, errStub)
 		}
 	}
+
 	s.begin()
 	defer s.Writing.Store(0)
+
 	store := s.Log.StoreLogs
 	if s.mayOverlap(entries) {
 		store = s.Log.AppendLogs
@@ -104,6 +112,7 @@ func (s *LogStore) StoreLogs(entries []*raft.Log) error {
 	if err := store(entries); err != nil {
 		return err
 	}
+
 	if len(entries) > 0 {
 		s.Payload.Add(int64(sizeOf(entries)))
 		s.Grown.Add(s.SizeFrom(entries[0].Index))
@@ -118,6 +127,7 @@ func (s *LogStore) Beyond(index uint64) <-chan struct{} {
 	if last, _ := s.LastIndex(); last == index {
 		return stored
 	}
+
 	already := make(chan struct{})
 	close(already)
 	return already
@@ -164,6 +174,7 @@ func (s *LogStore) Silent() bool {
 	if s.Log.Unsynced() > silentAfter {
 		return true
 	}
+
 	began := s.Writing.Load()
 	return began != 0 && time.Since(s.epoch)-time.Duration(began) > silentAfter
 }
@@ -183,18 +194,20 @@ func (s *LogStore) GetLog(index uint64, e *raft.Log) error {
 
 // Holds reports whether the log has (index, term), as an entry or as its base.
 func (s *LogStore) Holds(index, term uint64) bool {
-	if bi, bt := s.Base(); index == bi {
-		return bt == term
+	if baseIndex, baseTerm := s.Base(); index == baseIndex {
+		return baseTerm == term
 	}
+
 	var e raft.Log
 	return s.Log.GetLog(index, &e) == nil && e.Term == term
 }
 
 // RawTermOf is like TermOf, but returns damage as an error instead of waiting for a repair.
 func (s *LogStore) RawTermOf(index uint64) (uint64, error) {
-	if bi, bt := s.Base(); index == bi {
-		return bt, nil
+	if baseIndex, baseTerm := s.Base(); index == baseIndex {
+		return baseTerm, nil
 	}
+
 	var e raft.Log
 	err := s.Log.GetLog(index, &e)
 	return e.Term, err
@@ -202,9 +215,10 @@ func (s *LogStore) RawTermOf(index uint64) (uint64, error) {
 
 // TermOf returns the term at index, which must be the base or above it.
 func (s *LogStore) TermOf(index uint64) (uint64, error) {
-	if bi, bt := s.Base(); index == bi {
-		return bt, nil
+	if baseIndex, baseTerm := s.Base(); index == baseIndex {
+		return baseTerm, nil
 	}
+
 	var e raft.Log
 	if err := s.GetLog(index, &e); err != nil {
 		return 0, err

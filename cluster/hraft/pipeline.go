@@ -25,10 +25,18 @@ type pipeline struct {
 }
 
 func newPipeline(under raft.AppendPipeline, t *Transport, peer string) *pipeline {
-	p := &pipeline{AppendPipeline: under, t: t, peer: peer, responses: make(chan raft.AppendFuture, 1), done: make(chan struct{})}
+	p := &pipeline{
+		AppendPipeline: under,
+		t:              t,
+		peer:           peer,
+		responses:      make(chan raft.AppendFuture, 1),
+		done:           make(chan struct{}),
+	}
 	p.noticeDue = make(chan struct{}, 1)
 	t.pipelines.Store(p, nil)
-	go p.relay() // both run until Close, which Raft always calls
+
+	// Both goroutines run until Close, which Raft always calls.
+	go p.relay()
 	go p.sendNotices()
 	return p
 }
@@ -36,22 +44,25 @@ func newPipeline(under raft.AppendPipeline, t *Transport, peer string) *pipeline
 // relay passes responses on in their order.
 func (p *pipeline) relay() {
 	defer p.releaseReader()
+
 	for {
 		select {
 		case f := <-p.AppendPipeline.Consumer():
 			if checkLeap(f.Request().Term, f.Response().Term) != nil {
 				f = rejection{}
 			}
-			over := !f.Response().Success || f.Response().Term > f.Request().Term
-			if !over {
+
+			failed := !f.Response().Success || f.Response().Term > f.Request().Term
+			if !failed {
 				p.update(func(s *progress) { s.confirmed(f.Request()) })
 			}
+
 			select {
 			case p.responses <- f:
 			case <-p.done:
 				return
 			}
-			if over {
+			if failed {
 				_ = p.Close()
 				return
 			}
@@ -67,6 +78,7 @@ func (p *pipeline) releaseReader() {
 	if !p.t.own.Abandoned() {
 		return
 	}
+
 	select {
 	case <-p.responses: // free a slot; the node is stopping
 	default:
@@ -99,12 +111,14 @@ func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest, resp *raft.App
 	if p.holdBack(args) {
 		return nil, nil // Raft ignores the future
 	}
+
 	p.t.bound(args)
 	p.t.paced(p.peer, args)
 	p.t.cut(args)
 	if err := p.t.fill(args.Entries); err != nil {
 		return nil, err
 	}
+
 	if p.t.own.Silent() {
 		return nil, errSilent
 	}

@@ -21,18 +21,20 @@ type Logger struct {
 	name   string
 	args   []any
 	recent *recentLines
-	Leaves *atomic.Bool // this node stops
+	Leaves *atomic.Bool // set when this node is stopping
 }
 
 // closing lists the messages that only report a closed connection.
 var closing = map[string]bool{
-	"failed to decode incoming command": true, "failed to flush response": true, "failed to accept connection": true,
+	"failed to decode incoming command": true,
+	"failed to flush response":          true,
+	"failed to accept connection":       true,
 }
 
 // lostQuorum is the one warning of Raft that stays a warning. Nothing else tells the operator why the leader stepped down.
 const lostQuorum = "failed to contact quorum of nodes, stepping down"
 
-// ofPeer reports whether a line is about another node: Raft names it so.
+// ofPeer reports whether the arguments of a log line name another node.
 func ofPeer(args []any) bool {
 	for i := 0; i < len(args); i += 2 {
 		if args[i] == "peer" || args[i] == "target" {
@@ -49,12 +51,18 @@ type recentLines struct {
 
 // NewLogger passes the library's lines on to l.
 func NewLogger(l *slog.Logger) *Logger {
-	return &Logger{logger: l.With("part", "raft"), name: "raft", recent: &recentLines{last: map[string]time.Time{}}, Leaves: new(atomic.Bool)}
+	return &Logger{
+		logger: l.With("part", "raft"),
+		name:   "raft",
+		recent: &recentLines{last: map[string]time.Time{}},
+		Leaves: new(atomic.Bool),
+	}
 }
 
 func (r *recentLines) allow(msg string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	now := time.Now()
 	if now.Sub(r.last[msg]) < 5*time.Second || len(r.last) > 1000 {
 		return false
@@ -65,22 +73,27 @@ func (r *recentLines) allow(msg string) bool {
 
 // Log implements hclog.Logger.
 func (l *Logger) Log(level hclog.Level, msg string, args ...any) {
-	to := slog.LevelDebug
-	if level >= hclog.Error && !closing[msg] && !slices.ContainsFunc(args, isRetired) && !(l.Leaves.Load() && ofPeer(args)) {
-		to = slog.LevelWarn
+	slogLevel := slog.LevelDebug
+	if level >= hclog.Error {
+		expected := closing[msg] || slices.ContainsFunc(args, isRetired) || (l.Leaves.Load() && ofPeer(args))
+		if !expected {
+			slogLevel = slog.LevelWarn
+		}
 	}
 	if msg == lostQuorum && !l.Leaves.Load() {
-		to = slog.LevelWarn
+		slogLevel = slog.LevelWarn
 	}
-	if !l.logger.Enabled(context.Background(), to) || to > slog.LevelDebug && !l.recent.allow(msg) {
+
+	if !l.logger.Enabled(context.Background(), slogLevel) || (slogLevel > slog.LevelDebug && !l.recent.allow(msg)) {
 		return
 	}
+
 	for i, a := range args {
 		if f, ok := a.(hclog.Format); ok && len(f) > 1 {
 			args[i] = f[1]
 		}
 	}
-	l.logger.Log(context.Background(), to, msg, append(append([]any{}, l.args...), args...)...)
+	l.logger.Log(context.Background(), slogLevel, msg, append(append([]any{}, l.args...), args...)...)
 }
 
 // The rest of hclog.Logger.

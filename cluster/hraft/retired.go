@@ -19,7 +19,8 @@ func (c *trackedConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Write takes the first write after a response for the start of a request.
+// Write rejects a new request on a retired connection. It treats the first write after a response as the start of a
+// request.
 func (c *trackedConn) Write(p []byte) (int, error) {
 	if c.responded.Swap(false) && peer.Retired(c.Conn) {
 		return 0, peer.ErrRetired

@@ -25,12 +25,13 @@ func (t *Transport) acceptAll(logger *Logger) {
 	}
 }
 
-// receive passes on the RPCs of one connection, and closes it at the first RPC under another name, or with a term
-// that leaps.
+// receive forwards the RPCs of one connection. It closes the connection at the first RPC that claims another sender or has
+// a term that is too far ahead.
 func (t *Transport) receive(conn *trackedConn, logger *Logger) {
 	defer conn.Close()
 	decoder := raft.NewNetworkTransportWithLogger(acceptOnly(t.stream, conn), 0, rpcTimeout, logger.Named("net"))
 	defer decoder.Close()
+
 	for {
 		select {
 		case rpc := <-decoder.Consumer():
@@ -38,6 +39,7 @@ func (t *Transport) receive(conn *trackedConn, logger *Logger) {
 				logger.Error("rejected a Raft request", "peer", conn.peer, "error", err)
 				return
 			}
+
 			select {
 			case t.incoming <- rpc:
 			case <-t.done:
@@ -63,6 +65,7 @@ func checkSender(command any, from string) error {
 	case *raft.InstallSnapshotRequest:
 		deprecated = req.Leader
 	}
+
 	for _, name := range [][]byte{header.ID, header.Addr, deprecated} {
 		if len(name) > 0 && !peer.IsVoterOf(from, string(name)) {
 			return fmt.Errorf("node %s sent it under the name %.64q", from, name)
@@ -92,7 +95,7 @@ func (f fixedStream) Accept() (net.Conn, error) {
 	return nil, net.ErrClosed
 }
 
-// Close leaves the StreamLayer open. The library calls it once.
+// Close closes the channel of connections, but leaves the StreamLayer open. The library calls it once.
 func (f fixedStream) Close() error {
 	close(f.conns)
 	return nil

@@ -21,21 +21,21 @@ import (
 	"penstock/internal/watchdog"
 )
 
+// StableName is the name of the vote store in the data directory.
 const StableName = "stable.db"
 
-// stableKeys are all Raft ever keeps; they are written when the store is made, so that a missing one is
-// damage from then on.
+// stableKeys lists every key that Raft stores. They are all written when the store is created, so a missing key means
+// damage.
 var stableKeys = []string{"CurrentTerm", "LastVoteTerm", "LastVoteCand"}
 
-// errNotFound has the one text by which Raft knows a key that was never set.
+// errNotFound must have exactly this text, because that is how Raft recognizes a key that was never set.
 var errNotFound = errors.New("not found")
 
 var stableTable = crc32.MakeTable(crc32.Castagnoli)
 
-// StableStore keeps term and vote. A lost vote lets two leaders win one term, so every value carries its
-// CRC and any error, a missing key, a bad meta page (bbolt would go on from the vote before) or a write
-// that does not return within stableStall (of time in which the process was running) ends the process
-// (I11).
+// StableStore keeps Raft's term and vote. A lost vote lets two leaders win the same term, so every value carries a CRC and
+// every fault ends the process (I11). That includes a missing key, a bad meta page (bbolt would fall back to the previous
+// vote), and a write that takes longer than stableStall, not counting time when the process was suspended.
 //
 //	+----------+-----------+
 //	| crc32c   | value     |   the CRC covers the key and the value
@@ -44,9 +44,11 @@ var stableTable = crc32.MakeTable(crc32.Castagnoli)
 type StableStore struct {
 	bolt *raftboltdb.BoltStore
 	Path string
-	Raw  *os.File // the one under bolt
+	Raw  *os.File // the file underlying bolt
+
 	// Place belongs to the goroutine that checks for removed files.
 	Place vfs.PathCheck
+
 	// volatile stands in for bolt under the planted bug VoteNotPersisted; nil otherwise.
 	volatile *volatileValues
 	stall    time.Duration
@@ -67,14 +69,17 @@ func OpenStable(dir datadir.Dir, fresh bool, fatal func(int, error)) (*StableSto
 			return nil, err
 		}
 	}
+
 	bolt, raw, err := openBolt(dir.FS, path)
 	if err != nil {
 		return nil, &datadir.ExitError{Code: datadir.ExitDisk, Err: err}
 	}
+
 	s := &StableStore{bolt: bolt, Path: path, Raw: raw, stall: stableStall, fatal: fatal}
 	if mutant.On(mutant.VoteNotPersisted) {
 		s.volatile = new(volatileValues)
 	}
+
 	for _, key := range stableKeys {
 		if _, err := s.read([]byte(key)); err != nil {
 			bolt.Close()
@@ -84,8 +89,7 @@ func OpenStable(dir datadir.Dir, fresh bool, fatal func(int, error)) (*StableSto
 	return s, nil
 }
 
-// openBolt opens a store of bbolt, which meets damage with panics, some of them in goroutines of its own:
-// the file is read before.
+// openBolt opens a bbolt store. It checks the file first, because bbolt panics on damage, sometimes in its own goroutines.
 func openBolt(fsys vfs.FS, path string) (_ *raftboltdb.BoltStore, raw *os.File, err error) {
 	err = boltcheck.File(fsys, path)
 	if err == nil {
@@ -93,40 +97,51 @@ func openBolt(fsys vfs.FS, path string) (_ *raftboltdb.BoltStore, raw *os.File, 
 	}
 	if errors.Is(err, boltcheck.ErrDamaged) {
 		return nil, nil, datadir.Damaged("%v: it holds this node's vote and cannot be recreated", err)
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, nil, err
 	}
+
 	defer func() {
 		if p := recover(); p != nil {
 			if raw != nil {
-				_ = raw.Close() // and with it bbolt's lock; closing bbolt itself may wait forever
+				// Closing the file releases bbolt's lock. Closing bbolt itself could block forever.
+				_ = raw.Close()
 			}
 			err = datadir.Damaged("open %s: %v", path, p)
 		}
 	}()
-	bolt, err := raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: &bbolt.Options{
-		Timeout: time.Second, FreelistType: bbolt.FreelistMapType,
-		OpenFile: func(name string, flag int, perm os.FileMode) (f *os.File, err error) {
-			raw, err = fsys.OpenMapped(name, flag, perm)
-			return raw, err
+
+	bolt, err := raftboltdb.New(raftboltdb.Options{
+		Path: path,
+		BoltOptions: &bbolt.Options{
+			Timeout:      time.Second,
+			FreelistType: bbolt.FreelistMapType,
+			OpenFile: func(name string, flag int, perm os.FileMode) (f *os.File, err error) {
+				raw, err = fsys.OpenMapped(name, flag, perm)
+				return raw, err
+			},
 		},
-	}})
+	})
 	if err != nil {
 		return nil, nil, fmt.Errorf("open %s: %w", path, err)
 	}
 	return bolt, raw, nil
 }
 
-// CreateStable makes the store under another name first: a crash leaves either no store or a whole one.
+// CreateStable creates an empty vote store. It builds the file under a temporary name, so that a crash leaves either no
+// store or a complete one.
 func CreateStable(dir datadir.Dir) error {
 	const tmp = StableName + ".tmp"
 	if err := dir.Remove(tmp); err != nil {
 		return err
 	}
+
 	bolt, _, err := openBolt(dir.FS, dir.Join(tmp))
 	if err != nil {
 		return err
 	}
+
 	values := map[string][]byte{"CurrentTerm": make([]byte, 8), "LastVoteTerm": make([]byte, 8), "LastVoteCand": {}}
 	for _, key := range stableKeys {
 		if err := bolt.Set([]byte(key), sealValue([]byte(key), values[key])); err != nil {
@@ -134,6 +149,7 @@ func CreateStable(dir datadir.Dir) error {
 			return fmt.Errorf("create %s: %w", dir.Join(tmp), err)
 		}
 	}
+
 	if err := bolt.Close(); err != nil {
 		return fmt.Errorf("close %s: %w", dir.Join(tmp), err)
 	}
@@ -149,6 +165,7 @@ func unsealValue(key, sealed []byte) ([]byte, error) {
 	if len(sealed) < 4 {
 		return nil, fmt.Errorf("%d bytes, too short", len(sealed))
 	}
+
 	value := sealed[4:]
 	got := crc32.Update(crc32.Checksum(key, stableTable), stableTable, value)
 	if want := binary.LittleEndian.Uint32(sealed); got != want {
@@ -160,17 +177,20 @@ func unsealValue(key, sealed []byte) ([]byte, error) {
 // volatileValues keeps the store's values only in memory. It is a planted bug, and is in no released binary.
 type volatileValues struct{ values sync.Map }
 
+// read returns the value of key, or errNotFound. It turns a panic in bbolt into an error.
 func (s *StableStore) read(key []byte) (_ []byte, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("bbolt gave up: %v", p)
 		}
 	}()
+
 	if s.volatile != nil {
 		if v, ok := s.volatile.values.Load(string(key)); ok {
 			return v.([]byte), nil
 		}
 	}
+
 	sealed, err := s.bolt.Get(key)
 	if errors.Is(err, raftboltdb.ErrKeyNotFound) {
 		return nil, errNotFound
@@ -181,38 +201,37 @@ func (s *StableStore) read(key []byte) (_ []byte, err error) {
 	return unsealValue(key, sealed)
 }
 
-// Get implements raft.StableStore.
+// Get implements raft.StableStore. It ends the process if the read fails or a required key is missing.
 func (s *StableStore) Get(key []byte) ([]byte, error) {
 	value, err := s.read(key)
-	if err == nil || err == errNotFound && !isStableKey(key) {
+	if err == nil || (err == errNotFound && !isStableKey(key)) {
 		return value, err
 	}
+
 	err = fmt.Errorf("read %s from the stable store: %w", key, err)
 	s.fatal(datadir.ExitDisk, err)
 	return nil, err
 }
 
 func isStableKey(key []byte) bool {
-	for _, k := range stableKeys {
-		if string(key) == k {
-			return true
-		}
-	}
-	return false
+	return slices.Contains(stableKeys, string(key))
 }
 
+// watch starts a watchdog that ends the process if the write of key stalls.
 func (s *StableStore) watch(key []byte) *watchdog.Watch {
 	return watchdog.Start(s.stall, func() {
 		s.fatal(datadir.ExitDisk, fmt.Errorf("write %s to the stable store: no response from the disk in %s", key, s.stall))
 	})
 }
 
-// Set implements raft.StableStore: durable when it returns.
+// Set implements raft.StableStore. Unless the store is volatile, the value is durable when Set returns. A failed or stalled
+// write ends the process.
 func (s *StableStore) Set(key, value []byte) error {
 	if s.volatile != nil {
 		s.volatile.values.Store(string(key), slices.Clone(value))
 		return nil
 	}
+
 	chaos.Point("cluster.before_vote")
 	defer s.watch(key).Stop()
 	if err := s.bolt.Set(key, sealValue(key, value)); err != nil {
@@ -228,7 +247,7 @@ func (s *StableStore) SetUint64(key []byte, value uint64) error {
 	return s.Set(key, binary.BigEndian.AppendUint64(nil, value))
 }
 
-// GetUint64 implements raft.StableStore.
+// GetUint64 implements raft.StableStore. It ends the process where Get does, and also if the value is not 8 bytes long.
 func (s *StableStore) GetUint64(key []byte) (uint64, error) {
 	value, err := s.Get(key)
 	if err != nil {

@@ -44,6 +44,7 @@ func (s *StreamLayer) Serve(conn net.Conn, h peer.Header) {
 	if tc == nil {
 		return
 	}
+
 	select {
 	case s.accepted <- tc:
 	case <-s.done:
@@ -52,6 +53,7 @@ func (s *StreamLayer) Serve(conn net.Conn, h peer.Header) {
 	<-tc.closed
 }
 
+// track registers a connection so that Drop and Close can find it. It returns nil if the layer is closed.
 func (s *StreamLayer) track(conn net.Conn, peer string) *trackedConn {
 	tc := &trackedConn{Conn: conn, peer: peer, stream: s, closed: make(chan struct{})}
 	s.mu.Lock()
@@ -77,10 +79,12 @@ func (s *StreamLayer) Accept() (net.Conn, error) {
 func (s *StreamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), min(timeout, peer.DialTimeout))
 	defer cancel()
+
 	conn, err := s.dialNode(ctx, string(address))
 	if err != nil {
 		return nil, err
 	}
+
 	tc := s.track(conn, string(address))
 	if tc == nil {
 		conn.Close()
@@ -101,6 +105,7 @@ func (s *StreamLayer) Drop(id string) {
 func (s *StreamLayer) snapshot() []*trackedConn {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	out := make([]*trackedConn, 0, len(s.mu.conns))
 	for tc := range s.mu.conns {
 		out = append(out, tc)
@@ -116,6 +121,7 @@ func (s *StreamLayer) Close() error {
 		close(s.done)
 	}
 	s.mu.Unlock()
+
 	for _, tc := range s.snapshot() {
 		tc.Close()
 	}

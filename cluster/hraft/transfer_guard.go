@@ -7,9 +7,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// transferPatience is how long a leader may reject everything because "leadership is being handed over".
+// transferTimeout is how long a leader may reject everything because "leadership is being handed over".
 // The library gives a transfer one election timeout.
-const transferPatience = 10 * time.Second
+const transferTimeout = 10 * time.Second
 
 // ErrTransferHung ends the process. The library's "transfer in progress" flag is stuck, even in later
 // terms, and only a restart clears it (hashicorp/raft#696).
@@ -19,7 +19,7 @@ var ErrTransferHung = errors.New("a handover of leadership hangs in the Raft lib
 type TransferGuard struct{ since time.Time }
 
 // Hangs records Raft's latest result. It reports whether all results were "in progress" for
-// transferPatience.
+// transferTimeout.
 func (g *TransferGuard) Hangs(response error, now time.Time) bool {
 	if !errors.Is(response, raft.ErrLeadershipTransferInProgress) {
 		g.since = time.Time{}
@@ -28,5 +28,5 @@ func (g *TransferGuard) Hangs(response error, now time.Time) bool {
 	if g.since.IsZero() {
 		g.since = now
 	}
-	return now.Sub(g.since) >= transferPatience
+	return now.Sub(g.since) >= transferTimeout
 }

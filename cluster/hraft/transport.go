@@ -15,15 +15,16 @@ import (
 // errSilent is returned to Raft for each RPC withheld by a silent leader.
 var errSilent = errors.New("not sent: a write to the local log has been outstanding for too long")
 
-var ErrMuzzled = errors.New("this node may have lost entries that it acknowledged: it will not vote or lead until it has caught up")
+// ErrInDoubt means that this node must stay out of elections until it has caught up.
+var ErrInDoubt = errors.New("this node may have lost entries that it acknowledged: it will not vote or lead until it has caught up")
 
-// rpcTimeout bounds one RPC; an InstallSnapshot, which includes the follower's restore, gets it at least.
+// rpcTimeout bounds one RPC. For InstallSnapshot, which includes the follower's restore, it is the minimum timeout.
 const rpcTimeout = 10 * time.Second
 
 // KeptConnections is the number of idle connections pooled per peer.
 const KeptConnections = 3
 
-// Transport is Raft's network transport with the corrections of DESIGN 4.3:
+// Transport is Raft's network transport with the corrections listed in docs/internals/design.md#raft-transport:
 //
 //   - Heartbeats go through the main loop. The stock fast path changes the term concurrently, so a leader
 //     could write an entry in a term that it never won (hashicorp/raft#695).
@@ -40,19 +41,21 @@ const KeptConnections = 3
 //   - A follower that waits for a commit learns of it at once, and an idle one gets few requests (commits.go).
 type Transport struct {
 	*raft.NetworkTransport
-	stream      *StreamLayer
-	maxBytes    int
-	node        Node
-	own         OwnLog
+	stream   *StreamLayer
+	maxBytes int
+	node     Node
+	own      OwnLog
+
 	Pace        *Pacer
 	Contacts    contacts
-	SteppedDown loop.Signal   // the node fires it when its term as leader has ended
-	pipelines   sync.Map      // its keys are the open ones
-	incoming    chan raft.RPC // from all connections, after the check of the sender
-	consumer    chan raft.RPC
-	done        chan struct{}
-	close       sync.Once
-	wg          sync.WaitGroup
+	SteppedDown loop.Signal // the node fires it when its term as leader has ended
+	pipelines   sync.Map    // the set of open pipelines
+
+	incoming chan raft.RPC // from all connections, after the check of the sender
+	consumer chan raft.RPC
+	done     chan struct{}
+	close    sync.Once
+	wg       sync.WaitGroup
 }
 
 // Node is the transport's view of its node. The transport calls it from many goroutines.
@@ -94,19 +97,29 @@ type TransportConfig struct {
 // NewTransport starts a transport. The caller must close it.
 func NewTransport(cfg TransportConfig) *Transport {
 	t := &Transport{
-		stream: cfg.Stream, maxBytes: cfg.MaxBytes, node: cfg.Node, own: cfg.Log, Pace: newPacer(),
-		incoming: make(chan raft.RPC), consumer: make(chan raft.RPC), done: make(chan struct{}),
+		stream:   cfg.Stream,
+		maxBytes: cfg.MaxBytes,
+		node:     cfg.Node,
+		own:      cfg.Log,
+		Pace:     newPacer(),
+		incoming: make(chan raft.RPC),
+		consumer: make(chan raft.RPC),
+		done:     make(chan struct{}),
 	}
 	t.NetworkTransport = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Logger: cfg.Logger.Named("net"), Stream: acceptOnly(cfg.Stream),
-		MaxPool: KeptConnections, MaxRPCsInFlight: 2, Timeout: rpcTimeout,
+		Logger:          cfg.Logger.Named("net"),
+		Stream:          acceptOnly(cfg.Stream),
+		MaxPool:         KeptConnections,
+		MaxRPCsInFlight: 2,
+		Timeout:         rpcTimeout,
 	})
+
 	t.wg.Go(func() { t.acceptAll(cfg.Logger) })
 	t.wg.Go(t.forward)
 	return t
 }
 
-// forward takes each incoming RPC past the gate.
+// forward passes incoming RPCs to Raft, unless the Node responds to them itself.
 func (t *Transport) forward() {
 	for {
 		select {
@@ -115,6 +128,7 @@ func (t *Transport) forward() {
 			if t.node.Filter(rpc) {
 				continue
 			}
+
 			matched(rpc)
 			rpc = t.respondDurably(rpc)
 			select {
@@ -152,18 +166,21 @@ func (t *Transport) respondDurably(rpc raft.RPC) raft.RPC {
 	if !ok || len(req.Entries) == 0 || !t.own.Unsynced() {
 		return rpc
 	}
-	last, to := req.Entries[len(req.Entries)-1].Index, rpc.RespChan
+
+	last := req.Entries[len(req.Entries)-1].Index
+	original := rpc.RespChan
 	response := make(chan raft.RPCResponse, 1)
 	rpc.RespChan = response
+
 	t.wg.Go(func() {
 		select {
-		case a := <-response:
-			if resp, ok := a.Response.(*raft.AppendEntriesResponse); ok && resp.Success && a.Error == nil {
+		case result := <-response:
+			if resp, ok := result.Response.(*raft.AppendEntriesResponse); ok && resp.Success && result.Error == nil {
 				if err := t.own.AwaitDurable(last, t.done); err != nil {
-					a = raft.RPCResponse{Error: err}
+					result = raft.RPCResponse{Error: err}
 				}
 			}
-			to <- a // the channel has space, as it has for Raft itself
+			original <- result // the channel has space, as it has for Raft itself
 		case <-t.done:
 		}
 	})
@@ -191,6 +208,7 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, a
 	if err := t.fill(args.Entries); err != nil {
 		return err
 	}
+
 	for !t.own.Silent() {
 		start := time.Now()
 		err := skipRetired(func() error { return t.NetworkTransport.AppendEntries(id, target, args, resp) })
@@ -212,13 +230,15 @@ func isHeartbeat(args *raft.AppendEntriesRequest) bool {
 
 const awaitPause = 20 * time.Millisecond
 
-// await waits, for entries that could not be sent, until the peer has responded to a heartbeat that was sent
-// after the attempt; false when this node leads no more, or the peer is none. Raft itself would try again
-// and again with pauses that grow to 10 s, and sit in one of them when the peer is back: heartbeats, whose
-// pauses are short, are the better sign.
+// await is called after entries could not be sent, and waits until the peer has responded to a later heartbeat. It reports
+// false if this node stops leading, the peer is no longer a member, or the transport closes.
+//
+// Raft's own retries back off for up to 10 s, so it would be slow to notice that the peer is back. Heartbeats are retried
+// much sooner.
 func (t *Transport) await(peer string, term uint64, since time.Time) bool {
 	tick := time.NewTicker(awaitPause)
 	defer tick.Stop()
+
 	for t.node.Leads(peer, term) {
 		if t.Contacts.At(peer, term).After(since) {
 			return true
@@ -249,6 +269,7 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 	if t.own.Silent() {
 		return nil, errSilent
 	}
+
 	p, err := t.NetworkTransport.AppendEntriesPipeline(id, target)
 	if err != nil {
 		return nil, err
@@ -262,14 +283,17 @@ func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress,
 	if t.own.Silent() {
 		return errSilent
 	}
+
 	if r, ok := data.(interface{ Assign(peer string) }); ok {
 		r.Assign(string(id))
 	}
 	t.node.SendingSnapshot(string(id))
+
 	if t.node.IsLearner(string(id)) {
 		data = &pacedReader{Reader: data, pace: t.Pace, peer: string(id), done: t.done}
 	}
 	data = &pauseWhenStalledReader{Reader: data, silent: t.own.Silent}
+
 	err := skipRetired(func() error { return t.NetworkTransport.InstallSnapshot(id, target, args, resp, data) })
 	return checkResponse(err, args.Term, resp.Term)
 }
@@ -292,9 +316,9 @@ func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, 
 	return checkResponse(err, args.Term, resp.Term)
 }
 
-// overLiveConnection asks again while the connection turns out to be one that was kept from before the
-// other node's restart. Raft asks each voter once in an election, so that the next one would be needed: up
-// to two election timeouts more without a leader. A vote that was given is given again.
+// overLiveConnection retries a vote request that failed on a pooled connection from before the peer's restart. Raft asks
+// each voter only once per election, so the failure could cost up to two more election timeouts without a leader. Retrying
+// is safe, because a voter grants the same vote again.
 func overLiveConnection(ask func() error) error {
 	for range KeptConnections {
 		err := skipRetired(ask)
@@ -311,7 +335,7 @@ func (t *Transport) mayAsk() error {
 		return errSilent
 	}
 	if !t.node.MayStand() {
-		return ErrMuzzled
+		return ErrInDoubt
 	}
 	return nil
 }
@@ -337,10 +361,12 @@ type contacts struct {
 	News loop.Signal // after each change
 }
 
+// Note records that peer accepted a request that was sent at the given time.
 func (c *contacts) Note(peer string, term uint64, sent time.Time) {
 	defer c.News.Fire()
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if term < c.term {
 		return
 	}

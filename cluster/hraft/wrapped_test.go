@@ -46,7 +46,7 @@ func TestATransferThatHangsIsNoticed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var g TransferGuard
 		start := time.Now()
-		for time.Since(start) < transferPatience {
+		for time.Since(start) < transferTimeout {
 			require.False(t, g.Hangs(raft.ErrLeadershipTransferInProgress, time.Now()))
 			time.Sleep(time.Second)
 		}

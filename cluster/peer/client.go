@@ -16,7 +16,7 @@ import (
 const (
 	maxPeerPending = 4096             // requests waiting on one connection
 	DefaultCall    = 10 * time.Second // for a call without a deadline
-	dialWithin     = DialTimeout + headerDeadline
+	connectTimeout = DialTimeout + headerDeadline
 )
 
 // CallError says why a request to another node failed, and how far it got.
@@ -64,7 +64,7 @@ type laneKey struct {
 // Client keeps one connection per peer and lane, and dials on demand. It is safe for concurrent use.
 type Client struct {
 	dial   func(ctx context.Context, node string) (net.Conn, error)
-	ctx    context.Context // of its dials
+	ctx    context.Context // canceled by Close, to abort dials
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
@@ -82,42 +82,50 @@ type Client struct {
 func NewClient(dial func(ctx context.Context, node string) (net.Conn, error)) *Client {
 	c := &Client{dial: dial}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
-	c.mu.lanes, c.mu.dials = map[laneKey]*peerConn{}, map[laneKey]*dialling{}
+	c.mu.lanes = map[laneKey]*peerConn{}
+	c.mu.dials = map[laneKey]*dialling{}
 	return c
 }
 
 // Call sends one request. It returns when the response arrives, the context ends or the connection breaks.
 // Every error is a *CallError.
-func (c *Client) Call(ctx context.Context, l Lane, node, method string, body []byte) ([]byte, error) {
+func (c *Client) Call(ctx context.Context, lane Lane, node, method string, body []byte) ([]byte, error) {
 	fail := func(started bool, err error) ([]byte, error) {
 		return nil, &CallError{Node: node, Method: method, Started: started, Err: err}
 	}
+
 	grant := GrantOf(ctx)
 	if len(body)+len(grant)+len(method)+requestFixed > maxFrame || len(grant) > maxGrant {
 		return fail(false, fmt.Errorf("%w: body of %d bytes, grant of %d", ErrFrame, len(body), len(grant)))
 	}
+
 	if deadline, ok := ctx.Deadline(); !ok || time.Until(deadline) > MaxTimeout {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, TimeLeft(ctx))
 		defer cancel()
 	}
-	pc, id, reply, err := c.register(ctx, laneKey{node, l}, method)
+
+	pc, id, reply, err := c.register(ctx, laneKey{node, lane}, method)
 	if err != nil {
 		return fail(false, err)
 	}
 	defer pc.forget(id)
+
 	deadline, _ := ctx.Deadline()
 	millis := max(1, time.Until(deadline).Milliseconds())
-	if started, err := pc.send(ctx, &request{id: id, millis: uint32(millis), method: method, grant: grant, body: body}); err != nil {
+	req := &request{id: id, millis: uint32(millis), method: method, grant: grant, body: body}
+	if started, err := pc.send(ctx, req); err != nil {
 		return fail(started, err)
 	}
+
 	select {
-	case a := <-reply:
-		return a.result(node, method)
+	case resp := <-reply:
+		return resp.result(node, method)
 	case <-pc.done:
-		select { // the response may have arrived just before
-		case a := <-reply:
-			return a.result(node, method)
+		// The response may have arrived just before the connection broke.
+		select {
+		case resp := <-reply:
+			return resp.result(node, method)
 		default:
 		}
 		return fail(true, ErrConnClosed)
@@ -135,23 +143,25 @@ func TimeLeft(ctx context.Context) time.Duration {
 	return DefaultCall
 }
 
-func (a response) result(node, method string) ([]byte, error) {
+func (r response) result(node, method string) ([]byte, error) {
 	e := &CallError{Node: node, Method: method}
-	switch a.status {
+	switch r.status {
 	case statusOK:
-		return a.body, nil
+		return r.body, nil
 	case statusBusy:
 		e.Err = ErrBusy
 	case statusUnknown:
 		e.Err = ErrNoMethod
 	case statusRejected:
-		e.Remote, e.Err = true, fmt.Errorf("%w: %s", ErrForbidden, strings.TrimPrefix(string(a.body), ErrForbidden.Error()+" "))
+		e.Remote = true
+		e.Err = fmt.Errorf("%w: %s", ErrForbidden, strings.TrimPrefix(string(r.body), ErrForbidden.Error()+" "))
 	case statusAbandoned:
-		e.Started, e.Err = true, errAbandoned
+		e.Started = true
+		e.Err = errAbandoned
 	default:
 		e.Started = true
 		e.Remote = true
-		e.Err = errors.New(string(a.body))
+		e.Err = errors.New(string(r.body))
 	}
 	return nil, e
 }
@@ -182,6 +192,7 @@ func (c *Client) conn(ctx context.Context, key laneKey) (*peerConn, error) {
 	if pc != nil || err != nil {
 		return pc, err
 	}
+
 	select {
 	case <-d.done:
 		return d.pc, d.err
@@ -192,14 +203,17 @@ func (c *Client) conn(ctx context.Context, key laneKey) (*peerConn, error) {
 
 // connect dials a lane. It ignores the context of the first request, because others wait for it too.
 func (c *Client) connect(key laneKey) (*peerConn, error) {
-	ctx, cancel := context.WithTimeout(c.ctx, dialWithin)
+	ctx, cancel := context.WithTimeout(c.ctx, connectTimeout)
 	defer cancel()
+
 	conn, err := c.dial(ctx, key.node)
 	if err != nil {
 		return nil, err
 	}
+
 	pc := &peerConn{node: key.node, conn: conn, out: newFrameWriter(conn), done: make(chan struct{})}
 	pc.mu.waiting = map[uint64]waitingCall{}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.closed {
@@ -215,9 +229,11 @@ func (c *Client) connect(key laneKey) (*peerConn, error) {
 func (c *Client) existing(key laneKey) (*peerConn, *dialling, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.mu.closed {
 		return nil, nil, ErrClosed
 	}
+
 	if pc := c.mu.lanes[key]; pc != nil && !pc.broken() {
 		if !Retired(pc.conn) {
 			return pc, nil, nil
@@ -226,9 +242,11 @@ func (c *Client) existing(key laneKey) (*peerConn, *dialling, error) {
 		c.mu.retired = append(slices.DeleteFunc(c.mu.retired, (*peerConn).broken), pc)
 		pc.retire()
 	}
+
 	if d := c.mu.dials[key]; d != nil {
 		return nil, d, nil
 	}
+
 	d := &dialling{done: make(chan struct{})}
 	c.mu.dials[key] = d
 	c.wg.Go(func() {
@@ -260,6 +278,7 @@ func (c *Client) Drop(node string) {
 // Close ends every connection and waits for their goroutines.
 func (c *Client) Close() {
 	c.cancel()
+
 	c.mu.Lock()
 	c.mu.closed = true
 	for _, pc := range c.mu.lanes {
@@ -269,6 +288,7 @@ func (c *Client) Close() {
 		pc.conn.Close()
 	}
 	c.mu.Unlock()
+
 	c.wg.Wait()
 }
 
@@ -296,15 +316,18 @@ func (p *peerConn) broken() bool {
 	}
 }
 
+// register adds a waiting call, and returns its id and the channel on which its response will arrive.
 func (p *peerConn) register(method string) (uint64, chan response, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.mu.retired {
 		return 0, nil, ErrRetired
 	}
 	if len(p.mu.waiting) >= maxPeerPending {
 		return 0, nil, ErrBusy
 	}
+
 	p.mu.next++
 	reply := make(chan response, 1)
 	p.mu.waiting[p.mu.next] = waitingCall{method, reply}
@@ -321,6 +344,7 @@ type waitingCall struct {
 func (c *Client) Abandon(node, method string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	for _, pc := range c.connsLocked(node) {
 		pc.mu.Lock()
 		for id, call := range pc.mu.waiting {
@@ -354,36 +378,41 @@ func (p *peerConn) endIdleLocked() {
 	}
 }
 
-// send reports whether any byte of the request may have left this node.
-func (p *peerConn) send(ctx context.Context, q *request) (started bool, err error) {
+// send writes a request. It reports whether any byte of it may have left this node.
+func (p *peerConn) send(ctx context.Context, req *request) (started bool, err error) {
 	if p.broken() {
 		return false, ErrConnClosed
 	}
+
 	p.mu.Lock()
 	others := len(p.mu.waiting) > 1
 	p.mu.Unlock()
-	return p.out.send(ctx, q.writeTo, others)
+	return p.out.send(ctx, req.writeTo, others)
 }
 
+// read hands responses to the waiting calls until the connection breaks.
 func (p *peerConn) read() {
 	defer close(p.done)
 	defer p.conn.Close()
+
 	r := bufio.NewReaderSize(p.conn, 64<<10)
 	for {
 		b, err := readFrame(r)
 		if err != nil {
 			return
 		}
-		a, err := parseResponse(b)
+		resp, err := parseResponse(b)
 		if err != nil {
 			return
 		}
+
 		p.mu.Lock()
-		call, waits := p.mu.waiting[a.id]
-		delete(p.mu.waiting, a.id)
+		call, ok := p.mu.waiting[resp.id]
+		delete(p.mu.waiting, resp.id)
 		p.mu.Unlock()
-		if waits {
-			call.reply <- a
+
+		if ok {
+			call.reply <- resp
 		}
 	}
 }

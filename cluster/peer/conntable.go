@@ -4,7 +4,7 @@ import (
 	"net"
 	"slices"
 
-	"penstock/internal/unauthenticated"
+	"penstock/internal/limit/unauthenticated"
 )
 
 const (
@@ -39,13 +39,14 @@ func (p *connTable) add(conn net.Conn) *inbound {
 	p.pending = append(p.pending, n)
 	p.sources[n.source]++
 	if len(p.pending) > maxHandshakes {
-		most := p.pending[0].source
+		busiest := p.pending[0].source
 		for source, count := range p.sources {
-			if count > p.sources[most] {
-				most = source
+			if count > p.sources[busiest] {
+				busiest = source
 			}
 		}
-		i := slices.IndexFunc(p.pending, func(s *inbound) bool { return s.source == most })
+
+		i := slices.IndexFunc(p.pending, func(s *inbound) bool { return s.source == busiest })
 		p.pending[i].conn.Close()
 		p.endHandshake(p.pending[i])
 	}
@@ -58,8 +59,10 @@ func (p *connTable) endHandshake(n *inbound) {
 	if i < 0 {
 		return
 	}
+
 	p.pending = slices.Delete(p.pending, i, i+1)
-	if p.sources[n.source]--; p.sources[n.source] == 0 {
+	p.sources[n.source]--
+	if p.sources[n.source] == 0 {
 		delete(p.sources, n.source)
 	}
 }
@@ -71,13 +74,15 @@ func (p *connTable) promote(n *inbound, peer string) bool {
 		return false
 	}
 	p.endHandshake(n)
-	if of := p.peers[peer]; len(of) >= maxPerPeer {
-		of[0].conn.Close()
-		p.remove(of[0])
+
+	if conns := p.peers[peer]; len(conns) >= maxPerPeer {
+		conns[0].conn.Close()
+		p.remove(conns[0])
 	}
 	if p.proven >= maxInbound {
 		return false
 	}
+
 	n.peer = peer
 	p.peers[peer] = append(p.peers[peer], n)
 	p.proven++
@@ -87,14 +92,16 @@ func (p *connTable) promote(n *inbound, peer string) bool {
 // remove forgets a connection. It may be called twice.
 func (p *connTable) remove(n *inbound) {
 	p.endHandshake(n)
-	of := p.peers[n.peer]
-	i := slices.Index(of, n)
+
+	conns := p.peers[n.peer]
+	i := slices.Index(conns, n)
 	if i < 0 {
 		return
 	}
+
 	p.proven--
-	p.peers[n.peer] = slices.Delete(of, i, i+1)
-	if len(of) == 1 {
+	p.peers[n.peer] = slices.Delete(conns, i, i+1)
+	if len(conns) == 1 {
 		delete(p.peers, n.peer)
 	}
 }
@@ -102,8 +109,8 @@ func (p *connTable) remove(n *inbound) {
 // all returns every open connection.
 func (p *connTable) all() []*inbound {
 	out := slices.Clone(p.pending)
-	for _, of := range p.peers {
-		out = append(out, of...)
+	for _, conns := range p.peers {
+		out = append(out, conns...)
 	}
 	return out
 }

@@ -2,6 +2,7 @@ package peer
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -33,11 +34,21 @@ type Endpoint struct {
 
 	mu    sync.Mutex
 	links map[*link]struct{}
+
+	// expiries holds the expiry time of the last certificate that each node has presented.
+	expiries map[string]time.Time
 }
 
 // NewEndpoint returns an endpoint. The caller runs Renew for as long as the endpoint is in use.
 func NewEndpoint(network vnet.Network, keys *gossip.Keyring, tls TLS, logger *slog.Logger) *Endpoint {
-	return &Endpoint{network: network, keys: keys, tls: tls, logger: logger, links: map[*link]struct{}{}}
+	return &Endpoint{
+		network:  network,
+		keys:     keys,
+		tls:      tls,
+		logger:   logger,
+		links:    map[*link]struct{}{},
+		expiries: map[string]time.Time{},
+	}
 }
 
 // Dial opens a connection on which both sides have proved a gossip key. With TLS, the other side has also
@@ -50,6 +61,7 @@ func (e *Endpoint) Dial(ctx context.Context, addr string, h Header) (net.Conn, e
 	if h.Kind == KindHello || h.Kind == KindGossip {
 		port = e.tls.Gossip
 	}
+
 	conn, err := e.dial(ctx, addr, h, port)
 	if port.Mode() == certs.Accept && errors.Is(err, certs.ErrPlaintext) {
 		return e.dial(ctx, addr, h, nil)
@@ -62,6 +74,7 @@ func (e *Endpoint) dial(ctx context.Context, addr string, h Header, port *certs.
 	if err != nil {
 		return nil, err
 	}
+
 	l := &link{Conn: tcp, tcp: tcp, endpoint: e, port: port, to: NameOf(h.To), ownKey: e.keys.First()}
 	err = bounded(ctx, tcp, func() (err error) {
 		if port.Mode() != certs.Off {
@@ -74,10 +87,31 @@ func (e *Endpoint) dial(ctx context.Context, addr string, h Header, port *certs.
 	})
 	if err != nil {
 		tcp.Close()
+		e.noteIfExpired(l.to, err)
 		return nil, fmt.Errorf("dial %s: %w", addr, err)
 	}
+
 	e.track(l)
 	return l, nil
+}
+
+// noteIfExpired remembers an expired certificate for which a dial to the node has failed.
+func (e *Endpoint) noteIfExpired(node string, err error) {
+	invalid, ok := errors.AsType[x509.CertificateInvalidError](err)
+	if !ok || invalid.Reason != x509.Expired || node == "" {
+		return
+	}
+
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.expiries[node] = invalid.Cert.NotAfter
+}
+
+// CertificateExpiry returns when the last certificate that a node has presented expires, or zero if there was none.
+func (e *Endpoint) CertificateExpiry(node string) time.Time {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.expiries[node]
 }
 
 // bounded runs a handshake until the context ends, for at most headerDeadline.
@@ -85,12 +119,14 @@ func bounded(ctx context.Context, conn net.Conn, handshake func() error) error {
 	conn.SetDeadline(time.Now().Add(headerDeadline))
 	stop := context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })
 	err := handshake()
+
 	if !stop() {
 		return fmt.Errorf("%w: %w", ErrSilent, context.Cause(ctx))
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		return fmt.Errorf("%w: %w", ErrSilent, err)
 	}
+
 	conn.SetDeadline(time.Time{})
 	return err
 }
@@ -101,6 +137,7 @@ func (e *Endpoint) accept(tcp net.Conn, port *certs.Port, allowed func(Header) e
 	if l.Conn, l.session, err = port.AcceptNode(tcp, time.Now().Add(headerDeadline)); err != nil {
 		return nil, h, err
 	}
+
 	h, l.peerKey, err = receive(l, e.keys, func(h Header) error {
 		if err := CheckName(l, h.From); err != nil {
 			return err
@@ -110,6 +147,7 @@ func (e *Endpoint) accept(tcp net.Conn, port *certs.Port, allowed func(Header) e
 	if err != nil {
 		return nil, h, err
 	}
+
 	tcp.SetDeadline(time.Time{})
 	e.track(l)
 	return l, h, nil

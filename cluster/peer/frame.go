@@ -56,6 +56,7 @@ func (q *request) writeTo(w *bufio.Writer) error {
 	b = append(b, byte(len(q.method)))
 	b = binary.LittleEndian.AppendUint16(b, uint16(len(q.grant)))
 	b = append(append(b, q.method...), q.grant...)
+
 	if _, err := w.Write(b); err != nil {
 		return err
 	}
@@ -69,15 +70,16 @@ type response struct {
 	body   []byte
 }
 
-func (a *response) writeTo(w *bufio.Writer) error {
-	b := binary.LittleEndian.AppendUint32(w.AvailableBuffer(), uint32(10+len(a.body)))
+func (r *response) writeTo(w *bufio.Writer) error {
+	b := binary.LittleEndian.AppendUint32(w.AvailableBuffer(), uint32(10+len(r.body)))
 	b = append(b, frameResponse)
-	b = binary.LittleEndian.AppendUint64(b, a.id)
-	b = append(b, a.status)
+	b = binary.LittleEndian.AppendUint64(b, r.id)
+	b = append(b, r.status)
+
 	if _, err := w.Write(b); err != nil {
 		return err
 	}
-	_, err := w.Write(a.body)
+	_, err := w.Write(r.body)
 	return err
 }
 
@@ -87,6 +89,7 @@ func readFrame(r *bufio.Reader) ([]byte, error) {
 	if _, err := io.ReadFull(r, head[:]); err != nil {
 		return nil, err
 	}
+
 	n := binary.LittleEndian.Uint32(head[:])
 	if n == 0 || n > maxFrame {
 		return nil, fmt.Errorf("%w: length %d", ErrFrame, n)
@@ -111,6 +114,7 @@ func ReadGrowing(r io.Reader, n int) ([]byte, error) {
 		if at == n {
 			return b, nil
 		}
+
 		grown := make([]byte, min(n, 4*at))
 		copy(grown, b)
 		b = grown
@@ -121,14 +125,19 @@ func parseRequest(b []byte) (request, error) {
 	if len(b) < requestFixed || b[0] != frameRequest {
 		return request{}, fmt.Errorf("%w: not a request (%d bytes)", ErrFrame, len(b))
 	}
-	method := requestFixed + int(b[13])
-	grant := method + int(binary.LittleEndian.Uint16(b[14:]))
-	if len(b) < grant || grant-method > maxGrant {
+
+	methodEnd := requestFixed + int(b[13])
+	grantEnd := methodEnd + int(binary.LittleEndian.Uint16(b[14:]))
+	if len(b) < grantEnd || grantEnd-methodEnd > maxGrant {
 		return request{}, fmt.Errorf("%w: a request of %d bytes", ErrFrame, len(b))
 	}
+
 	return request{
-		id: binary.LittleEndian.Uint64(b[1:]), millis: binary.LittleEndian.Uint32(b[9:]),
-		method: string(b[requestFixed:method]), grant: b[method:grant:grant], body: b[grant:],
+		id:     binary.LittleEndian.Uint64(b[1:]),
+		millis: binary.LittleEndian.Uint32(b[9:]),
+		method: string(b[requestFixed:methodEnd]),
+		grant:  b[methodEnd:grantEnd:grantEnd],
+		body:   b[grantEnd:],
 	}, nil
 }
 

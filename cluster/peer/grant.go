@@ -44,11 +44,11 @@ type Request struct {
 }
 
 // Admit returns an error that wraps ErrForbidden if admit rejects the request. A nil admit accepts everything.
-func Admit(admit func(Request) error, q Request, node string) error {
+func Admit(admit func(Request) error, req Request, node string) error {
 	if admit == nil {
 		return nil
 	}
-	if err := admit(q); err != nil {
+	if err := admit(req); err != nil {
 		return fmt.Errorf("%w on node %s: %w", ErrForbidden, node, err)
 	}
 	return nil

@@ -59,13 +59,15 @@ func receive(conn net.Conn, keys *gossip.Keyring, allowed func(Header) error) (H
 	if err != nil {
 		return h, nil, err
 	}
-	theirs, ours := make([]byte, nonceSize), uid.New()
+	theirs := make([]byte, nonceSize)
+	ours := uid.New()
 	if _, err := io.ReadFull(conn, theirs); err != nil {
 		return h, nil, fmt.Errorf("read nonce: %w", err)
 	}
 	if err := allowed(h); err != nil {
 		return h, nil, err
 	}
+
 	proof, err := keys.Prove(signed(acceptorLabel, h, theirs, ours[:]))
 	if err != nil {
 		return h, nil, err
@@ -73,6 +75,7 @@ func receive(conn net.Conn, keys *gossip.Keyring, allowed func(Header) error) (H
 	if _, err := conn.Write(append(ours[:], proof...)); err != nil {
 		return h, nil, fmt.Errorf("write proof: %w", err)
 	}
+
 	if _, err := io.ReadFull(conn, proof); err != nil {
 		return h, nil, fmt.Errorf("read proof: %w", err)
 	}
@@ -86,6 +89,7 @@ func introduce(conn net.Conn, keys *gossip.Keyring, h Header) ([]byte, error) {
 	if _, err := conn.Write(append(h.encode(), ours[:]...)); err != nil {
 		return nil, fmt.Errorf("write connection header: %w", err)
 	}
+
 	response := make([]byte, nonceSize+gossip.ProofSize)
 	if _, err := io.ReadFull(conn, response); errors.Is(err, os.ErrDeadlineExceeded) {
 		return nil, err
@@ -93,12 +97,14 @@ func introduce(conn net.Conn, keys *gossip.Keyring, h Header) ([]byte, error) {
 		// Not wrapped, because callers take io.EOF for a stale pooled connection and retry.
 		return nil, fmt.Errorf("%w: %v", ErrUnproven, err)
 	}
+
 	theirs := response[:nonceSize]
 	key, err := keys.Check(signed(acceptorLabel, h, ours[:], theirs), response[nonceSize:])
 	if err != nil {
 		conn.Write(make([]byte, gossip.ProofSize)) // lets the other node log the reason, too
 		return nil, fmt.Errorf("the other node's proof: %w", err)
 	}
+
 	proof, err := keys.Prove(signed(diallerLabel, h, ours[:], theirs))
 	if err != nil {
 		return nil, err

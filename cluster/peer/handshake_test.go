@@ -188,7 +188,9 @@ func (r *recorder) Write(b []byte) (int, error) {
 func TestAnotherVersionIsRejectedWithTheReason(t *testing.T) {
 	rejected := make(chan string, 1)
 	l, err := plainEndpoint(t).Listen("raft", "127.0.0.1:0", Policy{
-		Allowed: anyHeader, Rejected: func(reason, _ string) { rejected <- reason }})
+		Allowed:  anyHeader,
+		Rejected: func(reason, _ string) { rejected <- reason },
+	})
 	require.NoError(t, err)
 	defer l.Close()
 	conn, err := net.Dial("tcp", l.ln.Addr().String())

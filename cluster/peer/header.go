@@ -72,14 +72,15 @@ func headerCRC(b []byte) uint32 {
 	return crc32.Update(crc32.Checksum(b[:26], headerTable), headerTable, b[headerFixed:])
 }
 
-// readHeader never reads past the header.
+// readHeader reads and validates a connection's header. It never reads past the header.
 func readHeader(r io.Reader) (Header, error) {
 	b := make([]byte, headerFixed, headerFixed+maxNodeID+maxVoterID)
 	if _, err := io.ReadFull(r, b); err != nil {
 		return Header{}, fmt.Errorf("read connection header: %w", err)
 	}
-	from, to := int(b[24]), int(b[25])
-	if string(b[:4]) != headerMagic || from > maxNodeID || to > maxVoterID {
+
+	fromLen, toLen := int(b[24]), int(b[25])
+	if string(b[:4]) != headerMagic || fromLen > maxNodeID || toLen > maxVoterID {
 		return Header{}, fmt.Errorf("%w: % x", errBadHeader, b[:8])
 	}
 	if b[4] < headerVersion {
@@ -88,19 +89,22 @@ func readHeader(r io.Reader) (Header, error) {
 	if b[4] > headerVersion {
 		return Header{}, fmt.Errorf("%w: %d, this node speaks %d", ErrVersion, b[4], headerVersion)
 	}
-	b = b[:headerFixed+from+to]
+
+	b = b[:headerFixed+fromLen+toLen]
 	if _, err := io.ReadFull(r, b[headerFixed:]); err != nil {
 		return Header{}, fmt.Errorf("read connection header: %w", err)
 	}
 	if headerCRC(b) != binary.LittleEndian.Uint32(b[26:]) {
 		return Header{}, fmt.Errorf("%w: checksum", errBadHeader)
 	}
+
 	h := Header{Kind: Kind(b[5]), Group: binary.LittleEndian.Uint16(b[6:])}
 	if h.Group != 0 {
 		return Header{}, fmt.Errorf("%w: Raft group %d is too new, this version has only group 0", ErrVersion, h.Group)
 	}
 	copy(h.Cluster[:], b[8:24])
-	h.From, h.To = string(b[headerFixed:headerFixed+from]), string(b[headerFixed+from:])
+	h.From = string(b[headerFixed : headerFixed+fromLen])
+	h.To = string(b[headerFixed+fromLen:])
 	return h, nil
 }
 
@@ -112,8 +116,9 @@ func CheckNodeID(id string) error {
 	if id == "" || len(id) > maxNodeID {
 		return fmt.Errorf("node id %q: must be 1 to %d characters", id, maxNodeID)
 	}
+
 	for _, r := range id {
-		ok := r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '.' || r == '_' || r == '-'
+		ok := (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') || r == '.' || r == '_' || r == '-'
 		if !ok {
 			return fmt.Errorf("node id %q: only letters, digits, '.', '_' and '-'", id)
 		}

@@ -64,7 +64,8 @@ func (e *ListenError) Unwrap() error { return e.Err }
 
 // Listen opens the port named "raft" or "gossip". Every error is a *ListenError.
 func (e *Endpoint) Listen(port, addr string, policy Policy) (*Listener, error) {
-	cfg := net.ListenConfig{KeepAlive: -1} // serve turns it on, so that an unauthenticated caller costs four system calls less
+	// serve enables keep-alive after the handshake, which saves four system calls for each unauthenticated caller.
+	cfg := net.ListenConfig{KeepAlive: -1}
 	ln, err := e.network.Listen(cfg, addr)
 	if err != nil {
 		return nil, &ListenError{Port: port, Addr: addr, Err: err}
@@ -72,12 +73,14 @@ func (e *Endpoint) Listen(port, addr string, policy Policy) (*Listener, error) {
 	if err := limitBacklog(ln); err != nil {
 		return nil, &ListenError{Port: port, Addr: addr, Err: errors.Join(err, ln.Close())}
 	}
+
 	l := &Listener{ln: ln, policy: policy, endpoint: e, port: e.tls.Raft, logger: e.logger}
 	if port == "gossip" {
 		l.port = e.tls.Gossip
 	}
 	l.mu.conns = newConnTable()
 	l.mu.handlers = map[Kind]func(net.Conn, Header){}
+
 	l.wg.Go(l.run)
 	return l, nil
 }
@@ -93,20 +96,24 @@ func (l *Listener) Handle(kind Kind, fn func(net.Conn, Header)) {
 func (l *Listener) Addr() *net.TCPAddr { return l.ln.Addr().(*net.TCPAddr) }
 
 func (l *Listener) run() {
-	pause, accepts := 5*time.Millisecond, rate.NewLimiter(acceptsPerSecond, acceptBurst)
+	pause := 5 * time.Millisecond
+	accepts := rate.NewLimiter(acceptsPerSecond, acceptBurst)
+
 	for {
 		time.Sleep(accepts.Reserve().Delay())
 		conn, err := l.ln.Accept()
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}
-		if err != nil { // probably out of file descriptors, so back off
+		if err != nil {
+			// The process is probably out of file descriptors, so back off.
 			l.logger.Warn("accept a peer connection", "error", err)
 			time.Sleep(pause)
 			pause = min(2*pause, time.Second)
 			continue
 		}
 		pause = 5 * time.Millisecond
+
 		l.mu.Lock()
 		if l.mu.closed {
 			conn.Close()
@@ -118,6 +125,7 @@ func (l *Listener) run() {
 	}
 }
 
+// serve performs the handshake on an incoming connection, runs the handler for its kind, and then closes it.
 func (l *Listener) serve(p *inbound) {
 	defer func() {
 		p.conn.Close()
@@ -125,6 +133,7 @@ func (l *Listener) serve(p *inbound) {
 		defer l.mu.Unlock()
 		l.mu.conns.remove(p)
 	}()
+
 	conn, h, err := l.endpoint.accept(p.conn, l.port, l.policy.Allowed)
 	if err != nil {
 		l.report(p.conn.RemoteAddr(), err)
@@ -132,13 +141,16 @@ func (l *Listener) serve(p *inbound) {
 		return
 	}
 	defer conn.Close()
+
 	if tcp, ok := p.conn.(*net.TCPConn); ok {
 		_ = tcp.SetKeepAliveConfig(keepAlive) // fails only if the connection is already closed
 	}
+
 	l.mu.Lock()
 	admitted := l.mu.conns.promote(p, h.From)
 	fn := l.mu.handlers[h.Kind]
 	l.mu.Unlock()
+
 	if admitted && fn != nil {
 		fn(conn, h)
 	}
@@ -146,8 +158,12 @@ func (l *Listener) serve(p *inbound) {
 
 // report passes on the rejections that an operator can act on.
 func (l *Listener) report(remote net.Addr, err error) {
-	switch rejected := l.policy.Rejected; {
-	case rejected == nil:
+	rejected := l.policy.Rejected
+	if rejected == nil {
+		return
+	}
+
+	switch {
 	case errors.Is(err, ErrVersion):
 		rejected("version", fmt.Sprintf("%s runs another version of Penstock that this node cannot talk to (%v): "+
 			"the two cannot be in one cluster (docs/operate/upgrade.md)", remote, err))
@@ -175,9 +191,11 @@ func (l *Listener) closeIf(chosen func(*inbound) bool) {
 // Close ends every connection and waits for their goroutines.
 func (l *Listener) Close() error {
 	err := l.ln.Close()
+
 	l.mu.Lock()
 	l.mu.closed = true
 	l.mu.Unlock()
+
 	l.closeIf(func(*inbound) bool { return true })
 	l.wg.Wait()
 	return err

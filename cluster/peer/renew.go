@@ -21,8 +21,8 @@ import (
 //     was removed, or the certificate expired. This rule needs no cooperation from the other side.
 const (
 	// RevokeGrace is the time that requests in flight get on a connection that is no longer trusted.
-	RevokeGrace = 5 * time.Second
-	renewEvery  = 250 * time.Millisecond
+	RevokeGrace   = 5 * time.Second
+	renewInterval = 250 * time.Millisecond
 )
 
 // ErrRetired means that a request was not sent because its connection is retired. Send it on a new connection.
@@ -35,10 +35,11 @@ type link struct {
 	endpoint *Endpoint
 	port     *certs.Port
 	session  *certs.Session // nil without TLS
-	peerKey  []byte         // the gossip key that the other side proved
-	ownKey   []byte         // the gossip key that this side dialled with
-	to       string         // the dialled node; empty for incoming connections and the short ones of gossip
-	retired  atomic.Bool
+
+	peerKey []byte // the gossip key that the other side proved
+	ownKey  []byte // the gossip key that this side dialled with
+	to      string // the dialled node; empty for incoming connections and the short ones of gossip
+	retired atomic.Bool
 
 	// Guarded by endpoint.mu.
 	superseded bool      // the peer has since presented another certificate
@@ -63,10 +64,13 @@ func Retired(conn net.Conn) bool {
 func (e *Endpoint) track(l *link) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	e.links[l] = struct{}{}
 	if l.session == nil {
 		return
 	}
+
+	e.expiries[l.session.Peer] = l.session.Chains[0][0].NotAfter
 	for old := range e.links {
 		if old.session != nil && old.to == l.session.Peer {
 			old.superseded = !old.session.Chains[0][0].Equal(l.session.Chains[0][0])
@@ -76,7 +80,7 @@ func (e *Endpoint) track(l *link) {
 
 // Renew applies changed gossip keys and certificates to the open connections, until the context ends.
 func (e *Endpoint) Renew(ctx context.Context) {
-	for range loop.Ticks(ctx, renewEvery) {
+	for range loop.Ticks(ctx, renewInterval) {
 		e.renew(time.Now())
 	}
 }
@@ -93,6 +97,7 @@ func (e *Endpoint) renew(now time.Time) {
 func (e *Endpoint) closeDistrusted(now time.Time) (closed int) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	for l := range e.links {
 		switch {
 		case e.keys.Holds(l.peerKey) && (l.session == nil || l.port.Current().Trusts(l.session.Chains, now)):
@@ -112,11 +117,13 @@ func (e *Endpoint) closeDistrusted(now time.Time) (closed int) {
 func (e *Endpoint) retireOnePeer() (peer string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	for l := range e.links {
-		if l.to == "" || l.retired.Load() || peer != "" && l.to != peer {
+		if l.to == "" || l.retired.Load() || (peer != "" && l.to != peer) {
 			continue
 		}
-		ownChanged := !bytes.Equal(l.ownKey, e.keys.First()) || l.session != nil && l.session.Own != l.port.Current()
+
+		ownChanged := !bytes.Equal(l.ownKey, e.keys.First()) || (l.session != nil && l.session.Own != l.port.Current())
 		if ownChanged || l.superseded || !l.distrusted.IsZero() {
 			l.retired.Store(true)
 			peer = l.to

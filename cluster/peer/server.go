@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	peerWrite  = 5 * time.Second  // to write one frame
-	MaxTimeout = 60 * time.Second // the longest that a request may take
+	writeTimeout = 5 * time.Second  // to write one frame
+	MaxTimeout   = 60 * time.Second // the longest that a request may take
 )
 
 // The usual numbers of requests in progress for one method, from all peers.
@@ -78,30 +78,34 @@ func (s *Server) method(name string) (method, bool) {
 func (s *Server) Serve(conn net.Conn, h Header) {
 	r := bufio.NewReaderSize(conn, 64<<10)
 	out := &responseWriter{frames: newFrameWriter(conn)}
+
 	for {
 		b, err := readFrame(r)
 		if err != nil {
 			return
 		}
-		q, err := parseRequest(b)
+		req, err := parseRequest(b)
 		if err != nil {
 			return
 		}
+
 		out.owed.Add(1)
-		m, ok := s.method(q.method)
+		m, ok := s.method(req.method)
 		if !ok {
-			out.send(response{id: q.id, status: statusUnknown, body: []byte(q.method)})
+			out.send(response{id: req.id, status: statusUnknown, body: []byte(req.method)})
 			continue
 		}
-		asked := Request{From: h.From, Method: q.method, Grant: q.grant, Body: q.body}
-		leave, ok := m.slots.Enter(1, h.From, s.ownersOf(asked))
+
+		info := Request{From: h.From, Method: req.method, Grant: req.grant, Body: req.body}
+		leave, ok := m.slots.Enter(1, h.From, s.ownersOf(info))
 		if !ok {
-			out.send(response{id: q.id, status: statusBusy, body: []byte("too many requests")})
+			out.send(response{id: req.id, status: statusBusy, body: []byte("too many requests")})
 			continue
 		}
+
 		s.workers.Go(func() {
 			defer leave()
-			out.send(s.run(m.fn, asked, q))
+			out.send(s.run(m.fn, info, req))
 		})
 	}
 }
@@ -113,18 +117,20 @@ func (s *Server) ownersOf(q Request) []string {
 	return s.owners(q)
 }
 
-func (s *Server) run(fn Handler, asked Request, q request) response {
-	timeout := time.Duration(q.millis) * time.Millisecond
+func (s *Server) run(fn Handler, info Request, req request) response {
+	timeout := time.Duration(req.millis) * time.Millisecond
 	ctx, cancel := context.WithTimeout(s.ctx, min(timeout, MaxTimeout))
 	defer cancel()
-	if err := Admit(s.admit, asked, s.node); err != nil {
-		return response{id: q.id, status: statusRejected, body: []byte(err.Error())}
+
+	if err := Admit(s.admit, info, s.node); err != nil {
+		return response{id: req.id, status: statusRejected, body: []byte(err.Error())}
 	}
-	body, err := fn(WithGrant(ctx, q.grant), asked.From, q.body)
+
+	body, err := fn(WithGrant(ctx, req.grant), info.From, req.body)
 	if err != nil {
-		return response{id: q.id, status: statusError, body: []byte(err.Error())}
+		return response{id: req.id, status: statusError, body: []byte(err.Error())}
 	}
-	return response{id: q.id, status: statusOK, body: body}
+	return response{id: req.id, status: statusOK, body: body}
 }
 
 // responseWriter sends the responses of one connection.
@@ -133,11 +139,15 @@ type responseWriter struct {
 	owed   atomic.Int64 // requests without a response
 }
 
-func (o *responseWriter) send(a response) {
-	if len(a.body)+10 > maxFrame {
-		a.status, a.body = statusError, []byte("response too large")
+func (o *responseWriter) send(resp response) {
+	if len(resp.body)+10 > maxFrame {
+		resp.status = statusError
+		resp.body = []byte("response too large")
 	}
-	_, _ = o.frames.send(context.Background(), a.writeTo, o.owed.Add(-1) > 0) // after an error the connection is closed
+
+	// The error can be ignored, because a failed write closes the connection.
+	morePending := o.owed.Add(-1) > 0
+	_, _ = o.frames.send(context.Background(), resp.writeTo, morePending)
 }
 
 // Wait waits for all requests in progress. The caller must close the connections first.

@@ -3,7 +3,7 @@ package peer
 import (
 	"sync"
 
-	"penstock/internal/fairshare"
+	"penstock/internal/limit/fairshare"
 )
 
 // Slots bounds the requests in progress, by their number or their bytes. It rejects a request instead of waiting.
@@ -30,30 +30,34 @@ func NewSlots(limit int64) *Slots {
 // Enter takes an amount for a request, and counts it for each of owners. Without owners, the request is the node's
 // own. If Enter reports true, the caller must call leave once.
 func (s *Slots) Enter(amount int64, node string, owners []string) (leave func(), ok bool) {
-	of := &s.clients
+	pool := &s.clients
 	if len(owners) == 0 {
-		of, owners = &s.nodes, []string{node}
+		pool = &s.nodes
+		owners = []string{node}
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, h := range owners {
-		if !(fairshare.Use{Limit: s.limit, Used: of.used, Own: of.held[h]}).Fits(amount) {
+	for _, owner := range owners {
+		if !(fairshare.Use{Limit: s.limit, Used: pool.used, Own: pool.held[owner]}).Fits(amount) {
 			return nil, false
 		}
 	}
-	of.add(owners, amount)
+
+	pool.add(owners, amount)
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		of.add(owners, -amount)
+		pool.add(owners, -amount)
 	}, true
 }
 
 func (u *usage) add(owners []string, amount int64) {
 	u.used += amount
-	for _, h := range owners {
-		if u.held[h] += amount; u.held[h] == 0 {
-			delete(u.held, h)
+	for _, owner := range owners {
+		u.held[owner] += amount
+		if u.held[owner] == 0 {
+			delete(u.held, owner)
 		}
 	}
 }

@@ -52,7 +52,8 @@ func newTLSNode(t *testing.T, id, port string, mode certs.Mode, ca *certs.Author
 	}
 	n.Endpoint = NewEndpoint(vnet.OS, testRing(t, testKey), ports, slog.New(slog.DiscardHandler))
 	n.listener = must(n.Listen(port, "127.0.0.1:0", Policy{
-		Allowed: anyHeader, Rejected: func(reason, why string) { n.rejections <- reason + ": " + why },
+		Allowed:  anyHeader,
+		Rejected: func(reason, why string) { n.rejections <- reason + ": " + why },
 	}))
 	for _, kind := range []Kind{KindRaft, KindPeer, KindHello, KindGossip} {
 		n.listener.Handle(kind, func(conn net.Conn, _ Header) { io.Copy(conn, conn) })

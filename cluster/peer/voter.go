@@ -6,8 +6,9 @@ import (
 	"penstock/cluster/uid"
 )
 
-// A voter id is Raft's id and address for one vote store of a node (DESIGN 4.7). It is the node's name, an "@" and
-// a tag of 16 hex digits. A directory that was created without required TLS has the bare name as its voter id.
+// A voter id is Raft's id and address for one vote store of a node (docs/internals/design.md#voter-ids). It is the
+// node's name, an "@" and a tag of 16 hex digits. A directory that was created without required TLS has the bare name
+// as its voter id.
 const (
 	voterTagLen = 16
 	maxVoterID  = maxNodeID + 1 + voterTagLen
@@ -25,5 +26,5 @@ func NameOf[ID ~string](voter ID) string {
 // IsVoterOf reports whether voter is a well-formed voter id of the named node.
 func IsVoterOf(name, voter string) bool {
 	tag, tagged := strings.CutPrefix(voter, name+"@")
-	return voter == name || tagged && len(tag) == voterTagLen && strings.Trim(tag, "0123456789abcdef") == ""
+	return voter == name || (tagged && len(tag) == voterTagLen && strings.Trim(tag, "0123456789abcdef") == "")
 }

@@ -28,12 +28,12 @@ func newFrameWriter(conn net.Conn) *frameWriter {
 type timedWriter struct{ conn net.Conn }
 
 func (t timedWriter) Write(p []byte) (int, error) {
-	t.conn.SetWriteDeadline(time.Now().Add(peerWrite))
+	t.conn.SetWriteDeadline(time.Now().Add(writeTimeout))
 	return t.conn.Write(p)
 }
 
-// send reports whether any byte of the frame may leave this node. That includes a frame in the buffer. If others is
-// set, further frames are likely, and their senders get a moment to add them.
+// send writes a frame, and reports whether any byte of it may leave this node, which includes a buffered frame. If others
+// is set, more frames are likely, so their senders get a moment to add them before the flush.
 func (f *frameWriter) send(ctx context.Context, write func(*bufio.Writer) error, others bool) (started bool, err error) {
 	select {
 	case f.turn <- struct{}{}:
@@ -44,19 +44,23 @@ func (f *frameWriter) send(ctx context.Context, write func(*bufio.Writer) error,
 	if f.failed {
 		return false, ErrConnClosed
 	}
+
 	if err = write(f.w); err == nil && !f.flushDue {
 		if others {
 			f.letOthersWrite()
 		}
 		err = f.w.Flush()
 	}
-	if f.failed = err != nil; f.failed {
+
+	f.failed = err != nil
+	if f.failed {
 		f.conn.Close()
 		return true, fmt.Errorf("%w: %w", ErrConnClosed, err)
 	}
 	return true, nil
 }
 
+// letOthersWrite briefly releases the lock, so that other senders can add frames to the caller's flush.
 func (f *frameWriter) letOthersWrite() {
 	f.flushDue = true
 	<-f.turn

@@ -34,6 +34,7 @@ func (r *Repairer) wantedEntries() ([]wanted, error) {
 	}
 	mark, _ := r.replica.WAL.Recovered()
 	committed := r.node.Committed()
+
 	var out []wanted
 	for i, d := range damage {
 		switch {
@@ -47,6 +48,7 @@ func (r *Repairer) wantedEntries() ([]wanted, error) {
 			}
 			continue
 		}
+
 		w := wanted{first: d.First, last: d.Last, committed: committed}
 		if d.Known {
 			w.known = map[uint64]replica.LogDamage{d.First: d}
@@ -87,6 +89,7 @@ func (r *Repairer) anchorBehind(damage []replica.LogDamage, index, last uint64) 
 	if index > last {
 		return 0, 0
 	}
+
 	term, err := r.replica.Log.RawTermOf(index)
 	if err != nil {
 		return 0, 0
@@ -99,19 +102,22 @@ func (r *Repairer) repair(ctx context.Context, nodes []string) error {
 	r.turn.Lock()
 	defer r.turn.Unlock()
 	defer r.done.Fire()
+
 	if err := r.replica.WAL.Repair(nil); err != nil {
 		return fmt.Errorf("repair the log: %w", err)
 	}
+
 	var errs []error
 	for _, node := range nodes {
 		list, err := r.wantedEntries()
 		if err != nil {
 			return err
 		}
+
 		for _, w := range list {
 			if err := r.repairFrom(ctx, node, w); err != nil {
 				errs = append(errs, fmt.Errorf("from %s: %w", node, err))
-				break // the next node
+				break // try the next node
 			}
 		}
 	}
@@ -121,9 +127,9 @@ func (r *Repairer) repair(ctx context.Context, nodes []string) error {
 // repairFrom fetches one range from one node.
 func (r *Repairer) repairFrom(ctx context.Context, node string, w wanted) error {
 	for from := w.first; from <= w.last; {
-		q := logRequest{from: from, to: w.last, anchor: w.anchor, anchorTerm: w.anchorTerm}
+		req := logRequest{from: from, to: w.last, anchor: w.anchor, anchorTerm: w.anchorTerm}
 		callCtx, cancel := context.WithTimeout(ctx, callTimeout)
-		b, err := r.client.Call(callCtx, peer.LaneBulk, node, methodLogRead, q.encode())
+		b, err := r.client.Call(callCtx, peer.LaneBulk, node, methodLogRead, req.encode())
 		cancel()
 		if err != nil {
 			return err
@@ -132,6 +138,7 @@ func (r *Repairer) repairFrom(ctx context.Context, node string, w wanted) error 
 		if err != nil {
 			return err
 		}
+
 		good := w.accept(response, from)
 		if len(good) > 0 {
 			if err := r.putBack(ctx, good, w.openEnd && from > w.first); err != nil {
@@ -140,7 +147,8 @@ func (r *Repairer) repairFrom(ctx context.Context, node string, w wanted) error 
 			r.repaired.Add(float64(len(good)))
 			r.logger.Warn("damaged entries repaired", "peer", node, "first", good[0].Index, "last", good[len(good)-1].Index, "entries", len(good))
 		}
-		if response.next <= from || w.openEnd && from+uint64(len(good)) != response.next {
+
+		if response.next <= from || (w.openEnd && from+uint64(len(good)) != response.next) {
 			return nil // nothing more there, or a gap
 		}
 		from = response.next
@@ -157,6 +165,7 @@ func (r *Repairer) putBack(ctx context.Context, entries []*raft.Log, appended bo
 	} else if ctx.Err() != nil { // the node may have been closed before Raft started
 		return ctx.Err()
 	}
+
 	if appended {
 		return r.replica.Log.Log.StoreLogs(entries)
 	}
@@ -178,11 +187,11 @@ func (w *wanted) accept(response *repairResponse, from uint64) (good []*raft.Log
 	for _, e := range response.entries {
 		d, known := w.known[e.Index]
 		switch {
-		case e.Index < w.first || e.Index > w.last:
+		case e.Index < w.first || e.Index > w.last: // not requested
 		case w.openEnd && e.Index != from+uint64(len(good)):
 			return good
-		case known && (d.Term != e.Term || d.PayloadCRC != payloadCRC(e)):
-		case !known && !sameEntries && e.Index > committed:
+		case known && (d.Term != e.Term || d.PayloadCRC != payloadCRC(e)): // does not match the surviving header
+		case !known && !sameEntries && e.Index > committed: // no proof
 		default:
 			good = append(good, e)
 		}
@@ -196,31 +205,38 @@ func payloadCRC(e *raft.Log) uint32 {
 
 // serveLogRead sends a peer the entries that it lost. It also works before Raft starts.
 func (r *Repairer) serveLogRead(ctx context.Context, from string, body []byte) ([]byte, error) {
-	q, err := decodeLogRequest(body)
+	req, err := decodeLogRequest(body)
 	if err != nil {
 		return nil, err
 	}
+
 	out := repairResponse{
-		anchored:  r.holdsAnchor(q),
+		anchored:  r.holdsAnchor(req),
 		committed: r.node.Committed(),
-		next:      q.from,
+		next:      req.from,
 	}
+
 	last, err := r.replica.Log.LastIndex()
 	if err != nil {
 		return nil, err
 	}
+
 	base, _ := r.replica.Log.Base()
 	size := 0
-	for i := max(q.from, base+1); i <= min(q.to, last) && ctx.Err() == nil; i++ {
+	for i := max(req.from, base+1); i <= min(req.to, last) && ctx.Err() == nil; i++ {
 		e := new(raft.Log)
-		switch err := r.replica.Log.Log.GetLog(i, e); {
-		case hraft.IsDamage(err) || errors.Is(err, raft.ErrLogNotFound): // damaged here too, or just dropped
+		err := r.replica.Log.Log.GetLog(i, e)
+		if hraft.IsDamage(err) || errors.Is(err, raft.ErrLogNotFound) {
+			// The entry is damaged here too, or has just been dropped.
 			out.next = i + 1
 			continue
-		case err != nil:
+		}
+		if err != nil {
 			return nil, fmt.Errorf("read entry %d: %w", i, err)
 		}
-		if size += entryHeader + len(e.Data) + len(e.Extensions); size > maxResponseBytes && len(out.entries) > 0 {
+
+		size += entryHeader + len(e.Data) + len(e.Extensions)
+		if size > maxResponseBytes && len(out.entries) > 0 {
 			break
 		}
 		out.entries = append(out.entries, e)
@@ -228,7 +244,7 @@ func (r *Repairer) serveLogRead(ctx context.Context, from string, body []byte) (
 	}
 
 	// A new leader may have replaced the entries while they were read, and then the anchor is gone too.
-	out.anchored = out.anchored && r.holdsAnchor(q)
+	out.anchored = out.anchored && r.holdsAnchor(req)
 
 	if len(out.entries) > 0 {
 		r.logger.Info("sending entries for a repair", "peer", from, "first", out.entries[0].Index, "last", out.entries[len(out.entries)-1].Index)

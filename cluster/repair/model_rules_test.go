@@ -2,10 +2,10 @@ package repair_test
 
 import "slices"
 
-// This file is a model of repair and doubt (DESIGN 4.6), which is small enough to try every order of events. It has the
-// state of three nodes, the steps that change it, and the promises that must hold. model_search_test.go has the search,
-// and model_test.go says what it finds. The model shares no code with the cluster, so when you change a function that is
-// named here, change its rule too.
+// This file is a model of repair and doubt (docs/internals/design.md#repair-and-doubt), which is small enough to try
+// every order of events. It has the state of three nodes, the steps that change it, and the promises that must hold.
+// model_search_test.go has the search, and model_test.go says what it finds. The model shares no code with the cluster,
+// so when you change a function that is named here, change its rule too.
 //
 // The model checks that:
 //
@@ -21,7 +21,8 @@ import "slices"
 //   - Every write is durable at once, and an entry is identified by its index and term.
 //   - Raft may compare the term of a damaged entry. The real node waits for the repair first, or exits.
 //   - There are no snapshots, holes, pre-votes or changes of membership. A node that must take a new voter id never returns.
-//   - A start always notices a lost end of the log. The real mark lags a moment behind the log (DESIGN 4.5).
+//   - A start always notices a lost end of the log. The real mark lags a moment behind the log
+//     (docs/internals/design.md#torn-writes-and-damage).
 //
 // It says nothing about five nodes, or about whether the cluster makes progress.
 
@@ -32,7 +33,7 @@ const (
 	cutRaisesDoubt     rule = "cutting off damage raises the doubt"              // Replica.DiscardDamage
 	lostEndRaisesDoubt rule = "a lost end of the log raises the doubt"           // Replica.checkLog, coverEnd, CompareEnd
 	doubtIsDurable     rule = "the doubt survives a restart"                     // replica.OpenDoubt
-	damageStillCounts  rule = "a vote counts the entries after damage"           // Replica.LogEnd, decision 0050
+	damageStillCounts  rule = "a vote counts the entries after damage"           // Replica.LogEnd, docs/internals/design.md#startup-checks
 	oldVoteIsRejected  rule = "a vote store older than the log is rejected"      // Replica.CheckTerm
 	noVoteInDoubt      rule = "a node in doubt does not vote"                    // voteGuard.mayVote
 	noStandingInDoubt  rule = "a node in doubt does not stand for election"      // voteGuard.mayStand
@@ -87,7 +88,7 @@ type entry struct {
 type position struct{ index, term uint8 }
 
 func (p position) after(q position) bool {
-	return p.term > q.term || p.term == q.term && p.index > q.index
+	return p.term > q.term || (p.term == q.term && p.index > q.index)
 }
 
 type node struct {
@@ -155,7 +156,7 @@ type world struct {
 
 // elect makes the candidate the leader of a term, with its own vote and that of one other node.
 func (m *model) elect(w *world, candidate, voter *node, term uint8) bool {
-	hasVoteLeft := voter.term < term || voter.term == term && !voter.voted
+	hasVoteLeft := voter.term < term || (voter.term == term && !voter.voted)
 	skipsTerms := term > max(candidate.term, voter.term)+1
 	if term <= candidate.term || !hasVoteLeft || skipsTerms {
 		return false

@@ -74,7 +74,7 @@ func TestModelOfThreeNodesIsSafeWithoutSomeRules(t *testing.T) {
 	requireSafe(t, model{terms: 2, entries: 2, faults: 2, without: []rule{resortCoversState}})
 }
 
-// These are the faults that the cluster does not survive (DESIGN 4.6).
+// These are the faults that the cluster does not survive (docs/internals/design.md#repair-and-doubt).
 func TestModelNeedsItsAssumptions(t *testing.T) {
 	for assumption, want := range map[rule]outcome{
 		voteLossLeavesTrace:   twoLeaders,

@@ -52,7 +52,14 @@ type Repairer struct {
 
 // New returns a Repairer and registers its methods with server.
 func New(rep *replica.Replica, node Node, client *peer.Client, server *peer.Server, repaired prometheus.Counter) *Repairer {
-	r := &Repairer{replica: rep, node: node, client: client, logger: rep.Logger, repaired: repaired, wanted: make(chan uint64, 1)}
+	r := &Repairer{
+		replica:  rep,
+		node:     node,
+		client:   client,
+		logger:   rep.Logger,
+		repaired: repaired,
+		wanted:   make(chan uint64, 1),
+	}
 	server.Handle(methodLogRead, peer.FewSlots, r.serveLogRead)
 	server.Handle(methodSnapOpen, peer.FewSlots, r.serveSnapOpen)
 	server.Handle(methodSnapRead, peer.FewSlots, r.serveSnapRead)
@@ -73,6 +80,7 @@ func (r *Repairer) AtStartup(ctx context.Context, nodes []string, patient bool) 
 	silent := slices.DeleteFunc(r.replica.Voters(), func(v string) bool {
 		return peer.NameOf(v) == r.replica.NodeID || slices.Contains(nodes, peer.NameOf(v))
 	})
+
 	switch {
 	case ctx.Err() != nil:
 		return "", ctx.Err()
@@ -92,6 +100,7 @@ func (r *Repairer) AtStartup(ctx context.Context, nodes []string, patient bool) 
 	case r.replica.OnlyVoter(): // no leader would ever bring the entries back
 		return "", datadir.OnlyCopy(replica.Describe(lost))
 	}
+
 	if err = r.replica.DiscardDamage(); vfs.IsNoSpace(err) {
 		return "space to rewrite the log: " + err.Error(), nil
 	}
@@ -102,7 +111,7 @@ func (r *Repairer) AtStartup(ctx context.Context, nodes []string, patient bool) 
 func (r *Repairer) Request(index uint64) {
 	select {
 	case r.wanted <- index:
-	default: // one is on its way
+	default: // a repair has already been requested
 	}
 }
 
@@ -110,6 +119,7 @@ func (r *Repairer) Request(index uint64) {
 func (r *Repairer) Run(ctx context.Context) {
 	tick := time.NewTicker(retryPause)
 	defer tick.Stop()
+
 	for {
 		index := uint64(0)
 		select {
@@ -121,6 +131,7 @@ func (r *Repairer) Run(ctx context.Context) {
 		if r.node.Repairing() {
 			continue // AtStartup is in charge
 		}
+
 		if index > 0 {
 			if err := r.replica.WAL.Recheck(ctx, index); err != nil && ctx.Err() == nil {
 				r.logger.Error("recheck a damaged entry", "index", index, "error", err)
@@ -130,6 +141,7 @@ func (r *Repairer) Run(ctx context.Context) {
 			r.done.Fire()
 			continue
 		}
+
 		if err := r.repair(ctx, r.node.PeersByContact()); err != nil && ctx.Err() == nil {
 			r.logger.Error("repair of the log", "error", err)
 		}
@@ -145,6 +157,7 @@ func (r *Repairer) Run(ctx context.Context) {
 func (r *Repairer) WaitRepaired(ctx context.Context, index uint64, e *raft.Log, err error) error {
 	deadline := time.NewTimer(readWait)
 	defer deadline.Stop()
+
 	for {
 		done := r.done.Wait()
 		r.Request(index)
@@ -158,10 +171,13 @@ func (r *Repairer) WaitRepaired(ctx context.Context, index uint64, e *raft.Log, 
 		case <-ctx.Done():
 			return err
 		}
+
 		if err = r.replica.Log.Log.GetLog(index, e); !hraft.IsDamage(err) {
 			return err
 		}
-		select { // no peer had it yet
+
+		// No peer has sent the entry yet, so pause before asking again.
+		select {
 		case <-time.After(100 * time.Millisecond):
 		case <-ctx.Done():
 			return err

@@ -23,7 +23,7 @@ const (
 	methodSnapRead = "cluster.snapshot-read"
 	fetchChunk     = 1 << 20
 	fetchIdle      = 30 * time.Second // an unread snapshot is closed after this
-	maxFetches     = 4                // snapshots that others read here at once
+	maxFetches     = 4                // snapshots that peers may read concurrently
 )
 
 type snapOffer struct {
@@ -60,6 +60,7 @@ func (t *fetchTable) close(token uint64) {
 func (t *fetchTable) closeAll() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	for token, s := range t.open {
 		s.timer.Stop()
 		s.r.Close()
@@ -72,10 +73,12 @@ func (r *Repairer) serveSnapOpen(_ context.Context, from string, _ []byte) ([]by
 	if newest == nil {
 		return nil, errors.New("no snapshot here")
 	}
+
 	meta, data, err := r.replica.Snapshots.Open(newest.ID)
 	if err != nil {
 		return nil, err
 	}
+
 	r.fetches.mu.Lock()
 	defer r.fetches.mu.Unlock()
 	if len(r.fetches.open) >= maxFetches {
@@ -85,6 +88,7 @@ func (r *Repairer) serveSnapOpen(_ context.Context, from string, _ []byte) ([]by
 	if sr, ok := data.(*snapshot.Reader); ok {
 		sr.Assign(from)
 	}
+
 	var b [8]byte
 	rand.Read(b[:])
 	token := binary.LittleEndian.Uint64(b[:])
@@ -92,10 +96,15 @@ func (r *Repairer) serveSnapOpen(_ context.Context, from string, _ []byte) ([]by
 		r.fetches.open = map[uint64]*fetchSession{}
 	}
 	r.fetches.open[token] = &fetchSession{r: data, timer: time.AfterFunc(fetchIdle, func() { r.fetches.close(token) })}
+
 	r.logger.Info("a peer is fetching a snapshot", "peer", from, "label", meta.Index)
 	return json.Marshal(snapOffer{
-		Token: token, LabelIndex: meta.Index, LabelTerm: meta.Term, Size: meta.Size,
-		Conf: raft.EncodeConfiguration(meta.Configuration), ConfIndex: meta.ConfigurationIndex,
+		Token:      token,
+		LabelIndex: meta.Index,
+		LabelTerm:  meta.Term,
+		Size:       meta.Size,
+		Conf:       raft.EncodeConfiguration(meta.Configuration),
+		ConfIndex:  meta.ConfigurationIndex,
 	})
 }
 
@@ -109,13 +118,18 @@ func (r *Repairer) serveSnapRead(_ context.Context, _ string, body []byte) ([]by
 	if len(body) != 16 {
 		return nil, fmt.Errorf("%w: snapshot read of %d bytes", peer.ErrFrame, len(body))
 	}
-	token, at := binary.LittleEndian.Uint64(body), int64(binary.LittleEndian.Uint64(body[8:]))
+	token := binary.LittleEndian.Uint64(body)
+	offset := int64(binary.LittleEndian.Uint64(body[8:]))
+
+	// Reading the file under the lock is acceptable, because there are few readers.
 	r.fetches.mu.Lock()
-	defer r.fetches.mu.Unlock() // a read of one file piece under the lock; there are few readers
+	defer r.fetches.mu.Unlock()
+
 	s := r.fetches.open[token]
-	if s == nil || s.at != at {
+	if s == nil || s.at != offset {
 		return nil, errors.New("no such snapshot is open, or not at this offset")
 	}
+
 	s.timer.Reset(fetchIdle)
 	b := make([]byte, fetchChunk)
 	n, err := io.ReadFull(s.r, b)
@@ -123,6 +137,7 @@ func (r *Repairer) serveSnapRead(_ context.Context, _ string, body []byte) ([]by
 	if err == nil {
 		return b[:n], nil
 	}
+
 	s.timer.Stop()
 	s.r.Close()
 	delete(r.fetches.open, token)
@@ -154,25 +169,31 @@ func (r *Repairer) fetchFrom(ctx context.Context, node string) error {
 	if err != nil {
 		return err
 	}
+
 	var offer snapOffer
 	if err := json.Unmarshal(b, &offer); err != nil {
 		return fmt.Errorf("decode the offer of a snapshot: %w", err)
 	}
+
 	label, term := offer.LabelIndex, offer.LabelTerm
-	if base, baseTerm := r.replica.Log.Base(); label < base { // this log begins above the label: it goes on from its own base
+	if base, baseTerm := r.replica.Log.Base(); label < base {
+		// Our log begins above the snapshot's label, so continue from our own base.
 		label, term = base, baseTerm
 	}
+
 	sink, err := r.replica.Snapshots.Create(1, label, term, raft.DecodeConfiguration(offer.Conf), offer.ConfIndex, nil)
 	if err != nil {
 		return err
 	}
 	k := sink.(*snapshot.Sink)
 	k.Fetched = true
+
 	data := &fetchReader{ctx: ctx, client: r.client, node: node, offer: offer}
 	if _, err := io.CopyN(k, data, offer.Size); err != nil {
 		k.Cancel()
 		return err
 	}
+
 	if err := r.replica.RaiseTerm(max(term, k.Meta.StateTerm)); err != nil {
 		k.Cancel()
 		return err
@@ -181,6 +202,7 @@ func (r *Repairer) fetchFrom(ctx context.Context, node string) error {
 		k.Cancel()
 		return err
 	}
+
 	if err := k.Close(); err != nil {
 		return err
 	}
@@ -201,6 +223,7 @@ func (r *fetchReader) Read(p []byte) (int, error) {
 	if len(r.left) == 0 {
 		ctx, cancel := context.WithTimeout(r.ctx, peer.DefaultCall)
 		defer cancel()
+
 		b, err := r.client.Call(ctx, peer.LaneBulk, r.node, methodSnapRead, encodeSnapRead(r.offer.Token, r.at))
 		if err != nil {
 			return 0, err
@@ -208,8 +231,10 @@ func (r *fetchReader) Read(p []byte) (int, error) {
 		if len(b) == 0 {
 			return 0, io.ErrUnexpectedEOF
 		}
-		r.left, r.at = b, r.at+int64(len(b))
+		r.left = b
+		r.at += int64(len(b))
 	}
+
 	n := copy(p, r.left)
 	r.left = r.left[n:]
 	return n, nil

@@ -40,10 +40,13 @@ func (q logRequest) encode() []byte {
 	return b
 }
 
-func decodeLogRequest(b []byte) (q logRequest, err error) {
+func decodeLogRequest(b []byte) (logRequest, error) {
 	if len(b) != 36 || binary.LittleEndian.Uint32(b) != wireVersion {
-		return q, fmt.Errorf("%w: log request of %d bytes", peer.ErrFrame, len(b))
+		return logRequest{}, fmt.Errorf("%w: log request of %d bytes", peer.ErrFrame, len(b))
 	}
+
+	var q logRequest
+
 	for i, v := range []*uint64{&q.from, &q.to, &q.anchor, &q.anchorTerm} {
 		*v = binary.LittleEndian.Uint64(b[4+8*i:])
 	}
@@ -57,7 +60,8 @@ func decodeLogRequest(b []byte) (q logRequest, err error) {
 //	| u32     | u32    | u64       | u64  | index u64, term u64, type u8, at i64, data len u32, ext len u32, data, ext  | u32    |
 //	+---------+--------+-----------+------+-----------------------------------------------------------------------------+--------+
 //
-// flags: 1 = the anchor is here. at is unix nanoseconds, 0 for not set. The CRC covers all before it.
+// Flag 1 means that the responder has the anchor. The field at holds Unix nanoseconds, or 0 if it is not set. The CRC
+// covers everything before it.
 type repairResponse struct {
 	anchored  bool
 	committed uint64
@@ -74,14 +78,17 @@ func (l *repairResponse) encode() []byte {
 	b = binary.LittleEndian.AppendUint32(b, flags)
 	b = binary.LittleEndian.AppendUint64(b, l.committed)
 	b = binary.LittleEndian.AppendUint64(b, l.next)
+
 	for _, e := range l.entries {
 		b = binary.LittleEndian.AppendUint64(b, e.Index)
 		b = binary.LittleEndian.AppendUint64(b, e.Term)
 		b = append(b, byte(e.Type))
+
 		at := int64(0)
 		if !e.AppendedAt.IsZero() {
 			at = e.AppendedAt.UnixNano()
 		}
+
 		b = binary.LittleEndian.AppendUint64(b, uint64(at))
 		b = binary.LittleEndian.AppendUint32(b, uint32(len(e.Data)))
 		b = binary.LittleEndian.AppendUint32(b, uint32(len(e.Extensions)))
@@ -94,6 +101,7 @@ func decodeRepairResponse(b []byte) (*repairResponse, error) {
 	if len(b) < responseHeader+4 {
 		return nil, fmt.Errorf("%w: %d bytes of entries", peer.ErrFrame, len(b))
 	}
+
 	end := len(b) - 4
 	if crc32.Checksum(b[:end], castagnoli) != binary.LittleEndian.Uint32(b[end:]) {
 		return nil, fmt.Errorf("%w: entries: checksum", peer.ErrFrame)
@@ -101,31 +109,42 @@ func decodeRepairResponse(b []byte) (*repairResponse, error) {
 	if v := binary.LittleEndian.Uint32(b); v != wireVersion {
 		return nil, fmt.Errorf("%w: entries of version %d", peer.ErrFrame, v)
 	}
-	l := &repairResponse{
+
+	resp := &repairResponse{
 		anchored:  binary.LittleEndian.Uint32(b[4:])&1 != 0,
-		committed: binary.LittleEndian.Uint64(b[8:]), next: binary.LittleEndian.Uint64(b[16:]),
+		committed: binary.LittleEndian.Uint64(b[8:]),
+		next:      binary.LittleEndian.Uint64(b[16:]),
 	}
+
 	for b = b[responseHeader:end]; len(b) > 0; {
 		if len(b) < entryHeader {
 			return nil, fmt.Errorf("%w: entry cut short", peer.ErrFrame)
 		}
-		e := &raft.Log{Index: binary.LittleEndian.Uint64(b), Term: binary.LittleEndian.Uint64(b[8:]), Type: raft.LogType(b[16])}
+
+		e := &raft.Log{
+			Index: binary.LittleEndian.Uint64(b),
+			Term:  binary.LittleEndian.Uint64(b[8:]),
+			Type:  raft.LogType(b[16]),
+		}
 		if at := int64(binary.LittleEndian.Uint64(b[17:])); at != 0 {
 			e.AppendedAt = time.Unix(0, at)
 		}
-		data, ext := uint64(binary.LittleEndian.Uint32(b[25:])), uint64(binary.LittleEndian.Uint32(b[29:]))
+
+		dataLen := uint64(binary.LittleEndian.Uint32(b[25:]))
+		extLen := uint64(binary.LittleEndian.Uint32(b[29:]))
 		b = b[entryHeader:]
-		if data+ext > uint64(len(b)) {
+		if dataLen+extLen > uint64(len(b)) {
 			return nil, fmt.Errorf("%w: entry cut short", peer.ErrFrame)
 		}
-		if data > 0 {
-			e.Data = b[:data:data]
+
+		if dataLen > 0 {
+			e.Data = b[:dataLen:dataLen]
 		}
-		if ext > 0 {
-			e.Extensions = b[data : data+ext : data+ext]
+		if extLen > 0 {
+			e.Extensions = b[dataLen : dataLen+extLen : dataLen+extLen]
 		}
-		l.entries = append(l.entries, e)
-		b = b[data+ext:]
+		resp.entries = append(resp.entries, e)
+		b = b[dataLen+extLen:]
 	}
-	return l, nil
+	return resp, nil
 }

@@ -18,9 +18,14 @@ func fixtures(*testing.T) map[string][]byte {
 	return map[string][]byte{
 		"snapshot-read": encodeSnapRead(1<<63|5, 4096),
 		"log-request":   logRequest{from: 3, to: 9, anchor: 10, anchorTerm: 2}.encode(),
-		"log-entries": (&repairResponse{anchored: true, committed: 9, next: 5, entries: []*raft.Log{
-			{Index: 3, Term: 2, Type: raft.LogCommand, Data: []byte("data"), Extensions: []byte("ext"), AppendedAt: time.Unix(1700000000, 5)},
-			{Index: 4, Term: 2, Type: raft.LogNoop}}}).encode(),
+		"log-entries": (&repairResponse{
+			anchored:  true,
+			committed: 9,
+			next:      5,
+			entries: []*raft.Log{
+				{Index: 3, Term: 2, Type: raft.LogCommand, Data: []byte("data"), Extensions: []byte("ext"), AppendedAt: time.Unix(1700000000, 5)},
+				{Index: 4, Term: 2, Type: raft.LogNoop}},
+		}).encode(),
 	}
 }
 

@@ -52,6 +52,7 @@ func (r *Replica) CheckState() (Need, error) {
 			return 0, err
 		}
 	}
+
 	need, err := r.coverBase(newest)
 	if err != nil {
 		return 0, err
@@ -59,16 +60,20 @@ func (r *Replica) CheckState() (Need, error) {
 	return need, r.coverEnd()
 }
 
+// resumeInstall completes or discards a snapshot installation that a restart interrupted.
 func (r *Replica) resumeInstall() error {
 	marker := r.Snapshots.Pending()
 	if marker == nil {
 		return nil
 	}
+
 	m, _ := r.Snapshots.Find(marker.ID)
 	if m == nil {
 		if marker.Phase == snapshot.PhaseCatchingUp {
 			r.Logger.Error("the installed snapshot is missing; continuing with the state restored from it", "snapshot", marker.ID, "until", marker.Until)
-			if !marker.Own { // the marker is the only record that the state is another node's
+
+			// The marker is the only record that the state came from another node.
+			if !marker.Own {
 				applied, term := r.State.Applied()
 				if err := r.doubtUnlessLogHas(Position{Index: applied, Term: term}); err != nil {
 					return err
@@ -79,15 +84,18 @@ func (r *Replica) resumeInstall() error {
 		r.Logger.Info("discarding an incomplete snapshot installation", "label", marker.LabelIndex)
 		return r.Snapshots.ForgetMarker()
 	}
+
 	if marker.Phase != snapshot.PhaseInstalling {
 		return nil
 	}
+
 	r.Logger.Info("completing an interrupted snapshot installation", "label", marker.LabelIndex)
 	f, data, err := r.Snapshots.OpenData(m)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
+
 	if _, err := r.Snapshots.CompleteInstall(r.State, marker, data); err != nil {
 		return fmt.Errorf("complete an installation at %d: %w", marker.LabelIndex, err)
 	}
@@ -96,17 +104,20 @@ func (r *Replica) resumeInstall() error {
 
 // checkLog raises the doubt if the log was cut or its end is damaged. A single node rejects any blocking damage.
 func (r *Replica) checkLog() error {
-	if err := r.WAL.Repair(nil); vfs.IsNoSpace(err) { // no entry is affected, and the repairer retries
+	// A full disk is tolerable here, because no entry is affected and the repairer will retry.
+	if err := r.WAL.Repair(nil); vfs.IsNoSpace(err) {
 		r.Logger.Warn("no disk space to repair the log; will retry", "error", err)
 	} else if err != nil {
 		return fmt.Errorf("repair the log: %w", err)
 	}
+
 	mark, short := r.WAL.Recovered()
 	if short {
 		if err := r.raiseDoubt(mark, "damage was cut off the log"); err != nil {
 			return err
 		}
 	}
+
 	lost := r.BlockingDamage()
 	if len(lost) == 0 {
 		return nil
@@ -114,6 +125,7 @@ func (r *Replica) checkLog() error {
 	if r.Single {
 		return datadir.OnlyCopy(Describe(lost))
 	}
+
 	for _, d := range lost {
 		if d.OpenEnd {
 			if err := r.raiseDoubt(r.reached(), "the end of the log is damaged"); err != nil {
@@ -131,6 +143,7 @@ func (r *Replica) RestoreFrom(m *snapshot.Meta) error {
 	if applied >= m.StateIndex {
 		return nil
 	}
+
 	r.Logger.Info("the state is restored from a snapshot", "applied", applied, "snapshot", m.StateIndex)
 	f, data, err := r.Snapshots.OpenData(m)
 	if err != nil {
@@ -140,11 +153,14 @@ func (r *Replica) RestoreFrom(m *snapshot.Meta) error {
 	return snapshot.RestoreState(r.State, data)
 }
 
+// coverBase makes sure that a snapshot reaches the start of the log. It takes one if the state is recent enough, and
+// otherwise returns NeedSnapshot.
 func (r *Replica) coverBase(newest *snapshot.Meta) (Need, error) {
 	base, _ := r.Log.Base()
-	if base == 0 || newest != nil && newest.StateIndex >= base {
+	if base == 0 || (newest != nil && newest.StateIndex >= base) {
 		return NeedNothing, nil
 	}
+
 	conf, index := r.Peers.Configuration()
 	applied, _ := r.State.Applied()
 	if applied < base || len(conf.Servers) == 0 {
@@ -154,6 +170,7 @@ func (r *Replica) coverBase(newest *snapshot.Meta) (Need, error) {
 		r.Logger.Error("no snapshot and no state reach the log's base; fetching a snapshot from a peer", "base", base, "applied", applied)
 		return NeedSnapshot, nil
 	}
+
 	r.Logger.Warn("no good snapshot reaches the log's base; taking a new snapshot", "base", base, "applied", applied)
 	return NeedNothing, r.WriteSnapshot(conf, index)
 }
@@ -165,6 +182,7 @@ func (r *Replica) coverEnd() error {
 	if err != nil {
 		return fmt.Errorf("read the end of the log: %w", err)
 	}
+
 	_, catching, err := r.Snapshots.CatchingUp()
 	if err != nil {
 		return err
@@ -172,21 +190,26 @@ func (r *Replica) coverEnd() error {
 	if start, _ := r.Snapshots.Start(); catching && start <= end.Index {
 		return nil
 	}
+
 	until, _ := r.State.Applied()
 	newest := r.Snapshots.Newest()
 	if newest != nil {
 		until = max(until, newest.StateIndex)
 	}
-	if r.OnlyVoter() { // the only voter's log must at least reach its configuration
+
+	// The only voter's log must at least reach its configuration.
+	if r.OnlyVoter() {
 		_, members := r.Peers.Configuration()
 		until = max(until, members)
 	}
 	if until <= end.Index {
 		return nil
 	}
+
 	if err := r.raiseDoubt(until, fmt.Sprintf("the log ends at %d, and reached %d before: acknowledged entries are lost", end.Index, until)); err != nil {
 		return err
 	}
+
 	if newest == nil || newest.StateIndex <= end.Index {
 		return nil
 	}
@@ -200,21 +223,23 @@ func (r *Replica) CheckTerm() error {
 	if err != nil {
 		return err
 	}
-	if term, err := r.Stable.GetUint64([]byte("CurrentTerm")); err != nil || term < end.Term {
-		if err == nil && r.MayRenew() {
-			return r.replaceOldVote(end.Term)
-		}
-		return datadir.Damaged("the stable store says term %d, the log ends with term %d: an older vote was restored; add the node again under a new id (%v); %s",
-			term, end.Term, err, datadir.KeepName)
+
+	term, err := r.Stable.GetUint64([]byte("CurrentTerm"))
+	if err == nil && term >= end.Term {
+		return nil
 	}
-	return nil
+	if err == nil && r.MayRenew() {
+		return r.replaceOldVote(end.Term)
+	}
+	return datadir.Damaged("the stable store says term %d, the log ends with term %d: an older vote was restored; add the node again under a new id (%v); %s",
+		term, end.Term, err, datadir.KeepName)
 }
 
 // RaiseTerm raises the stored term before entries of that term arrive outside Raft. It casts no vote.
 func (r *Replica) RaiseTerm(term uint64) error {
 	key := []byte("CurrentTerm")
-	now, err := r.Stable.GetUint64(key)
-	if err != nil || now >= term {
+	current, err := r.Stable.GetUint64(key)
+	if err != nil || current >= term {
 		return err
 	}
 	return r.Stable.SetUint64(key, term)

@@ -22,5 +22,5 @@
 //
 // A start does not read the whole log, so a running node may find damage later. If Raft needs such an entry and no peer
 // repairs it, the node exits. The next start knows of the damage, and the rules above apply
-// (docs/internals/decisions/0050-a-start-reads-the-end-of-the-log.md).
+// (docs/internals/design.md#startup-checks).
 package replica

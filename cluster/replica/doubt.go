@@ -26,7 +26,8 @@ type DoubtNote struct {
 	Unconfirmed bool `json:"unconfirmed,omitempty"`
 }
 
-// Doubt records that the log may have lost entries which this node acknowledged (DESIGN 4.6).
+// Doubt records that the log may have lost entries which this node acknowledged
+// (docs/internals/design.md#repair-and-doubt).
 //
 // Invariant: the note is durable before damaged entries are cut off, and stays until the doubt ends.
 type Doubt struct {
@@ -68,10 +69,17 @@ func OpenDoubt(dir datadir.Dir) (*Doubt, error) {
 func (d *Doubt) Raise(until uint64, why string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	if d.on.Load() && d.mu.note.Until >= until {
 		return nil
 	}
-	note := DoubtNote{Until: max(until, d.mu.note.Until), Why: why, Since: time.Now().Unix(), Unconfirmed: d.mu.note.Unconfirmed}
+
+	note := DoubtNote{
+		Until:       max(until, d.mu.note.Until),
+		Why:         why,
+		Since:       time.Now().Unix(),
+		Unconfirmed: d.mu.note.Unconfirmed,
+	}
 	return d.saveLocked(note)
 }
 
@@ -88,6 +96,7 @@ func (d *Doubt) saveLocked(note DoubtNote) error {
 	if err := d.file.Save(note); err != nil {
 		return err
 	}
+
 	d.mu.note = note
 	d.on.Store(true)
 	return nil
@@ -97,6 +106,7 @@ func (d *Doubt) saveLocked(note DoubtNote) error {
 func (d *Doubt) End() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	if err := d.file.Remove(); err != nil {
 		return err
 	}
@@ -120,17 +130,19 @@ func (r *Replica) raiseDoubt(until uint64, why string) error {
 	if r.OnlyVoter() {
 		return datadir.OnlyCopy(why)
 	}
-	was := r.InDoubt()
+
+	wasInDoubt := r.InDoubt()
 	if err := r.Doubt.Raise(until, why); err != nil {
 		return err
 	}
-	if !was {
+	if !wasInDoubt {
 		r.Logger.Error("this node is in doubt: it may have lost acknowledged entries, and will not vote or lead until it has caught up", "why", why, "until", until)
 	}
 	return nil
 }
 
-// PrepareForFetched must precede the use of a fetched snapshot, whose state has applied the entry at state.
+// PrepareForFetched puts the node in doubt if its log may disagree with a fetched snapshot, whose state has applied the
+// entry at state. It must be called before the snapshot is used.
 //
 // The node keeps its own log, which may end with entries that were never committed. While the log is shorter than the
 // state, the installation's marker says so. A log that is long enough loses that marker at once, so it needs the doubt.
@@ -151,6 +163,7 @@ func (r *Replica) doubtUnlessLogHas(state Position) error {
 	if base, _ := r.Log.Base(); state.Index < base || r.Log.Holds(state.Index, state.Term) {
 		return nil
 	}
+
 	why := fmt.Sprintf("the log lacks entry %d of term %d, which a snapshot from another node has applied", state.Index, state.Term)
 	if err := r.raiseDoubt(state.Index, why); err != nil {
 		return err
@@ -158,8 +171,8 @@ func (r *Replica) doubtUnlessLogHas(state Position) error {
 	return r.Doubt.markUnconfirmed()
 }
 
-// RememberedEnd collects the peers' memory of this node's log over all hellos, because a peer may fall silent
-// later.
+// RememberedEnd is the furthest end of this node's log that any peer remembers. It accumulates over all hellos, because a
+// peer may stop responding later.
 type RememberedEnd struct {
 	index, term     uint64 // the highest of each
 	indexBy, termBy string // the peers that reported them
@@ -182,6 +195,7 @@ func (r *Replica) CompareEnd(peers RememberedEnd) error {
 	if err != nil {
 		return fmt.Errorf("read the end of the log: %w", err)
 	}
+
 	switch was := r.Peers.OwnEndAfter(end); {
 	case was.Index > 0:
 		return r.raiseDoubt(was.Index, fmt.Sprintf("the log ends at %d in term %d, and had reached %d in term %d when this node last noted it",

@@ -31,13 +31,29 @@ func fixtures(t *testing.T) map[string][]byte {
 	}
 	return map[string][]byte{
 		"identity": sealed(identityMagic, identityVersion, Identity{
-			NodeID: "n1", Directory: fixedID(1), Incarnation: 5, ClusterName: "prod", ClusterID: fixedID(101), Bootstrap: []string{"n1", "n2"}}),
+			NodeID:      "n1",
+			Directory:   fixedID(1),
+			Incarnation: 5,
+			ClusterName: "prod",
+			ClusterID:   fixedID(101),
+			Bootstrap:   []string{"n1", "n2"},
+		}),
 		"identity-voter": sealed(identityMagic, identityVersion, Identity{NodeID: "n1", Voter: "n1@0123456789abcdef", NewVoter: true}),
 		"peers": sealed(peersMagic, peersVersion, peersFile{
-			Peers: []Peer{{ID: "n2", Directory: fixedID(2), Incarnation: 3, Raft: "h:7071", Gossip: "h:7072", HTTP: "h:7070",
-				LastIndex: 9, LastTerm: 2, Member: true}},
+			Peers: []Peer{{
+				ID:          "n2",
+				Directory:   fixedID(2),
+				Incarnation: 3,
+				Raft:        "h:7071",
+				Gossip:      "h:7072",
+				HTTP:        "h:7070",
+				LastIndex:   9,
+				LastTerm:    2,
+				Member:      true,
+			}},
 			Config:      []raft.Server{{Suffrage: raft.Voter, ID: "n1", Address: "n1"}, {Suffrage: raft.Nonvoter, ID: "n2", Address: "n2"}},
-			ConfigIndex: 4}),
+			ConfigIndex: 4,
+		}),
 		"doubt": sealed(doubtMagic, doubtVersion, DoubtNote{Until: 48, Why: "text", Since: 1700000000}),
 	}
 }

@@ -98,7 +98,9 @@ func replicaOf(t *testing.T, log *fakeLog, snapshotAt, applied uint64) *Replica 
 	state := &fakeState{index: snapshotAt}
 	r := &Replica{
 		Config: Config{Dir: datadir.Dir{FS: memfs.New(), Path: "/"}, NodeID: "n1", Logger: slog.New(slog.DiscardHandler)},
-		WAL:    log, Log: hraft.NewLogStore(log), State: state,
+		WAL:    log,
+		Log:    hraft.NewLogStore(log),
+		State:  state,
 	}
 	var err error
 	r.Identity, err = openIdentity(r.Dir, "n1", "test", false)

@@ -32,8 +32,10 @@ type Identity struct {
 	ClusterName string   `json:"cluster_name"`
 	ClusterID   uid.ID   `json:"cluster_id"`
 	Bootstrap   []string `json:"bootstrap,omitempty"`
+
 	// Supersedes are the ids this cluster had before it was recovered with a majority lost; nodes of those are rejected.
 	Supersedes []uid.ID `json:"supersedes,omitempty"`
+
 	// Voter is the voter id, unless that is the bare NodeID. NewVoter means that this process created it.
 	Voter    string `json:"voter,omitempty"`
 	NewVoter bool   `json:"-"`
@@ -49,13 +51,14 @@ type IdentityFile struct {
 // ReadIdentity reads the identity of dir. It rejects a directory of another node or cluster.
 func ReadIdentity(dir datadir.Dir, nodeID, clusterName string) (*IdentityFile, error) {
 	f := newIdentityFile(dir)
-	err := f.file.Load(&f.id)
-	switch {
-	case err != nil:
+	if err := f.file.Load(&f.id); err != nil {
 		return nil, err
-	case f.id.NodeID != nodeID:
+	}
+
+	if f.id.NodeID != nodeID {
 		return nil, datadir.Foreign("%s belongs to node %q, not to %q", dir.Path, f.id.NodeID, nodeID)
-	case f.id.ClusterName != clusterName:
+	}
+	if f.id.ClusterName != clusterName {
 		return nil, datadir.Foreign("%s belongs to cluster %q, not to %q", dir.Path, f.id.ClusterName, clusterName)
 	}
 	return f, nil
@@ -67,11 +70,13 @@ func openIdentity(dir datadir.Dir, nodeID, clusterName string, tagged bool) (*Id
 	if f, err := ReadIdentity(dir, nodeID, clusterName); !errors.Is(err, fs.ErrNotExist) {
 		return f, err
 	}
+
 	for _, name := range []string{hraft.StableName, PeersName, "install"} {
 		if dir.Has(name) {
 			return nil, datadir.Damaged("%s exists, but the identity file is missing", name)
 		}
 	}
+
 	f := newIdentityFile(dir)
 	return f, f.Update(func(id *Identity) {
 		id.NodeID = nodeID
@@ -102,11 +107,13 @@ func (f *IdentityFile) Get() Identity {
 func (f *IdentityFile) Update(change func(*Identity)) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	id := f.id
 	change(&id)
 	if err := f.file.Save(id); err != nil {
 		return err
 	}
+
 	f.id = id
 	return nil
 }
@@ -131,10 +138,16 @@ func (r *Replica) FinishBootstrap() error {
 	if len(members) == 0 {
 		return nil
 	}
+
 	var conf raft.Configuration
 	for _, id := range members {
-		conf.Servers = append(conf.Servers, raft.Server{Suffrage: raft.Voter, ID: raft.ServerID(id), Address: raft.ServerAddress(id)})
+		conf.Servers = append(conf.Servers, raft.Server{
+			Suffrage: raft.Voter,
+			ID:       raft.ServerID(id),
+			Address:  raft.ServerAddress(id),
+		})
 	}
+
 	last, err := r.Log.LastIndex()
 	if err != nil {
 		return fmt.Errorf("read the end of the log: %w", err)
@@ -148,6 +161,7 @@ func (r *Replica) FinishBootstrap() error {
 			return fmt.Errorf("write the first entry: %w", err)
 		}
 	}
+
 	if err := r.Peers.Configure(conf, 1); err != nil {
 		return err
 	}

@@ -117,6 +117,7 @@ func (b *PeerStore) checkLocked(p Peer) (known *Peer, mismatch string) {
 func (b *PeerStore) NoteReplacement(voter string, at int64) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	k := b.mu.peers[voter]
 	if k == nil || k.TookOver != 0 {
 		return nil

@@ -31,9 +31,11 @@ type Peer struct {
 	ID          string `json:"id"`
 	Directory   uid.ID `json:"directory"`
 	Incarnation uint64 `json:"incarnation"`
-	Raft        string `json:"raft,omitempty"`
-	Gossip      string `json:"gossip,omitempty"`
-	HTTP        string `json:"http,omitempty"`
+
+	Raft   string `json:"raft,omitempty"`
+	Gossip string `json:"gossip,omitempty"`
+	HTTP   string `json:"http,omitempty"`
+
 	// LastIndex and LastTerm are the furthest log end that it reported. Member stays true after a removal.
 	LastIndex uint64 `json:"last_index,omitempty"`
 	LastTerm  uint64 `json:"last_term,omitempty"`
@@ -63,6 +65,7 @@ type PeerStore struct {
 	file      datadir.Sealed
 	self      string
 	certified bool // see Config.Certified
+
 	// moved is called, outside the lock, when the Raft address of a node changed.
 	moved func(id string)
 	// fatal ends the process if an identity cannot be saved.
@@ -90,7 +93,8 @@ type peersFile struct {
 // newPeerStore returns an empty store.
 func newPeerStore(dir datadir.Dir, self string, moved func(string), fatal func(int, error)) *PeerStore {
 	b := &PeerStore{file: dir.Sealed(PeersName, peersMagic, peersVersion), self: self, moved: moved, fatal: fatal}
-	b.mu.peers, b.mu.replaced = map[string]*Peer{}, map[string]time.Time{}
+	b.mu.peers = map[string]*Peer{}
+	b.mu.replaced = map[string]time.Time{}
 	return b
 }
 
@@ -108,10 +112,12 @@ func OpenPeers(dir datadir.Dir, self string, fresh bool, moved func(string), fat
 	if err != nil {
 		return nil, err
 	}
+
 	for _, p := range f.Peers {
 		b.mu.peers[p.VoterID()] = &p
 	}
-	b.mu.config, b.mu.index = raft.Configuration{Servers: f.Config}, f.ConfigIndex
+	b.mu.config = raft.Configuration{Servers: f.Config}
+	b.mu.index = f.ConfigIndex
 	b.mu.own = f.Own
 	return b, nil
 }
@@ -123,9 +129,11 @@ func (b *PeerStore) saveLocked() error {
 			f.Peers = append(f.Peers, *p)
 		}
 	}
+
 	err := b.file.Save(f)
 	// On a full disk the old file stays, and a later Save retries.
-	if b.mu.dirty = vfs.IsNoSpace(err); b.mu.dirty {
+	b.mu.dirty = vfs.IsNoSpace(err)
+	if b.mu.dirty {
 		return nil
 	}
 	return err
@@ -170,44 +178,54 @@ func (b *PeerStore) UpdateFirstHand(p Peer) error {
 	if p.ID == b.self || !p.wellFormed() {
 		return nil
 	}
+
 	b.mu.Lock()
 	if _, why := b.checkLocked(p); why != "" {
 		b.mu.Unlock()
 		return datadir.Wiped("%s", why)
 	}
-	k, before := b.mu.peers[p.VoterID()], b.currentLocked(p.ID, "")
-	if k == nil {
+
+	known := b.mu.peers[p.VoterID()]
+	before := b.currentLocked(p.ID, "")
+	if known == nil {
 		if len(b.mu.peers) >= maxPeers || b.countLocked(p.ID) >= maxPerName {
 			b.mu.Unlock()
 			return errors.New("too many nodes known")
 		}
-		k = emptyRecord(p.VoterID())
-		b.mu.peers[p.VoterID()] = k
+		known = emptyRecord(p.VoterID())
+		b.mu.peers[p.VoterID()] = known
 	}
-	if k.Directory == p.Directory {
-		p.Incarnation = min(p.Incarnation, k.Incarnation+maxLeap)
+
+	if known.Directory == p.Directory {
+		p.Incarnation = min(p.Incarnation, known.Incarnation+maxLeap)
 	}
-	renewed := k.Incarnation != p.Incarnation || k.Directory != p.Directory
+	renewed := known.Incarnation != p.Incarnation || known.Directory != p.Directory
 	// Addresses change only with the incarnation. Otherwise they may come from a copy of the directory.
-	placed := renewed || k.Raft == ""
-	moved := placed && k.Raft != p.Raft
-	if k.Directory != p.Directory {
-		k.LastIndex, k.LastTerm = 0, 0 // another disk, another log
+	acceptAddrs := renewed || known.Raft == ""
+	moved := acceptAddrs && known.Raft != p.Raft
+
+	if known.Directory != p.Directory {
+		// A different directory has a different log, so the recorded end no longer applies.
+		known.LastIndex, known.LastTerm = 0, 0
 	}
-	k.Directory, k.Incarnation = p.Directory, p.Incarnation
-	k.NewVoter, k.FeatureMax = p.NewVoter, p.FeatureMax
+	known.Directory = p.Directory
+	known.Incarnation = p.Incarnation
+	known.NewVoter = p.NewVoter
+	known.FeatureMax = p.FeatureMax
 	if renewed {
-		k.Elsewhere = ""
+		known.Elsewhere = ""
 	}
-	if placed && (moved || k.Gossip != p.Gossip || k.HTTP != p.HTTP) {
-		k.Raft, k.Gossip, k.HTTP = p.Raft, p.Gossip, p.HTTP
-		b.mu.dirty = b.mu.dirty || k.Member
+	if acceptAddrs && (moved || known.Gossip != p.Gossip || known.HTTP != p.HTTP) {
+		known.Raft, known.Gossip, known.HTTP = p.Raft, p.Gossip, p.HTTP
+		b.mu.dirty = b.mu.dirty || known.Member
 	}
+
 	current := b.currentLocked(p.ID, "")
-	moved = moved && k == current || current != before
+	moved = (moved && known == current) || current != before
 	b.pruneLocked(p.ID)
+
 	var err error
-	if renewed && k.Member {
+	if renewed && known.Member {
 		err = b.saveLocked()
 	}
 	b.mu.Unlock()
@@ -226,26 +244,33 @@ func (b *PeerStore) UpdateSecondHand(p Peer) {
 	if p.ID == b.self || !p.wellFormed() {
 		return
 	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	k := b.mu.peers[p.VoterID()]
+
+	known := b.mu.peers[p.VoterID()]
 	switch {
-	case k == nil && len(b.mu.peers) >= maxPeers:
-	case k == nil:
+	case known == nil && len(b.mu.peers) >= maxPeers:
+	case known == nil:
 		b.mu.peers[p.VoterID()] = &Peer{
-			ID: p.ID, Voter: p.Voter, FeatureMax: p.FeatureMax,
-			Incarnation: p.Incarnation, Raft: p.Raft, Gossip: p.Gossip, HTTP: p.HTTP,
+			ID:          p.ID,
+			Voter:       p.Voter,
+			FeatureMax:  p.FeatureMax,
+			Incarnation: p.Incarnation,
+			Raft:        p.Raft,
+			Gossip:      p.Gossip,
+			HTTP:        p.HTTP,
 		}
 		b.pruneLocked(p.ID)
-	case k.Incarnation >= p.Incarnation && k.Raft != "":
-	case k.Directory.IsZero():
-		k.Incarnation = p.Incarnation
-		k.Raft = p.Raft
-		k.Gossip = p.Gossip
-		k.HTTP = p.HTTP
-		k.FeatureMax = p.FeatureMax
-	case p.Gossip != k.Gossip:
-		k.Elsewhere = p.Gossip
+	case known.Incarnation >= p.Incarnation && known.Raft != "":
+	case known.Directory.IsZero():
+		known.Incarnation = p.Incarnation
+		known.Raft = p.Raft
+		known.Gossip = p.Gossip
+		known.HTTP = p.HTTP
+		known.FeatureMax = p.FeatureMax
+	case p.Gossip != known.Gossip:
+		known.Elsewhere = p.Gossip
 	}
 }
 
@@ -289,13 +314,16 @@ func (b *PeerStore) Close() error {
 func (b *PeerStore) Configure(conf raft.Configuration, index uint64) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	if index < b.mu.index {
 		return nil
 	}
+
 	for _, s := range b.mu.config.Servers {
 		b.mu.replaced[peer.NameOf(s.ID)] = time.Now()
 	}
 	b.mu.config, b.mu.index = conf, index
+
 	for _, s := range conf.Servers {
 		id := string(s.ID)
 		if peer.NameOf(id) == b.self {
@@ -313,6 +341,7 @@ func (b *PeerStore) Configure(conf raft.Configuration, index uint64) error {
 func (b *PeerStore) All() []Peer {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	out := make([]Peer, 0, len(b.mu.peers))
 	for _, id := range slices.Sorted(maps.Keys(b.mu.peers)) {
 		out = append(out, *b.mu.peers[id])
@@ -324,6 +353,7 @@ func (b *PeerStore) All() []Peer {
 func (b *PeerStore) EverMembers() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	var names []string
 	for _, p := range b.mu.peers {
 		if p.Member {
@@ -385,5 +415,5 @@ func (r *Replica) Voters() (ids []string) {
 // OnlyVoter reports whether no other node has a vote. Such a node would elect itself even in doubt.
 func (r *Replica) OnlyVoter() bool {
 	voters := r.Voters()
-	return r.Single || len(voters) == 1 && voters[0] == r.VoterID()
+	return r.Single || (len(voters) == 1 && voters[0] == r.VoterID())
 }

@@ -27,8 +27,10 @@ func (r *Replica) WriteSnapshot(conf raft.Configuration, index uint64) error {
 	if err != nil {
 		return fmt.Errorf("snapshot the state machine: %w", err)
 	}
+
 	f := &fsmSnapshot{s: s, gen: r.Snapshots.Generation()}
 	defer f.Release()
+
 	sink, err := r.Snapshots.Create(1, s.Index(), s.Term(), conf, index, nil)
 	if err != nil {
 		return err
@@ -54,13 +56,16 @@ func (f *fsmSnapshot) Persist(sink raft.SnapshotSink) error {
 	if !ok {
 		return fmt.Errorf("persist into a foreign sink %T", sink)
 	}
+
 	if err := k.Local(f.s.Index(), f.s.Term(), f.gen); err != nil {
 		return err
 	}
 	if _, err := f.s.WriteTo(abortableWriter{k, f.abort}); err != nil {
 		return fmt.Errorf("write the state: %w", err)
 	}
-	f.s.Close() // release the checkpoint's pages before the slow fsync
+
+	// Release the checkpoint's pages before the slow fsync.
+	f.s.Close()
 	return k.Close()
 }
 

@@ -20,11 +20,13 @@ func Rebuild(cfg Config, log Log, state StateMachine, id uid.ID, term uint64) (e
 			return fmt.Errorf("remove the files of an earlier start: %w", err)
 		}
 	}
+
 	r := &Replica{Config: cfg, WAL: log, Log: hraft.NewLogStore(log), State: state}
 	defer func() { err = errors.Join(err, r.Close()) }()
 	if err := r.open(); err != nil {
 		return err
 	}
+
 	if err := r.Identity.Update(func(i *Identity) { i.ClusterID, i.Bootstrap = id, []string{cfg.NodeID} }); err != nil {
 		return err
 	}
@@ -34,8 +36,11 @@ func Rebuild(cfg Config, log Log, state StateMachine, id uid.ID, term uint64) (e
 	if err := r.RaiseTerm(term); err != nil {
 		return err
 	}
+
 	if applied, _ := state.Applied(); applied == 0 {
 		return nil
 	}
-	return r.WriteSnapshot(r.Peers.Configuration()) // or Raft would read the whole log again
+
+	// Without a snapshot, Raft would read the whole log again.
+	return r.WriteSnapshot(r.Peers.Configuration())
 }

@@ -22,9 +22,11 @@ type StateMachine interface {
 	OwnersIndex() uint64
 	// Stamp is the stamp of the last applied entry, unix nanoseconds.
 	Stamp() int64
+
 	Checkpoint() error
 	Restore(r io.Reader) error
 	Snapshot() (Snapshot, error)
+
 	// Floor is the lowest index whose entry is still needed, Horizon the lowest that is still readable; Horizon <= Floor.
 	Floor() uint64
 	Horizon() uint64
@@ -70,11 +72,11 @@ type Replica struct {
 // and keeps ownership of log and state. Call Check before Raft starts.
 func Open(cfg Config, log Log, state StateMachine) (*Replica, error) {
 	r := &Replica{Config: cfg, WAL: log, Log: hraft.NewLogStore(log), State: state}
-	err := r.open()
-	if err == nil {
-		err = r.checkFresh()
+	if err := r.open(); err != nil {
+		r.Close()
+		return nil, err
 	}
-	if err != nil {
+	if err := r.checkFresh(); err != nil {
 		r.Close()
 		return nil, err
 	}
@@ -85,18 +87,23 @@ func (r *Replica) open() (err error) {
 	if r.Identity, err = openIdentity(r.Dir, r.NodeID, r.Name, r.Certified && !r.Single); err != nil {
 		return err
 	}
+
 	fresh := r.ClusterID().IsZero()
 	if r.Doubt, err = OpenDoubt(r.Dir); err != nil {
 		return err
 	}
+
 	if r.Peers, err = OpenPeers(r.Dir, r.NodeID, fresh, r.PeerMoved, r.Fatal); err != nil {
 		return datadir.WithRemedy(err)
 	}
 	r.Peers.certified = r.Certified
+
 	if err := r.openStable(fresh); err != nil {
 		return err
 	}
-	if r.InDoubt() && r.OnlyVoter() { // a dry run of recover may have noted the doubt
+
+	// A dry run of "penstock cluster recover" may have recorded the doubt.
+	if r.InDoubt() && r.OnlyVoter() {
 		return datadir.OnlyCopy(r.Doubt.Note().Why)
 	}
 	return r.openSnapshots()
@@ -112,20 +119,24 @@ func OpenDamaged(cfg Config, log Log, state StateMachine) (r *Replica, damaged [
 	if r.ClusterID().IsZero() {
 		return nil, nil, errors.New("this node never belonged to a cluster: there is nothing to recover")
 	}
+
 	if r.Doubt, err = OpenDoubt(r.Dir); err != nil {
 		return nil, nil, err
 	}
+
 	if r.Peers, err = OpenPeers(r.Dir, r.NodeID, false, r.PeerMoved, r.Fatal); errors.Is(err, datadir.ErrDamaged) {
 		r.Peers = newPeerStore(r.Dir, r.NodeID, r.PeerMoved, r.Fatal)
 		damaged = append(damaged, PeersName)
 	} else if err != nil {
 		return nil, nil, err
 	}
+
 	if r.Stable, err = hraft.OpenStable(r.Dir, false, r.Fatal); errors.Is(err, datadir.ErrDamaged) {
 		damaged = append(damaged, hraft.StableName)
 	} else if err != nil {
 		return nil, nil, err
 	}
+
 	if err := r.openSnapshots(); err != nil {
 		r.Close()
 		return nil, nil, err
@@ -136,22 +147,27 @@ func OpenDamaged(cfg Config, log Log, state StateMachine) (r *Replica, damaged [
 func (r *Replica) openSnapshots() (err error) {
 	r.Snapshots, err = snapshot.Open(r.Dir, r.Log, r.Logger, func() {
 		r.SnapshotDamaged()
-		r.Log.Grown.Store(1 << 60) // makes a new snapshot due, whatever the interval
+
+		// Make a new snapshot due immediately, whatever the interval.
+		r.Log.Grown.Store(1 << 60)
 	})
 	if err != nil {
 		return err
 	}
+
 	r.Floor = snapshot.NewFloor(r.Log, r.State, r.Snapshots, r.Logger)
 	r.Snapshots.Floor = r.Floor
 	return nil
 }
 
-// checkFresh rejects a directory that has a log or a state but no cluster: the identity was replaced under them.
+// checkFresh rejects a directory that has a log or a state but no cluster id, which means that its identity file was
+// replaced.
 func (r *Replica) checkFresh() error {
 	last, err := r.Log.LastIndex()
 	if err != nil {
 		return fmt.Errorf("read the end of the log: %w", err)
 	}
+
 	applied, _ := r.State.Applied()
 	if r.ClusterID().IsZero() && (last > 0 || applied > 0 || r.Snapshots.Newest() != nil) {
 		return datadir.Damaged("the log ends at %d and the state at %d, but the directory has no cluster id", last, applied)
@@ -164,14 +180,17 @@ func (r *Replica) CheckFiles() error {
 	if err := r.Stable.Place.CheckFile(r.Dir.FS.Stat, r.Stable.Path, r.Stable.Raw); err != nil {
 		return err
 	}
+
 	for _, path := range []string{r.Identity.file.Path(), r.Snapshots.Dir.Path} {
 		if _, err := r.Dir.FS.Stat(path); errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("%s: %w", path, vfs.ErrMisplaced)
 		}
 	}
+
 	for _, m := range r.Snapshots.All() {
 		if _, err := r.Dir.FS.Stat(r.Snapshots.Path(m.ID)); errors.Is(err, fs.ErrNotExist) {
-			r.Snapshots.Drop(m, err) // unless it was replaced meanwhile; another is taken
+			// Dropping the snapshot causes a new one to be taken, unless it has been replaced in the meantime.
+			r.Snapshots.Drop(m, err)
 		}
 	}
 	return nil

@@ -29,6 +29,7 @@ func (r *Replica) Renew(why string) error {
 	}); err != nil {
 		return fmt.Errorf("save a new voter id: %w", err)
 	}
+
 	r.Logger.Warn("this node has taken a new voter id, and has no vote until the leader has replaced the old one",
 		"old", old, "new", r.VoterID(), "why", why)
 	return nil
@@ -41,13 +42,16 @@ func (r *Replica) openStable(fresh bool) (err error) {
 	if !errors.Is(err, datadir.ErrDamaged) || !r.MayRenew() {
 		return datadir.WithRemedy(err)
 	}
+
 	if err := r.Renew(err.Error()); err != nil {
 		return err
 	}
+
 	aside := fmt.Sprintf("%s.damaged-%d", hraft.StableName, time.Now().UnixNano())
 	if err := r.Dir.Rename(hraft.StableName, aside); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("set the damaged vote store aside: %w", err)
 	}
+
 	r.Stable, err = hraft.OpenStable(r.Dir, true, r.Fatal)
 	return err
 }
@@ -60,6 +64,7 @@ func (r *Replica) replaceOldVote(logTerm uint64) error {
 			return err
 		}
 	}
+
 	_, stateTerm := r.State.Applied()
 	return r.RaiseTerm(max(logTerm, stateTerm))
 }

@@ -25,16 +25,19 @@ func Adopt(cfg Config, log replica.Log, sm replica.StateMachine, load func(id ui
 		return err
 	}
 	defer func() { err = errors.Join(err, rep.Close()) }()
+
 	id := uid.New()
 	first, err := load(id)
 	if err != nil {
 		return err
 	}
+
 	index, term := sm.Applied()
 	term++
 	if err := rep.RaiseTerm(term); err != nil {
 		return err
 	}
+
 	conf := (&recovering{replica: rep, cfg: cfg}).onlyVoter()
 	if err := log.StoreLogs([]*raft.Log{
 		{Index: index + 1, Term: term, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(conf)},
@@ -45,6 +48,7 @@ func Adopt(cfg Config, log replica.Log, sm replica.StateMachine, load func(id ui
 	if _, err := sm.Apply(index+2, term, first); err != nil {
 		return err
 	}
+
 	if err := rep.WriteSnapshot(conf, index+1); err != nil {
 		return err
 	}
@@ -61,8 +65,13 @@ func Resume(cfg Config, log replica.Log, sm replica.StateMachine, id uid.ID, ter
 
 func (cfg Config) replica() replica.Config {
 	return replica.Config{
-		Dir: datadir.On(cfg.FS, cfg.DataDir), NodeID: cfg.NodeID, Name: cfg.Name, Certified: cfg.Certified, Logger: cfg.Logger,
-		Fatal:     func(_ int, err error) { cfg.Logger.Error("cannot save a file", "error", err) },
-		PeerMoved: func(string) {}, SnapshotDamaged: func() {},
+		Dir:             datadir.On(cfg.FS, cfg.DataDir),
+		NodeID:          cfg.NodeID,
+		Name:            cfg.Name,
+		Certified:       cfg.Certified,
+		Logger:          cfg.Logger,
+		Fatal:           func(_ int, err error) { cfg.Logger.Error("cannot save a file", "error", err) },
+		PeerMoved:       func(string) {},
+		SnapshotDamaged: func() {},
 	}
 }

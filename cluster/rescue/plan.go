@@ -14,10 +14,12 @@ import (
 // otherWays is the advice for a node that cannot be recovered.
 const otherWays = "restore a backup of the disk or recover another node; otherwise start over with an empty data directory"
 
+// inspect examines the data directory and fills in the plan. It fails if the node cannot be recovered.
 func (r *recovering) inspect() error {
 	if m := r.replica.Snapshots.Pending(); m != nil && !m.Own {
 		return fmt.Errorf("this node was still catching up when it stopped (an installation at %d): it does not hold every needed payload; recover another node", m.LabelIndex)
 	}
+
 	last, err := r.replica.Log.LastIndex()
 	if err != nil {
 		return fmt.Errorf("read the end of the log: %w", err)
@@ -26,30 +28,46 @@ func (r *recovering) inspect() error {
 	if err != nil {
 		return fmt.Errorf("read the start of the log: %w", err)
 	}
+
 	state, stateTerm := r.replica.State.Applied()
 	terms := map[uint64]uint64{state: stateTerm}
 	for _, m := range r.replica.Snapshots.All() {
 		state = max(state, m.StateIndex)
 		terms[m.StateIndex] = m.StateTerm
 	}
-	if term, err := r.replica.Log.RawTermOf(state); err == nil && term != terms[state] { // after a fetched snapshot
+
+	// Log and state can disagree if the state came from another node's snapshot.
+	if term, err := r.replica.Log.RawTermOf(state); err == nil && term != terms[state] {
 		return datadir.LogDamaged("entry %d has term %d in the log and %d in the state: the log ends with entries that were never committed; %s",
 			state, term, terms[state], otherWays)
 	}
+
 	r.plan = &Recovery{
-		At: time.Now().UTC(), Node: r.cfg.NodeID, Cluster: r.cfg.Name, OldClusterID: r.replica.ClusterID().String(),
-		FirstIndex: first, LastIndex: last, State: state, Floor: r.replica.State.Floor(), Rebuilt: r.plan.Rebuilt,
-		StateTerms: terms,
+		At:           time.Now().UTC(),
+		Node:         r.cfg.NodeID,
+		Cluster:      r.cfg.Name,
+		OldClusterID: r.replica.ClusterID().String(),
+		FirstIndex:   first,
+		LastIndex:    last,
+		State:        state,
+		Floor:        r.replica.State.Floor(),
+		Rebuilt:      r.plan.Rebuilt,
+		StateTerms:   terms,
 	}
 	r.damage(state)
-	if base, _ := r.replica.Log.Base(); r.plan.cut == 0 {
+
+	base, _ := r.replica.Log.Base()
+	if r.plan.cut == 0 {
 		return datadir.LogDamaged("neither a log nor a state is left on this disk: there is nothing to recover; %s", otherWays)
-	} else if state < base {
+	}
+	if state < base {
 		return datadir.LogDamaged("the log begins after %d, and the state on this disk ends at %d: the changes in between are lost; %s", base, state, otherWays)
 	}
+
 	if r.plan.Term, err = r.newestTerm(); err != nil {
 		return err
 	}
+
 	end, err := r.replica.LogEnd()
 	if err != nil {
 		return fmt.Errorf("read the end of the log: %w", err)
@@ -59,6 +77,7 @@ func (r *recovering) inspect() error {
 	if r.plan.cut > state {
 		r.plan.Unproven = r.plan.cut - state
 	}
+
 	return r.listMembers(min(r.plan.cut, last))
 }
 
@@ -68,11 +87,13 @@ func (r *recovering) listMembers(index uint64) error {
 	if err != nil {
 		return err
 	}
+
 	for _, s := range conf.Servers {
 		if s.Suffrage == raft.Voter {
 			r.plan.Voters = append(r.plan.Voters, peer.NameOf(s.ID))
 		}
 	}
+
 	for _, p := range r.replica.Peers.All() {
 		if !p.Member {
 			continue
@@ -93,12 +114,17 @@ func (r *recovering) newestTerm() (term uint64, err error) {
 			return 0, fmt.Errorf("read the term: %w", err)
 		}
 	}
+
 	for _, t := range r.plan.StateTerms {
 		term = max(term, t)
 	}
-	term = max(term, r.replica.Peers.OwnEndAfter(replica.Position{}).Term) // an entry with a lower term would raise the doubt again
+
+	// A new entry with a term below that of the recorded log end would raise the doubt again.
+	term = max(term, r.replica.Peers.OwnEndAfter(replica.Position{}).Term)
+
 	for _, i := range []uint64{r.plan.cut, r.plan.LastIndex} {
-		if t, err := r.replica.Log.RawTermOf(i); err == nil { // an entry that is lost and kept is the state's, whose term is known
+		// An unreadable entry can be skipped. If it is kept, the state covers it, and the state's term is known.
+		if t, err := r.replica.Log.RawTermOf(i); err == nil {
 			term = max(term, t)
 		}
 	}
@@ -114,6 +140,7 @@ func (r *recovering) doubted() *Doubt {
 		d.Reached = max(r.cfg.Mark, r.plan.LastIndex)
 	}
 	d.Reached = max(d.Reached, r.noted.Index)
+
 	if r.replica.InDoubt() {
 		d.Why = note.Why
 		d.Reached = max(note.Until, d.Reached)
@@ -121,6 +148,7 @@ func (r *recovering) doubted() *Doubt {
 			d.Since = time.Unix(s, 0).UTC()
 		}
 	}
+
 	if d.Reached > r.plan.cut {
 		d.Missing = d.Reached - r.plan.cut
 	}
@@ -133,7 +161,8 @@ func (r *recovering) doubted() *Doubt {
 	return d
 }
 
-// damage plans for unreadable or missing entries. Up to the state they become holes. Above it the log is cut.
+// damage plans how to handle unreadable or missing entries. Those that the state covers become holes, and the log is cut at
+// the first one that it doesn't.
 func (r *recovering) damage(state uint64) {
 	reached := r.plan.LastIndex
 	r.plan.cut = max(reached, state)
@@ -154,9 +183,11 @@ func (r *recovering) damage(state uint64) {
 			r.plan.Holes = append(r.plan.Holes, hole)
 		}
 	}
+
 	if reached < state {
 		r.plan.Holes = append(r.plan.Holes, LostEntries{reached + 1, state})
 	}
+
 	if u := r.cfg.Unknown; u != nil && (r.plan.CutAt == 0 || u.Index < r.plan.CutAt) {
 		r.plan.Unknown = u
 		r.plan.CutAt = u.Index
@@ -170,6 +201,7 @@ func (r *recovering) newestConfiguration(last uint64) (raft.Configuration, error
 	if m := r.replica.Snapshots.Newest(); m != nil && m.ConfigurationIndex > index {
 		conf, index = raft.DecodeConfiguration(m.Configuration), m.ConfigurationIndex
 	}
+
 	first, err := r.replica.Log.FirstIndex()
 	if err != nil {
 		return conf, err

@@ -26,26 +26,31 @@ type Recovery struct {
 	Cluster      string    `json:"cluster"`
 	OldClusterID string    `json:"old_cluster_id"`
 	NewClusterID string    `json:"new_cluster_id,omitempty"` // once it is done
+
 	// The log holds FirstIndex to LastIndex. Term is the highest term, and State the index of the newest state.
 	FirstIndex uint64 `json:"first_index"`
 	LastIndex  uint64 `json:"last_index"`
 	Term       uint64 `json:"term"`
 	State      uint64 `json:"state_index"`
 	Floor      uint64 `json:"floor"`
+
 	// Voters were those of the newest configuration in the log; they are replaced by this node alone.
 	Voters []string `json:"voters"`
 	// Unproven counts the entries after the state. They all become committed, even if they were never acknowledged.
 	Unproven uint64 `json:"unproven_entries"`
+
 	// Others lists the last known log ends of the other members.
 	Others []Peer        `json:"others"`
 	Holes  []LostEntries `json:"holes,omitempty"` // unreadable or gone, covered by the state: only their payload is lost
 	CutAt  uint64        `json:"cut_at,omitempty"`
+
 	// Unknown is an entry that this version cannot apply. Recovery is only possible if CutAt removes it.
 	Unknown *UnknownEntry `json:"unknown_entry,omitempty"`
 	// Rebuilt names damaged or missing files. Recovery renames and recreates them.
 	Rebuilt []string `json:"rebuilt,omitempty"`
 	// Doubt is set if the log may lack entries that this node acknowledged.
 	Doubt *Doubt `json:"doubt,omitempty"`
+
 	// StateTerms maps the last index of each state on this disk to its term.
 	StateTerms map[uint64]uint64 `json:"-"`
 	// ConfigIndex is the entry that makes this node the only voter, once it is done.
@@ -85,6 +90,7 @@ func (r *Recovery) MayLose() []string {
 	out := []string{
 		"Acknowledged events that never reached this disk are lost for good. This node cannot know how many there are.",
 	}
+
 	if r.Doubt != nil {
 		out = append(out, r.Doubt.String())
 	}
@@ -93,6 +99,7 @@ func (r *Recovery) MayLose() []string {
 			out = append(out, fmt.Sprintf("Node %s held at least %d entries that are not here (its log ended at %d). If its disk can be read, recover that node instead.", p.ID, p.Missing, p.LastIndex))
 		}
 	}
+
 	if u := r.Unknown; u != nil && u.Index == r.CutAt {
 		out = append(out, fmt.Sprintf("The log is cut at entry %d, which this version does not know (%s). It and the %d entries after it are lost for the cluster. No node "+
 			"of this version acknowledged any of them; a leader of a later version may have.", u.Index, u.Why, r.LastIndex-u.Index))
@@ -102,6 +109,7 @@ func (r *Recovery) MayLose() []string {
 	for _, h := range r.Holes {
 		out = append(out, fmt.Sprintf("Entries %d to %d of this node's log are damaged or gone. Their effects are in its state; their payload is lost, for reading and for delivery.", h.First, h.Last))
 	}
+
 	for _, name := range r.Rebuilt {
 		line := fmt.Sprintf("The file %s is damaged or missing and will be recreated.", name)
 		if name == replica.PeersName {
@@ -109,6 +117,7 @@ func (r *Recovery) MayLose() []string {
 		}
 		out = append(out, line)
 	}
+
 	if r.Unproven > 0 {
 		out = append(out, fmt.Sprintf("The last %d entries of the log become committed, also those whose producers never got a response.", r.Unproven))
 	}

@@ -19,20 +19,24 @@ import (
 type Config struct {
 	NodeID, Name, DataDir string
 	FS                    vfs.FS // nil means vfs.OS
+
 	// Certified makes Adopt create a random voter id. See replica.Config.
 	Certified bool
+
 	// Lost lists the unreadable entries. Last is 0 if the end of a range is unknown.
 	Lost []LostEntries
 	// Unknown is set if the operator wants the log cut at an entry that this version cannot apply.
 	Unknown *UnknownEntry
 	// Mark is the index in the log's mark if the end of the log is or was damaged, and 0 otherwise.
 	Mark uint64
+
 	// Rewrite returns a copy of the log up to last, with a placeholder for each lost entry. Recover calls it first if
 	// there are holes. The caller puts the copy in place after Recover returns.
 	Rewrite func(found Recovery, last uint64) (replica.Log, error)
 	// FirstEntry returns the first entry of the new cluster for Recover. It is nil if there is none.
 	FirstEntry func(id uid.ID) []byte
-	Logger     *slog.Logger
+
+	Logger *slog.Logger
 }
 
 // recovering is a recovery in progress.
@@ -63,6 +67,7 @@ func Recover(cfg Config, log replica.Log, sm replica.StateMachine) (*Recovery, e
 		return nil, fmt.Errorf("recover from %s: %w", cfg.DataDir, err)
 	}
 	defer r.replica.Close()
+
 	if err := r.rewriteLog(); err != nil {
 		return r.plan, fmt.Errorf("recover from %s: %w; nothing was changed", cfg.DataDir, err)
 	}
@@ -76,10 +81,12 @@ func openRecovering(cfg Config, log replica.Log, sm replica.StateMachine) (*reco
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
+
 	rep, damaged, err := replica.OpenDamaged(cfg.replica(), log, sm)
 	if err != nil {
 		return nil, err
 	}
+
 	r := &recovering{replica: rep, cfg: cfg, plan: &Recovery{Rebuilt: damaged}, kept: log}
 	if err := r.inspect(); err != nil {
 		rep.Close()
@@ -94,11 +101,13 @@ func (r *recovering) rewriteLog() (err error) {
 	if len(r.plan.Holes) == 0 {
 		return nil
 	}
+
 	if newest := r.replica.Snapshots.Newest(); newest != nil {
 		if err := r.replica.RestoreFrom(newest); err != nil {
 			return err
 		}
 	}
+
 	r.kept, err = r.cfg.Rewrite(*r.plan, r.plan.cut)
 	return err
 }
@@ -112,37 +121,57 @@ func (r *recovering) do() error {
 	r.plan.NewClusterID = id.String()
 	if err := r.replica.Identity.Update(func(i *replica.Identity) {
 		i.Supersedes = slices.Compact(append(i.Supersedes, i.ClusterID))
-		i.ClusterID, i.Bootstrap = id, nil
+		i.ClusterID = id
+		i.Bootstrap = nil
 	}); err != nil {
 		return err
 	}
+
 	if err := r.rebuild(); err != nil {
 		return err
 	}
-	if err := r.replica.Snapshots.ForgetMarker(); err != nil { // no leader is left to send the rest of the log
+
+	// Abandon any installation, because no leader is left to send the rest of the log.
+	if err := r.replica.Snapshots.ForgetMarker(); err != nil {
 		return err
 	}
+
 	if err := r.removeDamage(); err != nil {
 		return err
 	}
 	if err := r.forgetDoubt(); err != nil {
 		return err
 	}
+
 	term := r.plan.Term + 1
 	if err := r.replica.Stable.SetUint64([]byte("CurrentTerm"), term); err != nil {
 		return err
 	}
+
 	conf := r.onlyVoter()
-	entry := &raft.Log{Index: r.plan.cut + 1, Term: term, Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(conf)}
+	entry := &raft.Log{
+		Index: r.plan.cut + 1,
+		Term:  term,
+		Type:  raft.LogConfiguration,
+		Data:  raft.EncodeConfiguration(conf),
+	}
 	entries := []*raft.Log{entry}
 	if r.cfg.FirstEntry != nil {
-		entries = append(entries, &raft.Log{Index: entry.Index + 1, Term: term, Type: raft.LogCommand, Data: r.cfg.FirstEntry(id)})
+		entries = append(entries, &raft.Log{
+			Index: entry.Index + 1,
+			Term:  term,
+			Type:  raft.LogCommand,
+			Data:  r.cfg.FirstEntry(id),
+		})
 	}
+
 	if err := r.kept.StoreLogs(entries); err != nil {
 		return fmt.Errorf("write the entry that makes this node the only voter: %w", err)
 	}
 	r.plan.ConfigIndex = entry.Index
-	return r.replica.Peers.ForceConfiguration(conf, entry.Index) // the cut may have removed the last configuration
+
+	// The configuration must be forced, because the cut may have removed one with a higher index.
+	return r.replica.Peers.ForceConfiguration(conf, entry.Index)
 }
 
 // onlyVoter is the configuration with this node alone.
@@ -158,6 +187,7 @@ func (r *recovering) rebuild() (err error) {
 			return fmt.Errorf("put a damaged file aside: %w", err)
 		}
 	}
+
 	if r.replica.Stable == nil {
 		r.replica.Stable, err = hraft.OpenStable(r.replica.Dir, true, r.replica.Fatal)
 	}
@@ -186,8 +216,8 @@ func (r *recovering) removeDamage() error {
 	return nil
 }
 
-// coverHoles leaves only snapshots that cover all holes. A node that started from an older one would silently miss
-// the effects of the lost entries.
+// coverHoles writes a current snapshot if there is none, and retires those that do not cover all holes. A node that started
+// from an older one would silently miss the effects of the lost entries.
 func (r *recovering) coverHoles() error {
 	newest := r.replica.Snapshots.Newest()
 	if applied, _ := r.replica.State.Applied(); newest == nil || newest.StateIndex < applied {
@@ -195,6 +225,7 @@ func (r *recovering) coverHoles() error {
 			return err
 		}
 	}
+
 	last := uint64(0)
 	for _, h := range r.plan.Holes {
 		last = max(last, h.Last)

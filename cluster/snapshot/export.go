@@ -28,12 +28,14 @@ type Export struct {
 // that is held from the current horizon serves every later state.
 func (k *Floor) Export(takeSnapshot func() error) (*Export, error) {
 	x := &Export{hold: &Hold{floor: k}}
+
 	k.mu.Lock()
 	base, _ := k.log.Base()
 	x.Base = max(base, max(k.sm.Horizon(), 1)-1, 2) // the first two entries never hold a payload
 	x.hold.From(x.Base + 1)
 	k.mu.holds[x.hold] = struct{}{}
 	k.mu.Unlock()
+
 	if err := x.open(takeSnapshot); err != nil {
 		return nil, errors.Join(err, x.Close())
 	}
@@ -46,6 +48,7 @@ func (x *Export) open(takeSnapshot func() error) (err error) {
 	if needed := k.sm.Floor(); needed <= x.Base {
 		return fmt.Errorf("this node's log starts after entry %d, but entry %d is still needed", x.Base, needed)
 	}
+
 	if err := takeSnapshot(); err != nil {
 		return err
 	}
@@ -56,13 +59,16 @@ func (x *Export) open(takeSnapshot func() error) (err error) {
 	if m == nil || m.StateIndex < applied {
 		return fmt.Errorf("no snapshot reaches entry %d yet", applied)
 	}
+
 	if x.BaseTerm, err = k.log.RawTermOf(x.Base); err != nil {
 		return fmt.Errorf("read the term of entry %d: %w", x.Base, err)
 	}
+
 	file, data, err := openData(k.snaps.Dir.FS, k.snaps.Path(m.ID), m)
 	if err != nil {
 		return err
 	}
+
 	x.Index = m.StateIndex
 	x.Term = m.StateTerm
 	x.file = file
@@ -73,7 +79,8 @@ func (x *Export) open(takeSnapshot func() error) (err error) {
 // Entry reads an entry, and releases the log up to it. It does not wait for the repair of a damaged entry.
 func (x *Export) Entry(index uint64) (e raft.Log, err error) {
 	e, err = x.hold.Read(index)
-	if errors.Is(err, ErrDeleted) { // an installation clears the log in spite of the hold
+	if errors.Is(err, ErrDeleted) {
+		// Installing a snapshot clears the log in spite of the hold.
 		return e, errExportOvertaken
 	}
 	x.hold.From(index + 1)

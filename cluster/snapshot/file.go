@@ -26,8 +26,8 @@ var crcTable = crc32.MakeTable(crc32.Castagnoli)
 //	| 4        | u32     |                          | JSON      | u32      | u64      | u32c     | u32c   | 4       |
 //	+----------+---------+--------------------------+-----------+---------------------------------------------------+
 //
-// data is what travels to other nodes, and opens with the applied index of the state in it, which Raft's
-// label does not tell:
+// The data section is what other nodes receive. It starts with the applied index of its state, which can differ from Raft's
+// label:
 //
 //	+--------+---------+-------------+------------+--------+------------------------+
 //	| "PSst" | version | state index | state term | crc32c | bytes of the state     |
@@ -36,11 +36,12 @@ var crcTable = crc32.MakeTable(crc32.Castagnoli)
 //
 // Integers are little-endian. The trailer's crc covers meta and the trailer before it; data has its own.
 const (
-	snapMagic      = "PSsn"
-	snapVersion    = 1
-	snapHead       = 8
-	snapTrailer    = 24
-	snapMaxMeta    = 1 << 20
+	snapMagic   = "PSsn"
+	snapVersion = 1
+	snapHead    = 8
+	snapTrailer = 24
+	snapMaxMeta = 1 << 20
+
 	stateMagic     = "PSst"
 	stateVersion   = 1
 	StateHeaderLen = 28
@@ -64,8 +65,13 @@ type Meta struct {
 
 func (m *Meta) raftMeta(index, term uint64) *raft.SnapshotMeta {
 	return &raft.SnapshotMeta{
-		Version: 1, ID: m.ID, Index: index, Term: term, Size: m.Size,
-		Configuration: raft.DecodeConfiguration(m.Configuration), ConfigurationIndex: m.ConfigurationIndex,
+		Version:            1,
+		ID:                 m.ID,
+		Index:              index,
+		Term:               term,
+		Size:               m.Size,
+		Configuration:      raft.DecodeConfiguration(m.Configuration),
+		ConfigurationIndex: m.ConfigurationIndex,
 	}
 }
 
@@ -104,6 +110,7 @@ func newSnapWriter(fsys vfs.FS, path string) (*snapWriter, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create snapshot: %w", err)
 	}
+
 	w := &snapWriter{f: f, w: bufio.NewWriterSize(vfs.NewPieceWriter(f), snapPiece)}
 	head := binary.LittleEndian.AppendUint32([]byte(snapMagic), snapVersion)
 	if _, err := w.w.Write(head); err != nil {
@@ -134,11 +141,13 @@ func (w *snapWriter) finish(m *Meta) error {
 	return w.f.Close()
 }
 
+// end writes the snapshot's metadata and trailer, and syncs the file. It sets the size and checksum in m.
 func (w *snapWriter) end(m *Meta) error {
 	meta, err := json.Marshal(m)
 	if err != nil {
 		return fmt.Errorf("encode snapshot meta: %w", err)
 	}
+
 	m.Size, m.crc = w.size, w.crc
 	end := append([]byte{}, meta...)
 	end = binary.LittleEndian.AppendUint32(end, uint32(len(meta)))
@@ -146,6 +155,7 @@ func (w *snapWriter) end(m *Meta) error {
 	end = binary.LittleEndian.AppendUint32(end, w.crc)
 	end = binary.LittleEndian.AppendUint32(end, crc32.Checksum(end, crcTable))
 	end = append(end, snapMagic...)
+
 	if _, err := w.w.Write(end); err != nil {
 		return fmt.Errorf("write snapshot: %w", err)
 	}
@@ -165,6 +175,7 @@ func readSnapMeta(fsys vfs.FS, path string) (*Meta, error) {
 		return nil, fmt.Errorf("open snapshot: %w", err)
 	}
 	defer f.Close()
+
 	st, err := f.Stat()
 	if err != nil {
 		return nil, fmt.Errorf("open snapshot: %w", err)
@@ -173,6 +184,7 @@ func readSnapMeta(fsys vfs.FS, path string) (*Meta, error) {
 	if size < snapHead+snapTrailer {
 		return nil, datadir.Damaged("snapshot %s: %d bytes", filepath.Base(path), size)
 	}
+
 	var head [snapHead]byte
 	tail := make([]byte, snapTrailer)
 	if _, err := f.ReadAt(head[:], 0); err != nil {
@@ -181,16 +193,20 @@ func readSnapMeta(fsys vfs.FS, path string) (*Meta, error) {
 	if _, err := f.ReadAt(tail, size-snapTrailer); err != nil {
 		return nil, fmt.Errorf("read snapshot: %w", err)
 	}
+
 	if string(head[:4]) != snapMagic || string(tail[20:]) != snapMagic {
 		return nil, datadir.Damaged("snapshot %s: not a snapshot", filepath.Base(path))
 	}
 	if v := binary.LittleEndian.Uint32(head[4:]); v != snapVersion {
 		return nil, datadir.Exit(datadir.ExitVersion, datadir.ErrTooNew, "snapshot %s: version %d, this program reads %d", filepath.Base(path), v, snapVersion)
 	}
-	metaLen, dataLen := int64(binary.LittleEndian.Uint32(tail)), binary.LittleEndian.Uint64(tail[4:])
+
+	metaLen := int64(binary.LittleEndian.Uint32(tail))
+	dataLen := binary.LittleEndian.Uint64(tail[4:])
 	if metaLen > snapMaxMeta || dataLen > uint64(size) || snapHead+int64(dataLen)+metaLen+snapTrailer != size {
 		return nil, datadir.Damaged("snapshot %s: lengths %d and %d in a file of %d", filepath.Base(path), dataLen, metaLen, size)
 	}
+
 	meta := make([]byte, metaLen, metaLen+16)
 	if _, err := f.ReadAt(meta, size-snapTrailer-metaLen); err != nil {
 		return nil, fmt.Errorf("read snapshot: %w", err)
@@ -198,6 +214,7 @@ func readSnapMeta(fsys vfs.FS, path string) (*Meta, error) {
 	if crc32.Checksum(append(meta, tail[:16]...), crcTable) != binary.LittleEndian.Uint32(tail[16:]) {
 		return nil, datadir.Damaged("snapshot %s: trailer checksum mismatch", filepath.Base(path))
 	}
+
 	m := &Meta{Size: int64(dataLen), crc: binary.LittleEndian.Uint32(tail[12:])}
 	if err := json.Unmarshal(meta, m); err != nil {
 		return nil, datadir.Damaged("snapshot %s: meta: %v", filepath.Base(path), err)
@@ -211,6 +228,7 @@ func openData(fsys vfs.FS, path string, m *Meta) (io.Closer, *io.SectionReader, 
 	if err != nil {
 		return nil, nil, fmt.Errorf("open snapshot: %w", err)
 	}
+
 	sum := crc32.New(crcTable)
 	if _, err := io.Copy(sum, io.NewSectionReader(f, snapHead, m.Size)); err != nil {
 		f.Close()
@@ -223,7 +241,7 @@ func openData(fsys vfs.FS, path string, m *Meta) (io.Closer, *io.SectionReader, 
 	return f, io.NewSectionReader(f, snapHead, m.Size), nil
 }
 
-// verifySnapshot reads a whole file back from the disk, around the page cache as far as the system lets.
+// verifySnapshot reads a whole file back from disk and checks it, bypassing the page cache where the system allows.
 func verifySnapshot(fsys vfs.FS, path string) error {
 	f, err := fsys.Open(path)
 	if err != nil {
@@ -235,11 +253,13 @@ func verifySnapshot(fsys vfs.FS, path string) error {
 	if err := errors.Join(err, f.Close()); err != nil {
 		return fmt.Errorf("read snapshot back: %w", err)
 	}
+
 	m, err := readSnapMeta(fsys, path)
 	if err != nil {
 		return err
 	}
 	m.ID = filepath.Base(path)
+
 	data, _, err := openData(fsys, path, m)
 	if err != nil {
 		return err

@@ -14,10 +14,11 @@ import (
 )
 
 const (
-	// pinPatience is how long a transfer may make no progress before it no longer holds the floor.
-	pinPatience = 60 * time.Second
-	// restoreRate is the least that a receiver restores of a state, bytes a second: of that nothing is
-	// heard until it is done.
+	// pinTimeout is how long a transfer may make no progress before it no longer holds the floor.
+	pinTimeout = 60 * time.Second
+
+	// restoreRate is the lowest rate, in bytes per second, at which a receiver is expected to restore a state. It reports
+	// no progress until it has finished.
 	restoreRate = 1 << 20
 )
 
@@ -30,6 +31,7 @@ type Floor struct {
 	sm     State
 	snaps  *Store
 	logger *slog.Logger
+
 	// Stalled, if set, must abort the transfer to a peer that makes no progress.
 	Stalled func(peer string)
 	// MustYield, if set, reports whether new events now need the space that a transfer to this peer holds.
@@ -45,7 +47,8 @@ type Floor struct {
 // NewFloor makes the floor of a node.
 func NewFloor(log *hraft.LogStore, sm State, snaps *Store, logger *slog.Logger) *Floor {
 	k := &Floor{log: log, sm: sm, snaps: snaps, logger: logger}
-	k.mu.pins, k.mu.holds = map[*floorPin]struct{}{}, map[*Hold]struct{}{}
+	k.mu.pins = map[*floorPin]struct{}{}
+	k.mu.holds = map[*Hold]struct{}{}
 	return k
 }
 
@@ -63,15 +66,16 @@ type floorPin struct {
 	progress time.Time
 }
 
-// patience is how long the transfer may make no progress now. Until it begins only this node works on it.
-func (p *floorPin) patience() time.Duration {
+// stallTimeout returns how long the transfer may go without progress in its current stage. There is no limit before the
+// transfer begins, because only this node is working on it.
+func (p *floorPin) stallTimeout() time.Duration {
 	switch {
 	case p.open && p.peer == "":
 		return math.MaxInt64
 	case p.open && p.whole:
-		return pinPatience + time.Duration(p.size/restoreRate)*time.Second
+		return pinTimeout + time.Duration(p.size/restoreRate)*time.Second
 	}
-	return pinPatience
+	return pinTimeout
 }
 
 // pin chooses the label for a snapshot that is about to be sent and holds the floor there.
@@ -80,8 +84,10 @@ func (k *Floor) pin(m *Meta) (label, term uint64, p *floorPin, err error) {
 	if err != nil {
 		return 0, 0, nil, err
 	}
+
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	label = min(m.StateIndex, max(k.sm.Floor(), 1)-1)
 	if mutant.On(mutant.LabelAtFloor) {
 		label = min(m.StateIndex, k.sm.Floor())
@@ -90,16 +96,20 @@ func (k *Floor) pin(m *Meta) (label, term uint64, p *floorPin, err error) {
 		k.logger.Error("the log is cut above the floor", "base", base, "label", label)
 		label = base
 	}
-	label = max(label, 2) // 1 and 2 are the first configuration and the first leader's no-op: never a payload
+
+	// Entries 1 and 2 are the first configuration and the first leader's no-op, so they never hold a payload.
+	label = max(label, 2)
 	if label > m.StateIndex {
 		return 0, 0, nil, fmt.Errorf("the log begins above its state at %d", m.StateIndex)
 	}
+
 	term = m.StateTerm
 	if label != m.StateIndex {
 		if term, err = k.log.TermOf(label); err != nil {
 			return 0, 0, nil, fmt.Errorf("read the term at %d: %w", label, err)
 		}
 	}
+
 	p = &floorPin{keeper: k, label: label, target: last, open: true, size: m.Size, progress: time.Now()}
 	k.mu.pins[p] = struct{}{}
 	return label, term, p, nil
@@ -118,7 +128,7 @@ func (p *floorPin) assign(peer string) {
 	p.progress = time.Now()
 }
 
-// read notes that the peer took another piece, or with io.EOF all there is.
+// read records that the peer has read another piece, or the whole snapshot if err is io.EOF.
 func (p *floorPin) read(err error) {
 	p.keeper.mu.Lock()
 	defer p.keeper.mu.Unlock()
@@ -126,10 +136,11 @@ func (p *floorPin) read(err error) {
 	p.whole = p.whole || errors.Is(err, io.EOF)
 }
 
-// readerClosed ends a pin that no transfer took over; the patience of one that did begins now.
+// readerClosed releases the pin if no transfer took it over. Otherwise it restarts the stall timeout.
 func (p *floorPin) readerClosed() {
 	p.keeper.mu.Lock()
 	defer p.keeper.mu.Unlock()
+
 	p.open = false
 	p.progress = time.Now()
 	if p.peer == "" {
@@ -142,6 +153,7 @@ func (p *floorPin) readerClosed() {
 func (k *Floor) Reached(peer string, base, last uint64) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	for p := range k.mu.pins {
 		if p.peer != peer || base < p.label {
 			continue
@@ -163,12 +175,15 @@ func (k *Floor) Advance() {
 	if !ok || k.snaps.Pending() != nil {
 		return
 	}
+
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	floor := min(behind+1, k.sm.Floor(), k.sm.Horizon()+1) // the log keeps the entry before its floor too
+
+	// The log also keeps the entry just before its floor.
+	floor := min(behind+1, k.sm.Floor(), k.sm.Horizon()+1)
 	unpinned := floor
 	for p := range k.mu.pins {
-		stalled := time.Since(p.progress) > p.patience()
+		stalled := time.Since(p.progress) > p.stallTimeout()
 		if stalled || k.yields(p, unpinned) {
 			k.logger.Warn("a snapshot transfer no longer holds the floor",
 				"peer", p.peer, "label", p.label, "reached", p.reached, "target", p.target, "stalled", stalled)
@@ -180,9 +195,11 @@ func (k *Floor) Advance() {
 		}
 		floor = min(floor, p.label)
 	}
+
 	for h := range k.mu.holds {
 		floor = min(floor, h.next.Load())
 	}
+
 	k.log.SetFloor(floor)
 }
 

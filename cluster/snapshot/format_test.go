@@ -47,8 +47,15 @@ func writeTestSnapshot(t *testing.T, path string) {
 	require.NoError(t, err)
 	_, err = w.Write(append(EncodeStateHeader(48, 2), "the state"...))
 	require.NoError(t, err)
-	require.NoError(t, w.finish(&Meta{ID: "x", StateIndex: 48, StateTerm: 2, LabelIndex: 24, LabelTerm: 2, ConfigurationIndex: 4,
-		Configuration: raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{{ID: "n1", Address: "n1"}}})}))
+	require.NoError(t, w.finish(&Meta{
+		ID:                 "x",
+		StateIndex:         48,
+		StateTerm:          2,
+		LabelIndex:         24,
+		LabelTerm:          2,
+		ConfigurationIndex: 4,
+		Configuration:      raft.EncodeConfiguration(raft.Configuration{Servers: []raft.Server{{ID: "n1", Address: "n1"}}}),
+	}))
 }
 
 // I10: every flipped bit and every lost tail of a snapshot is detected.

@@ -11,9 +11,9 @@ import (
 // ErrDeleted means that an entry is no longer in this node's log.
 var ErrDeleted = errors.New("the entry is no longer in this node's log")
 
-// Hold keeps the entries from an index on from being deleted. It has no time limit, so its owner must limit it. It
-// cannot bring back what the log has let go already, and the installation of a snapshot ignores it. Its methods are safe
-// for concurrent use.
+// Hold keeps the entries from an index on from being deleted. It has no time limit, so its owner must impose one. It cannot
+// bring back entries that are already deleted, and installing a snapshot ignores it. Its methods are safe for concurrent
+// use.
 type Hold struct {
 	floor *Floor
 	next  atomic.Uint64 // the first entry that is held
@@ -44,7 +44,8 @@ func (h *Hold) Release() {
 // Read reads an entry, or returns ErrDeleted. It does not wait for the repair of a damaged entry.
 func (h *Hold) Read(index uint64) (e raft.Log, err error) {
 	err = h.floor.log.Log.GetLog(index, &e)
-	// The base is read afterwards, because it reads as an empty entry.
+
+	// Check the base after the read, because GetLog returns an empty entry for the base rather than an error.
 	if base, _ := h.floor.log.Base(); base >= index {
 		return e, ErrDeleted
 	}

@@ -55,9 +55,11 @@ func (s *Store) CompleteInstall(sm State, marker *Marker, data io.Reader) (stale
 		}
 		stale = last >= marker.LabelIndex
 	}
+
 	if err := RestoreState(sm, data); err != nil {
 		return false, err
 	}
+
 	applied, _ := sm.Applied()
 	return stale, s.installed(marker, applied)
 }
@@ -72,16 +74,21 @@ func RestoreState(sm State, data io.Reader) error {
 	if err != nil {
 		return err
 	}
+
 	if applied, _ := sm.Applied(); applied >= index {
 		return nil
 	}
+
 	chaos.Point("cluster.before_restore")
 	if err := sm.Restore(data); err != nil {
 		return fmt.Errorf("restore the state machine: %w", err)
 	}
-	if err := sm.Checkpoint(); err != nil { // what comes next forgets how to do this again
+
+	// The restored state must be durable, because the caller goes on to discard what a second attempt would need.
+	if err := sm.Checkpoint(); err != nil {
 		return fmt.Errorf("checkpoint the restored state: %w", err)
 	}
+
 	if gotIndex, gotTerm := sm.Applied(); gotIndex != index || gotTerm != term {
 		return fmt.Errorf("restore the state machine: applied (%d, %d), the snapshot says (%d, %d)", gotIndex, gotTerm, index, term)
 	}
@@ -92,6 +99,7 @@ func RestoreState(sm State, data io.Reader) error {
 func (s *Store) installed(marker *Marker, until uint64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	kept := s.mu.snaps[:0]
 	for _, m := range s.mu.snaps {
 		if m.ID == marker.ID {
@@ -103,9 +111,11 @@ func (s *Store) installed(marker *Marker, until uint64) error {
 		}
 	}
 	s.mu.snaps = kept
+
 	chaos.Point("cluster.before_catching_up")
 	next := *marker
-	next.Phase, next.Until = PhaseCatchingUp, until
+	next.Phase = PhaseCatchingUp
+	next.Until = until
 	if err := s.markerFile.Save(&next); err != nil {
 		return err
 	}
@@ -121,8 +131,10 @@ func (s *Store) CatchingUp() (until uint64, still bool, err error) {
 		return 0, true, fmt.Errorf("read the end of the log: %w", err)
 	}
 	last = min(last, s.Log.Durable())
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	m := s.mu.marker
 	if m == nil {
 		return 0, false, nil
@@ -130,6 +142,7 @@ func (s *Store) CatchingUp() (until uint64, still bool, err error) {
 	if m.Phase == PhaseInstalling || last < m.Until {
 		return m.Until, true, nil
 	}
+
 	if err := s.markerFile.Remove(); err != nil {
 		return m.Until, true, err
 	}
@@ -142,8 +155,14 @@ func (s *Store) CatchingUp() (until uint64, still bool, err error) {
 func (s *Store) CatchUpFrom(m *Meta, index, term, until uint64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	marker := &Marker{
-		Phase: PhaseCatchingUp, ID: m.ID, LabelIndex: index, LabelTerm: term, Until: until, Own: s.mu.marker == nil || s.mu.marker.Own,
+		Phase:      PhaseCatchingUp,
+		ID:         m.ID,
+		LabelIndex: index,
+		LabelTerm:  term,
+		Until:      until,
+		Own:        s.mu.marker == nil || s.mu.marker.Own,
 	}
 	if err := s.markerFile.Save(marker); err != nil {
 		return err

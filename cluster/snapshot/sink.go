@@ -14,14 +14,16 @@ var (
 
 // Sink receives one snapshot. It is an installation unless Local is called first.
 type Sink struct {
-	store    *Store
-	w        *snapWriter
-	tmp      string
-	gen      uint64
-	Meta     Meta
-	isLocal  bool
-	head     []byte // the state header of an installation, until it is whole
-	Fetched  bool   // requested by a node without usable state; accepted even if the log holds the label
+	store *Store
+	w     *snapWriter
+	tmp   string
+	gen   uint64
+
+	Meta    Meta
+	isLocal bool
+	head    []byte // the state header of an installation, until it is whole
+	Fetched bool   // requested by a node without usable state; accepted even if the log holds the label
+
 	done     bool
 	rejected error
 }
@@ -57,10 +59,12 @@ func (k *Sink) begin(p []byte) error {
 	if k.rejected != nil {
 		return k.rejected
 	}
+
 	k.head = append(k.head, p[:min(len(p), StateHeaderLen-len(k.head))]...)
 	if len(k.head) < StateHeaderLen {
 		return nil
 	}
+
 	var err error
 	k.Meta.StateIndex, k.Meta.StateTerm, err = decodeStateHeader(k.head)
 	return err
@@ -95,18 +99,23 @@ func (k *Sink) Close() error {
 		k.Cancel()
 		return err
 	}
+
 	k.done = true
-	// Random, since the same state may come twice: taken here, and sent by a leader after a restart.
-	// Neither file may stand for the other.
+
+	// The id has a random part, because the same state may be stored twice: once taken here, and once sent by a leader
+	// after a restart. The two files must not be confused.
 	k.Meta.ID = fmt.Sprintf("%020d-%d-%s", k.Meta.StateIndex, k.Meta.StateTerm, uid.New())
 	if err := k.w.finish(&k.Meta); err != nil {
 		_ = k.store.Dir.FS.Remove(k.tmp)
 		return err
 	}
-	if err := verifySnapshot(k.store.Dir.FS, k.tmp); err != nil { // the log behind an older one goes because of this one
+
+	// Verify the file before relying on it, because it allows older log entries to be deleted.
+	if err := verifySnapshot(k.store.Dir.FS, k.tmp); err != nil {
 		_ = k.store.Dir.FS.Remove(k.tmp)
 		return fmt.Errorf("read a new snapshot back: %w", err)
 	}
+
 	var marker *Marker
 	if !k.isLocal {
 		marker = &Marker{Phase: PhaseInstalling, ID: k.Meta.ID, LabelIndex: k.Meta.LabelIndex, LabelTerm: k.Meta.LabelTerm}
@@ -128,6 +137,7 @@ func (k *Sink) check() error {
 		}
 		return nil
 	}
+
 	k.store.mu.Lock()
 	defer k.store.mu.Unlock()
 	return k.store.forwardLocked(&k.Meta, k.gen)
@@ -138,6 +148,7 @@ func (k *Sink) Cancel() error {
 	if k.done {
 		return nil
 	}
+
 	k.done = true
 	k.w.f.Close()
 	return k.store.Dir.FS.Remove(k.tmp)

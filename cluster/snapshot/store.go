@@ -57,13 +57,17 @@ type Store struct {
 	}
 }
 
+// KeepSnapshots is the number of snapshots that a node retains.
 const KeepSnapshots = 2
 
 // Open loads the snapshots of a data directory. It sets damaged ones aside and removes temporary files.
 func Open(dataDir datadir.Dir, log *hraft.LogStore, logger *slog.Logger, onDamage func()) (*Store, error) {
 	s := &Store{
-		Dir: datadir.Dir{FS: dataDir.FS, Path: dataDir.Join("snapshots")}, Log: log,
-		markerFile: MarkerFile(dataDir), logger: logger, onDamage: onDamage,
+		Dir:        datadir.Dir{FS: dataDir.FS, Path: dataDir.Join("snapshots")},
+		Log:        log,
+		markerFile: MarkerFile(dataDir),
+		logger:     logger,
+		onDamage:   onDamage,
 	}
 	if err := s.Dir.FS.MkdirAll(s.Dir.Path, 0o700); err != nil {
 		return nil, fmt.Errorf("make snapshot directory: %w", err)
@@ -71,6 +75,7 @@ func Open(dataDir datadir.Dir, log *hraft.LogStore, logger *slog.Logger, onDamag
 	if err := s.markerFile.Load(&s.mu.marker); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
+
 	entries, err := s.Dir.FS.ReadDir(s.Dir.Path)
 	if err != nil {
 		return nil, fmt.Errorf("read snapshot directory: %w", err)
@@ -88,10 +93,12 @@ func Open(dataDir datadir.Dir, log *hraft.LogStore, logger *slog.Logger, onDamag
 			}
 		}
 	}
+
 	s.sortLocked()
 	return s, nil
 }
 
+// load verifies a snapshot file and adds it to the store, or sets it aside if it is damaged.
 func (s *Store) load(path string) error {
 	m, err := readSnapMeta(s.Dir.FS, path)
 	if err == nil {
@@ -106,12 +113,13 @@ func (s *Store) load(path string) error {
 	if err != nil {
 		return err
 	}
+
 	m.ID = strings.TrimSuffix(filepath.Base(path), ".snap")
 	s.mu.snaps = append(s.mu.snaps, m)
 	return nil
 }
 
-// setAside keeps a damaged file for people to look at.
+// setAside renames a damaged file, so that it is no longer used but can still be inspected.
 func (s *Store) setAside(path string, why error) error {
 	s.logger.Error("a damaged snapshot is set aside", "path", path, "error", why)
 	if s.onDamage != nil {
@@ -127,10 +135,12 @@ func (s *Store) setAside(path string, why error) error {
 func (s *Store) Drop(m *Meta, why error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	i := slices.Index(s.mu.snaps, m)
 	if i < 0 {
 		return
 	}
+
 	s.mu.snaps = slices.Delete(slices.Clone(s.mu.snaps), i, i+1)
 	if err := s.setAside(s.Path(m.ID), why); err != nil {
 		s.logger.Error("snapshot", "error", err)
@@ -141,6 +151,7 @@ func (s *Store) Drop(m *Meta, why error) {
 func (s *Store) Retire(index uint64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	kept := make([]*Meta, 0, len(s.mu.snaps))
 	for _, m := range s.mu.snaps {
 		if m.StateIndex >= index {
@@ -152,6 +163,7 @@ func (s *Store) Retire(index uint64) error {
 			return fmt.Errorf("set aside a snapshot that predates the lost entries: %w", err)
 		}
 	}
+
 	s.mu.snaps = kept
 	return s.Dir.Sync()
 }
@@ -222,7 +234,7 @@ func (s *Store) Generation() uint64 {
 	return s.mu.gen
 }
 
-// startIndexLocked is where a restart begins from m.
+// startIndexLocked returns the position at which Raft starts if it restarts from m.
 func (s *Store) startIndexLocked(m *Meta) (index, term uint64) {
 	if k := s.mu.marker; k != nil && k.ID == m.ID {
 		return k.LabelIndex, k.LabelTerm
@@ -234,6 +246,7 @@ func (s *Store) startIndexLocked(m *Meta) (index, term uint64) {
 func (s *Store) List() ([]*raft.SnapshotMeta, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	out := make([]*raft.SnapshotMeta, 0, len(s.mu.snaps))
 	for _, m := range s.mu.snaps {
 		out = append(out, m.raftMeta(s.startIndexLocked(m)))
@@ -259,7 +272,9 @@ func (s *Store) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if m == nil {
 		return nil, nil, fmt.Errorf("open snapshot %s: there is none", id)
 	}
-	if marker != nil && marker.ID == id && marker.Phase == PhaseInstalling { // our own restore
+
+	// Raft is opening the snapshot that it has just received, in order to restore it.
+	if marker != nil && marker.ID == id && marker.Phase == PhaseInstalling {
 		f, data, err := s.OpenData(m)
 		if err != nil {
 			return nil, nil, err
@@ -269,15 +284,18 @@ func (s *Store) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if marker != nil {
 		return nil, nil, fmt.Errorf("open snapshot %s: an installation is still in progress", id)
 	}
+
 	label, term, pin, err := s.Floor.pin(m)
 	if err != nil {
 		return nil, nil, fmt.Errorf("label snapshot %s: %w", id, err)
 	}
+
 	f, data, err := s.OpenData(m)
 	if err != nil {
 		pin.release()
 		if errors.Is(err, datadir.ErrDamaged) || errors.Is(err, os.ErrNotExist) {
-			s.Drop(m, err) // the older one is sent, and a new one is due
+			// The older snapshot will be sent instead, and a new one becomes due.
+			s.Drop(m, err)
 		}
 		return nil, nil, err
 	}
@@ -288,7 +306,7 @@ func (s *Store) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 type Reader struct {
 	f    io.Closer
 	data io.Reader
-	pin  *floorPin // nil in the restore of what was installed here
+	pin  *floorPin // nil when restoring a snapshot that this node has received
 }
 
 // Read implements io.Reader. Each read counts as progress of the transfer.
@@ -320,24 +338,34 @@ func (s *Store) Create(version raft.SnapshotVersion, index, term uint64, conf ra
 	if version != 1 {
 		return nil, fmt.Errorf("create snapshot: version %d", version)
 	}
+
 	s.mu.Lock()
 	s.mu.tmp++
 	name := fmt.Sprintf("%d-%d.tmp", time.Now().UnixNano(), s.mu.tmp)
 	s.mu.Unlock()
+
 	w, err := newSnapWriter(s.Dir.FS, s.Dir.Join(name))
 	if err != nil {
 		return nil, err
 	}
 	return &Sink{
-		store: s, w: w, tmp: s.Dir.Join(name), gen: s.Generation(),
-		Meta: Meta{LabelIndex: index, LabelTerm: term, Configuration: raft.EncodeConfiguration(conf), ConfigurationIndex: confIndex},
+		store: s,
+		w:     w,
+		tmp:   s.Dir.Join(name),
+		gen:   s.Generation(),
+		Meta: Meta{
+			LabelIndex:         index,
+			LabelTerm:          term,
+			Configuration:      raft.EncodeConfiguration(conf),
+			ConfigurationIndex: confIndex,
+		},
 	}, nil
 }
 
 // forwardLocked rejects a local snapshot if it is no newer than the stored ones, or was begun before an
 // installation.
 func (s *Store) forwardLocked(m *Meta, gen uint64) error {
-	if gen != s.mu.gen || len(s.mu.snaps) > 0 && s.mu.snaps[0].StateIndex >= m.StateIndex {
+	if gen != s.mu.gen || (len(s.mu.snaps) > 0 && s.mu.snaps[0].StateIndex >= m.StateIndex) {
 		return fmt.Errorf("close snapshot at %d: %w", m.StateIndex, ErrBackwards)
 	}
 	return nil
@@ -345,20 +373,22 @@ func (s *Store) forwardLocked(m *Meta, gen uint64) error {
 
 // put makes a finished file visible.
 func (s *Store) put(tmp string, m *Meta, gen uint64, marker *Marker) error {
+	// Hold the lock during I/O, so that Raft never sees a partial update. It rarely lists or opens snapshots.
 	s.mu.Lock()
-	defer s.mu.Unlock() // IO under the lock: Raft lists and opens rarely, and must not see half of this
+	defer s.mu.Unlock()
+
 	if marker == nil {
 		if err := s.forwardLocked(m, gen); err != nil {
 			return err
 		}
-	}
-	if marker != nil {
+	} else {
 		if err := s.markerFile.Save(marker); err != nil {
 			return err
 		}
 		s.mu.marker = marker
 		s.mu.gen++
 	}
+
 	chaos.Point("cluster.before_snapshot_rename")
 	if err := s.Dir.FS.Rename(tmp, s.Path(m.ID)); err != nil {
 		return fmt.Errorf("rename snapshot: %w", err)
@@ -367,11 +397,14 @@ func (s *Store) put(tmp string, m *Meta, gen uint64, marker *Marker) error {
 	if err := s.Dir.Sync(); err != nil {
 		return err
 	}
+
 	s.mu.snaps = append(s.mu.snaps, m)
 	s.sortLocked()
 	if marker != nil {
-		return nil // the others go when the installation is complete
+		// The other snapshots are removed when the installation completes.
+		return nil
 	}
+
 	for len(s.mu.snaps) > KeepSnapshots {
 		last := s.mu.snaps[len(s.mu.snaps)-1]
 		if err := s.Dir.Remove(last.ID + ".snap"); err != nil {

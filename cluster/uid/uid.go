@@ -33,6 +33,7 @@ func (id *ID) UnmarshalText(b []byte) error {
 	if len(b) != 32 {
 		return fmt.Errorf("id %q: must be 32 hex digits", b)
 	}
+
 	_, err := hex.Decode(id[:], b)
 	return err
 }

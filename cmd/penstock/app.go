@@ -15,7 +15,7 @@ import (
 	"penstock/client"
 	"penstock/cluster/datadir"
 	"penstock/internal/formats"
-	"penstock/internal/words"
+	"penstock/internal/humanize"
 	"penstock/node"
 	"penstock/node/storage/backup/archive"
 	"penstock/node/storage/backup/encryption"
@@ -40,12 +40,14 @@ type app struct {
 	stdout, stderr io.Writer
 	environ        []string
 
+	// These fields hold the flags that several commands share.
 	addr      string
 	output    string
 	timeout   time.Duration
 	tokenFile string
 	tls       tlsFlags
 	stale     bool
+	variables variableFlags
 }
 
 // usageError marks invalid arguments or flags.
@@ -58,15 +60,17 @@ var (
 	errActionUnknown = fmt.Errorf("%w", errReported)
 )
 
-// run parses and executes; it returns the exit code.
+// run executes the command that args select and returns the exit code.
 func (a *app) run(ctx context.Context, args []string) int {
 	a.stdout, a.stderr = escaper{a.stdout}, escaper{a.stderr}
-	root := a.root()
+
+	root := a.rootCommand()
 	root.SetArgs(args)
 	root.SetIn(a.stdin)
 	root.SetOut(a.stdout)
 	root.SetErr(a.stderr)
 	addCompletion(root)
+
 	err := root.ExecuteContext(ctx)
 	if err != nil && !errors.Is(err, errReported) {
 		fmt.Fprintln(a.stderr, "penstock: "+err.Error()+a.hint(err))
@@ -77,7 +81,10 @@ func (a *app) run(ctx context.Context, args []string) int {
 // hint returns advice for the errors that new users run into.
 func (a *app) hint(err error) string {
 	p, responded := client.AsProblem(err)
-	var fromAWS interface{ Service() string } // the SDK's errors, which say nothing about a node
+
+	// Errors from the AWS SDK have this method. They are not about a node, so none of the hints apply.
+	var fromAWS interface{ Service() string }
+
 	switch {
 	case errors.As(err, &fromAWS):
 		return ""
@@ -89,7 +96,7 @@ func (a *app) hint(err error) string {
 		return tlsHint(err)
 	case p.Kind() == "no-such-channel":
 		return " (see `penstock channel list`)"
-	case p.Title == "no such route":
+	case p.Kind() == "no-such-route":
 		return " (the node may be older than this command)"
 	case p.Kind() == "unauthorized":
 		return a.tokenHint()
@@ -131,22 +138,32 @@ func exitCode(err error) int {
 	return node.ExitCode(err)
 }
 
-func (a *app) root() *cobra.Command {
+func (a *app) rootCommand() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "penstock",
 		Short: "Accept events over HTTP, store them durably and deliver them",
 		Long: `Penstock accepts events over HTTP. It acknowledges a request once a majority of the nodes has it on disk.
-It then delivers every event to the emitters of its channel, with retries and a dead letter queue.`,
-		SilenceErrors: true, SilenceUsage: true,
+It then delivers every event to the emitters of its channel, with retries and a dead letter queue.
+
+Commands take CHANNEL or CHANNEL/EMITTER as their first argument, and an event by the id that its producer gave it.
+To try Penstock on this machine, run "penstock dev --demo".`,
+		SilenceErrors: true,
+		SilenceUsage:  true,
 	}
-	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
+	root.SetFlagErrorFunc(flagError)
+
 	f := root.PersistentFlags()
 	f.StringVar(&a.addr, "addr", a.defaultAddr(), "nodes to talk to, comma-separated host:port (or $PENSTOCK_ADDR)")
 	f.StringVarP(&a.output, "output", "o", "table", "table | wide | json")
 	f.StringVar(&a.tokenFile, "token-file", a.defaultTokenFile(), "file that contains your token (or $PENSTOCK_TOKEN_FILE, or the token itself in $PENSTOCK_TOKEN)")
 	f.DurationVar(&a.timeout, "timeout", 15*time.Second, "timeout for one request to one node")
 	a.addTLSFlags(root)
+
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
+		if err := rejectEmptySelectors(cmd); err != nil {
+			return err
+		}
+
 		if a.output == "yaml" && cmd.Annotations[printsYAML] != "" {
 			return nil
 		}
@@ -155,7 +172,7 @@ It then delivers every event to the emitters of its channel, with retries and a 
 		}
 		return nil
 	}
-	root.AddCommand(a.statusCommand(), a.topCommand(), secretCommand(a))
+
 	group(root)
 	showVersion := root.Flags().Bool("version", false, "print the version")
 	root.RunE = func(cmd *cobra.Command, _ []string) error {
@@ -164,11 +181,9 @@ It then delivers every event to the emitters of its channel, with retries and a 
 		}
 		return cmd.Help()
 	}
-	root.AddCommand(a.devCommand(), a.serverCommand(), a.channelCommand(), a.sendCommand(), a.tailCommand(), a.ledgerCommand(),
-		replayCommand(a), jobCommands{a}.command(),
-		a.searchCommand(), a.explainCommand(), a.dlqCommand(), a.auditCommand(), a.emitterCommand(), sourceCommand(a), offsetsCommand(a), a.clusterCommand(), a.healthCommand(), a.configCommand(), a.tokenCommand(), a.walCommand(),
-		a.tlsCommand(), a.benchCommand(), a.versionCommand())
-	root.AddCommand(connectorCommand(a), backupCommand(a), restoreCommand(a), drillCommand(a), idleCommand(a))
+
+	a.addCommands(root)
+	acceptDays(root)
 	return root
 }
 
@@ -202,9 +217,11 @@ func (a *app) defaultAddr() string {
 	return "127.0.0.1:7070"
 }
 
+// defaultTokenFile returns the default of --token-file. The flag takes precedence over $PENSTOCK_TOKEN, which takes
+// precedence over $PENSTOCK_TOKEN_FILE.
 func (a *app) defaultTokenFile() string {
 	if a.getenv("PENSTOCK_TOKEN") != "" {
-		return "" // precedence: the flag, then $PENSTOCK_TOKEN, then $PENSTOCK_TOKEN_FILE
+		return ""
 	}
 	return a.getenv("PENSTOCK_TOKEN_FILE")
 }
@@ -213,7 +230,7 @@ func (a *app) defaultTokenFile() string {
 func group(c *cobra.Command) *cobra.Command {
 	c.Args = func(cmd *cobra.Command, args []string) error {
 		if len(args) > 0 {
-			return usageError{fmt.Errorf("unknown command %q for %q%s", args[0], cmd.CommandPath(), nearest(cmd, args[0]))}
+			return usageError{fmt.Errorf("unknown command %q for %q%s", args[0], cmd.CommandPath(), suggestCommand(cmd, args[0]))}
 		}
 		return nil
 	}
@@ -221,9 +238,14 @@ func group(c *cobra.Command) *cobra.Command {
 	return c
 }
 
-// nearest suggests commands for a mistyped word.
-func nearest(cmd *cobra.Command, word string) string {
-	cmd.SuggestionsMinimumDistance = 2 // cobra sets its default only where it makes the error itself
+// suggestCommand suggests commands for a mistyped word.
+func suggestCommand(cmd *cobra.Command, word string) string {
+	if ours, ok := synonyms[cmd.Name()][word]; ok {
+		return "; did you mean " + ours + "?"
+	}
+
+	// Cobra applies its default distance only when it builds the error itself.
+	cmd.SuggestionsMinimumDistance = 2
 	near := cmd.SuggestionsFor(word)
 	if word == "" || len(near) == 0 {
 		return ""
@@ -235,28 +257,33 @@ func nearest(cmd *cobra.Command, word string) string {
 func args(check cobra.PositionalArgs) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, list []string) error {
 		if check(cmd, list) != nil {
-			return usageError{fmt.Errorf("got %s; usage: %s", words.Count(len(list), "argument"), cmd.UseLine())}
+			var suggestion string
+			if len(list) > 0 {
+				suggestion = suggestCommand(cmd, list[0])
+			}
+			return usageError{fmt.Errorf("got %s; usage: %s%s", humanize.Count(len(list), "argument"), cmd.UseLine(), suggestion)}
 		}
 		return nil
 	}
 }
 
-// mayBeStale adds --stale to a read-only command.
-func (a *app) mayBeStale(c *cobra.Command) *cobra.Command {
+// withStaleFlag adds --stale to a read-only command.
+func (a *app) withStaleFlag(c *cobra.Command) *cobra.Command {
 	c.Flags().BoolVar(&a.stale, "stale", false, "read the node's local state, which needs no quorum but may be out of date")
 	return c
 }
 
-// connect makes the client of --addr.
+// connect returns a client for the nodes in --addr. The caller must close it.
 func (a *app) connect() (*client.Client, error) { return a.connectTo(a.addr) }
 
-// connected calls do with the client of --addr.
-func (a *app) connected(do func(*client.Client) error) error {
+// withClient calls do with a client for the nodes in --addr, and closes the client afterwards.
+func (a *app) withClient(do func(*client.Client) error) error {
 	c, err := a.connect()
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+
 	return do(c)
 }
 
@@ -265,12 +292,18 @@ func (a *app) connectTo(addresses string) (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	tlsConfig, err := a.tlsConfig()
 	if err != nil {
 		return nil, err
 	}
+
 	c, err := client.New(client.Config{
-		Addresses: client.SplitAddresses(addresses), Timeout: a.timeout, Token: token, Stale: a.stale, TLS: tlsConfig,
+		Addresses: client.SplitAddresses(addresses),
+		Timeout:   a.timeout,
+		Token:     token,
+		Stale:     a.stale,
+		TLS:       tlsConfig,
 	})
 	if err != nil {
 		return nil, usageError{fmt.Errorf("--addr: %w", err)}
@@ -283,10 +316,10 @@ func interruptible(ctx context.Context) (context.Context, context.CancelFunc) {
 	return signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
 }
 
-// patience limits how long a command waits for a leader. Tests shorten it.
-var patience = 20 * time.Second
+// retryTimeout limits how long a command waits out a temporary state, such as an election. Tests shorten it.
+var retryTimeout = 20 * time.Second
 
-// patiently retries an idempotent change after temporary failures, for at most patience.
-func patiently(ctx context.Context, change func() error) error {
-	return client.Retry{For: patience}.Do(ctx, change)
+// retryTemporary retries an idempotent change after temporary failures, for at most retryTimeout.
+func retryTemporary(ctx context.Context, change func() error) error {
+	return client.Retry{For: retryTimeout}.Do(ctx, change)
 }

@@ -1,18 +1,19 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
 
 	"penstock/client/apitype"
-	"penstock/internal/words"
+	"penstock/internal/humanize"
 )
 
-// attemptTime has milliseconds, because attempts follow each other closely.
-const attemptTime = "2006-01-02T15:04:05.000Z07:00"
+// attemptTimeLayout is the layout for the time of an attempt. It has milliseconds, because attempts follow each other closely.
+const attemptTimeLayout = "2006-01-02T15:04:05.000Z07:00"
 
-// attemptResult says how an attempt has ended: "delivered, status 200".
+// attemptResult describes how an attempt ended, for example "delivered, status 200".
 func attemptResult(a apitype.Attempt) string {
 	text := a.Result
 	if a.Error != "" {
@@ -20,6 +21,7 @@ func attemptResult(a apitype.Attempt) string {
 	} else if a.Status != 0 {
 		text += fmt.Sprint(", status ", a.Status)
 	}
+
 	if a.Replay {
 		text += " (a replay)"
 	}
@@ -31,11 +33,20 @@ func printAttempts(w io.Writer, d apitype.Delivery) {
 	if d.Kind != "" {
 		row(w, "  destination:", strings.TrimSpace(d.Kind+" "+d.Destination))
 	}
+
 	for _, a := range d.RecentAttempts {
-		row(w, "  attempt:", fmt.Sprintf("%s from %s, %s: %s", a.At.Format(attemptTime), a.Node, a.Took, attemptResult(a)))
+		switch at := a.At.Format(attemptTimeLayout); {
+		case a.Result == apitype.AttemptLease: // A lease is not a failure.
+			row(w, "  receive:", at+": "+a.Error)
+		case a.Node == "":
+			row(w, "  attempt:", at+": "+attemptResult(a))
+		default:
+			row(w, "  attempt:", fmt.Sprintf("%s from %s, %s: %s", at, a.Node, a.Took, attemptResult(a)))
+		}
 	}
+
 	if d.ForgottenAttempts() > 0 {
-		row(w, "  not listed:", words.Count(d.ForgottenAttempts(), "attempt")+"; a node keeps only its latest attempts, and none over a restart")
+		row(w, "  not listed:", humanize.Count(d.ForgottenAttempts(), "attempt")+"; a node remembers only its latest attempts, and forgets them when it restarts")
 	}
 }
 
@@ -44,10 +55,14 @@ func (p *page) attempts(all []apitype.Attempt) {
 	if len(all) == 0 {
 		return
 	}
-	p.table(func(w io.Writer) {
-		row(w, "ATTEMPT", "TOOK", "EVENTS", "POSITION", "NODE", "RESULT")
+
+	table := func(w io.Writer) {
+		row(w, "ATTEMPT", "TOOK", "EVENTS", "FIRST EVENT", "POSITION", "NODE", "RESULT")
 		for _, a := range all {
-			row(w, a.At.Format(attemptTime), a.Took, a.Events, a.Position, a.Node, attemptResult(a))
+			// Once the log no longer has the event, only its position identifies it.
+			first := cmp.Or(a.EventID, a.Position.String())
+			row(w, a.At.Format(attemptTimeLayout), a.Took, a.Events, first, a.Position, a.Node, attemptResult(a))
 		}
-	}, "NODE", "EVENTS")
+	}
+	p.table(wideOnly(p.format, table, "POSITION"), "NODE", "EVENTS")
 }

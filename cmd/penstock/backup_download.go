@@ -13,56 +13,62 @@ import (
 	"penstock/node/storage/backup/encryption"
 )
 
-// unreadNote describes a download that only the owner of a private key can check.
-const unreadNote = "by the node, to the keys of its backup.encrypt_to; check it with `penstock backup verify --identity KEY-FILE`"
+// encryptedByNodeNote describes a download that only the owner of a private key can check.
+const encryptedByNodeNote = "by the node, to the keys of its backup.encrypt_to; check it with `penstock backup verify --identity KEY-FILE`"
 
-// backupRequest is what the flags of "penstock backup" ask for.
+// backupRequest holds the parsed flags of "penstock backup".
 type backupRequest struct {
 	to, reason string
 	recipients encryption.Recipients
 }
 
-func takeBackup(ctx context.Context, a *app, request backupRequest) error {
-	if request.to != "" && request.to != "-" { // before the node does any work
+func (a *app) takeBackup(ctx context.Context, request backupRequest) error {
+	// Check the file name before the node does any work.
+	if request.to != "" && request.to != "-" {
 		if err := checkNewFile(request.to); err != nil {
 			return err
 		}
 	}
+
 	c, err := a.connect()
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+
 	var stream io.ReadCloser
-	if err := patiently(ctx, func() (err error) {
+	if err := retryTemporary(ctx, func() (err error) {
 		stream, err = c.Backup(ctx, request.reason)
 		return err
 	}); err != nil {
 		return err
 	}
 	defer stream.Close()
+
 	bar := a.progress()
-	result, err := saveBackup(a, request, bufio.NewReader(bar.reading("downloaded", stream)))
+	result, err := a.saveBackup(request, bufio.NewReader(bar.reading("downloaded", stream)))
 	bar.end()
 	if err != nil {
 		return err
 	}
-	return printDownload(a, result)
+
+	return a.printDownload(result)
 }
 
 // saveBackup copies a download to its file, or to standard output.
-func saveBackup(a *app, request backupRequest, from *bufio.Reader) (result checkedBackup, err error) {
-	byNode, err := encryption.IsEncrypted(from)
+func (a *app) saveBackup(request backupRequest, from *bufio.Reader) (result checkedBackup, err error) {
+	encryptedByNode, err := encryption.IsEncrypted(from)
 	if err != nil {
 		return result, failedDownload(err)
 	}
-	if byNode && len(request.recipients) > 0 {
+	if encryptedByNode && len(request.recipients) > 0 {
 		return result, errors.New("--encrypt-to: the node has already encrypted the backup to the keys of its backup.encrypt_to; " +
 			"leave the flag out, or add your key to that setting")
 	}
-	result.Encrypted = byNode || len(request.recipients) > 0
+	result.Encrypted = encryptedByNode || len(request.recipients) > 0
+
 	save := func(w io.Writer) error {
-		if byNode {
+		if encryptedByNode {
 			_, err := io.Copy(w, from)
 			return failedDownload(err)
 		}
@@ -72,15 +78,17 @@ func saveBackup(a *app, request backupRequest, from *bufio.Reader) (result check
 			return failedDownload(err)
 		})
 	}
+
 	if request.to == "-" {
 		err = save(a.payloadOut())
 		return result, err
 	}
+
 	result.File = request.to
 	if result.File == "" {
 		result.File = defaultBackupFile(result.Encrypted)
 	}
-	err = intoNewFile(result.File, save)
+	err = writeNewFile(result.File, save)
 	return result, err
 }
 
@@ -100,20 +108,21 @@ func failedDownload(err error) error {
 	return err
 }
 
-func printDownload(a *app, result checkedBackup) error {
+func (a *app) printDownload(result checkedBackup) error {
 	s := result.Summary
 	switch {
 	case result.File == "" && s == nil:
-		a.talk("backup encrypted %s", unreadNote)
+		a.notef("backup encrypted %s", encryptedByNodeNote)
 		return nil
 	case result.File == "":
-		a.talk("backup from node %s: index %d, state hash %s, %d bytes, encrypted: %s", s.Node, s.Index, s.StateHash, s.Bytes, yesNo(result.Encrypted))
+		a.notef("backup from node %s: index %d, state hash %s, %d bytes, encrypted: %s", s.Node, s.Index, s.StateHash, s.Bytes, yesNo(result.Encrypted))
 		return nil
 	}
+
 	return a.print(result, func(w io.Writer) {
 		row(w, "file:", result.File)
 		if s == nil {
-			row(w, "encrypted:", "yes, "+unreadNote)
+			row(w, "encrypted:", "yes, "+encryptedByNodeNote)
 			return
 		}
 		printBackup(w, *s)

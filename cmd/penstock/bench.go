@@ -21,8 +21,8 @@ import (
 )
 
 func (a *app) benchCommand() *cobra.Command {
-	c := group(&cobra.Command{Use: "bench", Short: "Measure a running cluster"})
-	c.AddCommand(a.benchIngest(), a.benchEmit())
+	c := group(&cobra.Command{Use: "bench", Short: "Benchmark a running cluster"})
+	c.AddCommand(a.benchIngestCommand(), a.benchEmitCommand())
 	return c
 }
 
@@ -34,7 +34,7 @@ type ingestFlags struct {
 	to    string
 }
 
-func (a *app) benchIngest() *cobra.Command {
+func (a *app) benchIngestCommand() *cobra.Command {
 	var f ingestFlags
 	c := &cobra.Command{
 		Use:   "ingest [CHANNEL]",
@@ -54,15 +54,18 @@ Required roles: viewer and producer, and admin to create the channel.`,
 			if err := size.UnmarshalText([]byte(f.size)); err != nil {
 				return usageError{fmt.Errorf("--size %q: want a size with a unit, such as 1KiB", f.size)}
 			}
+
 			f.cfg.Size = int(size)
 			f.cfg.Channel = "bench"
 			f.cfg.Timeout = a.timeout
 			if len(list) == 1 {
 				f.cfg.Channel = list[0]
 			}
+
 			return a.ingest(cmd.Context(), f)
 		},
 	}
+
 	fs := c.Flags()
 	fs.IntVar(&f.cfg.Events, "events", 100_000, "maximum number of events, rounded up to whole requests")
 	fs.DurationVar(&f.cfg.Duration, "duration", time.Minute, "maximum duration")
@@ -78,14 +81,17 @@ Required roles: viewer and producer, and admin to create the channel.`,
 	return c
 }
 
+// ingest runs the ingest benchmark and prints its result.
 func (a *app) ingest(ctx context.Context, f ingestFlags) error {
 	c, err := a.connect()
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+
 	ctx, cancel := interruptible(ctx)
 	defer cancel()
+
 	if f.cfg.Token, err = a.token(); err != nil {
 		return err
 	}
@@ -95,31 +101,38 @@ func (a *app) ingest(ctx context.Context, f ingestFlags) error {
 	if f.cfg.Texts, err = readTexts(f.files); err != nil {
 		return err
 	}
+
 	members, err := c.Cluster(ctx)
 	if err != nil {
 		return err
 	}
-	if f.cfg.Addresses, err = targets(f.to, client.SplitAddresses(a.addr), members); err != nil {
+	if f.cfg.Addresses, err = benchAddresses(f.to, client.SplitAddresses(a.addr), members); err != nil {
 		return err
 	}
+
 	if err := f.cfg.Validate(); err != nil {
 		return usageError{err}
 	}
-	if err := benchChannel(ctx, c, f.cfg.Channel); err != nil {
+
+	if err := ensureBenchChannel(ctx, c, f.cfg.Channel); err != nil {
 		return err
 	}
-	before, berr := a.serverCPU(ctx, members)
+
+	// The CPU time of the nodes is optional, so the benchmark runs even if it cannot be read.
+	cpuBefore, cpuErr := a.serverCPU(ctx, members)
 	r, err := load.Run(ctx, f.cfg)
 	if err != nil {
 		return err
 	}
-	if after, err := a.serverCPU(context.WithoutCancel(ctx), members); err == nil && berr == nil {
-		used := after - before
+	if cpuAfter, err := a.serverCPU(context.WithoutCancel(ctx), members); err == nil && cpuErr == nil {
+		used := cpuAfter - cpuBefore
 		r.ServerCPU = &used
 	}
+
 	if err := a.print(r, func(w io.Writer) { ingestTable(w, r) }); err != nil {
 		return err
 	}
+
 	switch {
 	case r.Unknown > 0:
 		return errActionUnknown
@@ -139,13 +152,15 @@ func ingestTable(w io.Writer, r *load.Result) {
 	for _, text := range sortedKeys(r.Faults) {
 		row(w, "", fmt.Sprintf("%d times %s", r.Faults[text], text))
 	}
-	l := func(name string, l load.Latency) {
+
+	latencyRow := func(name string, l load.Latency) {
 		row(w, name, fmt.Sprintf("p50 %.3f  p90 %.3f  p99 %.3f  p99.9 %.3f  max %.3f ms", l.P50, l.P90, l.P99, l.P999, l.Max))
 	}
-	l("latency:", r.Latency)
+	latencyRow("latency:", r.Latency)
 	if r.Service != nil {
-		l("service time:", *r.Service)
+		latencyRow("service time:", *r.Service)
 	}
+
 	row(w, "CPU of this client:", fmt.Sprintf("%.2f s, %.2f s per 100000 events", r.ClientCPU, r.Per100k(r.ClientCPU)))
 	if r.ServerCPU != nil {
 		row(w, "CPU of all nodes:", fmt.Sprintf("%.2f s, %.2f s per 100000 events", *r.ServerCPU, r.Per100k(*r.ServerCPU)))
@@ -161,8 +176,8 @@ func sortedKeys(m map[string]int64) []string {
 	return out
 }
 
-// targets are the addresses to send to.
-func targets(to string, given []string, c apitype.Cluster) ([]string, error) {
+// benchAddresses returns the node addresses that --to selects.
+func benchAddresses(to string, given []string, c apitype.Cluster) ([]string, error) {
 	var out []string
 	switch to {
 	case "given":
@@ -184,12 +199,14 @@ func targets(to string, given []string, c apitype.Cluster) ([]string, error) {
 	return out, nil
 }
 
-// benchChannel creates the channel if needed. It deduplicates, retains nothing and never rejects new ids.
-func benchChannel(ctx context.Context, c *client.Client, name string) error {
+// ensureBenchChannel creates the channel if it does not exist. The new channel deduplicates, retains nothing and never rejects
+// new ids.
+func ensureBenchChannel(ctx context.Context, c *client.Client, name string) error {
 	_, err := c.Channel(ctx, name)
 	if !client.NotFound(err) {
 		return err
 	}
+
 	s := json.RawMessage(`{"name":` + quote(name) + `,"semantics":"at-least-once","order":"none","dedup":{"on_full":"shorten"},"retention":{"keep":"0s"},"emitters":[]}`)
 	_, err = c.PutChannel(ctx, name, s, client.PutOptions{})
 	return err
@@ -202,29 +219,34 @@ func quote(s string) string {
 
 // readTexts reads the payloads: one per line from .ndjson and .jsonl files, and one from any other file.
 func readTexts(files []string) ([][]byte, error) {
-	var out [][]byte
+	var payloads [][]byte
 	for _, name := range files {
 		b, err := os.ReadFile(name)
 		if err != nil {
 			return nil, err
 		}
+
 		lines := [][]byte{b}
 		if strings.HasSuffix(name, ".ndjson") || strings.HasSuffix(name, ".jsonl") {
 			lines = bytes.Split(b, []byte{'\n'})
 		}
-		for _, l := range lines {
-			if len(bytes.TrimSpace(l)) == 0 {
+
+		for _, line := range lines {
+			if len(bytes.TrimSpace(line)) == 0 {
 				continue
 			}
-			var one bytes.Buffer
-			if err := json.Compact(&one, l); err != nil { // one line each, for NDJSON
+
+			// Each payload must fit on one line, so that it can be sent as NDJSON.
+			var compact bytes.Buffer
+			if err := json.Compact(&compact, line); err != nil {
 				return nil, fmt.Errorf("%s: %w", name, err)
 			}
-			out = append(out, one.Bytes())
+			payloads = append(payloads, compact.Bytes())
 		}
 	}
-	if len(files) > 0 && len(out) == 0 {
+
+	if len(files) > 0 && len(payloads) == 0 {
 		return nil, errors.New("--file: no JSON values found")
 	}
-	return out, nil
+	return payloads, nil
 }

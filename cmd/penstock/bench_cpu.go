@@ -12,6 +12,7 @@ import (
 func (a *app) serverCPU(ctx context.Context, c apitype.Cluster) (float64, error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
+
 	sum := 0.0
 	for _, m := range c.Members {
 		v, err := a.processCPU(ctx, m.HTTP)
@@ -29,5 +30,6 @@ func (a *app) processCPU(ctx context.Context, addr string) (float64, error) {
 		return 0, err
 	}
 	defer c.Close()
+
 	return c.Metric(ctx, "process_cpu_seconds_total")
 }

@@ -30,22 +30,25 @@ type emitFlags struct {
 
 // emitResult is the output of bench emit.
 type emitResult struct {
-	Kind            string  `json:"kind"`
-	Events          int64   `json:"events"`
-	Delivered       uint64  `json:"delivered"`
-	Batch           int     `json:"batch"`
-	Size            int     `json:"size_bytes"`
-	Concurrency     int     `json:"concurrency"`
-	Seconds         float64 `json:"seconds"` // from resume to the last outcome committed
+	Kind        string `json:"kind"`
+	Events      int64  `json:"events"`
+	Delivered   uint64 `json:"delivered"`
+	Batch       int    `json:"batch"`
+	Size        int    `json:"size_bytes"`
+	Concurrency int    `json:"concurrency"`
+
+	Seconds         float64 `json:"seconds"` // from resuming the emitter until the last outcome is committed
 	EventsPerSecond float64 `json:"events_per_second"`
-	Requests        int64   `json:"requests,omitempty"`          // seen by the receiver
-	BytesReceived   int64   `json:"bytes_received,omitempty"`    //
-	ClientCPU       float64 `json:"client_cpu_seconds"`          // of this process: the receiver
-	ServerCPU       float64 `json:"server_cpu_seconds"`          // of all nodes; 0 when they could not all be asked
-	Per100k         float64 `json:"server_cpu_per_100k_seconds"` //
+
+	Requests      int64 `json:"requests,omitempty"`       // seen by the receiver
+	BytesReceived int64 `json:"bytes_received,omitempty"` // seen by the receiver
+
+	ClientCPU float64 `json:"client_cpu_seconds"`          // of this process, which runs the receiver
+	ServerCPU float64 `json:"server_cpu_seconds"`          // of all nodes, or 0 if one of them did not respond
+	Per100k   float64 `json:"server_cpu_per_100k_seconds"` // ServerCPU per 100,000 delivered events
 }
 
-func (a *app) benchEmit() *cobra.Command {
+func (a *app) benchEmitCommand() *cobra.Command {
 	var f emitFlags
 	c := &cobra.Command{
 		Use:   "emit",
@@ -59,6 +62,7 @@ Required roles: admin, operator and producer:bench-emit-*.`,
 		Args: args(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error { return a.emit(cmd.Context(), f) },
 	}
+
 	fs := c.Flags()
 	fs.StringVar(&f.kind, "kind", spec.KindWebhook, "webhook | file")
 	fs.IntVar(&f.events, "events", 20_000, "events to deliver")
@@ -71,34 +75,42 @@ Required roles: admin, operator and producer:bench-emit-*.`,
 	return c
 }
 
+// emit runs the delivery benchmark and prints its result.
 func (a *app) emit(ctx context.Context, f emitFlags) error {
 	var size spec.Size
-	switch err := size.UnmarshalText([]byte(f.size)); {
-	case err != nil || size < 1 || size > load.MaxSize:
+	if err := size.UnmarshalText([]byte(f.size)); err != nil || size < 1 || size > load.MaxSize {
 		return usageError{fmt.Errorf("--size %q: want a size with a unit, such as 1KiB", f.size)}
-	case f.kind != spec.KindWebhook && f.kind != spec.KindFile:
+	}
+	if f.kind != spec.KindWebhook && f.kind != spec.KindFile {
 		return usageError{fmt.Errorf("--kind %q: want webhook or file", f.kind)}
-	case f.events < 1 || f.batch < 1 || f.batch > load.MaxBatch || f.concurrency < 1 || f.limit <= 0:
+	}
+	validBatch := f.batch >= 1 && f.batch <= load.MaxBatch
+	if f.events < 1 || !validBatch || f.concurrency < 1 || f.limit <= 0 {
 		return usageError{errors.New("--events, --batch, --concurrency and --duration must be positive")}
 	}
+
 	c, err := a.connect()
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+
 	ctx, cancel := interruptible(ctx)
 	defer cancel()
 	ctx, stop := context.WithTimeout(ctx, f.limit)
 	defer stop()
+
 	rec, err := startReceiver(f.listen, f.delay)
 	if err != nil {
 		return err
 	}
 	defer rec.close()
+
 	r := &emitResult{Kind: f.kind, Batch: f.batch, Size: int(size), Concurrency: f.concurrency}
 	if err := a.emitOnce(ctx, c, f, rec, r); err != nil {
 		return err
 	}
+
 	return a.print(r, func(w io.Writer) {
 		row(w, "delivered:", fmt.Sprintf("%d events in batches of %d, %.2f s, %.0f events/s", r.Delivered, r.Batch, r.Seconds, r.EventsPerSecond))
 		row(w, "received:", fmt.Sprintf("%d requests, %d bytes", r.Requests, r.BytesReceived))
@@ -109,20 +121,23 @@ func (a *app) emit(ctx context.Context, f emitFlags) error {
 
 // emitOnce fills a temporary channel, waits for the deliveries and deletes the channel.
 func (a *app) emitOnce(ctx context.Context, c *client.Client, f emitFlags, rec *receiver, r *emitResult) error {
-	name, err := f.channel(ctx, c, rec)
+	name, err := f.createChannel(ctx, c, rec)
 	if err != nil {
 		return err
 	}
 	defer func() {
-		after, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 		defer cancel()
-		if err := c.DeleteChannel(after, name, client.PutOptions{Discard: true}); err != nil {
-			a.talk("penstock: channel %s was not removed: %v", name, err)
+		if err := c.DeleteChannel(cleanupCtx, name, client.PutOptions{Discard: true}); err != nil {
+			a.notef("penstock: channel %s was not removed: %v", name, err)
 		}
 	}()
+
+	// Keep the emitter paused while the channel fills, so that only delivery is measured.
 	if err := c.PauseEmitter(ctx, name, emitterName, true, "bench"); err != nil {
 		return err
 	}
+
 	members, err := c.Cluster(ctx)
 	if err != nil {
 		return err
@@ -130,18 +145,23 @@ func (a *app) emitOnce(ctx context.Context, c *client.Client, f emitFlags, rec *
 	if r.Events, err = a.fill(ctx, f, r, name); err != nil {
 		return err
 	}
-	before, berr := a.serverCPU(ctx, members)
-	own, start := load.CPUSeconds(), time.Now()
+
+	serverCPUBefore, cpuErr := a.serverCPU(ctx, members)
+	clientCPUBefore := load.CPUSeconds()
+	start := time.Now()
+
 	if err := c.PauseEmitter(ctx, name, emitterName, false, "bench"); err != nil {
 		return err
 	}
-	if r.Delivered, err = delivered(ctx, c, name, uint64(r.Events)); err != nil {
+	if r.Delivered, err = waitForDeliveries(ctx, c, name, uint64(r.Events)); err != nil {
 		return err
 	}
+
 	r.Events = int64(r.Delivered)
-	r.Seconds, r.ClientCPU = time.Since(start).Seconds(), load.CPUSeconds()-own
-	if after, err := a.serverCPU(ctx, members); err == nil && berr == nil {
-		r.ServerCPU = after - before
+	r.Seconds = time.Since(start).Seconds()
+	r.ClientCPU = load.CPUSeconds() - clientCPUBefore
+	if serverCPUAfter, err := a.serverCPU(ctx, members); err == nil && cpuErr == nil {
+		r.ServerCPU = serverCPUAfter - serverCPUBefore
 		r.Per100k = r.ServerCPU / float64(r.Delivered) * 1e5
 	}
 	r.EventsPerSecond = float64(r.Delivered) / r.Seconds
@@ -151,16 +171,27 @@ func (a *app) emitOnce(ctx context.Context, c *client.Client, f emitFlags, rec *
 
 const emitterName = "bench"
 
-func (f *emitFlags) channel(ctx context.Context, c *client.Client, rec *receiver) (name string, err error) {
+// createChannel creates a channel with a random name and the emitter that the flags describe.
+func (f *emitFlags) createChannel(ctx context.Context, c *client.Client, rec *receiver) (name string, err error) {
 	id := make([]byte, 6)
 	if _, err := rand.Read(id); err != nil {
 		return "", err
 	}
 	name = "bench-emit-" + hex.EncodeToString(id)
-	ch := spec.Channel{Name: name, Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Dedup: spec.Dedup{OnFull: "shorten"}}
+
+	ch := spec.Channel{
+		Name:      name,
+		Semantics: spec.AtLeastOnce,
+		Order:     spec.OrderNone,
+		Dedup:     spec.Dedup{OnFull: "shorten"},
+	}
+
 	e := spec.Emitter{
-		Name: emitterName, Kind: f.kind, Start: "earliest", Concurrency: f.concurrency,
-		Batch: spec.Batch{Events: f.batch, Linger: spec.Duration(100 * time.Millisecond)},
+		Name:        emitterName,
+		Kind:        f.kind,
+		Start:       "earliest",
+		Concurrency: f.concurrency,
+		Batch:       spec.Batch{Events: f.batch, Linger: spec.Duration(100 * time.Millisecond)},
 	}
 	if f.batch == 1 {
 		e.Batch.Linger = 0
@@ -173,6 +204,7 @@ func (f *emitFlags) channel(ctx context.Context, c *client.Client, rec *receiver
 	}
 	ch.Emitters = []spec.Emitter{e}
 	ch.ApplyDefaults()
+
 	b, err := json.Marshal(ch)
 	if err != nil {
 		return "", err
@@ -183,7 +215,7 @@ func (f *emitFlags) channel(ctx context.Context, c *client.Client, rec *receiver
 
 // fill sends the events and returns the number that were certainly accepted.
 func (a *app) fill(ctx context.Context, f emitFlags, r *emitResult, channel string) (int64, error) {
-	addresses, err := targets("given", client.SplitAddresses(a.addr), apitype.Cluster{})
+	addresses, err := benchAddresses("given", client.SplitAddresses(a.addr), apitype.Cluster{})
 	if err != nil {
 		return 0, err
 	}
@@ -195,15 +227,28 @@ func (a *app) fill(ctx context.Context, f emitFlags, r *emitResult, channel stri
 	if err != nil {
 		return 0, err
 	}
+
 	filled, err := load.Run(ctx, load.Config{
-		Addresses: addresses, Channel: channel, Events: f.events, Duration: f.limit, Size: r.Size, Batch: min(100, f.events),
-		Payload: load.JSON, Connections: 8, Timeout: a.timeout, Seed: 1, Token: token, TLS: tlsConfig,
+		Addresses:   addresses,
+		Channel:     channel,
+		Events:      f.events,
+		Duration:    f.limit,
+		Size:        r.Size,
+		Batch:       min(100, f.events),
+		Payload:     load.JSON,
+		Connections: 8,
+		Timeout:     a.timeout,
+		Seed:        1,
+		Token:       token,
+		TLS:         tlsConfig,
 	})
 	if err != nil {
 		return 0, err
 	}
-	if filled.Failed() { // the ledger says how many there are
-		a.talk("penstock: filling the channel: %d events rejected, %d unknown, %d not sent: %v", filled.Rejected, filled.Unknown, filled.NotSent, filled.Faults)
+
+	// Some failures are tolerable, because the ledger later tells us how many events were accepted.
+	if filled.Failed() {
+		a.notef("penstock: filling the channel: %d events rejected, %d unknown, %d not sent: %v", filled.Rejected, filled.Unknown, filled.NotSent, filled.Faults)
 	}
 	if filled.Accepted == 0 {
 		return 0, errors.New("the channel could not be filled")
@@ -211,10 +256,12 @@ func (a *app) fill(ctx context.Context, f emitFlags, r *emitResult, channel stri
 	return filled.Accepted, nil
 }
 
-// delivered waits until all accepted events, and at least n, are delivered.
-func delivered(ctx context.Context, c *client.Client, channel string, n uint64) (uint64, error) {
+// waitForDeliveries waits until the channel has accepted at least n events and has delivered all of them. It returns
+// the number of delivered events.
+func waitForDeliveries(ctx context.Context, c *client.Client, channel string, n uint64) (uint64, error) {
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
+
 	var e apitype.LedgerRow
 	for {
 		l, err := c.Ledger(ctx, channel)
@@ -227,6 +274,7 @@ func delivered(ctx context.Context, c *client.Client, channel string, n uint64) 
 				return e.Delivered, fmt.Errorf("%d events were not delivered: %+v", l.Accepted-e.Delivered, e)
 			}
 		}
+
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -247,6 +295,7 @@ func startReceiver(listen string, delay time.Duration) (*receiver, error) {
 	if err != nil {
 		return nil, fmt.Errorf("--listen: %w", err)
 	}
+
 	r := &receiver{url: "http://" + l.Addr().String() + "/", listener: l}
 	server := load.Receiver{Took: func(_ string, size int64) {
 		time.Sleep(delay)

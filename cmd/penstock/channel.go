@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net/http"
 	"os"
 	"slices"
 	"strings"
@@ -17,21 +16,31 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
-	"penstock/internal/filter"
+	"penstock/internal/expr"
+	"penstock/internal/humanize"
 	"penstock/internal/spec"
-	"penstock/internal/specfile"
-	"penstock/internal/words"
+	"penstock/internal/spec/specfile"
 	"penstock/node/sqs"
 )
 
 func (a *app) channelCommand() *cobra.Command {
-	c := group(&cobra.Command{Use: "channel", Short: "Create, change, test, show and delete channels"})
-	c.AddCommand(a.channelApply(), a.channelDiff(), a.channelTest(), a.channelExample(), a.channelSchema(), a.channelList(), a.channelShow(), a.channelDelete())
+	c := group(&cobra.Command{Use: "channel", Short: "Create, change, test, show, delete and restore channels"})
+	c.AddCommand(
+		a.channelApplyCommand(),
+		a.channelDiffCommand(),
+		a.channelTestCommand(),
+		a.channelExampleCommand(),
+		a.channelSchemaCommand(),
+		a.channelListCommand(),
+		a.channelShowCommand(),
+		a.channelDeleteCommand(),
+		a.channelRestoreCommand(),
+	)
 	return c
 }
 
-func (a *app) channelApply() *cobra.Command {
-	var paths []string
+func (a *app) channelApplyCommand() *cobra.Command {
+	var files channelFiles
 	var dryRun, prune bool
 	var o client.PutOptions
 	c := &cobra.Command{
@@ -42,13 +51,19 @@ A directory stands for all .yaml and .yml files in and below it, except for hidd
 All files are validated first, and applying them twice changes nothing.
 A new or changed filter is tried on the channel's latest events, with a warning if it seems wrong.
 
-Other channels are not affected, unless you pass --prune. It keeps a channel that has pending events or dead letters,
-and then fails, unless you also pass --discard. It never deletes a channel that an SQS client has made with CreateQueue.
+$(NAME) in a file is replaced by the value from --var or --var-file, so that one file can serve several environments.
+
+With --prune, the channels within --scope that are in no file are deleted, except those that an SQS client has created.
+A channel with pending events or dead letters is kept and makes the command fail, unless you also pass --discard.
 
 Run "penstock channel example" for a commented file. docs/reference/channels.md explains every field.`,
 		Args: args(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.withPlan(cmd, paths, prune, func(c *client.Client, steps []channelStep) error {
+			if prune && len(files.scope) == 0 {
+				return usageError{errors.New("--prune requires --scope, which names the channels that these files are responsible for, such as --scope 'shop.*'")}
+			}
+
+			return a.withPlan(cmd, files, prune, func(c *client.Client, steps []channelStep) error {
 				if err := checkDeletions(steps); err != nil {
 					return err
 				}
@@ -59,29 +74,31 @@ Run "penstock channel example" for a commented file. docs/reference/channels.md 
 			})
 		},
 	}
-	addChannelPaths(c, &paths)
-	c.Flags().BoolVar(&prune, "prune", false, "delete the channels that are in no file")
+
+	a.addChannelFileFlags(c, &files)
+	c.Flags().BoolVar(&prune, "prune", false, "delete the channels within --scope that are in no file")
 	c.Flags().BoolVar(&o.Discard, "discard", false, "drop the pending and dead deliveries of removed emitters and pruned channels")
 	c.Flags().StringVar(&o.Reason, "reason", "", "reason to record in the audit trail")
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "show the changes without applying them; fails if they would be rejected")
 	return c
 }
 
-func addChannelPaths(c *cobra.Command, paths *[]string) {
-	c.Flags().StringArrayVarP(paths, "file", "f", nil, "YAML file that declares channels, or a directory of such files; may be given several times")
-}
-
-// withPlan calls do with the steps that lead to the channels in paths. See planChannels.
-func (a *app) withPlan(cmd *cobra.Command, paths []string, prune bool, do func(*client.Client, []channelStep) error) error {
-	if len(paths) == 0 || slices.Contains(paths, "") {
-		return usageError{fmt.Errorf("channel %s: want -f FILE or -f DIRECTORY", cmd.Name())}
+// withPlan calls do with the steps that make the cluster match the files. See planChannels.
+func (a *app) withPlan(cmd *cobra.Command, files channelFiles, prune bool, do func(*client.Client, []channelStep) error) error {
+	if err := files.validate(cmd); err != nil {
+		return usageError{err}
 	}
-	channels, err := a.readChannelFiles(paths)
+
+	channels, err := a.readChannelFiles(files.paths)
 	if err != nil {
 		return err
 	}
-	return a.connected(func(c *client.Client) error {
-		steps, err := planChannels(cmd.Context(), c, channels, prune)
+	if err := files.scope.checkDeclared(channels); err != nil {
+		return err
+	}
+
+	return a.withClient(func(c *client.Client) error {
+		steps, err := planChannels(cmd.Context(), c, channels, prune, files.scope)
 		if err != nil {
 			return err
 		}
@@ -103,33 +120,41 @@ func (a *app) readChannels(file string) ([]spec.Channel, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	b, err = a.variables.values.Expand(b)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", file, err)
+	}
+
 	channels, err := spec.ParseYAML(b)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
+
 	var errs []error
 	for i := range channels {
 		channels[i].ApplyDefaults()
-		if err := errors.Join(channels[i].ValidateEdit(), filter.Validate(&channels[i])); err != nil {
+		if err := errors.Join(channels[i].ValidateEdit(), expr.Validate(&channels[i])); err != nil {
 			errs = append(errs, fmt.Errorf("%s: channel %q: %w", file, channels[i].Name, err))
 		}
 	}
 	return channels, errors.Join(errs...)
 }
 
-// applySteps stops at the first channel that it cannot apply, because the later steps may rely on it. A channel that
-// it cannot delete does not stop it.
+// applySteps executes a plan and prints the result. It stops at the first channel that it cannot apply, because later steps
+// may depend on that channel, but it continues after a failed deletion.
 func (a *app) applySteps(ctx context.Context, c *client.Client, steps []channelStep, o client.PutOptions) error {
 	prune, err := newPruning(ctx, c, steps, o)
 	if err != nil {
 		return err
 	}
+
 	applied, pruned := []apitype.Applied{}, []string{}
 	unchanged := unchangedChannels(ctx, c, steps)
 	var failed error
 	for _, step := range steps {
 		if step.declared == nil {
-			err := prune.obstacle(step)
+			err := prune.checkDeletable(step)
 			if err == nil {
 				err = pruneChannel(ctx, c, step, o)
 			}
@@ -141,20 +166,27 @@ func (a *app) applySteps(ctx context.Context, c *client.Client, steps []channelS
 			}
 			continue
 		}
-		one, same := unchanged[step.name]
-		if !same {
-			err := patiently(ctx, func() (err error) { one, err = c.PutChannel(ctx, step.name, step.declared.Canonical(), o); return err })
+
+		channel, isUnchanged := unchanged[step.name]
+		if !isUnchanged {
+			err := retryTemporary(ctx, func() (err error) {
+				channel, err = c.PutChannel(ctx, step.name, step.declared.Canonical(), o)
+				return err
+			})
 			if err != nil {
 				failed = errors.Join(failed, fmt.Errorf("channel %q: %w", step.name, mentionDiscard(err, o)))
 				break
 			}
 		}
-		printWarnings(a, one.Name, one.Warnings)
-		applied = append(applied, one)
+
+		a.printWarnings(channel.Name, channel.Warnings)
+		applied = append(applied, channel)
 	}
+
 	if failed != nil && len(applied)+len(pruned) == 0 {
 		return failed
 	}
+
 	result := struct {
 		Channels []apitype.Applied `json:"channels"`
 		Pruned   []string          `json:"pruned,omitempty"`
@@ -171,19 +203,21 @@ func (a *app) applySteps(ctx context.Context, c *client.Client, steps []channelS
 	return errors.Join(failed, err)
 }
 
-// pruneChannel deletes a channel only as the plan has seen it. The state machine checks that, and that nothing is
-// pending, in the entry that deletes the channel. So no event and no CreateQueue can come in between.
+// pruneChannel deletes a channel, provided that it has not changed since the plan was made and has nothing pending. The
+// state machine checks both in the log entry that deletes the channel, so neither an event nor an SQS CreateQueue call can
+// arrive between the check and the deletion.
 func pruneChannel(ctx context.Context, c *client.Client, step channelStep, o client.PutOptions) error {
 	o.IfMatch = apitype.ChannelETag(step.stored.index, step.stored.version)
-	err := patiently(ctx, func() error { return c.DeleteChannel(ctx, step.name, o) })
+	err := retryTemporary(ctx, func() error { return c.DeleteChannel(ctx, step.name, o) })
 	if p, ok := client.AsProblem(err); ok && p.Kind() == apitype.KindNoSuchChannel {
 		return nil
 	}
 	return err
 }
 
-// unchangedChannels finds the channels that need no request of their own, by name. It only saves time. After an error
-// it returns none, and the request for the first channel retries or reports what is wrong.
+// unchangedChannels returns, by name, the channels that already match their spec and so need no request of their own.
+// Because this only saves time, an error yields an empty result. The request for the first channel then retries or reports
+// the problem.
 func unchangedChannels(ctx context.Context, c *client.Client, steps []channelStep) map[string]apitype.Applied {
 	var specs []json.RawMessage
 	for _, step := range steps {
@@ -194,6 +228,7 @@ func unchangedChannels(ctx context.Context, c *client.Client, steps []channelSte
 	if len(specs) < 2 {
 		return nil
 	}
+
 	all, _ := c.UnchangedChannels(ctx, specs)
 	byName := map[string]apitype.Applied{}
 	for _, one := range all {
@@ -212,13 +247,14 @@ func resultOf(c apitype.Applied) string {
 	return "changed"
 }
 
-func printWarnings(a *app, channel string, warnings []string) {
+func (a *app) printWarnings(channel string, warnings []string) {
 	for _, warning := range warnings {
-		a.talk("penstock: warning: channel %s: %s", channel, warning)
+		a.notef("penstock: warning: channel %s: %s", channel, warning)
 	}
 }
 
-// printChange shows a removed emitter or source by its name alone, and a new one with a line for each field.
+// printChange prints one change to a spec. A removed emitter or source is shown by its name alone, and a new one with a
+// line for each field.
 func printChange(w io.Writer, c apitype.Change) {
 	var fields map[string]json.RawMessage
 	isMember := strings.HasSuffix(c.Path, "]") && !strings.Contains(c.Path, "].")
@@ -239,7 +275,7 @@ func printChange(w io.Writer, c apitype.Change) {
 // mentionDiscard suggests --discard when a change was rejected because it would drop deliveries.
 func mentionDiscard(err error, o client.PutOptions) error {
 	p, ok := client.AsProblem(err)
-	if !ok || p.Status != http.StatusConflict || o.Discard || !strings.Contains(p.Detail, " deliveries") {
+	if !ok || p.Kind() != apitype.KindHasDeliveries || o.Discard {
 		return err
 	}
 	return fmt.Errorf("%w (--discard drops them)", err)
@@ -248,9 +284,11 @@ func mentionDiscard(err error, o client.PutOptions) error {
 //go:embed channel_example.yaml
 var channelExample string
 
-func (a *app) channelExample() *cobra.Command {
+func (a *app) channelExampleCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "example", Short: "Print a commented example of a channel file", Args: args(cobra.NoArgs),
+		Use:   "example",
+		Short: "Print a commented example of a channel file",
+		Args:  args(cobra.NoArgs),
 		RunE: func(*cobra.Command, []string) error {
 			_, err := io.WriteString(a.stdout, channelExample)
 			return err
@@ -258,9 +296,11 @@ func (a *app) channelExample() *cobra.Command {
 	}
 }
 
-func (a *app) channelSchema() *cobra.Command {
+func (a *app) channelSchemaCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "schema", Short: "Print the JSON Schema of channel files, for editors", Args: args(cobra.NoArgs),
+		Use:   "schema",
+		Short: "Print the JSON Schema of channel files, for editors",
+		Args:  args(cobra.NoArgs),
 		RunE: func(*cobra.Command, []string) error {
 			_, err := a.stdout.Write(specfile.Schema())
 			return err
@@ -268,24 +308,28 @@ func (a *app) channelSchema() *cobra.Command {
 	}
 }
 
-func (a *app) channelList() *cobra.Command {
+func (a *app) channelListCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "list", Short: "List the channels", Args: args(cobra.NoArgs),
+		Use:   "list",
+		Short: "List the channels",
+		Args:  args(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := a.connect()
 			if err != nil {
 				return err
 			}
 			defer c.Close()
+
 			channels, err := c.Channels(cmd.Context())
 			if err != nil {
 				return err
 			}
+
 			return a.print(map[string]any{"channels": channels}, func(w io.Writer) {
 				row(w, "CHANNEL", "SEMANTICS", "ORDER", "VERSION", "ACCEPTED", "EMITTERS")
 				for _, ch := range channels {
 					s, err := spec.ParseJSON(ch.Spec)
-					if err != nil { // a newer node's spec
+					if err != nil { // The spec comes from a newer node.
 						row(w, ch.Name, "?", "?", ch.Version, ch.Accepted, "?")
 						continue
 					}
@@ -296,9 +340,11 @@ func (a *app) channelList() *cobra.Command {
 	}
 }
 
-func (a *app) channelShow() *cobra.Command {
+func (a *app) channelShowCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "show CHANNEL", Short: "Show a channel and its spec", Args: args(cobra.ExactArgs(1)),
+		Use:   "show CHANNEL",
+		Short: "Show a channel and its spec",
+		Args:  args(cobra.ExactArgs(1)),
 		Long: `Show a channel and its spec. With -o yaml, print only the spec, as a file for "channel apply".
 Literal header, field and query values of webhooks are printed as REDACTED. Applying the file keeps their stored values,
 unless the URL of that emitter changes.`,
@@ -309,49 +355,57 @@ unless the URL of that emitter changes.`,
 				return err
 			}
 			defer c.Close()
+
 			ch, err := c.Channel(cmd.Context(), list[0])
 			if err != nil {
 				return err
 			}
+
 			if a.output == "yaml" {
 				return writeChannelFile(a.stdout, ch.Spec)
 			}
+
 			shown := channelWithSources{Channel: ch}
 			if spec.HasKey(ch.Spec, "sources") {
 				if shown.Sources, err = c.Sources(cmd.Context(), ch.Name); err != nil {
 					return err
 				}
 			}
+
 			return a.print(shown, func(w io.Writer) {
 				row(w, "CHANNEL", "INDEX", "VERSION", "ACCEPTED")
 				row(w, ch.Name, ch.Index, ch.Version, ch.Accepted)
 				fmt.Fprintln(w)
-				row(w, "ids remembered:", fmt.Sprintf("%d, %s", ch.Dedup.Keys, words.Bytes(ch.Dedup.Bytes)))
+
+				row(w, "ids remembered:", fmt.Sprintf("%d, %s", ch.Dedup.Keys, humanize.Bytes(ch.Dedup.Bytes)))
 				row(w, "dedup window:", windowText(ch.Dedup))
 				for _, name := range slices.Sorted(maps.Keys(ch.RetryWindows)) {
 					row(w, "retry window:", fmt.Sprintf("%s must remember ids for at least %s", name, ch.RetryWindows[name]))
 				}
 				printWithoutEffect(w, ch.Spec)
 				fmt.Fprintln(w)
+
 				if len(shown.Sources) > 0 {
 					printSources(w, shown.Sources)
 					fmt.Fprintln(w)
 				}
+
 				outageTable(w, ch.Outage)
 				if err := writeChannelFile(w, ch.Spec); err != nil {
-					a.talk("penstock: %v", err)
+					a.notef("penstock: %v", err)
 				}
 			})
 		},
 	}
 }
 
-// printWithoutEffect names the SQS attributes that a channel only stores.
+// printWithoutEffect lists the SQS attributes that a channel stores but does not act on.
 func printWithoutEffect(w io.Writer, channel json.RawMessage) {
 	var c spec.Channel
-	if json.Unmarshal(channel, &c) != nil { // writeChannelFile reports it
+	if json.Unmarshal(channel, &c) != nil { // writeChannelFile reports the error.
 		return
 	}
+
 	for _, e := range c.Emitters {
 		for _, line := range sqs.WithoutEffect(e.Queue) {
 			row(w, "has no effect:", line)
@@ -364,26 +418,30 @@ func writeChannelFile(w io.Writer, channel json.RawMessage) error {
 	if err != nil {
 		return err
 	}
-	_, err = w.Write(text)
+	_, err = w.Write(specfile.EscapeVariables(text))
 	return err
 }
 
-func (a *app) channelDelete() *cobra.Command {
+func (a *app) channelDeleteCommand() *cobra.Command {
 	var o client.PutOptions
 	c := &cobra.Command{
-		Use: "delete CHANNEL", Short: "Delete a channel (needs --discard if it has pending or dead deliveries)", Args: args(cobra.ExactArgs(1)),
+		Use:   "delete CHANNEL",
+		Short: "Delete a channel (needs --discard if it has pending or dead deliveries)",
+		Args:  args(cobra.ExactArgs(1)),
 		RunE: func(cmd *cobra.Command, list []string) error {
 			c, err := a.connect()
 			if err != nil {
 				return err
 			}
 			defer c.Close()
+
 			if err := c.DeleteChannel(cmd.Context(), list[0], o); err != nil {
 				return mentionDiscard(err, o)
 			}
 			return a.print(map[string]any{"deleted": list[0]}, func(w io.Writer) { row(w, "deleted", list[0]) })
 		},
 	}
+
 	c.Flags().BoolVar(&o.Discard, "discard", false, "drop its pending and dead deliveries")
 	c.Flags().StringVar(&o.Reason, "reason", "", "reason to record in the audit trail")
 	return c

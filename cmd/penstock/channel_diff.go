@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -12,34 +13,39 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
+	"penstock/internal/humanize"
 	"penstock/internal/spec"
-	"penstock/internal/words"
 )
 
 // errDrift ends a "channel diff" that has printed differences.
 var errDrift = fmt.Errorf("%w", errReported)
 
-func (a *app) channelDiff() *cobra.Command {
-	var paths []string
+func (a *app) channelDiffCommand() *cobra.Command {
+	var files channelFiles
 	c := &cobra.Command{
 		Use:   "diff -f PATH",
 		Short: "Compare the channels of files or directories with the cluster; exit code 7 means drift",
-		Long: `Show what "channel apply --prune" would change, and change nothing. It reads the same files and needs the same role, admin.
+		Long: `Show what "channel apply" would change, without changing anything. With --scope, a channel within the scope
+that is in no file is a difference too, unless an SQS client has created it.
 The exit code is 0 if the cluster matches the files, and 7 if it differs. Any other code is an error.
-A channel that is in no file is a difference, unless an SQS client has made it with CreateQueue.`,
+
+Requires the viewer role. Without the admin role, the command lists redacted values instead of comparing them,
+and no node checks whether it would accept the changes.`,
 		Args: args(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.withPlan(cmd, paths, true, func(c *client.Client, steps []channelStep) error {
-				diff, err := a.previewSteps(cmd.Context(), c, steps, client.PutOptions{})
+			return a.withPlan(cmd, files, true, func(c *client.Client, steps []channelStep) error {
+				diff, err := a.diffSteps(cmd.Context(), c, steps)
 				if err != nil {
 					return err
 				}
+
 				if err := a.print(diff, diff.print); err != nil {
 					return err
 				}
 				for _, rejection := range diff.rejections() {
-					a.talk("penstock: warning: %v", rejection)
+					a.notef("penstock: warning: %v", rejection)
 				}
+
 				if diff.Drift {
 					return errDrift
 				}
@@ -47,7 +53,8 @@ A channel that is in no file is a difference, unless an SQS client has made it w
 			})
 		},
 	}
-	addChannelPaths(c, &paths)
+
+	a.addChannelFileFlags(c, &files)
 	return c
 }
 
@@ -56,12 +63,81 @@ type channelsDiff struct {
 	Drift      bool                     `json:"drift,omitempty"`
 	Channels   []apitype.ChannelPreview `json:"channels"`
 	Undeclared []undeclaredChannel      `json:"undeclared,omitempty"`
+
+	// Skipped has the paths of the redacted values that were not compared, by channel.
+	Skipped map[string][]string `json:"skipped,omitempty"`
 }
 
-// undeclaredChannel is a channel of the cluster that no file has.
+// undeclaredChannel is a channel that exists in the cluster but is not declared in any file.
 type undeclaredChannel struct {
 	Name     string `json:"name"`
-	Rejected string `json:"rejected,omitempty"` // the reason, if --prune would keep it now
+	Rejected string `json:"rejected,omitempty"` // why --prune would currently keep the channel
+}
+
+// diffSteps compares as much as the caller's role allows.
+func (a *app) diffSteps(ctx context.Context, c *client.Client, steps []channelStep) (*channelsDiff, error) {
+	caller, err := c.WhoAmI(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("look up the token's roles: %w", err)
+	}
+	if caller.Has("admin", "") {
+		return a.previewSteps(ctx, c, steps, client.PutOptions{})
+	}
+
+	diff := compareRedacted(steps)
+	if diff.Drift {
+		a.notef("penstock: note: without the admin role, no node checks whether it would accept these changes")
+	}
+	diff.Undeclared, err = previewDeletions(ctx, c, steps, client.PutOptions{})
+	return diff, err
+}
+
+// compareRedacted compares the specs as a viewer sees them. It asks no node, so it cannot confirm a guess of a redacted value.
+func compareRedacted(steps []channelStep) *channelsDiff {
+	diff := &channelsDiff{Channels: []apitype.ChannelPreview{}, Skipped: map[string][]string{}}
+
+	for _, step := range steps {
+		if step.declared == nil {
+			diff.Drift = true
+			continue
+		}
+
+		preview := previewRedacted(step)
+		diff.Channels = append(diff.Channels, preview)
+		diff.Drift = diff.Drift || preview.Changed
+
+		if step.stored == nil {
+			continue
+		}
+		if paths := step.stored.spec.RedactedPaths(); len(paths) > 0 {
+			diff.Skipped[step.name] = paths
+		}
+	}
+	return diff
+}
+
+// previewRedacted compares the redacted forms of a declared channel and of the stored one.
+func previewRedacted(step channelStep) apitype.ChannelPreview {
+	declared := step.declared.Redacted()
+	preview := apitype.ChannelPreview{
+		Name:      step.name,
+		Semantics: string(declared.Semantics),
+		DryRun:    true,
+		Changed:   true,
+	}
+
+	var stored *spec.Channel
+	if step.stored != nil {
+		stored = &step.stored.spec
+		preview.Index = step.stored.index
+		preview.Version = step.stored.version
+		preview.Changed = !bytes.Equal(stored.Canonical(), declared.Canonical())
+	}
+
+	for _, change := range spec.Diff(stored, &declared) {
+		preview.Changes = append(preview.Changes, apitype.Change(change))
+	}
+	return preview
 }
 
 // previewSteps lets a node compare the specs, because only it knows the values that it shows as REDACTED.
@@ -69,59 +145,65 @@ func (a *app) previewSteps(ctx context.Context, c *client.Client, steps []channe
 	diff := &channelsDiff{Channels: []apitype.ChannelPreview{}}
 	unchanged := unchangedChannels(ctx, c, steps)
 	changes := map[string]bool{}
+
 	for _, step := range steps {
 		if step.declared == nil {
 			changes[step.name] = true
 			diff.Drift = true
 			continue
 		}
-		is, same := unchanged[step.name]
-		one := apitype.ChannelPreview{Name: is.Name, Semantics: is.Semantics, DryRun: true, Index: is.Index, Version: is.Version, Warnings: is.Warnings}
-		if !same {
+
+		current, isUnchanged := unchanged[step.name]
+		preview := apitype.ChannelPreview{
+			Name:      current.Name,
+			Semantics: current.Semantics,
+			DryRun:    true,
+			Index:     current.Index,
+			Version:   current.Version,
+			Warnings:  current.Warnings,
+		}
+		if !isUnchanged {
 			var err error
-			one, err = previewStep(ctx, c, step, o, slices.ContainsFunc(step.after, func(name string) bool { return changes[name] }))
+			followsChange := slices.ContainsFunc(step.after, func(name string) bool { return changes[name] })
+			preview, err = previewStep(ctx, c, step, o, followsChange)
 			if err != nil {
 				return nil, fmt.Errorf("channel %q: %w", step.name, err)
 			}
 		}
-		printWarnings(a, one.Name, one.Warnings)
-		changes[step.name] = one.Changed
-		diff.Drift = diff.Drift || one.Changed
-		diff.Channels = append(diff.Channels, one)
+
+		a.printWarnings(preview.Name, preview.Warnings)
+		changes[step.name] = preview.Changed
+		diff.Drift = diff.Drift || preview.Changed
+		diff.Channels = append(diff.Channels, preview)
 	}
+
 	var err error
 	diff.Undeclared, err = previewDeletions(ctx, c, steps, o)
 	return diff, err
 }
 
-// previewStep asks for a dry run. A node judges the spec by the channels that it has now, so its rejection proves
-// nothing if the step follows the change of a channel that it depends on.
+// previewStep asks a node for a dry run of one step. The node validates the spec against the channels that exist now, so if
+// an earlier step changes a dependency (followsChange), a rejection proves nothing and becomes a warning.
 func previewStep(ctx context.Context, c *client.Client, step channelStep, o client.PutOptions, followsChange bool) (apitype.ChannelPreview, error) {
-	one, err := c.PreviewChannel(ctx, step.name, step.declared.Canonical(), o)
+	preview, err := c.PreviewChannel(ctx, step.name, step.declared.Canonical(), o)
 	p, responded := client.AsProblem(err)
 	if !responded || p.Status != http.StatusBadRequest || !followsChange {
-		return one, err
+		return preview, err
 	}
-	one = apitype.ChannelPreview{Name: step.name, Semantics: string(step.declared.Semantics), DryRun: true, Changed: true}
-	one.Warnings = []string{"it can be checked only after the channels that it depends on are applied; until then: " + p.Detail}
-	var stored *spec.Channel
-	if step.stored != nil {
-		stored = &step.stored.spec
-		one.Index = step.stored.index
-		one.Version = step.stored.version
-	}
-	for _, change := range spec.Diff(stored, new(step.declared.Redacted())) {
-		one.Changes = append(one.Changes, apitype.Change(change))
-	}
-	return one, nil
+
+	preview = previewRedacted(step)
+	preview.Changed = true
+	preview.Warnings = []string{"it can be checked only after the channels that it depends on are applied; until then: " + p.Detail}
+	return preview, nil
 }
 
 // previewDeletions predicts which deletions would be rejected. A real deletion does not rely on it.
-func previewDeletions(ctx context.Context, c *client.Client, steps []channelStep, o client.PutOptions) (all []undeclaredChannel, _ error) {
+func previewDeletions(ctx context.Context, c *client.Client, steps []channelStep, o client.PutOptions) ([]undeclaredChannel, error) {
 	prune, err := newPruning(ctx, c, steps, o)
-	if err != nil || len(prune.going) == 0 {
+	if err != nil || len(prune.deleting) == 0 {
 		return nil, err
 	}
+
 	ledgers, err := c.Ledgers(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("read the ledgers: %w", err)
@@ -132,25 +214,30 @@ func previewDeletions(ctx context.Context, c *client.Client, steps []channelStep
 			unresolved[ledger.Channel] += e.Pending + e.Dead + e.Poison
 		}
 	}
+
+	var undeclared []undeclaredChannel
 	for _, step := range steps {
 		if step.declared != nil {
 			continue
 		}
-		one := undeclaredChannel{Name: step.name}
-		if err := prune.obstacle(step); err != nil {
-			one.Rejected = err.Error()
+
+		channel := undeclaredChannel{Name: step.name}
+		if err := prune.checkDeletable(step); err != nil {
+			channel.Rejected = err.Error()
 		} else if n := unresolved[step.name]; n > 0 && !o.Discard {
-			one.Rejected = "its emitters have " + words.Count(int(n), "pending, dead or poison event") + " (--discard drops them)"
+			channel.Rejected = "its emitters have " + humanize.Count(int(n), "pending, dead or poison event") + " (--discard drops them)"
 		}
-		if one.Rejected != "" {
+		if channel.Rejected != "" {
 			prune.keep(step.name)
 		}
-		all = append(all, one)
+		undeclared = append(undeclared, channel)
 	}
-	return all, nil
+	return undeclared, nil
 }
 
-func (d *channelsDiff) rejections() (all []error) {
+// rejections returns an error for each change or deletion that the cluster would reject.
+func (d *channelsDiff) rejections() []error {
+	var all []error
 	for _, c := range d.Channels {
 		if c.Rejected != "" {
 			all = append(all, fmt.Errorf("channel %q would be rejected: %s (--discard drops them)", c.Name, c.Rejected))
@@ -174,11 +261,15 @@ func (d *channelsDiff) print(w io.Writer) {
 		default:
 			fmt.Fprintf(w, "channel %s (%s): changes version %d\n", c.Name, c.Semantics, c.Version)
 		}
+
 		if c.Changed && len(c.Changes) == 0 {
 			fmt.Fprintln(w, "  ~ the order of its emitters or sources")
 		}
 		for _, change := range c.Changes {
 			printChange(w, change)
+		}
+		for _, path := range d.Skipped[c.Name] {
+			fmt.Fprintf(w, "  ? %s: the redacted value was not compared, which requires the admin role\n", path)
 		}
 	}
 	for _, c := range d.Undeclared {

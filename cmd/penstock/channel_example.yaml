@@ -18,6 +18,7 @@ channels:
     #   max_keys: 0                # maximum number of ids; 0 means only the cluster's memory limit applies
     #   on_full: shorten           # reject | shorten: new ids get 429, or the oldest are forgotten early
     # silent_after: 0s             # no event for this long is a critical finding; 0s is never
+    # accept_warnings: [duplicates]  # example: the sender repeats its events on purpose
     # retention:
     #   keep: 72h                  # how long resolved events stay readable, if there is space
     #   max_unresolved: 0          # limit of one emitter's backlog; 0 is three quarters of the log
@@ -47,7 +48,7 @@ channels:
         # types: [order.*]         # example: only these event types
         # filter: data.amount > 0  # example: only events for which this CEL expression is true
         # transform: '{"id": data.id}'  # example: deliver the value of this CEL expression as the data
-        # delay: 24h               # example: send each event this long after its commit; at most 720h
+        # delay: 24h               # example: send each event this long after its commit; at most 30d
         # Instead of delay, deliver_at can take the time from the event. See docs/guides/later.md.
         # late_after: 0s           # how long a due event may wait before the emitter is behind; 0s is 3m
         # accept_warnings: [no-match]  # example: a filter that rarely matches is no mistake

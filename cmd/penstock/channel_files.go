@@ -8,40 +8,105 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spf13/cobra"
+
 	"penstock/internal/spec"
+	"penstock/internal/spec/specfile"
 )
 
-// readChannelFiles reads and validates the channels of files and directories. It reports the errors of all files, and
-// then returns no channel, because the channels of a bad file would look as if they had been removed.
+// channelFiles holds the flags that "channel apply" and "channel diff" share.
+type channelFiles struct {
+	paths []string
+	scope scope
+}
+
+func (a *app) addChannelFileFlags(c *cobra.Command, files *channelFiles) {
+	c.Flags().StringArrayVarP(&files.paths, "file", "f", nil, "YAML file that declares channels, or a directory of such files; may be given several times")
+	c.Flags().StringSliceVar((*[]string)(&files.scope), "scope", nil, "the channels that the files are responsible for: names, or prefixes such as 'shop.*'")
+	a.variables.addFlags(c)
+}
+
+func (f channelFiles) validate(cmd *cobra.Command) error {
+	if len(f.paths) == 0 || slices.Contains(f.paths, "") {
+		return fmt.Errorf("channel %s: want -f FILE or -f DIRECTORY", cmd.Name())
+	}
+
+	// An unset variable in a script must not remove the restriction.
+	if cmd.Flags().Changed("scope") && len(f.scope) == 0 {
+		return errors.New("--scope is empty")
+	}
+	return f.scope.validate()
+}
+
+// variableFlags holds the variables of a command that reads channel files.
+type variableFlags struct {
+	files, assignments []string
+	values             specfile.Variables // loaded before the command runs
+}
+
+func (v *variableFlags) addFlags(c *cobra.Command) {
+	c.Flags().StringArrayVar(&v.assignments, "var", nil, "`NAME=VALUE` for $(NAME) in the files; overrides --var-file, and may be given several times")
+	c.Flags().StringArrayVar(&v.files, "var-file", nil, "`file` with one NAME=VALUE on each line; a later file overrides an earlier one")
+	c.PreRunE = func(*cobra.Command, []string) error { return v.load() }
+}
+
+func (v *variableFlags) load() error {
+	v.values = specfile.Variables{}
+
+	for _, file := range v.files {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			return fmt.Errorf("--var-file: %w", err)
+		}
+		if err := v.values.Load(text); err != nil {
+			return fmt.Errorf("%s: %w", file, err)
+		}
+	}
+
+	for _, assignment := range v.assignments {
+		if err := v.values.Set(assignment); err != nil {
+			return usageError{fmt.Errorf("--var: %w", err)}
+		}
+	}
+	return nil
+}
+
+// readChannelFiles reads and validates the channels in the given files and directories. If any file is invalid, it returns
+// the errors of all files and no channels, because the channels of that file would otherwise look as if they had been
+// removed.
 func (a *app) readChannelFiles(paths []string) ([]spec.Channel, error) {
 	files, err := findChannelFiles(paths)
 	if err != nil {
 		return nil, err
 	}
+
 	var all []spec.Channel
 	var errs []error
-	channelIn, queueIn := map[string]string{}, map[string]string{}
+	fileByChannel, fileByQueue := map[string]string{}, map[string]string{}
 	for _, file := range files {
 		channels, err := a.readChannels(file)
 		if err != nil {
 			errs = append(errs, err)
 			continue
 		}
+
 		for _, c := range channels {
-			if first, taken := channelIn[c.Name]; taken {
+			if first, taken := fileByChannel[c.Name]; taken {
 				errs = append(errs, fmt.Errorf("%s: the channel %q is also declared in %s", file, c.Name, first))
 				continue
 			}
-			channelIn[c.Name] = file
+			fileByChannel[c.Name] = file
+
 			for _, q := range c.Queues() {
-				if first, taken := queueIn[q.Name]; taken {
+				if first, taken := fileByQueue[q.Name]; taken {
 					errs = append(errs, fmt.Errorf("%s: channel %q: the queue %q is also declared in %s", file, c.Name, q.Name, first))
 				}
-				queueIn[q.Name] = file
+				fileByQueue[q.Name] = file
 			}
 			all = append(all, c)
 		}
 	}
+
 	if len(errs) > 0 {
 		return nil, errors.Join(errs...)
 	}
@@ -49,12 +114,15 @@ func (a *app) readChannelFiles(paths []string) ([]spec.Channel, error) {
 }
 
 // findChannelFiles replaces each directory by the YAML files in and below it. A directory must have at least one.
-func findChannelFiles(paths []string) (files []string, _ error) {
+func findChannelFiles(paths []string) ([]string, error) {
+	var files []string
 	for _, path := range paths {
+		// A path that cannot be examined is treated as a file, so that reading it reports the error.
 		if info, err := os.Stat(path); path == "-" || err != nil || !info.IsDir() {
-			files = append(files, path) // reading it reports the error
+			files = append(files, path)
 			continue
 		}
+
 		found, err := yamlFilesBelow(path, map[string]bool{})
 		if err != nil {
 			return nil, err
@@ -67,9 +135,10 @@ func findChannelFiles(paths []string) (files []string, _ error) {
 	return files, nil
 }
 
-// yamlFilesBelow follows symbolic links and skips hidden names. That is what a mounted ConfigMap needs: its files are
-// links into a hidden directory. visited holds real paths, so that links cause neither a loop nor a second reading.
-func yamlFilesBelow(path string, visited map[string]bool) (files []string, _ error) {
+// yamlFilesBelow returns the YAML files at or below path. It follows symbolic links and skips hidden names, because the
+// files of a mounted ConfigMap are links into a hidden directory. visited holds the resolved paths seen so far, so that
+// links cannot cause a loop or list a file twice.
+func yamlFilesBelow(path string, visited map[string]bool) ([]string, error) {
 	info, err := os.Stat(path)
 	if err != nil {
 		return nil, err
@@ -77,21 +146,27 @@ func yamlFilesBelow(path string, visited map[string]bool) (files []string, _ err
 	if !info.IsDir() && !slices.Contains([]string{".yaml", ".yml"}, strings.ToLower(filepath.Ext(path))) {
 		return nil, nil
 	}
+
 	target, err := filepath.Abs(path)
-	if err == nil {
-		target, err = filepath.EvalSymlinks(target)
+	if err != nil {
+		return nil, err
 	}
+	target, err = filepath.EvalSymlinks(target)
 	if err != nil || visited[target] {
 		return nil, err
 	}
 	visited[target] = true
+
 	if !info.IsDir() {
 		return []string{path}, nil
 	}
+
 	entries, err := os.ReadDir(path)
 	if err != nil {
 		return nil, err
 	}
+
+	var files []string
 	for _, entry := range entries {
 		if strings.HasPrefix(entry.Name(), ".") {
 			continue

@@ -20,13 +20,15 @@ import (
 
 // realNode starts a cluster of one in this process. It returns the node for cli, and the address of its SQS port.
 func realNode(t *testing.T) (_ *fake, sqsAddr string) {
-	cfg := devConfig(devOptions{nodes: 1, data: t.TempDir(), portBase: launch.Ports(t, devStep)}, 0)
+	cfg := devConfig(devOptions{nodes: 1, data: t.TempDir(), portBase: launch.Ports(t, devPortStride)}, 0)
 	cfg.WAL.SegmentBytes = 1 << 20
 	ctx, stop := context.WithCancel(context.Background())
 	ready, ended := make(chan node.Info, 1), make(chan error, 1)
 	go func() {
 		ended <- node.Run(ctx, cfg, node.Options{
-			Logger: slog.New(slog.DiscardHandler), GossipKeys: [][]byte{gossip.NewKey()}, Ready: func(i node.Info) { ready <- i },
+			Logger:     slog.New(slog.DiscardHandler),
+			GossipKeys: [][]byte{gossip.NewKey()},
+			Ready:      func(i node.Info) { ready <- i },
 		})
 		close(ended)
 	}()
@@ -90,7 +92,7 @@ func TestABadDirectoryChangesNothingAndIsNoDrift(t *testing.T) {
 		`(?s)b.yaml: .*"chanels".*c.yaml: .*no channels`:    {"a.yaml": good, "b.yaml": "chanels: []", "c.yaml": ""},
 		`team: no such file`:                                {"a.yaml": good, "team": "-> unmounted"},
 	} {
-		for _, verb := range []string{"apply --prune", "diff"} {
+		for _, verb := range []string{"apply --prune --scope=*", "diff"} {
 			f := newFake(t, nil)
 			code, _, errs := cli(t, f, "", append(strings.Fields("channel "+verb), "-f", directoryOf(t, files))...)
 			require.Equal(t, exitFailed, code, errs)
@@ -112,7 +114,7 @@ func TestPruneDeletesOnlyTheVersionThatItHasSeen(t *testing.T) {
 		}
 		respond.ServeHTTP(w, r)
 	})
-	code, _, errs := cli(t, f, fileWith("a", ""), "channel", "apply", "-f", "-", "--prune")
+	code, _, errs := cli(t, f, fileWith("a", ""), "channel", "apply", "-f", "-", "--prune", "--scope=*")
 	require.Zero(t, code, errs)
 	require.Equal(t, `"7-2"`, <-ifMatch)
 }
@@ -122,7 +124,7 @@ func TestPruneDoesNotBeginAfterARejectedChannel(t *testing.T) {
 		"GET /v1/channels": `{"channels":[{"name":"a","spec":{"name":"a"}},{"name":"b","spec":{"name":"b"}}]}`,
 		"GET /v1/jobs":     "{}", "PUT /v1/channels/a": "400 bad-request",
 	})
-	code, _, _ := cli(t, f, fileWith("a", ""), "channel", "apply", "-f", "-", "--prune")
+	code, _, _ := cli(t, f, fileWith("a", ""), "channel", "apply", "-f", "-", "--prune", "--scope=*")
 	require.Equal(t, exitFailed, code)
 	require.NotContains(t, fmt.Sprint(f.requests), "DELETE")
 }
@@ -142,7 +144,7 @@ func TestPruneKeepsWhatAJobOrARedriveStillNeeds(t *testing.T) {
 	responses["GET /v1/jobs"] = `{"jobs":[{"id":"j1","channel":"replayed","state":"paused"},
 		{"id":"j2","kind":"move","channel":"sqs","to":"moved-to","state":"running"},
 		{"id":"j3","channel":"done","state":"done","ended_at":"2001-01-01T00:00:00Z"}]}`
-	for _, line := range []string{"channel apply -f - --prune", "channel apply -f - --prune --dry-run"} {
+	for _, line := range []string{"channel apply -f - --prune --scope=*", "channel apply -f - --prune --scope=* --dry-run"} {
 		f := newFake(t, responses)
 		code, _, errs := cli(t, f, fileWith("a", ""), strings.Fields(line)...)
 		require.NotZero(t, code)
@@ -173,48 +175,48 @@ func TestAClusterFollowsADirectory(t *testing.T) {
 		return out + errs
 	}
 
-	require.Contains(t, run(exitDrift, "diff"), "channel a (at-least-once): new")
-	require.NotContains(t, run(exitOK, "apply --prune"), "no redrive until", "the target comes first")
+	require.Contains(t, run(exitDrift, "diff --scope=*"), "channel a (at-least-once): new")
+	require.NotContains(t, run(exitOK, "apply --prune --scope=*"), "no redrive until", "the target comes first")
 	created, err := http.Post("http://"+sqsAddr, "application/x-www-form-urlencoded", strings.NewReader("Action=CreateQueue&QueueName=celery"))
 	require.NoError(t, err)
 	require.NoError(t, created.Body.Close())
 	require.Equal(t, http.StatusOK, created.StatusCode)
-	require.NotContains(t, run(exitOK, "diff"), "celery")
+	require.NotContains(t, run(exitOK, "diff --scope=*"), "celery")
 
 	files["hook.yaml"] = hook("REDACTED")
-	run(exitOK, "diff")
+	run(exitOK, "diff --scope=*")
 	files["hook.yaml"] = hook("blue")
-	require.Contains(t, run(exitDrift, "diff"), "X-Team")
+	require.Contains(t, run(exitDrift, "diff --scope=*"), "X-Team")
 
 	files["idle.yaml"] = fileWith("idle", "{name: work, kind: queue, queue: {name: qi}}, {name: log, kind: stdout}")
 	run(exitOK, "apply")
 	files["idle.yaml"] = fileWith("idle", "{name: log, kind: stdout}, {name: work, kind: queue, queue: {name: qi}}")
-	require.Contains(t, run(exitDrift, "diff"), "the order of its emitters")
+	require.Contains(t, run(exitDrift, "diff --scope=*"), "the order of its emitters")
 
 	// The redrive turns round, and a queue moves to a channel whose file is read first.
 	files["a.yaml"], files["z.yaml"] = fileWithQueue("a", "name: qa"), fileWithQueue("z", "name: qz, redrive: qa")
 	files["0.yaml"], files["idle.yaml"] = fileWithQueue("heir", "name: qi"), fileWith("idle", "")
-	require.Contains(t, run(exitDrift, "diff"), "channel heir (at-least-once): new")
+	require.Contains(t, run(exitDrift, "diff --scope=*"), "channel heir (at-least-once): new")
 	run(exitOK, "apply")
-	run(exitOK, "diff")
+	run(exitOK, "diff --scope=*")
 
 	code, _, errs := cli(t, cluster, "{}", "send", "busy")
 	require.Zero(t, code, errs)
 	delete(files, "busy.yaml")
 	delete(files, "idle.yaml")
-	require.Contains(t, run(exitDrift, "diff"), "channel idle: in no file")
+	require.Contains(t, run(exitDrift, "diff --scope=*"), "channel idle: in no file")
 	require.NotContains(t, run(exitOK, "apply"), "pruned")
-	require.Contains(t, run(exitFailed, "apply --prune --dry-run"), `channel "busy" would not be pruned`)
-	require.Regexp(t, `(?s)idle .* pruned.*prune channel "busy": .*1 pending.*--discard`, run(exitFailed, "apply --prune"))
-	require.Regexp(t, `busy .* pruned`, run(exitOK, "apply --prune --discard"))
-	run(exitOK, "diff")
+	require.Contains(t, run(exitFailed, "apply --prune --scope=* --dry-run"), `channel "busy" would not be pruned`)
+	require.Regexp(t, `(?s)idle .* pruned.*prune channel "busy": .*1 pending.*--discard`, run(exitFailed, "apply --prune --scope=*"))
+	require.Regexp(t, `busy .* pruned`, run(exitOK, "apply --prune --scope=* --discard"))
+	run(exitOK, "diff --scope=*")
 
 	files["0.yaml"] = fileWithQueue("renamed", "name: qi")
-	require.Regexp(t, `(?s)renamed .* created.*heir .* pruned`, run(exitOK, "apply --prune"))
+	require.Regexp(t, `(?s)renamed .* created.*heir .* pruned`, run(exitOK, "apply --prune --scope=*"))
 	delete(files, "a.yaml")
-	require.Contains(t, run(exitFailed, "apply --prune"), "has a redrive to its queue qa")
+	require.Contains(t, run(exitFailed, "apply --prune --scope=*"), "has a redrive to its queue qa")
 	files = map[string]string{"other.yaml": fileWith("other", "")}
-	require.Contains(t, run(exitFailed, "apply --prune --discard"), "would delete all channels")
+	require.Contains(t, run(exitFailed, "apply --prune --scope=* --discard"), "would delete all channels")
 
 	_, list, _ := cli(t, cluster, "", "channel", "list")
 	require.Regexp(t, `^CHANNEL.*\na .*\ncelery .*\nhook .*\nrenamed .*\nz .*\n$`, list)

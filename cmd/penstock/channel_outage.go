@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"penstock/client/apitype"
-	"penstock/internal/words"
+	"penstock/internal/humanize"
 )
 
 // outageTable shows how long a destination may be down from now on, at the recent rate of events.
@@ -16,14 +16,17 @@ func outageTable(w io.Writer, o *apitype.Outage) {
 	if o == nil || len(o.Backlogs) == 0 {
 		return
 	}
+
 	row(w, "SPACE", "USED", "LIMIT", "COVERS AN OUTAGE OF", "AT THE LIMIT")
 	for _, name := range slices.Sorted(maps.Keys(o.Backlogs)) {
 		u := o.Backlogs[name]
-		row(w, "backlog of "+name, words.Bytes(u.Bytes), words.Bytes(u.LimitBytes), coveredText(u), cmp.Or(atLimit[o.OnUnresolved], o.OnUnresolved))
+		row(w, "backlog of "+name, humanize.Bytes(u.Bytes), humanize.Bytes(u.LimitBytes), coveredText(u), cmp.Or(atLimit[o.OnUnresolved], o.OnUnresolved))
 	}
-	row(w, "log, all channels", words.Bytes(o.Log.Bytes), words.Bytes(o.Log.LimitBytes), coveredText(o.Log),
+
+	row(w, "log, all channels", humanize.Bytes(o.Log.Bytes), humanize.Bytes(o.Log.LimitBytes), coveredText(o.Log),
 		"the channel with the most gets 429, unless the nodes drop old dead letters")
-	fmt.Fprintf(w, "The log's limit for undelivered events is a part of wal.max_bytes, which is %s. The rest is a reserve,\nso the log can be above its limit.\n", words.Bytes(o.LogMaxBytes))
+
+	fmt.Fprintf(w, "The log's limit for undelivered events is a part of wal.max_bytes, which is %s. The rest is a reserve,\nso the log can be above its limit.\n", humanize.Bytes(o.LogMaxBytes))
 	fmt.Fprintln(w)
 }
 
@@ -33,6 +36,7 @@ var atLimit = map[string]string{
 	"dead_letter": "new events get 429; if attempts fail, the oldest become dead letters instead",
 }
 
+// coveredText describes the longest outage that the remaining space can absorb.
 func coveredText(u apitype.Usage) string {
 	switch {
 	case u.Bytes >= u.LimitBytes:
@@ -40,5 +44,5 @@ func coveredText(u apitype.Usage) string {
 	case u.CoversSeconds == nil:
 		return "(no recent events)"
 	}
-	return words.Seconds(*u.CoversSeconds)
+	return humanize.Seconds(*u.CoversSeconds)
 }

@@ -26,21 +26,29 @@ type channelStep struct {
 	name     string
 	declared *spec.Channel  // nil if no file has the channel, so that it is to be deleted
 	stored   *storedChannel // nil if the channel is new, or if the plan did not need the cluster's channels
-	after    []string       // the channels whose steps must come first
-	// redrivenFrom is set for a deletion: the channels in no file that have a redrive to one of its queues.
+
+	after []string // the channels whose steps must come first
+
+	// redrivenFrom is set only for a deletion. It lists the undeclared channels that redrive to one of this channel's
+	// queues.
 	redrivenFrom []string
 }
 
-// planChannels returns the steps that bring the cluster to the declared channels, in the order to take them. With
-// prune, that includes deleting the other channels, except for those that CreateQueue has made.
-func planChannels(ctx context.Context, c *client.Client, declared []spec.Channel, prune bool) ([]channelStep, error) {
+// planChannels returns the steps that make the cluster match the declared channels, in the order in which they must run.
+// With prune, it also deletes the other channels within the scope, except for those created by an SQS CreateQueue call.
+func planChannels(ctx context.Context, c *client.Client, declared []spec.Channel, prune bool, within scope) ([]channelStep, error) {
 	var stored []storedChannel
 	mayDepend := len(declared) > 1 && slices.ContainsFunc(declared, func(c spec.Channel) bool { return c.HasQueue() })
 	if prune || mayDepend {
 		var list []apitype.Channel
-		if err := patiently(ctx, func() (err error) { list, err = c.LatestChannels(ctx); return err }); err != nil {
+		err := retryTemporary(ctx, func() (err error) {
+			list, err = c.LatestChannels(ctx)
+			return err
+		})
+		if err != nil {
 			return nil, fmt.Errorf("list the channels: %w", err)
 		}
+
 		for _, ch := range list {
 			parsed, err := spec.ParseJSON(ch.Spec)
 			if err != nil {
@@ -49,45 +57,50 @@ func planChannels(ctx context.Context, c *client.Client, declared []spec.Channel
 			stored = append(stored, storedChannel{parsed, ch.Index, ch.Version})
 		}
 	}
-	return orderSteps(stepsOf(declared, stored, prune)), nil
+	return orderSteps(stepsOf(declared, stored, prune, within)), nil
 }
 
 // stepsOf returns the steps in the order of the files, and then the deletions.
-func stepsOf(declared []spec.Channel, stored []storedChannel, prune bool) (steps []channelStep) {
+func stepsOf(declared []spec.Channel, stored []storedChannel, prune bool, within scope) (steps []channelStep) {
 	stepOf := map[string]int{}
 	for i := range declared {
 		stepOf[declared[i].Name] = i
 		steps = append(steps, channelStep{name: declared[i].Name, declared: &declared[i]})
 	}
+
 	for i := range stored {
 		s := &stored[i]
 		if at, ok := stepOf[s.spec.Name]; ok {
 			steps[at].stored = s
-		} else if prune && !s.spec.MadeByCreateQueue() {
+		} else if prune && within.contains(s.spec.Name) && !s.spec.MadeByCreateQueue() {
 			steps = append(steps, channelStep{name: s.spec.Name, stored: s})
 		}
 	}
-	noteRedrives(steps, stored)
+
+	markRedrives(steps, stored)
 	return steps
 }
 
-// orderSteps moves a step behind those that it depends on: that of the channel which gives up the name of one of its
-// queues, and that of the channel which declares a redrive target. A redrive target is deleted after its sources.
-// A circle is cut where it closes.
+// orderSteps sorts the steps so that each follows its dependencies. A channel depends on the current owner of any queue
+// name that it takes over, and on the channels that declare its redrive targets. A redrive target is deleted after its
+// sources. In a cycle, the dependency that closes the cycle does not affect the order.
 func orderSteps(steps []channelStep) (ordered []channelStep) {
-	ownerNow, ownerThen := map[string]int{}, map[string]int{} // by queue, the index of a step
-	stepOf := map[string]int{}                                // by channel
+	// The first two maps are keyed by queue and the third by channel. The values are indexes into steps.
+	currentOwner := map[string]int{}
+	futureOwner := map[string]int{}
+	stepOf := map[string]int{}
 	for i, step := range steps {
 		stepOf[step.name] = i
 		if step.stored != nil {
 			for _, q := range step.stored.spec.Queues() {
-				ownerNow[q.Name] = i
+				currentOwner[q.Name] = i
 			}
 		}
 		for _, q := range step.declaredQueues() {
-			ownerThen[q.Name] = i
+			futureOwner[q.Name] = i
 		}
 	}
+
 	visited := make([]bool, len(steps))
 	var visit func(int)
 	visit = func(i int) {
@@ -95,6 +108,7 @@ func orderSteps(steps []channelStep) (ordered []channelStep) {
 			return
 		}
 		visited[i] = true
+
 		step := steps[i]
 		follow := func(owners map[string]int, name string) {
 			if owner, ok := owners[name]; ok && owner != i {
@@ -102,15 +116,18 @@ func orderSteps(steps []channelStep) (ordered []channelStep) {
 				visit(owner)
 			}
 		}
+
 		for _, q := range step.declaredQueues() {
-			follow(ownerNow, q.Name)
-			follow(ownerThen, q.Redrive)
+			follow(currentOwner, q.Name)
+			follow(futureOwner, q.Redrive)
 		}
 		for _, source := range step.redrivenFrom {
 			follow(stepOf, source)
 		}
+
 		ordered = append(ordered, step)
 	}
+
 	for i := range steps {
 		visit(i)
 	}
@@ -127,7 +144,7 @@ func (s channelStep) declaredQueues() []*spec.Queue {
 // checkDeletions rejects a plan whose deletions suggest that files are missing.
 func checkDeletions(steps []channelStep) error {
 	deletions, known := 0, 0
-	deletedWith := map[string]string{} // by queue, its channel
+	deletedWith := map[string]string{} // maps a queue to the deleted channel that owns it
 	for _, step := range steps {
 		switch {
 		case step.declared == nil:
@@ -140,14 +157,17 @@ func checkDeletions(steps []channelStep) error {
 		}
 	}
 	if deletions > 0 && known == 0 {
-		return errors.New("--prune would delete all channels, because the files have none of the cluster's; " +
-			"check -f and --addr, or apply the files without --prune first")
+		return errors.New("--prune would delete all channels within the scope, because the files have none of them; " +
+			"check -f, --scope and --addr")
 	}
+
+	// A queue that another channel declares is moved rather than deleted.
 	for _, step := range steps {
 		for _, q := range step.declaredQueues() {
-			delete(deletedWith, q.Name) // it only moves
+			delete(deletedWith, q.Name)
 		}
 	}
+
 	var errs []error
 	for _, step := range steps {
 		for _, q := range step.declaredQueues() {

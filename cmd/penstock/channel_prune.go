@@ -9,24 +9,30 @@ import (
 	"penstock/client/apitype"
 )
 
-// pruning decides which channels are still needed although no file has them. The state machine protects only a
-// channel's own events, and not the jobs and queues that rely on it.
+// pruning decides which undeclared channels are still needed. The command has to check this itself, because the state
+// machine protects only a channel's own events, and not the jobs and queues that rely on the channel.
 type pruning struct {
-	jobs  []apitype.Job   // unfinished; none with --discard
-	going map[string]bool // the channels that are deleted, or are still to be
+	jobs     []apitype.Job   // the unfinished jobs, or none with --discard
+	deleting map[string]bool // the channels that have been or will be deleted
 }
 
 func newPruning(ctx context.Context, c *client.Client, steps []channelStep, o client.PutOptions) (*pruning, error) {
-	p := &pruning{going: map[string]bool{}}
+	p := &pruning{deleting: map[string]bool{}}
 	for _, step := range steps {
 		if step.declared == nil {
-			p.going[step.name] = true
+			p.deleting[step.name] = true
 		}
 	}
-	if len(p.going) == 0 || o.Discard {
+
+	if len(p.deleting) == 0 || o.Discard {
 		return p, nil
 	}
-	if err := patiently(ctx, func() (err error) { p.jobs, err = c.Jobs(ctx); return err }); err != nil {
+
+	err := retryTemporary(ctx, func() (err error) {
+		p.jobs, err = c.Jobs(ctx)
+		return err
+	})
+	if err != nil {
 		return nil, fmt.Errorf("list the jobs: %w", err)
 	}
 	p.jobs = slices.DeleteFunc(p.jobs, func(j apitype.Job) bool { return j.EndedAt != "" })
@@ -34,15 +40,17 @@ func newPruning(ctx context.Context, c *client.Client, steps []channelStep, o cl
 }
 
 // keep notes that a channel stays, so that its redrive targets stay too.
-func (p *pruning) keep(channel string) { delete(p.going, channel) }
+func (p *pruning) keep(channel string) { delete(p.deleting, channel) }
 
-// obstacle returns why the channel of a deletion must stay, or nil. Call it in the order of the steps.
-func (p *pruning) obstacle(step channelStep) error {
+// checkDeletable returns the reason why the step's channel cannot be deleted, or nil. It must be called in the order of the
+// steps.
+func (p *pruning) checkDeletable(step channelStep) error {
 	for _, source := range step.redrivenFrom {
-		if !p.going[source] {
+		if !p.deleting[source] {
 			return fmt.Errorf("channel %q stays, and has a redrive to it", source)
 		}
 	}
+
 	for _, j := range p.jobs {
 		isDestination := j.Kind == apitype.JobMove && step.stored.hasQueue(j.To)
 		if j.Channel == step.name || isDestination {
@@ -52,10 +60,11 @@ func (p *pruning) obstacle(step channelStep) error {
 	return nil
 }
 
-// noteRedrives sets redrivenFrom in the deletions among steps. It leaves out a queue that moves to a declared channel.
-func noteRedrives(steps []channelStep, stored []storedChannel) {
+// markRedrives sets redrivenFrom in the deletions among steps. It leaves out a queue that moves to a declared channel.
+func markRedrives(steps []channelStep, stored []storedChannel) {
 	declared := map[string]bool{}
 	deletedWith := map[string]*channelStep{} // by queue
+
 	for i, step := range steps {
 		if step.declared != nil {
 			declared[step.name] = true
@@ -65,11 +74,13 @@ func noteRedrives(steps []channelStep, stored []storedChannel) {
 			deletedWith[q.Name] = &steps[i]
 		}
 	}
+
 	for _, step := range steps {
 		for _, q := range step.declaredQueues() {
 			delete(deletedWith, q.Name)
 		}
 	}
+
 	for _, source := range stored {
 		for _, q := range source.spec.Queues() {
 			if target := deletedWith[q.Redrive]; target != nil && !declared[source.spec.Name] {

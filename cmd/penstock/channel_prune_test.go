@@ -43,12 +43,12 @@ func (s sketch) specs() (all []spec.Channel) {
 	return all
 }
 
-// pruneCase is one run of "channel apply --prune" against a cluster that accepts every change.
+// pruneCase is one run of "channel apply --prune --scope=*" against a cluster that accepts every change.
 type pruneCase struct {
 	cluster, files sketch
 	jobs           []apitype.Job
 	responses      map[string]string // replace those of the cluster
-	flags          string            // "--prune" if empty
+	flags          string            // "--prune --scope=*" if empty
 
 	wantChanges string // the requests that change something, in their order
 	wantError   string // a part of it, or "" for success
@@ -84,7 +84,7 @@ func (c pruneCase) check(t *testing.T) {
 	require.NoError(t, err)
 
 	f := c.newCluster(t)
-	code, _, errs := cli(t, f, string(file), strings.Fields("channel apply -f - "+cmp.Or(c.flags, "--prune"))...)
+	code, _, errs := cli(t, f, string(file), strings.Fields("channel apply -f - "+cmp.Or(c.flags, "--prune --scope=*"))...)
 	require.Contains(t, errs, c.wantError)
 	require.Equal(t, c.wantError == "", code == exitOK, errs)
 
@@ -123,7 +123,7 @@ func TestPruneDeletesOnlyTheChannelsOfNoFileAndNoSQSClient(t *testing.T) {
 		"a dry run": {
 			cluster: cluster,
 			files:   sketch{"a: work"},
-			flags:   "--prune --dry-run",
+			flags:   "--prune --scope=* --dry-run",
 		},
 		"a channel that is gone meanwhile": {
 			cluster:     cluster,
@@ -143,7 +143,7 @@ func TestPruneChangesNothingIfFilesSeemToBeMissingOrTheClusterIsUnknown(t *testi
 		"the files have none of the channels": {
 			cluster:   sketch{"a"},
 			files:     sketch{"other"},
-			flags:     "--prune --discard",
+			flags:     "--prune --scope=* --discard",
 			wantError: "would delete all channels",
 		},
 		"a queue would lose its redrive target": {
@@ -208,7 +208,7 @@ func TestPruneKeepsTheChannelsOfAnUnfinishedJob(t *testing.T) {
 			cluster:     cluster,
 			files:       files,
 			jobs:        job(apitype.JobMove, "old", "work"),
-			flags:       "--prune --discard",
+			flags:       "--prune --scope=* --discard",
 			wantChanges: "PUT a, DELETE old",
 		},
 	})
@@ -233,7 +233,7 @@ func TestPruneDeletesARedriveTargetOnlyAfterAllItsSources(t *testing.T) {
 		"the source belongs to an SQS client, even with --discard": {
 			cluster:     sketch{"a", "celery: sqs-tasks>failed", "old: failed"},
 			files:       sketch{"a"},
-			flags:       "--prune --discard",
+			flags:       "--prune --scope=* --discard",
 			wantChanges: "PUT a",
 			wantError:   `channel "celery" stays`,
 		},
@@ -277,7 +277,7 @@ func TestApplyTakesAChannelAfterThoseThatItsQueuesDependOn(t *testing.T) {
 }
 
 func TestPrunePassesDiscardOnOnlyIfItWasAskedFor(t *testing.T) {
-	for flags, discards := range map[string]bool{"--prune": false, "--prune --discard": true} {
+	for flags, discards := range map[string]bool{"--prune --scope=*": false, "--prune --scope=* --discard": true} {
 		f := pruneCase{cluster: sketch{"a", "old"}, files: sketch{"a"}}.newCluster(t)
 		code, _, errs := cli(t, f, fileWith("a", ""), strings.Fields("channel apply -f - "+flags)...)
 		require.Zero(t, code, errs)
@@ -298,14 +298,14 @@ func TestDryRunOfPruneCountsTheUnresolvedEventsOfAllEmitters(t *testing.T) {
 			cluster:   sketch{"a", "old"},
 			files:     sketch{"a"},
 			responses: ledgers,
-			flags:     "--prune --dry-run",
+			flags:     "--prune --scope=* --dry-run",
 			wantError: "7 pending, dead or poison events",
 		},
 		"--discard drops them": {
 			cluster:   sketch{"a", "old"},
 			files:     sketch{"a"},
 			responses: ledgers,
-			flags:     "--prune --dry-run --discard",
+			flags:     "--prune --scope=* --dry-run --discard",
 		},
 	})
 }

@@ -42,7 +42,7 @@ type samples struct {
 func (s *samples) addFlags(c *cobra.Command) {
 	c.Flags().StringVar(&s.file, "events", "", "file with sample events (- is standard input)")
 	c.Flags().StringArrayVarP(&s.headers, "header", "H", nil, `treat the file as one request with this header, such as "Content-Type: text/plain"`)
-	c.Flags().DurationVar(&s.since, "since", time.Hour, "without --events: skip events that were accepted longer ago")
+	c.Flags().DurationVar(&s.since, "since", time.Hour, "without --events: skip events older than this")
 	c.Flags().IntVarP(&s.limit, "limit", "n", 100, "without --events: use this many of the newest events")
 }
 
@@ -58,10 +58,12 @@ func (s *samples) validate(specFile string) error {
 	return nil
 }
 
+// read returns the samples from --events, or the channel's recent events if that flag is not set.
 func (s *samples) read(ctx context.Context, a *app, ch *spec.Channel) (all []sample, err error) {
 	if s.file == "" {
 		return s.recent(ctx, a, ch)
 	}
+
 	text, err := a.readFile(s.file)
 	if err != nil {
 		return nil, err
@@ -71,6 +73,7 @@ func (s *samples) read(ctx context.Context, a *app, ch *spec.Channel) (all []sam
 	} else {
 		all, err = requestSamples(ch, s.headers, text)
 	}
+
 	for i := range all {
 		all[i].name = strconv.Itoa(i + 1)
 	}
@@ -84,10 +87,13 @@ func (s *samples) recent(ctx context.Context, a *app, ch *spec.Channel) (all []s
 		return nil, err
 	}
 	defer c.Close()
+
+	// The log does not record how an event arrived, so assume a webhook or a source if the channel has one.
 	policy := intake.FollowSpec
-	if ch.Inbound != nil || len(ch.Sources) > 0 { // the log does not say which way an event came
+	if ch.Inbound != nil || len(ch.Sources) > 0 {
 		policy = intake.KeepInvalid
 	}
+
 	for line, err := range c.Events(ctx, ch.Name, client.TailOptions{Since: time.Now().Add(-s.since)}) {
 		if err != nil {
 			return nil, err
@@ -99,27 +105,36 @@ func (s *samples) recent(ctx context.Context, a *app, ch *spec.Channel) (all []s
 		e.Extensions = slices.DeleteFunc(e.Extensions, func(x event.Extension) bool {
 			return x.Name == event.ExtensionIndex || x.Name == event.ExtensionOrdinal
 		})
+
+		// Keep only the newest s.limit events.
 		all = append(all[max(len(all)+1-s.limit, 0):], sample{name: line.Position.String(), event: e, policy: policy})
 	}
+
 	if len(all) == 0 {
-		a.talk("channel %s has no readable event of the last %s; try --since or --events", ch.Name, s.since)
+		a.notef("channel %s has no readable events from the last %s; try --since or --events", ch.Name, s.since)
 	}
 	return all, nil
 }
 
 // jsonSamples treats each JSON value as one request.
 func jsonSamples(ch *spec.Channel, text []byte) (all []sample, err error) {
-	for d := json.NewDecoder(bytes.NewReader(text)); ; {
+	d := json.NewDecoder(bytes.NewReader(text))
+	for {
 		var value json.RawMessage
-		if err := d.Decode(&value); errors.Is(err, io.EOF) {
+		err := d.Decode(&value)
+		if errors.Is(err, io.EOF) {
 			return all, nil
-		} else if err != nil {
+		}
+		if err != nil {
 			return nil, fmt.Errorf("--events: after byte %d: %w; a body that is not JSON needs --header", d.InputOffset(), err)
 		}
+
+		// An array of CloudEvents is a batch. Any other value is a single event.
 		var batch []json.RawMessage
 		if json.Unmarshal(value, &batch) != nil || len(batch) == 0 || !isCloudEvent(batch[0]) {
 			batch = []json.RawMessage{value}
 		}
+
 		for _, one := range batch {
 			h := http.Header{"Content-Type": {"application/json"}}
 			if isCloudEvent(one) {
@@ -135,7 +150,8 @@ func isCloudEvent(value json.RawMessage) bool {
 	return json.Unmarshal(value, &members) == nil && members["specversion"] != nil
 }
 
-// requestSamples reads one request. For a channel with an inbound part, that is a webhook with a good signature.
+// requestSamples parses a single request. If the channel has inbound settings, the request is treated as a webhook with a
+// valid signature.
 func requestSamples(ch *spec.Channel, headers []string, body []byte) ([]sample, error) {
 	h := http.Header{}
 	for _, line := range headers {
@@ -145,11 +161,14 @@ func requestSamples(ch *spec.Channel, headers []string, body []byte) ([]sample, 
 		}
 		h.Add(name, strings.TrimSpace(value))
 	}
+
 	if ch.Inbound == nil {
 		return producerSamples(ch, h, body), nil
 	}
+
 	var all []sample
-	for _, e := range (inbound.Request{Header: h, Body: body, Received: time.Now()}).Message(ch, event.IDKey{}).Events(event.Limits{}, uuid.NewString) {
+	request := inbound.Request{Header: h, Body: body, Received: time.Now()}
+	for _, e := range request.Message(ch, event.IDKey{}).Events(event.Limits{}, uuid.NewString) {
 		all = append(all, sample{event: e, policy: intake.KeepInvalid})
 	}
 	return all, nil
@@ -160,6 +179,7 @@ func producerSamples(ch *spec.Channel, h http.Header, body []byte) (all []sample
 	if err != nil {
 		return []sample{{rejection: err}}
 	}
+
 	for _, e := range events {
 		all = append(all, sample{event: e})
 	}

@@ -26,7 +26,9 @@ func TestEveryExampleOfAChannelIsAccepted(t *testing.T) {
 	require.NoError(t, err)
 	inbound, err := os.ReadFile("../../docs/guides/inbound.md")
 	require.NoError(t, err)
-	blocks := yamlBlock.FindAllStringSubmatch(string(doc)+string(receiving)+string(inbound), -1)
+	formats, err := os.ReadFile("../../docs/reference/events.md")
+	require.NoError(t, err)
+	blocks := yamlBlock.FindAllStringSubmatch(string(doc)+string(receiving)+string(inbound)+string(formats), -1)
 	require.GreaterOrEqual(t, len(blocks), 2)
 	for _, b := range blocks {
 		texts = append(texts, b[1])
@@ -74,7 +76,7 @@ func TestARejectionOfDroppingDeliveriesNamesDiscard(t *testing.T) {
 	f.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/problem+json")
 		w.WriteHeader(http.StatusConflict)
-		_, _ = w.Write([]byte(`{"type":"urn:penstock:problem:conflict","detail":"emitter o has 1 pending, 0 dead and 0 poison deliveries"}`))
+		_, _ = w.Write([]byte(`{"type":"urn:penstock:problem:has-deliveries","detail":"any words"}`))
 	})
 	for _, args := range []string{"channel delete orders", "channel apply -f -"} {
 		code, _, errs := cli(t, f, channelExample, strings.Fields(args)...)

@@ -15,35 +15,36 @@ import (
 
 	"penstock/event"
 	"penstock/fsm"
-	"penstock/internal/filter"
+	"penstock/internal/expr"
 	"penstock/internal/spec"
 	"penstock/node/ingest/intake"
 )
 
-func (a *app) channelTest() *cobra.Command {
+func (a *app) channelTestCommand() *cobra.Command {
 	var file string
 	var from samples
 	c := &cobra.Command{
-		Use:   "test -f FILE [CHANNEL] [--events FILE]",
-		Short: "Show what a spec would do with sample events or recent ones, and send nothing",
+		Use:   "test [CHANNEL] -f FILE [--events FILE]",
+		Short: "Try a channel file on sample or recent events, without sending anything",
 		Long: `Check events against a channel of a YAML file, and print the verdict of each emitter, and what its transform
 builds. Nothing is sent or stored.
 
 With --events, no cluster is needed. The file holds JSON values, one after the other: CloudEvents, arrays of
 CloudEvents, or plain data. With --header, it is instead the body of one request, such as an inbound webhook.
 
-Without --events, the command reads the channel's recent events, which needs the role consumer.
+Without --events, the command reads the channel's recent events, which requires the consumer role.
 
 The exit code is 1 if an event is rejected, or is poison for any emitter. It is also 1 if a filter reads a field
-that no event has, unless the emitter has accept_warnings: [no-match]. A path of "without" that no event has is a warning.`,
+that no event has, unless the emitter has accept_warnings: [no-match]. An unmatched "without" path is only a warning.`,
 		Args: args(cobra.MaximumNArgs(1)),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			if file == "" {
-				return usageError{errors.New("channel test: want -f FILE")}
+				return usageError{errors.New("channel test: -f FILE is required")}
 			}
 			if err := from.validate(file); err != nil {
 				return usageError{err}
 			}
+
 			ch, err := a.readChannel(file, names)
 			if err != nil {
 				return err
@@ -52,19 +53,23 @@ that no event has, unless the emitter has accept_warnings: [no-match]. A path of
 			if err != nil {
 				return err
 			}
+
 			results, missing, err := tryChannel(cmd.Context(), ch, all)
 			if err != nil {
 				return err
 			}
 			for _, warning := range unusedPaths(ch, all, results) {
-				a.talk("warning: %s", warning)
+				a.notef("warning: %s", warning)
 			}
+
 			err = a.print(map[string]any{"channel": ch.Name, "events": results}, func(w io.Writer) { printTrial(w, results) })
 			return cmp.Or(err, errors.Join(append(missing, trialVerdict(results))...))
 		},
 	}
+
 	c.Flags().StringVarP(&file, "file", "f", "", "YAML file that declares the channel")
 	from.addFlags(c)
+	a.variables.addFlags(c)
 	return c
 }
 
@@ -77,6 +82,7 @@ func (a *app) readChannel(file string, names []string) (*spec.Channel, error) {
 	if len(names) == 0 && len(channels) != 1 {
 		return nil, usageError{fmt.Errorf("%s has %d channels; name one", file, len(channels))}
 	}
+
 	i := slices.IndexFunc(channels, func(c spec.Channel) bool { return len(names) == 0 || c.Name == names[0] })
 	if i < 0 {
 		return nil, fmt.Errorf("%s has no channel %q", file, names[0])
@@ -84,7 +90,7 @@ func (a *app) readChannel(file string, names []string) (*spec.Channel, error) {
 	return &channels[i], nil
 }
 
-// trialJSON is the fate of one event.
+// trialJSON describes what would happen to one event.
 type trialJSON struct {
 	Event    string        `json:"event"` // its number in the file, or its position in the log
 	ID       string        `json:"id,omitempty"`
@@ -98,6 +104,7 @@ type verdictJSON struct {
 	Emitter string `json:"emitter"`
 	Verdict string `json:"verdict"` // match, filtered or poison
 	Reason  string `json:"reason,omitempty"`
+
 	// Output is set for a match of an emitter that has a transform, a path or headers from the event, fields, or a delay.
 	Output *outputJSON `json:"output,omitempty"`
 }
@@ -114,13 +121,14 @@ type outputJSON struct {
 }
 
 // tryTransform completes the verdict for an event that the emitter selects.
-func (v *verdictJSON) tryTransform(e *spec.Emitter, transform *filter.Transform, in *filter.Input) {
+func (v *verdictJSON) tryTransform(e *spec.Emitter, transform *expr.Transform, in *expr.Input) {
 	out, err := transform.Apply(in)
 	if err != nil {
-		v.Verdict = verdictNames[filter.Failed]
+		v.Verdict = verdictNames[expr.Failed]
 		v.Reason = "the transform fails: " + err.Error()
 		return
 	}
+
 	var pointers []string
 	if e.Webhook != nil {
 		pointers = slices.Sorted(maps.Keys(e.Webhook.Fields))
@@ -128,6 +136,7 @@ func (v *verdictJSON) tryTransform(e *spec.Emitter, transform *filter.Transform,
 	if transform == nil && len(pointers) == 0 && e.Delay == 0 {
 		return
 	}
+
 	v.Output = &outputJSON{Path: out.Path, Headers: out.Headers, Fields: pointers, DueAt: out.DeliverAt.UTC()}
 	if e.Delay > 0 {
 		v.Output.Delay = e.Delay.String()
@@ -139,19 +148,22 @@ func (v *verdictJSON) tryTransform(e *spec.Emitter, transform *filter.Transform,
 	}
 }
 
-// unusedPaths warns of each path of without that removes nothing from the events that its emitter would send.
+// unusedPaths returns a warning for each path in a transform's "without" call that removes nothing from the events that the
+// emitter would send.
 func unusedPaths(ch *spec.Channel, all []sample, results []trialJSON) (warnings []string) {
 	for i, e := range ch.Emitters {
-		transform, err := filter.CompileValue(e.Transform, filter.AnyValue)
-		if err != nil { // it has none
+		transform, err := expr.CompileValue(e.Transform, expr.AnyValue)
+		if err != nil { // The emitter has no transform.
 			continue
 		}
-		var sent []*filter.Input
+
+		var sent []*expr.Input
 		for n, t := range results {
 			if len(t.Emitters) > 0 && t.Emitters[i].Output != nil {
-				sent = append(sent, filter.NewInput(all[n].event))
+				sent = append(sent, expr.NewInput(all[n].event))
 			}
 		}
+
 		for _, path := range transform.UnusedPaths(sent) {
 			warnings = append(warnings, fmt.Sprintf("emitter %s: without removes %q from no event; is the path misspelt?", e.Name, path))
 		}
@@ -159,21 +171,23 @@ func unusedPaths(ch *spec.Channel, all []sample, results []trialJSON) (warnings 
 	return warnings
 }
 
-var verdictNames = map[filter.Verdict]string{filter.Match: "match", filter.NoMatch: "filtered", filter.Failed: "poison"}
+var verdictNames = map[expr.Verdict]string{expr.Match: "match", expr.NoMatch: "filtered", expr.Failed: "poison"}
 
-// tryChannel runs the checks and filters of a node. missing has an error for each filter with a field that no event has.
-func tryChannel(ctx context.Context, ch *spec.Channel, all []sample) (_ []trialJSON, missing []error, _ error) {
-	filters := make([]*filter.Trial, len(ch.Emitters))
-	transforms := make([]*filter.Transform, len(ch.Emitters))
+// tryChannel runs the samples through the same checks, filters and transforms as a node. missing has an error for each
+// filter that reads a field which no event has.
+func tryChannel(ctx context.Context, ch *spec.Channel, all []sample) (results []trialJSON, missing []error, err error) {
+	filters := make([]*expr.Trial, len(ch.Emitters))
+	transforms := make([]*expr.Transform, len(ch.Emitters))
 	for i := range filters {
-		transforms[i] = filter.NewTransform(ch.Emitters[i].Transformation())
+		transforms[i] = expr.NewTransform(ch.Emitters[i].Transformation())
 		var err error
-		if filters[i], err = filter.NewTrial(ch.Emitters[i].Selection()); err != nil {
+		if filters[i], err = expr.NewTrial(ch.Emitters[i].Selection()); err != nil {
 			return nil, nil, fmt.Errorf("emitter %s: %w", ch.Emitters[i].Name, err)
 		}
 	}
+
 	var checker intake.Checker
-	results := []trialJSON{}
+	results = []trialJSON{}
 	for _, s := range all {
 		t := trialJSON{Event: s.name, Emitters: []verdictJSON{}}
 		var err error
@@ -184,17 +198,19 @@ func tryChannel(ctx context.Context, ch *spec.Channel, all []sample) (_ []trialJ
 		if !s.event.ServerID {
 			t.ID = s.event.ID
 		}
-		in := filter.NewInput(s.event).CommittedAt(time.Now().UnixNano())
+
+		in := expr.NewInput(s.event).CommittedAt(time.Now().UnixNano())
 		for i := 0; t.Ingest == "accepted" && i < len(filters); i++ {
 			r := filters[i].Add(in)
 			v := verdictJSON{Emitter: ch.Emitters[i].Name, Verdict: verdictNames[r.Verdict], Reason: r.Reason}
-			if r.Verdict == filter.Match {
+			if r.Verdict == expr.Match {
 				v.tryTransform(&ch.Emitters[i], transforms[i], in)
 			}
 			t.Emitters = append(t.Emitters, v)
 		}
 		results = append(results, t)
 	}
+
 	for i, e := range ch.Emitters {
 		if field := filters[i].MissingField(); field != "" && !e.Accepts(spec.WarningNoMatch) {
 			missing = append(missing, fmt.Errorf("emitter %s: its filter reads %s, which no event has", e.Name, field))
@@ -204,10 +220,11 @@ func tryChannel(ctx context.Context, ch *spec.Channel, all []sample) (_ []trialJ
 }
 
 // ingest gives the event its derived id and key, and returns what a node would do with it.
-func (s *sample) ingest(ctx context.Context, checker *intake.Checker, ch fsm.ChannelInfo) (fate, reason string, err error) {
+func (s *sample) ingest(ctx context.Context, checker *intake.Checker, ch fsm.ChannelInfo) (outcome, reason string, err error) {
 	if s.rejection != nil {
 		return "rejected", s.rejection.Error(), nil
 	}
+
 	checked, poison, err := checker.Check(ctx, ch, []event.Event{s.event}, s.policy)
 	if v, ok := errors.AsType[*intake.Violation](err); ok {
 		return "rejected", v.Field + ": " + v.Reason, nil
@@ -219,6 +236,7 @@ func (s *sample) ingest(ctx context.Context, checker *intake.Checker, ch fsm.Cha
 		s.event = checked[0]
 		return "accepted", "", nil
 	}
+
 	v, err := checker.Cause(ctx, ch, s.event)
 	if v == nil {
 		return "poison", "", err
@@ -226,6 +244,7 @@ func (s *sample) ingest(ctx context.Context, checker *intake.Checker, ch fsm.Cha
 	return "poison", v.Field + ": " + v.Reason, nil
 }
 
+// trialVerdict returns an error if any event would be rejected or poison.
 func trialVerdict(results []trialJSON) error {
 	bad := 0
 	for _, t := range results {
@@ -233,6 +252,7 @@ func trialVerdict(results []trialJSON) error {
 			bad++
 		}
 	}
+
 	if bad > 0 {
 		return fmt.Errorf("%d of %d events would be poison or rejected", bad, len(results))
 	}
@@ -249,6 +269,7 @@ func printTrial(w io.Writer, results []trialJSON) {
 			row(w, t.Event, t.ID, t.Type, v.Emitter, v.Verdict, v.Reason)
 		}
 	}
+
 	for _, t := range results {
 		for _, v := range t.Emitters {
 			if v.Output != nil {
@@ -260,7 +281,8 @@ func printTrial(w io.Writer, results []trialJSON) {
 }
 
 func (o *outputJSON) print(w io.Writer) {
-	line := func(label, text string) { fmt.Fprintf(w, "  %s%s\n", label, plain(text)) }
+	line := func(label, text string) { fmt.Fprintf(w, "  %s%s\n", label, sanitize(text)) }
+
 	if !o.DueAt.IsZero() {
 		line("due: ", o.DueAt.Format(time.RFC3339Nano))
 	}
@@ -273,6 +295,7 @@ func (o *outputJSON) print(w io.Writer) {
 	for _, name := range slices.Sorted(maps.Keys(o.Headers)) {
 		line(name+": ", o.Headers[name])
 	}
+
 	if o.Body != nil {
 		line("", *o.Body)
 	} else {

@@ -85,14 +85,15 @@ const (
 	ledgerBad = `{"channel":"orders","accepted":5,"balanced":true,"emitters":[
 		{"emitter":"billing","owner":"n2","accepted":5,"delivered":2,"balanced":true}]}`
 	explained = `{"events":[{"id":"e1","source":"/s","channel":"orders","position":"7.2","accepted_at":"2025-01-02T03:04:05Z","deliveries":[
-		{"emitter":"billing","state":"pending","compaction_id":"ab12","attempts":3,"last_attempt":"2025-01-02T03:05:00Z","last_class":"transient",
-		 "last_status":503,"last_reason":"busy","next":"n2 tries again","next_attempt":"2025-01-02T03:06:00Z","owner":"n2","epoch":3},
+		{"emitter":"billing","state":"pending","compaction_id":"ab12","attempts":3,
+		 "recent_attempts":[{"at":"2025-01-02T03:05:00Z","result":"transient","status":503,"error":"busy"}],
+		 "next":"n2 tries again","next_attempt":"2025-01-02T03:06:00Z","owner":"n2","epoch":3},
 		{"emitter":"files","state":"delivered","compaction_id":"cd34","attempts":1,"next":"nothing: it is delivered","owner":"n1","epoch":1},
-		{"emitter":"old","state":"dead","attempts":9,"last_class":"permanent","last_status":404,"last_reason":"no such page","next":"kept","owner":"n1","epoch":1,"dead_letter_id":"dl-1"}]}]}`
+		{"emitter":"old","state":"dead","attempts":9,"reason":"404 no such page","next":"kept","owner":"n1","epoch":1,"dead_letter_id":"dl-1"}]}]}`
 	cluster = `{"cluster_id":"00ff","cluster":"prod","node_id":"n1","state":"follower","leader":"n2","term":4,"commit_index":90,"applied_index":90,
 		"first_index":2,"last_index":91,"floor":80,"in_doubt":true,"damaged_entries":3,"feature_level":1,"dedup":{"bound_bytes":1073741824},"state_hash":{"index":90,"hash":"beef"},"members":[
 		{"id":"n1","suffrage":"voter","http":"127.0.0.1:7070","raft":"127.0.0.1:7071","reachable":true,"last_index":91,"applied_index":90,"incarnation":2,"health":"dead","version":"v1"},
-		{"id":"n2","suffrage":"voter","http":"127.0.0.1:7080","raft":"127.0.0.1:7081","leader":true,"reachable":true,"last_index":91,"applied_index":91,"incarnation":5,"health":"alive","version":"v1","zone":"b"}],
+		{"id":"n2","suffrage":"voter","http":"127.0.0.1:7080","raft":"127.0.0.1:7081","leader":true,"reachable":true,"last_index":91,"applied_index":91,"incarnation":5,"health":"alive","version":"v1"}],
 		"known":[{"id":"n9","health":"alive","http":"127.0.0.1:7090","raft":"127.0.0.1:7091","version":"v1"}]}`
 	letters  = `{"dead_letters":[{"id":"dl-1","channel":"orders","emitter":"old","position":"7.2","state":"dead","class":"permanent","status":404,"attempts":9,"reason":"no such page","dead_lettered_at":"2025-01-02T03:04:05Z","owner":"n1","event_id":"order-7","event_source":"/shop"}]}`
 	channels = `{"channels":[{"name":"orders","index":3,"version":9,"accepted":5,"spec":{"name":"orders","semantics":"at-least-once","order":"key","emitters":[{"name":"o","kind":"stdout"}]}}]}`
@@ -106,7 +107,7 @@ func TestTablesAndJSON(t *testing.T) {
 	})
 	for name, args := range map[string][]string{
 		"channel-list": {"channel", "list"}, "ledger": {"ledger"}, "explain": {"explain", "e1"}, "cluster-status": {"cluster", "status"},
-		"cluster-members": {"cluster", "members"}, "dlq-list": {"dlq", "list"},
+		"dlq-list": {"dlq", "list"},
 	} {
 		for _, output := range []string{"table", "json"} {
 			t.Run(name+"."+output, func(t *testing.T) {
@@ -140,20 +141,21 @@ func TestExitCodes(t *testing.T) {
 		{exitUsage, "channel nonsense", `unknown command "nonsense" for "penstock channel"`},
 		{exitUsage, "completion foo", `unknown command "foo" for "penstock completion"`},
 		{exitUsage, "completion bash x", "got 1 argument;"},
-		{exitUsage, "dlq list --state foo", "want dead, poison, parked, retrying or delayed"},
+		{exitUsage, "dlq list --state foo", "want dead, poison, parked or retrying"},
 		{exitUsage, "tail c -n -1", "0 means no limit"},
-		{exitUsage, "ledger a b", "usage: penstock ledger [CHANNEL]"},
+		{exitUsage, "ledger a b", "usage: penstock ledger [CHANNEL[/EMITTER]]"},
 		{exitUsage, "ledger --nonsense", "unknown flag"},
 		{exitUsage, "ledger --output xml", "want table, wide or json"},
 		{exitUsage, "tail", "penstock: got 0 arguments; usage: penstock tail CHANNEL"},
-		{exitUsage, "tail c --from x", "INDEX"},
+		{exitUsage, "tail --channel c", "first argument: penstock tail CHANNEL"},
 		{exitUsage, "status --check=fatal", "want warning or critical"},
 		{exitUsage, "emitter show orders", "want CHANNEL/EMITTER"},
-		{exitUsage, "dlq discard --reason r", "needs ids, or --channel"},
-		{exitUsage, "dlq discard id --type t --reason r", "ids go only with"},
-		{exitUsage, "dlq replay --channel c --to e", "--to needs"},
+		{exitUsage, "dlq discard --reason r", "got 0 arguments"},
+		{exitUsage, "dlq discard c id --type t --reason r", "cannot be combined"},
+		{exitUsage, "dlq replay c --to e", "--to needs"},
 		{exitUsage, "token revoke shop", "--file is required"},
 		{exitUsage, "channel apply", "-f FILE"},
+		{exitUsage, "dlq replay 1-2-3-0 --close", "--close"},
 		{exitUsage, "send c --close", "--source"},
 		{exitUsage, "send c --batch-bytes 7", "with a unit"},
 		{exitUsage, "send c a b --source s", "one input"},
@@ -188,7 +190,7 @@ func TestErrorsNameTheRemedy(t *testing.T) {
 		{"cluster status", "404 not-found: told so\n"},
 		{"ledger c --addr 127.0.0.1:1", "connection refused (is the node running? set its address with --addr or $PENSTOCK_ADDR)\n"},
 		{"chanel list", `unknown command "chanel" for "penstock"; did you mean channel?`},
-		{"dlq lst", `unknown command "lst" for "penstock dlq"; did you mean list?`},
+		{"job lst", `unknown command "lst" for "penstock job"; did you mean list?`},
 		{"nonsense", "unknown command \"nonsense\" for \"penstock\"\n"},
 	} {
 		_, _, errs := cli(t, f, "", strings.Fields(c.args)...)
@@ -289,7 +291,7 @@ func TestTailPrintsEventsInOrder(t *testing.T) {
 	require.Equal(t, page, out, "as the node gave it, byte for byte")
 	code, out, errs = cli(t, f, "", "tail", "c")
 	require.Zero(t, code, errs)
-	require.Equal(t, "5.0         2026-01-02T03:04:05Z  t  /s  e0  {\"a\": 0}\n5.1         2026-01-02T03:04:05Z  t  /s  e1  {\"a\": 1}\n", out)
+	require.Equal(t, "2026-01-02T03:04:05Z  t  /s  e0  {\"a\": 0}\n2026-01-02T03:04:05Z  t  /s  e1  {\"a\": 1}\n", out)
 	code, out, _ = cli(t, f, "", "tail", "c", "-f", "-n", "1")
 	require.Zero(t, code)
 	require.Equal(t, 1, strings.Count(out, "\n"))
@@ -313,7 +315,7 @@ func TestTablesHoldNoControlCharacters(t *testing.T) {
 	})
 	code, out, errs = cli(t, f, "", "tail", "c")
 	require.Zero(t, code, errs)
-	require.Equal(t, "5.0         -                     t  /s  e  a\uFFFD]0;b\uFFFD\n5.1         -                     t  /s  e  \"\uFFFD2J\"\n", out)
+	require.Equal(t, "-                     t  /s  e  a\uFFFD]0;b\uFFFD\n-                     t  /s  e  \"\uFFFD2J\"\n", out)
 }
 
 func TestExplainReportsAnIncompleteSearch(t *testing.T) {

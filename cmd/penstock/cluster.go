@@ -7,30 +7,45 @@ import (
 	"github.com/spf13/cobra"
 
 	"penstock/client/apitype"
-	"penstock/internal/words"
+	"penstock/internal/humanize"
 )
 
 func (a *app) clusterCommand() *cobra.Command {
 	c := group(&cobra.Command{Use: "cluster", Short: "Inspect the cluster and change its members"})
-	c.AddCommand(a.clusterStatus(), a.clusterMembers(),
-		a.clusterJoin(), a.clusterPromote(), a.clusterDemote(), a.clusterRemove(), a.clusterReplace(), a.clusterTransfer(), a.clusterDedupBound(),
-		a.clusterRecover(), a.clusterKeygen())
+	c.AddCommand(
+		a.clusterStatusCommand(),
+		a.clusterJoinCommand(),
+		a.clusterPromoteCommand(),
+		a.clusterDemoteCommand(),
+		a.clusterRemoveCommand(),
+		a.clusterReplaceCommand(),
+		a.clusterTransferCommand(),
+		a.clusterDedupBoundCommand(),
+		a.clusterConfirmTimeCommand(),
+		a.clusterRecoverCommand(),
+		a.clusterKeygenCommand(),
+		a.clusterInitCommand(),
+	)
 	return c
 }
 
-func (a *app) clusterStatus() *cobra.Command {
+func (a *app) clusterStatusCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "status", Short: "Show one node's view of Raft: leader, log and members", Args: args(cobra.NoArgs),
+		Use:   "status",
+		Short: "Show the members, the leader and the log, as one node sees them",
+		Args:  args(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := a.connect()
 			if err != nil {
 				return err
 			}
 			defer c.Close()
+
 			s, err := c.Cluster(cmd.Context())
 			if err != nil {
 				return err
 			}
+
 			return a.print(s, func(w io.Writer) {
 				row(w, "cluster:", s.Cluster+" "+s.ClusterID)
 				row(w, "node:", s.NodeID+" ("+s.State+")")
@@ -48,37 +63,21 @@ func (a *app) clusterStatus() *cobra.Command {
 				row(w, "features:", featureText(s))
 				row(w, "dedup:", dedupText(s.Dedup))
 				row(w, "state hash:", fmt.Sprintf("%s at %d", s.StateHash.Hash, s.StateHash.Index))
+
 				row(w)
 				membersTable(a.output, s.Members)(w)
+
 				if len(s.Known) == 0 {
 					return
 				}
 				row(w)
 				fitted(a.output, func(w io.Writer) {
-					row(w, "NON-MEMBER", "HEALTH", "HTTP", "RAFT", "VERSION", "ZONE", "WAS MEMBER")
+					row(w, "NON-MEMBER", "HEALTH", "HTTP", "RAFT", "VERSION", "WAS MEMBER")
 					for _, o := range s.Known {
-						row(w, o.ID, o.Health, o.HTTP, o.Raft, o.Version, o.Zone, yesNo(o.WasMember))
+						row(w, o.ID, o.Health, o.HTTP, o.Raft, o.Version, yesNo(o.WasMember))
 					}
 				}, "RAFT")(w)
 			})
-		},
-	}
-}
-
-func (a *app) clusterMembers() *cobra.Command {
-	return &cobra.Command{
-		Use: "members", Short: "List the members", Args: args(cobra.NoArgs),
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := a.connect()
-			if err != nil {
-				return err
-			}
-			defer c.Close()
-			s, err := c.Cluster(cmd.Context())
-			if err != nil {
-				return err
-			}
-			return a.print(map[string]any{"members": s.Members}, membersTable(a.output, s.Members))
 		},
 	}
 }
@@ -99,11 +98,11 @@ func membersTable(format string, members []apitype.Member) func(io.Writer) {
 }
 
 func printMembers(w io.Writer, members []apitype.Member) {
-	row(w, "NODE", "ROLE", "HEALTH", "HTTP", "RAFT", "LAST", "APPLIED", "LAG", "INCARNATION", "VERSION", "ZONE")
+	row(w, "NODE", "ROLE", "HEALTH", "HTTP", "RAFT", "LAST", "APPLIED", "LAG", "INCARNATION", "VERSION")
 	for _, m := range members {
 		if m.Replacement != "" {
 			m.Health = "replacing"
 		}
-		row(w, m.ID, words.Role(m.Leader, m.Suffrage == "voter"), m.Health, m.HTTP, m.Raft, m.LastIndex, m.AppliedIndex, m.Lag, m.Incarnation, m.Version, m.Zone)
+		row(w, m.ID, humanize.Role(m.Leader, m.Suffrage == "voter"), m.Health, m.HTTP, m.Raft, m.LastIndex, m.AppliedIndex, m.Lag, m.Incarnation, m.Version)
 	}
 }

@@ -55,15 +55,15 @@ func TestMembershipChangeWithUnknownOutcomeIsPolledNotRetried(t *testing.T) {
 		present bool
 		change  func(a *app, c *client.Client) error
 	}{
-		{"join", false, func(a *app, c *client.Client) error { return a.takeIn(context.Background(), c, "n4") }},
+		{"join", false, func(a *app, c *client.Client) error { return a.addNonvoter(context.Background(), c, "n4") }},
 		{"remove", true, func(_ *app, c *client.Client) error {
-			return (&app{stderr: io.Discard}).takeOut(context.Background(), c, "n4", client.MemberOptions{})
+			return (&app{stderr: io.Discard}).removeMember(context.Background(), c, "n4", client.MemberOptions{})
 		}},
 	} {
 		for _, makes := range []bool{true, false} {
 			t.Run(fmt.Sprint(c.name, " is made: ", makes), func(t *testing.T) {
 				if !makes { // only these cases wait until the command gives up
-					shorten(t, &patience, 100*time.Millisecond)
+					shorten(t, &retryTimeout, 100*time.Millisecond)
 				}
 				m := &members{makes: makes}
 				m.present.Store(c.present)
@@ -96,13 +96,13 @@ func TestJoinAsksAgainWhenTheClusterKnowsTheNode(t *testing.T) {
 		case asked.Add(1) == 1 || !known:
 			w.Header().Set("Content-Type", "application/problem+json")
 			w.WriteHeader(http.StatusConflict)
-			fmt.Fprint(w, `{"type":"urn:penstock:problem:conflict","status":409,"detail":"rejected: node n4 has not said hello yet","committed":"no"}`)
+			fmt.Fprint(w, `{"type":"urn:penstock:problem:unknown-node","status":409,"detail":"any words","committed":"no"}`)
 		}
 	}))
 	defer n.Close()
 	cl, err := client.New(client.Config{Addresses: []string{n.URL}})
 	require.NoError(t, err)
 	defer cl.Close()
-	require.NoError(t, (&app{stderr: io.Discard}).takeIn(t.Context(), cl, "n4"))
+	require.NoError(t, (&app{stderr: io.Discard}).addNonvoter(t.Context(), cl, "n4"))
 	require.EqualValues(t, 2, asked.Load())
 }

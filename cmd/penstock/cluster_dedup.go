@@ -7,14 +7,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"penstock/client/apitype"
+	"penstock/internal/humanize"
 	"penstock/internal/spec"
-	"penstock/internal/words"
 )
 
-func (a *app) clusterDedupBound() *cobra.Command {
+func (a *app) clusterDedupBoundCommand() *cobra.Command {
 	var reason string
 	c := &cobra.Command{
-		Use: "dedup-bound SIZE", Short: "Limit the memory for producer ids on each node",
+		Use:   "dedup-bound SIZE",
+		Short: "Limit the memory for producer ids on each node",
 		Long: `Limit the memory for the producer ids of all channels, for example to 2GiB. The limit applies to every node.
 At the limit, a channel with dedup.on_full: shorten forgets its oldest ids early. With on_full: reject, new ids get 429.
 
@@ -26,11 +27,13 @@ Required role: operator or admin.`,
 			if err != nil {
 				return usageError{err}
 			}
+
 			c, err := a.connect()
 			if err != nil {
 				return err
 			}
 			defer c.Close()
+
 			d, err := c.BoundDedup(cmd.Context(), apitype.Size(size), reason)
 			if err != nil {
 				return err
@@ -38,12 +41,13 @@ Required role: operator or admin.`,
 			return a.print(d, func(w io.Writer) { row(w, "dedup:", dedupText(d)) })
 		},
 	}
+
 	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit trail")
 	return c
 }
 
 func dedupText(d apitype.Dedup) string {
-	return fmt.Sprintf("%s of %s for ids", words.Bytes(d.Bytes), words.Bytes(d.Bound))
+	return fmt.Sprintf("%s of %s for ids", humanize.Bytes(d.Bytes), humanize.Bytes(d.Bound))
 }
 
 func windowText(d apitype.ChannelDedup) string {

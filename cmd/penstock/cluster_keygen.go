@@ -9,7 +9,7 @@ import (
 	"penstock/cluster/gossip"
 )
 
-func (a *app) clusterKeygen() *cobra.Command {
+func (a *app) clusterKeygenCommand() *cobra.Command {
 	var write string
 	c := &cobra.Command{
 		Use:   "keygen",
@@ -22,12 +22,14 @@ cluster.gossip_keys. Keep it secret, because the nodes use it to authenticate ea
 			if write == "" {
 				return a.print(map[string]string{"key": key}, func(w io.Writer) { fmt.Fprintln(w, key) })
 			}
+
 			if err := writeSecret(write, key); err != nil {
 				return err
 			}
 			return a.print(map[string]string{"file": write}, func(w io.Writer) { fmt.Fprintf(w, "the key is in %s; copy this file to every node\n", write) })
 		},
 	}
+
 	c.Flags().StringVar(&write, "write", "", "write the key to this new file (mode 0600) instead of printing it")
 	return c
 }

@@ -14,7 +14,7 @@ import (
 	"penstock/node/storage"
 )
 
-func (a *app) clusterRecover() *cobra.Command {
+func (a *app) clusterRecoverCommand() *cobra.Command {
 	var reason string
 	var settings *settingFlags
 	var yes bool
@@ -34,11 +34,19 @@ The cluster gets a new id, so the other nodes must join again, with new ids and 
 			if err != nil {
 				return err
 			}
+
 			logger := slog.New(slog.NewTextHandler(a.stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
-			report, err := storage.Recover(cfg, storage.RecoverOptions{Do: yes, CutUnknown: cutUnknown, Actor: localActor(), Reason: reason, Logger: logger})
+			report, err := storage.Recover(cfg, storage.RecoverOptions{
+				Do:         yes,
+				CutUnknown: cutUnknown,
+				Actor:      localActor(),
+				Reason:     reason,
+				Logger:     logger,
+			})
 			if err != nil {
 				return err
 			}
+
 			if err := a.print(report, func(w io.Writer) { printRecovery(w, report) }); err != nil {
 				return err
 			}
@@ -48,6 +56,7 @@ The cluster gets a new id, so the other nodes must join again, with new ids and 
 			return nil
 		},
 	}
+
 	settings = addSettingFlags(c, a.getenv("PENSTOCK_CONFIG"))
 	c.Flags().BoolVar(&yes, "yes", false, "apply the plan")
 	c.Flags().Uint64Var(&cutUnknown, "cut-unknown", 0, "index of an entry that no available version can read; it and all later entries are dropped")
@@ -72,6 +81,7 @@ func printRecovery(w io.Writer, r *storage.RecoverReport) {
 	if u := r.Unknown; u != nil && u.Index != r.CutAt {
 		row(w, "unknown entry:", fmt.Sprintf("%d (%s): recover with the version that wrote it. If there is none: --cut-unknown %d", u.Index, u.Why, u.Index))
 	}
+
 	row(w, "voters:", strings.Join(r.Voters, ", ")+" -> "+r.Node+" alone")
 	for _, p := range r.Others {
 		row(w, "node "+p.ID+":", fmt.Sprintf("last known log index: %d", p.LastIndex))
@@ -79,6 +89,7 @@ func printRecovery(w io.Writer, r *storage.RecoverReport) {
 	for _, line := range r.MayLose {
 		row(w, "may be lost:", line)
 	}
+
 	if r.NewClusterID != "" {
 		row(w, "done:", "the cluster is now "+r.NewClusterID)
 		row(w, "report:", r.Path)

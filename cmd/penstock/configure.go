@@ -16,16 +16,20 @@ import (
 
 func (a *app) configCommand() *cobra.Command {
 	c := group(&cobra.Command{Use: "config", Short: "Check a node's configuration, or print an example"})
+
 	var settings *settingFlags
 	check := &cobra.Command{
-		Use: "check FILE", Short: "Validate a configuration file, the PENSTOCK_ variables, and the referenced tokens and keys", Args: args(cobra.ExactArgs(1)),
-		Long: "Validate a node's configuration. If the node gets settings as flags, such as --id, pass the same flags here.",
+		Use:   "check FILE",
+		Short: "Validate a configuration file, the PENSTOCK_ variables, and the referenced tokens and keys",
+		Args:  args(cobra.ExactArgs(1)),
+		Long:  "Validate a node's configuration. If the node gets settings as flags, such as --id, pass the same flags here.",
 		RunE: func(cmd *cobra.Command, list []string) error {
 			settings.file = list[0]
 			cfg, err := settings.load(a.environ)
 			if err != nil {
 				return err
 			}
+
 			if err := cfg.CheckNames(cmd.Context(), net.DefaultResolver); err != nil {
 				return err
 			}
@@ -41,28 +45,36 @@ func (a *app) configCommand() *cobra.Command {
 			if err := node.CheckTLS(cfg); err != nil {
 				return err
 			}
+
 			warnings := cfg.Warnings()
 			for _, w := range warnings {
-				a.talk("warning: %s", w)
+				a.notef("warning: %s", w)
 			}
 			return a.print(map[string]any{"ok": true, "warnings": append([]string{}, warnings...)}, func(w io.Writer) { row(w, "ok") })
 		},
 	}
 	settings = addOverrideFlags(check)
+
 	example := &cobra.Command{
-		Use: "example", Short: "Print a commented configuration", Args: args(cobra.NoArgs),
+		Use:   "example",
+		Short: "Print a commented configuration",
+		Args:  args(cobra.NoArgs),
 		RunE: func(*cobra.Command, []string) error {
 			_, err := io.WriteString(a.stdout, config.Example())
 			return err
 		},
 	}
+
 	schema := &cobra.Command{
-		Use: "schema", Short: "Print the JSON Schema of a node's configuration, for editors", Args: args(cobra.NoArgs),
+		Use:   "schema",
+		Short: "Print the JSON Schema of a node's configuration, for editors",
+		Args:  args(cobra.NoArgs),
 		RunE: func(*cobra.Command, []string) error {
 			_, err := a.stdout.Write(config.JSONSchema())
 			return err
 		},
 	}
+
 	c.AddCommand(check, example, schema)
 	return c
 }
@@ -72,11 +84,16 @@ var version, revision = "dev", ""
 
 func (a *app) versionCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "version", Short: "Print the version", Args: args(cobra.NoArgs),
+		Use:   "version",
+		Short: "Print the version",
+		Args:  args(cobra.NoArgs),
 		RunE: func(*cobra.Command, []string) error {
 			v := map[string]any{
-				"version": version, "revision": revision, "go": runtime.Version(),
-				"platform": runtime.GOOS + "/" + runtime.GOARCH, "feature_level": fsm.FeatureLevel,
+				"version":       version,
+				"revision":      revision,
+				"go":            runtime.Version(),
+				"platform":      runtime.GOOS + "/" + runtime.GOARCH,
+				"feature_level": fsm.FeatureLevel,
 			}
 			return a.print(v, func(w io.Writer) {
 				fmt.Fprintf(w, "penstock %s (%s, %s)\n", version, v["go"], v["platform"])

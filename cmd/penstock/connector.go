@@ -17,25 +17,28 @@ import (
 	"penstock/internal/tool/conformance"
 )
 
-func connectorCommand(a *app) *cobra.Command {
+func (a *app) connectorCommand() *cobra.Command {
 	c := group(&cobra.Command{Use: "connector", Short: "Check the plugins of sources and emitters"})
-	c.AddCommand(connectorCheckCommand(a), conformanceCommand(a))
+	c.AddCommand(a.connectorCheckCommand(), a.connectorConformanceCommand())
 	return c
 }
 
-func connectorCheckCommand(a *app) *cobra.Command {
+func (a *app) connectorCheckCommand() *cobra.Command {
 	var file string
 	c := &cobra.Command{
-		Use: "check {CHANNEL | -f FILE}", Short: "Have a node try the connections of a channel's plugins", Args: args(cobra.MaximumNArgs(1)),
-		Long: `Have a node try the connections of a channel's plugins, with its own secrets and from its own network.
+		Use:   "check (CHANNEL | -f FILE)",
+		Short: "Test the connections of a channel's plugins",
+		Args:  args(cobra.MaximumNArgs(1)),
+		Long: `Test the connections of a channel's plugins from a node, using that node's secrets and network.
 Nothing is changed. With -f, the channels of the file need not exist yet.`,
 		RunE: func(cmd *cobra.Command, list []string) error {
 			if (file == "") == (len(list) == 0) {
 				return usageError{errors.New("connector check: want either CHANNEL or -f FILE")}
 			}
 			if file == "" {
-				return checkConnectors(cmd.Context(), a, map[string][]byte{list[0]: nil})
+				return a.checkConnectors(cmd.Context(), map[string][]byte{list[0]: nil})
 			}
+
 			channels, err := a.readChannels(file)
 			if err != nil {
 				return err
@@ -44,19 +47,23 @@ Nothing is changed. With -f, the channels of the file need not exist yet.`,
 			for _, ch := range channels {
 				specs[ch.Name] = ch.Canonical()
 			}
-			return checkConnectors(cmd.Context(), a, specs)
+			return a.checkConnectors(cmd.Context(), specs)
 		},
 	}
+
 	c.Flags().StringVarP(&file, "file", "f", "", "YAML file that declares the channels (- is standard input)")
+	a.variables.addFlags(c)
 	return c
 }
 
-func checkConnectors(ctx context.Context, a *app, specs map[string][]byte) error {
+// checkConnectors tests the plugins of each channel in specs. A nil spec stands for the one that the cluster has stored.
+func (a *app) checkConnectors(ctx context.Context, specs map[string][]byte) error {
 	c, err := a.connect()
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+
 	var checks []apitype.ConnectorCheck
 	var failed error
 	for _, name := range slices.Sorted(maps.Keys(specs)) {
@@ -94,26 +101,31 @@ func printFinding(w io.Writer, f apitype.CheckStep) {
 	case f.Warning:
 		result = "warning"
 	}
+
 	if f.Detail != "" {
 		f.Subject += ": " + f.Detail
 	}
 	row(w, result, f.Path, f.Subject)
 }
 
-func conformanceCommand(a *app) *cobra.Command {
+func (a *app) connectorConformanceCommand() *cobra.Command {
 	var o conformance.Options
 	c := &cobra.Command{
-		Use: "conformance EXECUTABLE CONNECTOR", Short: "Test a plugin against the protocol, without a node", Args: args(cobra.ExactArgs(2)),
+		Use:   "conformance EXECUTABLE CONNECTOR",
+		Short: "Test a plugin against the protocol, without a node",
+		Args:  args(cobra.ExactArgs(2)),
 		Long: `Test a plugin against the protocol. The suite starts, kills and restarts it as a node does.
 
-Use a system for tests only. The suite writes events to the sink. It needs at least two records from the source,
+Use a test system, because the suite writes events to the sink. It needs at least two records from the source,
 acknowledges some, and finally cleans up as for a deleted source.`,
 		RunE: func(cmd *cobra.Command, list []string) error {
 			if o.Source == "" && o.Sink == "" {
 				return usageError{errors.New("connector conformance: want --source CONFIG, --sink CONFIG or both")}
 			}
+
 			ctx, stop := interruptible(cmd.Context())
 			defer stop()
+
 			o.Executable = list[0]
 			o.Connector = list[1]
 			o.Logger = slog.New(slog.NewTextHandler(a.stderr, nil))
@@ -121,6 +133,7 @@ acknowledges some, and finally cleans up as for a deleted source.`,
 			if err != nil {
 				return err
 			}
+
 			if slices.ContainsFunc(results, func(r conformance.Result) bool { return !r.OK }) {
 				err = errReported
 			}
@@ -131,6 +144,7 @@ acknowledges some, and finally cleans up as for a deleted source.`,
 			}))
 		},
 	}
+
 	f := c.Flags()
 	f.StringVar(&o.Source, "source", "", "test the source with this configuration, a JSON object")
 	f.StringVar(&o.Sink, "sink", "", "test the sink with this configuration, a JSON object")

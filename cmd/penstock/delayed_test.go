@@ -9,29 +9,46 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-const delayedEvent = `{"id":"delayed-1-2-3","channel":"c","emitter":"e","state":"delayed","due_at":"2027-01-05T14:00:00.5Z","event_id":"b7","event_type":"booked"}`
+const delayedEvent = `{"id":"delayed-1-2-3","channel":"c","emitter":"e","due_at":"2027-01-05T14:00:00.5Z","event_id":"b7","event_type":"booked"}`
 
-func TestDelayedEventsAreListedAndShownWithTheirTime(t *testing.T) {
-	f := newFake(t, map[string]string{"GET /v1/dlq": `{"dead_letters":[` + delayedEvent + `]}`, "GET /v1/dlq/delayed-1-2-3": delayedEvent})
-	code, out, errs := cli(t, f, "", "dlq", "list", "--channel", "c", "--state", "delayed")
-	require.Zero(t, code, errs)
-	require.Regexp(t, `^ID +CHANNEL +EMITTER +POSITION +DUE +EVENT +TYPE\ndelayed-1-2-3 +c +e +\S+ +2027-01-05T14:00:00Z +b7 +booked\n$`, out)
+func TestDelayedEventsAreListedWithTheirTime(t *testing.T) {
+	f := newFake(t, map[string]string{"GET /v1/channels/c/delayed": `{"events":[` + delayedEvent + `]}`})
 
-	code, out, errs = cli(t, f, "", "dlq", "show", "delayed-1-2-3")
+	code, out, errs := cli(t, f, "", "delayed", "list", "c/e")
 	require.Zero(t, code, errs)
-	require.Regexp(t, `due: +2027-01-05T14:00:00Z`, out)
-	require.NotContains(t, out, "attempts")
+	require.Regexp(t, `^ID +EMITTER +DUE +EVENT +TYPE\ndelayed-1-2-3 +c/e +2027-01-05T14:00:00Z +b7 +booked\n$`, out)
 }
 
-func TestDelayedEventsAreCancelledAndSentOnlyByTheirIDs(t *testing.T) {
-	for command, want := range map[string]string{
-		"dlq discard --channel c --state delayed --reason r": "only `penstock dlq list` takes it",
-		"dlq replay --channel c --state delayed":             "only `penstock dlq list` takes it",
-		"dlq replay --channel c --now":                       "--now needs ids",
+func TestDelayedCommandsFailUnlessTheyDidWhatWasAsked(t *testing.T) {
+	f := newFake(t, map[string]string{
+		"GET /v1/channels/c/ledger":            `{"emitters":[{"emitter":"e"},{"emitter":"f"}]}`,
+		"GET /v1/events/a":                     `{"events":[{"channel":"c","deliveries":[{"emitter":"e","delayed_id":"a"}]}]}`,
+		"GET /v1/events/b":                     `{"events":[{"channel":"c","deliveries":[{"emitter":"e","delayed_id":"b"}]}]}`,
+		"GET /v1/events/c":                     `{"events":[{"channel":"c","deliveries":[{"emitter":"e","delayed_id":"c"}]}]}`,
+		"POST /v1/delayed/a/cancel":            `{"status":"cancelled"}`,
+		"POST /v1/delayed/b/cancel":            `{"status":"too_late"}`,
+		"POST /v1/delayed/a/send":              `{"status":"delivered"}`,
+		"POST /v1/delayed/b/send":              `{"status":"failed"}`,
+		"POST /v1/delayed/c/send":              `{"status":"unknown"}`,
+		"POST /v1/emitters/c/e/delayed/cancel": `{"cancelled":7}`,
+		"POST /v1/emitters/c/f/delayed/cancel": `{"cancelled":7,"too_late":1}`,
+	})
+
+	for command, want := range map[string]int{
+		"cancel c a --reason r":          0,
+		"cancel c/e b a --reason r":      exitFailed,
+		"cancel c a":                     exitUsage,
+		"cancel c a --type t --reason r": exitUsage,
+		"cancel c/e --reason r":          exitUsage, // Without a terminal, it needs --yes.
+		"cancel c/e --reason r --yes":    0,
+		"cancel c/e --dry-run":           0,
+		"cancel c/f --reason r --yes":    exitFailed,
+		"send a":                         0,
+		"send b":                         exitFailed,
+		"send c":                         exitUnknown,
 	} {
-		code, _, errs := cli(t, newFake(t, nil), "", strings.Fields(command)...)
-		require.Equal(t, exitUsage, code, command)
-		require.Contains(t, errs, want, command)
+		code, _, errs := cli(t, f, "", strings.Fields("delayed "+command)...)
+		require.Equal(t, want, code, "%s: %s", command, errs)
 	}
 }
 

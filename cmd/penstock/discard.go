@@ -7,47 +7,63 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"penstock/client"
 	"penstock/client/apitype"
-	"penstock/internal/words"
+	"penstock/internal/humanize"
 )
 
-func (a *app) dlqDiscard() *cobra.Command {
+func (a *app) dlqDiscardCommand() *cobra.Command {
 	var r apitype.DiscardRequest
 	var yes bool
 	c := &cobra.Command{
-		Use: "discard (ID... | --channel C) --reason TEXT", Short: "Give up dead letters, by id or by the flags that select them",
-		Long: `Give up events for good. The ledger then counts them as discarded.
+		Use:   "discard [CHANNEL[/EMITTER]] [EVENT...] --reason TEXT",
+		Short: "Discard failed events permanently",
+		Long: `Discard failed events, so that they are never delivered. The ledger counts them as discarded.
 
-With --channel, the command counts the selected events and asks you first. It touches nothing that fails after that
-count. Without a terminal it needs --yes. It discards parked events only with --state parked.`,
-		RunE: func(cmd *cobra.Command, ids []string) error {
-			switch {
-			case len(ids) > 0 && (r.Selector != apitype.Selector{} || r.DryRun):
-				return usageError{errors.New("ids go only with --reason; the other flags select events without ids")}
-			case len(ids) == 0 && r.Channel == "":
-				return usageError{errors.New("a discard needs ids, or --channel")}
-			case r.Reason == "" && !r.DryRun:
+Without event ids, the command counts the matching events and asks for confirmation, or requires --yes in a script.
+Events that fail after the count are kept, and so are parked events unless you pass --state parked.`,
+		Args: args(cobra.MinimumNArgs(1)),
+		RunE: func(cmd *cobra.Command, list []string) error {
+			if r.Reason == "" && !r.DryRun {
 				return usageError{errors.New("--reason is required for the audit trail")}
-			case len(ids) > 0:
-				return a.perform(cmd.Context(), discardByID, ids, apitype.ActionRequest{Reason: r.Reason})
 			}
-			return a.connected(func(c *client.Client) error { return a.discardSelected(cmd.Context(), c, r, yes) })
+			return a.withClient(func(c *client.Client) error { return a.discard(cmd.Context(), c, list, r, yes) })
 		},
 	}
+
 	addSelector(c, &r.Selector)
 	c.Flags().StringVar(&r.Reason, "reason", "", "reason to record in the audit trail (required)")
-	c.Flags().BoolVar(&r.DryRun, "dry-run", false, "count the selected events, and discard nothing")
-	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask")
+	c.Flags().BoolVar(&r.DryRun, "dry-run", false, "count the selected events without discarding them")
+	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
 	return c
 }
 
-// discarded is one emitter's part of a discard. Selected and Until are those of the count.
-type discarded struct {
+func (a *app) discard(ctx context.Context, c *client.Client, list []string, r apitype.DiscardRequest, yes bool) error {
+	hasSelectors := r.Selector != apitype.Selector{} || r.DryRun
+	t, events, err := splitTarget(ctx, c, list, hasSelectors)
+	if err != nil {
+		return err
+	}
+	if len(events) == 0 {
+		r.Channel, r.Emitter = t.channel, t.emitter
+		return a.discardSelected(ctx, c, r, yes)
+	}
+
+	ids, err := findAll(ctx, events, eventFinder{a, c, t}.letterIDToDiscard)
+	if err != nil {
+		return err
+	}
+	return a.runActionByID(ctx, discardByID, ids, apitype.ActionRequest{Reason: r.Reason})
+}
+
+// discardResult is the result of a discard for one emitter. Selected and Until come from the initial count.
+type discardResult struct {
 	Emitter string `json:"emitter"`
 	apitype.Discarded
 }
@@ -57,23 +73,30 @@ func (a *app) discardSelected(ctx context.Context, c *client.Client, r apitype.D
 	if err != nil {
 		return err
 	}
+
 	var failed error
 	if total > 0 && !r.DryRun {
 		if !yes {
-			if err := a.confirmDiscard(r.Channel, parts, total); err != nil {
+			counts := map[string]uint64{}
+			for _, d := range parts {
+				counts[r.Channel+"/"+d.Emitter] = d.Selected
+			}
+			if err := a.confirmCounts("discard", counts); err != nil {
 				return err
 			}
 		}
 		failed = a.discardCounted(ctx, c, r, parts, total)
 	}
+
 	err = a.print(map[string]any{"channel": r.Channel, "dry_run": r.DryRun, "emitters": parts}, func(w io.Writer) {
 		row(w, "EMITTER", "SELECTED", "DISCARDED", "IN REPLAY")
 		for _, d := range parts {
 			row(w, r.Channel+"/"+d.Emitter, d.Selected, d.Discarded.Discarded, d.InReplay)
 		}
 	})
+
 	for _, d := range parts {
-		a.warnOf(r.Channel+"/"+d.Emitter, d.Warnings)
+		a.warnAbout(r.Channel+"/"+d.Emitter, d.Warnings)
 		if d.InReplay > 0 && !r.DryRun {
 			failed = cmp.Or(failed, errors.New("the events in a replay were not discarded; run the command again when it has ended"))
 		}
@@ -81,33 +104,43 @@ func (a *app) discardSelected(ctx context.Context, c *client.Client, r apitype.D
 	return cmp.Or(failed, err)
 }
 
-func countDiscard(ctx context.Context, c *client.Client, r apitype.DiscardRequest) (parts []discarded, total uint64, err error) {
+// countDiscard counts the selected events of each emitter with a dry run.
+func countDiscard(ctx context.Context, c *client.Client, r apitype.DiscardRequest) (parts []discardResult, total uint64, err error) {
 	names, err := selectedEmitters(ctx, c, r.Selector)
 	if err != nil {
 		return nil, 0, err
 	}
-	parts = []discarded{}
+
+	parts = []discardResult{}
 	r.DryRun = true
 	for _, r.Emitter = range names {
-		count, err := scanning(ctx, func() (apitype.Discarded, error) { return c.DiscardSelected(ctx, r) })
+		count, err := retryWhileScanning(ctx, func() (apitype.Discarded, error) { return c.DiscardSelected(ctx, r) })
 		if err != nil {
 			return nil, 0, err
 		}
-		parts = append(parts, discarded{r.Emitter, count})
+		parts = append(parts, discardResult{r.Emitter, count})
 		total += count.Selected
 	}
 	return parts, total, nil
 }
 
-func (a *app) confirmDiscard(channel string, parts []discarded, total uint64) error {
+// confirmCounts asks the operator to confirm that events are dropped permanently. counts holds their number for each
+// emitter.
+func (a *app) confirmCounts(verb string, counts map[string]uint64) error {
+	var total uint64
+	for _, n := range counts {
+		total += n
+	}
 	if !isTerminal(a.stdin) || !isTerminal(a.stderr) {
-		return usageError{fmt.Errorf("this would discard %s for good; without a terminal, confirm that with --yes", words.Count(total, "event"))}
+		return usageError{fmt.Errorf("this would %s %s for good; without a terminal, confirm that with --yes", verb, humanize.Count(total, "event"))}
 	}
-	for _, d := range parts {
-		a.talk("%s/%s: %s", plain(channel), plain(d.Emitter), words.Count(d.Selected, "event"))
+
+	for _, emitter := range slices.Sorted(maps.Keys(counts)) {
+		a.notef("%s: %s", sanitize(emitter), humanize.Count(counts[emitter], "event"))
 	}
-	fmt.Fprintf(a.stderr, "Discard %s for good? [y/N] ", words.Count(total, "event"))
-	answer, _ := bufio.NewReader(io.LimitReader(a.stdin, 100)).ReadString('\n') // the end of the input means no
+	fmt.Fprintf(a.stderr, "%s %s for good? [y/N] ", strings.ToUpper(verb[:1])+verb[1:], humanize.Count(total, "event"))
+
+	answer, _ := bufio.NewReader(io.LimitReader(a.stdin, 100)).ReadString('\n') // The end of the input means no.
 	if answer = strings.ToLower(strings.TrimSpace(answer)); answer != "y" && answer != "yes" {
 		return errors.New("nothing was discarded; answer y, or use --yes")
 	}
@@ -115,24 +148,27 @@ func (a *app) confirmDiscard(channel string, parts []discarded, total uint64) er
 }
 
 // discardCounted discards what the count has found, and writes the results into parts.
-func (a *app) discardCounted(ctx context.Context, c *client.Client, r apitype.DiscardRequest, parts []discarded, total uint64) error {
+func (a *app) discardCounted(ctx context.Context, c *client.Client, r apitype.DiscardRequest, parts []discardResult, total uint64) error {
 	bar := a.progress()
 	defer bar.end()
+
 	var done uint64
 	for i := range parts {
 		d := &parts[i]
 		r.Emitter = d.Emitter
 		r.Until = d.Until
 		r.AtMost = d.Selected
+
 		for d.Remaining = d.Selected; d.Remaining > 0; {
-			bar.show(done, total, "discarded "+words.Number(done)+" of "+words.Count(total, "event"))
-			step, err := scanning(ctx, func() (apitype.Discarded, error) { return c.DiscardSelected(ctx, r) })
+			bar.show(done, total, "discarded "+humanize.Number(done)+" of "+humanize.Count(total, "event"))
+			step, err := retryWhileScanning(ctx, func() (apitype.Discarded, error) { return c.DiscardSelected(ctx, r) })
 			if err == nil && step.Discarded == 0 && step.Remaining >= d.Remaining {
-				err = errors.New("the node makes no progress")
+				err = errors.New("the node is making no progress")
 			}
 			if err != nil {
-				return fmt.Errorf("discard at %s/%s: %w (to go on, run the command again with --emitter %[2]s --until %[4]s)", r.Channel, d.Emitter, err, d.Until)
+				return fmt.Errorf("discard at %s/%s: %w (to continue, run the command again for %[1]s/%[2]s with --until %[4]s)", r.Channel, d.Emitter, err, d.Until)
 			}
+
 			done += step.Discarded
 			d.Discarded.Discarded += step.Discarded
 			d.InReplay = step.InReplay

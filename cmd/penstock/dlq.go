@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,58 +11,74 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
+	"penstock/internal/humanize"
 	"penstock/internal/loop"
-	"penstock/internal/words"
 )
 
 const (
 	stateParked   = "parked"
 	stateRetrying = "retrying"
 	statePoison   = "poison"
-	stateDelayed  = "delayed"
 
-	// shownGroups is the number of groups that the default output has.
-	shownGroups = 20
-	scanPoll    = 200 * time.Millisecond
+	// maxShownGroups limits the number of groups in the default output.
+	maxShownGroups = 20
+
+	scanPollInterval = 200 * time.Millisecond
 )
 
 func (a *app) dlqCommand() *cobra.Command {
 	var s apitype.Selector
-	c := group(&cobra.Command{
-		Use: "dlq", Short: "Show dead letters by cause; list, replay, discard and export them",
-		Long: `Show the dead letters, the poison and the parked events by cause, with the destination's response and the next command.
-The same flags select events for list, export, replay and discard.`,
-	})
-	c.RunE = func(cmd *cobra.Command, _ []string) error {
-		return a.connected(func(c *client.Client) error { return a.showGroups(cmd.Context(), c, s) })
+	c := &cobra.Command{
+		Use:   "dlq [CHANNEL[/EMITTER]]",
+		Short: "Show failed events by cause, and replay or discard them",
+		Long: `Group dead, poison and parked events by cause, and show the destination's response and the command to run next.
+The list, export, replay and discard commands select events with the same flags.`,
+		Args: args(cobra.MaximumNArgs(1)),
 	}
+	c.RunE = func(cmd *cobra.Command, list []string) error {
+		t, err := optionalTarget(list)
+		if err != nil {
+			return err
+		}
+
+		s.Channel, s.Emitter = t.channel, t.emitter
+		err = a.withClient(func(c *client.Client) error { return a.showGroups(cmd.Context(), c, s) })
+		if isProblem(err, apitype.KindNoSuchChannel) {
+			return fmt.Errorf("%w%s", err, suggestCommand(cmd, t.channel))
+		}
+		return err
+	}
+
 	addSelector(c, &s)
-	c.AddCommand(a.dlqList(), a.dlqShow(), dlqReplayCommand(a), a.dlqDiscard(), a.dlqExport())
-	return a.mayBeStale(c)
+	c.AddCommand(
+		a.dlqListCommand(),
+		a.dlqShowCommand(),
+		a.dlqReplayCommand(),
+		a.dlqDiscardCommand(),
+		a.dlqExportCommand(),
+	)
+	return a.withStaleFlag(c)
 }
 
 // addSelector adds the flags that choose dead letters. The node checks their values, apart from the state.
 func addSelector(c *cobra.Command, s *apitype.Selector) {
 	f := c.Flags()
-	f.StringVar(&s.Channel, "channel", "", "only this channel")
-	f.StringVar(&s.Emitter, "emitter", "", "only this emitter")
-	f.StringVar(&s.State, "state", "", "dead | poison; parked | retrying for pending events that block their key; for list, also delayed")
+	f.StringVar(&s.State, "state", "", "only events in this state: dead, poison, parked or retrying")
 	f.StringVar(&s.Type, "type", "", "only events of this type, or with a prefix such as order.*")
 	f.StringVar(&s.Error, "error", "", "only failures with this status (404), range (4xx) or class (transient)")
 	f.StringVar(&s.Fingerprint, "fingerprint", "", `only this cause, as "penstock dlq" prints it`)
-	f.StringVar(&s.Since, "since", "", "only failures since this long ago (2h), or since this time (RFC 3339)")
-	f.StringVar(&s.Until, "until", "", "only failures until this long ago, or until this time")
+	f.StringVar(&s.Since, "since", "", "only failures after this time (RFC 3339), or within this duration (2h, 3d)")
+	f.StringVar(&s.Until, "until", "", "only failures before this time, or older than this duration")
+
 	c.PreRunE = func(*cobra.Command, []string) error {
-		if !slices.Contains([]string{"", "dead", statePoison, stateParked, stateRetrying, stateDelayed}, s.State) {
-			return usageError{fmt.Errorf("--state %q: want dead, poison, parked, retrying or delayed", s.State)}
-		}
-		if s.State == stateDelayed && c.Name() != "list" {
-			return usageError{errors.New("--state delayed: only `penstock dlq list` takes it; cancel or send delayed events by the ids that it prints")}
+		if !slices.Contains([]string{"", "dead", statePoison, stateParked, stateRetrying}, s.State) {
+			return usageError{fmt.Errorf("--state %q: want dead, poison, parked or retrying", s.State)}
 		}
 		return nil
 	}
 }
 
+// isStuck reports whether events in this state are still pending at their emitter, rather than dead letters.
 func isStuck(state string) bool { return state == stateParked || state == stateRetrying }
 
 // selectedEmitters returns the selector's emitter, or else those of its channel that may have selected events.
@@ -71,56 +86,65 @@ func selectedEmitters(ctx context.Context, c *client.Client, s apitype.Selector)
 	if s.Emitter != "" {
 		return []string{s.Emitter}, nil
 	}
+
 	return emittersWhere(ctx, c, s.Channel, func(e apitype.LedgerRow) bool {
-		// Parked events count without a state too, so that the node can warn of them.
-		counts := map[string]uint64{"": e.Dead + e.Poison + e.Parked, "dead": e.Dead, statePoison: e.Poison, stateParked: e.Parked, stateRetrying: e.Pending}
+		// Without a state, parked events are counted too, so that the node can warn about them.
+		counts := map[string]uint64{
+			"":            e.Dead + e.Poison + e.Parked,
+			"dead":        e.Dead,
+			statePoison:   e.Poison,
+			stateParked:   e.Parked,
+			stateRetrying: e.Pending,
+		}
 		return counts[s.State] > 0
 	})
 }
 
-// scanning retries a read while the node is still reading the types of the dead letters, for at most patience.
-func scanning[T any](ctx context.Context, read func() (T, error)) (T, error) {
-	for deadline := time.Now().Add(patience); ; {
+// retryWhileScanning retries a read while the node is still reading the types of the dead letters, for at most retryTimeout.
+func retryWhileScanning[T any](ctx context.Context, read func() (T, error)) (T, error) {
+	for deadline := time.Now().Add(retryTimeout); ; {
 		out, err := read()
-		if p, ok := client.AsProblem(err); !ok || p.Kind() != apitype.KindOverloaded || time.Now().After(deadline) || !loop.Sleep(ctx, scanPoll) {
+		p, ok := client.AsProblem(err)
+		overloaded := ok && p.Kind() == apitype.KindOverloaded
+		if !overloaded || time.Now().After(deadline) {
+			return out, err
+		}
+
+		if !loop.Sleep(ctx, scanPollInterval) {
 			return out, err
 		}
 	}
 }
 
-// checkNames reports a mistyped channel or emitter, which would otherwise look like an empty list.
-func checkNames(ctx context.Context, c *client.Client, s apitype.Selector) error {
-	if s.Channel == "" {
-		return nil
-	}
-	names, err := emitterNames(ctx, c, s.Channel)
-	if err == nil && s.Emitter != "" && !slices.Contains(names, s.Emitter) {
-		return fmt.Errorf("channel %s has no emitter %q (see `penstock emitter list`)", s.Channel, s.Emitter)
-	}
-	return err
-}
+func targetOf(s apitype.Selector) target { return target{s.Channel, s.Emitter} }
 
 func (a *app) showGroups(ctx context.Context, c *client.Client, s apitype.Selector) error {
 	all, err := a.completeGroups(ctx, c, s)
-	if err == nil && len(all.Groups) == 0 {
-		err = checkNames(ctx, c, s)
-	}
 	if err != nil {
 		return err
 	}
-	if !all.Complete {
-		defer a.warn([]string{"the node is still reading, so some types or responses are missing, and --type may miss events; ask again"})
+
+	// An empty result may mean that the channel or emitter does not exist.
+	if len(all.Groups) == 0 {
+		if err := targetOf(s).check(ctx, c); err != nil {
+			return err
+		}
 	}
-	return a.present(all, func(p *page) { p.groups(all, s) })
+
+	if !all.Complete {
+		defer a.warn([]string{"the node is still reading, so some types or responses are missing, and --type may miss events; try again shortly"})
+	}
+	return a.printPage(all, func(p *page) { p.groups(all, s) })
 }
 
-// completeGroups asks until the node has read all types and responses, for at most patience.
+// completeGroups asks until the node has read all types and responses, for at most retryTimeout.
 func (a *app) completeGroups(ctx context.Context, c *client.Client, s apitype.Selector) (apitype.Groups, error) {
 	bar := a.progress()
 	defer bar.end()
-	for deadline := time.Now().Add(patience); ; {
-		all, err := scanning(ctx, func() (apitype.Groups, error) { return c.Groups(ctx, s) })
-		if err != nil || all.Complete || time.Now().After(deadline) || !loop.Sleep(ctx, scanPoll) {
+
+	for deadline := time.Now().Add(retryTimeout); ; {
+		all, err := retryWhileScanning(ctx, func() (apitype.Groups, error) { return c.Groups(ctx, s) })
+		if err != nil || all.Complete || time.Now().After(deadline) || !loop.Sleep(ctx, scanPollInterval) {
 			return all, err
 		}
 		bar.show(all.Events-min(all.Unread, all.Events), all.Events, "reading types and responses")
@@ -136,53 +160,59 @@ func (p *page) groups(all apitype.Groups, s apitype.Selector) {
 		p.line(bold, "No event matches")
 		return
 	}
-	p.line(bold, words.Count(all.Events, "event")+" not delivered, in "+words.Count(len(all.Groups), "group"))
+
+	p.line(bold, humanize.Count(all.Events, "event")+" not delivered, in "+humanize.Count(len(all.Groups), "group"))
 	shown := all.Groups
 	if p.format != "wide" {
-		shown = shown[:min(len(shown), shownGroups)]
+		shown = shown[:min(len(shown), maxShownGroups)]
 	}
 	for _, g := range shown {
 		p.endLine()
 		p.group(g, s)
 	}
 	p.endLine()
+
 	if len(shown) < len(all.Groups) {
-		p.say("", fmt.Sprintf("These are the %d largest groups. --output wide shows all.", len(shown)))
+		p.paragraph("", fmt.Sprintf("These are the %d largest groups. --output wide shows all.", len(shown)))
 	}
-	p.say("", "Fix the cause before you send events again. To give them up, use penstock dlq discard with --reason.")
+	p.paragraph("", "Fix the cause before you send events again. To discard them instead, use penstock dlq discard with --reason.")
 }
 
 func (p *page) group(g apitype.Group, s apitype.Selector) {
-	title := g.Channel + "/" + g.Emitter + ", " + words.Count(g.Events, "event")
+	title := g.Channel + "/" + g.Emitter + ", " + humanize.Count(g.Events, "event")
 	if g.Type != "" {
 		title += fmt.Sprintf(" of %.80s", g.Type)
 	}
+
 	p.put(tints[g.State], g.State+": ")
 	p.line(bold, title)
-	p.say("  ", g.Reason+" "+quoted(g.Response))
-	p.say("  ", fmt.Sprintf("The first failed %s ago, and the last %s ago.", words.Duration(time.Since(g.First)), words.Duration(time.Since(g.Last))))
+	p.paragraph("  ", g.Reason+" "+quoted(g.Response))
+	p.paragraph("  ", fmt.Sprintf("The first failed %s ago, and the last %s ago.", humanize.Duration(time.Since(g.First)), humanize.Duration(time.Since(g.Last))))
 	p.line(cyan, "    "+nextCommand(g, s))
 }
 
-// nextCommand sends the group again.
+// nextCommand returns the command to suggest for a group, which is usually one that sends its events again.
 func nextCommand(g apitype.Group, s apitype.Selector) string {
 	if isStuck(g.State) {
 		return "penstock emitter retry " + g.Channel + "/" + g.Emitter
 	}
+
 	var flags strings.Builder
 	add := func(name, value string) {
 		if value != "" {
-			flags.WriteString(" --" + name + " " + words.Shell(value))
+			flags.WriteString(" --" + name + " " + humanize.Shell(value))
 		}
 	}
-	add("channel", g.Channel)
-	add("emitter", g.Emitter)
+
+	flags.WriteString(" " + g.Channel + "/" + g.Emitter)
 	add("type", g.Selector().Type)
 	add("fingerprint", g.Fingerprint)
 	add("since", s.Since)
 	add("until", s.Until)
+
 	switch {
-	case g.Fingerprint == "": // the rarest causes have nothing in common
+	case g.Fingerprint == "":
+		// This group collects the rarest causes, which have nothing in common to select them by.
 		return "penstock dlq list" + flags.String() + " --state " + g.State
 	case g.State == statePoison:
 		flags.WriteString(" --state poison --force")

@@ -9,30 +9,35 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
-	"penstock/internal/words"
+	"penstock/internal/humanize"
 )
 
 const (
 	// replayTimeout exceeds the default webhook.timeout, so a hanging destination counts as failed, not unknown.
 	replayTimeout = 25 * time.Second
-	// idsPerRequest is the limit of the API.
+
+	// idsPerRequest is the largest number of ids that the API accepts in one request.
 	idsPerRequest = 50
 )
 
 // actionByID is a replay or a discard by id.
 type actionByID struct {
-	do   func(*client.Client, context.Context, apitype.ActionRequest) (apitype.ActionResult, error)
-	good []string // the statuses that are no failure
-	// stops are the statuses after which no further request is made. A node keeps the order of a key only within one.
-	stops []string
+	do func(*client.Client, context.Context, apitype.ActionRequest) (apitype.ActionResult, error)
+
+	// successStatuses do not make the command fail.
+	successStatuses []string
+
+	// stopStatuses prevent further requests, because a node preserves the order of a key only within one request.
+	stopStatuses []string
 }
 
 var (
 	replayByID = actionByID{
-		do: (*client.Client).Replay, good: []string{"delivered", "filtered", "resolved", "would_replay", "would_filter"},
-		stops: []string{"failed", "unknown", "in_progress"},
+		do:              (*client.Client).Replay,
+		successStatuses: []string{"delivered", "filtered", "resolved", "would_replay", "would_filter"},
+		stopStatuses:    []string{"failed", "unknown", "in_progress"},
 	}
-	discardByID = actionByID{do: (*client.Client).Discard, good: []string{"discarded", "resolved"}}
+	discardByID = actionByID{do: (*client.Client).Discard, successStatuses: []string{"discarded", "resolved"}}
 )
 
 // actionResults joins the responses to several requests. Intent and RequestID are those of the first.
@@ -49,6 +54,7 @@ func (r *actionResults) add(part apitype.ActionResult) {
 	} else if part.Intent != "" {
 		r.MoreIntents = append(r.MoreIntents, part.Intent)
 	}
+
 	for status, n := range part.Counts {
 		r.Counts[status] += n
 	}
@@ -67,13 +73,15 @@ func (r *actionResults) count(statuses ...string) (n int) {
 	return n
 }
 
-// perform fails if any id failed, with exitUnknown if any outcome is unknown.
-func (a *app) perform(ctx context.Context, action actionByID, ids []string, r apitype.ActionRequest) error {
+// runActionByID applies the action to the ids and prints the results. It fails if any id failed, and uses exitUnknown if any
+// outcome is unknown.
+func (a *app) runActionByID(ctx context.Context, action actionByID, ids []string, r apitype.ActionRequest) error {
 	var all actionResults
-	failed := a.connected(func(c *client.Client) error { return action.run(ctx, c, ids, r, &all, a.progress()) })
+	failed := a.withClient(func(c *client.Client) error { return action.run(ctx, c, ids, r, &all, a.progress()) })
 	if len(all.Results) == 0 {
 		return failed
 	}
+
 	err := a.print(all, func(w io.Writer) {
 		row(w, "ID", "STATUS", "DETAIL")
 		for _, s := range all.Results {
@@ -81,6 +89,7 @@ func (a *app) perform(ctx context.Context, action actionByID, ids []string, r ap
 		}
 	})
 	a.warn(all.Warnings)
+
 	switch {
 	case failed != nil:
 		return fmt.Errorf("after %d of %d ids: %w", len(all.Results), len(ids), failed)
@@ -88,7 +97,7 @@ func (a *app) perform(ctx context.Context, action actionByID, ids []string, r ap
 		return err
 	case all.count("unknown") > 0:
 		return errActionUnknown
-	case all.count(action.good...) < len(ids):
+	case all.count(action.successStatuses...) < len(ids):
 		return errReported
 	}
 	return nil
@@ -97,13 +106,15 @@ func (a *app) perform(ctx context.Context, action actionByID, ids []string, r ap
 // run makes the requests one after the other, in the order of the ids.
 func (action actionByID) run(ctx context.Context, c *client.Client, ids []string, r apitype.ActionRequest, all *actionResults, bar *progress) error {
 	defer bar.end()
+
 	for r.IDs = range slices.Chunk(ids, idsPerRequest) {
-		if !r.DryRun && all.count(action.stops...) > 0 {
+		if !r.DryRun && all.count(action.stopStatuses...) > 0 {
 			all.add(notSent(r.IDs))
 			continue
 		}
+
 		if done := len(all.Results); done > 0 {
-			bar.show(uint64(done), uint64(len(ids)), words.Number(done)+" of "+words.Count(len(ids), "id"))
+			bar.show(uint64(done), uint64(len(ids)), humanize.Number(done)+" of "+humanize.Count(len(ids), "id"))
 		}
 		part, err := action.do(c, ctx, r)
 		if err != nil {
@@ -115,7 +126,14 @@ func (action actionByID) run(ctx context.Context, c *client.Client, ids []string
 }
 
 func notSent(ids []string) apitype.ActionResult {
-	return apitype.ActionResult{Counts: map[string]int{"failed": len(ids)}, Results: each(ids, func(id string) apitype.ActionStatus {
-		return apitype.ActionStatus{ID: id, Status: "failed", Detail: "not sent, because an earlier id was not delivered and may have the same key"}
-	})}
+	return apitype.ActionResult{
+		Counts: map[string]int{"failed": len(ids)},
+		Results: mapSlice(ids, func(id string) apitype.ActionStatus {
+			return apitype.ActionStatus{
+				ID:     id,
+				Status: "failed",
+				Detail: "not sent, because an earlier id was not delivered and may have the same key",
+			}
+		}),
+	}
 }

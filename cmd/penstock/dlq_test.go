@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -34,14 +33,14 @@ func TestDLQShowsCausesOnceTheNodeHasReadThem(t *testing.T) {
 	require.Zero(t, code, errs)
 	for _, want := range []string{
 		"dead: c/a, 1,200 events of order.refunded\n  422 No “no currency”\n",
-		" penstock dlq replay --channel c --emitter a --type order.refunded --fingerprint f1 --wait\n",
+		" penstock dlq replay c/a --type order.refunded --fingerprint f1 --wait\n",
 		" penstock emitter retry c/b\n",
-		" penstock dlq replay --channel c --emitter a --type 'x; rm -r ~' --fingerprint f3 --state poison --force --wait\n",
+		" penstock dlq replay c/a --type 'x; rm -r ~' --fingerprint f3 --state poison --force --wait\n",
 	} {
 		require.Contains(t, out, want)
 	}
 
-	shorten(t, &patience, 0)
+	shorten(t, &retryTimeout, 0)
 	code, _, errs = cli(t, newFake(t, map[string]string{"GET /v1/dlq/groups": `{"complete":false}`}), "", "dlq")
 	require.Zero(t, code)
 	require.Contains(t, errs, "still reading")
@@ -50,7 +49,7 @@ func TestDLQShowsCausesOnceTheNodeHasReadThem(t *testing.T) {
 func TestEveryVerbOfDLQPassesTheWholeSelector(t *testing.T) {
 	for _, verb := range []string{"", "list", "export", "replay", "discard --dry-run"} {
 		f := newFake(t, nil)
-		cli(t, f, "", strings.Fields("dlq "+verb+" --channel v1 --emitter v2 --state dead --type v3 --error v4 --fingerprint v5 --since v6 --until v7")...)
+		cli(t, f, "", strings.Fields("dlq "+verb+" v1/v2 --state dead --type v3 --error v4 --fingerprint v5 --since v6 --until v7")...)
 		require.NotEmpty(t, f.requests, verb)
 		for name, value := range map[string]string{
 			"channel": "v1", "emitter": "v2", "state": "dead", "type": "v3", "error": "v4", "fingerprint": "v5", "since": "v6", "until": "v7",
@@ -75,7 +74,7 @@ func TestListAndLedgerShowParkedEventsByDefault(t *testing.T) {
 	code, out, errs := cli(t, f, "", "dlq", "list", "--limit", "1")
 	require.Zero(t, code, errs)
 	require.Regexp(t, `\nd1 .* order.refunded +`+long+`\np1 .* parked`, out)
-	require.Contains(t, errs, "cuts the list")
+	require.Contains(t, errs, "truncated the list")
 
 	var lists map[string][]struct{ ID string }
 	_, out, _ = cli(t, f, "", "dlq", "list", "-o", "json")
@@ -89,13 +88,13 @@ func TestListAndLedgerShowParkedEventsByDefault(t *testing.T) {
 
 func TestShowPrintsADeadLetterAsText(t *testing.T) {
 	f := newFake(t, map[string]string{
-		"GET /v1/dlq/d": `{"id":"d","event_type":"order.refunded","class":"permanent","status":422,"reason":"422 Unprocessable Entity",
+		"GET /v1/dlq/" + letterID(1): `{"id":"d","event_type":"order.refunded","class":"permanent","status":422,"reason":"422 Unprocessable Entity",
 			"failures":[{"at":"2025-01-02T03:04:05Z","response":"no currency"}]}`,
-		"GET /v1/dlq/r": `{"id":"r","state":"replayed","resolved_at":"2025-01-02T03:04:05Z"}`,
+		"GET /v1/dlq/" + letterID(2): `{"id":"r","state":"replayed","resolved_at":"2025-01-02T03:04:05Z"}`,
 	})
-	_, out, _ := cli(t, f, "", "dlq", "show", "d")
+	_, out, _ := cli(t, f, "", "dlq", "show", letterID(1))
 	require.Regexp(t, `(?s)type: +order.refunded\nreason: +422 Unprocessable Entity \(permanent\)\n.*response: +"no currency"`, out)
-	_, out, _ = cli(t, f, "", "dlq", "show", "r")
+	_, out, _ = cli(t, f, "", "dlq", "show", letterID(2))
 	require.Regexp(t, `(?s)state: +replayed.*resolved: +2025`, out)
 }
 
@@ -103,6 +102,17 @@ func TestShowPrintsADeadLetterAsText(t *testing.T) {
 func byID(t *testing.T, status, bad string) (f *fake, requests chan []string) {
 	requests = make(chan []string, 10)
 	return serving(t, func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasSuffix(r.URL.Path, "/ledger") {
+			w.Header().Set("Content-Type", "application/problem+json")
+			w.WriteHeader(http.StatusNotFound)
+			fmt.Fprint(w, `{"type":"urn:penstock:problem:no-such-channel","status":404}`)
+			return
+		}
+		if r.Method == http.MethodGet {
+			fmt.Fprint(w, "{}")
+			return
+		}
+
 		var in apitype.ActionRequest
 		_ = json.NewDecoder(r.Body).Decode(&in)
 		requests <- in.IDs
@@ -122,7 +132,7 @@ func byID(t *testing.T, status, bad string) (f *fake, requests chan []string) {
 func TestManyIDsGoInOrderFiftyAtATime(t *testing.T) {
 	var ids []string
 	for i := range 120 {
-		ids = append(ids, strconv.Itoa(i))
+		ids = append(ids, letterID(i))
 	}
 	for verb, status := range map[string]string{"replay": "delivered", "discard": "discarded"} {
 		f, requests := byID(t, status, "")
@@ -133,7 +143,7 @@ func TestManyIDsGoInOrderFiftyAtATime(t *testing.T) {
 		require.Equal(t, slices.Collect(slices.Chunk(ids, 50)), [][]string{<-requests, <-requests, <-requests})
 	}
 
-	f, requests := byID(t, "delivered", "7")
+	f, requests := byID(t, "delivered", letterID(7))
 	code, out, _ := cli(t, f, "", append([]string{"dlq", "replay"}, ids...)...)
 	require.Equal(t, exitFailed, code)
 	require.Len(t, requests, 1, "a later request could overtake the failed event of a key")
@@ -147,23 +157,39 @@ func TestReplayOfAChannelEndsWithWhatItLeftOut(t *testing.T) {
 	})
 	var both strings.Builder
 	a := &app{stdout: &both, stderr: &both}
-	require.Zero(t, a.run(t.Context(), []string{"dlq", "replay", "--channel", "c", "--wait", "--addr", f.URL}), both.String())
+	require.Zero(t, a.run(t.Context(), []string{"dlq", "replay", "c", "--wait", "--addr", f.URL}), both.String())
 	require.Regexp(t, `(?s)== c/a\n.*== c/b\n.*TOTAL.*\nwarning: c/b: this leaves out 7 parked events\n$`, both.String())
 	require.NotContains(t, strings.Join(f.requests, "\n"), "well")
 
-	_, out, _ := cli(t, f, "", "dlq", "replay", "--channel", "c", "--emitter", "b", "--wait", "-o", "json")
+	_, out, _ := cli(t, f, "", "dlq", "replay", "c/b", "--wait", "-o", "json")
 	var j apitype.Job
 	require.NoError(t, json.Unmarshal([]byte(out), &j))
 	require.Equal(t, apitype.Job{ID: "j", State: "done", EndedAt: "t", Warnings: []string{"this leaves out 7 parked events"}}, j)
 }
 
-func TestReplayOfParkedEventsRetriesTheEmitter(t *testing.T) {
-	parked := strings.Fields("dlq replay --channel orders --emitter crm --state parked")
-	code, out, errs := cli(t, retrying(t, fixed), "", parked...)
-	require.Zero(t, code, errs)
-	require.Contains(t, out, "delivers again")
-	code, _, _ = cli(t, nil, "", append(parked, "--type", "t")...)
-	require.Equal(t, exitUsage, code, "a retry would ignore the type")
+func TestReplayOfARangeFailsIfItIsIncompleteButNotForEventsThatAreTooEarly(t *testing.T) {
+	for count, want := range map[string]struct {
+		code int
+		text string
+	}{
+		"too_early": {0, "skipped 7 events still pending or not yet due"},
+		"expired":   {exitFailed, "deleted up to 7 requested events"},
+		"left_out":  {exitFailed, "up to 7 delivered events behind a failing event"},
+	} {
+		f := newFake(t, map[string]string{
+			"POST /v1/jobs":  `{"id":"j"}`,
+			"GET /v1/jobs/j": `{"id":"j","state":"done","ended_at":"t","` + count + `":7}`,
+		})
+		code, out, errs := cli(t, f, "", "replay", "c/e", "--since", "1h", "--wait")
+		require.Equal(t, want.code, code, count+errs)
+		require.Contains(t, out, want.text)
+	}
+}
+
+func TestReplayOfParkedEventsPointsToEmitterRetry(t *testing.T) {
+	code, _, errs := cli(t, nil, "", "dlq", "replay", "orders/crm", "--state", "parked")
+	require.Equal(t, exitUsage, code)
+	require.Contains(t, errs, "penstock emitter retry")
 }
 
 // discarding has 30 selected events at each emitter, and discards 20 in one request.
@@ -189,8 +215,8 @@ func discarding(t *testing.T) (f *fake, real chan apitype.DiscardRequest) {
 
 func TestDiscardTouchesOnlyWhatItHasCountedAndConfirmed(t *testing.T) {
 	f, real := discarding(t)
-	discard := strings.Fields("dlq discard --channel c --reason r")
-	code, _, _ := cli(t, f, "", "dlq", "discard", "--channel", "c", "--yes")
+	discard := strings.Fields("dlq discard c --reason r")
+	code, _, _ := cli(t, f, "", "dlq", "discard", "c", "--yes")
 	require.Equal(t, exitUsage, code, "it needs a reason")
 	code, _, errs := cli(t, f, "y\n", discard...)
 	require.Equal(t, exitUsage, code)
@@ -218,7 +244,7 @@ func TestDiscardTouchesOnlyWhatItHasCountedAndConfirmed(t *testing.T) {
 
 func TestADiscardWithoutProgressEnds(t *testing.T) {
 	f := newFake(t, map[string]string{"POST /v1/dlq/discard/selected": `{"selected":5,"remaining":5,"until":"T"}`})
-	code, _, errs := cli(t, f, "", strings.Fields("dlq discard --channel c --emitter e --reason r --yes")...)
+	code, _, errs := cli(t, f, "", strings.Fields("dlq discard c/e --state dead --reason r --yes")...)
 	require.Equal(t, exitFailed, code)
-	require.Contains(t, errs, "no progress (to go on, run the command again with --emitter e --until T)")
+	require.Contains(t, errs, "no progress (to continue, run the command again for c/e with --until T)")
 }

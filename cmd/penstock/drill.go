@@ -18,13 +18,13 @@ import (
 
 var namespaceName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)
 
-func drillCommand(a *app) *cobra.Command {
+func (a *app) drillCommand() *cobra.Command {
 	c := group(&cobra.Command{Use: "drill", Short: "Test your platform and its storage"})
-	c.AddCommand(drillKubernetesCommand(a), drillFsyncCommand(a), drillFillCommand())
+	c.AddCommand(a.drillKubernetesCommand(), a.drillFsyncCommand(), a.drillFillCommand())
 	return c
 }
 
-func drillKubernetesCommand(a *app) *cobra.Command {
+func (a *app) drillKubernetesCommand() *cobra.Command {
 	cfg := kubernetes.Config{Chart: helm.Files}
 	var pullSecret string
 	c := &cobra.Command{
@@ -48,11 +48,13 @@ stays, so that you can read the logs.`,
 					return usageError{fmt.Errorf("--pull-secret: %w", err)}
 				}
 			}
+
 			ctx, stop := interruptible(cmd.Context())
 			defer stop()
-			return runDrill(ctx, a, cfg)
+			return a.runDrill(ctx, cfg)
 		},
 	}
+
 	f := c.Flags()
 	f.StringVar(&cfg.Namespace, "namespace", "", "namespace to create")
 	f.StringVar(&cfg.Image, "image", "", "image of this version of Penstock, unless --values names it")
@@ -64,27 +66,31 @@ stays, so that you can read the logs.`,
 	return c
 }
 
-func runDrill(ctx context.Context, a *app, cfg kubernetes.Config) error {
+func (a *app) runDrill(ctx context.Context, cfg kubernetes.Config) error {
 	release, err := kubernetes.Open(ctx, cfg)
 	if err != nil {
 		return usageError{err}
 	}
 	defer release.Close()
-	a.talk("context %s, namespace %s", release.Context, cfg.Namespace)
+
+	a.notef("context %s, namespace %s", release.Context, cfg.Namespace)
 	report := drill.Run(ctx, release, drill.Config{
-		Domain: cfg.Domain(), Wait: cfg.Wait, Progress: func(step string) { a.talk("step: %s", step) },
+		Domain:   cfg.Domain(),
+		Wait:     cfg.Wait,
+		Progress: func(step string) { a.notef("step: %s", step) },
 	})
+
 	if report.Verdict == drill.Pass {
 		if err := release.Remove(ctx); err != nil {
-			a.talk("could not delete the namespace: %v", err)
+			a.notef("could not delete the namespace: %v", err)
 		}
 	} else if release.Created() {
-		a.talk("the namespace stays; remove it with: kubectl --context %s delete namespace %s", release.Context, cfg.Namespace)
+		a.notef("the namespace stays; remove it with: kubectl --context %s delete namespace %s", release.Context, cfg.Namespace)
 	}
-	return printDrill(a, report)
+	return a.printDrill(report)
 }
 
-func printDrill(a *app, report drill.Report) error {
+func (a *app) printDrill(report drill.Report) error {
 	err := a.print(report, func(w io.Writer) {
 		row(w, "STEP", "VERDICT", "DETAIL")
 		for _, r := range report.Steps {
@@ -97,6 +103,7 @@ func printDrill(a *app, report drill.Report) error {
 		row(w)
 		row(w, report.Verdict)
 	})
+
 	switch report.Verdict {
 	case drill.Fail:
 		return errReported

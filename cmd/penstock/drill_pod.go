@@ -16,7 +16,7 @@ import (
 // fillLimit is twice the size of the drill's dead-letter claims.
 const fillLimit = 2 << 30
 
-func drillFsyncCommand(a *app) *cobra.Command {
+func (a *app) drillFsyncCommand() *cobra.Command {
 	var limit time.Duration
 	c := &cobra.Command{
 		Use:   "fsync DIR",
@@ -29,6 +29,7 @@ This cannot detect a disk that confirms fsync before the data is safe. Only a po
 			if err != nil {
 				return fmt.Errorf("fsync probe: %w", err)
 			}
+
 			err = a.print(latency, func(w io.Writer) {
 				row(w, "MEDIAN", "P99", "MAX")
 				row(w, latency.Median, latency.P99, latency.Max)
@@ -39,14 +40,18 @@ This cannot detect a disk that confirms fsync before the data is safe. Only a po
 			return err
 		},
 	}
+
 	c.Flags().DurationVar(&limit, "limit", 100*time.Millisecond, "fail if the 99th percentile is slower")
 	return c
 }
 
-func drillFillCommand() *cobra.Command {
+func (a *app) drillFillCommand() *cobra.Command {
 	var undo bool
 	c := &cobra.Command{
-		Use: "fill DIR", Short: "Fill a file system of at most 2 GiB", Hidden: true, Args: args(cobra.ExactArgs(1)),
+		Use:    "fill DIR",
+		Short:  "Fill a file system of at most 2 GiB",
+		Hidden: true,
+		Args:   args(cobra.ExactArgs(1)),
 		RunE: func(_ *cobra.Command, dirs []string) error {
 			if undo {
 				return volume.Free(dirs[0])
@@ -59,13 +64,17 @@ func drillFillCommand() *cobra.Command {
 }
 
 // idleCommand keeps a container alive in the chart's maintenance mode.
-func idleCommand(a *app) *cobra.Command {
+func (a *app) idleCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "idle", Short: "Wait for SIGTERM", Hidden: true, Args: args(cobra.NoArgs),
+		Use:    "idle",
+		Short:  "Wait for SIGTERM",
+		Hidden: true,
+		Args:   args(cobra.NoArgs),
 		Run: func(cmd *cobra.Command, _ []string) {
 			ctx, stop := interruptible(cmd.Context())
 			defer stop()
-			a.talk("maintenance mode: no node is running")
+
+			a.notef("maintenance mode: no node is running")
 			<-ctx.Done()
 		},
 	}

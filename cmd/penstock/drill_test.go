@@ -14,7 +14,7 @@ func TestDrillEndsWithTheLedgerAndTheVerdict(t *testing.T) {
 	for verdict, code := range map[drill.Verdict]int{drill.Pass: 0, drill.Fail: 1, drill.NotProven: 4} {
 		var out strings.Builder
 		report := drill.Report{Verdict: verdict, Ledger: &apitype.Ledger{Channel: "drill", Accepted: 70}}
-		require.Equal(t, code, exitCode(printDrill(&app{stdout: &out}, report)))
+		require.Equal(t, code, exitCode((&app{stdout: &out}).printDrill(report)))
 		require.Regexp(t, `ACCEPTED.*\ndrill .* 70 .*\n\n`+string(verdict)+`\n$`, out.String())
 	}
 }

@@ -3,38 +3,70 @@ package main
 import (
 	"cmp"
 	"context"
+	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"penstock/client"
 	"penstock/client/apitype"
+	"penstock/internal/spec"
 )
 
-func (a *app) emitterMove() *cobra.Command {
+func (a *app) emitterMoveCommand() *cobra.Command {
 	var req apitype.MoveRequest
 	var wait bool
-	jobs := jobCommands{a}
-	c := a.emitterVerb("move", "Move the waiting events of a queue back to their sources, or to another queue",
-		"Start a move task. Each waiting event returns to the queue that has redriven it, or goes to the queue of --to.\n"+
-			"Leased and delayed events stay, and so do those that arrive later. The task is a job: see penstock job.",
-		func(ctx context.Context, c *client.Client, channel, name string) error {
+
+	c := a.singleEmitterCommand("move", "Move a queue's waiting events back to their source queues, or to another queue",
+		`Move each waiting event back to the queue that it came from, or to the queue given by --to. Leased and delayed
+events stay, as do events that arrive later. The move runs as a job, which you can follow with "job show".`+sendAgainHelp,
+		func(ctx context.Context, c *client.Client, channel, name string) (err error) {
+			req.To, err = queueName(ctx, c, req.To)
+			if err != nil {
+				return err
+			}
+
 			j, err := c.MoveQueue(ctx, channel, name, req)
 			if err != nil {
 				return err
 			}
-			a.talk("follow the job with: penstock job show %s", plain(j.ID))
+			a.notef("follow the job with: penstock job show %s", sanitize(j.ID))
+
 			if !wait {
-				return jobs.printJob(j)
+				return a.printJob(j)
 			}
-			j, err = jobs.await(ctx, c, j.ID)
+
+			j, err = a.awaitJob(ctx, c, j.ID)
 			if err != nil {
 				return err
 			}
-			return cmp.Or(jobs.printJob(j), jobVerdict(j))
+			return cmp.Or(a.printJob(j), jobVerdict(j))
 		})
-	c.Flags().StringVar(&req.To, "to", "", "name of the queue that gets all events, as in SQS (not CHANNEL/EMITTER)")
-	c.Flags().StringVar(&req.Rate, "rate", "", "most events to move, such as 100/s")
+
+	c.Flags().StringVar(&req.To, "to", "", "move all events to this queue, given as `CHANNEL/EMITTER` or by its SQS name")
+	c.Flags().StringVar(&req.Rate, "rate", "", "maximum rate, such as 100/s")
 	c.Flags().StringVar(&req.Reason, "reason", "", "reason to record in the audit trail")
 	c.Flags().BoolVar(&wait, "wait", false, waitUsage)
 	return c
+}
+
+// queueName translates CHANNEL/EMITTER into the queue's SQS name. It returns an SQS name unchanged.
+func queueName(ctx context.Context, c *client.Client, arg string) (string, error) {
+	if !strings.Contains(arg, "/") {
+		return arg, nil
+	}
+
+	t, err := parseEmitter(arg)
+	if err != nil {
+		return "", err
+	}
+
+	e, err := c.Emitter(ctx, t.channel, t.emitter)
+	if err != nil {
+		return "", err
+	}
+	if e.Kind != spec.KindQueue {
+		return "", fmt.Errorf("%s is not a queue", t)
+	}
+	return e.Destination, nil
 }

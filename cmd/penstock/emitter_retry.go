@@ -10,18 +10,19 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
+	"penstock/internal/delivery"
+	"penstock/internal/humanize"
 	"penstock/internal/loop"
-	"penstock/internal/words"
 )
 
 const (
-	retryWatch = 10 * time.Second
-	retryPoll  = 250 * time.Millisecond
+	defaultRetryWait  = 10 * time.Second
+	retryPollInterval = 250 * time.Millisecond
 )
 
-// retrySettles is how long a failure must stand without a delivery before it is the result. Some keys may fail while
-// others get through, and a status can be a moment old. Tests shorten it.
-var retrySettles = 2 * time.Second
+// retrySettleTime is how long an emitter must go without a delivery before a failure counts as the result. The wait is needed
+// because some keys may fail while others get through, and because a status can be slightly stale. Tests shorten it.
+var retrySettleTime = 2 * time.Second
 
 // The results of a retry.
 const (
@@ -29,87 +30,111 @@ const (
 	retryDelivers  = "delivers"
 	retryFails     = "fails"
 	retryUnknown   = "unknown"
-	retryRequested = "requested" // nobody watched
+	retryRequested = "requested" // the command did not wait for the result
 )
 
-// retried is what came of a retry.
-type retried struct {
+// retryReport is the output of "emitter retry".
+type retryReport struct {
 	apitype.Retried
 	Result    string                `json:"result"`
 	Delivered uint64                `json:"delivered"` // while the command watched
 	Emitter   apitype.EmitterDetail `json:"emitter"`   // at the end
 }
 
-func (a *app) emitterRetry() *cobra.Command {
+func (a *app) emitterRetryCommand() *cobra.Command {
 	var reason string
 	var wait time.Duration
-	c := a.emitterVerb("retry", "Probe the destination now, and try all parked keys now",
-		`End an emitter's waits after you have fixed its destination. The command then watches the emitter, and says what
-came of it. The exit code is 1 if the backlog still fails, and 4 if no attempt has ended in time.
-Dead letters need "dlq replay" instead.`,
+	c := a.singleEmitterCommand("retry", "Retry an emitter's retrying and parked events now",
+		`Retry now instead of waiting for the backoff, after you have fixed the destination. The command watches the emitter and
+reports the result. It exits with 1 if deliveries still fail, and with 4 if no attempt has finished in time.`+sendAgainHelp,
 		func(ctx context.Context, c *client.Client, channel, name string) error {
 			r, err := a.retry(ctx, c, channel, name, reason, wait)
 			if err != nil {
 				return err
 			}
-			return cmp.Or(a.present(r, r.describe), r.verdict())
+			return cmp.Or(a.printPage(r, r.describe), r.verdict())
 		})
+
 	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit trail")
-	c.Flags().DurationVar(&wait, "wait", retryWatch, "how long to watch for the result; 0: do not watch")
+	c.Flags().DurationVar(&wait, "wait", defaultRetryWait, "how long to watch for the result; 0 returns immediately")
 	return c
 }
 
-func (a *app) retry(ctx context.Context, c *client.Client, channel, name, reason string, wait time.Duration) (r retried, err error) {
+// retry asks an emitter to retry now, and then watches it for up to wait to find out whether that helped.
+func (a *app) retry(ctx context.Context, c *client.Client, channel, name, reason string, wait time.Duration) (r retryReport, err error) {
 	before, err := c.Emitter(ctx, channel, name)
 	if err != nil {
 		return r, err
 	}
-	r.Emitter, r.Result = before, retryRequested
-	if r.Retried, err = c.RetryEmitter(ctx, channel, name, reason); err != nil || wait <= 0 || before.Queue != nil && r.Keys > 0 { // a worker may come tomorrow
+
+	r.Emitter = before
+	r.Result = retryRequested
+	r.Retried, err = c.RetryEmitter(ctx, channel, name, reason)
+	if err != nil {
 		return r, err
 	}
-	if r.Keys == 0 && (before.Ledger.Pending == 0 || before.State == apitype.EmitterOK && before.Retrying == 0) {
+
+	// There is no point in watching a queue, because its next worker may not ask for events for a long time.
+	needsWorker := before.Queue != nil && r.Keys > 0
+	if wait <= 0 || needsWorker {
+		return r, nil
+	}
+
+	wasHealthy := before.State == apitype.EmitterOK && before.Retrying == 0
+	if r.Keys == 0 && (before.Ledger.Pending == 0 || wasHealthy) {
 		r.Result = retryIdle
 		return r, nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	bar := a.progress()
 	defer bar.end()
+
 	r.Result = retryUnknown
-	for moved := time.Now(); loop.Sleep(ctx, retryPoll); {
-		now, err := c.Emitter(ctx, channel, name)
+	for lastDelivery := time.Now(); loop.Sleep(ctx, retryPollInterval); {
+		current, err := c.Emitter(ctx, channel, name)
 		if err != nil {
-			continue // the retry is made, so without a response its result is unknown
+			// The retry has already been requested, so a failed poll only leaves its result unknown.
+			continue
 		}
-		if now.Ledger.Delivered > r.Emitter.Ledger.Delivered {
-			moved = time.Now()
+
+		if current.Ledger.Delivered > r.Emitter.Ledger.Delivered {
+			lastDelivery = time.Now()
 		}
-		settled := r.judge(before.Emitter, now)
-		if settled || r.Result == retryFails && now.InFlight == 0 && time.Since(moved) >= retrySettles {
+		recovered := r.updateResult(before.Emitter, current)
+		keepsFailing := r.Result == retryFails && current.InFlight == 0 && time.Since(lastDelivery) >= retrySettleTime
+		if recovered || keepsFailing {
 			break
 		}
-		bar.show(0, 0, fmt.Sprintf("watching %s/%s: %s delivered, %s pending", channel, name, words.Number(r.Delivered), words.Number(now.Ledger.Pending)))
+
+		bar.show(0, 0, fmt.Sprintf("watching %s/%s: %s delivered, %s pending", channel, name, humanize.Number(r.Delivered), humanize.Number(current.Ledger.Pending)))
 	}
 	return r, nil
 }
 
-// judge sets the result so far, and reports whether the emitter is well again.
-func (r *retried) judge(before apitype.Emitter, now apitype.EmitterDetail) (well bool) {
-	r.Emitter, r.Delivered = now, max(now.Ledger.Delivered, before.Ledger.Delivered)-before.Ledger.Delivered
-	// A destination that works may still fail now and then. So it is enough that more events have left than wait for a retry.
-	drains := before.Ledger.Pending > now.Ledger.Pending+uint64(now.Retrying)
-	well = r.Delivered > 0 && now.ParkedKeys == 0 && (now.Retrying == 0 || drains) && now.State != apitype.EmitterDown
-	switch f := now.LastFailure; {
-	case !well && f != nil && (before.LastFailure == nil || f.At != before.LastFailure.At):
+// updateResult updates the result from the emitter's current state, and reports whether the emitter has recovered.
+func (r *retryReport) updateResult(before apitype.Emitter, now apitype.EmitterDetail) (recovered bool) {
+	r.Emitter = now
+	r.Delivered = max(now.Ledger.Delivered, before.Ledger.Delivered) - before.Ledger.Delivered
+
+	// Even a working destination fails occasionally, so it is enough that the backlog has shrunk by more events than
+	// are waiting for a retry.
+	draining := before.Ledger.Pending > now.Ledger.Pending+uint64(now.Retrying)
+	unblocked := now.ParkedKeys == 0 && now.State != apitype.EmitterDown
+	recovered = r.Delivered > 0 && unblocked && (now.Retrying == 0 || draining)
+
+	failedAgain := now.LastFailure != nil && (before.LastFailure == nil || now.LastFailure.At != before.LastFailure.At)
+	switch {
+	case !recovered && failedAgain:
 		r.Result = retryFails
 	case r.Delivered > 0:
 		r.Result = retryDelivers
 	}
-	return well
+	return recovered
 }
 
-func (r retried) verdict() error {
+func (r retryReport) verdict() error {
 	switch r.Result {
 	case retryFails:
 		return errReported
@@ -119,32 +144,48 @@ func (r retried) verdict() error {
 	return nil
 }
 
-func (r retried) describe(p *page) {
+func (r retryReport) describe(p *page) {
 	e := r.Emitter
 	name := e.Channel + "/" + e.Name
+
 	switch r.Result {
 	case retryRequested:
-		p.line(bold, name+" tries again now")
+		p.line(bold, name+" is retrying now")
 		p.line(cyan, "    penstock emitter show "+name)
 		return
 	case retryIdle:
-		p.line(bold, name+" has no event to retry")
+		p.line(bold, name+" has no events to retry")
 	case retryDelivers:
-		p.line(green, name+" delivers again")
+		p.line(green, name+" is delivering again")
 	case retryFails:
 		p.line(red, name+" has failed again")
-		p.say("", e.LastFailure.Error+" "+quoted(e.LastFailure.Response))
+		p.paragraph("", e.LastFailure.Error+" "+quoted(e.LastFailure.Response))
 	default:
-		p.line(yellow, name+" has no result yet")
+		describeWait(p, e.Emitter)
 	}
+
 	if r.Result != retryIdle {
-		p.say("", fmt.Sprintf("Since the retry: %s delivered. Now: %s pending, %s.",
-			words.Number(r.Delivered), words.Number(e.Ledger.Pending), words.Count(e.ParkedKeys, "parked key")))
+		p.paragraph("", fmt.Sprintf("Since the retry: %s delivered. Now: %s pending, %s.",
+			humanize.Number(r.Delivered), humanize.Number(e.Ledger.Pending), humanize.Count(e.ParkedKeys, "parked key")))
 	}
+
 	for _, f := range e.Findings {
-		// A finding outlasts its cause for a moment. One that asks for the retry that has just worked is out of date.
+		// A finding briefly outlives its cause, so hide one that recommends the retry that has just worked.
 		if r.Result != retryDelivers || f.Command != "penstock emitter retry "+name {
 			p.findings([]apitype.Finding{f})
 		}
 	}
+}
+
+// describeWait explains a retry after which no attempt has ended.
+func describeWait(p *page, e apitype.Emitter) {
+	name := e.Channel + "/" + e.Name
+	rateLimited := e.LastFailure != nil && e.LastFailure.Class == delivery.ClassRateLimited.String()
+	if !rateLimited || e.InFlight > 0 || e.NextAttempt.IsZero() {
+		p.line(yellow, name+" has no result yet")
+		return
+	}
+
+	p.line(yellow, name+" is still waiting")
+	p.paragraph("", "A retry does not shorten the wait after a rate limit. The next attempt is at "+e.NextAttempt.Format(time.RFC3339)+".")
 }

@@ -60,16 +60,16 @@ func retrying(t *testing.T, after string) *fake {
 const fixed = `,"state":"ok","ledger":{"delivered":2400,"pending":0}`
 
 func TestEmitterRetryTellsWhatCameOfIt(t *testing.T) {
-	shorten(t, &retrySettles, 0)
+	shorten(t, &retrySettleTime, 0)
 	for _, c := range []struct {
 		after, wait, says string
 		code              int
 	}{
-		{fixed, "1h", "delivers again\nSince the retry: 2,400 delivered", exitOK},
+		{fixed, "1h", "is delivering again\nSince the retry: 2,400 delivered", exitOK},
 		{`,"last_failure":{"at":"2025-01-02T03:05:00Z","error":"503 Service Unavailable"}`, "1h", "has failed again\n503", exitFailed},
-		{`,"state":"failing","retrying":2,"ledger":{"delivered":2398,"pending":2},"last_failure":{"at":"2025-01-02T03:05:00Z"}`, "1h", "delivers again", exitOK},
+		{`,"state":"failing","retrying":2,"ledger":{"delivered":2398,"pending":2},"last_failure":{"at":"2025-01-02T03:05:00Z"}`, "1h", "is delivering again", exitOK},
 		{"", "1ms", "has no result yet", exitUnknown},
-		{"", "0", "tries again now", exitOK},
+		{"", "0", "is retrying now", exitOK},
 	} {
 		code, out, errs := cli(t, retrying(t, c.after), "", "emitter", "retry", "orders/crm", "--wait", c.wait)
 		require.Equal(t, c.code, code, errs)
@@ -88,7 +88,7 @@ func TestEmitterRetryDoesNotClaimTheWorkOfAHealthyEmitter(t *testing.T) {
 	f := newFake(t, map[string]string{"GET /v1/emitters/c/a": `{"state":"ok","ledger":{"pending":7}}`, "POST /v1/emitters/c/a/retry": `{}`})
 	code, out, errs := cli(t, f, "", "emitter", "retry", "c/a")
 	require.Zero(t, code, errs)
-	require.Contains(t, out, "has no event to retry")
+	require.Contains(t, out, "has no events to retry")
 }
 
 func TestPauseTakesAWholeChannel(t *testing.T) {
@@ -107,4 +107,11 @@ func TestPauseTakesAWholeChannel(t *testing.T) {
 
 	code, _, _ = cli(t, f, "", "emitter", "pause", "c/")
 	require.Equal(t, exitUsage, code, "an empty variable in a script must not pause all")
+}
+
+func TestEmitterRetrySaysUntilWhenARateLimitedEmitterWaits(t *testing.T) {
+	const limited = `,"next_attempt":"2025-01-02T03:06:00Z","last_failure":{"class":"rate-limited"}`
+	code, out, _ := cli(t, retrying(t, limited), "", "emitter", "retry", "orders/crm", "--wait", "600ms")
+	require.Equal(t, exitUnknown, code)
+	require.Regexp(t, `(?s)is still waiting.*2025-01-02T03:06:00Z`, out)
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -11,7 +12,8 @@ import (
 
 func TestExplainListsTheReceivesOfAQueueAndCallsNoLeaseAFailure(t *testing.T) {
 	var out strings.Builder
-	printFailures(&out, apitype.Delivery{LastClass: "lease", LastReason: "by a"})
-	printFailures(&out, apitype.Delivery{LastClass: "lease", Failures: []apitype.Failure{{At: "1", Class: "lease", Error: "by b"}, {At: "2", Class: "lease", Error: "by c"}}})
-	require.Equal(t, "  last receive:\tby a\n  receive:\t1 by b\n  receive:\t2 by c\n", out.String())
+	at := time.Date(2027, 1, 5, 14, 0, 0, 0, time.UTC)
+	printAttempts(&out, apitype.Delivery{RecentAttempts: []apitype.Attempt{{At: at, Result: apitype.AttemptLease, Error: "by a"}}})
+
+	require.Equal(t, "  receive:\t2027-01-05T14:00:00.000Z: by a\n", out.String())
 }

@@ -12,8 +12,9 @@ import (
 const (
 	tableWidth = 120
 	columnGap  = 2
-	// narrowest is the width below which no cell is cut.
-	narrowest = 8
+
+	// minCellWidth is the width below which no cell is cut.
+	minCellWidth = 8
 )
 
 // fitted narrows a table with a heading to tableWidth, unless the output format is wide. It takes these steps until
@@ -32,12 +33,31 @@ func fitted(format string, table func(io.Writer), spare ...string) func(io.Write
 	}
 }
 
+// wideOnly leaves a column out of a table unless the output format is wide.
+func wideOnly(format string, table func(io.Writer), heading string) func(io.Writer) {
+	if format == "wide" {
+		return table
+	}
+	return func(w io.Writer) {
+		g := gridOf(table)
+		column := slices.Index(g[0], heading)
+		for _, cells := range g {
+			// Notes below the table have a single cell.
+			if column < len(cells) {
+				cells = slices.Delete(cells, column, column+1)
+			}
+			fmt.Fprintln(w, strings.Join(cells, "\t"))
+		}
+	}
+}
+
 // grid holds the cells of a table by row. The first row is the heading, and all rows have the same length.
 type grid [][]string
 
 func gridOf(table func(io.Writer)) (g grid) {
 	var text strings.Builder
 	table(&text)
+
 	for line := range strings.Lines(text.String()) {
 		g = append(g, strings.Split(strings.TrimSuffix(line, "\n"), "\t"))
 	}
@@ -48,6 +68,7 @@ func (g grid) fit(spare []string) {
 	if g.tooWide() {
 		g.rewrite(asAge)
 	}
+
 	for _, name := range spare {
 		if column := slices.Index(g[0], name); column >= 0 && g.tooWide() {
 			for i := range g {
@@ -55,8 +76,9 @@ func (g grid) fit(spare []string) {
 			}
 		}
 	}
-	for most := tableWidth; most >= narrowest && g.tooWide(); most-- {
-		g.rewrite(func(cell string) string { return cutText(cell, most) })
+
+	for limit := tableWidth; limit >= minCellWidth && g.tooWide(); limit-- {
+		g.rewrite(func(cell string) string { return truncateText(cell, limit) })
 	}
 }
 
@@ -87,12 +109,12 @@ func (g grid) rewrite(change func(string) string) {
 	}
 }
 
-// cutText shortens a text to most characters. It leaves numbers alone.
-func cutText(s string, most int) string {
-	if utf8.RuneCountInString(s) <= most || strings.Trim(s, "0123456789.,") == "" {
+// truncateText shortens s to limit characters, unless it is a number.
+func truncateText(s string, limit int) string {
+	if utf8.RuneCountInString(s) <= limit || strings.Trim(s, "0123456789.,") == "" {
 		return s
 	}
-	return fmt.Sprintf("%.*s…", most-1, s)
+	return fmt.Sprintf("%.*s…", limit-1, s)
 }
 
 // asAge turns an RFC 3339 time into an age such as "2m ago", and leaves other texts alone.
@@ -101,6 +123,7 @@ func asAge(s string) string {
 	if err != nil {
 		return s
 	}
+
 	switch age := max(0, time.Since(t)); {
 	case age < 2*time.Minute:
 		return fmt.Sprintf("%ds ago", age/time.Second)

@@ -5,44 +5,58 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"penstock/client"
 	"penstock/client/apitype"
+	"penstock/internal/humanize"
 	"penstock/internal/loop"
-	"penstock/internal/words"
 )
 
-// jobPoll is the interval at which a waiting command reads the job.
-const jobPoll = 500 * time.Millisecond
+// jobPollInterval is the interval at which a waiting command reads the job.
+const jobPollInterval = 500 * time.Millisecond
 
-// jobCommands are the verbs of "penstock job".
-type jobCommands struct{ *app }
-
-func (a jobCommands) command() *cobra.Command {
+func (a *app) jobCommand() *cobra.Command {
 	c := group(&cobra.Command{Use: "job", Short: "Follow, pause and cancel replay jobs and move tasks"})
-	c.AddCommand(a.list(), a.show(),
-		a.control("pause", "Pause a job; it keeps its place"),
-		a.control("resume", "Resume a paused job"),
-		a.control("cancel", "End a job; its unsent dead letters stay open"))
+	c.AddCommand(
+		a.jobListCommand(),
+		a.jobShowCommand(),
+		a.jobControlCommand("pause", "Pause a job without losing its progress"),
+		a.jobControlCommand("resume", "Resume a paused job"),
+		a.jobControlCommand("cancel", "Cancel a job; its unsent dead letters stay open"),
+	)
 	return c
 }
 
-func (a jobCommands) list() *cobra.Command {
-	return a.mayBeStale(&cobra.Command{
-		Use: "list", Short: "List replay jobs, newest first", Args: args(cobra.NoArgs),
-		RunE: func(cmd *cobra.Command, _ []string) error {
+func (a *app) jobListCommand() *cobra.Command {
+	return a.withStaleFlag(&cobra.Command{
+		Use:   "list [CHANNEL[/EMITTER]]",
+		Short: "List jobs, newest first",
+		Args:  args(cobra.MaximumNArgs(1)),
+		RunE: func(cmd *cobra.Command, list []string) error {
+			t, err := optionalTarget(list)
+			if err != nil {
+				return err
+			}
+
 			c, err := a.connect()
 			if err != nil {
 				return err
 			}
 			defer c.Close()
+
+			if err := t.check(cmd.Context(), c); err != nil {
+				return err
+			}
 			jobs, err := c.Jobs(cmd.Context())
 			if err != nil {
 				return err
 			}
+			jobs = slices.DeleteFunc(jobs, func(j apitype.Job) bool { return !t.includes(j.Channel, j.Emitter) })
+
 			return a.print(map[string]any{"jobs": jobs}, fitted(a.output, func(w io.Writer) {
 				row(w, "ID", "EMITTER", "KIND", "STATE", "DELIVERED", "FAILED", "PENDING")
 				for _, j := range jobs {
@@ -53,78 +67,95 @@ func (a jobCommands) list() *cobra.Command {
 	})
 }
 
-func (a jobCommands) show() *cobra.Command {
+func (a *app) jobShowCommand() *cobra.Command {
 	var wait bool
 	c := &cobra.Command{
-		Use: "show ID", Short: "Show a job's progress and failures", Args: args(cobra.ExactArgs(1)),
+		Use:   "show ID",
+		Short: "Show a job's progress and failures",
+		Args:  args(cobra.ExactArgs(1)),
 		RunE: func(cmd *cobra.Command, list []string) error {
 			c, err := a.connect()
 			if err != nil {
 				return err
 			}
 			defer c.Close()
-			if wait {
-				j, err := a.await(cmd.Context(), c, list[0])
-				if err != nil {
-					return err
-				}
-				return cmp.Or(a.printJob(j), jobVerdict(j))
-			}
+
 			j, err := c.Job(cmd.Context(), list[0])
 			if err != nil {
 				return err
 			}
-			return a.printJob(j)
+			if !wait {
+				return a.printJob(j)
+			}
+
+			j, err = a.awaitJob(cmd.Context(), c, list[0])
+			if err != nil {
+				return err
+			}
+			return cmp.Or(a.printJob(j), jobVerdict(j))
 		},
 	}
+
 	c.Flags().BoolVar(&wait, "wait", false, waitUsage)
-	return a.mayBeStale(c)
+	return a.withStaleFlag(c)
 }
 
-const waitUsage = "wait for the job's end; exit with 1 unless it delivered every selected event"
+const waitUsage = "wait for the job to finish; exit with 1 unless it delivered every selected event"
 
-// await returns the job once it has ended. It tolerates a minute of errors, so that it outlasts a failover.
-func (a jobCommands) await(ctx context.Context, c *client.Client, id string) (apitype.Job, error) {
+// awaitJob returns the job once it has ended. It tolerates a minute of errors, so that it outlasts a failover. The
+// caller must therefore know that the job exists.
+func (a *app) awaitJob(ctx context.Context, c *client.Client, id string) (apitype.Job, error) {
 	bar := a.progress()
 	defer bar.end()
-	var responded time.Time
+
+	lastResponse := time.Now()
 	for {
-		switch j, err := c.Job(ctx, id); {
-		case err != nil && time.Since(responded) > time.Minute, err == nil && j.EndedAt != "":
+		j, err := c.Job(ctx, id)
+		if err != nil && time.Since(lastResponse) > time.Minute {
 			return j, err
-		case err == nil:
-			responded = time.Now()
-			bar.show(j.Total-j.Pending, j.Total, fmt.Sprintf("%s delivered, %s failed, %s pending; %s",
-				words.Number(j.Delivered), words.Number(j.Failed), words.Number(j.Pending), cmp.Or(j.Detail, j.State)))
 		}
-		if !loop.Sleep(ctx, jobPoll) {
-			return apitype.Job{}, fmt.Errorf("the wait has ended, but the job goes on: %w", ctx.Err())
+
+		if err == nil {
+			if j.EndedAt != "" {
+				return j, nil
+			}
+			lastResponse = time.Now()
+			bar.show(j.Total-j.Pending, j.Total, fmt.Sprintf("%s delivered, %s failed, %s pending; %s",
+				humanize.Number(j.Delivered), humanize.Number(j.Failed), humanize.Number(j.Pending), cmp.Or(j.Detail, j.State)))
+		}
+
+		if !loop.Sleep(ctx, jobPollInterval) {
+			return apitype.Job{}, fmt.Errorf("stopped waiting, but the job is still running: %w", ctx.Err())
 		}
 	}
 }
 
-// jobVerdict is the exit code for a job that has ended.
+// jobVerdict returns the error that sets the exit code for a finished job. Events that were skipped as too early do not
+// count as a failure.
 func jobVerdict(j apitype.Job) error {
-	if j.State == "done" && j.Failed+j.Gone == 0 {
+	if j.State == "done" && j.Failed+j.Gone+j.Expired+j.LeftOut == 0 {
 		return nil
 	}
 	return errReported
 }
 
-func (a jobCommands) printJob(j apitype.Job) error {
+func (a *app) printJob(j apitype.Job) error {
 	return a.print(j, func(w io.Writer) {
 		for _, field := range [][2]string{
 			{"job:", j.ID}, {"kind:", j.Kind}, {"emitter:", j.Channel + "/" + j.Emitter}, {"sent to:", j.To}, {"selection:", j.Selection},
 			{"state:", j.State}, {"detail:", j.Detail}, {"started by:", j.Actor},
-			{"started:", whenText(j.StartedAt)}, {"ended:", whenText(j.EndedAt)},
+			{"started:", timestampText(j.StartedAt)}, {"ended:", timestampText(j.EndedAt)},
 		} {
 			if field[1] != "" {
 				row(w, field[0], field[1])
 			}
 		}
+
 		fmt.Fprintln(w)
-		row(w, "TOTAL", "DELIVERED", "FAILED", "SKIPPED", "GONE", "PENDING")
-		row(w, j.Total, j.Delivered, j.Failed, j.Skipped, j.Gone, j.Pending)
+		row(w, "TOTAL", "DELIVERED", "FAILED", "SKIPPED", "TOO EARLY", "GONE", "PENDING")
+		row(w, j.Total, j.Delivered, j.Failed, j.Skipped, j.TooEarly, j.Gone, j.Pending)
+		explainCounts(w, j)
+
 		if len(j.Failures) == 0 {
 			return
 		}
@@ -138,16 +169,32 @@ func (a jobCommands) printJob(j apitype.Job) error {
 	})
 }
 
-func (a jobCommands) control(verb, short string) *cobra.Command {
+// explainCounts says why a job does not send some of the requested events.
+func explainCounts(w io.Writer, j apitype.Job) {
+	if j.TooEarly > 0 {
+		fmt.Fprintf(w, "\nToo early: skipped %s still pending or not yet due. This is not an error.\n", humanize.Count(j.TooEarly, "event"))
+	}
+	if j.Expired > 0 {
+		fmt.Fprintf(w, "\nIncomplete: the log had already deleted up to %s; see retention.keep.\n", humanize.Count(j.Expired, "requested event"))
+	}
+	if j.LeftOut > 0 {
+		fmt.Fprintf(w, "\nIncomplete: the job leaves out up to %s behind a failing event.\n", humanize.Count(j.LeftOut, "delivered event"))
+	}
+}
+
+func (a *app) jobControlCommand(verb, short string) *cobra.Command {
 	var reason string
 	c := &cobra.Command{
-		Use: verb + " ID", Short: short, Args: args(cobra.ExactArgs(1)),
+		Use:   verb + " ID",
+		Short: short,
+		Args:  args(cobra.ExactArgs(1)),
 		RunE: func(cmd *cobra.Command, list []string) error {
 			c, err := a.connect()
 			if err != nil {
 				return err
 			}
 			defer c.Close()
+
 			state, err := c.ControlJob(cmd.Context(), list[0], verb, reason)
 			if err != nil {
 				return err
@@ -155,6 +202,7 @@ func (a jobCommands) control(verb, short string) *cobra.Command {
 			return a.print(map[string]string{"id": list[0], "state": state}, func(w io.Writer) { row(w, state, list[0]) })
 		},
 	}
+
 	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit trail")
 	return c
 }

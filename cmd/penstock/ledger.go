@@ -4,77 +4,93 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"penstock/client"
 	"penstock/client/apitype"
-	"penstock/internal/words"
+	"penstock/internal/humanize"
 )
 
 func (a *app) ledgerCommand() *cobra.Command {
-	var again bool
+	var repeat bool
 	c := &cobra.Command{
-		Use:   "ledger [CHANNEL]",
+		Use:   "ledger [CHANNEL[/EMITTER]]",
 		Short: "Count the events of each emitter by delivery state",
 		Long: `Show the ledger of each emitter: accepted = delivered + filtered + dead + poison + discarded + lost + pending.
-Parked events are a part of the pending ones. They have used up their retries, and later events of their keys wait.
+Pending includes parked events, which have used up their retries and block later events with the same key.
 The exit code is 1 if a ledger does not balance.`,
 		Args: args(cobra.MaximumNArgs(1)),
 		RunE: func(cmd *cobra.Command, list []string) error {
+			t, err := optionalTarget(list)
+			if err != nil {
+				return err
+			}
+
 			c, err := a.connect()
 			if err != nil {
 				return err
 			}
 			defer c.Close()
-			show := func(ctx context.Context) error { return showLedgers(ctx, a, c, list) }
-			if again {
-				return watch(cmd.Context(), a, show)
+
+			show := func(ctx context.Context) error { return a.showLedgers(ctx, c, t) }
+			if repeat {
+				return a.watch(cmd.Context(), show)
 			}
 			return show(cmd.Context())
 		},
 	}
-	c.Flags().BoolVarP(&again, "watch", "w", false, "print the ledger again every two seconds")
-	return a.mayBeStale(c)
+
+	c.Flags().BoolVarP(&repeat, "watch", "w", false, "print the ledger again every two seconds")
+	return a.withStaleFlag(c)
 }
 
-// showLedgers prints the ledger of the listed channel, or of all.
-func showLedgers(ctx context.Context, a *app, c *client.Client, list []string) error {
-	if len(list) == 0 {
+// showLedgers prints the target's ledgers.
+func (a *app) showLedgers(ctx context.Context, c *client.Client, t target) error {
+	if t.channel == "" {
 		all, err := c.Ledgers(ctx)
 		if err != nil {
 			return err
 		}
 		return a.printLedgers(all)
 	}
-	one, err := c.Ledger(ctx, list[0])
+
+	one, err := c.Ledger(ctx, t.channel)
 	if err != nil {
 		return err
+	}
+
+	one.Emitters = slices.DeleteFunc(one.Emitters, func(e apitype.LedgerRow) bool { return !t.includes(t.channel, e.Emitter) })
+	if t.emitter != "" && len(one.Emitters) == 0 {
+		return t.noSuchEmitter()
 	}
 	return a.printLedgers([]apitype.Ledger{one})
 }
 
 func (a *app) printLedgers(ledgers []apitype.Ledger) error {
-	balanced := true
 	err := a.print(map[string]any{"ledgers": ledgers}, fitted(a.output, func(w io.Writer) { ledgerTable(w, ledgers) }, "BALANCED"))
 	if err != nil {
 		return err
 	}
+
+	balanced := true
 	for _, l := range ledgers {
 		balanced = balanced && l.Balanced
 		for _, e := range l.Emitters {
-			balanced = balanced && holds(e)
+			balanced = balanced && isBalanced(e)
 			if e.Moved > 0 && a.output != "json" {
-				a.warnOf(l.Channel+"/"+e.Emitter, []string{"DELIVERED includes " + words.Count(e.Moved, "event") + " that a redrive or a move task has moved to another queue"})
+				a.warnAbout(l.Channel+"/"+e.Emitter, []string{"DELIVERED includes " + humanize.Count(e.Moved, "event") + " that a redrive or a move task has moved to another queue"})
 			}
 			if e.Parked > 0 && a.output != "json" {
-				a.warnOf(l.Channel+"/"+e.Emitter, []string{"parked events block their keys; see why with: penstock dlq --channel " + l.Channel})
+				a.warnAbout(l.Channel+"/"+e.Emitter, []string{"parked events block their keys; see why with: penstock dlq " + l.Channel})
 			}
 		}
 	}
+
 	if !balanced {
-		a.talk("penstock: a ledger does not balance")
+		a.notef("penstock: a ledger does not balance")
 		return errReported
 	}
 	return nil
@@ -96,108 +112,108 @@ func ledgerTable(w io.Writer, ledgers []apitype.Ledger) {
 			case e.Draining:
 				owner += " (draining)"
 			}
-			row(w, l.Channel, e.Emitter, owner, e.Accepted, e.Delivered, e.Filtered, e.Dead, e.Poison, e.Discarded, e.Lost, e.Pending, e.Parked, yesNo(holds(e)))
+			row(w, l.Channel, e.Emitter, owner, e.Accepted, e.Delivered, e.Filtered, e.Dead, e.Poison, e.Discarded, e.Lost, e.Pending, e.Parked, yesNo(isBalanced(e)))
 		}
 	}
 }
 
-// holds checks the sum again instead of relying on the node's response.
-func holds(e apitype.LedgerRow) bool { return e.Balanced && e.Accepted == e.Sum() }
+// isBalanced reports whether a ledger row adds up. It recomputes the sum instead of relying only on the node's verdict.
+func isBalanced(e apitype.LedgerRow) bool { return e.Balanced && e.Accepted == e.Sum() }
 
 func (a *app) explainCommand() *cobra.Command {
 	var o client.ExplainOptions
 	c := &cobra.Command{
-		Use:   "explain EVENT_ID|POSITION|WEBHOOK_ID|MESSAGE_ID",
-		Short: "Show where one event is: position, attempts, and what happens next",
-		Args:  args(cobra.ExactArgs(1)),
+		Use:   "explain [CHANNEL[/EMITTER]] EVENT",
+		Short: "Show what happened to an event, and what happens next",
+		Long: `Show an event's state and attempts at each emitter. EVENT is the id that its producer gave it, its webhook-id, its SQS
+message id or its position. If you name the channel, the search reaches further back.`,
+		Args: args(cobra.RangeArgs(1, 2)),
 		RunE: func(cmd *cobra.Command, list []string) error {
-			c, err := a.connect()
-			if err != nil {
-				return err
-			}
-			defer c.Close()
-			x, err := c.Explain(cmd.Context(), list[0], o)
-			if p, ok := client.AsProblem(err); ok && p.Kind() == apitype.KindNotFound {
-				return fmt.Errorf("%w\nTo look for it in the events' data, run: penstock search %s", err, words.Shell(list[0]))
-			}
-			if err != nil {
-				return err
-			}
-			return a.print(x, func(w io.Writer) {
-				for i, e := range x.Events {
-					if i > 0 {
-						row(w)
-					}
-					explainEvent(w, e)
-				}
-				if x.Incomplete {
-					row(w, "incomplete:", "only part of the log was searched, so other events may have this id")
-				}
-			})
+			return a.withEvent(list, func(f eventFinder, id string) error { return a.explain(cmd.Context(), f.client, f.within, id, o) })
 		},
 	}
-	c.Flags().StringVar(&o.Source, "source", "", "filter by the event's source")
-	c.Flags().StringVar(&o.Channel, "channel", "", "search only this channel, which reaches further back")
-	c.Flags().StringVar(&o.Until, "until", "", "search back from this time, or from this duration ago, such as 2h")
-	return a.mayBeStale(c)
+
+	c.Flags().StringVar(&o.Source, "source", "", "only events with this source attribute")
+	c.Flags().StringVar(&o.Until, "until", "", "search backwards from this long ago (2h, 3d), or from this time (RFC 3339)")
+	return a.withStaleFlag(c)
 }
 
-func explainEvent(w io.Writer, e apitype.ExplainedEvent) {
+func (a *app) explain(ctx context.Context, c *client.Client, t target, id string, o client.ExplainOptions) error {
+	if err := t.check(ctx, c); err != nil {
+		return err
+	}
+
+	o.Channel = t.channel
+	x, err := c.Explain(ctx, id, o)
+	if p, ok := client.AsProblem(err); ok && p.Kind() == apitype.KindNotFound {
+		return fmt.Errorf("%w\nTo look for it in the events' data, run: penstock search %s", err, humanize.Shell(id))
+	}
+	if err != nil {
+		return err
+	}
+
+	for i, e := range x.Events {
+		x.Events[i].Deliveries = slices.DeleteFunc(e.Deliveries, func(d apitype.Delivery) bool { return !t.includes(e.Channel, d.Emitter) })
+	}
+
+	return a.print(x, func(w io.Writer) {
+		for i, e := range x.Events {
+			if i > 0 {
+				row(w)
+			}
+			explainEvent(w, e, a.output == "wide", len(x.Events) > 1)
+		}
+		if x.Incomplete {
+			row(w, "incomplete:", "only part of the log was searched, so other events may have this id")
+		}
+	})
+}
+
+// explainEvent prints one event. If others share its id, only the position tells them apart.
+func explainEvent(w io.Writer, e apitype.ExplainedEvent, wide, sharesID bool) {
 	row(w, "event:", e.ID)
 	if e.WebhookID != "" {
 		row(w, "webhook-id:", e.WebhookID)
 	}
 	row(w, "source:", e.Source)
 	row(w, "channel:", e.Channel)
-	row(w, "position:", e.Position)
+	if wide || sharesID {
+		row(w, "position:", e.Position)
+	}
 	row(w, "accepted at:", toSeconds(e.AcceptedAt))
 	if e.TraceSampled {
 		row(w, "trace:", e.TraceID)
 	} else if e.TraceID != "" {
 		row(w, "trace:", e.TraceID+" (not sampled)")
 	}
+
 	for _, d := range e.Deliveries {
 		row(w)
 		row(w, "emitter:", d.Emitter)
 		row(w, "  state:", d.State)
 		row(w, "  next:", d.Next)
 		if d.NextAttempt != "" {
-			row(w, "  next attempt:", toSeconds(d.NextAttempt)+in(d.NextAttempt))
+			row(w, "  next attempt:", toSeconds(d.NextAttempt)+timeLeftText(d.NextAttempt))
 		}
 		row(w, "  attempts:", d.Attempts)
-		if d.LastAttempt != "" {
-			row(w, "  last attempt:", toSeconds(d.LastAttempt))
-		}
 		printAttempts(w, d)
-		printFailures(w, d)
+		if d.Reason != "" {
+			row(w, "  reason:", d.Reason)
+		}
 		printWaiting(w, d)
-		row(w, "  batch:", d.BatchID)
 		if d.DeadLetterID != "" && d.State != "pending" {
 			row(w, "  dead letter:", d.DeadLetterID)
 		}
-		row(w, "  owner:", fmt.Sprintf("%s, epoch %d", d.Owner, d.Epoch))
-	}
-}
-
-// printFailures prints the last failure. For a queue it prints the receives instead, because a lease is no failure.
-func printFailures(w io.Writer, d apitype.Delivery) {
-	const lease = "lease"
-	for _, f := range d.Failures {
-		if f.Class == lease {
-			row(w, "  receive:", toSeconds(f.At)+" "+f.Error)
+		if wide {
+			row(w, "  batch:", d.BatchID)
+			row(w, "  owner:", fmt.Sprintf("%s, epoch %d", d.Owner, d.Epoch))
 		}
 	}
-	switch {
-	case d.LastClass == lease && len(d.Failures) == 0:
-		row(w, "  last receive:", d.LastReason)
-	case d.LastClass != lease && d.LastClass != "":
-		row(w, "  last failure:", failureText(d.LastClass, d.LastStatus, d.LastReason))
-	}
 }
 
-// printWaiting prints the obstacle of a pending delivery, and the command that removes it.
+// printWaiting prints what blocks a pending delivery, and the command that unblocks it.
 func printWaiting(w io.Writer, d apitype.Delivery) {
-	response, id := d.LastResponse, d.DeadLetterID
+	response, id := d.LastAttempt().Response, d.DeadLetterID
 	if b := d.WaitsFor; b != nil {
 		response, id = b.LastResponse, b.DeadLetterID
 		row(w, "  waits for:", fmt.Sprintf("event %q, attempts: %d", b.EventID, b.Attempts))
@@ -205,6 +221,7 @@ func printWaiting(w io.Writer, d apitype.Delivery) {
 			row(w, "  its last failure:", b.LastReason)
 		}
 	}
+
 	if response != "" {
 		row(w, "  last response:", fmt.Sprintf("%q", response))
 	}
@@ -213,12 +230,13 @@ func printWaiting(w io.Writer, d apitype.Delivery) {
 	}
 }
 
-// in formats the time remaining until stamp.
-func in(stamp string) string {
+// timeLeftText formats the time remaining until stamp as a suffix, such as " (in 5s)".
+func timeLeftText(stamp string) string {
 	t, err := time.Parse(time.RFC3339Nano, stamp)
 	if err != nil {
 		return ""
 	}
+
 	if time.Until(t) <= 0 {
 		return " (overdue)"
 	}

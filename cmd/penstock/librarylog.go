@@ -11,7 +11,8 @@ import (
 	"penstock/node/tracing/export"
 )
 
-// gRPC wants its logger before its first use. The node reports a plugin's faults itself.
+// The gRPC logger must be set before gRPC is first used. Its output is discarded, because the node reports plugin failures
+// itself.
 func init() { grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard)) }
 
 // captureLibraryLog turns the lines that libraries write with package log into debug lines of logger.

@@ -1,7 +1,7 @@
 // Command penstock contains the server, the development cluster and the client commands. The commands are
 // thin: their logic is in node and package client.
 //
-// Data goes to standard output and messages go to standard error. docs/reference/cli.md lists the exit codes.
+// Data goes to standard output and messages go to standard error. docs/reference/commands.md lists the exit codes.
 package main
 
 import (

@@ -17,23 +17,26 @@ import (
 	"penstock/node/ingest/offsets"
 )
 
-func offsetsCommand(a *app) *cobra.Command {
-	c := group(&cobra.Command{Use: "offsets", Short: "Write and read the copy of the source offsets in DynamoDB"})
-	c.AddCommand(publishOffsetsCommand(a), exportOffsetsCommand(a))
+func (a *app) offsetsCommand() *cobra.Command {
+	c := group(&cobra.Command{Use: "offsets", Short: "Publish source offsets to DynamoDB, or export them"})
+	c.AddCommand(a.offsetsPublishCommand(), a.offsetsExportCommand())
 	return c
 }
 
-func publishOffsetsCommand(a *app) *cobra.Command {
+func (a *app) offsetsPublishCommand() *cobra.Command {
 	var opts apitype.PublishRequest
 	var reason string
 	c := &cobra.Command{
-		Use: "publish", Short: "Bring the table up to date, and wait for that", Args: args(cobra.NoArgs),
+		Use:   "publish",
+		Short: "Write the current offsets to the table now",
+		Args:  args(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := a.connect()
 			if err != nil {
 				return err
 			}
 			defer c.Close()
+
 			res, err := c.PublishOffsets(cmd.Context(), opts, reason)
 			if err != nil {
 				return err
@@ -43,17 +46,21 @@ func publishOffsetsCommand(a *app) *cobra.Command {
 			})
 		},
 	}
+
 	c.Flags().BoolVar(&opts.All, "all", false, "write every offset again, for example into an emptied table")
 	c.Flags().BoolVar(&opts.TakeOver, "take-over", false, "replace the offsets of another cluster with this name; implies --all")
-	c.Flags().StringVar(&reason, "reason", "", "reason for the audit trail")
+	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit trail")
 	return c
 }
 
-func exportOffsetsCommand(a *app) *cobra.Command {
+func (a *app) offsetsExportCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use: "export", Short: "Print the table as start_offsets; needs a node's configuration, but no cluster", Args: args(cobra.NoArgs),
+		Use:   "export",
+		Short: "Print the table as start_offsets; needs a node's configuration, but no cluster",
+		Args:  args(cobra.NoArgs),
 	}
 	settings := addSettingFlags(c, a.getenv("PENSTOCK_CONFIG"))
+
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		cfg, err := settings.load(a.environ)
 		if err != nil {
@@ -62,6 +69,7 @@ func exportOffsetsCommand(a *app) *cobra.Command {
 		if cfg.Offsets.Table == "" {
 			return usageError{errors.New("offsets.table is not set")}
 		}
+
 		e, err := exportOffsets(cmd.Context(), cfg)
 		if err != nil {
 			return err
@@ -76,8 +84,10 @@ type offsetsExport struct {
 	Generation uint64    `json:"generation"`
 	Through    uint64    `json:"through"` // 0 until the owner has written all of its offsets
 	Time       time.Time `json:"time,omitzero"`
+
 	// StartOffsets is keyed by CHANNEL/SOURCE, and then by partition.
 	StartOffsets map[string]map[string]string `json:"start_offsets"`
+
 	// Writers has the same keys. It names the cluster that has written an offset, if that is not ClusterID.
 	Writers map[string]map[string]string `json:"former_writers,omitempty"`
 }
@@ -88,11 +98,17 @@ func exportOffsets(ctx context.Context, cfg config.Config) (*offsetsExport, erro
 		return nil, err
 	}
 	defer table.Close()
+
 	owner, err := table.Owner(ctx)
 	if err != nil {
 		return nil, err
 	}
-	e := &offsetsExport{ClusterID: owner.Writer.ClusterID, StartOffsets: map[string]map[string]string{}, Writers: map[string]map[string]string{}}
+
+	e := &offsetsExport{
+		ClusterID:    owner.Writer.ClusterID,
+		StartOffsets: map[string]map[string]string{},
+		Writers:      map[string]map[string]string{},
+	}
 	if err := table.Scan(ctx, e.add); err != nil {
 		return nil, err
 	}
@@ -133,6 +149,7 @@ func (e *offsetsExport) print(w io.Writer) {
 		progress = "INCOMPLETE: offsets may be missing or belong to an earlier cluster"
 	}
 	fmt.Fprintf(w, "# cluster id %s, generation %d, %s\n", e.ClusterID, e.Generation, progress)
+
 	for _, source := range slices.Sorted(maps.Keys(e.StartOffsets)) {
 		fmt.Fprintf(w, "%q:\n  start_offsets:\n", source)
 		for _, partition := range slices.Sorted(maps.Keys(e.StartOffsets[source])) {

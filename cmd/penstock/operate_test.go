@@ -15,13 +15,13 @@ func TestExportWritesItsFileAtomically(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "backup.jsonl")
 	early := errors.New("it ended early")
-	require.ErrorIs(t, intoNewFile(file, func(w io.Writer) error { _, _ = io.WriteString(w, "half"); return early }), early)
+	require.ErrorIs(t, writeNewFile(file, func(w io.Writer) error { _, _ = io.WriteString(w, "half"); return early }), early)
 	left, err := os.ReadDir(dir)
 	require.NoError(t, err)
 	require.Empty(t, left)
 
 	require.NoError(t, os.WriteFile(file+".part", []byte("of a run that was killed, and longer"), 0o644))
-	require.NoError(t, intoNewFile(file, func(w io.Writer) error { _, err := io.WriteString(w, "whole"); return err }))
+	require.NoError(t, writeNewFile(file, func(w io.Writer) error { _, err := io.WriteString(w, "whole"); return err }))
 	b, err := os.ReadFile(file)
 	require.NoError(t, err)
 	require.Equal(t, "whole", string(b))
@@ -30,7 +30,7 @@ func TestExportWritesItsFileAtomically(t *testing.T) {
 	require.Equal(t, os.FileMode(0o600), info.Mode().Perm())
 	require.NoFileExists(t, file+".part")
 
-	require.ErrorContains(t, intoNewFile(file, func(io.Writer) error { panic("not asked") }), "already exists")
+	require.ErrorContains(t, writeNewFile(file, func(io.Writer) error { panic("not asked") }), "already exists")
 }
 
 // Every command must print JSON when a script asks for it.
@@ -65,12 +65,12 @@ func TestExportCoversAllNodes(t *testing.T) {
 
 func TestDeadLettersOfAnUnknownChannel(t *testing.T) {
 	f := newFake(t, map[string]string{"GET /v1/dlq": `{"dead_letters":[]}`, "GET /v1/channels/orders/ledger": `{}`, "GET /v1/channels/typo/ledger": "404 no-such-channel x"})
-	code, _, errs := cli(t, f, "", "dlq", "list", "--channel", "orders")
+	code, _, errs := cli(t, f, "", "dlq", "list", "orders")
 	require.Zero(t, code, errs)
-	code, _, errs = cli(t, f, "", "dlq", "list", "--channel", "typo")
+	code, _, errs = cli(t, f, "", "dlq", "list", "typo")
 	require.Equal(t, 1, code)
 	require.Contains(t, errs, "no-such-channel")
-	code, _, errs = cli(t, f, "", "dlq", "list", "--channel", "orders", "--emitter", "typo")
+	code, _, errs = cli(t, f, "", "dlq", "list", "orders/typo")
 	require.Equal(t, 1, code)
 	require.Contains(t, errs, `has no emitter "typo"`)
 }

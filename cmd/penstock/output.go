@@ -10,7 +10,7 @@ import (
 	"time"
 	"unicode"
 
-	"penstock/internal/words"
+	"penstock/internal/humanize"
 )
 
 // printsYAML is the annotation of commands that also accept --output yaml.
@@ -24,6 +24,7 @@ func (a *app) print(v any, table func(w io.Writer)) error {
 		e.SetEscapeHTML(false)
 		return e.Encode(v)
 	}
+
 	w := tabwriter.NewWriter(a.stdout, 0, 0, columnGap, ' ', 0)
 	table(w)
 	return w.Flush()
@@ -35,7 +36,7 @@ func row(w io.Writer, cells ...any) {
 		if i > 0 {
 			fmt.Fprint(w, "\t")
 		}
-		s := plain(fmt.Sprint(c))
+		s := sanitize(fmt.Sprint(c))
 		if s == "" {
 			s = "-"
 		}
@@ -44,8 +45,8 @@ func row(w io.Writer, cells ...any) {
 	fmt.Fprintln(w)
 }
 
-// plain makes s safe for one table cell. It replaces characters one for one, so that columns stay aligned.
-func plain(s string) string {
+// sanitize makes s safe for one table cell. It replaces characters one for one, so that columns stay aligned.
+func sanitize(s string) string {
 	return strings.Map(func(r rune) rune {
 		switch {
 		case r == '\t' || r == '\n':
@@ -64,51 +65,52 @@ func yesNo(b bool) string {
 	return "no"
 }
 
-// talk writes one line to standard error.
-func (a *app) talk(format string, v ...any) { fmt.Fprintf(a.stderr, format+"\n", v...) }
+// notef writes one line to standard error, which is where all messages for the user go.
+func (a *app) notef(format string, v ...any) { fmt.Fprintf(a.stderr, format+"\n", v...) }
 
 // warn prints the server's warnings on standard error.
 func (a *app) warn(warnings []string) {
 	for _, text := range warnings {
-		a.talk("warning: %s", plain(text))
+		a.notef("warning: %s", sanitize(text))
 	}
 }
 
-// warnOf is warn for a command that has several subjects.
-func (a *app) warnOf(subject string, warnings []string) {
-	a.warn(each(warnings, func(text string) string { return subject + ": " + text }))
+// warnAbout is like warn, but starts each warning with its subject.
+func (a *app) warnAbout(subject string, warnings []string) {
+	a.warn(mapSlice(warnings, func(text string) string { return subject + ": " + text }))
 }
 
-// when gives a time with its distance from now, and "" for the zero time.
-func when(t time.Time) string {
+// timeText formats a time together with its distance from now. It returns "" for the zero time.
+func timeText(t time.Time) string {
 	stamp := t.UTC().Format(time.RFC3339)
 	switch ahead := time.Until(t); {
 	case t.IsZero():
 		return ""
 	case ahead > 0:
-		return stamp + ", in " + words.Duration(ahead+time.Second-1)
+		return stamp + ", in " + humanize.Duration(ahead+time.Second-1)
 	}
-	return stamp + ", " + words.Duration(time.Since(t)) + " ago"
+	return stamp + ", " + humanize.Duration(time.Since(t)) + " ago"
 }
 
-// whenText is when for a time in RFC 3339. It leaves other texts alone.
-func whenText(stamp string) string {
+// timestampText formats an RFC 3339 time like timeText. Any other text is returned unchanged.
+func timestampText(stamp string) string {
 	t, err := time.Parse(time.RFC3339Nano, stamp)
 	if err != nil {
 		return stamp
 	}
-	return when(t)
+	return timeText(t)
 }
 
-// quoted is the start of a destination's response, or "" if it has none.
+// quoted quotes the start of a destination's response. It returns "" for a blank one.
 func quoted(response string) string {
 	if strings.TrimSpace(response) == "" {
 		return ""
 	}
-	return words.Quote(response, 300)
+	return humanize.Quote(response, 300)
 }
 
-// failureText names the status once, although the reason of a webhook begins with it.
+// failureText formats a failure as "status reason (class)". It does not repeat the status if the reason already begins with
+// it, as a webhook's does.
 func failureText(class string, status int, reason string) string {
 	if code := strconv.Itoa(status); status != 0 && !strings.HasPrefix(reason, code) {
 		reason = strings.TrimSpace(code + " " + reason)
@@ -119,8 +121,8 @@ func failureText(class string, status int, reason string) string {
 	return reason + " (" + class + ")"
 }
 
-// each converts a list.
-func each[A, B any](list []A, convert func(A) B) []B {
+// mapSlice returns the result of convert for every element of list.
+func mapSlice[A, B any](list []A, convert func(A) B) []B {
 	out := make([]B, len(list))
 	for i := range list {
 		out[i] = convert(list[i])

@@ -29,7 +29,7 @@ func TestJSONOutputIsTheResponseOfTheAPI(t *testing.T) {
 		{"dlq list --state dead", "GET /v1/dlq", map[string]any{"dead_letters": []apitype.DeadLetter{{ID: "d", Epoch: 3, InReplay: true}}}, ""},
 		{"cluster status", "GET /v1/cluster", cluster, ""},
 		{"audit", "GET /v1/audit", map[string]any{"records": []apitype.AuditRecord{{Seq: 1, Actor: "a"}}}, ""},
-		{"replay --channel c --emitter e --from-index 1 --dry-run", "POST /v1/jobs", apitype.JobPreview{DryRun: true, Selected: 1}, ""},
+		{"replay c/e --from-index 1 --dry-run", "POST /v1/jobs", apitype.JobPreview{DryRun: true, Selected: 1}, ""},
 	} {
 		response, err := json.Marshal(c.response)
 		require.NoError(t, err)

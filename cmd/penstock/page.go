@@ -11,7 +11,7 @@ import (
 	"penstock/client/apitype"
 )
 
-// tint is the parameter of a terminal's sequence for colour.
+// tint is the parameter of an ANSI escape sequence that sets the colour or weight of text.
 type tint string
 
 const (
@@ -23,53 +23,68 @@ const (
 	cyan     tint = "36" // a command to type
 )
 
-// tints gives each state one colour. The word always stands beside it.
+// tints maps each state to its colour. The state is always spelled out too, so the colour is never the only signal.
 var tints = map[string]tint{
-	apitype.Critical: red, apitype.Warning: yellow,
-	apitype.NodeReady: green, apitype.NodeNotReady: yellow, apitype.NodeSilent: red,
-	apitype.EmitterOK: green, apitype.EmitterFailing: yellow, apitype.EmitterSlowed: yellow, apitype.EmitterPaused: yellow,
-	apitype.EmitterUnknown: yellow, apitype.EmitterParked: red, apitype.EmitterDown: red, apitype.EmitterBlocked: red,
-	apitype.EmitterBehind: yellow, apitype.EmitterDropping: red,
-	"dead": red, "poison": yellow, "retrying": yellow,
+	apitype.Critical:        red,
+	apitype.Warning:         yellow,
+	apitype.NodeReady:       green,
+	apitype.NodeNotReady:    yellow,
+	apitype.NodeSilent:      red,
+	apitype.EmitterOK:       green,
+	apitype.EmitterFailing:  yellow,
+	apitype.EmitterSlowed:   yellow,
+	apitype.EmitterPaused:   yellow,
+	apitype.EmitterUnknown:  yellow,
+	apitype.EmitterParked:   red,
+	apitype.EmitterDown:     red,
+	apitype.EmitterBlocked:  red,
+	apitype.EmitterBehind:   yellow,
+	apitype.EmitterDropping: red,
+	"dead":                  red,
+	"poison":                yellow,
+	"retrying":              yellow,
 }
 
-// page is output with sentences and colour. It goes to the terminal past the escaper of standard output, so put is
-// the only way to add text.
+// page collects output that has sentences and colour. Because it bypasses the escaper on standard output, all text must be
+// added through put, which sanitizes it.
 type page struct {
 	text   bytes.Buffer
 	colour bool
-	wrap   int // the column at which sentences wrap; 0 in a pipe, where grep wants them whole
+	wrap   int // the column at which sentences wrap, or 0 in a pipe so that grep sees them whole
 	format string
 }
 
 func (a *app) newPage() *page {
 	p := &page{format: a.output}
 	if isTerminal(a.stdout) {
-		columns, _ := sizeOf(a.stdout)
+		columns, _ := terminalSize(a.stdout)
+		p.wrap = min(columns, tableWidth)
+
 		term := a.getenv("TERM")
-		p.wrap, p.colour = min(columns, tableWidth), a.getenv("NO_COLOR") == "" && term != "" && term != "dumb"
+		p.colour = a.getenv("NO_COLOR") == "" && term != "" && term != "dumb"
 	}
 	return p
 }
 
-// present is print for a page.
-func (a *app) present(v any, fill func(*page)) error {
+// printPage writes v as JSON, or the page that fill builds, depending on --output.
+func (a *app) printPage(v any, fill func(*page)) error {
 	if a.output == "json" {
 		return a.print(v, nil)
 	}
+
 	p := a.newPage()
 	fill(p)
 	_, err := p.text.WriteTo(unescaped(a.stdout))
 	return err
 }
 
-// put adds text, which may be hostile, to the current line.
+// put sanitizes untrusted text and adds it to the current line.
 func (p *page) put(t tint, text string) {
 	if p.colour && t != untinted {
 		p.text.WriteString("\033[" + string(t) + "m")
 		defer p.text.WriteString("\033[0m")
 	}
-	p.text.WriteString(plain(text))
+	p.text.WriteString(sanitize(text))
 }
 
 func (p *page) endLine() { p.text.WriteByte('\n') }
@@ -80,8 +95,8 @@ func (p *page) line(t tint, text string) {
 	p.endLine()
 }
 
-// say adds a paragraph, unless it is empty.
-func (p *page) say(indent, text string) {
+// paragraph adds text, wrapped to the width of the terminal. It adds nothing if the text is empty.
+func (p *page) paragraph(indent, text string) {
 	line := ""
 	for word := range strings.FieldsSeq(text) {
 		if p.wrap > 0 && line != "" && utf8.RuneCountInString(indent+line+word) >= p.wrap {
@@ -98,11 +113,13 @@ func (p *page) say(indent, text string) {
 // table adds a table as fitted does, and colours its column STATE.
 func (p *page) table(fill func(io.Writer), spare ...string) {
 	g := gridOf(fitted(p.format, fill, spare...))
-	widths, state := g.widths(), slices.Index(g[0], "STATE")
+	widths := g.widths()
+	stateColumn := slices.Index(g[0], "STATE")
+
 	for _, cells := range g {
 		for i, cell := range cells {
 			t := untinted
-			if i == state {
+			if i == stateColumn {
 				t = tints[cell]
 			}
 			p.put(t, cell)
@@ -126,11 +143,17 @@ func (p *page) findings(all []apitype.Finding) {
 	for _, f := range all {
 		p.endLine()
 		p.title(f)
-		p.say("  ", f.Cause)
-		p.say("  ", f.Consequence)
-		p.say("  ", f.Remedy)
+		p.paragraph("  ", f.Cause)
+		p.paragraph("  ", f.Consequence)
+		p.paragraph("  ", f.Remedy)
 		if f.Command != "" {
 			p.line(cyan, "    "+f.Command)
+		}
+		if f.Event != nil {
+			if explain := "penstock explain " + f.Event.Position.String(); explain != f.Command {
+				p.paragraph("  ", "To see one of the events:")
+				p.line(cyan, "    "+explain)
+			}
 		}
 	}
 }

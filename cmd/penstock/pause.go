@@ -12,29 +12,37 @@ import (
 	"penstock/client"
 )
 
-// flagOf is a yes or no that an operator sets for an emitter or a source, with one command for each value.
-type flagOf struct {
+// toggle is a boolean that an operator sets on an emitter or a source, with one command for each value.
+type toggle struct {
 	kind, name string
 	done       string // ends the output
 	set        func(c *client.Client, ctx context.Context, channel, name string, value bool, reason string) error
-	// all names what a bare channel stands for. Without it, the command needs a name.
+
+	// all lists the emitters or sources that a bare channel name selects. If it is nil, the command requires a name.
 	all func(ctx context.Context, c *client.Client, channel string) ([]string, error)
 }
 
-func (f flagOf) command(a *app, verb, help string, value bool) *cobra.Command {
+func (a *app) toggleCommand(f toggle, verb, help string, value bool) *cobra.Command {
 	var reason string
 	target := "CHANNEL/" + strings.ToUpper(f.kind)
 	if f.all != nil {
 		target = "CHANNEL[/" + strings.ToUpper(f.kind) + "]"
 	}
+
 	sub := &cobra.Command{
-		Use: verb + " " + target, Short: help, Args: args(cobra.ExactArgs(1)),
+		Use:   verb + " " + target,
+		Short: help,
+		Args:  args(cobra.ExactArgs(1)),
 		RunE: func(cmd *cobra.Command, list []string) error {
 			channel, name, named := strings.Cut(list[0], "/")
-			if channel == "" || name == "" && (named || f.all == nil) { // "orders/$UNSET" must not mean all
+
+			// Reject an empty name after the slash, so that "orders/$UNSET" in a script does not select everything.
+			needsName := named || f.all == nil
+			if channel == "" || (name == "" && needsName) {
 				return usageError{fmt.Errorf("%q: want %s", list[0], target)}
 			}
-			return a.connected(func(c *client.Client) error {
+
+			return a.withClient(func(c *client.Client) error {
 				if !named {
 					return f.setAll(a, cmd, c, channel, value, reason)
 				}
@@ -45,22 +53,26 @@ func (f flagOf) command(a *app, verb, help string, value bool) *cobra.Command {
 			})
 		},
 	}
+
 	sub.Flags().StringVar(&reason, "reason", "", "reason to record in the audit trail")
 	return sub
 }
 
-// setAll stops at the first error, and prints what it has changed until then.
-func (f flagOf) setAll(a *app, cmd *cobra.Command, c *client.Client, channel string, value bool, reason string) error {
+// setAll sets the value on everything in the channel. It stops at the first error, and prints what it has changed so far.
+func (f toggle) setAll(a *app, cmd *cobra.Command, c *client.Client, channel string, value bool, reason string) error {
 	names, failed := f.all(cmd.Context(), c, channel)
 	if failed == nil && len(names) == 0 {
 		return fmt.Errorf("channel %s has no %s", channel, f.kind)
 	}
+
 	for i, name := range names {
 		if err := f.set(c, cmd.Context(), channel, name, value, reason); err != nil {
-			names, failed = names[:i], fmt.Errorf("%s %s/%s: %w", cmd.Name(), channel, name, err)
+			names = names[:i]
+			failed = fmt.Errorf("%s %s/%s: %w", cmd.Name(), channel, name, err)
 			break
 		}
 	}
+
 	if len(names) == 0 {
 		return failed
 	}

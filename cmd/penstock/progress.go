@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"penstock/internal/words"
+	"penstock/internal/humanize"
 )
 
 const barWidth = 20
@@ -15,7 +15,7 @@ const barWidth = 20
 // progress is one line on a terminal's standard error, rewritten at most ten times a second. Anywhere else it is
 // silent. It is not safe for concurrent use.
 type progress struct {
-	w     io.Writer // nil: no terminal
+	w     io.Writer // nil if standard error is not a terminal
 	start time.Time
 	last  time.Time // zero while no line is shown
 }
@@ -28,19 +28,22 @@ func (a *app) progress() *progress {
 	return p
 }
 
-// show has a bar before the text, unless the total is 0, which means unknown.
+// show redraws the line as a bar followed by text. A total of 0 means unknown, and omits the bar.
 func (p *progress) show(done, total uint64, text string) {
 	if p.w == nil || time.Since(p.last) < 100*time.Millisecond {
 		return
 	}
 	p.last = time.Now()
+
 	if total > 0 {
 		part := min(1, float64(done)/float64(total))
 		full := int(part * barWidth)
 		text = fmt.Sprintf("%s%s %3d%% %s", strings.Repeat("█", full), strings.Repeat("░", barWidth-full), int(part*100), text)
 	}
-	columns, _ := sizeOf(p.w)
-	fmt.Fprintf(p.w, "\r\033[K%.*s", columns-1, plain(text)) // a line that wraps cannot be rewritten
+
+	// Truncate the text to the terminal's width, because a line that wraps cannot be rewritten.
+	columns, _ := terminalSize(p.w)
+	fmt.Fprintf(p.w, "\r\033[K%.*s", columns-1, sanitize(text))
 }
 
 func (p *progress) perSecond(n uint64) float64 {
@@ -55,7 +58,7 @@ func (p *progress) end() {
 	}
 }
 
-// reading shows how much of r was read. It knows the total if r is a regular file.
+// reading wraps r so that the line shows how much has been read. The total is known only if r is a regular file.
 func (p *progress) reading(verb string, r io.Reader) io.Reader {
 	counted := &countedReader{from: r, progress: p, verb: verb}
 	if f, ok := r.(*os.File); ok {
@@ -64,7 +67,7 @@ func (p *progress) reading(verb string, r io.Reader) io.Reader {
 	return counted
 }
 
-// regularSize takes the result of a Stat, and returns 0 if that has no size.
+// regularSize returns the size from the result of a Stat call, or 0 if the call failed or the file is not regular.
 func regularSize(info os.FileInfo, err error) uint64 {
 	if err != nil || !info.Mode().IsRegular() {
 		return 0
@@ -82,6 +85,6 @@ type countedReader struct {
 func (r *countedReader) Read(b []byte) (int, error) {
 	n, err := r.from.Read(b)
 	r.done += uint64(n)
-	r.progress.show(r.done, r.total, fmt.Sprintf("%s %s, %s/s", r.verb, words.Bytes(r.done), words.Bytes(uint64(r.progress.perSecond(r.done)))))
+	r.progress.show(r.done, r.total, fmt.Sprintf("%s %s, %s/s", r.verb, humanize.Bytes(r.done), humanize.Bytes(uint64(r.progress.perSecond(r.done)))))
 	return n, err
 }

@@ -15,7 +15,7 @@ import (
 func TestATerminalSeesTheProgressOfAJob(t *testing.T) {
 	var asked atomic.Int64
 	f := serving(t, func(w http.ResponseWriter, _ *http.Request) {
-		if asked.Add(1) == 1 {
+		if asked.Add(1) <= 2 { // The first request only checks that the job exists.
 			fmt.Fprint(w, `{"total":4,"delivered":1,"pending":3,"detail":"\u001b[2J"}`)
 		} else {
 			fmt.Fprint(w, `{"state":"done","ended_at":"t"}`)

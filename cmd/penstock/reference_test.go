@@ -10,31 +10,30 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-const commandsHead = `# Commands
-
-Find a command here, or type ` + "`penstock COMMAND --help`" + `, which prints the same. [The command line](cli.md) has the flags that all
-commands share, and the exit codes.
-
-<!-- Generated from the commands: go test ./cmd/penstock -run CommandsDocument -update -->
-
-`
+// commandsMarker separates the hand-written head of the page from the generated rest.
+const commandsMarker = "<!-- Generated from the commands: go test ./cmd/penstock -run CommandsDocument -update -->\n\n"
 
 func TestCommandsDocumentIsCurrent(t *testing.T) {
 	const path = "../../docs/reference/commands.md"
-	root := new(app).root()
+	page, err := os.ReadFile(path)
+	require.NoError(t, err)
+	head, _, found := strings.Cut(string(page), commandsMarker)
+	require.True(t, found, "%s lacks the marker %q", path, commandsMarker)
+
+	root := new(app).rootCommand()
 	var b strings.Builder
-	b.WriteString(commandsHead + "| command | does |\n|---|---|\n")
+	b.WriteString(head + commandsMarker + "| command | does |\n|---|---|\n")
 	for _, c := range documented(root) {
 		fmt.Fprintf(&b, "| [`%s`](#penstock-%[1]s) | %s |\n", c.Name(), c.Short)
 	}
 	for _, c := range documented(root) {
 		describeCommand(&b, c, "##")
 	}
+
 	if *update {
 		require.NoError(t, os.WriteFile(path, []byte(b.String()), 0o644))
+		return
 	}
-	page, err := os.ReadFile(path)
-	require.NoError(t, err)
 	require.Equal(t, b.String(), string(page), "run this test with -update")
 }
 

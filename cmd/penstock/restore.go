@@ -19,22 +19,27 @@ import (
 // maxRestoreReason is the length of a reason that the audit trail keeps, in bytes.
 const maxRestoreReason = 1024
 
-func restoreCommand(a *app) *cobra.Command {
+func (a *app) restoreCommand() *cobra.Command {
 	var from string
 	var fromBucket bool
 	var opts backup.RestoreOptions
 	c := &cobra.Command{
-		Use: "restore (--from-bucket | --from FILE|-) --config FILE", Short: "Create a new cluster from a backup, offline", Args: args(cobra.NoArgs),
+		Use:   "restore (--from-bucket | --from FILE|-) --config FILE",
+		Short: "Create a new cluster from a backup, offline",
+		Args:  args(cobra.NoArgs),
 		Long: `Fill the empty data directory of one node from a backup. Pass the configuration and flags of "penstock server".
 The node becomes the only voter of a new cluster. Start it, then start the other nodes with empty data
 directories and add each with "penstock cluster join ID --voter". Do not restore on more than one node.
 
---from-bucket reads the continuous backup under backup.s3: its newest moment, or the one that --before selects.
+--from-bucket reads the continuous backup under backup.s3: its newest restore point, or the one that --before selects.
 
 All emitters and sources are paused, because the old cluster may still be delivering. If a restore fails, run it again.`,
 	}
+
 	settings := addSettingFlags(c, a.getenv("PENSTOCK_CONFIG"))
-	moment, identityFiles := addMomentFlags(c), addIdentityFlag(c)
+	moment := addMomentFlags(c)
+	identityFiles := addIdentityFlag(c)
+
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		switch {
 		case from == "" && !fromBucket:
@@ -44,26 +49,29 @@ All emitters and sources are paused, because the old cluster may still be delive
 		case from != "" && fromBucket:
 			return usageError{errors.New("give --from or --from-bucket, not both")}
 		case from != "" && moment.given():
-			return usageError{errors.New("--before, --before-index and --cluster-id need --from-bucket, because a file holds only one moment")}
+			return usageError{errors.New("--before, --before-index, --history and --cluster-id need --from-bucket, because a file holds only one moment")}
 		}
 		if len(opts.Reason) > maxRestoreReason {
 			return usageError{fmt.Errorf("--reason: got %d bytes, want at most %d", len(opts.Reason), maxRestoreReason)}
 		}
+
 		cfg, err := settings.load(a.environ)
 		if err != nil {
 			return err
 		}
+
 		var report storage.RestoreReport
 		if fromBucket {
-			report, err = restoreFromBucket(cmd.Context(), a, cfg, moment, *identityFiles, opts)
+			report, err = a.restoreFromBucket(cmd.Context(), cfg, moment, *identityFiles, opts)
 		} else {
-			report, err = restoreFromFile(a, cfg, from, *identityFiles, opts)
+			report, err = a.restoreFromFile(cfg, from, *identityFiles, opts)
 		}
 		if err != nil {
 			return err
 		}
-		return printRestore(a, cfg, report)
+		return a.printRestore(cfg, report)
 	}
+
 	c.Flags().BoolVar(&fromBucket, "from-bucket", false, "restore from the bucket that backup.s3 names")
 	c.Flags().StringVar(&from, "from", "", "the backup file, or - for standard input")
 	c.Flags().BoolVar(&opts.NoPause, "no-pause", false, "do not pause the emitters; use this only if the old cluster is gone")
@@ -71,33 +79,36 @@ All emitters and sources are paused, because the old cluster may still be delive
 	return c
 }
 
-func restoreFromFile(a *app, cfg config.Config, from string, identityFiles []string, opts backup.RestoreOptions) (storage.RestoreReport, error) {
-	in, err := openBackup(a, from, identityFiles, "restored")
+func (a *app) restoreFromFile(cfg config.Config, from string, identityFiles []string, opts backup.RestoreOptions) (storage.RestoreReport, error) {
+	in, err := a.openBackup(from, identityFiles, "restored")
 	if err != nil {
 		return storage.RestoreReport{}, err
 	}
 	defer in.close()
-	return restore(a, cfg, backupName(from), in, opts)
+	return a.restoreFromReader(cfg, backupName(from), in, opts)
 }
 
-func restoreFromBucket(ctx context.Context, a *app, cfg config.Config, moment *momentFlags, identityFiles []string,
+func (a *app) restoreFromBucket(ctx context.Context, cfg config.Config, moment *momentFlags, identityFiles []string,
 	opts backup.RestoreOptions,
 ) (report storage.RestoreReport, err error) {
 	request, err := moment.request(identityFiles)
 	if err != nil {
 		return report, err
 	}
-	if err := storage.CheckRestoreTarget(cfg, storage.Host{}); err != nil { // now, because the download can take minutes
+
+	// Check the data directory first, because the download can take minutes.
+	if err := storage.CheckRestoreTarget(cfg, storage.Host{}); err != nil {
 		return report, err
 	}
-	err = fetchBackup(ctx, a, cfg, request, func(in io.Reader) (err error) {
-		report, err = restore(a, cfg, backupURL(cfg), in, opts)
+
+	err = a.fetchBackup(ctx, cfg, request, func(in io.Reader) (err error) {
+		report, err = a.restoreFromReader(cfg, backupURL(cfg), in, opts)
 		return err
 	})
 	return report, err
 }
 
-func restore(a *app, cfg config.Config, name string, in io.Reader, opts backup.RestoreOptions) (storage.RestoreReport, error) {
+func (a *app) restoreFromReader(cfg config.Config, name string, in io.Reader, opts backup.RestoreOptions) (storage.RestoreReport, error) {
 	opts.Actor = localActor()
 	logger := slog.New(slog.NewTextHandler(a.stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	report, err := storage.Restore(cfg, storage.Host{}, in, opts, logger, node.ExitProcess(logger.With("node", cfg.Node.ID)))
@@ -107,13 +118,14 @@ func restore(a *app, cfg config.Config, name string, in io.Reader, opts backup.R
 	return report, nil
 }
 
-func printRestore(a *app, cfg config.Config, report storage.RestoreReport) error {
+func (a *app) printRestore(cfg config.Config, report storage.RestoreReport) error {
 	return a.print(report, func(w io.Writer) {
 		printBackup(w, report.Summary)
 		row(w, "restored as:", fmt.Sprintf("cluster %s %s, node %s", cfg.Cluster.Name, report.NewClusterID, cfg.Node.ID))
 		for _, emitter := range report.Paused {
 			row(w, "paused:", emitter)
 		}
+
 		next := "start this node"
 		if !cfg.Single() {
 			next += "; add other nodes with `penstock cluster join ID --voter`"

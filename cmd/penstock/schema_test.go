@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/specfile"
+	"penstock/internal/spec/specfile"
 	"penstock/node/config"
 )
 
@@ -110,7 +110,7 @@ func TestTheSchemasAcceptEveryExampleInTheManual(t *testing.T) {
 			for key, value := range example {
 				_, isList := value.([]any)
 				for _, owner := range []*jsonschema.Schema{channels, settings, channel, emitter} {
-					if owner.Properties[key] == nil || owner == settings && isList {
+					if owner.Properties[key] == nil || (owner == settings && isList) {
 						continue
 					}
 					found[owner]++
@@ -139,7 +139,7 @@ func TestTheSchemasRejectATypo(t *testing.T) {
 		},
 		{
 			config.JSONSchema(), "{log: {level: info}, tls: {http: require}, wal: {max_age: 72h, s3: {bucket: b}}, cluster: {replace_lost: 'off'}}",
-			map[string]string{"log": "logs", "bucket": "buckit", "info": "inf", "require": "required", "72h": "3d", "'off'": "never"},
+			map[string]string{"log": "logs", "bucket": "buckit", "info": "inf", "require": "required", "72h": "3w", "'off'": "never"},
 		},
 	} {
 		schema := compileSchema(t, c.schema)

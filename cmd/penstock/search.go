@@ -13,103 +13,140 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
-	"penstock/internal/words"
+	"penstock/internal/humanize"
 )
 
-// errNoMatch ends a complete search without a result. The output has said so.
+// errNoMatch sets the exit code of a search that completed without a match. The message has already been printed.
 var errNoMatch = fmt.Errorf("%w", errReported)
 
-// searchPageEvents is the most events that one request asks for.
+var errChannelNeeded = errors.New("pass a channel as the first argument, because your roles do not allow listing the channels")
+
+// searchPageEvents limits the number of events in one response.
 const searchPageEvents = 100
 
 func (a *app) searchCommand() *cobra.Command {
 	var o client.SearchOptions
-	var channel string
 	var limit int
 	c := &cobra.Command{
-		Use:   "search [WORD | FIELD=VALUE | EXPRESSION]",
+		Use:   "search [CHANNEL[/EMITTER]] [WORD | FIELD=VALUE | EXPRESSION]",
 		Short: "Find events, newest first, with their delivery state at each emitter",
-		Long: `Find events in one channel, or in all that you may consume. An event must meet all criteria.
+		Long: `Search one channel, or all channels that you may read. An event must match all criteria.
+A single argument is a channel if one has that name, and a search term otherwise. Use --word to search for a channel's name.
 With --output json, each line is one event. The exit code is 6 if no event matches.`,
 		Example: `  penstock search 4711                       # a word in the data, or an id or a key
   penstock search order=4711 --since 2d      # a field's value, as a number or a string
   penstock search 'data.cents > 1000'        # an expression in CEL
-  penstock search --channel orders --state dead`,
-		Args: args(cobra.MaximumNArgs(1)),
+  penstock search orders/billing --state dead`,
+		Args: args(cobra.MaximumNArgs(2)),
 		RunE: func(cmd *cobra.Command, list []string) error {
 			if limit < 0 {
-				return usageError{fmt.Errorf("--limit %d: want a count, 0 means no limit", limit)}
+				return usageError{fmt.Errorf("--limit %d: must not be negative; 0 means no limit", limit)}
 			}
-			if o.Emitter != "" && channel == "" {
-				return usageError{errors.New("--emitter needs --channel")}
-			}
-			if len(list) == 1 {
-				if list[0] == "" || o.Word+o.Field != "" {
-					return usageError{errors.New("want one term that is not empty: the argument, or else --word and --field")}
-				}
-				o.SetTerm(list[0])
-			}
-			return a.search(cmd.Context(), channel, o, limit)
+			return a.search(cmd.Context(), list, o, limit)
 		},
 	}
+
 	f := c.Flags()
-	f.StringVar(&channel, "channel", "", "search only this channel")
-	f.StringVar(&o.Since, "since", "", "skip events accepted before this time, or longer ago than this, such as 2h or 3d")
-	f.StringVar(&o.Until, "until", "", "skip events accepted after this time, or less long ago than this")
+	f.StringVar(&o.Since, "since", "", "only events accepted after this time (RFC 3339), or within this duration (2h, 3d)")
+	f.StringVar(&o.Until, "until", "", "only events accepted before this time, or older than this duration")
 	f.StringVar(&o.State, "state", "", "only events in this state at an emitter: "+strings.Join(apitype.SearchStates(), ", "))
-	f.StringVar(&o.Emitter, "emitter", "", "show only this emitter's state, and apply --state to it")
 	f.StringVar(&o.Type, "type", "", "only this type, or a prefix such as order.*")
 	f.StringVar(&o.Key, "event-key", "", "only this order key")
-	f.StringVar(&o.Word, "word", "", "a word, even if it looks like a field or an expression")
-	f.StringVar(&o.Field, "field", "", "FIELD=VALUE, whatever characters it has")
-	f.StringVar(&o.Filter, "filter", "", "an expression in CEL")
+	f.StringVar(&o.Word, "word", "", "search for this word, even if it looks like a channel, a field or an expression")
+	f.StringVar(&o.Field, "field", "", "search for FIELD=VALUE, even if it looks like an expression")
+	f.StringVar(&o.Filter, "filter", "", "only events that match this CEL expression")
 	f.IntVarP(&limit, "limit", "n", 20, "stop after this many events; 0 means no limit")
-	return a.mayBeStale(c)
+	return a.withStaleFlag(c)
 }
 
-func (a *app) search(ctx context.Context, channel string, o client.SearchOptions, limit int) error {
+func (a *app) search(ctx context.Context, list []string, o client.SearchOptions, limit int) error {
 	c, err := a.connect()
 	if err != nil {
 		return err
 	}
 	defer c.Close()
+
 	ctx, cancel := interruptible(ctx)
 	defer cancel()
-	channels := []string{channel}
-	if channel == "" {
+
+	t, terms, err := searchArguments(ctx, c, list, o)
+	if err != nil {
+		return err
+	}
+	o.Emitter = t.emitter
+	if len(terms) == 1 {
+		if terms[0] == "" || o.Word+o.Field != "" {
+			return usageError{errors.New("pass one non-empty search term, either as an argument or with --word and --field")}
+		}
+		o.SetTerm(terms[0])
+	}
+
+	channels := []string{t.channel}
+	if t.channel == "" {
 		if channels, err = consumableChannels(ctx, c); err != nil {
 			return err
 		}
 	}
+
 	o.Limit = searchPageEvents
 	if limit > 0 {
 		o.Limit = min(limit, searchPageEvents)
 	}
+
 	bar := a.progress()
 	defer bar.end()
+
 	var progress client.SearchProgress
 	found := 0
 	for step, err := range c.SearchAll(ctx, channels, o) {
 		progress = step.Progress
 		if err != nil {
-			return fmt.Errorf("%w%s", err, backTo("; the search had gone back to ", progress.ReachedAt))
+			return fmt.Errorf("%w%s", err, phraseWithTime("; the search had gone back to ", progress.ReachedAt))
 		}
 		if step.Event == nil {
-			bar.show(uint64(progress.Percent), 100, "searched "+words.Count(progress.Examined, "event")+backTo(", back to ", progress.ReachedAt))
+			bar.show(uint64(progress.Percent), 100, "searched "+humanize.Count(progress.Examined, "event")+phraseWithTime(", back to ", progress.ReachedAt))
 			continue
 		}
+
 		bar.end()
 		if err := a.printFound(step.Channel, step.Event); err != nil {
-			return ignoreEnd(err)
+			return ignoreInterrupt(err)
 		}
 		found++
 		if found == limit {
-			a.talk("Stopped after %s. To see more, raise --limit.", words.Count(found, "event"))
+			a.notef("Stopped after %s. To see more, raise --limit.", humanize.Count(found, "event"))
 			return nil
 		}
 	}
 	bar.end()
-	return a.reportSearch(found, channels, o, progress)
+
+	err = a.reportSearch(found, channels, o, progress)
+	if found == 0 && t.channel == "" && len(terms) == 1 && o.Word != "" {
+		a.notef("%q was used as a search term, because you can read no channel with that name.", o.Word)
+	}
+	return err
+}
+
+// searchArguments separates the target from the search term. Unlike splitTarget, it needs only the consumer role.
+func searchArguments(ctx context.Context, c *client.Client, list []string, o client.SearchOptions) (target, []string, error) {
+	if len(list) == 0 {
+		return target{}, nil, nil
+	}
+
+	t, err := parseTarget(list[0])
+	if len(list) == 2 || o.Word+o.Field != "" {
+		return t, list[1:], err
+	}
+	if err != nil {
+		return target{}, list, nil
+	}
+
+	// A caller who cannot list the channels has to name one.
+	channels, err := consumableChannels(ctx, c)
+	if errors.Is(err, errChannelNeeded) || slices.Contains(channels, t.channel) {
+		return t, nil, nil
+	}
+	return target{}, list, err
 }
 
 // consumableChannels returns the channels whose events the caller may read. It fails if there is none.
@@ -122,29 +159,37 @@ func consumableChannels(ctx context.Context, c *client.Client) ([]string, error)
 	if err != nil {
 		return nil, err
 	}
+
 	names = slices.DeleteFunc(names, func(name string) bool { return !caller.Has("consumer", name) })
 	if len(names) == 0 {
-		return nil, errors.New("there is no channel for which you have the role consumer")
+		return nil, errors.New("searching requires the consumer role for at least one channel")
 	}
 	return names, nil
 }
 
-// visibleChannels lists the channels. A caller who may not do that knows only those that its roles name in full.
+// visibleChannels lists the channels. If the caller is not allowed to list them, it falls back to the channels that the
+// caller's consumer roles name, provided that none of those is a pattern.
 func visibleChannels(ctx context.Context, c *client.Client, caller apitype.Caller) ([]string, error) {
 	all, err := c.Channels(ctx)
 	if err == nil {
-		return each(all, func(ch apitype.Channel) string { return ch.Name }), nil
+		return mapSlice(all, func(ch apitype.Channel) string { return ch.Name }), nil
 	}
+
 	var names []string
 	for _, role := range caller.Roles {
 		if role.Role == "consumer" {
 			names = append(names, role.Channels...)
 		}
 	}
+
 	isPattern := func(name string) bool { return strings.HasSuffix(name, "*") }
-	if caller.Has("viewer", "") || len(names) == 0 || slices.ContainsFunc(names, isPattern) {
-		return nil, fmt.Errorf("list the channels, because --channel is not set: %w", err)
+	if caller.Has("viewer", "") {
+		return nil, err
 	}
+	if len(names) == 0 || slices.ContainsFunc(names, isPattern) {
+		return nil, fmt.Errorf("%w: %w", errChannelNeeded, err)
+	}
+
 	slices.Sort(names)
 	return slices.Compact(names), nil
 }
@@ -159,42 +204,60 @@ func (a *app) printFound(channel string, e *apitype.FoundEvent) error {
 			*apitype.FoundEvent
 		}{channel, e})
 	}
-	states := strings.Join(each(e.Deliveries, func(d apitype.DeliverySummary) string { return d.Emitter + ": " + d.State }), ", ")
+
+	states := strings.Join(mapSlice(e.Deliveries, deliveryText), ", ")
 	if states == "" {
 		states = "accepted"
 	}
+
 	data := strings.Join(strings.Fields(e.Preview), " ")
 	if len(e.Preview) < e.Size {
-		data = strings.TrimSpace(fmt.Sprintf("%s … (%s)", data, words.Bytes(uint64(e.Size))))
+		data = strings.TrimSpace(fmt.Sprintf("%s … (%s)", data, humanize.Bytes(uint64(e.Size))))
 	}
-	_, err := fmt.Fprintf(a.stdout, "%s  %s  %s  %s  %s\n  %s\n  %s\n",
-		toSeconds(e.AcceptedAt), plain(channel), e.Position, plain(e.Type), plain(e.ID), plain(states), plain(data))
+
+	place := sanitize(channel)
+	if a.output == "wide" {
+		place += "  " + e.Position.String()
+	}
+	_, err := fmt.Fprintf(a.stdout, "%s  %s  %s  %s\n  %s\n  %s\n",
+		toSeconds(e.AcceptedAt), place, sanitize(e.Type), sanitize(e.ID), sanitize(states), sanitize(data))
 	return err
+}
+
+func deliveryText(d apitype.DeliverySummary) string {
+	if d.Replayed {
+		return d.Emitter + ": delivered by a replay (originally " + d.State + ")"
+	}
+	return d.Emitter + ": " + d.State
 }
 
 // reportSearch says how far back a complete search has looked, and whether the history ends there.
 func (a *app) reportSearch(found int, channels []string, o client.SearchOptions, p client.SearchProgress) error {
-	result, where := "No event matches", words.Count(len(channels), "channel")
+	result := "No event matches"
 	if found > 0 {
-		result = "Found " + words.Count(found, "event")
+		result = "Found " + humanize.Count(found, "event")
 	}
+
+	where := humanize.Count(len(channels), "channel")
 	if len(channels) == 1 {
 		where = channels[0]
 	}
+
 	var reach string
 	switch {
 	case p.HistoryFrom.IsZero():
 		reach = ". No event has been accepted there yet."
 	case p.PartlyDeleted:
-		reach = backTo(", back to ", p.HistoryFrom) + ". The history ends there: older events are deleted, unless they are still undelivered."
+		reach = phraseWithTime(", back to ", p.HistoryFrom) + ". The history ends there: older events are deleted, unless they are still undelivered."
 	case o.Since != "":
-		reach = ", back to --since " + o.Since + backTo(". The history begins at ", p.HistoryFrom) + "."
+		reach = ", back to --since " + o.Since + phraseWithTime(". The history begins at ", p.HistoryFrom) + "."
 	default:
-		reach = backTo(", back to the first event at ", p.HistoryFrom) + ". None has been deleted."
+		reach = phraseWithTime(", back to the first event at ", p.HistoryFrom) + ". None has been deleted."
 	}
-	a.talk("%s. Searched %s in %s%s", result, words.Count(p.Examined, "event"), where, reach)
+	a.notef("%s. Searched %s in %s%s", result, humanize.Count(p.Examined, "event"), where, reach)
+
 	if p.FilterFailures > 0 {
-		a.warn([]string{fmt.Sprintf("the expression failed for %s, which might match: %s", words.Count(p.FilterFailures, "event"), p.FilterFailure)})
+		a.warn([]string{fmt.Sprintf("the expression failed for %s, which might match: %s", humanize.Count(p.FilterFailures, "event"), p.FilterFailure)})
 	}
 	if found == 0 {
 		return errNoMatch
@@ -202,12 +265,12 @@ func (a *app) reportSearch(found int, channels []string, o client.SearchOptions,
 	return nil
 }
 
-// backTo returns the time after a phrase, or "" for the zero time.
-func backTo(phrase string, t time.Time) string {
+// phraseWithTime returns phrase followed by the formatted time, or "" for the zero time.
+func phraseWithTime(phrase string, t time.Time) string {
 	if t.IsZero() {
 		return ""
 	}
-	return phrase + when(t)
+	return phrase + timeText(t)
 }
 
 // toSeconds cuts the fraction off a time in RFC 3339. It leaves other texts alone.

@@ -9,13 +9,13 @@ import (
 	"github.com/spf13/cobra"
 )
 
-func secretCommand(a *app) *cobra.Command {
-	c := group(&cobra.Command{Use: "secret", Short: "Generate the secrets that sign webhooks"})
-	c.AddCommand(secretNew(a))
+func (a *app) secretCommand() *cobra.Command {
+	c := group(&cobra.Command{Use: "secret", Short: "Generate webhook signing secrets"})
+	c.AddCommand(a.secretNewCommand())
 	return c
 }
 
-func secretNew(a *app) *cobra.Command {
+func (a *app) secretNewCommand() *cobra.Command {
 	var write string
 	c := &cobra.Command{
 		Use:   "new",
@@ -27,6 +27,7 @@ every node, and refer to it in webhook.secrets, for example as ${file:/etc/penst
 			var key [32]byte
 			_, _ = rand.Read(key[:]) // never fails
 			secret := "whsec_" + base64.StdEncoding.EncodeToString(key[:])
+
 			if write == "" {
 				return a.print(map[string]string{"secret": secret}, func(w io.Writer) { fmt.Fprintln(w, secret) })
 			}
@@ -38,6 +39,7 @@ every node, and refer to it in webhook.secrets, for example as ${file:/etc/penst
 			})
 		},
 	}
+
 	c.Flags().StringVar(&write, "write", "", "write the secret to this new file (mode 0600) instead of printing it")
 	return c
 }

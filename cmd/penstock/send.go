@@ -10,9 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"penstock/internal/humanize"
 	"penstock/internal/spec"
 	"penstock/internal/tool/feed"
-	"penstock/internal/words"
 )
 
 func (a *app) sendCommand() *cobra.Command {
@@ -48,10 +48,13 @@ sent, and the exit code is then 1. The exit code is 5 if there was nothing to se
 			if cfg.Source != "" && len(list) > 2 {
 				return usageError{errors.New("--source allows only one input; send each file separately, with its own source or partition")}
 			}
-			cfg.Channel, cfg.MaxBytes = list[0], int(size)
+
+			cfg.Channel = list[0]
+			cfg.MaxBytes = int(size)
 			return a.send(cmd.Context(), cfg, list[1:])
 		},
 	}
+
 	f := c.Flags()
 	f.StringVar(&cfg.Source, "source", "", "name under which the offset is stored, so that the next run can resume")
 	f.StringVar(&cfg.Partition, "partition", "", "partition of the source (default 0)")
@@ -72,11 +75,15 @@ func (a *app) send(ctx context.Context, cfg feed.Config, files []string) error {
 		return err
 	}
 	defer c.Close()
+
 	ctx, cancel := interruptible(ctx)
 	defer cancel()
+
 	progress := a.progress()
-	cfg.Progress, cfg.Waiting = showSent(progress, inputSize(files)), a.showStall(progress, cfg.RetryFor)
+	cfg.Progress = showSent(progress, inputSize(files))
+	cfg.Waiting = a.showStall(progress, cfg.RetryFor)
 	f := feed.New(cfg, c)
+
 	if len(files) == 0 {
 		files = []string{"-"}
 	}
@@ -92,6 +99,7 @@ func (a *app) send(ctx context.Context, cfg feed.Config, files []string) error {
 		}
 	}
 	progress.end()
+
 	return a.reportSend(f.Summary(), cfg.Source, failed)
 }
 
@@ -101,15 +109,17 @@ var errNothingSent = errors.New("nothing was sent")
 
 func (a *app) reportSend(s feed.Summary, source string, failed error) error {
 	if s.Resumed != "" {
-		a.talk("penstock: skipped the input up to %s (byte:record), the committed offset of source %q; "+
+		a.notef("penstock: skipped the input up to %s (byte:record), the committed offset of source %q; "+
 			"a different input needs its own --source or --partition", s.Resumed, source)
 	}
 	if s.Unfinished > 0 {
-		a.talk("penstock: line %d was not sent, because it has no newline yet; if the input is complete, use --close", s.Unfinished)
+		a.notef("penstock: line %d was not sent, because it has no newline yet; if the input is complete, use --close", s.Unfinished)
 	}
+
 	switch {
 	case failed != nil && s.Sent+s.Unknown == 0:
-		return failed // a row of zeros would look like a result
+		// Omit the summary, because a row of zeros would look like a result.
+		return failed
 	case failed != nil:
 	case s.Sent == 0 && s.Unfinished > 0:
 		failed = errNothingSent
@@ -132,26 +142,30 @@ func (a *app) reportSend(s feed.Summary, source string, failed error) error {
 	}))
 }
 
-// input returns standard input with reads that end with ctx, because a terminal or a pipe may block forever.
+// input returns standard input, wrapped so that reads return once ctx is done, because a terminal or a pipe may block
+// forever.
 func (a *app) input(ctx context.Context) io.Reader {
 	if f, ok := a.stdin.(*os.File); ok {
 		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() {
-			return f // never waits, and can be resumed by its offset
+			// A regular file never blocks, and has to stay seekable so that a run can resume at its offset.
+			return f
 		}
 	}
-	return &waitingReader{ctx: ctx, from: a.stdin}
+	return &cancellableReader{ctx: ctx, from: a.stdin}
 }
 
-type waitingReader struct {
+// cancellableReader abandons a blocked read when its context is done.
+type cancellableReader struct {
 	ctx  context.Context
 	from io.Reader
 	b    []byte // private, because an abandoned read may still write to it
 }
 
-func (r *waitingReader) Read(p []byte) (int, error) {
+func (r *cancellableReader) Read(p []byte) (int, error) {
 	if len(r.b) < len(p) {
 		r.b = make([]byte, len(p))
 	}
+
 	var n int
 	var err error
 	read := make(chan struct{})
@@ -159,6 +173,7 @@ func (r *waitingReader) Read(p []byte) (int, error) {
 		n, err = r.from.Read(r.b[:len(p)])
 		close(read)
 	}()
+
 	select {
 	case <-read:
 		return copy(p, r.b[:n]), err
@@ -167,7 +182,7 @@ func (r *waitingReader) Read(p []byte) (int, error) {
 	}
 }
 
-// inputSize returns the size of all files together, or 0 if one of them has none.
+// inputSize returns the total size of the files, or 0 if one of them is empty or of unknown size.
 func inputSize(files []string) (total uint64) {
 	for _, file := range files {
 		size := regularSize(os.Stat(file))
@@ -179,27 +194,30 @@ func inputSize(files []string) (total uint64) {
 	return total
 }
 
-// showSent counts one newline for each event. After a resume, it does not know how much of the input is left.
+// showSent returns a callback that shows the progress of sending. It adds one byte per event for the newline. After a
+// resume it omits the bar, because it does not know how much of the input is left.
 func showSent(p *progress, total uint64) func(feed.Summary) {
 	return func(s feed.Summary) {
 		if s.Resumed != "" {
 			total = 0
 		}
 		p.show(s.Bytes+s.Sent, total, fmt.Sprintf("sent %s, %s, %s/s, %d retries",
-			words.Count(s.Sent, "event"), words.Bytes(s.Bytes), words.Rate(p.perSecond(s.Sent)), s.Retries))
+			humanize.Count(s.Sent, "event"), humanize.Bytes(s.Bytes), humanize.Rate(p.perSecond(s.Sent)), s.Retries))
 	}
 }
 
 // showStall returns a callback that occasionally prints why sending is stalled. It ignores the first failures.
 func (a *app) showStall(p *progress, limit time.Duration) func(error) {
 	var tries int
-	var said time.Time
+	var lastPrinted time.Time
 	return func(err error) {
-		if tries++; tries < 3 || time.Since(said) < 10*time.Second {
+		tries++
+		if tries < 3 || time.Since(lastPrinted) < 10*time.Second {
 			return
 		}
-		said = time.Now()
+
+		lastPrinted = time.Now()
 		p.end()
-		a.talk("penstock: retrying for up to %s: %v%s", limit, err, a.hint(err))
+		a.notef("penstock: retrying for up to %s: %v%s", limit, err, a.hint(err))
 	}
 }

@@ -41,6 +41,7 @@ leadership. A second signal shortens the drain. SIGHUP reloads the configuration
 		Args: args(cobra.NoArgs),
 	}
 	settings := addSettingFlags(c, a.getenv("PENSTOCK_CONFIG"))
+
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		overrides, err := settings.overrides()
 		if err != nil {
@@ -64,9 +65,19 @@ func addSettingFlags(c *cobra.Command, defaultFile string) *settingFlags {
 	return s
 }
 
-// addOverrideFlags adds the flags that override the file, but none that names it.
+// addConfigFlags is addSettingFlags for a command that reads only the backup bucket, and so needs no node's identity.
+func addConfigFlags(c *cobra.Command, defaultFile string) *settingFlags {
+	s := &settingFlags{cmd: c}
+	c.Flags().StringVar(&s.file, "config", defaultFile, "configuration file of a node (or $PENSTOCK_CONFIG)")
+	c.Flags().StringArrayVar(&s.set, "set", nil, "override a setting, as `KEY=VALUE`")
+	return s
+}
+
+// addOverrideFlags adds the flags that override settings in the file, but not --config itself.
 func addOverrideFlags(c *cobra.Command) *settingFlags {
-	s, f := &settingFlags{cmd: c}, c.Flags()
+	s := &settingFlags{cmd: c}
+
+	f := c.Flags()
 	f.String("log-format", "json", "json | text (log.format)")
 	f.String("log-level", "info", "debug | info | warn | error (log.level)")
 	f.StringArrayVar(&s.set, "set", nil, "override any setting, for example --set drain=10s")
@@ -80,10 +91,11 @@ func addOverrideFlags(c *cobra.Command) *settingFlags {
 func (s *settingFlags) overrides() (map[string]string, error) {
 	overrides := map[string]string{}
 	take := func(flag, key string) {
-		if f := s.cmd.Flags().Lookup(flag); f.Changed {
+		if f := s.cmd.Flags().Lookup(flag); f != nil && f.Changed {
 			overrides[key] = f.Value.String()
 		}
 	}
+
 	for _, f := range serverFlags {
 		take(f.flag, f.key)
 	}
@@ -108,11 +120,13 @@ func (s *settingFlags) load(environ []string) (config.Config, error) {
 	return config.LoadOffline(s.file, environ, overrides)
 }
 
+// serve runs a node until it fails or a signal stops it.
 func (a *app) serve(ctx context.Context, file string, overrides map[string]string) error {
 	cfg, err := config.Load(file, a.environ, overrides)
 	if err != nil {
 		return err
 	}
+
 	var level slog.LevelVar
 	logger, err := newLogger(a.stderr, cfg.Log.Format, cfg.Log.Level, &level)
 	if err != nil {
@@ -120,44 +134,57 @@ func (a *app) serve(ctx context.Context, file string, overrides map[string]strin
 	}
 	captureLibraryLog(logger)
 	relaxTimers()
-	warn(logger, cfg)
+	logConfigWarnings(logger, cfg)
+
 	settings, err := chaos.FromEnv(a.getenv)
 	if err != nil {
 		return usageError{err}
 	}
 	defer chaos.Start(settings, logger)()
+
 	ctx, hurry, stop := untilSignalled(ctx)
 	defer stop()
 	manager := &notifier{socket: a.getenv("NOTIFY_SOCKET"), log: logger}
 	defer context.AfterFunc(ctx, manager.stopping)()
-	untilEnd, end := context.WithCancel(context.WithoutCancel(ctx)) // the watchdog also covers the drain
-	defer end()
-	untilReady, ready := context.WithCancel(untilEnd)
-	defer ready()
+
+	// The watchdog outlives ctx so that it also covers the drain. A standby has a watchdog of its own, which stops when the
+	// node becomes ready.
+	watchdogCtx, stopWatchdog := context.WithCancel(context.WithoutCancel(ctx))
+	defer stopWatchdog()
+	standbyCtx, stopStandby := context.WithCancel(watchdogCtx)
+	defer stopStandby()
+
 	started := func(ctx context.Context, progress func(context.Context) error) {
 		manager.ready()
-		if every := watchdogEvery(a.getenv); every > 0 {
-			go manager.watchdog(ctx, every, progress)
+		if interval := watchdogInterval(a.getenv); interval > 0 {
+			go manager.watchdog(ctx, interval, progress)
 		}
 	}
+
 	err = node.Run(ctx, cfg, node.Options{
-		Logger: logger, Level: &level, Stdout: a.payloadOut(), Hurry: hurry, Version: version, Traces: true,
-		Standby: func() { started(untilReady, func(context.Context) error { return nil }) },
+		Logger:  logger,
+		Level:   &level,
+		Stdout:  a.payloadOut(),
+		Hurry:   hurry,
+		Version: version,
+		Traces:  true,
+		Standby: func() { started(standbyCtx, func(context.Context) error { return nil }) },
 		Ready: func(info node.Info) {
-			ready()
-			started(untilEnd, info.Progress)
+			stopStandby()
+			started(watchdogCtx, info.Progress)
 		},
-		Reload: reloads(ctx, manager, logger, func() (config.Config, error) { return config.Load(file, a.environ, overrides) }),
+		Reload: reloadOnSIGHUP(ctx, manager, logger, func() (config.Config, error) { return config.Load(file, a.environ, overrides) }),
 	})
-	return sayHowToMove(err)
+	return withPortHint(err)
 }
 
-// sayHowToMove adds the flag for choosing another port to an "address in use" error.
-func sayHowToMove(err error) error {
+// withPortHint adds the flag for choosing another port to an "address in use" error.
+func withPortHint(err error) error {
 	var busy *node.InUseError
 	if !errors.As(err, &busy) {
 		return err
 	}
+
 	flag := "--set " + busy.Key + "=HOST:PORT"
 	for _, f := range serverFlags {
 		if f.key == busy.Key {
@@ -167,16 +194,18 @@ func sayHowToMove(err error) error {
 	return fmt.Errorf("%w; choose another with %s", err, flag)
 }
 
-func warn(logger *slog.Logger, cfg config.Config) {
+func logConfigWarnings(logger *slog.Logger, cfg config.Config) {
 	for _, w := range cfg.Warnings() {
 		logger.Warn("configuration", "warning", w)
 	}
 }
 
-// reloads loads the configuration on each SIGHUP until ctx ends. An invalid one is logged and ignored.
-func reloads(ctx context.Context, manager *notifier, logger *slog.Logger, load func() (config.Config, error)) <-chan config.Config {
-	out, signals := make(chan config.Config), make(chan os.Signal, 1)
+// reloadOnSIGHUP loads the configuration on each SIGHUP until ctx ends. An invalid one is logged and ignored.
+func reloadOnSIGHUP(ctx context.Context, manager *notifier, logger *slog.Logger, load func() (config.Config, error)) <-chan config.Config {
+	out := make(chan config.Config)
+	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGHUP)
+
 	go func() {
 		defer signal.Stop(signals)
 		for {
@@ -185,6 +214,7 @@ func reloads(ctx context.Context, manager *notifier, logger *slog.Logger, load f
 			case <-ctx.Done():
 				return
 			}
+
 			manager.reloading()
 			cfg, err := load()
 			if err != nil {
@@ -192,7 +222,8 @@ func reloads(ctx context.Context, manager *notifier, logger *slog.Logger, load f
 				manager.reloaded()
 				continue
 			}
-			warn(logger, cfg)
+			logConfigWarnings(logger, cfg)
+
 			select {
 			case out <- cfg:
 			case <-ctx.Done():
@@ -204,11 +235,14 @@ func reloads(ctx context.Context, manager *notifier, logger *slog.Logger, load f
 	return out
 }
 
-// untilSignalled ends with the first SIGTERM or SIGINT, and closes hurry at the second.
+// untilSignalled returns a context that is cancelled by the first SIGTERM or SIGINT, and a channel that is closed by the
+// second. Calling stop releases the signal handler.
 func untilSignalled(parent context.Context) (ctx context.Context, hurry <-chan struct{}, stop func()) {
 	ctx, cancel := context.WithCancel(parent)
-	hurried, signals := make(chan struct{}), make(chan os.Signal, 4)
+	hurried := make(chan struct{})
+	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, syscall.SIGTERM, syscall.SIGINT)
+
 	done := make(chan struct{})
 	go func() {
 		for n := 0; ; n++ {
@@ -217,6 +251,7 @@ func untilSignalled(parent context.Context) (ctx context.Context, hurry <-chan s
 			case <-done:
 				return
 			}
+
 			switch n {
 			case 0:
 				cancel()
@@ -225,14 +260,20 @@ func untilSignalled(parent context.Context) (ctx context.Context, hurry <-chan s
 			}
 		}
 	}()
-	return ctx, hurried, func() { signal.Stop(signals); close(done); cancel() }
+
+	return ctx, hurried, func() {
+		signal.Stop(signals)
+		close(done)
+		cancel()
+	}
 }
 
-// newLogger makes the process's logger; its level may be changed later.
+// newLogger creates the logger of the process. Its level can be changed later through l.
 func newLogger(w io.Writer, format, level string, l *slog.LevelVar) (*slog.Logger, error) {
 	if err := l.UnmarshalText([]byte(level)); err != nil {
 		return nil, usageError{fmt.Errorf("--log-level %q: want debug, info, warn or error", level)}
 	}
+
 	o := &slog.HandlerOptions{Level: l}
 	switch format {
 	case "json":

@@ -9,18 +9,20 @@ import (
 	"github.com/spf13/cobra"
 
 	"penstock/client/apitype"
-	"penstock/internal/words"
+	"penstock/internal/humanize"
 )
 
-// statusTop is the number of emitters in a status.
+// statusTop limits the number of emitters that "status" lists.
 const statusTop = 10
 
 func (a *app) statusCommand() *cobra.Command {
 	var check string
 	c := &cobra.Command{
-		Use: "status", Short: "Say what is wrong, and what to do about it", Args: args(cobra.NoArgs),
+		Use:   "status",
+		Short: "Show the cluster's health, and how to fix any problems",
+		Args:  args(cobra.NoArgs),
 		Long: `Print the findings: what is wrong, why, and the command to type next. The nodes and the emitters follow.
-The command asks every address of --addr at once, so name a standby there too. It needs no leader.
+The command queries every address in --addr, so include any standby there. It works even without a leader.
 
 With --check, the exit code is 0 without findings, 1 with findings, and 4 if no node gave its status.
 With --check=critical, warnings do not count. "cluster status" shows the state of Raft.`,
@@ -28,31 +30,35 @@ With --check=critical, warnings do not count. "cluster status" shows the state o
 			if !slices.Contains([]string{"", apitype.Warning, apitype.Critical}, check) {
 				return usageError{fmt.Errorf("--check=%s: want warning or critical", check)}
 			}
+
 			s, err := a.newSurvey()
 			if err != nil {
 				return err
 			}
 			defer s.close()
-			o, err := s.take(cmd.Context(), statusTop)
+
+			o, err := s.collect(cmd.Context(), statusTop)
 			if err != nil && check != "" {
-				a.talk("penstock: %v%s", err, a.hint(err))
+				a.notef("penstock: %v%s", err, a.hint(err))
 				return errActionUnknown
 			}
-			if err == nil {
-				err = a.present(o, o.describe)
-			}
 			if err != nil {
+				return err
+			}
+
+			if err := a.printPage(o, o.describe); err != nil {
 				return err
 			}
 			return o.verdict(check)
 		},
 	}
+
 	c.Flags().StringVar(&check, "check", "", "exit with 1 if a finding has at least this `severity`: warning or critical")
 	c.Flags().Lookup("check").NoOptDefVal = apitype.Warning
 	return c
 }
 
-// verdict chooses the exit code.
+// verdict returns the error that sets the exit code, given the value of --check.
 func (o overview) verdict(check string) error {
 	switch {
 	case !o.responded && check != "":
@@ -66,8 +72,8 @@ func (o overview) verdict(check string) error {
 // hidden removes a field of an embedded type from the JSON output.
 type hidden *struct{}
 
-// MarshalJSON puts the status behind the fields of "cluster status", which scripts read from this command too. As
-// there, they come from the first address that responds.
+// MarshalJSON encodes the fields of "cluster status" followed by those of the status, because scripts read both from this
+// command. As in "cluster status", the cluster fields come from the first address that responds.
 func (o overview) MarshalJSON() ([]byte, error) {
 	status, err := json.Marshal(struct {
 		Severity string `json:"severity"`
@@ -76,6 +82,7 @@ func (o overview) MarshalJSON() ([]byte, error) {
 		Cluster   hidden  `json:"cluster,omitempty"`
 		NodeID    hidden  `json:"node_id,omitempty"`
 	}{Severity: o.severity(), Status: o.Status, Addresses: o.replies})
+
 	first := slices.IndexFunc(o.replies, func(r reply) bool { return r.State == addressResponds })
 	if err != nil || first < 0 {
 		return status, err
@@ -84,6 +91,8 @@ func (o overview) MarshalJSON() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	// Merge the two objects by dropping the braces between them.
 	return fmt.Appendf(nil, "%s,%s", cluster[:len(cluster)-1], status[1:]), nil
 }
 
@@ -92,33 +101,35 @@ func (o overview) describe(p *page) {
 	p.findings(o.Findings)
 	if o.MoreFindings > 0 {
 		p.endLine()
-		p.say("", "There are "+words.Count(o.MoreFindings, "more finding")+".")
+		p.paragraph("", "There are "+humanize.Count(o.MoreFindings, "more finding")+".")
 	}
+
 	p.endLine()
 	p.table(o.nodeTable)
 	if c := o.Backup.Continuous; c != nil {
 		p.endLine()
-		p.say("", words.BackupLoss(c.Saved, c.UnsavedSince, o.At))
+		p.paragraph("", humanize.BackupLoss(c.Saved, c.UnsavedSince, o.At))
 	}
+
 	if len(o.Emitters) == 0 {
 		return
 	}
 	p.endLine()
 	p.emitters(o.Emitters, o.At)
 	if o.Totals.Emitters > len(o.Emitters) {
-		p.say("", fmt.Sprintf("These are %d of %s. See all with: penstock emitter list", len(o.Emitters), words.Count(o.Totals.Emitters, "emitter")))
+		p.paragraph("", fmt.Sprintf("These are %d of %s. See all with: penstock emitter list", len(o.Emitters), humanize.Count(o.Totals.Emitters, "emitter")))
 	}
 }
 
 func (o overview) headline(p *page) {
 	p.line(bold+";"+tints[o.severity()], o.Headline)
-	p.say("", o.Summary)
+	p.paragraph("", o.Summary)
 }
 
 func (o overview) nodeTable(w io.Writer) {
 	row(w, "NODE", "ROLE", "STATE", "EMITTERS", "DETAIL")
 	for _, n := range o.Nodes {
-		role := words.Role(n.Leader, n.Voter)
+		role := humanize.Role(n.Leader, n.Voter)
 		if len(o.Nodes) == 1 && len(o.standbys()) > 0 {
 			role = "active"
 		}

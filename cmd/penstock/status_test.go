@@ -104,7 +104,7 @@ func TestStatusOfANodeWithoutADiagnosisSaysWhatItCannotKnow(t *testing.T) {
 	limited := newFake(t, map[string]string{"GET /v1/cluster": `{"node_id":"n1","members":[{"id":"n1","reachable":true},{"id":"n2"}]}`})
 	code, out, errs := cli(t, limited, "", "status")
 	require.Zero(t, code, errs)
-	require.Regexp(t, `(?s)^n1 knows no leader\n.*n2 does not respond.*cannot say how delivery fares\n  It responded: `, out)
+	require.Regexp(t, `(?s)^n1 knows no leader\n.*n2 does not respond.*did not report the delivery status\n  It responded: `, out)
 
 	_, out, _ = cli(t, nil, "", "status", "--addr", limited.URL+","+statusOf(t, healthyStatus).URL)
 	require.Contains(t, out, "All is well", "a node that can say more is preferred")
@@ -126,7 +126,7 @@ func TestAnActiveNodeWithItsStandbyIsHealthy(t *testing.T) {
 }
 
 func TestAFrozenNodeDoesNotHoldUpTheStatus(t *testing.T) {
-	shorten(t, &lateAfter, time.Millisecond)
+	shorten(t, &slowNodeTimeout, time.Millisecond)
 	frozen := serving(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 	code, out, errs := cli(t, nil, "", "status", "--timeout", "1h", "--addr", frozen.URL+","+statusOf(t, healthyStatus).URL)
 	require.Zero(t, code, errs)
@@ -157,14 +157,14 @@ func TestTopKeepsTheLastResponseAndRestoresTheScreen(t *testing.T) {
 	require.NoError(t, err)
 	defer s.close()
 	live := &top{app: a, survey: s, live: true}
-	require.NoError(t, live.renew(t.Context()))
+	require.NoError(t, live.refresh(t.Context()))
 	require.Regexp(t, `(?s)^\x1b\[\?1049h.*2,400 pending.*critical: orders/crm has been down`, out.String())
 
 	out.Reset()
 	f.Close()
-	require.NoError(t, live.renew(t.Context()))
+	require.NoError(t, live.refresh(t.Context()))
 	live.leave()
-	require.Regexp(t, `(?s)No node responds, so this is .* old.*orders/crm has been down.*\x1b\[\?1049l$`, out.String())
+	require.Regexp(t, `(?s)No node is responding, so this is .* old.*orders/crm has been down.*\x1b\[\?1049l$`, out.String())
 }
 
 func TestTopInAPipePrintsPlainOverviews(t *testing.T) {

@@ -27,35 +27,51 @@ func (a *app) tailCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "tail CHANNEL",
 		Short: "Print the committed events of a channel, in order",
-		Long: `Print committed events in order, starting at the oldest readable event or at --from. The time is that of acceptance.
+		Long: `Print committed events in order, starting at the oldest readable event or at --from. Times show when each was accepted.
 With --output json, each line is a structured CloudEvent with the extensions penstockindex and penstockordinal.`,
 		Args: args(cobra.ExactArgs(1)),
 		RunE: func(cmd *cobra.Command, list []string) error {
 			if limit < 0 {
-				return usageError{fmt.Errorf("--limit %d: want a count, 0 means no limit", limit)}
+				return usageError{fmt.Errorf("--limit %d: must not be negative; 0 means no limit", limit)}
 			}
 			if since < 0 {
 				return usageError{fmt.Errorf("--since %s: want a positive duration", since)}
 			}
+
 			if since > 0 {
 				o.Since = time.Now().Add(-since)
 			}
 			if from != "" {
-				p, err := apitype.ParsePosition(from)
+				p, err := a.startOfTail(cmd.Context(), list[0], from)
 				if err != nil {
-					return usageError{fmt.Errorf("--from: %w", err)}
+					return fmt.Errorf("--from: %w", err)
 				}
 				o.From = p
 			}
+
 			o.AcceptedAt = a.output != "json"
 			return a.tail(cmd.Context(), list[0], o, limit)
 		},
 	}
-	c.Flags().StringVar(&from, "from", "", "first position, INDEX or INDEX.ORD")
-	c.Flags().DurationVar(&since, "since", 0, "skip events that were accepted longer ago, such as 5m")
+
+	c.Flags().StringVar(&from, "from", "", "start at the event with this id, or at this position; a number is always a position")
+	c.Flags().DurationVar(&since, "since", 0, "skip events older than this, such as 5m or 2d")
 	c.Flags().BoolVarP(&o.Follow, "follow", "f", false, "keep waiting for new events")
 	c.Flags().IntVarP(&limit, "limit", "n", 0, "stop after this many events; 0 means no limit")
 	return c
+}
+
+// startOfTail returns the position that --from stands for.
+func (a *app) startOfTail(ctx context.Context, channel, from string) (start apitype.Position, err error) {
+	if position, err := apitype.ParsePosition(from); err == nil {
+		return position, nil
+	}
+
+	err = a.withEvent([]string{channel, from}, func(f eventFinder, id string) (err error) {
+		start, err = f.position(ctx, id)
+		return err
+	})
+	return start, err
 }
 
 func (a *app) tail(ctx context.Context, channel string, o client.TailOptions, limit int) error {
@@ -64,14 +80,17 @@ func (a *app) tail(ctx context.Context, channel string, o client.TailOptions, li
 		return err
 	}
 	defer c.Close()
+
 	ctx, cancel := interruptible(ctx)
 	defer cancel()
+
 	out := bufio.NewWriterSize(a.payloadOut(), 64<<10)
 	o.OnMissing = func(first, last uint64) {
 		fmt.Fprintf(a.stderr, "warning: events at the indexes %d to %d are missing, because no reachable node has that part of the log\n", first, last)
 	}
+
 	err = a.printEvents(out, c.Events(ctx, channel, o), o.Follow, limit)
-	err = errors.Join(ignoreEnd(err), ignoreEnd(out.Flush()))
+	err = errors.Join(ignoreInterrupt(err), ignoreInterrupt(out.Flush()))
 	if first, gone := client.Gone(err); gone {
 		return fmt.Errorf("%w (continue with --from %d)", err, first)
 	}
@@ -82,50 +101,66 @@ func (a *app) tail(ctx context.Context, channel string, o client.TailOptions, li
 func (a *app) printEvents(out *bufio.Writer, events iter.Seq2[client.TailEvent, error], live bool, limit int) error {
 	shown := 0
 	for e, err := range events {
-		if err == nil {
-			err = a.printEvent(out, e)
-		}
-		if err == nil && live {
-			err = out.Flush()
-		}
-		if shown++; err != nil || shown == limit {
+		if err != nil {
 			return err
+		}
+
+		if err := a.printEvent(out, e); err != nil {
+			return err
+		}
+		if live {
+			if err := out.Flush(); err != nil {
+				return err
+			}
+		}
+
+		shown++
+		if shown == limit {
+			return nil
 		}
 	}
 	return nil
 }
 
-// ignoreEnd treats an interrupt and a closed pipe as success.
-func ignoreEnd(err error) error {
+// ignoreInterrupt treats an interrupt and a closed pipe as success.
+func ignoreInterrupt(err error) error {
 	if errors.Is(err, context.Canceled) || errors.Is(err, syscall.EPIPE) {
 		return nil
 	}
 	return err
 }
 
-// shownData bounds the data of one line of the table.
-const shownData = 100
+// maxShownData is the number of characters of an event's data that one line shows.
+const maxShownData = 100
 
 func (a *app) printEvent(w io.Writer, e client.TailEvent) error {
 	if a.output == "json" {
 		_, err := fmt.Fprintf(w, "%s\n", e.Raw)
 		return err
 	}
+
 	ev, err := event.ParseStructured(e.Raw)
 	if err != nil {
 		return fmt.Errorf("event at %s: %w", e.Position, err)
 	}
+
 	data := fmt.Sprintf("(%d bytes)", len(ev.Data))
 	if utf8.Valid(ev.Data) {
-		data = plain(strings.Join(strings.Fields(string(ev.Data[:min(len(ev.Data), 4*shownData)])), " "))
-		if r := []rune(data); len(r) > shownData {
-			data = string(r[:shownData]) + "…"
+		data = sanitize(strings.Join(strings.Fields(string(ev.Data[:min(len(ev.Data), 4*maxShownData)])), " "))
+		if r := []rune(data); len(r) > maxShownData {
+			data = string(r[:maxShownData]) + "…"
 		}
 	}
+
 	at := "-"
 	if !e.AcceptedAt.IsZero() {
 		at = e.AcceptedAt.UTC().Format(time.RFC3339)
 	}
-	_, err = fmt.Fprintf(w, "%-10s  %-20s  %s  %s  %s  %s\n", e.Position, at, plain(ev.Type), plain(ev.Source), plain(ev.ID), data)
+
+	position := ""
+	if a.output == "wide" {
+		position = fmt.Sprintf("%-10s  ", e.Position)
+	}
+	_, err = fmt.Fprintf(w, "%s%-20s  %s  %s  %s  %s\n", position, at, sanitize(ev.Type), sanitize(ev.Source), sanitize(ev.ID), data)
 	return err
 }

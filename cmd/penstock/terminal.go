@@ -3,7 +3,6 @@ package main
 import (
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"unicode"
 	"unicode/utf8"
@@ -11,20 +10,23 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// escaper writes characters that could control a terminal as \uXXXX. Standard output and standard error go
-// through it, because most commands print text from producers, destinations or unknown servers. The escape is
-// the one of JSON, so JSON output keeps its meaning. A Write must not end inside a character.
+// escaper writes characters that could control a terminal as \uXXXX. Standard output and standard error go through it,
+// because most commands print text from producers, destinations or unknown servers. JSON uses the same escape, so JSON
+// output keeps its meaning. A Write must not end inside a character.
 type escaper struct{ raw io.Writer }
 
 func (e escaper) Write(p []byte) (int, error) {
 	safe := make([]byte, 0, len(p))
-	for _, r := range string(p) { // an invalid byte, such as an 8-bit CSI, becomes U+FFFD
+
+	// Ranging over a string turns an invalid byte, such as an 8-bit CSI, into U+FFFD.
+	for _, r := range string(p) {
 		if controlsTerminal(r) {
 			safe = fmt.Appendf(safe, `\u%04x`, r)
 		} else {
 			safe = utf8.AppendRune(safe, r)
 		}
 	}
+
 	if _, err := e.raw.Write(safe); err != nil {
 		return 0, err
 	}
@@ -44,21 +46,25 @@ func unescaped(w io.Writer) io.Writer {
 	return w
 }
 
-// isTerminal takes a reader or a writer.
+// isTerminal reports whether stream, which may be a reader or a writer, is a terminal.
 func isTerminal(stream any) bool {
 	if w, ok := stream.(io.Writer); ok {
 		stream = unescaped(w)
 	}
-	f, ok := stream.(interface{ Stat() (fs.FileInfo, error) })
-	if !ok {
-		return false
+
+	switch s := stream.(type) {
+	case *os.File:
+		// Only a terminal has a window size. Other character devices, such as /dev/null, reject the request.
+		_, err := unix.IoctlGetWinsize(int(s.Fd()), unix.TIOCGWINSZ)
+		return err == nil
+	case interface{ IsTerminal() bool }:
+		return s.IsTerminal()
 	}
-	info, err := f.Stat()
-	return err == nil && info.Mode()&fs.ModeCharDevice != 0
+	return false
 }
 
-// sizeOf returns the size of a terminal, or a usual one if it is not known.
-func sizeOf(w io.Writer) (columns, rows int) {
+// terminalSize returns the dimensions of the terminal behind w, or a default if they are unknown.
+func terminalSize(w io.Writer) (columns, rows int) {
 	if f, ok := unescaped(w).(*os.File); ok {
 		if size, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ); err == nil && size.Col > 0 && size.Row > 0 {
 			return int(size.Col), int(size.Row)
@@ -67,7 +73,8 @@ func sizeOf(w io.Writer) (columns, rows int) {
 	return tableWidth, 24
 }
 
-// payloadOut is standard output for events. A file or a pipe gets them byte for byte.
+// payloadOut returns the standard output to use for payloads. They are escaped only on a terminal, so a file or a pipe gets
+// them byte for byte.
 func (a *app) payloadOut() io.Writer {
 	if isTerminal(a.stdout) {
 		return a.stdout

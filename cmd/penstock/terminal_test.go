@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"io/fs"
 	"net/http"
 	"os"
 	"strings"
@@ -14,10 +13,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// screen is a buffer that claims to be a character device.
+// screen is a buffer that claims to be a terminal.
 type screen struct{ bytes.Buffer }
 
-func (*screen) Stat() (fs.FileInfo, error) { return os.Stat(os.DevNull) }
+func (*screen) IsTerminal() bool { return true }
 
 func TestNoCommandPassesControlCharactersToATerminal(t *testing.T) {
 	const evil = "evil\u009b2J\u202e\u2066\x7f"
@@ -31,13 +30,13 @@ func TestNoCommandPassesControlCharactersToATerminal(t *testing.T) {
 			fmt.Fprint(w, line)
 		case "/v1/dlq":
 			fmt.Fprint(w, `{"dead_letters":[{"reason":"`+evil+`"}]}`)
-		case "/v1/dlq/d":
+		case "/v1/dlq/" + letterID(1):
 			fmt.Fprint(w, `{"reason":"`+evil+`"}`)
 		default: // a server that is not Penstock
 			http.Error(w, evil+"\x1b[2J\r\x9b.", http.StatusTeapot)
 		}
 	})
-	for _, command := range []string{"dlq show d", "dlq list", "dlq export", "tail c -n 1", "channel list", "cluster status"} {
+	for _, command := range []string{"dlq show " + letterID(1), "dlq list", "dlq export", "tail c -n 1", "channel list", "cluster status"} {
 		for _, output := range []string{"table", "json"} {
 			var out screen
 			a := &app{stdout: &out, stderr: &out}
@@ -48,7 +47,7 @@ func TestNoCommandPassesControlCharactersToATerminal(t *testing.T) {
 		}
 	}
 
-	_, out, _ := cli(t, f, "", "dlq", "show", "d", "-o", "json")
+	_, out, _ := cli(t, f, "", "dlq", "show", letterID(1), "-o", "json")
 	var shown struct{ Reason string }
 	require.NoError(t, json.Unmarshal([]byte(out), &shown))
 	require.Equal(t, evil, shown.Reason, "escaping keeps the meaning of JSON")
@@ -56,4 +55,13 @@ func TestNoCommandPassesControlCharactersToATerminal(t *testing.T) {
 		_, out, _ = cli(t, f, "", strings.Fields(command)...)
 		require.Equal(t, line, out, "a pipe gets events byte for byte")
 	}
+}
+
+func TestNullDeviceIsNotATerminal(t *testing.T) {
+	null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0)
+	require.NoError(t, err)
+	defer null.Close()
+
+	require.False(t, isTerminal(null))
+	require.False(t, isTerminal(escaper{null}))
 }

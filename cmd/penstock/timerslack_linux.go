@@ -12,9 +12,11 @@ const (
 	ourSlack    = time.Millisecond
 )
 
-// relaxTimers lets the kernel end this process's sleeps up to a millisecond late. Go's monitor thread sleeps for 20 µs
-// at a time while any goroutine is in a system call, which takes a quarter of the CPU of a single request. A lone request
-// waits for no timer. An operator turns this off by starting the process with any other slack than the default.
+// relaxTimers lets the kernel end this process's sleeps up to a millisecond late. While any goroutine is in a system call,
+// Go's monitor thread wakes every 20 µs, which accounts for a quarter of the CPU time of a single request. Such a request
+// does not get slower, because it waits for no timer.
+//
+// An operator can turn this off by starting the process with a timer slack other than the default.
 func relaxTimers() {
 	if slack, err := unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0); err == nil && slack == int(kernelSlack) {
 		// Later threads and plugins inherit it. The call fails in a build with cgo, which then only needs more CPU.

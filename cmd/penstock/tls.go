@@ -22,10 +22,11 @@ const (
 
 func (a *app) tlsCommand() *cobra.Command {
 	c := group(&cobra.Command{
-		Use: "tls", Short: "Create and inspect TLS certificates",
-		Long: "A small certificate authority for clusters without a PKI. It works on local files and contacts no node.",
+		Use:   "tls",
+		Short: "Create and inspect TLS certificates",
+		Long:  "A small certificate authority for clusters without a PKI. It works on local files and contacts no node.",
 	})
-	c.AddCommand(a.tlsInit(), a.tlsIssue(), a.tlsShow())
+	c.AddCommand(a.tlsInitCommand(), a.tlsIssueCommand(), a.tlsShowCommand())
 	return c
 }
 
@@ -41,13 +42,13 @@ func (f *issueFlags) register(c *cobra.Command) *cobra.Command {
 	return c
 }
 
-func (a *app) tlsInit() *cobra.Command {
+func (a *app) tlsInitCommand() *cobra.Command {
 	var f issueFlags
 	var cluster string
 	c := &cobra.Command{
 		Use:   "init [NODE[=HOST,...]]...",
 		Short: "Create a CA, a gossip key and a certificate for each node",
-		Long: "Creates ca.pem, ca.key and gossip.key, and NODE.pem and NODE.key for each node id. The CA lasts ten years.\n" +
+		Long: "Create ca.pem, ca.key and gossip.key, and NODE.pem and NODE.key for each node id. The CA lasts ten years.\n" +
 			"The hosts are the DNS names and IP addresses that HTTP clients dial. Loopback is always included.\n" +
 			"Each node needs ca.pem, gossip.key and its own two files. Keep ca.key away from the nodes.",
 		Example: "  penstock tls init --cluster prod n1=n1.example,10.0.0.1 n2=n2.example n3=n3.example",
@@ -55,6 +56,7 @@ func (a *app) tlsInit() *cobra.Command {
 			if f.dir.Has(certs.CAName) {
 				return fmt.Errorf("%s already has a CA: use `penstock tls issue`, or another --dir", f.dir)
 			}
+
 			ca, err := certs.NewAuthority(cluster, time.Now().AddDate(0, 0, caDays))
 			if err != nil {
 				return usageError{err}
@@ -63,6 +65,7 @@ func (a *app) tlsInit() *cobra.Command {
 			if err != nil {
 				return err
 			}
+
 			if err := a.writeIssued(f.dir, append([]issued{{certs.CAName, ca.Pair}}, list...)); err != nil {
 				return err
 			}
@@ -72,16 +75,17 @@ func (a *app) tlsInit() *cobra.Command {
 			return writeSecret(f.dir.Key(gossipKeyName), gossip.FormatKey(gossip.NewKey()))
 		},
 	}
+
 	c.Flags().StringVar(&cluster, "cluster", config.Default().Cluster.Name, "the nodes' cluster.name")
 	return f.register(c)
 }
 
-func (a *app) tlsIssue() *cobra.Command {
+func (a *app) tlsIssueCommand() *cobra.Command {
 	var f issueFlags
 	return f.register(&cobra.Command{
 		Use:   "issue node|client NAME[=HOST,...]...",
 		Short: "Issue or renew certificates for nodes or clients",
-		Long: "Writes NAME.pem and a new NAME.key, signed by the CA of `penstock tls init`.\n" +
+		Long: "Write NAME.pem and a new NAME.key, signed by the CA of `penstock tls init`.\n" +
 			"If the certificate exists, it is renewed. It keeps its hosts unless you list others.",
 		Example: "  penstock tls issue node n4=n4.example\n  penstock tls issue client shop",
 		Args:    args(cobra.MinimumNArgs(2)),
@@ -90,6 +94,7 @@ func (a *app) tlsIssue() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("%w (--dir names the directory of `penstock tls init`)", err)
 			}
+
 			list, err := f.issue(ca, certs.Kind(words[0]), words[1:])
 			if err != nil {
 				return err
@@ -109,6 +114,7 @@ func (f *issueFlags) issue(ca *certs.Authority, kind certs.Kind, subjects []stri
 	if f.days < 1 || f.days > caDays {
 		return nil, usageError{fmt.Errorf("--days %d: want 1 to %d", f.days, caDays)}
 	}
+
 	taken := []string{certs.CAName, gossipKeyName}
 	for _, subject := range subjects {
 		name, hostList, listed := strings.Cut(subject, "=")
@@ -116,6 +122,7 @@ func (f *issueFlags) issue(ca *certs.Authority, kind certs.Kind, subjects []stri
 			return nil, usageError{fmt.Errorf("name %q: want each name once, and neither ca nor gossip", name)}
 		}
 		taken = append(taken, name)
+
 		hosts, err := f.previousHosts(certs.Identity{Cluster: ca.Cluster, Kind: kind, Name: name})
 		if err != nil {
 			return nil, err
@@ -123,6 +130,7 @@ func (f *issueFlags) issue(ca *certs.Authority, kind certs.Kind, subjects []stri
 		if listed {
 			hosts = client.SplitAddresses(hostList)
 		}
+
 		pair, err := ca.Issue(kind, name, hosts, time.Now().AddDate(0, 0, f.days))
 		if err != nil {
 			return nil, usageError{err}
@@ -137,6 +145,7 @@ func (f *issueFlags) previousHosts(id certs.Identity) ([]string, error) {
 	if !f.dir.Has(id.Name) {
 		return nil, nil
 	}
+
 	old, err := describeCertificates(f.dir.Cert(id.Name))
 	if err != nil {
 		return nil, fmt.Errorf("will not replace %s: %w", f.dir.Key(id.Name), err)
@@ -158,11 +167,11 @@ func (a *app) writeIssued(dir certs.Directory, list []issued) error {
 	return a.printCertificates(files)
 }
 
-func (a *app) tlsShow() *cobra.Command {
+func (a *app) tlsShowCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "show FILE...",
 		Short: "Show the subject, hosts, issuer and expiry of certificates",
-		Long:  "Shows every certificate in the PEM files. To verify a node's files, run `penstock config check`.",
+		Long:  "Show every certificate in the PEM files. To verify a node's files, run `penstock config check`.",
 		Args:  args(cobra.MinimumNArgs(1)),
 		RunE:  func(_ *cobra.Command, files []string) error { return a.printCertificates(files) },
 	}
@@ -183,10 +192,15 @@ func describeCertificates(files ...string) (infos []certificateInfo, err error) 
 		if err != nil {
 			return nil, err
 		}
+
 		for _, cert := range list {
 			info := certificateInfo{
-				File: file, Subject: cert.Subject.CommonName, Hosts: cert.DNSNames, Issuer: cert.Issuer.CommonName,
-				Serial: cert.SerialNumber.Text(16), Expires: cert.NotAfter,
+				File:    file,
+				Subject: cert.Subject.CommonName,
+				Hosts:   cert.DNSNames,
+				Issuer:  cert.Issuer.CommonName,
+				Serial:  cert.SerialNumber.Text(16),
+				Expires: cert.NotAfter,
 			}
 			if id, err := certs.IdentityOf(cert); err == nil {
 				info.Subject = id.String()
@@ -205,6 +219,7 @@ func (a *app) printCertificates(files []string) error {
 	if err != nil {
 		return err
 	}
+
 	return a.print(map[string]any{"certificates": infos}, func(w io.Writer) {
 		row(w, "FILE", "SUBJECT", "HOSTS", "ISSUER", "EXPIRES")
 		for _, i := range infos {

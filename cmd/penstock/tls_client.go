@@ -13,7 +13,7 @@ import (
 	"penstock/internal/certs"
 )
 
-// tlsFlags are the settings with which every verb connects.
+// tlsFlags holds the TLS settings that all client commands share.
 type tlsFlags struct{ ca, cert, key, cluster string }
 
 func (a *app) addTLSFlags(root *cobra.Command) {
@@ -30,17 +30,20 @@ func (a *app) tlsConfig() (*tls.Config, error) {
 	if a.tls == (tlsFlags{}) && !strings.Contains(a.addr, "https://") {
 		return nil, nil
 	}
+
 	if (a.tls.cert == "") != (a.tls.key == "") {
-		return nil, usageError{errors.New("--cert and --key must be set together")}
+		return nil, usageError{errors.New("--cert and --key must be set together; --key is the file with a TLS private key, not an event's order key")}
 	}
 	if a.tls != (tlsFlags{}) && strings.Contains(a.addr, "http://") {
 		return nil, usageError{errors.New("--ca, --cert and --expect-cluster (or their variables) need TLS, but --addr has an http:// address")}
 	}
+
 	cfg, err := certs.ClientConfig(a.tls.ca, a.tls.cert, a.tls.key)
 	if err != nil || a.tls.cluster == "" {
 		return cfg, err
 	}
-	// This runs after the usual checks, which cannot tell clusters apart that share a CA and a host name.
+
+	// This runs after the standard checks, which cannot distinguish clusters that share a CA and a host name.
 	cfg.VerifyConnection = func(s tls.ConnectionState) error {
 		id, err := certs.IdentityOf(s.PeerCertificates[0])
 		if err == nil && (id.Cluster != a.tls.cluster || id.Kind != certs.Node) {

@@ -16,7 +16,9 @@ import (
 	"github.com/goccy/go-yaml"
 	"github.com/spf13/cobra"
 
+	"penstock/internal/vfs"
 	"penstock/node/access"
+	"penstock/node/access/tokenfile"
 )
 
 // token returns the token from --token-file, $PENSTOCK_TOKEN or $PENSTOCK_TOKEN_FILE, in this order. There is
@@ -25,10 +27,12 @@ func (a *app) token() (string, error) {
 	if a.tokenFile == "" {
 		return a.getenv("PENSTOCK_TOKEN"), nil
 	}
+
 	b, err := os.ReadFile(a.tokenFile)
 	if err != nil {
 		return "", usageError{fmt.Errorf("--token-file: %w", err)}
 	}
+
 	t := strings.TrimSpace(string(b))
 	if strings.ContainsFunc(t, func(r rune) bool { return r <= ' ' || r > '~' }) || t == "" {
 		return "", usageError{fmt.Errorf("--token-file %s: want one token", a.tokenFile)}
@@ -38,11 +42,17 @@ func (a *app) token() (string, error) {
 
 func (a *app) tokenCommand() *cobra.Command {
 	c := group(&cobra.Command{Use: "token", Short: "Generate, list, rotate, revoke and hash access tokens"})
-	c.AddCommand(a.tokenNew(), a.tokenList(), a.tokenRotate(), a.tokenRevoke(), a.tokenHash())
+	c.AddCommand(
+		a.tokenNewCommand(),
+		a.tokenListCommand(),
+		a.tokenRotateCommand(),
+		a.tokenRevokeCommand(),
+		a.tokenHashCommand(),
+	)
 	return c
 }
 
-func (a *app) tokenNew() *cobra.Command {
+func (a *app) tokenNewCommand() *cobra.Command {
 	var e access.Entry
 	var write, add, expires string
 	var accessKey bool
@@ -66,6 +76,7 @@ file of --write, unless --secret-ref names the place where the nodes will find i
 			if err := prepareKey(&e.AccessKey, accessKey, write); err != nil {
 				return err
 			}
+
 			var err error
 			if e.Expires, err = expiryOf(expires, time.Now()); err != nil {
 				return err
@@ -73,6 +84,7 @@ file of --write, unless --secret-ref names the place where the nodes will find i
 			return a.issueToken(e, write, add)
 		},
 	}
+
 	c.Flags().StringArrayVar(&e.Allow, "allow", nil, "role to grant, such as viewer, producer:orders or 'producer:orders source=erp/*'; may be given several times")
 	c.Flags().StringArrayVar(&e.Deny, "deny", nil, "role to deny even if --allow grants it; may be given several times")
 	c.Flags().Int64Var(&e.Quota.Events, "quota-events", 0, "events per second that each node accepts from this token; 0: no limit")
@@ -95,13 +107,16 @@ func prepareKey(key *access.AccessKey, wanted bool, write string) error {
 	case write == "":
 		return usageError{errors.New("--access-key requires --write, which names the file for the secret")}
 	}
+
 	path, err := filepath.Abs(write)
-	key.ID, key.Secret = access.NewKeyID(), cmp.Or(key.Secret, "${file:"+path+"}")
+	key.ID = access.NewKeyID()
+	key.Secret = cmp.Or(key.Secret, "${file:"+path+"}")
 	return err
 }
 
-// newSecretFor generates a token, or the secret of e's access key, and completes e. text is a token file with only e.
-func newSecretFor(e *access.Entry) (token, text string, _ error) {
+// newSecretFor generates a token, or the secret of e's access key, and completes e. It also returns the text of a token
+// file whose only entry is e.
+func newSecretFor(e *access.Entry) (token, text string, err error) {
 	token = access.NewToken()
 	hash, err := access.Hash(token)
 	if err != nil {
@@ -110,6 +125,7 @@ func newSecretFor(e *access.Entry) (token, text string, _ error) {
 	if e.AccessKey.ID == "" {
 		e.Hash = hash
 	}
+
 	file, err := yaml.MarshalWithOptions(map[string]any{"tokens": []access.Entry{*e}}, yaml.IndentSequence(true))
 	if err != nil {
 		return "", "", err
@@ -120,30 +136,34 @@ func newSecretFor(e *access.Entry) (token, text string, _ error) {
 	return token, string(file), nil
 }
 
-// issueToken generates a token for e. It stores the token in the file write and the entry in the file add, and
-// prints the parts that have no file.
-func (a *app) issueToken(e access.Entry, write, add string) error {
+// issueToken generates a token for e. It writes the token to secretFile and appends the entry to tableFile. A part whose
+// file name is empty is printed instead.
+func (a *app) issueToken(e access.Entry, secretFile, tableFile string) error {
 	token, text, err := newSecretFor(&e)
 	if err != nil {
 		return err
 	}
+
 	var table []byte
-	if add != "" {
-		if table, err = tableWith(add, e.Name, text); err != nil {
+	if tableFile != "" {
+		if table, err = tableWith(tableFile, e.Name, text); err != nil {
 			return err
 		}
 	}
-	if write != "" {
-		if err := writeSecret(write, token); err != nil {
+
+	if secretFile != "" {
+		if err := writeSecret(secretFile, token); err != nil {
 			return err
 		}
 		token = ""
 	}
-	if add != "" {
-		if err := appendTo(add, table); err != nil {
-			return errors.Join(err, os.Remove(write)) // a token without an entry is useless
+
+	if tableFile != "" {
+		if err := appendTo(tableFile, table); err != nil {
+			// A token without an entry is useless, so remove it again.
+			return errors.Join(err, os.Remove(secretFile))
 		}
-		v, stored := storedToken(e, write, add)
+		v, stored := storedToken(e, secretFile, tableFile)
 		return a.print(v, func(w io.Writer) { fmt.Fprintln(w, stored) })
 	}
 	return a.printToken(token, e, text)
@@ -151,7 +171,8 @@ func (a *app) issueToken(e access.Entry, write, add string) error {
 
 // storedToken says where a new token and its entry are, for JSON and as a line of text.
 func storedToken(e access.Entry, file, table string) (map[string]any, string) {
-	v, what := map[string]any{"name": e.Name, "file": file, "table": table}, "the token"
+	v := map[string]any{"name": e.Name, "file": file, "table": table}
+	what := "the token"
 	if id := e.AccessKey.ID; id != "" {
 		v["access_key_id"] = id
 		what = "the access key id is " + id + "; the secret"
@@ -159,7 +180,7 @@ func storedToken(e access.Entry, file, table string) (map[string]any, string) {
 	return v, fmt.Sprintf("%s: %s is in %s, its entry in %s", e.Name, what, file, table)
 }
 
-// entryJSONOf spells the rights and the expiry as "token list" does.
+// entryJSONOf returns the JSON form of an entry, with the same field names as "token list".
 func entryJSONOf(e access.Entry) map[string]any {
 	v := map[string]any{"name": e.Name, "allow": e.Allow, "deny": append([]string{}, e.Deny...)}
 	if e.AccessKey.ID != "" {
@@ -183,6 +204,7 @@ func (a *app) printToken(token string, e access.Entry, text string) error {
 	if token != "" {
 		v["token"] = token
 	}
+
 	return a.print(v, func(w io.Writer) {
 		if token != "" {
 			fmt.Fprintf(w, "# The token. Save it now, because it cannot be shown again.\n%s\n\n", token)
@@ -194,29 +216,35 @@ func (a *app) printToken(token string, e access.Entry, text string) error {
 // tableWith returns the text that adds an entry to a token file. It checks that a node can parse the result.
 func tableWith(path, name, text string) ([]byte, error) {
 	old, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) || err == nil && len(old) == 0 {
+	if errors.Is(err, fs.ErrNotExist) || (err == nil && len(old) == 0) {
 		return []byte(text), nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("--add: %w", err)
 	}
-	f, err := parseTokenFile(path, old)
+
+	f, err := tokenfile.Parse(path, old)
 	if err != nil {
 		return nil, fmt.Errorf("--add %s: %w", path, err)
 	}
-	if slices.ContainsFunc(f.entries, func(e access.Entry) bool { return e.Name == name }) {
+	if slices.ContainsFunc(f.Entries, func(e access.Entry) bool { return e.Name == name }) {
 		return nil, fmt.Errorf("a token named %s exists in %s; choose another name, or replace it with `penstock token rotate`", name, path)
 	}
-	_, entry, _ := strings.Cut(text, "\n")   // without its "tokens:"
-	if bytes.Contains(old, []byte("\n- ")) { // the list is not indented
+
+	// Drop the "tokens:" line, and remove the indentation if the existing list has none.
+	_, entry, _ := strings.Cut(text, "\n")
+	if bytes.Contains(old, []byte("\n- ")) {
 		entry = strings.ReplaceAll(strings.TrimPrefix(entry, "  "), "\n  ", "\n")
 	}
-	if len(f.entries) == 0 { // the file has only the sections oidc and certificates
+
+	// A file with only the oidc and certificates sections needs the "tokens:" line too.
+	if len(f.Entries) == 0 {
 		entry = text
 	}
 	if old[len(old)-1] != '\n' {
 		entry = "\n" + entry
 	}
+
 	if _, err := access.ParseTable(append(bytes.Clone(old), entry...)); err != nil {
 		return nil, fmt.Errorf("--add %s: cannot append the entry; the file must end with the list of tokens: %w", path, err)
 	}
@@ -233,24 +261,27 @@ func appendTo(path string, text []byte) error {
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
-// writeSecret creates a file with mode 0600. It never overwrites one.
+// writeSecret durably creates a file with mode 0600. It never overwrites one.
 func writeSecret(path, secret string) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return fmt.Errorf("--write: %w", err)
 	}
 	_, err = io.WriteString(f, secret+"\n")
-	return errors.Join(err, f.Close())
+	return errors.Join(err, f.Sync(), f.Close(), vfs.OS.SyncDir(filepath.Dir(path)))
 }
 
-func (a *app) tokenHash() *cobra.Command {
+func (a *app) tokenHashCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "hash", Short: "Print the hash of the token on standard input", Args: args(cobra.NoArgs),
+		Use:   "hash",
+		Short: "Print the hash of the token on standard input",
+		Args:  args(cobra.NoArgs),
 		RunE: func(*cobra.Command, []string) error {
 			b, err := io.ReadAll(io.LimitReader(a.stdin, 4096))
 			if err != nil {
 				return fmt.Errorf("read token: %w", err)
 			}
+
 			hash, err := access.Hash(strings.TrimRight(string(b), "\r\n"))
 			if err != nil {
 				return usageError{err}

@@ -10,16 +10,18 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
+	"penstock/internal/humanize"
 	"penstock/internal/spec"
-	"penstock/internal/words"
 )
 
-func (a *app) tokenList() *cobra.Command {
+func (a *app) tokenListCommand() *cobra.Command {
 	var file string
 	c := &cobra.Command{
-		Use: "list", Short: "List the tokens of the cluster, with their expiry and last use", Args: args(cobra.NoArgs),
-		Long: `List the static tokens and access keys of all nodes, with their roles, expiry and last use. This needs the role
-operator or admin. A node that restarts forgets the uses that it has seen.
+		Use:   "list",
+		Short: "List the tokens of the cluster, with their expiry and last use",
+		Args:  args(cobra.NoArgs),
+		Long: `List the static tokens and access keys of all nodes, with their roles, expiry and last use. This requires the
+operator or admin role. A node forgets when tokens were last used when it restarts.
 With --file, list the tokens of a token file instead. Entries for OIDC and certificates are never listed.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if file != "" {
@@ -27,13 +29,15 @@ With --file, list the tokens of a token file instead. Entries for OIDC and certi
 				if err != nil {
 					return err
 				}
-				return a.print(map[string]any{"tokens": f.tokens}, func(w io.Writer) { printTokens(w, f.tokens, false) })
+				return a.print(map[string]any{"tokens": f.Tokens}, func(w io.Writer) { printTokens(w, f.Tokens, false) })
 			}
-			return a.connected(func(c *client.Client) error {
+
+			return a.withClient(func(c *client.Client) error {
 				list, err := c.Tokens(cmd.Context())
 				if err != nil {
 					return err
 				}
+
 				err = a.print(list, func(w io.Writer) {
 					printTokens(w, list.Tokens, true)
 					fmt.Fprintf(w, "\nA use before %s may be missing, because a node started then.\n", list.CompleteSince.Format(time.RFC3339))
@@ -43,6 +47,7 @@ With --file, list the tokens of a token file instead. Entries for OIDC and certi
 			})
 		},
 	}
+
 	c.Flags().StringVarP(&file, "file", "f", "", "read this token file instead of asking the cluster")
 	return c
 }
@@ -51,6 +56,7 @@ func tokenWarnings(list apitype.TokenList) (warnings []string) {
 	if len(list.Silent) > 0 {
 		warnings = append(warnings, "the uses at "+strings.Join(list.Silent, ", ")+" are missing, because there was no response")
 	}
+
 	for _, t := range list.Tokens {
 		if len(t.MissingOn) > 0 {
 			warnings = append(warnings, fmt.Sprintf("the token file of %s lacks the token %s (%s)", strings.Join(t.MissingOn, ", "), t.Name, t.ID))
@@ -67,11 +73,12 @@ func printTokens(w io.Writer, tokens []apitype.Token, withUse bool) {
 			row(w, name, id, expires, allow, deny, quota)
 		}
 	}
+
 	line("NAME", "ID", "EXPIRES", "LAST USED", "ALLOW", "DENY", "QUOTA")
 	for _, t := range tokens {
 		used := "not seen"
 		if !t.LastUsedAt.IsZero() {
-			used = words.Duration(max(0, time.Since(t.LastUsedAt))) + " ago"
+			used = humanize.Duration(max(0, time.Since(t.LastUsedAt))) + " ago"
 		}
 		line(t.Name, t.ID, expiryText(t.ExpiresAt), used, strings.Join(t.Allow, ", "), strings.Join(t.Deny, ", "), quotaText(t))
 	}
@@ -82,9 +89,9 @@ func expiryText(at time.Time) string {
 	case at.IsZero():
 		return "never"
 	case left < 0:
-		return "expired " + words.Duration(-left) + " ago"
+		return "expired " + humanize.Duration(-left) + " ago"
 	default:
-		return "in " + words.Duration(left)
+		return "in " + humanize.Duration(left)
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/node/access"
+	"penstock/node/access/tokenfile"
 )
 
 // tokenCLI returns a function that runs a token command in an empty directory.
@@ -25,7 +26,7 @@ func tokenCLI(t *testing.T) func(want int, line string) string {
 	}
 }
 
-func currentTokens(t *testing.T) *tokenFile {
+func currentTokens(t *testing.T) *tokenfile.File {
 	f, err := readTokenFile("tokens.yaml")
 	require.NoError(t, err)
 	return f
@@ -35,38 +36,38 @@ func TestRotateAddsATokenWithTheSameNameAndRights(t *testing.T) {
 	run := tokenCLI(t)
 	run(0, "new shop --allow producer:* --deny producer:pay --quota-events 5 --quota-bytes 1MiB --write 1 --add tokens.yaml")
 	run(0, "new erp --allow viewer --write erp --add tokens.yaml")
-	require.NoError(t, os.WriteFile("tokens.yaml", append([]byte("# ask Ada first\n"), currentTokens(t).text...), 0o600))
+	require.NoError(t, os.WriteFile("tokens.yaml", append([]byte("# ask Ada first\n"), currentTokens(t).Text...), 0o600))
 
 	run(0, "rotate shop -f tokens.yaml --write 2 --overlap 1h --expires 2160h")
 	f := currentTokens(t)
-	require.Contains(t, string(f.text), "# ask Ada first\n")
-	require.WithinDuration(t, time.Now().Add(time.Hour), f.tokens[0].ExpiresAt, 10*time.Minute)
-	require.Zero(t, f.tokens[1].ExpiresAt)
-	require.WithinDuration(t, time.Now().Add(2160*time.Hour), f.tokens[2].ExpiresAt, 10*time.Minute)
+	require.Contains(t, string(f.Text), "# ask Ada first\n")
+	require.WithinDuration(t, time.Now().Add(time.Hour), f.Tokens[0].ExpiresAt, 10*time.Minute)
+	require.Zero(t, f.Tokens[1].ExpiresAt)
+	require.WithinDuration(t, time.Now().Add(2160*time.Hour), f.Tokens[2].ExpiresAt, 10*time.Minute)
 	token, err := os.ReadFile("2")
 	require.NoError(t, err)
-	want := f.entries[0]
+	want := f.Entries[0]
 	want.Hash, err = access.Hash(strings.TrimSpace(string(token)))
 	require.NoError(t, err)
-	want.Expires = f.entries[2].Expires
-	require.Equal(t, want, f.entries[2])
+	want.Expires = f.Entries[2].Expires
+	require.Equal(t, want, f.Entries[2])
 
 	require.Contains(t, run(exitUsage, "rotate shop -f tokens.yaml --write 3"), "--expires is required")
 	require.Contains(t, run(exitUsage, "rotate shop -f tokens.yaml --write 3 --expires 2001-01-01"), "in the future")
 	require.Contains(t, run(exitFailed, "rotate shop -f tokens.yaml --write 2 --expires never"), "exists")
-	require.Equal(t, f.text, currentTokens(t).text)
+	require.Equal(t, f.Text, currentTokens(t).Text)
 	require.NoFileExists(t, "3")
 
 	run(0, "rotate shop -f tokens.yaml --write 3 --expires 24h")
-	tokens := currentTokens(t).tokens
-	require.Equal(t, f.tokens[0], tokens[0], "an overlap never extends a token")
+	tokens := currentTokens(t).Tokens
+	require.Equal(t, f.Tokens[0], tokens[0], "an overlap never extends a token")
 	require.True(t, tokens[2].ExpiresAt.Before(tokens[3].ExpiresAt), "the old token does not outlive the new one")
 
 	run(exitUsage, "revoke shop -f tokens.yaml --id=")
 	run(0, "revoke shop -f tokens.yaml --id "+tokens[2].ID)
-	require.Len(t, currentTokens(t).tokens, 3)
+	require.Len(t, currentTokens(t).Tokens, 3)
 	run(0, "revoke shop -f tokens.yaml")
-	require.Len(t, currentTokens(t).tokens, 1)
+	require.Len(t, currentTokens(t).Tokens, 1)
 }
 
 func TestRotateReplacesAnExpiredAccessKey(t *testing.T) {
@@ -75,7 +76,7 @@ func TestRotateReplacesAnExpiredAccessKey(t *testing.T) {
 		[]byte(`tokens: [{name: mailer, access_key: {id: MAILER01, secret: "${env:OLD}"}, allow: ["worker:*"], expires: 2001-01-01}]`), 0o600))
 	require.Contains(t, run(exitUsage, "rotate mailer -f tokens.yaml --write key --expires never --secret-ref ${env:OLD}"), "a place of its own")
 	out := run(0, "rotate mailer -f tokens.yaml --write key --expires never --secret-ref ${env:NEW}")
-	entries := currentTokens(t).entries
+	entries := currentTokens(t).Entries
 	require.Len(t, entries, 1)
 	require.Contains(t, out, "the access key id is "+entries[0].AccessKey.ID)
 	require.Equal(t, "${env:NEW}", entries[0].AccessKey.Secret)
@@ -91,7 +92,7 @@ func TestRotateRefersToALocalFileOnlyBesideTheOldSecret(t *testing.T) {
 	run(0, "rotate local -f tokens.yaml --write local-2")
 	path, err := filepath.Abs("local-2")
 	require.NoError(t, err)
-	require.Equal(t, "${file:"+path+"}", currentTokens(t).entries[2].AccessKey.Secret)
+	require.Equal(t, "${file:"+path+"}", currentTokens(t).Entries[2].AccessKey.Secret)
 }
 
 func TestTokenNewAndTokenListHaveTheSameFields(t *testing.T) {

@@ -199,7 +199,7 @@ func TestTheWatchdogIsFedWhileThereIsProgress(t *testing.T) {
 	<-done
 
 	every := func(pid, usec string) time.Duration {
-		return watchdogEvery(func(name string) string { return map[string]string{"WATCHDOG_PID": pid, "WATCHDOG_USEC": usec}[name] })
+		return watchdogInterval(func(name string) string { return map[string]string{"WATCHDOG_PID": pid, "WATCHDOG_USEC": usec}[name] })
 	}
 	own := strconv.Itoa(os.Getpid())
 	require.Equal(t, 30*time.Second, every(own, "60000000"))

@@ -20,14 +20,21 @@ import (
 
 func (a *app) walCommand() *cobra.Command {
 	c := group(&cobra.Command{Use: "wal", Short: "Read a node's log offline"})
+
 	verify := &cobra.Command{
-		Use: "verify DIR", Short: "Check every record of a log; exit code 3 when there is damage", Args: args(cobra.ExactArgs(1)),
-		RunE: func(_ *cobra.Command, list []string) error { return a.walVerify(walDir(list[0])) },
+		Use:   "verify DIR",
+		Short: "Check every record of a log; exit code 3 when there is damage",
+		Args:  args(cobra.ExactArgs(1)),
+		RunE:  func(_ *cobra.Command, list []string) error { return a.walVerify(walDir(list[0])) },
 	}
+
 	dump := &cobra.Command{
-		Use: "dump DIR", Short: "Print every entry of a log as one line of JSON", Args: args(cobra.ExactArgs(1)),
-		RunE: func(_ *cobra.Command, list []string) error { return a.walDump(walDir(list[0])) },
+		Use:   "dump DIR",
+		Short: "Print every entry of a log as one line of JSON",
+		Args:  args(cobra.ExactArgs(1)),
+		RunE:  func(_ *cobra.Command, list []string) error { return a.walDump(walDir(list[0])) },
 	}
+
 	c.AddCommand(verify, dump)
 	return c
 }
@@ -57,6 +64,7 @@ func (a *app) walVerify(dir string) error {
 		s.Last = r.Index
 		s.Entries++
 		s.Bytes += uint64(len(r.Data))
+
 		if r.Type != raft.LogCommand {
 			return nil
 		}
@@ -65,6 +73,7 @@ func (a *app) walVerify(dir string) error {
 		}
 		return nil
 	})
+
 	return errors.Join(a.print(s, func(w io.Writer) {
 		row(w, "FIRST", "LAST", "ENTRIES", "BYTES")
 		row(w, s.First, s.Last, s.Entries, s.Bytes)
@@ -105,6 +114,7 @@ func (d *dumpedEntry) decode(data []byte) {
 		d.Error = err.Error()
 		return
 	}
+
 	d.Stamp = time.Unix(0, entry.Stamp).UTC().Format(time.RFC3339Nano)
 	for _, c := range entry.Commands {
 		kind, body, err := command.Split(c)
@@ -112,6 +122,7 @@ func (d *dumpedEntry) decode(data []byte) {
 			d.Error = err.Error()
 			return
 		}
+
 		dc := dumpedCommand{Kind: kind.String(), Bytes: len(body)}
 		if body, ok := command.RequestBody(kind, body); ok {
 			if b, err := event.DecodeRequest(body); err != nil {

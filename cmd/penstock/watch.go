@@ -10,18 +10,21 @@ import (
 
 const watchInterval = 2 * time.Second
 
-// watch calls show again and again, until an interrupt or a permanent error. It outlasts an election.
-func watch(ctx context.Context, a *app, show func(context.Context) error) error {
+// watch calls show repeatedly until it is interrupted or gets a permanent error. Temporary errors, such as those during an
+// election, are only printed.
+func (a *app) watch(ctx context.Context, show func(context.Context) error) error {
 	ctx, cancel := interruptible(ctx)
 	defer cancel()
+
 	for {
 		switch err := show(ctx); {
 		case err == nil || ctx.Err() != nil:
 		case client.Retryable(err):
-			a.talk("penstock: %v", err)
+			a.notef("penstock: %v", err)
 		default:
-			return ignoreEnd(err)
+			return ignoreInterrupt(err)
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil

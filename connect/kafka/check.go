@@ -33,25 +33,28 @@ func (Source) Check(ctx context.Context, in *plugin.Instance) []*plugin.Finding 
 	if err != nil {
 		return []*plugin.Finding{plugin.Checked("configuration", err)}
 	}
+
 	return cfg.check(ctx, func(ctx context.Context, client *kgo.Client) (findings []*plugin.Finding) {
 		for _, topic := range cfg.Topics {
-			acls, exists := checkTopic(ctx, client, topic, kmsg.ACLOperationRead)
-			findings = append(findings, finding("topic "+topic, cmp.Or(exists, acls)))
+			aclErr, topicErr := checkTopic(ctx, client, topic, kmsg.ACLOperationRead)
+			findings = append(findings, finding("topic "+topic, cmp.Or(topicErr, aclErr)))
 		}
 		if cfg.Group != "" {
 			findings = append(findings, finding("ACL of group "+cfg.Group, checkGroup(ctx, client, cfg.Group)))
 		}
+
 		l, err := fetchLayout(ctx, client, cfg.Topics)
 		if err == nil {
 			err = l.incomplete()
 		}
 		findings = append(findings, plugin.Checked("offsets of all partitions", err))
-		return append(findings, warnOfCompaction(ctx, client, cfg.Topics)...)
+		return append(findings, compactionWarnings(ctx, client, cfg.Topics)...)
 	})
 }
 
-// warnOfCompaction says nothing without the ACL DescribeConfigs, which a source does not need.
-func warnOfCompaction(ctx context.Context, client *kgo.Client, topics []string) (findings []*plugin.Finding) {
+// compactionWarnings returns a warning for each compacted topic. It finds none without the DescribeConfigs ACL, which a
+// source does not otherwise need.
+func compactionWarnings(ctx context.Context, client *kgo.Client, topics []string) (findings []*plugin.Finding) {
 	described, _ := kadm.NewClient(client).DescribeTopicConfigs(ctx, topics...)
 	for _, topic := range described {
 		if strings.Contains(settingOf(topic, "cleanup.policy"), "compact") {
@@ -63,16 +66,18 @@ func warnOfCompaction(ctx context.Context, client *kgo.Client, topics []string) 
 	return findings
 }
 
-// Check begins no transaction, because that would fence a running emitter.
+// Check tests the login, the topics and the transaction settings. It does not begin a transaction, because that would fence
+// a running emitter.
 func (Sink) Check(ctx context.Context, in *plugin.Instance) []*plugin.Finding {
 	cfg, err := sinkConfigOf(in)
 	if err != nil {
 		return []*plugin.Finding{plugin.Checked("configuration", err)}
 	}
+
 	return cfg.check(ctx, func(ctx context.Context, client *kgo.Client) []*plugin.Finding {
-		acls, exists := checkTopic(ctx, client, cfg.Topic, kmsg.ACLOperationWrite, kmsg.ACLOperationDescribeConfigs)
+		aclErr, topicErr := checkTopic(ctx, client, cfg.Topic, kmsg.ACLOperationWrite, kmsg.ACLOperationDescribeConfigs)
 		return []*plugin.Finding{
-			finding("topic "+cfg.Topic, cmp.Or(exists, acls)),
+			finding("topic "+cfg.Topic, cmp.Or(topicErr, aclErr)),
 			finding("topic "+cfg.MarksTopic, checkMarksTopic(ctx, client, cfg.MarksTopic)),
 			finding("transactional id", checkTransactionalID(ctx, client, cfg.TransactionalIDPrefix+"check")),
 			finding("transaction_timeout", checkTimeout(ctx, client, time.Duration(cfg.TransactionTimeout))),
@@ -81,17 +86,20 @@ func (Sink) Check(ctx context.Context, in *plugin.Instance) []*plugin.Finding {
 }
 
 // checkTopic tests separately that the ACLs allow the operations, and that the topic exists.
-func checkTopic(ctx context.Context, client *kgo.Client, topic string, needed ...kmsg.ACLOperation) (acls, exists error) {
+func checkTopic(ctx context.Context, client *kgo.Client, topic string, needed ...kmsg.ACLOperation) (aclErr, topicErr error) {
 	req := kmsg.NewPtrMetadataRequest()
-	req.Topics, req.IncludeTopicAuthorizedOperations = []kmsg.MetadataRequestTopic{{Topic: &topic}}, true
+	req.Topics = []kmsg.MetadataRequestTopic{{Topic: &topic}}
+	req.IncludeTopicAuthorizedOperations = true
 	resp, err := req.RequestWith(ctx, client)
 	if err != nil || len(resp.Topics) == 0 {
 		return nil, cmp.Or(err, error(kerr.UnknownTopicOrPartition))
 	}
-	allowed, exists := resp.Topics[0].AuthorizedOperations, kerr.ErrorForCode(resp.Topics[0].ErrorCode)
+
+	allowed, topicErr := resp.Topics[0].AuthorizedOperations, kerr.ErrorForCode(resp.Topics[0].ErrorCode)
 	if allowed <= 0 {
-		return fmt.Errorf("%w: the broker does not say whether ACLs allow %v", errUntested, needed), exists
+		return fmt.Errorf("%w: the broker does not say whether ACLs allow %v", errUntested, needed), topicErr
 	}
+
 	var missing []string
 	for _, operation := range needed {
 		if allowed&(1<<operation) == 0 {
@@ -99,28 +107,30 @@ func checkTopic(ctx context.Context, client *kgo.Client, topic string, needed ..
 		}
 	}
 	if len(missing) > 0 {
-		return fmt.Errorf("no ACL allows %s on this topic", strings.Join(missing, ", ")), exists
+		return fmt.Errorf("no ACL allows %s on this topic", strings.Join(missing, ", ")), topicErr
 	}
-	return nil, exists
+	return nil, topicErr
 }
 
 func checkMarksTopic(ctx context.Context, client *kgo.Client, topic string) error {
-	acls, err := checkTopic(ctx, client, topic, kmsg.ACLOperationRead, kmsg.ACLOperationWrite, kmsg.ACLOperationDescribeConfigs)
+	aclErr, err := checkTopic(ctx, client, topic, kmsg.ACLOperationRead, kmsg.ACLOperationWrite, kmsg.ACLOperationDescribeConfigs)
 	switch admin := kadm.NewClient(client); {
-	case acls != nil && !errors.Is(acls, errUntested):
-		return acls
+	case aclErr != nil && !errors.Is(aclErr, errUntested):
+		return aclErr
 	case errors.Is(err, kerr.UnknownTopicOrPartition):
 		err = createMarksTopic(ctx, admin.ValidateCreateTopics, topic)
 	case err == nil:
 		err = requireCompaction(ctx, admin, topic)
 	}
-	return cmp.Or(err, acls)
+	return cmp.Or(err, aclErr)
 }
 
-// checkGroup sends the heartbeat of a member that does not exist. Kafka tests the ACL Read before it notices that.
+// checkGroup tests the group's Read ACL by sending a heartbeat for a member that does not exist. Kafka checks the ACL
+// before it looks up the member.
 func checkGroup(ctx context.Context, client *kgo.Client, group string) error {
 	req := kmsg.NewPtrHeartbeatRequest()
 	req.Group, req.MemberID = group, "penstock-check"
+
 	err := awaitCoordinator(ctx, func() error {
 		resp, err := req.RequestWith(ctx, client)
 		if err != nil {
@@ -128,6 +138,7 @@ func checkGroup(ctx context.Context, client *kgo.Client, group string) error {
 		}
 		return kerr.ErrorForCode(resp.ErrorCode)
 	})
+
 	switch {
 	case isAny(err, kerr.UnknownMemberID, kerr.GroupIDNotFound):
 		return nil
@@ -137,10 +148,12 @@ func checkGroup(ctx context.Context, client *kgo.Client, group string) error {
 	return err
 }
 
-// checkTransactionalID asks for a producer with a timeout of 0. Kafka tests the ACL Write before it rejects that.
+// checkTransactionalID tests the Write ACL on id by requesting a producer with an invalid timeout of 0. Kafka checks the
+// ACL before it rejects the timeout.
 func checkTransactionalID(ctx context.Context, client *kgo.Client, id string) error {
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.TransactionalID = &id
+
 	err := awaitCoordinator(ctx, func() error {
 		resp, err := req.RequestWith(ctx, client)
 		if err != nil {
@@ -148,6 +161,7 @@ func checkTransactionalID(ctx context.Context, client *kgo.Client, id string) er
 		}
 		return kerr.ErrorForCode(resp.ErrorCode)
 	})
+
 	switch {
 	case errors.Is(err, kerr.InvalidTransactionTimeout):
 		return nil
@@ -162,15 +176,17 @@ func checkTimeout(ctx context.Context, client *kgo.Client, timeout time.Duration
 	admin := kadm.NewClient(client)
 	brokers, _ := admin.ListBrokers(ctx)
 	described, _ := admin.DescribeBrokerConfigs(ctx, brokers.NodeIDs()...)
+
 	err := fmt.Errorf("%w: reading the broker's %s needs the ACL DescribeConfigs on the cluster", errUntested, key)
 	for _, broker := range described {
-		switch limit, unknown := strconv.ParseInt(settingOf(broker, key), 10, 64); {
-		case unknown != nil:
-		case timeout.Milliseconds() > limit:
-			return fmt.Errorf("it is %s, but the broker's %s is %d; lower transaction_timeout", timeout, key, limit)
-		default:
-			err = nil
+		limit, parseErr := strconv.ParseInt(settingOf(broker, key), 10, 64)
+		if parseErr != nil {
+			continue
 		}
+		if timeout.Milliseconds() > limit {
+			return fmt.Errorf("it is %s, but the broker's %s is %d; lower transaction_timeout", timeout, key, limit)
+		}
+		err = nil
 	}
 	return err
 }

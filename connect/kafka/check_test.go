@@ -31,7 +31,7 @@ func (b *brokers) failures(c plugin.Checker, config suite.Map) string {
 func (b *brokers) awaitProblems(c plugin.Checker, config suite.Map, want string) {
 	b.t.Helper()
 	suite.Eventually(b.t, "the finding "+want, func() error {
-		if got := b.failures(c, config); !strings.Contains(got, want) || want == "" && got != "" {
+		if got := b.failures(c, config); !strings.Contains(got, want) || (want == "" && got != "") {
 			return errors.New("the failures are: " + got)
 		}
 		return nil

@@ -17,11 +17,12 @@ import (
 	"penstock/plugin/pluginv1"
 )
 
-// cursor is the source's place in one partition.
+// cursor is the source's position in one partition.
 type cursor struct {
 	partition
-	// history counts the other histories into which an operator has let the source skip. Each has its own name in the
-	// offsets and in event ids, because it uses Kafka's offsets again.
+
+	// history counts how often an operator has let the source start over because the partition was recreated or rewritten.
+	// Kafka reuses offsets in that case, so each history has its own name in the committed offsets and in event IDs.
 	history  int
 	next     int64
 	last     *identity // of the record before next; nil if the source has not seen it
@@ -37,16 +38,16 @@ func (c *cursor) name() string {
 
 // parseName reverses cursor.name.
 func parseName(name string) (p partition, history int, ok bool) {
-	name, suffix, later := strings.Cut(name, "@")
+	name, suffix, hasHistory := strings.Cut(name, "@")
 	topic, number, _ := strings.Cut(name, "/")
 	n, err := strconv.ParseUint(number, 10, 31)
-	if later && err == nil {
+	if hasHistory && err == nil {
 		history, err = strconv.Atoi(suffix)
 	}
 	return partition{topic, int32(n)}, history, err == nil
 }
 
-// cursorsOf returns the latest history of each partition.
+// cursorsOf returns a cursor for the latest history of each partition in offsets.
 func cursorsOf(offsets []*plugin.Offset) map[partition]*cursor {
 	cursors := map[partition]*cursor{}
 	for _, o := range offsets {
@@ -57,7 +58,7 @@ func cursorsOf(offsets []*plugin.Offset) map[partition]*cursor {
 	return cursors
 }
 
-// identity tells a record from another one at the same offset.
+// identity is a fingerprint that distinguishes a record from a different one at the same offset.
 type identity struct {
 	epoch int32  // of the leader that wrote it
 	sum   uint32 // of its time, key and value; 0 if they are unknown
@@ -75,18 +76,23 @@ func (i identity) matches(other identity) bool {
 // checkpoint says which history the committed offsets belong to.
 type checkpoint struct {
 	URIs map[string]string `json:"topics"` // as in layout
-	// Initial has the number of partitions at the first look at a topic, if some of them were unavailable then.
+
+	// Initial holds the number of partitions that a topic had when it was first seen, if some of them were unavailable
+	// then.
 	Initial map[string]int32 `json:"initial,omitempty"`
 	// Last has five varints for each cursor: the topic's place among the sorted names in URIs, the partition, next,
 	// and the epoch and sum of the last record. An entry whose next is not the committed offset is ignored.
 	Last []byte `json:"last,omitempty"`
 }
 
-// encode leaves out the last records that do not fit, and reports whether all do.
+// encode serializes the checkpoint with the last record of as many cursors as fit, and reports whether all of them did.
 func (k checkpoint) encode(cursors map[partition]*cursor) (encoded []byte, complete bool) {
 	k.Last = nil
 	encoded, _ = json.Marshal(k) // strings and numbers cannot fail
+
+	// Last is encoded as Base64, which takes four bytes for every three.
 	space := (pluginv1.MaxCheckpointBytes - len(encoded) - len(`,"last":""`)) / 4 * 3
+
 	topics := slices.Sorted(maps.Keys(k.URIs))
 	complete = true
 	for _, p := range slices.SortedFunc(maps.Keys(cursors), comparePartitions) {
@@ -95,6 +101,7 @@ func (k checkpoint) encode(cursors map[partition]*cursor) (encoded []byte, compl
 		if c.last == nil || !known {
 			continue
 		}
+
 		for _, n := range [...]int64{int64(topic), int64(p.number), c.next, int64(c.last.epoch), int64(c.last.sum)} {
 			k.Last = binary.AppendVarint(k.Last, n)
 		}
@@ -104,11 +111,12 @@ func (k checkpoint) encode(cursors map[partition]*cursor) (encoded []byte, compl
 			break
 		}
 	}
+
 	encoded, _ = json.Marshal(k)
 	return encoded, complete
 }
 
-// decodeCheckpoint also gives the cursors their last records.
+// decodeCheckpoint parses a checkpoint, and restores the last record of each cursor from it.
 func decodeCheckpoint(encoded []byte, cursors map[partition]*cursor) (checkpoint, error) {
 	k := checkpoint{URIs: map[string]string{}, Initial: map[string]int32{}}
 	if len(encoded) == 0 {
@@ -117,16 +125,18 @@ func decodeCheckpoint(encoded []byte, cursors map[partition]*cursor) (checkpoint
 	if err := json.Unmarshal(encoded, &k); err != nil {
 		return k, err
 	}
+
 	topics := slices.Sorted(maps.Keys(k.URIs))
 	for rest := k.Last; len(rest) > 0; {
 		var n [5]int64
 		for i := range n {
 			value, size := binary.Varint(rest)
-			if size <= 0 || i == 0 && uint64(value) >= uint64(len(topics)) {
+			if size <= 0 || (i == 0 && uint64(value) >= uint64(len(topics))) {
 				return k, errors.New("the list of last records is malformed")
 			}
 			n[i], rest = value, rest[size:]
 		}
+
 		if c := cursors[partition{topics[n[0]], int32(n[1])}]; c != nil && c.next == n[2] {
 			c.last = &identity{int32(n[3]), uint32(n[4])}
 		}

@@ -25,7 +25,7 @@ func (m stopping) Run() int {
 }
 
 func TestMain(m *testing.M) {
-	monitorEvery = 200 * time.Millisecond
+	monitorInterval = 200 * time.Millisecond
 	goleak.VerifyTestMain(stopping{m})
 }
 

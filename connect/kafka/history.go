@@ -19,19 +19,21 @@ import (
 	"penstock/plugin"
 )
 
-// verifyAtOnce limits the partitions that one call verifies, and so its time and memory.
-const verifyAtOnce = 16
+// maxVerifyPartitions limits the number of partitions per call to verify, which bounds its time and memory.
+const maxVerifyPartitions = 16
 
-// adopt takes a layout, and queues the partitions that the client does not fetch yet for verify.
+// adopt makes l the current layout, and queues the partitions that are not being fetched yet for verification.
 func (s *source) adopt(l *layout) error {
 	for _, topic := range slices.Sorted(maps.Keys(l.uris)) {
 		if err := s.adoptTopic(topic, l); err != nil {
 			return err
 		}
 	}
+
 	s.layout, s.unverified = l, nil
 	for _, p := range slices.SortedFunc(maps.Keys(l.partitions), comparePartitions) {
-		if s.cursors[p] == nil { // a new partition begins at 0, so a later start is a gap
+		// A new partition begins at offset 0, so a later start offset is a gap.
+		if s.cursors[p] == nil {
 			s.cursors[p] = &cursor{partition: p}
 			if p.number < s.checkpoint.Initial[p.topic] {
 				s.cursors[p].next = l.partitions[p].start
@@ -44,6 +46,8 @@ func (s *source) adopt(l *layout) error {
 	return nil
 }
 
+// adoptTopic sets up the cursors of a topic that is new to the source. If the topic has been recreated, it reports a gap
+// unless the operator has allowed a skip.
 func (s *source) adoptTopic(topic string, l *layout) error {
 	before, known := s.checkpoint.URIs[topic]
 	switch {
@@ -60,17 +64,23 @@ func (s *source) adoptTopic(topic string, l *layout) error {
 			}
 		}
 	}
+
 	latest := s.cfg.Start == "latest"
 	for p := range s.cursors {
 		latest = latest && p.topic != topic
 	}
+
 	for p, err := range l.unavailable {
-		if p.topic == topic && latest { // its end at this moment is unknown
-			return err
-		} else if p.topic == topic {
-			s.checkpoint.Initial[topic] = max(s.checkpoint.Initial[topic], p.number+1)
+		if p.topic != topic {
+			continue
 		}
+		if latest {
+			// We can't start at the end of a partition whose end is unknown.
+			return err
+		}
+		s.checkpoint.Initial[topic] = max(s.checkpoint.Initial[topic], p.number+1)
 	}
+
 	for p, b := range l.partitions {
 		if p.topic != topic || s.cursors[p] != nil {
 			continue
@@ -79,8 +89,11 @@ func (s *source) adoptTopic(topic string, l *layout) error {
 		if latest {
 			s.cursors[p].next = b.end
 		}
-		s.moved[s.cursors[p]] = true // even if verify has to put it off, or a restart would take it for a new partition
+
+		// Commit the offset even if verification is postponed. Otherwise the partition would look new after a restart.
+		s.moved[s.cursors[p]] = true
 	}
+
 	s.checkpoint.URIs[topic] = l.uris[topic]
 	return nil
 }
@@ -95,9 +108,12 @@ func (s *source) startOver(c *cursor, start int64) {
 // verify assigns some of the queued partitions, if their offsets still belong to Kafka's history. Their offsets go into
 // the next batch, because "latest" would otherwise mean a later place after a restart.
 func (s *source) verify(ctx context.Context) error {
-	cursors := s.unverified[:min(len(s.unverified), verifyAtOnce)]
+	cursors := s.unverified[:min(len(s.unverified), maxVerifyPartitions)]
 	s.unverified = s.unverified[len(cursors):]
-	batches, errs := make([]*kmsg.FetchResponseTopicPartition, len(cursors)), make([]error, len(cursors))
+
+	// Fetch the record before each cursor, to compare it with the one that the source last read.
+	batches := make([]*kmsg.FetchResponseTopicPartition, len(cursors))
+	errs := make([]error, len(cursors))
 	var running sync.WaitGroup
 	for i, c := range cursors {
 		if b := s.layout.partitions[c.partition]; b.start < c.next && c.next <= b.end {
@@ -105,42 +121,54 @@ func (s *source) verify(ctx context.Context) error {
 		}
 	}
 	running.Wait()
+
 	added := map[string]map[int32]kgo.Offset{}
 	for i, c := range cursors {
 		err := errs[i]
 		if err == nil {
-			err = s.passGap(ctx, c, batches[i])
+			err = s.checkGap(ctx, c, batches[i])
 		}
 		if kerr.IsRetriable(err) || kgo.IsRetryableBrokerErr(err) {
-			continue // the partition has lost its leader, and waits for a later layout
-		} else if err != nil {
+			// The partition has lost its leader. A later layout will queue it again.
+			continue
+		}
+		if err != nil {
 			return err
 		}
+
 		if added[c.topic] == nil {
 			added[c.topic] = map[int32]kgo.Offset{}
 		}
 		added[c.topic][c.number] = kgo.NewOffset().At(c.next)
-		if c.last != nil { // so that the client notices a truncation before its first fetch too
+
+		// With the epoch, the client also notices a truncation that happens before its first fetch.
+		if c.last != nil {
 			added[c.topic][c.number] = kgo.NewOffset().At(c.next).WithEpoch(c.last.epoch)
 		}
+
 		c.assigned = true
 		s.moved[c] = true
 	}
+
 	s.client.AddConsumePartitions(added)
 	return nil
 }
 
-// passGap moves the cursor past a gap if it may, and otherwise fails. batch has the offset before the cursor, or is nil.
-func (s *source) passGap(ctx context.Context, c *cursor, batch *kmsg.FetchResponseTopicPartition) error {
+// checkGap checks for a gap at the cursor. It skips the gap if that is allowed, and returns an error otherwise. batch
+// contains the offset before the cursor, or is nil.
+func (s *source) checkGap(ctx context.Context, c *cursor, batch *kmsg.FetchResponseTopicPartition) error {
 	b := s.layout.partitions[c.partition]
-	switch sign, err := s.otherHistory(ctx, c, batch); {
-	case err != nil:
+	evidence, err := s.findDivergence(ctx, c, batch)
+	if err != nil {
 		return err
-	case sign != "" && !s.skipGap:
+	}
+
+	switch {
+	case evidence != "" && !s.skipGap:
 		return plugin.Gap(fmt.Errorf("partition %v has another history, as after a restore or an unclean election: %s; records that "+
-			"Kafka has written below offset %d since then would be missing; a skip reads the partition again from its start", c.partition, sign, c.next))
-	case sign != "":
-		slog.Warn("reading a partition with another history from its start", "partition", c.String(), "sign", sign)
+			"Kafka has written below offset %d since then would be missing; a skip reads the partition again from its start", c.partition, evidence, c.next))
+	case evidence != "":
+		slog.Warn("reading a partition with another history from its start", "partition", c.String(), "sign", evidence)
 		s.startOver(c, b.start)
 	case c.next >= b.start:
 	case s.skipGap || s.cfg.OnGap == "skip":
@@ -152,12 +180,13 @@ func (s *source) passGap(ctx context.Context, c *cursor, batch *kmsg.FetchRespon
 	return nil
 }
 
-// otherHistory returns the sign that the cursor belongs to another history, or "". A cursor without a last record
-// adopts the one that it finds.
-func (s *source) otherHistory(ctx context.Context, c *cursor, batch *kmsg.FetchResponseTopicPartition) (sign string, err error) {
+// findDivergence describes the evidence that the partition was rewritten since the cursor was committed, or returns "" if
+// there is none. A cursor without a last record adopts the one in batch.
+func (s *source) findDivergence(ctx context.Context, c *cursor, batch *kmsg.FetchResponseTopicPartition) (evidence string, err error) {
 	if end := s.layout.partitions[c.partition].end; c.next > end {
 		return fmt.Sprintf("it ends at offset %d, but the source has read up to %d", end, c.next), nil
 	}
+
 	switch found := s.identityAt(batch, c.next-1); {
 	case found != nil && c.last != nil && !c.last.matches(*found):
 		return fmt.Sprintf("offset %d is another record now", c.next-1), nil
@@ -167,6 +196,7 @@ func (s *source) otherHistory(ctx context.Context, c *cursor, batch *kmsg.FetchR
 	case c.last == nil || c.last.epoch < 0:
 		return "", nil
 	}
+
 	// The record is gone, but Kafka knows where each leader's records end, as far as that is behind the partition's start.
 	var req kadm.OffsetForLeaderEpochRequest
 	req.Add(c.topic, c.number, c.last.epoch)
@@ -175,13 +205,14 @@ func (s *source) otherHistory(ctx context.Context, c *cursor, batch *kmsg.FetchR
 	if err = cmp.Or(err, response.Err); err != nil {
 		return "", fmt.Errorf("look up the leader epochs of partition %v: %w", c.partition, err)
 	}
+
 	if response.EndOffset < c.next {
 		return fmt.Sprintf("leader epoch %d no longer reaches offset %d", c.last.epoch, c.next-1), nil
 	}
 	return "", nil
 }
 
-// identityAt returns nil if the batch has no record at the offset, or cannot be read.
+// identityAt returns the identity of the record at offset, or nil if the batch has no such record or cannot be read.
 func (s *source) identityAt(batch *kmsg.FetchResponseTopicPartition, offset int64) *identity {
 	if batch == nil {
 		return nil
@@ -200,8 +231,10 @@ func (s *source) fetchBatch(ctx context.Context, p partition, offset int64) (*km
 	wanted.Partition = p.number
 	wanted.FetchOffset = offset
 	wanted.PartitionMaxBytes = 1 // Kafka exceeds this for one batch
+
 	req := kmsg.NewPtrFetchRequest()
 	req.Topics = []kmsg.FetchRequestTopic{{Topic: p.topic, TopicID: s.layout.ids[p.topic], Partitions: []kmsg.FetchRequestTopicPartition{wanted}}}
+
 	resp, err := req.RequestWith(ctx, s.client.Broker(int(s.layout.partitions[p].leader)))
 	if err == nil {
 		err = kerr.ErrorForCode(resp.ErrorCode)
@@ -218,13 +251,14 @@ func (s *source) fetchBatch(ctx context.Context, p partition, offset int64) (*km
 	return &resp.Topics[0].Partitions[0], nil
 }
 
-// reconnected reports whether a connection to the leader of an assigned partition has broken since the last call. That
-// broker may be back with another history, and the client would read on in it.
+// reconnected reports whether a connection to the leader of an assigned partition has broken since the last call. The
+// broker may have come back with a different history, which the client would keep reading without noticing.
 func (s *source) reconnected() bool {
-	broken := s.breaks.take()
+	broken := s.connFailures.take()
 	if len(broken) == 0 {
 		return false
 	}
+
 	for p, c := range s.cursors {
 		if b, available := s.layout.partitions[p]; c.assigned && (!available || broken[b.leader]) {
 			return true
@@ -233,23 +267,24 @@ func (s *source) reconnected() bool {
 	return false
 }
 
-// breaks is a hook of the client that notes the brokers whose connections break.
-type breaks struct {
+// connFailures is a client hook that records the brokers whose connections have failed.
+type connFailures struct {
 	mu      sync.Mutex
 	brokers map[int32]bool
 }
 
-func (b *breaks) take() (brokers map[int32]bool) {
+func (b *connFailures) take() (brokers map[int32]bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	brokers, b.brokers = b.brokers, nil
 	return brokers
 }
 
-func (b *breaks) OnBrokerRead(broker kgo.BrokerMetadata, _ int16, _ int, _, _ time.Duration, err error) {
+func (b *connFailures) OnBrokerRead(broker kgo.BrokerMetadata, _ int16, _ int, _, _ time.Duration, err error) {
 	if err == nil || errors.Is(err, context.Canceled) {
 		return
 	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.brokers == nil {
@@ -258,6 +293,6 @@ func (b *breaks) OnBrokerRead(broker kgo.BrokerMetadata, _ int16, _ int, _, _ ti
 	b.brokers[broker.NodeID] = true
 }
 
-func (b *breaks) OnBrokerWrite(broker kgo.BrokerMetadata, key int16, n int, wait, took time.Duration, err error) {
+func (b *connFailures) OnBrokerWrite(broker kgo.BrokerMetadata, key int16, n int, wait, took time.Duration, err error) {
 	b.OnBrokerRead(broker, key, n, wait, took, err)
 }

@@ -40,10 +40,10 @@ func TestDeletedRecordsOfANewPartitionAreAGap(t *testing.T) {
 
 func TestOneSkipPassesTheGapsOfAllPartitions(t *testing.T) {
 	parallel(t)
-	h := newHost(topicIn(t, kafkatest.Shared(t), verifyAtOnce+2))
+	h := newHost(topicIn(t, kafkatest.Shared(t), maxVerifyPartitions+2))
 	h.read(0)
 	h.close()
-	for _, p := range []int32{0, verifyAtOnce + 1} {
+	for _, p := range []int32{0, maxVerifyPartitions + 1} {
 		h.Produce(p, "lost", "kept")
 		h.DeleteBefore(p, 1)
 	}
@@ -147,9 +147,9 @@ func TestAnUncleanElectionIsAGap(t *testing.T) {
 	require.NoError(t, err)
 	defer s.client.Close()
 	require.NoError(t, s.rewind(h.ctx))
-	sign, err := s.otherHistory(h.ctx, s.unverified[0], nil) // as if compaction had removed the record
+	evidence, err := s.findDivergence(h.ctx, s.unverified[0], nil) // as if compaction had removed the record
 	require.NoError(t, err)
-	require.Contains(t, sign, "no longer reaches offset 1")
+	require.Contains(t, evidence, "no longer reaches offset 1")
 }
 
 func TestMovedAndLeaderlessPartitionsLoseAndDuplicateNothing(t *testing.T) {

@@ -24,8 +24,8 @@ import (
 	"penstock/plugin"
 )
 
-// retryFor limits the client's own retries of a request, so that the node learns the reason for a failure.
-const retryFor = 5 * time.Second
+// retryTimeout limits the client's own retries of a request, so that the node learns the reason for a failure.
+const retryTimeout = 5 * time.Second
 
 // connection has the settings that source and sink share.
 type connection struct {
@@ -83,14 +83,15 @@ func validateTopic(key, name string) error {
 	return nil
 }
 
-// client does not connect yet.
+// client creates a client, which connects on first use.
 func (c connection) client(opts ...kgo.Opt) (*kgo.Client, error) {
 	tls, err := c.TLS.Client()
 	if err != nil {
 		return nil, err
 	}
+
 	opts = append(opts, kgo.SeedBrokers(c.Brokers...), kgo.ClientID("penstock"), kgo.DialTLSConfig(tls),
-		kgo.RetryTimeout(retryFor), kgo.MetadataMinAge(250*time.Millisecond))
+		kgo.RetryTimeout(retryTimeout), kgo.MetadataMinAge(250*time.Millisecond))
 	if c.SASL != nil {
 		opts = append(opts, kgo.SASL(c.SASL.mechanism(c.TLS)))
 	}
@@ -116,11 +117,13 @@ func (l *login) mechanism(tls *config.TLS) sasl.Mechanism {
 func (c connection) check(ctx context.Context, more func(context.Context, *kgo.Client) []*plugin.Finding) []*plugin.Finding {
 	ctx, cancel := beforeDeadline(ctx)
 	defer cancel()
+
 	client, err := c.client()
 	if err == nil {
 		defer client.Close()
 		err = client.Ping(ctx)
 	}
+
 	findings := []*plugin.Finding{plugin.Checked("connect and log in", err)}
 	if err != nil {
 		return findings
@@ -128,7 +131,8 @@ func (c connection) check(ctx context.Context, more func(context.Context, *kgo.C
 	return append(findings, more(ctx, client)...)
 }
 
-// beforeDeadline leaves time for a response, because the node kills a plugin that misses the deadline of a call.
+// beforeDeadline returns a context that expires shortly before ctx. This leaves time to respond, because the node kills a
+// plugin that misses a call's deadline.
 func beforeDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	if deadline, ok := ctx.Deadline(); ok {
 		return context.WithTimeout(ctx, time.Until(deadline)*9/10)
@@ -143,6 +147,7 @@ func awaitCoordinator(ctx context.Context, f func() error) error {
 		if !isAny(err, kerr.CoordinatorNotAvailable, kerr.CoordinatorLoadInProgress, kerr.NotCoordinator) || timeLeft(ctx) < time.Second {
 			return err
 		}
+
 		select {
 		case <-time.After(250 * time.Millisecond):
 		case <-ctx.Done():

@@ -28,7 +28,7 @@ type bounds struct {
 	leader     int32
 }
 
-// layout describes the topics at one moment. Nobody modifies it.
+// layout is an immutable snapshot of the topics and their partitions.
 type layout struct {
 	// uris has the CloudEvents source of each topic. It names the cluster and the topic's id, because offsets mean
 	// something only together with both.
@@ -40,16 +40,21 @@ type layout struct {
 	unavailable map[partition]error
 }
 
-// fetchLayout fails if a topic is missing, or if no partition is available.
+// fetchLayout reads the current layout of the topics. It fails if a topic is missing or no partition is available.
 func fetchLayout(ctx context.Context, client *kgo.Client, topics []string) (*layout, error) {
-	admin, taken := kadm.NewClient(client), time.Now()
+	admin := kadm.NewClient(client)
+	taken := time.Now()
 	meta, err := admin.Metadata(ctx, topics...)
 	if err != nil {
 		return nil, fmt.Errorf("read metadata: %w", err)
 	}
+
 	l := &layout{
-		uris: map[string]string{}, ids: map[string][16]byte{}, taken: taken,
-		partitions: map[partition]bounds{}, unavailable: map[partition]error{},
+		uris:        map[string]string{},
+		ids:         map[string][16]byte{},
+		taken:       taken,
+		partitions:  map[partition]bounds{},
+		unavailable: map[partition]error{},
 	}
 	for name, t := range meta.Topics {
 		if t.Err != nil {
@@ -58,6 +63,7 @@ func fetchLayout(ctx context.Context, client *kgo.Client, topics []string) (*lay
 		l.ids[name] = t.ID
 		l.uris[name] = fmt.Sprintf("kafka://%s/%s/%x", url.PathEscape(meta.Cluster), name, t.ID[:])
 	}
+
 	starts, startsErr := admin.ListStartOffsets(ctx, topics...)
 	ends, endsErr := admin.ListCommittedOffsets(ctx, topics...)
 	meta.Topics.EachPartition(func(d kadm.PartitionDetail) {
@@ -70,6 +76,7 @@ func fetchLayout(ctx context.Context, client *kgo.Client, topics []string) (*lay
 		}
 		l.partitions[p] = bounds{start, end, d.Leader}
 	})
+
 	if err := l.incomplete(); err != nil && len(l.partitions) == 0 {
 		return nil, err
 	}

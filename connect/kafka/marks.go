@@ -12,7 +12,8 @@ import (
 	"penstock/plugin"
 )
 
-// The records of one emitter in the compacted topic. PREFIX is Instance.Key and "/v1/". Kafka's CRC covers them.
+// Each emitter keeps the following records in the compacted marks topic, where Kafka's CRC protects them. PREFIX is
+// Instance.Key followed by "/v1/".
 //
 //	key               value
 //	PREFIX epoch      the epoch of the last writer, in decimal
@@ -66,15 +67,19 @@ func (m *marks) add(job string, seqs []uint64, settledBelow uint64) []*kgo.Recor
 		m.blocks[id] = b
 		records = append(records, m.record(id.String(), b[:]))
 	}
+
 	plugin.SetGauge("marks_bytes", float64(len(m.blocks)*len(block{})))
 	return records
 }
 
+// prune forgets the emitter's own blocks below the given number, and returns the tombstones that delete them from the
+// topic.
 func (m *marks) prune(below uint64) (tombstones []*kgo.Record) {
 	if below <= m.pruned {
 		return nil
 	}
 	m.pruned = below
+
 	for id := range m.blocks {
 		if id.job == "" && id.number < below {
 			delete(m.blocks, id)
@@ -92,12 +97,14 @@ func (m *marks) record(name string, value []byte) *kgo.Record {
 
 var errSuperseded = errors.New("the emitter has a newer owner")
 
-// load applies one record of the topic. It fails for a former owner, whose marks a later one may have deleted.
+// load applies one record of the marks topic. It returns errSuperseded if the emitter has a newer owner, which may have
+// deleted marks that this one needs.
 func (m *marks) load(r *kgo.Record) error {
 	name, ours := strings.CutPrefix(string(r.Key), m.prefix)
 	if !ours || name == barrierKey {
 		return nil
 	}
+
 	if name == epochKey {
 		epoch, err := strconv.ParseUint(string(r.Value), 10, 64)
 		if err == nil && epoch > m.epoch {
@@ -105,6 +112,7 @@ func (m *marks) load(r *kgo.Record) error {
 		}
 		return err
 	}
+
 	number, job, _ := strings.Cut(name, "/")
 	n, err := strconv.ParseUint(number, 10, 64)
 	switch id := (blockID{n, job}); {

@@ -12,8 +12,8 @@ import (
 	"penstock/plugin"
 )
 
-// monitorEvery is the pause between two looks at the topics. Tests shorten it.
-var monitorEvery = 5 * time.Second
+// monitorInterval is how often the monitor fetches the layout. Tests shorten it.
+var monitorInterval = 5 * time.Second
 
 // monitor finds new partitions and unreachable brokers, and publishes the source's progress. It has its own
 // goroutine, because the lag matters most while the node calls no Read.
@@ -23,14 +23,14 @@ type monitor struct {
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 
-	// run owns these.
+	// These fields are only used by run.
 	groupFails  bool
 	unavailable int
 
 	mu     sync.Mutex
 	acked  map[partition]int64
 	layout *layout // nil once Read has taken it
-	err    error   // of the last look
+	err    error   // from the last fetch of the layout
 }
 
 func startMonitor(client *kgo.Client, cfg sourceConfig, l *layout, committed []*plugin.Offset) *monitor {
@@ -47,11 +47,13 @@ func (m *monitor) run(ctx context.Context, l *layout) {
 			m.reportUnavailable(l)
 			m.publish(ctx, l)
 		}
+
 		select {
-		case <-time.After(monitorEvery):
+		case <-time.After(monitorInterval):
 		case <-ctx.Done():
 			return
 		}
+
 		var err error
 		l, err = fetchLayout(ctx, m.client, m.cfg.Topics)
 		m.mu.Lock()
@@ -64,6 +66,7 @@ func (m *monitor) reportUnavailable(l *layout) {
 	before := m.unavailable
 	m.unavailable = len(l.unavailable)
 	plugin.SetGauge("partitions_unavailable", float64(m.unavailable))
+
 	switch {
 	case m.unavailable > before:
 		slog.Warn("partitions are unavailable; reading the others", "partitions", m.unavailable, "error", l.incomplete())
@@ -72,7 +75,8 @@ func (m *monitor) reportUnavailable(l *layout) {
 	}
 }
 
-// publish sets the gauges and the group's offsets. Only monitoring tools read those, so a failure stops nothing.
+// publish updates the gauges and the consumer group's offsets. Only monitoring tools read them, so a failure is just
+// logged.
 func (m *monitor) publish(ctx context.Context, l *layout) {
 	var lag int64
 	var offsets kadm.Offsets
@@ -85,8 +89,10 @@ func (m *monitor) publish(ctx context.Context, l *layout) {
 		}
 	}
 	m.mu.Unlock()
+
 	plugin.SetGauge("lag_records", float64(lag))
 	plugin.SetGauge("partitions", float64(len(l.partitions)))
+
 	if m.cfg.Group == "" || len(offsets) == 0 {
 		return
 	}
@@ -97,11 +103,12 @@ func (m *monitor) publish(ctx context.Context, l *layout) {
 	m.groupFails = err != nil
 }
 
-// newLayout returns each layout once, and nil in between. It drops a layout from before since, whose ends the
-// source may have passed.
+// newLayout returns the layout fetched since the previous call, if any. It discards one that was taken before since,
+// because the source may already have read past its end offsets.
 func (m *monitor) newLayout(since time.Time) (*layout, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	l := m.layout
 	m.layout = nil
 	if l != nil && l.taken.Before(since) {

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// tokenTimeout is below retryFor, so that the node learns that the token server is at fault.
+	// tokenTimeout is below retryTimeout, so that the node learns that the token server is at fault.
 	tokenTimeout = 4 * time.Second
 	// maxTokenReuse bounds how long new connections try a token that was revoked, or whose life is unknown.
 	maxTokenReuse = time.Minute
@@ -41,7 +41,7 @@ func (s *tokenSource) validate() error {
 	if s == nil || s.ClientID == "" || s.ClientSecret == "" {
 		return errors.New("sasl.oauth2: want token_url, client_id and client_secret")
 	}
-	if u, err := url.Parse(s.TokenURL); err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
+	if u, err := url.Parse(s.TokenURL); err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {
 		return errors.New("sasl.oauth2.token_url: want an absolute URL with http or https")
 	}
 	if s.Style == "" {
@@ -50,7 +50,7 @@ func (s *tokenSource) validate() error {
 	return oneOf("sasl.oauth2.style", s.Style, "basic", "post")
 }
 
-// get returns a token for one login. Its errors have the class auth, and no token.
+// get returns a token for one login. Its errors are auth errors and never contain a token.
 func (s *tokenSource) get(ctx context.Context, brokers *config.TLS) (string, error) {
 	s.setUp.Do(func() {
 		s.cache.Timeout = tokenTimeout
@@ -60,11 +60,12 @@ func (s *tokenSource) get(ctx context.Context, brokers *config.TLS) (string, err
 	// A login waits a little longer than one request, so that it can report how the request ended.
 	ctx, cancel := context.WithTimeout(ctx, tokenTimeout+time.Second/2)
 	defer cancel()
+
 	token, err := s.cache.Get(ctx, "", func(ctx context.Context) (string, time.Duration, error) {
 		return s.fetch(ctx, brokers)
 	})
 	if err != nil {
-		// %v, because the client would take a network error for a broker's, and retry it without a word.
+		// Don't wrap err. The Kafka client would mistake a network error for a broker failure, and retry it silently.
 		return "", plugin.Auth(fmt.Errorf("get a token: %v", err))
 	}
 	return token, nil
@@ -98,6 +99,7 @@ func tokenServerTLS(brokers *config.TLS) (*tls.Config, error) {
 	if c == nil {
 		return nil, err
 	}
+
 	c.ServerName = ""
 	if system, err := x509.SystemCertPool(); err == nil {
 		system.AppendCertsFromPEM([]byte(brokers.CA))

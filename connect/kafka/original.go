@@ -18,8 +18,8 @@ import (
 	"penstock/plugin"
 )
 
-// The extensions from which the sink restores a record. Each part is URL-encoded. A long value continues in NAME2,
-// NAME3 and so on.
+// These extensions let the sink reconstruct the original record. Each part is URL-encoded, and a long value continues in
+// NAME2, NAME3 and so on.
 //
 //	kafkakey       "null", or "=" and the key
 //	kafkaheaders   NAME=VALUE&NAME=VALUE in their order; a null value has no "="; absent without headers
@@ -30,7 +30,7 @@ const (
 	envelopeExtension = "kafkaenvelope"
 )
 
-// original has the parts of a record that the attributes and the data of its event do not tell.
+// original holds the parts of a record that cannot be recovered from its event's attributes and data.
 type original struct {
 	key      []byte
 	headers  []kgo.RecordHeader
@@ -42,14 +42,16 @@ func isOriginal(extension string) bool {
 	return name == keyExtension || name == headersExtension || name == envelopeExtension
 }
 
-// attach replaces the extensions that the record brought along from an earlier topic.
+// attach stores o in the extensions of e, replacing any that the record carried over from an earlier topic.
 func (o original) attach(e *plugin.Event) {
 	e.Extensions = slices.DeleteFunc(e.Extensions, func(x *plugin.Extension) bool { return isOriginal(x.Name) })
+
 	if o.key == nil {
 		setLong(e, keyExtension, "null")
 	} else {
 		setLong(e, keyExtension, "="+escape(o.key))
 	}
+
 	var headers []string
 	for _, h := range o.headers {
 		if name := url.QueryEscape(h.Key); h.Value != nil {
@@ -58,24 +60,28 @@ func (o original) attach(e *plugin.Event) {
 			headers = append(headers, name)
 		}
 	}
-	if strings.Join(headers, "") == "" { // one "&" for each header, so that a single one differs from none
+
+	// If all headers are empty, write one "&" for each, so that a single empty header is distinguishable from none.
+	if strings.Join(headers, "") == "" {
 		headers = append(headers, "")
 	}
 	setLong(e, headersExtension, strings.Join(headers, "&"))
+
 	if v := o.envelope; v != nil {
 		setLong(e, envelopeExtension, v.form+"&"+escape(v.before)+"&"+escape(v.after))
 	}
 }
 
-// originalOf reports false if no Kafka source has made the event.
+// originalOf reverses attach. It returns false if the event did not come from a Kafka source.
 func originalOf(e *plugin.Event) (o original, ok bool) {
-	key := long(e, keyExtension)
+	key := getLong(e, keyExtension)
 	if escaped, present := strings.CutPrefix(key, "="); present {
 		o.key = unescape(escaped)
 	} else if key != "null" {
 		return o, false
 	}
-	switch headers := long(e, headersExtension); {
+
+	switch headers := getLong(e, headersExtension); {
 	case headers == "":
 	case strings.Trim(headers, "&") == "":
 		o.headers = make([]kgo.RecordHeader, len(headers))
@@ -89,30 +95,35 @@ func originalOf(e *plugin.Event) (o original, ok bool) {
 			o.headers = append(o.headers, h)
 		}
 	}
-	if parts := strings.Split(long(e, envelopeExtension), "&"); len(parts) == 3 && forms[parts[0]] != nil {
+
+	if parts := strings.Split(getLong(e, envelopeExtension), "&"); len(parts) == 3 && forms[parts[0]] != nil {
 		o.envelope = &envelope{parts[0], unescape(parts[1]), unescape(parts[2])}
 	}
 	return o, true
 }
 
-// restore returns the record of an event whose data is value. It returns nil if that record would say something else than
-// the event. Any producer can set the extensions, and the channel's types, schema and filters have seen only the event.
+// restore rebuilds the original record of an event whose data is value. It returns nil if the record would contradict the
+// event, because any producer can set these extensions, and the channel's types, schema and filters were only applied to
+// the event.
 func (o original) restore(e *plugin.Event, value []byte) *kgo.Record {
 	r := &kgo.Record{Key: o.key, Headers: o.headers, Value: o.envelope.around(value)}
+
 	var reader binding.Settings
 	if o.envelope == nil {
 		reader.ContentType = "application/octet-stream" // the source may not have looked for an unlabelled envelope
 	}
 	m, _, structured := reader.Unwrap(messageOf(r))
-	if structured != (o.envelope != nil) || !bytes.Equal(m.Data, value) || o.key != nil && orderKeyOf(o.key) != e.OrderKey() {
+	keyDiffers := o.key != nil && orderKeyOf(o.key) != e.OrderKey()
+	if structured != (o.envelope != nil) || !bytes.Equal(m.Data, value) || keyDiffers {
 		return nil
 	}
-	var told plugin.Event
-	reader.Fill(&told, m)
-	if cmp.Or(told.Type, e.Type) != e.Type || cmp.Or(told.Subject, e.Subject) != e.Subject || cmp.Or(told.DataSchema, e.DataSchema) != e.DataSchema {
+
+	var decoded plugin.Event
+	reader.Fill(&decoded, m)
+	if cmp.Or(decoded.Type, e.Type) != e.Type || cmp.Or(decoded.Subject, e.Subject) != e.Subject || cmp.Or(decoded.DataSchema, e.DataSchema) != e.DataSchema {
 		return nil
 	}
-	for _, x := range told.Extensions {
+	for _, x := range decoded.Extensions {
 		if !isOriginal(x.Name) && !slices.Contains(replacedExtensions, x.Name) && x.Value != e.Extension(x.Name) {
 			return nil
 		}
@@ -125,7 +136,7 @@ var replacedExtensions = []string{"partitionkey", "producerid", "producersource"
 
 func escape(b []byte) string { return url.QueryEscape(string(b)) }
 
-// unescape never returns nil. It keeps a text that escape has not written as it is.
+// unescape reverses escape, and returns malformed text unchanged. The result is never nil.
 func unescape(text string) []byte {
 	if plain, err := url.QueryUnescape(text); err == nil {
 		text = plain
@@ -133,7 +144,8 @@ func unescape(text string) []byte {
 	return append([]byte{}, text...)
 }
 
-// setLong needs no limit, because the node makes poison of an event with too many extensions.
+// setLong splits value across as many extensions as it takes. It needs no limit, because the node treats an event with too
+// many extensions as poison.
 func setLong(e *plugin.Event, name, value string) {
 	for n := 1; value != ""; n++ {
 		size := min(len(value), binding.MaxAttributeBytes)
@@ -142,7 +154,8 @@ func setLong(e *plugin.Event, name, value string) {
 	}
 }
 
-func long(e *plugin.Event, name string) (value string) {
+// getLong returns a value that was stored by setLong.
+func getLong(e *plugin.Event, name string) (value string) {
 	for n := 1; ; n++ {
 		part := e.Extension(partName(name, n))
 		value += part
@@ -194,7 +207,7 @@ func quote(data []byte, escapeHTML bool) []byte {
 	return bytes.TrimSpace(out.Bytes())
 }
 
-// maxWholeValue limits a value that is kept beside its data, because no form gives its escapes.
+// maxWholeValue is the largest value that is stored in full when none of the forms reproduces its escaping.
 const maxWholeValue = 32 << 10
 
 func envelopeOf(value []byte, at binding.Span, data []byte) *envelope {
@@ -204,6 +217,7 @@ func envelopeOf(value []byte, at binding.Span, data []byte) *envelope {
 			return &envelope{form, before, after}
 		}
 	}
+
 	switch {
 	case len(value) <= maxWholeValue:
 		return &envelope{"none", value, nil}

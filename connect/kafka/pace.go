@@ -6,7 +6,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// The bounds for the bytes of one transaction. A larger event goes alone.
+// These bound the size of one transaction. A larger event gets a transaction of its own.
 const (
 	minPartBytes = 4 << 10
 	maxPartBytes = 2 << 20
@@ -18,6 +18,7 @@ type pace struct {
 	took  time.Duration // the last transaction that committed
 }
 
+// committed adjusts the size limit after a successful transaction, depending on how much of its time budget it used.
 func (p *pace) committed(size int, took, budget time.Duration) {
 	p.took = took
 	switch {
@@ -28,21 +29,22 @@ func (p *pace) committed(size int, took, budget time.Duration) {
 	}
 }
 
-// shrink follows a transaction that ran out of time. It reports whether the next one will be smaller.
+// shrink lowers the size limit after a transaction has timed out. It reports whether the next transaction will be smaller.
 func (p *pace) shrink(size int) bool {
 	p.bytes = max(size/4, minPartBytes)
 	return p.bytes < size
 }
 
-// leading returns the number and the size of the items for the next transaction. An item above the topic's limit goes
+// nextPart returns the number and the size of the items for the next transaction. An item above the topic's limit goes
 // alone, because Kafka will probably reject it, and would fail the others with it.
-func leading(items []item, partBytes, topicLimit int) (n, size int) {
+func nextPart(items []item, partBytes, topicLimit int) (n, size int) {
 	for _, it := range items {
 		own := sizeOf(it.record)
 		alone := batchOverhead+own > topicLimit
 		if n > 0 && (alone || size+own > partBytes) {
 			break
 		}
+
 		n++
 		size += own
 		if alone {

@@ -35,10 +35,12 @@ func openProducer(ctx context.Context, cfg sinkConfig, in *plugin.Instance) (*pr
 		return nil, err
 	}
 	defer reader.Close()
+
 	p := &producer{cfg: cfg, marks: newMarks(cfg.MarksTopic, in)}
 	if p.maxBytes, err = prepareTopics(ctx, reader, cfg); err != nil {
 		return nil, err
 	}
+
 	p.client, err = cfg.client(
 		kgo.TransactionalID(cfg.TransactionalIDPrefix+in.Key()), kgo.TransactionTimeout(time.Duration(cfg.TransactionTimeout)),
 		kgo.RecordPartitioner(partitioner{cfg.MarksTopic}), kgo.ProducerBatchMaxBytesFn(cfg.maxBytesOf),
@@ -47,6 +49,7 @@ func openProducer(ctx context.Context, cfg sinkConfig, in *plugin.Instance) (*pr
 		return nil, err
 	}
 	p.close = sync.OnceFunc(p.client.Close)
+
 	if err := p.loadMarks(ctx, reader); err != nil {
 		p.close()
 		return nil, err
@@ -69,10 +72,12 @@ func (p *producer) loadMarks(ctx context.Context, reader *kgo.Client) error {
 	} else if err != nil {
 		return fmt.Errorf("take the transactional id: %w", err)
 	}
+
 	barrier := p.marks.barrier()
 	if err := p.commit(ctx, nil, []*kgo.Record{barrier}); err != nil {
 		return err
 	}
+
 	reader.AddConsumePartitions(map[string]map[int32]kgo.Offset{barrier.Topic: {0: kgo.NewOffset().AtStart()}})
 	for {
 		fetches := reader.PollFetches(ctx)
@@ -96,23 +101,31 @@ func (p *producer) commit(ctx context.Context, events, marks []*kgo.Record) erro
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout,
 		fmt.Errorf("not done within the transaction_timeout of %s: %w", timeout, context.DeadlineExceeded))
 	defer cancel()
-	defer context.AfterFunc(ctx, p.close)() // the client never gives up a request that the broker may have seen
+
+	// Closing the client is the only way to cancel a request that the broker may have seen.
+	defer context.AfterFunc(ctx, p.close)()
+
 	began := time.Now()
 	if err := p.client.BeginTransaction(); err != nil {
 		return fmt.Errorf("begin a transaction: %w", cmp.Or(context.Cause(ctx), err))
 	}
+
 	if err := p.produceAll(ctx, events, marks); err != nil {
-		_ = p.client.EndTransaction(ctx, kgo.TryAbort) // else the next producer or the timeout aborts it
+		// If the abort fails, the next producer or the timeout aborts the transaction.
+		_ = p.client.EndTransaction(ctx, kgo.TryAbort)
 		return err
 	}
+
 	if err := p.client.EndTransaction(ctx, kgo.TryCommit); err != nil {
 		return fmt.Errorf("commit the transaction: %w", cmp.Or(context.Cause(ctx), err))
 	}
+
 	plugin.SetGauge("transaction_seconds", time.Since(began).Seconds())
 	return nil
 }
 
-// produceAll sends no more at once than one record batch may hold, because all of it may go to one partition.
+// produceAll writes the events and marks in chunks that fit one record batch, because a whole chunk may go to the same
+// partition.
 func (p *producer) produceAll(ctx context.Context, events, marks []*kgo.Record) error {
 	size := batchOverhead
 	for i, r := range events {
@@ -123,10 +136,13 @@ func (p *producer) produceAll(ctx context.Context, events, marks []*kgo.Record) 
 			return p.produceAll(ctx, events[i:], marks)
 		}
 	}
+
 	if err := p.produce(ctx, slices.Concat(events, marks)); err != nil {
 		return err
 	}
-	if size > p.maxBytes { // Kafka has taken it, so the limit may be higher now
+
+	// If Kafka accepted more than we expected, the topic's limit may have been raised.
+	if size > p.maxBytes {
 		if limit, err := maxBytesOf(ctx, kadm.NewClient(p.client), p.cfg.Topic); err == nil {
 			p.maxBytes = limit
 		}

@@ -45,7 +45,10 @@ func TestSourceReadsWhatTheSDKAndTheSinkWrite(t *testing.T) {
 
 func TestEventHasTheCoordinatesKeyAndHeadersOfItsRecord(t *testing.T) {
 	e := (&sourceConfig{Headers: true}).eventOf(&kgo.Record{
-		Offset: 17, Key: []byte{0, 0xff}, Timestamp: time.Unix(1, 0), Headers: headers("ce_type", "paid", "b", "\xff"),
+		Offset:    17,
+		Key:       []byte{0, 0xff},
+		Timestamp: time.Unix(1, 0),
+		Headers:   headers("ce_type", "paid", "b", "\xff"),
 	}, "orders/2", "kafka://c")
 	got, err := e.AppendJSON(nil)
 	require.NoError(t, err)

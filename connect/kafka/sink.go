@@ -13,6 +13,9 @@ import (
 	"penstock/plugin"
 )
 
+// sinkConfig is the configuration of a Kafka emitter. Mode is the CloudEvents content mode, "binary" or "structured", or
+// else "original", which restores the record of an event that came from Kafka and uses "binary" for other events.
+// MarksTopic records which events have been written, in the same transaction, so that a retry does not duplicate them.
 type sinkConfig struct {
 	connection
 	Topic                 string `json:"topic"`
@@ -23,13 +26,18 @@ type sinkConfig struct {
 	TransactionTimeout config.Duration `json:"transaction_timeout"`
 }
 
+// sinkConfigOf decodes the instance's configuration over the defaults, and validates it without connecting.
 func sinkConfigOf(in *plugin.Instance) (sinkConfig, error) {
 	c := sinkConfig{
-		Mode: "original", MarksTopic: "penstock-marks", TransactionalIDPrefix: "penstock/", TransactionTimeout: config.Duration(20 * time.Second),
+		Mode:                  "original",
+		MarksTopic:            "penstock-marks",
+		TransactionalIDPrefix: "penstock/",
+		TransactionTimeout:    config.Duration(20 * time.Second),
 	}
 	if err := in.DecodeConfig(&c); err != nil {
 		return c, err
 	}
+
 	if c.Topic == c.MarksTopic {
 		return c, errors.New("marks_topic: must differ from topic")
 	}
@@ -49,7 +57,7 @@ func (Sink) Describe(in *plugin.Instance) (*plugin.Description, error) {
 	return &plugin.Description{Exactness: plugin.ExactnessTransaction, JoinsBatches: true}, err
 }
 
-// Open leaves connecting to Deliver, which has to do that after each failure anyway.
+// Open returns a sink without connecting, since Deliver has to reconnect after each failure anyway.
 func (Sink) Open(_ context.Context, in *plugin.Instance) (plugin.Sink, error) {
 	cfg, err := sinkConfigOf(in)
 	if err != nil {
@@ -90,17 +98,22 @@ type attempt struct {
 func (s *sink) Deliver(ctx context.Context, batch *plugin.SinkBatch) ([]*plugin.Result, error) {
 	ctx, cancel := beforeDeadline(ctx)
 	defer cancel()
-	a, items := &attempt{sink: s, batch: batch, allowed: timeLeft(ctx)}, s.encode(batch)
+
+	a := &attempt{sink: s, batch: batch, allowed: timeLeft(ctx)}
+	items := s.encode(batch)
+
 	select {
 	case s.turn <- struct{}{}:
 		defer func() { <-s.turn }()
 	case <-ctx.Done():
 		return nil, fmt.Errorf("wait for earlier transactions: %w", ctx.Err())
 	}
+
 	err := classify(a.writeInParts(ctx, items))
 	if len(a.results) == 0 {
 		return nil, err
 	}
+
 	for len(a.results) < len(items) {
 		a.results = append(a.results, plugin.Failed(plugin.ClassOf(err), err))
 	}
@@ -116,9 +129,12 @@ func timeLeft(ctx context.Context) time.Duration {
 
 func (s *sink) encode(batch *plugin.SinkBatch) []item {
 	defaultKey := ""
-	if batch.Ordered { // records without a key would spread over the partitions
+
+	// Records without a key would be spread over the partitions and lose their order.
+	if batch.Ordered {
 		defaultKey = s.instance.Channel
 	}
+
 	items := make([]item, len(batch.Deliveries))
 	for i, d := range batch.Deliveries {
 		items[i].seq = d.Seq
@@ -127,7 +143,8 @@ func (s *sink) encode(batch *plugin.SinkBatch) []item {
 	return items
 }
 
-// writeInParts commits parts that fit the time, so that a slow link still makes progress.
+// writeInParts splits the items into transactions that are small enough to finish in time, so that a slow link still makes
+// progress.
 func (a *attempt) writeInParts(ctx context.Context, items []item) error {
 	budget := min(time.Duration(a.cfg.TransactionTimeout), a.allowed)
 	inherited := a.producer != nil
@@ -138,16 +155,21 @@ func (a *attempt) writeInParts(ctx context.Context, items []item) error {
 		if err := a.connect(ctx); err != nil {
 			return err
 		}
+
 		rest := items[len(a.results):]
-		n, size := leading(rest, a.pace.bytes, a.producer.maxBytes)
+		n, size := nextPart(rest, a.pace.bytes, a.producer.maxBytes)
 		began := time.Now()
 		err := a.bisect(ctx, rest[:n])
-		switch slow := errors.Is(err, context.DeadlineExceeded); {
+
+		timedOut := errors.Is(err, context.DeadlineExceeded)
+		switch {
 		case err == nil:
 			a.pace.committed(size, time.Since(began), budget)
-		case slow && n > 1 && a.pace.shrink(size) && ctx.Err() == nil:
-		case inherited && !slow && a.producer == nil && !errors.Is(err, errHeldBack) && ctx.Err() == nil:
-			inherited = false // Kafka may have expired or fenced the producer since the last attempt
+		case timedOut && n > 1 && a.pace.shrink(size) && ctx.Err() == nil:
+		// Retry with a smaller transaction.
+		case inherited && !timedOut && a.producer == nil && !errors.Is(err, errHeldBack) && ctx.Err() == nil:
+			// Kafka may have expired or fenced the producer since the last attempt, so retry once with a new one.
+			inherited = false
 		default:
 			return err
 		}
@@ -159,6 +181,7 @@ func (s *sink) connect(ctx context.Context) (err error) {
 	if s.producer != nil || s.superseded != nil {
 		return s.superseded
 	}
+
 	err = awaitCoordinator(ctx, func() (err error) {
 		s.producer, err = openProducer(ctx, s.cfg, s.instance)
 		return err
@@ -171,13 +194,14 @@ func (s *sink) connect(ctx context.Context) (err error) {
 
 var errHeldBack = errors.New("an earlier event of the batch is rejected")
 
-// bisect halves a rejected part until the bad event stands alone, because Kafka fails its neighbours with it. It stops
-// at any other error.
+// bisect writes part. Kafka fails the neighbours of a bad event along with it, so after a rejection bisect retries each
+// half until the bad event is isolated. It stops at any other error.
 func (a *attempt) bisect(ctx context.Context, part []item) error {
 	err := a.write(ctx, part)
 	if !errors.Is(err, errRejected) {
 		return err
 	}
+
 	if len(part) == 1 {
 		a.results = append(a.results, plugin.Failed(plugin.ClassPermanent, withCode(err)))
 		if a.batch.Parks {
@@ -185,6 +209,7 @@ func (a *attempt) bisect(ctx context.Context, part []item) error {
 		}
 		return nil
 	}
+
 	if err := a.bisect(ctx, part[:len(part)/2]); err != nil {
 		return err
 	}
@@ -196,6 +221,7 @@ func (a *attempt) write(ctx context.Context, part []item) error {
 	if err := a.connect(ctx); err != nil {
 		return err
 	}
+
 	var results []*plugin.Result
 	var records []*kgo.Record
 	var seqs []uint64
@@ -206,12 +232,14 @@ func (a *attempt) write(ctx context.Context, part []item) error {
 		case it.err != nil:
 			return fmt.Errorf("%w: %w", errRejected, it.err)
 		default:
-			r := &kgo.Record{Topic: it.record.Topic, Key: it.record.Key, Value: it.record.Value, Headers: it.record.Headers} // the client changes it
+			// Copy the record, because the client modifies it.
+			r := &kgo.Record{Topic: it.record.Topic, Key: it.record.Key, Value: it.record.Value, Headers: it.record.Headers}
 			results = append(results, plugin.Delivered())
 			records = append(records, r)
 			seqs = append(seqs, it.seq)
 		}
 	}
+
 	if len(records) > 0 {
 		if err := a.producer.commit(ctx, records, a.producer.marks.add(a.batch.Job, seqs, a.batch.SettledBelow)); err != nil {
 			// The transaction may have committed. Only a new producer can find out, from the marks.
@@ -220,6 +248,7 @@ func (a *attempt) write(ctx context.Context, part []item) error {
 			return err
 		}
 	}
+
 	a.results = append(a.results, results...)
 	return nil
 }

@@ -157,7 +157,8 @@ func TestABatchThatOutlastsATransactionArrivesInParts(t *testing.T) {
 	login := b.newUser()
 	b.allow(kadm.NewACLs().Topics(b.Name).TransactionalIDs(b.Name).ResourcePatternType(kadm.ACLPatternPrefixed).Operations(kadm.OpAll))
 	resp, err := b.Admin.AlterClientQuotas(b.ctx, []kadm.AlterClientQuotaEntry{{
-		Entity: kadm.ClientQuotaEntity{{Type: "user", Name: &b.Name}}, Ops: []kadm.AlterClientQuotaOp{{Key: "producer_byte_rate", Value: 200_000}},
+		Entity: kadm.ClientQuotaEntity{{Type: "user", Name: &b.Name}},
+		Ops:    []kadm.AlterClientQuotaOp{{Key: "producer_byte_rate", Value: 200_000}},
 	}})
 	require.NoError(t, cmp.Or(err, resp[0].Err))
 	config := login.With(suite.Map{"transaction_timeout": "2s"})

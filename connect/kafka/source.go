@@ -41,6 +41,7 @@ func sourceConfigOf(in *plugin.Instance) (sourceConfig, error) {
 	if err := in.DecodeConfig(&c); err != nil {
 		return c, err
 	}
+
 	errs := []error{c.validate(), c.Validate(), oneOf("start", c.Start, "earliest", "latest"), oneOf("on_gap", c.OnGap, "stop", "skip")}
 	if len(c.Topics) == 0 || len(c.Topics) > maxTopics {
 		errs = append(errs, fmt.Errorf("topics: got %d, want 1 to %d", len(c.Topics), maxTopics))
@@ -67,10 +68,12 @@ func (Source) Cleanup(context.Context, *plugin.Instance) error { return nil }
 func (Source) Open(ctx context.Context, req *plugin.OpenSourceRequest) (plugin.Source, error) {
 	ctx, cancel := beforeDeadline(ctx)
 	defer cancel()
+
 	s, err := newSource(req)
 	if err != nil {
 		return nil, err
 	}
+
 	if err = s.rewind(ctx); err == nil {
 		err = s.verify(ctx)
 	}
@@ -78,48 +81,57 @@ func (Source) Open(ctx context.Context, req *plugin.OpenSourceRequest) (plugin.S
 		s.client.Close()
 		return nil, classify(err)
 	}
+
 	s.monitor = startMonitor(s.client, s.cfg, s.layout, req.Offsets)
 	return s, nil
 }
 
-// source is an open source. Only Read uses its fields, except for monitor and breaks.
+// source is an open source. Only Read uses its fields, except for monitor and connFailures.
 type source struct {
-	cfg     sourceConfig
-	client  *kgo.Client
-	monitor *monitor
-	breaks  breaks
+	cfg          sourceConfig
+	client       *kgo.Client
+	monitor      *monitor
+	connFailures connFailures
 
-	skipGap    bool // until the first batch
-	checkpoint checkpoint
-	crowded    bool // the checkpoint has no space for all last records
-	layout     *layout
-	cursors    map[partition]*cursor
-	unverified []*cursor
-	fetched    []*kgo.Record
-	oversized  map[*kgo.Record]int64 // stand-ins in fetched, and the first offsets of their batches
-	moved      map[*cursor]bool      // their offsets go into the next batch
+	skipGap        bool // until the first batch
+	checkpoint     checkpoint
+	checkpointFull bool // the checkpoint has no space for all last records
+	layout         *layout
+	cursors        map[partition]*cursor
+	unverified     []*cursor
+	fetched        []*kgo.Record
+	oversized      map[*kgo.Record]int64 // stand-ins in fetched, and the first offsets of their batches
+	moved          map[*cursor]bool      // their offsets go into the next batch
 }
 
 func newSource(req *plugin.OpenSourceRequest) (s *source, err error) {
-	s = &source{skipGap: req.SkipGap, cursors: cursorsOf(req.Offsets), oversized: map[*kgo.Record]int64{}, moved: map[*cursor]bool{}}
+	s = &source{
+		skipGap:   req.SkipGap,
+		cursors:   cursorsOf(req.Offsets),
+		oversized: map[*kgo.Record]int64{},
+		moved:     map[*cursor]bool{},
+	}
+
 	if s.cfg, err = sourceConfigOf(req.Instance); err != nil {
 		return nil, plugin.Permanent(err)
 	}
 	if s.checkpoint, err = decodeCheckpoint(req.Checkpoint, s.cursors); err != nil {
 		return nil, plugin.Permanent(fmt.Errorf("read the checkpoint: %w", err))
 	}
+
 	s.client, err = s.cfg.client(
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.KeepControlRecords(),                    // so that offsets pass the markers of transactions
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()), // never skip records silently
 		kgo.FetchMaxBytes(fetchBytes), kgo.MaxConcurrentFetches(maxFetches), kgo.FetchMaxWait(fetchWait),
-		kgo.MaxDecompressBatchBytes(maxDecompressed()), kgo.WithHooks(&s.breaks),
+		kgo.MaxDecompressBatchBytes(maxDecompressed()), kgo.WithHooks(&s.connFailures),
 	)
 	return s, err
 }
 
-// maxDecompressed is a quarter of max_memory, of which the node passes three quarters as GOMEMLIMIT. With the library's
-// limit, one batch would get the process killed again and again, and nothing would name that batch.
+// maxDecompressed returns the limit for a decompressed batch, which is a quarter of max_memory. (The node sets GOMEMLIMIT
+// to three quarters of it.) With the library's default, a single batch could get the process killed repeatedly, with
+// nothing to identify the batch.
 func maxDecompressed() int { return int(min(debug.SetMemoryLimit(-1)/3, 1<<30)) }
 
 // rewind drops the records that the client has fetched ahead, and queues all partitions for verify.
@@ -134,11 +146,14 @@ func (s *source) rewind(ctx context.Context) error {
 	s.client.RemoveConsumePartitions(assigned)
 	s.fetched = nil
 	clear(s.oversized)
+
 	l, err := fetchLayout(ctx, s.client, s.cfg.Topics)
 	if err != nil {
 		return err
 	}
-	s.breaks.take() // verify comes after these
+
+	// Forget the connection failures so far, because every partition is about to be verified.
+	s.connFailures.take()
 	return s.adopt(l)
 }
 
@@ -146,23 +161,28 @@ func (s *source) Read(ctx context.Context, req *plugin.ReadRequest) (*plugin.Sou
 	if err := s.advance(ctx, time.Duration(req.MaxWaitMs)*time.Millisecond); err != nil {
 		return nil, classify(err)
 	}
-	if len(s.unverified) > 0 { // the first batch ends SkipGap, so it waits until all gaps are passed
+
+	// SkipGap only applies until the first batch, so hold that back until all partitions are verified.
+	if len(s.unverified) > 0 {
 		return &plugin.SourceBatch{}, nil
 	}
+
 	b := &plugin.SourceBatch{Records: s.take(int(req.MaxRecords), int(req.MaxBytes))}
 	if len(s.moved) == 0 {
 		return b, nil
 	}
+
 	for c := range s.moved {
 		b.Offsets = append(b.Offsets, &plugin.Offset{Partition: c.name(), Position: uint64(c.next)})
 	}
 	clear(s.moved)
 	s.skipGap = false
+
 	var complete bool
-	if b.Checkpoint, complete = s.checkpoint.encode(s.cursors); !complete && !s.crowded {
+	if b.Checkpoint, complete = s.checkpoint.encode(s.cursors); !complete && !s.checkpointFull {
 		slog.Warn("the checkpoint is full, so a restore of some partitions can go unnoticed; spread the topics over several sources")
 	}
-	s.crowded = !complete
+	s.checkpointFull = !complete
 	return b, nil
 }
 
@@ -177,6 +197,7 @@ func (s *source) advance(ctx context.Context, wait time.Duration) error {
 			return err
 		}
 	}
+
 	switch {
 	case len(s.unverified) > 0:
 		return s.verify(ctx)
@@ -186,13 +207,16 @@ func (s *source) advance(ctx context.Context, wait time.Duration) error {
 	return nil
 }
 
+// poll waits for records and stores them in s.fetched. It rewinds after a reconnection, or if the broker no longer has the
+// expected offsets.
 func (s *source) poll(ctx context.Context, wait time.Duration) error {
-	waiting, cancel := context.WithTimeout(ctx, wait)
+	pollCtx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	fetches := s.client.PollFetches(waiting)
+	fetches := s.client.PollFetches(pollCtx)
 	if s.reconnected() {
 		return s.rewind(ctx)
 	}
+
 	s.fetched = fetches.Records()
 	for _, e := range fetches.Errors() {
 		large, isLarge := errors.AsType[*kgo.ErrDecompressTooLarge](e.Err)
@@ -202,7 +226,7 @@ func (s *source) poll(ctx context.Context, wait time.Duration) error {
 		case truncated || errors.Is(e.Err, kerr.OffsetOutOfRange):
 			return s.rewind(ctx) // verify finds out what is missing
 		case isLarge:
-			if err := s.passOversized(ctx, large); err != nil {
+			if err := s.skipOversized(ctx, large); err != nil {
 				return err
 			}
 		default:
@@ -212,15 +236,25 @@ func (s *source) poll(ctx context.Context, wait time.Duration) error {
 	return nil
 }
 
-// passOversized puts a stand-in with the compressed bytes of a batch in the place of its records.
-func (s *source) passOversized(ctx context.Context, large *kgo.ErrDecompressTooLarge) error {
+// skipOversized skips a batch that is too large to decompress. It queues a placeholder record with the compressed bytes,
+// which convert turns into poison.
+func (s *source) skipOversized(ctx context.Context, large *kgo.ErrDecompressTooLarge) error {
 	p := partition{large.Topic, large.Partition}
 	batch, err := s.fetchBatch(ctx, p, large.Offset)
 	if err != nil {
 		return err
 	}
-	r := &kgo.Record{Topic: p.topic, Partition: p.number, Offset: large.NextOffset - 1, LeaderEpoch: large.Epoch, Value: batch.RecordBatches}
-	s.fetched, s.oversized[r] = append(s.fetched, r), large.Offset
+
+	r := &kgo.Record{
+		Topic:       p.topic,
+		Partition:   p.number,
+		Offset:      large.NextOffset - 1,
+		LeaderEpoch: large.Epoch,
+		Value:       batch.RecordBatches,
+	}
+	s.fetched = append(s.fetched, r)
+	s.oversized[r] = large.Offset
+
 	s.client.SetOffsets(map[string]map[int32]kgo.EpochOffset{p.topic: {p.number: {Epoch: large.Epoch, Offset: large.NextOffset}}})
 	return nil
 }
@@ -240,6 +274,7 @@ func (s *source) take(maxRecords, space int) (records []*plugin.Record) {
 		}
 		last[c] = r
 	}
+
 	for c, r := range last {
 		c.next = r.Offset + 1
 		c.last = identityOf(r)
@@ -248,6 +283,7 @@ func (s *source) take(maxRecords, space int) (records []*plugin.Record) {
 			c.last.sum = 0
 		}
 	}
+
 	if len(s.fetched) == 0 {
 		clear(s.oversized)
 	}
@@ -260,6 +296,7 @@ func (s *source) convert(r *kgo.Record, c *cursor) *plugin.Record {
 	if !ok {
 		return &plugin.Record{Event: s.cfg.eventOf(r, c.name(), uri)}
 	}
+
 	return &plugin.Record{
 		Event: &plugin.Event{Id: fmt.Sprintf("%s/%d", c.name(), first), Source: uri, Type: s.cfg.Type, Data: r.Value},
 		Poison: fmt.Sprintf("the record batch with the offsets %d to %d decompresses to more than %d MiB, a quarter of max_memory",

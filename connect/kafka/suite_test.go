@@ -23,10 +23,13 @@ func startSystem(t *testing.T, config func(*brokers) suite.Map, lostRequest stri
 	parallel(t)
 	b := topicIn(t, kafkatest.Start(t, kafkatest.Options{Proxy: true}), 3, "max.message.bytes=20000")
 	return b, suite.System{
-		Connector: "kafka", Config: config(b).With(b.loginAs("PLAIN", kafkatest.User, kafkatest.Password)),
-		WrongCredentials: b.loginAs("PLAIN", kafkatest.User, "mistyped"), Denied: "SASL_AUTHENTICATION_FAILED",
-		Stop: b.Brokers[0].Stop, Start: func() { b.Brokers[0].Start(t); b.AwaitLeaders() },
-		LoseResponse: func() { b.Proxy.LoseResponse(lostRequest) },
+		Connector:        "kafka",
+		Config:           config(b).With(b.loginAs("PLAIN", kafkatest.User, kafkatest.Password)),
+		WrongCredentials: b.loginAs("PLAIN", kafkatest.User, "mistyped"),
+		Denied:           "SASL_AUTHENTICATION_FAILED",
+		Stop:             b.Brokers[0].Stop,
+		Start:            func() { b.Brokers[0].Start(t); b.AwaitLeaders() },
+		LoseResponse:     func() { b.Proxy.LoseResponse(lostRequest) },
 	}
 }
 
@@ -64,7 +67,9 @@ func TestSourcePassesTheFaultSuite(t *testing.T) {
 func TestSinkPassesTheFaultSuite(t *testing.T) {
 	b, system := startSystem(t, (*brokers).sinkConfig, endTxnRequest)
 	suite.Sink{
-		System: system, Exact: true, Rejected: suite.Map{"data": noise(30000)},
+		System:   system,
+		Exact:    true,
+		Rejected: suite.Map{"data": noise(30000)},
 		IDs: func() (ids []string) {
 			headers, err := b.kcat("", "-C", "-e", "-f", `%h\n`, "-X", "isolation.level=read_committed")
 			require.NoError(t, err)

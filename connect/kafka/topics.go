@@ -25,6 +25,7 @@ func prepareTopics(ctx context.Context, client *kgo.Client, cfg sinkConfig) (max
 	if maxBytes, err = maxBytesOf(ctx, admin, cfg.Topic); err != nil {
 		return 0, err
 	}
+
 	if err = requireCompaction(ctx, admin, cfg.MarksTopic); errors.Is(err, kerr.UnknownTopicOrPartition) {
 		err = createMarksTopic(ctx, admin.CreateTopics, cfg.MarksTopic)
 	}
@@ -36,6 +37,7 @@ func maxBytesOf(ctx context.Context, admin *kadm.Client, topic string) (int, err
 	if err != nil {
 		return 0, err
 	}
+
 	n, err := strconv.Atoi(limit)
 	if err != nil {
 		return 0, fmt.Errorf("read max.message.bytes of topic %s: %w", topic, err)
@@ -52,7 +54,9 @@ func createMarksTopic(ctx context.Context, create createFunc, topic string) erro
 	const brokerDefault = -1
 	settings := map[string]*string{"cleanup.policy": new("compact"), "segment.ms": new("600000")}
 	resp, err := create(ctx, 1, brokerDefault, settings, topic)
-	if err = cmp.Or(err, resp.Error()); err != nil && !errors.Is(err, kerr.TopicAlreadyExists) { // another emitter was faster
+
+	// Another emitter may have created the topic first.
+	if err = cmp.Or(err, resp.Error()); err != nil && !errors.Is(err, kerr.TopicAlreadyExists) {
 		return fmt.Errorf("create topic %s: %w", topic, err)
 	}
 	return nil
@@ -60,10 +64,13 @@ func createMarksTopic(ctx context.Context, create createFunc, topic string) erro
 
 func requireCompaction(ctx context.Context, admin *kadm.Client, topic string) error {
 	policy, err := topicSetting(ctx, admin, topic, "cleanup.policy")
-	if err == nil && policy != "compact" {
-		err = fmt.Errorf("topic %s has cleanup.policy=%s, so Kafka would delete marks; set it to compact", topic, policy)
+	if err != nil {
+		return err
 	}
-	return err
+	if policy != "compact" {
+		return fmt.Errorf("topic %s has cleanup.policy=%s, so Kafka would delete marks; set it to compact", topic, policy)
+	}
+	return nil
 }
 
 func topicSetting(ctx context.Context, admin *kadm.Client, topic, key string) (string, error) {
@@ -72,6 +79,7 @@ func topicSetting(ctx context.Context, admin *kadm.Client, topic, key string) (s
 	if err = cmp.Or(err, missing, described.Err); err != nil {
 		return "", fmt.Errorf("describe topic %s: %w", topic, err)
 	}
+
 	if value := settingOf(described, key); value != "" {
 		return value, nil
 	}

@@ -15,14 +15,15 @@ import (
 	"penstock/plugin"
 )
 
-// cursor is the place of a source. It makes sure that no message is skipped. With a durable consumer, the server has
-// the place, and the cursor knows only the stream.
+// cursor tracks the source's position and verifies that no message is skipped. With a durable consumer, the server tracks
+// the position, and the cursor only identifies the stream.
 type cursor struct {
 	*session
 	config sourceConfig
 	at     checkpoint
-	// history counts the other histories into which an operator has let the source skip. Each has its own name in the
-	// offsets, because it uses the sequences again.
+
+	// history counts how often an operator has let the source start over because the stream was recreated or restored.
+	// Sequences are reused in that case, so each history has its own name in the offsets.
 	history  int
 	next     uint64 // the stream sequence to read
 	received uint64 // the last consumer sequence
@@ -38,9 +39,12 @@ type checkpoint struct {
 	Time    time.Time `json:"time,omitzero"`    // of the message before the offset
 }
 
-// newCursor reports a gap unless the committed offset belongs to the stream's history, and nothing unread is removed.
+// newCursor returns a cursor at the committed offset. It reports a gap if the stream was recreated or restored, or if
+// unread messages were removed.
 func newCursor(ctx context.Context, opened *session, config sourceConfig, req *plugin.OpenSourceRequest) (*cursor, error) {
-	c, info := &cursor{session: opened, config: config}, opened.stream.CachedInfo()
+	c := &cursor{session: opened, config: config}
+	info := opened.stream.CachedInfo()
+
 	if len(req.Checkpoint) > 0 {
 		if err := json.Unmarshal(req.Checkpoint, &c.at); err != nil {
 			return nil, fmt.Errorf("decode the checkpoint: %w", err)
@@ -50,30 +54,35 @@ func newCursor(ctx context.Context, opened *session, config sourceConfig, req *p
 		c.at = checkpoint{Stream: config.Stream}
 	}
 	c.findOffset(req.Offsets)
-	first := max(info.State.FirstSeq, 1)
-	switch sign, err := c.otherHistory(ctx, info); {
-	case err != nil:
+
+	evidence, err := c.findDivergence(ctx, info)
+	if err != nil {
 		return nil, err
-	case sign != "" && !req.SkipGap:
+	}
+
+	first := max(info.State.FirstSeq, 1)
+	switch {
+	case evidence != "" && !req.SkipGap:
 		return nil, plugin.Gap(fmt.Errorf("it was created again or restored: %s; messages that the source has not read may be "+
-			"missing; a skip reads the stream from its start", sign))
-	case sign != "":
-		slog.Warn("reading a stream with another history from its start", "sign", sign)
+			"missing; a skip reads the stream from its start", evidence))
+	case evidence != "":
+		slog.Warn("reading a stream with another history from its start", "sign", evidence)
 		c.history++
 		c.next = first
 		c.at.Time = time.Time{}
 		c.floating = info.State.Msgs > 0
-	case c.next > 0 && c.next < first && !req.SkipGap && c.guardsStart():
+	case c.next > 0 && c.next < first && !req.SkipGap && c.removalIsGap():
 		return nil, removed(c.next, first)
 	case c.next < first:
 		c.next, c.at.Time = first, time.Time{}
 		c.floating = info.State.Msgs > 0
 	}
+
 	c.at.Created = info.Created.UTC()
 	return c, nil
 }
 
-// findOffset takes the offset of the latest history.
+// findOffset moves the cursor to the committed offset of the latest history.
 func (c *cursor) findOffset(offsets []*plugin.Offset) {
 	for _, o := range offsets {
 		suffix, later := strings.CutPrefix(o.Partition, c.config.Stream+"@")
@@ -81,15 +90,18 @@ func (c *cursor) findOffset(offsets []*plugin.Offset) {
 		if !later {
 			history, err = 0, nil
 		}
-		if err == nil && (later || o.Partition == c.config.Stream) && history >= c.history && c.config.Consumer == "" {
+
+		ours := err == nil && (later || o.Partition == c.config.Stream)
+		if ours && history >= c.history && c.config.Consumer == "" {
 			c.history, c.next = history, o.Position
 		}
 	}
 }
 
-// otherHistory returns the sign that the offset belongs to another history, or "". It prefers the last message to the
-// stream's creation time, because a complete copy of the stream is as good. Without either, it adopts what it finds.
-func (c *cursor) otherHistory(ctx context.Context, info *jetstream.StreamInfo) (sign string, err error) {
+// findDivergence describes the evidence that the stream was recreated or restored, or returns "" if there is none. A matching
+// last message takes precedence over the stream's creation time, because a complete copy of the stream is as good as the
+// original. If the checkpoint has neither, the cursor adopts what it finds.
+func (c *cursor) findDivergence(ctx context.Context, info *jetstream.StreamInfo) (evidence string, err error) {
 	if last := c.next - 1; c.next > 1 {
 		if info.State.LastSeq < last {
 			return fmt.Sprintf("sequence %d is committed, but the last is %d", last, info.State.LastSeq), nil
@@ -106,6 +118,7 @@ func (c *cursor) otherHistory(ctx context.Context, info *jetstream.StreamInfo) (
 			return fmt.Sprintf("sequence %d is another message now", last), nil
 		}
 	}
+
 	if !c.at.Created.IsZero() && !c.at.Created.Equal(info.Created) {
 		return fmt.Sprintf("it dates from %s, not from %s", info.Created.UTC().Format(time.RFC3339), c.at.Created.Format(time.RFC3339)), nil
 	}
@@ -120,6 +133,7 @@ func (c *cursor) timeOf(ctx context.Context, seq uint64) (time.Time, error) {
 	if err != nil {
 		return time.Time{}, err
 	}
+
 	var response struct {
 		Error   *jetstream.APIError
 		Message struct{ Time time.Time }
@@ -135,15 +149,22 @@ func (c *cursor) consumer(ctx context.Context, key string) (jetstream.Consumer, 
 	if c.config.Consumer != "" {
 		return c.stream.Consumer(ctx, c.config.Consumer)
 	}
-	idle := within(c.stream.CachedInfo().Config.ConsumerLimits.InactiveThreshold, time.Minute)
+
+	idle := capAt(c.stream.CachedInfo().Config.ConsumerLimits.InactiveThreshold, time.Minute)
 	return c.stream.CreateConsumer(ctx, jetstream.ConsumerConfig{
-		Description: "penstock " + key, FilterSubjects: c.config.Subjects,
-		AckPolicy: jetstream.AckNonePolicy, MemoryStorage: true, Replicas: 1, InactiveThreshold: idle,
-		DeliverPolicy: jetstream.DeliverByStartSequencePolicy, OptStartSeq: c.next,
+		Description:       "penstock " + key,
+		FilterSubjects:    c.config.Subjects,
+		AckPolicy:         jetstream.AckNonePolicy,
+		MemoryStorage:     true,
+		Replicas:          1,
+		InactiveThreshold: idle,
+		DeliverPolicy:     jetstream.DeliverByStartSequencePolicy,
+		OptStartSeq:       c.next,
 	})
 }
 
-// advance moves past the arrivals.
+// advance moves the cursor past the arrivals. It fails if they are out of order or if unread messages were removed from the
+// start of the stream.
 func (c *cursor) advance(ctx context.Context, arrivals []arrival) error {
 	var firstGap uint64
 	for _, a := range arrivals {
@@ -154,14 +175,17 @@ func (c *cursor) advance(ctx context.Context, arrivals []arrival) error {
 		if firstGap == 0 && seq.Stream > c.next && !c.floating {
 			firstGap = c.next
 		}
+
 		c.floating = false
 		c.received = seq.Consumer
 		c.next = seq.Stream + 1
 		c.at.Time = a.meta.Timestamp.UTC()
 	}
-	if firstGap == 0 || !c.guardsStart() {
+
+	if firstGap == 0 || !c.removalIsGap() {
 		return nil
 	}
+
 	// A hole inside the stream is a deliberate deletion.
 	info, err := c.stream.Info(ctx)
 	if err == nil && info.State.FirstSeq > firstGap {
@@ -170,9 +194,9 @@ func (c *cursor) advance(ctx context.Context, arrivals []arrival) error {
 	return err
 }
 
-// guardsStart reports whether it is a gap if the stream's start overtakes the source. With a filter, nobody can tell
-// whether the removed messages matched it.
-func (c *cursor) guardsStart() bool { return !c.config.SkipMissing && len(c.config.Subjects) == 0 }
+// removalIsGap reports whether removing unread messages from the start of the stream counts as a gap. With a subject filter
+// it does not, because there is no way to tell whether they matched.
+func (c *cursor) removalIsGap() bool { return !c.config.SkipMissing && len(c.config.Subjects) == 0 }
 
 func removed(from, first uint64) error {
 	return plugin.Gap(fmt.Errorf("sequences %d to %d were removed before they were read", from, first-1))
@@ -187,6 +211,7 @@ func (c *cursor) stamp(batch *plugin.SourceBatch) (err error) {
 	if c.config.Consumer == "" {
 		batch.Offsets = []*plugin.Offset{{Partition: name, Position: c.next}}
 	}
+
 	batch.Checkpoint, err = json.Marshal(c.at)
 	return err
 }

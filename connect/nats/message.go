@@ -14,16 +14,20 @@ import (
 	"penstock/plugin"
 )
 
-// eventOf leaves validation to the node, which keeps an unusable message as poison.
+// eventOf converts a message to an event. It leaves validation to the node, which stores an unusable message as poison.
 func (c sourceConfig) eventOf(m *nats.Msg, meta *nats.MsgMetadata) *plugin.Event {
 	subject := binding.Printable([]byte(m.Subject))
 	e := &plugin.Event{
 		// Another history of the stream uses the same sequences, so the id includes the time.
-		Id:     fmt.Sprintf("%d-%d", meta.Sequence.Stream, meta.Timestamp.UnixNano()),
-		Source: "/nats/" + url.PathEscape(c.Stream), Subject: subject, Time: meta.Timestamp.UTC().Format(time.RFC3339Nano),
+		Id:      fmt.Sprintf("%d-%d", meta.Sequence.Stream, meta.Timestamp.UnixNano()),
+		Source:  "/nats/" + url.PathEscape(c.Stream),
+		Subject: subject,
+		Time:    meta.Timestamp.UTC().Format(time.RFC3339Nano),
 	}
+
 	message, _, _ := c.Unwrap(messageOf(m))
 	c.Fill(e, message)
+
 	if e.Subject != subject {
 		binding.Set(e, "natssubject", subject)
 	}
@@ -46,7 +50,9 @@ func messageOf(m *nats.Msg) binding.Message {
 			message.ContentType = value
 		}
 	}
-	if len(m.Data) == 0 { // NATS has no null, so only a CloudEvent can be without data
+
+	// NATS does not distinguish empty from null, so only a CloudEvent is taken to have no data.
+	if len(m.Data) == 0 {
 		message.Data = []byte{}
 		if isEvent {
 			message.Data = nil

@@ -54,6 +54,7 @@ func (s settings) login() (nats.Option, error) {
 	if s.PrivateKey == "" {
 		return nats.UserInfo(s.User, s.Password), nil
 	}
+
 	pair, err := nkeys.ParseDecoratedUserNKey([]byte(s.PrivateKey))
 	if err != nil {
 		return nil, fmt.Errorf("read private_key: %w", err)
@@ -82,6 +83,7 @@ func (s settings) connect(ctx context.Context, check func(context.Context, *sess
 	if err != nil {
 		return nil, plugin.Auth(err)
 	}
+
 	options := []nats.Option{
 		nats.Name("penstock"), login, nats.Token(s.Token), nats.NoReconnect(),
 		nats.Timeout(requestTimeout / 2), nats.PingInterval(requestTimeout),
@@ -90,11 +92,13 @@ func (s settings) connect(ctx context.Context, check func(context.Context, *sess
 	if tlsConfig != nil {
 		options = append(options, nats.Secure(tlsConfig))
 	}
+
 	servers := strings.Join(s.Servers, ",")
 	conn, err := nats.Connect(servers, options...)
 	if err != nil {
 		return nil, classify(fmt.Errorf("connect to %s: %w", servers, err))
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	opened := &session{conn: conn}
@@ -111,13 +115,14 @@ func (s settings) connect(ctx context.Context, check func(context.Context, *sess
 	return opened, nil
 }
 
-// try reports on connect, for a check. It warns of the permission that it cannot test.
+// try connects and returns the findings for Check. It adds a warning about the permission that cannot be tested.
 func (s settings) try(ctx context.Context, check func(context.Context, *session) error, permission, why string) []*plugin.Finding {
 	opened, err := s.connect(ctx, check)
 	findings := []*plugin.Finding{plugin.Checked("log in and inspect the stream", err)}
 	if err != nil {
 		return findings
 	}
+
 	opened.conn.Close()
 	return append(findings, plugin.Warning(permission, errors.New("not tested, because "+why)))
 }

@@ -15,24 +15,28 @@ import (
 const (
 	// pullWait is the time for which the server keeps a request for messages.
 	pullWait = 5 * time.Second
-	// The bytes of a request. They grow only for a larger message.
+
+	// A request asks for pullBytes, and grows up to maxPullBytes only if a message does not fit.
 	pullBytes    = 2 << 20
 	maxPullBytes = 256 << 20
-	// pullMessages is so high that the bytes end a request.
+
+	// pullMessages is high enough that the byte limit is reached first.
 	pullMessages = 1_000_000
 )
 
-// puller asks a consumer for messages. The library's own loop takes a stored message without a payload and with the
-// header Status for a report of the server, and would stop at it for good. Only a stored message has a reply subject.
+// puller requests messages from a consumer. It replaces the library's loop, which mistakes a stored message with a Status
+// header and no payload for a server status, and gets stuck on it. The puller tells them apart by the reply subject, which
+// only stored messages have.
 type puller struct {
 	conn     *nats.Conn
 	consumer jetstream.Consumer
 	handle   func(*nats.Msg) error
 }
 
-// run returns the reason for its end.
+// run pulls messages until ctx ends or an error occurs.
 func (p puller) run(ctx context.Context) error {
-	responses, inbox := make(chan *nats.Msg), p.conn.NewInbox()
+	responses := make(chan *nats.Msg)
+	inbox := p.conn.NewInbox()
 	subscription, err := p.conn.Subscribe(inbox, func(m *nats.Msg) {
 		select {
 		case responses <- m:
@@ -42,15 +46,19 @@ func (p puller) run(ctx context.Context) error {
 	if err == nil {
 		err = subscription.SetPendingLimits(-1, -1) // the request is the limit
 	}
+
 	info := p.consumer.CachedInfo()
 	subject := fmt.Sprintf("%sCONSUMER.MSG.NEXT.%s.%s", jetstream.DefaultAPIPrefix, info.Stream, info.Name)
-	messages, wait := within(info.Config.MaxRequestBatch, pullMessages), within(info.Config.MaxRequestExpires, pullWait)
-	maxBytes := within(info.Config.MaxRequestMaxBytes, maxPullBytes)
+	messages := capAt(info.Config.MaxRequestBatch, pullMessages)
+	wait := capAt(info.Config.MaxRequestExpires, pullWait)
+	maxBytes := capAt(info.Config.MaxRequestMaxBytes, maxPullBytes)
+
 	for bytes := min(pullBytes, maxBytes); err == nil; {
 		request := fmt.Appendf(nil, `{"batch":%d,"max_bytes":%d,"expires":%d}`, messages, bytes, wait)
 		if err = p.conn.PublishRequest(subject, inbox, request); err != nil {
 			break
 		}
+
 		if err = p.receive(ctx, responses, bytes); errors.Is(err, errDoesNotFit) && bytes < maxBytes {
 			bytes, err = min(2*bytes, maxBytes), nil
 		}
@@ -58,8 +66,8 @@ func (p puller) run(ctx context.Context) error {
 	return err
 }
 
-// within returns wanted, or the server's limit if that is lower. A limit of 0 is none.
-func within[T int | time.Duration](limit, wanted T) T { return min(cmp.Or(limit, wanted), wanted) }
+// capAt caps wanted at the server's limit, where 0 means unlimited.
+func capAt[T int | time.Duration](limit, wanted T) T { return min(cmp.Or(limit, wanted), wanted) }
 
 var errDoesNotFit = errors.New("the next message is larger than the consumer's max_bytes, or than 256 MiB")
 
@@ -67,7 +75,9 @@ var errDoesNotFit = errors.New("the next message is larger than the consumer's m
 func (p puller) receive(ctx context.Context, responses <-chan *nats.Msg, asked int) error {
 	silence := time.NewTimer(pullWait + requestTimeout)
 	defer silence.Stop()
-	for left := asked; left > 0; silence.Reset(pullWait + requestTimeout) { // the server does not report an exact fit
+
+	// Count the bytes, because the server sends no status when the messages fill the request exactly.
+	for left := asked; left > 0; silence.Reset(pullWait + requestTimeout) {
 		select {
 		case <-ctx.Done():
 			return context.Cause(ctx)
@@ -87,6 +97,7 @@ func (p puller) receive(ctx context.Context, responses <-chan *nats.Msg, asked i
 	return nil
 }
 
+// endOfRequest interprets the status that ends a pull request. empty is true if the request returned no messages.
 func endOfRequest(report nats.Header, empty bool) error {
 	status, description := report.Get("Status"), report.Get("Description")
 	switch full := strings.Contains(description, "Exceeds MaxBytes"); {

@@ -40,6 +40,8 @@ func parseSink(in *plugin.Instance) (sinkConfig, error) {
 	return c, c.validate()
 }
 
+// check verifies that the stream accepts and confirms messages on the sink's subject, and deduplicates them for long
+// enough.
 func (c sinkConfig) check(ctx context.Context, s *session) error {
 	stream := s.stream.CachedInfo().Config
 	if want := time.Duration(c.DuplicateWindow); stream.Duplicates < want {
@@ -51,8 +53,9 @@ func (c sinkConfig) check(ctx context.Context, s *session) error {
 	if stream.NoAck {
 		return errors.New("it has no_ack, so it confirms no message")
 	}
+
 	name, err := s.js.StreamNameBySubject(ctx, c.Subject)
-	if errors.Is(err, jetstream.ErrStreamNotFound) || err == nil && name != c.Stream {
+	if errors.Is(err, jetstream.ErrStreamNotFound) || (err == nil && name != c.Stream) {
 		return fmt.Errorf("its subjects %v do not include %s", stream.Subjects, c.Subject)
 	}
 	return err
@@ -62,7 +65,9 @@ func (c sinkConfig) check(ctx context.Context, s *session) error {
 func (Sink) Describe(in *plugin.Instance) (*plugin.Description, error) {
 	c, err := parseSink(in)
 	return &plugin.Description{
-		Exactness: plugin.ExactnessDedup, DedupWindowMs: uint64(time.Duration(c.DuplicateWindow).Milliseconds()), JoinsBatches: true,
+		Exactness:     plugin.ExactnessDedup,
+		DedupWindowMs: uint64(time.Duration(c.DuplicateWindow).Milliseconds()),
+		JoinsBatches:  true,
 	}, err
 }
 
@@ -75,12 +80,14 @@ func (Sink) Check(ctx context.Context, in *plugin.Instance) []*plugin.Finding {
 	return c.try(ctx, c.check, "permission to publish", "subscribers would get the message")
 }
 
-// Open fails if the stream's duplicate window is shorter than the declared one.
+// Open connects to NATS and returns the sink. It fails if the stream is unsuitable, for example if its duplicate window is
+// shorter than the declared one.
 func (Sink) Open(ctx context.Context, in *plugin.Instance) (plugin.Sink, error) {
 	c, err := parseSink(in)
 	if err != nil {
 		return nil, err
 	}
+
 	opened, err := c.connect(ctx, c.check)
 	if err != nil {
 		return nil, err
@@ -98,12 +105,14 @@ type sink struct {
 	retired *session // the one before, which running attempts may still use
 }
 
+// connected returns the current session, and reconnects first if it is closed.
 func (s *sink) connected(ctx context.Context) (*session, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
+
 	if s.session.conn.IsClosed() {
 		opened, err := s.config.connect(ctx, s.config.check)
 		if err != nil {
@@ -120,12 +129,14 @@ func (s *sink) refresh(ctx context.Context) (*session, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if opened.conn.MaxPayload() == s.session.conn.MaxPayload() {
 		opened.conn.Close()
 		return s.session, nil
 	}
+
 	if s.retired != nil {
 		s.retired.conn.Close()
 	}
@@ -138,12 +149,14 @@ func (s *sink) Deliver(ctx context.Context, batch *plugin.SinkBatch) ([]*plugin.
 	if err != nil {
 		return nil, err
 	}
+
 	refreshed := sync.OnceValues(func() (*session, error) { return s.refresh(ctx) })
 	send := func(ctx context.Context, messages []*queue.Message) error {
 		m := messages[0]
 		if err := s.publish(ctx, current, m); !errors.Is(err, nats.ErrMaxPayload) {
 			return err
 		}
+
 		fresh, err := refreshed()
 		if err == nil {
 			err = s.publish(ctx, fresh, m)
@@ -154,12 +167,17 @@ func (s *sink) Deliver(ctx context.Context, batch *plugin.SinkBatch) ([]*plugin.
 		}
 		return err
 	}
+
 	return queue.Sender{Key: s.key, MaxMessages: 1, Concurrency: maxRequests, Send: send}.Deliver(ctx, batch), nil
 }
 
-// publish has no time limit but that of the attempt, which an operator can raise for a slow link.
+// publish sends one message. Its only timeout is that of the attempt, which an operator can raise for a slow link.
 func (s *sink) publish(ctx context.Context, to *session, m *queue.Message) error {
-	msg := &nats.Msg{Subject: s.config.Subject, Data: m.Body, Header: nats.Header{"Content-Type": {binding.StructuredType}}}
+	msg := &nats.Msg{
+		Subject: s.config.Subject,
+		Data:    m.Body,
+		Header:  nats.Header{"Content-Type": {binding.StructuredType}},
+	}
 	ack, err := to.js.PublishMsg(ctx, msg, jetstream.WithMsgID(m.DedupID), jetstream.WithExpectStream(s.config.Stream))
 	switch {
 	case errors.Is(err, errTooLarge):

@@ -48,17 +48,19 @@ func (c sourceConfig) check(ctx context.Context, s *session) error {
 		}
 		return nil
 	}
+
 	consumer, err := s.stream.Consumer(ctx, c.Consumer)
 	if err != nil {
 		return fmt.Errorf("look up consumer %s: %w", c.Consumer, err)
 	}
-	has := consumer.CachedInfo().Config
-	if len(has.PriorityGroups) > 0 {
+
+	actual := consumer.CachedInfo().Config
+	if len(actual.PriorityGroups) > 0 {
 		return fmt.Errorf("consumer %s has priority groups, and the source belongs to none", c.Consumer)
 	}
-	if has.AckPolicy != jetstream.AckExplicitPolicy || has.MaxDeliver > 0 || has.HeadersOnly {
+	if actual.AckPolicy != jetstream.AckExplicitPolicy || actual.MaxDeliver > 0 || actual.HeadersOnly {
 		return fmt.Errorf("consumer %s needs ack_policy explicit, max_deliver -1 and headers_only false, but has %s, %d and %t",
-			c.Consumer, has.AckPolicy, has.MaxDeliver, has.HeadersOnly)
+			c.Consumer, actual.AckPolicy, actual.MaxDeliver, actual.HeadersOnly)
 	}
 	return nil
 }
@@ -75,19 +77,22 @@ func (Source) Check(ctx context.Context, in *plugin.Instance) []*plugin.Finding 
 	if err != nil {
 		return []*plugin.Finding{plugin.Checked("configuration", err)}
 	}
+
 	check := func(ctx context.Context, s *session) error {
 		return errors.Join(c.check(ctx, s), c.checkSubjects(ctx, s))
 	}
 	return c.try(ctx, check, "permission to read", "pulling would take messages")
 }
 
-// checkSubjects finds a filter that can match nothing, which the server accepts in silence. A stream that copies or
-// renames messages can have any subject. Only Check asks, so that a change of the stream does not stop the other filters.
+// checkSubjects reports a filter that can never match, which the server accepts silently. It skips streams that copy or
+// rename messages, since those can have any subject. Only Check calls it, so that a change to the stream does not stop the
+// source from reading its other filters.
 func (c sourceConfig) checkSubjects(ctx context.Context, s *session) error {
 	stream := s.stream.CachedInfo().Config
 	if stream.Mirror != nil || len(stream.Sources) > 0 || stream.SubjectTransform != nil {
 		return nil
 	}
+
 	for i, filter := range c.Subjects {
 		if !slices.ContainsFunc(stream.Subjects, func(subject string) bool { return overlap(filter, subject) }) {
 			return fmt.Errorf("subjects[%d] is %s, which matches none of its subjects %v", i, filter, stream.Subjects)
@@ -119,13 +124,15 @@ func (Source) Open(ctx context.Context, req *plugin.OpenSourceRequest) (plugin.S
 	if err != nil {
 		return nil, err
 	}
+
 	opened, err := c.connect(ctx, c.check)
 	if err != nil {
 		return nil, err
 	}
-	life, stop := context.WithCancelCause(context.Background())
-	s := &source{session: opened, config: c, inbox: queue.NewInbox[arrival](life), stop: stop}
-	if err := s.consume(ctx, life, req); err != nil {
+
+	sourceCtx, stop := context.WithCancelCause(context.Background())
+	s := &source{session: opened, config: c, inbox: queue.NewInbox[arrival](sourceCtx), stop: stop}
+	if err := s.consume(ctx, sourceCtx, req); err != nil {
 		stop(nil)
 		defer s.conn.Close()
 		return nil, s.describe("read stream "+c.Stream, err)
@@ -148,42 +155,50 @@ type arrival struct {
 	ackSubject string
 }
 
-// consume fills the inbox until life ends.
-func (s *source) consume(ctx, life context.Context, req *plugin.OpenSourceRequest) (err error) {
+// consume starts a goroutine that fills the inbox until sourceCtx ends.
+func (s *source) consume(ctx, sourceCtx context.Context, req *plugin.OpenSourceRequest) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+
 	s.conn.SetClosedHandler(func(*nats.Conn) { s.stop(nats.ErrConnectionClosed) })
 	if s.cursor, err = newCursor(ctx, s.session, s.config, req); err != nil {
 		return err
 	}
 	consumer, err := s.cursor.consumer(ctx, req.Instance.Key())
-	if err == nil {
-		s.pulling.Go(func() { s.stop(puller{s.conn, consumer, s.receive}.run(life)) })
+	if err != nil {
+		return err
 	}
-	return err
+
+	s.pulling.Go(func() { s.stop(puller{s.conn, consumer, s.receive}.run(sourceCtx)) })
+	return nil
 }
 
 func (s *source) receive(m *nats.Msg) error {
 	meta, err := m.Metadata()
-	if err == nil {
-		s.inbox.Put(s.config.eventOf(m, meta), arrival{meta, m.Reply})
+	if err != nil {
+		return err
 	}
-	return err
+
+	s.inbox.Put(s.config.eventOf(m, meta), arrival{meta, m.Reply})
+	return nil
 }
 
-// Read first returns the place alone, so that even a source that has read nothing notices a later gap.
+// Read returns the next batch. The first batch holds only the position, so that a later gap is noticed even if the source
+// has not read any messages.
 func (s *source) Read(ctx context.Context, req *plugin.ReadRequest) (*plugin.SourceBatch, error) {
 	if !s.stamped {
 		s.stamped = true
 		batch := &plugin.SourceBatch{}
 		return batch, s.cursor.stamp(batch)
 	}
+
 	action := "read stream " + s.config.Stream
 	records, arrivals, err := s.inbox.Take(ctx, req)
 	if len(records) == 0 {
 		return nil, s.describe(action, err)
 	}
 	plugin.SetGauge("lag_messages", float64(arrivals[len(arrivals)-1].meta.NumPending))
+
 	batch := &plugin.SourceBatch{Records: records}
 	if s.config.Consumer == "" {
 		if err := s.cursor.advance(ctx, arrivals); err != nil {
@@ -191,6 +206,7 @@ func (s *source) Read(ctx context.Context, req *plugin.ReadRequest) (*plugin.Sou
 		}
 		return batch, s.cursor.stamp(batch)
 	}
+
 	var subjects []string
 	for _, a := range arrivals {
 		subjects = append(subjects, a.ackSubject)
@@ -203,6 +219,7 @@ func (s *source) Read(ctx context.Context, req *plugin.ReadRequest) (*plugin.Sou
 func (s *source) Ack(ctx context.Context, req *plugin.AckRequest) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+
 	var running errgroup.Group
 	running.SetLimit(maxRequests)
 	for _, subject := range queue.Handles(req.Receipt) {

@@ -12,9 +12,13 @@ import (
 func (s *server) system(config suite.Map, lostRequest string) suite.System {
 	proxy := suite.NewProxy(s.t, s.addr)
 	return suite.System{
-		Connector: "nats", Config: s.config(config).With(suite.Map{"servers": []string{proxy.Addr}}),
-		WrongCredentials: suite.Map{"password": suite.Secret("mistyped")}, Denied: "Authorization Violation",
-		Stop: s.Stop, Start: s.start, LoseResponse: func() { proxy.LoseResponse(lostRequest) },
+		Connector:        "nats",
+		Config:           s.config(config).With(suite.Map{"servers": []string{proxy.Addr}}),
+		WrongCredentials: suite.Map{"password": suite.Secret("mistyped")},
+		Denied:           "Authorization Violation",
+		Stop:             s.Stop,
+		Start:            s.start,
+		LoseResponse:     func() { proxy.LoseResponse(lostRequest) },
 	}
 }
 
@@ -61,8 +65,10 @@ func TestSinkPassesTheFaultSuite(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, suite.Map{"duplicate_window": 100 * time.Hour, "max_msg_size": 10000})
 	suite.Sink{
-		System: s.system(suite.Map{"subject": "s.a", "duplicate_window": "100h"}, "Nats-Msg-Id"),
-		Exact:  true, IDs: s.ids, Rejected: suite.Map{"data": strings.Repeat("x", 20000)},
+		System:   s.system(suite.Map{"subject": "s.a", "duplicate_window": "100h"}, "Nats-Msg-Id"),
+		Exact:    true,
+		IDs:      s.ids,
+		Rejected: suite.Map{"data": strings.Repeat("x", 20000)},
 	}.Run(t)
 }
 

@@ -17,7 +17,9 @@ import (
 // and the target would differ from the source.
 type applier struct {
 	plugin.NoSchema
-	// targets has the quoted name, with its schema, by source table. It also keeps a producer from naming any other table.
+
+	// targets maps each source table to the quoted, schema-qualified name of its target. It also keeps a producer from
+	// writing to any other table.
 	targets map[string]string
 }
 
@@ -28,6 +30,7 @@ func newApplier(ctx context.Context, tx pgx.Tx, targets map[string]tableName, pa
 	for i, source := range sources {
 		names[i] = targets[source]
 	}
+
 	located, err := locate(ctx, tx, path, names...)
 	a.targets = map[string]string{}
 	for i, name := range located {
@@ -55,29 +58,34 @@ func (a applier) obstacles(targets map[string]*target) error {
 			problems = append(problems, name+" does not exist: create it with the source's columns and key")
 		}
 	}
-	return joined(problems)
+	return joinProblems(problems)
 }
 
 // start locks the batch's targets against DDL, and then describes them.
 func (a applier) start(opening *pgx.Batch, deliveries []*plugin.Delivery) writeFunc {
-	changes, undecoded, used := map[uint64]change{}, map[uint64]error{}, map[string]bool{}
+	changes := map[uint64]change{}
+	decodeErrs := map[uint64]error{}
+	used := map[string]bool{}
 	for _, d := range deliveries {
-		changes[d.Seq], undecoded[d.Seq] = decodeChange(d.Event)
+		changes[d.Seq], decodeErrs[d.Seq] = decodeChange(d.Event)
 		if name, ok := a.targets[changes[d.Seq].Table]; ok {
 			used[name] = true
 		}
 	}
+
 	var targets map[string]*target
 	if names := slices.Sorted(maps.Keys(used)); len(names) > 0 {
 		opening.Queue("LOCK " + strings.Join(names, ", ") + " IN ROW EXCLUSIVE MODE")
 		targets = queueDescription(opening, names, a.names())
 	}
+
 	return func(ctx context.Context, conn *pgconn.PgConn, fresh []*plugin.Delivery) (err error) {
 		statements := make([]*statement, len(fresh))
 		for i, d := range fresh {
-			if err := undecoded[d.Seq]; err != nil {
+			if err := decodeErrs[d.Seq]; err != nil {
 				return rejection{err, plugin.ClassPoison}
 			}
+
 			c := changes[d.Seq]
 			to := targets[a.targets[c.Table]]
 			if to == nil {
@@ -87,11 +95,12 @@ func (a applier) start(opening *pgx.Batch, deliveries []*plugin.Delivery) writeF
 				return rejection{err, plugin.ClassPermanent}
 			}
 		}
+
 		return runStatements(ctx, conn, statements)
 	}
 }
 
-// runStatements takes one round trip. The server parses a run of equal statements once.
+// runStatements executes the statements in one round trip. Consecutive statements with the same SQL are parsed only once.
 func runStatements(ctx context.Context, conn *pgconn.PgConn, statements []*statement) error {
 	var batch pgconn.Batch
 	for i, s := range statements {
@@ -101,6 +110,7 @@ func runStatements(ctx context.Context, conn *pgconn.PgConn, statements []*state
 			batch.ExecParams(s.sql, s.args, nil, nil, nil)
 		}
 	}
+
 	results, err := conn.ExecBatch(ctx, &batch).ReadAll()
 	if hasState(err, stateDuplicate) {
 		return fmt.Errorf("apply changes: %w: remove the row that is in the way, or, if the source got this key only after the change, "+
@@ -109,6 +119,7 @@ func runStatements(ctx context.Context, conn *pgconn.PgConn, statements []*state
 	if err != nil {
 		return fmt.Errorf("apply changes: %w", err)
 	}
+
 	for i, s := range statements {
 		if err := s.verify(results[i].Rows); err != nil {
 			return rejection{err, plugin.ClassPermanent}

@@ -14,14 +14,15 @@ import (
 	"penstock/plugin"
 )
 
-// checkApply compares the targets with the channel and its sources. It has a fixed number of findings, however many
-// tables there are.
+// checkApply checks that the targets can hold an exact copy of what the channel's sources publish. The number of findings
+// does not grow with the number of tables.
 func (c sinkConfig) checkApply(ctx context.Context, upstream *plugin.Upstream) []*plugin.Finding {
 	pool, err := c.connect(ctx)
 	if err != nil {
 		return []*plugin.Finding{plugin.Checked("targets", err)}
 	}
 	defer pool.Close()
+
 	var k comparison
 	err = transact(ctx, pool, func(tx pgx.Tx) error {
 		path, err := searchPath(ctx, tx)
@@ -31,17 +32,20 @@ func (c sinkConfig) checkApply(ctx context.Context, upstream *plugin.Upstream) [
 		if k.applier, err = newApplier(ctx, tx, c.Apply, path); err != nil {
 			return err
 		}
+
 		k.encoding = serverEncoding(tx)
 		if k.described, err = k.describe(ctx, tx); err != nil {
 			return err
 		}
-		rows, _ := tx.Query(ctx, missingGrants, k.names()) // rows has the error too
+
+		rows, _ := tx.Query(ctx, missingGrants, k.names()) // CollectRows returns the error
 		k.grants, err = pgx.CollectRows(rows, pgx.RowToStructByPos[columnGrants])
 		return err
 	})
 	if err != nil {
 		return []*plugin.Finding{plugin.Checked("targets", err)}
 	}
+
 	findings := []*plugin.Finding{plugin.Checked("targets", k.obstacles(k.described))}
 	if upstream != nil {
 		findings = append(findings, checkChannel(upstream))
@@ -54,7 +58,8 @@ const missingGrants = `SELECT * FROM (SELECT name, attname::text, coalesce(` + t
 	FROM unnest($1::text[]) AS name JOIN pg_attribute a ON attrelid = to_regclass(name) AND attnum > 0 AND NOT attisdropped) AS grants
 	WHERE sent || computed <> ''`
 
-// columnGrants has the grant that the role lacks if a column is sent, and the one if the target computes it.
+// columnGrants holds the grants that the role lacks for a column: Sent applies if the source sends its value, and Computed
+// if the target computes its default.
 type columnGrants struct{ Target, Column, Sent, Computed string }
 
 // verdict collects the reasons for one finding.
@@ -70,9 +75,9 @@ func (v *verdict) warn(format string, args ...any) {
 
 func (v *verdict) finding(subject string) *plugin.Finding {
 	if len(v.failures) == 0 && len(v.risks) > 0 {
-		return plugin.Warning(subject, joined(v.risks))
+		return plugin.Warning(subject, joinProblems(v.risks))
 	}
-	return plugin.Checked(subject, joined(v.failures))
+	return plugin.Checked(subject, joinProblems(v.failures))
 }
 
 func checkChannel(upstream *plugin.Upstream) *plugin.Finding {
@@ -83,6 +88,7 @@ func checkChannel(upstream *plugin.Upstream) *plugin.Finding {
 	case upstream.Order != "total":
 		v.warn("with order %s, truncates and updates of keys can pass other changes: set the order to total", upstream.Order)
 	}
+
 	if !upstream.Parks {
 		v.warn("later changes would pass a rejected one: set on_key_failure to park")
 	}
@@ -92,7 +98,7 @@ func checkChannel(upstream *plugin.Upstream) *plugin.Finding {
 	return v.finding("channel")
 }
 
-// comparison holds the published tables against their targets.
+// comparison collects the differences between the published tables and their targets.
 type comparison struct {
 	applier
 	encoding  string // of the targets
@@ -104,6 +110,7 @@ type comparison struct {
 	tables, columns, rows verdict
 }
 
+// compare checks the sink's target tables against the tables that the channel's sources publish.
 func (k *comparison) compare(upstream *plugin.Upstream) []*plugin.Finding {
 	k.published = map[string]bool{}
 	compared := false
@@ -119,16 +126,19 @@ func (k *comparison) compare(upstream *plugin.Upstream) []*plugin.Finding {
 	if !compared {
 		return []*plugin.Finding{plugin.Warning("published tables", errors.New("no source of the channel describes any, so the targets were not compared"))}
 	}
+
 	if names := strings.Join(k.unmapped, ", "); names != "" && upstream.Filtered {
 		k.tables.warn("the filter must drop the tables for which apply has no target: %s", names)
 	} else if names != "" {
 		k.tables.fail("apply has no target for %s: add one for each, or publish partitions with publish_via_partition_root", names)
 	}
+
 	for _, source := range slices.Sorted(maps.Keys(k.targets)) {
 		if !k.published[source] {
 			k.tables.warn("no changes come under the name %s: publish that table, or remove it from apply", source)
 		}
 	}
+
 	return []*plugin.Finding{k.tables.finding("published tables"), k.columns.finding("columns and keys"), k.rows.finding("existing rows")}
 }
 
@@ -145,6 +155,7 @@ func (k *comparison) compareSource(name string, o outline) {
 	if !slices.Contains([]string{o.Encoding, "UTF8", "SQL_ASCII"}, k.encoding) {
 		k.columns.warn("a character that the encoding %s lacks stops the sink: create the target database with UTF8", k.encoding)
 	}
+
 	for _, from := range o.Tables {
 		if k.published[from.Source] && k.targets[from.Source] != "" {
 			k.tables.fail("two published tables have the name %s, and the sink cannot tell their changes apart: publish only one", from.Source)
@@ -153,6 +164,7 @@ func (k *comparison) compareSource(name string, o outline) {
 		if k.targets[from.Source] == "" {
 			k.unmapped = append(k.unmapped, from.Source)
 		}
+
 		to := k.described[k.targets[from.Source]]
 		switch {
 		case to == nil:
@@ -166,10 +178,13 @@ func (k *comparison) compareSource(name string, o outline) {
 		case from.Partitioned:
 			k.tables.warn("PostgreSQL does not send a truncate, drop, attach or detach of a single partition of %s", from.Source)
 		}
+
 		k.compareColumns(from, *to)
 		k.compareGrants(from, to)
+
 		indexed := slices.ContainsFunc(to.Columns, func(c column) bool { return c.Indexed && slices.Contains(from.Sent, c.Name) })
-		if len(from.Key) == 0 && !indexed && !(o.omits(opUpdate) && o.omits(opDelete)) {
+		insertOnly := o.omits(opUpdate) && o.omits(opDelete)
+		if len(from.Key) == 0 && !indexed && !insertOnly {
 			k.columns.warn("%s has no key, so each update and delete reads all of %s: create an index there", from.Source, to.Name)
 		}
 	}
@@ -180,6 +195,7 @@ func (k *comparison) compareGrants(from outlinedTable, to *target) {
 		if g.Target != k.targets[from.Source] {
 			continue
 		}
+
 		grant := g.Computed
 		if slices.Contains(from.Sent, g.Column) {
 			grant = g.Sent
@@ -191,22 +207,27 @@ func (k *comparison) compareGrants(from outlinedTable, to *target) {
 }
 
 func (k *comparison) compareColumns(from outlinedTable, to target) {
-	to.Obstacles = nil // the finding for the targets has them
+	// The obstacles are already reported in the "targets" finding.
+	to.Obstacles = nil
 	if err := to.accepts(from.Source, from.Sent, from.Key); err != nil {
 		k.columns.fail("%s", err)
 	}
+
 	if reason := to.stuckIdentity(); reason != "" {
 		k.columns.warn("%s", reason)
 	} else if to.Triggered {
 		k.columns.warn("%s has triggers that are enabled for replicas, and may change its rows", to.Name)
 	}
+
 	for _, name := range from.Key {
 		if !slices.Contains(from.Sent, name) {
 			k.columns.fail("the changes of %s lack the key column %s: publish it, or choose another replica identity", from.Source, quote(name))
 		}
 	}
+
 	for _, column := range to.Columns {
-		origin, sent := from.column(column.Name), slices.Contains(from.Sent, column.Name)
+		origin := from.column(column.Name)
+		sent := slices.Contains(from.Sent, column.Name)
 		subject := fmt.Sprintf("the column %s of %s", quote(column.Name), to.Name)
 		switch {
 		case !sent && column.Required:

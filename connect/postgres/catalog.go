@@ -2,9 +2,9 @@ package postgres
 
 import "fmt"
 
-// These expressions concern the row a of pg_attribute.
+// These SQL expressions describe a column. They expect its pg_attribute row under the alias a.
 const (
-	// baseType is the OID of the column's type without domains.
+	// baseType is the OID of the column's type, with domains resolved to their underlying type.
 	baseType = `(WITH RECURSIVE chain AS (SELECT oid, typbasetype FROM pg_type WHERE oid = a.atttypid
 		UNION ALL SELECT y.oid, y.typbasetype FROM chain, LATERAL (SELECT * FROM pg_type WHERE oid = chain.typbasetype OFFSET 0) y)
 		SELECT oid FROM chain WHERE typbasetype = 0)`

@@ -22,8 +22,8 @@ const (
 // may have different keys, and the server does not send the old key of most updates.
 const keyExtension = "keycolumns"
 
-// earlyExtension marks an update of a table whose existing rows have not all been sent, so the receiver may lack the row.
-// If the update lacks a column, the snapshot then brings the row.
+// earlyExtension marks an update to a table whose snapshot is not finished, so the receiver may not have the row yet. If
+// the update is missing a column, the snapshot delivers the whole row later.
 const earlyExtension = "beforesnapshot"
 
 // snapshotType is the type of an event with an existing row.
@@ -33,7 +33,8 @@ const snapshotType = "postgres.snapshot"
 type change struct {
 	Op    string `json:"op"`
 	Table string `json:"table"`
-	// Before is the old replica identity. The server leaves it out of most updates that keep it.
+
+	// Before is the old replica identity. The server omits it from most updates that do not change it.
 	Before row `json:"before"`
 	After  row `json:"after"`
 	// Unchanged names the columns that After lacks, because the server does not log an unchanged TOAST value.
@@ -47,7 +48,7 @@ type change struct {
 	existing bool
 }
 
-// row has values by column: nil, a bool, a json.Number, or PostgreSQL's text form as a string.
+// row maps column names to values. A value is nil, a bool, a json.Number, or a string in PostgreSQL's text format.
 type row map[string]any
 
 func (r row) names() []string { return slices.Sorted(maps.Keys(r)) }
@@ -70,12 +71,14 @@ func decodeChange(e *plugin.Event) (c change, err error) {
 	if err != nil {
 		return c, fmt.Errorf("the data %w", err)
 	}
+
 	c.existing = e.Type == snapshotType
 	d := json.NewDecoder(bytes.NewReader(data))
 	d.UseNumber()
 	if d.Decode(&c) != nil || !slices.Contains([]string{opInsert, opUpdate, opDelete, opTruncate}, c.Op) {
 		return c, errors.New("the data is not a change from the source postgres")
 	}
+
 	if key := e.Extension(keyExtension); key != "" && json.Unmarshal([]byte(key), &c.key) != nil {
 		return c, fmt.Errorf("the attribute %s is not a JSON array of names", keyExtension)
 	}
@@ -83,7 +86,8 @@ func decodeChange(e *plugin.Event) (c change, err error) {
 	return c, nil
 }
 
-// encode does not use encoding/json, which escapes more than JSON requires, and replaces bytes that are not UTF-8.
+// encode returns the change as JSON. It avoids encoding/json, which escapes more than JSON requires and replaces invalid
+// UTF-8.
 func (c change) encode() []byte {
 	out := appendString([]byte(`{"op":"`+c.Op+`","table":`), c.Table)
 	out = appendRow(out, `,"before":`, c.Before)
@@ -98,6 +102,7 @@ func appendRow(out []byte, label string, r row) []byte {
 	if len(r) == 0 {
 		return out
 	}
+
 	out = append(append(out, label...), '{')
 	for i, name := range r.names() {
 		if i > 0 {

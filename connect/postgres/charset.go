@@ -10,18 +10,21 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// charset turns text in the database's encoding into UTF-8. The server could do that, but one byte that it cannot
-// convert would then fail the whole stream or query, at each start again.
+// charset converts text from the database's encoding to UTF-8. The server could do this itself, but a single unconvertible
+// byte would then fail the whole stream or query, and would do so again after every restart.
 //
 // A nil charset is for text that should be UTF-8 already. A charset is not safe for concurrent use.
 type charset struct {
 	catalog  querier
 	encoding string
-	// known has the server's conversion of each character so far, or "" if it has none. The encoding bounds its size.
+
+	// known caches the server's conversion of each character, with "" for one that cannot be converted. Its size is bounded
+	// by the number of characters in the encoding.
 	known map[string]string
 }
 
-// newCharset takes the setting server_encoding. SQL_ASCII says nothing of the bytes, so they count as UTF-8.
+// newCharset returns the charset for a value of server_encoding. SQL_ASCII declares no encoding at all, so it is treated as
+// UTF-8.
 func newCharset(catalog querier, encoding string) *charset {
 	if encoding == "UTF8" || encoding == "SQL_ASCII" {
 		return nil
@@ -42,6 +45,7 @@ func (c *charset) encode(ctx context.Context, text string) (string, error) {
 	if c == nil {
 		return text, nil
 	}
+
 	raw, err := list[[]byte](ctx, c.catalog, `SELECT convert_to($1, 'SQL_ASCII')`, text)
 	if err != nil {
 		return "", fmt.Errorf("convert %q to %s: %w", text, c.encoding, err)
@@ -49,17 +53,19 @@ func (c *charset) encode(ctx context.Context, text string) (string, error) {
 	return string(raw[0]), nil
 }
 
-// decode returns raw itself and false if it has no form in UTF-8.
+// decode converts raw to UTF-8. If that is impossible, it returns raw unchanged and false.
 func (c *charset) decode(ctx context.Context, raw []byte) (text []byte, ok bool, err error) {
 	if c == nil || !slices.ContainsFunc(raw, func(b byte) bool { return b >= utf8.RuneSelf }) {
 		return raw, utf8.Valid(raw), nil
 	}
+
 	for rest := raw; len(rest) > 0; {
 		if rest[0] < utf8.RuneSelf {
 			text = append(text, rest[0])
 			rest = rest[1:]
 			continue
 		}
+
 		width := min(c.width(rest[0]), len(rest))
 		character, err := c.convert(ctx, rest[:width])
 		if character == "" {
@@ -77,7 +83,8 @@ func (c *charset) name(ctx context.Context, raw string) (string, error) {
 	return strings.ToValidUTF8(string(text), "?"), err
 }
 
-// width returns the bytes of a character beyond ASCII. Only the EUC encodings have more than one.
+// width returns the length in bytes of the non-ASCII character that starts with first. Only the EUC encodings have
+// multi-byte characters.
 func (c *charset) width(first byte) int {
 	const shift2, shift3 = 0x8E, 0x8F
 	switch {
@@ -91,14 +98,17 @@ func (c *charset) width(first byte) int {
 	return 2
 }
 
+// convert asks the server for the UTF-8 form of one character, and returns "" if there is none.
 func (c *charset) convert(ctx context.Context, character []byte) (string, error) {
 	if text, ok := c.known[string(character)]; ok {
 		return text, nil
 	}
+
 	text, err := list[[]byte](ctx, c.catalog, `SELECT convert($1, $2, 'UTF8')`, character, c.encoding)
 	if err != nil && !hasState(err, stateBadData) {
 		return "", fmt.Errorf("convert from %s: %w", c.encoding, err)
 	}
+
 	c.known[string(character)] = string(slices.Concat(text...))
 	return c.known[string(character)], nil
 }

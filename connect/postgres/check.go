@@ -27,6 +27,7 @@ func (c connection) check(ctx context.Context, steps []step, risks ...step) []*p
 		return findings
 	}
 	defer pool.Close()
+
 	for i, s := range slices.Concat(steps, risks) {
 		var problems []string
 		err := transact(ctx, pool, func(tx pgx.Tx) (err error) {
@@ -36,6 +37,7 @@ func (c connection) check(ctx context.Context, steps []step, risks ...step) []*p
 		if len(problems) > 0 {
 			err = errors.New(strings.Join(problems, "; "))
 		}
+
 		finding := plugin.Checked(s.subject, err)
 		if err != nil && i >= len(steps) {
 			finding = plugin.Warning(s.subject, err)
@@ -45,6 +47,7 @@ func (c connection) check(ctx context.Context, steps []step, risks ...step) []*p
 	return findings
 }
 
+// steps returns the queries that check whether the database is set up for this source.
 func (c sourceConfig) steps() []step {
 	if c.Outbox != "" {
 		return []step{
@@ -72,7 +75,8 @@ func (c sourceConfig) steps() []step {
 	}
 }
 
-// unawaitedStandby finds nothing before version 17, which lacks the setting.
+// unawaitedStandby finds standbys that logical replication does not wait for. It returns no rows before PostgreSQL 17,
+// which introduced the setting.
 const unawaitedStandby = `SELECT format('the source can get changes before the standby with the slot %s has them, and a failover '
 	'would then be a gap: set synchronized_standby_slots', string_agg(slot_name, ' or '))
 	FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary AND current_setting('synchronized_standby_slots', true) = ''
@@ -81,6 +85,7 @@ const unawaitedStandby = `SELECT format('the source can get changes before the s
 const missingPublication = `SELECT format('publication %1$I does not exist: run CREATE PUBLICATION %1$I FOR TABLE ...', $1::text)
 	WHERE NOT EXISTS (SELECT FROM pg_publication WHERE pubname = $1)`
 
+// steps returns the queries that check whether the database is set up for this sink.
 func (c sinkConfig) steps() []step {
 	steps := []step{
 		{"writable", `SELECT 'the server is a standby, or default_transaction_read_only is on'
@@ -90,6 +95,7 @@ func (c sinkConfig) steps() []step {
 		{"rules", `SELECT format('the rule %I would rewrite the marks: run DROP RULE %1$I ON %s', rulename, ev_class::regclass)
 			FROM pg_rewrite WHERE ev_class IN (to_regclass($1), to_regclass($2))`, []any{marksTable.sql(), ownersTable.sql()}},
 	}
+
 	if c.Table == "" {
 		return append(steps, writable("the targets", slices.Sorted(maps.Values(c.Apply)), "SELECT", "INSERT", "UPDATE", "DELETE"))
 	}
@@ -101,7 +107,8 @@ func (c sinkConfig) steps() []step {
 			AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = to_regclass($1) AND attname = name)`, []any{c.Table.sql(), eventColumnNames}})
 }
 
-// writable passes if no missing privilege and no policy keeps the sink from the tables that exist.
+// writable returns a step that checks the tables for missing privileges and row-level security. It ignores tables that do
+// not exist.
 func writable(subject string, tables []tableName, needed ...string) step {
 	names := make([]string, len(tables))
 	for i, table := range tables {
@@ -113,7 +120,7 @@ func writable(subject string, tables []tableName, needed ...string) step {
 		FROM t WHERE row_security_active(name)`, []any{names, needed}}
 }
 
-// creatable passes if the table exists or the role may create it.
+// creatable returns a step that passes if the table exists or the role may create it.
 func creatable(table tableName) step {
 	schema, _, qualified := strings.Cut(string(table), ".")
 	return step{"table " + string(table), `SELECT format('it does not exist: run GRANT CREATE ON SCHEMA %I TO %I', name, current_user)
@@ -121,7 +128,7 @@ func creatable(table tableName) step {
 		WHERE to_regclass($1) IS NULL AND NOT has_schema_privilege(name, 'CREATE')`, []any{table.sql(), schema, qualified}}
 }
 
-// privileges passes if the table does not exist.
+// privileges returns a step that checks the role's privileges on a table, if the table exists.
 func privileges(table tableName, needed ...string) step {
 	return step{"privileges on " + string(table), `SELECT format('run GRANT %s ON %s TO %I', p, to_regclass($1), current_user)
 		FROM unnest($2::text[]) AS p WHERE NOT has_table_privilege(to_regclass($1), p)`, []any{table.sql(), needed}}

@@ -9,8 +9,8 @@ import (
 	"penstock/plugin"
 )
 
-// checkpoint is stored as JSON in the node's log, which has the checksum. A start from start_offsets has none. The
-// source then takes the fields from the server that it first meets.
+// checkpoint is the source's position. It is stored as JSON in the node's log, which checksums it. A source that starts
+// from start_offsets has no checkpoint, and fills one in from the first server that it connects to.
 type checkpoint struct {
 	Version int `json:"version"`
 
@@ -19,22 +19,27 @@ type checkpoint struct {
 	// Every transaction that committed before LSN on Timeline is in the channel.
 	LSN      uint64 `json:"lsn,omitempty"`
 	Timeline int32  `json:"timeline,omitempty"`
-	// The last event in the channel is change number Changes of the transaction that commits at Commit. Its XID and
-	// its Time, in microseconds, tell it from a transaction of another history.
+
+	// The last event in the channel is change number Changes of the transaction that commits at Commit. XID and Time (in
+	// microseconds) distinguish that transaction from a different one at the same LSN after a failover or restore.
 	Commit  uint64 `json:"commit,omitempty"`
 	Changes uint64 `json:"changes,omitempty"`
 	XID     uint32 `json:"xid,omitempty"`
 	Time    int64  `json:"time,omitempty"`
+
 	// Members has the catalog entries of the publication.
 	Members members `json:"members,omitempty"`
-	// The server's WAL ended at Accepted when an operator last skipped the gaps. Since then each event's id ends with
-	// Suffix, because another history uses the same LSNs again.
+
+	// Accepted is where the server's WAL ended when an operator last skipped a gap. Since then, Suffix is appended to every
+	// event ID, because the server may be reusing LSNs.
 	Accepted uint64 `json:"accepted,omitempty"`
 	Suffix   string `json:"suffix,omitempty"`
+
 	// Snapshot is nil unless the setting is on.
 	Snapshot *progress `json:"snapshot,omitempty"`
 
-	// These rows of the outbox are in the channel, and may not be deleted yet. Hashes has four bytes for each.
+	// These identify the outbox rows that are in the channel but might still be in the table. Hashes holds four bytes per
+	// row.
 	IDs    []int64 `json:"ids,omitempty"`
 	XMins  []int64 `json:"xmins,omitempty"`
 	Hashes []byte  `json:"hashes,omitempty"`
@@ -43,24 +48,27 @@ type checkpoint struct {
 const checkpointVersion = 1
 
 func (c checkpoint) encode() []byte {
-	c.Version, c.Snapshot = checkpointVersion, c.Snapshot.storable()
+	c.Version = checkpointVersion
+	c.Snapshot = c.Snapshot.storable()
+
 	b, _ := json.Marshal(c) // numbers and strings always encode
 	return b
 }
 
-func decodeCheckpoint(b []byte) (c checkpoint, err error) {
+func decodeCheckpoint(b []byte) (checkpoint, error) {
+	var c checkpoint
 	if len(b) > 0 && (json.Unmarshal(b, &c) != nil || c.Version != checkpointVersion) {
-		err = plugin.Permanent(fmt.Errorf("the checkpoint is not version %d of the connector postgres", checkpointVersion))
+		return c, plugin.Permanent(fmt.Errorf("the checkpoint is not version %d of the connector postgres", checkpointVersion))
 	}
-	return c, err
+	return c, nil
 }
 
 // covers reports whether the change with this number in the transaction is in the channel.
 func (c *checkpoint) covers(t *pglogrepl.BeginMessage, number uint64) bool {
-	return uint64(t.FinalLSN) < c.Commit || uint64(t.FinalLSN) == c.Commit && number <= c.Changes
+	return uint64(t.FinalLSN) < c.Commit || (uint64(t.FinalLSN) == c.Commit && number <= c.Changes)
 }
 
-// pass makes that change the last one in the channel.
+// pass advances the checkpoint to the change with this number in the transaction.
 func (c *checkpoint) pass(t *pglogrepl.BeginMessage, number uint64) {
 	c.Commit = uint64(t.FinalLSN)
 	c.Changes = number
@@ -68,5 +76,5 @@ func (c *checkpoint) pass(t *pglogrepl.BeginMessage, number uint64) {
 	c.Time = t.CommitTime.UnixMicro()
 }
 
-// forget drops the last transaction, so that the stream takes all that the slot has.
+// forget clears the last transaction, so that the stream accepts everything the slot sends.
 func (c *checkpoint) forget() { c.Commit, c.Changes, c.XID, c.Time = 0, 0, 0, 0 }

@@ -16,11 +16,13 @@ import (
 )
 
 const (
-	// A table's first chunk is small, because the size of its rows is unknown. Only a chunk's first row may pass the bytes.
+	// The first chunk of a table is small, because the size of its rows is not known yet. A chunk exceeds maxChunkBytes
+	// only if its first row does.
 	firstChunkRows = 16
 	maxChunkRows   = 8000
 	maxChunkBytes  = 4 << 20
-	// maxAgainRows bounds the keys in one statement.
+
+	// maxAgainRows limits the number of rows that one statement rereads by key.
 	maxAgainRows = 200
 
 	stateLocked = "55P03"
@@ -28,26 +30,33 @@ const (
 
 var errBlocked = errors.New("try again later")
 
-// chunk has rows of one table, as one transaction saw them.
+// chunk is a set of rows from one table, as a single transaction saw them.
 type chunk struct {
-	keys  []key            // in the order of the table; sending a row removes its key
-	rows  map[string]tuple // by key; without the rows that the publication filters, or that the stream has sent since
-	last  key              // the cursor after this chunk; nil at the table's end
-	again int              // if not 0, the chunk has the rows of that many keys of Again, and leaves the cursor alone
+	// keys is in table order. A key is removed when its row is sent.
+	keys []key
+	// rows is indexed by key. It omits rows that the publication filters out, or that the stream has sent since.
+	rows map[string]tuple
+
+	// last is the cursor after this chunk, or nil at the end of the table.
+	last key
+	// If again is not 0, the chunk rereads that many keys of cursor.Again and does not move the cursor.
+	again int
+
 	view  view
 	place uint64 // every transaction in view commits before this LSN
 	time  time.Time
 }
 
-// view is the server's snapshot, with transaction ids of 32 bits as in the stream.
+// view is a transaction snapshot of the server. Its transaction IDs have 32 bits, like those in the stream.
 type view struct {
 	next    uint32
 	running []uint32
 }
 
+// sees reports whether the transaction had ended when the view was taken. The comparison allows for wraparound.
 func (v view) sees(xid uint32) bool { return int32(xid-v.next) < 0 && !slices.Contains(v.running, xid) }
 
-// beginChunk starts a transaction in which values have the same bytes as in the stream.
+// beginChunk returns the SQL that starts a transaction in which values are formatted exactly as in the stream.
 func beginChunk() string {
 	sql := `BEGIN ISOLATION LEVEL REPEATABLE READ, READ WRITE; SET LOCAL synchronous_commit = local;
 		SET LOCAL idle_in_transaction_session_timeout = '30s'; SET LOCAL client_encoding = 'SQL_ASCII'; SET LOCAL jit = off;`
@@ -59,36 +68,44 @@ func beginChunk() string {
 	return sql
 }
 
-// readChunk sets s.chunk, unless it only moves on to another table or to the end.
+// readChunk reads the next chunk into s.chunk. It may leave s.chunk nil, for example when no tables are left and the
+// snapshot is finished.
 func (s *snapshot) readChunk(ctx context.Context) error {
 	t, err := s.publication.nextTable(ctx, s.Table)
 	if errors.Is(err, pgx.ErrNoRows) {
-		s.Finished, s.cursor = true, cursor{}
+		s.Finished = true
+		s.cursor = cursor{}
 		plugin.SetGauge("snapshot_tables_left", 0)
 		return nil
 	}
 	if err != nil {
 		return err
 	}
+
 	if t.oid != s.Table {
 		s.begin(t.oid)
 	}
+
 	name, nameErr := s.stream.text.encode(ctx, s.publication.name)
 	from, fromErr := s.stream.text.encode(ctx, t.from)
 	if err := errors.Join(nameErr, fromErr); err != nil {
 		return err
 	}
 	t.from = from
+
 	return pgx.BeginTxFunc(ctx, s.publication.pool, pgx.TxOptions{BeginQuery: beginChunk()}, func(tx pgx.Tx) error {
-		// The lock comes before the transaction's snapshot, which would see a table as empty that is rewritten after it.
+		// Lock the table before the transaction takes its snapshot, because a table that is rewritten after the snapshot
+		// would appear empty.
 		if _, err := tx.Exec(ctx, `LOCK `+t.from+` IN ACCESS SHARE MODE NOWAIT`); hasState(err, stateNoSuchTable) {
 			return errBlocked
 		} else if err != nil {
 			return fmt.Errorf("lock %q, which needs the privilege SELECT: %w", t.from, err)
 		}
+
 		if err := t.describe(ctx, tx, name, s.stream.text); err != nil {
 			return err
 		}
+
 		if t.index != s.Index || !slices.Equal(t.key, s.Key) {
 			s.begin(t.oid)
 			s.Index, s.Key = t.index, t.key
@@ -102,6 +119,7 @@ func (s *snapshot) readRows(ctx context.Context, tx pgx.Tx, t *publishedTable) e
 	if s.AtEnd || !s.wasAgain {
 		c.again = min(len(s.Again), s.limit, maxAgainRows)
 	}
+
 	sql, args := t.selectAfter(s.After, s.limit)
 	if c.again > 0 {
 		sql, args = t.selectKeys(s.Again[:c.again])
@@ -110,20 +128,26 @@ func (s *snapshot) readRows(ctx context.Context, tx pgx.Tx, t *publishedTable) e
 	if err != nil {
 		return fmt.Errorf("read %s: %w", t.relation.subject, err)
 	}
+
 	if len(c.keys) > 0 && (!complete || len(c.keys) == s.limit) {
 		c.last = c.keys[len(c.keys)-1]
-		// The server sends all rows up to the limit, even those that do not fit. So the limit follows their size.
+
+		// The server sends every row up to the limit, even those that don't fit, so adapt the limit to the row size.
 		s.limit = min(max(len(c.keys)*maxChunkBytes/size, 1), 4*s.limit, maxChunkRows)
 	}
+
 	if c.again > 0 && !complete {
 		s.limit = len(c.keys)
 		return nil
 	}
-	s.chunk, s.wasAgain = c, c.again > 0
+
+	s.chunk = c
+	s.wasAgain = c.again > 0
 	return c.locate(ctx, tx)
 }
 
-// scan keeps the rows that fit, and reports whether those were all. The last column is the publication's row filter.
+// scan runs the query and adds as many rows to the chunk as fit. complete is true if all of them did. The last column of
+// each row is the result of the publication's row filter.
 func (c *chunk) scan(ctx context.Context, tx pgx.Tx, t *publishedTable, sql string, args [][]byte) (size int, complete bool, err error) {
 	const overhead = 64 // of a value in memory
 	result := tx.Conn().PgConn().ExecParams(ctx, sql, args, nil, nil, nil)
@@ -132,6 +156,7 @@ func (c *chunk) scan(ctx context.Context, tx pgx.Tx, t *publishedTable, sql stri
 			t.relation.columns[i].DataType = field.DataTypeOID // the base type of a domain
 		}
 	}
+
 	for complete = true; complete && result.NextRow(); {
 		values, grown := result.Values(), size
 		for _, value := range values {
@@ -140,6 +165,7 @@ func (c *chunk) scan(ctx context.Context, tx pgx.Tx, t *publishedTable, sql stri
 		if complete = size == 0 || grown <= maxChunkBytes; !complete {
 			break
 		}
+
 		row := tuple{t.relation, asTuple(values[:len(values)-1])}
 		k := row.key(t.key, row)
 		c.keys = append(c.keys, k)
@@ -148,6 +174,7 @@ func (c *chunk) scan(ctx context.Context, tx pgx.Tx, t *publishedTable, sql stri
 			c.rows[k.String()] = row
 		}
 	}
+
 	_, err = result.Close()
 	return size, complete, err
 }
@@ -164,8 +191,9 @@ func asTuple(values [][]byte) *pglogrepl.TupleData {
 	return data
 }
 
-// locate finds the chunk's place. The stream reaches only WAL that is flushed, and a transaction with an asynchronous
-// commit is visible before that. So if some WAL is not flushed, locate writes an empty message, whose commit flushes it.
+// locate records the chunk's view and its place in the WAL. The stream only sees flushed WAL, but an asynchronous commit is
+// visible before it is flushed. If any WAL is unflushed, locate therefore writes an empty message, whose commit forces a
+// flush.
 func (c *chunk) locate(ctx context.Context, tx pgx.Tx) error {
 	var place pglogrepl.LSN
 	err := tx.QueryRow(ctx, `SELECT (CASE WHEN pg_current_wal_flush_lsn() >= written THEN written
@@ -175,23 +203,25 @@ func (c *chunk) locate(ctx context.Context, tx pgx.Tx) error {
 	if err != nil {
 		return fmt.Errorf("read the server's position: %w", err)
 	}
+
 	c.place = uint64(place)
 	return nil
 }
 
-// selectAfter has one range of the index for each column of the key. A comparison of rows would need all their operators
-// in one schema.
+// selectAfter returns the query for the rows that follow a key. It scans one index range per key column, because a row
+// comparison would require all the columns' operators to be in the same schema.
 func (t *publishedTable) selectAfter(after key, limit int) (sql string, args [][]byte) {
-	first := fmt.Sprint(" ORDER BY ", quoteAll(t.key), " LIMIT ", limit)
+	orderAndLimit := fmt.Sprint(" ORDER BY ", quoteAll(t.key), " LIMIT ", limit)
 	if after == nil {
-		return t.selectFrom(t.from) + first, nil
+		return t.selectFrom(t.from) + orderAndLimit, nil
 	}
+
 	var ranges []string
 	for i, o := range t.order {
 		terms := append(t.equalTerms(0)[:i], t.term(i, o.greater, 0))
-		ranges = append(ranges, "(SELECT * FROM "+t.from+" WHERE "+strings.Join(terms, " AND ")+first+")")
+		ranges = append(ranges, "(SELECT * FROM "+t.from+" WHERE "+strings.Join(terms, " AND ")+orderAndLimit+")")
 	}
-	return t.selectFrom("("+strings.Join(ranges, " UNION ALL ")+") AS ranges") + first, after
+	return t.selectFrom("("+strings.Join(ranges, " UNION ALL ")+") AS ranges") + orderAndLimit, after
 }
 
 func (t *publishedTable) selectKeys(keys []key) (sql string, args [][]byte) {
@@ -203,7 +233,8 @@ func (t *publishedTable) selectKeys(keys []key) (sql string, args [][]byte) {
 	return t.selectFrom(t.from) + " WHERE " + strings.Join(terms, " OR "), args
 }
 
-// selectFrom has the row filter as a column. As a condition, it could make one statement scan the whole table.
+// selectFrom returns a query for the published columns, plus one for the row filter. In a WHERE clause, the filter could
+// make a single statement scan the whole table.
 func (t *publishedTable) selectFrom(from string) string {
 	names := t.relation.namesWhere(func(string) bool { return true })
 	return "SELECT " + quoteAll(names) + ", (" + t.filter + ") IS TRUE FROM " + from
@@ -216,7 +247,7 @@ func (t *publishedTable) equalTerms(used int) (terms []string) {
 	return terms
 }
 
-// term compares column i of the key with its parameter, which follows the used ones.
+// term compares key column i with a parameter. used is the number of parameters that precede those of this key.
 func (t *publishedTable) term(i int, operator string, used int) string {
 	return fmt.Sprintf("%s::%s %s $%d::%[2]s", quote(t.key[i]), t.order[i].base, operator, used+i+1)
 }

@@ -21,7 +21,8 @@ import (
 
 const (
 	connectTimeout = 10 * time.Second
-	// maxName is the length in bytes at which PostgreSQL silently cuts a name.
+
+	// maxName is the length in bytes at which PostgreSQL silently truncates an identifier.
 	maxName = 63
 )
 
@@ -32,11 +33,11 @@ type connection struct {
 	TLS      *config.TLS `json:"tls"`
 }
 
-// fileParameter would let a spec read files outside the node's directories for secrets. It is sought in the whole
-// URL, because pgx and net/url need not agree on where the query is.
+// fileParameter matches the URL parameters that would let a spec read files outside the node's secret directories. It is
+// applied to the whole URL, because pgx and net/url may disagree about where the query starts.
 var fileParameter = regexp.MustCompile(`[?&][\s+]*(passfile|service|servicefile|sslcert|sslkey|sslrootcert)[\s+]*=`)
 
-// validate never quotes the URL, because it may contain a password.
+// validate checks the settings. Its errors never quote the URL, which may contain a password.
 func (c connection) validate() error {
 	u, err := url.Parse(c.URL)
 	unescaped, escapeErr := url.PathUnescape(c.URL)
@@ -45,6 +46,7 @@ func (c connection) validate() error {
 	if err != nil || escapeErr != nil || !isURL {
 		return errors.New("url must have the form postgres://USER@HOST:PORT/DATABASE")
 	}
+
 	query := u.Query()
 	if _, set := u.User.Password(); set || query.Has("password") {
 		return errors.New("url must not contain a password: set password to a reference such as ${file:/path}")
@@ -60,15 +62,18 @@ func (c connection) validate() error {
 
 // connect returns a pool that has logged in once. The pool replaces broken connections.
 //
-// Nothing may stay on a connection, because a pooler gives each transaction another one. So every parameter goes as
-// text, and the server infers its type. A statement with a name that lacks its schema belongs into transact.
+// Callers must not rely on session state, because a pooler may give each transaction a different connection. For this
+// reason, all parameters are sent as text and the server infers their types. Statements that use unqualified names must run
+// inside transact.
 func (c connection) connect(ctx context.Context) (*pgxpool.Pool, error) {
 	settings, err := pgxpool.ParseConfig(c.URL)
 	if err != nil {
 		return nil, plugin.Permanent(fmt.Errorf("url: %w", err))
 	}
+
 	// A prepared statement would keep its parameters' types after DDL, and a pooler would lose it.
 	settings.ConnConfig.DefaultQueryExecMode = pgx.QueryExecModeExec
+
 	conn := &settings.ConnConfig.Config
 	conn.Password = c.Password
 	conn.ConnectTimeout = cmp.Or(conn.ConnectTimeout, connectTimeout)
@@ -77,6 +82,7 @@ func (c connection) connect(ctx context.Context) (*pgxpool.Pool, error) {
 	if err := c.requireTLS(conn); err != nil {
 		return nil, err
 	}
+
 	pool, err := pgxpool.NewWithConfig(ctx, settings)
 	if err != nil {
 		return nil, fmt.Errorf("create the pool: %w", err)
@@ -88,27 +94,31 @@ func (c connection) connect(ctx context.Context) (*pgxpool.Pool, error) {
 	return pool, nil
 }
 
-// requireTLS also covers the fallbacks, because by default one of them is plaintext.
+// requireTLS applies the TLS settings, if any, to conn. That includes its fallbacks, one of which is plaintext by default.
 func (c connection) requireTLS(conn *pgconn.Config) error {
 	base, err := c.TLS.Client()
 	if base == nil {
 		return err
 	}
+
 	if conn.SSLNegotiation == "direct" {
 		base.NextProtos = []string{"postgresql"} // the server requires ALPN from a client that begins with the handshake
 	}
+
 	for _, fallback := range conn.Fallbacks {
 		fallback.TLSConfig = base.Clone()
 		fallback.TLSConfig.ServerName = cmp.Or(base.ServerName, fallback.Host)
 	}
+
 	base.ServerName = cmp.Or(base.ServerName, conn.Host)
 	conn.TLSConfig = base
 	return nil
 }
 
-// begin overrides three defaults of the server. Marks need each statement to see the latest commits. A frozen owner
-// must not hold locks for ever. And a commit must be on disk before the node hears of it. It also undoes the role and
-// the search_path that another client of a pooler may have left on the connection.
+// begin holds the statements that start a transaction. They override three server defaults: every statement must see the
+// latest commits for marks to work, a frozen owner must not hold its locks forever, and a commit must be on disk before it
+// is reported to the node. They also reset any role and search_path that another client of a pooler has left on the
+// connection.
 var begin = []string{
 	`BEGIN ISOLATION LEVEL READ COMMITTED`,
 	`SET LOCAL role TO DEFAULT`,
@@ -117,7 +127,7 @@ var begin = []string{
 	`SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'`,
 }
 
-// transact commits durably if f returns nil.
+// transact runs f in a transaction, and commits durably if f returns nil.
 func transact(ctx context.Context, pool *pgxpool.Pool, f func(pgx.Tx) error) error {
 	return pgx.BeginTxFunc(ctx, pool, pgx.TxOptions{BeginQuery: strings.Join(begin, ";")}, f)
 }
@@ -133,6 +143,7 @@ const (
 	stateRaised      = "P0"
 )
 
+// hasState reports whether err is a server error with one of the given SQLSTATE codes or classes.
 func hasState(err error, states ...string) bool {
 	e, ok := errors.AsType[*pgconn.PgError](err)
 	return ok && slices.ContainsFunc(states, func(s string) bool { return strings.HasPrefix(e.Code, s) })

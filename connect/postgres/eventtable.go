@@ -30,7 +30,8 @@ type eventTable struct {
 
 func (t *eventTable) start(*pgx.Batch, []*plugin.Delivery) writeFunc { return t.write }
 
-// write uses COPY in text format, so that the server converts each value to the type of its column.
+// write inserts the deliveries with COPY. It uses the text format, so that the server converts each value to the type of
+// its column.
 func (t *eventTable) write(ctx context.Context, conn *pgconn.PgConn, deliveries []*plugin.Delivery) error {
 	layout := t.versions.Layout(deliveries)
 	buffer := wire.Buffers.Get(columns.TypicalBytes(deliveries))
@@ -38,10 +39,12 @@ func (t *eventTable) write(ctx context.Context, conn *pgconn.PgConn, deliveries 
 	if err != nil {
 		return rejection{err, plugin.ClassPoison}
 	}
+
 	names := eventColumnNames
 	for _, name := range layout.Names {
 		names += ", " + quote(columnFor(name))
 	}
+
 	tag, err := conn.CopyFrom(ctx, bytes.NewReader(rows), "COPY "+t.sql+" ("+names+") FROM STDIN")
 	if hasState(err, stateBadData) {
 		return rejection{err, plugin.ClassPoison}
@@ -49,7 +52,9 @@ func (t *eventTable) write(ctx context.Context, conn *pgconn.PgConn, deliveries 
 	if err != nil {
 		return fmt.Errorf("copy into %s: %w", t.name, err)
 	}
-	wire.Buffers.Put(buffer) // after an error, pgx may still be reading the rows
+
+	// Reuse the buffer only on success, because pgx may still be reading it after an error.
+	wire.Buffers.Put(buffer)
 	if tag.RowsAffected() != int64(len(deliveries)) {
 		return rejection{fmt.Errorf("copy into %s: %w", t.name, errNoEffect), plugin.ClassPermanent}
 	}
@@ -66,6 +71,7 @@ func encodeRows(rows []byte, layout *columns.Layout, deliveries []*plugin.Delive
 		if event, err = d.Event.AppendJSON(event[:0]); err != nil {
 			return nil, err
 		}
+
 		rows = strconv.AppendUint(rows, d.Seq, 10)
 		for _, field := range [][]byte{[]byte(d.Event.Id), []byte(d.Event.Source), []byte(d.Event.Type), event} {
 			rows = appendField(rows, field)
@@ -87,11 +93,13 @@ var copyEscapes = [256]byte{'\\': '\\', '\t': 't', '\n': 'n', '\r': 'r'}
 
 func appendField(dst, field []byte) []byte {
 	dst = append(dst, '\t')
+
 	// Most fields need no escape, and four vectorized searches find that out sooner than the loop.
 	has := func(c byte) bool { return bytes.IndexByte(field, c) >= 0 }
 	if !has('\\') && !has('\t') && !has('\n') && !has('\r') {
 		return append(dst, field...)
 	}
+
 	from := 0
 	for i, c := range field {
 		if letter := copyEscapes[c]; letter != 0 {

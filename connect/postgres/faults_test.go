@@ -21,9 +21,13 @@ import (
 func system(t *testing.T, db *pgtest.Server, marker string, config suite.Map) suite.System {
 	proxy := suite.NewProxy(t, db.Addr)
 	return suite.System{
-		Connector: "postgres", Config: pgtest.Config(proxy.Addr).With(config),
-		WrongCredentials: suite.Map{"password": suite.Secret("incorrect")}, Denied: "password authentication failed",
-		Stop: db.Stop, Start: db.Start, LoseResponse: func() { proxy.LoseResponse(marker) },
+		Connector:        "postgres",
+		Config:           pgtest.Config(proxy.Addr).With(config),
+		WrongCredentials: suite.Map{"password": suite.Secret("incorrect")},
+		Denied:           "password authentication failed",
+		Stop:             db.Stop,
+		Start:            db.Start,
+		LoseResponse:     func() { proxy.LoseResponse(marker) },
 	}
 }
 
@@ -82,7 +86,8 @@ func TestSinkSurvivesFaults(t *testing.T) {
 	t.Parallel()
 	db := pgtest.New(t)
 	suite.Sink{
-		System: system(t, db, commitRequest, suite.Map{"table": "events"}), Exact: true,
+		System:   system(t, db, commitRequest, suite.Map{"table": "events"}),
+		Exact:    true,
 		IDs:      func() []string { return strings.Fields(db.SQL(`SELECT ce_id FROM events`)) },
 		Rejected: suite.Map{"data": "jsonb has no \x00"},
 	}.Run(t)

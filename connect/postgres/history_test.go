@@ -164,7 +164,7 @@ func TestSourceStopsWhereItsPublicationWasMissing(t *testing.T) {
 	})
 }
 
-// The steps are those of docs/guides/connectors/postgres-gaps.md.
+// The steps are those of docs/reference/connectors.md#upgrading-postgresql.
 func TestASkipAloneLosesNothingAfterPgUpgrade(t *testing.T) {
 	onEachVersion(t, func(t *testing.T, db *pgtest.Server) {
 		h := replicate(t, db, "kept", "n int PRIMARY KEY")
@@ -232,7 +232,7 @@ func TestTransactionOfAnotherHistoryAtTheSameLSNIsNotTakenForTheLastOne(t *testi
 	}{{8, 5}, {7, 6}} {
 		s := &stream{replaying: true}
 		s.at.pass(begin, 3)
-		require.ErrorIs(t, s.recognise(beginAt(100, other.xid, time.UnixMicro(other.micros))), errOtherHistory)
+		require.ErrorIs(t, s.recognise(beginAt(100, other.xid, time.UnixMicro(other.micros))), errDiverged)
 		require.NoError(t, s.recognise(begin))
 	}
 }

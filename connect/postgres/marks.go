@@ -19,9 +19,10 @@ import (
 const (
 	marksTable  tableName = "penstock_marks"
 	ownersTable tableName = "penstock_owners"
-	// pruneAfter is the number of settled marks that are worth a DELETE. One DELETE takes at most pruneMost.
-	pruneAfter = 10_000
-	pruneMost  = 200_000
+
+	// pruneThreshold is the number of settled marks that triggers a DELETE, and maxPrunedMarks is the most that one DELETE removes.
+	pruneThreshold = 10_000
+	maxPrunedMarks = 200_000
 )
 
 // rejectPolicies turns row-level security into an error, where it would silently hide rows.
@@ -52,6 +53,7 @@ func homeSchema(ctx context.Context, tx pgx.Tx, in *plugin.Instance) ([]string, 
 	if err != nil {
 		return nil, fmt.Errorf("look for %s: %w", ownersTable, err)
 	}
+
 	for _, schema := range schemas {
 		owners := quote(schema, string(ownersTable))
 		found, err := list[int64](ctx, tx, `SELECT epoch FROM `+owners+` WHERE emitter = $1`, emitterID(in))
@@ -74,6 +76,7 @@ func openMarks(ctx context.Context, tx pgx.Tx, in *plugin.Instance, path []strin
 	if m.owners, err = createTable(ctx, tx, path, ownersTable, "emitter uuid PRIMARY KEY, name text NOT NULL, epoch bigint NOT NULL"); err != nil {
 		return nil, err
 	}
+
 	stored, err := list[int64](ctx, tx, `INSERT INTO `+m.owners+` AS o VALUES ($1, $2, $3)
 		ON CONFLICT (emitter) DO UPDATE SET epoch = greatest(o.epoch, excluded.epoch) RETURNING epoch`, m.emitter, in.Key(), m.epoch)
 	if err == nil && (len(stored) == 0 || stored[0] < m.epoch) {
@@ -87,7 +90,7 @@ func openMarks(ctx context.Context, tx pgx.Tx, in *plugin.Instance, path []strin
 
 var errNoEffect = errors.New("a trigger or rule kept the statement from its effect: disable it")
 
-// claim is the marks of one transaction.
+// claim holds the marks that one transaction tries to insert.
 type claim struct {
 	*marks
 	job            []byte
@@ -102,10 +105,13 @@ func (m *marks) claim(opening *pgx.Batch, job string, deliveries []*plugin.Deliv
 	for i, d := range deliveries {
 		c.seqs[i] = int64(d.Seq)
 	}
+
 	opening.Queue(`WITH new AS (INSERT INTO `+m.table+` SELECT $1::uuid, $2::bytea, unnest($3::bigint[])
 		ON CONFLICT DO NOTHING RETURNING seq) SELECT array_agg(seq) FROM new`, m.emitter, c.job, c.seqs).
 		QueryRow(func(row pgx.Row) error { return row.Scan(&c.inserted) })
-	// This must follow the insert. If a later owner's delete freed space for a mark, its epoch is visible by now.
+
+	// Check the epoch after the insert. If a mark could only be inserted because a later owner had deleted it, that owner's
+	// epoch is visible by now.
 	opening.Queue(`SELECT coalesce(max(epoch), 0) FROM `+m.owners+` WHERE emitter = $1`, m.emitter).QueryRow(func(row pgx.Row) error {
 		var latest int64
 		if err := row.Scan(&latest); err != nil || latest <= m.epoch {
@@ -121,7 +127,9 @@ func (c *claim) fresh(ctx context.Context, db querier) ([]*plugin.Delivery, erro
 	if len(c.inserted) == len(c.seqs) {
 		return c.deliveries, nil
 	}
-	// A mark that a trigger has skipped would look like that of a written event.
+
+	// Verify that the other marks really exist. If a trigger had suppressed an insert, its event would look already
+	// written.
 	found, err := list[int](ctx, db, `SELECT count(*) FROM `+c.table+` WHERE emitter = $1 AND job = $2 AND seq = ANY ($3::bigint[])`,
 		c.emitter, c.job, c.seqs)
 	if err == nil && found[0] < len(c.seqs) {
@@ -130,6 +138,7 @@ func (c *claim) fresh(ctx context.Context, db querier) ([]*plugin.Delivery, erro
 	if err != nil {
 		return nil, fmt.Errorf("insert into %s: %w", c.table, err)
 	}
+
 	slices.Sort(c.inserted)
 	return slices.DeleteFunc(slices.Clone(c.deliveries), func(d *plugin.Delivery) bool {
 		_, inserted := slices.BinarySearch(c.inserted, int64(d.Seq))
@@ -140,15 +149,17 @@ func (c *claim) fresh(ctx context.Context, db querier) ([]*plugin.Delivery, erro
 // prune deletes marks below settled, if there are enough of them. The next DELETE makes up for a failed one.
 func (m *marks) prune(ctx context.Context, pool *pgxpool.Pool, settled uint64) error {
 	pruned := m.pruned.Load()
-	if settled < pruned+pruneAfter || !m.pruned.CompareAndSwap(pruned, settled) {
+	if settled < pruned+pruneThreshold || !m.pruned.CompareAndSwap(pruned, settled) {
 		return nil
 	}
+
 	own := m.table + ` WHERE emitter = $1 AND job = ''`
 	var batch pgx.Batch
 	queueBegin(&batch)
+
 	var oldest int64
 	batch.Queue(`SELECT coalesce(min(seq), -1) FROM `+own, m.emitter).QueryRow(func(row pgx.Row) error { return row.Scan(&oldest) })
-	batch.Queue(`DELETE FROM `+own+` AND seq < least($2::bigint, $3::bigint + (SELECT min(seq) FROM `+own+`))`, m.emitter, int64(settled), pruneMost).
+	batch.Queue(`DELETE FROM `+own+` AND seq < least($2::bigint, $3::bigint + (SELECT min(seq) FROM `+own+`))`, m.emitter, int64(settled), maxPrunedMarks).
 		Exec(func(tag pgconn.CommandTag) error {
 			if tag.RowsAffected() == 0 && oldest >= 0 && oldest < int64(settled) {
 				return errNoEffect
@@ -156,6 +167,7 @@ func (m *marks) prune(ctx context.Context, pool *pgxpool.Pool, settled uint64) e
 			return nil
 		})
 	batch.Queue("COMMIT")
+
 	if err := pool.SendBatch(ctx, &batch).Close(); err != nil {
 		return fmt.Errorf("delete old marks from %s: %w", m.table, err)
 	}

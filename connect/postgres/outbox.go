@@ -24,7 +24,7 @@ const (
 	maxOutboxBytes = 65_000
 	maxBatchRows   = maxOutboxRows / 2
 
-	// outboxHash is a hash of the event in the row o. Hash partitions depend on the function, so it never changes.
+	// outboxHash hashes the event in row o. PostgreSQL keeps this function stable, because hash partitioning depends on it.
 	outboxHash = `hashtextextended(format('%L%L%L', o.type, o.subject, o.data) COLLATE "C", 0) & 4294967295`
 )
 
@@ -32,21 +32,25 @@ var errFewerRows = errors.New("rows that are in the channel stay in the table: r
 
 // outbox moves the rows of a table into the channel.
 //
-// It keeps no cursor, because a row with a low id can commit after one with a high id. It reads the rows that are
-// there, and deletes them once the node has committed them. The checkpoint names all rows not yet deleted, so the
-// next process can finish a lost delete. A row is known by its id, its xmin and a hash of its event. A sequence can be
-// reset, and after a failover or a restore the server uses both numbers again.
+// It keeps no cursor, because a row with a low ID can commit after one with a high ID. Instead it reads whatever rows
+// exist, and deletes them once the node has committed them. The checkpoint lists the rows that are not deleted yet, so that
+// the next process can finish an interrupted delete.
+//
+// A row is identified by its ID, its xmin and a hash of its event, because a sequence can be reset, and the server reuses
+// both numbers after a failover or a restore.
 type outbox struct {
-	pool     *pgxpool.Pool
-	table    tableName
-	source   string
-	text     *charset // owned by Read
-	query    string   // in the database's encoding
-	poll     time.Duration
-	nextPoll time.Time     // owned by Read
-	nextLook time.Time     // when to look for policies that hide rows; owned by Read
-	expected int           // the rows that the next batch should have space for; owned by Read
-	acked    chan struct{} // wakes a Read that waits for space
+	pool   *pgxpool.Pool
+	table  tableName
+	source string
+	query  string // in the database's encoding
+	poll   time.Duration
+	acked  chan struct{} // wakes a Read that waits for space
+
+	// These fields are only used by Read.
+	text      *charset
+	nextPoll  time.Time
+	nextCheck time.Time // when to check for policies that hide rows
+	expected  int       // how many rows are expected to fit in the next batch
 
 	mu      sync.Mutex
 	unacked []checkpoint // the rows of each batch between its Read and its Ack, oldest first
@@ -59,28 +63,40 @@ func openOutbox(ctx context.Context, c sourceConfig, pool *pgxpool.Pool, from ch
 	if err != nil {
 		return nil, fmt.Errorf("identify the server: %w", err)
 	}
+
 	o := &outbox{
-		pool: pool, table: c.Outbox, source: eventSource(system, database, string(c.Outbox)), text: newCharset(pool, encoding),
-		poll: time.Duration(c.Poll), expected: maxBatchRows, acked: make(chan struct{}, 1),
+		pool:     pool,
+		table:    c.Outbox,
+		source:   eventSource(system, database, string(c.Outbox)),
+		text:     newCharset(pool, encoding),
+		poll:     time.Duration(c.Poll),
+		expected: maxBatchRows,
+		acked:    make(chan struct{}, 1),
 	}
 	if o.query, err = o.text.encode(ctx, selectOutbox(o.table)); err != nil {
 		return nil, err
 	}
+
 	if err := o.requireAllRows(ctx); err != nil {
 		return nil, err
 	}
+
 	if from.Stream != o.source {
 		return o, nil
 	}
+
+	// Finish any delete that the previous process did not get to.
 	return o, o.delete(ctx, from)
 }
 
-// requireAllRows asks at most once a second. Hidden rows stay in the table meanwhile.
+// requireAllRows fails if the source might not be able to read and delete every row. It checks at most once a second, which
+// is safe because hidden rows stay in the table.
 func (o *outbox) requireAllRows(ctx context.Context) error {
-	if time.Now().Before(o.nextLook) {
+	if time.Now().Before(o.nextCheck) {
 		return nil
 	}
-	o.nextLook = time.Now().Add(time.Second)
+
+	o.nextCheck = time.Now().Add(time.Second)
 	return transact(ctx, o.pool, func(tx pgx.Tx) error { return rejectIfAny(ctx, tx, unfitOutbox, o.table.sql()) })
 }
 
@@ -93,6 +109,7 @@ func selectOutbox(table tableName) string {
 func (o *outbox) Read(ctx context.Context, req *plugin.ReadRequest) (*plugin.SourceBatch, error) {
 	wait, cancel := context.WithTimeout(ctx, maxWait(req))
 	defer cancel()
+
 	for {
 		select {
 		case <-time.After(time.Until(o.nextPoll)):
@@ -100,9 +117,11 @@ func (o *outbox) Read(ctx context.Context, req *plugin.ReadRequest) (*plugin.Sou
 		case <-wait.Done():
 			return nil, ctx.Err()
 		}
+
 		if err := o.requireAllRows(ctx); err != nil {
 			return nil, err
 		}
+
 		batch, err := o.fetch(ctx, req)
 		if err != nil {
 			return nil, classify(fmt.Errorf("read %s: %w", o.table, err))
@@ -110,6 +129,7 @@ func (o *outbox) Read(ctx context.Context, req *plugin.ReadRequest) (*plugin.Sou
 		if batch != nil {
 			return batch, nil
 		}
+
 		o.nextPoll = time.Now().Add(o.poll)
 	}
 }
@@ -118,43 +138,56 @@ func (o *outbox) Read(ctx context.Context, req *plugin.ReadRequest) (*plugin.Sou
 func (o *outbox) unackedRows() checkpoint {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	all := checkpoint{Stream: o.source, IDs: []int64{}} // nil would be SQL's NULL
 	for _, rows := range o.unacked {
-		all.IDs, all.XMins = append(all.IDs, rows.IDs...), append(all.XMins, rows.XMins...)
+		all.IDs = append(all.IDs, rows.IDs...)
+		all.XMins = append(all.XMins, rows.XMins...)
 		all.Hashes = append(all.Hashes, rows.Hashes...)
 	}
 	return all
 }
 
-// fetch returns nil if there is no new row, or no capacity for one.
+// fetch returns a batch of new rows, or nil if there are none or the checkpoint has no room for them.
 func (o *outbox) fetch(ctx context.Context, req *plugin.ReadRequest) (*plugin.SourceBatch, error) {
 	unacked := o.unackedRows()
-	skip, space := unacked.IDs, maxOutboxBytes-len(unacked.encode())
+	skip := unacked.IDs
+	space := maxOutboxBytes - len(unacked.encode())
 	limit := min(int(req.MaxRecords), o.expected, maxOutboxRows-len(skip))
 	rows, err := o.readRows(ctx, limit, skip, int(req.MaxBytes))
 	if err != nil {
 		return nil, err
 	}
-	batch, at := collector{limits: req}, checkpoint{}
+
+	batch := collector{limits: req}
+	var at checkpoint
 	for _, row := range rows {
 		record, err := o.record(ctx, row)
 		if err != nil {
 			return nil, err
 		}
-		if space -= len(record.Event.Id); space < 0 || !batch.add(record) { // a row takes less space than its event's id
+
+		// The length of the event ID is an upper bound for the row's size in the checkpoint.
+		space -= len(record.Event.Id)
+		if space < 0 || !batch.add(record) {
 			break
 		}
-		at.IDs, at.XMins = append(at.IDs, row.id), append(at.XMins, row.xmin)
+
+		at.IDs = append(at.IDs, row.id)
+		at.XMins = append(at.XMins, row.xmin)
 		at.Hashes = binary.BigEndian.AppendUint32(at.Hashes, row.hash)
 	}
 	if len(batch.records) == 0 {
 		return nil, nil
 	}
-	// The server sends all rows up to the limit, even those that do not fit. So the limit follows their size.
+
+	// The server sends every row up to the limit, even those that don't fit, so adapt the limit to the row size.
 	o.expected = min(max(len(batch.records)*int(req.MaxBytes)/batch.bytes, 1), 2*o.expected, maxBatchRows)
+
 	o.mu.Lock()
 	o.unacked = append(o.unacked, at)
 	o.mu.Unlock()
+
 	// Batches commit in order, so the earlier ones are in the channel whenever this checkpoint is.
 	return &plugin.SourceBatch{Records: batch.records, Checkpoint: o.unackedRows().encode()}, nil
 }
@@ -166,11 +199,11 @@ type outboxRow struct {
 	kind, subject, data []byte
 }
 
-// readRows stops after the row that passes maxBytes.
+// readRows returns up to limit rows whose IDs are not in skip. It stops after the row that exceeds maxBytes.
 func (o *outbox) readRows(ctx context.Context, limit int, skip []int64, maxBytes int) (all []outboxRow, err error) {
 	sql := strings.Join(begin, ";") + `; SET LOCAL client_encoding = 'SQL_ASCII'`
 	err = pgx.BeginTxFunc(ctx, o.pool, pgx.TxOptions{BeginQuery: sql}, func(tx pgx.Tx) error {
-		rows, _ := tx.Query(ctx, o.query, limit, skip) // rows has the error too
+		rows, _ := tx.Query(ctx, o.query, limit, skip) // rows.Err returns the error
 		for maxBytes >= 0 && rows.Next() {
 			var r outboxRow
 			if rows.Scan(&r.id, &r.xmin, &r.hash, &r.kind, &r.subject, &r.data) == nil {
@@ -184,6 +217,7 @@ func (o *outbox) readRows(ctx context.Context, limit int, skip []int64, maxBytes
 	return all, err
 }
 
+// record converts an outbox row to a record, which is poison if the row has no UTF-8 form or its data is not JSON.
 func (o *outbox) record(ctx context.Context, row outboxRow) (*plugin.Record, error) {
 	record := &plugin.Record{}
 	for _, column := range []*[]byte{&row.kind, &row.subject, &row.data} {
@@ -196,13 +230,19 @@ func (o *outbox) record(ctx context.Context, row outboxRow) (*plugin.Record, err
 			record.Poison = "the row has bytes that have no form in UTF-8"
 		}
 	}
+
 	if record.Poison == "" && !json.Valid(row.data) {
 		record.Poison = "the column data is not JSON"
 	}
+
 	record.Event = &plugin.Event{
-		Id: fmt.Sprintf("%d-%d-%08x", row.id, row.xmin, row.hash), Source: o.source,
-		Type: strings.ToValidUTF8(string(row.kind), "?"), Subject: strings.ToValidUTF8(string(row.subject), "?"),
-		DataContentType: "application/json", DataKind: plugin.DataJSON, Data: row.data,
+		Id:              fmt.Sprintf("%d-%d-%08x", row.id, row.xmin, row.hash),
+		Source:          o.source,
+		Type:            strings.ToValidUTF8(string(row.kind), "?"),
+		Subject:         strings.ToValidUTF8(string(row.subject), "?"),
+		DataContentType: "application/json",
+		DataKind:        plugin.DataJSON,
+		Data:            row.data,
 	}
 	if record.Poison != "" {
 		record.Event.DataKind = plugin.DataBinary
@@ -218,9 +258,11 @@ func (o *outbox) Ack(ctx context.Context, _ *plugin.AckRequest) error {
 	if len(unacked) == 0 {
 		return errors.New("no batch awaits its acknowledgement")
 	}
+
 	if err := o.delete(ctx, unacked[0]); err != nil {
 		return err
 	}
+
 	o.mu.Lock()
 	o.unacked = o.unacked[1:]
 	o.mu.Unlock()
@@ -231,32 +273,38 @@ func (o *outbox) Ack(ctx context.Context, _ *plugin.AckRequest) error {
 	return nil
 }
 
-// delete fails if a row stays, because the source would send it again and again. A row that is gone already is fine.
+// delete removes the rows listed in at, and ignores those that are already gone. It fails if a row survives, because the
+// source would send that row forever.
 func (o *outbox) delete(ctx context.Context, at checkpoint) error {
 	var hashes []int64
 	for hash := range slices.Chunk(at.Hashes, 4) {
 		hashes = append(hashes, int64(binary.BigEndian.Uint32(hash)))
 	}
+
 	sent := `unnest($1::bigint[], $2::bigint[], $3::bigint[]) AS sent (id, writer, hash)
 		WHERE o.id = sent.id AND o.xmin::text::bigint = sent.writer AND sent.hash = ` + outboxHash
 	remove := func(tx pgx.Tx) (int64, error) {
 		tag, err := tx.Exec(ctx, `DELETE FROM `+o.table.sql()+` AS o USING `+sent, at.IDs, at.XMins, hashes)
 		return tag.RowsAffected(), err
 	}
+
 	err := transact(ctx, o.pool, func(tx pgx.Tx) error {
 		if deleted, err := remove(tx); err != nil || deleted < int64(len(at.IDs)) {
 			return cmp.Or(err, errFewerRows)
 		}
 		return nil
 	})
-	if errors.Is(err, errFewerRows) { // rare, so only this path pays for a count
+
+	// If some rows were not deleted, count them to find out whether they were already gone. This is rare, so the first
+	// attempt skips the count.
+	if errors.Is(err, errFewerRows) {
 		err = transact(ctx, o.pool, func(tx pgx.Tx) error {
-			var there int64
-			err := tx.QueryRow(ctx, `SELECT count(*) FROM `+o.table.sql()+` AS o, `+sent, at.IDs, at.XMins, hashes).Scan(&there)
+			var present int64
+			err := tx.QueryRow(ctx, `SELECT count(*) FROM `+o.table.sql()+` AS o, `+sent, at.IDs, at.XMins, hashes).Scan(&present)
 			if err != nil {
 				return err
 			}
-			if deleted, err := remove(tx); err != nil || deleted < there {
+			if deleted, err := remove(tx); err != nil || deleted < present {
 				return cmp.Or(err, errFewerRows)
 			}
 			return nil

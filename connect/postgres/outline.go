@@ -49,7 +49,8 @@ var identityProblems = `SELECT problem FROM ` + publishedTables + `,
 const emptyPublication = `SELECT format('publication %1$I has no tables: run ALTER PUBLICATION %1$I ADD TABLE ...', pubname)
 	FROM pg_publication p WHERE pubname = $1 AND NOT EXISTS (SELECT FROM pg_publication_tables WHERE pubname = p.pubname)`
 
-// outline tells the check of an apply sink what a source sends. It has names and types, and nothing of the connection.
+// outline describes what a source sends, so that an apply sink can check its targets against it. It contains names and
+// types, but no connection details.
 type outline struct {
 	Snapshot bool
 	Encoding string
@@ -70,22 +71,26 @@ func (Source) Outline(ctx context.Context, in *plugin.Instance) ([]byte, error) 
 	if err != nil || c.Publication == "" {
 		return nil, err
 	}
+
 	pool, err := c.connect(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer pool.Close()
+
 	o := outline{Snapshot: c.Snapshot}
 	err = transact(ctx, pool, func(tx pgx.Tx) (err error) {
 		o.Encoding = serverEncoding(tx)
 		if _, err := tx.Exec(ctx, `SET LOCAL jit = off`); err != nil {
 			return err
 		}
+
 		o.Omitted, err = list[string](ctx, tx, `SELECT op FROM pg_publication, LATERAL (VALUES ('insert', pubinsert), ('update', pubupdate),
 			('delete', pubdelete), ('truncate', pubtruncate)) AS ops (op, sent) WHERE pubname = $1 AND NOT sent`, c.Publication)
 		if err != nil {
 			return err
 		}
+
 		rows, _ := tx.Query(ctx, `SELECT json_build_object(`+tableFields+`, 'Source', nspname || '.' || relname, 'Sent', sent)
 			FROM `+publishedTables+` ORDER BY nspname, relname`, c.Publication)
 		o.Tables, err = pgx.CollectRows(rows, pgx.RowTo[outlinedTable])
@@ -94,6 +99,7 @@ func (Source) Outline(ctx context.Context, in *plugin.Instance) ([]byte, error) 
 	if err != nil {
 		return nil, fmt.Errorf("describe the published tables: %w", err)
 	}
+
 	return json.Marshal(o)
 }
 

@@ -19,8 +19,9 @@ type publication struct {
 	name string
 }
 
-// members maps each table or schema that has been in the publication to the OID of its entry there, and 0 to the OID of
-// the publication. A new OID shows that the entry was gone for a while. The stream has no word of that.
+// members maps the OID of each table or schema that has been in the publication to the OID of its catalog entry. Key 0
+// holds the OID of the publication itself. A changed OID reveals that the entry was dropped and recreated, which the stream
+// does not report.
 type members map[uint32]uint32
 
 // The catalog of schemas is new in PostgreSQL 15.
@@ -38,12 +39,13 @@ type member struct {
 	Name          string
 }
 
-// members returns nothing if the publication does not exist.
+// members lists the publication's catalog entries. The list is empty if the publication does not exist.
 func (p publication) members(ctx context.Context) ([]member, error) {
 	read := func(sql string) ([]member, error) {
-		rows, _ := p.pool.Query(ctx, fmt.Sprint(sql, " ORDER BY 1 LIMIT ", maxMembers), p.name) // rows has the error too
+		rows, _ := p.pool.Query(ctx, fmt.Sprint(sql, " ORDER BY 1 LIMIT ", maxMembers), p.name) // CollectRows returns the error
 		return pgx.CollectRows(rows, pgx.RowToStructByPos[member])
 	}
+
 	all, err := read(selectMembers + selectSchemas)
 	if hasState(err, stateNoSuchTable) {
 		all, err = read(selectMembers)
@@ -54,31 +56,38 @@ func (p publication) members(ctx context.Context) ([]member, error) {
 	return all, nil
 }
 
-// comparePublication finds a publication that was dropped or swapped, and a table that has left it and come back.
+// comparePublication reports a gap if the publication was dropped or replaced, or if a table was removed from it and added
+// again.
 func (r *replication) comparePublication(ctx context.Context) error {
 	at, name := &r.stream.at, r.publication.name
 	all, err := r.publication.members(ctx)
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
+	}
+
+	switch {
 	case len(all) == 0 && (at.Stream == "" || r.skip):
 		return plugin.Permanent(fmt.Errorf("publication %s does not exist: run CREATE PUBLICATION %s FOR TABLE", name, quote(name)))
 	case len(all) == 0:
 		return r.gap("publication %s does not exist: the changes since its end are missing; create it again, or rename it back", name)
 	}
-	now := members{}
+
+	current := members{}
 	for _, m := range all {
-		if was, known := at.Members[m.Object]; known && was != m.Entry && !r.skip {
+		if previous, known := at.Members[m.Object]; known && previous != m.Entry && !r.skip {
 			return r.gap("publication %s: %s was removed and added again, or has a new definition: changes may be missing", name, m.Name)
 		}
-		now[m.Object] = m.Entry
+		current[m.Object] = m.Entry
 	}
+
+	// Keep former members too, so that we notice if they come back.
 	for object, entry := range at.Members {
-		if now[object] == 0 && len(now) < maxMembers && !r.skip {
-			now[object] = entry
+		if current[object] == 0 && len(current) < maxMembers && !r.skip {
+			current[object] = entry
 		}
 	}
-	at.Members = now
+
+	at.Members = current
 	r.nextComparison = time.Now().Add(r.heartbeat)
 	return nil
 }

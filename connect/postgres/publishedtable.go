@@ -23,7 +23,7 @@ const (
 	// fromClause leaves out the children of a table, because the publication lists them itself. Partitions are different.
 	fromClause = `format(CASE relkind WHEN 'p' THEN '%I.%I' ELSE 'ONLY %I.%I' END, nspname, relname)`
 
-	// unfitForSnapshot has the problems of the table with the OID $2, or with 0 those of all tables.
+	// unfitForSnapshot lists the problems that prevent a snapshot of the table with OID $2, or of any table if $2 is 0.
 	unfitForSnapshot = `SELECT problem` + snapshotTables + `, (VALUES ('r')) AS command (cmd), LATERAL (VALUES
 		(indexrelid IS NULL, format('the snapshot needs a key to read %s in chunks: add a primary key that is not deferrable, '
 			'or leave the table to a source without snapshot', c.oid::regclass)),
@@ -53,7 +53,8 @@ type publishedTable struct {
 // ordering has a column's type without domains, and the operators of that type.
 type ordering struct{ base, equal, greater string }
 
-// nextTable returns the table with the lowest OID from first on, or pgx.ErrNoRows. It also sets the gauges.
+// nextTable returns the published table with the lowest OID that is at least first, or pgx.ErrNoRows. It also updates the
+// snapshot's gauges.
 func (p publication) nextTable(ctx context.Context, first uint32) (*publishedTable, error) {
 	var t publishedTable
 	var left, estimate float64
@@ -63,17 +64,20 @@ func (p publication) nextTable(ctx context.Context, first uint32) (*publishedTab
 	if err != nil {
 		return nil, fmt.Errorf("list the tables: %w", err)
 	}
+
 	plugin.SetGauge("snapshot_tables_left", left)
 	plugin.SetGauge("snapshot_rows_estimated", estimate)
 	return &t, nil
 }
 
-// describe needs a lock on the table. It builds the message with which the stream would describe the table, so that both
-// encode a row in the same way. tx, publication and t.from use the database's encoding.
+// describe reads the table's columns and key. It builds the same relation message that the stream would send, so that the
+// snapshot and the stream encode rows identically. The caller must hold a lock on the table, and tx, publication and t.from
+// must use the database's encoding.
 func (t *publishedTable) describe(ctx context.Context, tx pgx.Tx, publication string, text *charset) error {
 	if err := rejectIfAny(ctx, tx, unfitForSnapshot, publication, int64(t.oid)); err != nil {
 		return err
 	}
+
 	// A key is compared in its base type, because an old row can violate a constraint that was added later.
 	rows, _ := tx.Query(ctx, `SELECT nspname::text, relname::text, ascii(relreplident::text), coalesce(p->>'rowfilter', 'true'),
 		indexrelid, indnkeyatts, attname::text, coalesce(array_position(indkey[0:indnkeyatts - 1], attnum), 0),
@@ -81,6 +85,7 @@ func (t *publishedTable) describe(ctx context.Context, tx pgx.Tx, publication st
 		snapshotTables+`JOIN pg_attribute a ON attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND `+isStreamed+`,
 		LATERAL (SELECT `+baseType+` AS base OFFSET 0) AS b
 		WHERE c.oid::bigint = $2::bigint AND `+fromClause+` = $3::text ORDER BY attnum`, publication, int64(t.oid), t.from)
+
 	m := &pglogrepl.RelationMessage{RelationID: t.oid}
 	var width, place int
 	var name string
@@ -95,6 +100,7 @@ func (t *publishedTable) describe(ctx context.Context, tx pgx.Tx, publication st
 			t.key[place-1], t.order[place-1] = name, o
 			inTableOrder = append(inTableOrder, name)
 		}
+
 		column := &pglogrepl.RelationMessageColumn{Name: name}
 		if m.ReplicaIdentity == identityFull || place > 0 {
 			column.Flags = flagIdentity
@@ -102,12 +108,14 @@ func (t *publishedTable) describe(ctx context.Context, tx pgx.Tx, publication st
 		m.Columns = append(m.Columns, column)
 		return nil
 	})
-	switch {
-	case err != nil:
+	if err != nil {
 		return fmt.Errorf("describe %q: %w", t.from, err)
-	case m.Columns == nil: // the table got another name, or left the publication, before the lock
+	}
+	if m.Columns == nil {
+		// The table was renamed or left the publication before it was locked.
 		return errBlocked
 	}
+
 	if t.relation, err = newRelation(ctx, text, m); err != nil {
 		return err
 	}

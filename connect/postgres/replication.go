@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// linger is the time for which a batch takes further transactions.
+	// linger is how long a batch waits for further transactions.
 	linger = 10 * time.Millisecond
 	// maxSilence is the time in which the server must respond to a heartbeat.
 	maxSilence = 2 * time.Minute
@@ -29,8 +29,12 @@ const (
 
 // replicationParameters fix the text form of values, whatever the server's defaults are.
 var replicationParameters = map[string]string{
-	"replication": "database", "DateStyle": "ISO", "IntervalStyle": "iso_8601", "TimeZone": "UTC",
-	"extra_float_digits": "3", "bytea_output": "hex",
+	"replication":        "database",
+	"DateStyle":          "ISO",
+	"IntervalStyle":      "iso_8601",
+	"TimeZone":           "UTC",
+	"extra_float_digits": "3",
+	"bytea_output":       "hex",
 }
 
 // connectReplication opens a replication connection with the settings of the pool.
@@ -38,6 +42,7 @@ func connectReplication(ctx context.Context, pool *pgxpool.Pool) (*pgconn.PgConn
 	settings := &pool.Config().ConnConfig.Config
 	maps.Copy(settings.RuntimeParams, replicationParameters)
 	settings.RuntimeParams["client_min_messages"] = "warning" // PostgreSQL 18 reports a gap with a warning
+
 	conn, err := pgconn.ConnectConfig(ctx, settings)
 	if err != nil {
 		return nil, fmt.Errorf("open a replication connection, which needs the server's own address, not a pooler's: %w", err)
@@ -53,31 +58,39 @@ type replication struct {
 	heartbeat   time.Duration
 	acked       atomic.Uint64 // the LSN of the last checkpoint that this process has seen committed
 	released    atomic.Bool   // watch has closed the connection
-	stopWatch   context.CancelFunc
-	watching    sync.WaitGroup
+
+	stopWatch context.CancelFunc
+	watching  sync.WaitGroup
 
 	mu   sync.Mutex // guards the use of conn, which only Read replaces
 	conn *pgconn.PgConn
 
-	// Read owns the rest.
-	stream         *stream
-	inherits       bool          // the source has offsets of another cluster, so its slot must exist
-	skip           bool          // an operator has accepted the gaps, and no batch has recorded that yet
-	from, stride   pglogrepl.LSN // the start of the stream, and the last step over an accepted gap
-	offset         uint64        // never decreases, even if the server's WAL does
-	returned       []byte        // the checkpoint of the last batch
-	confirmed      uint64        // the last LSN that Read has sent to the server
-	nextHeartbeat  time.Time     // when to ask the server for its position
-	nextCheckpoint time.Time     // when a position without records is worth a log entry
-	nextComparison time.Time     // when to look for changes of the publication
+	// The remaining fields are only used by Read.
+	stream   *stream
+	inherits bool // the source has offsets of another cluster, so its slot must exist
+	skip     bool // an operator has accepted the gaps, and no batch has recorded that yet
+
+	from, stride pglogrepl.LSN // the start of the stream, and the last step over an accepted gap
+	offset       uint64        // never decreases, even if the server's WAL does
+	returned     []byte        // the checkpoint of the last batch
+	confirmed    uint64        // the last LSN that Read has sent to the server
+
+	nextHeartbeat  time.Time // when to ask the server for its position
+	nextCheckpoint time.Time // when a position without records is worth a log entry
+	nextComparison time.Time // when to look for changes of the publication
 	silence        time.Duration
 }
 
 func openReplication(ctx context.Context, c sourceConfig, pool *pgxpool.Pool, at checkpoint, req *plugin.OpenSourceRequest) (plugin.Source, error) {
 	r := &replication{
-		slot: slot{pool, c.Slot}, publication: publication{pool, c.Publication}, heartbeat: time.Duration(c.Heartbeat),
-		stream: &stream{catalog: pool, slot: c.Slot, at: at}, inherits: len(req.Offsets) > 0, skip: req.SkipGap,
+		slot:        slot{pool, c.Slot},
+		publication: publication{pool, c.Publication},
+		heartbeat:   time.Duration(c.Heartbeat),
+		stream:      &stream{catalog: pool, slot: c.Slot, at: at},
+		inherits:    len(req.Offsets) > 0,
+		skip:        req.SkipGap,
 	}
+
 	for _, o := range req.Offsets {
 		if o.Partition == c.Slot {
 			r.offset = o.Position
@@ -86,10 +99,12 @@ func openReplication(ctx context.Context, c sourceConfig, pool *pgxpool.Pool, at
 	if !c.Snapshot || r.skip {
 		r.stream.at.Snapshot = nil
 	}
+
 	if err := r.open(ctx, c.Snapshot); err != nil {
 		r.disconnect()
 		return nil, err
 	}
+
 	watch, stop := context.WithCancel(context.Background())
 	r.stopWatch = stop
 	r.watching.Go(func() { r.watch(watch) })
@@ -100,14 +115,18 @@ func (r *replication) open(ctx context.Context, withSnapshot bool) (err error) {
 	if err := rejectIfAny(ctx, r.slot.pool, standby); err != nil {
 		return err
 	}
-	if withSnapshot && r.stream.at.Stream == "" { // before there is a slot that keeps WAL
+
+	// Check a new source's tables before creating its slot, which would make the server retain WAL.
+	if withSnapshot && r.stream.at.Stream == "" {
 		if err := rejectIfAny(ctx, r.slot.pool, unfitForSnapshot, r.publication.name, 0); err != nil {
 			return err
 		}
 	}
+
 	if err := r.resume(ctx); err != nil || !withSnapshot {
 		return err
 	}
+
 	r.stream.snapshot, err = openSnapshot(ctx, r.publication, r.stream)
 	return err
 }
@@ -118,42 +137,53 @@ func (r *replication) Read(ctx context.Context, req *plugin.ReadRequest) (*plugi
 	if err := r.collect(ctx, batch); err != nil {
 		return nil, classify(err)
 	}
-	if r.stream.replaying || len(batch.records) == 0 && time.Now().Before(r.nextCheckpoint) {
+	if r.stream.replaying || (len(batch.records) == 0 && time.Now().Before(r.nextCheckpoint)) {
 		return nil, nil
 	}
-	// The server describes a table again when it is back in the publication, so none of its changes passes that gap.
+
+	// The server describes a table again when it returns to the publication, so checking here catches the gap before any of
+	// the table's changes are sent.
 	if r.stream.described || time.Now().After(r.nextComparison) {
 		if err := r.comparePublication(ctx); err != nil {
 			return nil, err
 		}
 		r.stream.described = false
 	}
+
 	if err := r.stream.snapshot.trim(ctx); err != nil {
 		return nil, err
 	}
+
 	at := r.stream.at.encode()
 	if len(batch.records) == 0 && bytes.Equal(at, r.returned) {
 		return nil, nil
 	}
+
 	r.returned = at
 	r.nextCheckpoint = time.Now().Add(r.heartbeat)
 	r.offset = max(r.offset, r.stream.at.LSN)
 	r.skip = false
 	return &plugin.SourceBatch{
-		Records: batch.records, Checkpoint: at, Offsets: []*plugin.Offset{{Partition: r.slot.name, Position: r.offset}},
+		Records:    batch.records,
+		Checkpoint: at,
+		Offsets:    []*plugin.Offset{{Partition: r.slot.name, Position: r.offset}},
 	}, nil
 }
 
-// collect fills the batch. The first batch after a skip stays empty, so that no event has a suffix that is not committed.
+// collect fills the batch. The first batch after a skip stays empty, so that the new event ID suffix is committed before
+// any event uses it.
 func (r *replication) collect(ctx context.Context, batch *collector) error {
 	deadline := time.Now().Add(maxWait(batch.limits))
 	var lingerEnd time.Time
 	for (!r.skip || r.stream.replaying) && r.stream.drain(batch) {
-		if queued, err := r.stream.snapshot.next(ctx); err != nil {
+		queued, err := r.stream.snapshot.next(ctx)
+		if err != nil {
 			return err
-		} else if queued {
+		}
+		if queued {
 			continue
 		}
+
 		if len(batch.records) > 0 && lingerEnd.IsZero() {
 			lingerEnd = time.Now().Add(linger)
 		}
@@ -164,6 +194,7 @@ func (r *replication) collect(ctx context.Context, batch *collector) error {
 		if !time.Now().Before(until) {
 			break
 		}
+
 		if err := r.step(ctx, until, len(batch.records) == 0); err != nil {
 			return err
 		}
@@ -176,6 +207,7 @@ func (r *replication) step(ctx context.Context, until time.Time, empty bool) err
 	if empty && r.stream.snapshot.due() {
 		return r.stream.snapshot.fetch(ctx)
 	}
+
 	err := r.confirm(ctx)
 	if err == nil {
 		err = r.receive(ctx, until)
@@ -186,26 +218,29 @@ func (r *replication) step(ctx context.Context, until time.Time, empty bool) err
 	case r.released.Load():
 		return errors.New("the source has closed its connection, because the server began to shut down")
 	}
-	return r.judge(ctx, err)
+	return r.handleStreamError(ctx, err)
 }
 
 // confirm lets the server forget the acknowledged changes. A heartbeat also asks for the server's position, which
 // moves the slot past the WAL of other tables and databases.
 func (r *replication) confirm(ctx context.Context) error {
-	acked, heartbeat := r.acked.Load(), time.Now().After(r.nextHeartbeat)
+	acked := r.acked.Load()
+	heartbeat := time.Now().After(r.nextHeartbeat)
 	if acked == r.confirmed && !heartbeat {
 		return nil
 	}
+
 	if heartbeat {
 		r.nextHeartbeat = time.Now().Add(r.heartbeat)
 	}
 	r.confirmed = acked
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.sendStatus(ctx, heartbeat)
 }
 
-// sendStatus needs mu.
+// sendStatus reports the acknowledged position to the server. The caller must hold r.mu.
 func (r *replication) sendStatus(ctx context.Context, wantReply bool) error {
 	status := pglogrepl.StandbyStatusUpdate{WALWritePosition: pglogrepl.LSN(r.acked.Load()), ReplyRequested: wantReply}
 	if err := pglogrepl.SendStandbyStatusUpdate(ctx, r.conn, status); err != nil {
@@ -214,8 +249,9 @@ func (r *replication) sendStatus(ctx context.Context, wantReply bool) error {
 	return nil
 }
 
-// watch attends to the server until ctx ends, because the node may not call Read for hours. It sets the gauges and keeps
-// the connection alive. It closes the connection when the server shuts down, which would wait for all changes to be read.
+// watch updates the gauges and keeps the connection alive until ctx ends, because the node may not call Read for hours. If
+// the server starts to shut down, watch closes the connection, since the server would otherwise wait until all changes have
+// been read.
 func (r *replication) watch(ctx context.Context) {
 	for {
 		select {
@@ -223,9 +259,11 @@ func (r *replication) watch(ctx context.Context) {
 			return
 		case <-time.After(min(r.heartbeat, time.Second)):
 		}
+
 		attempt, cancel := context.WithTimeout(ctx, connectTimeout)
 		_, err := r.slot.inspect(attempt) // Read reports all errors
 		cancel()
+
 		r.mu.Lock()
 		if hasState(err, stateShuttingDown) {
 			r.released.Store(true)
@@ -242,15 +280,18 @@ func (r *replication) receive(ctx context.Context, until time.Time) error {
 	began := time.Now()
 	wait, cancel := context.WithDeadline(ctx, until)
 	defer cancel()
+
 	r.mu.Lock()
 	message, err := r.conn.ReceiveMessage(wait)
 	r.mu.Unlock()
 	if pgconn.Timeout(err) && ctx.Err() == nil {
-		if r.silence += time.Since(began); r.silence > r.heartbeat+maxSilence {
+		r.silence += time.Since(began)
+		if r.silence > r.heartbeat+maxSilence {
 			return fmt.Errorf("the server has not responded to a heartbeat for %s", maxSilence)
 		}
 		return nil
 	}
+
 	r.silence = 0
 	switch m := message.(type) {
 	case *pgproto3.CopyData:
@@ -258,7 +299,8 @@ func (r *replication) receive(ctx context.Context, until time.Time) error {
 	case *pgproto3.ErrorResponse:
 		return pgconn.ErrorResponseToPgError(m)
 	case *pgproto3.NoticeResponse:
-		if m.Routine == "LoadPublications" { // the text depends on the server's language
+		// Match on the routine, because the message text depends on the server's language.
+		if m.Routine == "LoadPublications" {
 			return pgconn.ErrorResponseToPgError((*pgproto3.ErrorResponse)(m))
 		}
 	case *pgproto3.CopyDone, *pgproto3.CommandComplete:
@@ -267,6 +309,7 @@ func (r *replication) receive(ctx context.Context, until time.Time) error {
 	return err
 }
 
+// handle processes one replication message, which is either WAL data or a keepalive.
 func (r *replication) handle(ctx context.Context, data []byte) error {
 	switch {
 	case len(data) > 0 && data[0] == pglogrepl.XLogDataByteID:
@@ -281,26 +324,31 @@ func (r *replication) handle(ctx context.Context, data []byte) error {
 			return err
 		}
 		if r.stream.replaying && uint64(keepalive.ServerWALEnd) > r.stream.at.Commit {
-			return errOtherHistory
+			return errDiverged
 		}
+
 		r.stream.advance(keepalive.ServerWALEnd)
 		if keepalive.ReplyRequested {
 			// A server that shuts down waits until its last position is confirmed. It asks again at once after
 			// each response, so the response is delayed a little.
-			r.nextHeartbeat, r.nextCheckpoint = time.Now().Add(linger), time.Time{}
+			r.nextHeartbeat = time.Now().Add(linger)
+			r.nextCheckpoint = time.Time{}
 		}
 		return nil
 	}
 	return errors.New("unknown replication message")
 }
 
-// Ack leaves the confirmation to Read and watch, because Read may be waiting on the connection.
+// Ack records the committed position. It leaves sending it to Read and watch, because Read may be blocked on the
+// connection.
 func (r *replication) Ack(_ context.Context, req *plugin.AckRequest) error {
 	at, err := decodeCheckpoint(req.Checkpoint)
-	if err == nil {
-		r.acked.Store(at.LSN)
+	if err != nil {
+		return err
 	}
-	return err
+
+	r.acked.Store(at.LSN)
+	return nil
 }
 
 func (r *replication) Close() error {
@@ -315,6 +363,7 @@ func (r *replication) disconnect() {
 	if r.conn == nil {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	_ = r.conn.Close(ctx) // it closes the socket in any case

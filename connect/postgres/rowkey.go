@@ -11,12 +11,13 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// selectPrimaryKey has a row for each column of today's primary key of the table $1, and the LSN from which on that is
-// known to hold. The changes come from the past, when the table may have had another key, or other names.
+// selectPrimaryKey returns each column of the current primary key of table $1, with the LSN since which it is known to be
+// valid. This matters because the stream's changes are from the past, when the table may have had a different key or
+// different column names.
 //
-// All that is older than the catalog_xmin of the slot $2 had ended before any change that the slot can still send. A
-// younger key holds from now on, because the server describes the table again after DDL. And a young xmax may belong
-// to DDL that the stream has passed, although no query sees it yet.
+// A transaction older than the catalog_xmin of slot $2 ended before any change that the slot can still send, so a key that
+// old is valid for all of them. A newer key is valid from the current LSN, because the server describes the table again
+// after DDL. A key with a recent xmax is never trusted, since the stream may have passed DDL that no query can see yet.
 const selectPrimaryKey = `SELECT convert_to(attname, 'SQL_ASCII'), (CASE
 		WHEN least(age(i.xmax), age(a.xmax)) <= horizon THEN 'FFFFFFFF/FFFFFFFF'
 		WHEN least(age(i.xmin), age(a.xmin)) > horizon THEN '0/0' ELSE pg_current_wal_insert_lsn() END)::text
@@ -24,7 +25,8 @@ const selectPrimaryKey = `SELECT convert_to(attname, 'SQL_ASCII'), (CASE
 		(SELECT max(age(catalog_xmin)) AS horizon FROM pg_replication_slots WHERE slot_name = $2) AS slot
 	WHERE indisprimary AND indimmediate AND indisvalid AND indrelid = $1::bigint::oid ORDER BY attnum`
 
-// readPrimaryKey gives a table with REPLICA IDENTITY FULL its key, if the rows have all columns of it.
+// readPrimaryKey sets the key of a table with REPLICA IDENTITY FULL to its primary key, provided that all of the key's
+// columns are published.
 func (r *relation) readPrimaryKey(ctx context.Context, catalog querier, oid uint32, slot string) error {
 	rows, err := catalog.Query(ctx, selectPrimaryKey, int64(oid), slot)
 	var primary []string
@@ -40,6 +42,7 @@ func (r *relation) readPrimaryKey(ctx context.Context, catalog querier, oid uint
 	if err != nil {
 		return fmt.Errorf("read the primary key of %q: %w", r.name, err)
 	}
+
 	if sent := r.namesWhere(func(name string) bool { return slices.Contains(primary, name) }); len(sent) < len(primary) {
 		return nil
 	}
@@ -52,12 +55,12 @@ func (r *relation) setKey(ctx context.Context, key []string) (err error) {
 	return err
 }
 
-// hasKey ignores the order of the names.
+// hasKey reports whether names are the columns of the relation's key, in any order.
 func (r *relation) hasKey(names []string) bool {
 	return len(names) == len(r.key) && !slices.ContainsFunc(names, func(name string) bool { return !slices.Contains(r.key, name) })
 }
 
-// notePartition takes the description of a partition whose changes come under the name of r.
+// notePartition records the key of a partition whose changes are published under the name of r.
 func (r *relation) notePartition(oid uint32, partition *relation) {
 	delete(r.partitionKeys, oid)
 	if r.full && !partition.full && len(partition.key) > 0 {
@@ -65,8 +68,8 @@ func (r *relation) notePartition(oid uint32, partition *relation) {
 	}
 }
 
-// keyColumnsOf returns the attribute keyExtension. A receiver may overwrite or delete any row with that key, so it is
-// empty in doubt. The change then has the whole old row.
+// keyColumnsOf returns the value of keyExtension for a change. A receiver may overwrite or delete any row with that key, so
+// the list is empty if the key is in doubt. In that case the change carries the whole old row.
 func (r *relation) keyColumnsOf(ctx context.Context, c change, commit pglogrepl.LSN) (string, error) {
 	if key := r.partitionKey(c); key != nil {
 		return r.attribute(ctx, key)
@@ -77,12 +80,14 @@ func (r *relation) keyColumnsOf(ctx context.Context, c change, commit pglogrepl.
 	return r.keyColumns, nil
 }
 
-// partitionKey returns nil unless the old row may be only the key of a partition. The server fills that up with NULL,
-// and does not name the partition. A target with a unique index on the key finds the right row in either case.
+// partitionKey returns the key of a partition if the change's old row might contain only that key, and nil otherwise. The
+// server pads such a row with NULLs and does not say which partition it came from. A target with a unique index on the key
+// finds the right row either way.
 func (r *relation) partitionKey(c change) []string {
-	if len(r.partitionKeys) == 0 || c.Op != opUpdate && c.Op != opDelete {
+	if len(r.partitionKeys) == 0 || (c.Op != opUpdate && c.Op != opDelete) {
 		return nil
 	}
+
 	keys := slices.Collect(maps.Values(r.partitionKeys))
 	shown := r.namesWhere(func(name string) bool { return c.Before[name] != nil })
 	if len(c.Before) == 0 && len(slices.CompactFunc(slices.Clone(keys), slices.Equal)) == 1 {
@@ -105,7 +110,8 @@ func (r *relation) namesWhere(pass func(name string) bool) (names []string) {
 
 var controlCharacter = regexp.MustCompile(`\p{Cc}`)
 
-// attribute returns a JSON array. JSON allows some control characters that an attribute does not.
+// attribute encodes names as a JSON array. It also escapes the control characters that JSON allows but event attributes do
+// not.
 func (r *relation) attribute(ctx context.Context, names []string) (string, error) {
 	array, err := r.text.name(ctx, string(appendNames(nil, names)))
 	return controlCharacter.ReplaceAllStringFunc(array, func(c string) string { return fmt.Sprintf(`\u%04x`, []rune(c)[0]) }), err

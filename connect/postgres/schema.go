@@ -13,8 +13,8 @@ import (
 	"penstock/plugin"
 )
 
-// migrate runs DDL in one transaction, and one such transaction at a time in a database. The lock timeout keeps a
-// waiting ALTER TABLE from blocking the table's readers for long.
+// migrate runs f in a transaction that holds a database-wide advisory lock, so that only one migration runs at a time. The
+// lock timeout keeps a waiting ALTER TABLE from blocking the table's readers for long.
 func migrate(ctx context.Context, pool *pgxpool.Pool, f func(pgx.Tx) error) error {
 	return classify(transact(ctx, pool, func(tx pgx.Tx) error {
 		if _, err := tx.Exec(ctx, `SELECT pg_advisory_xact_lock(hashtext('penstock')); SET LOCAL lock_timeout = '5s';`+rejectPolicies); err != nil {
@@ -32,8 +32,9 @@ func searchPath(ctx context.Context, tx pgx.Tx) ([]string, error) {
 	return path, nil
 }
 
-// locate returns the quoted names of tables, each with a schema. That is the first schema of path that has the table,
-// or else the first of all. It never finds a temporary table, which another client of a pooler may have left.
+// locate returns the quoted, schema-qualified names of tables. An unqualified name gets the first schema in path that
+// contains the table, or the first schema in path if none does. It never resolves to a temporary table, which another
+// client of a pooler may have left behind.
 func locate(ctx context.Context, tx pgx.Tx, path []string, names ...tableName) ([]string, error) {
 	located := make([]string, len(names))
 	var batch pgx.Batch
@@ -45,22 +46,26 @@ func locate(ctx context.Context, tx pgx.Tx, path []string, names ...tableName) (
 		if len(path) == 0 {
 			return nil, fmt.Errorf("the search_path has no schema for %s: set one for the role, and grant USAGE on it", name)
 		}
+
 		batch.Queue(`SELECT format('%I.%I', schema, $2::text) FROM unnest($1::text[]) WITH ORDINALITY AS path (schema, place)
 			ORDER BY to_regclass(format('%I.%I', schema, $2::text)) IS NULL, place LIMIT 1`, path, string(name)).
 			QueryRow(func(row pgx.Row) error { return row.Scan(&located[i]) })
 	}
+
 	if err := tx.SendBatch(ctx, &batch).Close(); err != nil {
 		return nil, fmt.Errorf("look for the tables: %w", err)
 	}
 	return located, nil
 }
 
-// createTable returns the name as locate does. It looks first, because even IF NOT EXISTS needs the privilege CREATE.
+// createTable creates a table if necessary, and returns its name as locate does. It checks for the table first, because
+// even IF NOT EXISTS requires the CREATE privilege.
 func createTable(ctx context.Context, tx pgx.Tx, path []string, name tableName, definition string) (string, error) {
 	located, err := locate(ctx, tx, path, name)
 	if err != nil {
 		return "", err
 	}
+
 	var exists bool
 	err = tx.QueryRow(ctx, `SELECT to_regclass($1) IS NOT NULL`, located[0]).Scan(&exists)
 	if err == nil && !exists {
@@ -72,7 +77,8 @@ func createTable(ctx context.Context, tx pgx.Tx, path []string, name tableName, 
 	return located[0], nil
 }
 
-// sqlTypes has the type of a new column, the other types that will do, and the types that widen without loss.
+// sqlTypes maps each column type to the SQL type for a new column (name), the existing types that are also acceptable
+// (keep), and those that can be widened without loss (narrow).
 var sqlTypes = map[columns.Type]struct {
 	name         string
 	keep, narrow []string
@@ -90,10 +96,12 @@ func (t *eventTable) Prepare(ctx context.Context, version *plugin.SchemaVersion)
 	if err != nil {
 		return err
 	}
+
 	err = migrate(ctx, t.pool, func(tx pgx.Tx) (err error) {
 		for _, name := range set.Names() {
 			if len(name) > maxName || strings.ContainsRune(name, 0) {
-				delete(set, name) // no column can have this name, and ce_event has the value
+				// No column can have this name. The value is still stored in ce_event.
+				delete(set, name)
 				continue
 			}
 			if set[name], err = t.prepareColumn(ctx, tx, columnFor(name), set[name]); err != nil {
@@ -102,13 +110,16 @@ func (t *eventTable) Prepare(ctx context.Context, version *plugin.SchemaVersion)
 		}
 		return nil
 	})
-	if err == nil {
-		t.versions.Put(version.DataSchema, set)
+	if err != nil {
+		return err
 	}
-	return err
+
+	t.versions.Put(version.DataSchema, set)
+	return nil
 }
 
-// columnFor returns the name of a property's column. Every table has the system columns, which nobody can write.
+// columnFor returns the column name for a property. It adds a prefix to names that collide with PostgreSQL's system
+// columns.
 func columnFor(property string) string {
 	switch property {
 	case "tableoid", "xmin", "cmin", "xmax", "cmax", "ctid":
@@ -117,14 +128,16 @@ func columnFor(property string) string {
 	return property
 }
 
-// prepareColumn returns the type in which the property must be written.
+// prepareColumn adds or widens a column as necessary, and returns the type in which its values must be written.
 func (t *eventTable) prepareColumn(ctx context.Context, tx pgx.Tx, name string, want columns.Type) (columns.Type, error) {
 	found, err := list[string](ctx, tx, `SELECT format_type(atttypid, atttypmod) FROM pg_attribute
 		WHERE attrelid = $1::regclass AND attname = $2`, t.sql, name)
 	if err != nil {
 		return "", err
 	}
-	alter, sql := "ALTER TABLE "+t.sql, sqlTypes[want]
+
+	alter := "ALTER TABLE " + t.sql
+	sql := sqlTypes[want]
 	switch {
 	case len(found) == 0:
 		_, err = tx.Exec(ctx, alter+" ADD COLUMN "+quote(name)+" "+sql.name)

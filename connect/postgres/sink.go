@@ -32,6 +32,7 @@ func readSinkConfig(in *plugin.Instance) (c sinkConfig, err error) {
 	if (c.Table == "") == (len(c.Apply) == 0) {
 		return c, errors.New("set either table or apply")
 	}
+
 	if c.Table != "" {
 		return c, c.Table.validate("table")
 	}
@@ -61,6 +62,7 @@ func (Sink) Check(ctx context.Context, in *plugin.Instance) []*plugin.Finding {
 	if err != nil {
 		return []*plugin.Finding{plugin.Checked("config", err)}
 	}
+
 	findings := c.check(ctx, c.steps())
 	if c.Table != "" || !findings[0].Ok {
 		return findings
@@ -74,10 +76,12 @@ func (Sink) Open(ctx context.Context, in *plugin.Instance) (plugin.Sink, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	pool, err := c.connect(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	s := &sink{pool: pool, needsOrder: c.Table == ""}
 	if err := migrate(ctx, pool, func(tx pgx.Tx) error { return s.open(ctx, tx, c, in) }); err != nil {
 		pool.Close()
@@ -86,7 +90,8 @@ func (Sink) Open(ctx context.Context, in *plugin.Instance) (plugin.Sink, error) 
 	return s, nil
 }
 
-// open settles the schema of each table once, so that no later search_path can lead the sink to another table.
+// open sets up the marks and the writer. It resolves the schema of each table once, so that a later change of search_path
+// cannot redirect the sink.
 func (s *sink) open(ctx context.Context, tx pgx.Tx, c sinkConfig, in *plugin.Instance) error {
 	path, err := searchPath(ctx, tx)
 	if err != nil {
@@ -96,9 +101,11 @@ func (s *sink) open(ctx context.Context, tx pgx.Tx, c sinkConfig, in *plugin.Ins
 	if err != nil {
 		return err
 	}
+
 	if s.marks, err = openMarks(ctx, tx, in, slices.Concat(home, path)); err != nil {
 		return err
 	}
+
 	path = slices.Concat(path, home)
 	if c.Table != "" {
 		table := &eventTable{pool: s.pool, name: c.Table}
@@ -106,11 +113,13 @@ func (s *sink) open(ctx context.Context, tx pgx.Tx, c sinkConfig, in *plugin.Ins
 		table.sql, err = createTable(ctx, tx, path, c.Table, eventColumns)
 		return err
 	}
+
 	a, err := newApplier(ctx, tx, c.Apply, path)
 	if err != nil {
 		return err
 	}
 	s.writer = a
+
 	targets, err := a.describe(ctx, tx)
 	if err != nil {
 		return err
@@ -118,7 +127,7 @@ func (s *sink) open(ctx context.Context, tx pgx.Tx, c sinkConfig, in *plugin.Ins
 	return a.obstacles(targets)
 }
 
-// writer gives events their effect.
+// writer writes events to the database, either as rows of an event table or as changes to target tables.
 type writer interface {
 	plugin.Schema
 	// start may add statements to the first round trip of a transaction. The function that it returns runs after them.
@@ -134,8 +143,8 @@ type rejection struct {
 	class plugin.Class
 }
 
-// blameEvents turns an error that the server raises for a row into a rejection.
-func blameEvents(err error) error {
+// asRejection turns an error that the server raises for a row into a rejection.
+func asRejection(err error) error {
 	if hasState(err, stateBadData, stateConstraint, stateOverLimit, stateRaised) {
 		return rejection{err, plugin.ClassPermanent}
 	}
@@ -151,44 +160,49 @@ type sink struct {
 
 var errUnordered = errors.New("apply needs the changes in order: set the channel's order to total")
 
-// Deliver writes the batch in one transaction. If the server rejects a row, Deliver halves the batch until that row
-// stands alone.
+// Deliver writes the batch in one transaction. If the server rejects a row, Deliver bisects the batch to isolate it.
 func (s *sink) Deliver(ctx context.Context, batch *plugin.SinkBatch) ([]*plugin.Result, error) {
 	if s.needsOrder && !batch.Ordered {
 		return nil, errUnordered
 	}
+
 	if deadline, ok := ctx.Deadline(); ok {
 		// The results so far must reach the node in time, or a batch with many bad rows would never shrink.
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)*9/10)
 		defer cancel()
 	}
+
 	if err := s.marks.prune(ctx, s.pool, batch.SettledBelow); err != nil {
 		return nil, classify(err)
 	}
+
 	results, err := s.writeInTime(ctx, batch)
 	if err == nil {
 		return results, nil
 	}
+
 	failed := plugin.All(batch, plugin.Failed(plugin.ClassOf(classify(err)), err))
 	copy(failed, results)
 	return failed, nil
 }
 
-// writeInTime gives the whole batch half of the time. If that is too little, it commits ever longer parts, beginning with one
-// event, so that each attempt gets further. Its results are those of bisect.
+// writeInTime first tries to write the whole batch in half of the available time. If that times out, it commits parts of
+// doubling size, starting with one event, so that every attempt makes progress. It returns results as bisect does.
 func (s *sink) writeInTime(ctx context.Context, batch *plugin.SinkBatch) ([]*plugin.Result, error) {
 	all := batch.Deliveries
 	deadline, ok := ctx.Deadline()
 	if !ok || len(all) == 1 {
 		return s.bisect(ctx, batch, all)
 	}
-	half, cancel := context.WithTimeout(ctx, time.Until(deadline)/2)
+
+	halfCtx, cancel := context.WithTimeout(ctx, time.Until(deadline)/2)
 	defer cancel()
-	results, err := s.bisect(half, batch, all)
-	if _, parked := errors.AsType[rejection](err); err == nil || parked || half.Err() == nil {
+	results, err := s.bisect(halfCtx, batch, all)
+	if _, parked := errors.AsType[rejection](err); err == nil || parked || halfCtx.Err() == nil {
 		return results, err
 	}
+
 	for size := 1; len(results) < len(all); size *= 2 {
 		rest := all[len(results):]
 		more, err := s.bisect(ctx, batch, rest[:min(size, len(rest))])
@@ -200,21 +214,24 @@ func (s *sink) writeInTime(ctx context.Context, batch *plugin.SinkBatch) ([]*plu
 	return results, nil
 }
 
-// bisect returns the results of the first deliveries, and the error that holds for the rest.
+// bisect commits the deliveries, and retries each half after a rejection. It returns the results for a prefix of the
+// deliveries, and the error that applies to the rest.
 func (s *sink) bisect(ctx context.Context, batch *plugin.SinkBatch, deliveries []*plugin.Delivery) ([]*plugin.Result, error) {
 	results, err := s.commit(ctx, batch.Job, deliveries)
 	r, rejected := errors.AsType[rejection](err)
 	if !rejected {
 		return results, err
 	}
+
 	if len(deliveries) == 1 {
 		results = []*plugin.Result{plugin.Failed(r.class, err)}
 		if batch.Parks && r.class != plugin.ClassPoison {
-			// The node parks the event, so nothing may pass it.
+			// The node will park the event, so later ones must not overtake it.
 			return results, fmt.Errorf("an earlier event was rejected: %w", err)
 		}
 		return results, nil
 	}
+
 	for half := range slices.Chunk(deliveries, (len(deliveries)+1)/2) {
 		more, err := s.bisect(ctx, batch, half)
 		results = append(results, more...)
@@ -232,6 +249,7 @@ func (s *sink) commit(ctx context.Context, job string, deliveries []*plugin.Deli
 		return nil, err
 	}
 	defer conn.Release()
+
 	fresh, err := s.transact(ctx, conn.Conn(), job, deliveries)
 	if conn.Conn().PgConn().TxStatus() != 'I' {
 		_, _ = conn.Exec(ctx, "rollback") // if it fails, the pool closes the connection
@@ -239,10 +257,11 @@ func (s *sink) commit(ctx context.Context, job string, deliveries []*plugin.Deli
 	if err != nil {
 		return nil, err
 	}
+
 	results := make([]*plugin.Result, len(deliveries))
-	delivered, there := plugin.Delivered(), plugin.AlreadyThere()
+	delivered, alreadyThere := plugin.Delivered(), plugin.AlreadyThere()
 	for i, d := range deliveries {
-		results[i] = there
+		results[i] = alreadyThere
 		if len(fresh) > 0 && fresh[0] == d {
 			results[i] = delivered
 			fresh = fresh[1:]
@@ -251,8 +270,8 @@ func (s *sink) commit(ctx context.Context, job string, deliveries []*plugin.Deli
 	return results, nil
 }
 
-// transact takes three round trips for any number of events, and one more if some are duplicates. It returns the events
-// that it has written. After an error, the caller must roll back.
+// transact marks and writes the deliveries, and returns those that were not duplicates. It takes three round trips for any
+// number of events, plus one if there are duplicates. After an error, the caller must roll back.
 func (s *sink) transact(ctx context.Context, conn *pgx.Conn, job string, deliveries []*plugin.Delivery) ([]*plugin.Delivery, error) {
 	var opening pgx.Batch
 	queueBegin(&opening)
@@ -261,15 +280,18 @@ func (s *sink) transact(ctx context.Context, conn *pgx.Conn, job string, deliver
 	if err := conn.SendBatch(ctx, &opening).Close(); err != nil {
 		return nil, fmt.Errorf("begin the transaction: %w", err)
 	}
+
 	fresh, err := claim.fresh(ctx, conn)
 	if err != nil || len(fresh) == 0 {
 		return nil, err
 	}
+
 	if err := write(ctx, conn.PgConn(), fresh); err != nil {
-		return nil, blameEvents(err)
+		return nil, asRejection(err)
 	}
+
 	_, err = conn.Exec(ctx, "commit")
-	return fresh, blameEvents(err)
+	return fresh, asRejection(err)
 }
 
 // queueBegin begins a transaction of the sink without a round trip of its own.

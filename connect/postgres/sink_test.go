@@ -54,9 +54,9 @@ func testFencing(t *testing.T, db *pgtest.Server) {
 	config := suite.Map{"table": "fenced"}
 	old, first := openSink(t, db, 1, config), suite.Batch(1, "{}")
 	require.Equal(t, "delivered", suite.Deliver(t, old, first))
-	owner, later := openSink(t, db, 2, config), suite.Batch(pruneAfter, "{}")
+	owner, later := openSink(t, db, 2, config), suite.Batch(pruneThreshold, "{}")
 	require.Equal(t, "delivered", suite.Deliver(t, owner, later))
-	later.SettledBelow = pruneAfter
+	later.SettledBelow = pruneThreshold
 	require.Equal(t, "already_there", suite.Deliver(t, owner, later))
 	require.Equal(t, "10000", db.SQL(`SELECT seq FROM penstock_marks JOIN penstock_owners USING (emitter) WHERE epoch = 2`))
 	require.Equal(t, "transient", suite.Deliver(t, old, first))

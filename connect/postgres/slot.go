@@ -18,13 +18,14 @@ type slot struct {
 	name string
 }
 
-// create makes a failover slot where the server has them, so that a standby can keep a copy.
+// create creates the slot. It enables failover if the server supports it, so that a standby can keep a copy.
 func (s slot) create(ctx context.Context) error {
 	var failover bool
 	err := s.pool.QueryRow(ctx, `SELECT current_setting('server_version_num')::int >= 170000`).Scan(&failover)
 	if err != nil {
 		return fmt.Errorf("read the server's version: %w", err)
 	}
+
 	sql := `SELECT pg_create_logical_replication_slot($1, 'pgoutput')`
 	if failover {
 		sql = `SELECT pg_create_logical_replication_slot($1, 'pgoutput', failover => true)`
@@ -35,7 +36,7 @@ func (s slot) create(ctx context.Context) error {
 	return nil
 }
 
-// drop leaves the slots of other databases and plugins alone. The server will not drop a slot that is in use.
+// drop removes the slot, unless it belongs to another database or output plugin. It fails if the slot is in use.
 func (s slot) drop(ctx context.Context) error {
 	_, err := s.pool.Exec(ctx, `SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
 		WHERE slot_name = $1 AND plugin = 'pgoutput' AND database = current_database()`, s.name)
@@ -51,7 +52,7 @@ type slotState struct {
 	confirmed pglogrepl.LSN // the slot sends nothing that commits before it
 }
 
-// inspect also sets the gauges.
+// inspect returns the state of the slot, and updates its gauges.
 func (s slot) inspect(ctx context.Context) (state slotState, err error) {
 	var lag, retained float64
 	err = s.pool.QueryRow(ctx, `SELECT coalesce(wal_status = 'lost', false), coalesce(confirmed_flush_lsn, '0/0')::text,
@@ -63,6 +64,7 @@ func (s slot) inspect(ctx context.Context) (state slotState, err error) {
 	if err != nil {
 		return state, fmt.Errorf("read slot %s: %w", s.name, err)
 	}
+
 	state.exists = true
 	plugin.SetGauge("slot_lag_bytes", lag)
 	plugin.SetGauge("slot_retained_bytes", retained)

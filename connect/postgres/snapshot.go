@@ -15,39 +15,46 @@ const (
 	// These bound the sizes of the cursor and of Again in a checkpoint, before base64.
 	maxCursorBytes = 4 << 10
 	maxAgainBytes  = 12 << 10
-	// maxRunning is the length of Running above which a checkpoint is worth a query that shortens it.
+
+	// maxRunning is the length of Running above which ended transactions are removed before a checkpoint.
 	maxRunning = 100
-	// blockedPause is the time between two attempts while a lock or a transaction is in the way.
-	blockedPause = 100 * time.Millisecond
+
+	// blockedRetryDelay is the delay before a retry when a lock or a running transaction blocks the snapshot.
+	blockedRetryDelay = 100 * time.Millisecond
 )
 
-// progress is the snapshot's part of the checkpoint. It copies the tables in the order of their OIDs.
+// progress is the snapshot's part of the checkpoint. Tables are copied in OID order.
 type progress struct {
 	Began    int64  `json:"began"` // in milliseconds; with Rows, it makes the ids of the events
 	Rows     uint64 `json:"rows,omitempty"`
 	Finished bool   `json:"finished,omitempty"`
-	// Running has transactions that the stream may have passed, although no query sees them yet. For example, a commit
-	// waits for a synchronous standby.
+
+	// Running lists transactions that the stream may have passed but that queries cannot see yet, for example because their
+	// commit is waiting for a synchronous standby.
 	Running []uint32 `json:"running,omitempty"`
 	cursor
 }
 
-// cursor is the place in one table. All tables with a lower OID are complete.
+// cursor is the snapshot's position in one table. All tables with a lower OID are complete.
 type cursor struct {
 	Table uint32   `json:"table,omitempty"`
 	Index uint32   `json:"index,omitempty"`
 	Key   []string `json:"key,omitempty"` // the columns of Index
 	After key      `json:"after,omitempty"`
 	AtEnd bool     `json:"at_end,omitempty"`
-	// Again has the new keys of rows that may have moved behind the cursor, in an update that lacked a TOAST value.
+
+	// Again lists the keys of rows that must be read again, because an update that lacked a TOAST value may have moved them
+	// into the range that the cursor has already passed.
 	Again []key `json:"again,omitempty"`
 }
 
-// storable leaves out a key that is too long for a checkpoint. A restart at that row then begins the table again.
+// storable returns p as it should be stored in a checkpoint. If the cursor's key is too long, it is dropped, and a restart
+// from that checkpoint copies the table from its beginning.
 func (p *progress) storable() *progress {
 	if p == nil || p.After.size() <= maxCursorBytes {
 		return p
 	}
+
 	short := *p
 	short.cursor = cursor{Table: p.Table}
 	return &short
@@ -55,10 +62,10 @@ func (p *progress) storable() *progress {
 
 // snapshot puts the existing rows into the stream, one chunk at a time. Its methods do nothing on nil.
 //
-// The stream runs all the while, and sends every change. A chunk is read in a short transaction, and waits until the
-// stream has passed every transaction that the chunk has seen. The changes that it has not seen correct it meanwhile.
-// So each row is sent as it is at its place in the stream. A copy always has a subset of the rows that the source had
-// at one moment, and so never violates a unique index.
+// The stream keeps running and sends every change. Each chunk is read in a short transaction, and is then held back until
+// the stream has passed every transaction that the chunk saw. In the meantime, changes that the chunk did not see are
+// applied to it, so each row is sent as it was at that point in the stream. As a result, a copy always holds a subset of
+// the rows that the source had at one moment, and never violates a unique index.
 type snapshot struct {
 	*progress   // shared with the stream's checkpoint
 	publication publication
@@ -80,6 +87,7 @@ func openSnapshot(ctx context.Context, p publication, stream *stream) (*snapshot
 		s.progress = &progress{Began: time.Now().UnixMilli(), Running: running}
 		stream.at.Snapshot = s.progress
 	}
+
 	s.setAgain(s.Again)
 	plugin.SetGauge("snapshot_rows_sent", float64(s.Rows))
 	if s.Finished {
@@ -97,7 +105,8 @@ func (s *snapshot) setAgain(keys []key) {
 	}
 }
 
-// begin starts a table from its first row. Rows that were sent before come again, which does no harm to a copy.
+// begin starts copying a table from its first row. Any rows that were already sent are sent again, which is harmless for a
+// copy.
 func (s *snapshot) begin(table uint32) {
 	s.cursor = cursor{Table: table}
 	s.chunk = nil
@@ -105,15 +114,19 @@ func (s *snapshot) begin(table uint32) {
 	s.limit = firstChunkRows
 }
 
-// observe takes each change before it is sent. It reports whether that is an update of a row that may not be sent yet.
+// observe tells the snapshot about a change, and must be called before each change is sent. It reports whether the change
+// updates a row that the snapshot might not have sent yet.
 func (s *snapshot) observe(xid, table uint32, op string, before, after tuple) (early bool) {
 	if !s.active() || table < s.Table {
 		return false
 	}
+
 	if n := len(s.Running); n == 0 || s.Running[n-1] != xid {
 		s.Running = append(s.Running, xid)
 	}
-	if begun := s.After != nil || s.AtEnd || s.chunk != nil; table == s.Table && begun {
+
+	begun := s.After != nil || s.AtEnd || s.chunk != nil
+	if table == s.Table && begun {
 		s.follow(xid, op, before, after)
 	}
 	return op == opUpdate
@@ -128,15 +141,19 @@ func (s *snapshot) follow(xid uint32, op string, before, after tuple) {
 		}
 		return
 	}
+
 	from, to := before.key(s.Key, after), after.key(s.Key, before)
-	if from == nil || to == nil || unseen && !after.table.hasKey(s.Key) { // the table has another key now
+	if from == nil || to == nil || (unseen && !after.table.hasKey(s.Key)) {
+		// The table's key has changed, so start the table over.
 		s.begin(s.Table)
 		return
 	}
+
 	moved, partial := !from.equal(to), after.partial()
 	readAgain := partial && moved && (!s.AtEnd || slices.ContainsFunc(s.Again, from.equal))
 	if unseen {
-		// A complete change has brought the row, or removed it. Only a partial one leaves it to the chunk.
+		// A complete change delivers or removes the row by itself. The chunk only needs to send the row after a partial
+		// one.
 		old, had := s.chunk.rows[from.String()]
 		delete(s.chunk.rows, from.String())
 		if had && partial && !moved {
@@ -147,8 +164,10 @@ func (s *snapshot) follow(xid uint32, op string, before, after tuple) {
 			}
 		}
 	}
+
 	if readAgain {
-		s.Again, s.againBytes = append(s.Again, to.clone()), s.againBytes+to.size()
+		s.Again = append(s.Again, to.clone())
+		s.againBytes += to.size()
 	}
 	if s.againBytes > maxAgainBytes {
 		s.begin(s.Table)
@@ -160,28 +179,33 @@ func (s *snapshot) next(ctx context.Context) (queued bool, err error) {
 	if !s.active() || s.chunk == nil || s.stream.transaction != nil || s.stream.at.LSN < s.chunk.place {
 		return false, nil
 	}
+
 	c := s.chunk
 	for ; len(c.keys) > 0; c.keys = c.keys[1:] {
 		if row, ok := c.rows[c.keys[0].String()]; ok {
 			return true, s.queue(ctx, row)
 		}
 	}
+
 	s.chunk = nil
 	if c.again > 0 {
 		s.setAgain(s.Again[c.again:])
 	} else {
-		s.After, s.AtEnd = c.last, c.last == nil
+		s.After = c.last
+		s.AtEnd = c.last == nil
 	}
 	plugin.SetGauge("snapshot_rows_sent", float64(s.Rows))
 	return false, nil
 }
 
+// queue adds a row of the current chunk to the stream as a snapshot event.
 func (s *snapshot) queue(ctx context.Context, row tuple) error {
 	c := s.chunk
 	record, err := row.table.record(ctx, opInsert, pglogrepl.LSN(c.place), nil, row.data)
 	if err != nil {
 		return err
 	}
+
 	record.Event.Type = snapshotType
 	s.stream.push(record, fmt.Sprintf("snapshot-%d-%d", s.Began, s.Rows+1), c.time, func() {
 		if c.again == 0 {
@@ -198,27 +222,31 @@ func (s *snapshot) due() bool {
 	return s.active() && s.chunk == nil && !s.stream.replaying && time.Now().After(s.nextAttempt)
 }
 
-// fetch reads the next chunk, unless something is in the way.
+// fetch reads the next chunk. If a lock or a running transaction blocks it, fetch schedules a retry.
 func (s *snapshot) fetch(ctx context.Context) error {
 	if s.AtEnd && len(s.Again) == 0 {
 		s.begin(s.Table + 1)
 	}
-	// The stream is often a little ahead of a standby's response.
+
+	// Wait briefly for running transactions, because the stream is often slightly ahead of a synchronous standby's
+	// response.
 	for i := 0; i < 4 && len(s.Running) > 0; i++ {
 		time.Sleep(time.Duration(i) * linger)
 		if err := s.dropEnded(ctx); err != nil {
 			return err
 		}
 	}
+
 	err := errBlocked
 	if len(s.Running) == 0 {
 		err = s.readChunk(ctx)
 	}
 	if err == errBlocked || hasState(err, stateLocked) {
-		s.nextAttempt = time.Now().Add(blockedPause)
+		s.nextAttempt = time.Now().Add(blockedRetryDelay)
 		plugin.SetGauge("snapshot_blocked", 1)
 		return nil
 	}
+
 	plugin.SetGauge("snapshot_blocked", 0)
 	if err != nil {
 		return fmt.Errorf("read the existing rows: %w", err)
@@ -226,7 +254,7 @@ func (s *snapshot) fetch(ctx context.Context) error {
 	return nil
 }
 
-// trim keeps Running short enough for a checkpoint.
+// trim drops the ended transactions from Running once it exceeds maxRunning, to keep it short enough for a checkpoint.
 func (s *snapshot) trim(ctx context.Context) error {
 	if !s.active() || len(s.Running) <= maxRunning {
 		return nil
@@ -236,13 +264,16 @@ func (s *snapshot) trim(ctx context.Context) error {
 
 func (s *snapshot) dropEnded(ctx context.Context) error {
 	running, err := s.runningTransactions(ctx)
-	if err == nil {
-		s.Running = slices.DeleteFunc(s.Running, func(xid uint32) bool { return !slices.Contains(running, xid) })
+	if err != nil {
+		return err
 	}
-	return err
+
+	s.Running = slices.DeleteFunc(s.Running, func(xid uint32) bool { return !slices.Contains(running, xid) })
+	return nil
 }
 
-// runningTransactions relies on a transaction keeping the lock on its id until all others see its changes.
+// runningTransactions lists the transactions whose changes are not visible yet. It relies on each transaction holding the
+// lock on its own ID until they are.
 func (s *snapshot) runningTransactions(ctx context.Context) ([]uint32, error) {
 	running, err := list[uint32](ctx, s.publication.pool, `SELECT transactionid::text::bigint FROM pg_locks
 		WHERE locktype = 'transactionid' AND mode = 'ExclusiveLock' AND granted`)

@@ -67,7 +67,7 @@ func waitForSnapshot(t *testing.T, c *suite.Cluster) {
 		suite.Eventually(t, "the snapshot", func() error {
 			out, _ := c.Run("source", "list", "test")
 			m := snapshotGauges.FindStringSubmatch(out)
-			if m == nil || m[1] == sent && m[2] != "0" {
+			if m == nil || (m[1] == sent && m[2] != "0") {
 				return errors.New(out)
 			}
 			sent, left = m[1], m[2]

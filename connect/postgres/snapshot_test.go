@@ -123,8 +123,10 @@ func copyOf(t *testing.T, db *pgtest.Server, table string, rows int) *copier {
 		INSERT INTO %[1]s SELECT 10 * i, i, repeat(md5(i::text), 100) FROM generate_series(1, %d) i; CREATE PUBLICATION %[1]s FOR TABLE %[1]s;
 		CREATE SCHEMA IF NOT EXISTS copy; CREATE TABLE copy.%[1]s (LIKE %[1]s INCLUDING ALL)`, table, rows))
 	return &copier{
-		host: newHost(t, db, withSnapshot(table)), db: db, table: table,
-		sink: openSink(t, db, 1, suite.Map{"apply": suite.Map{"public." + table: "copy." + table}}),
+		host:  newHost(t, db, withSnapshot(table)),
+		db:    db,
+		table: table,
+		sink:  openSink(t, db, 1, suite.Map{"apply": suite.Map{"public." + table: "copy." + table}}),
 	}
 }
 

@@ -25,7 +25,7 @@ type sourceConfig struct {
 	Poll        config.Duration `json:"poll"`
 }
 
-// slotName is PostgreSQL's own rule.
+// slotName matches the slot names that PostgreSQL accepts.
 var slotName = regexp.MustCompile(`^[a-z0-9_]{1,63}$`)
 
 func readSourceConfig(in *plugin.Instance) (sourceConfig, error) {
@@ -36,6 +36,7 @@ func readSourceConfig(in *plugin.Instance) (sourceConfig, error) {
 	if err := c.connection.validate(); err != nil {
 		return c, err
 	}
+
 	switch {
 	case c.Outbox != "" && c.Snapshot:
 		return c, errors.New("snapshot needs a publication: an outbox always begins with the rows that exist")
@@ -64,6 +65,7 @@ func (Source) Check(ctx context.Context, in *plugin.Instance) []*plugin.Finding 
 	if err != nil {
 		return []*plugin.Finding{plugin.Checked("config", err)}
 	}
+
 	steps := c.steps()
 	if c.Snapshot {
 		steps = append(steps, step{"snapshot", unfitForSnapshot, []any{c.Publication, 0}})
@@ -72,6 +74,7 @@ func (Source) Check(ctx context.Context, in *plugin.Instance) []*plugin.Finding 
 	if c.Outbox == "" {
 		risks = append(risks, step{"standbys", unawaitedStandby, nil})
 	}
+
 	findings := c.check(ctx, steps, risks...)
 	if c.Outbox == "" && findings[0].Ok {
 		findings = append(findings, plugin.Checked("replication connection", c.checkReplication(ctx)))
@@ -89,10 +92,12 @@ func (Source) Open(ctx context.Context, req *plugin.OpenSourceRequest) (plugin.S
 	if err != nil {
 		return nil, err
 	}
+
 	pool, err := c.connect(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	var source plugin.Source
 	if c.Outbox != "" {
 		source, err = openOutbox(ctx, c, pool, from)
@@ -111,6 +116,7 @@ func (Source) Cleanup(ctx context.Context, in *plugin.Instance) error {
 	if err != nil || c.Slot == "" {
 		return err
 	}
+
 	pool, err := c.connect(ctx)
 	if err != nil {
 		return err
@@ -131,13 +137,15 @@ type collector struct {
 	bytes   int
 }
 
-// add reports whether the record fits. The first one always does.
+// add appends the record if it fits, and reports whether it did. The first record always fits.
 func (c *collector) add(r *plugin.Record) bool {
 	bytes := c.bytes + proto.Size(r)
 	if len(c.records) > 0 && (len(c.records) >= int(c.limits.MaxRecords) || bytes > int(c.limits.MaxBytes)) {
 		return false
 	}
-	c.records, c.bytes = append(c.records, r), bytes
+
+	c.records = append(c.records, r)
+	c.bytes = bytes
 	return true
 }
 

@@ -40,7 +40,10 @@ func replicate(t *testing.T, db *pgtest.Server, table, columns string) *host {
 
 func (h *host) open() error {
 	source, err := Source{}.Open(h.t.Context(), &plugin.OpenSourceRequest{
-		Instance: h.instance, Checkpoint: h.checkpoint, Offsets: h.offsets, SkipGap: h.skip,
+		Instance:   h.instance,
+		Checkpoint: h.checkpoint,
+		Offsets:    h.offsets,
+		SkipGap:    h.skip,
 	})
 	if err == nil {
 		h.source = source

@@ -9,7 +9,7 @@ import (
 	"penstock/plugin"
 )
 
-// These queries return one row for each problem. The check and the running source ask the same ones.
+// These queries return one row for each problem. They are shared by Check and the running source.
 const (
 	standby = `SELECT 'the server is a standby: let url name the primary' WHERE pg_is_in_recovery()`
 
@@ -49,11 +49,13 @@ func (c sourceConfig) checkReplication(ctx context.Context) error {
 		return err
 	}
 	defer pool.Close()
+
 	conn, err := connectReplication(ctx, pool)
 	if err != nil {
 		return err
 	}
 	defer conn.Close(ctx)
+
 	_, err = identify(ctx, conn, c.Publication, 0)
 	return err
 }

@@ -38,7 +38,7 @@ func TestOutboxFailsIfItsStatementsMissRows(t *testing.T) {
 		h := newHost(t, db, config)
 		db.SQL(c.harm)
 		require.Contains(t, suite.Problems(t, Source{}, config), c.want)
-		h.source.(*outbox).nextLook = h.source.(*outbox).nextPoll
+		h.source.(*outbox).nextCheck = h.source.(*outbox).nextPoll
 		h.requireFailure(c.want)
 		require.ErrorContains(t, h.open(), c.want)
 	}

@@ -16,25 +16,28 @@ import (
 // maxRecordBytes is the most data that the node keeps in one event.
 const maxRecordBytes = 4 << 20
 
-// stream turns the messages of pgoutput into records, and keeps their position.
+// stream turns pgoutput messages into records, and tracks their position.
 //
 // The server sends whole transactions in commit order, from the slot's position. The checkpoint names the last
 // transaction in the channel and counts its changes, and the stream skips everything up to there. Memory therefore does
 // not grow with a transaction.
 type stream struct {
-	catalog     querier
-	slot        string
-	text        *charset
-	baseTypes   map[uint32]uint32       // of the domains in the next relation, by OID
-	relations   map[uint32]*relation    // by OID
-	latest      uint32                  // the relation that was described last, if no change has come since
+	catalog querier
+	slot    string
+	text    *charset
+
+	baseTypes map[uint32]uint32    // of the domains in the next relation, by OID
+	relations map[uint32]*relation // by OID
+	latest    uint32               // the relation that was described last, if no change has come since
+
 	at          checkpoint              // covers exactly the drained records
 	transaction *pglogrepl.BeginMessage // nil between transactions
 	changes     uint64                  // decoded in this transaction
 	queue       []queued                // the rest of the last message
-	replaying   bool                    // the checkpoint's transaction has yet to come again
-	described   bool                    // the server has described a table since the last look at the publication
-	snapshot    *snapshot               // nil unless the setting is on
+
+	replaying bool      // the server has not resent the checkpoint's transaction yet
+	described bool      // a table was described since the publication was last checked
+	snapshot  *snapshot // nil unless the setting is on
 }
 
 type queued struct {
@@ -65,6 +68,7 @@ func (s *stream) decode(ctx context.Context, data []byte) error {
 	if err != nil {
 		return fmt.Errorf("decode pgoutput: %w", err)
 	}
+
 	switch m := message.(type) {
 	case *pglogrepl.BeginMessage:
 		s.transaction, s.changes = m, 0
@@ -93,30 +97,35 @@ func (s *stream) decode(ctx context.Context, data []byte) error {
 	return nil
 }
 
+// describe records the table definition in a relation message.
 func (s *stream) describe(ctx context.Context, m *pglogrepl.RelationMessage) error {
 	for _, column := range m.Columns {
 		column.DataType = cmp.Or(s.baseTypes[column.DataType], column.DataType)
 	}
+
 	s.described = true
 	s.latest = m.RelationID
 	s.baseTypes = nil
+
 	r, err := newRelation(ctx, s.text, m)
 	if err != nil {
 		return err
 	}
+
 	r.partitionKeys = map[uint32][]string{}
 	if earlier := s.relations[m.RelationID]; earlier != nil && r.full {
 		r.partitionKeys = earlier.partitionKeys
 	}
 	s.relations[m.RelationID] = r
+
 	if !r.full {
 		return nil
 	}
 	return r.readPrimaryKey(ctx, s.catalog, m.RelationID, s.slot)
 }
 
-// noteType relies on the server, which describes a domain by the name of its last base type. It leaves the schema
-// pg_catalog out.
+// noteType records the base type of a domain. The server describes a domain by the name of its innermost base type, and
+// sends pg_catalog as an empty namespace.
 func (s *stream) noteType(m *pglogrepl.TypeMessage) {
 	if s.baseTypes == nil {
 		s.baseTypes = map[uint32]uint32{}
@@ -126,20 +135,25 @@ func (s *stream) noteType(m *pglogrepl.TypeMessage) {
 	}
 }
 
+// enqueue queues the record for a change, unless the checkpoint already covers it.
 func (s *stream) enqueue(ctx context.Context, op string, oid uint32, before, after *pglogrepl.TupleData) error {
 	table := s.relations[oid]
 	if table == nil || s.transaction == nil {
 		return fmt.Errorf("a change to relation %d came before its description or its transaction", oid)
 	}
-	if s.latest != 0 && s.latest != oid { // the server describes a partition after the table under whose name it comes
+
+	// The server describes a partition right after the table under whose name its changes are published.
+	if s.latest != 0 && s.latest != oid {
 		table.notePartition(s.latest, s.relations[s.latest])
 	}
 	s.latest = 0
+
 	s.changes++
 	begin, number := s.transaction, s.changes
 	if s.at.covers(begin, number) {
 		return nil
 	}
+
 	record, err := table.record(ctx, op, begin.FinalLSN, before, after)
 	if err != nil {
 		return err
@@ -147,26 +161,33 @@ func (s *stream) enqueue(ctx context.Context, op string, oid uint32, before, aft
 	if s.snapshot.observe(begin.Xid, oid, op, tuple{table, before}, tuple{table, after}) {
 		record.Event.Extensions = append(record.Event.Extensions, &plugin.Extension{Name: earlyExtension, Value: "true"})
 	}
+
 	s.push(record, fmt.Sprintf("%016X-%d", uint64(begin.FinalLSN), number), begin.CommitTime, func() { s.at.pass(begin, number) })
 	return nil
 }
 
-// push completes and queues the event of one change. The node would split a large one, but it rejects responses above 64 MiB.
-// So push splits it first, into the same parts with the same ids. A restart resends all parts of an unfinished change.
+// push fills in the ID, source and time of a record, and queues it. passed is called once the record is in a batch.
+//
+// The node would split an oversized record itself, but it rejects responses above 64 MiB. So push splits the record first,
+// into the same parts with the same IDs. After a restart, all parts of an unfinished change are sent again.
 func (s *stream) push(record *plugin.Record, id string, at time.Time, passed func()) {
 	e, data := record.Event, record.Event.Data
 	e.Id = id + s.at.Suffix
 	e.Source = s.at.Stream
 	e.Time = at.UTC().Format(time.RFC3339Nano)
+
 	if len(data) <= maxRecordBytes {
 		s.queue = append(s.queue, queued{record, passed})
 		return
 	}
-	e.Data, e.DataKind = nil, plugin.DataBinary
+
+	e.Data = nil
+	e.DataKind = plugin.DataBinary
 	chunks := slices.Collect(slices.Chunk(data, maxRecordBytes))
 	for i, chunk := range chunks {
 		part := proto.CloneOf(e)
-		part.Id, part.Data = fmt.Sprintf("%s#%d", e.Id, i+1), chunk
+		part.Id = fmt.Sprintf("%s#%d", e.Id, i+1)
+		part.Data = chunk
 		reason := fmt.Sprintf("part %d of %d of a record of %d bytes, which is too large for an event", i+1, len(chunks), len(data))
 		s.queue = append(s.queue, queued{&plugin.Record{Event: part, Poison: reason}, nil})
 	}

@@ -66,7 +66,7 @@ var tableFields = `'Name', format('%s.%I', c.relnamespace::regnamespace, c.relna
 		FROM layer ORDER BY depth DESC LIMIT 1)
 	FROM pg_attribute a WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped ORDER BY attnum)`
 
-// column returns nil if there is none of that name.
+// column returns the column with the given name, or nil.
 func (t *table) column(name string) *column {
 	if i := slices.IndexFunc(t.Columns, func(c column) bool { return c.Name == name }); i >= 0 {
 		return &t.Columns[i]
@@ -74,7 +74,7 @@ func (t *table) column(name string) *column {
 	return nil
 }
 
-// rounds reports whether the column's type may take a value and silently store less. All other types raise an error.
+// rounds reports whether the column's type can silently round or truncate a value. All other types raise an error instead.
 func (c *column) rounds() bool {
 	switch c.Element {
 	case "float4", "float8", "money", "date", "time", "timetz", "name", "char":
@@ -117,32 +117,37 @@ func (c *column) holds(from *column) bool {
 	return c.Modifier > from.Modifier
 }
 
-// digits reads the modifier of numeric: 4 plus the precision in the upper half, and a scale of 11 bits with a sign.
+// digits returns how many digits a numeric type allows before and after the decimal point. After subtracting 4, the
+// modifier has the precision in its upper 16 bits, and the signed scale in its lower 11 bits.
 func digits(modifier int) (whole, fraction int) {
 	const sign = 1 << 10
 	fraction = ((modifier-4)&(2*sign-1) ^ sign) - sign
 	return (modifier-4)>>16 - fraction, fraction
 }
 
-// sameValue reports whether a column that was sent one text and returns another has lost nothing. It compares arrays,
-// composite values and ranges part by part. A nil text is NULL.
+// sameValue reports whether the stored text of a column is equivalent to the text that was sent. It compares arrays,
+// composite values and ranges element by element. A nil text is NULL.
 func sameValue(sent, stored []byte) bool {
 	if bytes.Equal(sent, stored) {
 		return (sent == nil) == (stored == nil)
 	}
+
 	isSeparator := func(r rune) bool { return bytes.ContainsRune([]byte(`,{}()[]"\`), r) }
 	return samePart(sent, stored) || slices.EqualFunc(bytes.FieldsFunc(sent, isSeparator), bytes.FieldsFunc(stored, isSeparator), samePart)
 }
 
-// samePart allows padding, another spelling of a number, and a time of midnight or a zone of UTC.
+// samePart compares two scalars. It ignores trailing spaces, different spellings of a number, a time of midnight and a UTC
+// offset of zero.
 func samePart(sent, stored []byte) bool {
 	if padding, ok := bytes.CutPrefix(stored, sent); ok && len(bytes.TrimLeft(padding, " ")) == 0 {
 		return true
 	}
+
 	if a, ok := new(big.Rat).SetString(string(sent)); ok {
 		b, ok := new(big.Rat).SetString(string(stored))
 		return ok && a.Cmp(b) == 0
 	}
+
 	bare := func(text []byte) []byte {
 		return bytes.Replace(bytes.Replace(text, []byte(" 00:00:00"), nil, 1), []byte("+00"), nil, 1)
 	}

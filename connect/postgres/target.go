@@ -9,12 +9,14 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// target is a table that apply writes. Each transaction describes its targets again, so that nothing outlives DDL.
+// target is a table to which changes are applied. Each transaction describes its targets afresh, so that DDL cannot leave a
+// description stale.
 type target struct {
 	table
 	// Unique has the columns of each index that is always unique, the primary key first.
 	Unique [][]string
-	// Shared is set if rows of another source table can lie in this table.
+
+	// Shared is set if the table can also hold rows from another source table.
 	Shared bool
 	// Triggered is set if the table has a trigger that is enabled for replicas.
 	Triggered bool
@@ -22,9 +24,9 @@ type target struct {
 	Obstacles []string
 }
 
-// applySettings make the server read and write values as the source wrote them. Like a subscription, the transaction
-// then runs only the triggers that are enabled for replicas, if the role may ask for that. It tries, because managed
-// servers have their own ways to allow it.
+// applySettings make the server parse and format values as the source did. If the role is allowed to, they also restrict
+// triggers to those enabled for replicas, as a subscription does. They simply try this rather than check the privilege,
+// because managed servers grant it in their own ways.
 var applySettings = []string{
 	`SELECT set_config('DateStyle', 'ISO', true), set_config('IntervalStyle', 'iso_8601', true), set_config('TimeZone', 'UTC', true),
 		set_config('extra_float_digits', '3', true), set_config('bytea_output', 'hex', true), set_config('array_nulls', 'on', true),
@@ -70,6 +72,7 @@ func queueDescription(batch *pgx.Batch, names, all []string) map[string]*target 
 	for _, sql := range applySettings {
 		batch.Queue(sql)
 	}
+
 	targets := map[string]*target{}
 	batch.Queue(describeTargets, names, all).Query(func(rows pgx.Rows) error {
 		for rows.Next() {
@@ -84,7 +87,7 @@ func queueDescription(batch *pgx.Batch, names, all []string) map[string]*target 
 	return targets
 }
 
-// rows names the table's own rows. They include those of its partitions, but not those of tables that inherit from it.
+// rows returns a table reference that includes the table's partitions, but not the tables that inherit from it.
 func (t *target) rows() string {
 	if t.Partitioned {
 		return t.Name
@@ -102,8 +105,8 @@ func (t *target) uniqueWithin(pass func(name string) bool) []string {
 	return nil
 }
 
-// accepts returns the reasons why the table cannot take rows with these columns and this key from the table source.
-// The check asks it for the source's catalog, and the sink for each change.
+// accepts returns an error if the target cannot take rows with these columns and this key from the named source table.
+// Check calls it with the source's catalog, and the sink calls it for each change.
 func (t *target) accepts(source string, columns, key []string) error {
 	problems := slices.Clone(t.Obstacles)
 	for _, name := range columns {
@@ -111,11 +114,12 @@ func (t *target) accepts(source string, columns, key []string) error {
 			problems = append(problems, fmt.Sprintf("%s lacks the column %s of %s: add it", t.Name, quote(name), source))
 		}
 	}
+
 	if len(key) > 0 && t.uniqueWithin(func(name string) bool { return slices.Contains(key, name) }) == nil {
 		problems = append(problems, fmt.Sprintf("%s has no primary key or unique index on (%s), the key of %s: add one that is not deferrable",
 			t.Name, quoteAll(key), source))
 	}
-	return joined(problems)
+	return joinProblems(problems)
 }
 
 // stuckIdentity explains why a new value of an identity column cannot be applied, or returns "".
@@ -139,8 +143,8 @@ func (t *target) sharedSnapshot(source string) string {
 		"give each table its own target, or publish partitions with publish_via_partition_root", source, t.Name)
 }
 
-// joined returns nil if there are no problems.
-func joined(problems []string) error {
+// joinProblems combines problems into one error, or returns nil if there are none.
+func joinProblems(problems []string) error {
 	if len(problems) == 0 {
 		return nil
 	}

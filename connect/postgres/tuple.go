@@ -15,7 +15,7 @@ func (k key) equal(other key) bool { return slices.EqualFunc(k, other, bytes.Equ
 
 func (k key) String() string { return fmt.Sprintf("%q", [][]byte(k)) }
 
-// clone lets go of the message that the key is a part of.
+// clone returns a deep copy, which does not keep the key's message in memory.
 func (k key) clone() (copied key) {
 	for _, value := range k {
 		copied = append(copied, append([]byte{}, value...))
@@ -23,7 +23,7 @@ func (k key) clone() (copied key) {
 	return copied
 }
 
-// size includes the punctuation of JSON.
+// size estimates the size of the key in a checkpoint, including JSON punctuation.
 func (k key) size() (n int) {
 	for _, value := range k {
 		n += len(value) + 6
@@ -37,7 +37,7 @@ type tuple struct {
 	data  *pglogrepl.TupleData
 }
 
-// column returns nil if the tuple lacks the value.
+// column returns the value of the named column, or nil if the tuple does not have it.
 func (t tuple) column(name string) *pglogrepl.TupleDataColumn {
 	for i, c := range t.table.columns {
 		if c.Name == name && t.data != nil && t.data.Columns[i].DataType != pglogrepl.TupleDataTypeToast {
@@ -47,7 +47,8 @@ func (t tuple) column(name string) *pglogrepl.TupleDataColumn {
 	return nil
 }
 
-// key takes the values that t lacks from the other row of the same change. It returns nil if neither has one.
+// key returns the values of the named columns. A value that t lacks is taken from other, the second row of the same change.
+// It returns nil if a value is NULL or missing from both.
 func (t tuple) key(names []string, other tuple) (k key) {
 	for _, name := range names {
 		c := t.column(name)

@@ -18,8 +18,10 @@ func BenchmarkS3Out(b *testing.B) {
 	require.NoError(b, err)
 	suite.BenchmarkSink(b, "s3", config, func(first int, events [][]byte) error {
 		_, err := s.bucket.client.PutObject(b.Context(), &sdk.PutObjectInput{
-			Bucket: new(s3test.Bucket), Key: new(fmt.Sprint("plain", first)), IfNoneMatch: new("*"),
-			Body: bytes.NewReader(bytes.Join(events, []byte("\n"))),
+			Bucket:      new(s3test.Bucket),
+			Key:         new(fmt.Sprint("plain", first)),
+			IfNoneMatch: new("*"),
+			Body:        bytes.NewReader(bytes.Join(events, []byte("\n"))),
 		})
 		return err
 	})

@@ -42,6 +42,7 @@ func newBucket(ctx context.Context, s settings) (bucket, error) {
 	if err != nil {
 		return bucket{}, err
 	}
+
 	client := sdk.NewFromConfig(config, func(o *sdk.Options) {
 		o.UsePathStyle = s.PathStyle
 		// The newer checksums need the encoding aws-chunked, which many stores reject or store as it is.
@@ -55,12 +56,17 @@ func newBucket(ctx context.Context, s settings) (bucket, error) {
 // Content-MD5, so the store still rejects another body.
 var hashOnce = sdk.WithAPIOptions(v4.SwapComputePayloadSHA256ForUnsignedPayloadMiddleware)
 
-// create returns errExists if the name is taken.
+// create writes a new object. It returns errExists if the name is taken.
 func (b bucket) create(ctx context.Context, name, contentType, digest string, body []byte) error {
 	sum := md5.Sum(body)
 	_, err := b.client.PutObject(ctx, &sdk.PutObjectInput{
-		Bucket: &b.name, Key: new(b.prefix + name), IfNoneMatch: new("*"), ContentMD5: new(base64.StdEncoding.EncodeToString(sum[:])),
-		ContentType: &contentType, Metadata: map[string]string{digestKey: digest}, Body: bytes.NewReader(body),
+		Bucket:      &b.name,
+		Key:         new(b.prefix + name),
+		IfNoneMatch: new("*"),
+		ContentMD5:  new(base64.StdEncoding.EncodeToString(sum[:])),
+		ContentType: &contentType,
+		Metadata:    map[string]string{digestKey: digest},
+		Body:        bytes.NewReader(body),
 	}, hashOnce)
 	if statusOf(err) == http.StatusPreconditionFailed {
 		return errExists
@@ -83,6 +89,7 @@ func (b bucket) read(ctx context.Context, name string) ([]byte, error) {
 		return nil, b.describe("read", name, err)
 	}
 	defer out.Body.Close()
+
 	body, err := readAll(out.Body)
 	return body, b.describe("read", name, err)
 }
@@ -96,11 +103,16 @@ func readAll(r io.Reader) ([]byte, error) {
 }
 
 func (b bucket) list(ctx context.Context) error {
-	_, err := b.client.ListObjectsV2(ctx, &sdk.ListObjectsV2Input{Bucket: &b.name, Prefix: &b.prefix, MaxKeys: new(int32(1))})
+	_, err := b.client.ListObjectsV2(ctx, &sdk.ListObjectsV2Input{
+		Bucket:  &b.name,
+		Prefix:  &b.prefix,
+		MaxKeys: new(int32(1)),
+	})
 	return b.describe("list", "", err)
 }
 
-// probe tries the requests that a duplicate delivery needs, so that a missing permission shows at the start.
+// probe exercises the requests that a duplicate delivery needs, so that a missing permission shows up at startup. It
+// creates the same object up to twice, and expects a conflict.
 func (b bucket) probe(ctx context.Context) error {
 	for range 2 {
 		err := b.create(ctx, probeName, "text/plain", digestOf(nil), []byte(probeBody))
@@ -116,24 +128,31 @@ func (b bucket) probe(ctx context.Context) error {
 
 func (b bucket) readProbe(ctx context.Context) error {
 	body, err := b.read(ctx, probeName)
-	if err == nil && string(body) != probeBody {
-		err = b.describe("read", probeName, errors.New("the server returns other bytes than it was given; delete this object after a repair"))
+	if err != nil {
+		return err
 	}
-	return err
+	if string(body) != probeBody {
+		return b.describe("read", probeName, errors.New("the server returns other bytes than it was given; delete this object after a repair"))
+	}
+	return nil
 }
 
-// describe adds the object and the class. No response of the server is permanent, because none is the events' fault.
+// describe adds the object's URL to err, and classifies it. No server response is treated as permanent, because none is
+// caused by the events.
 func (b bucket) describe(action, name string, err error) error {
 	if err == nil {
 		return nil
 	}
+
 	status := statusOf(err)
 	if e, ok := errors.AsType[*awshttp.ResponseError](err); ok {
-		err = e.Err // the SDK puts long request ids before the reason, and the node shortens reasons
+		// Drop the SDK's prefix. Its long request IDs would crowd out the reason when the node truncates the message.
+		err = e.Err
 	}
 	if status != 0 {
 		err = fmt.Errorf("status %d: %w", status, err)
 	}
+
 	err = fmt.Errorf("%s s3://%s/%s%s: %w", action, b.name, b.prefix, name, err)
 	if status == http.StatusUnauthorized || status == http.StatusForbidden {
 		return plugin.Auth(err)

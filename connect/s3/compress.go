@@ -23,12 +23,14 @@ type compressed struct {
 
 var compressions = map[string]compressed{
 	"gzip": {
-		suffix: ".gz", mediaType: "application/gzip",
-		writer: func(w io.Writer) (io.WriteCloser, error) { return gzip.NewWriter(w), nil },
-		reader: func(r io.Reader) (io.ReadCloser, error) { return gzip.NewReader(r) },
+		suffix:    ".gz",
+		mediaType: "application/gzip",
+		writer:    func(w io.Writer) (io.WriteCloser, error) { return gzip.NewWriter(w), nil },
+		reader:    func(r io.Reader) (io.ReadCloser, error) { return gzip.NewReader(r) },
 	},
 	"zstd": {
-		suffix: ".zst", mediaType: "application/zstd",
+		suffix:    ".zst",
+		mediaType: "application/zstd",
 		writer: func(w io.Writer) (io.WriteCloser, error) {
 			return zstd.NewWriter(w, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(1<<20))
 		},
@@ -51,6 +53,7 @@ func (c compressed) encode(dst []byte, deliveries []*plugin.Delivery, layout *co
 		return nil, err
 	}
 	defer wire.Buffers.Put(&lines)
+
 	var object bytes.Buffer
 	w, err := c.writer(&object)
 	if err != nil {
@@ -69,6 +72,7 @@ func (c compressed) seqs(object []byte) ([]uint64, error) {
 		return nil, err
 	}
 	defer r.Close()
+
 	lines, err := readAll(r)
 	if err != nil {
 		return nil, fmt.Errorf("decompress: %w", err)

@@ -27,13 +27,14 @@ func (ndjson) encode(object []byte, deliveries []*plugin.Delivery, _ *columns.La
 			reject(d, err)
 			continue
 		}
+
 		object = append(bytes.TrimSuffix(object, []byte("}")), `,"`+seqAttribute+`":`...)
 		object = append(strconv.AppendUint(object, d.Seq, 10), "}\n"...)
 	}
 	return object, nil
 }
 
-// withoutSeq drops the number that an event has if it was read from an object and sent again.
+// withoutSeq removes the sequence attribute, which an event has if it was read from an object and ingested again.
 func withoutSeq(e *plugin.Event) *plugin.Event {
 	isSeq := func(x *plugin.Extension) bool { return x.Name == seqAttribute }
 	if slices.ContainsFunc(e.Extensions, isSeq) {

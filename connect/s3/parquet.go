@@ -28,12 +28,17 @@ func (parquetFormat) extension() string   { return ".parquet" }
 
 func parquetSchema(layout *columns.Layout) *parquet.Schema {
 	group := parquet.Group{
-		"ce_seq": parquet.Int(64), "ce_id": parquet.String(), "ce_source": parquet.String(), "ce_type": parquet.String(),
-		"ce_time": parquet.Timestamp(parquet.Microsecond), "ce_event": parquet.JSON(),
+		"ce_seq":    parquet.Int(64),
+		"ce_id":     parquet.String(),
+		"ce_source": parquet.String(),
+		"ce_type":   parquet.String(),
+		"ce_time":   parquet.Timestamp(parquet.Microsecond),
+		"ce_event":  parquet.JSON(),
 	}
 	for name, t := range layout.Types {
 		group[name] = parquetTypes[t]
 	}
+
 	for name, node := range group {
 		// Every reader knows the plain encoding. The library's default for strings is newer.
 		group[name] = parquet.Optional(parquet.Encoded(node, &parquet.Plain))
@@ -45,13 +50,16 @@ func (parquetFormat) encode(dst []byte, deliveries []*plugin.Delivery, layout *c
 	object := bytes.NewBuffer(dst)
 	schema := parquetSchema(layout)
 	w := parquet.NewWriter(object, schema, parquet.Compression(&parquet.Snappy), parquet.DataPageStatistics(false))
-	fields, values := schema.Fields(), map[string]any{}
+
+	fields := schema.Fields()
+	values := map[string]any{}
 	row := make(parquet.Row, len(fields))
 	for _, d := range deliveries {
 		if err := fill(values, d, layout); err != nil {
 			reject(d, err)
 			continue
 		}
+
 		for i, field := range fields {
 			row[i] = parquet.NullValue().Level(0, 0, i)
 			if v := values[field.Name()]; v != nil {
@@ -62,6 +70,7 @@ func (parquetFormat) encode(dst []byte, deliveries []*plugin.Delivery, layout *c
 			return nil, err
 		}
 	}
+
 	if err := w.Close(); err != nil {
 		return nil, err
 	}
@@ -75,12 +84,14 @@ func fill(values map[string]any, d *plugin.Delivery, layout *columns.Layout) err
 	if err != nil {
 		return err
 	}
+
 	for i, v := range properties {
 		if number, ok := v.(json.Number); ok {
 			v, _ = number.Float64() // Values has checked the range
 		}
 		values[layout.Names[i]] = v
 	}
+
 	values["ce_seq"] = int64(d.Seq)
 	values["ce_id"] = e.Id
 	values["ce_source"] = e.Source

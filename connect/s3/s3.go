@@ -37,6 +37,7 @@ func readSettings(in *plugin.Instance) (settings, error) {
 	if err := in.DecodeConfig(&s); err != nil {
 		return s, err
 	}
+
 	_, knownFolders := folders[s.Folders]
 	_, compresses := compressions[s.Compression]
 	switch {

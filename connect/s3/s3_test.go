@@ -48,10 +48,14 @@ func surviveFaults(t *testing.T, server *s3test.Server) {
 	proxy := suite.NewProxy(t, server.Addr)
 	suite.Sink{
 		System: suite.System{
-			Connector: "s3", Config: s3test.Config(proxy.Addr, "parquet"),
-			WrongCredentials: suite.Map{"secret_access_key": suite.Secret("incorrect")}, Denied: "SignatureDoesNotMatch",
-			Stop: server.Stop, Start: server.Start, LoseResponse: func() { proxy.LoseResponse("PUT /") },
-			Channel: suite.Map{"schema": suite.Schema(suite.Map{"n": "integer"})},
+			Connector:        "s3",
+			Config:           s3test.Config(proxy.Addr, "parquet"),
+			WrongCredentials: suite.Map{"secret_access_key": suite.Secret("incorrect")},
+			Denied:           "SignatureDoesNotMatch",
+			Stop:             server.Stop,
+			Start:            server.Start,
+			LoseResponse:     func() { proxy.LoseResponse("PUT /") },
+			Channel:          suite.Map{"schema": suite.Schema(suite.Map{"n": "integer"})},
 		},
 		Exact:    true,
 		IDs:      func() []string { return strings.Fields(server.Query(selectIDs["parquet"])) },

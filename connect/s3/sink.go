@@ -16,12 +16,13 @@ import (
 	"penstock/plugin/wire"
 )
 
-// format is the content of objects.
+// format is a file format for objects.
 type format interface {
 	contentType() string
 	extension() string // with its dot
-	// encode appends an object to dst. It leaves out each delivery that does not fit, and tells reject.
-	// The same input gives the same bytes.
+
+	// encode appends an object to dst. It skips each delivery that cannot be encoded, and passes it to reject. The output
+	// is deterministic.
 	encode(dst []byte, deliveries []*plugin.Delivery, layout *columns.Layout, reject func(*plugin.Delivery, error)) ([]byte, error)
 	// seqs returns the sequence numbers of an object's events.
 	seqs(object []byte) ([]uint64, error)
@@ -54,10 +55,12 @@ func newSink(ctx context.Context, in *plugin.Instance) (*sink, error) {
 // Prepare accepts every change, because each object has a schema of its own.
 func (s *sink) Prepare(_ context.Context, version *plugin.SchemaVersion) error {
 	set, err := columns.Parse(version.JsonSchema)
-	if err == nil {
-		s.versions.Put(version.DataSchema, set)
+	if err != nil {
+		return err
 	}
-	return err
+
+	s.versions.Put(version.DataSchema, set)
+	return nil
 }
 
 // outcomes has the results so far, by sequence number.
@@ -84,12 +87,17 @@ func (s *sink) Deliver(ctx context.Context, batch *plugin.SinkBatch) ([]*plugin.
 	if s.folder != "" && batch.Deliveries[0].AcceptedUnixNano == 0 {
 		return nil, errors.New("folders needs the time at which each event was accepted, but the batch has none")
 	}
+
 	id := batch.CompactionId
-	if batch.Job != "" { // a replay job sends delivered events again on purpose
+
+	// A replay job deliberately resends delivered events, so its objects need their own names.
+	if batch.Job != "" {
 		id = "job-" + batch.Job + "-" + id
 	}
+
 	for rest := batch.Deliveries; len(rest) > 0; {
-		n, folder := 1, s.folderOf(rest[0])
+		folder := s.folderOf(rest[0])
+		n := 1
 		for n < len(rest) && s.folderOf(rest[n]) == folder {
 			n++
 		}
@@ -98,6 +106,7 @@ func (s *sink) Deliver(ctx context.Context, batch *plugin.SinkBatch) ([]*plugin.
 		}
 		rest = rest[n:]
 	}
+
 	results := make([]*plugin.Result, len(batch.Deliveries))
 	for i, d := range batch.Deliveries {
 		results[i] = known[d.Seq]
@@ -112,26 +121,29 @@ func (s *sink) folderOf(d *plugin.Delivery) string {
 	return time.Unix(0, d.AcceptedUnixNano).UTC().Format(s.folder)
 }
 
-// complete writes the object FIRST.EXT. An existing object does not prove that the events are there, because an earlier
-// attempt may have had only some of them. The rest then goes to FIRST-1.EXT, and so on. Every writer takes these names
-// in order and leaves out the events of the earlier ones, so no event is in two objects.
-func (s *sink) complete(ctx context.Context, first string, open []*plugin.Delivery, known outcomes) error {
+// complete writes the pending deliveries to the object FIRST.EXT. If that object exists, it may hold only some of them,
+// because an earlier attempt can have had fewer events. The rest then go to FIRST-1.EXT, and so on. Every writer tries
+// these names in order and omits the events of earlier objects, so no event is stored twice.
+func (s *sink) complete(ctx context.Context, first string, pending []*plugin.Delivery, known outcomes) error {
 	name := first
-	for part := 1; len(open) > 0; part, open = part+1, known.open(open) {
-		if err := s.write(ctx, name+s.format.extension(), open, known); err != nil {
+	for part := 1; len(pending) > 0; part++ {
+		if err := s.write(ctx, name+s.format.extension(), pending, known); err != nil {
 			return err
 		}
+
 		name = fmt.Sprintf("%s-%d", first, part)
+		pending = known.open(pending)
 	}
 	return nil
 }
 
-// write creates one object, or learns which events it has.
+// write creates one object or, if it already exists, finds out which events it holds. It records the results in known.
 func (s *sink) write(ctx context.Context, name string, deliveries []*plugin.Delivery, known outcomes) error {
 	body, err := s.encode(ctx, deliveries, known)
 	if err != nil {
 		return fmt.Errorf("encode %s: %w", name, err)
 	}
+
 	seqs := make([]uint64, 0, len(deliveries))
 	for _, d := range known.open(deliveries) {
 		seqs = append(seqs, d.Seq)
@@ -139,19 +151,24 @@ func (s *sink) write(ctx context.Context, name string, deliveries []*plugin.Deli
 	if len(seqs) == 0 {
 		return nil
 	}
+
 	result := plugin.Delivered()
 	err = s.bucket.create(ctx, name, s.format.contentType(), digestOf(seqs), body)
-	if err == nil { // after an error, net/http may still be reading the body
+	if err == nil {
+		// Reuse the buffer only on success, because net/http may still be reading it after an error.
 		wire.Buffers.Put(&body)
 	}
+
 	if errors.Is(err, errExists) {
 		result = plugin.AlreadyThere()
 		seqs, err = s.content(ctx, name, seqs)
 	}
-	if err == nil {
-		known.set(seqs, result)
+	if err != nil {
+		return err
 	}
-	return err
+
+	known.set(seqs, result)
+	return nil
 }
 
 func (s *sink) encode(ctx context.Context, deliveries []*plugin.Delivery, known outcomes) ([]byte, error) {
@@ -161,6 +178,7 @@ func (s *sink) encode(ctx context.Context, deliveries []*plugin.Delivery, known 
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
+
 	buffer := wire.Buffers.Get(columns.TypicalBytes(deliveries))
 	return s.format.encode((*buffer)[:0], deliveries, s.versions.Layout(deliveries), func(d *plugin.Delivery, err error) {
 		known[d.Seq] = plugin.Failed(plugin.ClassPoison, err)
@@ -173,10 +191,12 @@ func (s *sink) content(ctx context.Context, name string, expected []uint64) ([]u
 	if err != nil || digest == digestOf(expected) {
 		return expected, err
 	}
+
 	body, err := s.bucket.read(ctx, name)
 	if err != nil {
 		return nil, err
 	}
+
 	seqs, err := s.format.seqs(body)
 	if err == nil && digest != digestOf(seqs) {
 		err = errors.New("its events do not match its metadata, so somebody else has written it")

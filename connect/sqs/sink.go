@@ -65,6 +65,7 @@ func (Sink) Open(ctx context.Context, in *plugin.Instance) (plugin.Sink, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	opened, err := c.newClient(ctx)
 	if err != nil {
 		return nil, err
@@ -80,7 +81,13 @@ type sink struct {
 }
 
 func (s *sink) Deliver(ctx context.Context, batch *plugin.SinkBatch) ([]*plugin.Result, error) {
-	sender := queue.Sender{Key: s.key, MaxMessages: maxEntries, MaxBytes: maxRequestBytes, Concurrency: maxRequests, Send: s.send}
+	sender := queue.Sender{
+		Key:         s.key,
+		MaxMessages: maxEntries,
+		MaxBytes:    maxRequestBytes,
+		Concurrency: maxRequests,
+		Send:        s.send,
+	}
 	return sender.Deliver(ctx, batch), nil
 }
 
@@ -91,22 +98,28 @@ func (s *sink) entryOf(m *queue.Message) types.SendMessageBatchRequestEntry {
 		if !validGroup.MatchString(group) {
 			group = fmt.Sprintf("%x", sha256.Sum256([]byte(group)))
 		}
-		entry.MessageGroupId, entry.MessageDeduplicationId = &group, &m.DedupID
+		entry.MessageGroupId = &group
+		entry.MessageDeduplicationId = &m.DedupID
 	}
 	return entry
 }
 
-// send reads the result of each entry, because SQS returns 200 even if it rejects all of them.
+// send sends the messages in one request. It checks the result of each entry, because SQS returns 200 even if it rejects
+// all of them.
 func (s *sink) send(ctx context.Context, messages []*queue.Message) error {
 	in := &sdk.SendMessageBatchInput{QueueUrl: &s.url}
 	for _, m := range messages {
 		in.Entries = append(in.Entries, s.entryOf(m))
 	}
+
 	out, err := s.api.SendMessageBatch(ctx, in)
-	if _, tooLong := errors.AsType[*types.BatchRequestTooLong](err); tooLong && len(messages) == 1 {
-		messages[0].Result = plugin.Failed(plugin.ClassPoison, s.describe("send to", err))
-		return nil
-	} else if tooLong { // the server's limit is lower than Amazon's
+	if _, tooLong := errors.AsType[*types.BatchRequestTooLong](err); tooLong {
+		if len(messages) == 1 {
+			messages[0].Result = plugin.Failed(plugin.ClassPoison, s.describe("send to", err))
+			return nil
+		}
+
+		// The server's limit is lower than Amazon's, so split the request.
 		if err := s.send(ctx, messages[:len(messages)/2]); err != nil {
 			return err
 		}
@@ -115,6 +128,7 @@ func (s *sink) send(ctx context.Context, messages []*queue.Message) error {
 	if err != nil {
 		return s.describe("send to", err)
 	}
+
 	results := map[string]*plugin.Result{}
 	for _, entry := range out.Successful {
 		results[aws.ToString(entry.Id)] = plugin.Delivered()
@@ -127,6 +141,7 @@ func (s *sink) send(ctx context.Context, messages []*queue.Message) error {
 			err = s.describe("send to", entryError(entry))
 		}
 	}
+
 	for _, m := range messages {
 		m.Result = results[m.DedupID]
 	}

@@ -45,10 +45,15 @@ type sourceConfig struct {
 }
 
 func parseSource(in *plugin.Instance) (sourceConfig, error) {
-	c := sourceConfig{Settings: binding.Settings{Type: "sqs.message"}, Receivers: 4, WaitTime: config.Duration(maxWaitTime)}
+	c := sourceConfig{
+		Settings:  binding.Settings{Type: "sqs.message"},
+		Receivers: 4,
+		WaitTime:  config.Duration(maxWaitTime),
+	}
 	if err := in.DecodeConfig(&c); err != nil {
 		return c, err
 	}
+
 	if c.Receivers < 1 || c.Receivers > maxReceivers {
 		return c, fmt.Errorf("receivers must be from 1 to %d", maxReceivers)
 	}
@@ -58,25 +63,30 @@ func parseSource(in *plugin.Instance) (sourceConfig, error) {
 	return c, errors.Join(c.validate(), c.Settings.Validate())
 }
 
-// eventOf leaves validation to the node, which keeps an unusable message as poison.
+// eventOf converts a message to an event. It leaves validation to the node, which stores an unusable message as poison.
 func (c sourceConfig) eventOf(m types.Message) *plugin.Event {
-	attributes, message := url.Values{}, binding.Message{Data: append([]byte{}, aws.ToString(m.Body)...)}
+	attributes := url.Values{}
+	message := binding.Message{Data: append([]byte{}, aws.ToString(m.Body)...)}
 	for _, name := range slices.Sorted(maps.Keys(m.MessageAttributes)) {
 		a := m.MessageAttributes[name]
 		value := cmp.Or(aws.ToString(a.StringValue), base64.StdEncoding.EncodeToString(a.BinaryValue))
 		attributes.Set(name, value)
+
 		if attribute, ok := strings.CutPrefix(strings.ToLower(name), "ce-"); ok {
 			message.Attributes = append(message.Attributes, &plugin.Extension{Name: attribute, Value: value})
 		} else if strings.EqualFold(name, "Content-Type") {
 			message.ContentType = value
 		}
 	}
+
 	e := &plugin.Event{Id: aws.ToString(m.MessageId), Source: c.QueueURL}
 	if ms, err := strconv.ParseInt(m.Attributes["SentTimestamp"], 10, 64); err == nil {
 		e.Time = time.UnixMilli(ms).UTC().Format(time.RFC3339Nano)
 	}
+
 	message, _, _ = c.Unwrap(message)
 	c.Fill(e, message)
+
 	if group := m.Attributes["MessageGroupId"]; group != "" {
 		binding.Set(e, "partitionkey", group)
 	}
@@ -110,35 +120,40 @@ type checkpoint struct {
 	Created string `json:"created"`
 }
 
-// Open reports a gap if the queue was created again.
+// Open starts the receivers. It reports a gap if the queue was recreated since the checkpoint.
 func (Source) Open(ctx context.Context, req *plugin.OpenSourceRequest) (plugin.Source, error) {
 	c, err := parseSource(req.Instance)
 	if err != nil {
 		return nil, err
 	}
+
 	opened, err := c.newClient(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	s := &source{client: opened, config: c}
 	if len(req.Checkpoint) > 0 && !req.SkipGap {
 		if err := json.Unmarshal(req.Checkpoint, &s.queue); err != nil {
 			return nil, fmt.Errorf("decode the checkpoint: %w", err)
 		}
 	}
-	if err := s.look(ctx); err != nil {
+
+	if err := s.checkQueue(ctx); err != nil {
 		return nil, err
 	}
 	if s.firstBatch, err = json.Marshal(s.queue); err != nil {
 		return nil, err
 	}
-	life, stop := context.WithCancelCause(context.Background())
-	s.inbox, s.stop = queue.NewInbox[string](life), stop
-	s.running.Go(func() { s.watch(life) })
+
+	sourceCtx, stop := context.WithCancelCause(context.Background())
+	s.inbox = queue.NewInbox[string](sourceCtx)
+	s.stop = stop
+	s.running.Go(func() { s.watch(sourceCtx) })
 	for range c.Receivers {
 		s.running.Go(func() {
-			for life.Err() == nil {
-				if err := s.receive(life); err != nil {
+			for sourceCtx.Err() == nil {
+				if err := s.receive(sourceCtx); err != nil {
 					stop(err)
 				}
 			}
@@ -154,24 +169,27 @@ type source struct {
 	stop    context.CancelCauseFunc
 	running sync.WaitGroup
 
-	queue      checkpoint // only look uses it
-	firstBatch []byte     // its checkpoint, until Read has returned it
+	queue      checkpoint // only used by checkQueue
+	firstBatch []byte     // the checkpoint for the first batch; nil once Read has returned it
 }
 
-// look measures the lag, and makes sure that the queue is still the same.
-func (s *source) look(ctx context.Context) error {
+// checkQueue updates the lag gauge, and reports a gap if the queue has been recreated.
+func (s *source) checkQueue(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, lagInterval)
 	defer cancel()
-	now, err := s.inspect(ctx)
+
+	current, err := s.inspect(ctx)
 	if err != nil {
 		return err
 	}
-	if s.queue.URL == s.url && s.queue.Created != now.created {
+
+	if s.queue.URL == s.url && s.queue.Created != current.created {
 		return plugin.Gap(fmt.Errorf("queue %s was created again, so the messages that the old one still had are missing: "+
-			"its CreatedTimestamp is %s, not %s", s.url, now.created, s.queue.Created))
+			"its CreatedTimestamp is %s, not %s", s.url, current.created, s.queue.Created))
 	}
-	s.queue = checkpoint{s.url, now.created}
-	plugin.SetGauge("lag_messages", now.length)
+
+	s.queue = checkpoint{s.url, current.created}
+	plugin.SetGauge("lag_messages", current.length)
 	return nil
 }
 
@@ -181,7 +199,8 @@ func (s *source) watch(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-time.After(lagInterval):
-			if err := s.look(ctx); plugin.IsGap(err) { // the receivers report an outage
+			// Ignore other errors, because the receivers report outages.
+			if err := s.checkQueue(ctx); plugin.IsGap(err) {
 				s.stop(err)
 			}
 		}
@@ -191,14 +210,18 @@ func (s *source) watch(ctx context.Context) {
 func (s *source) receive(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
+
 	out, err := s.api.ReceiveMessage(ctx, &sdk.ReceiveMessageInput{
-		QueueUrl: &s.url, MaxNumberOfMessages: maxEntries, WaitTimeSeconds: int32(time.Duration(s.config.WaitTime).Seconds()),
+		QueueUrl:                    &s.url,
+		MaxNumberOfMessages:         maxEntries,
+		WaitTimeSeconds:             int32(time.Duration(s.config.WaitTime).Seconds()),
 		MessageAttributeNames:       []string{"All"},
 		MessageSystemAttributeNames: []types.MessageSystemAttributeName{types.MessageSystemAttributeNameAll},
 	})
 	if err != nil {
 		return s.describe("receive from", err)
 	}
+
 	for _, m := range out.Messages {
 		s.inbox.Put(s.config.eventOf(m), aws.ToString(m.ReceiptHandle))
 	}
@@ -210,6 +233,7 @@ func (s *source) Read(ctx context.Context, req *plugin.ReadRequest) (*plugin.Sou
 		s.firstBatch = nil
 		return &plugin.SourceBatch{Checkpoint: first}, nil
 	}
+
 	records, handles, err := s.inbox.Take(ctx, req)
 	if len(records) == 0 {
 		return nil, err
@@ -231,12 +255,14 @@ func (s *source) delete(ctx context.Context, handles []string) error {
 	for i, handle := range handles {
 		in.Entries = append(in.Entries, types.DeleteMessageBatchRequestEntry{Id: new(strconv.Itoa(i)), ReceiptHandle: &handle})
 	}
+
 	out, err := s.api.DeleteMessageBatch(ctx, in)
 	if err != nil {
 		return s.describe("delete from", err)
 	}
+
 	for _, entry := range out.Failed {
-		// A message whose handle has expired comes again with a new one.
+		// An expired handle is harmless, because the message is redelivered with a new one.
 		if aws.ToString(entry.Code) != "ReceiptHandleIsInvalid" {
 			return s.describe("delete from", entryError(entry))
 		}

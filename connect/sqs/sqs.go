@@ -50,12 +50,13 @@ func (s settings) newClient(ctx context.Context) (client, error) {
 	return client{sdk.NewFromConfig(c), s.QueueURL}, nil
 }
 
-// check warns of the actions that it cannot test.
+// check logs in and inspects the queue. It adds a warning about the actions that it cannot test.
 func (s settings) check(ctx context.Context, actions string) []*plugin.Finding {
 	c, err := s.newClient(ctx)
 	if err == nil {
 		_, err = c.inspect(ctx)
 	}
+
 	findings := []*plugin.Finding{plugin.Checked("log in and inspect the queue", err)}
 	if err != nil {
 		return findings
@@ -81,16 +82,18 @@ func (c client) inspect(ctx context.Context) (state, error) {
 	if err != nil {
 		return state{}, c.describe("get the attributes of", err)
 	}
+
 	n, err := strconv.ParseFloat(out.Attributes[string(length)], 64)
 	return state{n, out.Attributes[string(created)]}, err
 }
 
-// describe adds the queue and the class.
+// describe adds the queue's name to err, and classifies it.
 func (c client) describe(action string, err error) error {
 	status := 0
 	if e, ok := errors.AsType[*awshttp.ResponseError](err); ok {
 		status, err = e.HTTPStatusCode(), e.Err // the SDK puts a long request id before the reason
 	}
+
 	err = fmt.Errorf("%s queue %s: %w", action, path.Base(c.url), err)
 	if status == http.StatusUnauthorized || status == http.StatusForbidden {
 		return plugin.Auth(err)

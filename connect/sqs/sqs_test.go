@@ -21,9 +21,12 @@ var shortPolls = suite.Map{"wait_time": "1s"}
 func (s *server) system(config suite.Map, lostRequests ...string) suite.System {
 	proxy := suite.NewProxy(s.t, s.addr)
 	return suite.System{
-		Connector: "sqs", Config: s.config(config).With(suite.Map{"endpoint": "http://" + proxy.Addr}),
-		WrongCredentials: suite.Map{"access_key_id": "mistyped"}, Denied: "InvalidClientTokenId",
-		Stop: s.stop, Start: s.start,
+		Connector:        "sqs",
+		Config:           s.config(config).With(suite.Map{"endpoint": "http://" + proxy.Addr}),
+		WrongCredentials: suite.Map{"access_key_id": "mistyped"},
+		Denied:           "InvalidClientTokenId",
+		Stop:             s.stop,
+		Start:            s.start,
 		LoseResponse: func() {
 			proxy.LoseResponse(lostRequests[0])
 			lostRequests = append(lostRequests[1:], lostRequests[0])
@@ -34,7 +37,8 @@ func (s *server) system(config suite.Map, lostRequests ...string) suite.System {
 func TestSourcePassesTheFaultSuite(t *testing.T) {
 	s := startServer(t, "q")
 	suite.Source{
-		System: s.system(shortPolls.With(suite.Map{"content_type": "application/json"}), "ReceiveMessage", "DeleteMessageBatch"), Redelivers: true,
+		System:     s.system(shortPolls.With(suite.Map{"content_type": "application/json"}), "ReceiveMessage", "DeleteMessageBatch"),
+		Redelivers: true,
 		Write: func(numbers []int) (err error) {
 			for _, n := range numbers {
 				err = errors.Join(err, s.send(fmt.Sprintf(`{"n":%d}`, n)))

@@ -1,7 +1,6 @@
 package test
 
 import (
-	"regexp"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -29,7 +28,7 @@ func TestReplaysAndNewEmittersAreNotTakenForDuplicates(t *testing.T) {
 		require.NoError(t, err, out)
 		return out
 	}
-	job := func(args ...string) { run(append(args, "--channel", "test", "--wait")...) }
+	job := func(args ...string) { run(append(args, "--wait")...) }
 	rows := func(table string) string { return db.SQL(`SELECT string_agg(ce_id, '' ORDER BY ce_id) FROM ` + table) }
 	objects := func() string { return bucket.Query(`SELECT string_agg(id, '' ORDER BY id) FROM '*.ndjson'`) }
 
@@ -41,28 +40,17 @@ func TestReplaysAndNewEmittersAreNotTakenForDuplicates(t *testing.T) {
 	settle()
 	require.Equal(t, []string{"135", "12345", "1245"}, []string{rows("picky"), rows("other"), objects()})
 
-	job("dlq", "replay", "--emitter", "picky", "--to", "other")
-	job("dlq", "replay", "--emitter", "picky", "--to", "lake")
+	job("dlq", "replay", "test/picky", "--to", "other")
+	job("dlq", "replay", "test/picky", "--to", "lake")
 	require.Equal(t, []string{"1223445", "122445"}, []string{rows("other"), objects()})
 
 	db.SQL(`ALTER TABLE picky DROP CONSTRAINT odd`)
-	job("dlq", "replay", "--emitter", "picky")
+	job("dlq", "replay", "test/picky")
 	require.Equal(t, "12345", rows("picky"))
 
-	job("replay", "--emitter", "picky", "--since", "1h")
-	job("replay", "--emitter", "lake", "--since", "1h")
+	job("replay", "test/picky", "--since", "1h")
+	job("replay", "test/lake", "--since", "1h")
 	require.Equal(t, []string{"1122334455", "1122244455"}, []string{rows("picky"), objects()})
-
-	// A replay by id opens a separate sink, on the node of the dead letter's emitter.
-	db.SQL(`ALTER TABLE picky ADD CHECK (ce_id <> '6')`)
-	require.NoError(t, c.Send([]suite.Map{suite.Event(6)}))
-	settle()
-	id := regexp.MustCompile(`"id": *"([^"]+)"`).FindStringSubmatch(run("dlq", "list", "-o", "json"))
-	require.NotNil(t, id)
-	run("dlq", "replay", id[1], "--to", "other", "--close")
-	require.NoError(t, c.Send([]suite.Map{suite.Event(7)}))
-	settle()
-	require.Equal(t, "1223445667", rows("other"), "the replay neither is skipped nor fences the other emitter")
 
 	run("emitter", "pause", "test/lake") // its backlog lets a new emitter start in the past
 	require.NoError(t, c.Send([]suite.Map{suite.Event(8)}))

@@ -8,7 +8,7 @@
 #   AWS_SECRET_ACCESS_KEY=...
 #
 # It is a file of its own, so that the containers get your AWS credentials only if you ask for that.
-# docs/operate/disasters.md has the commands for a restore.
+# docs/operate/recover.md has the commands for a restore.
 
 x-backup: &backup
   environment:                       # a variable without a value is passed on if it is set

@@ -3,59 +3,112 @@ rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:
   - interval: 1m
-    name: PenstockCriticalFinding fires once for the cluster
+    name: PenstockCriticalFinding fires once for the cluster, and once for each silent node
     input_series:
-      - series: 'penstock_finding{instance="a",kind="destination-down",severity="critical",channel="c",emitter="e"}'
+      - series: 'penstock_finding{job="p",instance="a",kind="destination-down",severity="critical",problem="delivery",channel="c",emitter="e"}'
         values: '1x9'
-      - series: 'penstock_finding{instance="b",kind="destination-down",severity="critical",channel="c",emitter="e"}'
+      - series: 'penstock_finding{job="p",instance="b",kind="destination-down",severity="critical",problem="delivery",channel="c",emitter="e"}'
         values: '1x9'
-      - series: 'penstock_finding{instance="a",kind="node-silent",severity="critical",node="n3"}'
+      - series: 'penstock_finding{job="p",instance="a",kind="node-silent",problem="node",severity="critical",node="n2"}'
+        values: '1x9'
+      - series: 'penstock_finding{job="p",instance="a",kind="node-silent",problem="node",severity="critical",node="n3"}'
         values: '1x9'
     alert_rule_test:
       - eval_time: 1m
         alertname: PenstockCriticalFinding
         exp_alerts:
-          - exp_labels: {severity: critical, kind: destination-down, channel: c, emitter: e}
+          - exp_labels: {job: p, severity: critical, problem: delivery, channel: c, emitter: e}
             exp_annotations:
-              summary: "destination-down at c/e"
-              description: "Run penstock status. It has the cause, the figures and the next command."
-              runbook: docs/operate/findings.md#destination-down
-          - exp_labels: {severity: critical, kind: node-silent, node: n3}
+              summary: "c/e: The destination is down, so events are waiting."
+              description: "Run penstock status for the cause, the figures and the next command. The alert ends five minutes after the finding."
+              runbook_url: https://penstock.example/docs/operate/runbook.html#destination-down
+          - exp_labels: {job: p, severity: critical, problem: node, node: n2}
             exp_annotations:
-              summary: "node-silent on n3"
-              description: "Run penstock status. It has the cause, the figures and the next command."
-              runbook: docs/operate/findings.md#node-silent
+              summary: "A node is not responding. (n2)"
+              description: "Run penstock status for the cause, the figures and the next command. The alert ends five minutes after the finding."
+              runbook_url: https://penstock.example/docs/operate/runbook.html#node-silent
+          - exp_labels: {job: p, severity: critical, problem: node, node: n3}
+            exp_annotations:
+              summary: "A node is not responding. (n3)"
+              description: "Run penstock status for the cause, the figures and the next command. The alert ends five minutes after the finding."
+              runbook_url: https://penstock.example/docs/operate/runbook.html#node-silent
   - interval: 1m
-    name: PenstockCriticalFinding is quiet as soon as the finding has ended
+    name: PenstockCriticalFinding keeps its labels when the kind and the node change
     input_series:
-      - series: 'penstock_finding{instance="a",kind="emitter-failing",severity="critical",channel="c",emitter="e"}'
+      - series: 'penstock_finding{job="p",instance="a",kind="destination-down",severity="critical",problem="delivery",channel="c",emitter="e"}'
         values: '1 1 stale'
-      - series: 'penstock_finding{instance="a",kind="no-backup",severity="warning"}'
+      - series: 'penstock_finding{job="p",instance="a",kind="emitter-blocked",severity="critical",node="n2",problem="delivery",channel="c",emitter="e"}'
+        values: '_ _ 1 1'
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: PenstockCriticalFinding
+        exp_alerts:
+          - exp_labels: {job: p, severity: critical, problem: delivery, channel: c, emitter: e}
+            exp_annotations:
+              summary: "c/e: The destination is down, so events are waiting."
+              description: "Run penstock status for the cause, the figures and the next command. The alert ends five minutes after the finding."
+              runbook_url: https://penstock.example/docs/operate/runbook.html#destination-down
+      - eval_time: 2m
+        alertname: PenstockCriticalFinding
+        exp_alerts:
+          - exp_labels: {job: p, severity: critical, problem: delivery, channel: c, emitter: e}
+            exp_annotations:
+              summary: "c/e: The emitter is blocked inside Penstock, and delivers nothing. (n2)"
+              description: "Run penstock status for the cause, the figures and the next command. The alert ends five minutes after the finding."
+              runbook_url: https://penstock.example/docs/operate/runbook.html#emitter-blocked
+  - interval: 1m
+    name: PenstockCriticalFinding describes the critical finding, not a warning about the same problem
+    input_series:
+      - series: 'penstock_finding{job="p",instance="a",kind="channel-silent",severity="critical",problem="ingest",channel="c"}'
+        values: '1x9'
+      - series: 'penstock_finding{job="p",instance="a",kind="outcomes-changed",severity="warning",problem="ingest",channel="c"}'
+        values: '1x9'
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: PenstockCriticalFinding
+        exp_alerts:
+          - exp_labels: {job: p, severity: critical, problem: ingest, channel: c}
+            exp_annotations:
+              summary: "c: The channel has received no events for longer than its silent_after."
+              description: "Run penstock status for the cause, the figures and the next command. The alert ends five minutes after the finding."
+              runbook_url: https://penstock.example/docs/operate/runbook.html#channel-silent
+  - interval: 1m
+    name: PenstockCriticalFinding is quiet as soon as the metric has ended
+    input_series:
+      - series: 'penstock_finding{job="p",instance="a",kind="emitter-failing",severity="critical",problem="delivery",channel="c",emitter="e"}'
+        values: '1 1 stale'
+      - series: 'penstock_finding{job="p",instance="a",kind="no-backup",problem="no-backup",severity="warning"}'
         values: '1x9'
     alert_rule_test:
       - eval_time: 2m
         alertname: PenstockCriticalFinding
         exp_alerts: []
   - interval: 1m
-    name: PenstockWarningFinding fires
+    name: PenstockWarningFinding fires, also when the leader changes meanwhile
     input_series:
-      - series: 'penstock_finding{instance="a",kind="no-backup",severity="warning"}'
-        values: '1x9'
+      - series: 'penstock_finding{job="p",instance="a",kind="backup-behind",problem="backup-behind",severity="warning",node="n1"}'
+        values: '1 1 1 stale'
+      - series: 'penstock_finding{job="p",instance="a",kind="backup-behind",problem="backup-behind",severity="warning",node="n2"}'
+        values: '_x3 1x9'
     alert_rule_test:
       - eval_time: 6m
         alertname: PenstockWarningFinding
         exp_alerts:
-          - exp_labels: {severity: warning, kind: no-backup}
+          - exp_labels: {job: p, severity: warning, problem: backup-behind}
             exp_annotations:
-              summary: "no-backup"
-              description: "Run penstock status. It has the cause, the figures and the next command."
-              runbook: docs/operate/findings.md#no-backup
+              summary: "Recent changes have not reached the backup bucket. (n2)"
+              description: "Run penstock status for the cause, the figures and the next command. The alert ends five minutes after the finding."
+              runbook_url: https://penstock.example/docs/operate/runbook.html#backup-behind
   - interval: 1m
-    name: PenstockWarningFinding is quiet for a short finding, and for one with rules of its own
+    name: PenstockWarningFinding is quiet for a short finding, one with rules of its own, and one that is critical on another node
     input_series:
-      - series: 'penstock_finding{instance="a",kind="node-silent",severity="warning",node="n3"}'
+      - series: 'penstock_finding{job="p",instance="a",kind="node-silent",problem="node",severity="warning",node="n3"}'
         values: '_x3 1x9'
-      - series: 'penstock_finding{instance="a",kind="poison",severity="warning",channel="c",emitter="e"}'
+      - series: 'penstock_finding{job="p",instance="a",kind="poison",problem="poison",severity="warning",channel="c",emitter="e"}'
+        values: '1x9'
+      - series: 'penstock_finding{job="p",instance="a",kind="emitter-behind",severity="warning",problem="delivery",channel="c",emitter="e"}'
+        values: '1x9'
+      - series: 'penstock_finding{job="p",instance="b",kind="emitter-behind",severity="critical",problem="delivery",channel="c",emitter="e"}'
         values: '1x9'
     alert_rule_test:
       - eval_time: 6m
@@ -76,7 +129,7 @@ tests:
             exp_annotations:
               summary: "No node can be scraped"
               description: "The nodes are down, are unreachable or reject the scraper's token. No other alert can fire."
-              runbook: docs/operate/alerts.md#penstockunreachable
+              runbook_url: https://penstock.example/docs/operate/runbook.html#penstockunreachable
   - interval: 1m
     name: PenstockUnreachable is quiet
     input_series:
@@ -101,7 +154,7 @@ tests:
             exp_annotations:
               summary: "a cannot be scraped"
               description: "The node is down, is unreachable or rejects the scraper's token."
-              runbook: docs/operate/alerts.md#penstocknodenotscraped
+              runbook_url: https://penstock.example/docs/operate/runbook.html#penstocknodenotscraped
   - interval: 1m
     name: PenstockNodeNotScraped is quiet during a restart
     input_series:
@@ -120,11 +173,11 @@ tests:
       - eval_time: 6m
         alertname: PenstockNodeRestarting
         exp_alerts:
-          - exp_labels: {severity: warning, instance: a}
+          - exp_labels: {severity: warning, job: penstock, instance: a}
             exp_annotations:
               summary: "a keeps restarting"
               description: "It has started more than three times in 15 minutes, and forgets some findings each time."
-              runbook: docs/operate/alerts.md#penstocknoderestarting
+              runbook_url: https://penstock.example/docs/operate/runbook.html#penstocknoderestarting
   - interval: 1m
     name: PenstockNodeRestarting is quiet
     input_series:
@@ -150,7 +203,7 @@ tests:
             exp_annotations:
               summary: "More than 100 open dead letters at c/e"
               description: "Deliveries ran out of retries or were rejected permanently. Replay or discard them."
-              runbook: docs/operate/alerts.md#penstockdeadletterdepth
+              runbook_url: https://penstock.example/docs/operate/runbook.html#penstockdeadletterdepth
   - interval: 1m
     name: PenstockDeadLetterDepth is quiet
     input_series:
@@ -175,7 +228,7 @@ tests:
             exp_annotations:
               summary: "The oldest dead letter on a is over a day old"
               description: "The log must keep the event of a dead letter until you replay or discard it."
-              runbook: docs/operate/alerts.md#penstockdeadletterage
+              runbook_url: https://penstock.example/docs/operate/runbook.html#penstockdeadletterage
   - interval: 1m
     name: PenstockDeadLetterAge is quiet
     input_series:
@@ -202,7 +255,7 @@ tests:
             exp_annotations:
               summary: "The oldest dead letter on a is past dead_letter.max_age"
               description: "With overflow: block, old dead letters are not dropped. Replay or discard them."
-              runbook: docs/operate/alerts.md#penstockdeadlettermaxage
+              runbook_url: https://penstock.example/docs/operate/runbook.html#penstockdeadlettermaxage
   - interval: 1m
     name: PenstockDeadLetterMaxAge is quiet
     input_series:
@@ -234,7 +287,7 @@ tests:
             exp_annotations:
               summary: "Deliveries become dead letters at c/e"
               description: "More than one delivery every ten seconds becomes a dead letter."
-              runbook: docs/operate/alerts.md#penstockdeadletterrate
+              runbook_url: https://penstock.example/docs/operate/runbook.html#penstockdeadletterrate
   - interval: 1m
     name: PenstockDeadLetterRate is quiet
     input_series:
@@ -260,7 +313,7 @@ tests:
             exp_annotations:
               summary: "Poison events at c/e"
               description: "These events cannot be encoded, violate the schema, have an unknown type or make the filter or transform fail. They are never retried automatically."
-              runbook: docs/operate/alerts.md#penstockpoisondepth
+              runbook_url: https://penstock.example/docs/operate/runbook.html#penstockpoisondepth
   - interval: 1m
     name: PenstockPoisonDepth is quiet
     input_series:
@@ -285,7 +338,7 @@ tests:
             exp_annotations:
               summary: "The oldest poison event on a is over a day old"
               description: "The log must keep a poison event until you replay or discard it."
-              runbook: docs/operate/alerts.md#penstockpoisonage
+              runbook_url: https://penstock.example/docs/operate/runbook.html#penstockpoisonage
   - interval: 1m
     name: PenstockPoisonAge is quiet
     input_series:
@@ -310,7 +363,7 @@ tests:
             exp_annotations:
               summary: "n1 accepted invalid events as poison"
               description: "A signed webhook or another event could not be used. Its raw bytes are kept."
-              runbook: docs/operate/alerts.md#penstockpoisonaccepted
+              runbook_url: https://penstock.example/docs/operate/runbook.html#penstockpoisonaccepted
   - interval: 1m
     name: PenstockPoisonAccepted is quiet
     input_series:
@@ -336,7 +389,7 @@ tests:
             exp_annotations:
               summary: "Events become poison at c/e"
               description: "A producer keeps sending events that the channel cannot deliver, or for which the filter or transform fails."
-              runbook: docs/operate/alerts.md#penstockpoisonrate
+              runbook_url: https://penstock.example/docs/operate/runbook.html#penstockpoisonrate
   - interval: 1m
     name: PenstockPoisonRate is quiet
     input_series:
@@ -363,7 +416,7 @@ tests:
             exp_annotations:
               summary: "Nodes in doubt elected the longest log"
               description: "Several disks were damaged at once, and a voted although its log may be incomplete. Entries that the damaged nodes had acknowledged may be lost."
-              runbook: docs/operate/alerts.md#penstockelectedindoubt
+              runbook_url: https://penstock.example/docs/operate/runbook.html#penstockelectedindoubt
   - interval: 1m
     name: PenstockElectedInDoubt fires when it was so at the first scrape
     input_series:
@@ -379,7 +432,7 @@ tests:
             exp_annotations:
               summary: "Nodes in doubt elected the longest log"
               description: "Several disks were damaged at once, and a voted although its log may be incomplete. Entries that the damaged nodes had acknowledged may be lost."
-              runbook: docs/operate/alerts.md#penstockelectedindoubt
+              runbook_url: https://penstock.example/docs/operate/runbook.html#penstockelectedindoubt
   - interval: 1m
     name: PenstockElectedInDoubt is quiet
     input_series:
@@ -413,7 +466,7 @@ tests:
             exp_annotations:
               summary: "a sees frequent take-overs"
               description: "Each one interrupts ingest for several seconds."
-              runbook: docs/operate/alerts.md#penstockbuckettakeovers
+              runbook_url: https://penstock.example/docs/operate/runbook.html#penstockbuckettakeovers
   - interval: 1m
     name: PenstockBucketTakeOvers is quiet
     input_series:

@@ -299,7 +299,7 @@ paths:
           in: query
           name: timeout
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
         - description: The ETag of an earlier response. The request fails if the channel has changed since.
           in: header
@@ -433,7 +433,7 @@ paths:
           in: query
           name: timeout
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
         - description: The ETag of an earlier response. The request fails if the channel has changed since.
           in: header
@@ -514,6 +514,76 @@ paths:
       summary: Create or change a channel
       tags:
         - channels
+  /v1/channels/{channel}/cancel:
+    post:
+      description: Needs producer.
+      operationId: cancelEvent
+      parameters:
+        - description: The name of a channel.
+          example: orders
+          in: path
+          name: channel
+          required: true
+          schema:
+            pattern: ^[a-z0-9][a-z0-9._-]{0,62}$
+            type: string
+        - description: A shorter deadline than the node's.
+          example: 10s
+          in: query
+          name: timeout
+          schema:
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
+            type: string
+      requestBody:
+        content:
+          application/json:
+            example:
+              id: reminder-1042
+              source: /shop
+            schema:
+              $ref: '#/components/schemas/CancelRequest'
+        required: true
+      responses:
+        "200":
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/CancelResult'
+          description: Success.
+          headers:
+            X-Request-Id:
+              $ref: '#/components/headers/X-Request-Id'
+        "400":
+          $ref: '#/components/responses/BadRequest'
+        "401":
+          $ref: '#/components/responses/Unauthorized'
+        "403":
+          $ref: '#/components/responses/Forbidden'
+        "404":
+          $ref: '#/components/responses/NotFound'
+        "408":
+          $ref: '#/components/responses/RequestTimeout'
+        "409":
+          $ref: '#/components/responses/Conflict'
+        "413":
+          $ref: '#/components/responses/RequestEntityTooLarge'
+        "414":
+          $ref: '#/components/responses/RequestURITooLong'
+        "429":
+          $ref: '#/components/responses/TooManyRequests'
+        "431":
+          $ref: '#/components/responses/RequestHeaderFieldsTooLarge'
+        "500":
+          $ref: '#/components/responses/InternalServerError'
+        "503":
+          $ref: '#/components/responses/ServiceUnavailable'
+        "504":
+          $ref: '#/components/responses/GatewayTimeout'
+      security:
+        - token: []
+      summary: Cancel a delayed event by the id that its producer gave it
+      tags:
+        - delayed
   /v1/channels/{channel}/check:
     post:
       description: Needs admin.
@@ -532,7 +602,7 @@ paths:
           in: query
           name: timeout
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
       requestBody:
         content:
@@ -589,6 +659,93 @@ paths:
       summary: Try the plugins of a spec
       tags:
         - channels
+  /v1/channels/{channel}/delayed:
+    get:
+      description: Needs viewer.
+      operationId: listDelayed
+      parameters:
+        - description: The name of a channel.
+          example: orders
+          in: path
+          name: channel
+          required: true
+          schema:
+            pattern: ^[a-z0-9][a-z0-9._-]{0,62}$
+            type: string
+        - description: The name of an emitter.
+          example: billing
+          in: query
+          name: emitter
+          schema:
+            pattern: ^[a-z0-9][a-z0-9._-]{0,62}$
+            type: string
+        - description: One type of event, or a prefix such as order.*.
+          in: query
+          name: type
+          schema:
+            maxLength: 512
+            pattern: ^[^*]+(\.\*)?$
+            type: string
+        - description: Only events accepted since this time, or since this long ago.
+          example: 2h
+          in: query
+          name: since
+          schema:
+            type: string
+        - description: Only events accepted until this time, or until this long ago.
+          example: 1h
+          in: query
+          name: until
+          schema:
+            type: string
+        - description: The most items in a page.
+          in: query
+          name: limit
+          schema:
+            maximum: 1000
+            minimum: 1
+            type: integer
+        - description: The field next of the previous page.
+          in: query
+          name: after
+          schema:
+            pattern: ^[0-9]{1,18}\.[0-9]{1,18}\.[0-9]{1,18}$
+            type: string
+      responses:
+        "200":
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/DelayedPage'
+          description: Success.
+          headers:
+            X-Request-Id:
+              $ref: '#/components/headers/X-Request-Id'
+        "400":
+          $ref: '#/components/responses/BadRequest'
+        "401":
+          $ref: '#/components/responses/Unauthorized'
+        "403":
+          $ref: '#/components/responses/Forbidden'
+        "404":
+          $ref: '#/components/responses/NotFound'
+        "409":
+          $ref: '#/components/responses/Conflict'
+        "414":
+          $ref: '#/components/responses/RequestURITooLong'
+        "429":
+          $ref: '#/components/responses/TooManyRequests'
+        "431":
+          $ref: '#/components/responses/RequestHeaderFieldsTooLarge'
+        "500":
+          $ref: '#/components/responses/InternalServerError'
+        "503":
+          $ref: '#/components/responses/ServiceUnavailable'
+      security:
+        - token: []
+      summary: List the events that are not due, the next one first
+      tags:
+        - delayed
   /v1/channels/{channel}/events:
     get:
       description: Needs consumer.
@@ -625,7 +782,7 @@ paths:
           in: query
           name: wait
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
         - description: Add the time of acceptance to each event, as penstockaccepted.
           in: query
@@ -716,7 +873,7 @@ paths:
           in: query
           name: timeout
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
         - description: Gives plain events the ids KEY/0, KEY/1 and so on, so that a retry is safe.
           example: order-17
@@ -881,7 +1038,7 @@ paths:
           in: query
           name: wait
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
         - description: Add the time of acceptance to each event, as penstockaccepted.
           in: query
@@ -974,7 +1131,7 @@ paths:
           in: query
           name: timeout
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
         - description: The W3C trace context for the events that have none of their own.
           in: header
@@ -1078,7 +1235,7 @@ paths:
           in: query
           name: scan
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
         - description: Respond from the node's own state. That needs no majority.
           in: query
@@ -1473,6 +1630,187 @@ paths:
       summary: Show what emitters would send
       tags:
         - channels
+  /v1/channels/{channel}/restore:
+    get:
+      description: Needs admin.
+      operationId: getRestore
+      parameters:
+        - description: The name of a channel.
+          example: orders
+          in: path
+          name: channel
+          required: true
+          schema:
+            pattern: ^[a-z0-9][a-z0-9._-]{0,62}$
+            type: string
+      responses:
+        "200":
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/RestoreProgress'
+          description: Success.
+          headers:
+            X-Request-Id:
+              $ref: '#/components/headers/X-Request-Id'
+        "400":
+          $ref: '#/components/responses/BadRequest'
+        "401":
+          $ref: '#/components/responses/Unauthorized'
+        "403":
+          $ref: '#/components/responses/Forbidden'
+        "404":
+          $ref: '#/components/responses/NotFound'
+        "414":
+          $ref: '#/components/responses/RequestURITooLong'
+        "429":
+          $ref: '#/components/responses/TooManyRequests'
+        "431":
+          $ref: '#/components/responses/RequestHeaderFieldsTooLarge'
+        "500":
+          $ref: '#/components/responses/InternalServerError'
+        "503":
+          $ref: '#/components/responses/ServiceUnavailable'
+      security:
+        - token: []
+      summary: Get the progress of a channel's restore
+      tags:
+        - channels
+    post:
+      description: Needs admin and producer.
+      operationId: beginRestore
+      parameters:
+        - description: The name of a channel.
+          example: orders
+          in: path
+          name: channel
+          required: true
+          schema:
+            pattern: ^[a-z0-9][a-z0-9._-]{0,62}$
+            type: string
+        - description: A shorter deadline than the node's.
+          example: 10s
+          in: query
+          name: timeout
+          schema:
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
+            type: string
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/RestoreRequest'
+        required: true
+      responses:
+        "200":
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/RestoreProgress'
+          description: Success.
+          headers:
+            X-Request-Id:
+              $ref: '#/components/headers/X-Request-Id'
+        "400":
+          $ref: '#/components/responses/BadRequest'
+        "401":
+          $ref: '#/components/responses/Unauthorized'
+        "403":
+          $ref: '#/components/responses/Forbidden'
+        "404":
+          $ref: '#/components/responses/NotFound'
+        "408":
+          $ref: '#/components/responses/RequestTimeout'
+        "409":
+          $ref: '#/components/responses/Conflict'
+        "413":
+          $ref: '#/components/responses/RequestEntityTooLarge'
+        "414":
+          $ref: '#/components/responses/RequestURITooLong'
+        "429":
+          $ref: '#/components/responses/TooManyRequests'
+        "431":
+          $ref: '#/components/responses/RequestHeaderFieldsTooLarge'
+        "500":
+          $ref: '#/components/responses/InternalServerError'
+        "503":
+          $ref: '#/components/responses/ServiceUnavailable'
+        "504":
+          $ref: '#/components/responses/GatewayTimeout'
+      security:
+        - token: []
+      summary: Reserve the name of a deleted channel or begin its restore
+      tags:
+        - channels
+  /v1/channels/{channel}/restore/events:
+    post:
+      description: Needs admin and producer.
+      operationId: restoreEvents
+      parameters:
+        - description: The name of a channel.
+          example: orders
+          in: path
+          name: channel
+          required: true
+          schema:
+            pattern: ^[a-z0-9][a-z0-9._-]{0,62}$
+            type: string
+        - description: A shorter deadline than the node's.
+          example: 10s
+          in: query
+          name: timeout
+          schema:
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
+            type: string
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/RestoreBatch'
+        required: true
+      responses:
+        "200":
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/RestoreProgress'
+          description: Success.
+          headers:
+            X-Request-Id:
+              $ref: '#/components/headers/X-Request-Id'
+        "400":
+          $ref: '#/components/responses/BadRequest'
+        "401":
+          $ref: '#/components/responses/Unauthorized'
+        "403":
+          $ref: '#/components/responses/Forbidden'
+        "404":
+          $ref: '#/components/responses/NotFound'
+        "408":
+          $ref: '#/components/responses/RequestTimeout'
+        "409":
+          $ref: '#/components/responses/Conflict'
+        "413":
+          $ref: '#/components/responses/RequestEntityTooLarge'
+        "414":
+          $ref: '#/components/responses/RequestURITooLong'
+        "429":
+          $ref: '#/components/responses/TooManyRequests'
+        "431":
+          $ref: '#/components/responses/RequestHeaderFieldsTooLarge'
+        "500":
+          $ref: '#/components/responses/InternalServerError'
+        "503":
+          $ref: '#/components/responses/ServiceUnavailable'
+        "504":
+          $ref: '#/components/responses/GatewayTimeout'
+        "507":
+          $ref: '#/components/responses/InsufficientStorage'
+      security:
+        - token: []
+      summary: Add the next events of a restore
+      tags:
+        - channels
   /v1/channels/{channel}/search:
     get:
       description: Needs consumer.
@@ -1544,13 +1882,13 @@ paths:
           in: query
           name: since
           schema:
-            pattern: ^(([0-9]{1,5}(h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
+            pattern: ^(([0-9]{1,5}(d|h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
             type: string
         - description: 'The latest time: RFC 3339, or a duration before now such as 2h.'
           in: query
           name: until
           schema:
-            pattern: ^(([0-9]{1,5}(h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
+            pattern: ^(([0-9]{1,5}(d|h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
             type: string
         - description: The most events in a page.
           in: query
@@ -1798,6 +2136,120 @@ paths:
       summary: Download a backup
       tags:
         - cluster
+  /v1/cluster/backup/start:
+    post:
+      description: Needs admin.
+      operationId: startBackup
+      parameters:
+        - description: A shorter deadline than the node's.
+          example: 10s
+          in: query
+          name: timeout
+          schema:
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
+            type: string
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/ReasonRequest'
+        required: true
+      responses:
+        "200":
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/BackupStarted'
+          description: Success.
+          headers:
+            X-Request-Id:
+              $ref: '#/components/headers/X-Request-Id'
+        "400":
+          $ref: '#/components/responses/BadRequest'
+        "401":
+          $ref: '#/components/responses/Unauthorized'
+        "403":
+          $ref: '#/components/responses/Forbidden'
+        "408":
+          $ref: '#/components/responses/RequestTimeout'
+        "409":
+          $ref: '#/components/responses/Conflict'
+        "413":
+          $ref: '#/components/responses/RequestEntityTooLarge'
+        "414":
+          $ref: '#/components/responses/RequestURITooLong'
+        "429":
+          $ref: '#/components/responses/TooManyRequests'
+        "431":
+          $ref: '#/components/responses/RequestHeaderFieldsTooLarge'
+        "500":
+          $ref: '#/components/responses/InternalServerError'
+        "503":
+          $ref: '#/components/responses/ServiceUnavailable'
+        "504":
+          $ref: '#/components/responses/GatewayTimeout'
+      security:
+        - token: []
+      summary: Start a full backup to the bucket
+      tags:
+        - cluster
+  /v1/cluster/confirm-time:
+    post:
+      description: Needs admin.
+      operationId: confirmTime
+      parameters:
+        - description: A shorter deadline than the node's.
+          example: 10s
+          in: query
+          name: timeout
+          schema:
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
+            type: string
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/ReasonRequest'
+        required: true
+      responses:
+        "200":
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/ConfirmedTime'
+          description: Success.
+          headers:
+            X-Request-Id:
+              $ref: '#/components/headers/X-Request-Id'
+        "400":
+          $ref: '#/components/responses/BadRequest'
+        "401":
+          $ref: '#/components/responses/Unauthorized'
+        "403":
+          $ref: '#/components/responses/Forbidden'
+        "408":
+          $ref: '#/components/responses/RequestTimeout'
+        "409":
+          $ref: '#/components/responses/Conflict'
+        "413":
+          $ref: '#/components/responses/RequestEntityTooLarge'
+        "414":
+          $ref: '#/components/responses/RequestURITooLong'
+        "429":
+          $ref: '#/components/responses/TooManyRequests'
+        "431":
+          $ref: '#/components/responses/RequestHeaderFieldsTooLarge'
+        "500":
+          $ref: '#/components/responses/InternalServerError'
+        "503":
+          $ref: '#/components/responses/ServiceUnavailable'
+        "504":
+          $ref: '#/components/responses/GatewayTimeout'
+      security:
+        - token: []
+      summary: Confirm that the clocks are right after a jump of more than seven days
+      tags:
+        - cluster
   /v1/cluster/dedup:
     put:
       description: Needs operator or admin.
@@ -1815,7 +2267,7 @@ paths:
           in: query
           name: timeout
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
       requestBody:
         content:
@@ -1874,7 +2326,7 @@ paths:
           in: query
           name: timeout
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
       requestBody:
         content:
@@ -1944,7 +2396,7 @@ paths:
           in: query
           name: timeout
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
         - description: Allow a change that leaves no spare voter.
           in: query
@@ -2015,7 +2467,7 @@ paths:
           in: query
           name: timeout
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
       requestBody:
         content:
@@ -2082,7 +2534,7 @@ paths:
           in: query
           name: timeout
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
       requestBody:
         content:
@@ -2141,7 +2593,7 @@ paths:
           in: query
           name: timeout
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
       responses:
         "200":
@@ -2190,7 +2642,7 @@ paths:
           in: query
           name: timeout
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
       requestBody:
         content:
@@ -2239,6 +2691,138 @@ paths:
       summary: Make another node the leader
       tags:
         - cluster
+  /v1/delayed/{id}/cancel:
+    post:
+      description: Needs operator.
+      operationId: cancelDelayed
+      parameters:
+        - description: The id of a delayed event.
+          example: delayed-7-8-1042
+          in: path
+          name: id
+          required: true
+          schema:
+            pattern: ^delayed-[0-9]+-[0-9]+-[0-9]+$
+            type: string
+        - description: A shorter deadline than the node's.
+          example: 10s
+          in: query
+          name: timeout
+          schema:
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
+            type: string
+      requestBody:
+        content:
+          application/json:
+            example:
+              reason: the booking was cancelled
+            schema:
+              $ref: '#/components/schemas/ReasonRequest'
+        required: true
+      responses:
+        "200":
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/Cancellation'
+          description: Success.
+          headers:
+            X-Request-Id:
+              $ref: '#/components/headers/X-Request-Id'
+        "400":
+          $ref: '#/components/responses/BadRequest'
+        "401":
+          $ref: '#/components/responses/Unauthorized'
+        "403":
+          $ref: '#/components/responses/Forbidden'
+        "404":
+          $ref: '#/components/responses/NotFound'
+        "408":
+          $ref: '#/components/responses/RequestTimeout'
+        "413":
+          $ref: '#/components/responses/RequestEntityTooLarge'
+        "414":
+          $ref: '#/components/responses/RequestURITooLong'
+        "429":
+          $ref: '#/components/responses/TooManyRequests'
+        "431":
+          $ref: '#/components/responses/RequestHeaderFieldsTooLarge'
+        "500":
+          $ref: '#/components/responses/InternalServerError'
+        "503":
+          $ref: '#/components/responses/ServiceUnavailable'
+        "504":
+          $ref: '#/components/responses/GatewayTimeout'
+      security:
+        - token: []
+      summary: Cancel a delayed event
+      tags:
+        - delayed
+  /v1/delayed/{id}/send:
+    post:
+      description: Needs operator.
+      operationId: sendDelayed
+      parameters:
+        - description: The id of a delayed event.
+          example: delayed-7-8-1042
+          in: path
+          name: id
+          required: true
+          schema:
+            pattern: ^delayed-[0-9]+-[0-9]+-[0-9]+$
+            type: string
+        - description: A shorter deadline than the node's.
+          example: 10s
+          in: query
+          name: timeout
+          schema:
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
+            type: string
+      requestBody:
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/ReasonRequest'
+        required: true
+      responses:
+        "200":
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/ActionStatus'
+          description: Success.
+          headers:
+            X-Request-Id:
+              $ref: '#/components/headers/X-Request-Id'
+        "400":
+          $ref: '#/components/responses/BadRequest'
+        "401":
+          $ref: '#/components/responses/Unauthorized'
+        "403":
+          $ref: '#/components/responses/Forbidden'
+        "404":
+          $ref: '#/components/responses/NotFound'
+        "408":
+          $ref: '#/components/responses/RequestTimeout'
+        "413":
+          $ref: '#/components/responses/RequestEntityTooLarge'
+        "414":
+          $ref: '#/components/responses/RequestURITooLong'
+        "429":
+          $ref: '#/components/responses/TooManyRequests'
+        "431":
+          $ref: '#/components/responses/RequestHeaderFieldsTooLarge'
+        "500":
+          $ref: '#/components/responses/InternalServerError'
+        "503":
+          $ref: '#/components/responses/ServiceUnavailable'
+        "504":
+          $ref: '#/components/responses/GatewayTimeout'
+      security:
+        - token: []
+      summary: Send a delayed event now
+      tags:
+        - delayed
   /v1/dlq:
     get:
       description: Needs viewer.
@@ -2267,7 +2851,6 @@ paths:
               - poison
               - parked
               - retrying
-              - delayed
             type: string
         - description: One type of event, or a prefix such as order.*.
           in: query
@@ -2292,13 +2875,13 @@ paths:
           in: query
           name: since
           schema:
-            pattern: ^(([0-9]{1,5}(h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
+            pattern: ^(([0-9]{1,5}(d|h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
             type: string
         - description: 'The latest time: RFC 3339, or a duration before now such as 2h.'
           in: query
           name: until
           schema:
-            pattern: ^(([0-9]{1,5}(h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
+            pattern: ^(([0-9]{1,5}(d|h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
             type: string
         - description: Which comes first. The default is oldest.
           in: query
@@ -2427,7 +3010,7 @@ paths:
           in: query
           name: timeout
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
       requestBody:
         content:
@@ -2488,7 +3071,7 @@ paths:
           in: query
           name: timeout
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
       requestBody:
         content:
@@ -2570,7 +3153,6 @@ paths:
               - poison
               - parked
               - retrying
-              - delayed
             type: string
         - description: One type of event, or a prefix such as order.*.
           in: query
@@ -2595,13 +3177,13 @@ paths:
           in: query
           name: since
           schema:
-            pattern: ^(([0-9]{1,5}(h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
+            pattern: ^(([0-9]{1,5}(d|h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
             type: string
         - description: 'The latest time: RFC 3339, or a duration before now such as 2h.'
           in: query
           name: until
           schema:
-            pattern: ^(([0-9]{1,5}(h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
+            pattern: ^(([0-9]{1,5}(d|h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
             type: string
         - description: Get the records from the owners of the emitters. Without it the node has only its own.
           in: query
@@ -2673,7 +3255,6 @@ paths:
               - poison
               - parked
               - retrying
-              - delayed
             type: string
         - description: One type of event, or a prefix such as order.*.
           in: query
@@ -2698,13 +3279,13 @@ paths:
           in: query
           name: since
           schema:
-            pattern: ^(([0-9]{1,5}(h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
+            pattern: ^(([0-9]{1,5}(d|h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
             type: string
         - description: 'The latest time: RFC 3339, or a duration before now such as 2h.'
           in: query
           name: until
           schema:
-            pattern: ^(([0-9]{1,5}(h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
+            pattern: ^(([0-9]{1,5}(d|h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
             type: string
         - description: Respond from the node's own state. That needs no majority.
           in: query
@@ -2754,7 +3335,7 @@ paths:
           in: query
           name: timeout
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
       requestBody:
         content:
@@ -2871,6 +3452,11 @@ paths:
           schema:
             pattern: ^[a-z0-9][a-z0-9._-]{0,62}$
             type: string
+        - description: List only failed attempts in recent_attempts.
+          in: query
+          name: only_failed
+          schema:
+            type: boolean
       responses:
         "200":
           content:
@@ -2904,6 +3490,82 @@ paths:
       summary: Show an emitter with its findings
       tags:
         - emitters
+  /v1/emitters/{channel}/{emitter}/delayed/cancel:
+    post:
+      description: Needs operator.
+      operationId: cancelSelected
+      parameters:
+        - description: The name of a channel.
+          example: orders
+          in: path
+          name: channel
+          required: true
+          schema:
+            pattern: ^[a-z0-9][a-z0-9._-]{0,62}$
+            type: string
+        - description: The name of an emitter.
+          example: billing
+          in: path
+          name: emitter
+          required: true
+          schema:
+            pattern: ^[a-z0-9][a-z0-9._-]{0,62}$
+            type: string
+        - description: A shorter deadline than the node's.
+          example: 10s
+          in: query
+          name: timeout
+          schema:
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
+            type: string
+      requestBody:
+        content:
+          application/json:
+            example:
+              reason: test bookings
+              type: booking.test
+            schema:
+              $ref: '#/components/schemas/CancelSelectedRequest'
+        required: true
+      responses:
+        "200":
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/CancelSelectedResult'
+          description: Success.
+          headers:
+            X-Request-Id:
+              $ref: '#/components/headers/X-Request-Id'
+        "400":
+          $ref: '#/components/responses/BadRequest'
+        "401":
+          $ref: '#/components/responses/Unauthorized'
+        "403":
+          $ref: '#/components/responses/Forbidden'
+        "404":
+          $ref: '#/components/responses/NotFound'
+        "408":
+          $ref: '#/components/responses/RequestTimeout'
+        "413":
+          $ref: '#/components/responses/RequestEntityTooLarge'
+        "414":
+          $ref: '#/components/responses/RequestURITooLong'
+        "429":
+          $ref: '#/components/responses/TooManyRequests'
+        "431":
+          $ref: '#/components/responses/RequestHeaderFieldsTooLarge'
+        "500":
+          $ref: '#/components/responses/InternalServerError'
+        "503":
+          $ref: '#/components/responses/ServiceUnavailable'
+        "504":
+          $ref: '#/components/responses/GatewayTimeout'
+      security:
+        - token: []
+      summary: Take one step in cancelling the selected delayed events of an emitter
+      tags:
+        - delayed
   /v1/emitters/{channel}/{emitter}/move:
     post:
       description: Needs operator.
@@ -2930,7 +3592,7 @@ paths:
           in: query
           name: timeout
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
       requestBody:
         content:
@@ -3008,7 +3670,7 @@ paths:
           in: query
           name: timeout
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
       requestBody:
         content:
@@ -3083,7 +3745,7 @@ paths:
           in: query
           name: timeout
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
       requestBody:
         content:
@@ -3158,7 +3820,7 @@ paths:
           in: query
           name: timeout
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
       requestBody:
         content:
@@ -3233,7 +3895,7 @@ paths:
           in: query
           name: timeout
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
       requestBody:
         content:
@@ -3308,7 +3970,7 @@ paths:
           in: query
           name: timeout
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
       requestBody:
         content:
@@ -3535,7 +4197,7 @@ paths:
           in: query
           name: timeout
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
       requestBody:
         content:
@@ -3660,7 +4322,7 @@ paths:
           in: query
           name: timeout
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
       requestBody:
         content:
@@ -3727,7 +4389,7 @@ paths:
           in: query
           name: timeout
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
       requestBody:
         content:
@@ -3794,7 +4456,7 @@ paths:
           in: query
           name: timeout
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
       requestBody:
         content:
@@ -3901,7 +4563,7 @@ paths:
           in: query
           name: timeout
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
       requestBody:
         content:
@@ -3974,7 +4636,7 @@ paths:
           in: query
           name: timeout
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
       requestBody:
         content:
@@ -4049,7 +4711,7 @@ paths:
           in: query
           name: timeout
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
       requestBody:
         content:
@@ -4124,7 +4786,7 @@ paths:
           in: query
           name: timeout
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
       requestBody:
         content:
@@ -4199,7 +4861,7 @@ paths:
           in: query
           name: timeout
           schema:
-            pattern: ^([1-9][0-9]{0,5}(h|m|s|ms))+$
+            pattern: ^([1-9][0-9]{0,5}(d|h|m|s|ms))+$
             type: string
       requestBody:
         content:
@@ -4580,9 +5242,6 @@ components:
       additionalProperties: false
       description: ActionRequest asks for a replay or a discard of 1 to 50 dead letters.
       properties:
-        copy:
-          description: 'replay: with To, the dead letters stay open'
-          type: boolean
         dry_run:
           description: 'replay: only list the planned attempts'
           type: boolean
@@ -4597,19 +5256,12 @@ components:
           minItems: 1
           type: array
         ignore_filter:
-          description: IgnoreFilter makes a replay send also what the receiving emitter does not select. It needs the role consumer.
-          type: boolean
-        now:
-          description: 'replay: send the delayed events among the ids before they are due'
+          description: IgnoreFilter makes a replay include events that the receiving emitter would filter out. It requires the consumer role.
           type: boolean
         reason:
           description: Why, for the audit trail.
           example: planned change
           maxLength: 1000
-          type: string
-        to:
-          description: 'replay: another emitter of the channel'
-          pattern: ^[a-z0-9][a-z0-9._-]{0,62}$
           type: string
       required:
         - ids
@@ -4698,14 +5350,19 @@ components:
         - version
       type: object
     Attempt:
-      description: Attempt is one request to a destination. The node that made it keeps it in memory, until it restarts or newer attempts need the space. A queue has receives instead.
+      description: Attempt is one request to a destination, or one receive of a queue. The node that made an attempt keeps its details in memory, until it restarts or newer attempts displace them. The log and the dead letters record less, so an attempt that is only known from them has no Node, Took, Events or Position.
       properties:
         at:
-          description: its start
+          description: its start, or its end if it has no Node
           format: date-time
           type: string
         error:
           description: in Penstock's own words
+          type: string
+        event_id:
+          description: EventID and EventType describe the first event. They are set only among an emitter's attempts, and only while the log has the event.
+          type: string
+        event_type:
           type: string
         events:
           description: Events counts the events in the request, and Position is that of the first.
@@ -4721,8 +5378,11 @@ components:
           type: string
         replay:
           type: boolean
+        response:
+          description: Response is the beginning of the destination's response to a failed attempt. Only a consumer of the channel gets it, and only when it asks about one event.
+          type: string
         result:
-          description: delivered, or the class of the failure
+          description: delivered, lease, or the class of the failure
           type: string
         status:
           description: of an HTTP response
@@ -4730,20 +5390,16 @@ components:
           minimum: 0
           type: integer
         took:
-          description: Numbers with units.
+          description: Numbers with units. Days must come first.
           example: 1h30m
-          pattern: ^([0-9]+(\.[0-9]+)?(h|m|s|ms|us|µs|ns))+$
+          pattern: ^([0-9]+(\.[0-9]+)?(d|h|m|s|ms|us|µs|ns))+$
           type: string
       required:
         - at
-        - took
         - result
-        - node
-        - events
-        - position
       type: object
     AuditPage:
-      description: AuditPage is a part of the audit trail. Next is the value of ?after= for the next page. It is set only in a full page that lists the oldest record first. A full page that lists the newest first has Before, the value of ?before=.
+      description: 'AuditPage is one page of the audit trail. A full page has a cursor for the next one: Next, to pass as ?after=, if the oldest record is listed first, or Before, to pass as ?before=, if the newest is.'
       properties:
         before:
           format: int64
@@ -4811,17 +5467,21 @@ components:
       properties:
         continuous:
           $ref: '#/components/schemas/ContinuousBackup'
-        every:
-          description: Every is the shortest interval of any node's schedule, and absent without a schedule.
-          example: 1h30m
-          pattern: ^([0-9]+(\.[0-9]+)?(h|m|s|ms|us|µs|ns))+$
-          type: string
         newest:
-          description: Newest is the time of the newest backup, scheduled or requested, and Node has taken it. Both are absent without one.
+          description: Newest is the time of the newest backup, and Node has taken it. Both are absent without one.
           format: date-time
           type: string
         node:
           type: string
+      type: object
+    BackupStarted:
+      description: BackupStarted confirms the request for a full backup to the bucket.
+      properties:
+        destination:
+          description: Destination is the bucket and the prefix, as s3://BUCKET/PREFIX.
+          type: string
+      required:
+        - destination
       type: object
     Blocker:
       description: Blocker is the earlier event that blocks the order key of a pending delivery.
@@ -4877,7 +5537,7 @@ components:
           description: OpenNode means that the node has neither tokens nor an issuer. It ignores credentials, and gives the roles operator and admin to callers on loopback.
           type: boolean
         roles:
-          description: Roles has the roles in effect. So it has viewer for an operator or an admin, and lacks a denied role.
+          description: Roles lists the effective roles. It includes viewer for an operator or an admin, and excludes denied roles.
           items:
             $ref: '#/components/schemas/GrantedRole'
           type: array
@@ -4886,6 +5546,97 @@ components:
         - credential
         - open_node
         - roles
+      type: object
+    CancelRequest:
+      additionalProperties: false
+      description: CancelRequest names the event that a producer wants to cancel. It needs either ID or IdempotencyKey.
+      properties:
+        id:
+          type: string
+        idempotency_key:
+          description: IdempotencyKey is the Idempotency-Key header of the request that sent the event, which must have been its only event.
+          type: string
+        source:
+          description: Source is the event's source attribute. It defaults to the channel's source.
+          type: string
+      type: object
+    CancelResult:
+      description: CancelResult has a status for each emitter of the channel that has a delay or a deliver_at.
+      properties:
+        emitters:
+          items:
+            $ref: '#/components/schemas/Cancellation'
+          type: array
+      required:
+        - emitters
+      type: object
+    CancelSelectedRequest:
+      additionalProperties: false
+      description: CancelSelectedRequest cancels an emitter's selected delayed events. Each request performs one step of about two seconds.
+      properties:
+        cursor:
+          description: Cursor is the Next of the previous step, or the Start of a dry run. Without it, the step begins at the oldest event.
+          type: string
+        dry_run:
+          description: only count the events
+          type: boolean
+        reason:
+          description: Why, for the audit trail.
+          example: planned change
+          maxLength: 1000
+          type: string
+        since:
+          description: 'The earliest time: RFC 3339, or a duration before now such as 2h.'
+          pattern: ^(([0-9]{1,5}(d|h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
+          type: string
+        type:
+          description: One type of event, or a prefix such as order.*.
+          maxLength: 512
+          pattern: ^[^*]+(\.\*)?$
+          type: string
+        until:
+          description: 'The latest time: RFC 3339, or a duration before now such as 2h.'
+          pattern: ^(([0-9]{1,5}(d|h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
+          type: string
+      type: object
+    CancelSelectedResult:
+      description: CancelSelectedResult is the result of one step. No step touches an event that was accepted after the first one.
+      properties:
+        cancelled:
+          description: Cancelled counts the events of this step. In a dry run, it counts those that are selected.
+          format: int64
+          minimum: 0
+          type: integer
+        next:
+          description: Next is the cursor of the next step. The last step has none.
+          type: string
+        start:
+          description: Start is the cursor that covers the same events again from the beginning, for example after a dry run.
+          type: string
+        too_late:
+          description: TooLate counts the selected events that were nearly due, or already being sent.
+          format: int64
+          minimum: 0
+          type: integer
+      required:
+        - cancelled
+        - too_late
+        - start
+      type: object
+    Cancellation:
+      description: Cancellation is what a cancellation has achieved at one emitter. If several pending events have the id and it is too late for one of them, the status is too_late, and the others are cancelled.
+      properties:
+        emitter:
+          type: string
+        status:
+          enum:
+            - cancelled
+            - too_late
+            - not_pending
+          type: string
+      required:
+        - emitter
+        - status
       type: object
     Certificate:
       description: Certificate is a certificate that a node uses.
@@ -4901,7 +5652,7 @@ components:
         - expires
       type: object
     Change:
-      description: Change is one field that differs between two specs. From is empty for an addition, and To for a removal. From is redacted, as the Spec of a Channel. To is as the request has it.
+      description: Change is one field that differs between two specs. From is empty for an addition, and To for a removal. From is redacted like the Spec of a Channel, while To is copied from the request.
       properties:
         from: {}
         path:
@@ -4935,9 +5686,9 @@ components:
           $ref: '#/components/schemas/Outage'
         retry_windows:
           additionalProperties:
-            description: Numbers with units.
+            description: Numbers with units. Days must come first.
             example: 1h30m
-            pattern: ^([0-9]+(\.[0-9]+)?(h|m|s|ms|us|µs|ns))+$
+            pattern: ^([0-9]+(\.[0-9]+)?(d|h|m|s|ms|us|µs|ns))+$
             type: string
           description: RetryWindows says, by emitter, how long its destination must remember ids.
           type: object
@@ -4978,7 +5729,7 @@ components:
         window:
           description: Window is the effective dedup window. Shortened means that ids were dropped earlier than the spec declares.
           example: 1h30m
-          pattern: ^([0-9]+(\.[0-9]+)?(h|m|s|ms|us|µs|ns))+$
+          pattern: ^([0-9]+(\.[0-9]+)?(d|h|m|s|ms|us|µs|ns))+$
           type: string
       required:
         - keys
@@ -5304,11 +6055,25 @@ components:
       type: object
     CompareRequest:
       additionalProperties: false
-      description: CompareRequest asks which specs are those of their channels already. Each spec must have its name.
+      description: CompareRequest asks which of the given specs already match their channels. Each spec must include its name.
       properties:
         channels:
           items: {}
           type: array
+      type: object
+    ConfirmedTime:
+      description: ConfirmedTime is the result of confirming the time of the nodes' clocks.
+      properties:
+        step:
+          description: Step is how far Penstock has moved its time. It is absent if the time was not in doubt.
+          example: 1h30m
+          pattern: ^([0-9]+(\.[0-9]+)?(d|h|m|s|ms|us|µs|ns))+$
+          type: string
+        time:
+          format: date-time
+          type: string
+      required:
+        - time
       type: object
     ConflictingEvent:
       description: ConflictingEvent is an event that was not stored, because an event with different content already has its source and id.
@@ -5350,9 +6115,9 @@ components:
       description: ContinuousBackup says how much would be lost if all disks were lost now.
       properties:
         log_every:
-          description: Numbers with units.
+          description: Numbers with units. Days must come first.
           example: 1h30m
-          pattern: ^([0-9]+(\.[0-9]+)?(h|m|s|ms|us|µs|ns))+$
+          pattern: ^([0-9]+(\.[0-9]+)?(d|h|m|s|ms|us|µs|ns))+$
           type: string
         saved:
           description: Saved is the newest moment that the bucket can restore, and SavedIndex its log index. Both are absent if no backup is known there, so that everything would be lost.
@@ -5386,9 +6151,6 @@ components:
         compaction_id:
           type: string
         dead_lettered_at:
-          type: string
-        due_at:
-          description: DueAt is set in the state delayed. Such an event is pending and has not failed, so the fields about failures are empty.
           type: string
         emitter:
           type: string
@@ -5444,7 +6206,6 @@ components:
             - poison
             - parked
             - retrying
-            - delayed
           type: string
         status:
           description: 0 if the last attempt got no response
@@ -5482,7 +6243,7 @@ components:
         - truncated
       type: object
     Dedup:
-      description: Dedup is the memory of producer ids over all channels, in bytes. It is the same on every node at the same index.
+      description: Dedup describes the memory used for producer ids across all channels, in bytes. It is the same on every node at the same index.
       properties:
         bound_bytes:
           description: 0 until every member supports the bound
@@ -5515,6 +6276,57 @@ components:
       required:
         - bound
       type: object
+    DelayedEvent:
+      description: DelayedEvent is a pending event that is not due yet.
+      properties:
+        accepted_at:
+          format: date-time
+          type: string
+        channel:
+          type: string
+        due_at:
+          format: date-time
+          type: string
+        emitter:
+          type: string
+        event_id:
+          type: string
+        event_source:
+          type: string
+        event_type:
+          type: string
+        id:
+          description: ID identifies the event at this emitter. Operators use it to send or cancel the event.
+          type: string
+        position:
+          description: 'A place in the log: INDEX.ORDINAL.'
+          example: "737.11"
+          pattern: ^[0-9]{1,18}(\.[0-9]{1,10})?$
+          type: string
+      required:
+        - id
+        - channel
+        - emitter
+        - position
+        - accepted_at
+        - due_at
+        - event_id
+        - event_source
+        - event_type
+      type: object
+    DelayedPage:
+      description: DelayedPage is one page of a channel's delayed events, soonest first. A page may be short or empty even if more follow.
+      properties:
+        events:
+          items:
+            $ref: '#/components/schemas/DelayedEvent'
+          type: array
+        next:
+          description: Next is the value of ?after= for the next page. The last page has none.
+          type: string
+      required:
+        - events
+      type: object
     Delivery:
       description: Delivery is one event at one emitter.
       properties:
@@ -5530,7 +6342,7 @@ components:
           description: DeadLetteredAt is set if the delivery is or was dead or poison.
           type: string
         delayed_id:
-          description: DelayedID is set while the event is not due. It is the id for a discard, or for a replay with now. NextAttempt has the time.
+          description: DelayedID is set while the event is not due. Operators send or cancel it by this id. NextAttempt has the time.
           type: string
         destination:
           type: string
@@ -5540,39 +6352,24 @@ components:
           format: int64
           minimum: 0
           type: integer
-        failures:
-          description: Failures are the latest failed attempts and replays that are still known, oldest first. Attempts may count more.
-          items:
-            $ref: '#/components/schemas/Failure'
-          type: array
         first_failure:
           description: FirstFailure is the time of the first failed attempt, if it is still known.
           type: string
         kind:
           description: Kind and Destination are those of the emitter now, as in Emitter.
           type: string
-        last_attempt:
-          type: string
-        last_class:
-          type: string
-        last_reason:
-          type: string
-        last_response:
-          description: LastResponse is shown to consumers only, because it may quote the event.
-          type: string
-        last_status:
-          format: int64
-          minimum: 0
-          type: integer
         next:
-          description: the next step, in words for people
+          description: a human-readable description of the next step
           type: string
         next_attempt:
           type: string
         owner:
           type: string
+        reason:
+          description: Reason says why the delivery is or was dead, poison or lost.
+          type: string
         recent_attempts:
-          description: RecentAttempts are the latest 20 attempts and replays that the nodes remember, successful or not, oldest first.
+          description: RecentAttempts are the latest 20 attempts and replays that are still known, successful or not, oldest first. For a queue they are its receives. Attempts may count more.
           items:
             $ref: '#/components/schemas/Attempt'
           type: array
@@ -5603,6 +6400,9 @@ components:
       properties:
         emitter:
           type: string
+        replayed:
+          description: Replayed is set if the event was filtered or discarded, and a node remembers that a replay has delivered it since.
+          type: boolean
         state:
           description: State is pending, delivered, filtered, dead, poison, discarded, lost or not-started. It is resolved if the delivery has ended, is no open dead letter, and the node has not found its outcome in time.
           type: string
@@ -5627,7 +6427,7 @@ components:
       type: object
     DiscardRequest:
       additionalProperties: false
-      description: DiscardRequest gives up the selected dead letters of one emitter.
+      description: DiscardRequest discards the selected dead letters of one emitter.
       properties:
         at_most:
           description: AtMost, unless it is 0, makes the request fail if it selects more events.
@@ -5659,7 +6459,7 @@ components:
           type: string
         since:
           description: 'The earliest time: RFC 3339, or a duration before now such as 2h.'
-          pattern: ^(([0-9]{1,5}(h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
+          pattern: ^(([0-9]{1,5}(d|h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
           type: string
         state:
           description: State is dead, poison, parked or retrying. Without it, the selector matches dead and poison.
@@ -5676,7 +6476,7 @@ components:
           type: string
         until:
           description: 'The latest time: RFC 3339, or a duration before now such as 2h.'
-          pattern: ^(([0-9]{1,5}(h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
+          pattern: ^(([0-9]{1,5}(d|h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
           type: string
       required:
         - channel
@@ -5695,7 +6495,7 @@ components:
           minimum: 0
           type: integer
         remaining:
-          description: Remaining were beyond the size or the time of one request. Send it again, with Until, until there are none.
+          description: Remaining counts the events that exceeded the size or time limit of one request. Repeat the request with Until, until none remain.
           format: int64
           minimum: 0
           type: integer
@@ -5704,7 +6504,7 @@ components:
           minimum: 0
           type: integer
         until:
-          description: Until is the time of the latest selected failure. In the next request it protects what fails from now on.
+          description: Until is the time of the latest selected failure. Pass it in the next request to avoid discarding newer failures.
           type: string
         warnings:
           items:
@@ -5717,12 +6517,12 @@ components:
         - remaining
       type: object
     Duration:
-      description: Numbers with units.
+      description: Numbers with units. Days must come first.
       example: 1h30m
-      pattern: ^([0-9]+(\.[0-9]+)?(h|m|s|ms|us|µs|ns))+$
+      pattern: ^([0-9]+(\.[0-9]+)?(d|h|m|s|ms|us|µs|ns))+$
       type: string
     Emitter:
-      description: Emitter is the status of one emitter. What only the owner knows begins anew when the emitter moves or restarts.
+      description: Emitter is the status of one emitter. Values that only its owner knows are reset when the emitter moves or restarts.
       properties:
         backlog:
           $ref: '#/components/schemas/Usage'
@@ -5761,7 +6561,7 @@ components:
           format: date-time
           type: string
         oldest_pending:
-          description: 'OldestPending is when that event became due: at its commit, or at the end of its delay. Leased and delayed events do not count. While the emitter does not run, it can be a minute too early, and with deliver_at it is absent.'
+          description: OldestPending is when the oldest pending event became due, which is at its commit or at the end of its delay. Leased and delayed events do not count. If the owner has not read the event yet, the time can be up to a minute early.
           format: date-time
           type: string
         pace:
@@ -5799,6 +6599,11 @@ components:
             - paused
             - unknown
           type: string
+        unread:
+          description: at most this many pending events may be due or delayed, because it has not read them
+          format: int64
+          minimum: 0
+          type: integer
       required:
         - channel
         - name
@@ -5854,7 +6659,7 @@ components:
           format: date-time
           type: string
         oldest_pending:
-          description: 'OldestPending is when that event became due: at its commit, or at the end of its delay. Leased and delayed events do not count. While the emitter does not run, it can be a minute too early, and with deliver_at it is absent.'
+          description: OldestPending is when the oldest pending event became due, which is at its commit or at the end of its delay. Leased and delayed events do not count. If the owner has not read the event yet, the time can be up to a minute early.
           format: date-time
           type: string
         pace:
@@ -5897,6 +6702,11 @@ components:
             - paused
             - unknown
           type: string
+        unread:
+          description: at most this many pending events may be due or delayed, because it has not read them
+          format: int64
+          minimum: 0
+          type: integer
       required:
         - channel
         - name
@@ -5925,7 +6735,7 @@ components:
         - emitters
       type: object
     EmitterTest:
-      description: EmitterTest is the result of one marked request to a webhook. For other kinds it is that of a check which writes nothing.
+      description: EmitterTest is the result of sending one marked request to a webhook. For other kinds of emitters, it is the result of a read-only check.
       properties:
         detail:
           type: string
@@ -5952,9 +6762,9 @@ components:
           minimum: 0
           type: integer
         took:
-          description: Numbers with units.
+          description: Numbers with units. Days must come first.
           example: 1h30m
-          pattern: ^([0-9]+(\.[0-9]+)?(h|m|s|ms|us|µs|ns))+$
+          pattern: ^([0-9]+(\.[0-9]+)?(d|h|m|s|ms|us|µs|ns))+$
           type: string
       required:
         - ok
@@ -5998,7 +6808,7 @@ components:
           description: Readable is false once the log no longer holds the event. Its deliveries are then resolved.
           type: boolean
         seq:
-          description: Seq is the event's number in its channel, from 1 on.
+          description: Seq is the event's sequence number in its channel, starting at 1.
           format: int64
           minimum: 0
           type: integer
@@ -6018,7 +6828,7 @@ components:
           description: These are set while the event is readable.
           type: string
         webhook_id:
-          description: WebhookID is the header of that name if the event is sent alone. A batch has its batch id there.
+          description: WebhookID is the webhook-id header if the event is sent on its own. A batch uses its batch id instead.
           type: string
       required:
         - id
@@ -6066,7 +6876,7 @@ components:
           description: Readable is false once the log no longer holds the event. Its deliveries are then resolved.
           type: boolean
         seq:
-          description: Seq is the event's number in its channel, from 1 on.
+          description: Seq is the event's sequence number in its channel, starting at 1.
           format: int64
           minimum: 0
           type: integer
@@ -6086,7 +6896,7 @@ components:
           description: These are set while the event is readable.
           type: string
         webhook_id:
-          description: WebhookID is the header of that name if the event is sent alone. A batch has its batch id there.
+          description: WebhookID is the webhook-id header if the event is sent on its own. A batch uses its batch id instead.
           type: string
       required:
         - id
@@ -6130,23 +6940,25 @@ components:
         - reason
       type: object
     Finding:
-      description: Finding is one thing that needs an operator. Its texts are sentences for people, and may change between releases. Only for a consumer of the channel do they quote another system.
+      description: Finding is a problem that needs an operator's attention. Its texts are meant for people, and may change between releases. They quote other systems only if the caller is a consumer of the channel.
       properties:
         cause:
           description: Cause is empty if the title says it all.
           type: string
         channel:
-          description: The subject, as far as the finding has one.
+          description: These identify what the finding is about, where applicable.
           type: string
         command:
-          description: the next thing to type
+          description: a suggested command to run next
           type: string
         consequence:
           type: string
         emitter:
           type: string
+        event:
+          $ref: '#/components/schemas/FindingEvent'
         kind:
-          description: stable; docs/operate/findings.md has a section for each
+          description: stable; docs/operate/runbook.md has a section for each
           type: string
         node:
           type: string
@@ -6172,6 +6984,22 @@ components:
         - consequence
         - remedy
       type: object
+    FindingEvent:
+      description: FindingEvent identifies an event in the channel of a finding.
+      properties:
+        id:
+          type: string
+        key:
+          description: its order key, shown only to consumers of the channel
+          type: string
+        position:
+          description: 'A place in the log: INDEX.ORDINAL.'
+          example: "737.11"
+          pattern: ^[0-9]{1,18}(\.[0-9]{1,10})?$
+          type: string
+      required:
+        - position
+      type: object
     FoundEvent:
       description: FoundEvent is one result of a search.
       properties:
@@ -6195,6 +7023,11 @@ components:
         preview:
           description: Preview is the start of the data, up to 200 bytes. It is empty if these bytes are not UTF-8.
           type: string
+        seq:
+          description: Seq is the event's sequence number in its channel, starting at 1.
+          format: int64
+          minimum: 0
+          type: integer
         size:
           description: of the data, in bytes
           format: int64
@@ -6268,7 +7101,7 @@ components:
           description: Example is the id of the newest dead letter, and Reason is its reason. Response is a response of the destination to one of the group, or says why one is invalid. Only consumers see it.
           type: string
         fingerprint:
-          description: Fingerprint stands for class, status, reason and the destination's response, apart from ids and numbers in them. It is empty for the group that collects an emitter's rarest causes, which has no type, class or example either.
+          description: Fingerprint identifies the combination of class, status, reason and destination response, ignoring ids and numbers in them. It is empty for the group that collects an emitter's rarest causes, which has no type, class or example either.
           type: string
         first:
           description: First and Last are times of failures. LastHour counts the failures in steps of two minutes, oldest first.
@@ -6315,7 +7148,7 @@ components:
       description: Groups has the selected dead letters by cause, the largest group first. Without a state in the selector, it has the parked events too. The counts add up to those of the ledger.
       properties:
         complete:
-          description: Complete is false while the node still reads types or responses. Ask again for them. Unread counts the events whose type is missing for that reason. They are in groups without a type, or left out if the selector has one.
+          description: Complete is false while the node is still reading event types or responses. Repeat the request to get them. Unread counts the events whose type has not been read yet. They appear in groups without a type, or are omitted if the selector has a type.
           type: boolean
         events:
           format: int64
@@ -6350,8 +7183,13 @@ components:
         - status
       type: object
     History:
-      description: 'History has the rates of the cluster, a channel or an emitter, oldest first. A step without a point is a gap: no node that responded has watched it.'
+      description: History lists the rates of the cluster, a channel or an emitter, oldest first. A step has no point if none of the responding nodes has data for it.
       properties:
+        accepted_events:
+          description: AcceptedEvents and RejectedRequests are totals from From to To, without the gaps.
+          format: int64
+          minimum: 0
+          type: integer
         from:
           format: date-time
           type: string
@@ -6359,15 +7197,19 @@ components:
           items:
             $ref: '#/components/schemas/Point'
           type: array
+        rejected_requests:
+          format: int64
+          minimum: 0
+          type: integer
         silent:
           description: Silent names the nodes that did not respond. The times of their emitters are missing.
           items:
             type: string
           type: array
         step:
-          description: Numbers with units.
+          description: Numbers with units. Days must come first.
           example: 1h30m
-          pattern: ^([0-9]+(\.[0-9]+)?(h|m|s|ms|us|µs|ns))+$
+          pattern: ^([0-9]+(\.[0-9]+)?(d|h|m|s|ms|us|µs|ns))+$
           type: string
         to:
           format: date-time
@@ -6379,7 +7221,7 @@ components:
         - points
       type: object
     Job:
-      description: Job is a replay job or a move task. The To of a move task is that of its request. Total is the sum of the other counts.
+      description: Job is a replay job or a move task. The To of a move task is that of its request. Total is the sum of the counts from Delivered to Pending.
       properties:
         actor:
           type: string
@@ -6395,6 +7237,11 @@ components:
           type: string
         ended_at:
           type: string
+        expired:
+          description: Expired is an upper bound for the requested events that the log had deleted before the job started.
+          format: int64
+          minimum: 0
+          type: integer
         failed:
           format: int64
           minimum: 0
@@ -6416,6 +7263,11 @@ components:
             - delivered
             - move
           type: string
+        left_out:
+          description: LeftOut is an upper bound for the delivered events that the job omits because an earlier event of an ordered channel was failing.
+          format: int64
+          minimum: 0
+          type: integer
         pending:
           format: int64
           minimum: 0
@@ -6439,6 +7291,11 @@ components:
           type: string
         to:
           type: string
+        too_early:
+          description: not sent, because they were still pending or not yet due; this is no error
+          format: int64
+          minimum: 0
+          type: integer
         total:
           format: int64
           minimum: 0
@@ -6461,6 +7318,7 @@ components:
         - delivered
         - failed
         - skipped
+        - too_early
         - gone
         - pending
       type: object
@@ -6537,6 +7395,11 @@ components:
           format: int64
           minimum: 0
           type: integer
+        too_early:
+          description: still pending or not yet due
+          format: int64
+          minimum: 0
+          type: integer
         total:
           format: int64
           minimum: 0
@@ -6552,11 +7415,12 @@ components:
         - selected
         - batches
         - skipped
+        - too_early
         - gone
       type: object
     JobRequest:
       additionalProperties: false
-      description: JobRequest selects the events of a replay job. docs/guides/replay.md explains the fields.
+      description: JobRequest selects the events of a replay job. docs/reference/api.md#replay-jobs explains the fields.
       properties:
         at_most:
           description: for dead letters, as in DiscardRequest
@@ -6616,7 +7480,7 @@ components:
           type: string
         since:
           description: 'The earliest time: RFC 3339, or a duration before now such as 2h.'
-          pattern: ^(([0-9]{1,5}(h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
+          pattern: ^(([0-9]{1,5}(d|h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
           type: string
         state:
           description: 'Without it: dead, and with force poison too.'
@@ -6634,7 +7498,7 @@ components:
           type: string
         until:
           description: 'The latest time: RFC 3339, or a duration before now such as 2h.'
-          pattern: ^(([0-9]{1,5}(h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
+          pattern: ^(([0-9]{1,5}(d|h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
           type: string
       required:
         - kind
@@ -6684,7 +7548,7 @@ components:
         - ledgers
       type: object
     LedgerRow:
-      description: LedgerRow counts one emitter's deliveries since its start. It is balanced if Accepted equals Sum (P3).
+      description: LedgerRow counts one emitter's deliveries since its start. It is balanced if Accepted equals Sum.
       properties:
         accepted:
           format: int64
@@ -6811,8 +7675,6 @@ components:
         version:
           type: string
         voter_id:
-          type: string
-        zone:
           type: string
       required:
         - id
@@ -6954,7 +7816,7 @@ components:
         - offsets
       type: object
     Outage:
-      description: Outage tells how long an outage of a destination the limits of the responding node cover.
+      description: Outage estimates how long a destination can be down before the responding node reaches its limits.
       properties:
         backlogs:
           additionalProperties:
@@ -7000,8 +7862,6 @@ components:
           type: string
         was_member:
           type: boolean
-        zone:
-          type: string
       required:
         - id
         - raft
@@ -7045,7 +7905,7 @@ components:
           format: double
           type: number
         mean_seconds:
-          description: 'These are of the time from accepting an event to delivering it, and are absent without a delivery. P99Seconds is an upper limit: 99 in 100 events took no longer.'
+          description: These measure the time from accepting an event to delivering it, and are absent if there was no delivery. P99Seconds is an upper bound for the 99th percentile.
           format: double
           type: number
         oldest_seconds:
@@ -7057,6 +7917,10 @@ components:
           type: number
         pending:
           description: These are the highest values that were seen.
+          format: double
+          type: number
+        rejected:
+          description: Rejected is the number of rejected requests per second. Only a channel's history counts them.
           format: double
           type: number
         response_seconds:
@@ -7137,12 +8001,12 @@ components:
       description: PreviewRequest asks what emitters would send. Nothing is sent or stored.
       properties:
         emitters:
-          description: Emitters are those of a spec that need not be applied. Without any, they are the channel's emitters that have a transform.
+          description: Emitters are the emitters to preview, which can come from a spec that has not been applied. The default is the channel's emitters that have a transform.
           items:
             $ref: '#/components/schemas/PreviewEmitter'
           type: array
         position:
-          description: Position names an event of the channel, and Sample is a made-up one. Neither meets types or filter. Without both, the events are the latest three that each emitter selects.
+          description: Position selects an event of the channel, and Sample supplies a made-up one. Both bypass the emitter's types and filter. If neither is set, the preview uses the latest three events that each emitter selects.
           example: "737.11"
           pattern: ^[0-9]{1,18}(\.[0-9]{1,10})?$
           type: string
@@ -7153,7 +8017,7 @@ components:
       description: Previews is the response to a PreviewRequest.
       properties:
         incomplete:
-          description: Incomplete says that the node had no time or space for all emitters.
+          description: Incomplete means that the node ran out of time or space before it had previewed all emitters.
           type: boolean
         previews:
           items:
@@ -7312,7 +8176,7 @@ components:
           format: double
           type: number
         mean_seconds:
-          description: 'These are of the time from accepting an event to delivering it, and are absent without a delivery. P99Seconds is an upper limit: 99 in 100 events took no longer.'
+          description: These measure the time from accepting an event to delivering it, and are absent if there was no delivery. P99Seconds is an upper bound for the 99th percentile.
           format: double
           type: number
         oldest_seconds:
@@ -7405,6 +8269,102 @@ components:
       required:
         - log_bytes
         - log_limit_bytes
+      type: object
+    RestoreBatch:
+      additionalProperties: false
+      description: RestoreBatch has the next events of a restore.
+      properties:
+        events:
+          items:
+            $ref: '#/components/schemas/RestoredEvent'
+          type: array
+        id:
+          type: string
+        offset:
+          description: Offset is the number of events before these. The batch is ignored unless it equals RestoreProgress.Copied.
+          format: int64
+          minimum: 0
+          type: integer
+      type: object
+    RestoreProgress:
+      description: RestoreProgress is the committed state of a channel's restore.
+      properties:
+        copied:
+          format: int64
+          minimum: 0
+          type: integer
+        holds:
+          description: Holds is true while the channel rejects new events with 503.
+          type: boolean
+        id:
+          description: ID is empty until a restore has begun.
+          type: string
+        placeholder:
+          description: Placeholder is true while the channel only reserves the name.
+          type: boolean
+        total:
+          format: int64
+          minimum: 0
+          type: integer
+      required:
+        - copied
+        - total
+        - holds
+        - placeholder
+      type: object
+    RestoreRequest:
+      additionalProperties: false
+      description: RestoreRequest begins the restore of a deleted channel. Without an ID, it only reserves the channel's name.
+      properties:
+        allow_reorder:
+          description: AllowReorder lets an ordered channel take new events before the restored ones.
+          type: boolean
+        id:
+          description: ID names the moment of the backup, in 32 hexadecimal digits.
+          type: string
+        moment:
+          description: Moment describes that moment for the audit trail.
+          type: string
+        paused:
+          description: Paused names the emitters that were paused.
+          items:
+            type: string
+          type: array
+        reason:
+          type: string
+        spec:
+          description: Spec is the channel's spec at that moment. An existing channel keeps its current spec.
+        total:
+          description: Total is the number of events that will follow.
+          format: int64
+          minimum: 0
+          type: integer
+      type: object
+    RestoredEvent:
+      additionalProperties: false
+      description: RestoredEvent is an event with the emitters at which it was pending.
+      properties:
+        delay_from:
+          description: DelayFrom is the time from which an emitter's delay counts.
+          format: date-time
+          type: string
+        emitters:
+          items:
+            type: string
+          type: array
+        event:
+          description: Event is in the format of the log, as in a backup.
+          items:
+            format: int64
+            minimum: 0
+            type: integer
+          type: array
+        message_id:
+          description: MessageID and Sent are what the workers of a queue saw.
+          type: string
+        sent:
+          format: date-time
+          type: string
       type: object
     Retried:
       description: Retried is the response to a retry of an emitter. The attempts start at once, but the response does not wait for them.
@@ -7556,7 +8516,7 @@ components:
         conflict:
           type: boolean
         deduplicated:
-          description: Deduplicated is false for an id that the server made. Sending that event again makes another event.
+          description: Deduplicated is false if the server generated the id, in which case sending the event again creates a second event.
           type: boolean
         duplicate_of:
           description: DuplicateOf is the position of the original. Conflict means that the original has other content.
@@ -7674,74 +8634,98 @@ components:
       additionalProperties: false
       properties:
         access_key_id:
+          description: 'The access key, as text or a reference. Allowed: text or a reference. Default: the node''s own role.'
           type: string
         external_id:
+          description: 'The id that the role''s trust policy asks for. Allowed: text or a reference.'
           type: string
         region:
+          description: 'The region, such as eu-west-1. Allowed: such as eu-west-1.'
           type: string
         role_arn:
+          description: 'A role to assume, with the session name penstock. Allowed: the ARN of a role.'
           type: string
         secret_access_key:
+          description: 'A reference to the key''s secret. Allowed: a reference; required with access_key_id.'
           type: string
         service:
+          description: 'The service''s name in Signature V4, such as lambda or execute-api. Allowed: such as lambda, execute-api, s3.'
           type: string
         session_token:
+          description: 'A reference to the token of a temporary access key. Allowed: a reference.'
           type: string
         sts_url:
+          description: 'Where to assume the role. Allowed: like token_url. Default: STS of the region.'
           type: string
+      required:
+        - service
+        - region
       type: object
     SpecBackoff:
       additionalProperties: false
       properties:
         jitter:
+          description: 'The random part of each wait, from 0 to 1. Allowed: 0 to 1. Default: 0.2.'
           format: double
           type: number
         max:
-          description: Numbers with units.
+          description: 'The longest wait. Range: 0s to 365d. Allowed: at least min. Default: 5m.'
           example: 1h30m
-          pattern: ^([0-9]+(\.[0-9]+)?(h|m|s|ms|us|µs|ns))+$
+          pattern: ^([0-9]+(\.[0-9]+)?(d|h|m|s|ms|us|µs|ns))+$
           type: string
         min:
-          description: Numbers with units.
+          description: 'The wait after the first failed attempt. It doubles with each further one. Range: 1ms to 365d. Default: 1s.'
           example: 1h30m
-          pattern: ^([0-9]+(\.[0-9]+)?(h|m|s|ms|us|µs|ns))+$
+          pattern: ^([0-9]+(\.[0-9]+)?(d|h|m|s|ms|us|µs|ns))+$
           type: string
       type: object
     SpecBatch:
       additionalProperties: false
       properties:
         bytes:
-          description: A number of bytes with a unit.
+          description: 'The size; 0 means no limit. Range: 0B to 64MiB. Default: 8MiB with more than one event, else 0.'
           example: 8MiB
           pattern: ^[0-9]+(B|KiB|MiB|GiB|TiB|kB|MB|GB|TB)$
           type: string
         events:
+          description: 'The number of events. Range: 1 to 65536. Default: 1; file 10000; plugin 1000.'
           format: int64
           minimum: 0
           type: integer
         linger:
-          description: Numbers with units.
+          description: 'The time since the batch''s first event. Range: 0s to 1h. Default: 0s; file 1s; plugin 100ms.'
           example: 1h30m
-          pattern: ^([0-9]+(\.[0-9]+)?(h|m|s|ms|us|µs|ns))+$
+          pattern: ^([0-9]+(\.[0-9]+)?(d|h|m|s|ms|us|µs|ns))+$
           type: string
       type: object
     SpecChannel:
       additionalProperties: false
       description: docs/reference/channels.md explains each key.
       properties:
+        accept_warnings:
+          description: Turns off the warning about a rise in rejected requests or in duplicates.
+          items:
+            enum:
+              - rejections
+              - duplicates
+            type: string
+          type: array
         dedup:
           $ref: '#/components/schemas/SpecDedup'
         emitters:
+          description: 'The destinations. Without one, events are kept for retention.keep. Allowed: up to 64.'
           items:
             $ref: '#/components/schemas/SpecEmitter'
           type: array
         id_from:
+          description: 'JSON Pointers to the fields that form the id, if the event has none. Allowed: up to 8 JSON Pointers, without duplicates.'
           items:
             type: string
           type: array
         inbound:
           $ref: '#/components/schemas/SpecInbound'
         key_from:
+          description: 'JSON Pointers to the fields that form the order key. Allowed: up to 8 JSON Pointers, without duplicates.'
           items:
             type: string
           type: array
@@ -7750,21 +8734,25 @@ components:
           pattern: ^[a-z0-9][a-z0-9._-]{0,62}$
           type: string
         on_invalid:
+          description: 'For an invalid event: reject the request, or accept the event as poison. Default: reject.'
           enum:
             - reject
             - poison
           type: string
         on_key_failure:
+          description: 'After an ordered event''s last retry: park lets later events wait, skip makes it a dead letter. Default: park.'
           enum:
             - park
             - skip
           type: string
         on_missing_key:
+          description: 'How order: key treats an event without a key. Default: reject.'
           enum:
             - reject
             - unordered
           type: string
         order:
+          description: The order in which events first reach a destination.
           enum:
             - none
             - key
@@ -7772,34 +8760,43 @@ components:
           type: string
         retention:
           $ref: '#/components/schemas/SpecRetention'
-        schema: {}
+        schema:
+          description: 'A JSON Schema that the data of every event must match. Allowed: a JSON Schema, up to 64 KiB.'
         schemas:
           additionalProperties: {}
+          description: 'Versions of the schema. Allowed: up to 64 JSON Schemas, by dataschema.'
           type: object
         semantics:
+          description: 'The delivery guarantee. If you are not sure: at-least-once.'
           enum:
             - at-most-once
             - at-least-once
             - exactly-once
           type: string
         silent_after:
-          description: Numbers with units.
+          description: 'How long the channel may be without a new event before that is critical. Range: 1s to 3650d.'
           example: 1h30m
-          pattern: ^([0-9]+(\.[0-9]+)?(h|m|s|ms|us|µs|ns))+$
+          pattern: ^([0-9]+(\.[0-9]+)?(d|h|m|s|ms|us|µs|ns))+$
           type: string
         source:
+          description: 'CloudEvents source for plain JSON, unless the request has Penstock-Source. Allowed: 1 to 4096 bytes. Default: /channels/NAME.'
           type: string
         sources:
+          description: 'Plugins that read other systems. Allowed: up to 16.'
           items:
             $ref: '#/components/schemas/SpecSource'
           type: array
         split:
+          description: 'A JSON Pointer to the array whose elements are the events; / is the whole body. Allowed: a JSON Pointer, or / for the whole body.'
           type: string
         type:
+          description: 'CloudEvents type for plain JSON, unless the request has Penstock-Type. Allowed: 1 to 4096 bytes. Default: penstock.event.'
           type: string
         type_from:
+          description: 'A JSON Pointer to the field that gives the type, if the event has none of its own. Allowed: a JSON Pointer.'
           type: string
         types:
+          description: 'The accepted event types. Allowed: up to 1000, without duplicates. Default: any.'
           items:
             type: string
           type: array
@@ -7811,6 +8808,7 @@ components:
       additionalProperties: false
       properties:
         max_retries:
+          description: 'Maximum number of scheduled replays for one dead letter. Range: 0 to 1000. Default: 5.'
           format: int64
           minimum: 0
           type: integer
@@ -7819,55 +8817,68 @@ components:
       additionalProperties: false
       properties:
         max_keys:
+          description: 'The most ids to remember, such as 500k or 10M. With 0, only the cluster''s limit applies. Range: 0 to 100000000. Allowed: k and M are thousands and millions. Default: 0.'
           format: int64
           minimum: 0
           type: integer
         on_full:
+          description: 'Without space for more ids: reject new ones, or shorten the window. Default: shorten; reject for exactly-once.'
           enum:
             - reject
             - shorten
           type: string
         window:
-          description: Numbers with units.
+          description: 'How long an id is remembered. It should cover the retries of producers. Range: 1s to 7d. Default: 10m; longer with inbound.'
           example: 1h30m
-          pattern: ^([0-9]+(\.[0-9]+)?(h|m|s|ms|us|µs|ns))+$
+          pattern: ^([0-9]+(\.[0-9]+)?(d|h|m|s|ms|us|µs|ns))+$
           type: string
       type: object
     SpecEmitter:
       additionalProperties: false
       properties:
         accept_warnings:
+          description: Turns off the warnings about files in the data directory, a filter that matches nothing, or repeated deliveries.
           items:
+            enum:
+              - local-files
+              - no-match
+              - repeats
             type: string
           type: array
         batch:
           $ref: '#/components/schemas/SpecBatch'
         concurrency:
+          description: 'Maximum number of concurrent attempts, besides probes. Range: 1 to 1024. Allowed: only 1 with order total; 0 selects the default. Default: 16; 1 with order total.'
           format: int64
           minimum: 0
           type: integer
         dead_letter:
           $ref: '#/components/schemas/SpecDeadLetter'
         delay:
-          description: Numbers with units.
+          description: 'Sends each event later, by this time after its commit. Range: 0s to 30d. Default: 0s.'
           example: 1h30m
-          pattern: ^([0-9]+(\.[0-9]+)?(h|m|s|ms|us|µs|ns))+$
+          pattern: ^([0-9]+(\.[0-9]+)?(d|h|m|s|ms|us|µs|ns))+$
           type: string
         deliver_at:
+          description: 'The time at which an event is due, at most 30 days after its commit. Allowed: a CEL expression, up to 4096 bytes; needs order: none, batch.events: 1 and no delay.'
           type: string
         draining:
+          description: 'It gets no new events, and is removed when done. Default: false.'
           type: boolean
         file:
           $ref: '#/components/schemas/SpecFile'
         filter:
+          description: 'A condition on attributes and data. Allowed: a CEL expression, up to 4096 bytes.'
           type: string
         idempotent_by:
+          description: 'The id by which the destination recognises duplicates. Allowed: for file and stdout only the default. Default: webhook and plugin event-id; file compaction-id; stdout none.'
           enum:
             - event-id
             - compaction-id
             - none
           type: string
         kind:
+          description: The kind of destination. Its settings are under the same name.
           enum:
             - webhook
             - file
@@ -7876,11 +8887,12 @@ components:
             - queue
           type: string
         late_after:
-          description: Numbers with units.
+          description: 'How long a due event may wait before the emitter is behind. Range: 1s to 365d. Allowed: 0 selects the default. Default: 3m.'
           example: 1h30m
-          pattern: ^([0-9]+(\.[0-9]+)?(h|m|s|ms|us|µs|ns))+$
+          pattern: ^([0-9]+(\.[0-9]+)?(d|h|m|s|ms|us|µs|ns))+$
           type: string
         name:
+          description: 'The identity of the emitter, unique in the channel. Allowed: as for a channel; unique in the channel.'
           pattern: ^[a-z0-9][a-z0-9._-]{0,62}$
           type: string
         plugin:
@@ -7888,19 +8900,22 @@ components:
         queue:
           $ref: '#/components/schemas/SpecQueue'
         rate:
-          description: A number for each second, minute or hour.
+          description: 'Requests per time, such as 50/s. Allowed: 1 to 1000000, with /s, /m or /h. Default: no limit.'
           example: 50/s
           pattern: ^[1-9][0-9]{0,6}/[smh]$
           type: string
         retry:
           $ref: '#/components/schemas/SpecRetry'
         start:
+          description: 'The first event of a new emitter: latest, earliest, or a log index. Allowed: latest, earliest, a log index from 1. Default: latest.'
           type: string
         stdout:
           $ref: '#/components/schemas/SpecStdout'
         transform:
+          description: 'Builds the data that it delivers. Allowed: a CEL expression, up to 4096 bytes.'
           type: string
         types:
+          description: 'The types that it gets. Allowed: 1 to 1000 types, or prefixes such as order.*. Default: all.'
           items:
             type: string
           type: array
@@ -7914,42 +8929,52 @@ components:
       additionalProperties: false
       properties:
         directory:
+          description: 'The directory for the files. Allowed: an absolute path, or one inside the owner''s data directory, without ... Default: out.'
           type: string
       type: object
     SpecHMAC:
       additionalProperties: false
       properties:
         algorithm:
+          description: 'The hash function. Default: sha256.'
           enum:
             - sha256
             - sha512
             - sha1
           type: string
         encoding:
+          description: 'The encoding of the signature. Default: hex.'
           enum:
             - hex
             - base64
           type: string
         header:
+          description: The header with the signature.
           type: string
         prefix:
+          description: The text before the signature, such as sha256=.
           type: string
         separator:
+          description: 'The text between the parts of a header with timestamp_prefix. Default: a comma.'
           enum:
             - ','
             - ;
           type: string
         signed:
+          description: 'A template of the signed text, such as {timestamp}.{body}. Default: {body}.'
           type: string
         timestamp_format:
+          description: 'The form of the timestamp. Default: seconds.'
           enum:
             - seconds
             - milliseconds
             - rfc3339
           type: string
         timestamp_header:
+          description: The header with the signed timestamp.
           type: string
         timestamp_prefix:
+          description: The text before a timestamp inside the signature's header, such as t=.
           type: string
       type: object
     SpecInbound:
@@ -7962,6 +8987,7 @@ components:
         key:
           $ref: '#/components/schemas/SpecSelector'
         scheme:
+          description: How the sender signs.
           enum:
             - github
             - stripe
@@ -7971,15 +8997,16 @@ components:
             - hmac
           type: string
         secrets:
+          description: A reference to the signing secret, or two during a rotation.
           items:
             type: string
           type: array
         source:
           $ref: '#/components/schemas/SpecSelector'
         tolerance:
-          description: Numbers with units.
+          description: 'How far a signed timestamp may be in the past or future. Range: 1s to 24h. Default: 5m.'
           example: 1h30m
-          pattern: ^([0-9]+(\.[0-9]+)?(h|m|s|ms|us|µs|ns))+$
+          pattern: ^([0-9]+(\.[0-9]+)?(d|h|m|s|ms|us|µs|ns))+$
           type: string
         type:
           $ref: '#/components/schemas/SpecSelector'
@@ -7991,39 +9018,55 @@ components:
       additionalProperties: false
       properties:
         client_id:
+          description: 'The client, as text or a reference. Allowed: text or a reference.'
           type: string
         client_secret:
+          description: 'A reference to the client''s secret. Allowed: a reference.'
           type: string
         params:
           additionalProperties:
             type: string
+          description: 'More fields in the body of the token request, such as audience, or another grant_type. Allowed: up to 64; text or references.'
           type: object
         scopes:
+          description: 'The scopes to ask for. Allowed: up to 64.'
           items:
             type: string
           type: array
         style:
+          description: 'Id and secret go into the header Authorization, or into the body. Default: basic.'
+          enum:
+            - basic
+            - post
           type: string
         token_url:
+          description: 'Where to POST the token request, by default for the client credentials grant. Allowed: like url, without a query or references.'
           type: string
+      required:
+        - token_url
+        - client_id
+        - client_secret
       type: object
     SpecPlugin:
       additionalProperties: false
       properties:
-        config: {}
+        config:
+          description: The plugin's settings. Any string may contain references to secrets.
         connector:
+          description: 'Selects a connector if the executable has several. Default: the name.'
           type: string
         max_memory:
-          description: A number of bytes with a unit.
+          description: 'The limit for resident memory. Range: 16MiB to 64GiB. Default: 512MiB.'
           example: 8MiB
           pattern: ^[0-9]+(B|KiB|MiB|GiB|TiB|kB|MB|GB|TB)$
           type: string
         name:
+          description: An entry of the node's plugins.executables, or a connector of penstock-connect.
           type: string
         timeout:
-          description: Numbers with units.
+          description: 'The limit for one call. Range: 1s to 10m. Default: 30s.'
           example: 1h30m
-          pattern: ^([0-9]+(\.[0-9]+)?(h|m|s|ms|us|µs|ns))+$
+          pattern: ^([0-9]+(\.[0-9]+)?(d|h|m|s|ms|us|µs|ns))+$
           type: string
       required:
         - name
@@ -8032,26 +9075,33 @@ components:
       additionalProperties: false
       properties:
         body:
+          description: 'A message is the whole event, or only its data. Default: event.'
+          enum:
+            - event
+            - data
           type: string
         lease:
-          description: Numbers with units.
+          description: 'The visibility timeout of a receive that sets none. Range: 0s to 12h. Default: 30s.'
           example: 1h30m
-          pattern: ^([0-9]+(\.[0-9]+)?(h|m|s|ms|us|µs|ns))+$
+          pattern: ^([0-9]+(\.[0-9]+)?(d|h|m|s|ms|us|µs|ns))+$
           type: string
         name:
+          description: 'A name that is unique in the cluster. The ending .fifo requires an order. Allowed: up to 80 letters, digits, - and _. Default: the emitter''s name.'
           type: string
         per_key:
+          description: 'The most events of one order key in a receive. Range: 0 to 10. Allowed: requires an order, and not at-most-once. Default: 1.'
           format: int64
           minimum: 0
           type: integer
         redrive:
+          description: The queue that gets an event whose receives are used up.
           type: string
         sqs:
           $ref: '#/components/schemas/SpecQueueSQS'
         wait:
-          description: Numbers with units.
+          description: 'The long poll of a receive that sets none. Range: 0s to 20s. Default: 0s.'
           example: 1h30m
-          pattern: ^([0-9]+(\.[0-9]+)?(h|m|s|ms|us|µs|ns))+$
+          pattern: ^([0-9]+(\.[0-9]+)?(d|h|m|s|ms|us|µs|ns))+$
           type: string
       type: object
     SpecQueueSQS:
@@ -8060,26 +9110,29 @@ components:
         attributes:
           additionalProperties:
             type: string
+          description: The attributes that only the SQS protocol uses.
           type: object
         tags:
           additionalProperties:
             type: string
+          description: The tags of the queue.
           type: object
       type: object
     SpecRetention:
       additionalProperties: false
       properties:
         keep:
-          description: Numbers with units.
+          description: 'How long an event stays readable after it was accepted, if there is space. Range: 0s to 3650d. Default: 72h.'
           example: 1h30m
-          pattern: ^([0-9]+(\.[0-9]+)?(h|m|s|ms|us|µs|ns))+$
+          pattern: ^([0-9]+(\.[0-9]+)?(d|h|m|s|ms|us|µs|ns))+$
           type: string
         max_unresolved:
-          description: A number of bytes with a unit.
+          description: 'The size limit for the backlog of one emitter. Allowed: 1MiB and more. Default: 3/4 of wal.max_bytes.'
           example: 8MiB
           pattern: ^[0-9]+(B|KiB|MiB|GiB|TiB|kB|MB|GB|TB)$
           type: string
         on_unresolved:
+          description: 'At that limit: reject new events, or turn old deliveries into dead letters. Default: dead_letter where allowed.'
           enum:
             - reject
             - dead_letter
@@ -8091,27 +9144,31 @@ components:
         backoff:
           $ref: '#/components/schemas/SpecBackoff'
         max_attempts:
+          description: 'The number of attempts; 0 means no limit. Range: 0 to 1000000. Default: 0; 5 for a queue.'
           format: int64
           minimum: 0
           type: integer
         ttl:
-          description: Numbers with units.
+          description: 'How long to retry after the first failed attempt; 0s means no limit. Range: 0s to 365d. Default: 75h for a webhook, else 30m.'
           example: 1h30m
-          pattern: ^([0-9]+(\.[0-9]+)?(h|m|s|ms|us|µs|ns))+$
+          pattern: ^([0-9]+(\.[0-9]+)?(d|h|m|s|ms|us|µs|ns))+$
           type: string
       type: object
     SpecSelector:
       additionalProperties: false
       properties:
         field:
+          description: A JSON Pointer into the body.
           type: string
         header:
+          description: The name of a header.
           type: string
       type: object
     SpecSource:
       additionalProperties: false
       properties:
         name:
+          description: Unique among the channel's sources and emitters.
           pattern: ^[a-z0-9][a-z0-9._-]{0,62}$
           type: string
         plugin:
@@ -8119,6 +9176,7 @@ components:
         start_offsets:
           additionalProperties:
             type: string
+          description: Where a new source begins, as POSITION:RECORD[:closed] for each partition.
           type: object
       required:
         - name
@@ -8134,26 +9192,33 @@ components:
         aws:
           $ref: '#/components/schemas/SpecAWS'
         classify:
+          description: 'Judges a response by its status, headers and body. Allowed: a CEL expression for a class.'
           type: string
         content_type:
+          description: 'The header, and how a transform''s value is encoded. Allowed: a media type, up to 256 bytes; needs mode: plain. Default: the event''s; JSON after a transform.'
           type: string
         deny_private:
+          description: 'Connect to public internet addresses only. Default: false.'
           type: boolean
         fields:
           additionalProperties:
             type: string
+          description: 'Secrets in the body. Allowed: up to 16.'
           type: object
         header_from:
           additionalProperties:
             type: string
+          description: 'Headers from the event. Allowed: up to 16 names, each with a CEL expression; needs batch.events: 1.'
           type: object
         headers:
           additionalProperties:
             type: string
+          description: 'Headers for every request. A credential must be a reference. Allowed: up to 64.'
           type: object
         hmac:
           $ref: '#/components/schemas/SpecHMAC'
         method:
+          description: 'The method; each has the same body. Default: POST.'
           enum:
             - POST
             - PUT
@@ -8161,6 +9226,7 @@ components:
             - DELETE
           type: string
         mode:
+          description: 'The CloudEvents mode for a single event, or only the data. Default: binary.'
           enum:
             - binary
             - structured
@@ -8169,8 +9235,10 @@ components:
         oauth2:
           $ref: '#/components/schemas/SpecOAuth2'
         path:
+          description: 'Segments that are appended to the URL''s path. Allowed: a CEL expression for a list; needs batch.events: 1.'
           type: string
         scheme:
+          description: 'Sign like another sender. Default: standard-webhooks.'
           enum:
             - github
             - stripe
@@ -8180,17 +9248,19 @@ components:
             - hmac
           type: string
         secrets:
+          description: 'Up to two references to signing keys: ${env:NAME} or ${file:/path}. Allowed: up to two references.'
           items:
             type: string
           type: array
         timeout:
-          description: Numbers with units.
+          description: 'The time for one attempt. Range: 1ms to 10m. Default: 15s.'
           example: 1h30m
-          pattern: ^([0-9]+(\.[0-9]+)?(h|m|s|ms|us|µs|ns))+$
+          pattern: ^([0-9]+(\.[0-9]+)?(d|h|m|s|ms|us|µs|ns))+$
           type: string
         tls:
           $ref: '#/components/schemas/SpecWebhookTLS'
         url:
+          description: 'The target of the requests. Its path and query may contain references to secrets. Allowed: http or https, up to 4096 bytes, no user, fragment or white space.'
           type: string
       required:
         - url
@@ -8199,14 +9269,17 @@ components:
       additionalProperties: false
       properties:
         ca:
+          description: 'A reference to the only CAs to trust, in PEM. Allowed: a reference to PEM certificates. Default: the system''s CAs.'
           type: string
         cert:
+          description: 'A reference to the client certificate, in PEM. Allowed: a reference to a PEM certificate.'
           type: string
         key:
+          description: 'A reference to its private key, in PEM. Allowed: a reference to a PEM key; required with cert.'
           type: string
       type: object
     StateHash:
-      description: StateHash is the hash of the state at Index. Nodes at the same index have the same hash (I4).
+      description: StateHash is the hash of the state at Index. Nodes at the same index have the same hash.
       properties:
         hash:
           type: string
@@ -8224,16 +9297,16 @@ components:
         - tables
       type: object
     Status:
-      description: Status says how the whole cluster fares, and what is wrong with it.
+      description: Status describes the health of the whole cluster.
       properties:
         at:
-          description: the cluster's time
+          description: the current time according to Penstock
           format: date-time
           type: string
         backup:
           $ref: '#/components/schemas/Backup'
         channels:
-          description: 'These have only the first ?top= items: those with trouble, and then the busiest. Totals has their full numbers.'
+          description: These lists are limited to ?top= items, starting with those that have problems and then the busiest. Totals has the full counts.
           items:
             $ref: '#/components/schemas/ChannelRate'
           type: array
@@ -8245,12 +9318,12 @@ components:
             $ref: '#/components/schemas/Emitter'
           type: array
         findings:
-          description: Findings has the most urgent first, and at most 100. MoreFindings counts the others.
+          description: Findings lists up to 100 findings, most urgent first. MoreFindings counts the rest.
           items:
             $ref: '#/components/schemas/Finding'
           type: array
         headline:
-          description: Headline is the status in one sentence, and Summary adds the state of the nodes and the ledgers. Beside a critical finding, Summary counts the findings instead.
+          description: Headline is the status in one sentence, and Summary adds the state of the nodes and the ledgers. If there is a critical finding, Summary counts the findings instead.
           type: string
         more_findings:
           format: int64
@@ -8383,7 +9456,7 @@ components:
       description: TokenList has the tokens of all nodes that have responded, sorted by name and then by expiry.
       properties:
         complete_since:
-          description: CompleteSince is the latest start of a node. An earlier use may be missing, because a node that restarts forgets them.
+          description: CompleteSince is the most recent start time of any node. Earlier uses of a token may be missing, because a node forgets them when it restarts.
           format: date-time
           type: string
         silent:

@@ -61,11 +61,13 @@ func (s *Sink) makeDir(dir string) error {
 	if _, err := s.fs.Stat(dir); err == nil || !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	if parent := filepath.Dir(dir); parent != dir {
 		if err := s.makeDir(parent); err != nil {
 			return err
 		}
 	}
+
 	if err := s.fs.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
@@ -77,6 +79,7 @@ func (s *Sink) removeLeftovers() error {
 	if err != nil {
 		return err
 	}
+
 	for _, e := range entries {
 		name := e.Name()
 		ours := strings.HasPrefix(name, ".") && strings.HasSuffix(name, tmpSuffix) && strings.Contains(name, "~"+s.node+"~")
@@ -99,6 +102,7 @@ func (s *Sink) Deliver(ctx context.Context, b *sink.Batch) sink.Result {
 	if ctx.Err() != nil {
 		return cutOff
 	}
+
 	err := s.publish(ctx, b)
 	if errors.Is(err, errCutOff) {
 		return cutOff
@@ -130,13 +134,15 @@ func (s *Sink) publish(ctx context.Context, b *sink.Batch) error {
 	if err != nil {
 		return err
 	}
-	// The point of no return: from here on the delivery is durable.
+
+	// The delivery is durable once the directory is synced.
 	if err := s.fs.SyncDir(s.dir); err != nil {
 		return fmt.Errorf("sync directory: %w", bare(err))
 	}
 	return nil
 }
 
+// write writes a batch to a temporary file, syncs it, and renames it into place. It does not sync the directory.
 func (s *Sink) write(ctx context.Context, b *sink.Batch) (err error) {
 	tmp := filepath.Join(s.dir, "."+b.ID+"~"+s.node+"~"+run+tmpSuffix)
 	f, err := s.fs.OpenFile(tmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
@@ -148,6 +154,7 @@ func (s *Sink) write(ctx context.Context, b *sink.Batch) (err error) {
 			err = errors.Join(err, ignoreMissing(s.fs.Remove(tmp)))
 		}
 	}()
+
 	err = writeLines(ctx, vfs.NewPieceWriter(f), b.Deliveries)
 	if err == nil {
 		err = f.Sync()
@@ -158,6 +165,7 @@ func (s *Sink) write(ctx context.Context, b *sink.Batch) (err error) {
 	if err != nil {
 		return fmt.Errorf("write: %w", bare(err))
 	}
+
 	if err = s.fs.Rename(tmp, filepath.Join(s.dir, b.ID+suffix)); err != nil {
 		return fmt.Errorf("rename: %w", bare(err))
 	}
@@ -177,12 +185,15 @@ func writeLines(ctx context.Context, f io.Writer, deliveries []sink.Delivery) er
 	defer pieces.Put(w)
 	w.Reset(f)
 	defer w.Reset(nil)
+
 	for i := range deliveries {
 		if ctx.Err() != nil {
 			return errCutOff
 		}
 		e := &deliveries[i].Event
-		line := w.AvailableBuffer() // most lines are encoded where they are written from
+
+		// Encode straight into the writer's buffer if the line fits.
+		line := w.AvailableBuffer()
 		if n := e.StructuredSize() + 1; cap(line) < n {
 			line = make([]byte, 0, n)
 		}

@@ -9,6 +9,7 @@ import (
 
 	"penstock/emit/sink"
 	"penstock/event"
+	"penstock/internal/calendar"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/plugin"
@@ -50,7 +51,7 @@ func TestAPluginIsToldWheneverItHasNotExactlyOneWholeBatch(t *testing.T) {
 		"an event has failed": {sink.Batch{First: 4, Last: 5}, map[uint64]sink.Failure{5: {}}},
 	} {
 		c.batch.Deliveries = two
-		got := new(messages).newBatch(&spec.Channel{}, &c.batch, c.failed)
+		got := new(messages).newBatch(&spec.Channel{}, &c.batch, c.failed, calendar.Calendar{})
 		require.Equal(t, name != "", got.Partial, name)
 		require.Len(t, got.Deliveries, 2-len(c.failed), name)
 	}
@@ -60,7 +61,7 @@ func TestAPluginIsToldWhyAndInWhichOrderABatchComes(t *testing.T) {
 	b := &sink.Batch{ID: "id", Replay: true, Job: "job", Deliveries: []sink.Delivery{{Seq: 4, Accepted: 9, Event: event.Event{Subject: "s", Time: "t", DataSchema: "d"}}}}
 	for _, order := range []spec.Order{spec.OrderNone, spec.OrderKey, spec.OrderTotal} {
 		for _, onFailure := range []string{"park", "skip"} {
-			got, ordered := new(messages).newBatch(&spec.Channel{Order: order, OnKeyFailure: onFailure}, b, nil), order != spec.OrderNone
+			got, ordered := new(messages).newBatch(&spec.Channel{Order: order, OnKeyFailure: onFailure}, b, nil, calendar.Calendar{}), order != spec.OrderNone
 			require.Equal(t, []any{"id", true, "job", ordered, ordered && onFailure == "park"}, []any{got.CompactionId, got.Replay, got.Job, got.Ordered, got.Parks})
 			d := got.Deliveries[0]
 			require.Equal(t, []any{uint64(4), int64(9), "s", "t", "d"}, []any{d.Seq, d.AcceptedUnixNano, d.Event.Subject, d.Event.Time, d.Event.DataSchema})

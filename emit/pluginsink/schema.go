@@ -17,6 +17,7 @@ func (s session) prepareAll(ctx context.Context, channel *spec.Channel, b *sink.
 	if s.prepared == nil {
 		return nil
 	}
+
 	versions := map[string]sink.Failure{}
 	for i := range b.Deliveries {
 		d := &b.Deliveries[i]
@@ -29,6 +30,7 @@ func (s session) prepareAll(ctx context.Context, channel *spec.Channel, b *sink.
 			}
 			versions[version] = failure
 		}
+
 		if failure.Class != delivery.ClassNone {
 			failures[d.Seq] = failure
 		}
@@ -45,11 +47,13 @@ func (s session) prepare(ctx context.Context, channel *spec.Channel, version str
 	if len(schema) == 0 || s.prepared[version] == string(schema) {
 		return sink.Failure{}, nil
 	}
+
 	_, err := pluginv1.NewSchemaClient(s.process).Prepare(ctx, &plugin.SchemaVersion{DataSchema: version, JsonSchema: schema})
 	if err == nil {
 		s.prepared[version] = string(schema)
 		return sink.Failure{}, nil
 	}
+
 	err = fmt.Errorf("prepare schema %.128s: %w", cmp.Or(version, "of the channel"), err)
 	if plugin.ClassOf(err) != plugin.ClassPermanent || parks(channel) { // no event may overtake a parked one
 		return sink.Failure{}, err

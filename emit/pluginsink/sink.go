@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"penstock/emit/sink"
+	"penstock/internal/calendar"
 	"penstock/internal/delivery"
 	"penstock/internal/pluginhost"
 	"penstock/internal/spec"
@@ -24,6 +25,8 @@ type Config struct {
 	Scan time.Duration
 	// Channel returns the present spec, because a new schema version does not restart the emitter.
 	Channel func() spec.Channel
+	// Calendar returns the present calendar.
+	Calendar func() calendar.Calendar
 	// SettledBelow returns the lowest sequence number that is pending, dead or poison.
 	SettledBelow func() uint64
 	// MaySend reports whether this node has its lease, and the emitter has neither moved nor been paused.
@@ -68,6 +71,7 @@ func (s *Sink) Deliver(ctx context.Context, b *sink.Batch) sink.Result {
 	if err != nil {
 		return failed(err)
 	}
+
 	res := s.deliver(ctx, p, b)
 	if res.Class == delivery.ClassAuth {
 		s.supervisor.RestartIfSecretsChanged(ctx, p)
@@ -75,30 +79,39 @@ func (s *Sink) Deliver(ctx context.Context, b *sink.Batch) sink.Result {
 	return res
 }
 
+// deliver sends a batch to the plugin and summarizes the results. It kills a plugin whose response is invalid.
 func (s *Sink) deliver(ctx context.Context, p *pluginhost.Process, b *sink.Batch) sink.Result {
 	channel := s.cfg.Channel()
-	if s.cfg.Emitter.Transform != "" { // the schemas describe the original data
+
+	// The schemas describe the original data, so they do not apply after a transform.
+	if s.cfg.Emitter.Transform != "" {
 		channel.Schema = nil
 		channel.Schemas = nil
 	}
+
 	failures := map[uint64]sink.Failure{}
 	if err := s.getReady(ctx, p, &channel, b, failures); err != nil {
 		return failed(err)
 	}
-	switch { // the attempt may have waited long for its plugin
+
+	// Check again, because the attempt may have waited a long time for its plugin.
+	switch {
 	case !s.cfg.MaySend():
 		return notMade("this node does not hold the lease, or the emitter is paused or has moved")
 	case b.Joined && !s.joins.Load():
 		return notMade("the restarted plugin takes only one batch in an attempt")
 	}
+
 	settled := s.cfg.SettledBelow()
 	leaveOutSettled(b, settled, failures)
+
 	memory := messagePool.Get().(*messages)
 	defer memory.release()
-	batch := memory.newBatch(&channel, b, failures)
+	batch := memory.newBatch(&channel, b, failures, s.cfg.Calendar())
 	if len(batch.Deliveries) == 0 {
 		return summarize(b, failures)
 	}
+
 	batch.SettledBelow = settled
 	response, err := pluginv1.NewSinkClient(p).Deliver(withTrace(ctx, b.Trace()), batch)
 	if err != nil {
@@ -108,6 +121,7 @@ func (s *Sink) deliver(ctx context.Context, p *pluginhost.Process, b *sink.Batch
 		p.Kill(fmt.Errorf("its response to Deliver is invalid: %w", err))
 		return failed(p.Err())
 	}
+
 	for i, r := range response.Results {
 		if r.Status == plugin.StatusFailed {
 			failures[batch.Deliveries[i].Seq] = failure(classes[r.Failure], p.Failure(r.Reason))
@@ -120,8 +134,8 @@ func notMade(reason string) sink.Result {
 	return sink.Result{NotMade: true, Class: delivery.ClassTransient, Reason: reason}
 }
 
-// leaveOutSettled keeps the promise of settled_below, by which a sink deletes its marks. An emitter notices a discard
-// up to a second late, and may retry the event meanwhile.
+// leaveOutSettled keeps events below settled_below from being sent, because the sink may have deleted its deduplication
+// marks for them. An emitter notices a discard up to a second late, and may retry the event in the meantime.
 func leaveOutSettled(b *sink.Batch, below uint64, failures map[uint64]sink.Failure) {
 	for i := 0; b.Job == "" && i < len(b.Deliveries) && b.Deliveries[i].Seq < below; i++ {
 		failures[b.Deliveries[i].Seq] = sink.Failure{Class: delivery.ClassTransient, Reason: "the event was resolved meanwhile"}
@@ -137,6 +151,7 @@ func (s *Sink) getReady(ctx context.Context, p *pluginhost.Process, channel *spe
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+
 	if open.process != p {
 		next, err := s.open(ctx, p, channel.Semantics)
 		if plugin.ClassOf(err) == plugin.ClassPermanent {
@@ -159,6 +174,7 @@ func (s *Sink) open(ctx context.Context, p *pluginhost.Process, semantics spec.S
 	if err := CheckExactness(d, semantics, &s.cfg.Emitter, s.cfg.Scan); err != nil {
 		return session{}, err
 	}
+
 	s.joins.Store(d.JoinsBatches)
 	open := session{process: p}
 	if d.PreparesSchemas {
@@ -173,8 +189,12 @@ func CheckExactness(d *plugin.Description, semantics spec.Semantics, e *spec.Emi
 	if err := d.Validate(); err != nil {
 		return fmt.Errorf("plugin %s: %w", e.Plugin.Name, err)
 	}
-	switch need := e.RetryWindow(scan); {
-	case semantics != spec.ExactlyOnce:
+	if semantics != spec.ExactlyOnce {
+		return nil
+	}
+
+	need := e.RetryWindow(scan)
+	switch {
 	case d.Exactness == plugin.ExactnessNone:
 		return fmt.Errorf("the channel is exactly-once, but plugin %s does not recognise duplicates with this configuration; use at-least-once", e.Plugin.Name)
 	case d.DedupWindowMs > 0 && d.DedupWindowMs < uint64(need.Duration().Milliseconds()):

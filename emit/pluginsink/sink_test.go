@@ -15,13 +15,14 @@ import (
 
 	"penstock/emit/sink"
 	"penstock/event"
+	"penstock/internal/calendar"
 	"penstock/internal/delivery"
-	"penstock/internal/foreign"
 	"penstock/internal/pluginhost"
 	"penstock/internal/secret"
 	"penstock/internal/spec"
 	"penstock/internal/testkit/systems"
 	"penstock/internal/testkit/testplugin"
+	"penstock/internal/untrusted"
 	"penstock/plugin"
 )
 
@@ -49,11 +50,18 @@ func start(t *testing.T, config testplugin.Config, g spec.Plugin) *bed {
 	b.channel = spec.Channel{Order: spec.OrderNone, Emitters: []spec.Emitter{{Kind: spec.KindPlugin, Plugin: &g}}}
 	b.channel.ApplyDefaults()
 	b.Sink = New(pluginhost.New(pluginhost.Config{
-		Dir: b.dir, Executables: map[string]pluginhost.Executable{"test": {Path: self}}, Env: []string{"GORACE"},
-		Secrets: secret.NewStore(secret.Policy{Env: []string{"PASSWORD"}}), Logger: slog.New(slog.NewTextHandler(log, nil)),
+		Dir:         b.dir,
+		Executables: map[string]pluginhost.Executable{"test": {Path: self}},
+		Env:         []string{"GORACE"},
+		Secrets:     secret.NewStore(secret.Policy{Env: []string{"PASSWORD"}}),
+		Logger:      slog.New(slog.NewTextHandler(log, nil)),
 	}), Config{
-		Emitter: b.channel.Emitters[0], Instance: &plugin.Instance{Role: plugin.RoleSink},
-		Channel: func() spec.Channel { return b.channel }, SettledBelow: func() uint64 { return 0 }, MaySend: func() bool { return true },
+		Emitter:      b.channel.Emitters[0],
+		Instance:     &plugin.Instance{Role: plugin.RoleSink},
+		Channel:      func() spec.Channel { return b.channel },
+		SettledBelow: func() uint64 { return 0 },
+		MaySend:      func() bool { return true },
+		Calendar:     func() calendar.Calendar { return calendar.Calendar{} },
 	})
 	t.Cleanup(func() { require.NoError(t, errors.Join(b.Close(), log.Close())) })
 	return b
@@ -80,7 +88,7 @@ func (b *bed) process() *pluginhost.Process {
 	return p
 }
 
-func text(s string) foreign.Text { return foreign.Stored([]byte(s)) }
+func text(s string) untrusted.Text { return untrusted.Stored([]byte(s)) }
 
 func TestAReasonHasTheCodeButNoWordOfThePlugin(t *testing.T) {
 	res := start(t, testplugin.Config{}, spec.Plugin{}).send("rejected")

@@ -5,14 +5,15 @@ import (
 	"time"
 
 	"penstock/internal/delivery"
-	"penstock/internal/foreign"
+	"penstock/internal/untrusted"
 )
 
 // Failure is the failure of one event in a batch. Its class is never ClassNone.
 type Failure struct {
 	Class  delivery.Class
+	Cause  delivery.Cause
 	Reason string
-	Body   foreign.Text
+	Body   untrusted.Text
 	// Status and RetryAfter are as in Result. They are set only if the event had a request of its own.
 	Status     int
 	RetryAfter time.Duration
@@ -23,8 +24,17 @@ func (r Result) Of(seq uint64) Result {
 	if r.Failures == nil {
 		return r
 	}
+
 	f, failed := r.Failures[seq]
-	return Result{OK: !failed, Class: f.Class, Reason: f.Reason, Body: f.Body, Status: f.Status, RetryAfter: f.RetryAfter}
+	return Result{
+		OK:         !failed,
+		Class:      f.Class,
+		Cause:      f.Cause,
+		Reason:     f.Reason,
+		Body:       f.Body,
+		Status:     f.Status,
+		RetryAfter: f.RetryAfter,
+	}
 }
 
 // Runs splits deliveries into runs of neighbours with the same result.

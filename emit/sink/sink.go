@@ -11,7 +11,7 @@ import (
 
 	"penstock/event"
 	"penstock/internal/delivery"
-	"penstock/internal/foreign"
+	"penstock/internal/untrusted"
 )
 
 // Sink delivers batches to one destination.
@@ -49,8 +49,11 @@ type Delivery struct {
 	Due int64
 	// OrderKey is the hash of the event's order key; 0 means that it has none.
 	OrderKey uint64
+
 	// Poison means that the event can never be delivered, so it gets no attempt.
 	Poison bool
+	// ExpressionFailed means that it is poison because the emitter's filter, transform or deliver_at fails for it.
+	ExpressionFailed bool
 	// Foreign means that the event is addressed to another emitter. It counts as filtered.
 	Foreign bool
 	// Reason says why it is poison or foreign. It is empty for an event that was accepted as poison.
@@ -67,10 +70,15 @@ type Batch struct {
 	First, Last uint64
 	// Deliveries are its unresolved deliveries, in log order.
 	Deliveries []Delivery
+
 	// Part is set in a replay if the original had several events. First and Last then cover only Deliveries.
 	Part bool
+	// Cancellable means that the batch was read so long before its due time that some of its events may be cancelled by
+	// then. It must be read again before its first attempt.
+	Cancellable bool
 	// Joined is set, only for a Joiner, if Deliveries come from several batches. ID is then that of the first.
 	Joined bool
+
 	// Replay is set if the events are dead letters or poison.
 	Replay bool
 	// Job is the id of a replay job that sends resolved events again on purpose, or "".
@@ -78,6 +86,7 @@ type Batch struct {
 	// Operation is the id of the operator's request or job that replays the batch, or "". Unlike ID, it differs between two
 	// replays of a dead letter, and stays the same if the next owner of a job groups the events differently.
 	Operation string
+
 	// Prior describes earlier attempts. A sink gets only their number, and only for a single pending batch.
 	Prior Prior
 	// Requests has an entry for each delivery if a webhook takes its path or headers from the events. Otherwise it is nil.
@@ -133,6 +142,7 @@ type Prior struct {
 	FirstFailed, LastFailed time.Time
 	Class                   delivery.Class
 	Status                  int
+	Cause                   delivery.Cause
 	Reason                  string
 	// Excused is the part of Attempts that does not count for the limit. Only a queue has any.
 	Excused uint32
@@ -143,6 +153,9 @@ type Prior struct {
 	// Attempted is true when the only attempt of an at-most-once delivery was announced.
 	Attempted bool
 }
+
+// Tried reports whether the batch has had an attempt, or may have had one.
+func (p Prior) Tried() bool { return p.Attempts > 0 || p.Attempted || !p.LastFailed.IsZero() }
 
 // Result is the result of an attempt.
 type Result struct {
@@ -156,23 +169,31 @@ type Result struct {
 	Unsent bool
 	// Postponed means that a replay has left copies that wait for their time. OK and Unsent are set too.
 	Postponed bool
+
 	// Status is the HTTP status, 0 where there is none.
 	Status int
 	// Class determines how a failure is handled.
 	Class delivery.Class
 	// RetryAfter is the delay requested by the destination, or 0.
 	RetryAfter time.Duration
+	// Cause is set if the emitter's spec is to blame for the failure.
+	Cause delivery.Cause
 	// Reason is one human-readable line. Viewers read it, so it has only the node's own words and a code.
 	Reason string
 	// Body is the start of the other system's response to a failed attempt or to a test, at most BodyKept bytes. It is not replicated.
-	Body foreign.Text
+	Body untrusted.Text
+
 	// Failures is set by a sink that responds for each event, if some failed. It holds them by sequence number, and the
 	// other events are delivered. OK is then false, and Class and Reason are those of one failure.
 	Failures map[uint64]Failure
 }
 
 // NoDescriptor is the result when this node has run out of file descriptors.
-var NoDescriptor = Result{NotMade: true, Class: delivery.ClassTransient, Reason: "this node has too many open files (ulimit -n)"}
+var NoDescriptor = Result{
+	NotMade: true,
+	Class:   delivery.ClassTransient,
+	Reason:  "this node has too many open files (ulimit -n)",
+}
 
 // BodyKept is the number of response bytes kept with a dead letter.
 const BodyKept = 1 << 10

@@ -27,6 +27,7 @@ func (s *Sink) Deliver(ctx context.Context, b *sink.Batch) sink.Result {
 	for i := range b.Deliveries {
 		lines = append(b.Deliveries[i].Event.AppendStructured(lines), '\n')
 	}
+
 	select {
 	case turn <- struct{}{}:
 		defer func() { <-turn }()
@@ -36,6 +37,7 @@ func (s *Sink) Deliver(ctx context.Context, b *sink.Batch) sink.Result {
 	if ctx.Err() != nil {
 		return sink.Result{Class: delivery.ClassTransient, Reason: "standard output is busy"}
 	}
+
 	if _, err := s.w.Write(lines); err != nil {
 		return sink.Result{Class: delivery.ClassTransient, Reason: "write standard output: " + err.Error()}
 	}

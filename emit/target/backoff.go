@@ -20,6 +20,7 @@ func Backoff(retry spec.Retry, deliverySeed uint64, attempt int) time.Duration {
 		}
 		base *= 2
 	}
+
 	j := clampFraction(retry.Backoff.Jitter)
 	from := min(base, max(lo, float64ToDuration(float64(base)*(1-j))))
 	to := min(hi, float64ToDuration(float64(base)*(1+j)))
@@ -36,6 +37,7 @@ func RetryDelay(retry spec.Retry, seed uint64, attempt int, asked time.Duration)
 	if asked <= 0 {
 		return wait
 	}
+
 	_, hi := BackoffBounds(retry)
 	asked = min(asked, hi)
 	spread := float64ToDuration(float64(asked) * clampFraction(retry.Backoff.Jitter) * fraction(seed, attempt))

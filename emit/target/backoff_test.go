@@ -16,7 +16,9 @@ func TestBackoffStaysWithinItsBoundsForAnyInput(t *testing.T) {
 		lo := rapid.Int64Range(1, math.MaxInt64).Draw(t, "min")
 		hi := rapid.Int64Range(1, math.MaxInt64).Draw(t, "max")
 		retry := spec.Retry{Backoff: spec.Backoff{
-			Min: spec.Duration(lo), Max: spec.Duration(hi), Jitter: rapid.Float64().Draw(t, "jitter"),
+			Min:    spec.Duration(lo),
+			Max:    spec.Duration(hi),
+			Jitter: rapid.Float64().Draw(t, "jitter"),
 		}}
 		seed, attempt := rapid.Uint64().Draw(t, "seed"), rapid.IntRange(-5, math.MaxInt).Draw(t, "attempt")
 		from, to := BackoffBounds(retry)

@@ -47,7 +47,7 @@ type Request struct {
 	Limited bool
 }
 
-// setsPace reports whether a rate limit on this attempt is news about the destination as a whole.
+// setsPace reports whether a rate limit on this attempt says something new about the destination as a whole.
 func (q Request) setsPace() bool {
 	return !q.Limited && !kinds[q.Kind].forced && !kinds[q.Kind].replay
 }

@@ -23,7 +23,8 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 				"and replay jobs replay_delivered, replay_failed.",
 		}, []string{"channel", "emitter", "outcome"}),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "penstock_emit_attempt_seconds", Help: "Duration of delivery attempts, successful or not.",
+			Name:    "penstock_emit_attempt_seconds",
+			Help:    "Duration of delivery attempts, successful or not.",
 			Buckets: prometheus.ExponentialBuckets(0.001, 4, 8),
 		}, []string{"channel", "emitter"}),
 	}
@@ -56,13 +57,18 @@ func newMeter(cfg Config) meter {
 	if m == nil {
 		m = NewMetrics(nil)
 	}
+
 	// Create the counters at zero, because Prometheus does not count a series' first value as an increase.
 	for _, outcome := range []string{"transient", "rate-limited", "permanent", "auth", "poison", "cut_off"} {
 		m.attempts.WithLabelValues(channel, emitter, outcome)
 	}
+
 	return meter{
-		attempts: m.attempts, channel: channel, emitter: emitter,
-		successes: m.attempts.WithLabelValues(channel, emitter, "delivered"), seconds: m.seconds.WithLabelValues(channel, emitter),
+		attempts:  m.attempts,
+		channel:   channel,
+		emitter:   emitter,
+		successes: m.attempts.WithLabelValues(channel, emitter, "delivered"),
+		seconds:   m.seconds.WithLabelValues(channel, emitter),
 	}
 }
 

@@ -41,7 +41,8 @@ type sample struct {
 	interrupted bool
 }
 
-// acceptedRate leaves out the wait for a closing 429, which would understate the limit of a one-second window.
+// acceptedRate returns the sample's accepted count per second. If the sample ends with a 429, the wait for that response is
+// left out, because it would understate the limit of a one-second window.
 func (s sample) acceptedRate(endsLimited bool) float64 {
 	end := s.last
 	if endsLimited {
@@ -90,9 +91,12 @@ func (p *pacer) interval() time.Duration {
 func (p *pacer) accepted(now time.Time) {
 	p.inRow = 0
 	p.recent.add(now)
-	if p.raiseAt.IsZero() && !now.Before(p.settled) { // the rest must not pass while all keys are throttled
+
+	// Start the rest period only once a request is accepted, so that it cannot elapse while all keys are throttled.
+	if p.raiseAt.IsZero() && !now.Before(p.settled) {
 		p.raiseAt = now.Add(p.rest)
 	}
+
 	switch {
 	case p.sample.limited > 0:
 		p.sample.accepted++
@@ -131,9 +135,10 @@ func (p *pacer) tooMany(s sample) bool {
 // limited notes the first 429 of a batch. A key that got a 429 recently does not count, because it
 // probably has a limit of its own. It reports whether the destination accepts nothing.
 func (p *pacer) limited(now time.Time, key uint64) (total bool) {
-	if now.Before(p.settled) || key != 0 && slices.Contains(p.keys[:], key) {
+	if now.Before(p.settled) || (key != 0 && slices.Contains(p.keys[:], key)) {
 		return false
 	}
+
 	copy(p.keys[1:], p.keys[:])
 	p.keys[0] = key
 	p.inRow++
@@ -149,6 +154,7 @@ func (p *pacer) limited(now time.Time, key uint64) (total bool) {
 			return false
 		}
 	}
+
 	if p.sample.limited == 0 {
 		p.sample = sample{since: now, last: now, before: p.recent.perSecond(now)}
 	}
@@ -164,18 +170,20 @@ func (p *pacer) judge(now time.Time) {
 	}
 	p.sample.previous = p.sample.last
 	p.sample.last = now
+
 	s := p.sample
 	took := now.Sub(s.since)
 	responses := s.accepted + s.limited
-	if took < sampleMin || took < sampleMax && s.limited < paceLimited && responses < sampleResponses {
+	if took < sampleMin || (took < sampleMax && s.limited < paceLimited && responses < sampleResponses) {
 		return
 	}
+
 	p.sample = sample{}
 	s.interrupted = s.interrupted || float64(responses) < paceUsed*p.rate*took.Seconds()
 	p.adjust(now, s)
 }
 
-// adjust draws the conclusion from a complete sample.
+// adjust raises or lowers the rate according to a complete sample.
 func (p *pacer) adjust(now time.Time, s sample) {
 	switch accepted := s.acceptedRate(p.inRow > 0); {
 	case !p.tooMany(s) || now.Sub(s.since) > sampleMax:
@@ -215,12 +223,15 @@ func (p *pacer) adopt(now time.Time, limit, share float64) {
 
 func (p *pacer) lower(now time.Time, accepted float64, rest time.Duration) {
 	*p = pacer{
-		rate: max(paceFloor, paceMargin*accepted), nearTo: nearRange * accepted,
-		rest: rest, settled: now.Add(sampleMin), recent: p.recent,
+		rate:    max(paceFloor, paceMargin*accepted),
+		nearTo:  nearRange * accepted,
+		rest:    rest,
+		settled: now.Add(sampleMin),
+		recent:  p.recent,
 	}
 }
 
-// raise lifts the limit altogether once the emitter uses only a small part of it.
+// raise multiplies the rate by factor. It removes the limit altogether once the emitter uses only a small part of it.
 func (p *pacer) raise(now time.Time, factor float64) {
 	p.raiseAt = now.Add(sampleMin)
 	p.rate *= factor

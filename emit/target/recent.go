@@ -22,7 +22,7 @@ const (
 	bitmapEvents     = 1024 // how far a bitmap reaches into its batch
 )
 
-// Attempt is a finished attempt, as Recent remembers it. It has none of the destination's words.
+// Attempt is a finished attempt, as Recent remembers it. It contains no text from the destination.
 type Attempt struct {
 	At       time.Time      `json:"at"` // its start, by the cluster's time
 	Took     time.Duration  `json:"took"`
@@ -40,7 +40,7 @@ type Totals struct {
 	Took             time.Duration
 }
 
-// Since returns the attempts after an earlier reading. If the counts have begun anew meanwhile, it returns t.
+// Since returns the attempts since an earlier reading. If the counts have been reset in the meantime, it returns t.
 func (t Totals) Since(before Totals) Totals {
 	if t.Attempts < before.Attempts || t.Failed < before.Failed || t.Took < before.Took {
 		return t
@@ -61,7 +61,7 @@ type Recent struct {
 	blocks int // in all logs
 }
 
-// NewRecent takes the cluster's clock.
+// NewRecent returns an empty Recent. now is the cluster's clock.
 func NewRecent(now func() time.Time) *Recent {
 	return &Recent{now: now, logs: map[delivery.EmitterRef]*attemptLog{}}
 }
@@ -86,7 +86,7 @@ type record struct {
 	replay      bool
 }
 
-// bitmap is a set of distances from a record's first event. It drops those from bitmapEvents on.
+// bitmap is a set of offsets from a record's first event. It ignores offsets of bitmapEvents or more.
 type bitmap []byte
 
 func newBitmap(span uint64) bitmap { return make(bitmap, min(span, bitmapEvents-1)/8+1) }
@@ -102,20 +102,29 @@ func (b bitmap) add(i uint64) {
 
 func newRecord(b *sink.Batch, result *sink.Result) record {
 	head := &b.Deliveries[0]
-	r := record{position: head.Position, first: head.Seq, last: head.Seq, events: uint32(len(b.Deliveries)), status: uint16(result.Status)}
+	r := record{
+		position: head.Position,
+		first:    head.Seq,
+		last:     head.Seq,
+		events:   uint32(len(b.Deliveries)),
+		status:   uint16(result.Status),
+	}
 	for i := range b.Deliveries {
 		r.first = min(r.first, b.Deliveries[i].Seq)
 		r.last = max(r.last, b.Deliveries[i].Seq)
 	}
+
 	if span := r.last - r.first; span >= uint64(len(b.Deliveries)) {
 		r.members = newBitmap(span)
 		for i := range b.Deliveries {
 			r.members.add(b.Deliveries[i].Seq - r.first)
 		}
 	}
+
 	if result.OK {
 		return r
 	}
+
 	r.class = result.Class
 	r.reason = strings.Clone(strings.ToValidUTF8(result.Reason[:min(len(result.Reason), reasonKept)], ""))
 	if result.Failures != nil {
@@ -129,17 +138,30 @@ func newRecord(b *sink.Batch, result *sink.Result) record {
 
 func (r *record) attempt() Attempt {
 	return Attempt{
-		At: time.Unix(0, r.at).UTC(), Took: r.took, Position: r.position, Events: int(r.events),
-		Class: r.class, Status: int(r.status), Reason: r.reason, Replay: r.replay,
+		At:       time.Unix(0, r.at).UTC(),
+		Took:     r.took,
+		Position: r.position,
+		Events:   int(r.events),
+		Class:    r.class,
+		Status:   int(r.status),
+		Reason:   r.reason,
+		Replay:   r.replay,
 	}
 }
 
 // attemptAt returns the attempt with the result of one event. ok is false unless the record knows that result.
 func (r *record) attemptAt(seq uint64) (a Attempt, ok bool) {
-	i := seq - r.first
-	if seq < r.first || seq > r.last || r.members != nil && !r.members.has(i) || r.failed != nil && !r.failed.reaches(i) {
-		return a, false
+	if seq < r.first || seq > r.last {
+		return Attempt{}, false
 	}
+
+	i := seq - r.first
+	isMember := r.members == nil || r.members.has(i)
+	resultKnown := r.failed == nil || r.failed.reaches(i)
+	if !isMember || !resultKnown {
+		return Attempt{}, false
+	}
+
 	a = r.attempt()
 	if r.failed != nil && !r.failed.has(i) {
 		a.Class = delivery.ClassNone
@@ -160,17 +182,20 @@ func (h *Recent) add(ref delivery.EmitterRef, b *sink.Batch, result *sink.Result
 
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	l := h.logs[ref]
 	if l == nil {
 		l = new(attemptLog)
 		h.logs[ref] = l
 	}
+
 	if len(l.blocks) == 0 || len(l.blocks[len(l.blocks)-1]) == recordsPerBlock {
 		block := h.emptyBlock(l)
 		l.blocks = append(l.blocks, block)
 	}
 	last := &l.blocks[len(l.blocks)-1]
 	*last = append(*last, r)
+
 	l.totals.Attempts++
 	l.totals.Took += took
 	if !result.OK {
@@ -184,6 +209,7 @@ func (h *Recent) emptyBlock(l *attemptLog) []record {
 		h.blocks++
 		return make([]record, 0, recordsPerBlock)
 	}
+
 	quota := blocksPerNode / len(h.logs) // 0 if there are more logs than blocks
 	if len(l.blocks) < min(max(quota, 1), blocksPerEmitter) {
 		for ref, other := range h.logs {
@@ -207,30 +233,50 @@ func (l *attemptLog) dropOldest() []record {
 	if cap(l.blocks) > 4*(len(l.blocks)+1) { // a log that has shrunk must not keep its long list
 		l.blocks = slices.Clone(l.blocks)
 	}
+
 	clear(block)
 	return block[:0]
 }
 
-// Latest returns at most limit attempts of an emitter, the last that ended first. Unless seq is 0, they are those of
-// that event, with its own result. If only some events of a batch are sent or fail, it knows only the first 1,024.
-func (h *Recent) Latest(ref delivery.EmitterRef, seq uint64, limit int) (all []Attempt) {
+// Latest returns up to limit attempts of an emitter, most recently finished first. If seq is not 0, it returns only the
+// attempts at that event, with the event's own result. When only part of a batch was sent or failed, results are known for
+// just its first 1,024 events.
+func (h *Recent) Latest(ref delivery.EmitterRef, seq uint64, limit int) []Attempt {
+	return h.latest(ref, limit, func(r *record) (Attempt, bool) {
+		if seq == 0 {
+			return r.attempt(), true
+		}
+		return r.attemptAt(seq)
+	})
+}
+
+// LatestFailures returns at most limit failed attempts of an emitter, newest first.
+func (h *Recent) LatestFailures(ref delivery.EmitterRef, limit int) []Attempt {
+	return h.latest(ref, limit, func(r *record) (Attempt, bool) {
+		return r.attempt(), r.class != delivery.ClassNone
+	})
+}
+
+// latest returns up to limit of the emitter's attempts that pick selects, newest first.
+func (h *Recent) latest(ref delivery.EmitterRef, limit int, pick func(*record) (Attempt, bool)) (all []Attempt) {
 	if h == nil {
 		return nil
 	}
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	l := h.logs[ref]
 	if l == nil {
 		return nil
 	}
+
 	for _, block := range slices.Backward(l.blocks) {
 		for i := len(block) - 1; i >= 0; i-- {
 			if len(all) == limit {
 				return all
 			}
-			if seq == 0 {
-				all = append(all, block[i].attempt())
-			} else if a, ok := block[i].attemptAt(seq); ok {
+			if a, ok := pick(&block[i]); ok {
 				all = append(all, a)
 			}
 		}
@@ -243,6 +289,7 @@ func (h *Recent) Totals(ref delivery.EmitterRef) Totals {
 	if h == nil {
 		return Totals{}
 	}
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if l := h.logs[ref]; l != nil {
@@ -256,6 +303,7 @@ func (h *Recent) Retain(exists func(delivery.EmitterRef) bool) {
 	if h == nil {
 		return
 	}
+
 	h.mu.Lock()
 	refs := slices.Collect(maps.Keys(h.logs))
 	h.mu.Unlock()

@@ -47,7 +47,14 @@ type Target struct {
 
 // New returns a Target with a closed breaker. The caller closes s after the last Send.
 func New(s sink.Sink, lease Lease, cfg Config) *Target {
-	return &Target{sink: s, lease: lease, meter: newMeter(cfg), recent: cfg.Recent, ref: cfg.Ref, throttle: newThrottle(cfg)}
+	return &Target{
+		sink:     s,
+		lease:    lease,
+		meter:    newMeter(cfg),
+		recent:   cfg.Recent,
+		ref:      cfg.Ref,
+		throttle: newThrottle(cfg),
+	}
 }
 
 // JoinsBatches reports whether an attempt may have several batches.
@@ -77,6 +84,7 @@ func (p Permit) Granted() bool { return p.target != nil }
 func (t *Target) Admit(now time.Time, q Request) (p Permit, again time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	admitted, ok, again := t.throttle.enter(now, q)
 	if !ok {
 		return Permit{}, again
@@ -89,13 +97,16 @@ type Fate uint8
 
 // The fates of an attempt.
 const (
-	// Withheld: nothing was sent, because the lease was lost or the context had ended.
+	// Withheld means that nothing was sent, because the lease was lost or the context had ended.
 	Withheld Fate = iota
-	// NotMade: nothing was sent, because this node lacked a resource. The result has the reason.
+
+	// NotMade means that nothing was sent, because this node lacked a resource. The result has the reason.
 	NotMade
-	// CutOff: the context ended during the attempt. The destination may have the batch.
+
+	// CutOff means that the context ended during the attempt. The destination may have the batch.
 	CutOff
-	// Responded: the result is the destination's response, or its failure to give one.
+
+	// Responded means that the result is the destination's response, or its failure to give one.
 	Responded
 )
 
@@ -112,14 +123,17 @@ func (p Permit) Send(ctx context.Context, b *sink.Batch) (sent Sent) {
 	if ctx.Err() != nil || !t.lease.Valid() {
 		return Sent{Fate: Withheld}
 	}
+
 	before, after := "emit.before_send", "emit.after_send"
 	if kind.replay {
 		before, after = "replay.before_send", "replay.after_send"
 	}
+
 	began := time.Now()
 	chaos.Point(before)
 	sent.Result = t.sink.Deliver(ctx, b)
 	chaos.Point(after)
+
 	switch {
 	case sent.NotMade:
 		sent.Fate = NotMade
@@ -129,10 +143,12 @@ func (p Permit) Send(ctx context.Context, b *sink.Batch) (sent Sent) {
 	default:
 		sent.Fate = Responded
 	}
+
 	unusableClass := sent.Class == delivery.ClassNone || sent.Class == delivery.ClassLease || !sent.Class.Known()
 	if !sent.OK && unusableClass {
 		sent.Class = delivery.ClassTransient
 	}
+
 	took := time.Since(began)
 	t.meter.attempt(outcomeOf(kind, &sent), took)
 	t.recent.add(t.ref, b, &sent.Result, took, kind.replay)
@@ -177,10 +193,19 @@ type Status struct {
 func (t *Target) Status() Status {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	h := &t.throttle
 	return Status{
-		Open: h.resends.isOpen(), OpenSince: h.resends.since, Limit: h.limit, Pace: h.pace.rate, ReplaysAt: h.replayAt,
-		ProbeAt: later(h.fresh.probeAt, h.resends.probeAt), LastOK: h.lastOK, FailingSince: h.failingSince, LastFailure: h.lastFailure, ramping: h.limit < h.slots,
+		Open:         h.resends.isOpen(),
+		OpenSince:    h.resends.since,
+		Limit:        h.limit,
+		Pace:         h.pace.rate,
+		ReplaysAt:    h.replayAt,
+		ProbeAt:      later(h.fresh.probeAt, h.resends.probeAt),
+		LastOK:       h.lastOK,
+		FailingSince: h.failingSince,
+		LastFailure:  h.lastFailure,
+		ramping:      h.limit < h.slots,
 		ResponseTime: h.responseTime,
 	}
 }
@@ -192,6 +217,7 @@ func (t *Target) AttemptEnded() <-chan struct{} { return t.ended.Wait() }
 func (t *Target) ProbeNow(now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	for _, b := range []*breaker{&t.throttle.fresh, &t.throttle.resends} {
 		if b.isOpen() {
 			b.probeAt = now

@@ -29,7 +29,7 @@ type throttle struct {
 	seed  uint64
 
 	fresh, resends breaker // for new events, and for resends
-	leastFailures  int     // Config.BreakerFailures
+	minFailures    int     // Config.BreakerFailures
 	rateLimiting   bool    // the latest failure was a rate limit
 	lastAlive      time.Time
 	lastOK         time.Time
@@ -50,8 +50,8 @@ type throttle struct {
 }
 
 const (
-	resendFailures = 8
-	resendPatience = time.Second
+	resendFailures    = 8
+	resendGracePeriod = time.Second
 	// newFailures is high enough that a destination which fails every second event never looks down.
 	newFailures = 32
 	// firstLimit lets a new event run beside a resend that hangs.
@@ -62,15 +62,23 @@ const (
 	longProbeMax = time.Minute
 	// rateSlack is how much lateness the next requests may make up for.
 	rateSlack = 15 * time.Millisecond
-	// headStart reserves the turn after a replay for pending deliveries, which would otherwise race all senders of a
-	// job for it. It is below rateSlack, so an idle emitter does not slow the replays.
+
+	// headStart reserves the turn after a replay for pending deliveries, which would otherwise have to race all of a job's
+	// senders for it. It is below rateSlack, so an idle emitter does not slow down the replays.
 	headStart = 5 * time.Millisecond
 )
 
 func newThrottle(cfg Config) throttle {
 	e := cfg.Emitter
 	slots := cmp.Or(max(e.Concurrency, 0), 16)
-	return throttle{retry: e.Retry, seed: cfg.Seed, slots: slots, limit: slots, interval: e.Rate.Interval(), leastFailures: cfg.BreakerFailures}
+	return throttle{
+		retry:       e.Retry,
+		seed:        cfg.Seed,
+		slots:       slots,
+		limit:       slots,
+		interval:    e.Rate.Interval(),
+		minFailures: cfg.BreakerFailures,
+	}
 }
 
 // ticket is the throttle's note about an attempt that it has admitted.
@@ -104,6 +112,7 @@ func (t *throttle) enter(now time.Time, q Request) (admitted ticket, ok bool, ag
 	case now.Before(b.probeAt):
 		return ticket{}, false, b.probeAt
 	}
+
 	b.probing = b.isOpen()
 	t.count(kind, 1)
 	t.takeTurn(now, kind)
@@ -140,10 +149,11 @@ func (t *throttle) leave(now time.Time, a ticket, sent *Sent) {
 	if a.probe {
 		t.breakerOf(kind).probing = false
 	}
+
 	switch {
 	case sent.Fate != Responded, sent.Postponed:
 	case sent.Unsent:
-		t.lastFailure = delivery.Attempt{At: now, Class: sent.Class, Reason: sent.Reason}
+		t.lastFailure = delivery.Attempt{At: now, Class: sent.Class, Cause: sent.Cause, Reason: sent.Reason}
 	default:
 		t.learn(now, a, &sent.Result)
 		took := now.Sub(a.began)
@@ -151,23 +161,32 @@ func (t *throttle) leave(now time.Time, a ticket, sent *Sent) {
 	}
 }
 
-// learn draws the conclusions from a response.
+// learn updates the breakers and the pacer with the destination's response.
 func (t *throttle) learn(now time.Time, a ticket, res *sink.Result) {
 	kind := kinds[a.Kind]
 	limited := !res.OK && RateLimited(res.Class, res.RetryAfter)
 	if !res.OK {
-		t.lastFailure = delivery.Attempt{At: now, Class: res.Class, Status: res.Status, Reason: res.Reason, Body: res.Body}
+		t.lastFailure = delivery.Attempt{
+			At:     now,
+			Class:  res.Class,
+			Status: res.Status,
+			Cause:  res.Cause,
+			Reason: res.Reason,
+			Body:   res.Body,
+		}
 	}
+
 	if limited && kind.replay && !kind.forced {
 		t.replayAt = later(t.replayAt, now.Add(RetryDelay(t.retry, t.seed, 1, res.RetryAfter)))
 	}
+
 	switch {
 	case limited && !t.breakerOf(kind).isOpen():
 		if a.setsPace() && t.pace.limited(now, a.Key) {
 			t.rateLimiting = true
 			t.open(now, &t.fresh, &t.resends)
 		}
-	case limited || !res.OK && !Rejected(res.Class):
+	case limited || (!res.OK && !Rejected(res.Class)):
 		t.rateLimiting = limited
 		t.failed(now, a)
 		if !limited && res.Status != 0 { // it has passed the destination's rate limit
@@ -177,46 +196,53 @@ func (t *throttle) learn(now time.Time, a ticket, res *sink.Result) {
 		t.succeeded(now, res.OK)
 		t.pace.accepted(now)
 	}
+
 	t.nextAt = later(t.nextAt, t.pace.pauseTo)
 }
 
-// succeeded notes that the destination has judged a batch, and whether it took it.
-func (t *throttle) succeeded(now time.Time, took bool) {
+// succeeded notes that the destination is up, because it has either accepted or explicitly rejected a batch.
+func (t *throttle) succeeded(now time.Time, accepted bool) {
 	t.limit = min(t.limit+1, t.slots)
 	if t.fresh.isOpen() {
 		t.limit = min(firstLimit, t.slots)
 	}
+
 	t.fresh = breaker{}
 	t.resends = breaker{}
 	t.lastAlive = now
 	t.failingSince = time.Time{}
-	if took {
+	if accepted {
 		t.lastOK = now
 	}
 }
 
+// failed counts a failed attempt, and opens the breakers once there have been enough in a row.
 func (t *throttle) failed(now time.Time, a ticket) {
-	if t.lastAlive.After(a.began) { // so the destination is up
+	// The destination is up if it has handled another attempt since this one began.
+	if t.lastAlive.After(a.began) {
 		return
 	}
+
 	kind := kinds[a.Kind]
 	t.failingSince = cmp.Or(t.failingSince, now)
 	if b := t.breakerOf(kind); a.probe && b.isOpen() {
 		t.pause(now, b)
 	}
+
 	t.resends.failures++
-	if t.resends.failures >= max(resendFailures, t.leastFailures) && now.Sub(t.lastAlive) >= resendPatience {
+	if t.resends.failures >= max(resendFailures, t.minFailures) && now.Sub(t.lastAlive) >= resendGracePeriod {
 		t.open(now, &t.resends)
 	}
 	if kind.resend {
 		return
 	}
-	enough := newFailures
+
+	threshold := newFailures
 	if kind.final { // each failure loses events
-		enough = resendFailures
+		threshold = resendFailures
 	}
 	t.fresh.failures++
-	if t.fresh.failures >= max(enough, t.leastFailures) {
+	if t.fresh.failures >= max(threshold, t.minFailures) {
 		t.open(now, &t.fresh, &t.resends)
 	}
 }
@@ -230,14 +256,15 @@ func (t *throttle) open(now time.Time, breakers ...*breaker) {
 	}
 }
 
-// pause sets the time of the next probe. The pauses grow like the backoff, up to probeMax. That limit grows from
-// ten minutes into an outage, to longProbeMax after an hour. A destination that rate-limits is not down, so it stays.
+// pause sets the time of the next probe. The pauses grow like the backoff, up to probeMax. Ten minutes into an outage that
+// limit starts to grow too, and it reaches longProbeMax after an hour. It stays at probeMax while the destination is
+// rate-limiting, because the destination is not down then.
 func (t *throttle) pause(now time.Time, b *breaker) {
-	most := probeMax
+	maxPause := probeMax
 	if b.isOpen() && !t.rateLimiting {
-		most = min(max(probeMax, now.Sub(b.since)/60), longProbeMax)
+		maxPause = min(max(probeMax, now.Sub(b.since)/60), longProbeMax)
 	}
-	b.pause(now, now.Add(min(Backoff(t.retry, t.seed, b.pauses+1), most)))
+	b.pause(now, now.Add(min(Backoff(t.retry, t.seed, b.pauses+1), maxPause)))
 }
 
 // RateLimited reports whether a failed attempt asks the sender to slow down.

@@ -40,6 +40,7 @@ func newAWS(s *Sink, cfg Config) (a *awsSignIn, err error) {
 	if a.spec.RoleARN == "" {
 		return a, nil
 	}
+
 	if a.spec.STSURL == "" {
 		endpoint, err := sts.NewDefaultEndpointResolverV2().ResolveEndpoint(context.Background(), sts.EndpointParameters{Region: &a.spec.Region})
 		if err != nil {
@@ -47,16 +48,20 @@ func newAWS(s *Sink, cfg Config) (a *awsSignIn, err error) {
 		}
 		a.spec.STSURL = endpoint.URI.String()
 	}
+
 	a.sts, err = newIssuer(s, cfg, "STS", a.spec.STSURL)
 	return a, err
 }
 
+// credential returns the AWS keys for signing a request: those of the spec or of the node, or those of a role assumed with
+// them.
 func (a *awsSignIn) credential(ctx context.Context, t *target) (*credential, error) {
 	keys := &credential{keyID: a.spec.AccessKeyID, secretKey: a.spec.SecretAccessKey, token: a.spec.SessionToken}
 	externalID := a.spec.ExternalID
 	if err := a.sink.expand(ctx, t, &keys.keyID, &keys.secretKey, &keys.token, &externalID); err != nil {
 		return nil, err
 	}
+
 	usesNodeRole := a.spec.AccessKeyID == ""
 	switch {
 	case !keys.usable():
@@ -68,6 +73,7 @@ func (a *awsSignIn) credential(ctx context.Context, t *target) (*credential, err
 	case a.sts == nil:
 		return keys, nil
 	}
+
 	inputs := strings.Join([]string{keys.keyID, keys.secretKey, keys.token, externalID}, "\x00")
 	x := a.sts.newExchange(t)
 	return a.sink.credentials.get(ctx, a.sts.name, inputs, func(ctx context.Context) (_ *credential, err error) {
@@ -80,26 +86,35 @@ func (a *awsSignIn) credential(ctx context.Context, t *target) (*credential, err
 	})
 }
 
-// nodeKeys follows the SDK's default chain. Only the node's environment chooses its addresses, which are often private,
-// so deny_private does not apply. The SDK's error stays out, because it may quote the output of a credential process.
+// nodeKeys gets the node's own credentials from the SDK's default chain. deny_private does not apply, because only the
+// node's environment chooses the addresses, and they are often private. The SDK's error is not passed on, because it may
+// quote the output of a credential process.
 func (a *awsSignIn) nodeKeys(ctx context.Context) (*credential, error) {
 	cfg, transport, err := awsconfig.Load(ctx, a.spec.Region)
 	if err != nil {
 		return nil, errors.New("the node's AWS configuration is invalid")
 	}
 	defer transport.CloseIdleConnections()
+
 	keys, err := cfg.Credentials.Retrieve(ctx)
 	if err != nil {
 		return nil, errors.New("the node finds no AWS credentials of its own")
 	}
-	got := &credential{keyID: keys.AccessKeyID, secretKey: keys.SecretAccessKey, token: keys.SessionToken, life: signin.AssumedLife}
+
+	got := &credential{
+		keyID:     keys.AccessKeyID,
+		secretKey: keys.SecretAccessKey,
+		token:     keys.SessionToken,
+		life:      signin.AssumedLife,
+	}
 	if keys.CanExpire {
 		got.life = lifeUntil(keys.Expires)
 	}
 	return got, nil
 }
 
-// lifeUntil takes the zero time for an unknown expiry. It trusts this node's clock, as every signature for AWS does.
+// lifeUntil returns the time until expiry, or an assumed lifetime if expiry is zero. It trusts this node's clock, as every
+// AWS signature does.
 func lifeUntil(expiry time.Time) time.Duration {
 	if expiry.IsZero() {
 		return signin.AssumedLife
@@ -115,13 +130,18 @@ var stsCodes = []string{
 func (a *awsSignIn) assumeRole(ctx context.Context, x *exchange, keys *credential, externalID string) (*credential, error) {
 	x.secrets.hide("[session token]", keys.token)
 	client := sts.New(sts.Options{
-		Region: a.spec.Region, BaseEndpoint: &a.spec.STSURL, HTTPClient: x.client(), Retryer: aws.NopRetryer{},
-		Credentials: credentials.NewStaticCredentialsProvider(keys.keyID, keys.secretKey, keys.token),
+		Region:       a.spec.Region,
+		BaseEndpoint: &a.spec.STSURL,
+		HTTPClient:   x.client(),
+		Retryer:      aws.NopRetryer{},
+		Credentials:  credentials.NewStaticCredentialsProvider(keys.keyID, keys.secretKey, keys.token),
 	})
+
 	in := &sts.AssumeRoleInput{RoleArn: &a.spec.RoleARN, RoleSessionName: new("penstock")}
 	if externalID != "" {
 		in.ExternalId = &externalID
 	}
+
 	out, err := client.AssumeRole(ctx, in)
 	if rejected, ok := errors.AsType[smithy.APIError](err); ok {
 		if slices.Contains(stsCodes, rejected.ErrorCode()) {
@@ -132,6 +152,7 @@ func (a *awsSignIn) assumeRole(ctx context.Context, x *exchange, keys *credentia
 	if err != nil || out.Credentials == nil {
 		return nil, x.failure("", "")
 	}
+
 	got := &credential{
 		keyID:     aws.ToString(out.Credentials.AccessKeyId),
 		secretKey: aws.ToString(out.Credentials.SecretAccessKey),
@@ -144,6 +165,7 @@ func (a *awsSignIn) assumeRole(ctx context.Context, x *exchange, keys *credentia
 	return got, nil
 }
 
+// authorize signs req with AWS Signature Version 4.
 func (a *awsSignIn) authorize(t *target, req *http.Request) error {
 	sum := sha256.New()
 	if err := copyBody(sum, req); err != nil {
@@ -159,12 +181,18 @@ func (a *awsSignIn) authorize(t *target, req *http.Request) error {
 		sent = strictPath(req.URL)
 		req.URL.RawPath = httpbinding.EscapePath(req.URL.Path, false)
 	}
+
 	// A signer caches its derived key by the key's id, so one that was kept would miss a corrected secret.
 	signer := v4.NewSigner(func(o *v4.SignerOptions) { o.DisableURIPathEscaping = isS3 })
-	keys := aws.Credentials{AccessKeyID: t.credential.keyID, SecretAccessKey: t.credential.secretKey, SessionToken: t.credential.token}
+	keys := aws.Credentials{
+		AccessKeyID:     t.credential.keyID,
+		SecretAccessKey: t.credential.secretKey,
+		SessionToken:    t.credential.token,
+	}
 	if err := signer.SignHTTP(req.Context(), keys, req, bodyHash, a.spec.Service, a.spec.Region, time.Now()); err != nil {
 		return fmt.Errorf("sign the request: %w", err)
 	}
+
 	req.URL.RawPath = sent
 	t.hideAuthorization(req.Header)
 	return nil
@@ -180,7 +208,7 @@ func strictPath(u *url.URL) string {
 	return strings.Join(segments, "/")
 }
 
-// rejects knows that AWS reports a bad signature with 403, and S3 a bad session token with 400.
+// rejects implements signIn. AWS reports a bad signature with 403, and S3 reports a bad session token with 400.
 func (*awsSignIn) rejects(status int, head string) bool {
 	// Only XML escapes the values that it quotes. In any other body, these tags could come from an event.
 	isXML := strings.HasPrefix(strings.TrimSpace(head), "<")

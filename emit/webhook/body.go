@@ -17,8 +17,8 @@ type body struct {
 	users atomic.Int32
 }
 
-// bodyMost is the capacity of the largest buffer that returns to the pool.
-const bodyMost = 1 << 20
+// maxPooledBody is the capacity of the largest buffer that returns to the pool.
+const maxPooledBody = 1 << 20
 
 var bodies = sync.Pool{New: func() any { return new(body) }}
 
@@ -31,7 +31,7 @@ func newBody() *body {
 }
 
 func (b *body) release() {
-	if b.users.Add(-1) == 0 && cap(b.text) <= bodyMost {
+	if b.users.Add(-1) == 0 && cap(b.text) <= maxPooledBody {
 		bodies.Put(b)
 	}
 }
@@ -53,12 +53,14 @@ var errBodyClosed = errors.New("the body of the request is closed")
 func (r *bodyReader) Read(p []byte) (int, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if r.body == nil {
 		return 0, errBodyClosed
 	}
 	if r.at == len(r.body.text) {
 		return 0, io.EOF
 	}
+
 	n := copy(p, r.body.text[r.at:])
 	r.at += n
 	return n, nil

@@ -11,10 +11,10 @@ import (
 
 	"penstock/emit/sink"
 	"penstock/internal/delivery"
-	"penstock/internal/filter"
-	"penstock/internal/foreign"
+	"penstock/internal/expr"
 	"penstock/internal/mutant"
 	"penstock/internal/spec"
+	"penstock/internal/untrusted"
 )
 
 const (
@@ -22,7 +22,7 @@ const (
 	maxClassifiedBytes = 256 << 10
 
 	// A body that the expression does not need is read only to quote it and to reuse the connection, within these limits.
-	drainedBytes = sink.BodyKept + foreign.Lookahead
+	drainedBytes = sink.BodyKept + untrusted.Lookahead
 	drainTime    = time.Second
 )
 
@@ -32,9 +32,9 @@ var (
 )
 
 // readResponse reads and closes the body. cancel must end the request.
-func (s *Sink) readResponse(resp *http.Response, cancel context.CancelFunc) filter.Response {
+func (s *Sink) readResponse(resp *http.Response, cancel context.CancelFunc) expr.Response {
 	defer resp.Body.Close()
-	response := filter.Response{Status: resp.StatusCode, Header: resp.Header}
+	response := expr.Response{Status: resp.StatusCode, Header: resp.Header}
 	if resp.ContentLength == 0 {
 		return response
 	}
@@ -64,7 +64,7 @@ func (s *Sink) readResponse(resp *http.Response, cancel context.CancelFunc) filt
 
 // judge turns a response into the result of its attempt. ctx must not have the attempt's timeout, because a response that
 // came just in time must still be classified.
-func (s *Sink) judge(ctx context.Context, t *target, response filter.Response) sink.Result {
+func (s *Sink) judge(ctx context.Context, t *target, response expr.Response) sink.Result {
 	result := sink.Result{Status: response.Status}
 	if s.classifier == nil && isSuccess(response.Status) && !s.quoteSuccess {
 		result.OK = true
@@ -95,7 +95,7 @@ func (s *Sink) judge(ctx context.Context, t *target, response filter.Response) s
 }
 
 // classOf returns the class of a response, which is ClassNone for a success, and what to add to its reason.
-func (s *Sink) classOf(ctx context.Context, t *target, response filter.Response, usual delivery.Class) (delivery.Class, string) {
+func (s *Sink) classOf(ctx context.Context, t *target, response expr.Response, usual delivery.Class) (delivery.Class, string) {
 	// The sink has chosen the credential, so the events are not at fault, whatever the expression says.
 	if s.signIn != nil && usual != delivery.ClassRateLimited && s.signIn.rejects(response.Status, string(response.Body)) {
 		return delivery.ClassAuth, ""
@@ -121,7 +121,7 @@ func (s *Sink) classOf(ctx context.Context, t *target, response filter.Response,
 }
 
 // evaluate runs webhook.classify, after waiting for a turn so that large bodies cannot take the CPU from other channels.
-func (s *Sink) evaluate(ctx context.Context, t *target, response filter.Response) (class delivery.Class, decided bool, err error) {
+func (s *Sink) evaluate(ctx context.Context, t *target, response expr.Response) (class delivery.Class, decided bool, err error) {
 	if s.takeTurn != nil {
 		endTurn, err := s.takeTurn(ctx)
 		if err != nil {
@@ -131,10 +131,10 @@ func (s *Sink) evaluate(ctx context.Context, t *target, response filter.Response
 	}
 
 	// The literal values of the spec stay as they are, because a header such as "X-Mode: error" would change the verdict.
-	var secrets *foreign.Scrubber
+	var secrets *untrusted.Scrubber
 	response.Redact = func(text string) string {
 		if secrets == nil {
-			secrets = new(foreign.Scrubber)
+			secrets = new(untrusted.Scrubber)
 			t.addSecretsTo(secrets)
 		}
 		return secrets.Replace(text)

@@ -34,7 +34,9 @@ func (c conn) Read(p []byte) (int, error) { return c.responses.Read(p) }
 func (c conn) ReadFrom(r io.Reader) (int64, error) {
 	buffer := copyBuffers.Get().(*[copyBytes]byte)
 	defer copyBuffers.Put(buffer)
-	return io.CopyBuffer(struct{ io.Writer }{c.Conn}, r, buffer[:]) // hides the ReadFrom that would ignore the buffer
+
+	// Wrap the connection to hide its own ReadFrom, which would ignore the buffer.
+	return io.CopyBuffer(struct{ io.Writer }{c.Conn}, r, buffer[:])
 }
 
 // dialer opens the connections of one sink.
@@ -47,12 +49,16 @@ type dialer struct {
 	lookUp      func(ctx context.Context, network, host string) ([]netip.Addr, error)
 }
 
-// newDialer leaves the proxy's own address unchecked, because only the node's configuration can set it.
+// newDialer returns the dialer for a webhook's connections. DenyPrivate does not apply to the proxy's own address, because
+// only the node's configuration can set it.
 func newDialer(cfg Config, timeout time.Duration) dialer {
 	d := dialer{
-		network: cmp.Or(cfg.Network, vnet.OS), Dialer: &net.Dialer{Timeout: min(connectTimeout, timeout), KeepAlive: 15 * time.Second},
-		proxy: cfg.Proxy, denyPrivate: cfg.Webhook.DenyPrivate, lookUp: net.DefaultResolver.LookupNetIP,
-		forwards: cfg.Proxy != nil && canBeForwarded(cfg.Webhook),
+		network:     cmp.Or(cfg.Network, vnet.OS),
+		Dialer:      &net.Dialer{Timeout: min(connectTimeout, timeout), KeepAlive: 15 * time.Second},
+		proxy:       cfg.Proxy,
+		denyPrivate: cfg.Webhook.DenyPrivate,
+		lookUp:      net.DefaultResolver.LookupNetIP,
+		forwards:    cfg.Proxy != nil && canBeForwarded(cfg.Webhook),
 	}
 	if d.denyPrivate && d.proxy == nil {
 		d.Control = denyPrivate
@@ -76,12 +82,16 @@ func (d dialer) with(config *tls.Config) func(ctx context.Context, network, addr
 	return func(ctx context.Context, _, address string) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, d.Timeout)
 		defer cancel()
+
 		c, err := d.dial(ctx, address)
-		if err == nil && config != nil {
-			c, err = d.handshake(ctx, c, config, address)
-		}
 		if err != nil {
 			return nil, err
+		}
+
+		if config != nil {
+			if c, err = d.handshake(ctx, c, config, address); err != nil {
+				return nil, err
+			}
 		}
 		return newConn(c), nil
 	}
@@ -91,6 +101,7 @@ func (d dialer) with(config *tls.Config) func(ctx context.Context, network, addr
 func (d dialer) handshake(ctx context.Context, tcp net.Conn, config *tls.Config, address string) (net.Conn, error) {
 	config = config.Clone()
 	config.ServerName, _, _ = net.SplitHostPort(address) // the dial has accepted the address
+
 	c := tls.Client(tcp, config)
 	err := c.HandshakeContext(ctx)
 	if err == context.DeadlineExceeded {

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"penstock/internal/foreign"
+	"penstock/internal/untrusted"
 	"penstock/plugin/signin"
 )
 
@@ -23,13 +23,13 @@ type credential struct {
 	// formerToken may still be valid, so the scrubber hides it too.
 	formerToken string
 
-	secrets     foreign.Scrubber
+	secrets     untrusted.Scrubber
 	secretsOnce sync.Once
 }
 
 // scrubber hides the credential. All attempts share it, because the issuer chooses how long a token is, and
 // encoding a long one in all its forms is costly.
-func (c *credential) scrubber() *foreign.Scrubber {
+func (c *credential) scrubber() *untrusted.Scrubber {
 	c.secretsOnce.Do(func() {
 		c.secrets.Add(redacted, c.token)
 		c.secrets.Add(redacted, c.formerToken)

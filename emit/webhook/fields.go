@@ -21,6 +21,7 @@ func resolveFields(texts map[string]string, read func(ref string) (string, error
 	if len(texts) == 0 {
 		return nil, nil
 	}
+
 	var all []field
 	for _, pointer := range slices.Sorted(maps.Keys(texts)) {
 		value, err := secret.Replace(texts[pointer], read)
@@ -40,6 +41,7 @@ func withFields(e *event.Event, fields []field) ([]byte, error) {
 	if e.DataKind != event.DataJSON {
 		return nil, fmt.Errorf("webhook.fields: the data %w", event.ErrNoObject)
 	}
+
 	text := e.Data
 	for _, f := range fields {
 		var err error

@@ -41,7 +41,7 @@ func denyPrivate(_, address string, _ syscall.RawConn) error {
 
 func public(a netip.Addr) bool {
 	a = a.WithZone("").Unmap()
-	if !a.IsGlobalUnicast() || a.IsPrivate() || a.Is6() && !globalIPv6.Contains(a) {
+	if !a.IsGlobalUnicast() || a.IsPrivate() || (a.Is6() && !globalIPv6.Contains(a)) {
 		return false
 	}
 	for _, p := range special {

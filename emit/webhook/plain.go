@@ -72,8 +72,8 @@ func appendDataArray(dst []byte, b *sink.Batch) []byte {
 	return append(dst, ']')
 }
 
-// deliverEach sends each event in a request of its own, in order. It is for a batch that was closed before the spec
-// came to need single events, or by another emitter: a batch keeps its members, also as a dead letter, and could otherwise
+// deliverEach sends each event in a request of its own, in order. It handles a batch that was formed before the spec
+// required single events, or by another emitter. A batch keeps its members even as a dead letter, so it could otherwise
 // never be delivered.
 //
 // It stops at the first failure other than poison, so that no event overtakes another: even a rejected one is retried if
@@ -83,17 +83,26 @@ func (s *Sink) deliverEach(ctx context.Context, b *sink.Batch) sink.Result {
 	var failed sink.Result
 	sent := false
 	failures := map[uint64]sink.Failure{}
+
 	for i, d := range b.Deliveries {
 		result := s.send(ctx, single(b, i), deadline)
-		sent = sent || !result.Unsent && !result.NotMade
+		sent = sent || (!result.Unsent && !result.NotMade)
 		if result.OK {
 			continue
 		}
 		if i == 0 && result.Class != delivery.ClassPoison && result.Class != delivery.ClassPermanent {
 			return result // as if the batch were one request
 		}
+
 		failed = result
-		failures[d.Seq] = sink.Failure{Class: result.Class, Reason: result.Reason, Body: result.Body, Status: result.Status, RetryAfter: result.RetryAfter}
+		failures[d.Seq] = sink.Failure{
+			Class:      result.Class,
+			Cause:      result.Cause,
+			Reason:     result.Reason,
+			Body:       result.Body,
+			Status:     result.Status,
+			RetryAfter: result.RetryAfter,
+		}
 		if result.Class != delivery.ClassPoison {
 			for _, rest := range b.Deliveries[i+1:] {
 				failures[rest.Seq] = sink.Failure{Class: delivery.ClassTransient, Reason: delivery.NothingSent + "an earlier event of its batch failed"}
@@ -101,6 +110,7 @@ func (s *Sink) deliverEach(ctx context.Context, b *sink.Batch) sink.Result {
 			break
 		}
 	}
+
 	if len(failures) == 0 {
 		return sink.Result{OK: true}
 	}
@@ -113,7 +123,9 @@ func (s *Sink) deliverEach(ctx context.Context, b *sink.Batch) sink.Result {
 // single returns a batch of delivery i alone. It has an id of its own, because a receiver could otherwise drop all
 // but the first as duplicates.
 func single(b *sink.Batch, i int) *sink.Batch {
-	one, seq := *b, b.Deliveries[i].Seq
+	seq := b.Deliveries[i].Seq
+
+	one := *b
 	one.ID = fmt.Sprintf("%s-%d", b.ID, seq)
 	one.First, one.Last = seq, seq
 	one.Deliveries = b.Deliveries[i : i+1]

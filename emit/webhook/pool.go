@@ -20,7 +20,9 @@ const rotationGrace = time.Minute
 const (
 	// connectTimeout bounds a dial with its TLS handshake, unless webhook.timeout is shorter.
 	connectTimeout = 10 * time.Second
-	// idleTimeout is below the 5 s of Node and Apache, because a request that crosses their close fails.
+
+	// idleTimeout is below the 5 s keep-alive timeout of Node and Apache, because a request fails if the server closes the
+	// connection just as it is sent.
 	idleTimeout = 4 * time.Second
 	// maxAge is how long a connection gets new requests. A busy one would otherwise never follow a DNS change.
 	maxAge = time.Minute
@@ -50,16 +52,20 @@ type pool struct {
 func newPool(cfg Config, timeout time.Duration) *pool {
 	concurrency := cmp.Or(max(cfg.Concurrency, 0), 16)
 	dialer := newDialer(cfg, timeout)
-	return &pool{refs: cfg.Webhook.TLS, dialer: dialer, transport: &http.Transport{
-		Proxy:                  dialer.forwardingProxy,
-		DialContext:            dialer.with(nil),
-		MaxConnsPerHost:        concurrency,
-		MaxIdleConns:           concurrency,
-		MaxIdleConnsPerHost:    concurrency,
-		IdleConnTimeout:        idleTimeout,
-		MaxResponseHeaderBytes: 64 << 10,
-		DisableCompression:     true,
-	}}
+	return &pool{
+		refs:   cfg.Webhook.TLS,
+		dialer: dialer,
+		transport: &http.Transport{
+			Proxy:                  dialer.forwardingProxy,
+			DialContext:            dialer.with(nil),
+			MaxConnsPerHost:        concurrency,
+			MaxIdleConns:           concurrency,
+			MaxIdleConnsPerHost:    concurrency,
+			IdleConnTimeout:        idleTimeout,
+			MaxResponseHeaderBytes: 64 << 10,
+			DisableCompression:     true,
+		},
+	}
 }
 
 // transportFor returns a transport that uses the given PEM texts. Attempts that are running on the previous
@@ -67,9 +73,11 @@ func newPool(cfg Config, timeout time.Duration) *pool {
 func (p *pool) transportFor(pems spec.WebhookTLS) (*http.Transport, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if time.Since(p.renewed) >= maxAge {
 		p.renew()
 	}
+
 	if !p.loaded || pems != p.pems {
 		config, err := p.tlsConfig(pems)
 		if err != nil {
@@ -82,6 +90,7 @@ func (p *pool) transportFor(pems spec.WebhookTLS) (*http.Transport, error) {
 		p.renew()
 		p.transport.DialTLSContext = p.dialer.with(config)
 	}
+
 	p.loaded = true
 	p.pems = pems
 	p.invalidSince = time.Time{}
@@ -99,10 +108,12 @@ func (p *pool) renew() {
 func (p *pool) noteAttempt(failed bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if !failed {
 		p.failures = 0
 		return
 	}
+
 	p.failures++
 	if p.failures >= renewFailures && time.Since(p.renewedEarly) >= renewPause {
 		p.renew()
@@ -113,7 +124,10 @@ func (p *pool) noteAttempt(failed bool) {
 // tlsConfig decides by the references which parts are required, so that an empty file is an error and never
 // means the system's roots.
 func (p *pool) tlsConfig(pems spec.WebhookTLS) (*tls.Config, error) {
-	config := &tls.Config{}
+	// A quiet webhook opens a connection for nearly every event, and resuming halves the cost of that. The sessions belong
+	// to this configuration, so none outlives the CA or the client certificate that it was made with.
+	config := &tls.Config{ClientSessionCache: tls.NewLRUClientSessionCache(1)}
+
 	if p.refs.CA != "" {
 		config.RootCAs = x509.NewCertPool()
 		if p.withSystemRoots {
@@ -125,6 +139,7 @@ func (p *pool) tlsConfig(pems spec.WebhookTLS) (*tls.Config, error) {
 			return nil, errors.New("webhook.tls.ca contains no PEM certificate")
 		}
 	}
+
 	if p.refs.Cert != "" {
 		pair, err := tls.X509KeyPair([]byte(pems.Cert), []byte(pems.Key))
 		if err != nil {

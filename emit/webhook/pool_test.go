@@ -73,3 +73,41 @@ func TestOwnCAAndClientCertificateRotate(t *testing.T) {
 	require.Contains(t, s.Deliver(t.Context(), c).Reason, "unknown authority", "open connections do not outlive their CA")
 	require.Empty(t, seenAs(), "the reason is not given twice")
 }
+
+func TestANewConnectionResumesItsTLSSessionUnlessTheCertificatesHaveChanged(t *testing.T) {
+	for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
+		server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Connection", "close")
+			w.WriteHeader(http.StatusTooManyRequests) // Only a failure reports the body.
+			fmt.Fprintf(w, "%s resumed=%t", r.TLS.PeerCertificates[0].DNSNames[0], r.TLS.DidResume)
+		}))
+		server.TLS = &tls.Config{ClientAuth: tls.RequireAnyClientCert, MaxVersion: version}
+		server.Config.ErrorLog = log.New(io.Discard, "", 0)
+		server.StartTLS()
+		defer server.Close()
+
+		dir := t.TempDir()
+		write := func(name, text string) string {
+			require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+			return "${file:" + filepath.Join(dir, name) + "}"
+		}
+		ca := pemOf("CERTIFICATE", server.Certificate().Raw)
+		oldCert, oldKey := selfSigned(t, "old")
+		s := newSink(t, server.URL, func(c *Config) {
+			c.Webhook.TLS = spec.WebhookTLS{CA: write("ca", ca), Cert: write("cert", oldCert), Key: write("key", oldKey)}
+		})
+		seenAs := func() string { return s.Deliver(t.Context(), sinktest.Batch("c", "1")).Body.For(true) }
+
+		require.Equal(t, "old resumed=false", seenAs())
+		require.Equal(t, "old resumed=true", seenAs())
+
+		newCert, newKey := selfSigned(t, "new")
+		write("cert", newCert)
+		write("key", newKey)
+		require.Equal(t, "new resumed=false", seenAs())
+		require.Equal(t, "new resumed=true", seenAs())
+
+		write("ca", ca+oldCert)
+		require.Equal(t, "new resumed=false", seenAs())
+	}
+}

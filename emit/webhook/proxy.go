@@ -25,15 +25,17 @@ type Proxy struct {
 // 10.0.0.0/8 matches a URL that has such an address. The error does not quote the URL.
 func ParseProxy(address string, except []string) (*Proxy, error) {
 	u, err := url.Parse(address)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.Path != "" && u.Path != "/" || u.RawQuery+u.Fragment != "" {
+	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Hostname() == "" || (u.Path != "" && u.Path != "/") || u.RawQuery+u.Fragment != "" {
 		return nil, errors.New("want http://HOST:PORT or https://HOST:PORT, with special characters of a password percent-encoded")
 	}
+
 	p := &Proxy{tls: u.Scheme == "https", user: u.User, except: except}
 	port := "80"
 	if p.tls {
 		port = "443"
 	}
 	p.address = net.JoinHostPort(u.Hostname(), cmp.Or(u.Port(), port))
+
 	if u.User != nil {
 		password, _ := u.User.Password()
 		p.authorization = "Basic " + base64.StdEncoding.EncodeToString([]byte(u.User.Username()+":"+password))
@@ -56,8 +58,9 @@ func (p *Proxy) forHost(host string) *Proxy {
 			return address.Unmap() == ip.Unmap()
 		}
 		name := strings.ToLower(strings.TrimPrefix(entry, "."))
-		return host == name || notIP != nil && strings.HasSuffix(host, "."+name)
+		return host == name || (notIP != nil && strings.HasSuffix(host, "."+name))
 	}
+
 	if p == nil || slices.ContainsFunc(p.except, matches) {
 		return nil
 	}

@@ -48,8 +48,14 @@ const (
 func (t target) request(ctx context.Context, b *sink.Batch, several *body) (*http.Request, *sink.Result) {
 	header, text, err := t.content(b, several)
 	if err != nil {
-		return nil, &sink.Result{Unsent: true, Class: delivery.ClassPoison, Reason: delivery.NothingSent + err.Error()}
+		return nil, &sink.Result{
+			Unsent: true,
+			Class:  delivery.ClassPoison,
+			Cause:  delivery.CauseRequest,
+			Reason: delivery.NothingSent + err.Error(),
+		}
 	}
+
 	for name, value := range b.Request(0).Headers {
 		header.Set(name, value)
 	}
@@ -57,6 +63,7 @@ func (t target) request(ctx context.Context, b *sink.Batch, several *body) (*htt
 		header.Set(name, value)
 	}
 	setTrace(header, b.Trace())
+
 	now := time.Now()
 	header.Set(HeaderID, messageID(b))
 	header.Set(HeaderTimestamp, strconv.FormatInt(now.Unix(), 10))
@@ -66,11 +73,13 @@ func (t target) request(ctx context.Context, b *sink.Batch, several *body) (*htt
 	if header.Get("User-Agent") == "" {
 		header.Set("User-Agent", "Penstock")
 	}
+
 	if t.spec.SignsLikeSender() {
 		setAttribute(header, t.scheme.ID, b.Event(0).ID)
 		setAttribute(header, t.scheme.Type, b.Event(0).Type)
 	}
 	signature.Sign(t.scheme, t.keys, header, text, now)
+
 	for name, values := range header {
 		for _, v := range values {
 			if !validHeaderValue(v) {
@@ -78,6 +87,7 @@ func (t target) request(ctx context.Context, b *sink.Batch, several *body) (*htt
 			}
 		}
 	}
+
 	pooled := b.Several() && len(text) > oneWrite
 	if b.Several() && !pooled {
 		text = bytes.Clone(text)
@@ -89,10 +99,12 @@ func (t target) request(ctx context.Context, b *sink.Batch, several *body) (*htt
 	if err != nil {
 		return nil, &sink.Result{Class: delivery.ClassPermanent, Reason: "the URL is not usable"}
 	}
+
 	if pooled {
 		req.GetBody = func() (io.ReadCloser, error) { return several.reader(), nil }
 		req.Body = several.reader()
 	}
+
 	req.URL.RawQuery = escapeQuery(req.URL.RawQuery)
 	preventResend(header)
 	req.Header = header
@@ -135,6 +147,7 @@ func fitsBinaryMode(header http.Header) bool {
 	if strings.HasPrefix(contentType, "application/cloudevents") {
 		return false
 	}
+
 	size := 0
 	for name, values := range header {
 		size += len(name) + len(values[0]) + len(": \r\n")
@@ -154,6 +167,7 @@ func encode(b *sink.Batch, mode string, several *body) (http.Header, []byte) {
 		}
 		return http.Header{"Content-Type": {structuredType}}, e.AppendStructured(make([]byte, 0, e.StructuredSize()))
 	}
+
 	several.text = event.AppendBatchJSON(several.text, b.Events())
 	return http.Header{"Content-Type": {batchType}}, several.text
 }

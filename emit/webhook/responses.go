@@ -24,7 +24,7 @@ type responseReader struct {
 	body    int64  // bytes to pass on behind the line
 	next    part   // what follows them
 
-	// of the current response
+	// These fields describe the current response.
 	bodyless, chunked bool
 	length            int64
 }
@@ -50,11 +50,13 @@ func (a *responseReader) Read(p []byte) (int, error) {
 			return 0, err
 		}
 	}
+
 	if len(a.line) > 0 {
 		n := copy(p, a.line)
 		a.line = a.line[n:]
 		return n, nil
 	}
+
 	n, err := a.in.Read(p[:min(int64(len(p)), a.body)])
 	a.body -= int64(n)
 	return n, err
@@ -67,10 +69,12 @@ func (a *responseReader) readLine() error {
 		}
 		a.next = statusLine
 	}
+
 	line, err := a.in.ReadSlice('\n')
 	if len(line) == 0 {
 		return err
 	}
+
 	if !a.midLine {
 		a.advance(bytes.TrimRight(line, "\r\n"))
 	}
@@ -114,7 +118,8 @@ func (a *responseReader) advance(line []byte) {
 		a.next = chunkSize
 	case a.next == chunkSize:
 		size, _, _ := bytes.Cut(line, []byte(";"))
-		a.body, a.next = number(size, 16), chunkEnd
+		a.body = number(size, 16)
+		a.next = chunkEnd
 		if a.body == 0 {
 			a.next = trailerLine
 		}
@@ -130,7 +135,8 @@ func (a *responseReader) noteHeader(line []byte) {
 	}
 }
 
-// number returns the largest length if the text is malformed. All later bytes then pass, for net/http to judge.
+// number parses a length. If the text is malformed, it returns the largest length, so that all later bytes are passed on
+// for net/http to judge.
 func number(text []byte, base int) int64 {
 	n, err := strconv.ParseUint(string(bytes.TrimSpace(text)), base, 63)
 	if err != nil {

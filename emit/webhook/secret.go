@@ -9,10 +9,10 @@ import (
 
 	"penstock/emit/sink"
 	"penstock/event"
-	"penstock/internal/foreign"
 	"penstock/internal/secret"
 	"penstock/internal/signature"
 	"penstock/internal/spec"
+	"penstock/internal/untrusted"
 )
 
 // Secrets reads the secrets that a spec refers to.
@@ -38,13 +38,14 @@ type target struct {
 	scheme     spec.Scheme
 }
 
-// scrub takes in the destination's words. It also hides literal values of the URL, the headers and the fields,
-// because only admins may read those.
-func (t *target) scrub(text string) foreign.Text {
+// scrub removes secrets from text that came from the destination. It also hides literal values of the URL, the headers and
+// the fields, because only admins may read those.
+func (t *target) scrub(text string) untrusted.Text {
 	if text == "" {
-		return foreign.Text{}
+		return untrusted.Text{}
 	}
-	var s foreign.Scrubber
+
+	var s untrusted.Scrubber
 	if u, err := url.Parse(t.url); err == nil {
 		u.Path, u.RawPath = "", "" // viewers can read it
 		s.Add(redacted, u.String())
@@ -52,22 +53,26 @@ func (t *target) scrub(text string) foreign.Text {
 	for _, value := range t.headers {
 		s.Add(redacted, value)
 	}
+
 	for _, f := range t.fields {
 		sent := event.AppendQuoted(nil, f.value) // a response that quotes the body as a string escapes this once more
 		s.Add(redacted, f.value)
 		s.Add(redacted, string(sent[1:len(sent)-1]))
 	}
-	if t.proxy != nil && t.proxy.user != nil { // its error page may quote a forwarded request
+
+	// The proxy's error page may quote a forwarded request, including its credentials.
+	if t.proxy != nil && t.proxy.user != nil {
 		password, _ := t.proxy.user.Password()
 		s.Add(redacted, password)
 		s.Add(redacted, strings.TrimPrefix(t.proxy.authorization, "Basic "))
 	}
+
 	t.addSecretsTo(&s)
 	return s.Scrub(text, sink.BodyKept)
 }
 
 // addSecretsTo adds the values of the spec's references, and the credential.
-func (t *target) addSecretsTo(s *foreign.Scrubber) {
+func (t *target) addSecretsTo(s *untrusted.Scrubber) {
 	if t.credential != nil {
 		s.Also = t.credential.scrubber()
 	}
@@ -86,18 +91,21 @@ func (s *Sink) resolve(ctx context.Context) (t target, err error) {
 	t.scheme = s.spec.SignatureScheme()
 	t.batches = s.batches
 	t.proxy = s.pool.dialer.proxy
+
 	read := func(ref string) (string, error) {
 		value, err := s.secrets.Read(ctx, ref)
 		t.hide(ref, value)
 		return value, err
 	}
+
 	t.url, err = secret.Replace(s.spec.URL, func(ref string) (string, error) {
 		value, err := read(ref)
-		return foreign.InURL(value), err
+		return untrusted.InURL(value), err
 	})
 	if err != nil {
 		return t, err
 	}
+
 	for i, ref := range s.spec.Secrets {
 		value, err := secret.Replace(ref, read)
 		if err != nil {
@@ -109,6 +117,7 @@ func (s *Sink) resolve(ctx context.Context) (t target, err error) {
 		}
 		t.keys = append(t.keys, key)
 	}
+
 	t.headers = make(map[string]string, len(s.spec.Headers))
 	for name, text := range s.spec.Headers {
 		if t.headers[name], err = secret.Replace(text, read); err != nil {
@@ -118,9 +127,11 @@ func (s *Sink) resolve(ctx context.Context) (t target, err error) {
 			return t, fmt.Errorf("header %s of the webhook: its secret contains a line break or another control character", name)
 		}
 	}
+
 	if t.fields, err = resolveFields(s.spec.Fields, read); err != nil {
 		return t, err
 	}
+
 	pems := s.spec.TLS
 	for _, field := range []*string{&pems.CA, &pems.Cert, &pems.Key} {
 		if *field, err = secret.Replace(*field, func(ref string) (string, error) { return s.secrets.Read(ctx, ref) }); err != nil {

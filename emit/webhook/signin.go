@@ -11,14 +11,14 @@ import (
 
 	"penstock/emit/sink"
 	"penstock/internal/delivery"
-	"penstock/internal/foreign"
 	"penstock/internal/secret"
 	"penstock/internal/spec"
+	"penstock/internal/untrusted"
 	"penstock/internal/vfs"
 	"penstock/plugin/signin"
 )
 
-// signIn is a way to prove to the destination who sends: OAuth2, or AWS Signature V4.
+// signIn is a way to authenticate to the destination: OAuth2 or AWS Signature V4.
 type signIn interface {
 	// credential returns the credential for one attempt. It reads the spec's references through t.
 	credential(ctx context.Context, t *target) (*credential, error)
@@ -28,7 +28,8 @@ type signIn interface {
 	rejects(status int, head string) bool
 }
 
-// prepareSignIn needs the node's proxy in cfg, because the token server may have another route than the destination.
+// prepareSignIn sets up OAuth 2 or AWS authentication if the webhook uses either. It needs the node's proxy in cfg, because
+// the token server may have another route than the destination.
 func (s *Sink) prepareSignIn(cfg Config) (err error) {
 	switch w := cfg.Webhook; {
 	case w.OAuth2 != nil:
@@ -59,7 +60,7 @@ func withoutCredentials(err error) sink.Result {
 		// This is the normal end of a token at some providers, so it must not use up a retry.
 		return sink.Result{NotMade: true, Class: delivery.ClassTransient, Reason: err.Error()}
 	}
-	return sink.Result{Class: delivery.ClassAuth, Reason: err.Error(), Body: foreign.In(err)}
+	return sink.Result{Class: delivery.ClassAuth, Reason: err.Error(), Body: untrusted.In(err)}
 }
 
 // expand replaces the references in each text, and notes their values for the scrubber.
@@ -88,8 +89,8 @@ func (t *target) hide(name, value string) {
 	t.secrets[name] = value
 }
 
-// issuer is a server that issues credentials: a token server, or STS. Its requests take the same care as those to the
-// destination, but have none of the webhook's headers.
+// issuer is a server that issues credentials: a token server or STS. Requests to it have the same safeguards as those to
+// the destination, but none of the webhook's headers.
 type issuer struct {
 	name string // for reasons
 	sink *Sink
@@ -101,8 +102,10 @@ func newIssuer(s *Sink, cfg Config, name, address string) (*issuer, error) {
 	if err != nil || u.Host == "" {
 		return nil, fmt.Errorf("the URL of %s must be absolute", name)
 	}
+
 	cfg.Webhook = spec.Webhook{URL: address, DenyPrivate: cfg.Webhook.DenyPrivate, TLS: cfg.Webhook.TLS}
 	cfg.Proxy = cfg.Proxy.forHost(u.Hostname())
+
 	p := newPool(cfg, s.timeout)
 	p.withSystemRoots = true             // a private destination often has a public issuer
 	p.transport.DisableKeepAlives = true // requests are rare, and an idle connection has a timer
@@ -114,7 +117,8 @@ func newIssuer(s *Sink, cfg Config, name, address string) (*issuer, error) {
 type exchange struct {
 	*issuer
 	pems spec.WebhookTLS
-	// secrets has the values to hide in the issuer's words.
+
+	// secrets holds the values to hide in the issuer's responses.
 	secrets target
 
 	status int   // of the response, or 0
@@ -140,18 +144,24 @@ func (x *exchange) RoundTrip(req *http.Request) (*http.Response, error) {
 	req = req.Clone(req.Context())
 	req.Header.Set("User-Agent", "Penstock")
 	x.secrets.hideAuthorization(req.Header)
+
 	transport, err := x.pool.transportFor(x.pems)
 	if err != nil {
 		x.err = err
 		return nil, err
 	}
+
 	resp, err := x.pool.dialer.proxy.roundTrip(transport, req)
 	if err != nil {
-		reason := strings.TrimPrefix(x.sink.networkReason(req.Context(), err), delivery.NothingSent)
+		reason := x.sink.networkReason(req.Context(), err)
+		if proxy, ok := errors.AsType[*proxyError](err); ok {
+			reason = proxy.text
+		}
 		reason = strings.ReplaceAll(reason, "the destination", "the server")
 		x.err = x.secrets.scrub(tlsFault(err)).Quote(&issuerError{"the request to " + x.name + " failed: " + reason, err})
 		return nil, err
 	}
+
 	x.status = resp.StatusCode
 	resp.Body = http.MaxBytesReader(nil, resp.Body, drainedBytes)
 	return resp, nil
@@ -166,6 +176,7 @@ func (x *exchange) failure(code, words string) error {
 	if x.status == 0 {
 		return fmt.Errorf("the request to %s cannot be made", x.name)
 	}
+
 	reason := x.name + " responded with " + statusReason(x.status)
 	switch {
 	case code != "":
@@ -175,11 +186,12 @@ func (x *exchange) failure(code, words string) error {
 	case x.pool.dialer.forwards:
 		reason += " (or the proxy " + x.pool.dialer.proxy.address + " did)"
 	}
+
 	x.secrets.credential = x.sink.credentials.Latest()
 	return x.secrets.scrub(words).Quote(errors.New(reason))
 }
 
-// issuerError has only this node's words in its text.
+// issuerError is a failed request to an issuer. Its text quotes nothing from the response.
 type issuerError struct {
 	text  string
 	cause error
@@ -200,11 +212,13 @@ func copyBody(to io.Writer, req *http.Request) error {
 	if req.GetBody == nil {
 		return nil
 	}
+
 	body, err := req.GetBody()
 	if err != nil {
 		return err
 	}
 	defer body.Close()
+
 	_, err = io.Copy(to, body)
 	return err
 }

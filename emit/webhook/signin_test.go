@@ -71,8 +71,13 @@ func withRole(stsURL string) func(*Config) {
 	return func(c *Config) {
 		c.Secrets = secretValues{"${env:S}": clientSecret}
 		c.Webhook.AWS = &spec.AWS{
-			Service: "lambda", Region: "eu-west-1", AccessKeyID: "BASE", SecretAccessKey: "${env:S}",
-			RoleARN: "arn:aws:iam::1:role/hooks", ExternalID: "tenant", STSURL: stsURL,
+			Service:         "lambda",
+			Region:          "eu-west-1",
+			AccessKeyID:     "BASE",
+			SecretAccessKey: "${env:S}",
+			RoleARN:         "arn:aws:iam::1:role/hooks",
+			ExternalID:      "tenant",
+			STSURL:          stsURL,
 		}
 	}
 }

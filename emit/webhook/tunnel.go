@@ -32,6 +32,7 @@ func (d dialer) tunnel(ctx context.Context, address string) (c net.Conn, err err
 			return nil, &net.OpError{Op: "dial", Net: "tcp", Err: err}
 		}
 	}
+
 	for _, target := range targets {
 		if c, err = d.connect(ctx, target); err == nil || ctx.Err() != nil {
 			break
@@ -40,17 +41,20 @@ func (d dialer) tunnel(ctx context.Context, address string) (c net.Conn, err err
 	return c, err
 }
 
-// publicTargets resolves the host here. The proxy could get another address for the name than the one that was checked.
+// publicTargets resolves the host locally and returns its public addresses. If the proxy resolved the name, it could get a
+// different address from the one that was checked.
 func (d dialer) publicTargets(ctx context.Context, address string) (targets []string, err error) {
 	host, port, _ := net.SplitHostPort(address) // net/http has joined them
 	ips, err := d.lookUp(ctx, "ip", host)
 	if err != nil {
 		return nil, err
 	}
+
 	ips = slices.DeleteFunc(ips, func(ip netip.Addr) bool { return !public(ip) })
 	if len(ips) == 0 {
 		return nil, errPrivate
 	}
+
 	// IPv4 comes first, because this node cannot know whether the proxy has IPv6.
 	slices.SortStableFunc(ips, func(a, b netip.Addr) int { return a.Unmap().BitLen() - b.Unmap().BitLen() })
 	for _, ip := range ips[:min(len(ips), maxTargets)] {
@@ -65,6 +69,7 @@ func (d dialer) dialProxy(ctx context.Context) (net.Conn, error) {
 	if err != nil {
 		return nil, d.proxy.failed("cannot be reached: "+err.Error(), err)
 	}
+
 	if d.proxy.tls {
 		if c, err = d.handshake(ctx, c, &tls.Config{}, d.proxy.address); err != nil {
 			return nil, d.proxy.failed("failed in the TLS handshake, or its certificate is not trusted", err)
@@ -79,6 +84,7 @@ func (d dialer) connect(ctx context.Context, target string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
 	status, err := d.proxy.ask(c, target)
 	switch {
@@ -91,20 +97,28 @@ func (d dialer) connect(ctx context.Context, target string) (net.Conn, error) {
 	default:
 		return c, nil
 	}
+
 	_ = c.Close()
 	return nil, err
 }
 
-// ask sends CONNECT and returns the status. It drops the rest of the response, which could echo the credentials. It can
-// lose no byte of the destination, because in HTTP and TLS the client speaks first.
+// ask sends CONNECT and returns the status. It drops the rest of the response, which could echo the credentials. No bytes
+// from the destination can be lost that way, because in HTTP and TLS the client speaks first.
 func (p *Proxy) ask(c net.Conn, target string) (status int, err error) {
-	req := &http.Request{Method: http.MethodConnect, URL: &url.URL{Opaque: target}, Host: target, Header: http.Header{"User-Agent": {"Penstock"}}}
+	req := &http.Request{
+		Method: http.MethodConnect,
+		URL:    &url.URL{Opaque: target},
+		Host:   target,
+		Header: http.Header{"User-Agent": {"Penstock"}},
+	}
 	if p.authorization != "" {
 		req.Header.Set("Proxy-Authorization", p.authorization)
 	}
+
 	if err := req.Write(c); err != nil {
 		return 0, err
 	}
+
 	resp, err := http.ReadResponse(bufio.NewReader(io.LimitReader(c, drainedBytes)), req)
 	if err != nil {
 		return 0, err
@@ -112,17 +126,17 @@ func (p *Proxy) ask(c net.Conn, target string) (status int, err error) {
 	return resp.StatusCode, nil // closing the body would read from the tunnel
 }
 
-// proxyError means that the proxy gave no connection. Its text has only this node's words, so viewers may read it.
+// proxyError means that the proxy provided no connection. Its text quotes nothing from the proxy, so viewers may read it.
 type proxyError struct {
 	text  string
 	cause error
 }
 
-func (e *proxyError) Error() string { return e.text }
+func (e *proxyError) Error() string { return delivery.NothingSent + e.text }
 func (e *proxyError) Unwrap() error { return e.cause }
 
 func (p *Proxy) failed(what string, cause error) error {
-	return &proxyError{delivery.NothingSent + fmt.Sprintf("the proxy %s %s", p.address, what), cause}
+	return &proxyError{fmt.Sprintf("the proxy %s %s", p.address, what), cause}
 }
 
 // roundTrip sends the request. If its time ends while it still waits for a tunnel, the error names the proxy. p may
@@ -131,6 +145,7 @@ func (p *Proxy) roundTrip(t *http.Transport, req *http.Request) (*http.Response,
 	if p == nil {
 		return t.RoundTrip(req)
 	}
+
 	var connected atomic.Bool
 	ctx := httptrace.WithClientTrace(req.Context(), &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
 	resp, err := t.RoundTrip(req.WithContext(ctx))

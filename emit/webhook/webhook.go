@@ -51,7 +51,7 @@ import (
 
 	"penstock/emit/sink"
 	"penstock/internal/delivery"
-	"penstock/internal/filter"
+	"penstock/internal/expr"
 	"penstock/internal/spec"
 	"penstock/internal/vfs"
 	"penstock/internal/vnet"
@@ -72,7 +72,7 @@ type Config struct {
 	TakeTurn func(context.Context) (end func(), err error)
 	// QuoteSuccess makes the result of a success have the start of the response too, for a test.
 	QuoteSuccess bool
-	// Secrets is required if Webhook has references. Every attempt reads them again.
+	// Secrets is required if Webhook has references. Every attempt asks for their current values.
 	Secrets Secrets
 	// RetryWindow tells the receiver how long to remember ids. It is sent in whole seconds.
 	RetryWindow time.Duration
@@ -89,7 +89,7 @@ type Sink struct {
 	pool    *pool
 	window  []string // the value of HeaderRetryWindow, shared by all requests
 
-	classifier   *filter.Classifier // nil without webhook.classify
+	classifier   *expr.Classifier // nil without webhook.classify
 	takeTurn     func(context.Context) (end func(), err error)
 	quoteSuccess bool
 
@@ -117,20 +117,23 @@ func New(cfg Config) (*Sink, error) {
 		quoteSuccess: cfg.QuoteSuccess,
 	}
 	if cfg.Webhook.Classify != "" {
-		if s.classifier, err = filter.CompileClassifier(cfg.Webhook.Classify); err != nil {
+		if s.classifier, err = expr.CompileClassifier(cfg.Webhook.Classify); err != nil {
 			return nil, fmt.Errorf("webhook: classify: %w", err)
 		}
 	}
+
 	s.batches = cfg.BatchEvents > 1
 	s.window = []string{strconv.FormatInt(int64(cfg.RetryWindow/time.Second), 10)}
 	if s.timeout <= 0 {
 		s.timeout = defaultTimeout
 	}
+
 	s.credentials.Timeout = s.timeout
 	s.credentials.TimeoutCause = errTimeout
 	if err := s.prepareSignIn(cfg); err != nil {
 		return nil, fmt.Errorf("webhook: %w", err)
 	}
+
 	cfg.Proxy = cfg.Proxy.forHost(u.Hostname())
 	s.pool = newPool(cfg, s.timeout)
 	return s, nil
@@ -146,29 +149,34 @@ func (s *Sink) Deliver(ctx context.Context, b *sink.Batch) sink.Result {
 
 // needsSingleEvents includes plain mode without batches, where nothing would tell the destination that an array is a batch.
 func (s *Sink) needsSingleEvents() bool {
-	return s.spec.SingleEventKey() != "" || s.spec.SendsPlainData() && !s.batches
+	return s.spec.SingleEventKey() != "" || (s.spec.SendsPlainData() && !s.batches)
 }
 
 // send makes one request, whose response must arrive by the deadline.
 func (s *Sink) send(attemptCtx context.Context, b *sink.Batch, deadline time.Time) sink.Result {
 	ctx, cancel := context.WithDeadlineCause(attemptCtx, deadline, errTimeout)
 	defer cancel()
+
 	t, err := s.resolve(ctx)
 	if err != nil {
 		return withoutCredentials(err)
 	}
+
 	several := newBody()
 	defer several.release()
 	req, fail := t.request(ctx, b, several)
 	if fail != nil {
 		return *fail
 	}
+
 	if s.signIn != nil {
 		if t, err = s.authorize(ctx, t, req); err != nil {
 			return withoutCredentials(err)
 		}
 	}
-	resp, err := s.pool.dialer.proxy.roundTrip(t.transport, req) // unlike http.Client, this never follows a redirect
+
+	// Unlike http.Client, a round trip never follows a redirect.
+	resp, err := s.pool.dialer.proxy.roundTrip(t.transport, req)
 	if err != nil {
 		s.pool.noteAttempt(true)
 		s.pool.closeIdle()         // the other connections may be dead too
@@ -204,6 +212,7 @@ func (s *Sink) networkReason(ctx context.Context, err error) string {
 	if errors.Is(context.Cause(ctx), errTimeout) {
 		return fmt.Sprintf("no response within %s", s.timeout)
 	}
+
 	var network *net.OpError
 	switch {
 	case ctx.Err() != nil:

@@ -81,7 +81,7 @@ func (r *receiver) last(t *testing.T) request {
 func newSink(t *testing.T, url string, change ...func(*Config)) *Sink {
 	t.Helper()
 	cfg := Config{Webhook: spec.Webhook{URL: url, Timeout: spec.Duration(time.Minute)}, Network: bubble.Network(t)}
-	cfg.Secrets = secret.NewStore(secret.Policy{Dirs: []string{filepath.Dir(t.TempDir())}, Env: []string{"PENSTOCK_TEST_*"}})
+	cfg.Secrets = uncachedSecrets{Dirs: []string{filepath.Dir(t.TempDir())}, Env: []string{"PENSTOCK_TEST_*"}}
 	for _, c := range change {
 		c(&cfg)
 	}
@@ -452,4 +452,11 @@ func TestBadConfigurationIsRejected(t *testing.T) {
 		_, err := New(cfg)
 		require.Error(t, err)
 	}
+}
+
+// uncachedSecrets reads each file anew, so that a test need not wait for a rotation to take effect.
+type uncachedSecrets secret.Policy
+
+func (p uncachedSecrets) Read(ctx context.Context, ref string) (string, error) {
+	return secret.NewStore(secret.Policy(p)).Read(ctx, ref)
 }

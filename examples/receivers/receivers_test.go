@@ -81,7 +81,9 @@ func payment(id string, cents int) event.Event {
 // deliver makes one attempt with Penstock's webhook emitter. It returns the status, or 0 without a response.
 func deliver(t *testing.T, address string, events ...event.Event) int {
 	s, err := webhook.New(webhook.Config{Webhook: spec.Webhook{
-		URL: address, Secrets: []string{otherSecret, secret}, Timeout: spec.Duration(time.Minute),
+		URL:     address,
+		Secrets: []string{otherSecret, secret},
+		Timeout: spec.Duration(time.Minute),
 	}})
 	require.NoError(t, err)
 	defer s.Close()

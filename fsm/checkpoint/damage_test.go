@@ -123,7 +123,8 @@ func TestAPanicOfTheReaderIsNotDamage(t *testing.T) {
 func TestProcessPauseDuringAWriteIsNotAStall(t *testing.T) {
 	watchdogtest.Run(t, func(disk func()) {
 		s, err := Open(filepath.Join(t.TempDir(), "state"), Config{
-			Stall: watchdogtest.Limit, Fatal: func(err error) { t.Errorf("fatal: %v", err) },
+			Stall: watchdogtest.Limit,
+			Fatal: func(err error) { t.Errorf("fatal: %v", err) },
 		})
 		require.NoError(t, err)
 		done := s.watch("a test", 0)

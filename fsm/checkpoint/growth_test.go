@@ -39,9 +39,14 @@ const growthRequest = 20
 
 func newGrower(t testing.TB, m *fsm.Machine, ids uint64) *grower {
 	g := &grower{t: t, m: m, stamp: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC).UnixNano()}
-	c := spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Emitters: []spec.Emitter{
-		{Name: "out", Kind: spec.KindStdout, Stdout: &spec.Stdout{}},
-	}}
+	c := spec.Channel{
+		Name:      "c",
+		Semantics: spec.AtLeastOnce,
+		Order:     spec.OrderNone,
+		Emitters: []spec.Emitter{
+			{Name: "out", Kind: spec.KindStdout, Stdout: &spec.Stdout{}},
+		},
+	}
 	c.ApplyDefaults()
 	c.Dedup.MaxKeys, c.Dedup.OnFull = int(ids), "shorten"
 	require.NoError(t, c.Validate())

@@ -44,7 +44,7 @@ type Config struct {
 const (
 	format       = 1
 	defaultStall = 10 * time.Second
-	lockWait     = time.Second
+	lockTimeout  = time.Second
 	replaceBytes = 8 << 20 // of rows in one transaction of Replace
 )
 
@@ -83,10 +83,12 @@ func Open(path string, cfg Config) (*Store, error) {
 	if cfg.Fatal == nil {
 		cfg.Fatal = func(err error) { panic(err) }
 	}
+
 	// Remove the leftover of an interrupted Replace.
 	if err := cfg.FS.Remove(path + ".new"); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, fmt.Errorf("open checkpoint: %w", err)
 	}
+
 	f, err := openFile(cfg.FS, path)
 	if err != nil {
 		return nil, fmt.Errorf("open checkpoint: %w", err)
@@ -94,17 +96,18 @@ func Open(path string, cfg Config) (*Store, error) {
 	if err := cfg.FS.SyncDir(filepath.Dir(path)); err != nil {
 		return nil, errors.Join(fmt.Errorf("open checkpoint: %w", err), f.release())
 	}
+
 	s := &Store{path: path, cfg: cfg}
 	s.mu.file = f
 	return s, nil
 }
 
-// slowest is the pace, in bytes a second, below which a disk counts as stalled.
-const slowest = 4 << 20
+// minWriteRate is the pace, in bytes a second, below which a disk counts as stalled.
+const minWriteRate = 4 << 20
 
 // watch calls Fatal unless done is called in time. The limit grows with the size of the write.
 func (s *Store) watch(what string, bytes int) (done func()) {
-	limit := s.cfg.Stall + time.Duration(bytes)*time.Second/slowest
+	limit := s.cfg.Stall + time.Duration(bytes)*time.Second/minWriteRate
 	return watchdog.Start(limit, func() {
 		s.cfg.Fatal(fmt.Errorf("checkpoint: %s has taken longer than %s", what, limit))
 	}).Stop
@@ -119,28 +122,33 @@ func (s *Store) Write(head []byte, rows []fsm.Row) error {
 	return err
 }
 
-// lacksSpace also goes by the text, because bbolt does not wrap the errors that it meets while its file grows.
+// lacksSpace reports whether err means a full disk. It also checks the text, because bbolt does not wrap the errors from
+// growing its file.
 func lacksSpace(err error) bool {
 	ends := func(cause error) bool { return strings.HasSuffix(err.Error(), ": "+cause.Error()) }
 	return err != nil && (vfs.IsNoSpace(err) || ends(syscall.ENOSPC) || ends(syscall.EDQUOT))
 }
 
+// write stores the rows and the head in one transaction. It returns fsm.ErrNoSpace without writing if they might not fit.
 func (s *Store) write(head []byte, rows []fsm.Row) error {
 	size := 0
 	for i := range rows {
 		size += len(rows[i].Key) + len(rows[i].Value)
 	}
 	defer s.watch("a write", size)()
+
 	f, err := s.acquire()
 	if err != nil {
 		return err
 	}
 	defer func() { _ = f.release() }()
+
 	if s.cfg.FreeSpace != nil {
 		if need := f.growth(int64(len(rows)), int64(size)); need > 0 && need > s.cfg.FreeSpace() {
 			return fmt.Errorf("%w: it may need %d more bytes, but only %d are free beyond the space reserved for the log", fsm.ErrNoSpace, need, s.cfg.FreeSpace())
 		}
 	}
+
 	err = f.db.Update(func(tx *bolt.Tx) error {
 		for _, r := range rows {
 			if err := putRow(tx, r); err != nil {
@@ -161,6 +169,7 @@ func putRow(tx *bolt.Tx, r fsm.Row) error {
 	if err != nil {
 		return err
 	}
+
 	if r.Value == nil {
 		return b.Delete(r.Key)
 	}
@@ -173,6 +182,7 @@ func (s *Store) Replace(head []byte, rows func(yield func(fsm.Row) bool)) error 
 	if err := s.cfg.FS.Remove(next); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("replace checkpoint: %w", err)
 	}
+
 	f, err := openFile(s.cfg.FS, next)
 	if err != nil {
 		return fmt.Errorf("replace checkpoint: %w", err)
@@ -180,6 +190,7 @@ func (s *Store) Replace(head []byte, rows func(yield func(fsm.Row) bool)) error 
 	if err := s.fill(f, head, rows); err != nil {
 		return errors.Join(fmt.Errorf("replace checkpoint: %w", err), f.release())
 	}
+
 	s.mu.Lock()
 	old := s.mu.file
 	if old == nil {
@@ -195,6 +206,7 @@ func (s *Store) Replace(head []byte, rows func(yield func(fsm.Row) bool)) error 
 	if err != nil {
 		return errors.Join(fmt.Errorf("replace checkpoint: %w", err), f.release())
 	}
+
 	return old.release()
 }
 
@@ -204,6 +216,7 @@ func (s *Store) fill(f *file, head []byte, rows func(yield func(fsm.Row) bool)) 
 	if err != nil {
 		return err
 	}
+
 	size := 0
 	rows(func(r fsm.Row) bool {
 		// bbolt keeps the value until the commit, and rows reuses it.
@@ -211,9 +224,12 @@ func (s *Store) fill(f *file, head []byte, rows func(yield func(fsm.Row) bool)) 
 		if err = putRow(tx, r); err != nil {
 			return false
 		}
-		if size += len(r.Key) + len(r.Value); size < replaceBytes {
+
+		size += len(r.Key) + len(r.Value)
+		if size < replaceBytes {
 			return true
 		}
+
 		size = 0
 		if err = s.commit(tx); err != nil {
 			return false
@@ -227,6 +243,7 @@ func (s *Store) fill(f *file, head []byte, rows func(yield func(fsm.Row) bool)) 
 		}
 		return err
 	}
+
 	if err := tx.Bucket(bucketMeta).Put(keyHead, head); err != nil {
 		return errors.Join(err, tx.Rollback())
 	}
@@ -244,6 +261,7 @@ func (s *Store) Close() error {
 	f := s.mu.file
 	s.mu.file = nil
 	s.mu.Unlock()
+
 	if f == nil {
 		return nil
 	}
@@ -254,6 +272,7 @@ func (s *Store) Close() error {
 func (s *Store) CheckFile() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.mu.file == nil {
 		return nil
 	}
@@ -266,6 +285,7 @@ func (s *Store) CheckFile() error {
 func (s *Store) acquire() (*file, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.mu.file == nil {
 		return nil, errors.New("checkpoint is closed")
 	}
@@ -287,15 +307,15 @@ type file struct {
 // Free pages count only if they are plentiful, because large values need contiguous ones.
 func (f *file) growth(rows, bytes int64) int64 {
 	used, free, page := f.pages()
-	need := min(rows, used) + 2*(bytes/page) + spareFew
+	need := min(rows, used) + 2*(bytes/page) + overheadPages
 	if free >= 4*need {
 		return 0
 	}
 	return need * page
 }
 
-// spareFew is an allowance, in pages, for branch and metadata pages.
-const spareFew = 32
+// overheadPages is an allowance, in pages, for branch and metadata pages.
+const overheadPages = 32
 
 // pages returns the used and free page counts and the page size. Info must run inside a transaction, because
 // it reads the memory map and would crash if a concurrent write remapped it.
@@ -317,6 +337,7 @@ func (s *Store) Size(unsaved int64) (used, growth int64) {
 		return 0, 0
 	}
 	defer func() { _ = f.release() }()
+
 	pages, _, page := f.pages()
 	return pages * page, f.growth(pages, unsaved)
 }
@@ -332,6 +353,7 @@ func (f *file) release() error {
 	f.mu.holders--
 	last := f.mu.holders == 0
 	f.mu.Unlock()
+
 	if !last {
 		return nil
 	}
@@ -342,6 +364,7 @@ func openFile(fsys vfs.FS, path string) (_ *file, err error) {
 	if err := verify(fsys, path); err != nil {
 		return nil, err
 	}
+
 	var raw *os.File
 	defer func() {
 		// After a panic, closing bbolt may block forever. Closing the raw file releases its lock.
@@ -350,8 +373,11 @@ func openFile(fsys vfs.FS, path string) (_ *file, err error) {
 		}
 	}()
 	defer catch(path, &err)
+
 	db, err := bolt.Open(path, 0o600, &bolt.Options{
-		Timeout: lockWait, NoFreelistSync: true, FreelistType: bolt.FreelistMapType,
+		Timeout:        lockTimeout,
+		NoFreelistSync: true,
+		FreelistType:   bolt.FreelistMapType,
 		OpenFile: func(name string, flag int, perm os.FileMode) (f *os.File, err error) {
 			raw, err = fsys.OpenMapped(name, flag, perm)
 			return raw, err
@@ -363,9 +389,11 @@ func openFile(fsys vfs.FS, path string) (_ *file, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
+
 	if err := checkFormat(db); err != nil {
 		return nil, errors.Join(fmt.Errorf("%s: %w", path, err), db.Close())
 	}
+
 	f := &file{db: db, raw: raw}
 	f.mu.holders = 1
 	return f, nil
@@ -383,6 +411,7 @@ func checkFormat(db *bolt.DB) error {
 	if err != nil {
 		return err
 	}
+
 	if have == nil {
 		return db.Update(func(tx *bolt.Tx) error {
 			b, err := tx.CreateBucket(bucketMeta)
@@ -392,6 +421,7 @@ func checkFormat(db *bolt.DB) error {
 			return b.Put(keyFormat, binary.LittleEndian.AppendUint32(nil, format))
 		})
 	}
+
 	if len(have) != 4 {
 		return fmt.Errorf("%w: format of %d bytes", ErrDamaged, len(have))
 	}

@@ -28,6 +28,7 @@ func (s *Store) View() (fsm.View, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	v, err := openView(s.path, f)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("view checkpoint: %w", err), f.release())
@@ -46,6 +47,7 @@ func openView(path string, f *file) (_ *view, err error) {
 		}
 	}()
 	defer catch(path, &err)
+
 	meta := tx.Bucket(bucketMeta)
 	if meta == nil {
 		return nil, fmt.Errorf("%w: %s: the metadata bucket is missing", ErrDamaged, path)
@@ -58,25 +60,27 @@ func (v *view) Head() []byte { return v.head }
 
 // Rows implements fsm.View. Buckets are named by the table's number, so their order is that of the tables.
 func (v *view) Rows(f func(fsm.Row) error) (err error) {
-	inside := false
+	// A panic in bbolt means damage, but one in the callback is a bug and must propagate.
+	inCallback := false
 	defer func() {
 		switch p := recover(); {
 		case p == nil:
-		case inside:
-			panic(p) // a bug of f
+		case inCallback:
+			panic(p)
 		default:
 			err = panicked(v.path, p)
 		}
 	}()
+
 	for t := 1; t < 256; t++ {
 		b := v.tx.Bucket([]byte{byte(t)})
 		if b == nil {
 			continue
 		}
 		err := b.ForEach(func(k, value []byte) error {
-			inside = true
+			inCallback = true
 			err := f(fsm.Row{Table: byte(t), Key: k, Value: value})
-			inside = false
+			inCallback = false
 			return err
 		})
 		if err != nil {

@@ -32,12 +32,18 @@ func AppendSpans(dst []byte, spans []Span) []byte {
 // ReadSpans is the inverse of AppendSpans. It fails r on empty or unordered spans.
 func ReadSpans(r *wire.Reader) []Span {
 	spans := make([]Span, 0, r.Count(4))
-	last, next, stamp := uint64(0), uint64(0), int64(0)
+	var last, next uint64
+	var stamp int64
 	for range cap(spans) {
-		x := Span{Position: event.Position{Index: last + r.Uint(), Ordinal: r.Uint32()}, Count: r.Uint32(), Stamp: stamp + r.Int()}
+		x := Span{
+			Position: event.Position{Index: last + r.Uint(), Ordinal: r.Uint32()},
+			Count:    r.Uint32(),
+			Stamp:    stamp + r.Int(),
+		}
 		if r.Err() != nil {
 			return nil
 		}
+
 		if x.Index != last {
 			next = 0
 		}
@@ -45,11 +51,13 @@ func ReadSpans(r *wire.Reader) []Span {
 			r.Fail("span of %d events at %s", x.Count, x.Position)
 			return nil
 		}
+
 		last = x.Index
 		next = uint64(x.Ordinal) + uint64(x.Count)
 		stamp = x.Stamp
 		spans = append(spans, x)
 	}
+
 	if len(spans) == 0 {
 		return nil
 	}

@@ -17,7 +17,7 @@ import (
 //	cluster-init    | id [16] | key [32] | name s |
 //	request         | the events, docs/internals/format/request.md, up to the end |
 //	channel-put     | if_version n | discard b | spec s |
-//	channel-delete  | name s | discard b |
+//	channel-delete  | name s | discard b | if_index n | if_version n |
 //	tick            | |
 //	assign          | count n | { channel n | emitter n | node s | if_epoch n } ... |
 //	outcomes        | channel n | emitter n | epoch n | node s | count n | outcome ... |        see outcome.go
@@ -110,7 +110,9 @@ func appendAssignments(dst []byte, items []Assignment) []byte {
 func readAssignments(r *wire.Reader) (items []Assignment) {
 	for range r.Count(4) {
 		items = append(items, Assignment{
-			EmitterRef: readEmitterRef(r), Node: r.String(maxName), IfEpoch: r.Uint(),
+			EmitterRef: readEmitterRef(r),
+			Node:       r.String(maxName),
+			IfEpoch:    r.Uint(),
 		})
 	}
 	return items
@@ -122,6 +124,7 @@ func (c AuditIntent) Append(dst []byte) []byte {
 	for _, s := range [...]string{c.Actor, c.Action, c.Reason, c.RequestID} {
 		dst = wire.AppendString(dst, cutText(s, maxText))
 	}
+
 	dst = wire.AppendUint(dst, uint64(len(c.Targets)))
 	for _, t := range c.Targets {
 		dst = wire.AppendString(dst, cutText(t, maxText))

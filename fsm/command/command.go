@@ -71,8 +71,8 @@ type Outcomes struct {
 }
 
 // Carry copies old events that are still needed to the end of the log, so that old segments can be deleted
-// (DESIGN 4.8). It covers consecutive events of one channel. Their positions, ids, order and delivery state
-// do not change.
+// (docs/internals/design.md#carrying). It covers consecutive events of one channel. Their positions, ids, order and
+// delivery state do not change.
 type Carry struct {
 	ChannelIndex uint64
 	First        uint64 // sequence number
@@ -160,6 +160,7 @@ func Split(b []byte) (Kind, []byte, error) {
 	if len(b) < 2 {
 		return 0, nil, fmt.Errorf("decode command: %w: %d bytes", ErrMalformed, len(b))
 	}
+
 	k := Kind(b[0])
 	if k < KindClusterInit || k > LastKind || b[1] != version {
 		return 0, nil, fmt.Errorf("decode command: kind %d version %d: %w", b[0], b[1], ErrUnknown)
@@ -173,6 +174,7 @@ func Decode(b []byte) (Command, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	r := wire.NewReader(body)
 	c := kinds[k].decode(&r)
 	if err := r.Done(); err != nil {

@@ -27,48 +27,124 @@ func samples() map[string]Command {
 		"assign": Assign{Items: []Assignment{
 			{EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Node: "n1", IfEpoch: 3}, {EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 1 << 40}, IfEpoch: 128},
 		}},
-		"verdicts": Verdicts{Node: "n2", Items: []VerdictRange{{
-			EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Epoch: 4, First: 200, Last: 900,
-			Selected: []uint64{200, 201, 700}, Failed: []uint64{201},
-		}}},
+		"verdicts": Verdicts{
+			Node: "n2",
+			Items: []VerdictRange{{
+				EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8},
+				Epoch:      4,
+				First:      200,
+				Last:       900,
+				Selected:   []uint64{200, 201, 700},
+				Failed:     []uint64{201},
+			}},
+		},
 		"handover": Handover{Items: []Assignment{{EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Node: "n3", IfEpoch: 300}}},
-		"outcomes": Outcomes{EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Epoch: 4, Node: "n2", Outcomes: []Outcome{
-			{First: 1, Last: 1, Kind: delivery.Delivered, Attempts: 1, At: 1_700_000_000_000_000_000, Status: 200},
-			{First: 2, Last: 3, Kind: delivery.Failed, Attempts: 2, At: -1, Class: delivery.ClassTransient, Status: 503, Reason: "busy"},
-			{First: 4, Last: 5, Kind: delivery.Dead, Attempts: 9, At: 5, Class: delivery.ClassPermanent, Status: 410, Reason: "gone",
-				Positions: []event.Position{p(1000, 4), p(1002, 0)}, Batch: [16]byte{1, 2, 3}},
-			{First: 6, Last: 6, Kind: delivery.Poison, Class: delivery.ClassPoison, Positions: []event.Position{p(1002, 1)}},
-			{First: 7, Last: 7, Kind: delivery.Lost, Class: delivery.ClassAuth, Status: 401},
-			{First: 8, Last: 8, Kind: delivery.Attempted},
-			{First: 4, Last: 4, Kind: delivery.Replayed, Attempts: 1},
-			{First: 5, Last: 5, Kind: delivery.ReplayFailed, Attempts: 1},
-			{First: 6, Last: 6, Kind: delivery.Discarded, Reason: "não é preciso"},
-		}},
-		"source-request": SourceRequest{Source: 7, Epoch: 4, After: 1, ID: 1 << 63, Checkpoint: []byte("lsn"), Body: []byte("\x01an event batch"),
-			Offsets: []PartitionOffset{{"orders/0", event.SourceOffset{Position: 300, Record: 2, Closed: true}}}},
+		"outcomes": Outcomes{
+			EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8},
+			Epoch:      4,
+			Node:       "n2",
+			Outcomes: []Outcome{
+				{First: 1, Last: 1, Kind: delivery.Delivered, Attempts: 1, At: 1_700_000_000_000_000_000, Status: 200},
+				{First: 2, Last: 3, Kind: delivery.Failed, Attempts: 2, At: -1, Class: delivery.ClassTransient, Status: 503, Reason: "busy"},
+				{
+					First:     4,
+					Last:      5,
+					Kind:      delivery.Dead,
+					Attempts:  9,
+					At:        5,
+					Class:     delivery.ClassPermanent,
+					Status:    410,
+					Reason:    "gone",
+					Positions: []event.Position{p(1000, 4), p(1002, 0)},
+					Batch:     [16]byte{1, 2, 3},
+				},
+				{First: 6, Last: 6, Kind: delivery.Poison, Class: delivery.ClassPoison, Positions: []event.Position{p(1002, 1)}},
+				{First: 7, Last: 7, Kind: delivery.Lost, Class: delivery.ClassAuth, Status: 401},
+				{First: 8, Last: 8, Kind: delivery.Attempted},
+				{First: 4, Last: 4, Kind: delivery.Replayed, Attempts: 1},
+				{First: 5, Last: 5, Kind: delivery.ReplayFailed, Attempts: 1},
+				{First: 6, Last: 6, Kind: delivery.Discarded, Reason: "não é preciso"},
+			},
+		},
+		"source-request": SourceRequest{
+			Source:     7,
+			Epoch:      4,
+			After:      1,
+			ID:         1 << 63,
+			Checkpoint: []byte("lsn"),
+			Body:       []byte("\x01an event batch"),
+			Offsets:    []PartitionOffset{{"orders/0", event.SourceOffset{Position: 300, Record: 2, Closed: true}}},
+		},
 		"source-forget": SourceForget{Source: 7, Revision: 3},
-		"carry": Carry{ChannelIndex: 7, First: 40, Old: 9,
-			Spans: []Span{{p(5, 6), 2, 1_700_000_000_000_000_000}, {p(5, 9), 1, 1_700_000_000_000_000_000}, {p(1<<33, 0), 300, -1}}, Body: []byte("\x01an event batch")},
+		"carry": Carry{
+			ChannelIndex: 7,
+			First:        40,
+			Old:          9,
+			Spans:        []Span{{p(5, 6), 2, 1_700_000_000_000_000_000}, {p(5, 9), 1, 1_700_000_000_000_000_000}, {p(1<<33, 0), 300, -1}},
+			Body:         []byte("\x01an event batch"),
+		},
 		"removed-nodes": RemovedNodes{Names: []string{"n4", "prod-2"}},
 		"source-gap":    SourceGap{Source: 7, Epoch: 2, Revision: 3, Text: "offsets 5 to 9 are gone"},
 		"gap-decision":  GapDecision{Source: 7, Revision: 4, Skip: true},
+		"cancel":        Cancel{EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, SpecVersion: 2, CalendarRevision: 3, Deadline: 1e18, Seqs: []uint64{5, 300}},
 		"purge":         Purge{EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Last: 300},
 		"dedup-bound":   DedupBound{Bytes: 1 << 30},
+		"calendar":      Calendar{Stamp: 1_700_000_000_000_000_000, Wall: 1_700_007_200_000_000_000, Stopped: true},
 		"yield":         Yield{Index: 1 << 40},
-		"audit-intent": AuditIntent{ID: id, Actor: "ops", Action: "dlq.replay", Reason: "fixed", RequestID: "r-1",
-			Targets: []string{"a", "b"}},
+		"audit-intent": AuditIntent{
+			ID:        id,
+			Actor:     "ops",
+			Action:    "dlq.replay",
+			Reason:    "fixed",
+			RequestID: "r-1",
+			Targets:   []string{"a", "b"},
+		},
 		"audit-outcome": AuditOutcome{ID: id, Result: "success", Detail: "2 delivered"},
 		"feature":       Feature{Level: 1},
 		"emitter-pause": EmitterPause{EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Paused: true},
-		"job-start": JobStart{ID: id, EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Target: 9, FromLog: true, Force: true, NewIDs: true,
-			Type: "order.*", Error: "4xx", Since: 1_700_000_000_000_000_000, FromIndex: 300, Interval: 10_000_000},
-		"job-move":    JobMove{ID: id, EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Seqs: []uint64{5, 299}, Body: []byte("\x01an event batch")},
-		"job-control": JobControl{ID: id, State: JobPaused},
-		"job-progress": JobProgress{ID: id, Epoch: 4, Node: "n2", From: 5, Next: 300, Resolved: []uint64{5, 299}, JobResults: JobResults{
-			Delivered: 2, Failed: 3, Skipped: 4, Gone: 5, Failures: []JobFailure{{p(1000, 4), 3, 410, "gone"}}, Blocked: []uint64{1 << 63},
-		}},
-		"replay-claim": ReplayClaim{EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Epoch: 4, Node: "n2", ID: id, Scheduled: true, Force: true,
-			Seqs: []uint64{1, 5, 1 << 40}},
+		"job-start": JobStart{
+			ID:         id,
+			EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8},
+			Target:     9,
+			FromLog:    true,
+			Force:      true,
+			NewIDs:     true,
+			Type:       "order.*",
+			Error:      "4xx",
+			Since:      1_700_000_000_000_000_000,
+			FromIndex:  300,
+			Interval:   10_000_000,
+		},
+		"restore-begin":   RestoreBegin{Spec: []byte(`{"name":"orders"}`), ID: id, Total: 300, AllowReorder: true, Paused: []string{"mail"}},
+		"restore-request": RestoreRequest{ID: id, Offset: 299, Body: []byte("\x01an event batch")},
+		"job-move":        JobMove{ID: id, EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Seqs: []uint64{5, 299}, Body: []byte("\x01an event batch")},
+		"job-control":     JobControl{ID: id, State: JobPaused},
+		"job-progress": JobProgress{
+			ID:       id,
+			Epoch:    4,
+			Node:     "n2",
+			From:     5,
+			Next:     300,
+			Resolved: []uint64{5, 299},
+			JobResults: JobResults{
+				Delivered: 2,
+				Failed:    3,
+				Skipped:   4,
+				Gone:      5,
+				TooEarly:  6,
+				Failures:  []JobFailure{{p(1000, 4), 3, 410, "gone"}},
+				Blocked:   []uint64{1 << 63},
+			},
+		},
+		"replay-claim": ReplayClaim{
+			EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8},
+			Epoch:      4,
+			Node:       "n2",
+			ID:         id,
+			Scheduled:  true,
+			Force:      true,
+			Seqs:       []uint64{1, 5, 1 << 40},
+		},
 		"replay-release": ReplayRelease{EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Epoch: 4, Node: "n2", ID: id, Seqs: []uint64{300}},
 		"discard":        Discard{EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Intent: id, Seqs: []uint64{4, 5}},
 	}
@@ -94,7 +170,12 @@ func TestGoldenCommandsDecodeForEver(t *testing.T) {
 
 func TestGoldenStartOfAMoveTaskDecodesForEver(t *testing.T) {
 	want := JobStart{
-		ID: [16]byte{1}, EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Target: 8, Interval: 1e9, Move: true, Destination: "R",
+		ID:          [16]byte{1},
+		EmitterRef:  delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8},
+		Target:      8,
+		Interval:    1e9,
+		Move:        true,
+		Destination: "R",
 	}
 	b := golden(t, "job-start-move", Encode(want))
 	got, err := Decode(b)
@@ -113,8 +194,14 @@ func TestGoldenEntryDecodesForEver(t *testing.T) {
 
 func TestGoldenResultsDecodeForEver(t *testing.T) {
 	request := RequestResult{
-		Status: OK, Index: 1000, FirstOrdinal: 5, Count: 3, Accepted: 1, Duplicates: 2, Poisoned: 1,
-		Dups: []Dup{{Ordinal: 6, Of: event.Position{Index: 9, Ordinal: 1}}, {Ordinal: 7, Of: event.Position{Index: 1000, Ordinal: 5}, Conflict: true}},
+		Status:       OK,
+		Index:        1000,
+		FirstOrdinal: 5,
+		Count:        3,
+		Accepted:     1,
+		Duplicates:   2,
+		Poisoned:     1,
+		Dups:         []Dup{{Ordinal: 6, Of: event.Position{Index: 9, Ordinal: 1}}, {Ordinal: 7, Of: event.Position{Index: 1000, Ordinal: 5}, Conflict: true}},
 	}
 	gotRequest, err := DecodeRequestResult(golden(t, "result-request", request.Append(nil)))
 	require.NoError(t, err)
@@ -129,9 +216,12 @@ func TestGoldenResultsDecodeForEver(t *testing.T) {
 	plain, err := DecodePlainResult(golden(t, "result-plain", PlainResult{Status: TooMany, Message: "no"}.Append(nil)))
 	require.NoError(t, err)
 	require.Equal(t, PlainResult{Status: TooMany, Message: "no"}, plain)
-	letters := LettersResult{Status: NoSuchIntent, States: []delivery.LetterState{
-		delivery.LetterOpen, delivery.LetterNotFound, delivery.LetterResolved, delivery.LetterInProgress, delivery.LetterExhausted, delivery.LetterForbidden,
-	}}
+	letters := LettersResult{
+		Status: NoSuchIntent,
+		States: []delivery.LetterState{
+			delivery.LetterOpen, delivery.LetterNotFound, delivery.LetterResolved, delivery.LetterInProgress, delivery.LetterExhausted, delivery.LetterForbidden,
+		},
+	}
 	gotLetters, err := DecodeLettersResult(golden(t, "result-letters", letters.Append(nil)))
 	require.NoError(t, err)
 	require.Equal(t, letters, gotLetters)
@@ -156,7 +246,7 @@ func TestUnknownKindsAndVersionsAreUnknownNotMalformed(t *testing.T) {
 func TestTruncatedOrExtendedEncodingsAreMalformed(t *testing.T) {
 	for name, c := range samples() {
 		b := Encode(c)
-		if c.Kind() == KindRequest || c.Kind() == KindSourceRequest || c.Kind() == KindJobMove {
+		if c.Kind() == KindRequest || c.Kind() == KindSourceRequest || c.Kind() == KindJobMove || c.Kind() == KindRestoreRequest {
 			continue // its body is opaque
 		}
 		for n := range b {

@@ -8,15 +8,15 @@ import (
 	"penstock/fsm/internal/wire"
 )
 
-// The entry frame. Constants of the format: they never change.
+// These constants are part of the entry format and must never change.
 const (
 	entryMagic   = 0xE7 // differs from zero and from every command kind
 	entryVersion = 1
 	entryHead    = 10 + binary.MaxVarintLen32
 )
 
-// Entry is the payload of one Raft log entry: the stamp of the leader's clock (DESIGN 4.15) and the commands,
-// in order.
+// Entry is the payload of one Raft log entry: the stamp of the leader's clock (docs/internals/design.md#time) and the
+// commands, in order.
 type Entry struct {
 	Stamp    int64 // unix nanoseconds
 	Commands [][]byte
@@ -33,6 +33,7 @@ func AppendEntry(dst []byte, stamp int64, commands [][]byte) []byte {
 	for _, c := range commands {
 		size += binary.MaxVarintLen32 + len(c)
 	}
+
 	dst = append(slices.Grow(dst, size), entryMagic, entryVersion)
 	dst = wire.AppendWord(dst, uint64(stamp))
 	dst = wire.AppendUint(dst, uint64(len(commands)))
@@ -55,12 +56,14 @@ func DecodeEntry(b []byte) (Entry, error) {
 	if len(b) >= 2 && b[0] == entryMagic && b[1] != entryVersion {
 		return Entry{}, fmt.Errorf("decode entry: version %d: %w", b[1], ErrUnknown)
 	}
+
 	r := wire.NewReader(b)
 	if m := r.Byte(); m != entryMagic && r.Err() == nil {
 		return Entry{}, fmt.Errorf("decode entry: %w: first byte is 0x%02x, want 0x%02x", ErrMalformed, m, entryMagic)
 	}
-	r.Byte()
+	r.Byte() // the version, which was checked above
 	e := Entry{Stamp: int64(r.Word())}
+
 	// A command is at least its kind and its version, with a length before it.
 	e.Commands = make([][]byte, 0, r.Count(3))
 	for range cap(e.Commands) {
@@ -71,6 +74,7 @@ func DecodeEntry(b []byte) (Entry, error) {
 		}
 		e.Commands = append(e.Commands, c)
 	}
+
 	if err := r.Done(); err != nil {
 		return Entry{}, fmt.Errorf("decode entry: %w", err)
 	}

@@ -20,8 +20,8 @@ func TestEachFlagOfACommandTravelsAlone(t *testing.T) {
 }
 
 func TestTheResultsOfAJobAddUpInEveryField(t *testing.T) {
-	sum := JobResults{Delivered: 1, Failed: 2, Skipped: 3, Gone: 4, Failures: make([]JobFailure, MaxJobFailures-1), Blocked: []uint64{7}}
-	sum.Add(JobResults{Delivered: 10, Failed: 20, Skipped: 30, Gone: 40, Failures: make([]JobFailure, 2), Blocked: []uint64{8, 9}})
-	require.Equal(t, JobResults{Delivered: 11, Failed: 22, Skipped: 33, Gone: 44, Failures: make([]JobFailure, MaxJobFailures), Blocked: []uint64{7, 8, 9}}, sum)
-	require.EqualValues(t, 110, sum.Events())
+	sum := JobResults{Delivered: 1, Failed: 2, Skipped: 3, Gone: 4, TooEarly: 5, Failures: make([]JobFailure, MaxJobFailures-1), Blocked: []uint64{7}}
+	sum.Add(JobResults{Delivered: 10, Failed: 20, Skipped: 30, Gone: 40, TooEarly: 50, Failures: make([]JobFailure, 2), Blocked: []uint64{8, 9}})
+	require.Equal(t, JobResults{Delivered: 11, Failed: 22, Skipped: 33, Gone: 44, TooEarly: 55, Failures: make([]JobFailure, MaxJobFailures), Blocked: []uint64{7, 8, 9}}, sum)
+	require.EqualValues(t, 165, sum.Events())
 }

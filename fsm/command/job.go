@@ -29,7 +29,7 @@ func (s JobState) String() string {
 	return [...]string{"running", "paused", "cancelled", "done", "aborted"}[s-JobRunning]
 }
 
-// JobStart creates a replay job (DESIGN 4.18). A retry has no effect.
+// JobStart creates a replay job (docs/internals/design.md#replay-jobs). A retry has no effect.
 type JobStart struct {
 	ID [16]byte // of an open audit intent
 	delivery.EmitterRef
@@ -51,7 +51,8 @@ type JobStart struct {
 	Seq uint64
 	Group
 
-	// Move makes the job a move task, which takes the waiting events out of a queue (DESIGN 4.27). It has no selection.
+	// Move makes the job a move task, which takes the waiting events out of a queue (docs/internals/design.md#move-tasks).
+	// It has no selection.
 	Move bool
 	// Destination names the queue that gets the moved events. If it is "", each returns to the queue that has redriven it.
 	Destination string
@@ -87,6 +88,7 @@ type JobResults struct {
 	Delivered, Failed uint64
 	Skipped           uint64 // not selected, or resolved by something else
 	Gone              uint64 // no longer in the log
+	TooEarly          uint64 // selected, but still pending at the emitter or not yet due
 	Failures          []JobFailure
 	Blocked           []uint64 // order keys that the job must not send any more
 }
@@ -126,6 +128,7 @@ const (
 func AppendJobStart(dst []byte, c JobStart) []byte {
 	dst = wire.AppendUint(append(dst, c.ID[:]...), c.ChannelIndex)
 	dst = wire.AppendUint(wire.AppendUint(dst, c.EmitterIndex), c.Target)
+
 	var flags byte
 	if c.Force {
 		flags |= jobForce
@@ -142,9 +145,11 @@ func AppendJobStart(dst []byte, c JobStart) []byte {
 	if c.Move {
 		flags |= jobMove
 	}
+
 	dst = wire.AppendBool(append(wire.AppendBool(dst, c.FromLog), flags), c.NewIDs)
 	dst = wire.AppendString(wire.AppendString(dst, c.Type), c.Error)
 	dst = wire.AppendInt(wire.AppendUint(wire.AppendInt(dst, c.Since), c.FromIndex), c.Interval)
+
 	if flags&jobGroup != 0 {
 		dst = wire.AppendBool(wire.AppendUint(wire.AppendInt(dst, c.Until), uint64(c.Fingerprint)), c.OnlyPoison)
 	}
@@ -160,20 +165,24 @@ func AppendJobStart(dst []byte, c JobStart) []byte {
 // ReadJobStart is the inverse of AppendJobStart.
 func ReadJobStart(r *wire.Reader) JobStart {
 	c := JobStart{ID: readJobID(r), EmitterRef: readEmitterRef(r), Target: r.Uint(), FromLog: r.Bool()}
+
 	flags := r.Byte()
 	if flags > jobForce|jobIgnoreFilter|jobGroup|jobOneEvent|jobMove {
 		r.Fail("job flags %d", flags)
 	}
 	c.Force = flags&jobForce != 0
 	c.IgnoreFilter = flags&jobIgnoreFilter != 0
+
 	c.NewIDs = r.Bool()
 	c.Type = r.String(maxText)
 	c.Error = r.String(maxName)
 	c.Since = r.Int()
 	c.FromIndex = r.Uint()
 	c.Interval = r.Int()
+
 	if flags&jobGroup != 0 {
-		if c.Group = (Group{Until: r.Int(), Fingerprint: delivery.Fingerprint(r.Uint32()), OnlyPoison: r.Bool()}); c.Group == (Group{}) {
+		c.Group = Group{Until: r.Int(), Fingerprint: delivery.Fingerprint(r.Uint32()), OnlyPoison: r.Bool()}
+		if c.Group == (Group{}) {
 			r.Fail("empty group")
 		}
 	}
@@ -186,6 +195,7 @@ func ReadJobStart(r *wire.Reader) JobStart {
 		c.Move = true
 		c.Destination = r.String(maxName)
 	}
+
 	return c
 }
 
@@ -217,9 +227,15 @@ func (c JobProgress) Append(dst []byte) []byte {
 
 func decodeJobProgress(r *wire.Reader) Command {
 	c := JobProgress{
-		ID: readJobID(r), Epoch: r.Uint(), Node: r.String(maxName), From: r.Uint(), Next: r.Uint(),
-		JobResults: ReadJobResults(r), Resolved: readSeqs(r),
+		ID:         readJobID(r),
+		Epoch:      r.Uint(),
+		Node:       r.String(maxName),
+		From:       r.Uint(),
+		Next:       r.Uint(),
+		JobResults: ReadJobResults(r),
+		Resolved:   readSeqs(r),
 	}
+
 	if r.Len() > 0 {
 		if c.Filtered = readSeqs(r); len(c.Filtered) == 0 {
 			r.Fail("empty list of filtered dead letters")
@@ -230,16 +246,17 @@ func decodeJobProgress(r *wire.Reader) Command {
 
 // AppendJobResults appends the encoding used in the command and in rows:
 //
-//	| delivered n | failed n | skipped n | gone n | count n | { index n, ordinal n, events n, status n, reason s } ... |
-//	| count n | { key w } ... |
+//	| delivered n | failed n | skipped n | gone n | too early n |
+//	| count n | { index n, ordinal n, events n, status n, reason s } ... | count n | { key w } ... |
 func AppendJobResults(dst []byte, x JobResults) []byte {
-	for _, n := range [...]uint64{x.Delivered, x.Failed, x.Skipped, x.Gone, uint64(len(x.Failures))} {
+	for _, n := range [...]uint64{x.Delivered, x.Failed, x.Skipped, x.Gone, x.TooEarly, uint64(len(x.Failures))} {
 		dst = wire.AppendUint(dst, n)
 	}
 	for _, f := range x.Failures {
 		dst = wire.AppendUint(wire.AppendUint(appendPosition(dst, f.Position), uint64(f.Events)), uint64(f.Status))
 		dst = wire.AppendString(dst, cutText(f.Reason, maxName))
 	}
+
 	dst = wire.AppendUint(dst, uint64(len(x.Blocked)))
 	for _, key := range x.Blocked {
 		dst = wire.AppendWord(dst, key)
@@ -249,9 +266,14 @@ func AppendJobResults(dst []byte, x JobResults) []byte {
 
 // ReadJobResults is the inverse of AppendJobResults.
 func ReadJobResults(r *wire.Reader) JobResults {
-	x := JobResults{Delivered: r.Uint(), Failed: r.Uint(), Skipped: r.Uint(), Gone: r.Uint()}
+	x := JobResults{Delivered: r.Uint(), Failed: r.Uint(), Skipped: r.Uint(), Gone: r.Uint(), TooEarly: r.Uint()}
 	for range r.Count(5) {
-		x.Failures = append(x.Failures, JobFailure{Position: readPosition(r), Events: r.Uint32(), Status: r.Uint32(), Reason: r.String(maxName)})
+		x.Failures = append(x.Failures, JobFailure{
+			Position: readPosition(r),
+			Events:   r.Uint32(),
+			Status:   r.Uint32(),
+			Reason:   r.String(maxName),
+		})
 	}
 	for range r.Count(8) {
 		x.Blocked = append(x.Blocked, r.Word())
@@ -269,9 +291,10 @@ func (x *JobResults) Add(more JobResults) {
 	x.Failed += more.Failed
 	x.Skipped += more.Skipped
 	x.Gone += more.Gone
+	x.TooEarly += more.TooEarly
 	x.Failures = append(x.Failures, more.Failures[:min(len(more.Failures), MaxJobFailures-len(x.Failures))]...)
 	x.Blocked = append(x.Blocked, more.Blocked...)
 }
 
 // Events returns the sum of the counts.
-func (x *JobResults) Events() uint64 { return x.Delivered + x.Failed + x.Skipped + x.Gone }
+func (x *JobResults) Events() uint64 { return x.Delivered + x.Failed + x.Skipped + x.Gone + x.TooEarly }

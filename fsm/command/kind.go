@@ -7,35 +7,39 @@ type Kind uint8
 
 // The command kinds. The numbers never change. 0 is invalid, so zeroed bytes never decode as a command.
 const (
-	KindClusterInit   Kind = 1
-	KindRequest       Kind = 2
-	KindChannelPut    Kind = 3
-	KindChannelDelete Kind = 4
-	KindTick          Kind = 5
-	KindAssign        Kind = 6
-	KindOutcomes      Kind = 7
-	KindCarry         Kind = 8
-	KindAuditIntent   Kind = 9
-	KindAuditOutcome  Kind = 10
-	KindFeature       Kind = 11
-	KindEmitterPause  Kind = 12
-	KindReplayClaim   Kind = 13
-	KindReplayRelease Kind = 14
-	KindDiscard       Kind = 15
-	KindYield         Kind = 16
-	KindHandover      Kind = 17
-	KindDedupBound    Kind = 18
-	KindJobStart      Kind = 19
-	KindJobControl    Kind = 20
-	KindJobProgress   Kind = 21
-	KindSourceRequest Kind = 22
-	KindSourceForget  Kind = 23
-	KindVerdicts      Kind = 24
-	KindRemovedNodes  Kind = 25
-	KindSourceGap     Kind = 26
-	KindGapDecision   Kind = 27
-	KindPurge         Kind = 28
-	KindJobMove       Kind = 29
+	KindClusterInit    Kind = 1
+	KindRequest        Kind = 2
+	KindChannelPut     Kind = 3
+	KindChannelDelete  Kind = 4
+	KindTick           Kind = 5
+	KindAssign         Kind = 6
+	KindOutcomes       Kind = 7
+	KindCarry          Kind = 8
+	KindAuditIntent    Kind = 9
+	KindAuditOutcome   Kind = 10
+	KindFeature        Kind = 11
+	KindEmitterPause   Kind = 12
+	KindReplayClaim    Kind = 13
+	KindReplayRelease  Kind = 14
+	KindDiscard        Kind = 15
+	KindYield          Kind = 16
+	KindHandover       Kind = 17
+	KindDedupBound     Kind = 18
+	KindJobStart       Kind = 19
+	KindJobControl     Kind = 20
+	KindJobProgress    Kind = 21
+	KindSourceRequest  Kind = 22
+	KindSourceForget   Kind = 23
+	KindVerdicts       Kind = 24
+	KindRemovedNodes   Kind = 25
+	KindSourceGap      Kind = 26
+	KindGapDecision    Kind = 27
+	KindPurge          Kind = 28
+	KindJobMove        Kind = 29
+	KindCalendar       Kind = 30
+	KindCancel         Kind = 31
+	KindRestoreBegin   Kind = 32
+	KindRestoreRequest Kind = 33
 
 	LastKind Kind = iota // the number of lines above
 )
@@ -45,35 +49,39 @@ var kinds = [LastKind + 1]struct {
 	name   string
 	decode func(*wire.Reader) Command
 }{
-	KindClusterInit:   {"cluster-init", decodeClusterInit},
-	KindRequest:       {"request", decodeRequest},
-	KindChannelPut:    {"channel-put", decodeChannelPut},
-	KindChannelDelete: {"channel-delete", decodeChannelDelete},
-	KindTick:          {"tick", decodeTick},
-	KindAssign:        {"assign", decodeAssign},
-	KindOutcomes:      {"outcomes", decodeOutcomes},
-	KindCarry:         {"carry", decodeCarry},
-	KindAuditIntent:   {"audit-intent", decodeAuditIntent},
-	KindAuditOutcome:  {"audit-outcome", decodeAuditOutcome},
-	KindFeature:       {"feature", decodeFeature},
-	KindEmitterPause:  {"emitter-pause", decodeEmitterPause},
-	KindReplayClaim:   {"replay-claim", decodeReplayClaim},
-	KindReplayRelease: {"replay-release", decodeReplayRelease},
-	KindDiscard:       {"discard", decodeDiscard},
-	KindYield:         {"yield", decodeYield},
-	KindHandover:      {"handover", decodeHandover},
-	KindDedupBound:    {"dedup-bound", decodeDedupBound},
-	KindJobStart:      {"job-start", decodeJobStart},
-	KindJobControl:    {"job-control", decodeJobControl},
-	KindJobProgress:   {"job-progress", decodeJobProgress},
-	KindSourceRequest: {"source-request", decodeSourceRequest},
-	KindSourceForget:  {"source-forget", decodeSourceForget},
-	KindVerdicts:      {"verdicts", decodeVerdicts},
-	KindRemovedNodes:  {"removed-nodes", decodeRemovedNodes},
-	KindSourceGap:     {"source-gap", decodeSourceGap},
-	KindGapDecision:   {"gap-decision", decodeGapDecision},
-	KindPurge:         {"purge", decodePurge},
-	KindJobMove:       {"job-move", decodeJobMove},
+	KindClusterInit:    {"cluster-init", decodeClusterInit},
+	KindRequest:        {"request", decodeRequest},
+	KindChannelPut:     {"channel-put", decodeChannelPut},
+	KindChannelDelete:  {"channel-delete", decodeChannelDelete},
+	KindTick:           {"tick", decodeTick},
+	KindAssign:         {"assign", decodeAssign},
+	KindOutcomes:       {"outcomes", decodeOutcomes},
+	KindCarry:          {"carry", decodeCarry},
+	KindAuditIntent:    {"audit-intent", decodeAuditIntent},
+	KindAuditOutcome:   {"audit-outcome", decodeAuditOutcome},
+	KindFeature:        {"feature", decodeFeature},
+	KindEmitterPause:   {"emitter-pause", decodeEmitterPause},
+	KindReplayClaim:    {"replay-claim", decodeReplayClaim},
+	KindReplayRelease:  {"replay-release", decodeReplayRelease},
+	KindDiscard:        {"discard", decodeDiscard},
+	KindYield:          {"yield", decodeYield},
+	KindHandover:       {"handover", decodeHandover},
+	KindDedupBound:     {"dedup-bound", decodeDedupBound},
+	KindJobStart:       {"job-start", decodeJobStart},
+	KindJobControl:     {"job-control", decodeJobControl},
+	KindJobProgress:    {"job-progress", decodeJobProgress},
+	KindSourceRequest:  {"source-request", decodeSourceRequest},
+	KindSourceForget:   {"source-forget", decodeSourceForget},
+	KindVerdicts:       {"verdicts", decodeVerdicts},
+	KindRemovedNodes:   {"removed-nodes", decodeRemovedNodes},
+	KindSourceGap:      {"source-gap", decodeSourceGap},
+	KindGapDecision:    {"gap-decision", decodeGapDecision},
+	KindPurge:          {"purge", decodePurge},
+	KindJobMove:        {"job-move", decodeJobMove},
+	KindCalendar:       {"calendar", decodeCalendar},
+	KindCancel:         {"cancel", decodeCancel},
+	KindRestoreBegin:   {"restore-begin", decodeRestoreBegin},
+	KindRestoreRequest: {"restore-request", decodeRestoreRequest},
 }
 
 // String returns the name used in docs/internals/format/command.md.

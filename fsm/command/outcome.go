@@ -15,6 +15,7 @@ type Outcome struct {
 	Attempts    uint32 // since the last report, this one included
 	At          int64  // unix nanoseconds of the last attempt
 	Class       delivery.Class
+	Cause       delivery.Cause
 	Status      uint16 // HTTP status, 0 = none
 	Reason      string // at most MaxReason bytes
 	// Positions lists the position of each delivery, for Dead and Poison only. The state machine stores no
@@ -49,10 +50,11 @@ const (
 	hasExcused = 4
 )
 
-// These are set in the kind of an outcome that ends with a Wait, or with a Fingerprint.
+// These are set in the kind of an outcome that ends with a Wait, a Fingerprint or a Cause.
 const (
 	hasWait        = 0x80
 	hasFingerprint = 0x40
+	hasCause       = 0x20
 )
 
 // Append appends w, for outcomes and for the state.
@@ -61,6 +63,7 @@ const (
 //	| with the flag 2: receive w | with the flag 4: excused n |
 func (w Wait) Append(dst []byte) []byte {
 	dst = appendPosition(wire.AppendInt(dst, w.RetryAfter), w.Head)
+
 	var flags byte
 	if w.Parked {
 		flags = isParked
@@ -72,6 +75,7 @@ func (w Wait) Append(dst []byte) []byte {
 		flags |= hasExcused
 	}
 	dst = append(dst, flags)
+
 	if w.Receive != 0 {
 		dst = wire.AppendWord(dst, w.Receive)
 	}
@@ -84,6 +88,7 @@ func (w Wait) Append(dst []byte) []byte {
 // ReadWait is the inverse of Wait.Append.
 func ReadWait(r *wire.Reader) Wait {
 	w := Wait{RetryAfter: r.Int(), Head: readPosition(r)}
+
 	flags := r.Byte()
 	w.Parked = flags&isParked != 0
 	if flags&hasReceive != 0 {
@@ -92,13 +97,17 @@ func ReadWait(r *wire.Reader) Wait {
 	if flags&hasExcused != 0 {
 		w.Excused = r.Uint32()
 	}
-	if flags > isParked|hasReceive|hasExcused || flags&hasReceive != 0 && w.Receive == 0 || flags&hasExcused != 0 && w.Excused == 0 {
+
+	unknownFlags := flags > isParked|hasReceive|hasExcused
+	emptyReceive := flags&hasReceive != 0 && w.Receive == 0
+	emptyExcused := flags&hasExcused != 0 && w.Excused == 0
+	if unknownFlags || emptyReceive || emptyExcused {
 		r.Fail("flags of a wait: %d", flags)
 	}
 	return w
 }
 
-// appendOutcome appends one outcome, followed by its Wait and its Fingerprint (n) if it has them.
+// appendOutcome appends one outcome, followed by its Wait, its Fingerprint (n) and its Cause (1) if it has them.
 //
 //	+-------+------------+------+----------+------+-------+--------+--------+-------+---------------------------+------------+
 //	| first | last-first | kind | attempts | at   | class | status | reason | count | positions, as differences | batch |
@@ -108,6 +117,7 @@ func ReadWait(r *wire.Reader) Wait {
 func appendOutcome(dst []byte, o *Outcome) []byte {
 	dst = wire.AppendUint(dst, o.First)
 	dst = wire.AppendUint(dst, o.Last-o.First)
+
 	kind := byte(o.Kind)
 	if o.Wait != (Wait{}) {
 		kind |= hasWait
@@ -115,19 +125,28 @@ func appendOutcome(dst []byte, o *Outcome) []byte {
 	if o.Fingerprint != 0 {
 		kind |= hasFingerprint
 	}
+	if o.Cause != delivery.CauseOther {
+		kind |= hasCause
+	}
+
 	dst = wire.AppendUint(append(dst, kind), uint64(o.Attempts))
 	dst = append(wire.AppendWord(dst, uint64(o.At)), byte(o.Class))
 	dst = wire.AppendUint(dst, uint64(o.Status))
 	dst = wire.AppendString(dst, cutText(o.Reason, delivery.MaxReason))
+
 	dst = appendPositions(dst, o.Positions)
 	if len(o.Positions) > 0 {
 		dst = append(dst, o.Batch[:]...)
 	}
+
 	if kind&hasWait != 0 {
 		dst = o.Wait.Append(dst)
 	}
 	if kind&hasFingerprint != 0 {
 		dst = wire.AppendUint(dst, uint64(o.Fingerprint))
+	}
+	if kind&hasCause != 0 {
+		dst = append(dst, byte(o.Cause))
 	}
 	return dst
 }
@@ -139,25 +158,31 @@ func readOutcome(r *wire.Reader) Outcome {
 	if o.Last < o.First {
 		r.Fail("outcome ends before it begins")
 	}
+
 	kind := r.Byte()
-	o.Kind = delivery.Kind(kind &^ (hasWait | hasFingerprint))
+	o.Kind = delivery.Kind(kind &^ (hasWait | hasFingerprint | hasCause))
 	if r.Err() == nil && (o.Kind < delivery.Delivered || o.Kind > delivery.Moved) {
 		r.Fail("outcome kind %d", o.Kind)
 	}
+
 	o.Attempts = r.Uint32()
 	o.At = int64(r.Word())
 	if o.Class = delivery.Class(r.Byte()); !o.Class.Known() {
 		r.Fail("outcome class %d", o.Class)
 	}
+
 	status := r.Uint32()
 	if status > 1<<16-1 {
 		r.Fail("outcome status %d", status)
 	}
 	o.Status = uint16(status)
 	o.Reason = r.String(delivery.MaxReason)
-	if o.Positions = readPositions(r); len(o.Positions) > 0 {
+
+	o.Positions = readPositions(r)
+	if len(o.Positions) > 0 {
 		copy(o.Batch[:], r.Raw(len(o.Batch)))
 	}
+
 	if kind&hasWait != 0 {
 		if o.Wait = ReadWait(r); o.Wait == (Wait{}) {
 			r.Fail("empty wait")
@@ -168,7 +193,20 @@ func readOutcome(r *wire.Reader) Outcome {
 			r.Fail("empty fingerprint")
 		}
 	}
+	if kind&hasCause != 0 {
+		o.Cause = ReadCause(r)
+	}
+
 	return o
+}
+
+// ReadCause reads a cause, for outcomes and for the state. It rejects CauseOther, which is encoded by leaving the byte out.
+func ReadCause(r *wire.Reader) delivery.Cause {
+	cause := delivery.Cause(r.Byte())
+	if cause == delivery.CauseOther || !cause.Known() {
+		r.Fail("cause %d", cause)
+	}
+	return cause
 }
 
 // appendPositions appends a list of positions in log order, each index as the difference to the one before.
@@ -188,6 +226,7 @@ func readPositions(r *wire.Reader) []event.Position {
 	if n == 0 {
 		return nil
 	}
+
 	ps := make([]event.Position, 0, n)
 	last := uint64(0)
 	for range n {
@@ -203,6 +242,7 @@ func (c Outcomes) Append(dst []byte) []byte {
 	dst = wire.AppendUint(dst, c.EmitterIndex)
 	dst = wire.AppendUint(dst, c.Epoch)
 	dst = wire.AppendString(dst, c.Node)
+
 	dst = wire.AppendUint(dst, uint64(len(c.Outcomes)))
 	for i := range c.Outcomes {
 		dst = appendOutcome(dst, &c.Outcomes[i])
@@ -212,6 +252,7 @@ func (c Outcomes) Append(dst []byte) []byte {
 
 func decodeOutcomes(r *wire.Reader) Command {
 	c := Outcomes{EmitterRef: readEmitterRef(r), Epoch: r.Uint(), Node: r.String(maxName)}
+
 	const smallest = 16 // bytes of an outcome whose every varint is one byte
 	n := r.Count(smallest)
 	if n > 0 {
@@ -228,6 +269,7 @@ func cutText(s string, limit int) string {
 	if len(s) <= limit {
 		return s
 	}
+
 	for limit > 0 && !utf8.RuneStart(s[limit]) {
 		limit--
 	}

@@ -8,7 +8,7 @@ const MaxRemovedNodes = 1024
 // maxNodeName is the length of the longest node id.
 const maxNodeName = 63
 
-// RemovedNodes replaces the list of the nodes that were members and are none now.
+// RemovedNodes replaces the list of the cluster's former members.
 type RemovedNodes struct{ Names []string }
 
 // Kind implements Command.
@@ -39,6 +39,7 @@ func ReadNodeNames(r *wire.Reader) (names []string) {
 		r.Fail("%d removed nodes, at most %d", count, MaxRemovedNodes)
 		return nil
 	}
+
 	for range count {
 		names = append(names, r.String(maxNodeName))
 	}

@@ -115,8 +115,8 @@ func readSeqs(r *wire.Reader) []uint64 {
 
 const resultLetters = 0xB5
 
-// LettersResult is the result of ReplayClaim, ReplayRelease and Discard: one state per sequence number, in order, when
-// OK.
+// LettersResult is the result of ReplayClaim, ReplayRelease, Discard and Cancel: one state per sequence number, in
+// order, when OK.
 type LettersResult struct {
 	Status Status
 	States []delivery.LetterState
@@ -137,6 +137,7 @@ func DecodeLettersResult(b []byte) (LettersResult, error) {
 	if err != nil {
 		return LettersResult{}, err
 	}
+
 	res := LettersResult{Status: status}
 	for range r.Count(1) {
 		s := delivery.LetterState(r.Byte())

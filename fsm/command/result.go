@@ -26,13 +26,24 @@ const (
 	NoSuchIntent    Status = 11 // the required audit intent is missing or closed (I9)
 	AlreadyClosed   Status = 12 // the intent has another outcome, or the source's request is already committed
 	NotNeeded       Status = 13 // the events of a carry are no longer needed, or have moved
+	Restoring       Status = 14 // a restore holds the channel, so it takes no new events yet
 )
 
 var statusNames = [...]string{
-	OK: "ok", StaleSpec: "stale-spec", NoSuchChannel: "no-such-channel", DedupFull: "dedup-full", Malformed: "malformed",
-	StaleEpoch: "stale-epoch", NoSuchEmitter: "no-such-emitter", VersionMismatch: "version-mismatch",
-	HasDeliveries: "has-deliveries", TooMany: "too-many",
-	NoSuchIntent: "no-such-intent", AlreadyClosed: "already-closed", NotNeeded: "not-needed",
+	OK:              "ok",
+	StaleSpec:       "stale-spec",
+	NoSuchChannel:   "no-such-channel",
+	DedupFull:       "dedup-full",
+	Malformed:       "malformed",
+	StaleEpoch:      "stale-epoch",
+	NoSuchEmitter:   "no-such-emitter",
+	VersionMismatch: "version-mismatch",
+	HasDeliveries:   "has-deliveries",
+	TooMany:         "too-many",
+	NoSuchIntent:    "no-such-intent",
+	AlreadyClosed:   "already-closed",
+	NotNeeded:       "not-needed",
+	Restoring:       "restoring",
 }
 
 // String returns the status's name.
@@ -123,6 +134,7 @@ func (r RequestResult) Append(dst []byte) []byte {
 	dst = wire.AppendUint(dst, uint64(r.Count))
 	dst = wire.AppendUint(dst, uint64(r.Accepted))
 	dst = wire.AppendUint(dst, uint64(r.Poisoned))
+
 	dst = wire.AppendUint(dst, uint64(len(r.Dups)))
 	for _, d := range r.Dups {
 		dst = wire.AppendUint(dst, uint64(d.Ordinal-r.FirstOrdinal))
@@ -137,9 +149,16 @@ func DecodeRequestResult(b []byte) (RequestResult, error) {
 	if err != nil {
 		return RequestResult{}, err
 	}
+
 	res := RequestResult{
-		Status: status, Index: r.Uint(), FirstOrdinal: r.Uint32(), Count: r.Uint32(), Accepted: r.Uint32(), Poisoned: r.Uint32(),
+		Status:       status,
+		Index:        r.Uint(),
+		FirstOrdinal: r.Uint32(),
+		Count:        r.Uint32(),
+		Accepted:     r.Uint32(),
+		Poisoned:     r.Uint32(),
 	}
+
 	n := r.Count(4)
 	for range n {
 		res.Dups = append(res.Dups, Dup{Ordinal: res.FirstOrdinal + r.Uint32(), Of: readPosition(&r), Conflict: r.Bool()})
@@ -161,6 +180,7 @@ func DecodeChannelResult(b []byte) (ChannelResult, error) {
 	if err != nil {
 		return ChannelResult{}, err
 	}
+
 	res := ChannelResult{Status: status, Index: r.Uint(), Version: r.Uint(), Changed: r.Bool(), Message: r.String(maxText)}
 	return res, closeResult(&r)
 }
@@ -190,6 +210,7 @@ func DecodePlainResult(b []byte) (PlainResult, error) {
 	if err != nil {
 		return PlainResult{}, err
 	}
+
 	res := PlainResult{Status: status, Message: r.String(maxText)}
 	return res, closeResult(&r)
 }
@@ -201,8 +222,9 @@ func openResult(b []byte, want byte) (wire.Reader, Status, error) {
 	if b[1] != version {
 		return wire.Reader{}, 0, fmt.Errorf("decode result: version %d: %w", b[1], ErrUnknown)
 	}
+
 	s := Status(b[2])
-	if s < OK || s > NotNeeded {
+	if s < OK || s > Restoring {
 		return wire.Reader{}, 0, fmt.Errorf("decode result: status %d: %w", b[2], ErrUnknown)
 	}
 	return wire.NewReader(b[3:]), s, nil

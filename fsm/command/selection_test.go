@@ -16,9 +16,22 @@ func TestGoldenCommandsOfReplaysWithFiltersAndGroupsDecodeForEver(t *testing.T) 
 		"job-start-ignore-filter": JobStart{ID: [16]byte{1}, EmitterRef: ref, Target: 9, IgnoreFilter: true},
 		"job-start-one-event":     JobStart{ID: [16]byte{1}, EmitterRef: ref, Target: 9, FromLog: true, Seq: 4711},
 		"job-start-group":         JobStart{ID: [16]byte{1}, EmitterRef: ref, Target: 9, Force: true, Group: Group{Until: 5e9, Fingerprint: 0x8badf00d, OnlyPoison: true}},
-		"outcomes-fingerprint": Outcomes{EmitterRef: ref, Epoch: 4, Node: "n2", Outcomes: []Outcome{
-			{First: 6, Last: 6, Kind: delivery.Dead, Positions: []event.Position{{Index: 9}}, Fingerprint: 0x8badf00d},
-		}},
+		"outcomes-fingerprint": Outcomes{
+			EmitterRef: ref,
+			Epoch:      4,
+			Node:       "n2",
+			Outcomes: []Outcome{
+				{First: 6, Last: 6, Kind: delivery.Dead, Positions: []event.Position{{Index: 9}}, Fingerprint: 0x8badf00d},
+			},
+		},
+		"outcomes-cause": Outcomes{
+			EmitterRef: ref,
+			Epoch:      4,
+			Node:       "n2",
+			Outcomes: []Outcome{
+				{First: 6, Last: 6, Kind: delivery.Poison, Positions: []event.Position{{Index: 9}}, Fingerprint: 0x8badf00d, Cause: delivery.CauseExpression},
+			},
+		},
 		"job-progress-filtered": JobProgress{ID: [16]byte{1}, Epoch: 4, Node: "n2", From: 5, Next: 300, Filtered: []uint64{6, 298}},
 	} {
 		b := golden(t, name, Encode(c))

@@ -46,6 +46,7 @@ func (SourceForget) Kind() Kind  { return KindSourceForget }
 func (c SourceRequest) Append(dst []byte) []byte {
 	dst = wire.AppendUint(wire.AppendUint(head(dst, KindSourceRequest), c.Source), c.Epoch)
 	dst = wire.AppendBytes(wire.AppendWord(wire.AppendWord(dst, c.After), c.ID), c.Checkpoint)
+
 	dst = wire.AppendUint(dst, uint64(len(c.Offsets)))
 	for _, o := range c.Offsets {
 		dst = wire.AppendUint(wire.AppendString(dst, o.Partition), o.Position)
@@ -59,6 +60,7 @@ func decodeSourceRequest(r *wire.Reader) Command {
 	if len(c.Checkpoint) > MaxCheckpointBytes {
 		r.Fail("checkpoint of %d bytes", len(c.Checkpoint))
 	}
+
 	for range r.Count(4) {
 		c.Offsets = append(c.Offsets, PartitionOffset{
 			r.String(event.MaxOffsetNameBytes), event.SourceOffset{Position: r.Uint(), Record: r.Uint(), Closed: r.Bool()},
@@ -88,6 +90,10 @@ func RequestBody(kind Kind, body []byte) ([]byte, bool) {
 	case KindJobMove:
 		r := wire.NewReader(body)
 		c := decodeJobMove(&r).(JobMove)
+		return c.Body, r.Done() == nil
+	case KindRestoreRequest:
+		r := wire.NewReader(body)
+		c := decodeRestoreRequest(&r).(RestoreRequest)
 		return c.Body, r.Done() == nil
 	}
 	return body, kind == KindRequest

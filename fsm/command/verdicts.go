@@ -42,7 +42,12 @@ func decodeVerdicts(r *wire.Reader) Command {
 	c := Verdicts{Node: r.String(maxName)}
 	for range r.Count(7) {
 		c.Items = append(c.Items, VerdictRange{
-			EmitterRef: readEmitterRef(r), Epoch: r.Uint(), First: r.Uint(), Last: r.Uint(), Selected: readSeqs(r), Failed: readSeqs(r),
+			EmitterRef: readEmitterRef(r),
+			Epoch:      r.Uint(),
+			First:      r.Uint(),
+			Last:       r.Uint(),
+			Selected:   readSeqs(r),
+			Failed:     readSeqs(r),
 		})
 	}
 	return c

@@ -10,10 +10,14 @@ import (
 )
 
 func TestGoldenOutcomeWithAWaitDecodesForEver(t *testing.T) {
-	c := Outcomes{Epoch: 4, Node: "n2", Outcomes: []Outcome{
-		{First: 2, Last: 3, Kind: delivery.Failed, Status: 429, Wait: Wait{RetryAfter: 40e9, Head: event.Position{Index: 1000, Ordinal: 4}, Parked: true}},
-		{First: 4, Last: 4, Kind: delivery.Delivered},
-	}}
+	c := Outcomes{
+		Epoch: 4,
+		Node:  "n2",
+		Outcomes: []Outcome{
+			{First: 2, Last: 3, Kind: delivery.Failed, Status: 429, Wait: Wait{RetryAfter: 40e9, Head: event.Position{Index: 1000, Ordinal: 4}, Parked: true}},
+			{First: 4, Last: 4, Kind: delivery.Delivered},
+		},
+	}
 	b := golden(t, "outcomes-wait", Encode(c))
 	got, err := Decode(b)
 	require.NoError(t, err)
@@ -22,9 +26,12 @@ func TestGoldenOutcomeWithAWaitDecodesForEver(t *testing.T) {
 }
 
 func TestGoldenOutcomeWithAReceiveDecodesForEver(t *testing.T) {
-	want := Outcomes{Node: "n1", Outcomes: []Outcome{
-		{First: 2, Last: 2, Kind: delivery.Failed, Class: delivery.ClassLease, Wait: Wait{RetryAfter: 30e9, Receive: 1<<63 | 5}},
-	}}
+	want := Outcomes{
+		Node: "n1",
+		Outcomes: []Outcome{
+			{First: 2, Last: 2, Kind: delivery.Failed, Class: delivery.ClassLease, Wait: Wait{RetryAfter: 30e9, Receive: 1<<63 | 5}},
+		},
+	}
 	b := golden(t, "outcomes-receive", Encode(want))
 	got, err := Decode(b)
 	require.NoError(t, err)
@@ -33,9 +40,12 @@ func TestGoldenOutcomeWithAReceiveDecodesForEver(t *testing.T) {
 }
 
 func TestGoldenOutcomeWithExcusedReceivesDecodesForEver(t *testing.T) {
-	want := Outcomes{Node: "n1", Outcomes: []Outcome{
-		{First: 2, Last: 2, Kind: delivery.Failed, Class: delivery.ClassLease, Wait: Wait{RetryAfter: 30e9, Receive: 5, Excused: 300}},
-	}}
+	want := Outcomes{
+		Node: "n1",
+		Outcomes: []Outcome{
+			{First: 2, Last: 2, Kind: delivery.Failed, Class: delivery.ClassLease, Wait: Wait{RetryAfter: 30e9, Receive: 5, Excused: 300}},
+		},
+	}
 	b := golden(t, "outcomes-excused", Encode(want))
 	got, err := Decode(b)
 	require.NoError(t, err)

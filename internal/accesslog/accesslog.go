@@ -1,8 +1,8 @@
 // Package accesslog records logins and searches of payloads in the node's log, at a bounded rate.
 //
-// They are not in the audit trail, because that is replicated and has a fixed size: any reader could use it up, and a login
-// would need a leader. Each source has its own allowance, so a flood suppresses the lines of its source first. The next
-// line of that source has their number. Nothing is ever rejected or delayed.
+// These records are kept out of the audit trail, which is replicated and has a fixed size: any reader could fill it up, and
+// a login would need a leader. Each source has its own allowance, so a flood suppresses its own lines first, and the next
+// line from that source says how many were suppressed. No request is ever rejected or delayed.
 package accesslog
 
 import (
@@ -16,7 +16,7 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// Kind is what has happened. It is a label of the metric.
+// Kind is the type of an access. It is also a label of the metric.
 type Kind string
 
 // The kinds of records.
@@ -26,25 +26,28 @@ const (
 	Search      Kind = "search"
 )
 
-// The limits, in lines a second and in lines at once.
+// Rates are in lines per second, and bursts are in lines.
 const (
 	sourceRate, sourceBurst = 0.1, 20
 	nodeRate, nodeBurst     = 2, 200
-	maxSources              = 4096 // the most recent
+	maxSources              = 4096 // only the most recent sources are tracked
 )
 
 // Record is one access. No field may hold a credential or a part of a payload.
 type Record struct {
 	Kind Kind
-	// Actor is "" for a caller without a valid credential. All of those are one source, whatever their addresses.
+
+	// Actor is "" for a caller without a valid credential. All such callers count as one source, whatever their addresses.
 	Actor string
-	// Channel is "" or exists. It is part of the source, so that searches of one channel hide none of another.
+
+	// Channel is "" or the name of an existing channel. It is part of the source, so that a flood of searches in one
+	// channel cannot hide the searches in another.
 	Channel string
 	Remote  string
 	Detail  string // cut at 512 characters
 }
 
-// Log is safe for concurrent use. It starts no goroutine.
+// Log writes access records. It is safe for concurrent use and starts no goroutine.
 type Log struct {
 	logger  *slog.Logger
 	records *prometheus.CounterVec
@@ -68,14 +71,17 @@ type allowance struct {
 func New(logger *slog.Logger, metrics prometheus.Registerer) *Log {
 	l := &Log{logger: logger, node: rate.NewLimiter(nodeRate, nodeBurst)}
 	l.sources, _ = simplelru.NewLRU[source, *allowance](maxSources, nil) // fails only for a size below 1
+
 	l.records = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "penstock_node_access_records_total", Help: "Logins, failed logins and searches, by whether their line in the log was written or suppressed.",
+		Name: "penstock_node_access_records_total",
+		Help: "Logins, failed logins and searches, by whether their line in the log was written or suppressed.",
 	}, []string{"kind", "line"})
 	for _, kind := range []Kind{Login, FailedLogin, Search} {
 		l.records.WithLabelValues(string(kind), "written")
 		l.records.WithLabelValues(string(kind), "suppressed")
 	}
 	metrics.MustRegister(l.records)
+
 	return l
 }
 
@@ -86,7 +92,9 @@ func (l *Log) Add(r Record) {
 		l.records.WithLabelValues(string(r.Kind), "suppressed").Inc()
 		return
 	}
+
 	l.records.WithLabelValues(string(r.Kind), "written").Inc()
+
 	level := slog.LevelInfo
 	if r.Kind == FailedLogin {
 		level = slog.LevelWarn
@@ -99,15 +107,18 @@ func (l *Log) Add(r Record) {
 func (l *Log) admit(s source) (suppressed int, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	a, known := l.sources.Get(s)
 	if !known {
 		a = &allowance{lines: rate.NewLimiter(sourceRate, sourceBurst)}
 		l.sources.Add(s, a)
 	}
+
 	if !a.lines.Allow() || !l.node.Allow() {
 		a.suppressed++
 		return 0, false
 	}
+
 	suppressed = a.suppressed
 	a.suppressed = 0
 	return suppressed, true

@@ -24,9 +24,11 @@ func Load(ctx context.Context, region string) (aws.Config, *http.Transport, erro
 	if err != nil {
 		return cfg, nil, fmt.Errorf("load the AWS configuration: %w", err)
 	}
+
 	cfg.Region = cmp.Or(cfg.Region, "us-east-1")
 	transport := cfg.HTTPClient.(*awshttp.BuildableClient).GetTransport() // includes AWS_CA_BUNDLE
 	transport.MaxIdleConnsPerHost = idleConnections
+
 	// A followed redirect could turn a write into a GET, whose 200 would pass for success.
 	cfg.HTTPClient = &http.Client{Transport: transport, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	return cfg, transport, nil

@@ -33,18 +33,18 @@ const (
 // ErrDamaged means that bbolt cannot read the file.
 var ErrDamaged = errors.New("invalid bbolt file")
 
-var native = binary.NativeEndian // as bbolt writes
+var native = binary.NativeEndian // bbolt writes in the machine's byte order
 
 // File checks the file at path. A missing or empty file passes, because bbolt initialises it.
-func File(fsys vfs.FS, path string) error { return with(fsys, path, check) }
+func File(fsys vfs.FS, path string) error { return checkFile(fsys, path, check) }
 
 // Metas checks that both meta pages are valid. If the newer one is damaged, bbolt silently loses the last
 // commit, which for some callers is worse than losing the file. A crash damages neither page as long as
 // sector writes are atomic. A missing or empty file passes.
-func Metas(fsys vfs.FS, path string) error { return with(fsys, path, checkMetas) }
+func Metas(fsys vfs.FS, path string) error { return checkFile(fsys, path, checkMetas) }
 
-// with opens the file and runs check, unless the file is missing or empty.
-func with(fsys vfs.FS, path string, check func(f io.ReaderAt, size int64) error) error {
+// checkFile opens the file and runs check, unless the file is missing or empty.
+func checkFile(fsys vfs.FS, path string, check func(f io.ReaderAt, size int64) error) error {
 	f, err := fsys.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -53,6 +53,7 @@ func with(fsys vfs.FS, path string, check func(f io.ReaderAt, size int64) error)
 		return fmt.Errorf("check bbolt file: %w", err)
 	}
 	defer f.Close()
+
 	info, err := f.Stat()
 	if err != nil {
 		return fmt.Errorf("check bbolt file: %w", err)
@@ -60,6 +61,7 @@ func with(fsys vfs.FS, path string, check func(f io.ReaderAt, size int64) error)
 	if info.Size() == 0 {
 		return nil
 	}
+
 	if err := check(f, info.Size()); err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
@@ -71,6 +73,7 @@ func checkMetas(f io.ReaderAt, size int64) error {
 	if err != nil {
 		return err
 	}
+
 	for _, at := range []int64{0, int64(m.pageSize)} {
 		if _, ok := metaAt(f, at); !ok {
 			return damage("the root page at byte %d is bad, and the other one may be older", at)
@@ -84,14 +87,17 @@ type checker struct {
 	size int64
 	meta meta
 	seen []uint64 // a bit for each page that was reached
-	leaf []byte   // the leaf page being looked at
+	leaf []byte   // the buffer of the current leaf page, reused for the next page
 }
 
+// check verifies every page that is reachable from the current meta page. The freelist comes last, because only the walk
+// of the tree shows which pages are in use.
 func check(f io.ReaderAt, size int64) error {
 	m, err := readMeta(f, size)
 	if err != nil {
 		return err
 	}
+
 	c := &checker{f: f, size: size, meta: m, seen: make([]uint64, m.pages/64+1)}
 	if err := c.tree(m.root, nil, nil); err != nil {
 		return err
@@ -111,29 +117,33 @@ type page struct {
 	b     []byte
 }
 
-// read reads page id, which is reached for the first time, into buf or new memory.
+// read marks page id as reached and reads it, reusing buf if that is large enough.
 func (c *checker) read(id uint64, buf []byte) (p page, err error) {
 	if err := c.reach(id); err != nil {
 		return p, err
 	}
-	n := int64(c.meta.pageSize)
-	b := grow(buf, n)
-	if err := c.readAt(b, int64(id)*n); err != nil {
+
+	pageSize := int64(c.meta.pageSize)
+	b := grow(buf, pageSize)
+	if err := c.readAt(b, int64(id)*pageSize); err != nil {
 		return p, err
 	}
+
 	p = page{id: id, flags: native.Uint16(b[8:]), count: int(native.Uint16(b[10:])), b: b}
-	if is := native.Uint64(b); is != id {
-		return p, damage("page %d says it is page %d", id, is)
+	if storedID := native.Uint64(b); storedID != id {
+		return p, damage("page %d says it is page %d", id, storedID)
 	}
+
 	overflow := uint64(native.Uint32(b[12:]))
-	for more := id + 1; more <= id+overflow; more++ {
-		if err := c.reach(more); err != nil {
+	for next := id + 1; next <= id+overflow; next++ {
+		if err := c.reach(next); err != nil {
 			return p, err
 		}
 	}
+
 	if overflow > 0 {
-		p.b = grow(b, n*int64(overflow+1))
-		err = c.readAt(p.b[n:], int64(id+1)*n)
+		p.b = grow(b, pageSize*int64(overflow+1))
+		err = c.readAt(p.b[pageSize:], int64(id+1)*pageSize)
 	}
 	return p, err
 }
@@ -154,6 +164,7 @@ func (c *checker) readAt(b []byte, at int64) error {
 	return err
 }
 
+// reach marks a page as used. It fails if the page is outside the file or was reached before.
 func (c *checker) reach(id uint64) error {
 	if id < 2 || id >= c.meta.pages || int64(id+1)*int64(c.meta.pageSize) > c.size {
 		return damage("page %d is outside of the file", id)
@@ -167,7 +178,7 @@ func (c *checker) reach(id uint64) error {
 
 func (c *checker) reached(id uint64) bool { return c.seen[id/64]&(1<<(id%64)) != 0 }
 
-// tree checks the pages below id, whose keys must be in [low, high); nil means no bound.
+// tree checks the subtree at page id, whose keys must be in [low, high). A nil bound is not checked.
 //
 // The first key must equal low, because bbolt finds a page in its parent by that key. If they differ, a commit leaves
 // the freed page in the tree, and a later one panics.
@@ -176,9 +187,11 @@ func (c *checker) tree(id uint64, low, high []byte) error {
 	if err != nil {
 		return err
 	}
+
 	switch p.flags {
 	case flagBranch:
-		c.leaf = nil // this page keeps that memory
+		// The branch needs its buffer while its children are read, so they must not reuse it.
+		c.leaf = nil
 		return c.branch(p, low, high)
 	case flagLeaf:
 		c.leaf = p.b
@@ -186,7 +199,9 @@ func (c *checker) tree(id uint64, low, high []byte) error {
 		if err != nil {
 			return err
 		}
-		for _, root := range buckets { // p is no longer used, so its buffer may be reused
+
+		// p is not used from here on, so the buckets may reuse its buffer.
+		for _, root := range buckets {
 			if err := c.tree(root, nil, nil); err != nil {
 				return err
 			}
@@ -196,10 +211,12 @@ func (c *checker) tree(id uint64, low, high []byte) error {
 	return damage("page %d is of kind %#x", id, p.flags)
 }
 
+// branch checks that a branch page's keys are in order between low and high, and then checks its subtrees.
 func (c *checker) branch(p page, low, high []byte) error {
 	if p.count == 0 {
 		return damage("page %d is an empty branch", p.id)
 	}
+
 	keys := make([][]byte, p.count+1)
 	for i := range p.count {
 		at := pageHeader + i*element
@@ -212,9 +229,10 @@ func (c *checker) branch(p page, low, high []byte) error {
 		}
 		keys[i] = key
 	}
-	if err := ordered(p.id, keys[:p.count], low, high); err != nil {
+	if err := checkOrder(p.id, keys[:p.count], low, high); err != nil {
 		return err
 	}
+
 	keys[p.count] = high
 	for i := range p.count {
 		child := native.Uint64(p.b[pageHeader+i*element+8:])
@@ -233,12 +251,14 @@ func leaf(p page, low, high []byte) (buckets []uint64, err error) {
 		if at+element > len(p.b) {
 			return nil, damage("page %d has no space for %d elements", p.id, p.count)
 		}
+
 		flags := native.Uint32(p.b[at:])
 		key, value, err := p.content(at, native.Uint32(p.b[at+4:]), native.Uint32(p.b[at+8:]), native.Uint32(p.b[at+12:]))
 		if err != nil {
 			return nil, err
 		}
 		keys = append(keys, key)
+
 		switch {
 		case flags > flagBucket:
 			return nil, damage("page %d: element %d is of kind %#x", p.id, i, flags)
@@ -250,10 +270,11 @@ func leaf(p page, low, high []byte) (buckets []uint64, err error) {
 			buckets = append(buckets, found...)
 		}
 	}
-	return buckets, ordered(p.id, keys, low, high)
+	return buckets, checkOrder(p.id, keys, low, high)
 }
 
-// bucket gives the root pages that a bucket's value leads to: one, or those of an inline page.
+// bucket returns the root page of the bucket in value. For an inline bucket it checks the inline page, and returns the root
+// pages of any buckets nested in it.
 func bucket(id uint64, value []byte) ([]uint64, error) {
 	if len(value) < bucketHead {
 		return nil, damage("page %d: a bucket of %d bytes", id, len(value))
@@ -261,6 +282,7 @@ func bucket(id uint64, value []byte) ([]uint64, error) {
 	if root := native.Uint64(value); root != 0 {
 		return []uint64{root}, nil
 	}
+
 	b := value[bucketHead:]
 	if len(b) < pageHeader || native.Uint16(b[8:]) != flagLeaf {
 		return nil, damage("page %d: an inline bucket without a page", id)
@@ -279,13 +301,17 @@ func (p page) content(at int, pos, ksize, vsize uint32) (key, value []byte, err 
 	return p.b[from:middle:middle], p.b[middle:to:to], nil
 }
 
-func ordered(id uint64, keys [][]byte, low, high []byte) error {
+// checkOrder checks that the keys ascend, start at low and stay below high. A nil bound is not checked.
+func checkOrder(id uint64, keys [][]byte, low, high []byte) error {
 	if len(keys) == 0 && low != nil {
 		return damage("page %d is empty, but its parent has a key for it", id)
 	}
+
 	for i, key := range keys {
-		if i > 0 && bytes.Compare(keys[i-1], key) >= 0 || i == 0 && low != nil && !bytes.Equal(key, low) ||
-			high != nil && bytes.Compare(key, high) >= 0 {
+		outOfOrder := i > 0 && bytes.Compare(keys[i-1], key) >= 0
+		differsFromParent := i == 0 && low != nil && !bytes.Equal(key, low)
+		tooHigh := high != nil && bytes.Compare(key, high) >= 0
+		if outOfOrder || differsFromParent || tooHigh {
 			return damage("page %d: key %d is out of order or differs from its parent's", id, i)
 		}
 	}
@@ -297,6 +323,7 @@ func (c *checker) freelist() error {
 	if c.meta.freelist == noFreelist {
 		return nil
 	}
+
 	p, err := c.read(c.meta.freelist, nil)
 	if err != nil {
 		return err
@@ -304,13 +331,16 @@ func (c *checker) freelist() error {
 	if p.flags != flagFreelist {
 		return damage("page %d is of kind %#x, not a list of free pages", p.id, p.flags)
 	}
+
 	ids, count := p.b[pageHeader:], uint64(p.count)
-	if count == 0xffff { // too many for the header: the first number is the count
+	if count == 0xffff {
+		// The count is too large for the header, so it is stored as the first element.
 		count, ids = native.Uint64(ids), ids[8:]
 	}
 	if count > uint64(len(ids)/8) {
 		return damage("page %d: a list of %d free pages does not fit", p.id, count)
 	}
+
 	for i := range count {
 		id := native.Uint64(ids[i*8:])
 		if id < 2 || id >= c.meta.pages || c.reached(id) {

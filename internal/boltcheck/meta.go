@@ -11,7 +11,7 @@ const (
 	noFreelist = ^uint64(0)
 )
 
-// meta is the root of everything. The file holds two, of which the newer good one counts.
+// meta is the content of a meta page. The file has two of them, and bbolt uses the newer valid one.
 //
 //	+-------+---------+-----------+-------+-----------+----------+----------+-------+------+----------+
 //	| magic | version | page size | flags | root page | sequence | freelist | pages | txid | checksum |
@@ -28,8 +28,8 @@ const (
 	metaSize = 64
 )
 
-// readMeta finds the page size like bbolt does: by the first page, or the first size at which there is a good
-// second page.
+// readMeta returns the newer valid meta page. Like bbolt, it takes the page size from the first page or, if that is
+// damaged, tries each size until it finds a valid second page.
 func readMeta(f io.ReaderAt, size int64) (meta, error) {
 	best, found := metaAt(f, 0)
 	for pageSize := int64(1024); pageSize <= 1024<<14; pageSize <<= 1 {
@@ -45,6 +45,7 @@ func readMeta(f io.ReaderAt, size int64) (meta, error) {
 	if !found {
 		return meta{}, damage("both meta pages are invalid")
 	}
+
 	if s := best.pageSize; s < 512 || s > 1024<<14 || s&(s-1) != 0 {
 		return meta{}, damage("pages of %d bytes", s)
 	}
@@ -54,18 +55,24 @@ func readMeta(f io.ReaderAt, size int64) (meta, error) {
 	return best, nil
 }
 
-func metaAt(f io.ReaderAt, at int64) (m meta, ok bool) {
+// metaAt reads the meta page at a byte offset, and reports whether it is valid.
+func metaAt(f io.ReaderAt, at int64) (meta, bool) {
 	var b [metaSize]byte
 	if _, err := f.ReadAt(b[:], at+pageHeader); err != nil {
-		return m, false
+		return meta{}, false
 	}
+
 	sum := fnv.New64a()
 	sum.Write(b[:metaSum])
 	if native.Uint32(b[0:]) != magic || native.Uint32(b[4:]) != version || native.Uint64(b[metaSum:]) != sum.Sum64() {
-		return m, false
+		return meta{}, false
 	}
+
 	return meta{
-		pageSize: native.Uint32(b[8:]), root: native.Uint64(b[16:]), freelist: native.Uint64(b[32:]),
-		pages: native.Uint64(b[40:]), txid: native.Uint64(b[48:]),
+		pageSize: native.Uint32(b[8:]),
+		root:     native.Uint64(b[16:]),
+		freelist: native.Uint64(b[32:]),
+		pages:    native.Uint64(b[40:]),
+		txid:     native.Uint64(b[48:]),
 	}, true
 }

@@ -41,11 +41,15 @@ func NewAuthority(cluster string, notAfter time.Time) (*Authority, error) {
 	if !nodeName.MatchString(cluster) {
 		return nil, fmt.Errorf("cluster name %q: want 1 to 63 of a-z 0-9 . _ -, starting with a letter or digit", cluster)
 	}
+
 	pair, err := sign(&x509.Certificate{
 		// The random part tells the old CA from the new one during a rotation.
-		Subject:  pkix.Name{Organization: []string{cluster}, CommonName: "Penstock CA " + rand.Text()[:8]},
-		URIs:     []*url.URL{{Scheme: scheme, Host: cluster}},
-		NotAfter: notAfter, KeyUsage: x509.KeyUsageCertSign, IsCA: true, MaxPathLenZero: true,
+		Subject:        pkix.Name{Organization: []string{cluster}, CommonName: "Penstock CA " + rand.Text()[:8]},
+		URIs:           []*url.URL{{Scheme: scheme, Host: cluster}},
+		NotAfter:       notAfter,
+		KeyUsage:       x509.KeyUsageCertSign,
+		IsCA:           true,
+		MaxPathLenZero: true,
 	}, nil)
 	if err != nil {
 		return nil, err
@@ -59,6 +63,7 @@ func ParseAuthority(pair Pair) (*Authority, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the CA: %w", err)
 	}
+
 	ca := signer.Leaf
 	if !ca.IsCA || len(ca.URIs) != 1 || ca.URIs[0].Scheme != scheme {
 		return nil, errors.New("read the CA: it was not created by `penstock tls init`")
@@ -77,6 +82,7 @@ func (a *Authority) Issue(kind Kind, name string, hosts []string, notAfter time.
 		KeyUsage:    x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	}
+
 	switch {
 	case time.Now().After(caExpiry):
 		return Pair{}, fmt.Errorf("the CA expired at %s", caExpiry.Format(time.RFC3339))
@@ -91,6 +97,7 @@ func (a *Authority) Issue(kind Kind, name string, hosts []string, notAfter time.
 	case !nodeName.MatchString(name):
 		return Pair{}, fmt.Errorf("node id %q: want 1 to 63 of a-z 0-9 . _ -, starting with a letter or digit", name)
 	}
+
 	cert.ExtKeyUsage = append(cert.ExtKeyUsage, x509.ExtKeyUsageServerAuth)
 	hosts = append([]string{"localhost", "127.0.0.1", "::1"}, hosts...)
 	slices.Sort(hosts)
@@ -104,6 +111,7 @@ func (a *Authority) Issue(kind Kind, name string, hosts []string, notAfter time.
 			return Pair{}, fmt.Errorf("node %s: host %q: want a DNS name or an IP address, without a port", name, host)
 		}
 	}
+
 	return sign(cert, &a.signer)
 }
 
@@ -113,18 +121,23 @@ func sign(cert *x509.Certificate, issuer *tls.Certificate) (Pair, error) {
 	if err != nil {
 		return Pair{}, fmt.Errorf("generate a key: %w", err)
 	}
+
 	if issuer == nil {
 		issuer = &tls.Certificate{Leaf: cert, PrivateKey: key}
 	}
-	cert.NotBefore, cert.BasicConstraintsValid = time.Now().Add(-backdate), true
+	cert.NotBefore = time.Now().Add(-backdate)
+	cert.BasicConstraintsValid = true
+
 	certDER, err := x509.CreateCertificate(rand.Reader, cert, issuer.Leaf, key.Public(), issuer.PrivateKey)
 	if err != nil {
 		return Pair{}, fmt.Errorf("sign a certificate: %w", err)
 	}
+
 	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
 		return Pair{}, fmt.Errorf("encode a key: %w", err)
 	}
+
 	return Pair{
 		Cert: pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certDER}),
 		Key:  pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}),

@@ -18,6 +18,7 @@ func verifyChain(chain []*x509.Certificate, roots *x509.CertPool, usage x509.Ext
 	if len(chain) > maxChain {
 		return nil, fmt.Errorf("the chain has %d certificates, want at most %d", len(chain), maxChain)
 	}
+
 	opts := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{usage}}
 	var rejected error
 	admit := func(cert *x509.Certificate) bool {
@@ -26,10 +27,13 @@ func verifyChain(chain []*x509.Certificate, roots *x509.CertPool, usage x509.Ext
 		}
 		return rejected == nil
 	}
+
+	// An admitted intermediate may vouch for others, so repeat until a pass admits none.
 	for pending, before := slices.Clone(chain[1:]), 0; len(pending) != before; {
 		before = len(pending)
 		pending = slices.DeleteFunc(pending, admit)
 	}
+
 	chains, err := chain[0].Verify(opts)
 	if err != nil && rejected != nil {
 		return nil, fmt.Errorf("%w (intermediate: %w)", err, rejected)

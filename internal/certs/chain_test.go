@@ -15,7 +15,10 @@ import (
 // subCA returns a CA that may sign further CAs. Without a parent it is a root.
 func subCA(name string, parent *tls.Certificate) *Authority {
 	pair := must(sign(&x509.Certificate{
-		Subject: pkix.Name{CommonName: name}, NotAfter: tomorrow, KeyUsage: x509.KeyUsageCertSign, IsCA: true,
+		Subject:  pkix.Name{CommonName: name},
+		NotAfter: tomorrow,
+		KeyUsage: x509.KeyUsageCertSign,
+		IsCA:     true,
 	}, parent))
 	return &Authority{Pair: pair, Cluster: "prod", signer: must(tls.X509KeyPair(pair.Cert, pair.Key))}
 }

@@ -24,8 +24,12 @@ type Credentials struct {
 	expiry      map[string]time.Time
 }
 
-func newCredentials(f Files, content map[string]string, self Identity) (c *Credentials, err error) {
-	c = &Credentials{cluster: self.Cluster, expiry: map[string]time.Time{}}
+// newCredentials parses the files, whose content is given by path. Unless self is zero, it also verifies that the
+// certificate is valid for that node.
+func newCredentials(f Files, content map[string]string, self Identity) (*Credentials, error) {
+	c := &Credentials{cluster: self.Cluster, expiry: map[string]time.Time{}}
+	var err error
+
 	if f.CA != "" {
 		if c.cas, err = parseCertificates([]byte(content[f.CA])); err != nil {
 			return nil, fmt.Errorf("%s: %w", f.CA, err)
@@ -38,17 +42,21 @@ func newCredentials(f Files, content map[string]string, self Identity) (c *Crede
 	}
 	c.clientCAs = append(c.clientCAs, c.cas...)
 	c.roots, c.clientRoots = poolOf(c.cas), poolOf(c.clientCAs)
+
 	var chain []*x509.Certificate
 	if c.node, chain, err = parsePair(f.Cert, f.Key, content); err != nil {
 		return nil, err
 	}
-	c.http, c.expiry["node"] = c.node, c.node.Leaf.NotAfter
+	c.http = c.node
+	c.expiry["node"] = c.node.Leaf.NotAfter
+
 	if f.HTTPCert != "" {
 		if c.http, _, err = parsePair(f.HTTPCert, f.HTTPKey, content); err != nil {
 			return nil, err
 		}
 		c.expiry["http"] = c.http.Leaf.NotAfter
 	}
+
 	if self == (Identity{}) {
 		return c, nil
 	}
@@ -70,11 +78,14 @@ func parsePair(certFile, keyFile string, content map[string]string) (*tls.Certif
 	if err != nil {
 		return nil, nil, fmt.Errorf("%s: %w", certFile, err)
 	}
+
 	pair, err := tls.X509KeyPair([]byte(content[certFile]), []byte(content[keyFile]))
 	if err != nil {
 		return nil, nil, fmt.Errorf("%s and %s: %w", certFile, keyFile, err)
 	}
-	if now, leaf := time.Now().UTC(), pair.Leaf; now.Before(leaf.NotBefore) || now.After(leaf.NotAfter) {
+
+	now := time.Now().UTC()
+	if leaf := pair.Leaf; now.Before(leaf.NotBefore) || now.After(leaf.NotAfter) {
 		return nil, nil, fmt.Errorf("%s: the certificate is valid from %s to %s, and it is now %s", certFile,
 			leaf.NotBefore.Format(time.RFC3339), leaf.NotAfter.Format(time.RFC3339), now.Format(time.RFC3339))
 	}
@@ -98,12 +109,14 @@ func (c *Credentials) Trusts(chains [][]*x509.Certificate, now time.Time) bool {
 	return trusted(c.cas, chains, now)
 }
 
+// trusted reports whether any of the chains is unexpired and ends at an unexpired CA in cas.
 func trusted(cas []*x509.Certificate, chains [][]*x509.Certificate, now time.Time) bool {
 	for _, chain := range chains {
 		issued, root := chain[:len(chain)-1], chain[len(chain)-1]
 		if len(issued) > 0 && now.After(firstExpiry(issued)) {
 			continue
 		}
+
 		for _, ca := range cas {
 			// Compare name and key, because a PKI may extend a CA by signing it again.
 			sameKey := bytes.Equal(ca.RawSubjectPublicKeyInfo, root.RawSubjectPublicKeyInfo)
@@ -127,6 +140,7 @@ func (c *Credentials) verifyNode(chain []*x509.Certificate, usage x509.ExtKeyUsa
 	if len(chain) == 0 {
 		return nil, fmt.Errorf("%w: none was presented", ErrCertificate)
 	}
+
 	id, err := IdentityOf(chain[0])
 	switch {
 	case err != nil:
@@ -136,6 +150,7 @@ func (c *Credentials) verifyNode(chain []*x509.Certificate, usage x509.ExtKeyUsa
 	case want != "" && id.Name != want:
 		return nil, fmt.Errorf("%w: it is for node %q, want node %q", ErrCertificate, id.Name, want)
 	}
+
 	chains, err := verifyChain(chain, c.roots, usage)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %s: %w", ErrCertificate, id, err)
@@ -149,7 +164,7 @@ func (c *Credentials) nodeConfig(verify func(tls.ConnectionState) error) *tls.Co
 	return &tls.Config{
 		MinVersion:                  tls.VersionTLS13,
 		Certificates:                []tls.Certificate{*c.node},
-		GetClientCertificate:        always(c.node),
+		GetClientCertificate:        alwaysPresent(c.node),
 		ClientAuth:                  tls.RequestClientCert,
 		InsecureSkipVerify:          true,
 		VerifyConnection:            verify,
@@ -171,6 +186,7 @@ func (c *Credentials) httpConfig(in *incoming) *tls.Config {
 			tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256, tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
 		},
 	}
+
 	if len(c.clientCAs) > 0 {
 		cfg.ClientAuth, cfg.ClientCAs = tls.RequestClientCert, c.clientRoots
 		cfg.VerifyConnection = func(s tls.ConnectionState) (err error) {

@@ -12,7 +12,7 @@ import (
 
 const maxFileBytes = 1 << 20
 
-// readFile rejects devices and pipes, because reading them may never end.
+// readFile reads a regular file of at most 1 MiB. It rejects devices and pipes, because reading them may never end.
 func readFile(path string) ([]byte, error) {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -37,7 +37,8 @@ func ReadCertificates(path string) ([]*x509.Certificate, error) {
 	return list, nil
 }
 
-// parseCertificates is stricter than x509.CertPool: a half-written file must not pass for a shorter list of CAs.
+// parseCertificates parses a list of PEM certificates. It is stricter than x509.CertPool, so that a half-written file is
+// not mistaken for a shorter list of CAs.
 func parseCertificates(text []byte) ([]*x509.Certificate, error) {
 	var list []*x509.Certificate
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
@@ -50,6 +51,7 @@ func parseCertificates(text []byte) ([]*x509.Certificate, error) {
 		}
 		list = append(list, cert)
 	}
+
 	if bytes.Count(text, []byte("-----BEGIN CERTIFICATE-----")) != len(list) {
 		return nil, errors.New("a PEM certificate is incomplete")
 	}
@@ -78,6 +80,7 @@ func ClientConfig(caFile, certFile, keyFile string) (*tls.Config, error) {
 		}
 		cfg.RootCAs = poolOf(cas)
 	}
+
 	if certFile == "" && keyFile == "" {
 		return cfg, nil
 	}
@@ -85,12 +88,12 @@ func ClientConfig(caFile, certFile, keyFile string) (*tls.Config, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the client certificate %s and its key %s: %w", certFile, keyFile, err)
 	}
-	cfg.GetClientCertificate = always(&pair)
+	cfg.GetClientCertificate = alwaysPresent(&pair)
 	return cfg, nil
 }
 
-// always presents a certificate even if the server does not list its CA. By default Go would send none, and the
+// alwaysPresent presents a certificate even if the server does not list its CA. By default Go would send none, and the
 // error would hide the real cause.
-func always(pair *tls.Certificate) func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+func alwaysPresent(pair *tls.Certificate) func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 	return func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return pair, nil }
 }

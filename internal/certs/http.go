@@ -24,6 +24,7 @@ func (p *Port) Serve(server *http.Server, listener net.Listener, serve func(*htt
 	if p.Mode() == Off {
 		return serve(server, listener)
 	}
+
 	connContext := server.ConnContext
 	server.ConnContext = func(ctx context.Context, conn net.Conn) context.Context {
 		if secure, ok := conn.(*tls.Conn); ok {
@@ -35,7 +36,7 @@ func (p *Port) Serve(server *http.Server, listener net.Listener, serve func(*htt
 		}
 		return context.WithValue(ctx, incomingKey{}, in)
 	}
-	server.Handler = p.renewing(server.Handler)
+	server.Handler = p.closeStaleConns(server.Handler)
 
 	l := &httpListener{Listener: listener, port: p, server: server, ready: make(chan accepted)}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
@@ -46,14 +47,16 @@ func (p *Port) Serve(server *http.Server, listener net.Listener, serve func(*htt
 
 type incomingKey struct{}
 
-// renewing keeps a connection from outliving its certificates. After a rotation the server closes the connection
-// behind the next response, so that the client reconnects without losing a request.
-func (p *Port) renewing(next http.Handler) http.Handler {
+// closeStaleConns wraps a handler so that no connection outlives its certificates. After a rotation, the server closes the
+// connection once it has sent the next response, so the client reconnects without losing a request.
+func (p *Port) closeStaleConns(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		in, current := r.Context().Value(incomingKey{}).(*incoming), p.Current()
+		in := r.Context().Value(incomingKey{}).(*incoming)
+		current := p.Current()
 		if r.TLS != nil && in.own != current {
 			w.Header().Set("Connection", "close")
 		}
+
 		if len(in.chains) > 0 {
 			state := *r.TLS
 			if trusted(current.clientCAs, in.chains, time.Now()) {
@@ -65,6 +68,7 @@ func (p *Port) renewing(next http.Handler) http.Handler {
 			r = r.WithContext(r.Context())
 			r.TLS = &state
 		}
+
 		next.ServeHTTP(w, r)
 	})
 }
@@ -90,9 +94,11 @@ func (l *httpListener) run() {
 	for l.ctx.Err() == nil {
 		conn, err := l.Listener.Accept()
 		if err != nil {
-			l.deliver(accepted{err: err}) // the server pauses, or closes the listener
+			// Leave it to the server to back off or to close the listener.
+			l.deliver(accepted{err: err})
 			continue
 		}
+
 		l.wg.Go(func() {
 			ready, err := l.handshake(conn)
 			if err != nil && l.server.ErrorLog != nil {
@@ -107,11 +113,13 @@ func (l *httpListener) run() {
 
 func (l *httpListener) handshake(conn net.Conn) (net.Conn, error) {
 	defer context.AfterFunc(l.ctx, func() { conn.Close() })()
+
 	in := &incoming{Conn: conn, own: l.port.Current()}
 	ready, err := l.port.accept(in, in.own.httpConfig(in), time.Now().Add(l.server.ReadHeaderTimeout))
 	if failed := l.port.failed.Load(); failed != nil && err != nil && !errors.Is(err, errNoFirstByte) {
 		(*failed)(conn.RemoteAddr().String())
 	}
+
 	if errors.Is(err, ErrPlaintext) {
 		const text = "This port requires TLS: use https://, or --ca with the penstock command.\n"
 		fmt.Fprintf(conn, "HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Type: text/plain\r\n"+
@@ -123,9 +131,11 @@ func (l *httpListener) handshake(conn net.Conn) (net.Conn, error) {
 		io.CopyN(io.Discard, conn, maxHandshakeBytes)
 		return nil, err
 	}
+
 	return ready, conn.SetDeadline(time.Time{})
 }
 
+// deliver hands a result to Accept. It returns false if the listener was closed first.
 func (l *httpListener) deliver(a accepted) bool {
 	select {
 	case l.ready <- a:

@@ -16,7 +16,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/semaphore"
+	"penstock/internal/limit/semaphore"
 )
 
 // serve responds to each request with its protocol and its caller: plaintext, anonymous, or a certificate's name.
@@ -53,7 +53,7 @@ func caller(t *testing.T, own *Pair, cas ...*Authority) func(url string) (text s
 		cfg.RootCAs.AddCert(ca.signer.Leaf)
 	}
 	if own != nil {
-		cfg.GetClientCertificate = always(new(must(tls.X509KeyPair(own.Cert, own.Key))))
+		cfg.GetClientCertificate = alwaysPresent(new(must(tls.X509KeyPair(own.Cert, own.Key))))
 	}
 	c := &http.Client{Transport: &http.Transport{TLSClientConfig: cfg, ForceAttemptHTTP2: true, MaxConnsPerHost: 1}}
 	t.Cleanup(c.CloseIdleConnections)
@@ -87,7 +87,10 @@ func TestTheHTTPPortServesAccordingToItsMode(t *testing.T) {
 		defer silent.Close()
 		require.Contains(t, text(caller(t, nil)("http://"+addr)), plain)
 		for own, want := range map[*Pair]string{
-			nil: "HTTP/1.1 anonymous", &ada: "HTTP/1.1 ada", &expired: "failed", &foreign: "failed",
+			nil:      "HTTP/1.1 anonymous",
+			&ada:     "HTTP/1.1 ada",
+			&expired: "failed",
+			&foreign: "failed",
 		} {
 			require.Equal(t, want, text(caller(t, own, ca)("https://"+addr)), mode)
 		}

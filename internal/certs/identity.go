@@ -44,6 +44,7 @@ func IdentityOf(cert *x509.Certificate) (Identity, error) {
 	if len(uris) != 1 {
 		return Identity{}, fmt.Errorf("the certificate has %d penstock:// URIs as alternative names, want 1", len(uris))
 	}
+
 	kind, name, _ := strings.Cut(strings.TrimPrefix(uris[0].Path, "/"), "/")
 	id := Identity{Cluster: uris[0].Host, Kind: Kind(kind), Name: name}
 	known := id.Kind == Node || id.Kind == Client

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"net"
 
-	"penstock/internal/semaphore"
+	"penstock/internal/limit/semaphore"
 )
 
 // maxHandshakeBytes leaves space for a long chain of RSA certificates. A usual client sends less than 4 KiB.
@@ -16,15 +16,15 @@ var errHandshakeSize = errors.New("the client sent more than 32 KiB")
 
 // incoming is an accepted connection, below TLS.
 //
-// A handshake costs CPU before the caller has proved anything, and hundreds at once would delay Raft's heartbeats.
-// A limit on whole handshakes would not do, because a few stalled callers could then block the port. A handshake
-// computes right after it has read, so incoming takes a CPU slot when a read returns, and releases the slot before
-// the next read or write. No slot is held while the handshake waits for the network.
+// A handshake costs CPU before the caller is authenticated, and hundreds at once would delay Raft's heartbeats. Limiting
+// the number of handshakes would let a few stalled callers block the port. Instead, since a handshake computes right
+// after it has read, incoming takes a CPU slot when a read returns and releases it before the next read or write. No
+// slot is held while the handshake waits for the network.
 type incoming struct {
 	net.Conn
 	unread []byte       // the first byte, until Read has returned it
 	budget *budget      // nil outside the handshake
-	own    *Credentials // of the handshake; set on the HTTP port only
+	own    *Credentials // the credentials used in the handshake; set on the HTTP port only
 
 	chains [][]*x509.Certificate // the verified chains of an HTTP client's certificate
 }
@@ -61,25 +61,30 @@ type budget struct {
 	ctx    context.Context
 	cpu    *semaphore.Fair
 	source string
-	bytes  int
-	held   bool
+	bytes  int  // how much more input is allowed
+	held   bool // whether the handshake holds a slot of cpu
 }
 
+// read reads handshake bytes within the budget. It releases its CPU slot while it waits for input, and holds one again
+// after a successful read.
 func (b *budget) read(conn net.Conn, p []byte) (int, error) {
 	b.release()
 	if b.bytes == 0 {
 		return 0, errHandshakeSize
 	}
+
 	n, err := conn.Read(p[:min(len(p), b.bytes)])
 	if err != nil {
 		return 0, err
 	}
 	b.bytes -= n
+
 	if err := b.cpu.Acquire(b.ctx, b.source); err != nil {
 		return 0, err
 	}
 	b.held = true
-	// This fails if the listener evicted the connection during the wait, and then saves the computation.
+
+	// Setting the deadline fails if the listener evicted the connection while we waited, which spares us the computation.
 	deadline, _ := b.ctx.Deadline()
 	if err := conn.SetDeadline(deadline); err != nil {
 		return 0, err

@@ -13,8 +13,8 @@ import (
 	"syscall"
 	"time"
 
-	"penstock/internal/semaphore"
-	"penstock/internal/unauthenticated"
+	"penstock/internal/limit/semaphore"
+	"penstock/internal/limit/unauthenticated"
 )
 
 // Mode says whether a port uses TLS.
@@ -75,12 +75,14 @@ func (p *Port) AcceptNode(conn net.Conn, deadline time.Time) (net.Conn, *Session
 	if p.Mode() == Off {
 		return conn, nil, conn.SetDeadline(deadline)
 	}
+
 	var session *Session
 	own := p.Current()
 	cfg := own.nodeConfig(func(s tls.ConnectionState) (err error) {
 		session, err = own.verifyNode(s.PeerCertificates, x509.ExtKeyUsageClientAuth, "")
 		return err
 	})
+
 	conn, err := p.accept(&incoming{Conn: conn}, cfg, deadline)
 	if err != nil {
 		return nil, nil, err
@@ -97,6 +99,7 @@ func (p *Port) DialNode(conn net.Conn, want string) (net.Conn, *Session, error) 
 		session, err = own.verifyNode(s.PeerCertificates, x509.ExtKeyUsageServerAuth, want)
 		return err
 	}))
+
 	err := secure.Handshake()
 	if session == nil && (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)) {
 		// A node without TLS takes the handshake for a bad header, and hangs up.
@@ -115,6 +118,7 @@ func (p *Port) accept(in *incoming, cfg *tls.Config, deadline time.Time) (net.Co
 	if _, err := io.ReadFull(in.Conn, in.unread); err != nil {
 		return nil, fmt.Errorf("%w: %w", errNoFirstByte, err)
 	}
+
 	if in.unread[0] != recordHandshake {
 		p.plaintext.Add(1)
 		if p.mode == Require {
@@ -122,9 +126,16 @@ func (p *Port) accept(in *incoming, cfg *tls.Config, deadline time.Time) (net.Co
 		}
 		return in, nil
 	}
+
 	ctx, cancel := context.WithDeadline(context.Background(), deadline)
 	defer cancel()
-	in.budget = &budget{ctx: ctx, cpu: p.cpu, source: unauthenticated.Address(in.RemoteAddr().String()), bytes: maxHandshakeBytes}
+	in.budget = &budget{
+		ctx:    ctx,
+		cpu:    p.cpu,
+		source: unauthenticated.Address(in.RemoteAddr().String()),
+		bytes:  maxHandshakeBytes,
+	}
+
 	secure := tls.Server(in, cfg)
 	err := secure.Handshake()
 	in.budget.release()

@@ -36,7 +36,7 @@ type Store struct {
 	files   Files
 	self    Identity
 	current atomic.Pointer[Credentials]
-	content map[string]string // of the files behind current
+	content map[string]string // the file contents that current was parsed from
 }
 
 // Open loads the files. Their certificate must be valid for the node self. A zero self skips that check, and is
@@ -62,10 +62,12 @@ func (s *Store) Reload() (changed bool, err error) {
 	if s.Current() != nil && maps.Equal(content, s.content) {
 		return false, nil
 	}
+
 	next, err := newCredentials(s.files, content, s.self)
 	if err != nil {
 		return false, fmt.Errorf("load the TLS files: %w", err)
 	}
+
 	s.content = content
 	s.current.Store(next)
 	return true, nil

@@ -66,7 +66,9 @@ func TestBadFilesLeaveThePreviousCredentialsInUse(t *testing.T) {
 	first := store.Current()
 	require.Equal(t, map[string]time.Time{"node": tomorrow, "ca": tomorrow.Add(time.Hour)}, first.Expiry())
 	serverOnly := must(sign(&x509.Certificate{
-		URIs: []*url.URL{n1.uri()}, NotAfter: tomorrow, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
+		URIs:        []*url.URL{n1.uri()},
+		NotAfter:    tomorrow,
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	}, &ca.signer))
 	for want, c := range map[string]struct {
 		own Pair
@@ -97,7 +99,10 @@ func TestBadFilesLeaveThePreviousCredentialsInUse(t *testing.T) {
 func TestANodeCertificateMayComeFromAnIntermediateCA(t *testing.T) {
 	issuer := func(name string, notAfter time.Time, parent *tls.Certificate) *Authority {
 		pair := must(sign(&x509.Certificate{
-			Subject: pkix.Name{CommonName: name}, NotAfter: notAfter, IsCA: true, KeyUsage: x509.KeyUsageCertSign,
+			Subject:  pkix.Name{CommonName: name},
+			NotAfter: notAfter,
+			IsCA:     true,
+			KeyUsage: x509.KeyUsageCertSign,
 		}, parent))
 		return &Authority{Pair: pair, Cluster: "prod", signer: must(tls.X509KeyPair(pair.Cert, pair.Key))}
 	}

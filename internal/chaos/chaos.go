@@ -24,8 +24,10 @@ import (
 const (
 	defaultMin = 15 * time.Second
 	defaultMax = 60 * time.Second
-	// patience is the longest that an armed process waits for a Point before it dies anyway.
-	patience = 3 * time.Second
+
+	// maxPointWait is how long an armed process waits for a Point, at most, before it kills itself anyway.
+	maxPointWait = 3 * time.Second
+
 	// An armed process dies at a Point with probability 1/oneIn, so that rarer points are hit too.
 	oneIn = 8
 )
@@ -34,11 +36,12 @@ const (
 type Mode struct {
 	log     *slog.Logger
 	kill    func()
-	trigger string // file that names the point to end at; "" is a random moment
-	armed   atomic.Bool
-	once    sync.Once
-	stop    chan struct{}
-	done    chan struct{}
+	trigger string // the file that names the point to die at; "" means a random moment
+
+	armed atomic.Bool
+	once  sync.Once
+	stop  chan struct{}
+	done  chan struct{}
 }
 
 var active atomic.Pointer[Mode]
@@ -49,14 +52,14 @@ func Point(name string) {
 	switch {
 	case m == nil:
 	case m.trigger != "":
-		m.pulled(name)
+		m.killIfTriggered(name)
 	case m.armed.Load() && rand.IntN(oneIn) == 0:
 		m.end(name)
 	}
 }
 
-// pulled kills the process if the trigger file names this point and this process manages to delete it.
-func (m *Mode) pulled(name string) {
+// killIfTriggered kills the process if the trigger file names this point and this process manages to delete it.
+func (m *Mode) killIfTriggered(name string) {
 	b, err := os.ReadFile(m.trigger)
 	if err == nil && strings.TrimSpace(string(b)) == name && os.Remove(m.trigger) == nil {
 		m.end(name)
@@ -79,10 +82,12 @@ func FromEnv(getenv func(string) string) (Settings, error) {
 	case "":
 		return s, nil
 	case "yes":
-		s.On, s.Trigger = true, getenv("PENSTOCK_CHAOS_MODE_TRIGGER")
+		s.On = true
+		s.Trigger = getenv("PENSTOCK_CHAOS_MODE_TRIGGER")
 	default:
 		return s, fmt.Errorf("PENSTOCK_CHAOS_MODE: %q: want yes, or leave it out", v)
 	}
+
 	for name, to := range map[string]*time.Duration{"PENSTOCK_CHAOS_MODE_MIN": &s.Min, "PENSTOCK_CHAOS_MODE_MAX": &s.Max} {
 		v := getenv(name)
 		if v == "" {
@@ -94,12 +99,14 @@ func FromEnv(getenv func(string) string) (Settings, error) {
 		}
 		*to = d
 	}
+
 	if s.Max < s.Min {
 		return s, fmt.Errorf("PENSTOCK_CHAOS_MODE_MAX: %v is below PENSTOCK_CHAOS_MODE_MIN %v", s.Max, s.Min)
 	}
 	return s, nil
 }
 
+// parse parses a duration. A number without a unit means seconds.
 func parse(v string) (time.Duration, error) {
 	if d, err := time.ParseDuration(v); err == nil {
 		return d, nil
@@ -112,16 +119,20 @@ func Start(s Settings, log *slog.Logger) (stop func()) {
 	return start(s, log, func() { _ = syscall.Kill(os.Getpid(), syscall.SIGKILL) })
 }
 
+// start turns on chaos mode if s asks for it. The mode calls kill after a random time, or at the point named in the trigger
+// file.
 func start(s Settings, log *slog.Logger, kill func()) (stop func()) {
 	if !s.On {
 		return func() {}
 	}
+
 	m := &Mode{log: log, kill: kill, trigger: s.Trigger, stop: make(chan struct{}), done: make(chan struct{})}
 	if s.Trigger != "" {
 		log.Warn("CHAOS MODE IS ON: this process will kill itself with SIGKILL at the point named in the trigger file", "file", s.Trigger)
 		active.Store(m)
 		return func() { active.CompareAndSwap(m, nil) }
 	}
+
 	after := s.Min + time.Duration(rand.Int64N(int64(s.Max-s.Min)+1))
 	log.Warn("CHAOS MODE IS ON: this process will kill itself with SIGKILL", "after", after.Round(time.Millisecond).String(), "min", s.Min.String(), "max", s.Max.String())
 	active.Store(m)
@@ -133,18 +144,20 @@ func start(s Settings, log *slog.Logger, kill func()) (stop func()) {
 	}
 }
 
-// run arms after a while, and ends the process itself when it crosses no point in time.
+// run arms the process after the delay. If no Point kills the process soon afterwards, run does.
 func (m *Mode) run(after time.Duration) {
 	defer close(m.done)
 	if !m.wait(after) {
 		return
 	}
+
 	m.armed.Store(true)
-	if m.wait(time.Duration(rand.Int64N(int64(patience)) + 1)) {
+	if m.wait(time.Duration(rand.Int64N(int64(maxPointWait)) + 1)) {
 		m.end("any moment")
 	}
 }
 
+// wait sleeps for d. It returns false if chaos mode was stopped first.
 func (m *Mode) wait(d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()

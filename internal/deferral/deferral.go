@@ -1,8 +1,8 @@
 // Package deferral marks a command that nobody waits for, such as the outcome of a delivery.
 //
-// Each log entry costs every node an fsync and at least 4 KiB. So the leader starts no entry for a deferred command. It
-// keeps the command until another one needs an entry, for at most [Limit]. The mark travels in the context of the proposal,
-// because the packages that propose do not import the cluster.
+// Each log entry costs every node an fsync and at least 4 KiB, so the leader does not start an entry for a deferred
+// command. It holds the command until another one needs an entry, for at most [Limit]. The mark travels in the context of
+// the proposal, because the packages that propose do not import the cluster.
 package deferral
 
 import (
@@ -21,7 +21,8 @@ func Until(ctx context.Context, hurry <-chan struct{}) context.Context {
 	return context.WithValue(ctx, key{}, hurry)
 }
 
-// Of returns the channel that ends the deferral of a proposal. It is nil if the proposal is not deferred, or no longer.
+// Of returns the channel that ends the deferral of a proposal. It returns nil if the proposal was never deferred or its
+// deferral has ended.
 func Of(ctx context.Context) <-chan struct{} {
 	hurry, _ := ctx.Value(key{}).(<-chan struct{})
 	select {

@@ -7,20 +7,28 @@ type Class uint8
 
 // The classes.
 const (
-	// ClassNone: no failure.
+	// ClassNone means that there was no failure.
 	ClassNone Class = 0
-	// ClassTransient: back off and try again within the budget.
+
+	// ClassTransient means that the delivery is retried with backoff, within its retry budget.
 	ClassTransient Class = 1
-	// ClassPermanent: another attempt would fail too; the delivery becomes a dead letter now.
+
+	// ClassPermanent means that another attempt would fail too, so the delivery becomes a dead letter immediately.
 	ClassPermanent Class = 2
-	// ClassAuth: the destination rejected the credentials. It is handled like ClassTransient, because
-	// rotating a secret must not lose data.
+
+	// ClassAuth means that the destination rejected the credentials. It is handled like ClassTransient, because rotating a
+	// secret must not lose data.
 	ClassAuth Class = 3
-	// ClassPoison: no attempt can ever succeed; the delivery becomes poison now.
+
+	// ClassPoison means that no attempt can ever succeed, so the delivery becomes poison immediately.
 	ClassPoison Class = 4
-	// ClassLease: a worker of a queue has received the event. That counts as a failure until the worker acknowledges it.
+
+	// ClassLease means that a queue worker has received the event, which counts as a failure until the worker acknowledges
+	// it.
 	ClassLease Class = 5
-	// ClassRateLimited: the destination asks for fewer requests. It is retried like ClassTransient, and slows the emitter down.
+
+	// ClassRateLimited means that the destination asks for fewer requests. It is retried like ClassTransient, and slows the
+	// emitter down.
 	ClassRateLimited Class = 6
 )
 

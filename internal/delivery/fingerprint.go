@@ -16,9 +16,9 @@ import (
 // Its highest bit is set if it comes from FingerprintOf, and clear if it comes from StatusFingerprint.
 type Fingerprint uint32
 
-// significant is the length of the masked text that counts. Responses are cut at a fixed length before they are masked,
-// so the ends of two responses with the same cause differ.
-const significant = 200
+// significantBytes is how much of the masked text is hashed. Responses are truncated at a fixed length before they are
+// masked, so two responses with the same cause may end differently.
+const significantBytes = 200
 
 // FingerprintOf hashes class, status, reason and response of an attempt. It ignores every word with a digit or an @, so
 // ids, amounts, times and addresses make no difference. The result is stored, so a change only splits old groups from
@@ -34,13 +34,15 @@ func StatusFingerprint(class Class, status uint16) Fingerprint {
 	return 1<<24 | Fingerprint(class)<<16 | Fingerprint(status)
 }
 
+// masked returns the first words of text, leaving out those that contain a digit or an @.
 func masked(text string) string {
 	var out strings.Builder
-	outside := func(r rune) bool {
+	isSeparator := func(r rune) bool {
 		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-_.@", r)
 	}
-	for word := range strings.FieldsFuncSeq(text, outside) {
-		if out.Len() >= significant {
+
+	for word := range strings.FieldsFuncSeq(text, isSeparator) {
+		if out.Len() >= significantBytes {
 			break
 		}
 		if !strings.ContainsAny(word, "0123456789@") {

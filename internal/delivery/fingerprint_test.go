@@ -7,12 +7,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/event"
-	"penstock/internal/foreign"
+	"penstock/internal/untrusted"
 )
 
 func TestAFingerprintIgnoresIdsAndNumbersButNotTheCause(t *testing.T) {
 	of := func(status int, response string) Fingerprint {
-		return FingerprintOf(event.IDKey{}, Attempt{Class: ClassPermanent, Status: status, Reason: "rejected", Body: foreign.Stored([]byte(response))})
+		return FingerprintOf(event.IDKey{}, Attempt{Class: ClassPermanent, Status: status, Reason: "rejected", Body: untrusted.Stored([]byte(response))})
 	}
 	one := of(422, `{"id":"ord-48211","by":"ann@example.com","at":"2026-01-02T10:00:00Z","error":"currency is required"}`)
 	require.Equal(t, one, of(422, `{"id":"7","by":"bob@example.org","at":"2027-11-12T23:59:01.5Z","error":"currency is required"}`))
@@ -28,7 +28,7 @@ func TestAFingerprintIgnoresIdsAndNumbersButNotTheCause(t *testing.T) {
 }
 
 func TestAFingerprintCannotBeComputedWithoutTheKeyOfItsChannel(t *testing.T) {
-	a := Attempt{Class: ClassPermanent, Body: foreign.Stored([]byte("no patient Miller"))}
+	a := Attempt{Class: ClassPermanent, Body: untrusted.Stored([]byte("no patient Miller"))}
 	own := FingerprintOf(event.HashKey{1}.IDKey(1), a)
 	require.NotEqual(t, own, FingerprintOf(event.HashKey{2}.IDKey(1), a))
 	require.NotEqual(t, own, FingerprintOf(event.HashKey{1}.IDKey(2), a))

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// The reason of an outcome with ClassLease tells the story of the latest receive: "received by NAME; STATE". Only people
-// rely on these words.
+// The reason of an outcome with ClassLease describes the latest receive, in the form "received by NAME; STATE". The wording
+// is meant for people only.
 const (
 	leaseSeparator = "; "
 	givenBack      = "given back"
@@ -17,8 +17,8 @@ func LeaseBegun(worker string, length time.Duration) string {
 	return "received by " + worker + leaseSeparator + "leased for " + length.String()
 }
 
-// LeaseChanged returns the reason after a worker has set the rest of its lease. SQS has one call for extending a lease
-// and for giving an event back with a delay, so the words cannot tell them apart.
+// LeaseChanged returns the reason after a worker has changed the remaining time of its lease. SQS uses the same call to
+// extend a lease and to give an event back with a delay, so the reason has to mention both.
 func LeaseChanged(reason string, length time.Duration) string {
 	received := reason[:max(0, strings.LastIndex(reason, leaseSeparator))] + leaseSeparator
 	if length == 0 {

@@ -1,40 +1,57 @@
 package delivery
 
-import "strings"
-
 // Kind is the kind of an outcome. The numbers are stored in the log and never change.
 type Kind uint8
 
 // The kinds of outcome.
 const (
-	// Delivered: the destination accepted the events. Final.
+	// Delivered means that the destination accepted the events. It is final.
 	Delivered Kind = 1
-	// Failed: an attempt failed, the deliveries stay pending.
+
+	// Failed means that an attempt failed, and the deliveries stay pending.
 	Failed Kind = 2
-	// Dead: retries ended; a dead-letter record is on disk. Final.
+
+	// Dead means that retries have ended and a dead-letter record is on disk. It is final.
 	Dead Kind = 3
-	// Poison: the delivery can never succeed; a record is on disk. Final.
+
+	// Poison means that the delivery can never succeed and a record is on disk. It is final.
 	Poison Kind = 4
-	// Lost: at-most-once only; the single attempt failed, or its outcome is not known. Final.
+
+	// Lost means that the single attempt of an at-most-once delivery failed or has an unknown outcome. It is final.
 	Lost Kind = 5
-	// Attempted: at-most-once only; committed before the single attempt.
+
+	// Attempted is committed before the single attempt of an at-most-once delivery.
 	Attempted Kind = 6
-	// Replayed: a replay delivered dead letters or poison. Final.
+
+	// Replayed means that a replay delivered dead letters or poison. It is final.
 	Replayed Kind = 7
-	// ReplayFailed: a replay failed. The dead letters stay, and their redelivery count rises.
+
+	// ReplayFailed means that a replay failed. The dead letters stay, and their redelivery count rises.
 	ReplayFailed Kind = 8
-	// Discarded: an operator gave up dead letters or poison. Final.
+
+	// Discarded means that an operator gave up on dead letters or poison. It is final.
 	Discarded Kind = 9
-	// Filtered: a replay found that the emitter does not select its poison, or the event is addressed to another
-	// emitter. Final.
+
+	// Filtered means that a replay found that the emitter does not select its poison, or that the event is addressed to
+	// another emitter. It is final.
 	Filtered Kind = 10
-	// Moved: a queue's attempts were used up, and its redrive has put a copy into another queue. Final.
+
+	// Moved means that a queue's attempts were used up, and its redrive has put a copy into another queue. It is final.
 	Moved Kind = 11
 )
 
 var kinds = [...]string{
-	Delivered: "delivered", Failed: "failed", Dead: "dead", Poison: "poison", Lost: "lost", Attempted: "attempted",
-	Replayed: "replayed", ReplayFailed: "replay-failed", Discarded: "discarded", Filtered: "filtered", Moved: "moved",
+	Delivered:    "delivered",
+	Failed:       "failed",
+	Dead:         "dead",
+	Poison:       "poison",
+	Lost:         "lost",
+	Attempted:    "attempted",
+	Replayed:     "replayed",
+	ReplayFailed: "replay-failed",
+	Discarded:    "discarded",
+	Filtered:     "filtered",
+	Moved:        "moved",
 }
 
 // String returns the name used in metrics, logs and responses.
@@ -51,27 +68,19 @@ func (k Kind) Final() bool { return k != Failed && k != Attempted && k != Replay
 // MaxReason is the maximum length of an outcome's reason, in bytes.
 const MaxReason = 256
 
-// ReasonNeverSent is the reason of poison that was left out of its batch before the first attempt. A replay gives such
-// an event an id of its own and recognises it by this text, so the text never changes.
-const ReasonNeverSent = "the event is poison: it is invalid, or the emitter's filter could not decide it within the cost limit"
-
-// FilterFailed begins the reason of such poison if the filter failed. It never changes either.
-const FilterFailed = "the emitter's filter failed: "
-
-// TransformFailed is FilterFailed for a transform, a webhook's path and its headers from the event.
-const TransformFailed = "the emitter's transform failed: "
-
-// ReasonChangedSince is the reason of such poison if no expression fails for it any longer. It never changes either.
-const ReasonChangedSince = "the emitter's filter or transform failed, and has been changed since; a replay decides again"
-
-// LeftOut reports whether poison with this reason was left out of its batch before the first attempt.
-func LeftOut(reason string) bool {
-	return reason == ReasonNeverSent || reason == ReasonChangedSince || strings.HasPrefix(reason, FilterFailed) || strings.HasPrefix(reason, TransformFailed)
-}
-
-// NothingSent begins the reason of an attempt that failed before the destination was asked: on this node, at a proxy or at
-// a token server.
-const NothingSent = "nothing was sent: "
+// These texts are shared so that reasons read alike. No code may look for them in a reason: use Cause instead.
+const (
+	// ReasonInvalid is the reason for an event that the channel accepted as poison.
+	ReasonInvalid = "the event is invalid"
+	// ReasonChangedSince is the reason for poison whose expression no longer fails.
+	ReasonChangedSince = "the emitter's filter or transform failed, and has been changed since; a replay decides again"
+	// FilterFailed precedes the error of a filter.
+	FilterFailed = "the emitter's filter failed: "
+	// TransformFailed precedes the error of a transform, or of a webhook's path or headers.
+	TransformFailed = "the emitter's transform failed: "
+	// NothingSent precedes an error that occurred on this node, at a proxy or at a token server.
+	NothingSent = "nothing was sent: "
+)
 
 // LetterState is the state in which a lookup, claim, release or discard found a dead letter. The numbers are
 // part of the format of command results and never change.

@@ -1,5 +1,5 @@
-// Package fields gives the fields of an event's data to everything in the node that reads them: filters, schemas,
-// id_from, key_from and the selectors of inbound webhooks. Package payload has the rule.
+// Package fields extracts the fields of an event's data for everything in the node that reads them: filters, schemas,
+// id_from, key_from and the selectors of inbound webhooks. Package payload defines which data has fields.
 package fields
 
 import (
@@ -13,25 +13,32 @@ import (
 
 // JSON returns the event's fields as one JSON text. The error is payload.ErrNoFields or payload.ErrMalformed.
 func JSON(e *event.Event) ([]byte, error) {
-	if e.DataKind == event.DataJSON { // ingest has checked it, and an absent content type may mean JSON
+	// Ingest has already validated JSON data, which may have no content type.
+	if e.DataKind == event.DataJSON {
 		return e.Data, nil
 	}
 	if _, invalid := e.Extension(event.ExtensionInvalid); !invalid {
 		return payload.JSON(e.DataContentType, e.Data)
 	}
-	// event.Invalid has replaced the content type. ErrNoFields would let a replay filter an event that is wanted.
+
+	// The event is invalid, and event.Invalid has replaced its content type, so guess the original. Returning ErrNoFields
+	// would let a replay filter out an event that is wanted.
 	if bytes.HasPrefix(e.Data, []byte("payload=")) {
 		return payload.JSON(payload.Form, e.Data)
 	}
 	return payload.JSON("application/json", e.Data)
 }
 
-// Of is JSON, decoded into the types of encoding/json. Each number is a json.Number of any length.
+// Of is like JSON, but decodes the text into the types of encoding/json. Each number is a json.Number of any length.
 func Of(e *event.Event) (doc any, err error) {
 	text, err := JSON(e)
 	if err != nil {
 		return nil, err
 	}
+	return decodeText(text)
+}
+
+func decodeText(text []byte) (doc any, err error) {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.UseNumber()
 	if d.Decode(&doc) != nil {

@@ -1,7 +1,7 @@
-// Package formats has the version that the outermost formats share: the log's files, a node's identity, the marker of
-// a bucket's cache, the dead-letter volume, backups, the objects in a bucket, gossip, and connections between nodes.
-// Every other format lies inside or beside one of these. So this one number keeps a node away from the data and the
-// nodes of an incompatible build.
+// Package formats defines the version that the outermost formats share: the log's files, a node's identity, the marker of a
+// bucket's cache, the dead-letter volume, backups, the objects in a bucket, gossip, and connections between nodes. Every
+// other format is stored inside or beside one of these, so this one number keeps a node away from the data and the nodes of
+// an incompatible build.
 package formats
 
 import (
@@ -11,7 +11,7 @@ import (
 
 // Version is the version of the outermost formats. It never changes, because RejectOld would then reject the data of
 // releases. A change of a format needs a feature level instead (CONTRIBUTING.md).
-const Version = 8
+const Version = 9
 
 // ErrTooOld means that data is intact, but has a version below Version. No release reads it.
 var ErrTooOld = errors.New("was written by a build before 0.3.0")

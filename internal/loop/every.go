@@ -21,6 +21,7 @@ func Ticks(ctx context.Context, interval time.Duration) iter.Seq[time.Time] {
 	return func(yield func(time.Time) bool) {
 		tick := time.NewTicker(interval)
 		defer tick.Stop()
+
 		for {
 			select {
 			case now := <-tick.C:
@@ -34,17 +35,18 @@ func Ticks(ctx context.Context, interval time.Duration) iter.Seq[time.Time] {
 	}
 }
 
-// Changes yields at once, and then after each change until ctx ends, but with at least pause in between. changed returns
-// a channel that the next change closes. Changes calls it before it yields, so the loop misses none. Without a change
-// it yields after longest.
-func Changes(ctx context.Context, pause, longest time.Duration, changed func() <-chan struct{}) func(yield func() bool) {
+// Changes yields immediately, and then after each change until ctx ends. Two yields are at least minInterval apart, and
+// without a change it yields after maxInterval.
+//
+// changed must return a channel that the next change closes. It is called before each yield, so the loop misses no change.
+func Changes(ctx context.Context, minInterval, maxInterval time.Duration, changed func() <-chan struct{}) func(yield func() bool) {
 	return func(yield func() bool) {
 		for ctx.Err() == nil {
 			next, began := changed(), time.Now()
-			if !yield() || !SleepOrWake(ctx, longest, next) {
+			if !yield() || !SleepOrWake(ctx, maxInterval, next) {
 				return
 			}
-			if rest := pause - time.Since(began); rest > 0 {
+			if rest := minInterval - time.Since(began); rest > 0 {
 				Sleep(ctx, rest)
 			}
 		}
@@ -62,12 +64,15 @@ type Failures struct {
 	failing bool
 }
 
-// Note takes the result of one try. It ignores the result once ctx has ended, because a stop is no failure.
+// Note records the result of one attempt. It ignores the result once ctx has ended, because stopping is not a failure.
 func (f *Failures) Note(ctx context.Context, err error) {
-	if ctx.Err() != nil || errors.Is(err, ErrIdle) || f.failing == (err != nil) {
+	failed := err != nil
+	if ctx.Err() != nil || errors.Is(err, ErrIdle) || failed == f.failing {
 		return
 	}
-	if f.failing = err != nil; f.failing {
+
+	f.failing = failed
+	if failed {
 		f.Log.Warn("cannot "+f.Action, "error", err)
 	} else {
 		f.Log.Info("no longer failing to " + f.Action)

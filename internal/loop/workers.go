@@ -10,7 +10,7 @@ import (
 type Workers struct {
 	next     chan func()
 	closed   chan struct{}
-	capacity atomic.Int64 // for further idle goroutines
+	capacity atomic.Int64 // how many more goroutines may stay idle
 	close    sync.Once
 	running  sync.WaitGroup
 }
@@ -45,6 +45,7 @@ func (w *Workers) await() func() {
 	if w.capacity.Add(-1) < 0 {
 		return nil
 	}
+
 	select {
 	case f := <-w.next:
 		return f

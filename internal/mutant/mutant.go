@@ -13,22 +13,23 @@ const (
 	TruncateAtBadCRC     Name = "truncate-at-bad-crc"     // wal: recovery cuts the log at the first bad CRC, wherever it is (I10)
 	DedupNotInSnapshot   Name = "dedup-not-in-snapshot"   // fsm: a snapshot leaves out the dedup keys (P5, I4)
 	OutcomeBeforeDLQSync Name = "outcome-before-dlq-sync" // dlq, emit: the outcome is proposed before the dead letter is on disk (I8)
-	EmitOldEpoch         Name = "emit-old-epoch"          // emit, fsm: an owner whose lease lapsed goes on, and its outcomes count (DESIGN 4.17)
+	EmitOldEpoch         Name = "emit-old-epoch"          // emit, fsm: an owner whose lease lapsed goes on, and its outcomes count (docs/internals/design.md#emitter-owners)
 	LabelAtFloor         Name = "label-at-floor"          // cluster: a snapshot is labelled with the floor instead of the index below (I3)
-	NoBaseRecord         Name = "no-base-record"          // wal: Reset keeps no durable base (DESIGN 4.4)
-	WipedNodeKeepsID     Name = "wiped-node-keeps-id"     // cluster: the incarnation check at open time is left out (DESIGN 4.7)
-	VoteNotPersisted     Name = "vote-not-persisted"      // cluster: term and vote are kept in memory only (DESIGN 4.1)
+	NoBaseRecord         Name = "no-base-record"          // wal: Reset keeps no durable base (docs/internals/design.md#snapshots-and-new-nodes)
+	WipedNodeKeepsID     Name = "wiped-node-keeps-id"     // cluster: the incarnation check at open time is left out (docs/internals/design.md#identity-and-bootstrap)
+	VoteNotPersisted     Name = "vote-not-persisted"      // cluster: term and vote are kept in memory only (docs/internals/design.md#the-raft-log)
 	CommitBeforeOwnFsync Name = "commit-before-own-fsync" // cluster: entries are applied before the leader's own fsync (I1)
-	WallClockLeads       Name = "wall-clock-leads"        // cluster: a new leader takes the time from its own wall clock (DESIGN 4.15)
+	WallClockLeads       Name = "wall-clock-leads"        // cluster: a new leader takes the time from its own wall clock (docs/internals/design.md#time)
 	AckBeforeCommit      Name = "ack-before-commit"       // emit: a queue confirms an acknowledgement that is not committed yet (P10)
 	LeasesForgotten      Name = "leases-forgotten"        // emit: the next owner of a queue offers leased events (P11)
 	GroupOutOfOrder      Name = "group-out-of-order"      // emit: a receive has the events of a key in reverse (P12)
 	GroupOpensEarly      Name = "group-opens-early"       // emit: a queue offers an event while a later one of its key is leased (P12)
 	RedriveKeepsDedupID  Name = "redrive-keeps-dedup-id"  // queue: a message that a worker moves back is taken for its original (P10)
-	ReplayReusesCopyID   Name = "replay-reuses-copy-id"   // queue: the copy of a second replay is taken for that of the first (DESIGN 4.27)
+	ReplayReusesCopyID   Name = "replay-reuses-copy-id"   // queue: the copy of a second replay is taken for that of the first (docs/internals/design.md#copies)
 	TransformNoVerdict   Name = "transform-no-verdict"    // routing, emit: an attempt leaves out the events for which the transform fails (I6)
 	DelaysForgotten      Name = "delays-forgotten"        // emit: the next owner sends delayed events at once (P15)
-	ClassifyIgnored      Name = "classify-ignored"        // webhook: a failure inside a 200 counts as delivered (decision 0070)
+	CancelNotCommitted   Name = "cancel-not-committed"    // pending: a cancellation is confirmed, but never reaches the log (P15)
+	ClassifyIgnored      Name = "classify-ignored"        // webhook: a failure inside a 200 counts as delivered (docs/internals/design.md#classifying-responses)
 )
 
 // All lists every planted bug.
@@ -38,6 +39,6 @@ func All() []Name {
 		EmitOldEpoch, LabelAtFloor, NoBaseRecord, WipedNodeKeepsID, VoteNotPersisted,
 		GroupOutOfOrder, GroupOpensEarly,
 		CommitBeforeOwnFsync, WallClockLeads, AckBeforeCommit, LeasesForgotten, RedriveKeepsDedupID, ReplayReusesCopyID,
-		TransformNoVerdict, DelaysForgotten, ClassifyIgnored,
+		TransformNoVerdict, DelaysForgotten, CancelNotCommitted, ClassifyIgnored,
 	}
 }

@@ -1,7 +1,7 @@
 // Package pattern compiles the regular expressions that callers send, in filters and in schemas.
 //
-// Matching takes linear time, but compiling does not: a short text can take seconds and hundreds of megabytes. So each
-// step of Compile is charged to the caller's budget before it runs.
+// Matching takes linear time, but compiling a short pattern can take seconds and hundreds of megabytes, so each step of
+// Compile is charged to the caller's budget before it runs.
 package pattern
 
 import (
@@ -12,7 +12,7 @@ import (
 	"strings"
 )
 
-// The costs are upper estimates in bytes of memory. docs/reference/limits.md lists them.
+// The costs are upper estimates in bytes of memory.
 const (
 	instructionCost = 192
 	textByteCost    = 256
@@ -57,6 +57,7 @@ func Compile(text string, maxInstructions int, spend func(cost int) bool) (*Prog
 	if err != nil {
 		return nil, err
 	}
+
 	size, runes := sizeOf(parsed)
 	if !spend(instructionCost*size + onePassCost) {
 		return nil, ErrOverBudget
@@ -65,10 +66,12 @@ func Compile(text string, maxInstructions int, spend func(cost int) bool) (*Prog
 	if err != nil {
 		return nil, err
 	}
+
 	p := &Program{text: text, Instructions: len(compiled.Inst)}
 	if p.Instructions > maxInstructions {
 		return nil, fmt.Errorf("pattern of %d instructions, more than %d", p.Instructions, maxInstructions)
 	}
+
 	// The fastest matcher copies the character ranges into each instruction: 7 MiB for ^\pL{900}$. It is used only for a
 	// pattern that begins with ^, so an empty group in front turns it off and changes no result.
 	if 8*runes*p.Instructions > onePassCost {
@@ -78,7 +81,7 @@ func Compile(text string, maxInstructions int, spend func(cost int) bool) (*Prog
 	return p, err
 }
 
-// sizeOf returns at least the number of instructions of a parsed pattern, and the number of its characters and range ends.
+// sizeOf returns an upper bound on the instructions of a parsed pattern, and the number of its characters and range ends.
 func sizeOf(re *syntax.Regexp) (size, runes int) {
 	size, runes = 2, len(re.Rune)
 	switch re.Op {
@@ -89,12 +92,14 @@ func sizeOf(re *syntax.Regexp) (size, runes int) {
 	case syntax.OpAlternate:
 		size = len(re.Sub)
 	}
+
 	for _, sub := range re.Sub {
 		s, r := sizeOf(sub)
 		if re.Op == syntax.OpRepeat {
 			s = s*max(re.Min, re.Max, 1) + max(re.Max-re.Min, 0)
 		}
-		size, runes = size+s, runes+r
+		size += s
+		runes += r
 	}
 	return size, runes
 }

@@ -50,16 +50,20 @@ func onlyOutput(ctx context.Context, d *grpc.StreamDesc, cc *grpc.ClientConn, me
 }
 
 // Invoke makes one call. It ends the process if the response is late, too large or malformed. plugin.ClassOf classifies
-// its errors. They quote the plugin's words: see foreign.In.
+// its errors. They quote the plugin's words: see untrusted.In.
 func (p *Process) Invoke(ctx context.Context, method string, request, response any, opts ...grpc.CallOption) error {
 	if err := p.Err(); err != nil {
 		return err
 	}
-	deadline, limit := time.Now().Add(p.spec.Timeout.Duration()), responseLimit(request)
+
+	deadline := time.Now().Add(p.spec.Timeout.Duration())
+	limit := responseLimit(request)
 	callCtx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	err := p.conn.Invoke(callCtx, method, request, response, append([]grpc.CallOption{grpc.MaxCallRecvMsgSize(limit)}, opts...)...)
-	s, name := status.Convert(err), path.Base(method)
+
+	s := status.Convert(err)
+	name := path.Base(method)
 	switch {
 	case err == nil:
 		return nil
@@ -74,6 +78,7 @@ func (p *Process) Invoke(ctx context.Context, method string, request, response a
 			p.end(p.Text(s.Message()).Quote(errors.New("its connection broke")))
 		}
 	}
+
 	if err := p.Err(); err != nil {
 		return err
 	}

@@ -39,6 +39,7 @@ type child struct {
 func newChild(p *Process, path string, env []string, out *output) *child {
 	c := &child{process: p, cmd: exec.CommandContext(p.life, path), output: out, exited: make(chan struct{})}
 	c.greeting, c.greet = io.Pipe()
+
 	c.cmd.Env = env
 	c.cmd.Stdout, c.cmd.Stderr = out.stream(c.onStdout), out.stream(out.log)
 	c.cmd.SysProcAttr = processAttributes()
@@ -47,7 +48,8 @@ func newChild(p *Process, path string, env []string, out *output) *child {
 	return c
 }
 
-// prepare lets the child work in dir. Its socket gets a relative path, because a socket's path has at most 107 bytes.
+// prepare sets the child's working directory and environment. Its socket gets a relative path, because socket paths are
+// limited to 107 bytes.
 func (c *child) prepare(dir string, handshakeEnv []string) {
 	c.cmd.Dir = dir
 	c.cmd.Env = slices.Concat([]string{"HOME=" + dir, "TMPDIR=" + dir}, c.cmd.Env, handshakeEnv, []string{
@@ -57,6 +59,7 @@ func (c *child) prepare(dir string, handshakeEnv []string) {
 	})
 }
 
+// onStdout passes the first line to the library as the handshake, and logs all later lines.
 func (c *child) onStdout(line string) {
 	switch {
 	case c.greeted:
@@ -73,28 +76,33 @@ func (c *child) Start(context.Context) (err error) {
 	if c.process.dir, err = os.Open(c.cmd.Dir); err != nil {
 		return err
 	}
+
 	started := make(chan error)
 	go c.run(started)
 	return <-started
 }
 
+// run starts the process, reports the result on started, and waits for the process to exit.
 func (c *child) run(started chan<- error) {
 	// Linux kills the child when the thread that started it exits, so keep that thread.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	defer close(c.exited)
 	defer c.greet.Close()
+
 	if err := c.cmd.Start(); err != nil {
 		started <- err
 		return
 	}
+
 	c.process.pid = c.cmd.Process.Pid
 	yieldToNode(c.process.pid)
 	go c.process.watchMemory()
 	started <- nil
+
 	_ = c.cmd.Wait()             // ProcessState has the result
 	_ = killGroup(c.cmd.Process) // usually nothing is left
-	c.process.end(c.output.withLastWords(errors.New(c.cmd.ProcessState.String())))
+	c.process.end(c.output.withLastLine(errors.New(c.cmd.ProcessState.String())))
 }
 
 func (c *child) Wait(context.Context) error {

@@ -30,14 +30,15 @@ func (c codec) Unmarshal(data mem.BufferSlice, v any) error {
 }
 
 func decode(b []byte, m proto.Message) error {
-	// A shorter response has no space for so many messages.
+	// A shorter response cannot hold that many messages, so there is no need to count.
 	if len(b) >= 2*maxMessages && countMessages(b, m.ProtoReflect().Descriptor()) > maxMessages {
 		return fmt.Errorf("more than %d messages", maxMessages)
 	}
 	return wire.Decode(b, m)
 }
 
-// countMessages stops at the first malformed field, where decoding stops too. No message of the protocol contains itself.
+// countMessages counts the message in b and those nested in it. It stops at the first malformed field, as decoding does.
+// The recursion is bounded, because no message of the protocol contains itself.
 func countMessages(b []byte, d protoreflect.MessageDescriptor) int {
 	count, fields := 1, d.Fields()
 	for len(b) > 0 && count <= maxMessages {
@@ -45,6 +46,7 @@ func countMessages(b []byte, d protoreflect.MessageDescriptor) int {
 		if size < 0 {
 			break
 		}
+
 		if f := fields.ByNumber(number); f != nil && f.Message() != nil && kind == protowire.BytesType {
 			_, _, tag := protowire.ConsumeTag(b)
 			inner, _ := protowire.ConsumeBytes(b[tag:])

@@ -19,6 +19,7 @@ func (h *Host) Describe(ctx context.Context, g spec.Plugin, id *plugin.Instance)
 	return pluginv1.NewConnectorClient(p).Describe(ctx, p.Instance)
 }
 
+// unresolved is a Secrets that returns each reference as its own value.
 type unresolved struct{}
 
 func (unresolved) Read(_ context.Context, ref string) (string, error) { return ref, nil }

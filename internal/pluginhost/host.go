@@ -1,8 +1,8 @@
 // Package pluginhost runs plugins: one process for each source or emitter, over hashicorp/go-plugin.
 //
-// A plugin that dies, hangs, floods or leaks harms only its own source or emitter. The host bounds its time, memory,
-// output and responses, ends it at a bound, and starts it again after a backoff. This is no sandbox: a plugin runs as the
-// node's user. The meaning of the calls is left to the callers.
+// A plugin that dies, hangs, floods its output or leaks memory harms only its own source or emitter. The host limits its
+// time, memory, output and responses, kills it when it exceeds a limit, and restarts it after a backoff. This is not a
+// sandbox, since a plugin runs as the node's user. What the calls mean is left to the callers.
 package pluginhost
 
 import (
@@ -21,9 +21,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/protobuf/proto"
 
-	"penstock/internal/foreign"
 	"penstock/internal/secret"
 	"penstock/internal/spec"
+	"penstock/internal/untrusted"
 	"penstock/plugin"
 )
 
@@ -76,6 +76,7 @@ func (h *Host) find(name string) (string, error) {
 	if !ok {
 		return findCompanion()
 	}
+
 	if len(e.SHA256) == 0 {
 		return e.Path, nil
 	}
@@ -91,6 +92,7 @@ func findCompanion() (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("find %s: %w", companion, err)
 	}
+
 	file := filepath.Join(filepath.Dir(self), companion)
 	if _, err := os.Stat(file); err != nil {
 		return "", fmt.Errorf("it is not in the node's plugins.executables, and %s is missing: %w", companion, err)
@@ -104,19 +106,21 @@ var inherited = []string{"PATH", "LANG", "SSL_CERT_FILE", "SSL_CERT_DIR"}
 func (h *Host) environment() []string {
 	env := slices.DeleteFunc(os.Environ(), func(entry string) bool {
 		name, _, _ := strings.Cut(entry, "=")
-		return !h.passes(name)
+		return !h.inherits(name)
 	})
-	if !h.passes(noInstanceRole) {
+	if !h.inherits(noInstanceRole) {
 		env = append(env, noInstanceRole+"=true")
 	}
 	return env
 }
 
-// noInstanceRole keeps the AWS SDKs from using the machine's own identity. Every admin could use it through a channel,
-// and it may reach the node's log. So it needs the same consent as credentials in the environment.
+// noInstanceRole is the variable that keeps the AWS SDKs from using the machine's own identity. Any admin could use that
+// identity through a channel, and it may have access to the node's log, so it needs the same consent as credentials in the
+// environment.
 const noInstanceRole = "AWS_EC2_METADATA_DISABLED"
 
-func (h *Host) passes(variable string) bool {
+// inherits reports whether plugins inherit an environment variable.
+func (h *Host) inherits(variable string) bool {
 	return slices.ContainsFunc(slices.Concat(inherited, h.cfg.Env), func(pattern string) bool {
 		ok, _ := path.Match(pattern, variable)
 		return ok
@@ -125,8 +129,8 @@ func (h *Host) passes(variable string) bool {
 
 // configure returns a copy of id with the connector and the resolved configuration. The scrubber turns the secrets in
 // a text back into their references.
-func configure(ctx context.Context, g spec.Plugin, id *plugin.Instance, secrets Secrets) (*plugin.Instance, *foreign.Scrubber, error) {
-	scrubber := new(foreign.Scrubber)
+func configure(ctx context.Context, g spec.Plugin, id *plugin.Instance, secrets Secrets) (*plugin.Instance, *untrusted.Scrubber, error) {
+	scrubber := new(untrusted.Scrubber)
 	var failed error
 	config, err := g.MapConfig(func(key, text string) string {
 		text, err := secret.Replace(text, func(ref string) (string, error) {
@@ -139,8 +143,10 @@ func configure(ctx context.Context, g spec.Plugin, id *plugin.Instance, secrets 
 		}
 		return text
 	})
+
 	in := proto.CloneOf(id)
-	in.Connector, in.Config = cmp.Or(g.Connector, g.Name), config
+	in.Connector = cmp.Or(g.Connector, g.Name)
+	in.Config = config
 	return in, scrubber, cmp.Or(err, failed)
 }
 

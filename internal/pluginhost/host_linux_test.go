@@ -17,10 +17,10 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
-	"penstock/internal/foreign"
 	"penstock/internal/spec"
 	"penstock/internal/testkit/systems"
 	"penstock/internal/testkit/testplugin"
+	"penstock/internal/untrusted"
 	"penstock/plugin"
 )
 
@@ -42,8 +42,10 @@ func hostOf(t *testing.T, script string) *Host {
 	require.NoError(t, os.WriteFile(path, text, 0o700))
 	sum := sha256.Sum256(text)
 	return New(Config{
-		Dir: filepath.Join(t.TempDir(), strings.Repeat("long", 40)), Executables: map[string]Executable{"test": {path, sum[:]}},
-		Env: []string{"SHARED_*", "GORACE"}, Logger: slog.New(slog.DiscardHandler),
+		Dir:         filepath.Join(t.TempDir(), strings.Repeat("long", 40)),
+		Executables: map[string]Executable{"test": {path, sum[:]}},
+		Env:         []string{"SHARED_*", "GORACE"},
+		Logger:      slog.New(slog.DiscardHandler),
 	})
 }
 
@@ -91,7 +93,7 @@ func TestABadStartIsExplained(t *testing.T) {
 		h := hostOf(t, script)
 		_, err := h.Start(t.Context(), testSpec, testID)
 		require.Error(t, err, script)
-		require.Contains(t, foreign.Reveal(err), reason, script)
+		require.Contains(t, untrusted.Reveal(err), reason, script)
 		requireNoDirectoryLeft(t, h)
 	}
 }

@@ -46,7 +46,9 @@ func (m *metrics) Collect(out chan<- prometheus.Metric) {
 	m.mu.Lock()
 	open := slices.Clone(m.open)
 	m.mu.Unlock()
-	seen := map[[3]string]bool{} // a recreated emitter overlaps with its predecessor
+
+	// Report each set of labels only once, because a recreated emitter overlaps with its predecessor.
+	seen := map[[3]string]bool{}
 	for _, s := range open {
 		if labels := [3]string{s.id.Channel, roleName(s.id), s.id.Name}; !seen[labels] {
 			seen[labels] = true
@@ -57,11 +59,13 @@ func (m *metrics) Collect(out chan<- prometheus.Metric) {
 
 func (s *Supervisor) collect(out chan<- prometheus.Metric, labels []string) {
 	out <- prometheus.MustNewConstMetric(failuresDesc, prometheus.CounterValue, float64(s.failures.Load()), labels...)
+
 	p := s.current.Load().started()
 	if p == nil {
 		out <- prometheus.MustNewConstMetric(upDesc, prometheus.GaugeValue, 0, labels...)
 		return
 	}
+
 	out <- prometheus.MustNewConstMetric(upDesc, prometheus.GaugeValue, 1, labels...)
 	out <- prometheus.MustNewConstMetric(residentDesc, prometheus.GaugeValue, float64(p.resident.Load()), labels...)
 	for name, value := range p.Gauges() {

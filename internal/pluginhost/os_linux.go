@@ -36,6 +36,7 @@ func residentBytes(pid int) int64 {
 	statm, _ := os.ReadFile(fmt.Sprintf("/proc/%d/statm", pid))
 	_, _ = fmt.Sscan(string(statm), &size, &pages)
 	total := pages * int64(os.Getpagesize())
+
 	tasks := fmt.Sprintf("/proc/%d/task", pid)
 	threads, _ := os.ReadDir(tasks)
 	for _, thread := range threads {

@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"penstock/internal/foreign"
+	"penstock/internal/untrusted"
 )
 
 const (
@@ -35,11 +35,11 @@ var (
 // output copies the lines of a process into the node's log.
 type output struct {
 	process      *Process
-	secrets      *foreign.Scrubber
+	secrets      *untrusted.Scrubber
 	logger       *slog.Logger
 	lines, bytes *rate.Limiter
 	dropped      atomic.Int64
-	last         atomic.Value // foreign.Text
+	last         atomic.Value // untrusted.Text
 }
 
 func newOutput(p *Process, logger *slog.Logger) *output {
@@ -52,12 +52,14 @@ func newOutput(p *Process, logger *slog.Logger) *output {
 	}
 }
 
-// log takes level and message from a line in the JSON format of log/slog. Any other line is logged as it is.
+// log writes one line to the node's log. If the line is in the JSON format of log/slog, its level and message are used.
+// Any other line is logged as it is.
 func (o *output) log(line string) {
 	if !o.lines.Allow() {
 		o.dropped.Add(1)
 		return
 	}
+
 	level := slog.LevelInfo
 	var fields map[string]json.RawMessage
 	if json.Unmarshal([]byte(line), &fields) == nil && fields["msg"] != nil {
@@ -69,10 +71,14 @@ func (o *output) log(line string) {
 			}
 		}
 	}
+
+	// Remember the last line for the exit error, but keep a panic message rather than the stack trace that follows it.
 	text := oneLine(o.secrets, line)
-	if last, _ := o.last.Load().(foreign.Text); !bytes.HasPrefix(last.Bytes(), []byte("panic: ")) { // a stack trace follows that line
+	last, _ := o.last.Load().(untrusted.Text)
+	if !bytes.HasPrefix(last.Bytes(), []byte("panic: ")) {
 		o.last.Store(text)
 	}
+
 	attrs := []any{"text", text.For(true)}
 	if n := o.dropped.Swap(0); n > 0 {
 		attrs = append(attrs, "lines_dropped", n)
@@ -87,9 +93,9 @@ func unquote(value json.RawMessage) (text string) {
 	return text
 }
 
-// withLastWords adds the last line to the error about the exit of the process.
-func (o *output) withLastWords(exit error) error {
-	if last, ok := o.last.Load().(foreign.Text); ok {
+// withLastLine adds the last line of output to the error that reports the exit of the process.
+func (o *output) withLastLine(exit error) error {
+	if last, ok := o.last.Load().(untrusted.Text); ok {
 		return last.Quote(fmt.Errorf("%w after some output", exit))
 	}
 	return exit
@@ -111,6 +117,7 @@ func (w *lineWriter) Write(b []byte) (int, error) {
 		w.output.process.end(errFlood)
 		return 0, errFlood
 	}
+
 	for part := range bytes.Lines(b) {
 		text, complete := bytes.CutSuffix(part, []byte("\n"))
 		w.line = append(w.line, text[:min(len(text), maxLine-len(w.line))]...)

@@ -16,8 +16,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
 
-	"penstock/internal/foreign"
 	"penstock/internal/spec"
+	"penstock/internal/untrusted"
 	"penstock/plugin"
 	"penstock/plugin/pluginv1"
 )
@@ -40,8 +40,8 @@ type Conn interface {
 	GetState() connectivity.State
 }
 
-// StandIn starts a plugin inside the node, for the simulator. Its calls must fail once life has ended. It calls exit
-// where a process would exit.
+// StandIn starts a plugin inside the node's own process, for the simulator. The plugin's calls must fail once the
+// context life is cancelled, and it calls exit where a real process would exit.
 type StandIn func(life context.Context, exit context.CancelCauseFunc) Conn
 
 // Process is one running plugin. It is the connection for the clients of package pluginv1, and is safe for
@@ -51,13 +51,13 @@ type Process struct {
 	Instance *plugin.Instance
 
 	spec    spec.Plugin
-	secrets *foreign.Scrubber
+	secrets *untrusted.Scrubber
 	client  *goplugin.Client // nil for a stand-in
 	conn    Conn
 	pid     int
 	dir     *os.File
 
-	life context.Context // its end kills the process, and its cause says why
+	life context.Context // cancelling it kills the process, and its cause says why
 	end  context.CancelCauseFunc
 	done chan struct{}
 
@@ -65,7 +65,7 @@ type Process struct {
 	gauges   atomic.Pointer[map[string]float64]
 }
 
-// Start starts a process that nobody restarts. ctx bounds only the start. The caller must call Close or Kill.
+// Start starts a process without supervising it. ctx bounds only the start. The caller must call Close or Kill.
 func (h *Host) Start(ctx context.Context, g spec.Plugin, id *plugin.Instance) (*Process, error) {
 	return h.start(ctx, g, id, h.cfg.Secrets)
 }
@@ -76,21 +76,25 @@ func (h *Host) start(ctx context.Context, g spec.Plugin, id *plugin.Instance, se
 			err = fmt.Errorf("start plugin %s: %w", g.Name, err)
 		}
 	}()
+
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, startTimeout, fmt.Errorf("no handshake within %v", startTimeout))
 	defer cancel()
+
 	p := &Process{spec: g, done: make(chan struct{})}
 	if p.Instance, p.secrets, err = configure(ctx, g, id, secrets); err != nil {
 		return nil, err
 	}
+
 	if h.cfg.StandIn != nil {
 		p.life, p.end = context.WithCancelCause(context.Background())
 		p.conn = h.cfg.StandIn(p.life, p.end)
 		go p.watch()
 		return p, nil
 	}
+
 	path, err := h.find(g.Name)
 	if err != nil {
 		return nil, err
@@ -99,12 +103,15 @@ func (h *Host) start(ctx context.Context, g spec.Plugin, id *plugin.Instance, se
 	if err != nil {
 		return nil, err
 	}
+
 	p.life, p.end = context.WithCancelCause(context.Background())
 	defer context.AfterFunc(ctx, func() { p.end(context.Cause(ctx)) })()
+
 	log := h.cfg.Logger.With("channel", id.Channel, roleName(id), id.Name, "plugin", g.Name)
 	if err := p.connect(newChild(p, path, h.environment(), newOutput(p, log)), dir); err != nil {
 		return nil, err
 	}
+
 	go p.watch()
 	return p, nil
 }
@@ -123,7 +130,9 @@ func privateDir(dir string) (string, error) {
 func (p *Process) connect(c *child, dir string) error {
 	p.client = goplugin.NewClient(&goplugin.ClientConfig{
 		HandshakeConfig: goplugin.HandshakeConfig{
-			ProtocolVersion: pluginv1.ProtocolVersion, MagicCookieKey: pluginv1.CookieKey, MagicCookieValue: pluginv1.CookieValue,
+			ProtocolVersion:  pluginv1.ProtocolVersion,
+			MagicCookieKey:   pluginv1.CookieKey,
+			MagicCookieValue: pluginv1.CookieValue,
 		},
 		Plugins:          goplugin.PluginSet{},
 		AllowedProtocols: []goplugin.Protocol{goplugin.ProtocolGRPC},
@@ -133,10 +142,12 @@ func (p *Process) connect(c *child, dir string) error {
 			c.prepare(dir, cmd.Env)
 			return c, nil
 		},
-		Logger:     hclog.NewNullLogger(),
-		SyncStdout: c.output.stream(c.output.log), SyncStderr: c.output.stream(c.output.log),
+		Logger:          hclog.NewNullLogger(),
+		SyncStdout:      c.output.stream(c.output.log),
+		SyncStderr:      c.output.stream(c.output.log),
 		GRPCDialOptions: p.dialOptions(),
 	})
+
 	protocol, err := p.client.Client()
 	if err != nil {
 		err = p.Text(err.Error()).Quote(errors.New("the handshake failed"))
@@ -147,6 +158,7 @@ func (p *Process) connect(c *child, dir string) error {
 		p.cleanUp()
 		return err
 	}
+
 	p.conn = protocol.(*goplugin.GRPCClient).Conn
 	return nil
 }

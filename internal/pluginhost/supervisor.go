@@ -8,9 +8,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"penstock/internal/foreign"
 	"penstock/internal/loop"
 	"penstock/internal/spec"
+	"penstock/internal/untrusted"
 	"penstock/plugin"
 )
 
@@ -49,9 +49,14 @@ func newLaunch() *launch { return &launch{ready: make(chan struct{})} }
 func (h *Host) Supervise(g spec.Plugin, id *plugin.Instance) *Supervisor {
 	ctx, stop := context.WithCancel(context.Background())
 	s := &Supervisor{
-		host: h, spec: g, id: id, stop: stop, stopped: make(chan struct{}),
-		log: h.cfg.Logger.With("channel", id.Channel, roleName(id), id.Name, "plugin", g.Name),
+		host:    h,
+		spec:    g,
+		id:      id,
+		stop:    stop,
+		stopped: make(chan struct{}),
+		log:     h.cfg.Logger.With("channel", id.Channel, roleName(id), id.Name, "plugin", g.Name),
 	}
+
 	s.current.Store(newLaunch())
 	h.metrics.add(s)
 	go s.run(ctx)
@@ -60,32 +65,38 @@ func (h *Host) Supervise(g spec.Plugin, id *plugin.Instance) *Supervisor {
 
 func (s *Supervisor) run(ctx context.Context) {
 	defer close(s.stopped)
+
 	var logged string
 	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
-		l, began := s.current.Load(), time.Now()
+		l := s.current.Load()
+		began := time.Now()
 		err := s.runOnce(ctx, l)
 		s.current.Store(l.next)
 		if ctx.Err() != nil {
 			return
 		}
+
 		s.failures.Add(1)
 		if time.Since(began) >= stableAfter {
 			backoff, logged = minBackoff, ""
-		} else if isGreedy(err) {
+		} else if exceededLimit(err) {
 			backoff = maxBackoff // each such run takes CPU from the node
 		}
-		if text := foreign.Reveal(err); text != logged { // like the plugin's output
+
+		// Log only when the error changes. It may quote the plugin, whose output goes to the log anyway.
+		if text := untrusted.Reveal(err); text != logged {
 			logged = text
 			s.log.Warn("plugin failed; restarting it", "error", text, "backoff", backoff.String())
 		}
+
 		if !loop.Sleep(ctx, backoff) {
 			return
 		}
 	}
 }
 
-// isGreedy reports whether the node ended a plugin for its output or its memory.
-func isGreedy(err error) bool { return errors.Is(err, errFlood) || errors.Is(err, errMemory) }
+// exceededLimit reports whether the node killed a plugin for writing too much output or using too much memory.
+func exceededLimit(err error) bool { return errors.Is(err, errFlood) || errors.Is(err, errMemory) }
 
 // runOnce returns the reason why the process ended or did not start.
 func (s *Supervisor) runOnce(ctx context.Context, l *launch) error {
@@ -95,6 +106,7 @@ func (s *Supervisor) runOnce(ctx context.Context, l *launch) error {
 	if l.err != nil {
 		return l.err
 	}
+
 	s.log.Info("plugin started", "pid", l.process.pid)
 	select {
 	case <-l.process.Done():
@@ -110,6 +122,7 @@ func (s *Supervisor) Process(ctx context.Context) (*Process, error) {
 	if p := l.started(); p != nil && p.Err() != nil {
 		l = l.next
 	}
+
 	select {
 	case <-l.ready:
 		return l.process, l.err
@@ -122,8 +135,8 @@ func (s *Supervisor) Process(ctx context.Context) (*Process, error) {
 
 // RestartIfSecretsChanged ends p if it was started with secrets that have been rotated since.
 func (s *Supervisor) RestartIfSecretsChanged(ctx context.Context, p *Process) {
-	now, _, err := configure(ctx, s.spec, s.id, s.host.cfg.Secrets)
-	if err == nil && !bytes.Equal(now.Config, p.Instance.Config) {
+	latest, _, err := configure(ctx, s.spec, s.id, s.host.cfg.Secrets)
+	if err == nil && !bytes.Equal(latest.Config, p.Instance.Config) {
 		p.Kill(errors.New("its secrets have changed"))
 	}
 }

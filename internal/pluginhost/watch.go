@@ -35,11 +35,13 @@ func (p *Process) watch() {
 func (p *Process) CheckHealth(ctx context.Context) error {
 	state, err := health.NewHealthClient(p).Check(ctx, &health.HealthCheckRequest{Service: goplugin.GRPCServiceName})
 	if err != nil {
-		return Transient(fmt.Errorf("health check: %w", err)) // its class says nothing about other calls
+		// Drop the error's class, because it says nothing about other calls.
+		return Transient(fmt.Errorf("health check: %w", err))
 	}
 	if state.Status != health.HealthCheckResponse_SERVING {
 		return fmt.Errorf("health check: the plugin is %v", state.Status)
 	}
+
 	response, err := pluginv1.NewConnectorClient(p).Gauges(ctx, &pluginv1.Empty{})
 	if err != nil {
 		return Transient(fmt.Errorf("read gauges: %w", err))
@@ -52,11 +54,13 @@ func (p *Process) CheckHealth(ctx context.Context) error {
 			return p.Text(name).Quote(fmt.Errorf("the name of a gauge does not match %v", gaugeName))
 		}
 	}
+
 	p.gauges.Store(&response.Gauges)
 	return nil
 }
 
-// watchMemory polls, because a node usually may not create a cgroup, and Linux ignores RLIMIT_RSS.
+// watchMemory kills the process if it exceeds its max_memory. It has to poll, because a node usually may not create a
+// cgroup, and Linux ignores RLIMIT_RSS.
 func (p *Process) watchMemory() {
 	for loop.Sleep(p.life, memoryInterval) {
 		resident := residentBytes(p.pid)

@@ -35,17 +35,21 @@ func References(text string) []string { return reference.FindAllString(text, -1)
 // Replace replaces each reference in text by the result of value. It does not search the results for further
 // references.
 func Replace(text string, value func(ref string) (string, error)) (string, error) {
-	if !strings.Contains(text, "${") { // every webhook attempt comes here several times
+	// Skip the regular expression if possible, because every webhook attempt calls this several times.
+	if !strings.Contains(text, "${") {
 		return text, nil
 	}
+
 	var failed error
 	size := 0
 	out := reference.ReplaceAllStringFunc(text, func(ref string) (v string) {
 		if failed != nil {
 			return ""
 		}
+
 		v, failed = value(ref)
-		if size += len(v); size > MaxBytes {
+		size += len(v)
+		if size > MaxBytes {
 			failed = errTooLarge
 		}
 		if failed != nil {
@@ -91,6 +95,7 @@ func readFile(open func(string, int, fs.FileMode) (*os.File, error), name string
 		return "", cmp.Or(errors.Unwrap(err), err) // the reference already has the path
 	}
 	defer f.Close()
+
 	info, err := f.Stat()
 	if err != nil {
 		return "", err
@@ -98,6 +103,7 @@ func readFile(open func(string, int, fs.FileMode) (*os.File, error), name string
 	if !info.Mode().IsRegular() {
 		return "", errors.New("not a regular file")
 	}
+
 	for _, ref := range reserved {
 		if path, isFile := parse(ref); isFile {
 			if own, err := os.Stat(path); err == nil && os.SameFile(own, info) {
@@ -105,6 +111,7 @@ func readFile(open func(string, int, fs.FileMode) (*os.File, error), name string
 			}
 		}
 	}
+
 	b, err := io.ReadAll(io.LimitReader(f, MaxBytes+1))
 	if len(b) > MaxBytes {
 		return "", errTooLarge

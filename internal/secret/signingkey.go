@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// minKeyBytes keeps anyone who has seen one signature from finding the key by trying.
+// minKeyBytes keeps someone who has seen a signature from finding the key by brute force.
 const minKeyBytes = 16
 
 // SigningKey decodes a secret of Standard Webhooks: base64 of at least 16 bytes. The prefix whsec_ and the padding are

@@ -7,12 +7,20 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync/atomic"
+	"sync"
+	"time"
 )
 
 // maxReads limits concurrent file reads. A read from a hanging file system cannot be cancelled, so it keeps
 // its goroutine and thread after the caller has given up.
 const maxReads = 64
+
+const (
+	// CacheTime is how long a change of a secret file can take to become visible.
+	CacheTime = 100 * time.Millisecond
+	// maxCachedFiles limits the cache to 16 MiB. Any further files are read each time.
+	maxCachedFiles = 256
+)
 
 var errReserved = errors.New("belongs to the node's own configuration, so channels cannot use it")
 
@@ -26,42 +34,91 @@ type Policy struct {
 	Reserved []string
 }
 
-// Store reads the secrets that a Policy allows. It caches nothing, so a rotated secret takes effect at once.
-// It is safe for concurrent use.
+// Store reads the secrets that a Policy allows. It keeps the value of a file for at most CacheTime, because a busy webhook
+// would otherwise spend a sixth of its CPU on reading its signing secret. It is safe for concurrent use.
 type Store struct {
-	policy atomic.Pointer[Policy]
-	reads  chan struct{}
+	reads chan struct{}
+
+	mu     sync.Mutex
+	policy *Policy
+	cache  *fileCache
+}
+
+// fileCache holds the files whose reads began during its lifetime, under one policy. The whole cache expires at once, so
+// nothing needs to be evicted. Store.mu guards values.
+type fileCache struct {
+	expires time.Time
+	values  map[string]string // by path
 }
 
 // NewStore returns a store with the given policy.
 func NewStore(p Policy) *Store {
-	s := &Store{reads: make(chan struct{}, maxReads)}
-	s.SetPolicy(p)
-	return s
+	return &Store{reads: make(chan struct{}, maxReads), policy: &p}
 }
 
-// SetPolicy replaces the policy for all later reads.
-func (s *Store) SetPolicy(p Policy) { s.policy.Store(&p) }
+// SetPolicy replaces the policy for all later reads, and forgets the cached files.
+func (s *Store) SetPolicy(p Policy) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.policy = &p
+	s.cache = nil
+}
+
+// current returns the policy, and the cache that belongs to it.
+func (s *Store) current() (*Policy, *fileCache) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if now := time.Now(); s.cache == nil || !now.Before(s.cache.expires) {
+		s.cache = &fileCache{expires: now.Add(CacheTime), values: map[string]string{}}
+	}
+	return s.policy, s.cache
+}
 
 // Read returns the value of one reference, or an error as soon as ctx ends. The error for a reference outside
 // the policy does not reveal whether the file or variable exists.
 func (s *Store) Read(ctx context.Context, ref string) (string, error) {
-	p := s.policy.Load()
+	p, cache := s.current()
 	name, isFile := parse(ref)
 	switch {
 	case slices.Contains(p.Reserved, ref):
 		return "", errReserved
 	case isFile:
-		return s.within(ctx, func() (string, error) { return p.readFile(name) })
+		return s.readCached(ctx, p, cache, name)
 	}
+
 	for _, allowed := range p.Env {
-		if prefix, ok := strings.CutSuffix(allowed, "*"); name == allowed || ok && strings.HasPrefix(name, prefix) {
+		if prefix, ok := strings.CutSuffix(allowed, "*"); name == allowed || (ok && strings.HasPrefix(name, prefix)) {
 			return readEnv(name)
 		}
 	}
 	return "", errors.New("not allowed by the node's setting emitters.secret_env")
 }
 
+// readCached reads a file unless the cache has it. Errors are not cached, so a missing file is seen as soon as it exists.
+func (s *Store) readCached(ctx context.Context, p *Policy, cache *fileCache, path string) (string, error) {
+	s.mu.Lock()
+	value, cached := cache.values[path]
+	s.mu.Unlock()
+	if cached {
+		return value, nil
+	}
+
+	value, err := s.readWithContext(ctx, func() (string, error) { return p.readFile(path) })
+	if err != nil {
+		return "", err
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(cache.values) < maxCachedFiles {
+		cache.values[path] = value
+	}
+	return value, nil
+}
+
+// readFile reads path through the first allowed directory that contains it and can read it.
 func (p *Policy) readFile(path string) (value string, err error) {
 	err = errors.New("not allowed by the node's setting emitters.secret_dirs")
 	for _, dir := range p.Dirs {
@@ -83,13 +140,14 @@ func (p *Policy) readInside(dir, name string) (string, error) {
 	return readFile(root.OpenFile, name, p.Reserved)
 }
 
-// within runs read in a goroutine and abandons it when ctx ends.
-func (s *Store) within(ctx context.Context, read func() (string, error)) (string, error) {
+// readWithContext runs read in a goroutine and abandons it when ctx ends.
+func (s *Store) readWithContext(ctx context.Context, read func() (string, error)) (string, error) {
 	select {
 	case s.reads <- struct{}{}:
 	case <-ctx.Done():
 		return "", context.Cause(ctx)
 	}
+
 	var value string
 	done := make(chan error, 1)
 	go func() {
@@ -98,6 +156,7 @@ func (s *Store) within(ctx context.Context, read func() (string, error)) (string
 		<-s.reads
 		done <- err
 	}()
+
 	select {
 	case err := <-done:
 		return value, err

@@ -82,7 +82,7 @@ func TestHangingReadsAreLimitedInTimeAndNumber(t *testing.T) {
 		var started atomic.Int32
 		for range 2 * maxReads {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			_, err := s.within(ctx, func() (string, error) {
+			_, err := s.readWithContext(ctx, func() (string, error) {
 				started.Add(1)
 				<-t.Context().Done()
 				return "", nil
@@ -91,5 +91,37 @@ func TestHangingReadsAreLimitedInTimeAndNumber(t *testing.T) {
 			require.ErrorIs(t, err, context.DeadlineExceeded)
 		}
 		require.EqualValues(t, maxReads, started.Load())
+	})
+}
+
+func TestAChangedFileIsSeenWithinTheCacheTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		path := filepath.Join(dir, "key")
+		s := NewStore(Policy{Dirs: []string{dir}})
+		write := func(value string) { require.NoError(t, os.WriteFile(path, []byte(value), 0o600)) }
+		read := func() string {
+			value, _ := s.Read(t.Context(), "${file:"+path+"}")
+			return value
+		}
+
+		require.Empty(t, read())
+		write("first")
+		require.Equal(t, "first", read(), "an error is not cached")
+
+		write("second")
+		time.Sleep(CacheTime - 1)
+		require.Equal(t, "first", read(), "the file is not read again")
+		time.Sleep(time.Nanosecond)
+		require.Equal(t, "second", read())
+
+		require.NoError(t, os.Remove(path))
+		time.Sleep(CacheTime)
+		require.Empty(t, read(), "a deleted secret is not used any longer")
+
+		write("third")
+		require.Equal(t, "third", read())
+		s.SetPolicy(Policy{})
+		require.Empty(t, read(), "a new policy applies at once")
 	})
 }

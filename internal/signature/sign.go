@@ -41,10 +41,12 @@ func Sign(s spec.Scheme, keys [][]byte, h http.Header, body []byte, now time.Tim
 	if len(keys) == 0 {
 		return
 	}
+
 	c, separator := s.HMAC, s.ListSeparator()
 	if separator == "" {
 		keys = keys[:1]
 	}
+
 	timestamp := formatTimestamp(now, c.TimestampFormat)
 	parts := make([]string, 0, 3)
 	switch {
@@ -53,6 +55,7 @@ func Sign(s spec.Scheme, keys [][]byte, h http.Header, body []byte, now time.Tim
 	case c.TimestampHeader != "":
 		h.Set(c.TimestampHeader, timestamp)
 	}
+
 	text := signedTextOf(s, h.Get("Webhook-Id"), timestamp)
 	for _, key := range keys {
 		parts = append(parts, c.Prefix+encode(c.Encoding, text.sum(key, body)))
@@ -73,6 +76,7 @@ func signedTextOf(s spec.Scheme, id, timestamp string) signedText {
 		text.before = append(text.before, id...)
 		text.before = append(text.before, '.')
 	}
+
 	text.before = appendWithTimestamp(text.before, before, timestamp)
 	text.after = appendWithTimestamp(nil, after, timestamp)
 	return text
@@ -96,6 +100,7 @@ func (t signedText) sum(key, body []byte) []byte {
 	case "sha512":
 		hash = sha512.New
 	}
+
 	mac := hmac.New(hash, key)
 	mac.Write(t.before)
 	mac.Write(body)

@@ -26,10 +26,13 @@ func Verify(s spec.Scheme, keys [][]byte, h http.Header, bodies [][]byte, now ti
 	if c.ambiguous != nil {
 		return c.ambiguous
 	}
-	switch {
-	case !slices.ContainsFunc(bodies, func(body []byte) bool { return c.covers(s, body, keys) }):
+
+	signed := slices.ContainsFunc(bodies, func(body []byte) bool { return c.covers(s, body, keys) })
+	if !signed {
 		return errors.New("the signature does not match the body")
-	case !s.HMAC.Timed():
+	}
+
+	if !s.HMAC.Timed() {
 		return nil
 	}
 	return checkTimestamp(c.timestamp, s.HMAC.TimestampFormat, now, tolerance)
@@ -42,7 +45,7 @@ type claim struct {
 	ambiguous     error  // set if the signed text does not determine the request
 }
 
-// claimOf finds no candidates for the zero scheme.
+// claimOf reads the signatures and the timestamp from the headers. It finds no candidates for the zero scheme.
 func claimOf(s spec.Scheme, h http.Header) claim {
 	c := s.HMAC
 	switch {
@@ -60,9 +63,16 @@ func standardClaim(c spec.HMAC, h http.Header) claim {
 	get := func(name string) string {
 		return cmp.Or(h.Get(name), h.Get("Svix-"+strings.TrimPrefix(name, "Webhook-")))
 	}
-	out := claim{candidates: withPrefix(c.Prefix, strings.Fields(get(c.Header))), id: get("Webhook-Id"), timestamp: get(c.TimestampHeader)}
+
+	out := claim{
+		candidates: withPrefix(c.Prefix, strings.Fields(get(c.Header))),
+		id:         get("Webhook-Id"),
+		timestamp:  get(c.TimestampHeader),
+	}
+
 	switch other := h.Get("Svix-Id"); {
-	case strings.Contains(out.id, "."): // it could be the id, the timestamp and half the body of an old request
+	case strings.Contains(out.id, "."):
+		// Such an id could be made of the id, the timestamp and half the body of an old request.
 		out.ambiguous = errors.New("the header webhook-id must not contain a dot")
 	case other != "" && other != out.id:
 		out.ambiguous = errors.New("the headers webhook-id and svix-id differ")
@@ -87,7 +97,7 @@ func (c claim) covers(s spec.Scheme, body []byte, keys [][]byte) (valid bool) {
 		want := text.sum(key, body)
 		for _, candidate := range c.candidates {
 			got, err := decode(s.HMAC.Encoding, candidate)
-			valid = err == nil && hmac.Equal(got, want) || valid
+			valid = (err == nil && hmac.Equal(got, want)) || valid
 		}
 	}
 	return valid
@@ -122,8 +132,10 @@ func unixSeconds(text, format string) (int64, error) {
 		}
 		return at.Unix(), nil
 	}
+
+	// Accept only the canonical spelling, because a leading zero could be the last byte of the signed body.
 	n, err := strconv.ParseInt(text, 10, 64)
-	if err != nil || strconv.FormatInt(n, 10) != text { // a leading zero could be the last byte of the signed body
+	if err != nil || strconv.FormatInt(n, 10) != text {
 		return 0, fmt.Errorf("the timestamp %.32q is not in Unix %s", text, cmp.Or(format, spec.TimestampSeconds))
 	}
 	if format == spec.TimestampMilliseconds {

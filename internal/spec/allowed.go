@@ -17,6 +17,7 @@ func allowedAt(b []byte, at *token.Position, root reflect.Type) string {
 	if err != nil || len(f.Docs) == 0 {
 		return ""
 	}
+
 	level, key := levelAt(f.Docs[0].Body, root, at)
 	switch {
 	case level == nil:
@@ -34,6 +35,7 @@ func levelAt(n ast.Node, t reflect.Type, at *token.Position) (level reflect.Type
 	for t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
+
 	if list, ok := n.(*ast.SequenceNode); ok && t.Kind() == reflect.Slice {
 		for _, item := range list.Values {
 			if level, key = levelAt(item, t.Elem(), at); level != nil {
@@ -41,6 +43,7 @@ func levelAt(n ast.Node, t reflect.Type, at *token.Position) (level reflect.Type
 			}
 		}
 	}
+
 	pairs, ok := n.(ast.MapNode)
 	if !ok || t.Kind() != reflect.Struct {
 		return nil, ""

@@ -4,10 +4,12 @@ import (
 	"fmt"
 	"strings"
 
+	"penstock/internal/humanize"
 	"penstock/internal/secret"
+	"penstock/internal/spec/schema"
 )
 
-// maxFormer bounds a former value in AuditedChanges, in bytes. An earlier record has all of it.
+// maxFormer limits the length of an old value in AuditedChanges, in bytes. An earlier audit record has the whole value.
 const maxFormer = 200
 
 // AuditedChanges describes each difference between two specs in one line, for readers who may see only the
@@ -17,21 +19,28 @@ func AuditedChanges(from, to *Channel) (lines []string) {
 	for _, c := range Diff(redactedOrNil(from), redactedOrNil(to)) {
 		visible[c.Path] = c
 	}
+
 	for _, actual := range Diff(from, to) {
 		c, ok := visible[actual.Path]
 		if !ok {
 			c = Change{Path: actual.Path, From: encoded(redacted), To: encoded(redacted)}
 		}
-		now := string(c.To)
+
+		newValue := string(c.To)
 		if strings.HasPrefix(c.Path, "schema") {
-			now = cut(now, maxFormer)
+			newValue = humanize.Truncate(newValue, maxFormer)
 		}
-		for _, ref := range secret.References(string(actual.To)) { // beside a literal, it is redacted too
-			if !strings.Contains(now, ref) && !strings.HasPrefix(c.Path, "schema") {
-				now += " with " + ref
+
+		// A reference that stands next to literal text is redacted along with it, so list it separately.
+		for _, ref := range secret.References(string(actual.To)) {
+			if !strings.Contains(newValue, ref) && !strings.HasPrefix(c.Path, "schema") {
+				newValue += " with " + ref
 			}
 		}
-		lines = append(lines, changeLine(strings.Map(func(r rune) rune { return max(r, ' ') }, c.Path), cut(string(c.From), maxFormer), now))
+
+		path := strings.Map(func(r rune) rune { return max(r, ' ') }, c.Path)
+		oldValue := humanize.Truncate(string(c.From), maxFormer)
+		lines = append(lines, changeLine(path, oldValue, newValue))
 	}
 	return lines
 }
@@ -46,9 +55,11 @@ func redactedOrNil(c *Channel) *Channel {
 // AuditedPlugins describes each plugin of the spec in one line, with its addresses and its references to secrets.
 func (c *Channel) AuditedPlugins() (lines []string) {
 	add := func(path string, p Plugin) {
-		plain, _ := DecodeJSON(encoded(p)) // without the escapes that its author chose
+		// Decode and encode again, to remove any escapes that the author chose.
+		plain, _ := schema.DecodeJSON(encoded(p))
 		lines = append(lines, fmt.Sprintf("%s: %s", path, encoded(plain)))
 	}
+
 	for _, s := range c.Sources {
 		add(joinPath("sources", s.Name), s.Plugin)
 	}

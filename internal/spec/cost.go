@@ -10,8 +10,8 @@ import (
 	yaml3 "go.yaml.in/yaml/v3"
 )
 
-// A short document can take gigabytes to parse, because the YAML library copies a node's whole path into the node and
-// expands aliases. So the memory is estimated first, with a library that does neither.
+// A short document can take gigabytes to parse, because the main YAML library expands aliases and copies a node's whole
+// path into the node. The memory is therefore estimated first, with a library that does neither.
 const (
 	nodeCost = 512
 	// fileCost is for a file of channels. hintCost is for a spec from the network, parsed again only to explain an error.
@@ -23,16 +23,19 @@ const (
 // budget is the memory that some work may still take, in bytes.
 type budget struct{ left int }
 
-// spend reports whether the cost fits. Once it has not, nothing fits any more.
+// spend charges cost, and reports whether it fits. Once a cost has not fitted, all later calls fail too.
 func (b *budget) spend(cost int) bool {
 	b.left -= cost
 	return b.left >= 0
 }
 
-// checkYAMLCost returns an error if the main YAML library may need more than limit bytes for the text. sure is false
-// after a syntax error, which the main library may accept or explain better. The estimate then takes a line for a path.
-func checkYAMLCost(text []byte, limit int) (sure bool, _ error) {
-	b, d := &budget{limit}, yaml3.NewDecoder(bytes.NewReader(text))
+// checkYAMLCost returns an error if the main YAML library may need more than limit bytes to parse the text.
+//
+// sure is false after a syntax error, which the main library may accept or explain better. In that case the estimate
+// uses the longest line as the length of a path.
+func checkYAMLCost(text []byte, limit int) (sure bool, err error) {
+	b := &budget{limit}
+	d := yaml3.NewDecoder(bytes.NewReader(text))
 	for {
 		var root yaml3.Node
 		switch err := d.Decode(&root); {
@@ -43,6 +46,7 @@ func checkYAMLCost(text []byte, limit int) (sure bool, _ error) {
 		case err != nil:
 			return false, nil
 		}
+
 		if at := b.spendYAML(&root, 0, 0); at != nil {
 			return true, fmt.Errorf("%d:%d: the document needs more than %v of memory or %d levels by here; look for long keys, and for aliases that multiply or contain themselves",
 				at.Line, at.Column, Size(limit), maxYAMLDepth)
@@ -65,6 +69,7 @@ func (b *budget) spendYAML(n *yaml3.Node, path, depth int) *yaml3.Node {
 	if n.Alias != nil && b.spendYAML(n.Alias, path, depth+1) != nil {
 		return n
 	}
+
 	for i, child := range n.Content {
 		step := len("[000]")
 		if n.Kind == yaml3.MappingNode && i%2 == 1 {
@@ -77,7 +82,8 @@ func (b *budget) spendYAML(n *yaml3.Node, path, depth int) *yaml3.Node {
 	return nil
 }
 
-// checkLists rejects too many emitters or sources before they are decoded, because "{}," becomes a kilobyte.
+// checkLists rejects a spec with too many emitters or sources before they are decoded, because each "{}," takes a kilobyte
+// of memory.
 func checkLists(text []byte) error {
 	var lists struct{ Emitters, Sources []struct{} }
 	_ = json.Unmarshal(text, &lists) // the real decoder reports other mistakes

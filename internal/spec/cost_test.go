@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"penstock/internal/spec/schema"
 )
 
 // allocated returns the bytes that f allocates, garbage included.
@@ -91,7 +93,7 @@ func TestASmallFileOfChannelsTakesLittleMemory(t *testing.T) {
 }
 
 func TestAnEventPaysBeforeItsTextIsCompiledAsAPattern(t *testing.T) {
-	s, err := CompileSchema(RawJSON(`{"$schema":"http://json-schema.org/draft-07/schema#","format":"regex"}`))
+	s, err := schema.Compile(RawJSON(`{"$schema":"http://json-schema.org/draft-07/schema#","format":"regex"}`))
 	require.NoError(t, err)
 	require.NoError(t, s.Check(t.Context(), `^\pL+$`))
 	require.Less(t, allocated(func() { err = s.Check(t.Context(), strings.Repeat(`\pL`, 20_000)) })>>20, uint64(80))
@@ -99,7 +101,7 @@ func TestAnEventPaysBeforeItsTextIsCompiledAsAPattern(t *testing.T) {
 }
 
 func TestAPatternMeansTheSameWithoutTheFastestMatcher(t *testing.T) {
-	s, err := CompileSchema(RawJSON(`{"pattern":"^\\pL{3}$|^\\Q1+"}`))
+	s, err := schema.Compile(RawJSON(`{"pattern":"^\\pL{3}$|^\\Q1+"}`))
 	require.NoError(t, err)
 	require.NoError(t, s.Check(t.Context(), "käs"))
 	require.NoError(t, s.Check(t.Context(), "1+1"))

@@ -14,7 +14,7 @@ const (
 	ByNone    = "none"
 )
 
-// The defaults. docs/reference/limits.md lists them.
+// The defaults. docs/reference/channels.md lists them.
 const (
 	defaultType        = "penstock.event"
 	defaultKeep        = Duration(72 * time.Hour)
@@ -35,14 +35,14 @@ func defaultBackoff() Backoff {
 	return Backoff{Min: Duration(time.Second), Max: Duration(5 * time.Minute), Jitter: 0.2}
 }
 
-// leftOut marks batch.bytes as not set while a document is decoded.
-const leftOut = Size(-1)
+// bytesUnset marks batch.bytes as not set while a document is decoded.
+const bytesUnset = Size(-1)
 
-// bound sets the default for batch.bytes. A batch of several events gets a size limit, because the owner
-// holds all of it in memory. Stored specs always have the field, so they are not affected.
-func (c *Batch) bound(kind string) {
+// setDefaultBytes sets the default for batch.bytes. A batch of several events gets a size limit, because the owner holds
+// all of it in memory. Stored specs always have the field, so they are not affected.
+func (c *Batch) setDefaultBytes(kind string) {
 	switch {
-	case c.Bytes != leftOut:
+	case c.Bytes != bytesUnset:
 	case c.Events > 1 || kind == KindFile:
 		c.Bytes = defaultBatchBytes
 	default:
@@ -50,12 +50,12 @@ func (c *Batch) bound(kind string) {
 	}
 }
 
-// windowLeftOut marks dedup.window as not set while a document is decoded.
-const windowLeftOut = Duration(math.MinInt64)
+// windowUnset marks dedup.window as not set while a document is decoded.
+const windowUnset = Duration(math.MinInt64)
 
-// settleWindow sets the default for dedup.window. Stored specs always have the field, so they are not affected.
-func (c *Channel) settleWindow() {
-	if c.Dedup.Window == windowLeftOut {
+// setDefaultWindow sets the default for dedup.window. Stored specs always have the field, so they are not affected.
+func (c *Channel) setDefaultWindow() {
+	if c.Dedup.Window == windowUnset {
 		c.Dedup.Window = c.defaultWindow()
 	}
 }
@@ -80,20 +80,23 @@ func defaultOnFull(s Semantics) string {
 func presetChannel() Channel {
 	return Channel{
 		OnKeyFailure: "park",
-		Dedup:        Dedup{Window: windowLeftOut},
+		Dedup:        Dedup{Window: windowUnset},
 		OnInvalid:    "reject",
 		Retention:    Retention{Keep: defaultKeep},
 		complete:     true,
 	}
 }
 
-// presetEmitter is the same for an emitter of that kind.
+// presetEmitter returns the defaults for an emitter of the given kind.
 func presetEmitter(kind string) Emitter {
 	k := kindNamed(kind)
 	e := Emitter{
-		Start: "latest", IdempotentBy: cmp.Or(k.idempotentBy, ByEventID), Batch: cmp.Or(k.batch, Batch{Events: 1}),
-		Retry:      Retry{TTL: cmp.Or(k.ttl, defaultTTL), Backoff: defaultBackoff()},
-		DeadLetter: DeadLetter{MaxRetries: defaultMaxRetries}, complete: true,
+		Start:        "latest",
+		IdempotentBy: cmp.Or(k.idempotentBy, ByEventID),
+		Batch:        cmp.Or(k.batch, Batch{Events: 1}),
+		Retry:        Retry{TTL: cmp.Or(k.ttl, defaultTTL), Backoff: defaultBackoff()},
+		DeadLetter:   DeadLetter{MaxRetries: defaultMaxRetries},
+		complete:     true,
 	}
 	if k.attempts > 0 {
 		e.Retry.TTL = 0
@@ -104,6 +107,7 @@ func presetEmitter(kind string) Emitter {
 	return e
 }
 
+// presetKind creates the section of the emitter's kind with its defaults, unless the emitter has it already.
 func (e *Emitter) presetKind(kind string) {
 	if k := kindNamed(kind); k.preset != nil && !k.hasSection(e) {
 		k.preset(e)
@@ -117,6 +121,7 @@ func (c *Channel) ApplyDefaults() {
 		c.fill()
 	}
 	c.complete = true
+
 	for i := range c.Emitters {
 		e := &c.Emitters[i]
 		if !e.complete {
@@ -124,20 +129,23 @@ func (c *Channel) ApplyDefaults() {
 		}
 		e.complete = true
 	}
+
 	c.normalize()
 }
 
 // normalize sets the defaults that depend on other fields, and gives empty lists and maps a single form.
 func (c *Channel) normalize() {
-	orElse(&c.Source, "/channels/"+c.Name)
-	orElse(&c.Type, defaultType)
-	orElse(&c.Dedup.OnFull, defaultOnFull(c.Semantics))
+	setDefault(&c.Source, "/channels/"+c.Name)
+	setDefault(&c.Type, defaultType)
+	setDefault(&c.Dedup.OnFull, defaultOnFull(c.Semantics))
 	if c.Order == OrderKey {
-		orElse(&c.OnMissingKey, MissingKeyReject)
+		setDefault(&c.OnMissingKey, MissingKeyReject)
 	}
-	c.Types = orNil(c.Types)
-	c.IDFrom = orNil(c.IDFrom)
-	c.KeyFrom = orNil(c.KeyFrom)
+
+	c.AcceptWarnings = nilIfEmpty(c.AcceptWarnings)
+	c.Types = nilIfEmpty(c.Types)
+	c.IDFrom = nilIfEmpty(c.IDFrom)
+	c.KeyFrom = nilIfEmpty(c.KeyFrom)
 	c.normalizeSources()
 	if len(c.Schemas) == 0 {
 		c.Schemas = nil
@@ -145,24 +153,27 @@ func (c *Channel) normalize() {
 	if c.Emitters == nil {
 		c.Emitters = []Emitter{}
 	}
+
 	for i := range c.Emitters {
 		e := &c.Emitters[i]
 		e.presetKind(e.Kind)
 		if c.Order == OrderTotal {
-			orElse(&e.Concurrency, 1)
+			setDefault(&e.Concurrency, 1)
 		}
-		orElse(&e.Concurrency, defaultConcurrency)
+		setDefault(&e.Concurrency, defaultConcurrency)
+
 		if e.Plugin != nil {
 			e.Plugin.normalize()
 		}
 		if e.Queue != nil {
-			orElse(&e.Queue.Name, e.Name)
-			orElse(&e.Queue.Body, BodyEvent)
+			setDefault(&e.Queue.Name, e.Name)
+			setDefault(&e.Queue.Body, BodyEvent)
 		}
-		e.AcceptWarnings = orNil(e.AcceptWarnings)
+
+		e.AcceptWarnings = nilIfEmpty(e.AcceptWarnings)
 		if w := e.Webhook; w != nil {
 			w.OAuth2 = w.OAuth2.normalized()
-			w.Secrets = orNil(w.Secrets)
+			w.Secrets = nilIfEmpty(w.Secrets)
 			if len(w.Headers) == 0 {
 				w.Headers = nil
 			}
@@ -176,43 +187,48 @@ func (c *Channel) normalize() {
 	}
 }
 
+// fill replaces the channel's zero fields by their defaults.
 func (c *Channel) fill() {
-	d := presetChannel()
-	orElse(&c.OnKeyFailure, d.OnKeyFailure)
-	orElse(&c.OnInvalid, d.OnInvalid)
-	orElse(&c.Dedup.Window, c.defaultWindow())
-	orElse(&c.Retention.Keep, d.Retention.Keep)
+	defaults := presetChannel()
+	setDefault(&c.OnKeyFailure, defaults.OnKeyFailure)
+	setDefault(&c.OnInvalid, defaults.OnInvalid)
+	setDefault(&c.Dedup.Window, c.defaultWindow())
+	setDefault(&c.Retention.Keep, defaults.Retention.Keep)
 }
 
+// fill replaces the emitter's zero fields by their defaults.
 func (e *Emitter) fill() {
-	d := presetEmitter(e.Kind)
-	orElse(&e.Start, d.Start)
-	orElse(&e.IdempotentBy, d.IdempotentBy)
-	orElse(&e.Batch, d.Batch)
-	orElse(&e.Batch.Events, d.Batch.Events)
+	defaults := presetEmitter(e.Kind)
+	setDefault(&e.Start, defaults.Start)
+	setDefault(&e.IdempotentBy, defaults.IdempotentBy)
+	setDefault(&e.Batch, defaults.Batch)
+	setDefault(&e.Batch.Events, defaults.Batch.Events)
+
 	if e.Retry.TTL == 0 && e.Retry.MaxAttempts == 0 {
-		e.Retry.TTL, e.Retry.MaxAttempts = d.Retry.TTL, d.Retry.MaxAttempts
+		e.Retry.TTL, e.Retry.MaxAttempts = defaults.Retry.TTL, defaults.Retry.MaxAttempts
 	}
-	orElse(&e.Retry.Backoff, d.Retry.Backoff)
-	orElse(&e.Retry.Backoff.Min, d.Retry.Backoff.Min)
-	orElse(&e.Retry.Backoff.Max, max(d.Retry.Backoff.Max, e.Retry.Backoff.Min))
-	orElse(&e.DeadLetter.MaxRetries, d.DeadLetter.MaxRetries)
+	setDefault(&e.Retry.Backoff, defaults.Retry.Backoff)
+	setDefault(&e.Retry.Backoff.Min, defaults.Retry.Backoff.Min)
+	setDefault(&e.Retry.Backoff.Max, max(defaults.Retry.Backoff.Max, e.Retry.Backoff.Min))
+	setDefault(&e.DeadLetter.MaxRetries, defaults.DeadLetter.MaxRetries)
+
 	if e.Webhook != nil {
-		orElse(&e.Webhook.Timeout, defaultTimeout)
+		setDefault(&e.Webhook.Timeout, defaultTimeout)
 	}
 	if e.File != nil {
-		orElse(&e.File.Directory, defaultDirectory)
+		setDefault(&e.File.Directory, defaultDirectory)
 	}
 }
 
-func orElse[T comparable](field *T, value T) {
+// setDefault sets field to value if it is zero.
+func setDefault[T comparable](field *T, value T) {
 	var zero T
 	if *field == zero {
 		*field = value
 	}
 }
 
-func orNil[T any](s []T) []T {
+func nilIfEmpty[T any](s []T) []T {
 	if len(s) == 0 {
 		return nil
 	}

@@ -8,7 +8,7 @@ import (
 // MaxDelay is the longest time between the commit of an event and its due time.
 const MaxDelay = 30 * 24 * time.Hour
 
-// Delays reports whether the spec can keep an event back.
+// Delays reports whether the emitter has a delay or a deliver_at.
 func (e *Emitter) Delays() bool { return e.Delay > 0 || e.DeliverAt != "" }
 
 // MayHaveDelayed reports whether an event of the emitter may not be due. An SQS message can bring its own delay.
@@ -19,21 +19,22 @@ func (c *Channel) TakesCopies() bool {
 	return slices.ContainsFunc(c.Emitters, func(e Emitter) bool { return e.MayHaveDelayed() })
 }
 
-// EstimateDue returns the due time of an event that was committed then. It returns zero if that is after now, or if only
-// the event's content can tell.
+// EstimateDue returns the due time of an event with the given commit time. It returns zero if the event is not due yet, or
+// if the due time depends on the event's content.
 func (e *Emitter) EstimateDue(committed, now time.Time) time.Time {
 	due := committed.Add(e.Delay.Duration())
-	if e.DeliverAt != "" || e.Delay > 0 && due.After(now) {
+	if e.DeliverAt != "" || (e.Delay > 0 && due.After(now)) {
 		return time.Time{}
 	}
 	return due
 }
 
-// validateDelays needs the channel, because events with times of their own overtake each other.
+// validateDelays checks each emitter's delay and deliver_at. It needs the channel's order, because events with their own
+// delivery times overtake each other.
 func (c *Channel) validateDelays(p *problems) {
 	for _, e := range c.Emitters {
 		path := "emitters[" + e.Name + "]"
-		inRange(p, path+".delay", e.Delay, 0, Duration(MaxDelay))
+		checkKey(p, path+".delay", &e, &e.Delay)
 		p.expression(path+".deliver_at", e.DeliverAt)
 		switch {
 		case e.DeliverAt == "":

@@ -30,7 +30,15 @@ func TestADelayIsAtMostThirtyDaysAndDeliverAtNeedsSingleEventsWithoutOrder(t *te
 	}
 }
 
-func TestADurationInDaysIsRejectedWithItsHours(t *testing.T) {
-	_, err := ParseDuration("7d")
-	require.EqualError(t, err, `duration "7d": there is no unit for days; write 168h`)
+func TestADurationMayBeginWithDays(t *testing.T) {
+	for text, want := range map[string]string{"7d": "168h", "1d12h": "36h", "0.5d": "12h"} {
+		d, err := ParseDuration(text)
+		require.NoError(t, err)
+		require.Equal(t, want, d.String())
+	}
+
+	for _, text := range []string{"d", "-1d", "1d-1h", "1d5", "1h1d", "1day", "999999d"} {
+		_, err := ParseDuration(text)
+		require.Error(t, err, text)
+	}
 }

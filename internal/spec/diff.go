@@ -7,6 +7,9 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"penstock/internal/humanize"
+	"penstock/internal/spec/schema"
 )
 
 // Change is one field that differs between two specs. From is empty for an addition, To for a removal.
@@ -21,7 +24,7 @@ const maxShown = 2000
 
 // String formats the change on one line.
 func (c Change) String() string {
-	return changeLine(c.Path, cut(string(c.From), maxShown), cut(string(c.To), maxShown))
+	return changeLine(c.Path, humanize.Truncate(string(c.From), maxShown), humanize.Truncate(string(c.To), maxShown))
 }
 
 func changeLine(path, from, to string) string {
@@ -42,19 +45,22 @@ func Diff(from, to *Channel) []Change {
 	return all
 }
 
-// valueOf returns the spec as users see it, but with the emitters and sources in objects keyed by name.
+// valueOf returns the spec as decoded JSON, with its defaults applied. Emitters and sources are keyed by name, so that
+// reordering them is not a change. It does not redact secrets.
 func valueOf(c *Channel) any {
 	if c == nil {
 		return nil
 	}
+
 	full := c.clone()
 	full.ApplyDefaults()
-	b, _ := json.Marshal(full) // DecodeJSON fails if this does
-	doc, err := DecodeJSON(b)
+	b, _ := json.Marshal(full) // schema.DecodeJSON fails if this does
+	doc, err := schema.DecodeJSON(b)
 	m, ok := doc.(map[string]any)
 	if err != nil || !ok {
 		return nil
 	}
+
 	m["emitters"], m["sources"] = keyedByName(m["emitters"]), keyedByName(m["sources"])
 	return m
 }
@@ -71,10 +77,18 @@ func keyedByName(value any) map[string]any {
 	return byName
 }
 
+// diffValues appends the differences between two decoded JSON values to all.
 func diffValues(all *[]Change, path string, from, to any) {
 	a, isA := from.(map[string]any)
 	b, isB := to.(map[string]any)
-	if !isShownWhole(path, len(a)+len(b)) && (isA || from == nil) && (isB || to == nil) && (isA || isB) && (path == "" || path == "emitters" || path == "sources" || isA && isB) {
+
+	// Compare two objects key by key. The channel, its emitters and its sources are also compared that way if one side
+	// is absent.
+	bothObjects := isA && isB
+	addedOrRemoved := (isA && to == nil) || (isB && from == nil)
+	topLevel := path == "" || path == "emitters" || path == "sources"
+	byKey := bothObjects || (topLevel && addedOrRemoved)
+	if byKey && !isShownWhole(path, len(a)+len(b)) {
 		keys := slices.AppendSeq(slices.Collect(maps.Keys(a)), maps.Keys(b))
 		slices.Sort(keys)
 		for _, k := range slices.Compact(keys) {
@@ -82,17 +96,18 @@ func diffValues(all *[]Change, path string, from, to any) {
 		}
 		return
 	}
+
 	x, y := encoded(from), encoded(to)
 	if !slices.Equal(x, y) {
 		*all = append(*all, Change{Path: path, From: x, To: y})
 	}
 }
 
-// maxDiffKeys is twice the most emitters.
+// maxDiffKeys is the most keys, old and new together, that are compared one by one.
 const maxDiffKeys = 2 * MaxEmitters
 
-// isShownWhole reports whether an object with so many keys, old and new, counts as one value. The spec's author chooses
-// the keys of schemas and of a plugin's configuration, and each change below a key would repeat that key.
+// isShownWhole reports whether an object is compared as a single value. keys counts its old and new keys. The spec's author
+// chooses the keys of schemas and of a plugin's configuration, and each change below a key would repeat that key.
 func isShownWhole(path string, keys int) bool {
 	return path == "schema" || strings.HasPrefix(path, "schemas.") || strings.Contains(path, ".plugin.config.") || keys > maxDiffKeys
 }
@@ -111,6 +126,7 @@ func encoded(v any) json.RawMessage {
 	if v == nil {
 		return nil
 	}
+
 	var b bytes.Buffer
 	out := json.NewEncoder(&b)
 	out.SetEscapeHTML(false) // people read filters and URLs

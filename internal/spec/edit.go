@@ -15,7 +15,21 @@ func (c *Channel) ValidateEdit() error { return c.validate(&problems{edit: true}
 
 // KeepsValues reports whether the edit has REDACTED in place of a value.
 func (c *Channel) KeepsValues() bool {
-	return slices.ContainsFunc(c.Emitters, func(e Emitter) bool { return e.Webhook != nil && len(e.Webhook.keptFields()) > 0 })
+	return len(c.RedactedPaths()) > 0
+}
+
+// RedactedPaths returns the paths of the fields that have REDACTED in place of a value.
+func (c *Channel) RedactedPaths() []string {
+	var paths []string
+	for _, e := range c.Emitters {
+		if e.Webhook == nil {
+			continue
+		}
+		for _, field := range e.Webhook.keptFields() {
+			paths = append(paths, joinPath("emitters", e.Name)+".webhook."+field)
+		}
+	}
+	return paths
 }
 
 // keptFields returns the paths of the fields that have REDACTED, below the webhook.
@@ -39,14 +53,16 @@ func keptIn(path string, values map[string]string) (paths []string) {
 }
 
 // WithKept returns a copy of the edit that has the stored value in place of each REDACTED. stored is zero for a new
-// channel. It fails if a place has no stored value, or if an emitter keeps a value but changes its URL. The error has
-// the form of Validate's, and quotes no value.
+// channel. It fails if a place has no stored value, or if an emitter keeps a value but changes its URL or path. The
+// error has the form of Validate's, and quotes no value.
 func (c *Channel) WithKept(stored *Channel) (Channel, error) {
-	out, p := c.clone(), &problems{}
+	out := c.clone()
+	p := &problems{}
 	for _, e := range out.Emitters {
 		if e.Webhook == nil || len(e.Webhook.keptFields()) == 0 {
 			continue
 		}
+
 		var old *Webhook
 		if i := slices.IndexFunc(stored.Emitters, func(s Emitter) bool { return s.Name == e.Name }); i >= 0 {
 			old = stored.Emitters[i].Webhook
@@ -67,7 +83,10 @@ func (w *Webhook) keep(p *problems, path string, old *Webhook) {
 		}
 		return
 	}
-	if w.URL = withKeptQuery(w.URL, old.URL); w.URL != old.URL {
+
+	// A kept value must not be sent anywhere else, so neither the URL nor the path may change.
+	w.URL = withKeptQuery(w.URL, old.URL)
+	if w.URL != old.URL {
 		p.add(path+"url", "differs from the stored URL, so the emitter cannot keep a value; replace %s in %s by the real value or a reference",
 			redacted, strings.Join(fields, ", "))
 		return
@@ -77,6 +96,7 @@ func (w *Webhook) keep(p *problems, path string, old *Webhook) {
 			redacted, strings.Join(fields, ", "))
 		return
 	}
+
 	w.Headers = withKeptValues(p, path+"headers", w.Headers, old.Headers)
 	w.Fields = withKeptValues(p, path+"fields", w.Fields, old.Fields)
 }
@@ -102,6 +122,7 @@ func withKeptQuery(address, stored string) string {
 		_, query, _ := strings.Cut(address, "?")
 		return strings.Split(query, "&")
 	}
+
 	base, _, hasQuery := strings.Cut(address, "?")
 	params := split(address)
 	shown := split(redactQuery(stored))
@@ -109,6 +130,7 @@ func withKeptQuery(address, stored string) string {
 	if !hasQuery || len(params) != len(shown) {
 		return address
 	}
+
 	for i := range params {
 		if params[i] == shown[i] {
 			params[i] = values[i]

@@ -16,16 +16,21 @@ func (e *Emitter) LateLimit() time.Duration { return cmp.Or(e.LateAfter, default
 const (
 	WarningLocalFiles = "local-files" // the only copy of the files is in a node's data directory
 	WarningNoMatch    = "no-match"    // the types or the filter match no recent event
+	WarningRepeats    = "repeats"     // an emitter routinely needs more than one attempt
+
+	WarningRejections = "rejections" // a channel keeps rejecting some requests
+	WarningDuplicates = "duplicates" // a channel keeps receiving duplicates
 )
+
+// Accepts reports whether the spec's author wants no warning of this kind.
+func (c *Channel) Accepts(warning string) bool { return slices.Contains(c.AcceptWarnings, warning) }
 
 // Accepts reports whether the spec's author wants no warning and no finding of this kind.
 func (e *Emitter) Accepts(warning string) bool { return slices.Contains(e.AcceptWarnings, warning) }
 
 func (e *Emitter) validateExpectations(p *problems, path string) {
 	if e.LateAfter != 0 {
-		inRange(p, path+".late_after", e.LateAfter, Duration(time.Second), maxRetryTime)
+		checkKey(p, path+".late_after", e, &e.LateAfter)
 	}
-	for _, warning := range e.AcceptWarnings {
-		p.oneOf(path+".accept_warnings", warning, WarningLocalFiles, WarningNoMatch)
-	}
+	checkKey(p, path+".accept_warnings", e, &e.AcceptWarnings)
 }

@@ -22,6 +22,7 @@ func (p *problems) pointers(field string, list []string) {
 	if len(list) > maxPointers {
 		p.add(field, "%d fields, more than %d", len(list), maxPointers)
 	}
+
 	for i, pointer := range list {
 		path := field + "[" + strconv.Itoa(i) + "]"
 		p.pointer(path, pointer)
@@ -52,7 +53,7 @@ func (p *problems) optionalPointer(path, pointer string) {
 //	SHA-256("penstock id 1" | { kind | length u64le | value } ...), first 16 bytes
 //	kind: s string, without its escapes; n number, as it is written; b true or false
 //
-// A value that is missing, null, an array or an object is an error. doc comes from DecodeJSON.
+// A value that is missing, null, an array or an object is an error. doc comes from schema.DecodeJSON.
 func DeriveID(doc any, pointers []string) (string, error) {
 	h := sha256.New()
 	h.Write([]byte("penstock id 1"))
@@ -68,17 +69,18 @@ func DeriveID(doc any, pointers []string) (string, error) {
 }
 
 // TextAt returns the string, number or boolean at a valid JSON Pointer, as text. Any other value is an error. doc
-// comes from DecodeJSON.
+// comes from schema.DecodeJSON.
 func TextAt(doc any, pointer string) (string, error) {
 	_, text, err := scalarAt(doc, pointer)
 	return text, err
 }
 
 func scalarAt(doc any, pointer string) (kind byte, text string, err error) {
-	value, ok := lookUp(doc, pointer)
+	value, ok := lookup(doc, pointer)
 	if !ok {
 		return 0, "", fmt.Errorf("%s is missing", pointer)
 	}
+
 	switch v := value.(type) {
 	case string:
 		return 's', v, nil
@@ -90,7 +92,8 @@ func scalarAt(doc any, pointer string) (kind byte, text string, err error) {
 	return 0, "", fmt.Errorf("%s is not a string, number or boolean", pointer)
 }
 
-func lookUp(doc any, pointer string) (any, bool) {
+// lookup returns the value at a JSON Pointer in doc, and reports whether it exists.
+func lookup(doc any, pointer string) (any, bool) {
 	for token := range event.PointerTokens(pointer) {
 		var ok bool
 		switch v := doc.(type) {

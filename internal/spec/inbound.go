@@ -8,43 +8,77 @@ import (
 )
 
 const (
-	// defaultTolerance is the value of the libraries of Stripe, Slack and Standard Webhooks.
+	// defaultTolerance matches the libraries of Stripe, Slack and Standard Webhooks.
 	defaultTolerance = Duration(5 * time.Minute)
-	maxTolerance     = Duration(24 * time.Hour)
 )
 
 // Inbound lets another service send its webhooks to the channel, with a signature instead of a token
 // (docs/guides/inbound.md). A zero field means the default of the scheme.
 type Inbound struct {
-	Scheme string `json:"scheme" yaml:"scheme"`
-	// Secrets holds one or two references. The node that receives a request resolves them.
-	Secrets []string `json:"secrets" yaml:"secrets"`
-	// Tolerance is how far a signed timestamp may differ from the node's clock, in either direction.
-	Tolerance Duration `json:"tolerance,omitzero" yaml:"tolerance"`
-	HMAC      HMAC     `json:"hmac,omitzero" yaml:"hmac"`
+	// How the sender signs.
+	Scheme string `json:"scheme" yaml:"scheme" required:"true" values:"github stripe slack shopify standard-webhooks hmac"`
 
-	ID     Selector `json:"id,omitzero" yaml:"id"`
-	Type   Selector `json:"type,omitzero" yaml:"type"`
-	Key    Selector `json:"key,omitzero" yaml:"key"`
+	// A reference to the signing secret, or two during a rotation.
+	Secrets []string `json:"secrets" yaml:"secrets" required:"true"`
+
+	// How far a signed timestamp may be in the past or future.
+	// Default: 5m.
+	Tolerance Duration `json:"tolerance,omitzero" yaml:"tolerance" range:"1s to 24h"`
+
+	// Describes the scheme hmac.
+	HMAC HMAC `json:"hmac,omitzero" yaml:"hmac"`
+
+	// Where to find the event's id. The default depends on the scheme.
+	ID Selector `json:"id,omitzero" yaml:"id"`
+
+	// Where to find the event's type. The default depends on the scheme.
+	Type Selector `json:"type,omitzero" yaml:"type"`
+
+	// Where to find the order key.
+	// Default: key_from.
+	Key Selector `json:"key,omitzero" yaml:"key"`
+
+	// Where to find the event's source.
+	// Default: the channel's.
 	Source Selector `json:"source,omitzero" yaml:"source"`
 }
 
 // HMAC describes the signature of a sender that has no scheme of its own.
 type HMAC struct {
-	Header    string `json:"header" yaml:"header"`
-	Prefix    string `json:"prefix,omitempty" yaml:"prefix"`       // before the signature, such as sha256=
-	Algorithm string `json:"algorithm,omitempty" yaml:"algorithm"` // sha256 (default) | sha512 | sha1
-	Encoding  string `json:"encoding,omitempty" yaml:"encoding"`   // hex (default) | base64
-	// TimestampHeader names a header with the timestamp.
+	// The header with the signature.
+	Header string `json:"header" yaml:"header"`
+
+	// The text before the signature, such as sha256=.
+	Prefix string `json:"prefix,omitempty" yaml:"prefix"`
+
+	// The hash function.
+	// Default: sha256.
+	Algorithm string `json:"algorithm,omitempty" yaml:"algorithm" values:"sha256 sha512 sha1"`
+
+	// The encoding of the signature.
+	// Default: hex.
+	Encoding string `json:"encoding,omitempty" yaml:"encoding" values:"hex base64"`
+
+	// The header with the signed timestamp.
 	TimestampHeader string `json:"timestamp_header,omitempty" yaml:"timestamp_header"`
-	// TimestampPrefix, such as t=, means that Header is a list whose part with this prefix is the timestamp.
+
+	// The text before a timestamp inside the signature's header, such as t=.
 	TimestampPrefix string `json:"timestamp_prefix,omitempty" yaml:"timestamp_prefix"`
-	// Separator is what an emitter puts between the parts of that list: a comma (default) or a semicolon. Inbound
-	// webhooks may have either.
-	Separator string `json:"separator,omitempty" yaml:"separator"`
-	// TimestampFormat is never guessed, because an attacker could move digits between the timestamp and the body.
-	TimestampFormat string `json:"timestamp_format,omitempty" yaml:"timestamp_format"`
-	// Signed is the signed text, with the placeholders {timestamp} and {body}. The default is {body}.
+
+	// The text between the parts of a header with timestamp_prefix.
+	// Default: a comma.
+	//
+	// Only emitters use it, because inbound webhooks may have either separator.
+	Separator string `json:"separator,omitempty" yaml:"separator" values:", ;"`
+
+	// The form of the timestamp.
+	// Default: seconds.
+	//
+	// It is never guessed, because an attacker could move digits between the timestamp and the body.
+	TimestampFormat string `json:"timestamp_format,omitempty" yaml:"timestamp_format" values:"seconds milliseconds rfc3339"`
+
+	// A template of the signed text, such as {timestamp}.{body}.
+	// Default: {body}.
 	Signed string `json:"signed,omitempty" yaml:"signed"`
 }
 
@@ -60,8 +94,11 @@ func (h HMAC) Timed() bool { return h.TimestampHeader != "" || h.TimestampPrefix
 
 // Selector names one value of a request: a header, or a field of the body by its JSON Pointer.
 type Selector struct {
+	// The name of a header.
 	Header string `json:"header,omitempty" yaml:"header"`
-	Field  string `json:"field,omitempty" yaml:"field"`
+
+	// A JSON Pointer into the body.
+	Field string `json:"field,omitempty" yaml:"field"`
 }
 
 func (in *Inbound) signsTimestamp() bool { return in.SignatureScheme().HMAC.Timed() }
@@ -83,6 +120,7 @@ func (c *Channel) InboundWarnings() (out []string) {
 	if in == nil {
 		return nil
 	}
+
 	if retries := in.SignatureScheme().retriesFor; c.Dedup.Window < retries {
 		out = append(out, fmt.Sprintf("dedup.window is %s, but a sender of the scheme %s may retry a webhook for %s; "+
 			"a later retry becomes a second event", c.Dedup.Window, in.Scheme, retries))
@@ -99,6 +137,7 @@ func (c *Channel) validateInbound(p *problems) {
 	if in == nil {
 		return
 	}
+
 	validateScheme(p, "inbound", in.Scheme, in.HMAC)
 	if n := len(in.Secrets); n < 1 || n > 2 {
 		p.add("inbound.secrets", "%d secrets; want one, or two during a rotation", n)
@@ -108,6 +147,7 @@ func (c *Channel) validateInbound(p *problems) {
 			p.add(fmt.Sprintf("inbound.secrets[%d]", i), "want a reference, ${env:NAME} or ${file:/path}, because every viewer can read a spec")
 		}
 	}
+
 	in.validateTolerance(p)
 	in.ID.validate(p, "inbound.id")
 	in.Type.validate(p, "inbound.type")
@@ -115,10 +155,14 @@ func (c *Channel) validateInbound(p *problems) {
 	in.Source.validate(p, "inbound.source")
 
 	// Each of these specs would make every webhook poison.
-	if c.Order == OrderKey && c.OnMissingKey != MissingKeyUnordered && in.Key == (Selector{}) && len(c.KeyFrom) == 0 {
+	needsKey := c.Order == OrderKey && c.OnMissingKey != MissingKeyUnordered
+	hasKey := in.Key != (Selector{}) || len(c.KeyFrom) > 0
+	if needsKey && !hasKey {
 		p.add("inbound.key", "is required by order: key, unless the channel has key_from or on_missing_key: unordered")
 	}
-	if c.Semantics == ExactlyOnce && in.Scheme == SchemeHMAC && in.ID == (Selector{}) && len(c.IDFrom) == 0 {
+	needsID := c.Semantics == ExactlyOnce && in.Scheme == SchemeHMAC
+	hasID := in.ID != (Selector{}) || len(c.IDFrom) > 0
+	if needsID && !hasID {
 		p.add("inbound.id", "is required by exactly-once, unless the channel has id_from")
 	}
 }
@@ -129,19 +173,20 @@ func (in *Inbound) validateTolerance(p *problems) {
 	case !in.signsTimestamp():
 		p.add("inbound.tolerance", "has no effect, because this sender signs no timestamp")
 	default:
-		inRange(p, "inbound.tolerance", in.Tolerance, Duration(time.Second), maxTolerance)
+		checkKey(p, "inbound.tolerance", in, &in.Tolerance)
 	}
 }
 
 func (h HMAC) validate(p *problems, path string) {
 	p.headerName(path+".header", h.Header)
 	if h.Algorithm != "" {
-		p.oneOf(path+".algorithm", h.Algorithm, "sha256", "sha512", "sha1")
+		checkKey(p, path+".algorithm", &h, &h.Algorithm)
 	}
 	if h.Encoding != "" {
-		p.oneOf(path+".encoding", h.Encoding, "hex", "base64")
+		checkKey(p, path+".encoding", &h, &h.Encoding)
 	}
 	h.validateTimestamp(p, path)
+
 	rest := strings.Replace(strings.Replace(h.Signed, "{body}", "", 1), "{timestamp}", "", 1)
 	switch {
 	case h.Signed != "" && !strings.Contains(h.Signed, "{body}"), strings.ContainsAny(rest, "{}"):
@@ -160,19 +205,21 @@ func (h HMAC) validateTimestamp(p *problems, path string) {
 	case h.TimestampPrefix != "" && strings.ContainsAny(h.TimestampPrefix+h.Prefix, ",;"):
 		p.add(path+".timestamp_prefix", "makes the header a list, so neither it nor prefix may have a comma or a semicolon")
 	}
+
 	switch {
 	case h.Separator == "":
 	case h.TimestampPrefix == "":
 		p.add(path+".separator", "has no effect without timestamp_prefix")
 	default:
-		p.oneOf(path+".separator", h.Separator, ",", ";")
+		checkKey(p, path+".separator", &h, &h.Separator)
 	}
+
 	switch {
 	case h.TimestampFormat == "":
 	case !h.Timed():
 		p.add(path+".timestamp_format", "has no effect without timestamp_header or timestamp_prefix")
 	default:
-		p.oneOf(path+".timestamp_format", h.TimestampFormat, TimestampSeconds, TimestampMilliseconds, TimestampRFC3339)
+		checkKey(p, path+".timestamp_format", &h, &h.TimestampFormat)
 	}
 }
 

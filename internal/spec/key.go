@@ -19,7 +19,7 @@ func (c *Channel) RequiresKey() bool {
 func (c *Channel) validateKey(p *problems) {
 	p.pointers("key_from", c.KeyFrom)
 	if c.OnMissingKey != "" {
-		p.oneOf("on_missing_key", c.OnMissingKey, MissingKeyReject, MissingKeyUnordered)
+		checkKey(p, "on_missing_key", c, &c.OnMissingKey)
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/goccy/go-yaml/lexer"
 	"github.com/goccy/go-yaml/token"
 
+	"penstock/internal/humanize"
 	"penstock/internal/strictjson"
 )
 
@@ -26,9 +27,14 @@ type document struct {
 	Channels []Channel `yaml:"channels"`
 }
 
+// TrimBOM removes the byte order mark with which some editors begin a file. The YAML library would read it as a part
+// of the first key.
+func TrimBOM(file []byte) []byte { return bytes.TrimPrefix(file, []byte("\uFEFF")) }
+
 // ParseYAML parses a list of channels under the key "channels" and applies the defaults. Unknown or duplicate
 // keys, wrong types and missing units are reported with line and column. It does not call Validate.
 func ParseYAML(b []byte) ([]Channel, error) {
+	b = TrimBOM(b)
 	if len(b) > maxDocument {
 		return nil, fmt.Errorf("parse channels: %d bytes, at most %d", len(b), maxDocument)
 	}
@@ -38,6 +44,7 @@ func ParseYAML(b []byte) ([]Channel, error) {
 	if err := checkTags(b); err != nil {
 		return nil, fmt.Errorf("parse channels: %w", err)
 	}
+
 	var doc document
 	var root ast.Node
 	d := yaml.NewDecoder(bytes.NewReader(b), yaml.Strict())
@@ -46,14 +53,16 @@ func ParseYAML(b []byte) ([]Channel, error) {
 		err = yaml.NodeToValue(keepText(root, reflect.TypeFor[document]()), &doc, yaml.Strict())
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
-		return nil, fmt.Errorf("parse channels: %w%s", placed(err, b, reflect.TypeFor[document]()), quotingHint(err, b))
+		return nil, fmt.Errorf("parse channels: %w%s", withPosition(err, b, reflect.TypeFor[document]()), quotingHint(err, b))
 	}
+
 	if err := d.Decode(&struct{}{}); !errors.Is(err, io.EOF) {
 		return nil, errors.New("parse channels: more than one YAML document; put all channels into one list")
 	}
 	if len(doc.Channels) == 0 {
 		return nil, errors.New("parse channels: no channels; want a list under the key channels")
 	}
+
 	seen := map[string]bool{}
 	for i := range doc.Channels {
 		c := &doc.Channels[i]
@@ -66,18 +75,22 @@ func ParseYAML(b []byte) ([]Channel, error) {
 	return doc.Channels, nil
 }
 
-// placed formats an error of the YAML library as LINE:COLUMN: MESSAGE. b is the document, and root is the
+// withPosition formats an error of the YAML library as LINE:COLUMN: MESSAGE. b is the document, and root is the
 // type that it was decoded into.
-func placed(err error, b []byte, root reflect.Type) error {
+func withPosition(err error, b []byte, root reflect.Type) error {
 	var e yaml.Error
 	if !errors.As(err, &e) || e.GetToken() == nil {
 		return err
 	}
+
 	p := e.GetToken().Position
 	message := e.GetMessage()
-	if wantsString(err) { // the library's message names Go types, and the wrong field
+
+	// Replace the library's message, which names Go types and the wrong field.
+	if wantsString(err) {
 		message = "want a string, not a map or a list"
 	}
+
 	for phrase, hint := range map[string]string{
 		"value is not allowed in this context": " (check the indentation of this line)",
 		"non-map value is specified":           " (a key must be followed by a colon and a space)",
@@ -94,8 +107,8 @@ func placed(err error, b []byte, root reflect.Type) error {
 
 const howToQuote = "; put the value in single quotes, or write | and put it on the following lines"
 
-// checkTags rejects the tags that YAML does not define, because the library ignores them. So "filter: !has(data.test)"
-// would be no filter at all.
+// checkTags rejects tags that YAML does not define. The library ignores them, so "filter: !has(data.test)" would otherwise
+// mean no filter at all.
 func checkTags(b []byte) error {
 	for _, t := range lexer.Tokenize(string(b)) {
 		if t.Type != token.TagType {
@@ -123,10 +136,12 @@ func quotingHint(err error, b []byte) string {
 	if wantsString(err) {
 		return howToQuote
 	}
+
 	syntax, ok := errors.AsType[*yaml.SyntaxError](err)
 	if !ok || syntax.Token == nil {
 		return ""
 	}
+
 	number := 0
 	for line := range bytes.Lines(b) {
 		number++
@@ -158,32 +173,35 @@ func parseJSON(name string, b []byte) (Channel, error) {
 	if err := strictjson.Check(b); err != nil {
 		return c, fmt.Errorf("parse channel: %w", err)
 	}
+
 	if err := json.Unmarshal(b, &c); err != nil {
-		return c, fmt.Errorf("parse channel: %w", placedInJSON(err, b))
+		return c, fmt.Errorf("parse channel: %w", withJSONPosition(err, b))
 	}
-	orElse(&c.Name, name)
+
+	setDefault(&c.Name, name)
 	c.ApplyDefaults()
 	return c, nil
 }
 
-// placedInJSON adds the position and the allowed keys to an error of encoding/json, by parsing the document
+// withJSONPosition adds the position and the allowed keys to an error of encoding/json, by parsing the document
 // again as YAML. It returns err unchanged if the YAML parser does not find the mistake, or would cost too much.
-func placedInJSON(err error, b []byte) error {
-	if sure, costly := checkYAMLCost(b, hintCost); !sure || costly != nil {
-		return errors.New(cut(err.Error(), maxMessage))
+func withJSONPosition(err error, b []byte) error {
+	if sure, costErr := checkYAMLCost(b, hintCost); !sure || costErr != nil {
+		return errors.New(humanize.Truncate(err.Error(), maxMessage))
 	}
-	found := yaml.NewDecoder(bytes.NewReader(b), yaml.Strict()).Decode(new(Channel))
-	if found == nil || errors.As(found, new(*yaml.SyntaxError)) { // a tab is white space in JSON only
+
+	yamlErr := yaml.NewDecoder(bytes.NewReader(b), yaml.Strict()).Decode(new(Channel))
+	if yamlErr == nil || errors.As(yamlErr, new(*yaml.SyntaxError)) { // a tab is white space in JSON only
 		return err
 	}
-	return placed(found, b, reflect.TypeFor[Channel]())
+	return withPosition(yamlErr, b, reflect.TypeFor[Channel]())
 }
 
 // UnmarshalJSON decodes over the defaults, and rejects unknown keys.
 func (c *Channel) UnmarshalJSON(b []byte) error {
 	type plain Channel
 	*c = presetChannel()
-	defer c.settleWindow()
+	defer c.setDefaultWindow()
 	return strictJSON(b, (*plain)(c))
 }
 
@@ -199,8 +217,8 @@ func (e *Emitter) UnmarshalJSON(b []byte) error {
 // decode fills e over the defaults of its kind.
 func (e *Emitter) decode(kind string, unmarshal func(any) error) error {
 	*e = presetEmitter(kind)
-	e.Batch.Bytes = leftOut
-	defer e.Batch.bound(kind)
+	e.Batch.Bytes = bytesUnset
+	defer e.Batch.setDefaultBytes(kind)
 	type plain Emitter
 	return unmarshal((*plain)(e))
 }
@@ -214,7 +232,7 @@ func (d *Dedup) UnmarshalJSON(b []byte) error {
 func (c *Channel) UnmarshalYAML(unmarshal func(any) error) error {
 	type plain Channel
 	*c = presetChannel()
-	defer c.settleWindow()
+	defer c.setDefaultWindow()
 	return unmarshal((*plain)(c))
 }
 
@@ -239,6 +257,7 @@ type plainDedup struct {
 	OnFull  string   `json:"on_full" yaml:"on_full"`
 }
 
+// over decodes into a plainDedup that starts with the values of d, and stores the result in d.
 func (d *Dedup) over(decode func(*plainDedup) error) error {
 	p := plainDedup{Window: d.Window, MaxKeys: count(d.MaxKeys), OnFull: d.OnFull}
 	if err := decode(&p); err != nil {
@@ -265,12 +284,13 @@ func (r RawJSON) MarshalJSON() ([]byte, error) {
 	return r, nil
 }
 
-// UnmarshalJSON keeps the text, compacted.
+// UnmarshalJSON stores a compacted copy of the JSON text, or nil for null.
 func (r *RawJSON) UnmarshalJSON(b []byte) error {
 	*r = nil
 	if string(b) == "null" {
 		return nil
 	}
+
 	var out bytes.Buffer
 	if err := json.Compact(&out, b); err != nil {
 		return err

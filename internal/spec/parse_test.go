@@ -12,6 +12,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"penstock/internal/spec/schema"
 )
 
 const minimal = "channels:\n- name: a\n  semantics: at-least-once\n  order: none\n"
@@ -94,9 +96,14 @@ func TestExplicitZerosAreKept(t *testing.T) {
 }
 
 func TestChannelMadeInGoGetsTheSameDefaults(t *testing.T) {
-	made := Channel{Name: "a", Semantics: AtLeastOnce, Order: OrderNone, Emitters: []Emitter{
-		{Name: "f", Kind: KindFile}, {Name: "w", Kind: KindWebhook, Webhook: &Webhook{URL: "http://x/"}}, {Name: "s", Kind: KindStdout},
-	}}
+	made := Channel{
+		Name:      "a",
+		Semantics: AtLeastOnce,
+		Order:     OrderNone,
+		Emitters: []Emitter{
+			{Name: "f", Kind: KindFile}, {Name: "w", Kind: KindWebhook, Webhook: &Webhook{URL: "http://x/"}}, {Name: "s", Kind: KindStdout},
+		},
+	}
 	before := made.Emitters[1].Webhook.Timeout
 	canonical := made.Canonical()
 	require.Equal(t, before, made.Emitters[1].Webhook.Timeout, "Canonical changed its channel")
@@ -203,7 +210,7 @@ func TestNumbersOfAYAMLSchemaAreNumbers(t *testing.T) {
 	}
 	c := parseOne(t, minimal+"  schema: {properties: {n: {maximum: 1e3}}}\n")
 	require.NoError(t, c.Validate())
-	s, err := CompileSchema(c.Schema)
+	s, err := schema.Compile(c.Schema)
 	require.NoError(t, err)
 	require.NoError(t, s.Check(context.Background(), map[string]any{"n": json.Number("1000")}))
 	require.Error(t, s.Check(context.Background(), map[string]any{"n": json.Number("1001")}))

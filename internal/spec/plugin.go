@@ -14,16 +14,25 @@ import (
 
 // Plugin names the plugin of a source or emitter, and configures it.
 type Plugin struct {
-	// Name is an entry of the node's plugins.executables, or else a connector of penstock-connect. It is never a path,
-	// because a spec must not be able to run a program of its choice.
-	Name string `json:"name" yaml:"name"`
-	// Connector selects a connector within the executable. Empty means Name.
+	// An entry of the node's plugins.executables, or a connector of penstock-connect.
+	//
+	// It is never a path, because a spec must not be able to run a program of its choice.
+	Name string `json:"name" yaml:"name" required:"true"`
+
+	// Selects a connector if the executable has several.
+	// Default: the name.
 	Connector string `json:"connector,omitempty" yaml:"connector"`
-	// Config is a JSON object for the plugin. Its strings may contain references to secrets.
+
+	// The plugin's settings. Any string may contain references to secrets.
 	Config RawJSON `json:"config,omitempty" yaml:"config"`
-	// The node ends a plugin that takes longer than Timeout for a call, or has more than MaxMemory resident.
-	Timeout   Duration `json:"timeout" yaml:"timeout"`
-	MaxMemory Size     `json:"max_memory" yaml:"max_memory"`
+
+	// The limit for one call.
+	// Default: 30s.
+	Timeout Duration `json:"timeout" yaml:"timeout" range:"1s to 10m"`
+
+	// The limit for resident memory.
+	// Default: 512MiB.
+	MaxMemory Size `json:"max_memory" yaml:"max_memory" range:"16MiB to 64GiB"`
 }
 
 // The default bounds of a plugin.
@@ -41,8 +50,8 @@ var (
 )
 
 func (g *Plugin) normalize() {
-	orElse(&g.Timeout, DefaultPluginTimeout)
-	orElse(&g.MaxMemory, DefaultPluginMemory)
+	setDefault(&g.Timeout, DefaultPluginTimeout)
+	setDefault(&g.MaxMemory, DefaultPluginMemory)
 }
 
 func (g *Plugin) validate(p *problems, path string) {
@@ -50,8 +59,9 @@ func (g *Plugin) validate(p *problems, path string) {
 	if g.Connector != "" {
 		p.name(path+".connector", g.Connector)
 	}
-	inRange(p, path+".timeout", g.Timeout, Duration(time.Second), maxTimeout)
-	inRange(p, path+".max_memory", g.MaxMemory, 16<<20, 64<<30)
+	checkKey(p, path+".timeout", g, &g.Timeout)
+	checkKey(p, path+".max_memory", g, &g.MaxMemory)
+
 	if len(g.Config) > maxPluginConfig {
 		p.add(path+".config", "%d bytes, more than %d", len(g.Config), maxPluginConfig)
 		return

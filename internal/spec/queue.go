@@ -9,25 +9,46 @@ import (
 
 // Queue keeps an emitter's events until workers receive and acknowledge them (docs/guides/queues.md).
 type Queue struct {
-	// Name is unique in the cluster. The default is the emitter's name.
+	// A name that is unique in the cluster. The ending `.fifo` requires an order.
+	// Allowed: up to 80 letters, digits, `-` and `_`.
+	// Default: the emitter's name.
 	Name string `json:"name" yaml:"name"`
-	// Lease and Wait apply to a receive that does not set them.
-	Lease Duration `json:"lease" yaml:"lease"`
-	Wait  Duration `json:"wait,omitempty" yaml:"wait"`
-	// Body is the form of an event that did not come as an SQS message.
-	Body string `json:"body" yaml:"body"` // event | data
-	// PerKey is the most events of one order key that a receive can have. 0 means 1.
-	PerKey int `json:"per_key,omitempty" yaml:"per_key"`
-	// Redrive names the queue that gets an event whose attempts are used up.
+
+	// The visibility timeout of a receive that sets none.
+	// Default: 30s.
+	Lease Duration `json:"lease" yaml:"lease" range:"0s to 12h"`
+
+	// The long poll of a receive that sets none.
+	// Default: 0s.
+	Wait Duration `json:"wait,omitempty" yaml:"wait" range:"0s to 20s"`
+
+	// A message is the whole event, or only its data.
+	// Default: `event`.
+	//
+	// It does not apply to an event that arrived as an SQS message.
+	Body string `json:"body" yaml:"body" values:"event data"`
+
+	// The most events of one order key [in a receive](sqs.md#several-events-of-one-key).
+	// Allowed: requires an order, and not at-most-once.
+	// Default: 1.
+	//
+	// Zero means one.
+	PerKey int `json:"per_key,omitempty" yaml:"per_key" range:"0 to 10"`
+
+	// The queue that gets an event whose receives are used up.
 	Redrive string `json:"redrive,omitempty" yaml:"redrive"`
-	// SQS is set if CreateQueue has made the channel. Only then may SQS clients change or delete it.
+
+	// Written by CreateQueue. It lets SQS clients change and delete the channel, so leave it out of files.
 	SQS *QueueSQS `json:"sqs,omitempty" yaml:"sqs"`
 }
 
 // QueueSQS holds the settings that only the protocol uses.
 type QueueSQS struct {
+	// The attributes that only the SQS protocol uses.
 	Attributes map[string]string `json:"attributes,omitempty" yaml:"attributes"`
-	Tags       map[string]string `json:"tags,omitempty" yaml:"tags"`
+
+	// The tags of the queue.
+	Tags map[string]string `json:"tags,omitempty" yaml:"tags"`
 }
 
 // The values of queue.body.
@@ -85,7 +106,7 @@ func (c *Channel) MadeByCreateQueue() bool {
 	return slices.ContainsFunc(c.Queues(), func(q *Queue) bool { return q.SQS != nil })
 }
 
-// NewQueue returns an emitter of the kind queue with its defaults. ApplyDefaults leaves later zeros alone.
+// NewQueue returns a queue emitter with its defaults. If a field is set to zero afterwards, ApplyDefaults leaves it zero.
 func NewQueue(emitter, queue string) Emitter {
 	e := presetEmitter(KindQueue)
 	e.Name = emitter
@@ -99,19 +120,22 @@ func (e *Emitter) validateQueue(p *problems, path string) {
 	if q == nil {
 		return
 	}
+
 	if !ValidQueueName(q.Name) {
 		p.add(path+".queue.name", "%.100q is not a valid name; want %s", q.Name, QueueNameRule)
 	}
 	if q.Redrive != "" && (!ValidQueueName(q.Redrive) || q.Redrive == q.Name) {
 		p.add(path+".queue.redrive", "%.100q is not the name of another queue", q.Redrive)
 	}
-	inRange(p, path+".queue.lease", q.Lease, 0, Duration(MaxLease))
-	inRange(p, path+".queue.wait", q.Wait, 0, Duration(MaxWait))
-	inRange(p, path+".queue.per_key", q.PerKey, 0, MaxReceive)
+
+	checkKey(p, path+".queue.lease", q, &q.Lease)
+	checkKey(p, path+".queue.wait", q, &q.Wait)
+	checkKey(p, path+".queue.per_key", q, &q.PerKey)
 	if err := CheckRedriveAllowPolicy(q.allowPolicyText()); err != nil {
 		p.add(path+".queue.sqs.attributes."+RedriveAllowPolicy, "%v", err)
 	}
-	p.oneOf(path+".queue.body", q.Body, BodyEvent, BodyData)
+	checkKey(p, path+".queue.body", q, &q.Body)
+
 	for _, unused := range []struct {
 		key string
 		set bool
@@ -132,7 +156,9 @@ func (e *Emitter) validateQueue(p *problems, path string) {
 func (c *Channel) validateQueues(p *problems) {
 	seen := map[string]bool{}
 	for _, e := range c.Emitters {
-		switch q, path := e.Queue, "emitters["+e.Name+"].queue"; {
+		q := e.Queue
+		path := "emitters[" + e.Name + "].queue"
+		switch {
 		case q == nil:
 		case seen[q.Name]:
 			p.add(path+".name", "%q is already used by another queue of this channel", q.Name)

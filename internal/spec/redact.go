@@ -42,6 +42,7 @@ func redactQuery(address string) string {
 	if query == "" {
 		return address
 	}
+
 	params := strings.Split(query, "&")
 	for i, param := range params {
 		name, value, _ := strings.Cut(param, "=")

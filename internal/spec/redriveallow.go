@@ -31,14 +31,18 @@ func QueueOfARN(arn string) string {
 	return name
 }
 
-func parseAllowPolicy(text string) (p allowPolicy, _ error) {
+func parseAllowPolicy(text string) (allowPolicy, error) {
 	if text == "" {
 		return allowPolicy{Permission: "allowAll"}, nil
 	}
+
+	var p allowPolicy
 	if len(text) > maxAllowPolicyBytes || json.Unmarshal([]byte(text), &p) != nil {
 		return p, fmt.Errorf("want JSON of at most %d bytes, with a redrivePermission", maxAllowPolicyBytes)
 	}
-	switch byQueue := p.Permission == "byQueue"; {
+
+	byQueue := p.Permission == "byQueue"
+	switch {
 	case !byQueue && p.Permission != "allowAll" && p.Permission != "denyAll":
 		return p, errors.New("want the redrivePermission allowAll, denyAll or byQueue")
 	case !byQueue && len(p.Sources) > 0:
@@ -51,7 +55,7 @@ func parseAllowPolicy(text string) (p allowPolicy, _ error) {
 	return p, nil
 }
 
-// CheckRedriveAllowPolicy returns what is wrong with a value of that attribute. An empty one allows all queues.
+// CheckRedriveAllowPolicy validates a value of the attribute RedriveAllowPolicy. An empty value allows all queues.
 func CheckRedriveAllowPolicy(text string) error {
 	_, err := parseAllowPolicy(text)
 	return err

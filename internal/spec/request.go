@@ -1,7 +1,6 @@
 package spec
 
 import (
-	"net/http"
 	"strings"
 
 	"penstock/internal/secret"
@@ -36,18 +35,21 @@ func (w *Webhook) SingleEventKey() string {
 // validateRequest checks the keys that shape a request. path is that of the emitter.
 func (e *Emitter) validateRequest(p *problems, path string) {
 	w := e.Webhook
-	if w.Method != "" { // net/http would resend a GET by itself
-		p.oneOf(path+".webhook.method", w.Method, http.MethodPost, http.MethodPut, http.MethodPatch, http.MethodDelete)
+
+	// GET is not among the allowed methods, because net/http would resend it by itself.
+	if w.Method != "" {
+		checkKey(p, path+".webhook.method", w, &w.Method)
 	}
 	if key := w.SingleEventKey(); key != "" && e.Batch.Events != 1 {
 		p.add(path+".webhook."+key, "needs batch.events: 1")
 	}
+
 	e.validateContentType(p, path+".webhook")
 	w.validateSigning(p, path+".webhook")
 	w.validateFields(p, path+".webhook.fields")
 }
 
-// validateFields never quotes a value, because errors reach the audit trail.
+// validateFields checks webhook.fields. It never quotes a value, because errors reach the audit trail.
 func (w *Webhook) validateFields(p *problems, path string) {
 	if len(w.Fields) > maxFields {
 		p.add(path, "%d, more than %d", len(w.Fields), maxFields)
@@ -56,6 +58,7 @@ func (w *Webhook) validateFields(p *problems, path string) {
 	if len(w.Fields) > 0 && !w.SendsPlainData() {
 		p.add(path, "needs mode: plain, because the body could otherwise be a whole CloudEvent")
 	}
+
 	pointers := sortedKeys(w.Fields)
 	for _, pointer := range pointers {
 		p.pointer(path, pointer)
@@ -67,7 +70,10 @@ func (w *Webhook) validateFields(p *problems, path string) {
 				p.add(path, "%q is inside %q, which is a string", pointer, outer)
 			}
 		}
-		switch value, at := w.Fields[pointer], path+"["+pointer+"]"; {
+
+		value := w.Fields[pointer]
+		at := path + "[" + pointer + "]"
+		switch {
 		case value == redacted && p.edit:
 		case value == redacted:
 			p.add(at, wasRedacted)

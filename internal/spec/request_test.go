@@ -83,7 +83,9 @@ func TestASchemeWarnsOfWhatItsHandlerDoesNotExpect(t *testing.T) {
 	const two = `secrets: ["${env:A}", "${env:B}"], `
 	require.Empty(t, withWebhook(t, two+`scheme: stripe`).SchemeWarnings())
 	for scheme, want := range map[string]string{
-		SchemeGitHub: "has split.*has a transform.*X-GitHub-Event may differ.*only the first secret signs$", SchemeStripe: "has split.*has a transform[^;]*$", SchemeStandard: "^$",
+		SchemeGitHub:   "has split.*has a transform.*X-GitHub-Event may differ.*only the first secret signs$",
+		SchemeStripe:   "has split.*has a transform[^;]*$",
+		SchemeStandard: "^$",
 	} {
 		c := withWebhook(t, two+`scheme: `+scheme)
 		c.Split, c.TypeFrom = "/a", "/b"

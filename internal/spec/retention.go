@@ -20,4 +20,5 @@ func (c *Channel) GivesUpBacklog() bool {
 	return c.Retention.OnUnresolved != OnUnresolvedReject && c.Semantics != AtMostOnce && !c.parks()
 }
 
+// parks reports whether an event that has used up its retries holds back the events after it.
 func (c *Channel) parks() bool { return c.Order != OrderNone && c.OnKeyFailure == "park" }

@@ -11,7 +11,8 @@ import (
 // The window does not include waits that have no limit: a pause, a parked event, or a dead letter that waits for
 // its turn or for the end of an outage.
 func (e *Emitter) RetryWindow(scan time.Duration) Duration {
-	round := e.Retry.Backoff.Max.Duration().Seconds() // one wait and one attempt
+	// A round is the longest backoff plus one attempt.
+	round := e.Retry.Backoff.Max.Duration().Seconds()
 	if e.Plugin != nil {
 		round += e.Plugin.Timeout.Duration().Seconds()
 	}
@@ -21,6 +22,7 @@ func (e *Emitter) RetryWindow(scan time.Duration) Duration {
 	if e.Queue != nil {
 		round = e.Queue.Lease.Duration().Seconds()
 	}
+
 	retries := maxKeep.Duration().Seconds()
 	if e.Retry.TTL > 0 {
 		retries = e.Retry.TTL.Duration().Seconds() + round // Retry-After can delay the last attempt
@@ -28,6 +30,7 @@ func (e *Emitter) RetryWindow(scan time.Duration) Duration {
 	if e.Retry.MaxAttempts > 0 {
 		retries = min(retries, float64(e.Retry.MaxAttempts)*round)
 	}
+
 	seconds := min(retries+float64(e.DeadLetter.MaxRetries)*scan.Seconds(), maxKeep.Duration().Seconds())
 	return Duration(math.Ceil(seconds)) * Duration(time.Second)
 }

@@ -4,12 +4,14 @@ import (
 	"maps"
 	"net/url"
 	"slices"
+
+	"penstock/internal/spec/schema"
 )
 
 const maxSchemaVersions = 64
 
-// SchemaVersion returns the version for an event with this dataschema. "" stands for the key schema. A channel without
-// the key schemas ignores the attribute.
+// SchemaVersion returns the schema version for an event with this dataschema. "" stands for the unversioned Schema. A
+// channel without Schemas ignores the attribute.
 func (c *Channel) SchemaVersion(dataSchema string) string {
 	if len(c.Schemas) == 0 {
 		return ""
@@ -28,23 +30,24 @@ func (c *Channel) SchemaOf(version string) (schema RawJSON, known bool) {
 
 // validateSchemas compiles the schema and all versions within one budget.
 func (c *Channel) validateSchemas(p *problems) {
-	b := &budget{schemasCost}
+	b := schema.NewBudget()
 	if len(c.Schema) > 0 {
-		if _, err := compileSchema(c.Schema, b); err != nil {
+		if _, err := schema.CompileWithin(c.Schema, b); err != nil {
 			p.add("schema", "%v", err)
 		}
 	}
+
 	if len(c.Schemas) > maxSchemaVersions {
 		p.add("schemas", "%d, more than %d", len(c.Schemas), maxSchemaVersions)
 		return
 	}
 	for _, version := range slices.Sorted(maps.Keys(c.Schemas)) {
-		if b.left < 0 {
+		if b.Exceeded() {
 			return
 		}
 		if u, err := url.Parse(version); err != nil || !u.IsAbs() || len(version) > maxText {
 			p.add("schemas", "%.128q is not a dataschema; want an absolute URI such as urn:orders:2", version)
-		} else if _, err := compileSchema(c.Schemas[version], b); err != nil {
+		} else if _, err := schema.CompileWithin(c.Schemas[version], b); err != nil {
 			p.add("schemas["+version+"]", "%v", err)
 		}
 	}

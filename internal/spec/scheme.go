@@ -25,13 +25,15 @@ const (
 type Scheme struct {
 	Name string
 	HMAC HMAC
+
 	// ID and Type list where the sender puts the id and the type. The first place with a value counts.
 	ID, Type []Selector
-	// retriesFor is how long the sender may retry a webhook, by itself or at the push of a button.
+
+	// retriesFor is how long the sender may retry a webhook, whether automatically or on a user's request.
 	retriesFor Duration
 }
 
-// schemes follows each sender's documentation, which docs/guides/inbound.md links.
+// schemes follows each sender's documentation, which docs/reference/events.md links.
 var schemes = []Scheme{
 	{
 		Name:       SchemeGitHub,
@@ -42,15 +44,21 @@ var schemes = []Scheme{
 	},
 	{
 		Name: SchemeStripe,
-		// Other versions than v1 do not count, which prevents a downgrade.
+
+		// Only v1 signatures count, which prevents a downgrade.
 		HMAC:       HMAC{Header: "Stripe-Signature", Prefix: "v1=", TimestampPrefix: "t=", Signed: "{timestamp}.{body}"},
 		ID:         []Selector{{Field: "/id"}},
 		Type:       []Selector{{Field: "/type"}},
 		retriesFor: Duration(72 * time.Hour),
 	},
 	{
-		Name:       SchemeSlack,
-		HMAC:       HMAC{Header: "X-Slack-Signature", Prefix: "v0=", TimestampHeader: "X-Slack-Request-Timestamp", Signed: "v0:{timestamp}:{body}"},
+		Name: SchemeSlack,
+		HMAC: HMAC{
+			Header:          "X-Slack-Signature",
+			Prefix:          "v0=",
+			TimestampHeader: "X-Slack-Request-Timestamp",
+			Signed:          "v0:{timestamp}:{body}",
+		},
 		ID:         []Selector{{Field: "/event_id"}, {Field: "/trigger_id"}},
 		Type:       []Selector{{Field: "/event/type"}, {Field: "/type"}, {Field: "/command"}},
 		retriesFor: Duration(24 * time.Hour),
@@ -58,7 +66,8 @@ var schemes = []Scheme{
 	{
 		Name: SchemeShopify,
 		HMAC: HMAC{Header: "X-Shopify-Hmac-Sha256", Encoding: "base64"},
-		// X-Shopify-Event-Id would not do: webhooks of different topics share it.
+
+		// X-Shopify-Event-Id is unsuitable, because webhooks of different topics share it.
 		ID:         []Selector{{Header: "X-Shopify-Webhook-Id"}},
 		Type:       []Selector{{Header: "X-Shopify-Topic"}},
 		retriesFor: Duration(48 * time.Hour),
@@ -67,7 +76,11 @@ var schemes = []Scheme{
 		Name: SchemeStandard,
 		// The signed text begins with the id and a dot. Package signature adds them, because no other scheme signs an id.
 		HMAC: HMAC{
-			Header: "Webhook-Signature", Prefix: "v1,", Encoding: "base64", TimestampHeader: "Webhook-Timestamp", Signed: "{timestamp}.{body}",
+			Header:          "Webhook-Signature",
+			Prefix:          "v1,",
+			Encoding:        "base64",
+			TimestampHeader: "Webhook-Timestamp",
+			Signed:          "{timestamp}.{body}",
 		},
 		ID:         []Selector{{Header: "Webhook-Id"}, {Header: "Svix-Id"}},
 		Type:       []Selector{{Field: "/type"}},
@@ -84,7 +97,8 @@ func SchemeNames() (names []string) {
 	return names
 }
 
-// schemeNamed returns the zero value for an unknown name. custom describes the scheme hmac.
+// schemeNamed returns the scheme with that name, or the zero value if there is none. custom supplies the details of the
+// scheme hmac.
 func schemeNamed(name string, custom HMAC) Scheme {
 	for _, s := range schemes {
 		if s.Name != name {
@@ -143,12 +157,14 @@ func (w *Webhook) validateSigning(p *problems, path string) {
 	if !w.SignsLikeSender() {
 		return
 	}
+
 	if len(w.Secrets) == 0 {
 		p.add(path+".secrets", "is required by the scheme %s", w.Scheme)
 	}
 	if w.Mode != "" && w.Mode != ModePlain {
 		p.add(path+".mode", "%q, but the scheme %s sends only the data: leave it out or use plain", w.Mode, w.Scheme)
 	}
+
 	scheme := w.SignatureScheme()
 	for _, name := range sortedKeys(w.Headers) {
 		if scheme.usesHeader(name) {
@@ -160,6 +176,7 @@ func (w *Webhook) validateSigning(p *problems, path string) {
 			p.add(path+".header_from", "%q is set by the scheme %s", name, w.Scheme)
 		}
 	}
+
 	if scheme.usesHeader("Authorization") && (w.OAuth2 != nil || w.AWS != nil) {
 		p.add(path+".hmac", "uses the header Authorization, which oauth2 and aws set too")
 	}
@@ -168,7 +185,7 @@ func (w *Webhook) validateSigning(p *problems, path string) {
 	}
 }
 
-// validateOutgoing rejects a description by which no valid request could be sent.
+// validateOutgoing rejects settings with which an emitter could not send a valid request.
 func (h HMAC) validateOutgoing(p *problems, path string) {
 	for _, name := range []string{h.Header, h.TimestampHeader} {
 		canonical := http.CanonicalHeaderKey(name)
@@ -193,9 +210,11 @@ func (c *Channel) SchemeWarnings() (out []string) {
 		if w == nil || !w.SignsLikeSender() {
 			continue
 		}
+
 		warn := func(format string, args ...any) {
 			out = append(out, fmt.Sprintf("emitter %s signs by the scheme %s, but ", e.Name, w.Scheme)+fmt.Sprintf(format, args...))
 		}
+
 		if c.Split != "" {
 			warn("the channel has split, so the handler gets each element instead of the sender's body")
 		}

@@ -11,7 +11,7 @@ import (
 const MaxFilterBytes = 4096
 
 // Selection holds the settings that select an emitter's events. This package treats Filter as plain text, so that a
-// stored spec reads the same with every version of the CEL library. Package filter compiles it.
+// stored spec reads the same with every version of the CEL library. Package expr compiles it.
 type Selection struct {
 	Types    []string
 	Filter   string

@@ -12,14 +12,30 @@ import (
 // OAuth2 gets a webhook's bearer token by the client credentials grant (RFC 6749, section 4.4). Its credentials are
 // references, so it has nothing to redact, and an edit has nothing to keep.
 type OAuth2 struct {
-	TokenURL     string   `json:"token_url" yaml:"token_url"`
-	ClientID     string   `json:"client_id" yaml:"client_id"`
-	ClientSecret string   `json:"client_secret" yaml:"client_secret"`
-	Scopes       []string `json:"scopes,omitempty" yaml:"scopes"`
-	// Params are further fields of the token request. Their values may contain references.
+	// Where to `POST` the token request, by default for the client credentials grant.
+	// Allowed: like `url`, without a query or references.
+	TokenURL string `json:"token_url" yaml:"token_url" required:"true"`
+
+	// The client, as text or a reference.
+	// Allowed: text or a reference.
+	ClientID string `json:"client_id" yaml:"client_id" required:"true"`
+
+	// A reference to the client's secret.
+	// Allowed: a reference.
+	ClientSecret string `json:"client_secret" yaml:"client_secret" required:"true"`
+
+	// The scopes to ask for.
+	// Allowed: up to 64.
+	Scopes []string `json:"scopes,omitempty" yaml:"scopes"`
+
+	// More fields in the body of the token request, such as `audience`, or [another
+	// `grant_type`](../guides/sign-in.md#with-a-refresh-token).
+	// Allowed: up to 64; text or references.
 	Params map[string]string `json:"params,omitempty" yaml:"params"`
-	// Style says where the request has the client's id and secret. Empty means StyleBasic.
-	Style string `json:"style,omitempty" yaml:"style"`
+
+	// Id and secret go into the header `Authorization`, or into the body.
+	// Default: basic.
+	Style string `json:"style,omitempty" yaml:"style" values:"basic post"`
 }
 
 // The values of webhook.oauth2.style.
@@ -30,15 +46,39 @@ const (
 
 // AWS signs a webhook's requests with Signature Version 4. Without an access key it uses the node's own credentials.
 type AWS struct {
-	Service         string `json:"service" yaml:"service"`
-	Region          string `json:"region" yaml:"region"`
-	AccessKeyID     string `json:"access_key_id,omitempty" yaml:"access_key_id"`
+	// The service's name in Signature V4, such as lambda or execute-api.
+	// Allowed: such as `lambda`, `execute-api`, `s3`.
+	Service string `json:"service" yaml:"service" required:"true"`
+
+	// The region, such as eu-west-1.
+	// Allowed: such as `eu-west-1`.
+	Region string `json:"region" yaml:"region" required:"true"`
+
+	// The access key, as text or a reference.
+	// Allowed: text or a reference.
+	// Default: the node's own role.
+	AccessKeyID string `json:"access_key_id,omitempty" yaml:"access_key_id"`
+
+	// A reference to the key's secret.
+	// Allowed: a reference; required with `access_key_id`.
 	SecretAccessKey string `json:"secret_access_key,omitempty" yaml:"secret_access_key"`
-	SessionToken    string `json:"session_token,omitempty" yaml:"session_token"`
-	// RoleARN is a role to assume at STSURL. An empty STSURL means the endpoint of Region.
-	RoleARN    string `json:"role_arn,omitempty" yaml:"role_arn"`
+
+	// A reference to the token of a temporary access key.
+	// Allowed: a reference.
+	SessionToken string `json:"session_token,omitempty" yaml:"session_token"`
+
+	// A role to assume, with the session name `penstock`.
+	// Allowed: the ARN of a role.
+	RoleARN string `json:"role_arn,omitempty" yaml:"role_arn"`
+
+	// The id that the role's trust policy asks for.
+	// Allowed: text or a reference.
 	ExternalID string `json:"external_id,omitempty" yaml:"external_id"`
-	STSURL     string `json:"sts_url,omitempty" yaml:"sts_url"`
+
+	// Where to assume the role.
+	// Allowed: like `token_url`.
+	// Default: STS of the region.
+	STSURL string `json:"sts_url,omitempty" yaml:"sts_url"`
 }
 
 // UsesNodeRole reports whether the webhook needs the node's own AWS credentials. w may be nil.
@@ -46,13 +86,13 @@ func (w *Webhook) UsesNodeRole() bool { return w != nil && w.AWS != nil && w.AWS
 
 // FetchesCredentials reports whether the webhook must get a token or temporary keys before it can send. w may be nil.
 func (w *Webhook) FetchesCredentials() bool {
-	return w != nil && (w.OAuth2 != nil || w.UsesNodeRole() || w.AWS != nil && w.AWS.RoleARN != "")
+	return w != nil && (w.OAuth2 != nil || w.UsesNodeRole() || (w.AWS != nil && w.AWS.RoleARN != ""))
 }
 
 // signsInOverTLS reports whether the token server or STS has a URL with https.
 func (w *Webhook) signsInOverTLS() bool {
 	isTLS := func(address string) bool { return strings.HasPrefix(strings.ToLower(address), "https:") }
-	return w.OAuth2 != nil && isTLS(w.OAuth2.TokenURL) || w.AWS != nil && isTLS(w.AWS.STSURL)
+	return (w.OAuth2 != nil && isTLS(w.OAuth2.TokenURL)) || (w.AWS != nil && isTLS(w.AWS.STSURL))
 }
 
 // normalized returns a copy without empty lists, as they are after storage. o may be nil.
@@ -60,8 +100,9 @@ func (o *OAuth2) normalized() *OAuth2 {
 	if o == nil {
 		return nil
 	}
+
 	out := *o
-	out.Scopes = orNil(o.Scopes)
+	out.Scopes = nilIfEmpty(o.Scopes)
 	if len(o.Params) == 0 {
 		out.Params = nil
 	}
@@ -83,6 +124,7 @@ func (w *Webhook) validateSignIn(p *problems, path string) {
 	if w.OAuth2 == nil && w.AWS == nil {
 		return
 	}
+
 	if w.OAuth2 != nil && w.AWS != nil {
 		p.add(path, "has both oauth2 and aws; use one of them")
 	}
@@ -91,13 +133,16 @@ func (w *Webhook) validateSignIn(p *problems, path string) {
 			p.add(path, "the header %q is set by oauth2 or aws", name)
 		}
 	}
+
 	if w.OAuth2 != nil {
 		w.OAuth2.validate(p, path+".oauth2")
 	}
 	if w.AWS != nil {
 		w.AWS.validate(p, path+".aws")
+
+		// The signer would drop a parameter that it cannot parse.
 		_, query, _ := strings.Cut(withoutReferences(w.URL), "?")
-		if _, err := url.ParseQuery(query); err != nil { // the signer would drop such a parameter
+		if _, err := url.ParseQuery(query); err != nil {
 			p.add(path+".url", "has a query that aws cannot sign; write %% as %%25, and ; as %%3B")
 		}
 	}
@@ -120,15 +165,18 @@ func (o *OAuth2) validate(p *problems, path string) {
 	if !validSecret(o.ClientSecret) {
 		p.add(path+".client_secret", wantReference)
 	}
+
 	if o.Style != "" {
-		p.oneOf(path+".style", o.Style, StyleBasic, StylePost)
+		checkKey(p, path+".style", o, &o.Style)
 	}
+
 	if len(o.Scopes) > maxScopesOrParams {
 		p.add(path+".scopes", "%d, more than %d", len(o.Scopes), maxScopesOrParams)
 	}
 	if slices.ContainsFunc(o.Scopes, func(s string) bool { return !scopeToken.MatchString(s) || secret.HasReference(s) }) {
 		p.add(path+".scopes", "want one scope in each item, of 1 to 512 ASCII characters, without spaces, quotes or references")
 	}
+
 	if len(o.Params) > maxScopesOrParams {
 		p.add(path+".params", "%d, more than %d", len(o.Params), maxScopesOrParams)
 	}
@@ -153,6 +201,7 @@ func (a *AWS) validate(p *problems, path string) {
 	if !awsName.MatchString(a.Region) {
 		p.add(path+".region", "want a region such as eu-west-1")
 	}
+
 	if (a.AccessKeyID == "") != (a.SecretAccessKey == "") {
 		p.add(path, "access_key_id and secret_access_key must be set together")
 	}
@@ -169,6 +218,7 @@ func (a *AWS) validate(p *problems, path string) {
 	case a.AccessKeyID == "":
 		p.add(path+".session_token", "needs access_key_id and secret_access_key")
 	}
+
 	switch {
 	case a.RoleARN == "" && a.ExternalID+a.STSURL != "":
 		p.add(path, "external_id and sts_url need role_arn")

@@ -13,9 +13,13 @@ const MaxSources = 16
 
 // Source is a plugin that reads events from another system into the channel.
 type Source struct {
-	Name   string `json:"name" yaml:"name"`
-	Plugin Plugin `json:"plugin" yaml:"plugin"`
-	// StartOffsets maps partitions to POSITION:RECORD[:closed]. It counts only when the source is created.
+	// Unique among the channel's sources and emitters.
+	Name string `json:"name" yaml:"name" required:"true"`
+
+	// The plugin that reads.
+	Plugin Plugin `json:"plugin" yaml:"plugin" required:"true"`
+
+	// Where a new source begins, as POSITION:RECORD[:closed] for each partition.
 	StartOffsets map[string]string `json:"start_offsets,omitempty" yaml:"start_offsets"`
 }
 
@@ -25,7 +29,7 @@ func (c *Channel) HasSource(name string) bool {
 }
 
 func (c *Channel) normalizeSources() {
-	c.Sources = orNil(c.Sources)
+	c.Sources = nilIfEmpty(c.Sources)
 	for i := range c.Sources {
 		c.Sources[i].Plugin.normalize()
 	}
@@ -35,15 +39,19 @@ func (c *Channel) validateSources(p *problems) {
 	if len(c.Sources) > MaxSources {
 		p.add("sources", "%d, more than %d", len(c.Sources), MaxSources)
 	}
-	used := map[string]bool{} // plugins are told apart by channel and name
+
+	// Sources share their names with the emitters, because a plugin is identified by its channel and name.
+	used := map[string]bool{}
 	for _, e := range c.Emitters {
 		used[e.Name] = true
 	}
+
 	for i, s := range c.Sources {
 		path := "sources[" + strconv.Itoa(i) + "]"
 		if ValidName(s.Name) {
 			path = "sources[" + s.Name + "]"
 		}
+
 		if used[s.Name] {
 			p.add(path+".name", "is already used by another source or emitter of this channel")
 		}

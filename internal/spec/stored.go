@@ -25,6 +25,7 @@ func HasKey(b []byte, path string) bool {
 	if json.Unmarshal(b, &objects[0]) != nil {
 		_ = json.Unmarshal(b, &objects) // other values have no keys
 	}
+
 	first, rest, nested := strings.Cut(path, ".")
 	for _, object := range objects {
 		for key, value := range object {

@@ -19,6 +19,7 @@ type Transform struct {
 	Data    string            // the key transform
 	Path    string            // webhook.path
 	Headers map[string]string // webhook.header_from
+
 	// ContentType is webhook.content_type, which decides how the value of Data is encoded.
 	ContentType string
 	// DeliverAt is the key deliver_at. It says when the event is sent, and fails in the same way as the others.
@@ -46,6 +47,10 @@ func (t Transform) WithoutTime() Transform {
 
 // Transforms reports whether the emitter has an expression other than its filter.
 func (e *Emitter) Transforms() bool { return !e.Transformation().Empty() }
+
+// TransformNeedsVerdict reports whether a failing transform could take an event out of a batch with other events. Only a
+// committed verdict may do that, because the batch must have the same members at every attempt.
+func (e *Emitter) TransformNeedsVerdict() bool { return e.Transforms() && e.Batch.Events > 1 }
 
 // Empty reports whether t has no expression.
 func (t Transform) Empty() bool { return t.Data == "" && t.DeliverAt == "" && !t.BuildsRequest() }
@@ -80,7 +85,7 @@ func (p *problems) expression(path, text string) {
 // appliesChanges reports whether g is the PostgreSQL connector in the mode that keeps copies of tables.
 func (g *Plugin) appliesChanges() bool {
 	var config struct{ Apply map[string]json.RawMessage }
-	isPostgres := g.Connector == "postgres" || g.Connector == "" && g.Name == "postgres"
+	isPostgres := g.Connector == "postgres" || (g.Connector == "" && g.Name == "postgres")
 	return isPostgres && json.Unmarshal(g.Config, &config) == nil && len(config.Apply) > 0
 }
 
@@ -98,11 +103,13 @@ func (w *Webhook) validateHeaderFrom(p *problems, path string) {
 		p.add(path, "%d, more than %d", len(w.HeaderFrom), MaxHeadersFrom)
 		return
 	}
+
 	hyphenate := strings.NewReplacer("_", "-", ".", "-")
 	taken := map[string]bool{}
 	for name := range w.Headers {
 		taken[hyphenate.Replace(strings.ToLower(name))] = true
 	}
+
 	for _, name := range sortedKeys(w.HeaderFrom) {
 		lower := hyphenate.Replace(strings.ToLower(name))
 		switch {
@@ -125,17 +132,19 @@ func (w *Webhook) validateHeaderFrom(p *problems, path string) {
 	}
 }
 
-// TransformWarnings lists the ways in which data can pass the channel's transforms. queueNamed finds a queue of another
+// TransformWarnings lists the ways in which data can bypass the channel's transforms. queueNamed finds a queue of another
 // channel, or returns nil.
 func (c *Channel) TransformWarnings(queueNamed func(name string) *Emitter) (out []string) {
 	for _, e := range c.Emitters {
 		if e.Transform == "" {
 			continue
 		}
+
 		if len(c.KeyFrom) > 0 && e.sendsAttributes() {
 			out = append(out, fmt.Sprintf("emitter %s also sends the attribute partitionkey, which key_from copies from the data; "+
 				"its transform does not remove that", e.Name))
 		}
+
 		if e.Queue == nil {
 			continue
 		}
@@ -143,6 +152,7 @@ func (c *Channel) TransformWarnings(queueNamed func(name string) *Emitter) (out 
 		if e.Queue.Redrive == "" {
 			continue
 		}
+
 		target := queueNamed(e.Queue.Redrive)
 		if i := slices.IndexFunc(c.Emitters, func(o Emitter) bool { return o.Queue != nil && o.Queue.Name == e.Queue.Redrive }); i >= 0 {
 			target = &c.Emitters[i]

@@ -10,9 +10,11 @@ import (
 
 	"github.com/goccy/go-yaml"
 	"github.com/goccy/go-yaml/ast"
+
+	"penstock/client/apitype"
 )
 
-// Duration is a non-negative number of nanoseconds, written with a unit: "1s", "10m", "1h30m". Only 0 may
+// Duration is a non-negative number of nanoseconds, written with a unit: "1s", "10m", "1h30m", "7d". Only 0 may
 // omit the unit.
 type Duration int64
 
@@ -43,12 +45,10 @@ func ParseDuration(s string) (Duration, error) {
 	if isNumber(s) {
 		return 0, fmt.Errorf("duration %q has no unit; write for example %ss or %sms", s, s, s)
 	}
-	if days, err := strconv.ParseUint(strings.TrimSuffix(s, "d"), 10, 16); err == nil {
-		return 0, fmt.Errorf("duration %q: there is no unit for days; write %dh", s, days*24)
-	}
-	d, err := time.ParseDuration(s)
+
+	d, err := apitype.ParseDuration(s)
 	if err != nil {
-		return 0, fmt.Errorf("duration %q: want numbers with the units h, m, s, ms, us or ns, such as 1h30m or 500ms", s)
+		return 0, fmt.Errorf("duration %q: want numbers with the units d, h, m, s, ms, us or ns, such as 1h30m or 500ms", s)
 	}
 	if d < 0 {
 		return 0, fmt.Errorf("duration %q is negative", s)
@@ -89,12 +89,14 @@ func ParseSize(s string) (Size, error) {
 	if isNumber(s) {
 		return 0, fmt.Errorf("size %q has no unit; write for example %sB, %sKiB or %sMiB", s, s, s, s)
 	}
-	digits := strings.TrimLeft(s, "0123456789")
-	n, err := strconv.ParseInt(s[:len(s)-len(digits)], 10, 64)
-	unit := strings.TrimLeft(digits, " ")
+
+	suffix := strings.TrimLeft(s, "0123456789")
+	n, err := strconv.ParseInt(s[:len(s)-len(suffix)], 10, 64)
+	unit := strings.TrimLeft(suffix, " ")
 	if unit == "KB" {
 		unit = "kB"
 	}
+
 	for _, u := range units {
 		if err == nil && unit == u.name {
 			if n > math.MaxInt64/u.bytes {
@@ -118,6 +120,7 @@ func parseCount(s string) (count, error) {
 	case strings.HasSuffix(s, "M"):
 		factor, digits = 1_000_000, s[:len(s)-1]
 	}
+
 	n, err := strconv.ParseInt(digits, 10, 64)
 	if err != nil || n < 0 || n > math.MaxInt32 {
 		return 0, fmt.Errorf("count %q: want a whole number, which may end in k (thousands) or M (millions)", s)
@@ -161,10 +164,11 @@ func (s Size) MarshalYAML() (any, error) { return s.String(), nil }
 
 func assign[T any](dst *T, s string, parse func(string) (T, error)) error {
 	v, err := parse(s)
-	if err == nil {
-		*dst = v
+	if err != nil {
+		return err
 	}
-	return err
+	*dst = v
+	return nil
 }
 
 func assignJSON[T any](dst *T, b []byte, parse func(string) (T, error)) error {

@@ -8,31 +8,26 @@ import (
 	"strings"
 	"time"
 	"unicode/utf8"
+
+	"penstock/internal/humanize"
 )
 
-// The limits of a spec; docs/reference/limits.md lists them.
+// The limits of a spec; docs/reference/channels.md lists them.
 const (
 	MaxNameBytes   = 63
 	MaxEmitters    = 64
-	MaxTypes       = 1000
 	MaxConcurrency = 1024
+	MaxTypes       = 1000
 
 	// MaxBatchEvents is the largest batch. A batch must fit into the window of deliveries that the state
 	// machine tracks individually.
 	MaxBatchEvents = 65_536
 
 	maxText       = 4096 // bytes of a source, type, URL or directory, as of an event's attribute
-	maxBatchBytes = Size(64 << 20)
-	maxLinger     = Duration(time.Hour)
-	minWindow     = Duration(time.Second)
-	maxWindow     = Duration(7 * 24 * time.Hour)
-	maxKeys       = 100_000_000
 	maxKeep       = Duration(10 * 365 * 24 * time.Hour)
 	minUnresolved = Size(1 << 20)
 	maxRetryTime  = Duration(365 * 24 * time.Hour)
 	maxAttempts   = 1_000_000
-	maxRetries    = 1000
-	maxTimeout    = Duration(10 * time.Minute)
 )
 
 // connectors are easily mistaken for emitter kinds, so they get a more specific error.
@@ -41,10 +36,10 @@ var connectors = []string{"s3", "kafka", "nats", "sqs", "postgres"}
 // problems collects validation errors. Each names the field's path, its value and the allowed values.
 type problems struct {
 	list []error
-	edit bool // REDACTED is no mistake
+	edit bool // the spec is an edit, so REDACTED is allowed
 }
 
-// maxListed and maxMessage limit an error, because each few bytes of a spec can be a mistake.
+// maxListed and maxMessage limit the size of a validation error, because a spec can have a mistake every few bytes.
 const (
 	maxListed  = 100
 	maxMessage = 2048
@@ -53,7 +48,7 @@ const (
 func (p *problems) add(path, format string, args ...any) {
 	switch {
 	case len(p.list) < maxListed:
-		p.list = append(p.list, errors.New(cut(path, maxMessage)+": "+cut(fmt.Sprintf(format, args...), maxMessage)))
+		p.list = append(p.list, errors.New(humanize.Truncate(path, maxMessage)+": "+humanize.Truncate(fmt.Sprintf(format, args...), maxMessage)))
 	case len(p.list) == maxListed:
 		p.list = append(p.list, errors.New("and more"))
 	}
@@ -65,12 +60,6 @@ func (p *problems) oneOf(path, value string, allowed ...string) {
 	}
 }
 
-func inRange[T int | int64 | Duration | Size](p *problems, path string, value, least, most T) {
-	if value < least || value > most {
-		p.add(path, "%v is not between %v and %v", value, least, most)
-	}
-}
-
 // text checks a free text that ends up in an event's attribute, a log line or a file name.
 func (p *problems) text(path, value string) {
 	switch {
@@ -78,7 +67,7 @@ func (p *problems) text(path, value string) {
 		p.add(path, "must not be empty")
 	case len(value) > maxText:
 		p.add(path, "%d bytes, more than %d", len(value), maxText)
-	case !utf8.ValidString(value) || strings.ContainsFunc(value, func(r rune) bool { return r < 0x20 || 0x7F <= r && r <= 0x9F }):
+	case !utf8.ValidString(value) || strings.ContainsFunc(value, func(r rune) bool { return r < 0x20 || (0x7F <= r && r <= 0x9F) }):
 		p.add(path, "%q contains a control character or is not UTF-8", value)
 	}
 }
@@ -88,7 +77,9 @@ func (p *problems) text(path, value string) {
 func ValidName(s string) bool {
 	for i := 0; i < len(s); i++ {
 		c := s[i]
-		if ('a' > c || c > 'z') && ('0' > c || c > '9') && (i == 0 || c != '.' && c != '_' && c != '-') {
+		alphanumeric := ('a' <= c && c <= 'z') || ('0' <= c && c <= '9')
+		innerPunctuation := i > 0 && (c == '.' || c == '_' || c == '-')
+		if !alphanumeric && !innerPunctuation {
 			return false
 		}
 	}
@@ -96,12 +87,14 @@ func ValidName(s string) bool {
 }
 
 func (p *problems) name(path, value string) {
-	if !ValidName(value) {
-		if len(value) > MaxNameBytes {
-			value = strings.ToValidUTF8(value[:MaxNameBytes], "") + "..."
-		}
-		p.add(path, "%q is not a valid name; want 1 to %d of a-z, 0-9, '.', '_', '-', starting with a letter or digit", value, MaxNameBytes)
+	if ValidName(value) {
+		return
 	}
+
+	if len(value) > MaxNameBytes {
+		value = strings.ToValidUTF8(value[:MaxNameBytes], "") + "..."
+	}
+	p.add(path, "%q is not a valid name; want 1 to %d of a-z, 0-9, '.', '_', '-', starting with a letter or digit", value, MaxNameBytes)
 }
 
 // Validate reports the invalid fields, one per line. It does not change c, so call ApplyDefaults first.
@@ -110,37 +103,44 @@ func (c *Channel) Validate() error { return c.validate(&problems{}) }
 func (c *Channel) validate(p *problems) error {
 	p.name("name", c.Name)
 	if c.Semantics == "" {
-		p.add("semantics", "is required and has no default; use at-most-once, at-least-once or exactly-once")
+		p.add("semantics", "is required and has no default; add the line `semantics: at-least-once` to the channel (or use at-most-once or exactly-once)")
 	} else {
-		p.oneOf("semantics", string(c.Semantics), string(AtMostOnce), string(AtLeastOnce), string(ExactlyOnce))
+		checkKey(p, "semantics", c, &c.Semantics)
 	}
+
 	if c.Order == "" {
-		p.add("order", "is required and has no default; use none, key or total")
+		p.add("order", "is required and has no default; add the line `order: none` to the channel (or use key or total to keep events in order)")
 	} else {
-		p.oneOf("order", string(c.Order), string(OrderNone), string(OrderKey), string(OrderTotal))
+		checkKey(p, "order", c, &c.Order)
 	}
-	p.oneOf("on_key_failure", c.OnKeyFailure, "park", "skip")
-	p.oneOf("on_invalid", c.OnInvalid, "reject", "poison")
+	checkKey(p, "on_key_failure", c, &c.OnKeyFailure)
+	checkKey(p, "on_invalid", c, &c.OnInvalid)
+
 	p.text("source", c.Source)
 	p.text("type", c.Type)
 	p.types("types", c.Types)
 	c.validateSchemas(p)
+
 	p.pointers("id_from", c.IDFrom)
 	p.optionalPointer("type_from", c.TypeFrom)
 	p.optionalPointer("split", c.Split)
 	c.validateKey(p)
 	c.validateInbound(p)
-	inRange(p, "dedup.window", c.Dedup.Window, minWindow, maxWindow)
-	inRange(p, "dedup.max_keys", c.Dedup.MaxKeys, 0, maxKeys)
-	p.oneOf("dedup.on_full", c.Dedup.OnFull, OnFullReject, OnFullShorten)
-	inRange(p, "retention.keep", c.Retention.Keep, 0, maxKeep)
+
+	checkKey(p, "dedup.window", &c.Dedup, &c.Dedup.Window)
+	checkKey(p, "dedup.max_keys", &c.Dedup, &c.Dedup.MaxKeys)
+	checkKey(p, "dedup.on_full", &c.Dedup, &c.Dedup.OnFull)
+
+	checkKey(p, "retention.keep", &c.Retention, &c.Retention.Keep)
 	if c.SilentAfter != 0 {
-		inRange(p, "silent_after", c.SilentAfter, Duration(time.Second), maxKeep)
+		checkKey(p, "silent_after", c, &c.SilentAfter)
 	}
+	checkKey(p, "accept_warnings", c, &c.AcceptWarnings)
 	if c.Retention.MaxUnresolved != 0 && c.Retention.MaxUnresolved < minUnresolved {
 		p.add("retention.max_unresolved", "%v is not at least %v", c.Retention.MaxUnresolved, minUnresolved)
 	}
 	c.validateOnUnresolved(p)
+
 	c.validateSources(p)
 	c.validateEmitters(p)
 	c.validateQueues(p)
@@ -153,6 +153,7 @@ func (c *Channel) validateEmitters(p *problems) {
 	if len(c.Emitters) > MaxEmitters {
 		p.add("emitters", "%d, more than %d", len(c.Emitters), MaxEmitters)
 	}
+
 	seen := map[string]bool{}
 	for i := range c.Emitters {
 		e := &c.Emitters[i]
@@ -164,6 +165,7 @@ func (c *Channel) validateEmitters(p *problems) {
 			}
 			seen[e.Name] = true
 		}
+
 		e.validate(p, path)
 		if c.Order == OrderTotal && e.Concurrency > 1 {
 			p.add(path+".concurrency", "%d, but total order is delivered one at a time; leave it out or use 1", e.Concurrency)
@@ -175,7 +177,7 @@ func (c *Channel) validateEmitters(p *problems) {
 func (c *Channel) validateOnUnresolved(p *problems) {
 	const path = "retention.on_unresolved"
 	if c.Retention.OnUnresolved != "" {
-		p.oneOf(path, c.Retention.OnUnresolved, OnUnresolvedReject, OnUnresolvedDeadLetter)
+		checkKey(p, path, &c.Retention, &c.Retention.OnUnresolved)
 	}
 	switch {
 	case c.Retention.OnUnresolved != OnUnresolvedDeadLetter:
@@ -190,6 +192,7 @@ func (p *problems) types(list string, types []string) {
 	if len(types) > MaxTypes {
 		p.add(list, "%d, more than %d", len(types), MaxTypes)
 	}
+
 	seen := map[string]bool{}
 	for i, t := range types {
 		path := list + "[" + strconv.Itoa(i) + "]"
@@ -207,6 +210,7 @@ func (c *Channel) validateExactlyOnce(p *problems) {
 	if c.Semantics != ExactlyOnce {
 		return
 	}
+
 	if c.Dedup.OnFull == OnFullShorten {
 		p.add("dedup.on_full", "shorten would silently break exactly-once when the window is full; use reject")
 	}

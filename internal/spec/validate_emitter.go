@@ -21,17 +21,22 @@ func (e *Emitter) validate(p *problems, path string) {
 	e.validateSelection(p, path)
 	e.validateTransform(p, path)
 	e.validateExpectations(p, path)
+
 	if e.Start != "latest" && e.Start != "earliest" {
 		if n, err := strconv.ParseUint(e.Start, 10, 64); err != nil || n == 0 {
 			p.add(path+".start", "%q is not latest, earliest or an index from 1", e.Start)
 		}
 	}
-	inRange(p, path+".batch.events", e.Batch.Events, 1, MaxBatchEvents)
-	inRange(p, path+".batch.bytes", e.Batch.Bytes, 0, maxBatchBytes)
-	inRange(p, path+".batch.linger", e.Batch.Linger, 0, maxLinger)
-	inRange(p, path+".concurrency", e.Concurrency, 1, MaxConcurrency)
-	inRange(p, path+".dead_letter.max_retries", e.DeadLetter.MaxRetries, 0, maxRetries)
-	if likeSQS := e.Queue != nil && e.Queue.SQS != nil; e.Retry.TTL == 0 && e.Retry.MaxAttempts == 0 && !likeSQS {
+
+	checkKey(p, path+".batch.events", &e.Batch, &e.Batch.Events)
+	checkKey(p, path+".batch.bytes", &e.Batch, &e.Batch.Bytes)
+	checkKey(p, path+".batch.linger", &e.Batch, &e.Batch.Linger)
+	checkKey(p, path+".concurrency", e, &e.Concurrency)
+	checkKey(p, path+".dead_letter.max_retries", &e.DeadLetter, &e.DeadLetter.MaxRetries)
+
+	likeSQS := e.Queue != nil && e.Queue.SQS != nil
+	unlimited := e.Retry.TTL == 0 && e.Retry.MaxAttempts == 0
+	if unlimited && !likeSQS {
 		p.add(path+".retry", "ttl and max_attempts are both 0, which would retry forever; limit one of them")
 	}
 	e.Retry.validate(p, path+".retry")
@@ -47,12 +52,14 @@ func (e *Emitter) validateKind(p *problems, path string) {
 	default:
 		p.oneOf(path+".kind", e.Kind, names...)
 	}
+
 	for _, k := range emitterKinds {
 		if k.name != e.Kind && k.hasSection(e) {
 			p.add(path+"."+k.name, "is set, but the kind is %q", e.Kind)
 		}
 	}
-	p.oneOf(path+".idempotent_by", e.IdempotentBy, ByEventID, ByBatchID, ByNone)
+
+	checkKey(p, path+".idempotent_by", e, &e.IdempotentBy)
 	switch k := kindNamed(e.Kind); {
 	case k.needs != "" && !k.hasSection(e):
 		p.add(path+"."+k.name, "is required, with its %s", k.needs)
@@ -86,17 +93,18 @@ func (e *Emitter) validateStdout(p *problems, path string) {
 }
 
 func (r *Retry) validate(p *problems, path string) {
-	inRange(p, path+".ttl", r.TTL, 0, maxRetryTime)
-	inRange(p, path+".max_attempts", r.MaxAttempts, 0, maxAttempts)
+	checkKey(p, path+".ttl", r, &r.TTL)
+	checkKey(p, path+".max_attempts", r, &r.MaxAttempts)
+
 	if r.Backoff.Min == 0 {
 		p.add(path+".backoff.min", "0s would retry without a pause; use at least 1ms")
 	} else {
-		inRange(p, path+".backoff.min", r.Backoff.Min, Duration(1e6), maxRetryTime)
+		checkKey(p, path+".backoff.min", &r.Backoff, &r.Backoff.Min)
 	}
 	if r.Backoff.Max < r.Backoff.Min {
 		p.add(path+".backoff.max", "%v is less than backoff.min of %v", r.Backoff.Max, r.Backoff.Min)
 	}
-	inRange(p, path+".backoff.max", r.Backoff.Max, 0, maxRetryTime)
+	checkKey(p, path+".backoff.max", &r.Backoff, &r.Backoff.Max)
 	if j := r.Backoff.Jitter; math.IsNaN(j) || j < 0 || j > 1 {
 		p.add(path+".backoff.jitter", "%v is not between 0 and 1", j)
 	}
@@ -116,10 +124,11 @@ func (w *Webhook) validate(p *problems, path string) {
 	w.validateURL(p, path+".url")
 	w.validateSignIn(p, path)
 	w.validateTLS(p, path+".tls")
-	inRange(p, path+".timeout", w.Timeout, Duration(1e6), maxTimeout)
+	checkKey(p, path+".timeout", w, &w.Timeout)
 	if w.Mode != "" {
-		p.oneOf(path+".mode", w.Mode, ModeBinary, ModeStructured, ModePlain)
+		checkKey(p, path+".mode", w, &w.Mode)
 	}
+
 	if len(w.Secrets) > 2 {
 		p.add(path+".secrets", "%d, more than 2 (the old and the new key)", len(w.Secrets))
 	}
@@ -128,6 +137,7 @@ func (w *Webhook) validate(p *problems, path string) {
 			p.add(path+".secrets["+strconv.Itoa(i)+"]", wantReference)
 		}
 	}
+
 	if len(w.Headers) > 64 {
 		p.add(path+".headers", "%d, more than 64", len(w.Headers))
 	}
@@ -146,7 +156,7 @@ func (w *Webhook) validate(p *problems, path string) {
 			p.add(path+".headers["+name+"]", wasRedacted)
 		case credential.MatchString(name) && !strings.Contains(value, "${env:") && !strings.Contains(value, "${file:"):
 			p.add(path+".headers["+name+"]", "contains a credential: use a reference, ${env:NAME} or ${file:/path}")
-		case len(value) > maxText || strings.ContainsFunc(value, func(r rune) bool { return r < 0x20 && r != '\t' || r == 0x7F }):
+		case len(value) > maxText || strings.ContainsFunc(value, func(r rune) bool { return (r < 0x20 && r != '\t') || r == 0x7F }):
 			p.add(path+".headers["+name+"]", "contains a control character or more than %d bytes", maxText)
 		}
 	}
@@ -170,12 +180,14 @@ func (w *Webhook) validateTLS(p *problems, path string) {
 	if w.TLS == (WebhookTLS{}) {
 		return
 	}
+
 	if !strings.HasPrefix(strings.ToLower(w.URL), "https:") && !w.signsInOverTLS() {
 		p.add(path, "needs a url with https")
 	}
 	if (w.TLS.Cert == "") != (w.TLS.Key == "") {
 		p.add(path, "cert and key must be set together")
 	}
+
 	refs := map[string]string{"ca": w.TLS.CA, "cert": w.TLS.Cert, "key": w.TLS.Key}
 	for _, key := range sortedKeys(refs) {
 		if refs[key] != "" && !validSecret(refs[key]) {
@@ -184,12 +196,14 @@ func (w *Webhook) validateTLS(p *problems, path string) {
 	}
 }
 
-// validateURL never quotes the URL, because it may contain a secret and errors reach the audit trail.
+// validateURL checks webhook.url. It never quotes the URL, which may contain a secret, because errors reach the audit
+// trail.
 func (w *Webhook) validateURL(p *problems, path string) {
 	if w.URL == "" {
 		p.add(path, "is required")
 		return
 	}
+
 	u, err := url.Parse(w.URL)
 	literal := withoutReferences(w.URL)
 	switch {
@@ -201,7 +215,7 @@ func (w *Webhook) validateURL(p *problems, path string) {
 		p.add(path, "contains a user name or password; use an Authorization header with a reference")
 	case strings.Contains(u.RawQuery, redacted) && !p.edit:
 		p.add(path, wasRedacted)
-	case u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.Opaque != "":
+	case (u.Scheme != "http" && u.Scheme != "https") || u.Hostname() == "" || u.Opaque != "":
 		p.add(path, "is not an absolute URL with http or https and a host")
 	case u.Fragment != "" || strings.HasSuffix(w.URL, "#"):
 		p.add(path, "has a fragment, which is never sent")

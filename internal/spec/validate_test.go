@@ -10,11 +10,16 @@ import (
 
 // valid is a channel with one emitter of each kind that Validate accepts.
 func valid() Channel {
-	c := Channel{Name: "a", Semantics: AtLeastOnce, Order: OrderKey, Emitters: []Emitter{
-		{Name: "w", Kind: KindWebhook, Webhook: &Webhook{URL: "https://x.example/in"}},
-		{Name: "f", Kind: KindFile},
-		{Name: "s", Kind: KindStdout},
-	}}
+	c := Channel{
+		Name:      "a",
+		Semantics: AtLeastOnce,
+		Order:     OrderKey,
+		Emitters: []Emitter{
+			{Name: "w", Kind: KindWebhook, Webhook: &Webhook{URL: "https://x.example/in"}},
+			{Name: "f", Kind: KindFile},
+			{Name: "s", Kind: KindStdout},
+		},
+	}
 	c.ApplyDefaults()
 	return c
 }
@@ -31,9 +36,9 @@ func TestEachRuleRejectsWithItsField(t *testing.T) {
 		"name dot":           {func(c *Channel) { c.Name = ".." }, `name: ".." is not a valid name`},
 		"name long":          {func(c *Channel) { c.Name = strings.Repeat("a", 64) }, `is not a valid name`},
 		"name line":          {func(c *Channel) { c.Name = "a\nb" }, `is not a valid name`},
-		"semantics unsaid":   {func(c *Channel) { c.Semantics = "" }, `semantics: is required and has no default`},
+		"semantics unsaid":   {func(c *Channel) { c.Semantics = "" }, "semantics: is required and has no default; add the line `semantics: at-least-once`"},
 		"semantics":          {func(c *Channel) { c.Semantics = "exactly once" }, `semantics: "exactly once" is not one of`},
-		"order unsaid":       {func(c *Channel) { c.Order = "" }, `order: is required and has no default`},
+		"order unsaid":       {func(c *Channel) { c.Order = "" }, "order: is required and has no default; add the line `order: none`"},
 		"order":              {func(c *Channel) { c.Order = "fifo" }, `order: "fifo" is not one of none, key, total`},
 		"on_key_failure":     {func(c *Channel) { c.OnKeyFailure = "drop" }, `on_key_failure: "drop" is not one of park, skip`},
 		"on_invalid":         {func(c *Channel) { c.OnInvalid = "drop" }, `on_invalid: "drop" is not one of reject, poison`},

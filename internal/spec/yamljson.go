@@ -15,6 +15,7 @@ func (r *RawJSON) UnmarshalYAML(n ast.Node) error {
 	if n.Type() == ast.NullType {
 		return nil
 	}
+
 	b, err := jsonOf(n.String() + "\n")
 	if err != nil {
 		return &yaml.SyntaxError{Message: "cannot be converted to JSON: " + err.Error(), Token: n.GetToken()}
@@ -27,7 +28,8 @@ func jsonOf(text string) ([]byte, error) {
 	if err := yaml3.Unmarshal([]byte(text), &root); err != nil {
 		return nil, err
 	}
-	datesAreText(&root)
+	keepDatesAsText(&root)
+
 	var v any
 	if err := root.Decode(&v); err != nil {
 		return nil, err
@@ -35,12 +37,13 @@ func jsonOf(text string) ([]byte, error) {
 	return json.Marshal(v)
 }
 
-// datesAreText: JSON has no dates, and the library would write 2020-01-01 with a time of day.
-func datesAreText(n *yaml3.Node) {
+// keepDatesAsText retags timestamps as strings. JSON has no dates, and the library would otherwise add a time of day to
+// 2020-01-01.
+func keepDatesAsText(n *yaml3.Node) {
 	if n.Tag == "!!timestamp" {
 		n.Tag = "!!str"
 	}
 	for _, c := range n.Content { // an alias is not followed
-		datesAreText(c)
+		keepDatesAsText(c)
 	}
 }

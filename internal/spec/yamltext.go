@@ -13,6 +13,7 @@ func keepText(n ast.Node, t reflect.Type) ast.Node {
 	if t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
+
 	switch n := n.(type) {
 	case *ast.IntegerNode, *ast.FloatNode, *ast.BoolNode, *ast.InfinityNode, *ast.NanNode:
 		if t.Kind() == reflect.String {

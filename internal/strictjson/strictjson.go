@@ -29,8 +29,10 @@ func at(b []byte, offset int64, format string, args ...any) *Error {
 	offset = max(0, min(offset, int64(len(b))))
 	before := b[:offset]
 	return &Error{
-		Line: 1 + bytes.Count(before, []byte{'\n'}), Column: len(before) - bytes.LastIndexByte(before, '\n'),
-		Byte: offset, Reason: fmt.Sprintf(format, args...),
+		Line:   1 + bytes.Count(before, []byte{'\n'}),
+		Column: len(before) - bytes.LastIndexByte(before, '\n'),
+		Byte:   offset,
+		Reason: fmt.Sprintf(format, args...),
 	}
 }
 
@@ -44,23 +46,26 @@ func Decode(b []byte, v any) error {
 	if b[start] != '{' {
 		return at(b, int64(start), "want a JSON object")
 	}
+
 	keys, err := check(b, true)
 	if err != nil {
 		return err
 	}
+
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
-	return placed(b, keys, d.Decode(v))
+	return withPosition(b, keys, d.Decode(v))
 }
 
-// placed adds a position to an error from encoding/json.
-func placed(b []byte, keys map[string]int64, err error) error {
+// withPosition adds a position to an error from encoding/json.
+func withPosition(b []byte, keys map[string]int64, err error) error {
 	if err == nil {
 		return nil
 	}
-	if wrong := new(json.UnmarshalTypeError); errors.As(err, &wrong) {
-		return at(b, wrong.Offset, "%s: a JSON %s, want %s", wrong.Field, wrong.Value, wrong.Type)
+	if typeErr := new(json.UnmarshalTypeError); errors.As(err, &typeErr) {
+		return at(b, typeErr.Offset, "%s: a JSON %s, want %s", typeErr.Field, typeErr.Value, typeErr.Type)
 	}
+
 	// encoding/json names the unknown key but not its position.
 	if quoted, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok {
 		if name, uerr := strconv.Unquote(quoted); uerr == nil {
@@ -81,6 +86,7 @@ func check(b []byte, fold bool) (keys map[string]int64, err error) {
 	if err := syntax(b); err != nil {
 		return nil, err
 	}
+
 	w := walk{b: b, d: json.NewDecoder(bytes.NewReader(b)), keys: map[string]int64{}, fold: fold}
 	w.d.UseNumber()
 	if err := w.value(0); err != nil {
@@ -92,18 +98,18 @@ func check(b []byte, fold bool) (keys map[string]int64, err error) {
 // syntax verifies that b is exactly one JSON value.
 func syntax(b []byte) error {
 	err := json.Unmarshal(b, new(json.RawMessage))
-	wrong := new(json.SyntaxError)
+	syntaxErr := new(json.SyntaxError)
 	switch {
 	case err == nil:
 		return nil
-	case !errors.As(err, &wrong):
+	case !errors.As(err, &syntaxErr):
 		return at(b, 0, "%s", err)
-	case strings.HasSuffix(wrong.Error(), "after top-level value"):
-		return at(b, wrong.Offset-1, "unexpected data after the JSON value")
-	case strings.HasPrefix(wrong.Error(), "unexpected end"):
+	case strings.HasSuffix(syntaxErr.Error(), "after top-level value"):
+		return at(b, syntaxErr.Offset-1, "unexpected data after the JSON value")
+	case strings.HasPrefix(syntaxErr.Error(), "unexpected end"):
 		return at(b, int64(len(b)), "the JSON text is incomplete")
 	}
-	return at(b, wrong.Offset-1, "%s", wrong)
+	return at(b, syntaxErr.Offset-1, "%s", syntaxErr)
 }
 
 // walk traverses syntactically valid JSON.
@@ -114,10 +120,12 @@ type walk struct {
 	fold bool // compare keys case-insensitively, as encoding/json does for structs
 }
 
+// value consumes one JSON value, and checks its nesting depth and the keys of its objects.
 func (w *walk) value(depth int) error {
 	if depth > maxDepth {
 		return at(w.b, w.d.InputOffset(), "nested deeper than %d levels", maxDepth)
 	}
+
 	t, err := w.d.Token()
 	if err != nil {
 		return err
@@ -126,6 +134,7 @@ func (w *walk) value(depth int) error {
 	if !ok {
 		return nil
 	}
+
 	seen := map[string]bool{}
 	for w.d.More() {
 		if open == '{' {
@@ -137,7 +146,8 @@ func (w *walk) value(depth int) error {
 			return err
 		}
 	}
-	_, err = w.d.Token() // the closing one
+
+	_, err = w.d.Token() // the closing delimiter
 	return err
 }
 
@@ -148,16 +158,18 @@ func (w *walk) key(seen map[string]bool) error {
 	if err != nil {
 		return err
 	}
+
 	start := before + int64(bytes.IndexByte(w.b[before:], '"'))
 	name, _ := t.(string)
-	same := name
+	canonical := name
 	if w.fold {
-		same = strings.ToLower(name)
+		canonical = strings.ToLower(name)
 	}
-	if seen[same] {
+	if seen[canonical] {
 		return at(w.b, start, "the key %.128q is given twice", name)
 	}
-	seen[same] = true
+	seen[canonical] = true
+
 	if _, ok := w.keys[name]; !ok {
 		w.keys[name] = start
 	}

@@ -15,18 +15,19 @@ func NoDescriptor(err error) bool {
 }
 
 const (
-	descriptorRetry = 20 * time.Millisecond
-	// descriptorWait is shorter than the limit for a stalled disk.
-	descriptorWait = 5 * time.Second
-	// descriptorsKept are enough for the next few files of a log, each of which stays open, and for their
-	// folder.
+	descriptorRetryInterval = 20 * time.Millisecond
+	// descriptorTimeout is shorter than the limit for a stalled disk.
+	descriptorTimeout = 5 * time.Second
+
+	// descriptorsKept is the size of the reserve. It is enough for the next few files of a log, each of which stays open,
+	// and for their directory.
 	descriptorsKept = 8
 )
 
 // AwaitDescriptor retries open for up to 5 s while descriptors are exhausted. open must be safe to retry.
 func AwaitDescriptor(open func() error) error {
-	for began := time.Now(); ; time.Sleep(descriptorRetry) {
-		if err := open(); !NoDescriptor(err) || time.Since(began) > descriptorWait {
+	for began := time.Now(); ; time.Sleep(descriptorRetryInterval) {
+		if err := open(); !NoDescriptor(err) || time.Since(began) > descriptorTimeout {
 			return err
 		}
 	}
@@ -36,9 +37,9 @@ func AwaitDescriptor(open func() error) error {
 // It refills the reserve when possible. If the reserve is empty, it waits like AwaitDescriptor.
 type KeepingFS struct {
 	FS
-	mu   sync.Mutex
-	kept []*os.File
-	over bool // closed: keeps none
+	mu     sync.Mutex
+	kept   []*os.File
+	closed bool // the reserve is no longer refilled
 }
 
 // KeepDescriptors wraps fsys in a KeepingFS. The caller must close it.
@@ -49,12 +50,13 @@ func KeepDescriptors(fsys FS) *KeepingFS {
 }
 
 // AwaitDescriptors returns a file system that waits like AwaitDescriptor and keeps no descriptors in reserve.
-func AwaitDescriptors(fsys FS) FS { return &KeepingFS{FS: fsys, over: true} }
+func AwaitDescriptors(fsys FS) FS { return &KeepingFS{FS: fsys, closed: true} }
 
 func (k *KeepingFS) refill() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for !k.over && len(k.kept) < descriptorsKept {
+
+	for !k.closed && len(k.kept) < descriptorsKept {
 		f, err := os.Open(os.DevNull)
 		if err != nil {
 			return
@@ -63,26 +65,31 @@ func (k *KeepingFS) refill() {
 	}
 }
 
-func (k *KeepingFS) lend() bool {
+// releaseOne closes one descriptor of the reserve. It returns false if the reserve is empty.
+func (k *KeepingFS) releaseOne() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	if len(k.kept) == 0 {
 		return false
 	}
+
 	_ = k.kept[len(k.kept)-1].Close()
 	k.kept = k.kept[:len(k.kept)-1]
 	return true
 }
 
+// do calls open. While descriptors are exhausted, it retries, giving up reserved ones first.
 func (k *KeepingFS) do(open func() error) error {
 	err := open()
 	if !NoDescriptor(err) {
 		k.refill()
 		return err
 	}
+
 	return AwaitDescriptor(func() error {
 		for {
-			if err := open(); !NoDescriptor(err) || !k.lend() {
+			if err := open(); !NoDescriptor(err) || !k.releaseOne() {
 				return err
 			}
 		}
@@ -132,9 +139,10 @@ func (k *KeepingFS) FreeBytes(dir string) (int64, error) { return FreeBytes(k.FS
 // Close releases the reserve. The file system remains usable.
 func (k *KeepingFS) Close() error {
 	k.mu.Lock()
-	k.over = true
+	k.closed = true
 	k.mu.Unlock()
-	for k.lend() {
+
+	for k.releaseOne() {
 	}
 	return nil
 }

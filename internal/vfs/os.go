@@ -36,22 +36,26 @@ func (osFS) Remove(name string) error { return os.Remove(name) }
 
 func (osFS) ReadDir(name string) ([]fs.DirEntry, error) { return os.ReadDir(name) }
 
-// MkdirAll also fsyncs the name of each new directory, so that a crash cannot lose the files inside.
+// MkdirAll creates a directory and any missing parents. It fsyncs the name of each new directory, so that a crash cannot
+// lose the files inside.
 func (osFS) MkdirAll(name string, perm fs.FileMode) error {
 	if _, err := os.Stat(name); err == nil {
 		return os.MkdirAll(name, perm) // reports a file in the way
 	}
-	var made []string
+
+	// Find out which directories are missing, so that their parents can be synced afterwards.
+	var missing []string
 	for p := filepath.Clean(name); ; p = filepath.Dir(p) {
 		if _, err := os.Stat(p); err == nil || p == filepath.Dir(p) {
 			break
 		}
-		made = append(made, p)
+		missing = append(missing, p)
 	}
+
 	if err := os.MkdirAll(name, perm); err != nil {
 		return err
 	}
-	for _, p := range made {
+	for _, p := range missing {
 		if err := (osFS{}).SyncDir(filepath.Dir(p)); err != nil {
 			return err
 		}
@@ -68,6 +72,7 @@ func (osFS) SyncDir(name string) (err error) {
 	if mutant.On(mutant.SkipDirFsync) {
 		return nil
 	}
+
 	d, err := os.Open(name)
 	if err != nil {
 		return err
@@ -88,7 +93,7 @@ func (osFS) Lock(name string) (io.Closer, error) {
 	return l, nil
 }
 
-// osFile replaces Sync by fdatasync; the rest is os.File's.
+// osFile is an os.File whose Sync uses fdatasync.
 type osFile struct{ *os.File }
 
 func wrapFile(f *os.File, err error) (File, error) {

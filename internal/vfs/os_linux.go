@@ -7,9 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// All go through SyscallConn, not Fd: Fd would take the file out of
-// non-blocking mode, and a concurrent Close could hand the number to another
-// file in the middle of the call.
+// These functions use SyscallConn rather than Fd. Fd would take the file out of non-blocking mode, and a concurrent Close
+// could hand the descriptor's number to another file in the middle of the call.
 
 func datasync(f *os.File) error {
 	return control(f, unix.Fdatasync)
@@ -21,7 +20,8 @@ func dropCache(f *os.File) error {
 	})
 }
 
-// writeOut does nothing if sync_file_range is unavailable. Sync then writes the data.
+// writeOut sends a range of the file to the disk. If sync_file_range is unavailable it does nothing, and leaves the work
+// to Sync.
 func writeOut(f *os.File, off, n int64) error {
 	const all = unix.SYNC_FILE_RANGE_WAIT_BEFORE | unix.SYNC_FILE_RANGE_WRITE | unix.SYNC_FILE_RANGE_WAIT_AFTER
 	err := control(f, func(fd int) error { return unix.SyncFileRange(fd, off, n, all) })
@@ -37,6 +37,7 @@ func setDirect(f *os.File, on bool) error {
 		if err != nil {
 			return err
 		}
+
 		flags &^= unix.O_DIRECT
 		if on {
 			flags |= unix.O_DIRECT
@@ -46,11 +47,13 @@ func setDirect(f *os.File, on bool) error {
 	})
 }
 
+// control calls fn with the file's descriptor, and retries after EINTR.
 func control(f *os.File, fn func(fd int) error) error {
 	conn, err := f.SyscallConn()
 	if err != nil {
 		return err
 	}
+
 	var ferr error
 	if err := conn.Control(func(fd uintptr) {
 		for {

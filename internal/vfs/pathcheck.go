@@ -20,7 +20,7 @@ type PathCheck struct{ known bool }
 // file counts only if an earlier call saw a match, because file identity is unreliable on some file systems.
 // CheckFile returns disk faults unchanged, and ignores other errors such as missing permissions.
 func (p *PathCheck) CheckFile(stat func(string) (fs.FileInfo, error), path string, open interface{ Stat() (fs.FileInfo, error) }) error {
-	at, err := stat(path)
+	pathInfo, err := stat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ENOTDIR), errors.Is(err, syscall.ESTALE):
 		return fmt.Errorf("%s: %w", path, ErrMisplaced)
@@ -29,11 +29,13 @@ func (p *PathCheck) CheckFile(stat func(string) (fs.FileInfo, error), path strin
 	case err != nil:
 		return nil
 	}
-	is, err := open.Stat()
+
+	openInfo, err := open.Stat()
 	if err != nil {
 		return nil
 	}
-	same := os.SameFile(at, is)
+
+	same := os.SameFile(pathInfo, openInfo)
 	if p.known && !same {
 		return fmt.Errorf("%s: %w", path, ErrMisplaced)
 	}

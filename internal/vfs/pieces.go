@@ -15,8 +15,8 @@ type Direct interface {
 }
 
 const (
-	directBlock = 4096     // no disk in use has larger blocks
-	pieceFrom   = 64 << 10 // smaller writes are left to Sync, to avoid waiting for the disk twice
+	directBlock   = 4096     // no disk in use has larger blocks
+	minPieceBytes = 64 << 10 // smaller writes are left to Sync, to avoid waiting for the disk twice
 )
 
 // PieceWriter writes a new file sequentially, and sends each piece to the disk before the next. Otherwise the
@@ -35,55 +35,61 @@ func NewPieceWriter(f File) *PieceWriter { return &PieceWriter{f: f} }
 
 // Write implements io.Writer.
 func (w *PieceWriter) Write(p []byte) (int, error) {
-	blocks := w.fit(p)
-	n, err := w.around(p[:blocks])
+	blocks := w.directBytes(p)
+	n, err := w.writeDirect(p[:blocks])
 	if err != nil || n == len(p) {
 		return n, err
 	}
-	k, err := w.through(p[n:])
+
+	k, err := w.writeCached(p[n:])
 	return n + k, err
 }
 
-// fit returns how much of p can go around the page cache.
-func (w *PieceWriter) fit(p []byte) int {
-	if w.cached || len(p) < pieceFrom || w.off%directBlock != 0 || uintptr(unsafe.Pointer(unsafe.SliceData(p)))%directBlock != 0 {
+// directBytes returns how much of p can bypass the page cache.
+func (w *PieceWriter) directBytes(p []byte) int {
+	aligned := w.off%directBlock == 0 && uintptr(unsafe.Pointer(unsafe.SliceData(p)))%directBlock == 0
+	if w.cached || len(p) < minPieceBytes || !aligned {
 		return 0
 	}
 	return len(p) / directBlock * directBlock
 }
 
-// around writes p with direct I/O, or writes nothing if that is unsupported.
-func (w *PieceWriter) around(p []byte) (int, error) {
-	if len(p) == 0 || !w.set(true) {
+// writeDirect writes p with direct I/O, or writes nothing if that is unsupported.
+func (w *PieceWriter) writeDirect(p []byte) (int, error) {
+	if len(p) == 0 || !w.setDirect(true) {
 		return 0, nil
 	}
+
 	n, err := w.f.Write(p)
 	w.off += int64(n)
-	if n == 0 && errors.Is(err, syscall.EINVAL) { // unsupported, although SetDirect succeeded
+	if n == 0 && errors.Is(err, syscall.EINVAL) {
+		// Direct I/O is unsupported, even though SetDirect succeeded.
 		w.cached = true
 		return 0, nil
 	}
 	return n, err
 }
 
-// through writes p through the page cache and on to the disk.
-func (w *PieceWriter) through(p []byte) (int, error) {
-	if w.direct && !w.set(false) {
+// writeCached writes p through the page cache and on to the disk.
+func (w *PieceWriter) writeCached(p []byte) (int, error) {
+	if w.direct && !w.setDirect(false) {
 		return 0, errors.New("cannot disable direct I/O")
 	}
+
 	n, err := w.f.Write(p)
-	if out, ok := w.f.(Writeback); ok && err == nil && len(p) >= pieceFrom {
+	if out, ok := w.f.(Writeback); ok && err == nil && len(p) >= minPieceBytes {
 		err = out.WriteOut(w.off, int64(n))
 	}
 	w.off += int64(n)
 	return n, err
 }
 
-// set turns direct writes on or off, and reports whether they are as wanted.
-func (w *PieceWriter) set(on bool) bool {
+// setDirect turns direct I/O on or off, and reports whether it succeeded.
+func (w *PieceWriter) setDirect(on bool) bool {
 	if w.direct == on {
 		return true
 	}
+
 	f, ok := w.f.(Direct)
 	if !ok || f.SetDirect(on) != nil {
 		w.cached = true

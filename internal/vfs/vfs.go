@@ -16,7 +16,7 @@ var ErrLocked = errors.New("locked by another process")
 
 // DiskFault reports whether err indicates a failing disk: an I/O error or a read-only file system.
 //
-// It also goes by the end of the text, because bbolt does not wrap the errors that it meets while its file grows.
+// It also matches the end of the error's text, because bbolt does not wrap the errors that occur while it grows its file.
 func DiskFault(err error) bool {
 	is := func(fault error) bool {
 		return errors.Is(err, fault) || strings.HasSuffix(err.Error(), ": "+fault.Error())
@@ -33,12 +33,12 @@ type File interface {
 	io.ReaderAt
 	io.WriterAt
 	io.Closer
-	// Sync makes the file's data, and the metadata needed to read it back
-	// (its size), durable: fdatasync. It does not make the file's name
-	// durable: that is SyncDir of the folder. After an error nothing may be
-	// assumed about what is on disk, and a later success proves nothing.
+
+	// Sync makes the file's data and size durable, as fdatasync does. The file's name becomes durable only with SyncDir on
+	// its directory. After an error, nothing may be assumed about what is on disk, and a later success proves nothing.
 	Sync() error
-	// Truncate sets the size; new bytes read as zero. Durable after Sync.
+
+	// Truncate sets the size, and new bytes read as zero. The change is durable after Sync.
 	Truncate(size int64) error
 	Stat() (fs.FileInfo, error)
 	// Name returns the path the file was opened with.
@@ -57,26 +57,29 @@ type FS interface {
 	OpenFile(name string, flag int, perm fs.FileMode) (File, error)
 	// OpenMapped is OpenFile for bbolt, which maps its file into memory.
 	OpenMapped(name string, flag int, perm fs.FileMode) (*os.File, error)
-	// Rename replaces newname when it exists. Durable after SyncDir.
+
+	// Rename replaces newname if it exists. The change is durable after SyncDir.
 	Rename(oldname, newname string) error
-	// Remove deletes a file or an empty folder. Durable after SyncDir.
+
+	// Remove deletes a file or an empty directory. The change is durable after SyncDir.
 	Remove(name string) error
-	// ReadDir lists a folder, sorted by name.
+
+	// ReadDir lists a directory, sorted by name.
 	ReadDir(name string) ([]fs.DirEntry, error)
 	MkdirAll(name string, perm fs.FileMode) error
 	Stat(name string) (fs.FileInfo, error)
-	// SyncDir makes the names in a folder durable.
+
+	// SyncDir makes the names in a directory durable.
 	SyncDir(name string) error
-	// Lock takes an exclusive lock on a file that it creates when missing. It
-	// does not wait: a lock held elsewhere is ErrLocked. Closing releases it,
-	// and so does the end of the process.
+
+	// Lock takes an exclusive lock on a file, which it creates if necessary. If the lock is held elsewhere, it returns
+	// ErrLocked without waiting. The lock is released when it is closed or the process ends.
 	Lock(name string) (io.Closer, error)
 }
 
-// CacheDropper is implemented by files that can be read around the page
-// cache: after DropCache (which does not flush: Sync first) reads see what is
-// on disk as far as the operating system allows. See the note on unclean stops
-// in package wal.
+// CacheDropper is implemented by files that can be evicted from the page cache. After DropCache, reads see what is on disk,
+// as far as the operating system allows. It does not flush, so call Sync first. See the note on unclean stops in package
+// wal.
 type CacheDropper interface {
 	DropCache() error
 }
@@ -127,6 +130,7 @@ func RemoveAll(fsys FS, path string) error {
 	if !errors.Is(err, fs.ErrExist) { // only a directory that is not empty has this error
 		return err
 	}
+
 	entries, _ := fsys.ReadDir(path) // Remove reports any problem again
 	for _, e := range entries {
 		if err := RemoveAll(fsys, filepath.Join(path, e.Name())); err != nil {
@@ -146,21 +150,23 @@ func WriteFileAtomic(fsys FS, name string, data []byte, perm fs.FileMode) error 
 	if err != nil {
 		return fmt.Errorf("write %s: %w", name, err)
 	}
+
+	// Close the file whatever happens. An error from Close counts too, because the file was written.
 	_, err = f.Write(data)
 	if err == nil {
 		err = f.Sync()
 	}
-	// A close error on a written file counts.
-	if cerr := f.Close(); err == nil {
-		err = cerr
-	}
-	if err == nil {
-		err = fsys.Rename(tmp, name)
-	}
-	if err == nil {
-		err = fsys.SyncDir(filepath.Dir(name))
+	if closeErr := f.Close(); err == nil {
+		err = closeErr
 	}
 	if err != nil {
+		return fmt.Errorf("write %s: %w", name, err)
+	}
+
+	if err := fsys.Rename(tmp, name); err != nil {
+		return fmt.Errorf("write %s: %w", name, err)
+	}
+	if err := fsys.SyncDir(filepath.Dir(name)); err != nil {
 		return fmt.Errorf("write %s: %w", name, err)
 	}
 	return nil

@@ -1,4 +1,5 @@
-// Package vnet is a node's way to the network, as package vfs is its way to the disk. The simulator replaces both.
+// Package vnet is a node's interface to the network, as package vfs is its interface to the disk. The simulator replaces
+// both.
 package vnet
 
 import (

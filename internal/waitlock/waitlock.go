@@ -1,7 +1,8 @@
-// Package waitlock has the mutex for holders that wait for a disk or for another node.
+// Package waitlock provides a mutex that may be held while waiting for a disk or for another node.
 //
-// Virtual time passes only while all goroutines are blocked, and testing/synctest does not count the wait for a
-// sync.Mutex. So if its holder waited for a timer, time would stand still for ever. The wait for a sync.Cond counts.
+// Virtual time passes only while all goroutines are blocked, and testing/synctest does not count waiting for a sync.Mutex
+// as blocked. If the holder of one waited for a timer, time would stand still forever. Waiting for a sync.Cond does count,
+// so this mutex is built on one.
 package waitlock
 
 import "sync"
@@ -17,6 +18,7 @@ type Mutex struct {
 func (m *Mutex) Lock() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if m.free.L == nil {
 		m.free.L = &m.mu
 	}
@@ -26,19 +28,21 @@ func (m *Mutex) Lock() {
 	m.held = true
 }
 
-// TryLock takes the mutex if it is free.
+// TryLock takes the mutex if it is free, and reports whether it did.
 func (m *Mutex) TryLock() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	was := m.held
+
+	wasHeld := m.held
 	m.held = true
-	return !was
+	return !wasHeld
 }
 
-// Unlock panics if the mutex is free.
+// Unlock releases the mutex. It panics if the mutex is not held.
 func (m *Mutex) Unlock() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if !m.held {
 		panic("waitlock: unlock of a free mutex")
 	}

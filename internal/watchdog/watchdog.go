@@ -1,7 +1,7 @@
 // Package watchdog detects operations that take too long, counting only time in which the process ran.
 //
-// It measures in ticks of a tenth of the limit, at most one second each, and ignores very late ticks. So a
-// stopped, starved or suspended process does not blame its disk for the pause.
+// It measures in ticks of a tenth of the limit, at most one second each. Very late ticks are ignored, so that a stopped,
+// starved or suspended process does not blame its disk for the pause.
 //
 // The callback runs at most once and never before the limit. In a running process it is at most about two
 // ticks late. A watch costs one timer and no goroutine. It does not stop the operation; callers exit (I11).
@@ -23,7 +23,7 @@ type Watch struct {
 
 	mu      sync.Mutex
 	timer   *time.Timer // nil once stopped or expired
-	asked   time.Time   // when the timer was set
+	armedAt time.Time   // when the timer was set
 	running time.Duration
 }
 
@@ -33,10 +33,11 @@ func Start(limit time.Duration, expired func()) *Watch { return start(limit, exp
 
 func start(limit time.Duration, expired func(), now func() time.Time) *Watch {
 	w := &Watch{limit: limit, tick: min(max(limit/10, 1), maxTick), expired: expired, now: now}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.asked = now()
-	w.timer = time.AfterFunc(w.tick, w.look)
+	w.armedAt = now()
+	w.timer = time.AfterFunc(w.tick, w.onTick)
 	return w
 }
 
@@ -44,35 +45,40 @@ func start(limit time.Duration, expired func(), now func() time.Time) *Watch {
 func (w *Watch) Stop() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if w.timer != nil {
 		w.timer.Stop()
 		w.timer = nil
 	}
 }
 
-// look is one tick.
-func (w *Watch) look() {
-	if w.over() {
+func (w *Watch) onTick() {
+	if w.advance() {
 		w.expired()
 	}
 }
 
-func (w *Watch) over() bool {
+// advance counts the time since the last tick, and reports whether the limit has just been reached. If not, it arms
+// the timer again, unless the watch was stopped.
+func (w *Watch) advance() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if w.timer == nil {
 		return false
 	}
+
 	now := w.now()
 	// Allow two ticks, because timers fire a little late in a busy process.
-	if since := now.Sub(w.asked); since <= 2*w.tick {
+	if since := now.Sub(w.armedAt); since <= 2*w.tick {
 		w.running += since
 	}
 	if w.running >= w.limit {
 		w.timer = nil
 		return true
 	}
-	w.asked = now
+
+	w.armedAt = now
 	w.timer.Reset(w.tick)
 	return false
 }

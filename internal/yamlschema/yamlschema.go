@@ -47,6 +47,7 @@ func Generate(title string, root reflect.Type, describe Describe) []byte {
 	s := describe.schemaOf(root, nil)
 	s.Dialect = "http://json-schema.org/draft-07/schema#"
 	s.Title = title
+
 	var out bytes.Buffer
 	e := json.NewEncoder(&out)
 	e.SetEscapeHTML(false)
@@ -56,7 +57,7 @@ func Generate(title string, root reflect.Type, describe Describe) []byte {
 }
 
 // DurationPattern matches a duration with its units.
-const DurationPattern = `(([0-9]+\.?[0-9]*|\.[0-9]+)(h|m|s|ms|us|µs|ns))+`
+const DurationPattern = `([0-9]+\.?[0-9]*|\.[0-9]+)(d|h|m|s|ms|us|µs|ns)(([0-9]+\.?[0-9]*|\.[0-9]+)(h|m|s|ms|us|µs|ns))*`
 
 // withUnit returns the schema of a quantity. The only number without a unit is 0.
 func withUnit(pattern string) *Schema {
@@ -74,6 +75,7 @@ func (d Describe) schemaOf(t reflect.Type, enum []string) *Schema {
 	case reflect.TypeFor[spec.RawJSON]():
 		return &Schema{}
 	}
+
 	// A section may be empty, which YAML reads as null.
 	switch t.Kind() {
 	case reflect.Pointer:
@@ -91,6 +93,7 @@ func (d Describe) schemaOf(t reflect.Type, enum []string) *Schema {
 	case reflect.Float64:
 		return &Schema{Type: "number"}
 	}
+
 	if len(enum) > 0 {
 		return &Schema{Type: "string", Enum: enum}
 	}
@@ -104,6 +107,7 @@ func (d Describe) schemaOfStruct(t reflect.Type) *Schema {
 		if name == "" {
 			continue
 		}
+
 		key := d(t, field, name)
 		value := d.schemaOf(field.Type, key.Enum)
 		if key.Value != nil {
@@ -111,6 +115,7 @@ func (d Describe) schemaOfStruct(t reflect.Type) *Schema {
 		}
 		value.Description = key.Description
 		s.Properties[name] = value
+
 		if key.Required {
 			s.Required = append(s.Required, name)
 			s.Type = "object"

@@ -16,9 +16,12 @@ func checkOneActiveNode(in Input, f *facts) *Result {
 		r.unknown("the log in the bucket was not read")
 		return r
 	}
+
 	r.Numbers["epochs"] = int64(len(log.ActiveNodes))
 	oneAcknowledges(r, f, log.ActiveNodes)
 	oneDelivers(r, in, log.ActiveNodes)
+
+	// The check proves nothing without both acknowledgements and attempts, so a pass then becomes UNKNOWN.
 	return r.compared(int(min(r.Numbers["acks"], r.Numbers["attempts"])), false, "")
 }
 
@@ -28,20 +31,23 @@ func oneAcknowledges(r *Result, f *facts, activeNodes []oracle.ActiveNode) {
 	firstAck, lastSent := map[uint64]int64{}, map[uint64]int64{} // by epoch
 	for _, op := range f.ops {
 		sent := f.pairs[opKey{op.Client, op.Seq}].invoke
-		if op.Type != history.OK || op.F != history.Write && op.F != history.WriteOffset || sent == nil || op.Index == 0 {
+		if op.Type != history.OK || (op.F != history.Write && op.F != history.WriteOffset) || sent == nil || op.Index == 0 {
 			continue
 		}
+
 		r.Numbers["acks"]++
 		h := lastActiveNode(activeNodes, func(h oracle.ActiveNode) bool { return h.First <= op.Index })
 		if h.Node != op.Node {
 			r.fail("%s acknowledged entry %d, which belongs to epoch %d of %s", op.Node, op.Index, h.Epoch, h.Node)
 			continue
 		}
+
 		if first, ok := firstAck[h.Epoch]; !ok || op.T < first {
 			firstAck[h.Epoch] = op.T
 		}
 		lastSent[h.Epoch] = max(lastSent[h.Epoch], sent.T)
 	}
+
 	epochs := sortedKeys(firstAck)
 	for i, old := range epochs {
 		for _, later := range epochs[i+1:] {
@@ -60,6 +66,7 @@ func oneDelivers(r *Result, in Input, activeNodes []oracle.ActiveNode) {
 			woke[f.Targets[0]] = append(woke[f.Targets[0]], f.Wall)
 		}
 	}
+
 	late := map[uint64]int{} // by epoch
 	for _, a := range in.Attempts {
 		r.Numbers["attempts"]++
@@ -67,8 +74,11 @@ func oneDelivers(r *Result, in Input, activeNodes []oracle.ActiveNode) {
 		if h.Node == a.From {
 			continue
 		}
+
 		r.Numbers["by a former active node"]++
-		if late[h.Epoch]++; late[h.Epoch] > burst || a.At-max(h.Since, latest(woke[a.From], a.At)) > inTransit {
+		late[h.Epoch]++
+		overdue := a.At - max(h.Since, latest(woke[a.From], a.At))
+		if late[h.Epoch] > burst || overdue > inTransit {
 			r.fail("%s sent for %s %.1fs after %s had taken over", a.From, a.Emitter, float64(a.At-h.Since)/1e9, h.Node)
 		}
 	}

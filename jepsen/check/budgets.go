@@ -16,9 +16,8 @@ type listing struct {
 	fresh    []history.Seen
 }
 
-// checkBudgets: an event that its destination rejects becomes a dead letter when its ttl is over by the
-// harness's own clock: never before, and no later than one backoff after it. While no owner can give it up,
-// it waits until one can.
+// checkBudgets verifies that a rejected event becomes a dead letter when its ttl expires on the harness's clock. That must
+// never happen earlier, and at most one backoff later. The deadline is extended while the emitter has no working owner.
 //
 // The ttl starts with the first failed attempt that the owner has recorded. The earliest start is the write, because an
 // attempt can fail before it reaches the destination. followAttempts has the other bound.
@@ -27,6 +26,7 @@ func checkBudgets(in Input, f *facts) *Result {
 	if in.Expect.TTLNanos == 0 {
 		return r.leaveOut(untimed)
 	}
+
 	ttl := time.Duration(in.Expect.TTLNanos)
 	written := map[string]pair{} // by position
 	for _, responses := range resends(f) {
@@ -36,42 +36,48 @@ func checkBudgets(in Input, f *facts) *Result {
 			}
 		}
 	}
-	looks := listings(f)
+
+	reads := listings(f)
 	dead, last := map[string]bool{}, int64(0)
 	busy, attempts := disturbances(in), timedAttempts(in)
 	step := in.Expect.BackoffNanos + int64(Tolerance(ttl)) // the longest time between two attempts
-	late := func(p pair, missing int64) {
+	checkDeadline := func(p pair, missing int64) {
 		id := p.invoke.IDs[0]
 		start, overrun := followAttempts(in, attempts[id], calmFor(busy, p.complete.T, step)+step, step)
 		if missing > min(overrun, calm(busy, start+int64(ttl)+step)) {
 			r.fail("%s, written at %v of the run, is no dead letter at %v, its ttl of %v began by %v", id, round(p.invoke.T), round(missing), ttl, round(start))
 		}
 	}
-	for _, l := range looks {
+
+	for _, l := range reads {
 		for _, s := range l.fresh {
 			dead[s.Position] = true
 			p, known := written[s.Position]
 			if !known {
-				continue // of a write whose response did not arrive
+				continue // the response to its write never arrived
 			}
 			if !strings.HasPrefix(p.invoke.IDs[0], "doomed") {
 				r.fail("%s at %s is a dead letter, and its destination rejects nothing of the kind", p.invoke.IDs[0], s.Position)
 				continue
 			}
+
 			r.Numbers["dead letters"]++
 			if lived := time.Duration(l.to - p.invoke.T); lived < ttl-Tolerance(ttl) {
 				r.fail("given up early: %s at %s was written at %v of the run and is a dead letter %v later, its ttl is %v",
 					p.invoke.IDs[0], s.Position, round(p.invoke.T), lived.Round(time.Millisecond), ttl)
 			}
-			late(p, last)
+			checkDeadline(p, last)
 		}
+
 		last = l.from
 	}
+
 	for position, p := range written {
 		if strings.HasPrefix(p.invoke.IDs[0], "doomed") && !dead[position] {
-			late(p, last)
+			checkDeadline(p, last)
 		}
 	}
+
 	return r.compared(int(r.Numbers["dead letters"]), false, "")
 }
 
@@ -101,12 +107,17 @@ func followAttempts(in Input, attempts []destination.Attempt, recorded, step int
 	start = recorded
 	for i, a := range attempts {
 		at := in.since(a.At)
-		if i == 0 || a.From != attempts[i-1].From || a.At-attempts[i-1].At > step || ended(in, a.From, in.since(attempts[i-1].At), at) {
+		mayBeNewOwner := i == 0 ||
+			a.From != attempts[i-1].From ||
+			a.At-attempts[i-1].At > step ||
+			ended(in, a.From, in.since(attempts[i-1].At), at)
+		if mayBeNewOwner {
 			beyond = 0
 			if at <= recorded {
 				start = at
 			}
 		}
+
 		if at >= start+int64(ttl+Tolerance(ttl)) {
 			beyond++
 		}
@@ -114,6 +125,7 @@ func followAttempts(in Input, attempts []destination.Attempt, recorded, step int
 			return start, at
 		}
 	}
+
 	return start, never
 }
 
@@ -124,12 +136,14 @@ func ended(in Input, host string, from, to int64) bool {
 	})
 }
 
+// listings returns the successful reads of the dead letters, oldest first.
 func listings(f *facts) (all []listing) {
 	for _, p := range f.pairs {
 		if p.invoke != nil && p.invoke.F == history.DeadLetters && p.complete != nil && p.complete.Type == history.OK {
 			all = append(all, listing{p.invoke.T, p.complete.T, p.complete.Seen})
 		}
 	}
+
 	slices.SortFunc(all, func(a, b listing) int { return cmp.Compare(a.from, b.from) })
 	return all
 }
@@ -166,6 +180,7 @@ func disturbances(in Input) (all []span) {
 			acting[f.ID] = len(all)
 			all = append(all, span{f.T, never})
 		}
+
 		for _, host := range f.Targets {
 			switch since, is := down[host]; {
 			case f.Phase == history.Exited && !is:
@@ -176,9 +191,11 @@ func disturbances(in Input) (all []span) {
 			}
 		}
 	}
+
 	for _, since := range down {
 		all = append(all, span{since, never})
 	}
+
 	term := uint64(0)
 	for _, o := range in.Observations {
 		if o.Term > term {
@@ -186,14 +203,15 @@ func disturbances(in Input) (all []span) {
 			term = o.Term
 		}
 	}
+
 	slices.SortFunc(all, func(a, b span) int { return cmp.Compare(a.from, b.from) })
 	return all
 }
 
-// calm returns the first moment from t on that lies in no disturbance.
+// calm returns the first time at or after t that is outside all disturbances.
 func calm(busy []span, t int64) int64 { return calmFor(busy, t, 0) }
 
-// calmFor returns the first moment from t on that begins a time of this length without a disturbance.
+// calmFor returns the start of the first undisturbed period of the given length, at or after t.
 func calmFor(busy []span, t, length int64) int64 {
 	for _, s := range busy {
 		if s.from <= t+length && t < s.to {

@@ -37,7 +37,7 @@ type Result struct {
 	Status     Status           `json:"status"`
 	Violations []string         `json:"violations,omitempty"`
 	Total      int              `json:"total_violations,omitempty"`
-	Why        string           `json:"why,omitempty"` // of UNKNOWN
+	Why        string           `json:"why,omitempty"` // the reason for UNKNOWN or LEFT OUT
 	Numbers    map[string]int64 `json:"numbers,omitempty"`
 }
 
@@ -72,7 +72,7 @@ func (r *Result) compared(n int, excused bool, reason string) *Result {
 
 const nothingCompared = "nothing was there to be compared"
 
-// outOfReach: what lies on the nodes' disks cannot be looked at on a cluster of the user's.
+// outOfReach explains why the checks that read disks are left out on a user's own cluster.
 const outOfReach = "the nodes' disks are out of reach"
 
 func (r *Result) unknown(format string, args ...any) {
@@ -83,20 +83,24 @@ func (r *Result) unknown(format string, args ...any) {
 
 // Expect is the minimum activity for a run to be valid.
 type Expect struct {
-	MinAcks      int      `json:"min_acks"`      // acknowledged events
-	MinFaults    int      `json:"min_faults"`    // confirmed activations
-	Kinds        []string `json:"kinds"`         // each must have been confirmed at least once
-	Scenarios    int      `json:"scenarios"`     // planned activations
-	Channels     []string `json:"channels"`      // those with writers
-	MinFinalRead int      `json:"min_final"`     // nodes that must have been read whole at the end
-	Reachable    bool     `json:"own_cluster"`   // an existing cluster, whose disks cannot be inspected
-	Bucket       bool     `json:"bucket"`        // two nodes with their log in a bucket
-	WindowNanos  int64    `json:"dedup_window"`  // of the channel whose windows and budgets end during the run; 0: there is none
-	TTLNanos     int64    `json:"retry_ttl"`     // of that channel
-	BackoffNanos int64    `json:"retry_backoff"` // of that channel, always the same
-	Trimmed      bool     `json:"trimmed"`       // resolved events may be deleted, so earlier reads count too
-	Expired      int64    `json:"expired"`       // events first sent before this Op.T may have outlived retention.keep
-	Quiet        bool     `json:"deliveries_in"` // all deliveries were resolved at the end
+	MinAcks      int      `json:"min_acks"`   // acknowledged events
+	MinFaults    int      `json:"min_faults"` // confirmed activations
+	Kinds        []string `json:"kinds"`      // each must have been confirmed at least once
+	Scenarios    int      `json:"scenarios"`  // planned activations
+	Channels     []string `json:"channels"`   // those with writers
+	MinFinalRead int      `json:"min_final"`  // nodes that must have been read whole at the end
+
+	Reachable bool `json:"own_cluster"` // an existing cluster, whose disks cannot be inspected
+	Bucket    bool `json:"bucket"`      // two nodes with their log in a bucket
+
+	WindowNanos  int64 `json:"dedup_window"`  // of the timed channel, or 0 if there is none
+	TTLNanos     int64 `json:"retry_ttl"`     // of that channel
+	BackoffNanos int64 `json:"retry_backoff"` // of that channel, always the same
+
+	Trimmed bool  `json:"trimmed"`       // resolved events may be deleted, so earlier reads count too
+	Expired int64 `json:"expired"`       // events first sent before this Op.T may have outlived retention.keep
+	Quiet   bool  `json:"deliveries_in"` // all deliveries were resolved at the end
+
 	// Swarm means that the run has a random subset of features and faults, so a check may have nothing to compare.
 	Swarm bool `json:"swarm,omitempty"`
 }
@@ -184,10 +188,12 @@ func Judge(in Input) Verdict {
 	known.tries = triesOf(in)
 	known.holes = len(in.Holes) > 0
 	known.setHorizon(max(horizonOf(in), known.firstIndexSince(in.Expect.Expired)))
+
 	fencing := checkFencing
 	if in.Expect.Bucket {
 		fencing = checkOneActiveNode
 	}
+
 	checks := []func(Input, *facts) *Result{
 		checkEvidence, checkSet, checkPositions, checkDivergence, checkWriterOrder, checkOffsets, checkLinearizable,
 		checkDeliveries, checkKeyOrder, checkIDs, fencing, checkLedger, checkDeadLetters, checkFiles, checkLogs, checkStateHashes,
@@ -198,12 +204,14 @@ func Judge(in Input) Verdict {
 	if !in.Expect.Swarm {
 		checks = append(checks, checkVacuity)
 	}
+
 	v := Verdict{Verdict: Pass}
 	for _, c := range checks {
 		r := c(in, known)
 		if in.Expect.Swarm && r.Why == nothingCompared {
 			r.leaveOut(nothingCompared)
 		}
+
 		v.Checks = append(v.Checks, *r)
 		if r.Status != Pass && r.Status != LeftOut {
 			why := r.Why
@@ -228,12 +236,14 @@ func checkEvidence(in Input, _ *facts) *Result {
 	return r
 }
 
-// worse: FAIL over INVALID over UNKNOWN over PASS. The vacuity check alone makes INVALID.
+// worse combines a verdict with a check's result. From worst to best, the order is FAIL, INVALID, UNKNOWN, PASS. A failure
+// of the vacuity check counts as INVALID.
 func worse(v Status, r *Result) Status {
 	s := r.Status
 	if r.Name == vacuityName && s == Fail {
 		s = Invalid
 	}
+
 	rank := []Status{LeftOut, Pass, Unknown, Invalid, Fail}
 	return slices.MaxFunc([]Status{v, s}, func(a, b Status) int { return cmp.Compare(slices.Index(rank, a), slices.Index(rank, b)) })
 }

@@ -25,17 +25,21 @@ func good() Input {
 		Faults:       []history.Fault{{Phase: history.Confirmed, Kind: "kill"}},
 		Observations: []history.Observation{{Node: "n1", State: "leader", Term: 2, Commit: 16, Hashes: map[string]string{"4@5": "aa"}}, {Node: "n2", State: "follower", Term: 2, Commit: 16, Hashes: map[string]string{"4@5": "aa"}}},
 		Final: Final{
-			Ledgers: map[string]map[string]client.Ledger{}, DeadLetters: map[string][]client.DeadLetter{},
-			Liveness: []Liveness{{Name: "leader", OK: true}},
+			Ledgers:     map[string]map[string]client.Ledger{},
+			DeadLetters: map[string][]client.DeadLetter{},
+			Liveness:    []Liveness{{Name: "leader", OK: true}},
 		},
 		Logs: map[string]*oracle.Log{},
 	}
 	var seen []history.Seen
 	entries := []oracle.Entry{{Index: 1}, {Index: 2, Commands: []oracle.Command{{Put: &oracle.Put{Name: "orders", Spec: "x", WindowNanos: 1e9, Emitters: []string{"hook"}}}}}}
-	entries = append(entries, oracle.Entry{Index: 3, Commands: []oracle.Command{
-		{Put: &oracle.Put{Name: "offsets", Spec: "x", WindowNanos: 1e9}},
-		{Assign: &oracle.Assign{ChannelIndex: 2, EmitterIndex: 3, Node: "n1"}},
-	}})
+	entries = append(entries, oracle.Entry{
+		Index: 3,
+		Commands: []oracle.Command{
+			{Put: &oracle.Put{Name: "offsets", Spec: "x", WindowNanos: 1e9}},
+			{Assign: &oracle.Assign{ChannelIndex: 2, EmitterIndex: 3, Node: "n1"}},
+		},
+	})
 	for i := 1; i <= 10; i++ {
 		id, position := fmt.Sprintf("w1-%d", i), fmt.Sprintf("%d.0", i+3)
 		in.add("w1", history.Op{F: history.Write, Channel: "orders", IDs: []string{id}, Sums: []string{"s"}}, history.OK, history.Op{Acks: []history.Ack{{ID: id, Position: position}}})
@@ -57,9 +61,14 @@ func good() Input {
 			file.Events = append(file.Events, fmt.Sprintf("/jepsen/w1 w1-%d", i))
 		}
 		in.Final.Files = append(in.Final.Files, file)
-		in.Final.Ledgers[node] = map[string]client.Ledger{"orders": {Channel: "orders", Accepted: 10, Balanced: true, Emitters: []client.LedgerRow{
-			{Emitter: "hook", Accepted: 10, Delivered: 10}, {Emitter: "strict", Accepted: 10, Delivered: 9, Dead: 1}, {Emitter: "files", Accepted: 10, Delivered: 10},
-		}}, "offsets": {Channel: "offsets", Accepted: 3, Balanced: true}}
+		in.Final.Ledgers[node] = map[string]client.Ledger{"orders": {
+			Channel:  "orders",
+			Accepted: 10,
+			Balanced: true,
+			Emitters: []client.LedgerRow{
+				{Emitter: "hook", Accepted: 10, Delivered: 10}, {Emitter: "strict", Accepted: 10, Delivered: 9, Dead: 1}, {Emitter: "files", Accepted: 10, Delivered: 10},
+			},
+		}, "offsets": {Channel: "offsets", Accepted: 3, Balanced: true}}
 	}
 	in.addOffsets(&entries)
 	for _, node := range []string{"n1", "n2"} {
@@ -650,7 +659,12 @@ func TestADeadLetterNeedsNoRecordIfItWasReplayedAfterTheListing(t *testing.T) {
 		in := good()
 		in.Final.ListedAt, in.Final.DeadRecords = listed, nil
 		in.Attempts = append(in.Attempts, destination.Attempt{
-			At: replay.at, Emitter: "strict", Batch: "dw1-4", WebhookID: "gw1-4", Events: []string{"/jepsen/w1 w1-4"}, Status: replay.status,
+			At:        replay.at,
+			Emitter:   "strict",
+			Batch:     "dw1-4",
+			WebhookID: "gw1-4",
+			Events:    []string{"/jepsen/w1 w1-4"},
+			Status:    replay.status,
 		})
 		require.Equal(t, replay.want, Judge(in).Verdict, "%+v", replay)
 	}

@@ -22,17 +22,21 @@ func checkDelays(in Input, f *facts) *Result {
 		if !judged || !e.Timing.Delays() {
 			continue
 		}
+
 		at := in.since(a.At)
 		for _, event := range a.Events {
 			v := f.fateOf(e.Channel, event)
 			if v == nil {
 				continue
 			}
+
 			r.Numbers["events"]++
-			if due := max(v.sentAt+int64(e.Timing.Delay), int64(e.Timing.DueAt[v.trait.Tenant])); at+clockError(at) < due {
+			due := max(v.sentAt+int64(e.Timing.Delay), int64(e.Timing.DueAt[v.trait.Tenant]))
+			if at+clockError(at) < due {
 				r.fail("%s got %s at %v, although it was not due before %v", e.Name, event, round(at), round(due))
 			}
 		}
 	}
+
 	return r.compared(int(r.Numbers["events"]), true, "no emitter of the workload has a delay")
 }

@@ -18,24 +18,20 @@ func keptBy(attempts []destination.Attempt) map[string][]string {
 	return kept
 }
 
-// keptOnce is, per emitter with a destination, which events may count as delivered there.
+// keptOnce returns the set of delivered events for each emitter that has a destination.
 func keptOnce(in Input) map[string]map[string]bool {
 	once, kept := map[string]map[string]bool{}, keptBy(in.Attempts)
 	for _, e := range in.Emitters {
 		if !e.posts() {
 			continue
 		}
-		events := kept[e.Name]
-		for _, a := range in.Actions {
-			if a.Closes && a.Emitter == e.Name {
-				events = slices.Concat(events, kept[a.Receiver])
-			}
-		}
+
 		once[e.Name] = map[string]bool{}
-		for _, event := range events {
+		for _, event := range kept[e.Name] {
 			once[e.Name][event] = true
 		}
 	}
+
 	return once
 }
 
@@ -50,18 +46,19 @@ func deadBy(in Input) map[string]map[string]bool {
 			dead[d.Emitter][d.Position] = true
 		}
 	}
+
 	return dead
 }
 
-// checkDeliveries: each stored event that an emitter selects reached its destination or is a dead letter;
-// a destination got nothing
-// that is not stored. Duplicates are allowed by at-least-once; they are counted.
+// checkDeliveries verifies that each stored event that an emitter selects has reached its destination or is a dead letter,
+// and that destinations received only stored events. Duplicates are only counted, because delivery is at least once.
 func checkDeliveries(in Input, f *facts) *Result {
 	r := newResult("deliveries")
 	kept := keptBy(in.Attempts)
 	delivered := keptOnce(in)
 	dead := deadBy(in)
 	written := deadInFiles(in)
+
 	for _, a := range in.Attempts {
 		for i, event := range a.Events {
 			if i < len(a.Sums) && a.Lacks[event] == nil {
@@ -69,10 +66,12 @@ func checkDeliveries(in Input, f *facts) *Result {
 			}
 		}
 	}
+
 	for _, e := range in.Emitters {
 		if !e.posts() || len(f.final[e.Channel]) == 0 {
 			continue
 		}
+
 		got := map[string]int{}
 		for _, event := range kept[e.Name] {
 			got[event]++
@@ -82,16 +81,19 @@ func checkDeliveries(in Input, f *facts) *Result {
 		}
 		r.Numbers["kept "+e.Name] = int64(len(got))
 		r.Numbers["dead "+e.Name] = int64(len(dead[e.Name]))
+
 		var missing []history.Seen
 		for _, s := range f.due(e.Channel) {
 			name := s.Source + " " + s.ID
 			unlisted := in.Final.Truncated[e.Channel] || s.Position == ""
-			if owes(f, e, name) && !delivered[e.Name][name] && !dead[e.Name][s.Position] && !(unlisted && written[e.Name+" "+name]) {
+			isDead := dead[e.Name][s.Position] || (unlisted && written[e.Name+" "+name])
+			if owes(f, e, name) && !delivered[e.Name][name] && !isDead {
 				missing = append(missing, s)
 			}
 			delete(got, name)
 		}
 		checkMissing(r, in, f, e, missing)
+
 		for _, name := range sortedKeys(got) {
 			source, id, _ := strings.Cut(name, " ")
 			if f.mayBeGone(key{e.Channel, source, id}) {
@@ -100,31 +102,33 @@ func checkDeliveries(in Input, f *facts) *Result {
 			r.fail("the destination of %s got %s, which is not stored", e.Name, name)
 		}
 	}
+
 	return r
 }
 
 // owes reports whether the emitter certainly had to send the event.
 func owes(f *facts, e EmitterInfo, event string) bool {
 	v := f.fateOf(e.Channel, event)
-	return v == nil && e.Selections == nil || e.first(v) == sends
+	return (v == nil && e.Selections == nil) || e.first(v) == sends
 }
 
 // checkMissing allows as many missing events as the ledger admits to: the discarded and the lost ones, and the pending
 // ones if the run did not wait for them.
 func checkMissing(r *Result, in Input, f *facts, e EmitterInfo, missing []history.Seen) {
-	row, told := rowOf(in, e)
+	row, found := rowOf(in, e)
 	excused := min(int(row.Discarded), in.discarded(e.Name))
 	if e.AtMostOnce {
 		losable := slices.DeleteFunc(slices.Clone(missing), func(s history.Seen) bool { return !mayLose(in, f, e, s.Source+" "+s.ID) })
 		excused += min(int(row.Lost), len(losable))
 	}
+
 	switch n := len(missing) - excused; {
 	case n <= 0:
 	case in.Expect.Quiet:
 		for _, s := range missing {
 			r.fail("%s %s at %s is neither at the destination of %s nor a dead letter", s.Source, s.ID, s.Position, e.Name)
 		}
-	case told && uint64(n) > row.Pending:
+	case found && uint64(n) > row.Pending:
 		r.fail("%d events are neither at the destination of %s nor dead letters, and it has only %d pending", n, e.Name, row.Pending)
 	default:
 		r.unknown("%d deliveries of %s were not yet resolved at the end", n, e.Name)
@@ -133,15 +137,15 @@ func checkMissing(r *Result, in Input, f *facts, e EmitterInfo, missing []histor
 
 // rowOf returns the emitter's ledger row with the most pending events on any node. Ledgers are read before the
 // destinations' logs, so it bounds the deliveries missing there.
-func rowOf(in Input, e EmitterInfo) (most client.LedgerRow, told bool) {
+func rowOf(in Input, e EmitterInfo) (most client.LedgerRow, found bool) {
 	for _, ledgers := range in.Final.Ledgers {
 		for _, row := range ledgers[e.Channel].Emitters {
 			if row.Emitter == e.Name && row.Pending >= most.Pending {
-				most, told = row, true
+				most, found = row, true
 			}
 		}
 	}
-	return most, told
+	return most, found
 }
 
 // changed fails the check if a delivered or dead-lettered event differs from the one written.
@@ -153,14 +157,14 @@ func changed(r *Result, f *facts, in Input, emitter, event, sum, where string) {
 	}
 }
 
-// checkIDs: on every retry a delivery carries the same batch id and webhook id, and a batch has
-// the same members in the same order (I6). A retry may leave out members that were resolved meanwhile, never
-// add or reorder one.
+// checkIDs verifies that every retry carries the same batch id and webhook id, and the same members in the same order (I6).
+// A retry may omit members that have since been resolved, but may never add or reorder any.
 func checkIDs(in Input, f *facts) *Result {
 	r := newResult("ids")
 	batchOf := map[string]string{}    // emitter + event -> batch
 	members := map[string][]string{}  // emitter + batch -> events
 	webhookIDs := map[string]string{} // emitter + batch -> webhook id
+
 	for _, a := range in.Attempts {
 		e, _ := in.emitter(a.Emitter)
 		if e.Joins {
@@ -170,11 +174,13 @@ func checkIDs(in Input, f *facts) *Result {
 			r.fail("an attempt of %s for %v carries no compaction id or no webhook id", a.Emitter, a.Events)
 			continue
 		}
+
 		name := a.Emitter + " " + a.Batch
 		if was, ok := webhookIDs[name]; ok && was != a.WebhookID && len(members[name]) == len(a.Events) {
 			r.fail("compaction %s of %s came with webhook id %s and then %s", a.Batch, a.Emitter, was, a.WebhookID)
 		}
 		webhookIDs[name] = a.WebhookID
+
 		for _, event := range a.Events {
 			if in.mayBeCopy(a) {
 				break
@@ -184,6 +190,7 @@ func checkIDs(in Input, f *facts) *Result {
 			}
 			batchOf[a.Emitter+" "+event] = a.Batch
 		}
+
 		was, ok := members[name]
 		if !ok {
 			members[name] = a.Events
@@ -196,6 +203,7 @@ func checkIDs(in Input, f *facts) *Result {
 			members[name] = a.Events
 		}
 	}
+
 	r.Numbers["compactions"] = int64(len(members))
 	r.Numbers["attempts"] = int64(len(in.Attempts))
 	return r.compared(len(in.Attempts), false, "")
@@ -213,8 +221,7 @@ func subsequence(a, b []string) bool {
 	return true
 }
 
-// disksLost returns the hosts whose data volumes were replaced: the files delivered to them, and the terms
-// they knew, are gone with those.
+// disksLost returns the hosts whose data volumes were replaced. They have lost their delivered files and their Raft terms.
 func disksLost(in Input) map[string]bool {
 	lost := map[string]bool{}
 	for _, f := range in.Faults {
@@ -227,18 +234,23 @@ func disksLost(in Input) map[string]bool {
 	return lost
 }
 
-// checkFiles: a file emitter's files, united by name over all nodes, hold each stored event exactly once; the
-// same name has the same bytes wherever it lies.
+// checkFiles verifies that a file emitter's files, merged by name across all nodes, contain each stored event exactly once.
+// Files with the same name must be identical.
 func checkFiles(in Input, f *facts) *Result {
 	r := newResult("files")
 	if in.Expect.Reachable {
 		return r.leaveOut(outOfReach)
 	}
-	lost, events := len(disksLost(in)) > 0 && !in.Expect.Swarm, 0 // the simulator keeps the files on another disk
+
+	// The simulator keeps the files on a separate disk, which is never lost.
+	lost := len(disksLost(in)) > 0 && !in.Expect.Swarm
+
+	events := 0
 	for _, e := range in.Emitters {
 		if e.Kind != "file" || len(f.final[e.Channel]) == 0 {
 			continue
 		}
+
 		byName := map[string]FileOut{}
 		for _, out := range in.Final.Files {
 			if out.Emitter != e.Name {
@@ -249,34 +261,38 @@ func checkFiles(in Input, f *facts) *Result {
 			}
 			byName[out.Name] = out
 		}
-		in1 := map[string]string{}
+
+		fileOf := map[string]string{}
 		for _, name := range sortedKeys(byName) {
 			for i, event := range byName[name].Events {
 				if i < len(byName[name].Sums) {
 					changed(r, f, in, e.Name, event, byName[name].Sums[i], "file "+name)
 				}
-				if was, ok := in1[event]; ok {
+				if was, ok := fileOf[event]; ok {
 					r.fail("%s stands in file %s and in file %s", event, was, name)
 				}
-				in1[event] = name
+				fileOf[event] = name
 			}
 		}
 		r.Numbers["files"] = int64(len(byName))
-		events += len(in1)
+		events += len(fileOf)
+
 		for _, s := range f.due(e.Channel) {
 			name := s.Source + " " + s.ID
-			if in1[name] == "" && in.Expect.Quiet && !lost && owes(f, e, name) && !e.AtMostOnce {
+			if fileOf[name] == "" && in.Expect.Quiet && !lost && owes(f, e, name) && !e.AtMostOnce {
 				r.fail("%s at %s is in no file of %s", name, s.Position, e.Name)
 			}
-			delete(in1, name)
+			delete(fileOf, name)
 		}
-		for _, event := range sortedKeys(in1) {
+
+		for _, event := range sortedKeys(fileOf) {
 			if source, id, _ := strings.Cut(event, " "); f.mayBeGone(key{e.Channel, source, id}) {
 				continue
 			}
-			r.fail("file %s holds %s, which is not stored", in1[event], event)
+			r.fail("file %s holds %s, which is not stored", fileOf[event], event)
 		}
 	}
-	has := slices.ContainsFunc(in.Emitters, func(e EmitterInfo) bool { return e.Kind == "file" })
-	return r.compared(events, lost || !has, "the workload has no file emitter, or its files went with a disk")
+
+	hasFileEmitter := slices.ContainsFunc(in.Emitters, func(e EmitterInfo) bool { return e.Kind == "file" })
+	return r.compared(events, lost || !hasFileEmitter, "the workload has no file emitter, or its files went with a disk")
 }

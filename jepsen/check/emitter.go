@@ -16,14 +16,17 @@ type EmitterInfo struct {
 	Ordered       bool   // by key
 	Total         bool   // across keys too
 	AtMostOnce    bool
+
 	// GivesUp means that a delivery can become a dead letter: after a permanent rejection, or when Budget is spent.
 	GivesUp bool
 	Budget  Budget
+
 	// Selections are in the order of the specs. Without any, the emitter gets every event.
 	Selections []Selection
 	// Passing means that the emitter did not exist for the whole run, so its ledger row counts only some events.
 	Passing bool
 	Joins   bool // it takes several batches in one attempt
+
 	// FailsUnsent means that a strict transform came after some verdicts, so that a batch can fail without a request.
 	FailsUnsent bool
 	Timing      Timing
@@ -78,11 +81,12 @@ func (s Selection) decide(t history.Trait) ways {
 	return filters
 }
 
-// decide returns the decisions of all selections that may have been in force at some time from one moment to another.
+// decide returns the decisions of all selections that may have been in force between from and to.
 func (e EmitterInfo) decide(t history.Trait, from, to int64) (w ways) {
 	if e.Selections == nil {
 		return sends
 	}
+
 	for _, s := range e.Selections {
 		if s.From <= to && from <= s.Until {
 			w |= s.decide(t)
@@ -93,21 +97,27 @@ func (e EmitterInfo) decide(t history.Trait, from, to int64) (w ways) {
 
 // first returns what the emitter may do with an event by itself, before any replay.
 func (e EmitterInfo) first(v *fate) ways {
-	if v == nil { // the check of the set reports it
+	if v == nil { // checkSet reports the unknown event
 		return sends | filters | poisons
 	}
+
 	committed := int64(math.MaxInt64)
 	if v.ok > 0 {
 		committed = v.ackedAt
 	}
+
 	if !v.trait.Invalid {
 		w := e.decide(v.trait, v.sentAt, committed)
-		if v.trait.Garbled && w&sends != 0 && e.wasStrict() { // a verdict asks the transform of its own time
+
+		// The verdict uses the transform that is in force when it is made, which may be a later one.
+		if v.trait.Garbled && w&sends != 0 && e.wasStrict() {
 			w |= poisons
 		}
 		return w
 	}
-	if slices.ContainsFunc(e.Selections, func(s Selection) bool { return s.None && s.From <= committed && v.sentAt <= s.Until }) {
+
+	inactive := func(s Selection) bool { return s.None && s.From <= committed && v.sentAt <= s.Until }
+	if slices.ContainsFunc(e.Selections, inactive) {
 		return poisons | filters
 	}
 	return poisons
@@ -116,7 +126,7 @@ func (e EmitterInfo) first(v *fate) ways {
 // posts reports whether a destination records the emitter's attempts.
 func (e EmitterInfo) posts() bool { return e.Kind != "file" }
 
-// emitter returns the zero value for an emitter that is not judged.
+// emitter looks up an emitter by name. It returns false for one that is not checked.
 func (in Input) emitter(name string) (EmitterInfo, bool) {
 	i := slices.IndexFunc(in.Emitters, func(e EmitterInfo) bool { return e.Name == name })
 	if i < 0 {
@@ -125,9 +135,9 @@ func (in Input) emitter(name string) (EmitterInfo, bool) {
 	return in.Emitters[i], true
 }
 
-// acted reports whether any act of an operator fits.
-func (in Input) acted(fits func(history.Action) bool) bool {
-	return slices.ContainsFunc(in.Actions, fits)
+// acted reports whether any operator action matches.
+func (in Input) acted(match func(history.Action) bool) bool {
+	return slices.ContainsFunc(in.Actions, match)
 }
 
 // mayBeCopy reports whether an operator may have caused an attempt, with events outside their own batches and order.
@@ -135,7 +145,7 @@ func (in Input) mayBeCopy(attempt destination.Attempt) bool {
 	at := in.since(attempt.At)
 	return in.acted(func(a history.Action) bool {
 		copies := a.Receiver == attempt.Emitter && (a.Emitter != a.Receiver || a.Kind == history.DeliveredJob)
-		return copies && a.From <= at && at-int64(commitWithin) <= a.To
+		return copies && a.From <= at && at-int64(commitTimeout) <= a.To
 	})
 }
 
@@ -149,5 +159,5 @@ func (in Input) discarded(emitter string) (most int) {
 	return most
 }
 
-// since turns the time of a destination into a time of the run.
+// since converts a Unix time to nanoseconds since the start of the run.
 func (in Input) since(unixNanos int64) int64 { return unixNanos - in.Began }

@@ -22,7 +22,7 @@ type fate struct {
 	sentAt, ackedAt int64 // of the first attempt, and of the first acknowledgement
 }
 
-// facts is the histories sorted by event and node.
+// facts indexes the histories by event and node.
 type facts struct {
 	fates map[key]*fate
 	final map[string]map[string][]history.Seen // channel -> node -> what the final read showed
@@ -30,7 +30,8 @@ type facts struct {
 	ops   []history.Op
 	pairs map[opKey]pair
 	tries map[string]tried // see triesOf
-	// troubled has the keys that have an event with a trouble, by channel and key.
+
+	// troubled is the set of keys, as "CHANNEL KEY", that have an event with Trait.Trouble.
 	troubled map[string]bool
 	dues     map[string][]history.Seen // the results of due
 
@@ -53,9 +54,15 @@ type pair struct{ invoke, complete *history.Op }
 // gather pairs invocations with completions, and classifies their results.
 func gather(ops []history.Op) *facts {
 	f := &facts{
-		fates: map[key]*fate{}, final: map[string]map[string][]history.Seen{}, live: map[string]map[string][]history.Seen{},
-		ops: ops, pairs: map[opKey]pair{}, troubled: map[string]bool{}, dues: map[string][]history.Seen{},
+		fates:    map[key]*fate{},
+		final:    map[string]map[string][]history.Seen{},
+		live:     map[string]map[string][]history.Seen{},
+		ops:      ops,
+		pairs:    map[opKey]pair{},
+		troubled: map[string]bool{},
+		dues:     map[string][]history.Seen{},
 	}
+
 	for i := range ops {
 		op := &ops[i]
 		k := opKey{op.Client, op.Seq}
@@ -67,6 +74,7 @@ func gather(ops []history.Op) *facts {
 		}
 		f.pairs[k] = p
 	}
+
 	for i := range ops {
 		op := &ops[i]
 		if op.Type == history.Invoke && (op.F == history.Write || op.F == history.WriteOffset) {
@@ -79,6 +87,7 @@ func gather(ops []history.Op) *facts {
 			addSeen(f.live, op.Channel, op.Client, op.Seen)
 		}
 	}
+
 	return f
 }
 
@@ -97,14 +106,17 @@ func (f *facts) addWrite(p pair) {
 			e = &fate{sentAt: p.invoke.T}
 			f.fates[k] = e
 		}
+
 		if i < len(p.invoke.Sums) {
 			e.sum = p.invoke.Sums[i]
 		}
 		if i < len(p.invoke.Traits) {
-			if e.trait = p.invoke.Traits[i]; e.trait.Trouble != "" {
+			e.trait = p.invoke.Traits[i]
+			if e.trait.Trouble != "" {
 				f.troubled[k.channel+" "+e.trait.Key] = true
 			}
 		}
+
 		switch {
 		case p.complete == nil:
 			e.open++
@@ -158,6 +170,7 @@ func (f *facts) stored(channel string) []history.Seen {
 			}
 		}
 	}
+
 	all := make([]history.Seen, 0, len(byPosition))
 	for _, s := range byPosition {
 		all = append(all, s)
@@ -191,15 +204,18 @@ func (f *facts) findDue(channel string) []history.Seen {
 	if !f.trimmed {
 		return all
 	}
+
 	have := map[key]bool{}
 	for _, s := range all {
 		have[key{channel, s.Source, s.ID}] = true
 	}
+
 	for k, e := range f.fates {
 		if k.channel == channel && e.ok > 0 && !have[k] {
 			all = append(all, history.Seen{Source: k.source, ID: k.id, Position: e.position, Sum: e.sum})
 		}
 	}
+
 	slices.SortFunc(all, func(a, b history.Seen) int { return comparePositions(a.Position, b.Position) })
 	return all
 }
@@ -212,6 +228,7 @@ func (f *facts) counted(channel string) (least, most uint64) {
 	for _, s := range due {
 		have[key{channel, s.Source, s.ID}] = true
 	}
+
 	least = uint64(len(due))
 	most = least
 	for k := range f.fates {

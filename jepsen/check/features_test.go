@@ -79,9 +79,27 @@ func TestACheckOfFeaturesFailsUnlessThereIsAReason(t *testing.T) {
 		}, func(in *Input) { in.hook().AtMostOnce = false }},
 		"a job that skips": {"jobs", "have not arrived", func(in *Input) {
 			in.again(1, 60*second)
-			in.Actions = []history.Action{{Kind: history.DeliveredJob, From: 59 * second, To: 61 * second, Emitter: "hook", Receiver: "hook",
-				Job: &history.Job{State: "done", Total: 2, Delivered: 1, Skipped: 1}}}
+			in.Actions = []history.Action{{
+				Kind:     history.DeliveredJob,
+				From:     59 * second,
+				To:       61 * second,
+				Emitter:  "hook",
+				Receiver: "hook",
+				Job:      &history.Job{State: "done", Total: 2, Delivered: 1, Skipped: 1},
+			}}
 		}, func(in *Input) { in.Actions[0].Job.Skipped, in.Actions[0].Job.Gone = 0, 1 }},
+		"a job that finds pending events in an ordered range": {"jobs", "too early", func(in *Input) {
+			in.hook().Ordered = true
+			in.again(1, 60*second)
+			in.Actions = []history.Action{{
+				Kind:     history.DeliveredJob,
+				From:     59 * second,
+				To:       61 * second,
+				Emitter:  "hook",
+				Receiver: "hook",
+				Job:      &history.Job{State: "done", Total: 2, Delivered: 1, TooEarly: 1},
+			}}
+		}, func(in *Input) { in.hook().Ordered = false }},
 		"a job that gives up for no reason": {"jobs", "nothing rejected them", func(in *Input) {
 			in.Actions = []history.Action{{Kind: history.LettersJob, From: 59 * second, Emitter: "hook", Receiver: "hook", Job: &history.Job{Total: 1, Failed: 1}}}
 		}, func(in *Input) { in.again(1, 60*second).Status = 400 }},

@@ -13,12 +13,11 @@ import (
 // attempts in flight when the lease expired, and those that a paused process sends when it resumes.
 const lingering = int64(6e9)
 
-// burst is how many of them there may be: what a process can have under way at once (16 by default), with a margin.
+// burst limits the number of late attempts. It is the default concurrency of 16, plus a margin.
 const burst = 48
 
-// handOver is how long an owner that lives may take to learn that one of its emitters goes to another node to
-// even out the load: it holds its lease and sends on, as fast as the destination takes it, until it has
-// applied the entry or an outcome is rejected.
+// handOver is how long a live owner may take to learn that an emitter was rebalanced to another node. It still holds its
+// lease, so it keeps sending until it applies the entry or has an outcome rejected.
 const handOver = skew / 4
 
 // skew is how far the stamps of the log may be from the clock of the destinations.
@@ -35,19 +34,23 @@ func checkFencing(in Input, _ *facts) *Result {
 		r.unknown("no log was read")
 		return r
 	}
+
 	state := oracle.Apply(oracle.Union(in.Logs, committedIndex(in.Observations)))
 	owners := state.Owners
+
 	starts := map[string][]int64{}
 	for _, f := range in.Faults {
 		if f.Phase == history.Started && len(f.Targets) == 1 {
 			starts[f.Targets[0]] = append(starts[f.Targets[0]], f.Wall)
 		}
 	}
+
 	sent := map[string][]int64{} // emitter and node -> when it sent
 	for _, a := range in.Attempts {
 		sent[a.Emitter+" "+a.From] = append(sent[a.Emitter+" "+a.From], a.At)
 	}
-	count := map[string]int{} // of those after it knew
+
+	count := map[string]int{} // attempts made after the old owner must have known
 	knows := map[string]int64{}
 	late := map[string]int64{} // emitter, node, ownership -> first attempt that came too late
 	for _, a := range in.Attempts {
@@ -60,9 +63,11 @@ func checkFencing(in Input, _ *facts) *Result {
 		if owner.Node == "" || hostOf(owner.Node) == a.From {
 			continue
 		}
-		if next := at + 1; next < len(owners[a.Emitter]) && hostOf(owners[a.Emitter][next].Node) == a.From && owners[a.Emitter][next].Since-a.At < skew {
+		terms, next := owners[a.Emitter], at+1
+		if next < len(terms) && hostOf(terms[next].Node) == a.From && terms[next].Since-a.At < skew {
 			continue // it is the next owner, and the clocks differ a little
 		}
+
 		r.Numbers["by an old owner"]++
 		began := latest(starts[a.From], a.At)
 		underWay := slices.ContainsFunc(sent[a.Emitter+" "+a.From], func(t int64) bool { return began <= t && t <= owner.Since })
@@ -71,6 +76,7 @@ func checkFencing(in Input, _ *facts) *Result {
 			r.fail("%s began to send for %s %.1fs after its restart, %.1fs after the log had given it to %s (%v)", a.From, a.Emitter,
 				float64(a.At-began)/1e9, float64(a.At-owner.Since)/1e9, owner.Node, a.Events[:min(1, len(a.Events))])
 		}
+
 		name := fmt.Sprint(a.Emitter, a.From, at)
 		if _, ok := late[name]; !ok {
 			late[name] = a.At
@@ -79,13 +85,16 @@ func checkFencing(in Input, _ *facts) *Result {
 		if a.At-late[name] > lingering {
 			r.fail("%s went on for %.1fs to send for %s, which the log had given to %s", a.From, float64(a.At-late[name])/1e9, a.Emitter, owner.Node)
 		}
+
 		if a.At < knows[name] {
 			continue
 		}
-		if count[name]++; count[name] == burst+1 {
+		count[name]++
+		if count[name] == burst+1 {
 			r.fail("%s sent more than %d times for %s, which the log had given to %s", a.From, burst, a.Emitter, owner.Node)
 		}
 	}
+
 	return r.compared(int(r.Numbers["attempts"]), state.First > 2, "the logs begin above the creation of the channels: whose an emitter was is not known")
 }
 
@@ -98,6 +107,7 @@ func learned(in Input, owners map[string][]oracle.Owner, emitter, from string, a
 	if at == 0 || hostOf(terms[at-1].Node) != from || !has(owners, terms[at-1].Node, since) {
 		return since
 	}
+
 	begins := since + lingering
 	for _, a := range in.Attempts {
 		if a.Emitter == emitter && a.From == hostOf(terms[at].Node) && a.At >= since {
@@ -128,7 +138,7 @@ func latest(times []int64, upTo int64) int64 {
 	return found
 }
 
-// ownership returns the place in terms of the one in force at a time, -1 when there was none yet.
+// ownership returns the index of the term in force at the given time, or -1 if there was none yet.
 func ownership(terms []oracle.Owner, at int64) int {
 	found := -1
 	for i, t := range terms {

@@ -10,9 +10,9 @@ const strictAttempts = 4
 
 // tried is what the destination of an emitter saw of one event.
 type tried struct {
-	all, rejected   int // rejected: it did not return 200
-	forGood, poison bool
-	lastRejection   int64 // since the start of the run
+	all, rejected     int // rejected: it did not return 200
+	permanent, poison bool
+	lastRejection     int64 // since the start of the run
 }
 
 // triesOf counts the attempts by emitter and event, and those of all its events by emitter alone.
@@ -25,9 +25,10 @@ func triesOf(in Input) map[string]tried {
 				t := tries[name]
 				t.all++
 				if status != http.StatusOK {
-					t.rejected, t.lastRejection = t.rejected+1, in.since(max(a.At, a.Until))
+					t.rejected++
+					t.lastRejection = in.since(max(a.At, a.Until))
 				}
-				t.forGood = t.forGood || status == http.StatusBadRequest
+				t.permanent = t.permanent || status == http.StatusBadRequest
 				t.poison = t.poison || status == http.StatusUnprocessableEntity
 				tries[name] = t
 			}
@@ -41,7 +42,7 @@ func mayGiveUp(f *facts, e EmitterInfo, event string) bool {
 	switch t := f.tries[e.Name+" "+event]; {
 	case !e.GivesUp:
 		return false
-	case t.forGood, e.FailsUnsent:
+	case t.permanent, e.FailsUnsent:
 		return true
 	case e.Budget == Seconds:
 		v := f.fateOf(e.Channel, event)
@@ -62,14 +63,19 @@ func rejectedSince(f *facts, emitter string, since int64) bool {
 // during an outage, or its run ended between the claim and the attempt.
 func mayLose(in Input, f *facts, e EmitterInfo, event string) bool {
 	v := f.fateOf(e.Channel, event)
-	return v == nil || e.FailsUnsent || f.tries[e.Name+" "+event].all > 0 || e.Budget == Seconds && rejectedSince(f, e.Name, v.sentAt) ||
-		overlaps(faultSpans(in, e.Name), v.sentAt, math.MaxInt64)
+	if v == nil || e.FailsUnsent {
+		return true
+	}
+
+	attempted := f.tries[e.Name+" "+event].all > 0
+	mayHaveExpired := e.Budget == Seconds && rejectedSince(f, e.Name, v.sentAt)
+	return attempted || mayHaveExpired || overlaps(faultSpans(in, e.Name), v.sentAt, math.MaxInt64)
 }
 
 // mayBePoison reports whether the event, the emitter's filter or the destination gave a reason for poison.
 func mayBePoison(f *facts, e EmitterInfo, event string) bool {
 	v := f.fateOf(e.Channel, event)
-	return v != nil && e.first(v)&poisons != 0 || f.tries[e.Name+" "+event].poison
+	return (v != nil && e.first(v)&poisons != 0) || f.tries[e.Name+" "+event].poison
 }
 
 // checkGivenUp verifies that a dead letter is justified.

@@ -1,7 +1,7 @@
 package check
 
-// mostInAReceive is the limit of SQS. So a message is compared with that many before it.
-const mostInAReceive = 10
+// maxPerReceive is the most messages that one SQS receive returns. Each message is compared with that many predecessors.
+const maxPerReceive = 10
 
 // member is a message of a FIFO group.
 type member struct {

@@ -11,8 +11,11 @@ func horizonOf(in Input) uint64 {
 	if in.Expect.Trimmed {
 		return math.MaxUint64 // it moves with the log
 	}
+
 	horizon := oracle.Horizon(in.Logs, committedIndex(in.Observations))
-	// A new node that begins from a snapshot gets no delivered events. So they end with the last of the first disks.
+
+	// A node that starts from a snapshot does not get the delivered events, so they are gone once every original disk has
+	// been lost.
 	lost, oldest := disksLost(in), uint64(math.MaxUint64)
 	for node, log := range in.Logs {
 		if !lost[node] || len(log.Entries) == 0 {
@@ -20,6 +23,7 @@ func horizonOf(in Input) uint64 {
 		}
 		oldest = min(oldest, log.Entries[0].Index)
 	}
+
 	if len(in.Logs) == 0 || oldest <= 2 {
 		return horizon
 	}
@@ -32,6 +36,7 @@ func (f *facts) firstIndexSince(t int64) uint64 {
 	if t <= 0 {
 		return 0
 	}
+
 	first := uint64(math.MaxUint64)
 	for _, e := range f.fates {
 		if e.position != "" && e.sentAt >= t {
@@ -46,6 +51,7 @@ func (f *facts) setHorizon(index uint64) {
 	f.horizon = index
 	f.trimmed = index > 0
 	f.horizonAt = math.MaxInt64
+
 	for _, e := range f.fates {
 		if e.position != "" && !belowHorizon(f, e.position) {
 			f.horizonAt = min(f.horizonAt, e.ackedAt)

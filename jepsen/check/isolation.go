@@ -25,10 +25,12 @@ func faultSpans(in Input, emitter string) (all []span) {
 			ends[f.ID] = f.T
 		}
 	}
+
 	for _, f := range in.Faults {
 		if f.Phase != history.Begin {
 			continue
 		}
+
 		end := cmp.Or(ends[f.ID], math.MaxInt64/4)
 		if target, ofEmitter := in.emitter(strings.Join(f.Targets, " ")); !ofEmitter {
 			all = append(all, span{f.T, end + recovery})
@@ -40,6 +42,7 @@ func faultSpans(in Input, emitter string) (all []span) {
 			all = append(all, span{f.T, end + recovery + backoff})
 		}
 	}
+
 	slices.SortFunc(all, func(a, b span) int { return cmp.Compare(a.from, b.from) })
 	return all
 }
@@ -48,56 +51,71 @@ func overlaps(busy []span, from, to int64) bool {
 	return slices.ContainsFunc(busy, func(s span) bool { return s.from <= to && from <= s.to })
 }
 
-// checkIsolation verifies that nobody suffers for a neighbour. While some events, keys, emitters or channels fail, the
-// healthy events of the others are acknowledged, and arrive in time.
+// checkIsolation verifies that failures stay contained. While some events, keys, emitters or channels fail, all healthy
+// events must still be acknowledged and arrive in time.
 func checkIsolation(in Input, f *facts) *Result {
 	r := newResult("isolation")
 	if !slices.ContainsFunc(in.Emitters, func(e EmitterInfo) bool { return e.Prompt > 0 }) {
 		return r.leaveOut("the workload states no time for a delivery")
 	}
+
 	checkResponses(r, in, f)
+
 	arrivals := map[string]int64{}
 	for _, a := range slices.Backward(in.Attempts) {
 		for _, event := range a.KeptEvents() {
 			arrivals[a.Emitter+" "+event] = in.since(a.At)
 		}
 	}
+
 	for _, e := range in.Emitters {
 		if e.Prompt > 0 {
 			checkArrivals(r, in, f, e, arrivals)
 		}
 	}
+
 	return r.compared(int(r.Numbers["deliveries"]), true, "the faults left no calm time")
 }
 
+// checkResponses verifies that writes fail only during a fault or a change of the spec.
 func checkResponses(r *Result, in Input, f *facts) {
 	busy := faultSpans(in, "")
 	for _, op := range f.ops {
 		sent := f.pairs[opKey{op.Client, op.Seq}].invoke
-		if op.F != history.Write || op.Type == history.Invoke || op.Type == history.OK || sent == nil || overlaps(busy, sent.T, op.T) {
+		failedWrite := op.F == history.Write && op.Type != history.Invoke && op.Type != history.OK
+		if !failedWrite || sent == nil || overlaps(busy, sent.T, op.T) {
 			continue
 		}
+
 		prompt := slices.ContainsFunc(in.Emitters, func(e EmitterInfo) bool { return e.Channel == op.Channel && e.Prompt > 0 })
 		changing := in.acted(func(a history.Action) bool {
 			return a.Kind == history.Spec && a.Channel == op.Channel && a.From <= op.T && sent.T <= a.To
 		})
+
 		if prompt && !changing && op.Status != http.StatusUnauthorized && !in.Expect.Bucket { // a standby rejects every write
 			r.fail("%s rejected a write to %s at %v, when no fault acted: %s", op.Node, op.Channel, round(op.T), op.Error)
 		}
 	}
 }
 
+// checkArrivals verifies that healthy events arrive within e.Prompt, unless a fault interferes.
 func checkArrivals(r *Result, in Input, f *facts, e EmitterInfo, arrivals map[string]int64) {
 	busy := faultSpans(in, e.Name)
 	for _, s := range f.due(e.Channel) {
 		v := f.fates[key{e.Channel, s.Source, s.ID}]
-		if v == nil || v.ok == 0 || e.first(v) != sends || f.troubled[e.Channel+" "+v.trait.Key] && v.trait.Key != "" || v.trait.Trouble != "" {
+		if v == nil || v.ok == 0 || e.first(v) != sends {
 			continue
 		}
+		keyTroubled := f.troubled[e.Channel+" "+v.trait.Key] && v.trait.Key != ""
+		if keyTroubled || v.trait.Trouble != "" {
+			continue
+		}
+
 		due := v.ackedAt + int64(e.Prompt)
 		if overlaps(busy, v.sentAt, due) {
 			continue
 		}
+
 		r.Numbers["deliveries"]++
 		if at, arrived := arrivals[e.Name+" "+s.Source+" "+s.ID]; !arrived || at > due {
 			r.fail("%s, acknowledged at %v, had not reached %s %v later, although no fault acted on it", s.ID, round(v.ackedAt), e.Name, e.Prompt)
@@ -119,23 +137,34 @@ func checkWaits(in Input, f *facts) *Result {
 		for _, event := range a.Events {
 			tried[a.Emitter+" "+event] = true
 		}
+
 		v, responded := f.fateOf(e.Channel, a.Events[0]), in.since(a.Until)
-		if a.RetryAfter == 0 || !first || e.AtMostOnce || e.BackoffMax == 0 || e.first(v) != sends || in.mayBeCopy(a) || in.discarded(e.Name) > 0 ||
-			e.Budget == Seconds || overlaps(busy, v.sentAt, responded+int64(time.Second)) {
+		emitterWaits := !e.AtMostOnce && e.BackoffMax != 0 && e.Budget != Seconds
+		if a.RetryAfter == 0 || !first || !emitterWaits || e.first(v) != sends {
 			continue
 		}
+		operatorActed := in.mayBeCopy(a) || in.discarded(e.Name) > 0
+		if operatorActed || overlaps(busy, v.sentAt, responded+int64(time.Second)) {
+			continue
+		}
+
 		r.Numbers["waits"]++
 		until := a.Until + int64(min(a.RetryAfter, e.BackoffMax))*9/10
 		for _, next := range in.Attempts[i+1:] {
 			if next.At >= until {
 				break
 			}
-			if next.Emitter == a.Emitter && next.At > a.Until+inFlight && sharesKey(f, e, a, next) && !in.mayBeCopy(next) && !in.replaysByID(e.Name, in.since(next.At)) &&
-				!mayNotKnowTheWait(in, e, a, next) {
+			if next.Emitter != a.Emitter || next.At <= a.Until+inFlight || !sharesKey(f, e, a, next) {
+				continue
+			}
+
+			mayBeReplay := in.mayBeCopy(next) || in.replaysByID(e.Name, in.since(next.At))
+			if !mayBeReplay && !mayNotKnowTheWait(in, e, a, next) {
 				r.fail("%s was told at %v to wait %v with %s, and sent %v after %v", e.Name, round(responded), a.RetryAfter, a.Events[0], next.Events, round(next.At-a.Until))
 			}
 		}
 	}
+
 	return r.compared(int(r.Numbers["waits"]), true, "no destination asked for a wait")
 }
 
@@ -149,14 +178,15 @@ func mayNotKnowTheWait(in Input, e EmitterInfo, told, next destination.Attempt) 
 
 func sharesKey(f *facts, e EmitterInfo, a, b destination.Attempt) bool {
 	held := commonKey(f, e, a)
-	return slices.Contains(b.Events, a.Events[0]) || held != "" && held == commonKey(f, e, b)
+	return slices.Contains(b.Events, a.Events[0]) || (held != "" && held == commonKey(f, e, b))
 }
 
-// commonKey is "" for a batch with several keys. It holds no other batch back, and none holds it back.
+// commonKey returns the key that all events of a batch share. It returns "" for a batch with several keys, which neither
+// blocks other batches nor is blocked by them.
 func commonKey(f *facts, e EmitterInfo, a destination.Attempt) (key string) {
 	for _, event := range a.Events {
 		v := f.fateOf(e.Channel, event)
-		if v == nil || key != "" && key != v.trait.Key {
+		if v == nil || (key != "" && key != v.trait.Key) {
 			return ""
 		}
 		key = v.trait.Key
@@ -179,13 +209,16 @@ func checkBounds(in Input, f *facts) *Result {
 		if e.BatchEvents == 0 || in.mayBeCopy(a) {
 			continue
 		}
+
 		r.Numbers["attempts"]++
 		if len(a.Events) > e.BatchEvents {
 			r.fail("%s sent %d events in one attempt, and batch.events is %d", e.Name, len(a.Events), e.BatchEvents)
 		}
+
 		if in.replaysByID(e.Name, in.since(a.At)) || slices.ContainsFunc(in.Faults, func(f history.Fault) bool { return outlives(in, a, f) }) {
 			continue
 		}
+
 		sender := a.Emitter + " " + a.From
 		running[sender] = append(slices.DeleteFunc(running[sender], func(end int64) bool { return end <= a.At+int64(time.Millisecond) }), a.Until)
 		probes := min(f.tries[e.Name].rejected, 2) // each of the two breakers may send one beside the others
@@ -193,5 +226,6 @@ func checkBounds(in Input, f *facts) *Result {
 			r.fail("%s had %d attempts running at %v, and its concurrency is %d", sender, n, round(in.since(a.At)), e.Concurrency)
 		}
 	}
+
 	return r.compared(int(r.Numbers["attempts"]), true, "the workload states no bounds")
 }

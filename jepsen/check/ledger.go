@@ -11,18 +11,20 @@ import (
 	"penstock/jepsen/history"
 )
 
-// checkLedger requires a balanced row for each emitter on every node (P3). The counts must match the stored events
-// and the listed dead letters. Events are lost, filtered or discarded only for a reason, and none is pending after the
-// time for deliveries.
+// checkLedger verifies that every node accounts for all accepted events, with a balanced ledger row for each emitter. The
+// counts must match the stored events and the listed dead letters. Events are lost, filtered or discarded only for a
+// reason, and none is pending after the time for deliveries.
 func checkLedger(in Input, f *facts) *Result {
 	r := newResult("ledger")
 	if len(in.Final.Ledgers) == 0 {
 		r.unknown("no ledger was read")
 		return r
 	}
+
 	for _, channel := range in.Expect.Channels {
-		everyRow(r, in, channel)
+		checkEveryRow(r, in, channel)
 	}
+
 	dead, kept := deadBy(in), keptOnce(in)
 	rows := 0
 	for _, node := range sortedKeys(in.Final.Ledgers) {
@@ -33,6 +35,7 @@ func checkLedger(in Input, f *facts) *Result {
 			if whole && (l.Accepted < least || l.Accepted > most) {
 				r.fail("%s says %d accepted on channel %s, %d are stored%s", node, l.Accepted, channel, least, andMaybe(most-least))
 			}
+
 			for _, row := range l.Emitters {
 				rows++
 				e, _ := in.emitter(row.Emitter)
@@ -41,32 +44,36 @@ func checkLedger(in Input, f *facts) *Result {
 				if events, webhook := kept[row.Emitter]; webhook && row.Delivered > uint64(len(events)) {
 					r.fail("%s says %d delivered for %s/%s, whose destination kept %d", node, row.Delivered, channel, row.Emitter, len(events))
 				}
-				if whole && (row.Accepted < least && !e.Passing || row.Accepted > most) {
+				if whole && ((row.Accepted < least && !e.Passing) || row.Accepted > most) {
 					r.fail("%s says %d accepted for %s/%s, which starts at the earliest; %d are stored%s", node, row.Accepted, channel, row.Emitter, least, andMaybe(most-least))
 				}
 			}
 		}
 	}
+
+	// If there were no rows to check, a pass becomes UNKNOWN.
 	return r.compared(rows, false, "")
 }
 
-// everyRow verifies that each node reports a ledger row for each emitter.
-func everyRow(r *Result, in Input, channel string) {
-	told := 0
+// checkEveryRow verifies that each node reports a ledger row for each emitter.
+func checkEveryRow(r *Result, in Input, channel string) {
+	nodesRead := 0
 	for _, node := range sortedKeys(in.Final.Ledgers) {
 		l, ok := in.Final.Ledgers[node][channel]
 		if !ok {
 			continue
 		}
-		told++
+
+		nodesRead++
 		for _, e := range in.Emitters {
 			if e.Channel == channel && !slices.ContainsFunc(l.Emitters, func(row client.LedgerRow) bool { return row.Emitter == e.Name }) {
 				r.fail("%s has no balance for %s/%s", node, channel, e.Name)
 			}
 		}
 	}
-	if told < max(1, in.Expect.MinFinalRead) {
-		r.unknown("the ledger of channel %s was read on %d nodes", channel, told)
+
+	if nodesRead < max(1, in.Expect.MinFinalRead) {
+		r.unknown("the ledger of channel %s was read on %d nodes", channel, nodesRead)
 	}
 }
 
@@ -91,12 +98,14 @@ func checkReasons(r *Result, in Input, f *facts, where string, e EmitterInfo, ro
 	if e.Name != "" && !e.GivesUp && row.Dead > 0 {
 		r.fail("%s has %d dead deliveries, but never gives up", where, row.Dead)
 	}
+
 	hasReason := func(s history.Seen) bool { return mayBePoison(f, e, s.Source+" "+s.ID) }
 	if e.Name != "" && row.Poison > 0 && !f.trimmed && !slices.ContainsFunc(f.due(e.Channel), hasReason) {
 		r.fail("%s has %d poison deliveries, but no event gave a reason", where, row.Poison)
 	}
 }
 
+// checkRow verifies that a ledger row balances, and that it agrees with the dead letters.
 func checkRow(r *Result, in Input, node, channel string, row client.LedgerRow, dead uint64) {
 	sum := row.Delivered + row.Filtered + row.Dead + row.Poison + row.Discarded + row.Lost + row.Pending
 	if sum != row.Accepted {
@@ -105,7 +114,10 @@ func checkRow(r *Result, in Input, node, channel string, row client.LedgerRow, d
 	if in.Expect.Quiet && row.Pending > 0 {
 		r.fail("%s: %d deliveries of %s/%s are still pending", node, row.Pending, channel, row.Emitter)
 	}
-	if in.Final.Truncated[channel] { // the files are the evidence then; they may hold more, whose outcome a crash prevented
+
+	// If the listing was truncated, compare with the files. They may hold extra records, whose outcome was never committed
+	// because of a crash.
+	if in.Final.Truncated[channel] {
 		var inFiles uint64
 		known := deadInFiles(in)
 		maps.Copy(known, deliveredLate(in))
@@ -120,6 +132,7 @@ func checkRow(r *Result, in Input, node, channel string, row client.LedgerRow, d
 	} else if _, listed := in.Final.DeadLetters[channel]; listed && row.Dead+row.Poison != dead {
 		r.fail("%s: the ledger of %s/%s says %d dead and poison, %d are listed", node, channel, row.Emitter, row.Dead+row.Poison, dead)
 	}
+
 	r.Numbers["delivered "+row.Emitter] = int64(row.Delivered)
 	r.Numbers["dead "+row.Emitter] = int64(row.Dead)
 }
@@ -157,6 +170,7 @@ func checkDeadLetters(in Input, f *facts) *Result {
 	if in.Expect.Reachable {
 		return r.leaveOut(outOfReach)
 	}
+
 	inFiles, late := deadInFiles(in), deliveredLate(in)
 	records := map[string]bool{}
 	for _, d := range in.Final.DeadRecords {
@@ -166,11 +180,13 @@ func checkDeadLetters(in Input, f *facts) *Result {
 			changed(r, f, in, d.Emitter, d.Event, d.Sum, "the dead-letter file "+d.File+" of "+d.Node)
 		}
 	}
+
 	for _, channel := range sortedKeys(in.Final.DeadLetters) {
 		eventAt := map[string]string{}
 		for _, s := range f.due(channel) {
 			eventAt[s.Position] = s.Source + " " + s.ID
 		}
+
 		ids := map[string]bool{}
 		for _, d := range in.Final.DeadLetters[channel] {
 			r.Numbers["listed"]++
@@ -178,6 +194,7 @@ func checkDeadLetters(in Input, f *facts) *Result {
 				r.fail("dead letter id %s is listed twice", d.ID)
 			}
 			ids[d.ID] = true
+
 			event, ok := eventAt[d.Position]
 			if !ok {
 				if _, unplaced := eventAt[""]; len(eventAt) > 0 && !unplaced {
@@ -185,6 +202,7 @@ func checkDeadLetters(in Input, f *facts) *Result {
 				}
 				continue
 			}
+
 			if late[d.Emitter+" "+event] {
 				r.Numbers["replayed after the listing"]++
 			} else if !inFiles[d.Emitter+" "+event] {
@@ -195,6 +213,7 @@ func checkDeadLetters(in Input, f *facts) *Result {
 			}
 		}
 	}
+
 	r.Numbers["in files"] = int64(len(inFiles))
 	return r
 }

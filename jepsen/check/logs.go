@@ -18,19 +18,22 @@ func checkLogs(in Input, f *facts) *Result {
 		r.unknown("%d logs were read", len(in.Logs))
 		return r
 	}
+
 	whole := 0
 	for _, node := range sortedKeys(in.Logs) {
 		l := in.Logs[node]
 		if l.Problem != "" {
 			r.unknown("the log of %s: %s", node, l.Problem)
-			continue // it is known to be damaged: what is missing of it says nothing more
+			continue // gaps in a damaged log prove nothing
 		}
+
 		whole++
 		for _, gap := range oracle.Gaps(l) {
 			r.fail("gap: %s", gap)
 		}
 		r.Numbers["entries "+node] = int64(len(l.Entries))
 	}
+
 	committed := committedIndex(in.Observations)
 	r.Numbers["compared up to"] = int64(committed)
 	if committed == 0 {
@@ -40,11 +43,15 @@ func checkLogs(in Input, f *facts) *Result {
 		r.fail("diverged: %s", d)
 	}
 	durable(r, in, committed)
+
 	if whole == 0 {
-		return r // what counts cannot be computed from logs that could not be read to their ends
+		return r // the oracle needs at least one complete log
 	}
+
 	state := oracle.Apply(oracle.Union(in.Logs, committed))
-	if state.First > 2 && state.First-1 <= f.horizon { // kept events yielded, as the log itself says: the other checks know how far
+
+	// The log itself records that retained events were dropped, and the other checks allow for that.
+	if state.First > 2 && state.First-1 <= f.horizon {
 		r.Numbers["starts at"] = int64(state.First)
 		return r
 	}
@@ -52,6 +59,7 @@ func checkLogs(in Input, f *facts) *Result {
 		r.unknown("the logs start at index %d: what counts cannot be computed from the start", state.First)
 		return r
 	}
+
 	for _, channel := range in.Expect.Channels {
 		compareAccepted(r, in, f, channel, state, committed)
 	}
@@ -87,10 +95,12 @@ func committedIndex(observations []history.Observation) uint64 {
 	return top
 }
 
+// compareAccepted compares the events that the oracle derived from the log with those that the nodes returned.
 func compareAccepted(r *Result, in Input, f *facts, channel string, state oracle.State, committed uint64) {
 	if len(f.final[channel]) == 0 || state.Undecided[channel] {
 		return
 	}
+
 	shown := map[string]history.Seen{}
 	var first string
 	for _, s := range f.stored(channel) {
@@ -99,6 +109,7 @@ func compareAccepted(r *Result, in Input, f *facts, channel string, state oracle
 			first = s.Position
 		}
 	}
+
 	for _, a := range state.Accepted[channel] {
 		s, ok := shown[a.Position]
 		delete(shown, a.Position)
@@ -111,20 +122,25 @@ func compareAccepted(r *Result, in Input, f *facts, channel string, state oracle
 			r.fail("position %s of channel %s is %s by the log and %s by the nodes", a.Position, channel, a.ID, s.ID)
 		}
 	}
+
 	for _, position := range sortedKeys(shown) {
 		if index, _ := splitPosition(position); index <= committed {
 			r.fail("%s at %s of channel %s is shown, but does not count by the log", shown[position].ID, position, channel)
 		}
 	}
+
 	for node, ledgers := range in.Final.Ledgers {
 		if l, ok := ledgers[channel]; ok && l.Duplicates != state.Duplicates[channel] && l.Applied <= committed {
 			r.fail("%s says %d duplicates on channel %s, the log says %d", node, l.Duplicates, channel, state.Duplicates[channel])
 		}
 	}
+
 	r.Numbers["accepted "+channel] = int64(len(state.Accepted[channel]))
 }
 
-// checkStateHashes: state hashes taken at the same index are the same on every node (I4).
+// checkStateHashes verifies that the same log gives the same state on every node (I4 in docs/internals/design.md).
+// A key of Hashes names either a log index, or the number of a hash in the node's ring of recent hashes. For the
+// latter, the value includes the index, so the nodes must agree on that too.
 func checkStateHashes(in Input, _ *facts) *Result {
 	r := newResult("state hashes")
 	type first struct{ node, hash string }
@@ -136,6 +152,7 @@ func checkStateHashes(in Input, _ *facts) *Result {
 				at[k] = first{o.Node, hash}
 				continue
 			}
+
 			if was.node != o.Node {
 				r.Numbers["compared"]++
 			}
@@ -144,15 +161,18 @@ func checkStateHashes(in Input, _ *facts) *Result {
 			}
 		}
 	}
+
+	// If no two nodes reported the same key, the check proves nothing, so a pass becomes UNKNOWN.
 	return r.compared(int(r.Numbers["compared"]), false, "")
 }
 
-// checkLeaders: no two nodes call themselves leader of the same term, and no node goes back to a lower term.
+// checkLeaders verifies that each term has at most one leader, and that no node's term decreases.
 func checkLeaders(in Input, _ *facts) *Result {
 	r := newResult("leaders and terms")
 	leader := map[uint64]string{}
 	lowest, highest := uint64(math.MaxUint64), uint64(0)
 	newest, lost := map[string]uint64{}, disksLost(in)
+
 	for _, o := range in.Observations {
 		if o.Term > 0 && o.Term < newest[o.Node] && !lost[o.Node] {
 			r.fail("%s was in term %d and is in term %d at %.1fs: a term was forgotten", o.Node, newest[o.Node], o.Term, float64(o.T)/1e9)
@@ -161,6 +181,7 @@ func checkLeaders(in Input, _ *facts) *Result {
 		if o.Term > 0 {
 			lowest, highest = min(lowest, o.Term), max(highest, o.Term)
 		}
+
 		if o.State != "leader" {
 			continue
 		}
@@ -169,10 +190,13 @@ func checkLeaders(in Input, _ *facts) *Result {
 		}
 		leader[o.Term] = o.Node
 	}
+
 	if highest > 0 {
 		r.Numbers["terms"] = int64(highest - lowest + 1)
 	}
 	r.Numbers["leaders seen"] = int64(len(leader))
+
+	// If no leader was observed, a pass becomes UNKNOWN.
 	return r.compared(len(leader), false, "")
 }
 
@@ -190,6 +214,7 @@ func checkReactions(in Input, _ *facts) *Result {
 			r.Numbers["ends of processes"]++
 		}
 	}
+
 	for _, alarm := range in.Final.Alarms {
 		r.fail("in a node's log: %s", alarm)
 	}
@@ -202,6 +227,7 @@ func checkLiveness(in Input, _ *facts) *Result {
 	if len(in.Final.Liveness) == 0 {
 		r.unknown("no liveness phase was run")
 	}
+
 	for _, l := range in.Final.Liveness {
 		r.Numbers[l.Name+" ms"] = l.Took / 1e6
 		if !l.OK {

@@ -13,11 +13,11 @@ import (
 	"penstock/jepsen/oracle"
 )
 
-// linearizableBound limits the search for one partition; past it the result is UNKNOWN.
-const linearizableBound = 5 * time.Second
+// linearizableTimeout limits the search for one partition; past it the result is UNKNOWN.
+const linearizableTimeout = 5 * time.Second
 
-// checkOffsets: per (source, partition) the records are 1, 2, 3, … without gap or duplicate, and reach at least
-// as far as the highest acknowledged or read offset.
+// checkOffsets verifies that the records of each source partition are numbered 1, 2, 3, … without gaps or duplicates, up to
+// at least the highest offset that was acknowledged or read.
 func checkOffsets(in Input, f *facts) *Result {
 	r := newResult("source offsets")
 	reached := map[string]uint64{} // source/partition -> highest certain offset
@@ -25,6 +25,7 @@ func checkOffsets(in Input, f *facts) *Result {
 		if p.invoke == nil || p.complete == nil || p.complete.Type != history.OK {
 			continue
 		}
+
 		o := p.invoke.Offset
 		if readsOffset(p.invoke.F) {
 			o = p.complete.Offset
@@ -37,6 +38,7 @@ func checkOffsets(in Input, f *facts) *Result {
 	if len(reached) == 0 {
 		return r.compared(0, !writesOffsets(in), noOffsets)
 	}
+
 	channel := offsetsChannel(f)
 	stored := map[string][]uint64{}
 	for _, s := range f.stored(channel) {
@@ -45,25 +47,31 @@ func checkOffsets(in Input, f *facts) *Result {
 			stored[name] = append(stored[name], n)
 		}
 	}
+
 	if len(f.final[channel]) == 0 {
 		r.unknown("channel %s was not read whole", channel)
 		return r
 	}
 	checkFinalOffsets(r, in, f, channel)
+
 	for _, name := range sortedKeys(reached) {
 		r.Numbers["partitions"]++
 		numbers := slices.Clone(stored[name])
 		source, _, _ := strings.Cut(name, "/")
+
 		top := reached[name]
 		for _, n := range numbers {
 			top = max(top, n)
 		}
-		for n := uint64(1); n <= top; n++ { // those that may be gone are no gap
+
+		// Records that retention may have deleted do not count as gaps.
+		for n := uint64(1); n <= top; n++ {
 			if !slices.Contains(stored[name], n) && f.mayBeGone(key{channel, "/jepsen/" + source, fmt.Sprintf("%s/%d", name, n)}) {
 				r.Numbers["may be gone"]++
 				numbers = append(numbers, n)
 			}
 		}
+
 		slices.Sort(numbers)
 		for i, n := range numbers {
 			if n != uint64(i)+1 {
@@ -75,6 +83,7 @@ func checkOffsets(in Input, f *facts) *Result {
 			r.fail("%s: offset %d was committed, but only %d records are stored", name, reached[name], len(numbers))
 		}
 	}
+
 	return r
 }
 
@@ -107,13 +116,16 @@ func checkFinalOffsets(r *Result, in Input, f *facts, channel string) {
 			read[p.invoke.Node][name] = p.complete.Offset
 		}
 	}
+
 	if len(read) < max(1, in.Expect.MinFinalRead) {
 		r.unknown("the offsets of all partitions were read at the end on %d nodes", len(read))
 	}
+
 	logged := map[string]oracle.Offset{}
 	if state := oracle.Apply(oracle.Union(in.Logs, committedIndex(in.Observations))); state.First <= 2 {
 		logged = state.Offsets
 	}
+
 	for _, node := range sortedKeys(read) {
 		for _, name := range sortedKeys(acked) {
 			o, ok := read[node][name]
@@ -121,6 +133,7 @@ func checkFinalOffsets(r *Result, in Input, f *facts, channel string) {
 				r.unknown("%s: the offset was not read on %s at the end", name, node)
 				continue
 			}
+
 			r.Numbers["read at the end"]++
 			source, partition, _ := strings.Cut(name, "/")
 			says, known := logged[channel+" "+source+" "+partition]
@@ -147,12 +160,13 @@ func offsetsChannel(f *facts) string {
 	return ""
 }
 
-// register is the model of one (source, partition): a number that only rises; -1 is absent.
+// registerInput is a read or a write of the register.
 type registerInput struct {
 	write bool
 	value int64
 }
 
+// register models the offset of one source partition as a number that only increases. It is -1 while there is no offset.
 var register = porcupine.Model{
 	Init: func() any { return int64(-1) },
 	Step: func(state, input, output any) (bool, any) {
@@ -166,8 +180,8 @@ var register = porcupine.Model{
 	DescribeOperation: func(in, out any) string { return fmt.Sprintf("%+v -> %v", in, out) },
 }
 
-// checkLinearizable: each partition's commits and linearizable reads behave as one register. A commit whose
-// outcome is unknown may take effect at any later time, or never.
+// checkLinearizable verifies that each partition's commits and reads behave like a single register. A commit with an
+// unknown outcome may take effect at any later time, or never.
 func checkLinearizable(in Input, f *facts) *Result {
 	r := newResult("linearizable offsets")
 	partitions := map[string][]porcupine.Operation{}
@@ -178,6 +192,7 @@ func checkLinearizable(in Input, f *facts) *Result {
 		if !ok {
 			continue
 		}
+
 		if _, known := clients[p.invoke.Client]; !known {
 			clients[p.invoke.Client] = len(clients)
 		}
@@ -185,16 +200,18 @@ func checkLinearizable(in Input, f *facts) *Result {
 		name := p.invoke.Source + "/" + p.invoke.Partition
 		partitions[name] = append(partitions[name], op)
 	}
+
 	for _, name := range sortedKeys(partitions) {
 		r.Numbers["partitions"]++
 		r.Numbers["operations"] += int64(len(partitions[name]))
-		switch porcupine.CheckOperationsTimeout(register, partitions[name], linearizableBound) {
+		switch porcupine.CheckOperationsTimeout(register, partitions[name], linearizableTimeout) {
 		case porcupine.Illegal:
 			r.fail("%s: %d operations are not linearizable", name, len(partitions[name]))
 		case porcupine.Unknown:
-			r.unknown("%s: no response for %d operations within %v", name, len(partitions[name]), linearizableBound)
+			r.unknown("%s: no response for %d operations within %v", name, len(partitions[name]), linearizableTimeout)
 		}
 	}
+
 	return r.compared(len(partitions), !writesOffsets(in), noOffsets)
 }
 
@@ -209,11 +226,12 @@ func sortedOps(f *facts) []opKey {
 	return keys
 }
 
+// operation converts a request for Porcupine. It returns false if the request neither changed nor observed the register.
 func operation(p pair) (porcupine.Operation, bool) {
 	op := porcupine.Operation{Call: p.invoke.T, Return: math.MaxInt64}
 	if p.invoke.F == history.WriteOffset {
 		if p.complete != nil && p.complete.Type == history.Fail {
-			return op, false // certainly not done
+			return op, false
 		}
 		op.Input = registerInput{write: true, value: int64(p.invoke.Offset.Position)}
 		op.Output = int64(0)
@@ -222,9 +240,11 @@ func operation(p pair) (porcupine.Operation, bool) {
 		}
 		return op, true
 	}
+
 	if p.complete == nil || p.complete.Type != history.OK {
-		return op, false // a read that told nothing
+		return op, false
 	}
+
 	op.Input, op.Return = registerInput{}, p.complete.T
 	op.Output = int64(-1)
 	if p.complete.Offset != nil {

@@ -12,7 +12,7 @@ import (
 const noActions = "no operator did this during the run"
 
 // checkJobs verifies that a replay job skips nothing: each event that it had to send has arrived, or the job counts it
-// as failed or gone.
+// as failed, gone or too early.
 func checkJobs(in Input, f *facts) *Result {
 	r := newResult("jobs")
 	for _, a := range in.Actions {
@@ -20,22 +20,31 @@ func checkJobs(in Input, f *facts) *Result {
 		if j == nil {
 			continue
 		}
+
 		r.Numbers[j.State]++
-		if j.Delivered+j.Failed+j.Skipped+j.Gone+j.Pending != j.Total || j.State == "done" && j.Pending > 0 {
+		sum := j.Delivered + j.Failed + j.Skipped + j.TooEarly + j.Gone + j.Pending
+		if sum != j.Total || (j.State == "done" && j.Pending > 0) {
 			r.fail("the counts of a %s do not add up: %+v", a.Kind, *j)
 		}
+
 		arrived := arrivedSince(in, a.Receiver, a.From)
 		if j.Delivered > len(arrived) {
 			r.fail("a %s says %d delivered, but %s has kept %d since its start: %+v", a.Kind, j.Delivered, a.Receiver, len(arrived), *j)
 		}
+
 		if j.Failed > 0 && !mayFail(in, f, a) {
 			r.fail("a %s for %s counts events as failed, although nothing rejected them: %+v", a.Kind, a.Receiver, *j)
 		}
+		if e, _ := in.emitter(a.Receiver); j.TooEarly > 0 && e.Ordered && !e.Timing.Delays() {
+			r.fail("a %s for %s counts events as too early, although its range has no pending or delayed ones: %+v", a.Kind, a.Receiver, *j)
+		}
+
 		missing := slices.DeleteFunc(owedBy(in, f, a), func(event string) bool { return arrived[event] })
-		if j.State == "done" && len(missing) > j.Failed+j.Gone+closedElsewhere(in, a) {
+		if j.State == "done" && len(missing) > j.Failed+j.Gone+j.TooEarly+closedElsewhere(in, a) {
 			r.fail("a %s for %s is done, but %d events have not arrived, such as %s: %+v", a.Kind, a.Receiver, len(missing), missing[0], *j)
 		}
 	}
+
 	return r.compared(len(r.Numbers), true, noActions)
 }
 
@@ -50,7 +59,7 @@ func mayFail(in Input, f *facts, job history.Action) bool {
 func arrivedSince(in Input, emitter string, from int64) map[string]bool {
 	arrived := map[string]bool{}
 	for _, a := range in.Attempts {
-		if a.Emitter == emitter && in.since(a.Until) >= from-int64(commitWithin) {
+		if a.Emitter == emitter && in.since(a.Until) >= from-int64(commitTimeout) {
 			for _, event := range a.KeptEvents() {
 				arrived[event] = true
 			}
@@ -59,15 +68,15 @@ func arrivedSince(in Input, emitter string, from int64) map[string]bool {
 	return arrived
 }
 
-// commitWithin is how long an owner may go on proposing an outcome.
-const commitWithin = 15 * time.Second
+// commitTimeout is how long an owner may go on proposing an outcome.
+const commitTimeout = 15 * time.Second
 
 // closedElsewhere returns the most dead letters that a job may have found closed without a delivery to its receiver.
 func closedElsewhere(in Input, job history.Action) int {
 	if job.Kind == history.DeliveredJob {
 		return 0
 	}
-	if job.Receiver != job.Emitter || in.acted(func(a history.Action) bool { return a.Closes && a.Emitter == job.Emitter }) {
+	if job.Receiver != job.Emitter {
 		return job.Job.Skipped
 	}
 	return in.discarded(job.Emitter)
@@ -81,12 +90,14 @@ func owedBy(in Input, f *facts, job history.Action) (owed []string) {
 	if f.trimmed && job.Kind == history.DeliveredJob {
 		return nil // it began at the oldest event that was left
 	}
+
 	for i, s := range due {
 		v := f.fates[key{e.Channel, s.Source, s.ID}]
 		inRange := i < job.Job.Total
 		if job.Position != "" {
 			inRange = s.Position == job.Position
 		}
+
 		switch {
 		case v == nil || v.trait.Invalid:
 		case job.Kind == history.LettersJob && slices.Contains(job.Letters, s.Position),
@@ -98,10 +109,10 @@ func owedBy(in Input, f *facts, job history.Action) (owed []string) {
 }
 
 const (
-	// pauseWithin is how long an owner may need to notice a pause.
-	pauseWithin = int64(3 * time.Second)
-	// announcedWithin is how long an announced at-most-once attempt may then still wait for its plugin.
-	announcedWithin = int64(10 * time.Second)
+	// pauseGracePeriod is how long an owner may need to notice a pause.
+	pauseGracePeriod = int64(3 * time.Second)
+	// announcedGracePeriod is how long an announced at-most-once attempt may then still wait for its plugin.
+	announcedGracePeriod = int64(10 * time.Second)
 )
 
 // checkPauses verifies that a paused emitter sends nothing, also after a restart or a move.
@@ -112,19 +123,22 @@ func checkPauses(in Input, _ *facts) *Result {
 		if p.Kind != history.Pause || p.To == math.MaxInt64 {
 			continue
 		}
-		from := calm(busy, calm(busy, p.To)+pauseWithin)
+
+		from := calm(busy, calm(busy, p.To)+pauseGracePeriod)
 		if e, _ := in.emitter(p.Emitter); e.AtMostOnce {
-			from += announcedWithin
+			from += announcedGracePeriod
 		}
 		if from < p.Until {
 			r.Numbers["pauses"]++
 		}
+
 		for _, a := range in.Attempts {
 			if at := in.since(a.At); a.Emitter == p.Emitter && from < at && at < p.Until {
 				r.fail("%s was paused at %v, and sent %s at %v", a.Emitter, round(p.To), a.Events[0], round(at))
 			}
 		}
 	}
+
 	return r.compared(int(r.Numbers["pauses"]), true, noActions)
 }
 
@@ -134,17 +148,19 @@ func (in Input) replaysByID(receiver string, at int64) bool {
 	})
 }
 
-// checkAudit verifies that each confirmed act of an operator has its record (P9).
+// checkAudit verifies that each confirmed operator action has an audit record (P9).
 func checkAudit(in Input, _ *facts) *Result {
 	r := newResult("audit")
 	for _, a := range in.Actions {
 		if a.Reason == "" || in.Final.Audited == nil {
 			continue
 		}
+
 		r.Numbers["actions"]++
 		if !slices.ContainsFunc(in.Final.Audited, func(reason string) bool { return strings.HasSuffix(reason, a.Reason) }) {
 			r.fail("the audit trail lacks the %s at %v, whose reason was %q", a.Kind, round(a.From), a.Reason)
 		}
 	}
+
 	return r.compared(int(r.Numbers["actions"]), true, noActions)
 }

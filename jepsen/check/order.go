@@ -17,6 +17,7 @@ func checkKeyOrder(in Input, f *facts) *Result {
 			continue
 		}
 		ordered = true
+
 		byJob := map[string]*order{}
 		for _, a := range in.Attempts {
 			if a.Emitter != e.Name {
@@ -27,17 +28,19 @@ func checkKeyOrder(in Input, f *facts) *Result {
 			}
 			for _, event := range a.KeptEvents() {
 				// A job may give up on a rejected event, and its next owner may try again.
-				if a.Job == "" && in.mayBeCopy(a) || a.Job != "" && f.tries[e.Name+" "+event].rejected > 0 {
+				if (a.Job == "" && in.mayBeCopy(a)) || (a.Job != "" && f.tries[e.Name+" "+event].rejected > 0) {
 					byJob[a.Job].seen[event] = true
 				}
 				byJob[a.Job].arrive(r, event)
 			}
 		}
+
 		for _, o := range byJob {
 			r.Numbers["keys "+e.Name] += int64(len(o.last))
 			keys += len(o.last)
 		}
 	}
+
 	return r.compared(keys, !ordered, "no channel of the workload is ordered")
 }
 
@@ -59,6 +62,7 @@ func newOrder(f *facts, e EmitterInfo) *order {
 	return o
 }
 
+// arrive records the first delivery of an event, and fails the check if it is out of order.
 func (o *order) arrive(r *Result, event string) {
 	source, id, _ := strings.Cut(event, " ")
 	n, numbered := number(id)
@@ -66,11 +70,13 @@ func (o *order) arrive(r *Result, event string) {
 		return
 	}
 	o.seen[event] = true
+
 	v, trait := o.f.fateOf(o.e.Channel, event), history.Trait{}
 	if v != nil {
 		trait = v.trait
 	}
 	stream, position := source+" "+trait.Key, o.positions[event]
+
 	switch {
 	case mayBePoison(o.f, o.e, event):
 		return // an operator may replay it at any time, also before an earlier event that is stuck
@@ -80,6 +86,7 @@ func (o *order) arrive(r *Result, event string) {
 	case o.e.Total && position != "" && comparePositions(position, o.furthest) < 0:
 		r.fail("%s got %s at %s first after the event at %s", o.e.Name, event, position, o.furthest)
 	}
+
 	o.last[stream] = max(o.last[stream], n)
 	if comparePositions(position, o.furthest) > 0 {
 		o.furthest = position

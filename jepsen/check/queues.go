@@ -21,7 +21,7 @@ type lease struct {
 	receive    *history.Op // the response
 	place      int         // in its messages
 	asked, got int64
-	ends       int64 // certainly not before
+	ends       int64 // the earliest time at which it may expire
 }
 
 type queuedKey struct{ queue, body, copy string }
@@ -43,6 +43,7 @@ func checkQueues(in Input, f *facts) *Result {
 		ids:      map[string]string{},
 		acked:    map[string]bool{},
 	}
+
 	for _, fault := range in.Faults {
 		if fault.Kind == "restore" && fault.Phase == history.Confirmed {
 			c.restores = append(c.restores, fault.T)
@@ -50,11 +51,13 @@ func checkQueues(in Input, f *facts) *Result {
 	}
 
 	var sent, replays []*history.Op
-	asked := false
+	usesQueues := false
 	for i := range in.Ops { // a client's operations are in order
 		op := &in.Ops[i]
 		call := f.pairs[opKey{op.Client, op.Seq}].invoke
-		switch asked = asked || op.F == history.Enqueue; {
+		usesQueues = usesQueues || op.F == history.Enqueue
+
+		switch {
 		case op.Type == history.Invoke && op.F == history.Acknowledge:
 			m := c.message(op, op.Seen[0])
 			m.ackBegun = min(m.ackBegun, op.T)
@@ -69,6 +72,7 @@ func checkQueues(in Input, f *facts) *Result {
 			c.settled(call, op)
 		}
 	}
+
 	for key, m := range c.messages {
 		c.exclusive(key, m)
 	}
@@ -77,7 +81,8 @@ func checkQueues(in Input, f *facts) *Result {
 	if !f.holes {
 		c.copied(replays)
 	}
-	return c.compared(int(c.Numbers["acknowledged"]), !asked, "the workload has no queue")
+
+	return c.compared(int(c.Numbers["acknowledged"]), !usesQueues, "the workload has no queue")
 }
 
 func (c queueCheck) message(op *history.Op, s history.Seen) *queued {
@@ -85,6 +90,7 @@ func (c queueCheck) message(op *history.Op, s history.Seen) *queued {
 	if c.messages[key] == nil {
 		c.messages[key] = &queued{leases: map[int]*lease{}, ackBegun: math.MaxInt64, ackedAt: math.MaxInt64}
 	}
+
 	if id, known := c.ids[s.ID]; known && id != s.Position {
 		c.fail("%q has the message ids %s and %s", s.ID, id, s.Position)
 	}
@@ -92,6 +98,7 @@ func (c queueCheck) message(op *history.Op, s history.Seen) *queued {
 	return c.messages[key]
 }
 
+// endOf returns the earliest time at which the requested lease may expire.
 func endOf(call *history.Op) int64 { return call.T + int64(call.Lease-Tolerance(call.Lease)) }
 
 func (c queueCheck) received(call, response *history.Op) {
@@ -100,6 +107,7 @@ func (c queueCheck) received(call, response *history.Op) {
 		if m.leases[s.Receives] != nil {
 			c.fail("P10: %s gave out receive %d of %q twice, the second time at %v", call.Channel, s.Receives, s.ID, round(response.T))
 		}
+
 		m.leases[s.Receives] = &lease{receive: response, place: place, asked: call.T, got: response.T, ends: endOf(call)}
 		m.lastAsked = max(m.lastAsked, call.T)
 		c.Numbers["receives"]++
@@ -109,10 +117,13 @@ func (c queueCheck) received(call, response *history.Op) {
 	}
 }
 
+// settled records and checks the response to an acknowledgement or a lease change.
 func (c queueCheck) settled(call, response *history.Op) {
 	s := call.Seen[0]
-	m, acknowledges := c.message(call, s), call.F == history.Acknowledge
+	m := c.message(call, s)
+	acknowledges := call.F == history.Acknowledge
 	l := m.leases[s.Receives]
+
 	switch {
 	case l == nil: // the history has a hole
 	case response.Status == http.StatusBadRequest && c.restoredBetween(l.got, response.T):
@@ -141,10 +152,12 @@ func (c queueCheck) restoredBetween(from, to int64) bool {
 	return slices.ContainsFunc(c.restores, func(at int64) bool { return from <= at && at <= to })
 }
 
+// exclusive verifies that a message is not handed out while it is leased, or after it was acknowledged.
 func (c queueCheck) exclusive(key queuedKey, m *queued) {
 	if m.lastAsked > m.ackedAt {
 		c.fail("P13: %q was acknowledged at %v, and %s offered it after %v", key.body, round(m.ackedAt), key.queue, round(m.lastAsked))
 	}
+
 	for n, earlier := range m.leases {
 		for k, later := range m.leases {
 			if k > n && later.got < earlier.ends {
@@ -164,11 +177,13 @@ func (c queueCheck) complete(sent []*history.Op, holes bool) {
 		if !c.acked[s.ID] && !holes {
 			c.fail("P10: %q was confirmed at %v, but no worker could acknowledge it", s.ID, round(op.T))
 		}
+
 		if !strings.HasSuffix(op.Channel, ".fifo") || s.Key == "" || holes {
 			continue
 		}
+
 		later, group := member{m, s.ID, s.Key}, previous[s.Key]
-		for _, earlier := range group[max(0, len(group)-mostInAReceive):] {
+		for _, earlier := range group[max(0, len(group)-maxPerReceive):] {
 			c.ordered(earlier, later)
 			c.closed(earlier, later)
 		}
@@ -193,11 +208,13 @@ func (c queueCheck) copied(replays []*history.Op) {
 			all[key].possible++
 		}
 	}
+
 	for key, m := range c.messages {
 		if n := all[queuedKey{queue: key.queue, body: key.body}]; n != nil && len(m.leases) > 0 {
 			n.arrived++
 		}
 	}
+
 	for key, n := range all {
 		if n.arrived < n.confirmed || n.arrived > n.possible {
 			c.fail("%s got %d copies of %q from %d confirmed replays and %d with an unknown result", key.queue, n.arrived, key.body, n.confirmed, n.possible-n.confirmed)

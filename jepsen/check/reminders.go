@@ -2,13 +2,9 @@ package check
 
 import (
 	"strings"
-	"time"
 
 	"penstock/jepsen/history"
 )
-
-// cancelMargin is how long before its due time an event must be cancelled, so that certainly no attempt begins.
-const cancelMargin = int64(2 * time.Second)
 
 // reminder is what happened to one delayed event. Times are those of the history.
 type reminder struct {
@@ -16,6 +12,9 @@ type reminder struct {
 	poison bool
 
 	schedule, cancel, sendNow, replay request
+
+	// missedAt is when its producer was told that it is not pending, although nothing can have cancelled it. 0 means never.
+	missedAt int64
 
 	attempts []int64 // when each began
 }
@@ -27,8 +26,10 @@ type request struct {
 	confirmedAt int64
 }
 
-// checkReminders verifies what an operator is promised about delayed events. No event is early unless it was sent on
+// checkReminders verifies what producers and operators are promised about delayed events. No event is early unless it was sent on
 // request, a cancelled one does not arrive, a replayed one arrives at its time, and all others arrive too.
+//
+// A restore needs no exception, because the workload makes no request between the backup and the restore.
 func checkReminders(in Input, f *facts) *Result {
 	r := newResult("reminders")
 	reminders := remindersOf(in, f)
@@ -42,8 +43,11 @@ func checkReminders(in Input, f *facts) *Result {
 			r.fail("%s was sent at %v, although it was not due before %v", id, round(m.attempts[0]), round(m.due))
 		}
 
-		cancelledInTime := m.cancel.confirmed && m.cancel.confirmedAt+cancelMargin+clockError(m.due) < m.due
-		if cancelledInTime && !m.replay.possible {
+		if m.missedAt != 0 && m.missedAt+clockError(m.missedAt) < m.due {
+			r.fail("%s was reported as not pending at %v, although it was not due before %v", id, round(m.missedAt), round(m.due))
+		}
+
+		if m.cancel.confirmed && !m.replay.possible {
 			r.Numbers["cancelled"]++
 			if arrived {
 				r.fail("%s was cancelled at %v, and sent at %v", id, round(m.cancel.confirmedAt), round(m.attempts[0]))
@@ -109,6 +113,9 @@ func remindersOf(in Input, f *facts) map[string]*reminder {
 		case history.Schedule:
 			m.schedule.add(response)
 		case history.Cancel:
+			if response != nil && response.Problem == history.NotPending && !m.cancel.possible {
+				m.missedAt = response.T
+			}
 			m.cancel.add(response)
 		case history.SendNow:
 			m.sendNow.add(response)

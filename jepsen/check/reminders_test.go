@@ -59,3 +59,45 @@ func TestTheCheckOfRemindersFindsEachBrokenPromise(t *testing.T) {
 		})
 	}
 }
+
+func TestTheCheckOfRemindersJudgesTheAnswersToACancellation(t *testing.T) {
+	const due = 60 * time.Second
+	cancelled := history.Op{Type: history.OK}
+	unknown := history.Op{Type: history.Info}
+	notPending := history.Op{Type: history.Fail, Problem: history.NotPending}
+
+	cases := []struct {
+		name      string
+		at        time.Duration
+		responses []history.Op
+		want      string
+	}{
+		{"cancelled at the last moment, but sent", due - time.Millisecond, []history.Op{cancelled}, "was cancelled"},
+		{"too late", due - time.Second, []history.Op{unknown}, ""},
+		{"not found while it waits", time.Second, []history.Op{notPending}, "reported as not pending"},
+		{"not found after an unknown outcome", time.Second, []history.Op{unknown, notPending}, ""},
+		{"not found after its delivery", due + time.Second, []history.Op{notPending}, ""},
+	}
+	for _, c := range cases {
+		t.Run(c.name, func(t *testing.T) {
+			in := Input{
+				Ops: []history.Op{
+					{Type: history.Invoke, Client: "r", F: history.Schedule, Due: int64(due), Traits: []history.Trait{{}}},
+					{Type: history.OK, Client: "r", F: history.Schedule},
+				},
+				ReminderAttempts: []destination.Attempt{{At: int64(due), Events: []string{"/source r"}, Kept: true}},
+			}
+			for i, response := range c.responses {
+				call := history.Op{T: int64(c.at), Type: history.Invoke, Client: "r", Seq: uint64(i + 1), F: history.Cancel}
+				end := call
+				end.Type = response.Type
+				end.Problem = response.Problem
+				in.Ops = append(in.Ops, call, end)
+			}
+
+			result := checkReminders(in, gather(in.Ops))
+			require.Equal(t, c.want == "", result.Status == Pass, "%v", result.Violations)
+			require.Contains(t, strings.Join(result.Violations, "\n"), c.want)
+		})
+	}
+}

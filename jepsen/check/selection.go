@@ -16,14 +16,19 @@ func checkSelection(in Input, f *facts) *Result {
 		if e.first(v)&sends != 0 {
 			return
 		}
+
 		replayed := in.acted(func(a history.Action) bool {
-			again := a.Force && e.first(v)&poisons != 0 || a.Emitter != e.Name || a.Kind == history.DeliveredJob && !v.trait.Invalid
-			return a.Receiver == e.Name && a.From <= at && again && (a.Force || !v.trait.Invalid) && e.decide(v.trait, v.sentAt, at)&sends != 0
+			again := (a.Force && e.first(v)&poisons != 0) || a.Emitter != e.Name || (a.Kind == history.DeliveredJob && !v.trait.Invalid)
+			if a.Receiver != e.Name || a.From > at || !again {
+				return false
+			}
+			return (a.Force || !v.trait.Invalid) && e.decide(v.trait, v.sentAt, at)&sends != 0
 		})
 		if !replayed {
 			r.fail("%s got %s %+v, which it does not select", e.Name, event, v.trait)
 		}
 	}
+
 	for _, a := range in.Attempts {
 		if e, judged := in.emitter(a.Emitter); judged {
 			for _, event := range a.Events {
@@ -31,6 +36,7 @@ func checkSelection(in Input, f *facts) *Result {
 			}
 		}
 	}
+
 	for _, file := range in.Final.Files {
 		if e, judged := in.emitter(file.Emitter); judged {
 			for _, event := range file.Events {
@@ -38,6 +44,7 @@ func checkSelection(in Input, f *facts) *Result {
 			}
 		}
 	}
+
 	return r
 }
 
@@ -50,18 +57,21 @@ func filteredBetween(in Input, f *facts, e EmitterInfo) (least, most uint64) {
 		switch w := e.first(v); {
 		case v == nil && e.Selections == nil:
 		case w == filters && !e.Passing:
-			least, most = least+1, most+1
+			least++
+			most++
 		case w&filters != 0, forced && w&poisons != 0 && e.decide(v.trait, v.sentAt, math.MaxInt64)&filters != 0:
 			most++
 		}
 	}
+
 	if _, counted := f.counted(e.Channel); e.Selections != nil {
 		most += counted - uint64(len(due))
 	}
 	return least, most
 }
 
-// checkAtMostOnce verifies that such an emitter never sends an event twice, whatever became of the first attempt.
+// checkAtMostOnce verifies that an at-most-once emitter never sends an event twice, whatever the outcome of the first
+// attempt.
 func checkAtMostOnce(in Input, _ *facts) *Result {
 	r := newResult("at most once")
 	sent := map[string]bool{}
@@ -69,6 +79,7 @@ func checkAtMostOnce(in Input, _ *facts) *Result {
 		if e, _ := in.emitter(a.Emitter); !e.AtMostOnce {
 			continue
 		}
+
 		for _, event := range a.Events {
 			if sent[a.Emitter+" "+event] {
 				r.fail("%s got %s again at %v", a.Emitter, event, round(in.since(a.At)))
@@ -76,6 +87,7 @@ func checkAtMostOnce(in Input, _ *facts) *Result {
 			sent[a.Emitter+" "+event] = true
 		}
 	}
+
 	r.Numbers["events"] = int64(len(sent))
 	return r.compared(len(sent), true, "no channel of the workload is at-most-once")
 }

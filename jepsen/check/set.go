@@ -18,10 +18,13 @@ func checkSet(in Input, f *facts) *Result {
 		for _, node := range sortedKeys(nodes) {
 			checkSetOn(r, f, channel, node, nodes[node])
 		}
-		if f.trimmed && !in.Expect.Swarm { // an emitter may filter or lose an event there, so the ledger is the evidence
+
+		// In a swarm run, emitters may filter or lose events, so the ledger check covers this instead.
+		if f.trimmed && !in.Expect.Swarm {
 			checkKeptSomewhere(r, in, f, channel)
 		}
 	}
+
 	for _, p := range f.pairs {
 		if p.invoke == nil || p.complete == nil {
 			continue
@@ -32,6 +35,7 @@ func checkSet(in Input, f *facts) *Result {
 			r.Numbers["conflicts"]++
 			r.fail("conflict: a request of %s was rejected for reusing its ids", p.invoke.Client)
 		}
+
 		if p.complete.Type != history.OK {
 			continue
 		}
@@ -42,25 +46,28 @@ func checkSet(in Input, f *facts) *Result {
 			}
 		}
 	}
+
 	for _, e := range f.fates {
 		r.Numbers["attempted"]++
 		if e.ok > 0 {
 			r.Numbers["acked"]++
 		}
 	}
+
 	return r
 }
 
 func checkSetOn(r *Result, f *facts, channel, node string, seen []history.Seen) {
-	there := map[key]history.Seen{}
+	present := map[key]history.Seen{}
 	var first, last string
 	for _, s := range seen {
 		k := key{channel, s.Source, s.ID}
-		if before, again := there[k]; again {
+		if before, again := present[k]; again {
 			r.Numbers["duplicated"]++
 			r.fail("duplicated: %s %s on %s at %s and %s", s.Source, s.ID, node, before.Position, s.Position)
 		}
-		there[k] = s
+		present[k] = s
+
 		if first == "" || comparePositions(s.Position, first) < 0 {
 			first = s.Position
 		}
@@ -69,15 +76,17 @@ func checkSetOn(r *Result, f *facts, channel, node string, seen []history.Seen) 
 		}
 		checkExpected(r, f, k, s, node)
 	}
+
 	var lost []key
 	for k, e := range f.fates {
 		if k.channel == channel && e.ok > 0 && !f.mayBeGone(k) {
-			if _, ok := there[k]; !ok {
+			if _, ok := present[k]; !ok {
 				lost = append(lost, k)
 			}
 		}
 	}
 	slices.SortFunc(lost, func(a, b key) int { return comparePositions(f.fates[a].position, f.fates[b].position) })
+
 	for _, k := range lost {
 		position := f.fates[k].position
 		where := "middle"
@@ -87,18 +96,20 @@ func checkSetOn(r *Result, f *facts, channel, node string, seen []history.Seen) 
 		case comparePositions(position, last) > 0:
 			where = "postfix"
 		}
+
 		r.Numbers["lost "+where]++
 		r.fail("lost (%s): %s %s acked at %s is not on %s", where, k.source, k.id, position, node)
 	}
 }
 
-// checkKeptSomewhere: where resolved events may be gone, each acknowledged one was shown by some node or kept
-// by a destination, or is a dead letter.
+// checkKeptSomewhere covers runs in which resolved events may be deleted. Each acknowledged event must have been read from
+// a node, delivered, or made a dead letter.
 func checkKeptSomewhere(r *Result, in Input, f *facts, channel string) {
 	there, dead := map[string]bool{}, map[string]bool{}
 	for _, s := range f.stored(channel) {
 		there[s.Source+" "+s.ID] = true
 	}
+
 	kept, listed := keptBy(in.Attempts), deadBy(in)
 	for _, e := range in.Emitters {
 		if e.Channel != channel {
@@ -116,6 +127,7 @@ func checkKeptSomewhere(r *Result, in Input, f *facts, channel string) {
 			}
 		}
 	}
+
 	for k, e := range f.fates {
 		if k.channel == channel && e.ok > 0 && !there[k.source+" "+k.id] && !dead[e.position] {
 			r.Numbers["lost"]++
@@ -127,7 +139,7 @@ func checkKeptSomewhere(r *Result, in Input, f *facts, channel string) {
 func checkExpected(r *Result, f *facts, k key, s history.Seen, node string) {
 	e := f.fates[k]
 	switch {
-	case e == nil && f.holes: // its invocation may stand in what was cut off
+	case e == nil && f.holes: // its invocation may be in the truncated part
 		r.Numbers["of histories that were cut short"]++
 	case e == nil:
 		r.Numbers["unexpected"]++
@@ -138,6 +150,7 @@ func checkExpected(r *Result, f *facts, k key, s history.Seen, node string) {
 	case e.ok == 0:
 		r.Numbers["recovered"]++
 	}
+
 	if e != nil && e.sum != "" && e.sum != s.Sum {
 		r.Numbers["changed"]++
 		r.fail("changed: the data of %s %s on %s at %s is not what was sent", k.source, k.id, node, s.Position)
@@ -155,10 +168,12 @@ func checkPositions(in Input, f *facts) *Result {
 			r.fail("%s gives %s %s no position", where, k.source, k.id)
 			return
 		}
+
 		if was, ok := at[k]; ok && was != position {
 			r.fail("%s %s was at %s and is at %s (%s)", k.source, k.id, was, position, where)
 		}
 		at[k] = position
+
 		if holder[k.channel] == nil {
 			holder[k.channel] = map[string]key{}
 		}
@@ -167,9 +182,10 @@ func checkPositions(in Input, f *facts) *Result {
 		}
 		holder[k.channel][position] = k
 	}
+
 	for _, p := range f.pairs {
 		if p.invoke == nil || p.complete == nil || p.complete.Type != history.OK || p.invoke.F == history.Resend {
-			continue // an id that is sent again after its window has another position by right
+			continue // an id that is resent after its window rightly gets a new position
 		}
 		for i, a := range p.complete.Acks {
 			if i < len(p.invoke.IDs) && a.ID != "" && a.ID != p.invoke.IDs[i] {
@@ -180,16 +196,18 @@ func checkPositions(in Input, f *facts) *Result {
 			}
 		}
 	}
+
 	for _, channel := range in.Expect.Channels {
 		for _, node := range sortedKeys(f.final[channel]) {
-			rising(r, channel, node, f.final[channel][node])
+			checkIncreasing(r, channel, node, f.final[channel][node])
 			for _, s := range f.final[channel][node] {
 				note(key{channel, s.Source, s.ID}, s.Position, "final read of "+node)
 			}
 		}
+
 		finals := f.shown(channel)
 		for _, reader := range sortedKeys(f.live[channel]) {
-			rising(r, channel, reader, f.live[channel][reader])
+			checkIncreasing(r, channel, reader, f.live[channel][reader])
 			for _, s := range f.live[channel][reader] {
 				note(key{channel, s.Source, s.ID}, s.Position, "tail by "+reader)
 				index, _ := splitPosition(s.Position)
@@ -202,21 +220,23 @@ func checkPositions(in Input, f *facts) *Result {
 					r.fail("%s %s at %s was shown to %s otherwise than at the end", s.Source, s.ID, s.Position, reader)
 				}
 			}
-			passedOver(r, f, channel, reader, finals)
+			checkNoneSkipped(r, f, channel, reader, finals)
 		}
 	}
+
 	r.Numbers["events"] = int64(len(at))
 	return r
 }
 
-// passedOver fails the check if a reader's pages skipped an event.
-func passedOver(r *Result, f *facts, channel, reader string, finals map[string]history.Seen) {
+// checkNoneSkipped fails the check if a reader's pages skipped an event.
+func checkNoneSkipped(r *Result, f *facts, channel, reader string, finals map[string]history.Seen) {
 	last := ""
 	seen := map[string]bool{}
 	for _, s := range f.live[channel][reader] {
 		seen[s.Position] = true
 		last = s.Position
 	}
+
 	for _, position := range sortedKeys(finals) {
 		if index, _ := splitPosition(position); index >= f.horizon && !seen[position] && comparePositions(position, last) < 0 {
 			r.fail("%s at %s of channel %s was not shown to %s, which was shown %s", finals[position].ID, position, channel, reader, last)
@@ -224,7 +244,7 @@ func passedOver(r *Result, f *facts, channel, reader string, finals map[string]h
 	}
 }
 
-func rising(r *Result, channel, who string, seen []history.Seen) {
+func checkIncreasing(r *Result, channel, who string, seen []history.Seen) {
 	for i := 1; i < len(seen); i++ {
 		if comparePositions(seen[i-1].Position, seen[i].Position) >= 0 {
 			r.fail("%s of %s: %s is shown after %s", who, channel, seen[i].Position, seen[i-1].Position)
@@ -232,8 +252,8 @@ func rising(r *Result, channel, who string, seen []history.Seen) {
 	}
 }
 
-// checkDivergence: all nodes show the same events at the same positions, from the highest of their first
-// readable indexes.
+// checkDivergence verifies that all nodes return the same events at the same positions, starting at the first position that
+// all of them still have.
 func checkDivergence(in Input, f *facts) *Result {
 	r := newResult("divergence")
 	if in.Expect.Bucket {
@@ -242,6 +262,7 @@ func checkDivergence(in Input, f *facts) *Result {
 	if in.Expect.Swarm && in.Expect.MinFinalRead == 1 {
 		return r.leaveOut("the cluster has one node")
 	}
+
 	compared := 0
 	for _, channel := range in.Expect.Channels {
 		nodes := sortedKeys(f.final[channel])
@@ -249,22 +270,27 @@ func checkDivergence(in Input, f *facts) *Result {
 			r.unknown("channel %s was read whole on %d nodes", channel, len(nodes))
 			continue
 		}
-		if f.trimmed { // the last events may have gone between two reads
-			if nodes = slices.DeleteFunc(nodes, func(n string) bool { return len(f.final[channel][n]) == 0 }); len(nodes) < 2 {
+
+		// The last events may have been deleted between two reads.
+		if f.trimmed {
+			nodes = slices.DeleteFunc(nodes, func(n string) bool { return len(f.final[channel][n]) == 0 })
+			if len(nodes) < 2 {
 				continue
 			}
 		}
+
 		start := ""
 		for _, n := range nodes {
 			if seen := f.final[channel][n]; len(seen) > 0 && (start == "" || comparePositions(seen[0].Position, start) > 0) {
 				start = seen[0].Position
 			}
 		}
-		// Only a node that returns 410 below some index may start later; such a one is the exception, so say
-		// how much was compared.
+
+		// A node that returns 410 for old indexes shortens the comparison, so record how much was compared.
 		reference := from(f.final[channel][nodes[0]], start)
 		r.Numbers["compared "+channel] = int64(len(reference))
 		compared += len(reference)
+
 		for _, n := range nodes[1:] {
 			other := from(f.final[channel][n], start)
 			if i, ok := firstDifference(reference, other); ok {
@@ -272,6 +298,7 @@ func checkDivergence(in Input, f *facts) *Result {
 			}
 		}
 	}
+
 	return r.compared(compared, f.trimmed, "all that was resolved was gone when it was read")
 }
 
@@ -302,8 +329,8 @@ func describe(a, b []history.Seen, i int) string {
 	return one(a) + " against " + one(b)
 }
 
-// checkWriterOrder: a writer has one request under way at a time, so its events stand in the log in the order
-// it wrote them.
+// checkWriterOrder verifies that each writer's events are in the log in the order written, which must hold because a writer
+// has only one request in flight.
 func checkWriterOrder(in Input, f *facts) *Result {
 	r := newResult("writer order")
 	for _, channel := range in.Expect.Channels {
@@ -313,6 +340,7 @@ func checkWriterOrder(in Input, f *facts) *Result {
 			if !ok {
 				continue
 			}
+
 			stream := s.Source + " " + s.ID[:len(s.ID)-len(digits(s.ID))]
 			if n <= last[stream] {
 				r.fail("channel %s: %s stands after number %d of the same writer", channel, s.ID, last[stream])

@@ -16,7 +16,7 @@ func Tolerance(d time.Duration) time.Duration { return max(d/100, time.Second) }
 func Forgotten(window time.Duration) time.Duration { return window + window/16 + Tolerance(window) }
 
 // behind returns how far the cluster's time may fall behind, beyond the tolerance. A standby takes it from a heartbeat,
-// which is as old as one PUT and one GET of a slow bucket (DESIGN 4.15). Nothing may make it run ahead.
+// which is as old as one PUT and one GET of a slow bucket (docs/internals/design.md#time). Nothing may make it run ahead.
 func behind(in Input) time.Duration {
 	if in.Expect.Bucket {
 		return 8 * time.Second
@@ -24,14 +24,14 @@ func behind(in Input) time.Duration {
 	return 0
 }
 
-// untimed is why the checks of time have nothing to say in most runs.
+// untimed explains why the timing checks are left out of most runs.
 const untimed = "no window and no budget ends during such a run"
 
-// round returns a time since the start of the run for people.
+// round rounds a time since the start of the run for display.
 func round(nanos int64) time.Duration { return time.Duration(nanos).Round(10 * time.Millisecond) }
 
-// resends returns the responses about each id of the timed channel, in the order of the requests. One that is
-// not known, or still open, is among them.
+// resends returns the requests for each id of the timed channel, in order. It includes those that are unfinished or have an
+// unknown outcome.
 func resends(f *facts) map[string][]pair {
 	byID := map[string][]pair{}
 	for _, p := range f.pairs {
@@ -52,10 +52,13 @@ func checkWindows(in Input, f *facts) *Result {
 	if in.Expect.WindowNanos == 0 {
 		return r.leaveOut(untimed)
 	}
+
 	byID := resends(f)
 	for _, id := range sortedKeys(byID) {
 		checkWindow(r, time.Duration(in.Expect.WindowNanos), behind(in), id, byID[id])
 	}
+
+	// If no duplicate came just before the end of its window, a pass becomes UNKNOWN.
 	return r.compared(int(r.Numbers["duplicates just before the end"]), false, "")
 }
 
@@ -65,13 +68,15 @@ func checkWindow(r *Result, window, behind time.Duration, id string, responses [
 	for _, p := range responses {
 		if p.complete == nil || p.complete.Type == history.Info {
 			underWay = true // a node goes on with a request whose connection has broken
-			// It may have been taken, unless the window was still open.
+
+			// The event may have been accepted, unless the window was still open.
 			unclear = unclear || first == nil || p.complete == nil || time.Duration(p.complete.T-first.invoke.T) > window-Tolerance(window)
 			continue
 		}
 		if p.complete.Type != history.OK || len(p.complete.Acks) != 1 {
 			continue
 		}
+
 		ack := p.complete.Acks[0]
 		isNew := ack.DuplicateOf == ""
 		if first == nil || unclear {
@@ -80,6 +85,7 @@ func checkWindow(r *Result, window, behind time.Duration, id string, responses [
 			}
 			continue
 		}
+
 		was := first.complete.Acks[0].Position
 		longest, shortest := time.Duration(p.complete.T-first.invoke.T), time.Duration(p.invoke.T-first.complete.T)
 		switch {
@@ -98,6 +104,7 @@ func checkWindow(r *Result, window, behind time.Duration, id string, responses [
 		case isNew:
 			r.Numbers["taken anew after the end"]++
 		}
+
 		if isNew {
 			first = &p
 		}
@@ -111,8 +118,8 @@ type stamped struct {
 	stamp    int64
 }
 
-// checkClusterTime: the instants on the log's entries are as far apart as the requests that made them, over
-// every change of leader and outage, and none is of 1970.
+// checkClusterTime verifies that the timestamps of log entries are as far apart as the requests that created them, across
+// all leader changes and outages. It also catches a clock that starts in 1970.
 func checkClusterTime(in Input, f *facts) *Result {
 	r := newResult("cluster time")
 	if in.Expect.WindowNanos == 0 {
@@ -121,11 +128,13 @@ func checkClusterTime(in Input, f *facts) *Result {
 	if in.Expect.Reachable {
 		return r.leaveOut(outOfReach)
 	}
+
 	writes := stampedWrites(in, f)
 	r.Numbers["instants"] = int64(len(writes))
 	if len(writes) > 0 && time.Unix(0, writes[0].stamp).UTC().Year() < 2000 {
 		r.fail("the cluster's time is %v at entry %d", time.Unix(0, writes[0].stamp).UTC(), writes[0].index)
 	}
+
 	for i, base := 1, 0; i < len(writes); i++ {
 		a, b := writes[base], writes[i]
 		passed := time.Duration(b.stamp - a.stamp)
@@ -133,21 +142,25 @@ func checkClusterTime(in Input, f *facts) *Result {
 		bound := Tolerance(most)
 		off := max(passed-most, least-passed-behind(in), 0)
 		r.Numbers["most off, ms"] = max(r.Numbers["most off, ms"], off.Milliseconds())
+
 		if off > bound {
 			r.fail("the cluster's time went on by %v from entry %d to %d, while %v passed (%v to %v of the run)",
 				passed.Round(time.Millisecond), a.index, b.index, most.Round(time.Millisecond), round(a.from), round(b.to))
-			base = i // each jump is told once
+			base = i // report each jump only once
 		}
 	}
+
+	// If there were no timestamps to compare, a pass becomes UNKNOWN.
 	return r.compared(len(writes), false, "")
 }
 
-// stampedWrites are in the order of the log.
+// stampedWrites returns the acknowledged writes in log order.
 func stampedWrites(in Input, f *facts) (all []stamped) {
 	stamps := map[uint64]int64{}
 	for _, e := range oracle.Union(in.Logs, committedIndex(in.Observations)) {
 		stamps[e.Index] = e.Stamp
 	}
+
 	for _, p := range f.pairs {
 		if p.invoke == nil || p.complete == nil || p.complete.Type != history.OK || len(p.complete.Acks) == 0 {
 			continue
@@ -158,6 +171,7 @@ func stampedWrites(in Input, f *facts) (all []stamped) {
 			all = append(all, stamped{index, p.invoke.T, p.complete.T, stamp})
 		}
 	}
+
 	slices.SortFunc(all, func(a, b stamped) int { return cmp.Compare(a.index, b.index) })
 	return all
 }

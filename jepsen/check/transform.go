@@ -34,6 +34,7 @@ func checkTransforms(in Input, f *facts) *Result {
 		if !judged {
 			continue
 		}
+
 		at := in.since(a.At)
 		for _, event := range a.Events {
 			// An owner finishes its attempts under the earlier spec. One that suffers from a fault may not know the new one.
@@ -45,11 +46,13 @@ func checkTransforms(in Input, f *facts) *Result {
 				r.fail("%s got %s without %v at %v, which none of its transforms of that time gives", e.Name, event, a.Lacks[event], round(at))
 			}
 		}
+
 		if e.transforms() {
 			r.Numbers["events"] += int64(len(a.Events))
 			checkKeptBatch(r, in, f, e, a, kept)
 		}
 	}
+
 	return r.compared(int(r.Numbers["events"]), true, "no emitter of the workload has a transform")
 }
 
@@ -66,10 +69,12 @@ func checkKeptBatch(r *Result, in Input, f *facts, e EmitterInfo, a destination.
 	if e.Kind != "webhook" || !a.Kept || in.mayBeCopy(a) {
 		return
 	}
+
 	name := e.Name + " " + a.WebhookID
 	if kept[name] == nil {
 		kept[name] = a.Events
 	}
+
 	for _, event := range a.Events {
 		if v := f.fateOf(e.Channel, event); v != nil && v.trait.Garbled && !slices.Contains(kept[name], event) {
 			r.fail("%s got %s under the id %s, which it had kept without that event", e.Name, event, a.WebhookID)

@@ -16,6 +16,7 @@ func activations(faults []history.Fault) (begun, confirmed map[string]int) {
 	}
 	phases := map[act]map[string]bool{}
 	confirmed, begun = map[string]int{}, map[string]int{}
+
 	for _, f := range faults {
 		if f.ID == 0 {
 			if f.Phase == history.Confirmed {
@@ -23,12 +24,14 @@ func activations(faults []history.Fault) (begun, confirmed map[string]int) {
 			}
 			continue
 		}
+
 		k := act{f.Kind, f.ID}
 		if phases[k] == nil {
 			phases[k] = map[string]bool{}
 		}
 		phases[k][f.Phase] = true
 	}
+
 	for k, seen := range phases {
 		if seen[history.Begin] && !seen[history.Skipped] {
 			begun[k.kind]++
@@ -37,13 +40,14 @@ func activations(faults []history.Fault) (begun, confirmed map[string]int) {
 			confirmed[k.kind]++
 		}
 	}
+
 	return begun, confirmed
 }
 
 const vacuityName = "enough happened"
 
-// minSpread is in how many tenths of the run something must have been acknowledged. Faults that stop all
-// writes take half of the time at most.
+// minSpread is the number of tenths of the run that must contain an acknowledgement. Faults that stop all writes last for
+// at most half of the run.
 const minSpread = 5
 
 // outlastWriters are the operations that go on after the writers have been stopped. A queue's workers go on until it is
@@ -58,19 +62,22 @@ var outlastWriters = []string{
 func spread(f *facts) int {
 	var from, to int64
 	for _, op := range f.ops {
-		if op.Type == history.Invoke && (op.F == history.Write || op.F == history.WriteOffset) && (from == 0 || op.T < from) {
+		beginsWrite := op.Type == history.Invoke && (op.F == history.Write || op.F == history.WriteOffset)
+		if beginsWrite && (from == 0 || op.T < from) {
 			from = op.T
 		}
 		if !slices.Contains(outlastWriters, op.F) {
 			to = max(to, op.T)
 		}
 	}
+
 	var tenths [10]bool
 	for _, e := range f.fates {
 		if e.ok > 0 && to > from {
 			tenths[min(9, max(0, (e.ackedAt-from)*10/(to-from)))] = true
 		}
 	}
+
 	n := 0
 	for _, t := range tenths {
 		if t {
@@ -89,15 +96,20 @@ func checkVacuity(in Input, f *facts) *Result {
 			acks++
 		}
 	}
+
 	if parts := spread(f); acks >= 10 && parts < minSpread {
 		r.fail("events were acknowledged in %d of 10 parts of the run, want %d: the writers stood still", parts, minSpread)
 	}
+
 	begun, confirmed := activations(in.Faults)
 	total := 0
 	for _, n := range confirmed {
 		total += n
 	}
-	r.Numbers["acked events"], r.Numbers["confirmed faults"] = int64(acks), int64(total)
+
+	r.Numbers["acked events"] = int64(acks)
+	r.Numbers["confirmed faults"] = int64(total)
+
 	if acks < max(1, in.Expect.MinAcks) {
 		r.fail("%d events were acknowledged, want at least %d", acks, max(1, in.Expect.MinAcks))
 	}
@@ -107,6 +119,7 @@ func checkVacuity(in Input, f *facts) *Result {
 	if total < max(1, in.Expect.MinFaults) {
 		r.fail("%d faults were confirmed, want at least %d", total, max(1, in.Expect.MinFaults))
 	}
+
 	for _, kind := range in.Expect.Kinds {
 		r.Numbers["confirmed "+kind] = int64(confirmed[kind])
 		if confirmed[kind] == 0 {
@@ -116,6 +129,7 @@ func checkVacuity(in Input, f *facts) *Result {
 			r.fail("fault kind %s: %d of %d activations were confirmed, want half", kind, confirmed[kind], begun[kind])
 		}
 	}
+
 	if len(in.Expect.Channels) == 0 {
 		r.fail("no channel had writers")
 	}
@@ -124,5 +138,6 @@ func checkVacuity(in Input, f *facts) *Result {
 			r.fail("channel %s: %s", channel, fmt.Sprintf("nothing was read at the end on any of %d nodes", len(f.final[channel])))
 		}
 	}
+
 	return r
 }

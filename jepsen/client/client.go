@@ -21,7 +21,7 @@ import (
 	"time"
 )
 
-// Outcome of one request.
+// Outcome says whether a request took effect.
 type Outcome int
 
 // The outcomes. The zero value is Unknown, so that a forgotten case never counts as done.
@@ -55,11 +55,15 @@ func NewDial(node, base string, timeout time.Duration, dial func(ctx context.Con
 		MaxIdleConnsPerHost: 16,
 		IdleConnTimeout:     10 * time.Second,
 	}
-	return &Client{Node: node, Base: base, http: &http.Client{
-		Transport:     transport,
-		Timeout:       timeout,
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-	}}
+	return &Client{
+		Node: node,
+		Base: base,
+		http: &http.Client{
+			Transport:     transport,
+			Timeout:       timeout,
+			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+		},
+	}
 }
 
 // Response is the result of a request.
@@ -87,6 +91,7 @@ func (c *Client) DoWith(ctx context.Context, method, path string, query url.Valu
 	if len(query) > 0 {
 		u += "?" + query.Encode()
 	}
+
 	req, err := http.NewRequestWithContext(ctx, method, u, bytes.NewReader(body))
 	if err != nil {
 		return Response{Outcome: NotDone, Err: err}
@@ -95,16 +100,19 @@ func (c *Client) DoWith(ctx context.Context, method, path string, query url.Valu
 	if c.Token != "" {
 		req.Header.Set("Authorization", "Bearer "+c.Token)
 	}
+
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return Response{Outcome: ofError(err), Err: err}
 	}
 	defer resp.Body.Close()
+
 	response := Response{Status: resp.StatusCode, Header: resp.Header}
 	response.Body, response.Err = io.ReadAll(io.LimitReader(resp.Body, maxBody))
 	if response.Err != nil {
-		return response // the status said something, but the response did not arrive whole: unknown
+		return response // an incomplete response is Unknown, whatever its status
 	}
+
 	response.Outcome, response.Problem = ofStatus(resp.StatusCode, response.Body)
 	return response
 }
@@ -118,8 +126,8 @@ func ofError(err error) Outcome {
 	return Unknown
 }
 
-// ofStatus places a whole response. 504 is the product's "unknown outcome"; any other 5xx without a problem
-// type that says "certainly not" is unknown as well.
+// ofStatus classifies a complete response, and returns its problem type. A 5xx is unknown unless its problem type rules out
+// a commit. The server itself reports an unknown outcome as 504.
 func ofStatus(status int, body []byte) (Outcome, string) {
 	problem := ""
 	if status >= 400 {
@@ -130,6 +138,7 @@ func ofStatus(status int, body []byte) (Outcome, string) {
 			problem = p.Type[strings.LastIndexAny(p.Type, ":/")+1:]
 		}
 	}
+
 	switch {
 	case status >= 200 && status < 300:
 		return Done, problem

@@ -134,6 +134,7 @@ func (c *Client) AllDeadLetters(ctx context.Context, query url.Values) (all []De
 		if err := c.GetJSON(ctx, "/v1/dlq", query, &page); err != nil {
 			return nil, err
 		}
+
 		all = append(all, page.DeadLetters...)
 		if page.Next == "" {
 			return all, nil
@@ -147,7 +148,7 @@ func (c *Client) Ready(ctx context.Context) bool {
 	return c.Do(ctx, http.MethodGet, "/readyz", nil, "", nil).Outcome == Done
 }
 
-// ReadOffset reads a source offset, linearizably; nil is "none".
+// ReadOffset does a linearizable read of a source offset. It returns nil if there is none.
 func (c *Client) ReadOffset(ctx context.Context, channel, source, partition string) (*history.Offset, Response) {
 	path := "/v1/channels/" + channel + "/offsets/" + url.PathEscape(source) + "/" + url.PathEscape(partition)
 	a := c.Do(ctx, http.MethodGet, path, nil, "", nil)
@@ -158,6 +159,7 @@ func (c *Client) ReadOffset(ctx context.Context, channel, source, partition stri
 	if a.Outcome != Done {
 		return nil, a
 	}
+
 	var o history.Offset
 	if err := json.Unmarshal(a.Body, &o); err != nil {
 		a.Outcome, a.Err = Unknown, err
@@ -172,6 +174,7 @@ func (c *Client) Tail(ctx context.Context, channel, from string, limit int, wait
 	if wait > 0 {
 		q.Set("wait", wait.String())
 	}
+
 	a := c.Do(ctx, http.MethodGet, "/v1/channels/"+channel+"/events", q, "", nil)
 	if a.Status == http.StatusGone {
 		var gone struct {
@@ -183,6 +186,7 @@ func (c *Client) Tail(ctx context.Context, channel, from string, limit int, wait
 	if a.Outcome != Done {
 		return Page{}, a
 	}
+
 	page := Page{Next: a.Header.Get("Penstock-Next")}
 	for i, line := range strings.Split(strings.TrimSuffix(string(a.Body), "\n"), "\n") {
 		if line == "" {
@@ -214,7 +218,10 @@ func parseSeen(line []byte) (history.Seen, error) {
 		return history.Seen{}, fmt.Errorf("event %s has no penstockindex and penstockordinal", e.ID)
 	}
 	return history.Seen{
-		Source: e.Source, ID: e.ID, Key: e.Subject, Sum: Sum(e.Data),
+		Source:   e.Source,
+		ID:       e.ID,
+		Key:      e.Subject,
+		Sum:      Sum(e.Data),
 		Position: fmt.Sprintf("%d.%d", *e.Index, *e.Ordinal),
 	}, nil
 }

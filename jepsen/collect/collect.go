@@ -22,6 +22,7 @@ func Files(final *check.Final, fsys vfs.FS, node, emitter, dir string) error {
 		if strings.HasPrefix(name, ".") {
 			return // a temporary file of an attempt that was cut off
 		}
+
 		out := check.FileOut{Node: node, Emitter: emitter, Name: name, Sum: client.Sum(data)}
 		for line := range bytes.SplitSeq(bytes.TrimSuffix(data, []byte("\n")), []byte("\n")) {
 			var e struct {
@@ -29,21 +30,26 @@ func Files(final *check.Final, fsys vfs.FS, node, emitter, dir string) error {
 				Data       json.RawMessage
 			}
 			if err := json.Unmarshal(line, &e); err != nil {
-				out.Events, out.Sums = append(out.Events, fmt.Sprintf("unreadable line %.60q", line)), append(out.Sums, "")
+				out.Events = append(out.Events, fmt.Sprintf("unreadable line %.60q", line))
+				out.Sums = append(out.Sums, "")
 				continue
 			}
-			out.Events, out.Sums = append(out.Events, e.Source+" "+e.ID), append(out.Sums, client.Sum(e.Data))
+			out.Events = append(out.Events, e.Source+" "+e.ID)
+			out.Sums = append(out.Sums, client.Sum(e.Data))
 		}
+
 		final.Files = append(final.Files, out)
 	})
 }
 
-// DeadLetters adds the lines of one node's dead-letter volume to final. A line without its end is torn, wherever it stands.
+// DeadLetters adds the lines of one node's dead-letter volume to final. An incomplete line is marked as torn, wherever it
+// is in the file.
 func DeadLetters(final *check.Final, fsys vfs.FS, node, dir string) error {
 	return walk(fsys, dir, func(name string, data []byte) {
 		if !strings.Contains(name, "jsonl") {
 			return
 		}
+
 		for text := range bytes.Lines(data) {
 			d := check.DeadRecord{Node: node, File: name}
 			var line struct {
@@ -56,6 +62,7 @@ func DeadLetters(final *check.Final, fsys vfs.FS, node, dir string) error {
 			} else if line.Event.ID == "" {
 				continue // a header line
 			}
+
 			d.ID = line.ID
 			d.Emitter = line.Emitter
 			d.Event = line.Event.Source + " " + line.Event.ID
@@ -71,6 +78,7 @@ func walk(fsys vfs.FS, dir string, visit func(name string, data []byte)) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+
 	for _, e := range entries {
 		path := filepath.Join(dir, e.Name())
 		if e.IsDir() {

@@ -18,11 +18,12 @@ import (
 // WorkRoot returns where runs keep images and mounts.
 func WorkRoot() string { return filepath.Join(os.TempDir(), "penstock-jepsen-work") }
 
-// Lock makes sure that one harness works on this machine at a time. The lock goes with the process.
+// Lock ensures that only one harness runs on this machine. The lock is also released when the process exits.
 func Lock() (unlock func(), err error) {
 	if err := os.MkdirAll(WorkRoot(), 0o755); err != nil {
 		return nil, err
 	}
+
 	f, err := os.OpenFile(filepath.Join(WorkRoot(), "lock"), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, err
@@ -31,6 +32,7 @@ func Lock() (unlock func(), err error) {
 		f.Close()
 		return nil, fmt.Errorf("another jepsen run is active on this machine (%s is locked)", f.Name())
 	}
+
 	return func() { f.Close() }, nil
 }
 
@@ -43,6 +45,7 @@ func Leftovers(ctx context.Context) ([]string, error) {
 	for i := range left {
 		left[i] = "namespace " + left[i]
 	}
+
 	mounts, err := mountsBelow(WorkRoot())
 	if err != nil {
 		return nil, err
@@ -50,6 +53,7 @@ func Leftovers(ctx context.Context) ([]string, error) {
 	for _, m := range mounts {
 		left = append(left, "mount "+m)
 	}
+
 	loops, err := loops(ctx)
 	if err != nil {
 		return nil, err
@@ -57,6 +61,7 @@ func Leftovers(ctx context.Context) ([]string, error) {
 	for _, l := range loops {
 		left = append(left, "loop device "+l.name)
 	}
+
 	return left, nil
 }
 
@@ -65,64 +70,71 @@ func Leftovers(ctx context.Context) ([]string, error) {
 func Clean(ctx context.Context) ([]string, error) {
 	var removed []string
 	var errs []error
-	did := func(what string, err error) {
+	record := func(what string, err error) {
 		if err != nil {
 			errs = append(errs, err)
 			return
 		}
 		removed = append(removed, what)
 	}
+
 	spaces, err := namespaces(ctx)
 	if err != nil {
 		return nil, err
 	}
 	for _, ns := range spaces {
-		killInside(ctx, ns, did)
+		killInside(ctx, ns, record)
 	}
+
 	mounts, err := mountsBelow(WorkRoot())
 	errs = append(errs, err)
 	for _, m := range mounts {
 		_, err := tool(ctx, "umount", m)
-		did("mount "+m, err)
+		record("mount "+m, err)
 	}
+
 	devices, err := loops(ctx)
 	errs = append(errs, err)
 	for _, l := range devices {
 		_, err := tool(ctx, "losetup", "--detach", l.name)
-		did("loop device "+l.name, err)
+		record("loop device "+l.name, err)
 		if err == nil && l.elsewhere() {
-			did("image "+l.image, l.removeImage())
+			record("image "+l.image, l.removeImage())
 		}
 	}
+
 	for _, ns := range spaces {
 		_, err := tool(ctx, "ip", "netns", "del", ns)
-		did("namespace "+ns, err)
+		record("namespace "+ns, err)
 	}
+
 	entries, err := os.ReadDir(WorkRoot())
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		errs = append(errs, err)
 	}
 	for _, e := range entries {
-		if e.IsDir() && len(errs) == 0 { // with a mount still there, nothing below the root is safe to remove
+		if e.IsDir() && errors.Join(errs...) == nil { // with a mount still there, nothing below the root is safe to remove
 			path := filepath.Join(WorkRoot(), e.Name())
-			did("directory "+path, os.RemoveAll(path))
+			record("directory "+path, os.RemoveAll(path))
 		}
 	}
+
 	return removed, errors.Join(errs...)
 }
 
 // killInside ends the processes of one of our namespaces, each by its id.
-func killInside(ctx context.Context, namespace string, did func(string, error)) {
+func killInside(ctx context.Context, namespace string, record func(string, error)) {
 	out, err := tool(ctx, "ip", "netns", "pids", namespace)
 	if err != nil {
 		return
 	}
+
 	for _, field := range strings.Fields(out) {
 		pid, err := strconv.Atoi(field)
 		if err != nil || pid == os.Getpid() {
 			continue
 		}
-		did(fmt.Sprintf("process %d of %s", pid, namespace), syscall.Kill(pid, syscall.SIGKILL))
+		record(fmt.Sprintf("process %d of %s", pid, namespace), syscall.Kill(pid, syscall.SIGKILL))
 	}
 }
 
@@ -132,6 +144,7 @@ func mountsBelow(dir string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var found []string
 	for _, line := range strings.Split(string(info), "\n") {
 		fields := strings.Fields(line)
@@ -139,6 +152,7 @@ func mountsBelow(dir string) ([]string, error) {
 			found = append(found, fields[4])
 		}
 	}
+
 	sort.Sort(sort.Reverse(sort.StringSlice(found)))
 	return found, nil
 }
@@ -152,8 +166,8 @@ const imagesDir = "penstock-jepsen-images"
 // ImagesOf returns the directory below dir for a run's volume images.
 func ImagesOf(dir, run string) string { return filepath.Join(dir, imagesDir, run) }
 
-// elsewhere reports whether the image lies where ImagesOf says, maybe in memory. Its device is all that knows
-// of it.
+// elsewhere reports whether the image is in a directory from ImagesOf. Such an image can only be found through its loop
+// device.
 func (l loop) elsewhere() bool {
 	return filepath.Base(filepath.Dir(filepath.Dir(l.image))) == imagesDir
 }
@@ -162,7 +176,7 @@ func (l loop) removeImage() error {
 	if err := os.Remove(l.image); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	_ = os.Remove(filepath.Dir(l.image)) // the last one takes the run's directory with it
+	_ = os.Remove(filepath.Dir(l.image)) // succeeds only after the last image
 	return nil
 }
 
@@ -175,16 +189,18 @@ func loops(ctx context.Context) ([]loop, error) {
 	if strings.TrimSpace(out) == "" {
 		return nil, nil
 	}
+
 	var list struct {
 		Loops []struct {
 			Name string `json:"name"`
 			Back string `json:"back-file"`
-			Gone bool   `json:"autoclear"` // given back already; the kernel keeps it for a copy of its mount somewhere
+			Gone bool   `json:"autoclear"` // already detached, but still mounted in some namespace
 		} `json:"loopdevices"`
 	}
 	if err := json.Unmarshal([]byte(out), &list); err != nil {
 		return nil, fmt.Errorf("losetup --json: %w", err)
 	}
+
 	var found []loop
 	for _, l := range list.Loops {
 		one := loop{l.Name, strings.TrimSuffix(l.Back, " (deleted)")}

@@ -14,22 +14,25 @@ import (
 
 // Options describes the cluster of one run.
 type Options struct {
-	Run        string   // short name, part of every resource's name
-	WorkDir    string   // images, mounts; nothing of it survives Close
-	LogDir     string   // node logs and configurations; kept
-	Binary     string   // the penstock binary
-	Nodes      int      // 3 to 7
-	FS         string   // ext4, xfs, or mixed (odd nodes ext4, even nodes xfs)
-	DataBytes  int64    // size of a data volume
-	DLQBytes   int64    // size of a dead-letter volume
-	Env        []string // of every node, e.g. chaos mode
-	Extra      []string // further hosts on the bridge, e.g. destinations
-	ImageDir   string   // where the images lie; default WorkDir
-	WALMax     string   // wal.max_bytes, default 10GiB
-	Segment    string   // wal.segment_bytes, default 4MiB: small, so that rolls are frequent
-	Snapshot   string   // cluster.snapshot_bytes, default 4MiB: small, so that snapshots are frequent
-	Trailing   int      // cluster.trailing_entries, default 8192
-	ConfigTail string   // appended to each node's configuration file
+	Run     string // short name, part of every resource's name
+	WorkDir string // images, mounts; nothing of it survives Close
+	LogDir  string // node logs and configurations; kept
+	Binary  string // the penstock binary
+	Nodes   int    // 3 to 7
+
+	FS        string   // ext4, xfs, or mixed (odd nodes ext4, even nodes xfs)
+	DataBytes int64    // size of a data volume
+	DLQBytes  int64    // size of a dead-letter volume
+	Env       []string // of every node, e.g. chaos mode
+	Extra     []string // further hosts on the bridge, e.g. destinations
+	ImageDir  string   // where the images lie; default WorkDir
+
+	WALMax     string // wal.max_bytes, default 10GiB
+	Segment    string // wal.segment_bytes, default 4MiB: small, so that rolls are frequent
+	Snapshot   string // cluster.snapshot_bytes, default 4MiB: small, so that snapshots are frequent
+	Trailing   int    // cluster.trailing_entries, default 8192
+	ConfigTail string // appended to each node's configuration file
+
 	// Clocks optionally sets the initial wall-clock offset of each node, in the order n1..nN.
 	Clocks []time.Duration
 	// Exited is called whenever a node's process exits. expected means that an injected fault explains it.
@@ -42,10 +45,11 @@ type Node struct {
 	ID, Host, Addr string
 	Data, DLQ      *Volume
 	Process        *Process
-	Clock          *WallClock // nil: it has the machine's
-	config         NodeConfig
-	generation     int
-	allowed        allowances
+	Clock          *WallClock // nil if the node uses the machine's clock
+
+	config     NodeConfig
+	generation int
+	allowed    allowances
 }
 
 // URL returns the base of the node's HTTP routes.
@@ -73,6 +77,7 @@ func Open(ctx context.Context, o Options) (*Cluster, error) {
 	if o.Nodes < 1 || o.Nodes > 7 {
 		return nil, fmt.Errorf("cluster of %d nodes: want 1 to 7", o.Nodes)
 	}
+
 	if o.ImageDir == "" {
 		o.ImageDir = filepath.Join(o.WorkDir, "images")
 	}
@@ -80,11 +85,15 @@ func Open(ctx context.Context, o Options) (*Cluster, error) {
 	o.Segment = cmp.Or(o.Segment, "4MiB")
 	o.Snapshot = cmp.Or(o.Snapshot, "4MiB")
 	o.Trailing = cmp.Or(o.Trailing, 8192)
-	if left, err := Leftovers(ctx); err != nil {
+
+	left, err := Leftovers(ctx)
+	if err != nil {
 		return nil, err
-	} else if len(left) > 0 {
+	}
+	if len(left) > 0 {
 		return nil, fmt.Errorf("leftovers of an earlier run: %v; remove them with `go run ./jepsen clean`", left)
 	}
+
 	c := &Cluster{Options: o, extra: map[string]string{}}
 	if err := c.lay(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("lay cluster: %w", err), c.Close(context.WithoutCancel(ctx)))
@@ -92,6 +101,7 @@ func Open(ctx context.Context, o Options) (*Cluster, error) {
 	return c, nil
 }
 
+// lay creates the cluster's network, hosts, gossip key and nodes.
 func (c *Cluster) lay(ctx context.Context) error {
 	network, err := NewNetwork(ctx, c.Options.Run)
 	if err != nil {
@@ -99,6 +109,7 @@ func (c *Cluster) lay(ctx context.Context) error {
 	}
 	c.Net = network
 	c.removes = append(c.removes, network.Close)
+
 	var seeds []string
 	for i := 1; i <= c.Options.Nodes; i++ {
 		addr, err := network.AddHost(ctx, fmt.Sprintf("n%d", i), 10+i)
@@ -107,16 +118,19 @@ func (c *Cluster) lay(ctx context.Context) error {
 		}
 		seeds = append(seeds, addr)
 	}
+
 	for i, host := range c.Options.Extra {
 		if c.extra[host], err = network.AddHost(ctx, host, 101+i); err != nil {
 			return err
 		}
 	}
+
 	if err := makeGossipKey(c.gossipKey()); err != nil {
 		return err
 	}
+
 	for i := 1; i <= c.Options.Nodes; i++ {
-		node, err := c.layNode(ctx, i, seeds)
+		node, err := c.createNode(ctx, i, seeds)
 		if err != nil {
 			return err
 		}
@@ -127,16 +141,18 @@ func (c *Cluster) lay(ctx context.Context) error {
 
 func (c *Cluster) gossipKey() string { return filepath.Join(c.Options.WorkDir, "gossip.key") }
 
-func (c *Cluster) layNode(ctx context.Context, i int, seeds []string) (*Node, error) {
+func (c *Cluster) createNode(ctx context.Context, i int, seeds []string) (*Node, error) {
 	host := fmt.Sprintf("n%d", i)
 	fs := c.Options.FS
 	if fs == "mixed" {
 		fs = []string{"xfs", "ext4"}[i%2]
 	}
+
 	n := &Node{ID: host, Host: host, Addr: c.Net.Addr(host)}
 	if i <= len(c.Options.Clocks) {
 		n.Clock = NewWallClock(c.Options.Binary, c.Options.Clocks[i-1])
 	}
+
 	var err error
 	if n.Data, err = c.volume(ctx, host+"-data", fs, c.Options.DataBytes); err != nil {
 		return nil, err
@@ -144,9 +160,19 @@ func (c *Cluster) layNode(ctx context.Context, i int, seeds []string) (*Node, er
 	if n.DLQ, err = c.volume(ctx, host+"-dlq", fs, c.Options.DLQBytes); err != nil {
 		return nil, err
 	}
+
 	n.config = NodeConfig{
-		ID: n.ID, Addr: n.Addr, DataDir: n.DataDir(), DLQDir: n.DLQDir(), Seeds: seeds,
-		Cluster: "jepsen", GossipKey: c.gossipKey(), WALMaxBytes: c.Options.WALMax, SegmentBytes: c.Options.Segment, SnapshotBytes: c.Options.Snapshot, Trailing: c.Options.Trailing,
+		ID:            n.ID,
+		Addr:          n.Addr,
+		DataDir:       n.DataDir(),
+		DLQDir:        n.DLQDir(),
+		Seeds:         seeds,
+		Cluster:       "jepsen",
+		GossipKey:     c.gossipKey(),
+		WALMaxBytes:   c.Options.WALMax,
+		SegmentBytes:  c.Options.Segment,
+		SnapshotBytes: c.Options.Snapshot,
+		Trailing:      c.Options.Trailing,
 	}
 	return n, c.prepare(n)
 }
@@ -156,10 +182,12 @@ func (c *Cluster) volume(ctx context.Context, name, fs string, bytes int64) (*Vo
 	if fs == "xfs" {
 		bytes = max(bytes, 320<<20)
 	}
+
 	v, err := NewVolume(ctx, filepath.Join(c.Options.ImageDir, name+".img"), filepath.Join(c.Options.WorkDir, "mnt", name), fs, bytes)
 	if err != nil {
 		return nil, err
 	}
+
 	c.removes = append(c.removes, v.Close)
 	return v, nil
 }
@@ -171,10 +199,12 @@ func (c *Cluster) prepare(n *Node) error {
 			return err
 		}
 	}
+
 	path := filepath.Join(c.Options.LogDir, n.ID+".yaml")
 	if err := os.WriteFile(path, []byte(n.config.YAML()+c.Options.ConfigTail), 0o644); err != nil {
 		return err
 	}
+
 	n.Process = NewProcess(n.ID, c.Net.Namespace(n.Host), filepath.Join(c.Options.LogDir, n.ID+".log"),
 		c.Options.Env, []string{c.Options.Binary, "server", "--config", path})
 	n.Process.Clock = n.Clock
@@ -206,6 +236,7 @@ func (c *Cluster) StartAll() error {
 func (c *Cluster) PowerCut(ctx context.Context, n *Node, flag uint32) (Exit, error) {
 	defer n.Allow(ExitDiskFault)()
 	cutErr := errors.Join(n.Data.Shutdown(flag), n.DLQ.Shutdown(flag))
+
 	var exit Exit
 	if n.Process.Running() {
 		if _, err := n.Process.Kill(ctx); err != nil && !errors.Is(err, ErrNotRunning) {
@@ -215,6 +246,7 @@ func (c *Cluster) PowerCut(ctx context.Context, n *Node, flag uint32) (Exit, err
 	if last, ended := n.Process.LastExit(); ended {
 		exit = last // it may have seen the error and ended by itself before the kill
 	}
+
 	return exit, errors.Join(cutErr, n.Data.Unmount(ctx), n.DLQ.Unmount(ctx))
 }
 
@@ -236,6 +268,7 @@ func (c *Cluster) LoseDisk(ctx context.Context, n *Node) error {
 			return err
 		}
 	}
+
 	if err := n.Data.Unmount(ctx); err != nil {
 		return err
 	}
@@ -266,6 +299,7 @@ func (c *Cluster) StopAll(ctx context.Context, grace time.Duration) {
 			}
 		}()
 	}
+
 	for range c.nodes {
 		<-done
 	}
@@ -283,6 +317,7 @@ func (c *Cluster) CutAll(ctx context.Context) error {
 			errs[i] = errors.Join(errs[i], n.Data.Remount(ctx), n.DLQ.Remount(ctx))
 		})
 	}
+
 	wg.Wait()
 	return errors.Join(errs...)
 }
@@ -290,6 +325,7 @@ func (c *Cluster) CutAll(ctx context.Context) error {
 // Close kills every node and removes all resources in reverse order.
 func (c *Cluster) Close(ctx context.Context) error {
 	c.StopAll(ctx, 0)
+
 	var errs []error
 	for i := len(c.removes) - 1; i >= 0; i-- {
 		errs = append(errs, c.removes[i](ctx))

@@ -35,7 +35,7 @@ type Container struct {
 type Attachment struct {
 	Network string
 	Aliases []string
-	IP      string // only when the file gives it one; else the engine does
+	IP      string // set only if the Compose file fixes the address
 }
 
 const pauseTries = 5
@@ -43,7 +43,7 @@ const pauseTries = 5
 // containerWait bounds how long a container may take to show what was done to it.
 const containerWait = 15 * time.Second
 
-// inspected is what is read of `docker inspect`.
+// inspected is the part of the output of `docker inspect` that the harness uses.
 type inspected struct {
 	ID    string `json:"Id"`
 	State struct {
@@ -76,6 +76,7 @@ func FindCompose(ctx context.Context, project string) (*Compose, error) {
 	if len(ids) == 0 {
 		return nil, fmt.Errorf("no container belongs to a Compose project %q; `docker ps --format '{{.Label \"com.docker.compose.project\"}}'` lists the projects", project)
 	}
+
 	c := &Compose{Project: project}
 	for _, id := range ids {
 		in, err := inspect(ctx, id)
@@ -86,6 +87,7 @@ func FindCompose(ctx context.Context, project string) (*Compose, error) {
 			return nil, err
 		}
 	}
+
 	slices.SortFunc(c.Containers, func(a, b *Container) int { return strings.Compare(a.Name, b.Name) })
 	if len(c.Containers) < 3 {
 		return nil, fmt.Errorf("project %s: %d of its containers publish port %d, want 3 nodes or more, all running", project, len(c.Containers), PortHTTP)
@@ -93,22 +95,27 @@ func FindCompose(ctx context.Context, project string) (*Compose, error) {
 	return c, nil
 }
 
-// add takes a container in when it is a node.
+// add records a container if it is a node.
 func (c *Compose) add(in inspected) error {
 	published := in.NetworkSettings.Ports[fmt.Sprintf("%d/tcp", PortHTTP)]
 	if len(published) == 0 {
 		return nil
 	}
+
 	host := published[0].HostIP
 	if ip := net.ParseIP(host); ip == nil || ip.IsUnspecified() {
 		host = "127.0.0.1"
 	}
 	n := &Container{
-		Name: in.Config.Labels["com.docker.compose.service"], ID: in.ID, URL: "http://" + net.JoinHostPort(host, published[0].HostPort),
+		Name: in.Config.Labels["com.docker.compose.service"],
+		ID:   in.ID,
+		URL:  "http://" + net.JoinHostPort(host, published[0].HostPort),
 	}
+
 	if !in.State.Running || in.State.Paused || len(in.NetworkSettings.Networks) == 0 {
 		return fmt.Errorf("container of %s is %s, on %d networks: start from a project that is whole", n.Name, in.State.Status, len(in.NetworkSettings.Networks))
 	}
+
 	for name, at := range in.NetworkSettings.Networks {
 		a := Attachment{Network: name}
 		for _, alias := range at.Aliases {
@@ -122,6 +129,7 @@ func (c *Compose) add(in inspected) error {
 		n.Networks = append(n.Networks, a)
 		c.Gateway = cmp.Or(c.Gateway, at.Gateway)
 	}
+
 	c.Containers = append(c.Containers, n)
 	return nil
 }
@@ -131,6 +139,7 @@ func inspect(ctx context.Context, id string) (inspected, error) {
 	if err != nil {
 		return inspected{}, err
 	}
+
 	var list []inspected
 	if err := json.Unmarshal([]byte(out), &list); err != nil || len(list) != 1 {
 		return inspected{}, fmt.Errorf("docker inspect %s: %d containers: %w", id, len(list), err)
@@ -138,15 +147,17 @@ func inspect(ctx context.Context, id string) (inspected, error) {
 	return list[0], nil
 }
 
-// until looks at the container until it is as wanted, at most containerWait.
+// until polls the container until wanted returns true, for at most containerWait.
 func (n *Container) until(ctx context.Context, what string, wanted func(inspected) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, containerWait)
 	defer cancel()
+
 	for {
 		in, err := inspect(ctx, n.ID)
 		if err == nil && wanted(in) {
 			return nil
 		}
+
 		select {
 		case <-ctx.Done():
 			return errors.Join(err, fmt.Errorf("container of %s did not show within %v that it %s: it is %s, exit code %d, on %d networks",
@@ -184,6 +195,7 @@ func (n *Container) Pause(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if err := n.until(ctx, "is paused", func(in inspected) bool { return in.State.Paused }); err != nil {
 		return err
 	}
@@ -203,6 +215,7 @@ func (n *Container) Disconnect(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if err := n.until(ctx, "is cut off", func(in inspected) bool { return len(in.NetworkSettings.Networks) == 0 }); err != nil {
 		return err
 	}
@@ -212,17 +225,19 @@ func (n *Container) Disconnect(ctx context.Context) error {
 // Connect reattaches the container under its original names. Its address may change.
 func (n *Container) Connect(ctx context.Context) error {
 	for _, a := range n.Networks {
-		words := []string{"network", "connect"}
+		args := []string{"network", "connect"}
 		for _, alias := range a.Aliases {
-			words = append(words, "--alias", alias)
+			args = append(args, "--alias", alias)
 		}
 		if a.IP != "" {
-			words = append(words, "--ip", a.IP)
+			args = append(args, "--ip", a.IP)
 		}
-		if _, err := tool(ctx, "docker", append(words, a.Network, n.ID)...); err != nil {
+
+		if _, err := tool(ctx, "docker", append(args, a.Network, n.ID)...); err != nil {
 			return err
 		}
 	}
+
 	return n.until(ctx, "is connected", func(in inspected) bool { return len(in.NetworkSettings.Networks) == len(n.Networks) })
 }
 
@@ -232,6 +247,7 @@ func (n *Container) Heal(ctx context.Context) (started bool, err error) {
 	if err != nil {
 		return false, err
 	}
+
 	var errs []error
 	if in.State.Paused {
 		errs = append(errs, n.Unpause(ctx))
@@ -246,6 +262,7 @@ func (n *Container) Heal(ctx context.Context) (started bool, err error) {
 			errs = append(errs, n.Connect(ctx))
 		}
 	}
+
 	return started, errors.Join(errs...)
 }
 
@@ -254,10 +271,12 @@ func (n *Container) Heal(ctx context.Context) (started bool, err error) {
 func (n *Container) silent(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, n.URL+"/healthz", nil)
 	if err != nil {
 		return err
 	}
+
 	resp, err := (&http.Client{Transport: &http.Transport{DisableKeepAlives: true}}).Do(req)
 	if err != nil {
 		return nil

@@ -19,7 +19,9 @@ func TestComposeNodeKeepsItsNamesAndFixedAddress(t *testing.T) {
 	var c Compose
 	require.NoError(t, c.add(in))
 	require.Equal(t, []*Container{{
-		Name: "n1", ID: "27310fe1b33dffff", URL: "http://127.0.0.1:7070",
+		Name:     "n1",
+		ID:       "27310fe1b33dffff",
+		URL:      "http://127.0.0.1:7070",
 		Networks: []Attachment{{Network: "p_penstock", Aliases: []string{"n1"}, IP: "172.18.0.4"}},
 	}}, c.Containers)
 	require.Equal(t, "172.18.0.1", c.Gateway)

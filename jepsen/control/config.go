@@ -11,7 +11,8 @@ import (
 	"strings"
 )
 
-// The ports of a node (DESIGN 6). Every node has an address of its own, so all use the same.
+// The ports of a node (docs/internals/design.md#public-interface). Every node has an address of its own, so all use the
+// same.
 const (
 	PortHTTP   = 7070
 	PortRaft   = 7071
@@ -25,7 +26,7 @@ type NodeConfig struct {
 	DataDir, DLQDir string
 	Seeds           []string // host addresses, self included
 	Cluster         string
-	GossipKey       string // the file with the key by which the nodes know one another
+	GossipKey       string // path of the key file
 	WALMaxBytes     string // with its unit, as the next two
 	SegmentBytes    string
 	SnapshotBytes   string
@@ -39,6 +40,7 @@ func (c NodeConfig) YAML() string {
 	for i, s := range c.Seeds {
 		seeds[i] = fmt.Sprintf("%s:%d", s, PortGossip)
 	}
+
 	var b strings.Builder
 	fmt.Fprintf(&b, "node:\n  id: %s\n  data_dir: %s\n", c.ID, c.DataDir)
 	fmt.Fprintf(&b, "  http: 0.0.0.0:%d\n  raft: %s:%d\n  gossip: %s:%d\n", PortHTTP, c.Addr, PortRaft, c.Addr, PortGossip)
@@ -58,6 +60,7 @@ func makeGossipKey(path string) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
+
 	key := make([]byte, 32)
 	rand.Read(key)
 	return os.WriteFile(path, []byte(base64.StdEncoding.EncodeToString(key)+"\n"), 0o600)

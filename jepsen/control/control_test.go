@@ -142,3 +142,20 @@ func TestAVolumeThatIsNotMountedIsNeverTouched(t *testing.T) {
 	_, err := v.Fill()
 	require.ErrorContains(t, err, "not mounted")
 }
+
+func TestCleanRemovesTheDirectoriesOfEarlierRuns(t *testing.T) {
+	// These tools list no namespaces and no loop devices, so the test leaves a running harness alone.
+	tools := t.TempDir()
+	for _, name := range []string{"ip", "losetup"} {
+		require.NoError(t, os.WriteFile(filepath.Join(tools, name), []byte("#!/bin/sh\n"), 0o755))
+	}
+	t.Setenv("PATH", tools)
+	t.Setenv("TMPDIR", t.TempDir())
+
+	leftover := filepath.Join(WorkRoot(), "ab12")
+	require.NoError(t, os.MkdirAll(leftover, 0o755))
+
+	_, err := Clean(t.Context())
+	require.NoError(t, err)
+	require.NoDirExists(t, leftover)
+}

@@ -17,29 +17,31 @@ import (
 
 // The parts of netfilter's queue protocol (include/uapi/linux/netfilter/nfnetlink_queue.h) that are used here.
 const (
-	subsysQueue   = 3
-	msgPacket     = subsysQueue << 8
-	msgVerdict    = subsysQueue<<8 | 1
-	msgConfig     = subsysQueue<<8 | 2
+	subsysQueue = 3
+	msgPacket   = subsysQueue << 8
+	msgVerdict  = subsysQueue<<8 | 1
+	msgConfig   = subsysQueue<<8 | 2
+
 	attrCommand   = 1
 	attrParams    = 2
 	attrMaxLength = 3
 	attrPacket    = 1 // in a packet: header with its id
 	attrVerdict   = 2
+
 	commandBind   = 1
 	copyMeta      = 1
 	verdictAccept = 1
 	queueNumber   = 7
 )
 
-// Delay holds every TCP packet that reaches a host for a while: the kernel hands packet ids to user space
-// (NFQUEUE), which says "accept" later. With jitter, packets overtake each other. netem would be the usual
-// tool; it is often not there.
+// Delay holds back every TCP packet that reaches a host. The kernel passes packet ids to user space (NFQUEUE), and Delay
+// accepts them later. With jitter, packets overtake each other. The usual tool, netem, is often unavailable.
 type Delay struct {
 	network *Network
 	host    string
-	match   []string // of its rules, beside the sender
+	match   []string // extra iptables match arguments
 	fd      int
+
 	packets atomic.Int64
 	held    sync.WaitGroup // packets that wait for their verdict
 	once    sync.Once
@@ -66,10 +68,12 @@ func startDelay(ctx context.Context, d *Delay, base, jitter time.Duration, peers
 	if err != nil {
 		return nil, fmt.Errorf("delay %s: netlink socket: %w", host, err)
 	}
+
 	if err := d.bind(); err != nil {
 		unix.Close(d.fd)
 		return nil, fmt.Errorf("delay %s: %w", host, err)
 	}
+
 	go d.run(base, jitter)
 	for _, rule := range d.rules("-A", peers) {
 		if _, err := network.Firewall(ctx, host, rule...); err != nil {
@@ -83,6 +87,7 @@ func (d *Delay) rules(action string, peers []string) [][]string {
 	rule := func(match ...string) []string {
 		return append(slices.Concat([]string{action, "INPUT", "-p", "tcp"}, d.match, match), "-j", "NFQUEUE", "--queue-num", strconv.Itoa(queueNumber), "--queue-bypass")
 	}
+
 	if len(peers) == 0 {
 		return [][]string{rule()}
 	}
@@ -93,20 +98,25 @@ func (d *Delay) rules(action string, peers []string) [][]string {
 	return rules
 }
 
+// bind attaches the netlink socket to the netfilter queue, and configures the queue.
 func (d *Delay) bind() error {
 	if err := unix.Bind(d.fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}); err != nil {
 		return err
 	}
 	_ = unix.SetsockoptInt(d.fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, 8<<20)
 	_ = unix.SetsockoptTimeval(d.fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Usec: 100_000})
+
 	// struct nfqnl_msg_config_cmd {u8 command, pad; be16 pf}
 	if err := d.send(msgConfig, queueNumber, attr(attrCommand, []byte{commandBind, 0, 0, unix.AF_INET})); err != nil {
 		return err
 	}
+
 	// struct nfqnl_msg_config_params {be32 copy_range; u8 copy_mode} packed
 	if err := d.send(msgConfig, queueNumber, attr(attrParams, []byte{0, 0, 0, 0, copyMeta})); err != nil {
 		return err
 	}
+
+	// Let the queue hold 65,536 packets. The length is a big-endian 32-bit integer.
 	return d.send(msgConfig, queueNumber, attr(attrMaxLength, []byte{0, 1, 0, 0}))
 }
 
@@ -129,11 +139,13 @@ func (d *Delay) send(kind uint16, queue uint16, body []byte) error {
 	b = append(b, unix.AF_UNSPEC, 0)            // nfgenmsg: family, version
 	b = binary.BigEndian.AppendUint16(b, queue) // nfgenmsg: resource id
 	b = append(b, body...)
+
 	return unix.Sendto(d.fd, b, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK})
 }
 
 func (d *Delay) run(base, jitter time.Duration) {
 	defer close(d.done)
+
 	buf := make([]byte, 1<<16)
 	for !d.ending.Load() {
 		n, _, err := unix.Recvfrom(d.fd, buf, 0)
@@ -143,12 +155,14 @@ func (d *Delay) run(base, jitter time.Duration) {
 		if err != nil {
 			return
 		}
+
 		for _, id := range packetIDs(buf[:n]) {
 			d.packets.Add(1)
 			wait := base
 			if jitter > 0 {
 				wait += time.Duration(rand.Int64N(int64(jitter)))
 			}
+
 			d.held.Add(1)
 			time.AfterFunc(wait, func() { defer d.held.Done(); d.accept(id) })
 		}
@@ -169,6 +183,7 @@ func packetIDs(b []byte) []uint32 {
 		if length < 20 || length > len(b) {
 			break
 		}
+
 		if binary.NativeEndian.Uint16(b[4:]) == msgPacket {
 			for attrs := b[20:length]; len(attrs) >= 4; {
 				size := int(binary.NativeEndian.Uint16(attrs))
@@ -203,7 +218,9 @@ func (d *Delay) Stop(ctx context.Context) error {
 				err = errors.Join(err, deleteRule(ctx, d.network, d.host, line))
 			}
 		}
-		time.Sleep(100 * time.Millisecond) // what is held passes through the queue's own path first
+
+		// Give the packets that are already queued time to be read.
+		time.Sleep(100 * time.Millisecond)
 		err = errors.Join(err, d.release())
 	})
 	return err

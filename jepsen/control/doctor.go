@@ -17,7 +17,7 @@ type Capability struct {
 	Name   string
 	OK     bool
 	Detail string
-	Needed string // which nemeses or parts do without it
+	Needed string // the faults or features that need it
 	Spared bool   // if it is missing, only the scenarios that need it are skipped
 }
 
@@ -31,22 +31,27 @@ func Doctor(ctx context.Context, run string) []Capability {
 		}
 		caps = append(caps, c)
 	}
+
 	for _, t := range []string{"ip", "nsenter", "iptables", "losetup", "mkfs.ext4", "mkfs.xfs", "strace"} {
 		path, err := exec.LookPath(t)
 		add("tool "+t, "everything (Debian: iproute2 util-linux iptables e2fsprogs xfsprogs strace)", path, err)
 	}
+
 	network, err := NewNetwork(ctx, run)
 	add("namespaces and veth", "every run", "", err)
 	if err == nil {
 		doctorNetwork(ctx, network, add)
 		add("removal", "every run", "", network.Close(ctx))
 	}
+
 	for _, fs := range []string{"ext4", "xfs"} {
 		detail, err := doctorVolume(ctx, run, fs)
 		add("power cut on "+fs, "power, power-all, pause-kill", detail, err)
 	}
+
 	detail, err := doctorStrace(ctx)
 	add("strace injection", "fsync-slow, fsync-fail, power-unsynced", detail, err)
+
 	add("wall clock of its own", "clocks", "", WallClocks())
 	caps[len(caps)-1].Spared = true
 	return caps
@@ -62,12 +67,15 @@ func doctorNetwork(ctx context.Context, network *Network, add func(string, strin
 		add("hosts", "every run", "", err)
 		return
 	}
+
 	add("traffic across the bridge", "every run", "", reach(network, true))
+
 	_, err := network.Firewall(ctx, "b", "-A", "INPUT", "-s", network.Addr("a"), "-j", "DROP")
 	if err == nil {
 		err = reach(network, false)
 	}
 	add("drop by source", "partitions", "", err)
+
 	_, _ = network.Firewall(ctx, "b", "-F")
 	for name, rule := range map[string][]string{
 		"random loss": {"-m", "statistic", "--mode", "random", "--probability", "0.3", "-j", "DROP"},
@@ -76,6 +84,7 @@ func doctorNetwork(ctx context.Context, network *Network, add func(string, strin
 		_, err := network.Firewall(ctx, "b", append([]string{"-A", "INPUT"}, rule...)...)
 		add(name, "loss, reset", "", err)
 	}
+
 	_, _ = network.Firewall(ctx, "b", "-F")
 	detail, err := doctorDelay(ctx, network)
 	add("packet delay (NFQUEUE)", "delay", detail, err)
@@ -93,17 +102,20 @@ func reach(network *Network, want bool) error {
 		return err
 	}
 	defer listener.Close()
-	patience := 500 * time.Millisecond
+
+	timeout := 500 * time.Millisecond
 	if want {
-		patience = 10 * time.Second
+		timeout = 10 * time.Second
 	}
+
 	err = InNamespace(network.Namespace("a"), func() error {
-		conn, err := net.DialTimeout("tcp", network.Addr("b")+":7000", patience)
+		conn, err := net.DialTimeout("tcp", network.Addr("b")+":7000", timeout)
 		if err == nil {
 			conn.Close()
 		}
 		return err
 	})
+
 	if want != (err == nil) {
 		return fmt.Errorf("reachable: want %v, dial said: %v", want, err)
 	}
@@ -115,10 +127,12 @@ func doctorDelay(ctx context.Context, network *Network) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	start := time.Now()
 	err = reach(network, true)
 	took := time.Since(start)
 	packets := d.Packets()
+
 	if err := errors.Join(err, d.Stop(ctx)); err != nil {
 		return "", err
 	}
@@ -128,7 +142,7 @@ func doctorDelay(ctx context.Context, network *Network) (string, error) {
 	return fmt.Sprintf("a dial took %v, %d packets held", took.Round(time.Millisecond), packets), nil
 }
 
-// doctorVolume writes a synced and an un-synced file, cuts the power and wants only the first back.
+// doctorVolume writes a synced and an unsynced file, cuts the power, and verifies that only the first survives.
 func doctorVolume(ctx context.Context, run, fs string) (detail string, err error) {
 	dir := filepath.Join(WorkRoot(), "doctor-"+run)
 	v, err := NewVolume(ctx, filepath.Join(dir, fs+".img"), filepath.Join(dir, fs), fs, 320<<20)
@@ -136,6 +150,7 @@ func doctorVolume(ctx context.Context, run, fs string) (detail string, err error
 		return "", err
 	}
 	defer func() { err = errors.Join(err, v.Close(ctx), os.RemoveAll(dir)) }()
+
 	write := func(name string, sync bool) error {
 		f, err := os.Create(filepath.Join(v.Mount, name))
 		if err != nil {
@@ -147,9 +162,11 @@ func doctorVolume(ctx context.Context, run, fs string) (detail string, err error
 		}
 		return errors.Join(err, f.Close())
 	}
+
 	if err := errors.Join(write("synced", true), write("unsynced", false), v.Shutdown(ShutdownDrop), v.Unmount(ctx), v.Remount(ctx)); err != nil {
 		return "", err
 	}
+
 	synced, err := os.Stat(filepath.Join(v.Mount, "synced"))
 	if err != nil || synced.Size() != 10000 {
 		return "", fmt.Errorf("the synced file did not survive: %v", err)
@@ -166,8 +183,10 @@ func doctorStrace(ctx context.Context) (string, error) {
 		return "", err
 	}
 	defer os.RemoveAll(dir)
+
 	out := filepath.Join(dir, "trace")
 	_, _ = tool(ctx, "strace", "-f", "-o", out, "-e", "trace=fsync", "-e", "inject=fsync:error=EIO", "sync", dir)
+
 	trace, err := os.ReadFile(out)
 	if err != nil {
 		return "", err

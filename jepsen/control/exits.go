@@ -24,21 +24,24 @@ const lingering = 2 * time.Second
 type allowances struct {
 	mu    sync.Mutex
 	codes map[int]int       // code -> faults that allow it
-	until map[int]time.Time // code -> lingers
+	until map[int]time.Time // code -> when its withdrawn allowance expires
 }
 
 // Allow lets the node's process end by itself with these exit codes until the returned function is called.
 func (n *Node) Allow(codes ...int) (withdraw func()) { return n.allowed.add(codes) }
 
+// add allows the given exit codes until withdraw is called, and for the lingering period after that.
 func (a *allowances) add(codes []int) (withdraw func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	if a.codes == nil {
 		a.codes, a.until = map[int]int{}, map[int]time.Time{}
 	}
 	for _, c := range codes {
 		a.codes[c]++
 	}
+
 	return sync.OnceFunc(func() {
 		a.mu.Lock()
 		defer a.mu.Unlock()
@@ -57,6 +60,7 @@ func (a *allowances) expect(e Exit) bool {
 	if e.Sent[syscall.SIGTERM] && (e.Code == 0 || e.Code == exitDrainFailed) {
 		return true
 	}
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.codes[e.Code] > 0 || e.At.Before(a.until[e.Code])

@@ -31,22 +31,25 @@ func NewNetwork(ctx context.Context, run string) (*Network, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	n := &Network{Run: run, subnet: subnet, hosts: map[string]string{}}
-	if err := n.layHub(ctx); err != nil {
+	if err := n.createHub(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("lay network: %w", err), n.Close(ctx))
 	}
 	return n, nil
 }
 
-func (n *Network) layHub(ctx context.Context) error {
+func (n *Network) createHub(ctx context.Context) error {
 	hub, link := n.Namespace("hub"), "pj"+n.Run+"h"
 	if err := n.addNamespace(ctx, "hub"); err != nil {
 		return err
 	}
+
 	if _, err := tool(ctx, "ip", "link", "add", link, "type", "veth", "peer", "name", "v-host", "netns", hub); err != nil {
 		return err
 	}
 	n.removes = append(n.removes, func(ctx context.Context) error { _, err := tool(ctx, "ip", "link", "del", link); return err })
+
 	for _, args := range [][]string{
 		{"-n", hub, "link", "add", "br0", "type", "bridge"},
 		{"-n", hub, "link", "set", "br0", "up"},
@@ -67,6 +70,7 @@ func (n *Network) addNamespace(ctx context.Context, host string) error {
 		return err
 	}
 	n.removes = append(n.removes, func(ctx context.Context) error { _, err := tool(ctx, "ip", "netns", "del", ns); return err })
+
 	_, err := tool(ctx, "ip", "-n", ns, "link", "set", "lo", "up")
 	return err
 }
@@ -76,6 +80,7 @@ func (n *Network) AddHost(ctx context.Context, host string, number int) (addr st
 	if err := n.addNamespace(ctx, host); err != nil {
 		return "", fmt.Errorf("add host %s: %w", host, err)
 	}
+
 	ns := n.Namespace(host)
 	hub := n.Namespace("hub")
 	port := "v-" + host
@@ -90,6 +95,7 @@ func (n *Network) AddHost(ctx context.Context, host string, number int) (addr st
 			return "", fmt.Errorf("add host %s: %w", host, err)
 		}
 	}
+
 	n.hosts[host] = addr
 	return addr, nil
 }
@@ -109,9 +115,10 @@ func (n *Network) Firewall(ctx context.Context, host string, args ...string) (st
 	return tool(ctx, "nsenter", full...)
 }
 
-// Close removes everything in reverse order; it goes on after an error, and when ctx has ended.
+// Close removes all resources in reverse order. It continues after errors, and ignores the cancellation of ctx.
 func (n *Network) Close(ctx context.Context) error {
 	ctx = context.WithoutCancel(ctx)
+
 	var errs []error
 	for i := len(n.removes) - 1; i >= 0; i-- {
 		errs = append(errs, n.removes[i](ctx))
@@ -126,6 +133,7 @@ func freeSubnet() (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("list addresses: %w", err)
 	}
+
 	for third := 1; third < 255; third++ {
 		subnet := fmt.Sprintf("10.213.%d", third)
 		_, want, _ := net.ParseCIDR(subnet + ".0/24")
@@ -149,6 +157,7 @@ func namespaces(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var found []string
 	for _, line := range strings.Split(out, "\n") {
 		name, _, _ := strings.Cut(strings.TrimSpace(line), " ")

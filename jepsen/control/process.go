@@ -22,7 +22,7 @@ type Exit struct {
 	Sent   map[syscall.Signal]bool // by the harness, to this process
 }
 
-// String is for reports.
+// String describes the exit for reports.
 func (e Exit) String() string {
 	if e.Signal != 0 {
 		return "signal " + e.Signal.String()
@@ -30,14 +30,14 @@ func (e Exit) String() string {
 	return fmt.Sprintf("exit code %d", e.Code)
 }
 
-// Process is one child of the harness. Start it again after it ended as often as needed. Safe for concurrent
-// use.
+// Process is a child of the harness, which can be restarted after it exits. It is safe for concurrent use.
 type Process struct {
 	Name      string
 	namespace string
 	argv      []string
 	env       []string
 	logPath   string
+
 	// OnExit is called for each exit before it becomes visible to other callers. Set it before the first
 	// start.
 	OnExit func(Exit)
@@ -60,9 +60,11 @@ func NewProcess(name, namespace, logPath string, env, argv []string) *Process {
 func (p *Process) Start() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.runningLocked() {
 		return fmt.Errorf("start %s: runs already", p.Name)
 	}
+
 	if err := os.MkdirAll(filepath.Dir(p.logPath), 0o755); err != nil {
 		return fmt.Errorf("start %s: %w", p.Name, err)
 	}
@@ -72,12 +74,14 @@ func (p *Process) Start() error {
 	}
 	defer log.Close()
 	fmt.Fprintf(log, "--- harness: start %s at %s\n", p.Name, time.Now().UTC().Format(time.RFC3339Nano))
+
 	cmd := exec.Command(p.argv[0], p.argv[1:]...)
 	cmd.Env = append(os.Environ(), p.env...)
 	cmd.Stdout, cmd.Stderr = log, log
 	if err := spawn.start(cmd, p.namespace, p.Clock); err != nil {
 		return fmt.Errorf("start %s: %w", p.Name, err)
 	}
+
 	p.cmd = cmd
 	p.done = make(chan struct{})
 	p.sent = map[syscall.Signal]bool{}
@@ -90,14 +94,17 @@ func (p *Process) reap(cmd *exec.Cmd, done chan struct{}) {
 	if p.Clock != nil {
 		p.Clock.drop()
 	}
+
 	exit := Exit{Code: cmd.ProcessState.ExitCode(), At: time.Now()}
 	if ws, ok := cmd.ProcessState.Sys().(syscall.WaitStatus); ok && ws.Signaled() {
 		exit.Signal = ws.Signal()
 	}
+
 	p.mu.Lock()
 	exit.Sent = maps.Clone(p.sent)
 	p.exit = exit
 	p.mu.Unlock()
+
 	if p.OnExit != nil {
 		p.OnExit(exit)
 	}
@@ -160,24 +167,31 @@ func (p *Process) Signal(sig syscall.Signal) error {
 	if !p.runningLocked() {
 		return fmt.Errorf("signal %s: %w", p.Name, ErrNotRunning)
 	}
-	if err := p.cmd.Process.Signal(sig); errors.Is(err, os.ErrProcessDone) {
-		return fmt.Errorf("signal %s: %w", p.Name, ErrNotRunning) // it has ended and is reaped in a moment
-	} else if err != nil {
+
+	err := p.cmd.Process.Signal(sig)
+	if errors.Is(err, os.ErrProcessDone) {
+		// The process has exited, but reap has not finished yet.
+		return fmt.Errorf("signal %s: %w", p.Name, ErrNotRunning)
+	}
+	if err != nil {
 		return fmt.Errorf("signal %s: %w", p.Name, err)
 	}
-	p.sent[sig] = true // reap waits for the lock: it cannot have been looked at yet
+
+	// It is safe to record the signal after sending it, because reap needs the lock to read p.sent.
+	p.sent[sig] = true
 	return nil
 }
 
-// Kill sends SIGKILL and waits until the process is reaped. One that had ended by itself is waited for too,
-// and gives ErrNotRunning.
+// Kill sends SIGKILL and waits until the process is reaped. If the process had already exited, Kill still waits and returns
+// ErrNotRunning.
 func (p *Process) Kill(ctx context.Context) (Exit, error) {
 	err := p.Signal(syscall.SIGKILL)
 	if err != nil && !errors.Is(err, ErrNotRunning) {
 		return Exit{}, err
 	}
-	exit, waited := p.Wait(ctx)
-	return exit, errors.Join(err, waited)
+
+	exit, waitErr := p.Wait(ctx)
+	return exit, errors.Join(err, waitErr)
 }
 
 // Stop sends SIGTERM, waits up to grace, then kills.
@@ -189,6 +203,7 @@ func (p *Process) Stop(ctx context.Context, grace time.Duration) (Exit, error) {
 		}
 		return Exit{}, err
 	}
+
 	waitCtx, cancel := context.WithTimeout(ctx, grace)
 	defer cancel()
 	if exit, err := p.Wait(waitCtx); err == nil {
@@ -202,6 +217,7 @@ func (p *Process) Wait(ctx context.Context) (Exit, error) {
 	p.mu.Lock()
 	done := p.done
 	p.mu.Unlock()
+
 	if done == nil {
 		return Exit{}, fmt.Errorf("wait for %s: never started", p.Name)
 	}
@@ -220,10 +236,12 @@ func (p *Process) Stopped() bool {
 	if pid == 0 {
 		return false
 	}
+
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return false
 	}
+
 	_, rest, ok := strings.Cut(string(stat), ") ")
 	return ok && strings.HasPrefix(rest, "T")
 }

@@ -32,7 +32,7 @@ type Rule struct {
 	Chain string   // INPUT or OUTPUT
 	Match []string // e.g. -s ADDRESS
 	Jump  []string // e.g. DROP
-	First bool     // before all other rules, whose verdict would keep packets from it; for rules that catch only some packets
+	First bool     // insert it first, so that other rules cannot hide packets from it
 	Mark  string   // names the fault that made it, so that its packets can be counted apart
 }
 
@@ -73,6 +73,7 @@ func sumHits(listing, mark string) (int64, error) {
 		if !strings.Contains(line, "/* "+mark+" */") {
 			continue
 		}
+
 		fields := strings.Fields(line)
 		n, err := strconv.ParseInt(fields[0], 10, 64)
 		if err != nil {

@@ -60,6 +60,7 @@ func (v *Volume) disk(ctx context.Context) error {
 	if err := errors.Join(f.Truncate(v.bytes), f.Close()); err != nil {
 		return err
 	}
+
 	if err := v.attach(ctx); err != nil {
 		return err
 	}
@@ -69,10 +70,10 @@ func (v *Volume) disk(ctx context.Context) error {
 	return v.Remount(ctx)
 }
 
-// attach gives the image a loop device, and gives back the one it had. The kernel keeps that for as long as somebody uses it.
+// attach attaches the image to a new loop device and detaches the old one, which the kernel keeps while it is in use.
 //
-// The device writes around the page cache of the machine: behind it an fsync of one node would wait for what others have
-// written. An image in memory has none to go around.
+// It prefers direct I/O, because with the machine's page cache, one node's fsync would wait for the writes of the others.
+// It falls back to buffered I/O for images in memory.
 func (v *Volume) attach(ctx context.Context) error {
 	out, err := tool(ctx, "losetup", "--find", "--show", "--direct-io=on", v.image)
 	if err != nil {
@@ -81,6 +82,7 @@ func (v *Volume) attach(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	err = v.detach(ctx)
 	v.device = strings.TrimSpace(out)
 	return err
@@ -112,9 +114,11 @@ func (v *Volume) Remount(ctx context.Context) error {
 	if v.mounted {
 		return nil
 	}
+
 	if err := v.mount(ctx); !errors.Is(err, unix.EIO) {
 		return err
 	}
+
 	if err := errors.Join(v.Unmount(ctx), v.flush(), v.attach(ctx)); err != nil {
 		return fmt.Errorf("remount %s from another device: %w", v.Mount, err)
 	}
@@ -124,19 +128,23 @@ func (v *Volume) Remount(ctx context.Context) error {
 // mount mounts the device and makes sure that a file can be made.
 func (v *Volume) mount(ctx context.Context) error {
 	args := []string{"-t", v.FS, v.device, v.Mount}
-	if v.FS == "xfs" { // which would not have two of the same id, even if one of them is dead
+
+	// XFS rejects a second file system with the same UUID, even if the first was shut down.
+	if v.FS == "xfs" {
 		args = append([]string{"-o", "nouuid"}, args...)
 	}
+
 	if _, err := tool(ctx, "mount", args...); err != nil {
 		return err
 	}
 	v.mounted = true
+
 	path := filepath.Join(v.Mount, ".jepsen-probe")
 	f, err := os.Create(path)
-	switch {
-	case errors.Is(err, unix.ENOSPC): // full, not dead
-		return nil
-	case err != nil:
+	if errors.Is(err, unix.ENOSPC) {
+		return nil // the file system works, but is full
+	}
+	if err != nil {
 		return fmt.Errorf("mounted %s: %w", v.Mount, err)
 	}
 	return errors.Join(f.Close(), os.Remove(path))
@@ -157,6 +165,7 @@ func (v *Volume) Unmount(ctx context.Context) error {
 	if !v.mounted {
 		return nil
 	}
+
 	var err error
 	for deadline := time.Now().Add(10 * time.Second); time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
 		if _, err = tool(ctx, "umount", v.Mount); err == nil {
@@ -167,20 +176,24 @@ func (v *Volume) Unmount(ctx context.Context) error {
 	return err
 }
 
-// Shutdown cuts the power of the file system: every later call on it gives EIO. It is confirmed by such a call.
-// A volume that is not mounted is rejected: below its mount point lies a file system that is not ours.
+// Shutdown simulates a power cut, after which every call on the file system fails with EIO. It rejects a volume that is not
+// mounted, because that would shut down the machine's own file system.
 func (v *Volume) Shutdown(flag uint32) error {
 	if !v.mounted {
 		return fmt.Errorf("shut down %s: not mounted", v.Mount)
 	}
+
 	dir, err := os.Open(v.Mount)
 	if err != nil {
 		return fmt.Errorf("shut down %s: %w", v.Mount, err)
 	}
 	defer dir.Close()
+
 	if err := unix.IoctlSetPointerInt(int(dir.Fd()), ioctlShutdown, int(flag)); err != nil {
 		return fmt.Errorf("shut down %s: FS_IOC_SHUTDOWN: %w", v.Mount, err)
 	}
+
+	// Confirm that the shutdown took effect.
 	probe, err := os.Create(filepath.Join(v.Mount, ".jepsen-probe"))
 	if err == nil {
 		probe.Close()
@@ -197,11 +210,13 @@ func (v *Volume) Sync() error {
 	if !v.mounted {
 		return fmt.Errorf("sync %s: not mounted", v.Mount)
 	}
+
 	dir, err := os.Open(v.Mount)
 	if err != nil {
 		return fmt.Errorf("sync %s: %w", v.Mount, err)
 	}
 	defer dir.Close()
+
 	if err := unix.Syncfs(int(dir.Fd())); err != nil {
 		return fmt.Errorf("sync %s: %w", v.Mount, err)
 	}
@@ -227,11 +242,13 @@ func (v *Volume) Fill() (left int64, err error) {
 	if !v.mounted {
 		return 0, fmt.Errorf("fill %s: not mounted", v.Mount)
 	}
+
 	f, err := os.OpenFile(filepath.Join(v.Mount, filler), os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {
 		return 0, fmt.Errorf("fill %s: %w", v.Mount, err)
 	}
 	defer f.Close()
+
 	var end int64
 	for chunk := int64(64 << 20); chunk >= 4096; {
 		if err := unix.Fallocate(int(f.Fd()), 0, end, chunk); err != nil {
@@ -243,10 +260,11 @@ func (v *Volume) Fill() (left int64, err error) {
 		}
 		end += chunk
 	}
+
 	return v.Free()
 }
 
-// Unfill gives the space back for good: a power cut does not bring the filler back.
+// Unfill frees the space and syncs, so that a power cut cannot bring the filler back.
 func (v *Volume) Unfill() error {
 	err := os.Remove(filepath.Join(v.Mount, filler))
 	if errors.Is(err, os.ErrNotExist) {
@@ -267,7 +285,8 @@ func (v *Volume) Free() (int64, error) {
 	return int64(st.Bavail) * st.Bsize, nil
 }
 
-// Close unmounts, detaches and removes, also when ctx has ended: an interrupted run leaves nothing.
+// Close unmounts, detaches and removes the volume. It ignores the cancellation of ctx, so that an interrupted run leaves
+// nothing behind.
 func (v *Volume) Close(ctx context.Context) error {
 	ctx = context.WithoutCancel(ctx)
 	var errs []error

@@ -22,12 +22,13 @@ var WallClocks = sync.OnceValue(func() error {
 	} else if err != nil {
 		return fmt.Errorf("%w: %w", ErrNoWallClock, err)
 	}
-	stepped := p.Clock.Step(0)
+
+	stepErr := p.Clock.Step(0)
 	if _, err := p.Kill(context.Background()); err != nil {
 		return err
 	}
-	if stepped != nil {
-		return fmt.Errorf("%w: %w", ErrNoWallClock, stepped)
+	if stepErr != nil {
+		return fmt.Errorf("%w: %w", ErrNoWallClock, stepErr)
 	}
 	return nil
 })
@@ -44,7 +45,7 @@ type WallClock struct {
 	mu     sync.Mutex
 	offset time.Duration
 	pid    int   // 0: no process has it
-	place  int64 // of the offset in the memory of that process
+	place  int64 // address of the offset in that process
 }
 
 // NewWallClock prepares a clock for binary. Wrappers executed before it, such as nsenter, keep the machine's
@@ -64,6 +65,7 @@ func (c *WallClock) Offset() time.Duration {
 func (c *WallClock) Step(offset time.Duration) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	offset = offset.Truncate(time.Second)
 	if c.pid != 0 {
 		if err := pokeOffset(c.pid, c.place, c.offset, offset); err != nil {
@@ -74,23 +76,26 @@ func (c *WallClock) Step(offset time.Duration) error {
 	return nil
 }
 
-// take gives the clock to a process that was started under ptrace by this very thread, and lets the process go.
+// take installs the clock in a process that the calling thread started under ptrace, and detaches from it.
 func (c *WallClock) take(pid int) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	want, err := os.Stat(c.binary)
 	if err != nil {
 		return err
 	}
+
 	place, err := giveClock(pid, want, c.offset)
 	if err != nil {
 		return fmt.Errorf("a wall clock for process %d: %w", pid, err)
 	}
+
 	c.pid, c.place = pid, place
 	return nil
 }
 
-// drop means that the process has ended.
+// drop forgets the process after it has exited.
 func (c *WallClock) drop() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

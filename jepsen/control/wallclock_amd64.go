@@ -17,11 +17,11 @@ import (
 
 const haveWallClocks = true
 
-var errMachine error // there is no such reason here
+var errMachine error // nil, because this architecture is supported
 
-// clockCode takes the place of __vdso_clock_gettime: it asks the kernel, and adds an offset in seconds to the
-// two wall clocks. The offset lies behind the code, aligned, so that it changes at once for every thread; an
-// operand inside the code could be read half old, half new.
+// clockCode replaces __vdso_clock_gettime. It makes the system call, and adds an offset in seconds to the two wall clocks.
+// The offset is stored in an aligned word after the code, so that it changes atomically. An immediate operand could be read
+// while half updated.
 var clockCode = []byte{
 	0x53,       // push rbx
 	0x89, 0xfb, // mov ebx, edi
@@ -39,7 +39,7 @@ var clockCode = []byte{
 	0xc3, // ret
 }
 
-// operandAt is where the distance to the offset stands in clockCode; it counts from the instruction behind it.
+// operandAt is the index in clockCode of the offset's displacement, which is relative to the next instruction.
 const operandAt = 26
 
 // giveClock follows a process from its exec to that of the program want, replaces the clock there, and
@@ -52,13 +52,13 @@ func giveClock(pid int, want fs.FileInfo, offset time.Duration) (place int64, er
 	return place, errors.Join(err, unix.PtraceDetach(pid))
 }
 
-// execBound is how long what comes before the program may take. A process that hangs there would hold up
-// every other start.
-const execBound = 20 * time.Second
+// execTimeout limits the wrappers that run before the program, because one that hangs would block every other start.
+const execTimeout = 20 * time.Second
 
 // followExec returns when the process is at the exec of want.
 func followExec(pid int, want fs.FileInfo) error {
-	defer time.AfterFunc(execBound, func() { _ = syscall.Kill(pid, syscall.SIGKILL) }).Stop()
+	defer time.AfterFunc(execTimeout, func() { _ = syscall.Kill(pid, syscall.SIGKILL) }).Stop()
+
 	for first := true; ; first = false {
 		var ws syscall.WaitStatus
 		if _, err := syscall.Wait4(pid, &ws, syscall.WALL, nil); err != nil {
@@ -67,11 +67,13 @@ func followExec(pid int, want fs.FileInfo) error {
 		if !ws.Stopped() {
 			return errors.New("it ended before it ran the program")
 		}
+
 		if first {
 			if err := unix.PtraceSetOptions(pid, unix.PTRACE_O_TRACEEXEC); err != nil {
 				return fmt.Errorf("trace its execs: %w", err)
 			}
 		}
+
 		pass := int(ws.StopSignal())
 		if first || ws.TrapCause() == unix.PTRACE_EVENT_EXEC {
 			if runs, err := os.Stat(fmt.Sprintf("/proc/%d/exe", pid)); err == nil && os.SameFile(runs, want) {
@@ -79,37 +81,43 @@ func followExec(pid int, want fs.FileInfo) error {
 			}
 			pass = 0
 		}
+
 		if err := unix.PtraceCont(pid, pass); err != nil {
 			return fmt.Errorf("let it go on to its next exec: %w", err)
 		}
 	}
 }
 
-// replaceClock writes clockCode over the function in the process's own copy of the vDSO and tells where the
-// offset lies.
+// replaceClock writes clockCode over clock_gettime in the process's copy of the vDSO, and returns the address of the
+// offset.
 func replaceClock(pid int, offset time.Duration) (place int64, err error) {
 	base, size, err := vdsoOf(pid)
 	if err != nil {
 		return 0, err
 	}
+
 	mem, err := os.OpenFile(fmt.Sprintf("/proc/%d/mem", pid), os.O_RDWR, 0)
 	if err != nil {
 		return 0, err
 	}
 	defer mem.Close()
+
 	image := make([]byte, size)
 	if _, err := mem.ReadAt(image, base); err != nil {
 		return 0, fmt.Errorf("read the vDSO: %w", err)
 	}
+
 	value, space, err := clockSymbol(image)
 	if err != nil {
 		return 0, err
 	}
+
 	at := base + int64(value)
 	place = (at + int64(len(clockCode)) + 7) &^ 7
 	if place+8 > at+int64(space) {
 		return 0, fmt.Errorf("clock_gettime of this kernel's vDSO has %d bytes, too few for another one", space)
 	}
+
 	code := bytes.Clone(clockCode)
 	binary.LittleEndian.PutUint32(code[operandAt:], uint32(place-at-operandAt-4))
 	code = append(code, make([]byte, place-at-int64(len(code)))...)
@@ -126,6 +134,7 @@ func vdsoOf(pid int) (base, size int64, err error) {
 	if err != nil {
 		return 0, 0, err
 	}
+
 	for line := range strings.Lines(string(maps)) {
 		if strings.HasSuffix(strings.TrimSpace(line), "[vdso]") {
 			var end int64
@@ -148,6 +157,7 @@ func clockSymbol(image []byte) (value, size uint64, err error) {
 	if err != nil {
 		return 0, 0, fmt.Errorf("vDSO: %w", err)
 	}
+
 	for _, s := range symbols {
 		if s.Name == "__vdso_clock_gettime" {
 			return s.Value, s.Size, nil
@@ -156,8 +166,7 @@ func clockSymbol(image []byte) (value, size uint64, err error) {
 	return 0, 0, errors.New("the vDSO has no clock_gettime")
 }
 
-// pokeOffset changes the offset. What lies there must be the old one: anything else is the memory of another
-// process.
+// pokeOffset overwrites the offset. It first verifies the old value, so that it never writes to an unrelated process.
 func pokeOffset(pid int, place int64, was, offset time.Duration) error {
 	mem, err := os.OpenFile(fmt.Sprintf("/proc/%d/mem", pid), os.O_RDWR, 0)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -167,15 +176,17 @@ func pokeOffset(pid int, place int64, was, offset time.Duration) error {
 		return err
 	}
 	defer mem.Close()
+
 	have := make([]byte, 8)
 	if _, err := mem.ReadAt(have, place); err != nil || !bytes.Equal(have, seconds(was)) {
 		return ignoreEnded(pid, fmt.Errorf("its clock is not where it was put: %x, %w", have, err))
 	}
+
 	_, err = mem.WriteAt(seconds(offset), place)
 	return ignoreEnded(pid, err)
 }
 
-// ignoreEnded: the memory of a process that has ended and is not reaped yet can be neither read nor written.
+// ignoreEnded drops err if the process has exited, because the memory of an unreaped process cannot be accessed.
 func ignoreEnded(pid int, err error) error {
 	if _, gone := os.Stat(fmt.Sprintf("/proc/%d/exe", pid)); err != nil && gone != nil {
 		return nil

@@ -81,7 +81,7 @@ func (a Attempt) KeptEvents() []string {
 // StatusOf returns the response for one event of the attempt, and 0 if there was none.
 func (a Attempt) StatusOf(event string) int { return cmp.Or(a.Failed[event], a.Status) }
 
-// Server receives at /d/EMITTER and is steered at /control?mode=M.
+// Server receives webhooks at /d/EMITTER. Its mode is set at /control?mode=M.
 type Server struct {
 	log   *syncLog
 	hosts map[string]string // address -> name
@@ -125,6 +125,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (s *Server) mode(emitter string) (Mode, int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.count++
 	m, ok := s.modes[emitter]
 	if !ok {
@@ -133,28 +134,37 @@ func (s *Server) mode(emitter string) (Mode, int) {
 	return m, s.count
 }
 
+// receive handles a webhook request according to the emitter's current mode, and logs the attempt.
 func (s *Server) receive(w http.ResponseWriter, r *http.Request, emitter string) {
 	body, err := io.ReadAll(io.LimitReader(r.Body, 32<<20))
 	if err != nil {
 		return // the sender went away; nothing was kept
 	}
+
 	a := Attempt{
-		At: time.Now().UnixNano(), Emitter: emitter, Batch: r.Header.Get("Penstock-Compaction-Id"),
-		WebhookID: r.Header.Get("Webhook-Id"), Body: client.Sum(body),
+		At:        time.Now().UnixNano(),
+		Emitter:   emitter,
+		Batch:     r.Header.Get("Penstock-Compaction-Id"),
+		WebhookID: r.Header.Get("Webhook-Id"),
+		Body:      client.Sum(body),
 	}
+
 	a.From, _, _ = net.SplitHostPort(r.RemoteAddr)
 	if name, ok := s.hosts[a.From]; ok {
 		a.From = name
 	}
 	a.From = cmp.Or(r.Header.Get(SenderHeader), a.From)
+
 	events, err := EventsOf(r.Header, body)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
 	for _, e := range events {
-		a.Events, a.Sums = append(a.Events, e.Source+" "+e.ID), append(a.Sums, client.Sum(e.Data))
+		a.Events = append(a.Events, e.Source+" "+e.ID)
+		a.Sums = append(a.Sums, client.Sum(e.Data))
 	}
+
 	mode, n := s.mode(emitter)
 	if mode == Picky {
 		mode = Good
@@ -162,24 +172,28 @@ func (s *Server) receive(w http.ResponseWriter, r *http.Request, emitter string)
 			mode = Reject
 		}
 	}
+
 	kept, status, cut := act(r.Context(), w, mode, n)
 	if status != http.StatusOK {
 		s.mu.Lock()
 		s.fails[emitter]++
 		s.mu.Unlock()
 	}
+
 	a.Kept, a.Status = kept, status
 	if err := s.log.append(a); err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
+
 	if cut {
 		panic(http.ErrAbortHandler)
 	}
 	w.WriteHeader(status)
 }
 
-// act decides one attempt. It may wait.
+// act decides the outcome of attempt number n, and may block. cut means that the connection must be closed without a
+// response.
 func act(ctx context.Context, w http.ResponseWriter, mode Mode, n int) (kept bool, status int, cut bool) {
 	switch mode {
 	case Reject:
@@ -241,15 +255,18 @@ func Serve(ctx context.Context, addr, logPath string, hosts map[string]string) e
 	if err != nil {
 		return err
 	}
+
 	listener, err := net.Listen("tcp", addr)
 	if err != nil {
 		return fmt.Errorf("destination: %w", err)
 	}
+
 	server := &http.Server{Handler: s, ReadHeaderTimeout: 10 * time.Second}
 	go func() {
 		<-ctx.Done()
 		server.Close()
 	}()
+
 	err = server.Serve(listener)
 	if errors.Is(err, http.ErrServerClosed) {
 		err = nil

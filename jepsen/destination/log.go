@@ -25,13 +25,16 @@ func newSyncLog(f *os.File) *syncLog {
 	return l
 }
 
+// append adds an attempt to the log and waits until it is synced. Concurrent calls share a sync.
 func (l *syncLog) append(a Attempt) error {
 	line, err := json.Marshal(a)
 	if err != nil {
 		return err
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	l.pending = append(append(l.pending, line...), '\n')
 	l.written++
 	for mine := l.written; l.synced < mine && l.err == nil; {
@@ -49,10 +52,12 @@ func (l *syncLog) flushLocked() {
 	l.syncing = true
 	batch, upTo := l.pending, l.written
 	l.pending = nil
+
 	l.mu.Unlock()
 	_, err := l.f.Write(batch)
 	err = errors.Join(err, l.f.Sync())
 	l.mu.Lock()
+
 	l.syncing = false
 	l.err = errors.Join(l.err, err)
 	if err == nil {

@@ -63,13 +63,16 @@ func (s *Store) ingest(w http.ResponseWriter, r *http.Request) {
 		problem(w, 400, "bad-event")
 		return
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.requests++
 	if every(s.DropEvery, s.requests) {
 		problem(w, 503, "no-leader")
 		return
 	}
+
 	response := s.commit(r.PathValue("channel"), events, every(s.LoseEvery, s.requests))
 	if q := r.URL.Query(); q.Get("offset") != "" {
 		position, record, _ := strings.Cut(q.Get("offset"), ":")
@@ -77,6 +80,7 @@ func (s *Store) ingest(w http.ResponseWriter, r *http.Request) {
 		n, _ := strconv.ParseUint(record, 10, 64)
 		s.offsets[q.Get("source")+"/"+q.Get("partition")] = history.Offset{Position: p, Record: n}
 	}
+
 	if every(s.UnknownEvery, s.requests) {
 		problem(w, 504, "unknown-outcome")
 		return
@@ -84,6 +88,7 @@ func (s *Store) ingest(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(response)
 }
 
+// commit deduplicates and stores events. If lose is set, it acknowledges them without storing them. The caller holds mu.
 func (s *Store) commit(channel string, events []map[string]json.RawMessage, lose bool) client.IngestResponse {
 	s.index++
 	response := client.IngestResponse{Index: s.index}
@@ -91,6 +96,7 @@ func (s *Store) commit(channel string, events []map[string]json.RawMessage, lose
 		var id, source string
 		_ = json.Unmarshal(e["id"], &id)
 		_ = json.Unmarshal(e["source"], &source)
+
 		key := channel + " " + source + " " + id
 		ack := history.Ack{ID: id, Source: source}
 		if first, ok := s.ids[key]; ok && !s.ForgetIDs {
@@ -114,8 +120,10 @@ func (s *Store) tail(w http.ResponseWriter, r *http.Request) {
 	from, _ := strconv.ParseUint(index, 10, 64)
 	skip, _ := strconv.Atoi(ordinal)
 	limit, _ := strconv.Atoi(r.URL.Query().Get("limit"))
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	next := fmt.Sprintf("%d.0", s.index+1)
 	var lines []byte
 	count := 0
@@ -129,12 +137,14 @@ func (s *Store) tail(w http.ResponseWriter, r *http.Request) {
 			next = e.position
 			break
 		}
+
 		e.raw["penstockindex"] = json.RawMessage(strconv.FormatUint(e.index, 10))
 		e.raw["penstockordinal"] = json.RawMessage(o)
 		line, _ := json.Marshal(e.raw)
 		lines = append(append(lines, line...), '\n')
 		count++
 	}
+
 	w.Header().Set("Penstock-Next", next)
 	_, _ = w.Write(lines)
 }
@@ -142,6 +152,7 @@ func (s *Store) tail(w http.ResponseWriter, r *http.Request) {
 func (s *Store) offset(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	o, ok := s.offsets[r.PathValue("source")+"/"+r.PathValue("partition")]
 	if !ok {
 		problem(w, 404, "not-found")

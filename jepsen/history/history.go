@@ -50,11 +50,14 @@ const (
 
 	// The client of these operations is named after the one delayed event that it follows.
 	Schedule      = "schedule"       // ingest of the event
-	Cancel        = "cancel"         // a discard of the event while it is delayed
+	Cancel        = "cancel"         // a cancellation by its producer or by an operator
 	SendNow       = "send-now"       // a request to send it before it is due
 	ReplayDelayed = "replay-delayed" // a replay by its position, which must still wait for the due time
 	ReplayPoison  = "replay-poison"  // the same for an event that is poison, by its id
 )
+
+// NotPending is the Problem of a Cancel that has found no such event.
+const NotPending = "not_pending"
 
 // The queues between which move tasks run. The body of a message is "QUEUE GROUP NUMBER".
 const (
@@ -156,7 +159,7 @@ type Observation struct {
 	Applied     uint64            `json:"applied,omitempty"`
 	First       uint64            `json:"first,omitempty"`
 	Last        uint64            `json:"last,omitempty"`
-	Hashes      map[string]string `json:"hashes,omitempty"` // "k@index" -> state hash, comparable between nodes
+	Hashes      map[string]string `json:"hashes,omitempty"` // state hashes, keyed by hash number k or workload.StateAt(index)
 	Incarnation uint64            `json:"incarnation,omitempty"`
 }
 
@@ -179,8 +182,7 @@ type Writer[T any] struct {
 	err     error
 }
 
-// countSuffix is of the file beside a history that says how many records it has, written when the history is
-// closed.
+// countSuffix names the file that holds a history's number of records. It is written when the history is closed.
 const countSuffix = ".records"
 
 // Create opens a new history file.
@@ -195,11 +197,13 @@ func Create[T any](path string) (*Writer[T], error) {
 	return &Writer[T]{path: path, f: f, buf: bufio.NewWriterSize(f, 1<<16)}, nil
 }
 
-// Append writes one record. An error is kept and returned by Close: a history with a hole is no evidence.
+// Append writes one record. Close returns the first error, because an incomplete history is not valid evidence.
 func (w *Writer[T]) Append(record T) {
 	line, err := json.Marshal(record)
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if err == nil {
 		_, err = w.buf.Write(append(line, '\n'))
 	}
@@ -213,6 +217,7 @@ func (w *Writer[T]) Append(record T) {
 func (w *Writer[T]) Close() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	err := errors.Join(w.err, w.buf.Flush(), w.f.Sync(), w.f.Close())
 	return errors.Join(err, os.WriteFile(w.path+countSuffix, strconv.AppendInt(nil, int64(w.records), 10), 0o644))
 }
@@ -220,13 +225,16 @@ func (w *Writer[T]) Close() error {
 // ReadWhole is like Read, but also fails if the file is incomplete. It still returns the records found.
 func ReadWhole[T any](path string) ([]T, error) {
 	records, err := Read[T](path)
-	count, countErr := os.ReadFile(path + countSuffix)
-	switch want, atoiErr := strconv.Atoi(string(count)); {
-	case err != nil:
+	if err != nil {
 		return records, err
-	case countErr != nil || atoiErr != nil:
+	}
+
+	count, countErr := os.ReadFile(path + countSuffix)
+	want, atoiErr := strconv.Atoi(string(count))
+	if countErr != nil || atoiErr != nil {
 		return records, fmt.Errorf("history %s was never closed: %w", path, errors.Join(countErr, atoiErr))
-	case want != len(records):
+	}
+	if want != len(records) {
 		return records, fmt.Errorf("history %s has %d records of %d", path, len(records), want)
 	}
 	return records, nil
@@ -239,6 +247,7 @@ func Read[T any](path string) ([]T, error) {
 		return nil, fmt.Errorf("history: %w", err)
 	}
 	defer f.Close()
+
 	var records []T
 	dec := json.NewDecoder(bufio.NewReaderSize(f, 1<<20))
 	for {
@@ -259,6 +268,7 @@ func ReadOps(dir string) ([]Op, error) {
 	if err != nil {
 		return nil, fmt.Errorf("history: %w", err)
 	}
+
 	var ops []Op
 	var errs []error
 	for _, e := range entries {
@@ -269,6 +279,7 @@ func ReadOps(dir string) ([]Op, error) {
 		errs = append(errs, err)
 		ops = append(ops, more...)
 	}
+
 	sort.SliceStable(ops, func(i, j int) bool { return ops[i].T < ops[j].T })
 	return ops, errors.Join(errs...)
 }

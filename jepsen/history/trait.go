@@ -40,7 +40,6 @@ type Action struct {
 
 	Events int  `json:"events,omitempty"` // the most that a discard drops
 	Force  bool `json:"force,omitempty"`  // poison is replayed too
-	Closes bool `json:"closes,omitempty"` // a delivery to Receiver counts for Emitter
 	// Until is the earliest time at which a pause may have ended.
 	Until int64 `json:"until,omitempty"`
 	// Letters has the positions of the dead letters that were open just before a job.
@@ -71,6 +70,7 @@ type Job struct {
 	Delivered int    `json:"delivered"`
 	Failed    int    `json:"failed"`
 	Skipped   int    `json:"skipped"`
+	TooEarly  int    `json:"too_early"`
 	Gone      int    `json:"gone"`
 	Pending   int    `json:"pending"`
 }

@@ -13,21 +13,26 @@ import (
 
 func clockFaults() []Fault {
 	return []Fault{{
-		Name: "clocks", Nodes: -1, Alone: true, Clocks: true, Bound: clocksBound,
+		Name:   "clocks",
+		Nodes:  -1,
+		Alone:  true,
+		Clocks: true,
+		Bound:  clocksTimeout,
 		What: "the wall clocks are stepped, together or one after the other, forwards or backwards, by 20 s, 10 min, hours, or to 1970; then the leader " +
 			"hands over, is killed, or all nodes are down for 30 s",
-		Confirmed: "the Date of the nodes' responses", begin: stepClocks,
+		Confirmed: "the Date of the nodes' responses",
+		begin:     stepClocks,
 	}}
 }
 
 const (
-	clocksBound = 100 * time.Second
-	outageFor   = 30 * time.Second
-	dateSlack   = 3 * time.Second // a Date has whole seconds, and a response takes its time
+	clocksTimeout  = 100 * time.Second
+	outageDuration = 30 * time.Second
+	dateSlack      = 3 * time.Second // a Date has whole seconds, and a response takes its time
 )
 
-// clockStep is one way to change the clocks. The ways come in turn, whatever the seed, so that a run of a few
-// minutes has had each.
+// clockStep is one way to change the clocks. The steps run in a fixed order, regardless of the seed, so that a run of a few
+// minutes covers them all.
 type clockStep struct {
 	what   string
 	to     func(i int) time.Duration            // how far the clock of the i-th node is then ahead of the machine's
@@ -41,26 +46,26 @@ func clockSteps() []clockStep {
 	return []clockStep{
 		{"all are set right", all(0), 0, nil, handOver},
 		{"all go 2 h forwards", all(2 * time.Hour), 0, nil, killLeader},
-		{"all are set right during an outage", all(0), 0, endAll, outlast},
+		{"all are set right during an outage", all(0), 0, endAll, endOutage},
 		{"one after the other goes 10 min backwards", all(-10 * time.Minute), time.Second, nil, handOver},
 		{"all fall back to 1970", func(int) time.Duration { return To1970() }, 0, nil, handOver},
 		{"one after the other is set right", all(0), time.Second, nil, killLeader},
 		{"they are apart by 20 s and by hours", func(i int) time.Duration {
 			return []time.Duration{20 * time.Second, -5 * time.Hour, 7 * time.Hour}[i%3]
 		}, 0, nil, handOver},
-		{"all go 3 h backwards during an outage", all(-3 * time.Hour), 0, endAll, outlast},
+		{"all go 3 h backwards during an outage", all(-3 * time.Hour), 0, endAll, endOutage},
 	}
 }
 
 // To1970 returns the offset of a clock that has lost its time: it began at 0 a day ago.
 func To1970() time.Duration { return -time.Since(time.Unix(0, 0)) + 24*time.Hour }
 
-// stepClocks steps the clocks while the nodes run, but for an outage, in which they are stepped while none
-// does.
+// stepClocks performs the next clockStep. The nodes keep running, unless the step includes an outage.
 func stepClocks(ctx context.Context, a *Action) error {
 	steps := clockSteps()
 	step := steps[int(a.clockSteps.Add(1)-1)%len(steps)]
 	a.log(history.Note, "%s", step.what)
+
 	a.later(func(ctx context.Context) error {
 		return each(a.Nodes, func(n *control.Node) error { return restart(ctx, a, n) })
 	})
@@ -69,6 +74,7 @@ func stepClocks(ctx context.Context, a *Action) error {
 			return err
 		}
 	}
+
 	for i, n := range a.Cluster.Nodes() {
 		if err := n.Clock.Step(step.to(i)); err != nil {
 			return err
@@ -79,13 +85,14 @@ func stepClocks(ctx context.Context, a *Action) error {
 			}
 		}
 	}
+
 	if err := step.after(ctx, a); err != nil {
 		return err
 	}
 	return confirmClocks(ctx, a)
 }
 
-// confirmClocks wants each node to tell the time of its own clock.
+// confirmClocks verifies that each node reports the time of its own clock.
 func confirmClocks(ctx context.Context, a *Action) error {
 	err := each(a.Cluster.Nodes(), func(n *control.Node) error {
 		for {
@@ -96,15 +103,17 @@ func confirmClocks(ctx context.Context, a *Action) error {
 			if err == nil {
 				return nil
 			}
-			if late := sleep(ctx, 200*time.Millisecond); late != nil {
-				return errors.Join(err, late)
+			if sleepErr := sleep(ctx, 200*time.Millisecond); sleepErr != nil {
+				return errors.Join(err, sleepErr)
 			}
 		}
 	})
-	if err == nil {
-		a.confirm("each node tells the time of its clock")
+	if err != nil {
+		return err
 	}
-	return err
+
+	a.confirm("each node tells the time of its clock")
+	return nil
 }
 
 // endAll begins an outage.
@@ -118,20 +127,21 @@ func endAll(ctx context.Context, a *Action) error {
 	})
 }
 
-// outlast ends an outage when it was long enough.
-func outlast(ctx context.Context, a *Action) error {
-	if err := sleep(ctx, outageFor); err != nil {
+// endOutage waits for outageDuration, and then restarts the nodes.
+func endOutage(ctx context.Context, a *Action) error {
+	if err := sleep(ctx, outageDuration); err != nil {
 		return err
 	}
 	return each(a.Nodes, func(n *control.Node) error { return restart(ctx, a, n) })
 }
 
-// handOver has another node lead.
+// handOver transfers the leadership to the next node.
 func handOver(ctx context.Context, a *Action) error {
 	leader, err := awaitLeader(ctx, a)
 	if err != nil {
 		return err
 	}
+
 	nodes := a.Cluster.Nodes()
 	for i, n := range nodes {
 		if n == leader {
@@ -148,18 +158,21 @@ func killLeader(ctx context.Context, a *Action) error {
 	if err != nil {
 		return err
 	}
+
 	exit, err := leader.Process.Kill(ctx)
 	if err != nil {
 		return err
 	}
 	a.log(history.Note, "%s, the leader, ended with %v", leader.ID, exit)
-	if err := sleep(ctx, 3*time.Second); err != nil { // another one leads
+
+	// Give another node time to become the leader.
+	if err := sleep(ctx, 3*time.Second); err != nil {
 		return err
 	}
 	return restart(ctx, a, leader)
 }
 
-// awaitLeader returns the leader; a clock leaves no cluster without one for long.
+// awaitLeader waits until the cluster has a leader, and returns it.
 func awaitLeader(ctx context.Context, a *Action) (*control.Node, error) {
 	for {
 		host := a.Leader()

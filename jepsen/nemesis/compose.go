@@ -25,12 +25,28 @@ type ContainerFault struct {
 // ContainerFaults lists the container faults. They share the names of equivalent process faults.
 func ContainerFaults() []ContainerFault {
 	return []ContainerFault{
-		{Name: "kill", What: "SIGKILL of a container, the leader's in half of the cases; started again", Confirmed: "the engine has reaped it with code 137",
-			begin: (*control.Container).Kill, undo: (*control.Container).Start, restarts: true},
-		{Name: "pause", What: "every process of a container frozen; later let go on", Confirmed: "the engine says paused, and the node does not respond",
-			begin: (*control.Container).Pause, undo: (*control.Container).Unpause},
-		{Name: "disconnect", What: "a container is taken off its network with all its connections; later brought back under its name",
-			Confirmed: "the engine shows it on no network, and the node does not respond", begin: (*control.Container).Disconnect, undo: (*control.Container).Connect},
+		{
+			Name:      "kill",
+			What:      "SIGKILL of a container, the leader's in half of the cases; started again",
+			Confirmed: "the engine has reaped it with code 137",
+			begin:     (*control.Container).Kill,
+			undo:      (*control.Container).Start,
+			restarts:  true,
+		},
+		{
+			Name:      "pause",
+			What:      "every process of a container frozen; later let go on",
+			Confirmed: "the engine says paused, and the node does not respond",
+			begin:     (*control.Container).Pause,
+			undo:      (*control.Container).Unpause,
+		},
+		{
+			Name:      "disconnect",
+			What:      "a container is taken off its network with all its connections; later brought back under its name",
+			Confirmed: "the engine shows it on no network, and the node does not respond",
+			begin:     (*control.Container).Disconnect,
+			undo:      (*control.Container).Connect,
+		},
 	}
 }
 
@@ -43,12 +59,13 @@ func containerFault(name string) (ContainerFault, bool) {
 	return all[i], true
 }
 
-// ExpandContainers turns names into kinds; all and mixed are all of them.
+// ExpandContainers turns names into kinds. The groups "all" and "mixed" both contain every kind.
 func ExpandContainers(names []string) ([]string, error) {
 	var kinds, known []string
 	for _, f := range ContainerFaults() {
 		known = append(known, f.Name)
 	}
+
 	for _, name := range names {
 		switch _, ok := containerFault(name); {
 		case name == "all" || name == "mixed":
@@ -59,6 +76,7 @@ func ExpandContainers(names []string) ([]string, error) {
 			return nil, fmt.Errorf("no nemesis of containers is named %q: want %s", name, strings.Join(known, ", "))
 		}
 	}
+
 	slices.Sort(kinds)
 	return slices.Compact(kinds), nil
 }
@@ -80,8 +98,10 @@ func (e *ContainerEnv) claim(r *rand.Rand) *control.Container {
 	if r.IntN(2) == 0 {
 		leader = e.Leader()
 	}
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	if e.claimed == nil {
 		e.claimed = map[*control.Container]bool{}
 	}
@@ -89,12 +109,14 @@ func (e *ContainerEnv) claim(r *rand.Rand) *control.Container {
 	if len(free) == 0 {
 		return nil
 	}
+
 	chosen := free[r.IntN(len(free))]
 	for _, c := range free {
 		if c.Name == leader {
 			chosen = c
 		}
 	}
+
 	e.claimed[chosen] = true
 	return chosen
 }
@@ -115,14 +137,15 @@ func RunContainers(ctx context.Context, env *ContainerEnv, windows []Window) {
 		}
 		log(f)
 	}
+
 	id := env.plan(ctx, windows)
-	for round := range secondChances {
+	for round := range retryRounds {
 		for _, kind := range planned(windows) {
 			if _, ok := seen.Load(kind); ok || ctx.Err() != nil {
 				continue
 			}
 			id++
-			env.one(ctx, Step{Window: len(windows) + round, Kind: kind, Hold: secondHold, Salt: uint64(id)}, id)
+			env.one(ctx, Step{Window: len(windows) + round, Kind: kind, Hold: retryHold, Salt: uint64(id)}, id)
 		}
 	}
 }
@@ -137,12 +160,13 @@ func (e *ContainerEnv) plan(ctx context.Context, windows []Window) (id int) {
 				break
 			}
 			id++
-			number := id // the next step counts on while this one works
+			number := id // id keeps changing while the goroutine runs
 			wg.Go(func() { e.one(ctx, step, number) })
 		}
+
 		wg.Wait()
 		if late := time.Since(start.Add(w.End)); late > 0 {
-			start = start.Add(late) // what took longer shifts the rest
+			start = start.Add(late) // an overrun delays the remaining windows
 		}
 	}
 	return id
@@ -153,18 +177,30 @@ func (e *ContainerEnv) one(ctx context.Context, step Step, id int) {
 	fault, ok := containerFault(step.Kind)
 	r := rand.New(rand.NewPCG(step.Salt, 1))
 	log := func(phase, target, format string, args ...any) {
-		e.Log(history.Fault{T: e.Clock.Now(), Phase: phase, ID: id, Kind: step.Kind, Window: step.Window, Targets: []string{target}, Detail: fmt.Sprintf(format, args...)})
+		e.Log(history.Fault{
+			T:       e.Clock.Now(),
+			Phase:   phase,
+			ID:      id,
+			Kind:    step.Kind,
+			Window:  step.Window,
+			Targets: []string{target},
+			Detail:  fmt.Sprintf(format, args...),
+		})
 	}
+
 	target := e.claim(r)
 	if !ok || target == nil {
 		log(history.Note, "", "left out: no such kind, or no container is free")
 		return
 	}
 	defer e.release(target)
+
 	log(history.Begin, target.Name, "hold %v", step.Hold.Round(time.Millisecond))
-	safe := context.WithoutCancel(ctx) // what began must be undone also when the run is stopped
-	begin, cancel := context.WithTimeout(safe, beginBound)
-	err := fault.begin(target, begin)
+
+	// A fault that has begun must be undone, even if the run is cancelled.
+	detached := context.WithoutCancel(ctx)
+	beginCtx, cancel := context.WithTimeout(detached, beginTimeout)
+	err := fault.begin(target, beginCtx)
 	cancel()
 	if err != nil {
 		log(history.Error, target.Name, "begin: %v", err)
@@ -172,17 +208,27 @@ func (e *ContainerEnv) one(ctx context.Context, step Step, id int) {
 		log(history.Confirmed, target.Name, "%s", fault.Confirmed)
 		until(ctx, time.Now().Add(step.Hold))
 	}
-	end, cancel := context.WithTimeout(safe, endBound)
+
+	endCtx, cancel := context.WithTimeout(detached, endTimeout)
 	defer cancel()
-	if undoErr := fault.undo(target, end); undoErr != nil {
-		_, healErr := target.Heal(end) // it may have begun in part
+	if undoErr := fault.undo(target, endCtx); undoErr != nil {
+		_, healErr := target.Heal(endCtx) // it may have begun in part
 		healErr = errors.Join(healErr, undoErr)
 		if err == nil {
 			log(history.Error, target.Name, "undo: %v", healErr)
 		}
 	}
+
 	if fault.restarts && err == nil {
-		e.Log(history.Fault{T: e.Clock.Now(), Phase: history.Started, ID: id, Kind: step.Kind, Window: step.Window, Targets: []string{target.Name}, Wall: time.Now().UnixNano()})
+		e.Log(history.Fault{
+			T:       e.Clock.Now(),
+			Phase:   history.Started,
+			ID:      id,
+			Kind:    step.Kind,
+			Window:  step.Window,
+			Targets: []string{target.Name},
+			Wall:    time.Now().UnixNano(),
+		})
 	}
 	log(history.End, target.Name, "")
 }

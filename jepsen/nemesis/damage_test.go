@@ -36,7 +36,7 @@ func TestTheNewestSegmentIsTheLastThatHoldsSomething(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "wal")
 	require.NoError(t, os.MkdirAll(dir, 0o755))
 	var files []string
-	for i, used := range []int{leastSegment, leastSegment + 5, 10} {
+	for i, used := range []int{minSegmentBytes, minSegmentBytes + 5, 10} {
 		path := filepath.Join(dir, string(rune('a'+i))+".seg")
 		data := append(bytes.Repeat([]byte{1}, used), make([]byte, 1000)...) // filled ahead with zeros
 		require.NoError(t, os.WriteFile(path, data, 0o600))

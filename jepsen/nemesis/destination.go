@@ -9,13 +9,18 @@ import (
 
 func destinationFaults() []Fault {
 	return []Fault{{
-		Name: "dest-reject", Long: true,
+		Name:      "dest-reject",
+		Long:      true,
 		What:      "the destination of the emitter that gives up returns 400 to everything: each of its deliveries becomes a dead letter",
-		Confirmed: "the destination counted attempts it rejected", begin: rejectAll,
+		Confirmed: "the destination counted attempts it rejected",
+		begin:     rejectAll,
 	}, {
-		Name: "dest-fail", Long: true,
+		Name:      "dest-fail",
+		Long:      true,
 		What:      "the destination of one webhook emitter fails in one of nine ways: 503, 400, 429, reset, kept but reset, hang, slow, flaky",
-		Confirmed: "the destination counted attempts that did not get 200 (slow: the mode was set)", begin: failDestination, end: countFailures,
+		Confirmed: "the destination counted attempts that did not get 200 (slow: the mode was set)",
+		begin:     failDestination,
+		end:       countFailures,
 	}}
 }
 
@@ -30,12 +35,15 @@ func failDestination(ctx context.Context, a *Action) error {
 	if a.Rand.IntN(3) == 0 {
 		emitter = "strict" // the one that gives up: dead letters
 	}
-	for range 20 { // another when that one's destination fails already
+
+	// Try to find an emitter whose destination is not already failing.
+	for range 20 {
 		if !a.failing(emitter) {
 			break
 		}
 		emitter = a.Emitters[a.Rand.IntN(len(a.Emitters))]
 	}
+
 	mode := modes[a.Rand.IntN(len(modes))]
 	if emitter == "strict" && a.Rand.IntN(3) == 0 {
 		mode = "400"
@@ -49,10 +57,12 @@ func failWith(ctx context.Context, a *Action, emitter, mode string) error {
 		return nil
 	}
 	a.later(func(context.Context) error { a.free(emitter); return nil })
+
 	before, err := a.Failures(ctx, emitter)
 	if err != nil {
 		return err
 	}
+
 	if err := a.Destination(ctx, emitter, mode); err != nil {
 		return err
 	}

@@ -17,14 +17,42 @@ import (
 
 func diskFaults() []Fault {
 	return []Fault{
-		{Name: "fsync-slow", Nodes: 1, Leader: true, Long: true, What: "every fsync and fdatasync of one node takes 100 to 800 ms longer (strace)",
-			Confirmed: "delayed calls in the trace", begin: slowSync, end: countTrace},
-		{Name: "fsync-fail", Nodes: 1, Leader: true, What: "from some fsync on, every one fails with EIO (strace); the process must end by itself",
-			Confirmed: "injected calls in the trace", begin: failSync, end: afterFailedSync},
-		{Name: "disk-full", Nodes: 1, Leader: true, Long: true, What: "no space left on one node's data volume, then it comes back",
-			Confirmed: "less than 64 KiB were left", begin: fillData},
-		{Name: "dlq-full", Nodes: 1, Long: true, What: "no space left on one node's dead-letter volume, then it comes back",
-			Confirmed: "less than 64 KiB were left", begin: fillDLQ},
+		{
+			Name:      "fsync-slow",
+			Nodes:     1,
+			Leader:    true,
+			Long:      true,
+			What:      "every fsync and fdatasync of one node takes 100 to 800 ms longer (strace)",
+			Confirmed: "delayed calls in the trace",
+			begin:     slowSync,
+			end:       countTrace,
+		},
+		{
+			Name:      "fsync-fail",
+			Nodes:     1,
+			Leader:    true,
+			What:      "from some fsync on, every one fails with EIO (strace); the process must end by itself",
+			Confirmed: "injected calls in the trace",
+			begin:     failSync,
+			end:       afterFailedSync,
+		},
+		{
+			Name:      "disk-full",
+			Nodes:     1,
+			Leader:    true,
+			Long:      true,
+			What:      "no space left on one node's data volume, then it comes back",
+			Confirmed: "less than 64 KiB were left",
+			begin:     fillData,
+		},
+		{
+			Name:      "dlq-full",
+			Nodes:     1,
+			Long:      true,
+			What:      "no space left on one node's dead-letter volume, then it comes back",
+			Confirmed: "less than 64 KiB were left",
+			begin:     fillDLQ,
+		},
 	}
 }
 
@@ -34,6 +62,7 @@ func (a *Action) trace(n *control.Node, inject string) (out string, err error) {
 	if pid == 0 {
 		return "", fmt.Errorf("%s: %w", n.Host, control.ErrNotRunning)
 	}
+
 	out = filepath.Join(a.TmpDir, fmt.Sprintf("strace-%d-%s.txt", a.ID, n.Host))
 	tracer := control.NewProcess("strace of "+n.Host, "", out+".log", nil, []string{
 		"strace", "-f", "-qq", "-o", out, "-e", "trace=fsync,fdatasync", "-e", "inject=fsync,fdatasync:" + inject, "-p", strconv.Itoa(pid),
@@ -41,6 +70,7 @@ func (a *Action) trace(n *control.Node, inject string) (out string, err error) {
 	if err := tracer.Start(); err != nil {
 		return "", err
 	}
+
 	a.later(func(ctx context.Context) error {
 		if !tracer.Running() {
 			return nil
@@ -86,13 +116,14 @@ func failSync(_ context.Context, a *Action) error {
 	return err
 }
 
-// afterFailedSync: the process must have ended by itself (I11); one that runs on after failed fsyncs is a
-// violation, and is killed so that it comes back clean.
+// afterFailedSync verifies that the process has exited by itself (I11). If it is still running, that is a violation, and it
+// is killed so that it restarts cleanly.
 func afterFailedSync(ctx context.Context, a *Action) error {
 	n := a.Nodes[0]
-	bound, cancel := context.WithTimeout(ctx, 10*time.Second)
+	waitCtx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	exit, waitErr := n.Process.Wait(bound)
+	exit, waitErr := n.Process.Wait(waitCtx)
+
 	count := injected(a.traceFile())
 	if count == 0 {
 		return errors.New("no call failed")
@@ -106,17 +137,19 @@ func afterFailedSync(ctx context.Context, a *Action) error {
 		a.log(history.Violation, "%s ended with %v after %d failed fsyncs, want exit code %d", n.Host, exit, count, control.ExitDiskFault)
 		return nil
 	}
+
 	a.confirm("%d calls failed, the process ended with %v", count, exit)
 	return nil
 }
 
 func fillData(ctx context.Context, a *Action) error {
-	a.allow(a.Nodes[0], control.ExitDiskFault) // once the segments that stand ready are used up too
+	a.allow(a.Nodes[0], control.ExitDiskFault) // it exits once its spare segments are used up
 	return fill(a, a.Nodes[0].Data)
 }
 
 func fillDLQ(ctx context.Context, a *Action) error { return fill(a, a.Nodes[0].DLQ) }
 
+// fill uses up the free space of a node's volume until the fault is healed.
 func fill(a *Action, v *control.Volume) error {
 	n := a.Nodes[0]
 	a.later(func(ctx context.Context) error {
@@ -128,6 +161,7 @@ func fill(a *Action, v *control.Volume) error {
 		}
 		return restart(ctx, a, n)
 	})
+
 	left, err := v.Fill()
 	if err != nil {
 		return err
@@ -135,6 +169,7 @@ func fill(a *Action, v *control.Volume) error {
 	if left > 64<<10 {
 		return fmt.Errorf("%d bytes are still free", left)
 	}
+
 	a.confirm("%d bytes left on %s", left, v.Mount)
 	return nil
 }

@@ -12,26 +12,35 @@ import (
 
 func memberFaults() []Fault {
 	return []Fault{{
-		Name: "churn", Nodes: 1, Leader: true, Alone: true, Repeat: true, Bound: churnBound,
+		Name:   "churn",
+		Nodes:  1,
+		Leader: true,
+		Alone:  true,
+		Repeat: true,
+		Bound:  churnTimeout,
 		What: "one node, the leader in half of the cases, loses its membership while it runs, while it is paused, or while it is dead, or only its vote; " +
 			"removed it must end by itself with exit code 15, also when it is started again; then it is joined and gets its vote back",
-		Confirmed: "exit code 15 was seen, or the vote was taken and given back", begin: churn,
+		Confirmed: "exit code 15 was seen, or the vote was taken and given back",
+		begin:     churn,
 	}}
 }
 
-// churnBound is for a node that starts several times and catches up on a busy machine.
-const churnBound = 90 * time.Second
+// churnTimeout is for a node that starts several times and catches up on a busy machine.
+const churnTimeout = 90 * time.Second
 
-// removedBound is how long a removed node that can reach the others may take to learn it, drain and end.
-const removedBound = 30 * time.Second
+// removedTimeout is how long a removed node that can reach the others may take to learn it, drain and end.
+const removedTimeout = 30 * time.Second
 
+// churn changes a node's membership, and later makes it a voter again. It is skipped while another node's membership is
+// being changed.
 func churn(ctx context.Context, a *Action) error {
 	n := a.Nodes[0]
-	a.Hold = 0
+
 	if !a.member.TryLock() {
 		a.log(history.Skipped, "%s keeps its membership: another node's is being changed", n.ID)
 		return nil
 	}
+
 	a.allow(n, control.ExitRemoved)
 	a.later(func(ctx context.Context) error {
 		defer a.member.Unlock()
@@ -41,11 +50,13 @@ func churn(ctx context.Context, a *Action) error {
 		}
 		return err
 	})
+
 	what, err := changeMember(ctx, a, n)
-	if err != nil { // it acts alone, on a healthy cluster: it must work
+	if err != nil { // the cluster is healthy, so the change must succeed
 		a.log(history.Violation, "the membership of %s: %v", n.ID, err)
 		return err
 	}
+
 	a.confirm("%s", what)
 	return nil
 }
@@ -69,8 +80,8 @@ func changeMember(ctx context.Context, a *Action, n *control.Node) (what string,
 			return "", err
 		}
 		err := a.Evict(ctx, n.ID)
-		if resumed := n.Process.Signal(syscall.SIGCONT); err == nil {
-			err = resumed
+		if resumeErr := n.Process.Signal(syscall.SIGCONT); err == nil {
+			err = resumeErr
 		}
 		if err != nil {
 			return "", err
@@ -91,10 +102,12 @@ func changeMember(ctx context.Context, a *Action, n *control.Node) (what string,
 			return "", err
 		}
 	}
+
 	if err := ends(ctx, a, n); err != nil {
 		return "", err
 	}
-	// A supervisor starts it again: nothing comes of it.
+
+	// Restart the node as a supervisor would. It must exit again.
 	if err := n.Process.Start(); err != nil {
 		return "", err
 	}
@@ -102,17 +115,18 @@ func changeMember(ctx context.Context, a *Action, n *control.Node) (what string,
 	if err := ends(ctx, a, n); err != nil {
 		return "", err
 	}
+
 	return fmt.Sprintf("%s ended with exit code %d, twice, and was joined again", n.ID, control.ExitRemoved), member(ctx, a, n)
 }
 
-// ends waits for a removed node to end by itself, in the way it should.
+// ends waits for a removed node to exit, and records a violation unless it does so with ExitRemoved.
 func ends(ctx context.Context, a *Action, n *control.Node) error {
-	bound, cancel := context.WithTimeout(ctx, removedBound)
+	waitCtx, cancel := context.WithTimeout(ctx, removedTimeout)
 	defer cancel()
-	exit, err := n.Process.Wait(bound)
+	exit, err := n.Process.Wait(waitCtx)
 	switch {
 	case err != nil:
-		a.log(history.Violation, "%s still runs %v after it was removed", n.ID, removedBound)
+		a.log(history.Violation, "%s still runs %v after it was removed", n.ID, removedTimeout)
 		_, err = n.Process.Kill(ctx)
 		return err
 	case exit.Code != control.ExitRemoved:
@@ -123,12 +137,15 @@ func ends(ctx context.Context, a *Action, n *control.Node) error {
 	return nil
 }
 
-// member makes a node a voter again: joined before it is started, since without that it does not stay up.
+// member makes a node a voter again. It keeps restarting the node meanwhile, because a removed node exits until it has been
+// joined.
 func member(ctx context.Context, a *Action, n *control.Node) error {
 	joined := make(chan error, 1)
 	go func() { joined <- a.Join(ctx, n.ID) }()
+
 	tick := time.NewTicker(500 * time.Millisecond)
 	defer tick.Stop()
+
 	for {
 		if err := restart(ctx, a, n); err != nil {
 			a.log(history.Note, "%v", err)

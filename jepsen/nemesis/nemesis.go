@@ -18,22 +18,26 @@ type Env struct {
 	Cluster *control.Cluster
 	Clock   history.Clock
 	Log     func(history.Fault)
+
 	// Leader names the host of the present leader, "" when none is known.
 	Leader func() string
 	// Healthy returns when every node runs, is ready and has caught up, or with an error when ctx ends.
 	Healthy func(ctx context.Context) error
+
 	// Destination sets the mode of an emitter's destination. Failures counts its failed attempts so far.
 	Destination func(ctx context.Context, emitter, mode string) error
 	Failures    func(ctx context.Context, emitter string) (int, error)
 	Emitters    []string // webhook emitters
 	// Owner returns the host that owns an emitter. It does not ask the node named by not.
 	Owner func(ctx context.Context, emitter, not string) (host string, err error)
+
 	// Join and Remove change the membership; they are how a lost disk comes back under a new id.
 	Join   func(ctx context.Context, id string) error
 	Remove func(ctx context.Context, id string) error
 	// Evict removes a node also when no voter is left to spare; Demote takes its vote likewise.
 	Evict  func(ctx context.Context, id string) error
 	Demote func(ctx context.Context, id string) error
+
 	// Snapshot makes one node take a snapshot; Transfer hands the leadership to the node with this id.
 	Snapshot func(ctx context.Context, host string) error
 	Transfer func(ctx context.Context, id string) error
@@ -41,10 +45,12 @@ type Env struct {
 	First func(ctx context.Context, host string) (uint64, error)
 	// Applied returns the highest index that any node has applied.
 	Applied func() uint64
+
 	// HoldWriters keeps the writers from starting new requests, or lets them go on.
 	HoldWriters func(held bool)
 	// Write sends one event to a node until the node acknowledges it or ctx ends. The history records it.
 	Write func(ctx context.Context, host string) error
+
 	// Date returns a node's wall clock, from its HTTP Date header.
 	Date   func(ctx context.Context, host string) (time.Time, error)
 	TmpDir string // for traces
@@ -52,8 +58,9 @@ type Env struct {
 	mu      sync.Mutex
 	claimed map[string]bool
 	failed  map[string]bool // emitters whose destinations fail by some action
-	// member is held by the one fault that changes the membership: of three nodes no majority is left when
-	// two are changed at once.
+
+	// member is held by the fault that is changing the membership. Changing two of three nodes at once would leave no
+	// majority.
 	member sync.Mutex
 	// clockSteps counts the steps of the clocks so far.
 	clockSteps atomic.Int64
@@ -64,9 +71,11 @@ type Env struct {
 func (e *Env) claim(r *rand.Rand, n int, want string) []*control.Node {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	if e.claimed == nil {
 		e.claimed = map[string]bool{}
 	}
+
 	var free []*control.Node
 	for _, node := range e.Cluster.Nodes() {
 		if !e.claimed[node.Host] {
@@ -76,6 +85,7 @@ func (e *Env) claim(r *rand.Rand, n int, want string) []*control.Node {
 	if len(free) < n {
 		return nil
 	}
+
 	r.Shuffle(len(free), func(i, j int) { free[i], free[j] = free[j], free[i] })
 	slices.SortStableFunc(free, func(a, b *control.Node) int { return rank(a.Host == want) - rank(b.Host == want) })
 	for _, node := range free[:n] {
@@ -84,10 +94,11 @@ func (e *Env) claim(r *rand.Rand, n int, want string) []*control.Node {
 	return free[:n]
 }
 
-// seize reserves the destination of one emitter for one action; failing reports whether some action has it.
+// seize reserves an emitter's destination for one action. It returns false if another action has it.
 func (e *Env) seize(emitter string) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	if e.failed == nil {
 		e.failed = map[string]bool{}
 	}
@@ -133,10 +144,10 @@ type Action struct {
 	Window int
 	Nodes  []*control.Node // claimed
 	Rand   *rand.Rand
-	Hold   time.Duration
+	Hold   time.Duration // the time between begin and end, which the plan decides
 	undo   []func(context.Context) error
 
-	withdraw []func() // what it allowed
+	withdraw []func() // withdraws the exit codes that the action allowed
 }
 
 func (a *Action) log(phase, format string, args ...any) {
@@ -144,8 +155,15 @@ func (a *Action) log(phase, format string, args ...any) {
 	for _, n := range a.Nodes {
 		targets = append(targets, n.Host)
 	}
+
 	a.Env.Log(history.Fault{
-		T: a.Clock.Now(), Phase: phase, ID: a.ID, Kind: a.Kind, Window: a.Window, Targets: targets, Detail: fmt.Sprintf(format, args...),
+		T:       a.Clock.Now(),
+		Phase:   phase,
+		ID:      a.ID,
+		Kind:    a.Kind,
+		Window:  a.Window,
+		Targets: targets,
+		Detail:  fmt.Sprintf(format, args...),
 	})
 }
 
@@ -157,7 +175,7 @@ func (a *Action) allow(n *control.Node, codes ...int) {
 	a.withdraw = append(a.withdraw, n.Allow(codes...))
 }
 
-// later registers what undoes a step; the steps are undone in reverse order.
+// later registers a function that undoes a step. These functions run in reverse order.
 func (a *Action) later(f func(context.Context) error) { a.undo = append(a.undo, f) }
 
 // Fault describes one kind of fault.
@@ -165,19 +183,23 @@ type Fault struct {
 	Name string
 	// What it does and how it is confirmed, for `jepsen list` and the README.
 	What, Confirmed string
-	// Nodes to claim: 0 none, -1 all, -2 a minority, -3 a majority.
+
+	// Nodes is the number of nodes to claim, or -1 for all, -2 for a minority and -3 for a majority.
 	Nodes int
 	// Leader prefers the leader as target in about half of the activations.
 	Leader bool
-	// Alone: nothing else in the same window. Damage: also waits for health before and after.
+
+	// Alone means that no other fault runs in the same window. Damage also waits for a healthy cluster before and after.
 	Alone, Damage bool
 	// Clocks means that it needs per-node wall clocks, so mixes exclude it.
 	Clocks bool
 	// Idle means that it holds the writers, so the group "mixed" excludes it.
 	Idle bool
-	// Long: holds for most of a window. Repeat: several times in a window.
+
+	// Long means that it lasts for most of a window, and Repeat that it may run several times in one.
 	Long, Repeat bool
-	// Bound of begin, when it is not beginBound.
+
+	// Bound overrides beginTimeout as the time limit for begin.
 	Bound time.Duration
 
 	begin func(ctx context.Context, a *Action) error
@@ -207,8 +229,12 @@ func Groups() map[string][]string {
 			groups["mixed"] = append(groups["mixed"], f.Name)
 		}
 	}
+
 	for group, kinds := range map[string][]Fault{
-		"crash": slices.Concat(processFaults(), powerFaults()), "network": networkFaults(), "disk": diskFaults(), "damage": damageFaults(),
+		"crash":   slices.Concat(processFaults(), powerFaults()),
+		"network": networkFaults(),
+		"disk":    diskFaults(),
+		"damage":  damageFaults(),
 	} {
 		for _, f := range kinds {
 			groups[group] = append(groups[group], f.Name)
@@ -228,6 +254,7 @@ func Expand(names []string) ([]string, error) {
 		if !ok && name != "none" && name != "" {
 			return nil, fmt.Errorf("no nemesis is named %q; `jepsen list` shows them", name)
 		}
+
 		for _, m := range members {
 			if !slices.Contains(kinds, m) {
 				kinds = append(kinds, m)

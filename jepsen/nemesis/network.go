@@ -27,6 +27,7 @@ func (a *Action) mark() string { return fmt.Sprintf("pj%d", a.ID) }
 func (a *Action) hosts(leaderFirst bool) []*control.Node {
 	nodes := a.Cluster.Nodes()
 	a.Rand.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
+
 	if leader := a.Leader(); leaderFirst && leader != "" {
 		for i, n := range nodes {
 			if n.Host == leader {
@@ -37,14 +38,21 @@ func (a *Action) hosts(leaderFirst bool) []*control.Node {
 	return nodes
 }
 
-// block drops at `at` what comes from `from`, before any other rule: one that holds packets back in user
-// space accepts them there, and what is accepted comes to no later rule.
+// block drops the packets that one node receives from another. Its rule comes first, because packets that a delay rule
+// accepts never reach later rules.
 func (a *Action) block(ctx context.Context, at, from *control.Node) error {
 	return a.rule(ctx, a.dropping(at, from))
 }
 
 func (a *Action) dropping(at, from *control.Node) control.Rule {
-	return control.Rule{Host: at.Host, Chain: "INPUT", Match: []string{"-s", from.Addr}, Jump: []string{"DROP"}, First: true, Mark: a.mark()}
+	return control.Rule{
+		Host:  at.Host,
+		Chain: "INPUT",
+		Match: []string{"-s", from.Addr},
+		Jump:  []string{"DROP"},
+		First: true,
+		Mark:  a.mark(),
+	}
 }
 
 func (a *Action) rule(ctx context.Context, r control.Rule) error {
@@ -72,10 +80,13 @@ func partition(ctx context.Context, a *Action) error {
 	return a.split(ctx, nodes[:cut], nodes[cut:])
 }
 
+// oneWay drops either all packets that one node receives from its peers, or all that it sends to them. It prefers the
+// leader, and records the affected node in a.Nodes.
 func oneWay(ctx context.Context, a *Action) error {
 	nodes := a.hosts(a.Rand.IntN(4) != 0)
 	a.Nodes = nodes[:1]
 	deaf := a.Rand.IntN(2) == 0
+
 	var errs []error
 	for _, other := range nodes[1:] {
 		if deaf {
@@ -98,11 +109,19 @@ func bridge(ctx context.Context, a *Action) error {
 func (a *Action) between(ctx context.Context, match, jump []string) error {
 	nodes := a.hosts(a.Rand.IntN(2) == 0)
 	a.Nodes = nodes[:1+a.Rand.IntN(max(1, len(nodes)/2))]
+
 	var errs []error
 	for _, at := range a.Nodes {
 		for _, from := range nodes {
 			if at != from {
-				r := control.Rule{Host: at.Host, Chain: "INPUT", Match: append([]string{"-s", from.Addr}, match...), Jump: jump, First: true, Mark: a.mark()}
+				r := control.Rule{
+					Host:  at.Host,
+					Chain: "INPUT",
+					Match: append([]string{"-s", from.Addr}, match...),
+					Jump:  jump,
+					First: true,
+					Mark:  a.mark(),
+				}
 				errs = append(errs, a.rule(ctx, r))
 			}
 		}
@@ -128,6 +147,7 @@ func countHits(ctx context.Context, a *Action) error {
 		}
 		sum += hits
 	}
+
 	if sum == 0 {
 		return errors.New("no packet met the rules")
 	}
@@ -135,18 +155,22 @@ func countHits(ctx context.Context, a *Action) error {
 	return nil
 }
 
+// delay adds latency between one node and its peers.
 func delay(ctx context.Context, a *Action) error {
 	nodes := a.hosts(a.Rand.IntN(2) == 0)
 	a.Nodes = nodes[:1]
+
 	var peers []string
 	for _, n := range nodes[1:] {
 		peers = append(peers, n.Addr)
 	}
+
 	base := time.Duration(20+a.Rand.IntN(80)) * time.Millisecond
 	d, err := control.StartDelay(ctx, a.Cluster.Net, nodes[0].Host, base, base, peers...)
 	if err != nil {
 		return err
 	}
+
 	a.later(func(ctx context.Context) error {
 		packets := d.Packets()
 		if packets > 0 {

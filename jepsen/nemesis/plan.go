@@ -27,20 +27,24 @@ func Plan(kinds []string, total time.Duration, seed uint64) []Window {
 	if len(kinds) == 0 || total <= 0 {
 		return nil
 	}
+
 	r := rand.New(rand.NewPCG(seed, 0x6e656d65736973))
 	length := windowLength(kinds, total)
 	queue := shuffled(r, kinds)
+
 	var windows []Window
 	for start := time.Duration(0); start+length <= total+time.Second; start += length {
 		w := Window{Start: start, End: start + length}
+
 		quiet := r.IntN(4) == 0 && len(windows) > 0
 		left := int((total - start) / length)
 		if quiet && left <= len(queue) {
-			quiet = false // no kind may go unseen for the sake of a quiet window
+			quiet = false // the remaining windows are needed for kinds that have not run yet
 		}
 		if !slices.ContainsFunc(kinds, func(kind string) bool { f, _ := Find(kind); return !f.Clocks }) {
-			quiet = false // the ways to step clocks come in turn, and are quiet for most of their windows
+			quiet = false // clock faults already leave most of their window quiet
 		}
+
 		if !quiet {
 			mix := draw(r, kinds, &queue, left)
 			for _, kind := range mix {
@@ -62,7 +66,8 @@ func Enough(kinds []string, total time.Duration, seed uint64) time.Duration {
 	return total
 }
 
-// windowLength: 20 seconds, or less when the run is too short for every kind to have its window.
+// windowLength returns 20 seconds, or 30 for slow faults. It returns less if the run would be too short to give every kind
+// a window.
 func windowLength(kinds []string, total time.Duration) time.Duration {
 	length := 20 * time.Second
 	for _, k := range kinds {
@@ -79,13 +84,13 @@ func shuffled(r *rand.Rand, kinds []string) []string {
 	return s
 }
 
-// draw takes one to three kinds: first those that were not seen yet, then any. A kind that acts alone comes
-// alone.
+// draw picks one to three kinds, starting with those that have not run yet. It never combines a kind that must run alone.
 func draw(r *rand.Rand, kinds []string, queue *[]string, left int) []string {
 	want := 1 + r.IntN(3)
 	if len(*queue) > left {
 		want = 3
 	}
+
 	var mix []string
 	for len(mix) < want {
 		var kind string
@@ -95,10 +100,12 @@ func draw(r *rand.Rand, kinds []string, queue *[]string, left int) []string {
 		} else {
 			kind = kinds[r.IntN(len(kinds))]
 		}
+
 		fault, _ := Find(kind)
-		if fault.Alone && len(mix) > 0 || slices.Contains(mix, kind) {
+		if (fault.Alone && len(mix) > 0) || slices.Contains(mix, kind) {
 			break
 		}
+
 		if fresh {
 			*queue = (*queue)[1:]
 		}
@@ -110,6 +117,7 @@ func draw(r *rand.Rand, kinds []string, queue *[]string, left int) []string {
 	return mix
 }
 
+// steps schedules a fault at random within the first 90% of a window. A repeatable fault occurs up to three times.
 func steps(r *rand.Rand, kind string, w Window, number int) []Step {
 	fault, _ := Find(kind)
 	usable := (w.End - w.Start) * 9 / 10
@@ -123,9 +131,11 @@ func steps(r *rand.Rand, kind string, w Window, number int) []Step {
 		hold = hold/2 + time.Duration(r.Int64N(int64(hold/2)+1))
 		return Step{Window: number, At: w.Start + at, Kind: kind, Hold: hold, Salt: r.Uint64()}
 	}
+
 	if !fault.Repeat {
 		return []Step{one(0, usable)}
 	}
+
 	n := 1 + r.IntN(3)
 	var all []Step
 	for i := range n {

@@ -12,10 +12,11 @@ import (
 
 func loseDisk(ctx context.Context, a *Action) error {
 	n := a.Nodes[0]
-	if err := replace(ctx, a, n); err != nil { // it acts alone, on a healthy cluster: it must work
+	if err := replace(ctx, a, n); err != nil { // the cluster is healthy, so this must succeed
 		a.log(history.Violation, "%s could not be replaced: %v", n.Host, err)
 		return err
 	}
+
 	a.confirm("%s was rejected with exit code %d, and joined as %s", n.Host, control.ExitWiped, n.ID)
 	return nil
 }
@@ -25,13 +26,15 @@ func replace(ctx context.Context, a *Action, n *control.Node) error {
 	if err := a.Cluster.LoseDisk(ctx, n); err != nil {
 		return err
 	}
+
 	defer n.Allow(control.ExitWiped)()
 	if err := n.Process.Start(); err != nil {
 		return err
 	}
-	bound, cancel := context.WithTimeout(ctx, 20*time.Second)
+
+	waitCtx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
-	exit, err := n.Process.Wait(bound)
+	exit, err := n.Process.Wait(waitCtx)
 	switch {
 	case err != nil:
 		a.log(history.Violation, "%s runs under its old id on an empty disk", n.ID)
@@ -43,9 +46,12 @@ func replace(ctx context.Context, a *Action, n *control.Node) error {
 	default:
 		a.log(history.Note, "%s was rejected with %v", n.ID, exit)
 	}
-	if err := a.Cluster.LoseDisk(ctx, n); err != nil { // what the rejected start left is gone too
+
+	// Remove whatever the rejected start has left on the disk.
+	if err := a.Cluster.LoseDisk(ctx, n); err != nil {
 		return err
 	}
+
 	old, err := a.Cluster.Rename(n)
 	if err != nil {
 		return err
@@ -54,27 +60,27 @@ func replace(ctx context.Context, a *Action, n *control.Node) error {
 		return err
 	}
 	a.started(n)
+
 	if err := a.Join(ctx, n.ID); err != nil {
 		return fmt.Errorf("join %s: %w", n.ID, err)
 	}
 	return a.Remove(ctx, old)
 }
 
-// replaceBound is for three to seven nodes that each start twice and catch up, on a machine that has other
-// work too.
-const replaceBound = 150 * time.Second
+// replaceTimeout allows three to seven nodes to start twice each and catch up, on a busy machine.
+const replaceTimeout = 150 * time.Second
 
-// joinBound is for one of them.
-const joinBound = 40 * time.Second
+// joinTimeout limits the replacement of a single node.
+const joinTimeout = 40 * time.Second
 
-// replaceAll replaces every node in turn, the leader last. What was pending when it began may afterwards be
-// known only from what a snapshot and the log behind it brought to each new node; and each snapshot but the
-// first comes from a node that was itself set up from one.
+// replaceAll replaces every node in turn, the leader last. Deliveries that were pending at the start can then survive only
+// through the snapshot and log that each new node receives. Every snapshot but the first comes from a node that itself
+// started from a snapshot.
 func replaceAll(ctx context.Context, a *Action) error {
-	a.Hold = 0
 	if err := cutLogs(ctx, a); err != nil {
 		return err
 	}
+
 	for _, e := range a.Emitters {
 		if e == "strict" {
 			continue // it gives up soon: its deliveries would not stay pending
@@ -84,25 +90,31 @@ func replaceAll(ctx context.Context, a *Action) error {
 		}
 		a.later(func(ctx context.Context) error { return a.Destination(ctx, e, "ok") })
 	}
+
 	a.later(func(ctx context.Context) error {
 		return each(a.Nodes, func(n *control.Node) error { return restart(ctx, a, n) })
 	})
-	for range 2 { // what was pending when the destinations failed is below the state of the newest snapshot
+
+	// Make sure that the newest snapshot covers the deliveries that were pending when the destinations failed.
+	for range 2 {
 		if err := snapshots(ctx, a); err != nil {
 			return err
 		}
 	}
+
 	leader := a.Leader()
 	order := slices.Clone(a.Nodes)
 	slices.SortStableFunc(order, func(x, y *control.Node) int { return rank(x.Host != leader) - rank(y.Host != leader) })
+
 	for i, n := range order {
-		one, cancel := context.WithTimeout(ctx, joinBound)
-		err := replace(one, a, n)
+		joinCtx, cancel := context.WithTimeout(ctx, joinTimeout)
+		err := replace(joinCtx, a, n)
 		cancel()
 		if err != nil { // no other fault acts and a majority holds everything: it must work
-			a.log(history.Violation, "%s could not be replaced within %v: %v", n.Host, joinBound, err)
+			a.log(history.Violation, "%s could not be replaced within %v: %v", n.Host, joinTimeout, err)
 			return err
 		}
+
 		if err := a.Healthy(ctx); err != nil {
 			a.log(history.Violation, "after %s was replaced not all nodes are well: %v", n.Host, err)
 			return err
@@ -110,6 +122,7 @@ func replaceAll(ctx context.Context, a *Action) error {
 		if i == len(order)-1 {
 			break
 		}
+
 		if err := a.Transfer(ctx, n.ID); err != nil {
 			a.log(history.Violation, "the leadership could not be handed to %s: %v", n.ID, err)
 			return err
@@ -119,6 +132,7 @@ func replaceAll(ctx context.Context, a *Action) error {
 			a.log(history.Note, "%v", err)
 		}
 	}
+
 	a.confirm("%d nodes were rejected with exit code %d and joined anew", len(order), control.ExitWiped)
 	return nil
 }
@@ -130,6 +144,7 @@ func cutLogs(ctx context.Context, a *Action) error {
 		if err := snapshots(ctx, a); err != nil {
 			return err
 		}
+
 		cut := 0
 		for _, n := range a.Nodes {
 			if first, err := a.First(ctx, n.Host); err == nil && first > 2 {
@@ -141,6 +156,7 @@ func cutLogs(ctx context.Context, a *Action) error {
 			return nil
 		}
 	}
+
 	a.log(history.Note, "not every log was cut: new nodes may get the log instead of a snapshot")
 	return nil
 }
@@ -150,6 +166,7 @@ func snapshots(ctx context.Context, a *Action) error {
 	if err := sleep(ctx, 2*time.Second); err != nil {
 		return err
 	}
+
 	for _, n := range a.Nodes {
 		if err := a.Snapshot(ctx, n.Host); err != nil {
 			a.log(history.Note, "%v", err)

@@ -15,13 +15,13 @@ import (
 
 // Bounds on single actions, beyond their hold time.
 const (
-	beginBound  = 60 * time.Second
-	endBound    = 60 * time.Second
-	healthBound = 60 * time.Second
-	claimBound  = 20 * time.Second // for nodes that another fault holds
+	beginTimeout  = 60 * time.Second
+	endTimeout    = 60 * time.Second
+	healthTimeout = 60 * time.Second
+	claimTimeout  = 20 * time.Second // for nodes that another fault holds
 
-	secondChances = 2
-	secondHold    = 5 * time.Second
+	retryRounds = 2
+	retryHold   = 5 * time.Second
 )
 
 // Run executes the plan. Any kind that was never confirmed then gets two more tries on its own. Run returns
@@ -29,34 +29,37 @@ const (
 func Run(ctx context.Context, env *Env, windows []Window) error {
 	confirmed := watchConfirmed(env)
 	id, ok := plan(ctx, env, windows)
-	for round := 0; ok && round < secondChances; round++ {
+
+	for round := 0; ok && round < retryRounds; round++ {
 		for _, kind := range planned(windows) {
 			if confirmed(kind) || ctx.Err() != nil {
 				continue
 			}
+
 			id++
 			salt := uint64(0)
 			if len(windows) > 0 && len(windows[0].Steps) > 0 {
 				salt = windows[0].Steps[0].Salt
 			}
-			one(ctx, env, Step{Window: len(windows) + round, Kind: kind, Hold: secondHold, Salt: salt + uint64(id)}, id)
+			one(ctx, env, Step{Window: len(windows) + round, Kind: kind, Hold: retryHold, Salt: salt + uint64(id)}, id)
 		}
 	}
 	return nil
 }
 
-// watchConfirmed tells from now on which kinds were confirmed.
+// watchConfirmed wraps env.Log, and returns a function that reports whether a kind has been confirmed since.
 func watchConfirmed(env *Env) func(kind string) bool {
 	var mu sync.Mutex
 	seen, log := map[string]bool{}, env.Log
 	env.Log = func(f history.Fault) {
-		if f.Phase == history.Confirmed || f.Phase == history.Violation { // the latter has shown more than enough
+		if f.Phase == history.Confirmed || f.Phase == history.Violation { // a violation also proves that the fault acted
 			mu.Lock()
 			seen[f.Kind] = true
 			mu.Unlock()
 		}
 		log(f)
 	}
+
 	return func(kind string) bool {
 		mu.Lock()
 		defer mu.Unlock()
@@ -84,6 +87,7 @@ func plan(ctx context.Context, env *Env, windows []Window) (id int, ok bool) {
 		if !until(ctx, start.Add(w.Start)) {
 			break
 		}
+
 		var wg sync.WaitGroup
 		for _, step := range w.Steps {
 			if !until(ctx, start.Add(step.At)) {
@@ -94,14 +98,21 @@ func plan(ctx context.Context, env *Env, windows []Window) (id int, ok bool) {
 			wg.Go(func() { one(ctx, env, step, n) })
 		}
 		wg.Wait()
+
 		if damaging(w) {
 			if err := healthy(ctx, env); err != nil && ctx.Err() == nil {
-				env.Log(history.Fault{T: env.Clock.Now(), Phase: history.Note, Kind: "plan", Detail: "no further faults: not all nodes came back: " + err.Error()})
+				env.Log(history.Fault{
+					T:      env.Clock.Now(),
+					Phase:  history.Note,
+					Kind:   "plan",
+					Detail: "no further faults: not all nodes came back: " + err.Error(),
+				})
 				return id, false
 			}
 		}
+
 		if late := time.Since(start.Add(w.End)); late > 0 {
-			start = start.Add(late) // what took longer shifts the rest
+			start = start.Add(late) // an overrun delays the remaining windows
 		}
 	}
 	return id, true
@@ -117,11 +128,12 @@ func damaging(w Window) bool {
 }
 
 func healthy(ctx context.Context, env *Env) error {
-	ctx, cancel := context.WithTimeout(ctx, healthBound)
+	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
 	defer cancel()
 	return env.Healthy(ctx)
 }
 
+// until sleeps until t. It returns false if ctx ends first.
 func until(ctx context.Context, t time.Time) bool {
 	select {
 	case <-ctx.Done():
@@ -134,49 +146,69 @@ func until(ctx context.Context, t time.Time) bool {
 // one carries out one activation: claim, begin, hold, end, undo.
 func one(ctx context.Context, env *Env, step Step, id int) {
 	fault, _ := Find(step.Kind)
-	a := &Action{Env: env, ID: id, Kind: step.Kind, Window: step.Window, Hold: step.Hold, Rand: rand.New(rand.NewPCG(step.Salt, 1))}
+	a := &Action{
+		Env:    env,
+		ID:     id,
+		Kind:   step.Kind,
+		Window: step.Window,
+		Hold:   step.Hold,
+		Rand:   rand.New(rand.NewPCG(step.Salt, 1)),
+	}
+
 	if fault.Damage {
 		if err := healthy(ctx, env); err != nil {
 			a.log(history.Note, "left out: not all nodes were healthy before it: %v", err)
 			return
 		}
 	}
+
 	if n := howMany(fault.Nodes, len(env.Cluster.Nodes()), a.Rand); n > 0 {
 		want := ""
 		if fault.Leader && a.Rand.IntN(2) == 0 {
 			want = env.Leader()
 		}
-		for wait := time.Now().Add(claimBound); a.Nodes == nil; {
-			if a.Nodes = env.claim(a.Rand, n, want); a.Nodes == nil && (time.Now().After(wait) || !until(ctx, time.Now().Add(100*time.Millisecond))) {
+
+		deadline := time.Now().Add(claimTimeout)
+		for {
+			a.Nodes = env.claim(a.Rand, n, want)
+			if a.Nodes != nil {
+				break
+			}
+			if time.Now().After(deadline) || !until(ctx, time.Now().Add(100*time.Millisecond)) {
 				a.log(history.Note, "left out: too few nodes are free")
 				return
 			}
 		}
 		defer env.release(a.Nodes)
 	}
+
 	a.log(history.Begin, "hold %v", step.Hold.Round(time.Millisecond))
 	defer func() {
 		for _, f := range a.withdraw {
 			f()
 		}
 	}()
-	// Undoing must happen also when the run is stopped, so it has a bound of its own.
-	safe := context.WithoutCancel(ctx)
-	if err := a.attempt(safe, max(beginBound, fault.Bound), fault.begin); err != nil {
+
+	// A fault must be undone even if the run is cancelled, so each step has its own timeout.
+	detached := context.WithoutCancel(ctx)
+	if err := a.attempt(detached, max(beginTimeout, fault.Bound), fault.begin); err != nil {
 		a.log(history.Error, "begin: %v", err)
 	} else {
 		until(ctx, time.Now().Add(step.Hold))
 		if fault.end != nil {
-			if err := a.attempt(safe, endBound, fault.end); err != nil {
+			if err := a.attempt(detached, endTimeout, fault.end); err != nil {
 				a.log(history.Error, "end: %v", err)
 			}
 		}
 	}
-	if err := a.undoAll(safe); err != nil {
+
+	if err := a.undoAll(detached); err != nil {
 		a.log(history.Error, "undo: %v", err)
 	}
 	a.log(history.End, "")
-	if fault.Damage { // a start may find the damage, and end of it, after the action
+
+	// The restarted node may still find the damage and exit, so its exit codes stay allowed until it is healthy.
+	if fault.Damage {
 		_ = healthy(ctx, env)
 	}
 }
@@ -188,8 +220,9 @@ func (a *Action) attempt(ctx context.Context, bound time.Duration, f func(contex
 }
 
 func (a *Action) undoAll(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, endBound)
+	ctx, cancel := context.WithTimeout(ctx, endTimeout)
 	defer cancel()
+
 	var errs []error
 	for i := len(a.undo) - 1; i >= 0; i-- {
 		errs = append(errs, a.undo[i](ctx))
@@ -197,6 +230,7 @@ func (a *Action) undoAll(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
+// howMany converts Fault.Nodes to a number of nodes.
 func howMany(nodes, total int, r *rand.Rand) int {
 	switch nodes {
 	case -1:
@@ -209,15 +243,17 @@ func howMany(nodes, total int, r *rand.Rand) int {
 	return nodes
 }
 
-// restart makes sure that a node runs again; it says so when the node ended again at once.
+// restart starts a node unless it is running, and logs a note if it exits again immediately.
 func restart(ctx context.Context, a *Action, n *control.Node) error {
 	if n.Process.Running() {
 		return nil
 	}
+
 	if err := a.Cluster.PowerOn(ctx, n); err != nil {
 		return err
 	}
 	a.started(n)
+
 	early, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	if exit, err := n.Process.Wait(early); err == nil {
@@ -228,9 +264,18 @@ func restart(ctx context.Context, a *Action, n *control.Node) error {
 
 // started records that a node's process runs anew.
 func (a *Action) started(n *control.Node) {
-	a.Env.Log(history.Fault{T: a.Clock.Now(), Phase: history.Started, ID: a.ID, Kind: a.Kind, Window: a.Window, Targets: []string{n.Host}, Wall: time.Now().UnixNano()})
+	a.Env.Log(history.Fault{
+		T:       a.Clock.Now(),
+		Phase:   history.Started,
+		ID:      a.ID,
+		Kind:    a.Kind,
+		Window:  a.Window,
+		Targets: []string{n.Host},
+		Wall:    time.Now().UnixNano(),
+	})
 }
 
+// each calls f for all nodes concurrently, and joins the errors.
 func each(nodes []*control.Node, f func(*control.Node) error) error {
 	errs := make([]error, len(nodes))
 	var wg sync.WaitGroup
@@ -241,6 +286,7 @@ func each(nodes []*control.Node, f func(*control.Node) error) error {
 			}
 		})
 	}
+
 	wg.Wait()
 	return errors.Join(errs...)
 }

@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	idleAfter     = 750 * time.Millisecond // longer than the linger of every emitter
-	idleBound     = 3 * time.Second
-	syncHang      = 2 * time.Second // outlasts the power cut; short, because strace holds the killed node until then
-	responseBound = time.Second     // a correct leader never responds, so every run waits this long
+	idleAfter       = 750 * time.Millisecond // longer than the linger of every emitter
+	idleTimeout     = 3 * time.Second
+	syncHang        = 2 * time.Second // outlasts the power cut; short, because strace holds the killed node until then
+	responseTimeout = time.Second     // a correct leader never responds, so every run waits this long
 )
 
 // powerUnsynced loses an acknowledged event if the leader counts its own copy before its fsync (I1). The event
@@ -28,6 +28,7 @@ func powerUnsynced(ctx context.Context, a *Action) error {
 	if err := a.Healthy(ctx); err != nil {
 		return err
 	}
+
 	a.HoldWriters(true)
 	defer a.HoldWriters(false)
 	awaitIdleLog(ctx, a)
@@ -39,12 +40,14 @@ func powerUnsynced(ctx context.Context, a *Action) error {
 	if err := cutAll(ctx, a, late, control.ShutdownDrop); err != nil {
 		return err
 	}
+
 	if err := writeUnsynced(ctx, a, leader); err != nil {
 		return err
 	}
 	if err := cutAll(ctx, a, reached, control.ShutdownDrop); err != nil {
 		return err
 	}
+
 	a.HoldWriters(false)
 	if err := restartAll(ctx, a, append([]*control.Node{leader}, late...)); err != nil {
 		return err
@@ -52,6 +55,7 @@ func powerUnsynced(ctx context.Context, a *Action) error {
 	if err := a.Write(ctx, leader.Host); err != nil {
 		return err
 	}
+
 	if trace, _ := os.ReadFile(a.traceFile()); !bytes.Contains(trace, []byte("sync(")) {
 		return errors.New("no call was delayed")
 	}
@@ -62,13 +66,13 @@ func powerUnsynced(ctx context.Context, a *Action) error {
 // awaitIdleLog gives the emitters time to commit their last results. A busy log hides the bug, because Raft
 // commits nothing while its next write waits for the running fsync.
 func awaitIdleLog(ctx context.Context, a *Action) {
-	for end := time.Now().Add(idleBound); time.Now().Before(end); {
+	for end := time.Now().Add(idleTimeout); time.Now().Before(end); {
 		before := a.Applied()
 		if sleep(ctx, idleAfter) != nil || a.Applied() == before {
 			return
 		}
 	}
-	a.log(history.Note, "the log is still busy after %v", idleBound)
+	a.log(history.Note, "the log is still busy after %v", idleTimeout)
 }
 
 // writeUnsynced makes the leader's fsyncs hang before they begin, and sends it one event. The checkers judge the response.
@@ -76,12 +80,14 @@ func writeUnsynced(ctx context.Context, a *Action, leader *control.Node) error {
 	if _, err := a.trace(leader, fmt.Sprintf("delay_enter=%d", syncHang.Microseconds())); err != nil {
 		return err
 	}
+
 	for !traced(leader.Process.PID()) {
 		if err := sleep(ctx, 5*time.Millisecond); err != nil {
 			return fmt.Errorf("attach strace to %s: %w", leader.Host, err)
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, responseBound)
+
+	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
 	a.log(history.Note, "acknowledged while the fsyncs of %s hang: %v", leader.Host, a.Write(ctx, leader.Host) == nil)
 	return nil

@@ -46,6 +46,7 @@ func live(objects []Object) (log []Object) {
 			first[number] = o
 		}
 	}
+
 	var highest uint64
 	for number := uint64(1); first[number].Data != nil; number++ {
 		if epoch := le.Uint64(first[number].Data[epochAt:]); epoch >= highest {
@@ -57,22 +58,28 @@ func live(objects []Object) (log []Object) {
 }
 
 func (l *Log) addObject(o Object, apply func(index, term uint64, data []byte) error) error {
-	if n, epoch := len(l.ActiveNodes), le.Uint64(o.Data[epochAt:]); n == 0 || l.ActiveNodes[n-1].Epoch != epoch {
+	epoch := le.Uint64(o.Data[epochAt:])
+	if n := len(l.ActiveNodes); n == 0 || l.ActiveNodes[n-1].Epoch != epoch {
 		l.ActiveNodes = append(l.ActiveNodes, ActiveNode{Owner{Node: o.Node, Epoch: epoch, Since: o.Stored}, uint64(len(l.Entries)) + 1})
 	}
+
 	for b := o.Data[entriesAt : len(o.Data)-checksumBytes]; len(b) > 0; {
 		if len(b) < entryAt || int(le.Uint32(b[lengthAt:])) > len(b)-entryAt {
 			return fmt.Errorf("object %d ends within an entry", le.Uint64(o.Data[numberAt:]))
 		}
+
 		end := entryAt + int(le.Uint32(b[lengthAt:]))
 		r := record{index: le.Uint64(b), term: le.Uint64(b[termAt:]), typ: b[typeAt], data: b[entryAt:end]}
 		e, err := decode(r)
-		if err == nil && r.typ == typeCommand {
-			err = apply(r.index, r.term, r.data)
-		}
 		if err != nil {
 			return err
 		}
+		if r.typ == typeCommand {
+			if err := apply(r.index, r.term, r.data); err != nil {
+				return err
+			}
+		}
+
 		l.Entries = append(l.Entries, e)
 		b = b[end:]
 	}

@@ -42,16 +42,18 @@ func strayAt(err error) int {
 	return 0
 }
 
-// decode turns one record into what this package looks at.
+// decode converts a record to an Entry.
 func decode(r record) (Entry, error) {
 	e := Entry{Index: r.index, Term: r.term, Type: r.typ, Sum: fmt.Sprintf("%d-%016x", r.typ, xxhash.Sum64(r.data))}
 	if r.typ != typeCommand || len(r.data) == 0 {
 		return e, nil
 	}
+
 	raw, err := command.DecodeEntry(r.data)
 	if err != nil {
 		return e, fmt.Errorf("entry %d: %w", r.index, err)
 	}
+
 	e.Stamp = raw.Stamp
 	for i, c := range raw.Commands {
 		decoded, err := decodeCommand(c)
@@ -68,6 +70,7 @@ func decodeCommand(b []byte) ([]Command, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	switch c := c.(type) {
 	case command.ChannelPut:
 		put, err := decodePut(c)
@@ -94,7 +97,12 @@ func decodeCommand(b []byte) ([]Command, error) {
 	case command.Assign:
 		var all []Command
 		for _, a := range c.Items {
-			all = append(all, Command{Assign: &Assign{ChannelIndex: a.ChannelIndex, EmitterIndex: a.EmitterIndex, Node: a.Node, IfEpoch: a.IfEpoch}})
+			all = append(all, Command{Assign: &Assign{
+				ChannelIndex: a.ChannelIndex,
+				EmitterIndex: a.EmitterIndex,
+				Node:         a.Node,
+				IfEpoch:      a.IfEpoch,
+			}})
 		}
 		return all, nil
 	}
@@ -112,7 +120,13 @@ func decodePut(c command.ChannelPut) (Command, error) {
 	if err := json.Unmarshal(c.Spec, &s); err != nil {
 		return Command{}, fmt.Errorf("channel spec: %w", err)
 	}
-	p := &Put{Name: s.Name, Spec: fmt.Sprintf("%016x", xxhash.Sum64(c.Spec)), WindowNanos: int64(s.Dedup.Window), IfVersion: c.IfVersion}
+
+	p := &Put{
+		Name:        s.Name,
+		Spec:        fmt.Sprintf("%016x", xxhash.Sum64(c.Spec)),
+		WindowNanos: int64(s.Dedup.Window),
+		IfVersion:   c.IfVersion,
+	}
 	for _, e := range slices.Concat(s.Emitters, s.Sources) {
 		p.Emitters = append(p.Emitters, e.Name)
 	}
@@ -128,6 +142,7 @@ func decodeRequest(body []byte) (Command, error) {
 	if err != nil {
 		return Command{}, err
 	}
+
 	header := raw.Header()
 	b := &Request{ChannelIndex: header.ChannelIndex, SpecVersion: header.SpecVersion}
 	for i := range events {

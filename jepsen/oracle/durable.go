@@ -21,6 +21,7 @@ func TooFew(logs map[string]*Log, upTo uint64, began map[string]uint64) (thin []
 		for _, e := range logs[n].Entries {
 			have[n][e.Index] = true
 		}
+
 		first[n] = began[n]
 		if len(logs[n].Entries) > 0 {
 			first[n] = logs[n].Entries[0].Index
@@ -29,6 +30,7 @@ func TooFew(logs map[string]*Log, upTo uint64, began map[string]uint64) (thin []
 			from = first[n]
 		}
 	}
+
 	for i := max(1, from); i <= upTo; i++ {
 		t := Thin{From: i, To: i}
 		for _, n := range names {
@@ -44,7 +46,10 @@ func TooFew(logs map[string]*Log, upTo uint64, began map[string]uint64) (thin []
 		if t.Held > len(names)/2 {
 			continue
 		}
-		if last := len(thin) - 1; last >= 0 && thin[last].To == i-1 && thin[last].Held == t.Held && slices.Equal(thin[last].Missing, t.Missing) {
+
+		last := len(thin) - 1
+		adjacent := last >= 0 && thin[last].To == i-1
+		if adjacent && thin[last].Held == t.Held && slices.Equal(thin[last].Missing, t.Missing) {
 			thin[last].To = i
 			continue
 		}

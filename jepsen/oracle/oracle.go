@@ -18,7 +18,8 @@ type Entry struct {
 	Type  uint8  `json:"y"`
 	Sum   string `json:"s"` // hash over type and data
 	Stamp int64  `json:"at,omitempty"`
-	// Puts, Deletes and Requests are the commands that matter here, in their order in the entry.
+
+	// Commands holds the commands that matter to the oracle, in their order in the entry.
 	Commands []Command `json:"c,omitempty"`
 }
 
@@ -103,6 +104,7 @@ type State struct {
 	Last       uint64
 	Accepted   map[string][]Accepted // by channel name
 	Duplicates map[string]uint64
+
 	// Undecided has the channels with a source plugin. This package does not know which of its requests count.
 	Undecided map[string]bool
 	Rejected  int                // requests that were stale
@@ -120,8 +122,8 @@ type channel struct {
 	seen     map[string]int64 // source + id -> stamp of the first
 }
 
-// Differences compares logs of several nodes up to index upTo and names each index at which two hold
-// different entries.
+// Differences describes each index up to upTo at which two nodes hold different entries. upTo must be committed, because
+// Raft allows the logs to differ after that.
 func Differences(logs map[string]*Log, upTo uint64) []string {
 	var found []string
 	type holder struct {
@@ -129,11 +131,13 @@ func Differences(logs map[string]*Log, upTo uint64) []string {
 		entry Entry
 	}
 	at := map[uint64]holder{}
+
 	for _, node := range nodes(logs) {
 		for _, e := range logs[node].Entries {
 			if e.Index > upTo {
 				continue
 			}
+
 			was, ok := at[e.Index]
 			if !ok {
 				at[e.Index] = holder{node, e}
@@ -169,6 +173,7 @@ func Union(logs map[string]*Log, upTo uint64) []Entry {
 			}
 		}
 	}
+
 	all := make([]Entry, 0, len(at))
 	for _, e := range at {
 		all = append(all, e)
@@ -204,17 +209,22 @@ func nodes(logs map[string]*Log) []string {
 // Apply computes the state that results from the entries.
 func Apply(entries []Entry) State {
 	s := State{
-		Accepted: map[string][]Accepted{}, Duplicates: map[string]uint64{}, Offsets: map[string]Offset{},
-		Undecided: map[string]bool{}, Owners: map[string][]Owner{},
+		Accepted:   map[string][]Accepted{},
+		Duplicates: map[string]uint64{},
+		Offsets:    map[string]Offset{},
+		Undecided:  map[string]bool{},
+		Owners:     map[string][]Owner{},
 	}
 	emitters := map[uint64]string{}
 	byName, byIndex := map[string]*channel{}, map[uint64]*channel{}
 	var created uint64
+
 	for _, e := range entries {
 		if s.First == 0 {
 			s.First = e.Index
 		}
 		s.Last = e.Index
+
 		ordinal := 0
 		for _, c := range e.Commands {
 			switch {
@@ -233,25 +243,28 @@ func Apply(entries []Entry) State {
 			}
 		}
 	}
+
 	return s
 }
 
-// put: a spec that is already there changes nothing; any other raises the version by one. A new channel and
-// each of its new emitters takes the next creation index, which is at least the index of the entry.
+// put applies a channel spec. An identical spec changes nothing, and any other increments the version. A new channel and
+// each new emitter take the next creation index, which is at least the index of the entry.
 func put(index uint64, p *Put, byName map[string]*channel, byIndex map[uint64]*channel, emitters map[uint64]string, created *uint64) {
 	create := func() uint64 {
 		*created = max(index, *created+1)
 		return *created
 	}
+
 	ch := byName[p.Name]
 	switch {
-	case ch == nil && p.IfVersion > 0, ch != nil && (ch.spec == p.Spec || p.IfVersion > 0 && p.IfVersion != ch.version):
+	case ch == nil && p.IfVersion > 0, ch != nil && (ch.spec == p.Spec || (p.IfVersion > 0 && p.IfVersion != ch.version)):
 		return
 	case ch == nil:
 		ch = &channel{name: p.Name, creation: create(), seen: map[string]int64{}}
 		byName[p.Name] = ch
 		byIndex[ch.creation] = ch
 	}
+
 	ch.version++
 	ch.spec, ch.window = p.Spec, p.WindowNanos
 	for _, e := range p.Emitters {
@@ -273,6 +286,8 @@ func (s *State) assign(e Entry, a *Assign, emitter string) {
 	}
 }
 
+// request applies an ingest request to the model. It accepts the events that are not duplicates, and advances the source
+// offset.
 func (s *State) request(e Entry, b *Request, ch *channel, ordinal int) {
 	if ch == nil || b.SpecVersion != ch.version {
 		s.Rejected++
@@ -281,19 +296,24 @@ func (s *State) request(e Entry, b *Request, ch *channel, ordinal int) {
 	if b.OfSource || b.OfMove {
 		s.Undecided[ch.name] = true
 	}
+
 	for i, ev := range b.Events {
 		key := ev.Source + "\x00" + ev.ID
 		if at, ok := ch.seen[key]; ok && !ev.ServerID && e.Stamp-at <= ch.window {
 			s.Duplicates[ch.name]++
 			continue
 		}
+
 		if !ev.ServerID {
 			ch.seen[key] = e.Stamp
 		}
 		s.Accepted[ch.name] = append(s.Accepted[ch.name], Accepted{
-			Position: fmt.Sprintf("%d.%d", e.Index, ordinal+i), Source: ev.Source, ID: ev.ID,
+			Position: fmt.Sprintf("%d.%d", e.Index, ordinal+i),
+			Source:   ev.Source,
+			ID:       ev.ID,
 		})
 	}
+
 	if o := b.Offset; o != nil {
 		key := ch.name + " " + o.Source + " " + o.Partition
 		at := s.Offsets[key]

@@ -47,7 +47,7 @@ type Pair struct {
 	objects *history.Writer[oracle.Object]
 }
 
-// Node is one of the two.
+// Node is one node of a Pair.
 type Node struct {
 	*control.Process
 	Proxy            *Proxy
@@ -59,19 +59,23 @@ type Node struct {
 
 // Open starts the store, and prepares the nodes. The caller must close the result, even after an error.
 func Open(o Options) (*Pair, error) {
-	p, store := &Pair{}, filepath.Join(o.DataDir, "store")
+	p := &Pair{}
+	store := filepath.Join(o.DataDir, "store")
 	addrs, err := freeAddrs(3)
 	if err := errors.Join(err, os.MkdirAll(filepath.Join(store, bucketName), 0o755)); err != nil {
 		return p, err
 	}
+
 	if p.objects, err = history.Create[oracle.Object](o.Objects); err != nil {
 		return p, err
 	}
+
 	p.server = control.NewProcess("store", "", filepath.Join(o.LogDir, "store.txt"), nil,
 		[]string{o.Server, "-p", addrs[0], "-a", accessKey, "-s", secretKey, "-q", "--keep-alive", "posix", store})
 	if err := p.server.Start(); err != nil {
 		return p, fmt.Errorf("%w (make bin/versitygw builds it)", err)
 	}
+
 	for i, name := range []string{"n1", "n2"} {
 		p.Nodes = append(p.Nodes, newNode(o, name, addrs[i+1], newProxy(name, addrs[0], p.objects, o.IgnoreConditions)))
 	}
@@ -94,9 +98,13 @@ func freeAddrs(n int) (addrs []string, err error) {
 func newNode(o Options, name, addr string, proxy *Proxy) *Node {
 	disk := filepath.Join(o.DataDir, name)
 	n := &Node{
-		Proxy: proxy, URL: "http://" + addr, DeadLetters: filepath.Join(disk, "dead-letters"),
-		disk: disk, keepDisk: o.KeepDisks,
+		Proxy:       proxy,
+		URL:         "http://" + addr,
+		DeadLetters: filepath.Join(disk, "dead-letters"),
+		disk:        disk,
+		keepDisk:    o.KeepDisks,
 	}
+
 	env := []string{
 		"AWS_ACCESS_KEY_ID=" + accessKey, "AWS_SECRET_ACCESS_KEY=" + secretKey, "AWS_SESSION_TOKEN=", "AWS_PROFILE=",
 		"AWS_REGION=us-east-1", "AWS_EC2_METADATA_DISABLED=true", NameVariable + "=" + name,
@@ -109,9 +117,11 @@ func newNode(o Options, name, addr string, proxy *Proxy) *Node {
 	if o.Trailing > 0 {
 		env = append(env, fmt.Sprint("PENSTOCK_CLUSTER_TRAILING_ENTRIES=", o.Trailing))
 	}
+
 	n.Process = control.NewProcess(name, "", filepath.Join(o.LogDir, name+".log"), slices.Concat(env, o.Env), []string{o.Binary, "server"})
 	n.OnExit = func(e control.Exit) {
-		o.Exited(name, e, e.Sent[e.Signal] || e.Code == 0 && e.Sent[syscall.SIGTERM] || e.Code == ExitFenced)
+		stoppedByHarness := e.Sent[e.Signal] || (e.Code == 0 && e.Sent[syscall.SIGTERM])
+		o.Exited(name, e, stoppedByHarness || e.Code == ExitFenced)
 	}
 	return n
 }
@@ -121,6 +131,7 @@ func (n *Node) Revive() error {
 	if n.Running() {
 		return nil
 	}
+
 	if !n.keepDisk {
 		if err := os.RemoveAll(n.disk); err != nil {
 			return fmt.Errorf("wipe the disk of %s: %w", n.Name, err)
@@ -145,10 +156,12 @@ func (p *Pair) Close() error {
 	if p.server == nil {
 		return nil
 	}
+
 	p.KillAll()
 	for _, n := range p.Nodes {
 		n.Proxy.close()
 	}
+
 	_, _ = p.server.Kill(context.Background())
 	p.server = nil
 	return p.objects.Close()

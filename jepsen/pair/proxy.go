@@ -53,7 +53,8 @@ type Proxy struct {
 func newProxy(node, storeAddr string, objects *history.Writer[oracle.Object], ignoreConditions bool) *Proxy {
 	p := &Proxy{node: node, objects: objects, ignoreConditions: ignoreConditions, closed: make(chan struct{})}
 	p.store = httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: storeAddr})
-	p.store.Transport, p.store.ErrorLog = &http.Transport{MaxIdleConnsPerHost: 32}, log.New(io.Discard, "", 0)
+	p.store.Transport = &http.Transport{MaxIdleConnsPerHost: 32}
+	p.store.ErrorLog = log.New(io.Discard, "", 0)
 	p.web = httptest.NewServer(http.HandlerFunc(p.serve))
 	return p
 }
@@ -66,6 +67,7 @@ func (p *Proxy) serve(w http.ResponseWriter, r *http.Request) {
 	if err != nil {
 		panic(http.ErrAbortHandler)
 	}
+
 	switch mode, put := Mode(p.mode.Load()), r.Method == http.MethodPut; {
 	case mode == Away, mode == NoHead && !put && strings.HasSuffix(r.URL.Path, "/head"):
 		p.reject(w, r)
@@ -77,6 +79,7 @@ func (p *Proxy) serve(w http.ResponseWriter, r *http.Request) {
 		p.Disturbed.Add(1)
 		time.Sleep(time.Duration(rand.ExpFloat64() * float64(400*time.Millisecond)))
 	}
+
 	response := p.forward(r, body)
 	maps.Copy(w.Header(), response.Header())
 	w.WriteHeader(response.Code)
@@ -94,6 +97,8 @@ func (p *Proxy) reject(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusServiceUnavailable)
 }
 
+// fail makes a request fail in a random way: with a 409 or a 503, or by dropping the connection before or after the request
+// is forwarded.
 func (p *Proxy) fail(w http.ResponseWriter, r *http.Request, body []byte) {
 	p.Disturbed.Add(1)
 	switch rand.IntN(4) {
@@ -121,9 +126,11 @@ func (p *Proxy) fail(w http.ResponseWriter, r *http.Request, body []byte) {
 func (p *Proxy) forward(r *http.Request, body []byte) *httptest.ResponseRecorder {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
+
 	r, response := r.Clone(ctx), httptest.NewRecorder()
 	r.Body = io.NopCloser(bytes.NewReader(body))
 	p.store.ServeHTTP(response, r)
+
 	switch inLog := strings.Contains(r.URL.Path, "/log/"); {
 	case inLog && r.Method == http.MethodPut && response.Code == http.StatusOK:
 		p.objects.Append(oracle.Object{Node: p.node, Stored: time.Now().UnixNano(), Data: body})

@@ -18,10 +18,12 @@ func Objects(objects []oracle.Object, path string) (_ *oracle.Log, hashes map[ui
 		return nil, nil, fmt.Errorf("replay the log: %w", err)
 	}
 	defer func() { err = errors.Join(err, store.Close()) }()
+
 	machine, err := fsm.Open(store, fsm.Config{})
 	if err != nil {
 		return nil, nil, fmt.Errorf("replay the log: %w", err)
 	}
+
 	hashes = map[uint64]string{}
 	log := oracle.ReadObjects(objects, func(index, term uint64, data []byte) error {
 		if _, err := machine.Apply(index, term, data); err != nil {

@@ -28,13 +28,21 @@ func Write(path string, r Run) error {
 	if err != nil {
 		return err
 	}
+
 	f, err := os.Create(path)
 	if err != nil {
 		return err
 	}
+
 	data := map[string]any{
-		"Title": r.Title, "Verdict": r.Verdict, "Options": string(options), "Timeline": template.HTML(timeline(r.Input)),
-		"Faults": r.Input.Faults, "Liveness": r.Input.Final.Liveness, "Latency": latencies(r.Input.Ops), "Failovers": failovers(r.Input),
+		"Title":     r.Title,
+		"Verdict":   r.Verdict,
+		"Options":   string(options),
+		"Timeline":  template.HTML(timeline(r.Input)),
+		"Faults":    r.Input.Faults,
+		"Liveness":  r.Input.Final.Liveness,
+		"Latency":   latencies(r.Input.Ops),
+		"Failovers": failovers(r.Input),
 	}
 	if err := page.Execute(f, data); err != nil {
 		f.Close()
@@ -79,6 +87,7 @@ func latencies(ops []history.Op) string {
 		if op.F != history.Write && op.F != history.WriteOffset {
 			continue
 		}
+
 		key := fmt.Sprint(op.Client, op.Seq)
 		if op.Type == history.Invoke {
 			invoked[key] = op.T
@@ -89,6 +98,7 @@ func latencies(ops []history.Op) string {
 	if len(took) == 0 {
 		return "no write was acknowledged"
 	}
+
 	slices.Sort(took)
 	q := func(p float64) float64 { return float64(took[min(len(took)-1, int(p*float64(len(took))))]) / 1e6 }
 	return fmt.Sprintf("%d acknowledged requests: median %.1f ms, p99 %.1f ms, slowest %.0f ms", len(took), q(.5), q(.99), q(1))
@@ -103,6 +113,7 @@ func failovers(in check.Input) string {
 		}
 	}
 	slices.Sort(acks)
+
 	var gaps []int64
 	for _, f := range in.Faults {
 		if f.Phase != history.Confirmed || !slices.Contains([]string{"kill", "kill-all", "power", "power-all", "chaos"}, f.Kind) {
@@ -115,6 +126,7 @@ func failovers(in check.Input) string {
 	if len(gaps) == 0 {
 		return ""
 	}
+
 	slices.Sort(gaps)
 	return fmt.Sprintf("%d crashes: next acknowledgement after a median of %.0f ms, at most %.0f ms", len(gaps), float64(gaps[len(gaps)/2])/1e6, float64(gaps[len(gaps)-1])/1e6)
 }

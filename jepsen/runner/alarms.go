@@ -9,21 +9,22 @@ import (
 	"strings"
 )
 
-// alarming is how a line of a process's output begins when the Go runtime speaks: no fault makes any of that
-// right.
+// alarming lists the prefixes of the Go runtime's crash and race reports. No fault excuses them.
 var alarming = []string{"panic: ", "fatal error: ", "WARNING: DATA RACE", "runtime: out of memory", "unexpected fault address"}
 
-// alarms returns the first such lines in the output of every process whose log lies in dir.
+// alarms returns the lines with such a prefix from all logs in dir.
 func alarms(dir string) (found []string, err error) {
 	files, err := filepath.Glob(filepath.Join(dir, "*.log"))
 	if err != nil {
 		return nil, err
 	}
+
 	for _, path := range files {
 		f, err := os.Open(path)
 		if err != nil {
 			return found, err
 		}
+
 		lines := bufio.NewScanner(f)
 		lines.Buffer(nil, 16<<20)
 		for n := 1; lines.Scan(); n++ {
@@ -31,6 +32,7 @@ func alarms(dir string) (found []string, err error) {
 				found = append(found, fmt.Sprintf("%s:%d: %.300s", filepath.Base(path), n, lines.Text()))
 			}
 		}
+
 		err = lines.Err()
 		f.Close()
 		if err != nil {

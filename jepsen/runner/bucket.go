@@ -39,12 +39,14 @@ func (o *Options) completeBucket() error {
 	if o.Workload == "none" {
 		return errors.New("bucket: a takeover is measured by a write, so it needs a workload")
 	}
+
 	known := slices.Sorted(maps.Keys(bucketFaults))
 	o.Nodes = 2
 	o.Kinds = o.Nemesis
 	if slices.Contains(o.Nemesis, "mixed") {
 		o.Kinds = known
 	}
+
 	for _, kind := range o.Kinds {
 		if bucketFaults[kind] == nil {
 			return fmt.Errorf("no nemesis of a bucket is named %q: want mixed, %s", kind, strings.Join(known, ", "))
@@ -60,14 +62,24 @@ func (r *run) layBucket(ctx context.Context) (err error) {
 			err = errors.Join(err, r.close(ctx))
 		}
 	}()
+
 	if r.dir, err = filepath.Abs(r.dir); err != nil {
 		return err
 	}
+
 	o := r.o
 	r.pair, err = pair.Open(pair.Options{
-		Binary: o.Binary, Server: o.Bucket.Server, DataDir: r.path("data"), LogDir: r.path("nodes"), Objects: r.path(objectsFile),
-		Segment: o.Segment, Snapshot: o.Snapshot, Trailing: o.Trailing, Env: o.Env,
-		KeepDisks: o.Bucket.KeepDisks, IgnoreConditions: o.Bucket.IgnoreConditions,
+		Binary:           o.Binary,
+		Server:           o.Bucket.Server,
+		DataDir:          r.path("data"),
+		LogDir:           r.path("nodes"),
+		Objects:          r.path(objectsFile),
+		Segment:          o.Segment,
+		Snapshot:         o.Snapshot,
+		Trailing:         o.Trailing,
+		Env:              o.Env,
+		KeepDisks:        o.Bucket.KeepDisks,
+		IgnoreConditions: o.Bucket.IgnoreConditions,
 		Exited: func(node string, e control.Exit, expected bool) {
 			r.exited(&control.Node{ID: node, Host: node}, e, expected)
 		},
@@ -75,10 +87,12 @@ func (r *run) layBucket(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
 	for _, n := range r.pair.Nodes {
 		r.clients = append(r.clients, client.New(n.Name, n.URL, requestTimeout))
 	}
 	r.admin = r.clients
+
 	addr, err := freeAt("127.0.0.1")
 	if err != nil {
 		return err
@@ -96,6 +110,7 @@ func (r *run) specs() map[string]string {
 	if r.pair == nil {
 		return specs
 	}
+
 	adapt := strings.NewReplacer(
 		`"directory":"out"`, fmt.Sprintf(`"directory":%q`, r.path("data", "out")),
 		`"webhook":{`, fmt.Sprintf(`"webhook":{"headers":{%q:"${env:%s}"},`, destination.SenderHeader, pair.NameVariable))
@@ -111,6 +126,7 @@ func (r *run) healBucket(ctx context.Context) error {
 	if err := r.pair.Nodes[0].Revive(); err != nil {
 		return err
 	}
+
 	r.clients, r.admin = r.clients[:1], r.admin[:1]
 	r.within(ctx, "cold start", time.Minute, func(ctx context.Context) error { return poll(ctx, r.allReady) })
 	return nil
@@ -118,20 +134,23 @@ func (r *run) healBucket(ctx context.Context) error {
 
 // collectBucket reads the log from the recorded objects. Its state hashes count as those of one more node.
 func (r *run) collectBucket() error {
-	closing := r.pair.Close()
+	closeErr := r.pair.Close()
 	objects, err := history.ReadWhole[oracle.Object](r.path(objectsFile))
-	if err := errors.Join(closing, err); err != nil {
+	if err := errors.Join(closeErr, err); err != nil {
 		return err
 	}
+
 	log, hashes, err := replay.Objects(objects, r.path("data", "replay.db"))
 	if err != nil {
 		return err
 	}
+
 	replayed := history.Observation{T: r.clock.Now(), Node: "replay", Hashes: map[string]string{}}
 	for index, hash := range hashes {
 		replayed.Hashes[workload.StateAt(index)] = hash
 	}
 	r.obs.Note(replayed)
+
 	last := r.pair.Nodes[0]
 	return errors.Join(writeJSON(r.path("logs", log.Node+".json"), log),
 		collect.Files(&r.final, vfs.OS, "both", "files", r.path("data", "out")), collect.DeadLetters(&r.final, vfs.OS, last.Name, last.DeadLetters))

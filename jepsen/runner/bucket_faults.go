@@ -16,8 +16,8 @@ import (
 	"penstock/jepsen/workload"
 )
 
-// boundTakeOver runs from the active node's failure to the standby's first acknowledgement.
-const boundTakeOver = 10 * time.Second
+// takeoverTimeout runs from the active node's failure to the standby's first acknowledgement.
+const takeoverTimeout = 10 * time.Second
 
 // bucketFaults act one at a time, on an active node with a standby. Each returns nil if it is confirmed.
 var bucketFaults = map[string]func(*bucketFault, context.Context) error{
@@ -43,19 +43,26 @@ type bucketFault struct {
 
 // playBucket plays each kind once in the order of the seed, and repeats that until the time is over.
 func (r *run) playBucket(ctx context.Context) error {
-	began, kinds := time.Now(), r.o.Kinds
+	began := time.Now()
+	kinds := r.o.Kinds
 	order := rand.New(rand.NewPCG(r.o.Seed, 0)).Perm(len(kinds))
+
 	// A few dead letters must survive all the faults.
-	rejecting := r.setDestination(ctx, "strict", "400")
+	rejectErr := r.setDestination(ctx, "strict", "400")
 	pause(ctx, 500*time.Millisecond)
-	if err := errors.Join(rejecting, r.setDestination(ctx, "strict", "ok")); err != nil || len(kinds) == 0 {
+	if err := errors.Join(rejectErr, r.setDestination(ctx, "strict", "ok")); err != nil || len(kinds) == 0 {
 		return err
 	}
+
 	for i := 0; ; i++ {
 		f := &bucketFault{run: r, id: i + 1, kind: kinds[order[i%len(kinds)]]}
-		if !f.within(ctx, "active node and standby", boundReady, f.findRoles) || i >= len(kinds) && time.Since(began) > r.o.Time {
+		if !f.within(ctx, "active node and standby", readyTimeout, f.findRoles) {
 			return nil
 		}
+		if i >= len(kinds) && time.Since(began) > r.o.Time {
+			return nil
+		}
+
 		f.log(history.Begin, "")
 		if err := bucketFaults[f.kind](f, ctx); err != nil {
 			f.log(history.Error, err.Error())
@@ -67,7 +74,14 @@ func (r *run) playBucket(ctx context.Context) error {
 }
 
 func (f *bucketFault) log(phase, detail string) {
-	f.run.fault(history.Fault{Phase: phase, ID: f.id, Kind: f.kind, Targets: []string{f.active.Name}, Detail: detail, Wall: time.Now().UnixNano()})
+	f.run.fault(history.Fault{
+		Phase:   phase,
+		ID:      f.id,
+		Kind:    f.kind,
+		Targets: []string{f.active.Name},
+		Detail:  detail,
+		Wall:    time.Now().UnixNano(),
+	})
 }
 
 func (f *bucketFault) within(ctx context.Context, name string, bound time.Duration, try func(context.Context) error) bool {
@@ -76,11 +90,13 @@ func (f *bucketFault) within(ctx context.Context, name string, bound time.Durati
 
 // findRoles starts the nodes that have ended. It succeeds if one has caught up and the other acknowledges.
 func (f *bucketFault) findRoles(ctx context.Context) error {
-	r, before := f.run, f.run.env.Acked.Load()
+	r := f.run
+	before := r.env.Acked.Load()
 	if err := r.pair.Revive(); err != nil {
 		return err
 	}
 	pause(ctx, 1500*time.Millisecond)
+
 	for i, c := range r.clients {
 		a := c.Do(ctx, http.MethodGet, "/readyz", nil, "", nil)
 		if bytes.Contains(a.Body, []byte("the active node is")) && r.clients[1-i].Ready(ctx) && r.env.Acked.Load() > before {
@@ -94,13 +110,13 @@ func (f *bucketFault) findRoles(ctx context.Context) error {
 }
 
 func (f *bucketFault) awaitTakeOver(ctx context.Context) {
-	f.within(ctx, fmt.Sprintf("takeover after %s %d", f.kind, f.id), boundTakeOver, func(ctx context.Context) error {
+	f.within(ctx, fmt.Sprintf("takeover after %s %d", f.kind, f.id), takeoverTimeout, func(ctx context.Context) error {
 		return workload.Probe(ctx, f.run.env, f.successor, f.run.channels()[0]) // the writers may be waiting for the active node
 	})
 }
 
 func (f *bucketFault) awaitFenced(ctx context.Context) {
-	f.within(ctx, "former active node exits", boundLeader, func(context.Context) error {
+	f.within(ctx, "former active node exits", leaderTimeout, func(context.Context) error {
 		if exit, _ := f.active.LastExit(); exit.Code != pair.ExitFenced {
 			return fmt.Errorf("%s has not exited with code %d", f.active.Name, pair.ExitFenced)
 		}
@@ -113,9 +129,11 @@ func (f *bucketFault) interrupt(ctx context.Context, signal syscall.Signal) erro
 	f.active.Proxy.Set(pair.FailingPuts)
 	defer f.active.Proxy.Set(pair.Healthy)
 	pause(ctx, 500*time.Millisecond)
+
 	if err := f.active.Signal(signal); err != nil {
 		return err
 	}
+
 	f.awaitTakeOver(ctx)
 	return nil
 }
@@ -134,8 +152,9 @@ func (f *bucketFault) pause(ctx context.Context) error {
 	if err := f.interrupt(ctx, syscall.SIGSTOP); err != nil {
 		return err
 	}
+
 	deleted := before
-	f.within(ctx, "collection", boundReady, func(ctx context.Context) error {
+	f.within(ctx, "collection", readyTimeout, func(ctx context.Context) error {
 		deleted = f.standby.Proxy.Collected.Load()
 		pause(ctx, 300*time.Millisecond)
 		if deleted == before || deleted != f.standby.Proxy.Collected.Load() {
@@ -143,31 +162,39 @@ func (f *bucketFault) pause(ctx context.Context) error {
 		}
 		return nil
 	})
+
 	f.active.Proxy.Set(pair.NoHead)
 	f.log(history.Woke, fmt.Sprintf("%d log objects were deleted meanwhile", deleted-before))
 	err := f.active.Signal(syscall.SIGCONT)
-	blind, cancel := context.WithTimeout(ctx, 3*time.Second)
+
+	waitCtx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
-	_, _ = f.active.Wait(blind)
+	_, _ = f.active.Wait(waitCtx)
+
 	f.active.Proxy.Set(pair.Healthy)
 	f.awaitFenced(ctx)
 	return err
 }
 
-// cut keeps the active node running beside its successor, with clients and with deliveries to retry.
+// cut disconnects the active node from the bucket until another node takes over. The old node keeps running beside its
+// successor, with clients and with deliveries to retry.
 func (f *bucketFault) cut(ctx context.Context) error {
-	rejecting := f.run.setDestination(ctx, "hook", "503")
+	rejectErr := f.run.setDestination(ctx, "hook", "503")
 	pause(ctx, 500*time.Millisecond)
+
 	f.active.Proxy.Set(pair.Away)
 	f.awaitTakeOver(ctx)
-	accepting := f.run.setDestination(ctx, "hook", "ok")
+
+	acceptErr := f.run.setDestination(ctx, "hook", "ok")
 	pause(ctx, 2*time.Second)
+
 	f.active.Proxy.Set(pair.Healthy)
 	f.awaitFenced(ctx)
-	return errors.Join(rejecting, accepting)
+	return errors.Join(rejectErr, acceptErr)
 }
 
-// away lasts up to a minute the first time, and always longer than a standby's patience.
+// away makes the bucket unreachable for longer than a standby waits before a takeover. The first time, it lasts up to a
+// minute.
 func (f *bucketFault) away(ctx context.Context) error {
 	hold := 8 * time.Second
 	if f.id <= len(f.run.o.Kinds) {
@@ -182,6 +209,7 @@ func (f *bucketFault) disturb(ctx context.Context, mode pair.Mode, hold time.Dur
 		n.Proxy.Set(mode)
 		defer n.Proxy.Set(pair.Healthy)
 	}
+
 	pause(ctx, hold)
 	if f.active.Proxy.Disturbed.Load() == before {
 		return errors.New("no request met the fault")

@@ -17,21 +17,26 @@ func lastingDedup(ctx context.Context, o Options, _ int, _ time.Duration) error 
 	o.Snapshot = "1MiB"
 	o.Segment = "1MiB"
 	o.Trailing = 16
+
 	return onCluster(ctx, o, "lasting-dedup", func(r *run) error {
 		first, err := r.write(ctx, "b10", 0, 1000)
 		if err != nil {
 			return err
 		}
-		again := func(when string) error {
+
+		resend := func(when string) error {
 			bounded, cancel := context.WithTimeout(ctx, 60*time.Second)
 			defer cancel()
-			if err := r.healthy(bounded); err != nil { // so that no ledger is an old one
+
+			// Wait for all nodes to catch up, so that no ledger is stale.
+			if err := r.healthy(bounded); err != nil {
 				return err
 			}
 			before, err := r.anyLedger(bounded, workload.Offsets)
 			if err != nil {
 				return err
 			}
+
 			duplicate, err := r.write(bounded, "b10", 0, 1000)
 			if err != nil {
 				return fmt.Errorf("%s: %w", when, err)
@@ -41,6 +46,7 @@ func lastingDedup(ctx context.Context, o Options, _ int, _ time.Duration) error 
 					return fmt.Errorf("%s: %s was first at %s, the response says %s", when, id, position, duplicate[id])
 				}
 			}
+
 			l, err := r.anyLedger(bounded, workload.Offsets)
 			if err != nil {
 				return err
@@ -48,12 +54,15 @@ func lastingDedup(ctx context.Context, o Options, _ int, _ time.Duration) error 
 			if l.Accepted != before.Accepted {
 				return fmt.Errorf("%s: %d events were stored, now it is %d", when, before.Accepted, l.Accepted)
 			}
+
 			r.say("lasting-dedup %s: all 1000 are duplicates of the first", when)
 			return nil
 		}
-		if err := again("before a restart"); err != nil {
+
+		if err := resend("before a restart"); err != nil {
 			return err
 		}
+
 		for _, n := range r.cluster.Nodes() {
 			if _, err := n.Process.Stop(ctx, 15*time.Second); err != nil {
 				return err
@@ -61,17 +70,20 @@ func lastingDedup(ctx context.Context, o Options, _ int, _ time.Duration) error 
 			if err := n.Process.Start(); err != nil {
 				return err
 			}
-			bounded, cancel := context.WithTimeout(ctx, boundReady)
+
+			bounded, cancel := context.WithTimeout(ctx, readyTimeout)
 			err := r.healthy(bounded)
 			cancel()
 			if err != nil {
 				return fmt.Errorf("after the restart of %s: %w", n.ID, err)
 			}
 		}
-		if err := again("after a rolling restart"); err != nil {
+		if err := resend("after a rolling restart"); err != nil {
 			return err
 		}
-		for i := range 100 { // so much log that what held the first events is gone
+
+		// Write enough that the segments with the first events can be deleted.
+		for i := range 100 {
 			if _, err := r.write(ctx, fmt.Sprintf("b10-fill-%d", i), 0, 1000); err != nil {
 				return err
 			}
@@ -79,13 +91,14 @@ func lastingDedup(ctx context.Context, o Options, _ int, _ time.Duration) error 
 		if err := r.forget(ctx, first); err != nil {
 			return err
 		}
-		if err := again("after its log is gone"); err != nil {
+		if err := resend("after its log is gone"); err != nil {
 			return err
 		}
+
 		if err := r.leadFromEmptyDisk(ctx); err != nil {
 			return fmt.Errorf("a leader from an empty disk: %w", err)
 		}
-		return again("from a leader that got its state by a snapshot")
+		return resend("from a leader that got its state by a snapshot")
 	})
 }
 
@@ -100,8 +113,10 @@ func (r *run) forget(ctx context.Context, first map[string]string) error {
 		}
 		last = max(last, n)
 	}
+
 	bounded, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
+
 	env := r.nemesisEnv()
 	err := poll(bounded, func(ctx context.Context) error {
 		if _, err := r.write(ctx, "b10-more", int(time.Now().UnixMilli()%1e9), 1); err != nil {
@@ -127,10 +142,12 @@ func (r *run) forget(ctx context.Context, first map[string]string) error {
 func (r *run) leadFromEmptyDisk(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
+
 	env := r.nemesisEnv()
 	leader := r.obs.Leader()
 	nodes := r.cluster.Nodes()
 	i := slices.IndexFunc(nodes, func(n *control.Node) bool { return n.Host != leader })
+
 	if err := r.cluster.LoseDisk(ctx, nodes[i]); err != nil {
 		return err
 	}
@@ -141,6 +158,7 @@ func (r *run) leadFromEmptyDisk(ctx context.Context) error {
 	if err := nodes[i].Process.Start(); err != nil {
 		return err
 	}
+
 	if err := env.Join(ctx, nodes[i].ID); err != nil {
 		return err
 	}
@@ -150,6 +168,7 @@ func (r *run) leadFromEmptyDisk(ctx context.Context) error {
 	if err := r.healthy(ctx); err != nil {
 		return err
 	}
+
 	if err := env.Transfer(ctx, nodes[i].ID); err != nil {
 		return err
 	}

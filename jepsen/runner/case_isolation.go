@@ -17,16 +17,20 @@ func isolatedFollower(ctx context.Context, o Options, _ int, hold time.Duration)
 		if err := r.healthy(ctx); err != nil {
 			return err
 		}
-		term, err := r.lookAll(ctx) // what was seen last may be from before the election
+
+		// The last observation may be from before the election, so ask again.
+		term, err := r.observeAll(ctx)
 		if err != nil {
 			return err
 		}
+
 		leader := r.obs.Leader()
 		nodes := r.cluster.Nodes()
 		i := slices.IndexFunc(nodes, func(n *control.Node) bool { return n.Host != leader })
 		if leader == "" {
 			return fmt.Errorf("%w: no leader is known", errVacuous)
 		}
+
 		for _, n := range nodes {
 			if n != nodes[i] {
 				for _, rule := range []control.Rule{
@@ -39,6 +43,7 @@ func isolatedFollower(ctx context.Context, o Options, _ int, hold time.Duration)
 				}
 			}
 		}
+
 		var dropped int64
 		longest, acks := r.gaps(ctx, leader, hold, func() error {
 			for _, n := range nodes {
@@ -56,6 +61,7 @@ func isolatedFollower(ctx context.Context, o Options, _ int, hold time.Duration)
 		if err := r.healthy(ctx); err != nil {
 			return err
 		}
+
 		switch {
 		case dropped == 0:
 			return fmt.Errorf("%w: no packet met the rules that isolate", errVacuous)
@@ -68,26 +74,29 @@ func isolatedFollower(ctx context.Context, o Options, _ int, hold time.Duration)
 		case r.obs.Term() != term:
 			return fmt.Errorf("the term was %d and is %d", term, r.obs.Term())
 		}
+
 		r.say("isolated-follower: leader %s kept term %d, longest gap %v", leader, term, longest.Round(time.Millisecond))
 		return nil
 	})
 }
 
-// gaps writes steadily to one node, heals after hold, goes on for ten seconds, and returns the longest time
-// without an ack from just before the heal on, and how many acks there were in all.
+// gaps writes steadily to one node, calls heal after hold, and continues for ten seconds. It returns the longest time
+// without an acknowledgement after the heal, and the total number of acknowledgements.
 func (r *run) gaps(ctx context.Context, node string, hold time.Duration, heal func() error) (longest time.Duration, acks int) {
 	i := slices.IndexFunc(r.clients, func(c *client.Client) bool { return c.Node == node })
 	healAt := time.Now().Add(hold)
 	end := healAt.Add(10 * time.Second)
 	last := time.Now()
+
 	for n := 0; time.Now().Before(end) && ctx.Err() == nil; n++ {
 		if heal != nil && time.Now().After(healAt) {
 			if err := heal(); err != nil {
 				r.say("heal: %v", err)
 			}
 			heal = nil
-			last = time.Now() // the commands that heal take their time here, and are no gap of the cluster's
+			last = time.Now() // the time spent in heal is not the cluster's gap
 		}
+
 		body := fmt.Appendf(nil, `[{"specversion":"1.0","id":"gap-%d","source":"/jepsen/gap","type":"jepsen.event"}]`, n)
 		if r.clients[i].Do(ctx, http.MethodPost, "/v1/channels/"+workload.Offsets+"/events", nil, "application/cloudevents-batch+json", body).Outcome == client.Done {
 			acks++
@@ -96,6 +105,7 @@ func (r *run) gaps(ctx context.Context, node string, hold time.Duration, heal fu
 			}
 			last = time.Now()
 		}
+
 		pause(ctx, 10*time.Millisecond)
 	}
 	return max(longest, time.Since(last)), acks

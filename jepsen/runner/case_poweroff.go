@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	b45Leader = 15 * time.Second
-	b45Terms  = 5
+	powerOffLeaderTimeout = 15 * time.Second
+	powerOffMaxTerms      = 5
 )
 
 func powerOffAll(ctx context.Context, o Options, rounds int, _ time.Duration) error {
@@ -32,31 +32,35 @@ func powerOffAll(ctx context.Context, o Options, rounds int, _ time.Duration) er
 	})
 }
 
-// powerOffRound cuts the power of one node after the other while writes go on, starts the first two to go (or all,
-// at once), and wants everything that was acknowledged from those that are up.
+// powerOffRound cuts the power of one node after another under load. It then starts the first two, or all three if atOnce
+// is set, and verifies that they have every acknowledged event.
 func (r *run) powerOffRound(ctx context.Context, order []int, round int, atOnce bool, acked map[string]string) error {
 	nodes := r.cluster.Nodes()
 	if err := r.healthy(ctx); err != nil {
 		return err
 	}
-	before, err := r.lookAll(ctx)
+	before, err := r.observeAll(ctx)
 	if err != nil {
 		return err
 	}
+
 	stopLoad := r.load(ctx, fmt.Sprintf("b45-%d", round), acked)
 	pause(ctx, 300*time.Millisecond)
+
 	flag := []uint32{control.ShutdownDrop, control.ShutdownFlush}[round%2]
 	for _, i := range order {
 		if _, err := r.cluster.PowerCut(ctx, nodes[i], flag); err != nil {
 			stopLoad()
 			return err
 		}
-		pause(ctx, 200*time.Millisecond) // what commits without the first is what a pair must not lose
+		pause(ctx, 200*time.Millisecond) // let the remaining nodes commit more
 	}
 	if n := stopLoad(); n == 0 {
 		return fmt.Errorf("%w: nothing was acknowledged while the power went", errVacuous)
 	}
-	up := order[:2] // the first two to go hold the oldest logs; other orders bring the newest
+
+	// The first two nodes to lose power have the oldest logs.
+	up := order[:2]
 	if atOnce {
 		up = order
 	}
@@ -65,15 +69,17 @@ func (r *run) powerOffRound(ctx context.Context, order []int, round int, atOnce 
 			return err
 		}
 	}
+
 	start := time.Now()
-	electing, cancel := context.WithTimeout(ctx, b45Leader)
+	electing, cancel := context.WithTimeout(ctx, powerOffLeaderTimeout)
 	defer cancel()
 	more, err := r.write(electing, fmt.Sprintf("b45-up-%d", round), 0, 1)
 	if err != nil {
-		return fmt.Errorf("no leader among %d of three within %v: %w", len(up), b45Leader, err)
+		return fmt.Errorf("no leader among %d of three within %v: %w", len(up), powerOffLeaderTimeout, err)
 	}
 	took := time.Since(start).Round(time.Millisecond)
 	maps.Copy(acked, more)
+
 	if !atOnce {
 		if err := r.allHold(ctx, up, acked); err != nil {
 			return err
@@ -82,27 +88,31 @@ func (r *run) powerOffRound(ctx context.Context, order []int, round int, atOnce 
 			return err
 		}
 	}
+
 	if err := r.healthy(ctx); err != nil {
 		return fmt.Errorf("not all come back: %w", err)
 	}
 	if err := r.allHold(ctx, order, acked); err != nil {
 		return err
 	}
-	after, err := r.lookAll(ctx)
+
+	after, err := r.observeAll(ctx)
 	if err != nil {
 		return err
 	}
-	if after-before > b45Terms {
-		return fmt.Errorf("the term rose by %d, want at most %d", after-before, b45Terms)
+	if after-before > powerOffMaxTerms {
+		return fmt.Errorf("the term rose by %d, want at most %d", after-before, powerOffMaxTerms)
 	}
+
 	r.say("power-off-all round %d order %v up %d: write after %v, term +%d, %d acked in all", round+1, order, len(up), took, after-before, len(acked))
 	return nil
 }
 
 // allHold waits until each of the nodes shows every acknowledged event at its position.
 func (r *run) allHold(ctx context.Context, nodes []int, acked map[string]string) error {
-	bounded, cancel := context.WithTimeout(ctx, boundEqual)
+	bounded, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
+
 	for _, i := range nodes {
 		if err := poll(bounded, func(ctx context.Context) error { return r.holds(ctx, r.clients[i], acked) }); err != nil {
 			return err
@@ -111,8 +121,8 @@ func (r *run) allHold(ctx context.Context, nodes []int, acked map[string]string)
 	return nil
 }
 
-// load writes until it is stopped, puts what was acknowledged into acked, and tells how much that was. A
-// write whose outcome is not known counts as nothing.
+// load writes until stop is called, and adds the acknowledged events to acked. stop returns their number. Writes with an
+// unknown outcome are ignored.
 func (r *run) load(ctx context.Context, prefix string, acked map[string]string) (stop func() int) {
 	writing, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -131,5 +141,6 @@ func (r *run) load(ctx context.Context, prefix string, acked map[string]string) 
 			}
 		})
 	}
+
 	return func() int { cancel(); wg.Wait(); return n }
 }

@@ -35,7 +35,7 @@ func Cases() []Case {
 	}
 }
 
-// write sends events by id to any node until they are acknowledged; it returns where each stands.
+// write sends n events to the nodes in turn until one acknowledges them. It returns their positions by id.
 func (r *run) write(ctx context.Context, prefix string, from, n int) (map[string]string, error) {
 	ids := map[string]string{}
 	body := []byte{'['}
@@ -46,6 +46,7 @@ func (r *run) write(ctx context.Context, prefix string, from, n int) (map[string
 		body = fmt.Appendf(body, `{"specversion":"1.0","id":"%s-%d","source":"/jepsen/case","type":"jepsen.event","data":{"n":%d}}`, prefix, i, i)
 	}
 	body = append(body, ']')
+
 	try := 0
 	err := poll(ctx, func(ctx context.Context) error {
 		c := r.clients[try%len(r.clients)]
@@ -54,6 +55,7 @@ func (r *run) write(ctx context.Context, prefix string, from, n int) (map[string
 		if a.Outcome != client.Done {
 			return errors.New(c.Node + ": " + a.Error())
 		}
+
 		var response client.IngestResponse
 		if err := json.Unmarshal(a.Body, &response); err != nil {
 			return err
@@ -81,6 +83,7 @@ func (r *run) holds(ctx context.Context, c *client.Client, want map[string]strin
 		if a.Outcome != client.Done {
 			return errors.New(c.Node + ": " + a.Error())
 		}
+
 		for _, e := range page.Events {
 			seen[e.ID] = e.Position
 		}
@@ -89,6 +92,7 @@ func (r *run) holds(ctx context.Context, c *client.Client, want map[string]strin
 		}
 		from = page.Next
 	}
+
 	for id, position := range want {
 		if seen[id] != position {
 			return fmt.Errorf("%s: %s was acked at %s and is at %q", c.Node, id, position, seen[id])

@@ -29,12 +29,13 @@ func (r *run) collect(ctx context.Context) error {
 	if r.pair != nil {
 		errs = append(errs, r.collectBucket())
 	}
+
 	var err error
 	r.final.Alarms, err = alarms(r.path("nodes"))
 	return errors.Join(append(errs, err, writeJSON(r.path("final.json"), r.final))...)
 }
 
-// keepData copies the nodes' directories into the run's directory, holes kept as holes.
+// keepData copies the nodes' directories into the run's directory, as sparse files.
 func (r *run) keepData() error {
 	var errs []error
 	for _, n := range r.cluster.Nodes() {
@@ -48,6 +49,7 @@ func copyTree(from, to string) error {
 		if err != nil {
 			return err
 		}
+
 		rel, _ := filepath.Rel(from, path)
 		target := filepath.Join(to, rel)
 		if d.IsDir() {
@@ -56,11 +58,13 @@ func copyTree(from, to string) error {
 		if !d.Type().IsRegular() {
 			return nil
 		}
+
 		data, err := os.ReadFile(path)
 		if err != nil {
 			return err
 		}
 		used := len(bytes.TrimRight(data, "\x00"))
+
 		f, err := os.Create(target)
 		if err != nil {
 			return err

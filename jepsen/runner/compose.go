@@ -13,33 +13,38 @@ import (
 	"penstock/jepsen/nemesis"
 )
 
-// completeCompose: the nodes and their addresses are found when the run is laid.
+// completeCompose validates the options for a Compose project. The nodes are discovered later, by layCompose.
 func (o *Options) completeCompose() error {
 	if len(o.Endpoints) > 0 || o.FaultCommand != "" || o.Chaos {
 		return errors.New("compose: --endpoints, --fault-command and --chaos do not go with it")
 	}
+
 	var err error
 	o.Kinds, err = nemesis.ExpandContainers(o.Nemesis)
 	return err
 }
 
-// layCompose finds the project's nodes. From then on it is a cluster of the user's, with faults that the
-// harness has.
+// layCompose discovers the project's nodes. They are then treated like a user's own cluster, except that the harness
+// injects the faults.
 func (r *run) layCompose(ctx context.Context) error {
 	project, err := control.FindCompose(ctx, r.o.Compose)
 	if err != nil {
 		return err
 	}
+
 	for _, c := range project.Containers {
 		r.o.Endpoints = append(r.o.Endpoints, c.URL)
 		node := client.New(c.Name, c.URL, requestTimeout)
-		r.clients, r.admin = append(r.clients, node), append(r.admin, node)
+		r.clients = append(r.clients, node)
+		r.admin = append(r.admin, node)
 	}
+
 	if r.o.Listen == "" {
 		if r.o.Listen, err = freeAt(project.Gateway); err != nil {
 			return fmt.Errorf("destination on the project's network (--listen says another address): %w", err)
 		}
 	}
+
 	r.compose, r.o.Nodes = project, len(project.Containers)
 	return r.settle(ctx)
 }

@@ -20,9 +20,18 @@ import (
 
 func (r *run) nemesisEnv() *nemesis.Env {
 	return &nemesis.Env{
-		Cluster: r.cluster, Clock: r.clock, Log: r.fault, Leader: r.obs.Leader, Healthy: r.healthy, TmpDir: r.path("nodes"),
-		Emitters: webhooks(), Destination: r.setDestination, Failures: r.destinationFailures,
-		Applied: r.obs.Highest, HoldWriters: func(held bool) { r.env.Held.Store(held) }, Write: r.writeOne,
+		Cluster:     r.cluster,
+		Clock:       r.clock,
+		Log:         r.fault,
+		Leader:      r.obs.Leader,
+		Healthy:     r.healthy,
+		TmpDir:      r.path("nodes"),
+		Emitters:    webhooks(),
+		Destination: r.setDestination,
+		Failures:    r.destinationFailures,
+		Applied:     r.obs.Highest,
+		HoldWriters: func(held bool) { r.env.Held.Store(held) },
+		Write:       r.writeOne,
 		Join: func(ctx context.Context, id string) error {
 			for _, suffrage := range []string{"nonvoter", "voter"} { // a vote comes only once it has caught up
 				err := poll(ctx, func(ctx context.Context) error {
@@ -98,13 +107,14 @@ func (r *run) writeOne(ctx context.Context, host string) error {
 	return fmt.Errorf("no node %s", host)
 }
 
-// owner returns the host that owns an emitter, as any node but one tells it; "" when none does.
+// owner returns the host that owns an emitter, or "" if there is none. It does not ask the node named by not.
 func (r *run) owner(ctx context.Context, emitter, not string) (string, error) {
 	err := fmt.Errorf("no emitter %s", emitter)
 	for _, e := range workload.Emitters() {
 		if e.Name != emitter {
 			continue
 		}
+
 		for _, c := range r.clients {
 			if c.Node == not {
 				continue
@@ -113,6 +123,7 @@ func (r *run) owner(ctx context.Context, emitter, not string) (string, error) {
 			if l, err = c.Ledger(ctx, e.Channel); err != nil {
 				continue
 			}
+
 			for _, row := range l.Emitters {
 				if row.Emitter == emitter {
 					host, _, _ := strings.Cut(row.Owner, "r") // n2r1 runs on n2
@@ -124,12 +135,12 @@ func (r *run) owner(ctx context.Context, emitter, not string) (string, error) {
 	return "", err
 }
 
-// stands reports whether a rejection says that the change is there: of an earlier try, whose response did not
-// arrive.
-func stands(method string, a client.Response) bool {
+// alreadyApplied reports whether a rejection means that the change was already made, by an earlier try whose response was lost.
+func alreadyApplied(method string, a client.Response) bool {
 	if a.Status != http.StatusConflict {
 		return false
 	}
+
 	already := []string{"is a voter already", "is a member already", "leads already", "has no vote"}
 	if method == http.MethodDelete {
 		already = []string{"is not a member"}
@@ -137,13 +148,15 @@ func stands(method string, a client.Response) bool {
 	return slices.ContainsFunc(already, func(s string) bool { return bytes.Contains(a.Body, []byte(s)) })
 }
 
+// member sends a membership request to each node in turn, until one accepts it.
 func (r *run) member(ctx context.Context, method, path, body string) error {
 	var errs []error
 	for _, c := range r.admin {
 		bounded, cancel := context.WithTimeout(ctx, requestTimeout)
 		a := c.Do(bounded, method, path, nil, "application/json", []byte(body))
 		cancel()
-		if a.Outcome == client.Done || stands(method, a) {
+
+		if a.Outcome == client.Done || alreadyApplied(method, a) {
 			return nil
 		}
 		errs = append(errs, errors.New(c.Node+": "+a.Error()))
@@ -169,11 +182,13 @@ func (r *run) askDestination(ctx context.Context, u string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		return "", fmt.Errorf("destination: %w", err)
 	}
 	defer resp.Body.Close()
+
 	b, err := io.ReadAll(io.LimitReader(resp.Body, 1<<16))
 	return string(b), err
 }

@@ -29,10 +29,12 @@ func Failover(ctx context.Context, o Options, kills, handovers int, steady time.
 	if steady > 0 {
 		o.DataBytes = steadyBytes
 	}
+
 	m = Measured{Seed: o.Seed, AskedKills: kills, AskedHandovers: handovers, AskedSteady: steady}
 	err = onCluster(ctx, o, "failover", func(r *run) error {
 		dir = r.dir
 		defer func() { err = errors.Join(err, writeJSON(r.path(measuredFile), m)) }()
+
 		if steady > 0 {
 			if err := workload.Apply(ctx, r.admin, workload.LoadSpec()); err != nil {
 				return err
@@ -40,17 +42,20 @@ func Failover(ctx context.Context, o Options, kills, handovers int, steady time.
 			r.steady(ctx, &m, steady)
 			r.say("full load for %v: %d events, %d changes of term", m.Steady.took().Round(time.Second), m.Steady.Acks, m.Steady.TermTo-m.Steady.TermFrom)
 		}
+
 		for extra := extraRounds; len(m.Kills) < kills || len(m.Handovers) < handovers; {
 			gently := len(m.Kills) >= kills
 			s, err := r.lose(ctx, gently)
 			if err != nil {
 				return fmt.Errorf("round %d: %w", len(m.Kills)+len(m.Handovers)+1, err)
 			}
+
 			if s.Rise == 0 && extra > 0 {
 				extra--
 				r.say("%s did not lead any more: once more", s.Node)
 				continue
 			}
+
 			if gently {
 				m.Handovers = append(m.Handovers, s)
 			} else {
@@ -66,22 +71,26 @@ func Failover(ctx context.Context, o Options, kills, handovers int, steady time.
 // lose ends the leader and returns how long writes stopped; then it starts it again and waits until all nodes
 // are equal.
 func (r *run) lose(ctx context.Context, gently bool) (Sample, error) {
-	bounded, cancel := context.WithTimeout(ctx, 4*boundReady)
+	bounded, cancel := context.WithTimeout(ctx, 4*readyTimeout)
 	defer cancel()
+
 	if err := r.healthy(bounded); err != nil {
 		return Sample{}, err
 	}
+
 	pause(ctx, 500*time.Millisecond+rand.N(time.Second))
-	before, err := r.lookAll(bounded)
+	before, err := r.observeAll(bounded)
 	if err != nil {
 		return Sample{}, err
 	}
+
 	leader := r.obs.Leader()
 	nodes := r.cluster.Nodes()
 	i := slices.IndexFunc(nodes, func(n *control.Node) bool { return n.Host == leader })
 	if i < 0 {
 		return Sample{}, errors.New("no leader is known")
 	}
+
 	sig := syscall.SIGKILL
 	if gently {
 		sig = syscall.SIGTERM
@@ -90,6 +99,7 @@ func (r *run) lose(ctx context.Context, gently bool) (Sample, error) {
 	if err := nodes[i].Process.Signal(sig); err != nil {
 		return Sample{}, err
 	}
+
 	s := Sample{Node: leader, Took: r.probe(ctx, start, leader, func() bool { return !nodes[i].Process.Running() })}
 	exit, err := nodes[i].Process.Wait(bounded)
 	if err != nil {
@@ -97,8 +107,9 @@ func (r *run) lose(ctx context.Context, gently bool) (Sample, error) {
 	}
 	s.Exit = exit.String()
 	if s.Took < 0 {
-		return Sample{}, fmt.Errorf("no write was acknowledged within %v of the end of %s", boundLeader, leader)
+		return Sample{}, fmt.Errorf("no write was acknowledged within %v of the end of %s", leaderTimeout, leader)
 	}
+
 	start = time.Now()
 	if err := nodes[i].Process.Start(); err != nil {
 		return Sample{}, err
@@ -107,13 +118,14 @@ func (r *run) lose(ctx context.Context, gently bool) (Sample, error) {
 		return Sample{}, err
 	}
 	s.Back = time.Since(start)
-	after, err := r.lookAll(bounded)
+
+	after, err := r.observeAll(bounded)
 	s.Rise = after - before
 	return s, err
 }
 
-// lookAll asks every node anew and returns the highest term.
-func (r *run) lookAll(ctx context.Context) (term uint64, err error) {
+// observeAll asks every node anew and returns the highest term.
+func (r *run) observeAll(ctx context.Context) (term uint64, err error) {
 	err = poll(ctx, func(ctx context.Context) error {
 		for _, c := range r.clients {
 			obs := r.obs.Look(ctx, c)
@@ -128,8 +140,8 @@ func (r *run) lookAll(ctx context.Context) (term uint64, err error) {
 	return term, err
 }
 
-// stopBound limits a leader's clean stop. It is the drain time plus a margin.
-const stopBound = 15 * time.Second
+// stopTimeout limits a leader's clean stop. It is the drain time plus a margin.
+const stopTimeout = 15 * time.Second
 
 // gap measures the longest time without an acknowledgement. Only a write sent after the old leader is gone ends the
 // measurement, because the old leader may acknowledge a write and then stall.
@@ -144,6 +156,7 @@ type gap struct {
 func (g *gap) acked(at time.Duration, gone bool) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	if g.over {
 		return true
 	}
@@ -156,6 +169,7 @@ func (g *gap) acked(at time.Duration, gone bool) bool {
 func (g *gap) took() time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	if !g.over {
 		return -1
 	}
@@ -166,8 +180,9 @@ func (g *gap) took() time.Duration {
 // 10 ms, until a write sent after the old leader's end succeeds. Each write has its own deadline, because a single
 // waiting request would measure only the client's timeout.
 func (r *run) probe(ctx context.Context, start time.Time, dead string, gone func() bool) time.Duration {
-	ctx, cancel := context.WithTimeout(ctx, stopBound+boundLeader)
+	ctx, cancel := context.WithTimeout(ctx, stopTimeout+leaderTimeout)
 	defer cancel()
+
 	var acks gap
 	var wg sync.WaitGroup
 	n := 0
@@ -176,14 +191,15 @@ func (r *run) probe(ctx context.Context, start time.Time, dead string, gone func
 			if c.Node == dead {
 				continue
 			}
+
 			n++
-			id, after := fmt.Sprintf("probe-%d-%d", start.UnixNano(), n), gone()
+			id, leaderGone := fmt.Sprintf("probe-%d-%d", start.UnixNano(), n), gone()
 			wg.Go(func() {
-				one, done := context.WithTimeout(ctx, 2*time.Second)
-				defer done()
+				writeCtx, cancelWrite := context.WithTimeout(ctx, 2*time.Second)
+				defer cancelWrite()
 				body := fmt.Appendf(nil, `[{"specversion":"1.0","id":%q,"source":"/jepsen/probe","type":"jepsen.event"}]`, id)
-				if c.Do(one, "POST", "/v1/channels/"+workload.Offsets+"/events", nil, "application/cloudevents-batch+json", body).Outcome == client.Done {
-					if acks.acked(time.Since(start), after) {
+				if c.Do(writeCtx, "POST", "/v1/channels/"+workload.Offsets+"/events", nil, "application/cloudevents-batch+json", body).Outcome == client.Done {
+					if acks.acked(time.Since(start), leaderGone) {
 						cancel()
 					}
 				}
@@ -191,25 +207,30 @@ func (r *run) probe(ctx context.Context, start time.Time, dead string, gone func
 		}
 		pause(ctx, 10*time.Millisecond)
 	}
+
 	wg.Wait()
 	return acks.took()
 }
 
 // steady writes as fast as the cluster takes it and counts changes of term.
 func (r *run) steady(ctx context.Context, m *Measured, d time.Duration) {
-	for r.obs.Leader() == "" && ctx.Err() == nil { // the first election is none of the false ones
-		pause(ctx, observeEvery)
+	// Wait for the first election, which must not be counted.
+	for r.obs.Leader() == "" && ctx.Err() == nil {
+		pause(ctx, observeInterval)
 	}
+
 	var s Steady
-	if term, err := r.lookAll(ctx); err == nil { // of what not all nodes told nothing can be said: 0 is no term
+	if term, err := r.observeAll(ctx); err == nil { // otherwise it stays 0, which means unknown
 		s.TermFrom = term
 	}
 	s.From = r.clock.Now()
+
 	bounded, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
 	var wg sync.WaitGroup
 	var load gauge
 	load.last = s.From
+
 	for i := range 16 {
 		c := r.clients[i%len(r.clients)]
 		wg.Go(func() {
@@ -227,12 +248,14 @@ func (r *run) steady(ctx context.Context, m *Measured, d time.Duration) {
 		})
 	}
 	wg.Wait()
+
 	s.To = r.clock.Now()
-	asking, done := context.WithTimeout(ctx, boundReady)
+	asking, done := context.WithTimeout(ctx, readyTimeout)
 	defer done()
-	if term, err := r.lookAll(asking); err == nil { // terms only rise: whatever was elected meanwhile shows here
+	if term, err := r.observeAll(asking); err == nil { // terms only increase, so any election shows here
 		s.TermTo = term
 	}
+
 	s.Acks, s.LongestGapWithoutOK = load.sum, time.Duration(max(load.longest, s.To-load.last))
 	m.Steady = &s
 }
@@ -247,6 +270,7 @@ type gauge struct {
 func (g *gauge) acked(at int64, n int64) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	g.sum += n
 	g.longest = max(g.longest, at-g.last)
 	g.last = max(g.last, at)

@@ -19,6 +19,7 @@ func (r *run) heal(ctx context.Context) error {
 	for _, e := range webhooks() {
 		errs = append(errs, r.setDestination(ctx, e, "ok"))
 	}
+
 	if r.pair != nil {
 		errs = append(errs, r.healBucket(ctx))
 	}
@@ -28,12 +29,15 @@ func (r *run) heal(ctx context.Context) error {
 	if r.cluster == nil {
 		return errors.Join(errs...)
 	}
+
 	for _, n := range r.cluster.Nodes() {
-		if r.o.Chaos { // the fault is in the process: it ends with it
+		// Chaos mode runs inside the process, so only a restart turns it off.
+		if r.o.Chaos {
 			n.Process.SetEnv(slices.DeleteFunc(slices.Clone(r.o.Env), func(v string) bool { return strings.HasPrefix(v, "PENSTOCK_CHAOS_") }))
 			_, err := n.Process.Stop(ctx, 15*time.Second)
 			errs = append(errs, err)
 		}
+
 		errs = append(errs, control.Flush(ctx, r.cluster.Net, n.Host))
 		if n.Process.Running() {
 			_ = n.Process.Signal(syscall.SIGCONT)
@@ -54,9 +58,11 @@ func (r *run) healthy(ctx context.Context) error {
 			return fmt.Errorf("%s does not run: %v", n.ID, exit)
 		}
 	}
+
 	if err := poll(ctx, r.allReady); err != nil {
 		return err
 	}
+
 	target := r.obs.Highest()
 	return poll(ctx, func(ctx context.Context) error { return r.applied(ctx, target) })
 }
@@ -79,7 +85,7 @@ func (r *run) allEnded() bool {
 	return true
 }
 
-// ended is nil unless the node's process has ended.
+// ended returns an error that wraps errEnded if the process on host has exited, and nil otherwise.
 func (r *run) ended(host string) error {
 	if r.cluster == nil {
 		return nil

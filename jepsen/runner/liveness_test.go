@@ -61,9 +61,9 @@ func TestLedgersMustMatchTheListedDeadLetters(t *testing.T) {
 	r := &run{}
 	r.final.DeadLetters = map[string][]client.DeadLetter{"letters": make([]client.DeadLetter, 3)}
 	r.final.Ledgers = map[string]map[string]client.Ledger{"n1": ledger(2, 1), "n2": ledger(3, 0)}
-	require.True(t, r.booksAgree())
+	require.True(t, r.ledgersAgree())
 	r.final.Ledgers["n2"] = ledger(2, 0)
-	require.False(t, r.booksAgree())
+	require.False(t, r.ledgersAgree())
 	r.final.Truncated = map[string]bool{"letters": true}
-	require.True(t, r.booksAgree(), "then the files are the evidence")
+	require.True(t, r.ledgersAgree(), "then the files are the evidence")
 }

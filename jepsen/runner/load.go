@@ -27,12 +27,20 @@ func Load(dir string) (check.Input, error) {
 	if err != nil {
 		return in, fmt.Errorf("load run: %w", err)
 	}
+
 	in.Expect = expect(o, windows)
 	for _, e := range workload.Emitters() {
 		if contains(in.Expect.Channels, e.Channel) {
-			in.Emitters = append(in.Emitters, check.EmitterInfo{Channel: e.Channel, Name: e.Name, Kind: e.Kind, Ordered: e.Ordered, GivesUp: e.GivesUp})
+			in.Emitters = append(in.Emitters, check.EmitterInfo{
+				Channel: e.Channel,
+				Name:    e.Name,
+				Kind:    e.Kind,
+				Ordered: e.Ordered,
+				GivesUp: e.GivesUp,
+			})
 		}
 	}
+
 	hole := func(err error) {
 		if err != nil {
 			in.Holes = append(in.Holes, err.Error())
@@ -49,6 +57,7 @@ func Load(dir string) (check.Input, error) {
 	hole(err)
 	in.Logs, err = readLogs(at("logs"))
 	hole(err)
+
 	in.TimedAttempts, in.Attempts = workload.SplitAttempts(in.Attempts, workload.TimedHook)
 	in.Final.DeadRecords = slices.DeleteFunc(in.Final.DeadRecords, func(d check.DeadRecord) bool { return d.Emitter == workload.TimedHook })
 	if i := slices.IndexFunc(in.Faults, func(f history.Fault) bool { return f.Wall != 0 }); i >= 0 {
@@ -63,7 +72,7 @@ func formed(f check.Final) bool {
 	return len(f.Liveness) > 0 && !slices.ContainsFunc(f.Liveness, func(l check.Liveness) bool { return l.Name == formsName && !l.OK })
 }
 
-// formsName is the first thing that liveness looks at.
+// formsName is the name of the first liveness check.
 const formsName = "cluster forms"
 
 // resolved reports whether the run waited until no delivery was pending.
@@ -76,11 +85,17 @@ func resolved(f check.Final) bool {
 	return false
 }
 
+// expect derives what the checkers should require from a run's options and fault plan.
 func expect(o Options, windows []nemesis.Window) check.Expect {
 	e := check.Expect{
-		MinAcks: o.MinAcks, Kinds: o.Kinds, MinFinalRead: max(1, o.Nodes), Reachable: len(o.Endpoints) > 0,
-		Channels: (&run{o: o}).channels(), Trimmed: outlives(o),
+		MinAcks:      o.MinAcks,
+		Kinds:        o.Kinds,
+		MinFinalRead: max(1, o.Nodes),
+		Reachable:    len(o.Endpoints) > 0,
+		Channels:     (&run{o: o}).channels(),
+		Trimmed:      outlives(o),
 	}
+
 	if o.Window > 0 {
 		e.WindowNanos = int64(o.Window)
 		e.TTLNanos = int64(o.ttl())
@@ -94,6 +109,7 @@ func expect(o Options, windows []nemesis.Window) check.Expect {
 		e.MinFinalRead = 1
 		e.Scenarios = len(o.Kinds)
 	}
+
 	busy := 0
 	for _, w := range windows {
 		e.Scenarios += len(w.Steps)
@@ -106,6 +122,7 @@ func expect(o Options, windows []nemesis.Window) check.Expect {
 			e.Scenarios++
 		}
 	}
+
 	e.MinFaults = max(len(o.Kinds), busy/2, o.MinFault)
 	return e
 }
@@ -131,6 +148,7 @@ func readAttempts(dir string) ([]destination.Attempt, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var all []destination.Attempt
 	var errs []error
 	for _, f := range files {
@@ -146,6 +164,7 @@ func readLogs(dir string) (map[string]*oracle.Log, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	logs := map[string]*oracle.Log{}
 	var errs []error
 	for _, f := range files {

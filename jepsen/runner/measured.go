@@ -58,12 +58,14 @@ func (s Steady) took() time.Duration { return time.Duration(s.To - s.From) }
 // Judge gives the verdict with its reasons: FAIL when a target was missed, INVALID when less was measured
 // than was asked for.
 func (m Measured) Judge() (check.Status, []string) {
-	var fails, short []string
+	var fails, incomplete []string
 	fail := func(format string, args ...any) { fails = append(fails, fmt.Sprintf(format, args...)) }
-	miss := func(format string, args ...any) { short = append(short, fmt.Sprintf(format, args...)) }
+	miss := func(format string, args ...any) { incomplete = append(incomplete, fmt.Sprintf(format, args...)) }
+
 	if m.AskedKills+m.AskedHandovers == 0 && m.AskedSteady == 0 {
 		miss("nothing was asked for")
 	}
+
 	kills, handovers := took(m.Kills), took(m.Handovers)
 	for _, part := range []struct {
 		name  string
@@ -90,6 +92,7 @@ func (m Measured) Judge() (check.Status, []string) {
 			}
 		}
 	}
+
 	if len(kills) > 0 && (quantile(kills, .5) > targetMedian || quantile(kills, .99) > targetP99) {
 		fail("kills: median %v, p99 %v; want %v and %v", quantile(kills, .5), quantile(kills, .99), targetMedian, targetP99)
 	}
@@ -97,11 +100,12 @@ func (m Measured) Judge() (check.Status, []string) {
 		fail("hand-overs: median %v, worst %v; want %v and %v", quantile(handovers, .5), quantile(handovers, 1), targetHandover, worstHandover)
 	}
 	m.judgeSteady(fail, miss)
+
 	switch {
 	case len(fails) > 0:
-		return check.Fail, append(fails, short...)
-	case len(short) > 0:
-		return check.Invalid, short
+		return check.Fail, append(fails, incomplete...)
+	case len(incomplete) > 0:
+		return check.Invalid, incomplete
 	}
 	return check.Pass, nil
 }
@@ -114,6 +118,7 @@ func (m Measured) judgeSteady(fail, miss func(string, ...any)) {
 		miss("steady load did not last %v", m.AskedSteady)
 		return
 	}
+
 	if rate := float64(m.Steady.Acks) / m.Steady.took().Seconds(); rate < steadyFloor {
 		miss("steady load: %.0f events/s, less than %d is no load", rate, steadyFloor)
 	}
@@ -140,13 +145,16 @@ func (m Measured) String() string {
 			fmt.Fprintf(&b, "%-28s n=%d  median %v  p99 %v  worst %v  (target: %s)\n", name, len(d), quantile(d, .5), quantile(d, .99), quantile(d, 1), target)
 		}
 	}
+
 	row("SIGKILL of the leader", took(m.Kills), "median 1s, p99 3s")
 	row("SIGTERM of the leader", took(m.Handovers), "median 300ms, worst 1s")
+
 	var back []time.Duration
 	for _, s := range slices.Concat(m.Kills, m.Handovers) {
 		back = append(back, s.Back)
 	}
 	row("started until all are equal", back, "worst 30s")
+
 	if s := m.Steady; s != nil {
 		fmt.Fprintf(&b, "%-28s %v  %.0f events/s  longest gap between acks %v  %d elections  (target: 0)\n", "full load without faults",
 			s.took().Round(time.Second), float64(s.Acks)/s.took().Seconds(), s.LongestGapWithoutOK.Round(time.Millisecond), s.TermTo-s.TermFrom)
@@ -172,6 +180,7 @@ func RecheckFailover(dir string) (m Measured, ok bool, err error) {
 	if m.Steady == nil {
 		return m, true, nil
 	}
+
 	observed, err := history.Read[history.Observation](filepath.Join(dir, "observations.jsonl"))
 	for _, o := range observed {
 		if o.T >= m.Steady.From && o.T <= m.Steady.To {

@@ -16,10 +16,12 @@ import (
 func measured() Measured {
 	const second = int64(time.Second)
 	return Measured{
-		AskedKills: 2, AskedHandovers: 2, AskedSteady: time.Minute,
-		Kills:     []Sample{{"n1", "signal killed", 800 * time.Millisecond, 1, time.Second}, {"n2", "signal killed", 900 * time.Millisecond, 2, time.Second}},
-		Handovers: []Sample{{"n1", "exit code 0", 100 * time.Millisecond, 1, time.Second}, {"n3", "exit code 0", 200 * time.Millisecond, 1, time.Second}},
-		Steady:    &Steady{From: 10 * second, To: 70 * second, TermFrom: 2, TermTo: 2, Acks: 60 * 1000},
+		AskedKills:     2,
+		AskedHandovers: 2,
+		AskedSteady:    time.Minute,
+		Kills:          []Sample{{"n1", "signal killed", 800 * time.Millisecond, 1, time.Second}, {"n2", "signal killed", 900 * time.Millisecond, 2, time.Second}},
+		Handovers:      []Sample{{"n1", "exit code 0", 100 * time.Millisecond, 1, time.Second}, {"n3", "exit code 0", 200 * time.Millisecond, 1, time.Second}},
+		Steady:         &Steady{From: 10 * second, To: 70 * second, TermFrom: 2, TermTo: 2, Acks: 60 * 1000},
 	}
 }
 

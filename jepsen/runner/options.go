@@ -14,34 +14,38 @@ import (
 	"penstock/jepsen/nemesis"
 )
 
-// Options of one run. They are stored with it, expanded.
+// Options configures one run. The expanded options are stored with its evidence.
 type Options struct {
-	Name      string        `json:"name,omitempty"` // of the scenario
-	Nodes     int           `json:"nodes"`
-	Workload  string        `json:"workload"`
-	Nemesis   []string      `json:"nemesis"` // as asked
-	Kinds     []string      `json:"kinds"`   // expanded
-	Time      time.Duration `json:"time"`
-	Seed      uint64        `json:"seed"`
-	Binary    string        `json:"binary"`
-	FS        string        `json:"fs"`
-	Out       string        `json:"out"`
-	Images    string        `json:"images,omitempty"`
-	Env       []string      `json:"env,omitempty"` // of the nodes
-	Chaos     bool          `json:"chaos,omitempty"`
-	Writers   int           `json:"writers"` // per channel
-	Think     time.Duration `json:"think"`
-	MinAcks   int           `json:"min_acks"`
-	MinFault  int           `json:"min_faults,omitempty"` // confirmed activations; 0: one for each kind and half of the windows
-	Segment   string        `json:"segment"`
-	Snapshot  string        `json:"snapshot"`
-	Trailing  int           `json:"trailing,omitempty"`   // log entries kept behind a snapshot; 0 is the product's default
-	Keep      string        `json:"keep"`                 // retention of the channels; 0s makes the log go as early as it may
-	DataBytes int64         `json:"data_bytes,omitempty"` // of each data volume; 0: 1 GiB
-	KeepData  bool          `json:"keep_data,omitempty"`  // also of a run that passed
-	Resolve   time.Duration `json:"resolve,omitempty"`    // how long deliveries may stay pending at the end; 0 is boundResolved
-	Patience  float64       `json:"patience,omitempty"`   // factor on the bounds of the liveness phase, for slow machines; 0 is 1
-	Quiet     bool          `json:"-"`                    // no progress on standard error
+	Name     string   `json:"name,omitempty"` // of the scenario
+	Nodes    int      `json:"nodes"`
+	Workload string   `json:"workload"`
+	Nemesis  []string `json:"nemesis"` // as asked
+	Kinds    []string `json:"kinds"`   // expanded
+
+	Time   time.Duration `json:"time"`
+	Seed   uint64        `json:"seed"`
+	Binary string        `json:"binary"`
+	FS     string        `json:"fs"`
+	Out    string        `json:"out"`
+	Images string        `json:"images,omitempty"`
+	Env    []string      `json:"env,omitempty"` // of the nodes
+	Chaos  bool          `json:"chaos,omitempty"`
+
+	Writers  int           `json:"writers"` // per channel
+	Think    time.Duration `json:"think"`
+	MinAcks  int           `json:"min_acks"`
+	MinFault int           `json:"min_faults,omitempty"` // confirmed activations; 0: one for each kind and half of the windows
+
+	Segment   string `json:"segment"`
+	Snapshot  string `json:"snapshot"`
+	Trailing  int    `json:"trailing,omitempty"`   // log entries kept behind a snapshot; 0 is the product's default
+	Keep      string `json:"keep"`                 // retention of the channels; 0s makes the log go as early as it may
+	DataBytes int64  `json:"data_bytes,omitempty"` // of each data volume; 0: 1 GiB
+
+	KeepData bool          `json:"keep_data,omitempty"` // also of a run that passed
+	Resolve  time.Duration `json:"resolve,omitempty"`   // how long deliveries may stay pending at the end; 0 is resolveTimeout
+	Patience float64       `json:"patience,omitempty"`  // factor on the bounds of the liveness phase, for slow machines; 0 is 1
+	Quiet    bool          `json:"-"`                   // no progress on standard error
 
 	// Clocks optionally sets the initial wall-clock offset of each node.
 	Clocks []time.Duration `json:"clocks,omitempty"`
@@ -76,7 +80,7 @@ func Workloads() map[string]string {
 	}
 }
 
-// complete checks the options and fills in what follows from others.
+// complete validates the options and fills in the derived ones.
 func (o *Options) complete() error {
 	var errs []error
 	if _, ok := Workloads()[o.Workload]; !ok {
@@ -85,6 +89,7 @@ func (o *Options) complete() error {
 	if !slices.Contains([]string{"ext4", "xfs", "mixed"}, o.FS) {
 		errs = append(errs, fmt.Errorf("file system %q: want ext4, xfs or mixed", o.FS))
 	}
+
 	switch {
 	case o.Bucket.On:
 		errs = append(errs, o.completeBucket())
@@ -97,6 +102,7 @@ func (o *Options) complete() error {
 		errs = append(errs, err)
 		o.Kinds = kinds
 	}
+
 	if o.Time < 5*time.Second || o.Time > 24*time.Hour {
 		errs = append(errs, fmt.Errorf("time %v: want 5s to 24h", o.Time))
 	}
@@ -108,6 +114,7 @@ func (o *Options) complete() error {
 			errs = append(errs, fmt.Errorf("binary: %w", err))
 		}
 	}
+
 	if o.Chaos {
 		o.Kinds = append(o.Kinds, "chaos")
 		o.Env = append(o.Env, "PENSTOCK_CHAOS_MODE=yes")
@@ -115,6 +122,7 @@ func (o *Options) complete() error {
 	if slices.Contains(o.Kinds, "bitflip") { // a start does not read old segments
 		o.Env = append(o.Env, fmt.Sprint("PENSTOCK_WAL_SCRUB=", nemesis.ScrubEvery))
 	}
+
 	if enough := o.EnoughTime(); enough > o.Time {
 		errs = append(errs, fmt.Errorf("time %v is too short for %d kinds of faults: with this seed they need %v", o.Time, len(o.Kinds), enough))
 	}
@@ -122,6 +130,7 @@ func (o *Options) complete() error {
 	if o.Patience != 0 && (o.Patience < 1 || o.Patience > 10) {
 		errs = append(errs, fmt.Errorf("patience %v: want 1 to 10", o.Patience))
 	}
+
 	if o.MinAcks == 0 {
 		o.MinAcks = int(o.Time.Seconds()) * 20
 	}
@@ -137,12 +146,13 @@ func (o Options) EnoughTime() time.Duration {
 	return nemesis.Enough(kinds, o.Time, o.Seed)
 }
 
-// completeOwn: of a cluster of the user's nothing can be broken but by the user's own command.
+// completeOwn validates the options for a user's own cluster, where FaultCommand is the only source of faults.
 func (o *Options) completeOwn() error {
 	o.Nemesis, o.Kinds = nil, nil
 	if o.FaultCommand != "" {
 		o.Nemesis, o.Kinds = []string{"external"}, []string{"external"}
 	}
+
 	if o.Chaos {
 		return errors.New("own cluster: chaos mode is turned on in the environment of its nodes, not here")
 	}
@@ -152,11 +162,20 @@ func (o *Options) completeOwn() error {
 	return nil
 }
 
-// Defaults of a run.
+// Defaults returns the default options of a run.
 func Defaults() Options {
 	return Options{
-		Nodes: 3, Workload: "mixed", Nemesis: []string{"mixed"}, Time: 60 * time.Second, Seed: 1, FS: "ext4",
-		Writers: 4, Think: 40 * time.Millisecond, Segment: "4MiB", Snapshot: "4MiB", Keep: "6h",
+		Nodes:    3,
+		Workload: "mixed",
+		Nemesis:  []string{"mixed"},
+		Time:     60 * time.Second,
+		Seed:     1,
+		FS:       "ext4",
+		Writers:  4,
+		Think:    40 * time.Millisecond,
+		Segment:  "4MiB",
+		Snapshot: "4MiB",
+		Keep:     "6h",
 	}
 }
 
@@ -184,9 +203,22 @@ func controlOptions(o Options, run, dir string, env []string) control.Options {
 	if images != "" {
 		images = control.ImagesOf(images, run)
 	}
+
 	return control.Options{
-		Run: run, WorkDir: filepath.Join(control.WorkRoot(), run), LogDir: filepath.Join(dir, "nodes"), Binary: o.Binary,
-		Nodes: o.Nodes, FS: o.FS, DataBytes: cmp.Or(o.DataBytes, 1<<30), DLQBytes: 128 << 20, Env: env, Extra: []string{"d1", "d2"},
-		ImageDir: images, Clocks: o.Clocks, Segment: o.Segment, Snapshot: o.Snapshot, Trailing: o.Trailing,
+		Run:       run,
+		WorkDir:   filepath.Join(control.WorkRoot(), run),
+		LogDir:    filepath.Join(dir, "nodes"),
+		Binary:    o.Binary,
+		Nodes:     o.Nodes,
+		FS:        o.FS,
+		DataBytes: cmp.Or(o.DataBytes, 1<<30),
+		DLQBytes:  128 << 20,
+		Env:       env,
+		Extra:     []string{"d1", "d2"},
+		ImageDir:  images,
+		Clocks:    o.Clocks,
+		Segment:   o.Segment,
+		Snapshot:  o.Snapshot,
+		Trailing:  o.Trailing,
 	}
 }

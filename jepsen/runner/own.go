@@ -23,15 +23,17 @@ func (r *run) external(ctx context.Context) error {
 		pause(ctx, time.Until(deadline))
 		return nil
 	}
+
 	for id := 1; time.Now().Before(deadline) && ctx.Err() == nil; id++ {
 		confirmed := true
 		for _, phase := range []string{"begin", "end"} {
-			bounded, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute) // what began must end
+			bounded, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Minute) // a fault must end even if the run is cancelled
 			cmd := exec.CommandContext(bounded, "sh", "-c", r.o.FaultCommand+" "+phase)
 			var out bytes.Buffer
 			cmd.Stdout, cmd.Stderr = &out, &out
 			err := cmd.Run()
 			cancel()
+
 			r.fault(history.Fault{Phase: phase, ID: id, Kind: "external", Detail: strings.TrimSpace(out.String())})
 			if err != nil {
 				confirmed = false
@@ -39,6 +41,7 @@ func (r *run) external(ctx context.Context) error {
 			}
 			pause(ctx, min(10*time.Second, time.Until(deadline)))
 		}
+
 		if confirmed {
 			r.fault(history.Fault{Phase: history.Confirmed, ID: id, Kind: "external"})
 		}
@@ -50,7 +53,8 @@ func (r *run) external(ctx context.Context) error {
 func (r *run) layOwn(ctx context.Context) error {
 	for i, e := range r.o.Endpoints {
 		c := client.New(fmt.Sprintf("n%d", i+1), strings.TrimSuffix(e, "/"), requestTimeout)
-		r.clients, r.admin = append(r.clients, c), append(r.admin, c)
+		r.clients = append(r.clients, c)
+		r.admin = append(r.admin, c)
 	}
 	return r.settle(ctx)
 }
@@ -64,9 +68,11 @@ func (r *run) settle(ctx context.Context) error {
 	for _, c := range append(slices.Clone(r.clients), r.admin...) {
 		c.Token = token
 	}
+
 	if err := r.unused(ctx); err != nil {
 		return err
 	}
+
 	if err := r.startDestination("d1", "", r.o.Listen); err != nil {
 		return err
 	}

@@ -25,24 +25,28 @@ import (
 
 const requestTimeout = 5 * time.Second
 
-const observeEvery = 250 * time.Millisecond
+const observeInterval = 250 * time.Millisecond
 
 // run is the state of one run while it is under way.
 type run struct {
-	o          Options
-	id, dir    string
-	clock      history.Clock
-	cluster    *control.Cluster // nil for a cluster of the user's
-	compose    *control.Compose // nil unless that is a Compose project
-	pair       *pair.Pair       // nil unless the log is in a bucket
-	clients    []*client.Client
-	admin      []*client.Client // the same nodes, for operator routes, which respond on loopback only
-	dest       []*control.Process
-	bases      map[string]string // emitter -> base URL of its destination
-	env        *workload.Env
-	obs        *workload.Observer
-	sources    []*workload.OffsetWriter
-	faults     *history.Writer[history.Fault]
+	o       Options
+	id, dir string
+	clock   history.Clock
+
+	cluster *control.Cluster // nil for a cluster of the user's
+	compose *control.Compose // nil unless that is a Compose project
+	pair    *pair.Pair       // nil unless the log is in a bucket
+
+	clients []*client.Client
+	admin   []*client.Client // the same nodes, for operator routes, which respond on loopback only
+	dest    []*control.Process
+	bases   map[string]string // emitter -> base URL of its destination
+
+	env     *workload.Env
+	obs     *workload.Observer
+	sources []*workload.OffsetWriter
+	faults  *history.Writer[history.Fault]
+
 	unexpected atomic.Int64     // ends of nodes' processes that nothing explains
 	slow       []*control.Delay // until the cluster has formed
 	windows    []nemesis.Window
@@ -56,6 +60,7 @@ func Run(ctx context.Context, o Options) (dir string, v check.Verdict, err error
 	if err := o.complete(); err != nil {
 		return "", v, err
 	}
+
 	if len(o.Endpoints) == 0 && o.Compose == "" && !o.Bucket.On { // the others need no namespaces or volumes
 		unlock, err := control.Lock()
 		if err != nil {
@@ -63,24 +68,28 @@ func Run(ctx context.Context, o Options) (dir string, v check.Verdict, err error
 		}
 		defer unlock()
 	}
+
 	r := &run{o: o, id: fmt.Sprintf("%04x", rand.Uint32()&0xffff), clock: history.NewClock(), bases: map[string]string{}}
-	if r.dir = o.Out; r.dir == "" {
+	r.dir = o.Out
+	if r.dir == "" {
 		r.dir = filepath.Join(RunsDir(), time.Now().UTC().Format("20060102-150405")+"-"+r.id)
 	}
 	if err := os.MkdirAll(r.dir, 0o755); err != nil {
 		return "", v, err
 	}
+
 	err = r.play(ctx)
 	return r.dir, r.verdict, err
 }
 
-// play does everything; it leaves the evidence in the run's directory, and the nodes' directories too when
-// the run failed.
+// play runs all phases and stores the evidence in the run's directory. After a failure, it also keeps the nodes'
+// directories.
 func (r *run) play(ctx context.Context) (err error) {
 	if err := r.lay(ctx); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, r.close(context.WithoutCancel(ctx))) }()
+
 	if r.faults, err = history.Create[history.Fault](filepath.Join(r.dir, "faults.jsonl")); err != nil {
 		return err
 	}
@@ -88,6 +97,7 @@ func (r *run) play(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
 	r.obs = workload.NewObserver(r.clock, observations)
 	r.env = &workload.Env{Clients: r.clients, Clock: r.clock, Dir: filepath.Join(r.dir, "history"), Seed: r.o.Seed}
 	if r.pair == nil {
@@ -100,8 +110,9 @@ func (r *run) play(ctx context.Context) (err error) {
 	watchCtx, stopWatching := context.WithCancel(ctx)
 	var watchers sync.WaitGroup
 	for _, c := range r.clients {
-		watchers.Go(func() { r.obs.Follow(watchCtx, c, observeEvery) })
+		watchers.Go(func() { r.obs.Follow(watchCtx, c, observeInterval) })
 	}
+
 	if r.cluster != nil {
 		err = errors.Join(r.slowDown(ctx), r.cluster.StartAll())
 	}
@@ -111,15 +122,18 @@ func (r *run) play(ctx context.Context) (err error) {
 	if err == nil {
 		err = r.phases(ctx)
 	}
+
 	stopWatching()
 	watchers.Wait()
-	// What stands in the evidence is judged whatever else went wrong: an error of the harness hides no
-	// violation.
+
+	// Check the evidence even after an error, so that a harness failure cannot hide a violation.
 	err = errors.Join(err, r.collect(ctx), observations.Close(), r.faults.Close())
-	r.stopDestinations(context.WithoutCancel(ctx)) // what is still under way at one is logged now, or never
-	var judging error
-	r.verdict, judging = Recheck(r.dir)
-	err = errors.Join(err, judging)
+	r.stopDestinations(context.WithoutCancel(ctx)) // this completes their logs
+
+	var judgeErr error
+	r.verdict, judgeErr = Recheck(r.dir)
+	err = errors.Join(err, judgeErr)
+
 	switch keep := r.o.KeepData || err != nil || r.verdict.Verdict == check.Fail; {
 	case keep && r.cluster != nil:
 		err = errors.Join(err, r.keepData())
@@ -146,26 +160,34 @@ func (r *run) fault(f history.Fault) {
 	if f.Wall == 0 {
 		f.Wall = time.Now().UnixNano()
 	}
+
 	r.faults.Append(f)
 	r.say("%-16s %-9s %v %s", f.Kind, f.Phase, f.Targets, f.Detail)
 }
 
-// exited records the end of a node's process. One that nothing the harness did allows is a violation,
-// whatever else is under way: a node that crashes, and is started again by the next fault or the heal, must
-// not pass for one that was killed.
+// exited records the exit of a node's process. An exit that no fault explains is always a violation. Otherwise a node that
+// crashed, and was restarted by the next fault or the heal, would look as if it had been killed.
 func (r *run) exited(n *control.Node, e control.Exit, expected bool) {
 	if r.o.Chaos && e.Signal == syscall.SIGKILL {
 		expected = true // it kills itself
 	}
-	f := history.Fault{Phase: history.Exited, Kind: "process", Targets: []string{n.Host}, Detail: e.String(), Wall: e.At.UnixNano()}
+
+	f := history.Fault{
+		Phase:   history.Exited,
+		Kind:    "process",
+		Targets: []string{n.Host},
+		Detail:  e.String(),
+		Wall:    e.At.UnixNano(),
+	}
 	if !expected {
 		r.unexpected.Add(1)
-		f.Phase, f.Detail = history.Violation, fmt.Sprintf("%s ended by itself with %v, which nothing that was done to it explains", n.ID, e)
+		f.Phase = history.Violation
+		f.Detail = fmt.Sprintf("%s ended by itself with %v, which nothing that was done to it explains", n.ID, e)
 	}
 	r.fault(f)
 }
 
-// lay makes cluster, clients and destinations; nothing runs yet but the destinations.
+// lay creates the cluster, the clients and the destinations. It starts only the destinations.
 func (r *run) lay(ctx context.Context) error {
 	switch {
 	case r.o.Bucket.On:
@@ -175,18 +197,21 @@ func (r *run) lay(ctx context.Context) error {
 	case len(r.o.Endpoints) > 0:
 		return r.layOwn(ctx)
 	}
-	laid := controlOptions(r.o, r.id, r.dir, r.o.Env)
-	laid.Exited = r.exited
-	c, err := control.Open(ctx, laid)
+
+	opts := controlOptions(r.o, r.id, r.dir, r.o.Env)
+	opts.Exited = r.exited
+	c, err := control.Open(ctx, opts)
 	if err != nil {
 		return err
 	}
 	r.cluster = c
+
 	for _, n := range c.Nodes() {
 		r.clients = append(r.clients, client.New(n.Host, n.URL(), requestTimeout))
 		loopback := fmt.Sprintf("http://127.0.0.1:%d", control.PortHTTP)
 		r.admin = append(r.admin, client.NewDial(n.Host, loopback, 3*requestTimeout, control.Dialer(c.Net.Namespace(n.Host))))
 	}
+
 	for i, host := range []string{"d1", "d2"} {
 		addr := fmt.Sprintf("%s:8080", c.Addr(host))
 		if err := r.startDestination(host, c.Net.Namespace(host), addr); err != nil {
@@ -209,12 +234,14 @@ func (r *run) startDestination(host, namespace, addr string) error {
 	if err := os.MkdirAll(r.path("destinations"), 0o755); err != nil {
 		return err
 	}
+
 	argv := []string{self, "destination", "--listen", addr, "--log", r.path("destinations", host+".jsonl")}
 	if r.cluster != nil {
 		for _, n := range r.cluster.Nodes() {
 			argv = append(argv, "--host", n.Addr+"="+n.Host)
 		}
 	}
+
 	p := control.NewProcess(host, namespace, r.path("destinations", host+".log"), nil, argv)
 	if err := p.Start(); err != nil {
 		return err
@@ -244,17 +271,18 @@ func (r *run) stopDestinations(ctx context.Context) {
 // close stops and removes everything.
 func (r *run) close(ctx context.Context) error {
 	r.stopDestinations(ctx)
-	slow := r.speedUp(ctx) // of a cluster that never started
+	delayErr := r.speedUp(ctx) // of a cluster that never started
 	for _, c := range append(slices.Clone(r.clients), r.admin...) {
 		c.Close()
 	}
+
 	if r.pair != nil {
 		return r.pair.Close()
 	}
 	if r.cluster == nil {
 		return nil
 	}
-	return errors.Join(slow, r.cluster.Close(ctx), os.RemoveAll(filepath.Join(control.WorkRoot(), r.id)))
+	return errors.Join(delayErr, r.cluster.Close(ctx), os.RemoveAll(filepath.Join(control.WorkRoot(), r.id)))
 }
 
 func without(kinds []string, names ...string) []string {
@@ -277,11 +305,13 @@ func Recheck(dir string) (check.Verdict, error) {
 	if err != nil {
 		return check.Verdict{}, err
 	}
+
 	v := check.Judge(in)
 	var o Options
 	if err := readJSON(filepath.Join(dir, "options.json"), &o); err != nil {
 		return v, err
 	}
+
 	if err := writeJSON(filepath.Join(dir, "verdict.json"), v); err != nil {
 		return v, err
 	}

@@ -44,12 +44,18 @@ func stored(t *testing.T, change func(dir string, o *Options)) string {
 			history.Op{T: 8, Type: history.Invoke, Client: "f" + n, Seq: 2, F: history.FinalOffset, Channel: workload.Offsets, Node: n, Source: "s1", Partition: "p0"},
 			history.Op{T: 9, Type: history.OK, Client: "f" + n, Seq: 2, F: history.FinalOffset, Channel: workload.Offsets, Node: n, Offset: &history.Offset{Position: 1}})
 		require.NoError(t, os.MkdirAll(filepath.Join(dir, "logs"), 0o755))
-		require.NoError(t, writeJSON(filepath.Join(dir, "logs", n+".json"), oracle.Log{Node: n, Entries: []oracle.Entry{
-			{Index: 1}, {Index: 2, Commands: []oracle.Command{
-				{Put: &oracle.Put{Name: workload.Offsets, WindowNanos: 1, Emitters: []string{"offsets-hook"}}}, {Assign: &oracle.Assign{ChannelIndex: 2, EmitterIndex: 3, Node: "n1"}},
-			}},
-			{Index: 3, Commands: []oracle.Command{{Request: &oracle.Request{ChannelIndex: 2, SpecVersion: 1, Events: []oracle.Event{{Source: "/jepsen/s1", ID: "s1/p0/1"}}}}}},
-		}}))
+		require.NoError(t, writeJSON(filepath.Join(dir, "logs", n+".json"), oracle.Log{
+			Node: n,
+			Entries: []oracle.Entry{
+				{Index: 1}, {
+					Index: 2,
+					Commands: []oracle.Command{
+						{Put: &oracle.Put{Name: workload.Offsets, WindowNanos: 1, Emitters: []string{"offsets-hook"}}}, {Assign: &oracle.Assign{ChannelIndex: 2, EmitterIndex: 3, Node: "n1"}},
+					},
+				},
+				{Index: 3, Commands: []oracle.Command{{Request: &oracle.Request{ChannelIndex: 2, SpecVersion: 1, Events: []oracle.Event{{Source: "/jepsen/s1", ID: "s1/p0/1"}}}}}},
+			},
+		}))
 	}
 	return dir
 }
@@ -128,11 +134,11 @@ func TestRetryRecognizesAnAppliedMembershipChange(t *testing.T) {
 	rejected := func(detail string) client.Response {
 		return client.Response{Outcome: client.NotDone, Status: http.StatusConflict, Body: []byte(`{"detail":"rejected: ` + detail + `"}`)}
 	}
-	require.True(t, stands(http.MethodPost, rejected("n2r2 is a voter already")))
-	require.True(t, stands(http.MethodPost, rejected("n4 is a member already")))
-	require.True(t, stands(http.MethodDelete, rejected("n2 is not a member")))
-	require.False(t, stands(http.MethodPost, rejected("n9 is not a member")), "it cannot be promoted")
-	require.False(t, stands(http.MethodPost, rejected("n4 has not caught up")))
+	require.True(t, alreadyApplied(http.MethodPost, rejected("n2r2 is a voter already")))
+	require.True(t, alreadyApplied(http.MethodPost, rejected("n4 is a member already")))
+	require.True(t, alreadyApplied(http.MethodDelete, rejected("n2 is not a member")))
+	require.False(t, alreadyApplied(http.MethodPost, rejected("n9 is not a member")), "it cannot be promoted")
+	require.False(t, alreadyApplied(http.MethodPost, rejected("n4 has not caught up")))
 }
 
 func TestARunWhoseHistoryWasCutShortProvesNothing(t *testing.T) {
@@ -154,7 +160,7 @@ func TestARunWhoseHistoryWasCutShortProvesNothing(t *testing.T) {
 }
 
 func TestAClientThatCannotWriteItsHistoryIsAnError(t *testing.T) {
-	var c crew
+	var c clientGroup
 	c.launch(func() error { return nil })
 	c.launch(func() error { return os.ErrClosed })
 	require.ErrorIs(t, c.wait(), os.ErrClosed)

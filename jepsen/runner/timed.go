@@ -22,7 +22,7 @@ func (o Options) OwnClocks() bool {
 	return len(o.Clocks) > 0 || slices.ContainsFunc(kinds, func(kind string) bool { f, _ := nemesis.Find(kind); return f.Clocks })
 }
 
-// completeClocks: a fault that steps clocks needs nodes that have their own.
+// completeClocks gives the nodes their own wall clocks if a fault needs them, and validates the clock and window options.
 func (o *Options) completeClocks() error {
 	if o.OwnClocks() && len(o.Clocks) == 0 {
 		o.Clocks = make([]time.Duration, o.Nodes)
@@ -30,6 +30,7 @@ func (o *Options) completeClocks() error {
 	if o.OwnClocks() && o.Window == 0 && o.Time >= 3*minWindow {
 		o.Window = min(time.Minute, o.Time/3).Truncate(time.Second)
 	}
+
 	if len(o.Clocks) > 0 && len(o.Clocks) != o.Nodes {
 		return fmt.Errorf("%d clocks for %d nodes", len(o.Clocks), o.Nodes)
 	}
@@ -39,7 +40,7 @@ func (o *Options) completeClocks() error {
 	return nil
 }
 
-// ttl is that of the retries on the timed channel.
+// ttl returns the retry ttl of the timed channel.
 func (o Options) ttl() time.Duration { return o.Window / 2 }
 
 // layTimed makes the channel whose window and budgets end during the run.
@@ -47,8 +48,9 @@ func (r *run) layTimed(ctx context.Context) error {
 	if r.o.Window == 0 {
 		return nil
 	}
+
 	r.bases[workload.TimedHook] = r.bases[webhooks()[0]]
-	ctx, cancel := context.WithTimeout(ctx, boundForm)
+	ctx, cancel := context.WithTimeout(ctx, formTimeout)
 	defer cancel()
 	return errors.Join(
 		r.setDestination(ctx, workload.TimedHook, string(destination.Picky)),
@@ -60,10 +62,12 @@ func (r *run) slowDown(ctx context.Context) error {
 	if r.o.SlowStart == 0 {
 		return nil
 	}
+
 	var peers []string
 	for _, n := range r.cluster.Nodes() {
 		peers = append(peers, n.Addr)
 	}
+
 	for _, n := range r.cluster.Nodes() {
 		d, err := control.SlowConnects(ctx, r.cluster.Net, n.Host, r.o.SlowStart, slices.DeleteFunc(slices.Clone(peers), func(a string) bool { return a == n.Addr })...)
 		if err != nil {

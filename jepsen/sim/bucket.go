@@ -23,17 +23,19 @@ type store struct {
 	written []oracle.Object // the objects of the log, in the order of their arrival
 	// away and flaky count the faults between the store and each machine.
 	away, flaky map[*host]int
+	// byClone has the keys of the objects that a clone has written.
+	byClone map[string]bool
 }
 
 func newStore() *store {
-	return &store{objects: map[string][]byte{}, away: map[*host]int{}, flaky: map[*host]int{}}
+	return &store{objects: map[string][]byte{}, away: map[*host]int{}, flaky: map[*host]int{}, byClone: map[string]bool{}}
 }
 
 // frozen returns a copy of the objects, without faults.
 func (s *store) frozen() *store {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return &store{objects: maps.Clone(s.objects)}
+	return &store{objects: maps.Clone(s.objects), byClone: maps.Clone(s.byClone)}
 }
 
 func troubleBucket(a *action, faults *map[*host]int) {
@@ -44,19 +46,21 @@ func troubleBucket(a *action, faults *map[*host]int) {
 			(*faults)[h] += n
 		}
 	}
+
 	add(1)
 	a.confirm("for %d nodes", len(a.hosts))
 	if a.oneIn(2) {
 		time.Sleep(30 * time.Second) // long enough for the standby to take over
 	}
+
 	a.lasting(func() { add(-1) })
 	if a.Kind == "bucket-flaky" {
-		time.Sleep(latestRequest)
+		time.Sleep(maxRequestLatency)
 	}
 }
 
-// latestRequest is the longest time for which a request can be on its way.
-const latestRequest = 15 * time.Second
+// maxRequestLatency is the longest time for which a request can be on its way.
+const maxRequestLatency = 15 * time.Second
 
 // bucketClient is one process's connection to the store. It implements bucket.Store.
 type bucketClient struct {
@@ -69,19 +73,23 @@ func (c bucketClient) request(ctx context.Context, effect func() error) error {
 	c.mu.Lock()
 	away, flaky := c.away[c.process.host] > 0, c.flaky[c.process.host] > 0
 	c.mu.Unlock()
-	takes, chance := 5*time.Millisecond+rand.N(30*time.Millisecond), rand.N(10)
+
+	latency := 5*time.Millisecond + rand.N(30*time.Millisecond)
+	chance := rand.N(10)
 	if flaky && chance == 0 {
-		takes = rand.N(latestRequest)
+		latency = rand.N(maxRequestLatency)
 	}
-	if away || flaky && chance == 1 || c.process.life.Err() != nil {
+	if away || (flaky && chance == 1) || c.process.life.Err() != nil {
 		effect = func() error { return errors.New("503 SlowDown") }
 	}
+
 	done := make(chan error, 1)
-	time.AfterFunc(takes, func() {
+	time.AfterFunc(latency, func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		done <- effect()
 	})
+
 	select {
 	case err := <-done:
 		if flaky && chance == 2 {
@@ -103,10 +111,14 @@ func versionOf(data []byte) string {
 func (c bucketClient) Put(ctx context.Context, key string, data []byte, ifVersion string) (string, error) {
 	data = append([]byte{}, data...)
 	return versionOf(data), c.request(ctx, func() error {
-		if versionOf(c.objects[key]) != ifVersion {
+		if ifVersion != bucket.Any && versionOf(c.objects[key]) != ifVersion {
 			return bucket.ErrCondition
 		}
+
 		c.objects[key] = data
+		if c.process.isClone {
+			c.byClone[key] = true
+		}
 		if strings.HasPrefix(key, "log/") {
 			c.written = append(c.written, oracle.Object{Node: c.process.host.name, Stored: time.Now().UnixNano(), Data: data})
 		}
@@ -126,6 +138,7 @@ func (c bucketClient) Get(ctx context.Context, key string, _ func()) ([]byte, st
 	if err != nil {
 		return nil, "", err
 	}
+
 	data := <-found
 	return data, versionOf(data), nil
 }
@@ -154,6 +167,7 @@ func (c bucketClient) List(ctx context.Context, prefix, page string) ([]bucket.L
 	if err != nil {
 		return nil, "", err
 	}
+
 	list := <-found
 	if len(list) < pageSize {
 		return list, "", nil

@@ -60,40 +60,60 @@ var (
 
 func drawChannel(d dice, name string, troubled bool) channel {
 	c := channel{
-		Name: name, Semantics: pick(d, "at-least-once", "at-least-once", "at-least-once", "exactly-once", "at-most-once"),
-		Order: pick(d, "none", "none", "key", "key", "total"), Skip: d.oneIn(2),
-		Rate: pick[float64](d, 2, 4, 4, 10, 10, 40), Batch: pick(d, 1, 4, 10), Inbound: d.oneIn(8), Source: d.oneIn(4),
-		Invalid: d.oneIn(3), Garbled: d.oneIn(4),
+		Name:      name,
+		Semantics: pick(d, "at-least-once", "at-least-once", "at-least-once", "exactly-once", "at-most-once"),
+		Order:     pick(d, "none", "none", "key", "key", "total"),
+		Skip:      d.oneIn(2),
+		Rate:      pick[float64](d, 2, 4, 4, 10, 10, 40),
+		Batch:     pick(d, 1, 4, 10),
+		Inbound:   d.oneIn(8),
+		Source:    d.oneIn(4),
+		Invalid:   d.oneIn(3),
+		Garbled:   d.oneIn(4),
 	}
-	switch c.TroubleOneIn = 20; {
+
+	c.TroubleOneIn = 20
+	switch {
 	case troubled && d.oneIn(2):
-		c.Troubles, c.TroubleOneIn = []history.Trouble{pick(d, history.Failing, history.Failing, history.Rejected)}, pick(d, 6, 20)
-		c.Rate, c.Order = pick[float64](d, 10, 40, 40), pick(d, "none", "none", "key") // retries pile up
+		// Choose settings under which retries pile up.
+		c.Troubles = []history.Trouble{pick(d, history.Failing, history.Failing, history.Rejected)}
+		c.TroubleOneIn = pick(d, 6, 20)
+		c.Rate = pick[float64](d, 10, 40, 40)
+		c.Order = pick(d, "none", "none", "key")
 	case troubled || !d.oneIn(3):
 		c.Troubles = some(d, 3, history.Rejected, history.Failing, history.Failing, history.Hanging, history.Limited, history.NoResponse, history.Unwritable)
 	}
 	if c.Rate > 10 {
 		c.Batch, c.Inbound = 20, false // each request takes a block of the log
 	}
+
 	for i := range pick(d, 1, 1, 2, 2, 3) {
 		c.Emitters = append(c.Emitters, c.drawEmitter(d, fmt.Sprint(name, i+1)))
 	}
-	if e := &c.Emitters[0]; c.Garbled && e.Kind == "webhook" && c.Rate >= 10 { // so that garbled events share batches with others
+
+	// Make garbled events share batches with other events.
+	if e := &c.Emitters[0]; c.Garbled && e.Kind == "webhook" && c.Rate >= 10 {
 		e.Batch = 50
 	}
+
 	c.Library = !c.Inbound && d.oneIn(2)
 	return c
 }
 
 func (c channel) drawEmitter(d dice, name string) emitter {
 	e := emitter{
-		Name: name, Kind: pick(d, "webhook", "webhook", "webhook", "webhook", "plugin", "plugin", "file"),
-		Batch: pick(d, 1, 1, 1, 5, 50), Concurrency: pick(d, 1, 4, 16, 16), Limited: d.oneIn(12),
-		Budget: pick(d, check.FourAttempts, check.FourAttempts, check.Days, check.Days, check.Seconds), selection: drawSelection(d),
+		Name:        name,
+		Kind:        pick(d, "webhook", "webhook", "webhook", "webhook", "plugin", "plugin", "file"),
+		Batch:       pick(d, 1, 1, 1, 5, 50),
+		Concurrency: pick(d, 1, 4, 16, 16),
+		Limited:     d.oneIn(12),
+		Budget:      pick(d, check.FourAttempts, check.FourAttempts, check.Days, check.Days, check.Seconds),
+		selection:   drawSelection(d),
 	}
 	if d.oneIn(3) { // most users keep the defaults
 		e = emitter{Name: name, Kind: "webhook", Batch: 1, Concurrency: 16, Budget: check.Days}
 	}
+
 	e.Joins = e.Kind == "plugin" && d.oneIn(2)
 	e.Structured = e.Kind == "webhook" && e.Concurrency == 4
 	e.FailsInBody = e.Kind == "webhook" && d.oneIn(3)
@@ -120,19 +140,24 @@ func drawSelection(d dice) (s selection) {
 	return s
 }
 
-// drawTrait gives troubles only to some keys, so that the other keys must not suffer.
+// drawTrait confines troubles to a few keys, so that the checks can verify that the other keys are unaffected.
 func (c channel) drawTrait(writer string) func(*rand.Rand) history.Trait {
 	return func(r *rand.Rand) history.Trait {
 		d := dice{r}
 		t := history.Trait{
-			Key: fmt.Sprint(writer, ".", d.IntN(8)), Type: pick(d, types...), Tenant: pick(d, tenants...),
-			Invalid: c.Invalid && d.oneIn(30), Garbled: c.Garbled && d.oneIn(30),
+			Key:     fmt.Sprint(writer, ".", d.IntN(8)),
+			Type:    pick(d, types...),
+			Tenant:  pick(d, tenants...),
+			Invalid: c.Invalid && d.oneIn(30),
+			Garbled: c.Garbled && d.oneIn(30),
 		}
+
 		if t.Invalid {
 			t.Type = invalidType
 		}
 		if len(c.Troubles) > 0 && d.oneIn(c.TroubleOneIn) {
-			t.Key, t.Trouble = fmt.Sprint(writer, ".troubled", d.IntN(20)), pick(d, c.Troubles...)
+			t.Key = fmt.Sprint(writer, ".troubled", d.IntN(20))
+			t.Trouble = pick(d, c.Troubles...)
 		} else if len(c.Troubles) > 0 && d.oneIn(20) {
 			t.Key = fmt.Sprint(writer, ".troubled", d.IntN(20))
 		}
@@ -163,22 +188,33 @@ type object = map[string]any
 
 func (c channel) spec(p plan) []byte {
 	s := object{
-		"name": c.Name, "semantics": c.Semantics, "order": c.Order, "types": types, "on_invalid": "poison",
-		"dedup": object{"window": "168h"}, "retention": object{"keep": p.keep().String()},
+		"name":       c.Name,
+		"semantics":  c.Semantics,
+		"order":      c.Order,
+		"types":      types,
+		"on_invalid": "poison",
+		"dedup":      object{"window": "168h"},
+		"retention":  object{"keep": p.keep().String()},
 	}
+
 	if c.Order != "none" && c.Skip {
 		s["on_key_failure"] = "skip"
 	}
 	if c.Inbound {
-		s["source"], s["inbound"] = "/jepsen/"+c.Name+".inbound", object{
-			"scheme": "hmac", "secrets": []string{"${env:" + inboundSecret + "}"}, "hmac": object{"header": "X-Signature"},
-			"id": object{"header": "X-Id"}, "key": object{"field": "/key"},
+		s["source"] = "/jepsen/" + c.Name + ".inbound"
+		s["inbound"] = object{
+			"scheme":  "hmac",
+			"secrets": []string{"${env:" + inboundSecret + "}"},
+			"hmac":    object{"header": "X-Signature"},
+			"id":      object{"header": "X-Id"},
+			"key":     object{"field": "/key"},
 		}
 		s["type_from"] = "/type"
 	}
 	if c.Source {
 		s["sources"] = []object{{"name": c.Name + "-source", "plugin": object{"name": "sim"}}}
 	}
+
 	var emitters []object
 	for _, e := range c.Emitters {
 		emitters = append(emitters, e.spec())
@@ -196,7 +232,14 @@ func (p plan) keep() time.Duration {
 }
 
 func (e emitter) spec() object {
-	s := object{"name": e.Name, "kind": e.Kind, "concurrency": e.Concurrency, "draining": e.Draining, "batch": object{"events": e.Batch, "linger": e.linger().String()}}
+	s := object{
+		"name":        e.Name,
+		"kind":        e.Kind,
+		"concurrency": e.Concurrency,
+		"draining":    e.Draining,
+		"batch":       object{"events": e.Batch, "linger": e.linger().String()},
+	}
+
 	switch e.Kind {
 	case "webhook":
 		s["webhook"] = e.webhookSpec()
@@ -206,12 +249,15 @@ func (e emitter) spec() object {
 	case "file":
 		s["file"] = object{"directory": filesDir + "/" + e.Name}
 	}
-	switch backoff := (object{"min": "200ms", "max": e.backoffMax().String()}); e.Budget {
+
+	backoff := object{"min": "200ms", "max": e.backoffMax().String()}
+	switch e.Budget {
 	case check.FourAttempts:
 		s["retry"] = object{"ttl": "1h", "max_attempts": 4, "backoff": backoff}
 	case check.Seconds:
 		s["retry"] = object{"ttl": "10s", "backoff": backoff}
 	}
+
 	if e.Limited {
 		s["rate"] = "50/s"
 	}
@@ -265,10 +311,20 @@ func (e emitter) backoffMax() time.Duration {
 // contract returns what the checkers may expect of an emitter, except for its selections.
 func (c channel) contract(p plan, e emitter) check.EmitterInfo {
 	info := check.EmitterInfo{
-		Channel: c.Name, Name: e.Name, Kind: e.Kind, Ordered: c.Order != "none", Total: c.Order == "total", AtMostOnce: c.Semantics == "at-most-once",
-		Budget: e.Budget, Joins: e.Joins, BatchEvents: e.Batch, Concurrency: e.Concurrency, BackoffMax: e.backoffMax(),
-		Timing: e.Timing,
+		Channel:     c.Name,
+		Name:        e.Name,
+		Kind:        e.Kind,
+		Ordered:     c.Order != "none",
+		Total:       c.Order == "total",
+		AtMostOnce:  c.Semantics == "at-most-once",
+		Budget:      e.Budget,
+		Joins:       e.Joins,
+		BatchEvents: e.Batch,
+		Concurrency: e.Concurrency,
+		BackoffMax:  e.backoffMax(),
+		Timing:      e.Timing,
 	}
+
 	info.GivesUp = !c.parks() && !info.AtMostOnce
 	if p.Tight { // a full backlog makes dead letters
 		info.Budget = check.Seconds
@@ -289,14 +345,14 @@ func (c channel) keepsUp(p plan, e emitter) bool {
 	case announces && p.Bucket:
 		return c.Rate <= 2
 	}
-	return c.Rate <= 10 || e.Concurrency > 1 && !announces
+	return c.Rate <= 10 || (e.Concurrency > 1 && !announces)
 }
 
-// isolates applies the table "Limits of the isolation" in docs/guides/retries.md.
+// isolates applies the table "When failures delay other events" in docs/reference/retries.md.
 func (c channel) isolates(e emitter) bool {
 	if len(c.Troubles) == 0 {
 		return true
 	}
 	hangs := slices.Contains(c.Troubles, history.Hanging)
-	return e.Batch == 1 && c.Order != "total" && (!hangs || e.Concurrency == 16 && e.Kind == "webhook")
+	return e.Batch == 1 && c.Order != "total" && (!hangs || (e.Concurrency == 16 && e.Kind == "webhook"))
 }

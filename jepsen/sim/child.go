@@ -22,8 +22,8 @@ import (
 
 // childVariable names the directory of a run, and makes this program play the plan in it.
 //
-// Each run has a process of its own, so that a panic of the product fails only its seed. And a crashed node can leave
-// goroutines behind, with which a bubble cannot end.
+// Each run has its own process, so that a panic in the server fails only one seed. A crashed node can also leave goroutines
+// behind, which would keep a synctest bubble from ending.
 const childVariable = "SIM_RUN"
 
 // result is what a run tells the search.
@@ -38,18 +38,22 @@ type result struct {
 	Reached []string
 }
 
-// playChild does not return.
+// playChild plays the plan in dir, writes the result there, and exits the process.
 func playChild(dir string) {
 	var p plan
 	must(json.Unmarshal(made(os.ReadFile(filepath.Join(dir, "plan.json"))), &p))
 	must(os.Setenv(inboundSecret, inboundKey))
+
 	var beats atomic.Int64
-	played, never := make(chan func() result), make(chan struct{}) // made outside the bubble, so a wait for them stops its time
+
+	// These channels are created outside the bubble, so its virtual time stops while it waits for them.
+	played, never := make(chan func() result), make(chan struct{})
 	go func() {
 		res := awaitResult(played, &beats)
 		must(os.WriteFile(filepath.Join(dir, "result.json"), made(json.Marshal(res)), 0o644))
 		syscall.Exit(0)
 	}()
+
 	bubble := func(t *testing.T) {
 		synctest.Test(t, func(*testing.T) {
 			r := newRun(p, dir)
@@ -58,17 +62,21 @@ func playChild(dir string) {
 					beats.Add(1)
 				}
 			}()
-			in, virtual := r.play(), time.Since(r.began)
+
+			in := r.play()
+			virtual := time.Since(r.began)
 			played <- func() result { return r.judge(in, virtual) }
 			<-never
 		})
 	}
+
 	// synctest needs a *testing.T, and this is the way to get one outside go test.
 	testing.Main(func(_, _ string) (bool, error) { return true, nil }, []testing.InternalTest{{Name: "run", F: bubble}}, nil, nil)
 }
 
-// awaitResult also ends a run whose virtual time stands still: a goroutine spins, or waits for a mutex that is never
-// released. The first uses much CPU and the second none, so a busy machine is not mistaken for either.
+// awaitResult waits for a run to finish and returns its result. It reports the run as broken if virtual time stands still,
+// because a goroutine spins or waits for a mutex that is never released. The first uses much CPU and the second none, so a
+// busy machine is not mistaken for either.
 func awaitResult(played <-chan func() result, beats *atomic.Int64) result {
 	for last, still, since := int64(-1), 0, cpuTime(); ; still++ {
 		select {
@@ -76,15 +84,22 @@ func awaitResult(played <-chan func() result, beats *atomic.Int64) result {
 			return judge()
 		case <-time.After(time.Second):
 		}
+
 		if now := beats.Load(); now != last {
 			last = now
 			still = 0
 			since = cpuTime()
 		}
-		if used := cpuTime() - since; used > 30*time.Second || still >= 30 && used < time.Duration(still)*time.Millisecond {
+
+		used := cpuTime() - since
+		spinning := used > 30*time.Second
+		deadlocked := still >= 30 && used < time.Duration(still)*time.Millisecond
+		if spinning || deadlocked {
 			break
 		}
 	}
+
+	// Debug level 2 prints each goroutine's stack in the format of a panic.
 	must(pprof.Lookup("goroutine").WriteTo(os.Stderr, 2))
 	return result{Broken: "progress", Why: []string{fmt.Sprintf("virtual time stands still at %d s; output.log has the goroutines", beats.Load())}}
 }
@@ -98,10 +113,17 @@ func cpuTime() time.Duration {
 // judge runs outside the bubble. After a failure it saves the whole evidence, and the harness's timeline page.
 func (r *run) judge(in check.Input, virtual time.Duration) result {
 	verdict := check.Judge(in)
-	res := result{Broken: firstBroken(verdict), Why: verdict.Why, Virtual: virtual, Steps: map[string]int{}, Passed: map[string]int{}}
+	res := result{
+		Broken:  firstBroken(verdict),
+		Why:     verdict.Why,
+		Virtual: virtual,
+		Steps:   map[string]int{},
+		Passed:  map[string]int{},
+	}
 	if i := slices.IndexFunc(res.Why, func(why string) bool { return strings.HasPrefix(why, res.Broken+" ") }); i > 0 {
 		res.Why[0], res.Why[i] = res.Why[i], res.Why[0]
 	}
+
 	for _, c := range verdict.Checks {
 		res.Passed[c.Name] = 0
 		if c.Status == check.Pass {
@@ -111,18 +133,26 @@ func (r *run) judge(in check.Input, virtual time.Duration) result {
 			res.Events = c.Numbers["acked"]
 		}
 	}
+
 	for _, f := range in.Faults {
 		if f.Phase == history.Confirmed {
 			res.Steps[f.Kind]++
 		}
 	}
+
 	r.events.Lock()
 	res.Reached = slices.Collect(maps.Keys(r.events.reached))
 	r.events.Unlock()
 	res.Reached = append(res.Reached, statesIn(in)...)
+
 	if res.Broken != "" {
 		must(os.WriteFile(filepath.Join(r.dir, "evidence.json"), made(json.Marshal(in)), 0o644))
-		must(report.Write(filepath.Join(r.dir, "report.html"), report.Run{Title: fmt.Sprint("seed ", r.plan.Seed), Options: r.plan, Input: in, Verdict: verdict}))
+		must(report.Write(filepath.Join(r.dir, "report.html"), report.Run{
+			Title:   fmt.Sprint("seed ", r.plan.Seed),
+			Options: r.plan,
+			Input:   in,
+			Verdict: verdict,
+		}))
 	}
 	return res
 }

@@ -26,10 +26,12 @@ const (
 
 // specs returns the channels that a run begins with.
 func (p plan) specs() map[string]string {
-	specs, base := map[string]string{}, "http://"+destinationAddr
+	base := "http://" + destinationAddr
+	specs := map[string]string{}
 	for _, c := range p.Channels {
 		specs[c.Name] = string(c.spec(p))
 	}
+
 	if p.Offsets {
 		specs[workload.Offsets] = workload.Specs(func(string) string { return base }, p.keep().String())[workload.Offsets]
 	}
@@ -42,10 +44,16 @@ func (p plan) specs() map[string]string {
 	if p.Reminders {
 		maps.Copy(specs, workload.RemindersSpec(base))
 	}
+
 	if p.Flood {
 		flood := channel{Name: floodChannel, Semantics: "at-least-once", Order: "none"}
 		for i := range 8 {
-			flood.Emitters = append(flood.Emitters, emitter{Name: fmt.Sprint(floodChannel, i), Kind: "webhook", Batch: 1, Concurrency: 16})
+			flood.Emitters = append(flood.Emitters, emitter{
+				Name:        fmt.Sprint(floodChannel, i),
+				Kind:        "webhook",
+				Batch:       1,
+				Concurrency: 16,
+			})
 		}
 		specs[floodChannel] = string(flood.spec(p))
 	}
@@ -61,6 +69,7 @@ func (r *run) startClients(running *sync.WaitGroup, stop, last context.Context) 
 			running.Go(func() { must(reader.Follow(stop)) })
 		}
 	}
+
 	if r.plan.Offsets {
 		w := made(workload.NewOffsetWriter(r.env, "positions"))
 		r.offsetWriters = []*workload.OffsetWriter{w}
@@ -69,7 +78,8 @@ func (r *run) startClients(running *sync.WaitGroup, stop, last context.Context) 
 		running.Go(func() { must(reader.Run(stop)) })
 	}
 	if r.plan.Timed {
-		resender, watch := made(workload.NewResender(r.env, timedWindow)), made(workload.NewLetterWatch(r.env, r.clients))
+		resender := made(workload.NewResender(r.env, timedWindow))
+		watch := made(workload.NewLetterWatch(r.env, r.clients))
 		running.Go(func() { must(resender.Run(stop)) })
 		running.Go(func() { must(watch.Run(stop)) })
 	}
@@ -77,7 +87,7 @@ func (r *run) startClients(running *sync.WaitGroup, stop, last context.Context) 
 		running.Go(func() { must(workload.RunQueues(stop, last, r.env, r.clients, r.plan.stretched(600*time.Millisecond))) })
 	}
 	if r.plan.Reminders {
-		running.Go(func() { must(workload.RunReminders(stop, last, r.env, r.plan.Time)) })
+		running.Go(func() { must(workload.RunReminders(stop, last, r.env, r.plan.Time, r.plan.Distant)) })
 	}
 	if r.plan.Flood {
 		running.Go(func() { r.flood(stop) })
@@ -90,6 +100,7 @@ func (r *run) startWriters(running *sync.WaitGroup, stop, last context.Context, 
 		names, batch = []string{c.Name + ".inbound"}, 1
 		running.Go(func() { r.forge(stop, c) })
 	}
+
 	for i, name := range names {
 		think := c.every(float64(len(names)*(batch+1)) / 2)
 		w := made(workload.NewWriter(r.env, name, c.Name, batch, think))
@@ -97,12 +108,14 @@ func (r *run) startWriters(running *sync.WaitGroup, stop, last context.Context, 
 		if c.Inbound {
 			w.Sign = sign
 		}
+
 		if c.Library && i == 0 {
 			running.Go(func() { r.writeWithProducer(stop, last, w, c.Name, name) })
 			continue
 		}
 		running.Go(func() { must(w.Run(stop, last)) })
 	}
+
 	if c.Source {
 		running.Go(func() { r.upstreams[c.Name].produce(stop) })
 	}
@@ -111,7 +124,11 @@ func (r *run) startWriters(running *sync.WaitGroup, stop, last context.Context, 
 func sign(p workload.Payload, body []byte) http.Header {
 	mac := hmac.New(sha256.New, []byte(inboundKey))
 	mac.Write(body)
-	return http.Header{"Content-Type": {"application/json"}, "X-Id": {p.ID()}, "X-Signature": {hex.EncodeToString(mac.Sum(nil))}}
+	return http.Header{
+		"Content-Type": {"application/json"},
+		"X-Id":         {p.ID()},
+		"X-Signature":  {hex.EncodeToString(mac.Sum(nil))},
+	}
 }
 
 // forge posts webhooks with a wrong signature. If one were stored, the checkers would find an event that nobody sent.
@@ -122,6 +139,7 @@ func (r *run) forge(ctx context.Context, c channel) {
 		if right := sign(p, p.JSON()).Get("X-Signature"); n%2 == 0 {
 			header.Set("X-Signature", right[:2*int(n/2-1)%len(right)])
 		}
+
 		if r.anyClient().DoWith(ctx, http.MethodPost, "/v1/channels/"+c.Name+"/inbound", nil, header, p.JSON()).Outcome == client.Done {
 			r.violation(c.Name, "a webhook with the signature %q was accepted", header.Get("X-Signature"))
 		}
@@ -135,6 +153,7 @@ func (r *run) flood(ctx context.Context) {
 		for i := range events {
 			batch = append(batch, fmt.Sprintf(`{"specversion":"1.0","id":"%d-%d","source":"/flood","type":%q}`, n, i, invalidType))
 		}
+
 		body := []byte("[" + strings.Join(batch, ",") + "]")
 		a := r.anyClient().Do(ctx, http.MethodPost, "/v1/channels/"+floodChannel+"/events", nil, "application/cloudevents-batch+json", body)
 		if a.Status == http.StatusTooManyRequests {
@@ -154,6 +173,7 @@ func (r *run) endFlood(ctx context.Context) error {
 	if err == nil && open > maxOpen {
 		r.violation(floodChannel, "it has %d open dead letters, and dead_letter.max_open is %d", open, maxOpen)
 	}
+
 	a := r.anyClient().Do(ctx, http.MethodDelete, "/v1/channels/"+floodChannel, url.Values{"discard": {"1"}}, "", nil)
 	if a.Status == http.StatusNotFound {
 		return nil

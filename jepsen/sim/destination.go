@@ -79,6 +79,7 @@ func outage(ways ...reaction) func(*action) {
 		d, way := a.destinations, pick(a.dice, ways...)
 		d.locked(func() { d.outages[a.Target] = append(d.outages[a.Target], &way) })
 		a.confirm("%+v", way)
+
 		a.lasting(func() {
 			d.locked(func() {
 				d.outages[a.Target] = slices.DeleteFunc(d.outages[a.Target], func(r *reaction) bool { return r == &way })
@@ -95,21 +96,27 @@ func (d *destinations) admit(a *destination.Attempt, e destination.Event) reacti
 	if json.Unmarshal(e.Data, &p) == nil && p.Process != "" && !strings.HasPrefix(e.ID, p.Process+"-") {
 		e.ID = p.ID()
 	}
+
 	name := e.Source + " " + e.ID
-	a.Events, a.Sums = append(a.Events, name), append(a.Sums, client.Sum(e.Data))
+	a.Events = append(a.Events, name)
+	a.Sums = append(a.Sums, client.Sum(e.Data))
 	if p.Process != "" && lacking(e.Data) != nil {
 		if a.Lacks == nil {
 			a.Lacks = map[string][]string{}
 		}
 		a.Lacks[name] = lacking(e.Data)
 	}
-	if strings.HasPrefix(e.ID, "doomed") { // of the timed channel, whose check needs them to fail until the end
+
+	// The check of the timed channel needs these events to fail until the end.
+	if strings.HasPrefix(e.ID, "doomed") {
 		return reaction{status: http.StatusServiceUnavailable}
 	}
+
 	d.tries[a.Emitter+" "+name]++
 	if outages := d.outages[a.Emitter]; len(outages) > 0 {
 		return *outages[len(outages)-1]
 	}
+
 	switch try := d.tries[a.Emitter+" "+name]; {
 	case d.fixed:
 	case p.Trouble == history.Rejected:
@@ -137,6 +144,7 @@ func (d *destinations) record(a destination.Attempt, r reaction) (respond func(c
 	a.Until = a.At + int64(attemptTimeout) // in case the run ends first
 	d.attempts = append(d.attempts, a)
 	i := len(d.attempts) - 1
+
 	return func(ctx context.Context) bool {
 		heard := loop.Sleep(ctx, r.takes+rand.N(10*time.Millisecond))
 		d.locked(func() {
@@ -149,17 +157,21 @@ func (d *destinations) record(a destination.Attempt, r reaction) (respond func(c
 	}
 }
 
-// ServeHTTP responds to a webhook as its first event with a trouble demands.
+// ServeHTTP handles a webhook. The first event that is not simply accepted determines the response.
 func (d *destinations) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	body, err := io.ReadAll(req.Body)
 	if err != nil {
 		return
 	}
+
 	from, _, _ := net.SplitHostPort(req.RemoteAddr)
 	a := destination.Attempt{
-		Emitter: strings.TrimPrefix(req.URL.Path, "/d/"), From: d.run.hostAt(from).name,
-		Batch: req.Header.Get("Penstock-Compaction-Id"), WebhookID: req.Header.Get("Webhook-Id"),
+		Emitter:   strings.TrimPrefix(req.URL.Path, "/d/"),
+		From:      d.run.hostAt(from).name,
+		Batch:     req.Header.Get("Penstock-Compaction-Id"),
+		WebhookID: req.Header.Get("Webhook-Id"),
 	}
+
 	events, err := destination.EventsOf(req.Header, body)
 	if err != nil || len(events) == 0 {
 		d.run.violation(a.From, "a webhook of %s has no readable event: %v", a.Emitter, err)
@@ -168,6 +180,7 @@ func (d *destinations) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	if own := req.Header.Get("Ce-Traceparent"); own != "" && req.Header.Get("Traceparent") != own {
 		d.run.violation(a.From, "a webhook of %s lacks the trace context of its event", a.Emitter)
 	}
+
 	d.mu.Lock()
 	worst := accepted
 	for _, e := range events {
@@ -177,9 +190,11 @@ func (d *destinations) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	}
 	respond := d.record(a, worst)
 	d.mu.Unlock()
+
 	if !respond(req.Context()) || worst.status == 0 {
 		panic(http.ErrAbortHandler)
 	}
+
 	if worst.retryAfter > 0 {
 		w.Header().Set("Retry-After", strconv.Itoa(int(worst.retryAfter.Seconds())))
 	}

@@ -14,7 +14,8 @@ import (
 	"penstock/jepsen/history"
 )
 
-// retryEmitter must break no promise: it only ends waits that Penstock chose itself.
+// retryEmitter asks an emitter to retry now. The checkers make no allowance for it, because it only ends waits that
+// Penstock chose itself.
 func retryEmitter(a *action) {
 	c, _ := a.channel()
 	var result apitype.Retried
@@ -23,22 +24,33 @@ func retryEmitter(a *action) {
 	}
 }
 
-// discardGroup gives up one group of dead letters, as far as it was counted.
+// discardGroup discards one group of dead letters, up to the number of events that was listed for it.
 func discardGroup(a *action) {
 	c, _ := a.channel()
 	var all apitype.Groups
-	err := a.anyClient().GetJSON(a.ctx, "/v1/dlq/groups", url.Values{"channel": {c.Name}, "emitter": {a.Target}, "state": {pick(a.dice, "dead", "poison")}}, &all)
+	err := a.anyClient().GetJSON(a.ctx, "/v1/dlq/groups", url.Values{
+		"channel": {c.Name},
+		"emitter": {a.Target},
+		"state":   {pick(a.dice, "dead", "poison")},
+	}, &all)
 	if err != nil || len(all.Groups) == 0 {
 		return
 	}
+
 	g := pick(a.dice, all.Groups...)
 	record := a.record(history.Discard)
 	record.Events = int(g.Events)
+
 	var result apitype.Discarded
-	err = a.post(a.ctx, "/v1/dlq/discard/selected", apitype.DiscardRequest{Selector: g.Selector(), AtMost: g.Events, Reason: a.reason()}, &result)
+	err = a.post(a.ctx, "/v1/dlq/discard/selected", apitype.DiscardRequest{
+		Selector: g.Selector(),
+		AtMost:   g.Events,
+		Reason:   a.reason(),
+	}, &result)
 	if !errors.Is(err, errUnknown) {
 		record.To = a.clock.Now()
 	}
+
 	if err == nil && result.Selected > g.Events {
 		a.violation(a.Target, "a group of %d events selected %d", g.Events, result.Selected)
 	}
@@ -56,7 +68,8 @@ func diagnose(a *action) {
 		groups        apitype.Groups
 		status        apitype.Status
 	)
-	node, local := a.anyClient(), url.Values{"stale": {"1"}}
+	node := a.anyClient()
+	local := url.Values{"stale": {"1"}}
 	if errors.Join(
 		node.GetJSON(a.ctx, "/v1/channels/"+c.Name+"/ledger", local, &before),
 		node.GetJSON(a.ctx, "/v1/dlq/groups", url.Values{"channel": {c.Name}, "emitter": {a.Target}, "stale": {"1"}}, &groups),
@@ -66,20 +79,27 @@ func diagnose(a *action) {
 	) != nil {
 		return
 	}
+
 	i := slices.IndexFunc(before.Emitters, func(row apitype.LedgerRow) bool { return row.Emitter == a.Target && !row.Removed })
 	if i < 0 || !slices.Contains(after.Emitters, before.Emitters[i]) || before.AppliedIndex != after.AppliedIndex {
 		return
 	}
+
 	row := before.Emitters[i]
 	if groups.Events != row.Dead+row.Poison+row.Parked {
 		a.violation(a.Target, "its groups have %d events, and its ledger is %+v", groups.Events, row)
 	}
+
 	for kind, n := range map[string]uint64{"dead-letters": row.Dead, "poison": row.Poison, "keys-parked": row.Parked} {
-		found := slices.ContainsFunc(status.Findings, func(f apitype.Finding) bool { return f.Kind == kind && f.Emitter == a.Target })
+		// A finding that has kept coming back stays for a while after its cause, but then it has no command.
+		found := slices.ContainsFunc(status.Findings, func(f apitype.Finding) bool {
+			return f.Kind == kind && f.Emitter == a.Target && f.Command != ""
+		})
 		if found != (n > 0) {
 			a.violation(a.Target, "the finding %s is there: %v, and its ledger is %+v", kind, found, row)
 		}
 	}
+
 	a.confirm("%s", status.Headline)
 }
 
@@ -87,48 +107,55 @@ func diagnose(a *action) {
 // for that, so it must respond whatever has happened to the others.
 func monitor(a *action) {
 	c, _ := a.channel()
-	node, responses := a.anyClient(), 0
+	node := a.anyClient()
+
+	responses := 0
 	for end := time.Now().Add(a.For); ; time.Sleep(max(2*time.Second, a.For/10)) {
 		for _, path := range []string{"/metrics", "/v1/status"} {
 			response, hangs := getPromptly(a.ctx, node, path)
 			switch {
 			case hangs:
-				a.violation(node.Node, "it runs, but has not responded to %s within %v", path, promptly)
+				a.violation(node.Node, "it runs, but has not responded to %s within %v", path, scrapeTimeout)
 			case response.Outcome == client.Done:
 				responses++
 			case response.Status == http.StatusInternalServerError:
 				a.violation(node.Node, "%s: %s", path, response.Error())
 			}
 		}
+
 		// A search reads the disk, so it may take long.
 		query := url.Values{"stale": {"1"}, "emitter": {a.Target}, "delivery": {pick(a.dice, apitype.SearchStates()...)}}
 		response := node.Do(a.ctx, http.MethodGet, "/v1/channels/"+c.Name+"/search", query, "", nil)
 		if response.Status == http.StatusInternalServerError {
 			a.violation(node.Node, "search: %s", response.Error())
 		}
+
 		if time.Now().After(end) {
 			break
 		}
 	}
+
 	if responses > 0 {
 		a.confirm("%d responses", responses)
 	}
 }
 
-// promptly is below the default scrape timeout of Prometheus.
-const promptly = 8 * time.Second
+// scrapeTimeout is below the default scrape timeout of Prometheus.
+const scrapeTimeout = 8 * time.Second
 
 // getPromptly reports a hang only if the node has responded to /healthz each second meanwhile. Otherwise a fault of its
 // machine explains the wait.
 func getPromptly(ctx context.Context, node *client.Client, path string) (_ client.Response, hangs bool) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	done := make(chan client.Response, 1)
 	go func() {
 		done <- node.Do(ctx, http.MethodGet, path, nil, "", nil)
 		cancel()
 	}()
-	for range promptly / time.Second {
+
+	for range scrapeTimeout / time.Second {
 		began := time.Now()
 		healthy := node.Do(ctx, http.MethodGet, "/healthz", nil, "", nil).Outcome == client.Done
 		if !healthy || time.Since(began) > time.Second || !loop.Sleep(ctx, time.Second) {

@@ -45,12 +45,17 @@ func (p *process) beforeDisk(op errfs.Op) error {
 	if p.life.Err() != nil {
 		return nil
 	}
-	if t := h.trap.Load(); t != nil && t.kind == op.Kind && strings.Contains(op.Path, t.part) && h.trap.CompareAndSwap(t, nil) {
+
+	t := h.trap.Load()
+	matches := t != nil && t.kind == op.Kind && strings.Contains(op.Path, t.part)
+	if matches && h.trap.CompareAndSwap(t, nil) {
 		t.spring()
 	}
+
 	if op.Kind != errfs.Sync {
 		return nil
 	}
+
 	segment := strings.HasSuffix(op.Path, ".seg")
 	if h.failing.Load() > 0 && p.life.Err() == nil {
 		if segment {
@@ -58,8 +63,11 @@ func (p *process) beforeDisk(op errfs.Op) error {
 		}
 		return syscall.EIO
 	}
+
 	// Other files are synced under a sync.Mutex, so a wait there would stop virtual time.
-	if longest := h.run.plan.Fsync + time.Duration(h.slow.Load()); longest > 0 && (segment || strings.HasPrefix(op.Path, deadDir)) {
+	mayWait := segment || strings.HasPrefix(op.Path, deadDir)
+	longest := h.run.plan.Fsync + time.Duration(h.slow.Load())
+	if longest > 0 && mayWait {
 		time.Sleep(rand.N(longest))
 	}
 	return nil
@@ -81,7 +89,7 @@ type spot struct {
 	content []byte // of the whole file
 }
 
-// drawSpot returns false if no file has the part in its path.
+// drawSpot picks a used byte in a file whose path contains part. It returns false if it finds none.
 func drawSpot(d dice, disk *memfs.FS, part string) (spot, bool) {
 	files := slices.DeleteFunc(filesBelow(disk, dataDir), func(path string) bool {
 		return !strings.Contains(path, part) || strings.Contains(path, "damaged")
@@ -89,12 +97,14 @@ func drawSpot(d dice, disk *memfs.FS, part string) (spot, bool) {
 	if len(files) == 0 {
 		return spot{}, false
 	}
+
 	s := spot{path: pick(d, pick(d, files...), files[len(files)-1])}
 	s.content = made(vfs.ReadFile(disk, s.path))
 	used := len(bytes.TrimRight(s.content, "\x00"))
 	if used == 0 {
 		return spot{}, false
 	}
+
 	s.at = used - 1 - d.IntN(pick(d, used, min(used, 64<<10)))
 	for s.content[s.at] == 0 && s.at > 0 { // most of a block is padding
 		s.at--
@@ -108,6 +118,7 @@ func (s spot) flip(disk *memfs.FS, bits byte) (done bool) {
 	if now, _ := vfs.ReadFile(disk, s.path); len(now) < to || !bytes.Equal(now[from:to], s.content[from:to]) {
 		return false
 	}
+
 	s.content[s.at] ^= bits
 	s.change(disk, func(f vfs.File) { made(f.WriteAt(s.content[s.at:s.at+1], int64(s.at))) })
 	return true

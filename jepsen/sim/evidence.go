@@ -25,24 +25,28 @@ import (
 func (r *run) readAll() {
 	var nodes []*client.Client
 	var status apitype.Cluster
-	r.within("a leader at the end", healthyWithin, func(ctx context.Context) (err error) {
+	r.within("a leader at the end", healthTimeout, func(ctx context.Context) (err error) {
 		nodes = r.serving(ctx)
 		status, err = r.leaderStatus(ctx)
 		return err
 	})
-	r.within("one state", healthyWithin, func(ctx context.Context) error { return r.observer.SameState(ctx, nodes) })
+	r.within("one state", healthTimeout, func(ctx context.Context) error { return r.observer.SameState(ctx, nodes) })
+
 	for _, c := range nodes {
 		for _, name := range r.plan.judged() {
 			reader := made(workload.NewReader(r.env, "final-"+name+"-"+c.Node, c, name))
-			r.within("final read", healthyWithin, func(ctx context.Context) error { return reader.Whole(ctx, status.AppliedIndex) })
+			r.within("final read", healthTimeout, func(ctx context.Context) error { return reader.Whole(ctx, status.AppliedIndex) })
 		}
 		if r.plan.Offsets {
-			r.within("final offsets", healthyWithin, made(workload.NewOffsetReader(r.env, "final-positions-"+c.Node, c, r.offsetWriters)).Every)
+			r.within("final offsets", healthTimeout, made(workload.NewOffsetReader(r.env, "final-positions-"+c.Node, c, r.offsetWriters)).Every)
 		}
 	}
-	r.within("audit trail read", healthyWithin, r.readAudit)
-	// Scheduled replays go on, so the books count only if they are the same before and after the list.
-	r.within("books at rest", resolvedWithin, func(ctx context.Context) error {
+
+	r.within("audit trail read", healthTimeout, r.readAudit)
+
+	// Scheduled replays keep running, so the ledgers count only if they are the same before and after the dead letters are
+	// listed.
+	r.within("books at rest", resolveTimeout, func(ctx context.Context) error {
 		before, err := r.readLedgers(ctx, nodes)
 		err = errors.Join(err, r.readLetters(ctx))
 		r.final.Ledgers, _ = r.readLedgers(ctx, nodes)
@@ -60,6 +64,7 @@ func (r *run) readAudit(ctx context.Context) error {
 		if err := r.anyClient().GetJSON(ctx, "/v1/audit", query, &page); err != nil {
 			return err
 		}
+
 		for _, record := range page.Records {
 			r.final.Audited = append(r.final.Audited, record.Reason)
 		}
@@ -72,14 +77,16 @@ func (r *run) readAudit(ctx context.Context) error {
 
 type ledgers = map[string]map[string]client.Ledger // by node and channel
 
-func (r *run) readLedgers(ctx context.Context, nodes []*client.Client) (_ ledgers, err error) {
+func (r *run) readLedgers(ctx context.Context, nodes []*client.Client) (ledgers, error) {
 	all := ledgers{}
 	for _, c := range nodes {
 		all[c.Node] = map[string]client.Ledger{}
 		for _, name := range r.plan.judged() {
-			if all[c.Node][name], err = c.Ledger(ctx, name); err != nil {
+			ledger, err := c.Ledger(ctx, name)
+			if err != nil {
 				return nil, err
 			}
+			all[c.Node][name] = ledger
 		}
 	}
 	return all, nil
@@ -92,7 +99,9 @@ func sameCounts(a, b ledgers) bool {
 }
 
 func (r *run) readLetters(ctx context.Context) (err error) {
-	r.final.ListedAt, r.final.DeadLetters = time.Now().UnixNano(), map[string][]client.DeadLetter{}
+	r.final.ListedAt = time.Now().UnixNano()
+	r.final.DeadLetters = map[string][]client.DeadLetter{}
+
 	for _, name := range r.plan.judged() {
 		if r.final.DeadLetters[name], err = r.anyClient().AllDeadLetters(ctx, url.Values{"channel": {name}}); err != nil {
 			return err
@@ -107,6 +116,7 @@ func (r *run) evidence() check.Input {
 	for _, h := range r.hosts {
 		h.hold(func() { h.cutPower(0, 0) })
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(r.contracts)) {
 		in.Emitters = append(in.Emitters, *r.contracts[name])
 	}
@@ -116,7 +126,10 @@ func (r *run) evidence() check.Input {
 	for _, a := range r.actions {
 		in.Actions = append(in.Actions, *a)
 	}
-	time.Sleep(latestRequest) // for attempts and uploads on their way
+
+	// Wait for the attempts and uploads that are still in flight.
+	time.Sleep(maxRequestLatency)
+
 	r.readDisks(&in)
 	r.readHistories(&in)
 	return in
@@ -142,17 +155,29 @@ func (r *run) readDisks(in *check.Input) {
 			must(collect.Files(&r.final, h.disk, h.name, e.Name, filesDir+"/"+e.Name))
 		}
 	}
+
 	if r.plan.Bucket {
 		r.bucket.mu.Lock()
 		defer r.bucket.mu.Unlock()
 		in.Logs["bucket"] = oracle.ReadObjects(r.bucket.written, func(_, _ uint64, _ []byte) error { return nil })
 	}
+
+	// The checkers compare stamps with the true time.
+	for _, log := range in.Logs {
+		for i := range log.Entries {
+			if e := &log.Entries[i]; e.Stamp != 0 {
+				e.Stamp -= int64(r.plan.FirstClocks)
+			}
+		}
+	}
+
 	in.Final = r.final
 }
 
 func (r *run) readHistories(in *check.Input) {
 	must(r.observations.Close())
 	in.Observations = made(history.ReadWhole[history.Observation](filepath.Join(r.dir, "observations.jsonl")))
+
 	var err error
 	if in.Ops, err = history.ReadOps(r.env.Dir); err != nil {
 		in.Holes = []string{err.Error()}
@@ -163,25 +188,34 @@ func (r *run) readHistories(in *check.Input) {
 		u.mu.Unlock()
 	}
 	slices.SortStableFunc(in.Ops, func(a, b history.Op) int { return cmp.Compare(a.T, b.T) })
+
 	r.destinations.locked(func() {
 		in.TimedAttempts, in.Attempts = workload.SplitAttempts(r.destinations.attempts, workload.TimedHook)
 		in.ReminderAttempts, in.Attempts = workload.SplitAttempts(in.Attempts, workload.RemindersHook)
 	})
+
 	r.events.Lock()
 	defer r.events.Unlock()
 	in.Faults = slices.Clone(r.events.faults)
 }
 
+// expect returns what the checkers should require of this run.
 func (r *run) expect() check.Expect {
 	p := r.plan
 	r.events.Lock()
 	defer r.events.Unlock()
+
 	installed := r.events.reached[loggedStates[installLine]] // a snapshot brings no delivered events
 	e := check.Expect{
-		Swarm: true, Channels: p.judged(), MinFinalRead: p.Nodes, Bucket: p.Bucket, Trimmed: !p.Keep || p.Tight || installed || r.restored.Load(),
-		Expired: int64(time.Since(r.began) - p.keep()),
-		Quiet:   slices.ContainsFunc(r.final.Liveness, func(l check.Liveness) bool { return l.Name == "deliveries resolved" && l.OK }),
+		Swarm:        true,
+		Channels:     p.judged(),
+		MinFinalRead: p.Nodes,
+		Bucket:       p.Bucket,
+		Trimmed:      !p.Keep || p.Tight || installed || r.restored.Load(),
+		Expired:      int64(time.Since(r.began) - p.keep()),
+		Quiet:        slices.ContainsFunc(r.final.Liveness, func(l check.Liveness) bool { return l.Name == "deliveries resolved" && l.OK }),
 	}
+
 	if p.Bucket {
 		e.MinFinalRead = 1
 	}

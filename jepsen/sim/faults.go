@@ -26,7 +26,11 @@ var machineFaults = []kind{
 }
 
 // clockFault needs the channel whose windows end during the run.
-var clockFault = kind{name: "clocks", do: stepClocks, targets: func(p plan) []string { return only(!p.Bucket, anyNodes(p)) }}
+var clockFault = kind{
+	name:    "clocks",
+	do:      stepClocks,
+	targets: func(p plan) []string { return only(!p.Bucket, anyNodes(p)) },
+}
 
 func oneNode(p plan) []string {
 	names := []string{"leader", "leader", "owner", "owner"}
@@ -51,34 +55,40 @@ func only(suits bool, targets []string) []string {
 	return targets
 }
 
-// crash ends the target nodes at one instant. In two of three cases it waits for a dangerous moment of the first.
+// crash ends the target nodes at the same instant. Two times in three, it first waits for one of the dangers on the first
+// node.
 func crash(a *action, end func(*host)) {
 	var releases []func()
 	done := make(chan struct{})
-	now := func() {
+	crashNow := func() {
 		for _, h := range a.hosts {
 			releases = append(releases, h.hold(func() { end(h) }))
 		}
 		close(done)
 	}
-	t, after := pick(a.dice, dangers...), pick(a.dice, 0, a.upTo(time.Millisecond), a.upTo(30*time.Millisecond))
-	t.spring = now
+
+	t := pick(a.dice, dangers...)
+	after := pick(a.dice, 0, a.upTo(time.Millisecond), a.upTo(30*time.Millisecond))
+	t.spring = crashNow
 	if after > 0 {
-		t.spring = func() { time.AfterFunc(after, now) }
+		t.spring = func() { time.AfterFunc(after, crashNow) }
 	}
-	h, moment := a.hosts[0], "at any moment"
+
+	h := a.hosts[0]
+	moment := "at any moment"
 	if a.oneIn(3) || !h.trap.CompareAndSwap(nil, &t) {
-		now()
+		crashNow()
 	} else if sprung(h, &t, done) {
 		moment = fmt.Sprintf("%v after the start of a %s of %q", after, t.kind, t.part)
 	} else {
-		now()
+		crashNow()
 	}
+
 	a.confirm("%s", moment)
 	a.lasting(releases...)
 }
 
-// sprung takes the trap away again if nothing springs it soon.
+// sprung waits for the trap to fire, and reports whether it did. It removes the trap after five seconds.
 func sprung(h *host, t *trap, done <-chan struct{}) bool {
 	select {
 	case <-done:
@@ -96,13 +106,14 @@ func cutPower(a *action) {
 	crash(a, func(h *host) { h.cutPower(seed, keep) })
 }
 
-// restart is SIGTERM. Other faults may keep the drain from finishing.
+// restart stops a node as SIGTERM would, and starts it again. Other faults may keep the drain from finishing.
 func restart(a *action) {
 	h := a.hosts[0]
 	p := h.running()
 	if p == nil {
 		return
 	}
+
 	defer h.allow(0, datadir.ExitDrainFailed)()
 	release := h.hold(p.stop)
 	select {
@@ -111,6 +122,7 @@ func restart(a *action) {
 	case <-time.After(time.Minute):
 		a.violation(h.name, "it still runs a minute after SIGTERM")
 	}
+
 	a.lasting(release)
 }
 
@@ -129,12 +141,14 @@ func partition(a *action) {
 	if len(far) > 1 && a.oneIn(4) {
 		far = far[1:]
 	}
+
 	var heals []func()
 	for _, x := range near {
 		for _, y := range far {
 			heals = append(heals, a.net.Cut(x.ip, y.ip), a.net.Cut(y.ip, x.ip))
 		}
 	}
+
 	a.confirm("%d nodes from %d", len(near), len(far))
 	a.lasting(heals...)
 }
@@ -149,16 +163,20 @@ func partitionOneWay(a *action) {
 		}
 		heals = append(heals, a.net.Cut(from, to))
 	}
+
 	a.confirm("it cannot %s", flags("receive", deaf, "send", !deaf))
 	a.lasting(heals...)
 }
 
 func delay(a *action) {
+	h := a.hosts[0]
+	most := pick[time.Duration](a.dice, 20, 100, 300, 1000) * time.Millisecond
+
 	var ends []func()
-	h, most := a.hosts[0], pick[time.Duration](a.dice, 20, 100, 300, 1000)*time.Millisecond
 	for _, other := range a.others(h) {
 		ends = append(ends, a.net.Delay(h.ip, other.ip, most), a.net.Delay(other.ip, h.ip, most))
 	}
+
 	a.confirm("up to %v", most)
 	a.lasting(ends...)
 }
@@ -171,6 +189,7 @@ func reset(a *action) {
 	for _, other := range a.others(h) {
 		others = append(others, other.ip)
 	}
+
 	for end := time.Now().Add(a.For); time.Now().Before(end); time.Sleep(a.upTo(time.Second)) {
 		broken += a.net.Reset(h.ip, pick(a.dice, others...))
 	}
@@ -180,7 +199,9 @@ func reset(a *action) {
 }
 
 func slowDisk(a *action) {
-	h, most := a.hosts[0], pick[time.Duration](a.dice, 50, 300, 2000)*time.Millisecond
+	h := a.hosts[0]
+	most := pick[time.Duration](a.dice, 50, 300, 2000) * time.Millisecond
+
 	h.slow.Add(int64(most))
 	a.confirm("up to %v", most)
 	a.lasting(func() { h.slow.Add(-int64(most)) })
@@ -197,8 +218,10 @@ func failDisk(a *action) {
 
 // fillDisk lets another program take the free space.
 func fillDisk(a *action) {
-	h, left := a.hosts[0], pick[int64](a.dice, 0, 100<<10, 1500<<10)
+	h := a.hosts[0]
+	left := pick[int64](a.dice, 0, 100<<10, 1500<<10)
 	defer h.allow(datadir.ExitDisk)()
+
 	var taken int64
 	h.locked(func() {
 		h.disk.SetCapacity(h.capacity)
@@ -207,6 +230,7 @@ func fillDisk(a *action) {
 		h.capacity -= taken
 		h.disk.SetCapacity(h.capacity)
 	})
+
 	a.confirm("%d bytes are left", left)
 	a.lasting(func() {
 		h.locked(func() {
@@ -220,11 +244,22 @@ func fillDisk(a *action) {
 // stepClocks sets wall clocks wrong, and right again.
 func stepClocks(a *action) {
 	by := pick(a.dice, 20*time.Second, 10*time.Minute, 5*time.Hour) * pick[time.Duration](a.dice, 1, -1)
+
+	// A majority of wrong clocks rightly moves the times of deliver_at, so only one node's may be wrong in such a plan.
+	hosts := a.hosts
+	if a.plan.hasDeliverAt() {
+		if a.plan.Nodes < 3 {
+			return
+		}
+		hosts = []*host{a.run.hosts[a.plan.Seed%uint64(a.plan.Nodes)]}
+	}
+
 	add := func(d time.Duration) {
-		for _, h := range a.hosts {
+		for _, h := range hosts {
 			h.wallOffset.Add(int64(d))
 		}
 	}
+
 	add(by)
 	a.confirm("by %v", by)
 	a.lasting(func() { add(-by) })

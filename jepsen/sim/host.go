@@ -45,7 +45,7 @@ type host struct {
 	wallOffset atomic.Int64
 	diskFaults
 
-	mu       sync.Mutex // no holder waits
+	mu       sync.Mutex // never held while waiting
 	id       string     // of the node; it changes with a new disk
 	disk     *memfs.FS
 	flipped  []int // offsets of the bytes that steps changed in segments, since the last wipe
@@ -64,40 +64,58 @@ type process struct {
 	hurry   chan struct{}
 	life    context.Context // ends with the process
 	end     context.CancelFunc
+
+	encryptTo []string // its backup.encrypt_to
+	isClone   bool     // it runs on a copy of a disk, and has no host
 }
 
 func newHost(r *run, i int) *host {
 	name := fmt.Sprint("n", i+1)
-	return &host{run: r, name: name, id: name, ip: nodeIP(i), disk: memfs.New(), capacity: diskBytes, booted: time.Now(), allowed: map[int]int{}}
+	return &host{
+		run:      r,
+		name:     name,
+		id:       name,
+		ip:       nodeIP(i),
+		disk:     memfs.New(),
+		capacity: diskBytes,
+		booted:   time.Now(),
+		allowed:  map[int]int{},
+	}
 }
 
 // nodeIP is on loopback, from where a node without tokens takes an operator's requests.
 func nodeIP(i int) netip.Addr { return netip.AddrFrom4([4]byte{127, 0, 0, byte(11 + i)}) }
 
 func (h *host) config() config.Config {
-	p, c := h.run.plan, config.Default()
+	p := h.run.plan
+
+	c := config.Default()
 	c.Node.ID, c.Node.DataDir = h.id, dataDir
 	c.Node.HTTP = h.ip.String() + ":7070"
 	c.Node.Raft = h.ip.String() + ":7071"
 	c.Node.Gossip = h.ip.String() + ":7072"
 	c.Node.SQS = h.ip.String() + ":" + client.PortSQS
+
 	c.WAL.SegmentBytes = 1 << 20
 	c.WAL.MaxBytes = 512 << 20
 	if p.MaxAge > 0 {
 		c.WAL.MaxAge = spec.Duration(p.MaxAge)
 	}
 	c.WAL.Scrub = spec.Duration(p.stretched(20 * time.Second))
+
 	c.Cluster.SnapshotBytes = 2 << 20
 	c.DeadLetter.Directory = deadDir + "/" + h.id
 	c.DeadLetter.MaxBytes = 256 << 20
 	c.DeadLetter.Scan = spec.Duration(p.Scan)
 	h.run.backups.configure(&c.Backup)
+
 	if p.Flood {
 		c.DeadLetter.MaxOpen = maxOpen
 	}
 	if p.Tight {
 		c.WAL.MaxBytes = 12 << 20
 	}
+
 	switch {
 	case p.Bucket:
 		c.WAL.Storage, c.WAL.S3.Bucket = config.StorageS3, "sim"
@@ -133,32 +151,46 @@ func (h *host) clock() clock.Source {
 	booted := h.booted
 	return clock.Source{
 		Wall:      func() time.Time { return time.Now().Add(time.Duration(h.wallOffset.Load())) },
-		SinceBoot: func() time.Duration { return time.Since(booted) }, Boot: fmt.Sprint(h.name, booted.UnixNano()),
+		SinceBoot: func() time.Duration { return time.Since(booted) },
+		Boot:      fmt.Sprint(h.name, booted.UnixNano()),
 	}
 }
 
-// start does nothing if the node runs, or a fault keeps it down.
+// start runs the node in a new simulated process. It does nothing if the node is already running, or a fault keeps it down.
 func (h *host) start() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.process != nil || h.holds > 0 {
 		return
 	}
+
 	ctx, stop := context.WithCancel(context.Background())
 	p := &process{host: h, network: h.run.net.Start(h.ip), stop: stop, hurry: make(chan struct{})}
 	p.life, p.end = context.WithCancel(context.Background())
 	h.process = p
 	h.disk.SetCapacity(h.capacity)
-	cfg, opts := h.config(), node.Options{
-		Logger: h.run.logs.of(h.name, p.life), Stdout: io.Discard, Hurry: p.hurry, GossipKeys: [][]byte{make([]byte, 32)}, Fatal: p.exit,
+
+	cfg := h.config()
+	opts := node.Options{
+		Logger:     h.run.logs.of(h.name, p.life),
+		Stdout:     io.Discard,
+		Hurry:      p.hurry,
+		GossipKeys: [][]byte{make([]byte, 32)},
+		Fatal:      p.exit,
 		Host: storage.Host{
-			FS: errfs.Wrap(h.disk, p.beforeDisk), Clock: h.clock(),
-			Bucket: bucketClient{h.run.bucket, p}, BackupBucket: bucketClient{h.run.backups.store, p},
+			FS:           errfs.Wrap(h.disk, p.beforeDisk),
+			Clock:        h.clock(),
+			Bucket:       bucketClient{h.run.bucket, p},
+			BackupBucket: bucketClient{h.run.backups.store, p},
 		},
-		Network: p.network, Plugins: p.startPlugin,
-		Sizes: h.sizes(),
+		Network: p.network,
+		Plugins: p.startPlugin,
+		Sizes:   h.sizes(),
 	}
+
+	p.encryptTo = cfg.Backup.EncryptTo
 	h.run.note(history.Fault{Phase: history.Started, Targets: []string{h.name}, Wall: time.Now().UnixNano()})
+
 	go func() {
 		err := node.Run(ctx, cfg, opts)
 		p.exit(node.ExitCode(err), err)
@@ -173,15 +205,17 @@ func (p *process) exit(code int, err error) {
 	if h.process != p {
 		return
 	}
+
 	h.kill(fmt.Sprintf("exit code %d: %v", code, err))
 	h.run.reach(exitStates[code])
 	if h.allowed[code] == 0 {
 		h.run.violation(h.name, "it ended by itself with exit code %d: %v", code, err)
 	}
+
 	time.AfterFunc(time.Second, h.start)
 }
 
-// kill is SIGKILL. The caller holds mu.
+// kill simulates SIGKILL. The caller holds mu.
 func (h *host) kill(why string) {
 	if p := h.process; p != nil {
 		p.network.Kill()
@@ -190,19 +224,24 @@ func (h *host) kill(why string) {
 	}
 }
 
-// cutPower keeps each unsynced sector with the given chance. The caller holds mu.
+// cutPower simulates a power failure, which ends the node's process. Each unsynced sector survives with probability keep.
+// The caller holds mu.
 func (h *host) cutPower(seed uint64, keep float64) {
 	if p := h.process; p != nil {
 		p.network.PowerOff()
 		h.abandon(p, "power cut")
 	}
-	h.disk, h.booted = h.disk.CrashClone(seed, keep), time.Now()
+
+	h.disk = h.disk.CrashClone(seed, keep)
+	h.booted = time.Now()
 }
 
 func (h *host) abandon(p *process, why string) {
 	h.process = nil
 	p.end()
-	time.AfterFunc(time.Nanosecond, func() { // by then its disk is copied, so its drain changes nothing
+
+	// Stop the old process only after its disk has been copied, so that its drain changes nothing.
+	time.AfterFunc(time.Nanosecond, func() {
 		p.stop()
 		close(p.hurry)
 	})
@@ -225,6 +264,7 @@ func (h *host) allow(codes ...int) (end func()) {
 			h.locked(func() { h.allowed[code] += n })
 		}
 	}
+
 	add(1)
 	return func() { add(-1) }
 }
@@ -235,7 +275,7 @@ func (h *host) locked(f func()) {
 	f()
 }
 
-// running returns nil while the node is down.
+// running returns the node's process, or nil while the node is down.
 func (h *host) running() (p *process) {
 	h.locked(func() { p = h.process })
 	return p

@@ -15,6 +15,7 @@ func drawLater(p plan) (_ channel, wanted bool) {
 	if p.Tight || p.Flood || !d.oneIn(2) {
 		return channel{}, false
 	}
+
 	c := drawChannel(d, "later", false)
 	c.Rate = min(c.Rate, 4)
 	for i := range c.Emitters {
@@ -34,6 +35,13 @@ func (c channel) delays() bool {
 	return slices.ContainsFunc(c.Emitters, func(e emitter) bool { return e.Timing.Delays() })
 }
 
+// hasDeliverAt reports whether some events of the plan are due at a calendar time.
+func (p plan) hasDeliverAt() bool {
+	return p.Reminders || slices.ContainsFunc(p.Channels, func(c channel) bool {
+		return slices.ContainsFunc(c.Emitters, func(e emitter) bool { return e.DueAt != nil })
+	})
+}
+
 // longestDelay returns how long after the end of the steps an event may become due.
 func (p plan) longestDelay() (longest time.Duration) {
 	for _, c := range p.Channels {
@@ -49,6 +57,7 @@ func addTiming(s object, t check.Timing) {
 	if t.Delay > 0 {
 		s["delay"] = t.Delay.String()
 	}
+
 	expression := "null"
 	for _, tenant := range slices.Sorted(maps.Keys(t.DueAt)) {
 		expression = fmt.Sprintf("data.tenant == %q ? dyn(timestamp(%q)) : %s", tenant, runsBegin.Add(t.DueAt[tenant]).Format(time.RFC3339Nano), expression)

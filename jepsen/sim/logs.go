@@ -33,7 +33,7 @@ func (l *logs) write(who, line string) {
 // of returns the logger of one process. It falls silent when life ends.
 func (l *logs) of(host string, life context.Context) *slog.Logger {
 	dropNoise := func(_ []string, a slog.Attr) slog.Attr {
-		if a.Key == slog.TimeKey || a.Key == "node" && a.Value.String() == host {
+		if a.Key == slog.TimeKey || (a.Key == "node" && a.Value.String() == host) {
 			return slog.Attr{}
 		}
 		return a

@@ -34,6 +34,7 @@ func main() {
 	if dir := os.Getenv(childVariable); dir != "" {
 		playChild(dir)
 	}
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	code := simulate(ctx, os.Args[1:], os.Stdout)
 	stop()
@@ -61,10 +62,12 @@ func parse(args []string, out io.Writer) (o options, err error) {
 	f.BoolVar(&o.keepGoing, "keep-going", false, "go on after a failure, and shrink nothing")
 	f.BoolVar(&o.totals, "totals", true, "list steps, checks and rare states at the end")
 	f.StringVar(&o.dir, "dir", filepath.Join(os.TempDir(), "penstock-sim"), "keep failed runs in this `directory`")
+
 	if err = f.Parse(args); err == nil && (f.NArg() > 0 || o.workers < 1 || o.runs < 0 || o.time < time.Second) {
 		err = errors.New("want only flags, -workers of at least 1, -runs of at least 0, and -for of at least 1s")
 		fmt.Fprintln(out, "sim:", err)
 	}
+
 	timed := false
 	f.Visit(func(f *flag.Flag) { timed = timed || f.Name == "for" })
 	if !timed && o.runs > 0 {
@@ -86,6 +89,7 @@ func (o options) plans() (next func() (plan, bool), err error) {
 		draw = func(int) plan { return p }
 		o.runs = max(o.runs, 1)
 	}
+
 	i := -1
 	return func() (plan, bool) {
 		i++
@@ -109,11 +113,13 @@ func readPlan(path string) (p plan, err error) {
 	return p, nil
 }
 
+// simulate runs the command with the given arguments, and returns its exit code.
 func simulate(ctx context.Context, args []string, out io.Writer) int {
 	o, err := parse(args, out)
 	if err != nil {
 		return exitUsage
 	}
+
 	s := &search{out: out, dir: o.dir, workers: o.workers, keepGoing: o.keepGoing}
 	if s.next, err = o.plans(); err == nil {
 		err = os.MkdirAll(o.dir, 0o755)
@@ -124,7 +130,8 @@ func simulate(ctx context.Context, args []string, out io.Writer) int {
 	if err == nil {
 		err = s.run(ctx, time.Now().Add(o.time), progressLine(out, o.time))
 	}
-	if o.totals && len(s.failed) == 0 || o.totals && o.keepGoing {
+
+	if o.totals && (len(s.failed) == 0 || o.keepGoing) {
 		s.totals.print(out)
 	} else {
 		fmt.Fprintln(out, s.totals)
@@ -132,6 +139,7 @@ func simulate(ctx context.Context, args []string, out io.Writer) int {
 	if len(s.failed) > 0 && !o.keepGoing {
 		explain(ctx, out, o, s.failed[0])
 	}
+
 	switch {
 	case len(s.failed) > 0:
 		return exitFail
@@ -160,6 +168,7 @@ func explain(ctx context.Context, out io.Writer, o options, first failure) {
 		f, err := playInChild(ctx, o.dir, p)
 		return f, err == nil
 	})
+
 	fmt.Fprintf(out, "\nFAIL: seed %d breaks %q\n\n%v\n", f.plan.Seed, f.Broken, f.plan)
 	for _, why := range f.Why {
 		fmt.Fprintln(out, why)

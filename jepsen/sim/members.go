@@ -49,10 +49,14 @@ func damageDisk(a *action) {
 	if a.plan.Bucket {
 		h.allow(datadir.ExitFailed) // the next start reads the log from the bucket again
 	}
+
 	a.lasting(h.hold(func() {
 		h.kill("killed")
 		h.disk = h.disk.Fork()
-		switch s, found := drawSpot(a.dice, h.disk, pick(a.dice, ".seg", ".seg", ".seg", "snapshots", "fsm.db", "fsm.db", "wal/mark")); {
+
+		part := pick(a.dice, ".seg", ".seg", ".seg", "snapshots", "fsm.db", "fsm.db", "wal/mark")
+		s, found := drawSpot(a.dice, h.disk, part)
+		switch {
 		case found && a.oneIn(4):
 			s.cut(h.disk)
 			a.confirm("cut at %v", s)
@@ -64,6 +68,7 @@ func damageDisk(a *action) {
 			a.confirm("a bit in %v", s)
 		}
 	}))
+
 	a.until("the cluster heals", a.healthy)
 	time.Sleep(h.config().WAL.Scrub.Duration())
 	a.until("the cluster heals", a.healthy)
@@ -72,8 +77,10 @@ func damageDisk(a *action) {
 // damageOnlyCopy flips a bit in the log of a cluster of one, and later flips it back. Meanwhile the node may fail to
 // run, but it may not drop the entry and go on.
 func damageOnlyCopy(a *action) {
-	h, bit := a.hosts[0], byte(1<<a.IntN(8))
+	h := a.hosts[0]
+	bit := byte(1 << a.IntN(8))
 	defer h.allow(datadir.ExitDamage)()
+
 	var s spot
 	found := false
 	h.hold(func() {
@@ -83,6 +90,7 @@ func damageOnlyCopy(a *action) {
 			a.confirm("a bit in %v", s)
 		}
 	})()
+
 	a.lasting()
 	h.hold(func() {
 		h.kill("killed")
@@ -104,18 +112,21 @@ func loseDisk(a *action, h *host) {
 	if !a.until("the cluster is healthy before", a.healthy) {
 		return
 	}
+
 	defer h.allow(datadir.ExitForeign)()
 	a.lasting(h.hold(func() { h.kill("lost its disk"); h.wipe() }))
 	a.confirm("the data directory is empty")
 	if a.plan.Bucket {
 		return
 	}
+
 	old := h.nodeID()
 	for end := time.Now().Add(a.upTo(8 * time.Second)); time.Now().Before(end); time.Sleep(500 * time.Millisecond) {
 		if c := a.clientOf(h); c.Ready(a.ctx) {
 			a.violation(h.name, "it is ready under its old id, on an empty disk")
 		}
 	}
+
 	h.hold(func() { h.kill("renamed"); h.wipe(); h.id = fmt.Sprint(h.name, "r", a.id) })()
 	_ = a.join(h) && a.remove(old) && a.until("the cluster heals", a.healthy)
 }
@@ -142,6 +153,7 @@ func demoteMember(a *action) {
 		for _, other := range a.others(h) {
 			ends = append(ends, a.net.Delay(h.ip, other.ip, distance), a.net.Delay(other.ip, h.ip, distance))
 		}
+
 		a.confirm("%s has no vote, and is up to %v away", h.nodeID(), distance)
 		a.lasting(ends...)
 		_ = a.join(h) && a.until("the cluster heals", a.healthy)
@@ -161,17 +173,20 @@ func (a *action) remove(id string) bool {
 	})
 }
 
-// changeMember calls change until a leader that holds its lease gives the node the wanted suffrage. "" is no member.
+// changeMember calls change until a leader that holds its lease reports the wanted suffrage for the node, where "" means
+// that it is not a member. It returns false after a timeout.
 func (a *action) changeMember(id, want string, change func(ctx context.Context, now string) error) bool {
 	return a.until(fmt.Sprintf("%s becomes %q", id, want), func(ctx context.Context) error {
 		status, err := a.leaderStatus(ctx)
 		if err != nil {
 			return err
 		}
+
 		now := ""
 		if i := slices.IndexFunc(status.Members, func(m apitype.Member) bool { return m.ID == id }); i >= 0 {
 			now = status.Members[i].Suffrage
 		}
+
 		if now == want && status.CommitIndex == status.LastIndex {
 			return nil
 		}
@@ -201,14 +216,18 @@ func restore(a *action) {
 	if a.restored.Swap(true) || !a.until("the cluster is healthy before", a.healthy) {
 		return
 	}
+
 	a.env.Held.Store(true)
 	defer a.env.Held.Store(false)
 	time.Sleep(15 * time.Second) // for the requests in flight
 	if !a.until("the sources are read", a.sourcesRead) {
 		return
 	}
-	a.stopObserving() // the new cluster uses the same indexes and terms for other entries
+
+	// The new cluster reuses indexes and terms for different entries.
+	a.stopObserving()
 	defer a.observe()
+
 	resume := a.env.Quiesce()
 	defer resume()
 	var file client.Response
@@ -218,15 +237,18 @@ func restore(a *action) {
 	}) {
 		return
 	}
+
 	var releases []func()
 	for _, h := range a.hosts {
 		releases = append(releases, h.hold(func() { h.kill("lost its disk"); h.wipe() }))
 	}
 	a.destinations.forgetMarks()
+
 	if err := a.hosts[0].restore(file.Body); err != nil {
 		a.violation(a.hosts[0].name, "restore: %v", err)
 	}
 	a.confirm("from a backup of %d bytes", len(file.Body))
+
 	releases[0]()
 	resume()
 	time.Sleep(2 * time.Second)
@@ -234,18 +256,22 @@ func restore(a *action) {
 		releases[i+1]()
 		a.join(h)
 	}
+
 	a.until("the cluster heals", a.healthy)
 }
 
-// restore needs an empty dead-letter volume. The old one stays for the checkers. The node must be down.
+// restore restores the node, which must be down, from a backup file. A restore needs an empty dead-letter volume, so the
+// old one is moved aside and kept for the checkers.
 func (h *host) restore(file []byte) error {
 	must(h.disk.Rename(deadDir, deadDir+"-before"))
 	must(h.disk.SyncDir("/"))
+
 	fatal := func(_ int, err error) { must(err) }
 	plain, _, err := h.run.backups.identities().Decrypt(bytes.NewReader(file))
 	if err != nil {
 		return err
 	}
+
 	_, err = storage.Restore(h.config(), storage.Host{FS: h.disk, Clock: h.clock()}, plain,
 		backup.RestoreOptions{NoPause: true, Actor: "sim", Reason: "all disks are lost"}, h.run.logs.of(h.name, context.Background()), fatal)
 	return err

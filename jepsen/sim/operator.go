@@ -71,10 +71,18 @@ func newOperator(p plan) *operator {
 }
 
 func (e emitter) from(t int64) check.Selection {
-	return check.Selection{From: t, Until: math.MaxInt64, Types: e.Types, Tenants: e.Tenants, None: e.Draining, Transform: e.Transform}
+	return check.Selection{
+		From:      t,
+		Until:     math.MaxInt64,
+		Types:     e.Types,
+		Tenants:   e.Tenants,
+		None:      e.Draining,
+		Transform: e.Transform,
+	}
 }
 
-// begin returns false if an action with this name is running. An operator would not start a second one.
+// begin marks the named action as running. It returns false if it already is, because an operator would not start a second
+// one.
 func (o *operator) begin(name string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -102,6 +110,7 @@ func (a *action) channel() (channel, int) {
 func (a *action) record(kind history.ActionKind) *history.Action {
 	c, _ := a.channel()
 	record := &history.Action{Kind: kind, From: a.clock.Now(), To: math.MaxInt64, Channel: c.Name, Emitter: a.Target}
+
 	a.operator.mu.Lock()
 	defer a.operator.mu.Unlock()
 	a.actions = append(a.actions, record)
@@ -127,6 +136,7 @@ func errorOf(a client.Response) error {
 func (r *run) post(ctx context.Context, path string, request, response any) error {
 	body, err := json.Marshal(request)
 	must(err)
+
 	a := r.anyClient().Do(ctx, http.MethodPost, path, nil, "application/json", body)
 	if a.Outcome != client.Done || response == nil {
 		return errorOf(a)
@@ -141,7 +151,8 @@ func reselect(a *action) {
 // resize changes the size of batches and the concurrency. The batches that exist must keep their members.
 func resize(a *action) {
 	a.changeSpec(func(c *channel, i int) {
-		e, drawn := &c.Emitters[i], c.drawEmitter(a.dice, "")
+		e := &c.Emitters[i]
+		drawn := c.drawEmitter(a.dice, "")
 		e.Concurrency = drawn.Concurrency
 		if e.DueAt == nil { // deliver_at needs single events
 			e.Batch = drawn.Batch
@@ -157,7 +168,7 @@ func replaceEmitter(a *action) {
 	})
 }
 
-// changeSpec does nothing while another step changes the channel.
+// changeSpec applies change to the channel's spec. It does nothing while another step changes the channel.
 func (a *action) changeSpec(change func(c *channel, target int)) {
 	c, _ := a.channel()
 	if !a.begin("spec " + c.Name) {
@@ -173,8 +184,11 @@ func (a *action) applySpec(change func(c *channel, target int)) {
 	if c.Emitters[i].Draining {
 		return
 	}
+
 	change(&c, i)
-	record, applied := a.record(history.Spec), apitype.Applied{}
+	record := a.record(history.Spec)
+
+	var applied apitype.Applied
 	if !a.until("the spec is applied", func(ctx context.Context) error {
 		node, path := a.anyClient(), "/v1/channels/"+c.Name
 		response := node.Do(ctx, http.MethodGet, path, nil, "", nil)
@@ -189,6 +203,7 @@ func (a *action) applySpec(change func(c *channel, target int)) {
 	}) {
 		return
 	}
+
 	record.To = a.clock.Now()
 	if applied.Changed {
 		record.Reason = a.reason()
@@ -201,32 +216,41 @@ func (a *action) applySpec(change func(c *channel, target int)) {
 func (a *action) noteSpec(c channel, change history.Action) {
 	a.operator.mu.Lock()
 	defer a.operator.mu.Unlock()
+
 	a.specs[c.Name] = c
 	for _, e := range c.Emitters {
 		info := a.contracts[e.Name]
 		if info == nil {
 			info = new(c.contract(a.plan, e))
-			info.Selections, info.Passing = []check.Selection{{None: true, Transform: e.Transform}}, true
+			info.Selections = []check.Selection{{None: true, Transform: e.Transform}}
+			info.Passing = true
 			a.contracts[e.Name] = info
 		} else if e.Name != a.Target {
 			continue
 		}
-		info.BatchEvents, info.Concurrency = max(info.BatchEvents, e.Batch), max(info.Concurrency, e.Concurrency)
+
+		info.BatchEvents = max(info.BatchEvents, e.Batch)
+		info.Concurrency = max(info.Concurrency, e.Concurrency)
 		info.Prompt = min(info.Prompt, c.contract(a.plan, e).Prompt)
+
 		if c.Garbled && e.Transform.Strict && !info.Selections[len(info.Selections)-1].Transform.Strict {
 			info.FailsUnsent = true
 		}
+
 		info.Selections[len(info.Selections)-1].Until = change.To
-		info.Selections, info.Passing = append(info.Selections, e.from(change.From)), info.Passing || e.Draining
+		info.Selections = append(info.Selections, e.from(change.From))
+		info.Passing = info.Passing || e.Draining
 	}
 }
 
-// pause does not touch an emitter again after an unknown outcome, because that request may still take effect.
+// pause pauses an emitter for a while and then resumes it. After an unknown outcome the emitter is never paused again,
+// because that request may still take effect.
 func pause(a *action) {
 	c, _ := a.channel()
 	if !a.begin("pause " + a.Target) {
 		return
 	}
+
 	sure := true
 	set := func(verb string) bool {
 		return a.until("the emitter can "+verb, func(ctx context.Context) error {
@@ -239,11 +263,13 @@ func pause(a *action) {
 			return err
 		})
 	}
+
 	record := a.record(history.Pause)
 	if set("pause") && sure {
 		record.To, record.Reason = a.clock.Now(), a.reason()
 		a.confirm("paused")
 	}
+
 	a.lasting()
 	record.Until = a.clock.Now()
 	if set("resume") && sure {

@@ -24,11 +24,14 @@ type plan struct {
 	Tight bool          // the log is small enough to fill up
 	// MaxAge is wal.max_age, so short that nodes erase and carry during the faults; 0 is the default.
 	MaxAge time.Duration
+	// FirstClocks is how far all wall clocks are ahead while the cluster forms. They are corrected before the clients begin.
+	FirstClocks time.Duration
 
 	// These add the fault harness's channels for source offsets and for windows, and a channel that is flooded with poison.
 	Offsets, Timed, Flood bool
 	Queues                bool // adds the fault harness's queues, with their workers
-	Reminders             bool // adds delayed events, which an operator cancels, sends early and replays
+	Reminders             bool // adds delayed events, which are cancelled, sent early and replayed
+	Distant               bool // the first of those is due in weeks, and stays pending until the end
 
 	Channels []channel
 	Steps    []step
@@ -73,16 +76,28 @@ func some[T any](d dice, n int, from ...T) []T {
 func drawPlan(seed uint64) plan {
 	d := newDice(seed)
 	p := plan{
-		Seed: seed, Nodes: pick(d, 1, 2, 3, 3, 3, 3, 3, 3, 4, 5), Time: pick[time.Duration](d, 40, 60, 90, 120, 180) * time.Second,
-		Fsync: pick[time.Duration](d, 0, 1, 1, 5, 20) * time.Millisecond, Scan: pick[time.Duration](d, 5, 20, 60) * time.Second,
-		Keep: d.oneIn(2), Tight: d.oneIn(8), Offsets: d.oneIn(12), Timed: d.oneIn(6), Flood: d.oneIn(8),
+		Seed:    seed,
+		Nodes:   pick(d, 1, 2, 3, 3, 3, 3, 3, 3, 4, 5),
+		Time:    pick[time.Duration](d, 40, 60, 90, 120, 180) * time.Second,
+		Fsync:   pick[time.Duration](d, 0, 1, 1, 5, 20) * time.Millisecond,
+		Scan:    pick[time.Duration](d, 5, 20, 60) * time.Second,
+		Keep:    d.oneIn(2),
+		Tight:   d.oneIn(8),
+		Offsets: d.oneIn(12),
+		Timed:   d.oneIn(6),
+		Flood:   d.oneIn(8),
 	}
-	if !p.Keep { // drawn from the seed itself, which leaves the other draws as they are
+
+	// MaxAge is derived from the seed itself, so that it does not shift the other draws.
+	if !p.Keep {
 		p.MaxAge = time.Duration(30+seed%3*15) * time.Second
 	}
-	if p.Bucket = d.oneIn(6); p.Bucket {
+
+	p.Bucket = d.oneIn(6)
+	if p.Bucket {
 		p.Nodes = 2
 	}
+
 	// Faults of machines excuse late deliveries. So some plans have none, and let neighbours do the harm instead.
 	calm := d.oneIn(4)
 	if calm {
@@ -95,21 +110,28 @@ func drawPlan(seed uint64) plan {
 	if p.Tight {
 		p.Offsets, p.Timed, p.Flood = false, false, false // their checks expect free space
 	}
+
 	for i := range pick(d, 1, 1, 2, 2, 3) {
 		p.Channels = append(p.Channels, drawChannel(d, string(rune('a'+i)), calm))
 	}
-	if p.Flood { // the other channels must stay within the dead letters that the quota rule leaves them
+
+	// The other channels must stay within the share of dead letters that the quota leaves them.
+	if p.Flood {
 		p.Time = min(p.Time, 90*time.Second)
 		for i := range p.Channels {
-			p.Channels[i].Rate, p.Channels[i].TroubleOneIn = min(p.Channels[i].Rate, 4), 20
+			p.Channels[i].Rate = min(p.Channels[i].Rate, 4)
+			p.Channels[i].TroubleOneIn = 20
 		}
 	}
 	if c, wanted := drawLater(p); wanted {
 		p.Channels = append(p.Channels, c)
 	}
+
 	p.drawSteps(d, p.drawKinds(d, calm), calm)
 	p.Queues = d.oneIn(2) && !p.Tight
 	p.Reminders = d.oneIn(3) && !p.Tight && !p.Flood
+	p.Distant = p.Reminders && p.Seed%2 == 0
+	p.FirstClocks = pick(d, 0, 0, 0, 0, 5*time.Hour, -5*time.Hour)
 	return p
 }
 
@@ -124,6 +146,7 @@ func (p plan) drawKinds(d dice, calm bool) (chosen []kind) {
 			chosen = append(chosen, some(d, pick(d, 2, 3, 5), family...)...)
 		}
 	}
+
 	favour := func(suits bool, oneIn int, names ...string) {
 		if suits && d.oneIn(oneIn) {
 			for _, name := range names {
@@ -131,6 +154,7 @@ func (p plan) drawKinds(d dice, calm bool) (chosen []kind) {
 			}
 		}
 	}
+
 	favour(p.Bucket, 2, "bucket-away", "bucket-away", "bucket-flaky")
 	favour(p.Timed, 2, "clocks", "clocks", "transfer") // a wrong clock matters when its node begins to lead
 	favour(p.Bucket, 2, "bucket-away")
@@ -141,9 +165,10 @@ func (p plan) drawKinds(d dice, calm bool) (chosen []kind) {
 	favour(slices.ContainsFunc(p.Channels, channel.parks), 2, "discard", "replay")
 	favour(slices.ContainsFunc(p.Channels, func(c channel) bool { return c.Invalid }), 2, "replay", "replay")
 	favour(len(p.emitters(mixesGarbled)) > 0, 1, "transform", "transform")
+
 	clocks := slices.ContainsFunc(chosen, func(k kind) bool { return k.name == clockFault.name })
 	// After a power cut only wall clocks tell how long it lasted, so wrong ones may move the cluster's time.
-	return slices.DeleteFunc(chosen, func(k kind) bool { return len(k.targets(p)) == 0 || clocks && k.name == "power" })
+	return slices.DeleteFunc(chosen, func(k kind) bool { return len(k.targets(p)) == 0 || (clocks && k.name == "power") })
 }
 
 // drawSteps lets a fault of the emitter's owner follow some of the steps that act on an emitter.
@@ -153,21 +178,28 @@ func (p *plan) drawSteps(d dice, kinds []kind, calm bool) {
 		lasts := d.upTo(pick(d, time.Second, 5*time.Second, 20*time.Second, 40*time.Second))
 		p.Steps = append(p.Steps, step{At: at, For: lasts, Kind: kind, Target: target, Seed: d.Uint64()})
 	}
+
 	mayFailOver := !calm && len(peers(*p)) > 0
-	gap, chases := pick[time.Duration](d, 2, 5, 5, 15, 40)*time.Second, mayFailOver && d.oneIn(2)
+	gap := pick[time.Duration](d, 2, 5, 5, 15, 40) * time.Second
+	chases := mayFailOver && d.oneIn(2)
+
 	for at := d.upTo(2 * gap); at < p.Time && len(kinds) > 0; at += d.upTo(2 * gap) {
 		k := pick(d, kinds...)
 		target := pick(d, k.targets(*p)...)
 		add(at, k.name, target)
-		if k.name == "transform" && d.oneIn(2) { // so that the destination has batches which are retried under the next transform
+
+		// Lose some responses, so that batches which the destination has kept are retried under the next transform.
+		if k.name == "transform" && d.oneIn(2) {
 			add(at+d.upTo(p.Steps[len(p.Steps)-1].For), "dest-no-response", target)
 		}
+
 		chasesJob := mayFailOver && k.name == "job-delivered" && !d.oneIn(3)
-		if chasesJob || chases && p.channelOf(target) != "" && d.oneIn(3) {
+		if chasesJob || (chases && p.channelOf(target) != "" && d.oneIn(3)) {
 			at += d.upTo(2 * time.Second)
 			add(at, pick(d, "kill", "restart", "partition"), "owner")
 		}
 	}
+
 	slices.SortStableFunc(p.Steps, func(a, b step) int { return cmp.Compare(a.At, b.At) })
 }
 
@@ -176,6 +208,7 @@ func (p plan) validate() error {
 	if p.Nodes < 1 || p.Nodes > 5 || p.Time < time.Second || len(p.Channels) == 0 {
 		return fmt.Errorf("it has %d Nodes, a Time of %v and %d Channels: want 1 to 5, at least 1s in nanoseconds, and at least 1", p.Nodes, p.Time, len(p.Channels))
 	}
+
 	for i, s := range p.Steps {
 		if !slices.ContainsFunc(allKinds(), func(k kind) bool { return k.name == s.Kind }) {
 			return fmt.Errorf("in Steps[%d]: the Kind %q is unknown; the totals of a run list the kinds", i, s.Kind)
@@ -187,7 +220,7 @@ func (p plan) validate() error {
 	return nil
 }
 
-// channelOf returns "" unless the name is that of an emitter.
+// channelOf returns the channel of the named emitter, or "" if there is no such emitter.
 func (p plan) channelOf(name string) string {
 	for _, c := range p.Channels {
 		if slices.ContainsFunc(c.Emitters, func(e emitter) bool { return e.Name == name }) {
@@ -197,7 +230,7 @@ func (p plan) channelOf(name string) string {
 	return ""
 }
 
-// stretched returns an interval as it is, except in a plan of several hours.
+// stretched multiplies an interval by the plan's length in whole hours, if the plan lasts several.
 func (p plan) stretched(interval time.Duration) time.Duration {
 	return interval * max(p.Time/time.Hour, 1)
 }
@@ -229,7 +262,11 @@ func (p plan) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d nodes for %v, fsync up to %v, scan %v%s\n", p.Nodes, p.Time, p.Fsync, p.Scan,
 		flags(", bucket", p.Bucket, ", keep", p.Keep, ", tight", p.Tight, ", offsets", p.Offsets, ", timed", p.Timed, ", flood", p.Flood, ", queues", p.Queues,
-			", reminders", p.Reminders))
+			", reminders", p.Reminders, ", a distant one", p.Distant))
+	if p.FirstClocks != 0 {
+		fmt.Fprintf(&b, "the clocks are %v ahead at first\n", p.FirstClocks)
+	}
+
 	for _, c := range p.Channels {
 		b.WriteString(c.String())
 	}

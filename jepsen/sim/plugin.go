@@ -36,7 +36,7 @@ func (p *process) startPlugin(life context.Context, exit context.CancelCauseFunc
 
 func (s *standIn) GetState() connectivity.State { return connectivity.Ready }
 
-// Invoke fails once the plugin or its node has ended.
+// Invoke handles a gRPC call to the simulated plugin. It fails once the plugin or its node has ended.
 func (s *standIn) Invoke(ctx context.Context, method string, request, response any, _ ...grpc.CallOption) error {
 	if s.node.life.Err() != nil || strings.HasSuffix(method, "/Shutdown") {
 		s.exit(errors.New("it has exited"))
@@ -44,10 +44,12 @@ func (s *standIn) Invoke(ctx context.Context, method string, request, response a
 	if s.life.Err() != nil {
 		return context.Cause(s.life)
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(s.life, cancel)()
 	defer context.AfterFunc(s.node.life, cancel)()
+
 	result, err := s.call(ctx, method, request)
 	if err == nil && result != nil {
 		proto.Merge(response.(proto.Message), result)
@@ -81,6 +83,7 @@ func describe(in *plugin.Instance) (*plugin.Description, error) {
 	if in.Role == plugin.RoleSource {
 		return &plugin.Description{}, nil
 	}
+
 	var config struct{ Joins bool }
 	err := json.Unmarshal(in.Config, &config)
 	return &plugin.Description{Exactness: pluginv1.Exactness_EXACTNESS_TRANSACTION, JoinsBatches: config.Joins}, err
@@ -90,11 +93,20 @@ var classes = map[int]plugin.Class{http.StatusBadRequest: plugin.ClassPermanent,
 
 // deliver responds event by event, as the protocol demands of a sink.
 func (d *destinations) deliver(ctx context.Context, from *host, in *plugin.Instance, b *plugin.SinkBatch) (*pluginv1.DeliverResponse, error) {
-	emitter, _, _ := strings.Cut(in.Name, ".from.")
-	a := destination.Attempt{Emitter: emitter, From: from.name, Batch: b.CompactionId, WebhookID: b.CompactionId, Job: b.Job, Failed: map[string]int{}}
+	emitter := in.Name
+	a := destination.Attempt{
+		Emitter:   emitter,
+		From:      from.name,
+		Batch:     b.CompactionId,
+		WebhookID: b.CompactionId,
+		Job:       b.Job,
+		Failed:    map[string]int{},
+	}
+
 	whole := accepted
 	blocked := false
 	response := &pluginv1.DeliverResponse{}
+
 	d.mu.Lock()
 	d.checkMarks(in, b)
 	for _, v := range b.Deliveries {
@@ -106,17 +118,19 @@ func (d *destinations) deliver(ctx context.Context, from *host, in *plugin.Insta
 		if r.status == 0 {
 			whole.status = 0
 		}
+
 		result := plugin.Delivered()
 		if !r.kept {
 			class := classes[r.status]
 			a.Failed[a.Events[len(a.Events)-1]] = max(r.status, http.StatusContinue)
 			result = plugin.Failed(class, fmt.Errorf("status %d", r.status))
-			blocked = b.Ordered && (class == plugin.ClassTransient || class == plugin.ClassPermanent && b.Parks)
+			blocked = b.Ordered && (class == plugin.ClassTransient || (class == plugin.ClassPermanent && b.Parks))
 		}
 		response.Results = append(response.Results, result)
 	}
 	respond := d.record(a, whole)
 	d.mu.Unlock()
+
 	if !respond(ctx) || whole.status == 0 {
 		return nil, errors.New("the connection to the destination broke")
 	}

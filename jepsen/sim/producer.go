@@ -21,16 +21,23 @@ func (r *run) writeWithProducer(stop, last context.Context, w *workload.Writer, 
 	}
 	cluster := made(penstock.New(cfg))
 	defer cluster.Close()
+
 	producer := cluster.Producer(channel, "/jepsen/"+name, penstock.ProducerOptions{})
 	w.Producer = func(ctx context.Context, p workload.Payload) func() (history.Ack, client.Response) {
-		future := producer.Enqueue(ctx, penstock.Event{ID: p.ID(), Type: p.Type, Subject: p.Key, Data: json.RawMessage(p.JSON())})
+		future := producer.Enqueue(ctx, penstock.Event{
+			ID:      p.ID(),
+			Type:    p.Type,
+			Subject: p.Key,
+			Data:    json.RawMessage(p.JSON()),
+		})
 		return func() (history.Ack, client.Response) { return producerOutcome(future.Wait()) }
 	}
+
 	must(w.Run(stop, last))
 	must(producer.Close(last))
 }
 
-// producerOutcome takes the producer at its word, so that the checkers find a wrong one.
+// producerOutcome records exactly what the producer reports, so that the checkers catch a wrong report.
 func producerOutcome(receipt penstock.Receipt, err error) (history.Ack, client.Response) {
 	switch _, notCommitted := errors.AsType[*penstock.NotCommittedError](err); {
 	case notCommitted:

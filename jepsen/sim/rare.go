@@ -22,6 +22,8 @@ const (
 	failedInBody          = "a destination reported a failure inside a 200"
 	momentRestored        = "a moment was restored from the bucket of the backup"
 	backupHadGap          = "the continuous backup began a new chain"
+	savedWithNewKey       = "a saved moment was restored without the first key"
+	savedBesideClone      = "a saved moment was restored from a bucket with two histories"
 	installedWithCarried  = "a node installed a snapshot after events were carried"
 )
 
@@ -93,6 +95,7 @@ func confirmed(functions ...string) func(check.Input) bool {
 			if op.Type != history.OK || !slices.Contains(functions, op.F) {
 				continue
 			}
+
 			if succeeded[op.Client] == nil {
 				succeeded[op.Client] = map[string]bool{}
 			}
@@ -107,12 +110,14 @@ func confirmed(functions ...string) func(check.Input) bool {
 
 func receivedAGroup(in check.Input) bool {
 	return slices.ContainsFunc(in.Ops, func(op history.Op) bool {
-		return op.F == history.Receive && strings.HasSuffix(op.Channel, ".fifo") && len(op.Seen) > 1 && op.Seen[0].Key != "" && op.Seen[0].Key == op.Seen[1].Key
+		fromFIFO := op.F == history.Receive && strings.HasSuffix(op.Channel, ".fifo")
+		return fromFIFO && len(op.Seen) > 1 && op.Seen[0].Key != "" && op.Seen[0].Key == op.Seen[1].Key
 	})
 }
 
 func rareStates() []string {
 	all := []string{ownerChangedDuringJob, scheduleDelivered, floodRejected, installedWithCarried, momentRestored, backupHadGap, failedInBody}
+	all = append(all, savedWithNewKey, savedBesideClone)
 	all = slices.AppendSeq(slices.AppendSeq(all, maps.Values(loggedStates)), maps.Values(exitStates))
 	all = slices.AppendSeq(slices.AppendSeq(all, maps.Values(responseStates)), maps.Keys(evidentStates))
 	slices.Sort(all)

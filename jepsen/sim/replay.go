@@ -24,7 +24,8 @@ func (a *action) letters(state string) []client.DeadLetter {
 func (a *action) someLetters() (ids []string, events int, state string) {
 	states := []string{"dead", "poison", "parked", "retrying"}
 	a.Shuffle(len(states), func(i, j int) { states[i], states[j] = states[j], states[i] })
-	states = append(some(a.dice, 2, "parked", "poison"), states...) // the rarer ones
+	states = append(some(a.dice, 2, "parked", "poison"), states...) // favour the rarer states
+
 	for _, state = range states {
 		list := some(a.dice, pick(a.dice, 1, 3), a.letters(state)...)
 		for _, d := range list[:min(len(list), 50)] {
@@ -38,7 +39,7 @@ func (a *action) someLetters() (ids []string, events int, state string) {
 	return ids, events, state
 }
 
-// receiver is the target itself in three of four cases.
+// receiver picks the emitter that receives a replay, which is usually the target itself. to is empty in that case.
 func (a *action) receiver() (name, to string) {
 	c, _ := a.channel()
 	if e := pick(a.dice, c.Emitters...); a.oneIn(2) && e.Kind != "file" && e.Name != a.Target {
@@ -55,12 +56,14 @@ func (a *action) settle(record *history.Action, result apitype.ActionResult, err
 	if err != nil {
 		return
 	}
+
 	if result.Intent != "" {
 		record.Reason = a.reason()
 	}
 	for status := range result.Counts {
 		a.reach(responseStates[fmt.Sprintf("%s of %s: %s", record.Kind, state, status)])
 	}
+
 	a.confirm("%s: %v", state, result.Counts)
 }
 
@@ -69,10 +72,11 @@ func replayByID(a *action) {
 	if ids == nil {
 		return
 	}
-	record, request := a.record(history.Replay), apitype.ActionRequest{IDs: ids, Reason: a.reason(), Force: !a.oneIn(4)}
-	record.Receiver, request.To = a.receiver()
-	request.Copy = request.To != "" && a.oneIn(2)
-	record.Force, record.Closes = request.Force, request.To != "" && !request.Copy
+
+	record := a.record(history.Replay)
+	request := apitype.ActionRequest{IDs: ids, Reason: a.reason(), Force: !a.oneIn(4)}
+	record.Receiver, record.Force = a.Target, request.Force
+
 	var result apitype.ActionResult
 	err := a.post(a.ctx, "/v1/dlq/replay", request, &result)
 	a.settle(record, result, err, state)
@@ -83,15 +87,18 @@ func discard(a *action) {
 	if ids == nil {
 		return
 	}
+
 	record := a.record(history.Discard)
 	record.Events = events
+
 	var result apitype.ActionResult
 	err := a.post(a.ctx, "/v1/dlq/discard", apitype.ActionRequest{IDs: ids, Reason: a.reason()}, &result)
 	a.settle(record, result, err, state)
 }
 
 func replayLetters(a *action) {
-	record, request := a.record(history.LettersJob), apitype.JobRequest{Kind: apitype.JobDeadLetters, Force: a.oneIn(2)}
+	record := a.record(history.LettersJob)
+	request := apitype.JobRequest{Kind: apitype.JobDeadLetters, Force: a.oneIn(2)}
 	record.Receiver, request.To = a.receiver()
 	record.Force = request.Force
 	if request.To == "" {
@@ -99,6 +106,7 @@ func replayLetters(a *action) {
 			record.Letters = append(record.Letters, d.Position)
 		}
 	}
+
 	a.runJob(record, request)
 }
 
@@ -116,11 +124,13 @@ func replayOne(a *action) {
 	if err != nil || len(found.Events) == 0 {
 		return
 	}
+
 	position := pick(a.dice, found.Events...).Position
 	record := a.record(history.DeliveredJob)
 	record.Receiver = a.Target
 	record.Position = position.String()
 	a.runJob(record, apitype.JobRequest{Kind: apitype.JobDelivered, Position: position, NewIDs: a.oneIn(2)})
+
 	if record.Job != nil && record.Job.Total > 1 {
 		a.violation(a.Target, "a job for the event at %s has selected %d events", position, record.Job.Total)
 	}
@@ -134,13 +144,16 @@ func (a *action) runJob(record *history.Action, request apitype.JobRequest) {
 	request.Emitter = a.Target
 	request.Reason = a.reason()
 	request.Rate = pick(a.dice, "", "100/s", slow, slow)
+
 	var job history.Job
 	if err := a.post(a.ctx, "/v1/jobs", request, &job); err != nil {
 		a.settle(record, apitype.ActionResult{}, err, "")
 		return
 	}
+
 	record.Job, record.Reason = &job, a.reason()
 	a.confirm("%d events", job.Total)
+
 	before := a.rowOf(a.ctx, a.Target).Epoch
 	switch a.IntN(8) {
 	case 0:
@@ -149,6 +162,7 @@ func (a *action) runJob(record *history.Action, request apitype.JobRequest) {
 	case 1:
 		a.lasting(func() { _ = a.controlJob(a.ctx, job.ID, "cancel") })
 	}
+
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(time.Second) {
 		epoch := a.rowOf(a.ctx, a.Target).Epoch
 		if a.anyClient().GetJSON(a.ctx, "/v1/jobs/"+job.ID, nil, &job) == nil && job.State != "running" {
@@ -173,11 +187,17 @@ func (r *run) scheduleResumes() {
 	before := map[string]int{} // by emitter
 	r.within("scheduled replays", 5*time.Minute, func(ctx context.Context) (waiting error) {
 		for name, e := range r.contracts {
-			list, err := r.anyClient().AllDeadLetters(ctx, url.Values{"channel": {e.Channel}, "emitter": {name}, "state": {"dead"}})
+			list, err := r.anyClient().AllDeadLetters(ctx, url.Values{
+				"channel": {e.Channel},
+				"emitter": {name},
+				"state":   {"dead"},
+			})
 			if err != nil {
 				return err
 			}
-			if before[name] = max(before[name], len(list)); len(list) < before[name] {
+
+			before[name] = max(before[name], len(list))
+			if len(list) < before[name] {
 				r.reach(scheduleDelivered)
 			} else if !e.AtMostOnce && slices.ContainsFunc(list, func(d client.DeadLetter) bool { return d.Redeliveries == 0 }) {
 				waiting = fmt.Errorf("%s still has its %d dead letters", name, len(list))
@@ -193,6 +213,7 @@ func (r *run) jobsEnded(ctx context.Context) error {
 	if err := r.anyClient().GetJSON(ctx, "/v1/jobs", nil, &list); err != nil {
 		return err
 	}
+
 	for _, j := range list.Jobs {
 		if j.State == "paused" {
 			return errors.Join(fmt.Errorf("a job is paused: %+v", j), r.controlJob(ctx, j.ID, "resume"))
@@ -200,6 +221,7 @@ func (r *run) jobsEnded(ctx context.Context) error {
 		if j.State == "running" {
 			return fmt.Errorf("a job is running: %+v", j)
 		}
+
 		for _, a := range r.actions {
 			if a.Job != nil && a.Job.ID == j.ID {
 				a.Job = &j

@@ -25,9 +25,9 @@ import (
 
 // The times in which a cluster must be back after the last fault has ended.
 const (
-	healthyWithin = time.Minute
-	// resolvedWithin allows for the longest backoff, twice, because a parked event may hold back another.
-	resolvedWithin = 15 * time.Minute
+	healthTimeout = time.Minute
+	// resolveTimeout allows for the longest backoff, twice, because a parked event may hold back another.
+	resolveTimeout = 15 * time.Minute
 )
 
 var clientIP = netip.MustParseAddr("127.0.0.98")
@@ -71,14 +71,24 @@ var runsBegin = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 
 func newRun(p plan, dir string) *run {
 	time.Sleep(time.Until(runsBegin))
+
 	r := &run{
-		plan: p, dir: dir, began: time.Now(), clock: history.NewClock(), net: simnet.New(p.Seed), bucket: newStore(),
-		upstreams: map[string]*upstream{}, operator: newOperator(p),
+		plan:      p,
+		dir:       dir,
+		began:     time.Now(),
+		clock:     history.NewClock(),
+		net:       simnet.New(p.Seed),
+		bucket:    newStore(),
+		upstreams: map[string]*upstream{},
+		operator:  newOperator(p),
 	}
+
 	r.events.reached = map[string]bool{}
-	r.logs, r.destinations = newLogs(r), newDestinations(r)
+	r.logs = newLogs(r)
+	r.destinations = newDestinations(r)
 	r.backups = newBackups(r)
-	r.dial = quickly(r.net.Start(clientIP))
+	r.dial = dialWithTimeout(r.net.Start(clientIP))
+
 	for i := range p.Nodes {
 		h := newHost(r, i)
 		r.hosts = append(r.hosts, h)
@@ -87,11 +97,13 @@ func newRun(p plan, dir string) *run {
 			h.allow(datadir.ExitFenced)
 		}
 	}
+
 	for _, c := range p.Channels {
 		if c.Source {
 			r.upstreams[c.Name] = newUpstream(r, c)
 		}
 	}
+
 	r.env = &workload.Env{
 		Clients:          r.clients,
 		Clock:            r.clock,
@@ -101,13 +113,14 @@ func newRun(p plan, dir string) *run {
 	}
 	r.observations = made(history.Create[history.Observation](filepath.Join(dir, "observations.jsonl")))
 	r.observer = workload.NewObserver(r.clock, r.observations)
+
 	receiver := r.net.Start(netip.MustParseAddrPort(destinationAddr).Addr())
 	go http.Serve(made(receiver.Listen(net.ListenConfig{}, destinationAddr)), r.destinations)
 	return r
 }
 
-// quickly gives up on a machine without power after a second.
-func quickly(p *simnet.Process) func(context.Context, string, string) (net.Conn, error) {
+// dialWithTimeout returns a dialer that times out after a second, because a machine without power never responds.
+func dialWithTimeout(p *simnet.Process) func(context.Context, string, string) (net.Conn, error) {
 	return func(ctx context.Context, _, addr string) (net.Conn, error) {
 		return p.Dial(ctx, &net.Dialer{Timeout: time.Second}, addr)
 	}
@@ -116,18 +129,34 @@ func quickly(p *simnet.Process) func(context.Context, string, string) (net.Conn,
 // play runs the plan, lets the cluster heal, and returns the evidence. It leaves goroutines behind.
 func (r *run) play() check.Input {
 	for _, h := range r.hosts {
+		h.wallOffset.Store(int64(r.plan.FirstClocks))
 		h.start()
 	}
 	r.observe()
+
 	apply := func(ctx context.Context) error { return workload.Apply(ctx, r.clients, r.plan.specs()) }
-	if r.within("cluster forms", healthyWithin, r.healthy) && r.within("channels exist", healthyWithin, apply) {
+	if r.within("cluster forms", healthTimeout, r.healthy) && r.within("channels exist", healthTimeout, apply) {
+		r.correctClocks()
 		r.underLoad()
 		r.resolve()
 		r.readAll()
 		r.backups.check()
 	}
+
 	r.stopObserving()
 	return r.evidence()
+}
+
+// correctClocks sets the clocks right, and gives the calendar time to follow. The cluster's time stays off for the whole
+// run, so an event is early or late if any code takes one for the other.
+func (r *run) correctClocks() {
+	if r.plan.FirstClocks == 0 {
+		return
+	}
+	for _, h := range r.hosts {
+		h.wallOffset.Store(0)
+	}
+	time.Sleep(35 * time.Second)
 }
 
 // underLoad takes the steps, and sees the cluster heal, while the clients work.
@@ -136,17 +165,25 @@ func (r *run) underLoad() {
 	stop, endWork := context.WithCancel(context.Background())
 	last, endRetries := context.WithCancel(context.Background())
 	defer endRetries()
+
 	r.startClients(&clients, stop, last)
 	clients.Go(func() { r.backups.disturb(stop) })
+	clients.Go(func() { r.backups.changeKeysAndClone(stop) })
+	clients.Go(func() { r.backups.watchSaved(stop) })
+
 	r.takeSteps()
-	r.within("all healthy", healthyWithin, r.healthy)
+	r.within("all healthy", healthTimeout, r.healthy)
 	endWork()
-	time.Sleep(6 * time.Second) // the last events must arrive in time too, although others still fail
+
+	// Keep the destinations failing a little longer, because the last healthy events must arrive in time despite that.
+	time.Sleep(6 * time.Second)
 	r.destinations.locked(func() { r.destinations.fixed = true })
+
 	if r.plan.Flood {
-		r.within("flood deleted", healthyWithin, r.endFlood)
+		r.within("flood deleted", healthTimeout, r.endFlood)
 	}
-	defer time.AfterFunc(r.bound(resolvedWithin), endRetries).Stop()
+
+	defer time.AfterFunc(r.bound(resolveTimeout), endRetries).Stop()
 	clients.Wait()
 	r.within("writers settled", 0, func(context.Context) error {
 		if left := r.env.Unsettled(); len(left) > 0 {
@@ -158,13 +195,14 @@ func (r *run) underLoad() {
 
 // resolve waits until nothing is pending any more.
 func (r *run) resolve() {
-	r.within("sources read", resolvedWithin, r.sourcesRead)
-	r.within("deliveries resolved", resolvedWithin+r.plan.longestDelay(), func(ctx context.Context) error {
+	r.within("sources read", resolveTimeout, r.sourcesRead)
+	r.within("deliveries resolved", resolveTimeout+r.plan.longestDelay(), func(ctx context.Context) error {
 		for _, name := range r.plan.judged() {
 			var l apitype.Ledger
 			if err := r.anyClient().GetJSON(ctx, "/v1/channels/"+name+"/ledger", nil, &l); err != nil {
 				return err
 			}
+
 			r.resumeAll(ctx, l)
 			if i := slices.IndexFunc(l.Emitters, func(row apitype.LedgerRow) bool { return row.Pending > 0 }); i >= 0 {
 				time.Sleep(time.Second)
@@ -173,7 +211,8 @@ func (r *run) resolve() {
 		}
 		return nil
 	})
-	r.within("jobs ended", resolvedWithin, r.jobsEnded)
+
+	r.within("jobs ended", resolveTimeout, r.jobsEnded)
 	r.scheduleResumes()
 }
 
@@ -183,15 +222,17 @@ func (r *run) within(name string, bound time.Duration, try func(context.Context)
 	ctx, cancel := context.WithTimeout(context.Background(), r.bound(bound))
 	defer cancel()
 	err := poll(ctx, try)
+
 	l := check.Liveness{Name: name, Took: int64(time.Since(began)), Bound: int64(r.bound(bound)), OK: err == nil}
 	if err != nil {
 		l.Note = err.Error()
 	}
+
 	r.final.Liveness = append(r.final.Liveness, l)
 	return l.OK
 }
 
-// bound is short once the run has failed, because more waiting would teach nothing.
+// bound shortens a time limit once the run has failed, because waiting longer would reveal nothing new.
 func (r *run) bound(full time.Duration) time.Duration {
 	if r.failed() || slices.ContainsFunc(r.final.Liveness, func(l check.Liveness) bool { return !l.OK }) {
 		return min(full, 20*time.Second)
@@ -207,11 +248,13 @@ func (r *run) healthy(ctx context.Context) error {
 		}
 		return nil
 	}
+
 	for _, c := range r.clients {
 		var s apitype.Cluster
 		if err := errors.Join(errorOf(c.Do(ctx, http.MethodGet, "/readyz", nil, "", nil)), c.GetJSON(ctx, "/v1/cluster", nil, &s)); err != nil {
 			return fmt.Errorf("%s: %w", c.Node, err)
 		}
+
 		lacks := func(m apitype.Member) bool { return m.Suffrage != "voter" || !m.PayloadComplete }
 		if s.InDoubt || s.DamagedEntries > 0 || len(s.Members) != len(r.hosts) || slices.ContainsFunc(s.Members, lacks) {
 			return fmt.Errorf("%s: in doubt %t, %d damaged entries, members %+v", c.Node, s.InDoubt, s.DamagedEntries, s.Members)
@@ -228,7 +271,8 @@ func (r *run) serving(ctx context.Context) []*client.Client {
 func (r *run) leaderStatus(ctx context.Context) (s apitype.Cluster, err error) {
 	for _, c := range r.clients {
 		if leader := r.observer.Leader(); c.Node == leader || leader == "" {
-			if s = (apitype.Cluster{}); c.GetJSON(ctx, "/v1/cluster", nil, &s) == nil && s.Lease && s.State == "leader" {
+			s = apitype.Cluster{}
+			if c.GetJSON(ctx, "/v1/cluster", nil, &s) == nil && s.Lease && s.State == "leader" {
 				return s, nil
 			}
 		}
@@ -243,6 +287,7 @@ func (r *run) observe() {
 	for _, c := range r.clients {
 		following.Go(func() { r.observer.Follow(ctx, c, r.plan.stretched(time.Second)) })
 	}
+
 	r.stopObserving = func() {
 		cancel()
 		following.Wait()
@@ -283,7 +328,7 @@ func (r *run) failed() bool {
 	return slices.ContainsFunc(r.events.faults, func(f history.Fault) bool { return f.Phase == history.Violation })
 }
 
-// reach notes a state for the list of rare ones. "" is none.
+// reach records that the run has reached a rare state. The empty string is never reported.
 func (r *run) reach(state string) {
 	r.events.Lock()
 	defer r.events.Unlock()

@@ -47,6 +47,7 @@ func (s *search) run(ctx context.Context, until time.Time, progress func(totals)
 			}
 		})
 	}
+
 	workers.Wait()
 	return errors.Join(errs...)
 }
@@ -54,19 +55,22 @@ func (s *search) run(ctx context.Context, until time.Time, progress func(totals)
 func (s *search) take(until time.Time) (plan, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if time.Now().After(until) || len(s.failed) > 0 && !s.keepGoing {
+	if time.Now().After(until) || (len(s.failed) > 0 && !s.keepGoing) {
 		return plan{}, false
 	}
 	return s.next()
 }
 
+// try plays one plan in a child process, adds its result to the totals, and prints any failure.
 func (s *search) try(ctx context.Context, p plan, progress func(totals)) error {
 	f, err := playInChild(ctx, s.dir, p)
 	if err != nil {
 		return err
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.totals.add(f.result)
 	if f.Broken != "" {
 		s.failed = append(s.failed, f)
@@ -75,6 +79,7 @@ func (s *search) try(ctx context.Context, p plan, progress func(totals)) error {
 			fmt.Fprintf(s.out, "    %.400s\n", why)
 		}
 	}
+
 	progress(s.totals)
 	return nil
 }
@@ -87,6 +92,7 @@ func playInChild(ctx context.Context, parent string, p plan) (f failure, err err
 	if err != nil {
 		return f, err
 	}
+
 	f.plan = p
 	if f.dir, err = os.MkdirTemp(parent, fmt.Sprintf("seed-%d-", p.Seed)); err != nil {
 		return f, err
@@ -94,17 +100,21 @@ func playInChild(ctx context.Context, parent string, p plan) (f failure, err err
 	if err := os.WriteFile(filepath.Join(f.dir, "plan.json"), made(json.MarshalIndent(p, "", " ")), 0o644); err != nil {
 		return f, err
 	}
+
 	// One thread is faster than several, because virtual time lets few goroutines run at once.
 	cmd := exec.CommandContext(ctx, self)
 	cmd.Env = append(os.Environ(), childVariable+"="+f.dir, "GOMAXPROCS=1", "GOGC=200")
-	output, ended := cmd.CombinedOutput()
+	output, exitErr := cmd.CombinedOutput()
 	if ctx.Err() != nil {
 		return f, errors.Join(ctx.Err(), os.RemoveAll(f.dir))
 	}
+
 	stored, _ := os.ReadFile(filepath.Join(f.dir, "result.json")) // a crash leaves none
 	if crash := crashLine.Find(output); crash != nil || json.Unmarshal(stored, &f.result) != nil {
-		f.Broken, f.Why = "no panic", []string{cmp.Or(string(crash), fmt.Sprint(ended)) + "; see output.log"}
+		f.Broken = "no panic"
+		f.Why = []string{cmp.Or(string(crash), fmt.Sprint(exitErr)) + "; see output.log"}
 	}
+
 	if f.Broken == "" {
 		return f, os.RemoveAll(f.dir)
 	}

@@ -28,6 +28,7 @@ func shrink(first failure, until time.Time, play func(plan) (failure, bool)) fai
 		}
 		return false
 	}
+
 	for size := len(best.plan.Steps); size > 0; size /= 2 {
 		for at := 0; at < len(best.plan.Steps); {
 			p := best.plan
@@ -37,8 +38,11 @@ func shrink(first failure, until time.Time, play func(plan) (failure, bool)) fai
 			}
 		}
 	}
+
+	// Each successful call of breaks replaces best, so repeat until no simpler plan fails.
 	for slices.ContainsFunc(simpler(best.plan), breaks) {
 	}
+
 	return best
 }
 
@@ -57,12 +61,14 @@ func simpler(p plan) (all []plan) {
 		func(p *plan) *bool { return &p.Tight },
 		func(p *plan) *bool { return &p.Queues },
 		func(p *plan) *bool { return &p.Reminders },
+		func(p *plan) *bool { return &p.Distant },
 	} {
 		if q := p; *flag(&q) {
 			*flag(&q) = false
 			all = append(all, q)
 		}
 	}
+
 	needed := func(name string) bool {
 		return slices.ContainsFunc(p.Steps, func(s step) bool { return strings.HasPrefix(s.Target, name) && s.Target != "all" })
 	}

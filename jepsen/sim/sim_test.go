@@ -71,10 +71,25 @@ func TestTheProductHasEachLogLineThatMarksARareState(t *testing.T) {
 }
 
 func small(steps ...step) plan {
-	return plan{Seed: 1, Nodes: 3, Time: 10 * time.Second, Fsync: time.Millisecond, Scan: time.Minute, Keep: true, Steps: steps, Channels: []channel{{
-		Name: "a", Semantics: "at-least-once", Order: "key", Skip: true, Rate: 4, Batch: 2, TroubleOneIn: 20,
-		Emitters: []emitter{{Name: "a1", Kind: "webhook", Batch: 1, Concurrency: 16, Budget: check.Days}},
-	}}}
+	return plan{
+		Seed:  1,
+		Nodes: 3,
+		Time:  10 * time.Second,
+		Fsync: time.Millisecond,
+		Scan:  time.Minute,
+		Keep:  true,
+		Steps: steps,
+		Channels: []channel{{
+			Name:         "a",
+			Semantics:    "at-least-once",
+			Order:        "key",
+			Skip:         true,
+			Rate:         4,
+			Batch:        2,
+			TroubleOneIn: 20,
+			Emitters:     []emitter{{Name: "a1", Kind: "webhook", Batch: 1, Concurrency: 16, Budget: check.Days}},
+		}},
+	}
 }
 
 func passes(t *testing.T, p plan) result {

@@ -50,13 +50,15 @@ type action struct {
 	hosts []*host // the targets, unless the target is an emitter or a channel
 }
 
-// patience is how long a step may take after the end of the plan.
-const patience = 4 * time.Minute
+// stepGracePeriod is how long a step may take after the end of the plan.
+const stepGracePeriod = 4 * time.Minute
 
 // takeSteps returns when the last step has ended.
 func (r *run) takeSteps() {
 	var running sync.WaitGroup
-	began, turn := time.Now(), make(chan struct{}, 1)
+	began := time.Now()
+	turn := make(chan struct{}, 1) // held by the running serial step
+
 	for i, s := range r.plan.Steps {
 		time.Sleep(time.Until(began.Add(s.At)))
 		switch k := kindOf(s.Kind); {
@@ -70,26 +72,29 @@ func (r *run) takeSteps() {
 				case turn <- struct{}{}:
 					r.take(k, s, i+1)
 					<-turn
-				default: // a queue of them would outlast the writers
+				default: // skip it, because queued steps would outlast the writers
 				}
 			})
 		default:
 			running.Go(func() { r.take(k, s, i+1) })
 		}
 	}
+
 	running.Wait()
 	time.Sleep(time.Until(began.Add(r.plan.Time)))
 }
 
 func (r *run) take(k kind, s step, id int) {
-	ctx, cancel := context.WithTimeout(context.Background(), r.plan.Time+patience)
+	ctx, cancel := context.WithTimeout(context.Background(), r.plan.Time+stepGracePeriod)
 	defer cancel()
+
 	a := &action{run: r, step: s, dice: newDice(s.Seed), ctx: ctx, id: id}
 	a.hosts = a.resolve()
 	if !k.harmless {
 		a.log(history.Begin, "")
 		defer a.log(history.End, "")
 	}
+
 	k.do(a)
 }
 
@@ -104,6 +109,7 @@ func (a *action) resolve() []*host {
 	case "owner":
 		name = a.someOwner()
 	}
+
 	for _, h := range a.run.hosts {
 		if h.name == name || h.nodeID() == name {
 			return []*host{h}
@@ -121,6 +127,7 @@ func (a *action) someOwner() string {
 	if a.plan.channelOf(name) == "" {
 		name = pick(a.dice, anyEmitter(a.plan)...)
 	}
+
 	ctx, cancel := context.WithTimeout(a.ctx, 100*time.Millisecond)
 	defer cancel()
 	return a.rowOf(ctx, name).Owner
@@ -143,6 +150,7 @@ func (a *action) log(phase, detail string) {
 			targets = append(targets, h.name)
 		}
 	}
+
 	a.note(history.Fault{Phase: phase, ID: a.id, Kind: a.Kind, Targets: targets, Detail: detail})
 }
 
@@ -159,7 +167,7 @@ func (a *action) lasting(ends ...func()) {
 	}
 }
 
-// until calls try until it succeeds. It reports a violation if the step's patience ends first.
+// until calls try until it succeeds. If the step times out first, it records a violation and returns false.
 func (a *action) until(what string, try func(context.Context) error) bool {
 	err := poll(a.ctx, try)
 	if err != nil {
@@ -168,16 +176,17 @@ func (a *action) until(what string, try func(context.Context) error) bool {
 	return err == nil
 }
 
-// poll returns the last error before ctx ended.
+// poll calls try until it succeeds or ctx ends. It prefers to return the last error from before ctx ended.
 func poll(ctx context.Context, try func(context.Context) error) (last error) {
 	for {
 		err := try(ctx)
-		if err == nil || ctx.Err() != nil && last == nil {
+		if err == nil || (ctx.Err() != nil && last == nil) {
 			return err
 		}
 		if ctx.Err() != nil {
 			return last
 		}
+
 		last = err
 		time.Sleep(500 * time.Millisecond)
 	}

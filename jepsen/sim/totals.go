@@ -22,12 +22,14 @@ func (t *totals) add(r result) {
 	if t.seeds == 0 {
 		t.steps, t.passed, t.reached = map[string]int{}, map[string]int{}, map[string]int{}
 	}
+
 	t.seeds++
 	t.virtual += r.Virtual
 	t.events += r.Events
 	if r.Broken != "" {
 		t.failed++
 	}
+
 	for kind, n := range r.Steps {
 		t.steps[kind] += n
 	}
@@ -53,6 +55,7 @@ func (t totals) print(w io.Writer) {
 	for _, k := range allKinds() {
 		kinds = append(kinds, k.name)
 	}
+
 	table(w, "steps that took effect", kinds, t.steps)
 	table(w, "runs in which a check had something to compare, and passed", slices.Sorted(maps.Keys(t.passed)), t.passed)
 	table(w, "runs that reached a rare state", rareStates(), t.reached)

@@ -12,7 +12,7 @@ import (
 // removable are the fields of a payload that a transform may leave out, sorted. A destination needs the others.
 var removable = []string{"amount", "pad"}
 
-// drawTransform never returns the zero value.
+// drawTransform returns a random transform, which is never the zero value.
 func drawTransform(d dice) check.Transform {
 	return check.Transform{LeavesOut: pick(d, removable, removable[:1], removable[1:]), Strict: d.oneIn(2)}
 }
@@ -29,6 +29,7 @@ func expressionOf(t check.Transform) string {
 func lacking(data []byte) (fields []string) {
 	var members map[string]json.RawMessage
 	must(json.Unmarshal(data, &members))
+
 	for _, name := range removable {
 		if members[name] == nil {
 			fields = append(fields, name)
@@ -58,12 +59,14 @@ func retransform(a *action) {
 		return
 	}
 	defer a.end("spec " + c.Name)
+
 	broken, fixed := drawTransform(a.dice), drawTransform(a.dice)
 	broken.Strict = true
 	fixed.Strict = false
 	if a.oneIn(3) {
 		fixed = check.Transform{}
 	}
+
 	a.applySpec(func(c *channel, i int) { c.Emitters[i].Transform = broken })
 	time.Sleep(a.For)
 	a.applySpec(func(c *channel, i int) { c.Emitters[i].Transform = fixed })

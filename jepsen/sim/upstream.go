@@ -58,8 +58,16 @@ func (u *upstream) produce(ctx context.Context) {
 func (u *upstream) add() {
 	trait := u.channel.drawTrait(u.name)(u.dice.Rand)
 	p := workload.NewPayload(u.dice.Rand, u.name, uint64(len(u.records)+1), trait)
-	e := &plugin.Event{Id: p.ID(), Source: p.Source(), Type: p.Type, Subject: p.Key, Data: p.JSON(), DataKind: plugin.DataJSON}
+	e := &plugin.Event{
+		Id:       p.ID(),
+		Source:   p.Source(),
+		Type:     p.Type,
+		Subject:  p.Key,
+		Data:     p.JSON(),
+		DataKind: plugin.DataJSON,
+	}
 	u.records = append(u.records, record{event: e})
+
 	op := u.op(history.Invoke, len(u.records)-1)
 	op.IDs = []string{e.Id}
 	op.Sums = []string{client.Sum(e.Data)}
@@ -68,7 +76,14 @@ func (u *upstream) add() {
 }
 
 func (u *upstream) op(typ history.Type, i int) history.Op {
-	return history.Op{T: u.run.clock.Now(), Type: typ, Client: u.name, Seq: uint64(i), F: history.Write, Channel: u.channel.Name}
+	return history.Op{
+		T:       u.run.clock.Now(),
+		Type:    typ,
+		Client:  u.name,
+		Seq:     uint64(i),
+		F:       history.Write,
+		Channel: u.channel.Name,
+	}
 }
 
 // commit acknowledges the writes of some records. The caller holds mu.
@@ -88,9 +103,12 @@ type reader struct {
 	skipped bool // its next batch must have the checkpoint behind the gap
 }
 
+// open returns a reader at the request's checkpoint. It records a violation if the checkpoint has gone back, or if a gap is
+// skipped without an operator's decision.
 func (u *upstream) open(req *plugin.OpenSourceRequest) (*reader, error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	next, _ := strconv.Atoi(string(req.Checkpoint)) // empty is 0
 	if next < u.acked {
 		u.run.violation(u.name, "it was opened at checkpoint %d, after %d had been acknowledged", next, u.acked)
@@ -98,6 +116,7 @@ func (u *upstream) open(req *plugin.OpenSourceRequest) (*reader, error) {
 	if req.SkipGap && !u.mayLose {
 		u.run.violation(u.name, "it was told to skip a gap, and no operator has decided that")
 	}
+
 	u.acked = max(u.acked, next)
 	u.commit(min(u.deleted, next), next)
 	if req.SkipGap {
@@ -106,26 +125,33 @@ func (u *upstream) open(req *plugin.OpenSourceRequest) (*reader, error) {
 	return &reader{upstream: u, next: next, skipped: req.SkipGap}, nil
 }
 
-// read leaves the checkpoint out of some batches. The node must keep the previous one then, and drop the duplicates.
+// read returns the next batch of records after a random wait. Some batches have no checkpoint, so the node must keep the
+// previous one and drop the duplicates.
 func (r *reader) read(ctx context.Context, req *plugin.ReadRequest) (*plugin.SourceBatch, error) {
 	if !loop.Sleep(ctx, min(rand.N(time.Second), time.Duration(req.MaxWaitMs)*time.Millisecond)) {
 		return nil, ctx.Err()
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if r.next < r.deleted {
 		return nil, plugin.Gap(fmt.Errorf("records %d to %d are deleted", r.next+1, r.deleted))
 	}
-	b, from := &plugin.SourceBatch{}, r.next
+
+	b := &plugin.SourceBatch{}
+	from := r.next
 	for ; r.next < len(r.records) && len(b.Records) < int(req.MaxRecords); r.next++ {
 		b.Records = append(b.Records, &plugin.Record{Event: r.records[r.next].event})
 	}
+
 	if from < r.next || r.skipped {
 		b.Receipt = fmt.Append(nil, from, r.next)
 		if r.skipped || !r.dice.oneIn(4) || r.channel.Semantics == "at-most-once" {
 			b.Checkpoint = fmt.Append(nil, r.next)
 		}
 	}
+
 	r.skipped = false
 	return b, nil
 }
@@ -134,6 +160,7 @@ func (r *reader) ack(req *plugin.AckRequest) {
 	var from, to int
 	_, err := fmt.Sscan(string(req.Receipt), &from, &to)
 	must(err)
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.commit(from, to)
@@ -172,11 +199,14 @@ func gap(a *action) {
 		return
 	}
 	defer a.end("gap " + a.Target)
+
 	u.mu.Lock()
 	u.add()
 	u.deleted = len(u.records)
 	deleted := u.deleted
 	u.mu.Unlock()
+
+	// Leave the source stuck for the step's duration, and then skip the gap as an operator would.
 	a.lasting()
 	a.until("the source goes on behind the gap", func(ctx context.Context) error {
 		u.mu.Lock()
@@ -187,6 +217,7 @@ func gap(a *action) {
 			a.confirm("%d records were deleted", deleted)
 			return nil
 		}
+
 		err := a.post(ctx, "/v1/sources/"+a.Target+"/"+a.Target+"-source/skip", apitype.ReasonRequest{Reason: a.reason()}, nil)
 		return errors.Join(errors.New("its checkpoint is before the gap"), err)
 	})

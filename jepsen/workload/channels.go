@@ -86,6 +86,7 @@ func Apply(ctx context.Context, clients []*client.Client, specs map[string]strin
 			if a.Status == http.StatusBadRequest || a.Status == http.StatusForbidden || ctx.Err() != nil {
 				return fmt.Errorf("put channel %s at %s: %s", name, c.Node, a.Error())
 			}
+
 			select {
 			case <-ctx.Done():
 			case <-time.After(200 * time.Millisecond):

@@ -21,6 +21,7 @@ type Env struct {
 	Clock   history.Clock
 	Dir     string // of the histories
 	Seed    uint64
+
 	// Acked counts acknowledged events, for progress and the liveness phase.
 	Acked atomic.Int64
 	// LastAck is the time (Clock) of the newest acknowledgement.
@@ -88,11 +89,12 @@ func (r *recorder) invoke(op history.Op) history.Op {
 	return op
 }
 
-// complete records how it ended. What the invocation said already is not repeated.
+// complete records the outcome of an operation, without repeating the invocation's arguments.
 func (r *recorder) complete(op history.Op, a client.Response) history.Op {
 	op.T = r.env.Clock.Now()
 	op.IDs, op.Sums, op.Traits, op.From = nil, nil, nil, ""
 	op.Status, op.Problem = a.Status, a.Problem
+
 	switch a.Outcome {
 	case client.Done:
 		op.Type = history.OK
@@ -101,6 +103,7 @@ func (r *recorder) complete(op history.Op, a client.Response) history.Op {
 	default:
 		op.Type, op.Error = history.Info, a.Error()
 	}
+
 	r.out.Append(op)
 	return op
 }

@@ -41,13 +41,21 @@ func NewPayload(r *rand.Rand, process string, n uint64, t history.Trait) Payload
 	if r.IntN(50) == 0 {
 		size = 4096 + r.IntN(8192)
 	}
+
 	pad := make([]byte, size)
 	for i := range pad {
 		pad[i] = letters[r.IntN(len(letters))]
 	}
+
 	p := Payload{
-		Process: process, N: n, Key: cmp.Or(t.Key, process), Type: cmp.Or(t.Type, "jepsen.event"), Tenant: t.Tenant, Trouble: t.Trouble,
-		Amount: n, Pad: string(pad),
+		Process: process,
+		N:       n,
+		Key:     cmp.Or(t.Key, process),
+		Type:    cmp.Or(t.Type, "jepsen.event"),
+		Tenant:  t.Tenant,
+		Trouble: t.Trouble,
+		Amount:  n,
+		Pad:     string(pad),
 	}
 	if t.Garbled {
 		p.Amount = "many"

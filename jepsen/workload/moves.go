@@ -11,7 +11,7 @@ import (
 	"penstock/jepsen/history"
 )
 
-// maxMoves tasks leave most of the list of jobs to the replays.
+// maxMoves is small enough that move tasks do not push the replays out of the cluster's list of jobs.
 const maxMoves = 12
 
 // moveSpecs returns the two queues between which move tasks run. The destination forgets its ids at once, so deduplication
@@ -49,6 +49,7 @@ func (u *queueUser) competeWithMoves(ctx, stop context.Context) {
 		}
 		u.rest(stop, 10*u.think)
 	}
+
 	u.work(ctx, stop)
 }
 
@@ -56,18 +57,21 @@ func (u *queueUser) competeWithMoves(ctx, stop context.Context) {
 func (u *queueUser) startMoves(stop context.Context, operators []*client.Client) {
 	post := func(path string, body map[string]string) client.Response {
 		defer u.env.beginRequest()()
-		text, _ := json.Marshal(body) // texts cannot fail
+		text, _ := json.Marshal(body) // strings always encode
 		return operators[u.random.IntN(len(operators))].Do(stop, http.MethodPost, path, nil, "application/json", text)
 	}
+
 	for started := 0; started < maxMoves && stop.Err() == nil; {
 		u.rest(stop, 30*u.think)
 		request := map[string]string{"to": history.MoveDestination, "rate": []string{"", "3/s", "10/s"}[u.random.IntN(3)]}
 		response := post("/v1/emitters/"+moveChannels[0]+"/"+history.MoveSource+"/move", request)
+
 		var task struct{ ID string }
 		if response.Outcome != client.Done || json.Unmarshal(response.Body, &task) != nil {
 			pause(stop, time.Second)
 			continue
 		}
+
 		started++
 		if u.random.IntN(3) == 0 {
 			u.rest(stop, 4*u.think)

@@ -12,7 +12,7 @@ import (
 	"penstock/jepsen/history"
 )
 
-// Observer asks every node about itself again and again, and remembers the newest responses.
+// Observer polls the status of every node, and remembers the latest responses.
 type Observer struct {
 	clock history.Clock
 	out   *history.Writer[history.Observation]
@@ -39,11 +39,13 @@ func (o *Observer) Follow(ctx context.Context, c *client.Client, every time.Dura
 func (o *Observer) Look(ctx context.Context, c *client.Client) history.Observation {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
+
 	v, err := c.Cluster(ctx)
 	obs := history.Observation{T: o.clock.Now(), Node: c.Node, Up: err == nil}
 	if err != nil {
 		return obs
 	}
+
 	obs.State = strings.ToLower(v.State)
 	obs.Leader = v.Leader
 	obs.Term = v.Term
@@ -51,6 +53,7 @@ func (o *Observer) Look(ctx context.Context, c *client.Client) history.Observati
 	obs.Applied = v.Applied
 	obs.First = v.First
 	obs.Last = v.Last
+
 	if v.StateHash.Hash != "" {
 		obs.Hashes = map[string]string{StateAt(v.StateHash.Index): v.StateHash.Hash}
 		for _, h := range v.Hashes {
@@ -62,14 +65,13 @@ func (o *Observer) Look(ctx context.Context, c *client.Client) history.Observati
 
 const statePrefix = "at "
 
-// StateAt names the hash of the whole state at an index: nodes that tell it of the same index must agree.
+// StateAt returns the key for the hash of the whole state at an index. All nodes must report the same hash for it.
 func StateAt(index uint64) string { return statePrefix + strconv.FormatUint(index, 10) }
 
-// SameState asks all nodes, again and again, until they have told the hashes of their states at one and the
-// same index, or ctx ends: a run that is too short for the hashes under load has something to compare all the
-// same.
+// SameState polls the nodes until all have reported a state hash for the same index, or ctx ends. This gives the check
+// something to compare, even in a run that is too short for the periodic hashes.
 func (o *Observer) SameState(ctx context.Context, clients []*client.Client) error {
-	told := map[string]map[string]bool{} // index -> nodes
+	reported := map[string]map[string]bool{} // index -> nodes
 	var mu sync.Mutex
 	for ; ctx.Err() == nil; pause(ctx, 100*time.Millisecond) {
 		var wg sync.WaitGroup
@@ -78,20 +80,22 @@ func (o *Observer) SameState(ctx context.Context, clients []*client.Client) erro
 			wg.Go(func() {
 				obs := o.Look(ctx, c)
 				o.Note(obs)
+
 				mu.Lock()
 				defer mu.Unlock()
 				for k := range obs.Hashes {
 					if !strings.HasPrefix(k, statePrefix) {
 						continue
 					}
-					if told[k] == nil {
-						told[k] = map[string]bool{}
+					if reported[k] == nil {
+						reported[k] = map[string]bool{}
 					}
-					told[k][c.Node] = true
-					done = done || len(told[k]) == len(clients)
+					reported[k][c.Node] = true
+					done = done || len(reported[k]) == len(clients)
 				}
 			})
 		}
+
 		wg.Wait()
 		if done {
 			return nil
@@ -107,7 +111,9 @@ func (o *Observer) Note(obs history.Observation) {
 	o.newest[obs.Node] = obs
 	o.applied = max(o.applied, obs.Applied)
 	o.mu.Unlock()
-	if was.Hashes != nil && obs.Hashes != nil { // the ring repeats itself in each response; only what is new is kept
+
+	// Each response repeats the whole ring of hashes, so record only the new ones.
+	if was.Hashes != nil && obs.Hashes != nil {
 		fresh := map[string]string{}
 		for k, h := range obs.Hashes {
 			if was.Hashes[k] != h {
@@ -116,6 +122,7 @@ func (o *Observer) Note(obs history.Observation) {
 		}
 		obs.Hashes = fresh
 	}
+
 	o.out.Append(obs)
 }
 
@@ -124,6 +131,7 @@ func (o *Observer) Note(obs history.Observation) {
 func (o *Observer) Leader() string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	var best history.Observation
 	for _, obs := range o.newest {
 		if obs.Up && obs.State == "leader" && obs.Term > best.Term && o.clock.Now()-obs.T < int64(2*time.Second) {
@@ -133,8 +141,7 @@ func (o *Observer) Leader() string {
 	return best.Node
 }
 
-// Highest returns the highest applied index any node has shown so far: what every node gets to, and every
-// reader.
+// Highest returns the highest applied index that any node has reported. Every node and reader must eventually reach it.
 func (o *Observer) Highest() uint64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -16,8 +16,8 @@ import (
 // opsPerPartition keeps partitions small enough for the linearizability checker.
 const opsPerPartition = 120
 
-// OffsetWriter is a source that commits how far it has been read together with its records. After an unknown
-// outcome it does what a real source does after a crash: it asks where it was and goes on from there.
+// OffsetWriter is a source that commits its offset together with its records. After an unknown outcome, it does what a real
+// source does after a crash: it reads its offset and continues from there.
 type OffsetWriter struct {
 	rec  *recorder
 	node *client.Client
@@ -52,13 +52,15 @@ func (w *OffsetWriter) Run(stop, last context.Context) error {
 	return w.rec.out.Close()
 }
 
-// onePartition returns false if neither a commit nor the query for its outcome got a response before last was done.
+// onePartition commits a series of writes to one partition. It returns false if neither a commit nor the query for its
+// outcome got a response before last was done.
 func (w *OffsetWriter) onePartition(stop, last context.Context) bool {
 	var at uint64 // records committed, as far as is known
 	for range opsPerPartition {
 		if stop.Err() != nil {
 			return true
 		}
+
 		n := uint64(1 + w.rec.random.IntN(5))
 		for !w.commit(last, at, n) {
 			o, ok := w.recover(last)
@@ -69,6 +71,7 @@ func (w *OffsetWriter) onePartition(stop, last context.Context) bool {
 				break // it was committed after all
 			}
 		}
+
 		at += n
 		w.rec.env.think(stop, time.Duration(10+w.rec.random.IntN(60))*time.Millisecond)
 	}
@@ -79,6 +82,7 @@ func (w *OffsetWriter) onePartition(stop, last context.Context) bool {
 func (w *OffsetWriter) commit(ctx context.Context, at, n uint64) bool {
 	w.node = w.rec.node(w.node, false)
 	partition := w.Partition()
+
 	var b bytes.Buffer
 	var ids, sums []string
 	b.WriteByte('[')
@@ -94,16 +98,28 @@ func (w *OffsetWriter) commit(ctx context.Context, at, n uint64) bool {
 		sums = append(sums, client.Sum(data))
 	}
 	b.WriteByte(']')
+
 	offset := &history.Offset{Position: at + n, Record: n}
 	op := w.rec.invoke(history.Op{
-		F: history.WriteOffset, Node: w.node.Node, Channel: Offsets, Source: w.rec.name, Partition: partition,
-		IDs: ids, Sums: sums, Offset: offset,
+		F:         history.WriteOffset,
+		Node:      w.node.Node,
+		Channel:   Offsets,
+		Source:    w.rec.name,
+		Partition: partition,
+		IDs:       ids,
+		Sums:      sums,
+		Offset:    offset,
 	})
-	query := url.Values{"source": {w.rec.name}, "partition": {partition}, "offset": {fmt.Sprintf("%d:%d", offset.Position, offset.Record)}}
+
+	query := url.Values{
+		"source":    {w.rec.name},
+		"partition": {partition},
+		"offset":    {fmt.Sprintf("%d:%d", offset.Position, offset.Record)},
+	}
 	return send(ctx, w.rec, w.node, op, query, b.Bytes(), int(n)).Outcome == client.Done
 }
 
-// recover asks until some node says where the source was.
+// recover retries until some node returns the source's offset. It returns false if ctx ends first.
 func (w *OffsetWriter) recover(ctx context.Context) (*history.Offset, bool) {
 	for ctx.Err() == nil {
 		w.node = w.rec.node(w.node, true)
@@ -161,6 +177,7 @@ func (r *OffsetReader) Every(ctx context.Context) error {
 				if a.Outcome == client.Done {
 					break
 				}
+
 				pause(ctx, 200*time.Millisecond)
 				if ctx.Err() != nil {
 					return errors.Join(fmt.Errorf("%s does not give the offset of %s/%s: %s", r.node.Node, w.Source(), partition, a.Error()), r.rec.out.Close())

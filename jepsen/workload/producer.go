@@ -15,7 +15,8 @@ type Producer func(ctx context.Context, p Payload) (await func() (history.Ack, c
 // operation of its own, because the Producer chooses the requests. So the checkers judge what it tells its caller.
 func (w *Writer) produce(ctx context.Context, s sent) bool {
 	for ; ctx.Err() == nil; pause(ctx, 200*time.Millisecond) {
-		ops, outcomes := make([]history.Op, len(s.events)), make([]func() (history.Ack, client.Response), len(s.events))
+		ops := make([]history.Op, len(s.events))
+		outcomes := make([]func() (history.Ack, client.Response), len(s.events))
 		for i, e := range s.events {
 			op := history.Op{F: history.Write, Channel: w.channel, IDs: s.ids[i : i+1], Sums: s.sums[i : i+1]}
 			if s.traits != nil {
@@ -24,6 +25,7 @@ func (w *Writer) produce(ctx context.Context, s sent) bool {
 			ops[i] = w.rec.invoke(op)
 			outcomes[i] = w.Producer(ctx, e)
 		}
+
 		committed := 0
 		for i, await := range outcomes {
 			ack, response := await()
@@ -33,6 +35,7 @@ func (w *Writer) produce(ctx context.Context, s sent) bool {
 			}
 			w.rec.complete(ops[i], response)
 		}
+
 		if committed == len(ops) {
 			w.rec.env.acked(committed)
 			return true

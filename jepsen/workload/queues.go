@@ -19,8 +19,8 @@ import (
 // queueNames has the source of the redrive before its target. Each is also the name of a channel and of its emitter.
 var queueNames = []string{"queue-short", "queue-plain", "queue-keyed.fifo"}
 
-// emptiedWithin is the time in which the workers must finish after the last send.
-const emptiedWithin = 5 * time.Minute
+// drainTimeout is the time in which the workers must finish after the last send.
+const drainTimeout = 5 * time.Minute
 
 // QueueSpecs returns three queues: one that moves an event after two receives, the target of that, and one with order,
 // whose receives have several events of a key. It adds the queues of copies.go and moves.go.
@@ -46,6 +46,7 @@ func RunQueues(stop, last context.Context, env *Env, operators []*client.Client,
 	var histories []*recorder
 	work, endWork := context.WithCancel(context.Background())
 	defer endWork()
+
 	type role struct {
 		queue string
 		group *sync.WaitGroup
@@ -64,9 +65,11 @@ func RunQueues(stop, last context.Context, env *Env, operators []*client.Client,
 		{history.MoveSource, &workers, func(u *queueUser) { u.competeWithMoves(work, stop) }},
 		{history.MoveDestination, &workers, worker},
 	}
+
 	for _, name := range queueNames {
 		roles = append(roles, role{name, &senders, sender}, role{name, &workers, worker}, role{name, &workers, worker}, role{name, &workers, worker})
 	}
+
 	for i, r := range roles {
 		rec, err := env.recorder(fmt.Sprint(r.queue, "-", i))
 		if err != nil {
@@ -75,10 +78,12 @@ func RunQueues(stop, last context.Context, env *Env, operators []*client.Client,
 		histories = append(histories, rec)
 		r.group.Go(func() { r.play(&queueUser{recorder: rec, queue: r.queue, think: think}) })
 	}
+
 	senders.Wait()
 	awaitEmpty(env, slices.Concat([]string{copiesChannel}, queueNames, moveChannels)...)
 	endWork()
 	workers.Wait()
+
 	var errs []error
 	for _, rec := range histories {
 		errs = append(errs, rec.out.Close())
@@ -88,8 +93,9 @@ func RunQueues(stop, last context.Context, env *Env, operators []*client.Client,
 
 // awaitEmpty waits until nothing is pending in the channels.
 func awaitEmpty(env *Env, channels ...string) {
-	ctx, cancel := context.WithTimeout(context.Background(), emptiedWithin)
+	ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
 	defer cancel()
+
 	for try, rest := 0, channels; len(rest) > 0; try++ {
 		switch l, err := env.Clients[try%len(env.Clients)].Ledger(ctx, rest[0]); {
 		case err == nil && !slices.ContainsFunc(l.Emitters, func(row client.LedgerRow) bool { return row.Pending > 0 }):
@@ -103,7 +109,8 @@ func awaitEmpty(env *Env, channels ...string) {
 	}
 }
 
-// queueUser is a sender or a worker. It takes any node for each request, so that handles travel.
+// queueUser is a sender or a worker. It picks a random node for each request, so that receipt handles are used across
+// nodes.
 type queueUser struct {
 	*recorder
 	queue string
@@ -120,7 +127,8 @@ type queueResponse struct {
 
 // call records one request.
 func (u *queueUser) call(ctx context.Context, op history.Op, action string, in map[string]any) (history.Op, queueResponse) {
-	node, out := u.node(nil, true), queueResponse{}
+	var out queueResponse
+	node := u.node(nil, true)
 	op.Node = node.Node
 	op.Channel = u.queue
 	in["QueueUrl"] = u.queue
@@ -128,6 +136,7 @@ func (u *queueUser) call(ctx context.Context, op history.Op, action string, in m
 	end := u.env.beginRequest()
 	op = u.invoke(op)
 	a := node.SQS(ctx, action, fmt.Sprint(in["MessageBody"]), in, &out)
+
 	if out.MessageID != "" {
 		op.Seen = []history.Seen{{ID: op.Seen[0].ID, Key: op.Seen[0].Key, Position: out.MessageID}}
 	}
@@ -139,6 +148,7 @@ func (u *queueUser) call(ctx context.Context, op history.Op, action string, in m
 		}
 		op.Seen = append(op.Seen, seen)
 	}
+
 	op = u.complete(op, a)
 	end()
 
@@ -164,12 +174,14 @@ func (u *queueUser) send(stop, last context.Context) {
 		if n%8 < 4 { // so that a group has several messages even while the workers keep up
 			m.Key = fmt.Sprint("k", n/8%8)
 		}
+
 		in := map[string]any{"MessageBody": m.ID, "MessageGroupId": m.Key}
 		if strings.HasSuffix(u.queue, ".fifo") {
 			in["MessageDeduplicationId"] = strconv.Itoa(n)
 		} else if n%10 == 0 {
 			in["DelaySeconds"] = 3
 		}
+
 		if !u.enqueue(last, m, in) {
 			u.env.gaveUp(u.name)
 			return
@@ -191,11 +203,15 @@ func (u *queueUser) enqueue(ctx context.Context, m history.Seen, in map[string]a
 // receive leases up to most messages. The operation has a Seen for each.
 func (u *queueUser) receive(ctx context.Context, most, leaseSeconds, waitSeconds int) (history.Op, queueResponse) {
 	return u.call(ctx, history.Op{F: history.Receive, Lease: time.Duration(leaseSeconds) * time.Second}, "ReceiveMessage", map[string]any{
-		"VisibilityTimeout": leaseSeconds, "WaitTimeSeconds": waitSeconds, "MaxNumberOfMessages": most, "AttributeNames": []string{"All"},
+		"VisibilityTimeout":   leaseSeconds,
+		"WaitTimeSeconds":     waitSeconds,
+		"MaxNumberOfMessages": most,
+		"AttributeNames":      []string{"All"},
 	})
 }
 
-// work misbehaves only until stop. The long lease outlasts a failover.
+// work receives and acknowledges messages until ctx ends. Until stop, it also changes leases and abandons some messages.
+// The longer lease outlasts a failover.
 func (u *queueUser) work(ctx, stop context.Context) {
 	for ctx.Err() == nil {
 		seconds := []int{2, 12, 12}[u.random.IntN(3)]
@@ -222,6 +238,7 @@ func (u *queueUser) acknowledge(ctx context.Context, seen []history.Seen, handle
 // keeps works on a message, and reports whether to acknowledge it. It changes a lease at most once.
 func (u *queueUser) keeps(ctx context.Context, seen []history.Seen, handle string) bool {
 	u.rest(ctx, 3*u.think)
+
 	draw := u.random.IntN(30)
 	if changes := []int{0, 0, 0, 0, 1, 12, 12}; draw < len(changes) {
 		op := history.Op{F: history.ChangeLease, Seen: seen, Lease: time.Duration(changes[draw]) * time.Second}

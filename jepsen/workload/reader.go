@@ -39,7 +39,8 @@ func (r *Reader) Follow(stop context.Context) error {
 		case !ok:
 			pause(stop, time.Duration(100+r.rec.random.IntN(300))*time.Millisecond)
 		case n < pageSize:
-			pause(stop, 100*time.Millisecond) // let a page fill: one line of history per event would drown the run
+			// Let the next page fill, because one history line per event would be too much.
+			pause(stop, 100*time.Millisecond)
 		}
 	}
 	return r.rec.out.Close()
@@ -57,27 +58,32 @@ func (r *Reader) Whole(ctx context.Context, to uint64) error {
 			}
 			pause(ctx, 200*time.Millisecond)
 		}
+
 		if n == 0 && ok && next == from {
 			if indexOf(next) > to { // an empty page ends behind what the node has applied
 				return r.rec.out.Close()
 			}
-			pause(ctx, 200*time.Millisecond) // nothing more so far: it lags
+			pause(ctx, 200*time.Millisecond) // the node is still catching up
 			if ctx.Err() != nil {
 				return errors.Join(fmt.Errorf("read all of %s at %s: it shows nothing from %s on, index %d is due", r.channel, r.node.Node, from, to), r.rec.out.Close())
 			}
 		}
+
 		from = next
 	}
 }
 
+// page reads and records one page. It returns the position to continue from, the number of events, and whether the read
+// succeeded.
 func (r *Reader) page(ctx context.Context, f, from string, wait time.Duration) (next string, n int, ok bool) {
 	op := r.rec.invoke(history.Op{F: f, Node: r.node.Node, Channel: r.channel, From: from})
 	page, a := r.node.Tail(ctx, r.channel, from, pageSize, wait)
 	op.Seen, op.Next = page.Events, page.Next
 	r.rec.complete(op, a)
+
 	if a.Outcome != client.Done {
 		if page.First > 0 {
-			return strconv.FormatUint(page.First, 10), 0, false // 410: what was before is gone by the channel's retention
+			return strconv.FormatUint(page.First, 10), 0, false // 410: retention has deleted the earlier events
 		}
 		return from, 0, false
 	}

@@ -22,12 +22,12 @@ const Timed = "timed"
 const TimedHook = "timed-hook"
 
 const (
-	// TimedBackoff is between two attempts of the emitter, always.
-	TimedBackoff = time.Second
-	timedEvery   = 400 * time.Millisecond // between two new ids
-	doomedEvery  = 20                     // every so many ids is one that the destination rejects: so few that its breaker mostly stays closed
-	lettersEvery = 500 * time.Millisecond // between two looks at the dead letters
-	headStart    = 300 * time.Millisecond // of the resend before the window's end; it may take a second try
+	// TimedBackoff is the fixed time between two attempts of the emitter.
+	TimedBackoff       = time.Second
+	newIDInterval      = 400 * time.Millisecond // between two new ids
+	rejectOneIn        = 20                     // one id in this many is rejected, so the breaker mostly stays closed
+	letterPollInterval = 500 * time.Millisecond // between two looks at the dead letters
+	headStart          = 300 * time.Millisecond // of the resend before the window's end; it may take a second try
 )
 
 // TimedSpec returns the spec of Timed: its window, and the ttl of its retries.
@@ -67,7 +67,7 @@ func (r *Resender) Run(stop context.Context) error {
 	var ids sync.WaitGroup
 	for n := 1; stop.Err() == nil; n++ {
 		ids.Go(func() { r.follow(stop, n) })
-		pause(stop, timedEvery)
+		pause(stop, newIDInterval)
 	}
 	ids.Wait()
 	return r.out.Close()
@@ -78,22 +78,26 @@ func (r *Resender) follow(stop context.Context, n int) {
 	name := fmt.Sprintf("again-%d", n)
 	rec := &recorder{env: r.env, name: name, out: r.out, random: r.env.random(name)}
 	id := name
-	if n%doomedEvery == 0 {
+	if n%rejectOneIn == 0 {
 		id = fmt.Sprintf("doomed-%d", n)
 	}
+
 	began := time.Now()
 	if !r.send(stop, rec, id) {
-		return // whether the cluster has it is not known, nor since when
+		return // it is unknown whether and when the event was accepted
 	}
 	acked := time.Now()
+
 	last := began.Add(r.window - check.Tolerance(r.window))
 	pause(stop, time.Until(last)-headStart)
 	for time.Now().Before(last) && stop.Err() == nil && !r.send(stop, rec, id) {
 		pause(stop, 50*time.Millisecond)
 	}
+
 	if id != name {
-		return // a doomed event more
+		return // a third send would create another rejected event
 	}
+
 	pause(stop, time.Until(acked.Add(check.Forgotten(r.window)+headStart)))
 	for stop.Err() == nil && !r.send(stop, rec, id) {
 		pause(stop, 500*time.Millisecond)
@@ -121,17 +125,20 @@ func NewLetterWatch(env *Env, admin []*client.Client) (*LetterWatch, error) {
 
 // Run looks until stop is done. It returns only errors from writing the history.
 func (l *LetterWatch) Run(stop context.Context) error {
-	known, at := map[string]bool{}, 0
-	for ; stop.Err() == nil; pause(stop, lettersEvery) {
+	known := map[string]bool{}
+	at := 0
+	for ; stop.Err() == nil; pause(stop, letterPollInterval) {
 		c := l.admin[at%len(l.admin)]
 		op := l.rec.invoke(history.Op{F: history.DeadLetters, Node: c.Node, Channel: Timed})
 		list, err := c.AllDeadLetters(stop, url.Values{"channel": {Timed}})
+
 		for _, d := range list {
 			if err == nil && !known[d.Position] {
 				known[d.Position] = true
 				op.Seen = append(op.Seen, history.Seen{ID: d.ID, Position: d.Position})
 			}
 		}
+
 		response := client.Response{Outcome: client.Done}
 		if err != nil {
 			response = client.Response{Err: err}

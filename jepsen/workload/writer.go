@@ -41,9 +41,8 @@ type sent struct {
 	events    []Payload   // for a Producer
 }
 
-// Every resendEvery-th request is one of the last resendKept done ones over again, as from a producer that
-// restarted from an old point of its own: nothing of it may count twice, whatever became of the nodes in
-// between.
+// About one request in resendEvery is followed by a resend of one of resendKept earlier requests, as if the producer had
+// restarted from an old checkpoint. None of its events may count twice, whatever happened to the nodes in between.
 const (
 	resendEvery = 30
 	resendKept  = 400
@@ -69,12 +68,14 @@ func (w *Writer) Run(stop, last context.Context) error {
 			break
 		}
 		w.keep(next)
+
 		if w.rec.random.IntN(resendEvery) == 0 && len(w.sent) > 0 && stop.Err() == nil {
 			again := w.sent[w.rec.random.IntN(len(w.sent))]
 			if !w.settle(last, again) {
 				w.rec.env.gaveUp(fmt.Sprintf("%s at the resend of %s of %s", w.rec.name, again.ids[0], w.channel))
 			}
 		}
+
 		w.rec.env.think(stop, w.think/2+time.Duration(w.rec.random.Int64N(int64(w.think)+1)))
 	}
 	return w.rec.out.Close()
@@ -97,29 +98,35 @@ func (w *Writer) request(n int) (s sent) {
 			t = w.Draw(w.rec.random)
 			s.traits = append(s.traits, t)
 		}
+
 		w.next++
 		p := NewPayload(w.rec.random, w.rec.name, w.next, t)
 		data := p.JSON()
-		s.ids, s.sums = append(s.ids, p.ID()), append(s.sums, client.Sum(data))
+		s.ids = append(s.ids, p.ID())
+		s.sums = append(s.sums, client.Sum(data))
+
 		if w.Sign != nil {
 			s.body, s.signed = data, w.Sign(p, data)
 			return s
 		}
+
 		if w.Producer != nil {
 			s.events = append(s.events, p)
 		}
 		events = append(events, fmt.Appendf(nil, `{"specversion":"1.0","id":%q,"source":%q,"type":%q,"subject":%q,"datacontenttype":"application/json","data":%s}`,
 			p.ID(), p.Source(), p.Type, p.Key, data))
 	}
+
 	s.body = fmt.Appendf(nil, "[%s]", bytes.Join(events, []byte(",")))
 	return s
 }
 
-// settle sends one request again and again until it is done or ctx ends.
+// settle retries a request until it succeeds. It returns false if ctx ends first.
 func (w *Writer) settle(ctx context.Context, s sent) bool {
 	if w.Producer != nil {
 		return w.produce(ctx, s)
 	}
+
 	for failed := false; ctx.Err() == nil; failed = true {
 		w.node = w.rec.node(w.node, failed)
 		if a := w.try(ctx, w.node, s); a.Outcome == client.Done {
@@ -132,10 +139,18 @@ func (w *Writer) settle(ctx context.Context, s sent) bool {
 
 // try sends a request once.
 func (w *Writer) try(ctx context.Context, c *client.Client, s sent) client.Response {
-	op := w.rec.invoke(history.Op{F: history.Write, Node: c.Node, Channel: w.channel, IDs: s.ids, Sums: s.sums, Traits: s.traits})
+	op := w.rec.invoke(history.Op{
+		F:       history.Write,
+		Node:    c.Node,
+		Channel: w.channel,
+		IDs:     s.ids,
+		Sums:    s.sums,
+		Traits:  s.traits,
+	})
 	if s.signed == nil {
 		return send(ctx, w.rec, c, op, nil, s.body, len(s.ids))
 	}
+
 	a := c.DoWith(ctx, http.MethodPost, "/v1/channels/"+w.channel+"/inbound", nil, s.signed, s.body)
 	w.rec.complete(op, a)
 	return a
@@ -148,12 +163,14 @@ func Probe(ctx context.Context, env *Env, c *client.Client, channel string) erro
 	if err != nil {
 		return err
 	}
+
 	probe := w.request(1)
 	for {
 		a := w.try(ctx, c, probe)
 		if a.Outcome == client.Done {
 			return w.rec.out.Close()
 		}
+
 		pause(ctx, 200*time.Millisecond)
 		if ctx.Err() != nil {
 			return errors.Join(fmt.Errorf("%s acknowledges nothing on %s: %s", c.Node, channel, a.Error()), w.rec.out.Close())
@@ -167,10 +184,14 @@ func send(ctx context.Context, rec *recorder, c *client.Client, op history.Op, q
 	for k, v := range query {
 		q[k] = v
 	}
+
 	header := http.Header{"Content-Type": {"application/cloudevents-batch+json"}}
-	if rand.IntN(2) == 0 { // each try has another trace context, or none, and still must not conflict with the first
+
+	// Each try has a different trace context, or none, which must not cause a conflict with the first.
+	if rand.IntN(2) == 0 {
 		header.Set("Traceparent", fmt.Sprintf("00-%032x-%016x-01", rand.Uint64()|1, rand.Uint64()|1))
 	}
+
 	a := c.DoWith(ctx, http.MethodPost, "/v1/channels/"+op.Channel+"/events", q, header, body)
 	if a.Outcome == client.Done {
 		var response client.IngestResponse
@@ -181,6 +202,7 @@ func send(ctx context.Context, rec *recorder, c *client.Client, op history.Op, q
 		}
 		op.Index, op.Acks = response.Index, response.Events
 	}
+
 	rec.complete(op, a)
 	if a.Outcome == client.Done {
 		rec.env.acked(want)

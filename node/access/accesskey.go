@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// AccessKey is the credential of an SQS client. Its signatures are HMACs, so every node needs the secret itself, and not
-// only a hash. The secret is no bearer token, and so opens nothing on the HTTP port.
+// AccessKey is the credential of an SQS client. Its signatures are HMACs, so every node needs the secret itself rather than
+// a hash. The secret is not a bearer token, so it grants nothing on the HTTP port.
 type AccessKey struct {
 	ID     string `yaml:"id"`
 	Secret string `yaml:"secret"` // a reference: ${file:PATH} or ${env:NAME}
@@ -36,13 +36,15 @@ func (k AccessKey) check(hash string) error {
 	return nil
 }
 
-// readSecrets completes a table that is not in use yet.
+// readSecrets resolves the secrets of a table's access keys, which follow the same rules for length and characters as
+// static tokens. It modifies the table without a lock, so the table must not be in use yet.
 func (g *Authorizer) readSecrets(t *Table) error {
 	for i := range t.tokens {
 		e := &t.tokens[i]
 		if e.key.ID == "" {
 			continue
 		}
+
 		text, err := g.readReference(e.key.Secret)
 		e.secret = strings.TrimSpace(string(text))
 		if err == nil {

@@ -60,18 +60,21 @@ type Authorizer struct {
 }
 
 // Open reads the token file and the issuer's CA. It does not contact the issuer: Run does.
-func Open(cfg Config) (g *Authorizer, err error) {
-	g = &Authorizer{cfg: cfg, names: namesOf(cfg)}
+func Open(cfg Config) (*Authorizer, error) {
+	g := &Authorizer{cfg: cfg, names: namesOf(cfg)}
 	g.usage, _ = lru.New[usageKey, *usage](maxMetered) // fails only for a size below 1
 	g.grants, _ = lru.New[string, *grant](maxCachedGrants)
 	g.encoded, _ = lru.New[grantKey, *encodedGrant](maxCachedGrants)
 	g.revoked, _ = lru.New[[sha256.Size]byte, string](maxEntries)
 	g.table.Store(&Table{})
+
 	if cfg.OIDC.Issuer != "" {
+		var err error
 		if g.verifier, err = oidc.New(cfg.OIDC); err != nil {
 			return nil, err
 		}
 	}
+
 	if _, err := g.Load(cfg.Tokens); err != nil {
 		return nil, err
 	}
@@ -98,12 +101,14 @@ func (g *Authorizer) Allow(a Actor, need Need, channel string) error {
 	if need.Public() {
 		return nil
 	}
+
 	if !g.Enabled() {
 		if need.Privileged() && !a.local {
 			return fmt.Errorf("%w: with no token and no issuer configured this route responds on loopback only", ErrForbidden)
 		}
 		return nil
 	}
+
 	a, err := g.resolve(a)
 	if !a.expires.IsZero() && time.Since(a.expires) > a.leeway {
 		if a.via == staticToken {
@@ -114,6 +119,7 @@ func (g *Authorizer) Allow(a Actor, need Need, channel string) error {
 	if err != nil {
 		return err
 	}
+
 	if !need.met(a.rights.allow, a.rights.deny, channel) {
 		return fmt.Errorf("%w: %s needs %s", ErrForbidden, a.describe(), need.on(channel))
 	}
@@ -129,6 +135,7 @@ func (g *Authorizer) resolve(a Actor) (Actor, error) {
 			a.expires = a.rights.expires
 		}
 	}
+
 	switch {
 	case a.rights != nil:
 		return a, nil

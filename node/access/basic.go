@@ -26,6 +26,7 @@ func (g *Authorizer) asBearer(r *http.Request) (*http.Request, error) {
 	if browser.Foreign(r) {
 		return nil, fmt.Errorf("%w, sent as Authorization: Bearer TOKEN", errSite)
 	}
+
 	withToken := r.WithContext(r.Context())
 	withToken.Header = http.Header{"Authorization": {"Bearer " + password}}
 	return withToken, nil

@@ -13,8 +13,8 @@ import (
 
 var errSite = fmt.Errorf("%w: a browser's requests need a token, unless they show that they come from this node's own pages", ErrForbidden)
 
-// checkOpen protects a node without tokens, whose only credential is a place in the network. It checks Host for every
-// caller, because DNS rebinding can point a page's own name at this node, also through a firewall.
+// checkOpen protects a node without tokens, which trusts callers by their network location alone. It checks Host for every
+// caller, because DNS rebinding can point a page's own name at this node, even through a firewall.
 func (g *Authorizer) checkOpen(r *http.Request) error {
 	if browser.Foreign(r) {
 		return errSite
@@ -33,6 +33,7 @@ func (g *Authorizer) ownName(hostPort string) bool {
 		host = h
 	}
 	host = strings.TrimSuffix(strings.Trim(host, "[]"), ".")
+
 	if host == "" || net.ParseIP(host) != nil || strings.EqualFold(host, "localhost") {
 		return true
 	}

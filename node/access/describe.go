@@ -10,10 +10,16 @@ import (
 
 // Describe tells an actor who it is and what it may do. Identify must have accepted the actor.
 func (g *Authorizer) Describe(a Actor) apitype.Caller {
-	out := apitype.Caller{Name: a.Name, Credential: cmp.Or(string(a.via), "none"), OpenNode: !g.Enabled(), Roles: []apitype.GrantedRole{}}
+	out := apitype.Caller{
+		Name:       a.Name,
+		Credential: cmp.Or(string(a.via), "none"),
+		OpenNode:   !g.Enabled(),
+		Roles:      []apitype.GrantedRole{},
+	}
 	if !a.expires.IsZero() {
 		out.ExpiresAt = a.expires.UTC().Format(time.RFC3339)
 	}
+
 	for _, role := range Roles {
 		granted := apitype.GrantedRole{Role: string(role)}
 		switch {
@@ -22,7 +28,7 @@ func (g *Authorizer) Describe(a Actor) apitype.Caller {
 		case role.perChannel() && a.Known():
 			granted.Channels, granted.Except = a.rights.channels(role)
 		}
-		if len(granted.Channels) > 0 || !role.perChannel() && g.Allow(a, NeedAny(role), "") == nil {
+		if len(granted.Channels) > 0 || (!role.perChannel() && g.Allow(a, NeedAny(role), "") == nil) {
 			out.Roles = append(out.Roles, granted)
 		}
 	}

@@ -37,15 +37,26 @@ func expiredError(name string, at time.Time) error {
 // After the token's expiry, the actor is anonymous.
 func (t *Table) actorOf(token *token, r *http.Request) (Actor, error) {
 	now := time.Now()
-	if token.lastUsed.Load() != now.Unix() { // only the first request of each second writes to the shared memory
+
+	// Write at most once a second, because all requests with this token share the value.
+	if token.lastUsed.Load() != now.Unix() {
 		token.lastUsed.Store(now.Unix())
 	}
+
 	if expires := token.rights.expires; !expires.IsZero() && now.After(expires) {
 		actor := anonymousActor(r)
 		actor.expired = token.name
 		return actor, expiredError(token.name, expires)
 	}
-	return Actor{Name: token.name, via: staticToken, id: token.id, expires: token.rights.expires, rights: &token.rights, table: t}, nil
+
+	return Actor{
+		Name:    token.name,
+		via:     staticToken,
+		id:      token.id,
+		expires: token.rights.expires,
+		rights:  &token.rights,
+		table:   t,
+	}, nil
 }
 
 // inheritLastUse shares the times of last use with the table that t replaces. t must not be in use yet.
@@ -54,6 +65,7 @@ func (t *Table) inheritLastUse(before *Table) {
 	for i := range before.tokens {
 		old[before.tokens[i].id] = &before.tokens[i]
 	}
+
 	for i := range t.tokens {
 		if same := old[t.tokens[i].id]; same != nil {
 			t.tokens[i].lastUsed = same.lastUsed
@@ -70,8 +82,14 @@ func (t *Table) Tokens() []apitype.Token {
 	for i := range t.tokens {
 		token := &t.tokens[i]
 		all[i] = apitype.Token{
-			Name: token.name, ID: token.key.ID, AccessKey: token.key.ID != "", Allow: token.allow, Deny: token.deny,
-			QuotaEvents: token.rights.quota.Events, QuotaBytes: int64(token.rights.quota.Bytes), ExpiresAt: token.rights.expires,
+			Name:        token.name,
+			ID:          token.key.ID,
+			AccessKey:   token.key.ID != "",
+			Allow:       token.allow,
+			Deny:        token.deny,
+			QuotaEvents: token.rights.quota.Events,
+			QuotaBytes:  int64(token.rights.quota.Bytes),
+			ExpiresAt:   token.rights.expires,
 		}
 		if !all[i].AccessKey {
 			all[i].ID = token.id[:shownHashDigits]
@@ -83,5 +101,5 @@ func (t *Table) Tokens() []apitype.Token {
 	return all
 }
 
-// Tokens is Table.Tokens for the current token file. A time of last use is that at this node, since its start.
+// Tokens is Table.Tokens for the current token file. The times of last use cover only this node, since it started.
 func (g *Authorizer) Tokens() []apitype.Token { return g.table.Load().Tokens() }

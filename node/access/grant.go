@@ -41,16 +41,21 @@ func (g *Authorizer) Grant(a Actor, need Need, channel string) ([]byte, error) {
 		q.Claims = a.rights.matched
 		q.Expires = a.expires.Unix()
 	}
+
 	key := grantKey{a.Name, q.Token, channel}
 	if last, ok := g.encoded.Peek(key); ok && last.equal(&q) {
 		return last.bytes, nil
 	}
+
 	b, err := json.Marshal(q)
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, fmt.Errorf("encode grant: %w", err)
+	}
+
+	switch {
 	case len(b) <= maxGrantBytes:
-		q.Channel = strings.Clone(channel) // or it would keep the whole request line alive
+		// Clone the name, or the cache would keep the whole request line alive.
+		q.Channel = strings.Clone(channel)
 		g.encoded.Add(grantKey{a.Name, q.Token, q.Channel}, &encodedGrant{q, b})
 	case q.Claims != nil:
 		return nil, fmt.Errorf("%w: the matching claims of %s take %d bytes, the limit is %d",
@@ -78,10 +83,12 @@ func (g *Authorizer) Admit(encoded []byte) (a Actor, channel string, err error) 
 	if !g.Enabled() {
 		return Actor{local: true}, "", nil // only the sender saw the caller's address
 	}
+
 	q, ok := g.decodeGrant(encoded)
 	if !ok {
 		return a, "", fmt.Errorf("%w: the grant is malformed", ErrForbidden)
 	}
+
 	switch {
 	case q.Token != "":
 		a = Actor{Name: q.Actor, via: staticToken, id: q.Token, leeway: grantLeeway}
@@ -92,6 +99,7 @@ func (g *Authorizer) Admit(encoded []byte) (a Actor, channel string, err error) 
 	default:
 		return a, "", fmt.Errorf("%w: %s came in at a node without tokens", ErrForbidden, q.Actor)
 	}
+
 	if a, err = g.resolve(a); err != nil {
 		return a, "", err
 	}
@@ -110,6 +118,7 @@ func (g *Authorizer) decodeGrant(encoded []byte) (*grant, bool) {
 	if q, ok := g.grants.Peek(string(encoded)); ok {
 		return q, true
 	}
+
 	q := &grant{}
 	if len(encoded) > maxGrantBytes || json.Unmarshal(encoded, q) != nil {
 		return nil, false

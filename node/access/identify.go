@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"strings"
 
-	"penstock/internal/unauthenticated"
+	"penstock/internal/limit/unauthenticated"
 	"penstock/node/access/oidc"
 )
 
@@ -35,6 +35,7 @@ func (g *Authorizer) Recognize(r *http.Request) Actor {
 	if err != nil {
 		return anonymousActor(r)
 	}
+
 	actor, _ := g.identify(withToken, func(token, _ string) (*oidc.Identity, error) {
 		if id, ok := g.verifier.Cached(token); ok {
 			return id, nil
@@ -44,15 +45,20 @@ func (g *Authorizer) Recognize(r *http.Request) Actor {
 	return actor
 }
 
+// identify authenticates a request by its client certificate, a token from the table, or an OIDC token, which it passes to
+// verify.
 func (g *Authorizer) identify(r *http.Request, verify func(token, address string) (*oidc.Identity, error)) (Actor, error) {
 	if !g.Enabled() {
 		return anonymousActor(r), g.checkOpen(r)
 	}
+
 	header := r.Header.Values("Authorization")
 	if len(header) == 0 && r.TLS != nil && len(r.TLS.VerifiedChains) > 0 {
 		return g.byCertificate(r)
 	}
-	presented, table := bearer(header), g.table.Load()
+
+	presented := bearer(header)
+	table := g.table.Load()
 	if t := table.find(presented); t != nil {
 		return table.actorOf(t, r)
 	}
@@ -61,6 +67,7 @@ func (g *Authorizer) identify(r *http.Request, verify func(token, address string
 		actor.revoked = name
 		return actor, fmt.Errorf("%w: the token has been revoked", ErrUnknown)
 	}
+
 	if g.verifier == nil || strings.Count(presented, ".") != 2 {
 		return anonymousActor(r), ErrUnknown
 	}
@@ -71,6 +78,7 @@ func (g *Authorizer) identify(r *http.Request, verify func(token, address string
 	if err != nil {
 		return anonymousActor(r), fmt.Errorf("%w: %w", ErrUnknown, err)
 	}
+
 	return g.resolve(g.oidcActor(id))
 }
 

@@ -47,6 +47,7 @@ func (t *Table) addMappings(via credential, entries []mappingEntry) error {
 			errs = append(errs, fmt.Errorf("%s[%d]: %w", via.section(), i, err))
 			continue
 		}
+
 		seen[m.label()] = true
 		t.mappings[via] = append(t.mappings[via], m)
 	}
@@ -57,6 +58,7 @@ func parseMapping(via credential, e mappingEntry) (m mapping, err error) {
 	if len(e.Match) == 0 {
 		return m, errors.New("match: want at least one condition, as {KEY: VALUE}")
 	}
+
 	for _, claim := range slices.Sorted(maps.Keys(e.Match)) {
 		if via == certificate && !slices.Contains(certificateFields, claim) {
 			return m, fmt.Errorf("match: unknown field %.64q, want one of %s", claim, strings.Join(certificateFields, ", "))
@@ -67,6 +69,7 @@ func parseMapping(via credential, e mappingEntry) (m mapping, err error) {
 		}
 		m.conditions = append(m.conditions, condition{claim, pattern})
 	}
+
 	if len(e.Allow)+len(e.Deny) == 0 && e.Quota == (Quota{}) {
 		return m, errors.New("want allow, deny or quota")
 	}
@@ -109,6 +112,7 @@ func combine(mappings []mapping, have claims) *rights {
 		if slices.ContainsFunc(m.conditions, func(c condition) bool { return c.value(have) == "" }) {
 			continue
 		}
+
 		out.allow = append(out.allow, m.rights.allow...)
 		out.deny = append(out.deny, m.rights.deny...)
 		out.quota = out.quota.lowest(m.rights.quota)

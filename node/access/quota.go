@@ -62,9 +62,12 @@ func (g *Authorizer) Charge(a Actor, events, bytes int64) *OverQuota {
 	if a.rights == nil || a.rights.quota == (Quota{}) {
 		return nil
 	}
-	quota, u := a.rights.quota, g.usageOf(a)
+
+	quota := a.rights.quota
+	u := g.usageOf(a)
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	now := time.Now()
 	switch {
 	case u.bytes.After(now) && u.bytes.After(u.events):
@@ -72,6 +75,7 @@ func (g *Authorizer) Charge(a Actor, events, bytes int64) *OverQuota {
 	case u.events.After(now):
 		return overQuota(a, fmt.Sprintf("%d events", quota.Events), u.events.Sub(now))
 	}
+
 	u.add(now, quota, events, bytes)
 	return nil
 }
@@ -81,6 +85,7 @@ func (g *Authorizer) Owe(a Actor, events, bytes int64) {
 	if a.rights == nil || a.rights.quota == (Quota{}) {
 		return
 	}
+
 	u := g.usageOf(a)
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -92,9 +97,12 @@ func (g *Authorizer) ChargeOnCredit(a Actor, events int64, credit time.Duration)
 	if a.rights == nil || a.rights.quota.Events == 0 {
 		return nil
 	}
-	rate, u := a.rights.quota.Events, g.usageOf(a)
+
+	rate := a.rights.quota.Events
+	u := g.usageOf(a)
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	if debt := time.Until(u.events); debt > credit {
 		return overQuota(a, fmt.Sprintf("%d events", rate), debt-credit)
 	}
@@ -112,6 +120,7 @@ func (g *Authorizer) usageOf(a Actor) *usage {
 	if a.via == staticToken {
 		key.id = a.Name // the old and the new token of a rotation share one quota
 	}
+
 	if u, ok := g.usage.Get(key); ok {
 		return u
 	}
@@ -127,6 +136,7 @@ func paidOff(end, now time.Time, amount, rate int64) time.Time {
 	if rate == 0 {
 		return end
 	}
+
 	if earliest := now.Add(-quotaBurst); end.Before(earliest) {
 		end = earliest
 	}

@@ -34,9 +34,11 @@ var errOpened = errors.New("removing the token file needs a restart")
 func (g *Authorizer) Load(source string) (changes []string, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	if source == "" && g.source != "" {
 		return nil, errOpened
 	}
+
 	stamp := stampOf(source)
 	next, err := g.read(source)
 	if err != nil {
@@ -45,10 +47,12 @@ func (g *Authorizer) Load(source string) (changes []string, err error) {
 		}
 		return nil, err
 	}
+
 	g.failing.Store(false)
 	g.source = source
 	g.stamp = stamp
 	g.rejected = stamp
+
 	next.inheritLastUse(g.table.Load())
 	before := g.table.Swap(next)
 	for _, t := range before.tokens {
@@ -56,6 +60,7 @@ func (g *Authorizer) Load(source string) (changes []string, err error) {
 			g.revoked.Add(t.hash, t.name)
 		}
 	}
+
 	g.required.Store(Required(source, g.cfg.OIDC.Issuer))
 	return difference(before, next), nil
 }
@@ -69,10 +74,12 @@ func (g *Authorizer) Refresh() (changes []string, err error) {
 	g.mu.Lock()
 	source, stamp := g.source, g.stamp
 	g.mu.Unlock()
+
 	now := stampOf(source)
 	if now == stamp && !g.ReloadFailing() {
 		return nil, nil
 	}
+
 	changes, err = g.Load(source)
 	if err != nil {
 		g.mu.Lock()
@@ -94,6 +101,7 @@ func stampOf(source string) (s fileStamp) {
 	return s
 }
 
+// read loads the token table and its secrets from source. An empty source gives an empty table.
 func (g *Authorizer) read(source string) (*Table, error) {
 	if source == "" {
 		return &Table{}, nil
@@ -101,21 +109,22 @@ func (g *Authorizer) read(source string) (*Table, error) {
 	if err := CheckSource(source); err != nil {
 		return nil, err
 	}
-	var t *Table
+
 	text, err := g.readReference(source)
-	if err == nil {
-		t, err = ParseTable(text)
-	}
-	if err == nil {
-		err = g.readSecrets(t)
-	}
 	if err != nil {
+		return nil, fmt.Errorf("tokens from %s: %w", source, err)
+	}
+	t, err := ParseTable(text)
+	if err != nil {
+		return nil, fmt.Errorf("tokens from %s: %w", source, err)
+	}
+	if err := g.readSecrets(t); err != nil {
 		return nil, fmt.Errorf("tokens from %s: %w", source, err)
 	}
 	return t, nil
 }
 
-// readReference needs a valid reference.
+// readReference returns the content of the file or variable that source refers to. source must be a valid reference.
 func (g *Authorizer) readReference(source string) ([]byte, error) {
 	m := reference.FindStringSubmatch(source)
 	if m[1] == "file" {

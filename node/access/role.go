@@ -37,6 +37,7 @@ func parseRule(s string) (rule, error) {
 	source, isSource := strings.CutPrefix(option, "source=")
 	name, channel, scoped := strings.Cut(head, ":")
 	r := rule{role: Role(name), channel: channel, source: source}
+
 	switch {
 	case !slices.Contains(Roles, r.role):
 		return r, fmt.Errorf("%.64q: no such role, want one of %s", name, join(Roles))
@@ -59,7 +60,7 @@ func (r rule) matches(role Role, channel string) bool {
 	return r.role == role && matchPattern(r.channel, channel)
 }
 
-// A pattern is an exact text, or a prefix followed by *.
+// validPattern reports whether pattern is an exact text, or a prefix followed by *.
 func validPattern(pattern string) bool {
 	return !strings.Contains(strings.TrimSuffix(pattern, "*"), "*")
 }
@@ -106,6 +107,7 @@ func (n Need) String() string {
 	if len(n.Any)+len(n.Also) == 0 {
 		return "a valid credential"
 	}
+
 	s := strings.ReplaceAll(join(n.Any), ", ", " or ")
 	for _, r := range n.Also {
 		s += " and " + string(r)
@@ -134,6 +136,7 @@ func holds(allow, deny []rule, role Role, channel string) bool {
 		some := func(r rule) bool { return r.role == role }
 		return slices.ContainsFunc(allow, every) && !slices.ContainsFunc(deny, some)
 	}
+
 	if !role.perChannel() {
 		channel = ""
 	}
@@ -141,6 +144,7 @@ func holds(allow, deny []rule, role Role, channel string) bool {
 	if role == Viewer {
 		gives = append(gives, Operator, Admin)
 	}
+
 	if slices.ContainsFunc(deny, func(r rule) bool { return r.matches(role, channel) }) {
 		return false
 	}

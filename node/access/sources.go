@@ -21,11 +21,13 @@ func (g *Authorizer) Sources(a Actor, channel string) Sources {
 	if !g.Enabled() {
 		return Sources{}
 	}
+
 	out := Sources{restricted: true}
 	a, err := g.resolve(a)
 	if err != nil {
 		return out
 	}
+
 	for _, r := range a.rights.allow {
 		if !r.matches(Producer, channel) {
 			continue

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/goccy/go-yaml"
+
+	"penstock/internal/spec"
 )
 
 // maxEntries bounds a token file, because a credential is compared with every entry of its section.
@@ -67,7 +69,7 @@ var namePattern = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._@-]{0,62}$`)
 // ParseTable parses a token file. The error lists every invalid entry, and contains no hash and no token.
 func ParseTable(text []byte) (*Table, error) {
 	var f tokenFile
-	if err := yaml.UnmarshalWithOptions(text, &f, yaml.Strict()); err != nil {
+	if err := yaml.UnmarshalWithOptions(spec.TrimBOM(text), &f, yaml.Strict()); err != nil {
 		return nil, syntaxError(err)
 	}
 	switch n := len(f.Tokens) + len(f.OIDC) + len(f.Certificates); {
@@ -76,6 +78,7 @@ func ParseTable(text []byte) (*Table, error) {
 	case n > maxEntries:
 		return nil, fmt.Errorf("%d entries, want at most %d", n, maxEntries)
 	}
+
 	t := &Table{mappings: map[credential][]mapping{}}
 	return t, errors.Join(t.addTokens(f.Tokens), t.addMappings(oidcToken, f.OIDC), t.addMappings(certificate, f.Certificates))
 }
@@ -92,7 +95,8 @@ func syntaxError(err error) error {
 
 func (t *Table) addTokens(entries []Entry) error {
 	var errs []error
-	permanent, ids := map[string]bool{}, map[string]bool{} // permanent has the names with a token that never expires
+	permanent := map[string]bool{} // the names that have a token that never expires
+	ids := map[string]bool{}
 	for i, e := range entries {
 		token, err := parseToken(e)
 		switch {
@@ -108,6 +112,7 @@ func (t *Table) addTokens(entries []Entry) error {
 			errs = append(errs, fmt.Errorf("tokens[%d] (%.64q): %w", i, e.Name, err))
 			continue
 		}
+
 		if e.Expires == "" {
 			permanent[e.Name] = true
 		}
@@ -121,23 +126,26 @@ func parseToken(e Entry) (t token, err error) {
 	if !namePattern.MatchString(e.Name) {
 		return t, errors.New("name: want 1 to 63 of A-Z a-z 0-9 . _ @ - that start with a letter or digit")
 	}
-	if t.key = e.AccessKey; t.key != (AccessKey{}) {
+
+	t.key = e.AccessKey
+	if t.key != (AccessKey{}) {
 		t.id = keyPrefix + t.key.ID
-		err = t.key.check(e.Hash)
+		if err := t.key.check(e.Hash); err != nil {
+			return t, err
+		}
 	} else if t.hash, err = parseHash(e.Hash); err != nil {
-		err = fmt.Errorf("hash: %w", err)
-	}
-	if err != nil {
-		return t, err
+		return t, fmt.Errorf("hash: %w", err)
 	}
 	if len(e.Allow) == 0 {
 		return t, errors.New("allow: want at least one role")
 	}
+
 	t.name = e.Name
 	t.id = cmp.Or(t.id, hex.EncodeToString(t.hash[:sha256.Size/2]))
 	t.allow = e.Allow
 	t.deny = e.Deny
 	t.lastUsed = new(atomic.Int64)
+
 	if t.rights, err = parseRights(e.Allow, e.Deny, e.Quota); err != nil {
 		return t, err
 	}
@@ -156,6 +164,7 @@ func parseRights(allow, deny []string, quota Quota) (rights, error) {
 		}
 		out.allow = append(out.allow, r)
 	}
+
 	for _, s := range deny {
 		r, err := parseRule(s)
 		if err != nil {
@@ -166,6 +175,7 @@ func parseRights(allow, deny []string, quota Quota) (rights, error) {
 		}
 		out.deny = append(out.deny, r)
 	}
+
 	if quota.Events < 0 || quota.Bytes < 0 {
 		return out, errors.New("quota: want positive rates, or 0 for no limit")
 	}
@@ -177,6 +187,7 @@ func (t *Table) find(presented string) (found *token) {
 	if len(presented) < minToken || len(presented) > maxToken {
 		return nil
 	}
+
 	sum := sha256.Sum256([]byte(presented))
 	for i := range t.tokens {
 		if subtle.ConstantTimeCompare(t.tokens[i].hash[:], sum[:]) == 1 {
@@ -203,10 +214,11 @@ func (t *Table) rightsOf(a Actor) *rights {
 func (t *Table) byLabel() map[string]any {
 	out := map[string]any{}
 	for _, one := range t.tokens {
-		one.lastUsed = nil // a use is no change
+		one.lastUsed = nil // using a token does not count as a change
 		sameName, _ := out[one.name].([]token)
 		out[one.name] = append(sameName, one)
 	}
+
 	for via, list := range t.mappings {
 		for _, m := range list {
 			out[string(via)+":"+m.label()] = m

@@ -106,6 +106,9 @@ var mayDo = map[string]string{
 	"GET /v1/channels/{channel}":                              "viewer operator admin",
 	"GET /v1/ledgers":                                         "viewer operator admin",
 	"POST /v1/channels/{channel}/preview":                     "consumer",
+	"GET /v1/channels/{channel}/restore":                      "admin",
+	"POST /v1/channels/{channel}/restore":                     "", // admin and producer
+	"POST /v1/channels/{channel}/restore/events":              "", // admin and producer
 	"POST /v1/channels/compare":                               "admin",
 	"PUT /v1/channels/{channel}":                              "admin",
 	"DELETE /v1/channels/{channel}":                           "admin",
@@ -114,6 +117,11 @@ var mayDo = map[string]string{
 	"GET /v1/dlq":                                             "viewer operator admin",
 	"GET /v1/dlq/{id}":                                        "viewer operator admin",
 	"GET /v1/dlq/groups":                                      "viewer operator admin",
+	"POST /v1/channels/{channel}/cancel":                      "producer",
+	"GET /v1/channels/{channel}/delayed":                      "viewer operator admin",
+	"POST /v1/delayed/{id}/send":                              "operator",
+	"POST /v1/delayed/{id}/cancel":                            "operator",
+	"POST /v1/emitters/{channel}/{emitter}/delayed/cancel":    "operator",
 	"GET /v1/status":                                          "viewer operator admin",
 	"GET /v1/history":                                         "viewer operator admin",
 	"GET /v1/emitters":                                        "viewer operator admin",
@@ -149,6 +157,8 @@ var mayDo = map[string]string{
 	"POST /v1/cluster/snapshot":                               "admin",
 	"POST /v1/offsets/publish":                                "admin",
 	"POST /v1/cluster/backup":                                 "", // admin and consumer
+	"POST /v1/cluster/backup/start":                           "admin",
+	"POST /v1/cluster/confirm-time":                           "admin",
 	"PUT /v1/cluster/dedup":                                   "operator admin",
 	"GET /metrics":                                            "viewer operator admin",
 	"POST /v1/channels/{channel}/inbound":                     "everybody",
@@ -391,6 +401,7 @@ func TestSwitchesAcceptOnlyTheirOwnValues(t *testing.T) {
 	for path, status := range map[string]int{
 		"/v1/dlq/export?state=posion": 400, "/v1/dlq/export?state=poison&channel=": 200, "/v1/dlq?state=posion": 400, "/v1/dlq?state=&stale=0": 200,
 		"/v1/audit?order=newst": 400, "/v1/audit?open=on": 400, "/v1/audit?order=newest&open=1": 200,
+		"/v1/dlq?events=yes": 400, "/v1/channels/orders/events?accepted=yes": 400,
 	} {
 		require.Equal(t, status, s.call("GET", path, "", as).code, path)
 	}

@@ -25,16 +25,18 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/accesslog"
-	"penstock/internal/cores"
+	"penstock/internal/calendar"
+	"penstock/internal/limit/cores"
+	"penstock/internal/limit/semaphore"
 	"penstock/internal/pluginhost"
 	"penstock/internal/secret"
-	"penstock/internal/semaphore"
 	"penstock/internal/spec"
 	"penstock/node/access"
 	"penstock/node/audit"
 	"penstock/node/diagnose"
 	"penstock/node/dispatch/deadletter"
 	"penstock/node/dispatch/job"
+	"penstock/node/dispatch/pending"
 	"penstock/node/dispatch/queue"
 	"penstock/node/explain"
 	"penstock/node/ingest"
@@ -49,6 +51,7 @@ import (
 type Cluster interface {
 	Propose(ctx context.Context, command []byte) ([]byte, error)
 	ReadIndex(ctx context.Context) (uint64, error)
+
 	Now() time.Time
 	Status() cluster.Status
 	Leader() string
@@ -57,6 +60,7 @@ type Cluster interface {
 	Members() []cluster.Member
 	Outsiders() []cluster.Outsider
 	Lease() cluster.Lease
+
 	AddNonvoter(ctx context.Context, id string) error
 	Promote(ctx context.Context, id string) error
 	Demote(ctx context.Context, id string, force bool) error
@@ -90,24 +94,33 @@ type Deps struct {
 	AccessLog *accesslog.Log
 	Cluster   Cluster
 	Machine   *fsm.Machine
-	Ingest    *ingest.Service
-	Explain   *explain.Service
-	Search    *search.Service
-	Cores     *cores.Cores    // for CPU-heavy work
-	Reader    *logread.Reader // with the older entries of other members
-	Log       LogStats
-	Forecast  *retention.Forecast
-	Deadline  retention.Deadline // 0 for none
-	Ready     func() error
+
+	Ingest  *ingest.Service
+	Explain *explain.Service
+	Search  *search.Service
+	Cores   *cores.Cores // for CPU-heavy work
+
+	Reader   *logread.Reader // also reads older entries from other members
+	Log      LogStats
+	Forecast *retention.Forecast
+	Deadline retention.Deadline // 0 for none
+
+	Ready func() error
 	// Alive returns an error if only a restart can help this node.
-	Alive   func() error
-	Audit   Auditor
+	Alive func() error
+	Audit Auditor
+
 	Backups Backups
+	// WallClocks is cluster.Cluster.WallClocks.
+	WallClocks func() (calendar.Change, bool)
 	// BackupRecipients are the keys that downloaded backups are encrypted to, if any.
 	BackupRecipients encryption.Recipients
-	Sources          Sources
-	Offsets          OffsetsPublisher
-	Secrets          *secret.Store
+	// BackupDestination is the URL of backup.s3, or "" without a bucket.
+	BackupDestination string
+
+	Sources Sources
+	Offsets OffsetsPublisher
+	Secrets *secret.Store
 
 	Queues    *queue.Service
 	ServesSQS bool
@@ -116,15 +129,18 @@ type Deps struct {
 
 	Diagnosis   *diagnose.Service
 	DeadLetters *deadletter.Service
+	Pending     *pending.Service
 	Catalog     *deadletter.Catalog
 	Volume      *dlq.Volume
 	Jobs        *job.Service
 	Scan        time.Duration // the interval of scheduled replays
+
 	// CheckSettings rejects a valid spec that this node's settings do not allow.
 	CheckSettings func(*spec.Channel) error
 	// InDataDir reports whether an emitter writes its files into the data directory.
 	InDataDir func(spec.Emitter) bool
 	Plugins   *pluginhost.Host
+
 	// OpenMetrics serves /metrics without a token.
 	OpenMetrics bool
 	Gatherer    prometheus.Gatherer
@@ -153,8 +169,10 @@ func (a *API) Longest() time.Duration { return a.timeout() + maxTailWait + maxTa
 func New(timeout time.Duration, deps Deps) *API {
 	a := &API{
 		backend:   &backend{deps: deps, metrics: newMetrics(deps.Metrics, deps.Cores, deps.Machine)},
-		responses: rate.NewLimiter(5, 20), pages: newPageSlots(),
+		responses: rate.NewLimiter(5, 20),
+		pages:     newPageSlots(),
 	}
+
 	a.SetTimeout(timeout)
 	a.longest = a.Longest()
 	a.drain.init()

@@ -21,7 +21,13 @@ const (
 )
 
 func actionOf(r *http.Request, action, reason string, targets ...string) audit.Action {
-	return audit.Action{Actor: actorOf(r), Name: action, Reason: reason, RequestID: r.Header.Get(requestHeader), Targets: targets}
+	return audit.Action{
+		Actor:     actorOf(r),
+		Name:      action,
+		Reason:    reason,
+		RequestID: r.Header.Get(requestHeader),
+		Targets:   targets,
+	}
 }
 
 // pathTargets returns the channel, emitter or node that the path names.
@@ -30,6 +36,7 @@ func pathTargets(r *http.Request) []string {
 	if target == "" {
 		return nil
 	}
+
 	if name := cmp.Or(r.PathValue("emitter"), r.PathValue("source")); name != "" {
 		target += "/" + name
 	}
@@ -51,6 +58,7 @@ func (a *backend) audited(ctx context.Context, action audit.Action, detail strin
 	if err := action.CheckChanges(); err != nil {
 		return a.reject(ctx, action, badSpec(err.Error()))
 	}
+
 	err := a.deps.Audit.Do(ctx, action, func([16]byte) (string, string) {
 		prob = do()
 		return outcomeOf(prob, detail)
@@ -66,6 +74,7 @@ func outcomeOf(prob *problem, success string) (result, detail string) {
 	if prob == nil {
 		return fsm.AuditSuccess, success
 	}
+
 	why := prob.kind() + ": " + prob.Detail
 	if prob.Committed == "unknown" {
 		return fsm.AuditUnknown, why
@@ -88,34 +97,41 @@ func (a *backend) actionProblem(err error) *problem {
 	return prob
 }
 
-func (a clusterAPI) listAudit(r *http.Request) (none list[apitype.AuditPage], _ *problem) {
+func (a clusterAPI) listAudit(r *http.Request) (list[apitype.AuditPage], *problem) {
 	q, prob := auditQueryOf(r)
 	if prob != nil {
-		return none, prob
+		return list[apitype.AuditPage]{}, prob
 	}
+
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
+
 	if prob := a.fresh(ctx, r); prob != nil {
-		return none, prob
+		return list[apitype.AuditPage]{}, prob
 	}
 	if prob := waitForCore(ctx); prob != nil {
-		return none, prob
+		return list[apitype.AuditPage]{}, prob
 	}
-	page, records := apitype.AuditPage{Records: []apitype.AuditRecord{}}, a.deps.Machine.Audit(q)
+
+	records := a.deps.Machine.Audit(q)
+	page := apitype.AuditPage{Records: []apitype.AuditRecord{}}
 	switch {
-	case len(records) < q.Limit:
+	case len(records) < q.Limit: // the last page has no cursor
 	case q.Newest:
 		page.Before = records[q.Limit-1].Seq
 	default:
 		page.Next = records[q.Limit-1].Seq
 	}
-	return listOf(page, records, audit.RecordOf), nil
+
+	cal := a.deps.Machine.Calendar()
+	return listOf(page, records, func(r fsm.AuditRecord) apitype.AuditRecord { return audit.RecordOf(r, cal) }), nil
 }
 
 func auditQueryOf(r *http.Request) (fsm.AuditQuery, *problem) {
 	v := r.URL.Query()
 	q := fsm.AuditQuery{Newest: v.Get("order") == "newest", OpenOnly: isOn(r, "open"), Action: v.Get("action")}
 	q.Match = audit.Filter{Actor: v.Get("actor"), Target: v.Get("target"), Result: v.Get("result")}.Matches
+
 	var err error
 	if q.Before, err = strconv.ParseUint(cmp.Or(v.Get("before"), "0"), 10, 64); err != nil {
 		return q, badRequest(fmt.Sprintf("before %.64q: want the seq of a record", v.Get("before")))

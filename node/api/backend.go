@@ -31,7 +31,8 @@ func timeoutOf(r *http.Request, limit time.Duration) (time.Duration, error) {
 	if s == "" {
 		return limit, nil
 	}
-	d, err := time.ParseDuration(s)
+
+	d, err := apitype.ParseDuration(s)
 	if err != nil || d <= 0 {
 		return limit, fmt.Errorf("timeout %.64q: want a duration with a unit, such as 2s", s)
 	}
@@ -45,7 +46,7 @@ func (a *backend) requestContext(r *http.Request) (context.Context, context.Canc
 // changeContext returns the context for a write. It has the client's deadline but outlives the connection, so
 // neither a disconnect nor a drain interrupts a commit.
 func (a *backend) changeContext(r *http.Request) (context.Context, context.CancelFunc) {
-	timeout, _ := timeoutOf(r, a.timeout()) // accepted has validated it
+	timeout, _ := timeoutOf(r, a.timeout()) // already validated by the guard
 	return context.WithTimeout(context.WithoutCancel(r.Context()), timeout)
 }
 
@@ -81,6 +82,7 @@ func (a *backend) channelOfPath(ctx context.Context, r *http.Request) (fsm.Chann
 	if stale(r) {
 		return a.localChannel(name)
 	}
+
 	ch, prob := a.channel(ctx, name)
 	return ch, suggestStale(prob)
 }

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"penstock/client/apitype"
 	"penstock/node/storage/backup"
 	"penstock/node/storage/backup/archive"
+	"penstock/node/storage/backup/chain"
 )
 
 // Backups takes backups. See backup.Source.
@@ -30,16 +32,20 @@ func (a clusterAPI) backup(w http.ResponseWriter, r *http.Request) {
 		prob.write(w)
 		return
 	}
+
 	ctx, cancel := a.untilDrain(r.Context())
 	defer cancel(nil)
+
 	started := false
 	err := a.deps.Backups.Take(ctx, backup.Requested, func(ctx context.Context, h archive.Header, write func(io.Writer) error) error {
 		auditCtx, cancel := a.requestContext(r)
 		defer cancel()
+
 		detail := fmt.Sprintf("download started: index %d, state hash %s", h.Index, h.StateHash)
 		if prob = a.audited(auditCtx, action, detail, func() *problem { return nil }); prob != nil {
 			return errors.New(prob.Detail)
 		}
+
 		started = true
 		w.Header().Set("Content-Type", "application/octet-stream")
 		w.Header().Set("Content-Disposition", fmt.Sprintf("attachment; filename=%q", backup.FileName(h)+a.deps.BackupRecipients.Extension()))
@@ -47,15 +53,38 @@ func (a clusterAPI) backup(w http.ResponseWriter, r *http.Request) {
 		defer interruptWrites(ctx, w)()
 		return a.deps.BackupRecipients.Write(w, write)
 	})
+
 	switch {
 	case err == nil:
 	case started:
-		panic(http.ErrAbortHandler) // the client must see that the backup is incomplete
+		// Abort the connection, so that the client sees that the backup is incomplete.
+		panic(http.ErrAbortHandler)
 	case prob != nil:
 		prob.write(w)
 	default: // 503 makes the client try the next node
 		newProblem(http.StatusServiceUnavailable, apitype.KindNotReady, "cannot take a backup", err.Error()).notCommitted().write(w)
 	}
+}
+
+// startBackup requests a full backup to the bucket. It only writes an audit record, which the leader takes as the request.
+func (a clusterAPI) startBackup(r *http.Request, in body[apitype.ReasonRequest]) (apitype.BackupStarted, *problem) {
+	ctx, cancel := a.changeContext(r)
+	defer cancel()
+
+	req, prob := in.decode()
+	action := actionOf(r, chain.StartAction, req.Reason)
+	if prob := cmp.Or(prob, checkReason(req.Reason, maxActionReason)); prob != nil {
+		return apitype.BackupStarted{}, a.reject(ctx, action, prob)
+	}
+	if a.deps.BackupDestination == "" {
+		prob := newProblem(http.StatusConflict, apitype.KindConflict, "no backup started", "this node has no backup.s3.bucket")
+		return apitype.BackupStarted{}, a.reject(ctx, action, prob)
+	}
+
+	if prob := a.audited(ctx, action, "to "+a.deps.BackupDestination, func() *problem { return nil }); prob != nil {
+		return apitype.BackupStarted{}, prob
+	}
+	return apitype.BackupStarted{Destination: a.deps.BackupDestination}, nil
 }
 
 // untilDrain returns a context that ends when the node begins to stop.

@@ -40,15 +40,18 @@ func (c *caller) allowed() error { return c.auth.Allow(c.Actor, c.need, c.channe
 // stillAllowed checks again after a wait, during which the credential may have been revoked or have expired.
 func stillAllowed(ctx context.Context) error { return callerOf(ctx).allowed() }
 
-// authorize identifies the caller and checks the route's requirement. The returned context holds the caller, also
-// after an error, and the grant for other nodes.
+// authorize identifies the caller and checks the route's requirement. The returned context holds the caller even after an
+// error. On success it also holds the grant for calls to other nodes.
 func (a *API) authorize(q *http.Request, r route) (ctx context.Context, err error) {
 	c := &caller{auth: a.deps.Access, need: r.need, channel: r.channelOf(q)}
 	ctx = context.WithValue(q.Context(), callerKey{}, c)
-	if r.need.Public() { // a health check must not wait for the issuer
+
+	// A health check must not wait for the OIDC issuer.
+	if r.need.Public() {
 		c.Actor = c.auth.Recognize(q)
 		return ctx, nil
 	}
+
 	identify := c.auth.Identify
 	if r.takes == fromProducers {
 		identify = c.auth.IdentifyBasic
@@ -56,9 +59,11 @@ func (a *API) authorize(q *http.Request, r route) (ctx context.Context, err erro
 	if c.Actor, err = identify(q); err != nil {
 		return ctx, err
 	}
+
 	if err := c.allowed(); err != nil {
 		return ctx, err
 	}
+
 	grant, err := c.auth.Grant(c.Actor, c.need, c.channel)
 	return peer.WithGrant(ctx, grant), err
 }
@@ -68,7 +73,9 @@ func (r route) channelOf(q *http.Request) string {
 	if c := q.PathValue("channel"); c != "" {
 		return c
 	}
-	if len(r.need.Also) > 0 && slices.Contains(r.query, "channel") { // an export of dead letters, for one channel or for all
+
+	// An export of dead letters covers all channels, unless the query names one.
+	if len(r.need.Also) > 0 && slices.Contains(r.query, "channel") {
 		return q.URL.Query().Get("channel")
 	}
 	return ""
@@ -78,28 +85,39 @@ func (r route) channelOf(q *http.Request) string {
 // else could flood the trail.
 func (a *API) reject(w http.ResponseWriter, q *http.Request, r route, actor access.Actor, err error) {
 	closeUnread(w, q)
+
 	id := q.Header.Get(requestHeader)
 	a.deps.Logger.Debug("request rejected", "route", r.pattern, "actor", actor.Name, "request", id, "remote", q.RemoteAddr, "error", err)
+
 	switch {
 	case errors.Is(err, access.ErrForbidden):
 		if r.action != "" && actor.Known() {
-			a.deps.Audit.Reject(q.Context(), audit.Action{Actor: actor.Name, Name: r.action, RequestID: id, Targets: pathTargets(q)}, "forbidden")
+			a.deps.Audit.Reject(q.Context(), audit.Action{
+				Actor:     actor.Name,
+				Name:      r.action,
+				RequestID: id,
+				Targets:   pathTargets(q),
+			}, "forbidden")
 		}
 		notAllowed(err).write(w)
 	case errors.Is(err, access.ErrUnavailable):
-		newProblem(http.StatusServiceUnavailable, apitype.KindNotReady, titleUnverified, err.Error()).notCommitted().write(w)
+		newProblem(http.StatusServiceUnavailable, apitype.KindNotReady, "token not verified", err.Error()).dueTo(faultUnverified).notCommitted().write(w)
 	default:
 		w.Header().Set("WWW-Authenticate", `Bearer realm="penstock"`)
-		if r.takes == fromProducers && !browser.Sent(q) { // a browser would ask its user for a password
+
+		// Don't offer Basic authentication to a browser, which would ask its user for a password.
+		if r.takes == fromProducers && !browser.Sent(q) {
 			w.Header().Add("WWW-Authenticate", `Basic realm="penstock"`)
 		}
-		detail := "this route needs " + r.need.String() + ": send Authorization: Bearer TOKEN"
+
+		detail := "this route requires " + r.need.String() + ": send Authorization: Bearer TOKEN"
 		if q.Header.Get("Authorization") != "" {
 			detail = "this node does not know the token"
 		}
 		if reason, ok := strings.CutPrefix(err.Error(), access.ErrUnknown.Error()+": "); ok {
 			detail = reason
 		}
+
 		unauthorized(detail).write(w)
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/fsm/command"
-	"penstock/internal/filter"
+	"penstock/internal/expr"
 	"penstock/internal/spec"
 	"penstock/node/audit"
 )
@@ -27,8 +27,14 @@ const maxSpecBytes = 256 << 10
 
 func (a channelAPI) channelOf(c fsm.ChannelInfo) apitype.Channel {
 	return apitype.Channel{
-		Name: c.Name, Index: c.Index, Version: c.Version, Accepted: c.Accepted, Dedup: channelDedupOf(c), Spec: specJSON(c.Spec.Redacted()),
-		RetryWindows: a.retryWindows(&c.Spec), FilesInDataDir: a.filesInDataDir(&c.Spec),
+		Name:           c.Name,
+		Index:          c.Index,
+		Version:        c.Version,
+		Accepted:       c.Accepted,
+		Dedup:          channelDedupOf(c),
+		Spec:           specJSON(c.Spec.Redacted()),
+		RetryWindows:   a.retryWindows(&c.Spec),
+		FilesInDataDir: a.filesInDataDir(&c.Spec),
 	}
 }
 
@@ -37,16 +43,19 @@ func specJSON(c spec.Channel) json.RawMessage {
 	return text
 }
 
-func (a channelAPI) listChannels(r *http.Request) (none list[apitype.ChannelList], _ *problem) {
+func (a channelAPI) listChannels(r *http.Request) (list[apitype.ChannelList], *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
-	if r.URL.Query().Has("stale") { // by default the list is local, so that it works without a majority
+
+	// By default the list comes from local state, so that it works without a majority.
+	if r.URL.Query().Has("stale") {
 		if prob := a.fresh(ctx, r); prob != nil {
-			return none, prob
+			return list[apitype.ChannelList]{}, prob
 		}
 	}
+
 	if prob := waitForCore(ctx); prob != nil {
-		return none, prob
+		return list[apitype.ChannelList]{}, prob
 	}
 	return listOf(apitype.ChannelList{Channels: []apitype.Channel{}}, a.deps.Machine.Channels(), a.channelOf), nil
 }
@@ -54,10 +63,12 @@ func (a channelAPI) listChannels(r *http.Request) (none list[apitype.ChannelList
 func (a channelAPI) getChannel(r *http.Request) (apitype.Channel, *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
+
 	ch, prob := a.channelOfPath(ctx, r)
 	if prob != nil {
 		return apitype.Channel{}, prob
 	}
+
 	out := a.channelOf(ch)
 	out.Outage = outageOf(a.deps.Forecast, ch)
 	return out, nil
@@ -65,27 +76,32 @@ func (a channelAPI) getChannel(r *http.Request) (apitype.Channel, *problem) {
 
 type putResponse = either[apitype.Applied, apitype.ChannelPreview]
 
-func (a channelAPI) putChannel(r *http.Request, in body[spec.Channel]) (none putResponse, _ *problem) {
+func (a channelAPI) putChannel(r *http.Request, in body[spec.Channel]) (putResponse, *problem) {
 	text, prob := in.bytes()
 	if prob != nil {
-		return none, prob
+		return putResponse{}, prob
 	}
+
 	action, prob := channelAction(r, audit.ChannelPut)
 	if prob != nil {
-		return none, prob
+		return putResponse{}, prob
 	}
+
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
-	if prob := waitForCore(ctx); prob != nil { // validation compiles the schema
-		return none, prob
+
+	// Validation compiles the schema, which is CPU-heavy.
+	if prob := waitForCore(ctx); prob != nil {
+		return putResponse{}, prob
 	}
 	edit, err := channelSpec(r.PathValue("channel"), text)
-	if err == nil {
-		err = a.deps.CheckSettings(&edit)
-	}
 	if err != nil {
-		return none, a.rejectSpec(ctx, r, action, badSpec(err.Error()))
+		return putResponse{}, a.rejectSpec(ctx, r, action, badSpec(err.Error()))
 	}
+	if err := a.deps.CheckSettings(&edit); err != nil {
+		return putResponse{}, a.rejectSpec(ctx, r, action, badSpec(err.Error()))
+	}
+
 	return a.applySpec(ctx, r, action, &edit)
 }
 
@@ -98,57 +114,65 @@ func (a channelAPI) rejectSpec(ctx context.Context, r *http.Request, action audi
 }
 
 // applySpec makes a valid edit the channel's spec, or only describes the change in a dry run.
-func (a channelAPI) applySpec(ctx context.Context, r *http.Request, action audit.Action, edit *spec.Channel) (none putResponse, _ *problem) {
+func (a channelAPI) applySpec(ctx context.Context, r *http.Request, action audit.Action, edit *spec.Channel) (putResponse, *problem) {
 	if prob := a.readIndex(ctx); prob != nil {
-		return none, prob
+		return putResponse{}, prob
 	}
+
 	have, _ := a.deps.Machine.Channel(edit.Name)
 	full, err := edit.WithKept(&have.Spec)
 	want := &full
 	version, prob := ifMatch(r, have)
 	if prob != nil {
-		return none, a.mentionRetry(prob, want)
+		return putResponse{}, a.mentionRetry(prob, want)
 	}
 	if err != nil {
-		return none, a.rejectSpec(ctx, r, action, badSpec(err.Error()))
+		return putResponse{}, a.rejectSpec(ctx, r, action, badSpec(err.Error()))
 	}
 	if conflict := a.deps.Machine.QueueConflict(want); conflict != "" {
-		return none, a.rejectSpec(ctx, r, action, badSpec(conflict))
+		return putResponse{}, a.rejectSpec(ctx, r, action, badSpec(conflict))
 	}
+
+	// Pin the version, or the commit could bring back a kept value that somebody has just replaced.
 	if edit.KeepsValues() {
-		version = have.Version // or the commit could bring back a value that somebody has just replaced
+		version = have.Version
 	}
+
 	cmd := command.ChannelPut{Spec: want.Canonical(), Discard: discards(r), IfVersion: version}
 	if prob := a.requireEnabled(cmd, "channel not changed"); prob != nil {
-		return none, prob
+		return putResponse{}, prob
 	}
 	if prob := a.verifyPlugins(ctx, want); prob != nil {
-		return none, a.rejectSpec(ctx, r, action, prob)
+		return putResponse{}, a.rejectSpec(ctx, r, action, prob)
 	}
+
 	ch, same := a.deps.Machine.ChannelIs(want.Name, cmd.Spec)
 	var advice []string
 	if !same {
 		advice = a.changeWarnings(ctx, have, want, a.mayConsume(r, want.Name))
 	}
+
 	if isOn(r, "dry_run") {
 		preview := a.dryRun(have, edit, want, discards(r))
-		preview.Changed = !same // a new order of the emitters changes no field
+		preview.Changed = !same // reordering the emitters is a change, although no field differs
 		preview.Warnings = append(advice, a.warnings(ctx, want)...)
 		return putResponse{other: preview}, nil
 	}
+
 	result := command.ChannelResult{Index: ch.Index, Version: ch.Version}
 	if !same {
 		action.Changes = spec.AuditedChanges(specOf(have), want)
 		if result, prob = a.changeChannel(ctx, action, want, discards(r), cmd); prob != nil {
-			return none, prob
+			return putResponse{}, prob
 		}
 	}
+
 	out := a.changeResponse(want.Name, result)
 	out.Warnings = append(advice, a.warnings(ctx, want)...)
 	return putResponse{usual: &out}, nil
 }
 
-// specOf returns nil for a channel that does not exist.
+// specOf returns the channel's spec, or nil if the channel does not exist.
 func specOf(c fsm.ChannelInfo) *spec.Channel {
 	if c.Version == 0 {
 		return nil
@@ -174,7 +198,14 @@ func badSpec(detail string) *problem {
 // dryRun returns the changes that an edit would make, and the reason if it would be rejected. want is the edit with its
 // kept values.
 func (a channelAPI) dryRun(have fsm.ChannelInfo, edit, want *spec.Channel, discard bool) *apitype.ChannelPreview {
-	out := &apitype.ChannelPreview{Name: want.Name, Semantics: string(want.Semantics), DryRun: true, Index: have.Index, Version: have.Version}
+	out := &apitype.ChannelPreview{
+		Name:      want.Name,
+		Semantics: string(want.Semantics),
+		DryRun:    true,
+		Index:     have.Index,
+		Version:   have.Version,
+	}
+
 	if !discard {
 		out.Rejected = a.deliveriesAtRisk(have, want)
 	}
@@ -197,26 +228,35 @@ func (a channelAPI) deliveriesAtRisk(ch fsm.ChannelInfo, want *spec.Channel) str
 	return strings.Join(all, "; ")
 }
 
-func (a channelAPI) deleteChannel(r *http.Request) (none apitype.Applied, _ *problem) {
+func (a channelAPI) deleteChannel(r *http.Request) (apitype.Applied, *problem) {
 	action, prob := channelAction(r, audit.ChannelDelete)
 	if prob != nil {
-		return none, prob
+		return apitype.Applied{}, prob
 	}
+
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
+
 	ch, prob := a.latestChannel(ctx, r.PathValue("channel"))
 	if prob != nil {
-		return none, prob
+		return apitype.Applied{}, prob
 	}
 	version, prob := ifMatch(r, ch)
 	if prob != nil {
-		return none, prob
+		return apitype.Applied{}, prob
 	}
+
 	cmd := command.ChannelDelete{Name: ch.Name, Discard: discards(r)}
+	if ch.Restore.Placeholder {
+		// The next restore looks for the latest deletion in the audit trail, and must not find this one.
+		action.Name = actionRestoreCancel
+		version = ch.Version
+	}
 	if version != 0 {
 		cmd.IfIndex = ch.Index
 		cmd.IfVersion = version
 	}
+
 	result, prob := a.changeChannel(ctx, action, &spec.Channel{Name: ch.Name}, discards(r), cmd)
 	return a.changeResponse(ch.Name, result), prob
 }
@@ -230,6 +270,7 @@ func (a channelAPI) changeChannel(ctx context.Context, action audit.Action, want
 			detail = "discarded: " + lost
 		}
 	}
+
 	var result command.ChannelResult
 	prob := a.audited(ctx, action, detail, func() (prob *problem) {
 		if result, prob = commit[command.ChannelResult](ctx, a.backend, cmd); prob != nil {
@@ -240,7 +281,9 @@ func (a channelAPI) changeChannel(ctx context.Context, action audit.Action, want
 	if prob != nil {
 		return result, prob
 	}
-	_ = a.readIndex(ctx) // the change is committed even if this fails
+
+	// The change is committed even if catching up fails.
+	_ = a.readIndex(ctx)
 	a.deps.Ingest.ForgetDeleted()
 	return result, nil
 }
@@ -266,24 +309,28 @@ func channelProblem(r command.ChannelResult) *problem {
 	case command.Malformed:
 		return badSpec(r.Message)
 	case command.HasDeliveries:
-		return newProblem(http.StatusConflict, apitype.KindConflict, "channel not changed",
-			r.Message+"; set draining: true at an emitter to let it finish first").notCommitted()
+		return newProblem(http.StatusConflict, apitype.KindHasDeliveries, "channel not changed",
+			r.Message+"; set draining: true on an emitter to let it finish first").notCommitted()
 	default:
 		return newProblem(http.StatusConflict, apitype.KindConflict, "channel not changed", r.Message).notCommitted()
 	}
 }
 
-// channelSpec reads the spec of the channel that the path names. The spec may still have REDACTED.
+// channelSpec parses and validates the spec of the named channel. The result may still contain REDACTED placeholders.
 func channelSpec(name string, text []byte) (spec.Channel, error) {
 	c, err := spec.ParseNamedJSON(name, text)
-	if err == nil {
-		err = c.ValidateEdit()
+	if err != nil {
+		return c, err
 	}
-	if err == nil {
-		err = filter.Validate(&c)
+
+	if err := c.ValidateEdit(); err != nil {
+		return c, err
 	}
-	if err == nil && c.Name != name {
-		err = fmt.Errorf("name: the body says %.128q, the path %.128q", c.Name, name)
+	if err := expr.Validate(&c); err != nil {
+		return c, err
 	}
-	return c, err
+	if c.Name != name {
+		return c, fmt.Errorf("name: the body says %.128q, the path %.128q", c.Name, name)
+	}
+	return c, nil
 }

@@ -23,6 +23,7 @@ func tagApplied(w http.ResponseWriter, response putResponse) {
 	if c == nil {
 		return
 	}
+
 	w.Header().Set("ETag", apitype.ChannelETag(c.Index, c.Version))
 	if c.Changed && c.Version == 1 {
 		setJSONHeaders(w)
@@ -40,6 +41,7 @@ func ifMatch(r *http.Request, ch fsm.ChannelInfo) (version uint64, prob *problem
 	if ch.Version == 0 {
 		return 0, preconditionFailed("the channel does not exist")
 	}
+
 	current := apitype.ChannelETag(ch.Index, ch.Version)
 	for tag := range strings.SplitSeq(strings.Join(lines, ","), ",") {
 		if tag = strings.TrimSpace(tag); tag == current || tag == "*" {
@@ -62,14 +64,15 @@ func preconditionFailed(detail string) *problem {
 	return newProblem(http.StatusPreconditionFailed, apitype.KindPrecondition, "channel not changed", detail).notCommitted()
 }
 
-// changeWarnings lists the likely mistakes of a valid spec that differs from the stored one. They are about the spec
-// itself, so whoever applies it again has seen them.
+// changeWarnings lists the likely mistakes in a valid spec that differs from the stored one. They concern the spec itself,
+// so there is no need to repeat them when the same spec is applied again.
 func (a channelAPI) changeWarnings(ctx context.Context, have fsm.ChannelInfo, want *spec.Channel, consumer bool) []string {
 	out := a.deps.Diagnosis.TryFilters(ctx, have, want, consumer)
 	out = append(out, want.InboundWarnings()...)
 	out = append(out, want.TransformWarnings(a.queueNamed)...)
 	out = append(out, want.SchemeWarnings()...)
 	out = append(out, a.movedEvents(have, want)...)
+
 	for _, e := range want.Emitters {
 		if a.deps.InDataDir(e) && !e.Accepts(spec.WarningLocalFiles) {
 			out = append(out, fmt.Sprintf("emitter %s writes the only copy of its files into one node's data directory, so they are lost "+
@@ -86,16 +89,18 @@ func (a channelAPI) queueNamed(name string) *spec.Emitter {
 	return nil
 }
 
-// warnings lists what a valid spec needs and this node lacks. An unreadable secret is no error, because it may be
+// warnings lists what a valid spec needs and this node lacks. An unreadable secret is not an error, because it may be
 // installed later, or only on other nodes.
-func (a channelAPI) warnings(ctx context.Context, want *spec.Channel) (out []string) {
-	out = a.queueWarnings(want)
+func (a channelAPI) warnings(ctx context.Context, want *spec.Channel) []string {
+	out := a.queueWarnings(want)
 	if longest := a.deps.Deadline.LongestKeep(); a.deps.Deadline > 0 && want.Retention.Keep.Duration() > longest {
 		out = append(out, fmt.Sprintf("retention.keep is %s, but node %s has a wal.max_age of %s, so events may be deleted after %s; shorten keep, or raise wal.max_age on all nodes",
 			want.Retention.Keep, a.deps.NodeID, spec.Duration(a.deps.Deadline), spec.Duration(longest.Truncate(time.Second))))
 	}
-	ctx, cancel := context.WithTimeout(ctx, secretCheck)
+
+	ctx, cancel := context.WithTimeout(ctx, secretCheckTimeout)
 	defer cancel()
+
 	refs := secret.References(string(want.Canonical()))
 	slices.Sort(refs)
 	for _, ref := range slices.Compact(refs) {
@@ -111,13 +116,15 @@ func (a channelAPI) warnings(ctx context.Context, want *spec.Channel) (out []str
 	return out
 }
 
-// checkSigningKey returns an error if the channel signs or verifies with the secret ref, and its text is no key for that.
+// checkSigningKey returns an error if the channel signs or verifies with the secret ref, and text is not a valid key for
+// that scheme.
 func checkSigningKey(c *spec.Channel, ref, text string) error {
 	if c.Inbound != nil && slices.Contains(c.Inbound.Secrets, ref) {
 		if _, err := signature.Key(c.Inbound.Scheme, text); err != nil {
 			return err
 		}
 	}
+
 	for _, e := range c.Emitters {
 		if e.Webhook == nil || !slices.Contains(e.Webhook.Secrets, ref) {
 			continue
@@ -133,6 +140,7 @@ func (a channelAPI) queueWarnings(want *spec.Channel) (out []string) {
 	if want.HasQueue() && !a.deps.ServesSQS {
 		out = append(out, "node "+a.deps.NodeID+" has no node.sqs, so workers cannot reach a queue through it")
 	}
+
 	for _, e := range want.Emitters {
 		if e.Queue == nil || e.Queue.Redrive == "" {
 			continue
@@ -155,5 +163,5 @@ func (a channelAPI) filesInDataDir(c *spec.Channel) (emitters []string) {
 	return emitters
 }
 
-// secretCheck limits the time for reading a spec's secrets, so that a hanging file system cannot block a change.
-const secretCheck = time.Second
+// secretCheckTimeout limits the time for reading a spec's secrets, so that a hanging file system cannot block a change.
+const secretCheckTimeout = time.Second

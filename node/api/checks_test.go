@@ -15,6 +15,7 @@ import (
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
+	"penstock/internal/spec/schema"
 )
 
 const orderSchema = `{"type":"object","required":["id"],"properties":{"id":{"type":"string"},"n":{"type":"integer"}}}`
@@ -66,7 +67,7 @@ func TestABatchUnderAnOldSchemaIsCheckedAgain(t *testing.T) {
 	s.Put(c)
 	var got apitype.SendResult
 	s.call("POST", ordersPath+"?detail=1", `{"id":"x","n":1}`, "Content-Type: application/json").ok(&got)
-	doc, err := spec.DecodeJSON([]byte(`{"n":1}`))
+	doc, err := schema.DecodeJSON([]byte(`{"n":1}`))
 	require.NoError(t, err)
 	want, err := spec.DeriveID(doc, []string{"/n"})
 	require.NoError(t, err)
@@ -171,7 +172,7 @@ func TestADeadLetterNamesItsEventAndTheCauseOfPoison(t *testing.T) {
 	d := show(0, "all")
 	require.Equal(t, []string{"a", "/s"}, []string{d.EventID, d.EventSource})
 	require.Contains(t, d.Cause, "data: does not satisfy the channel's schema: at the top: 'SECRET' does not match pattern")
-	require.Equal(t, "data: does not satisfy the channel's spec; details require the role consumer", show(0, "viewer").Cause)
+	require.Equal(t, "data: does not satisfy the channel's spec; details require the consumer role", show(0, "viewer").Cause)
 	require.Equal(t, `type "x" is not among the channel's types`, show(1, "viewer").Cause)
 	d = show(2, "all")
 	require.Equal(t, "c", d.EventID)

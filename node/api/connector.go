@@ -5,14 +5,16 @@ import (
 	"net/http"
 
 	"penstock/client/apitype"
-	"penstock/internal/cores"
+	"penstock/internal/limit/cores"
 	"penstock/internal/spec"
 	"penstock/node/audit"
 )
 
 // verifyPlugins rejects a spec that its new or changed plugins cannot serve.
 func (a channelAPI) verifyPlugins(ctx context.Context, want *spec.Channel) *problem {
-	cores.Leave(ctx) // the plugins may be slow
+	// Release the core, because the plugins may be slow.
+	cores.Leave(ctx)
+
 	have, _ := a.deps.Machine.Channel(want.Name)
 	err := a.plugins.verify(ctx, &have.Spec, want)
 	switch {
@@ -31,12 +33,15 @@ func (a channelAPI) checkConnectors(r *http.Request, in body[spec.Channel]) (api
 	if prob != nil {
 		return apitype.ConnectorCheck{}, prob
 	}
+
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
+
 	channel, prob := a.specToCheck(ctx, r.PathValue("channel"), text)
 	if prob != nil {
 		return apitype.ConnectorCheck{}, prob
 	}
+
 	out := apitype.ConnectorCheck{Channel: channel.Name, Node: a.deps.NodeID}
 	action := actionOf(r, audit.ConnectorCheck, "", pathTargets(r)...)
 	action.Changes = channel.AuditedPlugins()
@@ -52,10 +57,12 @@ func (a channelAPI) specToCheck(ctx context.Context, name string, text []byte) (
 		ch, prob := a.latestChannel(ctx, name)
 		return ch.Spec, prob
 	}
+
 	if prob := waitForCore(ctx); prob != nil {
 		return spec.Channel{}, prob
 	}
 	defer cores.Leave(ctx) // the caller then waits for plugins
+
 	channel, err := channelSpec(name, text)
 	if err != nil {
 		return channel, badSpec(err.Error())

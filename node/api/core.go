@@ -7,8 +7,8 @@ import (
 	"net/http"
 
 	"penstock/client/apitype"
-	"penstock/internal/cores"
-	"penstock/internal/semaphore"
+	"penstock/internal/limit/cores"
+	"penstock/internal/limit/semaphore"
 )
 
 // offCore releases the request's core before it writes a response, because the client controls how long that
@@ -35,19 +35,20 @@ func (o *offCore) Write(p []byte) (int, error) {
 		var n int
 		var err error
 		part := p[written:min(len(p), written+responsePart)]
-		enough, busy := cores.Briefly(o.ctx, func() { n, err = o.ResponseWriter.Write(part) })
+		inTime, busyErr := cores.Briefly(o.ctx, func() { n, err = o.ResponseWriter.Write(part) })
 		written += n
-		if err = errors.Join(busy, err); err != nil {
+		if err = errors.Join(busyErr, err); err != nil {
 			return written, err
 		}
-		o.slow = !enough
+		o.slow = !inTime
 	}
+
 	cores.Leave(o.ctx)
 	n, err := o.ResponseWriter.Write(p[written:])
 	return written + n, err
 }
 
-// waitForCore must be called before CPU-heavy work.
+// waitForCore blocks until the request may use a CPU core. It must be called before CPU-heavy work.
 func waitForCore(ctx context.Context) *problem {
 	if err := cores.Step(ctx); err != nil {
 		return busy(err)
@@ -68,13 +69,15 @@ func (a *backend) buffered(next http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := a.requestContext(r)
 		defer cancel()
+
 		if prob := waitForCore(ctx); prob != nil {
 			prob.write(w)
 			return
 		}
-		kept := &bufferedBody{ResponseWriter: w}
-		next.ServeHTTP(kept, r)
-		_, _ = w.Write(kept.Bytes())
+
+		buf := &bufferedBody{ResponseWriter: w}
+		next.ServeHTTP(buf, r)
+		_, _ = w.Write(buf.Bytes())
 	}
 }
 

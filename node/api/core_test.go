@@ -13,7 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/cores"
+	"penstock/internal/limit/cores"
 	"penstock/internal/spec"
 )
 

@@ -7,111 +7,286 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 
 	"penstock/client/apitype"
+	"penstock/emit"
 	"penstock/fsm"
-	"penstock/internal/cores"
+	"penstock/internal/humanize"
 	"penstock/internal/spec"
-	"penstock/internal/words"
-	"penstock/node/dispatch/deadletter"
+	"penstock/node/audit"
+	"penstock/node/dispatch/pending"
 )
 
-// listDelayed lists the pending events of a channel that are not due, the next one first.
-func (a deadLetterAPI) listDelayed(ctx context.Context, r *http.Request) (none list[apitype.DeadLetterPage], _ *problem) {
-	after, limit, prob := delayedQueryOf(r)
-	if prob == nil {
-		prob = a.fresh(ctx, r)
+// The audited actions of operators on delayed events.
+const (
+	actionSendDelayed   = "delayed.send"
+	actionCancelDelayed = "delayed.cancel"
+)
+
+// delayedAPI lets operators list, send and cancel the events that are not due. cancel.go has the route for producers.
+type delayedAPI struct{ *backend }
+
+// list returns one page of a channel's delayed events, in the order in which they are due.
+func (a delayedAPI) list(r *http.Request) (apitype.DelayedPage, *problem) {
+	ctx, cancel := a.requestContext(r)
+	defer cancel()
+
+	query := r.URL.Query()
+	selection, badSelector := a.selectionOf(apitype.DelayedSelector{
+		Type:  query.Get("type"),
+		Since: query.Get("since"),
+		Until: query.Get("until"),
+	})
+	after, badCursor := listCursorOf(query.Get("after"))
+	limit, badLimit := numberOf(r, "limit", pending.MaxPage, 1, pending.MaxPage)
+	if prob := cmp.Or(badSelector, badCursor, badLimit); prob != nil {
+		return apitype.DelayedPage{}, prob
 	}
+
+	ch, prob := a.latestChannel(ctx, r.PathValue("channel"))
 	if prob != nil {
-		return none, prob
+		return apitype.DelayedPage{}, prob
 	}
-	ch, prob := a.localChannel(r.URL.Query().Get("channel"))
-	if prob != nil {
-		return none, prob
-	}
-	var emitters []fsm.EmitterInfo
-	for _, declared := range ch.Spec.Emitters {
-		e, ok := a.deps.Machine.EmitterNamed(ch.Index, declared.Name)
-		if ok && cmp.Or(r.URL.Query().Get("emitter"), e.Emitter) == e.Emitter {
-			emitters = append(emitters, e)
+	emitters := a.emittersOf(ch)
+	if name := query.Get("emitter"); name != "" {
+		e, prob := a.localEmitter(ch.Name, name)
+		if prob != nil {
+			return apitype.DelayedPage{}, prob
 		}
+		emitters = []fsm.EmitterInfo{e}
 	}
-	cores.Leave(ctx) // an owner may be this node
-	page, more, err := a.deps.DeadLetters.DelayedPage(ctx, emitters, after, limit)
-	if errors.Is(err, deadletter.ErrNotRunning) {
-		return none, newProblem(http.StatusConflict, apitype.KindConflict, "emitter does not run",
+
+	page, err := a.deps.Pending.List(ctx, emitters, selection, after, limit)
+	if errors.Is(err, pending.ErrPaused) {
+		return apitype.DelayedPage{}, newProblem(http.StatusConflict, apitype.KindConflict, "emitter is paused",
 			err.Error()+"; resume it, name another emitter, or look up one event with penstock explain")
 	}
 	if err != nil {
-		return none, newProblem(http.StatusServiceUnavailable, apitype.KindOverloaded, "no response from the owner", err.Error())
+		return apitype.DelayedPage{}, ownerProblem(err.Error())
 	}
-	letters, out := make([]fsm.DeadLetter, len(page)), make([]apitype.DeadLetter, len(page))
-	for i, d := range page {
-		letters[i] = d.DeadLetter
-		out[i] = delayedOf(d)
-	}
-	if isOn(r, "events") {
-		a.nameEvents(ctx, letters, out, namedBytes)
-	}
-	response := apitype.DeadLetterPage{DeadLetters: []apitype.DeadLetter{}, Truncated: more}
-	if more {
-		last := page[len(page)-1].Cursor()
-		response.Next = fmt.Sprintf("%d.%d.%d", last.Due, last.EmitterIndex, last.Seq)
-	}
-	return listOf(response, out, itself), nil
+	return a.delayedPageOf(ch, page), nil
 }
 
-func delayedQueryOf(r *http.Request) (after deadletter.DelayedCursor, limit int, prob *problem) {
-	v := r.URL.Query()
-	if v.Get("channel") == "" {
-		return after, 0, badRequest("state delayed: needs a channel")
-	}
-	for _, name := range []string{"type", "error", "fingerprint", "since", "until", "order"} {
-		if v.Get(name) != "" {
-			return after, 0, badRequest(name + ": not supported for the state delayed")
+// emittersOf returns the emitters of a channel from this node's state.
+func (a *backend) emittersOf(ch fsm.ChannelInfo) []fsm.EmitterInfo {
+	var all []fsm.EmitterInfo
+	for _, declared := range ch.Spec.Emitters {
+		if e, ok := a.deps.Machine.EmitterNamed(ch.Index, declared.Name); ok {
+			all = append(all, e)
 		}
 	}
-	if text := v.Get("after"); text != "" {
-		if n, err := fmt.Sscanf(text, "%d.%d.%d", &after.Due, &after.EmitterIndex, &after.Seq); n != 3 || err != nil {
-			return after, 0, badRequest(fmt.Sprintf("after %.64q: want the value of next from the previous page", text))
+	return all
+}
+
+// selectionOf checks a selector by the rules for dead letters.
+func (a delayedAPI) selectionOf(in apitype.DelayedSelector) (pending.Selection, *problem) {
+	s, prob := a.parseSelector(apitype.Selector{Type: in.Type, Since: in.Since, Until: in.Until})
+	return pending.Selection{Type: s.Job.Type, Since: s.Job.Since, Until: s.Job.Until}, prob
+}
+
+const listCursorFormat = "%d.%d.%d"
+
+func listCursorOf(text string) (pending.Cursor, *problem) {
+	var c pending.Cursor
+	if text == "" {
+		return c, nil
+	}
+	if _, err := fmt.Sscanf(text, listCursorFormat, &c.Due, &c.EmitterIndex, &c.Seq); err != nil {
+		return c, badRequest(fmt.Sprintf("after %.64q: want the value of next from the previous page", text))
+	}
+	return c, nil
+}
+
+func (a delayedAPI) delayedPageOf(ch fsm.ChannelInfo, page pending.Page) apitype.DelayedPage {
+	out := apitype.DelayedPage{Events: []apitype.DelayedEvent{}}
+	if next := page.Next; next != nil {
+		out.Next = fmt.Sprintf(listCursorFormat, next.Due, next.EmitterIndex, next.Seq)
+	}
+
+	calendar := a.deps.Machine.Calendar()
+	for _, d := range page.Events {
+		out.Events = append(out.Events, apitype.DelayedEvent{
+			ID:          d.ID.String(),
+			Channel:     ch.Name,
+			Emitter:     d.Emitter,
+			Position:    apitype.Position(d.Position),
+			AcceptedAt:  calendar.Time(d.Accepted),
+			DueAt:       calendar.Time(d.Due),
+			EventID:     d.EventID,
+			EventSource: d.EventSource,
+			EventType:   d.EventType,
+		})
+	}
+	return out
+}
+
+// delayedTarget is the event that an operator's request names in its path.
+type delayedTarget struct {
+	emitter fsm.EmitterInfo
+	seq     uint64
+	action  audit.Action
+}
+
+// targetOf checks a request for one delayed event. It audits a rejection.
+func (a delayedAPI) targetOf(ctx context.Context, r *http.Request, in body[apitype.ReasonRequest], actionName string) (*delayedTarget, *problem) {
+	req, prob := in.decode()
+	action := actionOf(r, actionName, req.Reason, pathTargets(r)...)
+	if prob = cmp.Or(prob, checkReason(req.Reason, maxReason)); prob != nil {
+		return nil, a.reject(ctx, action, prob)
+	}
+	if prob := a.readIndex(ctx); prob != nil {
+		return nil, prob
+	}
+
+	id, wellFormed := pending.ParseID(r.PathValue("id"))
+	e, exists := a.deps.Machine.Emitter(id.Ref)
+	if !wellFormed || !exists || id.Seq <= e.StartSeq || id.Seq >= e.NextSeq {
+		return nil, a.reject(ctx, action, newProblem(http.StatusNotFound, apitype.KindNotFound, "no such delayed event",
+			fmt.Sprintf("%.64q is not the id of a delayed event; penstock delayed list prints the ids", r.PathValue("id"))).notCommitted())
+	}
+	return &delayedTarget{emitter: e, seq: id.Seq, action: action}, nil
+}
+
+// send ends the delay of one event, and waits for its first attempt.
+func (a delayedAPI) send(r *http.Request, in body[apitype.ReasonRequest]) (apitype.ActionStatus, *problem) {
+	timeout, _ := timeoutOf(r, maxReplayWait) // The guard has validated it.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), timeout)
+	defer cancel()
+
+	target, prob := a.targetOf(ctx, r, in, actionSendDelayed)
+	if prob != nil {
+		return apitype.ActionStatus{}, prob
+	}
+
+	var status emit.ReplayStatus
+	err := a.deps.Audit.Do(ctx, target.action, func([16]byte) (result, detail string) {
+		status = a.deps.Pending.Send(ctx, &target.emitter, target.seq)
+		detail = strings.TrimSuffix(string(status.State)+": "+status.Detail, ": ")
+
+		switch status.State {
+		case emit.ReplayDelivered, emit.ReplayResolved:
+			return fsm.AuditSuccess, detail
+		case emit.ReplayUnknown:
+			return fsm.AuditUnknown, detail
+		}
+		return fsm.AuditFailure, detail
+	})
+	if err != nil {
+		return apitype.ActionStatus{}, a.actionProblem(err)
+	}
+	return apitype.ActionStatus{ID: r.PathValue("id"), Status: string(status.State), Detail: status.Detail}, nil
+}
+
+func missingCancelReason() *problem {
+	return badRequest("reason: is required, because a cancellation discards events").notCommitted()
+}
+
+// cancelOne cancels one event by its id.
+func (a delayedAPI) cancelOne(r *http.Request, in body[apitype.ReasonRequest]) (apitype.Cancellation, *problem) {
+	ctx, cancel := a.changeContext(r)
+	defer cancel()
+
+	target, prob := a.targetOf(ctx, r, in, actionCancelDelayed)
+	if prob != nil {
+		return apitype.Cancellation{}, prob
+	}
+	if strings.TrimSpace(target.action.Reason) == "" {
+		return apitype.Cancellation{}, a.reject(ctx, target.action, missingCancelReason())
+	}
+
+	out := apitype.Cancellation{Emitter: target.emitter.Emitter}
+	prob = a.auditedCancel(ctx, target.action, func() (string, error) {
+		result, err := a.deps.Pending.Cancel(ctx, &target.emitter, target.seq)
+		out.Status = cancelStatusOf(result)
+		return out.Status, err
+	})
+	return out, prob
+}
+
+// stepCursorFormat holds the first and the last sequence number that a bulk cancellation has yet to examine.
+const stepCursorFormat = "%d-%d"
+
+// cancelSelected takes one step in cancelling an emitter's selected events.
+func (a delayedAPI) cancelSelected(r *http.Request, in body[apitype.CancelSelectedRequest]) (apitype.CancelSelectedResult, *problem) {
+	ctx, cancel := a.changeContext(r)
+	defer cancel()
+
+	req, prob := in.decode()
+	step, invalid := a.stepOf(req)
+	e, action, prob := a.emitterOfReason(ctx, r, req.Reason, cmp.Or(prob, invalid), actionCancelDelayed)
+	if prob != nil {
+		return apitype.CancelSelectedResult{}, prob
+	}
+	if req.Cursor == "" || step.Last >= e.NextSeq {
+		step.Last = e.NextSeq - 1
+	}
+
+	var result pending.BulkResult
+	takeStep := func() (detail string, err error) {
+		result, err = a.deps.Pending.CancelSelected(ctx, &e, step)
+		return fmt.Sprintf("%s cancelled (%s)", humanize.Count(result.Cancelled, "event"), selectorText(req.DelayedSelector)), err
+	}
+	if req.DryRun {
+		if _, err := takeStep(); err != nil {
+			prob = ownerProblem(err.Error()).notCommitted()
+		}
+	} else {
+		prob = a.auditedCancel(ctx, action, takeStep)
+	}
+
+	out := apitype.CancelSelectedResult{
+		Cancelled: result.Cancelled,
+		TooLate:   result.TooLate,
+		Start:     fmt.Sprintf(stepCursorFormat, 0, step.Last),
+	}
+	if result.Next <= step.Last {
+		out.Next = fmt.Sprintf(stepCursorFormat, result.Next, step.Last)
+	}
+	return out, prob
+}
+
+// stepOf checks the request for a step.
+func (a delayedAPI) stepOf(req apitype.CancelSelectedRequest) (pending.Bulk, *problem) {
+	if strings.TrimSpace(req.Reason) == "" && !req.DryRun {
+		return pending.Bulk{}, missingCancelReason()
+	}
+	selection, prob := a.selectionOf(req.DelayedSelector)
+	if prob != nil {
+		return pending.Bulk{}, prob
+	}
+
+	step := pending.Bulk{Selection: selection, DryRun: req.DryRun}
+	if req.Cursor == "" {
+		return step, nil
+	}
+	if _, err := fmt.Sscanf(req.Cursor, stepCursorFormat, &step.First, &step.Last); err != nil {
+		return step, badRequest(fmt.Sprintf("cursor %.64q: want the value of next or start from an earlier step", req.Cursor)).notCommitted()
+	}
+	return step, nil
+}
+
+// selectorText describes a selector for the audit trail.
+func selectorText(s apitype.DelayedSelector) string {
+	var parts []string
+	for _, field := range [][2]string{{"type", s.Type}, {"since", s.Since}, {"until", s.Until}} {
+		if field[1] != "" {
+			parts = append(parts, field[0]+" "+field[1])
 		}
 	}
-	limit, prob = numberOf(r, "limit", maxDeadLetters, 1, maxDeadLetters)
-	return after, limit, prob
+	return cmp.Or(strings.Join(parts, ", "), "all")
 }
 
-func delayedOf(d deadletter.Delayed) apitype.DeadLetter {
-	return apitype.DeadLetter{
-		ID: d.ID, Channel: d.Channel, Emitter: d.Emitter, Position: apitype.Position(d.Position), State: d.State,
-		Owner: d.Owner, Epoch: d.Epoch, DueAt: apitype.Timestamp(d.Due),
-	}
-}
-
-// lookUpDelayed returns nil unless the id is that of a delayed event.
-func (a deadLetterAPI) lookUpDelayed(ctx context.Context, id string) *apitype.DeadLetter {
-	ref, seq, ok := fsm.ParseDelayedID(id)
-	if !ok {
-		return nil
-	}
-	d, ok := a.deps.DeadLetters.FindDelayed(ctx, ref, seq)
-	if !ok {
-		return nil
-	}
-	out := []apitype.DeadLetter{delayedOf(d)}
-	a.nameEvents(ctx, []fsm.DeadLetter{d.DeadLetter}, out, namedBytes)
-	return &out[0]
-}
-
-// movedEvents warns of each emitter whose pending events get other times.
+// movedEvents returns a warning for each emitter whose pending events would be rescheduled by the new spec.
 func (a channelAPI) movedEvents(have fsm.ChannelInfo, want *spec.Channel) (warnings []string) {
 	for _, e := range want.Emitters {
 		i := slices.IndexFunc(have.Spec.Emitters, func(old spec.Emitter) bool { return old.Name == e.Name })
-		if i < 0 || have.Spec.Emitters[i].Delay == e.Delay && have.Spec.Emitters[i].DeliverAt == e.DeliverAt {
+		if i < 0 || (have.Spec.Emitters[i].Delay == e.Delay && have.Spec.Emitters[i].DeliverAt == e.DeliverAt) {
 			continue
 		}
 		if info, _ := a.deps.Machine.EmitterNamed(have.Index, e.Name); info.Pending > 0 {
 			warnings = append(warnings, fmt.Sprintf("emitter %s: the change of delay or deliver_at also moves the events that wait, up to %s; "+
-				"those whose new time has passed are sent at once", e.Name, words.Number(info.Pending)))
+				"those whose new time has passed are sent at once", e.Name, humanize.Number(info.Pending)))
 		}
 	}
 	return warnings

@@ -50,6 +50,7 @@ func (d *drainState) enter() bool {
 	if d.mu.closing {
 		return false
 	}
+
 	d.mu.active++
 	return true
 }
@@ -67,6 +68,7 @@ func (d *drainState) leave() {
 func (d *drainState) reading(rc *http.ResponseController, deadline time.Time) (done func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	d.mu.bodies[rc] = struct{}{}
 	d.setDeadline(rc, deadline)
 	return func() {
@@ -97,6 +99,7 @@ func (d *drainState) begin() {
 	if d.mu.closing {
 		return
 	}
+
 	d.mu.closing = true
 	d.start()
 	if d.mu.active == 0 {
@@ -130,7 +133,7 @@ func (d *drainState) handlerEnds() {
 	}
 }
 
-// quiet is closed when no handler runs.
+// quiet returns a channel that is closed when no handler is running.
 func (d *drainState) quiet() <-chan struct{} {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -139,6 +142,7 @@ func (d *drainState) quiet() <-chan struct{} {
 		close(closed)
 		return closed
 	}
+
 	if d.mu.quiet == nil {
 		d.mu.quiet = make(chan struct{})
 	}
@@ -156,16 +160,25 @@ func (a *API) accepted(h http.HandlerFunc) http.HandlerFunc {
 			return
 		}
 		defer a.drain.leave()
+
 		timeout, err := timeoutOf(r, a.timeout())
 		if err != nil {
 			badRequest(err.Error()).notCommitted().write(w)
 			return
 		}
+
 		if hasBody(r) {
-			body := &pacedBody{ReadCloser: r.Body, drain: &a.drain, rc: http.NewResponseController(w), begun: time.Now(), within: timeout}
+			body := &pacedBody{
+				ReadCloser: r.Body,
+				drain:      &a.drain,
+				rc:         http.NewResponseController(w),
+				begun:      time.Now(),
+				timeout:    timeout,
+			}
 			defer a.drain.reading(body.rc, body.deadline())()
 			r.Body = body
 		}
+
 		h(w, r)
 	}
 }
@@ -177,22 +190,26 @@ const minUploadRate = 16 << 10
 // therefore holds its admission for less time than an honest one.
 type pacedBody struct {
 	io.ReadCloser
-	drain  *drainState
-	rc     *http.ResponseController
-	begun  time.Time
-	within time.Duration
-	n, at  int64 // bytes read so far, and when the deadline was last set
+	drain   *drainState
+	rc      *http.ResponseController
+	begun   time.Time
+	timeout time.Duration
+
+	bytesRead  int64
+	extendedAt int64 // the value of bytesRead when the deadline was last set
 }
 
 func (b *pacedBody) deadline() time.Time {
-	return b.begun.Add(min(b.within, b.within/2+time.Duration(b.n)*time.Second/minUploadRate))
+	earned := time.Duration(b.bytesRead) * time.Second / minUploadRate
+	return b.begun.Add(min(b.timeout, b.timeout/2+earned))
 }
 
 func (b *pacedBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
-	b.n += int64(n)
-	if b.n-b.at >= minUploadRate/8 && err == nil {
-		b.at = b.n
+	b.bytesRead += int64(n)
+
+	if b.bytesRead-b.extendedAt >= minUploadRate/8 && err == nil {
+		b.extendedAt = b.bytesRead
 		b.drain.extend(b.rc, b.deadline())
 	}
 	return n, err

@@ -196,7 +196,7 @@ func TestSlowBodyGetsAnEarlierDeadline(t *testing.T) {
 	var d drainState
 	d.init()
 	r := bytes.NewReader(make([]byte, 400<<10))
-	b := &pacedBody{ReadCloser: io.NopCloser(r), drain: &d, rc: http.NewResponseController(rc), begun: time.Now(), within: 10 * time.Second}
+	b := &pacedBody{ReadCloser: io.NopCloser(r), drain: &d, rc: http.NewResponseController(rc), begun: time.Now(), timeout: 10 * time.Second}
 	require.Equal(t, 5*time.Second, b.deadline().Sub(b.begun))
 	for range 16 {
 		_, err := b.Read(make([]byte, 1<<10))

@@ -21,36 +21,45 @@ func (a statusAPI) emitterOfAction(ctx context.Context, r *http.Request, in body
 	return a.emitterOfReason(ctx, r, req.Reason, prob, actionName)
 }
 
-// emitterOfReason is emitterOfAction for a body that the caller has decoded. invalid is the problem of that, if any.
-func (a statusAPI) emitterOfReason(ctx context.Context, r *http.Request, reason string, invalid *problem, actionName string) (e fsm.EmitterInfo, action audit.Action, prob *problem) {
-	action = actionOf(r, actionName, reason, pathTargets(r)...)
-	if prob = cmp.Or(invalid, checkReason(reason, maxReason)); prob == nil {
-		if prob := a.readIndex(ctx); prob != nil {
-			return e, action, prob
-		}
-		e, prob = a.localEmitter(r.PathValue("channel"), r.PathValue("emitter"))
+// emitterOfReason is like emitterOfAction, for a body that the caller has already decoded. invalid is the problem that the
+// caller found in the body, if any.
+func (a *backend) emitterOfReason(ctx context.Context, r *http.Request, reason string, invalid *problem, actionName string) (fsm.EmitterInfo, audit.Action, *problem) {
+	action := actionOf(r, actionName, reason, pathTargets(r)...)
+	if prob := cmp.Or(invalid, checkReason(reason, maxReason)); prob != nil {
+		return fsm.EmitterInfo{}, action, a.reject(ctx, action, prob)
 	}
+
+	if prob := a.readIndex(ctx); prob != nil {
+		return fsm.EmitterInfo{}, action, prob
+	}
+	e, prob := a.localEmitter(r.PathValue("channel"), r.PathValue("emitter"))
 	if prob != nil {
 		return e, action, a.reject(ctx, action, prob)
 	}
 	return e, action, nil
 }
 
-func (a statusAPI) retry(r *http.Request, in body[apitype.ReasonRequest]) (out apitype.Retried, _ *problem) {
+func (a statusAPI) retry(r *http.Request, in body[apitype.ReasonRequest]) (apitype.Retried, *problem) {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
+
+	var out apitype.Retried
 	e, action, prob := a.emitterOfAction(ctx, r, in, "emitter.retry")
-	switch {
-	case prob != nil:
+	if prob != nil {
 		return out, prob
+	}
+
+	switch {
 	case e.Paused:
 		return out, a.reject(ctx, action, newProblem(http.StatusConflict, apitype.KindConflict, "not retried", "the emitter is paused; resume it").notCommitted())
 	case e.Owner == "":
 		return out, ownerProblem("the emitter has no owner now").notCommitted()
 	}
+
 	prob = a.audited(ctx, action, "", func() *problem {
 		var err error
-		if out, err = a.deps.Diagnosis.Retry(ctx, e); err != nil {
+		defer a.deps.Diagnosis.Refresh()
+		if out, err = a.deps.Pending.Retry(ctx, e); err != nil {
 			return ownerProblem(err.Error())
 		}
 		return nil
@@ -63,22 +72,27 @@ func ownerProblem(detail string) *problem {
 	return newProblem(http.StatusServiceUnavailable, apitype.KindNotReady, "no response from the emitter's owner", detail)
 }
 
-func (a statusAPI) test(r *http.Request, in body[apitype.EmitterTestRequest]) (out apitype.EmitterTest, _ *problem) {
-	timeout, _ := timeoutOf(r, maxReplayWait) // accepted has validated it
+// test handles a request to test an emitter, and audits the outcome. It continues even if the client disconnects.
+func (a statusAPI) test(r *http.Request, in body[apitype.EmitterTestRequest]) (apitype.EmitterTest, *problem) {
+	timeout, _ := timeoutOf(r, maxReplayWait) // already validated by the guard
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), timeout)
 	defer cancel()
+
 	req, prob := in.decode()
 	if prob == nil && req.Sample != nil {
 		prob = a.checkTestSample(r, req.Sample)
 	}
 	e, action, prob := a.emitterOfReason(ctx, r, req.Reason, prob, "emitter.test")
 	if prob != nil {
-		return out, prob
+		return apitype.EmitterTest{}, prob
 	}
+
+	var out apitype.EmitterTest
 	err := a.deps.Audit.Do(ctx, action, func([16]byte) (result, detail string) {
 		if out, prob = a.try(ctx, e, req.Sample, a.mayConsume(r, e.Channel)); prob != nil {
 			return fsm.AuditUnknown, prob.Detail
 		}
+
 		detail = strings.TrimSpace(out.Detail + " " + out.EventID)
 		if !out.OK {
 			return fsm.AuditFailure, detail
@@ -106,7 +120,8 @@ func (a statusAPI) try(ctx context.Context, e fsm.EmitterInfo, sample *apitype.S
 	if e.Spec.Plugin != nil {
 		return a.checkPlugin(ctx, e, consumer), nil
 	}
-	out, err := a.deps.Diagnosis.Test(ctx, e, sample, consumer)
+
+	out, err := a.deps.Pending.Test(ctx, e, sample, consumer)
 	if err != nil {
 		return out, ownerProblem(err.Error())
 	}
@@ -118,16 +133,21 @@ func (a statusAPI) try(ctx context.Context, e fsm.EmitterInfo, sample *apitype.S
 func (a statusAPI) checkPlugin(ctx context.Context, e fsm.EmitterInfo, consumer bool) apitype.EmitterTest {
 	ch, _ := a.deps.Machine.ChannelByIndex(e.ChannelIndex)
 	ch.Spec.Emitters = []spec.Emitter{e.Spec}
+
 	began := time.Now()
 	steps := slices.DeleteFunc(a.plugins.check(ctx, &ch.Spec), func(s apitype.CheckStep) bool { return s.Path != "emitters["+e.Emitter+"]" })
+
 	var failed []string
 	for _, s := range steps {
 		if !s.OK {
 			failed = append(failed, s.Subject+": "+s.Detail)
 		}
 	}
+
 	out := apitype.EmitterTest{
-		OK: len(failed) == 0, Node: a.deps.NodeID, Took: apitype.Duration(time.Since(began).Round(time.Millisecond)),
+		OK:     len(failed) == 0,
+		Node:   a.deps.NodeID,
+		Took:   apitype.Duration(time.Since(began).Round(time.Millisecond)),
 		Detail: fmt.Sprintf("%d of %d steps of the connector's check passed", len(steps)-len(failed), len(steps)),
 	}
 	if consumer {

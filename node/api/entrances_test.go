@@ -105,28 +105,47 @@ func TestEveryEntranceCountsARejectionTheSame(t *testing.T) {
 		want    counts
 	}{
 		"wrong source": {
-			at: producers, rights: `allow: ["producer:* source=erp/*"]`, data: three, says: "may only use", want: counts{"rejected": 3},
+			at:     producers,
+			rights: `allow: ["producer:* source=erp/*"]`,
+			data:   three,
+			says:   "may only use",
+			want:   counts{"rejected": 3},
 		},
 		"wrong source, which uses up the quota": {
-			at: producers, rights: `allow: ["producer:* source=erp/*"], quota: {events: 1}`,
+			at:     producers,
+			rights: `allow: ["producer:* source=erp/*"], quota: {events: 1}`,
 			before: func(s *surface, send entrance) { require.ErrorContains(s.t, send(s, three), "may only use") },
-			data:   three, says: "over its quota", want: counts{"rejected": 3 + 1},
+			data:   three,
+			says:   "over its quota",
+			want:   counts{"rejected": 3 + 1},
 		},
 		"quota": {
-			at: producers, rights: `allow: ["producer:*"], quota: {events: 1}`,
+			at:     producers,
+			rights: `allow: ["producer:*"], quota: {events: 1}`,
 			before: func(s *surface, send entrance) { require.NoError(s.t, send(s, three)) },
-			data:   three, says: "over its quota", want: counts{"accepted": 3, "rejected": 1},
+			data:   three,
+			says:   "over its quota",
+			want:   counts{"accepted": 3, "rejected": 1},
 		},
 		"schema": {
-			at: producers, channel: func(c *spec.Channel) { c.Schema = spec.RawJSON(`{"type":"integer"}`) },
-			data: three, says: "integer", want: counts{"rejected": 3},
+			at:      producers,
+			channel: func(c *spec.Channel) { c.Schema = spec.RawJSON(`{"type":"integer"}`) },
+			data:    three,
+			says:    "integer",
+			want:    counts{"rejected": 3},
 		},
 		"size": {
-			at: producers, data: []string{strings.Repeat("x", 1<<20)}, says: "1048576", want: counts{"rejected": 1},
+			at:   producers,
+			data: []string{strings.Repeat("x", 1<<20)},
+			says: "1048576",
+			want: counts{"rejected": 1},
 		},
 		"unknown channel": {
-			at: producers, before: func(s *surface, _ entrance) { deleteChannel(s) },
-			data: three, says: "there is no", want: counts{"rejected": 1},
+			at:     producers,
+			before: func(s *surface, _ entrance) { deleteChannel(s) },
+			data:   three,
+			says:   "there is no",
+			want:   counts{"rejected": 1},
 		},
 		"too many requests": {
 			at: producers,
@@ -135,17 +154,27 @@ func TestEveryEntranceCountsARejectionTheSame(t *testing.T) {
 					s.occupy(fmt.Sprint("other ", i), 0)
 				}
 			},
-			data: three, says: "limits.in_flight", want: counts{"rejected": 1},
+			data: three,
+			says: "limits.in_flight",
+			want: counts{"rejected": 1},
 		},
 		"too many bytes": {
-			at: producers, before: func(s *surface, _ entrance) { s.occupy("other", s.api.deps.Ingest.Config().InFlightBytes) },
-			data: []string{"a"}, says: "limits.in_flight_bytes", want: counts{"rejected": 1},
+			at:     producers,
+			before: func(s *surface, _ entrance) { s.occupy("other", s.api.deps.Ingest.Config().InFlightBytes) },
+			data:   []string{"a"},
+			says:   "limits.in_flight_bytes",
+			want:   counts{"rejected": 1},
 		},
 		"full log": {
-			at: all, log: fullLog{&testbed.MemLog{}}, data: three, says: "wal.max_bytes", want: counts{"rejected": 3},
+			at:   all,
+			log:  fullLog{&testbed.MemLog{}},
+			data: three,
+			says: "wal.max_bytes",
+			want: counts{"rejected": 3},
 		},
 		"backlog": {
-			at: all, channel: func(c *spec.Channel) { c.Retention.MaxUnresolved = 1 << 20 },
+			at:      all,
+			channel: func(c *spec.Channel) { c.Retention.MaxUnresolved = 1 << 20 },
 			before: func(s *surface, _ entrance) {
 				for _, id := range three {
 					e := testbed.Event(id)
@@ -153,25 +182,39 @@ func TestEveryEntranceCountsARejectionTheSame(t *testing.T) {
 					s.Commit(s.RequestOf("orders", e))
 				}
 			},
-			data: three, says: "retention.max_unresolved", want: counts{"rejected": 3},
+			data: three,
+			says: "retention.max_unresolved",
+			want: counts{"rejected": 3},
 		},
 		"channel deleted during the request": {
 			at: all,
 			before: func(s *surface, _ entrance) {
 				s.BeforePropose = func(context.Context, []byte) error { deleteChannel(s); return nil }
 			},
-			data: three, says: "deleted during the request", want: counts{"rejected": 3},
+			data: three,
+			says: "deleted during the request",
+			want: counts{"rejected": 3},
 		},
 		"no leader": {
-			at: all, before: func(s *surface, _ entrance) { s.failProposals(cluster.NotCommitted, cluster.ReasonNoLeader) },
-			data: three, says: "503", want: counts{"rejected": 3},
+			at:     all,
+			before: func(s *surface, _ entrance) { s.failProposals(cluster.NotCommitted, cluster.ReasonNoLeader) },
+			data:   three,
+			says:   "503",
+			want:   counts{"rejected": 3},
 		},
 		"an unknown outcome is no rejection": {
-			at: all, before: func(s *surface, _ entrance) { s.failProposals(cluster.Unknown, cluster.ReasonNoLeader) },
-			data: three, says: "may or may not be committed", want: counts{"unknown": 3},
+			at:     all,
+			before: func(s *surface, _ entrance) { s.failProposals(cluster.Unknown, cluster.ReasonNoLeader) },
+			data:   three,
+			says:   "may or may not be committed",
+			want:   counts{"unknown": 3},
 		},
 		"a caller without the role is not counted": {
-			at: producers, rights: `allow: ["producer:bills"]`, data: three, says: "403", want: counts{},
+			at:     producers,
+			rights: `allow: ["producer:bills"]`,
+			data:   three,
+			says:   "403",
+			want:   counts{},
 		},
 	} {
 		for _, at := range c.at {

@@ -69,10 +69,10 @@ func TestACarriedEventHasItsPositionAndADeletedOneIsGone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		at := carriedOrders(s, []string{"a", "b", ""}, 1, 3)
-		s.api.deps.Explain = explain.New(s.Machine, s.api.deps.Reader, s.api.deps.DeadLetters, time.Now)
+		s.api.deps.Explain = explain.New(s.Machine, s.api.deps.Reader, s.api.deps.Pending, s.api.deps.DeadLetters, time.Now)
 		require.Equal(t, command.OK, s.Report(s.Own(s.Emitter("orders", "out"), "n1"), failed(3, s.Now(), delivery.ClassTransient)))
 		got := s.eventAt(at[1])
-		require.Equal(t, []any{"made", "pending", 503}, []any{got.ID, got.Deliveries[0].State, got.Deliveries[0].LastStatus})
+		require.Equal(t, []any{"made", "pending", 503}, []any{got.ID, got.Deliveries[0].State, got.Deliveries[0].LastAttempt().Status})
 		require.Zero(t, s.eventAt(at[0]).Deliveries[0].Attempts)
 		require.Equal(t, at[1].Index+1, s.get(fmt.Sprint(ordersPath, "/", at[0].Index+1)).problem(410, "gone").First)
 	})

@@ -11,56 +11,70 @@ import (
 	"penstock/client/apitype"
 	"penstock/event"
 	"penstock/fsm"
+	"penstock/internal/calendar"
 	"penstock/node/explain"
 	"penstock/node/storage/logread"
 )
 
 // explain finds the events with an id.
-func (a channelAPI) explain(r *http.Request) (none list[apitype.Explained], _ *problem) {
+func (a channelAPI) explain(r *http.Request) (list[apitype.Explained], *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
+
 	id := r.PathValue("id")
 	if id == "" {
-		return none, badRequest("the id of the event is missing")
+		return list[apitype.Explained]{}, badRequest("the id of the event is missing")
 	}
+
 	query := r.URL.Query()
-	until, err := stampIn(query, "until", a.deps.Cluster.Now())
+	cal := a.deps.Machine.Calendar()
+	until, err := stampIn(query, "until", a.deps.Cluster.Now(), cal)
 	if err != nil {
-		return none, badRequest(err.Error())
+		return list[apitype.Explained]{}, badRequest(err.Error())
 	}
-	q := explain.Query{ID: id, Source: query.Get("source"), Until: until, MayConsume: func(channel string) bool { return a.mayConsume(r, channel) }}
+	q := explain.Query{
+		ID:         id,
+		Source:     query.Get("source"),
+		Until:      until,
+		MayConsume: func(channel string) bool { return a.mayConsume(r, channel) },
+	}
+
 	if prob := a.fresh(ctx, r); prob != nil {
-		return none, prob
+		return list[apitype.Explained]{}, prob
 	}
 	if name := query.Get("channel"); name != "" {
 		ch, prob := a.localChannel(name)
 		if prob != nil {
-			return none, prob
+			return list[apitype.Explained]{}, prob
 		}
 		q.ChannelIndex = ch.Index
 	}
+
 	if prob := waitForCore(ctx); prob != nil {
-		return none, prob
+		return list[apitype.Explained]{}, prob
 	}
+
 	out, err := a.deps.Explain.Event(ctx, q)
 	if stopped, ok := errors.AsType[*explain.NotReachedError](err); ok {
-		return none, notReached(id, apitype.Timestamp(stopped.Stamp))
+		return list[apitype.Explained]{}, notReached(id, cal.Timestamp(stopped.Stamp))
 	}
 	if missing, ok := errors.AsType[*explain.NotFoundError](err); ok {
-		return none, noSuchEvent(q, query.Get("channel"), missing.Stamp)
+		return list[apitype.Explained]{}, noSuchEvent(q, query.Get("channel"), missing.Stamp, cal)
 	}
 	switch {
 	case errors.Is(err, explain.ErrUnfinished):
-		return none, newProblem(http.StatusServiceUnavailable, apitype.KindOverloaded, "scan not finished", err.Error())
+		return list[apitype.Explained]{}, newProblem(http.StatusServiceUnavailable, apitype.KindOverloaded, "scan not finished", err.Error())
 	case err != nil:
-		return none, readProblem(err)
+		return list[apitype.Explained]{}, readProblem(err)
 	}
+
 	a.deps.Diagnosis.AddAttempts(ctx, out.Events...)
 	return listOf(apitype.Explained{Events: []apitype.ExplainedEvent{}, Incomplete: out.Incomplete}, out.Events, itself), nil
 }
 
-// noSuchEvent is the response to a complete search. It names what has narrowed the search, because the event may be elsewhere.
-func noSuchEvent(q explain.Query, channel string, reached int64) *problem {
+// noSuchEvent is the problem for a search that completed without a match. It names the filters that narrowed the search,
+// because the event may be elsewhere.
+func noSuchEvent(q explain.Query, channel string, reached int64, cal calendar.Calendar) *problem {
 	events := "no readable event"
 	if channel != "" {
 		events += fmt.Sprintf(" in channel %q", channel)
@@ -69,55 +83,62 @@ func noSuchEvent(q explain.Query, channel string, reached int64) *problem {
 		events += fmt.Sprintf(" from source %.128q", q.Source)
 	}
 	if q.Until != 0 {
-		events += " up to " + time.Unix(0, q.Until).UTC().Format(time.RFC3339)
+		events += " up to " + cal.Time(q.Until).Format(time.RFC3339)
 	}
+
 	reach := "the search covered the whole history"
 	if reached != 0 {
-		reach = "the search went back to " + time.Unix(0, reached).UTC().Format(time.RFC3339) + ", where the history ends"
+		reach = "the search went back to " + cal.Time(reached).Format(time.RFC3339) + ", where the history ends"
 	}
+
 	return newProblem(http.StatusNotFound, apitype.KindNotFound, "no such event",
 		fmt.Sprintf("%s has the id or webhook-id %.128q; %s (events sent with Idempotency-Key K have the ids K/0, K/1, …)", events, q.ID, reach))
 }
 
-// notReached is the response to a scan that has stopped at a time.
+// notReached is the problem for a scan that stopped at the given time, before the end of the history.
 func notReached(id, at string) *problem {
 	prob := newProblem(http.StatusNotFound, apitype.KindNotFound, "event not found", fmt.Sprintf(
 		"the search for the id or webhook-id %.128q went back to %s, and the history may be longer; to look further, set until to that time or an earlier one, "+
-			"and set channel if you know it (--until and --channel on the command line)", id, at))
+			"and set channel if you know it (on the command line, --until and the first argument)", id, at))
 	prob.SearchedBackTo = at
 	return prob
 }
 
 // eventAt explains the event at a position. Its scan for outcomes is short by default, because a person waits for it.
-func (a channelAPI) eventAt(r *http.Request) (none apitype.Event, _ *problem) {
+func (a channelAPI) eventAt(r *http.Request) (apitype.Event, *problem) {
 	p, err := event.ParsePosition(r.PathValue("position"))
 	if err != nil {
-		return none, badRequest(fmt.Sprintf("position %.64q: want INDEX.ORD, such as 1207.0", r.PathValue("position")))
+		return apitype.Event{}, badRequest(fmt.Sprintf("position %.64q: want INDEX.ORD, such as 1207.0", r.PathValue("position")))
 	}
+
 	q := explain.Query{MayConsume: func(channel string) bool { return a.mayConsume(r, channel) }}
 	scan := cmp.Or(r.URL.Query().Get("scan"), "200ms")
-	if q.Scan, err = time.ParseDuration(scan); err != nil || q.Scan <= 0 {
-		return none, badRequest(fmt.Sprintf("scan %.64q: want a duration with a unit, such as 5s", scan))
+	if q.Scan, err = apitype.ParseDuration(scan); err != nil || q.Scan <= 0 {
+		return apitype.Event{}, badRequest(fmt.Sprintf("scan %.64q: want a duration with a unit, such as 5s", scan))
 	}
+
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
+
 	if prob := a.fresh(ctx, r); prob != nil {
-		return none, prob
+		return apitype.Event{}, prob
 	}
 	ch, prob := a.localChannel(r.PathValue("channel"))
 	if prob != nil {
-		return none, prob
+		return apitype.Event{}, prob
 	}
+
 	if prob := waitForCore(ctx); prob != nil {
-		return none, prob
+		return apitype.Event{}, prob
 	}
 	out, err := a.deps.Explain.EventAt(ctx, ch, p, q)
 	switch {
 	case !a.channelExists(ch.Index):
-		return none, deleted()
+		return apitype.Event{}, deleted()
 	case err != nil:
-		return none, positionProblem(ch, p, err)
+		return apitype.Event{}, positionProblem(ch, p, err)
 	}
+
 	a.deps.Diagnosis.AddAttempts(ctx, out.ExplainedEvent)
 	return out, nil
 }

@@ -14,6 +14,7 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/calendar"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/node/internal/testbed"
@@ -78,7 +79,7 @@ func TestExplainShowsDeadLettersAndPoison(t *testing.T) {
 	d := s.delivery("a")
 	require.Equal(t, "dead", d.State)
 	require.Equal(t, fsm.DeadLetterID(em.EmitterRef, event.Position{Index: r.Index}), d.DeadLetterID)
-	require.Equal(t, 410, d.LastStatus)
+	require.Equal(t, 410, d.LastAttempt().Status)
 	require.Contains(t, d.Next, "n1 replays it on schedule (0 of 5 done)")
 	require.Equal(t, "poison", s.delivery("b").State)
 	require.Contains(t, s.delivery("b").Next, "penstock dlq replay --force "+s.delivery("b").DeadLetterID)
@@ -143,11 +144,11 @@ func TestExplainSaysWhyNothingHappens(t *testing.T) {
 	var l apitype.Ledger
 	s.get("/v1/channels/orders/ledger").ok(&l)
 	require.True(t, l.Emitters[0].Paused)
-	require.Equal(t, "auth", d.LastClass, "earlier attempts are still shown")
+	require.Equal(t, "auth", d.LastAttempt().Result, "earlier attempts are still shown")
 	require.Empty(t, d.NextAttempt)
 	s.Own(s.Emitter("orders", "billing"), "")
 	d = s.delivery("a")
-	require.Equal(t, "it waits for the emitter to be given an owner", d.Next)
+	require.Equal(t, "it is waiting for the emitter to be assigned to a node", d.Next)
 	require.EqualValues(t, 1, d.Attempts)
 }
 
@@ -209,7 +210,7 @@ func TestAScanEndsEarlyAndSaysHowToGoOn(t *testing.T) {
 }
 
 func TestAStuckBatchHasNoEmptyInstant(t *testing.T) {
-	b, err := json.Marshal(deadLetterOf(fsm.DeadLetter{State: fsm.StateParked}))
+	b, err := json.Marshal(deadLetterOf(fsm.FailedDelivery{State: fsm.StateParked}, calendar.Calendar{}))
 	require.NoError(t, err)
 	require.NotContains(t, string(b), "dead_lettered_at")
 }

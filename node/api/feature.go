@@ -17,12 +17,14 @@ func (b *backend) requireEnabled(c command.Command, title string) *problem {
 	if err == nil {
 		return nil
 	}
+
 	var behind []string
 	for _, m := range b.deps.Cluster.Members() {
 		if m.FeatureLimit() < fsm.FeatureLevel {
 			behind = append(behind, m.ID)
 		}
 	}
+
 	detail := fmt.Sprintf("%v; it rises once all members are upgraded and running without cluster.max_feature_level", err)
 	if len(behind) > 0 {
 		detail += " (waiting for " + strings.Join(behind, ", ") + ")"

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"penstock/client/apitype"
-	"penstock/internal/cores"
-	"penstock/internal/unauthenticated"
+	"penstock/internal/limit/cores"
+	"penstock/internal/limit/unauthenticated"
 )
 
 // guard wraps a handler with the checks of its route: caller, query and size, in this order. It reads no body
@@ -22,34 +22,43 @@ func (a *API) guard(r route) http.Handler {
 	if r.change {
 		handle = a.accepted(handle)
 	}
+
 	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		ctx, err := a.authorize(q, r)
 		caller := callerOf(ctx)
 		defer a.noteRejection(w, q, r, caller)
-		if caller.Known() || err == nil && !r.need.Public() { // a node without tokens trusts every caller
+
+		// A node without tokens trusts every caller.
+		if caller.Known() || (err == nil && !r.need.Public()) {
 			unauthenticated.MarkAuthenticated(ctx)
 		}
 		if err != nil {
 			a.reject(w, q, r, caller.Actor, err)
 			return
 		}
+
 		if err := r.checkQuery(q.URL.RawQuery); err != nil {
 			closeUnread(w, q)
 			badRequest(err.Error()).notCommitted().write(w)
 			return
 		}
-		if r.body == 0 && hasBody(q) && !endsAtOnce(w, q) { // the body would be ignored silently
+
+		// Reject a body that would otherwise be ignored silently.
+		if r.body == 0 && hasBody(q) && !hasEmptyChunkedBody(w, q) {
 			closeUnread(w, q)
 			badRequest("this route takes no body: its parameters are in the path and the query").notCommitted().write(w)
 			return
 		}
+
 		if r.stream {
 			w = &streamWriter{ResponseWriter: w, rc: http.NewResponseController(w), still: caller.allowed}
 		}
+
 		// The handler computes on a reserved core, and releases it before it writes.
 		ctx = cores.Begin(ctx, a.deps.Cores, caller.Name)
 		defer cores.Leave(ctx)
 		w = &offCore{ResponseWriter: w, ctx: ctx}
+
 		// Replace the body only in a copy: the server inspects the original to see if the client is still sending.
 		q = q.WithContext(ctx)
 		a.bound(w, q, r)
@@ -60,8 +69,8 @@ func (a *API) guard(r route) http.Handler {
 // emptyBodyWait is how long the node waits for the end of a chunked body on a route that takes none.
 const emptyBodyWait = 250 * time.Millisecond
 
-// endsAtOnce reports whether the request has a chunked body without bytes, as some clients and proxies send.
-func endsAtOnce(w http.ResponseWriter, q *http.Request) bool {
+// hasEmptyChunkedBody reports whether the request has a chunked body without bytes, as some clients and proxies send.
+func hasEmptyChunkedBody(w http.ResponseWriter, q *http.Request) bool {
 	rc := http.NewResponseController(w)
 	if q.ContentLength > 0 || rc.SetReadDeadline(time.Now().Add(emptyBodyWait)) != nil {
 		return false
@@ -69,6 +78,7 @@ func endsAtOnce(w http.ResponseWriter, q *http.Request) bool {
 	if n, err := q.Body.Read(make([]byte, 1)); n > 0 || !errors.Is(err, io.EOF) {
 		return false
 	}
+
 	q.ContentLength = 0
 	return rc.SetReadDeadline(time.Time{}) == nil
 }
@@ -84,11 +94,21 @@ var (
 	onOff = []string{"1", "0", "true", "false"}
 	// choices lists the values of enumerated parameters.
 	choices = map[string][]string{
-		"all_nodes": onOff, "detail": onOff, "discard": onOff, "dry_run": onOff, "force": onOff, "open": onOff, "stale": onOff,
-		"last":     {"15m", "1h", "24h", "7d", ""},
-		"delivery": append(apitype.SearchStates(), ""),
-		"order":    {"newest", "oldest", ""}, "state": {"dead", "poison", "parked", "retrying", "delayed", ""},
-		"result": {"success", "failure", "rejected", "timeout", "unknown", ""},
+		"accepted":    onOff,
+		"all_nodes":   onOff,
+		"detail":      onOff,
+		"discard":     onOff,
+		"dry_run":     onOff,
+		"events":      onOff,
+		"force":       onOff,
+		"only_failed": onOff,
+		"open":        onOff,
+		"stale":       onOff,
+		"last":        {"15m", "1h", "24h", "7d", ""},
+		"delivery":    append(apitype.SearchStates(), ""),
+		"order":       {"newest", "oldest", ""},
+		"state":       {"dead", "poison", "parked", "retrying", ""},
+		"result":      {"success", "failure", "rejected", "timeout", "unknown", ""},
 	}
 )
 
@@ -111,10 +131,12 @@ func (r route) checkQuery(raw string) error {
 	if r.query == nil || raw == "" {
 		return nil
 	}
+
 	values, err := url.ParseQuery(raw)
 	if err != nil {
 		return fmt.Errorf("query: %w", err)
 	}
+
 	var unknown []string
 	for name, list := range values {
 		choice, fixed := choices[name]
@@ -130,6 +152,7 @@ func (r route) checkQuery(raw string) error {
 	if len(unknown) == 0 {
 		return nil
 	}
+
 	slices.Sort(unknown)
 	known := "none"
 	if len(r.query) > 0 {
@@ -141,14 +164,16 @@ func (r route) checkQuery(raw string) error {
 // bound limits the size of the body, and the time to read it on routes that change nothing. It extends the
 // server's write deadline if a reload has raised the limits.
 func (a *API) bound(w http.ResponseWriter, q *http.Request, r route) {
-	if now := a.Longest(); now > a.longest {
-		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(now))
+	if longest := a.Longest(); longest > a.longest {
+		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(longest))
 	}
-	most := r.body
-	if most == eventsBody {
-		most = int64(a.deps.Ingest.Limits().BodyBytes) + maxWireExtra
+
+	maxBytes := r.body
+	if maxBytes == eventsBody {
+		maxBytes = int64(a.deps.Ingest.Limits().BodyBytes) + maxWireExtra
 	}
-	q.Body = http.MaxBytesReader(w, q.Body, most)
+	q.Body = http.MaxBytesReader(w, q.Body, maxBytes)
+
 	if !r.change && hasBody(q) {
 		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(a.timeout()))
 	}

@@ -26,20 +26,24 @@ func jsonOf[T any]() content { return content{json: reflect.TypeFor[T]()} }
 
 func media(types ...string) content { return content{media: types} }
 
-// typed adapts a function that returns its response. If it returns a problem, the response is ignored. Otherwise each of
-// before may set headers and the status.
+// typed adapts a function that returns its response. If the function returns a problem, the response is ignored. Otherwise
+// the before hooks may set headers and the status before the response is written.
 func typed[Out any](handle func(*http.Request) (Out, *problem), before ...func(http.ResponseWriter, Out)) handler {
-	return handler{response: jsonOf[Out](), serve: func(w http.ResponseWriter, r *http.Request) {
-		response, prob := handle(r)
-		if prob != nil {
-			prob.write(w)
-			return
-		}
-		for _, f := range before {
-			f(w, response)
-		}
-		writeJSON(w, response)
-	}}
+	return handler{
+		response: jsonOf[Out](),
+		serve: func(w http.ResponseWriter, r *http.Request) {
+			response, prob := handle(r)
+			if prob != nil {
+				prob.write(w)
+				return
+			}
+
+			for _, f := range before {
+				f(w, response)
+			}
+			writeJSON(w, response)
+		},
+	}
 }
 
 // typedBody is typed for a route whose request has a JSON body.
@@ -61,12 +65,14 @@ func (b body[T]) bytes() ([]byte, *problem) {
 	return text, nil
 }
 
-// decode is strict. An empty body gives the zero value. After a problem, v has the fields that could be read.
+// decode parses the body as strict JSON. An empty body gives the zero value. After a problem, v has the fields that could
+// be read.
 func (b body[T]) decode() (v T, prob *problem) {
 	text, prob := b.bytes()
 	if prob != nil {
 		return v, prob
 	}
+
 	if err := strictjson.Decode(text, &v); err != nil {
 		prob = badRequest("invalid request body: " + err.Error()).notCommitted()
 		if e, ok := errors.AsType[*strictjson.Error](err); ok {
@@ -88,6 +94,7 @@ func (e either[A, B]) MarshalJSON() ([]byte, error) {
 	if e.usual != nil {
 		set = e.usual
 	}
+
 	var text bytes.Buffer
 	err := newEncoder(&text).Encode(set)
 	return text.Bytes(), err

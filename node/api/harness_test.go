@@ -22,8 +22,10 @@ import (
 	"penstock/dlq"
 	"penstock/emit"
 	"penstock/event"
+	"penstock/fsm"
 	"penstock/internal/accesslog"
-	"penstock/internal/cores"
+	"penstock/internal/delivery"
+	"penstock/internal/limit/cores"
 	"penstock/internal/secret"
 	"penstock/internal/spec"
 	"penstock/internal/testkit/bubble"
@@ -34,6 +36,7 @@ import (
 	"penstock/node/dispatch/deadletter"
 	"penstock/node/dispatch/job"
 	"penstock/node/dispatch/owner"
+	"penstock/node/dispatch/pending"
 	"penstock/node/dispatch/routing"
 	"penstock/node/explain"
 	"penstock/node/history"
@@ -84,11 +87,27 @@ func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*limits)) *surface {
 	log := slog.New(slog.DiscardHandler)
 	auditor := audit.New(b, b.Machine, 24*time.Hour, log)
 	filters := routing.NewWorkers()
-	letters := deadletter.New(deadletter.Deps{NodeID: "n1", Machine: b.Machine, Cluster: b, Audit: auditor, Filters: filters, Volume: volume, Logger: log})
+	deliveries := pending.New(pending.Deps{
+		NodeID:   "n1",
+		Name:     "n1",
+		Machine:  b.Machine,
+		Reader:   logread.New(b.Log, b.Machine, 1<<20),
+		Cluster:  b,
+		Control:  func(delivery.EmitterRef) *emit.Control { return nil },
+		Outdated: func(*fsm.EmitterInfo) bool { return false },
+		Logger:   log,
+	})
+	letters := deadletter.New(deadletter.Deps{NodeID: "n1", Pending: deliveries, Machine: b.Machine, Cluster: b, Audit: auditor, Filters: filters, Volume: volume, Logger: log})
 	places, secrets := cores.New(runtime.GOMAXPROCS(0)), secret.NewStore(secret.Policy{Env: []string{"TEST_*"}})
 	service := ingest.New(cfg.Config, ingest.Deps{
 		MaxOpen: 1_000_000,
-		Machine: b.Machine, Cluster: b, Log: b.Log, Cores: places, Secrets: secrets, Metrics: registry, Logger: log,
+		Machine: b.Machine,
+		Cluster: b,
+		Log:     b.Log,
+		Cores:   places,
+		Secrets: secrets,
+		Metrics: registry,
+		Logger:  log,
 	})
 	reader := logread.New(b.Log, b.Machine, 1<<20)
 	catalog := deadletter.NewCatalog(deadletter.CatalogDeps{Machine: b.Machine, Reader: reader, Cores: places})
@@ -99,24 +118,52 @@ func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*limits)) *surface {
 		return nil
 	}
 	diagnosis := diagnose.New(diagnose.Deps{
-		NodeID: "n1", Name: "n1", Cluster: b, Machine: b.Machine, Runners: owner.New(owner.Deps{NodeID: "n1"}), Catalog: catalog, Forecast: forecast, Cores: places,
-		Sources: func(string) map[uint64]source.Health { return nil }, Ready: ready, Rings: new(history.Rings),
-		Backups: func() backup.State { return backup.State{} },
-		Reader:  reader, Filters: filters,
+		NodeID:   "n1",
+		Name:     "n1",
+		Cluster:  b,
+		Machine:  b.Machine,
+		Runners:  owner.New(owner.Deps{NodeID: "n1"}),
+		Catalog:  catalog,
+		Forecast: forecast,
+		Cores:    places,
+		Sources:  func(string) map[uint64]source.Health { return nil },
+		Ready:    ready,
+		Rings:    new(history.Rings),
+		Backups:  func() backup.State { return backup.State{} },
+		Reader:   reader,
+		Filters:  filters,
 	})
 	registry.MustRegister(diagnosis)
 	s.api = New(cfg.Timeout, Deps{
-		Catalog: catalog, Diagnosis: diagnosis, AccessLog: accesslog.New(log, registry),
-		NodeID: "n1", Access: open, Audit: auditor, DeadLetters: letters, Volume: volume, Backups: fixedBackup{}, Sources: noSources{},
-		Secrets: secrets, Ingest: service, Cores: places,
-		Cluster: b, Machine: b.Machine, Reader: reader, Log: b.Log, Explain: explain.New(b.Machine, reader, letters, time.Now),
+		Pending:       deliveries,
+		Catalog:       catalog,
+		Diagnosis:     diagnosis,
+		AccessLog:     accesslog.New(log, registry),
+		NodeID:        "n1",
+		Access:        open,
+		Audit:         auditor,
+		DeadLetters:   letters,
+		Volume:        volume,
+		Backups:       fixedBackup{},
+		Sources:       noSources{},
+		Secrets:       secrets,
+		Ingest:        service,
+		Cores:         places,
+		Cluster:       b,
+		Machine:       b.Machine,
+		Reader:        reader,
+		Log:           b.Log,
+		Explain:       explain.New(b.Machine, reader, deliveries, letters, time.Now),
 		Jobs:          job.New(job.Deps{NodeID: "n1", Machine: b.Machine, Log: b.Log, Reader: logread.New(b.Log, b.Machine, 1<<20), Cluster: b, Filters: filters, Logger: log}),
 		Search:        search.New(b.Machine, reader, filters),
 		Alive:         filters.Check,
 		Forecast:      forecast,
 		CheckSettings: func(*spec.Channel) error { return nil },
 		InDataDir:     emit.SinkDeps{DataDir: "/data"}.InDataDir,
-		Ready:         func() error { return errNotReady }, Gatherer: registry, Metrics: registry, Logger: slog.New(slog.DiscardHandler),
+		Ready:         func() error { return errNotReady },
+		Gatherer:      registry,
+		Metrics:       registry,
+		Logger:        slog.New(slog.DiscardHandler),
 	})
 	return s
 }

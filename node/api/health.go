@@ -11,8 +11,9 @@ import (
 // healthz returns 200 unless only a restart can help this node.
 func (a clusterAPI) healthz(r *http.Request) (apitype.Health, *problem) {
 	if err := a.deps.Alive(); err != nil {
-		if !mayView(a.deps.Access, r) { // the reason names a channel
-			err = errors.New("a worker is stuck; send a token with the role viewer for the reason")
+		// The reason names a channel, so only viewers may see it.
+		if !mayView(a.deps.Access, r) {
+			err = errors.New("a worker is stuck; send a token with the viewer role to see why")
 		}
 		return apitype.Health{}, newProblem(http.StatusServiceUnavailable, apitype.KindNotReady, "stuck", err.Error())
 	}
@@ -22,8 +23,10 @@ func (a clusterAPI) healthz(r *http.Request) (apitype.Health, *problem) {
 // readyz returns 200 if this node has caught up, knows a leader, and is not draining.
 func (a clusterAPI) readyz(r *http.Request) (apitype.Health, *problem) {
 	err := a.deps.Ready()
-	if err != nil && !mayView(a.deps.Access, r) { // the reason can contain names and addresses of other nodes
-		err = errors.New("see this node's log for the reason, or send a token with the role viewer")
+
+	// The reason can contain the names and addresses of other nodes, so only viewers may see it.
+	if err != nil && !mayView(a.deps.Access, r) {
+		err = errors.New("see this node's log for the reason, or send a token with the viewer role")
 	}
 	if a.drain.announced.Load() || a.drain.draining() {
 		err = errors.New("shutting down")

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"penstock/event"
+	"penstock/internal/limit/unauthenticated"
 	"penstock/internal/spec"
-	"penstock/internal/unauthenticated"
 	"penstock/node/ingest"
 	"penstock/node/ingest/inbound"
 )
@@ -31,10 +31,12 @@ func (a inboundAPI) receive(w http.ResponseWriter, r *http.Request) {
 func (a inboundAPI) probe(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
+
 	if _, err := a.deps.Ingest.WebhookChannel(ctx, r.PathValue("channel")); err != nil {
 		a.unauthenticatedProblem(err).write(w)
 		return
 	}
+
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 	_, _ = io.WriteString(w, "Send signed webhooks here with POST.\n")
 }
@@ -44,18 +46,22 @@ func (a inboundAPI) serve(w http.ResponseWriter, r *http.Request) *problem {
 	address := unauthenticated.Address(r.RemoteAddr)
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
+
 	ch, err := a.deps.Ingest.WebhookChannel(ctx, r.PathValue("channel"))
 	if err != nil {
 		return a.unauthenticatedProblem(err)
 	}
+
 	upload := a.uploads.newUpload(ctx, cancel, w, address)
 	defer close(upload.left)
+
 	freeCapacity := func() bool { return upload.freeCapacity(ctx) }
 	request, err := a.deps.Ingest.EnterWebhook(address, freeCapacity)
 	if err != nil {
 		return a.unauthenticatedProblem(err)
 	}
 	defer request.Leave()
+
 	webhook := inbound.Request{Header: r.Header}
 	err = upload.read(func() error {
 		return readWebhook(&webhook, uploadBody{request.Body(ctx, r.Body), ctx, upload}, a.deps.Ingest.Limits())
@@ -63,14 +69,18 @@ func (a inboundAPI) serve(w http.ResponseWriter, r *http.Request) *problem {
 	if err != nil {
 		return a.uploadProblem(w, err)
 	}
+
 	webhook.Received = time.Now()
 	receipt, err := request.AcceptWebhook(ctx, ch, webhook, freeCapacity)
 	if err != nil {
 		return a.unauthenticatedProblem(err)
 	}
-	if receipt.Scheme != "" { // an unsigned test of the URL has none
+
+	// An unsigned test of the URL has no scheme, and does not count as verified.
+	if receipt.Scheme != "" {
 		a.uploads.noteVerified(address)
 	}
+
 	respondToWebhook(w, r, receipt)
 	return nil
 }
@@ -78,13 +88,16 @@ func (a inboundAPI) serve(w http.ResponseWriter, r *http.Request) *problem {
 // readWebhook sets the request's body. It keeps a body that does not fit its Content-Encoding as it is, because a signed
 // webhook must never be lost.
 func readWebhook(request *inbound.Request, body uploadBody, limits event.Limits) (err error) {
-	if request.Body, err = event.ReadRaw(body, limits); err != nil || request.Header.Get("Content-Encoding") == "" {
+	request.Body, err = event.ReadRaw(body, limits)
+	if err != nil || request.Header.Get("Content-Encoding") == "" {
 		return err
 	}
+
 	plain, err := event.Decompress(request.Header, request.Body, body, limits)
 	if rejected, ok := errors.AsType[*event.Error](err); ok && rejected.Kind != event.TooLarge {
 		return nil
 	}
+
 	request.Body, request.Compressed = plain, request.Body
 	return err
 }

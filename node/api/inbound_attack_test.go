@@ -17,8 +17,8 @@ import (
 	"penstock/client/apitype"
 	"penstock/cluster"
 	"penstock/fsm/command"
+	"penstock/internal/limit/unauthenticated"
 	"penstock/internal/spec"
-	"penstock/internal/unauthenticated"
 )
 
 func TestUnauthenticatedCallersShareOneCatchUpASecond(t *testing.T) {

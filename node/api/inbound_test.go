@@ -32,13 +32,20 @@ type signedExample struct {
 
 var signedExamples = map[string]signedExample{
 	"GitHub, Validating webhook deliveries": {
-		in: spec.Inbound{Scheme: spec.SchemeGitHub}, secret: "It's a Secret to Everybody", body: "Hello, World!", id: "d1", typ: "push",
+		in:     spec.Inbound{Scheme: spec.SchemeGitHub},
+		secret: "It's a Secret to Everybody",
+		body:   "Hello, World!",
+		id:     "d1",
+		typ:    "push",
 		headers: []string{"X-Hub-Signature-256: sha256=757107ea0eb2509fc211221cce984b8a37570b6d7586c22c46f4379c8b043e17",
 			"X-GitHub-Delivery: d1", "X-GitHub-Event: push"},
 	},
 	"Slack, Verifying requests from Slack": {
-		in: spec.Inbound{Scheme: spec.SchemeSlack}, secret: "8f742231b10e8888abcd99yyyzzz85a5", at: 1531420618,
-		id: "398738663015.47445629121.803a0bc887a14d10d2c447fce8b6703c", typ: "/webhook-collect",
+		in:     spec.Inbound{Scheme: spec.SchemeSlack},
+		secret: "8f742231b10e8888abcd99yyyzzz85a5",
+		at:     1531420618,
+		id:     "398738663015.47445629121.803a0bc887a14d10d2c447fce8b6703c",
+		typ:    "/webhook-collect",
 		body: "token=xyzz0WbapA4vBCDEFasx0q6G&team_id=T1DC2JH3J&team_domain=testteamnow&channel_id=G8PSS9T3V&channel_name=foobar" +
 			"&user_id=U2CERLKJA&user_name=roadrunner&command=%2Fwebhook-collect&text=&response_url=https%3A%2F%2Fhooks.slack.com" +
 			"%2Fcommands%2FT1DC2JH3J%2F397700885554%2F96rGlfmibIGlgcZRskXaIFfN&trigger_id=398738663015.47445629121.803a0bc887a14d10d2c447fce8b6703c",
@@ -46,35 +53,54 @@ var signedExamples = map[string]signedExample{
 			"X-Slack-Request-Timestamp: 1531420618", "Content-Type: application/x-www-form-urlencoded"},
 	},
 	"Standard Webhooks, the vector of its libraries": {
-		in: spec.Inbound{Scheme: spec.SchemeStandard}, secret: "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw", at: 1614265330,
-		body: `{"test": 2432232314}`, id: "msg_p5jXN8AQM9LWM0D4loKWxJek", typ: "penstock.event",
+		in:     spec.Inbound{Scheme: spec.SchemeStandard},
+		secret: "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw",
+		at:     1614265330,
+		body:   `{"test": 2432232314}`,
+		id:     "msg_p5jXN8AQM9LWM0D4loKWxJek",
+		typ:    "penstock.event",
 		headers: []string{"webhook-signature: v1,AAAA v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=",
 			"webhook-id: msg_p5jXN8AQM9LWM0D4loKWxJek", "webhook-timestamp: 1614265330", jsonType},
 	},
 	// webhook.ComputeSignature of github.com/stripe/stripe-go v72.122.0 returns this signature, and its validation
 	// accepts the header.
 	"Stripe, signed by its Go library": {
-		in: spec.Inbound{Scheme: spec.SchemeStripe}, secret: "whsec_example", at: 1492774577,
-		body: `{"id":"evt_1","type":"invoice.paid"}`, id: "evt_1", typ: "invoice.paid",
+		in:      spec.Inbound{Scheme: spec.SchemeStripe},
+		secret:  "whsec_example",
+		at:      1492774577,
+		body:    `{"id":"evt_1","type":"invoice.paid"}`,
+		id:      "evt_1",
+		typ:     "invoice.paid",
 		headers: []string{"Stripe-Signature: t=1492774577,v0=00,v1=00,v1=73fe417faa7fe847614b8b9c2c64a470ec68057235f29edfd83cddea23946d8d", jsonType},
 	},
 	// From TestVerifyWebhookRequest of github.com/bold-commerce/go-shopify at 043b90b. Shopify does not maintain that
 	// library.
 	"Shopify, the vector of go-shopify": {
-		in: spec.Inbound{Scheme: spec.SchemeShopify}, secret: "hush", body: `"my secret message"`, id: "w1", typ: "orders/create",
+		in:      spec.Inbound{Scheme: spec.SchemeShopify},
+		secret:  "hush",
+		body:    `"my secret message"`,
+		id:      "w1",
+		typ:     "orders/create",
 		headers: []string{"X-Shopify-Hmac-Sha256: hMTq0K2x7oyOjoBwGYeTj5oxfnaVYXzbanUG9aajpKI=", "X-Shopify-Webhook-Id: w1", "X-Shopify-Topic: orders/create", jsonType},
 	},
 	"RFC 2202, case 2": {
-		in:     spec.Inbound{Scheme: spec.SchemeHMAC, HMAC: spec.HMAC{Header: "Sig", Algorithm: "sha1"}, ID: spec.Selector{Header: "Id"}},
-		secret: "Jefe", body: "what do ya want for nothing?", id: "7", typ: "penstock.event",
+		in:      spec.Inbound{Scheme: spec.SchemeHMAC, HMAC: spec.HMAC{Header: "Sig", Algorithm: "sha1"}, ID: spec.Selector{Header: "Id"}},
+		secret:  "Jefe",
+		body:    "what do ya want for nothing?",
+		id:      "7",
+		typ:     "penstock.event",
 		headers: []string{"Sig: effcdf6ae5eb2fa2d27416d5f184df9c259a7c79", "Id: 7"},
 	},
 	"RFC 4231, case 2": {
 		in: spec.Inbound{
-			Scheme: spec.SchemeHMAC, ID: spec.Selector{Header: "Id"},
-			HMAC: spec.HMAC{Header: "Sig", Algorithm: "sha512", Signed: "what do {body} for nothing?"},
+			Scheme: spec.SchemeHMAC,
+			ID:     spec.Selector{Header: "Id"},
+			HMAC:   spec.HMAC{Header: "Sig", Algorithm: "sha512", Signed: "what do {body} for nothing?"},
 		},
-		secret: "Jefe", body: "ya want", id: "7", typ: "penstock.event",
+		secret: "Jefe",
+		body:   "ya want",
+		id:     "7",
+		typ:    "penstock.event",
 		headers: []string{"Sig: 164b7a7bfcf819e2e395fbe73b56e0a387bd64222e831fd610270cd7ea250554" +
 			"9758bf75c05a994a6d034f65f8f0e6fdcaeab1a34d4a6b4b636e070a38bce737", "Id: 7"},
 	},

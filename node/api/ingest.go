@@ -21,14 +21,17 @@ type ingestAPI struct{ *backend }
 // ingest accepts all events of a request or none. It returns 200 only after an fsync on a majority (P1).
 func (a ingestAPI) ingest(w http.ResponseWriter, r *http.Request) {
 	a.nameLeader(w.Header())
+
 	request, err := a.deps.Ingest.Enter(r.Context(), ingest.Producer{Actor: callerOf(r.Context()).Actor, Access: a.deps.Access})
 	if err != nil {
 		a.ingestProblem(err).write(w)
 		return
 	}
 	defer request.Leave()
+
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
+
 	response, prob := a.accept(ctx, w, r, &request)
 	if prob != nil {
 		prob.write(w)
@@ -40,6 +43,7 @@ func (a ingestAPI) ingest(w http.ResponseWriter, r *http.Request) {
 		writeJSON(&slowReaderGuard{ResponseWriter: w, needed: a.deps.Ingest.Producers.Crowded}, response)
 		return
 	}
+
 	setJSONHeaders(w)
 	_, _ = w.Write(encodeCounts(response))
 }
@@ -59,20 +63,25 @@ func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Re
 	if err != nil {
 		return nil, badRequest(err.Error()).notCommitted()
 	}
+
 	ch, prob := a.channel(ctx, r.PathValue("channel"))
 	if prob != nil {
 		return nil, prob
 	}
+
 	events, err := event.ParseHTTP(r.Header, request.Body(ctx, r.Body), a.deps.Ingest.Limits(), intake.Defaults(&ch.Spec, time.Now()), ingest.NewID)
 	if err != nil {
 		request.RejectBody(ctx)
 		return nil, a.uploadProblem(w, err)
 	}
-	event.AddTrace(events, event.TraceOfHeader(r.Header)) // first, so that the copies are charged
+
+	// Add the trace context first, so that its copies are charged to the request.
+	event.AddTrace(events, event.TraceOfHeader(r.Header))
 	receipt, err := request.Accept(ctx, ch, offset, events)
 	if err != nil {
 		return nil, a.ingestProblem(err)
 	}
+
 	response := responseOfReceipt(r, receipt)
 	response.Conflicting = listConflicts(receipt)
 	a.noteReusedIDs(r, &ch.Spec, response)
@@ -131,19 +140,25 @@ func listConflicts(receipt ingest.Receipt) []apitype.ConflictingEvent {
 	return conflicts
 }
 
+// detail converts a receipt to the per-event results of an ingest response.
 func detail(result ingest.Receipt) []apitype.SentEvent {
 	out := make([]apitype.SentEvent, len(result.Events))
 	for i, e := range result.Events {
 		out[i] = apitype.SentEvent{
-			ID: e.ID, Source: e.Source, Deduplicated: !e.ServerID, Poisoned: result.Poison != nil && result.Poison[i],
-			Position: apitype.Position{Index: result.Index, Ordinal: result.FirstOrdinal + uint32(i)},
+			ID:           e.ID,
+			Source:       e.Source,
+			Deduplicated: !e.ServerID,
+			Poisoned:     result.Poison != nil && result.Poison[i],
+			Position:     apitype.Position{Index: result.Index, Ordinal: result.FirstOrdinal + uint32(i)},
 		}
 	}
+
 	for _, d := range result.Dups {
 		i := int(d.Ordinal - result.FirstOrdinal)
 		if i >= len(out) {
 			continue
 		}
+
 		// A duplicate has no position of its own, so report the original's.
 		original := apitype.Position(d.Of)
 		out[i].Position = original
@@ -162,10 +177,12 @@ func offsetOf(r *http.Request) (*event.Offset, error) {
 		}
 		return nil, nil
 	}
+
 	source, partition := q.Get("source"), q.Get("partition")
 	if source == "" || len(source) > maxSourceBytes || len(partition) > maxSourceBytes {
 		return nil, fmt.Errorf("offset needs source (1 to %d bytes) and partition (0 to %d bytes)", maxSourceBytes, maxSourceBytes)
 	}
+
 	o, err := event.ParseSourceOffset(q.Get("offset"))
 	if err != nil {
 		return nil, err

@@ -3,6 +3,7 @@ package api
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -90,9 +91,13 @@ func TestARequestWithReusedIDsCountsOnceInTheFinding(t *testing.T) {
 		s.Put(orders())
 		s.call("POST", ordersPath, batch("a=1", "b=1"), batchType).ok(nil)
 
-		s.call("POST", ordersPath, batch("a=2", "b=2"), batchType).problem(422, "reused-id")
-		s.call("POST", ordersPath, batch("a=2", "b=1"), batchType).ok(nil)
-		require.Contains(t, s.get("/v1/status").ok(nil).body, "2 requests with the id of an earlier event")
+		// Rejections become a finding once they have gone on for a minute.
+		for range 2 {
+			s.Advance(time.Minute)
+			s.call("POST", ordersPath, batch("a=2", "b=2"), batchType).problem(422, "reused-id")
+			s.call("POST", ordersPath, batch("a=2", "b=1"), batchType).ok(nil)
+		}
+		require.Contains(t, s.get("/v1/status").ok(nil).body, "4 requests with the id of an earlier event")
 	})
 }
 

@@ -10,7 +10,9 @@ import (
 // addresses, because a node cannot know how a producer reaches the others.
 func (a ingestAPI) nameLeader(h http.Header) {
 	h[apitype.HeaderNode] = []string{a.deps.NodeID}
-	if a.deps.Cluster.IsLeader() { // the active node of a bucket has another name as a member
+
+	// Ask IsLeader first, because the active node of a bucket has a different name as a cluster member.
+	if a.deps.Cluster.IsLeader() {
 		h[apitype.HeaderLeader] = []string{a.deps.NodeID}
 	} else if leader := a.deps.Cluster.Leader(); leader != "" {
 		h[apitype.HeaderLeader] = []string{leader}

@@ -31,21 +31,17 @@ var ingestProblems = map[ingest.Reason]struct {
 	ingest.NoCapacity:     {http.StatusTooManyRequests, apitype.KindOverloaded, "overloaded", 0},
 	ingest.OutOfTime:      {http.StatusServiceUnavailable, apitype.KindNotCommitted, "out of time", 0},
 	ingest.StorageFull:    {http.StatusInsufficientStorage, apitype.KindStorageFull, "storage full", 5 * time.Second},
-	ingest.BacklogFull:    {http.StatusTooManyRequests, apitype.KindOverloaded, "too much undelivered", 5 * time.Second},
+	ingest.BacklogFull:    {http.StatusTooManyRequests, apitype.KindOverloaded, "too many undelivered events", 5 * time.Second},
 	ingest.QuotaFull:      {http.StatusTooManyRequests, apitype.KindOverloaded, "channel has reached its quota", 5 * time.Second},
 	ingest.DedupFull:      {http.StatusTooManyRequests, apitype.KindOverloaded, "dedup window full", 5 * time.Second},
 	ingest.SpecChanged:    {http.StatusServiceUnavailable, apitype.KindNotCommitted, "channel changing", 0},
+	ingest.Restoring:      {http.StatusServiceUnavailable, apitype.KindNotCommitted, "channel is being restored", time.Second},
 	ingest.SecretUnusable: {http.StatusServiceUnavailable, apitype.KindNotReady, "signature not verified", 0},
 	ingest.NotInitialized: {http.StatusServiceUnavailable, apitype.KindNoLeader, "not ready", 0},
 }
 
 // spaceReasons are the rejections that last until something is delivered, discarded or enlarged.
 var spaceReasons = []ingest.Reason{ingest.StorageFull, ingest.BacklogFull, ingest.QuotaFull, ingest.DedupFull}
-
-// lacksSpace reports whether the problem comes from one of spaceReasons.
-func lacksSpace(p *problem) bool {
-	return slices.ContainsFunc(spaceReasons, func(r ingest.Reason) bool { return ingestProblems[r].title == p.Title })
-}
 
 // ingestProblem converts an error of ingest.Service.
 func (a *backend) ingestProblem(err error) *problem {
@@ -60,22 +56,30 @@ func (a *backend) ingestProblem(err error) *problem {
 	case ingest.NoResult:
 		return a.proposeProblem(err)
 	}
+
 	row, ok := ingestProblems[reason]
 	if !ok {
 		row = ingestProblems[ingest.Rejected]
 	}
 	p := newProblem(row.status, row.kind, row.title, err.Error()).notCommitted()
+
+	if slices.Contains(spaceReasons, reason) {
+		p.dueTo(faultNoSpace)
+	}
 	if row.retryAfter > 0 {
 		p.retryAfter(row.retryAfter)
 	}
 	if over, ok := errors.AsType[*access.OverQuota](err); ok {
 		p.retryAfter(over.RetryAfter)
 	}
+
 	if v := new(intake.Violation); errors.As(err, &v) {
 		p.Ordinal = &v.Ordinal
 		p.Field = v.Field
 	}
-	if poison, ok := errors.AsType[*ingest.PoisonError](err); ok { // or one invalid event would hold up a producer's valid ones
+
+	// Name the invalid event, or it would hold up the producer's valid ones.
+	if poison, ok := errors.AsType[*ingest.PoisonError](err); ok {
 		p.Ordinal = &poison.Ordinal
 	}
 	return p

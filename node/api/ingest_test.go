@@ -375,8 +375,12 @@ func TestSourceOffsetsAreCommittedWithTheEvents(t *testing.T) {
 	s.call("POST", ordersPath+"?source=s&partition=p&offset=5:3:closed", "[]", batchType).ok(nil)
 	var o apitype.Offset
 	s.get("/v1/channels/orders/offsets/s/p").ok(&o)
-	require.Equal(t, apitype.Offset{Source: "s", Partition: "p", SourceOffset: apitype.SourceOffset{Position: 7, Record: 3, Closed: true},
-		Hex: "070000000000000003000000000000000100000000000000"}, o)
+	require.Equal(t, apitype.Offset{
+		Source:       "s",
+		Partition:    "p",
+		SourceOffset: apitype.SourceOffset{Position: 7, Record: 3, Closed: true},
+		Hex:          "070000000000000003000000000000000100000000000000",
+	}, o)
 	var list struct{ Offsets []apitype.Offset }
 	s.get("/v1/channels/orders/offsets").ok(&list)
 	require.Equal(t, []apitype.Offset{o}, list.Offsets)

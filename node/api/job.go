@@ -18,29 +18,49 @@ import (
 type jobAPI struct{ *backend }
 
 func (a jobAPI) response(j *fsm.Job) apitype.Job {
+	cal := a.deps.Machine.Calendar()
 	out := apitype.Job{
-		ID: j.Name(), Kind: jobKind(j.FromLog), Channel: j.Channel, Emitter: j.Emitter, To: j.To, Selection: selectionText(j.JobStart),
-		Actor: j.Actor, State: j.State.String(), Detail: j.Detail, StartedAt: apitype.Timestamp(j.Started),
-		Total: j.Total, Delivered: j.Delivered, Failed: j.Failed, Skipped: j.Skipped, Gone: j.Gone, Pending: j.Pending(),
+		ID:        j.Name(),
+		Kind:      jobKind(j.FromLog),
+		Channel:   j.Channel,
+		Emitter:   j.Emitter,
+		To:        j.To,
+		Selection: selectionText(j.JobStart, cal),
+		Actor:     j.Actor,
+		State:     j.State.String(),
+		Detail:    j.Detail,
+		StartedAt: cal.Timestamp(j.Started),
+		Total:     j.Total,
+		Delivered: j.Delivered,
+		Failed:    j.Failed,
+		Skipped:   j.Skipped,
+		Gone:      j.Gone,
+		Pending:   j.Pending(),
+		TooEarly:  j.TooEarly,
+		Expired:   j.Expired,
+		LeftOut:   j.LeftOut,
 	}
+
 	if j.Move {
 		out.Kind = apitype.JobMove
 		out.To = j.Destination
 	}
 	if j.State.Final() {
-		out.EndedAt = apitype.Timestamp(j.Ended)
+		out.EndedAt = cal.Timestamp(j.Ended)
 	} else if e, _ := a.deps.Machine.Emitter(j.TargetRef()); e.Paused {
 		out.Detail = "waiting, because emitter " + j.To + " is paused"
 	}
 	return out
 }
 
-func (a jobAPI) list(r *http.Request) (none list[apitype.JobList], _ *problem) {
+func (a jobAPI) list(r *http.Request) (list[apitype.JobList], *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
+
 	if prob := a.fresh(ctx, r); prob != nil {
-		return none, prob
+		return list[apitype.JobList]{}, prob
 	}
+
 	jobs := a.deps.Machine.Jobs()
 	slices.Reverse(jobs)
 	return listOf(apitype.JobList{Jobs: []apitype.Job{}}, jobs, func(j fsm.Job) apitype.Job { return a.response(&j) }), nil
@@ -49,6 +69,7 @@ func (a jobAPI) list(r *http.Request) (none list[apitype.JobList], _ *problem) {
 func (a jobAPI) get(r *http.Request) (apitype.Job, *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
+
 	if prob := a.fresh(ctx, r); prob != nil {
 		return apitype.Job{}, prob
 	}
@@ -56,28 +77,38 @@ func (a jobAPI) get(r *http.Request) (apitype.Job, *problem) {
 	if prob != nil {
 		return apitype.Job{}, prob
 	}
+
 	out := a.response(&j)
 	for _, f := range j.Failures {
 		out.Failures = append(out.Failures, apitype.JobFailure{
-			Position: apitype.Position(f.Position), Events: f.Events, Status: int(f.Status), Reason: f.Reason,
+			Position: apitype.Position(f.Position),
+			Events:   f.Events,
+			Status:   int(f.Status),
+			Reason:   f.Reason,
 		})
 	}
+
 	if j.State == command.JobRunning && out.Detail == "" {
 		out.Detail = a.obstacle(ctx, &j)
 	}
 	return out, nil
 }
 
-// obstacleWait is short, because the job's progress is useful without a response from its owner.
-const obstacleWait = time.Second
+// obstacleTimeout is short, because the job's progress is useful without a response from its owner.
+const obstacleTimeout = time.Second
 
 // obstacle asks the job's owner whether the destination holds the job up. It returns "" if not, or if unknown.
 func (a jobAPI) obstacle(ctx context.Context, j *fsm.Job) string {
-	ctx, cancel := context.WithTimeout(ctx, obstacleWait)
+	ctx, cancel := context.WithTimeout(ctx, obstacleTimeout)
 	defer cancel()
+
 	e, _ := a.deps.Machine.Emitter(j.TargetRef())
-	switch w, err := a.deps.DeadLetters.Inspect(ctx, e.Owner, j.TargetRef(), 0, 0); {
-	case err != nil:
+	w, err := a.deps.Pending.Inspect(ctx, e.Owner, j.TargetRef(), 0, 0)
+	if err != nil {
+		return ""
+	}
+
+	switch {
 	case w.ReplaysThrottled > 0:
 		return fmt.Sprintf("waiting for another %s, because the destination has rate-limited a replay", w.ReplaysThrottled.Round(100*time.Millisecond))
 	case w.BreakerOpen:
@@ -99,34 +130,46 @@ func (a jobAPI) find(name string) (fsm.Job, *problem) {
 func (a jobAPI) controlRoute(verb string, state command.JobState) route {
 	action := "job." + verb
 	return route{
-		pattern: "POST /v1/jobs/{id}/" + verb, need: needOperator, query: q("timeout"), body: maxSmallBody, change: true, action: action,
+		pattern: "POST /v1/jobs/{id}/" + verb,
+		need:    needOperator,
+		query:   q("timeout"),
+		body:    maxSmallBody,
+		change:  true,
+		action:  action,
 		handle: typedBody(func(r *http.Request, in body[apitype.ReasonRequest]) (apitype.JobState, *problem) {
 			return a.control(r, in, action, state)
 		}),
 	}
 }
 
-func (a jobAPI) control(r *http.Request, in body[apitype.ReasonRequest], actionName string, state command.JobState) (none apitype.JobState, _ *problem) {
+// control handles a request to put a job into the given state. It does nothing if the job is already in that state, and
+// rejects any other change to a job that has ended.
+func (a jobAPI) control(r *http.Request, in body[apitype.ReasonRequest], actionName string, state command.JobState) (apitype.JobState, *problem) {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
+
 	req, prob := in.decode()
 	action := actionOf(r, actionName, req.Reason, pathTargets(r)...)
 	if prob = cmp.Or(prob, checkReason(req.Reason, maxReason)); prob != nil {
-		return none, a.reject(ctx, action, prob)
+		return apitype.JobState{}, a.reject(ctx, action, prob)
 	}
+
 	if prob := a.readIndex(ctx); prob != nil {
-		return none, prob
+		return apitype.JobState{}, prob
 	}
 	j, prob := a.find(r.PathValue("id"))
+	if prob != nil {
+		return apitype.JobState{}, a.reject(ctx, action, prob)
+	}
+
 	response := apitype.JobState{ID: j.Name(), State: state.String()}
 	switch {
-	case prob != nil:
-		return none, a.reject(ctx, action, prob)
 	case j.State == state:
 		return response, nil
 	case j.State.Final():
-		return none, a.reject(ctx, action, jobConflict("the job is "+j.State.String()))
+		return apitype.JobState{}, a.reject(ctx, action, jobConflict("the job is "+j.State.String()))
 	}
+
 	return response, a.audited(ctx, action, "", func() *problem { return a.commit(ctx, command.JobControl{ID: j.ID, State: state}) })
 }
 

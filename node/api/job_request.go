@@ -9,6 +9,7 @@ import (
 	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/calendar"
 	"penstock/internal/spec"
 	"penstock/node/dispatch/deadletter"
 )
@@ -32,9 +33,9 @@ func validateJob(req *apitype.JobRequest) error {
 	case fromLog && (req.State+req.Fingerprint+req.Until != "" || req.AtMost > 0):
 		return errors.New("state, fingerprint, until and at_most: only for dead letters")
 	case req.AtMost > 0 && req.Until == "":
-		return errors.New("at_most: needs until, because the job would also take what fails after the count")
+		return errors.New("at_most: needs until, because the job would otherwise include events that fail after they were counted")
 	case req.State == fsm.StateParked || req.State == fsm.StateRetrying:
-		return errors.New("state: " + req.State + " events are still pending, so no job sends them; retry the emitter instead")
+		return errors.New("state: " + req.State + " events are still pending, so a replay job cannot send them; retry the emitter instead")
 	case req.State == fsm.StatePoison && !req.Force:
 		return errors.New("state: poison is replayed only with force (--force)")
 	case !req.Position.IsZero() && (!fromLog || req.Since != "" || req.FromIndex != 0):
@@ -50,21 +51,23 @@ func validateJob(req *apitype.JobRequest) error {
 }
 
 // jobCommand returns the job's command, without its id and emitters. A duration in since counts back from now.
-func jobCommand(req *apitype.JobRequest, now time.Time) (c command.JobStart, err error) {
+func jobCommand(req *apitype.JobRequest, now time.Time, cal calendar.Calendar) (command.JobStart, error) {
 	if err := validateJob(req); err != nil {
-		return c, err
+		return command.JobStart{}, err
 	}
-	s, err := deadletter.ParseSelector(req.Selector, now)
+	s, err := deadletter.ParseSelector(req.Selector, now, cal)
 	if err != nil {
-		return c, err
+		return command.JobStart{}, err
 	}
-	c = s.Job
+
+	c := s.Job
 	c.FromLog = req.Kind == apitype.JobDelivered
 	c.NewIDs = req.NewIDs
 	c.FromIndex = req.FromIndex
 	c.IgnoreFilter = req.IgnoreFilter
 	c.Force = req.Force && req.State != fsm.StateDead
 	c.OnlyPoison = req.State == fsm.StatePoison
+
 	if req.Rate != "" {
 		rate, err := spec.ParseRate(req.Rate)
 		if err != nil {
@@ -75,15 +78,16 @@ func jobCommand(req *apitype.JobRequest, now time.Time) (c command.JobStart, err
 	return c, nil
 }
 
-// selectionText lists the options that are set, for people.
-func selectionText(c command.JobStart) string {
+// selectionText describes the options that are set, in human-readable form.
+func selectionText(c command.JobStart, cal calendar.Calendar) string {
 	var parts []string
 	add := func(set bool, text string) {
 		if set {
 			parts = append(parts, text)
 		}
 	}
-	shared := (&deadletter.Selector{Job: c}).String()
+
+	shared := (&deadletter.Selector{Job: c, Calendar: cal}).String()
 	add(shared != "", shared)
 	add(c.FromIndex > 0, fmt.Sprint("from index ", c.FromIndex))
 	add(c.Seq > 0, fmt.Sprint("only event number ", c.Seq, " of the channel"))

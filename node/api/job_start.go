@@ -12,47 +12,61 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/humanize"
 	"penstock/internal/spec"
-	"penstock/internal/words"
 	"penstock/node/dispatch/job"
 )
 
 type startResponse = either[apitype.Job, apitype.JobPreview]
 
-func (a jobAPI) start(r *http.Request, in body[apitype.JobRequest]) (none startResponse, _ *problem) {
+func (a jobAPI) start(r *http.Request, in body[apitype.JobRequest]) (startResponse, *problem) {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
+
 	req, prob := in.decode()
-	var j fsm.Job
-	if prob = cmp.Or(prob, checkReason(req.Reason, maxReason)); prob == nil {
-		if prob := a.readIndex(ctx); prob != nil {
-			return none, prob
-		}
-		j, prob = a.plan(ctx, &req)
-	}
-	if prob == nil && req.AtMost > 0 {
-		prob = a.confirmCount(ctx, &req)
-	}
-	if prob == nil && req.IgnoreFilter {
-		if err := a.mayIgnoreFilter(r, req.Channel); err != nil {
-			prob = notAllowed(err)
-		}
-	}
 	action := actionOf(r, "job.start", req.Reason, req.Channel+"/"+req.Emitter)
-	if req.IgnoreFilter { // in the intent, so that the record has it even if its outcome is lost
+	if req.IgnoreFilter {
+		// Put this in the intent, so that the audit record has it even if the outcome is lost.
 		action.Reason = "ignore_filter: " + action.Reason
 	}
-	switch {
-	case prob != nil && req.DryRun:
-		return none, prob
-	case prob != nil:
-		return none, a.reject(ctx, action, prob)
-	case req.DryRun:
+	reject := func(prob *problem) *problem {
+		if req.DryRun {
+			return prob
+		}
+		return a.reject(ctx, action, prob)
+	}
+	if prob := cmp.Or(prob, checkReason(req.Reason, maxReason)); prob != nil {
+		return startResponse{}, reject(prob)
+	}
+
+	if prob := a.readIndex(ctx); prob != nil {
+		return startResponse{}, prob
+	}
+	j, prob := a.plan(ctx, &req)
+	if prob != nil {
+		return startResponse{}, reject(prob)
+	}
+
+	if req.AtMost > 0 {
+		if prob := a.confirmCount(ctx, &req); prob != nil {
+			return startResponse{}, reject(prob)
+		}
+	}
+	if req.IgnoreFilter {
+		if err := a.mayIgnoreFilter(r, req.Channel); err != nil {
+			return startResponse{}, reject(notAllowed(err))
+		}
+	}
+
+	if req.DryRun {
 		return a.dryRun(ctx, &j, a.untouched(ctx, &req))
 	}
-	first, _ := a.preview(ctx, &j, 1) // only for a warning; the owner retries a failed read
+
+	// The preview is only needed for warnings, so ignore a failure. The job's owner retries a failed read.
+	first, _ := a.preview(ctx, &j, 1)
 	warnings := append(a.untouched(ctx, &req), a.warnings(&j, first)...)
-	detail := fmt.Sprintf("%s to %s (%s)", req.Kind, j.To, cmp.Or(selectionText(j.JobStart), "all"))
+
+	detail := fmt.Sprintf("%s to %s (%s)", req.Kind, j.To, cmp.Or(selectionText(j.JobStart, a.deps.Machine.Calendar()), "all"))
 	err := a.deps.Audit.Do(ctx, action, func(intent [16]byte) (string, string) {
 		j.ID = intent
 		j.Actor = action.Actor
@@ -60,34 +74,43 @@ func (a jobAPI) start(r *http.Request, in body[apitype.JobRequest]) (none startR
 		return outcomeOf(prob, detail)
 	})
 	if err != nil {
-		return none, a.actionProblem(err)
+		return startResponse{}, a.actionProblem(err)
 	}
-	if started, ok := a.deps.Machine.Job(j.ID); ok { // a follower may have only the plan yet
+
+	// A follower may not have applied the job yet, and then responds with the plan.
+	if started, ok := a.deps.Machine.Job(j.ID); ok {
 		j = started
 	}
+
 	out := a.response(&j)
 	out.Warnings = warnings
 	return startResponse{usual: &out}, prob
 }
 
 // plan checks a request against this node's state.
-func (a jobAPI) plan(ctx context.Context, req *apitype.JobRequest) (j fsm.Job, prob *problem) {
-	c, err := jobCommand(req, a.deps.Cluster.Now())
+func (a jobAPI) plan(ctx context.Context, req *apitype.JobRequest) (fsm.Job, *problem) {
+	c, err := jobCommand(req, a.deps.Cluster.Now(), a.deps.Machine.Calendar())
 	if err != nil {
-		return j, badRequest(err.Error()).notCommitted()
+		return fsm.Job{}, badRequest(err.Error()).notCommitted()
 	}
-	var ends [2]fsm.EmitterInfo
-	for i, name := range []string{req.Emitter, cmp.Or(req.To, req.Emitter)} {
-		if ends[i], prob = a.localEmitter(req.Channel, name); prob != nil {
-			return j, prob
-		}
+
+	from, prob := a.localEmitter(req.Channel, req.Emitter)
+	if prob != nil {
+		return fsm.Job{}, prob
 	}
-	c.EmitterRef, c.Target = ends[0].EmitterRef, ends[1].EmitterIndex
+	to, prob := a.localEmitter(req.Channel, cmp.Or(req.To, req.Emitter))
+	if prob != nil {
+		return fsm.Job{}, prob
+	}
+	c.EmitterRef = from.EmitterRef
+	c.Target = to.EmitterIndex
+
 	if !req.Position.IsZero() {
 		if c.Seq, prob = a.seqAt(ctx, req.Channel, event.Position(req.Position)); prob != nil {
-			return j, prob.notCommitted()
+			return fsm.Job{}, prob.notCommitted()
 		}
 	}
+
 	j, result := a.deps.Machine.PlanJobAt(c, a.deps.Cluster.Now().UnixNano())
 	if result.Status != command.OK {
 		return j, jobConflict(result.Message)
@@ -100,6 +123,7 @@ func (a jobAPI) seqAt(ctx context.Context, channel string, p event.Position) (ui
 	if prob = cmp.Or(prob, waitForCore(ctx)); prob != nil {
 		return 0, prob
 	}
+
 	seq, err := a.deps.Explain.SeqAt(ctx, ch, p)
 	if err != nil {
 		return 0, positionProblem(ch, p, err)
@@ -112,6 +136,7 @@ func (a jobAPI) preview(ctx context.Context, j *fsm.Job, limit uint64) (job.Prev
 	deadline, _ := ctx.Deadline()
 	ctx, cancel := context.WithTimeout(ctx, time.Until(deadline)/2)
 	defer cancel()
+
 	if prob := waitForCore(ctx); prob != nil {
 		return job.Preview{}, prob
 	}
@@ -125,22 +150,32 @@ func (a jobAPI) preview(ctx context.Context, j *fsm.Job, limit uint64) (job.Prev
 func (a jobAPI) dryRun(ctx context.Context, j *fsm.Job, warnings []string) (startResponse, *problem) {
 	p, prob := a.preview(ctx, j, math.MaxUint64)
 	out := apitype.JobPreview{
-		DryRun: true, Complete: p.Complete, Total: j.Total, Selected: p.Selected, Batches: p.Batches, Skipped: p.Skipped,
-		Gone: j.Expired + p.Gone, Warnings: append(warnings, a.warnings(j, p)...),
+		DryRun:   true,
+		Complete: p.Complete,
+		Total:    j.Total,
+		Selected: p.Selected,
+		Batches:  p.Batches,
+		Skipped:  p.Skipped,
+		TooEarly: p.TooEarly,
+		Gone:     j.Expired + p.Gone,
+		Warnings: append(warnings, a.warnings(j, p)...),
 	}
+
 	if !p.Complete {
-		out.Warnings = append(out.Warnings, fmt.Sprintf("the dry run had time for only %d of %d events", p.Selected+p.Skipped+p.Gone, j.Total))
+		examined := p.Selected + p.Skipped + p.TooEarly + p.Gone
+		out.Warnings = append(out.Warnings, fmt.Sprintf("the dry run had time for only %d of %d events", examined, j.Total))
 	}
 	return startResponse{other: &out}, prob
 }
 
-// confirmCount applies AtMost to a valid request.
+// confirmCount returns a problem if a valid request selects more events than its AtMost allows.
 func (a jobAPI) confirmCount(ctx context.Context, req *apitype.JobRequest) *problem {
 	s, _ := a.parseSelector(req.Selector)
 	if !req.Force {
 		s.State = fsm.StateDead
 	}
 	s.Job.FromIndex = req.FromIndex
+
 	n, err := a.count(ctx, s)
 	if err != nil {
 		return selectProblem(err)
@@ -148,19 +183,22 @@ func (a jobAPI) confirmCount(ctx context.Context, req *apitype.JobRequest) *prob
 	return checkAtMost(n, req.AtMost)
 }
 
-// untouched warns of the events that fit a valid request's selector, but that no job sends.
+// untouched warns of the events that match a valid request's selector, but that its dead-letter job leaves out: parked
+// events, which are still pending, and poison unless the request has Force. A selector that names a state gets no
+// warning, because it already says which events are meant.
 func (a jobAPI) untouched(ctx context.Context, req *apitype.JobRequest) (all []string) {
 	s, _ := a.parseSelector(req.Selector)
 	if req.Kind != apitype.JobDeadLetters || s.State != "" {
 		return nil
 	}
+
 	all = a.leftParked(ctx, s, "send them with: penstock emitter retry "+req.Channel+"/"+req.Emitter)
 	s.State = fsm.StatePoison
 	if req.Force {
 		return all
 	}
 	if n := a.roughCount(ctx, s); n > 0 {
-		all = append(all, "this leaves out "+words.Count(n, "poison event")+"; poison needs force (--force)")
+		all = append(all, "this leaves out "+humanize.Count(n, "poison event")+"; poison needs force (--force)")
 	}
 	return all
 }
@@ -174,17 +212,21 @@ func (a jobAPI) warnings(j *fsm.Job, p job.Preview) (all []string) {
 	if p.Rejected > 0 {
 		all = append(all, fmt.Sprintf("at least %d events will count as failed, the first one as %q", p.Rejected, p.Rejection))
 	}
-	if j.FromLog && j.Seq == 0 && target.NextSeq > j.Last+1 {
+	if j.LeftOut > 0 {
+		all = append(all, fmt.Sprintf("the replay is incomplete: it leaves out up to %d delivered events, because an earlier event is failing; "+
+			"get that one delivered or discard it first", j.LeftOut))
+	} else if j.FromLog && j.Seq == 0 && target.Order != spec.OrderNone && target.NextSeq > j.Last+1 {
 		all = append(all, fmt.Sprintf("the newest %d events are left out, because the job ends before the emitter's oldest pending event",
 			target.NextSeq-j.Last-1))
 	}
+
 	if j.NewIDs {
 		return all
 	}
 	switch {
 	case j.Resolves():
 	case target.Spec.IdempotentBy == spec.ByBatchID:
-		all = append(all, "this destination deduplicates by batch id, and the job has its own batches, so it takes the events again")
+		all = append(all, "this destination deduplicates by batch id, and the job has its own batches, so it will process the events again")
 	default:
 		all = append(all, "a destination that deduplicates by event id ignores the events that it has seen; to avoid this, replay them with new ids (--new-ids)")
 	}

@@ -75,6 +75,16 @@ func TestDryRunOfAJobWritesNothingAndReportsEventsThatAreGone(t *testing.T) {
 	require.Equal(t, []any{0.0, 3.0}, []any{out["selected"], out["gone"]})
 }
 
+func TestAJobReportsTheEventsThatHadExpiredAtItsStart(t *testing.T) {
+	s, ids := withLettersForJobs(t)
+	s.post("/v1/dlq/discard", fmt.Sprintf(`{"ids":[%q,%q,%q],"reason":"r"}`, ids[0], ids[1], ids[2]))
+	s.Advance(73 * time.Hour) // beyond the default of retention.keep
+	s.Commit(command.Tick{})
+
+	_, out := s.post("/v1/jobs", jobBody(apitype.JobDelivered, `"from_index":1`))
+	require.Equal(t, []any{"done", 3.0}, []any{out["state"], out["expired"]})
+}
+
 func TestReplayBeyondTheRetryWindowWarns(t *testing.T) {
 	s, ids := withLettersForJobs(t)
 	for _, late := range []bool{false, true} {
@@ -89,10 +99,11 @@ func TestReplayBeyondTheRetryWindowWarns(t *testing.T) {
 	}
 }
 
-func TestCopyByIDNeedsATarget(t *testing.T) {
+func TestReplayByIDRejectsAnotherEmitter(t *testing.T) {
 	s := newSurface(t)
-	code, _ := s.post("/v1/dlq/replay", `{"ids":["a"],"copy":true}`)
+	code, body := s.post("/v1/dlq/replay", `{"ids":["a"],"to":"other"}`)
 	require.Equal(t, 400, code)
+	require.Regexp(t, `\bto\b`, body)
 }
 
 func TestTheOverrideNeedsAConsumerAndIsAudited(t *testing.T) {
@@ -103,7 +114,7 @@ func TestTheOverrideNeedsAConsumerAndIsAudited(t *testing.T) {
 		"/v1/jobs":       jobBody(apitype.JobDeadLetters, `"ignore_filter":true`),
 	} {
 		rejection := s.call("POST", path, body, "Authorization: Bearer "+tokens["operator"]).problem(403, "forbidden")
-		require.Contains(t, rejection.Detail, "ignore_filter needs the role consumer")
+		require.Contains(t, rejection.Detail, "ignore_filter requires the consumer role")
 	}
 	require.Empty(t, s.Machine.Jobs())
 

@@ -9,33 +9,37 @@ import (
 )
 
 // ledger returns a channel's counts. All of them belong to the same applied index (I5).
-func (a channelAPI) ledger(r *http.Request) (none apitype.Ledger, _ *problem) {
+func (a channelAPI) ledger(r *http.Request) (apitype.Ledger, *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
+
 	if prob := a.fresh(ctx, r); prob != nil {
-		return none, prob
+		return apitype.Ledger{}, prob
 	}
 	ch, prob := a.channelOfPath(ctx, r)
 	if prob != nil {
-		return none, prob
+		return apitype.Ledger{}, prob
 	}
+
 	out, ok := a.ledgerOf(ch)
 	if !ok {
-		return none, deleted()
+		return apitype.Ledger{}, deleted()
 	}
 	return out, nil
 }
 
 // ledgers returns the ledger of every channel. It leaves out a channel that is deleted while the client reads.
-func (a channelAPI) ledgers(r *http.Request) (none list[apitype.LedgerList], _ *problem) {
+func (a channelAPI) ledgers(r *http.Request) (list[apitype.LedgerList], *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
+
 	if prob := a.fresh(ctx, r); prob != nil {
-		return none, prob
+		return list[apitype.LedgerList]{}, prob
 	}
 	if prob := waitForCore(ctx); prob != nil {
-		return none, prob
+		return list[apitype.LedgerList]{}, prob
 	}
+
 	channels := a.deps.Machine.Channels()
 	return list[apitype.LedgerList]{apitype.LedgerList{Ledgers: []apitype.Ledger{}}, func(yield func(any) bool) {
 		for _, ch := range channels {
@@ -46,16 +50,22 @@ func (a channelAPI) ledgers(r *http.Request) (none list[apitype.LedgerList], _ *
 	}}, nil
 }
 
-// ledgerOf reports false if the channel was deleted.
+// ledgerOf returns a channel's ledger, or false if the channel was deleted.
 func (a channelAPI) ledgerOf(ch fsm.ChannelInfo) (apitype.Ledger, bool) {
-	applied := a.deps.Cluster.Applied() // read first, so that the ledger is at least this recent
+	// Read the applied index first, so that the ledger is at least this recent.
+	applied := a.deps.Cluster.Applied()
 	l, ok := a.deps.Machine.LedgerOf(ch.Name)
 	if !ok || !a.channelExists(ch.Index) {
 		return apitype.Ledger{}, false
 	}
+
 	out := apitype.Ledger{
-		Channel: ch.Name, AppliedIndex: max(l.AppliedIndex, applied), Accepted: l.Accepted, Duplicates: l.Duplicates,
-		Balanced: true, Emitters: []apitype.LedgerRow{},
+		Channel:      ch.Name,
+		AppliedIndex: max(l.AppliedIndex, applied),
+		Accepted:     l.Accepted,
+		Duplicates:   l.Duplicates,
+		Balanced:     true,
+		Emitters:     []apitype.LedgerRow{},
 	}
 	for _, e := range l.Rows {
 		row, _ := diagnose.LedgerRow(a.deps.Machine, ch.Index, e)

@@ -7,10 +7,10 @@ import (
 	"iter"
 	"net/http"
 
-	"penstock/internal/cores"
+	"penstock/internal/limit/cores"
 )
 
-// list is a response of type Out that is encoded while the client reads it. So its size does not matter for the memory.
+// list is a response of type Out that is encoded while the client reads it, so its memory use does not depend on its size.
 type list[Out any] struct {
 	frame Out // the response without items; its JSON must contain [] exactly once
 	items iter.Seq[any]
@@ -31,14 +31,17 @@ func itself[T any](v T) T { return v }
 
 // listed is typed for a function that returns a list.
 func listed[Out any](handle func(*http.Request) (list[Out], *problem)) handler {
-	return handler{response: jsonOf[Out](), serve: func(w http.ResponseWriter, r *http.Request) {
-		response, prob := handle(r)
-		if prob != nil {
-			prob.write(w)
-			return
-		}
-		response.write(r.Context(), w)
-	}}
+	return handler{
+		response: jsonOf[Out](),
+		serve: func(w http.ResponseWriter, r *http.Request) {
+			response, prob := handle(r)
+			if prob != nil {
+				prob.write(w)
+				return
+			}
+			response.write(r.Context(), w)
+		},
+	}
 }
 
 // listedBody is listed for a route whose request has a JSON body.
@@ -48,15 +51,18 @@ func listedBody[In, Out any](handle func(*http.Request, body[In]) (list[Out], *p
 	return h
 }
 
-// write holds responsePart bytes and one item at a time.
+// write streams the list to the client. It buffers at most responsePart bytes plus one item.
 func (l list[Out]) write(ctx context.Context, w http.ResponseWriter) {
 	setJSONHeaders(w)
+
 	frame, _ := json.Marshal(l.frame) // cannot fail for the types of apitype
 	before, after, _ := bytes.Cut(frame, []byte("[]"))
 	var part bytes.Buffer
 	part.Write(before)
 	part.WriteByte('[')
-	encoder, comma := newEncoder(&part), ""
+
+	encoder := newEncoder(&part)
+	comma := ""
 	for item := range l.items {
 		part.WriteString(comma)
 		comma = ","
@@ -67,12 +73,14 @@ func (l list[Out]) write(ctx context.Context, w http.ResponseWriter) {
 		if part.Len() < responsePart {
 			continue
 		}
+
 		if _, err := w.Write(part.Bytes()); err != nil {
 			return // the client is gone, or was too slow
 		}
 		part.Reset()
 		regainCore(ctx)
 	}
+
 	part.WriteString("]" + string(after) + "\n")
 	_, _ = w.Write(part.Bytes())
 }

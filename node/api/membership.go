@@ -20,6 +20,7 @@ func (a clusterAPI) addMember(r *http.Request, in body[apitype.MemberRequest]) (
 	if prob != nil {
 		return apitype.MemberChanged{}, prob
 	}
+
 	switch req.Suffrage {
 	case "", "nonvoter":
 		return a.changeMembers(r, "cluster.join", req, func(ctx context.Context) error { return a.deps.Cluster.AddNonvoter(ctx, req.ID) })
@@ -36,6 +37,7 @@ func (a clusterAPI) demoteMember(r *http.Request, in body[apitype.DemoteRequest]
 	if prob != nil {
 		return apitype.MemberChanged{}, prob
 	}
+
 	req := apitype.MemberRequest{ID: r.PathValue("id"), Reason: given.Reason, Force: given.Force}
 	return a.changeMembers(r, "cluster.demote", req, func(ctx context.Context) error { return a.deps.Cluster.Demote(ctx, req.ID, req.Force) })
 }
@@ -46,6 +48,7 @@ func (a clusterAPI) replaceMember(r *http.Request, in body[apitype.ReasonRequest
 	if prob != nil {
 		return apitype.MemberChanged{}, prob
 	}
+
 	req := apitype.MemberRequest{ID: r.PathValue("id"), Reason: given.Reason}
 	return a.changeMembers(r, "cluster.replace", req, func(ctx context.Context) error { return a.deps.Cluster.Replace(ctx, req.ID) })
 }
@@ -58,33 +61,35 @@ func (a clusterAPI) removeMember(r *http.Request) (apitype.MemberChanged, *probl
 
 func (a clusterAPI) changeMembers(
 	r *http.Request, action string, req apitype.MemberRequest, do func(context.Context) error,
-) (none apitype.MemberChanged, _ *problem) {
+) (apitype.MemberChanged, *problem) {
 	switch {
 	case req.ID == "" || len(req.ID) > 63:
-		return none, badRequest("id: want a node id of 1 to 63 bytes").notCommitted()
+		return apitype.MemberChanged{}, badRequest("id: want a node id of 1 to 63 bytes").notCommitted()
 	case len(req.Reason) > maxActionReason:
-		return none, badRequest(fmt.Sprintf("reason: want at most %d bytes", maxActionReason)).notCommitted()
+		return apitype.MemberChanged{}, badRequest(fmt.Sprintf("reason: want at most %d bytes", maxActionReason)).notCommitted()
 	}
+
 	if err := a.clusterAction(r, action, req, do); err != nil {
-		return none, a.memberProblem(err, "members not changed")
+		return apitype.MemberChanged{}, a.memberProblem(err, "members not changed")
 	}
 	return apitype.MemberChanged{ID: req.ID, Status: "ok"}, nil
 }
 
 // transfer hands leadership to the given node, or else to the best candidate.
-func (a clusterAPI) transfer(r *http.Request, in body[apitype.TransferRequest]) (none apitype.Transferred, _ *problem) {
+func (a clusterAPI) transfer(r *http.Request, in body[apitype.TransferRequest]) (apitype.Transferred, *problem) {
 	req, prob := in.decode()
 	if prob != nil {
-		return none, prob
+		return apitype.Transferred{}, prob
 	}
 	if len(req.To) > 63 || len(req.Reason) > maxActionReason {
-		return none, badRequest(fmt.Sprintf("want at most 63 bytes in to, and %d in reason", maxActionReason)).notCommitted()
+		return apitype.Transferred{}, badRequest(fmt.Sprintf("want at most 63 bytes in to, and %d in reason", maxActionReason)).notCommitted()
 	}
+
 	err := a.clusterAction(r, "cluster.transfer", apitype.MemberRequest{ID: req.To, Reason: req.Reason}, func(ctx context.Context) error {
 		return transferTo(ctx, a.deps.Cluster, req.To)
 	})
 	if err != nil {
-		return none, a.memberProblem(err, "leadership not transferred")
+		return apitype.Transferred{}, a.memberProblem(err, "leadership not transferred")
 	}
 	return apitype.Transferred{Leader: a.deps.Cluster.Status().Leader, Status: "ok"}, nil
 }
@@ -100,9 +105,11 @@ func transferTo(ctx context.Context, c Cluster, id string) error {
 func (a clusterAPI) clusterAction(r *http.Request, actionName string, req apitype.MemberRequest, do func(context.Context) error) error {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
+
 	if noop, err := a.deps.Cluster.ChangeIsNoop(ctx, strings.TrimPrefix(actionName, "cluster."), req.ID); noop {
 		return err
 	}
+
 	action := actionOf(r, actionName, req.Reason)
 	if req.ID != "" {
 		action.Targets = []string{req.ID}
@@ -110,12 +117,13 @@ func (a clusterAPI) clusterAction(r *http.Request, actionName string, req apityp
 	if req.Force {
 		action.Reason = "forced: " + action.Reason
 	}
-	var done error
+
+	var actionErr error
 	err := a.deps.Audit.Do(ctx, action, func([16]byte) (string, string) {
-		done = do(ctx)
-		return actionResult(done)
+		actionErr = do(ctx)
+		return actionResult(actionErr)
 	})
-	return errors.Join(err, done)
+	return errors.Join(err, actionErr)
 }
 
 func actionResult(err error) (result, detail string) {
@@ -135,11 +143,14 @@ func (a clusterAPI) memberProblem(err error, title string) *problem {
 	p := newProblem(http.StatusGatewayTimeout, apitype.KindUnknownOutcome, "unknown outcome",
 		"the change has started and may still be committed: "+err.Error())
 	p.Committed = "unknown"
+
 	switch {
 	case errors.Is(err, audit.ErrQuota):
 		return a.actionProblem(err)
 	case errors.Is(err, peer.ErrForbidden):
 		p = newProblem(http.StatusForbidden, apitype.KindForbidden, title, err.Error()).notCommitted()
+	case errors.Is(err, cluster.ErrUnknownNode):
+		p = newProblem(http.StatusConflict, apitype.KindUnknownNode, title, err.Error()).notCommitted()
 	case errors.Is(err, cluster.ErrRejected):
 		p = newProblem(http.StatusConflict, apitype.KindConflict, title, err.Error()).notCommitted()
 	case errors.Is(err, cluster.ErrNoLeader), errors.Is(err, audit.ErrNoIntent):
@@ -147,6 +158,7 @@ func (a clusterAPI) memberProblem(err error, title string) *problem {
 	case errors.Is(err, cluster.ErrClosed):
 		p = newProblem(http.StatusServiceUnavailable, apitype.KindShuttingDown, "shutting down", err.Error()).notCommitted()
 	}
+
 	p.Leader = a.deps.Cluster.Status().Leader
 	return p
 }

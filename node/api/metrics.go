@@ -9,8 +9,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"penstock/fsm"
-	"penstock/internal/cores"
-	"penstock/internal/unauthenticated"
+	"penstock/internal/limit/cores"
+	"penstock/internal/limit/unauthenticated"
 )
 
 // metrics are the API's metrics. Labels come from the route table, status codes and the channels' specs,
@@ -39,36 +39,42 @@ func (m *metrics) responded(route string, status int, took time.Duration) {
 		found = responseSeries{m.requests.WithLabelValues(route, strconv.Itoa(status)), m.seconds.WithLabelValues(route)}
 		m.series.Store(responseKey{route, status}, found)
 	}
+
 	s := found.(responseSeries)
 	s.requests.Inc()
 	s.seconds.Observe(took.Seconds())
 }
 
-func newMetrics(reg prometheus.Registerer, places *cores.Cores, machine *fsm.Machine) *metrics {
+func newMetrics(reg prometheus.Registerer, cpus *cores.Cores, machine *fsm.Machine) *metrics {
 	m := &metrics{
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "penstock_node_requests_total", Help: "HTTP requests by route and status code.",
+			Name: "penstock_node_requests_total",
+			Help: "HTTP requests by route and status code.",
 		}, []string{"route", "code"}),
 		seconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "penstock_node_request_seconds", Help: "Time to respond to an HTTP request, by route.",
+			Name:    "penstock_node_request_seconds",
+			Help:    "Time to respond to an HTTP request, by route.",
 			Buckets: prometheus.ExponentialBuckets(0.0005, 2.5, 12),
 		}, []string{"route"}),
 	}
 	m.rejections = newRejections(func(channel string) bool { _, ok := machine.Channel(channel); return ok })
 	m.panics = prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "penstock_node_panics_total", Help: "Panics in request handlers; any value above 0 is a bug.",
+		Name: "penstock_node_panics_total",
+		Help: "Panics in request handlers; any value above 0 is a bug.",
 	})
+
 	reg.MustRegister(m.requests, m.seconds, m.rejections, m.panics,
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "penstock_node_computing_requests", Help: "Heavy requests that use a core now. Further ones wait for their turn.",
-		}, func() float64 { return float64(places.Busy()) }))
+			Name: "penstock_node_computing_requests",
+			Help: "Heavy requests that use a core now. Further ones wait for their turn.",
+		}, func() float64 { return float64(cpus.Busy()) }))
 	return m
 }
 
 // withFindings brings the metrics of the findings up to date before a scrape.
 func (a *backend) withFindings(scrape http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if prob := unlessNil(a.deps.Diagnosis.UpdateMetrics(r.Context())); prob != nil {
+		if prob := readProblemOrNil(a.deps.Diagnosis.UpdateMetrics(r.Context())); prob != nil {
 			prob.write(w)
 			return
 		}

@@ -12,6 +12,7 @@ import (
 	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/calendar"
 	"penstock/internal/spec"
 	"penstock/node/access"
 	"penstock/node/sqs"
@@ -104,7 +105,7 @@ func TestAMoveTaskIsCompletedForSQSOnlyIfNothingHasFailed(t *testing.T) {
 		{fsm.Job{State: command.JobDone, JobResults: failed}, sqs.Move{Status: sqs.MoveFailed, Failure: "not moved"}},
 		{fsm.Job{State: command.JobDone}, sqs.Move{Status: sqs.MoveCompleted}},
 	} {
-		got := moveOf(&c.job)
+		got := moveOf(&c.job, calendar.Calendar{})
 		require.Equal(t, c.want, sqs.Move{Status: got.Status, Failure: got.Failure})
 	}
 }

@@ -7,5 +7,5 @@ import (
 )
 
 func TestEventsForAnEmptyChannelNameAreRejectedAndNotRedirected(t *testing.T) {
-	require.Equal(t, "no", newSurface(t).call("POST", "/v1/channels//events", "{}").problem(404, "not-found").Committed)
+	require.Equal(t, "no", newSurface(t).call("POST", "/v1/channels//events", "{}").problem(404, "no-such-route").Committed)
 }

@@ -18,6 +18,7 @@ type OffsetsPublisher interface {
 func (a clusterAPI) publishOffsets(r *http.Request, in body[apitype.PublishRequest]) (apitype.Published, *problem) {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
+
 	req, prob := in.decode()
 	action := actionOf(r, "offsets.publish", r.URL.Query().Get("reason"))
 	if prob := cmp.Or(prob, checkReason(action.Reason, maxActionReason)); prob != nil {
@@ -26,10 +27,12 @@ func (a clusterAPI) publishOffsets(r *http.Request, in body[apitype.PublishReque
 	if req.TakeOver {
 		action.Name = "offsets.take-over"
 	}
+
 	var res offsets.Result
 	prob = a.audited(ctx, action, fmt.Sprintf("all: %t", req.All || req.TakeOver), func() (prob *problem) {
 		var err error
-		switch res, err = a.deps.Offsets.Publish(ctx, offsets.Request(req)); {
+		res, err = a.deps.Offsets.Publish(ctx, offsets.Request(req))
+		switch {
 		case err != nil:
 			prob = newProblem(http.StatusGatewayTimeout, apitype.KindUnknownOutcome, "the offsets table is not up to date yet", err.Error())
 			prob.Committed = "unknown"

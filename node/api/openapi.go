@@ -27,6 +27,7 @@ func asBatch(ingest http.HandlerFunc) http.HandlerFunc {
 				"Content-Type: want application/json, with an array of CloudEvents; other formats go to the path without .json").notCommitted().write(w)
 			return
 		}
+
 		r.Header.Set("Content-Type", mime.FormatMediaType("application/cloudevents-batch+json", parameters))
 		ingest(w, r)
 	}

@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"penstock/internal/testkit/specdoc"
+
 	"github.com/stretchr/testify/require"
 )
 
@@ -22,11 +24,14 @@ type schemas struct {
 	t        *testing.T
 	named    map[string]object
 	comments map[string]string // by TYPE and by TYPE.FIELD
+	specKeys specdoc.Keys
 	refine   map[string]object // by SCHEMA and by SCHEMA.PROPERTY
 }
 
 func newSchemas(t *testing.T, d described) *schemas {
 	s := &schemas{t: t, named: maps.Clone(d.Schemas), comments: map[string]string{}, refine: d.Refine}
+	s.specKeys = specdoc.Read(t, "../../internal/spec")
+
 	files, err := filepath.Glob("../../client/apitype/*.go")
 	require.NoError(t, err)
 	for _, name := range files {
@@ -150,6 +155,13 @@ func (s *schemas) ofStruct(t reflect.Type, name string, request bool) object {
 		if comment := s.comments[owner+"."+f.Name]; comment != "" && property["$ref"] == nil {
 			property["description"] = comment
 		}
+		if section, isSpec := strings.CutPrefix(t.String(), "spec."); isSpec {
+			declared := s.specKeys.Find(section, key)
+			describeSpecKey(property, declared)
+			if declared.Required {
+				required = append(required, key)
+			}
+		}
 		if properties[key] = property; !request && options == "" {
 			required = append(required, key)
 		}
@@ -165,4 +177,18 @@ func (s *schemas) ofStruct(t reflect.Type, name string, request bool) object {
 		schema["additionalProperties"] = false
 	}
 	return schema
+}
+
+func describeSpecKey(property object, key specdoc.Key) {
+	if property["$ref"] != nil {
+		return
+	}
+	property["description"] = key.PlainText()
+
+	if items, isList := property["items"].(object); isList {
+		property = items
+	}
+	if len(key.Values) > 0 {
+		property["enum"] = key.Values
+	}
 }

@@ -8,7 +8,12 @@ import (
 )
 
 func outageOf(f *retention.Forecast, c fsm.ChannelInfo) *apitype.Outage {
-	out := &apitype.Outage{OnUnresolved: spec.OnUnresolvedReject, Log: f.Log().Response(), LogMaxBytes: f.MaxBytes(), Backlogs: map[string]apitype.Usage{}}
+	out := &apitype.Outage{
+		OnUnresolved: spec.OnUnresolvedReject,
+		Log:          f.Log().Response(),
+		LogMaxBytes:  f.MaxBytes(),
+		Backlogs:     map[string]apitype.Usage{},
+	}
 	if c.Spec.GivesUpBacklog() {
 		out.OnUnresolved = spec.OnUnresolvedDeadLetter
 	}

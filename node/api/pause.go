@@ -14,34 +14,47 @@ import (
 // pauseRoute returns the route that pauses or resumes an emitter or a source.
 func (a channelAPI) pauseRoute(kind, verb string, paused bool) route {
 	return route{
-		pattern: "POST /v1/" + kind + "s/{channel}/{" + kind + "}/" + verb, need: needOperator, query: q("timeout"),
-		body: maxSmallBody, change: true, action: kind + "." + verb,
+		pattern: "POST /v1/" + kind + "s/{channel}/{" + kind + "}/" + verb,
+		need:    needOperator,
+		query:   q("timeout"),
+		body:    maxSmallBody,
+		change:  true,
+		action:  kind + "." + verb,
 		handle: typedBody(func(r *http.Request, in body[apitype.ReasonRequest]) (apitype.PauseState, *problem) {
 			return a.setPaused(r, in, kind, verb, paused)
 		}),
 	}
 }
 
-func (a channelAPI) setPaused(r *http.Request, in body[apitype.ReasonRequest], kind, verb string, paused bool) (none apitype.PauseState, _ *problem) {
+func (a channelAPI) setPaused(r *http.Request, in body[apitype.ReasonRequest], kind, verb string, paused bool) (apitype.PauseState, *problem) {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
+
 	req, prob := in.decode()
 	channel, name := r.PathValue("channel"), r.PathValue(kind)
 	action := actionOf(r, kind+"."+verb, req.Reason, pathTargets(r)...)
 	if prob = cmp.Or(prob, checkReason(req.Reason, maxReason)); prob != nil {
-		return none, a.reject(ctx, action, prob)
+		return apitype.PauseState{}, a.reject(ctx, action, prob)
 	}
+
 	if prob := a.readIndex(ctx); prob != nil {
-		return none, prob
+		return apitype.PauseState{}, prob
 	}
 	e, prob := a.ownership(kind, channel, name)
 	if prob != nil {
-		return none, a.reject(ctx, action, prob)
+		return apitype.PauseState{}, a.reject(ctx, action, prob)
 	}
-	response := apitype.PauseState{Channel: channel, Emitter: r.PathValue("emitter"), Source: r.PathValue("source"), Paused: paused}
+
+	response := apitype.PauseState{
+		Channel: channel,
+		Emitter: r.PathValue("emitter"),
+		Source:  r.PathValue("source"),
+		Paused:  paused,
+	}
 	if e.Paused == paused {
 		return response, nil
 	}
+
 	return response, a.audited(ctx, action, "", func() *problem {
 		result, prob := a.commitPlain(ctx, command.EmitterPause{EmitterRef: e.Ref, Paused: paused})
 		if prob == nil && result.Status != command.OK {
@@ -58,15 +71,15 @@ func (a channelAPI) ownership(kind, channel, name string) (fsm.Ownership, *probl
 			return o, nil
 		}
 	}
+
 	ch, prob := a.localChannel(channel)
-	switch {
-	case prob != nil:
-	case kind == fsm.KindEmitter:
-		prob = noSuchEmitter(deadletter.UnknownEmitter(ch, name).Error())
-	default:
-		prob = noSuch(kind, fmt.Sprintf("channel %s has no source %.128q", channel, name))
+	if prob != nil {
+		return fsm.Ownership{}, prob
 	}
-	return fsm.Ownership{}, prob
+	if kind == fsm.KindEmitter {
+		return fsm.Ownership{}, noSuchEmitter(deadletter.UnknownEmitter(ch, name).Error())
+	}
+	return fsm.Ownership{}, noSuch(kind, fmt.Sprintf("channel %s has no source %.128q", channel, name))
 }
 
 func noSuchEmitter(detail string) *problem { return noSuch(fsm.KindEmitter, detail) }

@@ -14,37 +14,51 @@ import (
 )
 
 // preview shows what emitters would send. Like a search, it runs a consumer's expressions on the channel's events.
-func (a channelAPI) preview(r *http.Request, in body[apitype.PreviewRequest]) (none apitype.Previews, _ *problem) {
+func (a channelAPI) preview(r *http.Request, in body[apitype.PreviewRequest]) (apitype.Previews, *problem) {
 	req, prob := in.decode()
 	if prob != nil {
-		return none, prob
+		return apitype.Previews{}, prob
 	}
 	q, err := previewQueryOf(req)
 	if err != nil {
-		return none, badRequest(err.Error())
+		return apitype.Previews{}, badRequest(err.Error())
 	}
+
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
+
 	if prob := a.fresh(ctx, r); prob != nil {
-		return none, prob
+		return apitype.Previews{}, prob
 	}
+
+	// A request that brings its own sample and emitters works even if the channel does not exist.
 	ch, prob := a.localChannel(r.PathValue("channel"))
-	if ownsAll := req.Sample != nil && len(req.Emitters) > 0; prob != nil && !ownsAll {
-		return none, prob
+	selfContained := req.Sample != nil && len(req.Emitters) > 0
+	if prob != nil && !selfContained {
+		return apitype.Previews{}, prob
 	}
+
 	q.ChannelIndex = ch.Index
 	if len(q.Emitters) == 0 {
 		q.Emitters = transformingEmitters(&ch.Spec)
 	}
+
 	if req.Sample == nil {
-		a.deps.AccessLog.Add(accesslog.Record{Kind: accesslog.Search, Actor: actorOf(r), Channel: ch.Name, Remote: r.RemoteAddr, Detail: "preview"})
+		a.deps.AccessLog.Add(accesslog.Record{
+			Kind:    accesslog.Search,
+			Actor:   actorOf(r),
+			Channel: ch.Name,
+			Remote:  r.RemoteAddr,
+			Detail:  "preview",
+		})
 	}
+
 	out, err := a.deps.Search.Preview(ctx, q)
 	if bad, ok := errors.AsType[*search.FilterError](err); ok {
-		return none, badRequest(bad.Error())
+		return apitype.Previews{}, badRequest(bad.Error())
 	}
 	if err != nil {
-		return none, positionProblem(ch, q.Position, err)
+		return apitype.Previews{}, positionProblem(ch, q.Position, err)
 	}
 	return out, nil
 }
@@ -63,6 +77,7 @@ func previewQueryOf(req apitype.PreviewRequest) (q search.PreviewQuery, err erro
 		}
 		q.Event = new(emit.TestEvent("sample", req.Sample.Type, req.Sample.Data))
 	}
+
 	for i, e := range req.Emitters {
 		switch {
 		case !spec.ValidName(e.Name):
@@ -70,8 +85,10 @@ func previewQueryOf(req apitype.PreviewRequest) (q search.PreviewQuery, err erro
 		case len(e.HeaderFrom) > spec.MaxHeadersFrom:
 			return q, fmt.Errorf("emitters[%d].header_from: %d, more than %d", i, len(e.HeaderFrom), spec.MaxHeadersFrom)
 		}
+
 		q.Emitters = append(q.Emitters, search.PreviewEmitter{
-			Name: e.Name, Selection: spec.Selection{Types: e.Types, Filter: e.Filter},
+			Name:      e.Name,
+			Selection: spec.Selection{Types: e.Types, Filter: e.Filter},
 			Transform: spec.Transform{
 				Data:        e.Transform,
 				ContentType: e.ContentType,
@@ -89,6 +106,7 @@ func checkSample(s *apitype.Sample) error {
 	if len(s.Data) == 0 {
 		return errors.New("sample.data: is missing; want a JSON value")
 	}
+
 	e := emit.TestEvent("sample", s.Type, s.Data)
 	if _, err := event.ParseStructured(e.AppendStructured(nil)); err != nil {
 		return fmt.Errorf("sample: %w", err)
@@ -99,7 +117,11 @@ func checkSample(s *apitype.Sample) error {
 func transformingEmitters(c *spec.Channel) (all []search.PreviewEmitter) {
 	for _, e := range c.Emitters {
 		if e.Transforms() {
-			all = append(all, search.PreviewEmitter{Name: e.Name, Selection: spec.Selection{Types: e.Types, Filter: e.Filter}, Transform: e.Transformation()})
+			all = append(all, search.PreviewEmitter{
+				Name:      e.Name,
+				Selection: spec.Selection{Types: e.Types, Filter: e.Filter},
+				Transform: e.Transformation(),
+			})
 		}
 	}
 	return all

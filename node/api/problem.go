@@ -17,10 +17,33 @@ import (
 )
 
 // problem is an error on its way to the client.
-type problem apitype.Problem
+type problem struct {
+	apitype.Problem
+	// fault is set where metrics and findings need more than the kind. Clients do not see it.
+	fault fault
+}
+
+// fault tells apart problems of the same kind.
+type fault uint8
+
+const (
+	faultUnverified fault = iota + 1 // the token could not be checked
+	faultUpload                      // the body arrived too slowly, or was cut off
+	faultNoSpace                     // one of spaceReasons
+)
+
+func (p *problem) dueTo(f fault) *problem {
+	p.fault = f
+	return p
+}
 
 func newProblem(status int, kind, title, detail string) *problem {
-	return &problem{Type: apitype.ProblemPrefix + kind, Title: title, Status: status, Detail: detail}
+	return &problem{Problem: apitype.Problem{
+		Type:   apitype.ProblemPrefix + kind,
+		Title:  title,
+		Status: status,
+		Detail: detail,
+	}}
 }
 
 // kind returns one of the constants such as apitype.KindConflict.
@@ -44,12 +67,14 @@ func (p *problem) write(w http.ResponseWriter) {
 	if recorder := recorderOf(w); recorder != nil {
 		recorder.problem = p
 	}
+
 	h := w.Header()
 	h.Set("Content-Type", "application/problem+json")
 	h.Set("Cache-Control", "no-store")
 	if p.RetryAfterSeconds > 0 {
 		h.Set("Retry-After", strconv.Itoa(p.RetryAfterSeconds))
 	}
+
 	w.WriteHeader(p.Status)
 	_ = json.NewEncoder(w).Encode(p)
 }
@@ -60,7 +85,8 @@ func RejectConnection(w http.ResponseWriter) {
 	newProblem(http.StatusTooManyRequests, apitype.KindOverloaded, "overloaded", "too many connections are open").notCommitted().write(w)
 }
 
-// RejectHead responds to a request that has more than limit of what, and closes the connection.
+// RejectHead responds to a request whose head exceeds a limit, and closes the connection. what names the things that the
+// limit counts.
 func RejectHead(w http.ResponseWriter, status int, what string, limit int64) {
 	w.Header().Set("Connection", "close")
 	p := newProblem(status, apitype.KindTooLarge, "too large", fmt.Sprintf("a request may have at most %d %s", limit, what))
@@ -68,7 +94,8 @@ func RejectHead(w http.ResponseWriter, status int, what string, limit int64) {
 	p.notCommitted().write(w)
 }
 
-// newEncoder does not escape HTML, which would make a client's text up to six times as large.
+// newEncoder returns a JSON encoder that does not escape HTML, because escaping would make a client's text up to six times
+// as large.
 func newEncoder(w io.Writer) *json.Encoder {
 	e := json.NewEncoder(w)
 	e.SetEscapeHTML(false)
@@ -76,11 +103,15 @@ func newEncoder(w io.Writer) *json.Encoder {
 }
 
 // All responses share these values, so nothing may change their elements.
-var typeJSON, noStore = []string{"application/json"}, []string{"no-store"}
+var (
+	typeJSON = []string{"application/json"}
+	noStore  = []string{"no-store"}
+)
 
 func setJSONHeaders(w http.ResponseWriter) {
 	h := w.Header()
-	h["Content-Type"], h["Cache-Control"] = typeJSON, noStore
+	h["Content-Type"] = typeJSON
+	h["Cache-Control"] = noStore
 }
 
 func writeJSON(w http.ResponseWriter, v any) {
@@ -99,6 +130,7 @@ func eventProblem(err error) *problem {
 	if !errors.As(err, &e) {
 		return bodyProblem(err).notCommitted()
 	}
+
 	status, kind, title := http.StatusBadRequest, apitype.KindBadEvent, "bad event"
 	switch e.Kind {
 	case event.TooLarge:
@@ -106,6 +138,7 @@ func eventProblem(err error) *problem {
 	case event.UnsupportedType, event.UnsupportedEncoding:
 		status, kind, title = http.StatusUnsupportedMediaType, apitype.KindUnsupportedType, "unsupported media type"
 	}
+
 	p := newProblem(status, kind, title, err.Error()).notCommitted()
 	p.Field, p.Limit = e.Field, e.Limit
 	if e.Ordinal >= 0 {
@@ -127,9 +160,9 @@ func bodyProblem(err error) *problem {
 		p.Limit = tooLong.Limit
 		return p
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return newProblem(http.StatusRequestTimeout, apitype.KindBadRequest, titleSlowBody, "the body did not arrive in time")
+		return newProblem(http.StatusRequestTimeout, apitype.KindBadRequest, "body too slow", "the body did not arrive in time").dueTo(faultUpload)
 	}
-	return newProblem(http.StatusBadRequest, apitype.KindBadRequest, titleBrokenBody, err.Error())
+	return newProblem(http.StatusBadRequest, apitype.KindBadRequest, "body not read", err.Error()).dueTo(faultUpload)
 }
 
 // proposeProblem maps a proposal's error to its response: certainly not committed, or unknown, never in between (P7).
@@ -138,6 +171,7 @@ func (a *backend) proposeProblem(err error) *problem {
 	if !errors.As(err, &pe) || pe.Outcome == cluster.Unknown {
 		return unknownOutcome(err)
 	}
+
 	p := newProblem(http.StatusServiceUnavailable, apitype.KindNotCommitted, "not committed", err.Error())
 	switch pe.Reason {
 	case cluster.ReasonNoLeader:
@@ -151,6 +185,7 @@ func (a *backend) proposeProblem(err error) *problem {
 	case cluster.ReasonTooLarge: // a retry cannot succeed
 		return newProblem(http.StatusRequestEntityTooLarge, apitype.KindTooLarge, "too large", err.Error()).notCommitted()
 	}
+
 	p.Leader = a.deps.Cluster.Status().Leader
 	return p.notCommitted().retryAfter(time.Second)
 }

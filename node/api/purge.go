@@ -9,24 +9,28 @@ import (
 	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/fsm/command"
-	"penstock/internal/words"
+	"penstock/internal/humanize"
 	"penstock/node/audit"
 )
 
 const actionPurge = "emitter.purge"
 
-func (a statusAPI) purgeQueue(r *http.Request, in body[apitype.ReasonRequest]) (none apitype.Purged, _ *problem) {
+func (a statusAPI) purgeQueue(r *http.Request, in body[apitype.ReasonRequest]) (apitype.Purged, *problem) {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
+
 	e, action, prob := a.emitterOfAction(ctx, r, in, actionPurge)
-	switch {
-	case prob != nil:
-		return none, prob
-	case strings.TrimSpace(action.Reason) == "":
-		return none, a.reject(ctx, action, badRequest("reason: is required, because a purge discards events").notCommitted())
-	case e.Spec.Queue == nil:
-		return none, a.reject(ctx, action, newProblem(http.StatusConflict, apitype.KindConflict, "not purged", "only a queue can be purged").notCommitted())
+	if prob != nil {
+		return apitype.Purged{}, prob
 	}
+
+	switch {
+	case strings.TrimSpace(action.Reason) == "":
+		return apitype.Purged{}, a.reject(ctx, action, badRequest("reason: is required, because a purge discards events").notCommitted())
+	case e.Spec.Queue == nil:
+		return apitype.Purged{}, a.reject(ctx, action, newProblem(http.StatusConflict, apitype.KindConflict, "not purged", "only a queue can be purged").notCommitted())
+	}
+
 	return a.purge(ctx, action, e)
 }
 
@@ -35,6 +39,7 @@ func (a *backend) purge(ctx context.Context, action audit.Action, e fsm.EmitterI
 	if e.Pending == 0 {
 		return out, nil
 	}
+
 	err := a.deps.Audit.Do(ctx, action, func([16]byte) (string, string) {
 		var result command.PlainResult
 		result, prob = a.commitPlain(ctx, command.Purge{EmitterRef: e.EmitterRef, Last: e.CutSeq})
@@ -42,7 +47,7 @@ func (a *backend) purge(ctx context.Context, action audit.Action, e fsm.EmitterI
 			prob = noSuchEmitter("the queue was removed during the request")
 		}
 		out.Discarded, _ = strconv.ParseUint(result.Message, 10, 64)
-		return outcomeOf(prob, "discarded "+words.Count(out.Discarded, "event"))
+		return outcomeOf(prob, "discarded "+humanize.Count(out.Discarded, "event"))
 	})
 	if err != nil {
 		return out, a.actionProblem(err)

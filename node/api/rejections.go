@@ -10,8 +10,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"penstock/client/apitype"
+	"penstock/event"
+	"penstock/internal/limit/unauthenticated"
 	"penstock/internal/spec"
-	"penstock/internal/unauthenticated"
 	"penstock/node/access"
 	"penstock/node/diagnose"
 )
@@ -22,13 +23,6 @@ type senders uint8
 const (
 	fromProducers senders = iota + 1
 	fromWebhooks
-)
-
-// The titles of the problems whose kind is too broad for the reason of a rejection.
-const (
-	titleUnverified = "token not verified"
-	titleSlowBody   = "body too slow"
-	titleBrokenBody = "body not read"
 )
 
 // reasonChallenge marks a producer's request without a credential. Many programs send their password only after a 401.
@@ -53,6 +47,7 @@ func (a *API) noteRejection(w http.ResponseWriter, q *http.Request, r route, c *
 		}
 		return
 	}
+
 	key := rejection{reason: reasonOf(recorder.problem, q, r.takes)}
 	switch {
 	case key.reason == "":
@@ -62,48 +57,64 @@ func (a *API) noteRejection(w http.ResponseWriter, q *http.Request, r route, c *
 	case r.takes != 0 && a.metrics.rejections.exists(c.channel):
 		key.channel = c.channel
 	}
+
 	if key.channel != "" {
 		a.tellDiagnosis(q, c, key.reason, recorder.problem)
 	}
-	if a.metrics.rejections.count(key) && key.channel != "" && key.reason != reasonChallenge {
+
+	shouldLog := a.metrics.rejections.count(key)
+	if shouldLog && key.channel != "" && key.reason != reasonChallenge {
 		a.deps.Logger.Info("events rejected; the next such line comes in a minute at the earliest", "channel", key.channel, "reason", key.reason,
 			"status", recorder.problem.Status, "actor", c.Name, "remote", q.RemoteAddr, "request", q.Header.Get(requestHeader),
-			"path", fmt.Sprintf("%.128s", q.URL.EscapedPath())) // it has the name of an unknown channel
+			"path", fmt.Sprintf("%.128s", q.URL.EscapedPath())) // the path reveals the name of an unknown channel
 	}
 }
 
-// tellDiagnosis passes on a rejected request with events.
+// tellDiagnosis reports a rejected request with events to the diagnosis service.
 func (a *API) tellDiagnosis(q *http.Request, c *caller, reason string, p *problem) {
 	if !spec.ValidName(c.channel) {
 		return
 	}
+
 	r := diagnose.Rejection{Channel: c.channel, Reason: reason, Caller: senderName(c.Actor, q)}
 	_, revoked := c.Revoked()
 	_, expired := c.Expired()
 	switch {
-	case lacksSpace(p):
+	case p.fault == faultNoSpace:
 		r.Reason = diagnose.ReasonFull
 		r.Limit = p.Detail
-		r.Authenticated = true // the limit is reached, whoever has met it
+		r.Authenticated = true // the limit is reached, no matter who ran into it
 	case revoked:
 		r.Reason = diagnose.ReasonRevoked
 	case expired:
 		r.Reason = diagnose.ReasonExpired
 	case !c.need.Public():
 		// An open node rejects only requests from the page of another site.
-		r.Authenticated = c.Known() || !a.deps.Access.Enabled() && p.Status != http.StatusForbidden
+		r.Authenticated = c.Known() || (!a.deps.Access.Enabled() && p.Status != http.StatusForbidden)
 	}
+
 	a.deps.Diagnosis.NoteRejection(r)
 }
 
-// noteReusedIDs reports a request that gets 200 although it has conflicts and no new event. One that gets 422 is
-// reported by noteRejection instead. With id_from, the channel has declared such events to be the same.
+// noteReusedIDs reports a request that gets 200 although it has conflicts. One that gets 422 is reported by
+// noteRejection instead. With id_from, the channel has declared such events to be the same.
 func (a ingestAPI) noteReusedIDs(q *http.Request, channel *spec.Channel, result *apitype.SendResult) {
-	if result.Conflicts > 0 && result.Accepted == 0 && len(channel.IDFrom) == 0 {
-		a.deps.Diagnosis.NoteRejection(diagnose.Rejection{
-			Channel: channel.Name, Reason: diagnose.ReasonReusedID, Authenticated: true, Caller: senderName(callerOf(q.Context()).Actor, q),
-		})
+	if result.Conflicts == 0 || len(channel.IDFrom) > 0 {
+		return
 	}
+
+	r := diagnose.Rejection{
+		Channel:       channel.Name,
+		Reason:        diagnose.ReasonReusedID,
+		Authenticated: true,
+		Caller:        senderName(callerOf(q.Context()).Actor, q),
+		Events:        uint64(result.Conflicts),
+	}
+	if len(result.Conflicting) > 0 {
+		first := result.Conflicting[0].DuplicateOf
+		r.Original = event.Position{Index: first.Index, Ordinal: first.Ordinal}
+	}
+	a.deps.Diagnosis.NoteRejection(r)
 }
 
 // senderName names the sender of a request in a finding.
@@ -134,13 +145,13 @@ func reasonOf(p *problem, q *http.Request, takes senders) string {
 		return reasonChallenge
 	case kind == apitype.KindUnauthorized, kind == apitype.KindForbidden:
 		return kind
-	case p.Title == titleUnverified:
+	case p.fault == faultUnverified:
 		return "unverified"
 	case takes != fromProducers, p.Committed == "unknown":
 		return ""
 	case kind == apitype.KindQuota:
 		return reasonQuota
-	case p.Title == titleSlowBody, p.Title == titleBrokenBody:
+	case p.fault == faultUpload:
 		return "upload"
 	default:
 		return kind
@@ -148,7 +159,7 @@ func reasonOf(p *problem, q *http.Request, takes senders) string {
 }
 
 func hasCredential(q *http.Request) bool {
-	return q.Header.Get("Authorization") != "" || q.TLS != nil && len(q.TLS.VerifiedChains) > 0
+	return q.Header.Get("Authorization") != "" || (q.TLS != nil && len(q.TLS.VerifiedChains) > 0)
 }
 
 // recorderOf returns the statusRecorder below a writer, or nil.
@@ -194,10 +205,11 @@ func newRejections(exists func(channel string) bool) *rejections {
 	return r
 }
 
-// count adds one rejection. It reports true at most once a minute for each key.
+// count adds one rejection, and reports whether to log it, which is at most once a minute for each key.
 func (r *rejections) count(key rejection) (log bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	t := r.all[key]
 	if log = time.Since(t.logged) >= time.Minute; log {
 		t.logged = time.Now()
@@ -215,11 +227,13 @@ func (r *rejections) Collect(to chan<- prometheus.Metric) {
 	r.mu.Lock()
 	all := maps.Clone(r.all)
 	r.mu.Unlock()
+
 	for key, t := range all {
 		if key.channel == "" || key.channel == unknownChannel || r.exists(key.channel) {
 			to <- prometheus.MustNewConstMetric(rejectionsDesc, prometheus.CounterValue, t.count, key.channel, key.reason)
 			continue
 		}
+
 		r.mu.Lock()
 		delete(r.all, key)
 		r.mu.Unlock()

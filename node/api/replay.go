@@ -15,7 +15,7 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/dlq"
-	"penstock/emit"
+	"penstock/emit/replay"
 	"penstock/node/access"
 	"penstock/node/dispatch/deadletter"
 )
@@ -29,16 +29,13 @@ const (
 )
 
 func checkAction(req apitype.ActionRequest) *problem {
-	if n := len(req.IDs); n == 0 || n > emit.MaxReplayIDs {
-		return badRequest(fmt.Sprintf("ids: got %d, want 1 to %d", n, emit.MaxReplayIDs)).notCommitted()
+	if n := len(req.IDs); n == 0 || n > replay.MaxIDs {
+		return badRequest(fmt.Sprintf("ids: got %d, want 1 to %d", n, replay.MaxIDs)).notCommitted()
 	}
 	for i, id := range req.IDs {
 		if id == "" || len(id) > maxIDBytes {
 			return badRequest(fmt.Sprintf("ids[%d]: got %d bytes, want 1 to %d", i, len(id), maxIDBytes)).notCommitted()
 		}
-	}
-	if req.Copy && req.To == "" {
-		return badRequest("copy: needs an emitter in to").notCommitted()
 	}
 	return checkReason(req.Reason, maxReason)
 }
@@ -50,11 +47,14 @@ func (a deadLetterAPI) replay(r *http.Request, in body[apitype.ActionRequest]) (
 	if prob != nil {
 		return apitype.ActionResult{}, a.reject(r.Context(), action, prob)
 	}
+
 	var warnings []string
 	out, prob := a.resolve(r, func(ctx context.Context) (deadletter.Result, error) {
 		warnings = a.lateLetters(req.IDs)
 		return a.deps.DeadLetters.Replay(ctx, action, deadletter.ReplayOptions{
-			Force: req.Force, Now: req.Now, DryRun: req.DryRun, To: req.To, Copy: req.Copy, IgnoreFilter: req.IgnoreFilter,
+			Force:           req.Force,
+			DryRun:          req.DryRun,
+			IgnoreFilter:    req.IgnoreFilter,
 			MayIgnoreFilter: func(channel string) error { return a.mayIgnoreFilter(r, channel) },
 		})
 	})
@@ -65,7 +65,7 @@ func (a deadLetterAPI) replay(r *http.Request, in body[apitype.ActionRequest]) (
 // mayIgnoreFilter demands the role consumer, because the override chooses who reads an event.
 func (a *backend) mayIgnoreFilter(r *http.Request, channel string) error {
 	if !a.mayConsume(r, channel) {
-		return fmt.Errorf("%w: ignore_filter needs the role consumer for channel %.128q", access.ErrForbidden, channel)
+		return fmt.Errorf("%w: ignore_filter requires the consumer role for channel %.128q", access.ErrForbidden, channel)
 	}
 	return nil
 }
@@ -81,11 +81,8 @@ func (a deadLetterAPI) discard(r *http.Request, in body[apitype.ActionRequest]) 
 		prob = badRequest("dry_run: not supported for a discard").notCommitted()
 	case req.IgnoreFilter:
 		prob = badRequest("ignore_filter: not supported for a discard").notCommitted()
-	case req.Now:
-		prob = badRequest("now: not supported for a discard").notCommitted()
-	case req.Copy:
-		prob = badRequest("copy: not supported for a discard").notCommitted()
 	}
+
 	action := actionOf(r, "dlq.discard", req.Reason, req.IDs...)
 	if prob != nil {
 		return apitype.ActionResult{}, a.reject(r.Context(), action, prob)
@@ -95,12 +92,14 @@ func (a deadLetterAPI) discard(r *http.Request, in body[apitype.ActionRequest]) 
 
 // resolve runs a replay or discard. It catches up first, because the operator may have the ids from another node.
 func (a deadLetterAPI) resolve(r *http.Request, do func(context.Context) (deadletter.Result, error)) (apitype.ActionResult, *problem) {
-	timeout, _ := timeoutOf(r, maxReplayWait) // accepted has validated it
+	timeout, _ := timeoutOf(r, maxReplayWait) // already validated by the guard
 	ctx, cancel := context.WithTimeout(r.Context(), timeout)
 	defer cancel()
+
 	if prob := a.readIndex(ctx); prob != nil {
 		return apitype.ActionResult{}, prob
 	}
+
 	result, err := do(ctx)
 	if errors.Is(err, access.ErrForbidden) {
 		return apitype.ActionResult{}, notAllowed(err)
@@ -108,6 +107,7 @@ func (a deadLetterAPI) resolve(r *http.Request, do func(context.Context) (deadle
 	if err != nil {
 		return apitype.ActionResult{}, a.actionProblem(err)
 	}
+
 	out := apitype.ActionResult{RequestID: r.Header.Get(requestHeader), Counts: map[string]int{}}
 	for state, n := range result.Counts {
 		out.Counts[string(state)] = n
@@ -121,29 +121,39 @@ func (a deadLetterAPI) resolve(r *http.Request, do func(context.Context) (deadle
 	return out, nil
 }
 
-// export streams the selected records of this node, or of all nodes, byte for byte, payloads included.
+// export streams the selected records of this node, or of all nodes, with their payloads byte for byte.
 func (a deadLetterAPI) export(w http.ResponseWriter, r *http.Request) {
 	s, prob := a.selectorOf(r)
-	if prob == nil && s.Stuck() {
-		prob = badRequest("state: " + s.State + " events are still pending, so they have no records to export")
-	}
-	if prob == nil {
-		prob = a.auditExport(r)
-	}
 	if prob != nil {
 		prob.write(w)
 		return
 	}
+	if s.Stuck() {
+		badRequest("state: " + s.State + " events are still pending, so they have no records to export").write(w)
+		return
+	}
+
+	if prob := a.auditExport(r); prob != nil {
+		prob.write(w)
+		return
+	}
+
 	w.Header().Set("Content-Type", "application/x-ndjson")
 	w.Header().Set("Cache-Control", "no-store")
-	_ = http.NewResponseController(w).Flush()   // the first matching record may come after gigabytes of others
-	out := bufio.NewWriterSize(w, exportBuffer) // each write releases the core
+
+	// Send the headers now, because the first matching record may come after gigabytes of others.
+	_ = http.NewResponseController(w).Flush()
+
+	// Buffer the output, because each write releases the core.
+	out := bufio.NewWriterSize(w, exportBuffer)
+	records := recordWriter{to: out, calendar: s.Calendar}
+
 	var n int
 	var err error
 	if isOn(r, "all_nodes") {
-		n, err = a.exportFromOwners(r.Context(), out, s)
+		n, err = a.exportFromOwners(r.Context(), records, s)
 	} else {
-		n, err = a.deps.Volume.Export(r.Context(), out, a.recordsOf(s))
+		n, err = a.deps.Volume.Export(r.Context(), records, a.recordsOf(s))
 	}
 	if err == nil {
 		err = out.Flush()
@@ -155,12 +165,15 @@ func (a deadLetterAPI) export(w http.ResponseWriter, r *http.Request) {
 }
 
 // exportFromOwners writes the record of each selected dead letter, wherever it lies. It fails if an owner does not respond.
-func (a deadLetterAPI) exportFromOwners(ctx context.Context, w io.Writer, s deadletter.Selector) (total int, _ error) {
-	for q := (deadletter.PageQuery{Selector: s, Limit: maxDeadLetters}); ; {
+func (a deadLetterAPI) exportFromOwners(ctx context.Context, w io.Writer, s deadletter.Selector) (int, error) {
+	q := deadletter.PageQuery{Selector: s, Limit: maxDeadLetters}
+	total := 0
+	for {
 		page, more, err := a.deps.Catalog.Page(ctx, q)
 		if err != nil {
 			return total, err
 		}
+
 		byOwner := map[string][]string{}
 		for _, d := range page {
 			if d.StuckEvents == 0 { // the others are pending, and have no record
@@ -168,6 +181,7 @@ func (a deadLetterAPI) exportFromOwners(ctx context.Context, w io.Writer, s dead
 			}
 			q.After.ChannelIndex, q.After.EmitterIndex, q.After.Seq = d.ChannelIndex, d.EmitterIndex, d.Seq
 		}
+
 		for _, owner := range slices.Sorted(maps.Keys(byOwner)) {
 			n, err := a.deps.DeadLetters.Export(ctx, w, owner, byOwner[owner])
 			total += n
@@ -175,14 +189,15 @@ func (a deadLetterAPI) exportFromOwners(ctx context.Context, w io.Writer, s dead
 				return total, err
 			}
 		}
+
 		if !more {
 			return total, nil
 		}
 	}
 }
 
-// recordsOf returns the test for the records that s selects. It goes by the replicated state, as a list does, so it
-// leaves out the records that wait to be removed.
+// recordsOf returns a predicate for the records that s selects. Like a listing, it consults the replicated state, so it
+// leaves out records that are waiting to be removed.
 func (a deadLetterAPI) recordsOf(s deadletter.Selector) func(*dlq.Record) bool {
 	want := func(filter, value string) bool { return filter == "" || filter == value }
 	matches := s.Matches()
@@ -199,6 +214,7 @@ func (a deadLetterAPI) recordsOf(s deadletter.Selector) func(*dlq.Record) bool {
 func (a deadLetterAPI) auditExport(r *http.Request) *problem {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
+
 	v := r.URL.Query()
 	action := actionOf(r, "dlq.export", "", fmt.Sprintf("%.63s/%.63s", cmp.Or(v.Get("channel"), "*"), cmp.Or(v.Get("emitter"), "*")))
 	return a.audited(ctx, action, "download started from node "+a.deps.NodeID, func() *problem { return nil })

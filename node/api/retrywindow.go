@@ -3,7 +3,6 @@ package api
 import (
 	"fmt"
 	"slices"
-	"time"
 
 	"penstock/client/apitype"
 	"penstock/internal/delivery"
@@ -23,7 +22,7 @@ func (a channelAPI) retryWindows(c *spec.Channel) map[string]apitype.Duration {
 func (a *backend) lateReplay(ref delivery.EmitterRef, accepted int64) (warnings []string) {
 	e, ok := a.deps.Machine.Emitter(ref)
 	window := e.Spec.RetryWindow(a.deps.Scan)
-	if !ok || a.deps.Cluster.Now().Sub(time.Unix(0, accepted)) <= window.Duration() {
+	if !ok || a.deps.Cluster.Now().UnixNano() <= a.deps.Machine.Calendar().Add(accepted, window.Duration()) {
 		return nil
 	}
 	return []string{fmt.Sprintf("the destination of %s/%s must remember an event's id only for %s, and these events are older: "+
@@ -37,10 +36,13 @@ func (a deadLetterAPI) lateLetters(ids []string) (warnings []string) {
 		if !found.Open {
 			continue
 		}
-		if it, err := a.deps.Reader.At(found.Letter.ChannelIndex, found.Letter.Position); err == nil { // the replay reports errors
+
+		// Ignore a read error, because the replay itself reports it.
+		if it, err := a.deps.Reader.At(found.Letter.ChannelIndex, found.Letter.Position); err == nil {
 			warnings = append(warnings, a.lateReplay(found.Letter.EmitterRef, it.Request.StampOf(it.I))...)
 		}
 	}
+
 	slices.Sort(warnings)
 	return slices.Compact(warnings)
 }

@@ -17,7 +17,7 @@ import (
 func TestUnknownRoutesRespondWithAProblem(t *testing.T) {
 	s := newSurface(t)
 	for _, path := range []string{"/", "/v1", "/v1/nothing", "/v1/channels/orders/nothing", "/v2/channels"} {
-		s.get(path).problem(404, "not-found")
+		s.get(path).problem(404, "no-such-route")
 	}
 	for _, c := range []struct{ method, path, allow string }{
 		{"PATCH", "/v1/channels/orders", "DELETE, GET, HEAD, PUT"},
@@ -58,6 +58,7 @@ func TestFailedMembershipChangeReportsItsOutcome(t *testing.T) {
 		committed string
 	}{
 		{cluster.ErrRejected, 409, "conflict", "no"},
+		{cluster.ErrUnknownNode, 409, "unknown-node", "no"},
 		{cluster.ErrNoLeader, 503, "no-leader", "no"},
 		{cluster.ErrClosed, 503, "shutting-down", "no"},
 		{context.DeadlineExceeded, 504, "unknown-outcome", "unknown"},
@@ -108,7 +109,7 @@ func TestChannelsAreMadeShownChangedAndRemoved(t *testing.T) {
 	require.EqualValues(t, maxSpecBytes, p.Limit)
 
 	s.call("POST", ordersPath, batch("a"), batchType).ok(nil)
-	require.Equal(t, "no", s.call("DELETE", "/v1/channels/orders", "").problem(409, "conflict").Committed, "it has a pending delivery")
+	require.Equal(t, "no", s.call("DELETE", "/v1/channels/orders", "").problem(409, "has-deliveries").Committed, "it has a pending delivery")
 	s.call("DELETE", "/v1/channels/orders?discard=1", "").ok(nil)
 	s.call("DELETE", "/v1/channels/orders", "").problem(404, "no-such-channel")
 	s.call("POST", ordersPath, batch("a"), batchType).problem(404, "no-such-channel")

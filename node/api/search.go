@@ -15,6 +15,7 @@ import (
 	"penstock/client/apitype"
 	"penstock/event"
 	"penstock/internal/accesslog"
+	"penstock/internal/calendar"
 	"penstock/internal/spec"
 	"penstock/node/search"
 )
@@ -22,51 +23,74 @@ import (
 const maxSearchEvents = 500
 
 // search returns one page of a search of a channel's events.
-func (a channelAPI) search(r *http.Request) (none apitype.SearchResult, _ *problem) {
-	q, err := searchQueryOf(r.URL.Query(), a.deps.Cluster.Now())
+func (a channelAPI) search(r *http.Request) (apitype.SearchResult, *problem) {
+	q, err := searchQueryOf(r.URL.Query(), a.deps.Cluster.Now(), a.deps.Machine.Calendar())
 	if err != nil {
-		return none, badRequest(err.Error())
+		return apitype.SearchResult{}, badRequest(err.Error())
 	}
+
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
-	if prob := a.fresh(ctx, r); prob != nil { // the cursor may come from a node that is ahead
-		return none, prob
+
+	// Catch up first, because the cursor may come from a node that is ahead of this one.
+	if prob := a.fresh(ctx, r); prob != nil {
+		return apitype.SearchResult{}, prob
 	}
 	ch, prob := a.localChannel(r.PathValue("channel"))
 	if prob != nil {
-		return none, prob
+		return apitype.SearchResult{}, prob
 	}
+
 	q.ChannelIndex = ch.Index
 	if _, ok := a.deps.Machine.EmitterNamed(ch.Index, q.Emitter); q.Emitter != "" && !ok {
-		return none, badRequest(fmt.Sprintf("emitter %.64q: channel %s has no such emitter", q.Emitter, ch.Name))
+		return apitype.SearchResult{}, badRequest(fmt.Sprintf("emitter %.64q: channel %s has no such emitter", q.Emitter, ch.Name))
 	}
+
 	// The values may be parts of payloads, so the record has only the names, which the route has checked.
 	parameters := strings.Join(slices.Sorted(maps.Keys(r.URL.Query())), ",")
-	a.deps.AccessLog.Add(accesslog.Record{Kind: accesslog.Search, Actor: actorOf(r), Channel: ch.Name, Remote: r.RemoteAddr, Detail: parameters})
+	a.deps.AccessLog.Add(accesslog.Record{
+		Kind:    accesslog.Search,
+		Actor:   actorOf(r),
+		Channel: ch.Name,
+		Remote:  r.RemoteAddr,
+		Detail:  parameters,
+	})
+
 	out, err := a.deps.Search.Page(ctx, q)
 	if bad, ok := errors.AsType[*search.FilterError](err); ok {
 		prob := badRequest(bad.Error())
 		prob.Field = "filter"
 		_, _ = fmt.Sscanf(bad.Err.Error(), "%d:%d:", &prob.Line, &prob.Column) // some mistakes have no position
-		return none, prob
+		return apitype.SearchResult{}, prob
 	}
 	switch {
 	case !a.channelExists(ch.Index):
-		return none, deleted()
+		return apitype.SearchResult{}, deleted()
 	case err != nil:
-		return none, scanProblem(err)
+		return apitype.SearchResult{}, scanProblem(err)
 	}
+
+	a.deps.Diagnosis.MarkReplayed(ctx, ch.Index, out.Events)
 	return out, nil
 }
 
 // searchQueryOf reads all of a query but its channel. A duration counts back from now.
-func searchQueryOf(v url.Values, now time.Time) (q search.Query, err error) {
-	q = search.Query{Type: v.Get("type"), Key: v.Get("key"), ID: v.Get("id"), Filter: v.Get("filter"), Word: v.Get("word"), State: v.Get("delivery"), Emitter: v.Get("emitter")}
+func searchQueryOf(v url.Values, now time.Time, cal calendar.Calendar) (q search.Query, err error) {
+	q = search.Query{
+		Type:    v.Get("type"),
+		Key:     v.Get("key"),
+		ID:      v.Get("id"),
+		Filter:  v.Get("filter"),
+		Word:    v.Get("word"),
+		State:   v.Get("delivery"),
+		Emitter: v.Get("emitter"),
+	}
 	for _, name := range []string{"word", "field"} {
 		if size := len(v.Get(name)); size > search.MaxTermBytes {
 			return q, fmt.Errorf("%s: got %d bytes, want at most %d", name, size, search.MaxTermBytes)
 		}
 	}
+
 	if text := v.Get("field"); text != "" {
 		path, value, ok := strings.Cut(text, "=")
 		if !ok || path == "" {
@@ -74,12 +98,14 @@ func searchQueryOf(v url.Values, now time.Time) (q search.Query, err error) {
 		}
 		q.Field = search.Field{Path: path, Value: value}
 	}
+
 	if err := spec.CheckTypePattern(q.Type); err != nil {
 		return q, fmt.Errorf("type %w", err)
 	}
 	if len(q.Filter) > spec.MaxFilterBytes {
 		return q, fmt.Errorf("filter: got %d bytes, want at most %d", len(q.Filter), spec.MaxFilterBytes)
 	}
+
 	if q.Limit, err = strconv.Atoi(cmp.Or(v.Get("limit"), "50")); err != nil || q.Limit < 1 || q.Limit > maxSearchEvents {
 		return q, fmt.Errorf("limit %.64q: want 1 to %d", v.Get("limit"), maxSearchEvents)
 	}
@@ -91,35 +117,32 @@ func searchQueryOf(v url.Values, now time.Time) (q search.Query, err error) {
 			return q, fmt.Errorf("before %.64q: want a position, such as next from the previous page", text)
 		}
 	}
-	if q.Since, err = stampIn(v, "since", now); err != nil {
+
+	if q.Since, err = stampIn(v, "since", now, cal); err != nil {
 		return q, err
 	}
-	if q.Until, err = stampIn(v, "until", now); err == nil && q.Until != 0 && q.Until < q.Since {
-		err = fmt.Errorf("until %.64q: want a time after since", v.Get("until"))
+	if q.Until, err = stampIn(v, "until", now, cal); err != nil {
+		return q, err
 	}
-	return q, err
+	if q.Until != 0 && q.Until < q.Since {
+		return q, fmt.Errorf("until %.64q: want a time after since", v.Get("until"))
+	}
+	return q, nil
 }
 
 // stampIn reads a parameter that is a time, or a duration before now. It returns 0 only if the parameter is empty.
-func stampIn(v url.Values, name string, now time.Time) (int64, error) {
+func stampIn(v url.Values, name string, now time.Time, cal calendar.Calendar) (int64, error) {
 	text := v.Get(name)
 	if text == "" {
 		return 0, nil
 	}
-	age, err := parseAge(text)
-	if at, timeErr := time.Parse(time.RFC3339, text); timeErr == nil {
-		age = max(now.Sub(at), -100*365*24*time.Hour) // a later time would not fit into a stamp
-	} else if err != nil || age < 0 {
+	if at, err := time.Parse(time.RFC3339, text); err == nil {
+		return cal.Stamp(at), nil
+	}
+
+	age, err := apitype.ParseDuration(text)
+	if err != nil || age < 0 {
 		return 0, fmt.Errorf("%s %.64q: want a duration such as 2h, or a time such as 2026-01-02T15:04:05Z", name, text)
 	}
-	return max(now.UnixNano()-int64(age), 1), nil
-}
-
-// parseAge is time.ParseDuration, but also takes whole days, such as 3d.
-func parseAge(text string) (time.Duration, error) {
-	number, inDays := strings.CutSuffix(text, "d")
-	if days, err := strconv.ParseUint(number, 10, 16); inDays && err == nil {
-		return time.Duration(days) * 24 * time.Hour, nil
-	}
-	return time.ParseDuration(text)
+	return max(cal.Add(now.UnixNano(), -age), 1), nil
 }

@@ -90,8 +90,15 @@ func TestASearchFindsTheEventsThatMeetAllCriteriaNewestFirst(t *testing.T) {
 		}
 		d := s.search("id=d").Events[0]
 		require.Equal(t, apitype.FoundEvent{
-			Position: apitype.Position{Index: c.Position.Index + 1, Ordinal: 1}, AcceptedAt: "2026-01-02T03:44:05.007Z",
-			ID: "d", Source: "/shop", Type: "order.paid", Subject: "k1", Key: "k2", Size: 7, Preview: `{"n":4}`,
+			Position:   apitype.Position{Index: c.Position.Index + 1, Ordinal: 1},
+			AcceptedAt: "2026-01-02T03:44:05.007Z",
+			ID:         "d",
+			Source:     "/shop",
+			Type:       "order.paid",
+			Subject:    "k1",
+			Key:        "k2",
+			Size:       7,
+			Preview:    `{"n":4}`,
 		}, d)
 	})
 }

@@ -10,7 +10,7 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/fsm"
-	"penstock/internal/words"
+	"penstock/internal/humanize"
 	"penstock/node/dispatch/deadletter"
 )
 
@@ -22,13 +22,19 @@ func selectorParameters(more ...string) []string {
 func (a deadLetterAPI) selectorOf(r *http.Request) (deadletter.Selector, *problem) {
 	v := r.URL.Query()
 	return a.parseSelector(apitype.Selector{
-		Channel: v.Get("channel"), Emitter: v.Get("emitter"), State: v.Get("state"), Type: v.Get("type"), Error: v.Get("error"),
-		Fingerprint: v.Get("fingerprint"), Since: v.Get("since"), Until: v.Get("until"),
+		Channel:     v.Get("channel"),
+		Emitter:     v.Get("emitter"),
+		State:       v.Get("state"),
+		Type:        v.Get("type"),
+		Error:       v.Get("error"),
+		Fingerprint: v.Get("fingerprint"),
+		Since:       v.Get("since"),
+		Until:       v.Get("until"),
 	})
 }
 
 func (a *backend) parseSelector(in apitype.Selector) (deadletter.Selector, *problem) {
-	s, err := deadletter.ParseSelector(in, a.deps.Cluster.Now())
+	s, err := deadletter.ParseSelector(in, a.deps.Cluster.Now(), a.deps.Machine.Calendar())
 	if err != nil {
 		return s, badRequest(err.Error()).notCommitted()
 	}
@@ -39,68 +45,81 @@ func (a *backend) parseSelector(in apitype.Selector) (deadletter.Selector, *prob
 func selectProblem(err error) *problem {
 	if errors.Is(err, context.DeadlineExceeded) && !isBusy(err) {
 		return newProblem(http.StatusServiceUnavailable, apitype.KindOverloaded, "scan not finished",
-			"this node is still reading the types of the dead letters; ask again, and it goes on from here").notCommitted()
+			"this node is still reading the types of the dead letters; retry the request to continue").notCommitted()
 	}
 	return readProblem(err).notCommitted()
 }
 
-func (a deadLetterAPI) groups(r *http.Request) (none list[apitype.Groups], _ *problem) {
+func (a deadLetterAPI) groups(r *http.Request) (list[apitype.Groups], *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
+
 	s, prob := a.selectorOf(r)
-	if prob == nil {
-		prob = cmp.Or(a.fresh(ctx, r), waitForCore(ctx))
-	}
 	if prob != nil {
-		return none, prob
+		return list[apitype.Groups]{}, prob
 	}
+	if prob := cmp.Or(a.fresh(ctx, r), waitForCore(ctx)); prob != nil {
+		return list[apitype.Groups]{}, prob
+	}
+
 	groups, err := a.deps.Catalog.Groups(ctx, s, a.deps.Cluster.Now())
 	if err != nil {
-		return none, selectProblem(err)
+		return list[apitype.Groups]{}, selectProblem(err)
 	}
-	out, consumer := apitype.Groups{Groups: []apitype.Group{}, Complete: groups.Complete, Unread: groups.Unread}, a.consumerOf(r)
+
+	out := apitype.Groups{Groups: []apitype.Group{}, Complete: groups.Complete, Unread: groups.Unread}
+	consumer := a.consumerOf(r)
 	for _, g := range groups.All {
 		out.Events += g.Events
 	}
-	return listOf(out, groups.All, func(g *deadletter.Group) apitype.Group { return g.For(consumer(g.Newest.Channel)) }), nil
+	return listOf(out, groups.All, func(g *deadletter.Group) apitype.Group { return g.For(consumer(g.Newest.Channel), s.Calendar) }), nil
 }
 
-func (a deadLetterAPI) discardSelected(r *http.Request, in body[apitype.DiscardRequest]) (none apitype.Discarded, _ *problem) {
+func (a deadLetterAPI) discardSelected(r *http.Request, in body[apitype.DiscardRequest]) (apitype.Discarded, *problem) {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
+
 	req, prob := in.decode()
 	s, invalid := a.parseSelector(req.Selector)
-	if prob = cmp.Or(prob, invalid, checkDiscard(req)); prob == nil {
-		if prob := a.readIndex(ctx); prob != nil {
-			return none, prob
-		}
-		_, prob = a.localEmitter(req.Channel, req.Emitter)
-	}
 	action := actionOf(r, "dlq.discard", req.Reason, req.Channel+"/"+req.Emitter)
-	switch {
-	case prob != nil && req.DryRun:
-		return none, prob
-	case prob != nil:
-		return none, a.reject(ctx, action, prob)
+	reject := func(prob *problem) *problem {
+		if req.DryRun {
+			return prob
+		}
+		return a.reject(ctx, action, prob)
 	}
-	doomed, err := a.deps.Catalog.Doom(ctx, s)
+	if prob := cmp.Or(prob, invalid, checkDiscard(req)); prob != nil {
+		return apitype.Discarded{}, reject(prob)
+	}
+
+	if prob := a.readIndex(ctx); prob != nil {
+		return apitype.Discarded{}, prob
+	}
+	if _, prob := a.localEmitter(req.Channel, req.Emitter); prob != nil {
+		return apitype.Discarded{}, reject(prob)
+	}
+
+	plan, err := a.deps.Catalog.PlanDiscard(ctx, s)
 	if err != nil {
-		return none, selectProblem(err)
+		return apitype.Discarded{}, selectProblem(err)
 	}
-	if prob := checkAtMost(doomed.Counts.Selected, req.AtMost); prob != nil {
-		return none, prob
+	if prob := checkAtMost(plan.Counts.Selected, req.AtMost); prob != nil {
+		return apitype.Discarded{}, prob
 	}
-	out, warnings := doomed.Counts, a.leftParked(ctx, s, "discard them with --state parked")
+
+	out := plan.Counts
+	warnings := a.leftParked(ctx, s, "discard them with --state parked")
 	if req.DryRun {
 		out.Remaining = 0
-	} else if out, err = a.deps.DeadLetters.DiscardDoomed(ctx, action, cmp.Or(s.String(), "all"), doomed); err != nil {
-		return none, a.actionProblem(err)
+	} else if out, err = a.deps.DeadLetters.ApplyDiscard(ctx, action, cmp.Or(s.String(), "all"), plan); err != nil {
+		return apitype.Discarded{}, a.actionProblem(err)
 	}
+
 	out.Warnings = warnings
 	return out, nil
 }
 
-// checkAtMost protects an operator who has confirmed a count.
+// checkAtMost rejects an action that selects more events than the operator has confirmed. An atMost of 0 means no limit.
 func checkAtMost(selected, atMost uint64) *problem {
 	if atMost == 0 || selected <= atMost {
 		return nil
@@ -124,14 +143,15 @@ func (a *backend) leftParked(ctx context.Context, s deadletter.Selector, remedy 
 	if s.State != "" {
 		return nil
 	}
+
 	s.State = fsm.StateParked
 	if n := a.roughCount(ctx, s); n > 0 {
-		return []string{fmt.Sprintf("this leaves out %s, still pending; %s", words.Count(n, "parked event"), remedy)}
+		return []string{fmt.Sprintf("this leaves out %s, still pending; %s", humanize.Count(n, "parked event"), remedy)}
 	}
 	return nil
 }
 
-// roughCount is for warnings, so it returns the events that it has found in a second.
+// roughCount returns the number of selected events that it finds within a second, which is good enough for a warning.
 func (a *backend) roughCount(ctx context.Context, s deadletter.Selector) uint64 {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -140,7 +160,7 @@ func (a *backend) roughCount(ctx context.Context, s deadletter.Selector) uint64 
 }
 
 func (a *backend) count(ctx context.Context, s deadletter.Selector) (n uint64, err error) {
-	err = a.deps.Catalog.Select(ctx, s, fsm.LetterCursor{}, func(d *fsm.DeadLetter) bool {
+	err = a.deps.Catalog.Select(ctx, s, fsm.LetterCursor{}, func(d *fsm.FailedDelivery) bool {
 		n += deadletter.Events(d)
 		return true
 	})

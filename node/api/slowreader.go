@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"penstock/client/apitype"
-	"penstock/internal/semaphore"
+	"penstock/internal/limit/semaphore"
 )
 
 // A large response stays in memory until its client has read it. Two rules keep slow readers from using up the
@@ -32,9 +32,11 @@ func (a *backend) paged(h handler) handler {
 	few := semaphore.NewFair(maxLargePages, maxLargePages/2)
 	serve := h.serve
 	var large atomic.Bool
+
 	h.serve = func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := a.requestContext(r)
 		defer cancel()
+
 		slot := pageSlot{of: usual, owner: actorOf(r)}
 		if large.Load() {
 			slot.of = few
@@ -44,6 +46,7 @@ func (a *backend) paged(h handler) handler {
 			return
 		}
 		defer slot.leave()
+
 		serve(&slowReaderGuard{ResponseWriter: w, needed: slot.needed, large: &large}, r.WithContext(ctx))
 	}
 	return h
@@ -53,15 +56,18 @@ func (a *backend) paged(h handler) handler {
 func (a *backend) streamed(h handler) handler {
 	slots := newPageSlots()
 	serve := h.serve
+
 	h.serve = func(w http.ResponseWriter, r *http.Request) {
 		ctx, cancel := a.requestContext(r)
 		defer cancel()
+
 		slot := pageSlot{of: slots, owner: actorOf(r)}
 		if slot.enter(ctx) != nil {
 			noPageSlot().write(w)
 			return
 		}
 		defer slot.leave()
+
 		serve(&slowReaderGuard{ResponseWriter: w, needed: slot.needed}, r)
 	}
 	return h
@@ -91,6 +97,7 @@ func (g *slowReaderGuard) Write(p []byte) (written int, err error) {
 	if len(p) > slowPart && g.large != nil {
 		g.large.Store(true)
 	}
+
 	for part := range slices.Chunk(p, slowPart) {
 		began := time.Now()
 		n, err := g.writeWatched(part)
@@ -98,6 +105,7 @@ func (g *slowReaderGuard) Write(p []byte) (written int, err error) {
 		if err != nil {
 			return written, err
 		}
+
 		g.sent += n
 		g.took += time.Since(began)
 		if g.sent >= slowPart {
@@ -107,12 +115,17 @@ func (g *slowReaderGuard) Write(p []byte) (written int, err error) {
 	return written, nil
 }
 
+// writeWatched writes p, and interrupts the write if the client is too slow while its slot is needed.
 func (g *slowReaderGuard) writeWatched(p []byte) (int, error) {
-	late, done := time.NewTimer(slowTime-g.took), make(chan struct{})
+	late := time.NewTimer(slowTime - g.took)
 	defer late.Stop()
+
+	// Wait for the watcher before returning, so that it cannot interrupt the connection's next request.
+	done := make(chan struct{})
 	var watcher sync.WaitGroup
-	defer watcher.Wait() // it must not touch the connection's next request
+	defer watcher.Wait()
 	defer close(done)
+
 	watcher.Go(func() {
 		for {
 			select {
@@ -126,6 +139,7 @@ func (g *slowReaderGuard) writeWatched(p []byte) (int, error) {
 			}
 		}
 	})
+
 	return g.ResponseWriter.Write(p)
 }
 
@@ -140,6 +154,7 @@ func (p *pageSlot) enter(ctx context.Context) error {
 	if p.held {
 		return nil
 	}
+
 	err := p.of.Acquire(ctx, p.owner)
 	p.held = err == nil
 	return err

@@ -12,13 +12,16 @@ type Sources interface {
 	Status(ctx context.Context, channel string, consumer bool) []apitype.Source
 }
 
-// sources also works for a deleted channel, for as long as one of its sources awaits its cleanup.
+// sources lists a channel's sources. It also works for a deleted channel, as long as one of its sources still awaits
+// cleanup.
 func (a channelAPI) sources(r *http.Request) (apitype.SourceList, *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
+
 	if prob := a.fresh(ctx, r); prob != nil {
 		return apitype.SourceList{}, prob
 	}
+
 	all := a.deps.Sources.Status(ctx, r.PathValue("channel"), a.mayConsume(r, r.PathValue("channel")))
 	if _, prob := a.localChannel(r.PathValue("channel")); prob != nil && len(all) == 0 {
 		return apitype.SourceList{}, prob

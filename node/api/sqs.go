@@ -14,8 +14,8 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/event"
-	"penstock/internal/cores"
-	"penstock/internal/unauthenticated"
+	"penstock/internal/limit/cores"
+	"penstock/internal/limit/unauthenticated"
 	"penstock/node/access"
 	"penstock/node/diagnose"
 	"penstock/node/ingest"
@@ -38,14 +38,16 @@ type sqsPort struct {
 	uploads  uploads
 	unread   unreadResponses
 	verifier sqs.Verifier
-	// lastSends has a lastSend by the id of each access key that has sent. The port reads no body for a key that it does
-	// not know, so this is its only way to tell which channel a revoked key has stopped.
+
+	// lastSends maps the id of each access key that has sent messages to its lastSend. The port reads no body for an
+	// unknown key, so this is its only way to tell which channel a revoked key was sending to.
 	lastSends sync.Map
 }
 
 type lastSend struct{ actor, channel string }
 
-// noteSend writes only a change, because a write takes a lock that all sends with one key would share.
+// noteSend records the channel that this access key sends to. It stores only changes, because a store takes a lock that all
+// sends with the same key would contend for.
 func (c *sqsCall) noteSend() {
 	send := lastSend{c.actor.Name, c.channel}
 	if last, ok := c.lastSends.Load(c.keyID); !ok || last.(lastSend) != send {
@@ -55,7 +57,12 @@ func (c *sqsCall) noteSend() {
 
 // SQS returns the handler of the SQS port.
 func (a *API) SQS(cfg SQSConfig) http.Handler {
-	return &sqsPort{API: a, SQSConfig: cfg, unread: unreadResponses{byCaller: map[string]int64{}}, verifier: sqs.NewVerifier()}
+	return &sqsPort{
+		API:       a,
+		SQSConfig: cfg,
+		unread:    unreadResponses{byCaller: map[string]int64{}},
+		verifier:  sqs.NewVerifier(),
+	}
 }
 
 // sqsCall is one request to the port. It implements sqs.Engine.
@@ -78,11 +85,15 @@ func (p *sqsPort) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		p.API.ServeHTTP(w, r)
 		return
 	}
+
 	p.drain.handlerBegins()
 	defer p.drain.handlerEnds()
 	defer p.recovered(w, r)
-	start, c := time.Now(), &sqsCall{sqsPort: p, w: w, r: r, id: uuid.NewString()}
+
+	start := time.Now()
+	c := &sqsCall{sqsPort: p, w: w, r: r, id: uuid.NewString()}
 	defer func() { p.unread.add(c.actor.Name, -c.responseBytes) }()
+
 	var response sqs.Response
 	if p.drain.enter() {
 		response = c.serve()
@@ -90,18 +101,24 @@ func (p *sqsPort) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		response.Err = errShuttingDown
 	}
 	status := c.write(response)
-	route, took := "SQS "+cmp.Or(response.Action, "other"), time.Since(start)
+
+	route := "SQS " + cmp.Or(response.Action, "other")
+	took := time.Since(start)
 	p.metrics.responded(route, status, took)
 	p.logResponse(r, route, status, took)
 }
 
 var errShuttingDown = errors.New("this node is shutting down; try another node")
 
-// Only on this port can a GET change something. Whatever follows a link sends one, be it a browser or not.
+// errUnsignedGet rejects an unsigned GET. On this port a GET can change state, and anything that follows a link sends one,
+// whether or not it is a browser.
 var errUnsignedGet = fmt.Errorf("%w: send the action with POST, or sign the request with any key", access.ErrForbidden)
 
-func (c *sqsCall) serve() (a sqs.Response) {
+// serve authenticates an SQS request and performs its action.
+func (c *sqsCall) serve() sqs.Response {
 	defer c.drain.leave()
+
+	// The connection may be evicted until the caller is authenticated.
 	c.Evictable(c.r.Context(), "", true)
 	q, err := c.authenticate()
 	if err != nil {
@@ -109,6 +126,7 @@ func (c *sqsCall) serve() (a sqs.Response) {
 		return sqs.Response{Err: err}
 	}
 	c.Evictable(c.r.Context(), c.actor.Name, false)
+
 	q.Caller = c.actor.Name
 	q.Endpoint = c.URL
 	if c.URL == "" {
@@ -117,32 +135,35 @@ func (c *sqsCall) serve() (a sqs.Response) {
 			q.Endpoint = "https://" + c.r.Host
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.r.Context()), c.timeout())
 	defer cancel()
 	ctx = cores.Begin(ctx, c.deps.Cores, c.actor.Name)
 	defer cores.Leave(ctx)
 	defer c.send.Leave()
-	a.Action = q.Action
-	a.Result, a.Err = q.Do(ctx, c)
-	return a
+
+	response := sqs.Response{Action: q.Action}
+	response.Result, response.Err = q.Do(ctx, c)
+	return response
 }
 
 // authenticate sets the actor, and then decodes the request. It reads no body for an unknown key.
 func (c *sqsCall) authenticate() (q *sqs.Request, err error) {
-	signature, unsigned := sqs.ParseSignature(c.r)
+	signature, signatureErr := sqs.ParseSignature(c.r)
 	var body []byte
 	release := func() {}
 	defer func() { release() }()
+
 	switch {
-	case !c.deps.Access.Enabled() && unsigned != nil && c.r.Method == http.MethodGet:
+	case !c.deps.Access.Enabled() && signatureErr != nil && c.r.Method == http.MethodGet:
 		err = errUnsignedGet
 	case !c.deps.Access.Enabled():
 		if c.actor, err = c.deps.Access.Identify(c.r); err == nil {
 			unauthenticated.MarkAuthenticated(c.r.Context())
 			body, release, err = c.readBody()
 		}
-	case unsigned != nil:
-		err = unsigned
+	case signatureErr != nil:
+		err = signatureErr
 	default:
 		c.keyID = signature.KeyID
 		c.actor, err = c.deps.Access.IdentifyKey(c.r, signature.KeyID, func(secret string) (err error) {
@@ -155,16 +176,19 @@ func (c *sqsCall) authenticate() (q *sqs.Request, err error) {
 	if err != nil {
 		return nil, c.unauthenticated(err)
 	}
+
 	unauthenticated.MarkAuthenticated(c.r.Context())
 	if len(body) > smallRequest {
 		c.uploads.noteVerified(unauthenticated.Address(c.r.RemoteAddr))
 	}
+
 	if q, err = c.decode(body); err != nil {
 		return nil, err
 	}
 	if err := signature.Covers(q.Action); err != nil {
 		return nil, c.unauthenticated(err)
 	}
+
 	q.Region = signature.Region
 	return q, nil
 }
@@ -178,6 +202,7 @@ func (c *sqsCall) decode(body []byte) (*sqs.Request, error) {
 		if over := c.deps.Access.Charge(c.actor, 0, 0); over != nil {
 			return nil, c.rejectUnparsed(producer, 0, reasonQuota, quotaError(over))
 		}
+
 		var leave func()
 		ctx, leave = c.withCore()
 		defer leave()
@@ -185,8 +210,9 @@ func (c *sqsCall) decode(body []byte) (*sqs.Request, error) {
 			return nil, c.noCore(err)
 		}
 	}
+
 	q, err := sqs.Decode(c.r, body)
-	if err != nil && (large || sqs.KindOf(err) == sqs.InvalidValue) { // a mere unknown action brings no messages
+	if err != nil && (large || sqs.KindOf(err) == sqs.InvalidValue) { // an unknown action carries no messages
 		cores.Wasted(ctx)
 		return nil, c.rejectUnparsed(producer, len(body), apitype.KindBadRequest, err)
 	}
@@ -200,6 +226,7 @@ func (c *sqsCall) rejectUnparsed(p ingest.Producer, bodyBytes int, reason string
 	return err
 }
 
+// unauthenticated counts a failed authentication, and converts its error for the client.
 func (c *sqsCall) unauthenticated(err error) error {
 	reason := apitype.KindUnauthorized
 	switch {
@@ -211,12 +238,14 @@ func (c *sqsCall) unauthenticated(err error) error {
 	case errors.Is(err, access.ErrUnknown):
 		err = sqs.UnknownKey.Errorf("this node's token file has no such access key")
 	}
-	if k := sqs.KindOf(err); k == sqs.ExpiredKey || k.Status == http.StatusForbidden && k != sqs.Throttled {
+
+	if k := sqs.KindOf(err); k == sqs.ExpiredKey || (k.Status == http.StatusForbidden && k != sqs.Throttled) {
 		c.metrics.rejections.count(rejection{reason: apitype.KindUnauthorized})
 		if last, ok := c.lastSends.Load(c.keyID); ok {
 			c.deps.Diagnosis.NoteRejection(diagnose.Rejection{
-				Channel: last.(lastSend).channel, Reason: reason,
-				Caller: "the access key " + last.(lastSend).actor + " at " + unauthenticated.Address(c.r.RemoteAddr),
+				Channel: last.(lastSend).channel,
+				Reason:  reason,
+				Caller:  "the access key " + last.(lastSend).actor + " at " + unauthenticated.Address(c.r.RemoteAddr),
 			})
 		}
 	}
@@ -243,8 +272,16 @@ func (c *sqsCall) readBody() (body []byte, release func(), err error) {
 	if !hasBody(c.r) {
 		return nil, release, nil
 	}
-	paced := &pacedBody{ReadCloser: c.r.Body, drain: &c.drain, rc: http.NewResponseController(c.w), begun: time.Now(), within: c.timeout()}
+
+	paced := &pacedBody{
+		ReadCloser: c.r.Body,
+		drain:      &c.drain,
+		rc:         http.NewResponseController(c.w),
+		begun:      time.Now(),
+		timeout:    c.timeout(),
+	}
 	defer c.drain.reading(paced.rc, paced.deadline())()
+
 	if n := c.r.ContentLength; 0 < n && n <= smallRequest {
 		body = make([]byte, n)
 		_, err = io.ReadFull(paced, body)
@@ -257,10 +294,11 @@ func (c *sqsCall) readBody() (body []byte, release func(), err error) {
 	return body, release, nil
 }
 
-// readLargeBody takes the memory for the body from stalled uploads, if it must.
+// readLargeBody reads a body into reserved memory, and evicts stalled uploads if there is not enough.
 func (c *sqsCall) readLargeBody(from io.Reader) (body []byte, release func(), err error) {
 	ctx, cancel := context.WithTimeout(c.r.Context(), c.timeout())
 	defer cancel()
+
 	address := unauthenticated.Address(c.r.RemoteAddr)
 	upload := c.uploads.newUpload(ctx, cancel, c.w, address)
 	reservation, ok := c.deps.Ingest.Unverified.EnterEvicting(address, func() bool { return upload.freeCapacity(ctx) })
@@ -271,6 +309,7 @@ func (c *sqsCall) readLargeBody(from io.Reader) (body []byte, release func(), er
 		reservation.Leave()
 		close(upload.left)
 	}
+
 	err = upload.read(func() (err error) {
 		limits := event.Limits{EventBytes: sqs.MaxRequestBytes, BodyBytes: sqs.MaxRequestBytes}
 		body, err = event.ReadRaw(uploadBody{reservation.Body(ctx, from), ctx, upload}, limits)

@@ -35,6 +35,7 @@ var sqsRejections = map[ingest.Reason]sqsRejection{
 	ingest.BacklogFull:    {sqs.Throttled, apitype.KindOverloaded},
 	ingest.QuotaFull:      {sqs.Throttled, apitype.KindOverloaded},
 	ingest.DedupFull:      {sqs.Throttled, apitype.KindOverloaded},
+	ingest.Restoring:      {sqs.Unavailable, apitype.KindNotCommitted},
 	ingest.SpecChanged:    {sqs.Unavailable, apitype.KindNotCommitted},
 	ingest.NotInitialized: {sqs.Unavailable, apitype.KindNoLeader},
 }
@@ -52,6 +53,7 @@ func rejectionOfIngest(err error) sqsRejection {
 	case ingest.NoResult:
 		return rejectionOfProposal(err)
 	}
+
 	if r, ok := sqsRejections[reason]; ok {
 		return r
 	}
@@ -69,6 +71,7 @@ func rejectionOfProposal(err error) sqsRejection {
 	if ingest.MayBeCommitted(err) {
 		return sqsRejection{kind: sqs.Unavailable}
 	}
+
 	failed, _ := errors.AsType[*cluster.ProposeError](err)
 	switch failed.Reason {
 	case cluster.ReasonNoLeader:
@@ -87,7 +90,7 @@ func rejectionOfProposal(err error) sqsRejection {
 
 // rejected returns the error for the client, and counts the request if it is a send or lacks a permission.
 func (c *sqsCall) rejected(r sqsRejection, format string, args ...any) error {
-	if r.kind == sqs.Denied || c.channel != "" && r.reason != "" {
+	if r.kind == sqs.Denied || (c.channel != "" && r.reason != "") {
 		c.metrics.rejections.count(rejection{c.channel, r.reason})
 	}
 	if c.channel != "" && r.reason != "" {
@@ -96,7 +99,7 @@ func (c *sqsCall) rejected(r sqsRejection, format string, args ...any) error {
 	return r.kind.Errorf(format, args...)
 }
 
-// tellDiagnosis passes on a rejected send.
+// tellDiagnosis reports a rejected send to the diagnosis service.
 func (c *sqsCall) tellDiagnosis(r diagnose.Rejection) {
 	r.Channel = c.channel
 	r.Authenticated = true
@@ -165,9 +168,10 @@ func (c *sqsCall) actionError(p *problem) error {
 	if p == nil {
 		return nil
 	}
+
 	r := sqsRejection{sqs.Unavailable, p.kind()}
 	switch p.kind() {
-	case apitype.KindBadRequest, apitype.KindConflict, apitype.KindPrecondition, apitype.KindTooLarge:
+	case apitype.KindBadRequest, apitype.KindConflict, apitype.KindHasDeliveries, apitype.KindPrecondition, apitype.KindTooLarge:
 		r.kind = sqs.InvalidValue
 	case apitype.KindForbidden:
 		r.kind = sqs.Denied

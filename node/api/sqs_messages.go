@@ -26,11 +26,13 @@ func (c *sqsCall) Send(ctx context.Context, q sqs.Queue, events []event.Event, m
 	if err != nil {
 		return nil, err
 	}
+
 	ch := fsm.ChannelInfo{Name: q.Channel.Name, Index: q.Ref.ChannelIndex, Version: q.Version, Spec: *q.Channel}
 	receipt, invalid, err := c.send.Enqueue(ctx, ch, events, malformed)
 	if err != nil {
 		return nil, c.ingestError(err)
 	}
+
 	sent := make([]sqs.Sent, len(events))
 	committed := 0
 	for i := range sent {
@@ -47,31 +49,39 @@ func (c *sqsCall) Send(ctx context.Context, q sqs.Queue, events []event.Event, m
 
 // Receive implements sqs.Messages. It has its own deadlines, and ends early if the client leaves or the node drains.
 func (c *sqsCall) Receive(_ context.Context, q sqs.Queue, most int, lease, wait time.Duration) ([]sqs.Leased, error) {
-	client := inputOf(c.r.Context()) // the request's own context outlives an orderly close
+	// Watch the client's input, because the request's own context outlives an orderly close.
+	client := inputOf(c.r.Context())
 	ctx, cancel := context.WithCancel(client)
 	defer cancel()
 	defer context.AfterFunc(c.r.Context(), cancel)()
 	defer context.AfterFunc(c.drain.begun, cancel)()
+
 	ctx, err := c.granted(ctx, needWorker, q.Name)
 	if err != nil {
 		return nil, err
 	}
+
 	if wait > 0 {
 		c.Evictable(c.r.Context(), c.actor.Name, true)
 		defer c.Evictable(c.r.Context(), c.actor.Name, false)
 	}
+
 	got, err := c.deps.Queues.Receive(ctx, queueOf(q), queue.Poll{
-		Receive: emit.Receive{Worker: c.actor.Name, Most: most, Lease: lease}, Wait: wait, Within: c.timeout(),
-		Admit: func() error { return c.admitLease(q) },
+		Receive: emit.Receive{Worker: c.actor.Name, Most: most, Lease: lease},
+		Wait:    wait,
+		Within:  c.timeout(),
+		Admit:   func() error { return c.admitLease(q) },
 	})
 	if len(got) == 0 {
 		return nil, c.queueError(q, err)
 	}
+
 	bytes := dataBytes(got)
 	c.deps.Access.Owe(c.actor, int64(len(got)), bytes)
 	if client.Err() != nil || c.r.Context().Err() != nil {
 		return nil, c.giveBack(ctx, q, got)
 	}
+
 	c.hold(bytes)
 	return c.leasedOf(q, got), nil
 }
@@ -86,7 +96,8 @@ func (c *sqsCall) admitLease(q sqs.Queue) error {
 
 func dataBytes(got []emit.Received) (bytes int64) {
 	for _, r := range got {
-		bytes += int64(len(r.Event.Data))
+		attributes, _ := r.Event.Extension(event.ExtensionMessageAttributes)
+		bytes += int64(len(r.Event.Data) + len(attributes))
 	}
 	return bytes
 }
@@ -95,22 +106,33 @@ func dataBytes(got []emit.Received) (bytes int64) {
 func (c *sqsCall) giveBack(ctx context.Context, q sqs.Queue, got []emit.Received) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.timeout())
 	defer cancel()
+
 	all := make([]emit.Settlement, len(got))
 	for i, r := range got {
 		all[i].Receipt = r.Receipt
 	}
+
 	_, err := c.deps.Queues.Settle(ctx, queueOf(q), c.actor.Name, all)
 	return err
 }
 
 func (c *sqsCall) leasedOf(q sqs.Queue, got []emit.Received) []sqs.Leased {
-	all, handles := make([]sqs.Leased, len(got)), c.deps.Queues.Handles(queueOf(q))
+	all := make([]sqs.Leased, len(got))
+	handles := c.deps.Queues.Handles(queueOf(q))
+	cal := c.deps.Machine.Calendar()
+
 	for i, r := range got {
 		all[i] = sqs.Leased{
-			Handle: handles.Of(r.Receipt), Position: r.Position, Event: r.Event, Receives: r.Attempt, FirstReceived: time.Unix(0, r.First),
-			Trace: c.deps.TraceReceive(q.Channel.Name, q.Emitter.Name, r),
+			Handle:        handles.Of(r.Receipt),
+			Position:      r.Position,
+			Event:         r.Event,
+			Receives:      r.Attempt,
+			FirstReceived: cal.Time(r.First),
+			Trace:         c.deps.TraceReceive(q.Channel.Name, q.Emitter.Name, r),
 		}
-		all[i].ID, all[i].Sent = c.deps.Queues.Origin(r.Event, r.Position, r.Accepted)
+		id, sent := c.deps.Queues.Origin(r.Event, r.Position, r.Accepted)
+		all[i].ID = id
+		all[i].Sent = cal.Convert(sent)
 	}
 	return all
 }
@@ -119,29 +141,33 @@ var settleErrors = map[emit.Settled]error{emit.LeaseOver: sqs.ErrLeaseOver, emit
 
 // Settle implements sqs.Messages.
 func (c *sqsCall) Settle(ctx context.Context, q sqs.Queue, all []sqs.Settlement) ([]error, error) {
-	results, handles := make([]error, len(all)), c.deps.Queues.Handles(queueOf(q))
-	var genuine []emit.Settlement
-	var places []int
+	results := make([]error, len(all))
+	handles := c.deps.Queues.Handles(queueOf(q))
+
+	var valid []emit.Settlement
+	var indexes []int
 	for i, s := range all {
 		results[i] = sqs.ErrHandle
 		if receipt, ok := handles.Parse(s.Handle); ok {
-			genuine = append(genuine, emit.Settlement{Receipt: receipt, Acknowledge: s.Acknowledge, Lease: s.Lease})
-			places = append(places, i)
+			valid = append(valid, emit.Settlement{Receipt: receipt, Acknowledge: s.Acknowledge, Lease: s.Lease})
+			indexes = append(indexes, i)
 		}
 	}
+
 	ctx, err := c.granted(ctx, needWorker, q.Name)
-	if err != nil || len(genuine) == 0 {
+	if err != nil || len(valid) == 0 {
 		return results, err
 	}
-	if err := c.chargeExtensions(genuine); err != nil {
+	if err := c.chargeExtensions(valid); err != nil {
 		return nil, err
 	}
-	settled, err := c.deps.Queues.Settle(ctx, queueOf(q), c.actor.Name, genuine)
+
+	settled, err := c.deps.Queues.Settle(ctx, queueOf(q), c.actor.Name, valid)
 	if err != nil {
 		return nil, c.queueError(q, err)
 	}
 	for i, result := range settled {
-		results[places[i]] = settleErrors[result]
+		results[indexes[i]] = settleErrors[result]
 	}
 	return results, nil
 }
@@ -149,7 +175,8 @@ func (c *sqsCall) Settle(ctx context.Context, q sqs.Queue, all []sqs.Settlement)
 // extensionCredit is how far a caller may be over its quota and still extend a lease. A rejection makes work run twice.
 const extensionCredit = time.Minute
 
-// chargeExtensions bounds the commits that one handle can cause. A lease ends only once, so that is never rejected.
+// chargeExtensions charges lease extensions to the caller's quota, which bounds the commits that one handle can cause. A
+// lease can end only once, so a request that only ends leases is never rejected.
 func (c *sqsCall) chargeExtensions(all []emit.Settlement) error {
 	if !slices.ContainsFunc(all, func(s emit.Settlement) bool { return !s.Acknowledge && s.Lease > 0 }) {
 		return nil

@@ -8,6 +8,7 @@ import (
 	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/calendar"
 	"penstock/node/sqs"
 )
 
@@ -24,6 +25,7 @@ func (c *sqsCall) StartMove(ctx context.Context, q sqs.Queue, destination string
 		c.auditForbidden(ctx, action)
 		return "", c.denied(err)
 	}
+
 	j, prob := jobAPI{c.backend}.startMove(ctx, action, from, destination, interval)
 	return j.Name(), c.moveError(prob)
 }
@@ -32,21 +34,22 @@ func (c *sqsCall) StartMove(ctx context.Context, q sqs.Queue, destination string
 func (c *sqsCall) MovesOf(q sqs.Queue) (all []sqs.Move) {
 	for _, j := range slices.Backward(c.deps.Machine.Jobs()) {
 		if j.Move && j.EmitterRef == q.Ref {
-			all = append(all, moveOf(&j))
+			all = append(all, moveOf(&j, c.deps.Machine.Calendar()))
 		}
 	}
 	return all
 }
 
 // CancelMove implements sqs.Moves.
-func (c *sqsCall) CancelMove(ctx context.Context, handle string) (moved uint64, _ error) {
+func (c *sqsCall) CancelMove(ctx context.Context, handle string) (moved uint64, err error) {
 	jobs := jobAPI{c.backend}
 	action := c.action("job.cancel", handle)
-	ctx, err := c.granted(ctx, needOperator, "")
+	ctx, err = c.granted(ctx, needOperator, "")
 	if err != nil {
 		c.auditForbidden(ctx, action)
 		return 0, err
 	}
+
 	if err := c.catchUp(ctx); err != nil {
 		return 0, err
 	}
@@ -54,11 +57,14 @@ func (c *sqsCall) CancelMove(ctx context.Context, handle string) (moved uint64, 
 	if prob != nil || !j.Move || j.State.Final() {
 		return 0, sqs.NoResource.Errorf("TaskHandle: no running task has this handle")
 	}
+
 	prob = c.audited(ctx, action, "", func() *problem { return jobs.commit(ctx, command.JobControl{ID: j.ID, State: command.JobCancelled}) })
 	if prob != nil {
 		return 0, c.moveError(prob)
 	}
-	if c.catchUp(ctx) == nil { // otherwise the count is a little old
+
+	// If catching up fails, the count is merely a little stale.
+	if c.catchUp(ctx) == nil {
 		j, _ = c.deps.Machine.Job(j.ID)
 	}
 	return j.Delivered, nil
@@ -71,11 +77,16 @@ func (c *sqsCall) moveError(prob *problem) error {
 	return c.actionError(prob)
 }
 
-func moveOf(j *fsm.Job) sqs.Move {
+func moveOf(j *fsm.Job, cal calendar.Calendar) sqs.Move {
 	m := sqs.Move{
-		Handle: j.Name(), Destination: j.Destination, Interval: time.Duration(j.Interval), Started: time.Unix(0, j.Started),
-		Moved: j.Delivered, Total: j.Total,
+		Handle:      j.Name(),
+		Destination: j.Destination,
+		Interval:    time.Duration(j.Interval),
+		Started:     cal.Time(j.Started),
+		Moved:       j.Delivered,
+		Total:       j.Total,
 	}
+
 	switch {
 	case !j.State.Final():
 		m.Status = sqs.MoveRunning

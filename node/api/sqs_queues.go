@@ -8,7 +8,7 @@ import (
 	"penstock/client/apitype"
 	"penstock/cluster/peer"
 	"penstock/fsm/command"
-	"penstock/internal/cores"
+	"penstock/internal/limit/cores"
 	"penstock/internal/spec"
 	"penstock/node/access"
 	"penstock/node/audit"
@@ -21,27 +21,31 @@ var (
 	needProducerOrViewer = access.NeedAny(access.Producer, access.Viewer)
 )
 
-// Queue implements sqs.Directory. Traffic takes this node's state if that has the queue. A caller without the role gets
-// the same response whether the queue exists or not. A send enters ingest here, as soon as its role is known.
+// Queue implements sqs.Directory. Senders and workers use this node's local state if it has the queue, while other uses
+// catch up first. A caller without the role gets the same response whether or not the queue exists. A send is admitted to
+// ingest here, as soon as its role has been checked.
 func (c *sqsCall) Queue(ctx context.Context, name string, use sqs.Use) (sqs.Queue, error) {
 	q, ok := c.localQueue(name)
-	if !ok || use != sqs.ToSend && use != sqs.ToWork {
+	if !ok || (use != sqs.ToSend && use != sqs.ToWork) {
 		if err := c.catchUp(ctx); err != nil {
 			return q, err
 		}
 		q, ok = c.localQueue(name)
 	}
+
 	if !ok {
 		q.Channel = &spec.Channel{Name: sqs.ChannelOf(name)}
 	} else if use == sqs.ToSend {
 		c.channel = q.Channel.Name
 	}
+
 	if lacking := c.lacks(use, name, q.Channel.Name); lacking != "" {
 		if use == sqs.ToPurge {
 			c.auditForbidden(ctx, c.action(actionPurge, q.Channel.Name))
 		}
 		return q, c.denied(fmt.Errorf("%w: %s needs %s, or there is no queue %s", access.ErrForbidden, c.actor.Name, lacking, name))
 	}
+
 	if use == sqs.ToSend {
 		if c.keyID != "" && c.channel != "" {
 			c.noteSend()
@@ -51,6 +55,7 @@ func (c *sqsCall) Queue(ctx context.Context, name string, use sqs.Use) (sqs.Queu
 			return q, c.ingestError(err)
 		}
 	}
+
 	if !ok {
 		return q, sqs.NoQueue.Errorf("there is no queue %s", name)
 	}
@@ -81,6 +86,8 @@ func (c *sqsCall) lacks(use sqs.Use, queue, channel string) string {
 	return ""
 }
 
+// localQueue looks up a queue in this node's state. It retries until the emitter and the channel that it reads have the
+// same version.
 func (c *sqsCall) localQueue(name string) (sqs.Queue, bool) {
 	for {
 		e, ok := c.deps.Machine.Queue(name)
@@ -88,13 +95,19 @@ func (c *sqsCall) localQueue(name string) (sqs.Queue, bool) {
 			return sqs.Queue{}, false
 		}
 		if ch, _ := c.deps.Machine.ChannelByIndex(e.ChannelIndex); ch.Version == e.ChannelVersion {
-			return sqs.Queue{Queue: e.Spec.Queue, Emitter: new(e.Spec), Channel: &ch.Spec, Version: ch.Version, Ref: e.EmitterRef}, true
+			return sqs.Queue{
+				Queue:   e.Spec.Queue,
+				Emitter: new(e.Spec),
+				Channel: &ch.Spec,
+				Version: ch.Version,
+				Ref:     e.EmitterRef,
+			}, true
 		}
 	}
 }
 
 // Queues implements sqs.Directory.
-func (c *sqsCall) Queues(ctx context.Context) (all []sqs.Queue, _ error) {
+func (c *sqsCall) Queues(ctx context.Context) ([]sqs.Queue, error) {
 	if err := c.catchUp(ctx); err != nil {
 		return nil, err
 	}
@@ -104,6 +117,8 @@ func (c *sqsCall) Queues(ctx context.Context) (all []sqs.Queue, _ error) {
 	if err := c.capacityForResponse(); err != nil {
 		return nil, err
 	}
+
+	var all []sqs.Queue
 	for _, name := range c.deps.Machine.QueueNames() {
 		if q, ok := c.localQueue(name); ok && c.lacks(sqs.ToDescribe, name, q.Channel.Name) == "" {
 			all = append(all, q)
@@ -114,11 +129,11 @@ func (c *sqsCall) Queues(ctx context.Context) (all []sqs.Queue, _ error) {
 
 // granted checks a role, and returns a context that lets other nodes check it again.
 func (c *sqsCall) granted(ctx context.Context, need access.Need, on string) (context.Context, error) {
-	var grant []byte
-	err := c.deps.Access.Allow(c.actor, need, on)
-	if err == nil {
-		grant, err = c.deps.Access.Grant(c.actor, need, on)
+	if err := c.deps.Access.Allow(c.actor, need, on); err != nil {
+		return ctx, c.denied(err)
 	}
+
+	grant, err := c.deps.Access.Grant(c.actor, need, on)
 	if err != nil {
 		return ctx, c.denied(err)
 	}
@@ -126,7 +141,13 @@ func (c *sqsCall) granted(ctx context.Context, need access.Need, on string) (con
 }
 
 func (c *sqsCall) action(actionName, target string) audit.Action {
-	return audit.Action{Actor: c.actor.Name, Name: actionName, Reason: "through the SQS port", RequestID: c.id, Targets: []string{target}}
+	return audit.Action{
+		Actor:     c.actor.Name,
+		Name:      actionName,
+		Reason:    "through the SQS port",
+		RequestID: c.id,
+		Targets:   []string{target},
+	}
 }
 
 func (c *sqsCall) auditForbidden(ctx context.Context, action audit.Action) {
@@ -144,14 +165,17 @@ func (c *sqsCall) Put(ctx context.Context, want *spec.Channel, version uint64, r
 		c.auditForbidden(ctx, action)
 		return sqs.KindOf(err).Errorf("%v to create or change a queue of the channel %s", err, want.Name)
 	}
+
 	have, _ := c.deps.Machine.Channel(want.Name)
 	if have.Version != version {
 		return sqs.ErrChanged
 	}
+
 	cmd := command.ChannelPut{Spec: want.Canonical(), IfVersion: cmp.Or(version, command.IfAbsent)}
 	if prob := c.requireEnabled(cmd, "queue not created"); prob != nil {
 		return c.actionError(prob)
 	}
+
 	action.Changes = spec.AuditedChanges(specOf(have), want)
 	return c.commitChange(ctx, action, want, false, cmd)
 }
@@ -166,6 +190,7 @@ func (c *sqsCall) Delete(ctx context.Context, q sqs.Queue) error {
 		c.auditForbidden(ctx, action)
 		return err
 	}
+
 	cmd := command.ChannelDelete{Name: name, Discard: true, IfIndex: q.Ref.ChannelIndex, IfVersion: q.Version}
 	return c.commitChange(ctx, action, &spec.Channel{Name: name}, true, cmd)
 }
@@ -184,6 +209,7 @@ func (c *sqsCall) Purge(ctx context.Context, q sqs.Queue) error {
 	if err != nil {
 		return err
 	}
+
 	e, _ := c.deps.Machine.Emitter(q.Ref) // a deleted queue has nothing pending
 	action := c.action(actionPurge, e.Channel+"/"+e.Emitter)
 	action.Routine = q.Temporary()

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"penstock/internal/cores"
+	"penstock/internal/limit/cores"
 	"penstock/node/sqs"
 )
 
@@ -19,24 +19,28 @@ const sqsPart = 32 << 10
 
 var responseBuffers = sync.Pool{New: func() any { return new(bytes.Buffer) }}
 
-// write ignores errors of the connection, because they mean that the client is gone.
-func (c *sqsCall) write(a sqs.Response) (status int) {
-	a.RequestID = c.id
-	c.hold(max(0, a.BodyBytes()-c.responseBytes)) // a body can be larger than the data of its event
-	body := &sqsBody{call: c, ctx: context.Background(), part: responseBuffers.Get().(*bytes.Buffer), status: a.Status()}
+// write sends the response and returns its status. It ignores connection errors, because they mean that the client is gone.
+func (c *sqsCall) write(response sqs.Response) (status int) {
+	response.RequestID = c.id
+	c.hold(max(0, response.BodyBytes()-c.responseBytes)) // a body can be larger than the data of its event
+
+	body := &sqsBody{call: c, ctx: context.Background(), part: responseBuffers.Get().(*bytes.Buffer), status: response.Status()}
 	if c.responseBytes > cores.Free {
 		var leave func()
 		body.ctx, leave = c.withCore()
 		defer leave()
 	}
+
 	if c.drain.announced.Load() || c.drain.draining() {
 		c.w.Header().Set("Connection", "close") // the client's next connection goes to another node
 	}
+
 	body.takeCore()
-	sqs.Encode(body, c.w.Header(), c.r, a)
+	sqs.Encode(body, c.w.Header(), c.r, response)
 	if !body.begun {
 		c.w.Header()["Content-Length"] = []string{strconv.Itoa(body.part.Len())}
 	}
+
 	cores.Leave(body.ctx)
 	_ = body.send()
 	responseBuffers.Put(body.part)
@@ -59,11 +63,13 @@ func (b *sqsBody) Write(p []byte) (int, error) {
 	if len(p) > sqsPart {
 		b.call.hold(int64(len(p)))
 	}
+
 	for piece := range slices.Chunk(p, sqsPart) {
 		b.part.Write(piece)
 		if b.part.Len() < sqsPart {
 			continue
 		}
+
 		if err := b.flush(); err != nil {
 			return 0, err
 		}
@@ -72,17 +78,19 @@ func (b *sqsBody) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// takeCore goes on without a core after the deadline. The events are leased, so late is better than never.
+// takeCore waits for a core, but continues without one after the deadline. The events are already leased, so a late
+// response is better than none.
 func (b *sqsBody) takeCore() { _ = cores.Step(b.ctx) }
 
 func (b *sqsBody) flush() (err error) {
 	if !b.slow {
-		enough, noCore := cores.Briefly(b.ctx, func() { err = b.send() })
-		b.slow = !enough
-		if noCore == nil {
+		inTime, coreErr := cores.Briefly(b.ctx, func() { err = b.send() })
+		b.slow = !inTime
+		if coreErr == nil {
 			return err
 		}
 	}
+
 	cores.Leave(b.ctx)
 	return b.send()
 }
@@ -97,6 +105,7 @@ func (b *sqsBody) send() error {
 		}
 		c.w.WriteHeader(b.status)
 	}
+
 	_, err := c.w.Write(b.part.Bytes())
 	b.part.Reset()
 	return err

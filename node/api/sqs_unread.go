@@ -3,7 +3,7 @@ package api
 import (
 	"sync"
 
-	"penstock/internal/fairshare"
+	"penstock/internal/limit/fairshare"
 	"penstock/node/sqs"
 )
 
@@ -19,15 +19,19 @@ func (u *unreadResponses) add(caller string, bytes int64) {
 	if bytes == 0 {
 		return
 	}
+
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	u.all += bytes
-	if u.byCaller[caller] += bytes; u.byCaller[caller] == 0 {
+	u.byCaller[caller] += bytes
+	if u.byCaller[caller] == 0 {
 		delete(u.byCaller, caller)
 	}
 }
 
-// admits always returns true for a caller who holds nothing, because the others may have overshot the limit.
+// admits reports whether the caller may have another response. A caller who holds no memory always may, because the others
+// may have overshot the limit.
 func (u *unreadResponses) admits(caller string, limit int64) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 	"penstock/node/access"
 )
 
-const standbyScrapes = 4 // at once
+const standbyScrapes = 4 // the limit on concurrent scrapes
 
 // Standby responds on behalf of a node that is starting, or does not hold the log in the bucket. It serves /healthz,
 // /metrics and /openapi.yaml. All other requests get 503, so that clients and load balancers try another address.
@@ -23,19 +23,21 @@ type Standby struct {
 	openMetrics bool
 	metrics     http.Handler
 	opening     atomic.Pointer[string] // the part of the node that is being opened
-	waiting     atomic.Pointer[string] // for whom; nil until it has caught up
+	waiting     atomic.Pointer[string] // says which node this one waits for; nil until it has caught up
 }
 
 // NewStandby returns the handler. The parameters are as in Deps.
 func NewStandby(nodeID string, auth *access.Authorizer, openMetrics bool, metrics prometheus.Gatherer) *Standby {
 	return &Standby{
-		nodeID: nodeID, access: auth, openMetrics: openMetrics,
-		metrics: promhttp.HandlerFor(metrics, promhttp.HandlerOpts{MaxRequestsInFlight: standbyScrapes}),
+		nodeID:      nodeID,
+		access:      auth,
+		openMetrics: openMetrics,
+		metrics:     promhttp.HandlerFor(metrics, promhttp.HandlerOpts{MaxRequestsInFlight: standbyScrapes}),
 	}
 }
 
-// SetOpening names the part that the starting node is opening. Every client may read it. The node is no standby
-// from here on, until SetActiveNode is called.
+// SetOpening names the part that the starting node is opening. Every client may read the name. The node stops presenting
+// itself as a standby until SetActiveNode is called.
 func (s *Standby) SetOpening(part string) {
 	s.opening.Store(&part)
 	s.waiting.Store(nil)
@@ -46,14 +48,15 @@ func (s *Standby) SetOpening(part string) {
 func (s *Standby) SetActiveNode(node, address string, own bool) {
 	text := fmt.Sprintf("this node is a standby; the active node is %s at %s", node, address)
 	if own {
-		text = "this node waits a few seconds to take over from its own earlier process"
+		text = "this node is waiting a few seconds to take over from its own earlier process"
 	}
 	s.waiting.Store(&text)
 }
 
-// ServeHTTP reads no body.
+// ServeHTTP implements http.Handler. It never reads a request body.
 func (s *Standby) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	closeUnread(w, r)
+
 	switch path := r.URL.Path; {
 	case path == "/healthz":
 		writeJSON(w, apitype.Health{NodeID: s.nodeID, Status: "ok"})
@@ -62,20 +65,21 @@ func (s *Standby) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case path == "/openapi.yaml":
 		serveOpenAPI(w, r)
 	case path != "/metrics":
-		s.rejection(r, apitype.KindNoLeader, s.role()).notCommitted().write(w)
+		kind, title := s.role()
+		s.rejection(r, kind, title).notCommitted().write(w)
 	case s.openMetrics || mayView(s.access, r):
 		paidScrape(s.metrics.ServeHTTP)(w, r)
 	default:
 		w.Header().Set("WWW-Authenticate", "Bearer")
-		newProblem(http.StatusUnauthorized, apitype.KindUnauthorized, "unauthorized", "metrics need the role viewer").write(w)
+		newProblem(http.StatusUnauthorized, apitype.KindUnauthorized, "unauthorized", "metrics require the viewer role").write(w)
 	}
 }
 
-func (s *Standby) role() string {
+func (s *Standby) role() (kind, title string) {
 	if s.waiting.Load() == nil {
-		return "starting"
+		return apitype.KindStarting, "starting"
 	}
-	return "standby"
+	return apitype.KindStandby, "standby"
 }
 
 func (s *Standby) rejection(r *http.Request, kind, title string) *problem {

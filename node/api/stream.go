@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// streamCheck is how often a stream checks the client's permission again.
-const streamCheck = time.Second
+// streamCheckInterval is how often a stream checks the client's permission again.
+const streamCheckInterval = time.Second
 
 // streamWriter writes a response without an overall time limit. The client must read each part within
 // maxTailWrite. The stream ends if the client loses its permission.
@@ -22,7 +22,7 @@ func (s *streamWriter) Unwrap() http.ResponseWriter { return s.ResponseWriter }
 
 // Write implements io.Writer.
 func (s *streamWriter) Write(p []byte) (int, error) {
-	if now := time.Now(); now.Sub(s.at) >= streamCheck {
+	if now := time.Now(); now.Sub(s.at) >= streamCheckInterval {
 		if err := s.still(); err != nil {
 			return 0, err
 		}

@@ -13,8 +13,8 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/event"
-	"penstock/internal/cores"
-	"penstock/internal/semaphore"
+	"penstock/internal/limit/cores"
+	"penstock/internal/limit/semaphore"
 	"penstock/node/access"
 	"penstock/node/storage/logread"
 )
@@ -31,16 +31,20 @@ const (
 	// maxTailBytes limits a page. An event that does not fit starts the next one.
 	maxTailBytes = 8 << 20
 	maxTailWait  = 60 * time.Second
+
 	// maxTailEntries and maxTailScan limit one scan of the log, so that a sparse channel costs no more than a busy
 	// one. The page may then be short or empty, and the client continues at Penstock-Next.
 	maxTailEntries = 50_000
 	maxTailScan    = 2 * time.Second
+
 	// tailPause is the least time between two scans of a waiting tail, so that entries accumulate.
 	tailPause = 10 * time.Millisecond
 	// maxTailWrite is the time a client has to read a page.
 	maxTailWrite = 30 * time.Second
-	// skipMark is added to the ordinal in Penstock-Next if a read without ?from= ends among carried or expired events. The next
-	// page may then skip deleted events too. Any other position down there gets 410. No entry has this many events.
+
+	// skipMark is added to the ordinal in Penstock-Next if a read without ?from= ends among carried or expired events. It
+	// allows the next page to skip deleted events too, while an unmarked position in that part of the log gets 410. It
+	// cannot be confused with a real ordinal, because no entry has this many events.
 	skipMark = 1 << 31
 )
 
@@ -63,27 +67,32 @@ func (a tailAPI) servePage(w http.ResponseWriter, r *http.Request, form string) 
 		prob.write(w)
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(r.Context(), a.timeout()+q.wait)
 	defer cancel()
+
 	ch, prob := a.channel(ctx, r.PathValue("channel"))
 	if prob != nil {
 		prob.write(w)
 		return
 	}
+
 	first, err := a.deps.Reader.First()
 	if err != nil {
 		newProblem(http.StatusInternalServerError, apitype.KindInternal, "log not readable", err.Error()).write(w)
 		return
 	}
 	if q.from.IsZero() && !q.since.IsZero() {
-		q.from = event.Position{Index: a.deps.Machine.IndexBefore(ch.Index, q.since.UnixNano())}
+		q.from = event.Position{Index: a.deps.Machine.IndexBefore(ch.Index, a.deps.Machine.Calendar().Stamp(q.since))}
 	}
+
 	slot := pageSlot{of: a.pages, owner: actorOf(r)}
 	defer slot.leave()
 	if err := slot.enter(ctx); err != nil {
 		noPageSlot().write(w)
 		return
 	}
+
 	body, next, err := a.page(ctx, &slot, ch.Index, q)
 	if err != nil {
 		readProblem(err).write(w)
@@ -95,6 +104,7 @@ func (a tailAPI) servePage(w http.ResponseWriter, r *http.Request, form string) 
 	if form == pageAsArray {
 		body = arrayOfLines(body)
 	}
+
 	applied := a.deps.Cluster.Applied()
 	h := w.Header()
 	h.Set("Content-Type", form)
@@ -105,6 +115,7 @@ func (a tailAPI) servePage(w http.ResponseWriter, r *http.Request, form string) 
 	if !q.exact {
 		a.noteMissing(h, ch.Index, q.from.Index, first)
 	}
+
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(maxTailWrite))
 	_, err = (&slowReaderGuard{ResponseWriter: w, needed: slot.needed}).Write(body)
 	if err == nil && body != nil {
@@ -115,7 +126,8 @@ func (a tailAPI) servePage(w http.ResponseWriter, r *http.Request, form string) 
 // noteMissing tells the client if its page has skipped events of the channel that retention still keeps.
 func (a tailAPI) noteMissing(h http.Header, channelIndex, from, first uint64) {
 	m := a.deps.Machine
-	if from = max(from, m.Horizon(), 1); from < first && m.SeqFrom(channelIndex, from) < m.SeqFrom(channelIndex, first) {
+	from = max(from, m.Horizon(), 1)
+	if from < first && m.SeqFrom(channelIndex, from) < m.SeqFrom(channelIndex, first) {
 		h.Set("Penstock-Missing", fmt.Sprintf("%d-%d", from, first-1))
 	}
 }
@@ -145,7 +157,9 @@ func tailQueryOf(r *http.Request) (tailQuery, *problem) {
 	bad := func(err error) (tailQuery, *problem) {
 		return tailQuery{}, badRequest(err.Error())
 	}
-	q, v := tailQuery{limit: defaultTailEvents}, r.URL.Query()
+	q := tailQuery{limit: defaultTailEvents}
+	v := r.URL.Query()
+
 	if s := v.Get("from"); s != "" {
 		p, err := event.ParsePosition(s)
 		if err != nil {
@@ -154,6 +168,7 @@ func tailQueryOf(r *http.Request) (tailQuery, *problem) {
 		q.exact = p.Index > 0 && p.Ordinal&skipMark == 0
 		q.from = event.Position{Index: p.Index, Ordinal: p.Ordinal &^ skipMark}
 	}
+
 	if s := v.Get("since"); s != "" {
 		t, err := time.Parse(time.RFC3339Nano, s)
 		if err != nil || !time.Unix(0, t.UnixNano()).Equal(t) {
@@ -161,6 +176,7 @@ func tailQueryOf(r *http.Request) (tailQuery, *problem) {
 		}
 		q.since = t
 	}
+
 	q.accepted = isOn(r, "accepted")
 	if s := v.Get("limit"); s != "" {
 		n, err := strconv.Atoi(s)
@@ -169,13 +185,15 @@ func tailQueryOf(r *http.Request) (tailQuery, *problem) {
 		}
 		q.limit = n
 	}
+
 	if s := v.Get("wait"); s != "" {
-		d, err := time.ParseDuration(s)
+		d, err := apitype.ParseDuration(s)
 		if err != nil || d < 0 {
 			return bad(fmt.Errorf("wait %q: want a duration with a unit, such as 10s", s))
 		}
 		q.wait = min(d, maxTailWait)
 	}
+
 	return q, nil
 }
 
@@ -184,11 +202,13 @@ func tailQueryOf(r *http.Request) (tailQuery, *problem) {
 func (a tailAPI) page(ctx context.Context, slot *pageSlot, channelIndex uint64, q tailQuery) ([]byte, event.Position, error) {
 	deadline := time.NewTimer(q.wait)
 	defer deadline.Stop()
+
 	next := q.from
 	for {
 		if err := cores.Step(ctx); err != nil {
 			return nil, next, err
 		}
+
 		changed := a.deps.Machine.Changed()
 		body, at, err := a.collect(ctx, channelIndex, next, q)
 		if !a.channelExists(channelIndex) {
@@ -197,6 +217,7 @@ func (a tailAPI) page(ctx context.Context, slot *pageSlot, channelIndex uint64, 
 		if err != nil || len(body) > 0 || q.wait == 0 || ctx.Err() != nil {
 			return body, at, err
 		}
+
 		next = at
 		if applied := a.deps.Cluster.Applied(); next.Index <= applied {
 			continue // the scan hit its limit before the end of the log
@@ -216,8 +237,8 @@ var errDeleted = errors.New("the channel was deleted during the request; retry t
 
 type inputEndKey struct{}
 
-// WithInputEnd returns the context for a request whose client has stopped sending once input ends. Such a client may
-// have left, or may still read. So it gets its response, but does not wait for new events.
+// WithInputEnd attaches input, a context that ends when the client stops sending, to a request's context. Such a client may
+// have left or may still be reading, so it gets its response, but the request does not wait for new events.
 func WithInputEnd(ctx, input context.Context) context.Context {
 	return context.WithValue(ctx, inputEndKey{}, input)
 }
@@ -235,6 +256,7 @@ func (a tailAPI) waitMore(ctx context.Context, slot *pageSlot, changed <-chan st
 	cores.Leave(ctx)
 	slot.leave()
 	paused := time.After(tailPause)
+
 	select {
 	case <-changed:
 	case <-deadline:
@@ -246,6 +268,7 @@ func (a tailAPI) waitMore(ctx context.Context, slot *pageSlot, changed <-chan st
 	case <-ctx.Done():
 		return false
 	}
+
 	select {
 	case <-paused:
 	case <-ctx.Done():
@@ -260,57 +283,71 @@ func (a tailAPI) collect(ctx context.Context, channelIndex uint64, from event.Po
 	if err != nil {
 		return nil, from, err
 	}
-	through := a.deps.Cluster.Applied() // read first, so that no command lies between applied and through
+
+	// Read the cluster's index first, so that no command lies between applied and through.
+	through := a.deps.Cluster.Applied()
 	applied, _ := a.deps.Machine.Applied()
-	to, limit := applied, q.limit
+	to := applied
+	limit := q.limit
 	if begin := max(from.Index, first); applied > begin {
 		to = min(applied, begin+maxTailEntries)
 	}
+
 	scan := a.deps.Reader.Scan
 	if !q.exact {
 		scan = a.deps.Reader.Resume
 	}
 	scanCtx, cancel := context.WithTimeout(ctx, maxTailScan)
 	defer cancel()
+
 	var body []byte
-	var failed error
-	full := event.Position{}
+	var decodeErr error
+	stoppedAt := event.Position{}
+	cal := a.deps.Machine.Calendar()
+	since := cal.Stamp(q.since)
 	next, err := scan(scanCtx, channelIndex, from, to, func(it logread.Item) bool {
-		if !q.since.IsZero() && it.Request.StampOf(it.I) < q.since.UnixNano() {
+		if !q.since.IsZero() && it.Request.StampOf(it.I) < since {
 			return true
 		}
+
 		e, err := it.Request.Event(it.I)
 		if err != nil {
-			failed = err
+			decodeErr = err
 			return false
 		}
-		p, before := it.Position(), len(body)
+
+		p := it.Position()
+		before := len(body)
 		if cores.Step(scanCtx) != nil {
-			full = p
+			stoppedAt = p
 			return false
 		}
+
 		if q.accepted {
-			accepted := event.Extension{Name: event.ExtensionAccepted, Value: apitype.Timestamp(it.Request.StampOf(it.I))}
+			accepted := event.Extension{Name: event.ExtensionAccepted, Value: cal.Timestamp(it.Request.StampOf(it.I))}
 			e.Extensions = append(slices.Clip(e.Extensions), accepted)
 		}
 		body = appendTailLine(body, &e, p)
 		if before > 0 && len(body) > maxTailBytes {
 			body = body[:before]
-			full = p
+			stoppedAt = p
 			return false
 		}
+
 		limit--
 		return limit > 0
 	})
-	if failed != nil {
-		return nil, next, failed
+	if decodeErr != nil {
+		return nil, next, decodeErr
 	}
-	if !full.IsZero() {
-		next = full
+
+	if !stoppedAt.IsZero() {
+		next = stoppedAt
 	}
 	if next.Index > applied && next.Index <= through { // skip Raft's own entries
 		next = event.Position{Index: through + 1}
 	}
+
 	if err != nil && len(body) > 0 && ctx.Err() == nil {
 		return body, next, nil // the next page reports the unreadable entry
 	}
@@ -327,15 +364,20 @@ func appendTailLine(body []byte, e *event.Event, p event.Position) []byte {
 	}
 	body = e.AppendStructured(body,
 		event.Extension{Name: "penstockindex", Value: strconv.FormatUint(p.Index, 10), Kind: event.ExtensionInteger},
-		event.Extension{Name: "penstockordinal", Value: strconv.FormatUint(uint64(p.Ordinal), 10), Kind: event.ExtensionInteger})
+		event.Extension{
+			Name:  "penstockordinal",
+			Value: strconv.FormatUint(uint64(p.Ordinal), 10),
+			Kind:  event.ExtensionInteger,
+		})
 	return append(body, '\n')
 }
 
-// arrayOfLines turns a page into a JSON array, in its own buffer. An event has no line break within it.
+// arrayOfLines turns a page into a JSON array in place. This works because an event never contains a line break.
 func arrayOfLines(page []byte) []byte {
 	if len(page) == 0 {
 		return append(page, "[]\n"...)
 	}
+
 	for rest := page; len(rest) > 0; {
 		end := bytes.IndexByte(rest, '\n')
 		rest[end] = ','
@@ -358,6 +400,7 @@ func readProblem(err error) *problem {
 	case errors.Is(err, errDeleted):
 		return newProblem(http.StatusNotFound, apitype.KindNoSuchChannel, "no such channel", err.Error())
 	}
+
 	var gone *logread.GoneError
 	if errors.As(err, &gone) {
 		p := newProblem(http.StatusGone, apitype.KindGone, "gone", err.Error())

@@ -17,7 +17,7 @@ import (
 	"penstock/client/apitype"
 	"penstock/event"
 	"penstock/fsm/command"
-	"penstock/internal/semaphore"
+	"penstock/internal/limit/semaphore"
 	"penstock/internal/spec"
 	"penstock/internal/testkit/bubble"
 	"penstock/node/internal/testbed"

@@ -8,15 +8,16 @@ import (
 	"sync/atomic"
 	"time"
 
-	"penstock/internal/cores"
-	"penstock/internal/unauthenticated"
+	"penstock/internal/limit/cores"
+	"penstock/internal/limit/unauthenticated"
 	"penstock/node/ingest"
 )
 
-// uploadGrace is the time for which an upload keeps its capacity in any case.
+// uploadGrace is how long a new upload is safe from eviction.
 const uploadGrace = 250 * time.Millisecond
 
-// uploadWeight is what an upload counts for besides its buffer. It is the default bytes of an admission for each request.
+// uploadWeight is the size that an upload is charged in addition to its buffer. It equals an admission's default number of
+// bytes per request.
 const uploadWeight = 16 << 10
 
 // uploads lists the requests of one admission whose bodies are still arriving: inbound webhooks, or requests to the SQS
@@ -35,13 +36,14 @@ const maxVerified = 4096
 func (l *uploads) noteVerified(address string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.verified == nil || len(l.verified) >= maxVerified {
 		l.verified = map[string]bool{}
 	}
 	l.verified[address] = true
 }
 
-// upload is one such request.
+// upload is a request whose body is still arriving.
 type upload struct {
 	of      *uploads
 	address string
@@ -69,7 +71,9 @@ func (u *upload) read(f func() error) error {
 	l.mu.Lock()
 	l.all = append(l.all, u)
 	l.mu.Unlock()
+
 	err := f()
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.all = slices.DeleteFunc(l.all, func(x *upload) bool { return x == u })
@@ -86,6 +90,7 @@ func (u *upload) freeCapacity(ctx context.Context) bool {
 	if victim == nil {
 		return false
 	}
+
 	select {
 	case <-victim.left:
 		return true
@@ -94,18 +99,23 @@ func (u *upload) freeCapacity(ctx context.Context) bool {
 	}
 }
 
-// evictFor interrupts the oldest upload that u may evict, or returns nil. That is one of its own address, or of an address
-// that holds at least as much. So a greedy address displaces only itself, and a busy sender still displaces a greedy one.
-// A verified address also displaces any that is not, because many addresses can fill the admission with little each.
+// evictFor interrupts and returns the oldest upload that u may evict, or returns nil. u may evict uploads from its own
+// address, or from an address that holds at least as much memory. A greedy address therefore displaces only itself, while a
+// busy sender still displaces a greedy one.
+//
+// A verified address also displaces any unverified one, because many addresses could together fill the admission while each
+// holds little.
 func (l *uploads) evictFor(u *upload) *upload {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	held := map[string]int64{}
 	for _, x := range l.all {
 		if x != u {
 			held[x.address] += uploadWeight + x.buffer.Load()
 		}
 	}
+
 	i := slices.IndexFunc(l.all, func(x *upload) bool {
 		outranked := l.verified[u.address] && !l.verified[x.address]
 		return u.begun.Sub(x.begun) >= uploadGrace && (outranked || held[x.address] >= held[u.address])
@@ -113,6 +123,7 @@ func (l *uploads) evictFor(u *upload) *upload {
 	if i < 0 || u.evicted.Load() {
 		return nil
 	}
+
 	victim := l.all[i]
 	l.all = slices.Delete(l.all, i, i+1)
 	victim.evicted.Store(true)
@@ -142,7 +153,8 @@ const inflatePrice = 8 * time.Nanosecond
 // Work implements event.Worker. Only decompression calls it, and no signature has been verified by then.
 func (b uploadBody) Work(n int) error {
 	if n > 0 {
-		cores.Leave(b.ctx) // the unauthenticated callers' budget may be used up
+		// Release the core, because Spend waits if the unauthenticated callers' budget is used up.
+		cores.Leave(b.ctx)
 		if err := unauthenticated.Spend(b.ctx, time.Duration(n)*inflatePrice); err != nil {
 			return ingest.ErrNoCapacity
 		}

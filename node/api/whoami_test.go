@@ -36,10 +36,14 @@ func TestWhoAmIAgreesWithWhatTheNodeAllows(t *testing.T) {
 			}
 		}
 	}
-	require.Equal(t, apitype.Caller{Name: "mixed", Credential: "token", Roles: []apitype.GrantedRole{
-		{Role: "producer", Channels: []string{"orders"}, Except: []string{"p*"}}, {Role: "consumer", Channels: []string{"*"}, Except: []string{"pay*"}},
-		{Role: "viewer"}, {Role: "operator"},
-	}}, callers["mixed"])
+	require.Equal(t, apitype.Caller{
+		Name:       "mixed",
+		Credential: "token",
+		Roles: []apitype.GrantedRole{
+			{Role: "producer", Channels: []string{"orders"}, Except: []string{"p*"}}, {Role: "consumer", Channels: []string{"*"}, Except: []string{"pay*"}},
+			{Role: "viewer"}, {Role: "operator"},
+		},
+	}, callers["mixed"])
 }
 
 func TestANodeWithoutTokensSaysSo(t *testing.T) {

@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	archiveEvery = time.Minute
-	// archivePatience is how long an open record holds the archive back. After a crash, its outcome never comes.
-	archivePatience = time.Hour
+	archiveInterval = time.Minute
+	// openRecordTimeout is how long an open record holds the archive back. After a crash, its outcome never comes.
+	openRecordTimeout = time.Hour
 )
 
 // ArchiveStore keeps audit records as JSON lines. Its methods retry until ctx ends.
@@ -27,17 +27,18 @@ func Archive(ctx context.Context, m *fsm.Machine, store ArchiveStore, now func()
 	for err == nil {
 		var lines []byte
 		for _, r := range m.Audit(fsm.AuditQuery{After: last, Limit: mirrorPage}) {
-			if r.Open && now().Sub(time.Unix(0, r.At)) < archivePatience {
+			if r.Open && now().Sub(time.Unix(0, r.At)) < openRecordTimeout {
 				break
 			}
 			last = r.Seq
-			lines = appendLine(lines, r)
+			lines = appendLine(lines, r, m.Calendar())
 		}
+
 		if len(lines) > 0 {
 			err = store.PutAudit(ctx, last, lines)
 			continue
 		}
-		if !loop.Sleep(ctx, archiveEvery) {
+		if !loop.Sleep(ctx, archiveInterval) {
 			return
 		}
 	}

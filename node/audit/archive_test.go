@@ -33,7 +33,7 @@ func TestTheArchiveHasEachRecordOnceAndWaitsAnHourForAnOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, store := testbed.New(t), &memoryStore{}
 		archiveAfter := func(d time.Duration) []string {
-			ctx, cancel := context.WithTimeout(t.Context(), 3*archiveEvery)
+			ctx, cancel := context.WithTimeout(t.Context(), 3*archiveInterval)
 			defer cancel()
 			Archive(ctx, b.Machine, store, func() time.Time { return b.Now().Add(d) })
 			return recordsIn(store.lines)
@@ -41,8 +41,8 @@ func TestTheArchiveHasEachRecordOnceAndWaitsAnHourForAnOutcome(t *testing.T) {
 		b.Commit(intent(1), outcome(1), intent(2), intent(3), intent(4), outcome(4))
 		require.Equal(t, []string{"1success"}, archiveAfter(0))
 		b.Commit(outcome(2))
-		require.Equal(t, []string{"1success", "2success"}, archiveAfter(archivePatience-time.Minute))
-		require.Equal(t, []string{"1success", "2success", "3", "4success"}, archiveAfter(archivePatience))
+		require.Equal(t, []string{"1success", "2success"}, archiveAfter(openRecordTimeout-time.Minute))
+		require.Equal(t, []string{"1success", "2success", "3", "4success"}, archiveAfter(openRecordTimeout))
 		require.EqualValues(t, 4, store.last)
 	})
 }

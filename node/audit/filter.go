@@ -16,7 +16,7 @@ type Filter struct {
 
 // Matches implements fsm.AuditQuery.Match.
 func (f Filter) Matches(r *fsm.AuditRecord) bool {
-	if f.Actor != "" && r.Actor != f.Actor || f.Result != "" && r.Result != f.Result {
+	if (f.Actor != "" && r.Actor != f.Actor) || (f.Result != "" && r.Result != f.Result) {
 		return false
 	}
 	return f.Target == "" || slices.ContainsFunc(targetsIn(r.Action, r.Targets), func(target string) bool {

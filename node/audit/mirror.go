@@ -17,6 +17,7 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/fsm"
+	"penstock/internal/calendar"
 	"penstock/internal/vfs"
 )
 
@@ -41,8 +42,8 @@ type Mirror struct {
 
 	last uint64              // number of the newest intent written
 	open map[uint64]struct{} // written without their outcome
-	read bool
-	torn bool // the last write failed and may have left a partial line
+	read bool                // resume has read the existing file
+	torn bool                // the last write failed and may have left a partial line
 }
 
 // Run copies until ctx ends.
@@ -52,13 +53,16 @@ func (m *Mirror) Run(ctx context.Context) {
 		if err := m.copy(); err != nil {
 			m.Logger.Warn("cannot copy the audit trail to its file", "file", m.Path, "error", err)
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():
 			_ = m.copy()
 			return
 		}
-		select { // most applied entries are not audit records
+
+		// Pause between copies, because most applied entries are not audit records.
+		select {
 		case <-time.After(500 * time.Millisecond):
 		case <-ctx.Done():
 		}
@@ -73,28 +77,32 @@ func (m *Mirror) copy() error {
 		}
 		m.read = true
 	}
+
 	next := cursor{last: m.last, open: maps.Clone(m.open)}
 	lines := m.outcomes(nil, next.open)
 	for {
 		page := m.Machine.Audit(fsm.AuditQuery{After: next.last, Limit: mirrorPage})
 		for _, r := range page {
 			next.last = r.Seq
+
+			// Write the intent as it was before its outcome, and then the outcome if there is one.
 			closed := r
 			r.Open = true
 			r.Result = ""
 			r.Detail = ""
 			r.ClosedAt = 0
-			lines = appendLine(lines, r)
+			lines = appendLine(lines, r, m.Machine.Calendar())
 			if closed.Open {
 				next.open[r.Seq] = struct{}{}
 			} else {
-				lines = appendLine(lines, closed)
+				lines = appendLine(lines, closed, m.Machine.Calendar())
 			}
 		}
 		if len(page) < mirrorPage {
 			break
 		}
 	}
+
 	if len(lines) > 0 {
 		if m.torn {
 			lines = append([]byte{'\n'}, lines...)
@@ -105,6 +113,7 @@ func (m *Mirror) copy() error {
 		}
 		m.torn = false
 	}
+
 	m.last, m.open = next.last, next.open
 	return nil
 }
@@ -123,32 +132,35 @@ func (m *Mirror) outcomes(lines []byte, open map[uint64]struct{}) []byte {
 			continue
 		}
 		if len(page) == 1 && page[0].Seq == seq {
-			lines = appendLine(lines, page[0])
+			lines = appendLine(lines, page[0], m.Machine.Calendar())
 		}
 		delete(open, seq)
 	}
 	return lines
 }
 
-func appendLine(dst []byte, r fsm.AuditRecord) []byte {
-	b, err := json.Marshal(RecordOf(r))
+func appendLine(dst []byte, r fsm.AuditRecord, cal calendar.Calendar) []byte {
+	b, err := json.Marshal(RecordOf(r, cal))
 	if err != nil {
 		return dst
 	}
 	return append(append(dst, b...), '\n')
 }
 
+// append writes lines to the mirror file and syncs it. It first rotates a file that is larger than mirrorBytes.
 func (m *Mirror) append(lines []byte) (err error) {
 	if info, err := m.FS.Stat(m.Path); err == nil && info.Size() > mirrorBytes {
 		if err := m.rotate(time.Now()); err != nil {
 			return err
 		}
 	}
+
 	f, err := m.FS.OpenFile(m.Path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
+
 	if _, err := f.Write(lines); err != nil {
 		return err
 	}
@@ -160,11 +172,13 @@ func (m *Mirror) rotate(now time.Time) error {
 	if err := m.FS.Rename(m.Path, m.Path+"."+now.UTC().Format(rotatedLayout)); err != nil {
 		return err
 	}
+
 	dir := filepath.Dir(m.Path)
 	files, err := m.FS.ReadDir(dir)
 	for _, f := range files {
 		suffix, ours := strings.CutPrefix(f.Name(), filepath.Base(m.Path)+".")
-		if at, bad := time.Parse(rotatedLayout, suffix); ours && bad == nil && now.Sub(at) > mirrorKeep {
+		at, parseErr := time.Parse(rotatedLayout, suffix)
+		if ours && parseErr == nil && now.Sub(at) > mirrorKeep {
 			err = errors.Join(err, m.FS.Remove(filepath.Join(dir, f.Name())))
 		}
 	}
@@ -181,8 +195,11 @@ func (m *Mirror) resume() error {
 	if err != nil {
 		return err
 	}
+
+	// A record has up to 1 MiB of changes, and JSON can escape one byte as six.
+	const maxLineBytes = 8 << 20
 	lines := bufio.NewScanner(f)
-	lines.Buffer(nil, 4<<20)
+	lines.Buffer(nil, maxLineBytes)
 	whole := true // the last line has its line break
 	lines.Split(func(data []byte, atEOF bool) (n int, line []byte, err error) {
 		if n, line, err = bufio.ScanLines(data, atEOF); n > 0 {
@@ -190,6 +207,7 @@ func (m *Mirror) resume() error {
 		}
 		return n, line, err
 	})
+
 	for lines.Scan() {
 		var a apitype.AuditRecord
 		if json.Unmarshal(lines.Bytes(), &a) != nil {
@@ -205,6 +223,7 @@ func (m *Mirror) resume() error {
 	if err := errors.Join(lines.Err(), f.Close()); err != nil {
 		return fmt.Errorf("read %s: %w", m.Path, err)
 	}
+
 	if !whole {
 		return m.append([]byte{'\n'})
 	}

@@ -219,3 +219,14 @@ func TestARecordCountsAsMirroredOnlyAfterEveryStepOfItsWrite(t *testing.T) {
 		require.Equal(t, []string{"1"}, recordsOf(t, path), step)
 	}
 }
+
+func TestMirrorResumesAfterARecordThatEscapingHasMadeVeryLong(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "audit.jsonl")
+	line, err := json.Marshal(apitype.AuditRecord{Seq: 7, Reason: strings.Repeat("<", 1<<20)})
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(path, append(line, '\n'), 0o600))
+
+	m := &Mirror{FS: vfs.OS, Path: path}
+	require.NoError(t, m.resume())
+	require.EqualValues(t, 7, m.last)
+}

@@ -11,12 +11,12 @@ import (
 	"time"
 
 	"penstock/fsm"
-	"penstock/internal/fairshare"
+	"penstock/internal/limit/fairshare"
 )
 
 // The trail has a fixed size and drops its oldest records, so an operator could erase an action by burying it under
 // others. The quota prevents that by rejecting actions instead
-// (docs/internals/decisions/0012-the-audit-trail-rejects-floods.md).
+// (docs/internals/design.md#the-audit-trail).
 //
 // Records younger than the window are protected. Each caller has one account, and a second one for deleting channels.
 // The accounts share the trail by the rule of package fairshare. Usage is read from the replicated trail, so restarts
@@ -24,7 +24,11 @@ import (
 var (
 	// common is the allowance for all actions. With adminReserve it leaves a tenth of the trail spare, for outcomes and
 	// for other nodes' intents that this node has not applied yet.
-	common = usage{records: fsm.MaxAuditRecords * 8 / 10, bytes: fsm.MaxAuditBytes * 8 / 10, open: fsm.MaxOpenIntents * 8 / 10}
+	common = usage{
+		records: fsm.MaxAuditRecords * 8 / 10,
+		bytes:   fsm.MaxAuditBytes * 8 / 10,
+		open:    fsm.MaxOpenIntents * 8 / 10,
+	}
 	// adminReserve is the allowance that only an admin's actions may use.
 	adminReserve = usage{records: fsm.MaxAuditRecords / 10, bytes: fsm.MaxAuditBytes / 10, open: fsm.MaxOpenIntents / 10}
 )
@@ -32,12 +36,15 @@ var (
 const (
 	// maxUnfinished keeps one account from taking all the open intents that the state machine allows.
 	maxUnfinished = 200
-	// pendingLife is how long an intent stays charged if the result of its proposal is unknown.
-	pendingLife = 10 * time.Minute
+	// pendingTTL is how long an intent stays charged if the result of its proposal is unknown.
+	pendingTTL = 10 * time.Minute
 )
 
 // ActionDrop is the action with which a node discards dead letters by itself (overflow: drop_oldest).
 const ActionDrop = "dlq.drop"
+
+// ActionCancel is the routine action with which a producer cancels a delayed event.
+const ActionCancel = "event.cancel"
 
 // ErrQuota means that the actor has used its quota of the audit trail.
 var ErrQuota = errors.New("audit quota reached")
@@ -89,14 +96,14 @@ func AdminAction(action string) bool {
 
 func byAdmin(r *fsm.AuditRecord) bool { return r.Result != fsm.AuditRejected && AdminAction(r.Action) }
 
-// provoked names the account of a record that any producer can cause: a rejection or a drop. It is "" for other records.
-// Each of the two accounts serves the whole cluster, and may use only a quarter of the common allowance.
+// provoked names the account of a record that any producer can cause: a rejection, a drop or a cancellation. It is ""
+// for other records. Each of the three accounts serves the whole cluster, and may use only a quarter of the common allowance.
 func provoked(r *fsm.AuditRecord) string {
 	switch {
 	case r.Result == fsm.AuditRejected:
 		return "rejections"
-	case r.Action == ActionDrop:
-		return ActionDrop
+	case r.Action == ActionDrop, r.Action == ActionCancel:
+		return r.Action
 	}
 	return ""
 }
@@ -109,34 +116,42 @@ func chargedWith(next, r *fsm.AuditRecord) bool {
 	return r.Actor == next.Actor && (r.Action == ChannelDelete) == (next.Action == ChannelDelete)
 }
 
-// reserve charges a new record, or returns an error that wraps ErrQuota. That of a routine action fits only while its
-// account has less than an eighth of the common allowance, so that the rest remains for the caller's other actions.
+// reserve charges a new record, or returns an error that wraps ErrQuota. The record of a routine action fits only while its
+// account holds less than an eighth of the common allowance, so that the rest remains for the caller's other actions.
 func (q *quota) reserve(next *fsm.AuditRecord, routine bool) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	window := time.Duration(q.window.Load())
+
 	// Counting visits every record. It is not needed if next would fit even with the whole trail on its account.
 	whole := q.wholeLocked(next)
 	err := admit(next, routine, holding{all: whole, own: whole}, holding{all: adminReserve, own: adminReserve}, window)
 	if err != nil {
 		actions, admin := q.countLocked(next, window)
-		err = admit(next, routine, actions, admin, window)
+		if err := admit(next, routine, actions, admin, window); err != nil {
+			return err
+		}
 	}
-	if err == nil {
-		q.pending[next.ID] = next
-	}
-	return err
+
+	q.pending[next.ID] = next
+	return nil
 }
 
 // admit decides about a new record, given the use of the common allowance and of the admins' reserve.
 func admit(next *fsm.AuditRecord, routine bool, actions, admin holding, window time.Duration) error {
-	switch own := actions.own; {
-	case routine && (own.records >= common.records/8 || own.bytes >= common.bytes/8):
+	own := actions.own
+	overEighth := own.records >= common.records/8 || own.bytes >= common.bytes/8
+	overQuarter := own.records >= common.records/4 || own.bytes >= common.bytes/4
+
+	switch {
+	case routine && overEighth:
 		return fmt.Errorf("%w: %s has too many records for that of a routine action", ErrQuota, next.Actor)
 	case byAdmin(next) && admin.fits(adminReserve, next):
+		return nil
 	case own.open >= maxUnfinished:
 		return fmt.Errorf("%w: %s has %d unfinished actions", ErrQuota, next.Actor, own.open)
-	case !actions.fits(common, next), provoked(next) != "" && (own.records >= common.records/4 || own.bytes >= common.bytes/4):
+	case !actions.fits(common, next), provoked(next) != "" && overQuarter:
 		return fmt.Errorf("%w: the account of %s has reached its quota of the audit trail, %d records of %d bytes within limits.audit_window (%s); "+
 			"wait, ask another operator, or lower that window", ErrQuota, cmp.Or(provoked(next), next.Actor), own.records, own.bytes, window)
 	}
@@ -147,8 +162,9 @@ func admit(next *fsm.AuditRecord, routine bool, actions, admin holding, window t
 func (q *quota) wholeLocked(next *fsm.AuditRecord) usage {
 	maps.DeleteFunc(q.pending, func(id [16]byte, r *fsm.AuditRecord) bool {
 		_, applied := q.machine.AuditOf(id)
-		return applied || next.At-r.At >= int64(pendingLife)
+		return applied || next.At-r.At >= int64(pendingTTL)
 	})
+
 	records, bytes, open := q.machine.AuditSize()
 	whole := usage{records: int64(records), bytes: int64(bytes), open: int64(open)}
 	for _, r := range q.pending {
@@ -168,6 +184,7 @@ func (q *quota) countLocked(next *fsm.AuditRecord, window time.Duration) (action
 			admin.add(r, chargedWith(next, r))
 		}
 	}
+
 	q.machine.ScanAudit(func(r *fsm.AuditRecord) {
 		delete(q.pending, r.ID)
 		count(r)
@@ -175,6 +192,7 @@ func (q *quota) countLocked(next *fsm.AuditRecord, window time.Duration) (action
 	for _, r := range q.pending {
 		count(r)
 	}
+
 	actions.all.records -= min(admin.all.records, adminReserve.records)
 	actions.all.bytes -= min(admin.all.bytes, adminReserve.bytes)
 	actions.all.open -= min(admin.all.open, adminReserve.open)

@@ -141,7 +141,7 @@ func TestIntentsWithAnUnknownResultAreCharged(t *testing.T) {
 		}
 		b.BeforePropose = nil
 		require.ErrorIs(t, trail.Do(t.Context(), action, succeed), want)
-		b.Advance(pendingLife)
+		b.Advance(pendingTTL)
 		require.NoError(t, trail.Do(t.Context(), action, succeed))
 	}
 }

@@ -7,13 +7,13 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// The first rejectionsAtOnce rejections of an actor and action are all recorded. After that the interval between
-// records doubles each time, so even a long flood recorded few records.
+// The first rejectionBurst rejections of an actor and action are all recorded. After that, the interval between records
+// doubles each time, so even a long flood leaves few records.
 const (
-	rejectionsAtOnce   = 5
-	rejectionsApart    = time.Minute
-	rejectionsApartMax = 24 * time.Hour
-	maxRejectionKinds  = 4096
+	rejectionBurst       = 5
+	minRejectionInterval = time.Minute
+	maxRejectionInterval = 24 * time.Hour
+	maxRejectionKinds    = 4096
 )
 
 // rejections decides which rejected actions get a record.
@@ -29,7 +29,7 @@ type rejectionKind struct{ actor, action string }
 type rejected struct {
 	records, skipped int // records written; rejections since the last record
 	last, next       time.Time
-	apart            time.Duration
+	interval         time.Duration
 }
 
 func newRejections() *rejections {
@@ -40,19 +40,24 @@ func newRejections() *rejections {
 func (r *rejections) record(actor, action string, now time.Time) (recorded bool, skipped int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	k := r.kindLocked(rejectionKind{actor, action}, now)
 	if k == nil {
 		return false, 0
 	}
+
 	k.last = now
 	if now.Before(k.next) || !r.all.AllowN(now, 1) {
 		k.skipped++
 		return false, 0
 	}
-	if k.records++; k.records >= rejectionsAtOnce {
-		k.apart = min(max(2*k.apart, rejectionsApart), rejectionsApartMax)
-		k.next = now.Add(k.apart)
+
+	k.records++
+	if k.records >= rejectionBurst {
+		k.interval = min(max(2*k.interval, minRejectionInterval), maxRejectionInterval)
+		k.next = now.Add(k.interval)
 	}
+
 	skipped, k.skipped = k.skipped, 0
 	return true, skipped
 }
@@ -60,12 +65,13 @@ func (r *rejections) record(actor, action string, now time.Time) (recorded bool,
 // kindLocked returns the state for key, or nil if the map is full. The state is reset after a quiet day.
 func (r *rejections) kindLocked(key rejectionKind, now time.Time) *rejected {
 	k := r.kinds[key]
-	if k != nil && now.Sub(k.last) < rejectionsApartMax {
+	if k != nil && now.Sub(k.last) < maxRejectionInterval {
 		return k
 	}
+
 	if k == nil && len(r.kinds) >= maxRejectionKinds {
 		for other, of := range r.kinds {
-			if now.Sub(of.last) >= rejectionsApartMax {
+			if now.Sub(of.last) >= maxRejectionInterval {
 				delete(r.kinds, other)
 			}
 		}
@@ -73,6 +79,7 @@ func (r *rejections) kindLocked(key rejectionKind, now time.Time) *rejected {
 			return nil
 		}
 	}
+
 	k = &rejected{}
 	r.kinds[key] = k
 	return k

@@ -42,7 +42,7 @@ func TestAFloodOfRejectionsDoesNotPushTheTrailOut(t *testing.T) {
 
 func TestAFloodOfOneActionHidesNoRejectionOfAnother(t *testing.T) {
 	r, now := newRejections(), time.Unix(1e9, 0)
-	for range 2 * rejectionsAtOnce {
+	for range 2 * rejectionBurst {
 		r.record("viewer", "emitter.pause", now)
 	}
 	recorded, skipped := r.record("viewer", "cluster.remove", now)
@@ -59,7 +59,7 @@ func TestOneRecordCountsManyRejections(t *testing.T) {
 		s.Reject(ctx, Action{Actor: "viewer", Name: "cluster.remove"}, "forbidden")
 	}
 	trail := w.Machine.Audit(fsm.AuditQuery{Limit: 1000})
-	require.Len(t, trail, 1+rejectionsAtOnce)
+	require.Len(t, trail, 1+rejectionBurst)
 	require.Equal(t, "admin", trail[0].Actor)
 
 	kind := s.rejections.kinds[rejectionKind{"viewer", "cluster.remove"}]

@@ -23,8 +23,8 @@ import (
 	"penstock/fsm/command"
 )
 
-// outcomeWait limits how long the node tries to commit an outcome.
-const outcomeWait = 10 * time.Second
+// outcomeTimeout limits how long the node tries to commit an outcome.
+const outcomeTimeout = 10 * time.Second
 
 // MaxTargets is the number of targets that a record should list at most.
 const MaxTargets = 50
@@ -44,7 +44,8 @@ type Action struct {
 	Targets                        []string
 	// Changes are lines that say what a ChannelPut changes, or what a ConnectorCheck contacts. The log keeps them whole.
 	Changes []string
-	// Routine marks a call that a protocol's clients make without end. The quota never rejects it; see Do.
+
+	// Routine marks a call that a protocol's clients make all the time. The quota never rejects it; see Do.
 	Routine bool
 }
 
@@ -84,6 +85,7 @@ func (t *Trail) Do(ctx context.Context, action Action, do func(intent [16]byte) 
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrNoIntent, err)
 	}
+
 	result, detail := fsm.AuditUnknown, "the action did not return" // recorded if do panics
 	defer func() { t.commitOutcome(ctx, id, result, detail) }()
 	result, detail = do(id)
@@ -94,10 +96,12 @@ func (t *Trail) Do(ctx context.Context, action Action, do func(intent [16]byte) 
 func (t *Trail) summarize(ctx context.Context, action Action, result, detail string) {
 	t.log.Info("routine action ended without an audit record", "action", action.Name, "actor", action.Actor,
 		"request", action.RequestID, "ids", action.Targets, "result", result, "detail", detail)
+
 	record, skipped := t.rejections.record(action.Actor, "routine "+action.Name, time.Now())
 	if !record {
 		return
 	}
+
 	action.Routine = false
 	ctx, cancel := detach(ctx)
 	defer cancel()
@@ -106,6 +110,7 @@ func (t *Trail) summarize(ctx context.Context, action Action, result, detail str
 		t.log.Warn("cannot record the count of routine actions", "action", action.Name, "actor", action.Actor, "error", err)
 		return
 	}
+
 	detail += fmt.Sprintf(" (routine; %d more of this actor and action since the last record are only in the log of this node)", skipped)
 	t.commitOutcome(ctx, id, result, strings.TrimSpace(detail))
 }
@@ -120,6 +125,7 @@ func (t *Trail) Reject(ctx context.Context, action Action, why string) {
 	if skipped > 0 {
 		why = fmt.Sprintf("%s (and %d more of this actor and action on this node since the last record)", why, skipped)
 	}
+
 	// The request was not validated, so its strings may have any length.
 	action.Reason = fmt.Sprintf("%.1024s", action.Reason)
 	action.Changes = nil
@@ -127,6 +133,7 @@ func (t *Trail) Reject(ctx context.Context, action Action, why string) {
 	for i, target := range action.Targets {
 		action.Targets[i] = fmt.Sprintf("%.128s", target)
 	}
+
 	ctx, cancel := detach(ctx)
 	defer cancel()
 	id, err := t.commitIntent(ctx, action, fsm.AuditRejected)
@@ -140,20 +147,36 @@ func (t *Trail) Reject(ctx context.Context, action Action, why string) {
 // detach returns a context for records that the node writes in its own name. They must reach the trail even if
 // the client has disconnected or its token has been revoked.
 func detach(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeout(peer.WithGrant(context.WithoutCancel(ctx), nil), outcomeWait)
+	return context.WithTimeout(peer.WithGrant(context.WithoutCancel(ctx), nil), outcomeTimeout)
 }
 
 // commitIntent reserves quota and commits the intent. result is the outcome if it is known in advance.
 func (t *Trail) commitIntent(ctx context.Context, action Action, result string) ([16]byte, error) {
-	id, targets := [16]byte(uuid.New()), action.stored()
-	if err := t.quota.reserve(&fsm.AuditRecord{
-		ID: id, Actor: action.Actor, Action: action.Name, Reason: action.Reason, RequestID: action.RequestID, Targets: targets,
-		At: t.cluster.Now().UnixNano(), Open: true, Result: result,
-	}, action.Routine); err != nil {
+	id := [16]byte(uuid.New())
+	targets := action.stored()
+
+	record := &fsm.AuditRecord{
+		ID:        id,
+		Actor:     action.Actor,
+		Action:    action.Name,
+		Reason:    action.Reason,
+		RequestID: action.RequestID,
+		Targets:   targets,
+		At:        t.cluster.Now().UnixNano(),
+		Open:      true,
+		Result:    result,
+	}
+	if err := t.quota.reserve(record, action.Routine); err != nil {
 		return id, &cluster.ProposeError{Outcome: cluster.NotCommitted, Reason: cluster.ReasonOverloaded, Err: err}
 	}
+
 	res, err := command.Commit[command.PlainResult](ctx, t.cluster, command.AuditIntent{
-		ID: id, Actor: action.Actor, Action: action.Name, Reason: action.Reason, RequestID: action.RequestID, Targets: targets,
+		ID:        id,
+		Actor:     action.Actor,
+		Action:    action.Name,
+		Reason:    action.Reason,
+		RequestID: action.RequestID,
+		Targets:   targets,
 	})
 	if err != nil {
 		if pe, ok := errors.AsType[*cluster.ProposeError](err); ok && pe.Outcome != cluster.Unknown {
@@ -170,14 +193,17 @@ func (t *Trail) commitIntent(ctx context.Context, action Action, result string) 
 		err := fmt.Errorf("audit intent rejected: %s: %s", res.Status, res.Message)
 		return id, &cluster.ProposeError{Outcome: cluster.NotCommitted, Reason: reason, Err: err}
 	}
+
 	t.log.Info("action started", "action", action.Name, "actor", action.Actor, "intent", hex.EncodeToString(id[:]),
 		"request", action.RequestID, "ids", action.Targets, "changes", fmt.Sprintf("%.2048s", strings.Join(action.Changes, "; ")))
 	return id, nil
 }
 
+// commitOutcome records an action's result. It retries for up to outcomeTimeout, even if ctx has ended.
 func (t *Trail) commitOutcome(ctx context.Context, id [16]byte, result, detail string) {
 	ctx, cancel := detach(ctx)
 	defer cancel()
+
 	log := t.log.With("intent", hex.EncodeToString(id[:]), "result", result)
 	for {
 		res, err := command.Commit[command.PlainResult](ctx, t.cluster, command.AuditOutcome{ID: id, Result: result, Detail: detail})
@@ -188,6 +214,7 @@ func (t *Trail) commitOutcome(ctx context.Context, id [16]byte, result, detail s
 			log.Info("action ended", "detail", detail)
 			return
 		}
+
 		select {
 		case <-time.After(100 * time.Millisecond):
 		case <-ctx.Done():

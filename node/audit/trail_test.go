@@ -23,7 +23,7 @@ import (
 )
 
 func newest(b *testbed.Bed) apitype.AuditRecord {
-	return RecordOf(b.Machine.Audit(fsm.AuditQuery{Newest: true})[0])
+	return RecordOf(b.Machine.Audit(fsm.AuditQuery{Newest: true})[0], b.Machine.Calendar())
 }
 
 func TestAnActionIsOnRecordInFullBeforeItStarts(t *testing.T) {
@@ -36,8 +36,16 @@ func TestAnActionIsOnRecordInFullBeforeItStarts(t *testing.T) {
 		var want apitype.AuditRecord
 		require.NoError(t, newTrail(b).Do(t.Context(), action, func(id [16]byte) (string, string) {
 			want = apitype.AuditRecord{
-				Seq: 1, ID: hex.EncodeToString(id[:]), At: apitype.Timestamp(b.Now().UnixNano()), Open: true,
-				Actor: "ada", Action: actionName, Reason: "why", RequestID: "r1", IDs: action.Targets, Changes: action.Changes,
+				Seq:       1,
+				ID:        hex.EncodeToString(id[:]),
+				At:        apitype.Timestamp(b.Now().UnixNano()),
+				Open:      true,
+				Actor:     "ada",
+				Action:    actionName,
+				Reason:    "why",
+				RequestID: "r1",
+				IDs:       action.Targets,
+				Changes:   action.Changes,
 			}
 			require.Equal(t, want, newest(b))
 			return fsm.AuditFailure, "detail"
@@ -81,7 +89,7 @@ func TestNoActionStartsUnlessItsIntentIsKnownToBeCommitted(t *testing.T) {
 }
 
 func TestAnOutcomeIsRecordedWithoutItsClientAndAfterAnOutage(t *testing.T) {
-	for outage, want := range map[time.Duration]string{0: fsm.AuditSuccess, outcomeWait - time.Second: fsm.AuditSuccess, time.Hour: ""} {
+	for outage, want := range map[time.Duration]string{0: fsm.AuditSuccess, outcomeTimeout - time.Second: fsm.AuditSuccess, time.Hour: ""} {
 		synctest.Test(t, func(t *testing.T) {
 			b, end := testbed.New(t), time.Now().Add(outage)
 			ctx, cancel := context.WithCancel(peer.WithGrant(t.Context(), []byte("revoked")))
@@ -155,10 +163,10 @@ func TestLargeDropsTakeOnlyAQuarterOfTheCapacity(t *testing.T) {
 func TestRejectionsOfOneKindHideNoneOfAnother(t *testing.T) {
 	r, now := newRejections(), time.Unix(1e9, 0)
 	recorded := func(actor, action string) bool { ok, _ := r.record(actor, action, now); return ok }
-	for range rejectionsAtOnce {
+	for range rejectionBurst {
 		require.True(t, recorded("eve", "a"))
 	}
-	for _, apart := range []time.Duration{rejectionsApart, 2 * rejectionsApart} {
+	for _, apart := range []time.Duration{minRejectionInterval, 2 * minRejectionInterval} {
 		now = now.Add(apart - 1)
 		require.False(t, recorded("eve", "a"))
 		now = now.Add(1)
@@ -173,6 +181,6 @@ func TestRejectionsOfOneKindHideNoneOfAnother(t *testing.T) {
 		}
 	}
 	require.InDelta(t, 100, count, 5, "all kinds share one rate")
-	now = now.Add(rejectionsApartMax)
+	now = now.Add(maxRejectionInterval)
 	require.True(t, recorded("new", "a"), "quiet kinds free their entries")
 }

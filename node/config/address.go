@@ -72,13 +72,14 @@ type Resolver interface {
 	LookupHost(ctx context.Context, host string) ([]string, error)
 }
 
-// resolveTimeout keeps a start with a wrong name under 3 s.
+// resolveTimeout makes a start with a wrong name fail within 3 seconds.
 const resolveTimeout = 2 * time.Second
 
 // CheckNames resolves the node's advertised names. It skips the seeds, because they may start later.
 func (c *Config) CheckNames(ctx context.Context, r Resolver) error {
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
+
 	for _, s := range []struct{ key, value string }{
 		{"node.advertise", c.Node.Advertise},
 		{"node.advertise_gossip", c.Node.AdvertiseGossip},
@@ -91,6 +92,7 @@ func (c *Config) CheckNames(ctx context.Context, r Resolver) error {
 		if _, err := netip.ParseAddr(host); err == nil {
 			continue
 		}
+
 		if _, err := r.LookupHost(ctx, host); err != nil {
 			return c.fault(s.key, s.value, fmt.Sprintf("want a name that resolves (%s)", lookupReason(err)))
 		}

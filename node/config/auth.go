@@ -32,9 +32,19 @@ func (c *Config) Access(getenv func(string) string, log *slog.Logger) access.Con
 	if u, err := url.Parse(c.Node.SQSURL); err == nil && u.Host != "" {
 		hosts = append(hosts, u.Hostname())
 	}
+
 	return access.Config{
-		Tokens: a.Tokens, Getenv: getenv, NameClaim: a.NameClaim, Cluster: c.Cluster.Name,
-		OIDC:      oidc.Config{Issuer: a.Issuer, Audience: a.Audience, Algorithms: a.Algorithms, CAFile: a.IssuerCA, Logger: log},
+		Tokens:    a.Tokens,
+		Getenv:    getenv,
+		NameClaim: a.NameClaim,
+		Cluster:   c.Cluster.Name,
+		OIDC: oidc.Config{
+			Issuer:     a.Issuer,
+			Audience:   a.Audience,
+			Algorithms: a.Algorithms,
+			CAFile:     a.IssuerCA,
+			Logger:     log,
+		},
 		Addresses: []string{c.Node.HTTP, c.Node.SQS, c.HTTPAdvertise(), c.RaftAdvertise()},
 		Hosts:     hosts,
 	}
@@ -44,20 +54,30 @@ var allowedHost = regexp.MustCompile(`^[\w-]+(\.[\w-]+)*$`)
 
 func (k *checker) auth() {
 	a := k.Auth
-	if err := access.CheckSource(a.Tokens); err != nil { // the value is hidden because it may be a token
-		k.errs = append(k.errs, &Fault{Where: k.origins["auth.tokens"].where, Key: "auth.tokens", Value: "...", Allowed: err.Error()})
+
+	// Hide the value in the error, because it may be a token.
+	if err := access.CheckSource(a.Tokens); err != nil {
+		k.errs = append(k.errs, &Fault{
+			Where:   k.origins["auth.tokens"].where,
+			Key:     "auth.tokens",
+			Value:   "...",
+			Allowed: err.Error(),
+		})
 	}
+
 	for _, host := range a.AllowedHosts {
 		if !allowedHost.MatchString(host) {
 			k.bad("auth.allowed_hosts", host, "want a host name, without a scheme, a port or a wildcard")
 		}
 	}
+
 	if a.OpenMetrics && !a.Required() {
 		k.bad("auth.open_metrics", "true", "means nothing without auth.tokens or auth.issuer, because everything is open")
 	}
 	if k.TLS.ClientCA != "" && !a.Required() {
 		k.bad("tls.client_ca", k.TLS.ClientCA, "needs auth.tokens to give certificates roles; without it the node is open to everyone")
 	}
+
 	if a.Issuer == "" {
 		if a.Audience+a.IssuerCA+a.NameClaim != "" || len(a.Algorithms) > 0 {
 			k.bad("auth.issuer", "", "must be set if audience, issuer_ca, algorithms or name_claim is set")

@@ -2,7 +2,6 @@ package config
 
 import (
 	"errors"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -10,13 +9,12 @@ import (
 	"penstock/node/storage/backup/encryption"
 )
 
-// Backup configures this node's scheduled backups, and limits all of its backups.
+// Backup configures the continuous backup, and limits all of this node's backups.
 type Backup struct {
 	S3             BackupS3      `yaml:"s3" doc:"a bucket for a continuous backup; give all nodes the same"`
 	LogEvery       spec.Duration `yaml:"log_every" doc:"interval between uploads of the log to backup.s3"`
-	Directory      string        `yaml:"directory" sample:"# /mnt/backups/penstock" doc:"an existing directory for scheduled backups"`
-	Every          spec.Duration `yaml:"every" doc:"interval between full backups, in the bucket and in the directory"`
-	Keep           int           `yaml:"keep" doc:"number of full backups to keep; the bucket holds every event for keep times every, whatever retention.keep says"`
+	Every          spec.Duration `yaml:"every" doc:"interval between full backups in backup.s3; without a bucket, how often you intend to run penstock backup"`
+	Keep           int           `yaml:"keep" doc:"number of full backups to keep in backup.s3; the bucket holds every event for keep times every, whatever retention.keep says"`
 	EncryptTo      []string      `yaml:"encrypt_to" sample:"# age1..." doc:"public keys of age; the node encrypts its backups so that the private key of any one reads them"`
 	Timeout        spec.Duration `yaml:"timeout" doc:"any backup is aborted after this long"`
 	BytesPerSecond spec.Size     `yaml:"bytes_per_second" doc:"maximum rate of any backup"`
@@ -33,8 +31,13 @@ type BackupS3 struct {
 
 func defaultBackup() Backup {
 	return Backup{
-		S3: BackupS3{Prefix: "backups"}, LogEvery: spec.Duration(10 * time.Second),
-		Every: spec.Duration(6 * time.Hour), Keep: 8, Timeout: spec.Duration(time.Hour), BytesPerSecond: 64 * mib, Warn: true,
+		S3:             BackupS3{Prefix: "backups"},
+		LogEvery:       spec.Duration(10 * time.Second),
+		Every:          spec.Duration(6 * time.Hour),
+		Keep:           8,
+		Timeout:        spec.Duration(time.Hour),
+		BytesPerSecond: 64 * mib,
+		Warn:           true,
 	}
 }
 
@@ -51,16 +54,14 @@ func (k *checker) backup() {
 	k.number("backup.keep", b.Keep, 1, 10_000)
 	k.span("backup.timeout", b.Timeout, time.Second, 24*time.Hour)
 	k.size("backup.bytes_per_second", b.BytesPerSecond, 64*kib, 1024*gib)
+
 	if _, err := b.Recipients(); err != nil {
-		k.errs = append(k.errs, &Fault{Where: k.origins["backup.encrypt_to"].where, Key: "backup.encrypt_to", Value: "(hidden)", Allowed: err.Error()})
-	}
-	if b.Directory == "" || k.Node.DataDir == "" {
-		return
-	}
-	data, _ := filepath.Abs(k.Node.DataDir)
-	dir, _ := filepath.Abs(b.Directory)
-	if rel, err := filepath.Rel(data, dir); err == nil && filepath.IsLocal(rel) {
-		k.bad("backup.directory", b.Directory, "want a directory outside node.data_dir, because backups must survive its loss")
+		k.errs = append(k.errs, &Fault{
+			Where:   k.origins["backup.encrypt_to"].where,
+			Key:     "backup.encrypt_to",
+			Value:   "(hidden)",
+			Allowed: err.Error(),
+		})
 	}
 }
 
@@ -69,6 +70,7 @@ func (k *checker) backupS3() {
 	if s.Bucket == "" {
 		return
 	}
+
 	k.bucket("backup.s3", s.Bucket, s.Prefix, s.Endpoint)
 	nested := strings.HasPrefix(s.Prefix+"/", log.Prefix+"/") || strings.HasPrefix(log.Prefix+"/", s.Prefix+"/")
 	if s.Bucket == log.Bucket && s.Endpoint == log.Endpoint && nested {
@@ -76,13 +78,14 @@ func (k *checker) backupS3() {
 	}
 }
 
-// LoadBackup is Load for a command that only reads the bucket of the backup. It checks nothing but backup.s3, so that
-// the command also runs on a machine that is no node.
+// LoadBackup is Load for a command that only reads the backup bucket. It validates only backup.s3, so that the command also
+// runs on a machine that is not a node.
 func LoadBackup(path string, environ []string, overrides map[string]string) (Config, error) {
 	c, err := read(path, environ, overrides)
 	if err != nil {
 		return Config{}, err
 	}
+
 	k := &checker{Config: &c}
 	k.backupS3()
 	return c, errors.Join(k.errs...)

@@ -119,9 +119,9 @@ func TestBadSettingsAreNamed(t *testing.T) {
 		"heartbeat zero":          {timers("heartbeat: 0"), []string{"n.yaml:7:14: ", "cluster.heartbeat", "50ms to 1m"}},
 		"heartbeat without unit":  {timers("heartbeat: 30"), []string{"cluster.heartbeat", "30", "unit"}},
 		"heartbeat negative":      {timers("heartbeat: -1s"), []string{"cluster.heartbeat", "-1s"}},
-		"heartbeat 30s lease 1s":  {timers("heartbeat: 30s\n  election: 30s\n  lease: 1s"), []string{"n.yaml:9:10: ", "cluster.lease", "1s", "15s to 30s"}},
-		"lease over heartbeat":    {timers("lease: 500ms"), []string{"cluster.lease", "500ms", "200ms to 400ms"}},
-		"election < heartbeat":    {timers("heartbeat: 1s\n  election: 500ms\n  lease: 1s"), []string{"cluster.election", "500ms", "1s"}},
+		"an election timer":       {timers("election: 1s"), []string{"cluster.election", "unknown key", "heartbeat"}},
+		"a lease timer":           {timers("lease: 1s"), []string{"cluster.lease", "unknown key", "heartbeat"}},
+		"a zone":                  {at("  zone: a\n"), []string{"node.zone", "unknown key"}},
 		"unknown key":             {at("  datadir: /x\n"), []string{"n.yaml:3:3: ", "node.datadir", "/x", "unknown key", "data_dir"}},
 		"unknown section":         {good + "nodes: {id: n2}\n", []string{"n.yaml:7:1: ", "nodes", "unknown key", "dead_letter"}},
 		"duplicate key":           {at("  id: n2\n"), []string{"n.yaml:3:3: ", "id"}},
@@ -140,7 +140,7 @@ func TestBadSettingsAreNamed(t *testing.T) {
 		"log level":               {in("log", "level: loud"), []string{"log.level", "loud", "debug"}},
 		"more per address":        {in("limits", "connections: 100"), []string{"limits.connections_per_address", "1024", "1 to 100"}},
 		"body beyond a command":   {in("limits", "body_bytes: 9MiB"), []string{"limits.body_bytes", "9MiB", "8MiB"}},
-		"events beyond a command": {in("limits", "body_bytes: 8MiB"), []string{"limits.events", "73400", "8MiB"}},
+		"too many events":         {in("limits", "events: 10001"), []string{"limits.events", "10000"}},
 		"header bytes":            {in("limits", "header_bytes: 64MiB"), []string{"limits.header_bytes", "64MiB", "1MiB"}},
 		"overflow":                {in("dead_letter", "overflow: drop"), []string{"dead_letter.overflow", "drop", "block"}},
 		"count with a unit":       {in("dead_letter", "max_files: 5s"), []string{"dead_letter.max_files", "5s", "whole number"}},
@@ -159,6 +159,7 @@ func TestBadSettingsAreNamed(t *testing.T) {
 		"no YAML":                 {"node: [\n", []string{"n.yaml:1:"}},
 		"two documents":           {good + "---\nnode: {id: n2}\n", []string{"one YAML document"}},
 		"event larger than body":  {in("limits", "event_bytes: 8MiB"), []string{"limits.event_bytes", "8MiB", "4MiB"}},
+		"a directory for backups": {in("backup", "directory: /mnt/backups"), []string{"backup.directory"}},
 		"dead letters in the dir": {in("dead_letter", "directory: /tmp/penstock-config-test/"), []string{"dead_letter.directory"}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -245,4 +246,11 @@ func TestCheckRejectsSegmentSizesThatTheLogRejects(t *testing.T) {
 		require.ErrorContains(t, err, "wal.segment_bytes", size)
 		require.ErrorContains(t, err, "want a multiple of 4KiB from 1MiB to 262140KiB", size)
 	}
+}
+
+func TestSettingsMayBeginWithAByteOrderMark(t *testing.T) {
+	c := Default()
+	c.origins = map[string]origin{}
+	require.NoError(t, schemaOf(&c).file("node.yaml", []byte("\uFEFFnode: {id: n7}")))
+	require.Equal(t, "n7", c.Node.ID)
 }

@@ -18,19 +18,27 @@ type Console struct {
 
 func (k *checker) console() {
 	c := k.Console
-	if c.ClientSecret != "" && (c.URL == "" || !secret.HasReference(c.ClientSecret)) { // the value is hidden because it may be the secret
+
+	// Hide the value in the error, because it may be the secret itself.
+	if c.ClientSecret != "" && (c.URL == "" || !secret.HasReference(c.ClientSecret)) {
 		k.errs = append(k.errs, &Fault{
-			Where: k.origins["console.client_secret"].where, Key: "console.client_secret", Value: "...",
+			Where:   k.origins["console.client_secret"].where,
+			Key:     "console.client_secret",
+			Value:   "...",
 			Allowed: "want a reference, ${file:/path} or ${env:NAME}, together with console.url",
 		})
 	}
+
 	if c.TraceURL != "" && !validTraceURL(c.TraceURL) {
 		k.bad("console.trace_url", c.TraceURL, "want a URL with http or https, without a user, and with {trace_id} after the host")
 	}
+
 	if c.URL == "" {
 		return
 	}
-	if err := oidc.CheckIssuer(c.URL); err != nil { // the issuer sends its codes there, so the same rules apply
+
+	// The issuer sends its authorization codes to this URL, so the same rules apply as for the issuer's own.
+	if err := oidc.CheckIssuer(c.URL); err != nil {
 		k.bad("console.url", c.URL, err.Error())
 	} else if !strings.HasSuffix(strings.TrimSuffix(c.URL, "/"), "/console") {
 		k.bad("console.url", c.URL, "must end in /console")
@@ -40,7 +48,8 @@ func (k *checker) console() {
 	}
 }
 
-// validTraceURL rejects a password, because every viewer sees the link.
+// validTraceURL reports whether template is an HTTP URL with a {trace_id} placeholder. It must not contain a password,
+// because every viewer sees the link.
 func validTraceURL(template string) bool {
 	u, err := url.Parse(template) // a host cannot have braces
 	return err == nil && (u.Scheme == "http" || u.Scheme == "https") && u.Host != "" && u.User == nil && strings.Contains(template, "{trace_id}")

@@ -25,6 +25,7 @@ func (d *Delay) UnmarshalText(text []byte) error {
 		*d = 0
 		return nil
 	}
+
 	v, err := spec.ParseDuration(string(text))
 	if err != nil || v.Duration() < 5*time.Second || v.Duration() > 168*time.Hour {
 		return errors.New("want 5s to 168h, or off")

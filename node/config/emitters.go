@@ -22,7 +22,8 @@ type Emitters struct {
 	NoProxy     []string `yaml:"no_proxy" sample:"# internal.example" doc:"domains, addresses and networks that webhooks reach without the proxy"`
 }
 
-// defaultEmitters leaves out /run/secrets, because Kubernetes mounts the service account's token there.
+// defaultEmitters returns the defaults of the emitters section. The secret directories leave out /run/secrets, because
+// Kubernetes mounts the service account's token there.
 func defaultEmitters() Emitters {
 	return Emitters{SecretDirs: []string{"/etc/penstock/secrets"}, SecretEnv: []string{"PENSTOCK_SECRET_*"}}
 }
@@ -36,16 +37,19 @@ func (k *checker) emitters() {
 			k.bad("emitters.secret_dirs", dir, "want absolute directories that do not contain node.data_dir")
 		}
 	}
+
 	for _, dir := range k.Emitters.FileDirs {
 		if !filepath.IsAbs(dir) {
 			k.bad("emitters.file_dirs", dir, "want absolute directories")
 		}
 	}
+
 	for _, name := range k.Emitters.SecretEnv {
 		if !envPattern.MatchString(name) {
 			k.bad("emitters.secret_env", name, "want names of variables, or prefixes followed by *")
 		}
 	}
+
 	k.proxy()
 }
 
@@ -54,17 +58,23 @@ var noProxyPattern = regexp.MustCompile(`^\.?[\w-]+(\.[\w-]+)*$`)
 
 func (k *checker) proxy() {
 	for _, entry := range k.Emitters.NoProxy {
-		_, notNetwork := netip.ParsePrefix(entry)
-		if _, notAddress := netip.ParseAddr(entry); notNetwork != nil && notAddress != nil && !noProxyPattern.MatchString(entry) {
+		_, prefixErr := netip.ParsePrefix(entry)
+		_, addrErr := netip.ParseAddr(entry)
+		if prefixErr != nil && addrErr != nil && !noProxyPattern.MatchString(entry) {
 			k.bad("emitters.no_proxy", entry, "want domains, IP addresses or networks such as 10.0.0.0/8, without a port or *")
 		}
 	}
+
 	const key = "emitters.proxy"
 	switch address := k.Emitters.Proxy; {
 	case address == "" || reference.MatchString(address):
-	case strings.Contains(address, "@"): // bad would show the password
-		k.errs = append(k.errs, &Fault{Where: k.origins[key].where, Key: key, Value: "REDACTED",
-			Allowed: "a URL with credentials must be a reference, ${file:/path} or ${env:NAME}, to the whole URL"})
+	case strings.Contains(address, "@"): // k.bad would show the password
+		k.errs = append(k.errs, &Fault{
+			Where:   k.origins[key].where,
+			Key:     key,
+			Value:   "REDACTED",
+			Allowed: "a URL with credentials must be a reference, ${file:/path} or ${env:NAME}, to the whole URL",
+		})
 	default:
 		if _, err := webhook.ParseProxy(address, nil); err != nil {
 			k.bad(key, address, err.Error())
@@ -77,6 +87,7 @@ func (c *Config) WebhookProxy() (*webhook.Proxy, error) {
 	if c.Emitters.Proxy == "" {
 		return nil, nil
 	}
+
 	address, err := secret.Resolve(c.Emitters.Proxy)
 	if err != nil {
 		return nil, fmt.Errorf("emitters.proxy: %w", err)

@@ -22,6 +22,7 @@ func Example() string {
 	c := Default()
 	var b strings.Builder
 	b.WriteString(exampleHead)
+
 	v := reflect.ValueOf(&c).Elem()
 	for i := range v.NumField() {
 		f := v.Type().Field(i)
@@ -38,7 +39,7 @@ func Example() string {
 	return b.String()
 }
 
-// exampleSection is commented out as a whole when every key in it is.
+// exampleSection writes one section. If all its keys are commented out, so is its heading.
 func exampleSection(b *strings.Builder, indent, key, doc string, v reflect.Value) {
 	mark := "# "
 	for i := range v.NumField() {
@@ -46,6 +47,7 @@ func exampleSection(b *strings.Builder, indent, key, doc string, v reflect.Value
 			mark = ""
 		}
 	}
+
 	fmt.Fprintf(b, "%s\n", commented(indent+mark+key+":", doc))
 	for i := range v.NumField() {
 		if f := v.Type().Field(i); f.Type.Kind() == reflect.Struct {
@@ -57,7 +59,8 @@ func exampleSection(b *strings.Builder, indent, key, doc string, v reflect.Value
 }
 
 func exampleLine(b *strings.Builder, indent string, f reflect.StructField, v reflect.Value) {
-	value, mark := exampleValue(v), ""
+	value := exampleValue(v)
+	mark := ""
 	if sample := f.Tag.Get("sample"); sample != "" {
 		text, off := strings.CutPrefix(sample, "# ")
 		value = text
@@ -68,6 +71,7 @@ func exampleLine(b *strings.Builder, indent string, f reflect.StructField, v ref
 			value = "[" + quotedList(text) + "]"
 		}
 	}
+
 	doc := f.Tag.Get("doc")
 	if f.Tag.Get("reload") != "" {
 		doc += " (r)"
@@ -84,7 +88,7 @@ func commented(line, doc string) string {
 	return line + "# " + doc
 }
 
-// exampleValue is a default as YAML writes it.
+// exampleValue formats a default value as YAML.
 func exampleValue(v reflect.Value) string {
 	if m, ok := v.Interface().(encoding.TextMarshaler); ok {
 		if b, err := m.MarshalText(); err == nil {

@@ -19,6 +19,7 @@ func keyOfSetting(_ reflect.Type, field reflect.StructField, _ string) yamlschem
 	if field.Tag.Get("reload") != "" {
 		key.Description += "; SIGHUP reloads it"
 	}
+
 	switch field.Type {
 	case reflect.TypeFor[certs.Mode]():
 		key.Enum = []string{string(certs.Off), string(certs.Accept), string(certs.Require)}

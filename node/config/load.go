@@ -44,6 +44,7 @@ func read(path string, environ []string, overrides map[string]string) (Config, e
 	c := Default()
 	c.origins = map[string]origin{}
 	s := schemaOf(&c)
+
 	if path != "" {
 		b, err := os.ReadFile(path)
 		if err != nil {
@@ -64,6 +65,23 @@ func variable(key string) string {
 	return "PENSTOCK_" + strings.ToUpper(strings.ReplaceAll(key, ".", "_"))
 }
 
+// SettingVariables returns the names of the environment's variables that change a setting.
+func SettingVariables(environ []string) []string {
+	isSetting := map[string]bool{}
+	for key := range schemaOf(new(Default())).fields {
+		isSetting[variable(key)] = true
+	}
+
+	var names []string
+	for _, entry := range environ {
+		name, value, _ := strings.Cut(entry, "=")
+		if isSetting[name] && value != "" {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
 // platform matches the variables that Kubernetes sets for a service whose name starts with penstock.
 var platform = regexp.MustCompile(`_SERVICE_(HOST|PORT)(_[A-Z0-9_]+)?$|_PORT(_[0-9]+_(TCP|UDP)(_(PROTO|PORT|ADDR))?)?$`)
 
@@ -82,18 +100,22 @@ func (s *schema) environ(environ []string) error {
 			sections[variable(section)+"_"] = section
 		}
 	}
+
 	var errs []error
 	for _, kv := range slices.Sorted(slices.Values(environ)) {
 		name, value, _ := strings.Cut(kv, "=")
 		if !strings.HasPrefix(name, "PENSTOCK_") {
 			continue
 		}
-		if value == "" { // an unfilled template must never disable a setting such as auth.tokens
+
+		// Ignore an empty value, because an unfilled template must never disable a setting such as auth.tokens.
+		if value == "" {
 			if byVariable[name] != "" {
 				s.config.empty = append(s.config.empty, name)
 			}
 			continue
 		}
+
 		if key, ok := byVariable[name]; ok {
 			errs = append(errs, s.set(key, origin{where: "$" + name}, value))
 			continue
@@ -101,11 +123,17 @@ func (s *schema) environ(environ []string) error {
 		if platform.MatchString(name) {
 			continue
 		}
+
 		inSection := false
 		for prefix, section := range sections {
 			if strings.HasPrefix(name, prefix) {
 				inSection = true
-				errs = append(errs, &Fault{Where: "$" + name, Key: section, Value: strings.ToLower(name[len(prefix):]), Allowed: "unknown key, want one of: " + s.keysOf(section)})
+				errs = append(errs, &Fault{
+					Where:   "$" + name,
+					Key:     section,
+					Value:   strings.ToLower(name[len(prefix):]),
+					Allowed: "unknown key, want one of: " + s.keysOf(section),
+				})
 			}
 		}
 		if !inSection && !others.MatchString(name) {
@@ -121,7 +149,12 @@ func (s *schema) overrides(overrides map[string]string) error {
 	for _, key := range slices.Sorted(maps.Keys(overrides)) {
 		if _, ok := s.fields[key]; !ok {
 			section, _, _ := strings.Cut(key, ".")
-			errs = append(errs, &Fault{Where: "flag", Key: key, Value: overrides[key], Allowed: "unknown key, want one of: " + s.keysOf(section)})
+			errs = append(errs, &Fault{
+				Where:   "flag",
+				Key:     key,
+				Value:   overrides[key],
+				Allowed: "unknown key, want one of: " + s.keysOf(section),
+			})
 			continue
 		}
 		errs = append(errs, s.set(key, origin{where: "flag"}, overrides[key]))

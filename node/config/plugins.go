@@ -26,6 +26,7 @@ func (k *checker) plugins() {
 		}
 		seen[m[1]] = true
 	}
+
 	for _, name := range k.Plugins.Env {
 		if !envPattern.MatchString(name) {
 			k.bad("plugins.env", name, "want names of variables, or prefixes followed by *")

@@ -22,6 +22,7 @@ func (c *Config) Changes(next *Config) (now, restart []Change) {
 		if reflect.DeepEqual(from, to) {
 			continue
 		}
+
 		change := Change{Key: key, From: fmt.Sprint(from), To: fmt.Sprint(to)}
 		if a.reloads[key] {
 			now = append(now, change)

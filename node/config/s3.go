@@ -42,6 +42,7 @@ func (k *checker) s3() {
 		}
 		return
 	}
+
 	k.bucket("wal.s3", s.Bucket, s.Prefix, s.Endpoint)
 	k.span("wal.s3.flush", s.Flush, 10*time.Millisecond, time.Second)
 	if len(k.Cluster.Seeds)+len(k.Cluster.GossipKeys) > 0 {
@@ -65,8 +66,13 @@ func (k *checker) bucket(section, bucket, prefix, endpoint string) {
 func (k *checker) endpoint(key, endpoint string) {
 	switch u, err := url.Parse(endpoint); {
 	case strings.Contains(endpoint, "@"):
-		k.errs = append(k.errs, &Fault{Where: k.origins[key].where, Key: key, Value: "(hidden)", Allowed: "want a URL without credentials"})
-	case err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http":
+		k.errs = append(k.errs, &Fault{
+			Where:   k.origins[key].where,
+			Key:     key,
+			Value:   "(hidden)",
+			Allowed: "want a URL without credentials",
+		})
+	case err != nil || u.Host == "" || (u.Scheme != "https" && u.Scheme != "http"):
 		k.bad(key, endpoint, "want a URL such as https://host.example")
 	case u.Scheme == "http" && !loopback(u.Hostname()) && !k.Node.InsecurePlaintext:
 		k.bad(key, endpoint, "want https, or set node.insecure_plaintext: true to send data unencrypted")

@@ -39,7 +39,7 @@ func (c *Config) fault(key, value, allowed string) error {
 	return &Fault{Where: o.where, Key: key, Value: value, Allowed: allowed}
 }
 
-// schema is the settings of one Config by key ("node.data_dir", "drain").
+// schema indexes the settings of one Config by key, such as "node.data_dir" or "drain".
 type schema struct {
 	config  *Config
 	fields  map[string]reflect.Value
@@ -54,6 +54,7 @@ func schemaOf(c *Config) *schema {
 	return s
 }
 
+// add registers the YAML fields of the struct v under their dotted keys, including those of nested structs.
 func (s *schema) add(prefix string, v reflect.Value) {
 	for i := range v.NumField() {
 		tag := v.Type().Field(i).Tag.Get("yaml")
@@ -64,6 +65,7 @@ func (s *schema) add(prefix string, v reflect.Value) {
 			s.add(prefix+tag+".", v.Field(i))
 			continue
 		}
+
 		s.fields[prefix+tag] = v.Field(i)
 		s.order = append(s.order, prefix+tag)
 		if v.Type().Field(i).Tag.Get("reload") != "" {
@@ -84,6 +86,7 @@ func (s *schema) keysOf(section string) string {
 	} else {
 		section = ""
 	}
+
 	var keys []string
 	for _, key := range s.order {
 		rest, ok := strings.CutPrefix(key, section)
@@ -103,6 +106,7 @@ func (s *schema) set(key string, o origin, text string) error {
 	if s.fields[key].Kind() == reflect.Slice {
 		return s.setList(key, o, splitList(text))
 	}
+
 	o.text = text
 	if err := assign(s.fields[key], text); err != nil {
 		return &Fault{Where: o.where, Key: key, Value: text, Allowed: err.Error()}
@@ -116,6 +120,7 @@ func (s *schema) setList(key string, o origin, values []string) error {
 	if s.fields[key].Kind() != reflect.Slice {
 		return &Fault{Where: o.where, Key: key, Value: strings.Join(values, ", "), Allowed: "want one value, not a list"}
 	}
+
 	o.text = strings.Join(values, ", ")
 	s.fields[key].Set(reflect.ValueOf(values))
 	s.config.origins[key] = o
@@ -137,6 +142,7 @@ func assign(v reflect.Value, text string) error {
 	if u, ok := v.Addr().Interface().(encoding.TextUnmarshaler); ok {
 		return u.UnmarshalText([]byte(text))
 	}
+
 	switch v.Kind() {
 	case reflect.String:
 		v.SetString(text)

@@ -8,15 +8,18 @@ import (
 	"github.com/goccy/go-yaml"
 	"github.com/goccy/go-yaml/ast"
 	"github.com/goccy/go-yaml/parser"
+
+	"penstock/internal/spec"
 )
 
-// file applies a YAML file. It walks the syntax tree instead of decoding it, so that later checks can report
-// the line, the column and the original text of a value.
+// file sets the configuration's fields from the YAML in b, and uses name only for messages. It walks the syntax tree
+// instead of decoding it, so that later checks can report the line, the column and the original text of a value.
 func (s *schema) file(name string, b []byte) error {
-	f, err := parser.ParseBytes(b, 0)
+	f, err := parser.ParseBytes(spec.TrimBOM(b), 0)
 	if err != nil {
 		return syntaxError(name, err)
 	}
+
 	w := walker{schema: s, name: name}
 	for i, doc := range f.Docs {
 		if i > 0 && doc.Body != nil {
@@ -63,15 +66,18 @@ func entries(n ast.Node) ([]*ast.MappingValueNode, bool) {
 	return nil, false
 }
 
+// top reads the top level of the configuration file, and records a fault for each unknown key.
 func (w *walker) top(body ast.Node) {
 	if empty(body) {
 		return
 	}
+
 	pairs, ok := entries(body)
 	if !ok {
 		w.errs = append(w.errs, fmt.Errorf("%s: want sections: %s", w.where(body), w.keysOf("")))
 		return
 	}
+
 	for _, pair := range pairs {
 		key := keyOf(pair)
 		switch {
@@ -85,15 +91,18 @@ func (w *walker) top(body ast.Node) {
 	}
 }
 
+// inside reads the keys of one section, including its subsections.
 func (w *walker) inside(section string, at *ast.MappingValueNode) {
 	if empty(at.Value) {
 		return
 	}
+
 	pairs, ok := entries(at.Value)
 	if !ok {
 		w.fault(at.Value, section, text(at.Value), "want keys under it: "+w.keysOf(section))
 		return
 	}
+
 	for _, pair := range pairs {
 		key := section + "." + keyOf(pair)
 		switch {
@@ -109,6 +118,7 @@ func (w *walker) inside(section string, at *ast.MappingValueNode) {
 
 func (w *walker) known(key string) bool { _, ok := w.fields[key]; return ok }
 
+// value sets key from a scalar or a list of scalars, and records a fault for anything else.
 func (w *walker) value(key string, pair *ast.MappingValueNode) {
 	o := origin{where: w.where(pair.Value)}
 	var err error

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"penstock/client/apitype"
+	"penstock/internal/humanize"
 	"penstock/internal/loop"
 )
 
@@ -23,10 +24,11 @@ func newestFirst(attempts []apitype.Attempt) (rows []attemptRow) {
 	return rows
 }
 
-// explainsFailure reports whether a status can stand for a failure. A 2xx cannot, although its body may have reported one.
+// explainsFailure reports whether an HTTP status alone shows that an attempt failed. A 2xx status does not, although the
+// body of the response may have reported a failure.
 func explainsFailure(status int) bool { return status != 0 && status/100 != 2 }
 
-// showsStatus reports whether the status agrees with the result, so that it can stand for it.
+// showsStatus reports whether the HTTP status agrees with the result, and so can be shown in its place.
 func (a attemptRow) showsStatus() bool {
 	if a.Result == apitype.AttemptDelivered {
 		return a.Status/100 == 2
@@ -56,67 +58,58 @@ func (a attemptRow) Tone() string {
 	return "warn"
 }
 
-// Duration writes how long the attempt took.
+// Duration formats how long the attempt took.
 func (a attemptRow) Duration() string { return brief(time.Duration(a.Took).Seconds()) }
 
 // step describes the attempt for the timeline of an event.
 func (a attemptRow) step() step {
-	s := step{at: a.At, Tone: a.Tone(), Title: "An attempt", Text: "It took " + a.Duration() + ", from " + a.Node + "."}
+	s := step{at: a.At, Tone: a.Tone(), Title: "Attempt", Quoted: a.Response}
+	if a.Result == apitype.AttemptLease {
+		received, end, _ := strings.Cut(a.Error, "; ")
+		s.Title, s.Text = capital(received), humanize.Sentence(capital(end))
+		return s
+	}
+
+	if a.Node != "" {
+		s.Text = "It took " + a.Duration() + " and was sent from " + a.Node + "."
+	}
+
 	if a.Replay {
-		s.Title = "A replay"
+		s.Title = "Replay"
 	}
 	switch {
 	case a.showsStatus():
-		s.Title += fmt.Sprint(" got ", a.Status)
+		s.Title += fmt.Sprint(" returned ", a.Status)
 	case a.Result == apitype.AttemptDelivered:
 		s.Title += " succeeded"
 	default:
 		s.Title += " failed"
 	}
+
 	if a.Events > 1 {
-		s.Text += fmt.Sprintf(" It had %d events.", a.Events)
+		s.Text += fmt.Sprintf(" The batch contained %d events.", a.Events)
 	}
 	if a.Result != apitype.AttemptDelivered {
 		s.Text = capital(a.Result) + ": " + strings.TrimSuffix(a.Error, ".") + ". " + s.Text
+		s.Text = strings.TrimSpace(s.Text)
 	}
 	return s
 }
 
-// attemptSteps joins the two records of a delivery's attempts. The recent attempts have the durations and the successes.
-// The failures have the destination's responses, and those of a dead letter outlast a restart. A failure bears the time
-// at which it was noted, so it belongs to the last failed attempt that began before it.
-func attemptSteps(recent []apitype.Attempt, failures []apitype.Failure) (steps []step) {
-	for _, a := range recent {
-		steps = append(steps, attemptRow{a}.step())
-	}
-	for _, f := range failures {
-		match := -1
-		for i, a := range recent {
-			if a.Result != apitype.AttemptDelivered && !a.At.After(parseTime(f.At)) {
-				match = i
-			}
-		}
-		if match >= 0 && f.Class != "lease" && recent[match].Status == f.Status {
-			steps[match].Quoted = cmp.Or(f.Response, steps[match].Quoted)
-		} else {
-			steps = append(steps, failureStep(f))
-		}
-	}
-	return steps
-}
-
-// resendAction sends a delivered event to one emitter again, as a replay job.
+// resendAction returns the button that starts a replay job to send a delivered event to one emitter again.
 func (v *visit) resendAction(channel, emitter string, at apitype.Position) action {
 	return action{
-		Label: "Send again…", Confirm: "Send it to " + emitter, Denied: v.Needs("operator", ""),
-		Help:    emitter + " gets this event once more, with the same id. A destination that remembers ids ignores it.",
+		Label:   "Send again…",
+		Confirm: "Send it to " + emitter,
+		Denied:  v.Needs("operator", ""),
+		Help:    emitter + " will receive this event again with the same id, so a destination that deduplicates will ignore it.",
 		URL:     link("resend", "channel", channel, "emitter", emitter, "position", at.String(), "back", eventPage(channel, at)),
-		Command: command("replay", "--channel", channel, "--emitter", emitter, "--position", at.String(), "--wait"),
+		Command: command("replay", channel+"/"+emitter, at.String(), "--wait"),
 	}
 }
 
-// resendWithin is how long a click waits for the result of its job.
-const resendWithin = 3 * time.Second
+// resendWaitTimeout is how long a click waits for the result of its job.
+const resendWaitTimeout = 3 * time.Second
 
 func (v *visit) resend() error {
 	channel, emitter := v.Param("channel"), v.Param("emitter")
@@ -124,25 +117,37 @@ func (v *visit) resend() error {
 	if err != nil {
 		return rejection(http.StatusBadRequest, err.Error())
 	}
+
 	job, err := v.api.StartJob(v.ctx, apitype.JobRequest{
-		Kind: apitype.JobDelivered, Selector: apitype.Selector{Channel: channel, Emitter: emitter}, Position: at, Reason: v.field("reason"),
+		Kind:     apitype.JobDelivered,
+		Selector: apitype.Selector{Channel: channel, Emitter: emitter},
+		Position: at,
+		Reason:   v.field("reason"),
 	})
 	if err != nil {
 		return err
 	}
-	for end := time.Now().Add(resendWithin); job.State == "running" && time.Now().Before(end) && loop.Sleep(v.ctx, 100*time.Millisecond); {
-		if now, err := v.api.Job(v.ctx, job.ID); err == nil { // the job goes on in any case
-			job = now
+
+	// Wait briefly for the result. A failed poll can be ignored, because the job continues regardless.
+	deadline := time.Now().Add(resendWaitTimeout)
+	for job.State == "running" && time.Now().Before(deadline) {
+		if !loop.Sleep(v.ctx, 100*time.Millisecond) {
+			break
+		}
+		if latest, err := v.api.Job(v.ctx, job.ID); err == nil {
+			job = latest
 		}
 	}
+
 	n := notice{Command: v.resendAction(channel, emitter, at).Command}
 	switch {
 	case job.Delivered > 0:
 		n.Title = emitter + " has accepted the event again"
 	case job.Failed > 0:
-		n.Title, n.Tone = "The event was sent again, and has failed", "dead"
+		n.Title, n.Tone = "The event was sent again, but delivery failed", "dead"
 	case job.Pending > 0 && job.EndedAt == "":
-		n.Title, n.Tone, n.Text = "The event is on its way to "+emitter, "pending", "A job sends it. You can follow or cancel that under Jobs."
+		n.Title, n.Tone = "The event is on its way to "+emitter, "pending"
+		n.Text = "You can follow or cancel the replay on the Jobs page."
 	default:
 		n.Title, n.Tone = "The event was not sent", "warn"
 		n.Text = cmp.Or(job.Detail, "The emitter no longer selects it, or the log no longer has it.")

@@ -52,9 +52,9 @@ func TestAnAxisOfTimeHasRoundNumbersOfOneUnit(t *testing.T) {
 
 func TestAnEmitterWithAFindingIsNotCalledWorking(t *testing.T) {
 	e := apitype.EmitterDetail{Emitter: apitype.Emitter{State: apitype.EmitterOK}}
-	require.Equal(t, "is working", howItFares(e))
+	require.Equal(t, "is working", statePhrase(e))
 	e.Findings = []apitype.Finding{{}}
-	require.Equal(t, "needs attention", howItFares(e))
+	require.Equal(t, "needs attention", statePhrase(e))
 }
 
 func TestClusterWordsSayHowLongCertificatesLastAndWhenTheBackupWas(t *testing.T) {
@@ -63,6 +63,29 @@ func TestClusterWordsSayHowLongCertificatesLastAndWhenTheBackupWas(t *testing.T)
 	in := func(days int) remark {
 		return v.certificate(apitype.Certificate{Name: "node", Expires: now.AddDate(0, 0, days)})
 	}
-	require.Equal(t, []remark{{"node: 90 days left", ""}, {"node: 5 days left", "warn"}, {"node: has expired", "dead"}}, []remark{in(90), in(5), in(-1)})
-	require.Equal(t, "The last backup was taken 3 hours ago, at 09:00:00, by n2. None is scheduled.", v.lastBackup())
+	require.Equal(t, []remark{{"node: 90 days left", ""}, {"node: 5 days left", "warn"}, {"node: expired", "dead"}}, []remark{in(90), in(5), in(-1)})
+	require.Equal(t, "The last backup was taken 3 hours ago, at 09:00:00, by n2.", v.lastBackup())
+}
+
+func TestAnEmittersBadgeHasTheColourOfItsMostUrgentFinding(t *testing.T) {
+	v := &visit{Status: apitype.Status{Findings: []apitype.Finding{
+		{Channel: "orders", Emitter: "billing", Severity: apitype.Critical},
+		{Channel: "orders", Emitter: "billing", Severity: apitype.Warning},
+	}}}
+	badgeOf := func(name, state string) badge {
+		return v.EmitterBadge(apitype.Emitter{Channel: "orders", Name: name, State: state})
+	}
+
+	require.Equal(t, badge{"Behind", "dead"}, badgeOf("billing", apitype.EmitterBehind))
+	require.Equal(t, badge{"Critical", "dead"}, badgeOf("billing", apitype.EmitterOK))
+	require.Equal(t, badge{"OK", "delivered"}, badgeOf("mail", apitype.EmitterOK))
+}
+
+func TestAnEventsRowNamesTheEmitterThatNeedsAttention(t *testing.T) {
+	summary := summarize([]apitype.DeliverySummary{
+		{Emitter: "mail", State: "delivered"},
+		{Emitter: "billing", State: "dead"},
+		{Emitter: "search", State: "pending"},
+	})
+	require.Equal(t, deliverySummary{"dead", "billing", "mail: delivered\nbilling: dead\nsearch: pending"}, summary)
 }

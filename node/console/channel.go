@@ -12,8 +12,8 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
-	"penstock/internal/specfile"
-	"penstock/internal/words"
+	"penstock/internal/humanize"
+	"penstock/internal/spec/specfile"
 )
 
 func channelPage(name string) string { return link("channel", "name", name) }
@@ -27,16 +27,21 @@ func (v *visit) channels() error {
 		return err
 	}
 	slices.SortFunc(v.Status.Channels, func(a, b apitype.ChannelRate) int { return cmp.Compare(a.Name, b.Name) })
+
 	title := "No channels yet"
 	if n := v.Status.Totals.Channels; n > 0 {
-		title = words.Count(n, "channel")
+		title = humanize.Count(n, "channel")
 	}
-	v.Live.Every = 2 * calmly
+	v.Live.Every = 2 * slowRefresh
+
 	var rows []channelRow
 	for _, c := range v.Status.Channels {
 		rows = append(rows, channelRow{c, v.findingsOf(c.Name)})
 	}
-	slices.SortStableFunc(rows, func(a, b channelRow) int { return min(len(b.Findings), 1) - min(len(a.Findings), 1) }) // trouble first
+
+	// List the channels with findings first.
+	slices.SortStableFunc(rows, func(a, b channelRow) int { return min(len(b.Findings), 1) - min(len(a.Findings), 1) })
+
 	return v.show("channels", title, rows)
 }
 
@@ -50,7 +55,8 @@ func (v *visit) findingsOf(channel string) []apitype.Finding {
 	return slices.DeleteFunc(slices.Clone(v.Status.Findings), func(f apitype.Finding) bool { return f.Channel != channel })
 }
 
-const firstSpec = `channels:
+// newChannelSpec is the text with which the editor starts for a new channel.
+const newChannelSpec = `channels:
   - name: %s
     semantics: at-least-once
     order: none
@@ -59,7 +65,7 @@ const firstSpec = `channels:
         kind: stdout
 `
 
-// freeName returns a name that no channel has. After a few tries it takes one with the time in it.
+// freeName suggests an unused channel name. If the usual ones are taken, it derives one from the time.
 func (v *visit) freeName() string {
 	for _, name := range []string{"orders", "events", "new-channel"} {
 		if _, err := v.api.Channel(v.ctx, name); err != nil {
@@ -74,32 +80,45 @@ type channelView struct {
 	Emitters []apitype.Emitter
 	Sources  []apitype.Source
 	Findings []finding
-	Editor   editor
+	Stats    []stat
+	Chart    chart
+	Endpoint endpoint
+	Editor   *editor // set only on the tab with the spec
 }
 
-// editor is a spec on its way from the form to the cluster.
+// endpoint is where producers send the events of a channel.
+type endpoint struct {
+	Base, Path string
+	Scheme     string // of the signature, if the channel receives inbound webhooks
+}
+
+// editor holds the state of the form in which a channel's spec is edited.
 type editor struct {
 	Name, ETag string // both empty for a new channel
 	File       string
 	Denied     string
 	Discard    bool
 	Reason     string
-	Mistakes   []specfile.Mistake
-	Stale      bool // the channel has changed since the form was loaded
-	Preview    *apitype.ChannelPreview
-	Sample     string   // JSON data for the transforms
-	Outputs    *outputs // of the transforms; nil without a Preview, or without a transform
+
+	Mistakes []specfile.Mistake
+	Stale    bool // the channel has changed since the form was loaded
+	Preview  *apitype.ChannelPreview
+
+	Sample  string   // JSON data for the transforms
+	Outputs *outputs // of the transforms; nil without a Preview, or without a transform
 }
 
-// Seen stands for all that the preview depends on. A form applies only what its author has seen the difference of.
+// Seen returns a hash of everything that the preview depends on. The form sends it back, so that a spec is applied only
+// after its author has seen the preview of that exact spec.
 func (e editor) Seen() string {
 	return fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, e.Discard, e.File)))
 }
 
-// Command returns the same from a terminal.
+// Command returns the equivalent shell command.
 func (e editor) Command() string { return applyCommand(e.Name) }
 
-// Lines says for each line of the text area whether it has a mistake. The first is line 0, which the page leaves out.
+// Lines reports for each line of the text area whether it has an error. It is indexed by line number, so the page skips
+// element 0.
 func (e editor) Lines() []bool {
 	lines := make([]bool, min(strings.Count(e.File, "\n"), 20_000)+4)
 	for _, m := range e.Mistakes {
@@ -110,94 +129,149 @@ func (e editor) Lines() []bool {
 	return lines
 }
 
-func (v *visit) channel() (err error) {
-	view := channelView{Editor: editor{Denied: v.Needs("admin", "")}}
+func (v *visit) channel() error {
 	name := v.Param("name")
 	if name == "" {
-		view.Editor.File = fmt.Sprintf(firstSpec, v.freeName())
-		return v.show("edit", "A new channel", view.Editor)
+		return v.show("edit", "New channel", editor{Denied: v.Needs("admin", ""), File: fmt.Sprintf(newChannelSpec, v.freeName())})
 	}
-	if view.Channel, err = v.api.Channel(v.ctx, name); err != nil {
-		return err
-	}
-	emitters, err := v.api.Emitters(v.ctx, name)
+
+	c, err := v.api.Channel(v.ctx, name)
 	if err != nil {
 		return err
 	}
-	if view.Sources, err = v.api.Sources(v.ctx, name); err != nil {
+	if v.Param("tab") == "spec" {
+		return v.channelSpec(c)
+	}
+	return v.channelOverview(c)
+}
+
+func (v *visit) channelOverview(c apitype.Channel) error {
+	emitters, err := v.api.Emitters(v.ctx, c.Name)
+	if err != nil {
 		return err
 	}
-	format := specfile.FormatShort
-	if v.Param("defaults") != "" {
-		format = specfile.Format
+	sources, err := v.api.Sources(v.ctx, c.Name)
+	if err != nil {
+		return err
+	}
+
+	last := v.timeRange()
+	h, err := v.api.History(v.ctx, c.Name, "", last)
+	if err != nil {
+		return err
 	}
 	if err := v.loadStatus(0); err != nil {
 		return err
 	}
-	view.Findings = v.findings(v.findingsOf(name))
-	file, err := format(view.Spec)
+
+	v.Live.Every = slowRefresh
+	return v.show("channel", c.Name, channelView{
+		Channel:  c,
+		Emitters: emitters.Emitters,
+		Sources:  sources,
+		Findings: v.findings(v.findingsOf(c.Name)),
+		Endpoint: v.endpointOf(c),
+		Chart:    newChart("Traffic per second", h, rateAxis, accepted, rejected),
+		Stats: []stat{
+			accepted.stat(h, "Accepted events", humanize.Number(h.AcceptedEvents), "in the last "+last),
+			rejected.stat(h, "Rejected requests", humanize.Number(h.RejectedRequests), "in the last "+last),
+		},
+	})
+}
+
+// endpointOf uses the address at which the browser reached this node. Only the page's script can add a proxy's path prefix.
+func (v *visit) endpointOf(c apitype.Channel) endpoint {
+	var declared struct{ Inbound struct{ Scheme string } }
+	_ = json.Unmarshal(c.Spec, &declared) // The API returns only valid specs.
+
+	e := endpoint{Base: "http://" + v.r.Host, Path: "/v1/channels/" + c.Name + "/events", Scheme: declared.Inbound.Scheme}
+	if v.overTLS() {
+		e.Base = "https://" + v.r.Host
+	}
+	if e.Scheme != "" {
+		e.Path = "/v1/channels/" + c.Name + "/inbound"
+	}
+	return e
+}
+
+func (v *visit) channelSpec(c apitype.Channel) error {
+	format := specfile.FormatShort
+	if v.Param("defaults") != "" {
+		format = specfile.Format
+	}
+	file, err := format(c.Spec)
 	if err != nil {
 		return err
 	}
-	view.Emitters = emitters.Emitters
-	view.Editor.Name = name
-	view.Editor.ETag = view.ETag()
-	view.Editor.File = string(file)
-	return v.show("channel", name, view)
+
+	e := editor{Name: c.Name, ETag: c.ETag(), File: string(file), Denied: v.Needs("admin", "")}
+	return v.show("channel", c.Name, channelView{Channel: c, Editor: &e})
 }
 
-// editChannel shows the mistakes or the difference of a spec. It applies the spec once its author has seen that.
+// editChannel handles the editor's form. It shows the spec's errors or a preview of its changes, and applies the spec once
+// the author has seen that preview.
 func (v *visit) editChannel() error {
-	if denied := v.Needs("admin", ""); denied != "" { // before the costly parser
+	// Check the role before running the YAML parser, which is expensive.
+	if denied := v.Needs("admin", ""); denied != "" {
 		return rejection(http.StatusForbidden, denied)
 	}
+
 	e := editor{
-		Name: v.Param("name"), ETag: v.Param("etag"), Discard: v.field("discard") != "", Reason: v.field("reason"), Sample: v.field("sample"),
-		File: visible(strings.ReplaceAll(v.field("file"), "\r\n", "\n")), // as the next page will show it
+		Name:    v.Param("name"),
+		ETag:    v.Param("etag"),
+		Discard: v.field("discard") != "",
+		Reason:  v.field("reason"),
+		Sample:  v.field("sample"),
+		File:    visible(strings.ReplaceAll(v.field("file"), "\r\n", "\n")), // as the next page will show it
 	}
 	if (e.Name == "") != (e.ETag == "") {
 		return errNoSuchAction
 	}
+
 	applied, err := v.previewOrApply(&e)
 	if err != nil {
 		return err
 	}
 	if applied != nil {
 		return v.done(channelPage(applied.Name), notice{
-			Title: fmt.Sprintf("%s is now at version %d", applied.Name, applied.Version), Command: applyCommand(applied.Name),
-			Text: words.Sentence(strings.Join(applied.Warnings, ". ")),
+			Title:   fmt.Sprintf("%s is now at version %d", applied.Name, applied.Version),
+			Command: applyCommand(applied.Name),
+			Text:    humanize.Sentence(strings.Join(applied.Warnings, ". ")),
 		})
 	}
 	return v.show("edit", e.title(), e)
 }
 
-// previewOrApply returns nil unless it has applied the spec. It then has put the reason into e.
+// previewOrApply applies the spec if it is valid and its author has seen the preview. Otherwise it returns nil, and stores
+// the errors or the preview in e.
 func (v *visit) previewOrApply(e *editor) (*apitype.Applied, error) {
-	leave, err := v.takeTurn(v.console.parsers, v.Caller.Name)
+	release, err := v.acquireSlot(v.console.parsers, v.Caller.Name)
 	if err != nil {
 		return nil, err
 	}
 	name, body := e.parse()
-	leave()
+	release()
 	if e.Mistakes != nil {
 		return nil, nil
 	}
+
 	options := client.PutOptions{Discard: e.Discard, Reason: e.Reason, IfMatch: e.ETag}
 	preview, err := v.api.PreviewChannel(v.ctx, name, body, options)
 	switch {
 	case err != nil:
-		return nil, e.note(err)
+		return nil, e.recordRejection(err)
 	case e.Name == "" && preview.Version != 0:
-		e.Mistakes = specfile.Mistakes([]byte(e.File), "name: a channel of this name exists; open it to change it")
+		e.Mistakes = specfile.Mistakes([]byte(e.File), "name: a channel with this name already exists; open it to change it")
 		return nil, nil
 	case v.field("seen") != e.Seen() || preview.Rejected != "":
 		e.Preview = &preview
 		e.Outputs = v.tryTransforms(e, body)
 		return nil, nil
 	}
+
 	applied, err := v.api.PutChannel(v.ctx, name, body, options)
 	if err != nil {
-		return nil, e.note(err)
+		return nil, e.recordRejection(err)
 	}
 	return &applied, nil
 }
@@ -212,8 +286,9 @@ func (e *editor) parse() (name string, body json.RawMessage) {
 	return name, body
 }
 
-// note keeps the author's text on the page, whatever the node has rejected. It returns only the other errors.
-func (e *editor) note(err error) error {
+// recordRejection records in e why the node rejected the spec, so that the page can keep the author's text.
+// It returns any error that is not about the spec.
+func (e *editor) recordRejection(err error) error {
 	p, ok := client.AsProblem(err)
 	switch {
 	case client.ChangedMeanwhile(err):
@@ -229,15 +304,15 @@ func (e *editor) note(err error) error {
 func (e editor) title() string {
 	switch {
 	case e.Stale:
-		return e.Name + " has changed meanwhile"
+		return e.Name + " was changed while you were editing"
 	case e.Preview == nil:
-		return "The spec has " + words.Count(len(e.Mistakes), "mistake")
+		return "The spec has " + humanize.Count(len(e.Mistakes), "error")
 	case e.Preview.Rejected != "":
 		return "The cluster would reject this change"
 	case !e.Preview.Changed:
-		return "This changes nothing"
+		return "No changes"
 	case e.Name == "":
 		return "This creates " + e.Preview.Name
 	}
-	return words.Count(len(e.Preview.Changes), "change") + " to " + e.Name
+	return humanize.Count(len(e.Preview.Changes), "change") + " to " + e.Name
 }

@@ -8,40 +8,66 @@ import (
 	"time"
 
 	"penstock/client/apitype"
-	"penstock/internal/words"
+	"penstock/internal/humanize"
 )
 
 // measure is one curve of a chart.
 type measure struct {
 	name, tone string
-	of         func(apitype.Rates) float64
-	// sparse means that 0 is no value: without a delivery there is no time of delivery.
+	of         func(apitype.Point) float64
+
+	// sparse is set if 0 means that there is no value. For example, there is no latency without a delivery.
 	sparse bool
 }
 
 var (
-	accepted  = measure{name: "accepted", tone: "accent", of: func(r apitype.Rates) float64 { return r.Accepted }}
-	delivered = measure{name: "delivered", tone: "delivered", of: func(r apitype.Rates) float64 { return r.Delivered }}
-	failed    = measure{name: "failed for good", tone: "dead", of: func(r apitype.Rates) float64 { return r.Failed }}
-	failedTry = measure{name: "failed attempts", tone: "warn", of: func(r apitype.Rates) float64 { return r.FailedAttempts }}
-	responded = measure{name: "mean", tone: "accent", of: func(r apitype.Rates) float64 { return r.ResponseSeconds }, sparse: true}
-	pending   = measure{name: "pending", tone: "pending", of: func(r apitype.Rates) float64 { return r.Pending }}
-	oldest    = measure{name: "oldest pending", tone: "pending", of: func(r apitype.Rates) float64 { return r.OldestSeconds }}
-	meanTime  = measure{name: "mean", tone: "accent", of: func(r apitype.Rates) float64 { return r.MeanSeconds }, sparse: true}
-	p99Time   = measure{name: "p99, at most", tone: "soft", of: func(r apitype.Rates) float64 { return r.P99Seconds }, sparse: true}
+	accepted       = measure{name: "accepted events", tone: "accent", of: func(r apitype.Point) float64 { return r.Accepted }}
+	rejected       = measure{name: "rejected requests", tone: "dead", of: func(r apitype.Point) float64 { return r.Rejected }}
+	delivered      = measure{name: "delivered", tone: "delivered", of: func(r apitype.Point) float64 { return r.Delivered }}
+	failed         = measure{name: "failed events", tone: "dead", of: func(r apitype.Point) float64 { return r.Failed }}
+	failedAttempts = measure{
+		name: "failed attempts",
+		tone: "warn",
+		of:   func(r apitype.Point) float64 { return r.FailedAttempts },
+	}
+	responded = measure{
+		name:   "mean",
+		tone:   "accent",
+		of:     func(r apitype.Point) float64 { return r.ResponseSeconds },
+		sparse: true,
+	}
+	pending = measure{name: "pending", tone: "pending", of: func(r apitype.Point) float64 { return r.Pending }}
+	oldest  = measure{
+		name: "oldest pending",
+		tone: "pending",
+		of:   func(r apitype.Point) float64 { return r.OldestSeconds },
+	}
+	meanTime = measure{
+		name:   "mean",
+		tone:   "accent",
+		of:     func(r apitype.Point) float64 { return r.MeanSeconds },
+		sparse: true,
+	}
+	p99Time = measure{
+		name:   "p99 (upper bound)",
+		tone:   "soft",
+		of:     func(r apitype.Point) float64 { return r.P99Seconds },
+		sparse: true,
+	}
 )
 
-// curve has SVG paths in a box of 1000 by 100, which the page stretches.
+// curve holds SVG paths in a 1000 by 100 box, which the page stretches to fit.
 type curve struct{ Name, Tone, Line, Area string }
 
 func (m measure) highest(h apitype.History) (top float64) {
 	for _, p := range h.Points {
-		top = max(top, m.of(p.Rates))
+		top = max(top, m.of(p))
 	}
 	return top
 }
 
-// span returns the times at the edges of a chart. They are those of the points, so a young cluster fills its charts.
+// span returns the time range of a chart. It starts at the first point rather than at the requested time, so that a new
+// cluster still fills its charts.
 func span(h apitype.History) (from time.Time, length time.Duration) {
 	from = h.Points[0].At
 	return from, max(h.To.Sub(from)-2*time.Duration(h.Step), h.Points[len(h.Points)-1].At.Sub(from), time.Duration(h.Step))
@@ -53,11 +79,14 @@ func (m measure) curve(h apitype.History, top float64) curve {
 	for _, run := range m.runs(h) {
 		from, length := span(h)
 		x := func(p apitype.Point) float64 { return 1000 * float64(p.At.Sub(from)) / float64(length) }
+
 		var points strings.Builder
 		for _, p := range run {
-			fmt.Fprintf(&points, " %.0f,%.0f", x(p), 100-100*m.of(p.Rates)/top)
+			fmt.Fprintf(&points, " %.0f,%.0f", x(p), 100-100*m.of(p)/top)
 		}
-		fmt.Fprintf(&line, "M%sh0", points.String()) // h0 makes a lone point a dot
+
+		// The zero-length segment "h0" makes a single point show up as a dot.
+		fmt.Fprintf(&line, "M%sh0", points.String())
 		fmt.Fprintf(&area, "M%.0f,100%sV100z", x(run[0]), points.String())
 	}
 	return curve{m.name, m.tone, line.String(), area.String()}
@@ -67,9 +96,10 @@ func (m measure) curve(h apitype.History, top float64) curve {
 func (m measure) runs(h apitype.History) (runs [][]apitype.Point) {
 	var last time.Time
 	for _, p := range h.Points {
-		if m.sparse && m.of(p.Rates) == 0 {
+		if m.sparse && m.of(p) == 0 {
 			continue
 		}
+
 		if len(runs) == 0 || p.At.Sub(last) > time.Duration(h.Step) {
 			runs = append(runs, nil)
 		}
@@ -92,20 +122,21 @@ func (m measure) stat(h apitype.History, title, value, unit string) stat {
 // stats returns the four figures of a cluster or a channel. waiter names the emitter with the oldest pending event.
 func stats(now apitype.Rates, h apitype.History, waiter string) []stat {
 	return []stat{
-		accepted.stat(h, "Accepted", words.Rate(now.Accepted), "events/s"),
-		delivered.stat(h, "Delivered", words.Rate(now.Delivered), "per second"),
+		accepted.stat(h, "Accepted", humanize.Rate(now.Accepted), "events/s"),
+		delivered.stat(h, "Delivered", humanize.Rate(now.Delivered), "per second"),
 		timeStat(now, h), oldestStat(now, h, waiter),
 	}
 }
 
 func timeStat(now apitype.Rates, h apitype.History) stat {
 	if now.MeanSeconds == 0 {
-		return meanTime.stat(h, "Accepted to delivered", "–", "no recent delivery")
+		return meanTime.stat(h, "Delivery latency", "–", "no recent deliveries")
 	}
-	return meanTime.stat(h, "Accepted to delivered", brief(now.MeanSeconds), "mean · p99 ≤ "+brief(now.P99Seconds))
+	return meanTime.stat(h, "Delivery latency", brief(now.MeanSeconds), "mean · p99 ≤ "+brief(now.P99Seconds))
 }
 
-// whilePending drops the age of the oldest event if none is pending now. The age is the highest of the last seconds.
+// whilePending clears the age of the oldest event if no event is pending now. The age would otherwise linger, because it is
+// the maximum over the last few seconds.
 func whilePending(recent apitype.Rates, pending uint64) apitype.Rates {
 	if pending == 0 {
 		recent.OldestSeconds = 0
@@ -115,7 +146,7 @@ func whilePending(recent apitype.Rates, pending uint64) apitype.Rates {
 
 func oldestStat(now apitype.Rates, h apitype.History, waiter string) stat {
 	if now.OldestSeconds == 0 {
-		return oldest.stat(h, "Oldest pending", "–", "nothing waits")
+		return oldest.stat(h, "Oldest pending", "–", "no pending events")
 	}
 	return oldest.stat(h, "Oldest pending", brief(now.OldestSeconds), waiter)
 }
@@ -133,31 +164,35 @@ type tick struct {
 	Label string
 }
 
-// axis returns the distance between the four levels of a chart that reaches highest, and a function that labels a level.
+// axis returns the distance between the four grid lines of a chart whose largest value is highest, and a function that
+// labels a line.
 type axis func(highest float64) (step float64, label func(float64) string)
 
 func rateAxis(highest float64) (float64, func(float64) string) {
-	return roundUp(highest / 3), words.Rate
+	return roundUp(highest / 3), humanize.Rate
 }
 
-// countAxis has whole numbers.
+// countAxis is an axis with whole numbers.
 func countAxis(highest float64) (float64, func(float64) string) { return rateAxis(max(highest, 3)) }
 
-// timeAxis has round numbers of one unit. highest is in seconds.
+// timeAxis is an axis with round numbers in a single unit of time. highest is in seconds.
 func timeAxis(highest float64) (float64, func(float64) string) {
 	size, name := timeUnit(highest)
-	return size * roundUp(highest/size/3), func(seconds float64) string { return words.Rate(seconds/size) + " " + name }
+	return size * roundUp(highest/size/3), func(seconds float64) string { return humanize.Rate(seconds/size) + " " + name }
 }
 
-// newChart has no Levels if there is nothing to draw.
+// newChart draws the measures of a history. The result has no Levels if there is nothing to draw.
 func newChart(title string, h apitype.History, vertical axis, measures ...measure) chart {
-	c, highest := chart{Title: title, Silent: h.Silent}, 0.0
+	c := chart{Title: title, Silent: h.Silent}
+
+	var highest float64
 	for _, m := range measures {
 		highest = max(highest, m.highest(h))
 	}
-	if len(h.Points) == 0 || highest == 0 && measures[0].sparse {
+	if len(h.Points) == 0 || (highest == 0 && measures[0].sparse) {
 		return c
 	}
+
 	step, label := vertical(highest)
 	for i := range 4 {
 		c.Levels = append(c.Levels, tick{130 - 40*i, label(float64(i) * step)})
@@ -165,6 +200,7 @@ func newChart(title string, h apitype.History, vertical axis, measures ...measur
 	for _, m := range measures {
 		c.Curves = append(c.Curves, m.curve(h, 3*step))
 	}
+
 	from, length := span(h)
 	layout := "15:04"
 	if length < 10*time.Minute {
@@ -178,11 +214,12 @@ func newChart(title string, h apitype.History, vertical axis, measures ...measur
 	return c
 }
 
-// roundUp returns the next of 1, 2, 5, 10, 20 and so on, also below 1.
+// roundUp rounds up to 1, 2 or 5 times a power of ten.
 func roundUp(value float64) float64 {
 	if value <= 0 {
 		return 1
 	}
+
 	power := math.Pow(10, math.Floor(math.Log10(value)))
 	for _, factor := range []float64{1, 2, 5} {
 		if value <= factor*power {
@@ -199,13 +236,17 @@ type segment struct {
 	count    uint64
 }
 
-// bar gives even a single event a visible part. The rest up to total stays empty.
+// bar lays out the non-empty parts side by side, with a minimum width so that even a single event is visible. Whatever
+// remains of total stays empty.
 func bar(total uint64, parts ...segment) []segment {
 	parts = slices.DeleteFunc(parts, func(s segment) bool { return s.count == 0 })
-	const least = 1.5
-	x, shared := 0.0, 100-least*float64(len(parts))
+
+	const minWidth = 1.5
+	shared := 100 - minWidth*float64(len(parts))
+
+	var x float64
 	for i := range parts {
-		width := least + shared*float64(parts[i].count)/float64(max(total, 1))
+		width := minWidth + shared*float64(parts[i].count)/float64(max(total, 1))
 		parts[i].X = math.Round(x*10) / 10
 		parts[i].Width = math.Ceil(width*10) / 10
 		x += width
@@ -221,7 +262,7 @@ func ledgerBar(r apitype.LedgerRow) []segment {
 }
 
 func jobBar(j apitype.Job) []segment {
-	return bar(j.Total, part("delivered", j.Delivered), part("filtered", j.Skipped+j.Gone), part("dead", j.Failed))
+	return bar(j.Total, part("delivered", j.Delivered), part("filtered", j.Skipped+j.TooEarly+j.Gone), part("dead", j.Failed))
 }
 
 // hourBars returns two SVG paths, 150 by 26: the steps with failures, and those without.

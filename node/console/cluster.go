@@ -9,7 +9,7 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
-	"penstock/internal/words"
+	"penstock/internal/humanize"
 )
 
 type clusterView struct {
@@ -20,7 +20,7 @@ type clusterView struct {
 	Chart      chart
 	Backup     action
 	LastBackup string
-	Findings   []finding // those about no channel
+	Findings   []finding // those that concern no particular channel
 	Changes    []apitype.AuditRecord
 }
 
@@ -34,31 +34,32 @@ type member struct {
 // remark is a text with the CSS class of its urgency, or none.
 type remark struct{ Text, Tone string }
 
-// LogBar draws the used part of the log. It is not a warning when it is long, because the log keeps history while it can.
+// LogBar draws the used part of the log. A long bar gets no warning colour, because the log keeps history for as long as it
+// has room.
 func (m member) LogBar() []segment {
 	r := m.Node.Resources
 	return bar(r.LogLimitBytes, part("accent", min(r.LogBytes, r.LogLimitBytes)))
 }
 
-// FreeDisk returns "" if the node does not know it.
+// FreeDisk formats the node's free disk space. It returns "" if the node does not know it.
 func (m member) FreeDisk() string {
 	if free := m.Node.Resources.DiskFreeBytes; free != nil {
-		return words.Bytes(*free)
+		return humanize.Bytes(*free)
 	}
 	return ""
 }
 
-// renewWithin is the time before its expiry at which a certificate becomes a finding.
-const renewWithin = 14 * 24 * time.Hour
+// certExpiryWarning is the time before its expiry at which a certificate becomes a finding.
+const certExpiryWarning = 14 * 24 * time.Hour
 
 func (v *visit) certificate(c apitype.Certificate) remark {
 	switch left := c.Expires.Sub(v.Status.At); {
 	case left <= 0:
-		return remark{c.Name + ": has expired", "dead"}
-	case left < renewWithin:
-		return remark{c.Name + ": " + words.Duration(left) + " left", "warn"}
+		return remark{c.Name + ": expired", "dead"}
+	case left < certExpiryWarning:
+		return remark{c.Name + ": " + humanize.Duration(left) + " left", "warn"}
 	default:
-		return remark{c.Name + ": " + words.Count(int(left.Hours()/24), "day") + " left", ""}
+		return remark{c.Name + ": " + humanize.Count(int(left.Hours()/24), "day") + " left", ""}
 	}
 }
 
@@ -66,16 +67,12 @@ func (v *visit) certificate(c apitype.Certificate) remark {
 func (v *visit) lastBackup() string {
 	b := v.Status.Backup
 	if c := b.Continuous; c != nil {
-		return words.BackupLoss(c.Saved, c.UnsavedSince, v.Status.At)
+		return humanize.BackupLoss(c.Saved, c.UnsavedSince, v.Status.At)
 	}
-	text := "No node knows of a backup."
-	if !b.Newest.IsZero() {
-		text = fmt.Sprintf("The last backup was taken %s, at %s, by %s.", v.Ago(b.Newest), v.Clock(b.Newest), b.Node)
+	if b.Newest.IsZero() {
+		return "No backups have been reported."
 	}
-	if b.Every == 0 {
-		return text + " None is scheduled."
-	}
-	return text + " One is scheduled every " + words.Duration(time.Duration(b.Every)) + "."
+	return fmt.Sprintf("The last backup was taken %s, at %s, by %s.", v.Ago(b.Newest), v.Clock(b.Newest), b.Node)
 }
 
 type joiner struct {
@@ -101,6 +98,7 @@ func quorumOf(members []apitype.Member, without string) (q quorum) {
 // Majority returns the number of voters that a commit needs.
 func (q quorum) Majority() int { return q.Voters/2 + 1 }
 
+// spare returns how many more voters can fail before the majority is lost.
 func (q quorum) spare() int { return q.Reachable - q.Majority() }
 
 // String completes a sentence that begins with "The cluster".
@@ -111,7 +109,7 @@ func (q quorum) String() string {
 	case q.spare() == 0:
 		return "cannot lose a node"
 	}
-	return "can lose " + words.Count(q.spare(), "node")
+	return "can lose " + humanize.Count(q.spare(), "node")
 }
 
 func (v *visit) cluster() (err error) {
@@ -119,33 +117,44 @@ func (v *visit) cluster() (err error) {
 	if view.Cluster, err = v.api.Cluster(v.ctx); err != nil {
 		return err
 	}
+
 	h, err := v.api.History(v.ctx, "", "", v.timeRange())
 	if err = cmp.Or(err, v.loadStatus(0)); err != nil {
 		return err
 	}
+
 	view.LastBackup = v.lastBackup()
 	view.Findings = v.findings(v.findingsOf(""))
 	view.Quorum = quorumOf(view.Members, "")
-	view.Chart = newChart("Accepted to delivered", h, timeAxis, meanTime, p99Time)
+	view.Chart = newChart("Delivery latency", h, timeAxis, meanTime, p99Time)
+
 	for _, m := range view.Members {
 		view.Nodes = append(view.Nodes, v.member(m, view.Members))
 	}
 	for _, o := range view.Known {
 		view.Joiners = append(view.Joiners, joiner{o, v.memberAction("join", "Join "+o.ID, o.ID)})
 	}
+
 	view.Backup = action{
-		Label: "Take a backup…", Confirm: "Download the backup", URL: "backup", Reason: true, Command: command("backup"),
-		Help:   "The file has every payload and every spec. It is encrypted only if its name ends in .age. Check it with: penstock backup verify FILE",
-		Denied: cmp.Or(v.Needs("admin", ""), v.Needs("consumer", "")),
+		Label:   "Take a backup…",
+		Confirm: "Download the backup",
+		URL:     "backup",
+		Reason:  true,
+		Command: command("backup"),
+		Help:    "The file contains every payload and every spec. It is encrypted only if its name ends in .age. Check it with: penstock backup verify FILE",
+		Denied:  cmp.Or(v.Needs("admin", ""), v.Needs("consumer", "")),
 	}
+
 	if view.Changes, err = v.recentChanges(view.Cluster); err != nil {
 		return err
 	}
-	v.Live.Every = calmly
+
+	v.Live.Every = slowRefresh
 	return v.show("cluster", "The cluster "+view.Quorum.String(), view)
 }
 
-// recentChanges returns none without a lease. The page must not wait for a leader, because it matters most without one.
+// recentChanges returns the latest audit records about the cluster. It returns none if the node has no lease, because this
+// page is needed most when there is no leader and so must not wait for one.
 func (v *visit) recentChanges(c apitype.Cluster) ([]apitype.AuditRecord, error) {
 	if !c.Lease || !v.MayAudit() {
 		return nil, nil
@@ -164,11 +173,12 @@ func (v *visit) member(m apitype.Member, all []apitype.Member) member {
 			out.Certificates = append(out.Certificates, v.certificate(c))
 		}
 	}
+
 	switch {
 	case m.Suffrage != "voter":
-		out.Actions = append(out.Actions, v.memberAction("promote", "Give it a vote", m.ID))
+		out.Actions = append(out.Actions, v.memberAction("promote", "Promote to voter", m.ID))
 	case !m.Leader && m.Reachable:
-		out.Actions = append(out.Actions, v.memberAction("transfer", "Make it the leader", m.ID))
+		out.Actions = append(out.Actions, v.memberAction("transfer", "Make leader", m.ID))
 	}
 	if len(all) > 1 {
 		out.Actions = append(out.Actions, v.removal(m, quorumOf(all, ""), quorumOf(all, m.ID)))
@@ -177,23 +187,29 @@ func (v *visit) member(m apitype.Member, all []apitype.Member) member {
 }
 
 func (v *visit) memberAction(verb, label, id string) action {
-	return action{Label: label, URL: link("cluster", "do", verb, "id", id), Command: command("cluster", verb, id), Denied: v.Needs("admin", "")}
+	return action{
+		Label:   label,
+		URL:     link("cluster", "do", verb, "id", id),
+		Command: command("cluster", verb, id),
+		Denied:  v.Needs("admin", ""),
+	}
 }
 
-// removal says what the cluster would be without the member.
+// removal returns the button that removes a member, with a description of the quorum that would remain.
 func (v *visit) removal(m apitype.Member, before, after quorum) action {
 	a := v.memberAction("remove", "Remove…", m.ID)
 	a.Class = "dead"
 	a.Confirm = "Remove " + m.ID
 	a.Reason = true
 	a.Help = fmt.Sprintf("Without %s the cluster has %s and needs %d for a majority. It then %s.",
-		m.ID, words.Count(after.Voters, "voter"), after.Majority(), after)
+		m.ID, humanize.Count(after.Voters, "voter"), after.Majority(), after)
+
 	switch {
 	case m.Suffrage != "voter":
 		a.Help = m.ID + " has no vote, so the quorum stays as it is."
 	case after.spare() < 0:
 		a.Denied = cmp.Or(a.Denied, "Without "+m.ID+" the cluster would have no majority.")
-	case after.Voters == 1 || after.spare() == 0 && before.spare() > 0:
+	case after.Voters == 1 || (after.spare() == 0 && before.spare() > 0):
 		a.Force = "I accept that one more failure stops the cluster"
 		a.Command += " --force"
 	}
@@ -209,13 +225,14 @@ func (v *visit) changeMember() (err error) {
 		err = v.api.Transfer(v.ctx, id)
 	case "join":
 		n.Title = id + " has joined"
-		n.Text = "It has no vote yet. Give it one when it has caught up."
+		n.Text = "Promote it to a voter once it has caught up."
 		err = v.api.SetMember(v.ctx, id, "nonvoter")
 	case "promote":
 		n.Title = id + " is a voter"
 		err = v.api.SetMember(v.ctx, id, "voter")
 	case "remove":
-		n.Title, n.Text = id+" is removed", "Its machine still has the gossip key, its certificate and the events. Erase its disk."
+		n.Title = id + " was removed"
+		n.Text = "Its machine still has the gossip key, its certificate and the events. Erase its disk."
 		err = v.api.RemoveMember(v.ctx, id, client.MemberOptions{Force: v.field("force") != "", Reason: v.field("reason")})
 	default:
 		err = errNoSuchAction
@@ -223,6 +240,7 @@ func (v *visit) changeMember() (err error) {
 	if err != nil {
 		return err
 	}
+
 	return v.done("cluster", n)
 }
 
@@ -232,10 +250,12 @@ func (v *visit) backup() error {
 		return err
 	}
 	defer stream.Close()
+
 	name := "penstock-" + time.Now().UTC().Format("20060102T150405Z") + ".backup"
 	if stream.Encrypted {
 		name += ".age"
 	}
+
 	_, err = v.download(name, func(w io.Writer) error {
 		_, err := io.Copy(w, stream)
 		return err

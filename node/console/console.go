@@ -1,14 +1,15 @@
 // Package console serves the pages under /console (docs/operate/console.md).
 //
-// The console is a client of the API. It calls the API's handler in this process, with the credential, the address and
-// the Host of the browser (transport.go). So it has no right of its own, and cannot pass by a role, a quota or the audit
-// trail. It keeps nothing about a user: the session is a sealed cookie with the user's token (cookie.go).
+// The console is a client of the API. It calls the API's handler in this process, with the browser's credential, address
+// and Host header (transport.go). It therefore has no permissions of its own, and cannot bypass a role, a quota or the
+// audit trail. It stores nothing about a user, because the session is an encrypted cookie that holds the user's token
+// (cookie.go).
 //
-// All pages lie directly in /console/ and take their subject from the query. So every link, redirect and cookie is
-// relative, and works under any prefix of a proxy. A GET changes nothing.
+// All pages are directly under /console/ and take their subject from the query string. This keeps every link, redirect and
+// cookie relative, so the console works behind a proxy with any path prefix. A GET changes nothing.
 //
-// Payloads, ids, types and responses are hostile. html/template escapes markup, and render makes every hidden character of
-// a finished page visible, so no template can forget it.
+// Payloads, ids, types and responses are untrusted. html/template escapes markup, and render makes every hidden character
+// in the finished page visible, so that no template can forget to.
 package console
 
 import (
@@ -29,51 +30,63 @@ import (
 
 	"penstock/internal/accesslog"
 	"penstock/internal/browser"
-	"penstock/internal/cores"
-	"penstock/internal/semaphore"
-	"penstock/internal/unauthenticated"
+	"penstock/internal/limit/cores"
+	"penstock/internal/limit/semaphore"
+	"penstock/internal/limit/unauthenticated"
 )
 
 // Config connects a console to its node.
 type Config struct {
 	NodeID string
+
 	// Cluster is the name of the cluster. It keeps the cookies of two clusters on one host apart.
 	Cluster string
+
 	// API serves the routes under /v1. It also gets every request that is not for the console.
 	API http.Handler
-	// Cores are those of the API. They may be nil if the API knows no caller, as on a standby.
+
+	// Cores is the CPU scheduler of the API. It may be nil if the API authenticates no caller, as on a standby.
 	Cores *cores.Cores
-	// Secrets returns bytes that all nodes of the cluster share, or none while this node does not know them. The first
-	// seals cookies, and all open them.
+
+	// Secrets returns the secrets that all nodes of the cluster share, or none while this node does not know them. The
+	// first one encrypts cookies, and all of them are tried for decryption.
 	Secrets func() [][]byte
-	// Issuer is nil without a login through OIDC. URL is then unused. Otherwise it is the console's address in browsers,
-	// with a slash at its end.
+
+	// Issuer enables login through OIDC if it is not nil. URL is used only in that case, and is the console's address as
+	// browsers see it, with a trailing slash.
 	Issuer Issuer
 	URL    string
+
 	// TraceURL, if set, is the address of a trace, with {trace_id} in the place of its id.
 	TraceURL string
+
 	// Demo is nil except in "penstock dev --demo".
-	Demo      Demo
+	Demo Demo
+
 	Logger    *slog.Logger
 	AccessLog *accesslog.Log
 }
 
 // Console is the handler of a node's HTTP port. It is safe for concurrent use.
 type Console struct {
-	cfg     Config
+	cfg Config
+
 	visits  *semaphore.Fair // requests of known callers, each of which may hold a page in memory
 	logins  *semaphore.Fair // requests to the issuer, which anyone can cause
-	parsers *semaphore.Fair // of YAML, which can take much memory
+	parsers *semaphore.Fair // runs of the YAML parser, which can use a lot of memory
 
-	usedStates *lru.Cache[string, struct{}] // of the latest logins through OIDC that have returned to this node
+	// usedStates holds the state parameters of the latest OIDC logins that have returned to this node.
+	usedStates *lru.Cache[string, struct{}]
 }
 
 // New returns a console. It starts no goroutine that outlives a request.
 func New(cfg Config) *Console {
 	usedStates, _ := lru.New[string, struct{}](maxUsedStates) // fails only for a size below 1
 	return &Console{
-		cfg:    cfg,
-		visits: semaphore.NewFair(32, 8), logins: semaphore.NewFair(4, 1), parsers: semaphore.NewFair(1, 1),
+		cfg:        cfg,
+		visits:     semaphore.NewFair(32, 8),
+		logins:     semaphore.NewFair(4, 1),
+		parsers:    semaphore.NewFair(1, 1),
 		usedStates: usedStates,
 	}
 }
@@ -93,29 +106,49 @@ func route(pattern string) handler {
 }
 
 var publicRoutes = map[string]handler{
-	"GET login": (*visit).loginPage, "POST login": (*visit).login, "POST logout": (*visit).logout,
-	"GET sso": (*visit).beginSSO, "GET callback": (*visit).endSSO,
-	"GET console.css": (*visit).staticFile, "GET console.js": (*visit).staticFile, "GET icon.svg": (*visit).staticFile,
+	"GET login":       (*visit).loginPage,
+	"POST login":      (*visit).login,
+	"POST logout":     (*visit).logout,
+	"GET sso":         (*visit).beginSSO,
+	"GET callback":    (*visit).endSSO,
+	"GET console.css": (*visit).staticFile,
+	"GET console.js":  (*visit).staticFile,
+	"GET icon.svg":    (*visit).staticFile,
 }
 
 var routes = map[string]handler{
 	"GET ": (*visit).overview,
 
-	"GET find": (*visit).find, "GET events": (*visit).events, "GET event": (*visit).event, "POST send": (*visit).send,
+	"GET find":    (*visit).find,
+	"GET events":  (*visit).events,
+	"GET event":   (*visit).event,
+	"POST send":   (*visit).send,
 	"POST resend": (*visit).resend,
 
-	"GET channels": (*visit).channels, "GET channel": (*visit).channel, "POST channel": (*visit).editChannel,
+	"GET channels": (*visit).channels,
+	"GET channel":  (*visit).channel,
+	"POST channel": (*visit).editChannel,
 
-	"GET emitters": (*visit).emitters, "GET emitter": (*visit).emitter, "POST emitter": (*visit).controlEmitter,
-	"GET source": (*visit).source, "POST source": (*visit).controlSource,
+	"GET emitters": (*visit).emitters,
+	"GET emitter":  (*visit).emitter,
+	"POST emitter": (*visit).controlEmitter,
+	"GET source":   (*visit).source,
+	"POST source":  (*visit).controlSource,
 
-	"GET dead-letters": (*visit).deadLetters, "POST delayed": (*visit).endDelay,
-	"POST try": (*visit).tryOne, "POST replay": (*visit).replay,
-	"POST discard": (*visit).discard, "POST export": (*visit).export,
+	"GET dead-letters": (*visit).deadLetters,
+	"POST delayed":     (*visit).endDelay,
+	"POST try":         (*visit).tryOne,
+	"POST replay":      (*visit).replay,
+	"POST discard":     (*visit).discard,
+	"POST export":      (*visit).export,
 
-	"GET jobs": (*visit).jobs, "GET job": (*visit).job, "POST job": (*visit).controlJob,
+	"GET jobs": (*visit).jobs,
+	"GET job":  (*visit).job,
+	"POST job": (*visit).controlJob,
 
-	"GET cluster": (*visit).cluster, "POST cluster": (*visit).changeMember, "POST backup": (*visit).backup,
+	"GET cluster":  (*visit).cluster,
+	"POST cluster": (*visit).changeMember,
+	"POST backup":  (*visit).backup,
 
 	"GET audit": (*visit).audit,
 
@@ -130,45 +163,54 @@ func Routes() []string {
 			all = append(all, strings.Replace(pattern, " ", " /console/", 1))
 		}
 	}
+
 	slices.Sort(all)
 	return all
 }
 
-// visitPrice is the CPU time that an unauthenticated caller pays for a call of the API and a page.
-const visitPrice = 500 * time.Microsecond
+// visitCost is the CPU time that an unauthenticated caller is charged for one API call and one page.
+const visitCost = 500 * time.Microsecond
 
 // ServeHTTP serves / and all below /console, and passes other requests to the API.
 func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	name, ours := strings.CutPrefix(r.URL.Path, "/console/")
+	name, isConsole := strings.CutPrefix(r.URL.Path, "/console/")
 	switch {
 	case r.Method == http.MethodGet && (r.URL.Path == "/" || r.URL.Path == "/console"):
 		redirect(w, "console/")
-	case !ours:
+	case !isConsole:
 		c.cfg.API.ServeHTTP(w, r)
-	case strings.Contains(name, "/"): // the relative links of a page would lead nowhere
-		protect(w.Header())
+	case strings.Contains(name, "/"):
+		// The error page cannot be used here, because its relative links would be broken.
+		setSecurityHeaders(w.Header())
 		http.NotFound(w, r)
 	default:
-		protect(w.Header())
+		setSecurityHeaders(w.Header())
 		v := &visit{console: c, w: w, r: r, ctx: r.Context(), name: name, query: r.URL.Query(), NodeID: c.cfg.NodeID}
 		if err := v.serve(); err != nil {
 			v.fail(err)
 		}
-		// Only now is it known that the caller has no credential. An error means that it has waited for as long as it may.
-		_ = unauthenticated.Spend(r.Context(), visitPrice)
+
+		// The charge comes last, because only now do we know whether the caller has a credential. An error only means that
+		// the caller has already waited for the maximum time.
+		_ = unauthenticated.Spend(r.Context(), visitCost)
 	}
 }
 
 func (v *visit) serve() error {
 	if browser.Foreign(v.r) && !followsLink(v.r) {
-		return rejection(http.StatusForbidden, "This request came from another site, so the console has ignored it.")
+		return rejection(http.StatusForbidden, "This request came from another site, so the console ignored it.")
 	}
-	if v.overTLS() { // browsers complain of it otherwise
+
+	// Browsers complain about this header if it arrives without TLS.
+	if v.overTLS() {
 		v.w.Header().Set("Cross-Origin-Opener-Policy", "same-origin")
 	}
-	if v.overTLS() && v.atDefaultPort() { // the header holds for all ports of a name, and would break those without TLS
+
+	// HSTS applies to all ports of a host name, and would break those without TLS, so send it only on the default port.
+	if v.overTLS() && v.atDefaultPort() {
 		v.w.Header().Set("Strict-Transport-Security", "max-age=31536000")
 	}
+
 	h := route(strings.Replace(v.r.Method, http.MethodHead, http.MethodGet, 1) + " " + v.name)
 	if h == nil {
 		return rejection(http.StatusNotFound, "The console has no page at this address.")
@@ -181,8 +223,9 @@ func (v *visit) atDefaultPort() bool {
 	return err != nil || port == "443"
 }
 
-// followsLink reports whether the request only opens a page. That is all that another site may cause. It could not read
-// an embedded response either, but could time it. It can time a link too, so the pages run no search for a foreign request.
+// followsLink reports whether the request only navigates to a page, which is all that another site is allowed to cause.
+// Such a site could not read an embedded response, but it could time it. Because it can time a navigation too, the pages
+// run no search for a cross-site request.
 func followsLink(r *http.Request) bool {
 	return (r.Method == http.MethodGet || r.Method == http.MethodHead) && browser.Navigates(r)
 }
@@ -190,7 +233,7 @@ func followsLink(r *http.Request) bool {
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 
-func protect(h http.Header) {
+func setSecurityHeaders(h http.Header) {
 	h.Set("Content-Security-Policy", policy)
 	h.Set("X-Frame-Options", "DENY")
 	h.Set("X-Content-Type-Options", "nosniff")
@@ -198,7 +241,7 @@ func protect(h http.Header) {
 	h.Set("Cache-Control", "no-store")
 }
 
-// redirect keeps the address relative. http.Redirect would resolve it, without the prefix of a proxy.
+// redirect sends the browser to a relative address. http.Redirect would make it absolute and lose a proxy's path prefix.
 func redirect(w http.ResponseWriter, to string) {
 	w.Header().Set("Location", cmp.Or(to, "./"))
 	w.WriteHeader(http.StatusSeeOther)
@@ -207,7 +250,7 @@ func redirect(w http.ResponseWriter, to string) {
 //go:embed pages static
 var files embed.FS
 
-// staticVersion is part of the address of each static file, so that browsers may keep the files for good.
+// staticVersion is a hash of the static files. It is part of their addresses, so that browsers can cache them indefinitely.
 var staticVersion = sync.OnceValue(func() string {
 	sum := sha256.New()
 	entries, _ := files.ReadDir("static") // embedded files cannot fail
@@ -223,10 +266,15 @@ func (v *visit) staticFile() error {
 	if err != nil {
 		return err
 	}
-	if v.Param("v") == staticVersion() { // during an upgrade, a page of another node may ask for another version
+
+	// Allow caching only for our own version, because during an upgrade a page from another node may ask for a different
+	// one.
+	if v.Param("v") == staticVersion() {
 		v.w.Header().Set("Cache-Control", "max-age=31536000, immutable")
 	}
-	v.r.Header.Del("Range") // many small ranges would cost more than an unauthenticated caller pays
+
+	// Ignore ranges, because many small ones would cost more CPU time than an unauthenticated caller is charged.
+	v.r.Header.Del("Range")
 	http.ServeContent(v.w, v.r, v.name, time.Time{}, bytes.NewReader(content))
 	return nil
 }

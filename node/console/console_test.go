@@ -18,7 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/cores"
+	"penstock/internal/limit/cores"
 
 	"penstock/client/apitype"
 	"penstock/internal/accesslog"
@@ -30,9 +30,14 @@ import (
 func withAPI(secret string, more http.HandlerFunc) *Console {
 	logger := slog.New(slog.DiscardHandler)
 	return New(Config{
-		NodeID: "n1", Cluster: "prod", Logger: logger, AccessLog: accesslog.New(logger, prometheus.NewRegistry()),
-		Secrets: func() [][]byte { return bytes.Fields([]byte(secret)) },
-		Cores:   cores.New(1), Issuer: issuer{}, URL: "https://ops.example/console/",
+		NodeID:    "n1",
+		Cluster:   "prod",
+		Logger:    logger,
+		AccessLog: accesslog.New(logger, prometheus.NewRegistry()),
+		Secrets:   func() [][]byte { return bytes.Fields([]byte(secret)) },
+		Cores:     cores.New(1),
+		Issuer:    issuer{},
+		URL:       "https://ops.example/console/",
 		API: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			switch {
 			case r.Header.Get("Authorization") != "Bearer good":
@@ -166,7 +171,7 @@ func TestALongSearchForAnIDSaysSoAndGoesOn(t *testing.T) {
 		})
 		began := time.Now()
 		first := ask(c, "GET", "find?q=x", "", logIn(c))
-		require.Equal(t, findWithin, time.Since(began))
+		require.Equal(t, quickSearchTimeout, time.Since(began))
 		next := strings.TrimPrefix(first.Header.Get("Refresh"), "0; url=")
 		require.Contains(t, ask(c, "GET", next, "", logIn(c)).Header.Get("Location"), "event?channel=c")
 	})

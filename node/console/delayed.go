@@ -12,17 +12,18 @@ const shownDelayed = 10
 
 // delayedRow is an event that is not due, with the buttons for it.
 type delayedRow struct {
-	apitype.DeadLetter
+	apitype.DelayedEvent
 	Actions []action
 }
 
-// nextDelayed returns nothing if the owner does not respond, because the page is of use without the list.
+// nextDelayed returns the emitter's next delayed events. It returns none if the owner does not respond, because the page is
+// still useful without them.
 func (v *visit) nextDelayed(e apitype.Emitter) (rows []delayedRow) {
 	if e.Delayed == 0 {
 		return nil
 	}
-	selector := apitype.Selector{Channel: e.Channel, Emitter: e.Name, State: "delayed"}
-	next, _ := v.api.DeadLetters(v.ctx, client.DeadLetterFilter{Selector: selector, Limit: shownDelayed, Events: true})
+
+	next, _ := v.api.Delayed(v.ctx, e.Channel, client.DelayedFilter{Emitter: e.Name, Limit: shownDelayed})
 	for _, d := range next {
 		rows = append(rows, delayedRow{d, v.delayedActions(d.ID)})
 	}
@@ -34,40 +35,56 @@ func (v *visit) delayedActions(id string) []action {
 	denied := v.Needs("operator", "")
 	return []action{
 		{
-			Label: "Send now", URL: link("delayed", "id", id, "do", "send", "back", v.With()), Denied: denied,
-			Command: command("dlq", "replay", id) + " --now",
+			Label:   "Send now",
+			URL:     link("delayed", "id", id, "do", "send", "back", v.With()),
+			Denied:  denied,
+			Command: command("delayed", "send", id),
 		},
 		{
-			Label: "Cancel…", URL: link("delayed", "id", id, "do", "cancel", "back", v.With()), Denied: denied,
-			Command: command("dlq", "discard", id) + " --reason REASON",
-			Class:   "dead", Confirm: "Cancel this event", Reason: true, Help: "Discards the event for this emitter. Other emitters still get it.",
+			Label:   "Cancel…",
+			URL:     link("delayed", "id", id, "do", "cancel", "back", v.With()),
+			Denied:  denied,
+			Command: command("delayed", "cancel", id) + " --reason REASON",
+			Class:   "dead",
+			Confirm: "Cancel this event",
+			Reason:  true,
+			Help:    "Discards the event for this emitter. Other emitters still get it.",
 		},
 	}
 }
 
-func (v *visit) endDelay() (err error) {
-	request := apitype.ActionRequest{IDs: []string{v.Param("id")}, Reason: v.field("reason")}
-	var out apitype.ActionResult
+// endDelay sends a delayed event early, or cancels it.
+func (v *visit) endDelay() error {
+	id, reason := v.Param("id"), v.field("reason")
+
+	var result apitype.ActionStatus
+	var err error
 	switch v.Param("do") {
 	case "send":
-		request.Now = true
-		out, err = v.api.Replay(v.ctx, request)
+		result, err = v.api.SendDelayed(v.ctx, id, reason)
 	case "cancel":
-		out, err = v.api.Discard(v.ctx, request)
+		var cancellation apitype.Cancellation
+		cancellation, err = v.api.CancelDelayed(v.ctx, id, reason)
+		result.Status = cancellation.Status
 	default:
 		err = errNoSuchAction
 	}
 	if err != nil {
 		return err
 	}
-	n := notice{Quoted: out.Results[0].Detail}
-	switch status := out.Results[0].Status; status {
+
+	n := notice{Quoted: result.Detail}
+	switch result.Status {
 	case "delivered":
 		n.Title = "The event was sent early"
-	case "discarded":
+	case apitype.Cancelled:
 		n.Title = "The event was cancelled"
+	case apitype.TooLate:
+		n.Title, n.Tone = "It is too late to cancel the event", "warn"
+	case apitype.NotPending, "resolved":
+		n.Title, n.Tone = "The event is no longer pending", "warn"
 	default:
-		n.Title, n.Tone = "The result: "+strings.ReplaceAll(status, "_", " "), "warn"
+		n.Title, n.Tone = "The result: "+strings.ReplaceAll(result.Status, "_", " "), "warn"
 	}
 	return v.done("emitters", n)
 }

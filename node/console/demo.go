@@ -5,7 +5,7 @@ import "net/http"
 // Demo is the destination of "penstock dev --demo". It runs in this process, so its button makes no request.
 // It must be safe for concurrent use.
 type Demo interface {
-	// Fixed reports whether billing takes refunds.
+	// Fixed reports whether the demo's billing service accepts refunds.
 	Fixed() bool
 	SetFixed(bool)
 }
@@ -21,12 +21,13 @@ func (v *visit) Demo() *demoView {
 	if demo == nil || v.Caller.Name == "" {
 		return nil
 	}
+
 	view := &demoView{
 		Text:   "The shop’s billing service rejects refunds, so they become dead letters. Fix it, and then replay them.",
 		Button: action{Label: "Fix billing", Class: "primary", URL: link("demo", "do", "fix", "back", v.With())},
 	}
 	if demo.Fixed() {
-		view.Text = "The shop’s billing service takes refunds now. Replay those that have failed under Dead letters."
+		view.Text = "The shop’s billing service accepts refunds now. Replay the failed ones from the Dead letters page."
 		view.Button = action{Label: "Break it again", URL: link("demo", "do", "break", "back", v.With())}
 	}
 	view.Button.Denied = v.Needs("operator", "")
@@ -35,12 +36,17 @@ func (v *visit) Demo() *demoView {
 
 func (v *visit) controlDemo() error {
 	demo, verb := v.console.cfg.Demo, v.Param("do")
-	if demo == nil || verb != "fix" && verb != "break" {
+	if demo == nil || (verb != "fix" && verb != "break") {
 		return errNoSuchAction
 	}
-	if denied := v.Needs("operator", ""); denied != "" { // the API does not see this action
+
+	// Check the role here, because this action does not go through the API.
+	if denied := v.Needs("operator", ""); denied != "" {
 		return rejection(http.StatusForbidden, denied)
 	}
+
 	demo.SetFixed(verb == "fix")
-	return v.done("", notice{}) // the note itself shows the result
+
+	// No notice is needed, because the demo's note shows the result.
+	return v.done("", notice{})
 }

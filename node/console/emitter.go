@@ -10,8 +10,8 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
+	"penstock/internal/humanize"
 	"penstock/internal/spec"
-	"penstock/internal/words"
 )
 
 // maxRows limits every table whose length the API does not limit. A page says so if it leaves rows out.
@@ -35,23 +35,26 @@ func (v *visit) emitters() error {
 		return err
 	}
 	all := slices.DeleteFunc(list.Emitters, func(e apitype.Emitter) bool { return v.Param("state") != "" && e.State != v.Param("state") })
-	var unwell, well []apitype.Emitter
+
+	var unhealthy, healthy []apitype.Emitter
 	for _, e := range all {
 		if e.State != apitype.EmitterOK || e.Ledger.Dead+e.Ledger.Poison > 0 {
-			unwell = append(unwell, e)
+			unhealthy = append(unhealthy, e)
 		} else {
-			well = append(well, e)
+			healthy = append(healthy, e)
 		}
 	}
-	title := words.Count(len(all), "emitter") + ", and all is well"
+
+	title := humanize.Count(len(all), "emitter") + ", all healthy"
 	switch {
 	case len(all) == 0:
 		title = "No emitters"
-	case len(unwell) > 0:
-		title = words.Count(len(all), "emitter") + ", " + words.Number(len(unwell)) + " with events that are not delivered"
+	case len(unhealthy) > 0:
+		title = humanize.Count(len(all), "emitter") + ", " + humanize.Number(len(unhealthy)) + " with undelivered events"
 	}
-	v.Live.Every = calmly
-	return v.show("emitters", title, emittersView{firstRows(append(unwell, well...)), len(all), list.Silent})
+
+	v.Live.Every = slowRefresh
+	return v.show("emitters", title, emittersView{firstRows(append(unhealthy, healthy...)), len(all), list.Silent})
 }
 
 type emitterView struct {
@@ -65,56 +68,97 @@ type emitterView struct {
 }
 
 func (v *visit) emitter() error {
-	e, err := v.api.Emitter(v.ctx, v.Param("channel"), v.Param("name"))
+	load := v.api.Emitter
+	if v.Param("attempts") == "failed" {
+		load = v.api.EmitterFailures
+	}
+	e, err := load(v.ctx, v.Param("channel"), v.Param("name"))
 	if err != nil {
 		return err
 	}
+
 	h, err := v.api.History(v.ctx, e.Channel, e.Name, v.timeRange())
 	if err != nil {
 		return err
 	}
+
 	view := emitterView{
-		Emitter: e.Emitter, Findings: v.findings(e.Findings), Attempts: newestFirst(e.RecentAttempts), Next: v.nextDelayed(e.Emitter),
+		Emitter:  e.Emitter,
+		Findings: v.findings(e.Findings),
+		Attempts: newestFirst(e.RecentAttempts),
+		Next:     v.nextDelayed(e.Emitter),
 		Stats: []stat{
-			delivered.stat(h, "Delivered", words.Rate(e.Recent.Delivered), "per second"),
-			pending.stat(h, "Pending", words.Number(e.Ledger.Pending), "now"), timeStat(e.Recent, h),
+			delivered.stat(h, "Delivered", humanize.Rate(e.Recent.Delivered), "per second"),
+			pending.stat(h, "Pending", humanize.Number(e.Ledger.Pending), "now"), timeStat(e.Recent, h),
 			oldestStat(whilePending(e.Recent, e.Ledger.Pending), h, ""),
 		},
 		Charts: []chart{
-			newChart("Events a second", h, rateAxis, delivered, failed), newChart("Backlog", h, countAxis, pending),
-			newChart("Accepted to delivered", h, timeAxis, meanTime, p99Time),
+			newChart("Events per second", h, rateAxis, delivered, failed), newChart("Backlog", h, countAxis, pending),
+			newChart("Delivery latency", h, timeAxis, meanTime, p99Time),
 		},
 	}
+
 	verbs := []string{"test", "retry", pauseVerb(e.Ledger.Paused)}
 	if e.Kind == spec.KindQueue {
 		verbs = append(verbs[1:], "move", "purge")
 	} else {
-		view.Charts[0] = newChart("Events and attempts a second", h, rateAxis, delivered, failedTry, failed)
+		view.Charts[0] = newChart("Events and attempts per second", h, rateAxis, delivered, failedAttempts, failed)
 		view.Charts = slices.Insert(view.Charts, 1, newChart("Response time", h, timeAxis, responded))
 	}
 	if !e.Ledger.Draining {
 		verbs = append(verbs, "drain")
 	}
+
 	for _, verb := range verbs {
 		view.Actions = append(view.Actions, v.emitterAction(verb, e.Channel, e.Name))
 	}
-	v.Live.Every = calmly
-	return v.show("emitter", e.Channel+" / "+e.Name+" "+howItFares(e), view)
+
+	v.Live.Every = slowRefresh
+	return v.show("emitter", e.Channel+" / "+e.Name+" "+statePhrase(e), view)
 }
 
-// howItFares completes the title of an emitter's page. It does not reassure beside a finding.
-func howItFares(e apitype.EmitterDetail) string {
+// statePhrase completes the title of an emitter's page. It never says that an emitter with a finding is working.
+func statePhrase(e apitype.EmitterDetail) string {
 	if e.State == apitype.EmitterOK && len(e.Findings) > 0 {
 		return "needs attention"
 	}
 	return cmp.Or(stateInWords[e.State], "is "+e.State)
 }
 
+// badge is a coloured label.
+type badge struct{ Label, Tone string }
+
+// EmitterBadge shows an emitter's state in the colour of its most urgent finding, so that the two never disagree.
+func (v *visit) EmitterBadge(e apitype.Emitter) badge {
+	b := badge{capital(e.State), tone(e.State)}
+	if e.State == apitype.EmitterOK {
+		b.Label = "OK"
+	}
+
+	i := slices.IndexFunc(v.Status.Findings, func(f apitype.Finding) bool { return f.Channel == e.Channel && f.Emitter == e.Name })
+	if i < 0 {
+		return b
+	}
+
+	severity := v.Status.Findings[i].Severity
+	b.Tone = tone(severity)
+	if e.State == apitype.EmitterOK {
+		b.Label = capital(severity)
+	}
+	return b
+}
+
 var stateInWords = map[string]string{
-	apitype.EmitterOK: "is working", apitype.EmitterFailing: "fails some events", apitype.EmitterSlowed: "is slowed by its destination",
-	apitype.EmitterParked: "has parked keys", apitype.EmitterDown: "is down", apitype.EmitterBlocked: "is blocked",
-	apitype.EmitterBehind: "is behind", apitype.EmitterDropping: "drops every event",
-	apitype.EmitterPaused: "is paused", apitype.EmitterUnknown: "is starting, or its owner does not respond",
+	apitype.EmitterOK:       "is working",
+	apitype.EmitterFailing:  "is failing to deliver some events",
+	apitype.EmitterSlowed:   "is slowed by its destination",
+	apitype.EmitterParked:   "has parked keys",
+	apitype.EmitterDown:     "is down",
+	apitype.EmitterBlocked:  "is blocked",
+	apitype.EmitterBehind:   "is behind",
+	apitype.EmitterDropping: "is dropping every event",
+	apitype.EmitterPaused:   "is paused",
+	apitype.EmitterUnknown:  "is starting, or its node is not responding",
 }
 
 func pauseVerb(paused bool) string {
@@ -125,21 +169,30 @@ func pauseVerb(paused bool) string {
 }
 
 var emitterActions = map[string]action{
-	"test":   {Label: "Test", Help: "Sends one marked request to a webhook. Other kinds get a check that writes nothing."},
-	"retry":  {Label: "Try now", Help: "Probes the destination and tries all parked keys, without waiting for their time."},
-	"pause":  {Label: "Pause", Help: "Stops all attempts. Events stay pending."},
-	"resume": {Label: "Resume", Help: "Goes on with the pending events.", Class: "primary"},
+	"test":   {Label: "Test", Help: "Sends a test event to a webhook. Other destinations are checked without writing to them."},
+	"retry":  {Label: "Retry now", Help: "Retries the destination and all parked keys without waiting for the next scheduled attempt."},
+	"pause":  {Label: "Pause", Help: "Stops delivery. Events stay pending until you resume."},
+	"resume": {Label: "Resume", Help: "Resumes delivery of the pending events.", Class: "primary"},
 	"move": {
-		Label: "Move…", Confirm: "Move the events", Reason: true, Move: true,
-		Help: "Moves the waiting events back to the queues that have redriven them, or to another queue.",
+		Label:   "Move…",
+		Confirm: "Move the events",
+		Reason:  true,
+		Move:    true,
+		Help:    "Moves the waiting events back to the queues they came from, or to another queue.",
 	},
 	"purge": {
-		Label: "Purge…", Class: "dead", Confirm: "Purge this queue", Reason: true,
-		Help: "Discards all waiting, leased and delayed events. Dead letters stay.",
+		Label:   "Purge…",
+		Class:   "dead",
+		Confirm: "Purge this queue",
+		Reason:  true,
+		Help:    "Discards all waiting, leased and delayed events. Dead letters are kept.",
 	},
 	"drain": {
-		Label: "Drain…", Class: "dead", Confirm: "Drain this emitter", Reason: true,
-		Help: "Sets draining: true in the spec. The emitter never gets the events that arrive from then on, and is removed when it is done.",
+		Label:   "Drain…",
+		Class:   "dead",
+		Confirm: "Drain this emitter",
+		Reason:  true,
+		Help:    "Stops routing new events to this emitter, and removes it once it has finished the rest. This sets draining: true in the spec.",
 	},
 }
 
@@ -149,14 +202,17 @@ func (v *visit) emitterAction(verb, channel, name string) action {
 	a.URL = link("emitter", "channel", channel, "name", name, "do", verb, "back", v.With())
 	a.Command = command("emitter", verb, channel+"/"+name)
 	a.Denied = v.Needs("operator", "")
+
 	if verb == "purge" {
 		a.Command += " --reason REASON"
 	}
 	if verb == "move" {
-		a.URL = link("emitter", "channel", channel, "name", name, "do", verb) // it leads to the page of the task
+		// Omit the way back, because a move leads to the page of its job.
+		a.URL = link("emitter", "channel", channel, "name", name, "do", verb)
 	}
 	if verb == "drain" {
-		a.URL = link("emitter", "channel", channel, "name", name, "do", verb) // the emitter's page may be gone afterwards
+		// Omit the way back, because the emitter's page may no longer exist afterwards.
+		a.URL = link("emitter", "channel", channel, "name", name, "do", verb)
 		a.Command = applyCommand(channel)
 		a.Denied = v.Needs("admin", "")
 	}
@@ -165,7 +221,9 @@ func (v *visit) emitterAction(verb, channel, name string) action {
 
 func (v *visit) controlEmitter() (err error) {
 	verb, channel, name := v.Param("do"), v.Param("channel"), v.Param("name")
-	n, page := notice{Title: channel + " / " + name}, emitterPage(channel, name)
+	n := notice{Title: channel + " / " + name}
+	page := emitterPage(channel, name)
+
 	switch verb {
 	case "test":
 		n, err = v.testEmitter(channel, name)
@@ -176,24 +234,29 @@ func (v *visit) controlEmitter() (err error) {
 		err = v.api.PauseEmitter(v.ctx, channel, name, verb == "pause", "")
 	case "move":
 		var task apitype.Job
-		task, err = v.api.MoveQueue(v.ctx, channel, name, apitype.MoveRequest{To: v.field("to"), Rate: v.field("rate"), Reason: v.field("reason")})
-		n.Title = "Started to move the events of " + n.Title
+		task, err = v.api.MoveQueue(v.ctx, channel, name, apitype.MoveRequest{
+			To:     v.field("to"),
+			Rate:   v.field("rate"),
+			Reason: v.field("reason"),
+		})
+		n.Title = "Started moving the events of " + n.Title
 		page = link("job", "id", task.ID)
 	case "purge":
 		var purged apitype.Purged
 		purged, err = v.api.PurgeQueue(v.ctx, channel, name, v.field("reason"))
-		n.Title = "Discarded " + words.Count(purged.Discarded, "event") + " of " + n.Title
+		n.Title = "Discarded " + humanize.Count(purged.Discarded, "event") + " of " + n.Title
 	case "drain":
-		n.Title += " takes no new events"
+		n.Title += " is draining"
 		page = channelPage(channel)
 		err = v.drain(channel, name)
-		n.Text = "Set draining: true in your own file too, or its next apply undoes this."
+		n.Text = "Set draining: true in your own file too, or the next apply will undo this."
 	default:
 		err = errNoSuchAction
 	}
 	if err != nil {
 		return err
 	}
+
 	n.Command = v.emitterAction(verb, channel, name).Command
 	return v.done(page, n)
 }
@@ -201,14 +264,16 @@ func (v *visit) controlEmitter() (err error) {
 func (v *visit) testEmitter(channel, name string) (notice, error) {
 	result, err := v.api.TestEmitter(v.ctx, channel, name, "")
 	n := notice{
-		Title: "The test has passed", Quoted: result.Response,
-		Text: fmt.Sprintf("%s It took %s, from %s.", capital(words.Sentence(result.Detail)), brief(time.Duration(result.Took).Seconds()), result.Node),
+		Title:  "The test passed",
+		Quoted: result.Response,
+		Text:   fmt.Sprintf("%s It took %s and ran on %s.", capital(humanize.Sentence(result.Detail)), brief(time.Duration(result.Took).Seconds()), result.Node),
 	}
 	if result.SignIn != "" {
-		n.Text = "The sign-in has " + result.SignIn + ". " + n.Text
+		n.Text = "The sign-in " + result.SignIn + ". " + n.Text
 	}
+
 	if !result.OK {
-		n.Title, n.Tone = "The test has failed", "dead"
+		n.Title, n.Tone = "The test failed", "dead"
 		return n, err
 	}
 	if result.Skipped {
@@ -216,10 +281,12 @@ func (v *visit) testEmitter(channel, name string) (notice, error) {
 		return n, err
 	}
 	if result.EventID != "" {
-		n.Title = "The destination has accepted a test event"
+		n.Title = "The destination accepted a test event"
 		n.Text += " It may still reject events of other types."
 	}
-	if e, err := v.api.Emitter(v.ctx, channel, name); err == nil && len(e.Findings) > 0 { // the test has its result in any case
+
+	// An error can be ignored here, because the result of the test stands without the findings.
+	if e, err := v.api.Emitter(v.ctx, channel, name); err == nil && len(e.Findings) > 0 {
 		n.Title += ", but the emitter still needs attention"
 		n.Tone = "warn"
 	}
@@ -228,14 +295,14 @@ func (v *visit) testEmitter(channel, name string) (notice, error) {
 
 func (v *visit) retryEmitter(channel, name string) (notice, error) {
 	result, err := v.api.RetryEmitter(v.ctx, channel, name, "")
-	n := notice{Title: channel + " / " + name + " tries again now", Tone: "pending"}
+	n := notice{Title: channel + " / " + name + " is retrying now", Tone: "pending"}
 	if result.Probe {
-		n.Text = "It probes its destination. "
+		n.Text = "It is probing its destination. "
 	}
 	if result.Keys > 0 {
-		n.Text += "It tries " + words.Count(result.Keys, "key") + ". "
+		n.Text += "It is retrying " + humanize.Count(result.Keys, "key") + ". "
 	}
-	n.Text = cmp.Or(n.Text, "Nothing was waiting for its time. ") + "This page shows the result in a moment."
+	n.Text = cmp.Or(n.Text, "No retries were scheduled. ") + "The result will appear here in a moment."
 	return n, err
 }
 
@@ -245,18 +312,20 @@ func (v *visit) drain(channel, name string) error {
 	if err != nil {
 		return err
 	}
+
 	var fields map[string]json.RawMessage
 	var emitters []map[string]json.RawMessage
 	if err := json.Unmarshal(c.Spec, &fields); err != nil {
 		return fmt.Errorf("read the spec: %w", err)
 	}
-	_ = json.Unmarshal(fields["emitters"], &emitters) // a channel may have none
+	_ = json.Unmarshal(fields["emitters"], &emitters) // A channel may have no emitters.
 	at := slices.IndexFunc(emitters, func(e map[string]json.RawMessage) bool { return string(e["name"]) == `"`+name+`"` })
 	if at < 0 {
-		return rejection(http.StatusNotFound, "The channel has no emitter of this name.")
+		return rejection(http.StatusNotFound, "The channel has no emitter with this name.")
 	}
+
 	emitters[at]["draining"] = json.RawMessage("true")
-	fields["emitters"], _ = json.Marshal(emitters) // valid JSON cannot fail
+	fields["emitters"], _ = json.Marshal(emitters) // Encoding valid JSON cannot fail.
 	edited, _ := json.Marshal(fields)
 	_, err = v.api.PutChannel(v.ctx, channel, edited, client.PutOptions{Reason: v.field("reason"), IfMatch: c.ETag()})
 	return err

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
-	"fmt"
 	"maps"
 	"net/http"
 	"regexp"
@@ -13,7 +12,7 @@ import (
 	"time"
 
 	"penstock/client/apitype"
-	"penstock/internal/words"
+	"penstock/internal/humanize"
 )
 
 // maxData is how much of an event's data a page shows, in bytes.
@@ -21,18 +20,20 @@ const maxData = 32 << 10
 
 type eventView struct {
 	apitype.Event
-	Stories    []story
+	Stories []story
+
 	Attributes [][2]string
 	Data       []token
 	DataType   string
 	Cut        bool
-	Curl       string   // empty unless the page has the whole event
+	Curl       string // empty unless the page has the whole event
+
 	Transforms bool     // an emitter of the channel has a transform
 	Outputs    *outputs // nil unless they were asked for
 	TraceURL   string   // empty if there is no trace to open
 }
 
-// story is what has happened to the event at one emitter.
+// story describes what has happened to the event at one emitter.
 type story struct {
 	apitype.Delivery
 	Steps        []step
@@ -42,15 +43,17 @@ type story struct {
 
 // Outcome says how a finished delivery has ended.
 func (s story) Outcome() string {
-	return words.Sentence(capital(strings.TrimPrefix(s.Next, "nothing: ")))
+	return humanize.Sentence(capital(strings.TrimPrefix(s.Next, "nothing: ")))
 }
 
-// Tries writes the number of attempts.
-func (s story) Tries() string { return words.Count(s.Attempts, "attempt") }
+// Tries formats the number of attempts.
+func (s story) Tries() string { return humanize.Count(s.Attempts, "attempt") }
 
+// step is one entry in the timeline of a delivery.
 type step struct {
-	at                      time.Time // gives the order
-	untimed                 bool      // at is not when it happened
+	at      time.Time // determines the order
+	untimed bool      // set if at is only a sort key, and not the real time
+
 	When, Tone, Title, Text string
 	Quoted                  string // from the destination
 	Link                    choice
@@ -62,16 +65,19 @@ func (v *visit) event() error {
 	if err != nil {
 		return rejection(http.StatusBadRequest, err.Error())
 	}
+
 	e, err := v.api.EventAt(v.ctx, v.Param("channel"), position, 0)
 	if err = cmp.Or(err, v.loadStatus(0)); err != nil {
 		return err
 	}
+
 	view := eventView{Event: e}
 	view.readEvent()
 	if e.TraceSampled {
 		view.TraceURL = strings.ReplaceAll(v.console.cfg.TraceURL, "{trace_id}", e.TraceID)
 	}
 	v.addOutputs(&view)
+
 	for _, d := range firstRows(e.Deliveries) {
 		s := story{Delivery: d, Steps: v.timeline(e.ExplainedEvent, d)}
 		if d.DeadLetterID != "" {
@@ -83,11 +89,13 @@ func (v *visit) event() error {
 			s.WhileDelayed = v.delayedActions(d.DelayedID)
 		}
 		if d.State == "pending" || d.DeadLetterID != "" {
-			v.Live.Every = calmly
+			v.Live.Every = slowRefresh
 		}
 		view.Stories = append(view.Stories, s)
 	}
-	slices.SortStableFunc(view.Stories, func(a, b story) int { return len(b.Steps) - len(a.Steps) }) // trouble first
+
+	// Show the longest timelines first, because those are the deliveries that had trouble.
+	slices.SortStableFunc(view.Stories, func(a, b story) int { return len(b.Steps) - len(a.Steps) })
 	return v.show("event", cmp.Or(e.Type, "Event")+" "+e.ID, view)
 }
 
@@ -96,36 +104,59 @@ func (v *visit) addOutputs(view *eventView) {
 	if len(view.CloudEvent) == 0 {
 		return
 	}
+
 	if v.Param("outputs") != "" {
 		view.Outputs = new(v.outputsOf(view.Channel, apitype.PreviewRequest{Position: &view.Position}))
 		return
 	}
+
 	channel, err := v.api.Channel(v.ctx, view.Channel)
 	view.Transforms = err == nil && len(transformingEmitters(channel.Spec)) > 0
 }
 
-// timeline has only the steps that the log or a node still knows. It is empty if the emitter had nothing to do.
+// timeline returns the steps of a delivery that the log or a node still remembers. It is empty if the emitter had nothing
+// to do.
 func (v *visit) timeline(e apitype.ExplainedEvent, d apitype.Delivery) []step {
-	failures := d.Failures
-	if len(failures) == 0 && d.LastReason != "" && d.State != "delivered" {
-		failures = []apitype.Failure{{At: d.LastAttempt, Class: d.LastClass, Status: d.LastStatus, Error: d.LastReason, Response: d.LastResponse}}
+	var steps []step
+	for _, a := range d.RecentAttempts {
+		// If only the log knows of the success, finalStep describes it better.
+		if a.Node != "" || a.Result != apitype.AttemptDelivered {
+			steps = append(steps, attemptRow{a}.step())
+		}
 	}
-	steps := attemptSteps(d.RecentAttempts, failures)
-	if len(steps) == 0 && d.Attempts == 0 && d.State != "pending" && d.DeadLetterID == "" && d.DeadLetteredAt == "" {
+
+	finished := d.State != "pending" && d.DeadLetterID == ""
+	neverAttempted := len(steps) == 0 && d.Attempts == 0
+	if finished && neverAttempted && d.DeadLetteredAt == "" {
 		return nil
 	}
+
 	if d.FirstFailure != "" && len(steps) > 0 && int(d.Attempts) > len(steps)+1 {
-		steps = append(steps, step{at: parseTime(d.FirstFailure), Tone: "warn", Title: "First failure", Text: "Only the latest attempts are still known."})
+		steps = append(steps, step{
+			at:    parseTime(d.FirstFailure),
+			Tone:  "warn",
+			Title: "First failure",
+			Text:  "Only the latest attempts are still known.",
+		})
 	}
+
 	if d.DeadLetteredAt != "" {
 		steps = append(steps, deadStep(e, d))
 	}
-	finished := strings.HasPrefix(d.Next, "nothing: ") && d.DeadLetterID == ""
-	if finished && !slices.ContainsFunc(d.RecentAttempts, func(a apitype.Attempt) bool { return a.Result == d.State && !a.Replay }) {
+
+	showsOutcome := func(a apitype.Attempt) bool { return a.Result == d.State && a.Node != "" && !a.Replay }
+	if finished && !slices.ContainsFunc(d.RecentAttempts, showsOutcome) {
 		steps = append(steps, finalStep(d, steps))
 	}
+
 	slices.SortStableFunc(steps, func(a, b step) int { return a.at.Compare(b.at) })
-	steps = slices.Insert(steps, 0, step{at: parseTime(e.AcceptedAt), Tone: "accent", Title: "Accepted", Text: "Committed at position " + e.Position.String() + "."})
+	steps = slices.Insert(steps, 0, step{
+		at:    parseTime(e.AcceptedAt),
+		Tone:  "accent",
+		Title: "Accepted",
+		Text:  "Stored in channel " + e.Channel + ".",
+	})
+
 	for i := range steps {
 		s := &steps[i]
 		if s.at.IsZero() || s.untimed {
@@ -136,34 +167,28 @@ func (v *visit) timeline(e apitype.ExplainedEvent, d apitype.Delivery) []step {
 			s.When = day + " " + s.When
 		}
 	}
+
 	if b := d.WaitsFor; b != nil {
 		steps = append(steps, step{
-			Tone: "pending", Title: "Waits for its key", Quoted: b.LastResponse, Link: choice{Label: b.EventID, URL: eventPage(e.Channel, b.Position)},
-			Text: "An earlier event of the key is " + cmp.Or(b.State, "pending") + ", after " + words.Count(b.Attempts, "attempt") + ":",
+			Tone:   "pending",
+			Title:  "Blocked by an earlier event",
+			Quoted: b.LastResponse,
+			Link:   choice{Label: b.EventID, URL: eventPage(e.Channel, b.Position)},
+			Text:   "An earlier event with the same key is " + cmp.Or(b.State, "pending") + ", after " + humanize.Count(b.Attempts, "attempt") + ":",
 		})
 	}
+
 	if finished {
 		return steps
 	}
 	return append(steps, v.nextStep(d))
 }
 
-func failureStep(f apitype.Failure) step {
-	s := step{at: parseTime(f.At), Tone: "warn", Title: "An attempt failed", Text: capital(f.Class) + ": " + words.Sentence(f.Error), Quoted: f.Response}
-	if explainsFailure(f.Status) {
-		s.Title = fmt.Sprint("An attempt got ", f.Status)
-	}
-	if received, end, _ := strings.Cut(f.Error, "; "); f.Class == "lease" {
-		s.Title, s.Text = capital(received), words.Sentence(capital(end))
-	}
-	if f.Class == "permanent" {
-		s.Tone = "dead"
-	}
-	return s
-}
-
 func deadStep(e apitype.ExplainedEvent, d apitype.Delivery) step {
 	s := step{at: parseTime(d.DeadLetteredAt), Tone: "dead", Title: "Became a dead letter"}
+	if d.Attempts == 0 { // No attempt can show the reason.
+		s.Text = humanize.Sentence(capital(d.Reason))
+	}
 	if d.State == "poison" {
 		s.Tone, s.Title = "poison", "Kept as poison"
 	}
@@ -173,9 +198,10 @@ func deadStep(e apitype.ExplainedEvent, d apitype.Delivery) step {
 	return s
 }
 
-// finalStep says how a delivery has ended, if no known attempt does. Without a time of its own it follows all others.
+// finalStep describes how a delivery ended, for when no remembered attempt shows that. If its time is unknown, it sorts
+// after the other steps.
 func finalStep(d apitype.Delivery, others []step) step {
-	s := step{at: parseTime(d.LastAttempt), Tone: tone(d.State), Title: capital(d.State), Text: story{Delivery: d}.Outcome()}
+	s := step{at: d.LastAttempt().At, Tone: tone(d.State), Title: capital(d.State), Text: story{Delivery: d}.Outcome()}
 	if d.DeadLetteredAt != "" || s.at.IsZero() {
 		s.untimed = true
 		for _, other := range others {
@@ -188,7 +214,8 @@ func finalStep(d apitype.Delivery, others []step) step {
 }
 
 func (v *visit) nextStep(d apitype.Delivery) step {
-	next, _, _ := strings.Cut(d.Next, "; to replay it now") // the page has a button for that
+	// Cut off the advice on replaying, because the page has a button for that.
+	next, _, _ := strings.Cut(d.Next, "; to replay it now")
 	s := step{Tone: "soft", Title: "Next: " + next, Future: true}
 	if wait := parseTime(d.NextAttempt).Sub(v.Status.At); wait > time.Second {
 		s.When = "in " + brief(wait.Seconds())
@@ -196,12 +223,13 @@ func (v *visit) nextStep(d apitype.Delivery) step {
 	return s
 }
 
-// readEvent divides the event, which only a consumer gets, into attributes and data.
+// readEvent splits the event into attributes and data. The API returns the event only to a caller with the consumer role.
 func (view *eventView) readEvent() {
 	var fields map[string]json.RawMessage
 	if json.Unmarshal(view.CloudEvent, &fields) != nil {
 		return
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
 		switch raw := fields[name]; name {
 		case "data":
@@ -216,6 +244,7 @@ func (view *eventView) readEvent() {
 			view.Attributes = append(view.Attributes, [2]string{name, shorten(textOf(raw), 1000)})
 		}
 	}
+
 	if !view.Cut && len(view.CloudEvent) <= 2*maxData {
 		view.Curl = curlOf(fields, view.WebhookID)
 	}
@@ -232,13 +261,16 @@ type token struct{ Tone, Text string }
 
 var jsonToken = regexp.MustCompile(`"(?:[^"\\]|\\.)*":?|[-\w.+]+|[^-\w.+"]+|"`)
 
-// highlight indents and colours JSON. Deep data would grow with the square of its depth, so it stays as it is.
+// highlight indents and colours JSON, and reports whether it had to truncate the data. Data that is large or may be deeply
+// nested is not indented, because indentation grows with the square of the depth.
 func highlight(data []byte) (tokens []token, cut bool) {
+	tooComplex := len(data) > maxData || bytes.Count(data, []byte("["))+bytes.Count(data, []byte("{")) > 200
+
 	var indented bytes.Buffer
-	if len(data) > maxData || bytes.Count(data, []byte("["))+bytes.Count(data, []byte("{")) > 200 ||
-		json.Indent(&indented, data, "", "  ") != nil || indented.Len() > 2*maxData {
+	if tooComplex || json.Indent(&indented, data, "", "  ") != nil || indented.Len() > 2*maxData {
 		return []token{{Text: shorten(string(data), maxData)}}, len(data) > maxData
 	}
+
 	for _, text := range jsonToken.FindAllString(indented.String(), -1) {
 		t := token{Text: text}
 		switch {

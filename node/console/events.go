@@ -13,21 +13,22 @@ import (
 	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/internal/browser"
-	"penstock/internal/words"
+	"penstock/internal/humanize"
 )
 
 func eventPage(channel string, p apitype.Position) string {
 	return link("event", "channel", channel, "position", p.String())
 }
 
-// findWithin is how long a search for an id may take before a page says that it goes on.
-const findWithin = 200 * time.Millisecond
+// quickSearchTimeout is how long a search may take before the console shows a page that says it is still searching.
+const quickSearchTimeout = 200 * time.Millisecond
 
 const (
-	// searchTime ends a search of the data. The page then offers to go on.
-	searchTime = 3 * time.Second
-	// findRows is the most results of the search box.
-	findRows = 20
+	// searchTimeout limits a search of the events' data. The page then offers to continue.
+	searchTimeout = 3 * time.Second
+
+	// maxFindRows is the maximum number of results for the search box.
+	maxFindRows = 20
 )
 
 // find serves the search box. It takes an id, a webhook-id or a position, or terms such as type:order.paid. If no event
@@ -38,38 +39,48 @@ func (v *visit) find() error {
 		redirect(v.w, link("events", pairs...))
 		return nil
 	}
-	if browser.Foreign(v.r) { // that site could time its guesses of an id, and make the node scan its log
+
+	// Ask for confirmation of a cross-site request, because the other site could guess ids by timing the response, and
+	// could make the node scan its log.
+	if browser.Foreign(v.r) {
 		return v.show("find", "This search may have come from another site", findView{Text: text, Confirm: v.With()})
 	}
+
 	ctx := v.ctx
 	if v.Param("all") == "" {
 		var cancel func()
-		ctx, cancel = context.WithTimeout(ctx, findWithin)
+		ctx, cancel = context.WithTimeout(ctx, quickSearchTimeout)
 		defer cancel()
 	}
+
 	view := findView{Text: text, Channel: v.Param("channel")}
 	err := v.findID(ctx, &view)
 	if err == nil && len(view.Events) == 0 {
 		err = v.findInData(ctx, &view)
 	}
-	if ctx.Err() != nil && v.ctx.Err() == nil { // the browser shows this page while it waits for the next
+
+	// If the quick search has timed out, show an interim page while the browser repeats it without that timeout.
+	if ctx.Err() != nil && v.ctx.Err() == nil {
 		v.w.Header().Set("Refresh", "0; url="+v.With("all", "1"))
 		return v.show("find", "Searching the log…", findView{Text: text})
 	}
+
 	if p, ok := client.AsProblem(err); ok && p.Status == http.StatusBadRequest {
 		view.Mistake = p.Detail
 	} else if err != nil {
 		return err
 	}
+
 	if len(view.Events) == 1 && !view.Incomplete {
 		redirect(v.w, eventPage(view.Events[0].Channel, view.Events[0].Position))
 		return nil
 	}
+
 	view.Events, view.Channels = firstRows(view.Events), firstRows(view.Channels)
 	return v.show("find", view.title(), view)
 }
 
-// findID looks for events that have the text as their id. That needs only the role viewer.
+// findID looks for events whose id is the search text, which requires only the viewer role.
 func (v *visit) findID(ctx context.Context, view *findView) (err error) {
 	view.Explained, err = v.api.Explain(ctx, view.Text, client.ExplainOptions{Channel: view.Channel, Until: v.Param("until")})
 	if p, ok := client.AsProblem(err); ok && client.NotFound(err) {
@@ -79,7 +90,7 @@ func (v *visit) findID(ctx context.Context, view *findView) (err error) {
 	return err
 }
 
-// findInData searches the channels that the caller may consume, until it has a page of results or searchTime has passed.
+// findInData searches the channels that the caller may consume, until it has a page of results or searchTimeout has passed.
 func (v *visit) findInData(ctx context.Context, view *findView) (err error) {
 	if view.Channels, err = v.readableChannels(); err != nil {
 		return err
@@ -90,9 +101,11 @@ func (v *visit) findInData(ctx context.Context, view *findView) (err error) {
 	if len(view.Channels) == 0 {
 		return nil
 	}
-	o := client.SearchOptions{Until: v.Param("until"), Limit: findRows}
+
+	o := client.SearchOptions{Until: v.Param("until"), Limit: maxFindRows}
 	o.SetTerm(view.Text)
-	end := time.Now().Add(searchTime)
+
+	deadline := time.Now().Add(searchTimeout)
 	for step, err := range v.api.SearchAll(ctx, view.Channels, o) {
 		if err != nil {
 			return err
@@ -101,40 +114,44 @@ func (v *visit) findInData(ctx context.Context, view *findView) (err error) {
 		if step.Event != nil {
 			view.Found = append(view.Found, step)
 		}
-		if len(view.Found) == findRows || step.Event == nil && step.Progress.Percent < 100 && time.Now().After(end) {
-			view.stopData(step)
+
+		outOfTime := step.Event == nil && step.Progress.Percent < 100 && time.Now().After(deadline)
+		if len(view.Found) == maxFindRows || outOfTime {
+			view.recordStop(step)
 			return nil
 		}
 	}
+
 	view.DataSearched = true
 	if o.Word == "" || !mayBeWebhookID(o.Word) {
-		view.SearchedBackTo = "" // this search has compared the ids too
+		// The search of the data has compared the ids too, so nothing is left to search.
+		view.SearchedBackTo = ""
 	}
 	return nil
 }
 
-// mayBeWebhookID reports whether a word is long enough for one. Only the search for an id finds those.
+// mayBeWebhookID reports whether a word is long enough to be a webhook-id, which only the search by id can find.
 func mayBeWebhookID(word string) bool { return len(word) >= 32 }
 
 type findView struct {
 	apitype.Explained // the events with the text as their id
 	Text              string
 	Confirm           string // the address that runs a search which has not run yet
-	Mistake           string // in the text
-	NoID              string // the API's words for an id that it has not found
+	Mistake           string // what is wrong with the text
+	NoID              string // the API's message if it did not find the id
 
 	Channels     []string // whose data the caller may search
 	Found        []client.SearchStep
 	Progress     client.SearchProgress
-	DataSearched bool // to the end
+	DataSearched bool // whether the search of the data reached the end
 
 	SearchedBackTo string // the time at which the search has stopped, if it has
 	Channel        string // the only one that was searched, or ""; SearchedBackTo then says nothing about the others
 }
 
-// stopData notes where the search of the data has stopped. The next search begins at the later of that time and the
-// time that the search for the id has reached. It begins anew if not all channels were reached.
-func (f *findView) stopData(last client.SearchStep) {
+// recordStop records where the search of the data has stopped. The next search begins at the later of that time and the time
+// that the search by id has reached. It starts over if some channels were not reached at all.
+func (f *findView) recordStop(last client.SearchStep) {
 	reached := last.Progress.ReachedAt
 	if last.Event != nil {
 		reached = parseTime(last.Event.AcceptedAt)
@@ -142,32 +159,34 @@ func (f *findView) stopData(last client.SearchStep) {
 	if reached.IsZero() {
 		reached = time.Now()
 	}
+
 	if !mayBeWebhookID(f.Text) || reached.After(parseTime(f.SearchedBackTo)) {
 		f.SearchedBackTo = apitype.Timestamp(reached.UnixNano())
 	}
 }
 
-// CanContinue is false if the results fill the page and were all accepted at once. A search from their time would show them
-// again, while a channel's list goes on by position.
+// CanContinue reports whether the search can continue from the time of its last result. It cannot if the results fill the
+// page and all have the same time, because it would find them again. A channel's event list has no such limit, since it
+// pages by position.
 func (f findView) CanContinue() bool {
-	return len(f.Found) < findRows || f.Found[0].Event.AcceptedAt != f.Found[findRows-1].Event.AcceptedAt
+	return len(f.Found) < maxFindRows || f.Found[0].Event.AcceptedAt != f.Found[maxFindRows-1].Event.AcceptedAt
 }
 
 func (f *findView) title() string {
 	switch {
 	case len(f.Events) > 0:
-		return words.Count(len(f.Events), "event") + " with this id"
+		return humanize.Count(len(f.Events), "event") + " with this id"
 	case len(f.Found) > 0 && !f.DataSearched:
-		return "Found " + words.Count(len(f.Found), "event") + " so far"
+		return "Found " + humanize.Count(len(f.Found), "event") + " so far"
 	case len(f.Found) > 0:
-		return "Found " + words.Count(len(f.Found), "event")
+		return "Found " + humanize.Count(len(f.Found), "event")
 	case f.SearchedBackTo != "":
 		return "No event was found so far"
 	}
 	return "No event was found"
 }
 
-// searchTerms reports false unless each word names a field of the search.
+// searchTerms splits terms such as type:order.paid into names and values. It reports false if any word is not such a term.
 func searchTerms(text string) (pairs []string, ok bool) {
 	for word := range strings.FieldsSeq(text) {
 		name, value, named := strings.Cut(word, ":")
@@ -197,7 +216,8 @@ type eventsView struct {
 	Channel  string
 	Channels []string
 	Denied   string // why the caller may not search
-	Mistake  string // in the search
+	Mistake  string // what is wrong with the search
+	Filters  []choice
 	Tail     bool
 	Percent  uint64 // of the log that has been searched
 }
@@ -205,12 +225,23 @@ type eventsView struct {
 func (e *eventsView) noResultYet() bool { return len(e.Events) == 0 && !e.Next.IsZero() }
 
 func (v *visit) events() (err error) {
+	// Terms such as type:order.paid set filters, as they do in the search box of the other pages.
+	if pairs, ok := searchTerms(v.Param("q")); ok {
+		v.query.Del("q")
+		for pair := range slices.Chunk(pairs, 2) {
+			v.query.Set(pair[0], pair[1])
+		}
+	}
+
 	view := eventsView{Channel: v.Param("channel"), Tail: v.Param("tail") != ""}
-	if view.Channel == "" || v.r.Header.Get(refreshHeader) == "" { // the script takes only the new rows
+
+	// A background refresh uses only the new rows, so it does not need the list of channels.
+	if view.Channel == "" || v.r.Header.Get(refreshHeader) == "" {
 		if view.Channels, err = v.channelNames(); err != nil {
 			return err
 		}
 	}
+
 	if view.Channel == "" && len(view.Channels) == 0 {
 		return v.show("events", "No events yet", view)
 	}
@@ -220,11 +251,15 @@ func (v *visit) events() (err error) {
 		}
 		view.Channel = v.likelyChannel(view.Channels)
 	}
-	if v.r.Header.Get(refreshHeader) == "" && !slices.Contains(view.Channels, view.Channel) { // the page shows a command with the name
-		return rejection(http.StatusNotFound, "There is no channel "+words.Quote(view.Channel, 64))
+
+	// Reject an unknown channel, because the page would put its name into a command for the user to copy.
+	if v.r.Header.Get(refreshHeader) == "" && !slices.Contains(view.Channels, view.Channel) {
+		return rejection(http.StatusNotFound, "There is no channel "+humanize.Quote(view.Channel, 64))
 	}
 	v.query.Set("channel", view.Channel)
-	if view.Denied = v.Needs("consumer", view.Channel); view.Denied == "" {
+
+	view.Denied = v.Needs("consumer", view.Channel)
+	if view.Denied == "" {
 		err = v.search(&view)
 	}
 	if p, ok := client.AsProblem(err); ok && p.Status == http.StatusBadRequest {
@@ -232,7 +267,60 @@ func (v *visit) events() (err error) {
 	} else if err != nil {
 		return err
 	}
-	return v.show("events", "Events of "+view.Channel, view)
+
+	view.Filters = v.activeFilters()
+	v.OwnSearch = view.Denied == ""
+	return v.show("events", "Events in "+view.Channel, view)
+}
+
+// activeFilters returns the filters that are set, each with a link that removes it.
+func (v *visit) activeFilters() (active []choice) {
+	for _, name := range []string{"state", "emitter", "type", "key", "id", "since", "until", "filter"} {
+		if value := v.Param(name); value != "" {
+			active = append(active, choice{Label: name + ": " + value, URL: v.With(name, "", "before", "")})
+		}
+	}
+	return active
+}
+
+// deliverySummary describes all deliveries of an event in one line.
+type deliverySummary struct {
+	State  string // the state that most needs attention
+	Where  string // the emitters at which the event has that state
+	Detail string // the state at every emitter
+}
+
+func summarize(deliveries []apitype.DeliverySummary) deliverySummary {
+	if len(deliveries) == 0 {
+		return deliverySummary{State: "accepted"}
+	}
+
+	// An event that a replay has delivered is no longer shown as filtered or discarded.
+	deliveries = slices.Clone(deliveries)
+	for i, d := range deliveries {
+		if d.Replayed {
+			deliveries[i].State = "delivered"
+		}
+	}
+
+	byUrgency := []string{"filtered", "delivered", "resolved", "discarded", "pending", "poison", "dead", "lost"}
+	worst := slices.MaxFunc(deliveries, func(a, b apitype.DeliverySummary) int {
+		return slices.Index(byUrgency, a.State) - slices.Index(byUrgency, b.State)
+	})
+
+	var emitters, details []string
+	for _, d := range deliveries {
+		details = append(details, d.Emitter+": "+d.State)
+		if d.State == worst.State {
+			emitters = append(emitters, d.Emitter)
+		}
+	}
+
+	summary := deliverySummary{State: worst.State, Where: emitters[0], Detail: strings.Join(details, "\n")}
+	if len(emitters) > 1 {
+		summary.Where = humanize.Count(len(emitters), "emitter")
+	}
+	return summary
 }
 
 // likelyChannel returns the first channel of the overview that the caller may read, or else the first by name.
@@ -247,23 +335,38 @@ func (v *visit) likelyChannel(all []string) string {
 
 func (v *visit) search(view *eventsView) (err error) {
 	o := client.SearchOptions{
-		Type: v.Param("type"), Key: v.Param("key"), ID: v.Param("id"), Filter: v.Param("filter"), Since: v.Param("since"), Until: v.Param("until"),
-		State: v.Param("state"), Emitter: v.Param("emitter"),
+		Type:    v.Param("type"),
+		Key:     v.Param("key"),
+		ID:      v.Param("id"),
+		Filter:  v.Param("filter"),
+		Since:   v.Param("since"),
+		Until:   v.Param("until"),
+		State:   v.Param("state"),
+		Emitter: v.Param("emitter"),
 	}
 	o.SetTerm(strings.TrimSpace(v.Param("q")))
-	if o.Type+o.Key+o.ID+o.Filter+o.Word+o.Field+o.State != "" && browser.Foreign(v.r) { // that site could time its guesses of a payload
+
+	// Another site could guess the content of events by timing the response.
+	hasCriteria := o.Type+o.Key+o.ID+o.Filter+o.Word+o.Field+o.State != ""
+	if hasCriteria && browser.Foreign(v.r) {
 		return rejection(http.StatusBadRequest, "This search may have come from another site. Press Search to run it.")
 	}
+
 	if o.Before, err = apitype.ParsePosition(cmp.Or(v.Param("before"), "0")); err != nil {
 		return rejection(http.StatusBadRequest, err.Error())
 	}
 	if o.After, err = strconv.ParseUint(cmp.Or(v.Param("after"), "0"), 10, 64); err != nil {
-		return rejection(http.StatusBadRequest, "after: want a log index")
+		return rejection(http.StatusBadRequest, "after: must be a log index")
 	}
+
 	if view.SearchResult, err = v.api.Search(v.ctx, view.Channel, o); err != nil {
 		return err
 	}
-	for end := time.Now().Add(searchTime); o.Word+o.Field+o.State != "" && !view.Tail && view.noResultYet() && time.Now().Before(end); {
+
+	// One request covers only part of the log, so keep going until there is a result or the time is up.
+	mayContinue := o.Word+o.Field+o.State != "" && !view.Tail
+	deadline := time.Now().Add(searchTimeout)
+	for mayContinue && view.noResultYet() && time.Now().Before(deadline) {
 		o.Before = view.Next
 		earlier := view.SearchResult
 		if view.SearchResult, err = v.api.Search(v.ctx, view.Channel, o); err != nil {
@@ -272,11 +375,12 @@ func (v *visit) search(view *eventsView) (err error) {
 		view.FilterFailures += earlier.FilterFailures
 		view.NewestFilterFailure = cmp.Or(earlier.NewestFilterFailure, view.NewestFilterFailure)
 	}
+
 	if view.ToIndex > view.FromIndex && view.ReachedIndex >= view.FromIndex && view.ReachedIndex <= view.ToIndex {
 		view.Percent = 100 * (view.ToIndex - view.ReachedIndex) / (view.ToIndex - view.FromIndex)
 	}
 	if view.Tail {
-		v.Live = live{quickly, v.With("after", fmt.Sprint(max(view.ToIndex, o.After)), "before", "")}
+		v.Live = live{fastRefresh, v.With("after", fmt.Sprint(max(view.ToIndex, o.After)), "before", "")}
 	}
 	return nil
 }
@@ -289,18 +393,21 @@ func (v *visit) send() error {
 	kind := v.field("type")
 	key := v.field("key")
 	data := v.field("data")
+
 	header := http.Header{"Penstock-Source": {testSource}}
 	for name, value := range map[string]string{"Penstock-Type": kind, "Penstock-Key": key} {
 		if value != "" {
 			header.Set(name, value)
 		}
 	}
+
 	result, err := v.api.Send(v.ctx, channel, []byte(data), "application/json", client.SendOptions{Detail: true, Header: header})
 	if err != nil {
 		return err
 	}
+
 	page := link("events", "channel", channel)
-	n := notice{Title: "Accepted " + words.Count(result.Accepted, "event"), Command: sendCommand(channel, kind, key)}
+	n := notice{Title: "Accepted " + humanize.Count(result.Accepted, "event"), Command: sendCommand(channel, kind, key)}
 	if result.Duplicates+result.Poisoned > 0 {
 		n.Tone, n.Text = "warn", fmt.Sprintf("Duplicates: %d. Invalid, and kept as poison: %d.", result.Duplicates, result.Poisoned)
 	}

@@ -4,16 +4,18 @@ import (
 	"fmt"
 
 	"penstock/client/apitype"
-	"penstock/internal/words"
+	"penstock/internal/humanize"
 )
 
-// flow is the picture of channels, the log and emitters. It is 1130 wide. The template has the fixed coordinates.
+// flow is the diagram of the channels, the log and the emitters. It is 1130 units wide, and its fixed coordinates are in
+// the template.
 type flow struct {
 	Height, BoxY, BoxHeight int
 	In, Out                 []ribbon
 	Nodes                   []flowNode
 }
 
+// ribbon connects a channel or an emitter to the box of nodes. Its width shows the rate of events.
 type ribbon struct {
 	Name, Note string
 	Tone       string
@@ -41,24 +43,37 @@ const (
 func (v *visit) flow() flow {
 	var f flow
 	for _, c := range v.Status.Channels {
-		f.In = append(f.In, ribbon{Name: c.Name, Note: words.Rate(c.Recent.Accepted) + "/s · " + inputOf(c), Tone: "accent", rate: c.Recent.Accepted})
+		f.In = append(f.In, ribbon{
+			Name: c.Name,
+			Note: humanize.Rate(c.Recent.Accepted) + "/s · " + inputOf(c),
+			Tone: "accent",
+			rate: c.Recent.Accepted,
+		})
 	}
+
 	for _, e := range v.Status.Emitters {
-		f.Out = append(f.Out, ribbon{Name: e.Channel + " / " + e.Name, Note: v.noteOn(e), Tone: tone(e.State), rate: e.Recent.Delivered})
+		f.Out = append(f.Out, ribbon{
+			Name: shorten(e.Channel, max(10, 28-len(e.Name))) + " / " + e.Name,
+			Note: v.emitterSummary(e),
+			Tone: v.EmitterBadge(e).Tone,
+			rate: e.Recent.Delivered,
+		})
 	}
+
 	f.BoxHeight = 44 + nodeRow*len(v.Status.Nodes)
 	f.Height = max(f.BoxHeight+32, flowRow*max(len(f.In), len(f.Out))+20)
 	f.BoxY = (f.Height - flowMargin - f.BoxHeight) / 2
 	for i, n := range v.Status.Nodes {
 		f.Nodes = append(f.Nodes, flowNode{n, f.BoxY + 36 + nodeRow*i})
 	}
+
 	perRate := min(f.scale(f.In), f.scale(f.Out))
 	f.place(f.In, perRate, 196, 420)
 	f.place(f.Out, perRate, 860, 660)
 	return f
 }
 
-// scale returns the width for one event a second at which each ribbon fits its row, and all fit the box.
+// scale returns the largest width per unit of rate at which each ribbon fits its row and all of them together fit the box.
 func (f flow) scale(side []ribbon) float64 {
 	sum, highest := 1e-9, 1e-9
 	for _, r := range side {
@@ -78,7 +93,9 @@ func (f flow) place(side []ribbon, perRate float64, outerX, innerX int) {
 		}
 		stacked += side[i].Width + gap
 	}
-	y, middle := f.BoxY+(f.BoxHeight-stacked)/2, (outerX+innerX)/2
+
+	y := f.BoxY + (f.BoxHeight-stacked)/2
+	middle := (outerX + innerX) / 2
 	for i := range side {
 		r := &side[i]
 		r.Y = (f.Height - flowMargin) * (2*i + 1) / (2 * len(side))
@@ -90,25 +107,25 @@ func (f flow) place(side []ribbon, perRate float64, outerX, innerX int) {
 func inputOf(c apitype.ChannelRate) string {
 	switch {
 	case c.Sources > 0:
-		return words.Count(c.Sources, "source")
+		return humanize.Count(c.Sources, "source")
 	case c.Inbound:
 		return "signed webhooks"
 	}
 	return "HTTP"
 }
 
-// noteOn says in a few words how an emitter fares.
-func (v *visit) noteOn(e apitype.Emitter) string {
-	rate := words.Rate(e.Recent.Delivered) + "/s"
+// emitterSummary summarizes an emitter's state in a few words.
+func (v *visit) emitterSummary(e apitype.Emitter) string {
+	rate := humanize.Rate(e.Recent.Delivered) + "/s"
 	switch {
 	case e.State == apitype.EmitterOK && e.Recent.P99Seconds > 0:
 		return rate + " · p99 ≤ " + brief(e.Recent.P99Seconds)
 	case e.State == apitype.EmitterOK:
 		return rate
 	case e.State == apitype.EmitterFailing && e.Recent.Failed > 0:
-		return rate + " · " + words.Rate(e.Recent.Failed) + "/s fail"
+		return rate + " · " + humanize.Rate(e.Recent.Failed) + "/s failing"
 	case e.Since.IsZero():
-		return e.State + " · " + words.Number(e.Ledger.Pending) + " waiting"
+		return e.State + " · " + humanize.Number(e.Ledger.Pending) + " pending"
 	}
-	return e.State + " for " + words.Duration(v.Status.At.Sub(e.Since)) + " · " + words.Number(e.Ledger.Pending) + " waiting"
+	return e.State + " for " + humanize.Duration(v.Status.At.Sub(e.Since)) + " · " + humanize.Number(e.Ledger.Pending) + " pending"
 }

@@ -9,16 +9,33 @@ import (
 	"unicode/utf8"
 
 	"penstock/client/apitype"
-	"penstock/internal/words"
+	"penstock/internal/humanize"
 )
 
 var functions = template.FuncMap{
-	"link": link, "command": command, "static": func(name string) string { return link(name, "v", staticVersion()) },
-	"number": words.Number[uint64], "count": words.Count[uint64], "rate": words.Rate, "bytes": words.Bytes,
-	"seconds": words.Seconds, "sentence": words.Sentence, "capital": capital, "shorten": shorten, "join": strings.Join,
-	"brief": brief, "tone": tone, "ledgerBar": ledgerBar, "jobBar": jobBar, "hourBars": hourBars,
-	"role": words.Role, "phrases": phrases, "time": parseTime, "list": func(items ...any) []any { return items },
-	"unsigned": func(n int) uint64 { return uint64(n) },
+	"link":      link,
+	"command":   command,
+	"static":    func(name string) string { return link(name, "v", staticVersion()) },
+	"number":    humanize.Number[uint64],
+	"count":     humanize.Count[uint64],
+	"rate":      humanize.Rate,
+	"bytes":     humanize.Bytes,
+	"seconds":   humanize.Seconds,
+	"sentence":  humanize.Sentence,
+	"capital":   capital,
+	"shorten":   shorten,
+	"join":      strings.Join,
+	"brief":     brief,
+	"tone":      tone,
+	"ledgerBar": ledgerBar,
+	"jobBar":    jobBar,
+	"hourBars":  hourBars,
+	"role":      humanize.Role,
+	"phrases":   phrases,
+	"time":      parseTime,
+	"list":      func(items ...any) []any { return items },
+	"summarize": summarize,
+	"unsigned":  func(n int) uint64 { return uint64(n) },
 }
 
 // tone returns the CSS class of a state. A state has the same colour on every page.
@@ -39,15 +56,16 @@ func tone(state string) string {
 	return "soft"
 }
 
-// visible writes each hidden character as an escape, such as \u202e. In a quoted string of YAML that means the same.
+// visible replaces each hidden character with an escape such as \u202e, which has the same meaning in a quoted YAML string.
 func visible(text string) string {
-	if !strings.ContainsFunc(text, words.Hidden) {
+	if !strings.ContainsFunc(text, humanize.Hidden) {
 		return text
 	}
+
 	var out strings.Builder
 	for _, r := range text {
 		switch {
-		case !words.Hidden(r):
+		case !humanize.Hidden(r):
 			out.WriteRune(r)
 		case r > 0xffff:
 			fmt.Fprintf(&out, `\U%08x`, r)
@@ -66,7 +84,7 @@ func command(args ...string) string {
 			i++
 			continue
 		}
-		line += " " + words.Shell(args[i])
+		line += " " + humanize.Shell(args[i])
 	}
 	return line
 }
@@ -76,12 +94,12 @@ func phrases(line string) []string {
 	return strings.Split(strings.ReplaceAll(line, " --", "\x00--"), "\x00")
 }
 
-// shorten cuts a text after at most that many bytes, and marks the cut.
-func shorten(text string, most int) string {
-	if len(text) <= most {
+// shorten truncates text to at most limit bytes, and adds an ellipsis if it did.
+func shorten(text string, limit int) string {
+	if len(text) <= limit {
 		return text
 	}
-	return strings.ToValidUTF8(text[:most], "") + "…"
+	return strings.ToValidUTF8(text[:limit], "") + "…"
 }
 
 func capital(text string) string {
@@ -92,16 +110,16 @@ func capital(text string) string {
 	return string(unicode.ToUpper(first)) + text[size:]
 }
 
-// brief writes seconds with a short unit, for figures and axes: "18 ms", "1.2 s", "14 min".
+// brief formats seconds with a short unit, for figures and axes: "18 ms", "1.2 s", "14 min".
 func brief(seconds float64) string {
 	if seconds <= 0 {
 		return "0 s"
 	}
 	size, name := timeUnit(seconds)
-	return words.Rate(seconds/size) + " " + name
+	return humanize.Rate(seconds/size) + " " + name
 }
 
-// timeUnit returns the unit that suits so many seconds, with its size in seconds.
+// timeUnit returns a suitable unit for a number of seconds, with its size in seconds.
 func timeUnit(seconds float64) (size float64, name string) {
 	switch {
 	case seconds < 1:
@@ -130,13 +148,13 @@ func (v *visit) Ago(t time.Time) string {
 	case d.Abs() < time.Second:
 		return "now"
 	case d < 0:
-		return "in " + words.Duration(-d)
+		return "in " + humanize.Duration(-d)
 	default:
-		return words.Duration(d) + " ago"
+		return humanize.Duration(d) + " ago"
 	}
 }
 
-// Clock writes a time in UTC, with its date unless that is today.
+// Clock formats a time in UTC, with its date unless that is today.
 func (v *visit) Clock(t time.Time) string {
 	switch t = t.UTC(); {
 	case t.IsZero():

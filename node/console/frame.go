@@ -24,8 +24,10 @@ func (v *visit) Nav() []navItem {
 	item := func(label, icon string, names ...string) navItem {
 		return navItem{choice: choice{label, cmp.Or(names[0], "./"), slices.Contains(names, v.name)}, Icon: icon}
 	}
+
 	letters := item("Dead letters", "M2 9l2-6h8l2 6v4H2zM2 9h4l1 2h2l1-2h4", "dead-letters")
 	letters.Count = v.Status.Totals.Dead + v.Status.Totals.Poison + v.Status.Totals.Parked
+
 	return []navItem{
 		item("Overview", "M2 9h3l2-6 3 10 2-4h2", ""),
 		item("Events", "M3 4h10M3 8h10M3 12h6", "events", "event", "find"),
@@ -49,6 +51,7 @@ func linkWith(page string, query url.Values, pairs []string) string {
 		query.Set(pair[0], pair[1])
 	}
 	maps.DeleteFunc(query, func(_ string, values []string) bool { return values[0] == "" })
+
 	page = cmp.Or(page, "./")
 	if len(query) == 0 {
 		return page
@@ -56,7 +59,7 @@ func linkWith(page string, query url.Values, pairs []string) string {
 	return page + "?" + query.Encode()
 }
 
-// timeRange offers the ranges of the history, and returns the chosen one.
+// timeRange adds the choice of time ranges to the page, and returns the selected one.
 func (v *visit) timeRange() string {
 	chosen := cmp.Or(v.Param("last"), "1h")
 	for _, last := range []string{"15m", "1h", "24h", "7d"} {
@@ -70,13 +73,14 @@ type action struct {
 	Label, URL string
 	Class      string // of the button
 	Help       string // what it does
-	Command    string // the same from a terminal
+	Command    string // the equivalent shell command
 	Denied     string // why the caller may not use it
-	// With Confirm, the button first opens a form, which shows Help and has a button with this label.
+
+	// If Confirm is set, the button first opens a form that shows Help and has a submit button with this label.
 	Confirm string
 	Reason  bool   // that form asks for a reason
 	Move    bool   // that form asks for the destination and the rate of a move task
-	Force   string // that form has a box with this label
+	Force   string // that form has a checkbox with this label
 }
 
 // Needs returns why the caller may not do something, or "". The API still decides each request.
@@ -85,9 +89,9 @@ func (v *visit) Needs(role, channel string) string {
 	case v.Caller.Has(role, channel):
 		return ""
 	case v.Caller.OpenNode:
-		return "Needs a browser on the node's own machine, because the node has no tokens."
+		return "Requires a browser on the node's own machine, because the node has no tokens."
 	case role != "producer" && role != "consumer":
-		return "Needs the role " + role + "."
+		return "Requires the " + role + " role."
 	}
-	return "Needs the role " + role + ":" + cmp.Or(channel, "*") + "."
+	return "Requires the " + role + ":" + cmp.Or(channel, "*") + " role."
 }

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"penstock/client/apitype"
-	"penstock/internal/words"
+	"penstock/internal/humanize"
 )
 
 func (v *visit) jobs() error {
@@ -12,20 +12,25 @@ func (v *visit) jobs() error {
 	if err != nil {
 		return err
 	}
+
 	differs := func(name, value string) bool { return v.Param(name) != "" && v.Param(name) != value }
 	jobs = slices.DeleteFunc(jobs, func(j apitype.Job) bool {
 		return differs("state", j.State) || differs("channel", j.Channel) || differs("emitter", j.Emitter) || differs("actor", j.Actor)
 	})
-	title, running := "No jobs", 0
+
+	running := 0
 	for _, j := range jobs {
 		if j.State == "running" {
 			running++
 		}
 	}
+
+	title := "No jobs"
 	if len(jobs) > 0 {
-		title = words.Count(len(jobs), "job") + ", " + words.Number(running) + " running"
+		title = humanize.Count(len(jobs), "job") + ", " + humanize.Number(running) + " running"
 	}
-	v.Live.Every = calmly
+
+	v.Live.Every = slowRefresh
 	return v.show("jobs", title, jobs)
 }
 
@@ -39,25 +44,27 @@ func (v *visit) job() error {
 	if err != nil {
 		return err
 	}
+
 	view := jobView{Job: j}
 	if j.State == "running" || j.State == "paused" {
 		view.Actions = []action{v.jobAction(pauseVerb(j.State == "paused"), j.ID), v.jobAction("cancel", j.ID)}
-		v.Live.Every = quickly
+		v.Live.Every = fastRefresh
 	}
-	title := "The replay is " + j.State + ": " + words.Number(j.Delivered) + " delivered"
+
+	title := "The replay is " + j.State + ": " + humanize.Number(j.Delivered) + " delivered"
 	if j.Failed > 0 {
-		title += ", " + words.Number(j.Failed) + " failed again"
+		title += ", " + humanize.Number(j.Failed) + " failed again"
 	}
 	if j.Kind == apitype.JobMove {
-		title = "The move is " + j.State + ": " + words.Number(j.Delivered) + " of " + words.Count(j.Total, "event") + " moved"
+		title = "The move is " + j.State + ": " + humanize.Number(j.Delivered) + " of " + humanize.Count(j.Total, "event") + " moved"
 	}
 	return v.show("job", title, view)
 }
 
 var jobActions = map[string]action{
-	"pause":  {Label: "Pause", Help: "Stops after the running attempts."},
-	"resume": {Label: "Resume", Help: "Goes on where the job has stopped.", Class: "primary"},
-	"cancel": {Label: "Cancel", Help: "Ends the job. The events that it has not sent stay as they are.", Class: "dead"},
+	"pause":  {Label: "Pause", Help: "Pauses once the attempts in flight have finished."},
+	"resume": {Label: "Resume", Help: "Continues from where the job stopped.", Class: "primary"},
+	"cancel": {Label: "Cancel", Help: "Ends the job. Events that have not been sent yet are left unchanged.", Class: "dead"},
 }
 
 func (v *visit) jobAction(verb, id string) action {
@@ -73,6 +80,7 @@ func (v *visit) controlJob() error {
 	if _, ok := jobActions[verb]; !ok {
 		return errNoSuchAction
 	}
+
 	state, err := v.api.ControlJob(v.ctx, id, verb, "")
 	if err != nil {
 		return err

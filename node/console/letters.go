@@ -12,21 +12,28 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
-	"penstock/internal/words"
+	"penstock/internal/humanize"
 )
 
 const (
-	maxGroups   = 50
-	lettersPage = 7
-	// discardFor is how long one click goes on discarding.
-	discardFor = 20 * time.Second
+	maxGroups      = 50
+	lettersPerPage = 7
+
+	// discardTimeout limits how long a single click keeps discarding.
+	discardTimeout = 20 * time.Second
 )
 
 // selector reads the fields that selectorPairs writes.
 func (v *visit) selector() apitype.Selector {
 	return apitype.Selector{
-		Channel: v.Param("channel"), Emitter: v.Param("emitter"), State: v.Param("state"), Type: v.Param("type"),
-		Error: v.Param("error"), Fingerprint: v.Param("fingerprint"), Since: v.Param("since"), Until: v.Param("until"),
+		Channel:     v.Param("channel"),
+		Emitter:     v.Param("emitter"),
+		State:       v.Param("state"),
+		Type:        v.Param("type"),
+		Error:       v.Param("error"),
+		Fingerprint: v.Param("fingerprint"),
+		Since:       v.Param("since"),
+		Until:       v.Param("until"),
 	}
 }
 
@@ -39,8 +46,13 @@ func selectorPairs(s apitype.Selector) []string {
 
 func dlqCommand(verb string, s apitype.Selector, more ...string) string {
 	args := []string{"dlq", verb}
+	if s.Channel != "" {
+		args = append(args, strings.TrimSuffix(s.Channel+"/"+s.Emitter, "/"))
+	}
 	for pair := range slices.Chunk(selectorPairs(s), 2) {
-		args = append(args, "--"+pair[0], pair[1])
+		if pair[0] != "channel" && pair[0] != "emitter" {
+			args = append(args, "--"+pair[0], pair[1])
+		}
 	}
 	return command(append(args, more...)...)
 }
@@ -66,7 +78,8 @@ func (g groupRow) Label() string {
 	return cmp.Or(g.Class, "other")
 }
 
-// chosenGroup is a group with its actions. They all end at the time of its last failure, so Count cannot grow.
+// chosenGroup is the selected group with its actions. The actions cover only failures up to the group's last one, so Count
+// cannot grow.
 type chosenGroup struct {
 	groupRow
 	Count                       uint64 // above Events if the selector also matches other groups
@@ -80,25 +93,33 @@ func (v *visit) deadLetters() error {
 	if err != nil {
 		return err
 	}
+
 	view := lettersView{Groups: groups, Filtered: v.selector() != apitype.Selector{}}
 	for _, g := range groups.Groups {
 		id := sha256.Sum256(fmt.Appendf(nil, "%q", []string{g.Channel, g.Emitter, g.State, g.Type, g.Fingerprint}))
 		view.Rows = append(view.Rows, groupRow{Group: g, ID: fmt.Sprintf("%.8x", id)})
 	}
-	v.Live.Every = calmly
+
+	v.Live.Every = slowRefresh
+
+	// Default to the first group only if none was requested. Substituting it for a group that is gone could make a click
+	// act on the wrong events.
 	at := slices.IndexFunc(view.Rows, func(g groupRow) bool { return g.ID == v.Param("group") })
-	if v.Param("group") == "" && len(view.Rows) > 0 { // a group that is gone has no stand-in, or a click could hit another
+	if v.Param("group") == "" && len(view.Rows) > 0 {
 		at = 0
 	}
 	if at >= 0 {
 		view.Rows[at].Chosen = true
 		v.Live.From = v.With("group", view.Rows[at].ID)
 	}
-	if at >= 0 && v.r.Header.Get(refreshHeader) == "" { // the script leaves the chosen group and its count alone
+
+	// A background refresh leaves the selected group and its count unchanged.
+	if at >= 0 && v.r.Header.Get(refreshHeader) == "" {
 		if view.Chosen, err = v.choose(view.Rows[at]); err != nil {
 			return err
 		}
 	}
+
 	view.Rows = view.Rows[:min(len(view.Rows), maxGroups)]
 	return v.show("dead-letters", view.title(), view)
 }
@@ -111,31 +132,37 @@ func (view lettersView) States() (parts []string) {
 	}
 	for _, state := range [][2]string{{"dead", "dead letter"}, {"poison", "poison event"}, {"parked", "parked event"}, {"retrying", "retrying event"}} {
 		if n := counts[state[0]]; n > 0 {
-			parts = append(parts, words.Count(n, state[1]))
+			parts = append(parts, humanize.Count(n, state[1]))
 		}
 	}
 	return parts
 }
 
 func (view lettersView) title() string {
-	states, causes := view.States(), words.Count(len(view.Groups.Groups), "cause")
+	states, causes := view.States(), humanize.Count(len(view.Groups.Groups), "cause")
 	switch {
 	case len(states) > 1:
-		return words.Number(view.Events) + " events not delivered, " + causes
+		return humanize.Number(view.Events) + " failed events, " + causes
 	case len(states) == 1:
 		return states[0] + ", " + causes
 	case view.Filtered:
-		return "No dead letter matches"
+		return "No dead letters match"
 	}
 	return "No dead letters"
 }
 
-func (v *visit) choose(g groupRow) (_ *chosenGroup, err error) {
-	s, c := g.Selector(), &chosenGroup{groupRow: g, Count: g.Events}
+// choose loads the newest dead letters of a group and builds its actions.
+func (v *visit) choose(g groupRow) (*chosenGroup, error) {
+	c := &chosenGroup{groupRow: g, Count: g.Events}
+	s := g.Selector()
 	s.Error = v.Param("error")
-	if v.Param("since") != "" { // an age would move on
+
+	// Use a fixed time, because a relative one would select different events by the time the user clicks.
+	if v.Param("since") != "" {
 		s.Since = g.First.Truncate(time.Millisecond).UTC().Format(time.RFC3339Nano)
 	}
+
+	// Without a type or a fingerprint, the selector may match other groups too.
 	if s.Type == "" || s.Fingerprint == "" {
 		wider, err := v.api.Groups(v.ctx, s)
 		if err != nil {
@@ -143,23 +170,37 @@ func (v *visit) choose(g groupRow) (_ *chosenGroup, err error) {
 		}
 		c.Count = wider.Events
 	}
-	if c.Letters, err = v.api.NewestDeadLetters(v.ctx, s, lettersPage, v.Param("after")); err != nil {
+
+	var err error
+	if c.Letters, err = v.api.NewestDeadLetters(v.ctx, s, lettersPerPage, v.Param("after")); err != nil {
 		return nil, err
 	}
-	count, denied := words.Number(c.Count), v.Needs("operator", "")
+
+	count := humanize.Number(c.Count)
+	denied := v.Needs("operator", "")
 	address := func(name string) string {
 		return link(name, append(selectorPairs(s), "count", fmt.Sprint(c.Count))...)
 	}
+
 	c.Replay = action{Label: "Replay " + count, URL: address("replay"), Denied: denied, Command: replayCommand(s, "")}
 	c.Retry = v.emitterAction("retry", g.Channel, g.Emitter)
-	c.Try = v.tryAction("Try one", g.Example, g.State, v.With("group", g.ID))
+	c.Try = v.tryAction("Test with one", g.Example, g.State, v.With("group", g.ID))
 	c.Retry.Class = "primary"
 	c.Discard = action{
-		Label: "Discard…", Class: "dead", Confirm: "Discard " + words.Count(c.Count, "event"), Reason: true, URL: address("discard"), Denied: denied,
-		Help: "These events are then never delivered to " + g.Emitter + ". That cannot be undone.", Command: dlqCommand("discard", s, "--reason", "TEXT"),
+		Label:   "Discard…",
+		Class:   "dead",
+		Confirm: "Discard " + humanize.Count(c.Count, "event"),
+		Reason:  true,
+		URL:     address("discard"),
+		Denied:  denied,
+		Help:    "These events will never be delivered to " + g.Emitter + ". This cannot be undone.",
+		Command: dlqCommand("discard", s, "--reason", "TEXT"),
 	}
 	c.Export = action{
-		Label: "Export", URL: address("export"), Denied: cmp.Or(denied, v.Needs("consumer", g.Channel)), Command: dlqCommand("export", s),
+		Label:   "Export",
+		URL:     address("export"),
+		Denied:  cmp.Or(denied, v.Needs("consumer", g.Channel)),
+		Command: dlqCommand("export", s),
 	}
 	return c, nil
 }
@@ -171,9 +212,14 @@ func replayCommand(s apitype.Selector, rate string) string {
 	return dlqCommand("replay", s, "--rate", rate, "--wait")
 }
 
-// tryAction replays one dead letter, and then leads to the page back.
+// tryAction returns a button that replays one dead letter and then redirects to the page in back.
 func (v *visit) tryAction(label, id, state, back string) action {
-	a := action{Label: label, URL: link("try", "id", id, "state", state, "back", back), Denied: v.Needs("operator", ""), Command: command("dlq", "replay", id)}
+	a := action{
+		Label:   label,
+		URL:     link("try", "id", id, "state", state, "back", back),
+		Denied:  v.Needs("operator", ""),
+		Command: command("dlq", "replay", id),
+	}
 	if state == "poison" {
 		a.Command += " --force"
 	}
@@ -182,17 +228,26 @@ func (v *visit) tryAction(label, id, state, back string) action {
 
 func (v *visit) tryOne() error {
 	id, state := v.Param("id"), v.Param("state")
-	out, err := v.api.Replay(v.ctx, apitype.ActionRequest{IDs: []string{id}, Force: state == "poison", Reason: v.field("reason")})
+	out, err := v.api.Replay(v.ctx, apitype.ActionRequest{
+		IDs:    []string{id},
+		Force:  state == "poison",
+		Reason: v.field("reason"),
+	})
 	if err != nil {
 		return err
 	}
+
 	result := out.Results[0]
-	n := notice{Text: strings.Join(out.Warnings, " "), Quoted: result.Detail, Command: v.tryAction("", id, state, "").Command}
+	n := notice{
+		Text:    strings.Join(out.Warnings, " "),
+		Quoted:  result.Detail,
+		Command: v.tryAction("", id, state, "").Command,
+	}
 	switch result.Status {
 	case "delivered":
-		n.Title = "One was tried, and the destination has accepted it"
+		n.Title = "The event was replayed, and the destination accepted it"
 	case "failed":
-		n.Title, n.Tone = "One was tried, and it has failed again", "dead"
+		n.Title, n.Tone = "The event was replayed, but it failed again", "dead"
 	default:
 		n.Title, n.Tone = "The result of the replay: "+strings.ReplaceAll(result.Status, "_", " "), "warn"
 	}
@@ -215,16 +270,27 @@ func (v *visit) replay() error {
 	if err != nil {
 		return err
 	}
-	request := apitype.JobRequest{Kind: apitype.JobDeadLetters, Selector: s, AtMost: count, Force: s.State == "poison", Reason: v.field("reason")}
+
+	request := apitype.JobRequest{
+		Kind:     apitype.JobDeadLetters,
+		Selector: s,
+		AtMost:   count,
+		Force:    s.State == "poison",
+		Reason:   v.field("reason"),
+	}
 	if rate := v.field("rate"); rate != "" {
 		request.Rate = rate + "/s"
 	}
+
 	job, err := v.api.StartJob(v.ctx, request)
 	if err != nil {
 		return err
 	}
 	return v.done(link("job", "id", job.ID), notice{
-		Title: "The replay has begun", Tone: "pending", Text: words.Sentence(strings.Join(job.Warnings, ". ")), Command: replayCommand(s, request.Rate),
+		Title:   "The replay has started",
+		Tone:    "pending",
+		Text:    humanize.Sentence(strings.Join(job.Warnings, ". ")),
+		Command: replayCommand(s, request.Rate),
 	})
 }
 
@@ -233,22 +299,32 @@ func (v *visit) discard() error {
 	if err != nil {
 		return err
 	}
+
 	var total uint64
 	var last apitype.Discarded
-	for end := time.Now().Add(discardFor); ; {
-		last, err = v.api.DiscardSelected(v.ctx, apitype.DiscardRequest{Selector: s, AtMost: count - total, Reason: v.field("reason")})
-		if total += last.Discarded; err != nil || last.Remaining == 0 || last.Discarded == 0 || total >= count || time.Now().After(end) {
+	deadline := time.Now().Add(discardTimeout)
+	for {
+		last, err = v.api.DiscardSelected(v.ctx, apitype.DiscardRequest{
+			Selector: s,
+			AtMost:   count - total,
+			Reason:   v.field("reason"),
+		})
+		total += last.Discarded
+
+		finished := last.Remaining == 0 || last.Discarded == 0 || total >= count
+		if err != nil || finished || time.Now().After(deadline) {
 			break
 		}
 	}
-	n := notice{Title: "Discarded " + words.Count(total, "event"), Command: dlqCommand("discard", s, "--reason", v.field("reason"))}
+
+	n := notice{Title: "Discarded " + humanize.Count(total, "event"), Command: dlqCommand("discard", s, "--reason", v.field("reason"))}
 	switch left := last.Remaining + last.InReplay; {
 	case err != nil && total == 0:
 		return err
 	case err != nil:
-		n.Tone, n.Text = "warn", "Then a request failed, so more may be left."
+		n.Tone, n.Text = "warn", "A later request failed, so some events may remain."
 	case left > 0:
-		n.Tone, n.Text = "warn", fmt.Sprintf("Still there: %s, of which a replay holds %s.", words.Count(left, "event"), words.Number(last.InReplay))
+		n.Tone, n.Text = "warn", fmt.Sprintf("Remaining: %s, including %s being replayed.", humanize.Count(left, "event"), humanize.Number(last.InReplay))
 	}
 	return v.done("dead-letters", n)
 }
@@ -261,8 +337,11 @@ func (v *visit) export() error {
 	if sent || err != nil {
 		return err
 	}
+
 	return v.done(link("dead-letters", selectorPairs(s)...), notice{
-		Title: "There was nothing to export", Tone: "warn", Command: dlqCommand("export", s),
-		Text: "These dead letters were replayed or discarded meanwhile.",
+		Title:   "There was nothing to export",
+		Tone:    "warn",
+		Command: dlqCommand("export", s),
+		Text:    "These dead letters were replayed or discarded in the meantime.",
 	})
 }

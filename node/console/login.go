@@ -13,32 +13,40 @@ import (
 
 	"penstock/client"
 	"penstock/internal/accesslog"
-	"penstock/internal/unauthenticated"
-	"penstock/internal/words"
+	"penstock/internal/humanize"
+	"penstock/internal/limit/unauthenticated"
 )
 
 // Issuer is the OIDC code flow with PKCE. See oidc.Login.
 type Issuer interface {
 	// Begin returns the address at which the browser logs in.
 	Begin(ctx context.Context, state, verifier string) (string, error)
+
 	// End exchanges the code for an ID token, whose signature it does not check.
 	End(ctx context.Context, code, state, verifier string) (string, error)
 }
 
 const (
 	maxLoginForm = 32 << 10
-	// loginPrice is the CPU time that an unauthenticated caller pays for a form, which may have thousands of names.
-	loginPrice = 2 * time.Millisecond
-	// issuerPrice is the same for a call of the issuer, which reads its CA and opens a TLS connection.
-	issuerPrice = 5 * unauthenticated.Handshake
-	maxForm     = 4 << 20 // a spec or a test event, in which the browser has escaped every byte
-	// turnWithin limits the wait for one of the console's slots.
-	turnWithin = 10 * time.Second
 
-	sessionLife = 12 * time.Hour
-	// sessionIdle ends a session that its user has left. A page that refreshes itself is no use.
-	sessionIdle = time.Hour
-	// maxUsedStates bounds what a node remembers to let each login through OIDC return only once.
+	// loginCost is the CPU time that an unauthenticated caller is charged for a form, which may have thousands of fields.
+	loginCost = 2 * time.Millisecond
+
+	// issuerCost is the charge for a call to the issuer, which involves reading its CA and opening a TLS connection.
+	issuerCost = 5 * unauthenticated.Handshake
+
+	// maxForm leaves room for a spec or a test event in which the browser has escaped every byte.
+	maxForm = 4 << 20
+
+	// slotTimeout limits the wait for one of the console's slots.
+	slotTimeout = 10 * time.Second
+
+	sessionLifetime = 12 * time.Hour
+
+	// sessionIdleTimeout ends a session after this long without activity. Background refreshes do not count as activity.
+	sessionIdleTimeout = time.Hour
+
+	// maxUsedStates limits how many OIDC logins a node remembers in order to reject a repeated callback.
 	maxUsedStates = 16 << 10
 )
 
@@ -49,22 +57,23 @@ type session struct {
 	Used  int64  `json:"u"`
 }
 
-// currentSession returns the zero value if there is none, or if it has ended.
+// currentSession returns the browser's session, or the zero value if there is none or it has expired.
 func (v *visit) currentSession() session {
-	s, _ := kept[session](v, sessionCookie)
-	if time.Since(time.Unix(s.Began, 0)) >= sessionLife || time.Since(time.Unix(s.Used, 0)) >= sessionIdle {
+	s, _ := loadCookie[session](v, sessionCookie)
+	if time.Since(time.Unix(s.Began, 0)) >= sessionLifetime || time.Since(time.Unix(s.Used, 0)) >= sessionIdleTimeout {
 		return session{}
 	}
 	return s
 }
 
-// noteUse renews the cookie at most once a minute.
-func (v *visit) noteUse(s session) error {
+// touchSession records activity in the session cookie, at most once a minute.
+func (v *visit) touchSession(s session) error {
 	if v.r.Header.Get(refreshHeader) != "" || time.Since(time.Unix(s.Used, 0)) < time.Minute {
 		return nil
 	}
+
 	s.Used = time.Now().Unix()
-	return v.keep(sessionCookie, s)
+	return v.storeCookie(sessionCookie, s)
 }
 
 // signedIn runs h for a caller whom the API knows: by the session's token, by a client certificate, or because the node
@@ -74,39 +83,47 @@ func (v *visit) signedIn(h handler) error {
 	if err := v.identify(s.Token); err != nil {
 		return err
 	}
+
 	v.Session = s.Token != ""
 	if v.Session {
-		if err := v.noteUse(s); err != nil {
+		if err := v.touchSession(s); err != nil {
 			return err
 		}
 	}
+
 	if !v.Caller.Has("viewer", "") {
-		return rejection(http.StatusForbidden, v.lacksViewer())
+		return rejection(http.StatusForbidden, v.missingRoleMessage())
 	}
-	leave, err := v.takeTurn(v.console.visits, v.Caller.Name)
+
+	release, err := v.acquireSlot(v.console.visits, v.Caller.Name)
 	if err != nil {
 		return err
 	}
-	defer leave()
+	defer release()
+
 	if err := v.readForm(maxForm); err != nil {
 		return err
 	}
 	return h(v)
 }
 
-// identify makes the visit's client, and asks the API who the caller is.
+// identify creates the visit's API client, and asks the API who the caller is.
 func (v *visit) identify(token string) (err error) {
 	v.api, err = client.New(client.Config{
-		Addresses: []string{inProcess}, Token: token, Timeout: 25 * time.Second, // "Try one" outlasts a webhook's timeout
+		Addresses: []string{inProcess},
+		Token:     token,
+		Timeout:   25 * time.Second, // "Test with one" must be able to outlast a webhook's timeout.
 		Transport: transport{v.console.cfg.API, v.r, v.w},
 	})
-	if err == nil {
-		v.Caller, err = v.api.WhoAmI(v.ctx)
+	if err != nil {
+		return err
 	}
+
+	v.Caller, err = v.api.WhoAmI(v.ctx)
 	return err
 }
 
-// inProcess is the address of the client. Nothing dials it.
+// inProcess is the placeholder address that the API client uses. It is never dialled.
 const inProcess = "http://this-node:1"
 
 type loginView struct {
@@ -127,25 +144,27 @@ func (v *visit) loginPage() error {
 func (v *visit) showLogin(status int, view loginView) error {
 	view.Next = localPage(v.Param("next"))
 	if v.console.cfg.Issuer != nil && !view.Standby {
-		view.SSO = v.console.cfg.URL + link("sso", "next", view.Next) // there, because the issuer sends the browser there
+		// Begin the login at the configured URL, because that is where the issuer sends the browser back to.
+		view.SSO = v.console.cfg.URL + link("sso", "next", view.Next)
 	}
 	return v.render(status, "login", "Log in", view)
 }
 
-// askForLogin responds to a request that the API has rejected with 401.
-func (v *visit) askForLogin() {
+// redirectToLogin responds to a request that the API has rejected with 401.
+func (v *visit) redirectToLogin() {
 	ended, next := "", ""
-	if v.sent(sessionCookie) != nil {
+	if v.requestCookie(sessionCookie) != nil {
 		ended = "1"
 	}
 	if v.r.Method == http.MethodGet {
 		next = localPage(v.name + "?" + v.r.URL.RawQuery)
 	}
+
 	redirect(v.w, link("login", "next", next, "ended", ended))
 }
 
 func (v *visit) login() error {
-	if unauthenticated.Spend(v.ctx, loginPrice) != nil {
+	if unauthenticated.Spend(v.ctx, loginCost) != nil {
 		return errBusy
 	}
 	if err := v.readForm(maxLoginForm); err != nil {
@@ -154,7 +173,8 @@ func (v *visit) login() error {
 	return v.beginSession(strings.TrimSpace(v.field("token")), "token", v.Param("next"))
 }
 
-// beginSession keeps a token if the API accepts it. method is for the record.
+// beginSession stores the token in a session cookie if the API accepts it, and redirects to next. method names the kind of
+// login in the access log.
 func (v *visit) beginSession(token, method, next string) error {
 	err := v.identify(token)
 	if err != nil {
@@ -166,14 +186,17 @@ func (v *visit) beginSession(token, method, next string) error {
 	if err != nil {
 		return err
 	}
+
 	if !v.Caller.Has("viewer", "") {
 		v.record(accesslog.FailedLogin, method+": lacks the role viewer")
-		return v.showLogin(http.StatusForbidden, loginView{Problem: v.lacksViewer()})
+		return v.showLogin(http.StatusForbidden, loginView{Problem: v.missingRoleMessage()})
 	}
+
 	now := time.Now().Unix()
-	if err := v.keep(sessionCookie, session{Token: token, Began: now, Used: now}); err != nil {
+	if err := v.storeCookie(sessionCookie, session{Token: token, Began: now, Used: now}); err != nil {
 		return err
 	}
+
 	v.record(accesslog.Login, method)
 	redirect(v.w, localPage(next))
 	return nil
@@ -183,17 +206,17 @@ func (v *visit) record(kind accesslog.Kind, detail string) {
 	v.console.cfg.AccessLog.Add(accesslog.Record{Kind: kind, Actor: v.Caller.Name, Remote: v.r.RemoteAddr, Detail: detail})
 }
 
-func (v *visit) lacksViewer() string {
-	return "The console needs the role viewer, operator or admin. " + v.Caller.Name + " has none of them."
+func (v *visit) missingRoleMessage() string {
+	return "The console requires the viewer, operator or admin role, and " + v.Caller.Name + " has none of them."
 }
 
 func (v *visit) logout() error {
-	v.forget(sessionCookie)
+	v.clearCookie(sessionCookie)
 	redirect(v.w, "login")
 	return nil
 }
 
-// Anyone can make the console parse and encode the address to return to, so it is short.
+// These limits keep the return address short, because anyone can make the console parse and encode it.
 const (
 	maxLocalPage       = 2 << 10
 	maxLocalParameters = 32
@@ -206,6 +229,7 @@ func localPage(address string) string {
 	if len(address) > maxLocalPage || strings.Count(address, "&") >= maxLocalParameters {
 		return ""
 	}
+
 	name, rawQuery, _ := strings.Cut(strings.TrimPrefix(address, "./"), "?")
 	query, err := url.ParseQuery(rawQuery)
 	switch {
@@ -224,11 +248,12 @@ type ssoAttempt struct{ State, Verifier, Next string }
 
 func (v *visit) beginSSO() error {
 	attempt := ssoAttempt{State: rand.Text(), Verifier: rand.Text() + rand.Text(), Next: localPage(v.Param("next"))}
-	address, err := v.askIssuer(func(i Issuer) (string, error) { return i.Begin(v.ctx, attempt.State, attempt.Verifier) })
+	address, err := v.callIssuer(func(i Issuer) (string, error) { return i.Begin(v.ctx, attempt.State, attempt.Verifier) })
 	if err != nil {
 		return err
 	}
-	if err := v.keep(ssoCookie, attempt); err != nil {
+
+	if err := v.storeCookie(ssoCookie, attempt); err != nil {
 		return err
 	}
 	redirect(v.w, address)
@@ -236,44 +261,50 @@ func (v *visit) beginSSO() error {
 }
 
 func (v *visit) endSSO() error {
-	attempt, ok := kept[ssoAttempt](v, ssoCookie)
+	attempt, ok := loadCookie[ssoAttempt](v, ssoCookie)
 	if !ok || subtle.ConstantTimeCompare([]byte(attempt.State), []byte(v.Param("state"))) != 1 {
 		v.record(accesslog.FailedLogin, "oidc: the browser has no cookie with this state")
 		return v.showLogin(http.StatusBadRequest, loginView{Problem: "This login did not begin in this browser, or it took too long. Please try again."})
 	}
-	v.forget(ssoCookie)
+
+	v.clearCookie(ssoCookie)
 	if used, _ := v.console.usedStates.ContainsOrAdd(attempt.State, struct{}{}); used {
 		v.record(accesslog.FailedLogin, "oidc: the state was used before")
-		return v.showLogin(http.StatusBadRequest, loginView{Problem: "This login has been used before. Please begin a new one."})
+		return v.showLogin(http.StatusBadRequest, loginView{Problem: "This login has been used before. Please log in again."})
 	}
+
 	if reason := v.Param("error"); reason != "" {
-		v.record(accesslog.FailedLogin, "oidc: the issuer has rejected it with "+words.Quote(reason, 80))
-		return v.showLogin(http.StatusForbidden, loginView{Problem: "The issuer has rejected the login: " + words.Quote(reason, 80) + "."})
+		v.record(accesslog.FailedLogin, "oidc: the issuer has rejected it with "+humanize.Quote(reason, 80))
+		return v.showLogin(http.StatusForbidden, loginView{Problem: "The identity provider rejected the login: " + humanize.Quote(reason, 80) + "."})
 	}
-	token, err := v.askIssuer(func(i Issuer) (string, error) { return i.End(v.ctx, v.Param("code"), attempt.State, attempt.Verifier) })
+
+	token, err := v.callIssuer(func(i Issuer) (string, error) { return i.End(v.ctx, v.Param("code"), attempt.State, attempt.Verifier) })
 	if err != nil {
 		return err
 	}
 	return v.beginSession(token, "oidc", attempt.Next)
 }
 
-// askIssuer lets addresses take turns. The caller is unauthenticated, so only the log gets the cause of a failure.
-func (v *visit) askIssuer(ask func(Issuer) (string, error)) (string, error) {
+// callIssuer calls the issuer, sharing the login slots fairly among client addresses. Because the caller is unauthenticated,
+// the cause of a failure goes only to the log.
+func (v *visit) callIssuer(ask func(Issuer) (string, error)) (string, error) {
 	if v.console.cfg.Issuer == nil {
-		return "", rejection(http.StatusNotFound, "This node has no login through OIDC. That needs the setting console.url.")
+		return "", rejection(http.StatusNotFound, "Single sign-on is not enabled on this node. It requires the console.url setting.")
 	}
-	if unauthenticated.Spend(v.ctx, issuerPrice) != nil {
+
+	if unauthenticated.Spend(v.ctx, issuerCost) != nil {
 		return "", errBusy
 	}
-	leave, err := v.takeTurn(v.console.logins, unauthenticated.Address(v.r.RemoteAddr))
+	release, err := v.acquireSlot(v.console.logins, unauthenticated.Address(v.r.RemoteAddr))
 	if err != nil {
 		return "", err
 	}
-	defer leave()
+	defer release()
+
 	response, err := ask(v.console.cfg.Issuer)
 	if err != nil {
 		v.record(accesslog.FailedLogin, "oidc: "+err.Error())
-		return "", rejection(http.StatusBadGateway, "The login at the issuer has failed. The node's log has the cause.")
+		return "", rejection(http.StatusBadGateway, "The login with the identity provider failed. The node's log has the cause.")
 	}
 	return response, nil
 }

@@ -7,7 +7,8 @@ import (
 const (
 	// overviewTop is the number of channels and emitters on the overview, however many there are.
 	overviewTop = 6
-	// openFindings is the number of findings that need no click.
+
+	// openFindings is the number of findings that are shown without a click. Critical findings are always shown.
 	openFindings = 5
 )
 
@@ -21,21 +22,29 @@ func (v *visit) overview() error {
 	if err := v.loadStatus(overviewTop); err != nil {
 		return err
 	}
+
 	history, err := v.api.History(v.ctx, "", "", v.timeRange())
 	if err != nil {
 		return err
 	}
+
 	findings := v.findings(v.Status.Findings)
 	open := min(len(findings), openFindings)
-	v.Live.Every = calmly
+	for open < len(findings) && findings[open].Severity == apitype.Critical {
+		open++
+	}
+
+	v.Live.Every = slowRefresh
 	return v.show("overview", v.Status.Headline, overviewView{
-		Findings: findings[:open], MoreFindings: findings[open:],
-		Stats: stats(whilePending(v.Status.Totals.Recent, v.Status.Totals.Pending), history, v.longestWaiter()), Flow: v.flow(),
+		Findings:     findings[:open],
+		MoreFindings: findings[open:],
+		Stats:        stats(whilePending(v.Status.Totals.Recent, v.Status.Totals.Pending), history, v.oldestPendingEmitter()),
+		Flow:         v.flow(),
 	})
 }
 
-// longestWaiter names the emitter with the oldest pending event, if it is among those of the status.
-func (v *visit) longestWaiter() string {
+// oldestPendingEmitter names the emitter with the oldest pending event, if it is among those of the status.
+func (v *visit) oldestPendingEmitter() string {
 	for _, e := range v.Status.Emitters {
 		if e.Recent.OldestSeconds == v.Status.Totals.Recent.OldestSeconds {
 			return e.Channel + " / " + e.Name
@@ -44,11 +53,13 @@ func (v *visit) longestWaiter() string {
 	return ""
 }
 
-// finding has the ways to fix what is wrong.
+// finding adds buttons and links to a finding of the API.
 type finding struct {
 	apitype.Finding
-	Fix  *action
-	Open choice // the page with the details
+	Fix      *action
+	Open     choice // the page with the details
+	EventURL string // the page of Event, if there is one
+	Brief    bool   // omits the consequence, which the subject's own page shows
 }
 
 func (v *visit) findings(all []apitype.Finding) (out []finding) {
@@ -60,6 +71,10 @@ func (v *visit) findings(all []apitype.Finding) (out []finding) {
 
 func (v *visit) finding(f apitype.Finding) finding {
 	out := finding{Finding: f}
+	if f.Event != nil {
+		out.EventURL = eventPage(f.Channel, f.Event.Position)
+	}
+
 	letters := func(label, state string) choice {
 		return choice{Label: label, URL: link("dead-letters", "channel", f.Channel, "emitter", f.Emitter, "state", state)}
 	}
@@ -79,10 +94,14 @@ func (v *visit) finding(f apitype.Finding) finding {
 	case f.Node != "" && f.Emitter == "" && v.name != "cluster":
 		out.Open = choice{Label: "Open cluster", URL: "cluster"}
 	}
+
 	for _, verb := range []string{"retry", "resume"} {
 		if a := v.emitterAction(verb, f.Channel, f.Emitter); a.Command == f.Command {
 			out.Fix = &a
 		}
 	}
+
+	hasOwnPage := (v.name == "" && f.Channel != "") || (v.name == "channel" && f.Emitter != "")
+	out.Brief = hasOwnPage && f.Cause != ""
 	return out
 }

@@ -23,11 +23,12 @@ type outputs struct {
 	Note string
 }
 
-// outputsOf puts a rejection into the note, because the page is of use without previews.
+// outputsOf previews a channel's transforms. An error becomes the note, because the page is still useful without previews.
 func (v *visit) outputsOf(channel string, req apitype.PreviewRequest) (out outputs) {
 	if out.Note = v.Needs("consumer", channel); out.Note != "" {
 		return out
 	}
+
 	previews, err := v.api.Preview(v.ctx, channel, req)
 	if p, ok := client.AsProblem(err); ok {
 		return outputs{Note: cmp.Or(p.Detail, p.Title)}
@@ -35,8 +36,9 @@ func (v *visit) outputsOf(channel string, req apitype.PreviewRequest) (out outpu
 	if err != nil {
 		return outputs{Note: err.Error()}
 	}
+
 	if previews.Incomplete {
-		out.Note = "There was no time or space for all emitters."
+		out.Note = "Some emitters are missing because the preview reached its time or size limit."
 	}
 	for _, p := range previews.Previews {
 		o := output{Preview: p}
@@ -53,7 +55,8 @@ func (v *visit) outputsOf(channel string, req apitype.PreviewRequest) (out outpu
 // spec has none.
 func (v *visit) tryTransforms(e *editor, body json.RawMessage) *outputs {
 	req := apitype.PreviewRequest{Emitters: transformingEmitters(body)}
-	const askForSample = "These emitters select no recent event. Enter sample data to see what they would send."
+	const askForSample = "No recent events match these emitters. Enter sample data to see what they would send."
+
 	switch sample := strings.TrimSpace(e.Sample); {
 	case len(req.Emitters) == 0:
 		return nil
@@ -65,6 +68,7 @@ func (v *visit) tryTransforms(e *editor, body json.RawMessage) *outputs {
 	default:
 		req.Sample = &apitype.Sample{Data: json.RawMessage(sample)}
 	}
+
 	out := v.outputsOf(e.Preview.Name, req)
 	if len(out.All) == 0 && out.Note == "" {
 		out.Note = askForSample
@@ -78,6 +82,7 @@ func transformingEmitters(channel json.RawMessage) (all []apitype.PreviewEmitter
 	if json.Unmarshal(channel, &declared) != nil {
 		return nil
 	}
+
 	for _, e := range declared.Emitters {
 		if t := e.Transformation(); !t.Empty() {
 			all = append(all, apitype.PreviewEmitter{

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"penstock/client/apitype"
-	"penstock/internal/words"
+	"penstock/internal/humanize"
 )
 
 func sourcePage(channel, name string) string { return link("source", "channel", channel, "name", name) }
@@ -23,16 +23,25 @@ func (v *visit) source() error {
 	if err != nil {
 		return err
 	}
+
 	at := slices.IndexFunc(all, func(s apitype.Source) bool { return s.Name == v.Param("name") })
 	if at < 0 {
-		return rejection(http.StatusNotFound, "The channel has no source of this name.")
+		return rejection(http.StatusNotFound, "The channel has no source with this name.")
 	}
+
 	h, err := v.api.History(v.ctx, channel, "", v.timeRange())
 	if err != nil {
 		return err
 	}
-	view := sourceView{Source: all[at], Channel: channel, Chart: newChart("Events a second, in the whole channel", h, rateAxis, accepted)}
-	verbs, state := []string{"test", pauseVerb(view.State == "paused")}, "is "+view.State
+
+	view := sourceView{
+		Source:  all[at],
+		Channel: channel,
+		Chart:   newChart("Events per second in the whole channel", h, rateAxis, accepted),
+	}
+
+	verbs := []string{"test", pauseVerb(view.State == "paused")}
+	state := "is " + view.State
 	if !view.GapSince.IsZero() {
 		verbs = append(verbs, "retry", "skip")
 		state = "has stopped at a gap"
@@ -40,18 +49,22 @@ func (v *visit) source() error {
 	for _, verb := range verbs {
 		view.Actions = append(view.Actions, v.sourceAction(verb, channel, view.Name))
 	}
-	v.Live.Every = calmly
+
+	v.Live.Every = slowRefresh
 	return v.show("source", "Source "+channel+" / "+view.Name+" "+state, view)
 }
 
 var sourceActions = map[string]action{
-	"test":   {Label: "Test", Help: "Tries the connections of all plugins of the channel, from this node."},
+	"test":   {Label: "Test", Help: "Tests the connection of each of the channel’s plugins from this node."},
 	"pause":  {Label: "Pause", Help: "Stops reading. The source keeps its checkpoint."},
-	"resume": {Label: "Resume", Help: "Reads on from the checkpoint.", Class: "primary"},
-	"retry":  {Label: "Try now", Help: "Looks for the missing records again. Repair the other system first."},
+	"resume": {Label: "Resume", Help: "Continues reading from the checkpoint.", Class: "primary"},
+	"retry":  {Label: "Retry now", Help: "Looks for the missing records again. Repair the other system first."},
 	"skip": {
-		Label: "Skip the gap…", Class: "dead", Confirm: "Accept the loss", Reason: true,
-		Help: "Reads on after the gap. The missing records never become events.",
+		Label:   "Skip the gap…",
+		Class:   "dead",
+		Confirm: "Accept the loss",
+		Reason:  true,
+		Help:    "Continues reading after the gap. The missing records will never become events.",
 	},
 }
 
@@ -80,7 +93,7 @@ func (v *visit) controlSource() (err error) {
 		n.Title = capital(verb) + "d " + n.Title
 		err = v.api.PauseSource(v.ctx, channel, name, verb == "pause", "")
 	case "retry", "skip":
-		n.Title += " starts again"
+		n.Title += " is restarting"
 		err = v.api.DecideGap(v.ctx, channel, name, verb == "skip", v.field("reason"))
 	default:
 		err = errNoSuchAction
@@ -88,16 +101,17 @@ func (v *visit) controlSource() (err error) {
 	if err != nil {
 		return err
 	}
+
 	n.Command = v.sourceAction(verb, channel, name).Command
 	return v.done(sourcePage(channel, name), n)
 }
 
 func (v *visit) checkConnectors(channel string) (notice, error) {
 	check, err := v.api.CheckConnectors(v.ctx, channel, nil)
-	n := notice{Title: "The test has passed", Text: check.Node + " has tried " + words.Count(len(check.Findings), "step") + "."}
+	n := notice{Title: "The test passed", Text: check.Node + " ran " + humanize.Count(len(check.Findings), "check") + "."}
 	for _, step := range check.Findings {
 		if !step.OK {
-			n.Title, n.Tone = "The test has failed", "dead"
+			n.Title, n.Tone = "The test failed", "dead"
 		}
 		if !step.OK || step.Warning {
 			n.Quoted += step.Path + ", " + step.Subject + ": " + step.Detail + "\n"

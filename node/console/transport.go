@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// transport hands the requests of a client to the API's handler, as if the browser had sent them. It passes on none of
-// the browser's headers. The console has made its own check of the site, which allows links from other sites.
+// transport passes a client's requests to the API's handler as if the browser had sent them. It forwards none of the
+// browser's headers, because the console has already made its own cross-site check, which allows links from other sites.
 type transport struct {
 	api     http.Handler
 	browser *http.Request
@@ -19,9 +19,11 @@ type transport struct {
 // RoundTrip implements http.RoundTripper. It waits for the handler's status even after the context has ended, so the
 // outcome of a write is never lost on the way. Every handler has a deadline of its own.
 func (t transport) RoundTrip(out *http.Request) (*http.Response, error) {
-	if err := out.Context().Err(); err != nil { // the node may be closing its parts
+	// Don't start a handler for a cancelled request, because the node may be shutting down its components.
+	if err := out.Context().Err(); err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithCancel(out.Context())
 	in := out.Clone(ctx)
 	in.RemoteAddr = t.browser.RemoteAddr
@@ -31,19 +33,28 @@ func (t transport) RoundTrip(out *http.Request) (*http.Response, error) {
 	if in.Body == nil {
 		in.Body = http.NoBody
 	}
-	from, to := io.Pipe()
-	w := &pipedResponse{header: http.Header{}, body: to, conn: http.NewResponseController(t.to), head: make(chan *http.Response, 1)}
+
+	bodyReader, bodyWriter := io.Pipe()
+	w := &pipedResponse{
+		header: http.Header{},
+		body:   bodyWriter,
+		conn:   http.NewResponseController(t.to),
+		head:   make(chan *http.Response, 1),
+	}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		w.serve(t.api, in)
 	}()
+
 	resp := <-w.head
-	if resp.Header.Get("Connection") == "close" { // a node that drains sends the browser to another one
+
+	// A draining node closes the connection, so that the browser moves to another node.
+	if resp.Header.Get("Connection") == "close" {
 		t.to.Header().Set("Connection", "close")
 	}
 	resp.Request = out
-	resp.Body = pipedBody{from, cancel, done}
+	resp.Body = pipedBody{bodyReader, cancel, done}
 	return resp, nil
 }
 
@@ -64,6 +75,7 @@ func (a *pipedResponse) serve(api http.Handler, r *http.Request) {
 			a.body.CloseWithError(fmt.Errorf("the node has cut off its response: %v", p))
 		}
 	}()
+
 	api.ServeHTTP(a, r)
 	a.WriteHeader(http.StatusOK)
 	a.body.CloseWithError(nil)
@@ -83,7 +95,7 @@ func (a *pipedResponse) Write(p []byte) (int, error) {
 	return a.body.Write(p)
 }
 
-// Flush lets the client see the status before the first byte, which an export may have much later.
+// Flush lets the client see the status before the first byte of the body, which can come much later in an export.
 func (a *pipedResponse) Flush() { a.WriteHeader(http.StatusOK) }
 
 // SetWriteDeadline lets the API limit a download on the browser's connection: it extends the time while the browser
@@ -96,7 +108,7 @@ type pipedBody struct {
 	done   <-chan struct{}
 }
 
-// Close waits for the handler, which must not touch the connection's next request.
+// Close waits for the handler to return, so that it cannot interfere with the next request on the connection.
 func (b pipedBody) Close() error {
 	b.cancel()
 	err := b.PipeReader.Close()

@@ -15,12 +15,12 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
-	"penstock/internal/cores"
-	"penstock/internal/semaphore"
-	"penstock/internal/words"
+	"penstock/internal/humanize"
+	"penstock/internal/limit/cores"
+	"penstock/internal/limit/semaphore"
 )
 
-// visit is one request of a browser. Templates get it as $, with the page's own values in View.
+// visit is one request from a browser. Templates get it as $, with the page's own values in View.
 type visit struct {
 	console *Console
 	w       http.ResponseWriter
@@ -39,6 +39,8 @@ type visit struct {
 	Live    live
 	Ranges  []choice // of time, on a page with charts
 	View    any
+
+	OwnSearch bool // the page has a search box, which replaces that of the frame
 }
 
 // live tells the script how to refresh the parts of a page that have the attribute data-live.
@@ -48,49 +50,58 @@ type live struct {
 }
 
 const (
-	calmly  = 5 * time.Second
-	quickly = 2 * time.Second
-	// refreshHeader marks the requests of the script.
+	slowRefresh = 5 * time.Second
+	fastRefresh = 2 * time.Second
+
+	// refreshHeader marks the background requests with which the script refreshes a page.
 	refreshHeader = "Penstock-Refresh"
-	// formWithin is the time for the upload of a form.
-	formWithin = 5 * time.Second
-	// pageWithin is the time for the download of a page, which holds one of the console's slots.
-	pageWithin = 10 * time.Second
+
+	// formReadTimeout limits the upload of a form.
+	formReadTimeout = 5 * time.Second
+
+	// pageWriteTimeout limits the download of a page, during which the request holds one of the console's slots.
+	pageWriteTimeout = 10 * time.Second
 )
 
-// Param returns a parameter of the query. The subject of an action is there too, because a form would change the line
-// ends in a hidden field.
+// Param returns a query parameter. Actions pass their subject in the query too, because a form would change the line
+// endings in a hidden field.
 func (v *visit) Param(name string) string { return v.query.Get(name) }
 
 // field returns what the user has entered into a form.
 func (v *visit) field(name string) string { return v.r.PostForm.Get(name) }
 
-func (v *visit) readForm(most int64) error {
+func (v *visit) readForm(limit int64) error {
 	if v.r.Method != http.MethodPost {
 		return nil
 	}
-	if v.r.ContentLength != 0 { // without a body, a deadline would end the connection
-		_ = http.NewResponseController(v.w).SetReadDeadline(time.Now().Add(formWithin)) // fails only without a connection
+
+	// Set the deadline only if there is a body, because it would otherwise end the connection.
+	if v.r.ContentLength != 0 {
+		_ = http.NewResponseController(v.w).SetReadDeadline(time.Now().Add(formReadTimeout)) // fails only without a connection
 	}
-	v.r.Body = http.MaxBytesReader(v.w, v.r.Body, most)
+
+	v.r.Body = http.MaxBytesReader(v.w, v.r.Body, limit)
 	if err := v.r.ParseForm(); err != nil {
-		return rejection(http.StatusBadRequest, fmt.Sprintf("The form cannot be read: %.200s. It may have %s.", err, words.Bytes(uint64(most))))
+		return rejection(http.StatusBadRequest, fmt.Sprintf("The form could not be read: %.200s. The size limit is %s.", err, humanize.Bytes(uint64(limit))))
 	}
 	return nil
 }
 
 var errBusy = rejection(http.StatusTooManyRequests, "The console is busy with other requests. Please try again.")
 
-func (v *visit) takeTurn(slots *semaphore.Fair, who string) (leave func(), err error) {
-	ctx, cancel := context.WithTimeout(v.ctx, turnWithin)
+// acquireSlot waits for one of the slots, and returns errBusy if none becomes free in time.
+func (v *visit) acquireSlot(slots *semaphore.Fair, caller string) (release func(), err error) {
+	ctx, cancel := context.WithTimeout(v.ctx, slotTimeout)
 	defer cancel()
-	if slots.Acquire(ctx, who) != nil {
+
+	if slots.Acquire(ctx, caller) != nil {
 		return nil, errBusy
 	}
-	return func() { slots.Release(who) }, nil
+	return func() { slots.Release(caller) }, nil
 }
 
-// loadStatus gets what the frame of every page shows, with the first top channels, emitters and sources.
+// loadStatus fetches the status that the frame of every page shows, unless it is already loaded. top limits the number of
+// channels, emitters and sources in it.
 func (v *visit) loadStatus(top int) (err error) {
 	if v.Status.At.IsZero() {
 		v.Status, err = v.api.Status(v.ctx, top)
@@ -103,10 +114,12 @@ func (v *visit) show(page, title string, view any) error {
 	if err := v.loadStatus(0); err != nil {
 		return err
 	}
-	if v.r.Header.Get(refreshHeader) == "" { // another tab must not take the notice
+
+	// A background refresh, which may come from another tab, must not consume the notice.
+	if v.r.Header.Get(refreshHeader) == "" {
 		var ok bool
-		if v.Notice, ok = kept[notice](v, noticeCookie); ok {
-			v.forget(noticeCookie)
+		if v.Notice, ok = loadCookie[notice](v, noticeCookie); ok {
+			v.clearCookie(noticeCookie)
 		}
 	}
 	return v.render(http.StatusOK, page, title, view)
@@ -123,23 +136,26 @@ func (v *visit) render(status int, page, title string, view any) error {
 	if err != nil {
 		return err
 	}
-	_ = http.NewResponseController(v.w).SetWriteDeadline(time.Now().Add(pageWithin)) // fails only without a connection
+
+	_ = http.NewResponseController(v.w).SetWriteDeadline(time.Now().Add(pageWriteTimeout)) // fails only without a connection
 	v.w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	v.w.WriteHeader(status)
 	_, _ = io.WriteString(v.w, html) // fails only if the browser has left
 	return nil
 }
 
-// execute takes a core for the page of a known caller, as the API does for its responses.
+// execute runs a page's template. For an authenticated caller it first waits for a CPU core, as the API does for its
+// responses.
 func (v *visit) execute(page string) (string, error) {
 	if v.Caller.Name != "" {
-		ctx, cancel := context.WithTimeout(cores.Begin(v.ctx, v.console.cfg.Cores, v.Caller.Name), turnWithin)
+		ctx, cancel := context.WithTimeout(cores.Begin(v.ctx, v.console.cfg.Cores, v.Caller.Name), slotTimeout)
 		defer cancel()
 		defer cores.Leave(ctx)
 		if cores.Step(ctx) != nil {
 			return "", errBusy
 		}
 	}
+
 	var out bytes.Buffer
 	if err := pages().ExecuteTemplate(&out, page+".html", v); err != nil {
 		v.console.cfg.Logger.Error("cannot render a page: this is a bug", "page", page, "error", err)
@@ -148,7 +164,7 @@ func (v *visit) execute(page string) (string, error) {
 	return visible(out.String()), nil
 }
 
-// rejection is a problem that the console has found itself.
+// rejection returns an error in the API's format for a problem that the console has found itself.
 func rejection(status int, detail string) error {
 	return &client.Problem{Problem: apitype.Problem{Status: status, Detail: detail}}
 }
@@ -161,17 +177,20 @@ func (v *visit) fail(err error) {
 	if !ok {
 		p = &client.Problem{Problem: apitype.Problem{Status: http.StatusBadGateway, Detail: strings.TrimPrefix(err.Error(), inProcess+": ")}}
 	}
+
 	v.Live = live{}
 	v.Ranges = nil
+
 	switch {
 	case p.Status == http.StatusUnauthorized:
-		v.askForLogin()
+		v.redirectToLogin()
 		return
-	case p.Title == "standby": // it names the active node only to a viewer, and cannot open a session
-		err = v.showLogin(p.Status, loginView{Problem: capital(words.Sentence(p.Detail)), Standby: true})
+	case p.Kind() == apitype.KindStandby:
+		// A standby names the active node only to a viewer, and it cannot open a session, so ask for a token.
+		err = v.showLogin(p.Status, loginView{Problem: capital(humanize.Sentence(p.Detail)), Standby: true})
 	default:
 		title, advice := explain(p, client.Unknown(err))
-		err = v.render(p.Status, "problem", title, problemView{words.Sentence(p.Detail), advice})
+		err = v.render(p.Status, "problem", title, problemView{humanize.Sentence(p.Detail), advice})
 	}
 	if err != nil {
 		http.Error(v.w, err.Error(), http.StatusInternalServerError)
@@ -181,21 +200,21 @@ func (v *visit) fail(err error) {
 func explain(p *client.Problem, unknown bool) (title, advice string) {
 	switch {
 	case unknown:
-		return "It is not known whether this was done", "Look at the page or at the audit trail before you try again."
+		return "This action may or may not have succeeded", "Check the page or the audit trail before you try again."
 	case p.Status == http.StatusForbidden:
-		return "You may not do this", "Nothing has changed."
+		return "You do not have permission to do this", "Nothing has changed."
 	case p.Status == http.StatusNotFound:
-		return "This does not exist", "It may have been removed, or the address is mistyped."
+		return "Not found", "It may have been removed, or the address may be mistyped."
 	case p.Status == http.StatusGone:
-		return "The log no longer has this", "A channel keeps a finished event only for the time of its setting keep."
-	case p.Title == "starting":
+		return "This event is no longer retained", "A channel keeps a finished event only for as long as its retention.keep setting allows."
+	case p.Kind() == apitype.KindStarting:
 		return "This node is starting", "Try again in a moment, or open the console of another node."
 	case p.Kind() == apitype.KindNoLeader:
-		return "The cluster has no leader just now", "An election takes a few seconds. The overview works without a leader, and says what is wrong."
+		return "The cluster has no leader right now", "An election takes a few seconds. The overview works without a leader and shows what is wrong."
 	case p.Status == http.StatusTooManyRequests || p.Status >= 500:
-		return "The node cannot do this now", "Try again in a moment. The overview says if something is wrong."
+		return "The node cannot handle this request right now", "Try again in a moment. If the problem persists, check the overview."
 	}
-	return "The node has rejected this", "Nothing has changed. Go back to correct it."
+	return "The request was rejected", "Nothing has changed. Go back to correct it."
 }
 
 // notice is the result of an action. The next page shows it once.
@@ -205,24 +224,29 @@ type notice struct {
 	Command           string
 }
 
-// done ends an action. It leads to a page, so that a reload does not repeat the action.
+// done completes an action. It stores the notice and redirects to a page, so that a reload does not repeat the action.
 func (v *visit) done(page string, n notice) error {
 	n.Tone = cmp.Or(n.Tone, "delivered")
 	n.Text = shorten(n.Text, 600)
 	n.Quoted = shorten(n.Quoted, 400)
-	if v.keep(noticeCookie, n) != nil { // the action has happened, so a shorter notice is better than an error
-		_ = v.keep(noticeCookie, notice{Tone: n.Tone, Title: n.Title}) // fails only on a node that can do no action
+
+	// The action has already happened, so a shorter notice is better than an error. The second attempt fails only on a node
+	// that cannot perform any action.
+	if v.storeCookie(noticeCookie, n) != nil {
+		_ = v.storeCookie(noticeCookie, notice{Tone: n.Tone, Title: n.Title})
 	}
+
 	redirect(v.w, cmp.Or(localPage(v.Param("back")), page))
 	return nil
 }
 
-// download streams what write writes as a file. It reports false if that was nothing.
+// download streams the output of write to the browser as a file. It reports whether anything was written.
 func (v *visit) download(name string, write func(io.Writer) error) (bool, error) {
 	file := &attachment{w: v.w, name: name}
 	err := write(file)
 	if err != nil && file.begun {
-		panic(http.ErrAbortHandler) // the browser must see that the file is incomplete
+		// Abort the response, so that the browser sees that the file is incomplete.
+		panic(http.ErrAbortHandler)
 	}
 	return file.begun, err
 }

@@ -7,71 +7,79 @@ import (
 	"time"
 
 	"penstock/client/apitype"
+	"penstock/fsm"
+	"penstock/internal/humanize"
 	"penstock/internal/spec"
-	"penstock/internal/words"
 	"penstock/node/history"
 )
 
 // isLate reports whether the oldest due event has waited for longer than late_after.
 func (v *view) isLate(e *emitter) bool {
 	waited := v.waited(e) - e.declared.Batch.Linger.Duration()
-	if e.status.Oldest.IsZero() { // so the age is an estimate
-		waited -= startsWithin
+	if e.progress.oldest.estimated {
+		waited -= time.Duration(fsm.StampError)
 	}
 	return waited > e.declared.LateLimit()
 }
 
 // isFull reports whether the emitter's backlog uses up its own limit, or much of a log that has no space left.
 func (v *view) isFull(e *emitter) bool {
-	const nearly = 0.95 // the next request need not be small
+	// A limit counts as reached a little early, because the next request may be large.
+	const nearly = 0.95
 	if e.Ledger.Pending == 0 {
 		return false
 	}
-	backlog, log := v.backlog(e), v.deps.Forecast.Log()
-	return backlog.Ratio() >= nearly || log.Ratio() >= nearly && backlog.Bytes >= log.Limit/10
+
+	backlog := v.backlog(e)
+	log := v.deps.Forecast.Log()
+	return backlog.Ratio() >= nearly || (log.Ratio() >= nearly && backlog.Bytes >= log.Limit/10)
 }
 
 const (
-	// trendWindow is the time over which a backlog grows or shrinks.
-	trendWindow = time.Minute
-	// warmUp is how long an emitter must have run before its trend says anything.
+	// trendWindow is the time over which a backlog must have shrunk before the emitter is said to be catching up.
+	trendWindow = 3 * time.Minute
+	// warmUp is how long an emitter must have been watched before its trend says anything.
 	warmUp = 30 * time.Second
+	// catchUpMargin is the factor by which more events must leave than arrive. Less than that may be noise.
+	catchUpMargin = 1.1
 )
 
-// trend describes the last trendWindow of an emitter, in events per second.
+// trend describes the last trendWindow of an emitter, or the time since it was started or resumed.
 type trend struct {
-	arriving, leaving float64
-	shrinking         float64 // 0 unless the backlog shrinks
+	arriving, leaving float64 // events per second
+	watched           time.Duration
+	improving         bool // more events leave than arrive, and the age of the oldest has not risen
 }
 
-// trendOf compares the lowest backlog in each half of the window, so that a producer's batches do not hide the
-// direction. The counts are those of the replicated state, so they are the same for every owner.
-func (v *view) trendOf(e *emitter) (t trend) {
-	from := v.now.Add(-min(trendWindow, e.status.RunsFor)).Unix()
+func (t trend) arrivals() string { return "the incoming rate is " + perSecond(t.arriving) }
+
+func perSecond(events float64) string {
+	rate := humanize.Rate(events)
+	if rate == "1" {
+		return "1 event a second"
+	}
+	return rate + " events a second"
+}
+
+// trendOf computes the emitter's trend. It uses the counters in the replicated state, so the trend survives a change of
+// owner.
+func (v *view) trendOf(e *emitter) trend {
+	t := trend{watched: min(trendWindow, v.now.Sub(e.progress.began), v.now.Sub(v.started))}
+	from := v.now.Add(-t.watched).Unix()
 	steps := slices.DeleteFunc(v.deps.Rings.Steps(0, e.ref), func(s history.Step) bool { return s.At < from })
 	if len(steps) < 2 {
 		return t
 	}
+
 	first, last := steps[0], steps[len(steps)-1]
 	seconds := float64(last.At - first.At)
 	for _, s := range steps[1:] {
 		t.leaving += float64(s.Delivered+s.Failed) / seconds
 	}
-	t.arriving = max(0, t.leaving+float64(last.Pending-first.Pending)/seconds)
-	half := len(steps) / 2
-	drop := lowestBacklog(steps[:half]) - lowestBacklog(steps[half:])
-	if drop > t.arriving { // less than a second's events is the noise of running attempts
-		t.shrinking = drop / float64(last.At-steps[half-1].At)
-	}
-	return t
-}
 
-func lowestBacklog(steps []history.Step) float64 {
-	lowest := math.Inf(1)
-	for _, s := range steps {
-		lowest = min(lowest, float64(s.Pending))
-	}
-	return lowest
+	t.arriving = max(0, t.leaving+float64(last.Pending-first.Pending)/seconds)
+	t.improving = t.leaving > catchUpMargin*t.arriving && !e.progress.ageRises
+	return t
 }
 
 // delay is the reason why an emitter is behind.
@@ -81,83 +89,205 @@ type delay struct {
 	remedy, command string
 }
 
-// behindFinding is critical, unless the backlog shrinks or it is too early to say.
+// behindFinding describes a late emitter. The finding is critical, unless the emitter is catching up or it is too early to
+// say.
 func (v *view) behindFinding(e *emitter) apitype.Finding {
 	t := v.trendOf(e)
 	d := v.delayOf(e, t)
 	f := apitype.Finding{
-		Title: e.String() + " is " + words.Duration(v.waited(e)) + " behind", Since: e.Since,
-		Cause: d.cause, Consequence: v.waiting(e), Remedy: d.remedy, Command: d.command,
+		Title:       e.String() + " is " + humanize.Duration(v.waited(e)) + " behind",
+		Since:       e.Since,
+		Cause:       d.cause,
+		Consequence: v.waiting(e),
+		Remedy:      d.remedy,
+		Command:     d.command,
 	}
 	if f.Command == "" {
 		f.Command = "penstock emitter show " + e.String()
 	}
+
 	switch {
-	case t.shrinking > 0:
+	case t.improving && t.watched >= trendWindow:
+		left := math.Ceil(float64(e.due()) / (t.leaving - t.arriving))
 		f.Title += ", and is catching up"
-		f.Cause = fmt.Sprintf("It delivers %s events a second, while %s arrive", words.Rate(t.leaving), words.Rate(t.arriving))
-		f.Consequence += " At this rate it will have caught up in " + words.Seconds(math.Ceil(float64(e.due())/t.shrinking)) + "."
-		f.Remedy = "Nothing needs to be done, if that is soon enough."
+		f.Cause = fmt.Sprintf("It delivers %s, while %s", perSecond(t.leaving), t.arrivals())
+		f.Consequence += " At this rate it will have caught up in " + humanize.Seconds(left) + "."
+		f.Remedy = "No action is needed if that is soon enough."
 		return emitterBehind.of(apitype.Warning, f)
-	case e.status.RunsFor < warmUp || v.seconds <= history.Spans[0].Step.Seconds()+1: // or this node has no two samples yet
-		f.Cause = "It has just started, so it is not known yet whether it catches up"
-		f.Remedy = "Look again in half a minute."
+	case t.improving || t.watched < warmUp:
+		// The trend is also short if only this node has just started, and then the cause still holds.
+		if v.now.Sub(e.progress.began) < trendWindow {
+			f.Cause = "It was started or resumed only recently, so it is not known yet whether it will catch up"
+		}
+		f.Remedy = "Look again in a few minutes."
 		return emitterBehind.of(apitype.Warning, f)
 	}
 	return emitterBehind.of(apitype.Critical, f)
 }
 
-// delayOf names the limit that the oldest events wait for.
+// delayOf names what the oldest events wait for, as far as that is known.
 func (v *view) delayOf(e *emitter, t trend) delay {
 	s := &e.status
-	arriving := words.Rate(t.arriving) + " events a second arrive"
+	arriving := t.arrivals()
 	interval := e.declared.Rate.Interval()
+
 	switch {
-	case s.Queue != nil && !s.Oldest.IsZero() && v.now.Sub(s.Queue.LastReceive) >= recently && !s.OldestAwaitsKey:
+	case !e.runs:
+		return v.withoutOwner(e)
+	case s.FullOfDelayed && e.progress.oldest.estimated:
+		return fullOfDelayed(e)
+	case e.progress.oldest.estimated:
+		return v.notRead(e)
+	case s.Queue != nil && v.now.Sub(s.Queue.LastReceive) >= recently && !s.OldestAwaitsKey:
 		return v.withoutWorkers(e)
 	case v.isRateLimited(e):
 		return delay{
 			detail: "the destination limits the rate",
-			cause:  fmt.Sprintf("%s. It takes %s events a second, while %s", lastFailure(e), words.Rate(t.leaving), arriving),
+			cause:  fmt.Sprintf("%s. It accepts %s, while %s", lastFailure(e), perSecond(t.leaving), arriving),
 			remedy: "Raise the destination's limit, or send larger batches.",
 		}
-	case v.failuresLast(e):
+	case v.hasBlockedKey(e):
+		return v.blockedKey(e)
+	case v.failuresPersist(e):
 		return delay{
-			detail: "its oldest events keep failing", cause: v.failures(e),
-			remedy: "Fix the destination." + v.next(e, "attempt") + " To go on at once, retry the emitter.", command: "penstock emitter retry " + e.String(),
+			detail:  "its oldest events keep failing",
+			cause:   v.failures(e),
+			remedy:  "Fix the destination." + v.next(e, "attempt") + " To skip the wait, retry the emitter.",
+			command: "penstock emitter retry " + e.String(),
 		}
 	case interval > 0 && (s.AwaitsRate || t.leaving*interval.Seconds() >= 0.8*float64(e.declared.Batch.Events)):
 		return delay{
-			detail: "its rate is too low", cause: fmt.Sprintf("Its rate is limited to %s, while %s", e.declared.Rate, arriving),
+			detail: "its rate is too low",
+			cause:  fmt.Sprintf("Its rate is limited to %s, while %s", e.declared.Rate, arriving),
 			remedy: "Raise the emitter's rate.",
 		}
 	case s.Queue != nil:
 		return slowWorkers(e, t)
+	case s.InFlight == 0 && t.leaving == 0:
+		return v.unknownDelay(e, "It has read the oldest waiting event, but makes no attempts")
 	}
 	return slowDestination(e, t)
 }
 
+// unknownDelay says what was observed, and that nothing explains it.
+func (v *view) unknownDelay(e *emitter, observed string) delay {
+	return delay{
+		detail: "the cause is unknown",
+		cause:  observed + ". The cause is unknown",
+		remedy: "Look for errors in the log of " + v.nameOf(e.Ledger.Owner) + ". If there are none, restart that node, and please report it as a bug.",
+	}
+}
+
+func (v *view) withoutOwner(e *emitter) delay {
+	owner := e.Ledger.Owner
+	switch {
+	case owner == "":
+		return delay{
+			detail:  "no node runs it",
+			cause:   "The emitter is not assigned to any node",
+			remedy:  "Check that a node is ready and is not being drained.",
+			command: "penstock cluster status",
+		}
+	case v.reports[owner] == nil:
+		return delay{
+			detail:  "its owner " + owner + " does not respond",
+			cause:   "Its owner " + owner + " does not respond",
+			remedy:  "Check that node, and restart it if it hangs.",
+			command: "penstock cluster status",
+		}
+	}
+	return v.unknownDelay(e, "Its owner "+v.nameOf(owner)+" responds, but does not report on this emitter")
+}
+
+// notRead explains why the owner does not report the oldest waiting event, as far as the replicated state shows it.
+func (v *view) notRead(e *emitter) delay {
+	seq := e.progress.oldest.seq
+	info, _ := v.deps.Machine.Emitter(e.ref)
+	switch {
+	case v.deps.Machine.HeldForMove(e.ref, seq):
+		return delay{
+			detail: "a move task holds its oldest events",
+			cause:  "Its oldest events are held for a move task",
+			remedy: "Let the task finish, or cancel it.",
+		}
+	case e.status.OutOfCapacity:
+		return delay{
+			detail: "too many failing events wait",
+			cause:  "So many events are waiting for a retry that the emitter has stopped reading new ones",
+			remedy: "Fix the destination, or lower retry.ttl.",
+		}
+	case seq > info.DecidedSeq && seq <= info.CutSeq:
+		return v.unknownDelay(e, "Its filter or expressions have not been evaluated for the oldest waiting event")
+	case seq > e.status.ReadTo:
+		return v.unknownDelay(e, "It has not read the oldest waiting event")
+	}
+	return v.unknownDelay(e, "It has read the oldest waiting event, but has not finished it")
+}
+
+func fullOfDelayed(e *emitter) delay {
+	return delay{
+		detail:  "it holds too many delayed events",
+		cause:   "It holds " + humanize.Count(e.Delayed, "delayed event") + " and has no capacity for more, so it reads no later events, even if they are due",
+		remedy:  "Cancel delayed events that you do not need. The command counts them, and cancels them if you leave out --dry-run.",
+		command: "penstock delayed cancel " + e.String() + " --dry-run --reason REASON",
+	}
+}
+
+// hasBlockedKey reports whether the oldest event keeps failing, and later events wait for it because the channel is ordered.
+func (v *view) hasBlockedKey(e *emitter) bool {
+	return e.status.OldestBlocks && e.status.BehindOldest > 0 && v.oldestKeepsFailing(e)
+}
+
+func (v *view) blockedKey(e *emitter) delay {
+	d := delay{
+		detail: "a failing event blocks later ones",
+		remedy: "Fix the destination and retry the emitter.",
+	}
+	if stuck, ok := v.deps.Machine.StuckAt(e.ref, e.progress.oldest.seq); ok {
+		d.remedy += " Or discard the event with: penstock dlq discard " + stuck.ID + " --reason REASON"
+	}
+
+	subject, blocked := "The oldest event", "its order key"
+	if blocker := v.example(e, e.progress.oldest.seq); blocker != nil {
+		subject = "Event " + humanize.Quote(blocker.ID, quoted)
+		d.command = "penstock explain " + blocker.Position.String()
+		if blocker.Key != "" {
+			blocked = "the order key " + humanize.Quote(blocker.Key, quoted)
+		}
+	}
+	if e.channel.Spec.Order == spec.OrderTotal {
+		blocked = "the channel"
+	}
+
+	behind := humanize.Count(e.status.BehindOldest, "event")
+	d.cause = fmt.Sprintf("%s keeps failing and blocks %s, with at least %s behind it. %s", subject, blocked, behind, v.failures(e))
+	return d
+}
+
 func (v *view) withoutWorkers(e *emitter) delay {
 	d := delay{
-		detail: "no worker receives its events", cause: "No worker has received an event since the emitter started, " + words.Duration(e.status.RunsFor) + " ago",
+		detail: "no worker receives its events",
+		cause:  "No worker has received an event since the emitter started, " + humanize.Duration(e.status.RunsFor) + " ago",
 		remedy: "Start the workers of the queue " + e.Destination + ". If they run, look in their logs for a rejected access key.",
 	}
 	if last := e.status.Queue.LastReceive; !last.IsZero() {
-		d.cause = "No worker has received an event for " + words.Duration(v.now.Sub(last))
+		d.cause = "No worker has received an event for " + humanize.Duration(v.now.Sub(last))
 	}
 	return d
 }
 
 func slowWorkers(e *emitter, t trend) delay {
-	rates := fmt.Sprintf("The workers acknowledge %s events a second, while %s arrive", words.Rate(t.leaving), words.Rate(t.arriving))
+	rates := fmt.Sprintf("The workers acknowledge %s, while %s", perSecond(t.leaving), t.arrivals())
 	if e.status.OldestAwaitsKey {
 		return delay{
-			detail: "its events wait for earlier ones", cause: rates + ". The oldest event waits for an earlier one that a worker holds, because the channel is ordered",
+			detail: "its events wait for earlier ones",
+			cause:  rates + ". The oldest event waits for an earlier one that a worker holds, because the channel is ordered",
 			remedy: "More workers would not help. Make them faster, or spread the events over more order keys.",
 		}
 	}
 	return delay{
-		detail: "its workers do not keep up", cause: rates + ". They hold " + words.Count(e.status.Queue.Leased, "lease"),
+		detail: "its workers do not keep up",
+		cause:  rates + ". They hold " + humanize.Count(e.status.Queue.Leased, "lease"),
 		remedy: "Start more workers for the queue " + e.Destination + ".",
 	}
 }
@@ -165,24 +295,27 @@ func slowWorkers(e *emitter, t trend) delay {
 func slowDestination(e *emitter, t trend) delay {
 	s, concurrency := &e.status, e.declared.Concurrency
 	d := delay{detail: "the destination is slow"}
-	d.cause = fmt.Sprintf("The destination takes %s to respond. So it gets %s events a second, while %s arrive",
-		responseTime(s.ResponseTime), words.Rate(t.leaving), words.Rate(t.arriving))
+	d.cause = fmt.Sprintf("The destination takes %s to respond, so it gets %s, while %s",
+		responseTime(s.ResponseTime), perSecond(t.leaving), t.arrivals())
 	perRequest := 1.0
 	if e.declared.Batch.Events > 1 {
 		perRequest = max(1, t.leaving*s.ResponseTime.Seconds()/float64(concurrency))
 	}
-	const headroom = 1.25 // to catch up
+
+	// The headroom lets the emitter catch up, instead of merely keeping pace.
+	const headroom = 1.25
 	needed := int(math.Ceil(headroom * t.arriving * s.ResponseTime.Seconds() / perRequest))
+
 	switch {
 	case s.ResponseTime == 0 && t.leaving == 0:
-		d.cause = "The destination has not responded yet to " + words.Count(s.InFlight, "running attempt")
+		d.cause = "The destination has not responded yet to " + humanize.Count(s.InFlight, "running attempt")
 		d.remedy = "Check the destination."
 	case e.channel.Spec.Order == spec.OrderTotal:
 		d.cause += ". With order: total, only one request runs at a time"
 		d.remedy = "Make the destination faster, or send larger batches."
 	case s.AwaitsKeys:
-		d.detail = "a few order keys have most events"
-		d.cause += ". The waiting events belong to " + words.Count(s.InFlight, "busy order key") + ", and each key is sent one request at a time"
+		d.detail = "events are waiting for earlier ones with the same key"
+		d.cause += ". The waiting events belong to " + humanize.Count(s.InFlight, "busy order key") + ", and each key is sent one request at a time"
 		d.remedy = "More concurrency would not help. Make the destination faster, send larger batches, or spread the events over more keys."
 	case needed > spec.MaxConcurrency:
 		d.remedy = "Even the highest concurrency would not keep up. Make the destination faster, or send larger batches."
@@ -196,7 +329,7 @@ func slowDestination(e *emitter, t trend) delay {
 
 func responseTime(d time.Duration) string {
 	if d < time.Second {
-		return words.Rate(d.Seconds()*1000) + " ms"
+		return humanize.Rate(d.Seconds()*1000) + " ms"
 	}
-	return words.Rate(d.Seconds()) + " s"
+	return humanize.Rate(d.Seconds()) + " s"
 }

@@ -3,7 +3,6 @@ package diagnose
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"os"
 	"regexp"
 	"slices"
@@ -20,10 +19,10 @@ import (
 	"penstock/client/apitype"
 	"penstock/cluster"
 	"penstock/emit"
-	"penstock/internal/cores"
 	"penstock/internal/delivery"
-	"penstock/internal/foreign"
+	"penstock/internal/limit/cores"
 	"penstock/internal/spec"
+	"penstock/internal/untrusted"
 	"penstock/node/dispatch/deadletter"
 	"penstock/node/history"
 	"penstock/node/ingest/source"
@@ -47,7 +46,8 @@ func TestEachKindOfFindingHasASectionInTheManual(t *testing.T) {
 	for _, c := range metricConditions {
 		kinds = append(kinds, string(c.kind))
 	}
-	for _, m := range regexp.MustCompile(`(?m)^### (.*)$`).FindAllStringSubmatch(read(t, "docs/operate/findings.md"), -1) {
+	// Only the headings of findings start in lower case.
+	for _, m := range regexp.MustCompile(`(?m)^### ([a-z].*)$`).FindAllStringSubmatch(read(t, "docs/operate/runbook.md"), -1) {
 		sections = append(sections, m[1])
 	}
 	require.ElementsMatch(t, kinds, sections)
@@ -74,7 +74,7 @@ func TestAConditionIsAFindingForAsLongAsItsMetricSaysSo(t *testing.T) {
 	var c conditions
 	now := time.Unix(1e9, 0)
 	after := func(d time.Duration, freeFallsBy float64) (titles []string) {
-		for end := now.Add(d); now.Before(end); now = now.Add(readEvery) {
+		for end := now.Add(d); now.Before(end); now = now.Add(readInterval) {
 			free.Sub(freeFallsBy)
 			families, err := registry.Gather()
 			require.NoError(t, err)
@@ -124,7 +124,7 @@ func TestAGrowingHistoryDoesNotFillTheDisk(t *testing.T) {
 		free.Set(float64(1000 - 5*i))
 		families, err := registry.Gather()
 		require.NoError(t, err)
-		c.check("n2", byName(families), time.Unix(1e9, 0).Add(time.Duration(i)*readEvery))
+		c.check("n2", byName(families), time.Unix(1e9, 0).Add(time.Duration(i)*readInterval))
 	}
 	require.Empty(t, c.held())
 }
@@ -150,11 +150,14 @@ func TestAConditionOfSeveralNodesIsOneFindingWithTheWorstFigure(t *testing.T) {
 	})
 }
 
-func TestARequestedBackupHidesNoFailureOfTheScheduledOnes(t *testing.T) {
+func TestAFailedBackupIsAFindingForAnHour(t *testing.T) {
 	withThree(t, emit.Status{}, func(t *testing.T, c *three) {
-		failed := map[backup.Trigger]backup.Failure{backup.Scheduled: {At: c.Now(), Error: "no space"}}
-		c.reports["n2"].Backup.State = backup.State{Scheduled: true, Newest: c.Now().Add(time.Second), Failures: failed}
-		require.Equal(t, "The last scheduled backup of n2 has failed", c.status(t, false).Headline)
+		failed := map[backup.Trigger]backup.Failure{backup.Requested: {At: c.Now(), Error: "timeout"}}
+		c.reports["n2"].Backup.State = backup.State{Failures: failed}
+		require.Equal(t, "The last requested backup of n2 has failed", c.status(t, false).Headline)
+
+		c.pass(time.Hour + time.Minute)
+		require.NotContains(t, c.found(t), "warning backup-failed")
 	})
 }
 
@@ -163,9 +166,9 @@ func TestANodeWithoutALeaderExportsOnlyItsOwnFindings(t *testing.T) {
 		require.NoError(t, c.service.UpdateMetrics(t.Context()))
 		require.Equal(t, 1, testutil.CollectAndCount(c.service, "penstock_finding"))
 		c.leader, c.down["n2"], c.down["n3"], c.reports = "", true, true, nil
-		c.pass(time.Minute)
-		findings, err := c.service.findingsToExport(t.Context())
-		require.NoError(t, err)
+		c.pass(alertHold)
+		require.NoError(t, c.service.UpdateMetrics(t.Context()))
+		findings := *c.service.exported.Load()
 		require.Len(t, findings, 1)
 		require.True(t, noLeader.is(findings[0]))
 	})
@@ -179,10 +182,17 @@ type three struct {
 	down    map[string]bool
 	reports map[string]*report // a node without one hangs
 	calls   int
+
+	foreignSeeds, waitingSeeds []cluster.Seed
 }
 
 func (c *three) Status() cluster.Status {
-	return cluster.Status{Leader: c.leader, Lease: c.leader != ""}
+	return cluster.Status{
+		Leader:       c.leader,
+		Lease:        c.leader != "",
+		ForeignSeeds: c.foreignSeeds,
+		WaitingSeeds: c.waitingSeeds,
+	}
 }
 
 func (c *three) Members() (all []cluster.Member) {
@@ -192,7 +202,10 @@ func (c *three) Members() (all []cluster.Member) {
 	return all
 }
 
-func (c *three) Call(ctx context.Context, node, _ string, _ []byte) ([]byte, error) {
+func (c *three) Call(ctx context.Context, node, method string, body []byte) ([]byte, error) {
+	if node == "n1" {
+		return c.Bed.Call(ctx, node, method, body)
+	}
 	if node == "n2" {
 		c.calls++
 	}
@@ -207,10 +220,6 @@ type noRunners struct{}
 
 func (noRunners) Statuses(context.Context) map[delivery.EmitterRef]emit.Status { return nil }
 
-func (noRunners) RetryAll(context.Context, delivery.EmitterRef) (int, bool, error) {
-	return 0, false, errors.New("not here")
-}
-
 func withThree(t *testing.T, status emit.Status, test func(t *testing.T, c *three)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &three{Bed: testbed.New(t), leader: "n1", down: map[string]bool{}}
@@ -219,9 +228,17 @@ func withThree(t *testing.T, status emit.Status, test func(t *testing.T, c *thre
 		c.Send("orders", "a")
 		c.reports = map[string]*report{"n2": {Emitters: []ownedEmitter{{Ref: e.EmitterRef, Status: status}}}, "n3": {}}
 		c.service = New(Deps{
-			NodeID: "n1", Name: "n1", Cluster: c, Machine: c.Machine, Runners: noRunners{}, Rings: new(history.Rings), Cores: cores.New(1),
-			Sources: func(string) map[uint64]source.Health { return nil }, Ready: func() error { return nil },
+			NodeID:   "n1",
+			Name:     "n1",
+			Cluster:  c,
+			Machine:  c.Machine,
+			Runners:  noRunners{},
+			Rings:    new(history.Rings),
+			Cores:    cores.New(1),
+			Sources:  func(string) map[uint64]source.Health { return nil },
+			Ready:    func() error { return nil },
 			Catalog:  deadletter.NewCatalog(deadletter.CatalogDeps{Machine: c.Machine, Reader: logread.New(c.Log, c.Machine, 1<<20), Cores: cores.New(1)}),
+			Reader:   logread.New(c.Log, c.Machine, 1<<20),
 			Backups:  func() backup.State { return backup.State{} },
 			Forecast: retention.NewForecast(c.Machine, c.Log, 1000),
 		})
@@ -235,9 +252,17 @@ func (c *three) status(t *testing.T, consumer bool) apitype.Status {
 	return s
 }
 
-var down = emit.Status{Down: true, Retrying: 1, LastFailure: &delivery.Attempt{
-	At: time.Unix(1, 0), Class: delivery.ClassTransient, Status: 500, Reason: "500", Body: foreign.Stored([]byte("card 4111")),
-}}
+var down = emit.Status{
+	Down:     true,
+	Retrying: 1,
+	LastFailure: &delivery.Attempt{
+		At:     time.Unix(1, 0),
+		Class:  delivery.ClassTransient,
+		Status: 500,
+		Reason: "500",
+		Body:   untrusted.Stored([]byte("card 4111")),
+	},
+}
 
 func TestOnlyAConsumerSeesWhatTheDestinationOfAnotherNodeSays(t *testing.T) {
 	withThree(t, down, func(t *testing.T, c *three) {
@@ -257,7 +282,7 @@ func TestANodeThatHangsIsNamedWithinASecond(t *testing.T) {
 		delete(c.reports, "n2")
 		began := time.Now()
 		s := c.status(t, true)
-		require.Equal(t, respondWithin, time.Since(began))
+		require.Equal(t, responseTimeout, time.Since(began))
 		require.Equal(t, "n2 does not respond", s.Headline)
 		require.Equal(t, "2 of 3 nodes are ready, and every ledger balances.", s.Summary)
 		require.Equal(t, apitype.EmitterUnknown, s.Emitters[0].State)
@@ -271,7 +296,7 @@ func TestANodeWithoutALeaderSaysSoFirstAndStillAsksTheOthers(t *testing.T) {
 		require.Equal(t, []string{string(nodeSilent), apitype.Critical}, []string{s.Findings[0].Kind, s.Findings[0].Severity})
 		require.Contains(t, s.Findings[0].Consequence, "one more failure stops the cluster")
 
-		c.pass(electionWithin)
+		c.pass(electionGrace)
 		c.down["n2"], c.leader = true, "" // nobody tells n1 any more that n2 runs
 		delete(c.reports, "n3")
 		s = c.status(t, true)
@@ -296,7 +321,7 @@ func TestAnOldBacklogAloneDoesNotMakeAnEmitterBlocked(t *testing.T) {
 	}{
 		{"it was just resumed", nil, apitype.EmitterUnknown},
 		{"it has just started", &emit.Status{RunsFor: time.Second}, apitype.EmitterOK},
-		{"it does nothing", &emit.Status{RunsFor: time.Hour}, apitype.EmitterBlocked},
+		{"it does nothing, but is not late yet", &emit.Status{RunsFor: time.Hour}, apitype.EmitterOK},
 		{"it waits between probes", &emit.Status{RunsFor: time.Hour, Down: true, LastFailure: failed(0)}, apitype.EmitterDown},
 		{"a 503 has a Retry-After", &emit.Status{Down: true, Limited: 1, Retrying: 1, LastFailure: failed(503)}, apitype.EmitterDown},
 		{"every response is a 429", &emit.Status{Down: true, Limited: 1, Retrying: 1, LastFailure: failed(429)}, apitype.EmitterSlowed},
@@ -315,12 +340,12 @@ func TestAnOldBacklogAloneDoesNotMakeAnEmitterBlocked(t *testing.T) {
 
 func TestTheHeadlineDoesNotCallAFailingEmitterWell(t *testing.T) {
 	failing := []emitter{{Emitter: apitype.Emitter{State: apitype.EmitterFailing}}}
-	require.Equal(t, "Some attempts fail, but nothing needs you yet", headline(nil, failing, apitype.Totals{Channels: 1}))
+	require.Equal(t, "Some attempts are failing, but no action is needed yet", headline(nil, failing, apitype.Totals{Channels: 1}))
 }
 
 func TestAFailingSourceHidesNoOtherFindingOfItsChannel(t *testing.T) {
 	withThree(t, emit.Status{}, func(t *testing.T, c *three) {
-		v, err := c.service.look(t.Context(), nil)
+		v, err := c.service.newView(t.Context(), nil)
 		require.NoError(t, err)
 		sources := make([]apitype.ChannelSource, 2)
 		for i, name := range []string{"a", "b"} {

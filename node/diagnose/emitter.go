@@ -10,30 +10,33 @@ import (
 	"penstock/emit"
 	"penstock/fsm"
 	"penstock/internal/delivery"
+	"penstock/internal/humanize"
 	"penstock/internal/spec"
-	"penstock/internal/words"
 	"penstock/node/storage/retention"
 )
 
-// emitter is the status of an emitter, with what the findings need besides.
+// emitter is the status of an emitter, together with the other data that its findings need.
 type emitter struct {
 	apitype.Emitter
 	channel  *fsm.ChannelInfo
 	ref      delivery.EmitterRef
 	declared *spec.Emitter
+
 	runs     bool        // its owner runs it, or tries to
 	status   emit.Status // zero unless it runs
 	mismatch *mismatch   // nil unless its filter seems wrong
+	progress progress
 }
 
 func (e *emitter) String() string { return e.Channel + "/" + e.Name }
 
-// byTrouble orders the states.
+// byTrouble lists the emitter states from the least to the most serious.
 var byTrouble = []string{
 	apitype.EmitterOK, apitype.EmitterSlowed, apitype.EmitterFailing, apitype.EmitterPaused, apitype.EmitterUnknown,
 	apitype.EmitterBehind, apitype.EmitterDropping, apitype.EmitterParked, apitype.EmitterDown, apitype.EmitterBlocked,
 }
 
+// trouble ranks the emitter by its state. Within a state, emitters with dead letters or poison rank higher.
 func (e *emitter) trouble() int {
 	return 2*slices.Index(byTrouble, e.State) + int(min(e.Ledger.Dead+e.Ledger.Poison, 1))
 }
@@ -41,9 +44,22 @@ func (e *emitter) trouble() int {
 // LedgerRow returns a row of a channel's ledger, with its parked events and batches.
 func LedgerRow(m *fsm.Machine, channelIndex uint64, e fsm.BalanceRow) (row apitype.LedgerRow, parkedBatches uint64) {
 	row = apitype.LedgerRow{
-		Emitter: e.Emitter, Owner: e.Owner, Epoch: e.Epoch, Accepted: e.Accepted, Delivered: e.Delivered, Dead: e.Dead,
-		Poison: e.Poison, Discarded: e.Discarded, Lost: e.Lost, Filtered: e.Filtered, Pending: e.Pending, Moved: e.Moved,
-		Balanced: e.Balanced(), Paused: e.Paused, Draining: e.Draining, Removed: e.Removed,
+		Emitter:   e.Emitter,
+		Owner:     e.Owner,
+		Epoch:     e.Epoch,
+		Accepted:  e.Accepted,
+		Delivered: e.Delivered,
+		Dead:      e.Dead,
+		Poison:    e.Poison,
+		Discarded: e.Discarded,
+		Lost:      e.Lost,
+		Filtered:  e.Filtered,
+		Pending:   e.Pending,
+		Moved:     e.Moved,
+		Balanced:  e.Balanced(),
+		Paused:    e.Paused,
+		Draining:  e.Draining,
+		Removed:   e.Removed,
 	}
 	parkedBatches, row.Parked = m.Parked(delivery.EmitterRef{ChannelIndex: channelIndex, EmitterIndex: e.EmitterIndex})
 	row.Parked = min(row.Parked, row.Pending) // it is read a moment later
@@ -58,6 +74,7 @@ func (v *view) emitters(channel string) (all []emitter) {
 		if channel != "" && c.Name != channel {
 			continue
 		}
+
 		ledger, _ := v.deps.Machine.LedgerOf(c.Name)
 		for _, row := range ledger.Rows {
 			at := slices.IndexFunc(c.Spec.Emitters, func(e spec.Emitter) bool { return e.Name == row.Emitter })
@@ -69,16 +86,27 @@ func (v *view) emitters(channel string) (all []emitter) {
 	return all
 }
 
+// emitter builds an emitter's status from its spec, its ledger row and its owner's report.
 func (v *view) emitter(c *fsm.ChannelInfo, declared *spec.Emitter, row fsm.BalanceRow) emitter {
-	e := emitter{channel: c, ref: delivery.EmitterRef{ChannelIndex: c.Index, EmitterIndex: row.EmitterIndex}, declared: declared}
+	e := emitter{
+		channel:  c,
+		ref:      delivery.EmitterRef{ChannelIndex: c.Index, EmitterIndex: row.EmitterIndex},
+		declared: declared,
+	}
 	e.Emitter = apitype.Emitter{
-		Channel: c.Name, Name: row.Emitter, Kind: string(declared.Kind), Destination: destination(declared), Recent: v.recent[e.ref].Rates(v.seconds),
+		Channel:     c.Name,
+		Name:        row.Emitter,
+		Kind:        string(declared.Kind),
+		Destination: destination(declared),
+		Recent:      v.recent[e.ref].Rates(v.seconds),
 	}
 	e.Ledger, e.ParkedKeys = LedgerRow(v.deps.Machine, c.Index, row)
+
 	if owned := v.owned[ownedKey{row.Owner, e.ref}]; owned != nil && (!row.Paused || declared.Queue != nil) {
 		e.runs = true
 		e.status = owned.Status
 	}
+
 	s := &e.status
 	e.LastSuccess = s.LastSuccess.UTC()
 	e.NextAttempt = s.NextAttempt.UTC()
@@ -86,41 +114,33 @@ func (v *view) emitter(c *fsm.ChannelInfo, declared *spec.Emitter, row fsm.Balan
 	e.Retrying = s.Retrying
 	e.Pace = s.Pace
 	e.Delayed = min(uint64(s.Delayed), row.Pending)
+
 	if f := s.LastFailure; f != nil {
 		e.LastFailure = &apitype.Failure{
-			At: apitype.Timestamp(f.At.UnixNano()), Class: f.Class.String(), Status: f.Status, Error: f.Reason,
+			At:     v.calendar.Timestamp(f.At.UnixNano()),
+			Class:  f.Class.String(),
+			Status: f.Status,
+			Error:  f.Reason,
 		}
-		if s.Retrying > 0 || v.now.Sub(f.At) < recently { // otherwise it may quote a payload that nothing needs any more
+
+		// An old response is left out, because it may quote a payload that is no longer needed.
+		if s.Retrying > 0 || v.now.Sub(f.At) < recently {
 			e.LastFailure.Response = f.Body.For(v.consumer(c.Name))
 		}
 	}
+
 	if s.Queue != nil {
 		e.Queue = &apitype.Queue{LastReceive: s.Queue.LastReceive.UTC()}
 		e.Queue.Waiting, e.Queue.Leased, e.Queue.Delayed = s.Queue.Divide(row.Pending)
 	}
+
 	e.mismatch = v.mismatches.of(v.deps.Machine, e.ref)
-	e.OldestPending = v.oldestPending(&e)
+	e.Unread = v.unread(&e)
+	e.progress = v.progressOf(&e)
+	e.OldestPending = e.progress.oldest.since
 	e.State, e.Detail, e.Since = v.stateOf(&e)
 	return e
 }
-
-// oldestPending prefers the owner's exact time. If the owner has read no event, the estimate counts only once it is
-// older than its error, because an emitter that keeps up would seem to be up to a minute behind.
-func (v *view) oldestPending(e *emitter) time.Time {
-	stamp, ok := v.deps.Machine.OldestPending(e.ref)
-	switch estimate := e.declared.EstimateDue(time.Unix(0, stamp), v.now); {
-	case !ok:
-	case !e.status.Oldest.IsZero() && !e.status.Oldest.Before(time.Unix(0, stamp)):
-		return e.status.Oldest.UTC()
-	case e.status.HoldsBack(), estimate.IsZero():
-	case !e.runs || v.now.Sub(estimate) > startsWithin:
-		return estimate.UTC()
-	}
-	return time.Time{}
-}
-
-// startsWithin is more than the error of fsm.Machine.OldestPending and the time for a move together.
-const startsWithin = 2 * time.Minute
 
 func (v *view) waited(e *emitter) time.Duration {
 	if e.OldestPending.IsZero() {
@@ -133,35 +153,36 @@ func (v *view) waited(e *emitter) time.Duration {
 func (v *view) stateOf(e *emitter) (state, detail string, since time.Time) {
 	s, owner := &e.status, e.Ledger.Owner
 	failedLately := s.LastFailure != nil && v.now.Sub(s.LastFailure.At) < recently
-	failing := e.Ledger.Pending > 0 && s.LastFailure != nil || failedLately && e.loses()
+	failing := (e.Ledger.Pending > 0 && s.LastFailure != nil) || (failedLately && e.loses())
+	fullOfRetries := s.OutOfCapacity && !s.FullOfDelayed
+	hasLetters := e.Ledger.Dead+e.Ledger.Poison > 0
+
 	switch {
 	case e.Ledger.Paused:
 		return apitype.EmitterPaused, v.pausedBy(e) + " has paused it", since
+	case !e.runs && v.isLate(e):
+		return apitype.EmitterBehind, v.delayOf(e, v.trendOf(e)).detail, since
 	case owner != "" && v.reports[owner] == nil:
 		return apitype.EmitterUnknown, "its owner " + owner + " does not respond", since
 	case s.Blocked != "":
 		return apitype.EmitterBlocked, s.Blocked, since
-	case owner == "" && v.waited(e) > startsWithin:
-		return apitype.EmitterBlocked, "no node is fit to run it", since
 	case !e.runs && e.Ledger.Pending > 0:
 		return apitype.EmitterUnknown, "it is starting", since
 	case v.lacksCredentials(e):
 		return apitype.EmitterFailing, s.LastFailure.Reason, s.FailingSince.UTC()
 	case failing && s.Down && s.LastFailure.Class != delivery.ClassRateLimited:
 		return apitype.EmitterDown, s.LastFailure.Reason, s.FailingSince.UTC()
-	case v.stalled(e):
-		return apitype.EmitterBlocked, "it makes no attempts; its owner may be unable to read the log or to run the filter", since
 	case e.ParkedKeys > 0:
-		return apitype.EmitterParked, words.Count(e.ParkedKeys, "order key") + " parked", since
-	case e.mismatch != nil:
-		return apitype.EmitterDropping, e.mismatch.cause, e.mismatch.since
+		return apitype.EmitterParked, humanize.Count(e.ParkedKeys, "order key") + " parked", since
 	case v.isLate(e):
 		return apitype.EmitterBehind, v.delayOf(e, v.trendOf(e)).detail, since
+	case e.mismatch != nil:
+		return apitype.EmitterDropping, e.mismatch.cause, e.mismatch.since
 	case v.isFull(e):
 		return apitype.EmitterBehind, "its backlog is full", since
 	case failing && v.isRateLimited(e):
 		return apitype.EmitterSlowed, "the destination limits the rate", since
-	case failing && (s.Retrying > 0 || s.OutOfCapacity || failedLately && e.loses()), failedLately && e.Ledger.Dead+e.Ledger.Poison > 0:
+	case failing && (s.Retrying > 0 || fullOfRetries || (failedLately && e.loses())), failedLately && hasLetters:
 		return apitype.EmitterFailing, s.LastFailure.Reason, s.FailingSince.UTC()
 	case v.getsOnlyPoison(e):
 		return apitype.EmitterFailing, "its new events are poison", since
@@ -183,7 +204,7 @@ func (v *view) lacksCredentials(e *emitter) bool {
 
 func (v *view) isRateLimited(e *emitter) bool {
 	s := &e.status
-	if s.LastFailure == nil || s.Limited == 0 && s.Pace == 0 {
+	if s.LastFailure == nil || (s.Limited == 0 && s.Pace == 0) {
 		return false
 	}
 
@@ -191,10 +212,11 @@ func (v *view) isRateLimited(e *emitter) bool {
 	return s.LastFailure.Class == delivery.ClassRateLimited || s.LastFailure.Status < 500
 }
 
-// oldestKeepsFailing tells events that fail again and again from single failures in a backlog, which are normal.
+// oldestKeepsFailing reports whether the oldest event has been failing for a while. Isolated failures in a backlog are
+// normal.
 func (v *view) oldestKeepsFailing(e *emitter) bool {
 	s := &e.status
-	return s.LastFailure != nil && !s.OldestFailed.IsZero() && v.now.Sub(s.OldestFailed) > failsFor
+	return s.LastFailure != nil && !s.OldestFailed.IsZero() && v.now.Sub(s.OldestFailed) > failureGrace
 }
 
 func (v *view) pausedBy(e *emitter) string {
@@ -204,7 +226,8 @@ func (v *view) pausedBy(e *emitter) string {
 	return "an operator"
 }
 
-// restoredAt reads the audit trail. A restore records itself in the entry that pauses the emitters.
+// restoredAt returns the time of the latest restore in the audit trail, or 0. A restore records itself in the same log
+// entry that pauses the emitters.
 func (s *Service) restoredAt() (stamp int64) {
 	s.deps.Machine.ScanAudit(func(r *fsm.AuditRecord) {
 		if r.Action == "cluster.restore" {
@@ -219,6 +242,7 @@ func (v *view) getsOnlyPoison(e *emitter) bool {
 	if e.Ledger.Poison < fewestRejections {
 		return false
 	}
+
 	var failed, delivered float32
 	for _, step := range v.deps.Rings.Steps(0, e.ref) {
 		if v.now.Sub(time.Unix(step.At, 0)) <= recently {
@@ -226,25 +250,18 @@ func (v *view) getsOnlyPoison(e *emitter) bool {
 			delivered += step.Delivered
 		}
 	}
+
 	return failed >= fewestRejections && delivered == 0
 }
 
-// loses reports whether a failed attempt is the end of its events.
+// loses reports whether the events of a failed attempt are lost instead of retried.
 func (e *emitter) loses() bool { return e.channel.Spec.Semantics == spec.AtMostOnce }
 
-// stalled reports whether old events wait although the emitter is neither busy nor waiting for anything that it knows.
-func (v *view) stalled(e *emitter) bool {
-	s, quiet := &e.status, startsWithin+e.declared.Batch.Linger.Duration()
-	if waitsForWorkers := s.Queue != nil && !s.Oldest.IsZero(); waitsForWorkers || s.LastFailure != nil && v.now.Sub(s.LastFailure.At) < quiet {
-		return false
-	}
-	return s.InFlight+s.Retrying == 0 && s.NextAttempt.IsZero() && min(v.now.Sub(s.LastSuccess), s.RunsFor, v.waited(e)) > quiet
-}
-
-// recently is how long a failure counts as going on.
+// recently is how long a failure is considered to be ongoing.
 const recently = time.Minute
 
-// destination leaves out the path and the query of a URL, because they may be secrets.
+// destination describes where an emitter delivers to. It leaves out the path and the query of a URL, because they may be
+// secrets.
 func destination(e *spec.Emitter) string {
 	switch {
 	case e.Webhook != nil:

@@ -42,20 +42,37 @@ func TestAnEmitterWithAFullBacklogIsNotOK(t *testing.T) {
 	})
 }
 
+func TestAnEmitterWithDeliverAtIsNotOKWhileEventsWaitForTheirVerdicts(t *testing.T) {
+	withThree(t, emit.Status{Delayed: 1, RunsFor: time.Hour}, func(t *testing.T, c *three) {
+		channel, _ := c.Machine.Channel("orders")
+		channel.Spec.Emitters[0].DeliverAt = "data.at"
+		channel.Spec.Emitters[0].Filter = "true"
+		c.Put(channel.Spec)
+		c.Send("orders", "undecided")
+		require.Equal(t, apitype.EmitterOK, c.status(t, true).Emitters[0].State)
+
+		status := c.watch(t, 5*time.Minute)
+		require.Equal(t, apitype.EmitterBehind, status.Emitters[0].State)
+		require.NotEmpty(t, status.Findings)
+	})
+}
+
 func TestOnlyAFailureOfTheEmittersExpressionsIsBlamedOnItsSpec(t *testing.T) {
 	for _, c := range []struct {
 		class          delivery.Class
+		cause          delivery.Cause
 		reason, remedy string
 	}{
-		{delivery.ClassPermanent, "the transform failed", "Fix the emitter's spec."},
-		{delivery.ClassPoison, "webhook.fields: the data is not a JSON object", "Fix the emitter's spec."},
-		{delivery.ClassTransient, "the proxy cannot be reached", "Fix the destination."},
-		{delivery.ClassAuth, "the token server responded with 503", "Fix the destination."},
+		{delivery.ClassPermanent, delivery.CauseTransform, "the transform failed", "Fix the emitter's spec."},
+		{delivery.ClassPoison, delivery.CauseRequest, "webhook.fields: the data is not a JSON object", "Fix the emitter's spec."},
+		{delivery.ClassTransient, delivery.CauseOther, "the proxy cannot be reached", "Fix the destination."},
+		{delivery.ClassAuth, delivery.CauseOther, "the token server responded with 503", "Fix the destination."},
 	} {
 		e := &emitter{Emitter: apitype.Emitter{
-			State: apitype.EmitterFailing, LastFailure: &apitype.Failure{Class: c.class.String(), Error: delivery.NothingSent + c.reason},
+			State:       apitype.EmitterFailing,
+			LastFailure: &apitype.Failure{Class: c.class.String(), Error: delivery.NothingSent + c.reason},
 		}}
-		e.status.LastFailure = &delivery.Attempt{Class: c.class, Reason: e.LastFailure.Error}
+		e.status.LastFailure = &delivery.Attempt{Class: c.class, Cause: c.cause, Reason: e.LastFailure.Error}
 		e.channel = &fsm.ChannelInfo{Spec: spec.Channel{Semantics: spec.AtMostOnce}}
 		f, _ := new(view).stateFinding(e)
 		require.Equal(t, c.remedy, f.Remedy, c.reason)

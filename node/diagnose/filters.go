@@ -10,9 +10,9 @@ import (
 	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/internal/delivery"
-	"penstock/internal/filter"
+	"penstock/internal/expr"
+	"penstock/internal/humanize"
 	"penstock/internal/spec"
-	"penstock/internal/words"
 	"penstock/node/dispatch/routing"
 	"penstock/node/storage/logread"
 )
@@ -88,7 +88,7 @@ type mismatches struct {
 	byChannel map[uint64]map[delivery.EmitterRef]*mismatch
 }
 
-// of returns nil unless the emitter has a mismatch now.
+// of returns the mismatch recorded for an emitter, or nil if there is none or it no longer applies.
 func (m *mismatches) of(machine *fsm.Machine, ref delivery.EmitterRef) *mismatch {
 	m.mu.Lock()
 	found := m.byChannel[ref.ChannelIndex][ref]
@@ -96,6 +96,7 @@ func (m *mismatches) of(machine *fsm.Machine, ref delivery.EmitterRef) *mismatch
 	if found == nil {
 		return nil
 	}
+
 	if e, ok := machine.Emitter(ref); !ok || gapOf(&e) != found.gap || !suspect(&e) {
 		return nil
 	}
@@ -105,6 +106,7 @@ func (m *mismatches) of(machine *fsm.Machine, ref delivery.EmitterRef) *mismatch
 func (m *mismatches) set(channelIndex uint64, found map[delivery.EmitterRef]*mismatch) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if len(found) == 0 {
 		delete(m.byChannel, channelIndex)
 		return
@@ -122,6 +124,7 @@ func (s *Service) checkFilters(ctx context.Context) {
 	for _, index := range m.changes.Take() {
 		m.due[index] = true
 	}
+
 	began := time.Now()
 	for index := range m.due {
 		if time.Since(began) >= trialTime || ctx.Err() != nil {
@@ -133,10 +136,12 @@ func (s *Service) checkFilters(ctx context.Context) {
 	}
 }
 
-// checkChannel reports false if the result may change without a new event.
+// checkChannel runs trials for the suspect emitters of a channel. It returns false if the result may change without a new
+// event.
 func (s *Service) checkChannel(ctx context.Context, index uint64) (settled bool) {
 	ctx, cancel := context.WithTimeout(ctx, trialTime)
 	defer cancel()
+
 	c, _ := s.deps.Machine.ChannelByIndex(index)
 	sample := s.sampleOf(ctx, index)
 	found := map[delivery.EmitterRef]*mismatch{}
@@ -152,6 +157,7 @@ func (s *Service) checkChannel(ctx context.Context, index uint64) (settled bool)
 		if !suspect(&e) {
 			continue
 		}
+
 		m, final := s.findMismatch(ctx, &e, sample())
 		if !final {
 			settled = false
@@ -161,6 +167,7 @@ func (s *Service) checkChannel(ctx context.Context, index uint64) (settled bool)
 			found[e.EmitterRef] = m
 		}
 	}
+
 	s.mismatches.set(index, found)
 	return settled
 }
@@ -169,38 +176,45 @@ func (s *Service) checkChannel(ctx context.Context, index uint64) (settled bool)
 func (s *Service) sampleOf(ctx context.Context, channelIndex uint64) func() routing.Sample {
 	return sync.OnceValue(func() routing.Sample {
 		applied, _ := s.deps.Machine.Applied()
-		return routing.ReadSample(ctx, s.deps.Reader, channelIndex, applied)
+		return routing.ReadSample(ctx, s.deps.Reader, channelIndex, applied, s.deps.Machine.Calendar())
 	})
 }
 
-// findMismatch returns nil if the emitter's matches may merely be rare. final is false if it is too early to say, or if
-// the trial got no turn.
+// findMismatch runs a trial of the emitter's selection on the sample. It returns nil if matches may merely be rare. final
+// is false if it is too early to say, or if the trial could not run.
 func (s *Service) findMismatch(ctx context.Context, e *fsm.EmitterInfo, sample routing.Sample) (_ *mismatch, final bool) {
 	m := &mismatch{gap: gapOf(e), critical: matchesOf(e) > 0}
-	enough, which := 1, ""
+	minEvents := 1
+	qualifier := ""
 	if hasMatched(e) {
 		// Only the producer can have changed. Events of other types than that of the last match may never have had the field.
 		sample = sample[:min(uint64(len(sample)), gapLength(e))]
-		enough = max(1, min(len(sample), missedMatches))
+		minEvents = max(1, min(len(sample), missedMatches))
 		if matched, ok := s.typeOf(ctx, e, m.gap.lastMatch); ok {
 			sample = slices.DeleteFunc(slices.Clone(sample), func(other routing.SampledEvent) bool { return other.Type != matched })
-			which = " with the type of its last match"
+			qualifier = " with the type of its last match"
 		}
 	}
+
 	trial, err := s.deps.Filters.Try(ctx, e.Spec.Selection(), sample)
 	if err != nil {
 		return nil, false
 	}
+
 	if first, ok := s.eventAt(ctx, e, m.gap.after()+1); ok {
 		m.since = time.Unix(0, first.Request.StampOf(first.I)).UTC()
 	}
-	m.fromIndex, _ = s.deps.Reader.First() // without it, the replay begins at the oldest event all the same
+
+	// If First fails, the replay still begins at the oldest event.
+	m.fromIndex, _ = s.deps.Reader.First()
 	if first, ok := s.eventAt(ctx, e, m.gap.lastMatch+1); ok {
 		m.fromIndex = first.Position().Index
 	}
-	m.cause = whyNoMatch(trial) + which
-	switch changed := !hasMatched(e); {
-	case trial.Events < enough || trial.Matches > 0:
+
+	m.cause = whyNoMatch(trial) + qualifier
+	changed := !hasMatched(e)
+	switch {
+	case trial.Events < minEvents || trial.Matches > 0:
 		return nil, true
 	case changed && matchesOverdue(e) && (trial.OfTypes == 0 || trial.MissingField() != ""):
 		return m, true
@@ -226,19 +240,21 @@ func (s *Service) typeOf(ctx context.Context, e *fsm.EmitterInfo, seq uint64) (e
 	if !ok {
 		return "", false
 	}
+
 	event, err := it.Request.Event(it.I)
 	return event.Type, err == nil
 }
 
-// whyNoMatch describes a trial that had a missing field or no match. It shows nothing of an event.
-func whyNoMatch(t *filter.Trial) string {
-	events := words.Count(t.OfTypes, "event")
+// whyNoMatch describes a trial that had a missing field or no match, without revealing the content of any event.
+func whyNoMatch(t *expr.Trial) string {
+	events := humanize.Count(t.OfTypes, "event")
 	if t.OfTypes < t.Events {
 		events += " of its types"
 	}
+
 	switch field := t.MissingField(); {
 	case t.OfTypes == 0:
-		return "its types match none of the last " + words.Count(t.Events, "event")
+		return "its types match none of the last " + humanize.Count(t.Events, "event")
 	case field != "":
 		return fmt.Sprintf("its filter reads %.200s, which is in none of the last %s", field, events)
 	}
@@ -249,13 +265,17 @@ func (v *view) mismatchFinding(e *emitter) apitype.Finding {
 	m := e.mismatch
 	info, _ := v.deps.Machine.Emitter(e.ref)
 	dropped := info.DecidedSeq - min(info.DecidedSeq, m.gap.lastMatch)
+
 	f := apitype.Finding{
-		Title: e.String() + " has never matched an event", Cause: capital(m.cause, e.Name), Since: m.since,
-		Consequence: "It has filtered " + words.Count(dropped, "event") + " in a row. They are gone once retention.keep has passed.",
+		Title:       e.String() + " has never matched an event",
+		Cause:       capitalize(m.cause, e.Name),
+		Since:       m.since,
+		Consequence: "It has filtered " + humanize.Count(dropped, "event") + " in a row. They are gone once retention.keep has passed.",
 		Remedy: "Fix the spec or the producer. Then replay the dropped events. If matches are merely rare, set accept_warnings: [" +
 			spec.WarningNoMatch + "] at the emitter.",
 		Command: fmt.Sprint("penstock replay", selector(e), " --from-index ", max(m.fromIndex, 1), " --wait"),
 	}
+
 	switch {
 	case m.critical && m.gap.lastChange >= m.gap.lastMatch:
 		f.Title = e.String() + " matches no event since its types or filter changed"
@@ -273,8 +293,10 @@ func (s *Service) TryFilters(ctx context.Context, have fsm.ChannelInfo, want *sp
 	if have.Accepted == 0 {
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, trialTime)
 	defer cancel()
+
 	sample := s.sampleOf(ctx, have.Index)
 	warnings = s.trySelections(ctx, have, want, sample, consumer)
 	if consumer {
@@ -292,18 +314,20 @@ func (s *Service) tryTransforms(ctx context.Context, have fsm.ChannelInfo, want 
 		if same || !e.Transforms() || len(sample()) == 0 {
 			continue
 		}
+
 		trial, err := s.deps.Filters.TryTransform(ctx, &e, sample())
 		if err != nil {
 			return warnings
 		}
 		if trial.Failures > 0 {
 			warnings = append(warnings, fmt.Sprintf("emitter %s: its transform fails for %s of the last %s that it selects, which would be poison: %s",
-				e.Name, words.Number(trial.Failures), words.Count(trial.Selected, "event"), trial.Reason))
+				e.Name, humanize.Number(trial.Failures), humanize.Count(trial.Selected, "event"), trial.Reason))
 		}
 	}
 	return warnings
 }
 
+// trySelections warns of new and changed selections that match none of the sample, or that fail for some of it.
 func (s *Service) trySelections(ctx context.Context, have fsm.ChannelInfo, want *spec.Channel, sample func() routing.Sample, consumer bool) (warnings []string) {
 	for _, e := range want.Emitters {
 		selection := e.Selection()
@@ -311,15 +335,18 @@ func (s *Service) trySelections(ctx context.Context, have fsm.ChannelInfo, want 
 		if same || selection.All() || e.Draining || e.Accepts(spec.WarningNoMatch) || len(sample()) == 0 {
 			continue
 		}
+
 		trial, err := s.deps.Filters.Try(ctx, selection, sample())
-		switch {
-		case err != nil:
+		if err != nil {
 			return warnings
-		case trial.OfTypes == 0 || trial.MissingField() != "" || consumer && trial.Matches+trial.Failures == 0:
+		}
+
+		switch {
+		case trial.OfTypes == 0 || trial.MissingField() != "" || (consumer && trial.Matches+trial.Failures == 0):
 			warnings = append(warnings, fmt.Sprintf("emitter %s: %s; if that is intended, set accept_warnings: [%s]", e.Name, whyNoMatch(trial), spec.WarningNoMatch))
 		case consumer && trial.Failures > 0:
 			warnings = append(warnings, fmt.Sprintf("emitter %s: its filter fails for %s of the last %s, which would be poison; penstock channel test shows why",
-				e.Name, words.Number(trial.Failures), words.Count(trial.OfTypes, "event")))
+				e.Name, humanize.Number(trial.Failures), humanize.Count(trial.OfTypes, "event")))
 		}
 	}
 	return warnings

@@ -11,11 +11,11 @@ import (
 	"penstock/client/apitype"
 	"penstock/cluster"
 	"penstock/internal/delivery"
-	"penstock/internal/words"
+	"penstock/internal/humanize"
 	"penstock/node/dispatch/deadletter"
 )
 
-// kind is one sort of finding. Each has a section in docs/operate/findings.md.
+// kind is one sort of finding. Each has a section in docs/operate/runbook.md.
 type kind string
 
 // The kinds that follow from a view. conditions.go has those that a node finds in its metrics.
@@ -25,14 +25,19 @@ const (
 	nodeSilent   kind = "node-silent"
 	nodeNotReady kind = "node-not-ready"
 	noSpareVoter kind = "no-spare-voter"
+	seedForeign  kind = "seed-foreign"
+	seedWaiting  kind = "seed-waiting"
+	timeInDoubt  kind = "time-in-doubt"
 
 	channelFull      kind = "channel-full"
 	channelRejecting kind = "channel-rejecting"
 	channelUnknown   kind = "channel-unknown"
 	channelSilent    kind = "channel-silent"
-	requestsRejected kind = "requests-rejected"
+	outcomesChanged  kind = "outcomes-changed"
 	logFilling       kind = "log-filling"
 	sourceFailing    kind = "source-failing"
+
+	restoreUnfinished kind = "restore-unfinished"
 
 	emitterBlocked      kind = "emitter-blocked"
 	emitterDown         kind = "destination-down"
@@ -47,7 +52,10 @@ const (
 	oftenReceived       kind = "often-received"
 	moveStuck           kind = "move-stuck"
 	windowFilling       kind = "window-filling"
-	dueTimesOff         kind = "due-times-off"
+
+	backupUnencrypted    kind = "backup-unencrypted"
+	backupForked         kind = "backup-forked"
+	backupSettingsDiffer kind = "backup-settings-differ"
 
 	backupBehind  kind = "backup-behind"
 	backupGap     kind = "backup-gap"
@@ -59,17 +67,18 @@ const (
 	tokenExpiring kind = "token-expiring"
 )
 
-// Among findings of one severity, a cause stands before its consequences: first these kinds in their order, then those
-// of the conditions, and then lastKinds. Unauthenticated callers can cause the last of those, and must not be able to
-// push other findings off the list.
+// Among findings of the same severity, a cause is listed before its consequences: firstKinds in their order, then the kinds
+// of the conditions, and then lastKinds. Unauthenticated callers can cause the last of those, and must not be able to push
+// other findings off the list.
 var (
 	firstKinds = []kind{
-		noLeader, unbalanced, nodeSilent, nodeNotReady, noSpareVoter, channelFull, channelRejecting, channelUnknown,
+		noLeader, seedForeign, unbalanced, nodeSilent, nodeNotReady, seedWaiting, noSpareVoter, timeInDoubt,
+		restoreUnfinished, channelFull, channelRejecting, channelUnknown,
 		emitterBlocked, emitterDown, credentialsRejected, filterMismatch, keysParked, sourceFailing, channelSilent, deadLetters, poison, emitterFailing,
-		emitterBehind, emitterPaused, oftenReceived, moveStuck, windowFilling, dueTimesOff,
-		logFilling, backupBehind, backupGap, backupFailed, backupOverdue,
+		emitterBehind, emitterPaused, oftenReceived, moveStuck, windowFilling,
+		logFilling, backupUnencrypted, backupForked, backupSettingsDiffer, backupBehind, backupGap, backupFailed, backupOverdue,
 	}
-	lastKinds = []kind{tokenExpired, tokenExpiring, noBackup, requestsRejected}
+	lastKinds = []kind{tokenExpired, tokenExpiring, noBackup, outcomesChanged}
 )
 
 func (k kind) rank() int {
@@ -86,7 +95,7 @@ func (k kind) is(f apitype.Finding) bool { return f.Kind == string(k) }
 func (k kind) of(severity string, f apitype.Finding) apitype.Finding {
 	f.Kind = string(k)
 	f.Severity = severity
-	f.Cause = words.Sentence(f.Cause)
+	f.Cause = humanize.Sentence(f.Cause)
 	return f
 }
 
@@ -100,7 +109,8 @@ func severity(critical bool) string {
 // ranked sorts the findings, the most urgent first. It never returns nil.
 func ranked(all []apitype.Finding) []apitype.Finding {
 	slices.SortStableFunc(all, func(a, b apitype.Finding) int {
-		return cmp.Or(cmp.Compare(a.Severity, b.Severity), cmp.Compare(kind(a.Kind).rank(), kind(b.Kind).rank())) // "critical" is before "warning"
+		// The severities sort alphabetically, which puts "critical" before "warning".
+		return cmp.Or(cmp.Compare(a.Severity, b.Severity), cmp.Compare(kind(a.Kind).rank(), kind(b.Kind).rank()))
 	})
 	return append([]apitype.Finding{}, all...)
 }
@@ -108,7 +118,13 @@ func ranked(all []apitype.Finding) []apitype.Finding {
 // findings returns all that is wrong with nodes, channels, emitters and sources.
 func (v *view) findings(nodes []apitype.Node, emitters []emitter, sources []apitype.ChannelSource, groups []*deadletter.Group) []apitype.Finding {
 	all := append(v.clusterFindings(nodes), v.reportedFindings()...)
+	all = append(all, v.seedFindings()...)
+	all = append(all, v.restoreFindings()...)
+	if v.calendar.InDoubt() {
+		all = append(slices.DeleteFunc(all, timeOffset.is), doubtFinding(v.calendar, v.now))
+	}
 	all = append(all, tokenFindings(v.tokens(), time.Now())...)
+
 	byEmitter := map[delivery.EmitterRef][]*deadletter.Group{}
 	for _, g := range groups {
 		byEmitter[g.Newest.EmitterRef] = append(byEmitter[g.Newest.EmitterRef], g)
@@ -116,17 +132,21 @@ func (v *view) findings(nodes []apitype.Node, emitters []emitter, sources []apit
 	for i := range emitters {
 		all = append(all, v.emitterFindings(&emitters[i], byEmitter[emitters[i].ref])...)
 	}
+
 	for _, s := range sources {
 		if s.State == "failing" || !s.GapSince.IsZero() {
-			all = slices.DeleteFunc(all, func(f apitype.Finding) bool { return f.Channel == s.Channel && f.Source == s.Name }) // it has no cause
+			// Replace the finding from the metrics, which does not give a cause.
+			all = slices.DeleteFunc(all, func(f apitype.Finding) bool { return f.Channel == s.Channel && f.Source == s.Name })
 			all = append(all, sourceFinding(s))
 		}
 	}
+
 	if f, ok := v.logFinding(); ok {
 		all = append(all, f)
 	}
 	for _, f := range v.channelFindings() {
-		if channelFull.is(f) { // it is too late for these warnings
+		// Once the channel is full, it is too late to warn that it is filling up.
+		if channelFull.is(f) {
 			all = slices.DeleteFunc(all, func(early apitype.Finding) bool {
 				return early.Channel == f.Channel && (logFilling.is(early) || backlogFilling.is(early) || idsNearlyFull.is(early))
 			})
@@ -136,8 +156,8 @@ func (v *view) findings(nodes []apitype.Node, emitters []emitter, sources []apit
 	return all
 }
 
-// reportedFindings returns the conditions that the nodes have found. One that several nodes report is one finding, in the
-// words of the node where it is worst.
+// reportedFindings returns the conditions that the nodes have found. If several nodes report the same one, it becomes a
+// single finding, with the text from the node where it is worst.
 func (v *view) reportedFindings() (all []apitype.Finding) {
 	bySubject := map[string][]heldCondition{}
 	for _, node := range slices.Sorted(maps.Keys(v.reports)) {
@@ -145,9 +165,11 @@ func (v *view) reportedFindings() (all []apitype.Finding) {
 			bySubject[held.Subject] = append(bySubject[held.Subject], held)
 		}
 	}
+
 	for _, subject := range slices.Sorted(maps.Keys(bySubject)) {
 		reported := bySubject[subject]
 		f := slices.MaxFunc(reported, func(a, b heldCondition) int { return cmp.Compare(a.Value, b.Value) }).Finding
+
 		var others []string
 		for _, held := range reported {
 			if held.Finding.Node != f.Node {
@@ -164,10 +186,10 @@ func (v *view) reportedFindings() (all []apitype.Finding) {
 }
 
 const (
-	// electionWithin is how long an election may take before it is critical.
-	electionWithin = 10 * time.Second
-	// restartWithin is how long a node that has not crashed may be away before that is critical.
-	restartWithin = 90 * time.Second
+	// electionGrace is how long an election may take before it is critical.
+	electionGrace = 10 * time.Second
+	// restartGrace is how long a node that has not crashed may be away before that is critical.
+	restartGrace = 90 * time.Second
 )
 
 func (v *view) clusterFindings(nodes []apitype.Node) (all []apitype.Finding) {
@@ -181,19 +203,23 @@ func (v *view) clusterFindings(nodes []apitype.Node) (all []apitype.Finding) {
 		}
 	}
 	spare := reachable - (voters/2 + 1)
-	if v.cluster.Leader == "" || spare < 0 && voters > 0 {
-		cause := fmt.Sprintf("It reaches %d of %s", reachable, words.Count(voters, "voter"))
+
+	if v.cluster.Leader == "" || (spare < 0 && voters > 0) {
+		cause := fmt.Sprintf("It reaches %d of %s", reachable, humanize.Count(voters, "voter"))
 		if voters == 0 {
-			cause = "It belongs to no cluster yet"
+			cause = "It has not joined a cluster yet"
 		}
-		electing := spare >= 0 && min(time.Since(v.cluster.LeaderSince), v.now.Sub(v.started)) < electionWithin
+		electing := spare >= 0 && min(time.Since(v.cluster.LeaderSince), v.now.Sub(v.started)) < electionGrace
 		all = append(all, noLeader.of(severity(!electing), apitype.Finding{
-			Title: v.deps.Name + " knows no leader", Node: v.deps.Name, Command: "penstock cluster status",
+			Title:       v.deps.Name + " knows no leader",
+			Node:        v.deps.Name,
+			Command:     "penstock cluster status",
 			Cause:       cmp.Or(v.cluster.MajorityLost, cause),
 			Consequence: "It accepts no events, and its counts may be old. Acknowledged events are safe.",
 			Remedy:      "Start or reconnect the missing nodes. A majority of the voters must reach each other.",
 		}))
 	}
+
 	anyReady := slices.ContainsFunc(nodes, func(n apitype.Node) bool { return n.State == apitype.NodeReady })
 	for _, n := range nodes {
 		switch n.State {
@@ -203,20 +229,28 @@ func (v *view) clusterFindings(nodes []apitype.Node) (all []apitype.Finding) {
 			all = append(all, notReadyFinding(n, !anyReady && v.cluster.Leader != ""))
 		}
 	}
+
 	if spare == 0 && voters > 1 && reachable == voters {
 		all = append(all, noSpareVoter.of(apitype.Warning, apitype.Finding{
-			Title: "The cluster has only two voters", Consequence: "If one of them fails, the cluster stops.",
-			Remedy: "Join a third node.", Command: "penstock cluster members",
+			Title:       "The cluster has only two voters",
+			Consequence: "If one of them fails, the cluster stops.",
+			Remedy:      "Join a third node.",
+			Command:     "penstock cluster status",
 		}))
 	}
 	return all
 }
 
-// notReadyFinding is critical if a cluster that has a leader has no node left to take events.
+// notReadyFinding describes a node that is not ready. noneLeft means that the cluster has a leader but no node that accepts
+// events, which is critical.
 func notReadyFinding(n apitype.Node, noneLeft bool) apitype.Finding {
 	f := apitype.Finding{
-		Title: n.ID + " is not ready", Node: n.ID, Cause: capital(n.Reason, n.ID), Consequence: "It may reject new events.",
-		Remedy: "If that does not end by itself, remove the cause.", Command: "penstock cluster members",
+		Title:       n.ID + " is not ready",
+		Node:        n.ID,
+		Cause:       capitalize(n.Reason, n.ID),
+		Consequence: "It may reject new events.",
+		Remedy:      "If the node does not recover on its own, check its log.",
+		Command:     "penstock cluster status",
 	}
 	if noneLeft {
 		f.Consequence = "No node is ready, so new events may be rejected."
@@ -224,23 +258,47 @@ func notReadyFinding(n apitype.Node, noneLeft bool) apitype.Finding {
 	return nodeNotReady.of(severity(noneLeft), f)
 }
 
+// silentNodeFinding describes a node that has sent no report. spare is the number of further voters that may fail before
+// the cluster loses its majority.
 func (v *view) silentNodeFinding(n apitype.Node, spare int) apitype.Finding {
-	f := apitype.Finding{Title: n.ID + " does not respond", Node: n.ID, Cause: capital(n.Reason, n.ID), Command: "penstock cluster members"}
-	if n.Reason == runsSilently {
+	f := apitype.Finding{
+		Title:   n.ID + " does not respond",
+		Node:    n.ID,
+		Cause:   capitalize(n.Reason, n.ID),
+		Command: "penstock cluster status",
+	}
+
+	if slices.ContainsFunc(v.members, func(m cluster.Member) bool { return v.nameOf(m.ID) == n.ID && m.Reachable }) {
 		f.Consequence = "The state of its emitters is not known."
-		f.Remedy = "Ask again. During an upgrade, finish that."
+		f.Remedy = "Check again in a moment. If an upgrade is in progress, finish it."
 		return nodeSilent.of(apitype.Warning, f)
 	}
+
 	f.Remedy = "Start the node, or see its log. If its disk is gone for good, replace the node."
+	if expiry, expired := v.expiredCertificate(n.ID); expired {
+		f.Cause = "The last certificate that it presented expired at " + expiry.UTC().Format(time.RFC3339) + ", so the other nodes reject it"
+		f.Remedy = "Replace its certificate files, which it loads within a second. Start the node if it is down."
+	}
+
 	switch {
 	case !n.Voter || spare > 0:
-		f.Consequence = "The other nodes go on without it."
+		f.Consequence = "The other nodes keep working without it."
 	case spare == 0:
-		f.Consequence = "The other nodes go on without it, but one more failure stops the cluster."
+		f.Consequence = "The other nodes keep working without it, but one more failure stops the cluster."
 	default:
 		f.Consequence = "Too few voters are left."
 	}
-	return nodeSilent.of(severity(n.Voter && (spare < 0 || spare == 0 && !v.mayBeRestarting(n.ID))), f)
+
+	critical := n.Voter && (spare < 0 || (spare == 0 && !v.mayBeRestarting(n.ID)))
+	return nodeSilent.of(severity(critical), f)
+}
+
+// expiredCertificate reports whether the last certificate that a member has presented to this node has expired.
+func (v *view) expiredCertificate(id string) (expiry time.Time, expired bool) {
+	if v.deps.CertificateExpiry != nil {
+		expiry = v.deps.CertificateExpiry(id)
+	}
+	return expiry, !expiry.IsZero() && time.Now().After(expiry)
 }
 
 // mayBeRestarting reports whether a member has been away only briefly, and gossip has not seen it crash.
@@ -249,15 +307,16 @@ func (v *view) mayBeRestarting(id string) bool {
 	if i < 0 || v.members[i].Health == cluster.HealthDead {
 		return false
 	}
+
 	away := v.members[i].LastContact
 	if away < 0 {
 		away = v.now.Sub(v.started)
 	}
-	return away < restartWithin
+	return away < restartGrace
 }
 
-// capital begins a sentence with a capital letter, unless it begins with the name.
-func capital(text, name string) string {
+// capitalize begins a sentence with a capital letter, unless it begins with the name.
+func capitalize(text, name string) string {
 	if text == "" || strings.HasPrefix(text, name+" ") {
 		return text
 	}
@@ -266,9 +325,14 @@ func capital(text, name string) string {
 
 func sourceFinding(s apitype.ChannelSource) apitype.Finding {
 	f := apitype.Finding{
-		Channel: s.Channel, Source: s.Name, Cause: capital(s.Error, s.Name), Since: s.GapSince, Command: "penstock source list " + s.Channel,
-		Title: "Source " + s.Channel + "/" + s.Name + " is not reading", Consequence: "Records pile up in the other system.",
-		Remedy: "Remove the cause. The source tries again by itself.",
+		Channel:     s.Channel,
+		Source:      s.Name,
+		Cause:       capitalize(s.Error, s.Name),
+		Since:       s.GapSince,
+		Command:     "penstock source list " + s.Channel,
+		Title:       "Source " + s.Channel + "/" + s.Name + " is not reading",
+		Consequence: "Records pile up in the other system.",
+		Remedy:      "Fix the cause, and the source will retry automatically.",
 	}
 	if !s.GapSince.IsZero() {
 		f.Title = "Source " + s.Channel + "/" + s.Name + " has stopped at a gap"
@@ -279,7 +343,8 @@ func sourceFinding(s apitype.ChannelSource) apitype.Finding {
 
 // headline answers "is anything wrong?" in one line.
 func headline(findings []apitype.Finding, all []emitter, t apitype.Totals) string {
-	emitters, others := map[string]bool{}, 0
+	emitters := map[string]bool{}
+	others := 0
 	for _, f := range findings {
 		if f.Emitter == "" {
 			others++
@@ -287,24 +352,25 @@ func headline(findings []apitype.Finding, all []emitter, t apitype.Totals) strin
 			emitters[f.Channel+"/"+f.Emitter] = true
 		}
 	}
+
 	switch {
 	case len(findings) == 0 && t.Channels == 0:
 		return "Penstock is ready, and has no channel yet"
 	case len(findings) == 0 && slices.ContainsFunc(all, func(e emitter) bool { return e.State == apitype.EmitterFailing || e.State == apitype.EmitterDown }):
-		return "Some attempts fail, but nothing needs you yet"
+		return "Some attempts are failing, but no action is needed yet"
 	case len(findings) == 0:
 		return "All is well"
-	case noLeader.is(findings[0]) || len(findings) == 1 && others == 1:
+	case noLeader.is(findings[0]) || (len(findings) == 1 && others == 1):
 		return findings[0].Title
 	case others > 0:
-		return words.Count(len(findings), "thing") + " need attention"
+		return humanize.Count(len(findings), "thing") + " need attention"
 	case len(emitters) == 1:
 		return "1 emitter needs attention"
 	}
-	return words.Count(len(emitters), "emitter") + " need attention"
+	return humanize.Count(len(emitters), "emitter") + " need attention"
 }
 
-// summary says what is well only if nothing is critical.
+// summary counts the findings if any is critical, and otherwise describes what is healthy.
 func summary(findings []apitype.Finding, nodes []apitype.Node) string {
 	critical := 0
 	for _, f := range findings {
@@ -314,16 +380,18 @@ func summary(findings []apitype.Finding, nodes []apitype.Node) string {
 	}
 	switch warnings := len(findings) - critical; {
 	case critical > 0 && warnings > 0:
-		return words.Count(critical, "critical finding") + ", and " + words.Count(warnings, "warning") + "."
+		return humanize.Count(critical, "critical finding") + ", and " + humanize.Count(warnings, "warning") + "."
 	case critical > 0:
-		return words.Count(critical, "critical finding") + "."
+		return humanize.Count(critical, "critical finding") + "."
 	}
+
 	ready := 0
 	for _, n := range nodes {
 		if n.State == apitype.NodeReady {
 			ready++
 		}
 	}
+
 	text := fmt.Sprintf("%d of %d nodes are ready", ready, len(nodes))
 	switch {
 	case len(nodes) == 1 && !nodes[0].Voter:

@@ -7,7 +7,7 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/fsm"
-	"penstock/internal/words"
+	"penstock/internal/humanize"
 	"penstock/node/storage/backup"
 	"penstock/node/storage/backup/chain"
 )
@@ -15,16 +15,18 @@ import (
 // backupReport is what a node knows about its backups.
 type backupReport struct {
 	backup.State
-	// Every is backup.every, also without a schedule, and Unwanted is the opposite of backup.warn.
-	Every    time.Duration `json:"every"`
-	Unwanted bool          `json:"unwanted,omitempty"`
+	// Unwanted is the opposite of backup.warn.
+	Unwanted bool `json:"unwanted,omitempty"`
 	// Continuous is nil without backup.s3.
 	Continuous *chain.State `json:"continuous,omitempty"`
+	// Settings is Deps.BackupSettings.
+	Settings map[string]string `json:"settings,omitempty"`
 }
 
 // backupReport converts the times from this node's wall clock to the cluster's time, which may be far from it.
 func (s *Service) backupReport() backupReport {
-	state, offset := s.deps.Backups(), time.Until(s.deps.Cluster.Now())
+	state := s.deps.Backups()
+	offset := time.Until(s.deps.Cluster.Now())
 	if !state.Newest.IsZero() {
 		state.Newest = state.Newest.Add(offset).Round(time.Second)
 	}
@@ -32,42 +34,47 @@ func (s *Service) backupReport() backupReport {
 		failure.At = failure.At.Add(offset).Round(time.Second)
 		state.Failures[trigger] = failure
 	}
-	r := backupReport{State: state, Every: s.deps.BackupEvery, Unwanted: !s.deps.BackupWarn}
+
+	r := backupReport{State: state, Unwanted: !s.deps.BackupWarn}
+	r.Settings = s.deps.BackupSettings
 	if s.deps.ContinuousBackup != nil {
 		r.Continuous = s.deps.ContinuousBackup()
 	}
 	return r
 }
 
-// failedRequestLasts is how long a requested backup that has failed stays a finding. A scheduled one is retried, so it
-// stays until that succeeds.
+// failedRequestLasts is how long a requested backup that has failed stays a finding.
 const failedRequestLasts = time.Hour
 
 // backups describes the cluster's backups. One that was requested is known from the audit trail, which outlasts a restart.
 func (v *view) backups() (b apitype.Backup) {
 	for _, node := range slices.Sorted(maps.Keys(v.reports)) {
 		r := v.reports[node].Backup
-		if r.Scheduled && (b.Every == 0 || r.Every < time.Duration(b.Every)) {
-			b.Every = apitype.Duration(r.Every)
-		}
 		if r.Newest.After(b.Newest) {
 			b.Newest = r.Newest.UTC()
 			b.Node = v.nameOf(node)
 		}
 	}
-	requested := v.deps.Machine.Audit(fsm.AuditQuery{Action: "cluster.backup", Newest: true, Limit: 1, Match: v.mayHaveSucceeded})
+
+	requested := v.deps.Machine.Audit(fsm.AuditQuery{
+		Action: "cluster.backup",
+		Newest: true,
+		Limit:  1,
+		Match:  v.mayHaveSucceeded,
+	})
 	for _, r := range requested {
 		if at := time.Unix(0, r.At); at.After(b.Newest) {
 			b.Newest = at.UTC()
 			b.Node = r.Targets[0]
 		}
 	}
+
 	b.Continuous = v.continuousBackup()
 	return b
 }
 
-// mayHaveSucceeded reports whether the record is of a download from before its node started. It is written when the
-// download begins, so the node's own memory is better for later ones.
+// mayHaveSucceeded reports whether the record is of a backup download from before its node last started. The record is
+// written when a download begins, so for later downloads the node's own report is more reliable.
 func (v *view) mayHaveSucceeded(r *fsm.AuditRecord) bool {
 	if r.Result != fsm.AuditSuccess || len(r.Targets) == 0 {
 		return false
@@ -89,30 +96,35 @@ func (v *view) backupFindings(b apitype.Backup, channels int) (all []apitype.Fin
 			all = append(all, f)
 		}
 	}
-	if b.Continuous != nil { // an idle cluster stops taking full backups there, so their age says nothing
+
+	all = append(all, v.backupSettingsFindings()...)
+
+	// With a continuous backup, an idle cluster stops taking full backups, so their age means nothing.
+	if b.Continuous != nil {
 		return append(v.continuousBackupFindings(*b.Continuous), all...)
 	}
-	// A node that does not respond may be the one with the schedule.
+
+	// A node that does not respond may have taken the newest backup.
 	if unwanted || channels == 0 || len(v.reports) < len(v.members) {
 		return all
 	}
-	every := time.Duration(b.Every)
-	if every == 0 {
-		every = v.deps.BackupEvery
-	}
+
+	every := v.deps.BackupEvery
 	switch age := v.now.Sub(b.Newest); {
-	case b.Newest.IsZero() && b.Every == 0:
+	case b.Newest.IsZero():
 		return append(all, noBackup.of(apitype.Warning, apitype.Finding{
-			Title: "No backup is configured", Consequence: "If all disks are lost, so are the channels and all undelivered events.",
-			Remedy:  "Set backup.s3 on all nodes or backup.directory on one, or take backups on a schedule of your own. To do without, set backup.warn: false.",
-			Command: "penstock backup --help",
+			Title:       "No backup is configured",
+			Consequence: "If all disks are lost, so are the channels and all undelivered events.",
+			Remedy:      "Set backup.s3 on all nodes, or run penstock backup from a timer. If you don't need backups, set backup.warn: false.",
+			Command:     "penstock backup --help",
 		}))
-	case !b.Newest.IsZero() && age > 2*every+time.Minute:
+	case age > 2*every+time.Minute:
 		return append(all, backupOverdue.of(apitype.Warning, apitype.Finding{
-			Title: "The newest backup is " + words.Duration(age) + " old", Since: b.Newest.Add(2 * every),
-			Cause:       "By backup.every, one is due every " + words.Duration(every),
-			Consequence: "A restore would lose all that happened since.",
-			Remedy:      "Take a backup, and find out why the schedule does not. If it runs less often, raise backup.every.",
+			Title:       "The newest backup is " + humanize.Duration(age) + " old",
+			Since:       b.Newest.Add(2 * every),
+			Cause:       "According to backup.every, a backup is due every " + humanize.Duration(every),
+			Consequence: "A restore would lose everything since that backup.",
+			Remedy:      "Take a backup, and find out why the scheduled one did not run. If your schedule is less frequent, raise backup.every.",
 			Command:     "penstock backup --help",
 		}))
 	}
@@ -120,16 +132,17 @@ func (v *view) backupFindings(b apitype.Backup, channels int) (all []apitype.Fin
 }
 
 func (v *view) failedBackupFinding(node string, r backupReport) (apitype.Finding, bool) {
-	failure, trigger := r.Failures[backup.Scheduled], "scheduled"
-	if failure.At.IsZero() {
-		failure, trigger = r.Failures[backup.Requested], "requested"
-		if v.now.Sub(failure.At) > failedRequestLasts {
-			return apitype.Finding{}, false
-		}
+	failure := r.Failures[backup.Requested]
+	if v.now.Sub(failure.At) > failedRequestLasts {
+		return apitype.Finding{}, false
 	}
+
 	return backupFailed.of(apitype.Warning, apitype.Finding{
-		Title: "The last " + trigger + " backup of " + node + " has failed", Node: node, Since: failure.At.UTC(),
-		Cause: capital(failure.Error, node), Consequence: "A restore would begin at an older backup.",
-		Remedy: "Remove the cause. A scheduled backup is tried again by itself.",
+		Title:       "The last requested backup of " + node + " has failed",
+		Node:        node,
+		Since:       failure.At.UTC(),
+		Cause:       capitalize(failure.Error, node),
+		Consequence: "A restore would begin at an older backup.",
+		Remedy:      "Fix the cause, and take the backup again.",
 	}), true
 }

@@ -10,6 +10,7 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/emit"
+	"penstock/fsm"
 	"penstock/internal/spec"
 	"penstock/node/storage/backup"
 )
@@ -42,8 +43,14 @@ func (c *three) traffic(d time.Duration, accepts bool, r *Rejection, usualGap ti
 		if r != nil {
 			c.service.NoteRejection(*r)
 		}
-		c.service.rejections.review(c.Now(), func(string) time.Duration { return usualGap })
+		if c.Now().Unix()%int64(readInterval.Seconds()) < 5 {
+			c.endPeriod(usualGap)
+		}
 	}
+}
+
+func (c *three) endPeriod(usualGap time.Duration) {
+	c.service.rejections.review(c.Now(), c.Machine.Channel, func(string) time.Duration { return usualGap })
 }
 
 var (
@@ -54,7 +61,7 @@ var (
 const (
 	steady     = 5 * time.Second
 	rejectsAll = "critical channel-rejecting"
-	rejectsAny = "warning requests-rejected"
+	changed    = "warning outcomes-changed"
 )
 
 func TestRejectionsWithoutACredentialAreCriticalOnlyIfTheyReplaceSteadyTraffic(t *testing.T) {
@@ -64,13 +71,23 @@ func TestRejectionsWithoutACredentialAreCriticalOnlyIfTheyReplaceSteadyTraffic(t
 		want   []string
 	}{
 		"they replace it":             {func(*three) {}, steady, []string{rejectsAll}},
-		"the traffic was not steady":  {func(*three) {}, 0, nil},
-		"they began in a quiet time":  {func(c *three) { c.traffic(time.Minute, false, nil, steady) }, steady, nil},
+		"the traffic was not steady":  {func(*three) {}, 0, []string{changed}},
+		"they began in a quiet time":  {func(c *three) { c.traffic(time.Minute, false, nil, steady) }, steady, []string{changed}},
 		"they came beside it as well": {func(c *three) { c.traffic(10*time.Minute, true, forged, steady) }, steady, nil},
-		"they went on through a quiet time and a short burst": {func(c *three) {
+		"they went on through a quiet time and some minutes of traffic": {func(c *three) {
 			c.traffic(time.Minute, false, nil, steady)
 			c.traffic(10*time.Minute, false, forged, steady)
-			c.traffic(40*time.Second, true, forged, steady)
+			c.traffic(3*time.Minute, true, forged, steady)
+		}, steady, nil},
+		"they went on through a quiet time and a short burst of traffic": {func(c *three) {
+			c.traffic(time.Minute, false, nil, steady)
+			c.traffic(10*time.Minute, false, forged, steady)
+			c.traffic(time.Minute, true, forged, steady)
+		}, steady, []string{changed}},
+		"they came beside it, and return after a pause": {func(c *three) {
+			c.traffic(10*time.Minute, true, forged, steady)
+			c.traffic(10*time.Minute, false, forged, steady)
+			c.traffic(20*time.Minute, false, nil, steady)
 		}, steady, nil},
 		"a few came before": {func(c *three) {
 			c.traffic(10*time.Second, true, forged, steady)
@@ -95,7 +112,6 @@ func TestRejectionsWithoutACredentialAreCriticalOnlyIfTheyReplaceSteadyTraffic(t
 func TestAKnownSenderWhoseEventsAreAllRejectedIsCriticalUntilOneIsAccepted(t *testing.T) {
 	withThree(t, emit.Status{}, func(t *testing.T, c *three) {
 		c.traffic(5*time.Second, false, invalid, 0)
-		require.Equal(t, []string{rejectsAny}, c.found(t))
 		c.pass(61 * time.Second)
 		require.Empty(t, c.found(t), "one bad request")
 
@@ -105,21 +121,37 @@ func TestAKnownSenderWhoseEventsAreAllRejectedIsCriticalUntilOneIsAccepted(t *te
 		}
 		c.pass(4 * time.Minute)
 		require.Equal(t, []string{rejectsAll}, c.found(t))
-		require.Equal(t, "It has rejected 5 requests with an invalid event in 25 minutes. The last came 4 minutes ago, from shop at 10.0.3.7.", c.status(t, false).Findings[0].Cause)
+		require.Equal(t, "It has rejected 5 requests with an invalid event in 25 minutes. The latest was 4 minutes ago, from shop at 10.0.3.7.", c.status(t, false).Findings[0].Cause)
 
 		c.Send("orders", "")
 		require.Empty(t, c.found(t))
 	})
 }
 
+func TestFixingTheOnlySenderRaisesNoNewWarning(t *testing.T) {
+	withThree(t, emit.Status{}, func(t *testing.T, c *three) {
+		c.traffic(time.Minute, true, nil, steady)
+		c.traffic(5*time.Minute, false, invalid, steady)
+		require.Equal(t, []string{rejectsAll}, c.found(t))
+
+		for range 12 {
+			c.traffic(5*time.Second, true, nil, steady)
+			require.Empty(t, c.found(t))
+		}
+
+		c.traffic(2*time.Minute, true, invalid, steady)
+		require.Equal(t, []string{changed}, c.found(t), "some rejections have come back")
+	})
+}
+
 func TestASenderWithLittleTrafficAmongOthersStaysAWarningBetweenItsRequests(t *testing.T) {
 	withThree(t, emit.Status{}, func(t *testing.T, c *three) {
-		for range 3 {
+		for i := range 10 {
 			c.service.NoteRejection(*invalid)
-			c.traffic(50*time.Second, true, nil, steady)
-			require.Equal(t, []string{rejectsAny}, c.found(t))
+			c.traffic(2*time.Minute, true, nil, steady)
+			require.Equal(t, i >= 2, slices.Contains(c.found(t), changed))
 		}
-		c.traffic(time.Minute, true, nil, steady)
+		c.traffic(5*time.Minute, true, nil, steady)
 		require.Empty(t, c.found(t))
 	})
 }
@@ -127,11 +159,11 @@ func TestASenderWithLittleTrafficAmongOthersStaysAWarningBetweenItsRequests(t *t
 func TestUnauthenticatedCallersCannotCrowdOutTheRejectionsOfOthers(t *testing.T) {
 	m, now := newRejections(), time.Unix(1e9, 0)
 	for i := range 2 * maxRejected {
-		m.add(Rejection{Channel: fmt.Sprint("c", i), Reason: "unauthorized"}, 0, now)
+		m.add(Rejection{Channel: fmt.Sprint("c", i), Reason: "unauthorized"}, &fsm.ChannelInfo{}, now)
 	}
-	m.add(*invalid, 0, now)
+	m.add(*invalid, &fsm.ChannelInfo{}, now)
 	require.Len(t, m.all(), maxRejected+1)
-	m.review(now.Add(forgetAfter+time.Second), nil)
+	m.review(now.Add(forgetAfter+time.Second), func(string) (fsm.ChannelInfo, bool) { return fsm.ChannelInfo{}, true }, nil)
 	require.Empty(t, m.all())
 }
 
@@ -139,7 +171,7 @@ func TestACallerWithoutThePermissionCannotMakeAQuietChannelCritical(t *testing.T
 	withThree(t, emit.Status{}, func(t *testing.T, c *three) {
 		c.traffic(5*time.Second, true, nil, 0)
 		c.traffic(5*time.Minute, false, &Rejection{Channel: "orders", Reason: "forbidden", Authenticated: true, Caller: "viewer at 10.0.3.8"}, 0)
-		require.Equal(t, []string{rejectsAny}, c.found(t))
+		require.Equal(t, []string{changed}, c.found(t))
 	})
 }
 
@@ -148,8 +180,8 @@ func TestMadeUpChannelNamesCrowdOutNoOtherFinding(t *testing.T) {
 		for i := range maxRejected {
 			c.service.NoteRejection(Rejection{Channel: fmt.Sprint("c", i), Reason: ReasonNoChannel, Authenticated: true})
 		}
-		c.service.NoteRejection(*invalid)
-		require.Contains(t, c.found(t), rejectsAny)
+		c.traffic(2*time.Minute, true, invalid, steady)
+		require.Contains(t, c.found(t), changed)
 		require.Zero(t, c.status(t, false).MoreFindings)
 	})
 }
@@ -172,7 +204,8 @@ func TestBackupsAreOneFindingForTheClusterUnlessANodeSwitchesItOff(t *testing.T)
 		c.service.deps.BackupWarn = true
 		require.Equal(t, []string{"warning no-backup"}, c.found(t))
 
-		c.reports["n3"].Backup = backupReport{State: backup.State{Scheduled: true, Newest: c.Now()}, Every: time.Hour}
+		c.service.deps.BackupEvery = time.Hour
+		c.reports["n3"].Backup = backupReport{State: backup.State{Newest: c.Now()}}
 		c.pass(2 * time.Hour)
 		require.Empty(t, c.found(t))
 		require.Equal(t, "n3", c.status(t, false).Backup.Node)
@@ -181,6 +214,22 @@ func TestBackupsAreOneFindingForTheClusterUnlessANodeSwitchesItOff(t *testing.T)
 		require.True(t, slices.ContainsFunc(c.status(t, false).Findings, func(f apitype.Finding) bool { return f.Title == "The newest backup is 3 hours old" }))
 
 		delete(c.reports, "n3")
-		require.Empty(t, c.found(t), "the node with the schedule does not respond")
+		require.Empty(t, c.found(t), "the node with the newest backup does not respond")
+	})
+}
+
+func TestTotalFailureIsNoticedOnAChannelThatStrangersKeepTrying(t *testing.T) {
+	withThree(t, emit.Status{}, func(t *testing.T, c *three) {
+		for range 30 {
+			c.traffic(5*time.Second, true, forged, steady)
+			c.traffic(15*time.Second, true, nil, steady)
+		}
+		require.Empty(t, c.found(t))
+
+		// The real sender's signatures are now wrong as well.
+		for _, d := range []time.Duration{3 * time.Minute, 2 * time.Hour} {
+			c.traffic(d, false, forged, steady)
+			require.Equal(t, []string{changed}, c.found(t), "after %s", d)
+		}
 	})
 }

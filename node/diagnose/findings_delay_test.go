@@ -2,7 +2,6 @@ package diagnose
 
 import (
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -14,10 +13,15 @@ import (
 func TestAnEmitterHasAFindingFromHalfOfItsWindow(t *testing.T) {
 	const window = 8
 	b := testbed.New(t)
-	c := b.Put(spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Emitters: []spec.Emitter{
-		{Name: "e", Kind: spec.KindStdout, Delay: spec.Duration(spec.MaxDelay)},
-	}})
-	v := &view{deps: &Deps{Machine: b.Machine}}
+	c := b.Put(spec.Channel{
+		Name:      "c",
+		Semantics: spec.AtLeastOnce,
+		Order:     spec.OrderNone,
+		Emitters: []spec.Emitter{
+			{Name: "e", Kind: spec.KindStdout, Delay: spec.Duration(spec.MaxDelay)},
+		},
+	})
+	v := &view{deps: &Deps{Machine: b.Machine}, readEvent: func(_, _ uint64) *apitype.FindingEvent { return nil }}
 	e := &emitter{channel: &c, declared: &c.Spec.Emitters[0], ref: b.Emitter("c", "e").EmitterRef}
 	var severities []string
 	for range window {
@@ -30,11 +34,4 @@ func TestAnEmitterHasAFindingFromHalfOfItsWindow(t *testing.T) {
 		}
 	}
 	require.Equal(t, []string{apitype.Warning, apitype.Warning, apitype.Warning, apitype.Warning, apitype.Critical}, severities)
-}
-
-func TestOneWrongClockDoesNotPutTheDueTimesOff(t *testing.T) {
-	v := &view{reports: map[string]*report{"n1": {TimeOffset: time.Hour}, "n2": {}, "n3": nil}}
-	require.Zero(t, v.timeOffset())
-	v.reports["n3"] = &report{TimeOffset: time.Hour}
-	require.Equal(t, time.Hour, v.timeOffset())
 }

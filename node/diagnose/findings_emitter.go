@@ -10,15 +10,18 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/fsm"
+	"penstock/internal/calendar"
 	"penstock/internal/delivery"
+	"penstock/internal/humanize"
 	"penstock/internal/secret"
-	"penstock/internal/words"
 	"penstock/node/dispatch/deadletter"
 )
 
 const (
-	// failsFor is how long an event must have failed before its retries are a finding. Single failures are normal.
-	failsFor = 30 * time.Second
+	// failureGrace is how long an event must have failed before its retries are a finding. Single failures are normal.
+	failureGrace = 30 * time.Second
+	// soon is how close a full log must be before a finding mentions it. It spans a long weekend.
+	soon = 4 * 24 * time.Hour
 	// quoted is the length of a destination's response in a finding, in characters.
 	quoted = 160
 )
@@ -27,11 +30,15 @@ const (
 func (v *view) emitterFindings(e *emitter, groups []*deadletter.Group) (all []apitype.Finding) {
 	if !e.Ledger.Balanced {
 		all = append(all, unbalanced.of(apitype.Critical, apitype.Finding{
-			Title: "The ledger of " + e.String() + " does not balance", Consequence: "Its counts cannot be trusted. This is a bug in Penstock.",
-			Remedy: "Please report it, with the ledger and the state hash of every node.", Command: "penstock ledger " + e.Channel + " --output json",
+			Title:       "The ledger of " + e.String() + " does not balance",
+			Consequence: "Its counts cannot be trusted. This is a bug in Penstock.",
+			Remedy:      "Please report it, with the ledger and the state hash of every node.",
+			Command:     "penstock ledger " + e.Channel + " --output json",
 		}))
 	}
+
 	if f, ok := v.stateFinding(e); ok {
+		f.Event = v.example(e, e.progress.oldest.seq)
 		all = append(all, f)
 	}
 	if e.mismatch != nil {
@@ -39,6 +46,7 @@ func (v *view) emitterFindings(e *emitter, groups []*deadletter.Group) (all []ap
 	}
 	all = append(all, v.queueFindings(e)...)
 	all = append(all, v.delayFindings(e, fsm.Window)...)
+
 	if e.ParkedKeys > 0 {
 		all = append(all, v.parkedFinding(e, groups))
 	}
@@ -48,8 +56,17 @@ func (v *view) emitterFindings(e *emitter, groups []*deadletter.Group) (all []ap
 	if e.Ledger.Poison > 0 {
 		all = append(all, v.poisonFinding(e, groups))
 	}
+
+	if f, ok := v.displacedFinding(e); ok {
+		all = append(all, f)
+	}
+	if f, ok := v.repeatsFinding(e); ok && !slices.ContainsFunc(all, explainsRepeats) {
+		all = append(all, f)
+	}
+
 	for i := range all {
-		all[i].Channel, all[i].Emitter = e.Channel, e.Name
+		all[i].Channel = e.Channel
+		all[i].Emitter = e.Name
 	}
 	return all
 }
@@ -59,23 +76,25 @@ func (v *view) stateFinding(e *emitter) (f apitype.Finding, ok bool) {
 	f = apitype.Finding{Since: e.Since, Command: "penstock emitter show " + e.String()}
 	var k kind
 	critical := false
+
 	switch {
 	case e.State == apitype.EmitterBlocked:
 		k = emitterBlocked
 		critical = true
 		f.Title = e.String() + " is blocked"
-		f.Cause = capital(e.Detail, e.Name)
+		f.Cause = capitalize(e.Detail, e.Name)
 		f.Node = v.nameOf(e.Ledger.Owner)
-		f.Remedy = "Remove the cause. The emitter then goes on by itself."
+		f.Remedy = "Fix the cause, and the emitter will resume automatically."
 	case e.State == apitype.EmitterDown:
 		k = emitterDown
 		critical = true
 		f.Title = e.String() + " is down"
 		f.Cause = lastFailure(e)
 		if !e.Since.IsZero() {
-			f.Title = e.String() + " has been down for " + words.Duration(v.now.Sub(e.Since))
+			f.Title = e.String() + " has been down for " + humanize.Duration(v.now.Sub(e.Since))
 		}
-		f.Remedy, f.Command = "Fix the destination."+v.next(e, "probe")+" To go on at once, retry the emitter.", "penstock emitter retry "+e.String()
+		f.Remedy = "Fix the destination." + v.next(e, "probe") + " To skip the wait, retry the emitter."
+		f.Command = "penstock emitter retry " + e.String()
 	case e.State == apitype.EmitterFailing && v.lacksCredentials(e):
 		k = credentialsRejected
 		critical = true
@@ -94,31 +113,35 @@ func (v *view) stateFinding(e *emitter) (f apitype.Finding, ok bool) {
 		f.Title = e.String() + " loses events"
 		f.Cause = lastFailure(e)
 		f.Remedy = "Fix the destination."
-		if last := e.status.LastFailure; failsInSpec(last.Class, last.Reason) {
+		if e.status.LastFailure.Cause.InSpec() {
 			f.Remedy = "Fix the emitter's spec."
 		}
-	case e.State == apitype.EmitterFailing && e.Retrying > 0 && v.failuresLast(e):
+	case e.State == apitype.EmitterFailing && v.hasBlockedKey(e):
+		d := v.blockedKey(e)
+		k = emitterFailing
+		f.Title = e.String() + " has a failing event that blocks later ones"
+		f.Cause = d.cause
+		f.Remedy = d.remedy
+		f.Command = cmp.Or(d.command, f.Command)
+	case e.State == apitype.EmitterFailing && e.Retrying > 0 && v.failuresPersist(e):
 		k = emitterFailing
 		f.Title = e.String() + " has " + retrying(e) + " to retry"
 		f.Cause = v.failures(e)
-		f.Remedy, f.Command = "Fix the destination."+v.next(e, "attempt")+" To go on at once, retry the emitter.", "penstock emitter retry "+e.String()
-	case e.State == apitype.EmitterSlowed && v.waited(e) > failsFor:
-		k = emitterFailing
-		f.Title = e.String() + " is slowed by its destination"
-		f.Cause = lastFailure(e)
-		f.Remedy = "Raise the destination's limit, or send larger batches."
+		f.Remedy = "Fix the destination." + v.next(e, "attempt") + " To skip the wait, retry the emitter."
+		f.Command = "penstock emitter retry " + e.String()
 	case e.State == apitype.EmitterPaused && e.Ledger.Pending > 0:
 		k = emitterPaused
 		f.Title = e.String() + " is paused"
-		f.Cause = capital(e.Detail, e.Name)
+		f.Cause = capitalize(e.Detail, e.Name)
 		f.Remedy = "Resume it when its destination is ready."
 		f.Command = "penstock emitter resume " + e.String()
 	default:
 		return f, false
 	}
+
 	f.Consequence = v.waiting(e)
 	if e.loses() && e.LastFailure != nil {
-		f.Consequence = "The channel is at-most-once, so each failed attempt loses its events: " + words.Number(e.Ledger.Lost) + " so far. " + f.Consequence
+		f.Consequence = "The channel is at-most-once, so each failed attempt loses its events: " + humanize.Number(e.Ledger.Lost) + " so far. " + f.Consequence
 	}
 	return k.of(severity(critical), f), true
 }
@@ -127,42 +150,50 @@ func lastFailure(e *emitter) string {
 	return "The last attempt failed: " + withResponse(e.LastFailure.Error, e.LastFailure.Response)
 }
 
-// failuresLast reports whether an emitter with retries needs attention: its oldest event keeps failing, or many fail in
+// failuresPersist reports whether an emitter with retries needs attention: its oldest event keeps failing, or many fail in
 // a row. In a queue, only a redrive can fail.
-func (v *view) failuresLast(e *emitter) bool {
-	return v.oldestKeepsFailing(e) || !e.Since.IsZero() && e.Retrying >= 8 || e.Queue != nil && e.LastFailure != nil
+func (v *view) failuresPersist(e *emitter) bool {
+	return v.oldestKeepsFailing(e) || (!e.Since.IsZero() && e.Retrying >= 8) || (e.Queue != nil && e.LastFailure != nil)
 }
 
 // retrying counts the events that wait for a further attempt, or the requests if each has several events.
 func retrying(e *emitter) string {
 	if e.declared.Batch.Events > 1 {
-		return words.Count(e.Retrying, "failed request")
+		return humanize.Count(e.Retrying, "failed request")
 	}
-	return words.Count(e.Retrying, "failed event")
+	return humanize.Count(e.Retrying, "failed event")
+}
+
+// deliversOthers reports whether a failing emitter is also having successes.
+func (v *view) deliversOthers(e *emitter) bool {
+	return e.Recent.Delivered > 0 && v.now.Sub(e.LastSuccess) < failureGrace/3
 }
 
 // failures says whether some attempts fail, or all.
 func (v *view) failures(e *emitter) string {
 	text := lastFailure(e)
 	switch {
-	case e.Recent.Delivered > 0 && v.now.Sub(e.LastSuccess) < failsFor/3:
-		return text + ". Other events get through, " + words.Rate(e.Recent.Delivered) + " a second"
+	case v.deliversOthers(e):
+		return text + ". Other events get through, " + humanize.Rate(e.Recent.Delivered) + " a second"
 	case e.LastSuccess.IsZero():
 		return text + ". No attempt has succeeded since the emitter started"
 	}
-	return text + ". The last success was " + words.Duration(v.now.Sub(e.LastSuccess)) + " ago"
+	return text + ". The last success was " + humanize.Duration(v.now.Sub(e.LastSuccess)) + " ago"
 }
 
 // credentialsRemedy names the references of the emitter's secrets. Every viewer can read them in the audit trail.
 func (v *view) credentialsRemedy(e *emitter) string {
 	declared, _ := json.Marshal(e.declared) // cannot fail for a spec that was read from JSON
 	refs := secret.References(string(declared))
-	if w := e.declared.Webhook; w != nil && e.LastFailure.Status != 0 { // a response shows that tls.ca is right
+
+	// If the destination has responded, tls.ca must be right.
+	if w := e.declared.Webhook; w != nil && e.LastFailure.Status != 0 {
 		refs = slices.DeleteFunc(refs, func(ref string) bool { return ref == w.TLS.CA })
 	}
 	if len(refs) == 0 {
 		return "The emitter has no secret, so give it the one that the destination expects."
 	}
+
 	slices.Sort(refs)
 	return "Check " + strings.Join(slices.Compact(refs), " and ") + " on " + v.nameOf(e.Ledger.Owner) + ", and on the other nodes."
 }
@@ -171,37 +202,47 @@ func withResponse(reason, response string) string {
 	if strings.TrimSpace(response) == "" {
 		return reason
 	}
-	return reason + " " + words.Quote(response, quoted)
+	return reason + " " + humanize.Quote(response, quoted)
 }
 
-// next returns a sentence with a space before it, or "".
+// next says when the next attempt or probe is due, in a sentence with a leading space. It returns "" if none is scheduled.
 func (v *view) next(e *emitter, what string) string {
 	if !e.NextAttempt.After(v.now) {
 		return ""
 	}
-	return " The next " + what + " is in " + words.Duration(e.NextAttempt.Sub(v.now)+time.Second-1) + "."
+	return " The next " + what + " is in " + humanize.Duration(e.NextAttempt.Sub(v.now)+time.Second-1) + "."
 }
 
 // waiting says how many events wait, and for how long that can go on.
 func (v *view) waiting(e *emitter) string {
 	if e.due() == 0 {
-		return "No event waits."
+		return "No events are pending."
 	}
-	text := words.Count(e.due(), "event") + " " + verb(e.due(), "waits", "wait")
+
+	text := humanize.Count(e.due(), "event") + " " + verb(e.due(), "waits", "wait")
 	if waited := v.waited(e); waited >= time.Second {
-		text += ", the oldest for " + words.Duration(waited)
+		text += ", the oldest for " + humanize.Duration(waited)
 	}
+
+	// While some events are still being delivered, the forecast would be too short.
 	left, grows := v.secondsLeft(e)
-	if stopped := e.status.Down || e.Recent.Delivered == 0 && e.State != apitype.EmitterFailing; !grows || !stopped {
-		return text + "." // some events still leave, so the forecast would be too short
-	}
-	if left < 1 { // the channels that this stops have a finding of their own
+	stopped := e.status.Down || (e.Recent.Delivered == 0 && e.State != apitype.EmitterFailing)
+	if !grows || !stopped {
 		return text + "."
 	}
-	if own, _ := v.backlog(e).SecondsLeft(); own-left >= 1 {
-		return text + ". At this rate the log, which all channels share, is full in " + words.Seconds(left) + "."
+
+	// A channel that is already full has a finding of its own.
+	if left < 1 {
+		return text + "."
 	}
-	return text + ". At this rate its backlog is full in " + words.Seconds(left) + "."
+	if left > soon.Seconds() {
+		return text + "."
+	}
+
+	if own, _ := v.backlog(e).SecondsLeft(); own-left >= 1 {
+		return text + ". At this rate the log, which all channels share, will be full in " + humanize.Seconds(left) + "."
+	}
+	return text + ". At this rate its backlog will be full in " + humanize.Seconds(left) + "."
 }
 
 // secondsLeft returns how long an outage may last until the backlog or the log is full, whichever comes first.
@@ -221,28 +262,36 @@ func verb(n uint64, singular, plural string) string {
 	return plural
 }
 
-// causes describes the groups in one state by the largest. subject is its type if it is the only one.
+// causes summarizes the groups of failed events in one state by describing the largest. subject is the event type, if all
+// groups have the same one.
 type causes struct {
 	text, subject string
 	first, last   time.Time
-	rejected      bool // the destination has judged the events of the largest group
-	inSpec        bool // the emitter's own spec has failed for them
+	example       *apitype.FindingEvent // the newest event of the largest group
+	rejected      bool                  // the destination has judged the events of the largest group
+	inSpec        bool                  // the emitter's own spec has failed for them
 }
 
 func (v *view) causesOf(e *emitter, groups []*deadletter.Group, state string) (c causes) {
 	var largest apitype.Group
-	count, types := 0, map[string]bool{}
+	count := 0
+	types := map[string]bool{}
 	for _, of := range groups {
 		if of.Newest.State != state {
 			continue
 		}
-		g := of.For(v.consumer(e.Channel))
-		if count++; count == 1 {
-			c.inSpec = failsInSpec(of.Newest.Class, g.Reason)
+
+		// The empty calendar keeps the times in the cluster's time, like those of all findings.
+		g := of.For(v.consumer(e.Channel), calendar.Calendar{})
+		count++
+		if count == 1 {
+			c.inSpec = of.Newest.Cause.InSpec()
 			largest = g
+			c.example = v.example(e, of.Newest.Seq)
 			c.first = g.First
 			c.rejected = of.Newest.Class == delivery.ClassPermanent && !c.inSpec
 		}
+
 		types[g.Type] = true
 		if g.First.Before(c.first) {
 			c.first = g.First
@@ -251,6 +300,7 @@ func (v *view) causesOf(e *emitter, groups []*deadletter.Group, state string) (c
 			c.last = g.Last
 		}
 	}
+
 	c.text = withResponse(largest.Reason, largest.Response)
 	switch {
 	case count == 0:
@@ -265,20 +315,17 @@ func (v *view) causesOf(e *emitter, groups []*deadletter.Group, state string) (c
 	return c
 }
 
-// failsInSpec reports whether the emitter could not build a request from its events, for example in the transform. After
-// a failure of a proxy or a token server nothing was sent either, but that has another class.
-func failsInSpec(class delivery.Class, reason string) bool {
-	return strings.HasPrefix(reason, delivery.NothingSent) && (class == delivery.ClassPermanent || class == delivery.ClassPoison)
-}
-
-func selector(e *emitter) string { return " --channel " + e.Channel + " --emitter " + e.Name }
+func selector(e *emitter) string { return " " + e.String() }
 
 func (v *view) parkedFinding(e *emitter, groups []*deadletter.Group) apitype.Finding {
 	c := v.causesOf(e, groups, fsm.StateParked)
 	f := apitype.Finding{
-		Title: e.String() + " has " + words.Count(e.ParkedKeys, "parked key"), Cause: c.text,
+		Title:       e.String() + " has " + humanize.Count(e.ParkedKeys, "parked key"),
+		Cause:       c.text,
+		Event:       c.example,
 		Consequence: "Later events of " + verb(e.ParkedKeys, "this key", "these keys") + " are not sent. " + v.waiting(e),
-		Remedy:      "Fix the destination and retry the emitter, or discard the parked events.", Command: "penstock emitter retry " + e.String(),
+		Remedy:      "Fix the destination and retry the emitter, or discard the parked events.",
+		Command:     "penstock emitter retry " + e.String(),
 	}
 	if c.inSpec {
 		f.Remedy = "Fix the emitter's spec and retry the emitter, or discard the parked events."
@@ -290,33 +337,48 @@ func (v *view) parkedFinding(e *emitter, groups []*deadletter.Group) apitype.Fin
 }
 
 func (v *view) deadFinding(e *emitter, groups []*deadletter.Group) apitype.Finding {
-	c, n := v.causesOf(e, groups, fsm.StateDead), e.Ledger.Dead
-	goesOn := v.now.Sub(c.last) < recently
+	c := v.causesOf(e, groups, fsm.StateDead)
+	n := e.Ledger.Dead
+	ongoing := v.now.Sub(c.last) < recently
 	f := apitype.Finding{
-		Title: e.String() + " has " + words.Count(n, "dead letter"), Cause: c.text, Since: c.first,
-		Consequence: words.Count(n, "event") + verb(n, " is", " are") + " kept, but not delivered.",
-		Remedy:      "Fix the cause and replay them, or discard them.", Command: "penstock dlq replay" + selector(e) + " --wait",
+		Title:       e.String() + " has " + humanize.Count(n, "dead letter"),
+		Cause:       c.text,
+		Since:       c.first,
+		Event:       c.example,
+		Consequence: humanize.Count(n, "event") + verb(n, " is", " are") + " kept, but not delivered.",
+		Remedy:      "Fix the cause and replay them, or discard them.",
+		Command:     "penstock dlq replay" + selector(e) + " --wait",
 	}
+
 	switch {
-	case goesOn && c.rejected:
+	case ongoing && c.rejected:
 		f.Title = e.String() + " rejects " + cmp.Or(c.subject, "events")
-		f.Consequence = words.Count(n, "event") + verb(n, " is a dead letter", " are dead letters") + " so far."
+		f.Consequence = humanize.Count(n, "event") + verb(n, " is a dead letter", " are dead letters") + " so far."
+		if v.deliversOthers(e) {
+			f.Consequence += " Other events are still being delivered, at " + perSecond(e.Recent.Delivered) + "."
+		}
 	case c.subject != "":
 		f.Title += " of " + c.subject
 	}
-	return deadLetters.of(severity(goesOn && n > 1), f)
+	return deadLetters.of(severity(ongoing && n > 1), f)
 }
 
 func (v *view) poisonFinding(e *emitter, groups []*deadletter.Group) apitype.Finding {
-	c, n := v.causesOf(e, groups, fsm.StatePoison), e.Ledger.Poison
+	c := v.causesOf(e, groups, fsm.StatePoison)
+	n := e.Ledger.Poison
 	f := apitype.Finding{
-		Title: e.String() + " has " + words.Count(n, "poison event"), Cause: c.text, Since: c.first,
-		Consequence: "Poison is kept, but never tried again by itself.",
-		Remedy:      "Fix the producer or the spec. Then replay the events with force, or discard them.", Command: "penstock dlq" + selector(e),
+		Title:       e.String() + " has " + humanize.Count(n, "poison event"),
+		Cause:       c.text,
+		Since:       c.first,
+		Event:       c.example,
+		Consequence: "Poison events are kept, but are not retried automatically.",
+		Remedy:      "Fix the producer or the spec. Then replay the events with force, or discard them.",
+		Command:     "penstock dlq" + selector(e),
 	}
 	if c.subject != "" {
 		f.Title += " of " + c.subject
 	}
-	goesOn := v.now.Sub(c.last) < recently && c.last.Sub(c.first) >= failsFor
-	return poison.of(severity(goesOn && v.getsOnlyPoison(e)), f)
+
+	ongoing := v.now.Sub(c.last) < recently && c.last.Sub(c.first) >= failureGrace
+	return poison.of(severity(ongoing && v.getsOnlyPoison(e)), f)
 }

@@ -6,22 +6,27 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/fsm/command"
-	"penstock/internal/words"
+	"penstock/internal/humanize"
 )
 
-// moveStuckAfter is the time without a step, beyond the wait that the task's rate asks for. It outlasts a failover.
+// moveStuckAfter is how long a move task may make no progress, in addition to the wait that its rate requires. It is longer
+// than a failover.
 const moveStuckAfter = time.Minute
 
 // moveFinding reports a move task that makes no progress. A paused one counts too, because it keeps events from the workers.
-func (v *view) moveFinding(e *emitter) (_ apitype.Finding, ok bool) {
+func (v *view) moveFinding(e *emitter) (apitype.Finding, bool) {
 	j, ok := v.deps.Machine.JobOf(e.ref)
 	if !ok || !j.Move || v.now.Sub(time.Unix(0, j.Progressed)) < moveStuckAfter+time.Duration(j.Interval) {
 		return apitype.Finding{}, false
 	}
+
 	f := apitype.Finding{
-		Title: "The move task of " + e.String() + " is stuck with " + words.Count(j.Pending(), "event"), Since: time.Unix(0, j.Progressed).UTC(),
-		Consequence: "The events stay in this queue, and its workers do not get them.", Command: "penstock job show " + j.Name(),
+		Title:       "The move task of " + e.String() + " is stuck with " + humanize.Count(j.Pending(), "event"),
+		Since:       time.Unix(0, j.Progressed).UTC(),
+		Consequence: "The events stay in this queue, and its workers do not get them.",
+		Command:     "penstock job show " + j.Name(),
 	}
+
 	switch {
 	case j.State == command.JobPaused:
 		f.Cause = "The task is paused"

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"sync"
 
-	"penstock/internal/unauthenticated"
+	"penstock/internal/limit/unauthenticated"
 )
 
 // maxSenders limits the addresses that a node remembers.
@@ -24,15 +24,20 @@ func (s *Service) NoteSender(remote, channel string) {
 	if err != nil {
 		return
 	}
+
 	s.senders.mu.Lock()
 	defer s.senders.mu.Unlock()
 	if s.senders.channels[from.Addr()] == channel {
 		return
 	}
+
 	if s.senders.channels == nil || len(s.senders.channels) >= maxSenders {
-		s.senders.channels = map[netip.Addr]string{} // the active ones are back with their next request
+		// Start over. Active senders are added again by their next request.
+		s.senders.channels = map[netip.Addr]string{}
 	}
-	s.senders.channels[from.Addr()] = strings.Clone(channel) // it is a part of the request line
+
+	// Copy the name, because it is a part of the request line.
+	s.senders.channels[from.Addr()] = strings.Clone(channel)
 }
 
 // NoteFailedHandshake counts a rejection for the channel to which the address of remote has last sent events, if any.

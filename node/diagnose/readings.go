@@ -15,8 +15,8 @@ import (
 	"penstock/internal/loop"
 )
 
-// readEvery is the time between two readings of the metrics.
-const readEvery = 30 * time.Second
+// readInterval is the time between two readings of the metrics.
+const readInterval = 30 * time.Second
 
 // Metrics are this node's metrics. See telemetry.Registry.
 type Metrics interface {
@@ -24,12 +24,13 @@ type Metrics interface {
 	Reading() func(name string) *dto.MetricFamily
 }
 
-// Run checks this node's metrics, its rejected requests and the filters until ctx ends.
+// Run checks this node's metrics, the outcomes of requests and deliveries, and the filters until ctx ends.
 func (s *Service) Run(ctx context.Context) {
-	for range loop.Ticks(ctx, readEvery) {
+	for range loop.Ticks(ctx, readInterval) {
 		s.conditions.check(s.deps.Name, s.deps.Metrics.Reading(), s.deps.Cluster.Now())
-		s.rejections.review(s.deps.Cluster.Now(), s.usualGap)
+		s.reviewOutcomes(ctx)
 		s.checkFilters(ctx)
+		s.trackProgress(ctx)
 	}
 }
 
@@ -45,7 +46,8 @@ type conditions struct {
 // heldCondition is a condition that holds on one node.
 type heldCondition struct {
 	Finding apitype.Finding `json:"finding"`
-	// Subject is the same on all nodes that find the same, and Value is highest where it is worst.
+
+	// Subject is the same on all nodes that detect the same problem, and Value is highest on the node where it is worst.
 	Subject string  `json:"subject"`
 	Value   float64 `json:"value"`
 }
@@ -56,16 +58,19 @@ func (c *conditions) held() []heldCondition {
 	return c.found
 }
 
+// check evaluates all metricConditions, and publishes those that have held for long enough.
 func (c *conditions) check(node string, family func(name string) *dto.MetricFamily, now time.Time) {
 	r := &readings{now: now, family: family, past: c.past, kept: map[string][]reading{}}
 	since := map[string]time.Time{}
 	var found []heldCondition
+
 	for _, cond := range metricConditions {
 		for _, s := range cond.holds(r) {
 			held := cond.heldBy(node, s)
 			if _, twice := since[held.Subject]; twice {
 				continue
 			}
+
 			held.Finding.Since = cmp.Or(c.since[held.Subject], now.UTC())
 			since[held.Subject] = held.Finding.Since
 			if now.Sub(held.Finding.Since) >= cond.after {
@@ -73,8 +78,10 @@ func (c *conditions) check(node string, family func(name string) *dto.MetricFami
 			}
 		}
 	}
+
 	c.past = r.kept
 	c.since = since
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.found = found
@@ -87,14 +94,21 @@ func (c *condition) heldBy(node string, s series) heldCondition {
 		pairs = append(pairs, "{"+name+"}", value)
 	}
 	subject := strings.NewReplacer(pairs...).Replace(c.title)
+
 	pairs = append(pairs, "{node}", node)
 	if c.figure != nil {
 		pairs = append(pairs, "{figure}", c.figure(s.value))
 	}
 	fill := strings.NewReplacer(pairs...).Replace
+
 	f := apitype.Finding{
-		Title: fill(c.title), Consequence: fill(c.consequence), Remedy: fill(c.remedy), Command: fill(c.command),
-		Channel: s.labels["channel"], Emitter: s.labels["emitter"], Source: s.labels["source"],
+		Title:       fill(c.title),
+		Consequence: fill(c.consequence),
+		Remedy:      fill(c.remedy),
+		Command:     fill(c.command),
+		Channel:     s.labels["channel"],
+		Emitter:     s.labels["emitter"],
+		Source:      s.labels["source"],
 	}
 	if strings.Contains(c.title, "{node}") {
 		f.Node = node
@@ -109,7 +123,7 @@ type readings struct {
 	past, kept map[string][]reading
 }
 
-// reading is a value from a time on. A value that stays the same takes no further memory.
+// reading is the value that a series has had since a certain time. Only changes are recorded, to save memory.
 type reading struct {
 	at    time.Time
 	value float64
@@ -132,10 +146,16 @@ func (s series) key() string {
 	return key
 }
 
-// series returns the series of a gauge or a counter, by its name without the prefix. with is nothing, or the name and the value of a label.
+// series returns the series of a gauge or a counter, given its name without the prefix. The optional arguments are the name
+// and the value of a label to select by.
 func (r *readings) series(name string, with ...string) (all []series) {
 	for _, m := range r.family("penstock_" + name).GetMetric() {
-		s := series{name: name, labels: labels{}, value: m.GetGauge().GetValue() + m.GetCounter().GetValue(), counter: m.Counter != nil}
+		s := series{
+			name:    name,
+			labels:  labels{},
+			value:   m.GetGauge().GetValue() + m.GetCounter().GetValue(),
+			counter: m.Counter != nil,
+		}
 		for _, l := range m.GetLabel() {
 			s.labels[l.GetName()] = l.GetValue()
 		}
@@ -146,16 +166,17 @@ func (r *readings) series(name string, with ...string) (all []series) {
 	return all
 }
 
-// change returns by how much a series has changed within the window, and the part of the window that was watched. A
-// counter began at 0.
+// change returns how much a series has changed within the window, and how much of the window was observed. A new counter is
+// assumed to have started at 0.
 func (r *readings) change(s series, window time.Duration) (change float64, over time.Duration) {
 	past := r.past[s.key()]
 	if len(past) == 0 && s.counter {
-		past = []reading{{r.now.Add(-readEvery), 0}}
+		past = []reading{{r.now.Add(-readInterval), 0}}
 	}
 	if len(past) == 0 || past[len(past)-1].value != s.value {
 		past = append(past, reading{r.now, s.value})
 	}
+
 	for len(past) > 1 && r.now.Sub(past[1].at) >= window {
 		past = past[1:]
 	}
@@ -193,6 +214,7 @@ func ratioAbove(part, whole string, limit float64) func(*readings) []series {
 			s.name = part
 			wholes[s.key()] = s.value
 		}
+
 		for _, s := range r.series(part) {
 			if w := wholes[s.key()]; w > 0 && s.value/w > limit {
 				s.value /= w

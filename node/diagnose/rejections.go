@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"penstock/client/apitype"
+	"penstock/event"
+	"penstock/fsm"
 	"penstock/node/history"
 )
 
@@ -22,6 +24,10 @@ type Rejection struct {
 	Caller string `json:"caller"`
 	// Limit is the error's text for ReasonFull, and empty otherwise, because other errors may quote an event.
 	Limit string `json:"limit,omitempty"`
+	// Events is the number of rejected events. If it is not known, it is 0, and the request counts as one event.
+	Events uint64 `json:"events,omitempty"`
+	// Original is a stored event whose id the request has reused, if that is known.
+	Original event.Position `json:"original,omitzero"`
 }
 
 // The reasons of a Rejection that the rules treat specially.
@@ -30,15 +36,21 @@ const (
 	ReasonRevoked   = "revoked" // the token was in this node's token file earlier
 	ReasonExpired   = "expired" // the static token or access key is past its expiry
 	ReasonNoChannel = "no-such-channel"
-	// ReasonReusedID marks a request that stored nothing, and had ids of earlier events with other content.
-	// It got 422 if all its events were conflicts, and 200 if some were true duplicates or it may reuse ids.
+	// ReasonReusedID marks a request that had ids of earlier events with other content. It got 422 if all its events
+	// were conflicts, and 200 otherwise.
 	ReasonReusedID  = apitype.KindReusedID
 	reasonHandshake = "handshake"
 	reasonForbidden = "forbidden"
 )
 
-// byProducer reports whether the caller may send to the channel. Anyone can cause the other rejections, or any viewer.
+// byProducer reports whether the caller may send to the channel. All other rejections can be caused by a stranger or a
+// viewer.
 func (r Rejection) byProducer() bool { return r.Authenticated && r.Reason != reasonForbidden }
+
+// isAnonymous reports whether nothing shows that the caller has ever had a credential.
+func (r Rejection) isAnonymous() bool {
+	return !r.Authenticated && r.Reason != ReasonRevoked && r.Reason != ReasonExpired
+}
 
 // tally counts rejections between two times.
 type tally struct {
@@ -54,6 +66,7 @@ func (t tally) plus(u tally) tally {
 	case u.Count == 0:
 		return t
 	}
+
 	if u.First.Before(t.First) {
 		t.First = u.First
 	}
@@ -66,42 +79,96 @@ func (t tally) plus(u tally) tally {
 
 func (t tally) span() time.Duration { return t.Last.Sub(t.First) }
 
-// goesOn reports whether the next rejection is not overdue yet.
-func (t tally) goesOn(now time.Time) bool {
+// rate returns the rejections per second until now, or 0 if they have stopped.
+func (t tally) rate(now time.Time) float64 {
+	if !t.ongoing(now) {
+		return 0
+	}
+	return float64(t.Count) / max(now.Sub(t.First), time.Second).Seconds()
+}
+
+// ongoing reports whether the rejections continue, which means that the next one is not overdue yet.
+func (t tally) ongoing(now time.Time) bool {
 	if t.Count == 0 {
 		return false
 	}
 	meanGap := t.span() / time.Duration(max(t.Count-1, 1))
-	return now.Sub(t.Last) <= min(max(recently, 2*meanGap), forgetAfter)
+	return now.Sub(t.Last) <= max(recently, 2*meanGap)
 }
 
 // rejected describes the recent rejections of one channel for one reason. The Rejection is the latest of them.
 type rejected struct {
 	Rejection
-	// All counts them since their last pause of forgetAfter.
+	// All counts them since their last pause of burstsEndAfter.
 	All tally `json:"all"`
 	// Streak counts those since the channel's last event, which has the stamp After.
 	Streak tally `json:"streak"`
 	After  int64 `json:"after"`
-	// Background counts the earlier ones that replaced no traffic.
-	Background tally `json:"background,omitzero"`
 	// UsualGap is the time between the channel's events up to After. It is 0 if the traffic was not steady, or if the
 	// node has not looked yet. The node keeps it, because the history that it comes from soon becomes too coarse.
 	UsualGap time.Duration `json:"usual_gap,omitempty"`
+
+	// Track compares the rejections with the events that the channel accepts.
+	Track history.Track `json:"track,omitzero"`
+	// Noise is roughly how many of the last 100 periods with accepted events came with such rejections. An incident in
+	// which nothing is accepted counts only once, so it does not hide the next one.
+	Noise float64 `json:"noise,omitempty"`
+	// NoiseSeconds is the time that those periods span, which on a quiet channel can be weeks.
+	NoiseSeconds float64 `json:"noise_seconds,omitempty"`
+	// EarlierRate is the number of rejections per second in the burst that was going on when the streak began.
+	EarlierRate float64 `json:"earlier_rate,omitempty"`
+
+	// The channel's count of accepted events at the start of the period, and the rejected events since then.
+	acceptedBefore, inPeriod uint64
+	// lastAccepted is the end of the latest period with accepted events.
+	lastAccepted time.Time
+	// addsNoise is set from a rejection until the end of a period with accepted events.
+	addsNoise bool
+	// persists means that the rejections went on through a quiet time and then beside accepted events, without a pause.
+	// That is how a stranger behaves, so they replace no traffic, and get no UsualGap.
+	persists bool
+	// recovered means that the whole burst was one total failure, which an accepted event has ended. Only a view sets it.
+	recovered bool
+	// restored means that the entry is from before a restart, so that acceptedBefore is not known.
+	restored bool
 }
 
-// beganAsTrafficStopped reports whether the streak began when steady traffic stopped, and such rejections were rare until then.
-func (r rejected) beganAsTrafficStopped() bool {
-	rate := float64(r.Streak.Count) / r.Streak.span().Seconds()
-	rateBefore := float64(r.Background.Count) / max(r.Background.span(), forgetAfter).Seconds()
-	return r.UsualGap > 0 && r.Streak.First.Sub(time.Unix(0, r.After)) <= overdueGaps*r.UsualGap && rate > 10*rateBefore
+// endPeriod adds the period that ends now. accepted is the channel's count of events.
+func (r *rejected) endPeriod(now time.Time, accepted uint64) {
+	period := history.Period{Bad: r.inPeriod}
+	if !r.restored && accepted > r.acceptedBefore {
+		period.Good = accepted - r.acceptedBefore
+	}
+	r.Track.Add(lossRule, now.Add(-readInterval), period)
+
+	if period.Good > 0 {
+		const kept = 0.99
+		if !r.lastAccepted.IsZero() {
+			r.NoiseSeconds = kept*r.NoiseSeconds + now.Sub(r.lastAccepted).Seconds()
+		}
+		r.lastAccepted = now
+
+		r.Noise *= kept
+		if r.addsNoise {
+			r.Noise++
+		}
+		r.addsNoise = false
+	}
+
+	r.acceptedBefore = accepted
+	r.inPeriod = 0
+	r.restored = false
 }
 
 const (
 	// overdueGaps is the number of usual gaps after which steady traffic has stopped.
 	overdueGaps = 3
-	// forgetAfter is the pause after which a node forgets rejections.
-	forgetAfter = 15 * time.Minute
+	// usualNoise is the Noise from which anonymous rejections are normal for a channel.
+	usualNoise = 5
+	// burstsEndAfter is the pause after which the next rejection begins a new burst.
+	burstsEndAfter = 15 * time.Minute
+	// forgetAfter is the pause after which a node forgets rejections. It spans a weekend without traffic.
+	forgetAfter = 7 * 24 * time.Hour
 	// maxRejected limits what a node remembers for producers, and again for all others.
 	maxRejected = 512
 	// maxUnknown limits the names of missing channels. Each is a finding, and one producer can make up any number.
@@ -118,59 +185,139 @@ type rejections struct {
 type rejectedKey struct{ channel, reason string }
 
 func newRejections() *rejections {
-	return &rejections{producers: map[rejectedKey]rejected{}, strangers: map[rejectedKey]rejected{}, unknown: map[rejectedKey]rejected{}}
+	return &rejections{
+		producers: map[rejectedKey]rejected{},
+		strangers: map[rejectedKey]rejected{},
+		unknown:   map[rejectedKey]rejected{},
+	}
 }
 
 // NoteRejection counts a rejected request for the findings. It is cheap, and never waits for another node.
 func (s *Service) NoteRejection(r Rejection) {
-	channel, _ := s.deps.Machine.Channel(r.Channel)
-	s.rejections.add(r, channel.LastStamp, s.deps.Cluster.Now())
+	channel, exists := s.deps.Machine.Channel(r.Channel)
+	s.rejections.add(r, &channel, s.deps.Cluster.Now())
+
+	// The channel of a failed handshake is only a guess, so it stays out of the channel's history.
+	if exists && r.Reason != reasonHandshake {
+		s.deps.Rings.NoteRejected(channel.Index)
+	}
 }
 
-func (m *rejections) add(r Rejection, lastEvent int64, now time.Time) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	table, limit := m.strangers, maxRejected
+// tableOf returns the table for a rejection, and its limit.
+func (m *rejections) tableOf(r Rejection) (map[rejectedKey]rejected, int) {
 	switch {
 	case r.Reason == ReasonNoChannel:
-		table, limit = m.unknown, maxUnknown
+		return m.unknown, maxUnknown
 	case r.byProducer():
-		table = m.producers
+		return m.producers, maxRejected
 	}
+	return m.strangers, maxRejected
+}
+
+// add counts a rejection under its channel and reason. A new combination is dropped if the table is full and has no idle
+// entry.
+func (m *rejections) add(r Rejection, channel *fsm.ChannelInfo, now time.Time) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	table, limit := m.tableOf(r)
 	key := rejectedKey{r.Channel, r.Reason}
 	entry, ok := table[key]
-	if !ok && len(table) >= limit {
-		return
-	}
-	if entry.After != lastEvent {
-		wasIncident := entry.Streak.span() >= rejectsFor && entry.beganAsTrafficStopped()
-		if !wasIncident { // an incident must not hide the next
-			entry.Background = entry.Background.plus(entry.Streak)
+	if !ok {
+		if len(table) >= limit && !evictIdle(table, now) {
+			return
 		}
-		entry.Streak = tally{}
-		entry.After = lastEvent
-		entry.UsualGap = 0
+		entry.acceptedBefore = channel.Accepted
 	}
+
+	if entry.After != channel.LastStamp {
+		entry.persists = entry.persists || entry.Streak.span() >= rejectionGrace/2
+		entry.Streak = tally{}
+		entry.After = channel.LastStamp
+		entry.UsualGap = 0
+		entry.EarlierRate = entry.All.rate(now)
+	}
+	if !entry.All.ongoing(now) {
+		entry.persists = false
+	}
+	if now.Sub(entry.All.Last) > burstsEndAfter {
+		entry.All = tally{}
+	}
+
 	one := tally{First: now, Last: now, Count: 1}
 	entry.Rejection = r
 	entry.All = entry.All.plus(one)
 	entry.Streak = entry.Streak.plus(one)
+	entry.inPeriod += max(r.Events, 1)
+	entry.addsNoise = true
 	table[key] = entry
 }
 
-// review forgets old rejections, and notes the traffic that came before each new streak.
-func (m *rejections) review(now time.Time, usualGap func(channel string) time.Duration) {
+// evictIdle removes an entry whose burst has ended, and reports whether it found one. It checks only a few entries, because
+// unauthenticated requests can trigger it.
+func evictIdle(table map[rejectedKey]rejected, now time.Time) bool {
+	tries := maxUnknown
+	for key, entry := range table {
+		if now.Sub(entry.All.Last) > burstsEndAfter {
+			delete(table, key)
+			return true
+		}
+		if tries--; tries == 0 {
+			break
+		}
+	}
+	return false
+}
+
+// review ends a period, forgets old rejections, and notes the traffic that came before each new streak.
+func (m *rejections) review(now time.Time, channelNamed func(string) (fsm.ChannelInfo, bool), usualGap func(channel string) time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	isOld := func(_ rejectedKey, entry rejected) bool { return now.Sub(entry.All.Last) > forgetAfter }
-	maps.DeleteFunc(m.producers, isOld)
-	maps.DeleteFunc(m.strangers, isOld)
-	maps.DeleteFunc(m.unknown, isOld)
-	for key, entry := range m.strangers {
-		if entry.UsualGap == 0 && now.Sub(entry.Streak.First) <= 2*readEvery {
-			entry.UsualGap = usualGap(key.channel)
-			m.strangers[key] = entry
+	maps.DeleteFunc(m.unknown, func(_ rejectedKey, entry rejected) bool { return now.Sub(entry.All.Last) > burstsEndAfter })
+
+	for _, table := range []map[rejectedKey]rejected{m.producers, m.strangers} {
+		for key, entry := range table {
+			// A node that has just started may not have applied its channels yet.
+			channel, exists := channelNamed(key.channel)
+			if (!exists && !entry.restored) || now.Sub(entry.All.Last) > forgetAfter {
+				delete(table, key)
+				continue
+			}
+
+			if exists {
+				entry.endPeriod(now, channel.Accepted)
+			}
+			isNewStreak := entry.UsualGap == 0 && now.Sub(entry.Streak.First) <= 2*readInterval
+			if isNewStreak && !entry.byProducer() && !entry.persists {
+				entry.UsualGap = usualGap(key.channel)
+			}
+			table[key] = entry
 		}
+	}
+}
+
+// restore adds what the previous process remembered.
+func (m *rejections) restore(all []rejected) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	for _, saved := range all {
+		table, limit := m.tableOf(saved.Rejection)
+		key := rejectedKey{saved.Channel, saved.Reason}
+		newer, ok := table[key]
+		if !ok && len(table) >= limit {
+			continue
+		}
+
+		if ok && newer.After != saved.After {
+			saved.Streak = tally{}
+			saved.After = newer.After
+			saved.UsualGap = 0
+		}
+		saved = saved.plus(newer)
+		saved.inPeriod = newer.inPeriod
+		saved.restored = true
+		table[key] = saved
 	}
 }
 
@@ -193,11 +340,13 @@ func (s *Service) usualGap(name string) time.Duration {
 	if !ok {
 		return 0
 	}
+
 	steps := s.deps.Rings.Steps(0, history.Series{ChannelIndex: channel.Index})
 	steps = slices.DeleteFunc(steps, func(step history.Step) bool { return step.Accepted == 0 })
 	if len(steps) < steadySteps {
 		return 0
 	}
+
 	steps = steps[len(steps)-steadySteps:]
 	return time.Duration(steps[steadySteps-1].At-steps[0].At) * time.Second / (steadySteps - 1)
 }

@@ -5,24 +5,26 @@ import (
 	"time"
 
 	"penstock/client/apitype"
+	"penstock/cluster/peer"
 	"penstock/emit"
 	"penstock/internal/delivery"
 	"penstock/node/history"
 	"penstock/node/ingest/source"
 )
 
-const reportMethod method[struct{}, *report] = "node.report"
+const reportMethod peer.Method[struct{}, *report] = "node.report"
 
 // report is what only one node knows.
 type report struct {
-	NotReady string        `json:"not_ready,omitempty"`
-	Uptime   time.Duration `json:"uptime"`
-	// TimeOffset is the cluster's time less this node's wall clock.
-	TimeOffset time.Duration            `json:"time_offset"`
+	NotReady   string                   `json:"not_ready,omitempty"`
+	Uptime     time.Duration            `json:"uptime"`
 	Conditions []heldCondition          `json:"conditions,omitempty"`
 	Rejected   []rejected               `json:"rejected,omitempty"`
+	Repeated   []repeated               `json:"repeated,omitempty"`
+	Displaced  []matching               `json:"displaced,omitempty"`
 	Backup     backupReport             `json:"backup"`
 	Emitters   []ownedEmitter           `json:"emitters,omitempty"`
+	Waiting    []waitingSince           `json:"waiting,omitempty"`
 	Sources    map[uint64]source.Health `json:"sources"`
 	Tokens     []apitype.Token          `json:"tokens,omitempty"`
 
@@ -36,17 +38,26 @@ type ownedEmitter struct {
 }
 
 func (s *Service) reportHere(ctx context.Context, _ struct{}) (*report, error) {
+	s.restoreOutcomes()
 	r := &report{
-		Uptime: time.Since(s.started), Conditions: s.conditions.held(), Rejected: s.rejections.all(), Sources: s.deps.Sources(""),
-		Backup: s.backupReport(), TimeOffset: time.Until(s.deps.Cluster.Now().Round(0)),
+		Uptime:     time.Since(s.started),
+		Conditions: s.conditions.held(),
+		Rejected:   s.rejections.all(),
+		Sources:    s.deps.Sources(""),
+		Backup:     s.backupReport(),
+		Repeated:   s.repeats.changed(),
+		Displaced:  s.matchings.displaced(),
 	}
+
 	if err := s.deps.Ready(); err != nil {
 		r.NotReady = err.Error()
 	}
 	if s.deps.Tokens != nil {
 		r.Tokens = s.deps.Tokens()
 	}
+	r.Waiting = s.tracker.report(s.deps.Cluster.Now())
 	r.Resources = s.resourcesHere()
+
 	recent, _ := s.deps.Rings.Recent(s.deps.Cluster.Now())
 	for ref, status := range s.deps.Runners.Statuses(ctx) {
 		r.Emitters = append(r.Emitters, ownedEmitter{ref, status, recent[ref]})
@@ -54,14 +65,14 @@ func (s *Service) reportHere(ctx context.Context, _ struct{}) (*report, error) {
 	return r, nil
 }
 
-// allReports returns the reports by node. They are asked for in this node's own name, because all callers share them.
+// allReports returns the reports by node. It requests them on behalf of this node, because all callers share the result.
 func (s *Service) allReports() map[string]*report {
 	return s.reports.get(func() (map[string]*report, time.Duration) {
-		return callAll(context.Background(), s, reportMethod, s.reportHere, struct{}{}), time.Second
+		return callAll(context.Background(), s, reportMethod, struct{}{}), time.Second
 	})
 }
 
-const historyMethod method[historyRequest, []history.Step] = "node.history"
+const historyMethod peer.Method[historyRequest, []history.Step] = "node.history"
 
 type historyRequest struct {
 	Last   string         `json:"last"`
@@ -79,15 +90,22 @@ func (s *Service) historyHere(_ context.Context, q historyRequest) ([]history.St
 
 // History merges what the nodes remember of a series.
 func (s *Service) History(ctx context.Context, series history.Series, span history.Span) apitype.History {
-	responses := callAll(ctx, s, historyMethod, s.historyHere, historyRequest{span.Name, series})
+	responses := callAll(ctx, s, historyMethod, historyRequest{span.Name, series})
 	var views [][]history.Step
 	for _, steps := range responses {
 		views = append(views, steps)
 	}
+
 	now := s.deps.Cluster.Now().UTC()
 	from := now.Truncate(span.Step).Add(span.Step - span.Length)
-	return apitype.History{
-		From: from, To: now, Step: apitype.Duration(span.Step), Points: history.Merge(from, now, views...),
+	out := apitype.History{
+		From:   from,
+		To:     now,
+		Step:   apitype.Duration(span.Step),
+		Points: history.Merge(from, now, views...),
 		Silent: silentOf(s.deps.Cluster.Members(), responses),
 	}
+	out.AcceptedEvents, out.RejectedRequests = history.Totals(from, views...)
+	convertHistory(s.deps.Machine.Calendar(), &out)
+	return out
 }

@@ -12,17 +12,21 @@ func (s *Service) resourcesHere() *apitype.Resources {
 	if s.deps.Log == nil {
 		return nil
 	}
+
 	log := s.deps.Log()
 	out := &apitype.Resources{LogBytes: uint64(log.RetainedBytes), LogLimitBytes: uint64(log.MaxBytes)}
 	if log.FreeBytes >= 0 {
 		out.DiskFreeBytes = new(uint64(log.FreeBytes))
 	}
+
 	r := readings{family: s.deps.Metrics.Reading()}
 	for _, expiry := range r.series("tls_expiry_timestamp_seconds") {
 		out.Certificates = append(out.Certificates, apitype.Certificate{
-			Name: expiry.labels["certificate"], Expires: time.Unix(int64(expiry.value), 0).UTC(),
+			Name:    expiry.labels["certificate"],
+			Expires: time.Unix(int64(expiry.value), 0).UTC(),
 		})
 	}
+
 	for _, m := range r.family("penstock_wal_fsync_seconds").GetMetric() {
 		h := m.GetHistogram()
 		out.FsyncSeconds = s.fsyncs.mean(fsyncReading{time.Now(), h.GetSampleCount(), h.GetSampleSum()})
@@ -43,7 +47,8 @@ type fsyncs struct {
 	older, newer fsyncReading
 }
 
-// mean covers the last one or two minutes, or the time since the last call if that is longer. It is 0 without an fsync.
+// mean returns the mean fsync time over the last one or two minutes, or since the last call if that is longer ago. It
+// returns 0 if there was no fsync.
 func (f *fsyncs) mean(now fsyncReading) float64 {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -51,6 +56,7 @@ func (f *fsyncs) mean(now fsyncReading) float64 {
 		f.older = f.newer
 		f.newer = now
 	}
+
 	if now.count <= f.older.count {
 		return 0
 	}

@@ -2,19 +2,18 @@ package diagnose
 
 import (
 	"context"
-	"encoding/json"
-	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"penstock/client/apitype"
 	"penstock/cluster"
+	"penstock/cluster/peer"
 	"penstock/emit"
 	"penstock/emit/target"
 	"penstock/fsm"
-	"penstock/internal/cores"
 	"penstock/internal/delivery"
+	"penstock/internal/limit/cores"
 	"penstock/node/dispatch/deadletter"
 	"penstock/node/dispatch/routing"
 	"penstock/node/history"
@@ -31,127 +30,114 @@ type Cluster interface {
 	Status() cluster.Status
 	Members() []cluster.Member
 	Now() time.Time
-	Call(ctx context.Context, nodeID, method string, body []byte) ([]byte, error)
-	Handle(method string, fn func(ctx context.Context, from string, body []byte) ([]byte, error))
+	peer.Caller
+	peer.Mux
 }
 
 // Runners is the part of owner.Runners that this package uses.
 type Runners interface {
 	Statuses(context.Context) map[delivery.EmitterRef]emit.Status
-	RetryAll(context.Context, delivery.EmitterRef) (stuck int, probe bool, err error)
 }
 
-// Deps are the parts that a Service works with. All are required.
+// Deps are the dependencies of a Service. They are required unless they are marked as optional.
 type Deps struct {
 	// NodeID is this node's id as a member, and Name the one that people know. They differ for a log in a bucket.
-	NodeID, Name     string
-	Cluster          Cluster
-	Machine          *fsm.Machine
-	Runners          Runners
-	Sources          func(channel string) map[uint64]source.Health // source.Service.HealthHere
-	Ready            func() error
-	Cores            *cores.Cores
-	Catalog          *deadletter.Catalog
-	Rings            *history.Rings
-	Forecast         *retention.Forecast
-	Metrics          Metrics
-	Sinks            emit.SinkDeps
-	Reader           *logread.Reader
-	Filters          *routing.Workers
-	Attempts         *target.Recent
+	NodeID, Name string
+
+	Cluster  Cluster
+	Machine  *fsm.Machine
+	Runners  Runners
+	Sources  func(channel string) map[uint64]source.Health // source.Service.HealthHere
+	Ready    func() error
+	Cores    *cores.Cores
+	Catalog  *deadletter.Catalog
+	Rings    *history.Rings
+	Forecast *retention.Forecast
+	Metrics  Metrics
+
+	Reader   *logread.Reader
+	Filters  *routing.Workers
+	Attempts *target.Recent
+
 	Log              func() wal.Stats       // optional; without it, the node reports no resources
 	Tokens           func() []apitype.Token // optional; access.Authorizer.Tokens
 	Backups          func() backup.State
 	ContinuousBackup func() *chain.State // optional; it returns nil without backup.s3
+
+	// BackupSettings has the backup settings that must be the same on all nodes, by their keys.
+	BackupSettings map[string]string
 	// BackupEvery and BackupWarn are the settings backup.every and backup.warn.
 	BackupEvery time.Duration
 	BackupWarn  bool
+
+	// CertificateExpiry is optional. See cluster.Cluster.CertificateExpiry.
+	CertificateExpiry func(node string) time.Time
 }
 
 // Service reports for the whole cluster. It is safe for concurrent use.
 type Service struct {
-	deps       Deps
-	started    time.Time
+	deps    Deps
+	started time.Time
+
 	conditions conditions
 	rejections *rejections
+	repeats    repeats
+	matchings  matchings
 	senders    senders
 	mismatches mismatches
-	reports    shared[map[string]*report]
-	groups     shared[deadletter.Groups]
-	fsyncs     fsyncs
-	exported   atomic.Pointer[[]apitype.Finding] // by UpdateMetrics, for Collect
+	tracker    tracker
+	examples   examples
+	incidents  incidents
+
+	reports  shared[map[string]*report]
+	groups   shared[deadletter.Groups]
+	fsyncs   fsyncs
+	exported atomic.Pointer[[]apitype.Finding] // by UpdateMetrics, for Collect
 }
 
 // New returns a Service and registers its handlers for other nodes' requests.
 func New(deps Deps) *Service {
 	s := &Service{deps: deps, started: time.Now(), rejections: newRejections()}
+	s.repeats.tracks = map[history.Series]history.Track{}
 	s.mismatches.due = map[uint64]bool{}
 	s.mismatches.byChannel = map[uint64]map[delivery.EmitterRef]*mismatch{}
-	handle(s, reportMethod, s.reportHere)
-	handle(s, historyMethod, s.historyHere)
-	handle(s, attemptsMethod, s.attemptsHere)
-	handle(s, retryMethod, s.retryHere)
-	handle(s, testMethod, s.testHere)
+
+	reportMethod.Handle(deps.Cluster, s.reportHere)
+	historyMethod.Handle(deps.Cluster, s.historyHere)
+	attemptsMethod.Handle(deps.Cluster, s.attemptsHere)
 	return s
 }
 
-// method is a request between nodes. Its request and response are JSON, and fields are only ever added.
-type method[In, Out any] string
+// Refresh makes the next response ask the nodes again, so that it shows the effect of an operator's action.
+func (s *Service) Refresh() { s.reports.expire() }
 
-func handle[In, Out any](s *Service, m method[In, Out], here func(context.Context, In) (Out, error)) {
-	s.deps.Cluster.Handle(string(m), func(ctx context.Context, _ string, body []byte) ([]byte, error) {
-		var in In
-		if err := json.Unmarshal(body, &in); err != nil {
-			return nil, fmt.Errorf("%s request: %w", m, err)
-		}
-		out, err := here(ctx, in)
-		if err != nil {
-			return nil, err
-		}
-		return json.Marshal(out)
-	})
-}
-
-// call asks a node. If that is this one, it calls here.
-func call[In, Out any](ctx context.Context, s *Service, node string, m method[In, Out], here func(context.Context, In) (Out, error), in In) (out Out, err error) {
-	if node == s.deps.NodeID {
-		return here(ctx, in)
-	}
-	body, err := json.Marshal(in)
-	if err == nil {
-		body, err = s.deps.Cluster.Call(ctx, node, string(m), body)
-	}
-	if err == nil {
-		err = json.Unmarshal(body, &out)
-	}
-	if err != nil {
-		return out, fmt.Errorf("ask node %s: %w", node, err)
-	}
-	return out, nil
-}
-
-// respondWithin limits the wait for the other nodes.
-const respondWithin = time.Second
+// responseTimeout limits the wait for the other nodes.
+const responseTimeout = time.Second
 
 // callAll returns the responses of the members that give one, this node included.
-func callAll[In, Out any](ctx context.Context, s *Service, m method[In, Out], here func(context.Context, In) (Out, error), in In) map[string]Out {
-	ctx, cancel := context.WithTimeout(ctx, respondWithin)
+func callAll[In, Out any](ctx context.Context, s *Service, m peer.Method[In, Out], in In) map[string]Out {
+	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
+
 	var (
 		mu        sync.Mutex
 		calls     sync.WaitGroup
 		responses = map[string]Out{}
 	)
-	nodes, status := []string{s.deps.NodeID}, s.deps.Cluster.Status()
-	led := status.Leader != "" && status.Lease // only a leader tells who is reachable
+
+	// Skip unreachable members, but only if there is a leader to say which they are.
+	nodes := []string{s.deps.NodeID}
+	status := s.deps.Cluster.Status()
+	hasLeader := status.Leader != "" && status.Lease
 	for _, member := range s.deps.Cluster.Members() {
-		if (member.Reachable || !led) && member.ID != s.deps.NodeID {
+		if (member.Reachable || !hasLeader) && member.ID != s.deps.NodeID {
 			nodes = append(nodes, member.ID)
 		}
 	}
+
 	for _, node := range nodes {
 		calls.Go(func() {
-			if out, err := call(ctx, s, node, m, here, in); err == nil {
+			if out, err := m.Call(ctx, s.deps.Cluster, node, in); err == nil {
 				mu.Lock()
 				defer mu.Unlock()
 				responses[node] = out

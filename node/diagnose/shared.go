@@ -14,13 +14,14 @@ type shared[T any] struct {
 	until time.Time
 }
 
-// get returns the value, or calls compute if it is too old. compute returns for how long its value is good.
+// get returns the value, and first calls compute if it has expired. compute also returns how long its value stays valid.
 func (s *shared[T]) get(compute func() (T, time.Duration)) T {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !time.Now().Before(s.until) {
-		value, good := compute()
-		s.value, s.until = value, time.Now().Add(good)
+		value, ttl := compute()
+		s.value = value
+		s.until = time.Now().Add(ttl)
 	}
 	return s.value
 }

@@ -10,15 +10,16 @@ import (
 	"time"
 
 	"penstock/client/apitype"
-	"penstock/internal/words"
+	"penstock/internal/humanize"
 )
 
 // Tokens merges what the nodes know about their static tokens and access keys.
 func (s *Service) Tokens(ctx context.Context) (apitype.TokenList, error) {
-	v, err := s.look(ctx, nil)
+	v, err := s.newView(ctx, nil)
 	if err != nil {
 		return apitype.TokenList{}, err
 	}
+
 	out := apitype.TokenList{Tokens: v.tokens(), Silent: silentOf(v.members, v.reports)}
 	for _, r := range v.reports {
 		if started := time.Now().Add(-r.Uptime).UTC().Truncate(time.Second); started.After(out.CompleteSince) {
@@ -35,6 +36,7 @@ func (v *view) tokens() []apitype.Token {
 	for _, node := range slices.Sorted(maps.Keys(v.reports)) {
 		nodes = append(nodes, v.nameOf(node))
 	}
+
 	merged := map[identity]apitype.Token{}
 	for _, node := range slices.Sorted(maps.Keys(v.reports)) {
 		for _, here := range v.reports[node].Tokens {
@@ -53,6 +55,7 @@ func (v *view) tokens() []apitype.Token {
 			merged[identity{here.Name, here.ID}] = t
 		}
 	}
+
 	all := slices.AppendSeq([]apitype.Token{}, maps.Values(merged))
 	slices.SortFunc(all, func(a, b apitype.Token) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), compareExpiry(a, b), cmp.Compare(a.ID, b.ID))
@@ -84,6 +87,7 @@ func tokenFindings(tokens []apitype.Token, now time.Time) (all []apitype.Finding
 	for _, t := range tokens {
 		newest[t.Name] = t
 	}
+
 	var expired, expiring []apitype.Token
 	for _, t := range tokens {
 		successor := newest[t.Name]
@@ -98,20 +102,22 @@ func tokenFindings(tokens []apitype.Token, now time.Time) (all []apitype.Finding
 			expiring = append(expiring, t)
 		}
 	}
+
 	if len(expired) > 0 {
 		t := slices.MinFunc(expired, compareExpiry)
 		all = append(all, tokenExpired.of(apitype.Warning, apitype.Finding{
-			Title:       fmt.Sprintf("The token %s expired %s ago, and is still in use", t.Name, words.Duration(now.Sub(t.ExpiresAt))),
+			Title:       fmt.Sprintf("The token %s expired %s ago, and is still in use", t.Name, humanize.Duration(now.Sub(t.ExpiresAt))),
 			Cause:       otherTokens(expired, t),
 			Consequence: "Its requests get 401.",
 			Remedy:      tokenRemedy(t, newest[t.Name]),
 			Command:     "penstock token list",
 		}))
 	}
+
 	if len(expiring) > 0 {
 		t := slices.MinFunc(expiring, compareExpiry)
 		all = append(all, tokenExpiring.of(apitype.Warning, apitype.Finding{
-			Title:       fmt.Sprintf("The token %s expires in %s", t.Name, words.Duration(t.ExpiresAt.Sub(now))),
+			Title:       fmt.Sprintf("The token %s expires in %s", t.Name, humanize.Duration(t.ExpiresAt.Sub(now))),
 			Cause:       otherTokens(expiring, t),
 			Consequence: "After that, its requests get 401.",
 			Remedy:      tokenRemedy(t, newest[t.Name]),
@@ -137,6 +143,7 @@ func otherTokens(all []apitype.Token, first apitype.Token) string {
 		}
 	}
 	names = slices.Compact(names)
+
 	if len(names) > maxNamedTokens {
 		names = append(names[:maxNamedTokens], fmt.Sprintf("and %d more", len(names)-maxNamedTokens))
 	}

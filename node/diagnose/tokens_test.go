@@ -41,10 +41,13 @@ func TestATokenIsAFindingOnlyWhileSomebodyMustAct(t *testing.T) {
 
 func TestTokensShowWhereTheFilesOfNodesDiffer(t *testing.T) {
 	ends := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
-	v := &view{deps: &Deps{}, reports: map[string]*report{
-		"n1": {Tokens: []apitype.Token{{Name: "shop", ID: "old"}}},
-		"n2": {Tokens: []apitype.Token{{Name: "shop", ID: "old", ExpiresAt: ends}, {Name: "shop", ID: "new"}}},
-	}}
+	v := &view{
+		deps: &Deps{},
+		reports: map[string]*report{
+			"n1": {Tokens: []apitype.Token{{Name: "shop", ID: "old"}}},
+			"n2": {Tokens: []apitype.Token{{Name: "shop", ID: "old", ExpiresAt: ends}, {Name: "shop", ID: "new"}}},
+		},
+	}
 	require.Equal(t, []apitype.Token{
 		{Name: "shop", ID: "old", ExpiresAt: ends, MissingOn: []string{}}, {Name: "shop", ID: "new", MissingOn: []string{"n1"}},
 	}, v.tokens())

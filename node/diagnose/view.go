@@ -11,14 +11,16 @@ import (
 	"penstock/client/apitype"
 	"penstock/cluster"
 	"penstock/fsm"
-	"penstock/internal/cores"
+	"penstock/internal/calendar"
 	"penstock/internal/delivery"
+	"penstock/internal/limit/cores"
 	"penstock/node/dispatch/deadletter"
 	"penstock/node/history"
 	"penstock/node/ingest/source"
 )
 
-// MayConsume reports whether the caller may read the events of a channel, and thus the words of other systems.
+// MayConsume reports whether the caller may read the events of a channel, and therefore also text that comes from other
+// systems.
 type MayConsume func(channel string) bool
 
 // view is all that is known at one moment, for one caller.
@@ -26,16 +28,20 @@ type view struct {
 	deps     *Deps
 	consumer MayConsume
 	now      time.Time
-	started  time.Time // of this node, by the cluster's time
-	cluster  cluster.Status
-	members  []cluster.Member
-	reports  map[string]*report
-	owned    map[ownedKey]*ownedEmitter
-	recent   map[history.Series]history.Figures // with the times of all owners
-	seconds  float64                            // that recent covers
+	calendar calendar.Calendar
+
+	started time.Time // of this node, by the cluster's time
+	cluster cluster.Status
+	members []cluster.Member
+	reports map[string]*report
+	owned   map[ownedKey]*ownedEmitter
+	recent  map[history.Series]history.Figures // with the times of all owners
+	seconds float64                            // that recent covers
 
 	mismatches *mismatches
-	restoredAt func() int64 // the stamp of the latest restore, or 0
+	tracker    *tracker
+	readEvent  func(channelIndex, seq uint64) *apitype.FindingEvent // nil if it cannot be read now
+	restoredAt func() int64                                         // the stamp of the latest restore, or 0
 
 	// declaredAt fills these from the audit trail when it first needs them. All are stamps.
 	applied     map[string]int64 // by channel
@@ -47,21 +53,33 @@ type ownedKey struct {
 	ref  delivery.EmitterRef
 }
 
-// look gives up the caller's core while it waits for the other nodes.
-func (s *Service) look(ctx context.Context, consumer MayConsume) (*view, error) {
+// newView gathers the reports of all nodes into a view. It releases the caller's core while it waits for them.
+func (s *Service) newView(ctx context.Context, consumer MayConsume) (*view, error) {
 	cores.Leave(ctx)
-	v := &view{deps: &s.deps, mismatches: &s.mismatches, consumer: consumer, reports: s.allReports(), owned: map[ownedKey]*ownedEmitter{}}
+	v := &view{
+		deps:       &s.deps,
+		mismatches: &s.mismatches,
+		consumer:   consumer,
+		reports:    s.allReports(),
+		owned:      map[ownedKey]*ownedEmitter{},
+	}
 	if err := cores.Step(ctx); err != nil {
 		return nil, err
 	}
+
 	v.now = s.deps.Cluster.Now().UTC()
+	v.calendar = s.deps.Machine.Calendar()
 	v.started = v.now.Add(-time.Since(s.started))
+	v.tracker = &s.tracker
+	v.readEvent = s.eventReader(ctx)
 	v.restoredAt = sync.OnceValue(s.restoredAt)
 	v.cluster = s.deps.Cluster.Status()
+
 	v.members = slices.Clone(s.deps.Cluster.Members())
 	for i := range v.members {
 		v.members[i].Reachable = v.members[i].Reachable || v.reports[v.members[i].ID] != nil
 	}
+
 	v.recent, v.seconds = s.deps.Rings.Recent(v.now)
 	for node, r := range v.reports {
 		for i := range r.Emitters {
@@ -80,12 +98,14 @@ func (s *Service) look(ctx context.Context, consumer MayConsume) (*view, error) 
 
 // Emitters returns the emitters of a channel, or of all if channel is "".
 func (s *Service) Emitters(ctx context.Context, channel string, consumer MayConsume) (apitype.EmitterList, error) {
-	v, err := s.look(ctx, consumer)
+	v, err := s.newView(ctx, consumer)
 	if err != nil {
 		return apitype.EmitterList{}, err
 	}
+
 	out := apitype.EmitterList{Emitters: []apitype.Emitter{}, Silent: silentOf(v.members, v.reports)}
 	for _, e := range v.emitters(channel) {
+		convertEmitter(v.calendar, &e.Emitter)
 		out.Emitters = append(out.Emitters, e.Emitter)
 	}
 	return out, nil
@@ -93,30 +113,39 @@ func (s *Service) Emitters(ctx context.Context, channel string, consumer MayCons
 
 // Emitter returns one emitter. ok is false if it does not exist.
 func (s *Service) Emitter(ctx context.Context, channel, name string, consumer MayConsume) (out apitype.EmitterDetail, ok bool, err error) {
-	v, err := s.look(ctx, consumer)
+	v, err := s.newView(ctx, consumer)
 	if err != nil {
 		return out, false, err
 	}
+
 	all := v.emitters(channel)
 	i := slices.IndexFunc(all, func(e emitter) bool { return e.Name == name })
 	if i < 0 {
 		return out, false, nil
 	}
+
 	groups, err := s.deps.Catalog.Groups(ctx, deadletter.Every(channel, name), v.now)
 	if err != nil {
 		return out, false, err
 	}
+
 	out = apitype.EmitterDetail{Emitter: all[i].Emitter, Findings: v.emitterFindings(&all[i], groups.All)}
 	for _, f := range v.reportedFindings() {
 		if f.Channel == channel && f.Emitter == name {
 			out.Findings = append(out.Findings, f)
 		}
 	}
+
 	out.Backlog = new(v.backlog(&all[i]).Response())
-	out.Findings = ranked(out.Findings)
+	out.Findings = slices.DeleteFunc(s.incidents.forStatus(out.Findings), func(f apitype.Finding) bool {
+		return f.Channel != channel || f.Emitter != name
+	})
 	if left, grows := v.secondsLeft(&all[i]); grows {
 		out.Backlog.CoversSeconds = new(math.Floor(left))
 	}
+
+	convertEmitter(v.calendar, &out.Emitter)
+	convertFindings(v.calendar, out.Findings)
 	return out, true, nil
 }
 
@@ -125,41 +154,65 @@ const maxFindings = 100
 
 // Status returns the findings, with the first top channels, emitters and sources.
 func (s *Service) Status(ctx context.Context, top int, consumer MayConsume) (apitype.Status, error) {
-	out, err := s.fullStatus(ctx, top, consumer)
+	out, _, err := s.fullStatus(ctx, top, consumer)
 	out.MoreFindings = max(0, len(out.Findings)-maxFindings)
 	out.Findings = out.Findings[:min(len(out.Findings), maxFindings)]
 	return out, err
 }
 
-// fullStatus is Status without a limit on the findings.
-func (s *Service) fullStatus(ctx context.Context, top int, consumer MayConsume) (apitype.Status, error) {
+// fullStatus is Status without a limit on the findings. It also returns the findings for the alerts.
+func (s *Service) fullStatus(ctx context.Context, top int, consumer MayConsume) (apitype.Status, []apitype.Finding, error) {
 	groups := s.allGroups(ctx)
-	v, err := s.look(ctx, consumer)
+	v, err := s.newView(ctx, consumer)
 	if err != nil {
-		return apitype.Status{}, err
+		return apitype.Status{}, nil, err
 	}
+
 	emitters := v.emitters("")
 	channels := v.channels()
 	sources := v.sources()
 	out := apitype.Status{
-		Cluster: v.cluster.ClusterName, NodeID: s.deps.Name, At: v.now, Nodes: v.nodes(emitters), Totals: v.totals(channels, emitters),
-		Channels: channels[:min(len(channels), top)], Sources: sources[:min(len(sources), top)], Emitters: []apitype.Emitter{},
+		Cluster:  v.cluster.ClusterName,
+		NodeID:   s.deps.Name,
+		At:       v.now,
+		Nodes:    v.nodes(emitters),
+		Totals:   v.totals(channels, emitters),
+		Channels: channels[:min(len(channels), top)],
+		Sources:  sources[:min(len(sources), top)],
+		Emitters: []apitype.Emitter{},
 	}
 	out.Totals.Sources = len(sources)
 	out.Backup = v.backups()
-	out.Findings = ranked(append(v.findings(out.Nodes, emitters, sources, groups.All), v.backupFindings(out.Backup, len(channels))...))
+
+	current := ranked(append(v.findings(out.Nodes, emitters, sources, groups.All), v.backupFindings(out.Backup, len(channels))...))
+	reliable := v.reliable(current)
+	s.incidents.observe(reliable)
+	out.Findings = s.incidents.forStatus(current)
+
 	out.Headline = headline(out.Findings, emitters, out.Totals)
 	out.Summary = summary(out.Findings, out.Nodes)
+
 	slices.SortStableFunc(emitters, func(a, b emitter) int {
 		return cmp.Or(cmp.Compare(b.trouble(), a.trouble()), cmp.Compare(roughly(b.Recent.Delivered), roughly(a.Recent.Delivered)))
 	})
 	for _, e := range emitters[:min(len(emitters), top)] {
 		out.Emitters = append(out.Emitters, e.Emitter)
 	}
-	return out, nil
+
+	convertStatus(v.calendar, &out)
+	return out, s.incidents.forAlerts(reliable), nil
 }
 
-// roughly keeps the order of similar rates from changing with every response.
+// reliable returns only this node's own findings while it knows no leader. Its state is then old, and would raise
+// alerts about emitters and nodes that are well.
+func (v *view) reliable(findings []apitype.Finding) []apitype.Finding {
+	if v.cluster.Leader != "" {
+		return findings
+	}
+	return slices.DeleteFunc(slices.Clone(findings), func(f apitype.Finding) bool { return f.Node != v.deps.Name || f.Emitter != "" })
+}
+
+// roughly returns a rate's order of magnitude, so that similar rates don't swap places with every response.
 func roughly(rate float64) (magnitude int) {
 	for ; rate >= 0.1; rate /= 4 {
 		magnitude++
@@ -167,19 +220,22 @@ func roughly(rate float64) (magnitude int) {
 	return magnitude
 }
 
-// allGroups spends at most a hundredth of a core on the groups for findings, once their types are read. The findings
-// take their counts from the ledger, so only a cause can be a little old.
+// allGroups returns the groups of dead letters for the findings. It caches them, so that it uses at most 1% of a core once
+// their types have been read. The findings take their counts from the ledger, so only a cause can be slightly stale.
 func (s *Service) allGroups(ctx context.Context) deadletter.Groups {
-	cores.Leave(ctx) // another request may be computing them
+	// Release the core, because we may have to wait for another request that is computing the groups.
+	cores.Leave(ctx)
 	return s.groups.get(func() (deadletter.Groups, time.Duration) {
-		// The work counts for the node. As the first caller's, it could wait for that caller's quota and hold up the others.
-		ctx, cancel := context.WithTimeout(cores.Begin(context.Background(), s.deps.Cores, "node: groups for findings"), respondWithin)
+		// Charge the work to the node. If it were charged to the first caller, it could wait for that caller's quota and
+		// hold up the others.
+		ctx, cancel := context.WithTimeout(cores.Begin(context.Background(), s.deps.Cores, "node: groups for findings"), responseTimeout)
 		defer cancel()
 		defer cores.Leave(ctx)
+
 		began := time.Now()
 		groups, err := s.deps.Catalog.Groups(ctx, deadletter.Every("", ""), s.deps.Cluster.Now())
 		switch took := time.Since(began); {
-		case err != nil || len(groups.All) == 0 || !groups.Complete && groups.Unread == 0:
+		case err != nil || len(groups.All) == 0 || (!groups.Complete && groups.Unread == 0):
 			return groups, 0
 		case !groups.Complete:
 			return groups, time.Second
@@ -189,27 +245,36 @@ func (s *Service) allGroups(ctx context.Context) deadletter.Groups {
 	})
 }
 
-const runsSilently = "it runs, but did not say how it fares; it may be overloaded"
-
 func (v *view) nodes(emitters []emitter) []apitype.Node {
 	owns := map[string]int{}
 	for i := range emitters {
 		owns[emitters[i].Ledger.Owner]++
 	}
+
 	members := v.members
 	if !slices.ContainsFunc(members, func(m cluster.Member) bool { return m.ID == v.deps.NodeID }) {
 		members = append(slices.Clone(members), cluster.Member{ID: v.deps.NodeID})
 	}
+
 	var all []apitype.Node
 	for _, m := range members {
-		n := apitype.Node{ID: v.nameOf(m.ID), Voter: m.Suffrage == "voter", Leader: m.Leader, State: apitype.NodeReady, Owns: owns[m.ID]}
+		n := apitype.Node{
+			ID:     v.nameOf(m.ID),
+			Voter:  m.Suffrage == "voter",
+			Leader: m.Leader,
+			State:  apitype.NodeReady,
+			Owns:   owns[m.ID],
+		}
 		switch r := v.reports[m.ID]; {
 		case r == nil && m.Reachable:
-			n.State, n.Reason = apitype.NodeSilent, runsSilently
+			n.State = apitype.NodeSilent
+			n.Reason = "it is running but did not report its status, so it may be overloaded"
 		case r == nil:
-			n.State, n.Reason = apitype.NodeSilent, "it is down, or "+v.deps.Name+" cannot reach it"
+			n.State = apitype.NodeSilent
+			n.Reason = "it is down, or " + v.deps.Name + " cannot reach it"
 		case r.NotReady != "":
-			n.State, n.Reason = apitype.NodeNotReady, r.NotReady
+			n.State = apitype.NodeNotReady
+			n.Reason = r.NotReady
 		}
 		if r := v.reports[m.ID]; r != nil {
 			n.Resources = r.Resources
@@ -232,8 +297,12 @@ func (v *view) channels() []apitype.ChannelRate {
 	all := []apitype.ChannelRate{}
 	for _, c := range v.deps.Machine.Channels() {
 		all = append(all, apitype.ChannelRate{
-			Name: c.Name, Accepted: c.Accepted, Emitters: len(c.Spec.Emitters), Sources: len(c.Spec.Sources), Inbound: c.Spec.Inbound != nil,
-			Recent: v.recent[history.Series{ChannelIndex: c.Index}].Rates(v.seconds),
+			Name:     c.Name,
+			Accepted: c.Accepted,
+			Emitters: len(c.Spec.Emitters),
+			Sources:  len(c.Spec.Sources),
+			Inbound:  c.Spec.Inbound != nil,
+			Recent:   v.recent[history.Series{ChannelIndex: c.Index}].Rates(v.seconds),
 		})
 	}
 	slices.SortStableFunc(all, func(a, b apitype.ChannelRate) int {
@@ -246,13 +315,15 @@ func (v *view) channels() []apitype.ChannelRate {
 func (v *view) sources() []apitype.ChannelSource {
 	all := []apitype.ChannelSource{}
 	for _, info := range v.deps.Machine.Sources() {
-		all = append(all, apitype.ChannelSource{Channel: info.Channel, Source: source.StatusOf(info, v.sourcesOn(info), v.consumer(info.Channel))})
+		// The empty calendar leaves the times to convertStatus.
+		status := source.StatusOf(info, v.sourcesOn(info), v.consumer(info.Channel), calendar.Calendar{})
+		all = append(all, apitype.ChannelSource{Channel: info.Channel, Source: status})
 	}
 	slices.SortStableFunc(all, func(a, b apitype.ChannelSource) int { return cmp.Compare(min(len(b.Error), 1), min(len(a.Error), 1)) })
 	return all
 }
 
-// sourcesOn returns nil if the source's owner does not respond.
+// sourcesOn returns the health of the sources on the node that owns the given source, or nil if that node does not respond.
 func (v *view) sourcesOn(info fsm.SourceInfo) map[uint64]source.Health {
 	if r := v.reports[info.Owner]; r != nil {
 		return r.Sources
@@ -264,7 +335,12 @@ func (v *view) sourcesOn(info fsm.SourceInfo) map[uint64]source.Health {
 }
 
 func (v *view) totals(channels []apitype.ChannelRate, emitters []emitter) apitype.Totals {
-	t := apitype.Totals{Channels: len(channels), Emitters: len(emitters), Balanced: true, Recent: v.recent[history.Series{}].Rates(v.seconds)}
+	t := apitype.Totals{
+		Channels: len(channels),
+		Emitters: len(emitters),
+		Balanced: true,
+		Recent:   v.recent[history.Series{}].Rates(v.seconds),
+	}
 	for _, c := range channels {
 		t.Accepted += c.Accepted
 	}

@@ -13,7 +13,7 @@ import (
 	"penstock/fsm"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
-	"penstock/node/dispatch/deadletter"
+	"penstock/node/dispatch/pending"
 	"penstock/node/storage/logread"
 )
 
@@ -25,12 +25,14 @@ func (s *Service) explainDeliveries(ctx context.Context, q Query, f found) []api
 			s.explainDelivery(ctx, f, em, &out[len(out)-1])
 		}
 	}
+
 	var open []*resolved
 	for i := range out {
 		if em, ok := s.machine.EmitterNamed(f.channel.Index, out[i].Emitter); ok && out[i].State == stateResolved {
 			open = append(open, &resolved{emitter: em, response: &out[i]})
 		}
 	}
+
 	unlimited := ctx
 	if q.Scan > 0 {
 		var cancel context.CancelFunc
@@ -38,23 +40,31 @@ func (s *Service) explainDeliveries(ctx context.Context, q Query, f found) []api
 		defer cancel()
 	}
 	s.explainResolved(ctx, f, open)
-	for _, r := range open { // the discard of a stuck batch is no outcome, and neither is the progress of a job
+
+	// Discarding a stuck batch and the progress of a job leave no outcome in the log, so check how the dead letter was
+	// closed.
+	for _, r := range open {
 		switch closed := s.machine.FindLetter(fsm.DeadLetterID(r.emitter.EmitterRef, f.pos)).Result; {
 		case r.response.Next == nextNotSelected:
 			r.response.Next = whyNotSelected(unlimited, f, r.emitter, q.MayConsume(f.channel.Name))
 		case closed == delivery.Discarded && r.response.State == stateResolved:
-			r.response.State, r.response.Next = "discarded", "nothing: it was discarded"
+			r.response.State = "discarded"
+			r.response.Next = "nothing: it was discarded"
 		case closed == delivery.Filtered:
-			r.response.State, r.response.Next = "filtered", nextFiltered
+			r.response.State = "filtered"
+			r.response.Next = nextFiltered
 		case closed == delivery.Replayed && r.response.State == "discarded" && r.emitter.Spec.Queue != nil:
-			r.response.State, r.response.Next = "delivered", "nothing: a replay job passed it on; a queue gets a copy, which has a state of its own"
+			r.response.State = "delivered"
+			r.response.Next = "nothing: a replay job passed it on; a queue gets a copy, which has a state of its own"
 		case closed == delivery.Replayed && r.response.State == "discarded" && r.emitter.Spec.Delays():
 			r.response.State = "delivered"
 			r.response.Next = "nothing: a replay job passed it on; if it was not due, a copy waits for its time, and has a state of its own"
 		case closed == delivery.Replayed && r.response.State == "discarded":
-			r.response.State, r.response.Next = "delivered", "nothing: a replay job delivered it"
+			r.response.State = "delivered"
+			r.response.Next = "nothing: a replay job delivered it"
 		case closed == delivery.Replayed && r.response.State == stateResolved:
-			r.response.State, r.response.Next = "delivered", "nothing: a replay delivered it"
+			r.response.State = "delivered"
+			r.response.Next = "nothing: a replay delivered it"
 		}
 	}
 	return out
@@ -68,29 +78,34 @@ const stateResolved = "resolved"
 func (s *Service) explainDelivery(ctx context.Context, f found, em fsm.EmitterInfo, d *apitype.Delivery) {
 	switch {
 	case f.seq <= em.StartSeq:
-		d.State, d.Next = "not-started", "nothing: the emitter started after this event"
+		d.State = "not-started"
+		d.Next = "nothing: the emitter started after this event"
 	case s.explainDead(f, em, d):
 	case !s.machine.Resolved(em.EmitterRef, f.seq):
 		s.explainPending(ctx, f, em, d)
 	default:
-		d.State, d.Next = stateResolved, "nothing: it is resolved, and its outcome is no longer in the readable log"
+		d.State = stateResolved
+		d.Next = "nothing: it is resolved, and its outcome is no longer in the readable log"
 	}
 }
 
+// explainDead describes the delivery if it is an open dead letter, and reports whether it is.
 func (s *Service) explainDead(f found, em fsm.EmitterInfo, d *apitype.Delivery) bool {
 	l, ok := s.machine.DeadLetterOf(em.EmitterRef, f.seq)
 	if !ok {
 		return false
 	}
+
 	d.State = l.State
 	d.DeadLetterID = l.ID
 	d.Attempts = l.Attempts
 	d.BatchID = l.BatchID
-	d.LastClass = l.Class.String()
-	d.LastStatus = int(l.Status)
-	d.LastReason = l.Reason
-	d.LastAttempt = apitype.Timestamp(l.At)
-	d.DeadLetteredAt = apitype.Timestamp(l.Stamp)
+	d.Reason = l.Reason
+	if l.Attempts > 0 {
+		addAttempt(d, loggedAttempt(&em, l.At, l.Class, int(l.Status), l.Reason))
+	}
+	d.DeadLetteredAt = em.Calendar.Timestamp(l.Stamp)
+
 	keeper := cmp.Or(em.Owner, "the next owner")
 	switch {
 	case em.Semantics == spec.AtMostOnce:
@@ -115,31 +130,35 @@ func (s *Service) explainPending(ctx context.Context, f found, em fsm.EmitterInf
 			em.Spec.Batch.Events, time.Duration(em.Spec.Batch.Linger))
 		return
 	}
+
 	var err error
-	var lost *logread.LostError
-	if d.BatchID, err = s.batchID(ctx, em, run.First, run.Last); errors.As(err, &lost) {
+	d.BatchID, err = s.batchID(ctx, em, run.First, run.Last)
+	if lost, ok := errors.AsType[*logread.LostError](err); ok {
 		d.Next = "nothing: " + lost.Error() + "; the emitter is stuck until you remove it and add it again"
 		return
 	}
+
 	r, tried := s.machine.Retry(em.EmitterRef, run.First)
 	if tried {
 		d.Attempts = r.Attempts
-		d.LastClass = r.Class.String()
-		d.LastStatus = int(r.Status)
-		d.LastReason = r.Reason
-		d.FirstFailure, d.LastAttempt = apitype.Timestamp(r.FirstFailed), apitype.Timestamp(r.LastFailed)
+		d.FirstFailure = em.Calendar.Timestamp(r.FirstFailed)
+	}
+	if r.Attempts > 0 {
+		addAttempt(d, loggedAttempt(&em, r.LastFailed, r.Class, int(r.Status), r.Reason))
 	}
 	if l, stuck := s.machine.StuckAt(em.EmitterRef, f.seq); stuck {
 		d.DeadLetterID = l.ID
 	}
-	delayed, isDelayed := s.owners.FindDelayed(ctx, em.EmitterRef, f.seq)
+
+	id := pending.ID{Ref: em.EmitterRef, Seq: f.seq}
+	due, isDelayed := s.pending.DueOf(ctx, id)
 	switch {
 	case isDelayed:
-		explainDelayed(em, delayed, d)
+		explainDelayed(em, id, due, d)
 	case em.Owner == "":
-		d.Next = "it waits for the emitter to be given an owner"
+		d.Next = "it is waiting for the emitter to be assigned to a node"
 	case run.Last > em.DecidedSeq:
-		d.Next = em.Owner + " has yet to apply the filter to its batch"
+		d.Next = em.Owner + " has not applied the filter to its batch yet"
 	case em.Spec.Queue != nil:
 		s.explainQueued(em, r, d)
 	case em.Paused:
@@ -147,36 +166,41 @@ func (s *Service) explainPending(ctx context.Context, f found, em fsm.EmitterInf
 	case r.Attempted && em.Semantics == spec.AtMostOnce:
 		d.Next = fmt.Sprintf("nothing more is sent: %s has begun its only attempt, and will report the result", em.Owner)
 	case !tried || r.Attempts == 0:
-		d.Next = em.Owner + " sends it in turn"
+		d.Next = em.Owner + " will send it when its turn comes"
 		if em.Order != spec.OrderNone {
-			d.Next += ", after earlier events, because of order " + string(em.Order)
+			d.Next += ", after earlier events, because the channel has order: " + string(em.Order)
 		}
 	default:
 		s.explainRetry(f, em, run, r, d)
 	}
 }
 
-func explainDelayed(em fsm.EmitterInfo, delayed deadletter.Delayed, d *apitype.Delivery) {
-	d.DelayedID = delayed.ID
-	d.NextAttempt = apitype.Timestamp(delayed.Due)
-	d.Next = "it is delayed until " + time.Unix(0, delayed.Due).UTC().Format(time.RFC3339)
+func explainDelayed(em fsm.EmitterInfo, id pending.ID, due int64, d *apitype.Delivery) {
+	d.DelayedID = id.String()
+	d.NextAttempt = em.Calendar.Timestamp(due)
+	d.Next = "it is delayed until " + em.Calendar.Time(due).Format(time.RFC3339)
 	if em.Paused {
 		d.Next += ", and the emitter is paused"
 	}
-	d.Next += "; to cancel it, run penstock dlq discard " + delayed.ID
+	d.Next += "; to cancel it, run penstock delayed cancel " + d.DelayedID + " --reason REASON"
 }
 
 // explainRetry computes the next attempt in the same way as the owner. It cannot see delays caused by
 // an open breaker or busy slots.
 func (s *Service) explainRetry(f found, em fsm.EmitterInfo, run fsm.Batch, r fsm.RetryInfo, d *apitype.Delivery) {
 	tried := emit.Tried{
-		Attempts: r.Attempts, FirstFailed: time.Unix(0, r.FirstFailed), LastFailed: time.Unix(0, r.LastFailed), Class: r.Class,
-		Paused: time.Duration(r.Paused),
+		Attempts:    r.Attempts,
+		FirstFailed: time.Unix(0, r.FirstFailed),
+		LastFailed:  time.Unix(0, r.LastFailed),
+		Class:       r.Class,
+		Paused:      time.Duration(r.Paused),
 	}
+
 	// Any event of a batch may have a key, so assume that one with several events is bound to a lane.
-	bound := em.Order == spec.OrderTotal || em.Order == spec.OrderKey && (f.event.OrderKey() != "" || run.First != run.Last)
+	bound := em.Order == spec.OrderTotal || (em.Order == spec.OrderKey && (f.event.OrderKey() != "" || run.First != run.Last))
 	next := emit.Next(em.Spec.Retry, emit.Seed(em.EmitterRef, run.First), tried, bound && em.OnKeyFailure == "park", time.Duration(r.RetryAfter))
-	d.NextAttempt = next.At.UTC().Format(time.RFC3339Nano)
+	d.NextAttempt = em.Calendar.Convert(next.At).Format(time.RFC3339Nano)
+
 	ttl := time.Duration(em.Spec.Retry.TTL)
 	switch {
 	case next.Parked:
@@ -189,12 +213,13 @@ func (s *Service) explainRetry(f found, em fsm.EmitterInfo, run fsm.Batch, r fsm
 			d.Next += " for the last time"
 		}
 		if ttl > 0 {
-			d.Next += "; gives up after " + tried.FirstFailed.Add(ttl+tried.Paused).UTC().Format(time.RFC3339)
+			d.Next += "; gives up after " + em.Calendar.Convert(tried.FirstFailed.Add(ttl+tried.Paused)).Format(time.RFC3339)
 		}
 		if retry := em.Spec.Retry; retry.MaxAttempts > 0 {
 			d.Next += fmt.Sprintf("; gives up after %d attempts", retry.MaxAttempts)
 		}
 	}
+
 	if r.RetryAfter > 0 {
 		d.Next += fmt.Sprintf("; the last response had a Retry-After of %s", time.Duration(r.RetryAfter).Round(time.Second))
 	}
@@ -213,6 +238,7 @@ func (s *Service) batchID(ctx context.Context, em fsm.EmitterInfo, first, last u
 			return "", err
 		}
 	}
+
 	if len(ends) < 2 {
 		return "", fmt.Errorf("sequence numbers %d to %d are not all in the log", first, last)
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/client/apitype"
 	"penstock/emit"
 	"penstock/emit/target"
 	"penstock/event"
@@ -21,7 +22,7 @@ func TestExplainFollowsADeliveryToItsEnd(t *testing.T) {
 
 	d := s.delivery("a")
 	require.Equal(t, "pending", d.State)
-	require.Equal(t, "n1 sends it in turn", d.Next)
+	require.Equal(t, "n1 will send it when its turn comes", d.Next)
 	p := event.Position{Index: r.Index, Ordinal: r.FirstOrdinal}
 	require.Equal(t, s.Machine.BatchID(em.EmitterRef, p, p), d.BatchID)
 	id := d.BatchID
@@ -30,9 +31,9 @@ func TestExplainFollowsADeliveryToItsEnd(t *testing.T) {
 	d = s.delivery("a")
 	require.Equal(t, "pending", d.State)
 	require.EqualValues(t, 1, d.Attempts)
-	require.Equal(t, "transient", d.LastClass)
-	require.Equal(t, 503, d.LastStatus)
-	require.Equal(t, "busy", d.LastReason)
+	require.Equal(t, "transient", d.LastAttempt().Result)
+	require.Equal(t, 503, d.LastAttempt().Status)
+	require.Equal(t, "busy", d.LastAttempt().Error)
 	due, err := time.Parse(time.RFC3339Nano, d.NextAttempt)
 	require.NoError(t, err)
 	wait := target.Backoff(em.Spec.Retry, emit.Seed(em.EmitterRef, 1), 1)
@@ -44,7 +45,7 @@ func TestExplainFollowsADeliveryToItsEnd(t *testing.T) {
 	require.Equal(t, "delivered", d.State)
 	require.EqualValues(t, 2, d.Attempts, "the failed ones count too")
 	require.Equal(t, id, d.BatchID, "the id never changes (I6)")
-	require.Empty(t, d.LastClass)
+	require.Equal(t, apitype.AttemptDelivered, d.LastAttempt().Result)
 	require.Equal(t, "pending", s.delivery("b").State)
 }
 
@@ -71,7 +72,7 @@ func TestExplainOfAnEventBeforeTheEmittersStart(t *testing.T) {
 func TestExplainOfAtMostOnce(t *testing.T) {
 	s, em := hooked(t, func(c *spec.Channel) { c.Semantics = spec.AtMostOnce })
 	s.Send("orders", "a")
-	require.Equal(t, "n1 sends it in turn", s.delivery("a").Next)
+	require.Equal(t, "n1 will send it when its turn comes", s.delivery("a").Next)
 	announced := outcome(delivery.Attempted, 1, s.Now())
 	announced.Attempts = 0
 	require.Equal(t, command.OK, s.Report(em, announced))
@@ -115,7 +116,7 @@ func TestAParkedKeyIsTriedAtTheSlowestPace(t *testing.T) {
 	due, err := time.Parse(time.RFC3339Nano, d.NextAttempt)
 	require.NoError(t, err)
 	require.GreaterOrEqual(t, due.Sub(first), 59*time.Minute)
-	require.Contains(t, s.delivery("b").Next, "after earlier events, because of order total")
+	require.Contains(t, s.delivery("b").Next, "after earlier events, because the channel has order: total")
 }
 
 // The log holds an outcome of an old epoch. Explain must ignore it, because the state machine rejected it.

@@ -10,6 +10,7 @@ import (
 	"penstock/fsm"
 	"penstock/internal/delivery"
 	"penstock/node/dispatch/deadletter"
+	"penstock/node/dispatch/pending"
 	"penstock/node/storage/logread"
 )
 
@@ -30,27 +31,32 @@ func (e *NotFoundError) Error() string { return "no readable event has the id" }
 type NotReachedError struct{ Stamp int64 }
 
 func (e *NotReachedError) Error() string {
-	return "no event since " + apitype.Timestamp(e.Stamp) + " has the id"
+	return "the search ended before it found an event with the id"
 }
 
-// Owners asks the owner of an emitter about a pending delivery or a dead letter. See deadletter.Service.
-type Owners interface {
-	FindDelayed(ctx context.Context, ref delivery.EmitterRef, seq uint64) (deadletter.Delayed, bool)
+// Pending knows why a pending delivery waits. See pending.Service.
+type Pending interface {
+	DueOf(ctx context.Context, id pending.ID) (due int64, delayed bool)
 	Inspect(ctx context.Context, owner string, ref delivery.EmitterRef, seq, orderKey uint64) (emit.Waiting, error)
-	Attempts(ctx context.Context, d fsm.DeadLetter) []deadletter.Attempt
+}
+
+// DeadLetters knows the attempts at a dead letter. See deadletter.Service.
+type DeadLetters interface {
+	Attempts(ctx context.Context, d fsm.FailedDelivery) []deadletter.Attempt
 }
 
 // Service explains events. It is safe for concurrent use.
 type Service struct {
 	machine *fsm.Machine
 	reader  *logread.Reader
-	owners  Owners
+	pending Pending
+	letters DeadLetters
 	now     func() time.Time
 }
 
 // New returns a service that reads this node's state and log. now is the cluster's time.
-func New(machine *fsm.Machine, reader *logread.Reader, owners Owners, now func() time.Time) *Service {
-	return &Service{machine: machine, reader: reader, owners: owners, now: now}
+func New(machine *fsm.Machine, reader *logread.Reader, pending Pending, letters DeadLetters, now func() time.Time) *Service {
+	return &Service{machine: machine, reader: reader, pending: pending, letters: letters, now: now}
 }
 
 // Query selects the events to explain.
@@ -79,6 +85,7 @@ func (s *Service) Event(ctx context.Context, q Query) (out apitype.Explained, er
 	if err != nil {
 		return out, err
 	}
+
 	out.Incomplete = !complete
 	for _, f := range events {
 		out.Events = append(out.Events, s.describe(ctx, q, f))
@@ -88,19 +95,30 @@ func (s *Service) Event(ctx context.Context, q Query) (out apitype.Explained, er
 
 func (s *Service) describe(ctx context.Context, q Query, f found) apitype.ExplainedEvent {
 	e := apitype.ExplainedEvent{
-		ID: q.ID, Source: f.event.Source, Channel: f.channel.Name, Position: apitype.Position(f.pos), Seq: f.seq,
-		AcceptedAt: apitype.Timestamp(f.stamp), Readable: f.readable, Deliveries: s.explainDeliveries(ctx, q, f),
+		ID:         q.ID,
+		Source:     f.event.Source,
+		Channel:    f.channel.Name,
+		Position:   apitype.Position(f.pos),
+		Seq:        f.seq,
+		AcceptedAt: s.machine.Calendar().Timestamp(f.stamp),
+		Readable:   f.readable,
+		Deliveries: s.explainDeliveries(ctx, q, f),
 	}
+
 	if f.readable {
-		e.ID, e.WebhookID = f.event.ID, f.event.WebhookID()
+		e.ID = f.event.ID
+		e.WebhookID = f.event.WebhookID()
 		e.Type = f.event.Type
 		e.Size = len(f.event.Data)
 		trace := f.event.Trace()
 		e.TraceID, e.TraceSampled = trace.ID(), trace.Sampled()
-		if q.MayConsume(f.channel.Name) { // key_from takes it from the data
+
+		// Only consumers may see the key, because key_from takes it from the event's data.
+		if q.MayConsume(f.channel.Name) {
 			e.Key = f.event.OrderKey()
 		}
 	}
+
 	s.askOwners(ctx, q, f, e.Deliveries)
 	return e
 }

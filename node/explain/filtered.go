@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"penstock/fsm"
-	"penstock/internal/cores"
-	"penstock/internal/filter"
+	"penstock/internal/expr"
+	"penstock/internal/limit/cores"
 	"penstock/internal/spec"
 )
 
@@ -20,25 +20,30 @@ func whyNotSelected(ctx context.Context, f found, em fsm.EmitterInfo, consumer b
 	if !f.readable || cores.Spend(ctx, len(f.event.Data)) != nil {
 		return nextNotSelected
 	}
-	if f.seq <= em.SelectionSeq { // the present ones might give a reason that did not exist then
+
+	// If the selection has changed since, it might give a reason that did not apply at the time.
+	if f.seq <= em.SelectionSeq {
 		return nextNotSelected + "; its types or filter have changed since, and penstock audit shows how"
 	}
-	input := filter.NewInput(f.event)
-	types, _ := filter.Compile(spec.Selection{Types: em.Spec.Types}) // only an expression can fail
-	if types.Match(input).Verdict != filter.Match {
+
+	input := expr.NewInput(f.event)
+	types, _ := expr.Compile(spec.Selection{Types: em.Spec.Types}) // only an expression can fail
+	if types.Match(input).Verdict != expr.Match {
 		return fmt.Sprintf("nothing: its type %.100q is not among the emitter's types (%.200s)", f.event.Type, strings.Join(em.Spec.Types, ", "))
 	}
+
 	if em.Spec.Filter != "" && !consumer {
 		return nextNotSelected + "; its filter is " + em.Spec.Filter
 	}
-	expression, err := filter.Compile(spec.Selection{Filter: em.Spec.Filter})
+	expression, err := expr.Compile(spec.Selection{Filter: em.Spec.Filter})
 	if err != nil {
 		return nextNotSelected
 	}
+
 	switch result := expression.Match(input); {
-	case result.Verdict == filter.NoMatch && result.Missing != "":
+	case result.Verdict == expr.NoMatch && result.Missing != "":
 		return fmt.Sprintf("nothing: the event has no field %q, so it does not match the filter %s", result.Missing, em.Spec.Filter)
-	case result.Verdict == filter.NoMatch:
+	case result.Verdict == expr.NoMatch:
 		return "nothing: it does not match the filter " + em.Spec.Filter
 	case em.Spec.Draining:
 		return "nothing: the emitter is draining"

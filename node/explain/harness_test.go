@@ -15,6 +15,7 @@ import (
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/node/dispatch/deadletter"
+	"penstock/node/dispatch/pending"
 	"penstock/node/internal/testbed"
 	"penstock/node/storage/logread"
 )
@@ -27,7 +28,7 @@ type bed struct {
 
 func newBed(t *testing.T) *bed {
 	b := testbed.New(t)
-	return &bed{Bed: b, t: t, service: New(b.Machine, logread.New(b.Log, b.Machine, 1<<20), silentOwners{}, time.Now)}
+	return &bed{Bed: b, t: t, service: New(b.Machine, logread.New(b.Log, b.Machine, 1<<20), silentOwners{}, silentOwners{}, time.Now)}
 }
 
 type silentOwners struct{}
@@ -36,11 +37,9 @@ func (silentOwners) Inspect(context.Context, string, delivery.EmitterRef, uint64
 	return emit.Waiting{}, errors.New("no response")
 }
 
-func (silentOwners) FindDelayed(context.Context, delivery.EmitterRef, uint64) (deadletter.Delayed, bool) {
-	return deadletter.Delayed{}, false
-}
+func (silentOwners) DueOf(context.Context, pending.ID) (int64, bool) { return 0, false }
 
-func (silentOwners) Attempts(context.Context, fsm.DeadLetter) []deadletter.Attempt { return nil }
+func (silentOwners) Attempts(context.Context, fsm.FailedDelivery) []deadletter.Attempt { return nil }
 
 func orders() spec.Channel {
 	return spec.Channel{Name: "orders", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Retention: spec.Retention{Keep: spec.Duration(time.Hour)}}

@@ -29,17 +29,23 @@ func (s *Service) locate(ctx context.Context, w wanted) (out []found, complete b
 	if len(out) > 0 {
 		return out, true, nil
 	}
+
 	out, complete, err = s.remembered(w)
-	if err == nil {
-		out, err = s.addByPosition(ctx, w, out)
+	if err != nil {
+		return out, complete, err
 	}
+
+	out, err = s.addByPosition(ctx, w, out)
 	if len(out) > 0 || err != nil {
 		return out, complete, err
 	}
+
 	scan, err := s.scanFor(ctx, w)
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, false, err
+	}
+
+	switch {
 	case len(scan.events) > 0:
 		return scan.events, scan.complete(), nil
 	case scan.complete():
@@ -64,18 +70,23 @@ func roundUp(stamp, limit int64) int64 {
 func (s *Service) addByPosition(ctx context.Context, w wanted, out []found) ([]found, error) {
 	at, err := event.ParsePosition(w.id)
 	applied, _ := s.machine.Applied()
-	if err != nil || at.String() != w.id || at.IsZero() || at.Index > applied || w.source != "" {
+	isPosition := err == nil && at.String() == w.id && !at.IsZero()
+	if !isPosition || at.Index > applied || w.source != "" {
 		return out, nil
 	}
+
 	for _, ch := range s.machine.Channels() {
 		if !w.inChannel(ch.Index) || at.Index < ch.Index {
 			continue
 		}
+
 		f := found{channel: ch, pos: at}
 		if err := f.read(s.reader); err != nil && !errors.Is(err, logread.ErrNoEvent) {
 			return nil, err
 		}
-		if f.readable && f.event.ID != w.id { // otherwise the search for the id finds it
+
+		// An event whose id equals its position is found by the search for the id.
+		if f.readable && f.event.ID != w.id {
 			f.seq, err = s.seqOf(ctx, f)
 			return append(out, f), err
 		}
@@ -93,6 +104,7 @@ func (s *Service) remembered(w wanted) (out []found, complete bool, err error) {
 		if !ok || !w.inChannel(ch.Index) {
 			continue
 		}
+
 		f := found{channel: ch, pos: l.Position, seq: l.Seq}
 		if err := f.read(s.reader); err != nil {
 			return nil, false, err
@@ -116,6 +128,7 @@ func (f *found) read(log *logread.Reader) error {
 	if err != nil {
 		return err
 	}
+
 	f.event, err = it.Request.Event(it.I)
 	f.stamp = it.Request.StampOf(it.I)
 	f.readable = err == nil

@@ -7,7 +7,7 @@ import (
 	"penstock/client/apitype"
 	"penstock/event"
 	"penstock/fsm"
-	"penstock/internal/cores"
+	"penstock/internal/limit/cores"
 	"penstock/node/storage/logread"
 )
 
@@ -15,18 +15,20 @@ import (
 // caller that may consume gets the event itself too.
 //
 // The error is semaphore.ErrNoSlot, or one of package logread such as ErrNoEvent and GoneError.
-func (s *Service) EventAt(ctx context.Context, ch fsm.ChannelInfo, p event.Position, q Query) (none apitype.Event, _ error) {
+func (s *Service) EventAt(ctx context.Context, ch fsm.ChannelInfo, p event.Position, q Query) (apitype.Event, error) {
 	f, err := s.foundAt(ctx, ch, p)
 	if err != nil {
-		return none, err
+		return apitype.Event{}, err
 	}
+
 	out := apitype.Event{ExplainedEvent: s.describe(ctx, q, f)}
 	if !q.MayConsume(ch.Name) {
 		return out, nil
 	}
+
 	size := f.event.StructuredSize()
 	if err := cores.Spend(ctx, size); err != nil {
-		return none, err
+		return apitype.Event{}, err
 	}
 	out.CloudEvent = f.event.AppendStructured(make([]byte, 0, size))
 	return out, nil
@@ -38,15 +40,17 @@ func (s *Service) SeqAt(ctx context.Context, ch fsm.ChannelInfo, p event.Positio
 	return f.seq, err
 }
 
-func (s *Service) foundAt(ctx context.Context, ch fsm.ChannelInfo, p event.Position) (f found, _ error) {
+func (s *Service) foundAt(ctx context.Context, ch fsm.ChannelInfo, p event.Position) (found, error) {
 	if applied, _ := s.machine.Applied(); p.Index < ch.Index || p.Index > applied {
-		return f, fmt.Errorf("%w at %s", logread.ErrNoEvent, p)
+		return found{}, fmt.Errorf("%w at %s", logread.ErrNoEvent, p)
 	}
+
 	it, err := s.reader.At(ch.Index, p)
 	if err != nil {
-		return f, err
+		return found{}, err
 	}
-	f = found{channel: ch, pos: p, stamp: it.Request.StampOf(it.I), readable: true}
+
+	f := found{channel: ch, pos: p, stamp: it.Request.StampOf(it.I), readable: true}
 	if f.event, err = it.Request.Event(it.I); err != nil {
 		return f, err
 	}

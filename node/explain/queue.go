@@ -20,17 +20,20 @@ func (s *Service) locateMessage(ctx context.Context, id string) (out []found) {
 	if applied, _ := s.machine.Applied(); !ok || at.Index > applied {
 		return nil
 	}
+
 	for _, ch := range s.machine.Channels() {
 		f := found{channel: ch, pos: at}
 		if !ch.Spec.HasQueue() || f.read(s.reader) != nil || !f.readable {
 			continue
 		}
+
 		var err error
 		if f.seq, err = s.seqOf(ctx, f); err != nil {
 			return nil
 		}
-		namesakes, _, _ := s.remembered(wantedOf(Query{ID: f.event.ID, Source: f.event.Source}))
-		return append([]found{f}, slices.DeleteFunc(namesakes, func(other found) bool {
+
+		sameID, _, _ := s.remembered(wantedOf(Query{ID: f.event.ID, Source: f.event.Source}))
+		return append([]found{f}, slices.DeleteFunc(sameID, func(other found) bool {
 			original, _ := other.event.Extension(event.ExtensionMessageID)
 			return original != id
 		})...)
@@ -41,26 +44,28 @@ func (s *Service) locateMessage(ctx context.Context, id string) (out []found) {
 // explainQueued describes a pending event of a queue. The owner's lease lasts longer by the time of its commit.
 func (s *Service) explainQueued(em fsm.EmitterInfo, r fsm.RetryInfo, d *apitype.Delivery) {
 	q := em.Spec.Queue
-	most := em.Spec.Retry.MaxAttempts
+	maxReceives := em.Spec.Retry.MaxAttempts
 	now := s.now()
 	leaseEnds := time.Unix(0, r.LastFailed+r.RetryAfter)
+
 	switch {
 	case r.Class == delivery.ClassLease && leaseEnds.After(now):
-		d.NextAttempt = apitype.Timestamp(leaseEnds.UnixNano())
-		d.Next = fmt.Sprintf("it is leased until %s, in receive %d (%s)", leaseEnds.UTC().Format(time.RFC3339), r.Attempts, r.Reason)
+		d.NextAttempt = em.Calendar.Timestamp(leaseEnds.UnixNano())
+		d.Next = fmt.Sprintf("it is leased until %s, in receive %d (%s)", em.Calendar.Convert(leaseEnds).Format(time.RFC3339), r.Attempts, r.Reason)
 	case d.DeadLetterID != "":
-		d.Next = "its receives are used up, so its key stays parked until you act; to replay it, run penstock dlq replay " + d.DeadLetterID
+		d.Next = "it has reached its receive limit, so its key stays parked until you act; to replay it, run penstock dlq replay " + d.DeadLetterID
 		return
-	case r.Class == delivery.ClassLease && most > 0 && int(r.Attempts-r.Excused) >= most:
-		d.Next = "its receives are used up, so " + em.Owner + " takes it out of the queue"
+	case r.Class == delivery.ClassLease && maxReceives > 0 && int(r.Attempts-r.Excused) >= maxReceives:
+		d.Next = "it has reached its receive limit, so " + em.Owner + " takes it out of the queue"
 		return
 	case em.Paused:
 		d.Next = "the emitter is paused"
 	default:
 		d.Next = "it waits for a worker of the queue " + q.Name
 	}
-	if most > 0 && em.Semantics != spec.AtMostOnce {
-		d.Next += fmt.Sprintf("; gives up after %d receives", most)
+
+	if maxReceives > 0 && em.Semantics != spec.AtMostOnce {
+		d.Next += fmt.Sprintf("; gives up after %d receives", maxReceives)
 		if r.Excused > 0 {
 			d.Next += fmt.Sprintf(", not counting %d behind an earlier event of its key", r.Excused)
 		}
@@ -69,18 +74,21 @@ func (s *Service) explainQueued(em fsm.EmitterInfo, r fsm.RetryInfo, d *apitype.
 
 // noteLease completes the latest receive of the timeline with the outcome that follows it.
 func (r *resolved) noteLease(o command.Outcome) {
-	d, wasLeased := r.response, r.leased
+	d := r.response
+	wasLeased := r.leased
 	r.leased = o.Kind == delivery.Failed && o.Class == delivery.ClassLease
-	switch last := len(d.Failures) - 1; {
+
+	switch last := len(d.RecentAttempts) - 1; {
 	case !wasLeased || last < 0:
-	case o.Kind == delivery.Delivered: // so that receive was no failure
-		d.Failures = d.Failures[:last]
+	case o.Kind == delivery.Delivered:
+		// The event was acknowledged, so that receive was not a failure.
+		d.RecentAttempts = d.RecentAttempts[:last]
 		if last == 0 {
 			d.FirstFailure = ""
 		}
 	case r.leased && o.Attempts == 0:
-		d.Failures[last].Error = o.Reason
+		d.RecentAttempts[last].Error = o.Reason
 	default:
-		d.Failures[last].Error = delivery.LeaseEnded(d.Failures[last].Error)
+		d.RecentAttempts[last].Error = delivery.LeaseEnded(d.RecentAttempts[last].Error)
 	}
 }

@@ -31,9 +31,11 @@ func (s *Service) explainResolved(ctx context.Context, f found, open []*resolved
 	if err != nil {
 		return
 	}
+
 	for _, r := range open {
 		r.fromStart = f.pos.Index >= first
 	}
+
 	left := len(open)
 	for index := max(f.pos.Index, first); index <= applied && left > 0; index++ {
 		e, err := s.reader.Step(ctx, index)
@@ -49,41 +51,53 @@ func (s *Service) explainResolved(ctx context.Context, f found, open []*resolved
 	}
 }
 
-// outOfTime takes back what the scan has assumed. A dead letter that it has seen may have been replayed later.
+// outOfTime resets the deliveries that the scan has not finished. A dead letter that it has seen may have been replayed
+// later.
 func outOfTime(open []*resolved) {
 	for _, r := range open {
 		if !r.done {
-			r.response.State, r.response.Next = stateResolved, "nothing: it is resolved; its outcome was not found within the deadline"
+			r.response.State = stateResolved
+			r.response.Next = "nothing: it is resolved; its outcome was not found within the deadline"
 		}
 	}
 }
 
-// maxFailures limits the failures that a scan keeps of one delivery.
-const maxFailures = 16
-
 // note adds an outcome to the delivery's timeline. stamp is that of the outcome's entry. The log has only the last of
 // the attempts that one outcome counts, and no response.
 func (r *resolved) note(o command.Outcome, stamp int64) {
+	wasLeased := r.leased
 	r.noteLease(o)
 	d := r.response
 	if o.Kind == delivery.Dead || o.Kind == delivery.Poison {
-		d.DeadLetteredAt = apitype.Timestamp(stamp)
+		d.DeadLetteredAt = r.emitter.Calendar.Timestamp(stamp)
+	}
+
+	succeeded := o.Kind == delivery.Delivered || o.Kind == delivery.Replayed
+	if succeeded && (o.Attempts > 0 || wasLeased) {
+		addAttempt(d, apitype.Attempt{
+			At:     r.emitter.Calendar.Time(o.At),
+			Result: apitype.AttemptDelivered,
+			Status: int(o.Status),
+			Replay: o.Kind == delivery.Replayed,
+		})
+		return
 	}
 	if o.Attempts == 0 || o.Class == delivery.ClassNone {
 		return
 	}
-	f := apitype.Failure{At: apitype.Timestamp(o.At), Class: o.Class.String(), Status: int(o.Status), Error: o.Reason}
+
 	if r.fromStart && d.FirstFailure == "" {
-		d.FirstFailure = f.At
+		d.FirstFailure = r.emitter.Calendar.Timestamp(o.At)
 	}
-	d.Failures = append(d.Failures[max(0, len(d.Failures)+1-maxFailures):], f)
+	addAttempt(d, loggedAttempt(&r.emitter, o.At, o.Class, int(o.Status), o.Reason))
 }
 
 var resolving = []command.Kind{
-	command.KindOutcomes, command.KindAssign, command.KindVerdicts, command.KindPurge, command.KindJobMove, command.KindDiscard,
+	command.KindOutcomes, command.KindAssign, command.KindVerdicts, command.KindPurge, command.KindJobMove, command.KindCancel,
 }
 
-// decodeResolving returns nil for a command that says nothing about outcomes.
+// decodeResolving decodes a command that can resolve deliveries. It returns nil for any other command, and for a malformed
+// one.
 func decodeResolving(c []byte) command.Command {
 	if kind, _, err := command.Split(c); err != nil || !slices.Contains(resolving, kind) {
 		return nil
@@ -115,14 +129,13 @@ func (s *Service) outcomesIn(ctx context.Context, decoded command.Command, stamp
 				r.response.Next = "nothing: the queue was purged"
 				finished++
 			}
-		case command.Discard: // without an earlier outcome, the event was delayed
-			if !r.done && cmd.EmitterRef == r.emitter.EmitterRef && slices.Contains(cmd.Seqs, seq) && r.response.LastAttempt == "" {
-				r.done = true
-				r.response.State = "discarded"
-				r.response.Next = "nothing: an operator has discarded it"
-				finished++
+		case command.Cancel:
+			// Keep scanning, because the command may have come too late.
+			if _, named := slices.BinarySearch(cmd.Seqs, seq); named && !r.done && cmd.EmitterRef == r.emitter.EmitterRef {
+				r.noteCancel()
 			}
-		case command.JobMove: // the scan goes on, because the command may have been rejected
+		case command.JobMove:
+			// Keep scanning, because the command may have been rejected.
 			if !r.done && cmd.EmitterRef == r.emitter.EmitterRef && slices.Contains(cmd.Seqs, seq) {
 				r.response.State = "delivered"
 				r.response.Next = "nothing: the move task " + hex.EncodeToString(cmd.ID[:]) + " has moved it to another queue"
@@ -138,6 +151,15 @@ func (s *Service) outcomesIn(ctx context.Context, decoded command.Command, stamp
 		}
 	}
 	return finished
+}
+
+// noteCancel marks a resolved delivery as cancelled. It assumes that the cancellation took effect, unless the delivery has
+// had an outcome.
+func (r *resolved) noteCancel() {
+	if d := r.response; d.State == stateResolved && d.Attempts == 0 {
+		d.State = "discarded"
+		d.Next = "nothing: it was cancelled before it was due"
+	}
 }
 
 // assigned raises the epoch. It is above IfEpoch whether the command was applied or rejected as stale.
@@ -157,9 +179,11 @@ func (r *resolved) filteredBy(cmd command.Verdicts, seq uint64) bool {
 
 func (r *resolved) outcomes(cmd command.Outcomes, seq uint64) (all []command.Outcome) {
 	em := r.emitter
-	if r.done || cmd.ChannelIndex != em.ChannelIndex || cmd.EmitterIndex != em.EmitterIndex || cmd.Epoch > em.Epoch || cmd.Epoch < r.epoch {
+	sameEmitter := cmd.ChannelIndex == em.ChannelIndex && cmd.EmitterIndex == em.EmitterIndex
+	if r.done || !sameEmitter || cmd.Epoch > em.Epoch || cmd.Epoch < r.epoch {
 		return nil
 	}
+
 	r.epoch = cmd.Epoch
 	for _, o := range cmd.Outcomes {
 		if o.First <= seq && seq <= o.Last {
@@ -174,49 +198,43 @@ func (r *resolved) outcomes(cmd command.Outcomes, seq uint64) (all []command.Out
 func (s *Service) explainOutcome(ctx context.Context, o command.Outcome, seq uint64, r *resolved) (final bool) {
 	em, d := r.emitter, r.response
 	d.Attempts += o.Attempts
-	d.LastAttempt = apitype.Timestamp(o.At)
-	d.LastStatus = int(o.Status)
-	d.LastReason = o.Reason
 	switch o.Kind {
 	case delivery.Delivered, delivery.Replayed:
 		d.State = "delivered"
 		d.Next = "nothing: it is delivered"
-		d.LastClass = ""
 		final = true
-		if o.Reason != "" { // to a worker, or by a replay to a queue or to another emitter
+
+		// The reason says where the event went: to a worker, or by a replay to a queue or another emitter.
+		if o.Reason != "" {
 			d.Next += " " + o.Reason
-			d.LastReason = ""
 		}
 	case delivery.Filtered:
 		d.State = "filtered"
 		d.Next = nextFiltered
 		if o.Reason != "" {
 			d.Next = "nothing: " + o.Reason
-			d.LastReason = ""
-			d.LastAttempt = ""
 		}
 		return true
 	case delivery.Moved:
 		d.State = "delivered"
-		d.Next = "nothing: its receives were used up, so it was moved " + o.Reason
-		d.LastReason = ""
+		d.Next = "nothing: it reached its receive limit, so it was moved " + o.Reason
 		final = true
 	case delivery.Lost:
 		d.State = "lost"
-		d.Next = "nothing: an at-most-once channel tries once"
-		d.LastClass = o.Class.String()
+		d.Next = "nothing: an at-most-once channel makes only one attempt"
+		d.Reason = o.Reason
 		final = true
 	case delivery.Dead, delivery.Poison:
 		d.State = "discarded"
 		d.Next = "nothing: the dead letter was discarded"
-		d.LastClass = o.Class.String()
+		d.Reason = o.Reason
 	default:
-		d.LastClass = o.Class.String()
 		return false
 	}
 	if r.stateOnly {
 		return final
 	}
+
 	// An outcome may cover only part of a batch. Use its range only if the batch is forgotten.
 	run, ok := s.machine.BatchOf(em.EmitterRef, seq)
 	if !ok && em.Filtered > 0 && em.Spec.Batch.Events > 1 {

@@ -11,7 +11,7 @@ import (
 
 	"penstock/event"
 	"penstock/fsm"
-	"penstock/internal/cores"
+	"penstock/internal/limit/cores"
 	"penstock/node/storage/logread"
 )
 
@@ -55,15 +55,18 @@ func (s *Service) scanFor(ctx context.Context, w wanted) (*scan, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	sc := &scan{Service: s, wanted: w, first: first, end: time.Now().Add(scanTime)}
 	for _, part := range []func(context.Context) error{sc.nearTimeOfID, sc.backwards, sc.carried} {
 		if sc.progress != scanning {
 			break
 		}
+
+		// A GoneError is not a failure. It only means that old entries were deleted during the scan.
 		err := part(ctx)
 		if err != nil && (cores.Step(ctx) != nil || errors.Is(err, logread.ErrNoResponse)) {
 			sc.progress = interrupted
-		} else if err != nil && !errors.As(err, new(*logread.GoneError)) { // otherwise the horizon rose meanwhile
+		} else if err != nil && !errors.As(err, new(*logread.GoneError)) {
 			return nil, err
 		}
 	}
@@ -71,7 +74,7 @@ func (s *Service) scanFor(ctx context.Context, w wanted) (*scan, error) {
 }
 
 // complete reports whether no other readable event matches.
-func (s *scan) complete() bool { return s.progress == foundAll || s.progress == scanning && !s.lost }
+func (s *scan) complete() bool { return s.progress == foundAll || (s.progress == scanning && !s.lost) }
 
 // timeIn returns the time in an id that has the form of those that a node makes: a UUID of version 7.
 func timeIn(text string) (time.Time, bool) {
@@ -89,6 +92,7 @@ func (s *scan) nearTimeOfID(ctx context.Context) error {
 	if !ok {
 		return nil
 	}
+
 	applied, _ := s.machine.Applied()
 	index := s.indexAfter(ctx, made.Add(-madeAfterStamp).UnixNano())
 	for ; time.Until(s.end) > scanTime/2 && s.progress == scanning; index++ {
@@ -98,6 +102,7 @@ func (s *scan) nearTimeOfID(ctx context.Context) error {
 		if index > applied {
 			break
 		}
+
 		e, err := s.reader.Step(ctx, index)
 		if err != nil || e.Stamp > made.Add(madeBeforeStamp).UnixNano() {
 			return err
@@ -134,12 +139,15 @@ func (s *scan) indexAfter(ctx context.Context, stamp int64) uint64 {
 // backwards scans the log. It always passes the stamp at which it began, so that the next scan gets further.
 func (s *scan) backwards(ctx context.Context) error {
 	for index := s.indexAfter(ctx, s.until) - 1; s.progress == scanning; index-- {
-		if s.channelIndex != 0 && !s.batch { // the id of a batch is found in outcomes, which have no list of entries
+		// Skip to the channel's own entries, unless the id may be that of a batch. Those are found in outcomes, whose
+		// entries are not indexed by channel.
+		if s.channelIndex != 0 && !s.batch {
 			index = s.machine.EntryUpTo(s.channelIndex, index, s.until)
 		}
 		if index < s.first {
 			break
 		}
+
 		e, err := s.reader.Step(ctx, index)
 		if err != nil {
 			return err
@@ -176,6 +184,7 @@ func (s *scan) examine(ctx context.Context, e *logread.Entry) error {
 			}
 		}
 	}
+
 	if s.batch && len(s.events) == 0 {
 		return s.examineOutcomes(ctx, e)
 	}
@@ -183,9 +192,10 @@ func (s *scan) examine(ctx context.Context, e *logread.Entry) error {
 }
 
 func (s *scan) examineEvent(ctx context.Context, it logread.Item, channelIndex uint64) error {
-	if it.Request.Envelope(it.I).IDHash != s.hash && !s.webhookID || !it.Request.Accepted(it.I) {
+	if (it.Request.Envelope(it.I).IDHash != s.hash && !s.webhookID) || !it.Request.Accepted(it.I) {
 		return nil
 	}
+
 	ev, err := it.Request.Event(it.I)
 	if err != nil || !s.matches(&ev) {
 		return err
@@ -193,11 +203,13 @@ func (s *scan) examineEvent(ctx context.Context, it logread.Item, channelIndex u
 	if retained, err := s.reader.Retains(ctx, it); !retained {
 		return err
 	}
+
 	channel, exists := s.machine.ChannelByIndex(channelIndex)
 	position := it.Position()
 	if !exists || slices.ContainsFunc(s.events, func(f found) bool { return f.pos == position }) {
 		return nil
 	}
+
 	seq, err := s.reader.SeqAt(ctx, channelIndex, position)
 	if errors.As(err, new(*logread.LostError)) {
 		s.lost = true
@@ -206,7 +218,16 @@ func (s *scan) examineEvent(ctx context.Context, it logread.Item, channelIndex u
 	if err != nil {
 		return err
 	}
-	s.events = append(s.events, found{channel: channel, pos: position, seq: seq, stamp: it.Request.StampOf(it.I), event: ev, readable: true})
+
+	s.events = append(s.events, found{
+		channel:  channel,
+		pos:      position,
+		seq:      seq,
+		stamp:    it.Request.StampOf(it.I),
+		event:    ev,
+		readable: true,
+	})
+
 	_, unique := timeIn(ev.ID)
 	switch {
 	case unique && ev.ServerID:
@@ -223,6 +244,7 @@ func (s *scan) carried(ctx context.Context) error {
 	if s.channelIndex != 0 {
 		return s.carriedOf(ctx, s.channelIndex)
 	}
+
 	holdings, _ := s.machine.Holdings()
 	for _, h := range holdings {
 		if err := s.carriedOf(ctx, h.ChannelIndex); err != nil {
@@ -237,6 +259,7 @@ func (s *scan) carriedOf(ctx context.Context, channelIndex uint64) error {
 	if err != nil {
 		return err
 	}
+
 	for before := (event.Position{Index: first}); s.progress == scanning; {
 		run, ok := s.machine.CarriedBefore(channelIndex, before)
 		if !ok {
@@ -247,6 +270,7 @@ func (s *scan) carriedOf(ctx context.Context, channelIndex uint64) error {
 		if oldest > s.until {
 			continue
 		}
+
 		if err := s.examineRun(ctx, channelIndex, run); err != nil {
 			return err
 		}
@@ -263,6 +287,7 @@ func (s *scan) examineRun(ctx context.Context, channelIndex uint64, run fsm.Carr
 	if err := cores.Step(ctx); err != nil {
 		return err
 	}
+
 	var examineErr error
 	err := s.reader.Numbered(ctx, channelIndex, run.First, run.Location, nil, func(n logread.Numbered) bool {
 		examineErr = s.examineEvent(ctx, n.Item, channelIndex)

@@ -37,6 +37,7 @@ func NewStates(machine *fsm.Machine, reader *logread.Reader, channelIndex uint64
 			s.emitters = append(s.emitters, em)
 		}
 	}
+
 	s.readLedger()
 	return s
 }
@@ -56,7 +57,7 @@ func (s *States) Emitters() int { return len(s.emitters) }
 
 // MayBe reports whether a delivery is in a state, or has an unknown outcome that may be this state.
 func (s *States) MayBe(d apitype.DeliverySummary, state string) bool {
-	return d.State == state || d.State == stateResolved && (state == "delivered" || s.ledger[d.Emitter][state] > 0)
+	return d.State == state || (d.State == stateResolved && (state == "delivered" || s.ledger[d.Emitter][state] > 0))
 }
 
 // MayHave reports whether a delivery of the event with a sequence number may be in a state. It reads no log.
@@ -102,7 +103,10 @@ func (s *States) Of(ctx context.Context, events []Listed) [][]apitype.DeliverySu
 			deliveries[i] = append(deliveries[i], apitype.Delivery{State: s.known(&s.emitters[j], e.Seq)})
 		}
 	}
-	s.readLedger() // again, so that it counts every delivery that was resolved above
+
+	// Read the ledger again, so that it counts every delivery that was found to be resolved above.
+	s.readLedger()
+
 	var unknown []awaited
 	for i, e := range slices.Backward(events) {
 		if open := s.settle(e, deliveries[i]); len(open) > 0 {
@@ -110,6 +114,7 @@ func (s *States) Of(ctx context.Context, events []Listed) [][]apitype.DeliverySu
 		}
 	}
 	s.scan(ctx, unknown)
+
 	out := make([][]apitype.DeliverySummary, len(events))
 	for i := range deliveries {
 		for j, d := range deliveries[i] {
@@ -122,7 +127,8 @@ func (s *States) Of(ctx context.Context, events []Listed) [][]apitype.DeliverySu
 // settle sets the outcomes that need no scan, and returns the other resolved deliveries.
 func (s *States) settle(e Listed, deliveries []apitype.Delivery) (open []*resolved) {
 	for i, em := range s.emitters {
-		d, counts := &deliveries[i], s.ledger[em.Emitter]
+		d := &deliveries[i]
+		counts := s.ledger[em.Emitter]
 		if d.State != stateResolved {
 			continue
 		}
@@ -153,6 +159,7 @@ func (s *States) scan(ctx context.Context, events []awaited) {
 	if err != nil {
 		return
 	}
+
 	end := time.Now().Add(resolveTime)
 	for ; len(events) > 0; index++ {
 		index = max(index, events[0].Position.Index)
@@ -163,16 +170,19 @@ func (s *States) scan(ctx context.Context, events []awaited) {
 		if err != nil || time.Now().After(end) {
 			break
 		}
+
 		for _, c := range entry.Commands {
 			decoded := decodeResolving(c)
 			for i := 0; decoded != nil && i < len(events) && events[i].Position.Index <= index; i++ {
 				s.service.outcomesIn(ctx, decoded, entry.Stamp, events[i].Seq, events[i].open)
 			}
 		}
+
 		events = slices.DeleteFunc(events, func(e awaited) bool {
 			return !slices.ContainsFunc(e.open, func(r *resolved) bool { return !r.done })
 		})
 	}
+
 	for _, e := range events {
 		outOfTime(e.open)
 	}

@@ -14,7 +14,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
-	"penstock/internal/foreign"
+	"penstock/internal/untrusted"
 	"penstock/node/dispatch/deadletter"
 	"penstock/node/internal/testbed"
 )
@@ -30,7 +30,7 @@ func (o rememberingOwners) Inspect(context.Context, string, delivery.EmitterRef,
 	return emit.Waiting{Failures: []delivery.Attempt{o.attempt}}, nil
 }
 
-func (o rememberingOwners) Attempts(context.Context, fsm.DeadLetter) []deadletter.Attempt {
+func (o rememberingOwners) Attempts(context.Context, fsm.FailedDelivery) []deadletter.Attempt {
 	a := deadletter.AttemptOf(o.attempt)
 	a.FirstFailed = o.first
 	return []deadletter.Attempt{a}
@@ -48,20 +48,21 @@ func TestADeliveryShowsItsFailuresWhileItIsPendingDeadAndDelivered(t *testing.T)
 	s, em := hooked(t, nil)
 	index := s.Send("orders", "a").Index
 	first, second := s.Now(), s.Now().Add(time.Second)
-	s.service.owners = rememberingOwners{
+	owners := rememberingOwners{
 		silentOwners{},
-		delivery.Attempt{At: second, Class: delivery.ClassTransient, Status: 503, Reason: "busy", Body: foreign.Stored([]byte("hush"))}, first,
+		delivery.Attempt{At: second, Class: delivery.ClassTransient, Status: 503, Reason: "busy", Body: untrusted.Stored([]byte("hush"))}, first,
 	}
-	failure := func(at time.Time, response string) apitype.Failure {
-		return apitype.Failure{At: textOf(at), Class: "transient", Status: 503, Error: "busy", Response: response}
+	s.service.pending, s.service.letters = owners, owners
+	failure := func(at time.Time, response string) apitype.Attempt {
+		return apitype.Attempt{At: at.UTC(), Result: "transient", Status: 503, Error: "busy", Response: response}
 	}
 	requireOwnersView := func(state string) {
 		d := s.delivery("a")
 		require.Equal(t, []any{state, textOf(first)}, []any{d.State, d.FirstFailure})
-		require.Equal(t, []apitype.Failure{failure(second, "hush")}, d.Failures)
+		require.Equal(t, []apitype.Attempt{failure(second, "hush")}, d.RecentAttempts)
 		viewed, err := s.service.Event(t.Context(), Query{ID: "a", MayConsume: func(string) bool { return false }})
 		require.NoError(t, err)
-		require.Equal(t, []apitype.Failure{failure(second, "")}, viewed.Events[0].Deliveries[0].Failures, "a viewer sees no response")
+		require.Equal(t, []apitype.Attempt{failure(second, "")}, viewed.Events[0].Deliveries[0].RecentAttempts, "a viewer sees no response")
 	}
 	require.Equal(t, command.OK, s.Report(em, failed(1, first, delivery.ClassTransient)))
 	requireOwnersView("pending")
@@ -73,7 +74,8 @@ func TestADeliveryShowsItsFailuresWhileItIsPendingDeadAndDelivered(t *testing.T)
 	require.Equal(t, command.OK, s.Report(em, outcome(delivery.Replayed, 1, second.Add(time.Hour))))
 	d := s.delivery("a")
 	require.Equal(t, []any{"delivered", textOf(first), died}, []any{d.State, d.FirstFailure, d.DeadLetteredAt})
-	require.Equal(t, []apitype.Failure{failure(first, ""), failure(second, "")}, d.Failures)
+	require.Equal(t, []apitype.Attempt{failure(first, ""), failure(second, "")}, d.RecentAttempts[:2])
+	require.Equal(t, []any{apitype.AttemptDelivered, true}, []any{d.LastAttempt().Result, d.LastAttempt().Replay})
 }
 
 func TestADeliveryKeepsItsFirstFailureAndItsLatestOnes(t *testing.T) {
@@ -85,8 +87,8 @@ func TestADeliveryKeepsItsFirstFailureAndItsLatestOnes(t *testing.T) {
 	}
 	require.Equal(t, command.OK, s.Report(em, outcome(delivery.Delivered, 1, at(20))))
 	d := s.delivery("a")
-	require.Len(t, d.Failures, 16)
-	require.Equal(t, []string{textOf(at(0)), textOf(at(4)), textOf(at(19))}, []string{d.FirstFailure, d.Failures[0].At, d.Failures[15].At})
+	require.Len(t, d.RecentAttempts, 16)
+	require.Equal(t, []string{textOf(at(0)), textOf(at(5)), textOf(at(20))}, []string{d.FirstFailure, textOf(d.RecentAttempts[0].At), textOf(d.LastAttempt().At)})
 }
 
 func TestAShortScanDoesNotTakeAReplayedDeadLetterForADiscardedOne(t *testing.T) {

@@ -7,18 +7,19 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/fsm"
-	"penstock/internal/cores"
+	"penstock/internal/limit/cores"
 	"penstock/node/dispatch/deadletter"
 	"penstock/node/storage/logread"
 )
 
-// askOwnersWithin limits the wait for all owners of one event's deliveries.
-const askOwnersWithin = 2 * time.Second
+// askOwnersTimeout limits the wait for all owners of one event's deliveries.
+const askOwnersTimeout = 2 * time.Second
 
 // askOwners adds the owner's view of each dead letter, and of each pending delivery whose emitter should be running.
 func (s *Service) askOwners(ctx context.Context, q Query, f found, deliveries []apitype.Delivery) {
-	ctx, cancel := context.WithTimeout(ctx, askOwnersWithin)
+	ctx, cancel := context.WithTimeout(ctx, askOwnersTimeout)
 	defer cancel()
+
 	for i := range deliveries {
 		d := &deliveries[i]
 		switch em, ok := s.machine.EmitterNamed(f.channel.Index, d.Emitter); {
@@ -37,14 +38,16 @@ func (s *Service) explainRecord(ctx context.Context, q Query, f found, em fsm.Em
 	if !ok || ctx.Err() != nil {
 		return
 	}
-	cores.Leave(ctx) // the owner may be this node
+
 	consumer := q.MayConsume(em.Channel)
-	for _, a := range s.owners.Attempts(ctx, letter) {
+	var recorded []apitype.Attempt
+	for _, a := range s.letters.Attempts(ctx, letter) {
 		if !a.FirstFailed.IsZero() {
-			d.FirstFailure = apitype.Timestamp(a.FirstFailed.UnixNano())
+			d.FirstFailure = em.Calendar.Timestamp(a.FirstFailed.UnixNano())
 		}
-		d.Failures = append(d.Failures, a.For(consumer))
+		recorded = append(recorded, ownersAttempt(&em, a, consumer))
 	}
+	preferOwners(d, recorded)
 }
 
 // explainWaiting adds the owner's view of a pending delivery. Without a response from the owner, d keeps the
@@ -54,33 +57,38 @@ func (s *Service) explainWaiting(ctx context.Context, q Query, f found, em fsm.E
 	if it, err := s.reader.At(f.channel.Index, f.pos); err == nil {
 		orderKey = it.Request.Envelope(it.I).OrderKey
 	}
-	cores.Leave(ctx) // the owner may be this node
-	w, err := s.owners.Inspect(ctx, em.Owner, em.EmitterRef, f.seq, orderKey)
+
+	w, err := s.pending.Inspect(ctx, em.Owner, em.EmitterRef, f.seq, orderKey)
 	if err != nil || cores.Step(ctx) != nil {
 		return
 	}
+
 	consumer := q.MayConsume(em.Channel)
+	var remembered []apitype.Attempt
 	for _, a := range w.Failures {
-		d.Failures = append(d.Failures, deadletter.AttemptOf(a).For(consumer))
+		remembered = append(remembered, ownersAttempt(&em, deadletter.AttemptOf(a), consumer))
 	}
-	response := w.Response.For(consumer)
-	if w.Behind == 0 {
-		d.LastResponse = response
-	} else if b := s.blocker(ctx, em, w.Behind); b != nil {
-		b.LastResponse = response
+	preferOwners(d, remembered)
+
+	if b := s.blocker(ctx, em, w.Behind); b != nil {
+		b.LastResponse = w.Response.For(consumer)
 		d.WaitsFor = b
-		d.Next = fmt.Sprintf("it waits for event %q (%s), because of order %s", b.EventID, b.Position, em.Order)
+		d.Next = fmt.Sprintf("it waits for event %q (%s), because the channel has order: %s", b.EventID, b.Position, em.Order)
 	}
 	if w.KeyThrottled > 0 {
 		d.Next += fmt.Sprintf("; the destination has rate-limited its key for another %s", w.KeyThrottled.Round(100*time.Millisecond))
 	}
+
 	switch {
 	case w.Blocked != "":
 		d.Next += "; but the emitter is blocked, because it cannot write dead letters: " + w.Blocked
+	case w.FullOfDelayed:
+		d.Next += "; the emitter holds as many delayed events as it can, so it reads no later ones; to make room, select some with: " +
+			"penstock delayed cancel " + em.Channel + "/" + em.Emitter + " --dry-run --reason REASON"
 	case w.OutOfCapacity:
-		d.Next += "; too many failing events wait, so the emitter reads no later ones"
+		d.Next += "; too many events are waiting for a retry, so the emitter has stopped reading new ones"
 	case w.BreakerOpen:
-		d.Next += "; the circuit breaker is open, so only probes are sent"
+		d.Next += "; the circuit breaker is open, so only probes are sent, and scheduled retries are on hold until one succeeds"
 		if w.LastFailure != "" {
 			d.Next += "; the emitter's last failure: " + w.LastFailure
 		}
@@ -89,8 +97,12 @@ func (s *Service) explainWaiting(ctx context.Context, q Query, f found, em fsm.E
 	}
 }
 
-// blocker describes the batch that starts at first. It returns nil if the log no longer has it.
+// blocker describes the batch that starts at first. It returns nil if first is 0, or if the log no longer has the batch.
 func (s *Service) blocker(ctx context.Context, em fsm.EmitterInfo, first uint64) *apitype.Blocker {
+	if first == 0 {
+		return nil
+	}
+
 	r, _ := s.machine.Retry(em.EmitterRef, first)
 	b := &apitype.Blocker{Attempts: r.Attempts, LastStatus: int(r.Status), LastReason: r.Reason}
 	if l, stuck := s.machine.StuckAt(em.EmitterRef, first); stuck {
@@ -98,9 +110,13 @@ func (s *Service) blocker(ctx context.Context, em fsm.EmitterInfo, first uint64)
 		b.State = l.State
 		b.DeadLetterID = l.ID
 	}
-	for run, _ := s.machine.BatchOf(em.EmitterRef, first); first < run.Last && s.machine.Resolved(em.EmitterRef, first); {
-		first++ // a filtered event blocks nothing
+
+	// Skip the filtered events at the start of the batch, because they block nothing.
+	run, _ := s.machine.BatchOf(em.EmitterRef, first)
+	for first < run.Last && s.machine.Resolved(em.EmitterRef, first) {
+		first++
 	}
+
 	applied, _ := s.machine.Applied()
 	err := s.reader.Numbered(ctx, em.ChannelIndex, first, applied, nil, func(n logread.Numbered) bool {
 		if e, err := n.Request.Event(n.I); err == nil {

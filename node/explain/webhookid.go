@@ -32,15 +32,20 @@ type wanted struct {
 
 func wantedOf(q Query) wanted {
 	return wanted{
-		id: q.ID, source: q.Source, channelIndex: q.ChannelIndex, until: cmp.Or(q.Until, math.MaxInt64),
-		hash: event.IDHashOf(q.ID), webhookID: eventWebhookID.MatchString(q.ID), batch: batchWebhookID.MatchString(q.ID),
+		id:           q.ID,
+		source:       q.Source,
+		channelIndex: q.ChannelIndex,
+		until:        cmp.Or(q.Until, math.MaxInt64),
+		hash:         event.IDHashOf(q.ID),
+		webhookID:    eventWebhookID.MatchString(q.ID),
+		batch:        batchWebhookID.MatchString(q.ID),
 	}
 }
 
 func (w wanted) inChannel(index uint64) bool { return w.channelIndex == 0 || w.channelIndex == index }
 
 func (w wanted) matches(e *event.Event) bool {
-	return (w.source == "" || e.Source == w.source) && (e.ID == w.id || w.webhookID && e.WebhookID() == w.id)
+	return (w.source == "" || e.Source == w.source) && (e.ID == w.id || (w.webhookID && e.WebhookID() == w.id))
 }
 
 // examineOutcomes looks for a batch with the id, and takes its first events. The id is a hash, so it tries the batch of
@@ -51,10 +56,12 @@ func (s *scan) examineOutcomes(ctx context.Context, e *logread.Entry) error {
 		if !ok || !s.inChannel(em.ChannelIndex) {
 			continue
 		}
+
 		events, complete, err := s.eventsOf(ctx, em, run)
 		if err != nil {
 			return err
 		}
+
 		s.events = events
 		s.progress = foundEnough
 		if complete {
@@ -70,6 +77,7 @@ func (s *Service) batchIn(ctx context.Context, c []byte, id string) (em fsm.Emit
 	if kind, _, err := command.Split(c); err != nil || kind != command.KindOutcomes {
 		return em, run, false
 	}
+
 	decoded, _ := command.Decode(c) // a malformed command has no outcomes
 	cmd, _ := decoded.(command.Outcomes)
 	em.EmitterRef = cmd.EmitterRef
@@ -96,6 +104,7 @@ func (s *Service) eventsOf(ctx context.Context, em fsm.EmitterInfo, run fsm.Batc
 		complete = n.Seq == run.Last
 		return !complete && len(out) < maxExplained
 	})
+
 	for i := 0; i < len(out) && err == nil; i++ {
 		err = out[i].read(s.reader)
 	}

@@ -17,7 +17,7 @@ import (
 // The file is one gzip stream, which ends with a CRC-32 of its content. It is only a cache: a node that cannot read it
 // begins anew.
 //
-//	gzip( | fileHead | the frames of the four rings, in encoding/gob | )
+//	gzip( | fileHead | the frames of the four rings, in encoding/gob | the outcomes, if any, likewise | )
 //
 // The number in fileHead is the version. It changes with Spans, and with the meaning of a field.
 const fileHead = "penstock history 1\n"
@@ -29,13 +29,20 @@ func (r *Rings) save(fsys vfs.FS, path string) error {
 	var file bytes.Buffer
 	w, _ := gzip.NewWriterLevel(&file, gzip.BestSpeed) // fails only for an unknown level
 	_, err := io.WriteString(w, fileHead)
-	if err = errors.Join(err, gob.NewEncoder(w).Encode(r.frozen()), w.Close()); err != nil {
+
+	encoder := gob.NewEncoder(w)
+	err = errors.Join(err, encoder.Encode(r.frozen()))
+	if outcomes := r.keptOutcomes(); outcomes != nil {
+		err = errors.Join(err, encoder.Encode(outcomes))
+	}
+	if err = errors.Join(err, w.Close()); err != nil {
 		return fmt.Errorf("encode %s: %w", path, err)
 	}
+
 	return vfs.WriteFileAtomic(fsys, path, file.Bytes(), 0o600)
 }
 
-// frozen returns frames that no longer change.
+// frozen returns a snapshot of the rings. Only the last frame of a ring can change, so only that one is copied.
 func (r *Rings) frozen() (rings [len(Spans)][]*frame) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -50,46 +57,58 @@ func (r *Rings) frozen() (rings [len(Spans)][]*frame) {
 	return rings
 }
 
-// load does nothing if there is no file.
+// load restores the rings and the outcomes from a file, and does nothing if the file does not exist. The outcomes are
+// the encoded Tracks from which package diagnose learns the usual share of, for example, rejected requests. They are
+// kept both for the next save and for TakeLoadedOutcomes, which hands them out only once.
 func (r *Rings) load(fsys vfs.FS, path string) error {
 	file, err := vfs.ReadFile(fsys, path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	var rings [len(Spans)][]*frame
-	if err == nil {
-		rings, err = decode(file)
-	}
 	if err != nil {
 		return fmt.Errorf("read %s: %w", path, err)
 	}
+
+	rings, outcomes, err := decode(file)
+	if err != nil {
+		return fmt.Errorf("read %s: %w", path, err)
+	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.rings = rings
+	r.outcomes = outcomes
+	r.loadedOutcomes = outcomes
 	return nil
 }
 
-// decode checks the CRC before gob sees a byte.
-func decode(file []byte) (rings [len(Spans)][]*frame, err error) {
+// decode parses the file. It decompresses everything first, so that the CRC is checked before gob sees any data.
+func decode(file []byte) (rings [len(Spans)][]*frame, outcomes []byte, err error) {
 	z, err := gzip.NewReader(bytes.NewReader(file))
 	if err != nil {
-		return rings, err
+		return rings, nil, err
 	}
 	content, err := io.ReadAll(io.LimitReader(z, maxFileBytes))
 	if err != nil {
-		return rings, err
+		return rings, nil, err
 	}
 	content, ok := bytes.CutPrefix(content, []byte(fileHead))
 	if !ok {
-		return rings, errors.New("it is of another version")
+		return rings, nil, errors.New("it is of another version")
 	}
-	if err := gob.NewDecoder(bytes.NewReader(content)).Decode(&rings); err != nil {
-		return rings, err
+
+	decoder := gob.NewDecoder(bytes.NewReader(content))
+	if err := decoder.Decode(&rings); err != nil {
+		return rings, nil, err
 	}
+	if err := decoder.Decode(&outcomes); err != nil && !errors.Is(err, io.EOF) {
+		return rings, nil, err
+	}
+
 	for _, f := range slices.Concat(rings[:]...) {
 		if f.Rows == nil { // gob leaves out an empty map
 			f.Rows = map[Series]Figures{}
 		}
 	}
-	return rings, nil
+	return rings, outcomes, nil
 }

@@ -5,7 +5,10 @@
 // (file.go), and never enter the log.
 //
 // All nodes see the same counts, because they come from the replicated state. Only an emitter's owner knows its times
-// and its attempts. [Merge] combines the views. Where no node has watched, there is a gap.
+// and its attempts, and each node counts the requests that it rejects. [Merge] combines the views.
+// Where no node has watched, there is a gap.
+//
+// A [Track] remembers the usual share of a bad outcome, such as rejections, and finds a rise in it.
 package history
 
 import (
@@ -19,7 +22,7 @@ import (
 	"penstock/internal/delivery"
 )
 
-// Span is a time that a client can ask for.
+// Span is a time range that a client can request.
 type Span struct {
 	Name         string
 	Length, Step time.Duration
@@ -43,13 +46,17 @@ type Series = delivery.EmitterRef
 type Figures struct {
 	Accepted, Delivered, Failed float32 // counts
 	Pending                     float32 // the highest
+
 	// Only the owners know these.
 	Oldest, P99                              float32 // the highest, in seconds
 	Timed, Seconds                           float32 // deliveries, and the sum of their times
 	Attempts, FailedAttempts, AttemptSeconds float32 // counts, and the sum of the durations
+
+	// Rejected counts the requests to a channel that this node has rejected.
+	Rejected float32 `json:",omitempty"`
 }
 
-// then adds a later time of the same series.
+// then combines f with the figures of the same series for a later period.
 func (f Figures) then(g Figures) Figures {
 	pending := max(f.Pending, g.Pending)
 	f = f.plus(g)
@@ -57,7 +64,7 @@ func (f Figures) then(g Figures) Figures {
 	return f
 }
 
-// plus adds another series of the same time.
+// plus combines f with the figures of another series for the same period.
 func (f Figures) plus(g Figures) Figures {
 	f.Accepted += g.Accepted
 	f.Delivered += g.Delivered
@@ -66,7 +73,7 @@ func (f Figures) plus(g Figures) Figures {
 	return f.WithTimes(g)
 }
 
-// WithTimes adds what only the node with the view g knows.
+// WithTimes adds the figures that only g's node knows: its timings, attempts and rejections.
 func (f Figures) WithTimes(g Figures) Figures {
 	f.Oldest = max(f.Oldest, g.Oldest)
 	f.P99 = max(f.P99, g.P99)
@@ -75,12 +82,17 @@ func (f Figures) WithTimes(g Figures) Figures {
 	f.Attempts += g.Attempts
 	f.FailedAttempts += g.FailedAttempts
 	f.AttemptSeconds += g.AttemptSeconds
+	f.Rejected += g.Rejected
 	return f
 }
 
-// Rates returns the figures of so many seconds.
+// Rates converts figures that cover the given number of seconds into rates.
 func (f Figures) Rates(seconds float64) apitype.Rates {
-	r := apitype.Rates{Pending: float64(f.Pending), OldestSeconds: rounded(float64(f.Oldest)), P99Seconds: rounded(float64(f.P99))}
+	r := apitype.Rates{
+		Pending:       float64(f.Pending),
+		OldestSeconds: rounded(float64(f.Oldest)),
+		P99Seconds:    rounded(float64(f.P99)),
+	}
 	if seconds > 0 {
 		r.Accepted = rounded(float64(f.Accepted) / seconds)
 		r.Delivered = rounded(float64(f.Delivered) / seconds)
@@ -111,6 +123,30 @@ type frame struct {
 type Rings struct {
 	mu    sync.Mutex
 	rings [len(Spans)][]*frame
+
+	outcomes, loadedOutcomes []byte // see KeepOutcomes
+
+	rejected map[uint64]uint64 // requests since the last sample, by the index of their channel
+}
+
+// NoteRejected counts a rejected request to an existing channel for the next sample.
+func (r *Rings) NoteRejected(channelIndex uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	if r.rejected == nil {
+		r.rejected = map[uint64]uint64{}
+	}
+	r.rejected[channelIndex]++
+}
+
+func (r *Rings) takeRejected() map[uint64]uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	taken := r.rejected
+	r.rejected = nil
+	return taken
 }
 
 // add records a sample of the time before at. The rows must come in a fixed order, the sums first, because the last
@@ -118,6 +154,7 @@ type Rings struct {
 func (r *Rings) add(at time.Time, watched time.Duration, order []Series, rows map[Series]Figures) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	for i, span := range Spans {
 		start := at.Add(-watched / 2).Truncate(span.Step).Unix()
 		ring := slices.DeleteFunc(r.rings[i], func(f *frame) bool { return f.At <= start-int64(span.Length.Seconds()) || f.At > start })
@@ -169,6 +206,7 @@ const recent = 15 * time.Second
 func (r *Rings) Recent(now time.Time) (rows map[Series]Figures, seconds float64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	rows = map[Series]Figures{}
 	ring := r.rings[0]
 	for _, f := range ring[max(0, len(ring)-int(recent/Spans[0].Step)):] {
@@ -189,6 +227,32 @@ const sampleTime = time.Second
 // Merge combines the views of several nodes from a time on. The counts of a step are those of the node that has watched
 // it longest. A step is left out while some nodes may still take its first sample, because their times would show as 0.
 func Merge(from, now time.Time, views ...[]Step) []apitype.Point {
+	steps := mergeSteps(views)
+	points := []apitype.Point{}
+	for _, step := range slices.SortedFunc(maps.Values(steps), func(a, b Step) int { return cmp.Compare(a.At, b.At) }) {
+		if at := time.Unix(step.At, 0).UTC(); !at.Before(from) && now.Sub(at) >= Spans[0].Step+sampleTime {
+			point := apitype.Point{At: at, Rates: step.Rates(float64(step.Watched))}
+			if step.Watched > 0 {
+				point.Rejected = rounded(float64(step.Rejected / step.Watched))
+			}
+			points = append(points, point)
+		}
+	}
+	return points
+}
+
+// Totals counts the accepted events and the rejected requests in the views of several nodes from a time on.
+func Totals(from time.Time, views ...[]Step) (accepted, rejected uint64) {
+	for _, step := range mergeSteps(views) {
+		if step.At >= from.Unix() {
+			accepted += uint64(step.Accepted)
+			rejected += uint64(step.Rejected)
+		}
+	}
+	return accepted, rejected
+}
+
+func mergeSteps(views [][]Step) map[int64]Step {
 	steps := map[int64]Step{}
 	for _, step := range slices.Concat(views...) {
 		other := steps[step.At]
@@ -198,11 +262,5 @@ func Merge(from, now time.Time, views ...[]Step) []apitype.Point {
 		step.Figures = step.WithTimes(other.Figures)
 		steps[step.At] = step
 	}
-	points := []apitype.Point{}
-	for _, step := range slices.SortedFunc(maps.Values(steps), func(a, b Step) int { return cmp.Compare(a.At, b.At) }) {
-		if at := time.Unix(step.At, 0).UTC(); !at.Before(from) && now.Sub(at) >= Spans[0].Step+sampleTime {
-			points = append(points, apitype.Point{At: at, Rates: step.Rates(float64(step.Watched))})
-		}
-	}
-	return points
+	return steps
 }

@@ -61,7 +61,7 @@ func TestASeriesThatDoesNotFitIsAGapAndNotIdle(t *testing.T) {
 func TestTheFirstVersionOfTheFileStaysReadableAndDamageIsNoticed(t *testing.T) {
 	const fixture = "testdata/format/history-1.gz"
 	want := new(Rings)
-	watch(want, watch(want, noon, 10*time.Second, Figures{1, 2, 3, 4, 5, 6, 7, 8, 0, 0, 0}), 5*time.Second, Figures{})
+	watch(want, watch(want, noon, 10*time.Second, Figures{1, 2, 3, 4, 5, 6, 7, 8, 0, 0, 0, 0}), 5*time.Second, Figures{})
 	if frozen.Missing(t, fixture) {
 		require.NoError(t, want.save(vfs.OS, fixture))
 	}
@@ -75,7 +75,7 @@ func TestTheFirstVersionOfTheFileStaysReadableAndDamageIsNoticed(t *testing.T) {
 	require.NoError(t, err)
 	for i := range file {
 		file[i] ^= 1
-		if rings, err := decode(file); err == nil {
+		if rings, _, err := decode(file); err == nil {
 			require.Equal(t, want.rings, rings, "byte %d", i)
 		}
 		file[i] ^= 1
@@ -89,4 +89,17 @@ func TestAChartDoesNotFallToZeroBeforeTheOwnerHasTakenItsSample(t *testing.T) {
 	points := Merge(time.Time{}, time.Unix(16, 0), append(owner, Step{At: 10, Watched: 5, Figures: waiting}), other)
 	require.Len(t, points, 2)
 	require.EqualValues(t, 30, points[1].OldestSeconds)
+}
+
+func TestTotalsCountEventsOnceAndAddTheRejectionsOfAllNodes(t *testing.T) {
+	step := func(at int64, rejected float32) Step {
+		return Step{At: at, Watched: 5, Figures: Figures{Accepted: 7, Rejected: rejected}}
+	}
+	views := [][]Step{{step(5, 100), step(10, 2)}, {step(10, 3)}}
+	from := time.Unix(10, 0)
+
+	accepted, rejected := Totals(from, views...)
+	require.EqualValues(t, 7, accepted)
+	require.EqualValues(t, 5, rejected)
+	require.EqualValues(t, 1, Merge(from, from.Add(time.Minute), views...)[0].Rejected)
 }

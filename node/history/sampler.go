@@ -3,6 +3,7 @@ package history
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"slices"
 	"time"
 
@@ -13,14 +14,15 @@ import (
 	"penstock/internal/vfs"
 )
 
-// saveEvery bounds the history that a crash takes from this node. The other nodes still have its counts.
-const saveEvery = 10 * time.Minute
+// saveInterval limits how much history this node loses in a crash. The other nodes still have the same counts.
+const saveInterval = 10 * time.Minute
 
 // Sampler fills and saves the Rings of one node. All fields are required.
 type Sampler struct {
 	Rings   *Rings
 	Machine *fsm.Machine
 	Now     func() time.Time // the cluster's time
+
 	// Current reports whether this node's state is up to date. Catching up would look like a burst of events.
 	Current func() bool
 	// Status describes an emitter, if this node runs it.
@@ -51,28 +53,33 @@ type counts struct {
 	attempts                    target.Totals
 }
 
-// Run takes samples until ctx ends. It loads the file first, and saves it last unless that gains under a minute.
+// Run takes samples until ctx ends. It loads the file at the start, and saves it at the end unless the last save was under
+// a minute ago.
 func (s *Sampler) Run(ctx context.Context) {
 	if err := s.Rings.load(s.FS, s.Path); err != nil {
 		s.Logger.Warn("the charts begin anew", "error", err)
 	}
-	saved, failures := time.Now(), loop.Failures{Log: s.Logger, Action: "save the history of rates"}
+
+	saved := time.Now()
+	failures := loop.Failures{Log: s.Logger, Action: "save the history of rates"}
 	saveAfter := func(d time.Duration) {
 		if time.Since(saved) >= d && s.HasSpace() {
 			saved = time.Now()
 			failures.Note(context.WithoutCancel(ctx), s.Rings.save(s.FS, s.Path))
 		}
 	}
+
 	pruned := time.Now()
 	// Each sample is taken at the end of its step, so that no step is left without one.
 	for step := Spans[0].Step; loop.Sleep(ctx, step-time.Duration(s.Now().UnixNano())%step); {
 		s.Sample(ctx)
-		saveAfter(saveEvery)
-		if time.Since(pruned) >= saveEvery {
+		saveAfter(saveInterval)
+		if time.Since(pruned) >= saveInterval {
 			pruned = time.Now()
 			s.Attempts.Retain(s.exists)
 		}
 	}
+
 	saveAfter(time.Minute)
 }
 
@@ -83,28 +90,39 @@ func (s *Sampler) exists(emitter Series) bool {
 
 // Sample adds what has happened since the last call. It is not safe for concurrent use.
 func (s *Sampler) Sample(ctx context.Context) {
+	// Rejections during a gap are dropped, because they would look like a burst after it.
+	rejected := s.Rings.takeRejected()
 	if !s.Current() {
 		s.at = time.Time{}
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, sampleTime)
 	defer cancel()
+
 	if s.changes == nil {
 		s.changes = s.Machine.WatchEvents()
 		s.readings = map[uint64]reading{}
 	}
+
 	changed := s.changes.Take()
 	channels := slices.Concat(changed, s.unfinished)
 	slices.Sort(channels)
-	s.unfinished = changed // an emitter that has just moved here may not run yet
+
+	// Read the changed channels again next time, because an emitter that has just moved here may not be running yet.
+	s.unfinished = changed
+
 	next := sample{Sampler: s, now: s.Now(), rows: map[Series]Figures{}, sums: []Series{{}}}
 	for _, index := range slices.Compact(channels) {
 		if next.addChannel(ctx, index) {
 			s.unfinished = append(s.unfinished, index)
 		}
 	}
+
+	// Anyone can cause a rejection, so channels that have nothing else get their rows last.
+	onlyRejected := next.addRejected(rejected)
 	if watched := next.now.Sub(s.at); !s.at.IsZero() && watched > 0 && watched < 3*Spans[0].Step {
-		s.Rings.add(next.now, watched, append(next.sums, next.emitters...), next.rows)
+		s.Rings.add(next.now, watched, slices.Concat(next.sums, next.emitters, onlyRejected), next.rows)
 	}
 	s.at = next.now
 }
@@ -126,29 +144,49 @@ func (s *sample) addChannel(ctx context.Context, index uint64) (unfinished bool)
 		delete(s.readings, index)
 		return false
 	}
+
 	s.before = s.readings[index]
 	s.after = reading{counts: map[Series]counts{}, latencies: map[Series]*emit.Latencies{}}
 	s.readings[index] = s.after
+
 	channel := Series{ChannelIndex: c.Index}
 	sum := s.change(channel, counts{accepted: ledger.Accepted})
 	for _, row := range ledger.Rows {
 		if row.Removed {
 			continue
 		}
+
 		e := Series{ChannelIndex: c.Index, EmitterIndex: row.EmitterIndex}
 		f := s.change(e, counts{row.Accepted, row.Delivered, row.Dead + row.Poison + row.Discarded + row.Lost, s.Attempts.Totals(e)})
 		f.Pending = float32(row.Pending)
 		unfinished = unfinished || row.Pending+row.Dead+row.Poison > 0
 		s.rows[e] = f.WithTimes(s.times(ctx, e, row.Paused))
 		s.emitters = append(s.emitters, e)
+
 		f = s.rows[e]
 		f.Accepted = 0 // an event counts once, however many emitters get it
 		sum = sum.plus(f)
 	}
+
 	s.rows[channel] = sum
 	s.rows[Series{}] = s.rows[Series{}].plus(sum)
 	s.sums = append(s.sums, channel)
 	return unfinished
+}
+
+// addRejected adds the counts to the rows of their channels, and returns the channels that had no row yet.
+func (s *sample) addRejected(counts map[uint64]uint64) (added []Series) {
+	for _, index := range slices.Sorted(maps.Keys(counts)) {
+		channel := Series{ChannelIndex: index}
+		row, ok := s.rows[channel]
+		if !ok {
+			added = append(added, channel)
+		}
+
+		row.Rejected = float32(counts[index])
+		s.rows[channel] = row
+	}
+	return added
 }
 
 // change returns the rise of the counts. Failed falls when dead letters are replayed, which hides as many new ones.
@@ -158,11 +196,16 @@ func (s *sample) change(of Series, now counts) Figures {
 	rise := func(from, to uint64) float32 { return float32(to - min(from, to)) }
 	attempts := now.attempts.Since(before.attempts)
 	return Figures{
-		Accepted: rise(before.accepted, now.accepted), Delivered: rise(before.delivered, now.delivered), Failed: rise(before.failed, now.failed),
-		Attempts: float32(attempts.Attempts), FailedAttempts: float32(attempts.Failed), AttemptSeconds: float32(attempts.Took.Seconds()),
+		Accepted:       rise(before.accepted, now.accepted),
+		Delivered:      rise(before.delivered, now.delivered),
+		Failed:         rise(before.failed, now.failed),
+		Attempts:       float32(attempts.Attempts),
+		FailedAttempts: float32(attempts.Failed),
+		AttemptSeconds: float32(attempts.Took.Seconds()),
 	}
 }
 
+// times returns the age of an emitter's oldest pending event, and its latencies since the previous sample.
 func (s *sample) times(ctx context.Context, e Series, paused bool) (f Figures) {
 	status, runs := s.Status(ctx, e)
 	if stamp, ok := s.Machine.OldestPending(e); ok && paused && !status.HoldsBack() {
@@ -174,8 +217,11 @@ func (s *sample) times(ctx context.Context, e Series, paused bool) (f Figures) {
 	if !runs {
 		return f
 	}
+
 	s.after.latencies[e] = new(status.Latencies)
-	if before, ok := s.before.latencies[e]; ok { // otherwise the counts include earlier times as the owner
+
+	// Without an earlier reading, the counts could include earlier periods in which this node was the owner.
+	if before, ok := s.before.latencies[e]; ok {
 		l := status.Latencies.Since(*before)
 		f.Timed = float32(l.Count)
 		f.Seconds = float32(l.Seconds)

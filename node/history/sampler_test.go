@@ -18,14 +18,19 @@ func TestASampleVisitsOnlyChannelsWithWork(t *testing.T) {
 	b, now := testbed.New(t), time.Unix(1_000_000, 0)
 	for _, name := range []string{"busy", "idle"} {
 		b.Put(spec.Channel{
-			Name: name, Semantics: spec.AtLeastOnce, Order: spec.OrderNone,
-			Emitters: []spec.Emitter{{Name: "out", Kind: spec.KindStdout, Stdout: &spec.Stdout{}}},
+			Name:      name,
+			Semantics: spec.AtLeastOnce,
+			Order:     spec.OrderNone,
+			Emitters:  []spec.Emitter{{Name: "out", Kind: spec.KindStdout, Stdout: &spec.Stdout{}}},
 		})
 	}
 	e := b.Own(b.Emitter("busy", "out"), "n1")
 	var visited []Series
 	s := &Sampler{
-		Rings: new(Rings), Machine: b.Machine, Now: func() time.Time { return now }, Current: func() bool { return true },
+		Rings:   new(Rings),
+		Machine: b.Machine,
+		Now:     func() time.Time { return now },
+		Current: func() bool { return true },
 		Status: func(_ context.Context, of Series) (emit.Status, bool) {
 			visited = append(visited, of)
 			return emit.Status{}, false

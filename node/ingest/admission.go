@@ -47,11 +47,14 @@ func (a *Admission) resize(requests int, bytes int64) {
 func (a *Admission) Enter(caller string) (Reservation, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	own, free := a.mu.usages[caller], a.mu.maxRequests-a.mu.requests-1
+
+	own := a.mu.usages[caller]
+	free := a.mu.maxRequests - a.mu.requests - 1
 	overQuota := own.requests+1 > quotaRatio*free || free < a.mu.maxRequests/reserveRatio
-	if free < 0 || own.requests > 0 && overQuota {
+	if free < 0 || (own.requests > 0 && overQuota) {
 		return Reservation{}, false
 	}
+
 	own.requests++
 	a.mu.requests++
 	a.mu.usages[caller] = own

@@ -130,7 +130,7 @@ func TestAParserGetsNoBufferBeyondTheLimit(t *testing.T) {
 
 func TestShortLinesNeedCapacityBeforeTheyBecomeEvents(t *testing.T) {
 	a := newAdmission()
-	a.resize(100, 8<<20)
+	a.resize(100, 1<<20)
 	other, _ := a.Enter("other")
 	require.True(t, other.Resize(1))
 	parse := func(lines int) (Reservation, error) {
@@ -142,8 +142,8 @@ func TestShortLinesNeedCapacityBeforeTheyBecomeEvents(t *testing.T) {
 	r, err := parse(event.DefaultEvents)
 	require.ErrorIs(t, err, ErrNoCapacity)
 	r.Leave()
-	r, err = parse(10_000)
+	r, err = parse(2000)
 	require.NoError(t, err)
-	require.Greater(t, r.bytes, int64(1<<20))
-	require.EqualValues(t, 20_000, r.bodyBytes())
+	require.Greater(t, r.bytes, int64(100<<10))
+	require.EqualValues(t, 4000, r.bodyBytes())
 }

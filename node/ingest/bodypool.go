@@ -33,12 +33,15 @@ func (p *pooledBody) grow(b []byte, size int) []byte {
 	if b != nil {
 		defer old.release()
 	}
+
 	if size < bodyClassBytes || size > maxPooledBody {
 		p.buffer = nil
 		return append(make([]byte, 0, size), b...)
 	}
+
 	class := bodyClass(size)
-	if p.buffer, _ = bodyPools[class].Get().(*[]byte); p.buffer == nil {
+	p.buffer, _ = bodyPools[class].Get().(*[]byte)
+	if p.buffer == nil {
 		p.buffer = new(make([]byte, class*bodyClassBytes))
 	}
 	return append((*p.buffer)[:0:size], b...)

@@ -5,25 +5,37 @@ import (
 	"slices"
 
 	"penstock/fsm"
-	"penstock/internal/words"
+	"penstock/internal/humanize"
 	"penstock/node/storage/retention"
 	"penstock/wal"
+)
+
+// backlogRule says whether retention.max_unresolved applies to a request.
+type backlogRule int
+
+const (
+	limitBacklog backlogRule = iota
+	ignoreBacklog
 )
 
 // checkCapacity rejects events when the disk or the log is nearly full, to leave space for outcomes and Raft's entries.
 // It also rejects them while an emitter's backlog exceeds retention.max_unresolved (P8), or their channel has reached its
 // quota of the log. Only the quota counts requests in flight; they can overshoot the other limits.
-func (s *Service) checkCapacity(ch fsm.ChannelInfo, demand retention.Demand) error {
+func (s *Service) checkCapacity(ch fsm.ChannelInfo, demand retention.Demand, backlog backlogRule) error {
 	stats := s.deps.Log.Stats()
 	switch {
 	case stats.LowWater:
 		return &Error{StorageFull, stats.LackOfSpace()}
 	case stats.MaxBytes > 0 && stats.RetainedBytes >= stats.MaxBytes:
-		return reject(StorageFull, "the log has reached wal.max_bytes (%s); deliveries continue and will free space", words.Bytes(uint64(stats.MaxBytes)))
+		return reject(StorageFull, "the log has reached wal.max_bytes (%s); deliveries continue and will free space", humanize.Bytes(uint64(stats.MaxBytes)))
 	}
-	if err := s.checkBacklog(ch, stats); err != nil {
-		return err
+
+	if backlog == limitBacklog {
+		if err := s.checkBacklog(ch, stats); err != nil {
+			return err
+		}
 	}
+
 	if err := retention.CheckQuota(s.deps.Machine, stats, ch, demand); err != nil {
 		return &Error{QuotaFull, err}
 	}
@@ -34,14 +46,17 @@ func (s *Service) checkBacklog(ch fsm.ChannelInfo, stats wal.Stats) error {
 	if retention.WaivesBacklogLimit(&ch.Spec, stats) {
 		return nil
 	}
-	most := ch.Spec.Retention.BacklogLimit(stats.MaxBytes)
+
+	limit := ch.Spec.Retention.BacklogLimit(stats.MaxBytes)
 	if ch.Spec.GivesUpBacklog() {
-		most += most / 8 // lets the owner dead-letter the excess first if the destination is failing
+		// The margin lets the owner turn the excess into dead letters first, if the destination is failing.
+		limit += limit / 8
 	}
+
 	for _, e := range ch.Spec.Emitters {
 		info, ok := s.deps.Machine.EmitterNamed(ch.Index, e.Name)
-		if ok && info.UnresolvedBytes > most {
-			return reject(BacklogFull, "emitter %s has more than retention.max_unresolved (%s) undelivered", e.Name, words.Bytes(most))
+		if ok && info.UnresolvedBytes > limit {
+			return reject(BacklogFull, "emitter %s has more than retention.max_unresolved (%s) undelivered", e.Name, humanize.Bytes(limit))
 		}
 	}
 	return nil
@@ -51,17 +66,19 @@ func (s *Service) checkBacklog(ch fsm.ChannelInfo, stats wal.Stats) error {
 // emitters do, so it rejects no later than they are blocked.
 func (s *Service) checkPoison(ch fsm.ChannelInfo, poison []bool) error {
 	var events, letters int
-	for _, is := range poison {
-		if is {
+	for _, isPoison := range poison {
+		if isPoison {
 			events++
 		}
 	}
 	if events == 0 || len(ch.Spec.Emitters) == 0 {
 		return nil
 	}
+
 	for i := range ch.Spec.Emitters {
 		letters += max(events, ch.Spec.Emitters[i].Batch.Events)
 	}
+
 	own, all := s.deps.Machine.RowsOf(ch.Index)
 	if retention.LetterUse(own, all, s.deps.MaxOpen).Fits(min(int64(letters), s.deps.MaxOpen/16)) {
 		return nil
@@ -74,7 +91,7 @@ func (s *Service) checkPoison(ch fsm.ChannelInfo, poison []bool) error {
 // dedupFull names the dedup limit that a request has hit.
 func dedupFull(ch fsm.ChannelInfo) error {
 	const policy = "the channel has dedup.on_full: reject"
-	if most := ch.Spec.Dedup.MaxKeys; most > 0 && ch.DedupKeys >= uint64(most)/10*9 {
+	if limit := ch.Spec.Dedup.MaxKeys; limit > 0 && ch.DedupKeys >= uint64(limit)/10*9 {
 		return reject(DedupFull, "%s, and its dedup window has reached dedup.max_keys", policy)
 	}
 	return reject(DedupFull, "%s, and its dedup window has used up its quota of the cluster's bound (penstock cluster dedup-bound)", policy)

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// unauthenticatedCatchUp is the least time between two catch-ups for requests that have proved nothing.
+// unauthenticatedCatchUp is the minimum time between two catch-ups for unauthenticated requests.
 const unauthenticatedCatchUp = time.Second
 
 // sharedCatchUp keeps unauthenticated callers from causing more than one request a second to the leader.
@@ -26,9 +26,11 @@ type catchUpRun struct {
 func (s *sharedCatchUp) do(ctx context.Context, catchUp func(context.Context) (uint64, error)) error {
 	run, own := s.join()
 	if own {
-		_, run.err = catchUp(context.WithoutCancel(ctx)) // a short deadline of this request must not fail the others
+		// The call is shared, so this request's deadline must not make it fail for the others.
+		_, run.err = catchUp(context.WithoutCancel(ctx))
 		close(run.done)
 	}
+
 	select {
 	case <-run.done:
 		return run.err
@@ -37,6 +39,7 @@ func (s *sharedCatchUp) do(ctx context.Context, catchUp func(context.Context) (u
 	}
 }
 
+// join returns the current catch-up. own means that it is a new one, which the caller must perform.
 func (s *sharedCatchUp) join() (run *catchUpRun, own bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -7,8 +7,8 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
-	"penstock/internal/cores"
-	"penstock/internal/semaphore"
+	"penstock/internal/limit/cores"
+	"penstock/internal/limit/semaphore"
 	"penstock/node/ingest/intake"
 )
 
@@ -69,19 +69,27 @@ func (s *Service) commitIn(
 ) (r Receipt, err error) {
 	span := s.deps.Tracer.Ingest(ch.Name, events)
 	defer func() { span.End(r.RequestResult, err) }()
+
+	if s.heldByRestore(ctx, ch) {
+		return Receipt{}, errRestoring
+	}
+
 	checked, poison, err := s.check(ctx, ch, events, policy)
 	if err != nil {
 		return Receipt{}, err
 	}
+
 	cmd, err := s.encode(carrier.Append(nil), ch, offset, checked, poison)
 	if err != nil {
 		return Receipt{}, err
 	}
+
 	bytes := int64(len(cmd))
-	if err := s.reserveCapacity(ch, bytes); err != nil {
+	if err := s.reserveCapacity(ch, bytes, limitBacklog); err != nil {
 		return Receipt{}, err
 	}
 	defer s.releaseCapacity(ch, bytes)
+
 	span.Commit()
 	result, err := command.CommitEncoded[command.RequestResult](ctx, s.deps.Cluster, cmd)
 	if err != nil {
@@ -125,6 +133,7 @@ func (s *Service) encode(cmd []byte, ch fsm.ChannelInfo, offset *event.Offset, e
 	if !ok {
 		return nil, reject(NotInitialized, "the cluster has not been initialized yet")
 	}
+
 	header := event.RequestHeader{ChannelIndex: ch.Index, SpecVersion: ch.Version, Offset: offset}
 	cmd, err := event.EncodeRequest(cmd, header, key, events, poison)
 	if err != nil {
@@ -142,6 +151,8 @@ func (s *Service) rejection(channel string, status command.Status) error {
 		return reject(NoChannel, "the channel was deleted during the request")
 	case command.StaleEpoch:
 		return reject(OffsetOwned, "one of the channel's sources has this name, and only that source may move its offsets")
+	case command.Restoring:
+		return errRestoring
 	case command.TooMany:
 		return reject(TooManyOffsets, "the channel cannot store an offset for another source and partition")
 	case command.DedupFull:

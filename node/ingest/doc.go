@@ -1,6 +1,6 @@
-// Package ingest is the one way by which events enter the log. The HTTP port, the SQS port, inbound webhooks and sources
-// all use its [Service]. It knows no protocol: an entrance authenticates and parses, and converts each [Error] for its
-// clients.
+// Package ingest is the only way for events to enter the log. Its entrances are the HTTP port, the SQS port, inbound
+// webhooks and sources, which all use its [Service]. The package knows no protocol: each entrance authenticates and parses
+// its requests, and converts an [Error] for its clients.
 //
 // A [Request] takes these steps, in this order (request.go):
 //

@@ -31,7 +31,7 @@ func (e *PoisonError) Error() string { return e.Err.Error() }
 // Reason says why a request failed.
 type Reason uint8
 
-// The reasons. Those of the second group pass with time.
+// These are the reasons why a request can fail. Those in the second group are temporary.
 const (
 	Invalid        Reason = iota + 1 // an event violates the spec; Err is an *intake.Violation
 	Unencodable                      // the events do not fit the log's format; Err is from event.EncodeRequest
@@ -53,6 +53,7 @@ const (
 	QuotaFull      // the channel has reached its quota of the log or of the dead letters
 	DedupFull      // the channel's dedup window is full
 	SpecChanged    // the channel's spec kept changing
+	Restoring      // a restore from a backup holds the channel
 	SecretUnusable // this node cannot use a secret of the channel, and the other one did not match
 	NotInitialized // the cluster has no first entry yet
 	NotCaughtUp    // this node could not catch up with the leader; Err is from Cluster.ReadIndex

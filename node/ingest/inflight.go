@@ -17,14 +17,16 @@ type inFlight struct {
 
 // reserveCapacity counts a command as in flight if checkCapacity allows it. After success the caller must call
 // releaseCapacity.
-func (s *Service) reserveCapacity(ch fsm.ChannelInfo, bytes int64) error {
+func (s *Service) reserveCapacity(ch fsm.ChannelInfo, bytes int64, backlog backlogRule) error {
 	f := &s.inFlight
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	own := f.byChannel[ch.Index]
-	if err := s.checkCapacity(ch, retention.Demand{Bytes: bytes, OwnInFlight: own, OthersInFlight: f.all - own}); err != nil {
+	if err := s.checkCapacity(ch, retention.Demand{Bytes: bytes, OwnInFlight: own, OthersInFlight: f.all - own}, backlog); err != nil {
 		return err
 	}
+
 	f.all += bytes
 	f.byChannel[ch.Index] += bytes
 	return nil
@@ -35,7 +37,8 @@ func (s *Service) releaseCapacity(ch fsm.ChannelInfo, bytes int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.all -= bytes
-	if f.byChannel[ch.Index] -= bytes; f.byChannel[ch.Index] == 0 {
+	f.byChannel[ch.Index] -= bytes
+	if f.byChannel[ch.Index] == 0 {
 		delete(f.byChannel, ch.Index)
 	}
 }

@@ -39,16 +39,21 @@ func registerMetrics(reg prometheus.Registerer, admissions ...*Admission) eventC
 		}
 		return requests, bytes
 	}
+
 	events := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "penstock_node_ingest_events_total", Help: "Events of completed ingest requests, by result.",
+		Name: "penstock_node_ingest_events_total",
+		Help: "Events of completed ingest requests, by result.",
 	}, []string{"result"})
 	reg.MustRegister(events,
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "penstock_node_in_flight_requests", Help: "Running ingest requests, with inbound webhooks and large uploads to the SQS port.",
+			Name: "penstock_node_in_flight_requests",
+			Help: "Running ingest requests, with inbound webhooks and large uploads to the SQS port.",
 		}, func() float64 { requests, _ := load(); return float64(requests) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "penstock_node_in_flight_bytes", Help: "Size of the bodies of running ingest requests, with inbound webhooks and large uploads to the SQS port.",
+			Name: "penstock_node_in_flight_bytes",
+			Help: "Size of the bodies of running ingest requests, with inbound webhooks and large uploads to the SQS port.",
 		}, func() float64 { _, bytes := load(); return float64(bytes) }))
+
 	return eventCounters{
 		accepted:  events.WithLabelValues("accepted"),
 		duplicate: events.WithLabelValues("duplicate"),

@@ -34,6 +34,7 @@ func (s *Service) accept(ctx context.Context, ch fsm.ChannelInfo, offset *event.
 			return Receipt{RequestResult: command.RequestResult{Index: index}}, err
 		}
 	}
+
 	latest := func() (fsm.ChannelInfo, error) {
 		now, err := s.latestChannel(ctx, ch.Name)
 		if err == nil && !parsesAlike(&ch.Spec, &now.Spec) {
@@ -68,7 +69,9 @@ func reusedID(r Receipt) error {
 // parsesAlike reports whether events that were parsed for one spec suit the next. The parser has already split the body,
 // decided whether the ids come from Idempotency-Key, and set the type that type_from replaces.
 func parsesAlike(was, now *spec.Channel) bool {
-	return was.Split == now.Split && (len(was.IDFrom) > 0) == (len(now.IDFrom) > 0) && (now.TypeFrom == "" || was.Type == now.Type)
+	sameIDRule := (len(was.IDFrom) > 0) == (len(now.IDFrom) > 0)
+	sameType := now.TypeFrom == "" || was.Type == now.Type
+	return was.Split == now.Split && sameIDRule && sameType
 }
 
 // sameOffset reports whether committing o, which may be nil, would change nothing. Offsets never decrease.
@@ -76,6 +79,7 @@ func (s *Service) sameOffset(ctx context.Context, channel string, o *event.Offse
 	if o == nil {
 		return true, nil
 	}
+
 	reached := func() bool {
 		have, ok := s.deps.Machine.Offset(channel, o.Source, o.Partition)
 		return ok && have.Merge(o.SourceOffset) == have
@@ -83,7 +87,9 @@ func (s *Service) sameOffset(ctx context.Context, channel string, o *event.Offse
 	if !reached() {
 		return false, nil
 	}
-	if _, err := s.latestChannel(ctx, channel); err != nil { // the channel may have been deleted
+
+	// Catch up and check again, because the channel may have been deleted.
+	if _, err := s.latestChannel(ctx, channel); err != nil {
 		return false, err
 	}
 	return reached(), nil

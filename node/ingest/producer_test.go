@@ -105,7 +105,13 @@ func TestARequestThatIsCheckedAgainKeepsItsOffsetAndGetsTheNewIDs(t *testing.T) 
 	c.IDFrom = []string{"/b"}
 	now := bed.Put(c)
 	events := []event.Event{{
-		ID: "made", ServerID: true, Source: "/s", Type: "t", DataContentType: "application/json", DataKind: event.DataJSON, Data: []byte(`{"a":1,"b":2}`),
+		ID:              "made",
+		ServerID:        true,
+		Source:          "/s",
+		Type:            "t",
+		DataContentType: "application/json",
+		DataKind:        event.DataJSON,
+		Data:            []byte(`{"a":1,"b":2}`),
 	}}
 	offset := offsetAt("s", "p", 5, 5, false)
 	first, err := s.accept(t.Context(), old, offset, events)

@@ -12,8 +12,8 @@ import (
 	"penstock/node/ingest/intake"
 )
 
-// Enqueue is Accept for events that are addressed to the same queue. The entrance has parsed them without Body, and has
-// left out that many malformed ones. Enqueue may overwrite the elements of events.
+// Enqueue is Accept for events that are addressed to the same queue. The entrance has parsed them without Body, and
+// malformed is the number of events that it had to leave out. Enqueue may overwrite the elements of events.
 //
 // An event that violates the channel's spec fails, and so do the later ones that would overtake it. invalid then has their
 // violations at their indexes, and the receipt describes only the other events. Otherwise invalid is nil.
@@ -27,6 +27,7 @@ func (r *Request) Enqueue(
 	if err == nil {
 		receipt, invalid, err = r.service.enqueueValid(ctx, ch, events)
 	}
+
 	violations := 0
 	for _, v := range invalid {
 		if v != nil {
@@ -40,13 +41,15 @@ func (r *Request) Enqueue(
 	return receipt, invalid, err
 }
 
-// enqueueValid leaves out one invalid event after the other, and commits the rest together.
+// enqueueValid commits the valid events together, leaving out the invalid ones and those that would overtake them. The
+// violations are indexed like the original events, and are nil if all were valid.
 func (s *Service) enqueueValid(ctx context.Context, ch fsm.ChannelInfo, events []event.Event) (Receipt, []*intake.Violation, error) {
 	// The keys are noted first, because a check may derive some of them before it fails.
 	keys := make([]string, len(events))
 	indexes := make([]int, len(events)) // of the remaining events, in the request
 	for i := range events {
-		keys[i], indexes[i] = events[i].OrderKey(), i
+		keys[i] = events[i].OrderKey()
+		indexes[i] = i
 	}
 
 	var invalid []*intake.Violation
@@ -66,7 +69,11 @@ func (s *Service) enqueueValid(ctx context.Context, ch fsm.ChannelInfo, events [
 		// The sender may fix the event and send it again, which must not put it behind its successors.
 		for _, later := range indexes[v.Ordinal+1:] {
 			if ch.Spec.MayShareOrder(keys[failed], keys[later]) {
-				invalid[later] = &intake.Violation{Ordinal: later, Field: "key", Reason: "it would overtake an earlier entry that has failed"}
+				invalid[later] = &intake.Violation{
+					Ordinal: later,
+					Field:   "key",
+					Reason:  "it would overtake an earlier entry that has failed",
+				}
 			}
 		}
 
@@ -83,14 +90,17 @@ func (s *Service) enqueueValid(ctx context.Context, ch fsm.ChannelInfo, events [
 // enqueue commits one or more events under the latest spec. It fails with NoChannel if their queue is gone or draining,
 // because no emitter would then get them.
 func (s *Service) enqueue(ctx context.Context, carrier command.Command, ch fsm.ChannelInfo, events []event.Event, policy intake.Policy) (Receipt, error) {
-	to := events[0].Addressee()
+	to := string(events[0].Addressees())
 	latest := func() (fsm.ChannelInfo, error) { return s.latestChannel(ctx, ch.Name) }
 	return untilCurrent(ch, latest, func(ch fsm.ChannelInfo) (Receipt, error) {
 		i := slices.IndexFunc(ch.Spec.Emitters, func(e spec.Emitter) bool { return e.Name == to && e.MayHaveDelayed() && !e.Draining })
 		if i < 0 {
 			return Receipt{}, reject(NoChannel, "the queue %s/%s is draining or removed, so it takes no new events", ch.Name, to)
 		}
-		if policy == intake.Unchecked { // the backlog that a redrive shrinks must not reject its copies
+
+		// For copies, check only the receiving queue's backlog. Otherwise the backlog that a redrive is shrinking could
+		// reject it.
+		if policy == intake.Unchecked {
 			ch.Spec.Emitters = ch.Spec.Emitters[i : i+1]
 		}
 		return s.commitIn(ctx, carrier, ch, nil, events, policy)
@@ -103,11 +113,12 @@ func (s *Service) Copy(ctx context.Context, carrier command.Command, ch fsm.Chan
 	if err != nil {
 		return event.Position{}, err
 	}
+
 	s.events.count(len(copies), &r.RequestResult, nil)
 	return r.Position(0), nil
 }
 
-// Position returns that of the i-th event, or that of the original if the event is a duplicate.
+// Position returns the position of the i-th event, or of its original if the event is a duplicate.
 func (r *Receipt) Position(i int) event.Position {
 	at := event.Position{Index: r.Index, Ordinal: r.FirstOrdinal + uint32(i)}
 	for _, d := range r.Dups {

@@ -19,8 +19,11 @@ func TestOnlyThePoisonOfAChannelAtItsQuotaIsRejected(t *testing.T) {
 	s, bed, _ := newService(t)
 	put := func(name string) fsm.ChannelInfo {
 		return bed.Put(spec.Channel{
-			Name: name, Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Schemas: map[string]spec.RawJSON{"urn:v:1": spec.RawJSON(`{}`)},
-			Emitters: []spec.Emitter{{Name: "out", Kind: spec.KindStdout, Stdout: &spec.Stdout{}}},
+			Name:      name,
+			Semantics: spec.AtLeastOnce,
+			Order:     spec.OrderNone,
+			Schemas:   map[string]spec.RawJSON{"urn:v:1": spec.RawJSON(`{}`)},
+			Emitters:  []spec.Emitter{{Name: "out", Kind: spec.KindStdout, Stdout: &spec.Stdout{}}},
 		})
 	}
 	evil, honest := put("evil"), put("honest")

@@ -5,7 +5,7 @@ import (
 
 	"penstock/event"
 	"penstock/fsm"
-	"penstock/internal/cores"
+	"penstock/internal/limit/cores"
 	"penstock/node/ingest/intake"
 	"penstock/node/storage/retention"
 )
@@ -13,15 +13,18 @@ import (
 // EncodeRecords checks the records of a source, and appends them to the start of its command. Invalid records become
 // poison. An error means that the channel or the node has no capacity at the moment.
 func (s *Service) EncodeRecords(ctx context.Context, cmd []byte, ch fsm.ChannelInfo, records []event.Event) ([]byte, error) {
+	// Check the capacity first, because a waiting source calls this repeatedly.
 	bytes := bytesOf(records)
-	if err := s.checkCapacity(ch, retention.Demand{Bytes: bytes}); err != nil { // first, because a waiting source asks again and again
+	if err := s.checkCapacity(ch, retention.Demand{Bytes: bytes}, limitBacklog); err != nil {
 		return nil, err
 	}
+
 	ctx = cores.Begin(ctx, s.deps.Cores, "sources of "+ch.Name)
 	defer cores.Leave(ctx)
 	if err := spend(ctx, bytes); err != nil {
 		return nil, err
 	}
+
 	checked, poison, err := s.check(ctx, ch, records, intake.KeepInvalid)
 	if err != nil {
 		return nil, err

@@ -5,7 +5,7 @@ import (
 	"io"
 
 	"penstock/event"
-	"penstock/internal/cores"
+	"penstock/internal/limit/cores"
 	"penstock/node/access"
 )
 
@@ -34,11 +34,13 @@ func (s *Service) Enter(ctx context.Context, p Producer) (Request, error) {
 		s.events.countRejected(unreadRequest)
 		return Request{}, &Error{OverQuota, over}
 	}
+
 	reservation, ok := s.Producers.Enter(p.Actor.Name)
 	if !ok {
 		s.events.countRejected(unreadRequest)
 		return Request{}, s.NoCapacityError()
 	}
+
 	cores.Exempt(ctx)
 	return Request{service: s, producer: p, reservation: reservation, awaitsEvents: true}, nil
 }
@@ -78,8 +80,10 @@ func (r *Request) admit(ctx context.Context, channel string, offset *event.Offse
 	if !ok {
 		return 0, r.service.NoCapacityError()
 	}
+
 	p := &r.producer
 	forbidden := p.Access.Sources(p.Actor, channel).Check(offset, events)
+
 	// A wrong source is charged too. A request that only moves an offset counts as one event, because it costs a commit.
 	over := p.Access.Charge(p.Actor, int64(max(1, len(events)+malformed)), bytes)
 	switch {

@@ -7,7 +7,7 @@ import (
 	"io"
 
 	"penstock/event"
-	"penstock/internal/cores"
+	"penstock/internal/limit/cores"
 )
 
 // ErrNoCapacity means that running requests use all of limits.in_flight_bytes, or all of the caller's quota.
@@ -39,16 +39,21 @@ func (r *Reservation) bodyBytes() int64 {
 // Resize sets the reserved bytes, and reports whether they fit. A caller's only body may exceed the quota, and
 // the node's only body may exceed the limit, because a retry would not help.
 func (r *Reservation) Resize(size int64) bool {
-	a, more := r.of, size-r.bytes
+	a := r.of
+	more := size - r.bytes
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	own, free := a.mu.usages[r.caller], a.mu.maxBytes-a.mu.bytes-more
+
+	own := a.mu.usages[r.caller]
+	free := a.mu.maxBytes - a.mu.bytes - more
 	inReserve := own.bytes+more > smallBody && free < a.mu.maxBytes/reserveRatio
 	overLimit := a.mu.bytes > r.bytes && (free < 0 || inReserve)
 	overQuota := own.bytes > r.bytes && own.bytes+more > quotaRatio*free
 	if more > 0 && (overLimit || overQuota) {
 		return false
 	}
+
 	own.bytes += more
 	a.mu.bytes += more
 	a.mu.usages[r.caller] = own
@@ -64,6 +69,7 @@ func (r *Reservation) raise(size int64) bool { return r.Resize(max(size, r.bytes
 func (r *Reservation) keep(ctx context.Context, events []event.Event) (charged int64, ok bool) {
 	size := bytesOf(events)
 	charged = max(size, r.bodyBytes())
+
 	if r.bytes-r.events > bufferRatio*size+bufferExtra {
 		// The body is mostly white space. The events' data would keep all of it in memory, uncounted.
 		cores.Wasted(ctx)
@@ -73,6 +79,7 @@ func (r *Reservation) keep(ctx context.Context, events []event.Event) (charged i
 		r.body.release()
 		r.buffer = 0
 	}
+
 	r.events = 0
 	return charged, r.Resize(max(size, r.buffer))
 }
@@ -88,6 +95,7 @@ func bytesOf(events []event.Event) (n int64) {
 // Leave ends the reservation. The body, and so the data of its events, must not be used afterwards.
 func (r *Reservation) Leave() {
 	r.body.release()
+
 	a := r.of
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 
 	"penstock/event"
 	"penstock/fsm"
-	"penstock/internal/cores"
+	"penstock/internal/limit/cores"
 	"penstock/internal/secret"
 	"penstock/node/ingest/intake"
 	"penstock/node/tracing"
@@ -72,9 +72,12 @@ type Service struct {
 // New returns a Service and registers its metrics.
 func New(cfg Config, deps Deps) *Service {
 	s := &Service{
-		Producers: newAdmission(), Webhooks: newAdmission(), Unverified: newAdmission(),
-		deps: deps, secretWarnings: rate.Sometimes{Interval: time.Minute},
-		inFlight: inFlight{byChannel: map[uint64]int64{}},
+		Producers:      newAdmission(),
+		Webhooks:       newAdmission(),
+		Unverified:     newAdmission(),
+		deps:           deps,
+		secretWarnings: rate.Sometimes{Interval: time.Minute},
+		inFlight:       inFlight{byChannel: map[uint64]int64{}},
 	}
 	s.events = registerMetrics(deps.Metrics, s.Producers, s.Webhooks, s.Unverified)
 	s.SetConfig(cfg)

@@ -14,7 +14,7 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
-	"penstock/internal/cores"
+	"penstock/internal/limit/cores"
 	"penstock/internal/spec"
 	"penstock/node/access"
 	"penstock/node/internal/testbed"
@@ -30,8 +30,13 @@ func newService(t *testing.T) (*Service, *testbed.Bed, fsm.ChannelInfo) {
 	bed.Put(orders)
 	ch, _ := bed.Machine.Channel(orders.Name)
 	return New(Config{InFlight: 10, InFlightBytes: 1 << 20}, Deps{
-		Machine: bed.Machine, Cluster: bed, Log: bed.Log, Cores: cores.New(1), MaxOpen: 1000,
-		Metrics: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler),
+		Machine: bed.Machine,
+		Cluster: bed,
+		Log:     bed.Log,
+		Cores:   cores.New(1),
+		MaxOpen: 1000,
+		Metrics: prometheus.NewRegistry(),
+		Logger:  slog.New(slog.DiscardHandler),
 	}), bed, ch
 }
 

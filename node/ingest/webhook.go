@@ -7,10 +7,10 @@ import (
 
 	"penstock/event"
 	"penstock/fsm"
-	"penstock/internal/cores"
+	"penstock/internal/limit/cores"
+	"penstock/internal/limit/unauthenticated"
 	"penstock/internal/signature"
 	"penstock/internal/spec"
-	"penstock/internal/unauthenticated"
 	"penstock/node/ingest/inbound"
 	"penstock/node/ingest/intake"
 )
@@ -30,7 +30,9 @@ func (s *Service) WebhookChannel(ctx context.Context, name string) (fsm.ChannelI
 	if ch, err := s.localWebhookChannel(name); err == nil {
 		return ch, nil
 	}
-	cores.Leave(ctx) // the catch-up may be that of another request
+
+	// Release the core, because we may have to wait for another request's catch-up.
+	cores.Leave(ctx)
 	if err := s.forUnauthenticated.do(ctx, s.deps.Cluster.TryReadIndex); err != nil {
 		return fsm.ChannelInfo{}, &Error{NotCaughtUp, err}
 	}
@@ -46,6 +48,9 @@ func (s *Service) latestWebhookChannel(ctx context.Context, name string) (fsm.Ch
 
 func (s *Service) localWebhookChannel(name string) (fsm.ChannelInfo, error) {
 	ch, _ := s.deps.Machine.Channel(name)
+	if ch.Restore.Placeholder {
+		return ch, errRestoring
+	}
 	if ch.Spec.Inbound == nil {
 		return ch, reject(NoChannel, "no channel of this name has an inbound part")
 	}
@@ -65,27 +70,35 @@ func (r *Request) AcceptWebhook(ctx context.Context, ch fsm.ChannelInfo, request
 			receipt.Challenge = new("")
 			return receipt, nil
 		}
-		if err := s.verify(ctx, ch, request); err != nil { // for each try, because a new spec may have new secrets
+
+		// Verify on every try, because a new spec may have new secrets.
+		if err := s.verify(ctx, ch, request); err != nil {
 			return receipt, err
 		}
 		receipt.Scheme = ch.Spec.Inbound.Scheme
+
 		message := request.Message(&ch.Spec, s.deps.Machine.IDKey(ch.Index))
 		if response, ok := message.Challenge(); ok {
 			receipt.Challenge = &response
 			return receipt, nil
 		}
+
 		events = message.Events(s.Limits(), NewID)
 		if len(events) == 0 { // an empty array
 			receipt.Index, _ = s.deps.Machine.Applied()
 			return receipt, nil
 		}
+
 		event.AddTrace(events, event.TraceOfHeader(request.Header))
 		if err := r.keepElements(ctx, events, freeCapacity); err != nil {
 			return receipt, err
 		}
-		receipt.Receipt, err = s.commit(ctx, ch, nil, events, intake.KeepInvalid) // the first span, so an unauthenticated caller causes none
+
+		// The first trace span starts here, so an unauthenticated caller cannot cause one.
+		receipt.Receipt, err = s.commit(ctx, ch, nil, events, intake.KeepInvalid)
 		return receipt, err
 	})
+
 	s.events.count(len(events), &receipt.RequestResult, err)
 	return receipt, err
 }
@@ -96,6 +109,7 @@ func (r *Request) keepElements(ctx context.Context, events []event.Event, freeCa
 	if len(events) == 1 {
 		return nil
 	}
+
 	size := bytesOf(events)
 	for !r.reservation.raise(size) {
 		if !freeCapacity() {
@@ -105,16 +119,18 @@ func (r *Request) keepElements(ctx context.Context, events []event.Event, freeCa
 	return spend(ctx, size)
 }
 
-// verify checks the signature. An unusable secret does not hinder the other one. But it may be the sender's, so a
-// mismatch is then the node's fault.
+// verify checks the signature against the secrets that this node can use. If one is unusable, it may be the one that the
+// sender signed with, so a mismatch is then reported as the node's fault.
 func (s *Service) verify(ctx context.Context, ch fsm.ChannelInfo, request inbound.Request) error {
 	keys, unusable := s.webhookKeys(ctx, ch.Spec.Inbound)
 	if unusable != nil {
 		s.secretWarnings.Do(func() { s.deps.Logger.Warn("cannot use an inbound secret", "channel", ch.Name, "error", unusable) })
 	}
+
 	if err := spend(ctx, int64(len(request.Body)+len(request.Compressed))); err != nil {
 		return err
 	}
+
 	switch err := request.Verify(ch.Spec.Inbound, keys); {
 	case err == nil:
 		unauthenticated.MarkAuthenticated(ctx)

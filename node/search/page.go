@@ -8,8 +8,9 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/event"
-	"penstock/internal/cores"
-	"penstock/internal/filter"
+	"penstock/internal/calendar"
+	"penstock/internal/expr"
+	"penstock/internal/limit/cores"
 	"penstock/internal/spec"
 	"penstock/node/dispatch/routing"
 	"penstock/node/explain"
@@ -26,9 +27,10 @@ const (
 
 // page compares events with a query, and collects those that match.
 type page struct {
+	calendar        calendar.Calendar
 	query           Query
 	idHash, keyHash uint64
-	types           *filter.Filter
+	types           *expr.Filter
 	expression      *routing.SearchFilter // nil without a filter
 	states          *explain.States
 	counter         *counter
@@ -45,10 +47,16 @@ func newPage(q Query, states *explain.States, counter *counter) *page {
 	if q.Type != "" {
 		selection.Types = []string{q.Type}
 	}
-	types, _ := filter.Compile(selection) // only an expression can fail
+	types, _ := expr.Compile(selection) // only an expression can fail
+
 	return &page{
-		query: q, idHash: event.IDHashOf(q.ID), keyHash: event.KeyHashOf(q.Key), types: types, states: states, counter: counter,
-		out: apitype.SearchResult{Events: []apitype.FoundEvent{}},
+		query:   q,
+		idHash:  event.IDHashOf(q.ID),
+		keyHash: event.KeyHashOf(q.Key),
+		types:   types,
+		states:  states,
+		counter: counter,
+		out:     apitype.SearchResult{Events: []apitype.FoundEvent{}},
 	}
 }
 
@@ -59,23 +67,27 @@ func (p *page) examine(ctx context.Context, it logread.Item, stamp int64) error 
 	if stamp > p.query.Until {
 		return nil
 	}
+
 	e, result, err := p.match(ctx, it)
 	if err != nil {
 		return err
 	}
+
 	var seq uint64
-	if result.Verdict == filter.Match && p.states.Emitters() > 0 {
+	if result.Verdict == expr.Match && p.states.Emitters() > 0 {
 		if seq, err = p.counter.seq(ctx, it.Position()); err != nil {
 			return err
 		}
 	}
+
 	p.out.Examined++
 	p.reached = stamp
 	switch result.Verdict {
-	case filter.Match:
+	case expr.Match:
 		p.add(&e, it.Position(), seq, stamp)
-	case filter.Failed:
-		if p.out.FilterFailures++; p.out.FilterFailures == 1 {
+	case expr.Failed:
+		p.out.FilterFailures++
+		if p.out.FilterFailures == 1 {
 			p.out.NewestFilterFailure = &apitype.FilterFailure{Position: apitype.Position(it.Position()), Reason: result.Reason}
 		}
 	}
@@ -83,24 +95,33 @@ func (p *page) examine(ctx context.Context, it logread.Item, stamp int64) error 
 }
 
 // match tries the cheapest criteria first. The hashes of id and key need no decompression.
-func (p *page) match(ctx context.Context, it logread.Item) (e event.Event, result filter.Result, err error) {
-	q, envelope := &p.query, it.Request.Envelope(it.I)
-	if q.ID != "" && envelope.IDHash != p.idHash || q.Key != "" && envelope.OrderKey != p.keyHash {
+func (p *page) match(ctx context.Context, it logread.Item) (e event.Event, result expr.Result, err error) {
+	q := &p.query
+	envelope := it.Request.Envelope(it.I)
+	if (q.ID != "" && envelope.IDHash != p.idHash) || (q.Key != "" && envelope.OrderKey != p.keyHash) {
 		return e, result, nil
 	}
+
 	if q.State != "" {
 		seq, err := p.counter.seq(ctx, it.Position())
-		if err != nil || p.states.Emitters() == 0 || seq != 0 && !p.states.MayHave(seq, q.State) {
+		if err != nil || p.states.Emitters() == 0 || (seq != 0 && !p.states.MayHave(seq, q.State)) {
 			return e, result, err
 		}
 	}
-	if e, err = p.decode(ctx, it); err != nil || q.ID != "" && e.ID != q.ID || q.Key != "" && e.OrderKey() != q.Key {
+
+	if e, err = p.decode(ctx, it); err != nil {
 		return e, result, err
+	}
+
+	// Compare the values too, because hashes can collide.
+	if (q.ID != "" && e.ID != q.ID) || (q.Key != "" && e.OrderKey() != q.Key) {
+		return e, result, nil
 	}
 	if ok, err := p.matchData(ctx, &e); !ok {
 		return e, result, err
 	}
-	if result = p.types.Match(filter.NewInput(e)); result.Verdict == filter.Match && p.expression != nil {
+
+	if result = p.types.Match(expr.NewInput(e)); result.Verdict == expr.Match && p.expression != nil {
 		result, err = p.expression.Match(ctx, e)
 	}
 	return e, result, err
@@ -118,10 +139,11 @@ func (p *page) matchData(ctx context.Context, e *event.Event) (bool, error) {
 	if word != "" && !hasWord(e, word) {
 		return false, nil
 	}
-	return field.Path == "" || field.mayMatch(e) && field.matches(e), nil
+	return field.Path == "" || (field.mayMatch(e) && field.matches(e)), nil
 }
 
-// decode needs a core for the first event of a request, which decompresses all of them.
+// decode returns the item's event. It waits for a core before the first event of each request, because that decompresses
+// all of them.
 func (p *page) decode(ctx context.Context, it logread.Item) (event.Event, error) {
 	if p.decoded != it.Request {
 		if err := cores.Step(ctx); err != nil {
@@ -137,25 +159,38 @@ func (p *page) add(e *event.Event, at event.Position, seq uint64, stamp int64) {
 		p.listed = append(p.listed, explain.Listed{Position: at, Seq: seq})
 		p.bytes += p.states.Emitters() * stateBytes
 	}
-	own := func(text string) string { // a copy lets go of the request
+
+	// Copy the strings, so that the page does not keep the whole request in memory.
+	own := func(text string) string {
 		p.bytes += len(text)
 		return strings.Clone(text)
 	}
+
 	p.out.Events = append(p.out.Events, apitype.FoundEvent{
-		Position: apitype.Position(at), AcceptedAt: apitype.Timestamp(stamp), ID: own(e.ID), Source: own(e.Source), Type: own(e.Type),
-		Subject: own(e.Subject), Key: own(e.OrderKey()), Size: len(e.Data), Preview: own(preview(e.Data)),
+		Position:   apitype.Position(at),
+		AcceptedAt: p.calendar.Timestamp(stamp),
+		ID:         own(e.ID),
+		Source:     own(e.Source),
+		Type:       own(e.Type),
+		Subject:    own(e.Subject),
+		Key:        own(e.OrderKey()),
+		Size:       len(e.Data),
+		Preview:    own(preview(e.Data)),
+		Seq:        seq,
 	})
 }
 
 // addStates adds the deliveries to the events. It then drops those that turn out not to have the wanted state.
 func (p *page) addStates(ctx context.Context) {
-	states, next := p.states.Of(ctx, p.listed), 0
+	states := p.states.Of(ctx, p.listed)
+	next := 0
 	for i := range p.out.Events {
 		if e := &p.out.Events[i]; next < len(states) && e.Position == apitype.Position(p.listed[next].Position) {
 			e.Deliveries = states[next]
 			next++
 		}
 	}
+
 	if p.query.State == "" {
 		return
 	}

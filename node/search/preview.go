@@ -9,7 +9,7 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/event"
-	"penstock/internal/semaphore"
+	"penstock/internal/limit/semaphore"
 	"penstock/internal/spec"
 	"penstock/node/dispatch/routing"
 	"penstock/node/storage/logread"
@@ -46,12 +46,15 @@ func (s *Service) Preview(ctx context.Context, q PreviewQuery) (apitype.Previews
 	if err != nil {
 		return out, err
 	}
-	began, size := time.Now(), 0
+
+	began := time.Now()
+	size := 0
 	for _, e := range q.Emitters {
 		if time.Since(began) >= previewTime || size >= allPreviewsBytes {
 			out.Incomplete = true
 			break
 		}
+
 		if q.Event != nil || !q.Position.IsZero() {
 			e.Selection = spec.Selection{}
 		}
@@ -62,6 +65,7 @@ func (s *Service) Preview(ctx context.Context, q PreviewQuery) (apitype.Previews
 		if err != nil {
 			return out, &FilterError{fmt.Errorf("%w (emitter %s)", err, e.Name)}
 		}
+
 		for _, r := range results {
 			out.Previews = append(out.Previews, previewOf(e.Name, r))
 			size += min(r.Output.Size(), 2*apitype.MaxPreviewBytes)
@@ -78,16 +82,17 @@ func (s *Service) sampleFor(ctx context.Context, q PreviewQuery) (routing.Sample
 	case q.ChannelIndex == 0:
 		return nil, nil
 	case q.Position.IsZero():
-		return routing.ReadSample(ctx, s.reader, q.ChannelIndex, applied), nil
+		return routing.ReadSample(ctx, s.reader, q.ChannelIndex, applied, s.machine.Calendar()), nil
 	case q.Position.Index < q.ChannelIndex || q.Position.Index > applied:
 		return nil, fmt.Errorf("%w at %s", logread.ErrNoEvent, q.Position)
 	}
+
 	it, err := s.reader.At(q.ChannelIndex, q.Position)
 	if err != nil {
 		return nil, err
 	}
 	e, err := it.Request.Event(it.I)
-	return routing.SampleOf(e, q.Position, it.Request.StampOf(it.I)), err
+	return routing.SampleOf(e, q.Position, s.machine.Calendar().LimitFrom(it.Request.StampOf(it.I))), err
 }
 
 func previewOf(emitter string, r routing.Previewed) apitype.Preview {
@@ -98,6 +103,7 @@ func previewOf(emitter string, r routing.Previewed) apitype.Preview {
 	if r.Err != nil {
 		p.Error = r.Err.Error()
 	}
+
 	p.DueAt = r.Output.DeliverAt.UTC()
 	data := r.Output.Event.Data
 	p.Cut = len(data) > apitype.MaxPreviewBytes

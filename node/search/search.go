@@ -19,8 +19,8 @@ import (
 	"penstock/client/apitype"
 	"penstock/event"
 	"penstock/fsm"
-	"penstock/internal/cores"
-	"penstock/internal/semaphore"
+	"penstock/internal/limit/cores"
+	"penstock/internal/limit/semaphore"
 	"penstock/node/dispatch/routing"
 	"penstock/node/explain"
 	"penstock/node/storage/logread"
@@ -64,40 +64,50 @@ func (e *FilterError) Error() string { return "filter: " + e.Err.Error() }
 
 // Page returns the next page of a search. The error is a FilterError, semaphore.ErrNoSlot, or an error of package logread.
 // An error after the first step only ends the page. If it lasts, the next page returns it.
-func (s *Service) Page(ctx context.Context, q Query) (none apitype.SearchResult, _ error) {
+func (s *Service) Page(ctx context.Context, q Query) (apitype.SearchResult, error) {
 	q.Until = cmp.Or(q.Until, math.MaxInt64)
 	p := newPage(q, explain.NewStates(s.machine, s.reader, q.ChannelIndex, q.Emitter), &counter{Service: s, channelIndex: q.ChannelIndex})
+	p.calendar = s.machine.Calendar()
+
 	if q.Filter != "" {
 		var err error
-		if p.expression, err = s.workers.SearchFilter(ctx, q.Filter); errors.Is(err, semaphore.ErrNoSlot) {
-			return none, err
-		} else if err != nil {
-			return none, &FilterError{err}
+		p.expression, err = s.workers.SearchFilter(ctx, q.Filter)
+		if errors.Is(err, semaphore.ErrNoSlot) {
+			return apitype.SearchResult{}, err
+		}
+		if err != nil {
+			return apitype.SearchResult{}, &FilterError{err}
 		}
 	}
+
 	applied, _ := s.machine.Applied()
 	start := event.Position{Index: applied + 1}
 	if !q.Before.IsZero() && q.Before.Compare(start) < 0 {
 		start = q.Before
 	}
+
 	in := logread.Range{ChannelIndex: q.ChannelIndex, Until: q.Until}
 	in.Lowest = max(q.ChannelIndex, min(q.After, applied)+1, s.machine.IndexBefore(q.ChannelIndex, q.Since))
 	next, err := s.scan(ctx, p, in, start)
 	if err != nil && next == start {
-		return none, err
+		return apitype.SearchResult{}, err
 	}
+
 	p.addStates(ctx)
 	p.out.Next = apitype.Position(next)
-	p.out.ReachedAt = apitype.Timestamp(p.reached)
+	p.out.ReachedAt = p.calendar.Timestamp(p.reached)
 	p.out.ToIndex = max(applied, q.After) // another node may have been ahead
+
 	if err := s.noteRange(&p.out, in, q.Since); err != nil {
-		return none, err
+		return apitype.SearchResult{}, err
 	}
-	return p.out, cores.Spend(ctx, p.bytes) // for the encoding
+
+	// Charge the caller for encoding the response.
+	return p.out, cores.Spend(ctx, p.bytes)
 }
 
-// scan fills the page with the events before a position. It returns the position at which the next page goes on, or
-// zero at the end. It does so with an error too.
+// scan fills the page with the events before a position. It returns the position at which the next page continues, or zero
+// at the end. The position is valid even after an error.
 func (s *Service) scan(ctx context.Context, p *page, in logread.Range, at event.Position) (event.Position, error) {
 	end := time.Now().Add(scanTime)
 	for {
@@ -105,6 +115,7 @@ func (s *Service) scan(ctx context.Context, p *page, in logread.Range, at event.
 		if err != nil {
 			return at, err
 		}
+
 		p.counter.beginStep(items)
 		for _, it := range items {
 			position, stamp := it.Position(), it.Request.StampOf(it.I)
@@ -114,13 +125,16 @@ func (s *Service) scan(ctx context.Context, p *page, in logread.Range, at event.
 			if err := p.examine(ctx, it, stamp); err != nil {
 				return at, err
 			}
+
 			p.counter.pass()
 			at = position
 			if p.full() || time.Now().After(end) {
 				return at, nil
 			}
 		}
-		if at = next; at.IsZero() || time.Now().After(end) {
+
+		at = next
+		if at.IsZero() || time.Now().After(end) {
 			return at, nil
 		}
 	}
@@ -132,14 +146,16 @@ func (s *Service) noteRange(out *apitype.SearchResult, in logread.Range, since i
 	if out.FirstIndex, err = s.reader.First(); err != nil {
 		return err
 	}
+
 	oldest := out.FirstIndex
 	if run, ok := s.machine.Carried(in.ChannelIndex, 0); ok {
 		oldest = min(oldest, run.Position(run.First).Index)
 	}
 	out.FromIndex = min(max(oldest, in.Lowest), out.ToIndex)
 	out.ReachedIndex = min(max(out.Next.Index, out.FromIndex), out.ToIndex)
+
 	historyFrom := s.machine.HistoryFrom(in.ChannelIndex, out.FirstIndex)
-	out.HistoryFrom = apitype.Timestamp(historyFrom)
+	out.HistoryFrom = s.machine.Calendar().Timestamp(historyFrom)
 	out.PartlyDeleted = in.Lowest < out.FirstIndex && since <= historyFrom && s.machine.SeqFrom(in.ChannelIndex, out.FirstIndex) > 1
 	return nil
 }
@@ -169,7 +185,8 @@ func (c *counter) pass() {
 }
 
 // seq returns the number of the event that the scan has come to. It is 0 if the log cannot tell any more.
-func (c *counter) seq(ctx context.Context, at event.Position) (_ uint64, err error) {
+func (c *counter) seq(ctx context.Context, at event.Position) (uint64, error) {
+	var err error
 	if c.current == 0 {
 		c.current, err = c.reader.SeqAt(ctx, c.channelIndex, at)
 	}

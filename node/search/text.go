@@ -25,6 +25,7 @@ func hasWord(e *event.Event, word string) bool {
 	if e.Subject == word || e.OrderKey() == word {
 		return true
 	}
+
 	text, err := fields.JSON(e)
 	if err != nil {
 		return containsWord(e.Data, []byte(word))
@@ -41,6 +42,7 @@ func containsWord(text, word []byte) bool {
 		if i < 0 {
 			return false
 		}
+
 		from += i
 		before, _ := utf8.DecodeLastRune(text[:from])
 		after, _ := utf8.DecodeRune(text[from+len(word):])
@@ -61,6 +63,7 @@ func unescape(text []byte) []byte {
 	if bytes.IndexByte(text, '\\') < 0 {
 		return text
 	}
+
 	out := make([]byte, 0, len(text))
 	for {
 		plain, rest, _ := bytes.Cut(text, []byte{'\\'})
@@ -82,6 +85,7 @@ func escaped(text []byte) (r rune, size int) {
 	if text[0] != 'u' || len(text) < len("u0000") {
 		return rune(text[0]), 1
 	}
+
 	r = hexRune(text[1:5])
 	if utf16.IsSurrogate(r) && len(text) >= len(`u0000\u0000`) && string(text[5:7]) == `\u` {
 		if pair := utf16.DecodeRune(r, hexRune(text[7:11])); pair != utf8.RuneError {
@@ -105,7 +109,8 @@ type Field struct {
 	Value string
 }
 
-// mayMatch is false for most events that do not match, and parses nothing.
+// mayMatch is a cheap prefilter that looks for the field's value in the event's JSON text. It returns false for most events
+// that do not match.
 func (f Field) mayMatch(e *event.Event) bool {
 	text, err := fields.JSON(e)
 	return err == nil && bytes.Contains(unescape(text), []byte(trimFraction(f.Value)))

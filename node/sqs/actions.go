@@ -15,7 +15,8 @@ type call struct {
 	queue  Queue
 }
 
-// action is one line of the table. The engine checks the role admin itself, once something would change.
+// action is one row of the actions table. The engine checks the admin role itself, once it knows that something would
+// change.
 type action struct {
 	do      func(*call, context.Context) (any, error)
 	use     Use
@@ -63,14 +64,18 @@ func checkAction(name string) error {
 }
 
 // Do carries the request out. The result is for Encode.
-func (r *Request) Do(ctx context.Context, e Engine) (result any, err error) {
-	c, a := &call{Request: r, engine: e}, actions[r.Action]
+func (r *Request) Do(ctx context.Context, e Engine) (any, error) {
+	c := &call{Request: r, engine: e}
+	a := actions[r.Action]
+
 	if !a.noQueue {
-		url := strings.TrimSuffix(cmp.Or(r.QueueURL, r.path), "/") // some clients send their requests to the queue's URL
+		// Some clients send their requests to the queue's URL instead of passing QueueUrl.
+		url := strings.TrimSuffix(cmp.Or(r.QueueURL, r.path), "/")
 		if err := c.lookUp(ctx, "QueueUrl", url[strings.LastIndex(url, "/")+1:], a.use); err != nil {
 			return nil, err
 		}
 	}
+
 	return a.do(c, ctx)
 }
 
@@ -81,6 +86,7 @@ func (c *call) lookUp(ctx context.Context, parameter, name string, use Use) (err
 	case !spec.ValidQueueName(name):
 		return NoQueue.Errorf("%s: no queue can have the name %.100q", parameter, name)
 	}
+
 	c.queue, err = c.engine.Queue(ctx, name, use)
 	return err
 }

@@ -28,7 +28,7 @@ const (
 // queueAttribute describes one attribute of a queue. It is kept in spec.QueueSQS, unless it has get and set.
 type queueAttribute struct {
 	check    func(value string) (problem string) // nil if it cannot be set
-	standard string
+	standard string                              // the default value
 	onlyFIFO bool
 	instead  string // what holds instead, if it has no effect
 	get      func(r *Request, q Queue) string
@@ -66,6 +66,7 @@ func WithoutEffect(q *spec.Queue) (lines []string) {
 	if q == nil || q.SQS == nil {
 		return nil
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(queueAttributes)) {
 		instead := queueAttributes[name].instead
 		if instead != "" && (q.SQS.Attributes[name] != "" || name == retention) {
@@ -75,7 +76,7 @@ func WithoutEffect(q *spec.Queue) (lines []string) {
 	return lines
 }
 
-// countAttributes cost a question to the queue's owner.
+// countAttributes are the attributes that require a call to the queue's owner.
 var countAttributes = []string{"ApproximateNumberOfMessages", "ApproximateNumberOfMessagesNotVisible", "ApproximateNumberOfMessagesDelayed"}
 
 func (q Queue) stored(name string) string {
@@ -85,7 +86,7 @@ func (q Queue) stored(name string) string {
 	return queueAttributes[name].standard
 }
 
-// attributesOf returns all attributes that have a value, but the counts.
+// attributesOf returns all attributes that have a value, except for the counts.
 func (r *Request) attributesOf(q Queue) attributeMap {
 	all := attributeMap{}
 	for name, a := range queueAttributes {
@@ -106,7 +107,9 @@ func (c *call) getAttributes(ctx context.Context) (any, error) {
 			return nil, attributeName.Errorf("AttributeNames: a queue has no attribute %.64q", name)
 		}
 	}
-	all, wanted := c.attributesOf(c.queue), func(name string) bool { return asked(c.AttributeNames, name) }
+
+	all := c.attributesOf(c.queue)
+	wanted := func(name string) bool { return asked(c.AttributeNames, name) }
 	if slices.ContainsFunc(countAttributes, wanted) {
 		n, err := c.engine.Count(ctx, c.queue)
 		if err != nil {
@@ -116,6 +119,7 @@ func (c *call) getAttributes(ctx context.Context) (any, error) {
 			all[countAttributes[i]] = strconv.FormatUint(count, 10)
 		}
 	}
+
 	maps.DeleteFunc(all, func(name, _ string) bool { return !wanted(name) })
 	return struct {
 		Attributes attributeMap `json:",omitempty" xml:"Attribute"`
@@ -129,7 +133,9 @@ func (r *Request) applyAttributes(q Queue) error {
 		if lower := strings.ToLower(value); lower == "true" || lower == "false" {
 			value = lower
 		}
-		switch misplaced := a.onlyFIFO && !q.FIFO(); {
+
+		misplaced := a.onlyFIFO && !q.FIFO()
+		switch {
 		case a.check == nil:
 			return attributeName.Errorf("Attributes: %.64q is not an attribute that can be set", name)
 		case misplaced && value == "false":
@@ -148,9 +154,9 @@ func (r *Request) applyAttributes(q Queue) error {
 	return nil
 }
 
-func duration(most time.Duration, field func(Queue) *spec.Duration) queueAttribute {
+func duration(limit time.Duration, field func(Queue) *spec.Duration) queueAttribute {
 	return queueAttribute{
-		check: between(0, int(most.Seconds())),
+		check: between(0, int(limit.Seconds())),
 		get:   func(_ *Request, q Queue) string { return strconv.Itoa(wholeSeconds(*field(q))) },
 		set: func(q Queue, value string) {
 			n, _ := strconv.Atoi(value)
@@ -159,10 +165,10 @@ func duration(most time.Duration, field func(Queue) *spec.Duration) queueAttribu
 	}
 }
 
-func between(least, most int) func(string) string {
+func between(lo, hi int) func(string) string {
 	return func(value string) string {
-		if n, err := strconv.Atoi(value); err != nil || n < least || n > most {
-			return fmt.Sprintf("want a whole number from %d to %d", least, most)
+		if n, err := strconv.Atoi(value); err != nil || n < lo || n > hi {
+			return fmt.Sprintf("want a whole number from %d to %d", lo, hi)
 		}
 		return ""
 	}
@@ -187,10 +193,10 @@ func unless(ok bool, problem string) string {
 
 const maxPolicyBytes = 8192
 
-// A policy that allows something is harmless to ignore. One that denies something is not.
+// checkPolicy rejects a policy that denies something. Policies are ignored, which is harmless only if they merely allow.
 func checkPolicy(value string) string {
 	return cmp.Or(
-		unless(value == "" || len(value) <= maxPolicyBytes && json.Valid([]byte(value)) && forbiddenAt(value) < 0, "want JSON of at most 8192 bytes"),
+		unless(value == "" || (len(value) <= maxPolicyBytes && json.Valid([]byte(value)) && forbiddenAt(value) < 0), "want JSON of at most 8192 bytes"),
 		unless(!denies(value), "Penstock does not apply policies, so it cannot deny anything; use the roles of the token file"))
 }
 

@@ -37,6 +37,7 @@ type entryFailure struct {
 	Code, Message string
 }
 
+// single adapts an entryAction to a request with one entry.
 func single(do entryAction) func(*call, context.Context) (any, error) {
 	return func(c *call, ctx context.Context) (any, error) {
 		results, err := do(c, ctx, []entry{c.entry})
@@ -47,14 +48,17 @@ func single(do entryAction) func(*call, context.Context) (any, error) {
 	}
 }
 
-// batch lets a bad entry fail alone.
+// batch adapts an entryAction to a batch request, in which a bad entry does not fail the others.
 func batch(do entryAction) func(*call, context.Context) (any, error) {
 	return func(c *call, ctx context.Context) (any, error) {
 		if err := checkEntries(c.Entries); err != nil {
 			return nil, err
 		}
+
 		results, err := do(c, ctx, c.Entries)
-		out, name := batchResult{make([]entryResult, 0, len(results)), []entryFailure{}}, c.Action+"ResultEntry"
+
+		out := batchResult{make([]entryResult, 0, len(results)), []entryFailure{}}
+		name := c.Action + "ResultEntry"
 		for i, r := range results {
 			r.ID = c.Entries[i].ID
 			r.XMLName.Local = name
@@ -75,6 +79,7 @@ func checkEntries(all []entry) error {
 	case len(all) > maxEntries:
 		return tooManyEntries.Errorf("Entries: %d, more than the limit of %d", len(all), maxEntries)
 	}
+
 	bytes := 0
 	for i, e := range all {
 		if !isName(e.ID, maxEntryID, "-_") {
@@ -91,9 +96,9 @@ func checkEntries(all []entry) error {
 	return nil
 }
 
-// isName reports whether s is 1 to most letters, digits and marks.
-func isName(s string, most int, marks string) bool {
-	return s != "" && len(s) <= most && !strings.ContainsFunc(s, func(r rune) bool {
+// isName reports whether s consists of 1 to maxLen letters, digits and characters from marks.
+func isName(s string, maxLen int, marks string) bool {
+	return s != "" && len(s) <= maxLen && !strings.ContainsFunc(s, func(r rune) bool {
 		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && !strings.ContainsRune(marks, r)
 	})
 }

@@ -37,7 +37,7 @@ type Request struct {
 	awsTrace   string // for the messages that have no AWSTraceHeader of their own
 }
 
-// parameters are those of all actions, under their names in JSON. Like SQS, it ignores others.
+// parameters holds the parameters of all actions, under their JSON names. As in SQS, unknown ones are ignored.
 type parameters struct {
 	QueueURL                              string `json:"QueueUrl"`
 	QueueName, QueueNamePrefix, NextToken string
@@ -72,13 +72,15 @@ type entry struct {
 
 const targetHeader = "X-Amz-Target"
 
-// speaksJSON ignores Content-Type, because not every client signs it.
+// speaksJSON reports whether the request uses the JSON dialect. It ignores Content-Type, because not every client signs
+// that header.
 func speaksJSON(r *http.Request) bool { return len(r.Header[targetHeader]) > 0 }
 
 // Decode parses a request. It may overwrite body, and the result does not share it. The error is an *Error.
 func Decode(r *http.Request, body []byte) (q *Request, err error) {
 	q = &Request{path: r.URL.Path, trace: event.TraceOfHeader(r.Header), awsTrace: awsTraceOf(r.Header)}
-	q.invocation = cmp.Or(r.Header.Get("Amz-Sdk-Invocation-Id"), r.Header.Get("Aws-Sdk-Invocation-Id")) // the second is that of PHP
+	q.invocation = cmp.Or(r.Header.Get("Amz-Sdk-Invocation-Id"), r.Header.Get("Aws-Sdk-Invocation-Id")) // the PHP SDK uses the second name
+
 	switch {
 	case r.Method != http.MethodPost && r.Method != http.MethodGet:
 		return nil, invalidAction.Errorf("the method is %.16q, want POST or GET", r.Method)
@@ -91,13 +93,15 @@ func Decode(r *http.Request, body []byte) (q *Request, err error) {
 	if err = cmp.Or(err, checkAction(q.Action)); err != nil {
 		return nil, err
 	}
+
 	if !q.Sends() && len(body) > maxOtherBytes {
 		return nil, InvalidValue.Errorf("%s has %d bytes, more than the limit of %d", q.Action, len(body), maxOtherBytes)
 	}
 	return q, nil
 }
 
-// awsTraceOf ignores a header that a message cannot hold, because a proxy may have added it without the sender's knowledge.
+// awsTraceOf returns the request's X-Amzn-Trace-Id. It ignores a value that a message cannot hold, because a proxy may have
+// added it without the sender's knowledge.
 func awsTraceOf(header http.Header) string {
 	value := header.Get("X-Amzn-Trace-Id")
 	if forbiddenAt(value) >= 0 || !event.FitsAttribute(value) {
@@ -113,6 +117,7 @@ func (p *parameters) fromJSON(body []byte) error {
 	if len(body) == 0 {
 		return nil
 	}
+
 	// encoding/json would silently replace broken characters with U+FFFD. U+FFFF makes their entry fail instead.
 	if !utf8.Valid(body) {
 		body = bytes.ToValidUTF8(body, []byte("\uFFFF"))
@@ -120,6 +125,7 @@ func (p *parameters) fromJSON(body []byte) error {
 	if scanJSON(body) > maxValues {
 		return InvalidValue.Errorf("the request has more than %d values", maxValues)
 	}
+
 	err := json.Unmarshal(body, p)
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 		return InvalidValue.Errorf("%.200s: cannot be a JSON %.32s, at byte %d", cmp.Or(strings.TrimPrefix(wrong.Field, "entry."), "the body"), wrong.Value, wrong.Offset)

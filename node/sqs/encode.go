@@ -12,7 +12,7 @@ import (
 	"unicode/utf8"
 )
 
-// Response is the end of a request: a result of Request.Do, or an error.
+// Response is the outcome of a request: a result of Request.Do, or an error.
 type Response struct {
 	Action    string // of the result
 	Result    any
@@ -49,7 +49,10 @@ func Encode(body io.Writer, h http.Header, r *http.Request, a Response) {
 }
 
 // All responses share these values, so nothing may change their elements.
-var typeJSON, typeXML = []string{"application/x-amz-json-1.0"}, []string{"text/xml"}
+var (
+	typeJSON = []string{"application/x-amz-json-1.0"}
+	typeXML  = []string{"text/xml"}
+)
 
 func (k Kind) fault() string {
 	if k.Status >= http.StatusInternalServerError {
@@ -58,7 +61,7 @@ func (k Kind) fault() string {
 	return "Sender"
 }
 
-// For these types, the encoders fail only if the writer does.
+// writeJSON writes the response in the JSON dialect. For these types, encoding fails only if the writer does.
 func (a Response) writeJSON(body io.Writer, h http.Header) {
 	h["Content-Type"] = typeJSON
 	switch {
@@ -69,6 +72,7 @@ func (a Response) writeJSON(body io.Writer, h http.Header) {
 	case a.Result == nil:
 		a.Result = struct{}{}
 	}
+
 	if result, ok := a.Result.(receiveResult); ok && len(result.Messages) > 0 {
 		writeMessages(body, result.Messages)
 		return
@@ -89,11 +93,14 @@ const bodyPiece = 16 << 10
 func writeMessages(w io.Writer, messages []receivedMessage) {
 	var encoded bytes.Buffer
 	encoder := newEncoder(&encoded)
-	inside := func(v any) []byte { // without the braces or quotes, and the encoder's newline
+
+	// inside encodes v without the enclosing braces or quotes, and without the encoder's newline.
+	inside := func(v any) []byte {
 		encoded.Reset()
 		_ = encoder.Encode(v)
 		return encoded.Bytes()[1 : encoded.Len()-2]
 	}
+
 	before := `{"Messages":[{`
 	for i := range messages {
 		_, _ = io.WriteString(w, before)
@@ -117,12 +124,15 @@ func writeMessages(w io.Writer, messages []receivedMessage) {
 func (a Response) writeXML(body io.Writer, h http.Header) {
 	h["Content-Type"] = typeXML
 	_, _ = io.WriteString(body, xml.Header)
-	e, root := xml.NewEncoder(body), element(a.Action+"Response")
+
+	e := xml.NewEncoder(body)
+	root := element(a.Action + "Response")
 	if a.Err != nil {
 		root = element("ErrorResponse")
 	}
 	root.Name.Space = namespaceOf(a.Action)
 	_ = e.EncodeToken(root)
+
 	if k := KindOf(a.Err); a.Err != nil {
 		_ = e.EncodeElement(struct{ Type, Code, Message, Detail string }{k.fault(), k.code, a.Err.Error(), ""}, element("Error"))
 		_ = e.EncodeElement(a.RequestID, element("RequestId"))
@@ -132,6 +142,7 @@ func (a Response) writeXML(body io.Writer, h http.Header) {
 			ID string `xml:"RequestId"`
 		}{a.RequestID}, element("ResponseMetadata"))
 	}
+
 	_ = e.EncodeToken(root.End())
 	_ = e.Close()
 }

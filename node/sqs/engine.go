@@ -34,8 +34,9 @@ type Directory interface {
 type Messages interface {
 	// IDKey returns the key for the ids of the queue's events.
 	IDKey(q Queue) event.IDKey
-	// Send returns one result for each event. The request had malformed more messages, which this package has
-	// rejected. So events may be empty.
+
+	// Send returns one result for each event. malformed is the number of other messages in the request, which this package
+	// has rejected, so events may be empty.
 	Send(ctx context.Context, q Queue, events []event.Event, malformed int) ([]Sent, error)
 	Receive(ctx context.Context, q Queue, most int, lease, wait time.Duration) ([]Leased, error)
 	// Settle returns one result for each: nil, ErrHandle, ErrLeaseOver or ErrNotPending.

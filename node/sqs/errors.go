@@ -6,8 +6,8 @@ import (
 	"net/http"
 )
 
-// Kind is a sort of error. It has two names: current SDKs choose their exception by the shape, and programs compare the
-// code, which is all that the Query dialect has.
+// Kind is a category of error. It has two names: current SDKs choose their exception by the shape, while programs compare
+// the code, which is all that the Query dialect has.
 type Kind struct {
 	shape, code string
 	Status      int
@@ -77,9 +77,9 @@ func missing(parameter string) error {
 }
 
 // within checks an optional number.
-func within(parameter string, value *int, least, most int) error {
-	if value != nil && (*value < least || *value > most) {
-		return InvalidValue.Errorf("%s: %d is not between %d and %d", parameter, *value, least, most)
+func within(parameter string, value *int, lo, hi int) error {
+	if value != nil && (*value < lo || *value > hi) {
+		return InvalidValue.Errorf("%s: %d is not between %d and %d", parameter, *value, lo, hi)
 	}
 	return nil
 }

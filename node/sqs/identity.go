@@ -20,7 +20,8 @@ type identityResult struct {
 	Account string
 }
 
-// describeCaller needs no role, as in STS. It tells the caller only the name of its own key.
+// describeCaller returns the caller's identity. As in STS, it requires no role, because it reveals only the name of the
+// caller's own key.
 func (c *call) describeCaller(context.Context) (any, error) {
 	name := cmp.Or(c.Caller, "anonymous")
 	return identityResult{ARN: "arn:aws:iam::" + account + ":user/" + name, UserID: name, Account: account}, nil

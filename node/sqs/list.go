@@ -30,12 +30,16 @@ func (c *call) page(ctx context.Context, match func(Queue) bool) (urls []string,
 	if err := within("MaxResults", c.MaxResults, 1, maxListed); err != nil {
 		return nil, "", err
 	}
+
 	all, err := c.engine.Queues(ctx)
 	all = slices.DeleteFunc(all, func(q Queue) bool { return q.Name < c.NextToken || !match(q) })
 	slices.SortFunc(all, func(a, b Queue) int { return strings.Compare(a.Name, b.Name) })
-	if most := *cmp.Or(c.MaxResults, new(maxListed)); len(all) > most {
-		all, next = all[:most], all[most].Name
+
+	if limit := *cmp.Or(c.MaxResults, new(maxListed)); len(all) > limit {
+		next = all[limit].Name
+		all = all[:limit]
 	}
+
 	urls = make([]string, len(all))
 	for i, q := range all {
 		urls[i] = c.url(q.Name)

@@ -14,11 +14,14 @@ import (
 )
 
 const (
-	// fifoWindow is that of SQS. A standard queue only has to outlast the retries of an SDK.
+	// These are the deduplication windows. A FIFO queue has the same one as in SQS, while that of a standard queue only has
+	// to outlast the retries of an SDK.
 	fifoWindow     = spec.Duration(5 * time.Minute)
 	standardWindow = spec.Duration(2 * time.Minute)
 
-	maxTags, maxTagKey, maxTagValue = 50, 128, 256
+	maxTags     = 50
+	maxTagKey   = 128
+	maxTagValue = 256
 )
 
 // ChannelOf returns the name of the channel that CreateQueue makes. It is the queue's own name if a channel can have
@@ -27,7 +30,9 @@ func ChannelOf(queue string) string {
 	if spec.ValidName(queue) {
 		return queue
 	}
-	return strings.TrimLeft(strings.ToLower(queue[:min(len(queue), spec.MaxNameBytes-9)])+"-"+hashOf([]byte(queue))[:8], "-_.")
+
+	prefix := strings.ToLower(queue[:min(len(queue), spec.MaxNameBytes-9)])
+	return strings.TrimLeft(prefix+"-"+hashOf([]byte(queue))[:8], "-_.")
 }
 
 // newQueue returns a queue with the defaults of SQS.
@@ -35,7 +40,14 @@ func newQueue(name string) Queue {
 	e := spec.NewQueue("queue", name)
 	e.Retry.MaxAttempts = 0
 	e.Queue.Body = spec.BodyData
-	c := &spec.Channel{Name: ChannelOf(name), Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Dedup: spec.Dedup{Window: standardWindow}}
+
+	c := &spec.Channel{
+		Name:      ChannelOf(name),
+		Semantics: spec.AtLeastOnce,
+		Order:     spec.OrderNone,
+		Dedup:     spec.Dedup{Window: standardWindow},
+	}
+
 	if e.Queue.FIFO() {
 		e.Queue.PerKey = spec.MaxReceive
 		c.Order = spec.OrderKey
@@ -48,10 +60,13 @@ func newQueue(name string) Queue {
 
 // draft returns a copy that may be changed. Its channel has only this emitter.
 func (q Queue) draft() Queue {
-	own, sqs := cmp.Or(q.SQS, &spec.QueueSQS{}), &spec.QueueSQS{Attributes: map[string]string{}, Tags: map[string]string{}}
+	own := cmp.Or(q.SQS, &spec.QueueSQS{})
+	sqs := &spec.QueueSQS{Attributes: map[string]string{}, Tags: map[string]string{}}
 	maps.Copy(sqs.Attributes, own.Attributes)
 	maps.Copy(sqs.Tags, own.Tags)
-	q.Channel, q.Queue = new(*q.Channel), new(*q.Queue)
+
+	q.Channel = new(*q.Channel)
+	q.Queue = new(*q.Queue)
 	q.Channel.Emitters = []spec.Emitter{*q.Emitter}
 	q.Emitter = &q.Channel.Emitters[0]
 	q.Emitter.Queue = q.Queue
@@ -72,18 +87,23 @@ func (c *call) create(ctx context.Context) (any, error) {
 	if !spec.ValidQueueName(c.QueueName) {
 		return nil, InvalidValue.Errorf("QueueName: %.100q is not %s", c.QueueName, spec.QueueNameRule)
 	}
+
 	result, err := c.find(ctx)
 	if KindOf(err) == NoQueue {
 		if err = c.createNew(ctx); !errors.Is(err, ErrChanged) {
 			return result, err
 		}
-		if _, err = c.find(ctx); KindOf(err) == NoQueue { // otherwise another client was faster
+
+		// The channel already exists. If it has the queue, another client was faster.
+		if _, err = c.find(ctx); KindOf(err) == NoQueue {
 			return nil, nameExists.Errorf("QueueName: the channel %s exists without this queue; choose another name, or add the queue to its spec", ChannelOf(c.QueueName))
 		}
 	}
 	if err != nil {
 		return nil, err
 	}
+
+	// The queue exists, so check that it has the requested attributes.
 	want := c.queue.draft()
 	if err := c.applyAttributes(want); err != nil {
 		return nil, err
@@ -113,16 +133,21 @@ func (c *call) createNew(ctx context.Context) error {
 func (c *call) put(ctx context.Context, want Queue) error {
 	if want.Redrive != "" && want.Redrive != c.queue.Redrive {
 		to, err := c.engine.Queue(ctx, want.Redrive, ToDescribe)
-		if KindOf(err) == NoQueue || err == nil && to.FIFO() != want.FIFO() {
+		if KindOf(err) == NoQueue || (err == nil && to.FIFO() != want.FIFO()) {
 			return InvalidValue.Errorf("Attributes[RedrivePolicy]: %s must exist, and be a FIFO queue if and only if this one is", want.Redrive)
 		}
 		if err != nil {
 			return err
 		}
 	}
+
 	onlyTags := maps.Equal(c.attributesOf(want), c.attributesOf(c.queue))
-	stored, now := want.SQS.Attributes, strconv.FormatInt(time.Now().Unix(), 10)
-	stored[created], stored[modified] = cmp.Or(stored[created], now), now
+
+	stored := want.SQS.Attributes
+	now := strconv.FormatInt(time.Now().Unix(), 10)
+	stored[created] = cmp.Or(stored[created], now)
+	stored[modified] = now
+
 	want.Channel.ApplyDefaults()
 	if err := want.Channel.Validate(); err != nil {
 		return InvalidValue.Errorf("%v", err)
@@ -138,11 +163,13 @@ func (q Queue) Temporary() bool {
 	if q.SQS == nil {
 		return false
 	}
+
 	at, _ := strconv.ParseInt(q.SQS.Attributes[created], 10, 64) // without one, the queue is old
 	return time.Since(time.Unix(at, 0)) < temporaryAge
 }
 
-// requireCreated protects a channel from a file, because two sources of truth would overwrite each other.
+// requireCreated returns an error unless CreateQueue made the queue. This protects a channel that is declared in a file,
+// because two sources of truth would overwrite each other.
 func (c *call) requireCreated() error {
 	if c.queue.SQS == nil {
 		return unsupported.Errorf("%s is declared in the spec of the channel %s; change that with penstock channel apply", c.queue.Name, c.queue.Channel.Name)
@@ -176,7 +203,8 @@ func (c *call) remove(ctx context.Context) (any, error) {
 
 func (r *Request) applyTags(q Queue) error {
 	for key, value := range r.Tags {
-		if key == "" || utf8.RuneCountInString(key) > maxTagKey || utf8.RuneCountInString(value) > maxTagValue || forbiddenAt(key+" "+value) >= 0 {
+		tooLong := utf8.RuneCountInString(key) > maxTagKey || utf8.RuneCountInString(value) > maxTagValue
+		if key == "" || tooLong || forbiddenAt(key+" "+value) >= 0 {
 			return InvalidValue.Errorf("Tags[%.128q]: want a printable key of 1 to %d characters, and a value of at most %d", key, maxTagKey, maxTagValue)
 		}
 		q.SQS.Tags[key] = value
@@ -184,6 +212,7 @@ func (r *Request) applyTags(q Queue) error {
 	for _, key := range r.TagKeys {
 		delete(q.SQS.Tags, key)
 	}
+
 	if len(q.SQS.Tags) > maxTags {
 		return InvalidValue.Errorf("Tags: the queue would have %d, more than the limit of %d", len(q.SQS.Tags), maxTags)
 	}

@@ -10,29 +10,19 @@ import (
 	"penstock/internal/spec"
 )
 
-// extensionAttributes holds the attributes of a message, which is stored as an event whose data is its body
+// pack stores a body as the event's data and its attributes in an extension, so that unpack returns them byte for byte
 // (docs/internals/format/queue.md).
-const extensionAttributes = event.ExtensionQueue + "attributes"
-
-// withAttributes is the content type of a message whose attributes do not fit an extension. Its data is
-//
-//	| attributes as JSON | 0x0A | body |
-const withAttributes = "text/vnd.penstock.message"
-
-// pack stores a body and its attributes, so that unpack returns them byte for byte.
 func pack(e *event.Event, body []byte, attributes messageAttributes) {
-	var line bytes.Buffer
-	if len(attributes) > 0 {
-		encoder := json.NewEncoder(&line)
-		encoder.SetEscapeHTML(false)
-		_ = encoder.Encode(attributes) // cannot fail for this type
-	}
-	if short := strings.TrimSuffix(line.String(), "\n"); event.FitsAttribute(short) {
-		e.SetOwn(extensionAttributes, short)
-		e.SetText(body)
+	e.SetText(body)
+	if len(attributes) == 0 {
 		return
 	}
-	e.Data, e.DataKind, e.DataContentType = append(line.Bytes(), body...), event.DataText, withAttributes
+
+	var line strings.Builder
+	encoder := json.NewEncoder(&line)
+	encoder.SetEscapeHTML(false)
+	_ = encoder.Encode(attributes) // cannot fail for this type
+	e.SetOwn(event.ExtensionMessageAttributes, strings.TrimSuffix(line.String(), "\n"))
 }
 
 // unpack returns the body and the attributes of any event.
@@ -41,25 +31,25 @@ func unpack(l *Leased, form string) (body []byte, attributes messageAttributes) 
 	if !e.IsMessage() {
 		return bodyOf(*e, form), attributesOf(l)
 	}
-	short, _ := e.Extension(extensionAttributes)
-	line, body := []byte(short), e.Data
-	if e.DataContentType == withAttributes {
-		line, body, _ = bytes.Cut(e.Data, []byte("\n"))
+
+	if text, ok := e.Extension(event.ExtensionMessageAttributes); ok {
+		_ = json.Unmarshal([]byte(text), &attributes) // only pack writes it
 	}
-	if len(line) > 0 {
-		_ = json.Unmarshal(line, &attributes) // only pack writes it
-	}
-	return body, attributes
+	return e.Data, attributes
 }
 
-// bodyOf falls back to the structured event for data that a body cannot hold. A copy has the body of its original.
+// bodyOf returns the message body for an event. It falls back to the structured event for data that a body cannot hold. A
+// copy has the same body as its original.
 func bodyOf(e event.Event, form string) []byte {
 	if form == spec.BodyData && len(e.Data) > 0 && forbiddenAt(string(e.Data)) < 0 {
 		return e.Data
 	}
+
 	e.RemoveOwn()
 	text := e.AppendStructured(make([]byte, 0, e.StructuredSize()))
-	for _, r := range "\uFFFE\uFFFF" { // they can only be inside strings
+
+	// Escape the two characters that XML forbids. They can only occur inside JSON strings.
+	for _, r := range "\uFFFE\uFFFF" {
 		if bytes.ContainsRune(text, r) {
 			text = bytes.ReplaceAll(text, []byte(string(r)), fmt.Appendf(nil, `\u%x`, r))
 		}
@@ -67,7 +57,7 @@ func bodyOf(e event.Event, form string) []byte {
 	return text
 }
 
-// attributesOf lets a worker know an event without parsing the body.
+// attributesOf returns message attributes that let a worker identify an event without parsing the body.
 func attributesOf(l *Leased) messageAttributes {
 	all := messageAttributes{}
 	for _, a := range [...][2]string{
@@ -81,5 +71,5 @@ func attributesOf(l *Leased) messageAttributes {
 	return all
 }
 
-// sequenceNumber rises with the position, as a number and as a text.
+// sequenceNumber formats a position so that later ones sort higher, both as numbers and as text.
 func sequenceNumber(p event.Position) string { return fmt.Sprintf("1%013d%07d", p.Index, p.Ordinal) }

@@ -49,7 +49,7 @@ func (m messageAttributes) check() error {
 	return nil
 }
 
-// sentPrefix marks an attribute that describes an event only by the word of a sender.
+// sentPrefix marks an attribute that describes an event, but comes from the sender rather than from Penstock.
 const sentPrefix = "sent-"
 
 // describesEvent reports whether workers trust an attribute of this name to come from Penstock.
@@ -57,12 +57,13 @@ func describesEvent(name string) bool {
 	return slices.Contains([]string{"ce-id", "ce-source", "ce-type", "ce-subject"}, strings.ToLower(name))
 }
 
-// asSent renames the attributes that describe an event. So a worker can send on what it has received, and nobody can pose
-// as the source of an event.
+// asSent renames the attributes that describe an event, so that a worker can forward what it has received, but nobody can
+// pose as the source of an event.
 func (m messageAttributes) asSent() messageAttributes {
 	if len(m) == 0 {
 		return nil
 	}
+
 	renamed := make(messageAttributes, len(m))
 	for name, a := range m {
 		if describesEvent(name) {
@@ -75,6 +76,7 @@ func (m messageAttributes) asSent() messageAttributes {
 
 var number = regexp.MustCompile(`^[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?$`)
 
+// problem returns the reason why the attribute is invalid, or "" if it is valid.
 func (a messageAttribute) problem(name string) string {
 	base, _, _ := strings.Cut(a.DataType, ".")
 	switch lower := strings.ToLower(name); {
@@ -82,7 +84,7 @@ func (a messageAttribute) problem(name string) string {
 		return "the name must be 1 to 256 letters, digits, '-' and '_', with single dots between them"
 	case strings.HasPrefix(lower, "aws."), strings.HasPrefix(lower, "amazon."):
 		return "names that begin with AWS. or Amazon. are reserved"
-	case base != "String" && base != "Number" && base != "Binary" || len(a.DataType) > maxAttributeName:
+	case (base != "String" && base != "Number" && base != "Binary") || len(a.DataType) > maxAttributeName:
 		return "DataType must be String, Number or Binary, perhaps with a dot and a label, in at most 256 bytes"
 	case len(a.StringListValues)+len(a.BinaryListValues) > 0:
 		return "lists of values are not supported"
@@ -102,13 +104,18 @@ const forbiddenText = "invalid UTF-8, U+FFFE, U+FFFF, or a control character oth
 
 // forbiddenAt returns the offset of the first character that XML cannot carry, or -1.
 func forbiddenAt(s string) int {
-	plain := 0 // most text is printable ASCII, which needs no decoding
+	// Skip the leading printable ASCII, which is most text and needs no decoding.
+	plain := 0
 	for plain < len(s) && s[plain]-' ' < utf8.RuneSelf-' ' {
 		plain++
 	}
+
 	for i, r := range s[plain:] {
 		i += plain
-		if r < ' ' && r != '\t' && r != '\n' && r != '\r' || r|1 == 0xFFFF || r == utf8.RuneError && !strings.HasPrefix(s[i:], "\uFFFD") {
+		control := r < ' ' && r != '\t' && r != '\n' && r != '\r'
+		noncharacter := r == 0xFFFE || r == 0xFFFF
+		invalid := r == utf8.RuneError && !strings.HasPrefix(s[i:], "\uFFFD")
+		if control || noncharacter || invalid {
 			return i
 		}
 	}
@@ -122,6 +129,7 @@ func (m messageAttributes) digest() string {
 	if len(m) == 0 {
 		return ""
 	}
+
 	sized := func(b []byte, s string) []byte { return append(binary.BigEndian.AppendUint32(b, uint32(len(s))), s...) }
 	var b []byte
 	for _, name := range slices.Sorted(maps.Keys(m)) {
@@ -129,7 +137,11 @@ func (m messageAttributes) digest() string {
 		if value == "" {
 			transport, value = 2, string(m[name].BinaryValue)
 		}
-		b = sized(append(sized(sized(b, name), m[name].DataType), transport), value)
+
+		b = sized(b, name)
+		b = sized(b, m[name].DataType)
+		b = append(b, transport)
+		b = sized(b, value)
 	}
 	return md5Of(b)
 }
@@ -143,6 +155,6 @@ func md5Of(b []byte) string {
 func asked(patterns []string, name string) bool {
 	return slices.ContainsFunc(patterns, func(p string) bool {
 		prefix, open := strings.CutSuffix(p, ".*")
-		return p == "All" || p == "*" || p == name || open && strings.HasPrefix(name, prefix)
+		return p == "All" || p == "*" || p == name || (open && strings.HasPrefix(name, prefix))
 	})
 }

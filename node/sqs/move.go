@@ -50,6 +50,7 @@ func (c *call) startMove(ctx context.Context) (any, error) {
 	if err := within("MaxNumberOfMessagesPerSecond", c.MaxNumberOfMessagesPerSecond, 1, maxMoveRate); err != nil {
 		return nil, err
 	}
+
 	source, err := c.queueByARN(ctx, "SourceArn", c.SourceARN)
 	if err != nil {
 		return nil, err
@@ -62,10 +63,12 @@ func (c *call) startMove(ctx context.Context) (any, error) {
 		}
 		destination = to.Name
 	}
+
 	var interval time.Duration
 	if c.MaxNumberOfMessagesPerSecond != nil {
 		interval = time.Second / time.Duration(*c.MaxNumberOfMessagesPerSecond)
 	}
+
 	handle, err := c.engine.StartMove(ctx, source, destination, interval)
 	return struct{ TaskHandle string }{handle}, err
 }
@@ -90,6 +93,7 @@ func (c *call) listMoves(ctx context.Context) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	moves := c.engine.MovesOf(source)
 	results := make([]listedMove, min(len(moves), *cmp.Or(c.MaxResults, new(1))))
 	for i := range results {
@@ -100,10 +104,15 @@ func (c *call) listMoves(ctx context.Context) (any, error) {
 	}{results}, nil
 }
 
+// listed converts a move to its entry in a list of move tasks.
 func (c *call) listed(m Move) listedMove {
 	out := listedMove{
-		Status: m.Status, SourceARN: c.SourceARN, FailureReason: m.Failure, StartedTimestamp: m.Started.UnixMilli(),
-		ApproximateNumberOfMessagesMoved: m.Moved, ApproximateNumberOfMessagesToMove: m.Total,
+		Status:                            m.Status,
+		SourceARN:                         c.SourceARN,
+		FailureReason:                     m.Failure,
+		StartedTimestamp:                  m.Started.UnixMilli(),
+		ApproximateNumberOfMessagesMoved:  m.Moved,
+		ApproximateNumberOfMessagesToMove: m.Total,
 	}
 	if m.Status == MoveRunning {
 		out.TaskHandle = m.Handle
@@ -125,15 +134,17 @@ func (c *call) cancelMove(ctx context.Context) (any, error) {
 	return struct{ ApproximateNumberOfMessagesMoved uint64 }{moved}, err
 }
 
-// queueByARN ignores the partition, the region and the account.
+// queueByARN looks up a queue by its ARN, ignoring the partition, the region and the account.
 func (c *call) queueByARN(ctx context.Context, parameter, arn string) (Queue, error) {
 	if arn == "" {
 		return Queue{}, missing(parameter)
 	}
+
 	parts := strings.Split(arn, ":")
 	if len(parts) != 6 || parts[0] != "arn" || parts[2] != "sqs" || !spec.ValidQueueName(parts[5]) {
 		return Queue{}, InvalidValue.Errorf("%s: %.200q is not the ARN of a queue", parameter, arn)
 	}
+
 	q, err := c.engine.Queue(ctx, parts[5], ToDescribe)
 	if KindOf(err) == NoQueue {
 		return q, NoResource.Errorf("%s: %v", parameter, err)

@@ -14,7 +14,7 @@ import (
 type form struct {
 	path   string // of this part, for errors
 	values map[string]string
-	err    *error // the first of the whole request
+	err    *error // the first error in the whole request
 }
 
 func parseForm(text string) (map[string]string, error) {
@@ -40,17 +40,29 @@ func (p *parameters) fromQuery(text string) (action string, err error) {
 	v, err := parseForm(text)
 	f := form{values: v, err: &err}
 	*p = parameters{
-		QueueURL: v["QueueUrl"], QueueName: v["QueueName"], QueueNamePrefix: v["QueueNamePrefix"], NextToken: v["NextToken"],
-		MaxResults: f.number("MaxResults"), MaxNumberOfMessages: f.number("MaxNumberOfMessages"), WaitTimeSeconds: f.number("WaitTimeSeconds"),
-		Attributes: f.pairs("Attribute", "Name"), Tags: f.pairs("Tag", "Key"), TagKeys: f.texts("TagKey"),
-		AttributeNames: f.texts("AttributeName"), MessageAttributeNames: f.texts("MessageAttributeName"),
-		MessageSystemAttributeNames: f.texts("MessageSystemAttributeName"), entry: f.entry(),
-		SourceARN: v["SourceArn"], DestinationARN: v["DestinationArn"], TaskHandle: v["TaskHandle"],
+		QueueURL:                     v["QueueUrl"],
+		QueueName:                    v["QueueName"],
+		QueueNamePrefix:              v["QueueNamePrefix"],
+		NextToken:                    v["NextToken"],
+		MaxResults:                   f.number("MaxResults"),
+		MaxNumberOfMessages:          f.number("MaxNumberOfMessages"),
+		WaitTimeSeconds:              f.number("WaitTimeSeconds"),
+		Attributes:                   f.pairs("Attribute", "Name"),
+		Tags:                         f.pairs("Tag", "Key"),
+		TagKeys:                      f.texts("TagKey"),
+		AttributeNames:               f.texts("AttributeName"),
+		MessageAttributeNames:        f.texts("MessageAttributeName"),
+		MessageSystemAttributeNames:  f.texts("MessageSystemAttributeName"),
+		entry:                        f.entry(),
+		SourceARN:                    v["SourceArn"],
+		DestinationARN:               v["DestinationArn"],
+		TaskHandle:                   v["TaskHandle"],
 		MaxNumberOfMessagesPerSecond: f.number("MaxNumberOfMessagesPerSecond"),
 	}
 	if err = cmp.Or(err, checkAction(v["Action"])); err != nil {
 		return "", err
 	}
+
 	for _, item := range f.list(v["Action"] + "RequestEntry") {
 		p.Entries = append(p.Entries, item.entry())
 	}
@@ -60,9 +72,15 @@ func (p *parameters) fromQuery(text string) (action string, err error) {
 func (f form) entry() entry {
 	v := f.values
 	return entry{
-		ID: v["Id"], MessageBody: v["MessageBody"], MessageDeduplicationID: v["MessageDeduplicationId"], MessageGroupID: v["MessageGroupId"],
-		MessageAttributes: f.attributes("MessageAttribute"), MessageSystemAttributes: f.attributes("MessageSystemAttribute"),
-		DelaySeconds: f.number("DelaySeconds"), ReceiptHandle: v["ReceiptHandle"], VisibilityTimeout: f.number("VisibilityTimeout"),
+		ID:                      v["Id"],
+		MessageBody:             v["MessageBody"],
+		MessageDeduplicationID:  v["MessageDeduplicationId"],
+		MessageGroupID:          v["MessageGroupId"],
+		MessageAttributes:       f.attributes("MessageAttribute"),
+		MessageSystemAttributes: f.attributes("MessageSystemAttribute"),
+		DelaySeconds:            f.number("DelaySeconds"),
+		ReceiptHandle:           v["ReceiptHandle"],
+		VisibilityTimeout:       f.number("VisibilityTimeout"),
 	}
 }
 
@@ -77,6 +95,7 @@ func (f form) number(name string) *int {
 	if !ok {
 		return nil
 	}
+
 	n, err := strconv.Atoi(text)
 	if err != nil {
 		f.fail(name, "is not a whole number")
@@ -89,15 +108,17 @@ func (f form) list(name string) (items []form) {
 	byNumber := map[int]form{}
 	for key, value := range f.values {
 		rest, ok := strings.CutPrefix(key, name)
-		if !ok || rest != "" && rest[0] != '.' || rest+value == "" { // an empty list is sent as NAME=
+		if !ok || (rest != "" && rest[0] != '.') || rest+value == "" { // an empty list is sent as NAME=
 			continue
 		}
+
 		rest = strings.TrimPrefix(rest, ".")
 		digits, field, _ := strings.Cut(rest, ".")
 		n, err := strconv.Atoi(digits)
 		if err != nil {
 			n, field = 1, rest
 		}
+
 		if byNumber[n].values == nil {
 			byNumber[n] = form{f.path + name + "." + strconv.Itoa(n) + ".", map[string]string{}, f.err}
 		}
@@ -106,6 +127,7 @@ func (f form) list(name string) (items []form) {
 		}
 		byNumber[n].values[field] = value
 	}
+
 	for _, n := range slices.Sorted(maps.Keys(byNumber)) {
 		items = append(items, byNumber[n])
 	}
@@ -125,8 +147,11 @@ func (f form) pairs(name, key string) map[string]string {
 
 func (f form) attributes(name string) messageAttributes {
 	return mapOf(f.list(name), "Name", func(item form) (a messageAttribute) {
-		a.DataType, a.StringValue = item.values["Value.DataType"], item.values["Value.StringValue"]
-		a.StringListValues, a.BinaryListValues = item.texts("Value.StringListValue"), item.texts("Value.BinaryListValue")
+		a.DataType = item.values["Value.DataType"]
+		a.StringValue = item.values["Value.StringValue"]
+		a.StringListValues = item.texts("Value.StringListValue")
+		a.BinaryListValues = item.texts("Value.BinaryListValue")
+
 		var err error
 		if a.BinaryValue, err = base64.StdEncoding.AppendDecode(nil, []byte(item.values["Value.BinaryValue"])); err != nil {
 			item.fail("Value.BinaryValue", err.Error())

@@ -35,8 +35,10 @@ func (c *call) receive(ctx context.Context) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	most := *cmp.Or(c.MaxNumberOfMessages, new(1))
-	leased, err := c.engine.Receive(ctx, c.queue, most, seconds(c.VisibilityTimeout, c.queue.Lease), seconds(c.WaitTimeSeconds, c.queue.Wait))
+
+	limit := *cmp.Or(c.MaxNumberOfMessages, new(1))
+	leased, err := c.engine.Receive(ctx, c.queue, limit, seconds(c.VisibilityTimeout, c.queue.Lease), seconds(c.WaitTimeSeconds, c.queue.Wait))
+
 	messages := make([]receivedMessage, len(leased))
 	for i := range leased {
 		l := &leased[i]
@@ -52,6 +54,7 @@ func (c *call) systemAttributes(l *Leased) attributeMap {
 	if len(names) == 0 {
 		return nil
 	}
+
 	extension := func(name string) string {
 		value, _ := l.Event.Extension(name)
 		return value
@@ -65,11 +68,13 @@ func (c *call) systemAttributes(l *Leased) attributeMap {
 		traceAttribute:                     extension(event.ExtensionAWSTrace),
 	}
 	if c.queue.FIFO() {
-		all["SequenceNumber"], all["MessageDeduplicationId"] = sequenceNumber(l.Position), cmp.Or(extension(event.ExtensionDedup), l.ID)
+		all["SequenceNumber"] = sequenceNumber(l.Position)
+		all["MessageDeduplicationId"] = cmp.Or(extension(event.ExtensionDedup), l.ID)
 	}
 	if from := extension(event.ExtensionFrom); from != "" {
 		all["DeadLetterQueueSourceArn"] = c.arn(from)
 	}
+
 	maps.DeleteFunc(all, func(name, value string) bool { return value == "" || !asked(names, name) })
 	return all
 }
@@ -82,9 +87,11 @@ func (c *call) changeLease(ctx context.Context, entries []entry) ([]entryResult,
 	return c.settle(ctx, entries, false)
 }
 
-// settle takes a missing VisibilityTimeout for 0, because some SDKs leave a zero out.
+// settle acknowledges the entries or changes their leases. It treats a missing VisibilityTimeout as 0, because some SDKs
+// omit a zero.
 func (c *call) settle(ctx context.Context, entries []entry, acknowledge bool) ([]entryResult, error) {
-	results, all := make([]entryResult, len(entries)), make([]Settlement, 0, len(entries))
+	results := make([]entryResult, len(entries))
+	all := make([]Settlement, 0, len(entries))
 	var valid []*entryResult
 	for i, e := range entries {
 		results[i].err = checkLease(e.VisibilityTimeout)
@@ -96,6 +103,7 @@ func (c *call) settle(ctx context.Context, entries []entry, acknowledge bool) ([
 			valid = append(valid, &results[i])
 		}
 	}
+
 	rejections, err := c.engine.Settle(ctx, c.queue, all)
 	for i, rejection := range rejections {
 		switch gone := errors.Is(rejection, ErrNotPending); {

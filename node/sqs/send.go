@@ -29,7 +29,8 @@ func (c *call) send(ctx context.Context, entries []entry) ([]entryResult, error)
 		return nil, cmp.Or(denied, err)
 	}
 
-	results, events := make([]entryResult, len(entries)), make([]event.Event, 0, len(entries))
+	results := make([]entryResult, len(entries))
+	events := make([]event.Event, 0, len(entries))
 	var valid []*entryResult
 	key := c.engine.IDKey(c.queue)
 	for i := range entries {
@@ -37,14 +38,18 @@ func (c *call) send(ctx context.Context, entries []entry) ([]entryResult, error)
 		if r.err = cmp.Or(c.checkContent(m), c.checkOrder(m), c.checkOvertaking(m, entries[:i], results)); r.err != nil {
 			continue
 		}
+
 		body := []byte(m.MessageBody)
-		r.MD5OfMessageBody, r.MD5OfMessageAttributes = md5Of(body), m.MessageAttributes.digest()
+		r.MD5OfMessageBody = md5Of(body)
+		r.MD5OfMessageAttributes = m.MessageAttributes.digest()
 		r.MD5OfMessageSystemAttributes = m.MessageSystemAttributes.digest()
+
 		e := c.eventOf(m, body)
 		c.identify(&e, key, m, r)
 		events = append(events, e)
 		valid = append(valid, r)
 	}
+
 	event.AddTrace(events, c.trace)
 	sent, err := c.engine.Send(ctx, c.queue, events, len(entries)-len(events))
 	for i, s := range sent {
@@ -82,15 +87,16 @@ func (c *call) checkOvertaking(m *entry, earlier []entry, results []entryResult)
 }
 
 func (c *call) checkContent(m *entry) error {
-	most, _ := strconv.Atoi(c.queue.stored(maximumSize))
+	maxSize, _ := strconv.Atoi(c.queue.stored(maximumSize))
 	switch at := forbiddenAt(m.MessageBody); {
 	case m.MessageBody == "":
 		return missing("MessageBody")
 	case at >= 0:
 		return invalidContents.Errorf("MessageBody: byte %d is %s", at, forbiddenText)
-	case m.size() > most:
-		return InvalidValue.Errorf("MessageBody: %d bytes with the attributes, more than the queue's limit of %d", m.size(), most)
+	case m.size() > maxSize:
+		return InvalidValue.Errorf("MessageBody: %d bytes with the attributes, more than the queue's limit of %d", m.size(), maxSize)
 	}
+
 	for name, a := range m.MessageSystemAttributes {
 		if name != traceAttribute || a.DataType != "String" || a.problem(name) != "" || !event.FitsAttribute(a.StringValue) {
 			return InvalidValue.Errorf("MessageSystemAttributes[%.256q]: want only %s, a printable String of at most %d bytes",
@@ -123,7 +129,8 @@ func checkToken(parameter, value string) error {
 	return nil
 }
 
-// eventOf addresses the event to the queue, so that a worker's retry does not fire the channel's webhooks.
+// eventOf converts a message to an event. The event is addressed to this queue only, so that a worker's retry does not fire
+// the channel's webhooks.
 func (c *call) eventOf(m *entry, body []byte) event.Event {
 	e := event.Event{Source: c.queue.Channel.Source, Type: c.queue.Channel.Type, Extensions: make([]event.Extension, 0, 3)}
 	e.SetServerTime(time.Now())
@@ -157,7 +164,8 @@ func (c *call) identify(e *event.Event, key event.IDKey, m *entry, digests *entr
 		parts := []string{c.Caller, c.invocation, m.ID, m.MessageGroupID, delay, digests.MD5OfMessageBody, digests.MD5OfMessageAttributes}
 		e.ID = key.ID("standard message", []byte(strings.Join(parts, "\n")))
 	default:
-		e.ID, e.ServerID = uuid.NewString(), true
+		e.ID = uuid.NewString()
+		e.ServerID = true
 	}
 }
 

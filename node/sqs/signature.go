@@ -32,12 +32,15 @@ const (
 	maxRegionBytes = 64
 )
 
-// ParseSignature reads the header, and proves nothing.
-func ParseSignature(r *http.Request) (s Signature, _ error) {
+// ParseSignature parses the Authorization header without verifying it.
+func ParseSignature(r *http.Request) (Signature, error) {
+	var s Signature
 	header := r.Header["Authorization"]
 	if len(header) == 0 {
-		return s, unsigned.Errorf("sign the request with an access key, in the Authorization header; see penstock token new --access-key")
+		return s, unsigned.Errorf("sign the request with an access key, in the Authorization header; create one with " +
+			"penstock token new NAME --access-key --allow ROLE --write FILE")
 	}
+
 	fields, ok := strings.CutPrefix(header[0], algorithm+" ")
 	for field := range strings.SplitSeq(fields, ",") {
 		switch name, value, _ := strings.Cut(strings.TrimSpace(field), "="); name {
@@ -49,11 +52,14 @@ func ParseSignature(r *http.Request) (s Signature, _ error) {
 			s.mac = value
 		}
 	}
+
 	scope := strings.SplitN(s.scope, "/", 4)
-	if !ok || len(header) > 1 || len(scope) < 4 || len(scope[1]) > maxRegionBytes ||
-		scope[2] != serviceSQS && scope[2] != serviceSTS || scope[3] != "aws4_request" {
+	validScope := len(scope) == 4 && len(scope[1]) <= maxRegionBytes &&
+		(scope[2] == serviceSQS || scope[2] == serviceSTS) && scope[3] == "aws4_request"
+	if !ok || len(header) > 1 || !validScope {
 		return Signature{}, incomplete.Errorf("Authorization: want one header, %s Credential=KEY/DATE/REGION/sqs/aws4_request, SignedHeaders=..., Signature=...", algorithm)
 	}
+
 	s.Region = scope[1]
 	s.service = scope[2]
 	return s, nil
@@ -94,10 +100,12 @@ func (v Verifier) Verify(s Signature, secret string, r *http.Request, body []byt
 	case now.Sub(signed).Abs() > maxSkew:
 		return badSignature.Errorf("Signature expired: %s is more than 15 minutes from this node's time, %s", stamp, now.UTC().Format(dateLayout))
 	}
+
 	request, err := s.canonical(r, body)
 	if err != nil {
 		return err
 	}
+
 	key, known := v.keys.Get(credential{secret, s.scope})
 	if !known {
 		key = signingKey(secret, s.scope)
@@ -106,39 +114,49 @@ func (v Verifier) Verify(s Signature, secret string, r *http.Request, body []byt
 	if !hmac.Equal(hex.AppendEncode(nil, want), []byte(s.mac)) {
 		return badSignature.Errorf("the signature does not match; check the secret, and that no proxy changes the host, the path or a signed header")
 	}
-	if !known { // only now, so that a forger displaces no key
-		v.keys.Add(credential{secret, strings.Clone(s.scope)}, key) // the clone lets go of the whole header
+
+	// Cache the key only after a valid signature, so that a forger cannot evict others. Clone the scope, or the cache would
+	// keep the whole header alive.
+	if !known {
+		v.keys.Add(credential{secret, strings.Clone(s.scope)}, key)
 	}
 	return nil
 }
 
-// canonical returns the text that the client has signed. The names must ascend, so none can multiply a large header.
+// canonical returns the text that the client has signed. Header names must be strictly ascending, so that a client cannot
+// multiply a large header by listing it repeatedly.
 func (s Signature) canonical(r *http.Request, body []byte) ([]byte, error) {
 	query, err := canonicalQuery(r.URL.RawQuery)
 	if err != nil {
 		return nil, err
 	}
+
 	path := strings.ReplaceAll(escape(cmp.Or(r.URL.EscapedPath(), "/")), "%2F", "/")
 	text := append(make([]byte, 0, 512), r.Method+"\n"+path+"\n"+query+"\n"...)
+
 	previous := ""
-	host := false
-	target := !speaksJSON(r)
+	hostCovered := false
+	targetCovered := !speaksJSON(r)
 	for name := range strings.SplitSeq(s.headers, ";") {
 		if name <= previous || name != strings.ToLower(name) {
 			return nil, incomplete.Errorf("SignedHeaders: want distinct names in lower case, sorted")
 		}
+
 		value := strings.Join(r.Header.Values(name), ",")
 		if name == "host" {
-			value, host = r.Host, true
+			value = r.Host
+			hostCovered = true
 		}
 		if strings.Contains(value, "  ") {
 			value = strings.Join(strings.Fields(value), " ")
 		}
+
 		text = append(append(append(append(text, name...), ':'), value...), '\n')
 		previous = name
-		target = target || name == "x-amz-target"
+		targetCovered = targetCovered || name == "x-amz-target"
 	}
-	if !host || !target {
+
+	if !hostCovered || !targetCovered {
 		return nil, incomplete.Errorf("SignedHeaders: must have host, and x-amz-target if the request has that header")
 	}
 	return append(text, "\n"+s.headers+"\n"+hashOf(body)...), nil
@@ -148,6 +166,7 @@ func canonicalQuery(raw string) (string, error) {
 	if raw == "" {
 		return "", nil
 	}
+
 	values, err := parseForm(raw)
 	var pairs []string
 	for name, value := range values {

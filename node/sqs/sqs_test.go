@@ -157,7 +157,7 @@ func FuzzAMessageComesBackByteForByte(f *testing.F) {
 			"MessageAttribute.1.Name": {name}, "MessageAttribute.1.Value.DataType": {"String"}, "MessageAttribute.1.Value.StringValue": {value},
 		}
 		if e.serve("", form.Encode(), &struct{}{}) != http.StatusOK {
-			require.True(t, body == "" || value == "" || forbiddenAt(body+" "+value) >= 0 || name != "a" && name != "A.b")
+			require.True(t, body == "" || value == "" || forbiddenAt(body+" "+value) >= 0 || (name != "a" && name != "A.b"))
 			return
 		}
 		var out struct {
@@ -177,6 +177,25 @@ func FuzzAMessageComesBackByteForByte(f *testing.F) {
 
 func TestTheDigestOfAttributesIsThatOfSQS(t *testing.T) {
 	require.Equal(t, "ae7155c6026991b6d54b11589678bf9c", messageAttributes{"Foo": {DataType: "String", StringValue: "Bar"}}.digest())
+}
+
+func TestAJSONBodyHasFieldsWhateverItsAttributesAre(t *testing.T) {
+	const body = `{"at":"2030-01-01T00:00:00Z"}`
+	for _, value := range []string{"short", strings.Repeat("x", 5000), "\u0085\uFDD0"} {
+		attributes := messageAttributes{"a": {DataType: "String", StringValue: value}}
+		sent := event.Event{ID: "i", Source: "s", Type: "t"}
+		sent.SetOwn(event.ExtensionSender, "caller")
+		pack(&sent, []byte(body), attributes)
+
+		// The command line reads events in this form.
+		e, err := event.ParseStructured(sent.AppendStructured(nil))
+		require.NoError(t, err)
+		require.Equal(t, event.DataJSON, e.DataKind)
+
+		gotBody, gotAttributes := unpack(&Leased{Event: &e}, spec.BodyData)
+		require.Equal(t, body, string(gotBody))
+		require.Equal(t, attributes, gotAttributes)
+	}
 }
 
 func TestDataThatABodyCannotHoldArrivesAsAWholeEvent(t *testing.T) {

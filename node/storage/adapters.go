@@ -53,8 +53,14 @@ func (l repairableLog) Damage() []replica.LogDamage {
 	out := make([]replica.LogDamage, len(list))
 	for i, d := range list {
 		out[i] = replica.LogDamage{
-			First: d.First, Last: d.Last, OpenEnd: d.OpenEnd, Known: d.Known, Term: d.Term, PayloadCRC: d.PayloadCRC,
-			Hole: d.Kind == wal.DamageHole, Text: d.String(),
+			First:      d.First,
+			Last:       d.Last,
+			OpenEnd:    d.OpenEnd,
+			Known:      d.Known,
+			Term:       d.Term,
+			PayloadCRC: d.PayloadCRC,
+			Hole:       d.Kind == wal.DamageHole,
+			Text:       d.String(),
 		}
 	}
 	return out

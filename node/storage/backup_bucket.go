@@ -14,6 +14,7 @@ func OpenBackupBucket(ctx context.Context, cfg config.Config, host Host) (store 
 	if host.BackupBucket != nil {
 		return host.BackupBucket, func() {}, nil
 	}
+
 	c := cfg.Backup.S3
 	opened, err := s3.Open(ctx, s3.Config{Bucket: c.Bucket, Prefix: c.Prefix, Region: c.Region, Endpoint: c.Endpoint})
 	if err != nil {

@@ -28,8 +28,8 @@ import (
 const (
 	// The epoch is the high part of Raft's term, so that index and term identify an entry across active nodes.
 	termBits = 16
-	// releaseWithin limits each of the last two writes of a stopping active node.
-	releaseWithin = 3 * time.Second
+	// releaseTimeout limits each of the last two writes of a stopping active node.
+	releaseTimeout = 3 * time.Second
 	// soleElection is short, because the only voter waits for nobody.
 	soleElection = 50 * time.Millisecond
 )
@@ -51,7 +51,8 @@ type inBucket struct {
 	oldest  atomic.Uint64 // the lowest index that the bucket may have; 0 until the first sweep
 }
 
-// Open keeps the node a standby until it holds the log.
+// Open takes over the log in the bucket and returns it. It blocks, with the node as a standby, until the node holds the
+// log.
 func (b *inBucket) Open(ctx context.Context) (replica.Log, error) {
 	err := b.takeOver(ctx)
 	if err == nil {
@@ -76,6 +77,7 @@ func (s *Storage) openBucket(ctx context.Context, metrics prometheus.Registerer)
 		b, err := bucket.Open(ctx, s.host.Bucket, bucket.NewMetrics(metrics), s.log)
 		return nil, b, err
 	}
+
 	c := s.cfg.WAL.S3
 	store, err := s3.Open(ctx, s3.Config{Bucket: c.Bucket, Prefix: c.Prefix, Region: c.Region, Endpoint: c.Endpoint})
 	if err != nil {
@@ -85,11 +87,14 @@ func (s *Storage) openBucket(ctx context.Context, metrics prometheus.Registerer)
 	return store, b, err
 }
 
+// takeOver opens the bucket and its local cache, and follows the log until this node can claim it.
 func (b *inBucket) takeOver(ctx context.Context) (err error) {
 	s := b.local
 	if b.store, b.bucket, err = s.openBucket(ctx, b.metrics); err != nil {
 		return err
 	}
+
+	// Check that the local cache and the bucket belong to the same cluster, whose id is in the marker.
 	dir := cacheDir{s, b.metrics}
 	marker, err := dir.bind(ctx, b.bucket)
 	if err != nil {
@@ -99,6 +104,7 @@ func (b *inBucket) takeOver(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
 	b.log = bucketlog.Log{Log: repairableLog{s.WAL}, Flush: time.Duration(s.cfg.WAL.S3.Flush)}
 	follower := b.bucket.Follow(marker.ClusterID, cache)
 	waiting := func(h bucket.Head) {
@@ -109,8 +115,12 @@ func (b *inBucket) takeOver(ctx context.Context) (err error) {
 	}
 	b.log.Writer, err = follower.TakeOver(ctx, bucket.Config{
 		ActiveNode: bucket.ActiveNode{Node: s.cfg.Node.ID, Address: s.cfg.HTTPAdvertise()},
-		Flush:      b.log.Flush, Waiting: waiting, Now: b.clusterTime,
+		Flush:      b.log.Flush,
+		Waiting:    waiting,
+		Now:        b.clusterTime,
 	})
+
+	// Continue the cluster's time from the former active node, so that it does not depend on this machine's wall clock.
 	if now, known := follower.ActiveNodeTime(); known && err == nil {
 		return cluster.SaveTime(s.Dir, s.host.Clock, now)
 	}
@@ -127,13 +137,23 @@ func (b *inBucket) clusterTime() time.Time {
 }
 
 func (b *inBucket) becomeVoter(ctx context.Context) error {
-	s, head := b.local, b.log.Writer.Claimed()
+	s := b.local
+	head := b.log.Writer.Claimed()
 	s.log.Info("this node holds the log in the bucket", "epoch", head.Epoch, "index", b.log.Durable())
-	defer context.AfterFunc(ctx, b.log.Writer.Close)() // the first entries wait for the bucket
+
+	// The first entries wait for the bucket, so close the writer to interrupt them if ctx ends.
+	defer context.AfterFunc(ctx, b.log.Writer.Close)()
 	if err := b.reassign(head.Epoch << termBits); err != nil {
 		return fmt.Errorf("take over emitters and sources: %w", err)
 	}
-	cfg := rescue.Config{NodeID: s.cfg.MemberID(), Name: s.cfg.Cluster.Name, DataDir: s.Dir.Path, FS: s.host.FS, Logger: s.log}
+
+	cfg := rescue.Config{
+		NodeID:  s.cfg.MemberID(),
+		Name:    s.cfg.Cluster.Name,
+		DataDir: s.Dir.Path,
+		FS:      s.host.FS,
+		Logger:  s.log,
+	}
 	return rescue.Resume(cfg, b.log, stateMachine{s.Machine}, uid.ID(head.ClusterID), head.Epoch<<termBits)
 }
 
@@ -149,10 +169,17 @@ func (b *inBucket) reassign(term uint64) error {
 	if len(commands) == 0 {
 		return nil
 	}
-	e := &raft.Log{Index: b.log.Durable() + 1, Term: term, Type: raft.LogCommand, Data: command.AppendEntry(nil, m.Stamp(), commands)}
+
+	e := &raft.Log{
+		Index: b.log.Durable() + 1,
+		Term:  term,
+		Type:  raft.LogCommand,
+		Data:  command.AppendEntry(nil, m.Stamp(), commands),
+	}
 	if err := b.log.StoreLog(e); err != nil {
 		return err
 	}
+
 	_, err := m.Apply(e.Index, e.Term, e.Data)
 	return err
 }
@@ -172,8 +199,10 @@ func (b *inBucket) Configure(c cluster.Config) cluster.Config {
 func (b *inBucket) Run(ctx context.Context, c *cluster.Cluster) {
 	s := b.local
 	b.cluster.Store(c)
+
 	collection := &bucketlog.Collection{Log: b.log, Cluster: c, Logger: s.log, Oldest: &b.oldest}
 	collection.Due = func() uint64 { return s.Deadline().Due(s.Machine, c.Now()) }
+
 	var wg sync.WaitGroup
 	wg.Go(func() { b.exitOn(collection.Run(ctx)) })
 	wg.Go(func() { b.exitOn(b.watch(ctx)) })
@@ -181,6 +210,7 @@ func (b *inBucket) Run(ctx context.Context, c *cluster.Cluster) {
 	wg.Wait()
 }
 
+// exitOn ends the process with the exit code for err, unless err is nil.
 func (b *inBucket) exitOn(err error) {
 	if err = bucketlog.WithExitCode(err); err != nil {
 		b.local.fatal(datadir.ExitCodeOf(err, datadir.ExitFailed), err)
@@ -191,13 +221,14 @@ func (b *inBucket) exitOn(err error) {
 func (b *inBucket) watch(ctx context.Context) error {
 	for len(b.log.Damage()) == 0 {
 		select {
-		case <-time.After(lookEvery):
+		case <-time.After(checkInterval):
 		case <-b.log.Writer.Done():
 			return b.log.Writer.Err()
 		case <-ctx.Done():
 			return nil
 		}
 	}
+
 	return errors.Join(
 		fmt.Errorf("the local log is damaged, and the next start reads it from the bucket again: %s", replica.Describe(b.log.Damage())),
 		cacheMarkerFile(b.local.Dir).Save(cacheMarker{ClusterID: b.log.Writer.Claimed().ClusterID, Discard: true}))
@@ -215,15 +246,18 @@ func (b *inBucket) Close(closeCluster func() error) error {
 	if b.store != nil {
 		defer b.store.Close()
 	}
+
 	w := b.log.Writer
 	if w == nil {
 		return closeCluster()
 	}
+
 	// Raft cannot stop while an entry waits for the bucket.
-	giveUp := time.AfterFunc(releaseWithin, w.Close)
+	closeTimer := time.AfterFunc(releaseTimeout, w.Close)
 	err := closeCluster()
-	giveUp.Stop()
-	ctx, cancel := context.WithTimeout(context.Background(), releaseWithin)
+	closeTimer.Stop()
+
+	ctx, cancel := context.WithTimeout(context.Background(), releaseTimeout)
 	defer cancel()
 	if err := w.Release(ctx); err != nil {
 		b.local.log.Warn("the log in the bucket was not released; a standby takes over after its usual wait", "error", err)

@@ -39,20 +39,23 @@ func cacheMarkerFile(dir datadir.Dir) datadir.Sealed {
 func (d cacheDir) bind(ctx context.Context, b *bucket.Bucket) (m cacheMarker, err error) {
 	err = cacheMarkerFile(d.Dir).Load(&m)
 	empty := errors.Is(err, fs.ErrNotExist)
-	switch {
-	case empty && !d.Fresh:
-		return m, datadir.Foreign("%s holds a log of another wal.storage; move it with a backup (docs/operate/bucket.md)", d.Dir.Path)
-	case !empty && err != nil:
+	if err != nil && !empty {
 		return m, err
 	}
+	if empty && !d.Fresh {
+		return m, datadir.Foreign("%s holds a log of another wal.storage; move it with a backup (docs/reference/bucket.md)", d.Dir.Path)
+	}
+
 	head, err := b.Head(ctx)
 	if empty && errors.Is(err, bucket.ErrNotFound) {
 		d.log.Info("the bucket has no log under this prefix; starting a new one", "bucket", d.cfg.WAL.S3.Bucket, "prefix", d.cfg.WAL.S3.Prefix)
 		head, err = b.Create(ctx, d.cfg.Cluster.Name)
 	}
-	switch {
-	case err != nil && !errors.Is(err, bucket.ErrNotFound):
+	if err != nil && !errors.Is(err, bucket.ErrNotFound) {
 		return m, err
+	}
+
+	switch {
 	case !empty && head.ClusterID != m.ClusterID:
 		return m, datadir.Foreign("%s caches the log of cluster %x, which is not under this prefix; check wal.s3, or use an empty directory", d.Dir.Path, m.ClusterID[:])
 	case head.ClusterName != d.cfg.Cluster.Name:
@@ -73,6 +76,7 @@ func (d cacheDir) open(m cacheMarker) (*bucketlog.Cache, error) {
 		}
 		d.log.Warn("the local copy of the log is unusable; reading it from the bucket again", "error", err)
 	}
+
 	if err := d.discard(m.ClusterID); err != nil {
 		return nil, err
 	}
@@ -93,6 +97,7 @@ func (d cacheDir) discard(cluster uuid.UUID) error {
 	_ = d.CloseFiles() // their content no longer matters
 	d.WAL, d.store, d.Machine = nil, nil, nil
 	d.closing.Store(false)
+
 	if err := cacheMarkerFile(d.Dir).Save(cacheMarker{ClusterID: cluster, Discard: true}); err != nil {
 		return err
 	}

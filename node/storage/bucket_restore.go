@@ -22,13 +22,16 @@ func (s *Storage) checkUnused(ctx context.Context, b *bucket.Bucket) error {
 
 // exportToBucket makes the restored log and state the start of a log under an unused prefix.
 func (s *Storage) exportToBucket(ctx context.Context, b *bucket.Bucket, id uuid.UUID) error {
-	if err := s.checkUnused(ctx, b); err != nil { // again, because loading the backup may have taken long
+	// Check again, because loading the backup may have taken a long time.
+	if err := s.checkUnused(ctx, b); err != nil {
 		return err
 	}
+
 	snap, err := s.Machine.Snapshot()
 	if err != nil {
 		return err
 	}
+
 	state, w := io.Pipe()
 	written := make(chan struct{})
 	go func() {
@@ -36,15 +39,19 @@ func (s *Storage) exportToBucket(ctx context.Context, b *bucket.Bucket, id uuid.
 		_, err := snap.WriteTo(w)
 		w.CloseWithError(err)
 	}()
+
 	base, baseTerm := s.WAL.Base()
 	err = b.Import(ctx, bucket.Head{ClusterID: id, ClusterName: s.cfg.Cluster.Name, Epoch: snap.Term() >> termBits}, bucket.Source{
-		State: state, Snapshot: bucket.Snapshot{Index: snap.Index(), Base: base, BaseTerm: baseTerm}, Base: base,
-		Entry: func(index uint64) (bucket.Entry, error) { return bucketlog.ReadEntry(s.WAL, index) },
+		State:    state,
+		Snapshot: bucket.Snapshot{Index: snap.Index(), Base: base, BaseTerm: baseTerm},
+		Base:     base,
+		Entry:    func(index uint64) (bucket.Entry, error) { return bucketlog.ReadEntry(s.WAL, index) },
 	})
 	state.Close()
 	<-written
 	if err := errors.Join(err, snap.Close()); err != nil {
 		return fmt.Errorf("write the backup to the bucket: %w", err)
 	}
+
 	return cacheMarkerFile(s.Dir).Save(cacheMarker{ClusterID: id})
 }

@@ -19,7 +19,7 @@ const (
 	checkpointInterval = 30 * time.Second
 	checkpointPoll     = 250 * time.Millisecond
 	checkpointLogBytes = 32 << 20
-	lookEvery          = time.Second
+	checkInterval      = time.Second
 )
 
 var errState = errors.New("the checkpoint is damaged")
@@ -27,15 +27,17 @@ var errState = errors.New("the checkpoint is damaged")
 // openCheckpoint loads the last saved state. It sets a damaged checkpoint aside. That loses nothing,
 // because the cluster rebuilds the state from a snapshot and the log.
 func (s *Storage) openCheckpoint() error {
-	if gcOurs() {
+	if mayTuneGC() {
 		debug.SetGCPercent(loadPercent)
 		defer tuneGC()
 	}
+
 	path := s.Dir.Join(checkpointName)
 	err := s.loadState(path)
 	if !errors.Is(err, errState) {
 		return err
 	}
+
 	aside := fmt.Sprintf("%s.damaged-%d", checkpointName, time.Now().UnixNano())
 	s.log.Error("the checkpoint is damaged; setting it aside and rebuilding the state from snapshot and log",
 		"error", err, "kept_as", s.Dir.Join(aside))
@@ -54,14 +56,17 @@ func (s *Storage) loadState(path string) (err error) {
 	if err != nil {
 		return err
 	}
+
 	s.Machine, err = fsm.Open(s.store, fsm.Config{})
 	if err == nil {
 		return nil
 	}
+
 	if !isOtherVersion(err) && !errors.Is(err, syscall.EIO) {
 		// Only this node writes the checkpoint, so any other error means damage.
 		err = fmt.Errorf("%w: %w", errState, err)
 	}
+
 	err = errors.Join(fmt.Errorf("%s: %w", path, err), s.store.Close())
 	s.store = nil
 	return err
@@ -78,16 +83,20 @@ func (s *Storage) Run(ctx context.Context) {
 // checkpoints limits the log that a restart must replay. It writes a checkpoint every 30 s, after 32 MiB of
 // applied log, or earlier if Apply would soon have to write one itself.
 func (s *Storage) checkpoints(ctx context.Context) {
-	last, late := time.Now(), postponed{}
+	var late postponed
+	last := time.Now()
 	saved, _ := s.Machine.Applied()
 	s.keepStartReserve()
-	for range loop.Changes(ctx, checkpointPoll, lookEvery, s.Machine.Changed) {
+
+	for range loop.Changes(ctx, checkpointPoll, checkInterval, s.Machine.Changed) {
 		s.reserveStateSpace()
+
 		applied, _ := s.Machine.Applied()
 		toReplay := s.WAL.SizeFrom(saved+1) - s.WAL.SizeFrom(applied+1)
 		if !s.Machine.CheckpointDue() && toReplay < checkpointLogBytes && time.Since(last) < checkpointInterval {
 			continue
 		}
+
 		last = time.Now()
 		saved = applied
 		err := s.Machine.Checkpoint()
@@ -95,6 +104,7 @@ func (s *Storage) checkpoints(ctx context.Context) {
 			s.fatalDisk(fmt.Errorf("checkpoint: %w", err))
 		}
 		late.note(s.log, err)
+
 		tuneGC()
 		s.keepStartReserve()
 	}
@@ -117,7 +127,7 @@ func (p *postponed) note(log *slog.Logger, err error) {
 // watchCheckpoint stops the node if the checkpoint file is deleted or replaced, because a restart would find
 // an old state or none. The log and the cluster watch their own files.
 func (s *Storage) watchCheckpoint(ctx context.Context) {
-	for range loop.Ticks(ctx, lookEvery) {
+	for range loop.Ticks(ctx, checkInterval) {
 		if err := s.store.CheckFile(); err != nil {
 			s.fatalDisk(err)
 			return

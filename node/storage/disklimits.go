@@ -13,8 +13,8 @@ import (
 const (
 	logPercent        = 60
 	deadLetterPercent = 20
-	// deadLetterMost caps the default, because the node reads the whole volume at each start.
-	deadLetterMost = 5 << 30
+	// maxDeadLetterBytes caps the default, because the node reads the whole volume at each start.
+	maxDeadLetterBytes = 5 << 30
 	// unknownDisk stands in for a file system that does not report its size.
 	unknownDisk = 80 << 30
 )
@@ -32,7 +32,7 @@ func DeadLetterLimit(c config.Config) int64 {
 	if c.DeadLetter.MaxBytes > 0 {
 		return int64(c.DeadLetter.MaxBytes)
 	}
-	return min(max(diskBytes(c.DeadLetterDirectory())/100*deadLetterPercent, 64<<20), deadLetterMost)
+	return min(max(diskBytes(c.DeadLetterDirectory())/100*deadLetterPercent, 64<<20), maxDeadLetterBytes)
 }
 
 // diskBytes returns the size of the file system that holds dir, or that will hold it.

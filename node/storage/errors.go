@@ -33,7 +33,7 @@ func codedTooNew(err error) error {
 	if err == nil || !isOtherVersion(err) {
 		return err
 	}
-	return &datadir.ExitError{Code: datadir.ExitVersion, Err: fmt.Errorf("%w; install the version that wrote it (docs/operate/troubleshooting.md#exit-code-13-another-version)", err)}
+	return &datadir.ExitError{Code: datadir.ExitVersion, Err: fmt.Errorf("%w; install the version that wrote it (docs/operate/runbook.md#exit-codes)", err)}
 }
 
 // OpenError wraps the error from opening a part of the node, and assigns the exit code that matches its cause.

@@ -17,14 +17,19 @@ type Home interface {
 	// Open opens the node's log and state, and returns the log for the cluster. It may wait until ctx ends, and
 	// then returns ErrStoppedEarly.
 	Open(ctx context.Context) (replica.Log, error)
+
 	// Configure completes the configuration of the cluster.
 	Configure(cluster.Config) cluster.Config
+
 	// Run does background work until ctx ends.
 	Run(ctx context.Context, c *cluster.Cluster)
+
 	// Ready returns an error while new entries cannot become durable.
 	Ready() error
+
 	// Oldest returns the lowest index whose entry may still be stored.
 	Oldest() uint64
+
 	// Close calls closeCluster at the right point. It also works after a failed Open.
 	Close(closeCluster func() error) error
 }
@@ -48,6 +53,7 @@ func (d onDisks) Open(context.Context) (replica.Log, error) {
 	if s.Dir.Has(cacheMarkerName) {
 		return nil, OpenError("data directory", datadir.Foreign("%s is the cache of a log in a bucket, and needs wal.storage: s3", s.Dir.Path))
 	}
+
 	if err := s.openWAL(forNode, s.markLost, d.metrics); err != nil {
 		return nil, OpenError("log", err)
 	}

@@ -11,17 +11,17 @@ import (
 const (
 	heapHeadroom  = 256 << 20
 	loadPercent   = 25 // while the state is loaded
-	leastPercent  = 20
+	minPercent    = 20
 	usualPercent  = 100
 	liveHeapBytes = "/gc/heap/live:bytes"
 )
 
-// gcOurs reports whether the operator has left garbage collection unconfigured.
-func gcOurs() bool { return os.Getenv("GOGC") == "" && os.Getenv("GOMEMLIMIT") == "" }
+// mayTuneGC reports whether the operator has left garbage collection unconfigured.
+func mayTuneGC() bool { return os.Getenv("GOGC") == "" && os.Getenv("GOMEMLIMIT") == "" }
 
 // tuneGC adapts the GC percentage to the live heap. It is called periodically.
 func tuneGC() {
-	if !gcOurs() {
+	if !mayTuneGC() {
 		return
 	}
 	sample := []metrics.Sample{{Name: liveHeapBytes}}
@@ -33,5 +33,5 @@ func gcPercent(live uint64) int {
 	if live == 0 {
 		return usualPercent
 	}
-	return int(min(max(heapHeadroom*100/live, leastPercent), usualPercent))
+	return int(min(max(heapHeadroom*100/live, minPercent), usualPercent))
 }

@@ -40,7 +40,8 @@ type RecoverReport struct {
 	Path string `json:"-"`
 }
 
-// The report of a recovery stays in the data directory. While the second name is there, its audit record is still due.
+// The report of a recovery stays in the data directory. A marker file with the suffix auditDue exists until the recovery
+// has been added to the audit trail.
 const (
 	reportPattern = "recovered-*.json"
 	auditDue      = ".audit-due"
@@ -49,8 +50,9 @@ const (
 // Recover works offline on the data directory of a node, which must not run (exit code 12 if it does).
 func Recover(cfg config.Config, opts RecoverOptions) (report *RecoverReport, err error) {
 	if cfg.WAL.Storage == config.StorageS3 {
-		return nil, errors.New("with wal.storage: s3 the node reads the log from the bucket; if the bucket is damaged, keep the data directory and see docs/operate/bucket.md")
+		return nil, errors.New("with wal.storage: s3 the node reads the log from the bucket; if the bucket is damaged, keep the data directory and see docs/reference/bucket.md")
 	}
+
 	s, err := OpenOffline(cfg, opts.Logger)
 	if err != nil {
 		return nil, err
@@ -60,28 +62,33 @@ func Recover(cfg config.Config, opts RecoverOptions) (report *RecoverReport, err
 			err = errors.Join(err, datadir.ExitDuring(datadir.ExitDisk, "recover", closing))
 		}
 	}()
+
 	plan, err := s.planRecover(opts)
 	if err != nil {
 		return nil, OpenError("recover", err)
 	}
+
 	report = &RecoverReport{Recovery: *plan, MayLose: plan.MayLose(), Actor: opts.Actor, Reason: opts.Reason}
-	if opts.Do {
-		if plan.Unknown != nil && plan.CutAt != plan.Unknown.Index {
-			return report, OpenError("recover", unknownEntry(plan.Unknown))
-		}
-		err = s.RecoverFrom(report, s.RewriteLog)
+	if !opts.Do {
+		return report, nil
 	}
+
+	if plan.Unknown != nil && plan.CutAt != plan.Unknown.Index {
+		return report, OpenError("recover", unknownEntry(plan.Unknown))
+	}
+	err = s.RecoverFrom(report, s.RewriteLog)
 	return report, err
 }
 
 // OpenOffline locks the data directory and opens the log and the state, damaged or not. log may be nil.
-func OpenOffline(cfg config.Config, log *slog.Logger) (_ *Storage, err error) {
+func OpenOffline(cfg config.Config, log *slog.Logger) (*Storage, error) {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
 	if _, err := os.Stat(cfg.Node.DataDir); err != nil {
 		return nil, fmt.Errorf("node.data_dir: %w", err)
 	}
+
 	s := New(cfg, Host{}, log, func(code int, err error) { log.Error("recover", "error", err, "exit_code", code) })
 	if err := s.lock(); err != nil {
 		return nil, err
@@ -89,6 +96,7 @@ func OpenOffline(cfg config.Config, log *slog.Logger) (_ *Storage, err error) {
 	if err := backup.CheckFinished(s.Dir); err != nil {
 		return nil, errors.Join(err, s.Unlock())
 	}
+
 	// Opening the log replaces a lost mark. So the loss is recorded first, even in a dry run and in a
 	// cluster of one: otherwise the next start would take a log of unknown length for complete.
 	if err := s.openWAL(forCommand, s.noteLostMark, nil); err != nil {
@@ -105,8 +113,13 @@ func (s *Storage) CloseOffline() error { return errors.Join(s.CloseFiles(), s.Un
 
 func (s *Storage) recoverConfig() rescue.Config {
 	return rescue.Config{
-		NodeID: s.cfg.MemberID(), Name: s.cfg.Cluster.Name, DataDir: s.cfg.Node.DataDir, FS: s.host.FS,
-		Lost: lostEntries(s.WAL), Mark: owedByMark(s.WAL), Logger: s.log,
+		NodeID:  s.cfg.MemberID(),
+		Name:    s.cfg.Cluster.Name,
+		DataDir: s.cfg.Node.DataDir,
+		FS:      s.host.FS,
+		Lost:    lostEntries(s.WAL),
+		Mark:    owedByMark(s.WAL),
+		Logger:  s.log,
 	}
 }
 
@@ -117,12 +130,16 @@ func (s *Storage) RecoverFrom(report *RecoverReport, rewrite func(found rescue.R
 	if err := report.write(s.Dir); err != nil {
 		return OpenError("recover", fmt.Errorf("%w; nothing was changed", err))
 	}
-	if err := s.WAL.Repair(nil); err != nil { // damage that cost no entry is not in the plan, but blocks appends
+
+	// Damage that lost no entry is not in the plan, but it still blocks appends.
+	if err := s.WAL.Repair(nil); err != nil {
 		return OpenError("recover", fmt.Errorf("repair the log: %w; nothing was changed", err))
 	}
+
 	var fresh *wal.Log
 	cfg := s.recoverConfig()
 	cfg.Unknown = report.Unknown
+
 	// New events reuse the positions of lost ones, but must not reuse their batch ids. Stamp 0 keeps the time.
 	cfg.FirstEntry = func(id uid.ID) []byte {
 		return command.AppendEntry(nil, 0, [][]byte{InitCommand(id, s.cfg.Cluster.Name)})
@@ -131,12 +148,14 @@ func (s *Storage) RecoverFrom(report *RecoverReport, rewrite func(found rescue.R
 		fresh, err = rewrite(found, last)
 		return repairableLog{fresh}, err
 	}
+
 	found, err := rescue.Recover(cfg, repairableLog{s.WAL}, stateMachine{s.Machine})
 	if found != nil {
 		found.At = report.At // it names the report
 		report.Recovery = *found
 		report.MayLose = found.MayLose()
 	}
+
 	if fresh != nil {
 		err = errors.Join(err, fresh.Close())
 	}
@@ -152,8 +171,8 @@ func (s *Storage) RecoverFrom(report *RecoverReport, rewrite func(found rescue.R
 	return nil
 }
 
-// owedByMark is how far the log's mark says that it reached. It means nothing beside a log that no damage shortened: a
-// crash while entries were taken back leaves it above the end, too.
+// owedByMark returns the index that the log had reached according to its mark, or 0 if no damage has shortened the log. The
+// mark of an undamaged log means nothing, because a crash during a truncation also leaves it beyond the end.
 func owedByMark(l *wal.Log) uint64 {
 	r := l.Recovery()
 	if !r.Short && len(r.Damaged) == 0 {
@@ -172,12 +191,13 @@ func lostEntries(l *wal.Log) []rescue.LostEntries {
 	return out
 }
 
-// write makes the report durable, with the note that its audit record is due first.
+// write makes the report durable, after first writing the marker that says that its audit record is due.
 func (r *RecoverReport) write(dir datadir.Dir) error {
 	b, err := json.MarshalIndent(r, "", "  ")
 	if err != nil {
 		return fmt.Errorf("encode the report: %w", err)
 	}
+
 	r.Path = dir.Join(r.name())
 	if err := dir.Write(r.name()+auditDue, nil); err != nil {
 		return err

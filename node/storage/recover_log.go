@@ -19,19 +19,21 @@ import (
 	"penstock/wal"
 )
 
-// Where the log is, where one is rewritten, and the beginning of where the damaged one is kept.
+// A log is rewritten in newLogDir. The damaged log is kept in a directory whose name starts with damagedLogDir.
 const (
 	newLogDir     = "wal-new"
 	damagedLogDir = "wal-damaged-"
 )
 
-// copied bounds the bytes of entries that are written at once when a log is rewritten.
-const copied = 4 << 20
+// rewriteBatchBytes bounds the bytes of entries that are written at once when a log is rewritten.
+const rewriteBatchBytes = 4 << 20
 
-// RewriteLog writes the log that takes the place of one that is recovered with holes, up to an index: a marked empty entry
-// stands where one was lost (logread.LostEntry). A hole would be waited for for ever, since no other node has it: this
-// node would never hold every payload, so own no emitter, and no new node would get past it. The state has what the lost
-// entries did, and a snapshot of it is made (rescue.Recover): they are never applied again, here or elsewhere.
+// RewriteLog writes a replacement for a log with holes, up to index last. Each lost entry becomes a marked, empty
+// placeholder (logread.LostEntry).
+//
+// A hole could never be filled, because no other node has the entry. This node would then never hold every payload, so it
+// could own no emitter, and no new node could get past the hole. The state already reflects the lost entries, and
+// rescue.Recover takes a snapshot of it, so they are never applied again on any node.
 func (s *Storage) RewriteLog(found rescue.Recovery, last uint64) (*wal.Log, error) {
 	fresh := s.Dir.Join(newLogDir)
 	if err := vfs.RemoveAll(s.Dir.FS, fresh); err != nil {
@@ -41,8 +43,14 @@ func (s *Storage) RewriteLog(found rescue.Recovery, last uint64) (*wal.Log, erro
 	if err != nil {
 		return nil, fmt.Errorf("open the new log: %w", errors.Join(err, vfs.RemoveAll(s.Dir.FS, fresh)))
 	}
+
 	rewrite := logRewrite{
-		to: l, from: s.WAL, last: last, needed: s.Machine.Horizon(), holes: found.Holes, terms: lostTerms(s.WAL.Damage(), found.StateTerms),
+		to:     l,
+		from:   s.WAL,
+		last:   last,
+		needed: s.Machine.Horizon(),
+		holes:  found.Holes,
+		terms:  lostTerms(s.WAL.Damage(), found.StateTerms),
 	}
 	if err := rewrite.copy(); err != nil {
 		return nil, fmt.Errorf("rewrite the log: %w", errors.Join(err, l.Close(), vfs.RemoveAll(s.Dir.FS, fresh)))
@@ -66,7 +74,8 @@ func (s *Storage) replaceLog(at time.Time) (kept string, err error) {
 // swapLogs renames the log to aside, and the rewritten log into its place. After a crash before the first
 // rename, the operator runs the recovery again. After a crash between the two, finishLogSwap does the second.
 func swapLogs(dir datadir.Dir, aside string) error {
-	if err := dir.Sync(); err != nil { // the name of the rewritten log
+	// Make the name of the rewritten log durable first.
+	if err := dir.Sync(); err != nil {
 		return err
 	}
 	if err := dir.Rename(logDir, aside); err != nil {
@@ -80,17 +89,19 @@ func finishLogSwap(dir datadir.Dir, log *slog.Logger) error {
 	if !missing(dir, logDir) || missing(dir, newLogDir) {
 		return nil
 	}
+
 	names, err := dir.FS.ReadDir(dir.Path)
 	isAside := func(e fs.DirEntry) bool { return strings.HasPrefix(e.Name(), damagedLogDir) }
 	if err != nil || !slices.ContainsFunc(names, isAside) {
 		return err
 	}
+
 	log.Warn("a recovery was interrupted; moving its rewritten log into place")
 	return dir.Rename(newLogDir, logDir)
 }
 
-// lostTerms gives the terms that are known of entries that are lost: a record whose header is good has its own, and a
-// state names that of the entry it ends with. Both are told to other nodes, so the log must say the same.
+// lostTerms returns the known terms of lost entries, by index. They come from records with an intact header, and from
+// states, which name the term of their last entry. Other nodes are told these terms, so the log must agree with them.
 func lostTerms(damage []wal.Damage, states map[uint64]uint64) map[uint64]uint64 {
 	terms := maps.Clone(states)
 	if terms == nil {
@@ -104,7 +115,7 @@ func lostTerms(damage []wal.Damage, states map[uint64]uint64) map[uint64]uint64 
 	return terms
 }
 
-// logRewrite copies a log up to an index; only entries in a hole may be unreadable, or behind its end.
+// logRewrite copies a log up to an index. Only entries in a hole may be unreadable or lie beyond the end of the log.
 type logRewrite struct {
 	to   *wal.Log
 	from interface {
@@ -117,7 +128,8 @@ type logRewrite struct {
 	terms  map[uint64]uint64 // of lost entries, where they are known
 }
 
-// firstEntries are the first configuration and the first leader's no-op: never a payload, and part of every snapshot.
+// firstEntries counts the initial configuration and the first leader's no-op. They carry no payload, and every snapshot
+// covers them.
 const firstEntries = 2
 
 // begin returns the base of the new log. It drops the first two entries, because a new node would replay a
@@ -150,6 +162,7 @@ func (a *logRewrite) copy() error {
 			return err
 		}
 	}
+
 	var run []*raft.Log
 	size := 0
 	for i := base + 1; i <= a.last; i++ {
@@ -160,9 +173,10 @@ func (a *logRewrite) copy() error {
 		term = e.Term
 		run = append(run, e)
 		size += len(e.Data)
-		if size < copied && len(run) < 1000 && i < a.last {
+		if size < rewriteBatchBytes && len(run) < 1000 && i < a.last {
 			continue
 		}
+
 		if err := a.to.StoreLogs(run); err != nil {
 			return err
 		}
@@ -176,13 +190,16 @@ func (a *logRewrite) copy() error {
 func (a *logRewrite) entry(index, before uint64) (*raft.Log, error) {
 	e := &raft.Log{}
 	err := a.from.GetLog(index, e)
-	var damage *wal.DamageError
-	switch {
-	case err == nil:
+	if err == nil {
 		return e, nil
-	case !errors.As(err, &damage) && !errors.Is(err, raft.ErrLogNotFound) || !lostIn(a.holes, index):
+	}
+
+	var damage *wal.DamageError
+	lost := errors.As(err, &damage) || errors.Is(err, raft.ErrLogNotFound)
+	if !lost || !lostIn(a.holes, index) {
 		return nil, fmt.Errorf("read entry %d: %w", index, err)
 	}
+
 	if term, known := a.terms[index]; known {
 		before = term
 	}

@@ -49,9 +49,15 @@ func rewrite(t *testing.T, b *testbed.Bed, terms map[uint64]uint64, holes ...res
 
 func ordersInFives() spec.Channel {
 	return spec.Channel{
-		Name: "orders", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Retention: spec.Retention{Keep: spec.Duration(time.Hour)},
+		Name:      "orders",
+		Semantics: spec.AtLeastOnce,
+		Order:     spec.OrderNone,
+		Retention: spec.Retention{Keep: spec.Duration(time.Hour)},
 		Emitters: []spec.Emitter{{
-			Name: "out", Kind: spec.KindStdout, Stdout: &spec.Stdout{}, Batch: spec.Batch{Events: 5, Linger: spec.Duration(time.Minute)},
+			Name:   "out",
+			Kind:   spec.KindStdout,
+			Stdout: &spec.Stdout{},
+			Batch:  spec.Batch{Events: 5, Linger: spec.Duration(time.Minute)},
 		}},
 	}
 }

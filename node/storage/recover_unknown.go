@@ -19,10 +19,12 @@ func (s *Storage) planRecover(opts RecoverOptions) (*rescue.Recovery, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	unknown, err := s.firstUnknown(plan)
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, err
+	}
+	switch {
 	case opts.CutUnknown == 0:
 		plan.Unknown = unknown
 		return plan, nil
@@ -31,16 +33,18 @@ func (s *Storage) planRecover(opts RecoverOptions) (*rescue.Recovery, error) {
 	case unknown.Index != opts.CutUnknown:
 		return nil, fmt.Errorf("the first entry that this version does not know is %d, not %d", unknown.Index, opts.CutUnknown)
 	}
+
 	cfg.Unknown = unknown
 	return rescue.Plan(cfg, repairableLog{s.WAL}, stateMachine{s.Machine})
 }
 
-// firstUnknown gives the first entry that a start would apply and this version cannot, nil when there is none.
+// firstUnknown returns the first unapplied entry that this version cannot apply, or nil if there is none.
 func (s *Storage) firstUnknown(plan *rescue.Recovery) (*rescue.UnknownEntry, error) {
 	end := plan.LastIndex
 	if plan.CutAt > 0 {
 		end = min(end, plan.CutAt-1)
 	}
+
 	for i := plan.State + 1; i <= end; i++ {
 		var e raft.Log
 		if err := s.WAL.GetLog(i, &e); err != nil {

@@ -40,9 +40,12 @@ func Restore(cfg config.Config, host Host, from io.Reader, opts backup.RestoreOp
 	if err != nil {
 		return report, err
 	}
+
 	s := New(cfg, host, log, fatal)
+
+	// Check the bucket first, so that a wrong prefix leaves the data directory empty.
 	var target *bucket.Bucket
-	if cfg.WAL.Storage == config.StorageS3 { // first, so that a wrong prefix leaves the data directory empty
+	if cfg.WAL.Storage == config.StorageS3 {
 		store, b, err := s.openBucket(context.Background(), nil)
 		if store != nil {
 			defer store.Close()
@@ -55,6 +58,7 @@ func Restore(cfg config.Config, host Host, from io.Reader, opts backup.RestoreOp
 		}
 		target = b
 	}
+
 	if err := s.lock(); err != nil {
 		return report, err
 	}
@@ -65,7 +69,8 @@ func Restore(cfg config.Config, host Host, from io.Reader, opts backup.RestoreOp
 	return report, errors.Join(err, s.Unlock())
 }
 
-// restore also copies the result to target, unless that is nil.
+// restore loads a backup into this node's storage under a new cluster id. It also copies the result to target, unless that
+// is nil.
 func (s *Storage) restore(r *archive.Reader, opts backup.RestoreOptions, target *bucket.Bucket) (report RestoreReport, err error) {
 	if err := s.openWAL(forCommand, s.markLost, nil); err != nil {
 		return report, OpenError("log", err)
@@ -73,6 +78,7 @@ func (s *Storage) restore(r *archive.Reader, opts backup.RestoreOptions, target 
 	if err := s.openCheckpoint(); err != nil {
 		return report, OpenError("state", err)
 	}
+
 	load := func(id uid.ID) (first []byte, err error) {
 		if report.Summary, err = backup.Load(r, s.Machine, s.WAL); err != nil {
 			return nil, err
@@ -82,11 +88,14 @@ func (s *Storage) restore(r *archive.Reader, opts backup.RestoreOptions, target 
 		first, report.Paused = backup.FirstEntry(s.Machine, r.Header, opts)
 		return first, nil
 	}
-	cfg, tls := s.recoverConfig(), s.cfg.TLS
+
+	tls := s.cfg.TLS
+	cfg := s.recoverConfig()
 	cfg.Certified = !s.cfg.Single() && tls.Mode(tls.Raft) == certs.Require && tls.Mode(tls.Gossip) == certs.Require
 	if err := rescue.Adopt(cfg, repairableLog{s.WAL}, stateMachine{s.Machine}, load); err != nil {
 		return report, &datadir.ExitError{Code: datadir.ExitFailed, Err: err} // the codes in err are those of a server
 	}
+
 	if target != nil {
 		err = s.exportToBucket(context.Background(), target, uuid.MustParse(report.NewClusterID))
 	}

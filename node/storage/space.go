@@ -45,6 +45,7 @@ func (s *Storage) SpaceForState() int64 {
 	if err != nil || s.closing.Load() {
 		return math.MaxInt64 // no limit: the write itself reports a full disk
 	}
+
 	segment := int64(s.cfg.WAL.SegmentBytes)
 	return free - segment - max(0, segment-s.WAL.Stats().ReserveBytes)
 }

@@ -62,7 +62,7 @@ type Storage struct {
 	closing atomic.Bool // the log no longer grows
 }
 
-// New touches no file. fatal must end the process.
+// New returns a Storage without touching any file. fatal must end the process.
 func New(cfg config.Config, host Host, log *slog.Logger, fatal func(int, error)) *Storage {
 	if host.Clock.Wall == nil {
 		host.Clock = clock.System()
@@ -70,8 +70,8 @@ func New(cfg config.Config, host Host, log *slog.Logger, fatal func(int, error))
 	return &Storage{cfg: cfg, host: host, log: log, Dir: datadir.On(host.FS, cfg.Node.DataDir), fatal: fatal}
 }
 
-// CheckVersion returns an error with the code datadir.ExitVersion if another version wrote the data directory, the log
-// or the dead-letter directory. Each may be a volume of its own, so none of them speaks for the others. It only reads.
+// CheckVersion returns an error with the code datadir.ExitVersion if another version wrote the data directory, the log or
+// the dead-letter directory. It checks all three, because each may be a separate volume. It only reads.
 func CheckVersion(cfg config.Config, host Host) error {
 	dir := datadir.On(host.FS, cfg.Node.DataDir)
 	err := cmp.Or(
@@ -111,6 +111,7 @@ func (s *Storage) Claim() (err error) {
 	if err = freeAtStart(s.Dir); err != nil {
 		return datadir.ExitDuring(datadir.ExitDisk, "start on a full disk", err)
 	}
+
 	s.Fresh = isFresh(s.Dir)
 	if s.CleanStart, err = takeCleanStop(s.Dir); err != nil {
 		return datadir.ExitDuring(datadir.ExitDisk, "start", err)
@@ -130,9 +131,14 @@ func (s *Storage) fatalDisk(err error) {
 
 func (s *Storage) walConfig() wal.Config {
 	return wal.Config{
-		FS: s.host.FS, SegmentBytes: int64(s.cfg.WAL.SegmentBytes), MaxBytes: logLimit(s.cfg),
-		SegmentSpan: s.Deadline().SegmentSpan(), TimeOf: s.timeOfEntry, EraseEvery: s.Deadline().Interval(),
-		Logger: s.log, Fatal: s.fatalDisk,
+		FS:           s.host.FS,
+		SegmentBytes: int64(s.cfg.WAL.SegmentBytes),
+		MaxBytes:     logLimit(s.cfg),
+		SegmentSpan:  s.Deadline().SegmentSpan(),
+		TimeOf:       s.timeOfEntry,
+		EraseEvery:   s.Deadline().Interval(),
+		Logger:       s.log,
+		Fatal:        s.fatalDisk,
 	}
 }
 
@@ -149,6 +155,7 @@ func (s *Storage) openWAL(use logUse, markLost func(error) error, metrics promet
 	if err := finishLogSwap(s.Dir, s.log); err != nil {
 		return err
 	}
+
 	cfg := s.walConfig()
 	cfg.AllowDamage = true
 	cfg.MarkLost = markLost
@@ -157,6 +164,7 @@ func (s *Storage) openWAL(use logUse, markLost func(error) error, metrics promet
 		cfg.ReserveBytes = cfg.SegmentBytes
 	}
 	cfg.Registerer = metrics
+
 	s.WAL, err = wal.Open(s.Dir.Join(logDir), cfg)
 	return err
 }

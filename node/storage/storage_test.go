@@ -64,7 +64,7 @@ func TestAFaultAtAnyStepOfALogSwapLosesNeitherLog(t *testing.T) {
 		require.NoError(t, finishLogSwap(dir, slog.New(slog.DiscardHandler)))
 		untouched := dir.Has(logDir+"/old") && dir.Has(newLogDir+"/new")
 		swapped := dir.Has(logDir+"/new") && dir.Has(aside+"/old")
-		require.True(t, swapped || untouched && !done)
+		require.True(t, swapped || (untouched && !done))
 	})
 }
 

@@ -24,7 +24,7 @@ var bridged = []struct {
 	{"raft.leader.dispatchLog", "penstock_raft_dispatch_seconds", "Raft: time for the leader to write entries to its own log.", bridgedSeconds},
 	{"raft.rpc.appendEntries.storeLogs", "penstock_raft_store_seconds", "Raft: time for a follower to write entries to its log.", bridgedSeconds},
 	{"raft.fsm.apply", "penstock_raft_apply_seconds", "Raft: time to apply one entry to the state machine.", bridgedSeconds},
-	{"raft.leader.lastContact", "penstock_raft_last_contact_seconds", "Raft: time since a majority last responded to the leader. Near cluster.lease the leader steps down.", bridgedSeconds},
+	{"raft.leader.lastContact", "penstock_raft_last_contact_seconds", "Raft: time since a majority last responded to the leader. Near cluster.heartbeat the leader steps down.", bridgedSeconds},
 	{"raft.snapshot.persist", "penstock_raft_snapshot_seconds", "Raft: time to write a snapshot.", bridgedSeconds},
 	{"raft.state.leader", "penstock_raft_elections_won_total", "Raft: elections won by this node.", bridgedCount},
 	{"raft.state.candidate", "penstock_raft_candidacies_total", "Raft: elections started by this node.", bridgedCount},
@@ -51,7 +51,11 @@ type bridge struct {
 
 // processBridge is created once, because the libraries use a global sink.
 var processBridge = sync.OnceValues(func() (*bridge, error) {
-	b := &bridge{counts: map[string]prometheus.Counter{}, values: map[string]prometheus.Gauge{}, seconds: map[string]prometheus.Histogram{}}
+	b := &bridge{
+		counts:  map[string]prometheus.Counter{},
+		values:  map[string]prometheus.Gauge{},
+		seconds: map[string]prometheus.Histogram{},
+	}
 	for _, m := range bridged {
 		switch m.kind {
 		case bridgedCount:
@@ -61,12 +65,19 @@ var processBridge = sync.OnceValues(func() (*bridge, error) {
 			b.values[m.key] = prometheus.NewGauge(prometheus.GaugeOpts{Name: m.name, Help: m.help})
 			b.all = append(b.all, b.values[m.key])
 		case bridgedSeconds:
-			b.seconds[m.key] = prometheus.NewHistogram(prometheus.HistogramOpts{Name: m.name, Help: m.help, Buckets: prometheus.ExponentialBuckets(0.0001, 3, 11)})
+			b.seconds[m.key] = prometheus.NewHistogram(prometheus.HistogramOpts{
+				Name:    m.name,
+				Help:    m.help,
+				Buckets: prometheus.ExponentialBuckets(0.0001, 3, 11),
+			})
 			b.all = append(b.all, b.seconds[m.key])
 		}
 	}
+
 	cfg := metrics.DefaultConfig("")
-	cfg.EnableHostname, cfg.EnableRuntimeMetrics, cfg.EnableTypePrefix = false, false, false
+	cfg.EnableHostname = false
+	cfg.EnableRuntimeMetrics = false
+	cfg.EnableTypePrefix = false
 	_, err := metrics.NewGlobal(cfg, b)
 	return b, err
 })

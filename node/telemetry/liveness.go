@@ -38,27 +38,33 @@ func (p *Liveness) Check(ctx context.Context) error {
 	if asking == nil {
 		asking = make(chan struct{})
 		p.asking = asking
-		go p.look(asking)
+		go p.refresh(asking)
 	}
 	p.mu.Unlock()
+
 	select {
 	case <-asking:
 	case <-ctx.Done():
 		return fmt.Errorf("the node's status check is not responding: %w", ctx.Err())
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if stood := time.Since(p.since); p.behind && stood > stuckAfter {
-		return fmt.Errorf("the state machine has been stuck at index %d for %s with committed entries waiting", p.applied, stood.Round(time.Second))
+	if stalled := time.Since(p.since); p.behind && stalled > stuckAfter {
+		return fmt.Errorf("the state machine has been stuck at index %d for %s with committed entries waiting", p.applied, stalled.Round(time.Second))
 	}
 	return nil
 }
 
-func (p *Liveness) look(done chan struct{}) {
+// refresh reads the node's status, records whether it has made progress, and closes done.
+func (p *Liveness) refresh(done chan struct{}) {
 	s := p.status()
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if moves := s.AppliedIndex != p.applied || s.HandedIndex != p.handed; moves || !s.Behind || !p.behind {
+
+	advanced := s.AppliedIndex != p.applied || s.HandedIndex != p.handed
+	if advanced || !s.Behind || !p.behind {
 		p.applied = s.AppliedIndex
 		p.handed = s.HandedIndex
 		p.since = time.Now()

@@ -5,126 +5,255 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 )
 
-// other replaces the names of channels and members in a merged series. It is no valid name.
+// other replaces the names of channels and members in a merged series. It cannot clash with a valid name.
 const other = "(other)"
 
 // memberLabels hold the name of an emitter or a source.
 var memberLabels = []string{"emitter", "source", "name"}
 
-// merger merges the series of the channels and members that get no name.
+// merger wraps a collector, and adds the values of the channels and members that get no name to shared series. It does so
+// while they are collected, so the Prometheus registry only builds, checks and sorts the series that a scrape exposes.
 //
 // A sum of counters would fall when a channel gets its name back or is deleted, and would jump when it loses its name.
 // So a merged counter or histogram adds up only the increases between two scrapes. Its memory follows the number of
 // series that are not 0.
 type merger struct {
-	naming naming                 // of the previous scrape
-	before map[string]*dto.Metric // the counters and histograms of the previous scrape, by series
-	totals map[string]*dto.Metric // the merged ones, by series
+	prometheus.Collector
+	naming *naming // of the running scrape; the Registry runs one at a time
+
+	previous naming
+	scrape   uint64                   // numbers the scrapes, to tell which series the running one has seen
+	baseline map[string]*baseline     // by series
+	merged   map[string]*mergedSeries // by series
+	key      []byte                   // reused, so that looking up a series allocates nothing
 }
 
-// merge changes the families in place.
-func (m *merger) merge(families []*dto.MetricFamily, names naming) {
-	if !names.mergesAny() {
-		*m = merger{}
+// baseline is the value of a counter or a histogram at the last scrape that saw it.
+type baseline struct {
+	tally
+	scrape uint64
+}
+
+// mergedSeries is the series that the unnamed channels or members share.
+type mergedSeries struct {
+	desc   *prometheus.Desc
+	labels []*dto.LabelPair
+	scrape uint64 // the last one that added to it
+
+	kind   dto.MetricType
+	gauge  float64
+	total  tally
+	bounds []float64 // of a histogram's buckets
+}
+
+// tally is the value of a histogram, or of a counter, which only has a count.
+type tally struct {
+	count   float64
+	sum     float64
+	buckets []uint64 // cumulative
+}
+
+// Collect implements prometheus.Collector.
+func (m *merger) Collect(out chan<- prometheus.Metric) {
+	if !m.naming.mergesAny() {
+		*m = merger{Collector: m.Collector, naming: m.naming}
+		m.Collector.Collect(out)
 		return
 	}
-	if m.totals == nil {
-		m.totals = map[string]*dto.Metric{}
+
+	if m.merged == nil {
+		m.baseline = map[string]*baseline{}
+		m.merged = map[string]*mergedSeries{}
 	}
-	now := map[string]*dto.Metric{}
-	for _, family := range families {
-		if family.GetName() == "penstock_finding" { // it has a bound of its own, and an alert needs its names
-			continue
+	m.scrape++
+
+	var value dto.Metric
+	names := map[*prometheus.Desc]string{}
+	forEachMetric(m.Collector, func(metric prometheus.Metric) {
+		// The registry reports the error of a metric that cannot be read.
+		value.Reset()
+		if metric.Write(&value) != nil || !belongsToChannel(&value) {
+			out <- metric
+			return
 		}
-		var kept []*dto.Metric
-		merged := map[string]*dto.Metric{}
-		for _, metric := range family.Metric {
-			owner := memberOf(metric)
-			if owner.channel == "" || strings.HasPrefix(owner.channel, "(") { // such as (unknown), which is no channel
-				kept = append(kept, metric)
-				continue
-			}
-			if !names.merges(owner) {
-				kept = append(kept, metric)
-			}
-			if count(metric) > 0 {
-				now[seriesKey(family.GetName(), metric.Label)] = metric
-			}
-			// Prometheus does not count the first value of a series as an increase. So the last increase before a series
-			// gets its name is merged too.
-			switch {
-			case metric.Gauge != nil && names.merges(owner):
-				addGauge(family.GetName(), metric, merged)
-			case metric.Gauge == nil && (names.merges(owner) || m.naming.merges(owner)):
-				m.addIncrease(family.GetName(), metric, merged)
-			}
+
+		desc := metric.Desc()
+		if names[desc] == "" {
+			names[desc] = metricName(desc)
 		}
-		for _, key := range slices.Sorted(maps.Keys(merged)) {
-			kept = append(kept, merged[key])
+		if keep := m.add(desc, names[desc], &value); keep {
+			out <- snapshotOf(desc, &value)
 		}
-		family.Metric = kept
+	})
+
+	for _, series := range m.merged {
+		if series.scrape == m.scrape {
+			out <- series.snapshot()
+		}
 	}
-	m.naming = names
-	m.before = now
+
+	// Forget the series that were deleted.
+	maps.DeleteFunc(m.baseline, func(_ string, b *baseline) bool { return b.scrape != m.scrape })
+	m.previous = *m.naming
 }
 
-// addIncrease adds the increase of a counter or a histogram to its merged series.
-func (m *merger) addIncrease(name string, metric *dto.Metric, merged map[string]*dto.Metric) {
-	before := m.before[seriesKey(name, metric.Label)]
-	if count(metric) < count(before) { // it was deleted and created again
-		before = nil
+// add merges the value if its owner has no name, and reports whether the owner keeps a series of its own.
+func (m *merger) add(desc *prometheus.Desc, name string, value *dto.Metric) (keep bool) {
+	// Findings have a bound of their own, and an alert needs their names.
+	if name == "penstock_finding" {
+		return true
 	}
-	labels := mergedLabels(metric)
-	key := seriesKey(name, labels)
-	total := plusIncrease(m.totals[key], metric, before)
-	total.Label = labels
-	m.totals[key] = total
-	merged[key] = total
+
+	owner := memberOf(value)
+	unnamed := m.naming.merges(owner)
+	if value.Gauge != nil {
+		if unnamed {
+			m.addGauge(desc, name, value)
+		}
+		return !unnamed
+	}
+
+	// Prometheus does not count the first value of a series as an increase, so the last increase before a series gets
+	// its name is merged too.
+	before := m.baselineOf(name, value)
+	if unnamed || m.previous.merges(owner) {
+		series := m.mergedSeriesOf(desc, name, value)
+		series.scrape = m.scrape
+		if before != nil {
+			series.total.addIncrease(&before.tally, value)
+		}
+	}
+	if before != nil {
+		before.set(value)
+	}
+	return !unnamed
+}
+
+func (m *merger) addGauge(desc *prometheus.Desc, name string, value *dto.Metric) {
+	series := m.mergedSeriesOf(desc, name, value)
+	if series.scrape == m.scrape {
+		series.gauge = mergeGauges(name, series.gauge, value.Gauge.GetValue())
+		return
+	}
+
+	series.scrape = m.scrape
+	series.gauge = value.Gauge.GetValue()
+}
+
+// baselineOf returns the value from which a counter or a histogram has risen, or nil while it is 0.
+func (m *merger) baselineOf(name string, value *dto.Metric) *baseline {
+	if count(value) == 0 {
+		return nil
+	}
+
+	m.key = append(m.key[:0], name...)
+	for _, label := range value.Label {
+		m.key = append(append(m.key, 0), label.GetValue()...)
+	}
+
+	// A series whose count has fallen was deleted and created again.
+	b := m.baseline[string(m.key)]
+	if b == nil || count(value) < b.count {
+		b = &baseline{tally: zeroTally(value)}
+		m.baseline[string(m.key)] = b
+	}
+	b.scrape = m.scrape
+	return b
+}
+
+// mergedSeriesOf returns the series that the value is merged into, and creates it on first use.
+func (m *merger) mergedSeriesOf(desc *prometheus.Desc, name string, value *dto.Metric) *mergedSeries {
+	m.key = append(m.key[:0], name...)
+	for _, label := range value.Label {
+		if !namesOwner(label) {
+			m.key = append(append(m.key, 0), label.GetValue()...)
+		}
+	}
+
+	series := m.merged[string(m.key)]
+	if series == nil {
+		series = newMergedSeries(desc, value)
+		m.merged[string(m.key)] = series
+	}
+	return series
+}
+
+func newMergedSeries(desc *prometheus.Desc, first *dto.Metric) *mergedSeries {
+	s := &mergedSeries{
+		desc:   desc,
+		labels: slices.Clone(first.Label),
+		total:  zeroTally(first),
+	}
+	for i, label := range s.labels {
+		if namesOwner(label) {
+			s.labels[i] = &dto.LabelPair{Name: label.Name, Value: new(other)}
+		}
+	}
+
+	switch {
+	case first.Gauge != nil:
+		s.kind = dto.MetricType_GAUGE
+	case first.Counter != nil:
+		s.kind = dto.MetricType_COUNTER
+	default:
+		s.kind = dto.MetricType_HISTOGRAM
+		for _, bucket := range first.GetHistogram().GetBucket() {
+			s.bounds = append(s.bounds, bucket.GetUpperBound())
+		}
+	}
+	return s
+}
+
+// snapshot copies the values, because this scrape may still be encoding them when the next one begins.
+func (s *mergedSeries) snapshot() snapshot {
+	out := snapshot{desc: s.desc, labels: s.labels}
+	switch s.kind {
+	case dto.MetricType_GAUGE:
+		out.gauge = &dto.Gauge{Value: new(s.gauge)}
+	case dto.MetricType_COUNTER:
+		out.counter = &dto.Counter{Value: new(s.total.count)}
+	default:
+		out.histogram = &dto.Histogram{SampleCount: new(uint64(s.total.count)), SampleSum: new(s.total.sum)}
+		for i, bound := range s.bounds {
+			bucket := &dto.Bucket{UpperBound: new(bound), CumulativeCount: new(s.total.buckets[i])}
+			out.histogram.Bucket = append(out.histogram.Bucket, bucket)
+		}
+	}
+	return out
+}
+
+// zeroTally returns a tally of 0 with as many buckets as the value has.
+func zeroTally(value *dto.Metric) tally {
+	return tally{buckets: make([]uint64, len(value.GetHistogram().GetBucket()))}
+}
+
+func (t *tally) set(value *dto.Metric) {
+	t.count = count(value)
+	t.sum = value.GetHistogram().GetSampleSum()
+	for i, bucket := range value.GetHistogram().GetBucket() {
+		t.buckets[i] = bucket.GetCumulativeCount()
+	}
+}
+
+// addIncrease adds now - before. No part of the tally falls, even if the series was created again in between.
+func (t *tally) addIncrease(before *tally, now *dto.Metric) {
+	if count(now) == before.count {
+		return
+	}
+
+	t.count += count(now) - before.count
+	t.sum += max(0, now.GetHistogram().GetSampleSum()-before.sum)
+	for i, bucket := range now.GetHistogram().GetBucket() {
+		t.buckets[i] += bucket.GetCumulativeCount() - min(bucket.GetCumulativeCount(), before.buckets[i])
+	}
 }
 
 func count(m *dto.Metric) float64 {
 	return m.GetCounter().GetValue() + float64(m.GetHistogram().GetSampleCount())
-}
-
-// plusIncrease returns total + now - before as a new metric, because an earlier scrape may still be encoding total. nil
-// stands for 0.
-func plusIncrease(total, now, before *dto.Metric) *dto.Metric {
-	if total != nil && count(now) == count(before) {
-		return &dto.Metric{Counter: total.Counter, Histogram: total.Histogram}
-	}
-	if now.Counter != nil {
-		return &dto.Metric{Counter: &dto.Counter{Value: new(count(total) + count(now) - count(before))}}
-	}
-	t, n, b := total.GetHistogram(), now.GetHistogram(), before.GetHistogram()
-	sum := &dto.Histogram{
-		SampleCount: new(t.GetSampleCount() + n.GetSampleCount() - b.GetSampleCount()),
-		SampleSum:   new(t.GetSampleSum() + max(0, n.GetSampleSum()-b.GetSampleSum())),
-	}
-	for i, bucket := range n.GetBucket() {
-		increase := bucket.GetCumulativeCount() - min(bucket.GetCumulativeCount(), bucketCount(b, i))
-		sum.Bucket = append(sum.Bucket, &dto.Bucket{UpperBound: bucket.UpperBound, CumulativeCount: new(bucketCount(t, i) + increase)})
-	}
-	return &dto.Metric{Histogram: sum}
-}
-
-func bucketCount(h *dto.Histogram, i int) uint64 {
-	if h == nil {
-		return 0
-	}
-	return h.Bucket[i].GetCumulativeCount()
-}
-
-func addGauge(name string, metric *dto.Metric, merged map[string]*dto.Metric) {
-	labels := mergedLabels(metric)
-	key := seriesKey(name, labels)
-	value := metric.Gauge.GetValue()
-	if total, ok := merged[key]; ok {
-		value = mergeGauges(name, total.Gauge.GetValue(), value)
-	}
-	merged[key] = &dto.Metric{Label: labels, Gauge: &dto.Gauge{Value: &value}}
 }
 
 // mergeGauges merges two values, so that the result crosses an alert's limit whenever one of them does. The two dedup
@@ -155,22 +284,12 @@ func memberOf(metric *dto.Metric) (m member) {
 	return m
 }
 
-func mergedLabels(metric *dto.Metric) []*dto.LabelPair {
-	labels := slices.Clone(metric.Label)
-	for i, l := range labels {
-		if l.GetName() == "channel" || slices.Contains(memberLabels, l.GetName()) {
-			labels[i] = &dto.LabelPair{Name: l.Name, Value: new(other)}
-		}
-	}
-	return labels
+// belongsToChannel reports whether a series names a real channel. A placeholder such as (unknown) does not count.
+func belongsToChannel(metric *dto.Metric) bool {
+	channel := memberOf(metric).channel
+	return channel != "" && !strings.HasPrefix(channel, "(")
 }
 
-func seriesKey(name string, labels []*dto.LabelPair) string {
-	var key strings.Builder
-	key.WriteString(name)
-	for _, l := range labels {
-		key.WriteByte(0)
-		key.WriteString(l.GetValue())
-	}
-	return key.String()
+func namesOwner(label *dto.LabelPair) bool {
+	return label.GetName() == "channel" || slices.Contains(memberLabels, label.GetName())
 }

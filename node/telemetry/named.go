@@ -47,17 +47,19 @@ type naming struct {
 
 func (n naming) mergesAny() bool { return n.mergedChannels+n.mergedEmitters > 0 }
 
-// merges is also true for what was created after the choice, or is deleted and still has series.
+// merges reports whether m's series are merged. That includes members that were created after the names were chosen, and
+// deleted ones that still have series.
 func (n naming) merges(m member) bool { return n.mergesAny() && !n.named[m] }
 
-// chooseNames uses only the replicated state. So all nodes name the same, which alerts need that join the series of
-// several nodes.
+// chooseNames decides which channels and members get series of their own. It uses only the replicated state, so that all
+// nodes choose the same ones. Alerts that join the series of several nodes rely on that.
 func chooseNames(m *fsm.Machine, now time.Time) naming {
 	withRetries := map[string]bool{}
 	holdings, _ := m.Holdings()
 	for _, h := range holdings {
 		withRetries[h.Channel] = h.Retries > 0
 	}
+
 	var channels, members []candidate
 	for _, e := range m.Emitters() {
 		members = append(members, candidate{member{e.Channel, e.Emitter}, emitterHealth(m, &e, withRetries[e.Channel], now), e.ChannelIndex})
@@ -68,6 +70,7 @@ func chooseNames(m *fsm.Machine, now time.Time) naming {
 			members = append(members, candidate{member{c.Name, source.Name}, healthy, c.Index})
 		}
 	}
+
 	out := naming{named: map[member]bool{}}
 	out.mergedChannels = out.nameFirst(channels, maxNamedChannels)
 	out.mergedEmitters = out.nameFirst(members, maxNamedMembers)
@@ -75,12 +78,13 @@ func chooseNames(m *fsm.Machine, now time.Time) naming {
 }
 
 // nameFirst names the candidates that rank first, and returns the number of the others.
-func (n *naming) nameFirst(all []candidate, most int) (merged int) {
+func (n *naming) nameFirst(all []candidate, limit int) (merged int) {
 	slices.SortStableFunc(all, func(a, b candidate) int {
 		return cmp.Or(cmp.Compare(a.health, b.health), cmp.Compare(a.index, b.index))
 	})
+
 	for i, c := range all {
-		if i < most {
+		if i < limit {
 			n.named[c.member] = true
 			continue
 		}

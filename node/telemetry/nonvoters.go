@@ -47,6 +47,7 @@ func (l NonvoterLag) Collect(ch chan<- prometheus.Metric) {
 	if !l.Cluster.IsLeader() {
 		return
 	}
+
 	for _, m := range l.Cluster.Members() {
 		if m.Suffrage == "voter" || m.Replacement != "" {
 			continue
@@ -60,7 +61,9 @@ func (l NonvoterLag) of(m cluster.Member) time.Duration {
 	if err != nil {
 		return max(0, m.LastContact)
 	}
-	if m.LastIndex+1 < first { // the entry is deleted, so both are lower bounds
+
+	// If the next entry that the member needs has been deleted, both values are only lower bounds.
+	if m.LastIndex+1 < first {
 		return max(l.ageFrom(first), m.LastContact)
 	}
 	return l.ageFrom(m.LastIndex + 1)

@@ -32,6 +32,7 @@ func (p pendingAge) Describe(ch chan<- *prometheus.Desc) { ch <- pendingAgeDesc 
 func (p pendingAge) Collect(ch chan<- prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
+
 	now := p.now()
 	for _, e := range p.machine.Emitters() {
 		var age time.Duration
@@ -47,7 +48,8 @@ func (p pendingAge) oldest(ctx context.Context, e *fsm.EmitterInfo) time.Time {
 	switch {
 	case !ok:
 		return time.Time{}
-	case e.Spec.MayHaveDelayed() && e.Owner != "" && (!e.Paused || e.Spec.Queue != nil): // the state does not know which events are delayed
+	case e.Spec.MayHaveDelayed() && e.Owner != "" && (!e.Paused || e.Spec.Queue != nil):
+		// Only the running emitter knows which events are delayed.
 		return p.oldestDue(ctx, e.EmitterRef)
 	}
 	return e.Spec.EstimateDue(time.Unix(0, stamp), p.now())

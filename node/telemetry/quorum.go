@@ -45,8 +45,12 @@ func (q *quorumMetrics) Collect(ch chan<- prometheus.Metric) {
 			reachable++
 		}
 	}
+
 	for d, v := range map[*prometheus.Desc]int{
-		q.replacing: replacing, q.voters: voters, q.reachable: reachable, q.spare: reachable - (voters/2 + 1),
+		q.replacing: replacing,
+		q.voters:    voters,
+		q.reachable: reachable,
+		q.spare:     reachable - (voters/2 + 1),
 	} {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, float64(v))
 	}

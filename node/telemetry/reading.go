@@ -23,8 +23,10 @@ func (r *Registry) Reading() func(name string) *dto.MetricFamily {
 		if source == nil {
 			return nil
 		}
+
 		if _, ok := read[source]; !ok {
-			read[source], _ = source.Gather() // after an error it has the other metrics
+			// Gather still returns the other metrics if one of them fails.
+			read[source], _ = source.Gather()
 		}
 		for _, family := range read[source] {
 			if family.GetName() == name {
@@ -44,15 +46,11 @@ func (c withoutIdle) Collect(out chan<- prometheus.Metric) {
 		active.CollectActive(out)
 		return
 	}
-	all := make(chan prometheus.Metric, 256)
-	go func() {
-		defer close(all)
-		c.Collector.Collect(all)
-	}()
-	for metric := range all {
+
+	forEachMetric(c.Collector, func(metric prometheus.Metric) {
 		var m dto.Metric
 		if metric.Write(&m) != nil || m.Counter == nil || m.Counter.GetValue() != 0 {
 			out <- metric
 		}
-	}
+	})
 }

@@ -2,7 +2,6 @@ package telemetry
 
 import (
 	"fmt"
-	"regexp"
 	"runtime"
 	"sync"
 	"time"
@@ -25,15 +24,17 @@ type Registry struct {
 	sources map[string]*prometheus.Registry // for Reading, by the metric's name; each has one collector
 	choose  func() naming                   // names everything until the node has a state
 
-	scraping waitlock.Mutex // guards the rest; also keeps two scrapes from holding all series at once
-	merger   merger
+	scraping waitlock.Mutex // guards the rest, and the merger around each collector
+	naming   naming         // of the running scrape
 	merged   *prometheus.GaugeVec
 }
 
 // NewRegistry returns a registry with the metrics of the process.
 func NewRegistry() *Registry {
 	r := &Registry{
-		Registry: prometheus.NewRegistry(), sources: map[string]*prometheus.Registry{}, choose: func() naming { return naming{} },
+		Registry: prometheus.NewRegistry(),
+		sources:  map[string]*prometheus.Registry{},
+		choose:   func() naming { return naming{} },
 		merged: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "penstock_metrics_merged",
 			Help: "How many have no series of their own, by kind: channels, emitters (with sources), and troubled for those of both that need attention.",
@@ -43,27 +44,27 @@ func NewRegistry() *Registry {
 	return r
 }
 
-// descName finds the name in the text of a prometheus.Desc, which has no other way to tell it.
-var descName = regexp.MustCompile(`fqName: "([^"]+)"`)
-
 // Register implements prometheus.Registerer.
 func (r *Registry) Register(c prometheus.Collector) error {
-	if err := r.Registry.Register(c); err != nil {
+	if err := r.Registry.Register(&merger{Collector: c, naming: &r.naming}); err != nil {
 		return err
 	}
+
 	alone := prometheus.NewRegistry()
 	if err := alone.Register(withoutIdle{c}); err != nil {
 		return err
 	}
+
 	descs := make(chan *prometheus.Desc)
 	go func() {
 		defer close(descs)
 		c.Describe(descs)
 	}()
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for desc := range descs {
-		r.sources[descName.FindStringSubmatch(desc.String())[1]] = alone
+		r.sources[metricName(desc)] = alone
 	}
 	return nil
 }
@@ -82,15 +83,16 @@ func (r *Registry) Gather() ([]*dto.MetricFamily, error) {
 	r.mu.Lock()
 	choose := r.choose
 	r.mu.Unlock()
+
 	r.scraping.Lock()
 	defer r.scraping.Unlock()
-	chosen := choose()
-	r.merged.WithLabelValues("channels").Set(float64(chosen.mergedChannels))
-	r.merged.WithLabelValues("emitters").Set(float64(chosen.mergedEmitters))
-	r.merged.WithLabelValues("troubled").Set(float64(chosen.mergedTroubled))
-	families, err := r.Registry.Gather()
-	r.merger.merge(families, chosen)
-	return families, err
+
+	r.naming = choose()
+	r.merged.WithLabelValues("channels").Set(float64(r.naming.mergedChannels))
+	r.merged.WithLabelValues("emitters").Set(float64(r.naming.mergedEmitters))
+	r.merged.WithLabelValues("troubled").Set(float64(r.naming.mergedTroubled))
+
+	return r.Registry.Gather()
 }
 
 // addState adds the metrics of the replicated state, and lets that state decide which series are merged.
@@ -108,6 +110,7 @@ func Register(r *Registry, version string, m *fsm.Machine, c *cluster.Cluster, o
 	if err != nil {
 		return fmt.Errorf("metrics of the libraries: %w", err)
 	}
+
 	r.MustRegister(b.all...)
 	r.MustRegister(versionMetrics(version, m)...)
 	r.MustRegister(newQuorumMetrics(c.Members))
@@ -119,14 +122,17 @@ func Register(r *Registry, version string, m *fsm.Machine, c *cluster.Cluster, o
 func versionMetrics(version string, m *fsm.Machine) []prometheus.Collector {
 	return []prometheus.Collector{
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "penstock_build_info", Help: "Always 1; the labels version and goversion describe the binary.",
+			Name:        "penstock_build_info",
+			Help:        "Always 1; the labels version and goversion describe the binary.",
 			ConstLabels: prometheus.Labels{"version": version, "goversion": runtime.Version()},
 		}, func() float64 { return 1 }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "penstock_fsm_feature_level", Help: "Feature level of the cluster; it never falls.",
+			Name: "penstock_fsm_feature_level",
+			Help: "Feature level of the cluster; it never falls.",
 		}, func() float64 { return float64(m.Feature()) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-			Name: "penstock_fsm_supported_feature_level", Help: "Highest feature level of this binary.",
+			Name: "penstock_fsm_supported_feature_level",
+			Help: "Highest feature level of this binary.",
 		}, func() float64 { return fsm.FeatureLevel }),
 	}
 }

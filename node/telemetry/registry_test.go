@@ -1,8 +1,10 @@
 package telemetry
 
 import (
+	"context"
 	"fmt"
-	"strings"
+	"io"
+	"log/slog"
 	"testing"
 	"time"
 
@@ -10,10 +12,14 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"github.com/stretchr/testify/require"
 
+	"penstock/emit"
 	"penstock/fsm/command"
 	"penstock/internal/spec"
 	"penstock/internal/testkit/systems"
+	"penstock/node/dispatch/owner"
 	"penstock/node/internal/testbed"
+	"penstock/node/storage/logread"
+	"penstock/node/storage/retention"
 )
 
 // wide is a node with many channels, c0 and up, each with the emitter e.
@@ -28,7 +34,9 @@ type wide struct {
 func newWide(t *testing.T, channels int) *wide {
 	labels := []string{"channel", "emitter"}
 	w := &wide{
-		Bed: testbed.New(t), t: t, registry: NewRegistry(),
+		Bed:      testbed.New(t),
+		t:        t,
+		registry: NewRegistry(),
 		attempts: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "attempts_total"}, labels),
 		seconds:  prometheus.NewHistogramVec(prometheus.HistogramOpts{Name: "attempt_seconds", Buckets: prometheus.LinearBuckets(1, 1, 65)}, labels),
 	}
@@ -36,9 +44,14 @@ func newWide(t *testing.T, channels int) *wide {
 	w.registry.addState(w.Machine, w.Now, nil)
 	for i := range channels {
 		name := fmt.Sprint("c", i)
-		w.Put(spec.Channel{Name: name, Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Emitters: []spec.Emitter{
-			{Name: "e", Kind: spec.KindWebhook, Webhook: &spec.Webhook{URL: "http://127.0.0.1:1/"}},
-		}})
+		w.Put(spec.Channel{
+			Name:      name,
+			Semantics: spec.AtLeastOnce,
+			Order:     spec.OrderNone,
+			Emitters: []spec.Emitter{
+				{Name: "e", Kind: spec.KindWebhook, Webhook: &spec.Webhook{URL: "http://127.0.0.1:1/"}},
+			},
+		})
 		w.attempts.WithLabelValues(name, "e")
 		w.seconds.WithLabelValues(name, "e")
 	}
@@ -57,7 +70,11 @@ func (w *wide) scrape() (values map[string]float64, series int) {
 	values = map[string]float64{}
 	for _, f := range families {
 		for _, m := range f.Metric {
-			values[strings.ReplaceAll(seriesKey(f.GetName(), m.Label), "\x00", " ")] = count(m) + m.GetGauge().GetValue()
+			key := f.GetName()
+			for _, label := range m.Label {
+				key += " " + label.GetValue()
+			}
+			values[key] = count(m) + m.GetGauge().GetValue()
 			series++
 			if f.GetType() == dto.MetricType_HISTOGRAM {
 				series += len(m.Histogram.Bucket) + 2
@@ -140,6 +157,28 @@ func TestAMergedCounterRisesOnlyByWhatHasHappened(t *testing.T) {
 	requireMerged(4, "one is deleted")
 }
 
+func TestAScrapeOnlyReadsTheSeriesThatItMerges(t *testing.T) {
+	w := newWide(t, maxNamedMembers+1)
+	allocationsPerScrape := func() float64 {
+		return testing.AllocsPerRun(3, func() {
+			_, err := w.registry.Gather()
+			require.NoError(t, err)
+		})
+	}
+	before := allocationsPerScrape()
+
+	const added = 2000
+	for i := range added {
+		w.attempts.WithLabelValues("c0", fmt.Sprint("unnamed", i)).Inc()
+	}
+	perSeries := (allocationsPerScrape() - before) / added
+
+	// The Prometheus library needs two allocations to read a counter.
+	require.Less(t, perSeries, 2.5)
+	values, _ := w.scrape()
+	require.EqualValues(t, added, values["attempts_total (other) (other)"])
+}
+
 func TestAReadingSkipsIdleChannelsAndMergesNone(t *testing.T) {
 	w := newWide(t, 2*maxNamedMembers)
 	collected := 0
@@ -159,4 +198,60 @@ func TestAReadingSkipsIdleChannelsAndMergesNone(t *testing.T) {
 	}
 	require.Nil(t, family("unknown"))
 	require.Zero(t, collected)
+}
+
+// BenchmarkScrape gathers the metrics of a node that runs 2,000 idle emitters, two in each channel.
+func BenchmarkScrape(b *testing.B) {
+	const emitters = 2000
+
+	bed := testbed.New(b)
+	for i := range emitters / 2 {
+		channel := spec.Channel{
+			Name:      fmt.Sprint("c", i),
+			Semantics: spec.AtLeastOnce,
+			Order:     spec.OrderNone,
+			Emitters: []spec.Emitter{
+				{Name: "first", Kind: spec.KindStdout, Stdout: &spec.Stdout{}},
+				{Name: "second", Kind: spec.KindStdout, Stdout: &spec.Stdout{}},
+			},
+		}
+		bed.Put(channel)
+		for _, e := range channel.Emitters {
+			bed.Own(bed.Emitter(channel.Name, e.Name), "n1")
+		}
+	}
+
+	registry := NewRegistry()
+	registry.addState(bed.Machine, bed.Now, nil)
+	registry.MustRegister(retention.NewForecast(bed.Machine, bed.Log.(retention.Log), 1000))
+	runners := owner.New(owner.Deps{
+		NodeID:  "n1",
+		Machine: bed.Machine,
+		Reader:  logread.New(bed.Log, bed.Machine, 1<<20),
+		Cluster: bed,
+		Lease:   testbed.Lease{},
+		Sinks:   emit.SinkDeps{NodeID: "n1", Stdout: io.Discard},
+		Metrics: emit.NewMetrics(registry),
+		Logger:  slog.New(slog.DiscardHandler),
+	})
+
+	ctx, cancel := context.WithCancel(b.Context())
+	go runners.Run(ctx)
+	b.Cleanup(func() {
+		cancel()
+		<-runners.AtRest()
+	})
+	require.Eventually(b, func() bool {
+		return len(registry.Reading()("penstock_emit_in_flight").GetMetric()) == emitters
+	}, 20*time.Second, 100*time.Millisecond, "all emitters run")
+
+	// The first scrape sets up the merged series.
+	_, err := registry.Gather()
+	require.NoError(b, err)
+
+	b.ReportAllocs()
+	for b.Loop() {
+		_, err := registry.Gather()
+		require.NoError(b, err)
+	}
 }

@@ -59,17 +59,20 @@ func (c *stateMetrics) Collect(ch chan<- prometheus.Metric) {
 	gauge := func(d *prometheus.Desc, v uint64, labels ...string) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, float64(v), labels...)
 	}
+
 	applied, _ := c.machine.Applied()
 	gauge(c.applied, applied)
 	gauge(c.floor, c.machine.Floor())
 	gauge(c.horizon, c.machine.Horizon())
 	c.collectDedupTotals(ch)
+
 	for _, ci := range c.machine.Channels() {
 		ch <- prometheus.MustNewConstMetric(c.accepted, prometheus.CounterValue, float64(ci.Accepted), ci.Name)
 		ch <- prometheus.MustNewConstMetric(c.duplicates, prometheus.CounterValue, float64(ci.Duplicates), ci.Name)
 		c.collectDedup(ch, &ci)
 		gauge(c.balance, balanced(c.machine, ci.Name), ci.Name)
 	}
+
 	for _, e := range c.machine.Emitters() {
 		ch <- prometheus.MustNewConstMetric(c.filtered, prometheus.CounterValue, float64(e.Filtered), e.Channel, e.Emitter)
 		gauge(c.pending, e.Pending, e.Channel, e.Emitter)

@@ -35,7 +35,9 @@ func (s *tracedSink) JoinsBatches() bool {
 func (s *tracedSink) Deliver(ctx context.Context, b *sink.Batch) (res sink.Result) {
 	if span := s.start(b); span != nil {
 		s.describe(span, b)
-		b = new(*b) // a replay sends the original again
+
+		// Copy the batch before changing it, because a replay sends the original again.
+		b = new(*b)
 		b.Span = traceOf(span)
 		defer func() { endAttempt(ctx, span, res) }()
 	}
@@ -48,9 +50,12 @@ func (s *tracedSink) start(b *sink.Batch) trace.Span {
 	op := delivering
 	parent := b.Trace()
 	links := linksOf(n, b.Event)
-	if isReplay(b) { // days later, nobody would look for it in the old trace
+
+	// A replay starts a new trace, because days later nobody would look for it in the old one.
+	if isReplay(b) {
 		op, parent = replaying, event.Trace{}
 	}
+
 	if parent.Parent == "" && len(links) == 0 {
 		return nil
 	}
@@ -65,6 +70,7 @@ func (s *tracedSink) describe(span trace.Span, b *sink.Batch) {
 		attribute.String("messaging.destination.subscription.name", s.emitter),
 		attribute.String("penstock.batch.id", b.ID), attribute.String("penstock.position", first.Position.String()),
 	)
+
 	if len(b.Deliveries) == 1 {
 		span.SetAttributes(attribute.String("messaging.message.id", fmt.Sprintf("%.256s", first.Event.ID)))
 	}

@@ -27,11 +27,14 @@ func (t *Tracer) Ingest(channel string, events []event.Event) Ingest {
 	if t == nil || len(events) == 0 {
 		return Ingest{}
 	}
-	n, at := len(events), func(i int) *event.Event { return &events[i] }
+
+	n := len(events)
+	at := func(i int) *event.Event { return &events[i] }
 	span := t.start(ingesting, channel, event.SharedTrace(n, at), linksOf(n, at), n)
 	if span == nil {
 		return Ingest{}
 	}
+
 	event.AddTrace(events, traceOf(span))
 	return Ingest{tracer: t, channel: channel, span: span}
 }
@@ -48,12 +51,14 @@ func (in *Ingest) End(result command.RequestResult, err error) {
 	if in.span == nil {
 		return
 	}
+
 	if result.Index != 0 {
 		in.span.SetAttributes(
 			attribute.Int64("penstock.index", int64(result.Index)), attribute.Int("penstock.accepted", int(result.Accepted)),
 			attribute.Int("penstock.duplicates", int(result.Duplicates)), attribute.Int("penstock.poisoned", int(result.Poisoned)),
 		)
 	}
+
 	if in.commit != nil {
 		end(in.commit, failureOfIngest(err))
 	}

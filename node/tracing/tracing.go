@@ -46,16 +46,19 @@ var (
 	replaying  = operation{"replay", "send", trace.WithSpanKind(trace.SpanKindClient)}
 )
 
-// start returns nil unless the span is sampled. Only then does it pay for a name and attributes.
+// start begins a span for an operation on a channel. It returns nil if the span is not sampled, which saves building its
+// name and attributes.
 func (t *Tracer) start(op operation, channel string, parent event.Trace, links []trace.Link, events int) trace.Span {
 	options := []trace.SpanStartOption{op.kind}
 	if len(links) > 0 {
 		options = append(options, trace.WithLinks(links...))
 	}
+
 	_, span := t.otel.Start(contextOf(parent), op.name, options...)
 	if !span.IsRecording() {
 		return nil
 	}
+
 	span.SetName(op.name + " " + channel)
 	span.SetAttributes(
 		attribute.String("messaging.system", "penstock"), attribute.String("messaging.destination.name", channel),
@@ -93,7 +96,9 @@ func contextOf(t event.Trace) context.Context {
 	if t.Parent == "" {
 		return context.Background()
 	}
-	t.State = strings.Clone(t.State) // or a waiting span would keep all attributes of its event alive
+
+	// Copy the state, or a queued span would keep all attributes of its event in memory.
+	t.State = strings.Clone(t.State)
 	return propagation.TraceContext{}.Extract(context.Background(), carrier(t))
 }
 

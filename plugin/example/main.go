@@ -55,30 +55,38 @@ func (s *source) Open(_ context.Context, req *plugin.OpenSourceRequest) (_ plugi
 	if err := req.Instance.DecodeConfig(&s.config); err != nil {
 		return nil, err
 	}
+
 	if len(req.Checkpoint) > 0 {
 		if s.position, err = strconv.ParseInt(string(req.Checkpoint), 10, 64); err != nil {
 			return nil, err
 		}
 	}
+
 	s.file, err = os.Open(s.Path)
 	return s, err
 }
 
 func (s *source) Read(_ context.Context, req *plugin.ReadRequest) (*plugin.SourceBatch, error) {
-	batch, start := &plugin.SourceBatch{}, s.position
+	batch := &plugin.SourceBatch{}
+	start := s.position
 	lines := bufio.NewReader(io.NewSectionReader(s.file, start, math.MaxInt64))
 	for len(batch.Records) < int(req.MaxRecords) && s.position-start < int64(req.MaxBytes) {
 		line, err := lines.ReadBytes('\n')
 		if err == io.EOF {
-			break // the next Read gets an unfinished line again
+			// If the last line is unfinished, the next Read picks it up again.
+			break
 		}
 		if err != nil {
 			return nil, err
 		}
+
 		// The node keeps a line that is not JSON as poison.
 		batch.Records = append(batch.Records, &plugin.Record{Event: &plugin.Event{
-			Id: fmt.Sprint(s.position), Source: "file:" + url.PathEscape(s.Path), Type: "line",
-			DataKind: plugin.DataJSON, Data: line[:len(line)-1],
+			Id:       fmt.Sprint(s.position),
+			Source:   "file:" + url.PathEscape(s.Path),
+			Type:     "line",
+			DataKind: plugin.DataJSON,
+			Data:     line[:len(line)-1],
 		}})
 		s.position += int64(len(line))
 	}
@@ -86,6 +94,7 @@ func (s *source) Read(_ context.Context, req *plugin.ReadRequest) (*plugin.Sourc
 		time.Sleep(time.Duration(req.MaxWaitMs) * time.Millisecond)
 		return nil, nil
 	}
+
 	batch.Checkpoint = fmt.Append(nil, s.position)
 	return batch, nil
 }
@@ -95,7 +104,7 @@ func (s *source) Ack(context.Context, *plugin.AckRequest) error   { return nil }
 func (s *source) Cleanup(context.Context, *plugin.Instance) error { return nil }
 func (s *source) Close() error                                    { return s.file.Close() }
 
-// sink is exact, because a duplicate delivery writes the same bytes under the same name.
+// sink delivers exactly once, because a duplicate delivery writes the same bytes under the same name.
 type sink struct {
 	plugin.NoSchema
 	config
@@ -107,17 +116,20 @@ func (s *sink) Open(_ context.Context, in *plugin.Instance) (_ plugin.Sink, err 
 	if err := in.DecodeConfig(&s.config); err != nil {
 		return nil, err
 	}
+
 	s.prefix = filepath.Join(s.Path, url.PathEscape(in.Key()))
 	s.dir, err = os.Open(s.Path)
 	return s, err
 }
 
-func (s *sink) Deliver(_ context.Context, batch *plugin.SinkBatch) (results []*plugin.Result, err error) {
+func (s *sink) Deliver(_ context.Context, batch *plugin.SinkBatch) ([]*plugin.Result, error) {
+	var results []*plugin.Result
 	for _, d := range batch.Deliveries {
 		if len(d.Event.Data) == 0 {
 			results = append(results, plugin.Failed(plugin.ClassPoison, errors.New("the event has no data")))
 			continue
 		}
+
 		if err := s.write(d); err != nil {
 			return nil, err // the node tries the whole batch again
 		}
@@ -126,16 +138,19 @@ func (s *sink) Deliver(_ context.Context, batch *plugin.SinkBatch) (results []*p
 	return results, s.dir.Sync()
 }
 
+// write stores the event's data atomically, by renaming a temporary file.
 func (s *sink) write(d *plugin.Delivery) error {
 	f, err := os.CreateTemp(s.Path, ".tmp")
 	if err != nil {
 		return err
 	}
 	defer os.Remove(f.Name())
+
 	_, err = f.Write(d.Event.Data)
 	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
 	}
+
 	return os.Rename(f.Name(), fmt.Sprintf("%s-%d.data", s.prefix, d.Seq))
 }
 

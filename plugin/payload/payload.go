@@ -14,7 +14,7 @@ import (
 	"unicode/utf8"
 )
 
-// The errors of JSON. None quotes the data.
+// These errors are returned by JSON. They never quote the data.
 var (
 	// ErrNoFields means that the data is absent, or that its content type is neither JSON nor a form.
 	ErrNoFields = errors.New("is neither JSON nor a form")
@@ -75,6 +75,7 @@ func JSON(contentType string, data []byte) ([]byte, error) {
 // a form (URL Standard, section 5.1), but net/url would leave their field out.
 func escapeStrays(form string) string {
 	isHex := func(i int) bool { return i < len(form) && strings.IndexByte("0123456789abcdefABCDEF", form[i]) >= 0 }
+
 	var out strings.Builder
 	out.Grow(len(form))
 	for i := range len(form) {
@@ -95,9 +96,11 @@ func formJSON(form url.Values) ([]byte, error) {
 	for name := range form {
 		fields[toUTF8(name)] = toUTF8(form.Get(name))
 	}
+
 	if wrapped := []byte(strings.TrimSpace(fields["payload"])); bytes.HasPrefix(wrapped, []byte("{")) && json.Valid(wrapped) {
 		return wrapped, nil
 	}
+
 	var text bytes.Buffer
 	encoder := json.NewEncoder(&text)
 	encoder.SetEscapeHTML(false)
@@ -105,12 +108,13 @@ func formJSON(form url.Values) ([]byte, error) {
 	return bytes.TrimSpace(text.Bytes()), err
 }
 
-// toUTF8 reads text that is not UTF-8 as ISO 8859-1, the older encoding of forms. Replacing the bad bytes would make
-// different ids equal.
+// toUTF8 interprets invalid UTF-8 as ISO 8859-1, the legacy encoding of forms. Replacing the invalid bytes instead could
+// make distinct IDs equal.
 func toUTF8(text string) string {
 	if utf8.ValidString(text) {
 		return text
 	}
+
 	runes := make([]rune, len(text))
 	for i := range len(text) {
 		runes[i] = rune(text[i])
@@ -123,7 +127,9 @@ func readParts(contentType string, data []byte) (url.Values, error) {
 	if err != nil {
 		return nil, err
 	}
-	form, parts := url.Values{}, multipart.NewReader(bytes.NewReader(data), params["boundary"])
+
+	form := url.Values{}
+	parts := multipart.NewReader(bytes.NewReader(data), params["boundary"])
 	for range maxParts {
 		part, err := parts.NextPart()
 		if err == io.EOF { //nolint:errorlint // a form that is cut off wraps io.EOF
@@ -132,6 +138,7 @@ func readParts(contentType string, data []byte) (url.Values, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		if part.FileName() != "" {
 			continue
 		}

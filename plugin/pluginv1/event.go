@@ -39,6 +39,7 @@ func (x *Event) AppendJSON(dst []byte) ([]byte, error) {
 			out = appendString(append(out, a[0]...), a[1])
 		}
 	}
+
 	for _, e := range x.Extensions {
 		out = appendKey(out, e.Name)
 		if e.Kind == ExtensionKind_EXTENSION_KIND_STRING {
@@ -47,12 +48,15 @@ func (x *Event) AppendJSON(dst []byte) ([]byte, error) {
 			out = append(out, e.Value...)
 		}
 	}
+
 	switch x.DataKind {
 	case DataKind_DATA_KIND_JSON:
 		out = appendKey(out, "data")
 		if bytes.IndexByte(x.Data, '\n') < 0 && bytes.IndexByte(x.Data, '\r') < 0 {
 			return append(append(out, x.Data...), '}'), nil
 		}
+
+		// Remove the line breaks, so that the event stays on one line.
 		buf := bytes.NewBuffer(out)
 		if err := json.Compact(buf, x.Data); err != nil {
 			return dst, fmt.Errorf("encode data: %w", err)

@@ -20,6 +20,7 @@ func (x *Instance) DecodeConfig(v any) error {
 	if len(x.GetConfig()) == 0 {
 		return nil
 	}
+
 	d := json.NewDecoder(bytes.NewReader(x.GetConfig()))
 	d.DisallowUnknownFields()
 	if err := d.Decode(v); err != nil {

@@ -136,7 +136,7 @@ type Delivery struct {
 	// The event's sequence number in the channel. It never changes, so it can serve as the mark.
 	Seq   uint64 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
 	Event *Event `protobuf:"bytes,2,opt,name=event,proto3" json:"event,omitempty"`
-	// The cluster's time of the event's commit. It is the same in every attempt and replay.
+	// The time of the event's commit. It is the same in every attempt and replay, unless the clocks are corrected in between.
 	AcceptedUnixNano int64 `protobuf:"varint,3,opt,name=accepted_unix_nano,json=acceptedUnixNano,proto3" json:"accepted_unix_nano,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache

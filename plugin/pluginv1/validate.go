@@ -19,11 +19,12 @@ func (x *Description) Validate() error {
 	return nil
 }
 
-// Validate returns an error unless every event of the batch has a result with a meaning.
+// Validate returns an error unless every event of the batch has a result with a known status and class.
 func (x *DeliverResponse) Validate(batch *SinkBatch) error {
 	if len(x.Results) != len(batch.Deliveries) {
 		return fmt.Errorf("%d results for %d events", len(x.Results), len(batch.Deliveries))
 	}
+
 	for i, r := range x.Results {
 		if _, known := Status_name[int32(r.GetStatus())]; !known || r.GetStatus() == Status_STATUS_UNSPECIFIED {
 			return fmt.Errorf("result %d has the status %v", i, r.GetStatus())

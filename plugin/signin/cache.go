@@ -12,24 +12,26 @@ import (
 	"time"
 )
 
-// AssumedLife is the life of a credential whose issuer names none.
+// AssumedLife is the lifetime assumed for a credential whose issuer does not specify one.
 const AssumedLife = 5 * time.Minute
 
-// DropPause is the least time between two drops, for a destination that rejects every credential.
+// DropPause is the minimum time between two drops. It limits renewals when a destination rejects every credential.
 const DropPause = 10 * time.Second
 
 const (
-	// A credential is not used in the last tenth of its life, up to expiryMargin, so that it still holds when it arrives.
+	// A credential is not used in the last tenth of its lifetime, capped at expiryMargin, so that it does not expire in
+	// transit.
 	expiryMargin = 10 * time.Second
-	// After a failed fetch the next one waits for a pause, which doubles from shortestPause to longestPause.
-	shortestPause = time.Second
-	longestPause  = 10 * time.Second
+
+	// The backoff after a failed fetch doubles from minBackoff up to maxBackoff.
+	minBackoff = time.Second
+	maxBackoff = 10 * time.Second
 	// toleratedExpiries is how many credentials in a row may arrive expired before that counts as a failure. Some issuers
 	// return the same token until its very end, so one or two are normal.
 	toleratedExpiries = 5
 )
 
-// The errors of Get, besides those of its fetch.
+// Get returns these errors in addition to those of its Fetch.
 var (
 	// ErrNoResponse means that the caller's context ended during a fetch.
 	ErrNoResponse = errors.New("no response in time")
@@ -40,7 +42,7 @@ var (
 	ErrExpired = errors.New("each new credential has already expired when it arrives")
 )
 
-// Fetch asks an issuer for a credential. Its life counts from the start of the call.
+// Fetch requests a credential from an issuer. The lifetime is measured from the start of the call.
 type Fetch[T any] func(context.Context) (credential T, life time.Duration, err error)
 
 // Cache holds one credential, and never returns it once it has expired. It runs at most one fetch at a time. Only Get
@@ -53,20 +55,20 @@ type Cache[T comparable] struct {
 	// It is for callers that do not learn of rejections, and so cannot call Drop.
 	MaxAge time.Duration
 
-	mu        sync.Mutex
-	inputs    string // the secrets to which the other fields belong
-	current   T      // the latest credential; usable only before useUntil
-	fetchedAt time.Time
-	useUntil  time.Time
-	renewAt   time.Time
-	lastLife  time.Duration // as the issuer named it
-	dropped   time.Time
+	mu           sync.Mutex
+	inputs       string // the secrets to which the other fields belong
+	current      T      // the latest credential; usable only before useUntil
+	fetchedAt    time.Time
+	useUntil     time.Time
+	renewAt      time.Time
+	lastLifetime time.Duration // as the issuer named it
+	dropped      time.Time
 
-	running  *flight[T] // or nil
-	failure  error      // of the latest fetch
-	expiries int        // credentials in a row that arrived expired
-	pause    time.Duration
-	pauseEnd time.Time
+	running      *flight[T] // or nil
+	failure      error      // of the latest fetch
+	expiries     int        // credentials in a row that arrived expired
+	backoff      time.Duration
+	backoffUntil time.Time
 }
 
 // flight is one call of a Fetch. Its results are set before done is closed.
@@ -85,30 +87,30 @@ type flight[T any] struct {
 // fetch in the background, and waits for that only if it has no valid credential. If a credential arrives expired, Get
 // asks again after a second.
 func (c *Cache[T]) Get(ctx context.Context, inputs string, fetch Fetch[T]) (T, error) {
-	var none T
+	var zero T
 	for {
-		found := c.look(inputs, fetch)
+		found := c.consult(inputs, fetch)
 
 		switch running := found.running; {
 		case running != nil:
 			select {
 			case <-running.done:
 			case <-ctx.Done():
-				return none, ErrNoResponse
+				return zero, ErrNoResponse
 			}
 			// The result comes from the flight, because a caller with other inputs may already have emptied the cache.
 			if running.inputs == inputs && time.Now().Before(running.useUntil) {
 				return running.credential, nil
 			}
 			if running.inputs == inputs && running.err != nil {
-				return none, running.err
+				return zero, running.err
 			}
 
 		case found.wait > 0:
 			select {
 			case <-time.After(found.wait):
 			case <-ctx.Done():
-				return none, ErrBetweenCredentials
+				return zero, ErrBetweenCredentials
 			}
 
 		default:
@@ -117,7 +119,7 @@ func (c *Cache[T]) Get(ctx context.Context, inputs string, fetch Fetch[T]) (T, e
 	}
 }
 
-// lookup has exactly one of its fields set.
+// lookup is the outcome of consulting the cache. Exactly one of its fields is set.
 type lookup[T any] struct {
 	credential T
 	running    *flight[T]
@@ -125,8 +127,8 @@ type lookup[T any] struct {
 	err        error
 }
 
-// look starts a fetch if one is due, and says what the caller can have now.
-func (c *Cache[T]) look(inputs string, fetch Fetch[T]) lookup[T] {
+// consult starts a fetch if one is due. It returns a credential, an error, or something for the caller to wait for.
+func (c *Cache[T]) consult(inputs string, fetch Fetch[T]) lookup[T] {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -136,11 +138,11 @@ func (c *Cache[T]) look(inputs string, fetch Fetch[T]) lookup[T] {
 		}
 		c.inputs = inputs
 		c.expire()
-		c.forgetFailures()
+		c.clearFailures()
 	}
 
 	now := time.Now()
-	untilFetch := max(c.renewAt.Sub(now), c.pauseEnd.Sub(now))
+	untilFetch := max(c.renewAt.Sub(now), c.backoffUntil.Sub(now))
 	if c.running == nil && untilFetch <= 0 {
 		c.start(fetch)
 	}
@@ -167,6 +169,7 @@ func (c *Cache[T]) start(fetch Fetch[T]) {
 	go func() {
 		defer close(f.done)
 		defer cancel()
+
 		began := time.Now()
 		credential, life, err := fetch(ctx)
 
@@ -182,18 +185,21 @@ func (c *Cache[T]) start(fetch Fetch[T]) {
 
 		c.failure = err
 		if err != nil {
-			c.pause = min(max(2*c.pause, shortestPause), longestPause)
-			c.pauseEnd = time.Now().Add(c.pause)
+			c.backoff = min(max(2*c.backoff, minBackoff), maxBackoff)
+			c.backoffUntil = time.Now().Add(c.backoff)
 		}
-		f.credential, f.useUntil, f.err = c.current, c.useUntil, err
+
+		f.credential = c.current
+		f.useUntil = c.useUntil
+		f.err = err
 	}()
 }
 
-// store takes in the result of a fetch. It counts the life on the monotonic clock. The caller holds mu.
+// store saves the result of a fetch, and measures its lifetime on the monotonic clock. The caller holds mu.
 func (c *Cache[T]) store(credential T, began time.Time, life time.Duration) error {
-	// A life that shrinks is probably the rest of the previous credential's, which the issuer may have rounded up.
-	countsDown := life > 0 && life < c.lastLife
-	c.lastLife = life
+	// A shrinking lifetime is probably what remains of the previous credential's, and the issuer may have rounded it up.
+	countsDown := life > 0 && life < c.lastLifetime
+	c.lastLifetime = life
 	if countsDown {
 		life -= time.Second
 	}
@@ -206,19 +212,20 @@ func (c *Cache[T]) store(credential T, began time.Time, life time.Duration) erro
 		if c.expiries > toleratedExpiries {
 			return ErrExpired
 		}
-		c.pauseEnd = time.Now().Add(shortestPause)
+		c.backoffUntil = time.Now().Add(minBackoff)
 		return nil
 	}
 
-	reuse := max(life/4*3, shortestPause)
+	reuse := max(life/4*3, minBackoff)
 	if c.MaxAge > 0 {
 		reuse = min(reuse, c.MaxAge)
 	}
+
 	c.current = credential
 	c.fetchedAt = began
 	c.useUntil = useUntil
 	c.renewAt = began.Add(reuse)
-	c.forgetFailures()
+	c.clearFailures()
 	return nil
 }
 
@@ -228,16 +235,16 @@ func (c *Cache[T]) expire() {
 	c.useUntil = time.Time{}
 }
 
-// forgetFailures also ends the pause that they have caused. The caller holds mu.
-func (c *Cache[T]) forgetFailures() {
+// clearFailures clears the recorded failures and their backoff. The caller holds mu.
+func (c *Cache[T]) clearFailures() {
 	c.failure = nil
 	c.expiries = 0
-	c.pause = 0
-	c.pauseEnd = time.Time{}
+	c.backoff = 0
+	c.backoffUntil = time.Time{}
 }
 
-// Drop ends the use of a credential that the destination has rejected, unless a newer one has replaced it or the last
-// drop was less than DropPause ago.
+// Drop invalidates a credential that the destination has rejected. It does nothing if a newer one has replaced it, or if
+// the last drop was less than DropPause ago.
 func (c *Cache[T]) Drop(rejected T) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -253,7 +260,7 @@ func (c *Cache[T]) Reset() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.expire()
-	c.forgetFailures()
+	c.clearFailures()
 	if c.running != nil {
 		c.running.abandoned = true
 		c.running.cancel()

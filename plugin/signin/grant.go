@@ -35,8 +35,8 @@ type Rejection struct {
 	Description string
 }
 
-// Error quotes Code only if it is one short word. Some servers put a sentence there, which may have the secret in a form
-// that the node cannot redact, such as the header Authorization. Cutting a long one could leave a part of the secret.
+// Error includes Code only if it is a single short word. Some servers put a sentence there, which may contain the secret in
+// a form that the node cannot redact, such as an Authorization header. Truncating it could still leak part of the secret.
 func (r *Rejection) Error() string {
 	const maxCode = 64
 
@@ -49,14 +49,15 @@ func (r *Rejection) Error() string {
 	return fmt.Sprintf("the token server responded with %d %s", r.Status, r.Code)
 }
 
-// Token makes one request, and returns a bearer token with its life, which may be over already. It follows no redirect,
-// because the next request would carry the secret to another address. If the server responds without a token, the error
-// is a *Rejection.
+// Token makes one request, and returns a bearer token and its lifetime, which may already be over. It does not follow
+// redirects, because that would send the secret to another address. If the server responds without a token, the error is a
+// *Rejection.
 func (g *Grant) Token(ctx context.Context, transport http.RoundTripper) (token string, life time.Duration, err error) {
 	req, err := g.request(ctx)
 	if err != nil {
 		return "", 0, fmt.Errorf("build the token request: %w", err)
 	}
+
 	resp, err := transport.RoundTrip(req)
 	if err != nil {
 		return "", 0, fmt.Errorf("ask the token server: %w", err)
@@ -113,6 +114,7 @@ func serverTime(header http.Header) time.Time {
 	if err != nil {
 		return time.Now()
 	}
-	// The header is rounded down to a second, and a life must not come out too long.
+
+	// The header is rounded down to the second, so round up to avoid overestimating the lifetime.
 	return date.Add(time.Second)
 }

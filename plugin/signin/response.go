@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// longestLife bounds the life of a token, because a huge value is more often a mistake than the truth.
-	longestLife = 24 * time.Hour
+	// maxLifetime caps the lifetime of a token, because a huge value is usually a mistake.
+	maxLifetime = 24 * time.Hour
 	// A number of seconds that is this close to the current Unix time is a point in time, whatever its field is called.
 	timestampRange = 365 * 24 * time.Hour
 	// A Unix time from firstMilliseconds on is in milliseconds. In seconds it would lie beyond the year 5000.
@@ -25,7 +25,8 @@ const (
 // fields are the members of a token response, as encoding/json decodes them.
 type fields map[string]any
 
-// parseFields reads JSON or a form. It goes by the body, because providers send either with any Content-Type.
+// parseFields parses JSON or a form. It detects the format from the body, because providers send either one with any
+// Content-Type.
 func parseFields(body []byte) fields {
 	body = bytes.TrimSpace(bytes.TrimPrefix(body, []byte("\uFEFF")))
 	all := fields{}
@@ -67,7 +68,7 @@ func (f fields) object(name string) fields {
 	return object
 }
 
-// number accepts a number that is written as a string, too.
+// number returns a numeric field, which may be written as a string. It returns false if the field is missing or invalid.
 func (f fields) number(name string) (float64, bool) {
 	if n, ok := f.get(name).(float64); ok {
 		return n, true
@@ -83,20 +84,20 @@ func (f fields) life(token string, now time.Time) time.Duration {
 	for _, name := range []string{"expires_in", "expires"} {
 		if seconds, ok := f.number(name); ok {
 			if left := unixSeconds(seconds) - unixNow; math.Abs(left) < timestampRange.Seconds() {
-				return boundedLife(left)
+				return clampLifetime(left)
 			}
-			return boundedLife(seconds)
+			return clampLifetime(seconds)
 		}
 	}
 
 	for _, name := range []string{"expires_on", "expires_at", "expires"} {
 		if end, ok := f.timestamp(name); ok {
-			return boundedLife(end - unixNow)
+			return clampLifetime(end - unixNow)
 		}
 	}
 
 	if end, ok := claimsOf(token).timestamp("exp"); ok {
-		return boundedLife(end - unixNow)
+		return clampLifetime(end - unixNow)
 	}
 	return AssumedLife
 }
@@ -117,8 +118,8 @@ func unixSeconds(timestamp float64) float64 {
 	return timestamp
 }
 
-func boundedLife(seconds float64) time.Duration {
-	return time.Duration(min(max(seconds, 0), longestLife.Seconds()) * float64(time.Second))
+func clampLifetime(seconds float64) time.Duration {
+	return time.Duration(min(max(seconds, 0), maxLifetime.Seconds()) * float64(time.Second))
 }
 
 // claimsOf returns the claims of a JWT, or nil for any other token. The signature does not matter, because the token

@@ -37,7 +37,7 @@ func Decode(b []byte, m proto.Message) error {
 	return d.err
 }
 
-// decoder stops at its first error.
+// decoder decodes the frequently sent messages by hand. It stops at its first error.
 type decoder struct {
 	err error
 	// recent has the last value of each attribute, by field number, because most events of a batch share them.
@@ -52,10 +52,13 @@ type field struct {
 }
 
 // next moves the first field of b into f. It returns false at the end, and after an error.
+// Check f.tag before using f.integer or f.value, because they may be left over from an earlier field.
 func (d *decoder) next(b *[]byte, f *field) bool {
 	if d.err != nil || len(*b) == 0 {
 		return false
 	}
+
+	// protowire reports an error as a negative length.
 	number, kind, head := protowire.ConsumeTag(*b)
 	var size int
 	switch {
@@ -72,12 +75,14 @@ func (d *decoder) next(b *[]byte, f *field) bool {
 		d.err = protowire.ParseError(size)
 		return false
 	}
+
 	f.tag = protowire.EncodeTag(number, kind)
 	f.raw = (*b)[:head+size]
 	*b = (*b)[head+size:]
 	return true
 }
 
+// sinkBatch decodes b into m, and returns the pooled slabs that hold its deliveries.
 func (d *decoder) sinkBatch(b []byte, m *pluginv1.SinkBatch) (used []*slab) {
 	var f field
 	var free []slot
@@ -86,6 +91,7 @@ func (d *decoder) sinkBatch(b []byte, m *pluginv1.SinkBatch) (used []*slab) {
 			d.err = library.Unmarshal(f.raw, m)
 			continue
 		}
+
 		if len(free) == 0 {
 			s := slabs.Get().(*slab)
 			used = append(used, s)
@@ -98,7 +104,8 @@ func (d *decoder) sinkBatch(b []byte, m *pluginv1.SinkBatch) (used []*slab) {
 }
 
 func (d *decoder) delivery(b []byte, s *slot) *pluginv1.Delivery {
-	m, f := &s.delivery, field{}
+	m := &s.delivery
+	var f field
 	for d.next(&b, &f) {
 		switch {
 		case f.tag == 1<<3|varint:
@@ -114,6 +121,7 @@ func (d *decoder) delivery(b []byte, s *slot) *pluginv1.Delivery {
 	return m
 }
 
+// results decodes b into m. Consecutive equal results share one object.
 func (d *decoder) results(b []byte, m *pluginv1.DeliverResponse) {
 	var f field
 	for previous := []byte(nil); d.next(&b, &f); previous = f.raw {
@@ -137,7 +145,8 @@ func (d *decoder) sourceBatch(b []byte, m *pluginv1.SourceBatch) {
 }
 
 func (d *decoder) record(b []byte) *pluginv1.Record {
-	m, f := new(pluginv1.Record), field{}
+	m := new(pluginv1.Record)
+	var f field
 	for d.next(&b, &f) {
 		if f.tag == 1<<3|delimited && m.Event == nil {
 			m.Event = d.event(f.value, new(pluginv1.Event))
@@ -154,7 +163,8 @@ func (d *decoder) event(b []byte, m *pluginv1.Event) *pluginv1.Event {
 	for d.next(&b, &f) {
 		switch number := f.tag >> 3; {
 		case f.tag == 9<<3|delimited:
-			m.Data = f.value[:len(f.value):len(f.value)] // an append must not reach the next event
+			// Cap the slice, so that an append cannot overwrite the next event.
+			m.Data = f.value[:len(f.value):len(f.value)]
 		case f.tag == 10<<3|varint:
 			m.DataKind = pluginv1.DataKind(f.integer)
 		case f.tag&7 == delimited && number < uint64(len(attributes)) && utf8.Valid(f.value):

@@ -8,7 +8,7 @@ import (
 	"penstock/plugin/pluginv1"
 )
 
-// Loan has the Codec decode a batch into the memory of an earlier one, because new memory costs page faults.
+// Loan makes the Codec decode a batch into pooled memory, which avoids the page faults of fresh allocations.
 type Loan struct {
 	Batch *pluginv1.SinkBatch
 
@@ -16,7 +16,7 @@ type Loan struct {
 	slabs []*slab
 }
 
-// slab is the memory for some deliveries. The slabs in the pool are zero.
+// slab is a block of memory for deliveries. Slabs are zeroed before they return to the pool.
 type slab [64]slot
 
 type slot struct {
@@ -29,6 +29,7 @@ var slabs = sync.Pool{New: func() any { return new(slab) }}
 func (l *Loan) decode(data mem.BufferSlice) error {
 	l.bytes = Buffers.Get(data.Len())
 	data.CopyTo(*l.bytes)
+
 	var d decoder
 	l.slabs = d.sinkBatch(*l.bytes, l.Batch)
 	return d.err

@@ -21,6 +21,7 @@ func (p *pool) Get(length int) *[]byte {
 	if tier >= len(p) {
 		return new(make([]byte, length))
 	}
+
 	if b, ok := p[tier].Get().(*[]byte); ok {
 		*b = (*b)[:length]
 		return b

@@ -13,8 +13,16 @@ import (
 
 func encodedBatches(t testing.TB) (sink, source []byte) {
 	full := &pluginv1.Event{
-		Id: "1", Source: "/s", Type: "é", Subject: "u", Time: "t", DataContentType: "c", DataSchema: "d",
-		Extensions: []*pluginv1.Extension{{Name: "n", Value: "1", Kind: 1}}, Data: []byte("data"), DataKind: 2,
+		Id:              "1",
+		Source:          "/s",
+		Type:            "é",
+		Subject:         "u",
+		Time:            "t",
+		DataContentType: "c",
+		DataSchema:      "d",
+		Extensions:      []*pluginv1.Extension{{Name: "n", Value: "1", Kind: 1}},
+		Data:            []byte("data"),
+		DataKind:        2,
 	}
 	short := &pluginv1.Event{Id: "2", Source: "/s"}
 	encode := func(m proto.Message) []byte {
@@ -26,11 +34,14 @@ func encodedBatches(t testing.TB) (sink, source []byte) {
 		return Join(data)
 	}
 	sink = encode(&pluginv1.SinkBatch{
-		CompactionId: "c", Ordered: true, Deliveries: []*pluginv1.Delivery{{Seq: 300, Event: full}, {Event: short}, {}},
+		CompactionId: "c",
+		Ordered:      true,
+		Deliveries:   []*pluginv1.Delivery{{Seq: 300, Event: full}, {Event: short}, {}},
 	})
 	return sink, encode(&pluginv1.SourceBatch{
-		Checkpoint: []byte("c"), Offsets: []*pluginv1.Offset{{Position: 1}},
-		Records: []*pluginv1.Record{{Event: full, Poison: "p"}, {Event: short}, {}},
+		Checkpoint: []byte("c"),
+		Offsets:    []*pluginv1.Offset{{Position: 1}},
+		Records:    []*pluginv1.Record{{Event: full, Poison: "p"}, {Event: short}, {}},
 	})
 }
 
@@ -41,7 +52,7 @@ func agreesWithTheLibrary(t *testing.T, b []byte) {
 	for _, got := range []proto.Message{new(pluginv1.SinkBatch), new(pluginv1.SourceBatch), new(pluginv1.DeliverResponse)} {
 		want := proto.Clone(got)
 		wantErr, err := proto.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(b, want), Decode(b, got)
-		if (err == nil) != (wantErr == nil) || err == nil && !proto.Equal(got, want) {
+		if (err == nil) != (wantErr == nil) || (err == nil && !proto.Equal(got, want)) {
 			t.Fatalf("%x: got %v (%v), want %v (%v)", b, got, err, want, wantErr)
 		}
 	}

@@ -113,6 +113,13 @@ func TestEachRejectionOfARealNodeFailsOneEvent(t *testing.T) {
 	}
 }
 
+func randomLine(length int) (line string) {
+	for len(line) < length {
+		line += rand.Text()
+	}
+	return line[:length]
+}
+
 // Random text does not compress, so this is the largest command that the default limits allow for lines.
 func TestEachRealNodeAcceptsTheMostLinesThatFitIntoABody(t *testing.T) {
 	systems.Only(t)
@@ -120,7 +127,7 @@ func TestEachRealNodeAcceptsTheMostLinesThatFitIntoABody(t *testing.T) {
 	c.put("logs", "")
 	var body []byte
 	for range event.DefaultEvents {
-		body = fmt.Appendf(body, "%.40s\n", rand.Text()+rand.Text())
+		body = fmt.Appendf(body, "%s\n", randomLine(event.DefaultBodyBytes/event.DefaultEvents-1))
 	}
 	for _, n := range c.Nodes {
 		began := time.Now()

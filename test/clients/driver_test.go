@@ -17,7 +17,7 @@ import (
 
 // command is a line to a driver. Zero values mean the library's defaults.
 type command struct {
-	Op string `json:"op"` // open | enqueue | cancel | close | verify | heap
+	Op string `json:"op"` // open | enqueue | cancel | cancel-event | close | verify | heap
 	// TimeoutMS is the deadline of an event, of close, or in open that of a request. For verify it is the tolerance.
 	TimeoutMS int `json:"timeout_ms,omitempty"`
 	MaxBytes  int `json:"max_bytes,omitempty"`
@@ -46,6 +46,10 @@ type command struct {
 	Unencodable bool              `json:"unencodable,omitempty"` // the data is a value that JSON does not have
 	Cancellable bool              `json:"cancellable,omitempty"` // the next cancel is for this event
 
+	// cancel-event, which also takes ID
+	Source         string `json:"source,omitempty"`
+	IdempotencyKey string `json:"idempotency_key,omitempty"`
+
 	// Bytes is the binary data of an event, or the body of a webhook.
 	Bytes          []byte            `json:"bytes,omitempty"`
 	Secrets        []string          `json:"secrets,omitempty"`
@@ -66,6 +70,8 @@ type report struct {
 	Duplicate bool   `json:"duplicate,omitempty"`
 	Poisoned  bool   `json:"poisoned,omitempty"`
 	Status    int    `json:"status,omitempty"`
+
+	Statuses map[string]string `json:"statuses,omitempty"` // of cancel-event
 
 	Deliveries []delivery `json:"deliveries,omitempty"`
 	Heap       *int       `json:"heap,omitempty"` // live bytes

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"penstock/client"
+	"penstock/client/apitype"
 )
 
 // goDriverArgument makes the test binary the driver of the Go client.
@@ -68,6 +69,10 @@ func (d *goDriver) obey(c command, r *report) (err error) {
 		d.enqueue(c)
 	case "cancel":
 		d.cancel()
+	case "cancel-event":
+		ctx, cancel := contextOf(c)
+		defer cancel()
+		r.Statuses, err = d.producer.Cancel(ctx, apitype.CancelRequest{Source: c.Source, ID: c.ID, IdempotencyKey: c.IdempotencyKey})
 	case "close":
 		ctx, cancel := contextOf(c)
 		defer cancel()
@@ -95,16 +100,25 @@ func (d *goDriver) open(c command) error {
 		return err
 	}
 	d.producer = cluster.Producer(c.Channel, source, client.ProducerOptions{
-		MaxEvents: c.MaxEvents, MaxBytes: c.MaxBytes, RetryFor: milliseconds(c.RetryForMS),
-		OnRetry: func(err error) { d.print(report{Kind: "retry", Error: err.Error()}) },
+		MaxEvents: c.MaxEvents,
+		MaxBytes:  c.MaxBytes,
+		RetryFor:  milliseconds(c.RetryForMS),
+		OnRetry:   func(err error) { d.print(report{Kind: "retry", Error: err.Error()}) },
 	})
 	return nil
 }
 
 func (d *goDriver) enqueue(c command) {
 	e := client.Event{
-		ID: c.ID, Type: c.Type, Key: c.Key, Subject: c.Subject, Schema: c.Schema, ContentType: c.ContentType, Time: c.Time,
-		Extensions: c.Extensions, Data: c.Data,
+		ID:          c.ID,
+		Type:        c.Type,
+		Key:         c.Key,
+		Subject:     c.Subject,
+		Schema:      c.Schema,
+		ContentType: c.ContentType,
+		Time:        c.Time,
+		Extensions:  c.Extensions,
+		Data:        c.Data,
 	}
 	switch {
 	case c.Bytes != nil:
@@ -140,7 +154,10 @@ func (d *goDriver) enqueue(c command) {
 
 func verifyInGo(c command) (out []delivery, err error) {
 	v, err := client.NewVerifier(client.VerifierConfig{
-		Secrets: c.Secrets, Tolerance: milliseconds(c.TimeoutMS), MaxBytes: int64(c.MaxBytes), StructuredOnly: c.StructuredOnly,
+		Secrets:        c.Secrets,
+		Tolerance:      milliseconds(c.TimeoutMS),
+		MaxBytes:       int64(c.MaxBytes),
+		StructuredOnly: c.StructuredOnly,
 	})
 	if err != nil {
 		return nil, err
@@ -153,7 +170,7 @@ func verifyInGo(c command) (out []delivery, err error) {
 	for _, e := range events {
 		d := delivery{ID: e.ID, Source: e.Source, Type: e.Type, Mark: e.Mark, Attributes: e.Attributes, AttributesSigned: e.AttributesSigned}
 		contentType := e.Attributes["datacontenttype"]
-		if contentType != "" && !strings.Contains(contentType, "json") || json.Unmarshal(e.Data, &d.JSON) != nil {
+		if (contentType != "" && !strings.Contains(contentType, "json")) || json.Unmarshal(e.Data, &d.JSON) != nil {
 			d.Bytes = e.Data
 		}
 		out = append(out, d)

@@ -59,6 +59,9 @@ func TestTheFirstExamplesOfTheGuideRunFromAFreshInstall(t *testing.T) {
 	c.put("demo", "")
 	text, err := os.ReadFile("../../docs/guides/sending.md")
 	require.NoError(t, err)
+	reference, err := os.ReadFile("../../docs/reference/producers.md") // has the asyncio example
+	require.NoError(t, err)
+	text = append(text, reference...)
 	guide := strings.NewReplacer("/path/to/penstock", repository(t), "127.0.0.1:7070", c.Addresses()[0]).Replace(string(text))
 	clientPath := reflect.TypeFor[client.Client]().PkgPath()
 	projects := map[string]struct{ create, file, run string }{

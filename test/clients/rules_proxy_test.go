@@ -47,9 +47,13 @@ func usesProxy(t *testing.T, language string) {
 	ca := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: node.Certificate().Raw}))
 	through := func(login, address string) *driver {
 		proxyURL := "http://" + login + "@" + proxy.Listener.Addr().String()
-		return open(t, language, command{Addresses: []string{address}, CA: ca, Env: []string{
-			"HTTPS_PROXY=" + proxyURL, "HTTP_PROXY=" + proxyURL, "NO_PROXY=other.example, direct.invalid,0.0.0.0/8",
-		}})
+		return open(t, language, command{
+			Addresses: []string{address},
+			CA:        ca,
+			Env: []string{
+				"HTTPS_PROXY=" + proxyURL, "HTTP_PROXY=" + proxyURL, "NO_PROXY=other.example, direct.invalid,0.0.0.0/8",
+			},
+		})
 	}
 	through("me:p%40ss", "example.com:7070").oneByOne(2)
 	through("me:p%40ss", node.Listener.Addr().String()).oneByOne(1)

@@ -94,7 +94,12 @@ func encodes(t *testing.T, language string) {
 	})
 	at, trace := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 	d.enqueue(command{
-		ID: "a", Key: "Zürich", Subject: "s", Schema: "urn:v1", Time: at, Data: map[string]any{"a": "<ü>"},
+		ID:         "a",
+		Key:        "Zürich",
+		Subject:    "s",
+		Schema:     "urn:v1",
+		Time:       at,
+		Data:       map[string]any{"a": "<ü>"},
 		Extensions: map[string]string{"traceparent": trace},
 	})
 	d.expect(d.enqueue(command{Unencodable: true}), notCommitted)

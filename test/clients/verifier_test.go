@@ -83,9 +83,14 @@ func readsEachMode(t *testing.T, d *driver) {
 	} {
 		for _, subject := range []string{"Zürich 100% a+b", strings.Repeat("ü", 2000)} { // the second is too long for binary mode
 			e := event.Event{
-				ID: fmt.Sprint("a b+ü%", i, len(subject)), Source: "/café", Type: "paid", Subject: subject,
-				DataKind: data.kind, DataContentType: data.contentType, Data: []byte(data.text),
-				Extensions: []event.Extension{{Name: "count", Value: "7", Kind: event.ExtensionInteger}, {Name: "ok", Value: "true", Kind: event.ExtensionBoolean}},
+				ID:              fmt.Sprint("a b+ü%", i, len(subject)),
+				Source:          "/café",
+				Type:            "paid",
+				Subject:         subject,
+				DataKind:        data.kind,
+				DataContentType: data.contentType,
+				Data:            []byte(data.text),
+				Extensions:      []event.Extension{{Name: "count", Value: "7", Kind: event.ExtensionInteger}, {Name: "ok", Value: "true", Kind: event.ExtensionBoolean}},
 			}
 			one := delivery{ID: e.ID, Source: e.Source, Type: e.Type, Mark: e.WebhookID(), JSON: data.json}
 			if one.Attributes = map[string]string{"subject": subject, "count": "7", "ok": "true"}; data.json == nil && data.text != "" {

@@ -115,7 +115,7 @@ func TestComposeIsRestoredFromABucketAsPrinted(t *testing.T) {
 	})
 	p.step("saved")
 
-	page, err := os.ReadFile(filepath.Join(root, "docs/operate/disasters.md"))
+	page, err := os.ReadFile(filepath.Join(root, "docs/operate/recover.md"))
 	require.NoError(t, err)
 	t.Log(follow(string(regexp.MustCompile("(?s)### With Compose.*?```sh\n(.*?)```").FindSubmatch(page)[1])))
 	p.step("restored")

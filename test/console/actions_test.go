@@ -27,7 +27,8 @@ func (s *story) controlJob(*testing.T) {
 	b.click("#list", "orders / billing")
 	for _, step := range [][2]string{{"Pause", "paused"}, {"Resume", "running"}, {"Cancel", "cancelled"}} {
 		b.click("#actions", step[0])
-		b.shows("The replay is "+step[1], "penstock job "+strings.ToLower(step[0])+" "+s.job)
+		b.shows("The replay is " + step[1])
+		b.offers("penstock job " + strings.ToLower(step[0]) + " " + s.job)
 	}
 }
 
@@ -35,9 +36,10 @@ func (s *story) deadLetters(t *testing.T) {
 	b := s.b
 	b.open(s.home)
 	b.click("#findings", "Inspect and replay")
-	b.shows("15 dead letters, 2 causes", "Replay 12", "penstock dlq replay --channel orders --emitter billing")
-	b.click("#group", "Try one")
-	b.shows("it has failed again")
+	b.shows("15 dead letters, 2 causes", "Replay 12")
+	b.offers("penstock dlq replay orders/billing")
+	b.click("#group", "Test with one")
+	b.shows("it failed again")
 
 	billing, err := s.api.Emitter(t.Context(), "orders", "billing")
 	require.NoError(t, err)
@@ -50,8 +52,8 @@ func (s *story) deadLetters(t *testing.T) {
 	require.Contains(t, string(records), "order.refunded")
 
 	s.billingRejects.Store(false)
-	b.click("#group", "Try one")
-	b.shows("the destination has accepted it", "Replay 11")
+	b.click("#group", "Test with one")
+	b.shows("the destination accepted it", "Replay 11")
 	s.billingRejects.Store(true)
 	s.send(t, "orders", "order.refunded", "c-late", 1)
 	s.awaitEmitter(t, "orders", "billing", func(e apitype.Emitter) bool { return e.Ledger.Dead == 15 })
@@ -70,9 +72,9 @@ func (s *story) deadLetters(t *testing.T) {
 	b.shows("1 dead letter, 1 cause")
 	b.click("#groups", "422")
 	b.click("#group", "ord-")
-	b.shows("An attempt got 422", "currency is required", "Became a dead letter", "c-late")
+	b.shows("Attempt returned 422", "currency is required", "Became a dead letter", "c-late")
 	b.click("#deliveries", "Replay to billing")
-	b.shows("the destination has accepted it")
+	b.shows("the destination accepted it")
 }
 
 func (s *story) oneEvent(t *testing.T) {
@@ -85,7 +87,7 @@ func (s *story) oneEvent(t *testing.T) {
 		}
 		return nil
 	})
-	b.shows("An attempt got 200", "It took", s.url)
+	b.shows("Attempt returned 200", "It took", s.url)
 	eval[bool](b, `navigator.clipboard.writeText = async text => { window.copied = text }, true`)
 	b.press("main .card:has(#data)", "Copy")
 	require.Contains(t, eval[string](b, "copied"), `"customer": "c-'again'"`)
@@ -95,9 +97,11 @@ func (s *story) oneEvent(t *testing.T) {
 
 	b.press("#deliveries", "Send again…")
 	b.click("details[open] form", "Send it to warehouse")
-	b.comesToShow("A replay got 200")
+	b.comesToShow("Replay returned 200")
 	b.open(s.home + "emitter?channel=orders&name=warehouse")
-	b.shows("Recent attempts", "Replay", sent.Position.String())
+	b.shows("Recent attempts", "Replay", "order.created", sent.ID)
+	b.click("#attempts", "Failed")
+	b.shows("No recent failures")
 }
 
 func (s *story) moveQueue(t *testing.T) {
@@ -120,25 +124,26 @@ func (s *story) emitter(t *testing.T) {
 	b := s.b
 	b.open(s.home + "emitter?channel=github&name=ci")
 	b.click("#actions", "Test")
-	b.shows("The test has failed", "no healthy upstream", "penstock emitter test github/ci")
+	b.shows("The test failed", "no healthy upstream")
+	b.offers("penstock emitter test github/ci")
 	s.ciIsDown.Store(false)
 	b.click("#actions", "Test")
-	b.shows("The destination has accepted a test event")
-	b.click("#actions", "Try now")
+	b.shows("The destination accepted a test event")
+	b.click("#actions", "Retry now")
 	b.comesToShow("github / ci is working")
 	b.click("#actions", "Pause")
 	b.comesToShow("github / ci is paused")
 	b.click("#actions", "Resume")
 	b.shows("Resumed github / ci")
 	b.confirm("#actions", "Drain…", "Drain this emitter")
-	b.shows("github / ci takes no new events")
+	b.shows("github / ci is draining")
 	b.open(s.home + "audit?action=channel.put&target=github")
 	b.shows("a reason from the browser", "ada")
 
 	b.open(s.home)
 	s.shippingRejects.Store(false)
-	b.click("#findings", "Try now")
-	b.shows("payments / shipping tries again now")
+	b.click("#findings", "Retry now")
+	b.shows("payments / shipping is retrying now")
 	s.awaitEmitter(t, "payments", "shipping", func(e apitype.Emitter) bool { return e.Ledger.Delivered == 4 })
 	b.open(s.home + "dead-letters?state=poison")
 	b.click("#group", "Replay 2")
@@ -151,9 +156,9 @@ func (s *story) source(*testing.T) {
 	b.click("main", "bank")
 	b.shows("has stopped at a gap", "the records 100 to 180 are deleted")
 	b.click("#actions", "Test")
-	b.shows("The test has passed")
-	b.click("#actions", "Try now")
-	b.shows("penstock source retry archive/bank")
+	b.shows("The test passed")
+	b.click("#actions", "Retry now")
+	b.offers("penstock source retry archive/bank")
 	b.comesToShow("Skip the gap…")
 	b.confirm("#actions", "Skip the gap…", "Accept the loss")
 	b.comesToShow("archive / bank is running")
@@ -172,9 +177,11 @@ func (s *story) searchAndTail(t *testing.T) {
 	b.shows("Accepted 1 event", "penstock.test", `"greeting": "from the browser"`)
 
 	b.open(s.home + "events?channel=orders")
+	require.Equal(t, 1, eval[int](b, `[...document.querySelectorAll("main input")].filter(e => e.checkVisibility()).length`))
+	b.press("#filters", "Filters")
 	b.fill("[name=filter]", "data.customer ==")
 	b.click("#filters", "Search")
-	b.shows("The search has a mistake")
+	b.shows("This search is invalid")
 	b.fill("[name=filter]", `has(data.customer) && data.customer == "c-tail"`)
 	b.click("#filters", "Search")
 	b.shows("No event matches")
@@ -189,6 +196,8 @@ func (s *story) searchAndTail(t *testing.T) {
 
 	b.fill("#search", sent.ID)
 	b.loads(func() { b.do(chromedp.Focus(chromedp.CSS("#search")), chromedp.KeyEvent(kb.Enter)) })
+	require.Equal(t, 1, eval[int](b, `document.querySelectorAll("#found a").length`))
+	b.click("#filters", "Search all channels")
 	b.until(`location.pathname.endsWith("/event") && document.readyState == "complete"`) // a slow search has a page in between
 	b.shows("order.created "+sent.ID, "KB-220")
 }
@@ -199,9 +208,9 @@ func (s *story) editSpec(t *testing.T) {
 		file := eval[string](b, "file.value")
 		require.Contains(t, file, from)
 		b.fill("#file", strings.Replace(file, from, to, 1))
-		b.click("main", "Show the difference")
+		b.click("main", "Preview changes")
 	}
-	b.open(s.home + "channel?name=orders")
+	b.open(s.home + "channel?name=orders&tab=spec")
 	require.NotContains(t, eval[string](b, "file.value"), webhookKey)
 	edit("order: none", "order: sideways")
 	line := eval[int](b, `file.value.split("\n").findIndex(l => l.includes("sideways")) + 1`)
@@ -225,12 +234,12 @@ func (s *story) editSpec(t *testing.T) {
 		return nil
 	})
 
-	b.open(s.home + "channel?name=orders")
+	b.open(s.home + "channel?name=orders&tab=spec")
 	edit("concurrency: 7", "concurrency: 7\n        transform: '{\"shown\": event.type.upperAscii()}'")
-	b.shows("What the transforms build", `"ORDER.CREATED"`)
+	b.shows("Transform output", `"ORDER.CREATED"`)
 	b.checkAccessibility("outputs")
 	b.fill("[name=sample]", "{}")
-	b.click("main", "Show the difference")
+	b.click("main", "Preview changes")
 	b.shows("the sample", `"PENSTOCK.TEST"`)
 	b.click("main", "Apply")
 	b.open(s.home + "event?channel=orders&position=" + s.send(t, "orders", "order.paid", "c-1", 1).Position.String())
@@ -241,10 +250,12 @@ func (s *story) editSpec(t *testing.T) {
 	b.open(s.home + "channel")
 	edit("name: events", "name: evil")
 	b.click("main", "Apply")
+	b.shows("/v1/channels/evil/events", "Rejected requests")
+	b.click(".tabs", "Spec")
 	edit("kind: stdout", "kind: stdout\n        concurrency: 2")
 	s.put(t, "evil", `"order":"none","emitters":[{"name":"print","kind":"stdout"},{"name":"evil","kind":"webhook","webhook":{"url":"URL/evil"}}]`)
 	b.click("main", "Apply")
-	b.shows("evil has changed meanwhile")
+	b.shows("evil was changed while you were editing")
 }
 
 func (s *story) members(t *testing.T) {
@@ -254,7 +265,7 @@ func (s *story) members(t *testing.T) {
 	b.shows("The cluster can lose 1 node")
 	b.press("#member-"+followers[0].ID, "Remove…")
 	b.shows("has 2 voters and needs 2 for a majority. It then cannot lose a node.")
-	b.click("#member-"+followers[0].ID, "Make it the leader")
+	b.click("#member-"+followers[0].ID, "Make leader")
 	b.shows("Leadership has moved to " + followers[0].ID)
 	b.until(fmt.Sprintf(`document.querySelector("#member-%s").innerText.includes("Leader") || !%s`, followers[0].ID, refreshNow))
 
@@ -262,14 +273,14 @@ func (s *story) members(t *testing.T) {
 	b.shows("n4 has joined")
 	wait.For(t, "n4 has caught up, and gets a vote", func() error {
 		b.open(s.home + "cluster")
-		b.comesToShow("Give it a vote")
-		if b.click("#member-n4", "Give it a vote"); !strings.Contains(b.text(), "n4 is a voter") {
+		b.comesToShow("Promote to voter")
+		if b.click("#member-n4", "Promote to voter"); !strings.Contains(b.text(), "n4 is a voter") {
 			return fmt.Errorf("the page says: %s", b.text())
 		}
 		return nil
 	})
 	b.confirm("#member-n4", "Remove…", "Remove n4")
-	b.shows("n4 is removed")
+	b.shows("n4 was removed")
 
 	b.press("main", "Take a backup…")
 	b.fill("details[open] [name=reason]", "before the upgrade")

@@ -22,7 +22,9 @@ import (
 
 var benchEvents = flag.Int("events", 10_000_000, "events in the log of BenchmarkPages; one in 50 becomes a dead letter")
 
-// BenchmarkPages loads each page of a large cluster. docs/operate/console.md has the command and the results.
+// BenchmarkPages loads each page of a large cluster. It needs about three minutes and 3 GB of disk:
+//
+//	go test ./test/console -run '^$' -bench Pages -benchtime 3x
 func BenchmarkPages(b *testing.B) {
 	s := openShop(b, startCluster(b))
 	refund := s.grow(b, *benchEvents)
@@ -111,7 +113,7 @@ func (t tab) load(page string) error {
 	}
 	defer response.Body.Close()
 	html, err := io.ReadAll(response.Body)
-	if response.StatusCode != http.StatusOK || page != "login" && strings.HasSuffix(response.Request.URL.Path, "/login") {
+	if response.StatusCode != http.StatusOK || (page != "login" && strings.HasSuffix(response.Request.URL.Path, "/login")) {
 		return fmt.Errorf("%s: %s\n%s", page, response.Status, html)
 	}
 	return err

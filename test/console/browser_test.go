@@ -53,7 +53,8 @@ func startBrowser(t *testing.T) *browser {
 		}
 	}()
 	_, err := chromedp.CallBrowser(ctx, cdpbrowser.SetDownloadBehavior, cdpbrowser.SetDownloadBehaviorParams{
-		Behavior: cdpbrowser.SetDownloadBehaviorBehaviorAllow, DownloadPath: b.downloads,
+		Behavior:     cdpbrowser.SetDownloadBehaviorBehaviorAllow,
+		DownloadPath: b.downloads,
 	})
 	require.NoError(t, err)
 	b.resize(1400, 900)
@@ -126,6 +127,19 @@ func (b *browser) shows(texts ...string) {
 	for _, text := range texts {
 		require.Contains(b.t, page, text)
 	}
+}
+
+// offers requires that a button on the page copies a command that contains the text, and that the page does not print it.
+func (b *browser) offers(command string) {
+	b.t.Helper()
+	copied := eval[string](b, `(() => {
+		const all = [];
+		navigator.clipboard.writeText = async text => { all.push(text) };
+		document.querySelectorAll(".command button").forEach(button => button.click());
+		return all.join("\n");
+	})()`)
+	require.Contains(b.t, copied, command)
+	require.NotContains(b.t, b.text(), command)
 }
 
 // until waits for a condition in the page, which may be loading meanwhile.

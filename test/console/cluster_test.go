@@ -84,9 +84,7 @@ func startCluster(t testing.TB) *cluster {
 oidc:
   - {match: {groups: on-call}, allow: [operator]}
 `, sha256.Sum256([]byte(rootToken)), sha256.Sum256([]byte(viewerToken))))
-	for _, timer := range []string{"HEARTBEAT", "ELECTION", "LEASE"} { // a busy browser must not cause an election
-		t.Setenv("PENSTOCK_CLUSTER_"+timer, "2s")
-	}
+	t.Setenv("PENSTOCK_CLUSTER_HEARTBEAT", "2s") // a busy browser must not cause an election
 	self, err := os.Executable()
 	require.NoError(t, err)
 	settings := fmt.Sprintf(`plugins: {executables: ["bank=%s"]}
@@ -140,10 +138,7 @@ func consoleOf(n *testcluster.Node) string { return "http://" + n.HTTP + "/conso
 
 // startProxy starts nginx as docs/operate/console.md has it. Each request goes to the next node.
 func (c *cluster) startProxy() (address string) {
-	config := c.write("nginx.conf", fmt.Sprintf(`daemon off; master_process off; pid nginx.pid; events {}
-http {
-  access_log off;
-  client_body_temp_path tmp; proxy_temp_path tmp; fastcgi_temp_path tmp; uwsgi_temp_path tmp; scgi_temp_path tmp;
+	startNginx(c.t, c.dir, fmt.Sprintf(`
   upstream penstock { server %s; server %s; server %s; }
   server {
     listen %s;
@@ -154,12 +149,8 @@ http {
       proxy_buffering off;
       proxy_buffer_size 8k;
     }
-  }
-}`, c.Nodes[0].HTTP, c.Nodes[1].HTTP, c.Nodes[2].HTTP, c.proxy, prefix))
-	nginx := exec.Command(installed(c.t, "nginx/usr/sbin/nginx"), "-p", c.dir, "-c", config, "-e", "stderr")
-	p, err := launch.Start(nginx, filepath.Join(c.dir, "nginx.log"))
-	require.NoError(c.t, err)
-	c.t.Cleanup(p.Kill)
+  }`, c.Nodes[0].HTTP, c.Nodes[1].HTTP, c.Nodes[2].HTTP, c.proxy, prefix))
+
 	proxy := c.client(c.proxy)
 	wait.For(c.t, "nginx responds", func() error {
 		if err := proxy.Alive(c.t.Context()); !client.NotFound(err) {
@@ -168,6 +159,23 @@ http {
 		return nil
 	})
 	return "http://" + c.proxy + prefix + "/"
+}
+
+// startNginx runs nginx in dir until the test ends, with the given directives in its http section.
+func startNginx(t testing.TB, dir, directives string) {
+	const frame = `daemon off; master_process off; pid nginx.pid; events {}
+http {
+  access_log off;
+  client_body_temp_path tmp; proxy_temp_path tmp; fastcgi_temp_path tmp; uwsgi_temp_path tmp; scgi_temp_path tmp;
+%s
+}`
+	config := filepath.Join(dir, "nginx.conf")
+	require.NoError(t, os.WriteFile(config, fmt.Appendf(nil, frame, directives), 0o600))
+
+	nginx := exec.Command(installed(t, "nginx/usr/sbin/nginx"), "-p", dir, "-c", config, "-e", "stderr")
+	p, err := launch.Start(nginx, filepath.Join(dir, "nginx.log"))
+	require.NoError(t, err)
+	t.Cleanup(p.Kill)
 }
 
 // installed returns the path of a file that tools/servers/install.sh provides.

@@ -107,10 +107,10 @@ func (s *story) viewer(t *testing.T) {
 	defer b.logIn(s.home, rootToken)
 	for _, page := range slices.DeleteFunc(slices.Clone(s.pages), func(p [2]string) bool { return p[0] == "login" }) {
 		b.open(s.home + page[1])
-		usable := eval[[]string](b, `[...document.querySelectorAll("main button:enabled")].filter(e => e.form.method === "post").map(e => e.textContent)`)
+		usable := eval[[]string](b, `[...document.querySelectorAll("main button:enabled")].filter(e => e.form?.method === "post").map(e => e.textContent)`)
 		require.Empty(t, usable, page[0])
 		if eval[bool](b, `document.querySelector("button:disabled") !== null`) {
-			b.shows("Needs the role")
+			b.shows("Requires the")
 		}
 		require.NotRegexp(t, "KB-220|currency is required|no healthy upstream|postcode|records 100", eval[string](b, "document.documentElement.outerHTML"), page[0])
 	}
@@ -123,7 +123,7 @@ func (s *story) viewer(t *testing.T) {
 		b.loads(func() {
 			eval[bool](b, fmt.Sprintf(`document.body.appendChild(Object.assign(document.createElement("form"), {method: "post", action: %q})).submit(), true`, address))
 		})
-		require.Equal(t, "You may not do this", eval[string](b, `document.querySelector("h1").innerText`), address)
+		require.Equal(t, "You do not have permission to do this", eval[string](b, `document.querySelector("h1").innerText`), address)
 	}
 }
 
@@ -219,7 +219,9 @@ func (s *story) proxyAndOIDC(t *testing.T) {
 	b.click("main", "Log in with single sign-on")
 	b.shows("olga@example.com", "orders / billing ")
 	b.click("#actions", "Test")
-	b.shows("The destination has accepted a test event")
+	b.shows("The destination accepted a test event")
+	b.open(proxy + "console/channel?name=orders")
+	b.shows(proxy + "v1/channels/orders/events")
 	for _, section := range []string{"Overview", "Events", "Channels", "Emitters", "Dead letters", "Jobs", "Cluster", "Audit"} {
 		b.click("nav", section)
 		require.Equal(t, "grid", eval[string](b, "getComputedStyle(document.body).display"), "the style sheet is loaded")
@@ -244,8 +246,8 @@ func (s *story) leaderDies(t *testing.T) {
 	b.comesToShow("The cluster cannot lose a node")
 
 	followers[0].Kill()
-	shows("The connection is lost.")
-	require.Regexp(t, `What you see is \d+ s old`, b.text())
+	shows("The connection was lost.")
+	require.Regexp(t, `This data is \d+ s old`, b.text())
 	b.shows("The cluster cannot lose a node")
 	followers[0].Start()
 	b.until(`document.querySelector("#lost").hidden || !` + refreshNow) // without a new login

@@ -45,7 +45,7 @@ func TestTheDemoIsFixedByClicksAlone(t *testing.T) {
 	b.open(home)
 	b.checkAccessibility("demo")
 	b.click("#demo", "Fix billing")
-	b.shows("takes refunds now")
+	b.shows("accepts refunds now")
 	wait.For(t, "no dead letter is left", func() error { // one may have failed just before the fix
 		if b.open(home + "dead-letters"); eval[bool](b, `document.querySelector("#group") === null`) {
 			return nil

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/client"
+	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
 	"penstock/internal/testkit/wait"
 )
@@ -25,9 +27,9 @@ var screenshots = flag.String("screenshots", "", "take the screenshots whose nam
 
 // published are the screenshots that the documents show, with their names in docs/images.
 var published = map[string]string{
-	"demo-overview-light-1400":         "console-overview",
-	"troubled-dead-letters-light-1400": "console-dead-letters",
-	"troubled-event-dark-1400":         "console-event",
+	"demo-overview-light-1440":         "console-overview",
+	"troubled-dead-letters-light-1440": "console-dead-letters",
+	"troubled-event-dark-1440":         "console-event",
 }
 
 // TestScreenshots is "make screenshots". It also requires that no page is wider than its window.
@@ -58,7 +60,36 @@ func TestScreenshots(t *testing.T) {
 	job := s.slowReplay(t, "order.paid")
 	s.awaitHistory(t, 4)
 	b.shoot(home, "troubled", pages(refund, job.ID))
+
+	channel, emitter := s.crowd(t)
+	s.awaitHistory(t, 2)
+	b.shoot(home, "crowded", [][2]string{
+		{"overview", "?last=15m"},
+		{"events", "events?state=pending&channel=" + channel},
+		{"channel", "channel?last=15m&name=" + channel},
+		{"emitter", "emitter?attempts=failed&channel=" + channel + "&name=" + emitter},
+	})
 	require.Empty(t, b.takeComplaints())
+}
+
+// crowd adds a channel with long names, rejected requests and seven emitters that are down. It returns one of those.
+func (s *shop) crowd(t *testing.T) (channel, emitter string) {
+	channel = "marketplace-subscription-lifecycle-europe-west"
+	var emitters []string
+	for i := range 7 {
+		emitter = fmt.Sprint("partner-revenue-reconciliation-service-", i)
+		emitters = append(emitters, fmt.Sprintf(`{"name":%q,"kind":"webhook","webhook":{"url":"URL/ci"}}`, emitter))
+	}
+	s.put(t, channel, `"order":"none","emitters":[`+strings.Join(emitters, ",")+"]")
+
+	s.send(t, channel, "com.example.customer.subscription.pending_update_expired", "customer-7f3a9c1e-52b4-4d08-a6f1", 30)
+	for range 12 {
+		_, err := s.api.Send(t.Context(), channel, []byte("[{}]"), batchType, client.SendOptions{})
+		require.Error(t, err)
+	}
+
+	s.awaitEmitter(t, channel, emitter, func(e apitype.Emitter) bool { return e.State == apitype.EmitterDown })
+	return channel, emitter
 }
 
 // trade sends events at a rate that rises and falls, until ctx ends. A failed request is only a dent in a curve.
@@ -98,7 +129,7 @@ func (b *browser) shoot(home, state string, pages [][2]string) {
 		for _, look := range []struct {
 			theme string
 			width int64
-		}{{"light", 1400}, {"dark", 1400}, {"light", 390}, {"dark", 390}} {
+		}{{"light", 1440}, {"dark", 1440}, {"light", 390}, {"dark", 390}} {
 			name := fmt.Sprintf("%s-%s-%s-%d", state, page[0], look.theme, look.width)
 			if !wanted.MatchString(name) {
 				continue

@@ -152,7 +152,9 @@ func (s *shop) awaitEmitter(t testing.TB, channel, name string, ok func(apitype.
 func (s *shop) slowReplay(t testing.TB, kind string) (job apitype.Job) {
 	s.retry(t, "start a job", func() (err error) {
 		job, err = s.api.StartJob(t.Context(), apitype.JobRequest{
-			Kind: apitype.JobDeadLetters, Selector: apitype.Selector{Channel: "orders", Emitter: "billing", Type: kind}, Rate: "1/h",
+			Kind:     apitype.JobDeadLetters,
+			Selector: apitype.Selector{Channel: "orders", Emitter: "billing", Type: kind},
+			Rate:     "1/h",
 		})
 		return err
 	})
@@ -164,7 +166,7 @@ func pages(event apitype.SentEvent, job string) [][2]string {
 	all := [][2]string{
 		{"overview", "?last=15m"}, {"events", "events?channel=orders"}, {"event", "event?channel=orders&position=" + event.Position.String()},
 		{"find", "find?q=c-1041"}, {"find-many", "find?q=c-1001"}, {"find-none", "find?q=nowhere"},
-		{"channels", "channels"}, {"channel", "channel?name=payments"}, {"new-channel", "channel"},
+		{"channels", "channels"}, {"channel", "channel?name=payments"}, {"spec", "channel?name=payments&tab=spec"}, {"new-channel", "channel"},
 		{"emitters", "emitters"}, {"emitter", "emitter?channel=github&name=ci&last=15m"}, {"source", "source?channel=payments&name=bank&last=15m"},
 		{"dead-letters", "dead-letters"}, {"parked", "dead-letters?state=parked"}, {"jobs", "jobs"}, {"cluster", "cluster?last=15m"},
 		{"audit", "audit"}, {"missing", "emitter?channel=orders&name=nobody"}, {"login", "login"},

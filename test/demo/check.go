@@ -25,10 +25,14 @@ func (d *demo) check(ctx context.Context) (files int, err error) {
 	if len(l.Emitters) != 1 {
 		return 0, fmt.Errorf("the ledger has %d emitters, want 1", len(l.Emitters))
 	}
+
 	e := l.Emitters[0]
-	if n := uint64(d.events); !l.Balanced || e.Accepted != e.Sum() || e.Accepted != n || e.Delivered != n {
+	n := uint64(d.events)
+	balanced := l.Balanced && e.Accepted == e.Sum()
+	if !balanced || e.Accepted != n || e.Delivered != n {
 		return 0, fmt.Errorf("the ledger says %+v, want %d accepted and delivered", e, n)
 	}
+
 	if files, err = d.checkFiles(); err != nil {
 		return files, err
 	}
@@ -46,6 +50,7 @@ func (d *demo) checkFiles() (int, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	for _, path := range paths {
 		b, err := os.ReadFile(path)
 		if err != nil {
@@ -57,6 +62,7 @@ func (d *demo) checkFiles() (int, error) {
 		}
 		contents[name] = b
 	}
+
 	seen := map[string]int{}
 	for _, name := range slices.Sorted(maps.Keys(contents)) {
 		for line := range bytes.Lines(contents[name]) {
@@ -67,6 +73,7 @@ func (d *demo) checkFiles() (int, error) {
 			seen[e.ID]++
 		}
 	}
+
 	for _, id := range d.writer.ids {
 		if seen[id] != 1 {
 			return 0, fmt.Errorf("event %s was acknowledged and is in the delivered files %d times", id, seen[id])
@@ -104,6 +111,7 @@ func tailSum(ctx context.Context, address string) (sum string, count int, err er
 		return "", 0, err
 	}
 	defer c.Close()
+
 	h := sha256.New()
 	for o := (client.TailOptions{}); ; {
 		end, err := c.Tail(ctx, channel, o, func(e client.TailEvent) error {
@@ -115,7 +123,9 @@ func tailSum(ctx context.Context, address string) (sum string, count int, err er
 		if err != nil {
 			return "", 0, err
 		}
-		if end.Events == 0 && end.Next.Index > end.Applied || end.Next == o.From {
+
+		caughtUp := end.Events == 0 && end.Next.Index > end.Applied
+		if caughtUp || end.Next == o.From {
 			return hex.EncodeToString(h.Sum(nil)), count, nil
 		}
 		o.From = end.Next
@@ -141,12 +151,14 @@ func (d *demo) checkStates(ctx context.Context) error {
 			hashes[s.StateHash.Hash] = n.ID
 			indexes[s.StateHash.Index] = true
 		}
+
 		if len(indexes) == 1 {
 			if len(hashes) != 1 {
 				return fmt.Errorf("the states differ at the same index: %v", hashes)
 			}
 			return nil
 		}
+
 		last = fmt.Sprint(slices.Sorted(maps.Keys(indexes)))
 		if err := pause(ctx, 100*time.Millisecond); err != nil {
 			return err

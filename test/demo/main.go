@@ -30,10 +30,12 @@ func main() {
 	payloads := flag.String("payloads", "testdata/payloads", "directory of JSON payloads")
 	events := flag.Int("events", 4000, "number of events")
 	flag.Parse()
+
 	ctx, cancel := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	defer cancel()
 	ctx, stop := context.WithTimeout(ctx, 2*time.Minute)
 	defer stop()
+
 	d, err := prepare(*bin, *dir, *payloads, *events)
 	if err == nil {
 		err = d.run(ctx)
@@ -72,6 +74,7 @@ func prepare(bin, dir, payloads string, events int) (*demo, error) {
 	if d.payloads, err = loadPayloads(payloads); err != nil {
 		return nil, err
 	}
+
 	if err := resetDir(d.dir); err != nil {
 		return nil, err
 	}
@@ -79,6 +82,7 @@ func prepare(bin, dir, payloads string, events int) (*demo, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	d.client, err = client.New(client.Config{Addresses: d.addresses(), Timeout: 12 * time.Second})
 	return d, err
 }
@@ -95,6 +99,7 @@ func resetDir(dir string) error {
 			return err
 		}
 	}
+
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
@@ -115,6 +120,7 @@ func (d *demo) run(ctx context.Context) error {
 			n.running.Kill()
 		}
 	}()
+
 	if err := d.startAll(ctx); err != nil {
 		return err
 	}
@@ -122,6 +128,7 @@ func (d *demo) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if err := d.drained(ctx); err != nil {
 		return err
 	}
@@ -129,6 +136,7 @@ func (d *demo) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if err := d.report(failover, files); err != nil {
 		return err
 	}
@@ -147,6 +155,7 @@ func (d *demo) startAll(ctx context.Context) error {
 		}
 	}
 	d.say("three nodes are ready: %s", strings.Join(d.addresses(), " "))
+
 	out, err := d.penstock("channel", "apply", "-f", filepath.Join(d.dir, "channel.yaml"))
 	if err != nil {
 		return err
@@ -161,6 +170,7 @@ func (d *demo) sendThroughFailover(ctx context.Context) (time.Duration, error) {
 	if err := d.writer.until(ctx, d.events*4/10); err != nil {
 		return 0, err
 	}
+
 	leader, err := d.leader(ctx)
 	if err != nil {
 		return 0, err
@@ -168,23 +178,27 @@ func (d *demo) sendThroughFailover(ctx context.Context) (time.Duration, error) {
 	d.say("%d events acknowledged; SIGKILL for the leader, %s", d.writer.acked(), leader.ID)
 	leader.running.Kill()
 	killed := time.Now()
+
 	if err := d.writer.until(ctx, d.writer.acked()+1); err != nil {
 		return 0, err
 	}
 	failover := d.writer.lastAck.Sub(killed)
 	d.say("acknowledged again %s after the kill", failover.Round(time.Millisecond))
+
 	if err := d.writer.until(ctx, d.events*7/10); err != nil {
 		return 0, err
 	}
 	if err := leader.start(); err != nil {
 		return 0, err
 	}
+
 	if err := d.writer.until(ctx, d.events); err != nil {
 		return 0, err
 	}
 	if err := leader.waitReady(ctx, 20*time.Second); err != nil {
 		return 0, err
 	}
+
 	d.say("all %d events acknowledged (%d requests retried by id); %s is back", d.writer.acked(), d.writer.retries, leader.ID)
 	return failover, nil
 }
@@ -213,6 +227,7 @@ func (d *demo) drained(ctx context.Context) error {
 			d.say("everything is delivered")
 			return nil
 		}
+
 		last = fmt.Sprintf("%+v %v", l, err)
 		if err := pause(ctx, 100*time.Millisecond); err != nil {
 			return err
@@ -226,6 +241,7 @@ func (d *demo) report(failover time.Duration, files int) error {
 	if err != nil {
 		return err
 	}
+
 	fmt.Printf("\n%s\n", table)
 	fmt.Printf("failover:   %s from SIGKILL of the leader to the next acknowledgement\n", failover.Round(time.Millisecond))
 	fmt.Printf("delivered:  %d files under %s\n", files, filepath.Join(d.dir, "n*", "out"))
@@ -248,6 +264,7 @@ func (d *demo) penstock(args ...string) (string, error) {
 	c := exec.Command(d.bin, append(args, "--addr", strings.Join(d.addresses(), ","))...)
 	var errs strings.Builder
 	c.Stderr = &errs
+
 	out, err := c.Output()
 	if err != nil {
 		return "", fmt.Errorf("penstock %s: %w: %s%s", strings.Join(args, " "), err, out, errs.String())

@@ -37,6 +37,7 @@ func layOut(bin, dir string) ([]*process, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var nodes []*process
 	for _, place := range places {
 		nodes = append(nodes, &process{Node: place, bin: bin})
@@ -55,11 +56,13 @@ func (p *process) waitReady(ctx context.Context, limit time.Duration) error {
 		return err
 	}
 	defer c.Close()
+
 	for deadline := time.Now().Add(limit); ; {
 		err := c.Ready(ctx)
 		if err == nil {
 			return nil
 		}
+
 		if p.running.Ended() {
 			return fmt.Errorf("%s exited during startup", p.ID)
 		}

@@ -24,12 +24,14 @@ func loadPayloads(dir string) ([]payload, error) {
 	if err != nil || len(files) == 0 {
 		return nil, fmt.Errorf("no payloads in %s (run it from the root of the repository)", dir)
 	}
+
 	var out []payload
 	for _, f := range files {
 		b, err := os.ReadFile(f)
 		if err != nil {
 			return nil, err
 		}
+
 		var line bytes.Buffer
 		if err := json.Compact(&line, b); err != nil {
 			return nil, fmt.Errorf("%s: %w", f, err)
@@ -70,6 +72,7 @@ func (w *writer) until(ctx context.Context, n int) error {
 		for i := range size {
 			w.ids = append(w.ids, id(first+i))
 		}
+
 		if len(w.ids) < n {
 			if err := pause(ctx, pace); err != nil {
 				return err
@@ -105,6 +108,7 @@ func (w *writer) request(ctx context.Context, body []byte) error {
 			w.lastAck = time.Now()
 			return nil
 		}
+
 		if !client.Retryable(err) || time.Now().After(deadline) {
 			return err
 		}

@@ -1,6 +1,5 @@
-// Command destination is the webhook receiver of package internal/testkit/destination as a process of its own: it
-// listens, prints its address, and follows the scripts that PUT /control/NAME gives it. It promises nothing but that,
-// and keeps nothing on disk.
+// Command destination runs the webhook receiver of internal/testkit/destination as a separate process. It prints its
+// address, and then responds according to the scripts that it gets through PUT /control/NAME.
 package main
 
 import (
@@ -17,6 +16,7 @@ import (
 func main() {
 	address := flag.String("listen", "127.0.0.1:0", "address to listen on")
 	flag.Parse()
+
 	ctx, cancel := signal.NotifyContext(context.Background(), syscall.SIGTERM, os.Interrupt)
 	defer cancel()
 	if err := run(ctx, *address); err != nil {
@@ -31,6 +31,7 @@ func run(ctx context.Context, address string) error {
 	if err != nil {
 		return err
 	}
+
 	fmt.Println(got)
 	return <-done
 }

@@ -18,9 +18,16 @@ import (
 func TestBackupPagesRunAsPrinted(t *testing.T) {
 	systems.Only(t)
 	page := read(t, "docs/operate/backup.md")
-	bucket, files := blocks(page, "bash"), blocks(read(t, "docs/operate/backup-files.md"), "bash")
-	require.Len(t, bucket, 5)
+	bucket := blocks(page, "bash")
+	files := blocks(sectionOf(t, "docs/reference/backups.md", "## Backup files"), "bash")
+	restore := blocks(sectionOf(t, "docs/operate/recover.md", "## Restore to a point in time"), "bash")
+	require.Len(t, bucket, 2)
 	require.Len(t, files, 3)
+	require.Len(t, restore, 3)
+
+	// The page's timestamp is only an example, so restore the newest point instead.
+	restore[0] = regexp.MustCompile(`--before \S+`).ReplaceAllString(restore[0], "")
+
 	age, err := filepath.Abs(root + "/bin/servers/age/usr/bin")
 	require.NoError(t, err)
 	settings := strings.NewReplacer(
@@ -31,10 +38,10 @@ func TestBackupPagesRunAsPrinted(t *testing.T) {
 
 	out := runInTrialDirectory(t,
 		"export PATH=$PATH:"+age+" "+strings.Join(testbucket.Env, " "),
-		strings.Replace(threeNodes(t), "\nnode() {", "\nage-keygen -o key.txt\ncat > rescue.yaml <<EOF\n"+settings+"EOF\ncat rescue.yaml >> node.yaml\nnode() {", 1),
+		strings.Replace(threeNodes(t), "\nnode() {", "\nage-keygen -o key.txt\ncat >> node.yaml <<EOF\n"+settings+"EOF\nnode() {", 1),
 		missing, load, saved,
 		`saved`, // a node that is still taking its first backup would reject another
-		// The nodes encrypt their downloads, which the page on files leaves to the page on encryption.
+		// The nodes encrypt their downloads, so add --identity as the page says.
 		strings.NewReplacer("verify ", "verify --identity key.txt ").Replace(files[0]+files[1]),
 		"("+asFirstNode+"copy\n"+strings.Replace(files[2], "--from", "--identity key.txt --from", 1)+")",
 		`touch stop; wait $(cat load.pid); cat acked.* > before`,
@@ -42,16 +49,14 @@ func TestBackupPagesRunAsPrinted(t *testing.T) {
 		// The page must find this deletion among later ones.
 		`penstock channel delete orders --discard`,
 		`sed s/orders/other/ channels.yaml | penstock channel apply -f -; penstock channel delete other --discard; saved`,
-		// The copies must not be delivered before the next restore either.
-		strings.Replace(bashOf(read(t, "docs/operate/restore-channel.md")),
-			"\nrescue tail", "\npenstock emitter pause orders/archive\nrescue tail", 1),
+		bashOf(sectionOf(t, "docs/operate/recover.md", "## Restore a deleted channel")),
 		`missing before "after the copy"; saved`,
-		bucket[0], bucket[4],
+		bucket[0], bucket[1],
 
 		`kill -9 $(cat n1.pid n2.pid n3.pid); wait $(cat n1.pid n2.pid n3.pid) || true; rm -r n1 n2 n3`,
-		"("+asFirstNode+"n1\n"+bucket[1]+")",
+		"("+asFirstNode+"n1\n"+restore[0]+")",
 		`node n1 7070; penstock health --ready --wait 1m --addr 127.0.0.1:7070; node n2 7080; node n3 7090`,
-		bucket[2], bucket[3],
+		restore[1], restore[2],
 		`missing before "after the restore"`,
 		`for n in $(cat before); do until grep -rqF --include='*.ndjson' "$n" n1 n2 n3; do sleep 0.2; done; done`,
 		`kill $(cat n1.pid n2.pid n3.pid); wait $(cat n1.pid n2.pid n3.pid); echo all ended`)
@@ -59,7 +64,7 @@ func TestBackupPagesRunAsPrinted(t *testing.T) {
 	require.Contains(t, out, "all ended")
 	require.Contains(t, out, " 0 are missing, after the copy")
 	hashes := regexp.MustCompile(`state hash: +(\w+)\n`).FindAllStringSubmatch(out, -1)
-	require.Len(t, hashes, 6)
+	require.Len(t, hashes, 5)
 	require.Equal(t, hashes[0][1], hashes[2][1], "the hashes of the file and of the state that it restores")
 }
 

@@ -34,12 +34,15 @@ func TestDisastersLeadsFromTheLossOfAllDisksToDelivery(t *testing.T) {
 		`touch stop; wait $(cat load.pid); cat acked.* > before`,
 		`for n in $(cat before); do until grep -qsaF "$n" saved; do sleep 0.2; penstock backup fetch --config n1.yaml --identity key.txt --to - > saved || true; done; done`,
 		`kill -9 $(cat n1.pid n2.pid n3.pid); wait || true; rm -r n1 n2 n3; SECONDS=0`,
-		`export PENSTOCK_ADDR=127.0.0.1:7070`,
-		bashOf(read(t, "docs/operate/disasters.md")),
+		`export PENSTOCK_ADDR=127.0.0.1:7070,127.0.0.1:7080,127.0.0.1:7090`,
+		bashOf(sectionOf(t, "docs/operate/recover.md", "### On machines")),
+		`penstock audit`,
 		`missing before "after the restore"`,
 		`penstock emitter resume orders/archive`,
 		`for n in $(cat before); do until grep -rqF --include='*.ndjson' "$n" n1 n2 n3; do sleep 0.2; done; done`,
 		`echo "all delivered after $SECONDS s"; kill -9 $(jobs -p)`)
 	require.Contains(t, out, " 0 are missing, after the restore")
 	require.Contains(t, out, "all delivered")
+	require.Regexp(t, `cluster\.promote.*success`, out)
+	require.NotRegexp(t, `cluster\.promote.*rejected`, out)
 }

@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -58,7 +57,8 @@ func TestGettingStartedRunsAsPrinted(t *testing.T) {
 const machines = `
 export top=$PWD
 mkdir -p 127.0.0.{1,2,3}/{etc/penstock,var/lib/penstock,var/lib/penstock-dlq}
-ssh() { (cd "$top/${1#root@}" && env -u PENSTOCK_ADDR -u PENSTOCK_CA -u PENSTOCK_TOKEN_FILE bash -c "$2"); }
+ssh() { (cd "$top/${1#root@}" && env -u PENSTOCK_ADDR -u PENSTOCK_CA -u PENSTOCK_TOKEN_FILE bash -c "${*:2}"); }
+rsync() { ssh "${4%%:*}" "cp -R '$PWD/$3.' ${4#*:}"; }
 chown() { :; }
 systemctl() {
   if [ "$1" = stop ]; then kill -9 "$(cat pid)"; flock running true; return; fi
@@ -70,7 +70,7 @@ export -f chown systemctl
 trap 'tail -n 5 $top/*/node.log' ERR
 `
 
-// tokenArrives waits until every node gives a token the expected status. On a busy machine, the pause in push may be too short.
+// tokenArrives waits until every node gives a token the expected status.
 const tokenArrives = `
 responds() {
   for addr in ${PENSTOCK_ADDR//,/ }; do
@@ -79,12 +79,12 @@ responds() {
 }
 `
 
-// damagedPush requires that push rejects a damaged token file, and leaves the machine's own as it was.
-const damagedPush = `
-mv etc/tokens.yaml valid.yaml; echo 'tokens: [' > etc/tokens.yaml
-if push; then echo "push accepted a damaged token file"; exit 1; fi
-mv valid.yaml etc/tokens.yaml
-ssh root@10.0.0.1 'cat /etc/penstock/tokens.yaml' | cmp - etc/tokens.yaml
+// relocate moves the generated settings to the test's ports and directories. The brackets keep the test from also
+// replacing the text to search for.
+const relocate = `
+sed -i 's|/et[c]/penstock|/etc/penstock|; s| /va[r]/lib/penstock| /var/lib/penstock|' n?/node.yaml
+sed -i 's|:7[0]70"|:7070"|; s|:7[0]71"|:7071"|; s|:7[0]72"|:7072"|; s|:7[0]75"|:7075"|' n?/node.yaml
+sed -i '$a\  log_every: 200ms' n?/node.yaml
 `
 
 func TestProductionChecklistAndPilotRunAsPrinted(t *testing.T) {
@@ -100,20 +100,23 @@ func TestProductionChecklistAndPilotRunAsPrinted(t *testing.T) {
 	require.NoError(t, err)
 	pilot := blocks(read(t, "docs/start/pilot.md"), "bash")
 	require.Len(t, pilot, 10)
+	checklist := blocks(read(t, "docs/start/production.md"), "bash")
+	require.Len(t, checklist, 5)
+	copyShared := checklist[3]
 
 	script := strings.Join([]string{
-		fmt.Sprintf("cd %s; export PATH=%[2]s/bin/servers/boto3/bin:$PATH:%[2]s/bin/servers/age/usr/bin PYTHONPATH=%[2]s/client/python", t.TempDir(), repository),
+		fmt.Sprintf("cd %s; export PATH=%[2]s/bin/servers/boto3/bin:$PATH PYTHONPATH=%[2]s/client/python", t.TempDir(), repository),
 		machines, tokenArrives, saved,
-		bashOf(read(t, "docs/start/production.md")), damagedPush,
-		pilot[0], `responds 200 shop.token`, pilot[1], pilot[2], pilot[3],
-		pilot[4], `responds 200 shop-new.token`, pilot[5], pilot[6], `responds 401 shop.token`,
+		checklist[0], relocate, strings.Join(checklist[1:], "\n"),
+		pilot[0], copyShared, `responds 200 shop.token`, pilot[1], pilot[2], pilot[3],
+		pilot[4], copyShared, `responds 200 shop-new.token`, pilot[5], pilot[6], copyShared, `responds 401 shop.token`,
 		`until [ "$(penstock ledger | grep -cE ' (slack|reminder) +\S+ +2 +2 ')" = 2 ]; do sleep 0.2; done; saved`,
 		pilot[7], pilot[8], `echo "all disks are lost"`, pilot[9],
-		`everywhere 'systemctl stop penstock'`,
+		`for i in 1 2 3; do ssh root@10.0.0.$i systemctl stop penstock; done`,
 	}, "\n")
 	script = strings.NewReplacer(
 		"10.0.0.", "127.0.0.", "/etc/penstock", "/proc/self/cwd/etc/penstock", " /var/lib/penstock", " /proc/self/cwd/var/lib/penstock",
-		"acme-backups", testbucket.Name+", endpoint: "+strconv.Quote(testbucket.InMemory(t).URL), "  keep: 7\n", "  keep: 7\n  log_every: 200ms\n",
+		"acme-backups", testbucket.Name+" --backup-endpoint "+testbucket.InMemory(t).URL,
 		"AWS_ACCESS_KEY_ID=your-key-id\nAWS_SECRET_ACCESS_KEY=your-secret", strings.Join(testbucket.Env, "\n"),
 		"https://hooks.slack.com", slack.URL, "delay: 1m", "delay: 1s",
 	).Replace(movePorts(script, launch.Ports(t, pagePorts)))

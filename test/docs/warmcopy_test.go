@@ -14,6 +14,17 @@ import (
 
 func bashOf(text string) string { return strings.Join(blocks(text, "bash"), "\n") }
 
+// sectionOf returns the text between a heading and the next one. The section must exist and contain commands to run.
+func sectionOf(t *testing.T, path, heading string) string {
+	t.Helper()
+	_, rest, found := strings.Cut(read(t, path), "\n"+heading+"\n")
+	require.True(t, found, "%s has no heading %q", path, heading)
+
+	text, _, _ := strings.Cut(rest, "\n##")
+	require.NotEmpty(t, blocks(text, "bash"), "%s has no commands under %q", path, heading)
+	return text
+}
+
 // threeNodes returns the commands of three-nodes.md up to its channel. They leave the emitter "archive" paused.
 func threeNodes(t *testing.T) string {
 	start, _, found := strings.Cut(read(t, "docs/start/three-nodes.md"), "\n## Events\n")
@@ -34,8 +45,8 @@ func runInTrialDirectory(t *testing.T, commands ...string) string {
 func TestWarmCopyRunsAsPrinted(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	add, recovery, found := strings.Cut(read(t, "docs/operate/warm-copy.md"), "\n## When the first region is lost\n")
-	require.True(t, found)
+	add := sectionOf(t, "docs/reference/backups.md", "### Add the copy")
+	recovery := sectionOf(t, "docs/reference/backups.md", "### Fail over to the copy")
 	out := runInTrialDirectory(t, threeNodes(t), missing, load,
 		bashOf(add),
 		`touch stop; wait $(cat load.pid); cat acked.* > before`,

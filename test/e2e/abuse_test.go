@@ -256,7 +256,7 @@ func (a *abuse) hostileNames(t *testing.T, stop <-chan struct{}) {
 			return err
 		}
 		for _, e := range l.Emitters {
-			if e.Emitter == "files" && e.Pending > 0 || e.Emitter == "hook" && e.Dead < 3 {
+			if (e.Emitter == "files" && e.Pending > 0) || (e.Emitter == "hook" && e.Dead < 3) {
 				return fmt.Errorf("%+v", e)
 			}
 		}
@@ -521,7 +521,7 @@ func (a *abuse) wrongTypes(t *testing.T, stop <-chan struct{}) {
 		"POST /v1/cluster/members":    {"id", "suffrage"},
 		"POST /v1/cluster/transfer":   {"to"},
 		"PUT /v1/cluster/dedup":       {"bound"},
-		"POST /v1/dlq/replay":         {"ids", "reason", "force", "dry_run", "to"},
+		"POST /v1/dlq/replay":         {"ids", "reason", "force", "dry_run"},
 		"POST /v1/jobs":               {"kind", "channel", "type", "since", "from_index", "rate", "dry_run"},
 		"POST /v1/dlq/discard":        {"ids", "reason"},
 		"POST /v1/emitters/a/b/pause": {"reason"},

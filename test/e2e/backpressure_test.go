@@ -152,8 +152,14 @@ func TestAStuckKeyIsVisibleAndCanBeFreed(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, parked, 2)
 	require.Equal(t, &apitype.Blocker{
-		EventID: "0", Position: parked[0].Position, Attempts: 1, LastStatus: 422, LastReason: "422 Unprocessable Entity",
-		LastResponse: "amount must be a number\n", State: "parked", DeadLetterID: parked[0].ID,
+		EventID:      "0",
+		Position:     parked[0].Position,
+		Attempts:     1,
+		LastStatus:   422,
+		LastReason:   "422 Unprocessable Entity",
+		LastResponse: "amount must be a number\n",
+		State:        "parked",
+		DeadLetterID: parked[0].ID,
 	}, awaitExplanation(t, c, "6", `waits for event "0"`).WaitsFor)
 	for _, args := range [][]string{{"explain", "6"}, {"dlq", "list", "--state", "parked"}, {"dlq", "show", parked[0].ID}} {
 		out, _ := g.run(0, "", args...)

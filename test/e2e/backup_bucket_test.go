@@ -136,7 +136,11 @@ func restoreAfterKills(t *testing.T, store *testbucket.Server) {
 	fresh := newGroup(t, opts).nodes[0]
 	list := runOnBucket(t, "backup", "list", "--config", fresh.Config)
 	require.Equal(t, 1, strings.Count(list, "span:"), list)
-	runOnBucket(t, "restore", "--from-bucket", "--identity", key, "--config", fresh.Config)
+	verified := runOnBucket(t, "backup", "verify", "--identity", key, "--config", fresh.Config)
+	restored := runOnBucket(t, "restore", "--from-bucket", "--identity", key, "--config", fresh.Config)
+	stateHash := regexp.MustCompile(`state hash: +(\w+)`)
+	require.Equal(t, stateHash.FindStringSubmatch(restored)[1], stateHash.FindStringSubmatch(verified)[1])
+
 	fresh.Start()
 	fresh.WaitReady()
 	for _, e := range tailAll(t, fresh, "orders") {
@@ -167,7 +171,7 @@ func restoreAfterKills(t *testing.T, store *testbucket.Server) {
 }
 
 // partOfFullBackup matches the path of such an object. Its groups are the upload's name, and "part" or "last".
-var partOfFullBackup = regexp.MustCompile(`^(.*/full/.*)-\d+-\d+\.(part|last)\.age$`)
+var partOfFullBackup = regexp.MustCompile(`^(.*/full/.*)-\d+-\d+-\w{16}-\w{26}-\w{26}\.(part|last)\.age$`)
 
 // decryptFullBackups returns the finished ones among the objects. It runs age on each part, and joins the results.
 func decryptFullBackups(t *testing.T, objects map[string][]byte, key string) (backups []string) {

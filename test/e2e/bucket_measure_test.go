@@ -24,7 +24,7 @@ import (
 	"penstock/internal/tool/load"
 )
 
-// These tests produce the numbers in docs/operate/bucket.md (make bench-bucket). Only their full forms judge times and memory.
+// These tests produce the numbers in docs/reference/bucket.md (make bench-bucket). Only their full forms judge times and memory.
 
 // distantBucket counts requests, and gives them a log-normal duration: 40 ms at the median, 100 ms at p99.
 type distantBucket struct{ puts, gets atomic.Int64 }

@@ -32,9 +32,13 @@ func startVersity(t *testing.T) *testbucket.Server {
 
 // onBucket returns the options for one node with its log in the server's bucket.
 func onBucket(s *testbucket.Server, env ...string) options {
-	return options{Size: 1, Single: true, Env: slices.Concat(testbucket.Env, []string{
-		"PENSTOCK_WAL_STORAGE=s3", "PENSTOCK_WAL_S3_BUCKET=" + testbucket.Name, "PENSTOCK_WAL_S3_ENDPOINT=" + s.URL, "PENSTOCK_WAL_S3_FLUSH=10ms",
-	}, env)}
+	return options{
+		Size:   1,
+		Single: true,
+		Env: slices.Concat(testbucket.Env, []string{
+			"PENSTOCK_WAL_STORAGE=s3", "PENSTOCK_WAL_S3_BUCKET=" + testbucket.Name, "PENSTOCK_WAL_S3_ENDPOINT=" + s.URL, "PENSTOCK_WAL_S3_FLUSH=10ms",
+		}, env),
+	}
 }
 
 func (p *process) startAsStandby() *process {
@@ -385,7 +389,7 @@ func TestBucketPassesPluginsAndOffsetsToTheStandbyOverTLS(t *testing.T) {
 	table.await(100 + len(all))
 }
 
-// The test follows "If the head is lost" in docs/operate/bucket.md.
+// The test follows "If the head is lost" in docs/reference/bucket.md.
 func TestBucketWithoutItsHeadIsReplacedFromTheActiveNodesDirectory(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()

@@ -53,9 +53,12 @@ func TestCertificateRolesAndQuotasThroughAnyNode(t *testing.T) {
 		clients[name] = cfg
 	}
 	clients["anonymous"] = &tls.Config{RootCAs: clients["ada"].RootCAs}
-	clients["shop"] = &tls.Config{RootCAs: clients["ada"].RootCAs, Certificates: []tls.Certificate{
-		companyCertificate(t, in("company.pem"), pkix.Name{CommonName: "shop", OrganizationalUnit: []string{"Sales"}}),
-	}}
+	clients["shop"] = &tls.Config{
+		RootCAs: clients["ada"].RootCAs,
+		Certificates: []tls.Certificate{
+			companyCertificate(t, in("company.pem"), pkix.Name{CommonName: "shop", OrganizationalUnit: []string{"Sales"}}),
+		},
+	}
 	require.NoError(t, os.WriteFile(in("tokens.yaml"), []byte(`certificates:
   - {match: {name: ada}, allow: [admin]}
   - {match: {cn: n1}, allow: [admin]}

@@ -294,8 +294,8 @@ func TestWithoutAMajorityNothingIsReplayed(t *testing.T) {
 	require.Empty(t, b.receiver.Received("it"))
 }
 
-// DESIGN 4.18: the owner's volume fails under load. Another node takes the emitter and writes the dead letters. Work
-// continues when the volume is repaired.
+// The owner's volume fails under load (docs/internals/design.md#dead-letters). Another node takes the emitter and
+// writes the dead letters. Work continues when the volume is repaired.
 func TestAFailingVolumeMovesItsEmittersAndLosesNothing(t *testing.T) {
 	t.Parallel()
 	b := bury(t, 5)

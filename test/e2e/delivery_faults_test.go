@@ -172,12 +172,12 @@ func TestFaultsAreClassifiedAndDeliveryResumesAfterRepair(t *testing.T) {
 	for name, row := range rows {
 		wait.For(t, name, func() error {
 			d := delivery(name, "one")
-			if d.State != row.state || (name != "hang" && d.Attempts == 0) || d.LastClass != row.class {
+			if d.State != row.state || (name != "hang" && d.Attempts == 0) || d.LastAttempt().Result != row.class {
 				return fmt.Errorf("%+v", d)
 			}
 			return nil
 		})
-		require.Contains(t, delivery(name, "one").LastReason, row.reason, name)
+		require.Contains(t, delivery(name, "one").LastAttempt().Error, row.reason, name)
 		wait.For(t, "the invalid event of "+name+" is set aside", func() error {
 			if d := delivery(name, "bad"); d.State != "poison" {
 				return fmt.Errorf("%+v", d)

@@ -56,7 +56,7 @@ func statusOf(r apitype.ActionResult) map[string]string {
 
 // All requests go through nodes that do not own the emitter. A request with 51 ids is rejected, and the rejection is
 // audited. Unknown, duplicate, resolved and foreign ids each get a response. Two concurrent operators deliver once. A
-// discard moves dead to discarded, --to sends to another emitter, and a paused emitter sends nothing.
+// discard moves dead to discarded, and a paused emitter sends nothing.
 func TestManualReplayReportsEachIDAndIsAudited(t *testing.T) {
 	t.Parallel()
 	b := bury(t, 24)
@@ -148,27 +148,6 @@ func TestManualReplayReportsEachIDAndIsAudited(t *testing.T) {
 		require.Equal(t, 1, delivered[id], "%s", id)
 	}
 	require.Len(t, b.receiver.Received("it"), 10, "each event is delivered once, even with two operators")
-
-	// With --to, the other emitter delivers the event, and the original destination sees nothing.
-	spec := channelSpec("orders", "", webhookEmitter("billing", b.web+"/hook/it", `"dead_letter":{"max_retries":0}`), webhookEmitter("second", b.web+"/hook/second", ""))
-	_, err = b.c.PutChannel(ctx, "orders", spec, client.PutOptions{})
-	require.NoError(t, err)
-	waitOwned(t, b.c, "orders")
-	b.receiver.Script("it", destination.Step{Status: 500})
-	wait.For(t, "the other emitter delivers the replay", func() error {
-		res = b.replay(apitype.ActionRequest{IDs: b.ids[13:14], To: "second"})
-		if s := res.Results[0].Status; s != "delivered" && s != "resolved" {
-			return fmt.Errorf("%v", res.Results)
-		}
-		return nil
-	})
-	require.Empty(t, b.receiver.Received("it"))
-	got := b.receiver.Received("second")
-	require.Len(t, got, 1)
-	require.Equal(t, b.first[got[0].ID].BatchID, got[0].BatchID)
-	res = b.replay(apitype.ActionRequest{IDs: b.ids[14:15], To: "nobody"})
-	require.Equal(t, "failed", res.Results[0].Status)
-	require.Contains(t, res.Results[0].Detail, `no such emitter "nobody"`)
 
 	// A dry run attempts nothing and needs no intent.
 	before := len(b.trail("dlq.replay"))

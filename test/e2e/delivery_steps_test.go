@@ -32,9 +32,14 @@ func startStepped(t *testing.T, spec func(url string) []byte) *stepped {
 	web := httptest.NewServer(m)
 	t.Cleanup(web.Close)
 	trigger := filepath.Join(t.TempDir(), "trigger")
-	s := &stepped{m: m, trigger: trigger, letters: map[string]apitype.DeadLetter{}, buried: &buried{group: startGroup(t, options{Env: []string{
-		"PENSTOCK_DEAD_LETTER_SCAN=1s", "PENSTOCK_CHAOS_MODE=yes", "PENSTOCK_CHAOS_MODE_TRIGGER=" + trigger,
-	}})}}
+	s := &stepped{
+		m:       m,
+		trigger: trigger,
+		letters: map[string]apitype.DeadLetter{},
+		buried: &buried{group: startGroup(t, options{Env: []string{
+			"PENSTOCK_DEAD_LETTER_SCAN=1s", "PENSTOCK_CHAOS_MODE=yes", "PENSTOCK_CHAOS_MODE_TRIGGER=" + trigger,
+		}})},
+	}
 	s.c = s.client()
 	_, err := s.c.PutChannel(context.Background(), "orders", spec(web.URL), client.PutOptions{})
 	require.NoError(t, err)

@@ -21,8 +21,8 @@ import (
 	"penstock/internal/testkit/wait"
 )
 
-// busyPanels must show more than 0 for a channel with traffic and a failing destination.
-var busyPanels = []string{"Accepted", "Delivered", "Dead letters", "Failed attempts", "New dead letters", "Time to delivery"}
+// busyPanels must show more than 0 for a channel with traffic, forged webhooks, a failing destination and a queue.
+var busyPanels = []string{"Accepted events", "Rejected requests", "Delivered events", "Dead letters", "Failed attempts", "Delivery latency", "Queues"}
 
 // dashboardQueries returns the title of the panel or variable for each query of deploy/grafana/penstock.json.
 func dashboardQueries(t *testing.T) map[string]string {
@@ -41,6 +41,7 @@ func dashboardQueries(t *testing.T) map[string]string {
 	titles := map[string]string{}
 	for _, p := range dashboard.Panels {
 		for _, target := range p.Targets {
+			require.Equal(t, strings.Count(target.Expr, "penstock_"), strings.Count(target.Expr, `job="$cluster"`), "%s mixes clusters", p.Title)
 			titles[target.Expr] = p.Title
 		}
 	}
@@ -59,7 +60,7 @@ func dashboardQueries(t *testing.T) map[string]string {
 // requireDashboardData calls send until the Prometheus at addr has had data for each query of the dashboard.
 func requireDashboardData(t *testing.T, addr string, send func() error) {
 	open := dashboardQueries(t)
-	variables := strings.NewReplacer("$channel", "orders", "$emitter", "(files|hook)", "$__rate_interval", "2m")
+	variables := strings.NewReplacer("$cluster", "penstock", "$channel", "(orders|stripe)", "$emitter", "(files|hook|jobs)", "$__rate_interval", "2m")
 	wait.For(t, "every query of the dashboard has data", func() error {
 		errs := []error{send()}
 		for query, title := range open {

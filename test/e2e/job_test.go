@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"sync"
@@ -38,7 +37,7 @@ type batchRecorder struct {
 func (d *batchRecorder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	events := []struct{ ID string }{{r.Header.Get("ce-id")}}
 	body, err := io.ReadAll(r.Body)
-	if err != nil || events[0].ID == "" && json.Unmarshal(body, &events) != nil {
+	if err != nil || (events[0].ID == "" && json.Unmarshal(body, &events) != nil) {
 		w.WriteHeader(http.StatusBadGateway)
 		return
 	}
@@ -95,12 +94,12 @@ func TestReplayJobsFromTheCommandLine(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{Size: 1, Single: true})
 	dest := finishedEvents(g, 1000, http.StatusNotFound)
-	out, _ := g.run(0, "", "dlq", "replay", "--channel", "orders", "--emitter", "w", "--error", "4xx", "--since", "2h", "--wait")
-	require.Regexp(t, `1000 +1000 +0 +0 +0 +0`, out)
-	out, warnings := g.run(0, "", "replay", "--channel", "orders", "--emitter", "w", "--since", "2h", "--dry-run")
-	require.Regexp(t, `1000 +10 +0 +0`, out)
+	out, _ := g.run(0, "", "dlq", "replay", "orders/w", "--error", "4xx", "--since", "2h", "--wait")
+	require.Regexp(t, `1000 +1000 +0 +0 +0 +0 +0`, out)
+	out, warnings := g.run(0, "", "replay", "orders/w", "--since", "2h", "--dry-run")
+	require.Regexp(t, `1000 +10 +0 +0 +0`, out)
 	require.Contains(t, warnings, "--new-ids")
-	g.run(0, "", "replay", "--channel", "orders", "--emitter", "w", "--since", "2h", "--new-ids", "--wait")
+	g.run(0, "", "replay", "orders/w", "--since", "2h", "--new-ids", "--wait")
 	out, _ = g.run(0, "", "job", "list")
 	require.Regexp(t, `(?s)delivered +done.*dead_letters +done`, out)
 	out, _ = g.run(0, "", "channel", "show", "orders")
@@ -210,11 +209,11 @@ func TestJobLeavesARateLimitedKeyAlone(t *testing.T) {
 	limited.Store(true)
 	send("third", "held")
 	g.awaitOutput("Too Many Requests", "explain", "third")
-	g.run(0, "", "replay", "--channel", "orders", "--emitter", "w", "--since", "1h")
+	g.run(0, "", "replay", "orders/w", "--since", "1h")
 	g.awaitOutput(`"delivered": *[12]`, "job", "list", "-o", "json")
 	time.Sleep(time.Second)
 	out, _ := g.run(0, "", "job", "list", "-o", "json")
-	require.Regexp(t, `"pending": *1`, out)
+	require.Regexp(t, `"pending": *2`, out, "the cursor waits at the second event, and has not reached the third")
 }
 
 func TestJobShowsWhyItWaits(t *testing.T) {
@@ -224,34 +223,9 @@ func TestJobShowsWhyItWaits(t *testing.T) {
 	sendByID(t, g.client(), "orders", batch("e", 0, 1))
 	waitDelivered(t, g.client(), "orders")
 	limited.Store(true)
-	g.run(0, "", "replay", "--channel", "orders", "--emitter", "w", "--since", "1h")
+	g.run(0, "", "replay", "orders/w", "--since", "1h")
 	id := g.awaitOutput(`"id": *"(\w+)"`, "job", "list", "-o", "json")[1]
 	g.awaitOutput("waiting for another .+, because the destination has rate-limited a replay", "job", "show", id)
-}
-
-func TestReplayByIDToAnotherEmitterSendsACopy(t *testing.T) {
-	systems.Only(t)
-	t.Parallel()
-	g := startGroup(t, options{Size: 1, Single: true})
-	rejecting := httptest.NewServer(http.NotFoundHandler())
-	t.Cleanup(rejecting.Close)
-	emitter := webhookEmitter("w", rejecting.URL, `"dead_letter":{"max_retries":0}`)
-	dir := t.TempDir()
-	other := fileEmitter("other", dir, `"types":["none"]`)
-	_, err := g.client().PutChannel(t.Context(), "orders", channelSpec("orders", "", emitter, other), client.PutOptions{})
-	require.NoError(t, err)
-	sendByID(t, g.client(), "orders", batch("k", 0, 1))
-	id := g.awaitOutput(`"id": *"([^"]+)"`, "dlq", "list", "-o", "json")[1]
-	g.run(1, "", "dlq", "replay", id, "--to", "w")
-	g.run(1, "", "dlq", "replay", id, "--to", "other")
-	g.run(0, "", "dlq", "replay", id, "--to", "other", "--ignore-filter")
-	copies, _ := filepath.Glob(filepath.Join(dir, "*.ndjson"))
-	require.Len(t, copies, 1)
-	out, _ := g.run(0, "", "dlq", "list")
-	require.Contains(t, out, id)
-	g.run(0, "", "dlq", "replay", id, "--to", "other", "--ignore-filter", "--close")
-	out, _ = g.run(0, "", "dlq", "list")
-	require.NotContains(t, out, id)
 }
 
 // awaitOutput reruns a command until its output matches, and returns the submatches.

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/event"
-	"penstock/internal/filter"
+	"penstock/internal/expr"
 	"penstock/internal/testkit/systems"
 )
 
@@ -101,7 +101,7 @@ func TestATransformComputesWhatJQDoes(t *testing.T) {
 	}
 	compared, failed := 0, 0
 	for _, pair := range sameInJQ {
-		transform, err := filter.CompileValue(pair[0], filter.AnyValue)
+		transform, err := expr.CompileValue(pair[0], expr.AnyValue)
 		require.NoError(t, err, pair[0])
 		jq := exec.Command(toolPath(t, "jq", "bin/jq"), "--compact-output", `def need: if . == null then error else . end; try [(`+pair[1]+`)] catch "failed"`)
 		jq.Stdin = bytes.NewReader(bytes.Join(documents, []byte("\n")))
@@ -112,7 +112,7 @@ func TestATransformComputesWhatJQDoes(t *testing.T) {
 
 		before := compared
 		for i, data := range documents {
-			ours, err := transform.JSON(filter.NewInput(event.Event{Type: "push", Data: data, DataKind: event.DataJSON}), 1<<20)
+			ours, err := transform.JSON(expr.NewInput(event.Event{Type: "push", Data: data, DataKind: event.DataJSON}), 1<<20)
 			if string(results[i]) == `"failed"` {
 				require.Error(t, err, "%s for %.200s", pair[0], data)
 				failed++

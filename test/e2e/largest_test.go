@@ -20,10 +20,13 @@ import (
 func TestWhatTheHighestLimitsAllowIsAcceptedAndDelivered(t *testing.T) {
 	systems.Only(t)
 	limit := fmt.Sprintf("%dMiB", event.MaxBodyBytes>>20)
-	events := event.MostEventsIn(event.MaxBodyBytes)
-	g := startGroup(t, options{SegmentBytes: "1MiB", Env: []string{
-		"PENSTOCK_LIMITS_BODY_BYTES=" + limit, "PENSTOCK_LIMITS_EVENT_BYTES=" + limit, fmt.Sprint("PENSTOCK_LIMITS_EVENTS=", events),
-	}})
+	events := event.MaxEvents
+	g := startGroup(t, options{
+		SegmentBytes: "1MiB",
+		Env: []string{
+			"PENSTOCK_LIMITS_BODY_BYTES=" + limit, "PENSTOCK_LIMITS_EVENT_BYTES=" + limit, fmt.Sprint("PENSTOCK_LIMITS_EVENTS=", events),
+		},
+	})
 	c, hook, p := g.client(), startReceiver(t), g.follower()
 	put := func(name, extra string, emitters ...string) {
 		_, err := c.PutChannel(t.Context(), name, channelSpec(name, extra, emitters...), client.PutOptions{})

@@ -206,28 +206,22 @@ func TestBadSettingsEndTheStartWithOneLine(t *testing.T) {
 	require.NoError(t, err)
 	defer taken.Close()
 	advertise := func(a string) string { return replace("debug: \"\"", `debug: "", advertise: "`+a+`"`) }
-	timers := func(heartbeat, election, lease string) string {
-		return replace("  name: e2e\n", "  name: e2e\n  heartbeat: "+heartbeat+"\n  election: "+election+"\n  lease: "+lease+"\n")
-	}
 	for name, v := range map[string]struct {
 		config string
 		says   []string // the key, the value, what is allowed
 	}{
-		"advertise 0.0.0.0":      {advertise("0.0.0.0:7071"), []string{"node.advertise", `"0.0.0.0:7071"`, "want a name or address"}},
-		"advertise [::]":         {advertise("[::]:7071"), []string{"node.advertise", `"[::]:7071"`, "want a name or address"}},
-		"advertise empty":        {advertise(""), []string{"node.advertise", `""`, "want host:port"}},
-		"advertise no host":      {advertise(":7071"), []string{"node.advertise", `":7071"`, "want a name or address"}},
-		"advertise unknown":      {advertise("no-such-host.invalid:7071"), []string{"node.advertise", `"no-such-host.invalid:7071"`, "want a name that resolves"}},
-		"bare number":            {replace("drain: 10s", "drain: 30"), []string{"drain", `"30"`, "unit"}},
-		"unknown unit":           {replace("drain: 10s", "drain: 5seconds"), []string{"drain", `"5seconds"`, "units h, m, s"}},
-		"negative":               {replace("drain: 10s", "drain: -1s"), []string{"drain", `"-1s"`, "negative"}},
-		"zero":                   {replace("drain: 10s", "drain: 0"), []string{"drain", `"0"`, "1s to 1h"}},
-		"heartbeat 30s lease 1s": {timers("30s", "30s", "1s"), []string{"cluster.lease", `"1s"`, "15s to 30s"}},
-		"lease over heartbeat":   {timers("1s", "1s", "30s"), []string{"cluster.lease", `"30s"`, "500ms to 1s"}},
-		"election too short":     {timers("2s", "1s", "2s"), []string{"cluster.election", `"1s"`, "at least cluster.heartbeat (2s)"}},
-		"unknown key":            {replace("drain: 10s", "drian: 10s"), []string{"drian", `"10s"`, "drain"}},
-		"port in use":            {strings.Replace(string(good), p.HTTP, taken.Addr().String(), 1), []string{"node.http", taken.Addr().String(), "in use"}},
-		"unknown storage":        {replace("storage: clustered", "storage: tape"), []string{"wal.storage", `"tape"`, "want clustered, disk or s3"}},
+		"advertise 0.0.0.0": {advertise("0.0.0.0:7071"), []string{"node.advertise", `"0.0.0.0:7071"`, "want a name or address"}},
+		"advertise [::]":    {advertise("[::]:7071"), []string{"node.advertise", `"[::]:7071"`, "want a name or address"}},
+		"advertise empty":   {advertise(""), []string{"node.advertise", `""`, "want host:port"}},
+		"advertise no host": {advertise(":7071"), []string{"node.advertise", `":7071"`, "want a name or address"}},
+		"advertise unknown": {advertise("no-such-host.invalid:7071"), []string{"node.advertise", `"no-such-host.invalid:7071"`, "want a name that resolves"}},
+		"bare number":       {replace("drain: 10s", "drain: 30"), []string{"drain", `"30"`, "unit"}},
+		"unknown unit":      {replace("drain: 10s", "drain: 5seconds"), []string{"drain", `"5seconds"`, "units d, h, m, s"}},
+		"negative":          {replace("drain: 10s", "drain: -1s"), []string{"drain", `"-1s"`, "negative"}},
+		"zero":              {replace("drain: 10s", "drain: 0"), []string{"drain", `"0"`, "1s to 1h"}},
+		"unknown key":       {replace("drain: 10s", "drian: 10s"), []string{"drian", `"10s"`, "drain"}},
+		"port in use":       {strings.Replace(string(good), p.HTTP, taken.Addr().String(), 1), []string{"node.http", taken.Addr().String(), "in use"}},
+		"unknown storage":   {replace("storage: clustered", "storage: tape"), []string{"wal.storage", `"tape"`, "want clustered, disk or s3"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			require.NoError(t, os.WriteFile(p.Config, []byte(v.config), 0o600))

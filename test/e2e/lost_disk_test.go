@@ -26,7 +26,8 @@ func healingOptions(t *testing.T, nodes int, replaceLost string) options {
 	dir := certs.Directory(t.TempDir())
 	runPenstock(t, 0, "", "tls", "init", "--dir", string(dir), "--cluster", "e2e", "n1", "n2", "n3", "n4", "n5")
 	return options{
-		Size: nodes, Env: []string{"PENSTOCK_CLUSTER_REPLACE_LOST=" + replaceLost},
+		Size:     nodes,
+		Env:      []string{"PENSTOCK_CLUSTER_REPLACE_LOST=" + replaceLost},
 		Settings: strings.Replace(tlsSection(dir, "require"), "http: require", "http: off", 1),
 	}
 }

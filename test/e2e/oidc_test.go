@@ -37,9 +37,12 @@ type ssoCluster struct {
 
 func startWithIssuer(t *testing.T) ssoCluster {
 	c := ssoCluster{keys: newKeys(t, map[string][]string{"root": oneOfEach["root"]}), issuer: testissuer.Start(t)}
-	c.group = newGroup(t, options{Token: c.keys.tokens["root"], Settings: fmt.Sprintf(
-		"log: {level: debug}\nauth: {tokens: %q, issuer: %q, issuer_ca: %q, audience: %s, name_claim: email}\n",
-		"${file:"+c.keys.dir+"/{id}.yaml}", c.issuer.URL, c.issuer.CAFile, testissuer.Audience)})
+	c.group = newGroup(t, options{
+		Token: c.keys.tokens["root"],
+		Settings: fmt.Sprintf(
+			"log: {level: debug}\nauth: {tokens: %q, issuer: %q, issuer_ca: %q, audience: %s, name_claim: email}\n",
+			"${file:"+c.keys.dir+"/{id}.yaml}", c.issuer.URL, c.issuer.CAFile, testissuer.Audience),
+	})
 	for _, p := range c.nodes {
 		c.setRoles(p, oidcRoles)
 		p.Start()
@@ -92,11 +95,11 @@ func TestOIDCRolesHoldThroughAnyNode(t *testing.T) {
 		return c.issuer.Sign(map[string]any{"groups": "shop", claim: value})
 	}
 	invalid := map[string]string{
-		"this route needs":   "",
-		"expired":            with("exp", time.Now().Unix()-5),
-		"audience":           with("aud", "wiki"),
-		"the limit is 16384": with("padding", strings.Repeat("x", 20<<10)),
-		"RS256":              base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"none"}`)) + "." + strings.Split(shop, ".")[1] + ".",
+		"this route requires": "",
+		"expired":             with("exp", time.Now().Unix()-5),
+		"audience":            with("aud", "wiki"),
+		"the limit is 16384":  with("padding", strings.Repeat("x", 20<<10)),
+		"RS256":               base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"none"}`)) + "." + strings.Split(shop, ".")[1] + ".",
 	}
 	for _, p := range c.nodes {
 		for reason, token := range invalid {

@@ -33,10 +33,19 @@ type longOutage struct {
 }
 
 func startLongOutage(t *testing.T, settings string, env ...string) *longOutage {
-	o := &longOutage{dead: startReceiver(t), healthy: startReceiver(t), group: startGroup(t, options{
-		Size: 1, Single: true, SegmentBytes: "1MiB", SnapshotBytes: "2MiB", MaxBytes: "32MiB", TrailingEntries: 16,
-		Env: append(env, "PENSTOCK_DEAD_LETTER_SCAN=1s"),
-	})}
+	o := &longOutage{
+		dead:    startReceiver(t),
+		healthy: startReceiver(t),
+		group: startGroup(t, options{
+			Size:            1,
+			Single:          true,
+			SegmentBytes:    "1MiB",
+			SnapshotBytes:   "2MiB",
+			MaxBytes:        "32MiB",
+			TrailingEntries: 16,
+			Env:             append(env, "PENSTOCK_DEAD_LETTER_SCAN=1s"),
+		}),
+	}
 	o.dead.respondWith(503)
 	putOrders(t, o.client(), settings, webhookEmitter("dead", o.dead.url(), quickRetries), webhookEmitter("healthy", o.healthy.url(), ""))
 	waitOwned(t, o.client(), "orders")

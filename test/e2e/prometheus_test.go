@@ -49,7 +49,7 @@ func TestAPrometheusScrapesEachDocumentedMetric(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	binary, upstream := prometheus(t), t.TempDir()
-	g, k := startGuarded(t, options{Size: 1, Single: true, Env: counterEnv(t), Settings: tlsSection(newPKI(t), "accept")}, oneOfEach)
+	g, k := startGuarded(t, options{Size: 1, Single: true, Env: append(counterEnv(t), "PENSTOCK_SECRET_IN=whsec_a-secret-that-the-sender-lacks"), Settings: tlsSection(newPKI(t), "accept")}, oneOfEach)
 	p, c, ctx := g.nodes[0], g.client(), context.Background()
 	rejected := webhookEmitter("hook", "http://127.0.0.1:1/", `"retry":{"max_attempts":1},"filter":"event.id != ''"`)
 	_, err := c.PutChannel(ctx, "orders", channelSpec("orders", "", fileEmitter("files", "out", ""), rejected, `{"name":"jobs","kind":"queue"}`), client.PutOptions{})
@@ -67,6 +67,8 @@ func TestAPrometheusScrapesEachDocumentedMetric(t *testing.T) {
 	_, err = c.Replay(ctx, apitype.ActionRequest{IDs: []string{letters[0].ID}})
 	require.NoError(t, err)
 	_, err = c.PutChannel(ctx, "numbers", channelSpec("numbers", counterSource(upstream)), client.PutOptions{})
+	require.NoError(t, err)
+	_, err = c.PutChannel(ctx, "stripe", channelSpec("stripe", `"inbound":{"scheme":"stripe","secrets":["${env:PENSTOCK_SECRET_IN}"]}`), client.PutOptions{})
 	require.NoError(t, err)
 
 	onS3 := startGroup(t, onBucket(testbucket.InMemory(t))).nodes[0]
@@ -111,7 +113,13 @@ func TestAPrometheusScrapesEachDocumentedMetric(t *testing.T) {
 
 	sent := 1
 	requireDashboardData(t, addr, func() error {
-		_, err := c.Send(ctx, "orders", batch("w", sent, 1), batchType, client.SendOptions{})
+		unsigned, err := http.Post("http://"+p.HTTP+"/v1/channels/stripe/inbound", "application/json", strings.NewReader("{}"))
+		if err != nil {
+			return err
+		}
+		unsigned.Body.Close()
+
+		_, err = c.Send(ctx, "orders", batch("w", sent, 1), batchType, client.SendOptions{})
 		sent++
 		return err
 	})

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/client"
+	"penstock/client/apitype"
 )
 
 // A channel is deleted and created again during penstock tail -f. The command must show the new channel's events,
@@ -30,7 +31,7 @@ func TestTailFollowNoticesARecreatedChannel(t *testing.T) {
 	ended, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	var said bytes.Buffer
-	tail := exec.CommandContext(ended, binary, "--addr", g.nodes[0].HTTP, "tail", "-f", "again")
+	tail := exec.CommandContext(ended, binary, "--addr", g.nodes[0].HTTP, "tail", "-f", "-n", "2", "again")
 	tail.Stderr = &said
 	stdout, err := tail.StdoutPipe()
 	require.NoError(t, err)
@@ -49,6 +50,11 @@ func TestTailFollowNoticesARecreatedChannel(t *testing.T) {
 	require.NoError(t, err)
 	err = tail.Wait()
 	require.NoError(t, ended.Err(), "tail silently skips the new events: %s", rest)
-	require.Error(t, err)
-	require.Contains(t, said.String(), "deleted")
+
+	// If the channel was deleted and created between two polls, tail simply continues with the new one.
+	if err == nil {
+		require.Contains(t, string(rest), "new-0")
+		return
+	}
+	require.Contains(t, said.String(), apitype.KindNoSuchChannel)
 }

@@ -279,7 +279,7 @@ func flipStable(t *testing.T, g *group, w *writers) {
 	}
 }
 
-// The test follows docs/operate/troubleshooting.md. All nodes have applied an entry and then lost it, so none may lead.
+// The test follows docs/operate/runbook.md. All nodes have applied an entry and then lost it, so none may lead.
 // After the checkpoints are moved aside, the node with the longest log leads.
 func TestClusterRecoversWhenEveryStateIsAheadOfEveryLog(t *testing.T) {
 	systems.Only(t)

@@ -63,9 +63,13 @@ func TestUnchangedHandlersOfGitHubAndStripeAcceptAFirstAttemptAndALateReplay(t *
 		stripeBody   = "{\n  \"id\": \"evt_1\",\n  \"object\": \"event\",\n  \"type\": \"invoice.paid\",\n  \"rate\": 1.10\n}"
 	)
 	handlers := startHandlers(t, tolerance, "GITHUB_SECRET="+githubSecret, "STRIPE_SECRET="+stripeSecret)
-	g := startGroup(t, options{Size: 1, Single: true, Env: []string{
-		"PENSTOCK_SECRET_github=" + githubSecret, "PENSTOCK_SECRET_stripe=" + stripeSecret, "PENSTOCK_SECRET_NEXT=whsec_next",
-	}})
+	g := startGroup(t, options{
+		Size:   1,
+		Single: true,
+		Env: []string{
+			"PENSTOCK_SECRET_github=" + githubSecret, "PENSTOCK_SECRET_stripe=" + stripeSecret, "PENSTOCK_SECRET_NEXT=whsec_next",
+		},
+	})
 	c := g.client()
 	// Both are in a rotation. The handlers know only the first of GitHub's secrets, and the second of Stripe's.
 	for scheme, secrets := range map[string]string{
@@ -117,7 +121,7 @@ func TestUnchangedHandlersOfGitHubAndStripeAcceptAFirstAttemptAndALateReplay(t *
 	status, response = call("POST", handlers+"/github", githubBody+" ", fromGitHub)
 	require.Equal(t, 400, status, "the handler verifies: %s", response)
 	for _, channel := range []string{"github", "stripe"} {
-		g.run(0, "", "replay", "--channel", channel, "--emitter", "handler", "--since", "1h", "--wait")
+		g.run(0, "", "replay", channel+"/handler", "--since", "1h", "--wait")
 	}
 	requireHandled(2)
 }

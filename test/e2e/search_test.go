@@ -12,7 +12,7 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
-	"penstock/internal/specfile"
+	"penstock/internal/spec/specfile"
 	"penstock/internal/testkit/wait"
 )
 
@@ -44,13 +44,13 @@ func TestAnOperatorFindsAFailedEventAndEditsItsChannelThroughTheClient(t *testin
 
 	var e apitype.Event
 	wait.For(t, "a dead letter with its failure", func() (err error) {
-		if e, err = c.EventAt(ctx, "orders", found[1].Position, time.Second); err == nil && (e.Deliveries[0].State != "dead" || e.Deliveries[0].Failures == nil) {
+		if e, err = c.EventAt(ctx, "orders", found[1].Position, time.Second); err == nil && (e.Deliveries[0].State != "dead" || e.Deliveries[0].RecentAttempts == nil) {
 			err = fmt.Errorf("%+v", e.Deliveries[0])
 		}
 		return err
 	})
 	require.Contains(t, string(e.CloudEvent), `"n":0`)
-	require.Contains(t, e.Deliveries[0].Failures[0].Response, "currency is required")
+	require.Contains(t, e.Deliveries[0].RecentAttempts[0].Response, "currency is required")
 	require.NotEmpty(t, e.Deliveries[0].FirstFailure)
 
 	shown, err := c.Channel(ctx, "orders")

@@ -69,26 +69,6 @@ func TestAReplayOfPoisonReachesOnlyTheEmittersThatSelectIt(t *testing.T) {
 	require.Equal(t, "filtered", x.Events[0].Deliveries[1].State)
 }
 
-func TestAnotherEmitterGetsOnlyItsPartOfABatch(t *testing.T) {
-	t.Parallel()
-	c, broken, other := startGroup(t, options{Size: 1, Single: true}).client(), startReceiver(t), startReceiver(t)
-	broken.respondWith(400)
-	all := webhookEmitter("all", broken.url(), `"batch":{"events":2}`)
-	putOrders(t, c, "", all)
-	sendByID(t, c, "orders", cloudEvents(`"id":"a","data":{"tenant":"acme"}`, `"id":"g","data":{"tenant":"globex"}`))
-	letters := ids(lettersOf(t, c, "all", 2))
-	putOrders(t, c, "", all, webhookEmitter("acme", other.url(), `"filter":"data.tenant == 'acme'","start":"latest"`))
-
-	result := replayed(t, c, apitype.ActionRequest{IDs: letters, To: "acme", Force: true})
-	require.Equal(t, map[string]int{"delivered": 1, "forbidden": 1}, result.Counts)
-	require.Contains(t, result.Results[1].Detail, "--ignore-filter")
-	require.Equal(t, map[string]bool{"a": true}, other.takenIDs(t))
-	require.Equal(t, letters[1:], ids(lettersOf(t, c, "all", 1)))
-
-	replayed(t, c, apitype.ActionRequest{IDs: letters[1:], To: "acme", IgnoreFilter: true})
-	require.Equal(t, map[string]bool{"a": true, "g": true}, other.takenIDs(t), "and each part has a batch id of its own")
-}
-
 func TestAFailedFilterMakesPoisonThatAReplayDecidesAgain(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{Size: 1, Single: true})

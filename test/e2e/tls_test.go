@@ -145,11 +145,13 @@ func TestEverySecretRotatesUnderLoadWithoutAFailedRequestOrAnElection(t *testing
 	}
 	writeTokens("new")
 	g := startGroup(t, options{
-		Settings: tlsSection(live, "require") + tokens.configuration(), Token: tokens.tokens["old"], TLS: trusting(t, bothCAs),
+		Settings: tlsSection(live, "require") + tokens.configuration(),
+		Token:    tokens.tokens["old"],
+		TLS:      trusting(t, bothCAs),
 		Env: []string{
 			fmt.Sprintf("PENSTOCK_CLUSTER_GOSSIP_KEYS=${file:%s},${file:%s}", first, second),
 			// With these timers a busy machine causes no election. The check of the logs finds a single lost heartbeat.
-			"PENSTOCK_CLUSTER_HEARTBEAT=2s", "PENSTOCK_CLUSTER_ELECTION=2s", "PENSTOCK_CLUSTER_LEASE=2s",
+			"PENSTOCK_CLUSTER_HEARTBEAT=2s",
 		},
 	})
 	load := startTLSLoad(g, func(error) bool { return false })

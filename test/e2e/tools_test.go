@@ -231,7 +231,8 @@ func TestAReceiverOnTheSDKGetsAttributesUnchangedThroughARealProxy(t *testing.T)
 	waitListening(t, launch.Addr(port))
 	start := func(password, more string) toolTarget {
 		return startToolTarget(t, "trips", options{
-			Settings: printed(t, "# penstock.yaml") + more, Env: []string{"EGRESS_PROXY=http://penstock:" + password + "@" + launch.Addr(port)},
+			Settings: printed(t, "# penstock.yaml") + more,
+			Env:      []string{"EGRESS_PROXY=http://penstock:" + password + "@" + launch.Addr(port)},
 		}, "http://receiver.example:8080", web.URL)
 	}
 	try := func(n toolTarget) string {

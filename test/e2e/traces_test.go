@@ -74,9 +74,13 @@ func TestEachWayInMakesSpansButAnUnauthenticatedCallerMakesNone(t *testing.T) {
 	collector := &spanNames{names: map[string][]string{}}
 	web, to := httptest.NewServer(collector), startReceiver(t)
 	t.Cleanup(web.Close)
-	g, k := startGuarded(t, options{Size: 1, Single: true, Env: append(counterEnv(t),
-		"OTEL_EXPORTER_OTLP_ENDPOINT="+web.URL, "OTEL_BSP_SCHEDULE_DELAY=20", "PENSTOCK_SECRET_IN="+secret,
-	)}, map[string][]string{"root": oneOfEach["root"]})
+	g, k := startGuarded(t, options{
+		Size:   1,
+		Single: true,
+		Env: append(counterEnv(t),
+			"OTEL_EXPORTER_OTLP_ENDPOINT="+web.URL, "OTEL_BSP_SCHEDULE_DELAY=20", "PENSTOCK_SECRET_IN="+secret,
+		),
+	}, map[string][]string{"root": oneOfEach["root"]})
 	p, c := g.nodes[0], g.client()
 	_, err := c.PutChannel(t.Context(), "orders", channelSpec("orders", `"inbound":{"scheme":"standard-webhooks","secrets":["${env:PENSTOCK_SECRET_IN}"]}`,
 		webhookEmitter("out", to.url(), `"retry":{"max_attempts":1}`)), client.PutOptions{})

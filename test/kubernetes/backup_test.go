@@ -69,7 +69,7 @@ func TestRenderedChartIsRestoredFromABucketWithKeysFromSecrets(t *testing.T) {
 	client(`channels: [{name: orders, semantics: at-least-once, order: none, emitters: [{name: work, kind: queue}]}]`, "channel", "apply", "-f", "-")
 	client(`{"mark":"7f3a9c"}`, "send", "orders")
 
-	page, err := os.ReadFile("../../docs/operate/disasters.md")
+	page, err := os.ReadFile("../../docs/operate/recover.md")
 	require.NoError(t, err)
 	restore := regexp.MustCompile(`exec prod-0 -- \S+ (restore .*)`).FindStringSubmatch(string(page))[1]
 	require.EventuallyWithT(t, func(c *assert.CollectT) {

@@ -49,7 +49,7 @@ func TestRenderedChartAppliesAndPrunesChannels(t *testing.T) {
 	stray := filepath.Join(dir, "stray.yaml")
 	require.NoError(t, os.WriteFile(stray, []byte("channels: [{name: stray, semantics: at-least-once, order: none}]"), 0o600))
 	require.NoError(t, p.Exec(ctx, job, nil, "channel", "apply", "-f", stray))
-	require.ErrorContains(t, p.Exec(ctx, job, nil, "channel", "diff", "-f", "/etc/penstock/channels"), "exit status 7")
+	require.ErrorContains(t, p.Exec(ctx, job, nil, "channel", "diff", "--scope=*", "-f", "/etc/penstock/channels"), "exit status 7")
 	require.NoError(t, p.Exec(ctx, job, nil))
-	require.NoError(t, p.Exec(ctx, job, nil, "channel", "diff", "-f", "/etc/penstock/channels"))
+	require.NoError(t, p.Exec(ctx, job, nil, "channel", "diff", "--scope=*", "-f", "/etc/penstock/channels"))
 }

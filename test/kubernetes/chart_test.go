@@ -164,6 +164,19 @@ func TestChartSelectsOnlyNodes(t *testing.T) {
 	require.NotSubset(t, objects["Service/drill"].at("metadata.labels").value, scraped)
 }
 
+func TestChartPointsEveryAlertToTheConfiguredRunbook(t *testing.T) {
+	systems.Only(t)
+	objects := render(t, minimal, "--set=prometheusRule.enabled=true", "--set=prometheusRule.runbookBaseURL=https://wiki.example/penstock/")
+
+	groups := objects["PrometheusRule/drill"].list("spec.groups")
+	require.NotEmpty(t, groups)
+	for _, group := range groups {
+		for _, rule := range group.list("rules") {
+			require.Contains(t, rule.text("annotations.runbook_url"), "https://wiki.example/penstock/docs/operate/", rule.text("alert"))
+		}
+	}
+}
+
 // drillConfig starts from a user's values for production.
 var drillConfig = driver.Config{Namespace: "new", ClusterDomain: "cluster.local", Values: []string{"testdata/full.yaml"}}
 

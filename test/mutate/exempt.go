@@ -35,7 +35,10 @@ func (w *walker) exempt(n ast.Node) bool {
 		return len(n.List) > 0 && !slices.ContainsFunc(n.List, func(s ast.Stmt) bool { return !w.exempt(s) })
 	case *ast.IfStmt:
 		planted := strings.HasPrefix(w.text(n.Cond), "mutant.On(")
-		return (n.Init == nil || !w.calls(n.Init)) && (planted || w.exempt(n.Body)) && (n.Else == nil || w.exempt(n.Else))
+		if n.Init != nil && w.calls(n.Init) {
+			return false
+		}
+		return (planted || w.exempt(n.Body)) && (n.Else == nil || w.exempt(n.Else))
 	}
 	return false
 }
@@ -78,6 +81,7 @@ func (w *walker) formats(call *ast.CallExpr) bool {
 	if !ok || !s.Variadic() || s.Results().Len() != 1 || s.Results().At(0).Type() != errorType {
 		return false
 	}
+
 	rest, ok := s.Params().At(s.Params().Len() - 1).Type().(*types.Slice)
 	return ok && types.Identical(rest.Elem(), types.Universe.Lookup("any").Type())
 }

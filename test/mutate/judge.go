@@ -17,7 +17,7 @@ import (
 
 const (
 	// A mutant that makes a test this much slower counts as caught, because it hangs.
-	slowdown, patience = 5, 2 * time.Second
+	slowdown, minTimeout = 5, 2 * time.Second
 	// memoryKiB ends a mutant that allocates in an endless loop.
 	memoryKiB = 4 << 20
 )
@@ -42,14 +42,17 @@ type trial struct {
 
 // judge prints the survivors among the mutants of one package.
 func judge(ctx context.Context, o options, mutants []*mutant, out io.Writer) (sum totals, err error) {
-	began, t := time.Now(), &trial{options: o}
+	began := time.Now()
+	t := &trial{options: o}
 	if t.scratch, err = os.MkdirTemp("", "mutate"); err != nil {
 		return sum, err
 	}
 	defer os.RemoveAll(t.scratch)
+
 	if err := t.prepare(ctx, mutants, out); err != nil {
 		return sum, err
 	}
+
 	for i, m := range mutants {
 		tests := slices.DeleteFunc(slices.Clone(t.tests), func(x *test) bool { return !x.reaches[i+1] })
 		caught, err := t.catches(ctx, tests, i+1)
@@ -66,6 +69,7 @@ func judge(ctx context.Context, o options, mutants []*mutant, out io.Writer) (su
 			fmt.Fprintln(out, m)
 		}
 	}
+
 	sum.took = time.Since(began)
 	return sum, nil
 }
@@ -76,6 +80,7 @@ func (t *trial) prepare(ctx context.Context, mutants []*mutant, out io.Writer) e
 	if err != nil {
 		return err
 	}
+
 	own := mutants[0].file.dir
 	for i, dir := range append([]string{own}, alsoTestedBy[own]...) {
 		x := test{binary: filepath.Join(t.scratch, fmt.Sprint(i, ".test")), dir: filepath.Join(t.root, dir)}
@@ -85,6 +90,7 @@ func (t *trial) prepare(ctx context.Context, mutants []*mutant, out io.Writer) e
 		if _, err := os.Stat(x.binary); errors.Is(err, os.ErrNotExist) { // the package has no tests
 			continue
 		}
+
 		names, err := t.run(ctx, x, time.Minute, "MUTANT=0", "-test.list=^(Test|Fuzz|Example)")
 		if err != nil {
 			return fmt.Errorf("list the tests: %w\n%s", err, names)
@@ -98,12 +104,14 @@ func (t *trial) prepare(ctx context.Context, mutants []*mutant, out io.Writer) e
 	return nil
 }
 
-// observe leaves a failing test out, because it would seem to catch every mutant.
+// observe runs a test without a mutant, and records its time and the mutants that it reaches. It leaves out a failing test,
+// which would seem to catch every mutant.
 func (t *trial) observe(ctx context.Context, x test, out io.Writer) error {
 	reached := filepath.Join(t.scratch, "reached")
 	if err := os.WriteFile(reached, nil, 0o600); err != nil {
 		return err
 	}
+
 	began := time.Now()
 	if _, err := t.run(ctx, x, t.slowest, "MUTANTS_REACHED="+reached, "-test.run=^"+x.name+"$"); failed(err) {
 		why := "fails without a mutant"
@@ -115,12 +123,15 @@ func (t *trial) observe(ctx context.Context, x test, out io.Writer) error {
 	} else if err != nil {
 		return err
 	}
-	x.took, x.reaches = time.Since(began), map[int]bool{}
+
+	x.took = time.Since(began)
+	x.reaches = map[int]bool{}
 	numbers, err := os.ReadFile(reached)
 	for text := range strings.FieldsSeq(string(numbers)) {
 		n, _ := strconv.Atoi(text) // mutantOn has written it
 		x.reaches[n] = true
 	}
+
 	t.tests = append(t.tests, &x)
 	return err
 }
@@ -130,11 +141,12 @@ func (t *trial) catches(ctx context.Context, tests []*test, number int) (bool, e
 	slices.SortFunc(tests, func(a, b *test) int { return cmp.Compare(a.cost(), b.cost()) })
 	for _, x := range tests {
 		x.tried++
-		_, err := t.run(ctx, *x, patience+slowdown*x.took, fmt.Sprint("MUTANT=", number), "-test.run=^"+x.name+"$")
+		_, err := t.run(ctx, *x, minTimeout+slowdown*x.took, fmt.Sprint("MUTANT=", number), "-test.run=^"+x.name+"$")
 		if failed(err) {
 			x.caught++
 			return true, nil
-		} else if err != nil {
+		}
+		if err != nil {
 			return false, err
 		}
 	}
@@ -150,12 +162,15 @@ func (t *trial) run(ctx context.Context, x test, timeout time.Duration, setting,
 		return nil, err
 	}
 	defer os.RemoveAll(temp)
+
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	cmd := exec.CommandContext(limited, "sh", "-c", fmt.Sprintf(`ulimit -d %d; exec "$@"`, memoryKiB), "sh", x.binary, "-test.failfast", argument)
-	cmd.Dir, cmd.WaitDelay = x.dir, time.Second
+	cmd.Dir = x.dir
+	cmd.WaitDelay = time.Second
 	// The property tests draw the same cases each time, and neither shrink nor save a failure.
 	cmd.Env = append(os.Environ(), setting, "TMPDIR="+temp, fmt.Sprint("RAPID_SEED=", t.seed+1), "RAPID_NOFAILFILE=1", "RAPID_SHRINKTIME=1ms")
+
 	out, err := cmd.Output()
 	return out, cmp.Or(ctx.Err(), err)
 }

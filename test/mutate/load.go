@@ -30,6 +30,7 @@ func find(ctx context.Context, root, dir string) ([]*mutant, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	set := token.NewFileSet()
 	var files []*file
 	var trees []*ast.File
@@ -45,14 +46,21 @@ func find(ctx context.Context, root, dir string) ([]*mutant, error) {
 		files = append(files, f)
 		trees = append(trees, tree)
 	}
-	info := &types.Info{Types: map[ast.Expr]types.TypeAndValue{}, Uses: map[*ast.Ident]types.Object{}, Defs: map[*ast.Ident]types.Object{}}
+
+	info := &types.Info{
+		Types: map[ast.Expr]types.TypeAndValue{},
+		Uses:  map[*ast.Ident]types.Object{},
+		Defs:  map[*ast.Ident]types.Object{},
+	}
 	config := types.Config{Importer: importer.ForCompiler(set, "gc", func(p string) (io.ReadCloser, error) { return os.Open(exports[p]) })}
 	if _, err := config.Check(pkg.ImportPath, set, trees, info); err != nil {
 		return nil, err
 	}
+
 	w := &walker{set: set, info: info}
 	for i, tree := range trees {
-		if w.file = files[i]; !onlyReports(w.file.path) {
+		w.file = files[i]
+		if !onlyReports(w.file.path) {
 			w.walk(tree, nil)
 		}
 	}
@@ -70,6 +78,7 @@ func list(ctx context.Context, root, dir string) (pkg listed, exports map[string
 	if err != nil {
 		return pkg, nil, err
 	}
+
 	exports = map[string]string{}
 	for d := json.NewDecoder(bytes.NewReader(out)); d.More(); { // the package itself comes last
 		pkg = listed{}
@@ -84,7 +93,9 @@ func list(ctx context.Context, root, dir string) (pkg listed, exports map[string
 func goCommand(ctx context.Context, root string, args ...string) ([]byte, error) {
 	var complaints bytes.Buffer
 	cmd := exec.CommandContext(ctx, "go", args...)
-	cmd.Dir, cmd.Stderr = root, &complaints
+	cmd.Dir = root
+	cmd.Stderr = &complaints
+
 	out, err := cmd.Output()
 	if err != nil {
 		return nil, fmt.Errorf("go %s: %w\n%s", args[0], err, &complaints)

@@ -52,9 +52,12 @@ func main() {
 		return err
 	})
 	flag.Parse()
-	if o.packages = flag.Args(); len(o.packages) == 0 {
+
+	o.packages = flag.Args()
+	if len(o.packages) == 0 {
 		o.packages = defaultPackages
 	}
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if err := measure(ctx, o, os.Stdout); err != nil {
@@ -73,6 +76,7 @@ func measure(ctx context.Context, o options, out io.Writer) error {
 		}
 		all = append(all, found...)
 	}
+
 	all = slices.DeleteFunc(all, func(m *mutant) bool { return !o.only.MatchString(m.String()) })
 	drawn := sample(all, o.seed, o.n)
 	fmt.Fprintf(out, "seed %d: %d of %d mutants\n", o.seed, len(drawn), len(all))
@@ -85,6 +89,7 @@ func measure(ctx context.Context, o options, out io.Writer) error {
 		if len(own) == 0 {
 			continue
 		}
+
 		t, err := judge(ctx, o, own, out)
 		if err != nil {
 			return fmt.Errorf("test %s: %w", dir, err)
@@ -92,17 +97,19 @@ func measure(ctx context.Context, o options, out io.Writer) error {
 		t.print(table, dir)
 		sum = totals{sum.caught + t.caught, sum.survived + t.survived, sum.unreached + t.unreached, sum.took + t.took}
 	}
+
 	sum.print(table, "all")
 	fmt.Fprintln(out)
 	return table.Flush()
 }
 
-// sample keeps the order of all. A mutant's rank depends only on the seed and its own text, so an edit elsewhere
-// leaves most of a sample as it was.
+// sample picks n mutants pseudo-randomly, in their original order, or all of them if n is not positive. A mutant's rank
+// depends only on the seed and its own text, so an edit elsewhere leaves most of a sample as it was.
 func sample(all []*mutant, seed uint64, n int) []*mutant {
 	if n <= 0 || n >= len(all) {
 		return all
 	}
+
 	rank, twins := map[*mutant]uint64{}, map[string]int{}
 	for _, m := range all {
 		text := fmt.Sprint(m.file.path, m.before, m.after)
@@ -110,6 +117,7 @@ func sample(all []*mutant, seed uint64, n int) []*mutant {
 		sum := sha256.Sum256(fmt.Append(nil, seed, text, twins[text]))
 		rank[m] = binary.BigEndian.Uint64(sum[:])
 	}
+
 	last := slices.SortedFunc(slices.Values(all), func(a, b *mutant) int { return cmp.Compare(rank[a], rank[b]) })[n-1]
 	return slices.DeleteFunc(slices.Clone(all), func(m *mutant) bool { return rank[m] > rank[last] })
 }

@@ -42,6 +42,7 @@ func (w *walker) walk(tree ast.Node, in *types.Signature) {
 		if n == nil || w.exempt(n) {
 			return false
 		}
+
 		switch n := n.(type) {
 		case *ast.FuncDecl:
 			if n.Body != nil {
@@ -57,6 +58,7 @@ func (w *walker) walk(tree ast.Node, in *types.Signature) {
 				return false
 			}
 		}
+
 		if in != nil {
 			w.visit(n, in)
 		}
@@ -92,23 +94,39 @@ func (w *walker) visit(n ast.Node, in *types.Signature) {
 }
 
 var opposite = map[token.Token]token.Token{
-	token.EQL: token.NEQ, token.NEQ: token.EQL, token.LAND: token.LOR, token.LOR: token.LAND,
-	token.LSS: token.LEQ, token.LEQ: token.LSS, token.GTR: token.GEQ, token.GEQ: token.GTR,
-	token.ADD: token.SUB, token.SUB: token.ADD,
-	token.ADD_ASSIGN: token.SUB_ASSIGN, token.SUB_ASSIGN: token.ADD_ASSIGN, token.INC: token.DEC, token.DEC: token.INC,
+	token.EQL:        token.NEQ,
+	token.NEQ:        token.EQL,
+	token.LAND:       token.LOR,
+	token.LOR:        token.LAND,
+	token.LSS:        token.LEQ,
+	token.LEQ:        token.LSS,
+	token.GTR:        token.GEQ,
+	token.GEQ:        token.GTR,
+	token.ADD:        token.SUB,
+	token.SUB:        token.ADD,
+	token.ADD_ASSIGN: token.SUB_ASSIGN,
+	token.SUB_ASSIGN: token.ADD_ASSIGN,
+	token.INC:        token.DEC,
+	token.DEC:        token.INC,
 }
 
 // switches are the functions of switch.go.txt that stand for an operator.
 var switches = map[token.Token]string{
-	token.LSS: "mutantLess", token.LEQ: "mutantAtMost", token.GTR: "mutantMore", token.GEQ: "mutantAtLeast",
-	token.ADD: "mutantPlus", token.SUB: "mutantMinus",
+	token.LSS: "mutantLess",
+	token.LEQ: "mutantAtMost",
+	token.GTR: "mutantMore",
+	token.GEQ: "mutantAtLeast",
+	token.ADD: "mutantPlus",
+	token.SUB: "mutantMinus",
 }
 
+// binary adds a mutant that replaces the operator of e with its opposite. It skips constant expressions.
 func (w *walker) binary(e *ast.BinaryExpr) {
 	other, ok := opposite[e.Op]
 	if !ok || w.info.Types[e].Value != nil {
 		return
 	}
+
 	after := fmt.Sprint(w.text(e.X), " ", other, " ", w.text(e.Y))
 	switch e.Op {
 	case token.EQL, token.NEQ:
@@ -127,7 +145,10 @@ func (w *walker) binary(e *ast.BinaryExpr) {
 }
 
 func (w *walker) negate(e ast.Expr) {
-	if b, ok := e.(*ast.BinaryExpr); e == nil || ok && (b.Op == token.EQL || b.Op == token.NEQ) { // binary has that mutant
+	// The method binary already makes this mutant for == and !=.
+	b, isBinary := e.(*ast.BinaryExpr)
+	isEquality := isBinary && (b.Op == token.EQL || b.Op == token.NEQ)
+	if e == nil || isEquality {
 		return
 	}
 	w.add(e, "!("+w.text(e)+")", w.not(e))
@@ -137,6 +158,7 @@ func (w *walker) results(r *ast.ReturnStmt, declared *types.Tuple) {
 	if len(r.Results) != declared.Len() {
 		return
 	}
+
 	for i, e := range r.Results {
 		switch t := declared.At(i).Type(); {
 		case t == types.Typ[types.Bool]:
@@ -152,6 +174,7 @@ func (w *walker) statements(list []ast.Stmt, in *types.Signature) {
 		if w.exempt(s) || !droppable(s, in) {
 			continue
 		}
+
 		w.add(s, "(dropped)", w.around(s, "if !mutantOn(#) { ", " }"))
 		if after := w.reversed(s); after != "" {
 			w.add(s, after, w.around(s, "if mutantOn(#) { "+after+" } else { ", " }"))
@@ -198,7 +221,13 @@ func (w *walker) untypedShift(e ast.Expr) bool {
 }
 
 func (w *walker) add(n ast.Node, after string, wraps ...wrap) *mutant {
-	m := &mutant{file: w.file, line: w.set.Position(n.Pos()).Line, before: oneLine(w.text(n)), after: oneLine(after), wraps: wraps}
+	m := &mutant{
+		file:   w.file,
+		line:   w.set.Position(n.Pos()).Line,
+		before: oneLine(w.text(n)),
+		after:  oneLine(after),
+		wraps:  wraps,
+	}
 	w.found = append(w.found, m)
 	return m
 }

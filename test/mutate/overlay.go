@@ -30,6 +30,7 @@ func (m *mutant) edits(number int) (all []edit) {
 			edit{offset: w.to, text: w.close, order: [3]int{0, -w.from, -number}},
 			edit{offset: w.from, text: open, order: [3]int{2, -w.to, number}})
 	}
+
 	if m.operator != 0 {
 		all = append(all, edit{offset: m.operator, width: m.width, text: ",", order: [3]int{1}})
 	}
@@ -40,6 +41,7 @@ func apply(text []byte, edits []edit) []byte {
 	slices.SortFunc(edits, func(a, b edit) int {
 		return cmp.Or(cmp.Compare(a.offset, b.offset), slices.Compare(a.order[:], b.order[:]))
 	})
+
 	var out bytes.Buffer
 	done := 0
 	for _, e := range edits {
@@ -56,6 +58,7 @@ func writeOverlay(scratch string, mutants []*mutant) (string, error) {
 	for i, m := range mutants {
 		edits[m.file] = append(edits[m.file], m.edits(i+1)...)
 	}
+
 	first := mutants[0].file
 	texts := map[string][]byte{
 		filepath.Join(filepath.Dir(first.abs), "mutant_switch.go"): fmt.Appendf(nil, switchSource, first.pkg, len(mutants)),
@@ -63,6 +66,7 @@ func writeOverlay(scratch string, mutants []*mutant) (string, error) {
 	for f, list := range edits {
 		texts[f.abs] = apply(f.text, list)
 	}
+
 	replace := map[string]string{}
 	for original, text := range texts {
 		replace[original] = filepath.Join(scratch, filepath.Base(original))
@@ -70,6 +74,7 @@ func writeOverlay(scratch string, mutants []*mutant) (string, error) {
 			return "", err
 		}
 	}
+
 	overlay, _ := json.Marshal(map[string]any{"Replace": replace}) // strings cannot fail
 	name := filepath.Join(scratch, "overlay.json")
 	return name, os.WriteFile(name, overlay, 0o600)

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.yaml.in/yaml/v3"
 
+	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
 	"penstock/internal/testkit/testbucket"
@@ -24,8 +25,11 @@ import (
 	"penstock/internal/testkit/wait"
 )
 
-// needSecondNode are the operations that cannot succeed in a cluster of one.
-var needSecondNode = []string{"addMember", "removeMember", "demoteMember", "replaceMember", "transferLeadership"}
+// cannotSucceed are the operations that Schemathesis can only see rejected.
+var cannotSucceed = []string{
+	"addMember", "removeMember", "demoteMember", "replaceMember", "transferLeadership", // These need a second node.
+	"restoreEvents", // Its events are in the binary format of the log, which no generator produces.
+}
 
 func TestSchemathesisFindsNo500AndNoResponseOutsideTheDocument(t *testing.T) {
 	systems.Only(t)
@@ -34,7 +38,9 @@ func TestSchemathesisFindsNo500AndNoResponseOutsideTheDocument(t *testing.T) {
 		return
 	}
 	table := testtable.Start(t)
-	n := startNode(t, fmt.Sprintf("offsets: {table: %s, endpoint: %q}\n", testtable.Name, table.URL))
+	offsets := fmt.Sprintf("offsets: {table: %s, endpoint: %q}\n", testtable.Name, table.URL)
+	backup := fmt.Sprintf("backup: {s3: {bucket: %s, endpoint: %q}}\n", testbucket.Name, testbucket.InMemory(t).URL)
+	n := startNode(t, offsets+backup)
 	config := n.write("schemathesis.toml", n.prepare())
 	before := n.successes()
 	before["GET /metrics"]++ // that request
@@ -57,7 +63,7 @@ func TestSchemathesisFindsNo500AndNoResponseOutsideTheDocument(t *testing.T) {
 	for path, operations := range document.Paths {
 		for method, operation := range operations {
 			route := strings.ToUpper(method) + " " + path
-			if after[route] == before[route] && !slices.Contains(needSecondNode, operation.ID) {
+			if after[route] == before[route] && !slices.Contains(cannotSucceed, operation.ID) {
 				without = append(without, operation.ID)
 			}
 		}
@@ -120,14 +126,33 @@ func (n *node) prepare() string {
 		n.decode(&started, n.call("POST", "/v1/jobs", `{"kind": "dead_letters", "channel": "orders", "rate": "1/h", "emitter": "`+emitter+`"}`))
 		return started.ID
 	}
+	delayed := n.prepareDelayed()
 	signature := hmac.New(sha256.New, []byte(hookSecret))
 	signature.Write([]byte(`{"action": "opened"}`)) // the document's example
 	config, err := os.ReadFile("testdata/schemathesis.toml")
 	require.NoError(n.t, err)
 	return strings.NewReplacer(
 		"SLOW_JOB", job("slow"), "CANCELLED_JOB", job("cancelled"), "LETTER", letters.DeadLetters[0].ID,
+		"SENT_EARLY", delayed[0].ID, "CANCELLED_EVENT", delayed[1].ID,
 		"POSITION", sent.Events[0].Position.String(), "SIGNATURE", fmt.Sprintf("%x", signature.Sum(nil)),
 	).Replace(string(config))
+}
+
+// prepareDelayed creates the channel "reminders", and returns two events that wait in it.
+func (n *node) prepareDelayed() []apitype.DelayedEvent {
+	n.call("PUT", "/v1/channels/reminders", fmt.Sprintf(`{"semantics": "at-least-once", "order": "none",
+		"emitters": [{"name": "mail", "kind": "webhook", "delay": "1h", "webhook": {"url": "%s/mail"}}]}`, n.destination))
+	n.call("POST", "/v1/channels/reminders/events", "{}\n{}\n", "Content-Type", "application/x-ndjson")
+
+	var events []apitype.DelayedEvent
+	wait.For(n.t, "delayed events", func() (err error) {
+		events, err = n.api.Delayed(n.t.Context(), "reminders", client.DelayedFilter{})
+		if err == nil && len(events) < 2 {
+			return fmt.Errorf("%d delayed events", len(events))
+		}
+		return err
+	})
+	return events
 }
 
 func (n *node) decode(into any, text string) {

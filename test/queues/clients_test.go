@@ -80,11 +80,11 @@ func TestClientsOfSQSWork(t *testing.T) {
 	t.Run("celery", c.celery)
 }
 
-// celery runs the program of the guide. This version takes no other CA, so it speaks plain text.
+// celery runs the program of the SQS reference. This version takes no other CA, so it speaks plain text.
 func (c *cluster) celery(t *testing.T) {
 	systems.OnlyInAll(t)
 	dir := t.TempDir()
-	tasks := strings.Replace(pythonOfGuide(t)[1][1], "127.0.0.1:7075", c.sqs[2], 1)
+	tasks := strings.Replace(firstPythonBlock(t, "reference/sqs.md"), "127.0.0.1:7075", c.sqs[2], 1)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "tasks.py"), []byte(tasks), 0o600))
 	env, log := append(c.env(2), "PYTHONPATH="+dir), filepath.Join(dir, "log")
 	run(t, env, "/usr/bin/python3", "-c", `import tasks; [tasks.greet.delay(n) for n in range(3)]`)
@@ -101,14 +101,14 @@ func (c *cluster) celery(t *testing.T) {
 	require.EqualValues(t, 3, c.ledger("celery").Delivered, "%s", out)
 }
 
-func pythonOfGuide(t *testing.T) [][]string {
-	guide, err := os.ReadFile("../../docs/guides/queues.md")
+func firstPythonBlock(t *testing.T, page string) string {
+	text, err := os.ReadFile("../../docs/" + page)
 	require.NoError(t, err)
-	return regexp.MustCompile("(?s)```python\n(.*?)```").FindAllStringSubmatch(string(guide), -1)
+	return regexp.MustCompile("(?s)```python\n(.*?)```").FindStringSubmatch(string(text))[1]
 }
 
 func TestTheGuideShowsTheWorkerThatTheTestsRun(t *testing.T) {
 	worker, err := os.ReadFile("../../examples/workers/worker.py")
 	require.NoError(t, err)
-	require.Equal(t, string(worker), pythonOfGuide(t)[0][1])
+	require.Equal(t, string(worker), firstPythonBlock(t, "guides/queues.md"))
 }

@@ -21,11 +21,14 @@ type workflow struct {
 
 type job struct {
 	Needs       names
+	Outputs     map[string]string
 	Permissions map[string]string
 	Strategy    struct {
 		Matrix struct{ Include []struct{ Target string } }
 	}
 	Steps []struct {
+		ID   string
+		Uses string
 		Run  string
 		With map[string]string
 	}
@@ -152,6 +155,54 @@ func TestNothingIsPublishedBeforeAllTestsAndBuildsHavePassed(t *testing.T) {
 	for _, name := range publishers {
 		require.Subset(t, release.before(name), checks, "job %s", name)
 	}
+}
+
+// Any job of a run can replace an artifact under its name, but the replacement gets another id.
+func TestJobsThatPublishFetchTheReleaseByItsID(t *testing.T) {
+	release := readWorkflows(t)["release.yml"]
+	build := release.Jobs["build"]
+	upload := build.Steps[len(build.Steps)-1]
+	require.Equal(t, "${{ steps."+upload.ID+".outputs.artifact-id }}", build.Outputs["artifact-id"])
+
+	downloads := 0
+	for name, j := range release.Jobs {
+		for _, step := range j.Steps {
+			if !strings.HasPrefix(step.Uses, "actions/download-artifact@") {
+				continue
+			}
+			downloads++
+			require.Equal(t, "${{ needs.build.outputs.artifact-id }}", step.With["artifact-ids"], "job %s", name)
+			require.Contains(t, j.Needs, "build", "job %s would get an empty id, and thus download every artifact", name)
+		}
+	}
+	require.NotZero(t, downloads)
+}
+
+// The action that deploys the site finds it only by its name.
+func TestTheSiteIsBuiltAfterTheTestsHaveEnded(t *testing.T) {
+	require.Contains(t, readWorkflows(t)["release.yml"].before("build-site"), "test")
+}
+
+func TestTheReleaseWorkflowChecksForAdvisories(t *testing.T) {
+	require.Contains(t, readWorkflows(t)["release.yml"].Jobs["build"].targets(t), "vulncheck")
+}
+
+func TestAReleaseNeverFallsBackToAnotherGo(t *testing.T) {
+	for _, command := range []*exec.Cmd{
+		exec.Command("make", "-C", root, "--dry-run", "--old-file=release-deps", "release", "RELEASE_GO=go1.26.999"),
+		exec.Command("make", "-C", root, "--dry-run", "--old-file=bin/govulncheck", "vulncheck", "RELEASE_GO=go1.26.999"),
+	} {
+		command.Env = append(command.Environ(), "GOPROXY=off")
+		out, err := command.CombinedOutput()
+		require.Error(t, err, "%s", out)
+		require.Contains(t, string(out), "go1.26.999 is not available")
+	}
+}
+
+func TestTheWorkflowInTheManualGivesPullRequestsNoToken(t *testing.T) {
+	examples := captures("(?s)```yaml\n(on:.*?)```", read(t, root+"/docs/guides/git.md"))
+	require.Len(t, examples, 1)
+	require.NotContains(t, examples[0], "pull_request")
 }
 
 func TestWorkflowsPassActionlint(t *testing.T) {

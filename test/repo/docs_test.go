@@ -64,7 +64,7 @@ func anchors(page string) (out []string) {
 	return out
 }
 
-// Subfolders such as decisions and format have an index of their own.
+// The internals, and subfolders such as decisions and format, have an index of their own.
 func TestTheIndexListsEveryPage(t *testing.T) {
 	files := textFiles(t)
 	for page := range files {
@@ -75,6 +75,8 @@ func TestTheIndexListsEveryPage(t *testing.T) {
 		index := "docs/README.md"
 		if depth := strings.Count(name, "/"); depth > 1 && path.Base(name) != "README.md" {
 			index, name = path.Join(path.Dir(page), "README.md"), path.Base(name)
+		} else if inner, ok := strings.CutPrefix(name, "internals/"); ok && inner != "README.md" {
+			index, name = "docs/internals/README.md", inner
 		} else if depth == 0 {
 			t.Errorf("%s belongs in one of the folders of docs", page)
 		}
@@ -87,9 +89,15 @@ func TestTheIndexListsEveryPage(t *testing.T) {
 // sourcePath is a file or folder of this repository, as a page names it in backquotes.
 var sourcePath = regexp.MustCompile("`((?:bench|client|cluster|cmd|connect|deploy|dlq|emit|event|examples|fsm|internal|jepsen|node|plugin|test|tools|wal)/[a-z0-9_/-]+(?:\\.go|\\.md|\\.sh)?)`")
 
+// isForContributors reports whether a page describes the code rather than the product.
+func isForContributors(page string) bool {
+	return page == "CONTRIBUTING.md" || page == "test/cases.md" ||
+		strings.HasSuffix(page, "DESIGN.md") || under(page, "docs/internals")
+}
+
 func TestFilesThatInternalPagesNameExist(t *testing.T) {
 	for page, text := range textFiles(t) {
-		if page != "CONTRIBUTING.md" && !strings.HasSuffix(page, "DESIGN.md") && !strings.HasPrefix(page, "docs/internals/") {
+		if !isForContributors(page) {
 			continue
 		}
 		for _, m := range sourcePath.FindAllStringSubmatch(text, -1) {
@@ -111,20 +119,64 @@ func defined(t *testing.T, document, pattern string) map[string]bool {
 	return out
 }
 
-var (
-	section    = regexp.MustCompile(`\bDESIGN (\d+(?:\.\d+)?(?:, \d+\.\d+)*|\w+)`)
-	ruleNumber = regexp.MustCompile(`\b(?:I\d{1,2}|P\d)\b`)
-)
+// numberedCitation matches a section of the design, or a decision record, that is cited by a number. The citation may
+// continue on the next line of a comment.
+var numberedCitation = regexp.MustCompile(
+	`(?:DESIGN[\s/#]+\d|[Dd]esign(?:\.md)?,?[\s/#]+(?:section \d|\d\.\d)|[Dd]ecisions?[\s/#]+\[?0\d{3})[\d.]*`)
 
-func TestCitedSectionsAndRulesCanBeLookedUp(t *testing.T) {
-	sections := defined(t, "docs/internals/design.md", `(?m)^#{2,3} (\d+(?:\.\d+)?)\.? `)
+// bareSectionNumber matches a number that doesn't say which document it belongs to. Sections of a standard follow its
+// name and a comma, and are allowed.
+var bareSectionNumber = regexp.MustCompile(`\s\(\d\.\d{1,2}\)|\[(?:\d\.\d{1,2}|0\d{3})\]\(|(?:\w\s|\()section \d\.\d+`)
+
+// Numbers shift when a section is added, whereas the link test notices an anchor that no longer exists.
+func TestTheDesignIsCitedByName(t *testing.T) {
+	reject := func(where, text string, citation *regexp.Regexp) {
+		for _, found := range citation.FindAllString(text, -1) {
+			t.Errorf("%s cites %q: name the section, as in docs/internals/design.md#carrying", where, found)
+		}
+	}
+
+	for name, text := range textFiles(t) {
+		// Most files have none of these words, and looking for them is much faster than matching the pattern.
+		lower := strings.ToLower(text)
+		if strings.Contains(lower, "design") || strings.Contains(lower, "decision") {
+			reject(name, text, numberedCitation)
+		}
+		if isForContributors(name) {
+			reject(name, text, bareSectionNumber)
+		}
+	}
+	for _, s := range sources(t) {
+		for _, c := range s.file.Comments {
+			reject(s.path, c.Text(), bareSectionNumber)
+		}
+	}
+}
+
+func TestSectionsOfTheDesignHaveUniqueNamesAndAreInItsContents(t *testing.T) {
+	const page = "docs/internals/design.md"
+	design := readFile(t, page)
+
+	seen := map[string]bool{}
+	for _, anchor := range anchors(design) {
+		require.NotRegexp(t, `^\d`, anchor, "headings must not be numbered")
+		require.False(t, seen[anchor], "two headings have the anchor %s", anchor)
+		seen[anchor] = true
+	}
+
+	contents, _, _ := strings.Cut(design, "\n### ")
+	for title := range defined(t, page, `(?m)^### (.+)$`) {
+		if !strings.Contains(contents, "["+title+"](#") {
+			t.Errorf("the contents of %s do not list %q", page, title)
+		}
+	}
+}
+
+var ruleNumber = regexp.MustCompile(`\b(?:I\d{1,2}|P\d)\b`)
+
+func TestCitedPromisesAndInvariantsCanBeLookedUp(t *testing.T) {
 	rules := defined(t, "docs/internals/design.md", `(?m)^\| ([PI]\d+) \|`)
 	look := func(where, text string) {
-		for _, m := range section.FindAllStringSubmatch(text, -1) {
-			for _, n := range strings.Split(m[1], ", ") {
-				require.True(t, sections[n], "%s cites DESIGN %s: docs/internals/design.md has no such section", where, n)
-			}
-		}
 		for _, n := range ruleNumber.FindAllString(text, -1) {
 			require.True(t, rules[n], "%s cites %s: docs/internals/design.md has no such promise or invariant", where, n)
 		}
@@ -141,7 +193,7 @@ func TestCitedSectionsAndRulesCanBeLookedUp(t *testing.T) {
 	}
 }
 
-// A reader cannot find the tests of a subject by a number. docs/internals/cases.md maps the numbers to the tests.
+// A reader cannot find the tests of a subject by a number. test/cases.md maps the numbers to the tests.
 func TestCaseNumbersStayOutOfTestNamesAndComments(t *testing.T) {
 	const number = `(?:(?:[BFHQRSUVWXYZ]|Sec)\d\d|Hole\d+|[KL]\d{1,2})`
 	inComment := regexp.MustCompile(`\b` + number + `\b`)
@@ -188,7 +240,7 @@ var testName = regexp.MustCompile("`(Test[A-Z]\\w+)`")
 func TestPagesForUsersNameNoTestsAndNoCommits(t *testing.T) {
 	commit := regexp.MustCompile(`(?i)\b(?:commit|build|at) [0-9a-f]*(?:\d[a-f]|[a-f]\d)[0-9a-f]{5,}\b`)
 	for path, text := range textFiles(t) {
-		forUsers := path == "README.md" || path == "SECURITY.md" || under(path, "docs") && !under(path, "docs/internals")
+		forUsers := path == "README.md" || path == "SECURITY.md" || (under(path, "docs") && !under(path, "docs/internals"))
 		if !forUsers || !strings.HasSuffix(path, ".md") {
 			continue
 		}

@@ -40,5 +40,5 @@ func TestOnlyARunAndAReplayAskForPermits(t *testing.T) {
 			askers = append(askers, s.path)
 		}
 	}
-	require.Equal(t, []string{"emit/chooser.go", "emit/replay.go", "emit/trial.go", "emit/urgent.go"}, askers)
+	require.Equal(t, []string{"emit/chooser.go", "emit/replay/replay.go", "emit/trial.go", "emit/urgent.go"}, askers)
 }

@@ -32,6 +32,7 @@ var arrows = []arrow{
 	{"event", []string{"client/jsonscan"}},
 	{"internal/tool", with(base, "client")},
 	{"internal/testkit/testcluster", with(base, "client")},
+	{"internal/fields", with(base, "client/jsonscan")},
 	{"internal", base},
 	{"wal", base},
 	{"fsm", base},
@@ -84,6 +85,8 @@ var testsMay = map[string][]string{
 	"node":    {"client"}, // the console is tested against the real API
 	// The client has a call for each route.
 	"node/api": {"client"},
+	// The cost of a scrape is measured with the real collectors of running emitters.
+	"node/telemetry": {"node/dispatch/owner", "node/storage/logread", "node/storage/retention"},
 	// The verifiers are judged by the real signer.
 	"test/clients": {"emit"},
 }
@@ -95,11 +98,11 @@ var testKits = []string{"internal/testkit", "node/internal/testbed"}
 // package in internal, so none of them may lead to the library.
 func TestTheStateMachineCannotReachCEL(t *testing.T) {
 	for _, s := range sources(t) {
-		if !under(s.dir, "fsm", "event", "internal") || s.dir == "internal/filter" {
+		if !under(s.dir, "fsm", "event", "internal") || s.dir == "internal/expr" {
 			continue
 		}
 		for _, imported := range s.imports(t) {
-			require.False(t, under(imported, "cel.dev", module+"/internal/filter"), "%s imports %s", s.path, imported)
+			require.False(t, under(imported, "cel.dev", module+"/internal/expr"), "%s imports %s", s.path, imported)
 		}
 	}
 }

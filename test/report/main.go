@@ -25,6 +25,7 @@ func main() {
 	default:
 		err = run(os.Args[1], os.Args[2:])
 	}
+
 	var exit *exec.ExitError
 	switch {
 	case errors.As(err, &exit): // go test has said why
@@ -40,15 +41,17 @@ func run(resultsPath string, command []string) error {
 	if err != nil {
 		return err
 	}
+
 	cmd := exec.Command(command[0], command[1:]...)
 	cmd.Stderr = os.Stderr
 	events, err := cmd.StdoutPipe()
-	if err == nil {
-		err = cmd.Start()
-	}
 	if err != nil {
 		return errors.Join(err, results.Close())
 	}
+	if err := cmd.Start(); err != nil {
+		return errors.Join(err, results.Close())
+	}
+
 	r := reporter{screen: os.Stdout, results: results, verbose: slices.Contains(command, "-v")}
 	return errors.Join(r.read(events), cmd.Wait(), results.Close())
 }

@@ -36,6 +36,7 @@ func (r *reporter) read(events io.Reader) error {
 			e = testEvent{Output: string(line)}
 		}
 		r.take(e)
+
 		if err == io.EOF {
 			return nil
 		}
@@ -60,6 +61,7 @@ func (r *reporter) take(e testEvent) {
 	if e.Action != "pass" && e.Action != "fail" && e.Action != "skip" {
 		return
 	}
+
 	output := r.release(e)
 	if e.Action == "fail" && !r.verbose {
 		fmt.Fprint(r.screen, strings.Join(output, ""))
@@ -73,10 +75,12 @@ func (r *reporter) record(end testEvent, output []string) {
 	lastMessage := lastLogged(output)
 	name := strings.TrimSpace(end.Package + " " + end.Test)
 	topLevel := end.Test != "" && !strings.Contains(end.Test, "/")
+	unreportedPackage := end.Test == "" && !slices.Contains(r.failedPackages, end.Package)
+
 	switch {
 	case end.Action == "pass" && topLevel:
 		fmt.Fprintln(r.results, passed+name)
-	case end.Action == "fail" && (topLevel || end.Test == "" && !slices.Contains(r.failedPackages, end.Package)):
+	case end.Action == "fail" && (topLevel || unreportedPackage):
 		r.failedPackages = append(r.failedPackages, end.Package)
 		fmt.Fprintln(r.results, failed+name+cmp.Or(crash(output), failedAssertion(output)))
 	case end.Action == "skip" && end.Test != "" && !strings.HasPrefix(lastMessage, systems.SkipPrefix):
@@ -94,6 +98,7 @@ func summarize(screen io.Writer, results string) error {
 			fmt.Fprint(screen, line)
 		}
 	}
+
 	fmt.Fprintf(screen, "%d passed, %d failed, %d skipped\n", counts[passed], counts[failed], counts[leftOut])
 	if counts[passed]+counts[failed] == 0 {
 		return errors.New("no test has run")
@@ -102,7 +107,7 @@ func summarize(screen io.Writer, results string) error {
 }
 
 func (r *reporter) output(e testEvent) {
-	if r.verbose || e.Test == "" && e.Output != "PASS\n" {
+	if r.verbose || (e.Test == "" && e.Output != "PASS\n") {
 		fmt.Fprint(r.screen, e.Output)
 	}
 	if e.Test != "" && !strings.HasPrefix(e.Output, "=== ") {

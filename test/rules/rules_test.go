@@ -61,13 +61,13 @@ func TestRulesPassPromtool(t *testing.T) {
 }
 
 func TestEachAlertHasATestARunbookEntryAndARealMetric(t *testing.T) {
-	tests, runbook, text := read(t, rules+"/alerts_test.yml"), read(t, root+"/docs/operate/alerts.md"), read(t, rules+"/alerts.yml")
+	tests, runbook, text := read(t, rules+"/alerts_test.yml"), read(t, root+"/docs/operate/runbook.md"), read(t, rules+"/alerts.yml")
 	for _, name := range alerts(t) {
 		require.True(t, strings.Contains(tests, name+" fires"), name)
 		require.True(t, strings.Contains(tests, name+" is quiet"), name)
 		require.True(t, strings.Contains(runbook, "### "+name+"\n"), "no runbook entry of %s", name)
 		if !strings.HasSuffix(name, "Finding") { // those two link to the section of their kind
-			require.True(t, strings.Contains(text, "docs/operate/alerts.md#"+strings.ToLower(name)), name)
+			require.True(t, strings.Contains(text, "runbook_url: https://penstock.example/docs/operate/runbook.html#"+strings.ToLower(name)), name)
 		}
 	}
 	// The document is made from the registry of a node (TestMetricsDocument).

@@ -31,13 +31,15 @@ func main() {
 	collector, err := otelcol.NewCollector(otelcol.CollectorSettings{
 		Factories: factories,
 		ConfigProviderSettings: otelcol.ConfigProviderSettings{ResolverSettings: confmap.ResolverSettings{
-			URIs: os.Args[1:], ProviderFactories: []confmap.ProviderFactory{fileprovider.NewFactory()},
+			URIs:              os.Args[1:],
+			ProviderFactories: []confmap.ProviderFactory{fileprovider.NewFactory()},
 		}},
 	})
-	if err == nil {
-		err = collector.Run(context.Background())
-	}
 	if err != nil {
+		log.Fatal(err)
+	}
+
+	if err := collector.Run(context.Background()); err != nil {
 		log.Fatal(err)
 	}
 }

@@ -16,11 +16,13 @@ func main() {
 	if len(os.Args) != 2 {
 		log.Fatal("usage: duckdb QUERY")
 	}
+
 	var db duckdb.Database
 	var conn duckdb.Connection
 	if duckdb.Open(":memory:", &db) != duckdb.StateSuccess || duckdb.Connect(db, &conn) != duckdb.StateSuccess {
 		log.Fatal("cannot open an in-memory database")
 	}
+
 	script := "SET autoinstall_known_extensions = false; COPY (" + os.Args[1] + ") TO '/dev/stdout' (FORMAT csv, HEADER false)"
 	var result duckdb.Result
 	if duckdb.Query(conn, script, &result) != duckdb.StateSuccess {

@@ -34,6 +34,7 @@ func run(args []string) error {
 	if len(args) != 1 || !publicPath.MatchString(args[0]) {
 		return fmt.Errorf("got %q, want one module path such as example.com/you/penstock", args)
 	}
+
 	goMod, err := os.ReadFile("go.mod")
 	if err != nil {
 		return fmt.Errorf("find the present path: %w", err)
@@ -42,11 +43,13 @@ func run(args []string) error {
 	if old == nil {
 		return errors.New("go.mod has no module line")
 	}
+
 	listed, err := exec.Command("git", "ls-files", "-z").Output()
 	if err != nil {
 		return fmt.Errorf("list the files: %w", err)
 	}
 	files := strings.Split(strings.TrimSuffix(string(listed), "\x00"), "\x00")
+
 	r := newRenamer(string(old[1]), args[0], files)
 	for _, name := range files {
 		if err := r.rewrite(name); err != nil {
@@ -72,6 +75,7 @@ func newRenamer(from, to string, files []string) renamer {
 			names = append(names, regexp.QuoteMeta(top))
 		}
 	}
+
 	from = regexp.QuoteMeta(from)
 	return renamer{
 		// A path after @ is the name of an npm package, which stays.
@@ -87,9 +91,12 @@ func (r renamer) rewrite(name string) error {
 		return err
 	}
 	before, err := os.ReadFile(name)
-	if err != nil || bytes.IndexByte(before, 0) >= 0 { // binary
+
+	// A file with a zero byte is binary, and stays as it is.
+	if err != nil || bytes.IndexByte(before, 0) >= 0 {
 		return err
 	}
+
 	after := r.packages.ReplaceAll(before, r.replacement)
 	if path.Base(name) == "go.mod" {
 		after = r.root.ReplaceAll(after, r.replacement)
@@ -97,8 +104,10 @@ func (r renamer) rewrite(name string) error {
 	if bytes.Equal(before, after) {
 		return nil
 	}
+
 	if path.Ext(name) == ".go" {
-		if after, err = format.Source(after); err != nil { // the order of imports changes
+		// The new path can change the order of the imports.
+		if after, err = format.Source(after); err != nil {
 			return err
 		}
 	}

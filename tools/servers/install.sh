@@ -35,6 +35,8 @@ declare -A versions=(
 	[sqs-java]=2.59.7
 	[gocloud]=0.49.0
 	[opentofu]=1.11.5
+	[ruff]=0.17.8
+	[prettier]=3.10.3
 	[mypy]=1.18.2
 	[express]=5.3.0
 	[fastify]=5.12.10
@@ -137,7 +139,7 @@ fetch() {
 	collectd) update_lists; from_debian $(with_libraries collectd-core) libyajl2 ;;
 	age) from_debian age ;;
 	tinyproxy) from_debian tinyproxy-bin ;;
-	boto3 | awscli | mypy | schemathesis | openapi-python-client | flask | django) from_pypi "$name==$version" ;;
+	boto3 | awscli | mypy | ruff | schemathesis | openapi-python-client | flask | django) from_pypi "$name==$version" ;;
 	fastapi) from_pypi "fastapi==$version" uvicorn==0.58.0 ;;
 	flit) from_pypi "flit==$version" "flit_core==$version" ;;
 	typescript)
@@ -152,7 +154,7 @@ fetch() {
 		need npm "apt-get install npm"
 		npm install --silent --no-package-lock --prefix "$dir" "@octokit/webhooks@$version"
 		;;
-	dynalite | oidc-provider | axe-core | express | fastify | stripe)
+	dynalite | oidc-provider | axe-core | express | fastify | stripe | prettier)
 		need npm "apt-get install npm"
 		npm install --silent --no-package-lock --prefix "$dir" "$name@$version"
 		;;

@@ -31,6 +31,7 @@ func checkLinks(site fs.FS) error {
 	if err != nil {
 		return fmt.Errorf("read the site: %w", err)
 	}
+
 	var broken []error
 	for name, text := range files {
 		if path.Ext(name) != ".html" {
@@ -50,12 +51,14 @@ func checkReference(files map[string]string, from, tag, address string) error {
 	if err != nil {
 		return err
 	}
+
 	if u.Scheme != "" || u.Host != "" {
 		if tag != "a" {
 			return errors.New("the page would load it from another host")
 		}
 		return nil
 	}
+
 	target := from
 	if u.Path != "" {
 		target = path.Join(path.Dir(from), u.Path)

@@ -33,12 +33,19 @@ type collector struct {
 
 // collect returns the generator's sources: all that can be reached from the README, and the navigation in SUMMARY.md.
 func collect(repository fs.FS) (map[string][]byte, error) {
-	c := &collector{repository: repository, files: map[string][]byte{}, titles: map[string]string{}, listed: map[string]bool{}}
+	c := &collector{
+		repository: repository,
+		files:      map[string][]byte{},
+		titles:     map[string]string{},
+		listed:     map[string]bool{},
+	}
+
 	for _, page := range []string{home, index} {
 		if _, err := c.add(page); err != nil {
 			return nil, err
 		}
 	}
+
 	c.files["SUMMARY.md"] = []byte(c.navigation())
 	return c.files, errors.Join(c.broken...)
 }
@@ -52,6 +59,7 @@ func (c *collector) add(name string) (string, error) {
 	if info.IsDir() {
 		return c.addDirectory(name)
 	}
+
 	content, err := fs.ReadFile(c.repository, name)
 	if err != nil {
 		return "", err
@@ -64,6 +72,7 @@ func (c *collector) add(name string) (string, error) {
 		c.files[name] = content
 		return name, nil
 	}
+
 	// A browser would download most source files instead of showing them.
 	const fence = "``````"
 	page := name + ".md"
@@ -74,12 +83,14 @@ func (c *collector) add(name string) (string, error) {
 	return page, nil
 }
 
-// addDirectory does not descend, because a folder below may hold files that are not in the repository, such as secrets.
+// addDirectory adds a page for a directory, which is its README or else a list of its files. It does not descend, because a
+// folder below may hold files that are not in the repository, such as secrets.
 func (c *collector) addDirectory(name string) (string, error) {
 	entries, err := fs.ReadDir(c.repository, name)
 	if err != nil {
 		return "", err
 	}
+
 	list := "# " + name + "\n\n"
 	for _, entry := range entries {
 		switch file := entry.Name(); {
@@ -91,6 +102,7 @@ func (c *collector) addDirectory(name string) (string, error) {
 			list += fmt.Sprintf("- [`%s`](%[1]s)\n", file)
 		}
 	}
+
 	page := path.Join(name, "files.md")
 	c.addPage(page, list)
 	return page, nil
@@ -104,11 +116,13 @@ func (c *collector) addPage(name, text string) {
 	if m := firstHeading.FindStringSubmatch(text); m != nil {
 		c.titles[name] = m[1]
 	}
+
 	c.files[name] = []byte(markdownLink.ReplaceAllStringFunc(text, func(link string) string {
 		m := markdownLink.FindStringSubmatch(link)
 		if strings.Contains(m[1], ":") {
 			return link
 		}
+
 		target := path.Join(path.Dir(name), m[1])
 		page, err := c.add(target)
 		if err != nil {
@@ -119,22 +133,23 @@ func (c *collector) addPage(name, text string) {
 	}))
 }
 
-// navigation has a part for each heading of the index, with the pages that it links to. A last part has all other pages,
-// because mdBook builds only those that it lists.
+// navigation has a part for each heading of the index, with the pages that it links to. Because mdBook builds only the pages
+// that it lists, a last part has all the others, such as the internals and source files. manual.css hides that part.
 func (c *collector) navigation() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "[%s](%s)\n[All pages](%s)\n", c.titles[home], home, index)
 	c.listed[home] = true
 	c.listed[index] = true
+
 	for _, section := range strings.Split(string(c.files[index]), "\n## ")[1:] {
 		heading, text, _ := strings.Cut(section, "\n")
-		part, _, _ := strings.Cut(heading, ":")
-		fmt.Fprintf(&b, "\n- [%s]()\n", part)
+		fmt.Fprintf(&b, "\n- [%s]()\n", heading)
 		for _, page := range linkedPages(index, text) {
 			c.list(&b, page, 1)
 		}
 	}
-	b.WriteString("\n- [Files of the repository]()\n")
+
+	b.WriteString("\n- [Other pages]()\n")
 	for _, page := range slices.Sorted(maps.Keys(c.titles)) {
 		c.list(&b, page, 1)
 	}
@@ -149,6 +164,7 @@ func (c *collector) list(b *strings.Builder, page string, depth int) {
 	}
 	c.listed[page] = true
 	fmt.Fprintf(b, "%s- [%s](%s)\n", strings.Repeat("  ", depth), title, page)
+
 	if path.Base(page) != "README.md" {
 		return
 	}

@@ -16,17 +16,14 @@ import (
 	"slices"
 )
 
-var (
-	//go:embed book.toml
-	settings []byte
-	//go:embed manual.css
-	style []byte
-)
+//go:embed book.toml
+var settings []byte
 
 func main() {
 	mdbook := flag.String("mdbook", "bin/servers/mdbook/bin/mdbook", "the generator")
 	out := flag.String("out", "bin/site", "directory of the site; its content is replaced")
 	flag.Parse()
+
 	if err := build(".", *mdbook, *out); err != nil {
 		fmt.Fprintln(os.Stderr, "site:", err)
 		os.Exit(1)
@@ -39,17 +36,25 @@ func build(repository, mdbook, out string) error {
 	if err != nil {
 		return err
 	}
+
+	themeFiles, err := theme(os.DirFS(repository))
+	if err != nil {
+		return err
+	}
+
 	book, err := os.MkdirTemp("", "penstock-site-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(book)
 	err = errors.Join(
-		writeFiles(book, map[string][]byte{"book.toml": settingsFor(sources), "manual.css": style}),
+		writeFiles(book, map[string][]byte{"book.toml": settingsFor(sources)}),
+		writeFiles(book, themeFiles),
 		writeFiles(filepath.Join(book, "src"), sources))
 	if err != nil {
 		return fmt.Errorf("write the sources: %w", err)
 	}
+
 	out, err = filepath.Abs(out)
 	if err != nil {
 		return err
@@ -58,14 +63,17 @@ func build(repository, mdbook, out string) error {
 	if err != nil {
 		return fmt.Errorf("run %s: %w\n%s", mdbook, err, output)
 	}
+
 	// A warning means that text is missing on a page, such as a <WORD> that was taken for HTML.
 	if warning.Match(output) {
 		return fmt.Errorf("%s has warnings:\n%s", mdbook, output)
 	}
+
 	return checkLinks(os.DirFS(out))
 }
 
-// settingsFor keeps the pages of source files out of the search. The last table of book.toml takes them.
+// settingsFor returns the content of book.toml. It appends entries to the last table that keep the pages of source files
+// out of the search.
 func settingsFor(sources map[string][]byte) []byte {
 	all := slices.Clone(settings)
 	for name := range sources {

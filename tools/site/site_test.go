@@ -3,6 +3,8 @@ package main
 import (
 	"os"
 	"path/filepath"
+	"regexp"
+	"strings"
 	"testing"
 	"testing/fstest"
 
@@ -34,14 +36,37 @@ func TestTheManualBuildsWithoutABrokenLink(t *testing.T) {
 	search, err := os.ReadFile(indexes[0])
 	require.NoError(t, err)
 	require.Contains(t, string(search), "/operate/rotation.html#the-gossip-key")
+	require.Contains(t, string(search), "/concepts/ordering.html#parked-events")
 	require.NotContains(t, string(search), "/internals/design.html#")
 	require.NotContains(t, string(search), "/openapi.yaml.html#")
+}
+
+func TestNavigationKeepsInternalsOutOfTheVisibleParts(t *testing.T) {
+	files, err := collect(os.DirFS("../.."))
+	require.NoError(t, err)
+
+	visible, hidden, _ := strings.Cut(string(files["SUMMARY.md"]), "- [Other pages]()")
+	require.Contains(t, visible, "docs/concepts/events.md")
+	require.NotContains(t, visible, "docs/internals/")
+	require.Contains(t, hidden, "docs/internals/design.md")
+}
+
+func TestThemeDefinesEveryVariableThatItUses(t *testing.T) {
+	files, err := theme(os.DirFS("../.."))
+	require.NoError(t, err)
+
+	css := string(files["manual.css"])
+	uses := regexp.MustCompile(`var\((--[\w-]+)\)`).FindAllStringSubmatch(css, -1)
+	require.NotEmpty(t, uses)
+	for _, use := range uses {
+		require.Contains(t, css, use[1]+":", "the console's palette lacks this variable")
+	}
 }
 
 func TestCollectGivesALinkedSourceFileAPage(t *testing.T) {
 	files, err := collect(filesOf(map[string]string{
 		home:             "# Home",
-		index:            "# Index\n\n## Guides: build something\n\n[send](../guides/send.md)",
+		index:            "# Index\n\n## Guides\n\n[send](../guides/send.md)",
 		"guides/send.md": "# Send\n\n[code](../client/a.go), [site](https://example.com/a.go)",
 		"client/a.go":    "package client",
 	}))
@@ -49,7 +74,7 @@ func TestCollectGivesALinkedSourceFileAPage(t *testing.T) {
 	require.Contains(t, string(files["guides/send.md"]), "[code](../client/a.go.md), [site](https://example.com/a.go)")
 	require.Contains(t, string(files["client/a.go.md"]), "package client")
 	require.Contains(t, string(files["SUMMARY.md"]),
-		"- [Guides]()\n  - [Send](guides/send.md)\n\n- [Files of the repository]()\n  - [client/a.go](client/a.go.md)\n")
+		"- [Guides]()\n  - [Send](guides/send.md)\n\n- [Other pages]()\n  - [client/a.go](client/a.go.md)\n")
 }
 
 func TestCollectDoesNotDescendIntoALinkedDirectory(t *testing.T) {

@@ -18,13 +18,15 @@ const (
 	// The first attempt is cut short, because one hung connection would stall all later entries, or cause a
 	// take-over. For a download, only the time without progress counts.
 	firstTimeout, laterTimeout = time.Second, 4 * time.Second
-	// An upload also gets the time for its bytes at uploadRate, because socket buffers hide its progress. The rate
-	// halves after each timeout, down to slowestRate, so that a slow link finishes too. Both are bytes per second.
-	uploadRate, slowestRate = 512 << 10, 32 << 10
-	// longestAttempt ends a download that only trickles.
-	longestAttempt = 30 * time.Minute
 
-	firstPause, longestPause = 20 * time.Millisecond, 500 * time.Millisecond
+	// An upload also gets the time for its bytes at uploadRate, because socket buffers hide its progress. The rate
+	// halves after each timeout, down to minUploadRate, so that a slow link finishes too. Both are bytes per second.
+	uploadRate, minUploadRate = 512 << 10, 32 << 10
+
+	// attemptTimeout ends a download that only trickles.
+	attemptTimeout = 30 * time.Minute
+
+	minBackoff, maxBackoff = 20 * time.Millisecond, 500 * time.Millisecond
 )
 
 // Bucket sends requests to a Store, and retries each one until it has a definite response or its context ends.
@@ -34,6 +36,7 @@ type Bucket struct {
 	metrics  *Metrics
 	logger   *slog.Logger
 	warnings rate.Sometimes
+
 	// probing makes ErrRejected final. Later it counts as an outage, because credentials get renewed.
 	probing bool
 }
@@ -42,13 +45,21 @@ type Bucket struct {
 // waits for an unreachable store until ctx ends. For the log of another version it returns ErrTooNew or
 // formats.ErrTooOld, and writes nothing.
 func Open(ctx context.Context, store Store, metrics *Metrics, logger *slog.Logger) (*Bucket, error) {
-	b := &Bucket{store: store, metrics: metrics, logger: logger, warnings: rate.Sometimes{Interval: 10 * time.Second}, probing: true}
+	b := &Bucket{
+		store:    store,
+		metrics:  metrics,
+		logger:   logger,
+		warnings: rate.Sometimes{Interval: 10 * time.Second},
+		probing:  true,
+	}
+
 	if err := b.checkVersion(ctx); err != nil {
 		return nil, err
 	}
 	if err := b.probe(ctx); err != nil {
 		return nil, fmt.Errorf("probe the store: %w", err)
 	}
+
 	b.probing = false
 	return b, nil
 }
@@ -66,6 +77,7 @@ func (b *Bucket) checkVersion(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+
 		if _, err := unframe(object.key, object.magic, data); !errors.Is(err, ErrDamaged) {
 			return err
 		}
@@ -80,10 +92,12 @@ var errStalled = errors.New("no response in time")
 
 // within returns errStalled if the attempt makes no progress for the given time.
 func (a attempt) within(ctx context.Context, timeout time.Duration) (int, error) {
-	ctx, cancel := context.WithTimeout(ctx, longestAttempt)
+	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
+
 	stall := time.AfterFunc(timeout, cancel)
 	defer stall.Stop()
+
 	moved, err := a(ctx, func() { stall.Reset(max(timeout, laterTimeout)) })
 	if err != nil && ctx.Err() != nil {
 		err = fmt.Errorf("%w: %w", errStalled, err)
@@ -94,14 +108,19 @@ func (a attempt) within(ctx context.Context, timeout time.Duration) (int, error)
 // retry sends a request that uploads size bytes, and sends it again after a failure.
 func (b *Bucket) retry(ctx context.Context, method, key string, size int, try attempt) error {
 	perSecond := uploadRate
-	for pause, timeout := firstPause, firstTimeout; ctx.Err() == nil; pause, timeout = min(2*pause, longestPause), laterTimeout {
+	pause := minBackoff
+	timeout := firstTimeout
+
+	for ctx.Err() == nil {
 		began := time.Now()
 		moved, err := try.within(ctx, timeout+time.Duration(size)*time.Second/time.Duration(perSecond))
 		if errors.Is(err, errStalled) {
-			perSecond = max(perSecond/2, slowestRate)
+			perSecond = max(perSecond/2, minUploadRate)
 		}
+
 		definite := err == nil || errors.Is(err, ErrNotFound) || errors.Is(err, ErrCondition)
 		b.metrics.request(method, key, moved, time.Since(began), !definite && ctx.Err() == nil)
+
 		switch {
 		case err == nil:
 			return nil
@@ -113,7 +132,11 @@ func (b *Bucket) retry(ctx context.Context, method, key string, size int, try at
 			})
 			loop.Sleep(ctx, pause/2+rand.N(pause/2))
 		}
+
+		pause = min(2*pause, maxBackoff)
+		timeout = laterTimeout
 	}
+
 	return context.Cause(ctx)
 }
 
@@ -135,8 +158,9 @@ func (b *Bucket) put(ctx context.Context, key string, data []byte, ifVersion str
 	if !errors.Is(failed, ErrCondition) {
 		return version, failed
 	}
+
 	found, version, err := b.get(ctx, key)
-	if errors.Is(err, ErrNotFound) || err == nil && !bytes.Equal(found, data) {
+	if errors.Is(err, ErrNotFound) || (err == nil && !bytes.Equal(found, data)) {
 		return "", failed
 	}
 	return version, err
@@ -158,6 +182,7 @@ func (b *Bucket) list(ctx context.Context, prefix string, visit func([]Listed) e
 		if err != nil {
 			return err
 		}
+
 		if err := visit(objects); err != nil || next == "" {
 			return err
 		}

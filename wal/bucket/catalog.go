@@ -37,6 +37,7 @@ func (b *Bucket) catalog(ctx context.Context, h Head) (catalog, error) {
 	if h.Catalog == "" {
 		return catalog{}, nil
 	}
+
 	data, _, err := b.get(ctx, h.Catalog)
 	if err != nil {
 		return catalog{}, required(err)
@@ -84,17 +85,21 @@ func (p *packer) write(ctx context.Context, src Source, last uint64) (string, er
 			return "", err
 		}
 	}
+
 	// A small last pack is written again with the new entries, so that a slow log also ends up in large objects.
 	if n := len(p.Packs); n > 0 && p.packed() < last && p.Packs[n-1].Bytes < partBytes/2 {
-		if shorter := (catalog{Snapshot: p.Snapshot, Packs: p.Packs[:n-1]}); shorter.packed() >= src.Base {
+		shorter := catalog{Snapshot: p.Snapshot, Packs: p.Packs[:n-1]}
+		if shorter.packed() >= src.Base {
 			p.Packs = shorter.Packs
 		}
 	}
+
 	for p.packed() < last {
 		if err := p.writePack(ctx, src, last); err != nil {
 			return "", err
 		}
 	}
+
 	stored, err := p.upload(ctx, catalogPrefix, encodeJSON(catalogMagic, p.catalog))
 	return stored.Key, err
 }
@@ -105,6 +110,7 @@ func (p *packer) cutPacks(ctx context.Context, src Source) error {
 	base := src.Snapshot.Base
 	atBoundary := base == p.Snapshot.Base || slices.ContainsFunc(p.Packs, func(x part) bool { return x.Last == base })
 	rest := p.packsAfter(base)
+
 	p.Snapshot = src.Snapshot
 	p.Packs = nil
 	if len(rest) > 0 && !atBoundary {
@@ -115,12 +121,14 @@ func (p *packer) cutPacks(ctx context.Context, src Source) error {
 		}
 		rest = rest[1:]
 	}
+
 	p.Packs = append(p.Packs, rest...)
 	return nil
 }
 
 func (p *packer) writeState(ctx context.Context, state io.Reader) error {
-	for p.State = nil; ; {
+	p.State = nil
+	for {
 		body, err := io.ReadAll(io.LimitReader(state, partBytes))
 		if err != nil {
 			return fmt.Errorf("read the state: %w", err)
@@ -128,6 +136,7 @@ func (p *packer) writeState(ctx context.Context, state io.Reader) error {
 		if len(body) == 0 {
 			return nil
 		}
+
 		stored, err := p.upload(ctx, snapshotPrefix, frame(snapshotMagic, body))
 		if err != nil {
 			return err
@@ -137,7 +146,8 @@ func (p *packer) writeState(ctx context.Context, state io.Reader) error {
 }
 
 func (p *packer) writePack(ctx context.Context, src Source, last uint64) error {
-	pack, index := segment{cluster: p.head.ClusterID, epoch: p.head.Epoch}, p.packed()
+	pack := segment{cluster: p.head.ClusterID, epoch: p.head.Epoch}
+	index := p.packed()
 	for size := 0; size < partBytes && index < last; {
 		index++
 		e, err := src.Entry(index)
@@ -147,13 +157,15 @@ func (p *packer) writePack(ctx context.Context, src Source, last uint64) error {
 		pack.entries = append(pack.entries, e)
 		size += e.size()
 	}
+
 	stored, err := p.upload(ctx, packPrefix, pack.encode())
 	stored.Last = index
 	p.Packs = append(p.Packs, stored)
 	return err
 }
 
-// upload never uses a key twice, because a DELETE of an abandoned object may arrive late.
+// upload stores data under a new key with the given prefix. It never uses a key twice, because a DELETE of an abandoned
+// object may arrive late.
 func (p *packer) upload(ctx context.Context, prefix string, data []byte) (part, error) {
 	key := fmt.Sprintf("%s%020d-%s", prefix, p.head.Epoch, rand.Text())
 	_, err := p.bucket.put(ctx, key, data, Absent)
@@ -170,9 +182,11 @@ func (b *Bucket) Import(ctx context.Context, h Head, src Source) (err error) {
 	h.Collected = end
 	h.Durable = end
 	h.Released = true
+
 	if h.Catalog, err = (&packer{bucket: b, head: h}).write(ctx, src, end.Index); err != nil {
 		return err
 	}
+
 	_, err = b.writeHead(ctx, h)
 	return err
 }

@@ -11,10 +11,10 @@ import (
 )
 
 const (
-	pollEvery = 250 * time.Millisecond
-	// longestRound limits how much one poll adds to the active node's silence. A slow poll suggests an outage of the bucket,
+	pollInterval = 250 * time.Millisecond
+	// maxSilencePerPoll limits how much one poll adds to the active node's silence. A slow poll suggests an outage of the bucket,
 	// and then the active node could not write either.
-	longestRound = time.Second
+	maxSilencePerPoll = time.Second
 )
 
 // Config describes a future writer. All fields are required.
@@ -36,6 +36,7 @@ func (f *Follower) TakeOver(ctx context.Context, cfg Config) (*Writer, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		if w, err := f.claim(ctx, h, cfg); !errors.Is(err, ErrFenced) {
 			return w, err
 		}
@@ -46,18 +47,20 @@ func (f *Follower) TakeOver(ctx context.Context, cfg Config) (*Writer, error) {
 func (f *Follower) awaitVacancy(ctx context.Context, waiting func(Head)) (Head, error) {
 	var seen Head
 	var silence time.Duration
-	for polled := time.Now(); ; loop.Sleep(ctx, pollEvery) {
+	for polled := time.Now(); ; loop.Sleep(ctx, pollInterval) {
 		h, err := f.CatchUp(ctx)
 		if err != nil {
 			return h, err
 		}
-		silence += min(time.Since(polled), longestRound)
+
+		silence += min(time.Since(polled), maxSilencePerPoll)
 		polled = time.Now()
 		if h.Nonce != seen.Nonce {
 			seen = h
 			silence = 0
 			f.bucket.metrics.sawNewObject(h.Epoch)
 		}
+
 		if h.Released || silence >= takeOverAfter {
 			return h, nil
 		}
@@ -76,12 +79,16 @@ func (f *Follower) claim(ctx context.Context, h Head, cfg Config) (*Writer, erro
 	if err != nil {
 		return nil, err
 	}
+
 	failed := f.fence(ctx, h.Epoch)
-	// A successor may have collected the objects meanwhile. Our end of the log, or the damage, is then false.
+
+	// If a successor has collected the objects meanwhile, the end or damage that we found is not real, so ErrFenced takes
+	// precedence.
 	if err := cmp.Or(f.bucket.stillHeld(ctx, h), failed); err != nil {
 		f.at, f.epoch = Mark{}, 0
 		return nil, err
 	}
+
 	return newWriter(f.bucket, h, began, f.at, cfg), nil
 }
 
@@ -93,6 +100,7 @@ func (f *Follower) fence(ctx context.Context, epoch uint64) error {
 	if last, _ := f.replica.Last(); last != f.at.Index {
 		return damaged("the log ends at entry %d, but this node has %d: was the bucket rolled back?", f.at.Index, last)
 	}
+
 	for covered := 0; covered < window && f.epoch <= epoch; {
 		fence := segment{cluster: f.cluster, epoch: epoch, number: f.at.Number + 1}
 		_, err := f.bucket.put(ctx, logKey(fence.number), fence.encode(), Absent)
@@ -105,10 +113,12 @@ func (f *Follower) fence(ctx context.Context, epoch uint64) error {
 		if err != nil {
 			return err
 		}
+
 		if f.epoch == epoch {
 			covered++
 		}
 	}
+
 	if f.epoch > epoch {
 		return damaged("the log has epoch %d, but the head has %d: was the head rolled back?", f.epoch, epoch)
 	}

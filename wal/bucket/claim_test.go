@@ -57,7 +57,7 @@ func TestOnlyAFollowerThatWatchedTheActiveNodeKnowsItsTime(t *testing.T) {
 		require.NoError(t, standby.takeOver(t.Context()))
 		now, known := standby.follower.ActiveNodeTime()
 		require.True(t, known)
-		require.WithinRange(t, now, activeNodeNow().Add(-beatEvery), activeNodeNow())
+		require.WithinRange(t, now, activeNodeNow().Add(-heartbeatInterval), activeNodeNow())
 
 		time.Sleep(time.Minute)
 		standby.Close()
@@ -72,7 +72,7 @@ func TestOnlyAFollowerThatWatchedTheActiveNodeKnowsItsTime(t *testing.T) {
 func TestAnActiveNodeWithoutALeaseStillPassesItsTimeOn(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
 		active := newActiveNode(t, o)
-		time.Sleep(2 * beatEvery)
+		time.Sleep(2 * heartbeatInterval)
 		h := <-active.Writer.head // holds up the heartbeats
 		active.Writer.cfg.Now = func() time.Time { return time.Time{} }
 		time.Sleep(time.Minute)

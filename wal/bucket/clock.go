@@ -22,6 +22,7 @@ func (c *activeNodeClock) observe(h Head) {
 		c.time = h.Time
 		c.read = now
 	}
+
 	c.nonce = h.Nonce
 	c.polled = now
 }

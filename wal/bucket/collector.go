@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-const deletesAtOnce = 8
+const maxConcurrentDeletes = 8
 
 // Collector replaces log objects with packs and a snapshot, and deletes the objects that are no longer needed.
 // It is not safe for concurrent use.
@@ -45,17 +45,20 @@ func (c *Collector) Collect(ctx context.Context, upTo Mark, src Source) error {
 	if err != nil {
 		return err
 	}
-	// The point of no return. A fenced active node fails here, before it deletes anything.
+
+	// This commits the collection. If we have been fenced, it fails before anything is deleted.
 	if err := c.writer.changeHead(func(h *Head) { h.Catalog, h.Collected = key, upTo }); err != nil {
 		return err
 	}
+
 	c.key = key
 	c.catalog = p.catalog
 	c.collected = upTo
 	return c.Sweep(ctx)
 }
 
-// notBefore keeps the base from going down, because the entries below it are gone.
+// notBefore returns s with its base raised to at least that of the catalog's snapshot, because the entries below that base
+// are gone.
 func (c *Collector) notBefore(s Snapshot) Snapshot {
 	if old := c.catalog.Snapshot; s.Base < old.Base {
 		s.Base, s.BaseTerm = old.Base, old.BaseTerm
@@ -65,14 +68,16 @@ func (c *Collector) notBefore(s Snapshot) Snapshot {
 
 // Sweep deletes the objects that collections have replaced, also interrupted ones. Collect ends with it.
 func (c *Collector) Sweep(ctx context.Context) error {
-	b, stored := c.writer.bucket, int64(0)
+	b := c.writer.bucket
 	listed := map[string]bool{c.key: true}
 	for _, p := range slices.Concat(c.catalog.State, c.catalog.Packs) {
 		listed[p.Key] = true
 	}
+
+	var stored int64
 	err := b.list(ctx, "", func(objects []Listed) error {
 		var deletes errgroup.Group
-		deletes.SetLimit(deletesAtOnce)
+		deletes.SetLimit(maxConcurrentDeletes)
 		for _, o := range objects {
 			if listed[o.Key] || !c.mayDelete(o) {
 				stored += o.Bytes
@@ -82,14 +87,15 @@ func (c *Collector) Sweep(ctx context.Context) error {
 		}
 		return deletes.Wait()
 	})
+
 	if err == nil {
 		b.metrics.stored.Store(stored)
 	}
 	return err
 }
 
-// mayDelete judges an object that the catalog does not list. It is right even after a take-over, because a
-// successor uses only the objects of our catalog and those of higher epochs.
+// mayDelete reports whether an object that the catalog does not list is obsolete. The result holds even after a take-over,
+// because a successor uses only the objects of our catalog and those of higher epochs.
 func (c *Collector) mayDelete(o Listed) bool {
 	kind, name, _ := strings.Cut(o.Key, "/")
 	digits, _, _ := strings.Cut(name, "-")
@@ -97,6 +103,7 @@ func (c *Collector) mayDelete(o Listed) bool {
 	if err != nil || len(digits) != 20 {
 		return false // not ours
 	}
+
 	switch kind + "/" {
 	case logPrefix:
 		return n <= c.collected.Number && o.Bytes > fenceBytes

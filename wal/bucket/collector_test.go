@@ -146,10 +146,13 @@ func TestACollectionReadsOnlyEntriesThatTheLocalLogStillHas(t *testing.T) {
 			a.write(3)
 			require.NoError(t, a.collect(t.Context(), 0))
 			a.write(3)
-			src := Source{Base: base, Entry: func(index uint64) (Entry, error) {
-				require.Greater(t, index, base)
-				return a.entries[index-1], nil
-			}}
+			src := Source{
+				Base: base,
+				Entry: func(index uint64) (Entry, error) {
+					require.Greater(t, index, base)
+					return a.entries[index-1], nil
+				},
+			}
 			require.NoError(t, a.collector.Collect(t.Context(), a.Durable(), src))
 			written := o.keys(packPrefix)
 			require.Len(t, written, packs)

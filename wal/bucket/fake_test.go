@@ -132,7 +132,7 @@ func (s *fakeStore) request(ctx context.Context, method, key string, effect func
 
 func (s *fakeStore) Put(ctx context.Context, key string, data []byte, ifVersion string) (string, error) {
 	a := s.request(ctx, methodPut, key, func() response {
-		ignored := ifVersion == Absent && s.ignoresAbsent || ifVersion != Absent && s.ignoresVersion
+		ignored := (ifVersion == Absent && s.ignoresAbsent) || (ifVersion != Absent && s.ignoresVersion)
 		if !ignored && etag(s.data[key]) != ifVersion {
 			return response{err: ErrCondition}
 		}

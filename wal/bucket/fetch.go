@@ -38,12 +38,14 @@ func (b *Bucket) fetch(ctx context.Context, count uint64, ahead int, key func(i 
 				result <- fetched{err: context.Cause(ctx)}
 				return
 			}
+
 			f.wg.Go(func() {
 				data, _, err := b.get(ctx, key(i))
 				result <- fetched{key(i), data, err}
 			})
 		}
 	})
+
 	return f
 }
 
@@ -80,11 +82,14 @@ func (r *stateReader) Read(p []byte) (int, error) {
 		if r.err != nil {
 			return 0, r.err
 		}
+
 		key, data, err := r.parts.next()
-		if r.err = required(err); r.err == nil {
+		r.err = required(err)
+		if r.err == nil {
 			r.rest, r.err = unframe(key, snapshotMagic, data)
 		}
 	}
+
 	n := copy(p, r.rest)
 	r.rest = r.rest[n:]
 	return n, nil

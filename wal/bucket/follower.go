@@ -43,6 +43,7 @@ func (f *Follower) CatchUp(ctx context.Context) (Head, error) {
 		if !errors.Is(failed, ErrDamaged) {
 			return h, failed
 		}
+
 		// A collection may have deleted the objects meanwhile.
 		catalog := h.Catalog
 		if h, err = f.bucket.existingHead(ctx); err == nil && h.Catalog == catalog {
@@ -56,12 +57,14 @@ func (f *Follower) readThrough(ctx context.Context, h Head) error {
 	if h.ClusterID != f.cluster {
 		return damaged("the head now belongs to cluster %x", h.ClusterID[:])
 	}
+
 	if f.at.Number < h.Collected.Number || f.at.Index < h.Collected.Index {
 		if err := f.readCatalog(ctx, h); err != nil {
 			return err
 		}
 		f.at, f.epoch = h.Collected, 0
 	}
+
 	if err := f.readLog(ctx, h.Durable.Number); err != nil {
 		return required(err)
 	}
@@ -77,8 +80,10 @@ func (f *Follower) readLog(ctx context.Context, last uint64) error {
 	if last < first {
 		return nil
 	}
+
 	objects := f.bucket.fetch(ctx, last-first+1, logObjectsAhead, func(i uint64) string { return logKey(first + i) })
 	defer objects.close()
+
 	for f.at.Number < last {
 		run, end := f.nextRun(objects, last)
 		if err := cmp.Or(f.take(run...), end); err != nil {
@@ -89,12 +94,14 @@ func (f *Follower) readLog(ctx context.Context, last uint64) error {
 }
 
 // nextRun reads log objects until they would fill one. With an error, it also returns the objects before it.
-func (f *Follower) nextRun(objects *fetcher, last uint64) (run []segment, _ error) {
+func (f *Follower) nextRun(objects *fetcher, last uint64) ([]segment, error) {
+	var run []segment
 	for number, size := f.at.Number+1, 0; number <= last && size < objectBytes; number++ {
 		s, err := f.nextSegment(objects, number)
 		if err != nil {
 			return run, err
 		}
+
 		run = append(run, s)
 		size += fenceBytes
 		for _, e := range s.entries {
@@ -109,6 +116,7 @@ func (f *Follower) nextSegment(objects *fetcher, number uint64) (segment, error)
 	if err != nil {
 		return segment{}, err
 	}
+
 	s, err := decodeSegment(key, data)
 	if err == nil && (s.cluster != f.cluster || s.number != number) {
 		err = damaged("%s holds object %d of cluster %x", key, s.number, s.cluster[:])
@@ -122,16 +130,19 @@ func (f *Follower) take(run ...segment) error {
 	var entries []Entry
 	at, epoch := f.at, f.epoch
 	for _, s := range run {
-		if s.epoch >= epoch && len(s.entries) > 0 { // a lower epoch lies behind a fence, and was never acknowledged
+		// Skip objects of a lower epoch, which come after a fence and were never acknowledged.
+		if s.epoch >= epoch && len(s.entries) > 0 {
 			if first := s.entries[0].Index; first != at.Index+1 {
 				return damaged("%s begins with entry %d, want %d", logKey(s.number), first, at.Index+1)
 			}
 			entries = append(entries, s.entries...)
 			at.Index += uint64(len(s.entries))
 		}
+
 		at.Number = s.number
 		epoch = max(epoch, s.epoch)
 	}
+
 	if err := f.deliver(entries); err != nil {
 		return err
 	}
@@ -161,6 +172,7 @@ func (f *Follower) readCatalog(ctx context.Context, h Head) error {
 	if last >= h.Collected.Index {
 		return nil
 	}
+
 	c, err := f.bucket.catalog(ctx, h)
 	if err != nil {
 		return err
@@ -170,9 +182,11 @@ func (f *Follower) readCatalog(ctx context.Context, h Head) error {
 			return err
 		}
 	}
+
 	needed := c.packsAfter(last)
 	packs := f.bucket.fetchParts(ctx, needed)
 	defer packs.close()
+
 	for range needed {
 		s, err := f.nextSegment(packs, 0)
 		if err != nil {
@@ -188,6 +202,7 @@ func (f *Follower) readCatalog(ctx context.Context, h Head) error {
 func (f *Follower) restore(ctx context.Context, c catalog) error {
 	state := &stateReader{parts: f.bucket.fetchParts(ctx, c.State)}
 	defer state.parts.close()
+
 	err := f.replica.Restore(c.Snapshot, state)
 	if err != nil && state.err != nil && state.err != io.EOF {
 		return state.err // the replica need not wrap the errors of its reader

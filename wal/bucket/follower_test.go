@@ -80,7 +80,7 @@ func TestACollectionDuringAReadIsNotDamage(t *testing.T) {
 	simulate(t, func(t *testing.T, o *objects) {
 		a, b := newActiveNode(t, o), newProcess(t, o)
 		a.write(3)
-		time.Sleep(2 * beatEvery)
+		time.Sleep(2 * heartbeatInterval)
 		b.store.set(only(methodGet, logPrefix, fault{rejection: err503}))
 		done := make(chan error)
 		go func() { _, err := b.follower.CatchUp(t.Context()); done <- err }()
@@ -107,7 +107,7 @@ func TestAFollowerDownloadsOnlyWhatItLacks(t *testing.T) {
 		b.entries = slices.Clone(a.entries) // as after a restart
 		require.Equal(t, 1, gets(), "the head")
 		a.write(2)
-		time.Sleep(2 * beatEvery)
+		time.Sleep(2 * heartbeatInterval)
 		require.Equal(t, 1+2, gets())
 		require.Equal(t, 1, gets())
 	})

@@ -31,6 +31,7 @@ const (
 	catalogMagic  = "PSbc"
 	segmentMagic  = "PSbl"
 	snapshotMagic = "PSbs"
+
 	formatVersion = formats.Version
 	frameBytes    = 12
 )
@@ -50,6 +51,7 @@ func frame(magic string, body []byte) []byte {
 	return endFrame(append(beginFrame(magic, len(body)), body...))
 }
 
+// unframe checks an object's magic, checksum and format version, and returns its body.
 func unframe(key, magic string, b []byte) (body []byte, err error) {
 	end := len(b) - 4
 	switch {
@@ -58,6 +60,7 @@ func unframe(key, magic string, b []byte) (body []byte, err error) {
 	case crc32.Checksum(b[:end], castagnoli) != le.Uint32(b[end:]):
 		return nil, damaged("%s has a wrong checksum", key)
 	}
+
 	version := le.Uint32(b[4:])
 	if err := formats.RejectOld("the log in the bucket", version); err != nil {
 		return nil, err
@@ -118,8 +121,10 @@ func (s segment) encode() []byte {
 	for _, e := range s.entries {
 		size += e.size()
 	}
+
 	b := append(beginFrame(segmentMagic, size), s.cluster[:]...)
 	b = le.AppendUint64(le.AppendUint64(b, s.epoch), s.number)
+
 	for _, e := range s.entries {
 		b = append(le.AppendUint64(le.AppendUint64(b, e.Index), e.Term), e.Type)
 		b = append(le.AppendUint32(b, uint32(len(e.Data))), e.Data...)
@@ -133,16 +138,24 @@ func decodeSegment(key string, data []byte) (s segment, err error) {
 	if err != nil {
 		return s, err
 	}
+
 	if len(b) < segmentHeaderBytes {
 		return s, damaged("%s ends within its header", key)
 	}
 	s = segment{cluster: uuid.UUID(b), epoch: le.Uint64(b[16:]), number: le.Uint64(b[24:])}
+
 	for b = b[segmentHeaderBytes:]; len(b) > 0; {
 		if len(b) < entryHeaderBytes || uint64(le.Uint32(b[17:])) > uint64(len(b)-entryHeaderBytes) {
 			return s, damaged("%s ends within an entry", key)
 		}
+
 		end := entryHeaderBytes + int(le.Uint32(b[17:]))
-		s.entries = append(s.entries, Entry{Index: le.Uint64(b), Term: le.Uint64(b[8:]), Type: b[16], Data: b[entryHeaderBytes:end:end]})
+		s.entries = append(s.entries, Entry{
+			Index: le.Uint64(b),
+			Term:  le.Uint64(b[8:]),
+			Type:  b[16],
+			Data:  b[entryHeaderBytes:end:end],
+		})
 		b = b[end:]
 	}
 	return s, nil

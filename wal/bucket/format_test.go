@@ -10,9 +10,14 @@ import (
 	"penstock/internal/testkit/frozen"
 )
 
-var sampleSegment = segment{cluster: uuid.UUID{1}, epoch: 2, number: 9, entries: []Entry{
-	{Index: 5, Term: 2 << 16, Type: 1, Data: []byte{}}, {Index: 6, Term: 2 << 16, Data: []byte("command")},
-}}
+var sampleSegment = segment{
+	cluster: uuid.UUID{1},
+	epoch:   2,
+	number:  9,
+	entries: []Entry{
+		{Index: 5, Term: 2 << 16, Type: 1, Data: []byte{}}, {Index: 6, Term: 2 << 16, Data: []byte("command")},
+	},
+}
 
 func checkFixture[T any](t *testing.T, name string, want T, encoded []byte, decode func([]byte) (T, error)) {
 	data := frozen.Equal(t, "testdata/format/"+name+".bin", encoded)
@@ -34,8 +39,15 @@ func checkFixture[T any](t *testing.T, name string, want T, encoded []byte, deco
 
 func TestFixturesDecodeAndEveryDamagedByteIsNoticed(t *testing.T) {
 	h := Head{
-		ClusterID: uuid.UUID{1}, ClusterName: "prod", Epoch: 2, ActiveNode: ActiveNode{"a", "a:7070"}, Released: true, Nonce: uuid.UUID{3},
-		Catalog: "catalog/c", Collected: Mark{8, 4}, Durable: Mark{9, 6},
+		ClusterID:   uuid.UUID{1},
+		ClusterName: "prod",
+		Epoch:       2,
+		ActiveNode:  ActiveNode{"a", "a:7070"},
+		Released:    true,
+		Nonce:       uuid.UUID{3},
+		Catalog:     "catalog/c",
+		Collected:   Mark{8, 4},
+		Durable:     Mark{9, 6},
 	}
 	c := catalog{Snapshot: Snapshot{4, 2, 1}, State: []part{{"snapshot/s", 17, 0}}, Packs: []part{{"pack/p", 99, 4}}}
 	state := []byte("state")

@@ -9,11 +9,11 @@ import (
 )
 
 const (
-	// beatEvery is how often the active node replaces the head.
-	beatEvery = 2 * time.Second
+	// heartbeatInterval is how often the active node replaces the head.
+	heartbeatInterval = 2 * time.Second
 	// takeOverAfter is how long a follower must see the same head before it claims the log. All versions must agree
 	// on it, because the bucket lease relies on it.
-	takeOverAfter = 3 * beatEvery
+	takeOverAfter = 3 * heartbeatInterval
 )
 
 // Mark is a place in the log: after the log object Number, and after the entry Index.
@@ -32,16 +32,20 @@ type ActiveNode struct {
 type Head struct {
 	ClusterID   uuid.UUID `json:"cluster_id"`
 	ClusterName string    `json:"cluster_name"`
+
 	// Epoch rises with each claim.
 	Epoch      uint64     `json:"epoch"`
 	ActiveNode ActiveNode `json:"holder"`
 	// Released means that the active node has stopped, so a follower need not wait.
 	Released bool `json:"released,omitempty"`
+
 	// Nonce is new in each version, because an ETag is a hash of the content.
 	Nonce uuid.UUID `json:"nonce"`
+
 	// Catalog is the key of the catalog, which replaces the log objects up to Collected.
 	Catalog   string `json:"catalog,omitempty"`
 	Collected Mark   `json:"collected"`
+
 	// Durable is a place that the log has reached. A missing object up to there is damage, and not the end.
 	Durable Mark `json:"durable"`
 	// Time is the active node's Config.Now when it sent this version, or zero.
@@ -56,7 +60,8 @@ func (b *Bucket) Head(ctx context.Context) (Head, error) {
 	if !errors.Is(missing, ErrNotFound) {
 		return h, missing
 	}
-	// The first object is a fence, so it stays for ever.
+
+	// Tell an empty store from a lost head by the first log object, which is a fence and so is never deleted.
 	if _, _, err := b.get(ctx, logKey(1)); err != nil {
 		return h, err
 	}
@@ -66,7 +71,7 @@ func (b *Bucket) Head(ctx context.Context) (Head, error) {
 func (b *Bucket) existingHead(ctx context.Context) (Head, error) {
 	h, err := b.readHead(ctx)
 	if errors.Is(err, ErrNotFound) {
-		return h, damaged("%v; keep all data directories, and see docs/operate/bucket.md#if-the-head-is-lost", err)
+		return h, damaged("%v; keep all data directories, and see docs/reference/bucket.md#if-the-head-is-lost", err)
 	}
 	return h, err
 }
@@ -76,6 +81,7 @@ func (b *Bucket) readHead(ctx context.Context) (Head, error) {
 	if err != nil {
 		return Head{}, err
 	}
+
 	h, err := decodeJSON[Head](headKey, headMagic, data)
 	h.version = version
 	return h, err

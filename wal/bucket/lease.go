@@ -34,12 +34,13 @@ func (w *Writer) Confirm(ctx context.Context) error {
 }
 
 func (w *Writer) beatLoop() {
-	for loop.Sleep(w.ctx, beatEvery-w.sinceBeat()) {
+	for loop.Sleep(w.ctx, heartbeatInterval-w.sinceBeat()) {
 		_ = w.changeHead(func(*Head) {}) // an error ends the writer
 	}
 }
 
-// changeHead cannot be interrupted without ending the writer, because the head's version would then be unknown.
+// changeHead applies change to the head and writes it to the bucket. A failed or interrupted write stops the writer,
+// because the head's version is then unknown.
 func (w *Writer) changeHead(change func(*Head)) error {
 	var h Head
 	select {
@@ -47,20 +48,25 @@ func (w *Writer) changeHead(change func(*Head)) error {
 	case <-w.ctx.Done():
 		return w.Err()
 	}
+
 	change(&h)
 	h.Durable = w.Durable()
 	h.Time = w.timeAfter(h.Time)
+
 	began := time.Now()
 	h, err := w.bucket.writeHead(w.ctx, h)
 	if err != nil {
 		w.stop(err)
 		return err
 	}
+
 	w.bucket.metrics.sawNewObject(h.Epoch)
 	w.mu.Lock()
 	w.mu.beat = began
 	w.mu.Unlock()
-	if !h.Released { // a later beat would only disturb the successor's claim
+
+	// Keep a released head from being written again, which would disturb the successor's claim.
+	if !h.Released {
 		w.head <- h
 	}
 	return nil

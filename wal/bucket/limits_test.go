@@ -42,11 +42,11 @@ func TestASweepDeletesAFewObjectsAtOnceAndReportsTheSizeOfTheRest(t *testing.T) 
 		unrelated := "other/00000000000000000001"
 		o.data[unrelated] = make([]byte, 100)
 		a := newActiveNode(t, o)
-		a.write(deletesAtOnce + 2)
+		a.write(maxConcurrentDeletes + 2)
 		a.store.set(only(methodDelete, "", fault{delay: time.Hour}))
 		a.store.takeCount()
 		require.ErrorIs(t, a.collect(endingIn(t, firstTimeout/2), 0), context.DeadlineExceeded)
-		require.Equal(t, deletesAtOnce, a.store.takeCount()[methodDelete])
+		require.Equal(t, maxConcurrentDeletes, a.store.takeCount()[methodDelete])
 		require.Zero(t, a.bucket.metrics.stored.Load(), "an interrupted sweep knows no size")
 
 		a.store.set(healthy)
@@ -189,7 +189,7 @@ func TestEachHeadHasTheActiveNodesTimeAsItIsThenOrNone(t *testing.T) {
 		simulate(t, func(t *testing.T, o *objects) {
 			began := time.Now()
 			clock := func() time.Time {
-				if time.Since(began) < beatEvery {
+				if time.Since(began) < heartbeatInterval {
 					return began
 				}
 				return now
@@ -197,7 +197,7 @@ func TestEachHeadHasTheActiveNodesTimeAsItIsThenOrNone(t *testing.T) {
 			w, err := newProcess(t, o).follower.TakeOver(t.Context(), Config{Now: clock})
 			require.NoError(t, err)
 			defer w.Close()
-			time.Sleep(3 * beatEvery)
+			time.Sleep(3 * heartbeatInterval)
 			h, err := w.bucket.Head(t.Context())
 			require.NoError(t, err)
 			require.Equal(t, now, h.Time)

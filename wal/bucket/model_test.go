@@ -218,7 +218,7 @@ func (m model) claim(w world, i int) world {
 		w.send(a, 0)
 	case a.phase == fencing && put.response != noResponse:
 		a.puts[0] = modelPut{}
-		if a.take(w.found(put)); a.covered == m.window || a.covered == 1 && m.without == wideFences {
+		if a.take(w.found(put)); a.covered == m.window || (a.covered == 1 && m.without == wideFences) {
 			a.phase = rechecking
 		}
 	case a.phase == rechecking:

@@ -15,9 +15,11 @@ func (b *Bucket) probe(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if err := errors.Join(b.probeConditions(ctx, key, first), b.delete(ctx, key)); err != nil {
 		return err
 	}
+
 	return b.list(ctx, probePrefix, func([]Listed) error { return nil })
 }
 
@@ -36,9 +38,10 @@ func (b *Bucket) probeConditions(ctx context.Context, key, first string) error {
 			return err
 		}
 		if !errors.Is(err, step.want) {
-			return fmt.Errorf("%w: %s (docs/operate/bucket.md lists suitable stores)", ErrUnsuited, step.otherwise)
+			return fmt.Errorf("%w: %s (docs/reference/bucket.md lists suitable stores)", ErrUnsuited, step.otherwise)
 		}
 	}
+
 	// Without the permission to list, S3 returns 403 for a missing object. The end of the log could not be found.
 	if _, _, err := b.get(ctx, key+"-missing"); !errors.Is(err, ErrNotFound) {
 		return errors.Join(fmt.Errorf("%w: it did not return 404 for a missing object", ErrUnsuited), err)

@@ -9,7 +9,7 @@ import (
 // After any error other than the three below, a write may still take effect at any later time.
 type Store interface {
 	// Put writes an object if its current version is ifVersion, and returns the new version. With Absent, the
-	// object must not exist.
+	// object must not exist. With Any, the write has no condition.
 	Put(ctx context.Context, key string, data []byte, ifVersion string) (version string, err error)
 	// Get reads an object of at most MaxObjectBytes. It calls progress whenever some bytes have arrived.
 	Get(ctx context.Context, key string, progress func()) (data []byte, version string, err error)
@@ -22,6 +22,9 @@ type Store interface {
 
 // Absent is the version of an object that does not exist.
 const Absent = ""
+
+// Any stands for every version of an object, and for its absence. Some stores support no other writes.
+const Any = "*"
 
 // MaxObjectBytes is more than the size of any object that this package writes.
 const MaxObjectBytes = 64 << 20

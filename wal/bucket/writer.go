@@ -58,8 +58,10 @@ func newWriter(b *Bucket, h Head, beat time.Time, end Mark, cfg Config) *Writer 
 	w.mu.durable = end
 	w.mu.beat = beat
 	w.head <- h
+
 	b.metrics.active.Set(1)
 	b.metrics.sawNewObject(h.Epoch)
+
 	w.wg.Go(w.sendLoop)
 	w.wg.Go(w.beatLoop)
 	return w
@@ -71,24 +73,31 @@ func (w *Writer) Append(e Entry) error {
 	if err := w.Err(); err != nil {
 		return err
 	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if e.Index != w.mu.last+1 {
 		return fmt.Errorf("append entry %d to the bucket: want entry %d", e.Index, w.mu.last+1)
 	}
+
+	// Start a new object if the last one is already being sent, or is full.
 	if n := len(w.mu.queue); n == w.mu.sent || w.mu.queue[n-1].bytes >= objectBytes {
 		next := segment{cluster: w.claimed.ClusterID, epoch: w.claimed.Epoch, number: w.mu.durable.Number + uint64(n) + 1}
 		w.mu.queue = append(w.mu.queue, &upload{segment: next, opened: time.Now()})
 	}
+
 	u := w.mu.queue[len(w.mu.queue)-1]
 	u.entries = append(u.entries, e)
 	u.bytes += e.size()
 	w.mu.last = e.Index
+
 	loop.Poke(w.wake)
 	return nil
 }
 
-// sendLoop sends an object at once if none was sent for a flush, so that a lone request waits for one PUT only.
+// sendLoop starts the uploads. If none has started within Config.Flush, it starts the next one immediately, so that a lone
+// request waits for only one PUT.
 func (w *Writer) sendLoop() {
 	var pause <-chan time.Time
 	for {
@@ -97,6 +106,7 @@ func (w *Writer) sendLoop() {
 			w.wg.Go(func() { w.send(u) })
 			continue
 		}
+
 		select {
 		case <-pause:
 			pause = nil
@@ -111,17 +121,21 @@ func (w *Writer) sendLoop() {
 func (w *Writer) nextUpload(due bool) *upload {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if w.mu.sent == min(window, len(w.mu.queue)) {
 		return nil
 	}
+
 	u := w.mu.queue[w.mu.sent]
 	if !due && u.bytes < objectBytes {
 		return nil
 	}
+
 	w.mu.sent++
 	return u
 }
 
+// send uploads one log object and advances the durable mark. A failed upload stops the writer.
 func (w *Writer) send(u *upload) {
 	_, err := w.bucket.put(w.ctx, logKey(u.number), u.encode(), Absent)
 	if errors.Is(err, ErrCondition) {
@@ -132,16 +146,19 @@ func (w *Writer) send(u *upload) {
 		return
 	}
 	w.bucket.metrics.sawNewObject(u.epoch)
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	u.stored = true
-	// The point of no return. An object behind a gap does not count, because a successor would stop at the gap.
+
+	// Advance the durable mark up to the first gap, because a successor would stop reading there.
 	for len(w.mu.queue) > 0 && w.mu.queue[0].stored {
 		first := w.mu.queue[0]
 		w.mu.durable = Mark{Number: first.number, Index: first.entries[len(first.entries)-1].Index}
 		w.mu.queue = slices.Delete(w.mu.queue, 0, 1)
 		w.mu.sent--
 	}
+
 	w.progress.Fire()
 	loop.Poke(w.wake)
 }
@@ -161,6 +178,7 @@ func (w *Writer) WaitDurable(index uint64, done <-chan struct{}) error {
 		if w.Durable().Index >= index {
 			return nil
 		}
+
 		select {
 		case <-progress:
 		case <-w.ctx.Done():
@@ -175,6 +193,7 @@ func (w *Writer) WaitDurable(index uint64, done <-chan struct{}) error {
 func (w *Writer) Unsynced() time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if len(w.mu.queue) == 0 {
 		return 0
 	}

@@ -14,7 +14,7 @@ func TestALostResponseOrAConflictDoesNotFenceTheWriter(t *testing.T) {
 		for _, f := range []fault{{responseLost: true}, {rejection: err409}, {rejection: ErrRejected}, {delay: 30 * time.Second}} {
 			a.store.set(only(methodPut, "", f))
 			index := a.add(0)
-			time.Sleep(2 * beatEvery)
+			time.Sleep(2 * heartbeatInterval)
 			a.store.set(healthy)
 			require.NoError(t, a.WaitDurable(index, nil))
 			time.Sleep(time.Minute)
@@ -124,7 +124,7 @@ func TestAnIdleActiveNodeLearnsOfATakeOverFromItsNextBeat(t *testing.T) {
 		a.store.set(away)
 		newActiveNode(t, o)
 		a.store.set(healthy)
-		time.Sleep(beatEvery)
+		time.Sleep(heartbeatInterval)
 		require.ErrorIs(t, a.Err(), ErrFenced)
 	})
 }
@@ -137,7 +137,7 @@ func TestDuringAnOutageAWaitEndsWithItsContext(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		require.ErrorIs(t, a.Confirm(ctx), context.DeadlineExceeded)
-		require.InDelta(t, time.Minute/(longestPause*3/4), a.store.takeCount()[methodGet], 20, "the retries back off")
+		require.InDelta(t, time.Minute/(maxBackoff*3/4), a.store.takeCount()[methodGet], 20, "the retries back off")
 		require.NoError(t, a.Err(), "an impatient reader does not end the writer")
 		_, err := a.bucket.LastAudit(ctx)
 		require.Error(t, err)

@@ -6,22 +6,27 @@ import json
 import selectors
 import socket
 import ssl
+import threading
 import time
+from collections.abc import Callable
 from dataclasses import dataclass
 from email.utils import parsedate_to_datetime
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import quote
 
 from ._event import Problem
 from ._route import Address
 
 _CONNECT_TIMEOUT = 3.0
+_WATCHDOG_SLACK = 0.05  # the watchdog must fire after the deadline of its request
 _MAX_TIMEOUT = 2e6  # a socket takes no infinity
 _MAX_RESPONSE = 16 << 20
-_MAX_FOREIGN = 200
+_MAX_UNTRUSTED_TEXT = 200
 _TOKEN_PIECE = 8
 _PROBLEM_PREFIX = "urn:penstock:problem:"
 _REUSED_ID = _PROBLEM_PREFIX + "reused-id"
+
+_T = TypeVar("_T")
 
 
 @dataclass(slots=True)
@@ -41,57 +46,96 @@ class Failure:
 
 
 class Connection:
-    """Belongs to one thread, except for interrupt. It never retries a request, and follows no redirect."""
+    """An HTTP connection that neither retries nor follows redirects. Only interrupt may be called from another thread."""
 
     def __init__(self, channel: str, token: str | None, tls: ssl.SSLContext | None, timeout: float) -> None:
-        self._path = f"/v1/channels/{quote(channel, safe='')}/events?detail=1"
-        self._headers = {"Content-Type": "application/cloudevents-batch+json"}
+        self._path = f"/v1/channels/{quote(channel, safe='')}"
+        self._headers: dict[str, str] = {}
         if token:
             if not (token.isascii() and token.isprintable()):
                 raise ValueError("the token has a line break or another character that is not printable ASCII")
             self._headers["Authorization"] = f"Bearer {token}"
+
         self._token = token or ""
         self._tls = tls
         self._timeout = min(timeout, _MAX_TIMEOUT)
+
         self._open: tuple[Address, http.client.HTTPConnection] | None = None
         self._busy: tuple[socket.socket, float] | None = None  # with the deadline of its request
         self._ended = False
 
     def post(self, address: Address, body: bytes, events: int) -> Success | Failure:
+        def interpret(response: http.client.HTTPResponse, text: bytes) -> Success | Failure:
+            if response.status < 300:
+                return _success(response, text, events)
+            if _node_problem(text).get("type") == _REUSED_ID:  # every event is a conflict, and ends as in a 200
+                return _with_results(response, [{"conflict": True}] * events)
+            return _rejection(response, text, self._token)
+
+        return self._exchange(address, "/events?detail=1", "application/cloudevents-batch+json", body, interpret)
+
+    def cancel(self, address: Address, body: bytes, time_left: float) -> dict[str, str] | Failure:
+        """Returns the status of each emitter. The connection must be the caller's own, because this shortens its timeout."""
+
+        def interpret(response: http.client.HTTPResponse, text: bytes) -> dict[str, str] | Failure:
+            return _statuses(text) if response.status < 300 else _rejection(response, text, self._token)
+
+        # The producer's thread for deadlines watches only the connection of its events.
+        self._timeout = min(self._timeout, time_left)
+        watchdog = threading.Timer(self._timeout + _WATCHDOG_SLACK, self.interrupt)
+        watchdog.daemon = True
+        watchdog.start()
+        try:
+            return self._exchange(address, "/cancel", "application/json", body, interpret)
+        finally:
+            watchdog.cancel()
+            self.close()
+
+    def _exchange(
+        self,
+        address: Address,
+        path: str,
+        content_type: str,
+        body: bytes,
+        interpret: Callable[[http.client.HTTPResponse, bytes], _T],
+    ) -> _T | Failure:
         deadline = time.monotonic() + self._timeout
         sent = False
+
         try:
             connection = self._connect(address)
             self._busy = (connection.sock, deadline)
             if self._ended:
                 raise ConnectionAbortedError("the producer is closed")
+
+            # From here on, the node may commit the request even if we see an error.
             sent = True
             with contextlib.suppress(ConnectionError, ssl.SSLError):  # a 413 can come before the end of the upload
-                connection.request("POST", self._path, body, self._headers)
+                connection.request("POST", self._path + path, body, {"Content-Type": content_type, **self._headers})
+
             with connection.getresponse() as response:
                 if response.status < 200:  # http.client skips only 100, and the real response is still to come
                     raise ValueError(f"the interim response {response.status} is not supported")
                 text = response.read(_MAX_RESPONSE)
                 if not response.isclosed():
                     self.close()
-                if response.status < 300:
-                    return _success(response, text, events)
-                if _node_problem(text).get("type") == _REUSED_ID:  # every event is a conflict, and ends as in a 200
-                    return _with_results(response, [{"conflict": True}] * events)
-                return _rejection(response, text, self._token)
+                return interpret(response, text)
         except Exception as error:  # whatever it is, the events must get an outcome
             self.close()
-            reason = f"{type(error).__name__}: {_foreign(str(error), self._token)}"  # it may quote a malformed response
+            reason = (
+                f"{type(error).__name__}: {_sanitize(str(error), self._token)}"  # it may quote a malformed response
+            )
             return Failure("timed out" if time.monotonic() > deadline else reason, sent)
         finally:
             self._busy = None
 
-    def interrupt(self, *, for_good: bool = False) -> None:
+    def interrupt(self, *, permanently: bool = False) -> None:
         """Ends a request that is late. A socket's own timeout would start anew with each byte."""
-        if for_good:
+        if permanently:
             self._ended = True
+
         busy = self._busy
-        if busy and (for_good or time.monotonic() > busy[1]):
+        if busy and (permanently or time.monotonic() > busy[1]):
             with contextlib.suppress(OSError):
                 socket.socket.shutdown(busy[0], socket.SHUT_RDWR)  # the method of an SSLSocket would switch TLS off
 
@@ -104,6 +148,7 @@ class Connection:
         if self._open and self._open[0] is address and _is_alive(self._open[1].sock):
             return self._open[1]
         self.close()
+
         connection: http.client.HTTPConnection
         timeout = min(_CONNECT_TIMEOUT, self._timeout)
         if address.secure:
@@ -114,6 +159,7 @@ class Connection:
                 connection.set_tunnel(address.host, address.port, address.proxy.headers)
         else:
             connection = http.client.HTTPConnection(address.host, address.port, timeout=timeout)
+
         self._open = (address, connection)
         connection.connect()
         connection.sock.settimeout(self._timeout)
@@ -124,17 +170,26 @@ def _is_alive(idle: socket.socket | None) -> bool:
     """A request on a connection that the node has closed would have an unknown outcome for no reason."""
     if idle is None:
         return False
+
     with selectors.DefaultSelector() as selector:
         selector.register(idle, selectors.EVENT_READ)
         return not selector.select(0)
 
 
 def _success(response: http.client.HTTPResponse, text: bytes, events: int) -> Success:
-    """A 200 counts only if it has a result for each event, which the page of a proxy has not."""
+    """A 200 counts only if it has a result for each event, because a proxy's page can be a 200 too."""
     results = json.loads(text)["events"]
     if len(results) != events or not all(isinstance(result["position"], str) for result in results):
         raise ValueError(f"the response lacks the results of {events} events")
     return _with_results(response, results)
+
+
+def _statuses(text: bytes) -> dict[str, str]:
+    """A 200 counts only if it has a status, because a proxy's page can be a 200 too."""
+    statuses = {result["emitter"]: result["status"] for result in json.loads(text)["emitters"]}
+    if not statuses:
+        raise ValueError("the response has no emitters")
+    return statuses
 
 
 def _with_results(response: http.client.HTTPResponse, results: list[dict[str, Any]]) -> Success:
@@ -147,20 +202,24 @@ def _rejection(response: http.client.HTTPResponse, text: bytes, token: str) -> F
         problem = Problem(response.status, fields["type"].removeprefix(_PROBLEM_PREFIX), fields.get("detail", ""))
         unknown = fields.get("committed") == "unknown" or problem.kind == "unknown-outcome"
     else:
-        problem = Problem(response.status, "", _foreign(text[:4096].decode(errors="replace"), token))
+        problem = Problem(response.status, "", _sanitize(text[:4096].decode(errors="replace"), token))
         unknown = response.status >= 500 or response.status == 408  # a proxy does not know what the node did
-    reason = f"{problem.status} {problem.kind or _foreign(response.reason, token)}: {problem.detail}"
+
+    reason = f"{problem.status} {problem.kind or _sanitize(response.reason, token)}: {problem.detail}"
     return Failure(reason, unknown, problem, fields.get("ordinal"), _seconds(response.getheader("Retry-After", "")))
 
 
-def _foreign(text: str, token: str) -> str:
+def _sanitize(text: str, token: str) -> str:
     """Returns the start of a text that is not from a node, without the token. client/errors.go gives the reasons."""
-    line = text.strip().partition("\n")[0].rstrip()[: _MAX_FOREIGN + _TOKEN_PIECE]
-    shown, piece = list(line), min(len(token), _TOKEN_PIECE)
+    line = text.strip().partition("\n")[0].rstrip()[: _MAX_UNTRUSTED_TEXT + _TOKEN_PIECE]
+
+    # Mask every piece of the token, in case a proxy has quoted only a part of it.
+    shown = list(line)
+    piece = min(len(token), _TOKEN_PIECE)
     for at in range(len(line) - piece + 1):
         if line[at : at + piece] in token:
             shown[at : at + piece] = "*" * piece
-    return "".join(shown[:_MAX_FOREIGN])
+    return "".join(shown[:_MAX_UNTRUSTED_TEXT])
 
 
 def _node_problem(text: bytes) -> dict[str, Any]:

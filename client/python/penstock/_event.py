@@ -84,6 +84,7 @@ def encode(event: Event, id: str, source: str) -> bytes:
     """Returns one whole JSON object, so that no event can break the request that it shares with others."""
     if event.time is not None and not (isinstance(event.time, datetime) and event.time.utcoffset() is not None):
         raise TypeError("time: want a datetime with a time zone")
+
     fields: dict[str, Any] = {
         "specversion": "1.0",
         "id": id,
@@ -97,16 +98,19 @@ def encode(event: Event, id: str, source: str) -> bytes:
         "data": None,
         "data_base64": None,
     }
+
     if isinstance(event.data, bytes | bytearray | memoryview):
         fields["data_base64"] = base64.b64encode(event.data).decode()
         fields["datacontenttype"] = event.content_type or "application/octet-stream"
     elif event.data is not None:
         fields["data"] = event.data
         fields["datacontenttype"] = event.content_type or "application/json"
+
     for name, value in event.extensions.items():
         if name in fields:
             raise ValueError(f"extension {name}: the name belongs to a field of the event")
         fields[name] = value
+
     given = {name: value for name, value in fields.items() if value is not None and (name in _DATA or value != "")}
     text = _to_json(given).encode()  # first, because it finds cycles
     _reject_loss(event.data)

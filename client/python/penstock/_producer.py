@@ -3,7 +3,8 @@
 import asyncio
 import logging
 import threading
-from concurrent.futures import Future
+import time
+from concurrent.futures import Future, wait
 from typing import Self
 
 from ._event import Event, Receipt
@@ -36,8 +37,37 @@ class Producer(Sender):
         """
         return self._admit(event, timeout).future
 
+    def cancel(
+        self,
+        id: str | None = None,
+        *,
+        idempotency_key: str | None = None,
+        source: str | None = None,
+        timeout: float | None = None,
+    ) -> dict[str, str]:
+        """Cancels a delayed event, and returns "cancelled", "too_late" or "not_pending" for each emitter with a delay.
+
+        Name the event by its id, or by the Idempotency-Key of its request. source defaults to the producer's.
+
+        If the producer still holds an event with that id, the call first waits for its outcome. It then retries until a
+        node responds or the timeout passes, and close does not end it. "not_pending" can therefore also mean that an
+        earlier request has cancelled the event, but its response was lost.
+
+        Raises NotCommitted or UnknownOutcome. The call is safe to repeat after both.
+        """
+        self._reject_own_threads("cancel")
+        cancellation, sends = self._prepare_cancel(id, idempotency_key, source, timeout)
+
+        while cancellation.time_left() > 0 and not all(send.done() for send in sends):
+            wait(sends, cancellation.time_left())
+
+        while (statuses := cancellation.attempt()) is None:
+            time.sleep(cancellation.pause())
+        return statuses
+
     def _admit(self, event: Event, timeout: float | None) -> Pending:
         pending = self._submit(event, timeout)
+
         try:
             if pending.admitted:
                 pending.admitted.result()
@@ -56,12 +86,14 @@ class Producer(Sender):
         self._reject_own_threads("close")
         if self._queue.stopped.is_set():  # the caller may be a callback that close has run
             return
+
         try:
             self._queue.close()
             self._queue.await_drained(deadline_after(timeout))
         except BaseException:  # Ctrl-C
             _log_given_up(self._stop())
             raise
+
         _raise_given_up(self._stop())
 
     def __enter__(self) -> Self:
@@ -101,8 +133,30 @@ class AsyncProducer(Sender):
         """
         return self._outcome_of(await self._admit(event, timeout))
 
+    async def cancel(
+        self,
+        id: str | None = None,
+        *,
+        idempotency_key: str | None = None,
+        source: str | None = None,
+        timeout: float | None = None,
+    ) -> dict[str, str]:
+        """Cancels a delayed event, like Producer.cancel. Each request takes a thread of the loop's default executor."""
+        cancellation, sends = self._prepare_cancel(id, idempotency_key, source, timeout)
+        while cancellation.time_left() > 0 and not all(send.done() for send in sends):
+            await asyncio.wait([asyncio.wrap_future(send) for send in sends], timeout=cancellation.time_left())
+
+        try:
+            while (statuses := await asyncio.to_thread(cancellation.attempt)) is None:
+                await asyncio.sleep(cancellation.pause())
+        except asyncio.CancelledError:
+            cancellation.interrupt()
+            raise
+        return statuses
+
     async def _admit(self, event: Event, timeout: float | None) -> Pending:
         pending = self._submit(event, timeout)
+
         try:
             if pending.admitted:
                 await asyncio.wrap_future(pending.admitted)
@@ -124,6 +178,7 @@ class AsyncProducer(Sender):
         """
         if self._forked():
             return
+
         try:
             await asyncio.wait([asyncio.wrap_future(self._queue.close())], timeout=timeout)
         except BaseException:

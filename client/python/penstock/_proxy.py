@@ -21,11 +21,14 @@ def proxy_for(host: str, port: int) -> Proxy | None:
     direct = ["localhost", "127.0.0.0/8", "::1", *_variable("NO_PROXY").lower().replace(",", " ").split()]
     if not text or any(_matches(entry, host, port) for entry in direct):
         return None
+
     with contextlib.suppress(ValueError):
         url = urlsplit(text if "://" in text else "http://" + text)
         if url.scheme == "http" and url.hostname:
             login = base64.b64encode(unquote(f"{url.username}:{url.password or ''}").encode()).decode()
-            return Proxy(url.hostname, url.port or 80, {"Proxy-Authorization": f"Basic {login}"} if url.username else {})
+            return Proxy(
+                url.hostname, url.port or 80, {"Proxy-Authorization": f"Basic {login}"} if url.username else {}
+            )
     raise ValueError("HTTPS_PROXY: want http://HOST:PORT, or list the address in NO_PROXY")
 
 
@@ -36,5 +39,6 @@ def _variable(name: str) -> str:
 def _matches(entry: str, host: str, port: int) -> bool:
     with contextlib.suppress(ValueError):
         return ipaddress.ip_address(host) in ipaddress.ip_network(entry, strict=False)
+
     name = entry.removesuffix(f":{port}").lstrip("*.").strip("[]")
     return entry == "*" or host == name or host.endswith("." + name)

@@ -36,8 +36,8 @@ class Pending:
     future: Future[Receipt] = field(default_factory=Future)
     admitted: Future[None] | None = None  # set if it had to wait for capacity; done when that wait is over
     started: bool = False  # the future can no longer be cancelled
-    sending: bool = False  # the request under way holds it
-    doubted: float = math.inf  # the start of its first request with an unknown outcome
+    sending: bool = False  # the request in flight holds it
+    unknown_since: float = math.inf  # the start of its first request with an unknown outcome
     caller: "threading.Lock | None" = None  # held while a call of send waits for the outcome
 
     @contextlib.contextmanager
@@ -60,30 +60,37 @@ class Queue:
     """Safe for all threads. It resolves outcomes without its lock, because they run the caller's callbacks."""
 
     def __init__(self, max_events: int, max_bytes: int, retry_for: float) -> None:
-        self._max_events, self._max_bytes, self._retry_for = max_events, max_bytes, retry_for
+        self._max_events = max_events
+        self._max_bytes = max_bytes
+        self._retry_for = retry_for
+
         self._lock = threading.RLock()
         self._work = threading.Condition(self._lock)
-        self._events: OrderedDict[Pending, None] = OrderedDict()  # oldest first, with those of the request under way
+        self._events: OrderedDict[Pending, None] = OrderedDict()  # oldest first, with those of the request in flight
         # The events that wait for capacity. They get it in order, so that small events cannot starve a large one.
         self._waiting: OrderedDict[Pending, None] = OrderedDict()
+
         self._count = self._bytes = 0  # of the admitted events whose futures are not resolved
         self._cancelled = 0  # events that lost their outcome to a cancellation
         self._first_deadline = math.inf
+
         self._closed = False
         self._drained = _signal()
         self.stopped = threading.Event()
-        self.trouble = ""  # why the last request failed
+        self.last_failure = ""  # why the last request failed
 
     def add(self, event: Pending, *, may_wait: bool) -> None:
         """Queues the event, or lets it wait for capacity and sets its field admitted, or raises NotCommitted."""
         size = len(event.text)
         if size > self._max_bytes:
             raise _rejected(event, f"the event has {size} bytes, and the producer's max_bytes is {self._max_bytes}")
+
         with self._lock:
             if self._closed:
                 raise _rejected(event, CLOSED)
             if time.monotonic() >= event.deadline:
-                raise _rejected(event, self._with_trouble(TIMED_OUT))
+                raise _rejected(event, self._with_last_failure(TIMED_OUT))
+
             if self._fits(event) and not (may_wait and self._waiting):
                 self._append(event)
             elif may_wait:
@@ -91,7 +98,8 @@ class Queue:
                 self._waiting[event] = None
             else:
                 reason = "the producer is full, and its own threads cannot wait for capacity"
-                raise _rejected(event, self._with_trouble(reason))
+                raise _rejected(event, self._with_last_failure(reason))
+
             self._first_deadline = min(self._first_deadline, event.deadline)
 
     def _append(self, event: Pending) -> None:
@@ -106,37 +114,44 @@ class Queue:
             self._work.wait_for(lambda: self._events or self.stopped.is_set())
             return not self.stopped.is_set()
 
-    def take(self, most: int, body_bytes: int) -> tuple[list[Pending], bytes]:
+    def take(self, max_events: int, body_bytes: int) -> tuple[list[Pending], bytes]:
         """Returns the oldest events for a request, and its body. They stay in the queue."""
         batch: list[Pending] = []
         overdue = []
+
         with self._lock:
-            size, now = 1, time.monotonic()
+            size = 1
+            now = time.monotonic()
             for event in self._events:
                 size += len(event.text) + 1
-                if self.stopped.is_set() or len(batch) == most or (batch and size > body_bytes):
+                is_full = len(batch) == max_events or (batch and size > body_bytes)
+                if self.stopped.is_set() or is_full:
                     break
                 if now >= event.deadline or not event.start():
                     overdue.append((event, TIMED_OUT))
-                elif now - event.doubted > self._retry_for:
+                elif now - event.unknown_since > self._retry_for:
                     reason = f"not retried after {self._retry_for}s, because the channel may have forgotten its id"
                     overdue.append((event, reason))
                 else:
                     event.sending = True
                     batch.append(event)
+
             body = b"[%b]" % b",".join(event.text for event in batch)
+
         for event, reason in overdue:
-            self.fail(event, self._with_trouble(reason))
+            self.fail(event, self._with_last_failure(reason))
         return batch, body
 
-    def release(self, batch: list[Pending], doubted: float) -> None:
+    def release(self, batch: list[Pending], unknown_since: float) -> None:
         """Notes that a request ended without a receipt for these events.
 
-        doubted is the start of the request if its outcome is unknown, and otherwise infinite.
+        unknown_since is the start of the request if its outcome is unknown, and otherwise infinite.
         """
         with self._lock:
             for event in batch:
-                event.doubted = min(event.doubted, doubted)  # first, because fail reads both without the lock
+                event.unknown_since = min(
+                    event.unknown_since, unknown_since
+                )  # first, because fail reads both without the lock
                 event.sending = False
 
     def expire(self) -> None:
@@ -144,20 +159,22 @@ class Queue:
             now = time.monotonic()
             if now < self._first_deadline:
                 return
+
             events = [*self._waiting, *self._events]
             late = [event for event in events if event.deadline <= now]
             self._first_deadline = min((e.deadline for e in events if e.deadline > now), default=math.inf)
+
         for event in late:
-            self.fail(event, self._with_trouble(TIMED_OUT))
+            self.fail(event, self._with_last_failure(TIMED_OUT))
 
     def commit(self, event: Pending, receipt: Receipt) -> None:
         self._finish(event, lambda: event.future.set_result(receipt))
 
     def fail(self, event: Pending, reason: str, problem: Problem | None = None) -> None:
-        """The one place that chooses between the two errors."""
+        """Fails the event with UnknownOutcome if a request may have committed it, and otherwise with NotCommitted."""
 
         def resolve() -> None:
-            if event.sending or event.doubted < math.inf:
+            if event.sending or event.unknown_since < math.inf:
                 event.future.set_exception(UnknownOutcome(f"outcome unknown: {reason}", event.id, problem))
             else:
                 event.future.set_exception(_rejected(event, reason, problem))
@@ -165,9 +182,17 @@ class Queue:
         self._finish(event, resolve, cancelled=reason == CANCELLED)
 
     def futures(self) -> list[Future[Receipt]]:
-        """Returns those of the events that have no outcome yet."""
+        """Returns the futures of the events that have no outcome yet."""
         with self._lock:
             return [event.future for event in (*self._events, *self._waiting)]
+
+    def outcomes_of(self, id: str) -> list[Future[None]]:
+        """Returns a signal for each event with this id that has no outcome yet. Raises NotCommitted after close."""
+        with self._lock:
+            if self._closed:
+                raise NotCommitted(f"not committed: {CLOSED}", id)
+            futures = [event.future for event in (*self._events, *self._waiting) if event.id == id]
+        return [_signal_after(future) for future in futures]
 
     def close(self) -> Future[None]:
         """Rejects new events. The result is done when all others have their outcome."""
@@ -186,13 +211,16 @@ class Queue:
         with self._lock:
             if self.stopped.is_set():
                 return 0
+
             self.stopped.set()
             self._work.notify_all()
             left = [*self._events, *self._waiting]
+
         if self._cancelled:  # asyncio.run cancels the tasks that are left, and tells nobody
             report(logging.WARNING, f"penstock: {self._cancelled} events were cancelled, and have no receipt")
+
         for event in left:
-            self.fail(event, self._with_trouble(CLOSED))
+            self.fail(event, self._with_last_failure(CLOSED))
         return len(left)
 
     def _finish(self, event: Pending, resolve: Callable[[], None], *, cancelled: bool = False) -> None:
@@ -201,10 +229,14 @@ class Queue:
             had_capacity = event in self._events
             if not had_capacity and event not in self._waiting:
                 return
+
             del (self._events if had_capacity else self._waiting)[event]
-            wanted, size, event.text = event.start(), len(event.text), b""
+            wanted = event.start()
+            size = len(event.text)
+            event.text = b""
             if cancelled or not wanted:
                 self._cancelled += 1
+
         try:
             if wanted:
                 resolve()
@@ -218,7 +250,7 @@ class Queue:
                     self._count -= 1
                     self._bytes -= size
                 else:
-                    _give(event.admitted)
+                    _fire(event.admitted)
                 self._proceed()
 
     def _proceed(self) -> None:
@@ -226,16 +258,17 @@ class Queue:
         while self._waiting and self._fits(next(iter(self._waiting))):
             event, _ = self._waiting.popitem(last=False)
             self._append(event)
-            _give(event.admitted)
+            _fire(event.admitted)
+
         if self._closed and self._count == 0:
-            _give(self._drained)
+            _fire(self._drained)
             self._work.notify_all()
 
     def _fits(self, event: Pending) -> bool:
         return self._count < self._max_events and self._bytes + len(event.text) <= self._max_bytes
 
-    def _with_trouble(self, reason: str) -> str:
-        return f"{reason} (the last request failed: {self.trouble})" if self.trouble else reason
+    def _with_last_failure(self, reason: str) -> str:
+        return f"{reason} (the last request failed: {self.last_failure})" if self.last_failure else reason
 
 
 def _rejected(event: Pending, reason: str, problem: Problem | None = None) -> NotCommitted:
@@ -249,6 +282,12 @@ def _signal() -> Future[None]:
     return signal
 
 
-def _give(signal: Future[None] | None) -> None:
+def _signal_after(future: Future[Receipt]) -> Future[None]:
+    signal = _signal()
+    future.add_done_callback(lambda _: _fire(signal))
+    return signal
+
+
+def _fire(signal: Future[None] | None) -> None:
     if signal and not signal.done():
         signal.set_result(None)

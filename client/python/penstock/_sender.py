@@ -14,6 +14,7 @@ import warnings
 from collections.abc import Sequence
 from concurrent.futures import Future, wait
 
+from ._cancel import Cancellation
 from ._connection import Connection, Failure, Success
 from ._event import Event, NotCommitted, Receipt, encode
 from ._queue import CANCELLED, Pending, Queue, log, report
@@ -24,7 +25,7 @@ _REQUEST_EVENTS = 1000
 _REQUEST_BYTES = 1 << 20
 _TICK = 0.01
 # How long the next request waits for woken callers. They are ready to run, so only a blocked event loop takes this long.
-_CALLERS_RUN = 0.005
+_CALLER_TIMEOUT = 0.005
 
 # How long the end of the program waits for events. It is below the 10 s after which Docker kills a container.
 EXIT_TIMEOUT = 5.0
@@ -64,28 +65,35 @@ class Sender:
             raise ValueError("max_events, max_bytes, request_timeout and retry_for must be positive")
         if not isinstance(tls, ssl.SSLContext | None):
             raise TypeError("tls: want an ssl.SSLContext, such as ssl.create_default_context(cafile=PATH)")
+
         self._source = source
         self._process = os.getpid()
         self._route = Route(addresses, secure=tls is not None)
-        self._connection = Connection(channel, token, tls, request_timeout)
+        self._new_connection = functools.partial(Connection, channel, token, tls, request_timeout)
+        self._connection = self._new_connection()
         self._queue = Queue(max_events, max_bytes, retry_for)
+
         # The bounds of the next request. client/sender.go gives the reasons for their changes.
         self._events, self._body_bytes = _REQUEST_EVENTS, _REQUEST_BYTES
+
         self._threads = (
             threading.Thread(target=self._send_all, name="penstock sender", daemon=True),
             threading.Thread(target=self._watch_deadlines, name="penstock deadlines", daemon=True),
         )
         for thread in self._threads:
             thread.start()
+
         _open.add(self)
         _close_with_process(self._process)
 
     def _submit(self, event: Event, timeout: float | None) -> Pending:
         """Hands the event to the queue, or gives it its outcome."""
         pending = Pending(uuid.uuid4().hex if event.id is None or event.id == "" else event.id, deadline_after(timeout))
+
         try:
             if self._forked():
-                warnings.warn(f"penstock: {_FORKED}", RuntimeWarning, stacklevel=3)  # every event fails, so tell at once
+                # Every event of this producer will fail, so warn right away.
+                warnings.warn(f"penstock: {_FORKED}", RuntimeWarning, stacklevel=3)
                 raise ValueError(_FORKED)
             pending.text = encode(event, pending.id, self._source)
             self._queue.add(pending, may_wait=threading.current_thread() not in self._threads)
@@ -97,6 +105,22 @@ class Sender:
             pending.future.add_done_callback(lambda f: self._queue.fail(pending, CANCELLED) if f.cancelled() else None)
         return pending
 
+    def _prepare_cancel(
+        self, id: str | None, idempotency_key: str | None, source: str | None, timeout: float | None
+    ) -> tuple[Cancellation, list[Future[None]]]:
+        """Also returns the sends to wait for. A cancellation that overtook its event would find nothing."""
+        if bool(id) == bool(idempotency_key):
+            raise ValueError("want either id or idempotency_key")
+        name = id or idempotency_key or ""
+        if self._forked():
+            raise NotCommitted(f"not committed: {_FORKED}", name)
+
+        request = {"source": source or self._source, "id" if id else "idempotency_key": name}
+        sends = self._queue.outcomes_of(name)
+        if not id or request["source"] != self._source:
+            sends = []
+        return Cancellation(request, self._route.copy(), self._new_connection(), deadline_after(timeout)), sends
+
     def _forked(self) -> bool:
         """In a fork, the events and the connection are the parent's."""
         return os.getpid() != self._process
@@ -107,7 +131,7 @@ class Sender:
         try:
             return self._queue.stop()
         finally:
-            self._connection.interrupt(for_good=True)
+            self._connection.interrupt(permanently=True)
 
     def _watch_deadlines(self) -> None:
         while self._queue.await_work():
@@ -116,51 +140,64 @@ class Sender:
             self._connection.interrupt()
 
     def _send_all(self) -> None:
-        """Has one request under way, which holds the oldest events. That keeps their order."""
+        """Sends one request at a time, always with the oldest events, which keeps them in order."""
         while self._queue.await_work() and not self._queue.stopped.wait(self._route.wait()):
             batch, body = self._queue.take(self._events, self._body_bytes)
             if not batch:
                 continue
-            began, address = time.monotonic(), self._route.current
+
+            began = time.monotonic()
+            address = self._route.current
             response = self._connection.post(address, body, len(batch))
             if isinstance(response, Success):
                 self._commit(batch, response)
                 _let_callers_run(batch)
                 continue
+
             self._queue.release(batch, began if response.unknown else math.inf)
             if self._handle_failure(batch, len(body), response) and not self._queue.stopped.is_set():
-                self._queue.trouble = f"{address.host}:{address.port}: {response.reason}"
-                log.warning("a request will be retried: %s", self._queue.trouble)
+                self._queue.last_failure = f"{address.host}:{address.port}: {response.reason}"
+                log.warning("a request will be retried: %s", self._queue.last_failure)
+
         self._connection.close()
 
     def _commit(self, batch: list[Pending], response: Success) -> None:
         self._route.succeeded(response.node, response.leader)
-        self._queue.trouble, self._events = "", min(2 * self._events, _REQUEST_EVENTS)
+        self._queue.last_failure = ""
+        self._events = min(2 * self._events, _REQUEST_EVENTS)
+
         for event, result in zip(batch, response.results):
             if result.get("conflict"):
                 self._queue.release([event], math.inf)
                 self._queue.fail(event, "the channel has another event with this id")
             else:
-                duplicate, poisoned = "duplicate_of" in result, result.get("poisoned", False)
+                duplicate = "duplicate_of" in result
+                poisoned = result.get("poisoned", False)
                 self._queue.commit(event, Receipt(event.id, result["position"], duplicate, poisoned))
 
     def _handle_failure(self, batch: list[Pending], size: int, failure: Failure) -> bool:
         """Handles a failed request. Returns whether all its events stay in the queue."""
-        problem, half = failure.problem, max(len(batch) // 2, 1)
+        problem = failure.problem
+        half = max(len(batch) // 2, 1)
+
         if failure.unknown or problem is None or problem.status in (503, 408):
+            # The node may be down, so try the next one.
             self._events = half
-            self._route.rest(failure.retry_after)
+            self._route.back_off(failure.retry_after)
             self._route.next()
         elif isinstance(failure.ordinal, int) and 0 <= failure.ordinal < len(batch):
+            # The node has named the invalid event, so only that one fails.
             self._events = half
             self._queue.fail(batch[failure.ordinal], failure.reason, problem)
             return False
         elif problem.status in (429, 507):
+            # Backpressure is no reason to change the node.
             self._events = half
-            self._route.rest(failure.retry_after)
+            self._route.back_off(failure.retry_after)
         elif problem.status == 413 and len(batch) > 1:
             self._body_bytes = size // 2
         elif problem.status == 400 and len(batch) > 1:
+            # Halve the request until the invalid event is alone.
             self._events = half
         else:
             self._events = min(2 * self._events, _REQUEST_EVENTS)
@@ -175,7 +212,7 @@ def _let_callers_run(batch: list[Pending]) -> None:
     groups that take turns. They are woken in order, so it waits only for the last."""
     last = batch[-1].caller
     if len(batch) > 1 and last is not None:
-        last.acquire(timeout=_CALLERS_RUN)
+        last.acquire(timeout=_CALLER_TIMEOUT)
 
 
 def deadline_after(timeout: float | None) -> float:
@@ -211,4 +248,7 @@ def _close_all() -> None:
 def _report_failed(futures: list[Future[Receipt]]) -> None:
     errors = [error for future in futures if future.done() and not future.cancelled() and (error := future.exception())]
     if errors:
-        report(logging.ERROR, f"penstock: the program ends, and {len(errors)} events have no receipt; the last: {errors[-1]}")
+        report(
+            logging.ERROR,
+            f"penstock: the program ends, and {len(errors)} events have no receipt; the last: {errors[-1]}",
+        )

@@ -63,13 +63,16 @@ class Verifier:
         self._keys = [_key(secret) for secret in ([secrets] if isinstance(secrets, str) else secrets)]
         if not self._keys:
             raise ValueError("no webhook secret given")
-        self._tolerance, self._max_bytes = tolerance, max_bytes
+
+        self._tolerance = tolerance
+        self._max_bytes = max_bytes
         self._structured_only = structured_only
 
     def verify(self, headers: Headers, body: bytes) -> list[Delivery]:
         """Returns the events of a request, or raises Unverified. body must be the bytes as received."""
         if not isinstance(body, bytes | bytearray | memoryview):
             raise TypeError("body: want the bytes as received, not text or parsed JSON")
+
         lower = {name.lower(): value for name, value in headers.items()}
         try:
             self._check(lower, body)
@@ -83,12 +86,16 @@ class Verifier:
     def _check(self, headers: dict[str, str], body: bytes) -> None:
         if len(body) > self._max_bytes:
             raise ValueError(f"the body has more than {self._max_bytes} bytes")
-        id, timestamp = headers.get("webhook-id", ""), headers.get("webhook-timestamp", "")
+
+        id = headers.get("webhook-id", "")
+        timestamp = headers.get("webhook-timestamp", "")
         if not id or "." in id:  # a dot would shift the parts of the signed text
             raise ValueError("webhook-id is missing or has a dot")
         if not re.fullmatch("[0-9]{1,12}", timestamp) or abs(time.time() - int(timestamp)) > self._tolerance:
             raise ValueError(f"webhook-timestamp is not within {self._tolerance}s of this clock")
-        signed, signatures = f"{id}.{timestamp}.".encode() + body, headers.get("webhook-signature", "").encode().split()
+
+        signed = f"{id}.{timestamp}.".encode() + body
+        signatures = headers.get("webhook-signature", "").encode().split()
         for key in self._keys:
             want = b"v1," + base64.b64encode(hmac.digest(key, signed, "sha256"))
             if any(hmac.compare_digest(got, want) for got in signatures):
@@ -106,9 +113,10 @@ def _key(secret: str) -> bytes:
 
 
 def _deliveries(headers: dict[str, str], body: bytes) -> list[Delivery]:
-    """Tells a batch by the webhook-id, because the content type is not signed."""
+    """Recognizes a batch by its webhook-id, because the content type is not signed."""
     if not headers["webhook-id"].startswith("evt_"):
         return [_structured(members) for members in _parse(body)]
+
     if headers.get("content-type", "").startswith("application/cloudevents"):
         delivery = _structured(_parse(body))
     else:
@@ -116,6 +124,7 @@ def _deliveries(headers: dict[str, str], body: bytes) -> list[Delivery]:
         if headers.get("content-type"):
             attributes["datacontenttype"] = headers["content-type"]
         delivery = _delivery(attributes, _decode(body, attributes), signed=False)
+
     if delivery.mark != headers["webhook-id"]:
         raise ValueError("the event does not match webhook-id")
     return [delivery]
@@ -124,6 +133,7 @@ def _deliveries(headers: dict[str, str], body: bytes) -> list[Delivery]:
 def _structured(members: dict[str, Any]) -> Delivery:
     data, encoded = members.pop("data", None), members.pop("data_base64", None)
     attributes = {name: value if isinstance(value, str) else json.dumps(value) for name, value in members.items()}
+
     if encoded is not None:
         data = _decode(base64.b64decode(encoded), attributes)
     elif isinstance(data, str) and not _is_json(attributes.get("datacontenttype", "application/json")):

@@ -1,6 +1,6 @@
 // One request to one address, and the meaning of its response.
 "use strict";
-/** @import { Problem, ProducerOptions } from "../penstock" */
+/** @import { CancelStatus, Problem, ProducerOptions } from "../penstock" */
 /** @import { Proxy } from "./proxy.js" */
 
 const http = require("node:http");
@@ -11,10 +11,14 @@ const { TunnelAgent } = require("./proxy.js");
 const CONNECT_TIMEOUT_MS = 3000;
 const MAX_TIMEOUT_MS = 2e9; // setTimeout turns a much longer one into 1 ms
 const MAX_RESPONSE = 16 << 20;
-const MAX_FOREIGN = 200;
+const MAX_UNTRUSTED_TEXT = 200;
 const TOKEN_PIECE = 8;
 const PROBLEM_PREFIX = "urn:penstock:problem:";
 const REUSED_ID = `${PROBLEM_PREFIX}reused-id`;
+
+// The endpoints below the path of a channel.
+const EVENTS = { path: "/events?detail=1", contentType: "application/cloudevents-batch+json" };
+const CANCEL = { path: "/cancel", contentType: "application/json" };
 
 /**
  * @typedef {{ origin: string, proxy: Proxy | undefined }} Address
@@ -28,7 +32,7 @@ const REUSED_ID = `${PROBLEM_PREFIX}reused-id`;
  * @property {number} [retryAfterMs]
  */
 
-// It never retries a request, and follows no redirect.
+// An HTTP connection that neither retries a request nor follows a redirect.
 class Connection {
   #path;
   #headers;
@@ -43,8 +47,9 @@ class Connection {
     if (token && /[^ -~]/.test(token)) {
       throw new TypeError("the token has a line break or another character that is not printable ASCII");
     }
-    this.#path = `/v1/channels/${encodeURIComponent(channel)}/events?detail=1`;
-    this.#headers = { "content-type": "application/cloudevents-batch+json", ...(token && { authorization: `Bearer ${token}` }) };
+
+    this.#path = `/v1/channels/${encodeURIComponent(channel)}`;
+    this.#headers = token ? { authorization: `Bearer ${token}` } : {};
     this.#timeoutMs = Math.min(timeoutMs, MAX_TIMEOUT_MS);
     this.#token = token ?? "";
     this.#tls = { ...tls };
@@ -54,7 +59,7 @@ class Connection {
   async post(address, body, events) {
     const progress = { connected: false };
     try {
-      const { response, text } = await this.#exchange(address, body, progress);
+      const { response, text } = await this.#exchange(address, EVENTS, body, progress);
       const status = response.statusCode ?? 0;
       if (status >= 200 && status < 300) return success(response, text, events);
 
@@ -63,11 +68,24 @@ class Connection {
 
       return rejection(response, status, text, this.#token);
     } catch (error) {
-      return { reason: foreign(messageOf(error), this.#token), unknown: progress.connected };
+      return { reason: sanitize(messageOf(error), this.#token), unknown: progress.connected };
     }
   }
 
-  // Also ends the request under way.
+  /** @param {Address} address @param {string} body @returns {Promise<{ statuses: Record<string, CancelStatus> } | Failure>} */
+  async cancel(address, body) {
+    const progress = { connected: false };
+    try {
+      const { response, text } = await this.#exchange(address, CANCEL, body, progress);
+      const status = response.statusCode ?? 0;
+      if (status >= 200 && status < 300) return { statuses: statusesOf(text) };
+      return rejection(response, status, text, this.#token);
+    } catch (error) {
+      return { reason: sanitize(messageOf(error), this.#token), unknown: progress.connected };
+    }
+  }
+
+  // Also ends the request in flight.
   close() {
     for (const agent of this.#agents.values()) agent.destroy();
   }
@@ -83,17 +101,21 @@ class Connection {
   }
 
   /**
-   * @param {Address} address @param {string} body @param {{ connected: boolean }} progress
+   * @param {Address} address @param {typeof EVENTS} endpoint @param {string} body @param {{ connected: boolean }} progress
    * @returns {Promise<{ response: http.IncomingMessage, text: string }>}
    */
-  #exchange(address, body, progress) {
+  #exchange(address, endpoint, body, progress) {
     const secure = address.origin.startsWith("https:");
-    const options = { method: "POST", path: this.#path, headers: this.#headers, agent: this.#agentFor(address) };
+    const headers = { "content-type": endpoint.contentType, ...this.#headers };
+    const options = { method: "POST", path: this.#path + endpoint.path, headers, agent: this.#agentFor(address) };
     const request = (secure ? https : http).request(address.origin, options);
+
+    // Once it is connected, the node may commit the request even if we see an error.
     request.on("socket", (socket) => {
       if (request.reusedSocket) progress.connected = true;
       else socket.once(secure ? "secureConnect" : "connect", () => (progress.connected = true));
     });
+
     /** @type {NodeJS.Timeout[]} */
     let timers = [];
     return new Promise((resolve, reject) => {
@@ -106,6 +128,7 @@ class Connection {
         setTimeout(giveUp, this.#timeoutMs, "timed out"),
         setTimeout(() => progress.connected || giveUp("timed out while connecting"), CONNECT_TIMEOUT_MS),
       ];
+
       request.on("error", reject);
       request.on("response", (response) => {
         /** @type {Buffer[]} */
@@ -113,21 +136,24 @@ class Connection {
         let size = 0;
         response.on("data", (chunk) => {
           chunks.push(chunk);
-          if ((size += chunk.length) > MAX_RESPONSE) giveUp("the response is too large");
+          size += chunk.length;
+          if (size > MAX_RESPONSE) giveUp("the response is too large");
         });
+
         response.on("error", reject);
         response.on("end", () => {
           resolve({ response, text: Buffer.concat(chunks).toString() });
           if (!request.writableFinished) request.destroy(); // a 413 can come before the end of the upload
         });
       });
+
       request.end(body);
     }).finally(() => timers.forEach(clearTimeout));
   }
 }
 
 /**
- * A 200 counts only if it has a result for each event, which the page of a proxy has not.
+ * A 200 counts only if it has a result for each event, because a proxy's page can be a 200 too.
  * @param {http.IncomingMessage} response @param {string} text @param {number} events @returns {Success}
  */
 function success(response, text, events) {
@@ -138,6 +164,13 @@ function success(response, text, events) {
   return withResults(response, results);
 }
 
+/** A 200 counts only if it has a status, because a proxy's page can be a 200 too. @param {string} text */
+function statusesOf(text) {
+  const emitters = parse(text)?.emitters;
+  if (!Array.isArray(emitters) || emitters.length === 0) throw new Error("the response has no emitters");
+  return Object.fromEntries(emitters.map(({ emitter, status }) => [emitter, status]));
+}
+
 /** @param {http.IncomingMessage} response @param {Result[]} results @returns {Success} */
 function withResults({ headers }, results) {
   return { results, node: String(headers["penstock-node"] ?? ""), leader: String(headers["penstock-leader"] ?? "") };
@@ -146,30 +179,46 @@ function withResults({ headers }, results) {
 /** @param {http.IncomingMessage} response @param {number} status @param {string} text @param {string} token @returns {Failure} */
 function rejection({ headers, statusMessage = "" }, status, text, token) {
   const wait = headers["retry-after"] ?? "";
-  const retryAfterMs = Math.max(0, (/^\d+(\.\d+)?$/.test(wait) ? Number(wait) * 1000 : Date.parse(wait) - Date.now()) || 0);
+  const isSeconds = /^\d+(\.\d+)?$/.test(wait);
+  const waitMs = isSeconds ? Number(wait) * 1000 : Date.parse(wait) - Date.now();
+  const retryAfterMs = Math.max(0, waitMs || 0);
+
   const fields = parse(text);
   if (typeof fields?.type !== "string" || !fields.type.startsWith(PROBLEM_PREFIX)) {
-    const problem = { status, kind: "", detail: foreign(text, token) };
+    const problem = { status, kind: "", detail: sanitize(text, token) };
     const unknown = status >= 500 || status === 408; // a proxy does not know what the node did
-    return { reason: `${status} ${foreign(statusMessage, token)}: ${problem.detail}`, unknown, problem, retryAfterMs };
+    return { reason: `${status} ${sanitize(statusMessage, token)}: ${problem.detail}`, unknown, problem, retryAfterMs };
   }
+
   const problem = { status, kind: fields.type.slice(PROBLEM_PREFIX.length), detail: fields.detail ?? "" };
   const unknown = fields.committed === "unknown" || problem.kind === "unknown-outcome";
-  return { reason: `${status} ${problem.kind}: ${problem.detail}`, unknown, problem, ordinal: fields.ordinal, retryAfterMs };
+  return {
+    reason: `${status} ${problem.kind}: ${problem.detail}`,
+    unknown,
+    problem,
+    ordinal: fields.ordinal,
+    retryAfterMs,
+  };
 }
 
 /**
  * Returns the start of a text that is not from a node, without the token. client/errors.go gives the reasons.
  * @param {string} text @param {string} token
  */
-function foreign(text, token) {
-  const line = text.trim().slice(0, MAX_FOREIGN + TOKEN_PIECE).split("\n")[0].trimEnd();
+function sanitize(text, token) {
+  const line = text
+    .trim()
+    .slice(0, MAX_UNTRUSTED_TEXT + TOKEN_PIECE)
+    .split("\n")[0]
+    .trimEnd();
+
+  // Mask every piece of the token, in case a proxy has quoted only a part of it.
   const shown = line.split("");
   const piece = Math.min(token.length, TOKEN_PIECE);
   for (let at = 0; at + piece <= line.length; at++) {
     if (token.includes(line.slice(at, at + piece))) shown.fill("*", at, at + piece);
   }
-  return shown.slice(0, MAX_FOREIGN).join("");
+  return shown.slice(0, MAX_UNTRUSTED_TEXT).join("");
 }
 
 /** @param {string} text */

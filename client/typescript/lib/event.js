@@ -31,6 +31,7 @@ function encode({ type, data, key, contentType, subject, schema, time, extension
   const unknown = Object.keys(rest).find((name) => name !== "id");
   if (unknown) throw new TypeError(`an event has no field ${unknown}: put it into data or extensions`);
   if (time && typeof time.toISOString !== "function") throw new TypeError("time: want a Date");
+
   const binary = data instanceof Uint8Array;
   const implied = binary ? "application/octet-stream" : "application/json";
   const fields = {
@@ -46,11 +47,15 @@ function encode({ type, data, key, contentType, subject, schema, time, extension
     data: binary ? undefined : data,
     data_base64: binary ? Buffer.from(data).toString("base64") : undefined,
   };
+
   if (!keepsContent(extensions)) throw new TypeError("extensions: want a plain object");
   const taken = Object.keys(extensions).find((name) => Object.hasOwn(fields, name));
   if (taken) throw new TypeError(`extension ${taken}: the name belongs to a field of the event`);
+
   // Data may be empty, unlike an attribute.
-  const given = Object.entries({ ...fields, ...extensions }).filter(([name, value]) => value !== "" || DATA.includes(name));
+  const given = Object.entries({ ...fields, ...extensions }).filter(
+    ([name, value]) => value !== "" || DATA.includes(name),
+  );
   return JSON.stringify(Object.fromEntries(given), rejectLoss);
 }
 

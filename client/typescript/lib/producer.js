@@ -1,12 +1,13 @@
-// The producer has one request under way, which holds the oldest events. That keeps their order.
+// The producer has one request in flight, which holds the oldest events. That keeps their order.
 "use strict";
-/** @import { Event, ProducerOptions, WaitOptions } from "../penstock" */
+/** @import { CancelTarget, Event, ProducerOptions, WaitOptions } from "../penstock" */
 /** @import { Failure, Success } from "./connection.js" */
 
 const { randomUUID } = require("node:crypto");
 const { setImmediate } = require("node:timers/promises");
+const { Cancellation } = require("./cancel.js");
 const { Connection } = require("./connection.js");
-const { encode, messageOf } = require("./event.js");
+const { NotCommitted, encode, messageOf } = require("./event.js");
 const { Pending, Queue } = require("./queue.js");
 const { Route } = require("./route.js");
 
@@ -19,6 +20,7 @@ class Producer {
   #source;
   #onRetry;
   #route;
+  #newConnection;
   #connection;
   #queue;
   // The bounds of the next request. client/sender.go gives the reasons for their changes.
@@ -37,10 +39,15 @@ class Producer {
     if (!(Math.min(maxEvents, maxBytes, requestTimeoutMs, retryForMs) > 0)) {
       throw new RangeError("maxEvents, maxBytes, requestTimeoutMs and retryForMs must be positive");
     }
+
     this.#source = options.source;
     this.#onRetry = options.onRetry;
     this.#route = new Route(options.addresses, options.tls !== undefined);
-    this.#connection = new Connection(options, requestTimeoutMs);
+
+    const settings = { ...options };
+    this.#newConnection = () => new Connection(settings, requestTimeoutMs);
+    this.#connection = this.#newConnection();
+
     this.#queue = new Queue({ maxEvents, maxBytes, retryForMs }, () => this.#proceed());
   }
 
@@ -55,6 +62,7 @@ class Producer {
     const pending = new Pending(id === "" ? randomUUID() : id, signal);
     pending.receipt.catch(() => {}); // the caller may await it much later
     const admitted = new Promise((resolve) => (pending.admit = () => resolve(undefined)));
+
     try {
       if (this.#drained) throw new Error(CLOSED);
       pending.text = encode(event, pending.id, this.#source);
@@ -63,13 +71,27 @@ class Producer {
     } catch (error) {
       this.#queue.fail(pending, messageOf(error));
     }
+
     await admitted;
     return { receipt: pending.receipt };
+  }
+
+  /** @param {CancelTarget} target @param {WaitOptions} [options] */
+  async cancel({ id, idempotencyKey, source }, { signal } = {}) {
+    if (!id === !idempotencyKey) throw new TypeError("want either id or idempotencyKey, as in cancel({ id })");
+    const name = id || idempotencyKey || "";
+    if (this.#drained) throw new NotCommitted(`not committed: ${CLOSED}`, name);
+
+    const request = { source: source || this.#source, id, idempotency_key: idempotencyKey };
+    const sends = id && request.source === this.#source ? this.#queue.receiptsOf(id) : [];
+    const cancellation = new Cancellation(name, request, this.#route.copy(), this.#newConnection());
+    return cancellation.run(sends, signal, (reason) => void this.#notifyRetry(reason));
   }
 
   /** @param {WaitOptions} [options] */
   async close({ signal } = {}) {
     this.#drained ??= new Promise((resolve) => (this.#noteDrained = resolve));
+
     let left = 0;
     const abandon = () => {
       left = this.#queue.size;
@@ -77,14 +99,16 @@ class Producer {
     };
     if (signal?.aborted) abandon();
     signal?.addEventListener("abort", abandon);
+
     this.#proceed();
     await this.#drained;
+
     signal?.removeEventListener("abort", abandon);
     this.#connection.close();
     if (left > 0) throw new Error(`close producer: gave up ${left} events`, { cause: signal?.reason });
   }
 
-  // Starts the next request, unless one is under way or its address rests.
+  // Starts the next request, unless one is in flight or the address is backing off.
   #proceed() {
     if (this.#queue.size === 0) {
       clearTimeout(this.#pause); // it would keep the program running
@@ -92,12 +116,14 @@ class Producer {
       this.#noteDrained();
       return;
     }
+
     if (this.#sending || this.#pause) return;
     const wait = this.#route.waitMs();
     if (wait <= 0) {
       void this.#request();
       return;
     }
+
     this.#pause = setTimeout(() => {
       this.#pause = undefined;
       this.#proceed();
@@ -107,28 +133,32 @@ class Producer {
   async #request() {
     const { batch, size, body } = this.#queue.take(this.#events, this.#bodyBytes);
     if (batch.length === 0) return;
+
     const began = performance.now();
     const address = this.#route.current;
     this.#sending = true;
     const response = await this.#connection.post(address, body, batch.length);
+
     for (const event of batch) {
       event.sending = false;
-      if ("unknown" in response && response.unknown) event.doubted = Math.min(event.doubted, began);
+      if ("unknown" in response && response.unknown) event.unknownSince = Math.min(event.unknownSince, began);
     }
+
     if ("results" in response) {
       this.#commit(batch, response);
       // Callers that send in a loop are back before this turn of the event loop ends. So they share the next request.
       await setImmediate();
     } else if (this.#handleFailure(batch, size, response) && this.#queue.size > 0) {
-      this.#queue.trouble = `${address.origin}: ${response.reason}`;
-      void this.#tellRetry(this.#queue.trouble);
+      this.#queue.lastFailure = `${address.origin}: ${response.reason}`;
+      void this.#notifyRetry(this.#queue.lastFailure);
     }
+
     this.#sending = false;
     this.#proceed();
   }
 
   /** An error of the callback must not end the program, which would lose the events. @param {string} reason */
-  async #tellRetry(reason) {
+  async #notifyRetry(reason) {
     try {
       await this.#onRetry?.(reason);
     } catch (error) {
@@ -139,8 +169,9 @@ class Producer {
   /** @param {Pending[]} batch @param {Success} response */
   #commit(batch, { results, node, leader }) {
     this.#route.succeeded(node, leader);
-    this.#queue.trouble = "";
+    this.#queue.lastFailure = "";
     this.#events = Math.min(2 * this.#events, REQUEST_EVENTS);
+
     batch.forEach((event, i) => {
       const { position, duplicate_of, conflict, poisoned = false } = results[i];
       if (conflict) this.#queue.fail(event, "the channel has another event with this id");
@@ -154,20 +185,25 @@ class Producer {
    */
   #handleFailure(batch, size, { reason, unknown, problem, ordinal = -1, retryAfterMs = 0 }) {
     const half = Math.max(batch.length >> 1, 1);
+
     if (unknown || !problem || problem.status === 503 || problem.status === 408) {
+      // The node may be down, so try the next one.
       this.#events = half;
-      this.#route.rest(retryAfterMs);
+      this.#route.backOff(retryAfterMs);
       this.#route.next();
     } else if (Number.isInteger(ordinal) && batch[ordinal]) {
+      // The node has named the invalid event, so only that one fails.
       this.#events = half;
       this.#queue.fail(batch[ordinal], reason, problem);
       return false;
     } else if (problem.status === 429 || problem.status === 507) {
+      // Backpressure is no reason to change the node.
       this.#events = half;
-      this.#route.rest(retryAfterMs);
+      this.#route.backOff(retryAfterMs);
     } else if (problem.status === 413 && batch.length > 1) {
       this.#bodyBytes = size >> 1;
     } else if (problem.status === 400 && batch.length > 1) {
+      // Halve the request until the invalid event is alone.
       this.#events = half;
     } else {
       this.#events = Math.min(2 * this.#events, REQUEST_EVENTS);

@@ -15,16 +15,30 @@ const tls = require("node:tls");
 function proxyFor(address) {
   const text = variable("HTTPS_PROXY");
   if (!text || address.protocol !== "https:") return undefined; // without TLS, a proxy could read the token
-  const direct = ["localhost", "127.0.0.0/8", "::1", ...variable("NO_PROXY").toLowerCase().split(/[\s,]+/).filter(Boolean)];
+
+  const direct = [
+    "localhost",
+    "127.0.0.0/8",
+    "::1",
+    ...variable("NO_PROXY")
+      .toLowerCase()
+      .split(/[\s,]+/)
+      .filter(Boolean),
+  ];
   if (direct.some((entry) => matches(entry, bare(address.hostname), address.port || "443"))) return undefined;
+
   try {
     const { protocol, hostname, port, username, password } = new URL(text.includes("://") ? text : `http://${text}`);
     const login = Buffer.from(decodeURIComponent(`${username}:${password}`)).toString("base64");
     if (protocol === "http:") {
-      return { host: bare(hostname), port: Number(port || 80), headers: username ? { "proxy-authorization": `Basic ${login}` } : {} };
+      return {
+        host: bare(hostname),
+        port: Number(port || 80),
+        headers: username ? { "proxy-authorization": `Basic ${login}` } : {},
+      };
     }
   } catch {
-    // Its error has the URL.
+    // That error would quote the URL, so the one below replaces it.
   }
   throw new TypeError("HTTPS_PROXY: want http://HOST:PORT, or list the address in NO_PROXY");
 }
@@ -50,6 +64,7 @@ function matches(entry, host, port) {
     else list.addAddress(network, family);
     return list.check(host, family);
   }
+
   const name = bare(entry.replace(new RegExp(`:${port}$`), "").replace(/^[*.]+/, ""));
   return entry === "*" || host === name || host.endsWith(`.${name}`);
 }
@@ -70,7 +85,15 @@ class TunnelAgent extends https.Agent {
   createConnection(options, done) {
     const { host, port, headers } = this.#proxy;
     const target = `${net.isIPv6(options.host) ? `[${options.host}]` : options.host}:${options.port}`;
-    const request = http.request({ host, port, method: "CONNECT", path: target, headers: { ...headers, host: target }, agent: false });
+    const request = http.request({
+      host,
+      port,
+      method: "CONNECT",
+      path: target,
+      headers: { ...headers, host: target },
+      agent: false,
+    });
+
     const timer = setTimeout(() => request.destroy(new Error("timed out")), this.#timeoutMs);
     request.on("close", () => clearTimeout(timer));
     request.on("error", (error) => done(new Error(`the proxy ${host}:${port}: ${error.message}`)));
@@ -79,6 +102,7 @@ class TunnelAgent extends https.Agent {
       socket.destroy();
       done(new Error(`the proxy ${host}:${port} responded to CONNECT with ${statusCode}`));
     });
+
     request.end();
     return undefined;
   }

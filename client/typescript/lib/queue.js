@@ -9,8 +9,8 @@ const busy = new Set();
 
 // Events keep the program running, but not after process.exit or an uncaught error. Nothing can be sent any more then.
 process.on("exit", () => {
-  for (const { size, trouble } of busy) {
-    const cause = trouble && `; the last request failed: ${trouble}`;
+  for (const { size, lastFailure } of busy) {
+    const cause = lastFailure && `; the last request failed: ${lastFailure}`;
     if (size > 0) console.error(`penstock: the program ends, and ${size} events have no receipt${cause}`);
   }
 });
@@ -18,8 +18,8 @@ process.on("exit", () => {
 class Pending {
   text = "";
   bytes = 0;
-  sending = false; // the request under way holds it
-  doubted = Infinity; // the start of its first request with an unknown outcome
+  sending = false; // the request in flight holds it
+  unknownSince = Infinity; // the start of its first request with an unknown outcome
   admit = () => {};
   /** @type {(receipt: Receipt) => void} */
   resolve = () => {};
@@ -36,7 +36,7 @@ class Pending {
 }
 
 class Queue {
-  /** Oldest first, with those of the request under way. @type {Set<Pending>} */
+  /** Oldest first, with those of the request in flight. @type {Set<Pending>} */
   #events = new Set();
   /** The calls that wait for capacity. @type {Set<Pending>} */
   #waiting = new Set();
@@ -46,7 +46,7 @@ class Queue {
   #limits;
   #changed;
   #admitting = false;
-  trouble = ""; // why the last request failed
+  lastFailure = ""; // why the last request failed
 
   /**
    * @param {{ maxEvents: number, maxBytes: number, retryForMs: number }} limits
@@ -61,16 +61,24 @@ class Queue {
     return this.#events.size + this.#waiting.size;
   }
 
+  /** Returns the receipts of the events with this id that have no outcome yet. @param {string} id */
+  receiptsOf(id) {
+    return [...this.#events, ...this.#waiting].filter((event) => event.id === id).map((event) => event.receipt);
+  }
+
   /** @param {Pending} event */
   add(event) {
     const { signal, bytes } = event;
     const { maxBytes } = this.#limits;
-    if (bytes > maxBytes) throw new RangeError(`the event has ${bytes} bytes, and the producer's maxBytes is ${maxBytes}`);
+    if (bytes > maxBytes)
+      throw new RangeError(`the event has ${bytes} bytes, and the producer's maxBytes is ${maxBytes}`);
+
     if (signal) {
       signal.throwIfAborted();
       if (!this.#signals.has(signal)) signal.addEventListener("abort", this.#abort);
       this.#signals.set(signal, (this.#signals.get(signal) ?? new Set()).add(event));
     }
+
     this.#waiting.add(event);
     busy.add(this);
     this.#admitSoon();
@@ -78,23 +86,27 @@ class Queue {
 
   /**
    * Returns the oldest events for a request, and its body. They stay in the queue.
-   * @param {number} most @param {number} bodyBytes
+   * @param {number} maxEvents @param {number} bodyBytes
    */
-  take(most, bodyBytes) {
+  take(maxEvents, bodyBytes) {
     const batch = [];
     const { retryForMs } = this.#limits;
     const now = performance.now();
     let size = 1;
+
     for (const event of this.#events) {
-      if (now - event.doubted > retryForMs) {
+      if (now - event.unknownSince > retryForMs) {
         this.#giveUp(event, `not retried after ${retryForMs} ms, because the channel may have forgotten its id`);
         continue;
       }
-      if (batch.length === most || (batch.length > 0 && size + event.bytes + 1 > bodyBytes)) break;
+      const tooLarge = batch.length > 0 && size + event.bytes + 1 > bodyBytes;
+      if (batch.length === maxEvents || tooLarge) break;
+
       size += event.bytes + 1;
       event.sending = true;
       batch.push(event);
     }
+
     return { batch, size, body: `[${batch.map((event) => event.text).join()}]` };
   }
 
@@ -105,13 +117,16 @@ class Queue {
   }
 
   /**
-   * The one place that chooses between the two errors. The first outcome of an event counts.
+   * Fails the event with UnknownOutcome if a request may have committed it, and otherwise with NotCommitted. The first outcome of an event counts.
    * @param {Pending} event @param {string} reason @param {Problem} [problem]
    */
   fail(event, reason, problem) {
     this.#remove(event);
-    if (event.sending || event.doubted < Infinity) event.reject(new UnknownOutcome(`outcome unknown: ${reason}`, event.id, problem));
-    else event.reject(new NotCommitted(`not committed: ${reason}`, event.id, problem));
+    if (event.sending || event.unknownSince < Infinity) {
+      event.reject(new UnknownOutcome(`outcome unknown: ${reason}`, event.id, problem));
+    } else {
+      event.reject(new NotCommitted(`not committed: ${reason}`, event.id, problem));
+    }
   }
 
   /** @param {string} reason */
@@ -121,7 +136,7 @@ class Queue {
 
   /** @param {Pending} event @param {string} reason */
   #giveUp(event, reason) {
-    this.fail(event, this.trouble ? `${reason} (the last request failed: ${this.trouble})` : reason);
+    this.fail(event, this.lastFailure ? `${reason} (the last request failed: ${this.lastFailure})` : reason);
   }
 
   /** @param {{ target: unknown }} abort */
@@ -130,18 +145,20 @@ class Queue {
     for (const event of this.#signals.get(signal) ?? []) this.#giveUp(event, messageOf(signal.reason));
   };
 
-  /** No later request holds the event. @param {Pending} event */
+  /** Removes the event, so that no later request includes it. @param {Pending} event */
   #remove(event) {
     if (this.#events.delete(event)) this.#bytes -= event.bytes;
     this.#waiting.delete(event);
     event.text = "";
     event.admit();
+
     const { signal } = event;
     const sharing = signal && this.#signals.get(signal);
     if (signal && sharing?.delete(event) && sharing.size === 0) {
       this.#signals.delete(signal);
       signal.removeEventListener("abort", this.#abort);
     }
+
     this.#admitSoon();
   }
 
@@ -149,6 +166,7 @@ class Queue {
   #admitSoon() {
     if (this.#admitting) return;
     this.#admitting = true;
+
     queueMicrotask(() => {
       this.#admitting = false;
       for (const event of this.#waiting) {
@@ -158,6 +176,7 @@ class Queue {
         this.#bytes += event.bytes;
         event.admit();
       }
+
       if (this.size === 0) busy.delete(this);
       this.#changed();
     });

@@ -6,24 +6,28 @@ const { proxyFor } = require("./proxy.js");
 const FIRST_PAUSE_MS = 100;
 const MAX_PAUSE_MS = 3000;
 const MAX_RETRY_AFTER_MS = 30_000;
-// Doubles with each failure, four times at most. A look at an unreachable address holds events up for seconds.
-const FIRST_SHUN_MS = 30_000;
+// How long the search for the leader avoids a failed address, because trying an unreachable one delays events by seconds.
+// The time doubles with each further failure, up to four times.
+const FIRST_AVOIDANCE_MS = 30_000;
 
 class Address {
-  node = ""; // that responded here last
-  failures = 0; // in a row
-  rests = 0; // it gets no request before
-  shunned = 0; // a producer that has a working address does not look for the leader here before
+  node = ""; // the id of the node that last responded here
+  failures = 0; // consecutive failures
+  pausedUntil = 0; // no request is sent here before this time
+  avoidUntil = 0; // the search for the leader skips it until this time
 
   /** @param {string} text @param {boolean} secure */
   constructor(text, secure) {
     // The error must not quote a password.
     if (text.includes("@")) throw new TypeError("an address has a user or a password: pass the token by itself");
+
     const full = text.includes("://") ? text : (secure ? "https://" : "http://") + text;
     if (!/^(http:\/\/[^/?#]+:\d+|https:\/\/[^/?#]+)\/?$/.test(full)) {
       throw new TypeError(`address "${text}": want host:port or http(s)://host:port`);
     }
+
     const url = new URL(full);
+    this.text = text;
     this.origin = url.origin;
     this.proxy = proxyFor(url);
   }
@@ -31,12 +35,15 @@ class Address {
 
 class Route {
   #addresses;
+  #secure;
   #at = 0;
 
   /** @param {string | readonly string[]} addresses @param {boolean} secure */
   constructor(addresses, secure) {
     const texts = typeof addresses === "string" ? addresses.split(/[\s,]+/).filter(Boolean) : addresses;
     if (!texts?.length) throw new TypeError("no address given");
+
+    this.#secure = secure;
     this.#addresses = texts.map((text) => new Address(text, secure));
   }
 
@@ -44,8 +51,18 @@ class Route {
     return this.#addresses[this.#at];
   }
 
+  // Returns an independent route that begins at the same address.
+  copy() {
+    const other = new Route(
+      this.#addresses.map((address) => address.text),
+      this.#secure,
+    );
+    other.#at = this.#at;
+    return other;
+  }
+
   waitMs() {
-    return this.current.rests - performance.now();
+    return this.current.pausedUntil - performance.now();
   }
 
   next() {
@@ -56,11 +73,12 @@ class Route {
    * Gives the current address a pause. The random part keeps clients with the same Retry-After apart.
    * @param {number} retryAfterMs
    */
-  rest(retryAfterMs) {
+  backOff(retryAfterMs) {
     const address = this.current;
     const backoff = Math.min(FIRST_PAUSE_MS * 2 ** address.failures, MAX_PAUSE_MS);
-    address.rests = performance.now() + Math.min(retryAfterMs, MAX_RETRY_AFTER_MS) + (backoff * (1 + Math.random())) / 2;
-    address.shunned = address.rests + FIRST_SHUN_MS * 2 ** Math.min(address.failures, 4);
+    address.pausedUntil =
+      performance.now() + Math.min(retryAfterMs, MAX_RETRY_AFTER_MS) + (backoff * (1 + Math.random())) / 2;
+    address.avoidUntil = address.pausedUntil + FIRST_AVOIDANCE_MS * 2 ** Math.min(address.failures, 4);
     address.failures++;
   }
 
@@ -69,10 +87,14 @@ class Route {
    * @param {string} node @param {string} leader
    */
   succeeded(node, leader) {
-    Object.assign(this.current, { node, failures: 0, shunned: 0 });
+    Object.assign(this.current, { node, failures: 0, avoidUntil: 0 });
     if (leader === "" || leader === node) return;
+
+    // An address whose node is still unknown may turn out to be the leader.
     for (const wanted of [leader, ""]) {
-      const at = this.#addresses.findIndex((address) => address.node === wanted && performance.now() > address.shunned);
+      const at = this.#addresses.findIndex(
+        (address) => address.node === wanted && performance.now() > address.avoidUntil,
+      );
       if (at >= 0) {
         this.#at = at;
         return;

@@ -19,6 +19,7 @@ class Verifier {
   constructor(secrets, { toleranceMs = 300_000, maxBytes = 16 << 20, structuredOnly = false } = {}) {
     this.#keys = (typeof secrets === "string" ? [secrets] : (secrets ?? [])).map(keyOf);
     if (this.#keys.length === 0) throw new TypeError("no webhook secret given");
+
     this.#toleranceMs = toleranceMs;
     this.#maxBytes = maxBytes;
     this.#structuredOnly = structuredOnly;
@@ -29,6 +30,7 @@ class Verifier {
     const pairs = Symbol.iterator in headers ? [...headers] : Object.entries(headers);
     const lower = Object.fromEntries(pairs.map(([name, value]) => [name.toLowerCase(), String(value ?? "")]));
     const body = bytesOf(received, lower);
+
     try {
       this.#check(lower, body);
       const events = deliveries(lower, body);
@@ -44,14 +46,19 @@ class Verifier {
   /** @param {Record<string, string>} headers @param {Uint8Array} body */
   #check({ "webhook-id": id = "", "webhook-timestamp": timestamp = "", "webhook-signature": signatures = "" }, body) {
     if (body.length > this.#maxBytes) throw new Error(`the body has more than ${this.#maxBytes} bytes`);
+
     // A dot would shift the parts of the signed text.
     if (id === "" || id.includes(".")) throw new Error("webhook-id is missing or has a dot");
-    if (!/^\d{1,12}$/.test(timestamp) || !(Math.abs(Date.now() - Number(timestamp) * 1000) <= this.#toleranceMs)) {
+    const isRecent = Math.abs(Date.now() - Number(timestamp) * 1000) <= this.#toleranceMs;
+    if (!/^\d{1,12}$/.test(timestamp) || !isRecent) {
       throw new Error(`webhook-timestamp is not within ${this.#toleranceMs} ms of this clock`);
     }
+
     const given = signatures.split(" ").map((text) => Buffer.from(text));
     for (const key of this.#keys) {
-      const want = Buffer.from("v1," + createHmac("sha256", key).update(`${id}.${timestamp}.`).update(body).digest("base64"));
+      const want = Buffer.from(
+        "v1," + createHmac("sha256", key).update(`${id}.${timestamp}.`).update(body).digest("base64"),
+      );
       if (given.some((got) => got.length === want.length && timingSafeEqual(got, want))) return;
     }
     throw new Error("no signature matches");
@@ -73,16 +80,18 @@ function bytesOf(body, headers) {
 function keyOf(secret) {
   const text = secret.trim().replace(/^whsec_/, "");
   // Buffer.from would skip all other characters. 22 of these make 16 bytes.
-  if (!/^[A-Za-z0-9+/]{22,}={0,2}$/.test(text)) throw new TypeError("webhook secret: want whsec_ followed by at least 16 bytes in base64");
+  if (!/^[A-Za-z0-9+/]{22,}={0,2}$/.test(text))
+    throw new TypeError("webhook secret: want whsec_ followed by at least 16 bytes in base64");
   return Buffer.from(text, "base64");
 }
 
 /**
- * Tells a batch by the webhook-id, because the content type is not signed.
+ * Recognizes a batch by its webhook-id, because the content type is not signed.
  * @param {Record<string, string>} headers @param {Buffer} body @returns {Delivery[]}
  */
 function deliveries(headers, body) {
   if (!headers["webhook-id"].startsWith("evt_")) return JSON.parse(body.toString()).map(structured);
+
   const isStructured = headers["content-type"]?.startsWith("application/cloudevents");
   const one = isStructured ? structured(JSON.parse(body.toString())) : binary(headers, body);
   if (one.mark !== headers["webhook-id"]) throw new Error("the event does not match webhook-id");
@@ -101,6 +110,7 @@ function binary(headers, body) {
 function structured({ data, data_base64, ...rest }) {
   const attributes = Object.fromEntries(Object.entries(rest).map(([name, value]) => [name, String(value)]));
   const contentType = attributes.datacontenttype;
+
   if (typeof data_base64 === "string") data = decode(Buffer.from(data_base64, "base64"), contentType);
   else if (typeof data === "string" && contentType && !isJSON(contentType)) data = decode(Buffer.from(data));
   return { ...delivery(attributes, data), attributesSigned: true };

@@ -15,7 +15,7 @@ import (
 	"penstock/plugin"
 )
 
-// The build sets these.
+// These variables are set at build time.
 var version, revision = "dev", "unknown"
 
 var connectors = map[string]plugin.Connector{
@@ -37,6 +37,7 @@ func main() {
 		plugin.Serve(connectors)
 		return
 	}
+
 	switch os.Args[1] {
 	case "version", "--version":
 		fmt.Printf("penstock-connect %s (%s, revision %s)\n", version, runtime.Version(), revision)

@@ -18,7 +18,7 @@ import (
 	"penstock/connect/internal/config"
 )
 
-// Settings is embedded in a connector's configuration. Without an access key, the SDK's default chain logs in.
+// Settings is embedded in a connector's configuration. If it has no access key, the SDK's default credential chain is used.
 type Settings struct {
 	Region          string      `json:"region"`
 	Endpoint        string      `json:"endpoint"`
@@ -29,7 +29,7 @@ type Settings struct {
 	TLS             *config.TLS `json:"tls"`
 }
 
-// Validate needs neither the network nor resolved secrets.
+// Validate checks the settings without using the network or resolved secrets.
 func (s Settings) Validate() error {
 	plain := strings.HasPrefix(s.Endpoint, "http://")
 	switch {
@@ -51,16 +51,19 @@ func (s Settings) Load(ctx context.Context) (aws.Config, error) {
 	if err != nil {
 		return aws.Config{}, err
 	}
+
 	c, err := sdk.LoadDefaultConfig(ctx, sdk.WithRegion(s.Region), sdk.WithRetryMaxAttempts(1))
 	if err != nil {
 		return c, fmt.Errorf("load the AWS configuration: %w", err)
 	}
+
 	if s.AccessKeyID != "" {
 		c.Credentials = credentials.NewStaticCredentialsProvider(s.AccessKeyID, s.SecretAccessKey, s.SessionToken)
 	}
 	if s.RoleARN != "" {
 		c.Credentials = aws.NewCredentialsCache(stscreds.NewAssumeRoleProvider(sts.NewFromConfig(c), s.RoleARN))
 	}
+
 	// Endpoint and TLS come last, because they do not apply to STS.
 	if s.Endpoint != "" {
 		c.BaseEndpoint = &s.Endpoint
@@ -68,5 +71,6 @@ func (s Settings) Load(ctx context.Context) (aws.Config, error) {
 	if tlsConfig != nil {
 		c.HTTPClient = awshttp.NewBuildableClient().WithTransportOptions(func(t *http.Transport) { t.TLSClientConfig = tlsConfig })
 	}
+
 	return c, nil
 }

@@ -1,7 +1,7 @@
 // Package binding reads the CloudEvents that brokers carry, in the binary and the structured mode of CloudEvents 1.0.
 //
-// A message is never rejected here. An attribute that the node would reject is left out, and a message that only
-// claims to be a CloudEvent is plain data.
+// This package never rejects a message. It drops attributes that the node would reject, and treats a malformed CloudEvent
+// as plain data.
 package binding
 
 import (
@@ -22,7 +22,7 @@ import (
 // MaxAttributeBytes is the node's limit for the value of one attribute.
 const MaxAttributeBytes = 4096
 
-// The extensions that keep the identity which the first producer gave to an event.
+// These extensions preserve the ID and source that the original producer gave an event.
 const (
 	producerID     = "producerid"
 	producerSource = "producersource"
@@ -31,12 +31,14 @@ const (
 // Settings has the keys that all sources for brokers share.
 type Settings struct {
 	Type string `json:"type"`
-	// ContentType, if set, also makes poison of data that does not fit its content type.
+
+	// ContentType is the default content type. If it is set, data that does not match its content type is treated as
+	// poison.
 	ContentType string `json:"content_type"`
 	ID          string `json:"id"`
 }
 
-// Validate names the key that is wrong.
+// Validate checks the settings. Its error names the invalid key.
 func (s Settings) Validate() error {
 	if !slices.Contains([]string{"", "position", "producer"}, s.ID) {
 		return fmt.Errorf("id: %q is not one of position, producer", s.ID)
@@ -46,17 +48,19 @@ func (s Settings) Validate() error {
 
 // Message is a broker's message in the terms of CloudEvents.
 type Message struct {
-	// Attributes has the headers of binary mode, without their prefix. The last of a name counts.
+	// Attributes holds the headers of binary mode, without their prefix. If a name repeats, the last value wins.
 	Attributes  []*plugin.Extension
 	ContentType string
-	Data        []byte // nil is no data
+	Data        []byte // nil if the message has no data
 }
 
-// Fill completes an event that has the message's position as id and source, and the broker's time and subject.
+// Fill copies the attributes and data of m into e. The caller must already have set e's ID and source from the message's
+// position, and its time and subject from the broker's metadata.
 func (s Settings) Fill(e *plugin.Event, m Message) {
 	e.Type = s.Type
 	e.DataContentType = Printable([]byte(m.ContentType))
 	e.Data = m.Data
+
 	var id, source string
 	for _, a := range m.Attributes {
 		switch value := Printable([]byte(a.Value)); {
@@ -69,27 +73,34 @@ func (s Settings) Fill(e *plugin.Event, m Message) {
 			setAttribute(e, a.Name, value, a.Kind)
 		}
 	}
+
 	s.identify(e, id, source)
 	if len(e.DataContentType) > MaxAttributeBytes {
 		e.DataContentType = ""
 	}
+
 	if m.Data == nil {
 		return
 	}
 	e.DataContentType = cmp.Or(e.DataContentType, s.ContentType, "application/json")
 	if s.ContentType == "" || len(m.Data) == 0 {
-		e.DataKind = plugin.DataBinary // the node keeps such data even if it is empty, or not JSON after all
+		// The node accepts binary data even if it is empty or turns out not to be JSON.
+		e.DataKind = plugin.DataBinary
 	}
 }
 
+// identify records the producer's ID and source, either as the identity of e or in extensions.
 func (s Settings) identify(e *plugin.Event, id, source string) {
 	if s.ID == "producer" && id != "" && source != "" {
 		e.Id, e.Source = id, source
 		return
 	}
-	if e.Extension(producerID) != "" { // the message comes from another Penstock, and id is only a position there
+
+	// If the extension is already set, the message comes from another Penstock, and id is only a position there.
+	if e.Extension(producerID) != "" {
 		return
 	}
+
 	if id != "" {
 		Set(e, producerID, id)
 	}
@@ -127,13 +138,14 @@ func Set(e *plugin.Event, name, value string) *plugin.Extension {
 	return x
 }
 
-// rfc3339 is stricter than package time, which also takes one digit for the hour, and a comma.
+// rfc3339 is stricter than package time, which also accepts a single-digit hour and a decimal comma.
 var rfc3339 = regexp.MustCompile(`^\d{4}-\d\d-\d\dT([01]\d|2[0-3]):[0-5]\d:([0-5]\d|60)(\.\d+)?(Z|[+-]([01]\d|2[0-3]):[0-5]\d)$`)
 
 func validTime(text string) bool {
 	if !rfc3339.MatchString(strings.ToUpper(text)) {
 		return false
 	}
+
 	_, err := time.Parse(time.DateOnly, text[:len(time.DateOnly)])
 	return err == nil
 }
@@ -141,8 +153,9 @@ func validTime(text string) bool {
 // Printable returns b as text. Bytes that cannot be the value of an attribute become "base64:" and their encoding.
 func Printable(b []byte) string {
 	forbidden := func(r rune) bool {
-		return unicode.IsControl(r) || r > unicode.MaxASCII && unicode.Is(unicode.Noncharacter_Code_Point, r)
+		return unicode.IsControl(r) || (r > unicode.MaxASCII && unicode.Is(unicode.Noncharacter_Code_Point, r))
 	}
+
 	if utf8.Valid(b) && !bytes.ContainsFunc(b, forbidden) {
 		return string(b)
 	}

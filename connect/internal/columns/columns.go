@@ -29,7 +29,7 @@ const (
 // ReservedPrefix begins the names of the columns that a sink chooses, such as those that every event has.
 const ReservedPrefix = "ce_"
 
-// widest returns the type that holds the values of both. The empty type holds none.
+// widest returns a type that can hold the values of both a and b. An empty a stands for no values.
 func widest(a, b Type) Type {
 	switch {
 	case a == "" || a == b:
@@ -40,7 +40,7 @@ func widest(a, b Type) Type {
 	return JSON
 }
 
-// Set is columns by name. Every column may be null.
+// Set maps column names to their types. Every column is nullable.
 type Set map[string]Type
 
 // Names returns the names in sorted order.
@@ -52,6 +52,7 @@ func Parse(jsonSchema []byte) (Set, error) {
 	if err := json.Unmarshal(jsonSchema, &schema); err != nil {
 		return nil, plugin.Permanent(fmt.Errorf("read the schema: %w", err))
 	}
+
 	set := Set{}
 	properties, _ := keyword(schema, "properties").(map[string]any)
 	for name, property := range properties {
@@ -62,22 +63,26 @@ func Parse(jsonSchema []byte) (Set, error) {
 	return set, nil
 }
 
-// keyword returns nil for the schemas true and false.
+// keyword returns the value of a keyword in a JSON Schema. It returns nil for the boolean schemas true and false.
 func keyword(schema any, name string) any {
 	object, _ := schema.(map[string]any)
 	return object[name]
 }
 
-func typeOf(declared any) (t Type) {
+// typeOf returns the column type for the "type" keyword of a property, which is a name or a list of names.
+func typeOf(declared any) Type {
 	names, ok := declared.([]any)
 	if !ok {
 		names = []any{declared}
 	}
+
+	var t Type
 	for _, name := range names {
 		if name, _ := name.(string); name != "null" {
 			t = widest(t, Type(name))
 		}
 	}
+
 	if !slices.Contains([]Type{Boolean, Integer, Number, String}, t) {
 		return JSON
 	}
@@ -86,14 +91,17 @@ func typeOf(declared any) (t Type) {
 
 // Versions holds the columns of each prepared version. The zero value is ready, and safe for concurrent use.
 type Versions struct {
-	mu   sync.Mutex
-	sets map[string]Set // by dataschema; replaced, never changed, because layouts share it
+	mu sync.Mutex
+
+	// sets is keyed by dataschema. Layouts share the map, so it is copied on write.
+	sets map[string]Set
 }
 
 // Put records the columns of a version.
 func (v *Versions) Put(dataSchema string, set Set) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+
 	sets := map[string]Set{}
 	maps.Copy(sets, v.sets)
 	sets[dataSchema] = set
@@ -105,11 +113,13 @@ func (v *Versions) Layout(deliveries []*plugin.Delivery) *Layout {
 	v.mu.Lock()
 	l := &Layout{Types: Set{}, versions: v.sets}
 	v.mu.Unlock()
+
 	for _, d := range deliveries {
 		for name, t := range l.version(d.Event) {
 			l.Types[name] = widest(l.Types[name], t)
 		}
 	}
+
 	l.Names = l.Types.Names()
 	return l
 }

@@ -8,6 +8,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"penstock/plugin"
@@ -18,15 +19,34 @@ type Duration time.Duration
 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (d *Duration) UnmarshalText(text []byte) error {
-	v, err := time.ParseDuration(string(text))
+	v, err := parseDuration(string(text))
 	if err != nil || v <= 0 {
 		return fmt.Errorf("%q is not a positive duration such as 10s", text)
 	}
+
 	*d = Duration(v)
 	return nil
 }
 
-// TLS is the key "tls". An empty section verifies the server against the system's CAs.
+// parseDuration accepts days, as the node does. It is a copy of apitype.ParseDuration, which this module does not import.
+func parseDuration(s string) (time.Duration, error) {
+	days, rest, hasDays := strings.Cut(s, "d")
+	if !hasDays {
+		return time.ParseDuration(s)
+	}
+	if len(days) > 20 || strings.Trim(days, "0123456789.") != "" {
+		return 0, fmt.Errorf("invalid duration %q", s)
+	}
+
+	// Writing the days as 24 terms in hours leaves fractions and overflow to the standard library.
+	d, err := time.ParseDuration(strings.Repeat(days+"h", 24) + rest)
+	if err != nil {
+		return 0, fmt.Errorf("invalid duration %q", s)
+	}
+	return d, nil
+}
+
+// TLS is the "tls" section of a configuration. An empty section verifies the server against the system's CAs.
 type TLS struct {
 	CA         string `json:"ca"`   // PEM: the only CAs to trust
 	Cert       string `json:"cert"` // PEM: the client certificate
@@ -40,6 +60,7 @@ func (t *TLS) Client() (*tls.Config, error) {
 	if t == nil {
 		return nil, nil
 	}
+
 	c := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: t.ServerName}
 	if t.CA != "" {
 		c.RootCAs = x509.NewCertPool()
@@ -47,9 +68,11 @@ func (t *TLS) Client() (*tls.Config, error) {
 			return nil, plugin.Auth(errors.New("tls.ca has no PEM certificate: name a file as ${file:/path}"))
 		}
 	}
+
 	if t.Cert == "" && t.Key == "" {
 		return c, nil
 	}
+
 	pair, err := tls.X509KeyPair([]byte(t.Cert), []byte(t.Key))
 	if err != nil {
 		return nil, plugin.Auth(fmt.Errorf("read tls.cert and tls.key: %w", err))

@@ -33,7 +33,8 @@ type Options struct {
 	Brokers int
 	// Settings are further lines of each broker's properties.
 	Settings []string
-	// Proxy puts a proxy before the SASL listener of the first broker.
+
+	// Proxy puts a proxy in front of the first broker's SASL listener.
 	Proxy bool
 }
 
@@ -69,6 +70,7 @@ func Start(t testing.TB, o Options) *Cluster {
 			}
 		}
 	})
+
 	c.start(t, o)
 	return c
 }
@@ -85,9 +87,12 @@ func Shared(t testing.TB) *Cluster {
 		var err error
 		shared.cluster.dir, err = os.MkdirTemp("", "kafkatest")
 		require.NoError(t, err)
-		shared.cluster.start(t, Options{Settings: []string{"broker.session.timeout.ms=60000"}}) // a busy machine must not fence it
+
+		// The long session timeout keeps the broker from being fenced on a busy machine.
+		shared.cluster.start(t, Options{Settings: []string{"broker.session.timeout.ms=60000"}})
 		shared.ready = true
 	})
+
 	require.True(t, shared.ready, "the shared broker did not start")
 	return &shared.cluster
 }
@@ -103,22 +108,27 @@ func (c *Cluster) start(t testing.TB, o Options) {
 	c.Cert, c.Key = suite.Certificate(t, "kafka")
 	require.NoError(t, os.WriteFile(filepath.Join(c.dir, "key.pem"), []byte(c.Key+c.Cert), 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(c.dir, "ca.pem"), []byte(c.Cert), 0o600))
+
 	controller, id := suite.FreeAddr(t), rand.Text()[:21]+"A" // 16 bytes in Base64
 	for n := range max(o.Brokers, 1) {
 		b := &Broker{cluster: c, dir: filepath.Join(c.dir, strconv.Itoa(n))}
 		c.Brokers = append(c.Brokers, b)
+
 		own := fmt.Sprintf("process.roles=broker\nlisteners=PLAINTEXT://%s", suite.FreeAddr(t))
 		if n == 0 {
 			own = c.firstBroker(t, controller, o.Proxy)
 		}
 		properties := fmt.Sprintf("node.id=%d\nlog.dirs=%s\ncontroller.quorum.voters=0@%s\n%s\n%s\n%s\n",
 			n, b.DataDir(), controller, own, commonSettings, strings.Join(o.Settings, "\n"))
+
 		require.NoError(t, os.MkdirAll(b.dir, 0o700))
 		require.NoError(t, os.WriteFile(b.properties(), []byte(properties), 0o600))
+
 		out, err := c.Java("kafka.tools.StorageTool", "format", "-t", id, "-c", b.properties()).CombinedOutput()
 		require.NoError(t, err, "%s", out)
 		b.launch(t)
 	}
+
 	for _, b := range c.Brokers {
 		b.await(t)
 	}
@@ -145,6 +155,7 @@ quota.window.num=2
 broker.heartbeat.interval.ms=500
 broker.session.timeout.ms=4000`
 
+// firstBroker allocates the cluster's addresses and returns the properties that are specific to its first broker.
 func (c *Cluster) firstBroker(t testing.TB, controller string, proxy bool) string {
 	sasl := suite.FreeAddr(t)
 	c.Addr = suite.FreeAddr(t)
@@ -154,6 +165,7 @@ func (c *Cluster) firstBroker(t testing.TB, controller string, proxy bool) strin
 		c.Proxy = suite.NewProxy(t, sasl)
 		c.SASLAddr = c.Proxy.Addr
 	}
+
 	const module = "listener.name.%s.%s.sasl.jaas.config=org.apache.kafka.common.security.%s required %s;"
 	lines := []string{
 		"process.roles=broker,controller",
@@ -168,6 +180,7 @@ func (c *Cluster) firstBroker(t testing.TB, controller string, proxy bool) strin
 			fmt.Sprintf(module, listener, "scram-sha-256", "scram.ScramLoginModule", ""),
 			fmt.Sprintf(module, listener, "scram-sha-512", "scram.ScramLoginModule", ""))
 	}
+
 	return strings.Join(append(lines, c.oauthSettings(t)...), "\n")
 }
 
@@ -177,14 +190,14 @@ func (c *Cluster) stop() {
 	}
 }
 
-// javaFlags makes a start cheap.
+// javaFlags reduces the JVM's startup cost.
 var javaFlags = []string{
 	"-Xmx512m", "-Xms128m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-XX:-UsePerfData",
 	"-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote",
 	"-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-Dorg.slf4j.simpleLogger.log.kafka.server.KafkaRaftServer=info",
 }
 
-// Java returns the command for a class or a source file that has Kafka's jars.
+// Java returns a command that runs a class or source file with Kafka's jars on the class path.
 func (c *Cluster) Java(args ...string) *exec.Cmd {
 	cmd := exec.Command("java", slices.Concat(javaFlags, []string{"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls=" + c.keysURL(), "-cp", c.jars}, args)...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -201,7 +214,7 @@ func (b *Broker) log() string {
 	return string(text)
 }
 
-// Start returns when the stopped broker serves again.
+// Start restarts a stopped broker and waits until it is serving.
 func (b *Broker) Start(t testing.TB) {
 	b.launch(t)
 	b.await(t)
@@ -211,14 +224,17 @@ func (b *Broker) launch(t testing.TB) {
 	log, err := os.OpenFile(filepath.Join(b.dir, "log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	require.NoError(t, err)
 	defer log.Close()
+
 	cmd := b.cluster.Java("kafka.Kafka", b.properties())
 	cmd.Stdout, cmd.Stderr = log, log
 	require.NoError(t, cmd.Start())
+
 	b.cmd = cmd
 	b.starts++
 }
 
-// await is more patient than suite.Eventually, because a busy machine slows a JVM's start most.
+// await waits for the broker to start. Its timeout is longer than that of suite.Eventually, because a JVM starts very
+// slowly on a busy machine.
 func (b *Broker) await(t testing.TB) {
 	for deadline := time.Now().Add(4 * time.Minute); ; time.Sleep(100 * time.Millisecond) {
 		log := b.log()

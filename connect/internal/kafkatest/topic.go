@@ -47,6 +47,7 @@ func (p *Topic) Client(opts ...kgo.Opt) *kgo.Client {
 }
 
 func (p *Topic) create(settings []string) {
+	// Kafka requires -1 for both counts when the replicas are assigned explicitly.
 	topic := kmsg.CreateTopicsRequestTopic{Topic: p.Name, NumPartitions: -1, ReplicationFactor: -1}
 	for n := range p.Partitions {
 		topic.ReplicaAssignment = append(topic.ReplicaAssignment, kmsg.CreateTopicsRequestTopicReplicaAssignment{Partition: n, Replicas: []int32{0}})
@@ -55,6 +56,7 @@ func (p *Topic) create(settings []string) {
 		key, value, _ := strings.Cut(setting, "=")
 		topic.Configs = append(topic.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: key, Value: &value})
 	}
+
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.Topics = append(req.Topics, topic)
 	resp, err := req.RequestWith(p.t.Context(), p.Client())
@@ -67,10 +69,13 @@ func (p *Topic) create(settings []string) {
 func (p *Topic) AwaitLeaders() {
 	suite.Eventually(p.t, "the leaders of "+p.Name, func() error {
 		ends, err := p.Admin.ListEndOffsets(p.t.Context(), p.Name)
-		if err = cmp.Or(err, ends.Error()); err == nil && len(ends[p.Name]) != int(p.Partitions) {
-			err = fmt.Errorf("it has %d partitions", len(ends[p.Name]))
+		if err := cmp.Or(err, ends.Error()); err != nil {
+			return err
 		}
-		return err
+		if len(ends[p.Name]) != int(p.Partitions) {
+			return fmt.Errorf("it has %d partitions", len(ends[p.Name]))
+		}
+		return nil
 	})
 }
 
@@ -82,7 +87,7 @@ func (p *Topic) Recreate() {
 	p.create(nil)
 }
 
-// AddPartition returns the new partition's number.
+// AddPartition adds a partition and returns its number.
 func (p *Topic) AddPartition() int32 {
 	resp, err := p.Admin.CreatePartitions(p.t.Context(), 1, p.Name)
 	require.NoError(p.t, cmp.Or(err, resp.Error()))
@@ -91,7 +96,7 @@ func (p *Topic) AddPartition() int32 {
 	return p.Partitions - 1
 }
 
-// Move gives a partition to other brokers.
+// Move reassigns a partition to the given brokers.
 func (p *Topic) Move(partition int32, brokers ...int32) {
 	var req kadm.AlterPartitionAssignmentsReq
 	req.Assign(p.Name, partition, brokers)
@@ -116,6 +121,7 @@ func (p *Topic) Await(partition int32, reached func(kadm.PartitionDetail) bool) 
 func (p *Topic) Set(key, value string) {
 	_, err := p.Admin.AlterTopicConfigs(p.t.Context(), []kadm.AlterConfig{{Name: key, Value: &value}}, p.Name)
 	require.NoError(p.t, err)
+
 	suite.Eventually(p.t, key, func() error {
 		described, err := p.Admin.DescribeTopicConfigs(p.t.Context(), p.Name)
 		if err == nil && !slices.ContainsFunc(described[0].Configs, func(c kadm.Config) bool { return c.Key == key && c.MaybeValue() == value }) {

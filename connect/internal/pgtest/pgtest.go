@@ -59,7 +59,12 @@ func New(t testing.TB) *Server { return NewOfVersion(t, Oldest) }
 
 // NewOfVersion creates and starts a server of the version Oldest or Newest.
 func NewOfVersion(t testing.TB, version int) *Server {
-	s := &Server{t: t, bin: suite.Installed(t, "postgresql-"+strconv.Itoa(version)) + "/bin", Addr: suite.FreeAddr(t), Version: version}
+	s := &Server{
+		t:       t,
+		bin:     suite.Installed(t, "postgresql-"+strconv.Itoa(version)) + "/bin",
+		Addr:    suite.FreeAddr(t),
+		Version: version,
+	}
 	s.Cert, s.Key = suite.Certificate(t, "certified")
 
 	owner := owner(t)
@@ -67,10 +72,12 @@ func NewOfVersion(t testing.TB, version int) *Server {
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	require.NoError(t, os.Chown(dir, int(owner.Uid), -1))
+
 	initdb := exec.Command(s.bin+"/initdb", "-D", dir, "-U", "postgres", "-E", "UTF8", "--no-locale", "--no-sync")
 	initdb.Dir, initdb.SysProcAttr = "/", &syscall.SysProcAttr{Credential: owner}
 	out, err := initdb.CombinedOutput()
 	require.NoError(t, err, "%s", out)
+
 	for name, text := range map[string]string{"pg_hba.conf": hba, "server.crt": s.Cert, "server.key": s.Key} {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 		require.NoError(t, os.Chown(filepath.Join(dir, name), int(owner.Uid), -1))
@@ -87,6 +94,7 @@ func (s *Server) run(dir string) {
 	host, port, _ := net.SplitHostPort(s.Addr)
 	s.Process = suite.NewProcess(s.t, s.bin+"/postgres", "-D", dir, "-h", host, "-p", port, "-k", "",
 		"--wal_level=logical", "--max_replication_slots=20", "--ssl=on", "--ssl_ca_file=server.crt")
+
 	s.dir = dir
 	s.User = owner(s.t)
 	s.Crash = syscall.SIGQUIT
@@ -105,7 +113,7 @@ func owner(t testing.TB) *syscall.Credential {
 	return &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid), NoSetGroups: true}
 }
 
-// Start returns when the server takes connections.
+// Start starts the server and waits until it accepts connections.
 func (s *Server) Start() {
 	s.Process.Start()
 	suite.Eventually(s.t, "PostgreSQL", func() error {
@@ -114,7 +122,8 @@ func (s *Server) Start() {
 	})
 }
 
-// URL leads the role app to the server or a proxy. It turns TLS off, so that a proxy can read the requests.
+// URL returns the URL for connecting to a server or proxy as the role app. It disables TLS so that a proxy can read the
+// requests.
 func URL(addr string) string { return "postgres://app@" + addr + "/app?sslmode=disable" }
 
 // Config returns the connection's part of a connector's configuration.
@@ -122,7 +131,7 @@ func Config(addr string) suite.Map {
 	return suite.Map{"url": URL(addr), "password": suite.Secret(Password)}
 }
 
-// AdminURL logs in as the superuser, without a password.
+// AdminURL returns the URL for connecting as the superuser, who needs no password.
 func (s *Server) AdminURL(database string) string {
 	return "postgres://postgres@" + s.Addr + "/" + database + "?sslmode=disable"
 }

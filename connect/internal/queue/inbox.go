@@ -12,7 +12,7 @@ import (
 	"penstock/plugin"
 )
 
-// linger is the time for which a batch waits for more messages after its first.
+// linger is how long a batch waits for more messages after the first one arrives.
 const linger = 10 * time.Millisecond
 
 // Inbox passes events from a source's goroutines to its Read. T is the note that the source keeps with each event.
@@ -33,8 +33,10 @@ func NewInbox[T any](ctx context.Context) Inbox[T] { return Inbox[T]{ctx, make(c
 // Put waits until the event is taken or the inbox ends. It is safe for concurrent use.
 func (in Inbox[T]) Put(e *plugin.Event, note T) {
 	if in.ctx.Err() != nil {
-		return // no event may follow one that was dropped
+		// An earlier event may have been dropped, so no later one may get through.
+		return
 	}
+
 	select {
 	case in.arrivals <- arrival[T]{e, note}:
 	case <-in.ctx.Done():
@@ -45,6 +47,7 @@ func (in Inbox[T]) Put(e *plugin.Event, note T) {
 func (in Inbox[T]) Take(ctx context.Context, req *plugin.ReadRequest) (records []*plugin.Record, notes []T, err error) {
 	timer := time.NewTimer(time.Duration(req.MaxWaitMs) * time.Millisecond)
 	defer timer.Stop()
+
 	for size := 0; len(records) < int(req.MaxRecords) && size < int(req.MaxBytes); {
 		select {
 		case a := <-in.arrivals:

@@ -27,9 +27,11 @@ type Message struct {
 // Sender delivers a batch in several requests.
 type Sender struct {
 	Key string // the instance's key
-	// MaxMessages and MaxBytes limit a request. A larger message goes alone.
+
+	// MaxMessages and MaxBytes limit the size of a request. A message larger than MaxBytes is sent on its own.
 	MaxMessages, MaxBytes int
-	// Concurrency limits the running requests of a batch without order.
+
+	// Concurrency limits the number of in-flight requests for an unordered batch.
 	Concurrency int
 	// Send makes one request, and sets the Result of each message that is delivered or poison. Its error applies to
 	// the other messages. After an error, no more requests begin.
@@ -42,24 +44,30 @@ func (s Sender) Deliver(ctx context.Context, batch *plugin.SinkBatch) []*plugin.
 		// A queue can reject one message and take the next, so each message waits for the response to the one before.
 		s.MaxMessages, s.Concurrency = 1, 1
 	}
+
 	if deadline, ok := ctx.Deadline(); ok {
-		// The results must reach the node in time. Otherwise a long batch would start from its beginning for ever.
+		// Stop early enough for partial results to reach the node. Otherwise a slow batch would be retried from the start
+		// forever.
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)*4/5)
 		defer cancel()
 	}
+
 	messages := s.encode(batch)
-	running, healthy := errgroup.WithContext(ctx)
-	running.SetLimit(s.Concurrency)
+	group, groupCtx := errgroup.WithContext(ctx)
+	group.SetLimit(s.Concurrency)
 	for _, request := range s.split(messages) {
-		running.Go(func() error {
-			if err := healthy.Err(); err != nil {
+		group.Go(func() error {
+			if err := groupCtx.Err(); err != nil {
 				return err
 			}
-			return s.send(ctx, request) // a running request finishes, because cancelling it would cause duplicates
+
+			// Use ctx rather than groupCtx, because cancelling a request in flight would cause duplicates.
+			return s.send(ctx, request)
 		})
 	}
-	err := running.Wait()
+	err := group.Wait()
+
 	results := make([]*plugin.Result, len(messages))
 	for i, m := range messages {
 		results[i] = m.Result
@@ -70,7 +78,7 @@ func (s Sender) Deliver(ctx context.Context, batch *plugin.SinkBatch) []*plugin.
 	return results
 }
 
-// send fails unless every message has a result.
+// send makes one request, and returns an error if any message is left without a result.
 func (s Sender) send(ctx context.Context, request []*Message) error {
 	err := s.Send(ctx, request)
 	for _, m := range request {
@@ -94,12 +102,14 @@ func (s Sender) encode(batch *plugin.SinkBatch) []*Message {
 	return messages
 }
 
+// split groups the messages that have no result yet into requests that respect the size limits.
 func (s Sender) split(messages []*Message) (requests [][]*Message) {
 	last, size := -1, 0
 	for _, m := range messages {
 		if m.Result != nil {
 			continue
 		}
+
 		if last < 0 || len(requests[last]) == s.MaxMessages || size+len(m.Body) > s.MaxBytes {
 			requests = append(requests, nil)
 			last++

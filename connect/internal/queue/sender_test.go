@@ -19,13 +19,18 @@ func TestAFailureHoldsBackTheRestOfAnOrderedBatch(t *testing.T) {
 	for _, failure := range []error{errors.New("busy"), nil} { // nil is a response that leaves the message out
 		batch, sent := suite.Batch(1, "1", "2", "3"), 0
 		batch.Ordered = true
-		results := Sender{MaxMessages: 10, MaxBytes: 1000, Concurrency: 8, Send: func(_ context.Context, m []*Message) error {
-			if sent += len(m); sent == 2 {
-				return failure
-			}
-			m[0].Result = plugin.Delivered()
-			return nil
-		}}.Deliver(t.Context(), batch)
+		results := Sender{
+			MaxMessages: 10,
+			MaxBytes:    1000,
+			Concurrency: 8,
+			Send: func(_ context.Context, m []*Message) error {
+				if sent += len(m); sent == 2 {
+					return failure
+				}
+				m[0].Result = plugin.Delivered()
+				return nil
+			},
+		}.Deliver(t.Context(), batch)
 		require.Equal(t, 2, sent)
 		require.Equal(t, plugin.StatusDelivered, results[0].Status)
 		require.Equal(t, plugin.StatusFailed, results[1].Status)
@@ -37,11 +42,15 @@ func TestALongBatchReportsItsProgressBeforeTheDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
-		results := Sender{MaxMessages: 1, Concurrency: 1, Send: func(_ context.Context, m []*Message) error {
-			time.Sleep(time.Second)
-			m[0].Result = plugin.Delivered()
-			return nil
-		}}.Deliver(ctx, suite.Batch(1, slices.Repeat([]string{"1"}, 100)...))
+		results := Sender{
+			MaxMessages: 1,
+			Concurrency: 1,
+			Send: func(_ context.Context, m []*Message) error {
+				time.Sleep(time.Second)
+				m[0].Result = plugin.Delivered()
+				return nil
+			},
+		}.Deliver(ctx, suite.Batch(1, slices.Repeat([]string{"1"}, 100)...))
 		require.NoError(t, ctx.Err())
 		require.Equal(t, plugin.StatusDelivered, results[20].Status)
 		require.Equal(t, plugin.StatusFailed, results[99].Status)

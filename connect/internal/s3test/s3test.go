@@ -33,16 +33,18 @@ type Server struct {
 // New starts versitygw. flags are further global flags of versitygw.
 func New(t testing.TB, flags ...string) *Server {
 	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
+
 	root := t.TempDir()
 	s := &Server{t: t, Addr: suite.FreeAddr(t), Dir: filepath.Join(root, Bucket)}
 	require.NoError(t, os.Mkdir(s.Dir, 0o700))
+
 	argv := append([]string{suite.Binary(t, "versitygw"), "-p", s.Addr, "-a", AccessKey, "-s", SecretKey, "-q"}, flags...)
 	s.Process = suite.NewProcess(t, append(argv, "posix", root)...)
 	s.Start()
 	return s
 }
 
-// Start returns when the server takes connections.
+// Start starts the server and waits until it accepts connections.
 func (s *Server) Start() {
 	s.Process.Start()
 	suite.Eventually(s.t, "the store", func() error {
@@ -57,8 +59,13 @@ func (s *Server) Start() {
 // Config returns the sink's configuration for the server or a proxy.
 func Config(addr, format string) suite.Map {
 	return suite.Map{
-		"endpoint": "http://" + addr, "path_style": true, "region": "us-east-1", "bucket": Bucket, "format": format,
-		"access_key_id": AccessKey, "secret_access_key": suite.Secret(SecretKey),
+		"endpoint":          "http://" + addr,
+		"path_style":        true,
+		"region":            "us-east-1",
+		"bucket":            Bucket,
+		"format":            format,
+		"access_key_id":     AccessKey,
+		"secret_access_key": suite.Secret(SecretKey),
 	}
 }
 
@@ -70,6 +77,7 @@ func (s *Server) Query(sql string) string {
 	if s.Dir == "" {
 		cmd.Dir = s.download()
 	}
+
 	out, err := cmd.CombinedOutput()
 	require.NoError(s.t, err, "%s", out)
 	return strings.TrimSpace(string(out))
@@ -77,8 +85,12 @@ func (s *Server) Query(sql string) string {
 
 // ForBackups describes the server as the store of a continuous backup.
 func (s *Server) ForBackups() suite.BackupStore {
-	return suite.BackupStore{Stop: s.Stop, Start: s.Start, Env: []string{
-		"AWS_ACCESS_KEY_ID=" + AccessKey, "AWS_SECRET_ACCESS_KEY=" + SecretKey, "AWS_SESSION_TOKEN=", "AWS_REGION=us-east-1",
-		"PENSTOCK_BACKUP_S3_BUCKET=" + Bucket, "PENSTOCK_BACKUP_S3_ENDPOINT=http://" + s.Addr,
-	}}
+	return suite.BackupStore{
+		Stop:  s.Stop,
+		Start: s.Start,
+		Env: []string{
+			"AWS_ACCESS_KEY_ID=" + AccessKey, "AWS_SECRET_ACCESS_KEY=" + SecretKey, "AWS_SESSION_TOKEN=", "AWS_REGION=us-east-1",
+			"PENSTOCK_BACKUP_S3_BUCKET=" + Bucket, "PENSTOCK_BACKUP_S3_ENDPOINT=http://" + s.Addr,
+		},
+	}
 }

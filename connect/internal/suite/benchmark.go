@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Both sides of a benchmark write batches of the same size, and as many at once.
+// The sink and the plain client that it is compared with use the same batch size and concurrency.
 const (
 	benchBatch       = 1000
 	benchConcurrency = 4
@@ -27,12 +27,14 @@ func BenchmarkSink(b *testing.B, connector string, config Map, plain func(first 
 		events[i] = Event(i).With(Map{"data": Map{"n": i, "text": hex.EncodeToString(noise)}})
 		encoded[i] = JSON(b, events[i])
 	}
+
 	c := StartCluster(b)
 	c.Apply(Map{"emitters": []Map{c.Emitter(connector, config).With(Map{"concurrency": benchConcurrency})}})
 	emitter := func(verb string) {
 		out, err := c.Run("emitter", verb, channelName+"/out", "--reason", "benchmark")
 		require.NoError(b, err, out)
 	}
+
 	emitter("pause")
 	for first := 0; first < b.N; first += benchBatch {
 		for i, e := range events {
@@ -41,7 +43,8 @@ func BenchmarkSink(b *testing.B, connector string, config Map, plain func(first 
 		require.NoError(b, c.Send(events[:min(benchBatch, b.N-first)]))
 	}
 
-	syscall.Sync() // neither side pays for earlier writes
+	// Flush the page cache, so that neither measurement pays for earlier writes.
+	syscall.Sync()
 	emitter("resume")
 	ReportRate(b, "events/s", func(n int) int { return c.WaitDelivered(n).Emitters[0].Delivered })
 
@@ -58,7 +61,9 @@ func BenchmarkSink(b *testing.B, connector string, config Map, plain func(first 
 		require.NoError(b, writers.Wait())
 		return written
 	})
-	b.ReportMetric(0, "ns/op") // hides a time that includes the setup
+
+	// Hide the default metric, because it includes the setup.
+	b.ReportMetric(0, "ns/op")
 }
 
 // ReportRate reports the events per second for the last two thirds of b.N. In the first third, processes start, connect

@@ -36,6 +36,7 @@ func JSON(t testing.TB, v any) []byte {
 	return b
 }
 
+// withReferences returns a copy of config in which each Secret is replaced by a reference to a file.
 func (c *Cluster) withReferences(config Map) Map {
 	out := maps.Clone(config)
 	for key, value := range config {
@@ -57,7 +58,9 @@ func (c *Cluster) Source(connector string, config Map) Map {
 // Emitter returns the spec of an emitter named "out", which retries quickly.
 func (c *Cluster) Emitter(connector string, config Map) Map {
 	return Map{
-		"name": "out", "kind": "plugin", "start": "earliest",
+		"name":   "out",
+		"kind":   "plugin",
+		"start":  "earliest",
 		"plugin": Map{"name": connector, "config": c.withReferences(config)},
 		"batch":  Map{"events": 1000, "linger": "100ms"},
 		"retry":  Map{"backoff": Map{"min": "50ms", "max": "500ms"}},
@@ -96,7 +99,7 @@ func (c *Cluster) Send(events []Map) error {
 
 // Post is Send for a JSON array of events.
 func (c *Cluster) Post(body []byte) error {
-	for deadline := time.Now().Add(patience); ; time.Sleep(50 * time.Millisecond) {
+	for deadline := time.Now().Add(waitTimeout); ; time.Sleep(50 * time.Millisecond) {
 		_, err := c.request(http.MethodPost, "/v1/channels/"+channelName+"/events", body)
 		if err == nil || time.Now().After(deadline) {
 			return err
@@ -139,6 +142,7 @@ func (c *Cluster) WaitDelivered(n int) Ledger {
 func (c *Cluster) data() (all []json.RawMessage) {
 	out, err := c.Run("tail", channelName, "-o", "json")
 	require.NoError(c.t, err, out)
+
 	for line := range strings.Lines(out) {
 		var e struct{ Data json.RawMessage }
 		require.NoError(c.t, json.Unmarshal([]byte(line), &e), line)

@@ -26,11 +26,12 @@ type Cluster struct {
 	nodes map[string]*Process // by id
 }
 
-// StartCluster returns when all nodes are ready. env is added to their environment.
+// StartCluster starts a cluster and waits until all nodes are ready. env is added to their environment.
 func StartCluster(t testing.TB, env ...string) *Cluster {
 	c := &Cluster{t: t, dir: t.TempDir(), nodes: map[string]*Process{}}
 	key := c.file(base64.StdEncoding.EncodeToString([]byte("a gossip key for tests, 32 bytes")))
 	seeds := []string{FreeAddr(t), FreeAddr(t), FreeAddr(t)}
+
 	for i, gossip := range seeds {
 		id, addr := fmt.Sprint("n", i+1), FreeAddr(t)
 		config := c.file(string(JSON(t, Map{
@@ -39,17 +40,20 @@ func StartCluster(t testing.TB, env ...string) *Cluster {
 			"wal":      Map{"segment_bytes": "16MiB"},
 			"emitters": Map{"secret_dirs": []string{c.dir}},
 		})))
+
 		node := NewProcess(t, Binary(t, "penstock"), "server", "--config", config)
 		node.Env = append([]string{"AWS_EC2_METADATA_DISABLED=true"}, env...)
 		node.Start()
-		c.nodes[id], c.addrs = node, append(c.addrs, addr)
+		c.nodes[id] = node
+		c.addrs = append(c.addrs, addr)
 	}
+
 	c.waitReady()
 	return c
 }
 
 func (c *Cluster) waitReady() {
-	out, err := c.Run("health", "--ready", "--wait", patience.String())
+	out, err := c.Run("health", "--ready", "--wait", waitTimeout.String())
 	require.NoError(c.t, err, out)
 }
 
@@ -69,7 +73,7 @@ func (c *Cluster) Run(args ...string) (string, error) {
 	return string(out), err
 }
 
-// request asks one node after the other, until one returns 200. It is safe for concurrent use.
+// request tries each node in turn until one returns 200. It is safe for concurrent use.
 func (c *Cluster) request(method, path string, body []byte) (response []byte, err error) {
 	for _, addr := range c.addrs {
 		if response, err = roundTrip(method, "http://"+addr+path, body); err == nil {
@@ -86,11 +90,13 @@ func roundTrip(method, url string, body []byte) ([]byte, error) {
 	}
 	req.Close = true
 	req.Header.Set("Content-Type", "application/cloudevents-batch+json")
-	resp, err := (&http.Client{Timeout: patience}).Do(req)
+
+	resp, err := (&http.Client{Timeout: waitTimeout}).Do(req)
 	if err != nil {
 		return nil, err
 	}
 	defer resp.Body.Close()
+
 	response, err := io.ReadAll(resp.Body)
 	if resp.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("%s: %s", resp.Status, response)
@@ -121,7 +127,7 @@ func (c *Cluster) owner() (node *Process, connectors []int) {
 	return node, connectors
 }
 
-// KillConnectors kills the connectors of all nodes, at least one.
+// KillConnectors waits until a connector is running, and then kills the connectors of all nodes.
 func (c *Cluster) KillConnectors() {
 	c.owner()
 	for _, node := range c.nodes {

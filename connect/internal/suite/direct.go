@@ -27,9 +27,16 @@ func OpenSink(t testing.TB, connector plugin.SinkConnector, in *plugin.Instance)
 func Batch(first int, data ...string) *plugin.SinkBatch {
 	batch := &plugin.SinkBatch{CompactionId: "batch" + strconv.Itoa(first)}
 	for i, text := range data {
-		batch.Deliveries = append(batch.Deliveries, &plugin.Delivery{Seq: uint64(first + i), Event: &plugin.Event{
-			Id: strconv.Itoa(first + i), Source: "/test", Type: "test", DataKind: plugin.DataJSON, Data: []byte(text),
-		}})
+		batch.Deliveries = append(batch.Deliveries, &plugin.Delivery{
+			Seq: uint64(first + i),
+			Event: &plugin.Event{
+				Id:       strconv.Itoa(first + i),
+				Source:   "/test",
+				Type:     "test",
+				DataKind: plugin.DataJSON,
+				Data:     []byte(text),
+			},
+		})
 	}
 	return batch
 }

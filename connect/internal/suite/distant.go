@@ -9,10 +9,11 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// RoundTrip is the distance of a Distant sink's server.
+// RoundTrip is the round-trip time to the server of a Distant sink.
 const RoundTrip = 80 * time.Millisecond
 
-// Distant is a sink with default settings, whose Config leads through a Proxy with the delay RoundTrip.
+// Distant describes a sink with default settings and a high-latency server. Config must point at a Proxy whose delay is
+// RoundTrip.
 type Distant struct {
 	Connector string
 	Config    Map
@@ -33,10 +34,13 @@ func (d Distant) start(t testing.TB) *distantRun {
 	if d.Event == nil {
 		d.Event = Event
 	}
+
 	r := &distantRun{Distant: d, Cluster: StartCluster(t)}
 	r.apply(Map{})
 	require.NoError(t, r.Send(r.next(1)))
-	r.WaitDelivered(1) // the sink has connected, and has created what it needs
+
+	// Once the first event is delivered, the sink has connected and created what it needs.
+	r.WaitDelivered(1)
 	return r
 }
 
@@ -62,24 +66,27 @@ func (r *distantRun) emitter(verb string) {
 }
 
 // trickle sends events at a steady rate, and returns the time from the last one until all are delivered.
-func (r *distantRun) trickle(perSecond int, lasts time.Duration) time.Duration {
-	const every = 50 * time.Millisecond
+func (r *distantRun) trickle(perSecond int, duration time.Duration) time.Duration {
+	const interval = 50 * time.Millisecond
 	var requests errgroup.Group
 	began := time.Now()
-	for at := time.Duration(0); at < lasts; at += every {
+
+	for at := time.Duration(0); at < duration; at += interval {
 		time.Sleep(time.Until(began.Add(at)))
-		events := r.next(perSecond / int(time.Second/every))
+		events := r.next(perSecond / int(time.Second/interval))
 		requests.Go(func() error { return r.Send(events) })
 	}
 	require.NoError(r.t, requests.Wait())
 	return r.drain()
 }
 
-// backlog delivers what an outage leaves at 20 events a second, and returns the time for that. Such a backlog has batches
-// of two events, because of the default linger. A limit of two makes the same batches, without the wait.
+// backlog builds the backlog that an outage would leave at 20 events per second, and returns how long it takes to deliver.
+// With the default linger, a real backlog consists of batches of two events, so a batch limit of two reproduces it without
+// the wait.
 func (r *distantRun) backlog(outage time.Duration) time.Duration {
 	r.emitter("pause")
 	r.apply(Map{"batch": Map{"events": 2}})
+
 	var requests errgroup.Group
 	requests.SetLimit(16)
 	for range int(outage.Seconds()) {
@@ -87,12 +94,14 @@ func (r *distantRun) backlog(outage time.Duration) time.Duration {
 		requests.Go(func() error { return r.Send(events) })
 	}
 	require.NoError(r.t, requests.Wait())
+
 	r.apply(Map{})
 	r.emitter("resume")
 	return r.drain()
 }
 
-// drain waits for as long as the sink makes a tenth of its way within the usual patience.
+// drain waits until all events are delivered, and returns how long that took. The usual timeout applies to each tenth of
+// them.
 func (r *distantRun) drain() time.Duration {
 	began, from := time.Now(), r.WaitDelivered(1).Emitters[0].Delivered
 	for tenth := 1; tenth <= 10; tenth++ {
@@ -110,7 +119,8 @@ func (d Distant) Benchmark(b *testing.B) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// DrainsInFewAttempts proves without a clock that the sink takes a backlog of 300 batches in joined attempts.
+// DrainsInFewAttempts verifies that the sink combines a backlog of 300 batches into far fewer attempts. It does not depend
+// on timing.
 func (d Distant) DrainsInFewAttempts(t *testing.T) {
 	r := d.start(t)
 	r.backlog(30 * time.Second)

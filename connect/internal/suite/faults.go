@@ -15,31 +15,33 @@ import (
 	"penstock/connect/internal/systems"
 )
 
-// inject causes the faults one after the other. flowing waits until a record has arrived that was not yet written.
-func (s System) inject(c *Cluster, channel func(config Map) Map, flowing func()) {
+// inject causes each fault in turn. awaitProgress must block until a record that was written after the call has arrived.
+func (s System) inject(c *Cluster, channel func(config Map) Map, awaitProgress func()) {
 	outage := 2 * time.Second
 	if systems.Full() {
 		outage = time.Minute
 	}
-	flowing()
+
+	awaitProgress()
 	for _, fault := range []struct {
 		name  string
 		cause func()
 	}{
 		{"the connector is killed", c.KillConnectors},
 		{"responses are lost", func() { s.LoseResponse(); s.LoseResponse() }},
-		{"the owner is killed", func() { c.KillOwner(flowing) }},
+		{"the owner is killed", func() { c.KillOwner(awaitProgress) }},
 		{"the server restarts", func() { s.Stop(); s.Start() }},
 		{"the credentials are wrong", func() { s.useWrongCredentials(c, channel) }},
 		{"the server is away for " + outage.String(), func() { s.Stop(); time.Sleep(outage); s.Start() }},
 	} {
 		c.t.Log("fault:", fault.name)
 		fault.cause()
-		flowing()
+		awaitProgress()
 	}
 }
 
-// useWrongCredentials requires that the check and the node's log both quote the server.
+// useWrongCredentials temporarily applies wrong credentials, and requires that both the connector check and the node's log
+// quote the server's error.
 func (s System) useWrongCredentials(c *Cluster, channel func(config Map) Map) {
 	right, wrong := channel(s.Config), channel(s.Config.With(s.WrongCredentials))
 	out, err := c.Run("connector", "check", "-f", c.specFile(right))
@@ -69,8 +71,8 @@ type load struct {
 }
 
 const (
-	loadStep  = 10
-	loadPause = 50 * time.Millisecond
+	loadStep     = 10
+	loadInterval = 50 * time.Millisecond
 )
 
 func startLoad(t *testing.T, write func(numbers []int) error) *load {
@@ -84,7 +86,7 @@ func (l *load) resume() {
 	ctx, cancel := context.WithCancel(l.t.Context())
 	l.cancel = cancel
 	l.running.Go(func() {
-		for ; ctx.Err() == nil; time.Sleep(loadPause) {
+		for ; ctx.Err() == nil; time.Sleep(loadInterval) {
 			numbers := make([]int, loadStep)
 			for i := range numbers {
 				numbers[i] = int(l.written.Load()) + i
@@ -104,5 +106,5 @@ func (l *load) pause() int {
 	return int(l.written.Load())
 }
 
-// next returns a count that only a write can reach that has not begun yet.
+// next returns a record count that can only be reached by a write that has not started yet.
 func (l *load) next() int { return int(l.written.Load()) + loadStep + 1 }

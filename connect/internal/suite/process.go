@@ -1,6 +1,7 @@
 package suite
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
@@ -15,23 +16,24 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// patience bounds every wait. It is long, because the tests must hold on a loaded machine.
-const patience = 90 * time.Second
+// waitTimeout bounds every wait. It is long, because the tests must hold on a loaded machine.
+const waitTimeout = 90 * time.Second
 
 // Eventually retries f until it returns nil.
 func Eventually(t testing.TB, what string, f func() error) {
 	t.Helper()
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(waitTimeout)
 	for err := f(); err != nil; err = f() {
 		if time.Now().After(deadline) {
-			t.Fatalf("waited %s for %s: %v", patience, what, err)
+			t.Fatalf("waited %s for %s: %v", waitTimeout, what, err)
 		}
 		time.Sleep(50 * time.Millisecond)
 	}
 }
 
-// The ports lie below the ephemeral ones, so that no connection takes one while its server is down. The tests of the core may
-// run at the same time. So both take their ports from blocks, and listen on a block's first port to keep the other out.
+// Test ports lie below the ephemeral range, so that an outgoing connection cannot take one while its server is down. The
+// core module's tests may run at the same time, so both allocate ports in blocks, and reserve a block by listening on its
+// first port.
 const (
 	firstPort  = 10_000
 	blockPorts = 200
@@ -48,6 +50,7 @@ var ports struct {
 func FreeAddr(t testing.TB) (addr string) {
 	ports.Lock()
 	defer ports.Unlock()
+
 	Eventually(t, "a free port", func() error {
 		if ports.next == ports.end {
 			first := firstPort + rand.IntN(blocks)*blockPorts
@@ -59,13 +62,20 @@ func FreeAddr(t testing.TB) (addr string) {
 			ports.next = first + 1
 			ports.end = first + blockPorts
 		}
+
 		addr = fmt.Sprintf("127.0.0.1:%d", ports.next)
 		ports.next++
-		l, err := net.Listen("tcp", addr)
+
+		// Probe by connecting. A listener could outlive its Close in a process that another test is just starting.
+		conn, err := net.DialTimeout("tcp", addr, time.Second)
+		if errors.Is(err, syscall.ECONNREFUSED) {
+			return nil
+		}
 		if err != nil {
 			return err
 		}
-		return l.Close()
+		_ = conn.Close()
+		return fmt.Errorf("%s is in use", addr)
 	})
 	return addr
 }
@@ -102,7 +112,7 @@ type Process struct {
 	cmd  *exec.Cmd
 }
 
-// NewProcess does not start the process. If the test fails, it prints the end of the process's output.
+// NewProcess creates a process without starting it. If the test fails, the end of the process's output is printed.
 func NewProcess(t testing.TB, argv ...string) *Process {
 	p := &Process{Crash: syscall.SIGKILL, t: t, argv: argv, log: filepath.Join(t.TempDir(), "log")}
 	t.Cleanup(func() {
@@ -119,12 +129,14 @@ func (p *Process) Start() {
 	log, err := os.OpenFile(p.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	require.NoError(p.t, err)
 	defer log.Close()
+
 	cmd := exec.Command(p.argv[0], p.argv[1:]...)
 	cmd.Dir = "/"
 	cmd.Env = append(os.Environ(), p.Env...)
 	cmd.Stdout = log
 	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: p.Crash, Credential: p.User}
+
 	require.NoError(p.t, cmd.Start())
 	p.cmd = cmd
 }

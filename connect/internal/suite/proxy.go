@@ -23,7 +23,7 @@ type Proxy struct {
 	delay atomic.Int64
 }
 
-// loss is an order to lose one response.
+// loss is a pending request to drop one response.
 type loss struct {
 	marker []byte
 	done   chan struct{}
@@ -34,6 +34,7 @@ func NewProxy(t testing.TB, target string) *Proxy {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	p := &Proxy{Addr: listener.Addr().String(), t: t}
+
 	var running sync.WaitGroup
 	running.Go(func() {
 		for {
@@ -44,6 +45,7 @@ func NewProxy(t testing.TB, target string) *Proxy {
 			running.Go(func() { p.serve(client, target) })
 		}
 	})
+
 	t.Cleanup(func() {
 		listener.Close()
 		running.Wait()
@@ -61,11 +63,12 @@ func (p *Proxy) LoseResponse(marker string) {
 	p.next.Store(l)
 	select {
 	case <-l.done:
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		p.t.Fatalf("the server responded to no request that contains %q", marker)
 	}
 }
 
+// serve relays one connection to target, with the configured delay and loss of responses.
 func (p *Proxy) serve(client net.Conn, target string) {
 	defer client.Close()
 	defer context.AfterFunc(p.t.Context(), func() { client.Close() })()
@@ -73,10 +76,12 @@ func (p *Proxy) serve(client net.Conn, target string) {
 	if err != nil {
 		return
 	}
+
 	if delay := time.Duration(p.delay.Load()); delay > 0 {
 		time.Sleep(delay) // TCP's handshake
-		server = newLateConn(server, delay)
+		server = newDelayedConn(server, delay)
 	}
+
 	var matched atomic.Pointer[loss]
 	var requests sync.WaitGroup
 	defer requests.Wait()
@@ -88,6 +93,7 @@ func (p *Proxy) serve(client net.Conn, target string) {
 			return true
 		})
 	})
+
 	forward(client, server, func(response []byte) bool {
 		p.Responded.Add(int64(len(response)))
 		l := matched.Load()
@@ -115,20 +121,20 @@ func forward(to, from net.Conn, pass func([]byte) bool) {
 	}
 }
 
-// lateConn passes each write on after a delay, without making the writer wait. One goroutine may write to it.
-type lateConn struct {
+// delayedConn passes each write on after a delay, without making the writer wait. One goroutine may write to it.
+type delayedConn struct {
 	net.Conn
 	delay time.Duration
 	last  chan struct{} // closed when the latest write is done
 }
 
-func newLateConn(c net.Conn, delay time.Duration) *lateConn {
+func newDelayedConn(c net.Conn, delay time.Duration) *delayedConn {
 	done := make(chan struct{})
 	close(done)
-	return &lateConn{c, delay, done}
+	return &delayedConn{c, delay, done}
 }
 
-func (c *lateConn) Write(b []byte) (int, error) {
+func (c *delayedConn) Write(b []byte) (int, error) {
 	chunk := bytes.Clone(b)
 	before := c.last
 	done := make(chan struct{})

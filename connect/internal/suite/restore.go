@@ -18,7 +18,8 @@ type BackupStore struct {
 	Stop, Start func()
 }
 
-// savedRecords is the number of records that the backup of RestoreBehind has. As many again are lost with the disks.
+// savedRecords is the number of records that RestoreBehind backs up. It then writes as many again, which are lost with the
+// disks.
 const savedRecords = 10
 
 // RestoreBehind loses all disks after the source has read more than the backup has. It calls acknowledged before that,
@@ -31,17 +32,20 @@ func (s Source) RestoreBehind(t *testing.T, store BackupStore, acknowledged func
 	if s.Ready != nil {
 		s.Ready()
 	}
+
 	write := func(first int) {
 		for n := first; n < first+savedRecords; n++ {
 			require.NoError(t, s.Write([]int{n}))
 		}
 		c.WaitAccepted(first + savedRecords)
 	}
+
 	write(0)
 	c.waitSaved()
 	store.Stop()
 	write(savedRecords)
 	acknowledged()
+
 	for _, node := range c.nodes {
 		node.Stop()
 	}
@@ -54,9 +58,11 @@ func (s Source) RestoreBehind(t *testing.T, store BackupStore, acknowledged func
 	restore.Env = append(os.Environ(), node.Env...)
 	out, err := restore.CombinedOutput()
 	require.NoError(t, err, "%s", out)
+
 	node.Start()
 	c.waitReady()
 	require.Equal(t, savedRecords, c.WaitAccepted(savedRecords).Accepted)
+
 	resumed, err := c.Run("source", "resume", fmt.Sprint(channelName, "/", source["name"]))
 	require.NoError(t, err, resumed)
 	return c
@@ -72,6 +78,7 @@ func (c *Cluster) waitSaved() {
 		(&Cluster{t: c.t, addrs: []string{addr}}).get("/v1/cluster", &node)
 		applied = max(applied, node.StateHash.Index)
 	}
+
 	Eventually(c.t, "the backup", func() error {
 		var status struct {
 			Backup struct {

@@ -22,13 +22,14 @@ type System struct {
 	Denied           string
 	// Stop crashes the server. Start returns when it serves the same data at the same address again.
 	Stop, Start func()
-	// LoseResponse returns after the server has acted on a request, and the response was lost. See Proxy.
+
+	// LoseResponse blocks until the server has acted on a request and the response has been dropped. See Proxy.
 	LoseResponse func()
 	// Channel replaces keys of the channel's spec.
 	Channel Map
 }
 
-// Source proves that the log has no gap and nothing twice.
+// Source is the fault suite for a source. It verifies that the log has no gaps and no duplicates.
 type Source struct {
 	System
 	// Ready, if set, waits until the source sees new records: for example, until its slot exists.
@@ -55,11 +56,13 @@ func (s Source) Run(t *testing.T) {
 	if s.Ready != nil {
 		s.Ready()
 	}
+
 	load := startLoad(t, s.Write)
 	stop, start := s.Stop, s.Start
 	s.Stop = func() { load.pause(); stop() }
 	s.Start = func() { start(); load.resume() }
 	s.inject(c, channel, func() { c.WaitAccepted(load.next()) })
+
 	written := load.pause()
 	c.WaitAccepted(written)
 	var numbers []string
@@ -93,7 +96,7 @@ func (s Source) number(t *testing.T, data []byte) int {
 // rejections is the number of bad records, and of the good ones between them.
 const rejections = 5
 
-// Sink proves that the destination has every event, and no other.
+// Sink is the fault suite for a sink. It verifies that the destination receives exactly the events that were sent.
 type Sink struct {
 	System
 	// Emitter replaces keys of the emitter's spec.
@@ -117,6 +120,7 @@ func (s Sink) Run(t *testing.T) {
 		return spec.With(s.Channel)
 	}
 	c.Apply(channel(s.Config))
+
 	load := startLoad(t, func(numbers []int) error {
 		var events []Map
 		for _, n := range numbers {

@@ -129,13 +129,18 @@ func TestAChangeReachesOnlyTheRowsOfItsOwnTable(t *testing.T) {
 	m := newMirror(t, db, setup{both: partitioned, apply: map[string]string{"t1": "t1", "t2": "t2"}}).start()
 	m.requireEqualAfter(`INSERT INTO t VALUES (1), (2), (11); UPDATE t SET id = 12 WHERE id = 2; TRUNCATE t1`)
 
-	m = newMirror(t, db, setup{apply: map[string]string{"t": "t", "child": "child"},
-		both: `CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE child (PRIMARY KEY (id)) INHERITS (t)`}).start()
+	m = newMirror(t, db, setup{
+		apply: map[string]string{"t": "t", "child": "child"},
+		both:  `CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE child (PRIMARY KEY (id)) INHERITS (t)`,
+	}).start()
 	m.requireEqualAfter(`INSERT INTO t VALUES (1), (2), (3); INSERT INTO child VALUES (1), (2), (3)`)
 	m.requireEqualAfter(`DELETE FROM ONLY t WHERE id = 1; UPDATE ONLY t SET id = 4 WHERE id = 2; TRUNCATE ONLY t`)
 
-	m = newMirror(t, db, setup{publish: "t, u", apply: map[string]string{"t": "t", "u": "t"},
-		both: `CREATE TABLE t (id int PRIMARY KEY, v text); CREATE TABLE u (LIKE t INCLUDING ALL)`})
+	m = newMirror(t, db, setup{
+		publish: "t, u",
+		apply:   map[string]string{"t": "t", "u": "t"},
+		both:    `CREATE TABLE t (id int PRIMARY KEY, v text); CREATE TABLE u (LIKE t INCLUDING ALL)`,
+	})
 	m.open()
 	require.ErrorContains(t, m.change(`INSERT INTO t VALUES (1, 't'); INSERT INTO u VALUES (1, 'u')`), "duplicate key")
 }

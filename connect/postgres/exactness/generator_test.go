@@ -144,7 +144,7 @@ func (g *generator) newTable(name string) *table {
 // addGenerated mostly avoids two faults of the newest version, which have no copy to compare: it rejects updates of a
 // full identity with an unpublished generated column, and its subscription cannot write a published one.
 func (g *generator) addGenerated(t *table) {
-	if !g.chance(15) || g.version >= pgtest.Newest && t.full && !g.stored && g.chance(80) {
+	if !g.chance(15) || (g.version >= pgtest.Newest && t.full && !g.stored && g.chance(80)) {
 		return
 	}
 	g.both("ALTER TABLE %s ADD twice int GENERATED ALWAYS AS (id * 2) STORED", t.name)
@@ -173,7 +173,7 @@ func (g *generator) mapTargets(t *table, partitioned bool) {
 func (g *generator) addKey(t *table, own []string) {
 	key := pick(g, "PRIMARY KEY (id)", "PRIMARY KEY (id)", "PRIMARY KEY (id)", "PRIMARY KEY (k, id)", "typed", "index", "index",
 		"PRIMARY KEY (id) DEFERRABLE", "UNIQUE (id, version)", "none", "temporal")
-	t.full = g.chance(20) || !strings.HasPrefix(key, "PRIMARY") && key != "typed" && key != "index" && key != "temporal" || strings.HasSuffix(key, "DEFERRABLE")
+	t.full = g.chance(20) || (!strings.HasPrefix(key, "PRIMARY") && key != "typed" && key != "index" && key != "temporal") || strings.HasSuffix(key, "DEFERRABLE")
 	c := t.columns[0]
 	switch {
 	case key == "typed" && !c.unordered:

@@ -59,8 +59,11 @@ func TestAChangeNeverGetsAKeyThatCameAfterIt(t *testing.T) {
 
 func TestALaterPartitionWithAnotherIdentityLosesNoChange(t *testing.T) {
 	onEachVersion(t, func(t *testing.T, db *pgtest.Server) {
-		m := newMirror(t, db, setup{source: `CREATE TABLE t (id int, v text) PARTITION BY RANGE (id)` + full,
-			target: `CREATE TABLE t (id int, v text)`, publish: "t WITH (publish_via_partition_root)"}).start()
+		m := newMirror(t, db, setup{
+			source:  `CREATE TABLE t (id int, v text) PARTITION BY RANGE (id)` + full,
+			target:  `CREATE TABLE t (id int, v text)`,
+			publish: "t WITH (publish_via_partition_root)",
+		}).start()
 		m.original.run(`CREATE TABLE p PARTITION OF t (PRIMARY KEY (id)) DEFAULT`)
 		require.ErrorContains(t, m.change(`INSERT INTO t VALUES (1, 'a'), (2, 'b'), (3, 'c'); DELETE FROM t WHERE id = 1`), `unique index on ("id")`)
 		m.requireFailure("the same replica identity")
@@ -98,9 +101,11 @@ func TestTheCheckNamesTheGrantsThatColumnsNeed(t *testing.T) {
 }
 
 func TestABatchThatIsTooSlowForOneAttemptArrivesInParts(t *testing.T) {
-	m := newMirror(t, server(t, pgtest.Oldest), setup{both: `CREATE TABLE t (id int)` + full,
+	m := newMirror(t, server(t, pgtest.Oldest), setup{
+		both: `CREATE TABLE t (id int)` + full,
 		target: `CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(0.05); RETURN NEW; END';
-			CREATE TRIGGER slow BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION slow(); ALTER TABLE t ENABLE ALWAYS TRIGGER slow`}).start()
+			CREATE TRIGGER slow BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION slow(); ALTER TABLE t ENABLE ALWAYS TRIGGER slow`,
+	}).start()
 	_, warnings := m.check()
 	require.Contains(t, warnings, "has no key, so each update and delete reads all of")
 	batch := inserts(1, 21)

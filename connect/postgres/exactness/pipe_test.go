@@ -109,8 +109,9 @@ type pipe struct {
 // newPipe reads the publication through a slot of the same name.
 func newPipe(t *testing.T, from suite.Map, publication string, to, apply suite.Map) *pipe {
 	return &pipe{
-		t: t, from: suite.Instance(t, from.With(suite.Map{"publication": publication, "slot": publication})),
-		to: suite.Instance(t, to.With(suite.Map{"apply": apply})),
+		t:    t,
+		from: suite.Instance(t, from.With(suite.Map{"publication": publication, "slot": publication})),
+		to:   suite.Instance(t, to.With(suite.Map{"apply": apply})),
 	}
 }
 

@@ -86,7 +86,9 @@ channels:
   tokenSecret: ""          # a Secret with an admin's token as admin.token; only the Job mounts it
   files: {}                # the text of each channel file, by a name that ends in .yaml
   configMap: ""            # instead of files: a ConfigMap of your own with such files
-  prune: false             # delete the channels that are in no file, unless they have pending events or dead letters
+  variables: {}            # the text for each $(NAME) in the files
+  scope: []                # the channels that the files are responsible for: names, or prefixes such as "shop.*"
+  prune: false             # delete the channels within the scope that are in no file, unless they have pending events or dead letters
 
 # Only the nodes may reach each other's Raft and gossip ports. The cluster's network plugin must enforce policies.
 # It is off by default, because policies add up: without clients, it opens the HTTP port that your own policy closes.
@@ -98,6 +100,11 @@ networkPolicy:
 serviceMonitor:
   enabled: false           # needs the Prometheus Operator
   interval: 15s
+  labels: {}
+
+prometheusRule:
+  enabled: false           # the alert rules; needs the Prometheus Operator, and only one release for each Prometheus
+  runbookBaseURL: ""       # required if enabled: the address of your copy of the manual, for each alert's runbook_url
   labels: {}
 
 test:

@@ -27,11 +27,18 @@ func Batch(id string, data ...string) *sink.Batch {
 	c := &sink.Batch{ID: id, First: 1, Last: uint64(len(data))}
 	for i, d := range data {
 		c.Deliveries = append(c.Deliveries, sink.Delivery{
-			Seq: uint64(i + 1), Position: event.Position{Index: 12, Ordinal: uint32(i)},
+			Seq:      uint64(i + 1),
+			Position: event.Position{Index: 12, Ordinal: uint32(i)},
 			Event: event.Event{
-				ID: fmt.Sprintf("id-%d", i), Source: "/src", Type: "t.example", Subject: "käse \"1\"", Time: "2026-01-02T03:04:05Z",
-				DataContentType: "application/json", DataKind: event.DataJSON, Data: []byte(d),
-				Extensions: []event.Extension{{Name: "partitionkey", Value: "k 1"}},
+				ID:              fmt.Sprintf("id-%d", i),
+				Source:          "/src",
+				Type:            "t.example",
+				Subject:         "käse \"1\"",
+				Time:            "2026-01-02T03:04:05Z",
+				DataContentType: "application/json",
+				DataKind:        event.DataJSON,
+				Data:            []byte(d),
+				Extensions:      []event.Extension{{Name: "partitionkey", Value: "k 1"}},
 			},
 		})
 	}
@@ -42,19 +49,23 @@ func Batch(id string, data ...string) *sink.Batch {
 // received so far, in order. It is nil for a sink that keeps nothing.
 func Run(t *testing.T, s sink.Sink, received func() []string) {
 	t.Helper()
+
 	t.Run("RetriesSendTheSameBytes", func(t *testing.T) {
 		if received == nil {
 			return
 		}
+
 		c := Batch("0123456789abcdef0123456789abcdef", Awkward...)
 		before := len(received())
 		require.True(t, s.Deliver(t.Context(), c).OK)
 		first := received()[before:]
 		require.NotEmpty(t, first)
+
 		require.True(t, s.Deliver(t.Context(), c).OK)
 		all := received()
 		require.Equal(t, first, all[len(all)-len(first):])
 	})
+
 	t.Run("ConcurrentDeliveriesDoNotMix", func(t *testing.T) {
 		results := make(chan sink.Result)
 		for i := range 8 {

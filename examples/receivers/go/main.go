@@ -25,6 +25,7 @@ func pay(ctx context.Context, tx *sql.Tx, e receiver.Event) error {
 	if err := json.Unmarshal(e.Data, &payment); err != nil {
 		return err
 	}
+
 	_, err := tx.ExecContext(ctx, "INSERT INTO payments VALUES ($1, $2)", e.ID, payment.Cents)
 	return err
 }
@@ -34,10 +35,12 @@ func receive(db *sql.DB, r *http.Request) (status int, err error) {
 	if err != nil {
 		return http.StatusInternalServerError, err
 	}
+
 	events, err := receiver.Verify(os.Getenv("WEBHOOK_SECRET"), r.Header, body)
 	if err != nil {
 		return http.StatusUnauthorized, err
 	}
+
 	for _, e := range events {
 		if err := receiver.Once(r.Context(), db, e, pay); err != nil {
 			return http.StatusInternalServerError, err
@@ -51,11 +54,13 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	listener, err := net.Listen("tcp", "127.0.0.1:"+os.Getenv("PORT"))
 	if err != nil {
 		log.Fatal(err)
 	}
 	fmt.Printf("http://%s\n", listener.Addr())
+
 	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		status, err := receive(db, r)
 		if err != nil {
@@ -63,6 +68,7 @@ func main() {
 		}
 		w.WriteHeader(status)
 	})
+
 	server := http.Server{Handler: http.MaxBytesHandler(handler, maxBody), ReadTimeout: time.Minute}
 	log.Fatal(server.Serve(listener))
 }

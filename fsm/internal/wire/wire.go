@@ -77,11 +77,13 @@ func (r *Reader) Uint() uint64 {
 	if r.err != nil {
 		return 0
 	}
+
 	v, n := binary.Uvarint(r.b)
 	if n <= 0 || (n > 1 && r.b[n-1] == 0) {
 		r.Fail("bad varint")
 		return 0
 	}
+
 	r.b = r.b[n:]
 	return v
 }
@@ -138,6 +140,7 @@ func (r *Reader) Raw(n int) []byte {
 		r.Fail("want %d bytes, have %d", n, len(r.b))
 		return nil
 	}
+
 	b := r.b[:n:n]
 	r.b = r.b[n:]
 	return b

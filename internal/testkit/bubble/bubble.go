@@ -1,7 +1,7 @@
 // Package bubble runs a test in virtual time, on a network in memory.
 //
-// Time passes only while all goroutines of the test are blocked. So a busy machine makes the test slower, but never
-// changes what it sees. Real files work, and take no time. Real sockets stop the clock.
+// Time passes only while all goroutines of the test are blocked, so a busy machine makes the test slower but never
+// changes what it sees. Real files work and take no virtual time, but waiting on a real socket stops the clock.
 //
 // A harness gets its sockets from this package. Outside a bubble they are real, so one harness serves both kinds of test.
 package bubble
@@ -23,13 +23,14 @@ const windDown = time.Minute
 // Test runs f as synctest.Test does, so f cannot call t.Run or t.Parallel. A goroutine that outlives f fails the test.
 func Test(t *testing.T, f func(*testing.T)) {
 	t.Helper()
-	judged := false
+	leaksChecked := false
 	defer func() {
 		// synctest panics if a goroutine is left, and that would end all other tests too.
-		if p := recover(); p != nil && !(judged && strings.HasPrefix(fmt.Sprint(p), "deadlock: main bubble goroutine has exited")) {
+		if p := recover(); p != nil && !(leaksChecked && strings.HasPrefix(fmt.Sprint(p), "deadlock: main bubble goroutine has exited")) {
 			panic(p)
 		}
 	}()
+
 	synctest.Test(t, func(t *testing.T) {
 		connect(t)
 		t.Cleanup(func() {
@@ -38,7 +39,7 @@ func Test(t *testing.T, f func(*testing.T)) {
 			if left := leaked(); len(left) > 0 && !t.Failed() {
 				t.Errorf("goroutines outlive the test:\n\n%s", strings.Join(left, "\n\n"))
 			}
-			judged = true
+			leaksChecked = true
 		})
 		f(t)
 	})
@@ -69,7 +70,7 @@ func leaked() (left []string) {
 	return left
 }
 
-// allStacks begins with the caller's stack.
+// allStacks returns the stacks of all goroutines, starting with the caller's.
 func allStacks() string {
 	for size := 1 << 20; ; size *= 2 {
 		buf := make([]byte, size)

@@ -46,7 +46,7 @@ const (
 	Close      = "close"
 )
 
-// Duration reads "1s" in JSON.
+// Duration is a time.Duration that is written as a string such as "1s" in JSON.
 type Duration time.Duration
 
 // MarshalText implements encoding.TextMarshaler.
@@ -113,7 +113,7 @@ func (s *Server) Received(name string) []Received {
 func (s *Server) Stop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.hook("")
+	s.hook("") // creates s.stop if necessary
 	select {
 	case <-s.stop:
 	default:
@@ -125,11 +125,13 @@ func (s *Server) Stop() {
 func (s *Server) next(name string, r Received) (Step, <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	h := s.hook(name)
 	h.received = append(h.received, r)
 	if len(h.steps) == 0 {
 		return Step{}, s.stop
 	}
+
 	n := len(h.received)
 	for _, step := range h.steps {
 		if n -= max(step.Times, 1); n <= 0 {
@@ -172,9 +174,15 @@ func (s *Server) serveControl(w http.ResponseWriter, r *http.Request, name strin
 func (s *Server) serveHook(w http.ResponseWriter, r *http.Request, name string) {
 	n, _ := io.Copy(io.Discard, r.Body)
 	step, stop := s.next(name, Received{
-		At: time.Now(), ID: r.Header.Get("ce-id"), Source: r.Header.Get("ce-source"), WebhookID: r.Header.Get("webhook-id"),
-		BatchID: r.Header.Get("Penstock-Compaction-Id"), Position: r.Header.Get("Penstock-Position"), Bytes: int(n),
+		At:        time.Now(),
+		ID:        r.Header.Get("ce-id"),
+		Source:    r.Header.Get("ce-source"),
+		WebhookID: r.Header.Get("webhook-id"),
+		BatchID:   r.Header.Get("Penstock-Compaction-Id"),
+		Position:  r.Header.Get("Penstock-Position"),
+		Bytes:     int(n),
 	})
+
 	wait(r.Context(), stop, time.Duration(step.Delay))
 	switch step.Fault {
 	case Hang:
@@ -184,6 +192,7 @@ func (s *Server) serveHook(w http.ResponseWriter, r *http.Request, name string) 
 		step.onConnection(w, r, stop)
 		return
 	}
+
 	if after := step.retryAfter(time.Now()); after != "" {
 		w.Header().Set("Retry-After", after)
 	}
@@ -216,18 +225,19 @@ func (s Step) onConnection(w http.ResponseWriter, r *http.Request, stop <-chan s
 		return
 	}
 	defer func() { _ = conn.Close() }()
+
 	const response = "HTTP/1.1 200 OK\r\nContent-Length: 1000\r\n\r\n"
 	switch s.Fault {
 	case Drip:
-		every := time.Duration(s.DripEvery)
-		if every == 0 {
-			every = time.Second
+		interval := time.Duration(s.DripEvery)
+		if interval == 0 {
+			interval = time.Second
 		}
 		for i := range len(response) {
 			if _, err := io.WriteString(conn, response[i:i+1]); err != nil {
 				return
 			}
-			if !wait(r.Context(), stop, every) {
+			if !wait(r.Context(), stop, interval) {
 				return
 			}
 		}
@@ -240,18 +250,19 @@ func (s Step) onConnection(w http.ResponseWriter, r *http.Request, stop <-chan s
 	}
 }
 
-// reset closes with RST.
+// reset makes closing the connection send an RST.
 func reset(conn net.Conn) {
 	if tcp, ok := conn.(*net.TCPConn); ok {
 		_ = tcp.SetLinger(0)
 	}
 }
 
-// wait is false when it was cut short.
+// wait sleeps for d. It returns false if it was interrupted.
 func wait(ctx context.Context, stop <-chan struct{}, d time.Duration) bool {
 	if d <= 0 {
 		return true
 	}
+
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
@@ -269,6 +280,7 @@ func (s *Server) Listen(ctx context.Context, address string) (string, <-chan err
 	if err != nil {
 		return "", nil, err
 	}
+
 	server := &http.Server{Handler: s, ReadHeaderTimeout: 10 * time.Second}
 	done := make(chan error, 1)
 	go func() {

@@ -1,7 +1,8 @@
 // Package frozen reads the fixtures of stored and exchanged formats. They lie below testdata/format in each package.
 //
-// No flag writes a fixture again. One that is missing is written from the present code, and its test fails once. The file
-// testdata/frozen.sha256 in the root has the checksum of each, so a fixture that was deleted and written anew shows too.
+// There is no flag to regenerate a fixture. A missing one is written from the current code, and its test fails once. The
+// file testdata/frozen.sha256 in the repository's root has the checksum of each fixture, so deleting and rewriting one is
+// noticed too.
 package frozen
 
 import (
@@ -30,6 +31,7 @@ func Missing(t testing.TB, path string) bool {
 		require.NoError(t, err)
 		return false
 	}
+
 	require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
 	t.Errorf("the fixture %s was missing, and is written now; run the test again, and commit the fixture", path)
 	return true
@@ -56,13 +58,16 @@ func Equal(t testing.TB, path string, encoded []byte) []byte {
 
 // JSON requires that messages still have the fields that the fixture lists, under the same names and of the same kinds.
 // They may have gained fields, because readers ignore those. Only the types of the map's values count.
-func JSON(t testing.TB, path string, messages map[string]any) {
+func JSON(t testing.TB, path string, messages ...map[string]any) {
 	t.Helper()
 	var present []string
-	for name, message := range messages {
-		present = append(present, fields(name, reflect.TypeOf(message))...)
+	for _, some := range messages {
+		for name, message := range some {
+			present = append(present, fields(name, reflect.TypeOf(message))...)
+		}
 	}
 	slices.Sort(present)
+
 	for line := range strings.Lines(string(Read(t, path, []byte(strings.Join(present, ""))))) {
 		if !slices.Contains(present, line) {
 			t.Errorf("%s: the field %q is gone or has changed: %s", path, strings.TrimSpace(line), rule)
@@ -76,6 +81,7 @@ func fields(path string, typ reflect.Type) (lines []string) {
 		pointer.Implements(reflect.TypeFor[encoding.TextMarshaler]()) {
 		return []string{path + " custom\n"}
 	}
+
 	switch typ.Kind() {
 	case reflect.Pointer:
 		return fields(path, typ.Elem())

@@ -17,10 +17,12 @@ var Binary = sync.OnceValues(func() (string, error) {
 	if given := os.Getenv("PENSTOCK_BINARY"); given != "" {
 		return given, nil
 	}
+
 	root, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "penstock").Output()
 	if err != nil {
 		return "", fmt.Errorf("find the module: %w", err)
 	}
+
 	path := filepath.Join(strings.TrimSpace(string(root)), "bin", "test", "penstock")
 	build := exec.Command("go", "build", "-o", path, "penstock/cmd/penstock")
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
@@ -30,7 +32,7 @@ var Binary = sync.OnceValues(func() (string, error) {
 	return path, nil
 })
 
-// Node is the place of one Penstock server: its files and its addresses.
+// Node describes the files and addresses of one Penstock server.
 type Node struct {
 	ID                        string
 	DataDir, Config, Log      string
@@ -45,6 +47,7 @@ func LayOut(dir, name string, size int, more func(id string) string) ([]Node, er
 	if err != nil {
 		return nil, err
 	}
+
 	var nodes []Node
 	var seeds []string
 	for i := range size {
@@ -52,11 +55,13 @@ func LayOut(dir, name string, size int, more func(id string) string) ([]Node, er
 		if err != nil {
 			return nil, err
 		}
+
 		id := fmt.Sprint("n", i+1)
 		base := filepath.Join(dir, id)
 		nodes = append(nodes, Node{id, base, base + ".yaml", base + ".log", addrs[0], addrs[1], addrs[2], addrs[3], nil})
 		seeds = append(seeds, fmt.Sprintf("%q", addrs[2]))
 	}
+
 	for _, n := range nodes {
 		text := fmt.Sprintf(configText, n.ID, n.DataDir, n.HTTP, n.Raft, n.Gossip, n.Debug, name, strings.Join(seeds, ", "), key)
 		if more != nil {
@@ -82,8 +87,10 @@ func (n Node) Start(binary string, flags ...string) (*Process, error) {
 
 // WriteGossipKey writes a new key into dir, and returns the file's path.
 func WriteGossipKey(dir string) (string, error) {
-	key, path := make([]byte, 32), filepath.Join(dir, "gossip.key")
+	key := make([]byte, 32)
 	rand.Read(key)
+
+	path := filepath.Join(dir, "gossip.key")
 	if err := os.WriteFile(path, []byte(base64.StdEncoding.EncodeToString(key)), 0o600); err != nil {
 		return "", fmt.Errorf("write gossip key: %w", err)
 	}

@@ -6,12 +6,14 @@ import (
 	"math/rand/v2"
 	"net"
 	"sync"
+	"syscall"
 	"testing"
+	"time"
 )
 
-// A port must stay free between the look and the start of its process, and while that process restarts. So the ports
-// lie below those that the kernel gives to outgoing connections. And each program takes them from blocks of its own:
-// it listens on a block's first port until it exits, which keeps other programs out.
+// A port must stay free from the moment it is chosen until its process starts, and while that process restarts. The ports
+// therefore lie below the range that the kernel uses for outgoing connections. Each program also takes them from blocks of
+// its own, and keeps other programs out of a block by listening on its first port until it exits.
 const (
 	firstPort  = 10_000
 	blockPorts = 200
@@ -29,6 +31,7 @@ var ports struct {
 func FreePorts(n int) (first int, err error) {
 	ports.Lock()
 	defer ports.Unlock()
+
 	for {
 		if ports.next+n > ports.end {
 			if err := takeBlock(); err != nil {
@@ -36,6 +39,7 @@ func FreePorts(n int) (first int, err error) {
 			}
 			continue
 		}
+
 		first = ports.next
 		ports.next += n
 		if unused(first, n) {
@@ -57,13 +61,19 @@ func takeBlock() error {
 	return errors.New("find free ports: all blocks are taken")
 }
 
+// unused reports whether all n ports refuse connections.
+//
+// It must not probe by listening. A process that another goroutine is starting holds a copy of every socket until it
+// calls exec, so the probe itself could still occupy the port after it was closed.
 func unused(first, n int) bool {
 	for port := first; port < first+n; port++ {
-		l, err := net.Listen("tcp", Addr(port))
-		if err != nil {
+		conn, err := net.DialTimeout("tcp", Addr(port), time.Second)
+		if err == nil {
+			_ = conn.Close()
+		}
+		if !errors.Is(err, syscall.ECONNREFUSED) {
 			return false
 		}
-		_ = l.Close()
 	}
 	return true
 }
@@ -77,6 +87,7 @@ func FreeAddrs(n int) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	all := make([]string, n)
 	for i := range all {
 		all[i] = Addr(first + i)

@@ -23,11 +23,13 @@ func Start(cmd *exec.Cmd, log string) (*Process, error) {
 		return nil, fmt.Errorf("start %s: %w", cmd.Path, err)
 	}
 	defer out.Close() // the child has its own descriptor
+
 	cmd.Stdout, cmd.Stderr = out, out
 	cmd.SysProcAttr = diesWithParent()
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start %s: %w", cmd.Path, err)
 	}
+
 	p := &Process{cmd: cmd, done: make(chan struct{})}
 	go func() {
 		_ = cmd.Wait() // Wait reports the exit code

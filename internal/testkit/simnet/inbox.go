@@ -22,7 +22,7 @@ type message struct {
 	from netip.AddrPort
 }
 
-// inbox has the messages for one socket, also those that are still on their way. The net's mutex guards it.
+// inbox holds the messages for one socket, including those still in transit. The net's mutex guards it.
 type inbox struct {
 	messages []message
 	deadline time.Time
@@ -32,7 +32,7 @@ type inbox struct {
 
 func newInbox() *inbox { return &inbox{changed: make(chan struct{}, 1)} }
 
-// append keeps the order of a stream: the reader waits for each message in turn.
+// append adds a message of a stream. The order is kept, because the reader waits for each message in turn.
 func (b *inbox) append(m message) {
 	if b.err == nil {
 		b.messages = append(b.messages, m)
@@ -40,17 +40,19 @@ func (b *inbox) append(m message) {
 	}
 }
 
-// insert lets a packet overtake slower ones.
+// insert adds a packet by its arrival time, so that it can overtake slower ones.
 func (b *inbox) insert(m message) {
 	i, _ := slices.BinarySearchFunc(b.messages, m.at, func(m message, at time.Time) int { return m.at.Compare(at) })
 	b.messages = slices.Insert(b.messages, i, m)
 	loop.Poke(b.changed)
 }
 
+// holds reports whether a cut link is holding back any message.
 func (b *inbox) holds() bool {
 	return slices.ContainsFunc(b.messages, func(m message) bool { return m.at.IsZero() })
 }
 
+// release lets the messages that were held back arrive at the given time.
 func (b *inbox) release(at time.Time) {
 	for i := range b.messages {
 		if b.messages[i].at.IsZero() {
@@ -75,7 +77,8 @@ func (b *inbox) ended() bool {
 
 func (b *inbox) fail(err error) {
 	if b.err == nil {
-		b.err, b.messages = err, nil
+		b.err = err
+		b.messages = nil
 		loop.Poke(b.changed)
 	}
 }
@@ -89,6 +92,7 @@ func (b *inbox) setDeadline(t time.Time) {
 func (b *inbox) read(mu *sync.Mutex, p []byte) (int, netip.AddrPort, error) {
 	mu.Lock()
 	defer mu.Unlock()
+
 	for {
 		var next time.Time
 		if len(b.messages) > 0 {
@@ -101,9 +105,10 @@ func (b *inbox) read(mu *sync.Mutex, p []byte) (int, netip.AddrPort, error) {
 			return 0, netip.AddrPort{}, errDeadline
 		case expired(next):
 			return b.take(p)
-		case next.IsZero() || !b.deadline.IsZero() && b.deadline.Before(next):
+		case next.IsZero() || (!b.deadline.IsZero() && b.deadline.Before(next)):
 			next = b.deadline
 		}
+
 		mu.Unlock()
 		b.wait(next)
 		mu.Lock()
@@ -115,8 +120,11 @@ func (b *inbox) take(p []byte) (int, netip.AddrPort, error) {
 	if m.data == nil {
 		return 0, m.from, io.EOF
 	}
-	n, from := copy(p, m.data), m.from
-	if m.data = m.data[n:]; len(m.data) == 0 {
+
+	n := copy(p, m.data)
+	from := m.from
+	m.data = m.data[n:]
+	if len(m.data) == 0 {
 		*m = message{}
 		b.messages = b.messages[1:]
 	}
@@ -129,6 +137,7 @@ func (b *inbox) wait(until time.Time) {
 		<-b.changed
 		return
 	}
+
 	t := time.NewTimer(time.Until(until))
 	defer t.Stop()
 	select {

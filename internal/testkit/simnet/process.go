@@ -14,7 +14,7 @@ import (
 
 // Process owns the sockets of one process. It implements vnet.Network.
 //
-// Goroutines cannot be killed. So after Kill or PowerOff the process may go on, but it reaches nobody.
+// Goroutines cannot be killed, so after Kill or PowerOff the process may keep running, but it can no longer reach anyone.
 type Process struct {
 	net  *Net
 	ip   netip.Addr
@@ -32,7 +32,7 @@ func (n *Net) Start(ip netip.Addr) *Process {
 // Kill closes all sockets, as the kernel does when a process ends. Bytes that were written still arrive.
 func (p *Process) Kill() { p.end(func(c *conn) { c.close(syscall.ECONNABORTED) }) }
 
-// PowerOff ends the process without a word to its peers. Their keep-alive finds out.
+// PowerOff ends the process without notifying its peers, who find out when their keep-alive fails.
 func (p *Process) PowerOff() {
 	p.end(func(c *conn) {
 		c.fail(syscall.ECONNABORTED)
@@ -42,16 +42,19 @@ func (p *Process) PowerOff() {
 	p.net.locked(func() { p.net.off[p.ip] = true })
 }
 
-func (p *Process) end(each func(*conn)) {
+// end marks the process as dead, calls endConn for each of its connections, and frees its addresses.
+func (p *Process) end(endConn func(*conn)) {
 	n := p.net
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	p.dead = true
 	for c := range n.conns {
 		if c.owner == p {
-			each(c)
+			endConn(c)
 		}
 	}
+
 	for addr, l := range n.listeners {
 		if l.owner == p {
 			delete(n.listeners, addr)
@@ -70,6 +73,7 @@ func bind[S any](p *Process, bound map[netip.AddrPort]S, addr string, socket S) 
 	if err != nil {
 		return want, err
 	}
+
 	port := want.Port()
 	if port == 0 {
 		port = p.net.freePort()
@@ -78,6 +82,7 @@ func bind[S any](p *Process, bound map[netip.AddrPort]S, addr string, socket S) 
 	if p.dead {
 		return at, nil
 	}
+
 	if _, taken := bound[at]; taken {
 		return at, &net.OpError{Op: "listen", Err: syscall.EADDRINUSE}
 	}
@@ -111,11 +116,13 @@ func (p *Process) Dial(ctx context.Context, d *net.Dialer, addr string) (net.Con
 	if err != nil {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: err}
 	}
+
 	if d.Timeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeoutCause(ctx, d.Timeout, os.ErrDeadlineExceeded)
 		defer cancel()
 	}
+
 	var pause time.Duration
 	p.net.locked(func() { pause = p.net.travel(link{p.ip, to.Addr()}) + p.net.travel(link{to.Addr(), p.ip}) })
 	for ; loop.Sleep(ctx, pause); pause = retransmit {
@@ -140,6 +147,7 @@ func (p *Process) connect(to netip.AddrPort) (*conn, error) {
 	n := p.net
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	l := n.listeners[to]
 	switch {
 	case p.dead:
@@ -151,6 +159,7 @@ func (p *Process) connect(to netip.AddrPort) (*conn, error) {
 	case len(l.backlog) == cap(l.backlog):
 		return nil, nil
 	}
+
 	c := &conn{owner: p, addr: netip.AddrPortFrom(p.ip, n.freePort()), in: newInbox()}
 	c.peer = &conn{owner: l.owner, addr: to, in: newInbox(), peer: c}
 	n.conns[c], n.conns[c.peer] = struct{}{}, struct{}{}

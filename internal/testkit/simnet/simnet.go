@@ -1,7 +1,7 @@
 // Package simnet is a network in memory, for nodes that run in one testing/synctest bubble.
 //
-// TCP keeps its promises: a connection delivers its bytes in order, or fails. So a cut link holds the bytes back until
-// it heals, as retransmission does. UDP packets on a cut link are lost, and delayed ones overtake each other.
+// A TCP connection delivers its bytes in order or fails, so a cut link holds the bytes back until it heals, as
+// retransmission would. UDP packets on a cut link are lost, and delayed ones overtake each other.
 //
 // A write never blocks, because there is no flow control. There is no DNS either: every address is IP:PORT.
 package simnet
@@ -28,7 +28,7 @@ type link struct{ from, to netip.Addr }
 
 // Net is one network. It is safe for concurrent use.
 type Net struct {
-	// mu guards the net and all its sockets. No holder waits.
+	// mu guards the net and all its sockets. It is never held while waiting.
 	mu        sync.Mutex
 	rand      *rand.Rand
 	listeners map[netip.AddrPort]*listener
@@ -43,8 +43,13 @@ type Net struct {
 // New returns a healthy network. The seed decides the delays.
 func New(seed uint64) *Net {
 	return &Net{
-		rand: rand.New(rand.NewPCG(seed, 0)), listeners: map[netip.AddrPort]*listener{}, packets: map[netip.AddrPort]*packetConn{},
-		conns: map[*conn]struct{}{}, cuts: map[link]int{}, delays: map[link]time.Duration{}, off: map[netip.Addr]bool{},
+		rand:      rand.New(rand.NewPCG(seed, 0)),
+		listeners: map[netip.AddrPort]*listener{},
+		packets:   map[netip.AddrPort]*packetConn{},
+		conns:     map[*conn]struct{}{},
+		cuts:      map[link]int{},
+		delays:    map[link]time.Duration{},
+		off:       map[netip.Addr]bool{},
 	}
 }
 
@@ -69,9 +74,11 @@ func (n *Net) dropIdle(l link) {
 }
 
 func (n *Net) heal(l link) {
-	if n.cuts[l]--; n.cuts[l] > 0 {
+	n.cuts[l]--
+	if n.cuts[l] > 0 {
 		return
 	}
+
 	for c := range n.conns {
 		if c.peer.link() == l {
 			c.in.release(time.Now().Add(n.upTo(retransmit)))
@@ -79,17 +86,18 @@ func (n *Net) heal(l link) {
 	}
 }
 
-// Delay adds up to most to everything that travels in one direction, until end is called.
-func (n *Net) Delay(from, to netip.Addr, most time.Duration) (end func()) {
+// Delay adds a random delay of up to maxDelay to all traffic in one direction, until end is called.
+func (n *Net) Delay(from, to netip.Addr, maxDelay time.Duration) (end func()) {
 	l := link{from, to}
-	n.locked(func() { n.delays[l] += most })
-	return func() { n.locked(func() { n.delays[l] -= most }) }
+	n.locked(func() { n.delays[l] += maxDelay })
+	return func() { n.locked(func() { n.delays[l] -= maxDelay }) }
 }
 
-// Reset breaks all connections between two machines, and drops the bytes on their way. It returns their number.
+// Reset breaks all connections between two machines, and drops the bytes in transit. It returns the number of connections.
 func (n *Net) Reset(a, b netip.Addr) (broken int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	for c := range n.conns {
 		if c.link() == (link{a, b}) {
 			c.fail(syscall.ECONNRESET)
@@ -106,8 +114,8 @@ func (n *Net) locked(f func()) {
 	f()
 }
 
-func (n *Net) upTo(most time.Duration) time.Duration {
-	return time.Duration(n.rand.Int64N(int64(most) + 1))
+func (n *Net) upTo(limit time.Duration) time.Duration {
+	return time.Duration(n.rand.Int64N(int64(limit) + 1))
 }
 
 // travel returns the time that one message takes.

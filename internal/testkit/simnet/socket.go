@@ -29,15 +29,18 @@ func (l *listener) Close() error {
 	n := l.owner.net
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	select {
 	case <-l.closed:
 		return net.ErrClosed
 	default:
 		close(l.closed)
 	}
+
 	if n.listeners[l.addr] == l {
 		delete(n.listeners, l.addr)
 	}
+
 	for {
 		select {
 		case c := <-l.backlog:
@@ -52,12 +55,12 @@ func (l *listener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.addr) }
 
 // conn is one end of a TCP connection. The net's mutex guards it.
 type conn struct {
-	owner      *Process
-	addr       netip.AddrPort
-	peer       *conn
-	in         *inbox
-	writeUntil time.Time
-	finished   bool // it has sent its last byte
+	owner         *Process
+	addr          netip.AddrPort
+	peer          *conn
+	in            *inbox
+	writeDeadline time.Time
+	finished      bool // it has sent its last byte
 }
 
 // link is the direction in which this end writes.
@@ -76,9 +79,9 @@ func (c *conn) Write(p []byte) (_ int, err error) {
 		switch {
 		case c.in.err != nil:
 			err = c.in.err
-		case expired(c.writeUntil):
+		case expired(c.writeDeadline):
 			err = errDeadline
-		case c.finished || c.peer.in.err != nil && c.in.ended():
+		case c.finished || (c.peer.in.err != nil && c.in.ended()):
 			err = syscall.EPIPE
 		case len(p) > 0:
 			c.send(bytes.Clone(p))
@@ -90,7 +93,7 @@ func (c *conn) Write(p []byte) (_ int, err error) {
 	return len(p), nil
 }
 
-// send with nil data ends the stream.
+// send queues data for the peer. Nil data ends the stream.
 func (c *conn) send(data []byte) {
 	c.peer.in.append(message{data: data, at: c.owner.net.arrival(c.link())})
 }
@@ -113,7 +116,8 @@ func (c *conn) Close() error {
 	return nil
 }
 
-// close tells the peer, and makes later calls fail with err. A dead process has nothing more to tell.
+// close notifies the peer, and makes later calls fail with err. A dead process sends nothing on a connection that has
+// already failed.
 func (c *conn) close(err error) {
 	if _, open := c.owner.net.conns[c]; open || !c.owner.dead {
 		c.finish()
@@ -121,7 +125,7 @@ func (c *conn) close(err error) {
 	c.fail(err)
 }
 
-// fail makes later calls fail, without a word to the peer.
+// fail makes later calls fail, without notifying the peer.
 func (c *conn) fail(err error) {
 	c.in.fail(err)
 	delete(c.owner.net.conns, c)
@@ -141,7 +145,7 @@ func (c *conn) SetReadDeadline(t time.Time) error {
 }
 
 func (c *conn) SetWriteDeadline(t time.Time) error {
-	c.owner.net.locked(func() { c.writeUntil = t })
+	c.owner.net.locked(func() { c.writeDeadline = t })
 	return nil
 }
 
@@ -162,9 +166,11 @@ func (c *packetConn) WriteTo(p []byte, addr net.Addr) (int, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	n := c.owner.net
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	at := n.arrival(link{c.addr.Addr(), to.Addr()})
 	if peer := n.packets[to]; peer != nil && !at.IsZero() && !c.owner.dead {
 		peer.in.insert(message{data: bytes.Clone(p), at: at, from: c.addr})
@@ -176,6 +182,7 @@ func (c *packetConn) Close() error {
 	n := c.owner.net
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	c.in.fail(net.ErrClosed)
 	if n.packets[c.addr] == c {
 		delete(n.packets, c.addr)

@@ -37,10 +37,12 @@ func WriteTokens(dir string, more map[string]string) (string, error) {
 	key := func(id, rest string) string {
 		return fmt.Sprintf("  - {name: %s, access_key: {id: %[1]s, secret: \"${file:%s}\"}, %s}\n", id, secret, rest)
 	}
+
 	text := fmt.Sprintf("tokens:\n  - {name: root, hash: \"sha256:%x\", %s}\n", sha256.Sum256([]byte(Token)), all) + key(AllRoles, all)
 	for id, rest := range more {
 		text += key(id, rest)
 	}
+
 	return "${file:" + file + "}", errors.Join(os.WriteFile(secret, []byte(Secret), 0o600), os.WriteFile(file, []byte(text), 0o600))
 }
 
@@ -73,7 +75,7 @@ type MoveTask struct {
 	ApproximateNumberOfMessagesMoved, ApproximateNumberOfMessagesToMove, MaxNumberOfMessagesPerSecond int
 }
 
-// ARN returns that of the queue.
+// ARN returns the ARN of the queue.
 func (c Client) ARN() string { return "arn:aws:sqs:eu-west-1:000000000000:" + c.Queue }
 
 // Message is a received message.
@@ -85,7 +87,8 @@ type Message struct {
 
 var signer = v4.NewSigner()
 
-// Call sets QueueUrl and QueueName. The text of a rejection begins with its code.
+// Call performs an action, adding QueueUrl and QueueName to its parameters. If the request is rejected, the error begins
+// with its code.
 func (c Client) Call(ctx context.Context, action string, in In) (out Out, err error) {
 	all := In{"QueueUrl": c.Queue, "QueueName": c.Queue}
 	maps.Copy(all, in)
@@ -94,21 +97,29 @@ func (c Client) Call(ctx context.Context, action string, in In) (out Out, err er
 	if err != nil {
 		return out, err
 	}
+
 	r.Header = http.Header{
-		"Content-Type": {"application/x-amz-json-1.0"}, "X-Amz-Target": {"AmazonSQS." + action}, "Amz-Sdk-Invocation-Id": {cmp.Or(c.Invocation, rand.Text())},
+		"Content-Type":          {"application/x-amz-json-1.0"},
+		"X-Amz-Target":          {"AmazonSQS." + action},
+		"Amz-Sdk-Invocation-Id": {cmp.Or(c.Invocation, rand.Text())},
 	}
 	Sign(r, cmp.Or(c.Key, AllRoles), body, time.Now())
+
 	response, err := c.HTTP.Do(r)
 	if err != nil {
 		return out, err
 	}
 	defer response.Body.Close()
-	if body, err = io.ReadAll(response.Body); err == nil && response.StatusCode != http.StatusOK {
-		err = fmt.Errorf("%s %d: %s", response.Header.Get("X-Amzn-Query-Error"), response.StatusCode, body)
+
+	body, err = io.ReadAll(response.Body)
+	if err != nil {
+		return out, err
 	}
-	if err == nil {
-		err = json.Unmarshal(body, &out)
+	if response.StatusCode != http.StatusOK {
+		return out, fmt.Errorf("%s %d: %s", response.Header.Get("X-Amzn-Query-Error"), response.StatusCode, body)
 	}
+
+	err = json.Unmarshal(body, &out)
 	return out, err
 }
 
@@ -124,11 +135,13 @@ func (c Client) Each(ctx context.Context, action string, n int, entry func(i int
 		_, err := c.Call(ctx, action, entry(0))
 		return err
 	}
+
 	entries := make([]In, n)
 	for i := range entries {
 		entries[i] = entry(i)
 		entries[i]["Id"] = fmt.Sprint(i)
 	}
+
 	out, err := c.Call(ctx, action+"Batch", In{"Entries": entries})
 	if len(out.Failed) > 0 {
 		return fmt.Errorf("%+v", out.Failed)

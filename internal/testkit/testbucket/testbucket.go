@@ -65,6 +65,7 @@ func serve(t testing.TB, server http.Handler) *Server {
 			panic(http.ErrAbortHandler)
 		}
 		r.Body = io.NopCloser(bytes.NewReader(body))
+
 		if fault := *s.fault.Load(); fault != nil {
 			fault(w, r, server)
 			return
@@ -80,6 +81,7 @@ func serve(t testing.TB, server http.Handler) *Server {
 func (s *Server) ServeTLS(t testing.TB) (endpoint, caFile string) {
 	web := httptest.NewTLSServer(s.handler)
 	t.Cleanup(web.Close)
+
 	caFile = filepath.Join(t.TempDir(), "ca.pem")
 	require.NoError(t, os.WriteFile(caFile, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: web.Certificate().Raw}), 0o600))
 	return web.URL, caFile
@@ -101,6 +103,7 @@ func Versity(t testing.TB, program, addr string) *Server {
 	return behindProxy(t, cmd, addr)
 }
 
+// behindProxy starts an S3 server that listens on addr, and puts the fault-injecting proxy in front of it.
 func behindProxy(t testing.TB, program *exec.Cmd, addr string) *Server {
 	var cmd *exec.Cmd
 	start := func() {
@@ -117,10 +120,14 @@ func behindProxy(t testing.TB, program *exec.Cmd, addr string) *Server {
 			_ = cmd.Wait()
 		}
 	}
+
 	t.Cleanup(kill)
 	start()
+
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: addr})
-	proxy.Transport, proxy.ErrorLog = &http.Transport{MaxIdleConnsPerHost: 64}, log.New(io.Discard, "", 0)
+	proxy.Transport = &http.Transport{MaxIdleConnsPerHost: 64}
+	proxy.ErrorLog = log.New(io.Discard, "", 0)
+
 	s := serve(t, proxy)
 	s.Kill = kill
 	s.Restart = start

@@ -219,6 +219,7 @@ func (c *Cluster) stop() {
 	for _, n := range c.Nodes {
 		n.Kill()
 	}
+
 	if !c.t.Failed() {
 		return
 	}

@@ -45,7 +45,9 @@ func Start(t testing.TB) *Issuer {
 	server, err := mockoidc.NewServer(nil)
 	require.NoError(t, err)
 	server.ClientID = Audience
-	donor := httptest.NewTLSServer(nil) // provides a certificate for loopback, and a client that trusts it
+
+	// Borrow httptest's certificate for loopback, and its client, which trusts that certificate.
+	donor := httptest.NewTLSServer(nil)
 	donor.Close()
 	i := &Issuer{CAFile: filepath.Join(t.TempDir(), "issuer-ca.pem"), t: t, client: donor.Client(), server: server}
 	i.client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
@@ -75,7 +77,7 @@ func (i *Issuer) intercept(next http.Handler) http.Handler {
 // ClientSecret returns the secret of the client Audience.
 func (i *Issuer) ClientSecret() string { return i.server.ClientSecret }
 
-// Queue makes the next login at the issuer that of this user. See Login.
+// Queue sets the user for the next login at the issuer. See Login.
 func (i *Issuer) Queue(name string, groups ...string) {
 	i.server.QueueUser(&mockoidc.MockUser{Subject: name, Email: name + "@example.com", EmailVerified: true, Groups: groups})
 }
@@ -85,19 +87,26 @@ func (i *Issuer) Queue(name string, groups ...string) {
 func (i *Issuer) Login(name string, groups ...string) string {
 	i.Queue(name, groups...)
 	resp, err := i.client.PostForm(i.server.AuthorizationEndpoint(), url.Values{
-		"client_id": {Audience}, "response_type": {"code"}, "scope": {"openid email groups"},
-		"state": {"test"}, "redirect_uri": {"http://127.0.0.1/callback"},
+		"client_id":     {Audience},
+		"response_type": {"code"},
+		"scope":         {"openid email groups"},
+		"state":         {"test"},
+		"redirect_uri":  {"http://127.0.0.1/callback"},
 	})
 	require.NoError(i.t, err)
 	resp.Body.Close()
 	callback, err := resp.Location()
 	require.NoError(i.t, err)
+
 	resp, err = i.client.PostForm(i.server.TokenEndpoint(), url.Values{
-		"client_id": {Audience}, "client_secret": {i.server.ClientSecret},
-		"grant_type": {"authorization_code"}, "code": {callback.Query().Get("code")},
+		"client_id":     {Audience},
+		"client_secret": {i.server.ClientSecret},
+		"grant_type":    {"authorization_code"},
+		"code":          {callback.Query().Get("code")},
 	})
 	require.NoError(i.t, err)
 	defer resp.Body.Close()
+
 	var response struct {
 		IDToken string `json:"id_token"`
 	}
@@ -112,6 +121,7 @@ func (i *Issuer) Sign(claims map[string]any) string {
 	all := jwt.MapClaims{"iss": i.URL, "aud": Audience, "sub": "ada", "exp": time.Now().Add(time.Hour).Unix()}
 	maps.Copy(all, claims)
 	maps.DeleteFunc(all, func(_ string, v any) bool { return v == nil })
+
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	token, err := i.server.Keypair.SignJWT(all)
@@ -123,6 +133,7 @@ func (i *Issuer) Sign(claims map[string]any) string {
 func (i *Issuer) Rotate() {
 	key, err := mockoidc.RandomKeypair(2048)
 	require.NoError(i.t, err)
+
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.server.Keypair = key

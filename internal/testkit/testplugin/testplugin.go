@@ -62,10 +62,12 @@ func (c Config) logIn() error {
 	return nil
 }
 
+// note appends a line to the journal, if there is one.
 func (c Config) note(words ...any) error {
 	if c.Journal == "" {
 		return nil
 	}
+
 	f, err := os.OpenFile(c.Journal, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
@@ -100,7 +102,12 @@ func (s *sink) Deliver(_ context.Context, batch *plugin.SinkBatch) (results []*p
 	if s.Fault != "" {
 		return misbehave(s.Fault, batch), nil
 	}
-	classes := map[string]plugin.Class{"poison": plugin.ClassPoison, "busy": plugin.ClassTransient, "rejected": plugin.ClassPermanent}
+
+	classes := map[string]plugin.Class{
+		"poison":   plugin.ClassPoison,
+		"busy":     plugin.ClassTransient,
+		"rejected": plugin.ClassPermanent,
+	}
 	for _, d := range batch.Deliveries {
 		_, again := s.seen.Swap(d.Seq, true)
 		if class, fails := classes[d.Event.Id]; fails && (!again || class == plugin.ClassPoison) {
@@ -113,6 +120,7 @@ func (s *sink) Deliver(_ context.Context, batch *plugin.SinkBatch) (results []*p
 	return results, err
 }
 
+// misbehave acts out the named fault. Unless the fault is an invalid response, it never returns.
 func misbehave(fault string, batch *plugin.SinkBatch) []*plugin.Result {
 	switch fault {
 	case "no-results":
@@ -141,6 +149,7 @@ func misbehave(fault string, batch *plugin.SinkBatch) []*plugin.Result {
 	select {} // the fault "hang"
 }
 
+// forgetful is a source that never returns a record a second time, even if it was not committed.
 type forgetful struct{ Config }
 
 func (f forgetful) Open(context.Context, *plugin.OpenSourceRequest) (plugin.Source, error) {

@@ -26,11 +26,14 @@ func startDynalite(t testing.TB) http.Handler {
 	p, err := launch.Start(exec.Command(program, "--host", host, "--port", port, "--createTableMs", "0"), filepath.Join(t.TempDir(), "log"))
 	require.NoError(t, err, "make test-systems installs dynalite and sets PENSTOCK_BINARY")
 	t.Cleanup(p.Kill)
+
 	require.Eventually(t, func() bool {
 		conn, err := net.Dial("tcp", addr)
 		return err == nil && conn.Close() == nil
 	}, time.Minute, 20*time.Millisecond, "dynalite does not listen")
+
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: addr})
-	proxy.Transport, proxy.ErrorLog = &http.Transport{DisableKeepAlives: true}, log.New(io.Discard, "", 0)
+	proxy.Transport = &http.Transport{DisableKeepAlives: true}
+	proxy.ErrorLog = log.New(io.Discard, "", 0)
 	return proxy
 }

@@ -48,6 +48,7 @@ func StartWithKeys(t testing.TB, keys ...string) *Server {
 	if systems.On() {
 		s.db = startDynalite(t)
 	}
+
 	var schema, types []string
 	for i, key := range keys {
 		name, kind, _ := strings.Cut(key, " ")
@@ -56,6 +57,7 @@ func StartWithKeys(t testing.TB, keys ...string) *Server {
 	}
 	s.Do("CreateTable", `"BillingMode":"PAY_PER_REQUEST","KeySchema":[`+strings.Join(schema, ",")+`],"AttributeDefinitions":[`+strings.Join(types, ",")+`]`)
 	require.Eventually(t, func() bool { return !strings.Contains(string(s.Do("DescribeTable", `"":""`)), "CREATING") }, time.Minute, time.Millisecond)
+
 	listener := httptest.NewServer(http.HandlerFunc(s.serve))
 	t.Cleanup(listener.Close)
 	s.URL = listener.URL
@@ -67,11 +69,13 @@ func (s *Server) Inject(f Fault) { s.fault.Store(int32(f)) }
 
 // Do carries out an operation on the table, whatever the fault. fields are the other members of the request's JSON.
 func (s *Server) Do(operation, fields string) []byte {
-	w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/", strings.NewReader(`{"TableName":"`+Name+`",`+fields+`}`))
+	r := httptest.NewRequest(http.MethodPost, "/", strings.NewReader(`{"TableName":"`+Name+`",`+fields+`}`))
 	r.Header.Set("X-Amz-Target", "DynamoDB_20120810."+operation)
 	r.Header.Set("Content-Type", "application/x-amz-json-1.0")
 	r.Header.Set("Authorization", "AWS4-HMAC-SHA256 Credential=test, SignedHeaders=host, Signature=unchecked")
 	r.Header.Set("X-Amz-Date", "20260101T000000Z")
+
+	w := httptest.NewRecorder()
 	s.db.ServeHTTP(w, r)
 	require.Equal(s.t, http.StatusOK, w.Code, w.Body.String())
 	return w.Body.Bytes()
@@ -84,7 +88,8 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	case Unavailable:
 		w.WriteHeader(http.StatusServiceUnavailable)
 	case Silent:
-		_, _ = io.Copy(io.Discard, r.Body) // only then does net/http notice that the client has left
+		// net/http notices that the client has left only after the body has been read.
+		_, _ = io.Copy(io.Discard, r.Body)
 		<-r.Context().Done()
 	}
 }

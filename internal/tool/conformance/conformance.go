@@ -1,6 +1,6 @@
 // Package conformance tests a plugin against the protocol, through the same host that a node uses.
 //
-// It sees only the plugin's responses. So it cannot tell whether an event has really reached the destination.
+// It sees only the plugin's responses, so it cannot tell whether an event has really reached the destination.
 package conformance
 
 import (
@@ -17,10 +17,10 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"penstock/internal/foreign"
 	"penstock/internal/pluginhost"
 	"penstock/internal/secret"
 	"penstock/internal/spec"
+	"penstock/internal/untrusted"
 	"penstock/plugin"
 	"penstock/plugin/pluginv1"
 )
@@ -58,14 +58,21 @@ func Run(ctx context.Context, o Options) (results []Result, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	dir, err := os.MkdirTemp(o.Dir, "conformance")
 	if err != nil {
 		return nil, fmt.Errorf("create a directory for the sockets: %w", err)
 	}
 	defer os.RemoveAll(dir)
+
 	host := pluginhost.New(pluginhost.Config{
-		Dir: dir, Executables: map[string]pluginhost.Executable{o.Connector: {Path: path}}, Env: o.Env, Secrets: anySecret{}, Logger: o.Logger,
+		Dir:         dir,
+		Executables: map[string]pluginhost.Executable{o.Connector: {Path: path}},
+		Env:         o.Env,
+		Secrets:     anySecret{},
+		Logger:      o.Logger,
 	})
+
 	if o.Source != "" {
 		s := &sourceSuite{suite: newSuite(host, o.Connector, o.Source, plugin.RoleSource), wait: o.Wait}
 		results = s.run(ctx, "source", s.rules())
@@ -94,14 +101,26 @@ type suite struct {
 func newSuite(host *pluginhost.Host, connector, config string, role pluginv1.Role) *suite {
 	return &suite{
 		host: host,
-		spec: spec.Plugin{Name: connector, Config: spec.RawJSON(config), Timeout: spec.DefaultPluginTimeout, MaxMemory: spec.DefaultPluginMemory},
+		spec: spec.Plugin{
+			Name:      connector,
+			Config:    spec.RawJSON(config),
+			Timeout:   spec.DefaultPluginTimeout,
+			MaxMemory: spec.DefaultPluginMemory,
+		},
 		// The random id keeps the marks of earlier runs out of the way.
-		id: &plugin.Instance{Role: role, ClusterId: strings.ToLower(rand.Text()), Channel: "conformance", Name: "conformance", Generation: 1},
+		id: &plugin.Instance{
+			Role:       role,
+			ClusterId:  strings.ToLower(rand.Text()),
+			Channel:    "conformance",
+			Name:       "conformance",
+			Generation: 1,
+		},
 	}
 }
 
 func (s *suite) run(ctx context.Context, role string, own []rule) (results []Result) {
 	defer s.kill()
+
 	common := []rule{
 		{"makes the handshake", s.restart},
 		{"reports its health and gauges", s.healthy},
@@ -109,9 +128,10 @@ func (s *suite) run(ctx context.Context, role string, own []rule) (results []Res
 		{"rejects an unknown setting", s.rejectsUnknownSetting},
 		{"passes its own check", s.passesCheck},
 	}
+
 	for _, r := range append(common, own...) {
 		if err := r.check(ctx); err != nil {
-			return append(results, Result{Role: role, Rule: r.name, Detail: foreign.Reveal(err)})
+			return append(results, Result{Role: role, Rule: r.name, Detail: untrusted.Reveal(err)})
 		}
 		results = append(results, Result{Role: role, Rule: r.name, OK: true})
 	}
@@ -148,6 +168,7 @@ func (s *suite) rejectsUnknownSetting(ctx context.Context) error {
 		members = "," + members
 	}
 	in.Config = []byte(`{"no_such_setting":1` + members)
+
 	_, err := pluginv1.NewConnectorClient(s.process).Describe(ctx, in)
 	if plugin.ClassOf(err) != plugin.ClassPermanent {
 		return fmt.Errorf("want INVALID_ARGUMENT from Describe for the key no_such_setting, got %w", cmp.Or(err, errors.New("no error")))
@@ -169,6 +190,7 @@ func (s *suite) stops(ctx context.Context) error {
 	if err := s.healthy(ctx); err != nil {
 		return err
 	}
+
 	s.process.Close()
 	if err := s.process.Err(); errors.Is(err, pluginhost.ErrStopIgnored) {
 		return err

@@ -34,21 +34,36 @@ func (s *sinkSuite) rules() []rule {
 }
 
 func (s *sinkSuite) open(ctx context.Context) error {
-	_, err := pluginv1.NewSinkClient(s.process).Open(ctx, s.process.Instance)
-	for i := 0; i < 2 && err == nil && s.description.PreparesSchemas; i++ {
-		_, err = pluginv1.NewSchemaClient(s.process).Prepare(ctx, &plugin.SchemaVersion{JsonSchema: []byte(schema)})
+	if _, err := pluginv1.NewSinkClient(s.process).Open(ctx, s.process.Instance); err != nil {
+		return err
 	}
-	return err
+	if !s.description.PreparesSchemas {
+		return nil
+	}
+
+	for range 2 {
+		if _, err := pluginv1.NewSchemaClient(s.process).Prepare(ctx, &plugin.SchemaVersion{JsonSchema: []byte(schema)}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (s *sinkSuite) newBatch(events int) *plugin.SinkBatch {
 	batch := &plugin.SinkBatch{CompactionId: fmt.Sprintf("%x%08x", s.id.ClusterId[:12], s.seq)}
 	for range events {
 		s.seq++
-		batch.Deliveries = append(batch.Deliveries, &plugin.Delivery{Seq: s.seq, Event: &plugin.Event{
-			Id: fmt.Sprintf("%s-%d", s.id.ClusterId, s.seq), Source: "/conformance", Type: "conformance.event",
-			DataContentType: "application/json", DataKind: plugin.DataJSON, Data: fmt.Appendf(nil, `{"id":%d,"text":"grüße"}`, s.seq),
-		}})
+		batch.Deliveries = append(batch.Deliveries, &plugin.Delivery{
+			Seq: s.seq,
+			Event: &plugin.Event{
+				Id:              fmt.Sprintf("%s-%d", s.id.ClusterId, s.seq),
+				Source:          "/conformance",
+				Type:            "conformance.event",
+				DataContentType: "application/json",
+				DataKind:        plugin.DataJSON,
+				Data:            fmt.Appendf(nil, `{"id":%d,"text":"grüße"}`, s.seq),
+			},
+		})
 	}
 	return batch
 }
@@ -62,6 +77,7 @@ func (s *sinkSuite) expect(ctx context.Context, batch *plugin.SinkBatch, want st
 	if err := response.Validate(batch); err != nil {
 		return err
 	}
+
 	for i, r := range response.Results {
 		if !good(r) {
 			return fmt.Errorf("event %d: want %s, got %s", i, want, s.process.Text(r.String()).For(true))
@@ -96,6 +112,7 @@ func (s *sinkSuite) takesPartAfterCrash(ctx context.Context) error {
 	if err := s.open(ctx); err != nil {
 		return err
 	}
+
 	part := proto.CloneOf(s.first)
 	part.Deliveries = part.Deliveries[3:6]
 	part.Partial = true
@@ -105,17 +122,21 @@ func (s *sinkSuite) takesPartAfterCrash(ctx context.Context) error {
 
 // takesConcurrent sends the oldest batch last. That catches a sink whose only mark is the highest sequence number.
 func (s *sinkSuite) takesConcurrent(ctx context.Context) error {
-	oldest, errs := s.newBatch(2), make([]error, 8)
+	oldest := s.newBatch(2)
+
+	errs := make([]error, 8)
 	var all sync.WaitGroup
 	for i := range errs {
 		batch := s.newBatch(2)
 		all.Go(func() { errs[i] = s.expectStatus(ctx, batch, plugin.StatusDelivered) })
 	}
 	all.Wait()
+
 	return errors.Join(append(errs, s.expectStatus(ctx, oldest, plugin.StatusDelivered))...)
 }
 
-// decidesUnusual sends more than the 4 MiB that gRPC servers accept by default.
+// decidesUnusual expects a final result for each of several unusual events. Together they exceed the 4 MiB that gRPC
+// servers accept by default.
 func (s *sinkSuite) decidesUnusual(ctx context.Context) error {
 	batch := s.newBatch(10)
 	for i, d := range batch.Deliveries {
@@ -132,8 +153,9 @@ func (s *sinkSuite) decidesUnusual(ctx context.Context) error {
 			e.Data = fmt.Appendf(nil, `{"id":%d,"text":%q}`, d.Seq, strings.Repeat("x", 800<<10))
 		}
 	}
+
 	return s.expect(ctx, batch, "delivered, or permanent or poison with a reason", func(r *plugin.Result) bool {
 		final := r.Failure == plugin.ClassPermanent || r.Failure == plugin.ClassPoison
-		return r.Status == plugin.StatusDelivered || r.Status == plugin.StatusFailed && final && r.Reason != ""
+		return r.Status == plugin.StatusDelivered || (r.Status == plugin.StatusFailed && final && r.Reason != "")
 	})
 }

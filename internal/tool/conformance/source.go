@@ -14,7 +14,7 @@ import (
 	"penstock/plugin/pluginv1"
 )
 
-// sourceSuite plays the node's log.
+// sourceSuite tests a source. It stands in for the node's log, by keeping the committed checkpoint and offsets.
 type sourceSuite struct {
 	*suite
 	wait       time.Duration
@@ -38,7 +38,9 @@ func (s *sourceSuite) client() pluginv1.SourceClient { return pluginv1.NewSource
 
 func (s *sourceSuite) open(ctx context.Context) error {
 	_, err := s.client().Open(ctx, &plugin.OpenSourceRequest{
-		Instance: s.process.Instance, Checkpoint: s.checkpoint, Offsets: slices.Collect(maps.Values(s.offsets)),
+		Instance:   s.process.Instance,
+		Checkpoint: s.checkpoint,
+		Offsets:    slices.Collect(maps.Values(s.offsets)),
 	})
 	return err
 }
@@ -50,13 +52,17 @@ func (s *sourceSuite) crash(ctx context.Context) error {
 	return s.open(ctx)
 }
 
-// readUntil returns the first batch that done accepts.
+// readUntil reads batches, checks them against the protocol's limits, and returns the first one that done accepts. It
+// commits nothing itself. records is the maximum size of a batch, and goal describes the awaited batch in the timeout
+// error.
 func (s *sourceSuite) readUntil(ctx context.Context, records int, goal string, done func(*plugin.SourceBatch) bool) (*plugin.SourceBatch, error) {
 	for deadline := time.Now().Add(s.wait); time.Now().Before(deadline); {
 		batch, err := s.client().Read(ctx, &plugin.ReadRequest{MaxRecords: uint32(records), MaxBytes: 1 << 20, MaxWaitMs: 100})
-		switch {
-		case err != nil:
+		if err != nil {
 			return nil, err
+		}
+
+		switch {
 		case len(batch.Records) > records:
 			return nil, fmt.Errorf("%d records, but max_records is %d", len(batch.Records), records)
 		case len(batch.Checkpoint) > pluginv1.MaxCheckpointBytes:
@@ -70,7 +76,7 @@ func (s *sourceSuite) readUntil(ctx context.Context, records int, goal string, d
 	return nil, fmt.Errorf("%s did not come within %v", goal, s.wait)
 }
 
-// nextRecord commits the batches without records before it, as a node does.
+// nextRecord returns the next batch that has a record. Like a node, it commits any batches without records that come first.
 func (s *sourceSuite) nextRecord(ctx context.Context) (*plugin.SourceBatch, error) {
 	var failed error
 	batch, err := s.readUntil(ctx, 1, "a record (the suite needs two)", func(b *plugin.SourceBatch) bool {
@@ -89,6 +95,7 @@ func (s *sourceSuite) commit(ctx context.Context, b *plugin.SourceBatch) error {
 	for _, o := range b.Offsets {
 		s.offsets[o.Partition] = o
 	}
+
 	_, err := s.client().Ack(ctx, &plugin.AckRequest{Checkpoint: b.Checkpoint, Offsets: b.Offsets, Receipt: b.Receipt})
 	return err
 }
@@ -97,11 +104,12 @@ func sameID(a, b *plugin.Record) bool {
 	return a.Event.Id == b.Event.Id && a.Event.Source == b.Event.Source
 }
 
-// comesAgain crashes the plugin, and expects the record from the next process.
-func (s *sourceSuite) comesAgain(ctx context.Context, want *plugin.Record) error {
+// expectAfterCrash crashes the plugin, and expects the record from the next process.
+func (s *sourceSuite) expectAfterCrash(ctx context.Context, want *plugin.Record) error {
 	if err := s.crash(ctx); err != nil {
 		return err
 	}
+
 	_, err := s.readUntil(ctx, 100, fmt.Sprintf("the uncommitted record %.128q", want.Event.Id), func(b *plugin.SourceBatch) bool {
 		return slices.ContainsFunc(b.Records, func(r *plugin.Record) bool {
 			return sameID(r, want) && slices.Equal(r.Event.Data, want.Event.Data)
@@ -115,7 +123,7 @@ func (s *sourceSuite) resendsUncommitted(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return s.comesAgain(ctx, batch.Records[0])
+	return s.expectAfterCrash(ctx, batch.Records[0])
 }
 
 // resumes reads ahead before the Ack. That catches a plugin that acknowledges all that it has read.
@@ -123,6 +131,7 @@ func (s *sourceSuite) resumes(ctx context.Context) error {
 	if err := s.crash(ctx); err != nil {
 		return err
 	}
+
 	first, err := s.nextRecord(ctx)
 	if err != nil {
 		return err
@@ -133,10 +142,11 @@ func (s *sourceSuite) resumes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if err := s.commit(ctx, first); err != nil {
 		return err
 	}
-	return s.comesAgain(ctx, second.Records[0])
+	return s.expectAfterCrash(ctx, second.Records[0])
 }
 
 func (s *sourceSuite) drains(ctx context.Context) error {
@@ -145,9 +155,14 @@ func (s *sourceSuite) drains(ctx context.Context) error {
 }
 
 func (s *sourceSuite) cleansUp(ctx context.Context) error {
-	err := s.restart(ctx)
-	for i := 0; i < 2 && err == nil; i++ {
-		_, err = s.client().Cleanup(ctx, s.process.Instance)
+	if err := s.restart(ctx); err != nil {
+		return err
 	}
-	return err
+
+	for range 2 {
+		if _, err := s.client().Cleanup(ctx, s.process.Instance); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -18,13 +18,13 @@ import (
 )
 
 const (
-	// The first events come at once, so that the first look finds a failure.
-	firstOrders = 30
-	orderEvery  = 400 * time.Millisecond
-	orderWithin = 10 * time.Second
+	// The first orders are sent without a pause, so that there is already a failure when the user first looks.
+	firstOrders   = 30
+	orderInterval = 400 * time.Millisecond
+	orderTimeout  = 10 * time.Second
 )
 
-// Demo is a shop whose receiver has its port.
+// Demo is the sample shop, with the open port of its receiver.
 type Demo struct {
 	listener net.Listener
 	receiver *Receiver
@@ -50,11 +50,11 @@ func (d *Demo) Guide() string {
   fix it by clicks in the console, or from a terminal:
   see what is wrong:     penstock status
   fix the destination:   curl -X POST %s/fix
-  send them again:       penstock dlq replay --channel orders --emitter billing --wait
+  send them again:       penstock dlq replay orders/billing --wait
   break it again:        curl -X POST %[1]s/break`, d.url())
 }
 
-// Channels returns the specs by name. Billing makes no scheduled replays, which would do the user's part.
+// Channels returns the specs by name. Billing has no scheduled replays, because replaying is left to the user.
 func (d *Demo) Channels() map[string]json.RawMessage {
 	return map[string]json.RawMessage{
 		"orders": fmt.Appendf(nil, `{"name": "orders", "semantics": "at-least-once", "order": "none", "emitters": [
@@ -65,22 +65,26 @@ func (d *Demo) Channels() map[string]json.RawMessage {
 	}
 }
 
-// Run receives webhooks and sends events until ctx ends. The channels must exist. It goes on after a failed send, because
-// users stop nodes and delete channels to see what happens. It reports the first failure of a series to complain.
-func (d *Demo) Run(ctx context.Context, c *client.Client, complain func(error)) {
+// Run receives webhooks and sends events until ctx ends. The channels must exist. It continues after a failed send, because
+// users stop nodes and delete channels to see what happens. It passes the first failure of each series to onError.
+func (d *Demo) Run(ctx context.Context, c *client.Client, onError func(error)) {
 	server := &http.Server{Handler: d.receiver, ReadTimeout: 10 * time.Second}
 	var serving sync.WaitGroup
 	defer serving.Wait()
 	defer server.Close()
 	serving.Go(func() { _ = server.Serve(d.listener) }) // if it fails, the emitters say so
-	orders, shipments := c.Producer("orders", "/shop", client.ProducerOptions{}), c.Producer("shipments", "/shop", client.ProducerOptions{})
+
+	orders := c.Producer("orders", "/shop", client.ProducerOptions{})
+	shipments := c.Producer("shipments", "/shop", client.ProducerOptions{})
 	defer orders.Close(ctx) // no event is left, because each send waits
 	defer shipments.Close(ctx)
-	run, failing := time.Now().Unix(), false
-	for n := 1; n <= firstOrders || loop.Sleep(ctx, orderEvery); n++ {
+
+	run := time.Now().Unix()
+	failing := false
+	for n := 1; n <= firstOrders || loop.Sleep(ctx, orderInterval); n++ {
 		err := sendOrder(ctx, orders, shipments, run, n)
 		if err != nil && !failing && ctx.Err() == nil {
-			complain(err)
+			onError(err)
 		}
 		failing = err != nil
 	}
@@ -88,18 +92,22 @@ func (d *Demo) Run(ctx context.Context, c *client.Client, complain func(error)) 
 
 // sendOrder sends the events of order n. The run keeps their ids apart from those of an earlier start.
 func sendOrder(ctx context.Context, orders, shipments *client.Producer, run int64, n int) (failed error) {
-	ctx, cancel := context.WithTimeout(ctx, orderWithin)
+	ctx, cancel := context.WithTimeout(ctx, orderTimeout)
 	defer cancel()
+
 	send := func(to *client.Producer, eventType string) {
 		data := fmt.Sprintf(`{"order":%d,"customer":"c-%d","amount":%d,"currency":"EUR"}`, 1000+n, 100+n%37, 5+rand.IntN(200))
 		_, err := to.Send(ctx, client.Event{
-			ID: fmt.Sprintf("%s-%d-%d", eventType, run, 1000+n), Type: eventType, Time: time.Now().UTC().Truncate(time.Second),
+			ID:   fmt.Sprintf("%s-%d-%d", eventType, run, 1000+n),
+			Type: eventType,
+			Time: time.Now().UTC().Truncate(time.Second),
 			Data: json.RawMessage(data),
 		})
 		if err != nil {
 			failed = errors.Join(failed, fmt.Errorf("send %s: %w", eventType, err))
 		}
 	}
+
 	send(orders, "order.created")
 	if n%2 == 0 {
 		send(shipments, "shipment.sent")

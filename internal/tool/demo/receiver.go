@@ -18,21 +18,21 @@ func (r *Receiver) Fixed() bool { return r.fixed.Load() }
 // SetFixed does the same as a POST to /fix or /break.
 func (r *Receiver) SetFixed(fixed bool) { r.fixed.Store(fixed) }
 
-// ServeHTTP reads no body.
-func (r *Receiver) ServeHTTP(w http.ResponseWriter, q *http.Request) {
-	switch path := q.URL.Path; {
-	case q.Method != http.MethodPost:
+// ServeHTTP handles the webhooks, /fix and /break. It never reads a body.
+func (r *Receiver) ServeHTTP(w http.ResponseWriter, req *http.Request) {
+	switch path := req.URL.Path; {
+	case req.Method != http.MethodPost:
 		w.Header().Set("Allow", http.MethodPost)
-		http.Error(w, "use POST, as in: curl -X POST http://"+q.Host+"/fix", http.StatusMethodNotAllowed)
+		http.Error(w, "use POST, as in: curl -X POST http://"+req.Host+"/fix", http.StatusMethodNotAllowed)
 	case path == "/fix":
 		r.fixed.Store(true)
-		fmt.Fprintln(w, "billing now takes refunds; next: penstock dlq replay --channel orders --emitter billing --wait")
+		fmt.Fprintln(w, "billing now takes refunds; next: penstock dlq replay orders/billing --wait")
 	case path == "/break":
 		r.fixed.Store(false)
 		fmt.Fprintln(w, "billing rejects refunds again")
-	case path == "/billing" && q.Header.Get("Ce-Type") == refund && !r.fixed.Load():
+	case path == "/billing" && req.Header.Get("Ce-Type") == refund && !r.fixed.Load():
 		http.Error(w, "refunds are not enabled for this account", http.StatusUnprocessableEntity)
 	case path != "/billing" && path != "/crm" && path != "/tracking":
-		http.NotFound(w, q)
+		http.NotFound(w, req)
 	}
 }

@@ -23,6 +23,7 @@ func (d *drill) connect(s Secrets) (err error) {
 	open := func(addresses ...string) (*client.Client, error) {
 		return client.New(client.Config{Addresses: addresses, Token: string(s.Tokens["admin.token"]), Transport: transport})
 	}
+
 	var all []string
 	d.nodes = map[string]*client.Client{}
 	for _, id := range Nodes {
@@ -32,6 +33,7 @@ func (d *drill) connect(s Secrets) (err error) {
 		}
 		all = append(all, address)
 	}
+
 	d.cluster, err = open(all...)
 	return err
 }
@@ -42,19 +44,24 @@ type unreachable struct {
 	node string
 }
 
-// dial abandons an address at which a handshake fails. That covers requests that time out too, because each of them
-// closes its connection.
-func (d *drill) dial(ctx context.Context, network, host string) (conn net.Conn, err error) {
+// dial opens a TLS connection to a node, and abandons the node's address if that fails. This also covers requests that
+// time out, because each of them closes its connection.
+//
+// Its errors are dial errors, which make the client try the next node.
+func (d *drill) dial(ctx context.Context, network, host string) (net.Conn, error) {
 	id, _, _ := net.SplitHostPort(host)
 	address, err := d.platform.Address(ctx, id)
-	if err == nil {
-		dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: handshakeTimeout}, Config: &tls.Config{RootCAs: d.roots, ServerName: id}}
-		if conn, err = dialer.DialContext(ctx, network, address); err != nil && ctx.Err() == nil {
+	if err != nil {
+		return nil, &net.OpError{Op: "dial", Net: network, Err: unreachable{err, id}}
+	}
+
+	dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: handshakeTimeout}, Config: &tls.Config{RootCAs: d.roots, ServerName: id}}
+	conn, err := dialer.DialContext(ctx, network, address)
+	if err != nil {
+		if ctx.Err() == nil {
 			d.platform.Abandon(id, address)
 		}
-	}
-	if err != nil {
-		return nil, &net.OpError{Op: "dial", Net: network, Err: unreachable{err, id}} // makes the client try the next node
+		return nil, &net.OpError{Op: "dial", Net: network, Err: unreachable{err, id}}
 	}
 	return conn, nil
 }

@@ -31,7 +31,8 @@ type Platform interface {
 	Test(ctx context.Context) error
 	// Address returns a loopback address that currently leads to the node's HTTP port.
 	Address(ctx context.Context, node string) (string, error)
-	// Abandon says that an address passes nothing on. The next call of Address tries another way.
+
+	// Abandon reports that an address no longer forwards traffic, so that the next call of Address finds another one.
 	Abandon(node, address string)
 	// Ready reports whether the platform itself finds the node ready.
 	Ready(ctx context.Context, node string) (bool, error)
@@ -76,7 +77,7 @@ type Config struct {
 	Progress func(step string) // called before each step
 }
 
-// unproven marks an error that prevented an experiment. Every other error is a finding.
+// unproven marks an error that prevented a step from being carried out. Any other error means that the step failed.
 type unproven struct{ error }
 
 type drill struct {
@@ -93,7 +94,9 @@ type drill struct {
 func Run(ctx context.Context, p Platform, cfg Config) Report {
 	d := &drill{Config: cfg, platform: p}
 	defer d.disconnect()
-	report, stopped := Report{Verdict: Pass}, false
+
+	report := Report{Verdict: Pass}
+	stopped := false
 	for _, step := range []struct {
 		name string
 		run  func(context.Context) (evidence string, err error)
@@ -109,30 +112,38 @@ func Run(ctx context.Context, p Platform, cfg Config) Report {
 			report.Steps = append(report.Steps, Result{step.name, NotProven, "not run"})
 			continue
 		}
+
 		d.Progress(step.name)
 		evidence, err := step.run(ctx)
 		if err == nil {
 			err = d.verify(ctx)
 		}
+
 		result := Result{step.name, Pass, evidence}
 		switch {
 		case err == nil:
 		case ctx.Err() != nil:
-			result, stopped = Result{step.name, NotProven, "interrupted"}, true
+			result = Result{step.name, NotProven, "interrupted"}
+			stopped = true
 		case d.toolsFailed(ctx, err):
-			result, stopped = Result{step.name, NotProven, "the drill cannot reach a pod that has not failed: " + err.Error()}, true
+			result = Result{step.name, NotProven, "the drill cannot reach a pod that has not failed: " + err.Error()}
+			stopped = true
 		case errors.As(err, new(unproven)):
-			// Only a healthy cluster goes on, or the next step would get the blame for this one.
+			result = Result{step.name, NotProven, err.Error()}
+
+			// Continue only with a healthy cluster, or else the next step would be blamed for this one.
 			installed := len(report.Steps) > 0
-			result, stopped = Result{step.name, NotProven, err.Error()}, !installed || d.awaitHealthy(ctx) != nil
+			stopped = !installed || d.awaitHealthy(ctx) != nil
 		default:
-			result, stopped = Result{step.name, Fail, err.Error()}, true
+			result = Result{step.name, Fail, err.Error()}
+			stopped = true
 		}
 		if err != nil {
 			report.Verdict = result.Verdict
 		}
 		report.Steps = append(report.Steps, result)
 	}
+
 	report.Ledger = d.ledger
 	return report
 }
@@ -141,15 +152,19 @@ func Run(ctx context.Context, p Platform, cfg Config) Report {
 func (d *drill) await(ctx context.Context, goal string, check func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, d.Wait)
 	defer cancel()
+
 	var last error
 	for {
 		err := check(ctx)
 		if err == nil {
 			return nil
 		}
-		if last == nil || ctx.Err() == nil { // an attempt that the deadline cut short explains nothing
+
+		// Prefer an earlier error to that of an attempt which the deadline cut short.
+		if last == nil || ctx.Err() == nil {
 			last = err
 		}
+
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("waited %s for %s: %w", d.Wait, goal, last)

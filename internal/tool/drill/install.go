@@ -23,8 +23,9 @@ const tokenFile = `tokens:
 // The channel needs no destination outside the pods. Its emitters write files, and an event of another type becomes
 // poison, which goes to the dead-letter volume.
 //
-// The emitter "backlog" stays paused until the backup is restored. So every event is pending through all faults.
-// Delivered events would prove less, because a new node does not have to receive them (DESIGN 4.4).
+// The emitter "backlog" stays paused until the backup is restored, so every event is pending throughout all faults.
+// Delivered events would prove less, because a new node does not have to receive them
+// (docs/internals/design.md#snapshots-and-new-nodes).
 const (
 	live        = "live"
 	backlog     = "backlog"
@@ -45,6 +46,7 @@ func newSecrets(domain string) (Secrets, error) {
 	if err != nil {
 		return Secrets{}, err
 	}
+
 	admin := []byte(rand.Text())
 	viewer := []byte(rand.Text())
 	key := make([]byte, 32)
@@ -52,10 +54,12 @@ func newSecrets(domain string) (Secrets, error) {
 	s := Secrets{
 		TLS: map[string][]byte{"ca.pem": ca.Cert, "gossip.key": base64.StdEncoding.AppendEncode(nil, key)},
 		Tokens: map[string][]byte{
-			"tokens.yaml": fmt.Appendf(nil, tokenFile, sha256.Sum256(admin), sha256.Sum256(viewer)),
-			"admin.token": admin, "viewer.token": viewer,
+			"tokens.yaml":  fmt.Appendf(nil, tokenFile, sha256.Sum256(admin), sha256.Sum256(viewer)),
+			"admin.token":  admin,
+			"viewer.token": viewer,
 		},
 	}
+
 	for _, id := range Nodes {
 		pair, err := ca.Issue(certs.Node, id, []string{id, id + "." + domain}, expiry)
 		if err != nil {
@@ -81,12 +85,14 @@ func (d *drill) start(ctx context.Context) error {
 	if err := d.connect(secrets); err != nil {
 		return err
 	}
+
 	if err := d.platform.Install(ctx, secrets); err != nil {
 		return err
 	}
 	if err := d.awaitHealthy(ctx); err != nil {
 		return err
 	}
+
 	return d.await(ctx, "the channel", func(ctx context.Context) error {
 		if _, err := d.cluster.PutChannel(ctx, Name, []byte(channelSpec), client.PutOptions{}); err != nil {
 			return err

@@ -35,6 +35,7 @@ func (d *drill) send(ctx context.Context, eventType string) error {
 			id, eventType, payload(id)))
 	}
 	body := []byte("[" + strings.Join(events, ",") + "]")
+
 	err := d.await(ctx, "an acknowledgement", func(ctx context.Context) error {
 		_, err := d.cluster.Send(ctx, Name, body, "application/cloudevents-batch+json", client.SendOptions{})
 		return err
@@ -42,6 +43,7 @@ func (d *drill) send(ctx context.Context, eventType string) error {
 	if err != nil {
 		return err
 	}
+
 	d.producer.acknowledged += requestEvents
 	if eventType == invalid {
 		d.producer.invalid += requestEvents
@@ -56,9 +58,12 @@ func payload(id uint64) string { return strings.Repeat(fmt.Sprintf("%016x", id),
 func (d *drill) underLoad(ctx context.Context, fault func(context.Context) error) (string, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	done := make(chan error, 1)
 	go func() { done <- fault(ctx) }()
-	before, slowest := d.producer.acknowledged, time.Duration(0)
+
+	before := d.producer.acknowledged
+	var slowest time.Duration
 	for {
 		start := time.Now()
 		if err := d.send(ctx, valid); err != nil {
@@ -67,6 +72,7 @@ func (d *drill) underLoad(ctx context.Context, fault func(context.Context) error
 			return "", err
 		}
 		slowest = max(slowest, time.Since(start).Round(time.Millisecond))
+
 		select {
 		case err := <-done:
 			return fmt.Sprintf("%d events meanwhile, slowest request %s", d.producer.acknowledged-before, slowest), err

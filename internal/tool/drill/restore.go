@@ -16,6 +16,7 @@ func (d *drill) restoreBackup(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	backup, err := d.takeBackup(ctx)
 	if err != nil {
 		return "", err
@@ -23,6 +24,7 @@ func (d *drill) restoreBackup(ctx context.Context) (string, error) {
 	if err := d.restoreFirstNode(ctx, backup); err != nil {
 		return "", err
 	}
+
 	newID, err := d.clusterID(ctx)
 	if err != nil {
 		return "", err
@@ -30,9 +32,11 @@ func (d *drill) restoreBackup(ctx context.Context) (string, error) {
 	if newID == oldID {
 		return "", unproven{errors.New("the old cluster is still running")}
 	}
+
 	if err := d.joinOtherNodes(ctx); err != nil {
 		return "", err
 	}
+
 	evidence := fmt.Sprintf("all claims deleted; the new cluster resolved a backlog of %d events", d.producer.acknowledged)
 	return evidence, d.deliverBacklog(ctx)
 }
@@ -55,6 +59,7 @@ func (d *drill) deliverBacklog(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+
 		err = d.await(ctx, "the emitter to resume", func(ctx context.Context) error {
 			return d.cluster.PauseEmitter(ctx, Name, emitter, false, "drill")
 		})
@@ -62,10 +67,11 @@ func (d *drill) deliverBacklog(ctx context.Context) error {
 			return err
 		}
 	}
+
 	return d.awaitLedger(ctx, backlog, "the delivery of the backlog", d.producer.settled)
 }
 
-// takeBackup keeps the backup in memory, because the drill sends less than 100 KB a second.
+// takeBackup downloads a backup. It fits in memory, because the drill sends less than 100 KB a second.
 func (d *drill) takeBackup(ctx context.Context) ([]byte, error) {
 	var backup []byte
 	encrypted := false
@@ -92,13 +98,16 @@ func (d *drill) restoreFirstNode(ctx context.Context, backup []byte) error {
 	if err := d.platform.Wipe(ctx, Nodes...); err != nil {
 		return unproven{err}
 	}
+
 	err := d.await(ctx, "idle pods", func(ctx context.Context) error { return d.execOnAll(ctx, "version") })
 	if err != nil {
 		return err
 	}
+
 	if err := d.platform.Exec(ctx, Nodes[0], bytes.NewReader(backup), "restore", "--from", "-"); err != nil {
 		return err
 	}
+
 	if err := d.platform.Maintenance(ctx, false); err != nil {
 		return unproven{err}
 	}

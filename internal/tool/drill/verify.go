@@ -19,6 +19,7 @@ func (d *drill) verify(ctx context.Context) error {
 	if err := d.awaitLedger(ctx, live, "all deliveries", d.producer.settled); err != nil {
 		return err
 	}
+
 	for _, id := range Nodes {
 		err := d.await(ctx, "all events on "+id, func(ctx context.Context) error { return d.readBack(ctx, id) })
 		if err != nil {
@@ -50,6 +51,7 @@ func (d *drill) voter(ctx context.Context, id string) (apitype.Member, error) {
 	if err != nil {
 		return apitype.Member{}, fmt.Errorf("%s: %w", id, err)
 	}
+
 	for _, m := range status.Members {
 		if m.ID == id && m.Suffrage == "voter" && m.Replacement == "" && !status.InDoubt {
 			return m, nil
@@ -65,6 +67,7 @@ func (d *drill) awaitLedger(ctx context.Context, emitter, goal string, ok func(a
 			return err
 		}
 		d.ledger = &ledger
+
 		if !slices.ContainsFunc(ledger.Emitters, func(r apitype.LedgerRow) bool { return r.Emitter == emitter && ok(r) }) {
 			return fmt.Errorf("%d events were acknowledged, %d of them invalid, but the ledger has %+v",
 				d.producer.acknowledged, d.producer.invalid, ledger.Emitters)
@@ -79,16 +82,18 @@ func (p producer) settled(row apitype.LedgerRow) bool {
 		row.Poison == p.invalid && row.Delivered == p.acknowledged-p.invalid
 }
 
+// readBack checks that a node's log has exactly the acknowledged events.
 func (d *drill) readBack(ctx context.Context, id string) error {
 	var read sequence
 	for e, err := range d.nodes[id].Events(ctx, Name, client.TailOptions{}) {
-		if err == nil {
-			err = read.add(e)
-		}
 		if err != nil {
 			return err
 		}
+		if err := read.add(e); err != nil {
+			return err
+		}
 	}
+
 	if read.count != d.producer.acknowledged {
 		return fmt.Errorf("the log has %d events, but %d were acknowledged", read.count, d.producer.acknowledged)
 	}

@@ -1,8 +1,8 @@
 // Package feed sends the events in files and streams to a channel, split into requests.
 //
-// Events without an id get one that depends only on their bytes and their origin. So the feed can safely
-// retry after temporary failures and unknown outcomes. With a source, it resumes at the offset that the last
-// run committed. It keeps nothing on disk.
+// An event without an id gets one that depends only on its bytes and its origin, so the feed can safely retry after
+// temporary failures and unknown outcomes. With a source, it resumes at the offset that the last run committed. It keeps
+// nothing on disk.
 //
 // Every event is either accepted once or reported. No line is silently cut or skipped.
 package feed
@@ -36,18 +36,24 @@ type Sender interface {
 // Config configures a Feed.
 type Config struct {
 	Channel string
+
 	// MaxBytes and MaxEvents bound one request; one event larger than MaxBytes is sent alone. Defaults 1 MiB and 1000.
 	MaxBytes, MaxEvents int
+
 	// Source and Partition make the input resumable: each request also commits the offset after its last
 	// event. Close marks the source as closed in the last request.
 	Source, Partition string
 	Close             bool
+
 	// Fresh makes new ids on each run, so that the same file sent again makes new events.
 	Fresh bool
-	// EventSource, EventType and EventKey wrap plain JSON; empty: the channel's.
+
+	// EventSource, EventType and EventKey are the attributes for plain JSON. If empty, the channel's defaults apply.
 	EventSource, EventType, EventKey string
+
 	// RetryFor bounds how long one request is retried. Default 2m.
 	RetryFor time.Duration
+
 	// Progress, when set, is called after each request.
 	Progress func(Summary)
 	// Waiting, when set, is called with the error before each retry.
@@ -96,6 +102,7 @@ func New(cfg Config, s Sender) *Feed {
 	if cfg.Partition == "" {
 		cfg.Partition = "0"
 	}
+
 	host, _ := os.Hostname()
 	return &Feed{cfg: cfg, sender: s, run: rand.Text(), host: host}
 }
@@ -119,15 +126,18 @@ func (f *Feed) File(ctx context.Context, path string) error {
 		return err
 	}
 	defer file.Close()
+
 	scope := f.run
 	if abs, err := filepath.Abs(path); err == nil && !f.cfg.Fresh {
 		scope = f.host + "\x00" + abs
 	}
+
 	in := newReader(file, Lines(path), f.growing())
 	b := &batch{name: path, scope: scope}
 	if err := f.resume(ctx, in, b, file); err != nil {
 		return err
 	}
+
 	// Requests are cut by the bytes alone, never by the clock: the same file must make the same ids.
 	return f.input(ctx, in, b, func(<-chan time.Time) (record, error) { return in.next() })
 }
@@ -141,13 +151,15 @@ func (f *Feed) Stream(ctx context.Context, name string, r io.Reader) error {
 	if err := f.resume(ctx, in, b, r); err != nil {
 		return err
 	}
-	done := make(chan struct{}) // not ctx, because lines read before an interrupt are still sent
+
+	// Stop the reader through done rather than ctx, because lines read before an interrupt are still sent.
+	done := make(chan struct{})
 	defer close(done)
 	err := f.input(ctx, in, b, newLive(in, done).next)
 	if err == nil {
 		return nil
 	}
-	return errors.Join(f.rest(ctx, b), err)
+	return errors.Join(f.flushPartial(ctx, b), err)
 }
 
 // growing reports whether a later run may continue the input.
@@ -161,12 +173,14 @@ func (f *Feed) resume(ctx context.Context, in *reader, b *batch, r io.Reader) er
 	if !f.cfg.Fresh {
 		b.scope = "source\x00" + f.cfg.Source + "\x00" + f.cfg.Partition
 	}
+
 	// The fingerprint is written after the offset and read before it, so it never covers more.
 	head, _, err := f.offset(ctx, f.cfg.Partition+fingerprintSuffix)
 	if err != nil {
 		return fmt.Errorf("read offset of source %q: %w", f.cfg.Source, err)
 	}
 	f.stored = fingerprint(head.Position)
+
 	at, ok, err := f.offset(ctx, f.cfg.Partition)
 	if err != nil {
 		return fmt.Errorf("read offset of source %q: %w", f.cfg.Source, err)
@@ -174,11 +188,14 @@ func (f *Feed) resume(ctx context.Context, in *reader, b *batch, r io.Reader) er
 	if !ok {
 		return nil
 	}
+
 	if err := in.skip(r, at, f.stored); err != nil {
 		return fmt.Errorf("%s: resume at %s: %w", b.name, at, err)
 	}
+
 	f.summary.Resumed = at.String()
-	b.end, b.closed = at, at.Closed
+	b.end = at
+	b.closed = at.Closed
 	return nil
 }
 
@@ -196,17 +213,19 @@ func (f *Feed) input(ctx context.Context, in *reader, b *batch, next func(due <-
 			continue
 		case err == io.EOF:
 			f.summary.Unfinished = in.unfinished
-			return f.last(ctx, b, in.offset())
+			return f.finish(ctx, b, in.offset())
 		case errors.Is(err, context.Canceled):
 			return fmt.Errorf("%s: %w after line %d", b.name, ErrInterrupted, in.line)
 		case err != nil:
 			return fmt.Errorf("%s:%d: %w", b.name, in.line+1, err)
 		}
+
 		if len(b.records) > 0 && !b.fits(rec, f.cfg.MaxBytes, f.cfg.MaxEvents) {
 			if err := f.flush(ctx, b); err != nil {
 				return err
 			}
 		}
+
 		if len(b.records) == 0 {
 			due = time.After(linger)
 		}
@@ -214,9 +233,9 @@ func (f *Feed) input(ctx context.Context, in *reader, b *batch, next func(due <-
 	}
 }
 
-// rest sends the lines of a stream that were read before an error or an interrupt. Files do not use it,
+// flushPartial sends the lines of a stream that were read before an error or an interrupt. Files do not use it,
 // because a shorter request would get different ids than in the next run.
-func (f *Feed) rest(ctx context.Context, b *batch) error {
+func (f *Feed) flushPartial(ctx context.Context, b *batch) error {
 	if len(b.records) == 0 {
 		return nil
 	}
@@ -228,11 +247,12 @@ func (f *Feed) rest(ctx context.Context, b *batch) error {
 	return f.flush(ctx, b)
 }
 
-// last sends the remaining records. The offset includes trailing empty lines.
-func (f *Feed) last(ctx context.Context, b *batch, end apitype.SourceOffset) error {
+// finish sends the remaining records at the end of the input. The offset includes trailing empty lines.
+func (f *Feed) finish(ctx context.Context, b *batch, end apitype.SourceOffset) error {
 	moved := end.Position > b.end.Position
 	end.Closed = f.cfg.Close || b.closed
 	b.end = end
+
 	if len(b.records) > 0 {
 		return f.flush(ctx, b)
 	}
@@ -251,7 +271,9 @@ func (f *Feed) flush(ctx context.Context, b *batch) error {
 // send sends records in one request. After a 413, which is certainly not committed, it sends two halves.
 func (f *Feed) send(ctx context.Context, b *batch, records []record) error {
 	res, err := f.request(ctx, b, records)
-	if p, ok := client.AsProblem(err); ok && p.Status == http.StatusRequestEntityTooLarge && len(records) > 1 && !client.Unknown(err) {
+	p, isProblem := client.AsProblem(err)
+	tooLarge := isProblem && p.Status == http.StatusRequestEntityTooLarge
+	if tooLarge && len(records) > 1 && !client.Unknown(err) {
 		half := len(records) / 2
 		front := *b
 		front.end = records[half-1].end
@@ -263,6 +285,7 @@ func (f *Feed) send(ctx context.Context, b *batch, records []record) error {
 	if err != nil {
 		return b.locate(records, err)
 	}
+
 	f.count(res, records)
 	if len(records) == 0 {
 		return nil
@@ -281,6 +304,7 @@ func (f *Feed) count(res apitype.SendResult, records []record) {
 	for _, r := range records {
 		s.Bytes += uint64(len(r.data))
 	}
+
 	if f.cfg.Progress != nil {
 		f.cfg.Progress(*s)
 	}
@@ -305,6 +329,7 @@ func (f *Feed) request(ctx context.Context, b *batch, records []record) (apitype
 		o.Partition = f.cfg.Partition
 		o.Offset = &end
 	}
+
 	var res apitype.SendResult
 	err := f.retry(ctx, func() (err error) {
 		res, err = f.sender.Send(ctx, f.cfg.Channel, body, contentType, o)
@@ -315,6 +340,7 @@ func (f *Feed) request(ctx context.Context, b *batch, records []record) (apitype
 		}
 		return err
 	})
+
 	if client.Unknown(err) {
 		f.summary.Unknown += uint64(len(records))
 	}
@@ -345,12 +371,14 @@ type batch struct {
 	scope   string
 	records []record
 	size    int
-	end     apitype.SourceOffset // behind the last record
+	end     apitype.SourceOffset // just after the last record
 	closed  bool                 // the source was closed before this run
 }
 
+// fits reports whether r may join the batch, which must not be empty.
 func (b *batch) fits(r record, maxBytes, maxEvents int) bool {
-	return b.size+len(r.data)+1 <= maxBytes && len(b.records) < maxEvents && r.kind == b.records[0].kind && r.kind != whole
+	hasRoom := b.size+len(r.data)+1 <= maxBytes && len(b.records) < maxEvents
+	return hasRoom && r.kind == b.records[0].kind && r.kind != whole
 }
 
 func (b *batch) add(r record) {
@@ -365,6 +393,7 @@ func (b *batch) key(records []record, body []byte) string {
 	if len(records) == 0 {
 		return ""
 	}
+
 	h := sha256.New()
 	fmt.Fprintf(h, "%s\x00%d\x00", b.scope, records[0].start)
 	h.Write(body)
@@ -374,10 +403,12 @@ func (b *batch) key(records []record, body []byte) string {
 // locate names the file and line of the event a node rejected.
 func (b *batch) locate(records []record, err error) error {
 	p, ok := client.AsProblem(err)
-	if ok && p.Kind() == "bad-event" && len(records) == 1 && records[0].manyLines() {
+	if ok && p.Kind() == "bad-event" && len(records) == 1 && records[0].looksLikeNDJSON() {
 		return fmt.Errorf("%s: %w; the file was sent as one event; for one event per line, name it .ndjson or pipe it in", b.name, err)
 	}
-	if !ok || p.Ordinal == nil || *p.Ordinal < 0 || *p.Ordinal >= len(records) || records[*p.Ordinal].kind == whole {
+
+	namesRecord := ok && p.Ordinal != nil && *p.Ordinal >= 0 && *p.Ordinal < len(records)
+	if !namesRecord || records[*p.Ordinal].kind == whole {
 		return fmt.Errorf("%s: %w", b.name, err)
 	}
 	return fmt.Errorf("%s:%d: %w", b.name, records[*p.Ordinal].line, err)
@@ -390,7 +421,7 @@ func encode(records []record) (body []byte, contentType string) {
 	}
 	switch records[0].kind {
 	case whole:
-		if cloudEvent(records[0].data) {
+		if isCloudEvent(records[0].data) {
 			return records[0].data, "application/cloudevents+json"
 		}
 		return records[0].data, "application/json"
@@ -404,6 +435,7 @@ func encode(records []record) (body []byte, contentType string) {
 		}
 		return append(body, ']'), "application/cloudevents-batch+json"
 	}
+
 	var buf bytes.Buffer
 	for _, r := range records {
 		buf.Write(r.data)

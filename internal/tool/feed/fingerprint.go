@@ -35,7 +35,7 @@ func (p fingerprint) extend(next []byte) fingerprint {
 }
 
 func (p fingerprint) matches(head []byte) bool {
-	return p.size() == 0 || p.size() <= len(head) && fingerprint(0).extend(head[:p.size()]) == p
+	return p.size() == 0 || (p.size() <= len(head) && fingerprint(0).extend(head[:p.size()]) == p)
 }
 
 // storeFingerprint commits p if it covers more than the stored one. Call it only for bytes whose events are
@@ -44,17 +44,20 @@ func (f *Feed) storeFingerprint(ctx context.Context, p fingerprint) error {
 	if f.cfg.Source == "" || p <= f.stored {
 		return nil
 	}
+
 	body, contentType := encode(nil)
 	err := f.retry(ctx, func() error {
 		_, err := f.sender.Send(ctx, f.cfg.Channel, body, contentType, client.SendOptions{
-			Source: f.cfg.Source, Partition: f.cfg.Partition + fingerprintSuffix,
-			Offset: &apitype.SourceOffset{Position: uint64(p)},
+			Source:    f.cfg.Source,
+			Partition: f.cfg.Partition + fingerprintSuffix,
+			Offset:    &apitype.SourceOffset{Position: uint64(p)},
 		})
 		return err
 	})
 	if err != nil && !noSpaceForFingerprint(err) {
 		return fmt.Errorf("store the fingerprint of source %q: %w", f.cfg.Source, err)
 	}
+
 	f.stored = p
 	return nil
 }

@@ -26,13 +26,13 @@ type record struct {
 	data  []byte // without the newline
 	kind  kind
 	line  uint64               // from 1; 1 for a whole file
-	start uint64               // byte
-	end   apitype.SourceOffset // position = byte behind it, record = lines read
+	start uint64               // the offset of its first byte
+	end   apitype.SourceOffset // the offset after its last byte, and the number of lines read
 	head  fingerprint          // of the input up to end
 }
 
-// manyLines reports whether a file that was sent as one event looks like NDJSON.
-func (r *record) manyLines() bool {
+// looksLikeNDJSON reports whether a file that was sent as one event looks like NDJSON.
+func (r *record) looksLikeNDJSON() bool {
 	first, _, more := bytes.Cut(r.data, []byte("\n"))
 	return r.kind == whole && more && json.Valid(first)
 }
@@ -67,19 +67,22 @@ func (r *reader) next() (record, error) {
 	if !r.lines {
 		return r.whole()
 	}
+
 	for {
 		start := r.pos
 		line, err := r.readLine()
 		if err != nil {
 			return record{}, err
 		}
+
 		line, ended := bytes.CutSuffix(line, []byte("\n"))
 		data := bytes.TrimSuffix(line, []byte("\r"))
 		if len(bytes.TrimSpace(data)) == 0 {
 			continue
 		}
+
 		k := linePlain
-		if cloudEvent(data) {
+		if isCloudEvent(data) {
 			k = lineCloudEvent
 		} else if !ended && !json.Valid(data) {
 			k = lineCut
@@ -107,6 +110,7 @@ func (r *reader) readLine() ([]byte, error) {
 		case err != nil && err != io.EOF:
 			return nil, err
 		}
+
 		r.line++
 		r.pos += uint64(len(line))
 		r.head = r.head.extend(line)
@@ -114,19 +118,23 @@ func (r *reader) readLine() ([]byte, error) {
 	}
 }
 
+// whole returns the entire input as one record, and io.EOF after that.
 func (r *reader) whole() (record, error) {
 	if r.pos > 0 {
 		return record{}, io.EOF
 	}
+
 	b, err := io.ReadAll(io.LimitReader(r.r, maxRecord+1))
-	switch {
-	case err != nil:
+	if err != nil {
 		return record{}, err
-	case len(b) > maxRecord:
+	}
+	if len(b) > maxRecord {
 		return record{}, errTooLong
-	case len(b) == 0:
+	}
+	if len(b) == 0 {
 		return record{}, errors.New("the file is empty; want one JSON value")
 	}
+
 	r.pos, r.line = uint64(len(b)), 1
 	return record{data: b, kind: whole, line: 1, end: r.offset(), head: r.head.extend(b)}, nil
 }
@@ -137,6 +145,7 @@ func (r *reader) skip(src io.Reader, at apitype.SourceOffset, want fingerprint) 
 	if at.Position == 0 {
 		return nil
 	}
+
 	head, err := r.r.Peek(int(min(at.Position, fingerprintBytes)))
 	if err != nil && err != io.EOF {
 		return err
@@ -145,12 +154,15 @@ func (r *reader) skip(src io.Reader, at apitype.SourceOffset, want fingerprint) 
 		return errOtherInput
 	}
 	r.head = r.head.extend(head)
+
+	// Seek if possible. That fails for a pipe, whose bytes must be read and discarded instead.
 	if s, ok := src.(io.ReadSeeker); ok {
 		size, err := s.Seek(0, io.SeekEnd)
 		if err == nil {
 			return r.seek(s, size, at)
-		} // a pipe: read over it
+		}
 	}
+
 	n, err := io.CopyN(io.Discard, r.r, int64(at.Position))
 	if err == io.EOF {
 		return fmt.Errorf("the input has only %d bytes, so it is not the one that was sent before", n)
@@ -159,11 +171,13 @@ func (r *reader) skip(src io.Reader, at apitype.SourceOffset, want fingerprint) 
 	return err
 }
 
+// seek moves a seekable input of the given size to the offset, after checking that a line ends there.
 func (r *reader) seek(s io.ReadSeeker, size int64, at apitype.SourceOffset) error {
 	pos := int64(at.Position)
 	if pos < 0 || pos > size {
 		return fmt.Errorf("the input has only %d bytes, so it is not the one that was sent before", size)
 	}
+
 	if r.lines && pos < size {
 		if _, err := s.Seek(pos-1, io.SeekStart); err != nil {
 			return err
@@ -176,6 +190,7 @@ func (r *reader) seek(s io.ReadSeeker, size int64, at apitype.SourceOffset) erro
 			return errors.New("no line ends there, so this is not the input that was sent before")
 		}
 	}
+
 	if _, err := s.Seek(pos, io.SeekStart); err != nil {
 		return err
 	}
@@ -184,15 +199,17 @@ func (r *reader) seek(s io.ReadSeeker, size int64, at apitype.SourceOffset) erro
 	return nil
 }
 
-// cloudEvent reports whether a JSON text is a structured CloudEvent. Anything else is the data of one.
-func cloudEvent(b []byte) bool {
+// isCloudEvent reports whether a JSON text is a structured CloudEvent. Anything else is the data of one.
+func isCloudEvent(b []byte) bool {
 	if !bytes.Contains(b, []byte(`"specversion"`)) {
 		return false
 	}
+
 	var top map[string]json.RawMessage
 	if json.Unmarshal(b, &top) != nil {
 		return false
 	}
+
 	for _, name := range []string{"specversion", "id", "source", "type"} {
 		if v := top[name]; len(v) < 3 || v[0] != '"' {
 			return false

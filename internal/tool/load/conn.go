@@ -19,14 +19,15 @@ type conn struct {
 	address string
 	timeout time.Duration
 	tls     *tls.Config
-	conn    net.Conn
-	in      *bufio.Reader
-	body    []byte
+
+	conn net.Conn
+	in   *bufio.Reader
+	body []byte
 }
 
 type response struct {
 	status int
-	body   []byte // until the next round trip
+	body   []byte // valid until the next round trip
 }
 
 func (c *conn) open(ctx context.Context) error {
@@ -35,6 +36,7 @@ func (c *conn) open(ctx context.Context) error {
 	if c.tls != nil {
 		dial = (&tls.Dialer{NetDialer: &d, Config: c.tls}).DialContext
 	}
+
 	conn, err := dial(ctx, "tcp", c.address)
 	if err != nil {
 		return err
@@ -51,18 +53,20 @@ func (c *conn) close() {
 }
 
 // roundTrip sends one request. After an error, wrote reports whether the node may have received it.
-func (c *conn) roundTrip(raw []byte) (a response, wrote bool, err error) {
+func (c *conn) roundTrip(raw []byte) (result response, wrote bool, err error) {
 	_ = c.conn.SetDeadline(time.Now().Add(c.timeout))
 	if _, err := c.conn.Write(raw); err != nil {
 		// The body is incomplete, so the node will not act on it.
 		c.close()
 		return response{}, false, err
 	}
+
 	resp, err := http.ReadResponse(c.in, nil)
 	if err != nil {
 		c.close()
 		return response{}, true, err
 	}
+
 	if n := resp.ContentLength; n >= 0 && n <= maxResponse {
 		if int64(cap(c.body)) < n {
 			c.body = make([]byte, n)
@@ -75,6 +79,7 @@ func (c *conn) roundTrip(raw []byte) (a response, wrote bool, err error) {
 			err = errors.New("response body is too large")
 		}
 	}
+
 	if err != nil || resp.Close {
 		c.close()
 	}

@@ -16,6 +16,7 @@ func drop(conn *net.TCPConn, n int64) error {
 	if err != nil {
 		return err
 	}
+
 	var failed error
 	if err := raw.Read(func(fd uintptr) (done bool) {
 		for n > 0 {

@@ -21,26 +21,32 @@ type Config struct {
 	// Addresses are the nodes, host:port; connections go to them in turn.
 	Addresses []string
 	Channel   string
+
 	// Events (rounded up to whole requests) and Duration limit the run. Both are required.
 	Events   int
 	Duration time.Duration
+
 	// Size is the bytes of an event's data, Batch the events of one request.
 	Size, Batch int
 	// Payload is the kind: Random, JSON, or Files with Texts, each one JSON value.
 	Payload string
 	Texts   [][]byte
+
 	// Connections are opened before the clock starts. InFlight limits concurrent requests. Its default and
 	// maximum is one per connection.
 	Connections, InFlight int
+
 	// Rate is the events per second of an open loop, which does not wait for responses. Latency then counts
 	// from when a request was due, which avoids coordinated omission. 0 selects a closed loop.
 	Rate float64
+
 	// Timeout bounds one request.
 	Timeout time.Duration
 	// Token, if set, is sent with each request.
 	Token string
 	// TLS secures the connections; nil means plaintext.
 	TLS *tls.Config
+
 	// Seed makes the payloads, not the ids, the same on each run.
 	Seed uint64
 }
@@ -89,7 +95,7 @@ type run struct {
 	next     atomic.Int64 // number of the next request
 	total    int64
 	start    time.Time
-	every    time.Duration // between two requests of an open loop, 0 in a closed one
+	interval time.Duration // between two requests of an open loop, 0 in a closed one
 	idle     chan *conn
 }
 
@@ -101,14 +107,22 @@ func Run(ctx context.Context, cfg Config) (*Result, error) {
 	if cfg.InFlight == 0 {
 		cfg.InFlight = cfg.Connections
 	}
-	requests, err := layOut(cfg)
+
+	requests, err := buildRequests(cfg)
 	if err != nil {
 		return nil, err
 	}
-	r := &run{cfg: cfg, requests: requests, total: int64((cfg.Events + cfg.Batch - 1) / cfg.Batch), idle: make(chan *conn, cfg.Connections)}
-	if cfg.Rate > 0 {
-		r.every = time.Duration(float64(cfg.Batch) / cfg.Rate * float64(time.Second))
+
+	r := &run{
+		cfg:      cfg,
+		requests: requests,
+		total:    int64((cfg.Events + cfg.Batch - 1) / cfg.Batch),
+		idle:     make(chan *conn, cfg.Connections),
 	}
+	if cfg.Rate > 0 {
+		r.interval = time.Duration(float64(cfg.Batch) / cfg.Rate * float64(time.Second))
+	}
+
 	defer r.close()
 	for i := range cfg.Connections {
 		c := &conn{address: cfg.Addresses[i%len(cfg.Addresses)], timeout: cfg.Timeout, tls: cfg.TLS}
@@ -117,6 +131,7 @@ func Run(ctx context.Context, cfg Config) (*Result, error) {
 		}
 		r.idle <- c
 	}
+
 	return r.measure(ctx), nil
 }
 
@@ -129,10 +144,12 @@ func (r *run) close() {
 func (r *run) measure(ctx context.Context) *Result {
 	ctx, cancel := context.WithTimeout(ctx, r.cfg.Duration)
 	defer cancel()
+
 	workers := make([]*worker, r.cfg.InFlight)
 	for i := range workers {
 		workers[i] = newWorker(r)
 	}
+
 	cpu := CPUSeconds()
 	r.start = time.Now()
 	var wg sync.WaitGroup
@@ -141,6 +158,7 @@ func (r *run) measure(ctx context.Context) *Result {
 	}
 	wg.Wait()
 	took := time.Since(r.start)
+
 	out := newResult(r.cfg)
 	for _, w := range workers {
 		out.merge(&w.tally, w.latency, w.service)
@@ -149,20 +167,23 @@ func (r *run) measure(ctx context.Context) *Result {
 	return out
 }
 
-// turn waits until the next request is due and returns its number. due is zero in a closed loop.
+// turn waits until the next request is due and returns its number. due is zero in a closed loop, and ok is false once the
+// run is over.
 func (r *run) turn(ctx context.Context) (n int64, due time.Time, ok bool) {
 	n = r.next.Add(1) - 1
 	if n >= r.total || ctx.Err() != nil {
 		return 0, due, false
 	}
-	if r.every == 0 {
+	if r.interval == 0 {
 		return n, due, true
 	}
-	due = r.start.Add(time.Duration(n) * r.every)
+
+	due = r.start.Add(time.Duration(n) * r.interval)
 	wait := time.Until(due)
 	if wait <= 0 {
 		return n, due, true
 	}
+
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
 	select {

@@ -59,8 +59,15 @@ func accept(w http.ResponseWriter, n int) {
 
 func config(s *node) Config {
 	return Config{
-		Addresses: []string{s.address()}, Channel: "bench", Events: 100, Duration: time.Minute, Size: 700, Batch: 1, Payload: JSON,
-		Connections: 3, Timeout: time.Minute,
+		Addresses:   []string{s.address()},
+		Channel:     "bench",
+		Events:      100,
+		Duration:    time.Minute,
+		Size:        700,
+		Batch:       1,
+		Payload:     JSON,
+		Connections: 3,
+		Timeout:     time.Minute,
 	}
 }
 

@@ -57,10 +57,12 @@ func (p *payloads) webhook() []byte {
 	case 3:
 		p.alert(&b)
 	}
+
 	const open, end = `"text":"`, `"}`
 	if b.Len()+len(open)+len(end) > p.cfg.Size {
 		return p.small()
 	}
+
 	b.WriteString(open)
 	p.text(&b, p.cfg.Size-len(end))
 	b.WriteString(end)
@@ -117,6 +119,7 @@ func (p *payloads) small() []byte {
 	if p.cfg.Size < 2 {
 		return []byte{'0' + byte(p.rng.IntN(10))}
 	}
+
 	var b bytes.Buffer
 	b.WriteByte('"')
 	p.text(&b, p.cfg.Size-1)

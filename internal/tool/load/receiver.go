@@ -21,16 +21,17 @@ type Receiver struct {
 	wg    sync.WaitGroup
 }
 
-// receiveWithin bounds how long a connection may be silent.
-const receiveWithin = 5 * time.Minute
+// idleTimeout bounds how long a connection may be silent.
+const idleTimeout = 5 * time.Minute
 
 // Serve handles requests on l until it is closed.
 func (r *Receiver) Serve(l net.Listener) error {
 	r.mu.Lock()
 	r.conns = map[net.Conn]struct{}{}
 	r.mu.Unlock()
+
 	defer r.wg.Wait()
-	defer r.hangUp()
+	defer r.closeConns()
 	for {
 		conn, err := l.Accept()
 		if errors.Is(err, net.ErrClosed) {
@@ -39,9 +40,11 @@ func (r *Receiver) Serve(l net.Listener) error {
 		if err != nil {
 			return err
 		}
+
 		r.mu.Lock()
 		r.conns[conn] = struct{}{}
 		r.mu.Unlock()
+
 		r.wg.Go(func() {
 			defer func() {
 				r.mu.Lock()
@@ -54,7 +57,7 @@ func (r *Receiver) Serve(l net.Listener) error {
 	}
 }
 
-func (r *Receiver) hangUp() {
+func (r *Receiver) closeConns() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for conn := range r.conns {
@@ -66,30 +69,32 @@ func (r *Receiver) hangUp() {
 func (r *Receiver) serve(conn *net.TCPConn) {
 	in := bufio.NewReader(conn)
 	for {
-		_ = conn.SetDeadline(time.Now().Add(receiveWithin))
-		q, err := http.ReadRequest(in)
+		_ = conn.SetDeadline(time.Now().Add(idleTimeout))
+		req, err := http.ReadRequest(in)
 		if err != nil {
 			return
 		}
-		size, err := skip(conn, in, q)
+		size, err := skip(conn, in, req)
 		if err != nil {
 			return
 		}
-		r.Took(q.URL.Path, size)
-		if _, err := io.WriteString(conn, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"); err != nil || q.Close {
+
+		r.Took(req.URL.Path, size)
+		if _, err := io.WriteString(conn, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"); err != nil || req.Close {
 			return
 		}
 	}
 }
 
-// skip skips the body of q and returns its size.
-func skip(conn *net.TCPConn, in *bufio.Reader, q *http.Request) (int64, error) {
-	if q.ContentLength < 0 {
-		return io.Copy(io.Discard, q.Body)
+// skip discards the body of req and returns its size.
+func skip(conn *net.TCPConn, in *bufio.Reader, req *http.Request) (int64, error) {
+	if req.ContentLength < 0 {
+		return io.Copy(io.Discard, req.Body)
 	}
-	here := min(int64(in.Buffered()), q.ContentLength)
-	if _, err := in.Discard(int(here)); err != nil {
+
+	buffered := min(int64(in.Buffered()), req.ContentLength)
+	if _, err := in.Discard(int(buffered)); err != nil {
 		return 0, err
 	}
-	return q.ContentLength, drop(conn, q.ContentLength-here)
+	return req.ContentLength, drop(conn, req.ContentLength-buffered)
 }

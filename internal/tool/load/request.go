@@ -8,13 +8,13 @@ import (
 	"fmt"
 )
 
-// laidOut and mostRequests limit the total size and the number of prebuilt requests.
+// maxPrebuiltBytes and maxPrebuiltRequests limit the total size and the number of prebuilt requests.
 const (
-	laidOut      = 32 << 20
-	mostRequests = 64
+	maxPrebuiltBytes    = 32 << 20
+	maxPrebuiltRequests = 64
 )
 
-// runDigits and counterDigits make an id: the run's, a dash, the number of the request in hexadecimal.
+// An id consists of the run's id, a dash, and the number of the request in hexadecimal.
 const (
 	runDigits     = 16
 	counterDigits = 10
@@ -40,23 +40,24 @@ func (r *request) stamp(dst []byte, n int64) []byte {
 	return dst
 }
 
-// layOut builds enough distinct requests that a run does not compress unrealistically well.
-func layOut(cfg Config) ([]*request, error) {
+// buildRequests builds enough distinct requests that a run does not compress unrealistically well.
+func buildRequests(cfg Config) ([]*request, error) {
 	run := make([]byte, runDigits/2)
 	if _, err := rand.Read(run); err != nil {
 		return nil, err
 	}
+
 	p := &payloads{cfg: cfg, rng: newRand(cfg.Seed)}
 	out := make([]*request, distinctRequests(cfg))
 	for i := range out {
-		out[i] = layOutOne(cfg, p, hex.EncodeToString(run))
+		out[i] = buildRequest(cfg, p, hex.EncodeToString(run))
 	}
 	return out, nil
 }
 
 func distinctRequests(cfg Config) int {
-	one := cfg.Size*cfg.Batch*4/3 + 1024
-	return max(1, min(mostRequests, laidOut/one))
+	requestBytes := cfg.Size*cfg.Batch*4/3 + 1024
+	return max(1, min(maxPrebuiltRequests, maxPrebuiltBytes/requestBytes))
 }
 
 // Payloads returns the event data that a run cycles through, so that another system can be sent the same bytes.
@@ -69,9 +70,9 @@ func Payloads(cfg Config) [][]byte {
 	return out
 }
 
-// layOutOne builds one request. A single event uses binary mode. Several use NDJSON with an Idempotency-Key,
+// buildRequest builds one request. A single event uses binary mode. Several use NDJSON with an Idempotency-Key,
 // or a CloudEvents batch if the data is random bytes.
-func layOutOne(cfg Config, p *payloads, run string) *request {
+func buildRequest(cfg Config, p *payloads, run string) *request {
 	var head, body bytes.Buffer
 	var inHead, inBody []int
 	id := func(b *bytes.Buffer, at *[]int) {
@@ -80,10 +81,12 @@ func layOutOne(cfg Config, p *payloads, run string) *request {
 		*at = append(*at, b.Len())
 		b.WriteString("0000000000")
 	}
+
 	fmt.Fprintf(&head, "POST /v1/channels/%s/events HTTP/1.1\r\nHost: %s\r\n", cfg.Channel, cfg.Addresses[0])
 	if cfg.Token != "" {
 		head.WriteString("Authorization: Bearer " + cfg.Token + "\r\n")
 	}
+
 	switch {
 	case cfg.Batch == 1:
 		head.WriteString("Ce-Specversion: 1.0\r\nCe-Source: /bench\r\nCe-Type: bench\r\nCe-Id: ")
@@ -108,6 +111,7 @@ func layOutOne(cfg Config, p *payloads, run string) *request {
 			body.WriteByte('\n')
 		}
 	}
+
 	fmt.Fprintf(&head, "Content-Length: %d\r\n\r\n", body.Len())
 	r := &request{raw: append(head.Bytes(), body.Bytes()...), counters: inHead}
 	for _, at := range inBody {

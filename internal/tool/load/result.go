@@ -21,14 +21,17 @@ type Result struct {
 	InFlight    int     `json:"in_flight"`
 	Rate        float64 `json:"rate"` // events per second asked for; 0 is a closed loop
 	tally
+
 	Seconds         float64 `json:"seconds"`
 	EventsPerSecond float64 `json:"events_per_second"` // accepted
+
 	// Latency counts from when a request was sent (closed loop) or due (open loop). Service, set in an open
 	// loop, counts from when it was sent. Both cover only responses with status 200.
 	Latency Latency  `json:"latency_ms"`
 	Service *Latency `json:"service_ms,omitempty"`
 	// Corrected means that Latency is free of coordinated omission.
 	Corrected bool `json:"corrected"`
+
 	// ClientCPU is this process's user and system time during the run. ServerCPU is the same for the nodes,
 	// if all their metrics were available.
 	ClientCPU float64  `json:"client_cpu_seconds"`
@@ -99,15 +102,28 @@ func latencyOf(h *hdrhistogram.Histogram) Latency {
 		return Latency{}
 	}
 	return Latency{
-		Min: ms(h.Min()), Mean: h.Mean() / 1000, P50: ms(h.ValueAtQuantile(50)), P90: ms(h.ValueAtQuantile(90)), P99: ms(h.ValueAtQuantile(99)),
-		P999: ms(h.ValueAtQuantile(99.9)), Max: ms(h.Max()),
+		Min:  ms(h.Min()),
+		Mean: h.Mean() / 1000,
+		P50:  ms(h.ValueAtQuantile(50)),
+		P90:  ms(h.ValueAtQuantile(90)),
+		P99:  ms(h.ValueAtQuantile(99)),
+		P999: ms(h.ValueAtQuantile(99.9)),
+		Max:  ms(h.Max()),
 	}
 }
 
 func newResult(cfg Config) *Result {
 	r := &Result{
-		Channel: cfg.Channel, Payload: cfg.Payload, Size: cfg.Size, Batch: cfg.Batch, Connections: cfg.Connections, InFlight: cfg.InFlight,
-		Rate: cfg.Rate, Corrected: cfg.Rate > 0, tally: newTally(), latency: newHistogram(),
+		Channel:     cfg.Channel,
+		Payload:     cfg.Payload,
+		Size:        cfg.Size,
+		Batch:       cfg.Batch,
+		Connections: cfg.Connections,
+		InFlight:    cfg.InFlight,
+		Rate:        cfg.Rate,
+		Corrected:   cfg.Rate > 0,
+		tally:       newTally(),
+		latency:     newHistogram(),
 	}
 	if cfg.Rate > 0 {
 		r.service = newHistogram()
@@ -129,6 +145,7 @@ func (r *Result) merge(t *tally, latency, service *hdrhistogram.Histogram) {
 	for text, n := range t.Faults {
 		r.count(text, n)
 	}
+
 	r.latency.Merge(latency)
 	if service != nil {
 		r.service.Merge(service)
@@ -136,7 +153,8 @@ func (r *Result) merge(t *tally, latency, service *hdrhistogram.Histogram) {
 }
 
 func (r *Result) finish(took time.Duration, cpu float64) {
-	r.Seconds, r.ClientCPU = took.Seconds(), cpu
+	r.Seconds = took.Seconds()
+	r.ClientCPU = cpu
 	r.EventsPerSecond = float64(r.Accepted) / max(r.Seconds, 1e-9)
 	r.Latency = latencyOf(r.latency)
 	if r.service != nil {

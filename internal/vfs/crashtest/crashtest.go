@@ -19,15 +19,18 @@ import (
 func Run(t testing.TB, disk *memfs.FS, change func(vfs.FS) error, check func(after vfs.FS, done bool)) {
 	t.Helper()
 	for failAt := 1; ; failAt++ {
-		clone, step := disk.CrashClone(0, 1), 0
+		clone := disk.CrashClone(0, 1)
+		step := 0
 		cutPower := func(done bool) {
 			for seed, keep := range []float64{0, 0.3, 0.5, 0.5, 0.7, 1} {
 				check(clone.CrashClone(uint64(failAt<<8+seed), keep), done)
 			}
 		}
+
 		err := change(errfs.Wrap(clone, func(op errfs.Op) error {
 			if op.Kind.Mutates() {
-				if step++; step == failAt {
+				step++
+				if step == failAt {
 					t.Logf("step %d: %s %s", step, op.Kind, op.Path)
 					cutPower(false)
 					return syscall.EIO
@@ -35,10 +38,12 @@ func Run(t testing.TB, disk *memfs.FS, change func(vfs.FS) error, check func(aft
 			}
 			return nil
 		}))
+
 		done := step < failAt
-		if step == 0 || done && err != nil || !done && !errors.Is(err, syscall.EIO) {
+		if step == 0 || (done && err != nil) || (!done && !errors.Is(err, syscall.EIO)) {
 			t.Fatalf("with a fault at step %d, the change took %d steps and returned %v", failAt, step, err)
 		}
+
 		cutPower(done)
 		if done {
 			return

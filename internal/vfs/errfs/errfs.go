@@ -62,8 +62,8 @@ func (s *Short) Error() string { return "short write: " + s.Err.Error() }
 
 func (s *Short) Unwrap() error { return s.Err }
 
-// OnNth fails the n-th operation (from 1) of a kind whose base name matches
-// the glob pattern, once; fired, if not nil, is set when it happened.
+// OnNth returns an injector that fails only the n-th operation (counting from 1) of the given kind on a file whose base
+// name matches the glob pattern. If fired is not nil, it is set when that happens.
 func OnNth(kind Kind, pattern string, n int, err error, fired *atomic.Bool) Injector {
 	var mu sync.Mutex
 	seen := 0
@@ -74,9 +74,12 @@ func OnNth(kind Kind, pattern string, n int, err error, fired *atomic.Bool) Inje
 		if ok, _ := filepath.Match(pattern, filepath.Base(op.Path)); !ok {
 			return nil
 		}
+
 		mu.Lock()
 		defer mu.Unlock()
-		if seen++; seen != n {
+
+		seen++
+		if seen != n {
 			return nil
 		}
 		if fired != nil {
@@ -92,7 +95,7 @@ type FS struct {
 	inject atomic.Pointer[Injector]
 }
 
-// Wrap returns fsys with inject before each operation; nil lets all through.
+// Wrap returns a file system that calls inject before each operation on fsys. A nil injector allows everything.
 func Wrap(fsys vfs.FS, inject Injector) *FS {
 	f := &FS{FS: fsys}
 	f.Set(inject)
@@ -113,6 +116,7 @@ func (f *FS) open(name string, do func() (vfs.File, error)) (vfs.File, error) {
 	if err := f.ask(Op{Kind: Open, Path: name}); err != nil {
 		return nil, pathErr("open", name, err)
 	}
+
 	inner, err := do()
 	if err != nil {
 		return nil, err

@@ -42,6 +42,7 @@ func (f *file) write(p []byte, off int64, do func([]byte) (int, error)) (int, er
 	if err == nil {
 		return do(p)
 	}
+
 	n := 0
 	var short *Short
 	if errors.As(err, &short) && short.Bytes < len(p) {
@@ -67,14 +68,15 @@ func (f *file) Truncate(size int64) error {
 
 func (f *file) Close() error {
 	err := f.ask(Close, 0, 0)
-	// The descriptor goes in any case, as it does in the kernel.
+
+	// The file is closed even if an error is injected, as it would be by the kernel.
 	if cerr := f.File.Close(); err == nil {
 		return cerr
 	}
 	return pathErr("close", f.Name(), err)
 }
 
-// DropCache passes through to files that can.
+// DropCache calls the underlying file, if that supports it.
 func (f *file) DropCache() error {
 	if d, ok := f.File.(vfs.CacheDropper); ok {
 		return d.DropCache()
@@ -82,7 +84,7 @@ func (f *file) DropCache() error {
 	return nil
 }
 
-// WriteOut passes through to files that can.
+// WriteOut calls the underlying file, if that supports it.
 func (f *file) WriteOut(off, n int64) error {
 	if w, ok := f.File.(vfs.Writeback); ok {
 		return w.WriteOut(off, n)
@@ -90,7 +92,7 @@ func (f *file) WriteOut(off, n int64) error {
 	return nil
 }
 
-// SetDirect passes through to files that can.
+// SetDirect calls the underlying file, if that supports it.
 func (f *file) SetDirect(on bool) error {
 	if d, ok := f.File.(vfs.Direct); ok {
 		return d.SetDirect(on)

@@ -24,6 +24,7 @@ func (n *node) touch(from, to int64) {
 		if _, ok := n.before[s]; ok {
 			continue
 		}
+
 		var old []byte
 		if lo := s * sectorSize; lo < int64(len(n.data)) {
 			old = append(old, n.data[lo:min(lo+sectorSize, int64(len(n.data)))]...)
@@ -51,6 +52,7 @@ func (n *node) writeAt(p []byte, off int64) {
 	copy(n.data[off:], p)
 }
 
+// enter locks the file system, and returns the function that unlocks it. It fails if the file is closed.
 func (f *file) enter(op string) (func(), error) {
 	f.fs.mu.Lock()
 	if f.closed {
@@ -79,6 +81,7 @@ func (n *node) readAt(p []byte, off int64) (int, error) {
 	if off >= int64(len(n.data)) {
 		return 0, io.EOF
 	}
+
 	k := copy(p, n.data[off:])
 	if k < len(p) {
 		return k, io.EOF
@@ -92,6 +95,7 @@ func (f *file) Read(p []byte) (int, error) {
 		return 0, err
 	}
 	defer leave()
+
 	n, err := f.n.readAt(p, f.pos)
 	f.pos += int64(n)
 	if n > 0 {
@@ -106,12 +110,14 @@ func (f *file) WriteAt(p []byte, off int64) (int, error) {
 		return 0, err
 	}
 	defer leave()
+
 	if !f.writable() {
 		return 0, &fs.PathError{Op: "write", Path: f.name, Err: fs.ErrPermission}
 	}
 	if !f.fs.hasSpace(f.n, off+int64(len(p))) {
 		return 0, &fs.PathError{Op: "write", Path: f.name, Err: syscall.ENOSPC}
 	}
+
 	f.n.writeAt(p, off)
 	return len(p), nil
 }
@@ -122,6 +128,7 @@ func (f *file) Write(p []byte) (int, error) {
 		return 0, err
 	}
 	defer leave()
+
 	if !f.writable() {
 		return 0, &fs.PathError{Op: "write", Path: f.name, Err: fs.ErrPermission}
 	}
@@ -131,6 +138,7 @@ func (f *file) Write(p []byte) (int, error) {
 	if !f.fs.hasSpace(f.n, f.pos+int64(len(p))) {
 		return 0, &fs.PathError{Op: "write", Path: f.name, Err: syscall.ENOSPC}
 	}
+
 	f.n.writeAt(p, f.pos)
 	f.pos += int64(len(p))
 	return len(p), nil
@@ -142,6 +150,7 @@ func (f *file) Seek(offset int64, whence int) (int64, error) {
 		return 0, err
 	}
 	defer leave()
+
 	switch whence {
 	case io.SeekCurrent:
 		offset += f.pos
@@ -161,6 +170,7 @@ func (f *file) Sync() error {
 		return err
 	}
 	defer leave()
+
 	clear(f.n.before)
 	f.n.synced = int64(len(f.n.data))
 	return nil
@@ -172,6 +182,7 @@ func (f *file) Truncate(size int64) error {
 		return err
 	}
 	defer leave()
+
 	if size < 0 || !f.writable() {
 		return &fs.PathError{Op: "truncate", Path: f.name, Err: fs.ErrInvalid}
 	}

@@ -16,16 +16,19 @@ func (f *FS) Fork() *FS {
 // forked maps each node to its copy, because a file can be under an old and a new name.
 type forked map[*node]*node
 
+// of returns the deep copy of n, which it creates on first use.
 func (copies forked) of(n *node) *node {
 	if n == nil || copies[n] != nil {
 		return copies[n]
 	}
+
 	out := &node{dir: n.dir, data: bytes.Clone(n.data), before: maps.Clone(n.before), synced: n.synced}
 	copies[n] = out
 	if n.mapped != nil {
 		out.data = n.mappedContent()
 		out.synced = int64(len(out.data))
 	}
+
 	out.entries, out.durable = copies.all(n.entries), copies.all(n.durable)
 	for _, ch := range n.pending {
 		out.pending = append(out.pending, change{ch.name, copies.of(ch.node), ch.also, copies.of(ch.alsoNode)})

@@ -16,8 +16,10 @@ func (f *FS) OpenMapped(name string, flag int, perm os.FileMode) (*os.File, erro
 	if err != nil {
 		return nil, err
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	n := opened.(*file).n
 	if n.mapped == nil {
 		if n.mapped, err = realFile(n.data); err != nil {
@@ -26,6 +28,7 @@ func (f *FS) OpenMapped(name string, flag int, perm os.FileMode) (*os.File, erro
 		n.data, n.synced = nil, 0
 		clear(n.before)
 	}
+
 	fd, err := syscall.Dup(int(n.mapped.Fd()))
 	if err != nil {
 		return nil, err
@@ -33,7 +36,8 @@ func (f *FS) OpenMapped(name string, flag int, perm os.FileMode) (*os.File, erro
 	return os.NewFile(uintptr(fd), name), nil
 }
 
-// realFile prefers a directory in memory, where an fsync costs nothing. The garbage collector closes the file.
+// realFile creates an unnamed file with the given content. It prefers a directory in memory, where an fsync costs nothing.
+// The garbage collector closes the file.
 func realFile(content []byte) (*os.File, error) {
 	f, err := os.CreateTemp("/dev/shm", "memfs")
 	if err != nil {
@@ -42,11 +46,12 @@ func realFile(content []byte) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	_, err = f.Write(content)
 	return f, errors.Join(err, os.Remove(f.Name()))
 }
 
-// size panics if the real file fails, as the other functions here do. A test cannot go on then.
+// size returns the file's size. Like mappedContent, it panics if the real file fails, because a test cannot continue then.
 func (n *node) size() int64 {
 	if n.mapped == nil {
 		return int64(len(n.data))
@@ -58,11 +63,11 @@ func (n *node) size() int64 {
 // gets the same bytes twice.
 func (n *node) mappedContent() []byte {
 	for last := []byte(nil); ; {
-		now := must(io.ReadAll(io.NewSectionReader(n.mapped, 0, math.MaxInt64)))
-		if last != nil && bytes.Equal(now, last) {
-			return now
+		content := must(io.ReadAll(io.NewSectionReader(n.mapped, 0, math.MaxInt64)))
+		if last != nil && bytes.Equal(content, last) {
+			return content
 		}
-		last = now
+		last = content
 	}
 }
 

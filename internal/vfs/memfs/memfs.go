@@ -28,7 +28,7 @@ const sectorSize = 512
 
 // FS implements vfs.FS. Create one with New.
 type FS struct {
-	// mu guards everything, also the content of files: operations are short.
+	// mu guards everything, including the content of files, since all operations are short.
 	mu    sync.Mutex
 	root  *node
 	locks map[string]bool
@@ -76,8 +76,8 @@ func (f *FS) hasSpace(n *node, size int64) bool {
 type node struct {
 	dir bool
 
-	// File. before holds the durable content of each sector written since the
-	// last sync; synced is the durable size.
+	// For a file: before holds the durable content of each sector written since the last sync, and synced is the durable
+	// size.
 	data   []byte
 	before map[int64][]byte
 	synced int64
@@ -90,11 +90,12 @@ type node struct {
 	pending []change
 }
 
-// change is one name set (or, with a nil node, removed) in a folder.
+// change sets one name in a directory, or removes it if node is nil.
 type change struct {
 	name string
 	node *node
-	// also is a second name of the same atomic change (rename in a folder).
+
+	// also is a second name that changes atomically with the first, for a rename within one directory.
 	also     string
 	alsoNode *node
 }
@@ -108,10 +109,9 @@ func newFile() *node { return &node{before: map[int64][]byte{}} }
 // New returns an empty file system.
 func New() *FS { return &FS{root: newDir(), locks: map[string]bool{}} }
 
-// CrashClone returns the file system as a power cut now would leave it. Each
-// unsynced sector survives with probability keep, and where 0 < keep < 1 the
-// seed also chooses sizes and how many unsynced name changes survive; 0 keeps
-// only what is durable, 1 everything (a process killed, the machine alive).
+// CrashClone returns the file system as a power cut would leave it now. Each unsynced sector survives with probability
+// keep. If 0 < keep < 1, the seed also chooses the file sizes and how many unsynced name changes survive. A keep of 0
+// leaves only what is durable, and 1 leaves everything, as if only the process had been killed.
 func (f *FS) CrashClone(seed uint64, keep float64) *FS {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -125,19 +125,22 @@ type cloner struct {
 	seen map[*node]*node
 }
 
+// chance reports whether the next unsynced change survives.
 func (c *cloner) chance() bool {
-	return c.keep >= 1 || c.keep > 0 && c.rng.Float64() < c.keep
+	return c.keep >= 1 || (c.keep > 0 && c.rng.Float64() < c.keep)
 }
 
 func (c *cloner) clone(n *node) *node {
 	if done := c.seen[n]; done != nil {
 		return done
 	}
+
 	out := newFile()
 	if n.dir {
 		out = newDir()
 	}
 	c.seen[n] = out
+
 	if n.dir {
 		c.cloneDir(n, out)
 	} else {
@@ -151,6 +154,8 @@ func (c *cloner) cloneDir(n, out *node) {
 	for name, child := range n.durable {
 		names[name] = child
 	}
+
+	// A random prefix of the unsynced changes survives.
 	k := 0
 	for k < len(n.pending) && c.chance() {
 		k++
@@ -158,7 +163,9 @@ func (c *cloner) cloneDir(n, out *node) {
 	for _, ch := range n.pending[:k] {
 		ch.apply(names)
 	}
-	for _, name := range sortedNames(names) { // sorted: the seed decides, not the map
+
+	// Sort the names, so that the result depends on the seed and not on the map's order.
+	for _, name := range sortedNames(names) {
 		child := c.clone(names[name])
 		out.entries[name], out.durable[name] = child, child
 	}
@@ -170,12 +177,15 @@ func (c *cloner) cloneFile(n, out *node) {
 		out.synced = int64(len(out.data))
 		return
 	}
+
 	size := n.synced
 	if c.chance() {
 		size = int64(len(n.data))
 	}
 	out.data = make([]byte, size)
 	copy(out.data, n.data)
+
+	// Roll back the unsynced sectors that do not survive. They are sorted, so that the result depends only on the seed.
 	sectors := make([]int64, 0, len(n.before))
 	for s := range n.before {
 		sectors = append(sectors, s)
@@ -221,12 +231,13 @@ func sortedNames(m map[string]*node) []string {
 	return names
 }
 
-// lookup finds a path; parent is its folder (nil when that is missing).
+// lookup returns the node at a path, its directory and its base name. n and parent are nil if they do not exist.
 func (f *FS) lookup(name string) (parent, n *node, base string) {
 	clean := strings.Trim(filepath.ToSlash(filepath.Clean(name)), "/")
 	if clean == "" || clean == "." {
 		return nil, f.root, ""
 	}
+
 	parts := strings.Split(clean, "/")
 	d := f.root
 	for _, p := range parts[:len(parts)-1] {
@@ -254,6 +265,7 @@ func (f *FS) Create(name string) (vfs.File, error) {
 func (f *FS) OpenFile(name string, flag int, _ fs.FileMode) (vfs.File, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	parent, n, base := f.lookup(name)
 	switch {
 	case n == nil && (parent == nil || flag&os.O_CREATE == 0):
@@ -275,11 +287,13 @@ func (f *FS) OpenFile(name string, flag int, _ fs.FileMode) (vfs.File, error) {
 func (f *FS) Rename(oldname, newname string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	from, n, oldBase := f.lookup(oldname)
 	to, _, newBase := f.lookup(newname)
 	if n == nil || from == nil || to == nil {
 		return notExist("rename", oldname)
 	}
+
 	if from == to {
 		from.change(change{name: oldBase, also: newBase, alsoNode: n})
 		return nil
@@ -293,6 +307,7 @@ func (f *FS) Rename(oldname, newname string) error {
 func (f *FS) Remove(name string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	parent, n, base := f.lookup(name)
 	if n == nil || parent == nil {
 		return notExist("remove", name)
@@ -300,6 +315,7 @@ func (f *FS) Remove(name string) error {
 	if n.dir && len(n.entries) > 0 {
 		return &fs.PathError{Op: "remove", Path: name, Err: fs.ErrExist}
 	}
+
 	parent.change(change{name: base})
 	return nil
 }
@@ -308,6 +324,7 @@ func (f *FS) Remove(name string) error {
 func (f *FS) MkdirAll(name string, _ fs.FileMode) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	d := f.root
 	for _, p := range strings.Split(strings.Trim(filepath.ToSlash(filepath.Clean(name)), "/"), "/") {
 		if p == "" || p == "." {
@@ -331,10 +348,12 @@ func (f *FS) MkdirAll(name string, _ fs.FileMode) error {
 func (f *FS) ReadDir(name string) ([]fs.DirEntry, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	_, n, _ := f.lookup(name)
 	if n == nil || !n.dir {
 		return nil, notExist("readdir", name)
 	}
+
 	out := make([]fs.DirEntry, 0, len(n.entries))
 	for _, base := range sortedNames(n.entries) {
 		out = append(out, fs.FileInfoToDirEntry(n.entries[base].info(base)))
@@ -346,6 +365,7 @@ func (f *FS) ReadDir(name string) ([]fs.DirEntry, error) {
 func (f *FS) Stat(name string) (fs.FileInfo, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	_, n, base := f.lookup(name)
 	if n == nil {
 		return nil, notExist("stat", name)
@@ -358,8 +378,10 @@ func (f *FS) SyncDir(name string) error {
 	if mutant.On(mutant.SkipDirFsync) {
 		return nil
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	_, n, _ := f.lookup(name)
 	if n == nil || !n.dir {
 		return notExist("fsync", name)
@@ -381,8 +403,10 @@ func (f *FS) Lock(name string) (io.Closer, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if f.locks[name] {
 		return nil, &fs.PathError{Op: "lock", Path: name, Err: vfs.ErrLocked}
 	}

@@ -30,38 +30,44 @@ func Run(t *testing.T, operation func(disk func())) {
 		operation(waitForParent)
 		return
 	}
+
 	cmd := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$", "-test.v")
 	cmd.Env = append(os.Environ(), child+"=1")
-	response, err := cmd.StdinPipe()
+	stdin, err := cmd.StdinPipe()
 	check(t, err)
 	out, err := cmd.StdoutPipe()
 	check(t, err)
 	cmd.Stderr = cmd.Stdout
 	check(t, cmd.Start())
 	defer func() { _ = cmd.Process.Kill() }() // when a check below fails
-	lines, all := bufio.NewReader(out), &bytes.Buffer{}
+
+	// Wait until the child is inside its disk operation.
+	lines := bufio.NewReader(out)
+	output := &bytes.Buffer{}
 	for {
 		line, err := lines.ReadString('\n')
-		all.WriteString(line)
+		output.WriteString(line)
 		if strings.Contains(line, stalled) {
 			break
 		}
 		if err != nil {
-			t.Fatalf("the process ended early:\n%s", all)
+			t.Fatalf("the process ended early:\n%s", output)
 		}
 	}
+
 	check(t, cmd.Process.Signal(syscall.SIGSTOP))
 	time.Sleep(Pause)
 	check(t, cmd.Process.Signal(syscall.SIGCONT))
 	time.Sleep(Limit / 4) // time for a timer that was due during the pause
-	check(t, response.Close())
-	_, err = io.Copy(all, lines)
+	check(t, stdin.Close())
+
+	_, err = io.Copy(output, lines)
 	check(t, err)
 	if err := cmd.Wait(); err != nil {
-		t.Fatalf("the process did not survive its pause: %v\n%s", err, all)
+		t.Fatalf("the process did not survive its pause: %v\n%s", err, output)
 	}
-	if !strings.Contains(all.String(), "--- PASS: "+t.Name()) {
-		t.Fatalf("the process did not run the test:\n%s", all)
+	if !strings.Contains(output.String(), "--- PASS: "+t.Name()) {
+		t.Fatalf("the process did not run the test:\n%s", output)
 	}
 }
 

@@ -22,17 +22,20 @@ func (c *claimSet) UnmarshalJSON(payload []byte) error {
 	if err := d.Decode(&top); err != nil {
 		return err
 	}
+
 	*c = claimSet{}
 	for name, value := range top {
 		c.add(name, value)
 	}
-	// Many issuers let users enter any address.
+
+	// Trust only a verified email address, because many issuers let users enter any address.
 	if !slices.Equal((*c)["email_verified"], []string{"true"}) {
 		delete(*c, "email")
 	}
 	return nil
 }
 
+// add flattens a claim into string values. The fields of an object get dotted names.
 func (c claimSet) add(name string, value any) {
 	if len(name) > maxClaimName {
 		return

@@ -36,7 +36,7 @@ func CheckIssuer(issuer string) error {
 
 func secure(u *url.URL) bool {
 	loopback := u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback()
-	return u.Scheme == "https" || u.Scheme == "http" && loopback
+	return u.Scheme == "https" || (u.Scheme == "http" && loopback)
 }
 
 // CheckAlgorithms validates a list of signature algorithms.

@@ -20,18 +20,22 @@ const (
 	maxResponseBytes = 1 << 20
 )
 
-// connect returns the context for some requests to the issuer. It has their time limit, and their client, where the
-// libraries look for it. It rereads the CA file each time, so that the file can change without a restart.
+// connect returns a context for requests to the issuer. It carries their timeout and their HTTP client, which the libraries
+// look up in the context. connect rereads the CA file each time, so that the file can change without a restart.
 func (c Config) connect(ctx context.Context) (_ context.Context, done func(), err error) {
 	roots, err := readRoots(c.CAFile)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	transport := &http.Transport{
-		Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: roots},
-		TLSHandshakeTimeout: fetchTimeout, MaxResponseHeaderBytes: maxResponseBytes,
+		Proxy:                  http.ProxyFromEnvironment,
+		TLSClientConfig:        &tls.Config{RootCAs: roots},
+		TLSHandshakeTimeout:    fetchTimeout,
+		MaxResponseHeaderBytes: maxResponseBytes,
 	}
 	client := &http.Client{Transport: strictTransport{next: transport, allowHTTP: strings.HasPrefix(c.Issuer, "http:")}}
+
 	ctx, cancel := context.WithTimeout(gooidc.ClientContext(ctx, client), fetchTimeout)
 	return ctx, func() { cancel(); transport.CloseIdleConnections() }, nil
 }
@@ -43,6 +47,7 @@ func (c Config) fetchKeys(ctx context.Context) (*keySet, error) {
 		return nil, err
 	}
 	defer done()
+
 	provider, err := gooidc.NewProvider(ctx, c.Issuer)
 	if err != nil {
 		return nil, fmt.Errorf("discovery: %w", err)
@@ -53,6 +58,7 @@ func (c Config) fetchKeys(ctx context.Context) (*keySet, error) {
 	if err := provider.Claims(&discovered); err != nil {
 		return nil, fmt.Errorf("discovery: %w", err)
 	}
+
 	body, err := download(ctx, oauth2.NewClient(ctx, nil), discovered.Keys)
 	if err != nil {
 		return nil, fmt.Errorf("download the key set: %w", err)
@@ -66,26 +72,30 @@ func download(ctx context.Context, client *http.Client, url string) ([]byte, err
 		return nil, err
 	}
 	req.Header.Set("Cache-Control", "no-cache")
+
 	resp, err := client.Do(req)
 	if err != nil {
 		return nil, err
 	}
 	defer resp.Body.Close()
+
 	if resp.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("%s returned %d", url, resp.StatusCode)
 	}
 	return io.ReadAll(resp.Body)
 }
 
-// readRoots returns nil, which means the system's roots, for an empty path.
+// readRoots loads the CA certificates in a PEM file. For an empty path it returns nil, which means the system's roots.
 func readRoots(path string) (*x509.CertPool, error) {
 	if path == "" {
 		return nil, nil
 	}
+
 	pem, err := os.ReadFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("auth.issuer_ca: %w", err)
 	}
+
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(pem) {
 		return nil, fmt.Errorf("auth.issuer_ca: %s contains no PEM certificate", path)
@@ -101,9 +111,10 @@ type strictTransport struct {
 
 // RoundTrip implements http.RoundTripper.
 func (t strictTransport) RoundTrip(req *http.Request) (*http.Response, error) {
-	if !secure(req.URL) || req.URL.Scheme != "https" && !t.allowHTTP {
+	if !secure(req.URL) || (req.URL.Scheme != "https" && !t.allowHTTP) {
 		return nil, fmt.Errorf("%.128q does not use HTTPS", req.URL.Redacted())
 	}
+
 	resp, err := t.next.RoundTrip(req)
 	if err != nil {
 		return nil, err

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"penstock/internal/unauthenticated"
+	"penstock/internal/limit/unauthenticated"
 )
 
 // The libraries decode a token's header many times before they check the signature. So the header is the costly part of a
@@ -27,13 +27,15 @@ func Price(token string) time.Duration {
 
 var errHeader = fmt.Errorf("the token's header must be JSON of at most %d names, values and brackets, whose numbers are integers", maxHeaderItems)
 
-// checkHeader rejects a header that costs more than its price. One number such as 1e-323 takes as long as a signature.
+// checkHeader rejects a header that would cost more to parse than Price charges for it. Parsing a single number such as
+// 1e-323 takes as long as checking a signature.
 func checkHeader(token string) error {
 	encoded, _, _ := strings.Cut(token, ".")
 	header, err := base64.RawURLEncoding.DecodeString(encoded)
 	if err != nil || !json.Valid(header) {
 		return errHeader
 	}
+
 	items := json.NewDecoder(bytes.NewReader(header))
 	items.UseNumber()
 	for range maxHeaderItems + 1 {

@@ -11,11 +11,11 @@ import (
 )
 
 const (
-	refreshEvery = 5 * time.Minute  // a withdrawn key stops working after this time
-	retryEvery   = 30 * time.Second // after a failed fetch
-	minFetchGap  = 2 * time.Second  // however many tokens name an unknown key
-	maxKeyAge    = 24 * time.Hour   // how long the keys stay valid while the issuer is down
-	maxWaiters   = 64               // requests that wait for a fetch, each holding a connection
+	refreshInterval = 5 * time.Minute  // a withdrawn key stops working after this time
+	retryInterval   = 30 * time.Second // after a failed fetch
+	minFetchGap     = 2 * time.Second  // however many tokens name an unknown key
+	maxKeyAge       = 24 * time.Hour   // how long the keys stay valid while the issuer is down
+	maxWaiters      = 64               // requests that wait for a fetch, each holding a connection
 )
 
 // keyCache holds the issuer's keys. Only run fetches them, so requests cannot multiply the load on the issuer.
@@ -57,11 +57,13 @@ func (c *keyCache) refresh(ctx context.Context) error {
 	default:
 		return fmt.Errorf("%w: too many requests are waiting for the issuer's keys", ErrUnavailable)
 	}
+
 	done := *c.next.Load()
 	select {
 	case c.wanted <- struct{}{}:
 	default:
 	}
+
 	select {
 	case <-done:
 		if !c.failing.Load() {
@@ -77,6 +79,7 @@ func (c *keyCache) run(ctx context.Context) {
 		done := *c.next.Swap(new(make(chan struct{})))
 		due := time.After(c.update(ctx))
 		close(done)
+
 		if !loop.Sleep(ctx, minFetchGap) {
 			return
 		}
@@ -97,11 +100,12 @@ func (c *keyCache) update(ctx context.Context) time.Duration {
 			// The error may quote a whole response body.
 			c.log.Error("cannot fetch the OIDC keys", "cached_keys", len(c.current().keys), "error", fmt.Sprintf("%.512s", err))
 		}
-		return retryEvery
+		return retryInterval
 	}
+
 	previous := c.keys.Swap(keys)
 	if c.failing.Swap(false) || previous.digest != keys.digest {
 		c.log.Info("OIDC keys loaded", "keys", len(keys.keys))
 	}
-	return refreshEvery
+	return refreshInterval
 }

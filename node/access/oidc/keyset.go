@@ -34,10 +34,11 @@ func parseKeySet(body []byte) (*keySet, error) {
 	if document.Keys == nil {
 		return nil, errors.New(`parse the key set: "keys" is missing`)
 	}
+
 	set := &keySet{digest: sha256.Sum256(body), fetched: time.Now()}
 	for _, raw := range document.Keys {
 		var key jose.JSONWebKey
-		if key.UnmarshalJSON(raw) != nil || !key.IsPublic() || key.Use != "" && key.Use != "sig" {
+		if key.UnmarshalJSON(raw) != nil || !key.IsPublic() || (key.Use != "" && key.Use != "sig") {
 			continue
 		}
 		if k, ok := key.Key.(*rsa.PublicKey); !ok || k.N.BitLen() >= minRSABits {

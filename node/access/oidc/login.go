@@ -15,8 +15,8 @@ import (
 	"golang.org/x/oauth2"
 )
 
-// discoveryLife is how long a Login relies on the issuer's description of itself.
-const discoveryLife = 5 * time.Minute
+// discoveryTTL is how long a Login relies on the issuer's description of itself.
+const discoveryTTL = 5 * time.Minute
 
 // Login gets a browser's ID token by the authorization code flow with PKCE. The client id is Config.Audience, so a
 // Verifier accepts the token. Login is safe for concurrent use, and each call ends within 10 s.
@@ -40,6 +40,7 @@ func (l *Login) Begin(ctx context.Context, state, verifier string) (string, erro
 		return "", err
 	}
 	defer done()
+
 	client, err := l.client(ctx)
 	if err != nil {
 		return "", err
@@ -55,6 +56,7 @@ func (l *Login) End(ctx context.Context, code, state, verifier string) (string, 
 		return "", err
 	}
 	defer done()
+
 	client, err := l.client(ctx)
 	if err != nil {
 		return "", err
@@ -65,13 +67,17 @@ func (l *Login) End(ctx context.Context, code, state, verifier string) (string, 
 	if client.ClientSecret == "" {
 		client.Endpoint.AuthStyle = oauth2.AuthStyleInParams
 	}
+
 	response, err := client.Exchange(ctx, code, oauth2.VerifierOption(verifier))
-	if rejected, ok := errors.AsType[*oauth2.RetrieveError](err); ok { // the rest of its text may quote the secret
+
+	// Report only the status and the code, because the rest of the error's text may quote the secret.
+	if rejected, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
 		return "", fmt.Errorf("exchange the code: the issuer returned %d %.64q", rejected.Response.StatusCode, rejected.ErrorCode)
 	}
 	if err != nil {
 		return "", fmt.Errorf("exchange the code: %w", err)
 	}
+
 	token, _ := response.Extra("id_token").(string)
 	if nonceOf(token) != state {
 		return "", errors.New("the issuer's response has no ID token with the nonce of this login")
@@ -79,27 +85,36 @@ func (l *Login) End(ctx context.Context, code, state, verifier string) (string, 
 	return token, nil
 }
 
-// client asks only for the scopes that the issuer lists, because some issuers reject a login with an unknown one.
+// client returns the OAuth 2 configuration from the issuer's discovery document, which it caches. It asks only for the
+// scopes that the issuer lists, because some issuers reject a login with an unknown one.
 func (l *Login) client(ctx context.Context) (oauth2.Config, error) {
-	if d := l.discovered.Load(); d != nil && time.Since(d.at) < discoveryLife {
+	if d := l.discovered.Load(); d != nil && time.Since(d.at) < discoveryTTL {
 		return d.client, nil
+	}
+
+	provider, err := gooidc.NewProvider(ctx, l.Config.Issuer)
+	if err != nil {
+		return oauth2.Config{}, fmt.Errorf("discovery: %w", err)
 	}
 	var offered struct {
 		Scopes []string `json:"scopes_supported"`
 	}
-	provider, err := gooidc.NewProvider(ctx, l.Config.Issuer)
-	if err == nil {
-		err = provider.Claims(&offered)
-	}
-	if err != nil {
+	if err := provider.Claims(&offered); err != nil {
 		return oauth2.Config{}, fmt.Errorf("discovery: %w", err)
 	}
-	client := oauth2.Config{ClientID: l.Config.Audience, Endpoint: provider.Endpoint(), RedirectURL: l.Callback, Scopes: []string{gooidc.ScopeOpenID}}
+
+	client := oauth2.Config{
+		ClientID:    l.Config.Audience,
+		Endpoint:    provider.Endpoint(),
+		RedirectURL: l.Callback,
+		Scopes:      []string{gooidc.ScopeOpenID},
+	}
 	for _, scope := range []string{"email", "profile", "groups"} {
 		if slices.Contains(offered.Scopes, scope) {
 			client.Scopes = append(client.Scopes, scope)
 		}
 	}
+
 	l.discovered.Store(&discovery{client, time.Now()})
 	return client, nil
 }

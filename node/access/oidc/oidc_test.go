@@ -128,7 +128,7 @@ func TestKeyFetchesAreBoundedAndKeysOutlastAnOutage(t *testing.T) {
 			return &keySet{fetched: time.Now()}, nil
 		}, slog.New(slog.DiscardHandler))
 		go c.run(t.Context())
-		time.Sleep(refreshEvery + time.Second)
+		time.Sleep(refreshInterval + time.Second)
 		require.EqualValues(t, 2, fetches.Swap(0), "at the start and on schedule, without any request")
 
 		for range 10 {
@@ -153,7 +153,7 @@ func TestKeyFetchesAreBoundedAndKeysOutlastAnOutage(t *testing.T) {
 		time.Sleep(time.Minute)
 		require.Same(t, noKeys, c.current())
 		down.Store(false)
-		time.Sleep(retryEvery + time.Second)
+		time.Sleep(retryInterval + time.Second)
 		require.NotSame(t, noKeys, c.current())
 	})
 }

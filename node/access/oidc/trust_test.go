@@ -96,7 +96,7 @@ func TestAVerifierTakesANewKeyAtOnceAndDropsAWithdrawnOne(t *testing.T) {
 		synctest.Wait()
 		_, err := v.Verify(t.Context(), token, "")
 		require.NoError(t, err)
-		time.Sleep(refreshEvery + time.Second)
+		time.Sleep(refreshInterval + time.Second)
 		_, err = v.Verify(t.Context(), token, "")
 		require.ErrorIs(t, err, errUnknownKey)
 	})

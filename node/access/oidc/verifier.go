@@ -22,7 +22,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 	lru "github.com/hashicorp/golang-lru/v2"
 
-	"penstock/internal/semaphore"
+	"penstock/internal/limit/semaphore"
 )
 
 const (
@@ -63,9 +63,11 @@ func New(cfg Config) (*Verifier, error) {
 	if _, err := readRoots(cfg.CAFile); err != nil {
 		return nil, err
 	}
+
 	if len(cfg.Algorithms) == 0 {
 		cfg.Algorithms = defaultAlgorithms
 	}
+
 	log := cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)).With("issuer", cfg.Issuer)
 	half := max(1, runtime.GOMAXPROCS(0)/2)
 	v := &Verifier{cfg: cfg, keys: newKeyCache(cfg.fetchKeys, log), cores: semaphore.NewFair(half, half)}
@@ -87,6 +89,7 @@ func (v *Verifier) Cached(token string) (*Identity, bool) {
 	if len(token) > maxTokenBytes {
 		return nil, false
 	}
+
 	id, ok := v.verified.Get(sha256.Sum256([]byte(token)))
 	if !ok || id.keys != v.keys.current().digest || time.Now().After(id.Expires) {
 		return nil, false
@@ -106,8 +109,10 @@ func (v *Verifier) Verify(ctx context.Context, token, address string) (*Identity
 	if err := checkHeader(token); err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()
+
 	id, err := v.verifyWith(ctx, v.keys.current(), token, address)
 	if errors.Is(err, errUnknownKey) { // the issuer may have a new key
 		if err := v.keys.refresh(ctx); err != nil {
@@ -118,6 +123,7 @@ func (v *Verifier) Verify(ctx context.Context, token, address string) (*Identity
 	if err != nil {
 		return nil, err
 	}
+
 	v.verified.Add(sha256.Sum256([]byte(token)), id)
 	return id, nil
 }
@@ -127,16 +133,19 @@ func (v *Verifier) verifyWith(ctx context.Context, keys *keySet, token, address 
 		return nil, fmt.Errorf("%w: too many tokens are waiting", ErrUnavailable)
 	}
 	defer v.cores.Release(address)
+
 	signed, err := jose.ParseSignedCompact(token, v.algorithms)
 	if err != nil { // the library's error may quote the token
 		return nil, fmt.Errorf("want a JWT that is signed with one of %v", v.algorithms)
 	}
+
 	candidates := keys.candidates(signed.Signatures[0].Header)
 	if len(candidates) == 0 {
 		return nil, errUnknownKey
 	}
 	checked, err := gooidc.NewVerifier(v.cfg.Issuer, &gooidc.StaticKeySet{PublicKeys: candidates}, &gooidc.Config{
-		ClientID: v.cfg.Audience, SupportedSigningAlgs: v.cfg.Algorithms,
+		ClientID:             v.cfg.Audience,
+		SupportedSigningAlgs: v.cfg.Algorithms,
 	}).Verify(ctx, token)
 	if err != nil {
 		return nil, err
@@ -144,6 +153,7 @@ func (v *Verifier) verifyWith(ctx context.Context, keys *keySet, token, address 
 	if checked.Subject == "" {
 		return nil, errors.New("the token has no sub claim")
 	}
+
 	var all claimSet
 	if err := checked.Claims(&all); err != nil {
 		return nil, fmt.Errorf("read the claims: %w", err)

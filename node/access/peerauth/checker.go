@@ -7,6 +7,7 @@ package peerauth
 
 import (
 	"bytes"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strconv"
@@ -34,7 +35,9 @@ type Checker struct {
 	nodeID   string
 	auth     *access.Authorizer
 	channels Channels
-	// names keeps ingest away from the state machine's lock. An index never changes its name.
+
+	// names caches channel names by index, so that ingest need not take the state machine's lock. The name for an index
+	// never changes.
 	names *lru.Cache[uint64, string]
 }
 
@@ -49,6 +52,7 @@ func (c *Checker) Admit(q peer.Request) error {
 	if !cluster.IsProposal(q.Method) {
 		return c.checkMethod(q)
 	}
+
 	kind, body, err := command.Split(q.Body)
 	if err != nil {
 		return nil // fsm.Check rejects it next, with an error that lets the client retry after an upgrade
@@ -56,15 +60,40 @@ func (c *Checker) Admit(q peer.Request) error {
 	if kind == command.KindRequest && len(q.Grant) == 0 && q.Member {
 		return c.checkOwnRequest(q.From, body)
 	}
+
 	actor, channel, err := c.check(q, kind.String(), commands[kind])
-	if err != nil || kind != command.KindRequest || !c.auth.Enabled() {
+	if err != nil || !c.auth.Enabled() {
 		return err
 	}
-	return c.checkRequest(q.From, actor, channel, body)
+
+	switch kind {
+	case command.KindRequest:
+		return c.checkRequest(q.From, actor, channel, body)
+	case command.KindRestoreBegin, command.KindRestoreRequest:
+		return c.checkRestore(actor, channel, q.Body)
+	}
+	return nil
 }
 
-// QuotaOwners implements cluster.Config.QuotaOwners. Events count for their channel too, so that neither a channel with many
-// producers nor a producer with many channels takes all slots. An inbound webhook has only the channel.
+// checkRestore checks that an admin could also have sent the restored events, which may have any source.
+func (c *Checker) checkRestore(a access.Actor, channel string, encoded []byte) error {
+	if err := c.auth.Allow(a, access.Need{Any: producer}, channel); err != nil {
+		return err
+	}
+	if !c.auth.Sources(a, channel).All() {
+		return fmt.Errorf("%w: a restore needs the role producer for every source of the channel", access.ErrForbidden)
+	}
+
+	decoded, _ := command.Decode(encoded) // The state machine rejects a malformed command.
+	if step, ok := decoded.(command.RestoreRequest); ok {
+		return c.checkRequest(c.nodeID, a, channel, step.Body)
+	}
+	return nil
+}
+
+// QuotaOwners implements cluster.Config.QuotaOwners. It returns whose quotas a request counts against in peer.Slots,
+// which limits the number or the bytes of requests in progress. It runs before Admit, so the caller's name is not
+// verified yet.
 func (c *Checker) QuotaOwners(q peer.Request) (holders []string) {
 	if len(q.Grant) > 0 {
 		holders = append(make([]string, 0, 2), "caller "+c.auth.NameIn(q.Grant))
@@ -72,6 +101,9 @@ func (c *Checker) QuotaOwners(q peer.Request) (holders []string) {
 	if !cluster.IsProposal(q.Method) {
 		return holders
 	}
+
+	// Events count for their channel too, so that neither a channel with many producers nor a producer with many channels
+	// takes all slots. An inbound webhook has only the channel.
 	if kind, body, err := command.Split(q.Body); err == nil && kind == command.KindRequest {
 		if request, err := event.DecodeRequest(body); err == nil {
 			holders = append(holders, "channel "+strconv.FormatUint(request.Header().ChannelIndex, 10))
@@ -84,15 +116,36 @@ func (c *Checker) checkMethod(q peer.Request) error {
 	if slices.Contains(statusMethods, q.Method) {
 		return nil
 	}
+
 	p, listed := methods[q.Method]
 	if !listed && strings.HasPrefix(q.Method, cluster.MethodPrefix) {
 		p.nodes = true // members read each other's log and snapshots
 	}
-	_, granted, err := c.check(q, q.Method, p)
-	if err == nil && p.named && c.auth.Enabled() && !bytes.HasPrefix(q.Body, []byte(granted+"\n")) {
+
+	actor, granted, err := c.check(q, q.Method, p)
+	if err != nil || !c.auth.Enabled() {
+		return err
+	}
+
+	if p.named && !bytes.HasPrefix(q.Body, []byte(granted+"\n")) {
 		return fmt.Errorf("%w: %s is not for the queue %.128q of its grant", access.ErrForbidden, q.Method, granted)
 	}
-	return err
+	if p.ownEvent {
+		return c.checkOwnEvent(q, actor, granted)
+	}
+	return nil
+}
+
+// checkOwnEvent checks that a request concerns an event that its producer could have sent.
+func (c *Checker) checkOwnEvent(q peer.Request, a access.Actor, granted string) error {
+	var named struct{ Channel, Source string }
+	if err := json.Unmarshal(q.Body, &named); err != nil || named.Channel != granted {
+		return fmt.Errorf("%w: %s is not for the channel %.128q of its grant", access.ErrForbidden, q.Method, granted)
+	}
+	if !c.auth.Sources(a, granted).Contains(named.Source) {
+		return fmt.Errorf("%w: this producer may not use the source %.128q", access.ErrForbidden, named.Source)
+	}
+	return nil
 }
 
 // check applies a policy, and returns the actor and channel of the grant if there is one.
@@ -107,6 +160,7 @@ func (c *Checker) check(q peer.Request, name string, p policy) (a access.Actor, 
 	case len(p.roles) == 0:
 		return a, "", fmt.Errorf("%w: no role allows %s", access.ErrForbidden, name)
 	}
+
 	if a, channel, err = c.auth.Admit(q.Grant); err != nil {
 		return a, "", err
 	}
@@ -119,15 +173,18 @@ func (c *Checker) checkRequest(from string, a access.Actor, channel string, body
 	if err != nil {
 		return nil // fsm.Check or the state machine rejects it
 	}
-	// An unknown channel is deleted, and the state machine rejects the request. Or the sender has applied its
-	// creation a moment before this node, and a rejection would hit an honest producer.
+
+	// Let an unknown channel pass. Either it was deleted, and the state machine rejects the request, or the sender applied
+	// its creation a moment before this node, and a rejection would hit an honest producer.
 	if name, ok := c.nameOf(request.Header().ChannelIndex); ok && name != channel {
 		return fmt.Errorf("%w: the batch is for channel %q, its grant for %.128q", access.ErrForbidden, name, channel)
 	}
+
 	sources := c.auth.Sources(a, channel)
 	if sources.All() || from == c.nodeID { // this node's API has just checked them against the same file
 		return nil
 	}
+
 	events, err := request.Events()
 	if err != nil {
 		return fmt.Errorf("%w: read the sources: %w", access.ErrForbidden, err)
@@ -152,6 +209,7 @@ func (c *Checker) nameOf(index uint64) (string, bool) {
 	if name, ok := c.names.Peek(index); ok {
 		return name, true
 	}
+
 	info, ok := c.channels.ChannelByIndex(index)
 	if ok {
 		c.names.Add(index, info.Name)

@@ -38,11 +38,12 @@ func newLeader(t testing.TB) leader {
 	for name, rule := range map[string]string{
 		"producer": "producer:orders", "erp": "producer:orders source=erp/*", "consumer": "consumer:*",
 		"viewer": "viewer", "operator": "operator", "admin": "admin", "worker": "worker:orders",
+		"restorer": "admin, producer:orders", "erp-admin": "admin, producer:orders source=erp/*",
 	} {
 		token := access.NewToken()
 		hash, err := access.Hash(token)
 		require.NoError(t, err)
-		file += fmt.Sprintf("- {name: %s, hash: %q, allow: [%q]}\n", name, hash, rule)
+		file += fmt.Sprintf("- {name: %s, hash: %q, allow: [%s]}\n", name, hash, `"`+strings.ReplaceAll(rule, ", ", `", "`)+`"`)
 		requests[name] = httptest.NewRequest("GET", "/", nil)
 		requests[name].Header.Set("Authorization", "Bearer "+token)
 	}
@@ -86,14 +87,14 @@ func TestEveryCommandAndMethodNeedsItsRole(t *testing.T) {
 		got[senders] = append(got[senders], method)
 	}
 	require.Equal(t, map[string][]string{
-		"":                      {"unlisted"},
+		"":                      {"restore-begin", "restore-request", "unlisted"}, // a restore needs two roles
 		"producer":              {"request"},
 		"viewer operator admin": {"node.history"},
 		"operator":              {"emitter-pause", "job-start", "job-control", "gap-decision", "dlq.replay", "emitter.retry", "emitter.test"},
 		"admin":                 {"channel-put", "channel-delete", "cluster.member"},
-		"node":                  {"cluster-init", "tick", "carry", "feature", "yield", "job-progress", "source-request", "source-forget", "verdicts", "removed-nodes", "source-gap", "job-move", "cluster.log-read", "cluster.snapshot-read", "node.report"},
+		"node":                  {"cluster-init", "tick", "carry", "feature", "yield", "job-progress", "source-request", "source-forget", "verdicts", "removed-nodes", "source-gap", "job-move", "cancel", "cluster.log-read", "cluster.snapshot-read", "node.report"},
 		"operator admin":        {"dedup-bound", "purge"},
-		"admin node":            {"assign", "handover"},
+		"admin node":            {"assign", "handover", "calendar"},
 		"operator node":         {"outcomes", "replay-claim", "replay-release", "discard"},
 		"operator admin node":   {"audit-intent"},
 
@@ -101,6 +102,17 @@ func TestEveryCommandAndMethodNeedsItsRole(t *testing.T) {
 		"operator admin node outsider outsider+admin": {"audit-outcome"},
 	}, got)
 	require.NoError(t, l.send("outsider", "cluster.report", nil))
+}
+
+func TestAProducerCancelsOnlyWithinItsChannelAndSources(t *testing.T) {
+	l := newLeader(t)
+	const method = "delayed.cancel-event"
+
+	require.Equal(t, "producer", l.admitted(method, []byte(`{"channel":"orders","source":"shop"}`)))
+	require.Empty(t, l.admitted(method, []byte(`{"channel":"secret","source":"shop"}`)))
+
+	require.NoError(t, l.send("erp", method, []byte(`{"channel":"orders","source":"erp/eu"}`)))
+	require.ErrorIs(t, l.send("erp", method, []byte(`{"channel":"orders","source":"shop"}`)), access.ErrForbidden)
 }
 
 func TestAWorkersGrantOpensOnlyItsOwnQueue(t *testing.T) {
@@ -168,4 +180,18 @@ func TestARequestCountsForItsCallerAndItsChannel(t *testing.T) {
 	require.Equal(t, []string{"channel 1"}, l.QuotaOwners(peer.Request{Method: cluster.MethodPropose, Body: events}), "an inbound webhook")
 	require.Equal(t, []string{"caller producer"}, l.QuotaOwners(peer.Request{Method: "dlq.replay", Grant: grant}))
 	require.Empty(t, l.QuotaOwners(peer.Request{Method: cluster.MethodPropose, Body: command.Encode(command.Tick{})}))
+}
+
+func TestARestoreNeedsAnAdminWhoMayProduceWithEverySource(t *testing.T) {
+	l := newLeader(t)
+	send := func(sender string, channel uint64) error {
+		_, body, err := command.Split(request(t, channel, nil, "shop"))
+		require.NoError(t, err)
+		return l.send(sender, "cluster.defer", command.Encode(command.RestoreRequest{Body: body}))
+	}
+
+	require.NoError(t, send("restorer", orders))
+	require.ErrorIs(t, send("restorer", secret), access.ErrForbidden)
+	require.ErrorIs(t, send("admin", orders), access.ErrForbidden)
+	require.ErrorIs(t, send("erp-admin", orders), access.ErrForbidden)
 }

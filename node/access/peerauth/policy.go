@@ -8,10 +8,11 @@ import (
 
 // policy says who may send a command or call a method. The zero value rejects everyone.
 type policy struct {
-	roles   []access.Role // a client needs one of these; without any, no client may
-	nodes   bool          // a node may send it on its own behalf, without a grant
-	leaving bool          // a node that has just been removed may still send it
-	named   bool          // the first line of the request names the queue for which the client needs its role
+	roles    []access.Role // a client needs one of these; without any, no client may
+	nodes    bool          // a node may send it on its own behalf, without a grant
+	leaving  bool          // a node that has just been removed may still send it
+	ownEvent bool          // the request is JSON with the channel and the source of an event, which the client must be allowed to send
+	named    bool          // the first line of the request names the queue for which the client needs its role
 }
 
 var (
@@ -35,9 +36,16 @@ var commands = map[command.Kind]policy{
 	command.KindGapDecision:   {roles: operator},
 	command.KindPurge:         {roles: staff},
 
+	// A restore writes events, so checkRestore requires the role producer as well.
+	command.KindRestoreBegin:   {roles: admin},
+	command.KindRestoreRequest: {roles: admin},
+
 	// Removing a member moves its emitters first.
 	command.KindAssign:   {roles: admin, nodes: true},
 	command.KindHandover: {roles: admin, nodes: true},
+
+	// The leader corrects the calendar, and an admin confirms a long jump.
+	command.KindCalendar: {roles: admin, nodes: true},
 
 	// Replays also run on a schedule, and a full dead-letter volume may discard.
 	command.KindOutcomes:      {roles: operator, nodes: true},
@@ -58,6 +66,7 @@ var commands = map[command.Kind]policy{
 	command.KindTick:        {nodes: true},
 	command.KindJobProgress: {nodes: true},
 	command.KindJobMove:     {nodes: true},
+	command.KindCancel:      {nodes: true}, // the owner computes the due times
 	command.KindVerdicts:    {nodes: true},
 	command.KindCarry:       {nodes: true},
 	command.KindYield:       {nodes: true},
@@ -77,11 +86,16 @@ var methods = map[string]policy{
 	"node.report":        {nodes: true}, // all clients share one response
 	"node.history":       {roles: viewer},
 	"emitter.attempts":   {roles: viewer},
-	"emitter.delayed":    {roles: viewer},
 	"emitter.inspect":    {roles: viewer, nodes: true}, // nodes keep examples of responses for the groups of dead letters
 	"job.entry":          {nodes: true},                // logread.ClusterLog; a job has no client once it has started
 	"dlq.records":        {roles: operator},
 	"dlq.attempts":       {roles: viewer, nodes: true},
+
+	"delayed.list":            {roles: viewer},
+	"delayed.send":            {roles: operator},
+	"delayed.cancel":          {roles: operator},
+	"delayed.cancel-selected": {roles: operator},
+	"delayed.cancel-event":    {roles: producer, ownEvent: true},
 
 	"queue.receive": {roles: worker, named: true},
 	"queue.settle":  {roles: worker, named: true},

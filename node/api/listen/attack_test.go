@@ -14,8 +14,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/internal/limit/unauthenticated"
 	"penstock/internal/testkit/bubble"
-	"penstock/internal/unauthenticated"
 )
 
 // holdConnections opens 100 connections from five loopback addresses, each with one request.
@@ -51,10 +51,13 @@ func TestWaitingTailsGiveWayToOtherClients(t *testing.T) {
 					}
 				}
 			})
-			server := &httptest.Server{Listener: Limit(l, Limits{limit, 4, limit, 0}), Config: &http.Server{
-				ConnContext: ConnContext,
-				Handler:     Handler(handler, func(r *http.Request) string { return r.URL.Query().Get("token") }),
-			}}
+			server := &httptest.Server{
+				Listener: Limit(l, Limits{limit, 4, limit, 0}),
+				Config: &http.Server{
+					ConnContext: ConnContext,
+					Handler:     Handler(handler, func(r *http.Request) string { return r.URL.Query().Get("token") }),
+				},
+			}
 			server.Start()
 			defer server.Close()
 			release := sync.OnceFunc(func() { close(finish) })
@@ -95,11 +98,14 @@ func TestPipelinedRequestsTakeTurns(t *testing.T) {
 			l := bubble.Listen(t, "127.0.0.1:0")
 			limited := Limit(l, Limits{10, 0, 10, 0})
 			limited.unauthenticatedCPU = unauthenticated.NewBudget(1)
-			server := &httptest.Server{Listener: limited, Config: &http.Server{
-				ConnContext: ConnContext,
-				Handler: Handler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { unauthenticated.MarkAuthenticated(r.Context()) }),
-					func(*http.Request) string { return "ada" }),
-			}}
+			server := &httptest.Server{
+				Listener: limited,
+				Config: &http.Server{
+					ConnContext: ConnContext,
+					Handler: Handler(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { unauthenticated.MarkAuthenticated(r.Context()) }),
+						func(*http.Request) string { return "ada" }),
+				},
+			}
 			server.Start()
 			t.Cleanup(server.Close)
 			c := bubble.Dial(t, l.Addr().String())

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// linger is the time for which the node takes a body that nobody wants. Closing at once would send a reset, which can
-// destroy the response.
+// linger is how long the node keeps reading an unwanted body. Closing immediately would send a TCP reset, which can destroy
+// the response.
 const linger = 500 * time.Millisecond
 
 // skipUnreadBody keeps net/http from waiting for the rest of a body, which it does before and after it responds. A
@@ -18,14 +18,18 @@ func skipUnreadBody(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
-		conn, body := http.NewResponseController(w), &watchedBody{ReadCloser: r.Body}
+
+		conn := http.NewResponseController(w)
+		body := &watchedBody{ReadCloser: r.Body}
 		_ = conn.SetReadDeadline(time.Now().Add(linger)) // fails only if the connection is closed
 
-		// The server inspects the original to see if the client is still sending.
+		// Replace the body only in a copy, because the server inspects the original to see if the client is still sending.
 		r = r.WithContext(r.Context())
 		r.Body = body
 		next.ServeHTTP(w, r)
-		if !body.ended { // otherwise the server is reading in the background, and that must not time out
+
+		// Once the body has ended, the server reads in the background, and that read must not time out.
+		if !body.ended {
 			_ = conn.SetReadDeadline(time.Now().Add(linger))
 		}
 	})

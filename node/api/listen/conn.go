@@ -12,11 +12,11 @@ import (
 	"syscall"
 	"time"
 
-	"penstock/internal/unauthenticated"
+	"penstock/internal/limit/unauthenticated"
 	"penstock/node/api"
 )
 
-// limitedConn pays for its input, and frees its slot when it is closed.
+// limitedConn is a connection whose input is charged to a CPU account. It frees its slot when it is closed.
 type limitedConn struct {
 	net.Conn
 	of      *Listener
@@ -47,6 +47,7 @@ func (c *limitedConn) Read(p []byte) (int, error) {
 	if n == 0 {
 		return 0, err
 	}
+
 	c.received.Store(true)
 	if err := c.account.Received(p[:n]); err != nil {
 		_ = c.Close()
@@ -61,6 +62,7 @@ func (c *limitedConn) inputWaits() (waits bool) {
 	if !ok {
 		return false
 	}
+
 	if raw, err := socket.SyscallConn(); err == nil {
 		_ = raw.Control(func(fd uintptr) { // fails only if the connection is closed
 			n, _, _ := syscall.Recvfrom(int(fd), make([]byte, 1), syscall.MSG_PEEK) // Go's sockets do not block
@@ -80,14 +82,17 @@ func (c *limitedConn) beginRequest(r *http.Request, clientName func(*http.Reques
 	if client == "" {
 		client = clientName(r)
 	}
+
 	ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
 	c.of.mu.Lock()
 	defer c.of.mu.Unlock()
+
 	c.of.unlistLocked(c)
 	c.client = client
 	if r.Method == http.MethodGet || r.Method == http.MethodHead || r.URL.Path == "/console/login" {
 		c.of.listLocked(c, true)
 	}
+
 	c.cancel = cancel
 	if c.gone {
 		cancel()
@@ -99,6 +104,7 @@ func (c *limitedConn) endRequest() {
 	c.account.End()
 	c.ahead = c.inputWaits()
 	c.received.Store(false)
+
 	c.of.mu.Lock()
 	defer c.of.mu.Unlock()
 	c.cancel()
@@ -147,13 +153,18 @@ func Handler(next http.Handler, clientName func(*http.Request) string) http.Hand
 			next.ServeHTTP(w, r)
 			return
 		}
-		if c.account.Begin(c.ahead || !c.received.Load()) != nil || c.account.Parse(punctuation(r)) != nil {
+
+		pipelined := c.ahead || !c.received.Load()
+		if c.account.Begin(pipelined) != nil || c.account.Parse(punctuation(r)) != nil {
 			api.RejectConnection(w)
 			return
 		}
+
 		r = c.beginRequest(r, clientName)
 		defer c.endRequest()
-		if c.crowded && r.URL.Path != "/healthz" && r.URL.Path != "/readyz" && r.URL.Path != "/metrics" {
+
+		monitoring := r.URL.Path == "/healthz" || r.URL.Path == "/readyz" || r.URL.Path == "/metrics"
+		if c.crowded && !monitoring {
 			api.RejectConnection(w)
 			return
 		}
@@ -168,8 +179,10 @@ func Evictable(ctx context.Context, client string, may bool) {
 	if !ok {
 		return
 	}
+
 	c.of.mu.Lock()
 	defer c.of.mu.Unlock()
+
 	c.of.unlistLocked(c)
 	c.client = cmp.Or(c.client, client)
 	if may {

@@ -13,7 +13,7 @@ type Descriptors struct {
 	count   func() int
 	own     int // open descriptors other than connections, when last counted
 	lowered bool
-	ports   int // share the remainder equally
+	ports   int // the number of ports, which share the remainder equally
 }
 
 // ownDescriptors is the assumed number of open files if they cannot be counted.
@@ -31,10 +31,12 @@ func openDescriptors() int {
 		return -1
 	}
 	defer d.Close()
+
 	names, err := d.Readdirnames(-1)
 	if err != nil {
 		return -1
 	}
+	// Leave out the descriptor that we opened to read the directory.
 	return len(names) - 1
 }
 
@@ -44,6 +46,7 @@ func (d *Descriptors) fit(want Limits, open int, log *slog.Logger) Limits {
 	if d.most == 0 {
 		return want
 	}
+
 	if n := d.count(); n >= 0 {
 		d.own = max(n-open, 0)
 	}
@@ -52,11 +55,13 @@ func (d *Descriptors) fit(want Limits, open int, log *slog.Logger) Limits {
 		d.lowered = false
 		return want
 	}
+
 	capacity = max(capacity, 8)
 	fits := Limits{Crowded: min(want.Crowded, capacity/8), Local: min(want.Local, capacity/8)}
 	fits.Served = min(want.Served, capacity-fits.Crowded-fits.Local)
 	// Allow more than Served, so that idle connections are evicted even if all come from one address.
 	fits.PerAddress = min(want.PerAddress, fits.Served+fits.Crowded)
+
 	if !d.lowered {
 		log.Warn("limits.connections is lowered to fit the open-file limit; raise that limit (ulimit -n, LimitNOFILE)",
 			"limits.connections", want.Served, "lowered_to", fits.Served, "open_files_limit", d.most, "needed_beside", d.own)
@@ -71,6 +76,7 @@ func (d *Descriptors) Fit(ports []*Listener, want Limits, log *slog.Logger) {
 	for _, l := range ports {
 		open += l.opened()
 	}
+
 	d.ports = len(ports)
 	fits := d.fit(want, open, log)
 	for _, l := range ports {
@@ -96,6 +102,7 @@ func (l *Listener) trim() {
 			l.mu.Unlock()
 			return
 		}
+
 		c := front.Value.(*limitedConn)
 		l.unlistLocked(c)
 		l.mu.Unlock()

@@ -35,6 +35,7 @@ func Serve(server *http.Server, l net.Listener) error {
 	server.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
 		return connContext(ctx, c.(counted).counter().Conn)
 	}
+
 	server.ConnState = func(c net.Conn, state http.ConnState) {
 		if state == http.StateActive || state == http.StateIdle {
 			head := c.(counted).counter()
@@ -42,6 +43,7 @@ func Serve(server *http.Server, l net.Listener) error {
 			head.lines = 0
 		}
 	}
+
 	server.Handler = skipUnreadBody(limitHead(server.Handler))
 	return server.Serve(countingListener{l})
 }
@@ -53,6 +55,7 @@ func limitHead(next http.Handler) http.Handler {
 		for _, values := range r.Header {
 			fields += len(values)
 		}
+
 		switch {
 		case fields > maxFields:
 			api.RejectHead(w, http.StatusRequestHeaderFieldsTooLarge, "fields in the header", maxFields)
@@ -71,8 +74,8 @@ func limitHead(next http.Handler) http.Handler {
 // fieldPunctuation is what a header field or a query parameter counts for by itself, because it takes an entry in a map.
 const fieldPunctuation = 8
 
-// punctuation counts the bytes of the target and of the header's values that are neither letters nor digits. Each may
-// begin an item of a list, or need escaping. So the work of any parser of the head follows this number.
+// punctuation counts the bytes of the target and of the header values that are neither letters nor digits. Each may begin a
+// list item or need escaping, so the cost of parsing the head grows with this number.
 func punctuation(r *http.Request) int {
 	n := punctuationIn(r.RequestURI) + fieldPunctuation*strings.Count(r.URL.RawQuery, "&")
 	for _, values := range r.Header {
@@ -85,7 +88,7 @@ func punctuation(r *http.Request) int {
 
 func punctuationIn(text string) (n int) {
 	for _, c := range []byte(text) {
-		if !('a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9') {
+		if !(('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z') || ('0' <= c && c <= '9')) {
 			n++
 		}
 	}
@@ -118,8 +121,8 @@ type lineCounter struct {
 
 func (c *lineCounter) counter() *lineCounter { return c }
 
-// Read implements net.Conn. A read may bring lines of the body too. So only the next one is rejected: if the parser asks
-// for more, then all lines so far were part of the header.
+// Read implements net.Conn. A read may include lines of the body, so only the read after the limit was passed is rejected.
+// If the parser asks for more, then all lines so far were part of the header.
 func (c *lineCounter) Read(p []byte) (int, error) {
 	if c.parsed {
 		return c.Conn.Read(p)
@@ -128,6 +131,7 @@ func (c *lineCounter) Read(p []byte) (int, error) {
 		c.reject()
 		return 0, io.EOF
 	}
+
 	n, err := c.Conn.Read(p)
 	c.lines += bytes.Count(p[:n], []byte("\n"))
 	return n, err

@@ -10,7 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"penstock/internal/unauthenticated"
+	"penstock/internal/limit/unauthenticated"
 	"penstock/node/config"
 )
 
@@ -112,6 +112,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 		if !l.waitForSlot() {
 			return nil, net.ErrClosed
 		}
+
 		c, err := l.Listener.Accept()
 		if err != nil {
 			return nil, err
@@ -134,25 +135,33 @@ func (l *Listener) waitForSlot() bool {
 	return !l.mu.closed
 }
 
+// admit registers a new connection, evicting others if necessary. It returns nil if the connection does not fit.
 func (l *Listener) admit(c net.Conn) *limitedConn {
 	address := unauthenticated.Address(c.RemoteAddr().String())
 	for old := l.evictFor(address); old != nil; old = l.evictFor(address) {
 		_ = old.Close()
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	most := l.mu.limits.Served + l.mu.limits.Crowded
+
+	maxOpen := l.mu.limits.Served + l.mu.limits.Crowded
 	if unauthenticated.IsLoopback(address) {
-		most += l.mu.limits.Local
+		maxOpen += l.mu.limits.Local
 	}
-	if l.mu.from[address] >= l.mu.limits.PerAddress || l.mu.limits.Local > 0 && l.mu.open >= most {
+	if l.mu.from[address] >= l.mu.limits.PerAddress || (l.mu.limits.Local > 0 && l.mu.open >= maxOpen) {
 		return nil
 	}
+
 	l.mu.from[address]++
 	l.mu.open++
 	limited := &limitedConn{
-		Conn: c, of: l, address: address, account: l.unauthenticatedCPU.Open(address),
-		crowded: l.mu.open > l.mu.limits.Served, opened: time.Now(),
+		Conn:    c,
+		of:      l,
+		address: address,
+		account: l.unauthenticatedCPU.Open(address),
+		crowded: l.mu.open > l.mu.limits.Served,
+		opened:  time.Now(),
 	}
 	l.listLocked(limited, false)
 	return limited
@@ -162,10 +171,13 @@ func (l *Listener) admit(c net.Conn) *limitedConn {
 func (l *Listener) evictFor(address string) *limitedConn {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	// An address that may have all connections is a load balancer, whose clients must not lock each other out.
-	if l.mu.open < l.mu.limits.Served || l.mu.from[address] >= l.mu.limits.PerAddress && l.mu.limits.PerAddress < l.mu.limits.Served {
+	addressFull := l.mu.from[address] >= l.mu.limits.PerAddress && l.mu.limits.PerAddress < l.mu.limits.Served
+	if l.mu.open < l.mu.limits.Served || addressFull {
 		return nil
 	}
+
 	c := l.victimLocked()
 	if c != nil {
 		l.unlistLocked(c)
@@ -188,6 +200,7 @@ func (l *Listener) victimLocked() *limitedConn {
 			}
 		}
 	}
+
 	if from.Len() == 0 {
 		return nil
 	}
@@ -199,6 +212,7 @@ func (l *Listener) listLocked(c *limitedConn, reading bool) {
 	if c.gone {
 		return
 	}
+
 	c.list = l.mu.idle
 	if reading || c.client != "" {
 		if l.mu.spare[c.client] == nil {
@@ -214,6 +228,7 @@ func (l *Listener) unlistLocked(c *limitedConn) {
 	if c.list == nil {
 		return
 	}
+
 	c.list.Remove(c.element)
 	if c.list != l.mu.idle && c.list.Len() == 0 {
 		delete(l.mu.spare, c.client)
@@ -221,16 +236,20 @@ func (l *Listener) unlistLocked(c *limitedConn) {
 	c.list, c.element = nil, nil
 }
 
+// leave removes a connection from the listener's counts, and wakes those that wait for a free slot.
 func (l *Listener) leave(c *limitedConn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	l.unlistLocked(c)
 	c.gone = true
 	if c.cancel != nil {
 		c.cancel()
 	}
+
 	l.mu.open--
-	if l.mu.from[c.address]--; l.mu.from[c.address] == 0 {
+	l.mu.from[c.address]--
+	if l.mu.from[c.address] == 0 {
 		delete(l.mu.from, c.address)
 	}
 	l.mu.freed.Broadcast()

@@ -38,10 +38,13 @@ func readStatus(t *testing.T, c net.Conn) int {
 func TestConnectionsNearTheLimitGetARejection(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	server := &httptest.Server{Listener: Limit(l, Limits{2, 2, 100, 0}), Config: &http.Server{
-		ConnContext: ConnContext,
-		Handler:     Handler(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) }), func(*http.Request) string { return "ada" }),
-	}}
+	server := &httptest.Server{
+		Listener: Limit(l, Limits{2, 2, 100, 0}),
+		Config: &http.Server{
+			ConnContext: ConnContext,
+			Handler:     Handler(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) }), func(*http.Request) string { return "ada" }),
+		},
+	}
 	server.Start()
 	defer server.Close()
 	dial := func() net.Conn {
@@ -98,9 +101,12 @@ func TestAFullListenerStillCloses(t *testing.T) {
 func TestOneAddressCannotLockOthersOut(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	server := &httptest.Server{Listener: Limit(l, Limits{10, 2, 3, 0}), Config: &http.Server{
-		Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) }),
-	}}
+	server := &httptest.Server{
+		Listener: Limit(l, Limits{10, 2, 3, 0}),
+		Config: &http.Server{
+			Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) }),
+		},
+	}
 	server.Start()
 	defer server.Close()
 	from := func(ip string) net.Conn {
@@ -146,15 +152,18 @@ func TestManyAddressesCannotLockOthersOut(t *testing.T) {
 	require.NoError(t, err)
 	busy := make(chan struct{})
 	limited := Limit(l, Limits{4, 2, 3, 2})
-	server := &httptest.Server{Listener: limited, Config: &http.Server{
-		ConnContext: ConnContext,
-		Handler: Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if r.URL.Path == "/busy" {
-				<-busy
-			}
-			w.WriteHeader(http.StatusNoContent)
-		}), func(r *http.Request) string { return r.URL.Query().Get("token") }),
-	}}
+	server := &httptest.Server{
+		Listener: limited,
+		Config: &http.Server{
+			ConnContext: ConnContext,
+			Handler: Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if r.URL.Path == "/busy" {
+					<-busy
+				}
+				w.WriteHeader(http.StatusNoContent)
+			}), func(r *http.Request) string { return r.URL.Query().Get("token") }),
+		},
+	}
 	server.Start()
 	defer server.Close()
 	defer close(busy)

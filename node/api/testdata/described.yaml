@@ -47,7 +47,7 @@ headers:
 
 schemas:
   Position: &position {type: string, pattern: '^[0-9]{1,18}(\.[0-9]{1,10})?$', description: "A place in the log: INDEX.ORDINAL.", example: "737.11"}
-  Duration: {type: string, pattern: '^([0-9]+(\.[0-9]+)?(h|m|s|ms|us|µs|ns))+$', description: Numbers with units., example: 1h30m}
+  Duration: {type: string, pattern: '^([0-9]+(\.[0-9]+)?(d|h|m|s|ms|us|µs|ns))+$', description: Numbers with units. Days must come first., example: 1h30m}
   Size: {type: string, pattern: '^[0-9]+(B|KiB|MiB|GiB|TiB|kB|MB|GB|TB)$', description: A number of bytes with a unit., example: 8MiB}
   Rate: &rate {type: string, pattern: '^[1-9][0-9]{0,6}/[smh]$', description: "A number for each second, minute or hour.", example: 50/s}
   CloudEvent: &event
@@ -86,12 +86,13 @@ parameters:
   path id: {description: The id of a node., pattern: *name, example: n4}
   query channel: *channel
   query emitter: *emitter
-  query timeout: {description: A shorter deadline than the node's., pattern: &duration '^([1-9][0-9]{0,5}(h|m|s|ms))+$', example: 10s}
+  query timeout: {description: A shorter deadline than the node's., pattern: &duration '^([1-9][0-9]{0,5}(d|h|m|s|ms))+$', example: 10s}
   query stale: {description: Respond from the node's own state. That needs no majority.}
   query reason: &reason {description: "Why, for the audit trail.", maxLength: 1000, example: planned change}
   query discard: {description: Drop the pending and dead deliveries that prevent the change.}
   query all_nodes: {description: Get the records from the owners of the emitters. Without it the node has only its own.}
   query dry_run: {description: Only show what would change.}
+  query only_failed: {description: List only failed attempts in recent_attempts.}
   query force: {description: Allow a change that leaves no spare voter.}
   query order: {description: Which comes first. The default is oldest.}
   query state: {description: "Without it: dead and poison."}
@@ -100,7 +101,7 @@ parameters:
   query fingerprint: &fingerprint {description: The cause of a group., pattern: '^[0-9a-f]{8}$'}
   query since: &since
     description: "The earliest time: RFC 3339, or a duration before now such as 2h."
-    pattern: &time '^(([0-9]{1,5}(h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$'
+    pattern: &time '^(([0-9]{1,5}(d|h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$'
   query until: &until {description: "The latest time: RFC 3339, or a duration before now such as 2h.", pattern: *time}
   query limit: {description: The most items in a page., type: integer, minimum: 1, maximum: 1000}
   header traceparent: {description: The W3C trace context for the events that have none of their own.}
@@ -220,6 +221,9 @@ operations:
         example: {semantics: at-least-once, order: none, emitters: [{name: billing, kind: webhook, webhook: {url: "https://billing.example/hook"}}]}
   DELETE /v1/channels/{channel}: {id: deleteChannel, tag: channels, summary: Delete a channel, statuses: [409, 412]}
   POST /v1/channels/{channel}/check: {id: checkConnectors, tag: channels, summary: Try the plugins of a spec, statuses: [409], request: *spec}
+  GET /v1/channels/{channel}/restore: {id: getRestore, tag: channels, summary: Get the progress of a channel's restore}
+  POST /v1/channels/{channel}/restore: {id: beginRestore, tag: channels, summary: Reserve the name of a deleted channel or begin its restore, statuses: [409]}
+  POST /v1/channels/{channel}/restore/events: {id: restoreEvents, tag: channels, summary: Add the next events of a restore, statuses: [409, 507]}
   POST /v1/channels/compare:
     id: compareChannels
     tag: channels
@@ -301,6 +305,39 @@ operations:
     statuses: [404, 409]
     request: {application/json: {example: {channel: orders, emitter: billing, type: order.test, reason: test orders}}}
 
+  POST /v1/channels/{channel}/cancel:
+    id: cancelEvent
+    tag: delayed
+    summary: Cancel a delayed event by the id that its producer gave it
+    statuses: [409]
+    request: {application/json: {example: {source: /shop, id: reminder-1042}}}
+  GET /v1/channels/{channel}/delayed:
+    id: listDelayed
+    tag: delayed
+    summary: List the events that are not due, the next one first
+    statuses: [409]
+    parameters:
+      query after: {description: The field next of the previous page., pattern: '^[0-9]{1,18}\.[0-9]{1,18}\.[0-9]{1,18}$'}
+      query since: {description: "Only events accepted since this time, or since this long ago.", example: 2h}
+      query until: {description: "Only events accepted until this time, or until this long ago.", example: 1h}
+  POST /v1/delayed/{id}/send:
+    id: sendDelayed
+    tag: delayed
+    summary: Send a delayed event now
+    parameters: &delayed
+      path id: {description: The id of a delayed event., pattern: "^delayed-[0-9]+-[0-9]+-[0-9]+$", example: delayed-7-8-1042}
+  POST /v1/delayed/{id}/cancel:
+    id: cancelDelayed
+    tag: delayed
+    summary: Cancel a delayed event
+    parameters: *delayed
+    request: {application/json: {example: {reason: the booking was cancelled}}}
+  POST /v1/emitters/{channel}/{emitter}/delayed/cancel:
+    id: cancelSelected
+    tag: delayed
+    summary: Take one step in cancelling the selected delayed events of an emitter
+    request: {application/json: {example: {type: booking.test, reason: test bookings}}}
+
   GET /v1/jobs: {id: listJobs, tag: jobs, summary: List the replay jobs}
   POST /v1/jobs:
     id: startJob
@@ -335,6 +372,12 @@ operations:
     tag: cluster
     summary: Download a backup
     response: {application/octet-stream: {schema: {type: string, format: binary}}}
+  POST /v1/cluster/backup/start: {id: startBackup, tag: cluster, summary: Start a full backup to the bucket, statuses: [409]}
+  POST /v1/cluster/confirm-time:
+    id: confirmTime
+    tag: cluster
+    summary: Confirm that the clocks are right after a jump of more than seven days
+    statuses: [409]
   PUT /v1/cluster/dedup:
     id: limitDedup
     tag: cluster
@@ -389,7 +432,8 @@ refine:
   EmitterDetail.state: *emitterState
   Event.event: {$ref: '#/components/schemas/CloudEvent'}
   Delivery.state: {enum: [pending, delivered, filtered, dead, poison, discarded, lost, resolved, not-started]}
-  DeadLetter.state: {enum: [dead, poison, parked, retrying, delayed]}
+  DeadLetter.state: {enum: [dead, poison, parked, retrying]}
+  Cancellation.status: {enum: [cancelled, too_late, not_pending]}
   Group.state: &letterState {enum: [dead, poison, parked, retrying]}
   ResolvedLetter.state: {enum: [replayed, discarded, filtered]}
   ActionStatus.status: {enum: [delivered, discarded, failed, not_found, resolved, in_progress, forbidden, unknown, filtered, would_replay, would_filter]}
@@ -401,10 +445,13 @@ refine:
   Health.status: {enum: [ok, ready]}
 
   ReasonRequest.reason: *reason
+  CancelSelectedRequest.type: *type
+  CancelSelectedRequest.since: *since
+  CancelSelectedRequest.until: *until
+  CancelSelectedRequest.reason: *reason
   ActionRequest: {required: [ids]}
   ActionRequest.ids: {minItems: 1, maxItems: 50, items: {type: string, pattern: *hex}}
   ActionRequest.reason: *reason
-  ActionRequest.to: &to {pattern: *name}
   DiscardRequest: {required: [channel, emitter]}
   DiscardRequest.channel: *channel
   DiscardRequest.emitter: *emitter
@@ -424,7 +471,7 @@ refine:
   JobRequest.fingerprint: *fingerprint
   JobRequest.since: *since
   JobRequest.until: *until
-  JobRequest.to: *to
+  JobRequest.to: {pattern: *name}
   JobRequest.rate: *rate
   JobRequest.reason: *reason
   MoveRequest.rate: *rate
@@ -436,27 +483,5 @@ refine:
 
   SpecChannel: {required: [semantics, order], description: docs/reference/channels.md explains each key.}
   SpecChannel.name: {pattern: *name, description: "If it is given, it must be the name in the path."}
-  SpecChannel.semantics: {enum: [at-most-once, at-least-once, exactly-once]}
-  SpecChannel.order: {enum: [none, key, total]}
-  SpecChannel.on_key_failure: {enum: [park, skip]}
-  SpecChannel.on_missing_key: {enum: [reject, unordered]}
-  SpecChannel.on_invalid: {enum: [reject, poison]}
-  SpecDedup.on_full: {enum: [reject, shorten]}
-  SpecRetention.on_unresolved: {enum: [reject, dead_letter]}
-  SpecInbound: {required: [scheme, secrets]}
-  SpecInbound.scheme: {enum: [github, stripe, slack, shopify, standard-webhooks, hmac]}
-  SpecHMAC.algorithm: {enum: [sha256, sha512, sha1]}
-  SpecHMAC.timestamp_format: {enum: [seconds, milliseconds, rfc3339]}
-  SpecHMAC.separator: {enum: [",", ";"]}
-  SpecHMAC.encoding: {enum: [hex, base64]}
-  SpecSource: {required: [name, plugin]}
   SpecSource.name: {pattern: *name}
-  SpecPlugin: {required: [name]}
-  SpecEmitter: {required: [name, kind]}
   SpecEmitter.name: {pattern: *name}
-  SpecEmitter.kind: {enum: [webhook, file, stdout, plugin, queue]}
-  SpecEmitter.idempotent_by: {enum: [event-id, compaction-id, none]}
-  SpecWebhook: {required: [url]}
-  SpecWebhook.mode: {enum: [binary, structured, plain]}
-  SpecWebhook.scheme: {enum: [github, stripe, slack, shopify, standard-webhooks, hmac]}
-  SpecWebhook.method: {enum: [POST, PUT, PATCH, DELETE]}

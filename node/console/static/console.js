@@ -19,19 +19,32 @@ async function copy(source) {
     await navigator.clipboard.writeText(source.textContent);
     return true;
   } catch {
+    source.classList.add("revealed"); // Hidden text cannot be selected.
     getSelection().selectAllChildren(source);
-    return document.execCommand("copy");
+    const copied = document.execCommand("copy");
+    if (copied) {
+      source.classList.remove("revealed");
+      getSelection().removeAllRanges();
+    }
+    return copied;
   }
 }
 
-for (const button of document.querySelectorAll("[data-copy]")) {
-  const label = button.textContent;
-  button.hidden = false;
-  button.setAttribute("aria-live", "polite");
-  button.addEventListener("click", async () => {
-    button.textContent = await copy(document.getElementById(button.dataset.copy)) ? "Copied" : "Selected: press Ctrl+C";
-    setTimeout(() => { button.textContent = label; }, 2000);
-  });
+// One listener serves all copy buttons, because a refresh replaces those in live parts.
+addEventListener("click", async (event) => {
+  const button = event.target.closest("[data-copy]");
+  if (!button) return;
+
+  const source = button.dataset.copy ? document.getElementById(button.dataset.copy) : button.nextElementSibling;
+  const label = button.querySelector("[aria-live]") ?? button;
+  label.dataset.original ??= label.textContent;
+  label.textContent = await copy(source) ? "Copied" : "Selected: press Ctrl+C";
+  setTimeout(() => { label.textContent = label.dataset.original; }, 2000);
+});
+
+// Only the browser knows the path prefix of a proxy.
+for (const address of document.querySelectorAll("[data-path]")) {
+  address.textContent = new URL(`..${address.dataset.path}`, location.href);
 }
 
 // inUse reports whether a person is using the part: new content would take it away from under their hands.
@@ -111,7 +124,7 @@ async function refresh() {
       main.dataset.every = 0;
       show("dead", "", "Your session has ended. Reload the page to log in.");
     } else if (!response.ok) {
-      show("dead", `Not live · ${age()} old`, `${page.querySelector("main h1")?.textContent ?? "The node does not respond"}.`);
+      show("dead", `Not live · ${age()} old`, `${page.querySelector("main h1")?.textContent ?? "The node is not responding"}.`);
     } else if (apply(page)) {
       freshAt = Date.now();
       show("delivered", "Live");
@@ -119,7 +132,7 @@ async function refresh() {
       show("soft", `Paused while you use it · ${age()} old`);
     }
   } catch {
-    show("dead", `Not live · ${age()} old`, "The connection is lost.");
+    show("dead", `Not live · ${age()} old`, "The connection was lost.");
   }
   clearTimeout(slow);
   busy = false;

@@ -15,6 +15,7 @@ import (
 	"penstock/dlq"
 	"penstock/emit"
 	"penstock/emit/file"
+	"penstock/emit/replay"
 	"penstock/emit/webhook"
 	"penstock/event"
 	"penstock/fsm"
@@ -36,7 +37,12 @@ type outcomes struct {
 func (o outcomes) Propose(_ context.Context, all []emit.Outcome) error {
 	for _, x := range all {
 		if o.b.Report(o.e, command.Outcome{
-			First: x.First, Last: x.Last, Kind: x.Kind, Attempts: x.Attempts, At: x.At.UnixNano(), Class: x.Class,
+			First:    x.First,
+			Last:     x.Last,
+			Kind:     x.Kind,
+			Attempts: x.Attempts,
+			At:       x.At.UnixNano(),
+			Class:    x.Class,
 		}) != command.OK {
 			return emit.ErrStaleEpoch
 		}
@@ -55,9 +61,19 @@ type cut struct {
 
 func newCut(t *testing.T) *cut {
 	b := testbed.New(t)
-	c := spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, OnInvalid: "poison", Emitters: []spec.Emitter{{
-		Name: "e", Kind: "webhook", Start: "earliest", Webhook: &spec.Webhook{URL: "http://x.example/"}, Batch: spec.Batch{Events: 4},
-	}}}
+	c := spec.Channel{
+		Name:      "c",
+		Semantics: spec.AtLeastOnce,
+		Order:     spec.OrderNone,
+		OnInvalid: "poison",
+		Emitters: []spec.Emitter{{
+			Name:    "e",
+			Kind:    "webhook",
+			Start:   "earliest",
+			Webhook: &spec.Webhook{URL: "http://x.example/"},
+			Batch:   spec.Batch{Events: 4},
+		}},
+	}
 	b.Put(c)
 	x := &cut{Bed: b, e: b.Own(b.Emitter("c", "e"), "n1")}
 	info, _ := b.Machine.Channel("c")
@@ -90,7 +106,7 @@ func (x *cut) bury(kind delivery.Kind, first, last uint64) {
 	require.Equal(x.T, command.OK, x.Report(x.e, o))
 }
 
-func (x *cut) replayer(t *testing.T, sink emit.Sink) (*emit.Replayer, *replaySource) {
+func (x *cut) replayer(t *testing.T, sink emit.Sink) (*replay.Replayer, *replaySource) {
 	a, l := x.attached(t, sink)
 	return a.r, l
 }
@@ -99,26 +115,31 @@ func (x *cut) attached(t *testing.T, sink emit.Sink) (*owned, *replaySource) {
 	volume, err := dlq.Open("/dlq", dlq.Config{NodeID: "n1", FS: memfs.New()})
 	require.NoError(t, err)
 	l := &replaySource{
-		info: x.e, nodeID: "n1", machine: x.Machine, reader: logread.New(x.Log, x.Machine, 1<<20), cluster: x.Bed, volume: volume,
-		log: slog.New(slog.DiscardHandler),
+		info:    x.e,
+		nodeID:  "n1",
+		machine: x.Machine,
+		reader:  logread.New(x.Log, x.Machine, 1<<20),
+		cluster: x.Bed,
+		volume:  volume,
+		log:     slog.New(slog.DiscardHandler),
 	}
-	cfg := emit.ReplayConfig{Config: emit.Config{Channel: "c", EmitterRef: x.e.EmitterRef, Emitter: x.e.Spec, Semantics: x.e.Semantics}}
+	cfg := replay.Config{Config: emit.Config{Channel: "c", EmitterRef: x.e.EmitterRef, Emitter: x.e.Spec, Semantics: x.e.Semantics}}
 	to := emit.NewTarget(cfg.Config, sink, testbed.Lease{}, nil)
-	deps := emit.ReplayDeps{Deps: emit.Deps{Proposer: outcomes{x.Bed, x.e}, Lease: testbed.Lease{}, Target: to}, Letters: l}
-	r, err := emit.NewReplayer(t.Context(), cfg, deps)
+	deps := replay.Deps{Deps: emit.Deps{Proposer: outcomes{x.Bed, x.e}, Lease: testbed.Lease{}, Target: to}, Letters: l}
+	r, err := replay.NewReplayer(t.Context(), cfg, deps)
 	require.NoError(t, err)
 	t.Cleanup(func() {
 		r.Close()
 		require.NoError(t, volume.Close())
 	})
-	return &owned{r: r, info: x.e, cfg: cfg.Config, deps: deps.Deps}, l
+	return &owned{r: r, cfg: cfg.Config, deps: deps.Deps}, l
 }
 
 // replay replays the letter of a delivery by hand.
-func (x *cut) replay(r *emit.Replayer, seq uint64, force bool) emit.ReplayStatus {
+func (x *cut) replay(r *replay.Replayer, seq uint64, force bool) emit.ReplayStatus {
 	id := [16]byte{byte(seq), 1}
 	x.Commit(command.AuditIntent{ID: id, Actor: "a", Action: "dlq.replay"})
-	all, err := r.Replay(x.T.Context(), emit.Claim{ID: id, Force: force}, []string{fsm.DeadLetterID(x.e.EmitterRef, x.all[seq-1].Position)}, false)
+	all, err := r.Replay(x.T.Context(), replay.Claim{ID: id, Force: force}, []string{fsm.DeadLetterID(x.e.EmitterRef, x.all[seq-1].Position)}, false)
 	require.NoError(x.T, err)
 	return all[0]
 }
@@ -179,7 +200,7 @@ func TestTheListForAScanMarksClaimedAndNewLetters(t *testing.T) {
 	require.NoError(t, err)
 	_, l := x.replayer(t, sink)
 	x.bury(delivery.Dead, 1, 1)
-	_, err = l.Claim(t.Context(), emit.Claim{ID: [16]byte{1}, Scheduled: true}, []uint64{1})
+	_, err = l.Claim(t.Context(), replay.Claim{ID: [16]byte{1}, Scheduled: true}, []uint64{1})
 	require.NoError(t, err)
 	began := l.Stamp()
 	x.bury(delivery.Dead, 2, 2)
@@ -265,17 +286,16 @@ func (slow) Close() error { return nil }
 
 // The next owner treats unknown claims as leftovers. A replay to another emitter must therefore end before that owner
 // begins.
-func TestAReplayToAnotherEmitterEndsBeforeTheNextOwnerBegins(t *testing.T) {
+func TestAReplayByIDEndsBeforeTheNextOwnerBegins(t *testing.T) {
 	x := newCut(t)
 	x.bury(delivery.Dead, 1, 1)
 	sink := slow{make(chan struct{}), make(chan struct{})}
-	a, _ := x.attached(t, nowhere{})
-	to := emit.Receiver{Name: "other", Target: emit.NewTarget(a.cfg, sink, testbed.Lease{}, nil)}
-	claim, ids := emit.Claim{ID: [16]byte{1}}, []string{fsm.DeadLetterID(x.e.EmitterRef, x.all[0].Position)}
+	a, _ := x.attached(t, sink)
+	claim, ids := replay.Claim{ID: [16]byte{1}}, []string{fsm.DeadLetterID(x.e.EmitterRef, x.all[0].Position)}
 	x.Commit(command.AuditIntent{ID: claim.ID, Actor: "a", Action: "dlq.replay"})
 	replayed := make(chan []emit.ReplayStatus, 1)
 	go func() {
-		all, _ := a.r.ReplayTo(t.Context(), to, claim, ids, false)
+		all, _ := a.r.Replay(t.Context(), claim, ids, false)
 		replayed <- all
 	}()
 	<-sink.asked

@@ -11,22 +11,22 @@ import (
 
 	"penstock/event"
 	"penstock/fsm"
-	"penstock/internal/cores"
 	"penstock/internal/delivery"
-	"penstock/internal/foreign"
+	"penstock/internal/limit/cores"
 	"penstock/internal/loop"
+	"penstock/internal/untrusted"
 	"penstock/node/storage/logread"
 )
 
 // Catalog knows the two things about dead letters that the replicated state lacks: the types of their events, which are
 // in the log, and examples of the destinations' responses, which are in their owners' volumes.
 //
-// It reads them only when somebody asks, and remembers them. A request reads for a moment, and leaves the rest to Run.
-// It is safe for concurrent use.
+// It reads them on demand, and caches them. A request reads only briefly, and leaves the rest to Run. A Catalog is safe for
+// concurrent use.
 type Catalog struct {
 	deps     CatalogDeps
-	behind   chan struct{}       // a request has left types unread
-	wanted   chan fsm.DeadLetter // letters whose response is wanted as an example
+	behind   chan struct{}           // a request has left types unread
+	wanted   chan fsm.FailedDelivery // letters whose response is wanted as an example
 	examples *lru.Cache[exampleKey, example]
 	fetched  loop.Signal // fires when wanted has been emptied
 
@@ -42,18 +42,18 @@ type CatalogDeps struct {
 	Reader  *logread.Reader
 	Cores   *cores.Cores
 	// Attempts is Service.Attempts.
-	Attempts func(context.Context, fsm.DeadLetter) []Attempt
+	Attempts func(context.Context, fsm.FailedDelivery) []Attempt
 	// Violation says why an event was accepted as poison, or is "". It may quote the event.
 	Violation func(context.Context, fsm.ChannelInfo, event.Event) string
 }
 
-// block has the types of neighbouring events, because a lookup for each one would take most of the time of a count.
-// A value is 1 plus an index into names, or 0 if the type was not read.
+// block holds the types of consecutive events, because a map entry for each event would dominate the time of a count. A
+// value is 1 plus an index into names, or 0 if the type has not been read.
 type block [16]uint16
 
 type blockKey struct{ channelIndex, number uint64 }
 
-func placeOf(d *fsm.DeadLetter) (blockKey, uint64) {
+func placeOf(d *fsm.FailedDelivery) (blockKey, uint64) {
 	size := uint64(len(block{}))
 	return blockKey{d.ChannelIndex, d.Seq / size}, d.Seq % size
 }
@@ -67,7 +67,7 @@ type exampleKey struct {
 
 type example struct {
 	seq      uint64 // of the dead letter that it belongs to
-	response foreign.Text
+	response untrusted.Text
 	at       time.Time
 }
 
@@ -75,23 +75,28 @@ const (
 	maxTypes    = 256 // of a channel
 	maxNames    = 16_384
 	maxExamples = 2048
-	// exampleAge is when an example is read again. A stuck batch may fail differently by then, or an owner be back.
+
+	// exampleAge is the age at which an example is fetched again. By then, a stuck batch may fail differently, or an
+	// unreachable owner may be back.
 	exampleAge = time.Minute
 )
 
 // NewCatalog returns an empty Catalog.
 func NewCatalog(deps CatalogDeps) *Catalog {
-	c := &Catalog{deps: deps, behind: make(chan struct{}, 1), wanted: make(chan fsm.DeadLetter, maxExampled)}
+	c := &Catalog{deps: deps, behind: make(chan struct{}, 1), wanted: make(chan fsm.FailedDelivery, maxExampled)}
 	c.examples, _ = lru.New[exampleKey, example](maxExamples) // fails only for a size below 1
-	c.types, c.names, c.index = map[blockKey]block{}, []string{""}, map[uint64]map[string]uint16{}
+	c.types = map[blockKey]block{}
+	c.names = []string{""}
+	c.index = map[uint64]map[string]uint16{}
 	return c
 }
 
-// Run does the reading that requests have left, until ctx ends.
+// Run reads the types and examples that requests had no time for, until ctx ends.
 func (c *Catalog) Run(ctx context.Context) {
 	var examples sync.WaitGroup
 	defer examples.Wait()
 	examples.Go(func() { c.fetchExamples(ctx) })
+
 	for {
 		select {
 		case <-c.behind:
@@ -106,6 +111,7 @@ func (c *Catalog) readTypes(ctx context.Context) {
 	defer cores.Leave(ctx)
 	types := c.newTypeReader(ctx)
 	defer types.close()
+
 	for _, state := range []string{"", fsm.StateParked} {
 		for d := range c.deps.Machine.Letters(fsm.LetterQuery{State: state}) {
 			if _, ok := types.listed(d); !ok {
@@ -115,7 +121,8 @@ func (c *Catalog) readTypes(ctx context.Context) {
 	}
 }
 
-func (c *Catalog) known(d *fsm.DeadLetter) (eventType string, ok bool) {
+// known returns the cached type of d's event. ok is false if it has not been read yet.
+func (c *Catalog) known(d *fsm.FailedDelivery) (eventType string, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	key, at := placeOf(d)
@@ -123,21 +130,25 @@ func (c *Catalog) known(d *fsm.DeadLetter) (eventType string, ok bool) {
 	return c.names[max(i, 1)-1], i != 0
 }
 
-// remember returns the type as it is listed.
-func (c *Catalog) remember(d *fsm.DeadLetter, eventType string) string {
+// remember caches the type of d's event. It returns the type as it is listed, which is "" if it exceeds a limit.
+func (c *Catalog) remember(d *fsm.FailedDelivery, eventType string) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.index[d.ChannelIndex] == nil {
 		c.index[d.ChannelIndex] = map[string]uint16{}
 	}
 	index := c.index[d.ChannelIndex]
+
 	i, ok := index[eventType]
-	if !ok && eventType != "" && len(eventType) <= maxType && len(index) < maxTypes && len(c.names) < maxNames {
-		eventType = strings.Clone(eventType) // lets go of the request
+	fits := len(eventType) <= maxType && len(index) < maxTypes && len(c.names) < maxNames
+	if !ok && eventType != "" && fits {
+		// Copy the string, so that it does not keep the whole request in memory.
+		eventType = strings.Clone(eventType)
 		i = uint16(len(c.names))
 		c.names = append(c.names, eventType)
 		index[eventType] = i
 	}
+
 	key, at := placeOf(d)
 	b := c.types[key]
 	b[at] = i + 1
@@ -152,10 +163,13 @@ func (c *Catalog) forgetResolved() {
 		parked, _ := c.deps.Machine.Parked(e.EmitterRef)
 		open += int(e.Dead + e.Poison + parked)
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if max(len(c.types), len(c.names)) > 2*open+maxTypes/2 {
-		c.types, c.names, c.index = map[blockKey]block{}, []string{""}, map[uint64]map[string]uint16{}
+		c.types = map[blockKey]block{}
+		c.names = []string{""}
+		c.index = map[uint64]map[string]uint16{}
 	}
 }
 
@@ -175,19 +189,21 @@ func (c *Catalog) newTypeReader(ctx context.Context) *typeReader {
 func (t *typeReader) close() { t.reader.EndTurn() }
 
 // listed returns the type for a group, which is "" if it cannot be known. ok is false if the context has ended first.
-func (t *typeReader) listed(d *fsm.DeadLetter) (eventType string, ok bool) {
+func (t *typeReader) listed(d *fsm.FailedDelivery) (eventType string, ok bool) {
 	if eventType, ok = t.known(d); ok || t.ctx.Err() != nil {
 		return eventType, ok
 	}
+
 	eventType, err := t.read(d)
-	if err != nil { // it may be readable later, so it is not remembered
+	if err != nil {
+		// Don't cache the failure, because the event may be readable later.
 		return "", t.ctx.Err() == nil
 	}
 	return t.remember(d, eventType), true
 }
 
 // exact returns the type even if it is not listed. It is "" if the event is lost or deleted.
-func (t *typeReader) exact(d *fsm.DeadLetter) (string, error) {
+func (t *typeReader) exact(d *fsm.FailedDelivery) (string, error) {
 	if eventType, _ := t.known(d); eventType != "" {
 		return eventType, nil
 	}
@@ -198,16 +214,20 @@ func (t *typeReader) exact(d *fsm.DeadLetter) (string, error) {
 	return eventType, err
 }
 
-func (t *typeReader) read(d *fsm.DeadLetter) (string, error) {
+// read reads the type of a failed delivery's event from the log. It returns "" if the event is lost or gone.
+func (t *typeReader) read(d *fsm.FailedDelivery) (string, error) {
 	if err := cores.Step(t.ctx); err != nil {
 		return "", err
 	}
+
 	if d.ChannelIndex != t.channelIndex {
 		t.close()
 		t.reader = t.deps.Reader.InTurns(t.ctx, d.ChannelIndex)
 		t.channelIndex = d.ChannelIndex
 	}
-	defer t.reader.EndTurn() // the next read may wait for a core
+
+	// End the turn after each read, because the next one may have to wait for a core.
+	defer t.reader.EndTurn()
 	it, err := t.reader.At(d.ChannelIndex, d.Position)
 	if errors.As(err, new(*logread.LostError)) || errors.As(err, new(*logread.GoneError)) {
 		return "", nil
@@ -215,23 +235,28 @@ func (t *typeReader) read(d *fsm.DeadLetter) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	e, err := it.Request.Event(it.I)
 	return e.Type, err
 }
 
-func (c *Catalog) keyOf(d *fsm.DeadLetter) exampleKey {
+func (c *Catalog) keyOf(d *fsm.FailedDelivery) exampleKey {
 	eventType, _ := c.known(d)
 	return exampleKey{d.EmitterRef, d.Fingerprint, d.State, eventType}
 }
 
 // exampleFor returns a response to d or to another letter of its group. ok is false while it is being fetched.
-func (c *Catalog) exampleFor(d *fsm.DeadLetter) (response foreign.Text, ok bool) {
+func (c *Catalog) exampleFor(d *fsm.FailedDelivery) (response untrusted.Text, ok bool) {
 	x, ok := c.examples.Get(c.keyOf(d))
-	if ok && !c.deps.Machine.NeedsPayload(d.ChannelIndex, x.seq) { // the response may quote that payload
+
+	// A response may quote the payload, so it must not be kept for longer than the payload is.
+	if ok && !c.deps.Machine.NeedsPayload(d.ChannelIndex, x.seq) {
 		c.examples.Remove(c.keyOf(d))
 		x, ok = example{}, false
 	}
-	if !ok || time.Since(x.at) > exampleAge && (x.response.Len() == 0 || d.StuckEvents > 0) {
+
+	mayChange := x.response.Len() == 0 || d.StuckEvents > 0
+	if !ok || (time.Since(x.at) > exampleAge && mayChange) {
 		select {
 		case c.wanted <- *d:
 		default: // the next request asks again
@@ -240,6 +265,9 @@ func (c *Catalog) exampleFor(d *fsm.DeadLetter) (response foreign.Text, ok bool)
 	return x.response, ok
 }
 
+// fetchExamples caches the responses that exampleFor has asked for, until ctx ends. It checks the cache again first,
+// because several requests may have asked for the same group. Whenever the queue is empty, it wakes the waiting
+// requests.
 func (c *Catalog) fetchExamples(ctx context.Context) {
 	for {
 		select {
@@ -257,20 +285,22 @@ func (c *Catalog) fetchExamples(ctx context.Context) {
 }
 
 // responseTo returns the response to the attempt that made d a dead letter, or else the reason why its event is invalid.
-func (c *Catalog) responseTo(ctx context.Context, d *fsm.DeadLetter) (response foreign.Text) {
+func (c *Catalog) responseTo(ctx context.Context, d *fsm.FailedDelivery) (response untrusted.Text) {
 	for _, a := range c.deps.Attempts(ctx, *d) {
 		if a.At.UnixNano() <= d.At { // later ones are replays
 			response = a.Response
 		}
 	}
+
 	ch, ok := c.deps.Machine.ChannelByIndex(d.ChannelIndex)
 	if !ok || d.State != fsm.StatePoison || response.Len() > 0 {
 		return response
 	}
+
 	ctx = cores.Begin(ctx, c.deps.Cores, "node: examples of dead letters")
 	defer cores.Leave(ctx)
 	if e, err := Load(c.deps.Reader, d); err == nil && e.Invalid {
-		return foreign.Stored([]byte(c.deps.Violation(ctx, ch, e.Event)))
+		return untrusted.Stored([]byte(c.deps.Violation(ctx, ch, e.Event)))
 	}
 	return response
 }

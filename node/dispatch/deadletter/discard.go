@@ -19,54 +19,51 @@ import (
 const discarded emit.ReplayState = "discarded"
 
 // Discard gives up the dead letters in action.Targets. The notes on Replay apply here too.
-func (s *Service) Discard(ctx context.Context, action audit.Action) (a Result, err error) {
-	groups, statuses := s.group(ctx, action.Targets)
+func (s *Service) Discard(ctx context.Context, action audit.Action) (res Result, err error) {
+	groups, statuses := s.group(action.Targets)
 	if len(groups) == 0 {
-		return a, a.fill(action.Targets, statuses)
+		return res, res.fill(action.Targets, statuses)
 	}
-	noIntent := s.deps.Audit.Do(ctx, action, func(intent [16]byte) (result, detail string) {
-		a.Intent = intent
+
+	auditErr := s.deps.Audit.Do(ctx, action, func(intent [16]byte) (result, detail string) {
+		res.Intent = intent
 		for owner, ids := range groups {
 			for id, st := range s.discard(ctx, intent, owner.place, ids) {
 				statuses[id] = st
 			}
 		}
-		if err = a.fill(action.Targets, statuses); err != nil {
+
+		if err = res.fill(action.Targets, statuses); err != nil {
 			err = fmt.Errorf("discard: %w", err)
 		}
-		return a.outcome(err)
+		return res.outcome(err)
 	})
-	return a, errors.Join(noIntent, err)
+	return res, errors.Join(auditErr, err)
 }
 
-func (s *Service) discard(ctx context.Context, intent [16]byte, at delivery.EmitterRef, ids []string) map[string]emit.ReplayStatus {
+// discard proposes to discard the given dead letters of one emitter, and returns the status of each by id.
+func (s *Service) discard(ctx context.Context, intent [16]byte, ref delivery.EmitterRef, ids []string) map[string]emit.ReplayStatus {
 	out := map[string]emit.ReplayStatus{}
-	bySeq := map[uint64]fsm.DeadLetter{}
-	var seqs, delayed []uint64
+	bySeq := map[uint64]fsm.FailedDelivery{}
+	var seqs []uint64
 	for _, id := range ids {
-		f := s.findOpen(ctx, id)
-		_, _, wasDelayed := fsm.ParseDelayedID(id)
-		switch {
-		case f.Open:
-			bySeq[f.Letter.Seq] = f.Letter
-			seqs = append(seqs, f.Letter.Seq)
-		case wasDelayed:
-			out[id] = s.notOpen(id)
-		default:
+		f := s.Find(id)
+		if !f.Open {
 			out[id] = emit.ReplayStatus{ID: id, State: emit.ReplayResolved}
+			continue
 		}
-		if f.Open && wasDelayed {
-			delayed = append(delayed, f.Letter.Seq)
-		}
+		bySeq[f.Letter.Seq] = f.Letter
+		seqs = append(seqs, f.Letter.Seq)
 	}
+
 	slices.Sort(seqs)
 	seqs = slices.Compact(seqs)
 	states, err := proposeLetters(ctx, s.deps.Cluster, command.Discard{
-		EmitterRef: at, Intent: intent, Seqs: seqs,
+		EmitterRef: ref,
+		Intent:     intent,
+		Seqs:       seqs,
 	})
-	if err == nil && len(delayed) > 0 {
-		s.tellOwner(ctx, at, delayed)
-	}
+
 	for i, seq := range seqs {
 		st := emit.ReplayStatus{ID: bySeq[seq].ID, State: emit.ReplayUnknown}
 		switch {
@@ -116,6 +113,7 @@ func (s *Service) Drop(ctx context.Context, drops []dlq.Drop) error {
 			return fmt.Errorf("dead letter %s is not committed yet", d.ID)
 		}
 	}
+
 	if len(ids) == 0 {
 		return nil
 	}
@@ -123,7 +121,7 @@ func (s *Service) Drop(ctx context.Context, drops []dlq.Drop) error {
 }
 
 // DropLetters discards dead letters that fill the log or the memory (overflow: drop_oldest), under one audit record.
-func (s *Service) DropLetters(ctx context.Context, cause string, letters []fsm.DeadLetter) error {
+func (s *Service) DropLetters(ctx context.Context, cause string, letters []fsm.FailedDelivery) error {
 	var ids []string
 	open := map[delivery.EmitterRef][]uint64{}
 	for _, l := range letters {
@@ -135,23 +133,26 @@ func (s *Service) DropLetters(ctx context.Context, cause string, letters []fsm.D
 
 func (s *Service) auditedDrop(ctx context.Context, cause string, ids []string, open map[delivery.EmitterRef][]uint64) error {
 	action := audit.Action{
-		Actor: "node:" + s.deps.NodeID, Name: audit.ActionDrop, Reason: cause + ", overflow is drop_oldest",
+		Actor:   "node:" + s.deps.NodeID,
+		Name:    audit.ActionDrop,
+		Reason:  cause + ", overflow is drop_oldest",
 		Targets: ids[:min(len(ids), audit.MaxTargets)],
 	}
+
 	var err error
-	noIntent := s.deps.Audit.Do(ctx, action, func(intent [16]byte) (result, detail string) {
+	auditErr := s.deps.Audit.Do(ctx, action, func(intent [16]byte) (result, detail string) {
 		result, detail, err = s.dropOpen(ctx, intent, open)
 		return result, detail
 	})
-	return errors.Join(noIntent, err)
+	return errors.Join(auditErr, err)
 }
 
 func (s *Service) dropOpen(ctx context.Context, intent [16]byte, open map[delivery.EmitterRef][]uint64) (result, detail string, err error) {
 	dropped, replaying := 0, 0
-	for at, seqs := range open {
+	for ref, seqs := range open {
 		slices.Sort(seqs)
 		for batch := range slices.Chunk(slices.Compact(seqs), dropBatch) {
-			states, err := proposeLetters(ctx, s.deps.Cluster, command.Discard{EmitterRef: at, Intent: intent, Seqs: batch})
+			states, err := proposeLetters(ctx, s.deps.Cluster, command.Discard{EmitterRef: ref, Intent: intent, Seqs: batch})
 			if err != nil {
 				return fsm.AuditUnknown, fmt.Sprintf("%d discarded, then: %v", dropped, err), err
 			}
@@ -164,6 +165,7 @@ func (s *Service) dropOpen(ctx context.Context, intent [16]byte, open map[delive
 			}
 		}
 	}
+
 	if replaying > 0 {
 		return fsm.AuditFailure, fmt.Sprintf("%d discarded, %d in a replay", dropped, replaying), errors.New("dead letters are being replayed")
 	}

@@ -17,61 +17,67 @@ import (
 // maxDiscarded limits one request, so that a client can show progress.
 const maxDiscarded = 20_000
 
-// Doomed are the letters of one emitter that one request discards.
-type Doomed struct {
-	// Counts has Selected, Until, and the Remaining that are beyond one request.
+// DiscardPlan lists the dead letters of one emitter that a single request discards.
+type DiscardPlan struct {
+	// Counts has Selected and Until. Its Remaining counts the events that don't fit into this request.
 	Counts  apitype.Discarded
 	emitter delivery.EmitterRef
-	letters []doomedLetter // ascending
+	letters []plannedLetter // ascending
 }
 
-type doomedLetter struct{ seq, events uint64 }
+type plannedLetter struct{ seq, events uint64 }
 
-// Doom finds the newest of the selected letters. s must name one emitter. The newest go first, because the state
+// PlanDiscard finds the newest of the selected letters. s must name one emitter. The newest go first, because the state
 // machine moves all later letters for each one that it removes.
-func (c *Catalog) Doom(ctx context.Context, s Selector) (d Doomed, err error) {
+func (c *Catalog) PlanDiscard(ctx context.Context, s Selector) (d DiscardPlan, err error) {
 	var until int64
-	err = c.Select(ctx, s, fsm.LetterCursor{}, func(l *fsm.DeadLetter) bool {
+	err = c.Select(ctx, s, fsm.LetterCursor{}, func(l *fsm.FailedDelivery) bool {
 		d.emitter = l.EmitterRef
 		until = max(until, FailedAt(l))
 		d.Counts.Selected += Events(l)
 		if l.Claimed {
 			d.Counts.InReplay++
 		} else {
-			d.letters = append(d.letters, doomedLetter{l.Seq, Events(l)})
+			d.letters = append(d.letters, plannedLetter{l.Seq, Events(l)})
 		}
 		return true
 	})
-	d.Counts.Until = apitype.Timestamp(until)
+
+	d.Counts.Until = c.deps.Machine.Calendar().Timestamp(until)
 	later := max(0, len(d.letters)-maxDiscarded)
 	d.Counts.Remaining = eventsIn(d.letters[:later])
 	d.letters = d.letters[later:]
 	return d, err
 }
 
-func eventsIn(letters []doomedLetter) (n uint64) {
+func eventsIn(letters []plannedLetter) (n uint64) {
 	for _, l := range letters {
 		n += l.events
 	}
 	return n
 }
 
-// DiscardDoomed gives up the letters under one audit intent. It stops early, without an error, when half of ctx's time
+// ApplyDiscard gives up the letters under one audit intent. It stops early, without an error, when half of ctx's time
 // has passed. After an error that does not wrap audit.ErrNoIntent, some of them may be discarded.
-func (s *Service) DiscardDoomed(ctx context.Context, action audit.Action, selection string, d Doomed) (out apitype.Discarded, err error) {
-	out = d.Counts
-	if len(d.letters) == 0 {
+func (s *Service) ApplyDiscard(ctx context.Context, action audit.Action, selection string, plan DiscardPlan) (out apitype.Discarded, err error) {
+	out = plan.Counts
+	if len(plan.letters) == 0 {
 		return out, nil
 	}
+
 	deadline, _ := ctx.Deadline()
 	stopAt := time.Now().Add(time.Until(deadline) / 2)
-	noIntent := s.deps.Audit.Do(ctx, action, func(intent [16]byte) (result, detail string) {
-		rest := d.letters
-		for ok := true; ok; ok = err == nil && len(rest) > 0 && time.Now().Before(stopAt) {
+	auditErr := s.deps.Audit.Do(ctx, action, func(intent [16]byte) (result, detail string) {
+		rest := plan.letters
+		for {
 			from := max(0, len(rest)-dropBatch)
-			err = s.discardPart(ctx, command.Discard{EmitterRef: d.emitter, Intent: intent}, rest[from:], &out)
+			err = s.discardPart(ctx, command.Discard{EmitterRef: plan.emitter, Intent: intent}, rest[from:], &out)
 			rest = rest[:from]
+			if err != nil || len(rest) == 0 || !time.Now().Before(stopAt) {
+				break
+			}
 		}
+
 		out.Remaining += eventsIn(rest)
 		detail = fmt.Sprintf("%d of %d discarded (%s)", out.Discarded, out.Selected, selection)
 		if err != nil {
@@ -79,14 +85,15 @@ func (s *Service) DiscardDoomed(ctx context.Context, action audit.Action, select
 		}
 		return fsm.AuditSuccess, detail
 	})
-	return out, errors.Join(noIntent, err)
+	return out, errors.Join(auditErr, err)
 }
 
-func (s *Service) discardPart(ctx context.Context, c command.Discard, letters []doomedLetter, out *apitype.Discarded) error {
+func (s *Service) discardPart(ctx context.Context, c command.Discard, letters []plannedLetter, out *apitype.Discarded) error {
 	c.Seqs = slices.Grow(c.Seqs, len(letters))
 	for _, l := range letters {
 		c.Seqs = append(c.Seqs, l.seq)
 	}
+
 	states, err := proposeLetters(ctx, s.deps.Cluster, c)
 	for i, state := range states {
 		switch state {

@@ -25,7 +25,12 @@ func TestALeftoverRecordOfAPendingDeliveryFreesSpace(t *testing.T) {
 	x.Clock = func() time.Time { return now }
 	s := newService(x.Bed)
 	volume, err := dlq.Open("/dlq", dlq.Config{
-		NodeID: "n1", FS: memfs.New(), MaxBytes: 16 << 10, SegmentBytes: 4 << 10, Overflow: dlq.DropOldest, Discard: s.Drop,
+		NodeID:       "n1",
+		FS:           memfs.New(),
+		MaxBytes:     16 << 10,
+		SegmentBytes: 4 << 10,
+		Overflow:     dlq.DropOldest,
+		Discard:      s.Drop,
 	})
 	require.NoError(t, err)
 	defer volume.Close()
@@ -64,7 +69,12 @@ func TestDropDuringAReplayReportsTheDiscardedLetters(t *testing.T) {
 	s := newService(x.Bed)
 	x.bury(delivery.Dead, 3, 4)
 	x.Commit(command.ReplayClaim{
-		EmitterRef: x.e.EmitterRef, Epoch: x.e.Epoch, Node: "n1", ID: [16]byte{1}, Scheduled: true, Seqs: []uint64{3},
+		EmitterRef: x.e.EmitterRef,
+		Epoch:      x.e.Epoch,
+		Node:       "n1",
+		ID:         [16]byte{1},
+		Scheduled:  true,
+		Seqs:       []uint64{3},
 	})
 	var drops []dlq.Drop
 	for _, l := range x.Machine.DeadLetters("", "", "") {
@@ -97,13 +107,17 @@ func TestSteadyExpiryLeavesFewRecords(t *testing.T) {
 	x := newCut(t)
 	now, drops := x.Now(), 0
 	volume, err := dlq.Open("/dlq", dlq.Config{
-		NodeID: "n1", FS: memfs.New(), MaxAge: time.Minute, Overflow: dlq.DropOldest, Now: func() time.Time { return now },
-		Discard: func(context.Context, []dlq.Drop) error { drops++; return nil },
+		NodeID:   "n1",
+		FS:       memfs.New(),
+		MaxAge:   time.Minute,
+		Overflow: dlq.DropOldest,
+		Now:      func() time.Time { return now },
+		Discard:  func(context.Context, []dlq.Drop) error { drops++; return nil },
 	})
 	require.NoError(t, err)
 	defer volume.Close()
 	for i := range 60 { // five minutes
-		now = now.Add(upkeepEvery)
+		now = now.Add(upkeepInterval)
 		r := x.record(1)
 		r.ID, r.At = fmt.Sprintf("%032x", i), now
 		require.NoError(t, volume.Append(t.Context(), []dlq.Record{r}))

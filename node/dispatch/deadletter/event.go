@@ -19,13 +19,20 @@ func LoggedOf(it logread.Item, seq uint64) (Logged, error) {
 	e, err := it.Request.Event(it.I)
 	envelope := it.Request.Envelope(it.I)
 	return Logged{
-		Delivery: emit.Delivery{Seq: seq, Position: it.Position(), Event: e, OrderKey: envelope.OrderKey, Accepted: it.Request.StampOf(it.I)},
-		Bytes:    uint64(envelope.Length), Invalid: envelope.Flags&event.FlagPoison != 0,
+		Delivery: emit.Delivery{
+			Seq:      seq,
+			Position: it.Position(),
+			Event:    e,
+			OrderKey: envelope.OrderKey,
+			Accepted: it.Request.StampOf(it.I),
+		},
+		Bytes:   uint64(envelope.Length),
+		Invalid: envelope.Flags&event.FlagPoison != 0,
 	}, err
 }
 
 // Load reads the event of a dead letter. It returns a copy, because the event would keep its whole request in memory.
-func Load(r *logread.Reader, d *fsm.DeadLetter) (Logged, error) {
+func Load(r *logread.Reader, d *fsm.FailedDelivery) (Logged, error) {
 	it, err := r.At(d.ChannelIndex, d.Position)
 	if err != nil {
 		return Logged{}, err

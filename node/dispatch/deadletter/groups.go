@@ -10,10 +10,11 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/fsm"
-	"penstock/internal/cores"
+	"penstock/internal/calendar"
 	"penstock/internal/delivery"
-	"penstock/internal/foreign"
+	"penstock/internal/limit/cores"
 	"penstock/internal/loop"
+	"penstock/internal/untrusted"
 )
 
 const (
@@ -23,8 +24,8 @@ const (
 	maxCounted = 2000
 	// maxExampled is the number of groups, the largest, that get an example of a response.
 	maxExampled = 64
-	// A request reads types for readFor, and waits for examples for exampleWait.
-	readFor     = 100 * time.Millisecond
+	// A request reads types for readTimeout, and waits for examples for exampleWait.
+	readTimeout = 100 * time.Millisecond
 	exampleWait = 50 * time.Millisecond
 
 	hourSteps = 30
@@ -40,16 +41,16 @@ type Groups struct {
 
 // Group is apitype.Group before it is shown to a caller.
 type Group struct {
-	Newest   fsm.DeadLetter // with its id; it stands for the whole group, unless Rest is set
+	Newest   fsm.FailedDelivery // with its id; it stands for the whole group, unless Rest is set
 	Type     string
 	Rest     bool // it collects the rarest causes
 	Events   uint64
 	First    int64 // stamp
 	LastHour [hourSteps]uint32
-	Response foreign.Text
+	Response untrusted.Text
 }
 
-// groupKey tells apart the groups of one emitter and state. Its zero value is the rest.
+// groupKey identifies a group within one emitter and state. The zero value is the group that collects the rarest causes.
 type groupKey struct {
 	fingerprint delivery.Fingerprint
 	eventType   string
@@ -58,18 +59,22 @@ type groupKey struct {
 // tally counts the groups of one emitter in one state.
 type tally map[groupKey]*Group
 
-func (t tally) add(d *fsm.DeadLetter, eventType string, now int64) {
+// add counts a failed delivery in the group for its fingerprint and event type. Beyond maxCounted groups, new combinations
+// share one catch-all group.
+func (t tally) add(d *fsm.FailedDelivery, eventType string, now int64) {
 	key := groupKey{d.Fingerprint, eventType}
 	g := t[key]
 	if g == nil && len(t) >= maxCounted {
 		key = groupKey{}
 		g = t[key]
 	}
+
 	at := FailedAt(d)
 	if g == nil {
 		g = &Group{Type: key.eventType, Rest: key == groupKey{}, First: at, Newest: *d}
 		t[key] = g
 	}
+
 	g.Events += Events(d)
 	g.First = min(g.First, at)
 	if at >= FailedAt(&g.Newest) {
@@ -85,6 +90,7 @@ func (t tally) shown() (all []*Group) {
 	rest := t[groupKey{}]
 	delete(t, groupKey{})
 	all = slices.SortedFunc(maps.Values(t), largestFirst)
+
 	for _, g := range all[min(len(all), maxShown):] {
 		if rest == nil {
 			rest = &Group{Rest: true, First: g.First, Newest: g.Newest}
@@ -98,6 +104,7 @@ func (t tally) shown() (all []*Group) {
 			rest.LastHour[i] += n
 		}
 	}
+
 	all = slices.Clone(all[:min(len(all), maxShown)])
 	if rest != nil {
 		all = append(all, rest)
@@ -111,12 +118,13 @@ func largestFirst(a, b *Group) int {
 }
 
 // Groups counts the selected letters by cause. Without a state in s, it counts the parked batches too. The counts are
-// always current. Types and examples are added as far as a moment's reading allows.
+// always current, but types and examples are only included if they can be read quickly.
 func (c *Catalog) Groups(ctx context.Context, s Selector, now time.Time) (out Groups, err error) {
-	reading, cancel := context.WithTimeout(ctx, readFor)
+	reading, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	count := counter{out: &out, rule: s.rule(), types: c.newTypeReader(reading), now: now.UnixNano()}
 	defer count.types.close()
+
 	states := []string{s.State}
 	if s.State == "" {
 		states = append(states, fsm.StateParked)
@@ -126,18 +134,22 @@ func (c *Catalog) Groups(ctx context.Context, s Selector, now time.Time) (out Gr
 			return Groups{}, fmt.Errorf("group dead letters: %w", err)
 		}
 	}
+
 	slices.SortFunc(out.All, largestFirst)
 	if out.Unread > 0 {
 		loop.Poke(c.behind)
 	}
-	cores.Leave(ctx) // another goroutine fetches the examples
+
+	// Release the core while another goroutine fetches the examples.
+	cores.Leave(ctx)
 	began := time.Now()
 	out.Complete = c.addExamples(ctx, out.All) && out.Unread == 0
 	out.Waited = time.Since(began)
 	return out, nil
 }
 
-// counter is one call of Groups. The letters come by emitter, so it holds the tallies of one emitter at a time.
+// counter is the state of one call of Groups. The letters are ordered by emitter, so it holds the tallies of only one
+// emitter at a time.
 type counter struct {
 	out     *Groups
 	rule    *rule
@@ -147,11 +159,13 @@ type counter struct {
 	byState map[string]tally
 }
 
+// walk counts the dead letters that match both q and the counter's rule.
 func (c *counter) walk(ctx context.Context, q fsm.LetterQuery) error {
 	defer c.endEmitter()
 	seen := 0
 	for d := range c.types.deps.Machine.Letters(q) {
-		if seen++; seen%1024 == 0 {
+		seen++
+		if seen%1024 == 0 {
 			if err := cores.Step(ctx); err != nil {
 				return err
 			}
@@ -163,19 +177,23 @@ func (c *counter) walk(ctx context.Context, q fsm.LetterQuery) error {
 	return nil
 }
 
-func (c *counter) add(d *fsm.DeadLetter) {
+func (c *counter) add(d *fsm.FailedDelivery) {
 	eventType, ok := c.types.listed(d)
-	if ok && eventType == "" && c.rule.Type != "" { // so that the groups agree with an action
+
+	// When selecting by type, read unlisted types too, so that the groups show what a replay or a discard would select.
+	if ok && eventType == "" && c.rule.Type != "" {
 		var err error
 		eventType, err = c.types.exact(d)
 		ok = err == nil
 	}
+
 	if !ok {
 		c.out.Unread += Events(d)
 	}
 	if !c.rule.SelectsType(eventType) {
 		return
 	}
+
 	if c.byState == nil || d.EmitterRef != c.emitter {
 		c.endEmitter()
 		c.emitter = d.EmitterRef
@@ -199,7 +217,7 @@ func (c *counter) endEmitter() {
 	c.byState = nil
 }
 
-// addExamples reports whether none of them is still being fetched.
+// addExamples sets the example responses of the largest groups. It returns false if some are still being fetched.
 func (c *Catalog) addExamples(ctx context.Context, groups []*Group) bool {
 	add := func() (all bool) {
 		all = true
@@ -212,6 +230,7 @@ func (c *Catalog) addExamples(ctx context.Context, groups []*Group) bool {
 		}
 		return all
 	}
+
 	fetched := c.fetched.Wait()
 	if add() {
 		return true
@@ -221,11 +240,17 @@ func (c *Catalog) addExamples(ctx context.Context, groups []*Group) bool {
 }
 
 // For describes the group to a consumer of its channel, or to anybody else.
-func (g *Group) For(consumer bool) apitype.Group {
+func (g *Group) For(consumer bool, cal calendar.Calendar) apitype.Group {
 	d := &g.Newest
 	out := apitype.Group{
-		Channel: d.Channel, Emitter: d.Emitter, State: d.State, Events: g.Events, Reason: "other causes",
-		First: time.Unix(0, g.First).UTC(), Last: time.Unix(0, FailedAt(d)).UTC(), LastHour: g.LastHour[:],
+		Channel:  d.Channel,
+		Emitter:  d.Emitter,
+		State:    d.State,
+		Events:   g.Events,
+		Reason:   "other causes",
+		First:    cal.Time(g.First),
+		Last:     cal.Time(FailedAt(d)),
+		LastHour: g.LastHour[:],
 	}
 	if !g.Rest {
 		out.Type = g.Type
@@ -235,9 +260,6 @@ func (g *Group) For(consumer bool) apitype.Group {
 		out.Example = d.ID
 		out.Reason = d.Reason
 		out.Response = g.Response.For(consumer)
-	}
-	if out.Reason == delivery.ReasonNeverSent && g.Response.Len() > 0 { // the example has shown which of its two causes applies
-		out.Reason = "the event is invalid"
 	}
 	return out
 }

@@ -12,8 +12,9 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
-	"penstock/internal/cores"
+	"penstock/internal/calendar"
 	"penstock/internal/delivery"
+	"penstock/internal/limit/cores"
 	"penstock/internal/spec"
 	"penstock/node/internal/testbed"
 	"penstock/node/storage/logread"
@@ -30,8 +31,10 @@ func newFailing(t testing.TB) failing {
 	b.Put(spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Emitters: []spec.Emitter{{Name: "e", Kind: spec.KindStdout, Stdout: &spec.Stdout{}}}})
 	b.Own(b.Emitter("c", "e"), "n1")
 	return failing{b, NewCatalog(CatalogDeps{
-		Machine: b.Machine, Reader: logread.New(b.Log, b.Machine, 1<<20), Cores: cores.New(1),
-		Attempts: func(context.Context, fsm.DeadLetter) []Attempt { return nil },
+		Machine:  b.Machine,
+		Reader:   logread.New(b.Log, b.Machine, 1<<20),
+		Cores:    cores.New(1),
+		Attempts: func(context.Context, fsm.FailedDelivery) []Attempt { return nil },
 	})}
 }
 
@@ -46,15 +49,20 @@ func (f failing) fail(n int, eventType string, fingerprint delivery.Fingerprint)
 	for i := range uint32(n) {
 		seq := e.NextSeq + uint64(i)
 		outcomes = append(outcomes, command.Outcome{
-			First: seq, Last: seq, Kind: delivery.Dead, Class: delivery.ClassPermanent, Status: 422, Fingerprint: fingerprint,
-			Positions: []event.Position{{Index: index, Ordinal: i}},
+			First:       seq,
+			Last:        seq,
+			Kind:        delivery.Dead,
+			Class:       delivery.ClassPermanent,
+			Status:      422,
+			Fingerprint: fingerprint,
+			Positions:   []event.Position{{Index: index, Ordinal: i}},
 		})
 	}
 	require.Equal(f.T, command.OK, f.Report(e, outcomes...))
 }
 
 func (f failing) selector(in apitype.Selector) Selector {
-	s, err := ParseSelector(in, f.Now())
+	s, err := ParseSelector(in, f.Now(), calendar.Calendar{})
 	require.NoError(f.T, err)
 	return s
 }
@@ -68,7 +76,7 @@ func (f failing) groups() (all []apitype.Group) {
 			continue
 		}
 		for _, g := range groups.All {
-			all = append(all, g.For(true))
+			all = append(all, g.For(true, calendar.Calendar{}))
 		}
 		return all
 	}
@@ -127,7 +135,7 @@ func TestATypeBeyondTheCatalogsLimitCanStillBeSelected(t *testing.T) {
 	}
 	f.fail(2, "late", 0)
 	require.Equal(t, []any{"", uint64(2)}, []any{f.groups()[1].Type, f.groups()[1].Events})
-	doomed, err := f.catalog.Doom(t.Context(), f.selector(apitype.Selector{Type: "late"}))
+	doomed, err := f.catalog.PlanDiscard(t.Context(), f.selector(apitype.Selector{Type: "late"}))
 	require.NoError(t, err)
 	require.EqualValues(t, 2, doomed.Counts.Selected)
 }
@@ -137,7 +145,7 @@ func TestASelectorNamesItsBadField(t *testing.T) {
 		"state": {State: "lost"}, "type": {Type: "*.paid"}, "error": {Error: "42"}, "fingerprint": {Fingerprint: "00000000"},
 		"since": {Since: "-1s"}, "until": {Until: "9999-01-01T00:00:00Z"},
 	} {
-		_, err := ParseSelector(in, time.Now())
+		_, err := ParseSelector(in, time.Now(), calendar.Calendar{})
 		require.ErrorContains(t, err, field+" ")
 	}
 }

@@ -17,8 +17,8 @@ import (
 	"penstock/node/storage/logread"
 )
 
-// upkeepEvery is the interval between rounds of Upkeep.
-const upkeepEvery = 5 * time.Second
+// upkeepInterval is the interval between rounds of Upkeep.
+const upkeepInterval = 5 * time.Second
 
 // VolumeKeeper keeps this node's volume in line with the replicated state: one record for each open dead letter
 // of the emitters that this node owns. It rebuilds missing records from the log. It is not safe for concurrent
@@ -35,12 +35,12 @@ type VolumeKeeper struct {
 	// PruneWithin, if set, bounds the time for which an obsolete record stays.
 	PruneWithin time.Duration
 
-	setup     *fsm.Watch
-	unsettled map[uint64]bool                                // the channels with a rebuild to do, or rounds to count
-	rounds    map[uint64]map[delivery.EmitterRef]ownerRounds // by channel
-	pruneAt   time.Time                                      // earliest time of the next prune
-	hurryAt   time.Time                                      // the same while the volume rejects records
-	forceAt   time.Time                                      // time of the next unconditional prune
+	setup         *fsm.Watch
+	unsettled     map[uint64]bool                                // the channels with a rebuild to do, or rounds to count
+	rounds        map[uint64]map[delivery.EmitterRef]ownerRounds // by channel
+	pruneAt       time.Time                                      // earliest time of the next prune
+	urgentPruneAt time.Time                                      // the same while the volume rejects records
+	forceAt       time.Time                                      // time of the next unconditional prune
 }
 
 // ownerRounds is the keeper's progress in one epoch of an emitter.
@@ -54,14 +54,14 @@ type ownerRounds struct {
 // by then to rebuild them, so the dead letters do not disappear from all volumes in between.
 const handOverRounds = 3
 
-// Pruning reads the whole volume. It runs at most every pruneEvery and for at most 1/pruneDivisor of the time, and
+// Pruning reads the whole volume. It runs at most every pruneInterval and for at most 1/pruneDivisor of the time, and
 // only if the number of records differs from the number of open dead letters. It also runs every
-// forcePruneEvery, because deleted files can hide obsolete records in that count. While the volume rejects records,
-// pruneEvery does not apply, because obsolete ones may be what holds an emitter.
+// forcePruneInterval, because deleted files can hide obsolete records in that count. While the volume rejects records,
+// pruneInterval does not apply, because obsolete ones may be what holds an emitter.
 const (
-	pruneEvery      = time.Minute
-	pruneDivisor    = 20
-	forcePruneEvery = time.Hour
+	pruneInterval      = time.Minute
+	pruneDivisor       = 20
+	forcePruneInterval = time.Hour
 )
 
 // Run calls Upkeep periodically until ctx ends.
@@ -71,8 +71,9 @@ func (k *VolumeKeeper) Run(ctx context.Context) {
 			return
 		}
 	}
+
 	k.Upkeep(ctx)
-	for range loop.Ticks(ctx, upkeepEvery) {
+	for range loop.Ticks(ctx, upkeepInterval) {
 		k.Upkeep(ctx)
 	}
 }
@@ -87,6 +88,7 @@ func (k *VolumeKeeper) Upkeep(ctx context.Context) {
 		k.unsettled = map[uint64]bool{}
 		k.rounds = map[uint64]map[delivery.EmitterRef]ownerRounds{}
 	}
+
 	if err := k.Volume.Failing(); err != nil {
 		if err := k.Volume.Probe(); err != nil {
 			k.Logger.Error("dead-letter volume failed; this node is handing over its emitters", "error", err)
@@ -97,15 +99,17 @@ func (k *VolumeKeeper) Upkeep(ctx context.Context) {
 		k.Logger.Warn("maintenance of the dead-letter volume failed", "error", err)
 		return
 	}
+
 	moved := k.followOwners(ctx) && k.Volume.Len() != k.open()
 	now := time.Now()
-	allowed := k.Volume.Rejecting() && now.After(k.hurryAt) || now.After(k.pruneAt)
+	allowed := (k.Volume.Rejecting() && now.After(k.urgentPruneAt)) || now.After(k.pruneAt)
 	if moved || (allowed && (k.Volume.Len() != k.open() || now.After(k.forceAt))) {
 		k.prune(ctx)
+
 		pause := pruneDivisor * time.Since(now)
-		k.hurryAt = time.Now().Add(pause)
-		k.pruneAt = time.Now().Add(max(pruneEvery, pause))
-		k.forceAt = now.Add(forcePruneEvery)
+		k.urgentPruneAt = time.Now().Add(pause)
+		k.pruneAt = time.Now().Add(max(pruneInterval, pause))
+		k.forceAt = now.Add(forcePruneInterval)
 		if deadline := now.Add(k.PruneWithin); k.PruneWithin > 0 && deadline.Before(k.forceAt) {
 			k.forceAt = deadline
 			k.pruneAt = now.Add(min(k.pruneAt.Sub(now), k.PruneWithin))
@@ -119,6 +123,7 @@ func (k *VolumeKeeper) followOwners(ctx context.Context) (reached bool) {
 	for _, channel := range k.setup.Take() {
 		k.unsettled[channel] = true
 	}
+
 	visit := k.unsettled
 	k.unsettled = map[uint64]bool{}
 	for _, channel := range slices.Sorted(maps.Keys(visit)) {
@@ -129,6 +134,7 @@ func (k *VolumeKeeper) followOwners(ctx context.Context) (reached bool) {
 			if t.epoch != o.Epoch {
 				t = ownerRounds{epoch: o.Epoch}
 			}
+
 			switch {
 			case o.Owner == k.NodeID && !t.rebuilt:
 				e, ok := k.Machine.Emitter(o.Ref)
@@ -137,6 +143,7 @@ func (k *VolumeKeeper) followOwners(ctx context.Context) (reached bool) {
 				t.foreign++
 				reached = reached || t.foreign == handOverRounds
 			}
+
 			if o.Owner != "" && !t.rebuilt && t.foreign < handOverRounds {
 				k.unsettled[channel] = true
 			}
@@ -176,10 +183,11 @@ func (k *VolumeKeeper) rebuild(ctx context.Context, e fsm.EmitterInfo) bool {
 func (k *VolumeKeeper) records(e fsm.EmitterInfo) iter.Seq2[dlq.Record, error] {
 	l := &replaySource{info: e, nodeID: k.NodeID, machine: k.Machine, reader: k.Reader, volume: k.Volume, log: k.Logger}
 	return func(yield func(dlq.Record, error) bool) {
-		l.each(func(d fsm.DeadLetter) bool {
+		l.each(func(d fsm.FailedDelivery) bool {
 			if k.Volume.Holds(d.ID) {
 				return true
 			}
+
 			ev, err := Load(k.Reader, &d)
 			if lost := (*logread.LostError)(nil); errors.As(err, &lost) {
 				k.Logger.Warn("skipping a dead letter in the rebuild because its event is lost", "id", d.ID, "error", err)
@@ -188,6 +196,7 @@ func (k *VolumeKeeper) records(e fsm.EmitterInfo) iter.Seq2[dlq.Record, error] {
 			if err != nil {
 				return yield(dlq.Record{}, err)
 			}
+
 			r := recordOf(&d, e)
 			r.Event = ev.Event
 			return yield(r, nil)
@@ -196,22 +205,41 @@ func (k *VolumeKeeper) records(e fsm.EmitterInfo) iter.Seq2[dlq.Record, error] {
 }
 
 // recordOf builds a record from the replicated state. Only the previous owner has the destination's responses.
-func recordOf(d *fsm.DeadLetter, e fsm.EmitterInfo) dlq.Record {
+func recordOf(d *fsm.FailedDelivery, e fsm.EmitterInfo) dlq.Record {
 	state := dlq.Dead
 	if d.State == fsm.StatePoison {
 		state = dlq.Poison
 	}
 	at := time.Unix(0, d.At).UTC()
 	return dlq.Record{
-		ID: d.ID, State: state, At: at, Channel: d.Channel, Emitter: d.Emitter, EmitterRef: d.EmitterRef, Seq: d.Seq, Position: d.Position, BatchID: d.BatchID, Owner: e.Owner, Epoch: e.Epoch, Class: d.Class,
-		Status: int(d.Status), Cause: "rebuilt from the log after a change of owner", Reason: d.Reason,
-		RedeliveryCount: int(d.Redeliveries), AttemptCount: d.Attempts, LastFailedAt: at,
-		Limits: limitsOf(e.Spec),
+		ID:              d.ID,
+		State:           state,
+		At:              at,
+		Channel:         d.Channel,
+		Emitter:         d.Emitter,
+		EmitterRef:      d.EmitterRef,
+		Seq:             d.Seq,
+		Position:        d.Position,
+		BatchID:         d.BatchID,
+		Owner:           e.Owner,
+		Epoch:           e.Epoch,
+		Class:           d.Class,
+		Status:          int(d.Status),
+		Cause:           "rebuilt from the log after a change of owner",
+		Reason:          d.Reason,
+		RedeliveryCount: int(d.Redeliveries),
+		AttemptCount:    d.Attempts,
+		LastFailedAt:    at,
+		Limits:          limitsOf(e.Spec),
 	}
 }
 
 func limitsOf(e spec.Emitter) delivery.Limits {
-	return delivery.Limits{TTL: time.Duration(e.Retry.TTL), MaxAttempts: e.Retry.MaxAttempts, MaxRetries: e.DeadLetter.MaxRetries}
+	return delivery.Limits{
+		TTL:         time.Duration(e.Retry.TTL),
+		MaxAttempts: e.Retry.MaxAttempts,
+		MaxRetries:  e.DeadLetter.MaxRetries,
+	}
 }
 
 // mine reports whether id is an open dead letter of an emitter that this node owns.
@@ -233,6 +261,7 @@ func (k *VolumeKeeper) keeps(r *dlq.Record) bool {
 	if e.Owner != k.NodeID {
 		return k.rounds[r.ChannelIndex][r.EmitterRef].foreign < handOverRounds
 	}
+
 	// The order matters: if the outcome is applied between the two checks, the second one finds the dead letter.
 	if !k.Machine.Resolved(r.EmitterRef, r.Seq) {
 		return true // its outcome is not committed yet

@@ -27,12 +27,21 @@ import (
 )
 
 // Some events of a batch became dead letters. A new owner has neither the volume nor the memory of the old one. It
-// rebuilds each letter with the same id, batch id and event bytes (P6, DESIGN 4.18).
+// rebuilds each letter with the same id, batch id and event bytes (P6, docs/internals/design.md#dead-letters).
 func TestAPartOfABatchIsRebuiltAsItWas(t *testing.T) {
 	b := testbed.New(t)
-	c := spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Emitters: []spec.Emitter{{
-		Name: "e", Kind: "webhook", Start: "earliest", Webhook: &spec.Webhook{URL: "http://x.example/"}, Batch: spec.Batch{Events: 4},
-	}}}
+	c := spec.Channel{
+		Name:      "c",
+		Semantics: spec.AtLeastOnce,
+		Order:     spec.OrderNone,
+		Emitters: []spec.Emitter{{
+			Name:    "e",
+			Kind:    "webhook",
+			Start:   "earliest",
+			Webhook: &spec.Webhook{URL: "http://x.example/"},
+			Batch:   spec.Batch{Events: 4},
+		}},
+	}
 	c.ApplyDefaults()
 	b.Put(c)
 	e := b.Own(b.Emitter("c", "e"), "n1")
@@ -93,7 +102,11 @@ func TestRecordsAreLeftAloneUntilTheNodeHasCaughtUp(t *testing.T) {
 	require.NoError(t, volume.Append(t.Context(), []dlq.Record{r}))
 	caughtUp := false
 	k := &VolumeKeeper{
-		NodeID: "n1", Machine: b.Machine, Reader: logread.New(b.Log, b.Machine, 1<<20), Volume: volume, Logger: slog.New(slog.DiscardHandler),
+		NodeID:   "n1",
+		Machine:  b.Machine,
+		Reader:   logread.New(b.Log, b.Machine, 1<<20),
+		Volume:   volume,
+		Logger:   slog.New(slog.DiscardHandler),
 		CaughtUp: func() bool { return caughtUp },
 	}
 	k.Upkeep(t.Context())
@@ -120,9 +133,17 @@ func (l holed) GetLog(index uint64, out *raft.Log) error {
 // After a recovery, one lost event must not keep the other dead letters out of the volume.
 func TestALostEventKeepsNoOtherDeadLetterOutOfTheVolume(t *testing.T) {
 	b := testbed.New(t)
-	c := spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Emitters: []spec.Emitter{{
-		Name: "e", Kind: "webhook", Start: "earliest", Webhook: &spec.Webhook{URL: "http://x.example/"},
-	}}}
+	c := spec.Channel{
+		Name:      "c",
+		Semantics: spec.AtLeastOnce,
+		Order:     spec.OrderNone,
+		Emitters: []spec.Emitter{{
+			Name:    "e",
+			Kind:    "webhook",
+			Start:   "earliest",
+			Webhook: &spec.Webhook{URL: "http://x.example/"},
+		}},
+	}
 	c.ApplyDefaults()
 	b.Put(c)
 	e := b.Own(b.Emitter("c", "e"), "n1")
@@ -135,8 +156,11 @@ func TestALostEventKeepsNoOtherDeadLetterOutOfTheVolume(t *testing.T) {
 	require.NoError(t, err)
 	defer volume.Close()
 	k := &VolumeKeeper{
-		NodeID: "n1", Machine: b.Machine, Volume: volume, Logger: slog.New(slog.DiscardHandler),
-		Reader: logread.New(holed{b.Log, first.Index}, b.Machine, 1<<20),
+		NodeID:  "n1",
+		Machine: b.Machine,
+		Volume:  volume,
+		Logger:  slog.New(slog.DiscardHandler),
+		Reader:  logread.New(holed{b.Log, first.Index}, b.Machine, 1<<20),
 	}
 	k.Upkeep(t.Context())
 	letters := b.Machine.DeadLetters("", "", "")
@@ -148,7 +172,15 @@ func TestALostEventKeepsNoOtherDeadLetterOutOfTheVolume(t *testing.T) {
 func (x *cut) record(seq uint64) dlq.Record {
 	d := x.all[seq-1]
 	return dlq.Record{
-		ID: fsm.DeadLetterID(x.e.EmitterRef, d.Position), State: dlq.Dead, At: x.Now(), EmitterRef: x.e.EmitterRef, Seq: seq, Position: d.Position, Owner: "n1", Epoch: x.e.Epoch, Event: d.Event,
+		ID:         fsm.DeadLetterID(x.e.EmitterRef, d.Position),
+		State:      dlq.Dead,
+		At:         x.Now(),
+		EmitterRef: x.e.EmitterRef,
+		Seq:        seq,
+		Position:   d.Position,
+		Owner:      "n1",
+		Epoch:      x.e.Epoch,
+		Event:      d.Event,
 	}
 }
 
@@ -181,9 +213,17 @@ func TestPruneKeepsARecordWhoseOutcomeComesInBetween(t *testing.T) {
 func TestARecordIsKeptWhileItsOutcomeIsApplied(t *testing.T) {
 	const n = 300
 	b := testbed.New(t)
-	b.Put(spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Emitters: []spec.Emitter{{
-		Name: "e", Kind: "webhook", Start: "earliest", Webhook: &spec.Webhook{URL: "http://x.example/"},
-	}}})
+	b.Put(spec.Channel{
+		Name:      "c",
+		Semantics: spec.AtLeastOnce,
+		Order:     spec.OrderNone,
+		Emitters: []spec.Emitter{{
+			Name:    "e",
+			Kind:    "webhook",
+			Start:   "earliest",
+			Webhook: &spec.Webhook{URL: "http://x.example/"},
+		}},
+	})
 	e := b.Own(b.Emitter("c", "e"), "n1")
 	k := &VolumeKeeper{NodeID: "n1", Machine: b.Machine}
 	for seq := uint64(1); seq <= n; seq++ {
@@ -239,16 +279,24 @@ func TestKeeperReadsTheVolumeOnlyIfItMayHaveSurplusRecords(t *testing.T) {
 	k.Upkeep(t.Context())
 	require.Equal(t, 2, volume.Len())
 	require.NotZero(t, reads)
-	require.GreaterOrEqual(t, k.pruneAt.Sub(began), pruneEvery, "not twice within a minute")
+	require.GreaterOrEqual(t, k.pruneAt.Sub(began), pruneInterval, "not twice within a minute")
 }
 
 // The rounds of two nodes are not in step. A dead letter must be in some volume whichever node goes first.
 func TestAFormerOwnerKeepsRecordsWhileTheNewOneRebuildsThem(t *testing.T) {
 	for _, restarted := range []bool{false, true} {
 		b := testbed.New(t)
-		c := spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Emitters: []spec.Emitter{{
-			Name: "e", Kind: "webhook", Start: "earliest", Webhook: &spec.Webhook{URL: "http://x.example/"},
-		}}}
+		c := spec.Channel{
+			Name:      "c",
+			Semantics: spec.AtLeastOnce,
+			Order:     spec.OrderNone,
+			Emitters: []spec.Emitter{{
+				Name:    "e",
+				Kind:    "webhook",
+				Start:   "earliest",
+				Webhook: &spec.Webhook{URL: "http://x.example/"},
+			}},
+		}
 		c.ApplyDefaults()
 		b.Put(c)
 		e := b.Own(b.Emitter("c", "e"), "n1")
@@ -283,7 +331,7 @@ func TestARejectedRecordHasObsoleteOnesPrunedInTheNextRound(t *testing.T) {
 		defer volume.Close()
 		k := &VolumeKeeper{NodeID: "n1", Machine: b.Machine, Volume: volume, Logger: slog.New(slog.DiscardHandler)}
 		round := func() {
-			time.Sleep(upkeepEvery)
+			time.Sleep(upkeepInterval)
 			k.Upkeep(t.Context())
 		}
 		write := func(n int) error { // for a channel that was deleted

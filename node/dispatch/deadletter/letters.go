@@ -9,6 +9,7 @@ import (
 
 	"penstock/dlq"
 	"penstock/emit"
+	"penstock/emit/replay"
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
@@ -16,7 +17,7 @@ import (
 	"penstock/node/storage/logread"
 )
 
-// replaySource gives an emit.Replayer one emitter's dead letters, from the state machine and the log.
+// replaySource gives a replay.Replayer one emitter's dead letters, from the state machine and the log.
 type replaySource struct {
 	info    fsm.EmitterInfo
 	nodeID  string
@@ -39,6 +40,7 @@ func (l *replaySource) begin(id [16]byte, seqs []uint64) {
 	if l.claimed == nil {
 		l.claimed = map[uint64][16]byte{}
 	}
+
 	for _, s := range seqs {
 		if _, ok := l.claimed[s]; !ok {
 			l.claimed[s] = id
@@ -75,16 +77,18 @@ const pageSize = 1000
 
 func (l *replaySource) query(after uint64, limit int) fsm.LetterQuery {
 	return fsm.LetterQuery{
-		Channel: l.info.Channel, Emitter: l.info.Emitter, Limit: limit,
-		After: fsm.LetterCursor{ChannelIndex: l.info.ChannelIndex, EmitterIndex: l.info.EmitterIndex, Seq: after},
+		Channel: l.info.Channel,
+		Emitter: l.info.Emitter,
+		Limit:   limit,
+		After:   fsm.LetterCursor{ChannelIndex: l.info.ChannelIndex, EmitterIndex: l.info.EmitterIndex, Seq: after},
 	}
 }
 
 // each calls fn for each open letter of the emitter until it returns false.
-func (l *replaySource) each(fn func(fsm.DeadLetter) bool) {
+func (l *replaySource) each(fn func(fsm.FailedDelivery) bool) {
 	q := l.query(0, pageSize)
 	for more := true; more; {
-		var page []fsm.DeadLetter
+		var page []fsm.FailedDelivery
 		page, q.After, more = l.machine.DeadLetterPage(q)
 		for i := range page {
 			if page[i].EmitterIndex == l.info.EmitterIndex && !fn(page[i]) {
@@ -94,12 +98,13 @@ func (l *replaySource) each(fn func(fsm.DeadLetter) bool) {
 	}
 }
 
-// Replayable implements emit.LetterStore.
-func (l *replaySource) Replayable(_ context.Context, after uint64, limit int) ([]emit.OpenLetter, error) {
+// Replayable implements replay.LetterStore.
+func (l *replaySource) Replayable(_ context.Context, after uint64, limit int) ([]replay.OpenLetter, error) {
 	q := l.query(after, limit)
 	q.Replayable = true
 	page, _, _ := l.machine.DeadLetterPage(q)
-	out := make([]emit.OpenLetter, 0, len(page))
+
+	out := make([]replay.OpenLetter, 0, len(page))
 	for i := range page {
 		if page[i].EmitterIndex != l.info.EmitterIndex {
 			continue
@@ -113,7 +118,7 @@ func (l *replaySource) Replayable(_ context.Context, after uint64, limit int) ([
 	return out, nil
 }
 
-// Await implements emit.LetterStore.
+// Await implements replay.LetterStore.
 func (l *replaySource) Await(ctx context.Context) {
 	for ctx.Err() == nil {
 		changed := l.machine.ChannelChanged(l.info.ChannelIndex)
@@ -127,24 +132,31 @@ func (l *replaySource) Await(ctx context.Context) {
 	}
 }
 
-// Stamp implements emit.LetterStore.
+// Stamp implements replay.LetterStore.
 func (l *replaySource) Stamp() int64 { return l.machine.Stamp() }
 
 // letterOf chooses the batch id for a replay. An event kept as poison was never sent with its batch,
 // so it gets its own id. Otherwise the destination would treat it as a duplicate, or overwrite the delivered
 // events.
-func (l *replaySource) letterOf(d *fsm.DeadLetter) (emit.OpenLetter, error) {
-	x := emit.OpenLetter{
-		ID: d.ID, Seq: d.Seq, Poison: d.State == fsm.StatePoison, Redeliveries: d.Redeliveries, BatchID: d.BatchID,
-		Claimed: d.Claimed, Stamp: d.Stamp,
+func (l *replaySource) letterOf(d *fsm.FailedDelivery) (replay.OpenLetter, error) {
+	x := replay.OpenLetter{
+		ID:           d.ID,
+		Seq:          d.Seq,
+		Poison:       d.State == fsm.StatePoison,
+		Redeliveries: d.Redeliveries,
+		BatchID:      d.BatchID,
+		Claimed:      d.Claimed,
+		Stamp:        d.Stamp,
 	}
 	if d.BatchID == "" || d.BatchID == l.machine.BatchID(d.EmitterRef, d.Position, d.Position) {
 		return x, nil
 	}
+
 	x.Shared = true
 	if !x.Poison {
 		return x, nil
 	}
+
 	it, err := l.reader.At(d.ChannelIndex, d.Position)
 	if err != nil {
 		return x, fmt.Errorf("dead letter %s: %w", d.ID, err)
@@ -156,13 +168,13 @@ func (l *replaySource) letterOf(d *fsm.DeadLetter) (emit.OpenLetter, error) {
 	return x, nil
 }
 
-// Find implements emit.LetterStore.
-func (l *replaySource) Find(_ context.Context, id string) (emit.OpenLetter, delivery.LetterState, error) {
+// Find implements replay.LetterStore.
+func (l *replaySource) Find(_ context.Context, id string) (replay.OpenLetter, delivery.LetterState, error) {
 	switch f := l.machine.FindLetter(id); {
 	case f.Closed:
-		return emit.OpenLetter{}, delivery.LetterResolved, nil
+		return replay.OpenLetter{}, delivery.LetterResolved, nil
 	case !f.Open || f.Letter.EmitterIndex != l.info.EmitterIndex || f.Letter.ChannelIndex != l.info.ChannelIndex:
-		return emit.OpenLetter{}, delivery.LetterNotFound, nil
+		return replay.OpenLetter{}, delivery.LetterNotFound, nil
 	case f.Letter.Claimed:
 		x, err := l.letterOf(&f.Letter)
 		return x, delivery.LetterInProgress, err
@@ -172,8 +184,8 @@ func (l *replaySource) Find(_ context.Context, id string) (emit.OpenLetter, deli
 	}
 }
 
-// Siblings implements emit.LetterStore.
-func (l *replaySource) Siblings(_ context.Context, of emit.OpenLetter) (out []emit.OpenLetter, err error) {
+// Siblings implements replay.LetterStore.
+func (l *replaySource) Siblings(_ context.Context, of replay.OpenLetter) (out []replay.OpenLetter, err error) {
 	all := l.machine.BatchLetters(l.info.EmitterRef, of.Seq)
 	for i := range all {
 		if (all[i].State == fsm.StatePoison) != of.Poison {
@@ -190,10 +202,11 @@ func (l *replaySource) Siblings(_ context.Context, of emit.OpenLetter) (out []em
 	return out, nil
 }
 
-// Load implements emit.LetterStore.
-func (l *replaySource) Load(ctx context.Context, list []emit.OpenLetter) ([]emit.Delivery, error) {
+// Load implements replay.LetterStore.
+func (l *replaySource) Load(ctx context.Context, list []replay.OpenLetter) ([]emit.Delivery, error) {
 	reader := l.reader.InTurns(ctx, l.info.ChannelIndex)
 	defer reader.EndTurn()
+
 	out := make([]emit.Delivery, 0, len(list))
 	for _, x := range list {
 		d, ok := l.machine.DeadLetterOf(l.info.EmitterRef, x.Seq)
@@ -209,13 +222,19 @@ func (l *replaySource) Load(ctx context.Context, list []emit.OpenLetter) ([]emit
 	return out, nil
 }
 
-// Claim implements emit.LetterStore.
-func (l *replaySource) Claim(ctx context.Context, c emit.Claim, seqs []uint64) ([]delivery.LetterState, error) {
+// Claim implements replay.LetterStore.
+func (l *replaySource) Claim(ctx context.Context, c replay.Claim, seqs []uint64) ([]delivery.LetterState, error) {
 	l.begin(c.ID, seqs)
 	states, err := l.propose(ctx, command.ReplayClaim{
-		EmitterRef: l.info.EmitterRef, Epoch: l.info.Epoch, Node: l.nodeID,
-		ID: c.ID, Scheduled: c.Scheduled, Force: c.Force, Seqs: seqs,
+		EmitterRef: l.info.EmitterRef,
+		Epoch:      l.info.Epoch,
+		Node:       l.nodeID,
+		ID:         c.ID,
+		Scheduled:  c.Scheduled,
+		Force:      c.Force,
+		Seqs:       seqs,
 	})
+
 	for i, s := range states {
 		if s != delivery.LetterOpen {
 			l.end(c.ID, seqs[i])
@@ -224,38 +243,46 @@ func (l *replaySource) Claim(ctx context.Context, c emit.Claim, seqs []uint64) (
 	return states, err
 }
 
-// Release implements emit.LetterStore.
-func (l *replaySource) Release(ctx context.Context, c emit.Claim, seqs []uint64) error {
+// Release implements replay.LetterStore.
+func (l *replaySource) Release(ctx context.Context, c replay.Claim, seqs []uint64) error {
 	defer l.end(c.ID, seqs...)
 	return l.release(ctx, c, seqs)
 }
 
-func (l *replaySource) release(ctx context.Context, c emit.Claim, seqs []uint64) error {
+func (l *replaySource) release(ctx context.Context, c replay.Claim, seqs []uint64) error {
 	_, err := l.propose(ctx, command.ReplayRelease{
-		EmitterRef: l.info.EmitterRef, Epoch: l.info.Epoch, Node: l.nodeID, ID: c.ID, Seqs: seqs,
+		EmitterRef: l.info.EmitterRef,
+		Epoch:      l.info.Epoch,
+		Node:       l.nodeID,
+		ID:         c.ID,
+		Seqs:       seqs,
 	})
 	return err
 }
 
-// Over implements emit.LetterStore.
-func (l *replaySource) Over(c emit.Claim, seqs []uint64) { l.end(c.ID, seqs...) }
+// Over implements replay.LetterStore.
+func (l *replaySource) Over(c replay.Claim, seqs []uint64) { l.end(c.ID, seqs...) }
 
-// ReleaseStale implements emit.LetterStore.
+// ReleaseStale implements replay.LetterStore.
 func (l *replaySource) ReleaseStale(ctx context.Context) error {
 	// Catch up, to see the claims of the previous process.
 	if _, err := l.cluster.ReadIndex(ctx); err != nil {
 		return err
 	}
+
 	claims := map[[16]byte][]uint64{}
-	l.each(func(d fsm.DeadLetter) bool {
+	l.each(func(d fsm.FailedDelivery) bool {
 		if d.Claimed && !l.replaying(d.Seq) {
 			claims[d.ClaimID] = append(claims[d.ClaimID], d.Seq)
 		}
 		return true
 	})
+
 	for id, seqs := range claims {
-		err := l.release(ctx, emit.Claim{ID: id}, seqs)
-		if err != nil && !errors.Is(err, emit.ErrStaleEpoch) { // another epoch has ended them already
+		err := l.release(ctx, replay.Claim{ID: id}, seqs)
+
+		// A stale epoch is not a failure, because the new epoch has already ended the claims.
+		if err != nil && !errors.Is(err, emit.ErrStaleEpoch) {
 			return err
 		}
 		l.log.Info("claims of an earlier process released", "channel", l.info.Channel, "emitter", l.info.Emitter, "letters", len(seqs))
@@ -269,9 +296,11 @@ func (l *replaySource) propose(ctx context.Context, c command.Command) ([]delive
 
 func proposeLetters(ctx context.Context, through Cluster, c command.Command) ([]delivery.LetterState, error) {
 	res, err := command.Commit[command.LettersResult](ctx, through, c)
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, err
+	}
+
+	switch {
 	case res.Status == command.StaleEpoch || res.Status == command.NoSuchEmitter:
 		return nil, emit.ErrStaleEpoch
 	case res.Status != command.OK:
@@ -280,8 +309,8 @@ func proposeLetters(ctx context.Context, through Cluster, c command.Command) ([]
 	return res.States, nil
 }
 
-// Resolved implements emit.LetterStore.
-func (l *replaySource) Resolved(ctx context.Context, results []emit.ReplayResult) {
+// Resolved implements replay.LetterStore.
+func (l *replaySource) Resolved(ctx context.Context, results []replay.Result) {
 	changes := make([]dlq.Change, len(results))
 	for i, r := range results {
 		l.resolved(r.Letter.Seq)
@@ -290,6 +319,7 @@ func (l *replaySource) Resolved(ctx context.Context, results []emit.ReplayResult
 			changes[i].Attempt = &r.Attempt
 		}
 	}
+
 	if err := l.volume.Update(ctx, changes); err != nil {
 		l.log.Warn("cannot write the result of a replay to the dead-letter volume", "error", err)
 	}

@@ -13,6 +13,7 @@ import (
 	"penstock/cluster/peer"
 	"penstock/dlq"
 	"penstock/emit"
+	"penstock/emit/replay"
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
@@ -25,8 +26,12 @@ import (
 
 func sourceOn(w *testbed.Bed) *replaySource {
 	return &replaySource{
-		info: w.Machine.Emitters()[0], nodeID: "n1", machine: w.Machine, reader: logread.New(w.Log, w.Machine, 1<<20), cluster: w,
-		log: slog.New(slog.DiscardHandler),
+		info:    w.Machine.Emitters()[0],
+		nodeID:  "n1",
+		machine: w.Machine,
+		reader:  logread.New(w.Log, w.Machine, 1<<20),
+		cluster: w,
+		log:     slog.New(slog.DiscardHandler),
 	}
 }
 
@@ -45,7 +50,7 @@ func TestAnOwnerFindsOnlyTheLettersOfItsOwnEmitter(t *testing.T) {
 func TestAClaimIsReleasedAsStaleOnlyWhenItsReplayIsKnownToBeOver(t *testing.T) {
 	w := testbed.New(t)
 	w.DeadLetters("n1", letterCount)
-	l, claim, seqs := sourceOn(w), emit.Claim{ID: [16]byte{1}, Scheduled: true}, []uint64{1, letterCount}
+	l, claim, seqs := sourceOn(w), replay.Claim{ID: [16]byte{1}, Scheduled: true}, []uint64{1, letterCount}
 	claimed := func() int {
 		require.NoError(t, l.ReleaseStale(t.Context()))
 		return w.Machine.LetterTotals()[0].Claimed
@@ -57,7 +62,7 @@ func TestAClaimIsReleasedAsStaleOnlyWhenItsReplayIsKnownToBeOver(t *testing.T) {
 	}
 	_, err := l.Claim(t.Context(), claim, seqs)
 	require.Error(t, err)
-	l.Over(emit.Claim{ID: [16]byte{1, 1}}, seqs)
+	l.Over(replay.Claim{ID: [16]byte{1, 1}}, seqs)
 	require.Equal(t, 2, claimed(), "another replay is over")
 
 	l.Over(claim, seqs)
@@ -76,10 +81,10 @@ func TestAManualClaimNeedsItsIntentAndItsEpoch(t *testing.T) {
 	w := testbed.New(t)
 	w.DeadLetters("n1", 1)
 	l := sourceOn(w)
-	_, err := l.Claim(t.Context(), emit.Claim{ID: [16]byte{1}}, []uint64{1})
+	_, err := l.Claim(t.Context(), replay.Claim{ID: [16]byte{1}}, []uint64{1})
 	require.ErrorContains(t, err, "rejected")
 	w.Own(l.info, "n1")
-	_, err = l.Claim(t.Context(), emit.Claim{ID: [16]byte{1}, Scheduled: true}, []uint64{1})
+	_, err = l.Claim(t.Context(), replay.Claim{ID: [16]byte{1}, Scheduled: true}, []uint64{1})
 	require.ErrorIs(t, err, emit.ErrStaleEpoch)
 }
 
@@ -87,7 +92,7 @@ func TestALetterInAReplayIsNeitherDroppedNorDiscarded(t *testing.T) {
 	w := testbed.New(t)
 	ids, s := w.DeadLetters("n1", 3), newService(w)
 	l := sourceOn(w)
-	_, err := l.Claim(t.Context(), emit.Claim{ID: [16]byte{1}, Scheduled: true}, []uint64{2})
+	_, err := l.Claim(t.Context(), replay.Claim{ID: [16]byte{1}, Scheduled: true}, []uint64{2})
 	require.NoError(t, err)
 	intent := [16]byte{2}
 	w.Commit(command.AuditIntent{ID: intent})
@@ -107,27 +112,57 @@ func TestANodeDropsNoLetterOfAnotherOwner(t *testing.T) {
 func TestARebuiltRecordHasAllThatTheClusterKnows(t *testing.T) {
 	ref, p, at := delivery.EmitterRef{ChannelIndex: 2, EmitterIndex: 4}, event.Position{Index: 7, Ordinal: 3}, time.Unix(0, 8).UTC()
 	e := fsm.EmitterInfo{Owner: "n2", Epoch: 5, Spec: spec.Emitter{Retry: spec.Retry{TTL: 1, MaxAttempts: 2}, DeadLetter: spec.DeadLetter{MaxRetries: 3}}}
-	got := recordOf(&fsm.DeadLetter{
-		ID: "id", State: fsm.StatePoison, At: 8, Channel: "c", Emitter: "e", EmitterRef: ref, Seq: 9, Position: p, BatchID: "b", Node: "n1", Epoch: 1,
-		Class: delivery.ClassAuth, Status: 401, Reason: "no", Redeliveries: 2, Attempts: 6,
+	got := recordOf(&fsm.FailedDelivery{
+		ID:           "id",
+		State:        fsm.StatePoison,
+		At:           8,
+		Channel:      "c",
+		Emitter:      "e",
+		EmitterRef:   ref,
+		Seq:          9,
+		Position:     p,
+		BatchID:      "b",
+		Node:         "n1",
+		Epoch:        1,
+		Class:        delivery.ClassAuth,
+		Status:       401,
+		Reason:       "no",
+		Redeliveries: 2,
+		Attempts:     6,
 	}, e)
 	require.Equal(t, dlq.Record{
-		ID: "id", State: dlq.Poison, At: at, Channel: "c", Emitter: "e", EmitterRef: ref, Seq: 9, Position: p, BatchID: "b", Owner: "n2", Epoch: 5,
-		Class: delivery.ClassAuth, Status: 401, Cause: got.Cause, Reason: "no", RedeliveryCount: 2, AttemptCount: 6, LastFailedAt: at,
-		Limits: delivery.Limits{TTL: 1, MaxAttempts: 2, MaxRetries: 3},
+		ID:              "id",
+		State:           dlq.Poison,
+		At:              at,
+		Channel:         "c",
+		Emitter:         "e",
+		EmitterRef:      ref,
+		Seq:             9,
+		Position:        p,
+		BatchID:         "b",
+		Owner:           "n2",
+		Epoch:           5,
+		Class:           delivery.ClassAuth,
+		Status:          401,
+		Cause:           got.Cause,
+		Reason:          "no",
+		RedeliveryCount: 2,
+		AttemptCount:    6,
+		LastFailedAt:    at,
+		Limits:          delivery.Limits{TTL: 1, MaxAttempts: 2, MaxRetries: 3},
 	}, got)
 }
 
 func TestTheOwnerGetsEachOptionOfAReplayAndNoOther(t *testing.T) {
 	w := testbed.New(t)
 	ids, s := w.DeadLetters("n2", 1), newService(w)
-	for _, o := range []ReplayOptions{{}, {Force: true}, {DryRun: true}, {To: "other"}, {To: "other", Copy: true}, {IgnoreFilter: true}} {
+	for _, o := range []ReplayOptions{{}, {Force: true}, {DryRun: true}, {IgnoreFilter: true}} {
 		var q request
 		w.OnCall = func(_ string, body []byte) ([]byte, error) { return nil, json.Unmarshal(body, &q) }
 		o.MayIgnoreFilter = func(string) error { return nil }
 		a, err := s.Replay(t.Context(), audit.Action{Actor: "a", Targets: []string{ids[0], ids[0]}}, o)
 		require.NoError(t, err)
-		require.Equal(t, []any{ids, a.Intent[:], o.Force, o.DryRun, o.To, o.Copy, o.IgnoreFilter}, []any{q.IDs, q.Intent, q.Force, q.DryRun, q.To, q.Copy, q.IgnoreFilter})
+		require.Equal(t, []any{ids, a.Intent[:], o.Force, o.DryRun, o.IgnoreFilter}, []any{q.IDs, q.Intent, q.Force, q.DryRun, q.IgnoreFilter})
 	}
 }
 
@@ -152,12 +187,12 @@ func TestAReplayCountsAsNotSentOnlyIfTheCallNeverStarted(t *testing.T) {
 	}
 }
 
-func TestAPauseOfEitherEmitterStopsAReplayBetweenThem(t *testing.T) {
+func TestAPauseStopsTheReplaysOfItsEmitter(t *testing.T) {
 	w := testbed.New(t)
 	w.Put(spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Emitters: []spec.Emitter{{Name: "a", Kind: spec.KindStdout}, {Name: "b", Kind: spec.KindStdout}}})
 	all := w.Machine.Emitters()
-	gates := newService(w).gates(all[0], all[1])
 	for _, e := range all {
+		gates := newService(w).gates(e)
 		require.Empty(t, gates.Paused())
 		w.Commit(command.EmitterPause{EmitterRef: e.EmitterRef, Paused: true})
 		require.Equal(t, e.Emitter, gates.Paused())
@@ -174,9 +209,8 @@ func TestAStuckBatchIsNotSentByADryRunOrToAnotherEmitter(t *testing.T) {
 		ref delivery.EmitterRef
 		q   request
 	}{
-		emit.ReplayWould:     {e.EmitterRef, request{DryRun: true}},
-		emit.ReplayForbidden: {e.EmitterRef, request{To: "other"}},
-		emit.ReplayNotFound:  {delivery.EmitterRef{ChannelIndex: e.ChannelIndex}, request{}},
+		emit.ReplayWould:    {e.EmitterRef, request{DryRun: true}},
+		emit.ReplayNotFound: {delivery.EmitterRef{ChannelIndex: e.ChannelIndex}, request{}},
 	} {
 		statuses := statusForAll([]string{fsm.DeadLetterID(e.EmitterRef, head)}, emit.ReplayNotFound, "")
 		newService(w).retryStuck(t.Context(), &owned{cfg: emit.Config{EmitterRef: c.ref}}, c.q, statuses)

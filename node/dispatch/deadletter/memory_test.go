@@ -28,7 +28,7 @@ func TestALoadedDeadLetterDoesNotKeepItsRequest(t *testing.T) {
 	kept := heap.Kept(func() any {
 		var all []event.Event
 		for _, p := range at {
-			e, err := Load(logread.New(b.Log, b.Machine, 0), &fsm.DeadLetter{EmitterRef: delivery.EmitterRef{ChannelIndex: ch.Index}, Position: p})
+			e, err := Load(logread.New(b.Log, b.Machine, 0), &fsm.FailedDelivery{EmitterRef: delivery.EmitterRef{ChannelIndex: ch.Index}, Position: p})
 			require.NoError(t, err)
 			all = append(all, e.Event)
 		}

@@ -12,6 +12,7 @@ import (
 
 	"penstock/dlq"
 	"penstock/emit"
+	"penstock/emit/replay"
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
@@ -87,7 +88,7 @@ func TestStaleClaimsAreReleasedAndThoseUnderWayAreNot(t *testing.T) {
 	info := w.Machine.Emitters()[0]
 	l := &replaySource{info: info, nodeID: "n1", machine: w.Machine, cluster: w, log: slog.New(slog.DiscardHandler)}
 	before := &replaySource{info: info, nodeID: "n1", machine: w.Machine, cluster: w, log: l.log} // the process before
-	old, mine, other := emit.Claim{ID: [16]byte{1}, Scheduled: true}, emit.Claim{ID: [16]byte{2}, Scheduled: true}, emit.Claim{ID: [16]byte{3}, Scheduled: true}
+	old, mine, other := replay.Claim{ID: [16]byte{1}, Scheduled: true}, replay.Claim{ID: [16]byte{2}, Scheduled: true}, replay.Claim{ID: [16]byte{3}, Scheduled: true}
 	_, err := before.Claim(t.Context(), old, []uint64{1})
 	require.NoError(t, err)
 	states, err := l.Claim(t.Context(), mine, []uint64{2})

@@ -3,7 +3,6 @@ package deadletter
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"math"
 	"regexp"
@@ -14,8 +13,9 @@ import (
 	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/fsm/command"
-	"penstock/internal/cores"
+	"penstock/internal/calendar"
 	"penstock/internal/delivery"
+	"penstock/internal/limit/cores"
 )
 
 // Selector chooses dead letters, or stuck batches. Lists, exports and discards choose by the rule of a job, so that
@@ -24,6 +24,8 @@ type Selector struct {
 	Channel, Emitter, State string
 	// Job has the other criteria. Its Force is set, because poison needs that only to be sent.
 	Job command.JobStart
+	// Calendar has converted the times in Job, and converts them back for people.
+	Calendar calendar.Calendar
 }
 
 // maxType leaves space for the rest of the selection in an audit record.
@@ -32,11 +34,16 @@ const maxType = 512
 var errorPattern = regexp.MustCompile(`^([1-5](xx|[0-9]{2})|transient|rate-limited|permanent|auth|poison)?$`)
 
 // ParseSelector checks a client's selector. Ages count back from now. An error names the field.
-func ParseSelector(in apitype.Selector, now time.Time) (s Selector, err error) {
-	s = Selector{in.Channel, in.Emitter, in.State, command.JobStart{Type: in.Type, Error: in.Error, Force: true}}
+func ParseSelector(in apitype.Selector, now time.Time, cal calendar.Calendar) (s Selector, err error) {
+	s = Selector{
+		Channel:  in.Channel,
+		Emitter:  in.Emitter,
+		State:    in.State,
+		Job:      command.JobStart{Type: in.Type, Error: in.Error, Force: true},
+		Calendar: cal,
+	}
+
 	switch {
-	case in.State == fsm.StateDelayed:
-		return s, errors.New("state delayed: only a list takes it; cancel or send delayed events by their ids")
 	case in.State != "" && in.State != fsm.StateDead && in.State != fsm.StatePoison && !s.Stuck():
 		return s, fmt.Errorf("state %.64q: want dead, poison, parked or retrying", in.State)
 	case len(in.Type) > maxType:
@@ -46,32 +53,37 @@ func ParseSelector(in apitype.Selector, now time.Time) (s Selector, err error) {
 	case !errorPattern.MatchString(in.Error):
 		return s, fmt.Errorf("error %.64q: want a status (404), a range (4xx), transient, rate-limited, permanent, auth or poison", in.Error)
 	}
+
 	if in.Fingerprint != "" {
 		if s.Job.Fingerprint, err = delivery.ParseFingerprint(in.Fingerprint); err != nil {
 			return s, err
 		}
 	}
-	if s.Job.Since, err = parseStamp("since", in.Since, now); err != nil {
+
+	if s.Job.Since, err = parseStamp("since", in.Since, now, cal); err != nil {
 		return s, err
 	}
-	s.Job.Until, err = parseStamp("until", in.Until, now)
+	s.Job.Until, err = parseStamp("until", in.Until, now, cal)
 	return s, err
 }
 
 // parseStamp returns the stamp for an age or a time, and 0 only for "". Until may be ahead of now, because it usually
 // comes from a response of another node.
-func parseStamp(field, text string, now time.Time) (int64, error) {
+func parseStamp(field, text string, now time.Time, cal calendar.Calendar) (int64, error) {
 	if text == "" {
 		return 0, nil
 	}
-	age, err := time.ParseDuration(text)
+
+	age, err := apitype.ParseDuration(text)
 	if at, timeErr := time.Parse(time.RFC3339, text); timeErr == nil {
-		age, err = now.Sub(at), nil
+		age, err = cal.Convert(now).Sub(at), nil
 	}
-	if err != nil || age < 0 && (field == "since" || age < -time.Hour) {
+
+	tooFarAhead := age < 0 && (field == "since" || age < -time.Hour)
+	if err != nil || tooFarAhead {
 		return 0, fmt.Errorf("%s %.64q: want a duration such as 2h, or a past time such as 2026-01-02T15:04:05Z", field, text)
 	}
-	return max(now.UnixNano()-int64(age), 1), nil
+	return max(cal.Add(now.UnixNano(), -age), 1), nil
 }
 
 // Every selects all dead letters of a channel and an emitter. "" stands for any.
@@ -87,17 +99,18 @@ func (s *Selector) String() string {
 			parts = append(parts, text)
 		}
 	}
+
 	add(s.State != "", "state "+s.State)
 	add(s.Job.Type != "", "type "+s.Job.Type)
 	add(s.Job.Error != "", "error "+s.Job.Error)
 	add(s.Job.Fingerprint != 0, "fingerprint "+s.Job.Fingerprint.String())
-	add(s.Job.Since > 0, "since "+toMilliseconds(s.Job.Since))
-	add(s.Job.Until > 0, "until "+toMilliseconds(s.Job.Until))
+	add(s.Job.Since > 0, "since "+s.toMilliseconds(s.Job.Since))
+	add(s.Job.Until > 0, "until "+s.toMilliseconds(s.Job.Until))
 	return strings.Join(parts, ", ")
 }
 
-func toMilliseconds(stamp int64) string {
-	return apitype.Timestamp(stamp - stamp%int64(time.Millisecond))
+func (s *Selector) toMilliseconds(stamp int64) string {
+	return s.Calendar.Time(stamp).Truncate(time.Millisecond).Format(time.RFC3339Nano)
 }
 
 // Stuck reports whether s selects pending batches instead of dead letters.
@@ -105,18 +118,18 @@ func (s *Selector) Stuck() bool { return s.State == fsm.StateParked || s.State =
 
 // FailedAt returns the stamp by which a selector judges a dead letter or a stuck batch. Further attempts do not
 // change it.
-func FailedAt(d *fsm.DeadLetter) int64 { return cmp.Or(d.Stamp, d.StuckSince) }
+func FailedAt(d *fsm.FailedDelivery) int64 { return cmp.Or(d.Stamp, d.StuckSince) }
 
 // Events returns the number of events that a dead letter or a stuck batch stands for.
-func Events(d *fsm.DeadLetter) uint64 { return uint64(max(d.StuckEvents, 1)) }
+func Events(d *fsm.FailedDelivery) uint64 { return uint64(max(d.StuckEvents, 1)) }
 
-// rule is a Selector that is ready for many letters.
+// rule is a Selector that has been prepared for testing many letters.
 type rule struct{ fsm.Job }
 
 func (s *Selector) rule() *rule { return &rule{fsm.Job{JobStart: s.Job, Started: math.MaxInt64}} }
 
-// selects judges all but the type.
-func (r *rule) selects(d *fsm.DeadLetter) bool {
+// selects reports whether d meets all criteria except the type, which has to be read from the log.
+func (r *rule) selects(d *fsm.FailedDelivery) bool {
 	if d.StuckEvents > 0 {
 		stuck := *d
 		stuck.Stamp = FailedAt(d)
@@ -126,23 +139,32 @@ func (r *rule) selects(d *fsm.DeadLetter) bool {
 }
 
 // Matches returns a test for single dead letters, whose type the caller knows.
-func (s *Selector) Matches() func(d *fsm.DeadLetter, eventType string) bool {
+func (s *Selector) Matches() func(d *fsm.FailedDelivery, eventType string) bool {
 	r := s.rule()
-	return func(d *fsm.DeadLetter, eventType string) bool { return r.selects(d) && r.SelectsType(eventType) }
+	return func(d *fsm.FailedDelivery, eventType string) bool { return r.selects(d) && r.SelectsType(eventType) }
 }
 
 // Select calls visit for the selected letters after a cursor, in the cursor's order, until it returns false. The letters
 // are as in fsm.Machine.Letters. A type never selects a letter whose event is lost. ctx must have a deadline.
-func (c *Catalog) Select(ctx context.Context, s Selector, after fsm.LetterCursor, visit func(*fsm.DeadLetter) bool) error {
-	r, types := s.rule(), c.newTypeReader(ctx)
+func (c *Catalog) Select(ctx context.Context, s Selector, after fsm.LetterCursor, visit func(*fsm.FailedDelivery) bool) error {
+	r := s.rule()
+	types := c.newTypeReader(ctx)
 	defer types.close()
+
 	seen := 0
-	for d := range c.deps.Machine.Letters(fsm.LetterQuery{Channel: s.Channel, Emitter: s.Emitter, State: s.State, After: after}) {
-		if seen++; seen%1024 == 0 {
+	for d := range c.deps.Machine.Letters(fsm.LetterQuery{
+		Channel: s.Channel,
+		Emitter: s.Emitter,
+		State:   s.State,
+		After:   after,
+	}) {
+		seen++
+		if seen%1024 == 0 {
 			if err := cores.Step(ctx); err != nil {
 				return fmt.Errorf("select dead letters: %w", err)
 			}
 		}
+
 		if !r.selects(d) {
 			continue
 		}
@@ -155,6 +177,7 @@ func (c *Catalog) Select(ctx context.Context, s Selector, after fsm.LetterCursor
 				continue
 			}
 		}
+
 		if !visit(d) {
 			break
 		}
@@ -171,35 +194,39 @@ type PageQuery struct {
 }
 
 // Page returns the letters with their ids, and whether more follow.
-func (c *Catalog) Page(ctx context.Context, q PageQuery) (page []fsm.DeadLetter, more bool, err error) {
+func (c *Catalog) Page(ctx context.Context, q PageQuery) (page []fsm.FailedDelivery, more bool, err error) {
 	if q.Newest {
 		page, err = c.newest(ctx, q)
 	} else {
-		err = c.Select(ctx, q.Selector, q.After, func(d *fsm.DeadLetter) bool {
+		err = c.Select(ctx, q.Selector, q.After, func(d *fsm.FailedDelivery) bool {
 			page = append(page, *d)
 			return len(page) <= q.Limit
 		})
 	}
-	page, more = page[:min(len(page), q.Limit)], len(page) > q.Limit
+
+	more = len(page) > q.Limit
+	page = page[:min(len(page), q.Limit)]
 	for i := range page {
 		page[i].Name()
 	}
 	return page, more, err
 }
 
-// newest returns the last letters before the cursor, in reverse. It has one more than the limit, or all.
-func (c *Catalog) newest(ctx context.Context, q PageQuery) (page []fsm.DeadLetter, err error) {
+// newest returns the last letters before the cursor, in reverse order. It returns more than the limit if there are more.
+func (c *Catalog) newest(ctx context.Context, q PageQuery) (page []fsm.FailedDelivery, err error) {
 	before := []uint64{q.After.ChannelIndex, q.After.EmitterIndex, q.After.Seq}
-	err = c.Select(ctx, q.Selector, fsm.LetterCursor{}, func(d *fsm.DeadLetter) bool {
+	err = c.Select(ctx, q.Selector, fsm.LetterCursor{}, func(d *fsm.FailedDelivery) bool {
 		if q.After != (fsm.LetterCursor{}) && slices.Compare([]uint64{d.ChannelIndex, d.EmitterIndex, d.Seq}, before) >= 0 {
 			return false
 		}
+
 		if len(page) > 2*q.Limit+1 {
 			page = slices.Delete(page, 0, len(page)-q.Limit)
 		}
 		page = append(page, *d)
 		return true
 	})
+
 	slices.Reverse(page)
 	return page, err
 }

@@ -2,7 +2,6 @@ package deadletter
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -14,9 +13,11 @@ import (
 	"penstock/cluster/peer"
 	"penstock/dlq"
 	"penstock/emit"
+	"penstock/emit/replay"
 	"penstock/fsm"
 	"penstock/internal/delivery"
 	"penstock/node/audit"
+	"penstock/node/dispatch/pending"
 	"penstock/node/dispatch/routing"
 	"penstock/node/storage/logread"
 )
@@ -25,8 +26,8 @@ import (
 type Cluster interface {
 	Propose(ctx context.Context, command []byte) ([]byte, error)
 	ReadIndex(ctx context.Context) (uint64, error)
-	Call(ctx context.Context, nodeID, method string, body []byte) ([]byte, error)
-	Handle(replayMethod string, fn func(ctx context.Context, from string, body []byte) ([]byte, error))
+	peer.Caller
+	peer.Mux
 	Now() time.Time
 }
 
@@ -38,10 +39,8 @@ type Deps struct {
 	Cluster Cluster
 	Audit   *audit.Trail
 	Volume  *dlq.Volume
-	Sinks   emit.SinkDeps
 	Filters *routing.Workers
-	// Control returns the way into an emitter that runs on this node, or nil.
-	Control func(delivery.EmitterRef) *emit.Control
+	Pending *pending.Service
 	Scan    time.Duration // interval of scheduled replays
 	Logger  *slog.Logger
 }
@@ -57,27 +56,23 @@ type Service struct {
 }
 
 // replayMethod asks an owner to replay dead letters.
-const replayMethod = "dlq.replay"
+const replayMethod peer.Method[request, []emit.ReplayStatus] = "dlq.replay"
 
 // New returns a Service and registers its handlers for other nodes' requests.
 func New(deps Deps) *Service {
 	s := &Service{deps: deps}
 	s.mu.owned = map[delivery.EmitterRef]*owned{}
-	deps.Cluster.Handle(replayMethod, s.handle)
-	deps.Cluster.Handle(attemptsMethod, s.handleAttempts)
-	deps.Cluster.Handle(recordsMethod, s.handleRecords)
-	deps.Cluster.Handle(inspectMethod, s.handleInspect)
-	deps.Cluster.Handle(delayedMethod, s.handleDelayed)
+
+	replayMethod.Handle(deps.Cluster, s.replayHere)
+	attemptsMethod.Handle(deps.Cluster, s.attemptsHere)
+	recordsMethod.Handle(deps.Cluster, s.recordsHere)
 	return s
 }
 
 // ReplayOptions modify a replay.
 type ReplayOptions struct {
-	Force  bool   // also replay poison
-	Now    bool   // send delayed events before they are due
-	DryRun bool   // send nothing and leave no audit record
-	To     string // another emitter of the same channel
-	Copy   bool   // with To: the dead letters stay open
+	Force  bool // also replay poison
+	DryRun bool // send nothing and leave no audit record
 	// IgnoreFilter sends also what the receiving emitter does not select. It needs MayIgnoreFilter, whose
 	// error for any channel rejects the whole replay.
 	IgnoreFilter    bool
@@ -89,17 +84,8 @@ func (o ReplayOptions) auditReason(reason string) string {
 	if o.Force {
 		reason = "forced: " + reason
 	}
-	if o.Now {
-		reason = "now: " + reason
-	}
 	if o.IgnoreFilter {
 		reason = "ignore_filter: " + reason
-	}
-	if o.To != "" {
-		reason = "to emitter " + o.To + ": " + reason
-	}
-	if o.Copy {
-		reason = "copy " + reason
 	}
 	return reason
 }
@@ -114,25 +100,28 @@ type Result struct {
 // Replay asks the owners to replay the dead letters in action.Targets, under one audit intent. It looks the ids up
 // in this node's state, so the caller should do a linearizable read first. If there is nothing to do, it leaves
 // no record. After audit.ErrNoIntent nothing was done.
-func (s *Service) Replay(ctx context.Context, action audit.Action, o ReplayOptions) (a Result, err error) {
-	groups, statuses := s.group(ctx, action.Targets)
+func (s *Service) Replay(ctx context.Context, action audit.Action, o ReplayOptions) (res Result, err error) {
+	groups, statuses := s.group(action.Targets)
 	if err := s.checkOverride(groups, o); err != nil {
 		s.deps.Audit.Reject(ctx, action, "forbidden: ignore_filter")
-		return a, err
+		return res, err
 	}
+
 	s.rejectPaused(groups, statuses)
 	if o.DryRun || len(groups) == 0 {
-		return s.replay(ctx, action.Targets, groups, statuses, o, a)
+		return s.replay(ctx, action.Targets, groups, statuses, o, res)
 	}
+
 	action.Reason = o.auditReason(action.Reason)
-	noIntent := s.deps.Audit.Do(ctx, action, func(intent [16]byte) (result, detail string) {
-		a.Intent = intent
-		a, err = s.replay(ctx, action.Targets, groups, statuses, o, a)
-		return a.outcome(err)
+	auditErr := s.deps.Audit.Do(ctx, action, func(intent [16]byte) (result, detail string) {
+		res.Intent = intent
+		res, err = s.replay(ctx, action.Targets, groups, statuses, o, res)
+		return res.outcome(err)
 	})
-	return a, errors.Join(noIntent, err)
+	return res, errors.Join(auditErr, err)
 }
 
+// checkOverride returns an error if the replay ignores filters on a channel where the caller may not do so.
 func (s *Service) checkOverride(groups map[ownedBy][]string, o ReplayOptions) error {
 	if !o.IgnoreFilter {
 		return nil
@@ -146,15 +135,22 @@ func (s *Service) checkOverride(groups map[ownedBy][]string, o ReplayOptions) er
 	return nil
 }
 
-func (s *Service) replay(ctx context.Context, ids []string, groups map[ownedBy][]string, statuses map[string]emit.ReplayStatus, o ReplayOptions, a Result) (Result, error) {
-	var all sync.WaitGroup
+// replay sends each group of dead letters to its owner in parallel, and collects their statuses in the result.
+func (s *Service) replay(ctx context.Context, ids []string, groups map[ownedBy][]string, statuses map[string]emit.ReplayStatus, o ReplayOptions, res Result) (Result, error) {
+	var wg sync.WaitGroup
 	var mu sync.Mutex
 	for owner, g := range groups {
 		q := request{
-			ChannelIndex: owner.place.ChannelIndex, EmitterIndex: owner.place.EmitterIndex, Intent: a.Intent[:], IDs: g, Force: o.Force,
-			Now: o.Now, DryRun: o.DryRun, To: o.To, Copy: o.Copy, IgnoreFilter: o.IgnoreFilter, Within: within(ctx),
+			ChannelIndex: owner.place.ChannelIndex,
+			EmitterIndex: owner.place.EmitterIndex,
+			Intent:       res.Intent[:],
+			IDs:          g,
+			Force:        o.Force,
+			DryRun:       o.DryRun,
+			IgnoreFilter: o.IgnoreFilter,
+			Within:       ownerTimeout(ctx),
 		}
-		all.Go(func() {
+		wg.Go(func() {
 			got := s.askOwner(ctx, owner.node, q)
 			mu.Lock()
 			defer mu.Unlock()
@@ -163,18 +159,19 @@ func (s *Service) replay(ctx context.Context, ids []string, groups map[ownedBy][
 			}
 		})
 	}
-	all.Wait()
-	if err := a.fill(ids, statuses); err != nil {
-		return a, fmt.Errorf("replay: %w", err)
+	wg.Wait()
+
+	if err := res.fill(ids, statuses); err != nil {
+		return res, fmt.Errorf("replay: %w", err)
 	}
-	return a, nil
+	return res, nil
 }
 
-// within returns the owner's time limit, which leaves time for the response to travel back.
-func within(ctx context.Context) time.Duration {
+// ownerTimeout returns the owner's time limit, which leaves time for the response to travel back.
+func ownerTimeout(ctx context.Context) time.Duration {
 	at, ok := ctx.Deadline()
 	if !ok {
-		return maxWithin
+		return maxReplayTimeout
 	}
 	return max(time.Until(at)*9/10, time.Millisecond)
 }
@@ -185,20 +182,24 @@ type ownedBy struct {
 }
 
 // group groups the open dead letters by emitter. All other ids get their final status.
-func (s *Service) group(ctx context.Context, ids []string) (groups map[ownedBy][]string, statuses map[string]emit.ReplayStatus) {
+func (s *Service) group(ids []string) (groups map[ownedBy][]string, statuses map[string]emit.ReplayStatus) {
 	groups = map[ownedBy][]string{}
 	statuses = map[string]emit.ReplayStatus{}
 	for _, id := range ids {
 		if _, seen := statuses[id]; seen {
 			continue
 		}
-		switch f := s.findOpen(ctx, id); {
+		switch f := s.Find(id); {
 		case f.Closed:
 			statuses[id] = emit.ReplayStatus{ID: id, State: emit.ReplayResolved, Detail: f.Result.String()}
 		case !f.Open:
-			statuses[id] = s.notOpen(id)
+			statuses[id] = emit.ReplayStatus{ID: id, State: emit.ReplayNotFound}
 		default:
-			statuses[id] = emit.ReplayStatus{ID: id, State: emit.ReplayUnknown, Detail: "no result in time; check the id with penstock dlq show"}
+			statuses[id] = emit.ReplayStatus{
+				ID:     id,
+				State:  emit.ReplayUnknown,
+				Detail: "no result in time; check the id with penstock dlq show",
+			}
 			at := f.Letter.EmitterRef
 			e, _ := s.deps.Machine.Emitter(at)
 			key := ownedBy{e.Owner, at}
@@ -215,8 +216,9 @@ func (s *Service) rejectPaused(groups map[ownedBy][]string, statuses map[string]
 		if paused == "" {
 			continue
 		}
+
 		for _, id := range ids {
-			statuses[id] = emit.ReplayStatus{ID: id, State: emit.ReplayForbidden, Detail: emit.PausedDetail(paused)}
+			statuses[id] = emit.ReplayStatus{ID: id, State: emit.ReplayForbidden, Detail: replay.PausedDetail(paused)}
 		}
 		delete(groups, at)
 	}
@@ -227,6 +229,7 @@ func (a *Result) fill(ids []string, statuses map[string]emit.ReplayStatus) error
 	for _, id := range ids {
 		a.Statuses = append(a.Statuses, statuses[id])
 	}
+
 	a.Counts = map[emit.ReplayState]int{}
 	for i, st := range a.Statuses {
 		if st.ID != ids[i] || st.State == "" {
@@ -264,29 +267,15 @@ func (s *Service) askOwner(ctx context.Context, owner string, q request) []emit.
 	if owner == "" {
 		return statusForAll(q.IDs, emit.ReplayNotDelivered, "not sent: the emitter has no owner now")
 	}
-	if owner == s.deps.NodeID {
-		all, err := s.replayHere(ctx, q)
-		if err != nil {
-			return statusForAll(q.IDs, emit.ReplayNotDelivered, "not sent: "+err.Error())
-		}
-		return all
+
+	all, err := replayMethod.Call(ctx, s.deps.Cluster, owner, q)
+	if call, ok := errors.AsType[*peer.CallError](err); ok && !call.Started {
+		return statusForAll(q.IDs, emit.ReplayNotDelivered, "not sent: "+call.Error())
 	}
-	body, err := json.Marshal(q)
 	if err != nil {
-		return statusForAll(q.IDs, emit.ReplayNotDelivered, "not sent: "+err.Error())
+		return statusForAll(q.IDs, emit.ReplayUnknown, "node "+owner+" gave no usable response in time; check the id with penstock dlq show")
 	}
-	response, err := s.deps.Cluster.Call(ctx, owner, replayMethod, body)
-	if err != nil {
-		var call *peer.CallError
-		if errors.As(err, &call) && !call.Started {
-			return statusForAll(q.IDs, emit.ReplayNotDelivered, "not sent: "+err.Error())
-		}
-		return statusForAll(q.IDs, emit.ReplayUnknown, "node "+owner+" did not respond in time; check the id with penstock dlq show")
-	}
-	var all []emit.ReplayStatus
-	if err := json.Unmarshal(response, &all); err != nil {
-		return statusForAll(q.IDs, emit.ReplayUnknown, "the response of node "+owner+" is not complete; check the id with penstock dlq show")
-	}
+
 	if _, err := emit.CountReplay(q.IDs, all); err != nil {
 		return statusForAll(q.IDs, emit.ReplayUnknown, "the response of node "+owner+" is not complete; check the id with penstock dlq show")
 	}

@@ -13,7 +13,8 @@ const maxSkipped = 16_384
 const maxRejected = 64
 
 // cutter divides a job's events into steps. A cut depends only on the events since the previous cut. So an owner
-// that starts at any cut finds the same batches as the owner before it (I6), unless the selection has changed.
+// that starts at any cut finds the same batches as the owner before it (I6), unless the selection has changed
+// or a pending event of the range was resolved in between.
 type cutter struct {
 	job     *fsm.Job
 	yield   func(*step) bool
@@ -24,7 +25,8 @@ type cutter struct {
 // item is an event read from the log.
 type item = deadletter.Logged
 
-// append copies the event, because a sparse selection would otherwise hold far more memory than the window counts.
+// append adds a copy of the event to the step's batch. Without the copy, a sparse selection would hold far more memory than
+// the window accounts for.
 func (s *step) append(it item) {
 	it.Event = it.Event.Clone()
 	if len(s.batch.Deliveries) == 0 {
@@ -41,6 +43,7 @@ func (c *cutter) add(it item) {
 	if c.job.BatchBytes > 0 && c.open.bytes > 0 && c.open.bytes+it.Bytes > c.job.BatchBytes {
 		c.cut(it.Seq)
 	}
+
 	if c.job.NewIDs {
 		it.Event.ID = c.job.EventID(it.Seq)
 	}
@@ -52,7 +55,19 @@ func (c *cutter) add(it item) {
 
 // skip counts n events that the job does not select. The cursor may then pass seq.
 func (c *cutter) skip(seq, n uint64) {
-	if c.open.results.Skipped += n; c.open.results.Skipped >= maxSkipped {
+	c.open.results.Skipped += n
+	c.pass(seq)
+}
+
+// skipTooEarly counts a selected event that is still pending or not yet due.
+func (c *cutter) skipTooEarly(seq uint64) {
+	c.open.results.TooEarly++
+	c.pass(seq)
+}
+
+// pass ends the step after a skipped event, if it has skipped enough of them.
+func (c *cutter) pass(seq uint64) {
+	if c.open.results.Skipped+c.open.results.TooEarly >= maxSkipped {
 		c.cut(seq + 1)
 	}
 }
@@ -79,5 +94,6 @@ func (c *cutter) cut(next uint64) {
 		s.batch.ID = c.job.BatchID(seqs)
 		s.batch.Job = c.job.Name()
 	}
+
 	c.stopped = c.stopped || !c.yield(s)
 }

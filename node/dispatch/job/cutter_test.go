@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/emit"
+	"penstock/emit/replay"
 	"penstock/emit/sink"
 	"penstock/event"
 	"penstock/fsm"
@@ -231,9 +232,15 @@ func TestAJobRetriesBehindARejectedEventUnlessItsLaneParks(t *testing.T) {
 	} {
 		st := &step{batch: emit.Batch{Deliveries: []emit.Delivery{{Seq: 1}, {Seq: 2}, {Seq: 3}, {Seq: 4}}}}
 		s := supplier{step: st, job: &fsm.Job{}, cfg: &emit.Config{Order: c.order, OnKeyFailure: c.onFailure}}
-		s.Settle(emit.Verdict{Last: c.last, Result: emit.Result{Class: delivery.ClassTransient, Failures: map[uint64]sink.Failure{
-			1: {Class: delivery.ClassTransient}, 3: {Class: c.class}, 4: {Class: delivery.ClassTransient},
-		}}})
+		s.Settle(replay.Verdict{
+			Last: c.last,
+			Result: emit.Result{
+				Class: delivery.ClassTransient,
+				Failures: map[uint64]sink.Failure{
+					1: {Class: delivery.ClassTransient}, 3: {Class: c.class}, 4: {Class: delivery.ClassTransient},
+				},
+			},
+		})
 		require.Len(t, st.batch.Deliveries, c.retried, "%+v", c)
 		require.EqualValues(t, 3-c.retried, st.results.Failed, "%+v", c)
 		require.Equal(t, []uint64{2}, st.resolved)

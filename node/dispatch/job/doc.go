@@ -1,7 +1,7 @@
 // Package job runs replay jobs, which send an emitter's dead letters or its finished events again.
 //
-// The state machine holds each job's range, cursor and results. The owner of the receiving emitter does the work,
-// and supplies the batches to an emit.Replay:
+// The state machine holds each job's range, cursor and results. The owner of the receiving emitter does the work, and
+// supplies the batches to a replay.Replay:
 //
 //	read the next batch ─> order and attempts ─> record the result ─> commit the cursor, in log order
 //	(events.go, letters.go)   (emit/replay.go)       (send.go)             (progress.go)

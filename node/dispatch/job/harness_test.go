@@ -34,7 +34,7 @@ type harness struct {
 	channel   spec.Channel
 	log       logread.Log
 	positions []event.Position // by sequence number - 1
-	reason    string           // of the outcomes of finished
+	cause     delivery.Cause   // of the outcomes of finished
 	response  func(*emit.Batch) emit.Result
 	registry  *prometheus.Registry
 	metrics   *emit.Metrics
@@ -57,9 +57,14 @@ func inVirtualTime(t *testing.T, order spec.Order, batch int, test func(*testing
 		h := &harness{Bed: bed, t: t, log: bed.Log, response: func(*emit.Batch) emit.Result { return emit.Result{OK: true} }}
 		h.registry = prometheus.NewRegistry()
 		h.metrics = emit.NewMetrics(h.registry)
-		h.channel = spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: order, Emitters: []spec.Emitter{
-			{Name: "e", Kind: spec.KindStdout, Batch: spec.Batch{Events: batch, Linger: spec.Duration(time.Second)}},
-		}}
+		h.channel = spec.Channel{
+			Name:      "c",
+			Semantics: spec.AtLeastOnce,
+			Order:     order,
+			Emitters: []spec.Emitter{
+				{Name: "e", Kind: spec.KindStdout, Batch: spec.Batch{Events: batch, Linger: spec.Duration(time.Second)}},
+			},
+		}
 		h.Put(h.channel)
 		h.Own(h.Emitter("c", "e"), "n1")
 		test(t, h)
@@ -111,7 +116,7 @@ func (h *harness) finished(n int, kind delivery.Kind, status uint16) {
 	}
 	e := h.Emitter("c", "e")
 	for _, c := range h.Machine.Batches(e.EmitterRef, uint64(first), n) {
-		o := command.Outcome{First: c.First, Last: c.Last, Kind: kind, Status: status, Reason: h.reason}
+		o := command.Outcome{First: c.First, Last: c.Last, Kind: kind, Status: status, Cause: h.cause}
 		if kind == delivery.Dead || kind == delivery.Poison {
 			o.Positions = h.positions[c.First-1 : c.Last]
 			o.Batch = uuid.MustParse(h.Machine.BatchID(e.EmitterRef, h.positions[c.First-1], h.positions[c.Last-1]))
@@ -138,8 +143,13 @@ func (h *harness) control(state command.JobState) {
 
 func (h *harness) service(log logread.Log) *Service {
 	return New(Deps{
-		NodeID: "n1", Machine: h.Machine, Log: logread.NewClusterLog("n1", log, h.Machine, h.Bed), Reader: logread.New(log, h.Machine, 1<<20), Cluster: h.Bed,
-		Filters: routing.NewWorkers(), Logger: slog.New(slog.DiscardHandler),
+		NodeID:  "n1",
+		Machine: h.Machine,
+		Log:     logread.NewClusterLog("n1", log, h.Machine, h.Bed),
+		Reader:  logread.New(log, h.Machine, 1<<20),
+		Cluster: h.Bed,
+		Filters: routing.NewWorkers(),
+		Logger:  slog.New(slog.DiscardHandler),
 	})
 }
 
@@ -147,8 +157,15 @@ func (h *harness) service(log logread.Log) *Service {
 func (h *harness) own() (stop func()) {
 	e := h.Own(h.Emitter("c", h.job().To), "n1")
 	cfg := emit.Config{
-		Channel: e.Channel, EmitterRef: e.EmitterRef, Emitter: e.Spec, Epoch: e.Epoch, Order: e.Order, OnKeyFailure: e.OnKeyFailure,
-		Grace: time.Second, Drain: time.Second, Pending: func() uint64 { return 0 },
+		Channel:      e.Channel,
+		EmitterRef:   e.EmitterRef,
+		Emitter:      e.Spec,
+		Epoch:        e.Epoch,
+		Order:        e.Order,
+		OnKeyFailure: e.OnKeyFailure,
+		Grace:        time.Second,
+		Drain:        time.Second,
+		Pending:      func() uint64 { return 0 },
 	}
 	ctx, cancel := context.WithCancel(h.t.Context())
 	var running sync.WaitGroup

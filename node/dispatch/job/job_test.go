@@ -214,9 +214,12 @@ func TestJobRetriesOnlyTheEventsThatMayStillSucceed(t *testing.T) {
 			if h.attempts > 1 {
 				return emit.Result{OK: true}
 			}
-			return emit.Result{Class: delivery.ClassTransient, Failures: map[uint64]sink.Failure{
-				2: {Class: delivery.ClassTransient}, 3: {Class: delivery.ClassPermanent},
-			}}
+			return emit.Result{
+				Class: delivery.ClassTransient,
+				Failures: map[uint64]sink.Failure{
+					2: {Class: delivery.ClassTransient}, 3: {Class: delivery.ClassPermanent},
+				},
+			}
 		}
 		h.start(command.JobStart{}, "e")
 		h.finish(3, 1, 0, 0)
@@ -250,9 +253,12 @@ func TestEventsThatASinkHeldBackDoNotOvertakeTheRejectedOne(t *testing.T) {
 			if h.attempts > 1 {
 				return emit.Result{OK: true}
 			}
-			return emit.Result{Class: delivery.ClassTransient, Failures: map[uint64]sink.Failure{
-				2: {Class: delivery.ClassPermanent}, 3: {Class: delivery.ClassTransient},
-			}}
+			return emit.Result{
+				Class: delivery.ClassTransient,
+				Failures: map[uint64]sink.Failure{
+					2: {Class: delivery.ClassPermanent}, 3: {Class: delivery.ClassTransient},
+				},
+			}
 		}
 		h.start(command.JobStart{}, "e")
 		h.finish(1, 2, 0, 0)

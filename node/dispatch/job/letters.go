@@ -6,8 +6,9 @@ import (
 	"fmt"
 
 	"penstock/emit"
+	"penstock/emit/replay"
 	"penstock/fsm"
-	"penstock/internal/cores"
+	"penstock/internal/limit/cores"
 	"penstock/node/dispatch/deadletter"
 	"penstock/node/dispatch/routing"
 	"penstock/node/storage/logread"
@@ -17,13 +18,22 @@ const letterPage = 1000
 
 // readLetters passes the open dead letters in the rest of the job's range to c.
 func (s *Service) readLetters(ctx context.Context, j *fsm.Job, c *cutter) error {
-	r := letterReader{Deps: s.deps, job: j, cutter: c, gate: s.deps.Filters.Gate(s.deps.Machine, j.TargetRef()), taken: map[uint64]bool{}}
-	q := fsm.LetterQuery{
-		Channel: j.Channel, Emitter: j.Emitter, Limit: letterPage,
-		After: fsm.LetterCursor{ChannelIndex: j.ChannelIndex, EmitterIndex: j.EmitterIndex, Seq: j.Next - 1},
+	r := letterReader{
+		Deps:   s.deps,
+		job:    j,
+		cutter: c,
+		gate:   s.deps.Filters.Gate(s.deps.Machine, j.TargetRef()),
+		taken:  map[uint64]bool{},
 	}
+	q := fsm.LetterQuery{
+		Channel: j.Channel,
+		Emitter: j.Emitter,
+		Limit:   letterPage,
+		After:   fsm.LetterCursor{ChannelIndex: j.ChannelIndex, EmitterIndex: j.EmitterIndex, Seq: j.Next - 1},
+	}
+
 	for more := true; more; {
-		var page []fsm.DeadLetter
+		var page []fsm.FailedDelivery
 		page, q.After, more = s.deps.Machine.DeadLetterPage(q)
 		for i := range page {
 			d := &page[i]
@@ -33,6 +43,7 @@ func (s *Service) readLetters(ctx context.Context, j *fsm.Job, c *cutter) error 
 			if err := cores.Step(ctx); err != nil {
 				return err
 			}
+
 			err := r.read(ctx, d)
 			if _, lost := errors.AsType[*logread.LostError](err); lost {
 				c.open.results.Gone++
@@ -52,7 +63,7 @@ type letterReader struct {
 	taken  map[uint64]bool // later letters that were handled with the first one of their batch
 }
 
-func (r *letterReader) read(ctx context.Context, d *fsm.DeadLetter) error {
+func (r *letterReader) read(ctx context.Context, d *fsm.FailedDelivery) error {
 	if r.taken[d.Seq] {
 		delete(r.taken, d.Seq)
 		return nil
@@ -60,6 +71,7 @@ func (r *letterReader) read(ctx context.Context, d *fsm.DeadLetter) error {
 	if r.job.Resolves() {
 		return r.readBatch(ctx, d)
 	}
+
 	if !r.job.SelectsLetter(d) {
 		return nil
 	}
@@ -67,10 +79,12 @@ func (r *letterReader) read(ctx context.Context, d *fsm.DeadLetter) error {
 	if err != nil {
 		return err
 	}
+
 	if !r.job.SelectsType(it.Event.Type) {
 		r.cutter.skip(d.Seq, 1)
 		return nil
 	}
+
 	passes, err := r.pass(ctx, d, it)
 	if passes {
 		r.cutter.add(it)
@@ -79,7 +93,7 @@ func (r *letterReader) read(ctx context.Context, d *fsm.DeadLetter) error {
 }
 
 // pass reports whether the target's selection lets a dead letter through. If not, it counts the letter.
-func (r *letterReader) pass(ctx context.Context, d *fsm.DeadLetter, it item) (bool, error) {
+func (r *letterReader) pass(ctx context.Context, d *fsm.FailedDelivery, it item) (bool, error) {
 	if r.job.IgnoreFilter {
 		return true, nil
 	}
@@ -100,31 +114,39 @@ func (r *letterReader) pass(ctx context.Context, d *fsm.DeadLetter, it item) (bo
 
 // readBatch handles the original batch of d. The batch keeps its id, so it is sent whole if the job selects any of
 // its letters.
-func (r *letterReader) readBatch(ctx context.Context, d *fsm.DeadLetter) error {
+func (r *letterReader) readBatch(ctx context.Context, d *fsm.FailedDelivery) error {
 	batch, err := deadletter.BatchOf(ctx, r.Machine, r.Reader, d)
 	if err != nil || len(batch) == 0 {
 		return err
 	}
 	letters, candidates := r.take(d.Seq, batch)
-	if batch[0].Seq < d.Seq || candidates == 0 { // in the first case, the cursor has passed the batch
+
+	passed := batch[0].Seq < d.Seq
+	if passed || candidates == 0 {
 		return nil
 	}
-	items, selected := make([]item, len(letters)), false
+
+	items := make([]item, len(letters))
+	selected := false
 	for i := range letters {
 		if items[i], err = deadletter.Load(r.Reader, &letters[i]); err != nil {
-			r.cutter.open.results.Gone += candidates - 1 // the caller counts one, or drops the step
+			// The caller counts one more as gone, unless it drops the step.
+			r.cutter.open.results.Gone += candidates - 1
 			return err
 		}
-		selected = selected || r.job.SelectsLetter(&letters[i]) && r.job.SelectsType(items[i].Event.Type)
+		selected = selected || (r.job.SelectsLetter(&letters[i]) && r.job.SelectsType(items[i].Event.Type))
 	}
+
 	if !selected {
 		r.cutter.skip(d.Seq, candidates)
 		return nil
 	}
+
 	// Only poison that was never sent can be rejected here, and that is a batch of its own.
 	if passes, err := r.pass(ctx, &letters[0], items[0]); !passes {
 		return err
 	}
+
 	open := r.cutter.open
 	open.batch = emit.Batch{ID: batch[0].BatchID, Part: batch[0].Shared, Replay: true}
 	for _, it := range items {
@@ -136,7 +158,7 @@ func (r *letterReader) readBatch(ctx context.Context, d *fsm.DeadLetter) error {
 
 // cursorAfter returns the place after a batch, or that of poison inside it that the job still has to send. If the cursor stayed
 // inside a batch whose first letter was delivered, the next owner would take the rest for a new batch.
-func (r *letterReader) cursorAfter(batch []fsm.DeadLetter) uint64 {
+func (r *letterReader) cursorAfter(batch []fsm.FailedDelivery) uint64 {
 	last := min(batch[len(batch)-1].Seq, r.job.Last)
 	for seq := batch[0].Seq + 1; seq <= last; seq++ {
 		if r.taken[seq] {
@@ -151,7 +173,7 @@ func (r *letterReader) cursorAfter(batch []fsm.DeadLetter) uint64 {
 
 // take marks the batch's letters after seq as handled. It returns the open letters, and the number of those that
 // count towards the job's total.
-func (r *letterReader) take(seq uint64, batch []emit.OpenLetter) (letters []fsm.DeadLetter, candidates uint64) {
+func (r *letterReader) take(seq uint64, batch []replay.OpenLetter) (letters []fsm.FailedDelivery, candidates uint64) {
 	for _, l := range batch {
 		d, open := r.Machine.DeadLetterOf(r.job.EmitterRef, l.Seq)
 		if !open {

@@ -24,21 +24,32 @@ func (metrics) Describe(ch chan<- *prometheus.Desc) {
 
 func (m metrics) Collect(ch chan<- prometheus.Metric) {
 	var states [command.JobAborted + 1]float64
-	var delivered, failed, skipped, gone, pending uint64
+	var delivered, failed, skipped, tooEarly, gone, pending uint64
 	for _, j := range m.machine.Jobs() {
 		states[j.State]++
 		if !j.State.Final() {
 			delivered += j.Delivered
 			failed += j.Failed
 			skipped += j.Skipped
+			tooEarly += j.TooEarly
 			gone += j.Gone
 			pending += j.Pending()
 		}
 	}
+
 	for state := command.JobRunning; state <= command.JobAborted; state++ {
 		ch <- prometheus.MustNewConstMetric(jobsDesc, prometheus.GaugeValue, states[state], state.String())
 	}
-	for result, n := range map[string]uint64{"delivered": delivered, "failed": failed, "skipped": skipped, "gone": gone, "pending": pending} {
+
+	byResult := map[string]uint64{
+		"delivered": delivered,
+		"failed":    failed,
+		"skipped":   skipped,
+		"too_early": tooEarly,
+		"gone":      gone,
+		"pending":   pending,
+	}
+	for result, n := range byResult {
 		ch <- prometheus.MustNewConstMetric(eventsDesc, prometheus.GaugeValue, float64(n), result)
 	}
 }

@@ -27,7 +27,8 @@ type Queues interface {
 	Move(ctx context.Context, task *fsm.Job, queue string, events []emit.Delivery) error
 }
 
-// A page is the events that a move task reads before it commits. With a rate, it has those of pageTime.
+// A page is the events that a move task reads before it commits. If the task has a rate, a page holds what that rate allows
+// in pageTime.
 const (
 	defaultPageEvents = 256
 	pageBytes         = 1 << 20 // the last event may exceed it
@@ -51,8 +52,12 @@ type mover struct {
 // move works on a move task until it ends or is paused, ctx ends, or an error occurs.
 func (s *Service) move(ctx context.Context, j *fsm.Job, cfg emit.Config) error {
 	m := mover{
-		Deps: s.deps, task: j, cfg: cfg, progress: newProgress(s.deps, j, cfg.Epoch, nil),
-		pace: rate.NewLimiter(rate.Inf, s.deps.PageEvents), blocked: map[uint64]bool{},
+		Deps:     s.deps,
+		task:     j,
+		cfg:      cfg,
+		progress: newProgress(s.deps, j, cfg.Epoch, nil),
+		pace:     rate.NewLimiter(rate.Inf, s.deps.PageEvents),
+		blocked:  map[uint64]bool{},
 	}
 	if every := time.Duration(j.Interval); every > 0 {
 		m.pace = rate.NewLimiter(rate.Every(every), min(max(1, int(pageTime/every)), m.PageEvents))
@@ -60,6 +65,7 @@ func (s *Service) move(ctx context.Context, j *fsm.Job, cfg emit.Config) error {
 	for _, key := range j.Blocked {
 		m.blocked[key] = true
 	}
+
 	for m.progress.cmd.Next <= j.Last {
 		err := m.movePage(ctx)
 		if now, _ := m.Machine.Job(j.ID); ctx.Err() != nil || now.State != command.JobRunning {
@@ -77,10 +83,13 @@ func (m *mover) movePage(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if next == m.progress.cmd.Next { // the queue's filter has yet to decide
-		loop.Sleep(ctx, pollEvery)
+
+	// If the cursor did not move, the queue's filter has not been evaluated for the next event yet.
+	if next == m.progress.cmd.Next {
+		loop.Sleep(ctx, pollInterval)
 		return nil
 	}
+
 	for _, queue := range slices.Sorted(maps.Keys(byQueue)) {
 		if err := m.pace.WaitN(ctx, len(byQueue[queue])); err != nil {
 			return err
@@ -89,6 +98,7 @@ func (m *mover) movePage(ctx context.Context) error {
 			return fmt.Errorf("move to the queue %s: %w", queue, err)
 		}
 	}
+
 	m.progress.cmd.Next = next
 	return m.progress.commit(ctx)
 }
@@ -99,6 +109,7 @@ func (m *mover) readPage(ctx context.Context) (byQueue map[string][]emit.Deliver
 	queue, _ := m.Machine.Emitter(m.task.EmitterRef)
 	last := min(queue.DecidedSeq, m.task.Last)
 	next = m.progress.cmd.Next
+
 	var events int
 	var bytes uint64
 	pending := m.Machine.Batches(m.task.EmitterRef, next, m.PageEvents) // each is one event
@@ -106,13 +117,16 @@ func (m *mover) readPage(ctx context.Context) (byQueue map[string][]emit.Deliver
 		if b.First > last {
 			return byQueue, max(next, last+1), nil
 		}
+
 		it, err := m.load(ctx, b)
 		if err != nil {
 			return nil, 0, fmt.Errorf("read sequence number %d: %w", b.First, err)
 		}
+
 		next = b.First + 1
 		if to := m.destinationOf(&it); to != "" {
-			it.Event = it.Event.Clone() // it would keep its whole request in memory
+			// Copy the event, so that it does not keep its whole request in memory.
+			it.Event = it.Event.Clone()
 			byQueue[to] = append(byQueue[to], it.Delivery)
 			events++
 			bytes += it.Bytes
@@ -121,19 +135,22 @@ func (m *mover) readPage(ctx context.Context) (byQueue map[string][]emit.Deliver
 			return byQueue, next, nil
 		}
 	}
+
 	if len(pending) < m.PageEvents {
 		next = max(next, last+1)
 	}
 	return byQueue, next, nil
 }
 
-func (m *mover) load(ctx context.Context, b fsm.Batch) (it item, _ error) {
+func (m *mover) load(ctx context.Context, b fsm.Batch) (item, error) {
+	var it item
 	failed := errors.New("the log ends before it")
 	applied, _ := m.Machine.Applied()
 	err := m.Reader.Numbered(ctx, m.task.ChannelIndex, b.First, applied, &m.hint, func(n logread.Numbered) bool {
 		it, failed = deadletter.LoggedOf(n.Item, n.Seq)
 		return false
 	})
+
 	_, poison := m.Machine.Excluded(m.task.EmitterRef, b)
 	it.Invalid = it.Invalid || len(poison) > 0
 	return it, cmp.Or(err, failed)
@@ -142,15 +159,20 @@ func (m *mover) load(ctx context.Context, b fsm.Batch) (it item, _ error) {
 // destinationOf returns the queue to which an event moves. If the event stays, it counts that and returns "".
 func (m *mover) destinationOf(it *item) string {
 	results := &m.progress.cmd.JobResults
-	if to := it.Event.Addressee(); it.Invalid || to != "" && to != m.task.Emitter { // no worker would get it
+
+	// Skip an event that no worker would receive.
+	if it.Invalid || it.Event.Addressees().Excludes(m.task.Emitter) {
 		results.Skipped++
 		return ""
 	}
+
+	// An event must not overtake an earlier one with the same key that stays in the queue.
 	keys := emit.LaneKeys(m.cfg.Order, []emit.Delivery{it.Delivery})
-	if len(keys) > 0 && m.blocked[keys[0]] { // it must not overtake the event that stays
+	if len(keys) > 0 && m.blocked[keys[0]] {
 		results.Skipped++
 		return ""
 	}
+
 	source, _ := it.Event.Extension(event.ExtensionFrom)
 	name := cmp.Or(m.task.Destination, source)
 	switch to, exists := m.Machine.Queue(name); {
@@ -163,6 +185,7 @@ func (m *mover) destinationOf(it *item) string {
 	default:
 		return name
 	}
+
 	for _, key := range keys {
 		m.blocked[key] = true
 		results.Blocked = append(results.Blocked, key)
@@ -172,13 +195,17 @@ func (m *mover) destinationOf(it *item) string {
 
 // delayed reports whether the event still waited for its time at the task's start. Its copy would not wait for that.
 func (m *mover) delayed(it *item) bool {
-	if _, offered := m.Machine.Retry(m.task.EmitterRef, it.Seq); offered { // it was received, or an operator has ended its delay
+	// An event with a retry record has been received, or an operator has ended its delay.
+	if _, offered := m.Machine.Retry(m.task.EmitterRef, it.Seq); offered {
 		return false
 	}
+
 	if m.timetable == nil {
-		m.timetable = emit.NewTimetable(&m.cfg.Emitter, m.cfg.Order, emit.SinkDeps{})
+		m.timetable = emit.NewTimetable(&m.cfg.Emitter, m.cfg.Order, emit.SinkDeps{Calendar: m.Machine.Calendar})
 	}
-	// It waits for no turn. If deliver_at fails, the event stays, and becomes poison in its queue.
+
+	// Due does not wait for a turn here, so it needs no context. If deliver_at fails, the event stays, and becomes poison
+	// in its queue.
 	due, err := m.timetable.Due(context.Background(), &it.Delivery, it.Accepted)
 	return err != nil || due > m.task.Started
 }

@@ -381,14 +381,17 @@ func TestAMoveTaskWaitsForTheFilterOfItsQueueAndLeavesPoisonBehind(t *testing.T)
 		m.changeSource(func(e *spec.Emitter) { e.Filter = "data.wanted" })
 		decide := func(first, last uint64, selected, failed []uint64) {
 			e := m.Emitter("c", "e")
-			m.Commit(command.Verdicts{Node: "n1", Items: []command.VerdictRange{{
-				EmitterRef: e.EmitterRef,
-				Epoch:      e.Epoch,
-				First:      first,
-				Last:       last,
-				Selected:   selected,
-				Failed:     failed,
-			}}})
+			m.Commit(command.Verdicts{
+				Node: "n1",
+				Items: []command.VerdictRange{{
+					EmitterRef: e.EmitterRef,
+					Epoch:      e.Epoch,
+					First:      first,
+					Last:       last,
+					Selected:   selected,
+					Failed:     failed,
+				}},
+			})
 		}
 
 		m.enqueueMany(4)

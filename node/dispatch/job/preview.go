@@ -10,6 +10,7 @@ import (
 // Preview is the result of a dry run.
 type Preview struct {
 	Selected, Batches, Skipped, Gone uint64
+	TooEarly                         uint64 // still pending or not yet due
 	Rejected                         uint64 // those of Skipped that the job would count as failed
 	Rejection                        string // the reason of the first one
 	Oldest                           int64  // stamp of the first selected event; 0 without one
@@ -29,7 +30,9 @@ func (s *Service) Preview(ctx context.Context, j *fsm.Job, limit uint64) (p Prev
 			p.Rejected += st.rejected.Failed
 			p.Rejection = cmp.Or(p.Rejection, st.rejected.Failures[0].Reason)
 		}
+
 		p.Skipped += st.results.Skipped + st.rejected.Failed
+		p.TooEarly += st.results.TooEarly
 		p.Gone += st.results.Gone
 		p.Complete = st.next > j.Last
 		return p.Batches < limit

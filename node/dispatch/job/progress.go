@@ -11,10 +11,10 @@ import (
 	"penstock/internal/loop"
 )
 
-// A job commits its progress after commitEvery, or earlier if the command lists commitItems letters and keys.
+// A job commits its progress after commitInterval, or earlier if the command lists commitItems letters and keys.
 const (
-	commitEvery = 200 * time.Millisecond
-	commitItems = 8192
+	commitInterval = 200 * time.Millisecond
+	commitItems    = 8192
 )
 
 // progress collects the results of consecutive steps and commits them.
@@ -25,13 +25,24 @@ type progress struct {
 }
 
 func newProgress(deps Deps, j *fsm.Job, epoch uint64, stop func()) *progress {
-	return &progress{deps: deps, stop: stop, cmd: command.JobProgress{ID: j.ID, Epoch: epoch, Node: deps.NodeID, From: j.Next, Next: j.Next}}
+	return &progress{
+		deps: deps,
+		stop: stop,
+		cmd: command.JobProgress{
+			ID:    j.ID,
+			Epoch: epoch,
+			Node:  deps.NodeID,
+			From:  j.Next,
+			Next:  j.Next,
+		},
+	}
 }
 
 // follow commits the window's steps in order, up to its end or to the first interrupted step.
 func (p *progress) follow(ctx context.Context, window <-chan *step) error {
-	tick := time.NewTicker(commitEvery)
+	tick := time.NewTicker(commitInterval)
 	defer tick.Stop()
+
 	var (
 		head *step
 		next = window        // nil while there is a head
@@ -49,6 +60,7 @@ func (p *progress) follow(ctx context.Context, window <-chan *step) error {
 			if !head.made {
 				return p.commit(ctx)
 			}
+
 			next, done = window, nil
 			p.cmd.Add(head.results)
 			p.cmd.Add(head.rejected)
@@ -63,6 +75,7 @@ func (p *progress) follow(ctx context.Context, window <-chan *step) error {
 				p.stop()
 			}
 		}
+
 		if err := p.commit(ctx); err != nil {
 			return err
 		}
@@ -74,9 +87,11 @@ func (p *progress) commit(ctx context.Context) error {
 	if p.cmd.Next == p.cmd.From {
 		return nil
 	}
-	slices.Sort(p.cmd.Resolved) // the dead letters and the poison of one batch can interleave
+
+	// The dead letters and the poison of one batch can interleave, so the list may be out of order.
+	slices.Sort(p.cmd.Resolved)
 	res, err := p.propose(ctx)
-	for err != nil && loop.Sleep(ctx, pollEvery) {
+	for err != nil && loop.Sleep(ctx, pollInterval) {
 		res, err = p.propose(ctx)
 	}
 	if err != nil {
@@ -85,6 +100,7 @@ func (p *progress) commit(ctx context.Context) error {
 	if res.Status != command.OK {
 		return fmt.Errorf("commit progress: %s: %s", res.Status, res.Message)
 	}
+
 	p.cmd.From = p.cmd.Next
 	p.cmd.JobResults = command.JobResults{}
 	p.cmd.Resolved = nil

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"penstock/emit"
+	"penstock/emit/replay"
 	"penstock/fsm"
 	"penstock/internal/loop"
 )
@@ -28,18 +29,20 @@ func (s *step) weight() int64 {
 func (s *Service) run(ctx context.Context, j *fsm.Job, cfg emit.Config, deps emit.Deps) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	attempts, cutOff := loop.WithGrace(ctx, cfg.Grace)
-	defer cutOff()
-	commits, giveUp := loop.WithGrace(ctx, cfg.Grace+cfg.Drain)
-	defer giveUp()
+	attemptCtx, cancelAttempts := loop.WithGrace(ctx, cfg.Grace)
+	defer cancelAttempts()
+	commitCtx, cancelCommits := loop.WithGrace(ctx, cfg.Grace+cfg.Drain)
+	defer cancelCommits()
+
 	var (
 		window  = make(chan *step, windowSteps)
 		memory  = semaphore.NewWeighted(windowBytes)
-		replay  = emit.NewJobReplay(attempts, cfg, deps, rateOf(j))
+		replay  = replay.ForJob(attemptCtx, cfg, deps, rateOf(j))
 		workers sync.WaitGroup
 		readErr error
 	)
 	replay.Block(j.Blocked, failedEvent)
+
 	workers.Go(func() {
 		defer close(window)
 		err := s.read(ctx, j, func(st *step) bool {
@@ -47,12 +50,14 @@ func (s *Service) run(ctx context.Context, j *fsm.Job, cfg emit.Config, deps emi
 			if memory.Acquire(ctx, weight) != nil {
 				return false
 			}
+
 			st.done = make(chan struct{})
 			select {
 			case window <- st:
 			case <-ctx.Done():
 				return false
 			}
+
 			turn := replay.Queue(&st.batch)
 			workers.Go(func() {
 				defer memory.Release(weight)
@@ -64,7 +69,8 @@ func (s *Service) run(ctx context.Context, j *fsm.Job, cfg emit.Config, deps emi
 			readErr = err
 		}
 	})
-	err := newProgress(s.deps, j, cfg.Epoch, stop).follow(commits, window)
+
+	err := newProgress(s.deps, j, cfg.Epoch, stop).follow(commitCtx, window)
 	stop()
 	workers.Wait()
 	return cmp.Or(err, readErr)

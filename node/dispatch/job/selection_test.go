@@ -1,18 +1,21 @@
 package job
 
 import (
+	"fmt"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
+	"penstock/node/internal/testbed"
 )
 
 // neverSent adds n events as poison without a verdict.
 func (h *harness) neverSent(n int) {
-	h.reason = delivery.ReasonNeverSent
+	h.cause = delivery.CauseExpression
 	h.finished(n, delivery.Poison, 0)
 }
 
@@ -71,5 +74,66 @@ func TestADeadLetterKeepsItsVerdictWhenTheFilterChanges(t *testing.T) {
 		h.Put(h.channel)
 		h.start(command.JobStart{}, "e")
 		h.finish(2, 0, 0, 0)
+	})
+}
+
+func TestAnUnorderedJobSkipsPendingAndCancelledRemindersAndSendsTheRest(t *testing.T) {
+	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
+		h.channel.Emitters[0].DeliverAt = "data.at"
+		h.Put(h.channel)
+		const later = 20 * 24 * time.Hour
+		for i, dueIn := range []time.Duration{0, later, later, 0, 0} {
+			e := testbed.Event(fmt.Sprint(i))
+			e.Data = fmt.Appendf(nil, `{"at":%q}`, h.Now().Add(dueIn).Format(time.RFC3339))
+			h.Commit(h.RequestOf("c", e))
+		}
+
+		// The second event waits, the third is resolved before its time, and the fifth is in flight.
+		for _, seq := range []uint64{1, 3, 4} {
+			require.Equal(t, command.OK, h.Report(h.Emitter("c", "e"), command.Outcome{First: seq, Last: seq, Kind: delivery.Delivered}))
+		}
+
+		h.start(command.JobStart{FromLog: true}, "e")
+		preview, err := h.service(h.log).Preview(t.Context(), new(h.job()), 100)
+		require.NoError(t, err)
+		require.Equal(t, []uint64{2, 3}, []uint64{preview.Selected, preview.TooEarly})
+
+		h.finish(2, 0, 0, 0)
+		require.EqualValues(t, 3, h.job().TooEarly)
+		require.ElementsMatch(t, []uint64{1, 4}, h.seqs())
+
+		// A job for that one event hands it to the sink, which schedules it again.
+		h.start(command.JobStart{FromLog: true, Seq: 3}, "e")
+		h.finish(1, 0, 0, 0)
+	})
+}
+
+func TestAJobDoesNotCountAnExpiredEventBeforeItsIndexAsGone(t *testing.T) {
+	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
+		h.finished(1, delivery.Delivered, 200)
+		h.Advance(30 * time.Second)
+		h.finished(1, delivery.Delivered, 200)
+		h.Advance(72*time.Hour - 10*time.Second) // the default of retention.keep now ends between the two
+
+		h.start(command.JobStart{FromLog: true, FromIndex: h.positions[1].Index}, "e")
+		h.finish(1, 0, 1, 0)
+	})
+}
+
+func TestAJobJudgesDueTimesByTheCalendar(t *testing.T) {
+	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
+		h.channel.Emitters[0].DeliverAt = "data.at"
+		h.Put(h.channel)
+		calendarNow := h.Now().Add(5 * time.Hour)
+		h.Commit(command.Calendar{Stamp: h.Now().UnixNano(), Wall: calendarNow.UnixNano()})
+
+		e := testbed.Event("reminder")
+		e.Data = fmt.Appendf(nil, `{"at":%q}`, calendarNow.Add(time.Minute).Format(time.RFC3339))
+		h.Commit(h.RequestOf("c", e))
+		h.Advance(time.Hour)
+		require.Equal(t, command.OK, h.Report(h.Emitter("c", "e"), command.Outcome{First: 1, Last: 1, Kind: delivery.Delivered}))
+
+		h.start(command.JobStart{FromLog: true}, "e")
+		h.finish(1, 0, 0, 0)
 	})
 }

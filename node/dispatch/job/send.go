@@ -9,6 +9,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"penstock/emit"
+	"penstock/emit/replay"
 	"penstock/emit/target"
 	"penstock/fsm"
 	"penstock/fsm/command"
@@ -30,7 +31,7 @@ func rateOf(j *fsm.Job) *rate.Limiter {
 // failedEvent describes the batch that blocks a key. The job keeps no more than the key.
 const failedEvent = "an event that failed"
 
-// supplier is the emit.Supplier of one step's batch.
+// supplier is the replay.Supplier of one step's batch.
 type supplier struct {
 	*step
 	machine *fsm.Machine
@@ -39,15 +40,19 @@ type supplier struct {
 }
 
 // send delivers the batch or gives it up, unless ctx ends first. It ends the turn and the step.
-func (s supplier) send(ctx context.Context, turn *emit.Turn) {
+func (s supplier) send(ctx context.Context, turn *replay.Turn) {
 	defer close(s.done)
 	err := turn.Send(ctx, s)
-	behind := errors.Is(err, emit.ErrBehind)
+	behind := errors.Is(err, replay.ErrBehind)
 	if behind {
 		s.fail(s.batch.Deliveries, emit.Result{Reason: "not sent: " + err.Error()})
 	}
+
 	s.made = err == nil || behind
-	s.batch.Deliveries = nil // the step may stay in the window for long
+
+	// Free the events, because the step may stay in the window for a long time.
+	s.batch.Deliveries = nil
+
 	if s.results.Failed > 0 && (!s.job.FromLog || s.cfg.OnKeyFailure == "park") {
 		s.results.Blocked = turn.End(failedEvent)
 	} else {
@@ -63,6 +68,7 @@ func (s supplier) Ready() (err error) {
 	if s.job.FromLog {
 		return nil
 	}
+
 	s.batch.Deliveries = slices.DeleteFunc(s.batch.Deliveries, func(d emit.Delivery) bool {
 		letter, open := s.machine.DeadLetterOf(s.job.EmitterRef, d.Seq)
 		if letter.Claimed && s.job.Resolves() {
@@ -76,8 +82,10 @@ func (s supplier) Ready() (err error) {
 // Reserve has nothing to do, because the job's range keeps other replays away.
 func (supplier) Reserve() error { return nil }
 
-// Settle records the final results, which may differ by event.
-func (s supplier) Settle(v emit.Verdict) {
+// Settle is called after an attempt, whose results may differ by event. It records the successes and the final failures,
+// and leaves the other events in the batch to be retried. A failure is final if the destination rejected the event, or
+// if the batch gets no further attempt (v.Last).
+func (s supplier) Settle(v replay.Verdict) {
 	var rest []emit.Delivery
 	parks := s.cfg.OnKeyFailure == "park" && len(emit.LaneKeys(s.cfg.Order, s.batch.Deliveries)) > 0
 	for run, res := range v.Runs(s.batch.Deliveries) {
@@ -87,7 +95,7 @@ func (s supplier) Settle(v emit.Verdict) {
 		case v.Last, target.Rejected(res.Class):
 			s.fail(run, res)
 			// The sink has held back the later events. A retry would let them overtake the rejected one.
-			v.Last = v.Last || parks && res.Class == delivery.ClassPermanent
+			v.Last = v.Last || (parks && res.Class == delivery.ClassPermanent)
 		default:
 			rest = append(rest, run...)
 		}
@@ -105,7 +113,10 @@ func (s supplier) succeed(deliveries []emit.Delivery) {
 }
 
 func (s *step) fail(deliveries []emit.Delivery, res emit.Result) {
-	s.results.Add(command.JobResults{Failed: uint64(len(deliveries)), Failures: []command.JobFailure{
-		{Position: deliveries[0].Position, Events: uint32(len(deliveries)), Status: uint32(res.Status), Reason: res.Reason},
-	}})
+	s.results.Add(command.JobResults{
+		Failed: uint64(len(deliveries)),
+		Failures: []command.JobFailure{
+			{Position: deliveries[0].Position, Events: uint32(len(deliveries)), Status: uint32(res.Status), Reason: res.Reason},
+		},
+	})
 }

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// pollEvery is the interval for noticing a new job, and the pause between two proposals.
-	pollEvery = 250 * time.Millisecond
+	// pollInterval is the interval for noticing a new job, and the pause between two proposals.
+	pollInterval = 250 * time.Millisecond
 	// restartPause is the wait after an error. The job then continues from its committed cursor.
 	restartPause = 5 * time.Second
 	// callTimeout limits one proposal.
@@ -62,7 +62,7 @@ func New(deps Deps) *Service {
 // Run works on the jobs that send to one emitter until ctx ends. Call it on the emitter's owner, with the arguments
 // of its emit.Run. Running attempts then get cfg.Grace to finish, and their results cfg.Drain to commit.
 func (s *Service) Run(ctx context.Context, cfg emit.Config, deps emit.Deps) {
-	for loop.Sleep(ctx, pollEvery) {
+	for loop.Sleep(ctx, pollInterval) {
 		changed := s.deps.Machine.ChannelChanged(cfg.EmitterRef.ChannelIndex)
 		j, ok := s.deps.Machine.JobOf(cfg.EmitterRef)
 		if !ok || j.TargetRef() != cfg.EmitterRef || j.State != command.JobRunning {
@@ -72,6 +72,7 @@ func (s *Service) Run(ctx context.Context, cfg emit.Config, deps emit.Deps) {
 			}
 			continue
 		}
+
 		log := s.deps.Logger.With("job", j.Name(), "channel", j.Channel, "emitter", j.To)
 		log.Info("replay job running on this node", "pending", j.Pending())
 		if err := s.resume(ctx, j.ID, cfg, deps); err != nil {
@@ -83,13 +84,14 @@ func (s *Service) Run(ctx context.Context, cfg emit.Config, deps emit.Deps) {
 	}
 }
 
-// resume catches up first, because a stale cursor would redeliver batches.
+// resume continues a job. It catches up with the log first, because a stale cursor would redeliver batches.
 func (s *Service) resume(ctx context.Context, id [16]byte, cfg emit.Config, deps emit.Deps) error {
-	read, cancel := context.WithTimeout(ctx, callTimeout)
+	readCtx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	if _, err := s.deps.Cluster.ReadIndex(read); err != nil {
+	if _, err := s.deps.Cluster.ReadIndex(readCtx); err != nil {
 		return fmt.Errorf("read the cursor: %w", err)
 	}
+
 	switch j, ok := s.deps.Machine.Job(id); {
 	case !ok || j.State.Final():
 		return nil
@@ -124,6 +126,7 @@ func (s *Service) read(ctx context.Context, j *fsm.Job, yield func(*step) bool) 
 	if err := read(ctx, j, c); err != nil {
 		return err
 	}
+
 	c.cut(j.Last + 1)
 	return nil
 }

@@ -35,18 +35,20 @@ type proposer struct {
 	overQuota atomic.Bool
 }
 
-// Propose returns nil once the outcomes are committed, and emit.ErrStaleEpoch when another owner has taken
-// over.
+// Propose commits the outcomes that withinQuota allows. It uses several commands if they are large, so some may be
+// committed despite an error. It returns emit.ErrStaleEpoch if another owner has taken over.
 func (p *proposer) Propose(ctx context.Context, outcomes []emit.Outcome) error {
 	outcomes = p.withinQuota(outcomes)
 	for len(outcomes) > 0 {
 		n, size := 0, 0
 		for n < len(outcomes) {
-			if size += outcomeBytes(&outcomes[n]); n > 0 && size > maxOutcomeBytes {
+			size += outcomeBytes(&outcomes[n])
+			if n > 0 && size > maxOutcomeBytes {
 				break
 			}
 			n++
 		}
+
 		if err := p.propose(ctx, outcomes[:n]); err != nil {
 			return err
 		}
@@ -55,18 +57,36 @@ func (p *proposer) Propose(ctx context.Context, outcomes []emit.Outcome) error {
 	return nil
 }
 
+// propose commits the outcomes as a single command.
 func (p *proposer) propose(ctx context.Context, outcomes []emit.Outcome) error {
 	cmd := command.Outcomes{
-		EmitterRef: p.info.EmitterRef, Epoch: p.info.Epoch, Node: p.deps.NodeID,
-		Outcomes: make([]command.Outcome, len(outcomes)),
+		EmitterRef: p.info.EmitterRef,
+		Epoch:      p.info.Epoch,
+		Node:       p.deps.NodeID,
+		Outcomes:   make([]command.Outcome, len(outcomes)),
 	}
 	for i, o := range outcomes {
 		cmd.Outcomes[i] = command.Outcome{
-			First: o.First, Last: o.Last, Kind: o.Kind, Attempts: o.Attempts, At: o.At.UnixNano(),
-			Class: o.Class, Status: uint16(o.Status), Reason: o.Reason, Positions: o.Positions, Fingerprint: o.Fingerprint,
+			First:       o.First,
+			Last:        o.Last,
+			Kind:        o.Kind,
+			Attempts:    o.Attempts,
+			At:          o.At.UnixNano(),
+			Class:       o.Class,
+			Status:      uint16(o.Status),
+			Cause:       o.Cause,
+			Reason:      o.Reason,
+			Positions:   o.Positions,
+			Fingerprint: o.Fingerprint,
 		}
 		if o.Kind == delivery.Failed {
-			cmd.Outcomes[i].Wait = command.Wait{RetryAfter: int64(o.RetryAfter), Head: o.Head, Parked: o.Parked, Receive: o.Receive, Excused: o.Excused}
+			cmd.Outcomes[i].Wait = command.Wait{
+				RetryAfter: int64(o.RetryAfter),
+				Head:       o.Head,
+				Parked:     o.Parked,
+				Receive:    o.Receive,
+				Excused:    o.Excused,
+			}
 		}
 		if len(o.Positions) > 0 {
 			if n, err := hex.Decode(cmd.Outcomes[i].Batch[:], []byte(o.BatchID)); err != nil || n != 16 {
@@ -74,10 +94,12 @@ func (p *proposer) propose(ctx context.Context, outcomes []emit.Outcome) error {
 			}
 		}
 	}
+
 	result, err := command.Commit[command.OutcomesResult](ctx, p.deps.Cluster, cmd)
 	if err != nil {
 		return err
 	}
+
 	switch result.Status {
 	case command.OK:
 		return nil
@@ -104,12 +126,27 @@ func (d *volumeWriter) Write(ctx context.Context, letters []emit.DeadLetter) err
 // record converts a dead letter for the volume, using the same id as the state machine.
 func record(l *emit.DeadLetter) dlq.Record {
 	r := dlq.Record{
-		ID: fsm.DeadLetterID(l.EmitterRef, l.Position), State: dlq.Dead, At: l.At,
-		Channel: l.Channel, Emitter: l.Emitter, EmitterRef: l.EmitterRef,
-		Seq: l.Seq, Position: l.Position, BatchID: l.BatchID, Owner: l.Node, Epoch: l.Epoch,
-		Class: l.Class, Status: l.Status, Cause: l.Cause, Reason: l.Reason,
-		Limits: l.Limits, Attempts: l.History,
-		AttemptCount: l.Attempts, FirstFailedAt: l.FirstFailed, LastFailedAt: l.LastFailed, Event: l.Event,
+		ID:            fsm.DeadLetterID(l.EmitterRef, l.Position),
+		State:         dlq.Dead,
+		At:            l.At,
+		Channel:       l.Channel,
+		Emitter:       l.Emitter,
+		EmitterRef:    l.EmitterRef,
+		Seq:           l.Seq,
+		Position:      l.Position,
+		BatchID:       l.BatchID,
+		Owner:         l.Node,
+		Epoch:         l.Epoch,
+		Class:         l.Class,
+		Status:        l.Status,
+		Cause:         l.Cause,
+		Reason:        l.Reason,
+		Limits:        l.Limits,
+		Attempts:      l.History,
+		AttemptCount:  l.Attempts,
+		FirstFailedAt: l.FirstFailed,
+		LastFailedAt:  l.LastFailed,
+		Event:         l.Event,
 	}
 	if l.Poison {
 		r.State = dlq.Poison

@@ -47,13 +47,47 @@ func TestTheVolumeGetsEveryFieldOfADeadLetter(t *testing.T) {
 	ref, p := delivery.EmitterRef{ChannelIndex: 2, EmitterIndex: 4}, event.Position{Index: 7, Ordinal: 3}
 	limits, history := delivery.Limits{MaxRetries: 6}, []delivery.Attempt{{Status: 410}}
 	require.Equal(t, dlq.Record{
-		ID: fsm.DeadLetterID(ref, p), State: dlq.Dead, Channel: "c", Emitter: "e", EmitterRef: ref, Owner: "n1", Epoch: 5, BatchID: "b", Seq: 9, Position: p,
-		Event: testbed.Event("a"), Class: delivery.ClassAuth, Status: 410, Cause: "cause", Reason: "reason", AttemptCount: 3, Attempts: history,
-		FirstFailedAt: time.Unix(1, 0), LastFailedAt: time.Unix(2, 0), At: time.Unix(3, 0), Limits: limits,
+		ID:            fsm.DeadLetterID(ref, p),
+		State:         dlq.Dead,
+		Channel:       "c",
+		Emitter:       "e",
+		EmitterRef:    ref,
+		Owner:         "n1",
+		Epoch:         5,
+		BatchID:       "b",
+		Seq:           9,
+		Position:      p,
+		Event:         testbed.Event("a"),
+		Class:         delivery.ClassAuth,
+		Status:        410,
+		Cause:         "cause",
+		Reason:        "reason",
+		AttemptCount:  3,
+		Attempts:      history,
+		FirstFailedAt: time.Unix(1, 0),
+		LastFailedAt:  time.Unix(2, 0),
+		At:            time.Unix(3, 0),
+		Limits:        limits,
 	}, record(&emit.DeadLetter{
-		Channel: "c", Emitter: "e", EmitterRef: ref, Node: "n1", Epoch: 5, BatchID: "b", Seq: 9, Position: p,
-		Event: testbed.Event("a"), Class: delivery.ClassAuth, Status: 410, Cause: "cause", Reason: "reason", Attempts: 3, History: history,
-		FirstFailed: time.Unix(1, 0), LastFailed: time.Unix(2, 0), At: time.Unix(3, 0), Limits: limits,
+		Channel:     "c",
+		Emitter:     "e",
+		EmitterRef:  ref,
+		Node:        "n1",
+		Epoch:       5,
+		BatchID:     "b",
+		Seq:         9,
+		Position:    p,
+		Event:       testbed.Event("a"),
+		Class:       delivery.ClassAuth,
+		Status:      410,
+		Cause:       "cause",
+		Reason:      "reason",
+		Attempts:    3,
+		History:     history,
+		FirstFailed: time.Unix(1, 0),
+		LastFailed:  time.Unix(2, 0),
+		At:          time.Unix(3, 0),
+		Limits:      limits,
 	}))
 }
 
@@ -104,9 +138,12 @@ func TestExactlyTheEventsWhoseFilterFailedBecomePoison(t *testing.T) {
 	e, s := owned(b), sourceOf(b, 1<<20)
 	s.filters = routing.NewWorkers()
 	b.Send("orders", "a", "b", "c", "d")
-	b.Commit(command.Verdicts{Node: "n1", Items: []command.VerdictRange{
-		{EmitterRef: e.EmitterRef, Epoch: e.Epoch, First: 1, Last: 4, Selected: []uint64{2, 3, 4}, Failed: []uint64{2, 4}},
-	}})
+	b.Commit(command.Verdicts{
+		Node: "n1",
+		Items: []command.VerdictRange{
+			{EmitterRef: e.EmitterRef, Epoch: e.Epoch, First: 1, Last: 4, Selected: []uint64{2, 3, 4}, Failed: []uint64{2, 4}},
+		},
+	})
 	got := walk(t, s, 0)[0].Deliveries
 	require.Len(t, got, 3)
 	for i, d := range got {

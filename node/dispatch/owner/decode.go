@@ -47,6 +47,7 @@ func (d *decoder) flush() {
 	if d.err == nil && keepsMoreAlive(d.queue) {
 		copyData(d.deliveries[done:])
 	}
+
 	clear(d.queue)
 	d.queue = d.queue[:0]
 	d.requests = 0
@@ -71,6 +72,7 @@ func copyData(deliveries []emit.Delivery) {
 	for i := range deliveries {
 		size += len(deliveries[i].Event.Data)
 	}
+
 	buffer := make([]byte, 0, size)
 	for i := range deliveries {
 		if data := &deliveries[i].Event.Data; *data != nil {
@@ -85,7 +87,9 @@ func decodeInHalves(out []emit.Delivery, events []logread.Numbered) error {
 	if len(events) < splitFrom {
 		return decode(out, events)
 	}
-	half, second := len(events)/2, make(chan error, 1)
+
+	half := len(events) / 2
+	second := make(chan error, 1)
 	go func() { second <- decode(out[half:], events[half:]) }()
 	err := decode(out, events[:half])
 	return cmp.Or(err, <-second)
@@ -93,7 +97,8 @@ func decodeInHalves(out []emit.Delivery, events []logread.Numbered) error {
 
 func decode(out []emit.Delivery, events []logread.Numbered) (err error) {
 	for i, n := range events {
-		d, envelope := &out[i], n.Request.Envelope(n.I)
+		d := &out[i]
+		envelope := n.Request.Envelope(n.I)
 		if d.Event, err = n.Request.Event(n.I); err != nil {
 			return err
 		}

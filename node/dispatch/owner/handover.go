@@ -48,6 +48,7 @@ func (r *Runners) handOver(ctx context.Context, channels []uint64) {
 			stopped = append(stopped, info)
 		}
 	}
+
 	if len(stopped) > 0 {
 		r.handovers.wg.Go(func() { r.assignToNextOwners(ctx, stopped) })
 	}
@@ -66,6 +67,7 @@ func (r *Runners) assignToNextOwners(ctx context.Context, stopped []fsm.Ownershi
 				infos = append(infos, info)
 			}
 		}
+
 		if r.assign(ctx, items) == nil {
 			for i, info := range infos {
 				r.deps.Logger.Info(info.Kind+" handed over", "channel", info.Channel, info.Kind, info.Name, "epoch", info.Epoch, "to", items[i].Node)
@@ -93,8 +95,8 @@ func commitMoves[C interface {
 	command.Command
 }](ctx context.Context, cluster Cluster, items []command.Assignment) error {
 	for part := range slices.Chunk(items, movesPerCommand) {
-		once, cancel := context.WithTimeout(ctx, 5*time.Second)
-		_, err := command.Commit[command.PlainResult](once, cluster, C{Items: part})
+		callCtx, cancel := context.WithTimeout(ctx, 5*time.Second)
+		_, err := command.Commit[command.PlainResult](callCtx, cluster, C{Items: part})
 		cancel()
 		if err != nil {
 			return err
@@ -109,6 +111,7 @@ func (r *Runners) leave(ctx context.Context) {
 	uncommitted := r.stopAll()
 	close(r.atRest)
 	r.handovers.wg.Wait()
+
 	if r.deps.NextOwners == nil {
 		return
 	}
@@ -116,12 +119,14 @@ func (r *Runners) leave(ctx context.Context) {
 	if len(candidates) == 0 {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cmp.Or(r.deps.Leave, leaveLimit))
 	defer cancel()
 	items := distribute(r.deps.Machine.Ownerships(), r.deps.NodeID, candidates, uncommitted)
 	if len(items) == 0 {
 		return
 	}
+
 	if err := r.assign(ctx, items); err != nil {
 		r.deps.Logger.Info("emitters not handed over", "emitters", len(items), "error", err)
 		return
@@ -135,6 +140,7 @@ func distribute(all []fsm.Ownership, from string, candidates []string, except ma
 	for _, e := range all {
 		load.add(placement{EmitterRef: e.Ref}, cmp.Or(e.NextOwner, e.Owner), 1)
 	}
+
 	for _, e := range all {
 		if e.Owner != from || except[e.Ref] {
 			continue
@@ -154,6 +160,7 @@ func (r *Runners) stopAll() (uncommitted map[delivery.EmitterRef]bool) {
 	for _, run := range r.running {
 		run.cancel(nil)
 	}
+
 	uncommitted = map[delivery.EmitterRef]bool{}
 	for k, run := range r.running {
 		if r.endedUncommitted(run) {
@@ -175,6 +182,7 @@ func (r *Runners) endedUncommitted(run *runner) bool {
 	if !run.uncommitted {
 		return false
 	}
+
 	now, ok := r.deps.Machine.Ownership(run.info.Ref)
 	if ok && now.Epoch == run.info.Epoch {
 		r.notDrained.Store(true)
@@ -187,6 +195,7 @@ func (r *Runners) endedUncommitted(run *runner) bool {
 func (p *Placer) Vacate(ctx context.Context, node string, candidates []string) {
 	ctx, cancel := context.WithTimeout(ctx, handoverLimit)
 	defer cancel()
+
 	asked := map[ownership]bool{}
 	for {
 		changed := p.Machine.SetupChanged()
@@ -199,16 +208,21 @@ func (p *Placer) Vacate(ctx context.Context, node string, candidates []string) {
 			if !asked[k] {
 				asked[k] = true
 				due = append(due, move{
-					EmitterRef: a.EmitterRef, Node: a.Node, IfEpoch: a.IfEpoch, Handover: true,
+					EmitterRef: a.EmitterRef,
+					Node:       a.Node,
+					IfEpoch:    a.IfEpoch,
+					Handover:   true,
 				})
 			}
 		}
+
 		if !owns {
 			return
 		}
 		if len(due) > 0 && p.propose(ctx, due) != nil {
 			return
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():

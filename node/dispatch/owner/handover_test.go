@@ -94,8 +94,11 @@ type pair struct {
 
 func pairOf(t *testing.T, takes time.Duration, change func(*Deps)) *pair {
 	p := &pair{
-		Bed: testbed.New(t), t: t, nodes: map[string]*Runners{}, stop: map[string]func(){},
-		r: &receiver{takes: takes, seen: map[uint64]int{}, by: map[string]int{}, now: map[string]int{}},
+		Bed:   testbed.New(t),
+		t:     t,
+		nodes: map[string]*Runners{},
+		stop:  map[string]func(){},
+		r:     &receiver{takes: takes, seen: map[uint64]int{}, by: map[string]int{}, now: map[string]int{}},
 	}
 	out := stdout("out")
 	out.Concurrency = 256
@@ -309,7 +312,7 @@ func TestALeaderAsksALivingOwnerToHandOver(t *testing.T) {
 		all := proposed(b, nil)
 		nodes := []Node{{ID: "n1", Live: true, Eligible: true}, {ID: "n2", Live: true, Eligible: true}}
 		p := placerOf(b, &nodes)
-		run(t, p.Run, unevenFor-200*time.Millisecond)
+		run(t, p.Run, rebalanceDelay-200*time.Millisecond)
 		require.Empty(t, *all)
 		run(t, p.Run, time.Second)
 		require.Len(t, *all, 1, "asked once")
@@ -389,9 +392,14 @@ func TestNoEmitterIsGivenAwayWhileItRuns(t *testing.T) {
 			return nil
 		}
 		deps := depsOf(b)
-		deps.Logger = slog.New(onMessage{Handler: slog.DiscardHandler, message: "starting emitter on this node", done: &atomic.Bool{}, do: func() {
-			b.Commit(command.Handover{Items: []command.Assignment{moveOf(e, "n2")}})
-		}})
+		deps.Logger = slog.New(onMessage{
+			Handler: slog.DiscardHandler,
+			message: "starting emitter on this node",
+			done:    &atomic.Bool{},
+			do: func() {
+				b.Commit(command.Handover{Items: []command.Assignment{moveOf(e, "n2")}})
+			},
+		})
 		runners := New(deps)
 		runners.run = r.run
 		run(t, runners.Run, 20*time.Second)

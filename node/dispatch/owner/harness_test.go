@@ -20,8 +20,11 @@ var quiet = slog.New(slog.DiscardHandler)
 
 func orders(emitters ...spec.Emitter) spec.Channel {
 	return spec.Channel{
-		Name: "orders", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Retention: spec.Retention{Keep: spec.Duration(time.Minute)},
-		Emitters: emitters,
+		Name:      "orders",
+		Semantics: spec.AtLeastOnce,
+		Order:     spec.OrderNone,
+		Retention: spec.Retention{Keep: spec.Duration(time.Minute)},
+		Emitters:  emitters,
 	}
 }
 
@@ -38,15 +41,22 @@ func cutting(events int) spec.Emitter {
 
 func depsOf(b *testbed.Bed) Deps {
 	return Deps{
-		NodeID: "n1", Machine: b.Machine, Reader: logread.New(b.Log, b.Machine, 1<<20), Cluster: b, Lease: testbed.Lease{},
-		Metrics: emit.NewMetrics(nil), Logger: quiet,
+		NodeID:  "n1",
+		Machine: b.Machine,
+		Reader:  logread.New(b.Log, b.Machine, 1<<20),
+		Cluster: b,
+		Lease:   testbed.Lease{},
+		Metrics: emit.NewMetrics(nil),
+		Logger:  quiet,
 	}
 }
 
 func sourceOf(b *testbed.Bed, cacheBytes int64) *source {
 	e := b.Emitter("orders", "out")
 	return &source{
-		machine: b.Machine, reader: logread.New(b.Log, b.Machine, cacheBytes), ref: e.EmitterRef,
+		machine: b.Machine,
+		reader:  logread.New(b.Log, b.Machine, cacheBytes),
+		ref:     e.EmitterRef,
 	}
 }
 

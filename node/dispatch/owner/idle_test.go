@@ -98,7 +98,7 @@ func TestBusyEmittersOfDifferentChannelsMoveApartAndStay(t *testing.T) {
 	all := putChannels(b, "c", 9, "n1", "n2", "n3")
 	p := placerOf(b, &nodes)
 	require.Empty(t, p.plan(now))
-	ids := make([]string, busyRate*countEvery/time.Second)
+	ids := make([]string, busyRate*countInterval/time.Second)
 	for i := range ids {
 		ids[i] = fmt.Sprint(i)
 	}
@@ -107,9 +107,9 @@ func TestBusyEmittersOfDifferentChannelsMoveApartAndStay(t *testing.T) {
 		b.Send(e.Channel, ids...)
 		require.Equal(t, command.OK, b.Report(e, command.Outcome{First: 1, Last: uint64(len(ids)), Kind: delivery.Delivered}))
 	}
-	now = now.Add(countEvery)
+	now = now.Add(countInterval)
 	require.Empty(t, p.plan(now), "rebalancing waits")
-	for _, m := range p.plan(now.Add(unevenFor)) {
+	for _, m := range p.plan(now.Add(rebalanceDelay)) {
 		e, _ := b.Machine.Emitter(m.EmitterRef)
 		b.Own(e, m.Node)
 	}
@@ -118,8 +118,8 @@ func TestBusyEmittersOfDifferentChannelsMoveApartAndStay(t *testing.T) {
 		owners = append(owners, b.Emitter(e.Channel, "out").Owner)
 	}
 	require.ElementsMatch(t, []string{"n1", "n2", "n3"}, owners)
-	for range 2 * busyFor / countEvery {
-		now = now.Add(countEvery)
+	for range 2 * busyFor / countInterval {
+		now = now.Add(countInterval)
 		require.Empty(t, p.plan(now))
 	}
 	require.Empty(t, p.work.busyUntil)

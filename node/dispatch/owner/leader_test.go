@@ -19,7 +19,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
-	"penstock/internal/foreign"
+	"penstock/internal/untrusted"
 	"penstock/node/internal/testbed"
 )
 
@@ -69,7 +69,9 @@ func TestALeaderGivesEveryEmitterAnOwner(t *testing.T) {
 		require.Equal(t, "n2", b.Emitter("orders", "a").Owner)
 		last := (*all)[len(*all)-1].(command.Assign)
 		require.Equal(t, []command.Assignment{{
-			EmitterRef: b.Emitter("orders", "a").EmitterRef, Node: "n2", IfEpoch: 1,
+			EmitterRef: b.Emitter("orders", "a").EmitterRef,
+			Node:       "n2",
+			IfEpoch:    1,
 		}}, last.Items, "each assignment names the epoch of its plan")
 	})
 }
@@ -160,7 +162,10 @@ func TestOutcomesAreCommittedUnderTheOwnersEpoch(t *testing.T) {
 		{First: 2, Last: 2, Kind: delivery.Failed, Attempts: 1, At: at, Class: delivery.ClassAuth, Status: 401, Reason: "no"},
 	}))
 	require.Equal(t, []command.Command{command.Outcomes{
-		EmitterRef: e.EmitterRef, Epoch: 1, Node: "n1", Outcomes: []command.Outcome{
+		EmitterRef: e.EmitterRef,
+		Epoch:      1,
+		Node:       "n1",
+		Outcomes: []command.Outcome{
 			{First: 1, Last: 1, Kind: delivery.Delivered, Attempts: 2, At: at.UnixNano(), Status: 200},
 			{First: 2, Last: 2, Kind: delivery.Failed, Attempts: 1, At: at.UnixNano(), Class: delivery.ClassAuth, Status: 401, Reason: "no"},
 		},
@@ -186,8 +191,15 @@ func TestManyOutcomesAreSplitIntoCommandsThatTheClusterTakes(t *testing.T) {
 	var outcomes []emit.Outcome
 	var want []uint64
 	for i := range batches {
-		o := emit.Outcome{First: uint64(i*events + 1), Last: uint64((i + 1) * events), Kind: delivery.Dead, Attempts: 1, At: time.Unix(1, 0), Reason: "gone",
-			BatchID: strings.Repeat("0f", 16)}
+		o := emit.Outcome{
+			First:    uint64(i*events + 1),
+			Last:     uint64((i + 1) * events),
+			Kind:     delivery.Dead,
+			Attempts: 1,
+			At:       time.Unix(1, 0),
+			Reason:   "gone",
+			BatchID:  strings.Repeat("0f", 16),
+		}
 		for k := range events {
 			o.Positions = append(o.Positions, event.Position{Index: uint64(i + 1), Ordinal: uint32(k)})
 		}
@@ -232,9 +244,22 @@ func TestALetterIsWrittenUnderTheIDTheStateMachineGivesIt(t *testing.T) {
 	p := event.Position{Index: 7, Ordinal: 3}
 	at := time.Date(2026, 5, 1, 0, 0, 0, 7, time.UTC)
 	l := emit.DeadLetter{
-		Channel: "orders", Emitter: "out", EmitterRef: delivery.EmitterRef{ChannelIndex: 2, EmitterIndex: 4}, Node: "n1", Epoch: 5, BatchID: "c", Seq: 9, Position: p,
-		Event: testbed.Event("a"), Class: delivery.ClassPermanent, Status: 410, Cause: "refused", Reason: "gone", Attempts: 3,
-		History: []delivery.Attempt{{At: at, Class: delivery.ClassPermanent, Status: 410, Reason: "gone", Body: foreign.Stored([]byte("x"))}}, At: at,
+		Channel:    "orders",
+		Emitter:    "out",
+		EmitterRef: delivery.EmitterRef{ChannelIndex: 2, EmitterIndex: 4},
+		Node:       "n1",
+		Epoch:      5,
+		BatchID:    "c",
+		Seq:        9,
+		Position:   p,
+		Event:      testbed.Event("a"),
+		Class:      delivery.ClassPermanent,
+		Status:     410,
+		Cause:      "refused",
+		Reason:     "gone",
+		Attempts:   3,
+		History:    []delivery.Attempt{{At: at, Class: delivery.ClassPermanent, Status: 410, Reason: "gone", Body: untrusted.Stored([]byte("x"))}},
+		At:         at,
 	}
 	v := &volume{}
 	require.NoError(t, (&volumeWriter{deps: Deps{Dead: v}}).Write(context.Background(), []emit.DeadLetter{l}))

@@ -26,15 +26,16 @@ func (v *moveView) hides(seq uint64) bool {
 	return v != nil && v.machine.HeldForMove(v.queue.EmitterRef, seq)
 }
 
-// applyTo keeps the Run from waiting for its reader to bring a hidden event. A queue with order begins no lease at all,
-// because that event could overtake a hidden one.
+// applyTo adapts a Run's configuration to a move in progress. Hidden events count as resolved, so that the Run does not
+// wait for its reader to bring them. An ordered queue begins no lease at all, because the leased event could overtake a
+// hidden one.
 func (v *moveView) applyTo(cfg *emit.Config, deps *emit.Deps) {
 	if v == nil {
 		return
 	}
 	cfg.Paused = cfg.Paused || cfg.Order != spec.OrderNone
 	resolved := cfg.Resolved
-	cfg.Resolved = func(first, last uint64) bool { return first == last && v.hides(first) || resolved(first, last) }
+	cfg.Resolved = func(first, last uint64) bool { return (first == last && v.hides(first)) || resolved(first, last) }
 	deps.Queue = queueDuringMove{deps.Queue, v}
 }
 

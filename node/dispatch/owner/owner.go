@@ -46,22 +46,26 @@ type Deps struct {
 	Cluster Cluster
 	Lease   emit.Lease
 	Sources Sources
+
 	// CaughtUp reports whether this node has caught up with the committed log since it started.
 	CaughtUp func() bool
 	// ReadIndex returns once this node has applied all that was committed before the call. It limits its own wait.
 	// If only that wait fails, it returns the index with the error.
 	ReadIndex func(context.Context) (uint64, error)
-	Dead      DeadLetterVolume
-	Rows      *RowGate // nil: no bound
-	Sinks     emit.SinkDeps
-	Filters   *routing.Workers
-	Metrics   *emit.Metrics
-	Attempts  *target.Recent // optional
-	Logger    *slog.Logger
+
+	Dead     DeadLetterVolume
+	Rows     *RowGate // nil: no bound
+	Sinks    emit.SinkDeps
+	Filters  *routing.Workers
+	Metrics  *emit.Metrics
+	Attempts *target.Recent // optional
+	Logger   *slog.Logger
+
 	// Grace, HandoverGrace and Flush become Grace, HandoverGrace and Drain of emit.Config.
 	Grace, HandoverGrace, Flush time.Duration
 	// Leave limits how long a stopping node tries to hand over its emitters. Default 2 s.
 	Leave time.Duration
+
 	// NextOwners returns the nodes that may take over when this node stops. Without any, its emitters move
 	// only after moveAfter.
 	NextOwners func() []string
@@ -77,11 +81,15 @@ type Deps struct {
 type Runners struct {
 	deps     Deps
 	capacity *emit.Capacity
+
 	// The active runners, and each emitter's last cancelled runner. Owned by the goroutine of Run.
 	running  map[ownership]*runner
 	stopping map[delivery.EmitterRef]*runner
-	// owned has what this node owned at the last look at each channel. The sources are under 0. Owned by Run too.
+
+	// owned lists what this node owned when each channel was last reconciled, with the sources under allSources. Only Run's
+	// goroutine uses it.
 	owned map[uint64][]fsm.Ownership
+
 	// ended is signalled when a runner exits.
 	ended     chan struct{}
 	handovers handovers
@@ -92,6 +100,7 @@ type Runners struct {
 
 	controls   controls
 	notDrained atomic.Bool
+
 	// run and newSink are runOnce and emit.NewSink, except in tests.
 	run     func(ctx context.Context, info fsm.EmitterInfo) error
 	newSink func(spec.Emitter, emit.SinkDeps) (emit.Sink, error)
@@ -110,12 +119,16 @@ func ownershipOf(info fsm.Ownership) ownership {
 // sameSettings reports whether a runner that was started with a also serves b. It must cover every part of the
 // channel that runConfig uses.
 func sameSettings(a, b fsm.EmitterInfo) bool {
-	if a.Paused != b.Paused {
+	dueTimesMoved := a.Calendar.Revision != b.Calendar.Revision && a.Spec.MayHaveDelayed()
+	if a.Paused != b.Paused || dueTimesMoved {
 		return false
 	}
-	return a.ChannelVersion == b.ChannelVersion ||
-		a.Semantics == b.Semantics && a.Order == b.Order && a.OnKeyFailure == b.OnKeyFailure &&
-			reflect.DeepEqual(usedByRunner(a.Spec), usedByRunner(b.Spec))
+	if a.ChannelVersion == b.ChannelVersion {
+		return true
+	}
+
+	sameChannel := a.Semantics == b.Semantics && a.Order == b.Order && a.OnKeyFailure == b.OnKeyFailure
+	return sameChannel && reflect.DeepEqual(usedByRunner(a.Spec), usedByRunner(b.Spec))
 }
 
 // usedByRunner returns e without the settings that a runner never reads. A restart costs a queue a pass over its backlog.
@@ -144,9 +157,15 @@ type runner struct {
 // New returns Runners that do nothing until Run is called.
 func New(deps Deps) *Runners {
 	r := &Runners{
-		deps: deps, running: make(map[ownership]*runner), stopping: make(map[delivery.EmitterRef]*runner), ended: make(chan struct{}, 1),
-		owned: map[uint64][]fsm.Ownership{},
-		hurry: make(chan struct{}), atRest: make(chan struct{}), handovers: handovers{begun: map[ownership]bool{}}, newSink: emit.NewSink,
+		deps:      deps,
+		running:   make(map[ownership]*runner),
+		stopping:  make(map[delivery.EmitterRef]*runner),
+		ended:     make(chan struct{}, 1),
+		owned:     map[uint64][]fsm.Ownership{},
+		hurry:     make(chan struct{}),
+		atRest:    make(chan struct{}),
+		handovers: handovers{begun: map[ownership]bool{}},
+		newSink:   emit.NewSink,
 	}
 	r.capacity = emit.NewCapacity(emit.NodeCapacity)
 	r.run = r.runOnce
@@ -161,6 +180,7 @@ func (r *Runners) Run(ctx context.Context) {
 		return
 	}
 	defer r.leave(ctx)
+
 	setup := r.deps.Machine.WatchSetup()
 	for {
 		changed := r.deps.Machine.SetupChanged()
@@ -171,6 +191,7 @@ func (r *Runners) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+
 		// A series of changes shares one round, and the handovers of a round share one command.
 		if !loop.Sleep(ctx, 20*time.Millisecond) {
 			return
@@ -195,48 +216,57 @@ func (r *Runners) reconcile(ctx context.Context, channels []uint64) {
 	for _, channel := range channels {
 		r.reconcileChannel(ctx, channel)
 	}
-	stopped := r.forgetStopped() // only now, because a new runner takes over the uncommitted outcomes of the one before it
+
+	// Forget stopped runners only now, because a new runner takes over the uncommitted outcomes of its predecessor.
+	stopped := r.forgetStopped()
 	r.handOver(ctx, append(channels, stopped...))
 }
 
 func (r *Runners) reconcileChannel(ctx context.Context, channel uint64) {
 	// Read once, so that no emitter is both started and handed over.
 	ours := slices.DeleteFunc(r.deps.Machine.OwnershipsIn(channel), func(o fsm.Ownership) bool { return o.Owner != r.deps.NodeID })
-	now := make(map[ownership]fsm.Ownership, len(ours))
+	current := make(map[ownership]fsm.Ownership, len(ours))
 	for _, info := range ours {
-		now[ownershipOf(info)] = info
+		current[ownershipOf(info)] = info
 	}
+
 	for _, before := range r.owned[channel] {
 		k := ownershipOf(before)
-		info, owns := now[k]
+		info, owns := current[k]
 		if !owns {
 			delete(r.handovers.begun, k)
 		}
+
 		run := r.running[k]
-		if run == nil || owns && r.wants(info) && run.task.current() {
+		if run == nil || (owns && r.wants(info) && run.task.current()) {
 			continue
 		}
+
 		r.deps.Logger.Info("stopping "+run.info.Kind+" on this node", "channel", run.info.Channel, run.info.Kind, run.info.Name, "epoch", run.info.Epoch)
 		run.cancel(r.stopCause(run.info))
 		delete(r.running, k)
 		r.stopping[k.ref] = run
 	}
+
 	for _, info := range ours {
 		k := ownershipOf(info)
 		if r.running[k] != nil || !r.wants(info) {
 			continue
 		}
-		if t, ok := r.taskOf(info); ok { // otherwise the channel has changed again
+
+		// There is no task if the channel has changed again in the meantime.
+		if t, ok := r.taskOf(info); ok {
 			r.running[k] = r.start(ctx, info, t, r.stopping[k.ref])
 		}
 	}
+
 	r.owned[channel] = ours
 	if len(ours) == 0 {
 		delete(r.owned, channel)
 	}
 }
 
-// forgetStopped returns the channels of the cancelled runners that have exited.
+// forgetStopped removes the cancelled runners that have exited, and returns their channels.
 func (r *Runners) forgetStopped() (channels []uint64) {
 	for ref, run := range r.stopping {
 		select {
@@ -293,6 +323,7 @@ func (r *Runners) start(ctx context.Context, info fsm.Ownership, t task, before 
 	run := &runner{info: info, task: t, cancel: cancel, done: make(chan struct{})}
 	attrs := []any{"channel", info.Channel, info.Kind, info.Name, "epoch", info.Epoch}
 	r.deps.Logger.Info("starting "+info.Kind+" on this node", attrs...)
+
 	go func() {
 		defer r.signalEnd()
 		defer close(run.done)
@@ -300,10 +331,12 @@ func (r *Runners) start(ctx context.Context, info fsm.Ownership, t task, before 
 			<-before.done
 			run.uncommitted = before.uncommitted && before.info.Epoch == info.Epoch // in case the task never runs
 		}
+
 		if info.Kind == fsm.KindEmitter {
 			r.controls.set(info.Ref, control{catchingUp: time.Now()})
 			defer r.controls.set(info.Ref, control{})
 		}
+
 		if r.catchUp(ctx, r.deps.Logger.With(attrs...)) {
 			run.uncommitted = t.run(ctx)
 		}
@@ -331,11 +364,13 @@ func (r *Runners) keepRunning(ctx context.Context, info fsm.EmitterInfo) (uncomm
 			}
 			return errors.Is(err, emit.ErrNotDrained)
 		}
+
 		logger.Warn("emitter interrupted", "error", err)
 		if errors.Is(err, emit.ErrStaleEpoch) {
 			<-ctx.Done()
 			return false
 		}
+
 		r.controls.set(info.EmitterRef, control{failed: err})
 		if !loop.Sleep(ctx, restartPause) || !r.catchUp(ctx, logger) {
 			return false
@@ -350,10 +385,13 @@ func (r *Runners) catchUp(ctx context.Context, logger *slog.Logger) bool {
 	failures := loop.Failures{Log: logger, Action: "catch up with the log before the start"}
 	for needed := uint64(0); r.deps.ReadIndex != nil && ctx.Err() == nil; {
 		index, err := r.deps.ReadIndex(ctx)
-		needed = cmp.Or(needed, index) // a node that always lags would never reach the latest one
+
+		// Keep the first index as the target, because a node that always lags would never reach the latest one.
+		needed = cmp.Or(needed, index)
 		if applied, _ := r.deps.Machine.Applied(); needed != 0 && applied >= needed {
 			err = nil
 		}
+
 		failures.Note(ctx, err)
 		if err == nil {
 			break
@@ -374,21 +412,28 @@ func (r *Runners) runOnce(ctx context.Context, info fsm.EmitterInfo) error {
 			r.deps.Logger.Warn("cannot close sink", "channel", info.Channel, "emitter", info.Emitter, "error", err)
 		}
 	}()
+
 	cfg := runConfig(info, r.deps)
 	cfg.Hurry = r.hurry
-	var transformer *emit.Transformer
-	if info.Spec.Queue != nil {
-		transformer = emit.NewTransformer(&info.Spec, sinks)
-	}
+	transformer := emit.NewTransformer(&info.Spec, sinks)
 	moving := moveViewOf(r.deps.Machine, info)
 	var timetable *emit.Timetable
 	if info.Spec.MayHaveDelayed() {
 		timetable = emit.NewTimetable(&info.Spec, info.Order, sinks)
 	}
+
 	deps := emit.Deps{
 		Source: &source{
-			machine: r.deps.Machine, reader: r.deps.Reader, filters: r.deps.Filters, ref: info.EmitterRef, emitter: info.Spec, transformer: transformer,
-			moving: moving, timetable: timetable,
+			machine:     r.deps.Machine,
+			reader:      r.deps.Reader,
+			filters:     r.deps.Filters,
+			ref:         info.EmitterRef,
+			emitter:     info.Spec,
+			transformer: transformer,
+			moving:      moving,
+			timetable:   timetable,
+			now:         r.deps.Cluster.Now,
+			readIndex:   r.deps.ReadIndex,
 		},
 		Proposer:    &proposer{deps: r.deps, info: info},
 		DeadLetters: &volumeWriter{deps: r.deps},
@@ -402,7 +447,8 @@ func (r *Runners) runOnce(ctx context.Context, info fsm.EmitterInfo) error {
 		Logger:      r.deps.Logger,
 	}
 	moving.applyTo(&cfg, &deps)
-	r.controls.set(info.EmitterRef, control{run: deps.Control, epoch: info.Epoch})
+
+	r.controls.set(info.EmitterRef, control{run: deps.Control, started: &info})
 	defer r.startReplays(ctx, info, cfg, deps)()
 	return emit.Run(ctx, cfg, deps)
 }
@@ -426,17 +472,28 @@ func (r *Runners) startReplays(ctx context.Context, info fsm.EmitterInfo, cfg em
 
 func runConfig(info fsm.EmitterInfo, deps Deps) emit.Config {
 	return emit.Config{
-		Channel: info.Channel, EmitterRef: info.EmitterRef, Epoch: info.Epoch, Paused: info.Paused,
-		Emitter: info.Spec, Semantics: info.Semantics, Order: info.Order, OnKeyFailure: info.OnKeyFailure,
-		IDKey: deps.Machine.IDKey(info.ChannelIndex),
-		Node:  deps.NodeID, Now: deps.Cluster.Now, Grace: deps.Grace, HandoverGrace: deps.HandoverGrace, Drain: deps.Flush,
-		Moved:    func() bool { return moved(deps.Machine, info.EmitterRef, info.Epoch) },
-		Recent:   deps.Attempts,
-		Window:   fsm.Window,
-		Resolved: func(first, last uint64) bool { return deps.Machine.AllResolved(info.EmitterRef, first, last) },
-		Pending:  func() uint64 { return pending(deps.Machine, info) },
-		Accepted: func() <-chan struct{} { return deps.Machine.EventsAccepted(info.ChannelIndex) },
-		Overfull: func() bool { return overfull(deps, info.EmitterRef) },
+		Channel:       info.Channel,
+		EmitterRef:    info.EmitterRef,
+		Epoch:         info.Epoch,
+		Paused:        info.Paused,
+		Emitter:       info.Spec,
+		Semantics:     info.Semantics,
+		Order:         info.Order,
+		OnKeyFailure:  info.OnKeyFailure,
+		IDKey:         deps.Machine.IDKey(info.ChannelIndex),
+		Node:          deps.NodeID,
+		Now:           deps.Cluster.Now,
+		Grace:         deps.Grace,
+		HandoverGrace: deps.HandoverGrace,
+		Drain:         deps.Flush,
+		Moved:         func() bool { return moved(deps.Machine, info.EmitterRef, info.Epoch) },
+		Recent:        deps.Attempts,
+		Calendar:      info.Calendar,
+		Window:        fsm.Window,
+		Resolved:      func(first, last uint64) bool { return deps.Machine.AllResolved(info.EmitterRef, first, last) },
+		Pending:       func() uint64 { return pending(deps.Machine, info) },
+		Accepted:      func() <-chan struct{} { return deps.Machine.EventsAccepted(info.ChannelIndex) },
+		Overfull:      func() bool { return overfull(deps, info.EmitterRef) },
 	}
 }
 

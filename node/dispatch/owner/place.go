@@ -51,41 +51,46 @@ type move struct {
 // is eligible, nothing moves.
 func place(emitters []placement, nodes []Node) []move {
 	byID := map[string]Node{}
-	takers := map[string]bool{}
+	eligible := map[string]bool{}
 	for _, n := range nodes {
 		byID[n.ID] = n
 		if n.Live && n.Eligible {
-			takers[n.ID] = true
+			eligible[n.ID] = true
 		}
 	}
-	if len(takers) == 0 {
+	if len(eligible) == 0 {
 		return nil
 	}
+
 	sorted := slices.Clone(emitters)
 	slices.SortFunc(sorted, func(a, b placement) int {
 		return cmp.Or(cmp.Compare(a.ChannelIndex, b.ChannelIndex), cmp.Compare(a.EmitterIndex, b.EmitterIndex))
 	})
-	dropVacated(takers, sorted)
-	load := newSpread(slices.Collect(maps.Keys(takers)))
+
+	dropVacated(eligible, sorted)
+	load := newSpread(slices.Collect(maps.Keys(eligible)))
 	var unplaced []placement
 	for _, p := range sorted {
 		owner, known := byID[p.Owner]
 		switch {
 		case p.Owner == "" || !known:
 			unplaced = append(unplaced, p)
-		case owner.Live && takers[p.NextOwner]:
-			load.add(p, p.NextOwner, 1) // on its way
+		case owner.Live && eligible[p.NextOwner]:
+			load.add(p, p.NextOwner, 1) // the handover is in progress
 		case owner.Live && owner.Eligible && p.NextOwner == "":
 			load.add(p, p.Owner, 1)
 		case owner.Live, owner.Silent >= moveAfter:
 			unplaced = append(unplaced, p)
 		}
 	}
+
 	var moves []move
 	for _, p := range unplaced {
 		moves = append(moves, move{
-			EmitterRef: p.EmitterRef, Node: load.give(p), IfEpoch: p.Epoch,
-			Handover: byID[p.Owner].Live,
+			EmitterRef: p.EmitterRef,
+			Node:       load.give(p),
+			IfEpoch:    p.Epoch,
+			Handover:   byID[p.Owner].Live,
 		})
 	}
 	if len(moves) > 0 {
@@ -94,27 +99,29 @@ func place(emitters []placement, nodes []Node) []move {
 	return rebalance(sorted, load)
 }
 
-// dropVacated removes from takers the nodes that are handing over all their emitters. They are about to stop or
-// lose their vote, so they must not get new ones. If that would remove every node, it removes none.
-func dropVacated(takers map[string]bool, emitters []placement) {
+// dropVacated removes from eligible the nodes that are handing over all their emitters. They are about to stop or lose
+// their vote, so they must not get new ones. If that would remove every node, it removes none.
+func dropVacated(eligible map[string]bool, emitters []placement) {
 	keeps, gives := map[string]bool{}, map[string]bool{}
 	for _, p := range emitters {
-		if !takers[p.Owner] {
+		if !eligible[p.Owner] {
 			continue
 		}
 		gives[p.Owner] = true
-		if !takers[p.NextOwner] {
+		if !eligible[p.NextOwner] {
 			keeps[p.Owner] = true
 		}
 	}
+
 	for id := range keeps {
 		delete(gives, id)
 	}
-	if len(gives) == len(takers) {
+
+	if len(gives) == len(eligible) {
 		return
 	}
 	for id := range gives {
-		delete(takers, id)
+		delete(eligible, id)
 	}
 }
 
@@ -135,13 +142,22 @@ func rebalance(sorted []placement, load *spread) (moves []move) {
 		}
 		return changed
 	}
-	sweep(false) // first, because these moves mostly even out the totals too
+
+	// Ignore the totals in the first sweep, because its moves mostly even them out too.
+	sweep(false)
 	for changed := true; changed; {
 		changed = sweep(true)
 	}
+
 	for i, p := range movable {
 		if targets[i] != "" && targets[i] != p.Owner {
-			moves = append(moves, move{EmitterRef: p.EmitterRef, Node: targets[i], IfEpoch: p.Epoch, Handover: true, Rebalance: true})
+			moves = append(moves, move{
+				EmitterRef: p.EmitterRef,
+				Node:       targets[i],
+				IfEpoch:    p.Epoch,
+				Handover:   true,
+				Rebalance:  true,
+			})
 		}
 	}
 	return moves

@@ -99,8 +99,12 @@ func TestPlacementSettlesAndIsEven(t *testing.T) {
 		var nodes []Node
 		eligible := 0
 		for i := range rapid.IntRange(1, 6).Draw(t, "nodes") {
-			n := Node{ID: fmt.Sprintf("n%d", i), Live: rapid.Bool().Draw(t, "live"), Eligible: rapid.Bool().Draw(t, "eligible"),
-				Silent: time.Duration(rapid.IntRange(0, 10).Draw(t, "silent")) * time.Second}
+			n := Node{
+				ID:       fmt.Sprintf("n%d", i),
+				Live:     rapid.Bool().Draw(t, "live"),
+				Eligible: rapid.Bool().Draw(t, "eligible"),
+				Silent:   time.Duration(rapid.IntRange(0, 10).Draw(t, "silent")) * time.Second,
+			}
 			if n.Live && n.Eligible {
 				eligible++
 			}
@@ -211,7 +215,8 @@ func TestOnePlanSpreadsChannelsAndBusyEmittersForGood(t *testing.T) {
 		for i := range es {
 			es[i] = placement{
 				EmitterRef: delivery.EmitterRef{ChannelIndex: rapid.Uint64Range(1, 8).Draw(t, "channel"), EmitterIndex: uint64(i)},
-				Owner:      rapid.SampledFrom(ids).Draw(t, "owner"), Busy: rapid.Bool().Draw(t, "busy"),
+				Owner:      rapid.SampledFrom(ids).Draw(t, "owner"),
+				Busy:       rapid.Bool().Draw(t, "busy"),
 			}
 		}
 		for _, m := range place(es, live(ids...)) {

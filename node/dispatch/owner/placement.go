@@ -35,7 +35,7 @@ type Placer struct {
 	settled *settled // likewise; nil while there may be something to do
 }
 
-// settled is what a plan without moves was based on. Until one of these changes, the next plan would be the same.
+// settled records the inputs of a plan that had no moves. Until one of them changes, the next plan would be the same.
 type settled struct {
 	setupChanged <-chan struct{}
 	nodes        []Node
@@ -47,13 +47,14 @@ func (s *settled) holds(nodes []Node) bool {
 		return false
 	default:
 	}
+
 	return slices.EqualFunc(s.nodes, nodes, func(a, b Node) bool {
 		return a.ID == b.ID && a.Live == b.Live && a.Eligible == b.Eligible && (a.Silent >= moveAfter) == (b.Silent >= moveAfter)
 	})
 }
 
-// unevenFor delays rebalancing. It gives a stopping node time to announce that it takes no emitters.
-const unevenFor = 1500 * time.Millisecond
+// rebalanceDelay delays rebalancing. It gives a stopping node time to announce that it takes no emitters.
+const rebalanceDelay = 1500 * time.Millisecond
 
 // Run checks the placement every placementInterval until ctx ends.
 func (p *Placer) Run(ctx context.Context) {
@@ -71,6 +72,7 @@ func (p *Placer) step(ctx context.Context) error {
 	return nil
 }
 
+// plan returns the moves to propose now.
 func (p *Placer) plan(now time.Time) []move {
 	nodes, mayMove := p.Members()
 	if !mayMove {
@@ -80,27 +82,32 @@ func (p *Placer) plan(now time.Time) []move {
 		p.settled = nil
 		return p.firstOwners(nodes)
 	}
+
 	nodes = slices.SortedFunc(slices.Values(nodes), func(a, b Node) int { return cmp.Compare(a.ID, b.ID) })
-	if workChanged := p.work.count(p.Machine, now); !workChanged && p.settled != nil && p.settled.holds(nodes) {
+	workChanged := p.work.count(p.Machine, now)
+	if !workChanged && p.settled != nil && p.settled.holds(nodes) {
 		return nil
 	}
+
 	p.settled = nil
 	setupChanged := p.Machine.SetupChanged()
 	emitters := p.Machine.Ownerships()
 	if late := p.late(emitters, nodes, now); len(late) > 0 {
 		return late
 	}
+
 	plan := place(p.placements(emitters), nodes)
 	if len(plan) == 0 && len(p.asked) == 0 {
 		p.settled = &settled{setupChanged: setupChanged, nodes: nodes}
 	}
+
 	switch {
 	case len(plan) == 0 || !plan[0].Rebalance:
 		p.unevenSince = time.Time{}
 	case p.unevenSince.IsZero():
 		p.unevenSince = now
 	}
-	if len(plan) > 0 && plan[0].Rebalance && now.Sub(p.unevenSince) < unevenFor {
+	if len(plan) > 0 && plan[0].Rebalance && now.Sub(p.unevenSince) < rebalanceDelay {
 		return nil
 	}
 	return plan
@@ -119,7 +126,13 @@ func (p *Placer) firstOwners(nodes []Node) []move {
 func (p *Placer) placements(emitters []fsm.Ownership) []placement {
 	placed := make([]placement, len(emitters))
 	for i, e := range emitters {
-		placed[i] = placement{EmitterRef: e.Ref, Owner: e.Owner, NextOwner: e.NextOwner, Epoch: e.Epoch, Busy: p.work.busy(e.Ref)}
+		placed[i] = placement{
+			EmitterRef: e.Ref,
+			Owner:      e.Owner,
+			NextOwner:  e.NextOwner,
+			Epoch:      e.Epoch,
+			Busy:       p.work.busy(e.Ref),
+		}
 	}
 	return placed
 }
@@ -130,17 +143,20 @@ func (p *Placer) late(emitters []fsm.Ownership, nodes []Node, now time.Time) (du
 	for _, n := range nodes {
 		lives[n.ID] = n.Live
 	}
+
 	asked := map[ownership]time.Time{}
 	for _, e := range emitters {
 		if e.NextOwner == "" || !lives[e.Owner] {
 			continue
 		}
+
 		k := ownershipOf(e)
 		since, ok := p.asked[k]
 		if !ok {
 			since = now
 		}
 		asked[k] = since
+
 		if now.Sub(since) >= handoverLimit {
 			p.Logger.Warn(e.Kind+" not handed over in time; forcing the move", "channel", e.Channel, e.Kind, e.Name, "owner", e.Owner, "to", e.NextOwner)
 			due = append(due, move{EmitterRef: e.Ref, Node: e.NextOwner, IfEpoch: e.Epoch})
@@ -162,6 +178,7 @@ func (p *Placer) propose(ctx context.Context, assignments []move) error {
 			now = append(now, item)
 		}
 	}
+
 	if err := commitMoves[command.Assign](ctx, p.Cluster, now); err != nil {
 		return err
 	}

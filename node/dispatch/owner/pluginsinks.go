@@ -22,23 +22,26 @@ type PluginSinks struct {
 	Scan time.Duration
 }
 
-// Open returns a sink for the destination of e. Marks and epochs are the sender's. So a replay through another
-// emitter neither fences that emitter nor is taken for one of its retries.
+// Open returns a sink for the destination of e, with the sender's marks and epoch.
 func (s PluginSinks) Open(e spec.Emitter, sender emit.Sender) (emit.Sink, error) {
 	info, ok := s.Machine.Emitter(sender.EmitterRef)
 	first, _ := s.Machine.ChannelByIndex(sender.ChannelIndex)
 	if !ok {
 		return nil, errors.New("the emitter was removed")
 	}
-	name, history := e.Name, s.Machine.HistoryID()
-	if name != info.Emitter {
-		name += ".from." + info.Emitter
-	}
+
+	history := s.Machine.HistoryID()
 	return pluginsink.New(s.Host, pluginsink.Config{
-		Emitter: e, Scan: s.Scan, MaySend: func() bool { return s.maySend(sender) },
+		Emitter: e,
+		Scan:    s.Scan,
+		MaySend: func() bool { return s.maySend(sender) },
 		Instance: &plugin.Instance{
-			Role: plugin.RoleSink, ClusterId: hex.EncodeToString(history[:]), Channel: info.Channel, Name: name,
-			Generation: sender.EmitterIndex, Epoch: sender.Epoch,
+			Role:       plugin.RoleSink,
+			ClusterId:  hex.EncodeToString(history[:]),
+			Channel:    info.Channel,
+			Name:       e.Name,
+			Generation: sender.EmitterIndex,
+			Epoch:      sender.Epoch,
 		},
 		Channel: func() spec.Channel {
 			if now, ok := s.Machine.ChannelByIndex(sender.ChannelIndex); ok {
@@ -46,12 +49,13 @@ func (s PluginSinks) Open(e spec.Emitter, sender emit.Sender) (emit.Sink, error)
 			}
 			return first.Spec
 		},
+		Calendar:     s.Machine.Calendar,
 		SettledBelow: func() uint64 { return s.Machine.SettledBelow(sender.EmitterRef) },
 	}), nil
 }
 
-// maySend is asked after an attempt has waited for its plugin. A pause does not stop an at-most-once attempt, because
-// that is announced, and its events would be lost.
+// maySend reports whether an attempt may proceed after it has waited for its plugin. A pause does not stop an at-most-once
+// attempt, because the attempt has already been recorded, so its events would be lost.
 func (s PluginSinks) maySend(sender emit.Sender) bool {
 	if !s.Lease.Valid() || moved(s.Machine, sender.EmitterRef, sender.Epoch) {
 		return false

@@ -16,39 +16,16 @@ import (
 // markForQueues marks the events that are addressed to another emitter, and those that no worker could receive.
 func (s *source) markForQueues(deliveries []emit.Delivery) {
 	for i := range deliveries {
-		switch d, to := &deliveries[i], deliveries[i].Event.Addressee(); {
-		case to != "" && to != s.emitter.Name:
-			d.Foreign, d.Reason = true, "it is addressed to the emitter "+to
+		d := &deliveries[i]
+		switch to := d.Event.Addressees(); {
+		case to.Excludes(s.emitter.Name):
+			d.Foreign = true
+			d.Reason = "it is addressed to the emitter " + string(to)
 		case s.emitter.Queue != nil && len(d.Event.Data) > emit.MaxQueuedBytes && !d.Poison:
 			d.Poison = true
 			d.Reason = fmt.Sprintf("the data has %d bytes, but a queue carries at most %d", len(d.Event.Data), emit.MaxQueuedBytes)
 		}
 	}
-}
-
-// markUntransformable makes poison of a queue's events whose verdict was for another transform, if the present one fails.
-// A worker could never receive them. This needs no committed verdict, because a queue's batch is one event. It also sets
-// the Growth of the others.
-func (s *source) markUntransformable(ctx context.Context, deliveries []emit.Delivery) error {
-	if s.transformer == nil {
-		return nil
-	}
-	for i := range deliveries {
-		d := &deliveries[i]
-		if d.Poison || d.Foreign {
-			continue
-		}
-		out, err := s.transformer.Apply(ctx, d.Event)
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		if err != nil {
-			d.Poison = true
-			d.Reason = delivery.TransformFailed + err.Error()
-		}
-		d.Growth = max(0, len(out.Event.Data)-len(d.Event.Data))
-	}
-	return nil
 }
 
 func (r *Runners) isQueue(ref delivery.EmitterRef) bool {
@@ -67,10 +44,16 @@ func (q queueDeps) Load(seq uint64, at event.Position) (emit.Batch, error) {
 	if err != nil {
 		return emit.Batch{}, err
 	}
+
 	one := newDecoder(1)
 	one.add(logread.Numbered{Item: it, Seq: seq})
 	one.flush()
-	return emit.Batch{ID: q.deps.Machine.BatchID(q.info.EmitterRef, at, at), First: seq, Last: seq, Deliveries: one.deliveries}, one.err
+	return emit.Batch{
+		ID:         q.deps.Machine.BatchID(q.info.EmitterRef, at, at),
+		First:      seq,
+		Last:       seq,
+		Deliveries: one.deliveries,
+	}, one.err
 }
 
 func (q queueDeps) PendingAfter(seq uint64) bool {

@@ -38,11 +38,13 @@ func (g *RowGate) admit(letters []emit.DeadLetter, store func() error) error {
 	if g == nil || len(letters) == 0 {
 		return store()
 	}
+
 	last := &letters[len(letters)-1]
 	w := &write{EmitterRef: last.EmitterRef, epoch: last.Epoch, last: last.Seq, letters: int64(len(letters))}
 	if err := g.reserve(w); err != nil {
 		return err
 	}
+
 	err := store()
 	if err != nil {
 		g.mu.Lock()
@@ -52,18 +54,23 @@ func (g *RowGate) admit(letters []emit.DeadLetter, store func() error) error {
 	return err
 }
 
+// reserve counts a write against the channel's quota of open dead letters, or returns an error if it does not fit.
 func (g *RowGate) reserve(next *write) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	// Forget before counting. A write that is applied in between then counts twice, and not never.
+
+	// Drop the finished writes before counting. A write that is applied in between is then counted twice instead of being
+	// missed.
 	g.written = slices.DeleteFunc(g.written, func(w *write) bool {
 		e, ok := g.machine.Emitter(w.EmitterRef)
 		retried := w.EmitterRef == next.EmitterRef && w.last == next.last
 		return !ok || e.Epoch != w.epoch || retried || g.machine.Resolved(w.EmitterRef, w.last)
 	})
+
 	ch, _ := g.machine.ChannelByIndex(next.ChannelIndex)
 	own, all := g.machine.RowsOf(next.ChannelIndex)
-	use, owners := retention.LetterUse(own, all, g.maxOpen), g.owners(ch)
+	use := retention.LetterUse(own, all, g.maxOpen)
+	owners := g.owners(ch)
 	for _, w := range g.written {
 		if w.ChannelIndex == next.ChannelIndex {
 			use.Own += w.letters * owners
@@ -72,6 +79,7 @@ func (g *RowGate) reserve(next *write) error {
 			use.Used += w.letters
 		}
 	}
+
 	if !use.Fits(next.letters*owners) && (use.Used > 0 || next.letters > g.maxOpen) {
 		return fmt.Errorf("channel %s has reached its quota of the open dead letters, %d of %d: replay or discard its dead letters, or raise dead_letter.max_open",
 			ch.Name, own.Letters, g.maxOpen)
@@ -90,14 +98,16 @@ func (g *RowGate) owners(ch fsm.ChannelInfo) int64 {
 	return int64(max(len(nodes), 1))
 }
 
-// withinQuota leaves out the first failures of batches while the channel has reached its quota of the rows for them. The
-// batches stay pending and are retried. To hold the emitter instead would keep it from ever freeing a row.
-// A queue needs every row, so it asks queueDeps.MayLease first.
+// withinQuota returns the outcomes that may be proposed. It leaves out the first failures of batches while the channel has
+// reached its quota of retry rows. The batches stay pending and are retried. Blocking the emitter instead would keep it
+// from ever freeing a row. A queue needs every row, so it checks queueDeps.MayLease first.
 func (p *proposer) withinQuota(outcomes []emit.Outcome) []emit.Outcome {
-	g, failed := p.deps.Rows, func(o emit.Outcome) bool { return o.Kind == delivery.Failed }
+	g := p.deps.Rows
+	failed := func(o emit.Outcome) bool { return o.Kind == delivery.Failed }
 	if g == nil || p.info.Spec.Queue != nil || !slices.ContainsFunc(outcomes, failed) {
 		return outcomes
 	}
+
 	own, all := g.machine.RowsOf(p.info.ChannelIndex)
 	use := retention.RetryUse(own, all, g.maxOpen)
 	kept := slices.DeleteFunc(slices.Clone(outcomes), func(o emit.Outcome) bool {
@@ -114,6 +124,7 @@ func (p *proposer) withinQuota(outcomes []emit.Outcome) []emit.Outcome {
 		use.Used++
 		return false
 	})
+
 	if len(kept) < len(outcomes) && !p.overQuota.Swap(true) {
 		p.deps.Logger.Warn("channel has reached its quota of the rows for failed attempts; further batches are retried without one",
 			"channel", p.info.Channel, "emitter", p.info.Emitter, "rows", use.Own, "limit", use.Limit)

@@ -1,10 +1,8 @@
 package owner
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -28,10 +26,16 @@ type source struct {
 	filters *routing.Workers
 	ref     delivery.EmitterRef
 	emitter spec.Emitter
-	// transformer is set only for a queue with a transform.
-	transformer *emit.Transformer
-	moving      *moveView       // nil without a move task
-	timetable   *emit.Timetable // nil if no event can have a delay
+
+	transformer *emit.Transformer // nil without a transform
+	moving      *moveView         // nil without a move task
+	timetable   *emit.Timetable   // nil if no event can have a delay
+
+	// now and readIndex are those of the cluster. They are needed only with a timetable.
+	now       func() time.Time
+	readIndex func(context.Context) (uint64, error)
+	// caughtUpFor is the latest due time for which this node is known to have all confirmed cancellations.
+	caughtUpFor atomic.Int64
 
 	// gate keeps its compiled filter between batches. A read takes it out while it uses it.
 	gate atomic.Pointer[routing.Gate]
@@ -59,17 +63,20 @@ func (s *source) Next(ctx context.Context, after uint64) (emit.Batch, error) {
 			after = next.First
 			continue
 		}
-		c, overtaken, err := s.materialize(ctx, next)
+
+		batch, overtaken, err := s.materialize(ctx, next)
 		if err != nil {
 			return emit.Batch{}, fmt.Errorf("batch %d to %d: %w", next.First, next.Last, err)
 		}
 		if overtaken {
 			continue
 		}
-		if len(c.Deliveries) > 0 {
-			return c, nil
+		if len(batch.Deliveries) > 0 {
+			return batch, nil
 		}
-		after = next.First // resolved meanwhile
+
+		// The whole batch was resolved in the meantime.
+		after = next.First
 	}
 }
 
@@ -102,6 +109,7 @@ func (s *source) nextBatch(after uint64) (fsm.Batch, bool) {
 		}
 		return batches[0], true
 	}
+
 	for len(s.mu.batches) > 0 && s.mu.batches[0].First <= after {
 		s.mu.batches = s.mu.batches[1:]
 	}
@@ -109,6 +117,7 @@ func (s *source) nextBatch(after uint64) (fsm.Batch, bool) {
 		s.mu.batches = s.machine.Batches(s.ref, after+1, batchesAhead)
 	}
 	s.mu.from = after
+
 	if len(s.mu.batches) == 0 {
 		return fsm.Batch{}, false
 	}
@@ -120,50 +129,59 @@ func (s *source) nextBatch(after uint64) (fsm.Batch, bool) {
 //
 // overtaken means that an outcome was applied during the read, so the caller must try again. Otherwise a file
 // with part of the batch could replace the complete file with the same id.
-func (s *source) materialize(ctx context.Context, next fsm.Batch) (c emit.Batch, overtaken bool, err error) {
-	c = emit.Batch{First: next.First, Last: next.Last}
+func (s *source) materialize(ctx context.Context, next fsm.Batch) (batch emit.Batch, overtaken bool, err error) {
+	batch = emit.Batch{First: next.First, Last: next.Last}
 	applied, _ := s.machine.Applied()
 	resolved, failed := s.machine.Excluded(s.ref, next)
 	if uint64(len(resolved)) == next.Last-next.First+1 {
-		return c, false, nil
+		return batch, false, nil
 	}
-	ends, err := s.read(ctx, next, applied, resolved, &c)
+
+	ends, err := s.read(ctx, next, applied, resolved, &batch)
 	if err != nil {
-		return c, false, err
+		return batch, false, err
 	}
-	if err := s.markFailed(ctx, c.Deliveries, failed); err != nil {
-		return c, false, err
+
+	if err := s.markFailed(ctx, batch.Deliveries, failed); err != nil {
+		return batch, false, err
 	}
-	s.markForQueues(c.Deliveries)
-	if err := s.markUntransformable(ctx, c.Deliveries); err != nil {
-		return c, false, err
+	s.markForQueues(batch.Deliveries)
+
+	batch.ID = s.machine.BatchID(s.ref, ends[0], ends[1])
+	batch.Prior = s.prior(next.First)
+
+	if err := s.markUntransformable(ctx, &batch); err != nil {
+		return batch, false, err
 	}
-	c.ID = s.machine.BatchID(s.ref, ends[0], ends[1])
-	c.Prior = s.prior(next.First)
-	if err := s.markDue(ctx, &c); err != nil {
-		return c, false, err
+	if err := s.markDue(ctx, &batch); err != nil {
+		return batch, false, err
 	}
+	if err := s.awaitCancellations(ctx, &batch); err != nil {
+		return batch, false, err
+	}
+
 	// The resolved set only grows, so comparing sizes is enough.
-	return c, len(s.machine.ResolvedOf(s.ref, next.First, next.Last)) != len(resolved), nil
+	return batch, len(s.machine.ResolvedOf(s.ref, next.First, next.Last)) != len(resolved), nil
 }
 
-// markFailed turns the deliveries for which the filter or the transform failed into poison, with the reason.
-func (s *source) markFailed(ctx context.Context, deliveries []emit.Delivery, failed []uint64) (err error) {
-	if len(failed) == 0 {
+// awaitCancellations makes sure that this node's state has every confirmed cancellation of the batch's events, or else marks
+// the batch as cancellable. See emit.CancelSlack. One round trip to the leader serves all batches that are due within a second.
+func (s *source) awaitCancellations(ctx context.Context, b *emit.Batch) error {
+	due := emit.LatestDue(b.Deliveries)
+	if due <= s.caughtUpFor.Load() {
 		return nil
 	}
-	gate := cmp.Or(s.gate.Swap(nil), s.filters.Gate(s.machine, s.ref))
-	defer s.gate.Store(gate)
-	for i := range deliveries {
-		d := &deliveries[i]
-		if _, found := slices.BinarySearch(failed, d.Seq); !found {
-			continue
-		}
-		d.Poison = true
-		if d.Reason, err = gate.Reason(ctx, d.Event, d.Accepted); err != nil {
-			return err
-		}
+
+	covered := s.now().Add(emit.CancelSlack).UnixNano()
+	if due > covered {
+		b.Cancellable = true
+		return nil
 	}
+
+	if _, err := s.readIndex(ctx); err != nil {
+		return fmt.Errorf("check for cancellations: %w", err)
+	}
+	s.caughtUpFor.Store(covered)
 	return nil
 }
 
@@ -173,6 +191,7 @@ func (s *source) read(ctx context.Context, next fsm.Batch, to uint64, resolved [
 	wanted := newDecoder(min(int(next.Last-next.First+1)-len(resolved), 16_384))
 	reader := s.reader.InTurns(ctx, s.ref.ChannelIndex)
 	defer reader.EndTurn()
+
 	reached := uint64(0)
 	hint := s.hint(next.First)
 	visit := func(n logread.Numbered) bool {
@@ -181,6 +200,7 @@ func (s *source) read(ctx context.Context, next fsm.Batch, to uint64, resolved [
 		}
 		ends[1] = n.Position()
 		reached = n.Seq
+
 		if len(resolved) > 0 && resolved[0] == n.Seq {
 			resolved = resolved[1:]
 		} else {
@@ -188,17 +208,21 @@ func (s *source) read(ctx context.Context, next fsm.Batch, to uint64, resolved [
 		}
 		return n.Seq < next.Last && (len(resolved) == 0 || resolved[0] != n.Seq+1)
 	}
+
 	for from := next.First; from <= next.Last; {
 		if err := reader.Numbered(ctx, s.ref.ChannelIndex, from, to, &hint, visit); err != nil {
 			return ends, err
 		}
+
+		// Without the batch's last event, its id would be wrong (I6).
 		if reached < from {
-			return ends, fmt.Errorf("the log ends at sequence number %d", reached) // the id would be wrong (I6)
+			return ends, fmt.Errorf("the log ends at sequence number %d", reached)
 		}
 		for from = reached + 1; from < next.Last && len(resolved) > 0 && resolved[0] == from; from++ {
 			resolved = resolved[1:]
 		}
 	}
+
 	s.remember(hint)
 	wanted.flush()
 	b.Deliveries = wanted.deliveries
@@ -225,15 +249,24 @@ func (s *source) remember(at logread.Cursor) {
 	}
 }
 
+// prior returns the recorded attempts of the batch that starts at first, or the zero value if there are none.
 func (s *source) prior(first uint64) emit.Prior {
 	r, ok := s.machine.Retry(s.ref, first)
 	if !ok {
 		return emit.Prior{}
 	}
 	return emit.Prior{
-		Attempts: r.Attempts, FirstFailed: stampTime(r.FirstFailed), LastFailed: stampTime(r.LastFailed),
-		Class: r.Class, Status: int(r.Status), Reason: r.Reason, Attempted: r.Attempted,
-		RetryAfter: time.Duration(r.RetryAfter), Paused: time.Duration(r.Paused), Excused: r.Excused,
+		Attempts:    r.Attempts,
+		FirstFailed: stampTime(r.FirstFailed),
+		LastFailed:  stampTime(r.LastFailed),
+		Class:       r.Class,
+		Status:      int(r.Status),
+		Cause:       r.Cause,
+		Reason:      r.Reason,
+		Attempted:   r.Attempted,
+		RetryAfter:  time.Duration(r.RetryAfter),
+		Paused:      time.Duration(r.Paused),
+		Excused:     r.Excused,
 	}
 }
 

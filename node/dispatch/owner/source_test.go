@@ -134,12 +134,15 @@ func TestAnOutcomeAppliedWhileABatchIsReadLeavesNoHalfOfIt(t *testing.T) {
 	}
 	s := sourceOf(b, 1)
 	applied := false
-	s.reader = logread.New(hookLog{Log: b.Log, before: func(index uint64) {
-		if index == third && !applied {
-			applied = true
-			require.Equal(t, command.OK, b.Report(e, delivered(1, 4)))
-		}
-	}}, b.Machine, 1)
+	s.reader = logread.New(hookLog{
+		Log: b.Log,
+		before: func(index uint64) {
+			if index == third && !applied {
+				applied = true
+				require.Equal(t, command.OK, b.Report(e, delivered(1, 4)))
+			}
+		},
+	}, b.Machine, 1)
 	c, err := s.Next(context.Background(), 0)
 	require.NoError(t, err)
 	require.True(t, applied)
@@ -275,8 +278,14 @@ func TestPoisonKeysAndPriorAttemptsComeWithTheBatch(t *testing.T) {
 	at := time.Date(2026, 5, 1, 0, 0, 0, 7, time.UTC)
 	for i := range 2 {
 		require.Equal(t, command.OK, b.Report(e, command.Outcome{
-			First: 1, Last: 1, Kind: delivery.Failed, Attempts: 1, At: at.Add(time.Duration(i) * time.Second).UnixNano(),
-			Class: delivery.ClassAuth, Status: 401, Reason: "no",
+			First:    1,
+			Last:     1,
+			Kind:     delivery.Failed,
+			Attempts: 1,
+			At:       at.Add(time.Duration(i) * time.Second).UnixNano(),
+			Class:    delivery.ClassAuth,
+			Status:   401,
+			Reason:   "no",
 		}))
 	}
 	all := walk(t, sourceOf(b, 1<<20), 0)
@@ -284,7 +293,12 @@ func TestPoisonKeysAndPriorAttemptsComeWithTheBatch(t *testing.T) {
 	require.NotZero(t, all[0].Deliveries[0].OrderKey)
 	require.False(t, all[0].Deliveries[0].Poison)
 	require.Equal(t, emit.Prior{
-		Attempts: 2, FirstFailed: at, LastFailed: at.Add(time.Second), Class: delivery.ClassAuth, Status: 401, Reason: "no",
+		Attempts:    2,
+		FirstFailed: at,
+		LastFailed:  at.Add(time.Second),
+		Class:       delivery.ClassAuth,
+		Status:      401,
+		Reason:      "no",
 	}, all[0].Prior)
 	require.True(t, all[1].Deliveries[0].Poison)
 	require.Zero(t, all[1].Deliveries[0].OrderKey)

@@ -31,8 +31,11 @@ func (counts perNode) aboveMean(node int) bool {
 
 func newSpread(nodes []string) *spread {
 	return &spread{
-		nodes: slices.Sorted(slices.Values(nodes)), busyIn: map[uint64]perNode{}, emittersIn: map[uint64]perNode{},
-		allBusy: make(perNode, len(nodes)), allEmitters: make(perNode, len(nodes)),
+		nodes:       slices.Sorted(slices.Values(nodes)),
+		busyIn:      map[uint64]perNode{},
+		emittersIn:  map[uint64]perNode{},
+		allBusy:     make(perNode, len(nodes)),
+		allEmitters: make(perNode, len(nodes)),
 	}
 }
 
@@ -76,17 +79,18 @@ func (s *spread) emptiest(groups []perNode) (best int) {
 	return best
 }
 
-// better returns the node to which p should move from one of s.nodes, or "" if it should stay. The last group is a
-// reason only with evenTotals.
+// better returns the node to which p should move from one of s.nodes, or "" if it should stay. The last group, that of all
+// emitters, is only considered if evenTotals is set.
 //
-// A move must make a group more even, and no earlier group less even. So no series of moves returns to an earlier
-// state. Only a node with more than its share gives, or it would have to get some back.
+// A move must make one group more even without making an earlier group less even, so no series of moves can form a cycle.
+// Only a node with more than its share gives up emitters, because any other would have to get some back.
 func (s *spread) better(p placement, node string, evenTotals bool) string {
 	groups := s.groupsOf(p)
 	from, to := slices.Index(s.nodes, node), s.emptiest(groups)
 	if !evenTotals {
 		groups = groups[:len(groups)-1]
 	}
+
 	for _, counts := range groups {
 		switch lead := counts[from] - counts[to]; {
 		case lead == 1: // the two nodes would only swap their counts

@@ -2,16 +2,16 @@ package owner
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"sync"
 	"time"
 
 	"penstock/emit"
+	"penstock/fsm"
 	"penstock/internal/delivery"
 )
 
-// controls has the way into each emitter that this node runs, or tries to run. It is safe for concurrent use.
+// controls holds the control of each emitter that this node runs, or tries to run. It is safe for concurrent use.
 type controls struct {
 	mu sync.Mutex
 	of map[delivery.EmitterRef]control
@@ -20,9 +20,9 @@ type controls struct {
 // control has one of run, failed and catchingUp set.
 type control struct {
 	run        *emit.Control
-	epoch      uint64    // of run
-	failed     error     // why the last run ended early, or could not start
-	catchingUp time.Time // since when it waits for its first run
+	started    *fsm.EmitterInfo // the emitter as run knows it
+	failed     error            // why the last run ended early, or could not start
+	catchingUp time.Time        // since when it waits for its first run
 }
 
 func (c *controls) set(ref delivery.EmitterRef, to control) {
@@ -52,14 +52,31 @@ func (c *controls) all() map[delivery.EmitterRef]control {
 // slowStart is far above the time that a healthy node needs to catch up.
 const slowStart = 30 * time.Second
 
+// statusTimeout keeps an emitter that hangs from using up the time that its node has for the whole report.
+const statusTimeout = 500 * time.Millisecond
+
 // Statuses describes the emitters that this node runs, or cannot start. It is safe for concurrent use.
 func (r *Runners) Statuses(ctx context.Context) map[delivery.EmitterRef]emit.Status {
-	all := map[delivery.EmitterRef]emit.Status{}
+	var (
+		mu    sync.Mutex
+		calls sync.WaitGroup
+		all   = map[delivery.EmitterRef]emit.Status{}
+	)
+
+	// Ask all emitters at once, so that the timeouts of those that hang don't add up.
 	for ref, c := range r.controls.all() {
-		if s, ok := c.status(ctx); ok {
-			all[ref] = s
-		}
+		calls.Go(func() {
+			ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+			defer cancel()
+			if s, ok := c.status(ctx); ok {
+				mu.Lock()
+				defer mu.Unlock()
+				all[ref] = s
+			}
+		})
 	}
+
+	calls.Wait()
 	return all
 }
 
@@ -81,21 +98,19 @@ func (c control) status(ctx context.Context) (emit.Status, bool) {
 	return emit.Status{}, false
 }
 
-// Control returns the way into an emitter, or nil if it does not run on this node in its present epoch. A Run of an earlier
+// Control returns an emitter's control, or nil if it does not run on this node in its present epoch. A Run of an earlier
 // epoch would respond as if there had been no purge or move task. It is safe for concurrent use.
 func (r *Runners) Control(ref delivery.EmitterRef) *emit.Control {
 	c := r.controls.get(ref)
-	if c.run == nil || moved(r.deps.Machine, ref, c.epoch) {
+	if c.run == nil || moved(r.deps.Machine, ref, c.started.Epoch) {
 		return nil
 	}
 	return c.run
 }
 
-// RetryAll is emit.Control.RetryAll for an emitter that runs on this node. It is safe for concurrent use.
-func (r *Runners) RetryAll(ctx context.Context, ref delivery.EmitterRef) (stuck int, probe bool, err error) {
-	c := r.Control(ref)
-	if c == nil {
-		return 0, false, errors.New("the emitter does not run on " + r.deps.NodeID + " now")
-	}
-	return c.RetryAll(ctx)
+// Outdated reports whether an emitter still runs on this node with other settings than those in e. Such a run is about
+// to stop, but may have attempts in flight. It is safe for concurrent use.
+func (r *Runners) Outdated(e *fsm.EmitterInfo) bool {
+	c := r.controls.get(e.EmitterRef)
+	return c.run != nil && !sameSettings(*c.started, *e)
 }

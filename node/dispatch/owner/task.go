@@ -20,7 +20,8 @@ type task interface {
 	current() bool
 }
 
-// taskOf reports false if the epoch of o has ended, or its pause has changed.
+// taskOf returns the task for an ownership. It returns false if the epoch has ended, or if the emitter has been paused or
+// resumed since.
 func (r *Runners) taskOf(o fsm.Ownership) (task, bool) {
 	if o.Kind == fsm.KindSource {
 		info, ok := r.deps.Machine.Source(o.Ref.EmitterIndex)

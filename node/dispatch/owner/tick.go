@@ -21,32 +21,32 @@ type Ticker struct {
 	Logger   *slog.Logger
 }
 
-// Run works until ctx ends. It sleeps until the next batch is due, or until an entry may have opened one. Followers look
-// too, because no entry tells a node that it has become the leader.
+// Run proposes ticks until ctx ends. It sleeps until the next batch is due, or until an entry may have opened one.
+// Followers run the loop too, because no entry tells a node that it has become the leader.
 func (t *Ticker) Run(ctx context.Context) {
 	failures := loop.Failures{Log: t.Logger, Action: "commit tick"}
 	for ctx.Err() == nil {
 		changed := t.Machine.Changed()
-		switch early := time.Duration(t.Machine.NextTick() - t.Cluster.Now().UnixNano()); {
-		case early <= 0:
+		switch untilDue := time.Duration(t.Machine.NextTick() - t.Cluster.Now().UnixNano()); {
+		case untilDue <= 0:
 			if t.IsLeader() {
 				failures.Note(ctx, t.tick(ctx))
 			}
 			loop.Sleep(ctx, tickInterval)
-		case early <= tickInterval:
-			loop.Sleep(ctx, max(early, leastSleep))
+		case untilDue <= tickInterval:
+			loop.Sleep(ctx, max(untilDue, minSleep))
 		default:
 			loop.Sleep(ctx, tickInterval)
-			loop.SleepOrWake(ctx, min(early-tickInterval, clockLook), changed)
+			loop.SleepOrWake(ctx, min(untilDue-tickInterval, maxSleep), changed)
 		}
 	}
 }
 
-// leastSleep bounds the looks while new events keep closing batches with a short linger.
-const leastSleep = 10 * time.Millisecond
+// minSleep limits how often Run wakes up while new events keep closing batches with a short linger.
+const minSleep = 10 * time.Millisecond
 
-// clockLook bounds a sleep, because the cluster's time can jump when a node first learns it.
-const clockLook = time.Second
+// maxSleep bounds a sleep, because the cluster's time can jump when a node first learns it.
+const maxSleep = time.Second
 
 func (t *Ticker) tick(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)

@@ -11,10 +11,10 @@ import (
 // An emitter is busy if, between two counts, it has delivered busyRate events a second and 1/busyPart as many as the
 // busiest one. It then stays busy for busyFor, so that bursts do not move it back and forth.
 const (
-	countEvery = 30 * time.Second
-	busyRate   = 10
-	busyPart   = 10
-	busyFor    = 10 * time.Minute
+	countInterval = 30 * time.Second
+	busyRate      = 10
+	busyPart      = 10
+	busyFor       = 10 * time.Minute
 )
 
 // workload knows the busy emitters. The zero value knows none.
@@ -25,17 +25,19 @@ type workload struct {
 	busyUntil map[delivery.EmitterRef]time.Time
 }
 
-// count compares the counts of deliveries if that is due, and reports whether other emitters are busy now.
+// count samples the delivery counts, at most once per countInterval. It reports whether the set of busy emitters has changed.
 func (w *workload) count(m *fsm.Machine, now time.Time) (changed bool) {
-	if now.Sub(w.countedAt) < countEvery {
+	if now.Sub(w.countedAt) < countInterval {
 		return false
 	}
+
 	applied, _ := m.Applied()
 	delivered := w.delivered
 	if applied != w.applied {
 		delivered = m.Delivered()
 		changed = w.delivered != nil && w.markBusy(delivered, now)
 	}
+
 	w.countedAt = now
 	w.applied = applied
 	w.delivered = delivered
@@ -48,15 +50,16 @@ func (w *workload) count(m *fsm.Machine, now time.Time) (changed bool) {
 // markBusy reports whether an emitter has become busy.
 func (w *workload) markBusy(delivered map[delivery.EmitterRef]uint64, now time.Time) (added bool) {
 	rise := func(ref delivery.EmitterRef) uint64 { return delivered[ref] - min(w.delivered[ref], delivered[ref]) }
-	least := uint64(busyRate * now.Sub(w.countedAt).Seconds())
+	threshold := uint64(busyRate * now.Sub(w.countedAt).Seconds())
 	for ref := range delivered {
-		least = max(least, rise(ref)/busyPart)
+		threshold = max(threshold, rise(ref)/busyPart)
 	}
+
 	if w.busyUntil == nil {
 		w.busyUntil = map[delivery.EmitterRef]time.Time{}
 	}
 	for ref := range delivered {
-		if rise(ref) >= least {
+		if rise(ref) >= threshold {
 			added = added || !w.busy(ref)
 			w.busyUntil[ref] = now.Add(busyFor)
 		}

@@ -19,11 +19,12 @@ import (
 	"penstock/internal/spec"
 )
 
-// A replay cannot wait for a worker, who may come tomorrow. So it appends a copy of the event that is addressed to the
-// queue, and is done. A redrive does the same for another queue. A copy has the ids of its original, and a new budget.
+// A replay cannot wait for a worker, because none may ask for a long time. So it appends a copy of the event that is
+// addressed to the queue, and is then done. A redrive does the same for another queue. A copy has the ids of its original,
+// and a new retry budget.
 //
-// For deduplication, a copy is identified by its operation and by the delivery that it copies (DESIGN 4.27). So a retry
-// of the operation is a duplicate, and nothing else is.
+// For deduplication, a copy is identified by its operation and by the delivery that it copies
+// (docs/internals/design.md#copies). So a retry of the operation is a duplicate, and nothing else is.
 
 // copyBytes is the size at which copies begin another request.
 const copyBytes = 1 << 20
@@ -45,17 +46,21 @@ func (r replaySink) Deliver(ctx context.Context, b *emit.Batch) emit.Result {
 	copies := make([]event.Event, len(b.Deliveries))
 	for i := range b.Deliveries {
 		d := &b.Deliveries[i]
-		if len(d.Event.Data) > emit.MaxQueuedBytes { // the copy would be poison
+
+		// A copy of this size would be poison.
+		if len(d.Event.Data) > emit.MaxQueuedBytes {
 			return emit.Result{Class: delivery.ClassPermanent, Reason: fmt.Sprintf("a queue carries at most %d bytes of data", emit.MaxQueuedBytes)}
 		}
+
 		// One request can replay the dead letters that several emitters have of one event.
 		identity := fmt.Sprint(b.Operation, "/", r.sender.EmitterIndex, "/", d.Seq)
 		if mutant.On(mutant.ReplayReusesCopyID) {
-			identity = fmt.Sprint(b.ID, "/", d.Seq)
+			identity = fmt.Sprint(r.sender.EmitterIndex, "/", d.Seq)
 		}
 		copies[i] = r.service.copyOf(d, r.emitter, identity)
 		markReplayed(&copies[i], d)
 	}
+
 	to, _ := r.service.deps.Machine.EmitterNamed(r.sender.ChannelIndex, r.emitter)
 	switch at, err := r.service.appendCopies(ctx, to, copies); {
 	case errors.Is(err, emit.ErrNoQueue):
@@ -67,26 +72,29 @@ func (r replaySink) Deliver(ctx context.Context, b *emit.Batch) emit.Result {
 	}
 }
 
-// Redrive implements owner.Deps.Redrive. The batch has one event. That leaves its queue only once, so the batch's id
-// names the operation.
+// Redrive implements owner.Deps.Redrive. The batch has a single event, which leaves its queue only once, so the batch's id
+// identifies the operation.
 func (s *Service) Redrive(ctx context.Context, from *spec.Queue, b *emit.Batch) error {
 	to, _ := s.deps.Machine.Queue(from.Redrive)
 	if to.Spec.Queue != nil && !to.Spec.Queue.AllowsRedriveFrom(from.Name) {
 		return fmt.Errorf("redrive to %s: %w", from.Redrive, emit.ErrRedriveDenied)
 	}
+
 	d := &b.Deliveries[0]
 	e := s.copyOf(d, to.Emitter, b.ID)
 	e.SetOwn(event.ExtensionReplay, "")
 	e.SetOwn(event.ExtensionFrom, from.Name)
+
 	// SQS shows the message id here. That of the position is the same for an original, and differs between its copies.
-	// An event without an addressee keeps the identity instead, because several queues may redrive it from one position.
-	if d.Event.Addressee() != "" {
+	// An event for several emitters keeps the identity instead, because several queues may redrive it from one position.
+	if len(d.Event.Addressees().Names()) == 1 {
 		e.SetOwn(event.ExtensionDedup, s.deps.Machine.MessageID(d.Position))
 	}
 	if mutant.On(mutant.RedriveKeepsDedupID) {
 		original, _ := d.Event.Extension(event.ExtensionDedup)
 		e.SetOwn(event.ExtensionDedup, original)
 	}
+
 	if _, err := s.appendCopies(ctx, to, []event.Event{e}); err != nil {
 		return fmt.Errorf("redrive to %s: %w", from.Redrive, err)
 	}
@@ -100,21 +108,27 @@ func (s *Service) Move(ctx context.Context, task *fsm.Job, queue string, events 
 	if err != nil {
 		return err
 	}
+
 	step := command.JobMove{ID: task.ID, EmitterRef: task.EmitterRef}
 	var copies []event.Event
 	for i := range events {
 		d := &events[i]
 		e := s.copyOf(d, to.Emitter, fmt.Sprint(task.Name(), "/", d.Seq))
+
 		// Elsewhere the copy keeps the name of its source, so that another task can still return it.
 		if from, _ := e.Extension(event.ExtensionFrom); from == queue {
 			e.SetOwn(event.ExtensionFrom, "")
 			e.SetOwn(event.ExtensionReplay, "true") // the channel has the original
 		} else {
-			e.SetOwn(event.ExtensionDelay, "") // it has yet to wait for the delay of this queue
+			// It has yet to wait for the delay of this queue. With the mark of a replay, that would count from its first send.
+			e.SetOwn(event.ExtensionDelay, "")
+			e.SetOwn(event.ExtensionReplay, "")
 		}
+
 		copies = append(copies, e)
 		step.Seqs = append(step.Seqs, d.Seq)
 	}
+
 	ctx, cancel := context.WithTimeout(peer.WithGrant(ctx, nil), peer.DefaultCall)
 	defer cancel()
 	_, err = s.deps.Append(ctx, step, ch, copies)
@@ -127,17 +141,21 @@ func (s *Service) copyOf(d *emit.Delivery, emitter, identity string) event.Event
 	id, sent := s.Origin(&d.Event, d.Position, d.Accepted)
 	e := d.Event
 	e.Extensions = slices.Clone(e.Extensions)
-	e.ServerID = false // so that a retry is a duplicate
+
+	// Clear ServerID, so that a retry is recognized as a duplicate.
+	e.ServerID = false
 	e.SetOwn(event.ExtensionQueue, emitter)
 	e.SetOwn(event.ExtensionCopy, identity)
 	e.SetOwn(event.ExtensionDedup, identity)
 	e.SetOwn(event.ExtensionMessageID, id)
 	e.SetOwn(event.ExtensionSent, strconv.FormatInt(sent.UnixMilli(), 10))
 	e.SetOwn(event.ExtensionDelay, "0")
+	e.SetOwn(event.ExtensionRestored, "")
 	return e
 }
 
-// channelOf returns emit.ErrNoQueue unless the emitter takes copies: a queue, or one with a delay.
+// channelOf returns the emitter's channel. It returns emit.ErrNoQueue unless the emitter accepts copies, as queues and
+// emitters with a delay do.
 func (s *Service) channelOf(to fsm.EmitterInfo) (fsm.ChannelInfo, error) {
 	ch, ok := s.deps.Machine.ChannelByIndex(to.ChannelIndex)
 	if !ok || !to.Spec.MayHaveDelayed() || to.Spec.Draining {
@@ -146,19 +164,22 @@ func (s *Service) channelOf(to fsm.EmitterInfo) (fsm.ChannelInfo, error) {
 	return ch, nil
 }
 
-// appendCopies returns the position of the first copy.
+// appendCopies commits the copies in requests of about copyBytes, and returns the position of the first.
 func (s *Service) appendCopies(ctx context.Context, to fsm.EmitterInfo, copies []event.Event) (first event.Position, _ error) {
 	ch, err := s.channelOf(to)
 	if err != nil {
 		return first, err
 	}
+
 	ctx, cancel := context.WithTimeout(peer.WithGrant(ctx, nil), peer.DefaultCall)
 	defer cancel()
+
 	for len(copies) > 0 {
 		n := 0
 		for size := 0; n < len(copies) && size < copyBytes; n++ {
 			size += copies[n].StructuredSize()
 		}
+
 		at, err := s.deps.Append(ctx, command.Request{}, ch, copies[:n])
 		if err != nil {
 			return first, err
@@ -175,6 +196,7 @@ func (s *Service) Origin(e *event.Event, at event.Position, accepted int64) (id 
 	if !copied {
 		return s.deps.Machine.MessageID(at), time.Unix(0, accepted)
 	}
+
 	text, _ := e.Extension(event.ExtensionSent)
 	millis, _ := strconv.ParseInt(text, 10, 64) // only nodes write it
 	return id, time.UnixMilli(millis)

@@ -25,14 +25,17 @@ func recordingSink(t *testing.T) (emit.Sink, map[string]bool) {
 	bed.Commit(command.ChannelPut{Spec: c.Canonical()})
 	identities := map[string]bool{}
 	var requests uint64 // each is one entry of the log
-	s := New(Deps{Machine: bed.Machine, Append: func(_ context.Context, _ command.Command, _ fsm.ChannelInfo, copies []event.Event) (event.Position, error) {
-		for _, e := range copies {
-			identity, _ := e.Extension(event.ExtensionCopy)
-			identities[identity] = true
-		}
-		requests++
-		return event.Position{Index: requests}, nil
-	}})
+	s := New(Deps{
+		Machine: bed.Machine,
+		Append: func(_ context.Context, _ command.Command, _ fsm.ChannelInfo, copies []event.Event) (event.Position, error) {
+			for _, e := range copies {
+				identity, _ := e.Extension(event.ExtensionCopy)
+				identities[identity] = true
+			}
+			requests++
+			return event.Position{Index: requests}, nil
+		},
+	})
 	q, _ := bed.Machine.Queue("q")
 	return s.Sink(q.Spec, emit.Sender{EmitterRef: q.EmitterRef}), identities
 }
@@ -124,6 +127,20 @@ func extensionOf(d emit.Delivery, name string) string {
 	return value
 }
 
+func TestAMessageThatWasMovedBackWaitsForTheDelayOfItsNextQueue(t *testing.T) {
+	c := newCopier(t)
+	require.NoError(t, c.redrive(emit.Delivery{Seq: 1, Event: testbed.Event(""), Accepted: time.Now().Add(-time.Hour).UnixNano()}))
+	require.NoError(t, c.move(1, "jobs", c.received()))
+	require.NoError(t, c.move(2, "other", c.received()))
+	moved := c.received()
+
+	const delay = 15 * time.Second
+	timetable := emit.NewTimetable(&spec.Emitter{Delay: spec.Duration(delay)}, spec.OrderNone, emit.SinkDeps{})
+	due, err := timetable.Due(t.Context(), &moved, moved.Accepted)
+	require.NoError(t, err)
+	require.Equal(t, moved.Accepted+int64(delay), due)
+}
+
 func TestAMessageKeepsItsIDAndItsSourceUntilAMoveReturnsIt(t *testing.T) {
 	c := newCopier(t)
 	const sentMillis = 1_700_000_000_123
@@ -151,7 +168,7 @@ func TestAMessageKeepsItsIDAndItsSourceUntilAMoveReturnsIt(t *testing.T) {
 		{returned, "jobs", "", "0", "true"},  // that channel has the original too
 	} {
 		require.Equal(t, "of-"+want.queue, c.requests[i].channel)
-		require.Equal(t, "for-"+want.queue, want.copy.Event.Addressee())
+		require.EqualValues(t, "for-"+want.queue, want.copy.Event.Addressees())
 		require.Equal(t, want.from, extensionOf(want.copy, event.ExtensionFrom), want.queue)
 		require.Equal(t, want.delay, extensionOf(want.copy, event.ExtensionDelay), want.queue)
 		require.Equal(t, want.replay, extensionOf(want.copy, event.ExtensionReplay), want.queue)

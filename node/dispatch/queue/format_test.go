@@ -18,12 +18,24 @@ var (
 	ref     = delivery.EmitterRef{ChannelIndex: 3, EmitterIndex: 4}
 	receipt = emit.Receipt{Seq: 300, Attempt: 2}
 	handles = newHandles(event.HashKey{1}, [16]byte{2}, ref)
-	sample  = result{Settled: []emit.Settled{emit.Done}, Counts: Counts{1, 2, 3}, Ready: true, Full: true, received: []emit.Received{{
-		Receipt: receipt, Position: event.Position{Index: 5, Ordinal: 6}, Accepted: 7, First: 8,
-		Event: &event.Event{ID: "i", Source: "s", Type: "t", DataKind: event.DataText, Data: []byte("a\nb")},
-	}}}
+	sample  = result{
+		Settled: []emit.Settled{emit.Done},
+		Counts:  Counts{1, 2, 3},
+		Ready:   true,
+		Full:    true,
+		received: []emit.Received{{
+			Receipt:  receipt,
+			Position: event.Position{Index: 5, Ordinal: 6},
+			Accepted: 7,
+			First:    8,
+			Event:    &event.Event{ID: "i", Source: "s", Type: "t", DataKind: event.DataText, Data: []byte("a\nb")},
+		}},
+	}
 	asked = request{
-		Queue: Queue{"Q", ref}, Receive: emit.Receive{ID: 9, Worker: "w", Most: 2, Lease: time.Second}, Latest: true, Try: retry,
+		Queue:       Queue{"Q", ref},
+		Receive:     emit.Receive{ID: 9, Worker: "w", Most: 2, Lease: time.Second},
+		Latest:      true,
+		Try:         retry,
 		Settlements: []emit.Settlement{{Receipt: receipt, Acknowledge: true, Lease: 1}},
 	}
 )
@@ -71,8 +83,10 @@ func FuzzAResponseKeepsItsEvents(f *testing.F) {
 func TestTheOwnerGetsEveryFieldOfARequest(t *testing.T) {
 	require.NoError(t, quick.Check(func(ref delivery.EmitterRef, worker string, lease time.Duration, latest bool, all [3]emit.Settlement) bool {
 		sent := request{
-			Queue: Queue{"Q", ref}, Receive: emit.Receive{Worker: worker, Most: emit.MaxReceive, Lease: lease},
-			Latest: latest, Settlements: all[:],
+			Queue:       Queue{"Q", ref},
+			Receive:     emit.Receive{Worker: worker, Most: emit.MaxReceive, Lease: lease},
+			Latest:      latest,
+			Settlements: all[:],
 		}
 		got, err := decodeRequest(sent.encode())
 		return err == nil && reflect.DeepEqual(sent, got)

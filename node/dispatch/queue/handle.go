@@ -29,7 +29,7 @@ const (
 	handleBytes   = 30
 )
 
-// Handles returns those of an existing queue.
+// Handles returns the Handles for an existing queue.
 func (s *Service) Handles(q Queue) Handles {
 	key, _ := s.deps.Machine.HashKey() // a cluster with a queue is initialized
 	return newHandles(key, s.deps.Machine.HistoryID(), q.Ref)
@@ -44,6 +44,7 @@ func newHandles(key event.HashKey, history [16]byte, ref delivery.EmitterRef) Ha
 func (h Handles) Of(r emit.Receipt) string {
 	b := append(make([]byte, 0, handleFields+sha256.Size), handleVersion)
 	b = binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint64(b, r.Seq), r.Attempt)
+
 	h.mac.Reset()
 	h.mac.Write(h.scope)
 	h.mac.Write(b)

@@ -13,7 +13,7 @@ import (
 	"penstock/internal/loop"
 )
 
-// Runners returns the way into an emitter, or nil if it does not run on this node in its present epoch.
+// Runners returns an emitter's control, or nil if it does not run on this node in its present epoch.
 type Runners interface {
 	Control(delivery.EmitterRef) *emit.Control
 }
@@ -33,38 +33,44 @@ func (s *Service) handler(r Runners, serve func(context.Context, *emit.Control, 
 		if err != nil {
 			return nil, err
 		}
+
 		e, _ := s.deps.Machine.Queue(q.Name)
 		control := r.Control(q.Ref)
 		if e.EmitterRef != q.Ref || control == nil {
 			return nil, emit.ErrNotServing
 		}
+
 		q.from = from
-		a, err := serve(peer.WithGrant(ctx, nil), control, q)
+		res, err := serve(peer.WithGrant(ctx, nil), control, q)
 		if err != nil {
 			return nil, err
 		}
-		// This node may have applied a new epoch only during the call. Then only a commit or a wake-up still holds.
-		if len(a.received) == 0 && len(a.Settled) == 0 && !a.Ready && r.Control(q.Ref) != control {
+
+		// This node may have applied a new epoch during the call. In that case, only committed results and wake-ups are
+		// still valid.
+		stillValid := len(res.received) > 0 || len(res.Settled) > 0 || res.Ready
+		if !stillValid && r.Control(q.Ref) != control {
 			return nil, emit.ErrNotServing
 		}
-		return a.encode(), nil
+		return res.encode(), nil
 	}
 }
 
-func (s *Service) receiveHere(ctx context.Context, c *emit.Control, q request) (a result, err error) {
+func (s *Service) receiveHere(ctx context.Context, c *emit.Control, q request) (res result, err error) {
 	if q.Try != firstTry {
-		a.received, err = s.receiveAgain(ctx, c, q)
+		res.received, err = s.receiveAgain(ctx, c, q)
 	}
-	if q.Try != fetchOnly && len(a.received) == 0 && err == nil {
-		a.received, err = s.receiveNew(ctx, c, q)
+	if q.Try != fetchOnly && len(res.received) == 0 && err == nil {
+		res.received, err = s.receiveNew(ctx, c, q)
 	}
+
 	if errors.Is(err, emit.ErrTooManyLeases) {
 		return result{Full: true}, nil
 	}
 	if errors.Is(err, emit.ErrUnreadable) {
 		return result{Failure: err.Error()}, nil
 	}
-	return a, err
+	return res, err
 }
 
 // receiveAgain returns the events that an earlier try of the receive has leased, at this owner or the one before. They
@@ -76,12 +82,15 @@ func (s *Service) receiveAgain(ctx context.Context, c *emit.Control, q request) 
 	if _, err := s.deps.Cluster.ReadIndex(ctx); err != nil {
 		return nil, err
 	}
+
 	attempts := s.deps.Machine.LeasedBy(q.Ref, q.ID)
 	var leases []emit.Settlement
 	for _, seq := range slices.Sorted(maps.Keys(attempts)) {
 		leases = append(leases, emit.Settlement{Receipt: emit.Receipt{Seq: seq, Attempt: attempts[seq]}})
 	}
-	return c.ReceiveAgain(ctx, q.Receive, leases[:min(len(leases), q.Most)]) // an overtaken try may have leased more
+
+	// Apply the limit again, because a try that was overtaken may have leased more events.
+	return c.ReceiveAgain(ctx, q.Receive, leases[:min(len(leases), q.Most)])
 }
 
 // receiveNew pays for a linearizable read only if the worker would otherwise get less than it wants, and will not wait.
@@ -91,6 +100,7 @@ func (s *Service) receiveNew(ctx context.Context, c *emit.Control, q request) ([
 	if !q.Latest || len(got) > 0 || err != nil {
 		return got, err
 	}
+
 	if _, err := s.deps.Cluster.ReadIndex(ctx); err != nil {
 		return nil, err
 	}
@@ -98,47 +108,52 @@ func (s *Service) receiveNew(ctx context.Context, c *emit.Control, q request) ([
 	return c.Receive(ctx, q.Receive)
 }
 
-// settleHere looks up the events that the Run does not have. A worker must not believe that it has finished a dead letter.
-func (s *Service) settleHere(ctx context.Context, c *emit.Control, q request) (a result, err error) {
-	a.Settled, err = c.Settle(ctx, q.Worker, q.Settlements)
-	for i, settled := range a.Settled {
+// settleHere applies the settlements, and checks the state machine for events that the Run no longer has. A worker must not
+// be led to believe that it has finished an event that became a dead letter.
+func (s *Service) settleHere(ctx context.Context, c *emit.Control, q request) (res result, err error) {
+	res.Settled, err = c.Settle(ctx, q.Worker, q.Settlements)
+	for i, settled := range res.Settled {
 		seq := q.Settlements[i].Seq
 		if settled != emit.NotPending {
 			continue
 		}
-		if !s.deps.Machine.Resolved(q.Ref, seq) { // the leader confirms an outcome before this node applies it
+
+		// The leader confirms an outcome before this node applies it, so we may have to catch up.
+		if !s.deps.Machine.Resolved(q.Ref, seq) {
 			if _, err := s.deps.Cluster.ReadIndex(ctx); err != nil {
-				return a, err
+				return res, err
 			}
 		}
 		if _, dead := s.deps.Machine.DeadLetterOf(q.Ref, seq); dead || !s.deps.Machine.Resolved(q.Ref, seq) {
-			a.Settled[i] = emit.LeaseOver
+			res.Settled[i] = emit.LeaseOver
 		}
 	}
-	return a, err
+	return res, err
 }
 
-func (s *Service) countHere(ctx context.Context, c *emit.Control, q request) (a result, err error) {
+func (s *Service) countHere(ctx context.Context, c *emit.Control, q request) (res result, err error) {
 	if _, err := s.deps.Cluster.ReadIndex(ctx); err != nil {
-		return a, err
+		return res, err
 	}
+
 	s.awaitVerdicts(ctx, q.Ref)
 	status, err := c.Count(ctx)
 	if err != nil {
-		return a, err
+		return res, err
 	}
+
 	e, _ := s.deps.Machine.Emitter(q.Ref)
-	a.Counts.Waiting, a.Counts.Leased, a.Counts.Delayed = status.Divide(e.Pending)
-	return a, nil
+	res.Counts.Waiting, res.Counts.Leased, res.Counts.Delayed = status.Divide(e.Pending)
+	return res, nil
 }
 
-// A count looks this often, and this long, for the verdicts of the events before it.
+// A count polls at this interval, and for at most this long, for the filter verdicts of the events committed before it.
 const (
 	verdictPoll = 5 * time.Millisecond
 	verdictWait = time.Second
 )
 
-// awaitVerdicts keeps the latest events out of a count if they are not for this queue.
+// awaitVerdicts waits briefly for the filter, so that a count does not include recent events that are not for this queue.
 func (s *Service) awaitVerdicts(ctx context.Context, ref delivery.EmitterRef) {
 	ctx, cancel := context.WithTimeout(ctx, verdictWait)
 	defer cancel()
@@ -147,11 +162,11 @@ func (s *Service) awaitVerdicts(ctx context.Context, ref delivery.EmitterRef) {
 	}
 }
 
-// awaitFor is short, because nothing else tells a waiting node that the owner is cut off.
-const awaitFor = 2 * time.Second
+// awaitTimeout is short, because nothing else tells a waiting node that the owner is cut off.
+const awaitTimeout = 2 * time.Second
 
 func awaitHere(ctx context.Context, c *emit.Control, q request) (result, error) {
-	ctx, cancel := context.WithTimeout(ctx, awaitFor)
+	ctx, cancel := context.WithTimeout(ctx, awaitTimeout)
 	defer cancel()
 	return result{Ready: c.AwaitReady(ctx, q.from)}, nil
 }

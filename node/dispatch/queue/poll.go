@@ -36,6 +36,7 @@ func (s *Service) Receive(ctx context.Context, q Queue, p Poll) ([]emit.Received
 	if p.Wait > 0 && s.lines.idle(q.Ref) && !s.await(ctx, q, end) {
 		return nil, nil
 	}
+
 	for {
 		got, err := s.lease(ctx, q, p)
 		switch {
@@ -49,45 +50,55 @@ func (s *Service) Receive(ctx context.Context, q Queue, p Poll) ([]emit.Received
 	}
 }
 
-func (s *Service) lease(ctx context.Context, q Queue, p Poll) (_ []emit.Received, rejection error) {
+// lease asks the owner for events without waiting for new ones. It retries until an owner responds or p.Within has passed.
+func (s *Service) lease(ctx context.Context, q Queue, p Poll) ([]emit.Received, error) {
 	ctx, cancel := context.WithTimeout(ctx, p.Within)
 	defer cancel()
-	asked := request{Queue: q, Receive: p.Receive, Latest: p.Wait == 0}
-	asked.ID = max(rand.Uint64(), 1)
-	a, err := persist(ctx, func() (result, error) {
+
+	req := request{Queue: q, Receive: p.Receive, Latest: p.Wait == 0}
+	req.ID = max(rand.Uint64(), 1)
+
+	var rejection error
+	res, err := callWithRetry(ctx, func() (result, error) {
 		if err := s.receives.Acquire(ctx, q.Name); err != nil {
 			return result{}, err
 		}
 		defer s.receives.Release(q.Name)
+
 		rejection = p.Admit()
-		if ctx.Err() != nil || rejection != nil && asked.Try == firstTry {
+		if ctx.Err() != nil || (rejection != nil && req.Try == firstTry) {
 			return result{}, ctx.Err()
 		}
 		if rejection != nil {
-			asked.Try = fetchOnly
+			req.Try = fetchOnly
 		}
-		a, err := s.call(context.WithoutCancel(ctx), methodReceive, asked)
-		if !errors.Is(err, peer.ErrBusy) { // a busy owner has not begun
-			asked.Try = retry
+
+		res, err := s.call(context.WithoutCancel(ctx), methodReceive, req)
+
+		// A busy owner has not started on the request, so it cannot have leased anything.
+		if !errors.Is(err, peer.ErrBusy) {
+			req.Try = retry
 		}
-		return a, err
+		return res, err
 	})
-	if a.Full {
+
+	if res.Full {
 		err = emit.ErrTooManyLeases
-	} else if a.Failure != "" {
-		err = errors.New(a.Failure)
+	} else if res.Failure != "" {
+		err = errors.New(res.Failure)
 	}
-	return a.received, cmp.Or(rejection, err)
+	return res.received, cmp.Or(rejection, err)
 }
 
 // busyPause is the interval at which a node tries to receive if the owner has no slot for its wait.
 const busyPause = 250 * time.Millisecond
 
-// await reports whether a receive is worth trying before the end. Only the first poll of the line asks the owner, so
-// idle workers cost the other nodes nothing.
+// await waits until a receive is worth trying, and returns false if the poll ends first. Only the first poll in the line
+// asks the owner, so idle workers cost the other nodes nothing.
 func (s *Service) await(ctx context.Context, q Queue, end time.Time) bool {
 	ctx, cancel := context.WithDeadline(peer.WithGrant(ctx, nil), end)
 	defer cancel()
+
 	l := s.lines.join(q.Ref)
 	defer s.lines.leave(q.Ref)
 	select {
@@ -95,13 +106,16 @@ func (s *Service) await(ctx context.Context, q Queue, end time.Time) bool {
 		defer func() { <-l.first }()
 	case <-ctx.Done():
 	}
+
 	for ctx.Err() == nil {
-		a, err := s.call(ctx, methodAwait, request{Queue: q})
+		res, err := s.call(ctx, methodAwait, request{Queue: q})
 		if errors.Is(err, peer.ErrBusy) {
 			loop.Sleep(ctx, busyPause)
 		}
-		l.quiet.Store(!a.Ready && (err == nil || ctx.Err() != nil))
-		if a.Ready || err != nil { // the receive deals with a missing owner
+		l.quiet.Store(!res.Ready && (err == nil || ctx.Err() != nil))
+
+		// After an error, try to receive, because that handles a missing owner.
+		if res.Ready || err != nil {
 			break
 		}
 	}
@@ -140,7 +154,8 @@ func (l *lines) join(ref delivery.EmitterRef) *line {
 func (l *lines) leave(ref delivery.EmitterRef) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.of[ref].polls--; l.of[ref].polls == 0 {
+	l.of[ref].polls--
+	if l.of[ref].polls == 0 {
 		delete(l.of, ref)
 	}
 }

@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"penstock/emit"
 	"penstock/event"
+	"penstock/fsm"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
@@ -37,6 +39,13 @@ func (p Postponer) Order(sender emit.Sender) spec.Order {
 func (p Postponer) Postpone(ctx context.Context, emitter string, sender emit.Sender, b *emit.Batch) emit.Result {
 	machine := p.Service.deps.Machine
 	to, _ := machine.EmitterNamed(sender.ChannelIndex, emitter)
+	if p.copyMayApplyTwice(to, sender, b) {
+		return emit.Result{
+			Class:  delivery.ClassPermanent,
+			Reason: "it is not due, and the destination could not recognize a copy as a duplicate of its earlier attempts; replay it when it is due",
+		}
+	}
+
 	var copies []event.Event
 	for i := range b.Deliveries {
 		d := &b.Deliveries[i]
@@ -45,6 +54,7 @@ func (p Postponer) Postpone(ctx context.Context, emitter string, sender emit.Sen
 			markReplayed(&copies[len(copies)-1], d)
 		}
 	}
+
 	switch at, err := p.Service.appendCopies(ctx, to, copies); {
 	case errors.Is(err, emit.ErrNoQueue):
 		return emit.Result{Class: delivery.ClassPermanent, Reason: "it is not due, and the emitter is draining or removed, so it takes no copy"}
@@ -55,6 +65,19 @@ func (p Postponer) Postpone(ctx context.Context, emitter string, sender emit.Sen
 	default:
 		return emit.Result{OK: true, Reason: "it is not due, so its copy at " + at.String() + " waits for its time"}
 	}
+}
+
+// copyMayApplyTwice reports whether b has a dead letter that may have arrived already, at a destination that recognizes
+// duplicates by their sequence number or batch id. A copy keeps neither. The batches of a job's own have new ids anyway.
+func (p Postponer) copyMayApplyTwice(to fsm.EmitterInfo, sender emit.Sender, b *emit.Batch) bool {
+	needsSameDelivery := to.Spec.Kind == spec.KindPlugin || to.Spec.IdempotentBy == spec.ByBatchID
+	if !needsSameDelivery || b.Job != "" || to.EmitterRef != sender.EmitterRef {
+		return false
+	}
+	return slices.ContainsFunc(b.Deliveries, func(d emit.Delivery) bool {
+		letter, open := p.Service.deps.Machine.DeadLetterOf(to.EmitterRef, d.Seq)
+		return open && letter.Attempts > 0
+	})
 }
 
 // markReplayed makes the copy due when its original is.

@@ -52,6 +52,7 @@ func (q request) encode() []byte {
 	b = le.AppendUint64(b, uint64(q.Lease))
 	b = append(le.AppendUint64(b, q.ID), byte(q.Try))
 	b = append(le.AppendUint32(b, uint32(len(q.Worker))), q.Worker...)
+
 	for _, s := range q.Settlements {
 		b = le.AppendUint64(le.AppendUint64(b, s.Seq), uint64(s.Lease))
 		b = append(le.AppendUint32(b, s.Attempt), byteOf(s.Acknowledge))
@@ -72,20 +73,29 @@ func decodeRequest(b []byte) (request, error) {
 	if len(b) < requestHeader || b[0] != requestVersion {
 		return request{}, errBadRequest
 	}
-	length, rest := le.Uint32(b[36:]), b[requestHeader:]
+
+	length := le.Uint32(b[36:])
+	rest := b[requestHeader:]
 	if int64(length) > int64(len(rest)) || len(rest[length:])%settlementBytes != 0 {
 		return request{}, errBadRequest
 	}
+
 	q := request{
-		Queue:   Queue{string(name), delivery.EmitterRef{ChannelIndex: le.Uint64(b[3:]), EmitterIndex: le.Uint64(b[11:])}},
-		Receive: emit.Receive{ID: le.Uint64(b[27:]), Worker: string(rest[:length]), Most: int(b[2]), Lease: time.Duration(le.Uint64(b[19:]))},
-		Latest:  b[1] == 1,
-		Try:     try(b[35]),
+		Queue: Queue{string(name), delivery.EmitterRef{ChannelIndex: le.Uint64(b[3:]), EmitterIndex: le.Uint64(b[11:])}},
+		Receive: emit.Receive{
+			ID:     le.Uint64(b[27:]),
+			Worker: string(rest[:length]),
+			Most:   int(b[2]),
+			Lease:  time.Duration(le.Uint64(b[19:])),
+		},
+		Latest: b[1] == 1,
+		Try:    try(b[35]),
 	}
 	for s := range slices.Chunk(rest[length:], settlementBytes) {
 		q.Settlements = append(q.Settlements, emit.Settlement{
-			Receipt: emit.Receipt{Seq: le.Uint64(s), Attempt: le.Uint32(s[16:])},
-			Lease:   time.Duration(le.Uint64(s[8:])), Acknowledge: s[20] == 1,
+			Receipt:     emit.Receipt{Seq: le.Uint64(s), Attempt: le.Uint32(s[16:])},
+			Lease:       time.Duration(le.Uint64(s[8:])),
+			Acknowledge: s[20] == 1,
 		})
 	}
 	return q, nil

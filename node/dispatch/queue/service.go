@@ -12,8 +12,8 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
+	"penstock/internal/limit/semaphore"
 	"penstock/internal/loop"
-	"penstock/internal/semaphore"
 )
 
 // Cluster is the part of cluster.Cluster that a Service uses.
@@ -61,23 +61,23 @@ type Counts struct {
 // Settle returns a result for each settlement once all are committed. emit.NotPending means that the event has left the
 // queue for good. After an error other than emit.ErrNoQueue and peer.ErrForbidden, they may have been committed.
 func (s *Service) Settle(ctx context.Context, q Queue, worker string, all []emit.Settlement) ([]emit.Settled, error) {
-	a, err := persist(ctx, func() (result, error) {
+	res, err := callWithRetry(ctx, func() (result, error) {
 		return s.call(ctx, methodSettle, request{Queue: q, Receive: emit.Receive{Worker: worker}, Settlements: all})
 	})
-	if err == nil && len(a.Settled) != len(all) {
+	if err == nil && len(res.Settled) != len(all) {
 		err = errMalformed
 	}
-	return a.Settled, err
+	return res.Settled, err
 }
 
 // Count includes everything that was committed before the call. The caller has checked the roles.
 func (s *Service) Count(ctx context.Context, q Queue) (Counts, error) {
-	a, err := persist(ctx, func() (result, error) { return s.call(peer.WithGrant(ctx, nil), methodCount, request{Queue: q}) })
-	return a.Counts, err
+	res, err := callWithRetry(ctx, func() (result, error) { return s.call(peer.WithGrant(ctx, nil), methodCount, request{Queue: q}) })
+	return res.Counts, err
 }
 
-// callWithin is shorter than a request's deadline, so that there is time to ask the successor of a silent owner.
-const callWithin = 4 * time.Second
+// callTimeout is shorter than a request's deadline, so that there is time to ask the successor of a silent owner.
+const callTimeout = 4 * time.Second
 
 // call asks the owner once.
 func (s *Service) call(ctx context.Context, method string, q request) (result, error) {
@@ -88,7 +88,8 @@ func (s *Service) call(ctx context.Context, method string, q request) (result, e
 	case e.Owner == "":
 		return result{}, errors.New("the queue has no owner yet")
 	}
-	ctx, cancel := context.WithTimeout(ctx, callWithin)
+
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	b, err := s.deps.Cluster.Call(ctx, e.Owner, method, q.encode())
 	if err != nil {
@@ -97,15 +98,15 @@ func (s *Service) call(ctx context.Context, method string, q request) (result, e
 	return decodeResult(b)
 }
 
-// persist calls try until it has a response, a final rejection, or no time left.
-func persist(ctx context.Context, try func() (result, error)) (result, error) {
+// callWithRetry calls try until it has a response, a final rejection, or no time left.
+func callWithRetry(ctx context.Context, try func() (result, error)) (result, error) {
 	for pause := 5 * time.Millisecond; ; pause = min(2*pause, 200*time.Millisecond) {
-		a, err := try()
+		res, err := try()
 		if err == nil || errors.Is(err, emit.ErrNoQueue) || errors.Is(err, peer.ErrForbidden) {
-			return a, err
+			return res, err
 		}
 		if !loop.Sleep(ctx, pause) {
-			return a, fmt.Errorf("ask the queue's owner: %w", err)
+			return res, fmt.Errorf("ask the queue's owner: %w", err)
 		}
 	}
 }

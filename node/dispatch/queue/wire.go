@@ -36,15 +36,19 @@ type result struct {
 
 const receivedHeader = 44
 
-// encode leaves the events out of the JSON, because they are most of the bytes. Integers are little-endian.
+// encode serializes the result as JSON followed by the events in binary, because they are most of the bytes. Integers are
+// little-endian.
 //
 //	| JSON | 0x0A | { seq u64 | index u64 | accepted i64 | first i64 | attempt u32 | ordinal u32 | length u32 | event } ... |
 func (a result) encode() []byte {
 	b, _ := json.Marshal(a) // cannot fail for these types
-	size, le := 1, binary.LittleEndian
+
+	le := binary.LittleEndian
+	size := 1
 	for _, r := range a.received {
 		size += receivedHeader + r.Event.StructuredSize()
 	}
+
 	b = append(slices.Grow(b, size), '\n')
 	for _, r := range a.received {
 		b = le.AppendUint64(le.AppendUint64(b, r.Seq), r.Position.Index)
@@ -57,11 +61,12 @@ func (a result) encode() []byte {
 	return b
 }
 
-func decodeResult(b []byte) (a result, err error) {
+func decodeResult(b []byte) (res result, err error) {
 	text, b, _ := bytes.Cut(b, []byte("\n"))
-	if err := json.Unmarshal(text, &a); err != nil {
+	if err := json.Unmarshal(text, &res); err != nil {
 		return result{}, fmt.Errorf("%w: %w", errMalformed, err)
 	}
+
 	for le := binary.LittleEndian; len(b) > 0; {
 		if len(b) < receivedHeader || int(le.Uint32(b[40:])) > len(b)-receivedHeader {
 			return result{}, errMalformed
@@ -71,12 +76,15 @@ func decodeResult(b []byte) (a result, err error) {
 		if err != nil {
 			return result{}, fmt.Errorf("%w: %w", errMalformed, err)
 		}
-		a.received = append(a.received, emit.Received{
+
+		res.received = append(res.received, emit.Received{
 			Receipt:  emit.Receipt{Seq: le.Uint64(b), Attempt: le.Uint32(b[32:])},
 			Position: event.Position{Index: le.Uint64(b[8:]), Ordinal: le.Uint32(b[36:])},
-			Accepted: int64(le.Uint64(b[16:])), First: int64(le.Uint64(b[24:])), Event: &e,
+			Accepted: int64(le.Uint64(b[16:])),
+			First:    int64(le.Uint64(b[24:])),
+			Event:    &e,
 		})
 		b = b[end:]
 	}
-	return a, nil
+	return res, nil
 }

@@ -7,19 +7,18 @@ import (
 	"slices"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
-	"penstock/internal/filter"
+	"penstock/internal/expr"
 	"penstock/node/storage/logread"
 )
 
-// An emitter leaves its channel's turn at either limit. So an expensive filter or transform falls behind alone.
+// An emitter leaves its channel's turn when it reaches either limit, so that an expensive filter or transform delays only
+// its own emitter.
 const (
 	turnEvents = 2048
-	turnCost   = 2 * filter.MaxCost
+	turnCost   = 2 * expr.MaxCost
 )
 
 // emitterFilter is one emitter's undecided range, with its selection.
@@ -27,12 +26,10 @@ type emitterFilter struct {
 	fsm.Undecided
 	selector  selector
 	addressed selector // for the events that are addressed to the emitter: only its transform
-	failures  prometheus.Counter
 	log       *slog.Logger
 
 	served     time.Time // the start of its latest turn
 	unreadable bool
-	hasFailed  bool // under this selection
 }
 
 // noteRead logs when reads begin to fail.
@@ -41,19 +38,6 @@ func (f *emitterFilter) noteRead(err error) {
 		f.log.Error("cannot read the events for the filter; they stay pending", "error", err)
 	}
 	f.unreadable = err != nil
-}
-
-// noteFailure counts a failed evaluation, and logs the first one of a selection.
-func (f *emitterFilter) noteFailure(result filter.Result) {
-	if !f.hasFailed {
-		message := "the filter fails for some events"
-		if result.InTransform {
-			message = "the transform fails for some events"
-		}
-		f.log.Warn(message, "reason", result.Reason)
-	}
-	f.hasFailed = true
-	f.failures.Inc()
 }
 
 // tally holds an emitter's verdicts of one turn.
@@ -82,6 +66,7 @@ func (r *Router) decide(ctx context.Context, filters []*emitterFilter) (verdicts
 		return nil, err
 	}
 	defer r.deps.Workers.slots.Release(channel)
+
 	t := turn{Router: r, began: time.Now()}
 	slices.SortStableFunc(filters, func(a, b *emitterFilter) int { return a.served.Compare(b.served) })
 	done := map[uint64]bool{}
@@ -95,6 +80,7 @@ func (r *Router) decide(ctx context.Context, filters []*emitterFilter) (verdicts
 			break
 		}
 	}
+
 	for _, x := range t.tallies {
 		if x.verdicts.Last >= x.verdicts.First {
 			verdicts = append(verdicts, x.verdicts)
@@ -107,28 +93,41 @@ func (r *Router) decide(ctx context.Context, filters []*emitterFilter) (verdicts
 func (t *turn) decideGroup(ctx context.Context, group []*emitterFilter) {
 	var active []*tally
 	for _, f := range group {
-		active = append(active, &tally{filter: f, verdicts: command.VerdictRange{EmitterRef: f.EmitterRef, Epoch: f.Epoch, First: f.First, Last: f.First - 1}})
+		active = append(active, &tally{filter: f, verdicts: command.VerdictRange{
+			EmitterRef: f.EmitterRef,
+			Epoch:      f.Epoch,
+			First:      f.First,
+			Last:       f.First - 1,
+		}})
 	}
 	t.tallies = append(t.tallies, active...)
-	group[0].served = t.began // also if the read fails
+
+	// The group has had its turn even if the read fails.
+	group[0].served = t.began
+
 	applied, _ := t.deps.Machine.Applied()
+	cal := t.deps.Machine.Calendar()
 	var decodeErr error
 	err := t.deps.Reader.Numbered(ctx, group[0].ChannelIndex, group[0].First, applied, nil, func(n logread.Numbered) bool {
 		var e event.Event
 		if e, decodeErr = n.Request.Event(n.I); decodeErr != nil {
 			return false
 		}
-		in, invalid := filter.NewInput(e).CommittedAt(n.Request.StampOf(n.I)), n.Request.Envelope(n.I).Flags&event.FlagPoison != 0
+
+		in := expr.NewInput(e).CommittedAt(cal.LimitFrom(n.Request.StampOf(n.I)))
+		invalid := n.Request.Envelope(n.I).Flags&event.FlagPoison != 0
 		for _, x := range active {
 			// Stopping inside an event divides the group, so it is the last resort.
-			t.decideEvent(x, in, e.Addressee(), invalid)
+			t.decideEvent(x, in, e.Addressees(), invalid)
 			if time.Since(t.began) >= 2*turnTime || ctx.Err() != nil {
 				return false
 			}
 		}
+
 		active = slices.DeleteFunc(active, (*tally).finished)
 		return len(active) > 0 && time.Since(t.began) < turnTime
 	})
+
 	if ctx.Err() != nil {
 		return
 	}
@@ -138,27 +137,30 @@ func (t *turn) decideGroup(ctx context.Context, group []*emitterFilter) {
 }
 
 // decideEvent adds the verdict for the emitter's next event.
-func (t *turn) decideEvent(x *tally, in *filter.Input, addressee string, invalid bool) {
+func (t *turn) decideEvent(x *tally, in *expr.Input, to event.Addressees, invalid bool) {
 	f, v := x.filter, &x.verdicts
 	v.Last++
 	f.served = t.began
+
 	s := &f.selector
 	switch {
-	case addressee == f.Emitter:
+	case to.Includes(f.Emitter):
 		s = &f.addressed
-	case addressee != "":
+	case to != "":
 		return
-	case invalid && !f.Selection.Draining: // every filter might miss an invalid event, and nobody would see it
-		v.Selected = append(v.Selected, v.Last) // it is never sent without a replay, which asks the filter
+	case invalid && !f.Selection.Draining:
+		// Select an invalid event, because nobody would notice it if every filter missed it. It is only ever
+		// sent by a replay, which evaluates the filter.
+		v.Selected = append(v.Selected, v.Last)
 		return
 	}
+
 	result := t.deps.Workers.evaluate(f.Channel, s, in)
 	x.cost += result.Cost
 	switch result.Verdict {
-	case filter.Match:
+	case expr.Match:
 		v.Selected = append(v.Selected, v.Last)
-	case filter.Failed:
-		f.noteFailure(result)
+	case expr.Failed:
 		v.Selected = append(v.Selected, v.Last)
 		v.Failed = append(v.Failed, v.Last)
 	}

@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 
-	"penstock/emit"
+	"penstock/emit/replay"
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/delivery"
-	"penstock/internal/filter"
+	"penstock/internal/expr"
 	"penstock/internal/spec"
 )
 
@@ -34,59 +34,72 @@ func (w *Workers) Gate(m *fsm.Machine, to delivery.EmitterRef) *Gate {
 
 // Letter decides the replay of a dead letter of this or another emitter. invalid is the event's poison flag. An error
 // means that ctx ended, or that the emitter is gone.
-func (g *Gate) Letter(ctx context.Context, d *fsm.DeadLetter, e event.Event, invalid bool) (emit.Choice, error) {
+func (g *Gate) Letter(ctx context.Context, d *fsm.FailedDelivery, e event.Event, invalid bool) (replay.Choice, error) {
 	own := d.EmitterRef == g.to
-	if own && !d.NeverSent(invalid) { // its verdict stands
-		return emit.Choice{}, nil
+
+	// A letter that this emitter has tried to send has already passed its filter.
+	if own && !d.NeverSent(invalid) {
+		return replay.Choice{}, nil
 	}
+
 	result, err := g.decide(ctx, e, own, g.machine.Stamp())
 	switch {
-	case err != nil || result.Verdict == filter.Match:
-		return emit.Choice{}, err
+	case err != nil || result.Verdict == expr.Match:
+		return replay.Choice{}, err
 	case result.InTransform:
-		return emit.Choice{Rejection: result.PoisonReason()}, nil
-	case result.Verdict == filter.Failed:
-		return emit.Choice{Rejection: result.PoisonReason() + overrideHint}, nil
+		return replay.Choice{Rejection: result.PoisonReason()}, nil
+	case result.Verdict == expr.Failed:
+		return replay.Choice{Rejection: result.PoisonReason() + overrideHint}, nil
 	case !own:
-		return emit.Choice{Rejection: "the receiving emitter does not select the event" + overrideHint}, nil
+		return replay.Choice{Rejection: "the receiving emitter does not select the event" + overrideHint}, nil
 	}
-	return emit.Choice{Filtered: true}, nil
+	return replay.Choice{Filtered: true}, nil
 }
 
 // Event decides one of the emitter's own events for a job. The selection from the job's start must match too, so that
 // a change of the spec never adds events. Its errors are those of Letter.
-func (g *Gate) Event(ctx context.Context, j *fsm.Job, e event.Event) (filter.Result, error) {
+func (g *Gate) Event(ctx context.Context, j *fsm.Job, e event.Event) (expr.Result, error) {
 	if _, replayed := e.Extension(event.ExtensionReplay); replayed {
-		return filter.Result{Verdict: filter.NoMatch}, nil
+		return expr.Result{Verdict: expr.NoMatch}, nil
 	}
+
 	result, err := g.decide(ctx, e, true, g.machine.Stamp())
-	earlier := spec.Selection{Types: j.Types, Filter: j.Filter}
-	if err != nil || result.Verdict == filter.NoMatch || e.Addressee() != "" || earlier.Equal(g.selector.Selection) {
+	if err != nil {
 		return result, err
 	}
+
+	earlier := spec.Selection{Types: j.Types, Filter: j.Filter}
+	if result.Verdict == expr.NoMatch || e.Addressees() != "" || earlier.Equal(g.selector.Selection) {
+		return result, nil
+	}
+
 	g.earlier.use(earlier)
-	if before, err := g.turn.evaluate(ctx, g.workers, j.Channel, &g.earlier, filter.NewInput(e)); err != nil || before.Verdict != filter.Match {
+	before, err := g.turn.evaluate(ctx, g.workers, j.Channel, &g.earlier, expr.NewInput(e))
+	if err != nil || before.Verdict != expr.Match {
 		return before, err
 	}
 	return result, nil
 }
 
-// decide ignores draining for the emitter's own events, because they were accepted before it. The limit of deliver_at
-// counts from committed. For a replay that is now, because the event would wait as a new copy.
-func (g *Gate) decide(ctx context.Context, e event.Event, own bool, committed int64) (filter.Result, error) {
+// decide evaluates whether the gate's emitter selects e. It ignores draining for the emitter's own events, because they
+// were accepted before it. The limit of deliver_at counts from committed. For a replay that is now, because the event would
+// wait as a new copy.
+func (g *Gate) decide(ctx context.Context, e event.Event, own bool, committed int64) (expr.Result, error) {
 	to, ok := g.machine.Emitter(g.to)
 	if !ok {
-		return filter.Result{}, errors.New("the emitter was removed")
+		return expr.Result{}, errors.New("the emitter was removed")
 	}
+
 	g.selector.useTransform(to.Spec.Transformation())
 	g.addressed.transform = g.selector.transform
-	in := filter.NewInput(e).CommittedAt(committed)
-	switch addressee := e.Addressee(); {
-	case addressee == to.Emitter:
+	in := expr.NewInput(e).CommittedAt(to.Calendar.LimitFrom(committed))
+	switch addressees := e.Addressees(); {
+	case addressees.Includes(to.Emitter):
 		return g.turn.evaluate(ctx, g.workers, to.Channel, &g.addressed, in)
-	case addressee != "":
-		return filter.Result{Verdict: filter.NoMatch}, nil
+	case addressees != "":
+		return expr.Result{Verdict: expr.NoMatch}, nil
 	}
+
 	now := to.Spec.Selection()
 	if own {
 		now = spec.Selection{Types: to.Spec.Types, Filter: to.Spec.Filter}
@@ -99,7 +112,7 @@ func (g *Gate) decide(ctx context.Context, e event.Event, own bool, committed in
 // this evaluates the event again. Its errors are those of Letter.
 func (g *Gate) Reason(ctx context.Context, e event.Event, committed int64) (string, error) {
 	result, err := g.decide(ctx, e, true, committed)
-	if result.Verdict != filter.Failed {
+	if result.Verdict != expr.Failed {
 		return delivery.ReasonChangedSince, err
 	}
 	return result.PoisonReason(), err

@@ -9,7 +9,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
-	"penstock/internal/filter"
+	"penstock/internal/expr"
 	"penstock/internal/spec"
 	"penstock/node/internal/testbed"
 )
@@ -18,9 +18,14 @@ import (
 func gateOf(t *testing.T, s spec.Selection) (*Gate, *testbed.Bed) {
 	b := testbed.New(t)
 	setFilters(b, "")
-	b.Put(spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Emitters: []spec.Emitter{
-		{Name: "e0", Kind: spec.KindStdout, Types: s.Types, Filter: s.Filter, Draining: s.Draining},
-	}})
+	b.Put(spec.Channel{
+		Name:      "c",
+		Semantics: spec.AtLeastOnce,
+		Order:     spec.OrderNone,
+		Emitters: []spec.Emitter{
+			{Name: "e0", Kind: spec.KindStdout, Types: s.Types, Filter: s.Filter, Draining: s.Draining},
+		},
+	})
 	return NewWorkers().Gate(b.Machine, b.Emitter("c", "e0").EmitterRef), b
 }
 
@@ -39,7 +44,7 @@ func TestAGateLetsALetterThroughOnlyWithAVerdictOfTheReceiver(t *testing.T) {
 		{spec.Selection{Draining: true}, sent, rejected},
 	} {
 		g, _ := gateOf(t, c.selection)
-		decide := func(d fsm.DeadLetter, invalid bool) string {
+		decide := func(d fsm.FailedDelivery, invalid bool) string {
 			choice, err := g.Letter(t.Context(), &d, testbed.Event("a"), invalid)
 			require.NoError(t, err)
 			switch {
@@ -52,11 +57,11 @@ func TestAGateLetsALetterThroughOnlyWithAVerdictOfTheReceiver(t *testing.T) {
 		}
 		other := delivery.EmitterRef{ChannelIndex: g.to.ChannelIndex, EmitterIndex: g.to.EmitterIndex + 1}
 		require.Equal(t, []string{sent, sent, c.unsent, c.unsent, c.foreign}, []string{
-			decide(fsm.DeadLetter{EmitterRef: g.to, State: fsm.StateDead}, false),
-			decide(fsm.DeadLetter{EmitterRef: g.to, State: fsm.StatePoison}, false),
-			decide(fsm.DeadLetter{EmitterRef: g.to, State: fsm.StatePoison}, true),
-			decide(fsm.DeadLetter{EmitterRef: g.to, State: fsm.StatePoison, Reason: delivery.FilterFailed + "x"}, false),
-			decide(fsm.DeadLetter{EmitterRef: other, State: fsm.StateDead}, false),
+			decide(fsm.FailedDelivery{EmitterRef: g.to, State: fsm.StateDead}, false),
+			decide(fsm.FailedDelivery{EmitterRef: g.to, State: fsm.StatePoison}, false),
+			decide(fsm.FailedDelivery{EmitterRef: g.to, State: fsm.StatePoison}, true),
+			decide(fsm.FailedDelivery{EmitterRef: g.to, State: fsm.StatePoison, Cause: delivery.CauseExpression}, false),
+			decide(fsm.FailedDelivery{EmitterRef: other, State: fsm.StateDead}, false),
 		}, "%+v", c)
 	}
 }
@@ -68,8 +73,8 @@ func TestAGateLetsAJobsEventThroughOnlyIfBothSelectionsMatch(t *testing.T) {
 		for k, before := range selections {
 			result, err := g.Event(t.Context(), &fsm.Job{Channel: "c", Types: before.Types, Filter: before.Filter}, testbed.Event("a"))
 			require.NoError(t, err)
-			require.Equal(t, i < 2 && k < 2, result.Verdict == filter.Match, "%+v, then %+v", before, now)
-			require.Equal(t, i == 4 && (k < 2 || k == 4) || k == 4 && i < 2, result.Verdict == filter.Failed, "%+v, then %+v", before, now)
+			require.Equal(t, i < 2 && k < 2, result.Verdict == expr.Match, "%+v, then %+v", before, now)
+			require.Equal(t, (i == 4 && (k < 2 || k == 4)) || (k == 4 && i < 2), result.Verdict == expr.Failed, "%+v, then %+v", before, now)
 		}
 		b.Commit(command.ChannelDelete{Name: "c"})
 		_, err := g.Event(t.Context(), &fsm.Job{Channel: "c"}, testbed.Event("a"))

@@ -4,27 +4,28 @@ import (
 	"context"
 
 	"penstock/event"
-	"penstock/internal/filter"
+	"penstock/internal/expr"
 	"penstock/internal/spec"
 )
 
 // Previewed is the result of a transform for one event.
 type Previewed struct {
 	Position event.Position // zero for an event that is not in the log
-	Output   filter.Output
+	Output   expr.Output
 	Err      error
 }
 
 // SampleOf returns a sample of one event.
 func SampleOf(e event.Event, at event.Position, committed int64) Sample {
-	return Sample{{Type: e.Type, position: at, input: filter.NewInput(e).CommittedAt(committed)}}
+	return Sample{{Type: e.Type, position: at, input: expr.NewInput(e).CommittedAt(committed)}}
 }
 
-// Preview transforms the first events of the sample that s matches, at most this many. It shares the CPU and fails like Try.
-func (w *Workers) Preview(ctx context.Context, s spec.Selection, t spec.Transform, sample Sample, most int) (all []Previewed, _ error) {
+// Preview transforms up to limit events of the sample that s matches. It shares the CPU and fails like Try.
+func (w *Workers) Preview(ctx context.Context, s spec.Selection, t spec.Transform, sample Sample, limit int) ([]Previewed, error) {
+	var all []Previewed
 	err := w.transformSample(ctx, s, t, sample, func(p Previewed) bool {
 		all = append(all, p)
-		return len(all) < most
+		return len(all) < limit
 	})
 	return all, err
 }
@@ -32,13 +33,14 @@ func (w *Workers) Preview(ctx context.Context, s spec.Selection, t spec.Transfor
 // transformSample calls visit for each event that s matches, until it returns false or a long turn is over.
 func (w *Workers) transformSample(ctx context.Context, s spec.Selection, t spec.Transform, sample Sample, visit func(Previewed) bool) error {
 	return w.inLongTurn(ctx, func() error {
-		selection, err := filter.Compile(s)
+		selection, err := expr.Compile(s)
 		if err != nil {
 			return err
 		}
-		transform := filter.NewTransform(t)
+
+		transform := expr.NewTransform(t)
 		for e := range sample.inTime() {
-			if selection.Match(e.input).Verdict != filter.Match {
+			if selection.Match(e.input).Verdict != expr.Match {
 				continue
 			}
 			out, err := transform.Apply(e.input)

@@ -1,5 +1,6 @@
 // Package routing applies the filters of the emitters that this node owns. A Router commits the verdicts for new
-// events, and a Gate decides for replays. A verdict also says whether the emitter's transform fails (decision 0058).
+// events, and a Gate decides for replays. A verdict also says whether the emitter's transform fails, unless
+// its batches are single events (docs/internals/design.md#transforms).
 //
 // The Router runs apart from delivery, so it also decides for an emitter that is paused or whose destination is down.
 // The state machine offers a batch for delivery only after all its events have a verdict. So a batch has the same
@@ -19,8 +20,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/deferral"
@@ -31,7 +30,7 @@ import (
 )
 
 const (
-	// roundPause separates the looks for work, because each commit costs every node an fsync.
+	// roundPause is the minimum time between two checks for work, because each commit costs every node an fsync.
 	roundPause = 5 * time.Millisecond
 	// idlePause is the wait after a round without progress.
 	idlePause     = 100 * time.Millisecond
@@ -52,14 +51,12 @@ type Deps struct {
 	Reader  *logread.Reader
 	Cluster Cluster
 	Workers *Workers
-	Metrics prometheus.Registerer
 	Logger  *slog.Logger
 }
 
 // Router decides the events of this node's emitters. The goroutine of Run owns its fields.
 type Router struct {
 	deps     Deps
-	failures *prometheus.CounterVec
 	channels map[uint64]*channelFilters // by creation index
 	setup    *fsm.Watch
 	outdated map[uint64]bool // channels whose filters may have changed since their last update
@@ -68,7 +65,6 @@ type Router struct {
 // channelFilters are the filters of one channel. While a round runs, only its goroutine uses failures and the
 // values of filters.
 type channelFilters struct {
-	name     string
 	filters  map[string]*emitterFilter // by emitter
 	failures loop.Failures
 	running  atomic.Bool
@@ -77,18 +73,19 @@ type channelFilters struct {
 
 // New returns a Router that does nothing until Run is called.
 func New(deps Deps) *Router {
-	failures := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "penstock_emit_filter_errors_total",
-		Help: "Events for which the emitter's filter or transform failed, so that they become poison. A missing or null field is no failure of a filter.",
-	}, []string{"channel", "emitter"})
-	deps.Metrics.MustRegister(failures)
-	return &Router{deps: deps, failures: failures, channels: map[uint64]*channelFilters{}, setup: deps.Machine.WatchSetup(), outdated: map[uint64]bool{}}
+	return &Router{
+		deps:     deps,
+		channels: map[uint64]*channelFilters{},
+		setup:    deps.Machine.WatchSetup(),
+		outdated: map[uint64]bool{},
+	}
 }
 
 // Run decides events until ctx ends.
 func (r *Router) Run(ctx context.Context) {
 	var rounds sync.WaitGroup
 	defer rounds.Wait()
+
 	ended := make(chan struct{}, 1)
 	for ctx.Err() == nil {
 		changed, setupChanged := r.deps.Machine.Changed(), r.deps.Machine.SetupChanged()
@@ -98,6 +95,7 @@ func (r *Router) Run(ctx context.Context) {
 		if len(r.channels) == 0 {
 			changed = setupChanged
 		}
+
 		loop.Sleep(ctx, roundPause)
 		select {
 		case <-changed:
@@ -112,6 +110,7 @@ func (c *channelFilters) start(ctx context.Context, rounds *sync.WaitGroup, ende
 	ctx, c.stop = context.WithCancel(ctx)
 	stop := c.stop
 	c.running.Store(true)
+
 	rounds.Go(func() {
 		defer stop()
 		advanced, err := round(ctx)
@@ -119,6 +118,7 @@ func (c *channelFilters) start(ctx context.Context, rounds *sync.WaitGroup, ende
 		if !advanced {
 			loop.Sleep(ctx, idlePause)
 		}
+
 		c.running.Store(false)
 		select {
 		case ended <- struct{}{}:
@@ -138,12 +138,17 @@ func (r *Router) due() map[*channelFilters][]*emitterFilter {
 			r.outdated[u.ChannelIndex] = true
 		}
 	}
+
 	due := map[*channelFilters][]*emitterFilter{}
 	visit := r.outdated
 	r.outdated = map[uint64]bool{}
-	for _, index := range slices.Sorted(maps.Keys(visit)) { // a deleted channel comes before a new one with its name
+
+	// Sort by index, so that a deleted channel comes before a new one with the same name.
+	for _, index := range slices.Sorted(maps.Keys(visit)) {
 		c := r.channels[index]
-		busy := c != nil && c.running.Load() // before the ranges are read, so that they include the last round's verdicts
+
+		// Check this before reading the ranges, so that they include the last round's verdicts.
+		busy := c != nil && c.running.Load()
 		ranges := r.deps.Machine.UndecidedIn(index, r.deps.NodeID)
 		if len(ranges) == 0 {
 			r.forget(index)
@@ -153,9 +158,10 @@ func (r *Router) due() map[*channelFilters][]*emitterFilter {
 			r.outdated[index] = true
 			continue
 		}
+
 		if c == nil {
 			failures := loop.Failures{Log: r.deps.Logger.With("channel", ranges[0].Channel), Action: "commit the verdicts of filters"}
-			c = &channelFilters{name: ranges[0].Channel, failures: failures, stop: func() {}}
+			c = &channelFilters{failures: failures, stop: func() {}}
 			r.channels[index] = c
 		}
 		if filters := r.update(c, ranges); len(filters) > 0 {
@@ -172,9 +178,6 @@ func (r *Router) forget(index uint64) {
 		return
 	}
 	c.stop()
-	for emitter := range c.filters {
-		r.failures.DeleteLabelValues(c.name, emitter)
-	}
 	delete(r.channels, index)
 }
 
@@ -186,23 +189,21 @@ func (r *Router) update(c *channelFilters, ranges []fsm.Undecided) (due []*emitt
 		f := known[u.Emitter]
 		if f == nil || !f.Selection.Equal(u.Selection) {
 			f = &emitterFilter{
-				selector: selector{Selection: u.Selection}, failures: r.failures.WithLabelValues(u.Channel, u.Emitter),
-				log: r.deps.Logger.With("channel", u.Channel, "emitter", u.Emitter),
+				selector: selector{Selection: u.Selection},
+				log:      r.deps.Logger.With("channel", u.Channel, "emitter", u.Emitter),
 			}
 		}
-		delete(known, u.Emitter)
+
 		f.Undecided = u
 		if !mutant.On(mutant.TransformNoVerdict) {
 			f.selector.useTransform(u.Transform)
 		}
 		f.addressed.transform = f.selector.transform
+
 		c.filters[u.Emitter] = f
 		if u.First <= u.Last {
 			due = append(due, f)
 		}
-	}
-	for emitter := range known {
-		r.failures.DeleteLabelValues(c.name, emitter)
 	}
 	return due
 }
@@ -225,13 +226,17 @@ func (r *Router) round(ctx context.Context, filters []*emitterFilter) (advanced 
 func (r *Router) commit(ctx context.Context, verdicts []command.VerdictRange) error {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
+
 	result, err := command.Commit[command.PlainResult](r.deferIfUnawaited(ctx, verdicts), r.deps.Cluster, command.Verdicts{Node: r.deps.NodeID, Items: verdicts})
 	if err != nil {
 		return err
 	}
-	if result.Status == command.Malformed { // any other rejection means that this node's state is behind
+
+	// Any other rejection only means that this node's state is behind.
+	if result.Status == command.Malformed {
 		return fmt.Errorf("verdicts rejected: %v", result.Status)
 	}
+
 	for ctx.Err() == nil {
 		changed := r.deps.Machine.Changed()
 		if !slices.ContainsFunc(verdicts, r.unapplied) {
@@ -254,6 +259,7 @@ func (r *Router) deferIfUnawaited(ctx context.Context, verdicts []command.Verdic
 	if slices.ContainsFunc(verdicts, r.awaited) || r.holdUpEvents(verdicts) {
 		return ctx
 	}
+
 	hurry := make(chan struct{})
 	go func() {
 		defer close(hurry)
@@ -268,7 +274,7 @@ func (r *Router) deferIfUnawaited(ctx context.Context, verdicts []command.Verdic
 // awaited reports whether the verdicts select an event, or may complete a batch. A receive waits for all those of its queue.
 func (r *Router) awaited(v command.VerdictRange) bool {
 	e, ok := r.deps.Machine.Emitter(v.EmitterRef)
-	return !ok || len(v.Selected) > 0 || e.Spec.Batch.Events > 1 && v.First > e.LowWater+1 || e.Spec.Queue != nil
+	return !ok || len(v.Selected) > 0 || (e.Spec.Batch.Events > 1 && v.First > e.LowWater+1) || e.Spec.Queue != nil
 }
 
 // holdUpEvents reports whether the verdicts are not applied yet, and other events of their channel wait for the next
@@ -277,6 +283,7 @@ func (r *Router) holdUpEvents(verdicts []command.VerdictRange) bool {
 	if !slices.ContainsFunc(verdicts, r.unapplied) {
 		return false
 	}
+
 	decided := map[delivery.EmitterRef]uint64{}
 	for _, v := range verdicts {
 		decided[v.EmitterRef] = v.Last

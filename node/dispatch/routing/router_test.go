@@ -10,7 +10,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
@@ -37,8 +36,12 @@ func routerWith(t *testing.T, filters ...string) (*Router, *testbed.Bed) {
 
 func routerOn(b *testbed.Bed) *Router {
 	return New(Deps{
-		NodeID: "n1", Machine: b.Machine, Reader: logread.New(b.Log, b.Machine, 1<<20), Cluster: b, Workers: NewWorkers(),
-		Metrics: prometheus.NewRegistry(), Logger: slog.New(slog.DiscardHandler),
+		NodeID:  "n1",
+		Machine: b.Machine,
+		Reader:  logread.New(b.Log, b.Machine, 1<<20),
+		Cluster: b,
+		Workers: NewWorkers(),
+		Logger:  slog.New(slog.DiscardHandler),
 	})
 }
 
@@ -151,10 +154,15 @@ func TestVerdictsAreDeferredOnlyUntilALaterEventWaitsForThem(t *testing.T) {
 func TestDeferredVerdictsAreHurriedForAnotherEmitterOfTheChannel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := testbed.New(t)
-		b.Put(spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Emitters: []spec.Emitter{
-			{Name: "none", Kind: spec.KindStdout, Filter: `false`},
-			{Name: "lingers", Kind: spec.KindStdout, Filter: `true`, Batch: spec.Batch{Events: 10, Linger: spec.Duration(time.Second)}},
-		}})
+		b.Put(spec.Channel{
+			Name:      "c",
+			Semantics: spec.AtLeastOnce,
+			Order:     spec.OrderNone,
+			Emitters: []spec.Emitter{
+				{Name: "none", Kind: spec.KindStdout, Filter: `false`},
+				{Name: "lingers", Kind: spec.KindStdout, Filter: `true`, Batch: spec.Batch{Events: 10, Linger: spec.Duration(time.Second)}},
+			},
+		})
 		for _, e := range b.Machine.Emitters() {
 			b.Own(e, "n1")
 		}
@@ -182,7 +190,7 @@ func TestAVerdictAsksTheTransformThatReplacedAnother(t *testing.T) {
 			Name:      "c",
 			Semantics: spec.AtLeastOnce,
 			Order:     spec.OrderNone,
-			Emitters:  []spec.Emitter{{Name: "e0", Kind: spec.KindStdout, Transform: transform}},
+			Emitters:  []spec.Emitter{{Name: "e0", Kind: spec.KindStdout, Transform: transform, Batch: spec.Batch{Events: 2}}},
 		})
 		b.Send("c", "")
 		runRound(t, r)

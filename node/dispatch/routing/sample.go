@@ -9,8 +9,9 @@ import (
 	"time"
 
 	"penstock/event"
-	"penstock/internal/cores"
-	"penstock/internal/filter"
+	"penstock/internal/calendar"
+	"penstock/internal/expr"
+	"penstock/internal/limit/cores"
 	"penstock/internal/spec"
 	"penstock/node/storage/logread"
 )
@@ -29,13 +30,14 @@ type Sample []SampledEvent
 type SampledEvent struct {
 	Type     string
 	position event.Position
-	input    *filter.Input
+	input    *expr.Input
 }
 
 // ReadSample reads the events up to the log index applied. After an error it returns those that it has.
-func ReadSample(ctx context.Context, reader *logread.Reader, channelIndex, applied uint64) (sample Sample) {
+func ReadSample(ctx context.Context, reader *logread.Reader, channelIndex, applied uint64, cal calendar.Calendar) (sample Sample) {
 	ctx, cancel := context.WithTimeout(ctx, sampleTime)
 	defer cancel()
+
 	in := logread.Range{ChannelIndex: channelIndex, Lowest: channelIndex, Until: math.MaxInt64}
 	var request *logread.Request
 	bytes := 0
@@ -44,10 +46,12 @@ func ReadSample(ctx context.Context, reader *logread.Reader, channelIndex, appli
 		if err != nil {
 			return sample
 		}
+
 		for _, it := range items {
-			if len(sample) == sampleEvents || bytes >= sampleBytes && it.Request != request {
+			if len(sample) == sampleEvents || (bytes >= sampleBytes && it.Request != request) {
 				return sample
 			}
+
 			e, err := it.Request.Event(it.I)
 			if err != nil {
 				return sample
@@ -56,8 +60,10 @@ func ReadSample(ctx context.Context, reader *logread.Reader, channelIndex, appli
 				request = it.Request
 				bytes += request.KeptAlive()
 			}
-			if e.Addressee() == "" && request.Envelope(it.I).Flags&event.FlagPoison == 0 {
-				sample = append(sample, SampledEvent{e.Type, it.Position(), filter.NewInput(e).CommittedAt(request.StampOf(it.I))})
+
+			if e.Addressees() == "" && request.Envelope(it.I).Flags&event.FlagPoison == 0 {
+				input := expr.NewInput(e).CommittedAt(cal.LimitFrom(request.StampOf(it.I)))
+				sample = append(sample, SampledEvent{e.Type, it.Position(), input})
 			}
 		}
 		at = next
@@ -66,11 +72,11 @@ func ReadSample(ctx context.Context, reader *logread.Reader, channelIndex, appli
 }
 
 // Try runs a selection on a sample. It takes one long turn on the worker of the searches, so it delays no channel, and an
-// expensive filter sees only the newest events. It fails if ctx ends first, or like filter.Compile.
-func (w *Workers) Try(ctx context.Context, s spec.Selection, sample Sample) (*filter.Trial, error) {
-	var trial *filter.Trial
+// expensive filter sees only the newest events. It fails if ctx ends first, or like expr.Compile.
+func (w *Workers) Try(ctx context.Context, s spec.Selection, sample Sample) (*expr.Trial, error) {
+	var trial *expr.Trial
 	err := w.inLongTurn(ctx, func() (err error) {
-		if trial, err = filter.NewTrial(s); err != nil {
+		if trial, err = expr.NewTrial(s); err != nil {
 			return err
 		}
 		for e := range sample.inTime() {
@@ -88,7 +94,8 @@ type TransformTrial struct {
 }
 
 // TryTransform is Try for an emitter's transform.
-func (w *Workers) TryTransform(ctx context.Context, e *spec.Emitter, sample Sample) (trial TransformTrial, _ error) {
+func (w *Workers) TryTransform(ctx context.Context, e *spec.Emitter, sample Sample) (TransformTrial, error) {
+	var trial TransformTrial
 	err := w.transformSample(ctx, e.Selection(), e.Transformation(), sample, func(p Previewed) bool {
 		trial.Selected++
 		if p.Err != nil {
@@ -101,7 +108,8 @@ func (w *Workers) TryTransform(ctx context.Context, e *spec.Emitter, sample Samp
 }
 
 func (w *Workers) inLongTurn(ctx context.Context, try func() error) error {
-	cores.Leave(ctx) // the worker may be busy
+	// Release the core, because we may have to wait for the worker.
+	cores.Leave(ctx)
 	if err := w.slots.Acquire(ctx, searches); err != nil {
 		return fmt.Errorf("wait for a filter worker: %w", err)
 	}

@@ -5,8 +5,8 @@ import (
 	"fmt"
 
 	"penstock/event"
-	"penstock/internal/cores"
-	"penstock/internal/filter"
+	"penstock/internal/expr"
+	"penstock/internal/limit/cores"
 	"penstock/internal/spec"
 )
 
@@ -22,16 +22,18 @@ type SearchFilter struct {
 }
 
 // SearchFilter compiles an expression on the worker of the searches. The error is semaphore.ErrNoSlot if ctx ends first.
-// Any other error is that of filter.Compile.
+// Any other error is that of expr.Compile.
 func (w *Workers) SearchFilter(ctx context.Context, expression string) (*SearchFilter, error) {
-	cores.Leave(ctx) // the worker may be busy
+	// Release the core, because we may have to wait for the worker.
+	cores.Leave(ctx)
 	if err := w.slots.Acquire(ctx, searches); err != nil {
 		return nil, fmt.Errorf("wait for a filter worker: %w", err)
 	}
 	defer w.slots.Release(searches)
 	defer w.watch(searches)()
+
 	selection := spec.Selection{Filter: expression}
-	compiled, err := filter.Compile(selection)
+	compiled, err := expr.Compile(selection)
 	if err != nil {
 		return nil, err
 	}
@@ -40,7 +42,7 @@ func (w *Workers) SearchFilter(ctx context.Context, expression string) (*SearchF
 
 // Match decides one event. It releases the request's core, because it may wait for the worker. It fails only if ctx
 // ends.
-func (f *SearchFilter) Match(ctx context.Context, e event.Event) (filter.Result, error) {
+func (f *SearchFilter) Match(ctx context.Context, e event.Event) (expr.Result, error) {
 	cores.Leave(ctx)
-	return f.turn.evaluate(ctx, f.workers, searches, &f.selector, filter.NewInput(e))
+	return f.turn.evaluate(ctx, f.workers, searches, &f.selector, expr.NewInput(e))
 }

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"penstock/internal/filter"
+	"penstock/internal/expr"
 )
 
 // turnPause is how long a turn outlasts an evaluation.
@@ -23,16 +23,18 @@ type heldTurn struct {
 
 // evaluate is Workers.evaluate with the channel's worker. It fails only if ctx ends. Calls must not overlap, and must
 // name the same channel.
-func (t *heldTurn) evaluate(ctx context.Context, w *Workers, channel string, s *selector, in *filter.Input) (filter.Result, error) {
+func (t *heldTurn) evaluate(ctx context.Context, w *Workers, channel string, s *selector, in *expr.Input) (expr.Result, error) {
 	if !s.hasExpression() {
 		return w.evaluate(channel, s, in), nil
 	}
+
 	if t.take() == nil {
 		if err := w.slots.Acquire(ctx, channel); err != nil {
-			return filter.Result{}, fmt.Errorf("wait for a filter worker: %w", err)
+			return expr.Result{}, fmt.Errorf("wait for a filter worker: %w", err)
 		}
 		t.began = time.Now()
 	}
+
 	defer t.keep(func() { w.slots.Release(channel) })
 	return w.evaluate(channel, s, in), nil
 }
@@ -54,6 +56,7 @@ func (t *heldTurn) keep(leave func()) {
 		leave()
 		return
 	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.leave = leave

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"penstock/internal/filter"
-	"penstock/internal/semaphore"
+	"penstock/internal/expr"
+	"penstock/internal/limit/semaphore"
 	"penstock/internal/spec"
 )
 
@@ -25,7 +25,7 @@ const (
 type Workers struct {
 	slots      *semaphore.Fair
 	transforms *semaphore.Fair
-	match      func(*filter.Filter, *filter.Input) filter.Result // Filter.Match; tests make it take virtual time
+	match      func(*expr.Filter, *expr.Input) expr.Result // Filter.Match; tests make it take virtual time
 
 	mu    sync.Mutex
 	since map[string]time.Time // the start of each running evaluation, by channel
@@ -34,8 +34,10 @@ type Workers struct {
 // NewWorkers returns the workers of one node.
 func NewWorkers() *Workers {
 	return &Workers{
-		slots: semaphore.NewFair(workerCount, 1), transforms: semaphore.NewFair(math.MaxInt, 1),
-		match: (*filter.Filter).Match, since: map[string]time.Time{},
+		slots:      semaphore.NewFair(workerCount, 1),
+		transforms: semaphore.NewFair(math.MaxInt, 1),
+		match:      (*expr.Filter).Match,
+		since:      map[string]time.Time{},
 	}
 }
 
@@ -58,10 +60,10 @@ func (w *Workers) Check() error {
 // selector is a selection that is compiled on first use, so that compiling takes its channel's worker too.
 type selector struct {
 	spec.Selection
-	compiled *filter.Filter
+	compiled *expr.Filter
 	err      error // this version rejects an expression that another one accepted
 
-	transform *filter.Transform // nil if there is none
+	transform *expr.Transform // nil if there is none
 }
 
 func (s *selector) use(selection spec.Selection) {
@@ -72,26 +74,28 @@ func (s *selector) use(selection spec.Selection) {
 
 func (s *selector) useTransform(t spec.Transform) {
 	if !s.transform.Is(t) {
-		s.transform = filter.NewTransform(t)
+		s.transform = expr.NewTransform(t)
 	}
 }
 
 func (s *selector) hasExpression() bool { return s.Filter != "" || s.transform != nil }
 
 // evaluate decides one event. If the selector has an expression, the caller must hold the channel's worker.
-func (w *Workers) evaluate(channel string, s *selector, in *filter.Input) filter.Result {
+func (w *Workers) evaluate(channel string, s *selector, in *expr.Input) expr.Result {
 	if s.hasExpression() {
 		defer w.watch(channel)()
 	}
+
 	if s.compiled == nil && s.err == nil {
-		s.compiled, s.err = filter.Compile(s.Selection)
+		s.compiled, s.err = expr.Compile(s.Selection)
 	}
 	if s.err != nil {
-		return filter.Result{Verdict: filter.Failed, Reason: "it does not compile: " + s.err.Error()}
+		return expr.Result{Verdict: expr.Failed, Reason: "it does not compile: " + s.err.Error()}
 	}
 	return s.transform.Check(in, w.match(s.compiled, in))
 }
 
+// watch records the start of an evaluation, so that Check can detect one that is stuck.
 func (w *Workers) watch(channel string) (end func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -15,7 +15,7 @@ import (
 
 	"penstock/event"
 	"penstock/fsm/command"
-	"penstock/internal/filter"
+	"penstock/internal/expr"
 	"penstock/internal/spec"
 	"penstock/internal/testkit/systems"
 	"penstock/node/internal/testbed"
@@ -39,10 +39,10 @@ func whileRunning(t *testing.T, test func(*testing.T, *running)) {
 		x := &running{Bed: testbed.New(t)}
 		r := routerOn(x.Bed)
 		x.workers = r.deps.Workers
-		x.workers.match = func(f *filter.Filter, in *filter.Input) filter.Result {
+		x.workers.match = func(f *expr.Filter, in *expr.Input) expr.Result {
 			x.evaluations.Add(1)
 			result := f.Match(in)
-			time.Sleep(time.Duration(result.Cost) * costlyTime / filter.MaxCost)
+			time.Sleep(time.Duration(result.Cost) * costlyTime / expr.MaxCost)
 			return result
 		}
 		ctx, stop := context.WithCancel(t.Context())
@@ -121,7 +121,7 @@ func TestFiltersEndWithTheirChannel(t *testing.T) {
 func TestAStuckWorkerFailsLiveness(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, release := NewWorkers(), make(chan struct{})
-		w.match = func(*filter.Filter, *filter.Input) filter.Result { <-release; return filter.Result{} }
+		w.match = func(*expr.Filter, *expr.Input) expr.Result { <-release; return expr.Result{} }
 		go w.evaluate("c", &selector{Selection: spec.Selection{Filter: "true"}}, nil)
 		time.Sleep(stuckAfter)
 		require.NoError(t, w.Check())

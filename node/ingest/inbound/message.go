@@ -25,22 +25,31 @@ type Message struct {
 	fields      func() any // decodes the body on the first call; nil if it has none
 }
 
-// Message must be called only after Verify has passed. The channel must have an inbound part, and key is its own.
+// Message returns the request as a message for the channel. It must be called only after Verify has passed. The channel
+// must have an inbound part, and key must be the channel's own.
 func (r Request) Message(channel *spec.Channel, key event.IDKey) Message {
 	body := event.Event{DataContentType: r.contentType(channel), Data: r.Body}
-	return Message{request: r, channel: channel, key: key, contentType: body.DataContentType, fields: sync.OnceValue(func() any {
-		doc, _ := fields.Of(&body) // event.FromRecord reports broken JSON, with its position
-		return doc
-	})}
+	return Message{
+		request:     r,
+		channel:     channel,
+		key:         key,
+		contentType: body.DataContentType,
+		fields: sync.OnceValue(func() any {
+			doc, _ := fields.Of(&body) // event.FromRecord reports broken JSON, with its position
+			return doc
+		}),
+	}
 }
 
 // contentType returns the content type for the event. No scheme signs the header. So it must not hide the fields of
 // a sender's usual body, or an attacker could replay a request as a new event, or lead it past a filter.
 func (r Request) contentType(channel *spec.Channel) string {
-	declared, body := r.Header.Get("Content-Type"), bytes.TrimLeft(r.Body, " \t\r\n")
+	declared := r.Header.Get("Content-Type")
+	body := bytes.TrimLeft(r.Body, " \t\r\n")
 	looksLikeJSON := bytes.HasPrefix(body, []byte("{")) || bytes.HasPrefix(body, []byte("["))
 	idInBody := len(channel.IDFrom) > 0 || channel.Inbound.ID.Field != ""
-	isForm := channel.Inbound.Scheme == spec.SchemeSlack || bytes.HasPrefix(body, []byte("payload=")) || idInBody && formStart.Match(body)
+	isForm := channel.Inbound.Scheme == spec.SchemeSlack || bytes.HasPrefix(body, []byte("payload=")) || (idInBody && formStart.Match(body))
+
 	switch {
 	case looksLikeJSON && !payload.IsJSON(declared) && json.Valid(body):
 		return "application/json"
@@ -54,7 +63,8 @@ func (r Request) contentType(channel *spec.Channel) string {
 
 var formStart = regexp.MustCompile(`^[\w%+.~*\[\]-]+=`)
 
-// beginsWithBoundary keeps an attacker from declaring a boundary that it has written into a text of the signed body.
+// beginsWithBoundary reports whether the body's first line is the multipart boundary in contentType. This keeps an attacker
+// from declaring a boundary that it has written into a text of the signed body.
 func beginsWithBoundary(body []byte, contentType string) bool {
 	_, parameters, _ := mime.ParseMediaType(contentType)
 	first, _, _ := bytes.Cut(body, []byte("\n"))
@@ -79,6 +89,7 @@ func (m Message) Events(lim event.Limits, newID func() string) []event.Event {
 	if err != nil || m.channel.Split == "" {
 		return []event.Event{finished(whole, err, lim)}
 	}
+
 	parts, err := m.split(whole, lim, newID)
 	if err != nil {
 		return []event.Event{event.Invalid(whole, err.Error())}
@@ -95,23 +106,31 @@ func finished(e event.Event, fault error, lim event.Limits) event.Event {
 
 // whole returns the message as one unchecked event, also if a selected value is missing.
 func (m Message) whole(newID func() string) (event.Event, error) {
-	in, usual := m.channel.Inbound, m.channel.Inbound.SignatureScheme()
-	if m.channel.TypeFrom != "" { // it would have no effect, because most senders always have a type
+	in := m.channel.Inbound
+	usual := in.SignatureScheme()
+
+	// Most senders always have a type, so type_from would have no effect if theirs took precedence.
+	if m.channel.TypeFrom != "" {
 		usual.Type = nil
 	}
-	id, noID := m.id(usual.ID)
-	typ, noType := m.attribute("type", in.Type, usual.Type)
-	source, noSource := m.attribute("source", in.Source, nil)
+
+	id, idErr := m.id(usual.ID)
+	typ, typeErr := m.attribute("type", in.Type, usual.Type)
+	source, sourceErr := m.attribute("source", in.Source, nil)
+
 	e := event.Event{
-		ID: id, Type: cmp.Or(typ, m.channel.Type), Source: cmp.Or(source, m.channel.Source),
-		DataContentType: m.contentType, Data: m.request.Body,
+		ID:              id,
+		Type:            cmp.Or(typ, m.channel.Type),
+		Source:          cmp.Or(source, m.channel.Source),
+		DataContentType: m.contentType,
+		Data:            m.request.Body,
 	}
 	if id == "" {
 		e.ID, e.ServerID = newID(), true
 	}
 	e.SetServerTime(m.request.Received)
-	e.SetKey(m.first(in.Key)) // on_missing_key decides about a missing one
-	return e, cmp.Or(noID, noType, noSource)
+	e.SetKey(m.first(in.Key)) // on_missing_key handles a missing key later
+	return e, cmp.Or(idErr, typeErr, sourceErr)
 }
 
 // split returns an event for each element. Its id is that of the webhook with the element's number, unless id_from
@@ -124,22 +143,23 @@ func (m Message) split(whole event.Event, lim event.Limits, newID func() string)
 			return nil, fmt.Errorf("split: the body %w", err)
 		}
 	}
+
 	parts, err := event.Split(text, m.channel.Split, len(whole.ID)+len(whole.Source)+len(whole.Type)+len(whole.OrderKey()), lim)
 	events := make([]event.Event, len(parts))
 	for i, data := range parts {
-		var noID error
+		var idErr error
 		e := whole
 		e.Data, e.DataContentType = data, "application/json"
 		switch {
 		case m.derivesID():
 			doc, _ := fields.Of(&e) // Split has checked the JSON
-			e.ID, noID = m.derivedID(doc, data)
+			e.ID, idErr = m.derivedID(doc, data)
 		case whole.ServerID:
 			e.ID = newID()
 		default:
 			e.ID += "/" + strconv.Itoa(i)
 		}
-		events[i] = finished(e, noID, lim)
+		events[i] = finished(e, idErr, lim)
 	}
 	return events, err
 }
@@ -153,6 +173,7 @@ func (m Message) id(usual []spec.Selector) (id string, err error) {
 	case m.derivesID():
 		return m.derivedID(m.fields(), m.request.Body)
 	}
+
 	selected := m.channel.Inbound.ID
 	if id, err = m.attribute("id", selected, usual); err != nil && selected.Header == "" {
 		id = m.hashOf(m.request.Body)

@@ -54,8 +54,11 @@ func TestAWebhookWithoutAnIDIsNobodysDuplicate(t *testing.T) {
 
 func TestTheSpecsSelectorsGoBeforeTheSendersPlaces(t *testing.T) {
 	in := spec.Inbound{
-		Scheme: spec.SchemeStripe, ID: spec.Selector{Header: "Id"}, Type: spec.Selector{Field: "/kind"},
-		Source: spec.Selector{Field: "/shop"}, Key: spec.Selector{Field: "/user"},
+		Scheme: spec.SchemeStripe,
+		ID:     spec.Selector{Header: "Id"},
+		Type:   spec.Selector{Field: "/kind"},
+		Source: spec.Selector{Field: "/shop"},
+		Key:    spec.Selector{Field: "/user"},
 	}
 	r := request(`{"id": "usual", "type": "usual", "kind": "k", "shop": "/s", "user": "u"}`, "Id", "i")
 	for _, c := range []*spec.Channel{channel(in), channel(in, "/shop")} {

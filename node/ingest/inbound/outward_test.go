@@ -25,8 +25,10 @@ func (s secretTexts) Read(_ context.Context, ref string) (string, error) { retur
 func drawHMAC(t *rapid.T) spec.HMAC {
 	oneOf := func(name string, values ...string) string { return rapid.SampledFrom(values).Draw(t, name) }
 	h := spec.HMAC{
-		Header: oneOf("header", "x-sig", "Authorization", "Webhook-Signature", "Idempotency-Key"), Prefix: oneOf("prefix", "", "v1=", "HMAC ", "t"),
-		Algorithm: oneOf("algorithm", "", "sha1", "sha256", "sha512"), Encoding: oneOf("encoding", "", "hex", "base64"),
+		Header:    oneOf("header", "x-sig", "Authorization", "Webhook-Signature", "Idempotency-Key"),
+		Prefix:    oneOf("prefix", "", "v1=", "HMAC ", "t"),
+		Algorithm: oneOf("algorithm", "", "sha1", "sha256", "sha512"),
+		Encoding:  oneOf("encoding", "", "hex", "base64"),
 	}
 	switch oneOf("timestamp", "none", "header", "list") {
 	case "none":
@@ -83,7 +85,7 @@ func TestWhateverAnEmitterSignsIsAcceptedAsTheSameEvent(t *testing.T) {
 			key, err := signature.Key(in.Scheme, texts[ref])
 			require.NoError(t, err)
 			err = got.Verify(&in, [][]byte{key})
-			require.Equal(t, i == 0 || hasList && len(w.Secrets) == 2, err == nil, "%s: %v", ref, err)
+			require.Equal(t, i == 0 || (hasList && len(w.Secrets) == 2), err == nil, "%s: %v", ref, err)
 		}
 		if in.HMAC.Separator != "" {
 			require.Contains(t, got.Header.Get(in.HMAC.Header), in.HMAC.Separator)

@@ -13,7 +13,7 @@ import (
 
 	"penstock/event"
 	"penstock/fsm"
-	"penstock/internal/cores"
+	"penstock/internal/limit/cores"
 	"penstock/internal/spec"
 )
 
@@ -63,21 +63,26 @@ func (c *Checker) Check(ctx context.Context, ch fsm.ChannelInfo, events []event.
 	if policy == Unchecked {
 		return events, nil, nil
 	}
+
 	schema, err := c.schemas.of(ch)
 	if err != nil {
 		return nil, nil, fmt.Errorf("%w: %w", ErrSchema, err)
 	}
+
 	if len(ch.Spec.IDFrom)+len(ch.Spec.KeyFrom) > 0 || ch.Spec.TypeFrom != "" {
 		events = slices.Clone(events)
 	}
+
 	for i := range events {
-		late := ctx.Err()
-		if schema != nil { // checking a request can take seconds
-			late = cores.GiveWay(ctx)
+		// Checking a request against a schema can take seconds, so let other requests have a turn.
+		ctxErr := ctx.Err()
+		if schema != nil {
+			ctxErr = cores.GiveWay(ctx)
 		}
-		if late != nil {
-			return nil, nil, late
+		if ctxErr != nil {
+			return nil, nil, ctxErr
 		}
+
 		v, err := rules{&ch.Spec, schema}.apply(ctx, &events[i])
 		if err != nil {
 			return nil, nil, err
@@ -85,12 +90,14 @@ func (c *Checker) Check(ctx context.Context, ch fsm.ChannelInfo, events []event.
 		if v == nil {
 			continue
 		}
+
 		keep := ch.Spec.OnInvalid == "poison" || v.Field == fieldDataSchema
 		// Without an id, each retry of the request would add another poison event.
 		if policy == FollowSpec && (!keep || lacksID(&ch.Spec, &events[i])) {
 			v.Ordinal = i
 			return nil, nil, v
 		}
+
 		if poison == nil {
 			poison = make([]bool, len(events))
 		}

@@ -8,12 +8,13 @@ import (
 	"slices"
 
 	"penstock/event"
-	"penstock/internal/cores"
 	"penstock/internal/fields"
+	"penstock/internal/limit/cores"
 	"penstock/internal/spec"
+	"penstock/internal/spec/schema"
 )
 
-// rules are the demands of one version of a channel.
+// rules are the requirements that one version of a channel's spec places on events.
 type rules struct {
 	spec    *spec.Channel
 	schemas versions // nil if the channel has none
@@ -38,7 +39,7 @@ func documentOf(e *event.Event) (doc document) {
 	case err != nil:
 		doc.err = err
 	default:
-		doc.value, doc.err = spec.DecodeJSON(text)
+		doc.value, doc.err = schema.DecodeJSON(text)
 	}
 	return doc
 }
@@ -48,36 +49,41 @@ func (r rules) apply(ctx context.Context, e *event.Event) (*Violation, error) {
 	if reason, ok := e.Extension(event.ExtensionInvalid); ok {
 		return &Violation{Field: "data", Reason: reason}, nil
 	}
+
 	version := r.spec.SchemaVersion(e.DataSchema)
-	schema := r.schemas[version]
+	compiled := r.schemas[version]
 	var doc document
-	if schema != nil || r.derivesID(e) || r.derivesKey(e) || r.derivesType(e) {
+	if compiled != nil || r.derivesID(e) || r.derivesKey(e) || r.derivesType(e) {
 		if err := cores.Spend(ctx, len(e.Data)); err != nil {
 			return nil, err
 		}
 		doc = documentOf(e)
 	}
+
 	if v := cmp.Or(r.identify(e, doc), r.order(e, doc), r.classify(e, doc)); v != nil {
 		return v, nil
 	}
+
 	switch {
 	case len(r.spec.Types) > 0 && !slices.Contains(r.spec.Types, e.Type):
 		return &Violation{Field: "type", Reason: fmt.Sprintf("type %.128q is not among the channel's types", e.Type)}, nil
-	case schema == nil && version != "":
+	case compiled == nil && version != "":
 		return &Violation{Field: fieldDataSchema, Reason: fmt.Sprintf("%.128q is not among the channel's schemas", version)}, nil
-	case schema == nil:
+	case compiled == nil:
 		return nil, nil
 	case doc.err != nil:
 		return &Violation{Field: "data", Reason: doc.err.Error()}, nil
 	}
-	err := schema.Check(ctx, doc.value)
-	if err == nil || errors.Is(err, spec.ErrUnchecked) {
+
+	err := compiled.Check(ctx, doc.value)
+	if err == nil || errors.Is(err, schema.ErrUnchecked) {
 		return nil, err
 	}
 	return &Violation{Field: "data", Reason: "does not satisfy the channel's schema: " + err.Error()}, nil
 }
 
-// derivesID is false for a message to a queue. A worker may be moving it back, and its data would make it a duplicate.
+// derivesID reports whether id_from applies to the event. It does not apply to a message for a queue, because a worker may
+// be moving the message back, and an id derived from its data would make it a duplicate.
 func (r rules) derivesID(e *event.Event) bool {
 	if len(r.spec.IDFrom) == 0 || !e.ServerID {
 		return false
@@ -118,13 +124,17 @@ func (r rules) order(e *event.Event, doc document) *Violation {
 	if r.derivesKey(e) {
 		err = r.deriveKey(e, doc)
 	}
+
 	switch {
 	case !r.spec.RequiresKey():
 	case err != nil:
 		return &Violation{Field: "key", Reason: "cannot be derived from the data: " + err.Error()}
 	case e.OrderKey() == "":
-		return &Violation{Field: "key", Reason: "is required by order: key; send plain JSON with Penstock-Key (penstock send --event-key) " +
-			"or a CloudEvent with partitionkey or subject, or give the channel key_from or on_missing_key: unordered"}
+		return &Violation{
+			Field: "key",
+			Reason: "is required by order: key; send plain JSON with Penstock-Key (penstock send CHANNEL --event-key KEY) " +
+				"or a CloudEvent with partitionkey or subject, or give the channel key_from or on_missing_key: unordered",
+		}
 	}
 	return nil
 }
@@ -133,6 +143,7 @@ func (r rules) deriveKey(e *event.Event, doc document) error {
 	if doc.err != nil {
 		return doc.err
 	}
+
 	key, err := spec.DeriveKey(doc.value, r.spec.KeyFrom)
 	if err == nil && !e.SetKey(key) {
 		return fmt.Errorf("the key needs an extension attribute, but the event already has %d", event.MaxExtensions)
@@ -161,6 +172,7 @@ func (r rules) deriveType(e *event.Event, doc document) error {
 	if doc.err != nil {
 		return doc.err
 	}
+
 	value, err := spec.TextAt(doc.value, r.spec.TypeFrom)
 	if err != nil {
 		return err

@@ -5,6 +5,7 @@ import (
 
 	"penstock/fsm"
 	"penstock/internal/spec"
+	"penstock/internal/spec/schema"
 )
 
 // schemas caches the compiled schemas of each channel, for the most recently used version of its spec.
@@ -25,6 +26,7 @@ func (s *schemas) of(ch fsm.ChannelInfo) (versions, error) {
 	if len(ch.Spec.Schema)+len(ch.Spec.Schemas) == 0 {
 		return nil, nil
 	}
+
 	s.mu.Lock()
 	c, ok := s.mu.byChannel[ch.Index]
 	if !ok || c.version != ch.Version {
@@ -36,21 +38,22 @@ func (s *schemas) of(ch fsm.ChannelInfo) (versions, error) {
 		s.mu.byChannel[ch.Index] = c
 	}
 	s.mu.Unlock()
+
 	return c.get()
 }
 
 // versions holds a channel's schemas by spec.Channel.SchemaVersion.
-type versions map[string]*spec.Schema
+type versions map[string]*schema.Schema
 
 func compile(unnamed spec.RawJSON, named map[string]spec.RawJSON) (all versions, err error) {
 	all = versions{}
 	for version, text := range named {
-		if all[version], err = spec.CompileSchema(text); err != nil {
+		if all[version], err = schema.Compile(text); err != nil {
 			return nil, err
 		}
 	}
 	if len(unnamed) > 0 {
-		all[""], err = spec.CompileSchema(unnamed)
+		all[""], err = schema.Compile(unnamed)
 	}
 	return all, err
 }

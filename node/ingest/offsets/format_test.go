@@ -7,8 +7,7 @@ import (
 )
 
 func TestCallsBetweenNodesKeepTheirFields(t *testing.T) {
-	frozen.JSON(t, "testdata/format/calls.txt", map[string]any{
-		publishMethod + ":request":  Request{},
-		publishMethod + ":response": Result{},
-	})
+	frozen.JSON(t, "testdata/format/calls.txt",
+		publishMethod.Messages(),
+	)
 }

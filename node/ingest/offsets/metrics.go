@@ -17,14 +17,18 @@ type metrics struct {
 func newMetrics(r prometheus.Registerer) *metrics {
 	m := &metrics{
 		writes: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "penstock_offsets_writes_total", Help: "Writes that the offsets table has accepted, or rejected by their condition.",
+			Name: "penstock_offsets_writes_total",
+			Help: "Writes that the offsets table has accepted, or rejected by their condition.",
 		}),
 		conflict: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "penstock_offsets_conflict", Help: "1 if this leader has stopped publishing, because the offsets table holds another history.",
+			Name: "penstock_offsets_conflict",
+			Help: "1 if this leader has stopped publishing, because the offsets table holds another history.",
 		}),
 	}
+
 	r.MustRegister(m.writes, m.conflict, prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "penstock_offsets_lag_seconds", Help: "How long this leader has been trying to bring the offsets table up to date.",
+		Name: "penstock_offsets_lag_seconds",
+		Help: "How long this leader has been trying to bring the offsets table up to date.",
 	}, m.lag))
 	return m
 }

@@ -49,10 +49,12 @@ const (
 // operator asks for that. A restored or new cluster gets errConflict otherwise, because it may be a rehearsal.
 func openMirror(ctx context.Context, deps Deps, writes prometheus.Counter, req Request) (*mirror, error) {
 	m := &mirror{deps: deps, writes: writes, scanned: time.Now(), behind: true, channels: map[string]*channelMirror{}}
+
+	// The newest item names the table's owner, even if somebody has deleted the progress item.
 	var items []Item
-	var newest Item // names the owner, even if somebody has deleted the progress item
+	var newest Item
 	err := deps.Table.Scan(ctx, func(item Item) {
-		if item.Writer.Generation > newest.Writer.Generation || item.Key == Through && item.Writer.Generation == newest.Writer.Generation {
+		if item.Writer.Generation > newest.Writer.Generation || (item.Key == Through && item.Writer.Generation == newest.Writer.Generation) {
 			newest = item
 		}
 		if item.Key != Through && !item.Removed {
@@ -62,9 +64,11 @@ func openMirror(ctx context.Context, deps Deps, writes prometheus.Counter, req R
 	if err != nil {
 		return nil, err
 	}
+
 	if err := m.claim(ctx, newest, req.TakeOver); err != nil {
 		return nil, err
 	}
+
 	for _, item := range items {
 		r := row{item.Offset, stored}
 		if item.Writer != m.through.Writer {
@@ -77,8 +81,10 @@ func openMirror(ctx context.Context, deps Deps, writes prometheus.Counter, req R
 	return m, nil
 }
 
+// claim decides under which generation this cluster writes, or returns a conflict if another cluster owns the table.
 func (m *mirror) claim(ctx context.Context, newest Item, takeOver bool) error {
-	owner, self := newest.Writer, m.deps.Cluster.Status()
+	owner := newest.Writer
+	self := m.deps.Cluster.Status()
 	switch {
 	case takeOver, owner == Writer{}, slices.Contains(self.Supersedes, owner.ClusterID):
 		m.through.Writer = Writer{owner.Generation + 1, self.ClusterID}
@@ -105,12 +111,15 @@ type write struct {
 
 // sync writes all changes since the last successful call, and then the progress item.
 func (m *mirror) sync(ctx context.Context) error {
-	m.through.Index, _ = m.deps.Machine.Applied() // before the offsets are read
+	// Read the index first, so that every offset is at least as new as the progress item says.
+	m.through.Index, _ = m.deps.Machine.Applied()
 	m.through.Stamp = m.deps.Machine.Stamp()
+
 	versions := m.deps.Machine.OffsetsVersions()
 	for name := range versions {
 		m.channel(name)
 	}
+
 	var pending []write
 	for name, c := range m.channels {
 		switch version, exists := versions[name]; {
@@ -120,22 +129,27 @@ func (m *mirror) sync(ctx context.Context) error {
 			pending = c.appendChanges(pending, name, m.deps.Machine.OffsetsView(name))
 		}
 	}
-	if m.behind = m.behind || len(pending) > 0; !m.behind {
+
+	m.behind = m.behind || len(pending) > 0
+	if !m.behind {
 		return nil
 	}
+
 	if err := m.confirmOwner(ctx); err != nil {
 		return err
 	}
 	if err := m.putAll(ctx, pending); err != nil {
 		return err
 	}
+
 	err := m.put(ctx, m.through)
 	m.behind = err != nil
 	return err
 }
 
-// confirmOwner keeps a former cluster from adding keys, which no stored item fences. A takeover between this read
-// and the writes can still let one round through. The owner's next scan removes those items.
+// confirmOwner returns a conflict if another cluster has taken over the table. This keeps a former cluster from adding
+// keys, which no stored item fences. A takeover between this read and the writes can still let one round through. The
+// owner's next scan removes those items.
 func (m *mirror) confirmOwner(ctx context.Context) error {
 	owner, err := m.deps.Table.Owner(ctx)
 	if err == nil && owner.Writer.Generation > m.through.Writer.Generation {
@@ -155,6 +169,7 @@ func (c *channelMirror) appendChanges(pending []write, name string, view fsm.Off
 			pending = append(pending, write{item: Item{Key: key, Index: view.Index, Stamp: view.Stamp, Offset: o.Offset}})
 		}
 	}
+
 	for key, r := range c.rows {
 		// The operator may still need a lost cluster's offsets for a channel that this one does not have yet.
 		needed := r.state == inherited && view.Version == fsm.OffsetsVersion{}
@@ -162,6 +177,7 @@ func (c *channelMirror) appendChanges(pending []write, name string, view fsm.Off
 			pending = append(pending, write{item: Item{Key: key, Index: view.Index, Stamp: view.Stamp, Removed: true}})
 		}
 	}
+
 	if len(pending) == before {
 		c.version = view.Version
 	}
@@ -172,6 +188,7 @@ func (c *channelMirror) appendChanges(pending []write, name string, view fsm.Off
 func (m *mirror) putAll(ctx context.Context, pending []write) error {
 	g, running := errgroup.WithContext(ctx)
 	g.SetLimit(parallelWrites)
+
 	sent := 0
 	for ; sent < len(pending) && running.Err() == nil; sent++ {
 		w := &pending[sent]
@@ -183,6 +200,7 @@ func (m *mirror) putAll(ctx context.Context, pending []write) error {
 		})
 	}
 	err := g.Wait()
+
 	for _, w := range pending[:sent] {
 		switch rows := m.channels[w.item.Key.Channel].rows; {
 		case !w.done:
@@ -206,6 +224,7 @@ func (m *mirror) put(ctx context.Context, item Item) error {
 		return err
 	}
 	m.writes.Inc()
+
 	switch {
 	case have.Writer != item.Writer:
 		return conflict(have, "belongs to another cluster")
@@ -217,13 +236,14 @@ func (m *mirror) put(ctx context.Context, item Item) error {
 	return nil
 }
 
-// explainNewer tells a deposed leader from a cluster whose disks were all set back.
+// explainNewer returns the error for an item that is newer than ours. Either a newer leader wrote it, or all disks of this
+// cluster were rolled back, which is a conflict.
 func (m *mirror) explainNewer(ctx context.Context, have Item) error {
 	committed, err := m.deps.Cluster.ReadIndex(ctx)
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case have.Index > committed:
+	}
+	if have.Index > committed {
 		return conflict(have, "is ahead of the log")
 	}
 	return errors.New("a newer leader has written to the offsets table")

@@ -60,7 +60,7 @@ type Publisher struct {
 // New registers the publisher's metrics and its peer method.
 func New(deps Deps) *Publisher {
 	p := &Publisher{deps: deps, metrics: newMetrics(deps.Metrics), calls: make(chan call)}
-	deps.Cluster.Handle(publishMethod, p.handlePublish)
+	publishMethod.Handle(deps.Cluster, p.publishHere)
 	return p
 }
 
@@ -84,9 +84,11 @@ func (p *Publisher) Run(ctx context.Context) {
 	}
 }
 
-// leads also forgets the table after a change of leadership, because another node may have written to it.
+// leads reports whether this node is the leader. After a change of leadership it discards the mirror, because another node
+// may have written to the table.
 func (p *Publisher) leads() bool {
-	term, leads := p.deps.Cluster.Status().Term, p.deps.Cluster.IsLeader()
+	term := p.deps.Cluster.Status().Term
+	leads := p.deps.Cluster.IsLeader()
 	if !leads || term != p.term {
 		p.term = term
 		p.mirror = nil
@@ -101,6 +103,7 @@ func (p *Publisher) round(ctx context.Context, req Request) {
 	p.metrics.begin()
 	err := p.sync(ctx, req)
 	p.metrics.end(err)
+
 	switch log := p.deps.Logger; {
 	case ctx.Err() != nil:
 	case errors.Is(err, errConflict):

@@ -34,7 +34,7 @@ func (m *memoryTable) Put(_ context.Context, item Item) (Item, error) {
 		return Item{}, errors.New("throttled")
 	}
 	m.puts++
-	if old := m.items[item.Key]; old.Writer.Generation < item.Writer.Generation || old.Writer == item.Writer && old.Index < item.Index {
+	if old := m.items[item.Key]; old.Writer.Generation < item.Writer.Generation || (old.Writer == item.Writer && old.Index < item.Index) {
 		m.items[item.Key] = item
 	}
 	if m.loseResponse {
@@ -68,6 +68,7 @@ type at = map[string]uint64
 
 // leader implements Machine and Cluster for a node with at most the channel "orders".
 type leader struct {
+	handler func(context.Context, string, []byte) ([]byte, error)
 	*Publisher
 	status   cluster.Status
 	follows  bool
@@ -88,10 +89,12 @@ func (l *leader) IsLeader() bool                            { return !l.follows 
 func (l *leader) Status() cluster.Status                    { return l.status }
 func (l *leader) ReadIndex(context.Context) (uint64, error) { return l.view.Index + l.unlearnt, nil }
 
-func (l *leader) Handle(string, func(context.Context, string, []byte) ([]byte, error)) {}
+func (l *leader) Handle(_ string, serve func(context.Context, string, []byte) ([]byte, error)) {
+	l.handler = serve
+}
 
 func (l *leader) Call(ctx context.Context, _, _ string, body []byte) ([]byte, error) {
-	return l.handlePublish(ctx, "", body)
+	return l.handler(ctx, "", body)
 }
 
 func (l *leader) OffsetsVersions() map[string]fsm.OffsetsVersion {

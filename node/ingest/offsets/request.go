@@ -2,15 +2,16 @@ package offsets
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
+
+	"penstock/cluster/peer"
 )
 
 // publishMethod passes a Request to the leader.
-const publishMethod = "offsets.publish"
+const publishMethod peer.Method[Request, Result] = "offsets.publish"
 
-// Request is an operator's demand to bring the table up to date now.
+// Request is an operator's request to bring the table up to date now.
 type Request struct {
 	All      bool `json:"all"`       // also write the offsets that seem up to date
 	TakeOver bool `json:"take_over"` // begin a new generation, which fences every other cluster of this name
@@ -34,36 +35,27 @@ type response struct {
 }
 
 // Publish has the leader carry out req, and waits for it. After an error the leader may still finish the work.
-func (p *Publisher) Publish(ctx context.Context, req Request) (res Result, err error) {
-	body, _ := json.Marshal(req) // booleans always encode
-	if body, err = p.deps.Cluster.Call(ctx, p.deps.Cluster.Status().Leader, publishMethod, body); err != nil {
-		return res, err
-	}
-	err = json.Unmarshal(body, &res)
-	return res, err
+func (p *Publisher) Publish(ctx context.Context, req Request) (Result, error) {
+	return publishMethod.Call(ctx, p.deps.Cluster, p.deps.Cluster.Status().Leader, req)
 }
 
-func (p *Publisher) handlePublish(ctx context.Context, _ string, body []byte) ([]byte, error) {
+func (p *Publisher) publishHere(ctx context.Context, req Request) (Result, error) {
 	if p.deps.Table == nil {
-		return json.Marshal(Result{Rejection: "offsets.table is not set on the leader"})
+		return Result{Rejection: "offsets.table is not set on the leader"}, nil
 	}
-	c := call{response: make(chan response, 1)}
-	if err := json.Unmarshal(body, &c.Request); err != nil {
-		return nil, fmt.Errorf("read the request: %w", err)
-	}
+
+	c := call{Request: req, response: make(chan response, 1)}
 	select {
 	case p.calls <- c:
 	case <-ctx.Done():
-		return nil, fmt.Errorf("wait for earlier writes to the table: %w", ctx.Err())
+		return Result{}, fmt.Errorf("wait for earlier writes to the table: %w", ctx.Err())
 	}
+
 	select {
-	case a := <-c.response:
-		if a.err != nil {
-			return nil, a.err
-		}
-		return json.Marshal(a.result)
+	case r := <-c.response:
+		return r.result, r.err
 	case <-ctx.Done():
-		return nil, fmt.Errorf("the leader is still writing to the table: %w", ctx.Err())
+		return Result{}, fmt.Errorf("the leader is still writing to the table: %w", ctx.Err())
 	}
 }
 
@@ -71,10 +63,13 @@ func (p *Publisher) serve(ctx context.Context, req Request) response {
 	if !p.leads() {
 		return response{err: errors.New("the leader has changed")}
 	}
+
 	if req.TakeOver || !errors.Is(p.failure, errConflict) {
-		p.mirror = nil // an operator wants the table itself to be right, not the leader's memory of it
+		// Scan the table again, because the operator wants the table itself to be right, not just the leader's copy.
+		p.mirror = nil
 		p.round(ctx, req)
 	}
+
 	switch {
 	case errors.Is(p.failure, errConflict), errors.Is(p.failure, ErrWrongKeys):
 		return response{result: Result{Rejection: p.failure.Error()}}

@@ -1,7 +1,7 @@
 // Package offsets copies the committed source offsets to a table outside the cluster, where they outlive it.
 //
 // The leader reads the offsets from the applied state, so the table is never ahead of the log. The node never takes an
-// offset from the table, and neither ingest nor delivery waits for it. docs/operate/offsets.md has the rules for operators.
+// offset from the table, and neither ingest nor delivery waits for it. docs/reference/offsets.md has the rules for operators.
 package offsets
 
 import (

@@ -40,12 +40,14 @@ type batch struct {
 
 func readRequest(limits event.Limits) *pluginv1.ReadRequest {
 	return &pluginv1.ReadRequest{
-		MaxRecords: uint32(min(limits.Events, maxRecords)), MaxBytes: uint32(min(limits.BodyBytes, askedBytes)),
-		MaxWaitMs: uint32(readWait.Milliseconds()),
+		MaxRecords: uint32(min(limits.Events, maxRecords)),
+		MaxBytes:   uint32(min(limits.BodyBytes, askedBytes)),
+		MaxWaitMs:  uint32(readWait.Milliseconds()),
 	}
 }
 
-// newBatch fails only for a fault of the plugin. A bad record becomes poison.
+// newBatch converts a plugin's response to a batch of events. A bad record becomes poison, so an error always means a fault
+// of the plugin.
 func newBatch(req *pluginv1.ReadRequest, response *pluginv1.SourceBatch, limits event.Limits) (*batch, error) {
 	size := proto.Size(response)
 	if size == 0 {
@@ -54,14 +56,18 @@ func newBatch(req *pluginv1.ReadRequest, response *pluginv1.SourceBatch, limits 
 	if err := checkBounds(req, response, size); err != nil {
 		return nil, err
 	}
+
 	b := &batch{
 		events: make([]event.Event, len(response.Records)),
 		ack:    &pluginv1.AckRequest{Checkpoint: response.Checkpoint, Offsets: response.Offsets, Receipt: response.Receipt},
 	}
 	for i, record := range response.Records {
-		switch raw, err := rawEvent(record.GetEvent()); {
-		case err != nil:
+		raw, err := rawEvent(record.GetEvent())
+		if err != nil {
 			return nil, fmt.Errorf("record %d: %w", i, err)
+		}
+
+		switch {
 		case len(raw.Data) > recordBytes: // checkBounds allows only one
 			parts := split(raw)
 			b.overflow = parts[:len(parts)-1]
@@ -84,6 +90,7 @@ func checkBounds(req *pluginv1.ReadRequest, response *pluginv1.SourceBatch, size
 	case size > batchBytes && size-largest(response.Records) > batchBytes:
 		return fmt.Errorf("a batch of %d bytes, but max_bytes is %d", size, req.MaxBytes)
 	}
+
 	for _, o := range response.Offsets {
 		if len(o.Partition) > event.MaxOffsetNameBytes {
 			return fmt.Errorf("a partition name of %d bytes, more than %d", len(o.Partition), event.MaxOffsetNameBytes)
@@ -92,7 +99,8 @@ func checkBounds(req *pluginv1.ReadRequest, response *pluginv1.SourceBatch, size
 	return nil
 }
 
-// largest includes the attributes, because a producer of the other system chooses a record's key and headers too.
+// largest returns the size of the largest record. It includes the attributes, because a producer of the other system also
+// chooses a record's key and headers.
 func largest(records []*pluginv1.Record) (bytes int) {
 	for _, r := range records {
 		bytes = max(bytes, proto.Size(r))
@@ -111,20 +119,34 @@ func rawEvent(e *pluginv1.Event) (event.Event, error) {
 	if e.GetId() == "" {
 		return event.Event{}, errors.New("the event has no id")
 	}
+
 	raw := event.Event{
-		ID: e.Id, Source: e.Source, Type: e.Type, Subject: e.Subject, Time: e.Time, DataSchema: e.DataSchema,
-		DataContentType: cmp.Or(e.DataContentType, contentTypes[e.DataKind]), Data: e.Data, DataKind: event.DataKind(e.DataKind),
+		ID:              e.Id,
+		Source:          e.Source,
+		Type:            e.Type,
+		Subject:         e.Subject,
+		Time:            e.Time,
+		DataSchema:      e.DataSchema,
+		DataContentType: cmp.Or(e.DataContentType, contentTypes[e.DataKind]),
+		Data:            e.Data,
+		DataKind:        event.DataKind(e.DataKind),
 	}
+
 	for i, x := range e.Extensions {
 		if !fitsKind(x) {
 			return raw, fmt.Errorf("the value of extension %d is not of the kind %v", i, x.Kind)
 		}
-		raw.Extensions = append(raw.Extensions, event.Extension{Name: x.Name, Value: x.Value, Kind: event.ExtensionKind(x.Kind)})
+		raw.Extensions = append(raw.Extensions, event.Extension{
+			Name:  x.Name,
+			Value: x.Value,
+			Kind:  event.ExtensionKind(x.Kind),
+		})
 	}
 	return raw, nil
 }
 
-// fitsKind matters because integers and booleans are written into JSON without quotes.
+// fitsKind reports whether an extension's value is valid for its kind. That matters because integers and booleans are
+// written into JSON without quotes.
 func fitsKind(x *pluginv1.Extension) bool {
 	switch x.Kind {
 	case pluginv1.ExtensionKind_EXTENSION_KIND_INTEGER:
@@ -136,12 +158,13 @@ func fitsKind(x *pluginv1.Extension) bool {
 	return x.Kind == pluginv1.ExtensionKind_EXTENSION_KIND_STRING
 }
 
-// split keeps a record's bytes in poison events with the ids ID#1, ID#2 and so on.
+// split divides an oversized record into poison events with the ids ID#1, ID#2 and so on, so that its bytes are kept.
 func split(raw event.Event) (parts []event.Event) {
 	chunks := slices.Collect(slices.Chunk(raw.Data, recordBytes))
 	for i, chunk := range chunks {
 		part := raw
-		part.ID, part.Data = fmt.Sprintf("%s#%d", raw.ID, i+1), chunk
+		part.ID = fmt.Sprintf("%s#%d", raw.ID, i+1)
+		part.Data = chunk
 		reason := fmt.Sprintf("part %d of %d of a record of %d bytes, which is too large for an event", i+1, len(chunks), len(raw.Data))
 		parts = append(parts, event.Invalid(part, reason))
 	}

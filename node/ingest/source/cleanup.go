@@ -13,19 +13,21 @@ import (
 )
 
 const (
-	// cleanupFor is how long after its removal the cleanup of a source is tried. The other system may be gone for good.
-	cleanupFor = time.Hour
-	// minCleanup gives a late owner its chance too.
+	// cleanupTimeout is how long after its removal the cleanup of a source is tried. The other system may be gone for good.
+	cleanupTimeout = time.Hour
+
+	// minCleanup is the minimum time for which an owner tries, even if it got the source after cleanupTimeout had passed.
 	minCleanup = time.Minute
 )
 
 // cleanUp lets the plugin release its resources upstream, and then drops the source from the state. It reports
 // whether it gave up on the plugin.
 func (r *runner) cleanUp(ctx context.Context) (abandoned bool) {
-	left := time.Unix(0, r.info.RemovedAt).Add(cleanupFor).Sub(r.Cluster.Now())
-	trying, cancel := context.WithTimeout(ctx, max(left, minCleanup))
+	left := time.Unix(0, r.info.RemovedAt).Add(cleanupTimeout).Sub(r.Cluster.Now())
+	cleanupCtx, cancel := context.WithTimeout(ctx, max(left, minCleanup))
 	defer cancel()
-	cleaned := r.retry(trying, func(ctx context.Context, p Plugin) error {
+
+	cleaned := r.retry(cleanupCtx, func(ctx context.Context, p Plugin) error {
 		sources := r.Machine.Sources()
 		if slices.ContainsFunc(sources, r.sharesUpstream) {
 			r.Logger.Warn("source not cleaned up upstream, because another source has the same configuration")
@@ -42,10 +44,12 @@ func (r *runner) cleanUp(ctx context.Context) (abandoned bool) {
 	if ctx.Err() != nil {
 		return false
 	}
+
 	if !cleaned {
 		abandoned = true
 		r.Logger.Error("gave up the cleanup of a removed source; release its resources upstream by hand", "error", r.health().message(true))
 	}
+
 	for r.forget(ctx) != nil && loop.Sleep(ctx, retryPause) {
 	}
 	return abandoned
@@ -64,8 +68,9 @@ func (r *runner) sharesUpstream(other fsm.SourceInfo) bool {
 	return !other.Removed && bytes.Equal(other.Spec.Plugin.Config, r.info.Spec.Plugin.Config)
 }
 
-// namesSameSlot ignores the address, because one server can have many. The plugin cannot decide this, because the
-// other source may not have connected yet. That source would create the slot again, and miss the changes in between.
+// namesSameSlot reports whether another source uses the same replication slot. It ignores the server's address, because one
+// server can have many. The plugin cannot decide this, because the other source may not have connected yet. That source
+// would create the slot again, and miss the changes in between.
 func (r *runner) namesSameSlot(other fsm.SourceInfo) bool {
 	slot := slotOf(r.info)
 	return !other.Removed && slot != "" && slot == slotOf(other)

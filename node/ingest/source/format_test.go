@@ -7,7 +7,7 @@ import (
 )
 
 func TestCallsBetweenNodesKeepTheirFields(t *testing.T) {
-	frozen.JSON(t, "testdata/format/calls.txt", map[string]any{
-		statusMethod + ":response": map[uint64]Health{},
-	})
+	frozen.JSON(t, "testdata/format/calls.txt",
+		statusMethod.Messages(),
+	)
 }

@@ -7,8 +7,8 @@ import (
 
 	"penstock/fsm"
 	"penstock/fsm/command"
-	"penstock/internal/foreign"
 	"penstock/internal/loop"
+	"penstock/internal/untrusted"
 	"penstock/plugin"
 )
 
@@ -27,28 +27,33 @@ func (r *runner) readToGap(ctx context.Context) {
 		}
 		return err
 	})
+
 	if found {
-		r.Logger.Error("source stopped at a gap: records may be missing", "error", foreign.Reveal(gap))
-		r.commitGap(ctx, foreign.In(gap))
+		r.Logger.Error("source stopped at a gap: records may be missing", "error", untrusted.Reveal(gap))
+		r.commitGap(ctx, untrusted.In(gap))
 	}
 	<-ctx.Done()
 }
 
 // commitGap proposes the gap until it is in the log, or the source has moved. It follows a changed spec, which must not
 // hide the gap. The runner for that spec starts only after this one has returned.
-func (r *runner) commitGap(ctx context.Context, text foreign.Text) {
+func (r *runner) commitGap(ctx context.Context, text untrusted.Text) {
 	c := command.SourceGap{
-		Source: r.info.Index, Epoch: r.info.Epoch, Revision: r.info.Revision,
-		Text: string(text.Bytes()[:min(text.Len(), command.MaxGapBytes)]),
+		Source:   r.info.Index,
+		Epoch:    r.info.Epoch,
+		Revision: r.info.Revision,
+		Text:     string(text.Bytes()[:min(text.Len(), command.MaxGapBytes)]),
 	}
-	finish, release := loop.WithGrace(ctx, r.Grace)
+
+	graceCtx, release := loop.WithGrace(ctx, r.Grace)
 	defer release()
+
 	for {
-		once, cancel := context.WithTimeout(finish, clusterTimeout)
-		result, err := command.Commit[command.PlainResult](once, r.Cluster, c)
+		callCtx, cancel := context.WithTimeout(graceCtx, clusterTimeout)
+		result, err := command.Commit[command.PlainResult](callCtx, r.Cluster, c)
 		cancel()
 		if err == nil && result.Status == command.VersionMismatch {
-			if err = r.catchUp(finish); err == nil {
+			if err = r.catchUp(graceCtx); err == nil {
 				now, _ := r.Machine.Source(c.Source)
 				c.Revision = now.Revision
 				if !now.Gap.Open {
@@ -59,6 +64,7 @@ func (r *runner) commitGap(ctx context.Context, text foreign.Text) {
 		if err == nil {
 			return
 		}
+
 		r.setState(stateFailing, text.Quote(fmt.Errorf("records may be missing, and the cluster has not recorded that yet (%w)", err)))
 		if !loop.Sleep(ctx, gapPause) {
 			return
@@ -66,10 +72,10 @@ func (r *runner) commitGap(ctx context.Context, text foreign.Text) {
 	}
 }
 
-// describeGap says what may be missing and how to go on. Only a consumer gets the words of the plugin.
+// describeGap says what may be missing and how to proceed. Only a consumer sees the plugin's own message.
 func describeGap(info fsm.SourceInfo, consumer bool) string {
 	what := "records may be missing"
-	if text := foreign.Stored([]byte(info.Gap.Text)).For(consumer); text != "" {
+	if text := untrusted.Stored([]byte(info.Gap.Text)).For(consumer); text != "" {
 		what += ": " + text
 	}
 	return fmt.Sprintf(`%s. If the other system is repaired, run "penstock source retry %[2]s". To accept the loss, run "penstock source skip %[2]s"`,

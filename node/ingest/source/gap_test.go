@@ -11,14 +11,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/fsm/command"
-	"penstock/internal/foreign"
 	"penstock/internal/spec"
+	"penstock/internal/untrusted"
 	"penstock/plugin"
 )
 
 // gap is reported only once by these tests, as by a restored server that then grows past the checkpoint.
 func gap() error {
-	return foreign.Stored([]byte("the WAL ends early")).Quote(plugin.Gap(errors.New("refused")))
+	return untrusted.Stored([]byte("the WAL ends early")).Quote(plugin.Gap(errors.New("refused")))
 }
 
 func TestASourceStaysAtAGapUntilAnOperatorDecides(t *testing.T) {
@@ -127,7 +127,7 @@ func TestAGapIsRecordedAfterAnOutageAndWhileItsSourceStops(t *testing.T) {
 func TestAGapWithALongTextIsRecorded(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.at("open", 1, func() error {
-			return foreign.Stored(bytes.Repeat([]byte("x"), command.MaxGapBytes+1)).Quote(plugin.Gap(broken()))
+			return untrusted.Stored(bytes.Repeat([]byte("x"), command.MaxGapBytes+1)).Quote(plugin.Gap(broken()))
 		})
 		r.run(time.Minute)
 		require.True(r.t, r.info().Gap.Open)

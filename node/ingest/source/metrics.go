@@ -25,6 +25,7 @@ func (s *Service) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(n), labels...)
 	}
 	all := s.deps.Machine.Sources()
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	count(abandonedDesc, uint64(s.mu.abandoned))
@@ -32,6 +33,7 @@ func (s *Service) Collect(ch chan<- prometheus.Metric) {
 		count(eventsDesc, x.Accepted, x.Channel, x.Name, "accepted")
 		count(eventsDesc, x.Duplicates, x.Channel, x.Name, "duplicate")
 		count(eventsDesc, x.Poisoned, x.Channel, x.Name, "poisoned")
+
 		r := s.mu.runners[x.Index]
 		if r == nil {
 			continue

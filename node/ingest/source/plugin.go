@@ -56,7 +56,8 @@ func (p process) Read(ctx context.Context, req *pluginv1.ReadRequest) (*pluginv1
 	b, err := p.client.Read(ctx, req)
 	for _, r := range b.GetRecords() {
 		if r.Poison != "" {
-			r.Poison = cmp.Or(p.Text(r.Poison).For(true), "no reason given") // it becomes a part of the event, which only consumers read
+			// The reason becomes a part of the event, which only consumers can read.
+			r.Poison = cmp.Or(p.Text(r.Poison).For(true), "no reason given")
 		}
 	}
 	return b, err

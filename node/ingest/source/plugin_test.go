@@ -12,9 +12,9 @@ import (
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/status"
 
-	"penstock/internal/foreign"
 	"penstock/internal/pluginhost"
 	"penstock/internal/spec"
+	"penstock/internal/untrusted"
 	"penstock/plugin"
 	"penstock/plugin/pluginv1"
 )
@@ -31,7 +31,8 @@ func (s standIn) Invoke(_ context.Context, _ string, request, response any, _ ..
 func withHosted(t *testing.T, conn standIn, test func(*testing.T, Hosted, Plugin)) {
 	synctest.Test(t, func(t *testing.T) {
 		host := pluginhost.New(pluginhost.Config{
-			Logger: slog.New(slog.DiscardHandler), StandIn: func(context.Context, context.CancelCauseFunc) pluginhost.Conn { return conn },
+			Logger:  slog.New(slog.DiscardHandler),
+			StandIn: func(context.Context, context.CancelCauseFunc) pluginhost.Conn { return conn },
 		})
 		g := spec.Plugin{Name: "p", Timeout: spec.DefaultPluginTimeout, MaxMemory: spec.DefaultPluginMemory}
 		h := Hosted{host.Supervise(g, &plugin.Instance{Role: plugin.RoleSource, Channel: "c", Name: "in"})}
@@ -48,7 +49,7 @@ func TestEachFailureOfAHostedPluginReachesItsSource(t *testing.T) {
 		_, read := p.Read(ctx, new(pluginv1.ReadRequest))
 		for i, err := range []error{read, p.Open(ctx, new(pluginv1.OpenSourceRequest)), p.Ack(ctx, new(pluginv1.AckRequest)), p.Cleanup(ctx)} {
 			require.Error(t, err, i)
-			require.Contains(t, foreign.Reveal(err), "broken", i)
+			require.Contains(t, untrusted.Reveal(err), "broken", i)
 		}
 		h.Close()
 		_, err := h.Next(ctx)

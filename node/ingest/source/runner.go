@@ -9,8 +9,8 @@ import (
 	"sync"
 
 	"penstock/fsm"
-	"penstock/internal/foreign"
 	"penstock/internal/loop"
+	"penstock/internal/untrusted"
 )
 
 var errLeaseLost = errors.New("this node has lost contact with the leader")
@@ -33,7 +33,7 @@ func newRunner(deps Deps, info fsm.SourceInfo) *runner {
 	return r
 }
 
-// work is the use of one process.
+// work is what a runner does with one plugin process.
 type work func(context.Context, Plugin) error
 
 // retry calls do with a new process each time, until it succeeds or ctx ends. It reports whether do succeeded.
@@ -49,8 +49,8 @@ func (r *runner) retry(ctx context.Context, do work) bool {
 	return false
 }
 
-// confirmOwner catches up with the log first. A plugin must not resume from an older checkpoint than the one that
-// was acknowledged upstream.
+// confirmOwner returns an error unless this node still owns this revision of the source. It catches up with the log first,
+// because a plugin must not resume from an older checkpoint than the one that was acknowledged upstream.
 func (r *runner) confirmOwner(ctx context.Context) error {
 	if !r.Lease.Valid() {
 		return errLeaseLost
@@ -73,8 +73,8 @@ func (r *runner) catchUp(ctx context.Context) error {
 	return nil
 }
 
-// whileOwner is retry for the time of one lease. The process ends with the lease, because it may hold something
-// upstream that the next owner needs.
+// whileOwner retries do for as long as this node holds its lease, and reports whether do succeeded. The process ends with
+// the lease, because it may hold something upstream that the next owner needs.
 func (r *runner) whileOwner(ctx context.Context, do work) bool {
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
@@ -87,13 +87,16 @@ func (r *runner) whileOwner(ctx context.Context, do work) bool {
 		case <-ctx.Done():
 		}
 	})
+
 	supervisor := r.Supervise(r.info)
 	defer supervisor.Close()
+
 	for {
 		err := r.once(ctx, supervisor, do)
 		if err == nil || ctx.Err() != nil {
 			return err == nil
 		}
+
 		r.setState(stateFailing, err)
 		if r.confirmOwner(ctx) != nil {
 			return false
@@ -106,6 +109,7 @@ func (r *runner) once(ctx context.Context, supervisor Supervisor, do work) error
 	if err != nil {
 		return err
 	}
+
 	r.setPlugin(p)
 	defer r.setPlugin(nil)
 	if err = do(ctx, p); err != nil && ctx.Err() == nil {
@@ -120,14 +124,14 @@ func (r *runner) setPlugin(p Plugin) {
 	r.mu.plugin = p
 }
 
-// setState logs a new state, but leaves failures to the supervisor.
+// setState updates the source's health and logs a change of state. Failures are logged by the supervisor.
 func (r *runner) setState(state string, reason error) {
 	r.mu.Lock()
 	h := &r.mu.health
 	before := *h
 	h.State = state
 	h.Error = ""
-	h.Quoted = foreign.In(reason)
+	h.Quoted = untrusted.In(reason)
 	if reason != nil {
 		h.Error = fmt.Sprintf("%.1024s", reason)
 	}
@@ -136,6 +140,7 @@ func (r *runner) setState(state string, reason error) {
 	}
 	now := *h
 	r.mu.Unlock()
+
 	switch {
 	case state == before.State, state == stateFailing:
 	case state == stateWaiting:

@@ -71,7 +71,7 @@ type Service struct {
 func New(deps Deps) *Service {
 	s := &Service{deps: deps}
 	s.mu.runners = map[uint64]*runner{}
-	deps.Cluster.Handle(statusMethod, s.handleStatus)
+	statusMethod.Handle(deps.Cluster, s.statusHere)
 	return s
 }
 
@@ -81,12 +81,14 @@ func (s *Service) Run(ctx context.Context, info fsm.SourceInfo) {
 	s.mu.Lock()
 	s.mu.runners[info.Index] = r
 	s.mu.Unlock()
+
 	abandoned := false
 	if info.Removed {
 		abandoned = r.cleanUp(ctx)
 	} else {
 		r.readToGap(ctx)
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.mu.runners, info.Index)

@@ -20,9 +20,9 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
-	"penstock/internal/foreign"
 	"penstock/internal/loop"
 	"penstock/internal/spec"
+	"penstock/internal/untrusted"
 	"penstock/node/internal/testbed"
 	"penstock/plugin/pluginv1"
 )
@@ -51,7 +51,13 @@ func withRig(t *testing.T, test func(*rig)) {
 		r.put("in")
 		r.move("n1")
 		r.service = New(Deps{
-			NodeID: "n1", Machine: r.Machine, Cluster: r, Lease: r, Ingest: r, Grace: time.Second, Logger: slog.New(slog.DiscardHandler),
+			NodeID:    "n1",
+			Machine:   r.Machine,
+			Cluster:   r,
+			Lease:     r,
+			Ingest:    r,
+			Grace:     time.Second,
+			Logger:    slog.New(slog.DiscardHandler),
 			Supervise: func(fsm.SourceInfo) Supervisor { return r },
 		})
 		test(r)
@@ -98,7 +104,7 @@ func (r *rig) step(name string) error {
 func (r *rig) at(step string, n int, f func() error) {
 	var calls atomic.Int64
 	r.fault = func(name string) error {
-		if name != step || n >= 0 && calls.Add(1) > int64(n) {
+		if name != step || (n >= 0 && calls.Add(1) > int64(n)) {
 			return nil
 		}
 		return f()
@@ -241,7 +247,7 @@ func TestCleanupIsRetriedAndThenGivenUp(t *testing.T) {
 		withRig(t, func(r *rig) {
 			r.put()
 			r.at("cleanup", failures, broken)
-			require.Empty(r.t, r.run(2*cleanupFor))
+			require.Empty(r.t, r.run(2*cleanupTimeout))
 			require.Equal(r.t, abandoned, r.service.mu.abandoned)
 			require.GreaterOrEqual(r.t, r.calls["cleanup"], 4)
 		})
@@ -328,7 +334,7 @@ func TestOnlyAConsumerSeesTheWordsOfASourcePlugin(t *testing.T) {
 	for consumer, want := range map[bool]string{false: "open: broken", true: "open: broken: 4111"} {
 		withRig(t, func(r *rig) {
 			r.consumer = consumer
-			r.at("open", -1, func() error { return foreign.Stored([]byte("4111")).Quote(broken()) })
+			r.at("open", -1, func() error { return untrusted.Stored([]byte("4111")).Quote(broken()) })
 			require.Equal(r.t, want, r.run(time.Minute)[0].Error)
 		})
 	}

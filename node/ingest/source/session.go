@@ -47,28 +47,39 @@ func (r *runner) read(ctx context.Context, p Plugin) error {
 	if !ok {
 		return errRemoved
 	}
-	from := &pluginv1.OpenSourceRequest{Checkpoint: now.Checkpoint, Offsets: pluginOffsets(offsets), SkipGap: now.Gap.Skipping}
+
+	from := &pluginv1.OpenSourceRequest{
+		Checkpoint: now.Checkpoint,
+		Offsets:    pluginOffsets(offsets),
+		SkipGap:    now.Gap.Skipping,
+	}
 	if err := p.Open(ctx, from); err != nil {
 		return fmt.Errorf("open: %w", err)
 	}
+
 	s := &session{runner: r, plugin: p, last: now.LastRequest}
 	var reader sync.WaitGroup
 	defer reader.Wait()
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	finish, release := loop.WithGrace(ctx, r.Grace)
+	graceCtx, release := loop.WithGrace(ctx, r.Grace)
 	defer release()
+
 	batches := make(chan *batch)
 	var readErr error
 	reader.Go(func() {
 		defer close(batches)
 		readErr = s.readAhead(ctx, batches)
 	})
+
 	for b := range batches {
-		if err := s.take(ctx, finish, b); err != nil {
+		if err := s.take(ctx, graceCtx, b); err != nil {
 			cancel()
 			reader.Wait()
-			if plugin.IsGap(readErr) { // the next process might not find it
+
+			// Prefer to report a gap, because the next process might not detect it.
+			if plugin.IsGap(readErr) {
 				return readErr
 			}
 			return err
@@ -86,12 +97,15 @@ func (s *session) readAhead(ctx context.Context, batches chan<- *batch) error {
 		if err != nil {
 			return fmt.Errorf("read: %w", err)
 		}
+
 		b, err := newBatch(req, response, limits)
 		if err != nil {
 			return fmt.Errorf("the plugin broke the protocol: %w", err)
 		}
+
 		b.span = s.Tracer.Ingest(s.info.Channel, b.events)
 		b.proposals = s.prepare(ctx, b)
+
 		select {
 		case batches <- b:
 		case <-ctx.Done():
@@ -111,8 +125,11 @@ func (s *session) prepare(ctx context.Context, b *batch) (all []proposal) {
 	for _, part := range b.overflow {
 		all = append(all, s.next(command.SourceRequest{}, []event.Event{part}))
 	}
+
 	p := s.next(command.SourceRequest{Checkpoint: b.ack.Checkpoint, Offsets: commandOffsets(b.ack.Offsets)}, b.events)
-	p.encoded, _ = s.encode(ctx, p) // after an error, try encodes again and reports it
+
+	// An error can be ignored here, because try encodes again and reports it.
+	p.encoded, _ = s.encode(ctx, p)
 	return append(all, p)
 }
 
@@ -125,26 +142,27 @@ func (s *session) next(cmd command.SourceRequest, events []event.Event) proposal
 	return proposal{cmd: cmd, events: events}
 }
 
-// take commits and acknowledges a batch. Waiting ends with ctx, but a running call only with finish.
-func (s *session) take(ctx, finish context.Context, b *batch) error {
+// take commits and acknowledges a batch. It stops waiting when ctx ends, but a running call continues until graceCtx ends.
+func (s *session) take(ctx, graceCtx context.Context, b *batch) error {
 	if b.ack == nil {
 		return nil
 	}
-	if err := s.commitAll(ctx, finish, b); err != nil {
+	if err := s.commitAll(ctx, graceCtx, b); err != nil {
 		return err
 	}
-	// The point of no return: the other system may now delete the records.
-	if err := s.plugin.Ack(finish, b.ack); err != nil {
+
+	// This is the point of no return, because the other system may delete the records once they are acknowledged.
+	if err := s.plugin.Ack(graceCtx, b.ack); err != nil {
 		return fmt.Errorf("acknowledge: %w", err)
 	}
 	return nil
 }
 
-func (s *session) commitAll(ctx, finish context.Context, b *batch) (err error) {
+func (s *session) commitAll(ctx, graceCtx context.Context, b *batch) (err error) {
 	b.span.Commit()
 	defer func() { b.span.End(command.RequestResult{}, err) }()
 	for _, p := range b.proposals {
-		if err := s.commit(ctx, finish, p); err != nil {
+		if err := s.commit(ctx, graceCtx, p); err != nil {
 			return err
 		}
 	}
@@ -153,10 +171,11 @@ func (s *session) commitAll(ctx, finish context.Context, b *batch) (err error) {
 
 // commit proposes the batch until it is committed or rejected for good. Every try has the same id, so a try with an
 // unknown outcome can be retried without relying on the dedup window.
-func (s *session) commit(ctx, finish context.Context, p proposal) error {
+func (s *session) commit(ctx, graceCtx context.Context, p proposal) error {
 	for ctx.Err() == nil {
-		status, err := s.try(finish, p)
+		status, err := s.try(graceCtx, p)
 		p.encoded = nil
+
 		pause := retryPause
 		switch {
 		case errors.Is(err, errRemoved):
@@ -192,12 +211,14 @@ func (s *session) encode(ctx context.Context, p proposal) ([]byte, error) {
 }
 
 // try proposes the events once.
-func (s *session) try(ctx context.Context, p proposal) (_ command.Status, err error) {
+func (s *session) try(ctx context.Context, p proposal) (command.Status, error) {
 	if p.encoded == nil {
+		var err error
 		if p.encoded, err = s.encode(ctx, p); err != nil {
 			return 0, err
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, clusterTimeout)
 	defer cancel()
 	result, err := command.CommitEncoded[command.RequestResult](ctx, s.Cluster, p.encoded)
@@ -217,7 +238,8 @@ func pluginOffsets(offsets []command.PartitionOffset) (out []*pluginv1.Offset) {
 func commandOffsets(offsets []*pluginv1.Offset) (out []command.PartitionOffset) {
 	for _, o := range offsets {
 		out = append(out, command.PartitionOffset{
-			Partition: o.Partition, SourceOffset: event.SourceOffset{Position: o.Position, Record: o.Record, Closed: o.Closed},
+			Partition:    o.Partition,
+			SourceOffset: event.SourceOffset{Position: o.Position, Record: o.Record, Closed: o.Closed},
 		})
 	}
 	return out

@@ -154,8 +154,11 @@ func TestRecordsOfADeletedChannelAreNotAcknowledged(t *testing.T) {
 func TestASourceWaitsWhileTheDedupWindowIsFull(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.Put(spec.Channel{
-			Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Sources: []spec.Source{r.info().Spec},
-			Dedup: spec.Dedup{Window: spec.Duration(time.Hour), MaxKeys: 1, OnFull: spec.OnFullReject},
+			Name:      "c",
+			Semantics: spec.AtLeastOnce,
+			Order:     spec.OrderNone,
+			Sources:   []spec.Source{r.info().Spec},
+			Dedup:     spec.Dedup{Window: spec.Duration(time.Hour), MaxKeys: 1, OnFull: spec.OnFullReject},
 		})
 		s := r.play(record("a"), record("b"))
 		got := r.run(dedupPause + time.Second)[0]
@@ -278,13 +281,29 @@ func TestEveryAttributeOfARecordReachesItsEvent(t *testing.T) {
 	} {
 		const at = "2026-01-02T03:04:05Z"
 		b, err := newBatch(readRequest(limits), batchOf(&pluginv1.Event{
-			Id: "1", Source: "/s", Type: "t", Subject: "sub", Time: at, DataSchema: "urn:v:1", DataContentType: c.declared, Data: []byte("7"), DataKind: c.kind,
-			Extensions: []*pluginv1.Extension{{Name: "a", Value: "1"}, {Name: "b", Value: "2"}},
+			Id:              "1",
+			Source:          "/s",
+			Type:            "t",
+			Subject:         "sub",
+			Time:            at,
+			DataSchema:      "urn:v:1",
+			DataContentType: c.declared,
+			Data:            []byte("7"),
+			DataKind:        c.kind,
+			Extensions:      []*pluginv1.Extension{{Name: "a", Value: "1"}, {Name: "b", Value: "2"}},
 		}), limits)
 		require.NoError(t, err)
 		require.Equal(t, []event.Event{{
-			ID: "1", Source: "/s", Type: "t", Subject: "sub", Time: at, DataSchema: "urn:v:1", DataContentType: c.want, Data: []byte("7"),
-			DataKind: event.DataKind(c.kind), Extensions: []event.Extension{{Name: "a", Value: "1"}, {Name: "b", Value: "2"}},
+			ID:              "1",
+			Source:          "/s",
+			Type:            "t",
+			Subject:         "sub",
+			Time:            at,
+			DataSchema:      "urn:v:1",
+			DataContentType: c.want,
+			Data:            []byte("7"),
+			DataKind:        event.DataKind(c.kind),
+			Extensions:      []event.Extension{{Name: "a", Value: "1"}, {Name: "b", Value: "2"}},
 		}}, b.events)
 	}
 }
@@ -375,7 +394,7 @@ func TestASourceOfAnotherChannelKeepsItsSlot(t *testing.T) {
 func TestALateOwnerStillCleansUp(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.put()
-		r.Advance(2 * cleanupFor)
+		r.Advance(2 * cleanupTimeout)
 		r.at("cleanup", 2, broken)
 		require.Empty(r.t, r.run(time.Minute))
 		require.Equal(r.t, []int{3, 0}, []int{r.calls["cleanup"], r.service.mu.abandoned})

@@ -2,20 +2,21 @@ package source
 
 import (
 	"context"
-	"encoding/json"
 	"strings"
 	"time"
 
 	"penstock/client/apitype"
+	"penstock/cluster/peer"
 	"penstock/fsm"
-	"penstock/internal/foreign"
+	"penstock/internal/calendar"
+	"penstock/internal/untrusted"
 )
 
 // statusMethod asks a node for the health of the sources that it runs for one channel.
-const statusMethod = "source.status"
+const statusMethod peer.Method[string, map[uint64]Health] = "source.status"
 
-// statusWithin limits the wait for one owner.
-const statusWithin = time.Second
+// statusTimeout limits the wait for one owner.
+const statusTimeout = time.Second
 
 // The states of a source. docs/guides/sources.md explains them.
 const (
@@ -31,7 +32,7 @@ const (
 type Health struct {
 	State    string             `json:"state"`
 	Error    string             `json:"error,omitempty"`
-	Quoted   foreign.Text       `json:"quoted,omitzero"` // by Error
+	Quoted   untrusted.Text     `json:"quoted,omitzero"` // by Error
 	Failures uint64             `json:"failures"`        // since the source started on this owner
 	Gauges   map[string]float64 `json:"gauges,omitempty"`
 }
@@ -43,8 +44,8 @@ func (h Health) message(consumer bool) string {
 	return h.Error
 }
 
-// Status describes the sources of a channel, including removed ones that await their cleanup. It asks their owners.
-// Only a consumer gets the words of the plugins.
+// Status describes the sources of a channel, including removed ones that await their cleanup. It asks their owners. Only a
+// consumer sees the plugins' own messages.
 func (s *Service) Status(ctx context.Context, channel string, consumer bool) []apitype.Source {
 	all := []apitype.Source{}
 	byOwner := map[string]map[uint64]Health{"": {}, s.deps.NodeID: s.HealthHere(channel)}
@@ -55,30 +56,40 @@ func (s *Service) Status(ctx context.Context, channel string, consumer bool) []a
 		if _, asked := byOwner[info.Owner]; !asked {
 			byOwner[info.Owner] = s.ask(ctx, info.Owner, channel)
 		}
-		all = append(all, StatusOf(info, byOwner[info.Owner], consumer))
+		all = append(all, StatusOf(info, byOwner[info.Owner], consumer, s.deps.Machine.Calendar()))
 	}
 	return all
 }
 
 // StatusOf describes a source by the result of HealthHere on its owner, which is nil if the owner does not respond.
-func StatusOf(info fsm.SourceInfo, reported map[uint64]Health, consumer bool) apitype.Source {
+func StatusOf(info fsm.SourceInfo, reported map[uint64]Health, consumer bool, cal calendar.Calendar) apitype.Source {
 	health := reported[info.Index]
 	st := apitype.Source{
-		Name: info.Name, State: health.State, Error: health.message(consumer), Failures: health.Failures, Gauges: health.Gauges,
-		Removed: info.Removed, Owner: info.Owner, Epoch: info.Epoch,
-		Accepted: info.Accepted, Duplicates: info.Duplicates, Poisoned: info.Poisoned,
+		Name:       info.Name,
+		State:      health.State,
+		Error:      health.message(consumer),
+		Failures:   health.Failures,
+		Gauges:     health.Gauges,
+		Removed:    info.Removed,
+		Owner:      info.Owner,
+		Epoch:      info.Epoch,
+		Accepted:   info.Accepted,
+		Duplicates: info.Duplicates,
+		Poisoned:   info.Poisoned,
 	}
+
 	if info.LastStamp != 0 {
-		st.LastCommit = time.Unix(0, info.LastStamp).UTC()
+		st.LastCommit = cal.Time(info.LastStamp)
 	}
 	if info.Gap.Open {
 		st.State = stateFailing
 		st.Error = describeGap(info, consumer)
-		st.GapSince = time.Unix(0, info.Gap.FoundAt).UTC()
+		st.GapSince = cal.Time(info.Gap.FoundAt)
 	}
 	if info.Gap.Skipping && st.State != stateRunning {
 		st.Error = strings.TrimSuffix("the next start skips a gap; "+st.Error, "; ")
 	}
+
 	switch {
 	case info.Gap.Open && info.Paused:
 		st.State = statePaused
@@ -86,26 +97,28 @@ func StatusOf(info fsm.SourceInfo, reported map[uint64]Health, consumer bool) ap
 	case info.Paused:
 		st.State = statePaused
 	case reported == nil:
-		st.State, st.Error = stateUnknown, "the owner does not respond"
+		st.State = stateUnknown
+		st.Error = "the owner does not respond"
 	default:
 		st.State = stateStarting
 	}
 	return st
 }
 
-// ask returns nil if the node does not respond.
-func (s *Service) ask(ctx context.Context, node, channel string) (reported map[uint64]Health) {
-	ctx, cancel := context.WithTimeout(ctx, statusWithin)
+// ask requests the health of a channel's sources from a node. It returns nil if the call fails.
+func (s *Service) ask(ctx context.Context, node, channel string) map[uint64]Health {
+	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	response, err := s.deps.Cluster.Call(ctx, node, statusMethod, []byte(channel))
-	if err != nil || json.Unmarshal(response, &reported) != nil {
+
+	reported, err := statusMethod.Call(ctx, s.deps.Cluster, node, channel)
+	if err != nil {
 		return nil
 	}
 	return reported
 }
 
-func (s *Service) handleStatus(_ context.Context, _ string, channel []byte) ([]byte, error) {
-	return json.Marshal(s.HealthHere(string(channel)))
+func (s *Service) statusHere(_ context.Context, channel string) (map[uint64]Health, error) {
+	return s.HealthHere(channel), nil
 }
 
 // HealthHere describes the sources that this node runs, by creation index. The channel "" means all.

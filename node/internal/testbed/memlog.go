@@ -20,7 +20,7 @@ type MemLog struct {
 	reads int
 }
 
-// StoreLogs appends.
+// StoreLogs appends entries to the log.
 func (l *MemLog) StoreLogs(logs []*raft.Log) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -51,6 +51,7 @@ func (l *MemLog) GetLog(index uint64, out *raft.Log) error {
 			return err
 		}
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.reads++
@@ -83,14 +84,14 @@ func (l *MemLog) FirstIndex() (uint64, error) {
 	return l.first, nil
 }
 
-// LastIndex returns the highest.
+// LastIndex returns the index of the last entry.
 func (l *MemLog) LastIndex() (uint64, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.last, nil
 }
 
-// Base is just below the first.
+// Base returns the index just below the first entry, and the term 1.
 func (l *MemLog) Base() (index, term uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -49,7 +49,8 @@ type Bed struct {
 	// AfterPropose runs after a commit. An error is returned to the proposer despite the commit.
 	AfterPropose func(cmd []byte) error
 	// OnCall responds to requests to other nodes.
-	OnCall func(node string, body []byte) ([]byte, error)
+	OnCall   func(node string, body []byte) ([]byte, error)
+	handlers sync.Map // of handler, by method
 	// ReadIndexError is returned by ReadIndex.
 	ReadIndexError error
 	ReadIndexCalls atomic.Int64
@@ -74,7 +75,12 @@ func New(t testing.TB) *Bed {
 
 // NewOnWAL makes a bed on a real log with small segments in a temporary directory.
 func NewOnWAL(t testing.TB) (*Bed, *wal.Log) {
-	l, err := wal.Open(filepath.Join(t.TempDir(), "wal"), wal.Config{MaxBytes: logBytes, SegmentBytes: wal.MinSegmentBytes, CacheBytes: -1, Logger: slog.New(slog.DiscardHandler)})
+	l, err := wal.Open(filepath.Join(t.TempDir(), "wal"), wal.Config{
+		MaxBytes:     logBytes,
+		SegmentBytes: wal.MinSegmentBytes,
+		CacheBytes:   -1,
+		Logger:       slog.New(slog.DiscardHandler),
+	})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, l.Close()) })
 	return newBed(t, l), l
@@ -84,8 +90,10 @@ func newBed(t testing.TB, log Log) *Bed {
 	store, err := checkpoint.Open(filepath.Join(t.TempDir(), "fsm.db"), checkpoint.Config{})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, store.Close()) })
+
 	m, err := fsm.Open(store, fsm.Config{})
 	require.NoError(t, err)
+
 	b := &Bed{T: t, Machine: m, Store: store, Log: log}
 	b.mu.term = 1
 	b.mu.stamp = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC).UnixNano()
@@ -99,6 +107,7 @@ func (b *Bed) Commit(commands ...command.Command) (index uint64, results [][]byt
 	for i, c := range commands {
 		raw[i] = command.Encode(c)
 	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.commitLocked(raw)
@@ -142,10 +151,12 @@ func (b *Bed) Advance(d time.Duration) {
 func (b *Bed) Put(c spec.Channel) fsm.ChannelInfo {
 	c.ApplyDefaults()
 	require.NoError(b.T, c.Validate())
+
 	_, results := b.Commit(command.ChannelPut{Spec: c.Canonical()})
 	r, err := command.DecodeChannelResult(results[0])
 	require.NoError(b.T, err)
 	require.Equal(b.T, command.OK, r.Status, r.Message)
+
 	info, ok := b.Machine.Channel(c.Name)
 	require.True(b.T, ok)
 	return info
@@ -172,7 +183,13 @@ func (b *Bed) RequestOf(channel string, events ...event.Event) command.Request {
 
 // Event returns an event with that id.
 func Event(id string) event.Event {
-	e := event.Event{ID: id, Source: "/bed", Type: "test", DataKind: event.DataJSON, Data: fmt.Appendf(nil, `{"id":%q}`, id)}
+	e := event.Event{
+		ID:       id,
+		Source:   "/bed",
+		Type:     "test",
+		DataKind: event.DataJSON,
+		Data:     fmt.Appendf(nil, `{"id":%q}`, id),
+	}
 	if id == "" {
 		e.ID, e.ServerID = "made", true
 	}
@@ -200,7 +217,9 @@ func (b *Bed) Emitter(channel, name string) fsm.EmitterInfo {
 // Own gives the emitter to a node and returns it as it is then.
 func (b *Bed) Own(e fsm.EmitterInfo, node string) fsm.EmitterInfo {
 	b.Commit(command.Assign{Items: []command.Assignment{{
-		EmitterRef: e.EmitterRef, Node: node, IfEpoch: e.Epoch,
+		EmitterRef: e.EmitterRef,
+		Node:       node,
+		IfEpoch:    e.Epoch,
 	}}})
 	e, ok := b.Machine.Emitter(e.EmitterRef)
 	require.True(b.T, ok)
@@ -211,7 +230,10 @@ func (b *Bed) Own(e fsm.EmitterInfo, node string) fsm.EmitterInfo {
 // Report commits outcomes of the emitter under its owner and epoch.
 func (b *Bed) Report(e fsm.EmitterInfo, outcomes ...command.Outcome) command.Status {
 	_, results := b.Commit(command.Outcomes{
-		EmitterRef: e.EmitterRef, Epoch: e.Epoch, Node: e.Owner, Outcomes: outcomes,
+		EmitterRef: e.EmitterRef,
+		Epoch:      e.Epoch,
+		Node:       e.Owner,
+		Outcomes:   outcomes,
 	})
 	r, err := command.DecodeOutcomesResult(results[0])
 	require.NoError(b.T, err)
@@ -225,9 +247,11 @@ func (b *Bed) Propose(ctx context.Context, cmd []byte) ([]byte, error) {
 			return nil, err
 		}
 	}
+
 	b.mu.Lock()
 	_, results := b.commitLocked([][]byte{cmd})
 	b.mu.Unlock()
+
 	if b.AfterPropose != nil {
 		if err := b.AfterPropose(cmd); err != nil {
 			return nil, err
@@ -263,12 +287,19 @@ func (b *Bed) Now() time.Time {
 func (b *Bed) Status() cluster.Status {
 	applied, _ := b.Machine.Applied()
 	return cluster.Status{
-		NodeID: "n1", ClusterName: "bed", ClusterID: "01", State: "follower", Ready: true, Leader: "n2", Term: 1,
-		CommitIndex: applied, AppliedIndex: applied,
+		NodeID:       "n1",
+		ClusterName:  "bed",
+		ClusterID:    "01",
+		State:        "follower",
+		Ready:        true,
+		Leader:       "n2",
+		Term:         1,
+		CommitIndex:  applied,
+		AppliedIndex: applied,
 	}
 }
 
-// Leader is that of Status.
+// Leader returns the same leader as Status.
 func (b *Bed) Leader() string { return "n2" }
 
 // IsLeader reports false, like Status.
@@ -337,7 +368,7 @@ func (b *Bed) Replace(_ context.Context, id string) error { return b.recordActio
 // Remove records the action.
 func (b *Bed) Remove(_ context.Context, id string, _ bool) error { return b.recordAction("remove", id) }
 
-// Outsiders gives none.
+// Outsiders returns nil.
 func (b *Bed) Outsiders() []cluster.Outsider { return nil }
 
 // Transfer records the action.

@@ -1,4 +1,5 @@
-// Package backup takes, schedules, verifies and loads backups (DESIGN 4.22, docs/operate/backup-files.md).
+// Package backup takes, verifies and loads backups (docs/internals/design.md#backup-and-restore,
+// docs/reference/backups.md#backup-files).
 //
 // A backup holds the replicated state at one index, and this node's log from the horizon up to that index. It
 // includes everything that was acknowledged before it began. It holds no members, votes, credentials or settings.

@@ -29,12 +29,14 @@ func Load(r *archive.Reader, m *fsm.Machine, log Log) (Summary, error) {
 	if r.Header.LogOnly {
 		return Summary{}, errLogOnly
 	}
+
 	if err := m.Restore(r); err != nil {
 		return Summary{}, err
 	}
 	if err := log.Reset(r.Header.Base, r.Header.BaseTerm); err != nil {
 		return Summary{}, err
 	}
+
 	var batch []*raft.Log
 	size := 0
 	return readLog(r, m.Overview(), func(e archive.Entry) error {
@@ -42,11 +44,13 @@ func Load(r *archive.Reader, m *fsm.Machine, log Log) (Summary, error) {
 		if e.Command {
 			entry.Type = raft.LogCommand
 		}
+
 		batch = append(batch, entry)
 		size += len(e.Data)
 		if size < loadBytes && len(batch) < loadEntries && e.Index < r.Header.Index {
 			return nil
 		}
+
 		err := log.StoreLogs(batch)
 		batch, size = nil, 0
 		return err
@@ -67,8 +71,11 @@ type RestoreOptions struct {
 func FirstEntry(m *fsm.Machine, h archive.Header, opts RestoreOptions) (entry []byte, paused []string) {
 	var commands [][]byte
 	add := func(c command.Command) { commands = append(commands, command.Encode(c)) }
-	id, paused := [16]byte(uuid.New()), []string{}
+
+	id := [16]byte(uuid.New())
+	paused = []string{}
 	add(command.AuditIntent{ID: id, Actor: opts.Actor, Action: "cluster.restore", Reason: opts.Reason})
+
 	for _, e := range m.Ownerships() {
 		add(command.Assign{Items: []command.Assignment{{EmitterRef: e.Ref, IfEpoch: e.Epoch}}})
 		if !e.Paused && !opts.NoPause {
@@ -76,8 +83,13 @@ func FirstEntry(m *fsm.Machine, h archive.Header, opts RestoreOptions) (entry []
 			paused = append(paused, e.Channel+"/"+e.Name)
 		}
 	}
-	add(command.AuditOutcome{ID: id, Result: fsm.AuditSuccess, Detail: fmt.Sprintf(
-		"backup of cluster %.32s from %s, index %d, state hash %s; %d emitters paused",
-		h.ClusterID, h.Created.Format(time.RFC3339), h.Index, h.StateHash, len(paused))})
-	return command.AppendEntry(nil, time.Now().UnixNano(), commands), paused
+
+	add(command.AuditOutcome{
+		ID:     id,
+		Result: fsm.AuditSuccess,
+		Detail: fmt.Sprintf(
+			"backup of cluster %.32s from %s, index %d, state hash %s; %d emitters paused",
+			h.ClusterID, h.Created.Format(time.RFC3339), h.Index, h.StateHash, len(paused)),
+	})
+	return command.AppendEntry(nil, m.Calendar().Stamp(time.Now()), commands), paused
 }

@@ -7,6 +7,8 @@ import (
 	"os"
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
@@ -177,4 +179,18 @@ func TestLoadAndVerifyRejectAPieceOfTheLog(t *testing.T) {
 	require.NoError(t, err)
 	_, err = Load(r, testbed.New(t).Machine, &loadedLog{})
 	require.ErrorIs(t, err, errLogOnly)
+}
+
+func TestRestoreContinuesTheClustersTimeAfterACorrectionOfTheCalendar(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := withOrders(t, "out")
+		time.Sleep(time.Until(b.Now().Add(5 * time.Hour)))
+		b.Commit(command.Calendar{Stamp: b.Now().UnixNano(), Wall: time.Now().UnixNano()})
+		time.Sleep(time.Minute)
+
+		data, _ := FirstEntry(b.Machine, archive.Header{}, RestoreOptions{})
+		entry, err := command.DecodeEntry(data)
+		require.NoError(t, err)
+		require.WithinDuration(t, b.Now().Add(time.Minute), time.Unix(0, entry.Stamp), time.Second, "delays and leases would end early")
+	})
 }

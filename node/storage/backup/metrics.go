@@ -14,14 +14,12 @@ type Trigger string
 // The triggers, as they appear in metrics and in the log.
 const (
 	Requested  Trigger = "request"
-	Scheduled  Trigger = "schedule"
 	Continuous Trigger = "bucket" // a full backup of package chain
 )
 
 // State describes one node's backups.
 type State struct {
-	Scheduled bool `json:"scheduled,omitempty"`
-	// Newest is the time of the newest scheduled backup, or of one that was requested since the node started.
+	// Newest is the time of the newest backup since the node started.
 	Newest time.Time `json:"newest,omitzero"`
 	// Failures has the last backup of each trigger, if it failed.
 	Failures map[Trigger]Failure `json:"failures,omitempty"`
@@ -38,8 +36,8 @@ type Metrics struct {
 	mu    sync.Mutex
 	state State
 
-	runs                          *prometheus.CounterVec
-	size, took, newest, scheduled prometheus.Gauge
+	runs       *prometheus.CounterVec
+	size, took prometheus.Gauge
 }
 
 // NewMetrics registers the metrics.
@@ -51,19 +49,17 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 		state: State{Failures: map[Trigger]Failure{}},
 		runs: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "penstock_backup_runs_total",
-			Help: "Backups of this node, by trigger (request, schedule, bucket) and result (success, failure).",
+			Help: "Backups of this node, by trigger (request, bucket) and result (success, failure).",
 		}, []string{"trigger", "result"}),
 		size: gauge("penstock_backup_last_bytes", "Size of the last successful backup."),
 		took: gauge("penstock_backup_last_duration_seconds", "Duration of the last successful backup."),
-		newest: gauge("penstock_backup_newest_timestamp_seconds",
-			"Time of this node's newest backup in backup.directory, or 0 if there is none."),
-		scheduled: gauge("penstock_backup_interval_seconds", "The value of backup.every, or 0 without a schedule."),
 	}
-	for _, trigger := range []Trigger{Requested, Scheduled, Continuous} {
+
+	for _, trigger := range []Trigger{Requested, Continuous} {
 		m.runs.WithLabelValues(string(trigger), "success")
 		m.runs.WithLabelValues(string(trigger), "failure")
 	}
-	r.MustRegister(m.runs, m.size, m.took, m.newest, m.scheduled)
+	r.MustRegister(m.runs, m.size, m.took)
 	return m
 }
 
@@ -76,23 +72,6 @@ func (m *Metrics) State() State {
 	return state
 }
 
-func (m *Metrics) setSchedule(every time.Duration) {
-	m.scheduled.Set(every.Seconds())
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.state.Scheduled = true
-}
-
-// setNewestFile takes the time of the newest file in the directory, which is the start of 1970 without one.
-func (m *Metrics) setNewestFile(at time.Time) {
-	m.newest.Set(float64(at.Unix()))
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if at.Unix() > 0 && at.After(m.state.Newest) {
-		m.state.Newest = at
-	}
-}
-
 func (m *Metrics) record(trigger Trigger, began time.Time, size int64, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -101,6 +80,7 @@ func (m *Metrics) record(trigger Trigger, began time.Time, size int64, err error
 		m.state.Failures[trigger] = Failure{At: time.Now(), Error: err.Error()}
 		return
 	}
+
 	m.runs.WithLabelValues(string(trigger), "success").Inc()
 	m.size.Set(float64(size))
 	m.took.Set(time.Since(began).Seconds())

@@ -56,6 +56,12 @@ type Source struct {
 	busy sync.Mutex
 }
 
+// FileName returns the default name of a backup: CLUSTER-ID-NODE-TIME.backup.
+func FileName(h archive.Header) string {
+	created := h.Created.UTC().Format("20060102T150405Z")
+	return fmt.Sprintf("%s-%.8s-%s-%s.backup", h.Cluster, h.ClusterID, h.Node, created)
+}
+
 // Destination stores one backup by calling write. ctx ends when the backup is aborted.
 type Destination func(ctx context.Context, h archive.Header, write func(io.Writer) error) error
 
@@ -66,8 +72,10 @@ func (s *Source) Take(ctx context.Context, trigger Trigger, to Destination) erro
 		return ErrBusy
 	}
 	defer s.busy.Unlock()
+
 	ctx, cancel := context.WithTimeoutCause(ctx, s.Timeout, fmt.Errorf("backup.timeout of %s has passed", s.Timeout))
 	defer cancel()
+
 	began := time.Now()
 	h, size, err := s.take(ctx, to)
 	s.Metrics.record(trigger, began, size, err)
@@ -75,16 +83,19 @@ func (s *Source) Take(ctx context.Context, trigger Trigger, to Destination) erro
 		s.Logger.Warn("backup failed", "trigger", trigger, "bytes", size, "error", err)
 		return err
 	}
+
 	s.Logger.Info("backup taken", "trigger", trigger, "index", h.Index, "state_hash", h.StateHash, "bytes", size,
 		"took", time.Since(began).Round(time.Millisecond).String())
 	return nil
 }
 
+// take writes a backup to the destination at a limited rate, and returns its header and size.
 func (s *Source) take(ctx context.Context, to Destination) (h archive.Header, size int64, err error) {
 	x, h, err := s.export(ctx)
 	if err != nil {
 		return h, 0, cmp.Or(context.Cause(ctx), err)
 	}
+
 	// The watcher closes the export, so that a destination that hangs in a write cannot hold the log.
 	ctx, abort := context.WithCancelCause(ctx)
 	var watcher sync.WaitGroup
@@ -94,6 +105,7 @@ func (s *Source) take(ctx context.Context, to Destination) (h archive.Header, si
 		abort(s.watchSpace(ctx, x))
 		_ = x.Close() // the file was only read
 	})
+
 	err = to(ctx, h, func(w io.Writer) error {
 		paced := &pacedWriter{ctx: ctx, w: w, limit: rate.NewLimiter(rate.Limit(s.Rate), pieceBytes), written: &size}
 		out := bufio.NewWriterSize(paced, pieceBytes)
@@ -103,7 +115,9 @@ func (s *Source) take(ctx context.Context, to Destination) (h archive.Header, si
 		}
 		return out.Flush()
 	})
-	// A failed write cancels its request, and then says more than the cancellation.
+
+	// Prefer the cause of an abort, unless it is a plain cancellation. A failed write cancels its request, and its own
+	// error is then more informative.
 	if cause := context.Cause(ctx); err != nil && cause != nil && !errors.Is(cause, context.Canceled) {
 		err = cause
 	}
@@ -118,6 +132,7 @@ func (s *Source) export(ctx context.Context) (x *snapshot.Export, h archive.Head
 	if _, err := s.Cluster.ReadIndex(ctx); err != nil {
 		return nil, h, fmt.Errorf("catch up with the leader: %w", err)
 	}
+
 	if x, err = s.Cluster.Export(); err != nil {
 		return nil, h, err
 	}
@@ -125,10 +140,19 @@ func (s *Source) export(ctx context.Context) (x *snapshot.Export, h archive.Head
 	if err != nil {
 		return nil, h, errors.Join(err, x.Close())
 	}
+
 	status := s.Cluster.Status()
 	return x, archive.Header{
-		Cluster: status.ClusterName, ClusterID: status.ClusterID, Node: status.NodeID, Version: s.Version,
-		Created: created, Index: x.Index, Term: x.Term, Base: x.Base, BaseTerm: x.BaseTerm, StateHash: hash,
+		Cluster:   status.ClusterName,
+		ClusterID: status.ClusterID,
+		Node:      status.NodeID,
+		Version:   s.Version,
+		Created:   created,
+		Index:     x.Index,
+		Term:      x.Term,
+		Base:      x.Base,
+		BaseTerm:  x.BaseTerm,
+		StateHash: hash,
 	}, nil
 }
 
@@ -177,6 +201,7 @@ func (p *pacedWriter) Write(b []byte) (total int, err error) {
 		if err := p.ctx.Err(); err != nil {
 			return total, err
 		}
+
 		n, err := p.w.Write(piece)
 		total += n
 		*p.written += int64(n)

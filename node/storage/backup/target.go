@@ -36,6 +36,7 @@ func Into(dir datadir.Dir, deadLetterDir string, fill func() error) error {
 	if err := checkVolume(dir.FS, deadLetterDir); err != nil {
 		return err
 	}
+
 	if err := dir.Write(markerName, nil); err != nil {
 		return err
 	}
@@ -44,6 +45,7 @@ func Into(dir datadir.Dir, deadLetterDir string, fill func() error) error {
 			return fmt.Errorf("remove the files of an earlier attempt: %w", err)
 		}
 	}
+
 	if err := fill(); err != nil {
 		return err
 	}
@@ -67,6 +69,7 @@ func leftoversOf(dir datadir.Dir) (names []string, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, e := range entries {
 		switch stem, _, _ := strings.Cut(e.Name(), "."); {
 		case stem == markerName, e.Name() == "lock", e.Name() == lostAndFound:
@@ -93,5 +96,5 @@ const lostAndFound = "lost+found"
 
 func isEmpty(fsys vfs.FS, path string) bool {
 	entries, err := fsys.ReadDir(path)
-	return err == nil && (len(entries) == 0 || len(entries) == 1 && entries[0].Name() == lostAndFound)
+	return err == nil && (len(entries) == 0 || (len(entries) == 1 && entries[0].Name() == lostAndFound))
 }

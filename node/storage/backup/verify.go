@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -38,20 +37,6 @@ func Copy(to io.Writer, from io.Reader) (Summary, error) {
 	return Summary{Header: r.Header, Bytes: r.Size()}, err
 }
 
-// writeVerified calls write, and verifies the checksums of the backup on its way to w.
-func writeVerified(w io.Writer, write func(io.Writer) error) error {
-	from, to := io.Pipe()
-	copied := make(chan error)
-	go func() {
-		_, err := Copy(w, from)
-		from.CloseWithError(err) // so that write fails, and does not wait for a reader
-		copied <- err
-	}()
-	err := write(to)
-	to.CloseWithError(err)
-	return cmp.Or(err, <-copied)
-}
-
 // Verify makes all the checks of a restore, and writes nothing. It loads the state into memory.
 func Verify(from io.Reader) (Summary, error) {
 	r, err := archive.NewReader(from)
@@ -61,6 +46,7 @@ func Verify(from io.Reader) (Summary, error) {
 	if r.Header.LogOnly {
 		return Summary{}, errLogOnly
 	}
+
 	state, err := fsm.InspectSnapshot(r)
 	if err != nil {
 		return Summary{}, err
@@ -81,10 +67,18 @@ func readLog(r *archive.Reader, state fsm.Overview, each func(archive.Entry) err
 		return Summary{}, fmt.Errorf("%w: its state needs entry %d, but its log starts at %d",
 			archive.ErrDamaged, state.Floor, h.Base+1)
 	}
+
 	if err := r.Entries(each); err != nil {
 		return Summary{}, err
 	}
-	return Summary{Header: h, Bytes: r.Size(), Contents: &Contents{
-		Channels: state.Channels, Emitters: state.Emitters, Pending: state.Pending, DeadLetters: state.DeadLetters,
-	}}, nil
+	return Summary{
+		Header: h,
+		Bytes:  r.Size(),
+		Contents: &Contents{
+			Channels:    state.Channels,
+			Emitters:    state.Emitters,
+			Pending:     state.Pending,
+			DeadLetters: state.DeadLetters,
+		},
+	}, nil
 }

@@ -15,7 +15,7 @@ import (
 	"penstock/wal/bucket"
 )
 
-const checkpointEvery = 30 * time.Second
+const checkpointInterval = 30 * time.Second
 
 // Cache is a standby's local log and state. It implements bucket.Replica, and is not safe for concurrent use.
 type Cache struct {
@@ -34,15 +34,24 @@ func OpenCache(log replica.Log, state replica.StateMachine) (*Cache, error) {
 	base, _ := log.Base()
 	_, short := log.Recovered()
 	last, err := log.LastIndex()
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, err
-	case len(log.Damage()) > 0:
+	}
+
+	if len(log.Damage()) > 0 {
 		return nil, errors.New(replica.Describe(log.Damage()))
-	case short || applied < base || applied > last:
+	}
+	if short || applied < base || applied > last {
 		return nil, fmt.Errorf("the state at %d does not match the log from %d to %d", applied, base+1, last)
 	}
-	c := &Cache{log: log, state: state, last: replica.Position{Index: applied, Term: term}, saved: time.Now(), unsaved: true}
+
+	c := &Cache{
+		log:     log,
+		state:   state,
+		last:    replica.Position{Index: applied, Term: term},
+		saved:   time.Now(),
+		unsaved: true,
+	}
 	return c, log.DeleteRange(applied+1, math.MaxUint64)
 }
 
@@ -60,13 +69,15 @@ func (c *Cache) Restore(s bucket.Snapshot, state io.Reader) error {
 
 // Append implements bucket.Replica.
 func (c *Cache) Append(entries []bucket.Entry) error {
+	// Copy the data, because one cached entry would otherwise keep its whole pack in memory.
 	batch := make([]*raft.Log, len(entries))
-	for i, e := range entries { // a copy, because one cached entry would keep its whole pack in memory
+	for i, e := range entries {
 		batch[i] = &raft.Log{Index: e.Index, Term: e.Term, Type: raft.LogType(e.Type), Data: bytes.Clone(e.Data)}
 	}
 	if err := c.log.StoreLogs(batch); err != nil {
 		return fmt.Errorf("store entries from the bucket: %w", err)
 	}
+
 	applied, _ := c.state.Applied()
 	for _, e := range batch {
 		if e.Type == raft.LogCommand && e.Index > applied {
@@ -76,14 +87,15 @@ func (c *Cache) Append(entries []bucket.Entry) error {
 		}
 		c.last = replica.Position{Index: e.Index, Term: e.Term}
 	}
+
 	c.unsaved = true
-	return c.TrimAfter(checkpointEvery)
+	return c.TrimAfter(checkpointInterval)
 }
 
-// TrimAfter trims the log if entries have arrived, and the last time is that long ago. The entries of an erasure may be
-// the last ones for a long time, so a waiting standby must call it too.
+// TrimAfter trims the log if new entries have arrived and the last trim was at least pause (or checkpointInterval) ago. A
+// waiting standby must call it too, because the entries of an erasure may be the last ones for a long time.
 func (c *Cache) TrimAfter(pause time.Duration) error {
-	if !c.unsaved || time.Since(c.saved) < min(pause, checkpointEvery) {
+	if !c.unsaved || time.Since(c.saved) < min(pause, checkpointInterval) {
 		return nil
 	}
 	return c.trim()
@@ -92,11 +104,14 @@ func (c *Cache) TrimAfter(pause time.Duration) error {
 // trim saves the state, and deletes the log that the saved state no longer needs.
 func (c *Cache) trim() error {
 	c.saved = time.Now()
-	if err := c.state.Checkpoint(); errors.Is(err, fsm.ErrNoSpace) {
+	err := c.state.Checkpoint()
+	if errors.Is(err, fsm.ErrNoSpace) {
 		return nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
+
 	c.unsaved = false
 	c.log.SetFloor(min(c.state.Floor(), c.state.Horizon()+1))
 	return c.log.DeleteRange(0, c.last.Index-1) // the floor limits this

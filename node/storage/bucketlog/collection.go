@@ -22,9 +22,9 @@ const (
 	collectLag = 3 * time.Second
 	// packAfter limits the small objects that a cold start must read.
 	packAfter = 1024
-	// A snapshot whose only purpose is to free packs waits for freeEvery, and uses at most freeRate bytes per second.
-	freeEvery = 10 * time.Minute
-	freeRate  = 256 << 10
+	// A snapshot whose only purpose is to free packs waits for freeInterval, and uses at most freeRate bytes per second.
+	freeInterval = 10 * time.Minute
+	freeRate     = 256 << 10
 
 	retryAfter = 30 * time.Second
 )
@@ -56,12 +56,14 @@ func (c *Collection) Run(ctx context.Context) (err error) {
 	if c.collector, err = c.Log.Writer.Collector(ctx); err != nil && ctx.Err() == nil {
 		return err
 	}
-	c.mayFree = time.Now().Add(freeEvery)
+
+	c.mayFree = time.Now().Add(freeInterval)
 	for pause := collectLag; ; {
 		mark := c.Log.Writer.Durable()
 		if !loop.Sleep(ctx, pause) {
 			return nil
 		}
+
 		pause = collectLag
 		if err := c.round(ctx, mark); err != nil && ctx.Err() == nil {
 			c.Logger.Warn("cannot collect the bucket; will retry", "error", err)
@@ -70,6 +72,7 @@ func (c *Collection) Run(ctx context.Context) (err error) {
 	}
 }
 
+// round does the bucket maintenance that is due, if any: it uploads a snapshot, packs small objects, or sweeps.
 func (c *Collection) round(ctx context.Context, mark bucket.Mark) error {
 	status := c.Cluster.Status()
 	src := bucket.Source{Base: status.BaseIndex, Entry: c.entry}
@@ -82,13 +85,15 @@ func (c *Collection) round(ctx context.Context, mark bucket.Mark) error {
 		defer x.Close()
 		src.State, src.Base = x.State, x.Base
 		src.Snapshot = bucket.Snapshot{Index: x.Index, Base: x.Base, BaseTerm: x.BaseTerm}
-		c.mayFree = time.Now().Add(max(freeEvery, time.Duration(x.State.Size()/freeRate)*time.Second))
+		c.mayFree = time.Now().Add(max(freeInterval, time.Duration(x.State.Size()/freeRate)*time.Second))
 	case mark.Number-c.collector.Collected().Number >= packAfter:
+		// Pack the small objects, without a new snapshot.
 	case c.swept:
 		return nil
 	default:
 		return c.noteSweep(c.collector.Sweep(ctx))
 	}
+
 	if err := c.noteSweep(c.collector.Collect(ctx, mark, src)); err != nil {
 		return err
 	}
@@ -96,9 +101,10 @@ func (c *Collection) round(ctx context.Context, mark bucket.Mark) error {
 	return nil
 }
 
-// noteSweep passes on the result of anything that ends with a sweep.
+// noteSweep records the result of an operation that ends with a sweep, and returns err.
 func (c *Collection) noteSweep(err error) error {
-	if c.swept = err == nil; c.swept {
+	c.swept = err == nil
+	if c.swept {
 		c.Oldest.Store(c.oldest())
 	}
 	return err

@@ -56,7 +56,7 @@ func (l Log) StoreLogs(entries []*raft.Log) error {
 // Durable implements replica.Log.
 func (l Log) Durable() uint64 { return min(l.Log.Durable(), l.Writer.Durable().Index) }
 
-// WaitDurable implements replica.Log. It waits for as long as the bucket is away. Unlike a failed fsync, a failed
+// WaitDurable implements replica.Log. It waits for as long as the bucket is unavailable. Unlike a failed fsync, a failed
 // PUT is safe to retry, so the process need not end.
 func (l Log) WaitDurable(index uint64, done <-chan struct{}) error {
 	if err := l.Log.WaitDurable(index, done); err != nil {
@@ -74,17 +74,17 @@ func (l Log) Confirm(ctx context.Context) error { return l.Writer.Confirm(ctx) }
 // CheckLease implements cluster.Boundary. An owner lease ends within the bucket lease, so a successor may deliver at once.
 func (l Log) CheckLease(length time.Duration) error {
 	if l.Writer.LeaseRemaining() < length {
-		return errAway
+		return errUnavailable
 	}
 	return l.CheckWrite()
 }
 
-var errAway = errors.New("writes to the bucket are failing or too slow")
+var errUnavailable = errors.New("writes to the bucket are failing or too slow")
 
 // CheckWrite implements cluster.Boundary. An idle active node notices an outage by its overdue beat.
 func (l Log) CheckWrite() error {
 	if l.Writer.Unsynced() > l.Flush+stalledAfter || l.Writer.LeaseRemaining() < stalledAfter {
-		return errAway
+		return errUnavailable
 	}
 	return l.Writer.Err()
 }
@@ -92,7 +92,7 @@ func (l Log) CheckWrite() error {
 // EntrySpacing implements cluster.Boundary. With several entries per flush, few requests miss the next object.
 func (l Log) EntrySpacing() time.Duration { return max(l.Flush/8, 5*time.Millisecond) }
 
-// WithExitCode gives an error of package bucket the exit code that it deserves.
+// WithExitCode attaches the matching exit code to an error from package bucket.
 func WithExitCode(err error) error {
 	switch {
 	case errors.Is(err, bucket.ErrFenced):

@@ -83,7 +83,7 @@ func TestTheLastEntryIsAcknowledgedOnlyWhenItIsInTheBucket(t *testing.T) {
 			require.Empty(t, done)
 			require.EqualValues(t, 1, l.Durable())
 			require.Equal(t, time.Minute, l.Unsynced())
-			require.ErrorIs(t, l.CheckWrite(), errAway)
+			require.ErrorIs(t, l.CheckWrite(), errUnavailable)
 
 			store.away.Store(false)
 			require.NoError(t, <-done)
@@ -97,14 +97,14 @@ func TestAnActiveNodeGrantsNoLeaseThatOutlastsItsBucketLease(t *testing.T) {
 		store := &memStore{}
 		l := newActiveNode(t, store)
 		require.NoError(t, l.CheckLease(l.Writer.LeaseRemaining()))
-		require.ErrorIs(t, l.CheckLease(l.Writer.LeaseRemaining()+1), errAway)
+		require.ErrorIs(t, l.CheckLease(l.Writer.LeaseRemaining()+1), errUnavailable)
 
 		store.away.Store(true)
 		time.Sleep(l.Writer.LeaseRemaining() - stalledAfter)
 		require.NoError(t, l.CheckWrite())
 		time.Sleep(time.Nanosecond)
-		require.ErrorIs(t, l.CheckWrite(), errAway, "an idle active node notices the outage")
-		require.ErrorIs(t, l.CheckLease(time.Millisecond), errAway)
+		require.ErrorIs(t, l.CheckWrite(), errUnavailable, "an idle active node notices the outage")
+		require.ErrorIs(t, l.CheckLease(time.Millisecond), errUnavailable)
 	})
 }
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"penstock/event"
-	"penstock/internal/cores"
+	"penstock/internal/limit/cores"
 )
 
 // Range is the part of a channel that a backward scan wants. Before uses it to skip entries. It may still return some
@@ -17,16 +17,18 @@ type Range struct {
 	Until        int64  // the latest stamp
 }
 
-// storedBefore is Before for all that the log holds.
+// storedBefore is like Before, but includes expired and erased events.
 func (r *Reader) storedBefore(ctx context.Context, in Range, p event.Position) (items []Item, next event.Position, err error) {
 	if p.Compare(event.Position{Index: in.Lowest}) <= 0 {
 		return nil, event.Position{}, nil
 	}
+
 	highest := p.Index
 	if p.Ordinal == 0 {
 		highest--
 	}
-	// In this order, because the state forgets the entries that the horizon passes meanwhile.
+
+	// Look up the entry before the first index, because the state forgets the entries that the horizon passes in between.
 	index := r.state.EntryUpTo(in.ChannelIndex, highest, in.Until)
 	first, err := r.First()
 	if err != nil {
@@ -38,6 +40,7 @@ func (r *Reader) storedBefore(ctx context.Context, in Range, p event.Position) (
 	if lowest := max(first, in.Lowest); index < lowest {
 		return nil, event.Position{Index: lowest}, nil
 	}
+
 	e, err := r.Step(ctx, index)
 	if errors.As(err, new(*GoneError)) { // the log was cut meanwhile
 		return r.carriedBefore(ctx, in.ChannelIndex, p)
@@ -45,6 +48,7 @@ func (r *Reader) storedBefore(ctx context.Context, in Range, p event.Position) (
 	if err != nil {
 		return nil, p, err
 	}
+
 	if e.Stamp <= in.Until {
 		items = e.eventsOf(in.ChannelIndex, func(at event.Position) bool { return at.Compare(p) < 0 })
 		slices.Reverse(items)
@@ -76,6 +80,7 @@ func (r *Reader) carriedBefore(ctx context.Context, channelIndex uint64, p event
 	if err := cores.Step(ctx); err != nil {
 		return nil, p, err
 	}
+
 	last := run.Last
 	if seq, inside := run.SeqAt(p); inside {
 		last = seq - 1
@@ -90,6 +95,7 @@ func (r *Reader) carriedBefore(ctx context.Context, channelIndex uint64, p event
 	case err != nil && !errors.As(err, new(*LostError)):
 		return nil, p, err
 	}
+
 	slices.Reverse(items)
 	return items, run.Position(run.First), nil
 }

@@ -10,7 +10,7 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
-	"penstock/internal/cores"
+	"penstock/internal/limit/cores"
 )
 
 // carry is one carry command of an entry.
@@ -27,11 +27,13 @@ func (e *Entry) addCarry(raw []byte, in *raft.Log, cache *cache) error {
 	if err != nil {
 		return err
 	}
+
 	x := c.(command.Carry)
 	b, err := event.DecodeRequest(x.Body)
 	if err != nil || uint64(b.Len()) != command.CountSpans(x.Spans) {
 		return nil
 	}
+
 	req := &Request{Index: in.Index, Request: b, entry: len(in.Data), spans: x.Spans}
 	e.carries = append(e.carries, &carry{x.ChannelIndex, x.First, e.charge(req, cache)})
 	return nil
@@ -56,16 +58,20 @@ func (r *Reader) carriedItems(channelIndex uint64, run fsm.CarriedRun, lo, hi ui
 	if e.Lost {
 		return false, &LostError{Index: run.Location}
 	}
+
 	for _, c := range e.carries {
 		last := c.first + uint64(c.Len()) - 1
-		if c.channelIndex != channelIndex || c.first > run.First || last < run.Last || c.Position(int(lo-c.first)) != run.Position(lo) {
+		holdsRun := c.channelIndex == channelIndex && c.first <= run.First && last >= run.Last
+		if !holdsRun || c.Position(int(lo-c.first)) != run.Position(lo) {
 			continue
 		}
+
 		if err := r.awaitDecoding(e, c.Request); err != nil {
 			return false, err
 		}
 		for seq := lo; seq <= hi; seq++ {
 			if !fn(Numbered{Item: Item{Request: c.Request, I: int(seq - c.first)}, Seq: seq}) {
+				r.cache.setInUse(e, seq < last)
 				return false, nil
 			}
 		}
@@ -77,7 +83,7 @@ func (r *Reader) carriedItems(channelIndex uint64, run fsm.CarriedRun, lo, hi ui
 // ErrNoEvent means that a readable entry has no accepted event of the channel at a position.
 var ErrNoEvent = errors.New("no event")
 
-// storedAt is At for all that the log holds.
+// storedAt is like At, but includes expired and erased events.
 func (r *Reader) storedAt(channelIndex uint64, p event.Position) (Item, error) {
 	var out Item
 	for range carriedTries {
@@ -87,15 +93,20 @@ func (r *Reader) storedAt(channelIndex uint64, p event.Position) (Item, error) {
 		}
 		if err == nil {
 			for _, b := range e.Requests {
-				if i := int(p.Ordinal) - int(b.FirstOrdinal); i >= 0 && i < b.Len() && b.Accepted(i) && b.Header().ChannelIndex == channelIndex {
+				i := int(p.Ordinal) - int(b.FirstOrdinal)
+				inRequest := i >= 0 && i < b.Len()
+				if inRequest && b.Accepted(i) && b.Header().ChannelIndex == channelIndex {
 					return Item{Request: b, I: i}, r.awaitDecoding(e, b)
 				}
 			}
 			return Item{}, fmt.Errorf("%w at %s", ErrNoEvent, p)
 		}
+
 		if !errors.As(err, new(*GoneError)) && !errors.Is(err, ErrNoResponse) {
 			return Item{}, err
 		}
+
+		// The original entry is unavailable, but the event may have been carried to a later one.
 		run, ok := r.state.CarriedAt(channelIndex, p)
 		if !ok {
 			return Item{}, err
@@ -104,7 +115,12 @@ func (r *Reader) storedAt(channelIndex uint64, p event.Position) (Item, error) {
 		if run.Position(seq) != p {
 			return Item{}, err
 		}
-		if _, err = r.carriedItems(channelIndex, run, seq, seq, func(n Numbered) bool { out = n.Item; return true }); !errors.Is(err, ErrMoved) {
+
+		_, err = r.carriedItems(channelIndex, run, seq, seq, func(n Numbered) bool {
+			out = n.Item
+			return true
+		})
+		if !errors.Is(err, ErrMoved) {
 			return out, err
 		}
 	}
@@ -124,6 +140,7 @@ func (r *Reader) Numbered(ctx context.Context, channelIndex, seq, to uint64, hin
 	if hint == nil {
 		hint = new(Cursor)
 	}
+
 	moved := 0
 	for {
 		run, ok := r.state.Carried(channelIndex, seq)
@@ -141,6 +158,7 @@ func (r *Reader) Numbered(ctx context.Context, channelIndex, seq, to uint64, hin
 			}
 			continue
 		}
+
 		until := uint64(0) // the next carried event
 		if ok {
 			until = run.First
@@ -149,20 +167,21 @@ func (r *Reader) Numbered(ctx context.Context, channelIndex, seq, to uint64, hin
 		if err != nil {
 			return err
 		}
+
 		again := false
-		err = r.walk(ctx, channelIndex, from, to, func(n Numbered) bool {
-			if n.Seq < seq {
-				return true
-			}
-			if again = n.Seq == until; again {
+		err = r.walk(ctx, channelIndex, from, seq, to, func(n Numbered) bool {
+			again = n.Seq == until
+			if again {
 				return false
 			}
 			*hint = Cursor{Seq: n.Seq, At: n.Position()}
 			seq = n.Seq + 1
 			return fn(n)
 		})
+
+		// If the entry is gone, the event may have been carried in the meantime.
 		var gone *GoneError
-		if errors.As(err, &gone) && moved < carriedTries { // it may have been carried in the meantime
+		if errors.As(err, &gone) && moved < carriedTries {
 			if now, ok := r.state.Carried(channelIndex, seq); ok && now.First <= seq {
 				moved++
 				continue
@@ -179,33 +198,39 @@ func (r *Reader) nearest(channelIndex, seq uint64, hint Cursor) (Cursor, error) 
 	if at, ok := r.state.LetterPosition(channelIndex, seq); ok {
 		return Cursor{Seq: seq, At: at}, nil
 	}
-	switch p, found := r.state.Point(channelIndex, seq); {
-	case !found:
+
+	p, found := r.state.Point(channelIndex, seq)
+	if !found {
 		return Cursor{}, fmt.Errorf("no known log position at or before sequence number %d", seq)
-	case hint.Seq != 0 && hint.Seq <= seq && hint.Seq >= p.Seq:
-		return hint, nil
-	default:
-		return Cursor{Seq: p.Seq, At: event.Position{Index: p.Index}}, nil
 	}
+	if hint.Seq != 0 && hint.Seq <= seq && hint.Seq >= p.Seq {
+		return hint, nil
+	}
+	return Cursor{Seq: p.Seq, At: event.Position{Index: p.Index}}, nil
 }
 
-// resumeStored is Resume for all that the log holds.
+// resumeStored is like Resume, but includes expired and erased events.
 func (r *Reader) resumeStored(ctx context.Context, channelIndex uint64, from event.Position, to uint64, fn func(Item) bool) (event.Position, error) {
 	for before := uint64(0); ; {
 		first, err := r.First()
 		if err != nil {
 			return from, err
 		}
+
 		next, more, err := r.scanCarried(ctx, channelIndex, from, first, fn)
 		if err != nil || !more {
 			return next, err
 		}
+
 		next, err = r.scanStored(ctx, channelIndex, next, to, fn)
 		var gone *GoneError
 		if !errors.As(err, &gone) || first == before { // with the same start, the same entry would be gone again
 			return next, err
 		}
-		from, before = next, first // the log was cut meanwhile
+
+		// The log was cut during the scan, so continue with the events that were carried.
+		from = next
+		before = first
 	}
 }
 
@@ -217,6 +242,7 @@ func (r *Reader) scanCarried(ctx context.Context, channelIndex uint64, from even
 		if err := cores.Step(ctx); err != nil {
 			return from, false, err
 		}
+
 		run, ok := r.state.CarriedAt(channelIndex, from)
 		seq, in := run.SeqAt(from)
 		if !ok || !in {
@@ -228,6 +254,7 @@ func (r *Reader) scanCarried(ctx context.Context, channelIndex uint64, from even
 		if !more {
 			return from, false, nil
 		}
+
 		_, err = r.carriedItems(channelIndex, run, seq, run.Last, func(n Numbered) bool {
 			p := n.Position()
 			from = p
@@ -242,6 +269,7 @@ func (r *Reader) scanCarried(ctx context.Context, channelIndex uint64, from even
 			moved++
 			continue
 		}
+
 		var lost *LostError
 		if errors.As(err, &lost) { // none of the run can be shown
 			if from = run.Position(run.Last); from.Index >= first {
@@ -254,6 +282,7 @@ func (r *Reader) scanCarried(ctx context.Context, channelIndex uint64, from even
 			return from, false, err
 		}
 	}
+
 	if from.Index < first {
 		from = event.Position{Index: first}
 	}

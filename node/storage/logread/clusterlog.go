@@ -24,8 +24,8 @@ const entryMethod = "job.entry"
 const (
 	// fetchTimeout limits one request to another member.
 	fetchTimeout = 5 * time.Second
-	// askEvery is how long the members' first indexes are remembered.
-	askEvery = time.Second
+	// firstIndexTTL is how long the members' first indexes are remembered.
+	firstIndexTTL = time.Second
 )
 
 // Members is the part of cluster.Cluster that a ClusterLog uses.
@@ -62,9 +62,11 @@ func (l *ClusterLog) FirstIndex() (uint64, error) {
 	if err != nil || first <= max(l.state.Horizon(), 1) {
 		return first, err
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if time.Since(l.askedAt) >= askEvery {
+
+	if time.Since(l.askedAt) >= firstIndexTTL {
 		l.lowest = first
 		for _, m := range l.others() {
 			if response, err := l.ask(m, 0); err == nil && binary.LittleEndian.Uint64(response) > 0 {
@@ -94,10 +96,12 @@ func (l *ClusterLog) GetLog(index uint64, out *raft.Log) error {
 	if !l.fetches(index) {
 		return l.own.GetLog(index, out)
 	}
+
 	first, err := l.own.FirstIndex()
 	if err != nil {
 		return err
 	}
+
 	var noResponse error
 	for _, m := range l.others() {
 		response, err := l.ask(m, index)
@@ -111,6 +115,7 @@ func (l *ClusterLog) GetLog(index uint64, out *raft.Log) error {
 			first = min(first, binary.LittleEndian.Uint64(response))
 		}
 	}
+
 	if noResponse != nil {
 		return noResponse
 	}
@@ -118,9 +123,11 @@ func (l *ClusterLog) GetLog(index uint64, out *raft.Log) error {
 }
 
 func (l *ClusterLog) ask(m cluster.Member, index uint64) ([]byte, error) {
-	if !m.Reachable { // otherwise every entry would wait for the timeout
+	// Skip an unreachable member, or every entry would wait for the timeout.
+	if !m.Reachable {
 		return nil, errors.New("it is unreachable")
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), fetchTimeout)
 	defer cancel()
 	response, err := l.members.Call(ctx, m.ID, entryMethod, binary.LittleEndian.AppendUint64(nil, index))
@@ -135,15 +142,18 @@ func (l *ClusterLog) Serve(_ context.Context, _ string, body []byte) ([]byte, er
 	if len(body) != 8 {
 		return nil, fmt.Errorf("the request has %d bytes, want 8", len(body))
 	}
+
 	index := binary.LittleEndian.Uint64(body)
 	if applied, _ := l.state.Applied(); index > applied { // a later entry may not be committed
 		return nil, fmt.Errorf("entry %d is not applied yet", index)
 	}
+
 	first, err := l.own.FirstIndex()
 	response := binary.LittleEndian.AppendUint64(nil, first)
 	if err != nil || index < max(first, 1) {
 		return response, err
 	}
+
 	var entry raft.Log
 	if err := l.own.GetLog(index, &entry); err != nil {
 		return nil, err

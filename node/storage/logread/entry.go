@@ -31,10 +31,13 @@ type Entry struct {
 	Requests []*Request
 	// Lost marks the placeholder of a lost entry. See LostEntry.
 	Lost bool
+
 	// carries holds events copied from older entries. The state machine knows which copies are current.
 	carries []*carry
 	// again is set unless the entry was the newest that had been read. See turn.go.
 	again bool
+	// large is set if the entry takes so much of the cache that readers could evict it from each other.
+	large bool
 
 	size int64 // guarded by the cache's mutex once the entry is in it
 }
@@ -44,7 +47,8 @@ type Request struct {
 	Index        uint64
 	Stamp        int64
 	FirstOrdinal uint32
-	// Rejected: the whole request was rejected at apply and none of its events exists.
+
+	// Rejected means that the whole request was rejected when it was applied, so none of its events exists.
 	Rejected bool
 	*event.Request
 
@@ -58,7 +62,8 @@ type Request struct {
 	err     error
 }
 
-// charge counts a request of the entry. Once decoded its events hold the payload, a copy of their attributes, and themselves.
+// charge adds a request's memory to the entry's size. It counts the payload, a copy of the attributes, and the decoded
+// events.
 func (e *Entry) charge(req *Request, c *cache) *Request {
 	e.size += requestOverhead + 2*int64(req.PayloadBytes()) + int64(req.Len())*eventOverhead
 	req.grow = func(bytes int64) { c.grow(e, bytes) }
@@ -71,6 +76,25 @@ func (req *Request) Accepted(i int) bool {
 		return false
 	}
 	return req.rejects == nil || !req.rejects.Event(req.FirstOrdinal+uint32(i))
+}
+
+// skipAccepted passes up to n accepted events, beginning with the i-th event. It returns the index after them, and how many
+// of the n remain for later requests.
+func (req *Request) skipAccepted(i int, n uint64) (next int, remaining uint64) {
+	if i >= req.Len() || req.Rejected {
+		return req.Len(), n
+	}
+	if req.rejects == nil {
+		passed := min(n, uint64(req.Len()-i))
+		return i + int(passed), n - passed
+	}
+
+	for ; i < req.Len() && n > 0; i++ {
+		if req.Accepted(i) {
+			n--
+		}
+	}
+	return i, n
 }
 
 // Position returns the position of the i-th event.
@@ -101,6 +125,7 @@ func (req *Request) Event(i int) (event.Event, error) {
 	req.decode.Do(func() {
 		req.events, req.err = req.Events()
 		req.decoded.Store(true)
+
 		var extensions int64
 		for i := range req.events {
 			extensions += int64(len(req.events[i].Extensions))

@@ -1,9 +1,9 @@
 // Package logread reads committed events from this node's log, for tail, search, explain and the emitters.
 //
 // It returns exactly the events that the state machine accepted, each once and at its original position, even
-// if it was carried since (DESIGN 4.8). A scan reads only the entries that hold events of its channel, and never
-// beyond the applied index. The package keeps a size-limited cache of decoded entries, writes nothing, and does no
-// authorization.
+// if it was carried since (docs/internals/design.md#carrying). A scan reads only the entries that hold events of its
+// channel, and never beyond the applied index. The package keeps a size-limited cache of decoded entries, writes
+// nothing, and does no authorization.
 package logread
 
 import (
@@ -19,8 +19,8 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
-	"penstock/internal/cores"
-	"penstock/internal/semaphore"
+	"penstock/internal/limit/cores"
+	"penstock/internal/limit/semaphore"
 )
 
 // Log provides the raw log entries.
@@ -99,6 +99,7 @@ func (r *Reader) Step(ctx context.Context, index uint64) (*Entry, error) {
 	if l, ok := r.log.(*ClusterLog); !ok || !l.fetches(index) {
 		return r.Entry(index)
 	}
+
 	cores.Leave(ctx) // Entry asks another node without this context
 	e, err := r.Entry(index)
 	return e, cmp.Or(err, cores.Step(ctx))
@@ -121,15 +122,19 @@ func (r *Reader) Entry(index uint64) (*Entry, error) {
 	if applied, _ := r.state.Applied(); index > applied {
 		return nil, fmt.Errorf("read log: index %d is above the applied index %d", index, applied)
 	}
+
 	again := index <= r.newest.Load()
 	if again {
 		if err := r.awaitTurn(); err != nil {
 			return nil, fmt.Errorf("read log: entry %d: %w", index, err)
 		}
-		if e, ok := r.cache.get(index); ok { // another reader has had its turn
+
+		// Another reader may have cached the entry while this one waited.
+		if e, ok := r.cache.get(index); ok {
 			return r.visible(e)
 		}
 	}
+
 	var raw raft.Log
 	if err := r.log.GetLog(index, &raw); err != nil {
 		return nil, r.readError(index, err)
@@ -141,7 +146,9 @@ func (r *Reader) Entry(index uint64) (*Entry, error) {
 		}
 		return nil, fmt.Errorf("read log: entry %d: %w", index, err)
 	}
+
 	e.again = again
+	e.large = e.size >= r.cache.limit/largeShare
 	r.cache.put(e)
 	if index > r.newest.Load() {
 		r.newest.Store(index)
@@ -174,12 +181,14 @@ func (r *Reader) decode(raw *raft.Log) (*Entry, error) {
 	if raw.Type != raft.LogCommand || len(raw.Data) == 0 {
 		return e, nil
 	}
+
 	frame, err := command.DecodeEntry(raw.Data)
 	if err != nil {
 		return nil, err
 	}
 	e.Stamp = frame.Stamp
 	e.Commands = frame.Commands
+
 	rejects, rejected := r.state.Rejects(raw.Index)
 	ordinal, requests := uint32(0), 0
 	for i, c := range frame.Commands {
@@ -192,6 +201,7 @@ func (r *Reader) decode(raw *raft.Log) (*Entry, error) {
 				return nil, fmt.Errorf("command %d: %w", i, err)
 			}
 		}
+
 		body, ok := command.RequestBody(kind, body)
 		if !ok {
 			continue
@@ -204,6 +214,7 @@ func (r *Reader) decode(raw *raft.Log) (*Entry, error) {
 		if err != nil {
 			return nil, fmt.Errorf("command %d: %w", i, err)
 		}
+
 		s := &Request{Index: raw.Index, Stamp: frame.Stamp, FirstOrdinal: ordinal, Request: b, entry: len(raw.Data)}
 		if rejected {
 			s.Rejected = rejects.Request(requests)

@@ -94,7 +94,7 @@ func TestWalkNumbersAcceptedEventsOnly(t *testing.T) {
 	var got []string
 	walk := func(upTo int) {
 		got = nil
-		err := r.walk(context.Background(), c.Index, Cursor{Seq: 3, At: event.Position{Index: index}}, last, func(n Numbered) bool {
+		err := r.walk(context.Background(), c.Index, Cursor{Seq: 3, At: event.Position{Index: index}}, 3, last, func(n Numbered) bool {
 			e, err := n.Request.Event(n.I)
 			require.NoError(t, err)
 			got = append(got, fmt.Sprintf("%d %s", n.Seq, e.ID))

@@ -10,7 +10,8 @@ import (
 )
 
 // ForClients returns a Reader that shares r's cache, and treats an event as deleted once no delivery, dead letter or
-// retention.keep needs it. The log may hold it for much longer. Every route reads through such a Reader (DESIGN 4.30).
+// retention.keep needs it. The log may hold it for much longer. Every route reads through such a Reader
+// (docs/internals/design.md#erasure).
 //
 // At, Scan, Resume and Before apply the rule. Callers of Step and Numbered, which must count all events, ask Retains.
 // now is the cluster's time, so an event expires without a log entry.
@@ -25,14 +26,16 @@ func (r *Reader) Retains(ctx context.Context, it Item) (bool, error) {
 	return (&retainer{Reader: r}).retains(ctx, it)
 }
 
-// retainer is the rule for one scan of one channel. It reads the time once, and remembers the last event that it has
-// numbered, because its neighbours follow.
+// retainer applies the retention rule during one scan of one channel. It reads the time once, and remembers the sequence
+// number of the last event, because the next one is usually its neighbour.
 type retainer struct {
 	*Reader
 	retention *fsm.Retention
 	last      Numbered
 }
 
+// retains reports whether an event is still retained, because it is within the retention period or its payload is still
+// needed.
 func (r *retainer) retains(ctx context.Context, it Item) (bool, error) {
 	if it.Erased() {
 		return false, nil
@@ -40,6 +43,7 @@ func (r *retainer) retains(ctx context.Context, it Item) (bool, error) {
 	if r.now == nil {
 		return true, nil
 	}
+
 	channelIndex := it.Request.Header().ChannelIndex
 	if r.retention == nil {
 		r.retention = new(r.state.RetentionAt(channelIndex, r.now().UnixNano()))
@@ -50,11 +54,14 @@ func (r *retainer) retains(ctx context.Context, it Item) (bool, error) {
 	case !r.retention.NeedsSome:
 		return false, nil
 	}
+
 	seq, err := r.seqOf(ctx, channelIndex, it)
 	switch {
-	case errors.As(err, new(*LostError)): // it cannot be numbered, and may be a dead letter that an operator must see
+	case errors.As(err, new(*LostError)):
+		// The event cannot be numbered, and it may be a dead letter that an operator must see.
 		return true, nil
-	case errors.As(err, new(*GoneError)), errors.Is(err, ErrNoEvent): // the log was cut meanwhile, and it was not carried
+	case errors.As(err, new(*GoneError)), errors.Is(err, ErrNoEvent):
+		// The log was cut in the meantime, so the event remains only if it was carried.
 		run, ok := r.state.CarriedAt(channelIndex, it.Position())
 		seq, _ = run.SeqAt(it.Position())
 		return ok && run.Position(seq) == it.Position() && r.state.NeedsPayload(channelIndex, seq), nil
@@ -87,6 +94,7 @@ func (r *Reader) KeptFrom(channelIndex uint64) uint64 {
 	if r.now == nil {
 		return 0
 	}
+
 	applied, _ := r.state.Applied()
 	keptAfter := r.state.RetentionAt(channelIndex, r.now().UnixNano()).KeptAfter
 	if last := r.state.EntryUpTo(channelIndex, applied, keptAfter); last > 0 {
@@ -107,10 +115,12 @@ func (r *Reader) At(channelIndex uint64, p event.Position) (Item, error) {
 	if err != nil {
 		return it, err
 	}
-	switch retained, err := r.Retains(context.Background(), it); {
-	case err != nil:
+
+	retained, err := r.Retains(context.Background(), it)
+	if err != nil {
 		return Item{}, err
-	case !retained:
+	}
+	if !retained {
 		return Item{}, r.expired(it)
 	}
 	return it, nil
@@ -132,7 +142,7 @@ func (r *Reader) Resume(ctx context.Context, channelIndex uint64, from event.Pos
 	return visit.result(r.resumeStored(ctx, channelIndex, from, to, visit.item))
 }
 
-// retainedOnly stands between a forward scan and its callback.
+// retainedOnly wraps the callback of a forward scan, and passes it only the retained events.
 type retainedOnly struct {
 	retainer
 	ctx   context.Context
@@ -172,7 +182,10 @@ func (v *retainedOnly) result(next event.Position, err error) (event.Position, e
 // the start of the entry after the applied one.
 func (r *Reader) Before(ctx context.Context, in Range, p event.Position) (items []Item, next event.Position, err error) {
 	items, next, err = r.storedBefore(ctx, in, p)
-	rule, firstRetained := retainer{Reader: r}, false
+
+	// End the step where the events change from retained to expired, or the other way round.
+	rule := retainer{Reader: r}
+	firstRetained := false
 	for i, it := range items {
 		retained, err := rule.retains(ctx, it)
 		if err != nil {
@@ -187,6 +200,7 @@ func (r *Reader) Before(ctx context.Context, in Range, p event.Position) (items 
 			break
 		}
 	}
+
 	if !firstRetained {
 		items = nil
 	}

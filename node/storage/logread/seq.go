@@ -16,10 +16,12 @@ func (r *Reader) SeqAt(ctx context.Context, channelIndex uint64, p event.Positio
 			return seq, nil
 		}
 	}
+
 	stretch, ok := r.state.StretchAt(channelIndex, p.Index)
 	if !ok {
 		return 0, fmt.Errorf("%w at %s", ErrNoEvent, p)
 	}
+
 	seq := stretch.LastSeq
 	for index := p.Index; index <= stretch.To; index = r.state.EntryFrom(channelIndex, index+1) {
 		e, err := r.Step(ctx, index)

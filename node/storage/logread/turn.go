@@ -6,12 +6,12 @@ import (
 	"strconv"
 	"time"
 
-	"penstock/internal/semaphore"
+	"penstock/internal/limit/semaphore"
 )
 
-// To read one event again costs as much as its whole request. Retries and keyed order can do that for every event, so a
-// channel could take all cores, and keep a request in memory for each running attempt. Such reads therefore take turns
-// by channel. The first read of an entry and a read from the cache take none.
+// Reading one event again costs as much as decoding its whole request. Retries and keyed order can cause that for every
+// event, so one channel could take all cores and keep a request in memory for each running attempt. Such reads therefore
+// take turns by channel. The first read of an entry and reads from the cache need no turn.
 
 // turnTime is how long a read keeps its turn while others wait. It always finishes the current entry.
 const turnTime = 25 * time.Millisecond
@@ -49,19 +49,26 @@ func (r *Reader) EndTurn() {
 
 func (r *Reader) awaitTurn() error {
 	t := &r.turn
-	if t.ctx == nil || t.owner != "" && (time.Since(t.since) < turnTime || !r.turns.Blocks(t.owner)) {
+	if t.ctx == nil {
 		return nil
 	}
+	keepsTurn := t.owner != "" && (time.Since(t.since) < turnTime || !r.turns.Blocks(t.owner))
+	if keepsTurn {
+		return nil
+	}
+
 	r.EndTurn()
 	owner := strconv.FormatUint(t.channelIndex, 10)
 	if err := r.turns.Acquire(t.ctx, owner); err != nil {
 		return err
 	}
-	t.owner, t.since = owner, time.Now()
+	t.owner = owner
+	t.since = time.Now()
 	return nil
 }
 
-// awaitDecoding precedes the use of a request. A scan may have put it into the cache without decoding it.
+// awaitDecoding waits for a turn if a request that is being read again has yet to be decoded. A scan may have cached it
+// without decoding it.
 func (r *Reader) awaitDecoding(e *Entry, req *Request) error {
 	if !e.again || req.decoded.Load() {
 		return nil

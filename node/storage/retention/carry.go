@@ -48,6 +48,7 @@ func (k *LogKeeper) carry(ctx context.Context) error {
 			k.pass = 0
 			return nil
 		}
+
 		moved, err := k.carryRanges(ctx, list)
 		if err != nil {
 			return err
@@ -93,7 +94,9 @@ func (g *proposals) add(ctx context.Context, c command.Carry, bytes int) error {
 		}
 		return nil
 	})
-	if g.bytes += bytes; g.bytes < g.keeper.carryBytes() {
+
+	g.bytes += bytes
+	if g.bytes < g.keeper.carryBytes() {
 		return nil
 	}
 	return g.wait()
@@ -105,26 +108,27 @@ func (g *proposals) wait() error {
 }
 
 // carryRun proposes one range in size-limited commands.
-func (k *LogKeeper) carryRun(ctx context.Context, g *proposals, x fsm.Needed) (err error) {
+func (k *LogKeeper) carryRun(ctx context.Context, g *proposals, x fsm.Needed) error {
 	p := piece{keeper: k, group: g, ctx: ctx, next: x}
 	applied, _ := k.Machine.Applied()
-	err = k.Reader.Numbered(ctx, x.ChannelIndex, x.First, applied, nil, func(n logread.Numbered) bool {
+	err := k.Reader.Numbered(ctx, x.ChannelIndex, x.First, applied, nil, func(n logread.Numbered) bool {
 		return p.add(n) && n.Seq < x.Last
 	})
+
+	// The events may have been resolved, or carried by another leader, while they were being read.
 	var gone *logread.GoneError
-	switch {
-	case errors.As(err, &gone) || errors.Is(err, logread.ErrMoved): // resolved, or carried by another leader, while it was read
+	if errors.As(err, &gone) || errors.Is(err, logread.ErrMoved) {
 		return nil
-	case err == nil:
-		err = p.err
 	}
+
+	err = cmp.Or(err, p.err)
 	if err == nil {
 		err = p.flush()
 	}
 	if err != nil {
-		err = fmt.Errorf("carry %d to %d of channel %d: %w", x.First, x.Last, x.ChannelIndex, err)
+		return fmt.Errorf("carry %d to %d of channel %d: %w", x.First, x.Last, x.ChannelIndex, err)
 	}
-	return err
+	return nil
 }
 
 // piece gathers the events of one carry command.
@@ -148,13 +152,18 @@ func (p *piece) add(n logread.Numbered) bool {
 			return false
 		}
 	}
+
 	if !p.keeper.Machine.NeedsPayload(p.next.ChannelIndex, n.Seq) { // its batch needs only its position
 		p.joiner.AddErased()
 	} else if p.err = p.joiner.Add(n.Request.Request, n.I); p.err != nil {
 		return false
 	}
-	at, stamp := n.Position(), n.Request.StampOf(n.I)
-	if i := len(p.spans) - 1; i >= 0 && p.spans[i].Index == at.Index && p.spans[i].Ordinal+p.spans[i].Count == at.Ordinal {
+
+	at := n.Position()
+	stamp := n.Request.StampOf(n.I)
+	i := len(p.spans) - 1
+	extendsSpan := i >= 0 && p.spans[i].Index == at.Index && p.spans[i].Ordinal+p.spans[i].Count == at.Ordinal
+	if extendsSpan {
 		p.spans[i].Count++
 	} else {
 		p.spans = append(p.spans, command.Span{Position: at, Count: 1, Stamp: stamp})
@@ -168,9 +177,15 @@ func (p *piece) flush() error {
 	if n == 0 {
 		return nil
 	}
+
 	err := p.group.add(p.ctx, command.Carry{
-		ChannelIndex: p.next.ChannelIndex, First: p.next.First, Old: p.next.Location, Spans: p.spans, Body: p.joiner.Encode(p.next.ChannelIndex),
+		ChannelIndex: p.next.ChannelIndex,
+		First:        p.next.First,
+		Old:          p.next.Location,
+		Spans:        p.spans,
+		Body:         p.joiner.Encode(p.next.ChannelIndex),
 	}, p.joiner.Bytes())
+
 	p.keeper.budget -= int64(p.joiner.Bytes()) + 256
 	p.next.First += n
 	p.joiner.Reset()

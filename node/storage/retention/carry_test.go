@@ -131,7 +131,7 @@ func TestACarryIsCutIntoCommandsOfLimitedSize(t *testing.T) {
 			// The second pass carries the copies.
 			for range 2 {
 				end := b.Applied() + 1
-				require.Equal(t, c.want, eventsOf(carryAll(t, b, k, budgetMost)))
+				require.Equal(t, c.want, eventsOf(carryAll(t, b, k, maxBudget)))
 				require.GreaterOrEqual(t, b.Machine.Floor(), end)
 
 				b.Log.(*testbed.MemLog).DropBefore(end)
@@ -143,7 +143,7 @@ func TestACarryIsCutIntoCommandsOfLimitedSize(t *testing.T) {
 
 func TestACarryTakesOneSpanForTheEventsOfOneEntry(t *testing.T) {
 	b, k, _ := withBacklog(t, 2, 1)
-	carryAll(t, b, k, budgetMost)
+	carryAll(t, b, k, maxBudget)
 	require.EqualValues(t, 2, b.Machine.CarriedSpans())
 }
 
@@ -153,7 +153,7 @@ func TestACarryThatRunsOutOfBudgetResumesInTheMiddleOfItsRange(t *testing.T) {
 	want, end := shown(t, b, channelIndex), b.Applied()+1
 
 	require.Equal(t, []uint64{4}, eventsOf(carryAll(t, b, k, 1)))
-	require.Equal(t, []uint64{2}, eventsOf(carryAll(t, b, k, budgetMost)))
+	require.Equal(t, []uint64{2}, eventsOf(carryAll(t, b, k, maxBudget)))
 	require.Zero(t, k.pass)
 
 	b.Log.(*testbed.MemLog).DropBefore(end)
@@ -171,7 +171,7 @@ func TestACarryAsksForMoreRangesUntilNoneIsLeft(t *testing.T) {
 	}
 
 	end := b.Applied() + 1
-	require.Equal(t, []uint64{1, 1, 1, 1, 1}, eventsOf(carryAll(t, b, k, budgetMost)))
+	require.Equal(t, []uint64{1, 1, 1, 1, 1}, eventsOf(carryAll(t, b, k, maxBudget)))
 	require.GreaterOrEqual(t, b.Machine.Floor(), end)
 }
 
@@ -183,7 +183,7 @@ func TestACarryReportsACommandThatFails(t *testing.T) {
 		b, k, _ := withBacklog(t, 1, eventBytes)
 		b.BeforePropose = func(context.Context, []byte) error { return errNoLeader }
 
-		k.budget = budgetMost
+		k.budget = maxBudget
 		moved, err := k.carryRanges(t.Context(), k.neededBelow(b.Applied()+1))
 		require.ErrorIs(t, err, errNoLeader)
 		require.Zero(t, moved)
@@ -198,7 +198,7 @@ func TestACarryDoesNotCountEventsThatWereResolvedMeanwhile(t *testing.T) {
 		return nil
 	}
 
-	k.budget = budgetMost
+	k.budget = maxBudget
 	moved, err := k.carryRanges(t.Context(), k.neededBelow(b.Applied()+1))
 	require.NoError(t, err)
 	require.Zero(t, moved)
@@ -207,7 +207,7 @@ func TestACarryDoesNotCountEventsThatWereResolvedMeanwhile(t *testing.T) {
 func TestACarryReportsAnEntryThatItCannotReadUnlessItIsDeleted(t *testing.T) {
 	b, k, _ := withBacklog(t, 1, 1)
 	log, needed := b.Log.(*testbed.MemLog), k.neededBelow(b.Applied()+1)
-	k.budget = budgetMost
+	k.budget = maxBudget
 
 	errDisk := errors.New("the disk fails")
 	log.BeforeRead = func(uint64) error { return errDisk }

@@ -15,31 +15,31 @@ import (
 	"penstock/fsm/command"
 )
 
-// Deadline is wal.max_age: the time within which an unneeded payload leaves a node's files (DESIGN 4.30). Its methods
-// divide that time.
+// Deadline is wal.max_age: the time within which an unneeded payload leaves a node's files
+// (docs/internals/design.md#erasure). Its methods divide that time.
 type Deadline time.Duration
 
-// leastMargin is for the commits, snapshots and uploads of an erasure, however short the deadline is.
-const leastMargin = 20 * time.Second
+// minMargin is for the commits, snapshots and uploads of an erasure, however short the deadline is.
+const minMargin = 20 * time.Second
 
 // margin is how long before the deadline an erasure begins.
-func (d Deadline) margin() time.Duration { return time.Duration(d)/16 + leastMargin }
+func (d Deadline) margin() time.Duration { return time.Duration(d)/16 + minMargin }
 
-// SegmentSpan is the most time between two entries of a segment. An erasure takes whole segments, so it also takes
-// events that are this much younger than it must.
+// SegmentSpan is the longest time that one segment may cover. An erasure deletes whole segments, so it may delete events up
+// to this much earlier than necessary.
 func (d Deadline) SegmentSpan() time.Duration { return time.Duration(d) / 16 }
 
-// Interval is the time between two looks of anything that an erasure waits for.
+// Interval is the polling interval for anything that an erasure waits for.
 func (d Deadline) Interval() time.Duration { return d.margin() / 8 }
 
 // LongestKeep is the longest retention.keep that the deadline leaves alone.
 func (d Deadline) LongestKeep() time.Duration {
-	return min(time.Duration(d)/6*5, time.Duration(d)/20*17-leastMargin)
+	return min(time.Duration(d)/6*5, time.Duration(d)/20*17-minMargin)
 }
 
 // Due returns the index up to which the log must go now, or 0. now is the cluster's time.
 func (d Deadline) Due(m *fsm.Machine, now time.Time) uint64 {
-	return m.ChangedUpTo(now.Add(d.margin() - time.Duration(d)).UnixNano())
+	return m.ChangedUpTo(m.Calendar().Add(now.UnixNano(), d.margin()-time.Duration(d)))
 }
 
 // ErasableLog is the part of wal.Log that an Eraser needs besides Log.
@@ -48,8 +48,9 @@ type ErasableLog interface {
 	ReleaseBelow(index uint64)
 }
 
-// Eraser meets this node's deadline. It takes the steps that traffic would cause: it carries, raises the horizon, and takes
-// snapshots. The floor protects all needed events as ever, so a wrong clock can only cut retention.keep short.
+// Eraser enforces this node's deadline. It takes the steps that traffic would otherwise cause: it carries events, raises
+// the horizon, and takes snapshots. The floor still protects all needed events, so a wrong clock can only cut
+// retention.keep short.
 //
 // All exported fields are required. Only LogKeeper.Round runs it, and only its metrics are safe for concurrent use.
 type Eraser struct {
@@ -82,6 +83,7 @@ func (k *LogKeeper) erase(ctx context.Context) error {
 	if e == nil || time.Now().Before(e.retryAt) {
 		return nil
 	}
+
 	now := e.Now()
 	if !k.Cluster.IsLeader() {
 		// The leader goes first, so that the events are carried once. A follower acts if its own deadline is shorter, or its
@@ -96,6 +98,7 @@ func (k *LogKeeper) erase(ctx context.Context) error {
 		e.cause.Store(heldByLag)
 		return nil
 	}
+
 	cause, err := k.eraseUpTo(ctx, due)
 	e.cause.Store(cause)
 	if err != nil {
@@ -105,11 +108,12 @@ func (k *LogKeeper) erase(ctx context.Context) error {
 	return nil
 }
 
-// eraseUpTo frees as many of the segments up to that of an entry as it can, and returns what it waits for.
+// eraseUpTo frees as many segments as it can, up to the one that contains entry due, and returns what is holding the rest.
 func (k *LogKeeper) eraseUpTo(ctx context.Context, due uint64) (holder, error) {
 	if due < k.Log.Stats().First { // only the bucket has it
 		return heldByTransfer, nil
 	}
+
 	end, err := k.Eraser.Log.EndSegment(k.stepTo(due))
 	if err != nil {
 		return heldByFailure, err
@@ -117,24 +121,31 @@ func (k *LogKeeper) eraseUpTo(ctx context.Context, due uint64) (holder, error) {
 	if k.Machine.KeptForJobs() < end {
 		return heldByJob, nil
 	}
+
 	// The log keeps the entry before the floor. So the next segment needs a first entry, which must not be a carried copy.
 	if applied, _ := k.Machine.Applied(); applied < end {
 		if _, err := k.propose(ctx, command.Tick{}); err != nil {
 			return heldByFailure, err
 		}
 	}
+
 	if k.Machine.Horizon() < end || k.Machine.Floor() <= end {
-		if done, err := k.carryBelow(ctx, end+1); err != nil {
+		done, err := k.carryBelow(ctx, end+1)
+		if err != nil {
 			return heldByFailure, err
-		} else if !done {
+		}
+		if !done {
 			return heldByBacklog, nil
 		}
+
 		if _, err := k.propose(ctx, command.Yield{Index: end}); err != nil {
 			return heldByFailure, err
 		}
 		k.Logger.Info("erasing old log for wal.max_age", "below", end)
 	}
-	for range 2 { // the log stays from the older of two snapshots on
+
+	// The log is retained from the older of two snapshots, so freeing it may take two new ones.
+	for range 2 {
 		if k.Cluster.LogMayGo() > end {
 			break
 		}
@@ -143,6 +154,7 @@ func (k *LogKeeper) eraseUpTo(ctx context.Context, due uint64) (holder, error) {
 			return heldByFailure, err
 		}
 	}
+
 	k.Eraser.Log.ReleaseBelow(end)
 	k.Cluster.ReleaseLog()
 	return heldByTransfer, nil
@@ -154,6 +166,7 @@ func (k *LogKeeper) stepTo(due uint64) uint64 {
 	if stats.MaxBytes == 0 {
 		return due
 	}
+
 	space := (int64(capacity(stats)) - stats.RetainedBytes) / 4
 	from := min(max(stats.First, k.Machine.Floor()), due)
 	if k.span(stats.First, k.Machine.Horizon()) >= k.SegmentBytes && k.Machine.Horizon() <= due {
@@ -162,14 +175,16 @@ func (k *LogKeeper) stepTo(due uint64) uint64 {
 	return from + uint64(sort.Search(int(due-from), func(n int) bool { return k.span(from, from+uint64(n)) >= space }))
 }
 
-// carryBelow carries what one round may of the events that keep the floor below index, and reports whether that was all.
+// carryBelow carries the events that keep the floor below index, within the budget of one round. It reports whether none
+// remain.
 func (k *LogKeeper) carryBelow(ctx context.Context, index uint64) (done bool, err error) {
-	k.budget = budgetMost
+	k.budget = maxBudget
 	for {
 		list := k.neededBelow(index)
 		if len(list) == 0 {
 			return true, nil
 		}
+
 		if k.budget <= 0 || nearlyFull(k.Log.Stats()) || !k.hasSpansFor(list) {
 			return false, nil
 		}
@@ -179,7 +194,8 @@ func (k *LogKeeper) carryBelow(ctx context.Context, index uint64) (done bool, er
 	}
 }
 
-// hasSpansFor keeps an erasure from using up the carried spans, because channels then reject events.
+// hasSpansFor reports whether enough carried spans are free to carry the events in list. An erasure must not use them up,
+// because channels then reject events.
 func (k *LogKeeper) hasSpansFor(list []fsm.Needed) bool {
 	limit := int64(fsm.MaxCarriedSpans)
 	if slices.ContainsFunc(list, func(x fsm.Needed) bool { return x.Location == 0 }) {
@@ -205,9 +221,11 @@ func (e *Eraser) Describe(ch chan<- *prometheus.Desc) {
 func (e *Eraser) Collect(ch chan<- prometheus.Metric) {
 	age := time.Duration(0)
 	if since, ok := e.Machine.ChangedSince(e.Oldest()); ok {
-		age = max(e.Now().Sub(time.Unix(0, since)), 0)
+		cal := e.Machine.Calendar()
+		age = max(cal.Convert(e.Now()).Sub(cal.Time(since)), 0)
 	}
 	ch <- prometheus.MustNewConstMetric(unerasedDesc, prometheus.GaugeValue, age.Seconds())
+
 	if late := age - time.Duration(e.Deadline); late > 0 {
 		cause, known := e.cause.Load().(holder)
 		if !known {

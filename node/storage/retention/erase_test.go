@@ -74,7 +74,7 @@ func TestANewEmitterNeverGetsAnErasedEvent(t *testing.T) {
 		b.Send("older", "holds the floor")
 		c := partlyDelivered(t, b)
 		k, _, _ := keeperOn(b)
-		k.budget = budgetMost
+		k.budget = maxBudget
 		moved, err := k.carryRanges(t.Context(), b.Machine.NeededBelow(1000, 10)[1:])
 		require.NoError(t, err)
 		require.EqualValues(t, 2, moved)
@@ -87,7 +87,7 @@ func TestANewEmitterNeverGetsAnErasedEvent(t *testing.T) {
 		b.Send("older", "holds the floor")
 		c := partlyDelivered(t, b)
 		k, _, _ := keeperOn(b)
-		k.budget = budgetMost
+		k.budget = maxBudget
 
 		// Carry the whole batch, and then only its pending event. The erased one stays behind in a run of its own.
 		for skipped := range uint64(2) {
@@ -110,7 +110,10 @@ func TestANewEmitterNeverGetsAnErasedEvent(t *testing.T) {
 		b.Put(withLateEmitter(c))
 		k, _, _ := keeperOn(b)
 		status, err := k.propose(t.Context(), command.Carry{
-			ChannelIndex: index, First: 1, Spans: []command.Span{{Position: event.Position{Index: floor}, Count: 1}}, Body: erased.Encode(index),
+			ChannelIndex: index,
+			First:        1,
+			Spans:        []command.Span{{Position: event.Position{Index: floor}, Count: 1}},
+			Body:         erased.Encode(index),
 		})
 		require.NoError(t, err)
 		require.Equal(t, command.NotNeeded, status)
@@ -404,7 +407,7 @@ func TestAnErasureCarriesALargeBacklogOverSeveralRounds(t *testing.T) {
 	large := testbed.Event("")
 	large.DataKind = event.DataText
 	large.Data = slices.Repeat([]byte("x"), 1<<20)
-	const backlog = budgetMost>>20 + 2
+	const backlog = maxBudget>>20 + 2
 	for range backlog {
 		n.Commit(n.RequestOf("orders", large))
 	}

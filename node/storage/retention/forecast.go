@@ -13,7 +13,7 @@ import (
 	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/internal/delivery"
-	"penstock/internal/fairshare"
+	"penstock/internal/limit/fairshare"
 	"penstock/internal/loop"
 	"penstock/wal"
 )
@@ -78,14 +78,15 @@ func verdictsOf(e fsm.EmitterInfo) verdictCount {
 // NewForecast takes the first sample. maxOpen is dead_letter.max_open.
 func NewForecast(m *fsm.Machine, log Log, maxOpen int64) *Forecast {
 	f := &Forecast{machine: m, log: log, maxOpen: maxOpen}
-	f.mu.last, f.mu.newer = log.Stats().Last, f.sample(0)
+	f.mu.last = log.Stats().Last
+	f.mu.newer = f.sample(0)
 	f.mu.older = f.mu.newer
 	return f
 }
 
 // Run measures the rates until ctx ends.
 func (f *Forecast) Run(ctx context.Context) {
-	for range loop.Ticks(ctx, every) {
+	for range loop.Ticks(ctx, roundInterval) {
 		f.measure()
 	}
 }
@@ -94,15 +95,23 @@ func (f *Forecast) Run(ctx context.Context) {
 func (f *Forecast) measure() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	f.mu.written += f.log.SizeFrom(f.mu.last + 1)
 	f.mu.last = f.log.Stats().Last
+
 	if time.Since(f.mu.newer.at) >= rateWindow {
 		f.mu.older, f.mu.newer = f.mu.newer, f.sample(f.mu.written)
 	}
 }
 
 func (f *Forecast) sample(written int64) sample {
-	s := sample{at: time.Now(), written: written, bytes: map[uint64]uint64{}, verdicts: map[delivery.EmitterRef]verdictCount{}}
+	s := sample{
+		at:       time.Now(),
+		written:  written,
+		bytes:    map[uint64]uint64{},
+		verdicts: map[delivery.EmitterRef]verdictCount{},
+	}
+
 	for _, c := range f.machine.Channels() {
 		s.bytes[c.Index] = c.Bytes
 	}
@@ -120,6 +129,7 @@ func (s sample) perSecond(n float64) float64 { return n / max(time.Since(s.at).S
 func (f *Forecast) Log() Usage {
 	s := f.log.Stats()
 	u := Usage{Bytes: uint64(f.log.SizeFrom(f.machine.Floor())), Limit: capacity(s) - uint64(reserve(s))}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	u.PerSecond = f.mu.older.perSecond(float64(f.mu.written - f.mu.older.written))
@@ -136,6 +146,7 @@ func (f *Forecast) Undelivered() (u Usage, largest string) {
 	if len(each) == 0 {
 		return Usage{}, ""
 	}
+
 	u = f.Log()
 	u.Bytes = min(u.Bytes, uint64(all.Needed))
 	u.PerSecond = 0
@@ -155,14 +166,17 @@ func (f *Forecast) Backlogs(c fsm.ChannelInfo) map[string]Usage {
 	f.mu.Lock()
 	before := f.mu.older
 	f.mu.Unlock()
+
 	limit := c.Spec.Retention.BacklogLimit(f.log.Stats().MaxBytes)
 	rate := before.perSecond(float64(c.Bytes) - float64(before.bytes[c.Index]))
+
 	all := map[string]Usage{}
 	for _, declared := range c.Spec.Emitters {
 		e, ok := f.machine.EmitterNamed(c.Index, declared.Name)
 		if !ok {
 			continue
 		}
+
 		selected := 1.0
 		if now, then := verdictsOf(e), before.verdicts[e.EmitterRef]; now.decided > then.decided {
 			selected -= float64(now.filtered-then.filtered) / float64(now.decided-then.decided)
@@ -198,6 +212,7 @@ func (f *Forecast) CollectActive(ch chan<- prometheus.Metric) {
 
 func (f *Forecast) collect(ch chan<- prometheus.Metric, emitters []fsm.EmitterInfo) {
 	ch <- prometheus.MustNewConstMetric(pinnedDesc, prometheus.GaugeValue, f.Log().Ratio())
+
 	logBytes := f.log.Stats().MaxBytes
 	for _, e := range emitters {
 		u := Usage{Bytes: e.UnresolvedBytes, Limit: e.Retention.BacklogLimit(logBytes)}
@@ -211,8 +226,10 @@ func (f *Forecast) collectQuotas(ch chan<- prometheus.Metric) {
 	each, all := f.machine.Holdings()
 	for _, h := range each {
 		for resource, u := range map[string]fairshare.Use{
-			"log": logUse(h, all, stats.RetainedBytes, stats), "carried_ranges": rangeUse(h, all),
-			"dead_letters": LetterUse(h.Rows, all.Rows, f.maxOpen), "retries": RetryUse(h.Rows, all.Rows, f.maxOpen),
+			"log":            logUse(h, all, stats.RetainedBytes, stats),
+			"carried_ranges": rangeUse(h, all),
+			"dead_letters":   LetterUse(h.Rows, all.Rows, f.maxOpen),
+			"retries":        RetryUse(h.Rows, all.Rows, f.maxOpen),
 		} {
 			if u.Own > 0 {
 				ch <- prometheus.MustNewConstMetric(quotaDesc, prometheus.GaugeValue, float64(u.Own)/float64(max(u.Limit, 1)), resource, h.Channel)

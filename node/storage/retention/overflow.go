@@ -8,13 +8,13 @@ import (
 	"slices"
 
 	"penstock/fsm"
-	"penstock/internal/fairshare"
+	"penstock/internal/limit/fairshare"
 	"penstock/internal/spec"
 	"penstock/wal"
 )
 
-// dropMost limits the dead letters that one round discards.
-const dropMost = 20_000
+// maxDropped limits the dead letters that one round discards.
+const maxDropped = 20_000
 
 // Overfull reports whether an emitter should turn its oldest deliveries into dead letters while its destination fails.
 // Either its backlog is over the limit, or overflow: drop_oldest needs more dead letters of its channel to discard.
@@ -41,12 +41,15 @@ func (k *LogKeeper) dropOldest(ctx context.Context, stats wal.Stats) error {
 	if k.Drop == nil {
 		return nil
 	}
+
 	each, all := k.Machine.Holdings()
 	losers := k.overQuota(each, all, stats)
 	k.losers.Store(&losers)
-	ctx, cancel := context.WithTimeout(ctx, proposeWithin)
+
+	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
 	err := k.dropFirst(ctx, "the log is full", losers)
+
 	tooMany := nearQuota(each, func(h fsm.Holding) fairshare.Use { return LetterUse(h.Rows, all.Rows, k.MaxOpen) })
 	return errors.Join(err, k.dropFirst(ctx, "dead_letter.max_open reached", tooMany))
 }
@@ -54,7 +57,7 @@ func (k *LogKeeper) dropOldest(ctx context.Context, stats wal.Stats) error {
 // dropFirst discards the oldest dead letters of the first channel that has any to give.
 func (k *LogKeeper) dropFirst(ctx context.Context, cause string, losers []fsm.Holding) error {
 	for _, h := range losers {
-		letters := k.Machine.OldestLetters(h.ChannelIndex, dropMost)
+		letters := k.Machine.OldestLetters(h.ChannelIndex, maxDropped)
 		if len(letters) == 0 {
 			continue
 		}
@@ -72,6 +75,7 @@ func (k *LogKeeper) overQuota(each []fsm.Holding, all fsm.Holding, s wal.Stats) 
 	if pinned < (int64(capacity(s))-reserve(s))/3*2 || k.target(s, true) > 0 { // carrying frees the space and loses nothing
 		return nil
 	}
+
 	if losers := nearQuota(each, func(h fsm.Holding) fairshare.Use { return rangeUse(h, all) }); len(losers) > 0 {
 		return losers
 	}

@@ -22,7 +22,7 @@ func TestOneOldDeliveryDoesNotLetKeptEventsFillTheLog(t *testing.T) {
 	traffic(t, b, 30)
 	k, _, l := keeperOn(b)
 	l.stats.Segments, l.stats.MaxBytes = 8, l.stats.RetainedBytes
-	k.Drop = func(context.Context, string, []fsm.DeadLetter) error {
+	k.Drop = func(context.Context, string, []fsm.FailedDelivery) error {
 		t.Error("dead letters were dropped although carrying frees enough")
 		return nil
 	}

@@ -15,7 +15,7 @@ import (
 // This is called a pass. It goes in steps, because each step needs free space until its old segments are deleted.
 
 // stepPause lets the followers delete the old segments of one step before the next.
-const stepPause = tightEvery * 3 / 2
+const stepPause = tightInterval * 3 / 2
 
 // passFrom returns the pinned bytes at which a pass begins: 13/16 of the log, or down to 11/16 if it has few segments.
 func passFrom(s wal.Stats) int64 {
@@ -23,14 +23,16 @@ func passFrom(s wal.Stats) int64 {
 	return limit - max(limit/16*3, reserve(s)/8*5)
 }
 
-// passMayFree reports whether another pass could free anything. The last one left only the backlog, and what was written
-// since it began. Growth alone is not enough to ask for, because the rule for the last free space rejects a channel that
-// has written an eighth of what is free, and then the log no longer grows.
+// passMayFree reports whether another pass could free anything. The last pass left only the backlog and what has been
+// written since it began. It is not enough to check whether the log has grown, because lastSpaceUse rejects a channel that
+// has written an eighth of the free space, and then the log stops growing.
 func (k *LogKeeper) passMayFree(s wal.Stats, floor uint64) bool {
-	limit, written := int64(capacity(s)), int64(0)
+	limit := int64(capacity(s))
 	if k.Log.SizeFrom(k.passDone+1) >= limit/64 {
 		return true
 	}
+
+	var written int64
 	for _, c := range k.Machine.Channels() {
 		written += k.Machine.Written(c.Index, floor)
 	}
@@ -39,13 +41,15 @@ func (k *LogKeeper) passMayFree(s wal.Stats, floor uint64) bool {
 
 // passStep returns the floor that the next step of a pass aims for, or 0 if none is due.
 func (k *LogKeeper) passStep(s wal.Stats) uint64 {
-	floor, limit := k.Machine.Floor(), int64(capacity(s))
+	floor := k.Machine.Floor()
+	limit := int64(capacity(s))
 	pinned := k.Log.SizeFrom(floor)
 	if k.passEnd > 0 && (floor > k.passEnd || pinned < limit-reserve(s)) {
 		k.Logger.Info("finished carrying the backlog", "pinned", pinned)
 		k.passEnd = 0
 		k.passDone = s.Last
 	}
+
 	if s.LowWater || time.Since(k.steppedAt) < stepPause || k.Machine.CarriedSpans()+carryEvents > fsm.MaxCarriedSpans {
 		return 0
 	}
@@ -56,14 +60,16 @@ func (k *LogKeeper) passStep(s wal.Stats) uint64 {
 		k.passEnd = s.Last
 		k.Logger.Warn("a backlog pins most of the log; carrying all of it to free the space behind it", "pinned", pinned, "limit", limit)
 	}
+
 	// The steps under way leave half of the space to producers. They may always take two segments, or a full log would
 	// stay full.
 	space := max((limit/16*15-pinned)/2, 2*k.SegmentBytes) - k.underWay(s, floor)
 	if space <= 0 {
 		return 0
 	}
-	space = min(space, budgetMost)
-	k.budget = 2 * budgetMost // a step may end a little beyond its aim
+	space = min(space, maxBudget)
+	k.budget = 2 * maxBudget // a step may end a little beyond its aim
+
 	entries := sort.Search(int(k.passEnd-floor), func(n int) bool { return k.span(floor, floor+uint64(n)+1) >= space })
 	return floor + uint64(entries) + 1
 }

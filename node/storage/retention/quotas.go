@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"penstock/fsm"
-	"penstock/internal/fairshare"
-	"penstock/internal/words"
+	"penstock/internal/humanize"
+	"penstock/internal/limit/fairshare"
 	"penstock/wal"
 )
 
@@ -34,7 +34,12 @@ func logUse(own, all fsm.Holding, onDisk int64, s wal.Stats) fairshare.Use {
 // from where a pass begins, because a pass reveals their true size. Pinned lacks the log's padding, which may double it.
 func pinnedUse(own, all fsm.Holding, s wal.Stats) fairshare.Use {
 	limit := int64(capacity(s))
-	return fairshare.Use{Limit: limit, Reserve: limit - passFrom(s), Used: min(2*all.Pinned, s.RetainedBytes), Own: min(own.Pinned, s.RetainedBytes)}
+	return fairshare.Use{
+		Limit:   limit,
+		Reserve: limit - passFrom(s),
+		Used:    min(2*all.Pinned, s.RetainedBytes),
+		Own:     min(own.Pinned, s.RetainedBytes),
+	}
 }
 
 // lastSpaceUse is a channel's use of the log by all its requests. It matters while they arrive faster than the log is freed.
@@ -75,18 +80,20 @@ func CheckQuota(m *fsm.Machine, s wal.Stats, ch fsm.ChannelInfo, d Demand) error
 	if !logShort && m.CarriedSpans() < fsm.MaxCarriedSpans/2 {
 		return nil
 	}
+
 	each, all := m.Holdings()
 	var own fsm.Holding
 	if i := slices.IndexFunc(each, func(h fsm.Holding) bool { return h.ChannelIndex == ch.Index }); i >= 0 {
 		own = each[i]
 	}
+
 	switch needed := logUse(own, all, s.RetainedBytes, s); {
 	case !rangeUse(own, all).Fits(0):
 		return fmt.Errorf("channel %s has reached its quota of the carried ranges, %d of %d; %s", ch.Name, own.Ranges, fsm.MaxCarriedSpans, remedy)
 	case !logShort:
 	case !needed.Fits(0):
 		return fmt.Errorf("channel %s has reached its quota of the log: its undelivered events take about %s, and the whole log has %s; %s, or raise wal.max_bytes",
-			ch.Name, words.Bytes(uint64(needed.Own)), words.Bytes(uint64(limit)), remedy)
+			ch.Name, humanize.Bytes(uint64(needed.Own)), humanize.Bytes(uint64(limit)), remedy)
 	case !pinnedUse(own, all, s).Fits(0):
 		return fmt.Errorf("channel %s has reached its quota of the log, because its oldest undelivered event keeps it from being freed; %s, or raise wal.max_bytes", ch.Name, remedy)
 	case !lastSpaceUse(m.Written(ch.Index, s.First), d.OthersInFlight, s).Fits(bytes):

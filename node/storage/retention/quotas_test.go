@@ -34,8 +34,15 @@ func newSmallLog(t *testing.T) *smallLog {
 	b, log := testbed.NewOnWAL(t)
 	l := &smallLog{Bed: b, log: boundLog{log, 8 << 20}}
 	l.LogKeeper = &LogKeeper{
-		Machine: b.Machine, Reader: logread.New(log, b.Machine, 1<<20), Cluster: &raftLike{bedCluster: bedCluster{Bed: b}, log: log}, Log: l.log,
-		SegmentBytes: wal.MinSegmentBytes, MaxBytes: l.log.most, MaxOpen: 1 << 20, Trailing: trailing, Logger: slog.New(slog.DiscardHandler),
+		Machine:      b.Machine,
+		Reader:       logread.New(log, b.Machine, 1<<20),
+		Cluster:      &raftLike{bedCluster: bedCluster{Bed: b}, log: log},
+		Log:          l.log,
+		SegmentBytes: wal.MinSegmentBytes,
+		MaxBytes:     l.log.most,
+		MaxOpen:      1 << 20,
+		Trailing:     trailing,
+		Logger:       slog.New(slog.DiscardHandler),
 	}
 	return l
 }
@@ -163,8 +170,8 @@ func TestDropOldestTakesTheLargestChannelsLettersFirst(t *testing.T) {
 		c.follows = true
 		_, all := b.Machine.Holdings()
 		k.MaxOpen, l.stats = 1<<20, wal.Stats{RetainedBytes: all.Needed / 2, MaxBytes: all.Needed, FreeBytes: -1}
-		var dropped []fsm.DeadLetter
-		k.Drop = func(_ context.Context, why string, letters []fsm.DeadLetter) error {
+		var dropped []fsm.FailedDelivery
+		k.Drop = func(_ context.Context, why string, letters []fsm.FailedDelivery) error {
 			require.Equal(t, cause, why)
 			dropped = letters
 			return nil
@@ -192,7 +199,7 @@ func TestDropOldestMakesOnlyTheLargestChannelGiveUpDeliveries(t *testing.T) {
 	k.MaxBytes, l.stats = 1<<30, wal.Stats{RetainedBytes: all.Needed / 2, MaxBytes: all.Needed / 8 * 5, FreeBytes: -1}
 	require.NoError(t, k.Round(t.Context()))
 	require.False(t, k.Overfull(b.Emitter("evil", "out")), "overflow is block")
-	k.Drop = func(context.Context, string, []fsm.DeadLetter) error { return nil }
+	k.Drop = func(context.Context, string, []fsm.FailedDelivery) error { return nil }
 	require.NoError(t, k.Round(t.Context()))
 	require.True(t, k.Overfull(b.Emitter("evil", "out")))
 	require.False(t, k.Overfull(b.Emitter("honest", "out")))

@@ -1,6 +1,6 @@
 // Package retention keeps a node's log within its size limit. If a few old events hold back a lot of log, it
-// carries them to the end of the log (DESIGN 4.8). When space is short, it also takes the snapshots that
-// allow old segments to be deleted.
+// carries them to the end of the log (docs/internals/design.md#carrying). When space is short, it also takes the
+// snapshots that allow old segments to be deleted.
 //
 // Space is short when the log exceeds 3/4 of wal.max_bytes, or 3/4 of the space that the disk can give it. In a log of few
 // segments, a backlog makes it short earlier. Then:
@@ -68,7 +68,7 @@ type LogKeeper struct {
 	Trailing     uint64 // entries that Raft keeps at the end of the log, whatever their size
 	Logger       *slog.Logger
 	// Drop discards dead letters, with an audit record. It is nil unless overflow is drop_oldest.
-	Drop func(ctx context.Context, cause string, letters []fsm.DeadLetter) error
+	Drop func(ctx context.Context, cause string, letters []fsm.FailedDelivery) error
 	// Eraser meets wal.max_age.
 	Eraser     *Eraser
 	CarrySizes CarrySizes
@@ -89,21 +89,25 @@ type LogKeeper struct {
 }
 
 const (
-	every        = time.Second
-	tightEvery   = 250 * time.Millisecond
-	releaseEvery = 50 * time.Millisecond
+	roundInterval   = time.Second
+	tightInterval   = 250 * time.Millisecond
+	releaseInterval = 50 * time.Millisecond
+
 	// A pass must free worth times the bytes that it carries, or worthShort times when space is short.
 	worth, worthShort = 4, 2
+
 	// The carry budget grows by 1/carryPart of the accepted bytes, plus spare bytes per second.
 	carryPart         = 10
 	spare, spareShort = 1 << 20, 16 << 20
-	budgetMost        = 16 << 20
-	// yieldEvery gives one yield time to free space before the next.
-	yieldEvery    = 5 * time.Second
-	snapshotEvery = 15 * time.Second
-	proposeWithin = 10 * time.Second
-	// pushMost limits the no-ops per snapshot.
-	pushMost = 256
+	maxBudget         = 16 << 20
+
+	// yieldInterval gives one yield time to free space before the next.
+	yieldInterval    = 5 * time.Second
+	snapshotInterval = 15 * time.Second
+	proposeTimeout   = 10 * time.Second
+
+	// maxNoOps limits the no-ops per snapshot.
+	maxNoOps = 256
 )
 
 // Metrics holds the counters of a LogKeeper.
@@ -114,15 +118,23 @@ type Metrics struct {
 // NewMetrics registers the metrics penstock_retention_*.
 func NewMetrics(r prometheus.Registerer, m *fsm.Machine) *Metrics {
 	x := &Metrics{
-		carried: prometheus.NewCounter(prometheus.CounterOpts{Name: "penstock_retention_carried_total",
-			Help: "Events written again at the end of the log by this node as leader, so that older log can be deleted."}),
-		carriedBytes: prometheus.NewCounter(prometheus.CounterOpts{Name: "penstock_retention_carried_bytes_total",
-			Help: "Size of the carried events, before compression."}),
-		yields: prometheus.NewCounter(prometheus.CounterOpts{Name: "penstock_retention_yields_total",
-			Help: "Times events were deleted before the end of retention.keep, because space was short."}),
+		carried: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "penstock_retention_carried_total",
+			Help: "Events written again at the end of the log by this node as leader, so that older log can be deleted.",
+		}),
+		carriedBytes: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "penstock_retention_carried_bytes_total",
+			Help: "Size of the carried events, before compression.",
+		}),
+		yields: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "penstock_retention_yields_total",
+			Help: "Times events were deleted before the end of retention.keep, because space was short.",
+		}),
 	}
-	live := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "penstock_retention_carried_events",
-		Help: "Events now carried: still needed, and older than the rest of the log."}, func() float64 { return float64(m.CarriedTotal().Events) })
+	live := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "penstock_retention_carried_events",
+		Help: "Events now carried: still needed, and older than the rest of the log.",
+	}, func() float64 { return float64(m.CarriedTotal().Events) })
 	r.MustRegister(x.carried, x.carriedBytes, x.yields, live)
 	return x
 }
@@ -132,17 +144,20 @@ func (k *LogKeeper) Use(m *Metrics) { k.metrics = m }
 
 // Run calls Round once a second until ctx ends. While space is tight, it frees space in between too.
 func (k *LogKeeper) Run(ctx context.Context) {
-	tick := time.NewTicker(every)
+	tick := time.NewTicker(roundInterval)
 	defer tick.Stop()
+
 	var releases sync.WaitGroup
 	defer releases.Wait()
 	releases.Go(func() {
-		for range loop.Changes(ctx, releaseEvery, time.Minute, k.Machine.Changed) {
+		for range loop.Changes(ctx, releaseInterval, time.Minute, k.Machine.Changed) {
 			k.release(ctx)
 		}
 	})
-	hurry := time.NewTicker(tightEvery)
+
+	hurry := time.NewTicker(tightInterval)
 	defer hurry.Stop()
+
 	failures := loop.Failures{Log: k.Logger, Action: "free log space"}
 	for {
 		select {
@@ -164,12 +179,16 @@ func (k *LogKeeper) release(ctx context.Context) {
 	if !k.Cluster.IsLeader() {
 		return
 	}
-	floor := k.Machine.Floor() // first, so that Kept has seen every entry below it
+
+	// Read the floor first, so that Kept has seen every entry below it.
+	floor := k.Machine.Floor()
 	if k.span(k.Machine.Horizon()+1, floor) < k.SegmentBytes {
 		return // without Kept, which visits every channel
 	}
+
 	free := min(floor, k.Machine.Kept(), k.Machine.KeptForJobs())
-	// Every entry leaves the floor just above the horizon, this one included. That alone is no reason.
+
+	// Every entry, including a yield, leaves the floor just above the horizon, so yield only if it frees a segment's worth.
 	if k.span(k.Machine.Horizon()+1, free) >= k.SegmentBytes {
 		_, _ = k.propose(ctx, command.Yield{Index: free}) // on failure, the next second releases it
 	}
@@ -185,7 +204,7 @@ func (k *LogKeeper) Round(ctx context.Context) error {
 
 // short reports whether space is short.
 func (k *LogKeeper) short(s wal.Stats) bool {
-	return s.LowWater || crowded(s) || s.MaxBytes > 0 && s.RetainedBytes >= s.MaxBytes/4*3 || k.inReserve(s, 0)
+	return s.LowWater || crowded(s) || (s.MaxBytes > 0 && s.RetainedBytes >= s.MaxBytes/4*3) || k.inReserve(s, 0)
 }
 
 // crowded reports whether the log has 3/4 of the space that the disk can give it above the low-water mark. Other files
@@ -215,12 +234,15 @@ func (k *LogKeeper) free(ctx context.Context, stats wal.Stats, short bool) error
 			return err
 		}
 	}
+
 	if !k.Cluster.IsLeader() {
 		k.pass, k.passEnd = 0, 0
 		return nil
 	}
+
 	if k.pass == 0 {
-		if k.pass = k.nextPass(k.Log.Stats(), short); k.pass == 0 {
+		k.pass = k.nextPass(k.Log.Stats(), short)
+		if k.pass == 0 {
 			return nil
 		}
 	}
@@ -250,39 +272,43 @@ func (k *LogKeeper) earn(short bool) {
 	if k.accepted > 0 && total > k.accepted { // a restore may lower the total
 		extra += int64(total-k.accepted) / carryPart
 	}
+
 	k.accepted = total
-	k.budget = min(k.budget+extra, budgetMost)
+	k.budget = min(k.budget+extra, maxBudget)
 }
 
 // freeSpace overrides retention.keep and takes snapshots, which would not be due without new events.
 func (k *LogKeeper) freeSpace(ctx context.Context, stats wal.Stats) error {
 	floor, horizon := k.Machine.Floor(), k.Machine.Horizon()
-	if to := min(middle(stats), floor); to > horizon && (k.hurried(stats) || time.Since(k.yieldedAt) >= yieldEvery) {
+	if to := min(middle(stats), floor); to > horizon && (k.hurried(stats) || time.Since(k.yieldedAt) >= yieldInterval) {
 		if _, err := k.propose(ctx, command.Yield{Index: to}); err != nil {
 			return err
 		}
 		if k.metrics != nil {
 			k.metrics.yields.Inc()
 		}
-		if time.Since(k.yieldedAt) >= yieldEvery {
+		if time.Since(k.yieldedAt) >= yieldInterval {
 			k.yieldedAt = time.Now()
 			k.Logger.Warn("log space is low; deleting events before retention.keep expires", "from", horizon, "to", to, "retained", stats.RetainedBytes, "low", stats.LowWater)
 		}
 	}
 	k.Cluster.ReleaseLog()
-	pause := snapshotEvery
+
+	pause := snapshotInterval
 	if k.hurried(stats) && !stats.LowWater {
 		pause = min(pause, 10*k.snapshotTook)
 	}
 	if !k.retainsSegment(stats) || time.Since(k.snapshotAt) < pause {
 		return nil
 	}
+
 	k.snapshotAt = time.Now()
 	err := k.Cluster.TakeSnapshot()
 	k.snapshotTook = time.Since(k.snapshotAt)
 	if err != nil {
 		return err
 	}
+
 	if stats = k.Log.Stats(); stats.Segments < 2 || !nearlyFull(stats) || !k.retainsSegment(stats) {
 		return nil
 	}
@@ -294,7 +320,7 @@ func tight(s wal.Stats) bool { return s.MaxBytes > 0 && s.RetainedBytes >= s.Max
 
 // nearlyFull reports whether ingest may be rejecting new events for lack of space, even those of a lone channel.
 func nearlyFull(s wal.Stats) bool {
-	return s.LowWater || s.MaxBytes > 0 && s.RetainedBytes >= s.MaxBytes/16*15
+	return s.LowWater || (s.MaxBytes > 0 && s.RetainedBytes >= s.MaxBytes/16*15)
 }
 
 // retainsSegment reports whether Raft and the snapshots alone retain at least one segment.
@@ -313,7 +339,7 @@ func (k *LogKeeper) wanted() uint64 { return min(k.Machine.Floor(), k.Machine.Ho
 // push appends no-ops (at least one) until Raft's trailing entries are past wanted, then takes a snapshot.
 func (k *LogKeeper) push(ctx context.Context, s wal.Stats) error {
 	end := k.wanted() + k.Trailing
-	for range min(max(end, s.Last+1)-s.Last, pushMost) {
+	for range min(max(end, s.Last+1)-s.Last, maxNoOps) {
 		if _, err := k.propose(ctx, command.Yield{}); err != nil {
 			return err
 		}
@@ -334,14 +360,18 @@ func (k *LogKeeper) target(stats wal.Stats, short bool) uint64 {
 	if applied, _ := k.Machine.Applied(); k.Machine.Floor() > applied { // nothing is needed
 		return 0
 	}
-	limit := min(k.Cluster.LogMayGo(), max(k.Machine.Kept(), k.Machine.Horizon())) // a yield is permanent
-	if short {                                                                     // freeSpace overrides keep and the snapshots, but only up to the floor
+
+	// The horizon may be past Kept, because a yield is permanent.
+	limit := min(k.Cluster.LogMayGo(), max(k.Machine.Kept(), k.Machine.Horizon()))
+	if short {
+		// freeSpace overrides retention.keep and the snapshots, but only up to the floor.
 		limit = max(limit, middle(stats))
 	}
 	floor := k.Machine.Floor()
 	if floor >= limit || k.Machine.CarriedSpans()+carryEvents > fsm.MaxCarriedSpans {
 		return 0
 	}
+
 	times := uint64(worth)
 	if short {
 		times = worthShort
@@ -358,7 +388,7 @@ func (k *LogKeeper) target(stats wal.Stats, short bool) uint64 {
 }
 
 func (k *LogKeeper) propose(ctx context.Context, c command.Command) (command.Status, error) {
-	ctx, cancel := context.WithTimeout(ctx, proposeWithin)
+	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
 	res, err := command.Commit[command.PlainResult](ctx, k.Cluster, c)
 	return res.Status, err

@@ -57,16 +57,26 @@ func (l *bedLog) Stats() wal.Stats {
 func keeperOn(b *testbed.Bed) (*LogKeeper, *bedCluster, *bedLog) {
 	c, l := &bedCluster{Bed: b}, &bedLog{Bed: b, stats: wal.Stats{RetainedBytes: 1 << 20}}
 	return &LogKeeper{
-		Machine: b.Machine, Reader: logread.New(b.Log, b.Machine, 1<<20), Cluster: c, Log: l, SegmentBytes: 4 << 10, Logger: slog.New(slog.DiscardHandler),
+		Machine:      b.Machine,
+		Reader:       logread.New(b.Log, b.Machine, 1<<20),
+		Cluster:      c,
+		Log:          l,
+		SegmentBytes: 4 << 10,
+		Logger:       slog.New(slog.DiscardHandler),
 	}, c, l
 }
 
 func channel(name string, keep time.Duration, events int) spec.Channel {
 	return spec.Channel{
-		Name: name, Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Retention: spec.Retention{Keep: spec.Duration(keep)},
+		Name:      name,
+		Semantics: spec.AtLeastOnce,
+		Order:     spec.OrderNone,
+		Retention: spec.Retention{Keep: spec.Duration(keep)},
 		Emitters: []spec.Emitter{{
-			Name: "out", Kind: spec.KindStdout, Stdout: &spec.Stdout{},
-			Batch: spec.Batch{Events: events, Linger: spec.Duration(time.Minute)},
+			Name:   "out",
+			Kind:   spec.KindStdout,
+			Stdout: &spec.Stdout{},
+			Batch:  spec.Batch{Events: events, Linger: spec.Duration(time.Minute)},
 		}},
 	}
 }
@@ -347,7 +357,7 @@ func TestAFreeSegmentIsReleasedWithinTheSecond(t *testing.T) {
 				k, cluster, _ := keeperOn(b)
 				k.SegmentBytes, cluster.follows = c.segment, c.follows
 				before, _ := b.Machine.Applied()
-				ctx, cancel := context.WithTimeout(t.Context(), every/2)
+				ctx, cancel := context.WithTimeout(t.Context(), roundInterval/2)
 				defer cancel()
 				k.Run(ctx)
 				require.Equal(t, c.released, b.Machine.Horizon() > last)

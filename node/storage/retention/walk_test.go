@@ -166,23 +166,12 @@ func (w *walk) changeSpec() {
 	switch {
 	case len(c.Emitters) < 3 && w.oneIn(2):
 		c.Emitters = append(c.Emitters, w.newEmitter())
-		defer w.releaseFloor(c.Name)
 	case len(c.Emitters) > 1 && w.oneIn(2):
 		c.Emitters = slices.Delete(c.Emitters, i, i+1)
 	default:
 		w.drawBatchAndFilter(&c.Emitters[i])
 	}
 	w.put(*c)
-}
-
-// releaseFloor works around a known bug: a new emitter whose events are all carried already holds the floor until its next
-// carry or outcome. One more event gives an erasure something to carry.
-func (w *walk) releaseFloor(name string) {
-	c, _ := w.Machine.Channel(name)
-	newest := w.Emitter(name, c.Spec.Emitters[len(c.Spec.Emitters)-1].Name)
-	if newest.StartSeq < c.Seq && w.Machine.CarriedTotal().Events > 0 {
-		w.sendTo(name, 1)
-	}
 }
 
 func (w *walk) send() { w.sendTo(oneOf(w, w.specs...).Name, w.oneOrUpTo(40)) }
@@ -287,7 +276,7 @@ func (w *walk) carrySome() {
 		defer func() { w.BeforePropose = nil }()
 	}
 
-	w.keeper.budget = budgetMost
+	w.keeper.budget = maxBudget
 	if _, err := w.keeper.carryRanges(w.t.Context(), needed); !errors.Is(err, errHeldBack) {
 		require.NoError(w.t, err)
 	}
@@ -403,7 +392,7 @@ func (w *walk) checkEvent(reader *logread.Reader, e fsm.EmitterInfo, seq uint64,
 		got = sentEvent{found.ID, n.Position()}
 		return false
 	})
-	if err != nil || got.at != want.at || needsPayload && got.id != want.id {
+	if err != nil || got.at != want.at || (needsPayload && got.id != want.id) {
 		w.t.Fatalf("event %d at %s: got %v, want %v: %v", seq, e.Emitter, got, want, err)
 	}
 

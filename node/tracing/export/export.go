@@ -1,8 +1,9 @@
 // Package export sends a node's spans to a collector, as the OTEL_* variables of the process say
 // (docs/operate/traces.md). It is the only package that uses OpenTelemetry's SDK.
 //
-// A collector can cost nothing but spans. They wait in a bounded queue, no caller ever waits for space in it, and Close
-// gives up after a second. A mistake in the variables turns the export off, but does not stop the node.
+// A slow or failing collector can only cause spans to be lost. Spans wait in a bounded queue, no caller ever waits for
+// space in it, and Close gives up after a second. A mistake in the variables turns the export off, but does not stop the
+// node.
 package export
 
 import (
@@ -20,8 +21,8 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-// closeWithin bounds the wait for the last spans.
-const closeWithin = time.Second
+// closeTimeout bounds the wait for the last spans.
+const closeTimeout = time.Second
 
 // Config describes the node whose spans are exported.
 type Config struct {
@@ -32,7 +33,7 @@ type Config struct {
 	Logger                   *slog.Logger
 }
 
-// Export is the way from one node to its collector. The zero value is off.
+// Export sends one node's spans to its collector. The zero value is off.
 type Export struct {
 	provider *sdk.TracerProvider
 	queue    *queue
@@ -44,6 +45,7 @@ func Open(cfg Config) Export {
 	if !cfg.Allowed || !wanted() {
 		return Export{}
 	}
+
 	e, err := open(cfg, spans)
 	if err != nil {
 		cfg.Logger.Warn("tracing stays off", "error", err)
@@ -56,6 +58,7 @@ func open(cfg Config, spans counters) (Export, error) {
 	if err != nil {
 		return Export{}, err
 	}
+
 	// Later options win, so the variables can replace these attributes.
 	service, err := resource.New(context.Background(), resource.WithTelemetrySDK(), resource.WithAttributes(
 		attribute.String("service.name", "penstock"), attribute.String("service.version", cfg.Version),
@@ -64,15 +67,18 @@ func open(cfg Config, spans counters) (Export, error) {
 	if err != nil {
 		return Export{}, fmt.Errorf("read OTEL_RESOURCE_ATTRIBUTES: %w", err)
 	}
+
 	exporter, err := newExporter(s.protocol)
 	if err != nil {
 		return Export{}, fmt.Errorf("create the exporter: %w", err)
 	}
+
 	cfg.Logger.Info("tracing is on", "protocol", s.protocol, "sampler", s.sampler.Description())
 	return start(newQueue(exporter, s.queueSize, spans, cfg.Logger), s.sampler, service), nil
 }
 
-// newExporter leaves the endpoint, encoding, headers, certificates and timeout to the library, which reads their variables.
+// newExporter returns an OTLP exporter for the protocol. The library reads the endpoint, encoding, headers, certificates
+// and timeout from their environment variables.
 func newExporter(protocol string) (sdk.SpanExporter, error) {
 	if protocol == protocolGRPC {
 		return otlptracegrpc.New(context.Background())
@@ -98,7 +104,8 @@ func (e Export) Close() {
 	if e.provider == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), closeWithin)
+
+	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
 	if err := e.provider.Shutdown(ctx); err != nil {
 		e.queue.sender.failures.Log.Warn("the last spans were not exported", "error", err)

@@ -171,7 +171,7 @@ func TestAHangingCollectorDelaysNoCallerAndTheStopOnlyBriefly(t *testing.T) {
 		require.Equal(t, 4000.0, testutil.ToFloat64(spans.dropped))
 
 		e.Close()
-		require.Equal(t, closeWithin, time.Since(began))
+		require.Equal(t, closeTimeout, time.Since(began))
 		synctest.Wait() // a goroutine that remains fails the test
 		require.Equal(t, 1000.0+sdk.DefaultMaxExportBatchSize, testutil.ToFloat64(spans.failed))
 		require.Contains(t, log.String(), "the last spans were not exported")

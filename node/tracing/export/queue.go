@@ -14,9 +14,9 @@ import (
 	"penstock/internal/loop"
 )
 
-// calmAfter is how long no span may be lost until the log reports a recovery. So a collector that is just too slow
-// causes one line, and not two for each request.
-const calmAfter = time.Minute
+// recoveryDelay is how long no span must have been lost before the log reports a recovery. That way, a collector that is
+// slightly too slow causes one log line instead of two for each request.
+const recoveryDelay = time.Minute
 
 var errQueueFull = errors.New("spans arrive faster than the collector takes them: sample fewer, or raise OTEL_BSP_MAX_QUEUE_SIZE")
 
@@ -31,8 +31,8 @@ func newCounters(reg prometheus.Registerer) counters {
 	return counters{spans.WithLabelValues("exported"), spans.WithLabelValues("failed"), spans.WithLabelValues("dropped")}
 }
 
-// queue is the library's batch processor, but it drops and counts spans before that is full. The library would drop
-// them too, but it tells nobody.
+// queue wraps the library's batch processor, and drops and counts spans before that fills up. The library would drop them
+// too, but silently.
 type queue struct {
 	sdk.SpanProcessor
 	size   int64
@@ -45,7 +45,7 @@ func newQueue(exporter sdk.SpanExporter, size int, spans counters, log *slog.Log
 	return &queue{sdk.NewBatchSpanProcessor(s, sdk.WithMaxQueueSize(size)), int64(size), s}
 }
 
-// OnEnd never blocks.
+// OnEnd queues a finished span for export. It never blocks, and drops the span if the queue is full.
 func (q *queue) OnEnd(span sdk.ReadOnlySpan) {
 	if s := q.sender; s.waiting.Add(1) > q.size {
 		s.waiting.Add(-1)
@@ -69,21 +69,27 @@ type sender struct {
 	lastLoss time.Time
 }
 
-// ExportSpans returns no error, because the library would hand it to a handler that all nodes of a process share.
+// ExportSpans sends spans to the collector, counts the outcome, and logs when losses begin and end. It always returns nil,
+// because the library would hand an error to its global handler instead of this node's logger.
 func (s *sender) ExportSpans(ctx context.Context, spans []sdk.ReadOnlySpan) error {
 	s.waiting.Add(-int64(len(spans)))
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(s.life, cancel)()
+
 	if err := s.SpanExporter.ExportSpans(ctx, spans); err != nil {
 		s.spans.failed.Add(float64(len(spans)))
-		s.noteLoss(fmt.Errorf("%.300s", err)) // it may quote a long response
+
+		// Truncate the error, because it may quote a long response.
+		s.noteLoss(fmt.Errorf("%.300s", err))
 		return nil
 	}
+
 	s.spans.exported.Add(float64(len(spans)))
 	if s.overflowed.Swap(false) {
 		s.noteLoss(errQueueFull)
-	} else if time.Since(s.lastLoss) >= calmAfter {
+	} else if time.Since(s.lastLoss) >= recoveryDelay {
 		s.failures.Note(s.life, nil)
 	}
 	return nil

@@ -16,7 +16,8 @@ import (
 const (
 	protocolHTTP = "http/protobuf"
 	protocolGRPC = "grpc"
-	// maxNumber bounds the sizes and the delay of the queue, so that a slip cannot take the node's memory.
+
+	// maxNumber bounds the sizes and the delay of the queue, so that a typo cannot exhaust the node's memory.
 	maxNumber = 1_000_000
 )
 
@@ -34,7 +35,7 @@ func variable(name string) string { return strings.TrimSpace(os.Getenv(name)) }
 // keyword returns a variable whose case does not matter.
 func keyword(name string) string { return strings.ToLower(variable(name)) }
 
-// number returns 0 for a variable that is no number.
+// number returns the value of a variable, or 0 if it is not a number.
 func number(name string) int {
 	n, _ := strconv.Atoi(variable(name))
 	return n
@@ -48,7 +49,8 @@ func otlp(suffix string) string {
 	return "OTEL_EXPORTER_OTLP_" + suffix
 }
 
-// wanted differs from the standard in one point: without any variable, nothing is sent to localhost.
+// wanted reports whether the variables ask for an export. Unlike in the standard, nothing is sent to localhost if none is
+// set.
 func wanted() bool {
 	exporter := keyword("OTEL_TRACES_EXPORTER")
 	if keyword("OTEL_SDK_DISABLED") == "true" || exporter == "none" {
@@ -61,20 +63,26 @@ func readSettings() (s settings, err error) {
 	if exporter := keyword("OTEL_TRACES_EXPORTER"); exporter != "" && exporter != "otlp" {
 		return s, mistake("OTEL_TRACES_EXPORTER", "otlp or none")
 	}
-	if s.protocol = cmp.Or(keyword(otlp("PROTOCOL")), protocolHTTP); !slices.Contains(protocols, s.protocol) {
+
+	s.protocol = cmp.Or(keyword(otlp("PROTOCOL")), protocolHTTP)
+	if !slices.Contains(protocols, s.protocol) {
 		return s, mistake(otlp("PROTOCOL"), "one of "+strings.Join(protocols, ", "))
 	}
+
 	if endpoint := variable(otlp("ENDPOINT")); endpoint != "" {
-		if u, err := url.Parse(endpoint); err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
-			return s, fmt.Errorf("%s: want a URL with http or https", otlp("ENDPOINT")) // the value may hold a password
+		if u, err := url.Parse(endpoint); err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" {
+			// Don't quote the value, because it may contain a password.
+			return s, fmt.Errorf("%s: want a URL with http or https", otlp("ENDPOINT"))
 		}
 	}
+
 	// The library would panic at a negative size, and spin without a delay.
 	for _, name := range []string{"OTEL_BSP_MAX_QUEUE_SIZE", "OTEL_BSP_MAX_EXPORT_BATCH_SIZE", "OTEL_BSP_SCHEDULE_DELAY"} {
 		if n := number(name); variable(name) != "" && (n < 1 || n > maxNumber) {
 			return s, mistake(name, fmt.Sprint("a number from 1 to ", maxNumber))
 		}
 	}
+
 	s.queueSize = cmp.Or(number("OTEL_BSP_MAX_QUEUE_SIZE"), sdk.DefaultMaxQueueSize)
 	s.sampler, err = readSampler()
 	return s, err
@@ -101,6 +109,7 @@ func readSampler() (sampler sdk.Sampler, err error) {
 	default:
 		return nil, mistake("OTEL_TRACES_SAMPLER", "always_on, always_off or traceidratio, with or without parentbased_ in front")
 	}
+
 	if parentBased {
 		sampler = sdk.ParentBased(sampler)
 	}
@@ -116,7 +125,8 @@ type linkFollower struct{ sdk.Sampler }
 func (f linkFollower) ShouldSample(p sdk.SamplingParameters) sdk.SamplingResult {
 	if len(p.Links) > 0 && !trace.SpanContextFromContext(p.ParentContext).IsValid() {
 		first := p.Links[0].SpanContext
-		p.ParentContext, p.TraceID = trace.ContextWithRemoteSpanContext(p.ParentContext, first), first.TraceID()
+		p.ParentContext = trace.ContextWithRemoteSpanContext(p.ParentContext, first)
+		p.TraceID = first.TraceID()
 	}
 	return f.Sampler.ShouldSample(p)
 }

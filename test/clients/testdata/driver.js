@@ -74,6 +74,8 @@ async function obey(c) {
       return enqueue(c);
     case "cancel":
       return cancellable.abort();
+    case "cancel-event":
+      return { statuses: await producer.cancel({ id: c.id, idempotencyKey: c.idempotency_key, source: c.source }, waitOptions(c)) };
     case "close":
       return producer.close(waitOptions(c));
     case "verify":

@@ -60,6 +60,10 @@ def event(c: Fields) -> penstock.Event:
     return penstock.Event(c["type"], data, time=datetime.fromisoformat(c["time"]) if "time" in c else None, **options)
 
 
+def cancel_options(c: Fields) -> Fields:
+    return given(id=c.get("id"), idempotency_key=c.get("idempotency_key"), source=c.get("source"), timeout=seconds(c))
+
+
 def outcome(n: int, future: Future[penstock.Receipt] | asyncio.Future[penstock.Receipt]) -> None:
     if future.cancelled():
         return report("outcome", n=n, outcome="not committed")
@@ -105,13 +109,15 @@ def drive() -> None:
                         cancellable = future
                 case "cancel":
                     cancellable.cancel()
+                case "cancel-event":
+                    result["statuses"] = producer.cancel(**cancel_options(c))
                 case "close":
                     producer.close(seconds(c))
                 case "verify":
                     result["deliveries"] = verify(c)
                 case "heap":
                     result["heap"] = live_bytes()
-        except (ValueError, TimeoutError, penstock.Unverified) as error:
+        except (ValueError, TimeoutError, penstock.SendError, penstock.Unverified) as error:
             result["error"] = str(error)
         report("returned", **result)
 
@@ -132,11 +138,13 @@ async def drive_asyncio() -> None:
                 case "cancel":
                     cancellable.cancel()
                     await asyncio.sleep(0)  # lets the callbacks of the future run
+                case "cancel-event":
+                    result["statuses"] = await producer.cancel(**cancel_options(c))
                 case "close":
                     await producer.close(seconds(c))
                 case "heap":
                     result["heap"] = live_bytes()
-        except (ValueError, TimeoutError) as error:
+        except (ValueError, TimeoutError, penstock.SendError) as error:
             result["error"] = str(error)
         report("returned", **result)
 

@@ -25,10 +25,10 @@ func TestTheChartAppliesAndPrunesChannelsAsPrinted(t *testing.T) {
 
 	shell(t, `mkdir channels
 		echo 'channels: [{name: orders, semantics: at-least-once, order: none, emitters: [{name: log, kind: stdout, late_after: 1h}]}]' > channels/orders.yaml
-		echo 'channels: [{name: stray, semantics: at-least-once, order: none}]' | penstock channel apply -f -
-		if penstock channel diff -f channels; then false; fi`)
+		echo 'channels: [{name: shop.stray, semantics: at-least-once, order: none}]' | penstock channel apply -f -
+		if penstock channel diff -f channels --scope 'orders,shop.*'; then false; fi`)
 	require.Contains(t, shell(t, printed), "stray")
-	shell(t, "penstock channel diff -f channels")
+	shell(t, "penstock channel diff -f channels --scope 'orders,shop.*'")
 	shell(t, "helm -n events upgrade prod deploy/helm/penstock --reuse-values --set channels.enabled=false") // later tests make their own channels
 }
 

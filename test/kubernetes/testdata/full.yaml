@@ -27,6 +27,8 @@ channels:
   enabled: true
   tokenSecret: prod-admin
   prune: true
+  scope: ["*"]
+  variables: {HOST: billing.example}
   files:
     orders.yaml: |
       channels:

@@ -23,10 +23,12 @@ func main() {
 	}
 }
 
+// check strictly decodes each YAML document as a Kubernetes object, and returns the first error.
 func check(in io.Reader) error {
 	if err := monitoring.AddToScheme(scheme.Scheme); err != nil {
 		return err
 	}
+
 	decoder := serializer.NewCodecFactory(scheme.Scheme, serializer.EnableStrict).UniversalDeserializer()
 	documents := yaml.NewYAMLReader(bufio.NewReader(in))
 	for n := 1; ; n++ {

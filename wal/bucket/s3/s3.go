@@ -1,6 +1,6 @@
-// Package s3 implements bucket.Store for Amazon S3 and compatible servers. It needs PutObject with If-None-Match
-// and If-Match, GetObject, DeleteObject and ListObjectsV2. The SDK's retries are off, because package bucket
-// retries and counts requests itself.
+// Package s3 implements bucket.Store for Amazon S3 and compatible servers. It needs PutObject, GetObject,
+// DeleteObject and ListObjectsV2, and for conditional writes If-None-Match and If-Match. The SDK's retries are off, because
+// package bucket retries and counts requests itself.
 package s3
 
 import (
@@ -13,6 +13,7 @@ import (
 	"io"
 	"net/http"
 	"strings"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
@@ -35,10 +36,11 @@ type Config struct {
 
 // Store implements bucket.Store.
 type Store struct {
-	client    *s3.Client
-	transport *http.Transport
-	bucket    *string
-	prefix    string
+	client      *s3.Client
+	transport   *http.Transport
+	credentials *credentials
+	bucket      *string
+	prefix      string
 }
 
 // Open finds credentials by the SDK's default chain. It sends no request to the bucket.
@@ -50,17 +52,29 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	if _, err := shared.Credentials.Retrieve(ctx); err != nil {
 		return nil, fmt.Errorf("find AWS credentials in the environment, the shared files or the machine's role: %w", err)
 	}
+
+	keys := &credentials{region: cfg.Region, provider: shared.Credentials}
 	client := s3.NewFromConfig(shared, func(o *s3.Options) {
+		o.Credentials = keys
 		o.Retryer, o.RetryMaxAttempts = aws.NopRetryer{}, 0
 		o.ContinueHeaderThresholdBytes = -1
+
 		// Many compatible servers lack the newer checksums. Content-MD5 and the objects' own CRCs replace them.
 		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
 		o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
+
 		if cfg.Endpoint != "" {
 			o.BaseEndpoint, o.UsePathStyle = &cfg.Endpoint, true
 		}
 	})
-	return &Store{client: client, transport: transport, bucket: &cfg.Bucket, prefix: cfg.Prefix + "/"}, nil
+
+	return &Store{
+		client:      client,
+		transport:   transport,
+		credentials: keys,
+		bucket:      &cfg.Bucket,
+		prefix:      cfg.Prefix + "/",
+	}, nil
 }
 
 // Close closes idle connections.
@@ -70,19 +84,26 @@ func (s *Store) Close() { s.transport.CloseIdleConnections() }
 func (s *Store) Put(ctx context.Context, key string, data []byte, ifVersion string) (string, error) {
 	sum := md5.Sum(data)
 	in := &s3.PutObjectInput{
-		Bucket: s.bucket, Key: aws.String(s.prefix + key), Body: bytes.NewReader(data),
+		Bucket:     s.bucket,
+		Key:        aws.String(s.prefix + key),
+		Body:       bytes.NewReader(data),
 		ContentMD5: aws.String(base64.StdEncoding.EncodeToString(sum[:])),
 	}
-	if ifVersion == bucket.Absent {
+	switch ifVersion {
+	case bucket.Any:
+	case bucket.Absent:
 		in.IfNoneMatch = aws.String("*")
-	} else {
+	default:
 		in.IfMatch = &ifVersion
 	}
+
+	began := time.Now()
 	out, err := s.client.PutObject(ctx, in)
-	switch err = classify(err); {
-	case errors.Is(err, bucket.ErrNotFound): // If-Match on a missing object
+	err = s.failure(ctx, began, err)
+	if errors.Is(err, bucket.ErrNotFound) { // If-Match on a missing object
 		return "", bucket.ErrCondition
-	case err != nil:
+	}
+	if err != nil {
 		return "", err
 	}
 	return versionOf(out.ETag)
@@ -98,17 +119,20 @@ func versionOf(etag *string) (string, error) {
 
 // Get implements bucket.Store.
 func (s *Store) Get(ctx context.Context, key string, progress func()) ([]byte, string, error) {
+	began := time.Now()
 	out, err := s.client.GetObject(ctx, &s3.GetObjectInput{Bucket: s.bucket, Key: aws.String(s.prefix + key)})
 	if err != nil {
-		return nil, "", classify(err)
+		return nil, "", s.failure(ctx, began, err)
 	}
 	defer out.Body.Close()
+
 	var data bytes.Buffer
 	data.Grow(int(min(max(aws.ToInt64(out.ContentLength), 0), bucket.MaxObjectBytes)) + bytes.MinRead)
 	body := io.TeeReader(out.Body, progressWriter(progress))
 	if _, err := data.ReadFrom(io.LimitReader(body, bucket.MaxObjectBytes)); err != nil { // a larger object fails its CRC
 		return nil, "", fmt.Errorf("read the object: %w", err)
 	}
+
 	version, err := versionOf(out.ETag)
 	return data.Bytes(), version, err
 }
@@ -122,8 +146,9 @@ func (report progressWriter) Write(p []byte) (int, error) {
 
 // Delete implements bucket.Store.
 func (s *Store) Delete(ctx context.Context, key string) error {
+	began := time.Now()
 	_, err := s.client.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: s.bucket, Key: aws.String(s.prefix + key)})
-	if err = classify(err); !errors.Is(err, bucket.ErrNotFound) {
+	if err = s.failure(ctx, began, err); !errors.Is(err, bucket.ErrNotFound) {
 		return err
 	}
 	return nil
@@ -135,18 +160,31 @@ func (s *Store) List(ctx context.Context, prefix, page string) (objects []bucket
 	if page != "" {
 		in.ContinuationToken = &page
 	}
+
+	began := time.Now()
 	out, err := s.client.ListObjectsV2(ctx, in)
 	if err != nil {
-		return nil, "", classify(err)
+		return nil, "", s.failure(ctx, began, err)
 	}
+
 	for _, o := range out.Contents {
 		objects = append(objects, bucket.Listed{Key: strings.TrimPrefix(aws.ToString(o.Key), s.prefix), Bytes: aws.ToInt64(o.Size)})
 	}
 	return objects, aws.ToString(out.NextContinuationToken), nil
 }
 
-// classify finds the definite responses. A 409 is none: two conditional writes overlapped, and either may win. Nor
-// does a bare 404 mean that an object is missing, because a proxy may have sent it.
+// failure returns the error of a request. A rejection is not definite if there are new credentials to try.
+func (s *Store) failure(ctx context.Context, began time.Time, err error) error {
+	err = classify(err)
+	if short, ok := errors.AsType[shortError](err); ok && blamesCredentials(err) && s.credentials.renewedSince(ctx, began) {
+		return short
+	}
+	return err
+}
+
+// classify maps definite responses to the errors of package bucket. A 409 is not definite, because it means that two
+// conditional writes overlapped, and either may win. A bare 404 does not prove that an object is missing, because a proxy
+// may have sent it.
 func classify(err error) error {
 	var response *awshttp.ResponseError
 	var api smithy.APIError
@@ -156,6 +194,7 @@ func classify(err error) error {
 	if errors.As(err, &api) && api.ErrorCode() == "NoSuchKey" {
 		return bucket.ErrNotFound
 	}
+
 	err = shorten(err, response, api)
 	switch response.HTTPStatusCode() {
 	case http.StatusPreconditionFailed:
@@ -167,8 +206,8 @@ func classify(err error) error {
 	return err
 }
 
-// shortError is an error of the SDK without the ids of its request. They take 150 characters before the cause, in
-// findings too, and differ each time.
+// shortError is an SDK error without the request ids, which differ each time and would put 150 characters before the cause
+// in logs and findings.
 type shortError struct {
 	text string
 	err  error
@@ -177,18 +216,21 @@ type shortError struct {
 func (e shortError) Error() string { return e.text }
 func (e shortError) Unwrap() error { return e.err }
 
-// shorten takes a nil api if the store has not named an error.
+// shorten wraps err in a shortError. api is nil if the response has no error code.
 func shorten(err error, response *awshttp.ResponseError, api smithy.APIError) error {
 	text := response.Err.Error()
 	if api != nil {
 		text = api.ErrorCode() + ": " + api.ErrorMessage()
 	}
+
 	if status := response.HTTPStatusCode(); status != 0 {
 		text = fmt.Sprint(status, " ", text)
 	}
+
 	var operation *smithy.OperationError
 	if errors.As(err, &operation) {
 		text = operation.Operation() + ": " + text
 	}
+
 	return shortError{text, err}
 }

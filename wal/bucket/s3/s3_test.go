@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -118,4 +120,53 @@ func TestErrorsNameTheOperationAndTheCauseWithoutRequestIDs(t *testing.T) {
 	server.Inject(func(http.ResponseWriter, *http.Request, http.Handler) { panic(http.ErrAbortHandler) })
 	_, _, err = s.List(t.Context(), "", "")
 	require.ErrorContains(t, err, "ListObjectsV2: request send failed")
+}
+
+func TestAWriteOfAnyVersionWorksWithoutConditions(t *testing.T) {
+	server := testbucket.InMemory(t)
+	s := open(t, server, testbucket.Name)
+	server.Inject(func(w http.ResponseWriter, r *http.Request, server http.Handler) {
+		if r.Header.Get("If-None-Match") != "" || r.Header.Get("If-Match") != "" {
+			w.WriteHeader(http.StatusNotImplemented)
+			return
+		}
+		server.ServeHTTP(w, r)
+	})
+
+	for range 2 {
+		_, err := s.Put(t.Context(), "key", []byte("x"), bucket.Any)
+		require.NoError(t, err)
+	}
+}
+
+func TestRewrittenCredentialsAreLoadedAfterARejection(t *testing.T) {
+	server := testbucket.InMemory(t)
+	open(t, server, testbucket.Name) // This sets the environment.
+
+	file := filepath.Join(t.TempDir(), "credentials")
+	writeKey := func(id string) {
+		require.NoError(t, os.WriteFile(file, []byte("[default]\naws_access_key_id="+id+"\naws_secret_access_key=x\n"), 0o600))
+	}
+	writeKey("OLD")
+	t.Setenv("AWS_ACCESS_KEY_ID", "")
+	t.Setenv("AWS_SECRET_ACCESS_KEY", "")
+	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", file)
+
+	s, err := Open(t.Context(), Config{Bucket: testbucket.Name, Prefix: "a", Endpoint: server.URL})
+	require.NoError(t, err)
+	defer s.Close()
+	server.Inject(func(w http.ResponseWriter, r *http.Request, _ http.Handler) {
+		if !strings.Contains(r.Header.Get("Authorization"), "Credential=NEW/") {
+			http.Error(w, "<Error><Code>ExpiredToken</Code></Error>", http.StatusBadRequest)
+		}
+	})
+
+	require.ErrorIs(t, s.Delete(t.Context(), "key"), bucket.ErrRejected)
+
+	writeKey("NEW")
+	s.credentials.loaded = time.Time{}
+	err = s.Delete(t.Context(), "key")
+	require.Error(t, err)
+	require.NotErrorIs(t, err, bucket.ErrRejected, "the caller should try again")
+	require.NoError(t, s.Delete(t.Context(), "key"))
 }

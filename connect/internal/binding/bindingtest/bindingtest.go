@@ -23,7 +23,10 @@ type Sent struct {
 func EachEvent(t *testing.T, test func(*testing.T, Sent)) {
 	for mode, force := range map[string]func(context.Context) context.Context{"binary": binding.WithForceBinary, "structured": binding.WithForceStructured} {
 		for contentType, data := range map[string]any{
-			"application/json": map[string]int{"n": 1}, "text/plain": "a <line>\n", "application/octet-stream": []byte{0, 0xff}, "": nil,
+			"application/json":         map[string]int{"n": 1},
+			"text/plain":               "a <line>\n",
+			"application/octet-stream": []byte{0, 0xff},
+			"":                         nil,
 		} {
 			e := event.New()
 			e.SetID("order-7")
@@ -35,9 +38,11 @@ func EachEvent(t *testing.T, test func(*testing.T, Sent)) {
 			for name, value := range map[string]any{"tenant": "acme", "partitionkey": "k", "count": 3, "rush": true} {
 				e.SetExtension(name, value)
 			}
+
 			if data != nil {
 				require.NoError(t, e.SetData(contentType, data))
 			}
+
 			t.Run(mode+" "+contentType, func(t *testing.T) { test(t, Sent{force(t.Context()), e}) })
 		}
 	}
@@ -48,8 +53,14 @@ func (s Sent) RequireIn(t *testing.T, got *plugin.Event) {
 	t.Helper()
 	require.Equal(t, []string{"paid", "100% grün", "urn:orders:2", "1970-01-01T00:00:01.5Z", s.Event.DataContentType()},
 		[]string{got.Type, got.Subject, got.DataSchema, got.Time, got.DataContentType})
+
 	for name, want := range map[string]string{
-		"tenant": "acme", "partitionkey": "k", "count": "3", "rush": "true", "producerid": "order-7", "producersource": "/shop",
+		"tenant":         "acme",
+		"partitionkey":   "k",
+		"count":          "3",
+		"rush":           "true",
+		"producerid":     "order-7",
+		"producersource": "/shop",
 	} {
 		require.Equal(t, want, got.Extension(name), name)
 	}

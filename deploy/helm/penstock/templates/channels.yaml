@@ -7,7 +7,17 @@
 {{- fail "channels.tokenSecret: name a Secret that has an admin's token as admin.token" }}
 {{- end }}
 {{- $args := list "channel" "apply" "-f" "/etc/penstock/channels" "--reason" (printf "helm release %s, revision %d" .Release.Name .Release.Revision) }}
+{{- range $channels.scope }}
+{{- $args = concat $args (list "--scope" .) }}
+{{- end }}
+{{- range $name, $value := $channels.variables }}
+{{- /* Kubernetes expands $(NAME) in arguments, unless the $ is doubled. */}}
+{{- $args = concat $args (list "--var" (printf "%s=%s" $name (replace "$" "$$" $value))) }}
+{{- end }}
 {{- if $channels.prune }}
+{{- if not $channels.scope }}
+{{- fail "channels.prune requires channels.scope, which lists the channels that the files are responsible for" }}
+{{- end }}
 {{- $args = append $args "--prune" }}
 {{- end }}
 {{- with $channels.files }}

@@ -38,15 +38,19 @@ func Verify(secret string, header http.Header, body []byte) ([]Event, error) {
 	if err := checkSignature(secret, header, body); err != nil {
 		return nil, err
 	}
+
 	id := header.Get("webhook-id")
 	if !strings.HasPrefix(id, "evt_") {
 		return parseBatch(body)
 	}
+
 	events, err := parseSingle(header, body)
 	if err != nil {
 		return nil, err
 	}
-	if len(events) != 1 || events[0].key() != id { // the ce-* headers are not signed, but the webhook-id is
+
+	// The ce-* headers are not signed, so check them against the webhook-id, which is.
+	if len(events) != 1 || events[0].key() != id {
 		return nil, errors.New("the event does not match the webhook-id")
 	}
 	return events, nil
@@ -57,10 +61,12 @@ func checkSignature(secret string, header http.Header, body []byte) error {
 	if err != nil || len(key) == 0 {
 		return errors.New("the secret is not whsec_ followed by base64")
 	}
+
 	sent, err := strconv.ParseInt(header.Get("webhook-timestamp"), 10, 64)
 	if err != nil || time.Since(time.Unix(sent, 0)).Abs() > tolerance {
 		return errors.New("the timestamp is missing or not current")
 	}
+
 	mac := hmac.New(sha256.New, key)
 	fmt.Fprintf(mac, "%s.%d.%s", header.Get("webhook-id"), sent, body)
 	want := "v1," + base64.StdEncoding.EncodeToString(mac.Sum(nil))
@@ -76,6 +82,7 @@ func parseSingle(header http.Header, body []byte) ([]Event, error) {
 	if strings.HasPrefix(header.Get("Content-Type"), "application/cloudevents") {
 		return parseBatch(fmt.Appendf(nil, "[%s]", body))
 	}
+
 	id, errID := url.PathUnescape(header.Get("ce-id"))
 	source, errSource := url.PathUnescape(header.Get("ce-source"))
 	kind, errType := url.PathUnescape(header.Get("ce-type"))
@@ -91,6 +98,7 @@ func parseBatch(body []byte) ([]Event, error) {
 	if err := json.Unmarshal(body, &batch); err != nil {
 		return nil, fmt.Errorf("parse events: %w", err)
 	}
+
 	events := make([]Event, len(batch))
 	for i, e := range batch {
 		events[i] = Event{e.ID, e.Source, e.Type, e.Data}
@@ -118,9 +126,11 @@ func Once(ctx context.Context, db *sql.DB, e Event, process func(context.Context
 		return fmt.Errorf("begin: %w", err)
 	}
 	defer tx.Rollback()
+
 	if done, err := seen(ctx, tx, e); done || err != nil {
 		return err
 	}
+
 	if err := process(ctx, tx, e); err != nil {
 		return fmt.Errorf("process: %w", err)
 	}

@@ -49,12 +49,14 @@ func (c Config) ValueFlags() []string {
 		"replicas=3", "maintenance=false", "clusterDomain=" + c.ClusterDomain,
 		"secrets.tls=tls", "secrets.tokens=tokens", "secrets.channels=", "secrets.bucket=", "secrets.identity=",
 		"storage.data.size=2Gi", "storage.deadLetters.size=1Gi",
-		"service.type=ClusterIP", "serviceMonitor.enabled=false", "serviceAccount.create=false", "serviceAccount.name=",
+		"service.type=ClusterIP", "serviceMonitor.enabled=false", "prometheusRule.enabled=false",
+		"serviceAccount.create=false", "serviceAccount.name=",
 		"channels.enabled=false", // they have the destinations of production
 		"drainDelaySeconds=0",    // the drill's clients do not go through a Service
 	} {
 		flags = append(flags, "--set", value)
 	}
+
 	// The user's settings and variables may refer to Secrets that are missing here, and annotations may claim public DNS names.
 	flags = append(flags, "--set-json", `config={"cluster":{"replace_lost":"5s"}}`, "--set-json", "service.annotations={}", "--set-json", "env=[]")
 	if c.Image != "" {
@@ -82,13 +84,17 @@ func Open(ctx context.Context, cfg Config) (_ *Release, err error) {
 			return nil, err
 		}
 	}
+
 	if r.dir, err = os.MkdirTemp("", "penstock-drill-"); err != nil {
 		return nil, err
 	}
-	if err = os.CopyFS(r.dir, r.Chart); err == nil {
-		err = r.helm(ctx, append([]string{"template", drill.Name, r.chart()}, r.ValueFlags()...)...)
+	if err := os.CopyFS(r.dir, r.Chart); err != nil {
+		r.Close()
+		return nil, err
 	}
-	if err != nil {
+
+	// Render the chart, to find mistakes in the values before anything is installed.
+	if err := r.helm(ctx, append([]string{"template", drill.Name, r.chart()}, r.ValueFlags()...)...); err != nil {
 		r.Close()
 		return nil, err
 	}
@@ -110,6 +116,7 @@ func (r *Release) Install(ctx context.Context, s drill.Secrets) error {
 		return fmt.Errorf("create a new namespace for the drill: %w", err)
 	}
 	r.created = true
+
 	secrets := []any{secret("tls", "Opaque", s.TLS), secret("tokens", "Opaque", s.Tokens)}
 	if r.PullSecret != nil {
 		files := map[string][]byte{".dockerconfigjson": r.PullSecret}
@@ -122,12 +129,17 @@ func (r *Release) Install(ctx context.Context, s drill.Secrets) error {
 	if err := r.kubectl(ctx, bytes.NewReader(list), "create", "--filename", "-"); err != nil {
 		return err
 	}
+
 	return r.helm(ctx, append([]string{"install", drill.Name, r.chart()}, r.ValueFlags()...)...)
 }
 
 func secret(name, secretType string, files map[string][]byte) any {
 	return map[string]any{
-		"apiVersion": "v1", "kind": "Secret", "metadata": map[string]string{"name": name}, "type": secretType, "data": files,
+		"apiVersion": "v1",
+		"kind":       "Secret",
+		"metadata":   map[string]string{"name": name},
+		"type":       secretType,
+		"data":       files,
 	}
 }
 
@@ -162,28 +174,35 @@ func (r *Release) Ready(ctx context.Context, pod string) (bool, error) {
 // Restart deletes the pods with almost no time to drain. It does not use --force, which would let a new pod start
 // while the old one still runs.
 //
-// It waits by the pods' uids. kubectl's own wait goes by the name if a rolling upgrade has deleted a pod first, and then
-// waits for the end of the new pod.
+// It waits for the pods' uids to disappear. If a rolling upgrade has deleted a pod first, kubectl's own wait would go by
+// the name, and wait for the new pod to end.
 func (r *Release) Restart(ctx context.Context, pods ...string) error {
 	defer r.tunnels.close(pods...)
 	ctx, cancel := context.WithTimeout(ctx, r.Wait)
 	defer cancel()
+
 	old, err := r.uids(ctx, pods)
 	if err != nil {
 		return err
 	}
 	err = r.kubectl(ctx, nil, append([]string{"delete", "pod", "--grace-period=1", "--ignore-not-found", "--wait=false"}, pods...)...)
-	for err == nil {
-		var now []string
-		if now, err = r.uids(ctx, pods); !slices.ContainsFunc(now, func(uid string) bool { return slices.Contains(old, uid) }) {
-			break
+	if err != nil {
+		return err
+	}
+
+	for {
+		current, err := r.uids(ctx, pods)
+		if err != nil {
+			return err
+		}
+		if !slices.ContainsFunc(current, func(uid string) bool { return slices.Contains(old, uid) }) {
+			return nil
 		}
 		time.Sleep(time.Second)
 	}
-	return err
 }
 
-// uids leaves out the pods that do not exist.
+// uids returns the uids of those pods that exist.
 func (r *Release) uids(ctx context.Context, pods []string) ([]string, error) {
 	args := []string{"get", "pod", "--ignore-not-found", "--no-headers", "--output=custom-columns=UID:.metadata.uid"}
 	out, err := r.run(ctx, nil, "kubectl", r.scoped(append(args, pods...)...)...)
@@ -208,6 +227,7 @@ func (r *Release) Maintenance(ctx context.Context, on bool) error {
 	if err != nil {
 		return err
 	}
+
 	const set = "statefulset/" + drill.Name
 	generation, err := r.run(ctx, nil, "kubectl", r.scoped("get", set, "--output=jsonpath={.metadata.generation}")...)
 	if err != nil {
@@ -244,12 +264,15 @@ func (r *Release) helm(ctx context.Context, args ...string) error {
 func (r *Release) run(ctx context.Context, stdin io.Reader, tool string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, r.Wait)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, tool, args...)
-	cmd.Stdin, cmd.WaitDelay = stdin, 10*time.Second
+	cmd.Stdin = stdin
+	cmd.WaitDelay = 10 * time.Second
 	out, err := cmd.Output()
 	if err == nil {
 		return strings.TrimSpace(string(out)), nil
 	}
+
 	if ctx.Err() != nil {
 		err = ctx.Err()
 	} else if exit, ok := errors.AsType[*exec.ExitError](err); ok {

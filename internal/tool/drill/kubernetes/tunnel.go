@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	tunnelStart  = 30 * time.Second
-	tunnelOutput = 4096 // bytes of kubectl's output that are kept
+	tunnelStartTimeout = 30 * time.Second
+	maxTunnelOutput    = 4096 // bytes of kubectl's output that are kept
 )
 
 var forwarding = regexp.MustCompile(`Forwarding from (127\.0\.0\.1:\d+) `)
@@ -42,15 +42,17 @@ func (ts *tunnels) address(ctx context.Context, pod string, args []string) (stri
 		return "", t.err
 	case <-ctx.Done():
 		return "", ctx.Err()
-	case <-time.After(tunnelStart):
+	case <-time.After(tunnelStartTimeout):
 		t.stop()
-		return "", fmt.Errorf("kubectl port-forward did not start within %s", tunnelStart)
+		return "", fmt.Errorf("kubectl port-forward did not start within %s", tunnelStartTimeout)
 	}
 }
 
+// get returns the pod's tunnel, and starts one if none is running.
 func (ts *tunnels) get(pod string, args []string) *tunnel {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
+
 	if t := ts.byPod[pod]; t != nil {
 		select {
 		case <-t.ended:
@@ -66,6 +68,7 @@ func (ts *tunnels) get(pod string, args []string) *tunnel {
 func (ts *tunnels) abandon(pod, address string) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
+
 	t := ts.byPod[pod]
 	select {
 	case <-t.listening:
@@ -95,6 +98,7 @@ func startTunnel(args []string) *tunnel {
 	cmd.Stdout = t
 	cmd.Stderr = t
 	cmd.WaitDelay = 10 * time.Second
+
 	go func() {
 		defer close(t.ended)
 		defer stop()
@@ -106,7 +110,7 @@ func startTunnel(args []string) *tunnel {
 
 // Write looks for the local address in kubectl's output. Package exec calls it from one goroutine.
 func (t *tunnel) Write(p []byte) (int, error) {
-	t.output.Write(p[:min(len(p), tunnelOutput-t.output.Len())])
+	t.output.Write(p[:min(len(p), maxTunnelOutput-t.output.Len())])
 	if m := forwarding.FindStringSubmatch(t.output.String()); m != nil && t.address == "" {
 		t.address = m[1]
 		close(t.listening)

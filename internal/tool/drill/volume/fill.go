@@ -23,17 +23,20 @@ func Fill(dir string, limit uint64) error {
 		return fmt.Errorf("will not fill %s: its file system has %d MiB, more than %d MiB, so it may be shared",
 			dir, size>>20, limit>>20)
 	}
+
 	f, err := os.OpenFile(filepath.Join(dir, fillerName), os.O_WRONLY|os.O_CREATE|os.O_APPEND|os.O_SYNC, 0o600)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = f.Close() }()
+
 	// A file system may reject a large write and still have space for small ones.
 	chunk := make([]byte, 4<<20)
 	for written := uint64(0); len(chunk) > 0; {
 		if written > limit {
 			return fmt.Errorf("%s is not full after %d MiB", dir, written>>20)
 		}
+
 		rand.Read(chunk) // defeats compression
 		n, err := f.Write(chunk)
 		written += uint64(n)

@@ -38,6 +38,7 @@ func ProbeFsync(fsys vfs.FS, dir string) (_ Latency, err error) {
 	if err := fsys.SyncDir(dir); err != nil {
 		return Latency{}, err
 	}
+
 	data := make([]byte, probeSyncs*blockBytes)
 	rand.Read(data)
 	var times []time.Duration
@@ -51,16 +52,19 @@ func ProbeFsync(fsys vfs.FS, dir string) (_ Latency, err error) {
 		}
 		times = append(times, time.Since(start))
 	}
+
 	slices.Sort(times)
 	return Latency{Median: times[probeSyncs/2], P99: times[probeSyncs*99/100-1], Max: times[probeSyncs-1]}, compare(f, data)
 }
 
+// compare reads the file back, bypassing the page cache if possible, and checks that it holds want.
 func compare(f vfs.File, want []byte) error {
 	if cached, ok := f.(vfs.CacheDropper); ok {
 		if err := cached.DropCache(); err != nil {
 			return err
 		}
 	}
+
 	got := make([]byte, len(want))
 	if _, err := f.ReadAt(got, 0); err != nil {
 		return fmt.Errorf("read %s back: %w", f.Name(), err)

@@ -38,7 +38,9 @@ func itemOf(clusterID string, generation, index, position uint64) offsets.Item {
 	return offsets.Item{
 		Key:    offsets.Key{Channel: "orders", Source: "a#b", Partition: "t/0%"},
 		Writer: offsets.Writer{ClusterID: clusterID, Generation: generation},
-		Index:  index, Stamp: 5, Offset: event.SourceOffset{Position: position, Record: 2, Closed: true},
+		Index:  index,
+		Stamp:  5,
+		Offset: event.SourceOffset{Position: position, Record: 2, Closed: true},
 	}
 }
 

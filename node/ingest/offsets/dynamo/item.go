@@ -35,25 +35,32 @@ func number[N int64 | uint64](n N) types.AttributeValue {
 
 func encode(clusterName string, item offsets.Item, now time.Time) attributes {
 	a := attributes{
-		"pk": text(join(clusterName, item.Key.Channel)), "sk": text(throughKey),
-		"cluster_id": text(item.Writer.ClusterID), "generation": number(item.Writer.Generation),
-		"commit_index": number(item.Index), "stamp": number(item.Stamp),
+		"pk":           text(join(clusterName, item.Key.Channel)),
+		"sk":           text(throughKey),
+		"cluster_id":   text(item.Writer.ClusterID),
+		"generation":   number(item.Writer.Generation),
+		"commit_index": number(item.Index),
+		"stamp":        number(item.Stamp),
 	}
 	if item.Key == offsets.Through {
 		return a
 	}
+
 	key := join("offset", item.Key.Source, item.Key.Partition)
 	if len(key) > maxSortKey {
 		a["long_sk"] = text(key)
 		key = fmt.Sprintf("offset#%x", sha256.Sum256([]byte(key)))
 	}
 	a["sk"] = text(key)
+
 	if item.Removed {
 		a["expires_at"] = number(now.Add(tombstoneLife).Unix())
 		return a
 	}
+
 	payload := item.Offset.Append(nil)
-	a["payload"], a["payload_b64"] = &types.AttributeValueMemberB{Value: payload}, text(base64.StdEncoding.EncodeToString(payload))
+	a["payload"] = &types.AttributeValueMemberB{Value: payload}
+	a["payload_b64"] = text(base64.StdEncoding.EncodeToString(payload))
 	return a
 }
 
@@ -65,10 +72,12 @@ func decode(a attributes) (item offsets.Item, err error) {
 	item.Stamp, errs[2] = strconv.ParseInt(scalar(a["stamp"]), 10, 64)
 	if scalar(a["sk"]) != throughKey {
 		item.Key, errs[3] = decodeKey(a)
-		if item.Removed = a["payload"] == nil; !item.Removed {
+		item.Removed = a["payload"] == nil
+		if !item.Removed {
 			item.Offset, errs[4] = event.DecodeSourceOffset([]byte(scalar(a["payload"])))
 		}
 	}
+
 	if err := errors.Join(errs[:]...); err != nil {
 		return offsets.Item{}, fmt.Errorf("the item with pk %q and sk %q is malformed; delete it: %w", scalar(a["pk"]), scalar(a["sk"]), err)
 	}
@@ -80,10 +89,12 @@ func decodeKey(a attributes) (key offsets.Key, err error) {
 	if !long {
 		sk = a["sk"]
 	}
+
 	parts := strings.Split(scalar(a["pk"])+"#"+scalar(sk), "#")
 	if len(parts) != 5 || parts[1] == "" || parts[2] != "offset" {
 		return key, errors.New("want CLUSTER#CHANNEL and offset#SOURCE#PARTITION")
 	}
+
 	for i := range parts {
 		if parts[i], err = url.PathUnescape(parts[i]); err != nil {
 			return key, err
@@ -114,7 +125,7 @@ func join(parts ...string) string {
 		}
 		for s != "" {
 			r, size := utf8.DecodeRuneInString(s)
-			if r == '#' || r == '%' || r == utf8.RuneError && size == 1 {
+			if r == '#' || r == '%' || (r == utf8.RuneError && size == 1) {
 				fmt.Fprintf(&b, "%%%02X", s[0])
 			} else {
 				b.WriteRune(r)

@@ -69,6 +69,8 @@ type Header struct {
 	StateHash string    `json:"state_hash"`
 	// LogOnly marks a piece of a continuous backup, whose state is empty (docs/internals/format/chain.md).
 	LogOnly bool `json:"log_only,omitempty"`
+	// Seal ties such a piece to the state of the cluster that wrote it.
+	Seal string `json:"seal,omitempty"`
 }
 
 func (h Header) validate() error {

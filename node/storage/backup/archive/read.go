@@ -41,6 +41,7 @@ func NewReader(in io.Reader) (*Reader, error) {
 	if string(preamble[:len(magic)]) != magic {
 		return nil, r.damaged("it does not start with %q; is it compressed or encrypted?", magic)
 	}
+
 	found := binary.LittleEndian.Uint32(preamble[len(magic):])
 	if err := formats.RejectOld("the backup", found); err != nil {
 		return nil, err
@@ -49,6 +50,7 @@ func NewReader(in io.Reader) (*Reader, error) {
 		return nil, fmt.Errorf("%w: it has format %d, and this version reads %d", ErrTooNew, found, version)
 	}
 	r.sum.Write(preamble)
+
 	if err := r.expect(kindHeader); err != nil {
 		return nil, err
 	}
@@ -58,6 +60,7 @@ func NewReader(in io.Reader) (*Reader, error) {
 	if err != nil {
 		return nil, r.damaged("header: %v", err)
 	}
+
 	if err := r.expect(kindState); err != nil {
 		return nil, err
 	}
@@ -78,6 +81,7 @@ func (r *Reader) Read(p []byte) (int, error) {
 	if r.kind != kindState {
 		return 0, io.EOF
 	}
+
 	n := copy(p, r.payload)
 	r.payload = r.payload[n:]
 	return n, nil
@@ -89,6 +93,7 @@ func (r *Reader) Entries(each func(Entry) error) error {
 	if _, err := io.Copy(io.Discard, r); err != nil {
 		return err
 	}
+
 	last := Entry{Index: r.Header.Base, Term: r.Header.BaseTerm}
 	for last.Index < r.Header.Index {
 		var err error
@@ -102,6 +107,7 @@ func (r *Reader) Entries(each func(Entry) error) error {
 			return err
 		}
 	}
+
 	if last.Term != r.Header.Term {
 		return r.damaged("the log ends with term %d, want %d", last.Term, r.Header.Term)
 	}
@@ -113,9 +119,12 @@ func (r *Reader) entryAfter(last Entry) (Entry, error) {
 	if r.kind != kindEntry || len(p) < entryHead || p[16] > 1 {
 		return Entry{}, r.damaged("entry %d is missing", last.Index+1)
 	}
+
 	e := Entry{
-		Index: binary.LittleEndian.Uint64(p), Term: binary.LittleEndian.Uint64(p[8:]),
-		Command: p[16] == 1, Data: p[entryHead:],
+		Index:   binary.LittleEndian.Uint64(p),
+		Term:    binary.LittleEndian.Uint64(p[8:]),
+		Command: p[16] == 1,
+		Data:    p[entryHead:],
 	}
 	if e.Index != last.Index+1 || e.Term < last.Term {
 		return Entry{}, r.damaged("entry %d (term %d) follows entry %d (term %d)", e.Index, e.Term, last.Index, last.Term)
@@ -127,7 +136,9 @@ func (r *Reader) checkEnd() error {
 	if r.kind != kindEnd || !bytes.Equal(r.payload, r.sum.Sum(nil)) {
 		return r.damaged("the SHA-256 does not match")
 	}
-	switch _, err := r.in.ReadByte(); {
+
+	_, err := r.in.ReadByte()
+	switch {
 	case err == nil:
 		return r.damaged("data follows the last frame")
 	case !errors.Is(err, io.EOF):
@@ -150,6 +161,7 @@ func (r *Reader) next() error {
 	if err != nil {
 		return err
 	}
+
 	length := binary.LittleEndian.Uint32(frame[1:])
 	if length > maxPayload {
 		return r.damaged("frame of %d bytes, want at most %d", length, maxPayload)
@@ -157,10 +169,12 @@ func (r *Reader) next() error {
 	if frame, err = r.take(frame, int(length)+4); err != nil {
 		return err
 	}
+
 	end := len(frame) - 4
 	if crc32.Checksum(frame[:end], castagnoli) != binary.LittleEndian.Uint32(frame[end:]) {
 		return r.damaged("the checksum of a frame does not match")
 	}
+
 	r.kind = frame[0]
 	r.payload = frame[frameHead:end]
 	if r.kind != kindEnd {

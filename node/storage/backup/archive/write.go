@@ -20,6 +20,7 @@ func Write(w io.Writer, h Header, state io.Reader, entry func(index uint64) (Ent
 	if err != nil {
 		return fmt.Errorf("encode the header: %w", err)
 	}
+
 	sum := sha256.New()
 	w = io.MultiWriter(w, sum)
 	if _, err := w.Write(binary.LittleEndian.AppendUint32([]byte(magic), version)); err != nil {
@@ -31,6 +32,7 @@ func Write(w io.Writer, h Header, state io.Reader, entry func(index uint64) (Ent
 	if err := writeState(w, state); err != nil {
 		return err
 	}
+
 	for index := h.Base + 1; index <= h.Index; index++ {
 		e, err := entry(index)
 		if err != nil {
@@ -40,6 +42,7 @@ func Write(w io.Writer, h Header, state io.Reader, entry func(index uint64) (Ent
 			return err
 		}
 	}
+
 	return writeFrame(w, kindEnd, nil, sum.Sum(nil))
 }
 
@@ -71,6 +74,7 @@ func writeFrame(w io.Writer, kind byte, prefix, data []byte) error {
 	head := append(make([]byte, 0, frameHead+entryHead), kind)
 	head = append(binary.LittleEndian.AppendUint32(head, uint32(len(prefix)+len(data))), prefix...)
 	crc := crc32.Update(crc32.Checksum(head, castagnoli), castagnoli, data)
+
 	for _, part := range [][]byte{head, data, binary.LittleEndian.AppendUint32(nil, crc)} {
 		if _, err := w.Write(part); err != nil {
 			return err

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"penstock/internal/calendar"
 	"penstock/node/storage/backup/encryption"
 	"penstock/wal/bucket"
 )
@@ -23,42 +24,69 @@ const (
 	logKind  kind = "log"  // entries alone
 )
 
-// Moment is a point in a cluster's history: the state after the entry at Index. Time is the cluster's time.
+// Moment is a point in a cluster's history: the state after the entry at Index.
 type Moment struct {
-	Index uint64    `json:"index"`
-	Time  time.Time `json:"time"`
+	Index uint64 `json:"index"`
+	// Time is the calendar time, and Offset is how far that was ahead of the cluster's time. People choose a moment by
+	// the former, while ages are measured in the latter.
+	Time   time.Time     `json:"time"`
+	Offset time.Duration `json:"offset,omitempty"`
+	// Link identifies the entry, and so the history. It is set for the end of an upload.
+	Link string `json:"link,omitempty"`
 }
+
+// momentAt returns the moment after an entry, given the cluster's time.
+func momentAt(index uint64, clusterTime time.Time, cal calendar.Calendar) Moment {
+	at := cal.Convert(clusterTime)
+	return Moment{Index: index, Time: at, Offset: at.Sub(clusterTime)}
+}
+
+// ClusterTime returns the cluster's time at the moment.
+func (m Moment) ClusterTime() time.Time { return m.Time.Add(-m.Offset) }
 
 func (m Moment) String() string {
 	return fmt.Sprintf("%s (index %d)", m.Time.UTC().Format(time.RFC3339Nano), m.Index)
 }
 
-// uploadName is what the keys of one upload share. It has the entries after base, up to end.Index. None of them is
-// later than end.Time.
+// uploadName holds the fields that all object keys of one upload share. The upload contains the entries after base, up to
+// end.Index, and none of them is later than end.Time.
 type uploadName struct {
 	cluster string
 	kind    kind
 	base    uint64
 	end     Moment
 	id      string // random, so that no two attempts share a key
+
+	baseLink   string // the link of the entry at base; unknownLink in a full backup
+	recipients string // see encryption.Recipients.Fingerprint
 }
 
 // part is one object of an upload. Its key is
 //
-//	CLUSTER/KIND/BASE-INDEX-TIME-ID-NUMBER-BYTES.part[.age]    or .last[.age], which completes the upload
+//	CLUSTER/KIND/BASE-INDEX-TIME[_OFFSET]-ID-LINKS-RECIPIENTS-NUMBER-BYTES-PREVIOUS-DIGEST-TAG.part[.age]
+//
+// The part that completes the upload has .last instead of .part.
 type part struct {
 	uploadName
 	number    int   // from 1
 	bytes     int64 // as it was written
 	last      bool
 	encrypted bool
+
+	previous string // the reference of the part before, or unknownLink
+	digest   string // of the content
+	tag      string // of all the rest of the key
+
+	resized bool // the size in the listing differs from bytes
 }
 
 const timeLayout = "20060102T150405.000000000Z"
 
 var keyPattern = regexp.MustCompile(
-	`^([0-9a-f]{32})/(full|log)/(\d{20})-(\d{20})-([0-9T.]{25}Z)-([0-9a-f]{16})-(\d{6,9})-(\d{1,9})\.(part|last)(\.age)?$`)
+	`^([0-9a-f]{32})/(full|log)/(\d{20})-(\d{20})-([0-9T.]{25}Z)(?:_(-?\d{1,19}))?-([0-9a-f]{16})` +
+		`-([0-9a-f]{16})([0-9a-f]{16})-([0-9a-f]{8})-(\d{6,9})-(\d{1,9})-([0-9a-f]{16})-([a-z2-7]{26})-([a-z2-7]{26})\.(part|last)(\.age)?$`)
 
+// key returns the part's object key, which encodes its metadata.
 func (p part) key() string {
 	extension := ".part"
 	if p.last {
@@ -67,46 +95,63 @@ func (p part) key() string {
 	if p.encrypted {
 		extension += encryption.Extension
 	}
-	return fmt.Sprintf("%s/%s/%020d-%020d-%s-%s-%06d-%d%s",
-		p.cluster, p.kind, p.base, p.end.Index, p.end.Time.UTC().Format(timeLayout), p.id, p.number, p.bytes, extension)
+
+	at := p.end.Time.UTC().Format(timeLayout)
+	if p.end.Offset != 0 {
+		at += "_" + strconv.FormatInt(int64(p.end.Offset), 10)
+	}
+
+	return fmt.Sprintf("%s/%s/%020d-%020d-%s-%s-%s%s-%s-%06d-%d-%s-%s-%s%s",
+		p.cluster, p.kind, p.base, p.end.Index, at, p.id, p.baseLink, p.end.Link, p.recipients,
+		p.number, p.bytes, p.previous, p.digest, p.tag, extension)
 }
 
-// parseKey reports false for a key that this package did not write.
+// parseKey is the inverse of part.key. It returns false for a key that this package did not write.
 func parseKey(key string) (p part, ok bool) {
 	field := keyPattern.FindStringSubmatch(key)
 	if field == nil {
 		return p, false
 	}
-	// A field that fails to parse gives another key below.
+
+	// Parse errors can be ignored, because a field that fails to parse also fails the comparison of keys below.
 	p.cluster = field[1]
 	p.kind = kind(field[2])
 	p.base, _ = strconv.ParseUint(field[3], 10, 64)
 	p.end.Index, _ = strconv.ParseUint(field[4], 10, 64)
 	p.end.Time, _ = time.Parse(timeLayout, field[5])
-	p.id = field[6]
-	p.number, _ = strconv.Atoi(field[7])
-	p.bytes, _ = strconv.ParseInt(field[8], 10, 64)
-	p.last = field[9] == "last"
-	p.encrypted = field[10] != ""
-	return p, p.key() == key && p.base <= p.end.Index
+	offset, _ := strconv.ParseInt(field[6], 10, 64)
+	p.end.Offset = time.Duration(offset)
+	p.id = field[7]
+	p.baseLink = field[8]
+	p.end.Link = field[9]
+	p.recipients = field[10]
+	p.number, _ = strconv.Atoi(field[11])
+	p.bytes, _ = strconv.ParseInt(field[12], 10, 64)
+	p.previous = field[13]
+	p.digest = field[14]
+	p.tag = field[15]
+	p.last = field[16] == "last"
+	p.encrypted = field[17] != ""
+
+	validRange := p.base < p.end.Index || (p.base == p.end.Index && p.kind == fullKind)
+	return p, p.key() == key && validRange
 }
 
 // upload is one archive in the bucket, as far as a listing shows it.
 type upload struct {
 	uploadName
-	parts   []part // by number
-	resized string // the key of a part whose size is not the one that was written
+	parts []part // by number
 }
 
 // finished reports whether the writer got to the end. Other uploads are running, or were abandoned.
 func (u *upload) finished() bool { return u.parts[len(u.parts)-1].last }
 
-// damage describes what a finished upload lacks, or is "".
+// damage describes what is wrong with a finished upload, or returns "" if the listing shows no fault.
 func (u *upload) damage() string {
-	if u.resized != "" {
-		return "the object " + u.resized + " has the wrong size"
-	}
 	for i, p := range u.parts {
+		if p.resized {
+			return "the object " + p.key() + " has the wrong size"
+		}
 		if p.number != i+1 {
 			return fmt.Sprintf("part %d before the object %s is missing", i+1, p.key())
 		}
@@ -115,6 +160,11 @@ func (u *upload) damage() string {
 }
 
 func (u *upload) usable() bool { return u.finished() && u.damage() == "" }
+
+// encrypted reports whether any part is encrypted. The first part alone cannot tell, because it may be made up.
+func (u *upload) encrypted() bool {
+	return slices.ContainsFunc(u.parts, func(p part) bool { return p.encrypted })
+}
 
 func (u *upload) bytes() (total int64) {
 	for _, p := range u.parts {
@@ -130,24 +180,63 @@ type Catalog struct {
 	logs      []*upload // by their base
 }
 
+func (c *Catalog) uploads() []*upload { return slices.Concat(c.fulls, c.logs) }
+
+// add appends an upload to the catalog. Uploads must be added in the order of compareUploads.
+func (c *Catalog) add(u *upload) {
+	if u.kind == fullKind {
+		c.fulls = append(c.fulls, u)
+	} else {
+		c.logs = append(c.logs, u)
+	}
+}
+
+func (c *Catalog) filter(keep func(*upload) bool) *Catalog {
+	result := &Catalog{ClusterID: c.ClusterID}
+	for _, u := range c.uploads() {
+		if keep(u) {
+			result.add(u)
+		}
+	}
+	return result
+}
+
+// newest returns the end of the upload that reaches furthest, whether or not a restore can get there.
+func (c *Catalog) newest() (latest Moment) {
+	for _, u := range c.uploads() {
+		if u.end.Index >= latest.Index {
+			latest = u.end
+		}
+	}
+	return latest
+}
+
 // List returns the catalog of each cluster whose id begins with idPrefix, by the time of its newest upload.
 // It ignores all other objects.
 func List(ctx context.Context, store bucket.Store, idPrefix string) ([]*Catalog, error) {
 	uploads := map[uploadName]*upload{}
-	for page, more := "", true; more; more = page != "" {
+	page := ""
+	for {
 		var objects []bucket.Listed
 		var next string
-		if err := request(ctx, 0, func(ctx context.Context) (err error) {
+		err := request(ctx, 0, func(ctx context.Context) (err error) {
 			objects, next, err = store.List(ctx, idPrefix, page)
 			return err
-		}); err != nil {
+		})
+		if err != nil {
 			return nil, fmt.Errorf("list the bucket: %w", err)
 		}
+
 		for _, object := range objects {
 			addObject(uploads, object)
 		}
+		if next == "" {
+			break
+		}
 		page = next
 	}
+
+	// Group the uploads by cluster.
 	catalogs := map[string]*Catalog{}
 	newest := map[string]time.Time{} // the end of each cluster's last upload
 	for _, u := range slices.SortedFunc(maps.Values(uploads), compareUploads) {
@@ -160,12 +249,9 @@ func List(ctx context.Context, store bucket.Store, idPrefix string) ([]*Catalog,
 		if u.end.Time.After(newest[u.cluster]) {
 			newest[u.cluster] = u.end.Time
 		}
-		if u.kind == fullKind {
-			c.fulls = append(c.fulls, u)
-		} else {
-			c.logs = append(c.logs, u)
-		}
+		c.add(u)
 	}
+
 	return slices.SortedFunc(maps.Values(catalogs), func(a, b *Catalog) int {
 		return cmp.Or(newest[a.ClusterID].Compare(newest[b.ClusterID]), strings.Compare(a.ClusterID, b.ClusterID))
 	}), nil
@@ -176,22 +262,28 @@ func addObject(uploads map[uploadName]*upload, object bucket.Listed) {
 	if !ours {
 		return
 	}
+
 	u := uploads[p.uploadName]
 	if u == nil {
 		u = &upload{uploadName: p.uploadName}
 		uploads[p.uploadName] = u
 	}
+
+	p.resized = object.Bytes != p.bytes
 	u.parts = append(u.parts, p)
-	if object.Bytes != p.bytes {
-		u.resized = object.Key
-	}
 }
 
+// compareUploads sorts full backups first, by their last index, and then uploads of the log, by their base.
 func compareUploads(a, b *upload) int {
 	if a.kind == logKind && b.kind == logKind && a.base != b.base {
 		return cmp.Compare(a.base, b.base)
 	}
-	return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.end.Index, b.end.Index), a.end.Time.Compare(b.end.Time), cmp.Compare(a.id, b.id))
+	return cmp.Or(
+		cmp.Compare(a.kind, b.kind),
+		cmp.Compare(a.end.Index, b.end.Index),
+		a.end.ClusterTime().Compare(b.end.ClusterTime()),
+		cmp.Compare(a.id, b.id),
+	)
 }
 
 // usableFulls returns the full backups that have all their parts, oldest first.
@@ -199,42 +291,33 @@ func (c *Catalog) usableFulls() []*upload {
 	return slices.DeleteFunc(slices.Clone(c.fulls), func(u *upload) bool { return !u.usable() })
 }
 
-// logAfter returns the uploads that continue the log after index without a gap, in order. They may overlap.
-func (c *Catalog) logAfter(index uint64) (run []*upload) {
-	for _, u := range c.logs {
-		if u.base > index {
-			break
-		}
-		if u.end.Index > index && u.usable() {
-			run = append(run, u)
-			index = u.end.Index
-		}
-	}
-	return run
-}
-
 // gapAfter describes why nothing continues the log after index, or is "" if the bucket has nothing later.
 func (c *Catalog) gapAfter(index uint64) string {
-	resumes := uint64(0)
+	gapEnd := uint64(0)
 	for _, u := range slices.Concat(c.logs, c.fulls) {
 		if !u.finished() || u.end.Index <= index {
 			continue
 		}
+
 		missingUpTo := u.end.Index
 		if u.kind == logKind {
 			missingUpTo = u.base
 		}
-		if missingUpTo <= index {
+		if missingUpTo <= index && !u.usable() {
 			return u.damage()
 		}
-		if resumes == 0 || missingUpTo < resumes {
-			resumes = missingUpTo
+
+		// An intact upload that overlaps index belongs to another chain, so at least the next entry is missing.
+		missingUpTo = max(missingUpTo, index+1)
+		if gapEnd == 0 || missingUpTo < gapEnd {
+			gapEnd = missingUpTo
 		}
 	}
-	if resumes == 0 {
+
+	if gapEnd == 0 {
 		return ""
 	}
-	return fmt.Sprintf("the entries %d to %d are missing", index+1, resumes)
+	return fmt.Sprintf("the entries %d to %d are missing", index+1, gapEnd)
 }
 
 // Span is a stretch of history in which every moment can be restored.
@@ -245,22 +328,28 @@ type Span struct {
 	Gap string `json:"gap,omitempty"`
 }
 
-// Spans returns the spans, oldest first. It judges by names and sizes, so it does not notice changed bytes.
+// Spans returns the spans, oldest first. It judges by names and sizes, so it does not notice changed bytes. Without the
+// cluster's key, it does not notice forged names either.
 func (c *Catalog) Spans() []Span {
 	spans := []Span{}
+	routes := c.routes()
 	for _, full := range c.usableFulls() {
 		if len(spans) == 0 || full.end.Index > spans[len(spans)-1].To.Index {
-			span := Span{From: full.end, To: full.end}
-			if run := c.logAfter(full.end.Index); len(run) > 0 {
-				span.To = run[len(run)-1].end
-			}
-			span.Gap = c.gapAfter(span.To.Index)
-			spans = append(spans, span)
+			spans = append(spans, Span{From: full.end, To: full.end})
+		}
+
+		to := &spans[len(spans)-1].To
+		if reach := routes.reach(full); reach.Index > to.Index {
+			*to = reach
 		}
 		// A full backup is dated a little after its last entry.
-		if to := &spans[len(spans)-1].To; full.end.Time.After(to.Time) {
-			to.Time = full.end.Time
+		if full.end.ClusterTime().After(to.ClusterTime()) {
+			to.Time, to.Offset = full.end.Time, full.end.Offset
 		}
+	}
+
+	for i := range spans {
+		spans[i].Gap = c.gapAfter(spans[i].To.Index)
 	}
 	return spans
 }
@@ -280,10 +369,10 @@ type Summary struct {
 // Summary sums up the catalog.
 func (c *Catalog) Summary() Summary {
 	s := Summary{ClusterID: c.ClusterID, Spans: c.Spans(), FullBackups: len(c.usableFulls())}
-	for _, u := range slices.Concat(c.fulls, c.logs) {
+	for _, u := range c.uploads() {
 		s.Objects += len(u.parts)
 		s.Bytes += u.bytes()
-		if u.parts[0].encrypted {
+		if u.encrypted() {
 			s.Encrypted += len(u.parts)
 		}
 		if u.kind == fullKind && u.finished() && !u.usable() {
@@ -293,7 +382,7 @@ func (c *Catalog) Summary() Summary {
 	return s
 }
 
-// describeSpans is for errors.
+// describeSpans lists the restorable spans for an error message.
 func (c *Catalog) describeSpans() string {
 	var texts []string
 	for _, span := range c.Spans() {
@@ -306,20 +395,26 @@ func (c *Catalog) describeSpans() string {
 //
 // A full backup expires once it has keep successors, of which the first is older than keepSince. So the extra backups
 // that follow a gap or a burst do not shorten the history, and a restore that has begun has time to finish.
-// An unfinished full backup expires when it began before abandonedBefore.
+// An unfinished upload expires when it began before abandonedBefore.
 func (c *Catalog) expired(keep int, keepSince, abandonedBefore time.Time) (all []*upload) {
 	kept := c.usableFulls()
-	for len(kept) > keep && kept[1].end.Time.Before(keepSince) {
+	for len(kept) > keep && kept[1].end.ClusterTime().Before(keepSince) {
 		kept = kept[1:]
 	}
+
 	for _, u := range c.fulls {
 		superseded := len(kept) > 0 && compareUploads(u, kept[0]) < 0
-		if superseded || !u.finished() && u.end.Time.Before(abandonedBefore) {
+		if superseded || (!u.finished() && u.end.ClusterTime().Before(abandonedBefore)) {
 			all = append(all, u)
 		}
 	}
+
 	for _, u := range c.logs {
-		if len(kept) > 0 && u.end.Index <= kept[0].end.Index {
+		superseded := len(kept) > 0 && u.end.Index <= kept[0].end.Index
+		// An upload of the log is dated by its last entry, which may be much older. So only one that others have overtaken
+		// is known to be abandoned.
+		abandoned := !u.finished() && u.end.ClusterTime().Before(abandonedBefore) && c.newest().Index > u.end.Index
+		if superseded || abandoned {
 			all = append(all, u)
 		}
 	}

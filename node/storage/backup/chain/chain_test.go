@@ -3,6 +3,8 @@ package chain
 import (
 	"bytes"
 	"context"
+	"crypto/hkdf"
+	"crypto/sha256"
 	"encoding/json"
 	"io"
 	"maps"
@@ -16,6 +18,8 @@ import (
 	"filippo.io/age"
 	"github.com/stretchr/testify/require"
 
+	"penstock/event"
+	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/testkit/frozen"
 	"penstock/node/storage/backup/archive"
@@ -60,13 +64,57 @@ func (o objects) catalog(t *testing.T) *Catalog {
 
 const someCluster = "0123456789abcdef0123456789abcdef"
 
+// someKey is the key of the cluster in a test bed.
+var someKey = keyOfBed()
+
+func keyOfBed() authKey {
+	secret := event.HashKey{1}
+	key, _ := hkdf.Key(sha256.New, secret[:], nil, "penstock backup chain", sha256.Size)
+	return key
+}
+
+// somePart has a well-formed name, which joins any other that it meets at the same index.
+func somePart(k kind, base uint64, end Moment, number int, size int64, last bool) part {
+	end.Link = unknownLink
+	p := part{
+		uploadName: uploadName{
+			cluster:    someCluster,
+			kind:       k,
+			base:       base,
+			end:        end,
+			id:         unknownLink,
+			baseLink:   unknownLink,
+			recipients: encryption.Recipients{}.Fingerprint(),
+		},
+		number:   number,
+		bytes:    size,
+		last:     last,
+		previous: unknownLink,
+		digest:   digestOf(nil),
+	}
+	p.tag = someKey.tag(p)
+	return p
+}
+
 var someTime = time.Date(2027, 1, 5, 14, 3, 7, 250_000_000, time.UTC)
 
 func somePiece(entries ...[]byte) logPiece {
-	p := logPiece{header: archive.Header{
-		Cluster: "prod", ClusterID: someCluster, Node: "n1", Version: "0.3.0", Created: someTime,
-		Base: 40, BaseTerm: 2, Index: 40 + uint64(len(entries)), Term: 2, LogOnly: true,
-	}}
+	p := logPiece{
+		baseLink: unknownLink,
+		endLink:  unknownLink,
+		header: archive.Header{
+			Cluster:   "prod",
+			ClusterID: someCluster,
+			Node:      "n1",
+			Version:   "0.3.0",
+			Created:   someTime,
+			Base:      40,
+			BaseTerm:  2,
+			Index:     40 + uint64(len(entries)),
+			Term:      2,
+			LogOnly:   true,
+		},
+	}
 	for i, data := range entries {
 		p.entries = append(p.entries, archive.Entry{Index: 41 + uint64(i), Term: 2, Command: true, Data: data})
 	}
@@ -85,20 +133,23 @@ func readEntries(store objects, identities encryption.Identities, u *upload) (en
 	return entries, err
 }
 
-const (
-	fixturePath = "testdata/format/log.last"
-	fixtureKey  = someCluster + "/log/00000000000000000040-00000000000000000042-20270105T140307.250000000Z-00112233445566ff-000001-337.last"
-)
+const fixturePath = "testdata/format/log.last"
+
+func fixtureKey(fixture []byte) string {
+	p := somePart(logKind, 40, Moment{Index: 42, Time: someTime}, 1, int64(len(fixture)), true)
+	p.digest = digestOf(fixture)
+	return p.key()
+}
 
 func TestLogFixtureDecodesForEver(t *testing.T) {
 	piece := somePiece([]byte("one"), []byte("two"))
 	var written bytes.Buffer
 	require.NoError(t, piece.write(&written))
 	fixture := frozen.Equal(t, fixturePath, written.Bytes())
-	store := objects{fixtureKey: fixture, "notes.txt": nil, someCluster + "/log/other": nil}
+	store := objects{fixtureKey(fixture): fixture, "notes.txt": nil, someCluster + "/log/other": nil}
 	u := store.catalog(t).logs[0]
 	require.True(t, u.usable(), "the fixture has %d bytes", len(fixture))
-	require.Equal(t, Moment{Index: 42, Time: someTime}, u.end)
+	require.Equal(t, Moment{Index: 42, Time: someTime, Link: unknownLink}, u.end)
 	entries, err := readEntries(store, nil, u)
 	require.NoError(t, err)
 	require.Equal(t, piece.entries, entries)
@@ -132,15 +183,16 @@ func TestEncryptedChainFixtureRestoresForEver(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, entries, 1)
 	require.Equal(t, catalog.fulls[0].end.Index+1, entries[0].Index)
-	_, err = Fetch(t.Context(), fixture.Objects, Request{Identities: encryption.Identities{identity}})
+	fetched, err := Fetch(t.Context(), fixture.Objects, Request{Identities: encryption.Identities{identity}})
 	require.NoError(t, err)
+	require.Equal(t, entries[0].Index, fetched.Header.Index)
 }
 
 func FuzzObjectIsRejectedOrAgreesWithItsKey(f *testing.F) {
 	fixture, err := os.ReadFile(fixturePath)
 	require.NoError(f, err)
-	f.Add(fixtureKey, fixture)
-	f.Add(fixtureKey+encryption.Extension, []byte("age-encryption.org/v1\n"))
+	f.Add(fixtureKey(fixture), fixture)
+	f.Add(fixtureKey(fixture)+encryption.Extension, []byte("age-encryption.org/v1\n"))
 	f.Fuzz(func(t *testing.T, key string, data []byte) {
 		store := objects{key: data}
 		catalogs, err := List(t.Context(), store, "")
@@ -166,7 +218,7 @@ func TestLargeUploadIsCutIntoPartsThatAreEncryptedEachOnItsOwn(t *testing.T) {
 	large := make([]byte, 2*partBytes)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(large)
 	piece, store := somePiece(large), objects{}
-	_, err = put(t.Context(), store, encryption.Recipients{identity.Recipient()}, partBytes, piece.name(), piece.write)
+	_, err = put(t.Context(), store, someKey, encryption.Recipients{identity.Recipient()}, partBytes, piece.name(), piece.write)
 	require.NoError(t, err)
 	keys := store.keys()
 	require.Len(t, keys, 3)
@@ -193,20 +245,32 @@ func afterBackupFixture(t *testing.T, entry []byte, hash string, to ...age.Recip
 	require.NoError(t, err)
 	r, err := archive.NewReader(bytes.NewReader(data))
 	require.NoError(t, err)
-	store, h := objects{}, r.Header
-	name := uploadName{cluster: h.ClusterID, kind: fullKind, base: h.Base, end: Moment{Index: h.Index, Time: someTime}}
-	_, err = put(t.Context(), store, to, defaultPartBytes, name, func(w io.Writer) error {
+	machine, err := fsm.Detached(r)
+	require.NoError(t, err)
+	store, h, key := objects{}, r.Header, authKeyOf(machine)
+	name := uploadName{cluster: h.ClusterID, kind: fullKind, base: h.Base, baseLink: unknownLink, end: Moment{Index: h.Index, Time: someTime, Link: unknownLink}}
+	_, err = put(t.Context(), store, key, to, defaultPartBytes, name, func(w io.Writer) error {
 		_, err := w.Write(data)
 		return err
 	})
 	require.NoError(t, err)
 	piece := logPiece{
+		baseLink: unknownLink,
+		endLink:  unknownLink,
 		header: archive.Header{
-			ClusterID: h.ClusterID, Created: someTime, Base: h.Index, BaseTerm: h.Term, Index: h.Index + 1, Term: h.Term, StateHash: hash, LogOnly: true,
+			ClusterID: h.ClusterID,
+			Created:   someTime,
+			Base:      h.Index,
+			BaseTerm:  h.Term,
+			Index:     h.Index + 1,
+			Term:      h.Term,
+			StateHash: hash,
+			LogOnly:   true,
 		},
 		entries: []archive.Entry{{Index: h.Index + 1, Term: h.Term, Command: true, Data: entry}},
 	}
-	_, err = put(t.Context(), store, to, defaultPartBytes, piece.name(), piece.write)
+	piece.header.Seal = key.seal(piece.header)
+	_, err = put(t.Context(), store, key, to, defaultPartBytes, piece.name(), piece.write)
 	require.NoError(t, err)
 	return store, h
 }
@@ -230,8 +294,7 @@ func TestFetchRejectsALogThatGivesAnotherHashThanTheClusterHad(t *testing.T) {
 func TestPruningGoesByAgeAndCountAndRemovesAbandonedUploads(t *testing.T) {
 	store := objects{}
 	add := func(k kind, base, index uint64, hour time.Duration, last bool) {
-		name := uploadName{cluster: someCluster, kind: k, base: base, end: Moment{index, someTime.Add(hour * time.Hour)}, id: "0000000000000000"}
-		store[part{uploadName: name, number: 1, last: last}.key()] = nil
+		store[somePart(k, base, Moment{Index: index, Time: someTime.Add(hour * time.Hour)}, 1, 0, last).key()] = nil
 	}
 	for hour := range time.Duration(4) {
 		index := 10 * uint64(hour+1)
@@ -258,7 +321,7 @@ func TestListHasTheClusterWithTheNewestUploadLast(t *testing.T) {
 		piece := somePiece([]byte("x"))
 		piece.header.ClusterID = id
 		piece.header.Created = someTime.Add(time.Duration(i) * time.Hour)
-		_, err := put(t.Context(), store, nil, defaultPartBytes, piece.name(), piece.write)
+		_, err := put(t.Context(), store, someKey, nil, defaultPartBytes, piece.name(), piece.write)
 		require.NoError(t, err)
 	}
 	catalogs, err := List(t.Context(), store, "")

@@ -17,21 +17,22 @@ import (
 	"penstock/wal/bucket"
 )
 
-// straddles reports whether an upload of the log has entries on both sides of the index.
-func (c *Catalog) straddles(index uint64) bool {
-	return slices.ContainsFunc(c.logs, func(u *upload) bool { return u.base < index && index < u.end.Index })
-}
-
-// takeStraddledFull takes a full backup under traffic, so that one upload of the log goes past it. It returns its index.
-func (h *harness) takeStraddledFull() uint64 {
+// takeBusyFull takes a full backup under traffic, and uploads the log after it. It returns the index of the backup.
+func (h *harness) takeBusyFull() uint64 {
 	index := h.Applied() + 1
 
 	h.busyDuringFull = true
 	h.takeFull()
 	h.busyDuringFull = false
 
-	require.True(h.t, h.catalog().straddles(index))
+	h.uploadLog()
 	return index
+}
+
+// logAfterNewestFull returns the uploads that a restore of the newest moment applies.
+func (h *harness) logAfterNewestFull() []*upload {
+	catalog := h.catalog()
+	return catalog.routes().logAfter(catalog.fulls[len(catalog.fulls)-1])
 }
 
 // withTwoFulls fills the bucket with two full backups, and the log between and after them. It returns their indexes.
@@ -43,7 +44,7 @@ func (h *harness) withTwoFulls() (older, newer uint64) {
 	h.traffic(2)
 	h.NewTerm()
 	h.traffic(2)
-	newer = h.takeStraddledFull()
+	newer = h.takeBusyFull()
 
 	h.NewTerm()
 	h.traffic(4)
@@ -124,7 +125,7 @@ func TestFetchNamesTheLastGoodMomentBeforeADamagedUploadOfTheLog(t *testing.T) {
 		_, newer := h.withTwoFulls()
 		intact := h.store.objects
 
-		for _, u := range h.catalog().logAfter(newer) {
+		for _, u := range h.logAfterNewestFull() {
 			for name, damage := range damages {
 				h.store.objects = maps.Clone(intact)
 				damage(h.store.objects, u)
@@ -144,8 +145,8 @@ func TestFetchNamesTheLastGoodMomentBeforeADamagedUploadOfTheLog(t *testing.T) {
 
 func TestFetchNamesTheEntriesOfAnUploadThatIsGone(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, h *harness) {
-		_, newer := h.withTwoFulls()
-		gone := h.catalog().logAfter(newer)[1]
+		h.withTwoFulls()
+		gone := h.logAfterNewestFull()[1]
 		require.NoError(t, remove(t.Context(), h.store, gone))
 
 		_, err := Fetch(t.Context(), h.store, Request{})
@@ -163,9 +164,7 @@ func TestFetchFallsBackToAnOlderFullBackup(t *testing.T) {
 			h.store.objects = maps.Clone(intact)
 			damage(h.store.objects, fulls[1])
 			fetched := h.requireRestores(Request{}, h.Applied())
-
-			// The operator learns of the damage from the listing, or else from the restore.
-			require.Equal(t, 1, len(h.catalog().Summary().Damaged)+len(fetched.Skipped), name)
+			require.Len(t, fetched.Skipped, 1, name)
 
 			damage(h.store.objects, fulls[0])
 			_, err := Fetch(t.Context(), h.store, Request{})
@@ -222,7 +221,7 @@ func TestDownloadRejectsContentThatDiffersFromItsName(t *testing.T) {
 		piece, store := somePiece([]byte("one")), objects{}
 		name := piece.name()
 		change(&name)
-		_, err := put(t.Context(), store, nil, defaultPartBytes, name, piece.write)
+		_, err := put(t.Context(), store, someKey, nil, defaultPartBytes, name, piece.write)
 		require.NoError(t, err)
 
 		catalog := store.catalog(t)
@@ -235,11 +234,38 @@ func TestFetchDoesNotTakeAnOutageForDamage(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, h *harness) {
 		h.withTwoFulls()
 
-		for _, request := range [][2]string{{"LIST", ""}, {"GET", "/full/"}, {"GET", "/log/"}} {
-			h.store.failOn(request[0], request[1])
-			_, err := Fetch(t.Context(), h.store, Request{})
-			require.ErrorIs(t, err, errAway, request)
-			require.NotErrorIs(t, err, archive.ErrDamaged, request)
+		brokenConnection := fmt.Errorf("read the object: %w", io.ErrUnexpectedEOF)
+		for _, fault := range []error{errAway, brokenConnection, bucket.ErrRejected, bucket.ErrNotFound} {
+			for _, failing := range []string{"/full/", "/log/"} {
+				h.store.setFault(func(method, key string) error {
+					if method == "GET" && strings.Contains(key, failing) {
+						return fault
+					}
+					return nil
+				})
+
+				_, err := Fetch(t.Context(), h.store, Request{})
+				require.ErrorIs(t, err, ErrNotRead)
+				require.NotErrorIs(t, err, archive.ErrDamaged)
+				require.NotContains(t, err.Error(), "--before-index")
+			}
+		}
+	})
+}
+
+func TestFetchOutlastsAShortOutage(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		h.withTwoFulls()
+
+		for failing, outage := range map[string]time.Duration{"LIST": time.Second, "GET": 45 * time.Second} {
+			ends := time.Now().Add(outage)
+			h.store.setFault(func(method, _ string) error {
+				if method == failing && time.Now().Before(ends) {
+					return errAway
+				}
+				return nil
+			})
+			h.requireRestores(Request{}, h.Applied())
 		}
 	})
 }
@@ -255,7 +281,7 @@ func TestFetchedBackupFailsIfItsEntriesArePrunedBeforeItIsWritten(t *testing.T) 
 		defer stream.Close()
 
 		_, err = io.ReadAll(stream)
-		require.ErrorIs(t, err, archive.ErrDamaged)
+		require.ErrorContains(t, err, "deleted after the listing")
 	})
 }
 

@@ -73,10 +73,10 @@ func (s *memoryStore) request(method, key string, effect func() error) error {
 	return effect()
 }
 
-func (s *memoryStore) Put(_ context.Context, key string, data []byte, _ string) (string, error) {
+func (s *memoryStore) Put(_ context.Context, key string, data []byte, ifVersion string) (string, error) {
 	return "", s.request("PUT", key, func() error {
-		if _, exists := s.objects[key]; exists {
-			return bucket.ErrCondition
+		if ifVersion != bucket.Any { // Some stores have no conditional writes.
+			return bucket.ErrRejected
 		}
 		s.objects[key] = data
 		return nil
@@ -287,7 +287,7 @@ func (h *harness) takeFull() {
 }
 
 // makeCheckDue acts as if the interval between two checks had passed.
-func (h *harness) makeCheckDue() { h.schedule.checked = h.schedule.checked.Add(-checkEvery) }
+func (h *harness) makeCheckDue() { h.schedule.checked = h.schedule.checked.Add(-checkInterval) }
 
 func (h *harness) uploadLog() {
 	h.t.Helper()

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// defaultLogBytes ends an upload of the log, which then usually fits one part. So many new bytes of events also start
-	// one before its time.
+	// defaultLogBytes is the size at which an upload of the log ends, so that it usually fits into one part. An upload also
+	// starts early once this many bytes of new events have been accepted.
 	defaultLogBytes = 12 << 20
 	// entryOverhead is about what an entry costs beside its data, in memory and in an upload.
 	entryOverhead = 64
@@ -29,22 +29,26 @@ var errOtherHistory = errors.New("the bucket ends with an entry that this cluste
 
 // runLog uploads new entries while this node leads.
 func (u *Uploader) runLog(ctx context.Context) {
-	var began time.Time // of the last round
-	var accepted uint64 // the bytes of events by then
-	var err error       // its result
-	for range loop.Changes(ctx, lookPause, min(idleLook, u.cfg.LogEvery), u.deps.Machine.Changed) {
-		progress, known := u.Progress()
-		if !u.deps.Cluster.IsLeader() || !known || u.connected() == nil || u.applied() <= progress.Logged.Index {
+	// These describe the previous upload: when it began, the bytes of events accepted by then, and its result.
+	var began time.Time
+	var accepted uint64
+	var err error
+
+	for range loop.Changes(ctx, minPollInterval, min(maxPollInterval, u.cfg.LogEvery), u.deps.Machine.Changed) {
+		if !u.deps.Cluster.IsLeader() || !u.mayUpload() || u.applied() <= u.ownProgress().Logged.Index {
 			u.noteResult(ctx, logTask, nil)
 			continue
 		}
+
+		// Wait for the interval to pass, unless a burst of events has already filled an upload.
 		burst := err == nil && u.deps.Machine.AcceptedBytes() >= accepted+uint64(u.cfg.Sizes.LogBytes)
 		if !burst {
 			wait := u.cfg.LogEvery - time.Since(began)
-			if wait > idleLook || !loop.Sleep(ctx, wait) {
+			if wait > maxPollInterval || !loop.Sleep(ctx, wait) {
 				continue
 			}
 		}
+
 		began = time.Now()
 		accepted = u.deps.Machine.AcceptedBytes()
 		err = u.uploadLog(ctx)
@@ -57,26 +61,36 @@ func (u *Uploader) runLog(ctx context.Context) {
 func (u *Uploader) uploadLog(ctx context.Context) error {
 	u.uploadingLog.Lock()
 	defer u.uploadingLog.Unlock()
+
 	target, hash, _ := u.deps.Machine.StateHash()
+	return u.uploadLogTo(ctx, target, hash, u.deps.Cluster.IsLeader)
+}
+
+// uploadLogTo uploads up to target, where the state has the given hash, as long as proceed allows it. The caller must
+// hold uploadingLog.
+func (u *Uploader) uploadLogTo(ctx context.Context, target uint64, hash string, proceed func() bool) error {
 	for {
-		progress, _ := u.Progress()
-		if progress.Logged.Index >= target || !u.deps.Cluster.IsLeader() {
+		progress := u.ownProgress()
+		if progress.Logged.Index >= target || !proceed() {
 			return nil
 		}
 		if progress.Logged.Index == 0 {
-			u.startChain(Moment{Index: target, Time: u.deps.Cluster.Now().UTC()})
+			u.startChain(u.momentNow(target))
 			return nil
 		}
+
 		piece, err := u.readLog(progress.Logged, target)
-		if errors.Is(err, snapshot.ErrDeleted) || errors.Is(err, errOtherHistory) || err != nil && u.State().GaveUp != "" {
+		entriesGone := errors.Is(err, snapshot.ErrDeleted) || errors.Is(err, errOtherHistory)
+		if entriesGone || (err != nil && u.State().GaveUp != "") {
 			u.deps.Logger.Warn("the backup in the bucket has a gap; a new full backup follows",
 				"first_missing", progress.Logged.Index+1, "last_missing", target, "error", err)
-			u.startChain(Moment{Index: target, Time: u.deps.Cluster.Now().UTC()})
+			u.startChain(u.momentNow(target))
 			return nil
 		}
 		if err != nil {
 			return fmt.Errorf("read the log: %w", err)
 		}
+
 		if piece.header.Index == target {
 			piece.header.StateHash = hash
 		}
@@ -88,14 +102,55 @@ func (u *Uploader) uploadLog(ctx context.Context) error {
 	}
 }
 
+// Flush uploads the entries that the bucket still lacks. It is for a node that stops, after Run has returned. The node
+// need not lead, because it has applied only committed entries. Flush fails unless they can all be restored afterwards.
+func (u *Uploader) Flush(ctx context.Context) error {
+	target, hash, _ := u.deps.Machine.StateHash()
+	if u.ownProgress().Saved.Index >= target {
+		return nil
+	}
+
+	if !u.mayUpload() || !u.ownProgress().intact() {
+		s := &schedule{Uploader: u}
+		if err := s.connect(ctx); err != nil {
+			return err
+		}
+		if err := s.check(ctx); err != nil {
+			return err
+		}
+	}
+
+	u.uploadingLog.Lock()
+	defer u.uploadingLog.Unlock()
+
+	intact := func() bool { return u.ownProgress().intact() }
+	if err := u.uploadLogTo(ctx, target, hash, intact); err != nil {
+		return err
+	}
+	if !intact() {
+		return errors.New("the bucket has no full backup that the log could continue")
+	}
+	return nil
+}
+
+func (u *Uploader) momentNow(index uint64) Moment {
+	m := momentAt(index, u.deps.Cluster.Now(), u.deps.Machine.Calendar())
+	m.Link = u.linkAt(index)
+	return m
+}
+
 // logPiece is the content of one upload of the log. The Created of its header is the time of its latest command.
 type logPiece struct {
 	header  archive.Header
 	entries []archive.Entry
+	offset  time.Duration // see Moment.Offset
+
+	baseLink, endLink string
 }
 
 func (p logPiece) name() uploadName {
-	return uploadName{cluster: p.header.ClusterID, kind: logKind, base: p.header.Base, end: Moment{Index: p.header.Index, Time: p.header.Created}}
+	end := Moment{Index: p.header.Index, Time: p.header.Created, Offset: p.offset, Link: p.endLink}
+	return uploadName{cluster: p.header.ClusterID, kind: logKind, base: p.header.Base, baseLink: p.baseLink, end: end}
 }
 
 func (p logPiece) write(w io.Writer) error {
@@ -107,33 +162,54 @@ func (p logPiece) write(w io.Writer) error {
 // readLog reads the entries after a moment, up to the command at target, or up to the first command past Sizes.LogBytes.
 func (u *Uploader) readLog(after Moment, target uint64) (p logPiece, err error) {
 	base := after.Index
-	if e, at, err := u.entry(base); err == nil && (!e.Command || at.After(after.Time)) { // every upload ends with a command
+	link := u.linkAt(base)
+	canCompare := link != unknownLink && after.Link != unknownLink
+	if canCompare && link != after.Link {
 		return p, errOtherHistory
 	}
+
 	status := u.deps.Cluster.Status()
 	p.header = archive.Header{
-		Cluster: status.ClusterName, ClusterID: status.ClusterID, Node: status.NodeID, Version: u.deps.Version, Base: base, LogOnly: true,
+		Cluster:   status.ClusterName,
+		ClusterID: status.ClusterID,
+		Node:      status.NodeID,
+		Version:   u.deps.Version,
+		Base:      base,
+		LogOnly:   true,
 	}
 	if p.header.BaseTerm, err = u.hold.Term(base); err != nil {
 		return p, err
 	}
+
+	var latest time.Time
 	size := 0
 	for index := base + 1; index <= target; index++ {
 		e, at, err := u.entry(index)
 		if err != nil {
 			return p, err
 		}
+
 		p.entries = append(p.entries, e)
 		p.header.Index = e.Index
 		p.header.Term = e.Term
-		if at.After(p.header.Created) {
-			p.header.Created = at
+		if at.After(latest) {
+			latest = at
 		}
+
 		size += entryOverhead + len(e.Data)
 		if e.Command && size >= u.cfg.Sizes.LogBytes {
 			break
 		}
 	}
+
+	end := momentAt(p.header.Index, latest, u.deps.Machine.Calendar())
+	p.header.Created = end.Time
+	p.offset = end.Offset
+	p.baseLink = after.Link
+
+	key := authKeyOf(u.deps.Machine)
+	p.endLink = key.link(p.entries[len(p.entries)-1])
+	p.header.Seal = key.seal(p.header)
 	return p, nil
 }
 
@@ -143,16 +219,18 @@ func (u *Uploader) entry(index uint64) (e archive.Entry, at time.Time, err error
 	if hraft.IsDamage(err) {
 		u.deps.Cluster.Repair(index) // for the next attempt
 	}
+
 	e = backup.EntryOf(stored)
 	if err != nil || !e.Command {
 		return e, at, err
 	}
+
 	decoded, err := command.DecodeEntry(e.Data)
 	return e, time.Unix(0, decoded.Stamp).UTC(), err
 }
 
 func (u *Uploader) put(ctx context.Context, name uploadName, write func(io.Writer) error) (int64, error) {
-	size, err := put(ctx, u.connected(), u.cfg.EncryptTo, u.cfg.Sizes.PartBytes, name, write)
+	size, err := put(ctx, u.connected(), authKeyOf(u.deps.Machine), u.cfg.EncryptTo, u.cfg.Sizes.PartBytes, name, write)
 	if err == nil {
 		u.metrics.uploads.WithLabelValues(string(name.kind)).Inc()
 		u.metrics.bytes.WithLabelValues(string(name.kind)).Add(float64(size))

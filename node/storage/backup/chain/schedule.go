@@ -5,21 +5,30 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
+	"sync"
 	"time"
 
+	"penstock/fsm"
 	"penstock/internal/loop"
 	"penstock/node/storage/backup"
 	"penstock/node/storage/backup/archive"
 )
 
 const (
-	// checkEvery is the longest time between two checks of the chain.
-	checkEvery = time.Hour
-	// longestRetryPause limits the pause after a failure, which doubles each time.
-	longestRetryPause = time.Minute
-	// So much log makes a full backup due early, to bound the time of a restore. A larger full backup raises the limit.
+	// checkInterval is the longest time between two checks of the chain.
+	checkInterval = time.Hour
+	// maxRetryPause limits the pause after a failure, which doubles each time.
+	maxRetryPause = time.Minute
+
+	// logBytesBetweenFulls is the amount of log that triggers an early full backup, which bounds the time of a restore. If
+	// the last full backup is larger, its size is the limit instead.
 	logBytesBetweenFulls = 4 << 30
 )
+
+// StartAction is the action of the audit record that asks for a full backup. The request travels in the audit trail, so
+// that any node can take it, and so that it outlasts a change of the leader.
+const StartAction = "cluster.backup.start"
 
 // schedule is the state of runSchedule.
 type schedule struct {
@@ -29,6 +38,22 @@ type schedule struct {
 	pruned  bool      // since then
 	// gaps has the index before each gap that the last check has found, so that each is reported once.
 	gaps map[uint64]bool
+	// timedOut is zero unless the last full backup has run out of time.
+	timedOut timeout
+
+	strays  []*upload // see survey
+	foreign *upload   // see survey
+	anchor  *upload   // the newest full backup from which the saved moment is restored, or nil
+
+	requested    time.Time // the cluster's time of the latest StartAction
+	requestsRead time.Time // when the audit trail was searched for it
+}
+
+// timeout records a full backup that ran out of time. It delays the next attempt, which would probably time out too.
+type timeout struct {
+	err   error
+	at    time.Time
+	pause time.Duration
 }
 
 // runSchedule checks the chain, takes full backups and prunes, while this node leads. Another node lists the bucket
@@ -36,114 +61,215 @@ type schedule struct {
 func (u *Uploader) runSchedule(ctx context.Context) {
 	s := &schedule{Uploader: u}
 	pause := time.Duration(0)
-	for range loop.Changes(ctx, lookPause, idleLook, u.deps.Machine.Changed) {
+	for range loop.Changes(ctx, minPollInterval, maxPollInterval, u.deps.Machine.Changed) {
 		err := s.step(ctx)
 		if errors.Is(err, backup.ErrBusy) {
 			loop.Sleep(ctx, s.cfg.LogEvery) // each attempt uploads the log
 			continue
 		}
+
 		u.noteResult(ctx, fullTask, err)
 		if err == nil {
 			pause = 0
 			continue
 		}
-		s.catalog = nil // the listing also shows whether the bucket is back, before a snapshot is taken in vain
-		pause = min(max(2*pause, idleLook), longestRetryPause)
+
+		// Force a new listing, which also shows whether the bucket is back before a snapshot is taken in vain.
+		s.catalog = nil
+		pause = min(max(2*pause, maxPollInterval), maxRetryPause)
 		loop.Sleep(ctx, pause)
 	}
 }
 
+// step does one round of the work described at runSchedule.
 func (s *schedule) step(ctx context.Context) error {
 	if err := s.connect(ctx); err != nil {
 		return err
 	}
+
 	if !s.deps.Cluster.IsLeader() {
-		defer func() { s.catalog = nil }() // only a leader's check notices a bucket that is ahead
+		// Discard a follower's listing, because only a leader's check notices a bucket that is ahead.
+		defer func() { s.catalog = nil }()
 		s.noteResult(ctx, pruneTask, nil)
-		if _, known := s.Progress(); known || time.Since(s.checked) < longestRetryPause {
+		if _, known := s.Progress(); known || time.Since(s.checked) < maxRetryPause {
 			return nil
 		}
 		return s.check(ctx)
 	}
-	if s.catalog == nil || time.Since(s.checked) >= min(checkEvery, s.cfg.FullEvery) {
+
+	if s.catalog == nil || !s.mayUpload() || time.Since(s.checked) >= min(checkInterval, s.cfg.FullEvery) {
 		if err := s.check(ctx); err != nil || s.catalog == nil {
 			return err
 		}
 	}
-	if s.fullIsDue() {
-		if err := s.takeFull(ctx); err != nil {
-			return err
-		}
-		if err := s.check(ctx); err != nil {
-			return err
-		}
+
+	// Prune first too, so that the parts of failed attempts go even if no full backup ever succeeds.
+	s.pruneOnce(ctx)
+	if !s.fullIsDue() {
+		return nil
 	}
+
+	if err := s.tryFull(ctx); err != nil {
+		return err
+	}
+	if err := s.check(ctx); err != nil || s.catalog == nil {
+		return err
+	}
+	s.pruneOnce(ctx)
+	return nil
+}
+
+// tryFull takes a full backup, unless the last one has timed out too recently. The pause after a timeout doubles, up to
+// the interval between two full backups.
+func (s *schedule) tryFull(ctx context.Context) error {
+	if last := s.timedOut; last.err != nil && time.Since(last.at) < last.pause {
+		return last.err
+	}
+
+	began := time.Now()
+	err := s.takeFull(ctx)
+	if err == nil {
+		s.timedOut = timeout{}
+		return nil
+	}
+
+	if time.Since(began) >= s.cfg.Timeout {
+		pause := min(max(2*s.timedOut.pause, maxRetryPause), s.cfg.FullEvery)
+		s.timedOut = timeout{err: err, at: time.Now(), pause: pause}
+	}
+	return err
+}
+
+// pruneOnce prunes once for each listing.
+func (s *schedule) pruneOnce(ctx context.Context) {
 	if !s.pruned {
 		s.pruned = true
 		s.noteResult(ctx, pruneTask, s.prune(ctx))
 	}
-	return nil
 }
 
 func (s *schedule) connect(ctx context.Context) error {
 	if s.connected() != nil {
 		return nil
 	}
+
 	store, err := s.deps.Connect(ctx)
 	if err != nil {
 		return err
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.store = store
 	return nil
 }
 
-// check lists the bucket, and corrects the progress by it. It does nothing before there is a cluster.
+// check lists the bucket and corrects the progress to match. It does nothing until the cluster is initialized.
 func (s *schedule) check(ctx context.Context) error {
 	id := s.deps.Cluster.Status().ClusterID
-	if id == "" {
+	key := authKeyOf(s.deps.Machine)
+	if id == "" || key == nil {
 		return nil
 	}
-	expected, _ := s.Progress()
-	catalogs, err := List(ctx, s.connected(), id+"/")
+
+	// Without recipients, also look at the clusters that this one was restored from. They have the same key.
+	prefix := id + "/"
+	if len(s.cfg.EncryptTo) == 0 {
+		prefix = ""
+	}
+
+	before := s.beginListing()
+	catalogs, err := List(ctx, s.connected(), prefix)
 	if err != nil {
 		return err
 	}
-	catalog := &Catalog{ClusterID: id}
-	if len(catalogs) > 0 {
-		catalog = catalogs[0]
-	}
-	summary := catalog.Summary()
-	var newest Moment
-	if len(summary.Spans) > 0 {
-		newest = summary.Spans[len(summary.Spans)-1].To
-	}
-	if newest.Index > s.deps.Cluster.Status().LastIndex {
-		if !s.deps.Cluster.IsLeader() { // it may only lag, but it cannot tell that these entries are its cluster's
-			s.checked = time.Now()
-			return nil
-		}
-		s.follow(Progress{Logged: newest}) // nothing counts as saved, and no upload mixes the two histories
-		return fmt.Errorf("the bucket has entries up to %d that this cluster never had: if it runs on an old copy of "+
-			"its disks, choose another backup.s3.prefix", newest.Index)
-	}
-	s.noteListing(newest, expected.Saved)
-	s.reportGaps(catalog, summary, newest, expected.Saved)
-	s.catalog = catalog
 	s.checked = time.Now()
-	s.pruned = false
 
-	sinceFull := int64(0)
-	if fulls := catalog.usableFulls(); len(fulls) > 0 {
-		for _, u := range catalog.logAfter(fulls[len(fulls)-1].end.Index) {
+	catalog := &Catalog{ClusterID: id}
+	if i := slices.IndexFunc(catalogs, func(c *Catalog) bool { return c.ClusterID == id }); i >= 0 {
+		catalog = catalogs[i]
+	}
+	catalog, ignored := catalog.authentic(key)
+	if len(ignored) > 0 {
+		s.deps.Logger.Warn("the bucket of the backup has objects that this cluster did not write", "objects", len(ignored), "first", ignored[0])
+	}
+	if err := s.checkEncryption(catalogs, key); err != nil {
+		return err
+	}
+
+	// Only this node's history counts as saved, and only as far as the present recipients can read it.
+	found := s.survey(catalog, before.Progress)
+	isReadable := func(u *upload) bool { return u.recipients == s.recipients }
+	readable := found.own.filter(isReadable)
+	newest := readable.newestRestorable()
+	s.noteListing(before, newest, readable.restorable()[before.pointOf(before.Logged)])
+
+	counted := found.counted.filter(isReadable)
+	s.reportGaps(counted, counted.Summary(), newest, before.Saved)
+	s.reportFork(found.foreign, newest)
+
+	s.catalog = found.counted
+	s.strays = found.strays
+	s.foreign = found.foreign
+	s.pruned = false
+	s.noteAnchor(readable.leadingTo(before.pointOf(newest)))
+	return nil
+}
+
+// checkEncryption fails if this node would add unencrypted uploads to an encrypted backup.
+func (s *schedule) checkEncryption(catalogs []*Catalog, key authKey) error {
+	isEncrypted := func(c *Catalog) bool {
+		authentic, _ := c.authentic(key)
+		return slices.ContainsFunc(authentic.uploads(), (*upload).encrypted)
+	}
+	unencrypted := len(s.cfg.EncryptTo) == 0 && slices.ContainsFunc(catalogs, isEncrypted)
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.mu.unencrypted = unencrypted
+	s.mu.mayBePlain = !unencrypted
+	if !unencrypted {
+		return nil
+	}
+
+	// The node keeps the progress of an encrypted chain, so that all nodes go on holding the log for it.
+	if s.mu.progress.Recipients == s.recipients {
+		s.mu.progress = Progress{}
+	}
+	return errUnencrypted
+}
+
+// noteAnchor finds the newest full backup on the way to the saved moment, and measures the log after it.
+func (s *schedule) noteAnchor(way *Catalog) {
+	s.anchor = nil
+	var sinceFull int64
+	if fulls := way.usableFulls(); len(fulls) > 0 {
+		s.anchor = fulls[len(fulls)-1]
+		for _, u := range way.routes().logAfter(s.anchor) {
 			sinceFull += u.bytes()
 		}
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.sinceFull = sinceFull
-	return nil
+}
+
+// reportFork logs the latest upload of another history and records it for State, or clears the record if foreign is nil.
+// Only the leader reports a fork, because a follower may lag.
+func (s *schedule) reportFork(foreign *upload, own Moment) {
+	var fork Failure
+	if foreign != nil && s.deps.Cluster.IsLeader() {
+		fork.Since = foreign.end.ClusterTime()
+		fork.Error = fmt.Sprintf("an upload that ends at %s has entries that this cluster never had", foreign.end)
+		s.deps.Logger.Warn("another copy of this cluster has written to the bucket of the backup",
+			"its_history", foreign.end.Link, "its_end", foreign.end.String(), "own_history", own.Link)
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.fork = fork
 }
 
 // reportGaps logs each gap that the last check did not find, and keeps the newest for State.
@@ -160,17 +286,21 @@ func (s *schedule) reportGaps(catalog *Catalog, summary Summary, newest, expecte
 		defer s.mu.Unlock()
 		s.mu.gap = Failure{Since: s.deps.Cluster.Now().UTC(), Error: text}
 	}
+
 	for _, u := range catalog.fulls {
 		if u.finished() && !u.usable() {
 			report(u.end.Index, "a full backup is damaged: "+u.damage())
 		}
 	}
+
 	for _, span := range summary.Spans {
-		// After the newest span, a listing may have missed an upload that was running. Only expected tells.
-		if span.To != newest {
+		// An apparent gap after the newest span may just be an upload that was still running, so that span is compared with
+		// expected below.
+		if span.To.Index < newest.Index {
 			report(span.To.Index, fmt.Sprintf("after %s, %s", span.To, span.Gap))
 		}
 	}
+
 	if newest.Index < expected.Index {
 		report(newest.Index, fmt.Sprintf("objects with the entries %d to %d are missing or damaged", newest.Index+1, expected.Index))
 	}
@@ -178,37 +308,84 @@ func (s *schedule) reportGaps(catalog *Catalog, summary Summary, newest, expecte
 
 func (s *schedule) fullIsDue() bool {
 	fulls := s.catalog.usableFulls()
-	if progress, _ := s.Progress(); len(fulls) == 0 || !progress.intact() {
+	if s.anchor == nil || !s.ownProgress().intact() {
 		return s.applied() > archive.MinBase
 	}
-	// An idle cluster goes on until all the backups that it keeps have its present state. Otherwise the older ones would
-	// never be pruned, and would keep payloads that the nodes have erased.
+	if s.latestRequest().After(s.anchor.end.ClusterTime()) {
+		return true
+	}
+
+	// An idle cluster keeps taking full backups until all the retained ones have its current state. Otherwise the older
+	// ones would never be pruned, and would keep payloads that the nodes have erased.
 	if oldestKept := len(fulls) - s.cfg.Keep; oldestKept >= 0 && fulls[oldestKept].end.Index >= s.applied() {
 		return false
 	}
-	newest := fulls[len(fulls)-1]
+
+	newest := s.anchor
 	s.mu.Lock()
 	sinceFull := s.mu.sinceFull
 	s.mu.Unlock()
-	return s.deps.Cluster.Now().Sub(newest.end.Time) >= s.cfg.FullEvery || sinceFull > max(logBytesBetweenFulls, newest.bytes())
+
+	age := s.deps.Cluster.Now().Sub(newest.end.ClusterTime())
+	return age >= s.cfg.FullEvery || sinceFull > max(logBytesBetweenFulls, newest.bytes())
 }
 
-// takeFull uploads the log twice. The first time starts a new chain, if one is needed, before the index of the backup.
-// The second time reaches that index, so that the backup never stands behind a gap.
+// latestRequest returns the time of the latest StartAction. It searches the audit trail at most once per maxPollInterval.
+func (s *schedule) latestRequest() time.Time {
+	if time.Since(s.requestsRead) < maxPollInterval {
+		return s.requested
+	}
+
+	s.requestsRead = time.Now()
+	query := fsm.AuditQuery{
+		Action: StartAction,
+		Newest: true,
+		Limit:  1,
+		Match:  func(r *fsm.AuditRecord) bool { return r.Result == fsm.AuditSuccess },
+	}
+	for _, record := range s.deps.Machine.Audit(query) {
+		s.requested = time.Unix(0, record.At)
+	}
+	return s.requested
+}
+
+// takeFull takes a full backup, and uploads the log twice on the way. The first upload starts a new chain before the
+// backup's index, if one is needed. The second ends exactly at that index, so that the next upload of the log continues the
+// backup.
 func (s *schedule) takeFull(ctx context.Context) error {
 	if err := s.uploadLog(ctx); err != nil {
 		return err
 	}
+
+	// No other upload of the log may pass the index of the backup while the state is being frozen.
+	s.uploadingLog.Lock()
+	resumeLog := sync.OnceFunc(s.uploadingLog.Unlock)
+	defer resumeLog()
+
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
+
 	s.mu.Lock()
 	s.mu.abortFull = abort
 	s.mu.Unlock()
+
 	return s.deps.Take(ctx, backup.Continuous, func(ctx context.Context, h archive.Header, write func(io.Writer) error) error {
-		name := uploadName{cluster: h.ClusterID, kind: fullKind, base: h.Base, end: Moment{Index: h.Index, Time: s.deps.Cluster.Now().UTC()}}
-		if err := s.uploadLog(ctx); err != nil {
+		name := uploadName{
+			cluster:  h.ClusterID,
+			kind:     fullKind,
+			base:     h.Base,
+			baseLink: unknownLink,
+			end:      s.momentNow(h.Index),
+		}
+
+		if err := s.uploadLogTo(ctx, h.Index, h.StateHash, s.deps.Cluster.IsLeader); err != nil {
 			return err
 		}
+		if logged := s.ownProgress().Logged; logged.Index == h.Index {
+			name.end.Link = logged.Link // The entry itself may be deleted by now.
+		}
+		resumeLog()
+
 		_, err := s.put(ctx, name, write)
 		return err
 	})
@@ -217,10 +394,30 @@ func (s *schedule) takeFull(ctx context.Context) error {
 func (s *schedule) prune(ctx context.Context) error {
 	now := s.deps.Cluster.Now()
 	history := time.Duration(min(float64(s.cfg.Keep)*float64(s.cfg.FullEvery), float64(100*365*24*time.Hour)))
-	for _, u := range s.catalog.expired(s.cfg.Keep, now.Add(-history), now.Add(-s.cfg.Timeout)) {
+	for _, u := range s.deletable(now.Add(-history), now.Add(-s.cfg.Timeout)) {
 		if err := remove(ctx, s.connected(), u); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// deletable returns the expired uploads, except for those that this cluster or a copy of it may still depend on.
+func (s *schedule) deletable(keepSince, abandonedBefore time.Time) []*upload {
+	// Two histories share their older uploads, and either may be the real one.
+	forkIsRecent := s.foreign != nil && s.foreign.end.ClusterTime().After(keepSince)
+	isNeeded := func(u *upload) bool {
+		if !u.finished() {
+			return false
+		}
+		return forkIsRecent || s.anchor == nil || u == s.anchor || u.end.Index > s.anchor.end.Index
+	}
+
+	expired := s.catalog.expired(s.cfg.Keep, keepSince, abandonedBefore)
+	for _, u := range s.strays {
+		if u.end.ClusterTime().Before(keepSince) {
+			expired = append(expired, u)
+		}
+	}
+	return slices.DeleteFunc(expired, isNeeded)
 }

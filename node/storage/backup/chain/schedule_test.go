@@ -1,18 +1,14 @@
 package chain
 
 import (
-	"bytes"
 	"context"
-	"log/slog"
-	"os"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/cluster"
-	"penstock/fsm"
-	"penstock/node/storage/backup/archive"
+	"penstock/node/storage/backup"
 	"penstock/wal/bucket"
 )
 
@@ -27,76 +23,43 @@ func (l *listing) List(context.Context, string, string) ([]bucket.Listed, string
 }
 
 func (l *listing) add(k kind, base, index uint64, size int64) {
-	name := uploadName{cluster: someCluster, kind: k, base: base, end: Moment{index, someTime}, id: "0000000000000000"}
 	for number := 1; size > 0; number++ {
-		p := part{uploadName: name, number: number, bytes: min(size, defaultPartBytes), last: size <= defaultPartBytes}
+		p := somePart(k, base, Moment{Index: index, Time: someTime}, number, min(size, defaultPartBytes), size <= defaultPartBytes)
 		l.objects = append(l.objects, bucket.Listed{Key: p.key(), Bytes: p.bytes})
 		size -= p.bytes
 	}
 }
 
-// leaderAtRest is a leader whose clock stands still.
-type leaderAtRest struct{ Cluster }
-
-func (leaderAtRest) IsLeader() bool { return true }
-func (leaderAtRest) Now() time.Time { return someTime }
-func (leaderAtRest) Status() cluster.Status {
-	return cluster.Status{ClusterID: someCluster, LastIndex: 100}
-}
-
-// scheduleOf has the state of the fixture.
-func scheduleOf(t *testing.T, c Cluster, store *listing) *schedule {
-	data, err := os.ReadFile("../testdata/format/orders.backup")
-	require.NoError(t, err)
-	r, err := archive.NewReader(bytes.NewReader(data))
-	require.NoError(t, err)
-	machine, err := fsm.Detached(r)
-	require.NoError(t, err)
-	s := &schedule{Uploader: &Uploader{
-		cfg:  Config{FullEvery: time.Hour, Keep: 1},
-		deps: Deps{Cluster: c, Machine: machine, Logger: slog.New(slog.DiscardHandler)},
-	}}
-	s.mu.store = store
-	return s
-}
-
 func TestFullBackupIsDueEarlyAfterMuchLog(t *testing.T) {
 	for fullBytes, limit := range map[int64]int64{1: logBytesBetweenFulls, 2 * logBytesBetweenFulls: 2 * logBytesBetweenFulls} {
-		store := &listing{}
-		s := scheduleOf(t, leaderAtRest{}, store)
-		store.add(logKind, 2, 3, limit) // before the full backup, so it does not count
-		store.add(fullKind, 2, 3, fullBytes)
-		store.add(logKind, 3, 4, limit)
-		require.NoError(t, s.check(t.Context()))
-		require.False(t, s.fullIsDue())
+		inVirtualTime(t, func(t *testing.T, h *harness) {
+			h.traffic(2)
+			store, s := &listing{}, h.schedule
+			s.mu.store = store
+			check := func(logged uint64) {
+				at := Moment{Index: logged, Link: unknownLink}
+				s.follow(Progress{Saved: at, Logged: at, Recipients: s.recipients})
+				require.NoError(t, s.check(t.Context()))
+			}
+			s.cfg.FullEvery = 100 * 365 * 24 * time.Hour
 
-		store.add(logKind, 4, 5, 1)
-		s.noteLog(uploadName{base: 4, end: Moment{5, someTime}}, 1)
-		require.True(t, s.fullIsDue(), "an upload counts before the next listing")
-		require.NoError(t, s.check(t.Context()))
-		require.True(t, s.fullIsDue(), "a new leader knows it from the listing")
+			store.add(logKind, 2, 3, limit) // before the full backup, so it does not count
+			store.add(fullKind, 2, 3, fullBytes)
+			store.add(logKind, 3, 4, limit)
+			check(4)
+			require.False(t, s.fullIsDue())
 
-		store.add(fullKind, 2, 5, fullBytes)
-		require.NoError(t, s.check(t.Context()))
-		require.False(t, s.fullIsDue())
+			store.add(logKind, 4, 5, 1)
+			s.noteLog(uploadName{base: 4, baseLink: unknownLink, end: Moment{Index: 5, Time: someTime}}, 1)
+			require.True(t, s.fullIsDue(), "an upload counts before the next listing")
+			check(5)
+			require.True(t, s.fullIsDue(), "a new leader knows it from the listing")
+
+			store.add(fullKind, 2, 5, fullBytes)
+			check(5)
+			require.False(t, s.fullIsDue())
+		})
 	}
-}
-
-// candidate leads once the test says so.
-type candidate struct {
-	leaderAtRest
-	leads bool
-}
-
-func (c *candidate) IsLeader() bool { return c.leads }
-
-func TestNewLeaderDoesNotTrustWhatItListedAsAFollower(t *testing.T) {
-	store, node := &listing{}, &candidate{}
-	store.add(fullKind, 2, node.Status().LastIndex+1, 1)
-	s := scheduleOf(t, node, store)
-	require.NoError(t, s.step(t.Context()), "a follower may lag")
-	node.leads = true
-	require.ErrorContains(t, s.step(t.Context()), "that this cluster never had")
 }
 
 func TestFullBackupIsDueOncePerIntervalUntilAnIdleClusterHasOnlyItsPresentState(t *testing.T) {
@@ -122,21 +85,20 @@ func TestFullBackupIsDueOncePerIntervalUntilAnIdleClusterHasOnlyItsPresentState(
 	})
 }
 
-func TestPruningKeepsTheLogThatGoesPastTheOldestFullBackup(t *testing.T) {
+func TestPruningKeepsTheLogAfterTheOldestFullBackup(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, h *harness) {
 		h.step()
 		var fulls []uint64
 		for range 4 {
 			h.traffic(1)
-			fulls = append(fulls, h.takeStraddledFull())
+			fulls = append(fulls, h.takeBusyFull())
 		}
 
 		// Two backups are kept for two intervals, so the history begins with the last backup before that time.
 		catalog := h.catalog()
 		oldest := fulls[1]
 		require.Equal(t, oldest, catalog.fulls[0].end.Index)
-		require.Less(t, catalog.logs[0].base, oldest)
-		require.Greater(t, catalog.logs[0].end.Index, oldest, "the log before it is pruned")
+		require.Equal(t, oldest, catalog.logs[0].base, "the log before it is pruned")
 
 		h.requireRestoresFrom(oldest)
 	})
@@ -164,8 +126,7 @@ func TestPruningRemovesAnUnfinishedFullBackupOnlyAfterItsTimeout(t *testing.T) {
 		h.uploadLog()
 
 		// Another leader may still be writing this one.
-		name := uploadName{cluster: someCluster, kind: fullKind, base: 2, end: Moment{h.Applied(), h.Now()}, id: "0000000000000000"}
-		key := part{uploadName: name, number: 1, bytes: 1}.key()
+		key := somePart(fullKind, 2, Moment{Index: h.Applied(), Time: h.Now()}, 1, 1, false).key()
 		h.store.objects[key] = []byte{0}
 
 		h.Advance(h.uploader.cfg.Timeout)
@@ -218,7 +179,7 @@ func TestScheduleRetriesAFullBackupThatHasFailed(t *testing.T) {
 		require.Less(t, len(h.catalog().fulls), 20, "the pause between the attempts grows")
 
 		h.store.setFault(nil)
-		h.wait(longestRetryPause + 5*time.Second)
+		h.wait(maxRetryPause + 5*time.Second)
 		require.Equal(t, h.Applied(), h.saved())
 		require.Zero(t, h.uploader.State().Failure)
 	})
@@ -226,7 +187,7 @@ func TestScheduleRetriesAFullBackupThatHasFailed(t *testing.T) {
 
 func TestFirstFullBackupUnderTrafficIsFollowedByItsLog(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, h *harness) {
-		full := h.takeStraddledFull()
+		full := h.takeBusyFull()
 
 		require.Equal(t, h.Applied(), h.saved())
 		spans := h.catalog().Spans()
@@ -263,5 +224,29 @@ func TestCheckThatCannotListTheBucketChangesNothing(t *testing.T) {
 		h.restartUploader()
 		h.step()
 		require.Equal(t, h.Applied(), h.saved())
+	})
+}
+
+func TestFullBackupsThatTimeOutAreDeletedAndBecomeRarer(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		const timeout = time.Minute
+		h.uploader.cfg.Timeout = timeout
+
+		var taken atomic.Int32
+		h.store.failOn("PUT", ".last")
+		h.uploader.deps.Take = func(ctx context.Context, trigger backup.Trigger, to backup.Destination) error {
+			taken.Add(1)
+			defer h.Advance(timeout + time.Second)
+			defer time.Sleep(timeout)
+			return h.take(ctx, trigger, to)
+		}
+
+		h.run()
+		h.wait(3 * time.Hour)
+		require.InDelta(t, 8, taken.Load(), 1, "the pause doubles from a minute to an hour")
+		require.Contains(t, h.uploader.State().Failure.Error, errAway.Error())
+		for _, key := range h.store.objects.keys() {
+			require.NotContains(t, key, "/full/")
+		}
 	})
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// task is a part of the work that fails on its own.
+// task is a part of the Uploader's work whose failures are tracked separately.
 type task int
 
 const (
@@ -19,7 +19,11 @@ const (
 	taskCount
 )
 
-var taskNames = [taskCount]string{logTask: "upload the log", fullTask: "check the chain or take a full backup", pruneTask: "prune"}
+var taskNames = [taskCount]string{
+	logTask:   "upload the log",
+	fullTask:  "check the chain or take a full backup",
+	pruneTask: "prune",
+}
 
 // Failure is a fault, and the cluster's time at which it was first seen. The zero value is none.
 type Failure struct {
@@ -27,7 +31,7 @@ type Failure struct {
 	Error string    `json:"error"`
 }
 
-// taskFailure has the machine's time, because a node may fail before a leader has told it the cluster's.
+// taskFailure uses the local clock, because a task may fail before a leader has told this node the cluster's time.
 type taskFailure struct {
 	began time.Time
 	text  string
@@ -38,6 +42,8 @@ type State struct {
 	LogEvery time.Duration `json:"log_every"`
 	// Saved is the newest moment that can be restored. It is zero if this node knows of none.
 	Saved Moment `json:"saved,omitzero"`
+	// Recipients is the fingerprint of the keys that can read Saved.
+	Recipients string `json:"recipients"`
 	// UnsavedSince is the time of the oldest applied entry after Saved, or zero without one.
 	UnsavedSince time.Time `json:"unsaved_since,omitzero"`
 	// GaveUp says why this node no longer keeps the entries that the bucket lacks, or is "".
@@ -46,15 +52,27 @@ type State struct {
 	Failure Failure `json:"failure,omitzero"`
 	// Gap is the newest gap that this node's checks have found within Config.FullEvery.
 	Gap Failure `json:"gap,omitzero"`
+	// Fork describes the latest upload of another history that the leader's last check has found.
+	Fork Failure `json:"fork,omitzero"`
+	// Unencrypted is set while the leader uploads nothing, because it has no recipients and the bucket is encrypted.
+	Unencrypted bool `json:"unencrypted,omitempty"`
 }
 
 // State returns the state as of the last second.
 func (u *Uploader) State() State {
 	now := u.deps.Cluster.Now()
+
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	s := State{
-		LogEvery: u.cfg.LogEvery, Saved: u.mu.progress.Saved, UnsavedSince: u.mu.unsavedSince, GaveUp: u.mu.gaveUp,
+		LogEvery:     u.cfg.LogEvery,
+		Saved:        u.ownProgressLocked().Saved,
+		Recipients:   u.recipients,
+		UnsavedSince: u.mu.unsavedSince,
+		GaveUp:       u.mu.gaveUp,
+		Fork:         u.mu.fork,
+		Unencrypted:  u.mu.unencrypted,
 	}
 	if f := cmp.Or(u.mu.failures[:]...); !f.began.IsZero() {
 		s.Failure = Failure{Since: now.Add(-time.Since(f.began)).UTC(), Error: f.text}
@@ -70,11 +88,13 @@ func (u *Uploader) noteResult(ctx context.Context, t task, err error) {
 	if ctx.Err() != nil {
 		return
 	}
+
 	var failure taskFailure
 	if err != nil {
 		u.metrics.failures.Inc()
 		failure = taskFailure{began: time.Now(), text: err.Error()}
 	}
+
 	u.mu.Lock()
 	before := u.mu.failures[t].began
 	if err != nil && !before.IsZero() {
@@ -82,6 +102,7 @@ func (u *Uploader) noteResult(ctx context.Context, t task, err error) {
 	}
 	u.mu.failures[t] = failure
 	u.mu.Unlock()
+
 	switch {
 	case err != nil && before.IsZero():
 		u.deps.Logger.Warn("the backup to the bucket fails", "task", taskNames[t], "error", err)
@@ -106,7 +127,8 @@ func newMetrics() metrics {
 		uploads: byKind("penstock_backup_uploads_total", "Uploads of this node to backup.s3, by kind (full, log). Each takes one request per 16 MiB."),
 		bytes:   byKind("penstock_backup_uploaded_bytes_total", "Bytes of those uploads."),
 		failures: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "penstock_backup_bucket_failures_total", Help: "Uploads, checks and deletions in backup.s3 that have failed after their retries.",
+			Name: "penstock_backup_bucket_failures_total",
+			Help: "Uploads, checks and deletions in backup.s3 that have failed after their retries.",
 		}),
 	}
 }

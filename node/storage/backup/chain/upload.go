@@ -20,32 +20,56 @@ const (
 	// defaultPartBytes is the most that one object holds before encryption.
 	defaultPartBytes = 16 << 20
 
-	// A request may take requestTime, and the time for its bytes at slowestRate.
-	requestTime  = 15 * time.Second
-	slowestRate  = 256 << 10 // bytes per second
-	attempts     = 4
-	attemptPause = 250 * time.Millisecond // doubles with each attempt
+	// A request's timeout is requestTimeout plus the time to transfer its bytes at slowestRate.
+	requestTimeout = 15 * time.Second
+	slowestRate    = 256 << 10 // bytes per second
+
+	// A restore may have run for an hour, so its downloads try for about a minute. Other requests give up after a few
+	// seconds, because their callers start again soon and lose little.
+	attempts         = 4
+	downloadAttempts = 11
+	// The pause between two attempts doubles each time.
+	attemptPause    = 250 * time.Millisecond
+	maxAttemptPause = 15 * time.Second
 )
 
 // request makes a few attempts, each with a time limit for the given number of bytes.
 func request(ctx context.Context, size int64, attempt func(context.Context) error) error {
+	return requestUpTo(ctx, attempts, size, attempt)
+}
+
+func requestUpTo(ctx context.Context, maxAttempts int, size int64, attempt func(context.Context) error) error {
 	for n := 1; ; n++ {
-		limited, cancel := context.WithTimeout(ctx, requestTime+time.Duration(size/slowestRate)*time.Second)
+		limited, cancel := context.WithTimeout(ctx, requestTimeout+time.Duration(size/slowestRate)*time.Second)
 		err := attempt(limited)
 		cancel()
+
 		definite := err == nil || errors.Is(err, bucket.ErrNotFound) || errors.Is(err, bucket.ErrRejected)
-		if definite || n == attempts || !loop.Sleep(ctx, attemptPause<<(n-1)) {
+		if definite || n == maxAttempts {
+			return err
+		}
+		if !loop.Sleep(ctx, min(attemptPause<<(n-1), maxAttemptPause)) {
 			return err
 		}
 	}
 }
 
-// put stores what write writes as one upload, and returns its size. Without an error, all parts are in the bucket.
-func put(ctx context.Context, store bucket.Store, to encryption.Recipients, partBytes int, name uploadName, write func(io.Writer) error) (int64, error) {
+// put stores the output of write as one upload, and returns its size. If it succeeds, all parts are in the bucket.
+func put(ctx context.Context, store bucket.Store, key authKey, to encryption.Recipients, partBytes int, name uploadName, write func(io.Writer) error) (int64, error) {
 	var id [8]byte
 	rand.Read(id[:])
 	name.id = hex.EncodeToString(id[:])
-	w := &partWriter{ctx: ctx, store: store, to: to, partBytes: partBytes, name: name}
+	name.recipients = to.Fingerprint()
+
+	w := &partWriter{
+		ctx:       ctx,
+		store:     store,
+		key:       key,
+		to:        to,
+		partBytes: partBytes,
+		name:      name,
+		previous:  unknownLink,
+	}
 	if err := write(w); err != nil {
 		return 0, err
 	}
@@ -57,13 +81,15 @@ func put(ctx context.Context, store bucket.Store, to encryption.Recipients, part
 type partWriter struct {
 	ctx       context.Context
 	store     bucket.Store
+	key       authKey
 	to        encryption.Recipients
 	partBytes int
 	name      uploadName
 
-	plain  []byte // of the next part
-	parts  int
-	stored int64
+	plain    []byte // of the next part
+	parts    int
+	stored   int64
+	previous string // the reference of the latest part
 }
 
 func (w *partWriter) Write(b []byte) (total int, err error) {
@@ -73,6 +99,7 @@ func (w *partWriter) Write(b []byte) (total int, err error) {
 				return total, err
 			}
 		}
+
 		n := min(len(b)-total, w.partBytes-len(w.plain))
 		w.plain = append(w.plain, b[total:total+n]...)
 		total += n
@@ -80,8 +107,10 @@ func (w *partWriter) Write(b []byte) (total int, err error) {
 	return total, nil
 }
 
+// flush uploads the buffered bytes as the next part, encrypted if there are recipients.
 func (w *partWriter) flush(last bool) error {
-	var object bytes.Buffer // a new one each time, because a request that has timed out may still read it
+	// Use a new buffer each time, because a request that has timed out may still be reading the old one.
+	var object bytes.Buffer
 	object.Grow(len(w.plain) + len(w.plain)/1024 + 1024)
 	encrypted, err := w.to.Encrypt(&object)
 	if err != nil {
@@ -93,24 +122,30 @@ func (w *partWriter) flush(last bool) error {
 	if err := encrypted.Close(); err != nil {
 		return err
 	}
+
 	w.plain = w.plain[:0]
 	w.parts++
-	p := part{uploadName: w.name, number: w.parts, bytes: int64(object.Len()), last: last, encrypted: len(w.to) > 0}
-	w.stored += p.bytes
-	return request(w.ctx, p.bytes, func(ctx context.Context) error {
-		_, err := w.store.Put(ctx, p.key(), object.Bytes(), bucket.Absent)
-		// The key is random, so only an earlier attempt can have written it. But a store may also just reject the condition.
-		if err == nil || errors.Is(err, bucket.ErrCondition) && isListed(ctx, w.store, p) {
-			return nil
-		}
-		return fmt.Errorf("upload to the bucket: %w", err)
-	})
-}
 
-// isListed reports whether the bucket is known to have a part. It lists, because a node needs no right to read objects.
-func isListed(ctx context.Context, store bucket.Store, p part) bool {
-	objects, _, err := store.List(ctx, p.key(), "")
-	return err == nil && slices.ContainsFunc(objects, func(o bucket.Listed) bool { return o.Key == p.key() && o.Bytes == p.bytes })
+	p := part{
+		uploadName: w.name,
+		number:     w.parts,
+		bytes:      int64(object.Len()),
+		last:       last,
+		encrypted:  len(w.to) > 0,
+		previous:   w.previous,
+		digest:     digestOf(object.Bytes()),
+	}
+	p.tag = w.key.tag(p)
+	w.previous = p.reference()
+	w.stored += p.bytes
+
+	return request(w.ctx, p.bytes, func(ctx context.Context) error {
+		// The key is random, so the write needs no condition. It can only replace the same bytes from an earlier attempt.
+		if _, err := w.store.Put(ctx, p.key(), object.Bytes(), bucket.Any); err != nil {
+			return fmt.Errorf("upload to the bucket: %w", err)
+		}
+		return nil
+	})
 }
 
 // remove deletes the last part first, so that an interrupted removal leaves an unfinished upload and not a damaged one.

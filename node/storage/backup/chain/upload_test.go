@@ -20,7 +20,7 @@ func TestUploadOfAnySizeComesBackWhole(t *testing.T) {
 	// Some of these fill the last part exactly, and some need more parts than a download requests ahead.
 	for _, partBytes := range []int{1, 7, size - 1, size, size + 1} {
 		store := newMemoryStore()
-		stored, err := put(t.Context(), store, nil, partBytes, piece.name(), piece.write)
+		stored, err := put(t.Context(), store, someKey, nil, partBytes, piece.name(), piece.write)
 		require.NoError(t, err)
 		require.EqualValues(t, size, stored)
 		require.Len(t, store.objects, (size+partBytes-1)/partBytes)
@@ -39,11 +39,11 @@ func TestUploadThatFailsHalfwayStaysUnfinished(t *testing.T) {
 		piece, store := somePiece([]byte("one")), newMemoryStore()
 
 		store.failOn("PUT", "-000002-")
-		_, err := put(t.Context(), store, nil, 100, piece.name(), piece.write)
+		_, err := put(t.Context(), store, someKey, nil, 100, piece.name(), piece.write)
 		require.ErrorIs(t, err, errAway)
 
 		store.setFault(nil)
-		_, err = put(t.Context(), store, nil, 100, piece.name(), func(w io.Writer) error {
+		_, err = put(t.Context(), store, someKey, nil, 100, piece.name(), func(w io.Writer) error {
 			_, _ = w.Write(make([]byte, 150))
 			return io.ErrUnexpectedEOF
 		})
@@ -76,40 +76,9 @@ func TestUploadRetriesAPartAFewTimesUnlessItIsRejected(t *testing.T) {
 				return nil
 			})
 
-			_, err := put(t.Context(), store, nil, defaultPartBytes, piece.name(), piece.write)
+			_, err := put(t.Context(), store, someKey, nil, defaultPartBytes, piece.name(), piece.write)
 			require.ErrorIs(t, err, c.wantErr)
 			require.Equal(t, c.wantRequests, requests)
-		})
-	}
-}
-
-func TestUploadWhoseConditionFailsCountsOnlyIfThePartIsInTheBucket(t *testing.T) {
-	piece := somePiece([]byte("one"))
-	var whole bytes.Buffer
-	require.NoError(t, piece.write(&whole))
-
-	for name, c := range map[string]struct {
-		stored  []byte // by an earlier attempt, whose response was lost
-		wantErr error
-	}{
-		"the whole part": {whole.Bytes(), nil},
-		"a piece of it":  {whole.Bytes()[:10], bucket.ErrCondition},
-		"nothing":        {nil, bucket.ErrCondition},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			store := newMemoryStore()
-			store.setFault(func(method, key string) error {
-				if method != "PUT" {
-					return nil
-				}
-				if c.stored != nil {
-					store.objects[key] = c.stored
-				}
-				return bucket.ErrCondition
-			})
-
-			_, err := put(t.Context(), store, nil, defaultPartBytes, piece.name(), piece.write)
-			require.ErrorIs(t, err, c.wantErr, name)
 		})
 	}
 }
@@ -117,7 +86,7 @@ func TestUploadWhoseConditionFailsCountsOnlyIfThePartIsInTheBucket(t *testing.T)
 func TestRemovalThatIsInterruptedLeavesNoDamagedUpload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		piece, store := somePiece([]byte("one")), newMemoryStore()
-		_, err := put(t.Context(), store, nil, 100, piece.name(), piece.write)
+		_, err := put(t.Context(), store, someKey, nil, 100, piece.name(), piece.write)
 		require.NoError(t, err)
 
 		store.failOn("DELETE", "-000002-")

@@ -17,10 +17,10 @@ import (
 	"penstock/wal/bucket"
 )
 
-// The loops look at the state after each change, but at least lookPause apart, and at most idleLook apart.
+// The loops check the state after each change. Two checks are at least minPollInterval and at most maxPollInterval apart.
 const (
-	lookPause = 100 * time.Millisecond
-	idleLook  = time.Second
+	minPollInterval = 100 * time.Millisecond
+	maxPollInterval = time.Second
 )
 
 // Config holds the settings of an Uploader. All but EncryptTo and Sizes are required.
@@ -71,15 +71,19 @@ type Deps struct {
 	Logger         *slog.Logger
 }
 
-// Progress says how far the bucket is. The leader reports it to the other nodes, so that they hold the same entries,
-// know what would be lost, and can go on at once when they lead.
+// Progress says how much of the log the bucket has. The leader reports it to the other nodes, so that they retain the same
+// entries, know what would be lost, and can continue immediately if they become the leader.
 type Progress struct {
 	// Saved is the newest moment that can be restored, or zero if there is none.
 	Saved Moment `json:"saved"`
 	// Logged is the moment after which the next upload of the log begins. It is ahead of Saved while a new chain waits
 	// for its full backup.
 	Logged Moment `json:"logged"`
+	// Recipients is the fingerprint of the keys to which the chain of both moments is encrypted.
+	Recipients string `json:"recipients"`
 }
+
+func (p Progress) pointOf(m Moment) point { return point{m.Index, m.Link, p.Recipients} }
 
 // intact reports whether the next upload of the log extends what can be restored.
 func (p Progress) intact() bool { return p.Saved.Index > 0 && p.Saved.Index == p.Logged.Index }
@@ -91,8 +95,10 @@ type Uploader struct {
 	deps    Deps
 	hold    *snapshot.Hold
 	metrics metrics
+	// recipients is the fingerprint of Config.EncryptTo.
+	recipients string
 
-	// uploadingLog is held during uploadLog, which both the log and a full backup call.
+	// uploadingLog is held while the log is uploaded, and while a full backup chooses its index.
 	uploadingLog waitlock.Mutex
 
 	mu struct {
@@ -100,10 +106,18 @@ type Uploader struct {
 		store    bucket.Store // nil until Connect has succeeded
 		known    bool         // a listing or a leader has told the progress
 		progress Progress
-		// chainBase is the index from which the log in the bucket is known to be whole up to progress.Logged. A full
-		// backup at or after it makes the chain intact.
-		chainBase    uint64
-		sinceFull    int64 // bytes of log that the bucket has after its newest full backup
+
+		// jumps counts the changes of progress.Logged that are not uploads which continue it.
+		jumps int
+
+		// mayBePlain is set once a listing has shown no encrypted backup, until the node follows another leader.
+		mayBePlain bool
+
+		// unencrypted is set if the last listing has shown encrypted backups to a node without recipients.
+		unencrypted bool
+
+		fork         Failure // the latest upload of another history, by the last listing
+		sinceFull    int64   // bytes of log that the bucket has after its newest full backup
 		unsavedSince time.Time
 		gaveUp       string                  // why the node does not hold the log, or ""
 		abortFull    context.CancelCauseFunc // of the latest full backup
@@ -118,6 +132,7 @@ func New(cfg Config, deps Deps) *Uploader {
 	cfg.Sizes.LogBytes = cmp.Or(cfg.Sizes.LogBytes, defaultLogBytes)
 
 	u := &Uploader{cfg: cfg, deps: deps, hold: deps.Cluster.HoldLog(), metrics: newMetrics()}
+	u.recipients = cfg.EncryptTo.Fingerprint()
 	u.mu.abortFull = func(error) {}
 	return u
 }
@@ -132,11 +147,42 @@ func (u *Uploader) Run(ctx context.Context) {
 	loops.Wait()
 }
 
-// Progress reports false until this node knows it.
+// Progress returns the progress of the backup, and false if this node does not know it yet.
 func (u *Uploader) Progress() (Progress, bool) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.mu.progress, u.mu.known
+}
+
+// ownProgress returns the progress of the chain that this node can continue. It ignores a chain for other recipients,
+// because the current keys may be unable to read it.
+func (u *Uploader) ownProgress() Progress {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.ownProgressLocked()
+}
+
+func (u *Uploader) ownProgressLocked() Progress {
+	if u.mu.progress.Recipients != u.recipients {
+		return Progress{Recipients: u.recipients}
+	}
+	return u.mu.progress
+}
+
+// mayUpload reports whether the node knows enough about the bucket. A node without recipients must have listed it itself.
+func (u *Uploader) mayUpload() bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.mu.known && u.mu.store != nil && (len(u.cfg.EncryptTo) > 0 || u.mu.mayBePlain)
+}
+
+// noteFollowing forgets what the node has concluded as a leader, because another leader now writes to the bucket.
+func (u *Uploader) noteFollowing() {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.mu.mayBePlain = false
+	u.mu.unencrypted = false
+	u.mu.fork = Failure{}
 }
 
 // connected returns the store, or nil.
@@ -157,48 +203,66 @@ func (u *Uploader) follow(p Progress) {
 	defer u.mu.Unlock()
 	u.mu.known = true
 	u.mu.progress = p
-	u.mu.chainBase = p.Logged.Index
+	u.mu.jumps++
 }
 
 // startChain gives up the entries up to a moment. The next full backup joins the log after it.
 func (u *Uploader) startChain(at Moment) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
+	u.mu.progress = u.ownProgressLocked()
 	u.mu.progress.Logged = at
-	u.mu.chainBase = at.Index
+	u.mu.jumps++
 }
 
 // noteLog records an upload of the log.
 func (u *Uploader) noteLog(name uploadName, bytes int64) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
+
 	p := &u.mu.progress
 	u.mu.sinceFull += bytes
-	if name.base > p.Logged.Index || name.end.Index <= p.Logged.Index { // another leader's report came in between
+
+	// A leader's report or a listing may have changed the progress during the upload.
+	continuesChain := name.base == p.Logged.Index && name.baseLink == p.Logged.Link && p.Recipients == u.recipients
+	if !continuesChain {
 		return
 	}
+
 	if p.intact() {
 		p.Saved = name.end
 	}
 	p.Logged = name.end
 }
 
-// noteListing takes the newest moment that a listing has shown. expected is what counted as saved before it began.
-func (u *Uploader) noteListing(found, expected Moment) {
+// beforeListing is what a node knew when it began a listing. Every upload up to there must be in that listing.
+type beforeListing struct {
+	Progress
+	jumps int
+}
+
+func (u *Uploader) beginListing() beforeListing {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	p := &u.mu.progress
+	return beforeListing{Progress: u.ownProgressLocked(), jumps: u.mu.jumps}
+}
+
+// noteListing updates the progress after a listing, given the newest restorable moment in it and whether before.Logged is
+// restorable.
+func (u *Uploader) noteListing(before beforeListing, newest Moment, loggedIsRestorable bool) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+
 	u.mu.known = true
+	p := u.ownProgressLocked()
 	switch {
-	case found.Index < expected.Index: // an object is gone
-		p.Saved = found
-		u.mu.chainBase = p.Logged.Index
-	case found.Index >= p.Logged.Index:
-		p.Saved = found
-		p.Logged = found
-	case found.Index >= u.mu.chainBase && found.Index > 0:
+	case newest.Index >= p.Logged.Index:
+		p.Saved = newest
+		p.Logged = newest
+	case loggedIsRestorable && before.jumps == u.mu.jumps: // The listing has missed only the uploads since it began.
 		p.Saved = p.Logged
-	case found.Index > p.Saved.Index:
-		p.Saved = found
+	default:
+		p.Saved = newest
 	}
+	u.mu.progress = p
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/fsm/command"
 	"penstock/node/storage/backup"
 	"penstock/node/storage/backup/archive"
 	"penstock/wal"
@@ -58,7 +59,7 @@ func TestUploaderReportsTheLossDuringAnOutageAndCatchesUpAfterIt(t *testing.T) {
 
 		h.store.setFault(nil)
 		h.wait(time.Minute)
-		require.Equal(t, State{LogEvery: 10 * time.Second, Saved: Moment{h.Applied(), h.Now()}}, h.uploader.State())
+		require.Equal(t, State{LogEvery: 10 * time.Second, Recipients: h.uploader.recipients, Saved: Moment{Index: h.Applied(), Time: h.Now(), Link: h.uploader.linkAt(h.Applied())}}, h.uploader.State())
 		h.requireRestoresFrom(before)
 
 		// The next outage is measured from its own first entry.
@@ -141,7 +142,7 @@ func TestUploaderStartsANewChainIfItCannotContinueTheOldOne(t *testing.T) {
 		},
 		"the bucket ends with another entry than the node has there": func(h *harness) {
 			progress, _ := h.uploader.Progress()
-			progress.Logged.Time = progress.Logged.Time.Add(-time.Second)
+			progress.Logged.Link = "1111111111111111"
 			h.uploader.follow(progress)
 		},
 	} {
@@ -174,36 +175,41 @@ func TestUploaderStartsANewChainIfItCannotContinueTheOldOne(t *testing.T) {
 func TestProgressCountsAsSavedOnlyWhatAListingSupports(t *testing.T) {
 	at := func(index uint64) Moment { return Moment{Index: index} }
 
-	// The log in the bucket is whole from entry 30 to entry 40, but the last full backup restores only up to entry 20.
-	for found, want := range map[uint64]Progress{
-		10: {Saved: at(10), Logged: at(40)}, // an object is gone
-		20: {Saved: at(20), Logged: at(40)},
-		29: {Saved: at(29), Logged: at(40)}, // a full backup before the new chain
-		30: {Saved: at(40), Logged: at(40)}, // one within it; the listing has missed the latest uploads
-		40: {Saved: at(40), Logged: at(40)},
-		50: {Saved: at(50), Logged: at(50)}, // another leader has gone further
+	// A new chain began at entry 30, and the upload of the entries up to 40 ends during the listing.
+	for name, c := range map[string]struct {
+		newest             uint64
+		loggedIsRestorable bool
+		want               Progress
+	}{
+		"an object is gone":                {10, false, Progress{Saved: at(10), Logged: at(40)}},
+		"the new chain has no full backup": {20, false, Progress{Saved: at(20), Logged: at(40)}},
+		"only another chain has one":       {35, false, Progress{Saved: at(35), Logged: at(40)}},
+		"the new chain has one":            {30, true, Progress{Saved: at(40), Logged: at(40)}},
+		"another leader has gone further":  {50, false, Progress{Saved: at(50), Logged: at(50)}},
 	} {
 		u := &Uploader{}
 		u.follow(Progress{Saved: at(20), Logged: at(20)})
 		u.startChain(at(30))
-		u.noteLog(uploadName{base: 30, end: at(40)}, 1)
 
-		u.noteListing(at(found), at(20))
+		before := u.beginListing()
+		u.noteLog(uploadName{base: 30, end: at(40)}, 1)
+		u.noteListing(before, at(c.newest), c.loggedIsRestorable)
+
 		got, _ := u.Progress()
-		require.Equal(t, want, got, "the listing reaches entry %d", found)
+		require.Equal(t, c.want, got, name)
 	}
 }
 
-func TestProgressStaysBehindAMissingObjectInLaterListings(t *testing.T) {
+func TestProgressDoesNotCountAChainThatBeganDuringTheListing(t *testing.T) {
 	u := &Uploader{}
 	u.follow(Progress{Saved: Moment{Index: 10}, Logged: Moment{Index: 10}})
-	u.noteLog(uploadName{base: 10, end: Moment{Index: 40}}, 1)
 
-	u.noteListing(Moment{Index: 20}, Moment{Index: 40})
-	u.noteListing(Moment{Index: 20}, Moment{Index: 20})
+	before := u.beginListing()
+	u.startChain(Moment{Index: 30})
+	u.noteListing(before, Moment{Index: 10}, true)
 
 	got, _ := u.Progress()
-	require.EqualValues(t, 20, got.Saved.Index)
+	require.EqualValues(t, 10, got.Saved.Index)
 }
 
 func TestProgressIgnoresAnUploadThatDoesNotContinueIt(t *testing.T) {
@@ -301,5 +307,50 @@ func TestUploaderWithoutSizesPutsASmallLogIntoOneObject(t *testing.T) {
 		h.traffic(5)
 		h.uploadLog()
 		require.Len(t, h.store.objects, 2, "the full backup and the log")
+	})
+}
+
+func TestTheChainGoesOnInCalendarTimeAfterACorrection(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		h.traffic(3)
+		h.step()
+
+		// A step backwards gives later uploads earlier names.
+		const offset = -2 * time.Hour
+		h.Commit(command.Calendar{Stamp: h.Now().UnixNano(), Wall: h.Now().Add(offset).UnixNano()})
+		h.traffic(3)
+		h.uploadLog()
+		wanted, wantedAt := h.Applied(), h.Now().Add(offset)
+		h.takeFull()
+
+		h.traffic(3)
+		h.uploadLog()
+
+		spans := h.catalog().Summary().Spans
+		require.Len(t, spans, 1)
+		require.Equal(t, Moment{Index: h.Applied(), Time: h.Now().Add(offset), Offset: offset, Link: h.uploader.linkAt(h.Applied())}, spans[0].To)
+		h.requireRestores(Request{Before: wantedAt.Add(time.Millisecond)}, wanted)
+	})
+}
+
+func TestUntilFindsAnEntryFromBeforeAForwardStepOfTheCalendar(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		h.step()
+		h.wait(time.Second)
+		h.traffic(3)
+		wanted, stamp := h.Applied(), h.Machine.Stamp()
+		h.traffic(3)
+		h.uploadLog()
+		h.takeFull()
+
+		h.Commit(command.Calendar{Stamp: h.Now().UnixNano(), Wall: h.Now().Add(10 * time.Minute).UnixNano()})
+		h.traffic(3)
+		h.uploadLog()
+
+		request := Request{
+			Before: h.Machine.Calendar().Time(stamp),
+			Until:  func(e archive.Entry, _ command.Entry) bool { return e.Index > wanted },
+		}
+		h.requireRestores(request, wanted)
 	})
 }

@@ -5,30 +5,38 @@ import (
 	"errors"
 	"time"
 
+	"penstock/internal/humanize"
 	"penstock/internal/loop"
-	"penstock/internal/words"
 )
 
-// watch moves the hold on the log, and measures the loss. It never waits for the bucket.
+// watch keeps the entries that the bucket lacks from being deleted, and tracks the age of the oldest unsaved one. It never
+// waits for the bucket.
 func (u *Uploader) watch(ctx context.Context) {
 	started := time.Now()
 	var unsaved, unlogged nextCommand
-	for range loop.Changes(ctx, lookPause, idleLook, u.deps.Machine.Changed) {
-		if progress, ok := u.deps.LeaderProgress(); ok && !u.deps.Cluster.IsLeader() {
-			u.follow(progress)
+	for range loop.Changes(ctx, minPollInterval, maxPollInterval, u.deps.Machine.Changed) {
+		if !u.deps.Cluster.IsLeader() {
+			u.noteFollowing()
+			if progress, ok := u.deps.LeaderProgress(); ok {
+				u.follow(progress)
+			}
 		}
+
 		progress, _ := u.Progress()
 		waited := time.Since(started)
 		if progress.Logged.Index > 0 {
 			waited = u.age(unlogged.after(u, progress.Logged))
 		}
+
 		gaveUp := u.reasonToGiveUp(progress.Logged.Index+1, waited)
 		if gaveUp == "" {
-			u.hold.From(progress.Logged.Index + 1)
+			// The last uploaded entry is held too, so that the node can recognize its own chain after a restart.
+			u.hold.From(progress.Logged.Index)
 		} else {
 			u.hold.Suspend()
 		}
-		u.noteWatch(unsaved.after(u, progress.Saved), gaveUp)
+
+		u.noteWatch(unsaved.after(u, u.ownProgress().Saved), gaveUp)
 	}
 }
 
@@ -36,20 +44,23 @@ func (u *Uploader) watch(ctx context.Context) {
 // so the chain goes on if retention.keep still has the entries when the bucket is back.
 func (u *Uploader) reasonToGiveUp(next uint64, waited time.Duration) string {
 	if waited > u.cfg.HoldFor {
-		return "they have waited for over " + words.Duration(u.cfg.HoldFor)
+		return "they have waited for over " + humanize.Duration(u.cfg.HoldFor)
 	}
+
 	horizon := u.deps.Machine.Horizon()
 	if next >= horizon { // the state holds them anyway
 		return ""
 	}
+
 	log := u.deps.Log.Stats()
 	capacity := log.MaxBytes
 	if log.FreeBytes >= 0 {
 		capacity = min(capacity, log.RetainedBytes+max(0, log.FreeBytes-log.LowWaterBytes))
 	}
+
 	held := u.deps.Log.SizeFrom(next) - u.deps.Log.SizeFrom(horizon)
 	// Quotas can reject events once the log is half full, so the hold ends well before that.
-	if log.LowWater || log.RetainedBytes >= capacity/4 && held >= capacity/32 {
+	if log.LowWater || (log.RetainedBytes >= capacity/4 && held >= capacity/32) {
 		return "the log needs their space"
 	}
 	return ""
@@ -62,13 +73,14 @@ func (u *Uploader) noteWatch(unsavedSince time.Time, gaveUp string) {
 	u.mu.gaveUp = gaveUp
 	abortFull := u.mu.abortFull
 	u.mu.Unlock()
+
 	if gaveUp != "" && before == "" {
 		u.deps.Logger.Warn("this node no longer keeps entries for the backup in the bucket", "reason", gaveUp)
 		abortFull(errors.New("the bucket is too far behind, and a full backup would hold the log too"))
 	}
 }
 
-// age returns 0 for the zero time.
+// age returns the cluster time that has passed since the given time, or 0 for the zero time.
 func (u *Uploader) age(since time.Time) time.Duration {
 	if since.IsZero() {
 		return 0
@@ -89,13 +101,14 @@ func (n *nextCommand) after(u *Uploader, m Moment) time.Time {
 	if m.Index == 0 || applied <= m.Index {
 		return time.Time{}
 	}
+
 	if n.index != m.Index {
 		*n = nextCommand{index: m.Index}
 	}
 	for index := m.Index + 1; n.at.IsZero() && index <= applied; index++ {
 		var err error
 		if _, n.at, err = u.entry(index); err != nil {
-			n.at = m.Time
+			n.at = m.ClusterTime()
 		}
 	}
 	return n.at

@@ -1,5 +1,5 @@
 // Package encryption encrypts and decrypts backups in the format of age (https://age-encryption.org/v1), so the
-// program age can read them too (docs/operate/backup-encryption.md).
+// program age can read them too (docs/reference/backups.md#encryption).
 //
 // Nodes hold only Recipients, which are public keys. Identities, the private keys, are needed only to read a backup.
 // No error of this package contains a key, because a private one may have been put in the place of a public one.
@@ -9,10 +9,13 @@ package encryption
 
 import (
 	"bufio"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 
 	"filippo.io/age"
@@ -47,11 +50,13 @@ func ParseRecipients(keys []string) (Recipients, error) {
 	if len(keys) > MaxRecipients {
 		return nil, fmt.Errorf("%d keys are too many: the limit is %d", len(keys), MaxRecipients)
 	}
+
 	var recipients Recipients
 	for i, key := range keys {
 		if strings.Contains(strings.ToUpper(key), "AGE-SECRET-KEY-") {
 			return nil, fmt.Errorf("key %d is a private key: keep it off the nodes, and give the public key that `age-keygen -y FILE` prints", i+1)
 		}
+
 		recipient, err := parseRecipient(strings.TrimSpace(key))
 		if err != nil {
 			return nil, fmt.Errorf("key %d is not a public key of age: want age1..., as `age-keygen -y FILE` prints it", i+1)
@@ -75,6 +80,18 @@ func parseRecipient(key string) (age.Recipient, error) {
 func isPostQuantum(r age.Recipient) bool {
 	_, ok := r.(*age.HybridRecipient)
 	return ok
+}
+
+// Fingerprint identifies the set of recipients, in any order, by eight hex digits.
+func (r Recipients) Fingerprint() string {
+	var keys []string
+	for _, recipient := range r {
+		keys = append(keys, fmt.Sprint(recipient))
+	}
+	slices.Sort(keys)
+
+	sum := sha256.Sum256([]byte(strings.Join(slices.Compact(keys), "\n")))
+	return hex.EncodeToString(sum[:4])
 }
 
 // Encrypt returns a writer that encrypts to w, or that writes to w unchanged if there are no recipients.
@@ -129,6 +146,7 @@ func LoadIdentities(paths ...string) (Identities, error) {
 		if strings.Contains(strings.ToUpper(path), "AGE-SECRET-KEY-") {
 			return nil, errors.New("--identity takes the name of a file, not the private key itself")
 		}
+
 		identities, err := loadFile(path)
 		if err != nil {
 			return nil, fmt.Errorf("--identity: %w", err)
@@ -144,6 +162,7 @@ func loadFile(path string) (Identities, error) {
 		return nil, err
 	}
 	defer f.Close()
+
 	identities, err := age.ParseIdentities(f)
 	if err != nil { // its text may quote a part of a key
 		return nil, fmt.Errorf("%s is not a file of private keys: want lines of AGE-SECRET-KEY-..., as age-keygen writes them", path)
@@ -169,6 +188,7 @@ func (ids Identities) Decrypt(r io.Reader) (plain io.Reader, encrypted bool, err
 	if len(ids) == 0 {
 		return nil, true, ErrNoIdentity
 	}
+
 	decrypted, err := age.Decrypt(buffered, ids...)
 	if _, ok := errors.AsType[*age.NoIdentityMatchError](err); ok {
 		return nil, true, ErrWrongIdentity
@@ -222,4 +242,14 @@ func (r plainReader) Read(p []byte) (int, error) {
 		err = r.source.explain(err)
 	}
 	return n, err
+}
+
+// GenerateKey returns a new key pair in the text form of age-keygen.
+func GenerateKey() (private, public string, err error) {
+	//lint:ignore SA1019 age before 1.3, which distributions still ship, can decrypt only with such keys
+	identity, err := age.GenerateX25519Identity()
+	if err != nil {
+		return "", "", fmt.Errorf("generate a backup key: %w", err)
+	}
+	return identity.String(), identity.Recipient().String(), nil
 }

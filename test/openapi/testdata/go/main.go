@@ -41,7 +41,7 @@ func main() {
 	for ; delivery.State == "pending"; time.Sleep(20 * time.Millisecond) {
 		delivery = must(client.ExplainEventWithResponse(ctx, "order-0", nil)).JSON200.Events[0].Deliveries[0]
 	}
-	fmt.Println("order-0 is", delivery.State, "after", *delivery.LastStatus)
+	fmt.Println("order-0 is", delivery.State, "after", *(*delivery.RecentAttempts)[0].Status)
 
 	replayed := must(client.ReplayDeadLettersWithResponse(ctx, nil, ActionRequest{Ids: []string{*delivery.DeadLetterId}}))
 	fmt.Println("replay:", replayed.JSON200.Results[0].Status)

@@ -25,7 +25,7 @@ for _ in range(3):
 
 while (delivery := explain_event.sync("order-0", client=client).events[0].deliveries[0]).state == m.DeliveryState.PENDING:
     time.sleep(0.02)
-print("order-0 is", delivery.state, "after", delivery.last_status)
+print("order-0 is", delivery.state, "after", delivery.recent_attempts[0].status)
 
 replayed = replay_dead_letters.sync(client=client, body=m.ActionRequest(ids=[delivery.dead_letter_id]))
 print("replay:", replayed.results[0].status)

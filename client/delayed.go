@@ -1,0 +1,81 @@
+package client
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	"penstock/client/apitype"
+)
+
+// DelayedFilter selects the delayed events of a channel.
+type DelayedFilter struct {
+	apitype.DelayedSelector
+	Emitter string // "" selects all
+	Limit   int    // 0 means no limit
+}
+
+// Delayed returns the selected events of a channel that are not due yet, soonest first. It fetches them page by page.
+func (c *Client) Delayed(ctx context.Context, channel string, f DelayedFilter) ([]apitype.DelayedEvent, error) {
+	query := queryOf(map[string]string{"emitter": f.Emitter, "type": f.Type, "since": f.Since, "until": f.Until})
+
+	// The limit of a request counts the events that it examines, so a small one helps only without a selector.
+	if f.Limit > 0 && f.DelayedSelector == (apitype.DelayedSelector{}) {
+		query.Set("limit", strconv.Itoa(min(f.Limit, maxPage)))
+	}
+
+	all := []apitype.DelayedEvent{}
+	for {
+		var page apitype.DelayedPage
+		if err := c.get(ctx, path("channels", channel, "delayed"), query, &page); err != nil {
+			return nil, err
+		}
+		all = append(all, page.Events...)
+
+		if f.Limit > 0 && len(all) >= f.Limit {
+			return all[:f.Limit], nil
+		}
+		if page.Next == "" {
+			return all, nil
+		}
+		query.Set("after", page.Next)
+	}
+}
+
+// SendDelayed sends a delayed event before it is due, and waits for the result of the first attempt. id is the ID of a
+// DelayedEvent.
+func (c *Client) SendDelayed(ctx context.Context, id, reason string) (apitype.ActionStatus, error) {
+	// Give the node a shorter deadline than ours, so that it can still report an unknown outcome.
+	query := url.Values{"timeout": {(c.timeout * 8 / 10).Round(time.Millisecond).String()}}
+
+	var out apitype.ActionStatus
+	err := c.change(ctx, http.MethodPost, path("delayed", id, "send"), query, apitype.ReasonRequest{Reason: reason}, &out)
+	return out, err
+}
+
+// CancelDelayed cancels one delayed event as an operator. id is the ID of a DelayedEvent. The call is safe to repeat.
+func (c *Client) CancelDelayed(ctx context.Context, id, reason string) (apitype.Cancellation, error) {
+	var out apitype.Cancellation
+	err := c.changeIdempotent(ctx, http.MethodPost, path("delayed", id, "cancel"), nil, apitype.ReasonRequest{Reason: reason}, &out)
+	return out, err
+}
+
+// CancelSelected takes one step in cancelling an emitter's selected delayed events. The call is safe to repeat.
+func (c *Client) CancelSelected(ctx context.Context, channel, emitter string, r apitype.CancelSelectedRequest) (apitype.CancelSelectedResult, error) {
+	var out apitype.CancelSelectedResult
+	err := c.changeIdempotent(ctx, http.MethodPost, path("emitters", channel, emitter, "delayed", "cancel"), nil, r, &out)
+	return out, err
+}
+
+// Cancel cancels a producer's delayed event at every emitter of the channel that has a delay. Check the status of each
+// emitter, because it may be too late.
+//
+// The call is safe to repeat, and should be repeated after a Retryable error or an unknown outcome. Events that an earlier
+// call has cancelled are then reported as not pending.
+func (c *Client) Cancel(ctx context.Context, channel string, r apitype.CancelRequest) (apitype.CancelResult, error) {
+	var out apitype.CancelResult
+	err := c.changeIdempotent(ctx, http.MethodPost, path("channels", channel, "cancel"), nil, r, &out)
+	return out, err
+}

@@ -1,0 +1,94 @@
+// The requests of one call of cancel.
+"use strict";
+/** @import { CancelStatus, Problem } from "../penstock" */
+/** @import { Connection } from "./connection.js" */
+/** @import { Route } from "./route.js" */
+
+const { setTimeout: sleep } = require("node:timers/promises");
+const { NotCommitted, UnknownOutcome, messageOf } = require("./event.js");
+
+// It has a route and a connection of its own, so that it neither waits for other events nor holds them up.
+class Cancellation {
+  #id;
+  #body;
+  #route;
+  #connection;
+  #unknown = false; // some request may have cancelled the event
+  #lastFailure = ""; // why the last request failed
+
+  /** @param {string} id @param {object} request @param {Route} route @param {Connection} connection */
+  constructor(id, request, route, connection) {
+    this.#id = id;
+    this.#body = JSON.stringify(request);
+    this.#route = route;
+    this.#connection = connection;
+  }
+
+  /**
+   * Waits for the sends, and then retries until a node responds or the signal aborts.
+   * @param {Promise<unknown>[]} sends @param {AbortSignal | undefined} signal @param {(reason: string) => void} onRetry
+   */
+  async run(sends, signal, onRetry) {
+    let abort = () => {};
+    const aborted = new Promise((resolve) => (abort = () => resolve(undefined)));
+    signal?.addEventListener("abort", abort);
+
+    try {
+      // A cancellation that overtook its event would find nothing, and the event would be delivered.
+      if (!signal?.aborted) await Promise.race([Promise.allSettled(sends), aborted]);
+
+      while (!signal?.aborted) {
+        const statuses = await this.#attempt(aborted);
+        if (statuses) return statuses;
+        if (signal?.aborted) break;
+
+        onRetry(this.#lastFailure);
+        await sleep(Math.max(0, this.#route.waitMs()), undefined, { signal }).catch(() => {}); // the loop sees an abort
+      }
+
+      const reason = messageOf(signal?.reason);
+      throw this.#error(this.#lastFailure ? `${reason} (the last request failed: ${this.#lastFailure})` : reason);
+    } finally {
+      signal?.removeEventListener("abort", abort);
+      this.#connection.close();
+    }
+  }
+
+  /**
+   * Makes one request. Returns the statuses, or undefined if the request was aborted or should be retried.
+   * @param {Promise<undefined>} aborted @returns {Promise<Record<string, CancelStatus> | undefined>}
+   */
+  async #attempt(aborted) {
+    const address = this.#route.current;
+    const response = await Promise.race([this.#connection.cancel(address, this.#body), aborted]);
+    if (!response) {
+      this.#unknown = true;
+      return undefined;
+    }
+    if ("statuses" in response) return response.statuses;
+
+    // A node also responds with 503 if it has reached only some of the emitters.
+    const { reason, unknown, problem, retryAfterMs = 0 } = response;
+    this.#unknown ||= unknown || problem?.status === 503;
+
+    if (unknown || !problem || problem.status === 503 || problem.status === 408) {
+      this.#route.backOff(retryAfterMs);
+      this.#route.next();
+    } else if (problem.status === 429 || problem.status === 507) {
+      this.#route.backOff(retryAfterMs);
+    } else {
+      throw this.#error(reason, problem);
+    }
+
+    this.#lastFailure = `${address.origin}: ${reason}`;
+    return undefined;
+  }
+
+  /** @param {string} reason @param {Problem} [problem] */
+  #error(reason, problem) {
+    if (this.#unknown) return new UnknownOutcome(`outcome unknown: ${reason}`, this.#id, problem);
+    return new NotCommitted(`not committed: ${reason}`, this.#id, problem);
+  }
+}
+
+module.exports = { Cancellation };

@@ -1,0 +1,54 @@
+package clock
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/internal/calendar"
+)
+
+func TestTheCalendarFollowsOnlyAMajorityOfClocks(t *testing.T) {
+	const (
+		never = time.Duration(-1)
+		hour  = time.Hour
+		year  = 365 * 24 * hour
+	)
+	for name, c := range map[string]struct {
+		ahead   [3]time.Duration // of each wall clock; the first is the leader's
+		inDoubt bool
+		after   time.Duration
+		doubts  bool
+	}{
+		"all are nearly right":        {ahead: [3]time.Duration{agree, agree, agree}, after: never},
+		"the leader is behind":        {ahead: [3]time.Duration{-hour, 0, 0}, after: never},
+		"no two agree":                {ahead: [3]time.Duration{-hour, hour, 2 * hour}, after: never},
+		"all have lost their time":    {ahead: [3]time.Duration{-50 * year, -50 * year, -50 * year}, after: never},
+		"two are ahead":               {ahead: [3]time.Duration{0, hour, hour}, after: settleTime},
+		"two with the leader go back": {ahead: [3]time.Duration{-hour, -hour, 0}, after: 0},
+		"two reports seem behind":     {ahead: [3]time.Duration{0, -hour, -hour}, after: settleTime},
+		"all are far ahead":           {ahead: [3]time.Duration{year, year, year}, after: settleTime, doubts: true},
+		"all stay far ahead":          {ahead: [3]time.Duration{year, year, year}, inDoubt: true, after: never},
+		"all have come back":          {inDoubt: true, after: settleTime},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var cal calendar.Calendar
+			if c.inDoubt {
+				cal.Doubt.Since = start.UnixNano()
+			}
+
+			var corrector Corrector
+			for passed := time.Duration(0); passed < 2*settleTime; passed += time.Second {
+				now := start.Add(passed).UnixNano()
+				walls := []int64{now + int64(c.ahead[0]), now + int64(c.ahead[1]), now + int64(c.ahead[2])}
+				if change, due := corrector.Next(cal, Comparison{Now: now, Own: walls[0], Walls: walls, Voters: 3}); due {
+					require.Equal(t, c.after, passed)
+					require.Equal(t, c.doubts, cal.With(change).InDoubt())
+					return
+				}
+			}
+			require.Equal(t, never, c.after)
+		})
+	}
+}

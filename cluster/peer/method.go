@@ -1,0 +1,68 @@
+package peer
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+)
+
+// Method names a call between nodes whose request and response are JSON. Two releases share a cluster during an
+// upgrade, so fields may be added to either type, but never removed or changed.
+//
+//	const retryMethod peer.Method[delivery.EmitterRef, apitype.Retried] = "emitter.retry"
+type Method[In, Out any] string
+
+// Caller sends a request to a node. That may be the local node, so callers need no shortcut of their own.
+type Caller interface {
+	Call(ctx context.Context, node, method string, body []byte) ([]byte, error)
+}
+
+// Mux serves the requests of all nodes.
+type Mux interface {
+	Handle(method string, serve func(ctx context.Context, from string, body []byte) ([]byte, error))
+}
+
+// Call sends a request to a node and decodes its response. If the call itself fails, the error wraps a *CallError, which
+// says whether the node had started to work on it.
+func (m Method[In, Out]) Call(ctx context.Context, c Caller, node string, in In) (Out, error) {
+	var out Out
+	request, err := json.Marshal(in)
+	if err != nil {
+		return out, fmt.Errorf("encode the request for %s: %w", string(m), err)
+	}
+
+	response, err := c.Call(ctx, node, string(m), request)
+	if err != nil {
+		return out, fmt.Errorf("ask node %s: %w", node, err)
+	}
+
+	if err := json.Unmarshal(response, &out); err != nil {
+		return out, fmt.Errorf("decode the response of node %s: %w", node, err)
+	}
+	return out, nil
+}
+
+// Handle registers the function that serves the method on this node.
+func (m Method[In, Out]) Handle(mux Mux, serve func(context.Context, In) (Out, error)) {
+	mux.Handle(string(m), func(ctx context.Context, _ string, request []byte) ([]byte, error) {
+		var in In
+		if err := json.Unmarshal(request, &in); err != nil {
+			return nil, fmt.Errorf("decode the request for %s: %w", string(m), err)
+		}
+
+		out, err := serve(ctx, in)
+		if err != nil {
+			return nil, err
+		}
+		return json.Marshal(out)
+	})
+}
+
+// Messages returns a value of the request's type and one of the response's, by name. Tests compare their fields with
+// those of the last release.
+func (m Method[In, Out]) Messages() map[string]any {
+	return map[string]any{
+		string(m) + ":request":  new(In),
+		string(m) + ":response": new(Out),
+	}
+}

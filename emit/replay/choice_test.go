@@ -1,0 +1,196 @@
+package replay
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/emit"
+	"penstock/internal/delivery"
+	"penstock/internal/untrusted"
+)
+
+// faultyLetters is a memoryLetters that notes its outcomes, and whose methods can fail.
+type faultyLetters struct {
+	*memoryLetters
+	outcomes []emit.Outcome
+	fails    map[string]int // how often each method still fails
+}
+
+func (g *faultyLetters) fail(method string) error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.fails[method]--
+	if g.fails[method] >= 0 {
+		return errRejected
+	}
+	return nil
+}
+
+func (g *faultyLetters) Propose(ctx context.Context, outcomes []emit.Outcome) error {
+	if err := g.fail("Propose"); err != nil {
+		return err
+	}
+	g.mu.Lock()
+	g.outcomes = append(g.outcomes, outcomes...)
+	g.mu.Unlock()
+	return g.memoryLetters.Propose(ctx, outcomes)
+}
+
+func (g *faultyLetters) Find(ctx context.Context, id string) (OpenLetter, delivery.LetterState, error) {
+	if err := g.fail("Find"); err != nil {
+		return OpenLetter{}, delivery.LetterOpen, err
+	}
+	return g.memoryLetters.Find(ctx, id)
+}
+
+func (g *faultyLetters) Load(ctx context.Context, letters []OpenLetter) ([]emit.Delivery, error) {
+	all, _ := g.memoryLetters.Load(ctx, letters)
+	if g.fail("Load a part") != nil {
+		return all[1:], nil
+	}
+	return all, g.fail("Load")
+}
+
+func (g *faultyLetters) Claim(ctx context.Context, c Claim, seqs []uint64) ([]delivery.LetterState, error) {
+	all, _ := g.memoryLetters.Claim(ctx, c, seqs)
+	if g.fail("Claim a part") != nil {
+		return all[1:], nil
+	}
+	return all, g.fail("Claim")
+}
+
+func (g *faultyLetters) ReleaseStale(context.Context) error { return g.fail("ReleaseStale") }
+
+func (g *faultyLetters) claimed() (n int) {
+	g.change(func(l *storedLetter) { n += int(l.holder[0]) }, 1, 2, 3)
+	return n
+}
+
+// withBatchOfLetters has three dead letters of one batch. choose may be nil.
+func withBatchOfLetters(t *testing.T, choose func(context.Context, []OpenLetter) ([]Choice, error), test func(*testing.T, *harness, *faultyLetters, *Replayer)) {
+	synctest.Test(t, func(t *testing.T) {
+		w, g := newHarness(t), &faultyLetters{memoryLetters: newMemoryLetters(3), fails: map[string]int{}}
+		g.change(func(l *storedLetter) { l.Shared, l.BatchID = true, "batch" }, 1, 2, 3)
+		deps := Deps{Deps: emit.Deps{Proposer: g, Lease: w, Target: w.target(config())}, Letters: g}
+		deps.Choose = choose
+		r, err := NewReplayer(t.Context(), Config{Config: config()}, deps)
+		require.NoError(t, err)
+		defer r.Close()
+		test(t, w, g, r)
+	})
+}
+
+func replayAll(t *testing.T, r *Replayer, claim Claim, dryRun bool) []emit.ReplayState {
+	all, err := r.Replay(t.Context(), claim, []string{"id1", "id2", "id3"}, dryRun)
+	require.NoError(t, err)
+	synctest.Wait()
+	return states(all)
+}
+
+func choices(all ...Choice) func(context.Context, []OpenLetter) ([]Choice, error) {
+	return func(context.Context, []OpenLetter) ([]Choice, error) { return all, nil }
+}
+
+func TestAReplaySendsClosesOrRejectsEachLetterAsTheSelectionSays(t *testing.T) {
+	withBatchOfLetters(t, choices(Choice{}, Choice{Filtered: true}, Choice{Rejection: "no"}), func(t *testing.T, w *harness, g *faultyLetters, r *Replayer) {
+		require.Equal(t, []emit.ReplayState{emit.ReplayWould, emit.ReplayWouldFilter, emit.ReplayForbidden}, replayAll(t, r, operator, true))
+		require.Zero(t, g.claims)
+		require.Equal(t, []emit.ReplayState{emit.ReplayDelivered, emit.ReplayFiltered, emit.ReplayForbidden}, replayAll(t, r, operator, false))
+		require.Len(t, w.sends, 1)
+		require.Equal(t, []uint64{1}, w.sends[0].seqs)
+		require.ElementsMatch(t, []emit.Outcome{
+			{First: 1, Last: 1, Kind: delivery.Replayed, Attempts: 1, Status: 200, At: w.began}, {First: 2, Last: 2, Kind: delivery.Filtered, At: w.began},
+		}, g.outcomes)
+		require.Len(t, g.volume, 2)
+		require.True(t, g.volume[0].Closed && g.volume[1].Closed)
+	})
+}
+
+func TestEachPartOfABatchIsSentUnderAnIDOfItsOwn(t *testing.T) {
+	var ids []string
+	for _, choose := range [][]Choice{{{}, {}, {}}, {{Rejection: "no"}, {}, {}}, {{}, {}, {Rejection: "no"}}} {
+		withBatchOfLetters(t, choices(choose...), func(t *testing.T, w *harness, _ *faultyLetters, r *Replayer) {
+			replayAll(t, r, operator, false)
+			require.NotContains(t, ids, w.order()[0])
+			ids = append(ids, w.order()...)
+		})
+	}
+	require.Equal(t, "batch", ids[0])
+}
+
+func TestASelectionThatFailsLetsNothingThroughUnlessItIsIgnored(t *testing.T) {
+	fails := func(context.Context, []OpenLetter) ([]Choice, error) { return nil, errRejected }
+	withBatchOfLetters(t, fails, func(t *testing.T, w *harness, _ *faultyLetters, r *Replayer) {
+		require.Equal(t, []emit.ReplayState{emit.ReplayNotDelivered, emit.ReplayNotDelivered, emit.ReplayNotDelivered}, replayAll(t, r, operator, false))
+		require.Empty(t, w.order())
+		require.Equal(t, emit.ReplayDelivered, replayAll(t, r, Claim{ID: operator.ID, IgnoreFilter: true}, false)[0])
+	})
+}
+
+func TestAReplayThatFailsBeforeItsAttemptSendsNothingAndKeepsNoClaim(t *testing.T) {
+	for _, method := range []string{"Find", "Claim", "Claim a part", "Load", "Load a part"} {
+		withBatchOfLetters(t, nil, func(t *testing.T, w *harness, g *faultyLetters, r *Replayer) {
+			g.fails[method] = 100
+			require.Equal(t, []emit.ReplayState{emit.ReplayNotDelivered, emit.ReplayNotDelivered, emit.ReplayNotDelivered}, replayAll(t, r, operator, false), method)
+			require.Empty(t, w.order(), method)
+			require.Zero(t, g.claimed(), method)
+		})
+	}
+}
+
+func TestABatchIsClaimedWholeOrNotAtAll(t *testing.T) {
+	for _, choose := range [][]Choice{{{}, {}, {}}, {{Filtered: true}, {Filtered: true}, {Filtered: true}}} {
+		withBatchOfLetters(t, choices(choose...), func(t *testing.T, w *harness, g *faultyLetters, r *Replayer) {
+			g.letters[2].holder = [16]byte{8}
+			require.Equal(t, []emit.ReplayState{emit.ReplayInProgress, emit.ReplayInProgress, emit.ReplayInProgress}, replayAll(t, r, operator, false))
+			require.Empty(t, w.order())
+			require.Empty(t, g.outcomes)
+			require.Equal(t, 8, g.claimed(), "only the other replay's claim is left")
+		})
+	}
+}
+
+func TestTheResultOfAReplayIsProposedUntilItIsCommittedAndThenReachesTheVolume(t *testing.T) {
+	withBatchOfLetters(t, nil, func(t *testing.T, w *harness, g *faultyLetters, r *Replayer) {
+		g.fails["Propose"] = 3
+		w.deliver = result(emit.Result{Class: delivery.ClassPermanent, Status: 400, Reason: "bad\n", Body: untrusted.Stored([]byte("body"))})
+		require.Equal(t, emit.ReplayNotDelivered, replayAll(t, r, operator, false)[0])
+		require.Equal(t, (20+40+80)*time.Millisecond, time.Since(w.began))
+		require.Equal(t, []emit.Outcome{
+			{First: 1, Last: 3, Kind: delivery.ReplayFailed, Attempts: 1, At: w.began, Class: delivery.ClassPermanent, Status: 400, Reason: "bad "},
+		}, g.outcomes)
+		require.Equal(t, Result{
+			Letter:  OpenLetter{ID: "id1", Seq: 1, Redeliveries: 1, BatchID: "batch", Shared: true},
+			Attempt: delivery.Attempt{At: w.began, Class: delivery.ClassPermanent, Status: 400, Reason: "bad ", Body: untrusted.Stored([]byte("body"))},
+		}, g.volume[0])
+	})
+}
+
+func TestAReplayerIsPreparedOnlyWhenItsOldClaimsAreReleased(t *testing.T) {
+	withBatchOfLetters(t, nil, func(t *testing.T, w *harness, g *faultyLetters, r *Replayer) {
+		g.fails["ReleaseStale"] = 5
+		ctx, cancel := context.WithTimeout(t.Context(), 2500*time.Millisecond)
+		defer cancel()
+		require.False(t, r.Prepare(ctx))
+		require.True(t, r.Prepare(t.Context()))
+		require.Equal(t, 4500*time.Millisecond, time.Since(w.began))
+	})
+}
+
+func TestEachMissingPartOfAReplayerIsRejected(t *testing.T) {
+	w, g := newHarness(t), newMemoryLetters(0)
+	for i, drop := range []func(*Config, *Deps){
+		func(_ *Config, d *Deps) { d.Proposer = nil }, func(_ *Config, d *Deps) { d.Lease = nil },
+		func(_ *Config, d *Deps) { d.Target = nil }, func(_ *Config, d *Deps) { d.Letters = nil },
+		func(c *Config, _ *Deps) { c.Semantics = "" },
+	} {
+		cfg, deps := Config{Config: config()}, Deps{Deps: emit.Deps{Proposer: g, Lease: w, Target: w.target(config())}, Letters: g}
+		drop(&cfg, &deps)
+		_, err := NewReplayer(t.Context(), cfg, deps)
+		require.Error(t, err, i)
+	}
+}

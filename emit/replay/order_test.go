@@ -1,0 +1,282 @@
+package replay
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/emit"
+	"penstock/internal/delivery"
+	"penstock/internal/spec"
+)
+
+// orderedReplay has 20 dead letters with four keys. Its destination is slower for older events.
+type orderedReplay struct {
+	*Replayer
+	ids []string
+
+	mu      sync.Mutex
+	arrived map[uint64][]uint64 // sequence numbers by lane
+}
+
+func withOrders(t *testing.T, fails func(seq uint64, elapsed time.Duration) bool, test func(*testing.T, *orderedReplay)) {
+	for order, lanes := range map[spec.Order]uint64{spec.OrderKey: 4, spec.OrderTotal: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			w, g, start := newHarness(t), newMemoryLetters(20), time.Now()
+			o := &orderedReplay{arrived: map[uint64][]uint64{}}
+			for _, l := range slices.Backward(g.letters) {
+				o.ids = append(o.ids, l.ID)
+			}
+			w.deliver = func(_ context.Context, c *emit.Batch) emit.Result {
+				time.Sleep(time.Duration(21-c.First) * 100 * time.Millisecond)
+				if fails(c.First, time.Since(start)) {
+					return transient()
+				}
+				o.mu.Lock()
+				defer o.mu.Unlock()
+				o.arrived[c.First%lanes] = append(o.arrived[c.First%lanes], c.First)
+				return emit.Result{OK: true}
+			}
+			o.Replayer = replayer(t, w, g, func(c *Config) { c.Order = order })
+			test(t, o)
+		})
+	}
+}
+
+func (o *orderedReplay) requireInOrder(t *testing.T, want int) {
+	t.Helper()
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	total := 0
+	for _, seqs := range o.arrived {
+		require.IsIncreasing(t, seqs)
+		total += len(seqs)
+	}
+	require.Equal(t, want, total)
+}
+
+func (o *orderedReplay) runFor(d time.Duration) {
+	ctx, cancel := context.WithTimeout(context.Background(), d)
+	defer cancel()
+	o.Run(ctx)
+}
+
+func TestAManualReplayKeepsTheOrderAndStopsALaneAtAFailure(t *testing.T) {
+	withOrders(t, func(seq uint64, _ time.Duration) bool { return seq == 12 }, func(t *testing.T, o *orderedReplay) {
+		all, err := o.Replay(t.Context(), operator, o.ids, false)
+		require.NoError(t, err)
+		o.requireInOrder(t, map[spec.Order]int{spec.OrderKey: 17, spec.OrderTotal: 11}[o.cfg.Order])
+		require.Equal(t, emit.ReplayNotDelivered, all[0].State)
+		require.Contains(t, all[0].Detail, "id12")
+	})
+}
+
+func TestScheduledReplaysKeepTheOrderAfterAnOutage(t *testing.T) {
+	withOrders(t, func(_ uint64, d time.Duration) bool { return d < 3*time.Minute }, func(t *testing.T, o *orderedReplay) {
+		o.runFor(time.Hour)
+		o.requireInOrder(t, 20)
+	})
+}
+
+func TestALetterWithoutRetriesLeftFreesItsLane(t *testing.T) {
+	withOrders(t, func(seq uint64, _ time.Duration) bool { return seq == 1 }, func(t *testing.T, o *orderedReplay) {
+		for range 10 {
+			tell(o.deps.Target, emit.Result{OK: true}) // the destination accepts new events
+			o.scan(t.Context(), 0)
+		}
+		o.requireInOrder(t, 19)
+	})
+}
+
+func TestConcurrentReplaysDoNotOvertakeEachOther(t *testing.T) {
+	withOrders(t, func(uint64, time.Duration) bool { return false }, func(t *testing.T, o *orderedReplay) {
+		var all sync.WaitGroup
+		for i := range byte(2) {
+			all.Go(func() { o.scan(t.Context(), 0) })
+			synctest.Wait()
+			all.Go(func() { _, _ = o.Replay(t.Context(), Claim{ID: [16]byte{i + 1}}, o.ids, false) })
+			synctest.Wait()
+		}
+		all.Wait()
+		o.requireInOrder(t, 20)
+	})
+}
+
+// scanByKey scans once, calls meanwhile after a second, and returns the letters that are still open.
+func scanByKey(t *testing.T, g *memoryLetters, meanwhile func(*storedLetter), seqs ...int) (open []uint64) {
+	r := replayer(t, newHarness(t), g, func(c *Config) { c.Order = spec.OrderKey })
+	time.AfterFunc(time.Second, func() { g.change(meanwhile, seqs...) })
+	r.scan(t.Context(), 0)
+	for _, l := range g.letters {
+		if l.state == delivery.LetterOpen {
+			open = append(open, l.Seq)
+		}
+	}
+	return open
+}
+
+func TestAScanDoesNotOvertakeALetterWhoseManualReplayFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newMemoryLetters(12)
+		g.letters[0].holder = operator.ID
+		require.Equal(t, []uint64{1, 5, 9}, scanByKey(t, g, func(l *storedLetter) { l.holder = [16]byte{} }, 1))
+	})
+}
+
+func TestAScanDoesNotOvertakeALetterThatDiesBehindIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const early, late = 2, scanPage + 6 // of one key
+		g := newMemoryLetters(late)
+		g.change(func(l *storedLetter) { l.state = delivery.LetterNotFound }, early, late)
+		die := func(l *storedLetter) { l.state, l.Stamp = delivery.LetterOpen, g.Stamp() }
+		require.Equal(t, []uint64{early, late}, scanByKey(t, g, die, early, late))
+	})
+}
+
+func TestAReplayByIDDoesNotWaitBehindAScanThatWaitsForTheRate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, g := newHarness(t), newMemoryLetters(3)
+		r := replayer(t, w, g, func(c *Config) {
+			c.Order = spec.OrderTotal
+			require.NoError(t, c.Emitter.Rate.UnmarshalJSON([]byte(`"2/m"`)))
+		})
+		var scan sync.WaitGroup
+		scan.Go(func() { r.scan(t.Context(), 0) })
+		time.Sleep(5 * time.Second)
+		require.Equal(t, 2, g.open(), "the scan waits with the second letter")
+		all, err := r.Replay(t.Context(), operator, []string{"id2"}, false)
+		require.NoError(t, err)
+		require.Equal(t, []emit.ReplayState{emit.ReplayDelivered}, states(all))
+		require.Equal(t, 5*time.Second, time.Since(w.began))
+		time.Sleep(2 * time.Minute)
+		scan.Wait()
+		require.Len(t, w.order(), 3, "the scan goes on behind the resolved letter, and sends nothing twice")
+	})
+}
+
+func TestNoReplayOvertakesALetterThatCannotBeRead(t *testing.T) {
+	for order, sent := range map[spec.Order]int{spec.OrderNone: 1, spec.OrderKey: 0, spec.OrderTotal: 0} {
+		for _, byID := range []bool{true, false} {
+			synctest.Test(t, func(t *testing.T) {
+				w, g := newHarness(t), newMemoryLetters(5) // letters 1 and 5 have one key
+				g.unreadable = 1
+				g.change(func(l *storedLetter) { l.state = delivery.LetterResolved }, 2, 3, 4)
+				if r := replayer(t, w, g, func(c *Config) { c.Order = order }); byID {
+					_, err := r.Replay(t.Context(), operator, []string{"id5", "id1"}, false)
+					require.NoError(t, err)
+				} else {
+					r.scan(t.Context(), 0)
+				}
+				require.Len(t, w.order(), sent, "order %s, by id %t", order, byID)
+			})
+		}
+	}
+}
+
+func TestAReplayByIDIsSentAlthoughTheScanBeforeItMeetsAThrottledKey(t *testing.T) {
+	withThrottledKey(t, func(t *testing.T, emitter *harness, stop func() error) {
+		defer noError(t, stop)
+		w, g := newHarness(t), newMemoryLetters(4) // letter 4 has the key 1
+		g.change(func(l *storedLetter) { l.state = delivery.LetterResolved }, 1, 2, 3)
+		w.control = emitter.control
+		r := replayer(t, w, g, func(c *Config) { c.Order = spec.OrderKey })
+
+		// The scan holds its turn for a second before it learns that the key is throttled.
+		r.deps.Paused = func() string {
+			time.Sleep(time.Second)
+			return ""
+		}
+		go r.scan(t.Context(), 0)
+		synctest.Wait()
+
+		all, err := r.Replay(t.Context(), operator, []string{"id4"}, false)
+		require.NoError(t, err)
+		require.Equal(t, []emit.ReplayState{emit.ReplayDelivered}, states(all))
+		require.Zero(t, g.open())
+	})
+}
+
+func TestTheScheduleRetriesALetterBeforeOneThatCannotBeRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, g := newHarness(t), newMemoryLetters(3)
+		g.unreadable = 3
+		down := true
+		w.deliver = func(_ context.Context, b *emit.Batch) emit.Result {
+			if b.First == 1 && down {
+				return transient()
+			}
+			return emit.Result{OK: true}
+		}
+		r := replayer(t, w, g, func(c *Config) { c.Order = spec.OrderKey })
+		after := r.scan(t.Context(), 0)
+		down = false
+		for range 20 {
+			after = r.scan(t.Context(), after)
+		}
+		require.Equal(t, 1, g.open(), "only the unreadable one")
+	})
+}
+
+func TestAReplayByIDDoesNotOvertakeAnIDThatAnotherReplayHas(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, g := newHarness(t), newMemoryLetters(2)
+		g.change(func(l *storedLetter) { l.holder, l.underWay = [16]byte{9}, true }, 1) // such as a replay with --to
+		r := replayer(t, w, g, func(c *Config) { c.Order = spec.OrderTotal })
+		all, err := r.Replay(t.Context(), operator, []string{"id1", "id2"}, false)
+		require.NoError(t, err)
+		require.Equal(t, []emit.ReplayState{emit.ReplayInProgress, emit.ReplayNotDelivered}, states(all))
+		require.Empty(t, w.order())
+	})
+}
+
+func TestAReplayWaitsForEachOfItsLanesAndIsBlockedByAny(t *testing.T) {
+	for _, failed := range []int{0, 1} {
+		synctest.Test(t, func(t *testing.T) {
+			cfg := config()
+			cfg.Order = spec.OrderKey
+			first, second := ForJob(t.Context(), cfg, emit.Deps{}, nil), ForJob(t.Context(), cfg, emit.Deps{}, nil)
+			second.order = first.order
+			queue := func(p *Replay, keys ...uint64) *Turn {
+				b := new(emit.Batch)
+				for _, k := range keys {
+					b.Deliveries = append(b.Deliveries, emit.Delivery{OrderKey: k})
+				}
+				return p.Queue(b)
+			}
+			earlier, both := []*Turn{queue(first, 1), queue(first, 2)}, queue(second, 1, 2)
+			waited := make(chan error, 1)
+			go func() { waited <- both.wait(t.Context()) }()
+			earlier[failed].End("a failure")
+			synctest.Wait()
+			require.Empty(t, waited)
+			earlier[1-failed].End("")
+			require.ErrorIs(t, <-waited, ErrBehind)
+			require.Equal(t, []*Turn{both}, queue(first, 1).behind, "the end of an older turn does not free the lane")
+			require.Equal(t, []uint64{1, 2}, both.End("it"))
+			require.NotEmpty(t, second.blockerOf([]uint64{3, 2, 4}))
+		})
+	}
+}
+
+func TestOnlyALetterThatStaysOpenBlocksItsLaneInAReplay(t *testing.T) {
+	for state, blocks := range map[emit.ReplayState]bool{
+		emit.ReplayDelivered:    false,
+		emit.ReplayResolved:     false,
+		emit.ReplayFiltered:     false,
+		emit.ReplayNotDelivered: true,
+		emit.ReplayInProgress:   true,
+		emit.ReplayForbidden:    true,
+		emit.ReplayUnknown:      true,
+	} {
+		g := letterGroup{report: func(emit.ReplayStatus) {}}
+		for _, s := range []emit.ReplayState{emit.ReplayDelivered, state, emit.ReplayDelivered} {
+			g.respond(emit.ReplayStatus{State: s})
+		}
+		require.Equal(t, blocks, g.undelivered != "", state)
+	}
+}

@@ -1,0 +1,130 @@
+package replay
+
+import (
+	"net/http"
+	"time"
+
+	"penstock/emit"
+	"penstock/emit/target"
+	"penstock/internal/spec"
+)
+
+// kindRule holds the differences between the three kinds of replay. docs/reference/replay.md has the same table for
+// users.
+type kindRule struct {
+	// parallel is the number of attempts at a time. 0 means half of the emitter's concurrency.
+	parallel int
+
+	// rate is the maximum number of batches per second, or 0 for no limit.
+	rate float64
+
+	// attempts is the number of counted failures after which the replay gives up. Without waits, it makes a single attempt.
+	attempts uint32
+	// ignoresThrottledKeys means that the replay ignores a rate-limited key.
+	ignoresThrottledKeys bool
+
+	// waits means that the replay waits until an attempt is possible, instead of returning an error to its supplier.
+	waits bool
+	// counts is the evidence that a failure needs to count against the batch.
+	counts evidence
+}
+
+// rules holds the rule for each kind of replay.
+var rules = map[target.Kind]kindRule{
+	// A manual replay sends dead letters by id. A parked event is still pending, so Control.Retry sends it instead.
+	target.Manual: {parallel: 4, ignoresThrottledKeys: true, counts: always},
+
+	// A scheduled replay sends dead letters below max_retries, except poison, to their own emitter. Each scan has a new
+	// budget.
+	target.Scheduled: {parallel: 1, rate: 20, counts: ifOthersJustArrived},
+
+	// A job sends a range of dead letters, possibly to another emitter, or a range of delivered events. It sets its own
+	// rate. It makes far fewer attempts than an emitter, because its cursor cannot move past a batch that is being retried.
+	target.Job: {attempts: 5, waits: true, counts: ifOthersArriveLater},
+}
+
+// evidence says what it takes to blame a failure on the batch rather than on an outage. A rejection is always enough.
+type evidence uint8
+
+const (
+	always              evidence = iota
+	ifOthersJustArrived          // within the last scan interval
+	ifOthersArriveLater          // after the batch's first failure
+)
+
+const (
+	// outageWait is how long a batch may fail without evidence before its failures start to count, unless retry.ttl is
+	// longer.
+	outageWait = time.Hour
+	// errorWait replaces outageWait after a 500, because the event itself often causes that response.
+	errorWait = 5 * time.Minute
+	// lateResponses is the time after which a success is unlikely to belong to a request from before an outage.
+	lateResponses = time.Minute
+)
+
+// Verdict is the response to an attempt of a Replay, and its consequence.
+type Verdict struct {
+	emit.Result
+	// Counts means that a failure counts against the batch. Last means that the batch gets no further attempt.
+	Counts, Last bool
+}
+
+// retryBudget tracks the retry budget of one batch. Failures that do not count against it have a separate backoff.
+type retryBudget struct {
+	*Replay
+	seed          uint64
+	free, counted emit.Tried
+	firstFailed   time.Time
+}
+
+// charge records a response, and returns the time of the next attempt.
+func (b *retryBudget) charge(res emit.Result) (v Verdict, next time.Time) {
+	if res.OK {
+		return Verdict{Result: res, Last: true}, time.Time{}
+	}
+
+	now := time.Now()
+	if b.firstFailed.IsZero() {
+		b.firstFailed = now
+	}
+
+	v = Verdict{Result: res, Counts: b.countsFailure(res, now)}
+	retry := b.cfg.Emitter.Retry
+	tried := &b.counted
+	if !v.Counts {
+		retry = spec.Retry{Backoff: retry.Backoff}
+		tried = &b.free
+	}
+
+	tried.Attempts++
+	tried.Class = res.Class
+	tried.LastFailed = now
+	if tried.Attempts == 1 {
+		tried.FirstFailed = now
+	}
+
+	plan := emit.Next(retry, b.seed, *tried, false, res.RetryAfter)
+	v.Last = !b.rule.waits || plan.Spent != "" || b.counted.Attempts >= b.rule.attempts
+	return v, plan.At
+}
+
+// countsFailure reports whether a failure counts against the batch. Failures during an outage or a rate limit are exempt
+// for a limited time.
+func (b *retryBudget) countsFailure(res emit.Result, now time.Time) bool {
+	gracePeriod := max(outageWait, time.Duration(b.cfg.Emitter.Retry.TTL))
+	if res.Status == http.StatusInternalServerError && !target.RateLimited(res.Class, res.RetryAfter) {
+		gracePeriod = errorWait
+	}
+
+	status := b.deps.Target.Status()
+	switch {
+	case b.rule.counts == always, target.Rejected(res.Class), now.Sub(b.firstFailed) >= gracePeriod:
+		return true
+	case target.RateLimited(res.Class, res.RetryAfter):
+		return false
+	case b.rule.counts == ifOthersJustArrived:
+		return status.WorkedSince(now.Add(-b.scan))
+	default:
+		return status.WorkedSince(b.firstFailed.Add(lateResponses)) || b.succeededSince(b.firstFailed)
+	}
+}

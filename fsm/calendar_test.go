@@ -1,0 +1,31 @@
+package fsm
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/fsm/command"
+	"penstock/internal/calendar"
+)
+
+func TestGoldenSnapshotWithACalendarRestoresForEver(t *testing.T) {
+	r := newHarness(t)
+	r.apply(command.Calendar{Stamp: 1000, Wall: 900})
+	r.apply(command.Calendar{Stamp: 2000, Stopped: true})
+	r.apply(command.Calendar{Stamp: 3000, Wall: 3400})
+	r.apply(command.Calendar{Stamp: 4000, Stopped: true})
+	r.apply(command.Calendar{Stamp: 5000, Wall: -1}) // malformed
+	require.NoError(t, r.m.Checkpoint())
+
+	want := calendar.Calendar{
+		Revision: 4,
+		Offset:   400 * time.Nanosecond,
+		Outages:  []calendar.Outage{{At: 2000, Length: 500}},
+		SetBack:  1000,
+		Doubt:    calendar.Doubt{Since: 4000, Stopped: true},
+	}
+	require.Equal(t, want, r.reopen().Calendar())
+	require.Equal(t, want, goldenSnapshot(t, "snapshot-calendar.bin", r.m).Calendar())
+}

@@ -1,0 +1,51 @@
+package fsm
+
+import (
+	"math"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/fsm/command"
+	"penstock/internal/delivery"
+)
+
+func cancelOf(e EmitterInfo, seqs ...uint64) command.Cancel {
+	return command.Cancel{EmitterRef: e.EmitterRef, SpecVersion: e.ChannelVersion, Deadline: math.MaxInt64, Seqs: seqs}
+}
+
+func TestACancellationTakesOnlyEventsThatNoDestinationHasSeen(t *testing.T) {
+	r := newHarness(t)
+	r.put(channelOf("c", fileEmitter("e", 2, 0, 0)))
+	e := r.own(r.emitter("c", 0))
+	r.send("c", "", "", "", "", "", "")
+	require.Equal(t, command.OK, r.report(e,
+		command.Outcome{First: 1, Last: 2, Kind: delivery.Failed, Attempts: 1, At: r.stamp},
+		command.Outcome{First: 3, Last: 4, Kind: delivery.Delivered},
+	))
+
+	result, err := command.DecodeLettersResult(r.apply(cancelOf(e, 2, 3, 5, 7))[0])
+	require.NoError(t, err)
+	require.Equal(t, []delivery.LetterState{
+		command.CancelTooLate, command.CancelNotPending, command.CancelDone, command.CancelNotPending,
+	}, result.States)
+	require.Equal(t, []uint64{3, 4, 5}, r.m.ResolvedOf(e.EmitterRef, 1, 6), "the batch that has failed stays whole")
+}
+
+func TestACancellationHasNoEffectOnceItsDueTimesMayBeWrong(t *testing.T) {
+	for name, change := range map[string]func(*command.Cancel){
+		"the deadline has passed":  func(c *command.Cancel) { c.Deadline = 1 },
+		"the spec has changed":     func(c *command.Cancel) { c.SpecVersion-- },
+		"the calendar has changed": func(c *command.Cancel) { c.CalendarRevision++ },
+	} {
+		r := newHarness(t)
+		r.put(channelOf("c", fileEmitter("e", 1, 0, 0)))
+		e := r.own(r.emitter("c", 0))
+		r.send("c", "")
+
+		cancel := cancelOf(e, 1)
+		change(&cancel)
+		r.apply(cancel)
+		require.False(t, r.m.Resolved(e.EmitterRef, 1), name)
+	}
+}

@@ -1,0 +1,113 @@
+package specfile
+
+import (
+	"regexp"
+	"strconv"
+	"strings"
+
+	yaml3 "go.yaml.in/yaml/v3"
+)
+
+// Mistake is one mistake in a file.
+type Mistake struct {
+	Line int // from 1; 0 if the mistake has no line, such as a missing field of the channel
+	Text string
+}
+
+// parserLine matches the position in an error of spec.ParseYAML.
+var parserLine = regexp.MustCompile(`^parse channels: (?:(\d+):\d+|yaml: line (\d+)): `)
+
+// Mistakes divides a message into its mistakes, and finds their lines in a file with one channel. The message is the
+// text of an error of ToJSON, or the detail of a node's 400 for the channel.
+//
+// A mistake that begins with the path of a field, such as emitters[billing].webhook.url, gets the line of that field.
+// If the file leaves the field out, it gets the line of the nearest field around it.
+func Mistakes(file []byte, message string) (all []Mistake) {
+	if m := parserLine.FindStringSubmatch(message); m != nil {
+		line, _ := strconv.Atoi(m[1] + m[2]) // one is empty
+		return []Mistake{{Line: line, Text: message[len(m[0]):]}}
+	}
+
+	channel := firstChannel(file)
+	for text := range strings.SplitSeq(message, "\n") {
+		// The details of a schema's error continue the previous mistake.
+		isDetail := strings.HasPrefix(text, " ") || strings.HasPrefix(text, "-")
+		if n := len(all); n > 0 && isDetail {
+			all[n-1].Text += "\n" + text
+		} else if text != "" {
+			all = append(all, Mistake{Line: lineOf(channel, "."+text), Text: text})
+		}
+	}
+	return all
+}
+
+// firstChannel returns the node of the file's first channel, or nil if the file is not a list of channels.
+func firstChannel(file []byte) *yaml3.Node {
+	var root yaml3.Node
+	if yaml3.Unmarshal(file, &root) != nil || len(root.Content) == 0 {
+		return nil
+	}
+
+	channel := root.Content[0]
+	for path := ".channels[0]"; channel != nil && path != ""; {
+		channel, _, path = step(channel, path)
+	}
+	return channel
+}
+
+// lineOf follows a path as far as it exists in the file, and returns the last line that it reached.
+func lineOf(n *yaml3.Node, path string) (line int) {
+	for n != nil {
+		var at int
+		if n, at, path = step(n, path); n != nil {
+			line = at
+		}
+	}
+	return line
+}
+
+// step returns the child of n with which the path begins, its line, and the rest of the path. Names may have dots and
+// brackets, so it tries each child's name instead of splitting the path. The longest name wins.
+func step(n *yaml3.Node, path string) (child *yaml3.Node, line int, rest string) {
+	if n.Alias != nil {
+		n = n.Alias
+	}
+
+	rest = path
+	try := func(prefix string, value *yaml3.Node, at int) {
+		after, ok := strings.CutPrefix(path, prefix)
+		if ok && len(after) < len(rest) && (after == "" || strings.ContainsAny(after[:1], ".[:")) {
+			child = value
+			line = at
+			rest = after
+		}
+	}
+
+	switch n.Kind {
+	case yaml3.MappingNode:
+		for i := 0; i+1 < len(n.Content); i += 2 {
+			key, value := n.Content[i], n.Content[i+1]
+			try("."+key.Value, value, key.Line)
+			try("["+key.Value+"]", value, key.Line)
+		}
+	case yaml3.SequenceNode:
+		// Try the names first, so that a name such as 0 wins over an index.
+		for _, item := range n.Content {
+			try("["+nameOf(item)+"]", item, item.Line)
+		}
+		for i, item := range n.Content {
+			try("["+strconv.Itoa(i)+"]", item, item.Line)
+		}
+	}
+	return child, line, rest
+}
+
+// nameOf returns the name of an emitter or a source, or "".
+func nameOf(item *yaml3.Node) string {
+	for i := 0; item.Kind == yaml3.MappingNode && i+1 < len(item.Content); i += 2 {
+		if item.Content[i].Value == "name" {
+			return item.Content[i+1].Value
+		}
+	}
+	return ""
+}

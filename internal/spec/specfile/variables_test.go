@@ -1,0 +1,59 @@
+package specfile
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestVariablesFillInAnyValueAndLeaveSecretsAlone(t *testing.T) {
+	v := Variables{}
+	require.NoError(t, v.Load([]byte("\uFEFF# staging\r\nHOST=a.example:8443\r\n\nN=4\nLOOP=$(N)\nEMPTY=\nTEXT=a, b # c")))
+
+	for file, want := range map[string]string{
+		"url: https://$(HOST)/${env:PATH}":  "url: https://a.example:8443/${env:PATH}",
+		"a: {concurrency: $(N), b: [$(N)]}": "a: {concurrency: 4, b: [4]}",
+		"filter: |\n  data.n > $(N)\nb: c":  "filter: |\n  data.n > 4\nb: c",
+		"a: $(LOOP) $$(N) # $(UNSET)":       "a: $(N) $(N) # ",
+		"name: orders$(EMPTY)":              "name: orders",
+		"a: ['$(TEXT)']":                    "a: ['a, b # c']",
+	} {
+		got, err := v.Expand([]byte(file))
+		require.NoError(t, err, file)
+		require.Equal(t, want, string(got))
+	}
+}
+
+func TestVariablesWithoutAValueAreNamedWithTheirPositions(t *testing.T) {
+	_, err := Variables{}.Expand([]byte("a: $(ONE)\nb: '$(TWO)'"))
+	require.ErrorContains(t, err, "1:4: the variable ONE")
+	require.ErrorContains(t, err, "2:4: the variable TWO")
+}
+
+func TestVariablesCannotChangeTheStructureOfAFile(t *testing.T) {
+	for _, c := range [][2]string{
+		{"a: $(X)", "b # c"},
+		{"a: $(X)\nb: c", ""},
+		{"a: $(X)", "null"},
+		{"a: $(X)", "!has(data.test)"},
+		{"a: $(X)", "|"},
+		{"a: {b: $(X)}", "c, draining: true"},
+		{"a: {b: '$(X)'}", "c', d: 'e"},
+		{`a: "$(X)"`, `b\n`},
+	} {
+		_, err := Variables{"X": c[1]}.Expand([]byte(c[0]))
+		require.ErrorContains(t, err, "misread", c)
+	}
+
+	require.Error(t, Variables{}.Set("X=a\nb: c"))
+	require.ErrorContains(t, Variables{}.Load([]byte("A=1\nexport B=2")), "line 2")
+}
+
+func FuzzEscapedVariablesAreLeftAsTheyWere(f *testing.F) {
+	f.Add("a: $(X) $$(X) $$$(X) $(")
+	f.Fuzz(func(t *testing.T, file string) {
+		v := Variables{"X": "x"}
+		require.Equal(t, file, v.replace(string(EscapeVariables([]byte(file)))))
+		require.NotPanics(t, func() { _, _ = v.Expand([]byte(file)) })
+	})
+}

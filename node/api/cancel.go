@@ -1,0 +1,212 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"penstock/client/apitype"
+	"penstock/cluster/peer"
+	"penstock/event"
+	"penstock/fsm"
+	"penstock/internal/limit/semaphore"
+	"penstock/internal/loop"
+	"penstock/node/access"
+	"penstock/node/audit"
+	"penstock/node/dispatch/pending"
+)
+
+// A node commits a producer's cancellation and its audit records in its own name, so they compete with delivery outcomes
+// for capacity. Only a few may therefore run at a time, and channels take turns.
+const (
+	maxConcurrentCancels           = 32
+	maxConcurrentCancelsPerChannel = 16
+)
+
+const cancelRetryPause = 250 * time.Millisecond
+
+// cancelAPI lets producers cancel their own delayed events.
+type cancelAPI struct {
+	*backend
+	turns *semaphore.Fair
+}
+
+func newCancelAPI(b *backend) cancelAPI {
+	return cancelAPI{backend: b, turns: semaphore.NewFair(maxConcurrentCancels, maxConcurrentCancelsPerChannel)}
+}
+
+// cancel cancels the events with one source and id, at every emitter of the channel that has a delay.
+func (a cancelAPI) cancel(r *http.Request, in body[apitype.CancelRequest]) (apitype.CancelResult, *problem) {
+	ctx, cancel := a.changeContext(r)
+	defer cancel()
+
+	req, prob := in.decode()
+	if prob != nil {
+		return apitype.CancelResult{}, prob
+	}
+	ch, prob := a.latestChannel(ctx, r.PathValue("channel"))
+	if prob != nil {
+		return apitype.CancelResult{}, prob
+	}
+	source, id, prob := a.eventToCancel(r, ch, req)
+	if prob != nil {
+		return apitype.CancelResult{}, prob
+	}
+	emitters, prob := a.delayingEmitters(ch)
+	if prob != nil {
+		return apitype.CancelResult{}, prob
+	}
+
+	if err := a.turns.Acquire(ctx, ch.Name); err != nil {
+		return apitype.CancelResult{}, newProblem(http.StatusServiceUnavailable, apitype.KindOverloaded, "too many cancellations",
+			"the request timed out while waiting for earlier cancellations").notCommitted()
+	}
+	defer a.turns.Release(ch.Name)
+
+	action := actionOf(r, audit.ActionCancel, "", ch.Name, source, id)
+	action.Routine = true
+
+	// A producer may not write to the audit trail, so only the calls to the owners carry its grant.
+	var out apitype.CancelResult
+	prob = a.auditedCancel(peer.WithGrant(ctx, nil), action, func() (detail string, err error) {
+		out.Emitters, err = a.cancelAt(ctx, emitters, source, id)
+		return summaryOf(out.Emitters), err
+	})
+	return out, prob
+}
+
+// eventToCancel returns the source and the id that a request names, if the caller may use that source.
+func (a cancelAPI) eventToCancel(r *http.Request, ch fsm.ChannelInfo, req apitype.CancelRequest) (source, id string, _ *problem) {
+	if (req.ID == "") == (req.IdempotencyKey == "") {
+		return "", "", badRequest("want either id or idempotency_key").notCommitted()
+	}
+	if req.IdempotencyKey != "" && len(ch.Spec.IDFrom) > 0 {
+		return "", "", badRequest("idempotency_key: the channel has id_from, so its events do not get their ids from that header; pass the id").notCommitted()
+	}
+
+	source = cmp.Or(req.Source, ch.Spec.Source)
+	if source == "" {
+		return "", "", badRequest("source: is required, because the channel does not name one").notCommitted()
+	}
+	for _, field := range [][2]string{{"source", source}, {"id", req.ID}, {"idempotency_key", req.IdempotencyKey}} {
+		if size := len(field[1]); size > event.MaxAttributeBytes {
+			return "", "", badRequest(fmt.Sprintf("%s: got %d bytes, want at most %d", field[0], size, event.MaxAttributeBytes)).notCommitted()
+		}
+	}
+
+	if !a.deps.Access.Sources(callerOf(r.Context()).Actor, ch.Name).Contains(source) {
+		return "", "", notAllowed(fmt.Errorf("%w: this producer may not use the source %.128q", access.ErrForbidden, source))
+	}
+
+	if req.IdempotencyKey != "" {
+		return source, event.IDFromKey(event.UnquoteKey(req.IdempotencyKey), 0), nil
+	}
+	return source, req.ID, nil
+}
+
+// delayingEmitters returns the emitters at which a producer can cancel. It fails unless all of them have an owner, because
+// the retry of a request that had cancelled at some emitters would report the event as not pending there.
+func (a cancelAPI) delayingEmitters(ch fsm.ChannelInfo) ([]fsm.EmitterInfo, *problem) {
+	emitters := slices.DeleteFunc(a.emittersOf(ch), func(e fsm.EmitterInfo) bool { return !e.Spec.Delays() })
+	if len(emitters) == 0 {
+		return nil, newProblem(http.StatusConflict, apitype.KindConflict, "nothing can be cancelled",
+			fmt.Sprintf("no emitter of channel %s has a delay or a deliver_at", ch.Name)).notCommitted()
+	}
+
+	for _, e := range emitters {
+		if e.Owner == "" {
+			return nil, ownerProblem(fmt.Sprintf("emitter %s has no owner now", e.Emitter)).notCommitted()
+		}
+	}
+	return emitters, nil
+}
+
+// cancelAt asks the owners of all emitters at the same time.
+func (a cancelAPI) cancelAt(ctx context.Context, emitters []fsm.EmitterInfo, source, id string) ([]apitype.Cancellation, error) {
+	results := make([]apitype.Cancellation, len(emitters))
+	errs := make([]error, len(emitters))
+
+	var calls sync.WaitGroup
+	for i := range emitters {
+		calls.Go(func() {
+			e := &emitters[i]
+			result, err := a.cancelAtOne(ctx, *e, source, id)
+			if err != nil {
+				errs[i] = fmt.Errorf("emitter %s: %w", e.Emitter, err)
+				return
+			}
+			results[i] = apitype.Cancellation{Emitter: e.Emitter, Status: cancelStatusOf(result)}
+		})
+	}
+	calls.Wait()
+
+	return results, cmp.Or(errs...)
+}
+
+// cancelAtOne tries again while the emitter restarts or changes its owner. If the client had to repeat the request instead,
+// it would hear "not pending" from the other emitters, at which this request has succeeded.
+func (a cancelAPI) cancelAtOne(ctx context.Context, e fsm.EmitterInfo, source, id string) (pending.Result, error) {
+	// Leave time for the audit record.
+	lastTry := time.Now().Add(peer.TimeLeft(ctx) * 3 / 4)
+
+	for {
+		result, err := a.deps.Pending.CancelEvent(ctx, &e, source, id)
+		if err == nil || errors.Is(err, peer.ErrForbidden) || time.Until(lastTry) < cancelRetryPause {
+			return result, err
+		}
+		if !loop.Sleep(ctx, cancelRetryPause) {
+			return result, err
+		}
+
+		var exists bool
+		if e, exists = a.deps.Machine.Emitter(e.EmitterRef); !exists {
+			return result, err
+		}
+	}
+}
+
+func cancelStatusOf(r pending.Result) string {
+	switch {
+	case r.TooLate > 0:
+		return apitype.TooLate
+	case r.Cancelled > 0:
+		return apitype.Cancelled
+	}
+	return apitype.NotPending
+}
+
+func summaryOf(results []apitype.Cancellation) string {
+	parts := make([]string, len(results))
+	for i, r := range results {
+		parts[i] = r.Emitter + ": " + r.Status
+	}
+	return strings.Join(parts, ", ")
+}
+
+// auditedCancel runs a cancellation between its two audit records. If it fails, some events may be cancelled all the same.
+// The client may repeat the request, so the status is 503 rather than that for an unknown outcome.
+func (a *backend) auditedCancel(ctx context.Context, action audit.Action, cancel func() (detail string, err error)) *problem {
+	var cancelErr error
+	err := a.deps.Audit.Do(ctx, action, func([16]byte) (result, detail string) {
+		if detail, cancelErr = cancel(); cancelErr != nil {
+			return fsm.AuditUnknown, cancelErr.Error()
+		}
+		return fsm.AuditSuccess, detail
+	})
+
+	switch {
+	case err != nil:
+		return a.actionProblem(err)
+	case errors.Is(cancelErr, peer.ErrForbidden):
+		return notAllowed(cancelErr)
+	case cancelErr != nil:
+		return ownerProblem("the cancellation is not confirmed, so repeat the request: " + cancelErr.Error())
+	}
+	return nil
+}

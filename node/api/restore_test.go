@@ -1,0 +1,42 @@
+package api
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/fsm"
+	"penstock/internal/spec"
+	"penstock/internal/testkit/bubble"
+	"penstock/node/audit"
+)
+
+func TestDeletingAPlaceholderIsNotAuditedAsADeletion(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newSurface(t)
+		s.call("POST", "/v1/channels/orders/restore", "{}").ok(nil)
+		s.call("DELETE", "/v1/channels/orders", "").ok(nil)
+
+		trail := s.api.deps.Machine
+		require.Empty(t, trail.Audit(fsm.AuditQuery{Action: audit.ChannelDelete}))
+		require.Len(t, trail.Audit(fsm.AuditQuery{Action: actionRestoreCancel}), 1)
+	})
+}
+
+func TestInboundWebhooksGet503WhileARestoreHoldsTheirChannel(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newSurface(t)
+		s.call("POST", "/v1/channels/orders/restore", "{}").ok(nil)
+		require.Equal(t, 503, s.fromGitHub("x", "{}").code, "a placeholder")
+		s.call("DELETE", "/v1/channels/orders", "").ok(nil)
+
+		ordered := orders()
+		ordered.Order = spec.OrderTotal
+		s.putInbound(ordered, spec.Inbound{Scheme: spec.SchemeGitHub}, "x")
+
+		// The channel exists, so it keeps its own spec.
+		begin := `{"id": "01000000000000000000000000000000", "total": 1, "spec": {"semantics": "at-least-once", "order": "none"}}`
+		s.call("POST", "/v1/channels/orders/restore", begin).ok(nil)
+		require.Equal(t, 503, s.fromGitHub("x", "{}").code, "an ordered channel that lacks copies")
+	})
+}

@@ -1,0 +1,58 @@
+package diagnose
+
+import (
+	"flag"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+var update = flag.Bool("update", false, "write the summaries into the alert rules, and copy the rules into the Helm chart")
+
+func TestSummariesCoverExactlyTheKindsThatExist(t *testing.T) {
+	kinds := slices.Concat(firstKinds, lastKinds)
+	for _, c := range metricConditions {
+		kinds = append(kinds, c.kind)
+	}
+
+	require.ElementsMatch(t, kinds, slices.Collect(maps.Keys(summaries)))
+	require.Subset(t, kinds, slices.Collect(maps.Keys(sharedProblems)))
+	for k, summary := range summaries {
+		require.Regexp(t, `^[A-Z][^{}\n]+\.$`, summary, k)
+	}
+}
+
+func TestAlertRulesHaveTheSummaryOfEachKind(t *testing.T) {
+	const (
+		rulesFile = "deploy/prometheus/alerts.yml"
+		chartFile = "deploy/helm/penstock/files/alerts.yml"
+		indent    = "            "
+		begin     = indent + "{{- /* Begin of the sentences from node/diagnose/kinds.go. */ -}}\n"
+		end       = indent + "{{- /* End of the sentences. */ -}}\n"
+	)
+	head, rest, _ := strings.Cut(read(t, rulesFile), begin)
+	_, tail, found := strings.Cut(rest, end)
+	require.True(t, found, "%s lacks the markers", rulesFile)
+
+	var sentences strings.Builder
+	keyword := "if"
+	for _, k := range slices.Sorted(maps.Keys(summaries)) {
+		fmt.Fprintf(&sentences, "%s{{- %s eq $kind %q }}%s\n", indent, keyword, k, k.summary())
+		keyword = "else if"
+	}
+	// The nodes may be newer than the rules.
+	sentences.WriteString(indent + "{{- else }}Penstock reports {{ $kind }}.{{ end -}}\n")
+	want := head + begin + sentences.String() + end + tail
+
+	for _, path := range []string{rulesFile, chartFile} {
+		if *update {
+			require.NoError(t, os.WriteFile("../../"+path, []byte(want), 0o644))
+		}
+		require.Equal(t, want, read(t, path), "run go test ./node/diagnose -run AlertRules -update")
+	}
+}

@@ -1,0 +1,270 @@
+package diagnose
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"penstock/fsm"
+	"penstock/internal/delivery"
+)
+
+// Every pending event is known to be due later, is leased to a worker, or is waiting. The owner reports on the events that it
+// has read. All others are taken from the replicated state and count as waiting, so no fault of the owner can hide them.
+
+// progress is how far an emitter has come, as this node sees it.
+type progress struct {
+	oldest   waitingEvent // zero if no event waits
+	began    time.Time    // when the emitter was first started, or was last resumed
+	ageRises bool         // the oldest event is older than the oldest one was at the start of the trend
+}
+
+// waitingEvent is a pending event that is not known to be delayed or leased.
+type waitingEvent struct {
+	seq   uint64
+	since time.Time
+	// estimated means that the owner has not reported the event, so since can be too early by fsm.StampError.
+	estimated bool
+}
+
+// trackProgress looks at the emitters, so that their tracks are current even if nobody asks for the status. A cluster
+// without pending events has nothing to track.
+func (s *Service) trackProgress(ctx context.Context) {
+	hasPending := func(c fsm.ChannelInfo) bool {
+		ledger, _ := s.deps.Machine.LedgerOf(c.Name)
+		return slices.ContainsFunc(ledger.Rows, func(row fsm.BalanceRow) bool { return row.Pending > 0 })
+	}
+	if !slices.ContainsFunc(s.deps.Machine.Channels(), hasPending) {
+		return
+	}
+
+	if v, err := s.newView(ctx, func(string) bool { return false }); err == nil {
+		v.emitters("")
+	}
+}
+
+// progressOf returns the emitter's progress, and records the observation in its track.
+func (v *view) progressOf(e *emitter) progress {
+	v.tracker.mu.Lock()
+	defer v.tracker.mu.Unlock()
+
+	track := v.tracker.of(e.ref, v.now)
+	if track.seen.IsZero() {
+		track.onTimeUntil = v.onTimeElsewhere(e.ref)
+	}
+
+	// The owner knows more about its event, so an estimate wins only if it is older for certain.
+	reported, unreported := v.oldestWaiting(e, track.onTimeUntil)
+	oldest := older(reported, unreported, time.Duration(fsm.StampError))
+	track.note(e, oldest.since, v.now)
+
+	// This takes no margin, because events that keep falling due would otherwise drag the time of an unread one along.
+	track.advance(e, older(reported, unreported, 0).since, v.now)
+
+	// An emitter that keeps up would otherwise seem to be up to a minute behind.
+	if oldest.estimated && e.runs && v.now.Sub(oldest.since) <= time.Duration(fsm.StampError) {
+		oldest = waitingEvent{}
+	}
+	return progress{
+		oldest:   oldest,
+		began:    track.began,
+		ageRises: len(track.ages) > 0 && v.now.Sub(oldest.since) > track.ages[0].age,
+	}
+}
+
+// older returns b if it has waited longer than a by more than the margin, and otherwise a. Either may be zero.
+func older(a, b waitingEvent, margin time.Duration) waitingEvent {
+	if a.since.IsZero() || (!b.since.IsZero() && b.since.Add(margin).Before(a.since)) {
+		return b
+	}
+	return a
+}
+
+// oldestWaiting returns the owner's oldest waiting event, and the first one that the owner does not account for.
+func (v *view) oldestWaiting(e *emitter, onTimeUntil time.Time) (reported, unreported waitingEvent) {
+	s := &e.status
+	_, firstStamp, pending := v.deps.Machine.PendingFrom(e.ref, 0)
+	if !pending {
+		return waitingEvent{}, waitingEvent{}
+	}
+
+	// The report is a moment old, so its oldest event may be finished by now.
+	if !s.Oldest.IsZero() && !s.Oldest.Before(time.Unix(0, firstStamp)) {
+		reported.seq, _, _ = v.deps.Machine.PendingFrom(e.ref, s.OldestSeq)
+		reported.since = s.Oldest.UTC()
+	}
+
+	// An owner that reports no waiting, delayed or leased event accounts for none, however far it has read.
+	var accountedFor uint64
+	if !s.Oldest.IsZero() || s.HoldsBack() {
+		accountedFor = s.ReadTo
+	}
+	seq, stamp, ok := v.deps.Machine.PendingFrom(e.ref, accountedFor+1)
+	if !ok {
+		return reported, waitingEvent{}
+	}
+
+	// Only the owner can tell the time of a deliver_at, or a message's own delay and lease. A new owner must read all those
+	// events again, and they were not waiting while the previous one was on time.
+	since := time.Unix(0, stamp).Add(e.declared.Delay.Duration())
+	if e.hasOwnTimes() && onTimeUntil.After(since) {
+		since = onTimeUntil
+	}
+
+	isDelayed := e.declared.Delay > 0 && since.After(v.now)
+	mayBeDelayed := e.hasOwnTimes() && e.Ledger.Paused
+	if isDelayed || mayBeDelayed {
+		return reported, waitingEvent{}
+	}
+	return reported, waitingEvent{seq: seq, since: since.UTC(), estimated: true}
+}
+
+// hasOwnTimes reports whether the spec alone does not say when a pending event is due.
+func (e *emitter) hasOwnTimes() bool { return e.declared.DeliverAt != "" || e.declared.Queue != nil }
+
+// unread counts the events that the owner has not read, for an emitter whose events may not be due.
+func (v *view) unread(e *emitter) uint64 {
+	if !e.runs || e.Delayed == 0 {
+		return 0
+	}
+
+	seq, _, ok := v.deps.Machine.PendingFrom(e.ref, e.status.ReadTo+1)
+	if !ok {
+		return 0
+	}
+
+	info, _ := v.deps.Machine.Emitter(e.ref)
+	return min(info.NextSeq-min(seq, info.NextSeq), e.due())
+}
+
+// onTimeElsewhere lets a node that has just started continue the count of the others, so that restarts do not reset it.
+func (v *view) onTimeElsewhere(ref delivery.EmitterRef) time.Time {
+	until := v.now
+	for _, r := range v.reports {
+		for _, w := range r.Waiting {
+			if w.Ref == ref && w.Since.Before(until) {
+				until = w.Since
+			}
+		}
+	}
+	return until
+}
+
+const (
+	// trackLifetime is how long a track stays valid after its emitter was last observed.
+	trackLifetime = 2 * time.Minute
+	// ageSampleInterval is the least time between two samples of the oldest event's age.
+	ageSampleInterval = 10 * time.Second
+)
+
+// tracker remembers what this node has seen of each emitter, across the emitter's owners. The zero value is ready for use.
+type tracker struct {
+	mu     sync.Mutex
+	tracks map[delivery.EmitterRef]*track
+	swept  time.Time
+}
+
+type track struct {
+	seen time.Time
+	// onTimeUntil is the latest time before which no event that is still pending was waiting. It never goes back.
+	onTimeUntil time.Time
+	ownTimes    bool // see emitter.hasOwnTimes
+	began       time.Time
+	hasRun      bool        // since began
+	ages        []ageSample // within the trendWindow, and only while events wait
+}
+
+type ageSample struct {
+	at  time.Time
+	age time.Duration
+}
+
+// of returns the emitter's track, which is empty if this node has not seen the emitter lately. The caller holds mu.
+func (t *tracker) of(ref delivery.EmitterRef, now time.Time) *track {
+	if t.tracks == nil {
+		t.tracks = map[delivery.EmitterRef]*track{}
+	}
+	if now.Sub(t.swept) > trackLifetime {
+		maps.DeleteFunc(t.tracks, func(_ delivery.EmitterRef, old *track) bool { return old.isStale(now) })
+		t.swept = now
+	}
+
+	if known := t.tracks[ref]; known == nil || known.isStale(now) {
+		t.tracks[ref] = new(track)
+	}
+	return t.tracks[ref]
+}
+
+func (t *track) isStale(now time.Time) bool { return now.Sub(t.seen) > trackLifetime }
+
+// note records one observation of the emitter. oldest is zero if no event is waiting.
+func (t *track) note(e *emitter, oldest, now time.Time) {
+	t.seen = now
+	t.ownTimes = e.hasOwnTimes()
+
+	// A pause begins a new trend, but a restart does not.
+	switch {
+	case e.Ledger.Paused, !e.runs && t.began.IsZero():
+		t.began = now
+		t.hasRun = false
+	case e.runs && !t.hasRun:
+		if started := now.Add(-e.status.RunsFor); started.After(t.began) {
+			t.began = started
+		}
+		t.hasRun = true
+	}
+
+	if oldest.IsZero() || e.Ledger.Paused {
+		t.ages = nil
+		return
+	}
+
+	t.ages = slices.DeleteFunc(t.ages, func(s ageSample) bool { return now.Sub(s.at) > trendWindow })
+	if len(t.ages) == 0 || now.Sub(t.ages[len(t.ages)-1].at) >= ageSampleInterval {
+		t.ages = append(t.ages, ageSample{at: now, age: now.Sub(oldest)})
+	}
+}
+
+// advance moves onTimeUntil up to the earliest time since which an event may have waited, which is zero if none waits.
+func (t *track) advance(e *emitter, earliest, now time.Time) {
+	if earliest.IsZero() || e.Ledger.Paused {
+		earliest = now
+	}
+	if earliest.After(t.onTimeUntil) {
+		t.onTimeUntil = earliest
+	}
+}
+
+// waitingSince is the part of a track that other nodes need.
+type waitingSince struct {
+	Ref   delivery.EmitterRef `json:"ref"`
+	Since time.Time           `json:"since"`
+}
+
+// report returns the emitters whose events wait, and for which the replicated state cannot tell since when.
+func (t *tracker) report(now time.Time) (all []waitingSince) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for ref, track := range t.tracks {
+		if track.ownTimes && len(track.ages) > 0 && !track.isStale(now) {
+			all = append(all, waitingSince{Ref: ref, Since: track.onTimeUntil})
+		}
+	}
+	return all
+}
+
+// restore continues the count of the previous process, which matters if no other node has watched the emitter meanwhile.
+func (t *tracker) restore(saved []waitingSince, now time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	for _, w := range saved {
+		track := t.of(w.Ref, now)
+		if track.seen.IsZero() || w.Since.Before(track.onTimeUntil) {
+			track.onTimeUntil = w.Since
+		}
+		track.seen = now
+	}
+}

@@ -1,0 +1,87 @@
+package pending
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"penstock/cluster/peer"
+	"penstock/emit"
+	"penstock/emit/replay"
+	"penstock/fsm"
+)
+
+const sendMethod peer.Method[ID, emit.ReplayStatus] = "delayed.send"
+
+// Send ends the delay of an event's batch, and waits for its first attempt; see emit.Control.SendNow.
+func (s *Service) Send(ctx context.Context, e *fsm.EmitterInfo, seq uint64) emit.ReplayStatus {
+	if e.Paused {
+		return emit.ReplayStatus{State: emit.ReplayForbidden, Detail: replay.PausedDetail(e.Emitter)}
+	}
+
+	status, err := askOwner(ctx, s, e, sendMethod, ID{Ref: e.EmitterRef, Seq: seq})
+	if err == nil {
+		return status
+	}
+
+	call, wasCalled := errors.AsType[*peer.CallError](err)
+	if errors.Is(err, ErrNoOwner) || (wasCalled && !call.Started) {
+		return notSent(err)
+	}
+	return emit.ReplayStatus{State: emit.ReplayUnknown, Detail: "no result in time; look up the event with penstock explain"}
+}
+
+func notSent(err error) emit.ReplayStatus {
+	return emit.ReplayStatus{State: emit.ReplayNotDelivered, Detail: "not sent: " + err.Error()}
+}
+
+func (s *Service) sendHere(ctx context.Context, id ID) (emit.ReplayStatus, error) {
+	// Leave time for the response to travel back.
+	ctx, cancel := context.WithTimeout(ctx, peer.TimeLeft(ctx)*9/10)
+	defer cancel()
+
+	control, err := s.control(id.Ref)
+	if err != nil {
+		return notSent(err), nil
+	}
+
+	// Keep later cancellations away from the batch, and let those that are under way finish.
+	batch := s.batchOf(id)
+	underWay := s.early.begin(batch, s.logKnowsAttempt)
+	delayEnded := false
+	defer func() { s.early.end(batch, delayEnded) }()
+
+	for _, done := range underWay {
+		select {
+		case <-done:
+		case <-ctx.Done():
+			return notSent(fmt.Errorf("wait for a cancellation: %w", ctx.Err())), nil
+		}
+	}
+
+	if _, err := s.owned(ctx, id.Ref); err != nil {
+		return notSent(err), nil
+	}
+	if s.deps.Machine.Resolved(id.Ref, id.Seq) {
+		return emit.ReplayStatus{State: emit.ReplayResolved}, nil
+	}
+
+	status, delayEnded := control.SendNow(ctx, id.Seq)
+	return status, nil
+}
+
+// logKnowsAttempt reports whether the state machine would by itself reject the cancellation of a batch, because the batch
+// has had an attempt or is no longer pending.
+func (s *Service) logKnowsAttempt(first ID) bool {
+	_, tried := s.deps.Machine.Retry(first.Ref, first.Seq)
+	batch, known := s.deps.Machine.BatchOf(first.Ref, first.Seq)
+	return tried || !known || s.deps.Machine.AllResolved(first.Ref, batch.First, batch.Last)
+}
+
+// batchOf returns the id of the first event in an event's batch.
+func (s *Service) batchOf(id ID) ID {
+	if batch, closed := s.deps.Machine.BatchOf(id.Ref, id.Seq); closed {
+		id.Seq = batch.First
+	}
+	return id
+}

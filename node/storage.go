@@ -1,0 +1,158 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"time"
+
+	"penstock/dlq"
+	"penstock/fsm"
+	"penstock/internal/loop"
+	"penstock/internal/spec"
+	"penstock/node/audit"
+	"penstock/node/storage"
+	"penstock/node/storage/retention"
+)
+
+func (n *Node) openDeadLetters() (err error) {
+	n.volume, err = dlq.Open(n.cfg.DeadLetterDirectory(), dlq.Config{
+		FS:         n.opts.Host.FS,
+		NodeID:     n.cfg.Node.ID,
+		MaxFiles:   n.cfg.DeadLetter.MaxFiles,
+		MaxBytes:   storage.DeadLetterLimit(n.cfg),
+		MaxAge:     time.Duration(n.cfg.DeadLetter.MaxAge),
+		Overflow:   n.cfg.DeadLetter.Overflow,
+		Discard:    n.dropDeadLetters,
+		Logger:     n.log,
+		Registerer: n.registry,
+		Now:        n.now,
+	})
+	return err
+}
+
+// dropDeadLetters implements dlq.Config.Discard. n.deadLetters is set before the first append.
+func (n *Node) dropDeadLetters(ctx context.Context, drops []dlq.Drop) error {
+	return n.deadLetters.Drop(ctx, drops)
+}
+
+// standbyVolume prunes the dead-letter files that a standby has from its time as the active node. Nothing else would,
+// and they must not outlast wal.max_age. It is not safe for concurrent use.
+type standbyVolume struct {
+	node    *Node
+	pruneAt time.Time
+}
+
+// upkeep prunes the volume if that is due. It is called after each poll of the bucket, so the state has caught up.
+func (s *standbyVolume) upkeep(ctx context.Context) {
+	interval := min(s.node.cfg.WAL.MaxAge.Duration()/2, time.Hour)
+
+	// Delay the first prune, so that a node that is merely restarting takes over before it.
+	if s.pruneAt.IsZero() {
+		s.pruneAt = time.Now().Add(min(interval, time.Minute))
+	}
+	if time.Now().Before(s.pruneAt) {
+		return
+	}
+
+	s.pruneAt = time.Now().Add(interval)
+	if err := s.prune(ctx); err != nil {
+		s.node.log.Warn("cannot prune the dead-letter volume of this standby; will retry", "error", err)
+	}
+}
+
+func (s *standbyVolume) prune(ctx context.Context) error {
+	n := s.node
+	if _, err := n.storage.Dir.FS.Stat(n.cfg.DeadLetterDirectory()); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+
+	volume, err := dlq.Open(n.cfg.DeadLetterDirectory(), dlq.Config{FS: n.opts.Host.FS, NodeID: n.cfg.Node.ID, Logger: n.log})
+	if err != nil {
+		return err
+	}
+
+	open := func(id string) bool { return n.storage.Machine.FindLetter(id).Open }
+	_, err = volume.Prune(ctx, open, func(*dlq.Record) bool { return false })
+	return errors.Join(err, volume.Close())
+}
+
+func (n *Node) openRetention() {
+	n.retention = &retention.LogKeeper{
+		Machine:      n.machine,
+		Reader:       n.reader,
+		Cluster:      n.cluster,
+		Log:          n.wal,
+		SegmentBytes: int64(n.cfg.WAL.SegmentBytes),
+		MaxBytes:     n.wal.Stats().MaxBytes,
+		MaxOpen:      int64(n.cfg.DeadLetter.MaxOpen),
+		Trailing:     uint64(n.cfg.Cluster.TrailingEntries),
+		Logger:       n.log,
+		CarrySizes:   n.opts.Sizes.Carry,
+	}
+
+	n.retention.Eraser = &retention.Eraser{
+		Deadline: n.storage.Deadline(),
+		Log:      n.wal,
+		Machine:  n.machine,
+		Oldest:   n.home.Oldest,
+		Now:      n.cluster.Now,
+		CaughtUp: func() bool { return n.cluster.Status().Ready && n.cluster.Lease().Valid() },
+	}
+	n.registry.MustRegister(n.retention.Eraser)
+
+	n.retention.Use(retention.NewMetrics(n.registry, n.machine))
+	if n.cfg.DeadLetter.Overflow == dlq.DropOldest {
+		n.retention.Drop = n.deadLetters.DropLetters
+	}
+
+	n.forecast = retention.NewForecast(n.machine, n.wal, int64(n.cfg.DeadLetter.MaxOpen))
+	n.registry.MustRegister(n.forecast)
+}
+
+// trimInterval is the minimum time between cache trims. A busy log grows by a few megabytes in that time.
+const trimInterval = 100 * time.Millisecond
+
+// trimCaches drops the cached entries that the followers and this node's emitters have passed, so the caches reach their
+// limits only while a reader is behind.
+func (n *Node) trimCaches(ctx context.Context) {
+	for range loop.Changes(ctx, trimInterval, time.Minute, n.machine.Changed) {
+		passed := n.machine.Passed(n.cfg.MemberID())
+		n.reader.Uncache(passed)
+		n.wal.Uncache(min(passed, n.cluster.Replicated()))
+	}
+}
+
+// scrubInterval converts the configured interval for the cluster, where 0 selects the default.
+func scrubInterval(d spec.Duration) time.Duration {
+	if d == 0 {
+		return -1
+	}
+	return time.Duration(d)
+}
+
+// queueAction queues one of this node's own actions for the audit trail. If the queue is full, the action appears only in
+// the process log.
+func (n *Node) queueAction(name, detail string) {
+	select {
+	case n.actions <- audit.Action{Actor: "node " + n.cfg.Node.ID, Name: name, Reason: detail}:
+	default:
+	}
+}
+
+// recordActions commits the actions queued by queueAction. It retries each until it succeeds or ctx ends.
+func (n *Node) recordActions(ctx context.Context) {
+	for {
+		select {
+		case action := <-n.actions:
+			done := func([16]byte) (result, detail string) { return fsm.AuditSuccess, action.Reason }
+			for n.audit.Do(ctx, action, done) != nil {
+				if !loop.Sleep(ctx, time.Second) {
+					return
+				}
+			}
+		case <-ctx.Done():
+			return
+		}
+	}
+}

@@ -1,0 +1,290 @@
+package chain
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"penstock/node/storage/backup/archive"
+	"penstock/node/storage/backup/encryption"
+	"penstock/wal/bucket"
+)
+
+// point is where uploads join: one continues another if it starts at the point where the other ends. So a chain has one
+// history and one set of recipients.
+type point struct {
+	index      uint64
+	link       string
+	recipients string
+}
+
+func (n uploadName) startPoint() point { return point{n.base, n.baseLink, n.recipients} }
+func (n uploadName) endPoint() point   { return point{n.end.Index, n.end.Link, n.recipients} }
+
+// route is the path from a point to the furthest moment that the log reaches from there.
+type route struct {
+	next *upload
+	end  Moment
+}
+
+type routes map[point]route
+
+// routes finds the furthest-reaching route from each point. It works backwards, so that later routes are already known.
+func (c *Catalog) routes() routes {
+	all := routes{}
+	for _, u := range slices.Backward(c.logs) {
+		if !u.usable() {
+			continue
+		}
+		if end := all.reach(u); end.Index > all[u.startPoint()].end.Index {
+			all[u.startPoint()] = route{next: u, end: end}
+		}
+	}
+	return all
+}
+
+// reach returns the furthest moment that an upload and the log after it give.
+func (r routes) reach(u *upload) Moment {
+	if onward, ok := r[u.endPoint()]; ok {
+		return onward.end
+	}
+	return u.end
+}
+
+// logAfter returns the uploads that continue an upload, in order.
+func (r routes) logAfter(u *upload) (run []*upload) {
+	for next := r[u.endPoint()].next; next != nil; next = r[next.endPoint()].next {
+		run = append(run, next)
+	}
+	return run
+}
+
+// restorable returns the points that a full backup and the log after it reach.
+func (c *Catalog) restorable() map[point]bool {
+	reached := map[point]bool{}
+	for _, full := range c.usableFulls() {
+		reached[full.endPoint()] = true
+	}
+
+	for _, u := range c.logs {
+		if u.usable() && reached[u.startPoint()] {
+			reached[u.endPoint()] = true
+		}
+	}
+	return reached
+}
+
+// leadingTo returns the catalog of the finished uploads that end at one of the points, or are continued up to one.
+func (c *Catalog) leadingTo(points ...point) *Catalog {
+	leads := map[point]bool{}
+	for _, p := range points {
+		leads[p] = true
+	}
+
+	for _, u := range slices.Backward(c.logs) {
+		if u.finished() && leads[u.endPoint()] {
+			leads[u.startPoint()] = true
+		}
+	}
+
+	return c.filter(func(u *upload) bool { return u.finished() && leads[u.endPoint()] })
+}
+
+// tips returns one upload for each point that nothing continues, the furthest first. A gap, a change of the recipients,
+// the last upload of a former leader and a clone each leave one.
+func (c *Catalog) tips() (tips []*upload) {
+	seen := map[point]bool{}
+	for _, u := range c.logs {
+		if u.finished() {
+			seen[u.startPoint()] = true
+		}
+	}
+
+	for _, u := range c.furthestFirst() {
+		if u.finished() && !seen[u.endPoint()] {
+			seen[u.endPoint()] = true
+			tips = append(tips, u)
+		}
+	}
+	return tips
+}
+
+func (c *Catalog) furthestFirst() []*upload {
+	all := c.uploads()
+	slices.SortStableFunc(all, func(a, b *upload) int {
+		return cmp.Or(cmp.Compare(b.end.Index, a.end.Index), b.end.ClusterTime().Compare(a.end.ClusterTime()))
+	})
+	return all
+}
+
+// ForkError means that the bucket has several histories of one cluster, because a copy of the cluster has written to it.
+type ForkError struct {
+	// Histories has the newest moment of each. Its Link selects it as Request.History.
+	Histories []Moment
+}
+
+func (e *ForkError) Error() string {
+	var text strings.Builder
+	for _, m := range e.Histories {
+		fmt.Fprintf(&text, "\n  %s ends at %s", m.Link, m)
+	}
+	return fmt.Sprintf("found %d histories of this cluster, because a clone or an old copy of its disks has written to the same prefix, "+
+		"so choose one with --history:%s", len(e.Histories), &text)
+}
+
+// historyReader tells the histories in an authentic catalog apart.
+type historyReader struct {
+	store   bucket.Store
+	request Request
+	key     authKey
+	catalog *Catalog
+
+	// uncompared collects the tips that belongsTo had to judge by their time alone.
+	uncompared map[*upload]bool
+}
+
+// withoutOtherHistories returns the catalog without the branches that contradict Request.History.
+func (r historyReader) withoutOtherHistories(ctx context.Context) (*Catalog, error) {
+	if r.request.History == "" {
+		return r.catalog, nil
+	}
+
+	tips := r.catalog.tips()
+	furthest := slices.IndexFunc(tips, r.isRequested)
+	if furthest < 0 {
+		return nil, fmt.Errorf("found no history %q: leave out --history to see the choices", r.request.History)
+	}
+
+	var kept []point
+	for _, tip := range tips {
+		agrees, err := r.agree(ctx, tip, tips[furthest])
+		if err != nil {
+			return nil, err
+		}
+
+		// A link from before the fork matches both branches, so both are kept.
+		if agrees || r.isRequested(tip) {
+			kept = append(kept, tip.endPoint())
+		}
+	}
+	return r.catalog.leadingTo(kept...), nil
+}
+
+// isRequested reports whether Request.History selects the tip. An earlier link on the path to the tip also matches, because
+// the history may have grown since the operator looked it up.
+func (r historyReader) isRequested(tip *upload) bool {
+	way := r.catalog.leadingTo(tip.endPoint()).uploads()
+	return slices.ContainsFunc(way, func(u *upload) bool { return u.end.Link == r.request.History })
+}
+
+// checkUnambiguous returns a ForkError if any branch contradicts the one that ends with the given upload.
+func (r historyReader) checkUnambiguous(ctx context.Context, end *upload) error {
+	heads := []*upload{end} // One upload stands for each history.
+	for _, tip := range r.catalog.tips() {
+		known, err := r.agreesWithAny(ctx, tip, heads)
+		if err != nil {
+			return err
+		}
+		if !known {
+			heads = append(heads, tip)
+		}
+	}
+	if len(heads) == 1 {
+		return nil
+	}
+
+	fork := &ForkError{}
+	for _, head := range heads {
+		fork.Histories = append(fork.Histories, head.end)
+	}
+	slices.SortStableFunc(fork.Histories, func(a, b Moment) int { return cmp.Compare(b.Index, a.Index) })
+	return fork
+}
+
+func (r historyReader) agreesWithAny(ctx context.Context, tip *upload, heads []*upload) (bool, error) {
+	for _, head := range heads {
+		if agrees, err := r.agree(ctx, tip, head); agrees || err != nil {
+			return agrees, err
+		}
+	}
+	return false, nil
+}
+
+// agree reports whether the ends of two uploads can be moments of one history.
+func (r historyReader) agree(ctx context.Context, a, b *upload) (bool, error) {
+	if a.end.Index > b.end.Index {
+		a, b = b, a
+	}
+	return r.belongsTo(ctx, a, b)
+}
+
+// belongsTo reports whether the tip is a moment in the history that ends with head.
+func (r historyReader) belongsTo(ctx context.Context, tip, head *upload) (bool, error) {
+	// Find the first upload of that history which reaches the tip's index.
+	var covering *upload
+	for _, u := range r.catalog.leadingTo(head.endPoint()).furthestFirst() {
+		if u.end.Index < tip.end.Index {
+			break
+		}
+		if covering == nil || u.kind == logKind || u.end.Index < covering.end.Index {
+			covering = u
+		}
+	}
+	if covering == nil {
+		return false, nil
+	}
+
+	link, err := r.linkAt(ctx, covering, tip.end.Index)
+	if err != nil {
+		return false, err
+	}
+	if link != unknownLink && tip.end.Link != unknownLink {
+		return link == tip.end.Link, nil
+	}
+
+	if tip.endPoint() != head.endPoint() {
+		r.uncompared[tip] = true
+	}
+
+	// The entries cannot be compared, as after a gap. But within one history, a lower index is not written later. The
+	// slack is for a full backup, which is dated a little after its last entry.
+	const slack = time.Minute
+	return tip.end.ClusterTime().Before(covering.end.ClusterTime().Add(slack)), nil
+}
+
+// linkAt returns the link of an entry according to an upload, or unknownLink if the upload cannot tell.
+func (r historyReader) linkAt(ctx context.Context, u *upload, index uint64) (string, error) {
+	switch {
+	case index == u.end.Index:
+		return u.end.Link, nil
+	case u.kind == fullKind || index < u.base:
+		return unknownLink, nil
+	case index == u.base:
+		return u.baseLink, nil
+	case !u.usable():
+		return unknownLink, nil
+	}
+
+	d := newDownload(ctx, r.store, r.request.Identities, []*upload{u})
+	defer d.close()
+
+	var link string
+	err := d.next(func(content *archive.Reader) error {
+		return content.Entries(func(e archive.Entry) error {
+			if e.Index == index {
+				link = r.key.link(e)
+			}
+			return nil
+		})
+	})
+
+	// The restore reports these faults itself if it needs the upload.
+	if errors.Is(err, archive.ErrDamaged) || errors.Is(err, encryption.ErrWrongIdentity) || errors.Is(err, encryption.ErrNoIdentity) {
+		return unknownLink, nil
+	}
+	return link, err
+}

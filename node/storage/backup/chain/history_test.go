@@ -1,0 +1,70 @@
+package chain
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/fsm/command"
+)
+
+func TestFetchAsksForTheHistoryOfAForkBehindAGap(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		h.step()
+		fork := h.uploader.ownProgress().Saved
+		h.Commit(command.Tick{})
+		h.Commit(command.Tick{})
+		h.uploadLog()
+		own := h.uploader.ownProgress().Saved
+
+		// A clone has another entry after the fork.
+		clone, err := h.uploader.readLog(fork, fork.Index+1)
+		require.NoError(t, err)
+		clone.entries[0].Data = command.AppendEntry(nil, h.Now().UnixNano()+1, nil)
+		clone.endLink = someKey.link(clone.entries[0])
+		_, err = h.uploader.put(t.Context(), clone.name(), clone.write)
+		require.NoError(t, err)
+
+		// The chain after the gap cannot be compared with either branch.
+		h.traffic(2)
+		h.uploader.startChain(h.uploader.momentNow(h.Applied()))
+		h.step()
+		h.requireRestores(Request{}, h.Applied())
+
+		_, err = Fetch(t.Context(), h.store, Request{BeforeIndex: fork.Index + 2})
+		var forked *ForkError
+		require.ErrorAs(t, err, &forked)
+		require.Equal(t, []Moment{own, clone.name().end}, forked.Histories)
+		h.requireRestores(Request{BeforeIndex: fork.Index + 2, History: own.Link}, fork.Index+1)
+	})
+}
+
+func TestFetchReportsABranchThatItCouldNotCompare(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		h.step()
+		fork := h.uploader.ownProgress().Saved
+		h.Commit(command.Tick{})
+		h.Commit(command.Tick{})
+		h.uploadLog()
+		covering := h.catalog().logs[0].parts[0].key()
+		h.takeFull()
+		require.Empty(t, h.requireRestores(Request{}, h.Applied()).Uncompared)
+
+		clone, err := h.uploader.readLog(fork, fork.Index+1)
+		require.NoError(t, err)
+		clone.entries[0].Data = command.AppendEntry(nil, h.Now().UnixNano()+1, nil)
+		clone.endLink = someKey.link(clone.entries[0])
+		_, err = h.uploader.put(t.Context(), clone.name(), clone.write)
+		require.NoError(t, err)
+
+		_, err = Fetch(t.Context(), h.store, Request{})
+		require.ErrorAs(t, err, new(*ForkError))
+
+		// The restore does not need the covering log, but only that log proves the fork.
+		want := []Moment{clone.name().end}
+		h.store.objects[covering][0] ^= 1
+		require.Equal(t, want, h.requireRestores(Request{}, h.Applied()).Uncompared)
+		delete(h.store.objects, covering)
+		require.Equal(t, want, h.requireRestores(Request{}, h.Applied()).Uncompared)
+	})
+}

@@ -1,0 +1,279 @@
+package salvage
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"penstock/client/apitype"
+	"penstock/event"
+	"penstock/fsm"
+	"penstock/internal/expr"
+	"penstock/internal/spec"
+	"penstock/node/storage/logread"
+)
+
+// Fate says what a restore does with a pending delivery.
+type Fate int
+
+// The fates.
+const (
+	Restored Fate = iota
+	// Attempted is an at-most-once delivery that has had its attempt. It is skipped.
+	Attempted
+	// Poison was about to become a dead letter. It is exported.
+	Poison
+	// unwanted events are for other emitters only.
+	unwanted
+)
+
+// Delivery is an event that is pending at one emitter.
+type Delivery struct {
+	Emitter *fsm.EmitterInfo
+	Fate    Fate
+
+	seq   uint64
+	item  logread.Item
+	event event.Event
+}
+
+// Pending visits the pending deliveries in the order of their events, and those of one event in the order of the emitters.
+func (c *Channel) Pending(ctx context.Context, visit func(Delivery) error) error {
+	filters := make([]selector, len(c.Emitters))
+	visitEvent := func(n logread.Numbered) error {
+		e, err := n.Request.Event(n.I)
+		if err != nil {
+			return fmt.Errorf("decode event %d of the backup: %w", n.Seq, err)
+		}
+
+		for i := range c.Emitters {
+			d := Delivery{Emitter: &c.Emitters[i], seq: n.Seq, item: n.Item, event: e}
+			d.Fate = c.fateOf(d, n.Seq, &filters[i])
+			if d.Fate == unwanted {
+				continue
+			}
+			if err := visit(d); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+
+	var hint logread.Cursor
+	runs := make([]fsm.Batch, len(c.Emitters))
+	for next := uint64(1); ; {
+		run, found := c.nextRun(runs, next)
+		if !found {
+			return nil
+		}
+		if err := c.events(ctx, run.First, run.Last, &hint, visitEvent); err != nil {
+			return err
+		}
+		next = run.Last + 1
+	}
+}
+
+// nextRun returns the first run of events from a sequence number on that is pending at some emitter. runs remembers the
+// next run of each emitter, so that the gap before a distant one is searched only once.
+func (c *Channel) nextRun(runs []fsm.Batch, from uint64) (first fsm.Batch, found bool) {
+	for i := range c.Emitters {
+		if runs[i].Last < from {
+			var pending bool
+			if runs[i], pending = c.machine.PendingRange(c.Emitters[i].EmitterRef, from, c.Seq); !pending {
+				runs[i] = fsm.Batch{First: c.Seq + 1, Last: c.Seq + 1}
+			}
+		}
+
+		run := fsm.Batch{First: max(runs[i].First, from), Last: runs[i].Last}
+		if run.First <= c.Seq && (!found || run.First < first.First) {
+			first, found = run, true
+		}
+	}
+	return first, found
+}
+
+// fateOf decides as the emitter's owner would have.
+func (c *Channel) fateOf(d Delivery, seq uint64, s *selector) Fate {
+	e := d.Emitter
+	addressees := d.event.Addressees()
+	if seq <= e.StartSeq || c.machine.Resolved(e.EmitterRef, seq) || addressees.Excludes(e.Emitter) {
+		return unwanted
+	}
+
+	// The filter must decide now, because a copy bypasses it.
+	if seq > e.DecidedSeq && addressees == "" {
+		if fate := c.fateByFilter(d, seq, s); fate != Restored {
+			return fate
+		}
+	}
+	return c.fateOfSelected(d, seq)
+}
+
+// fateByFilter decides an event that had no verdict yet. It returns Restored if the emitter selects the event.
+func (c *Channel) fateByFilter(d Delivery, seq uint64, s *selector) Fate {
+	selection := c.machine.SelectionOf(d.Emitter.EmitterRef, seq)
+	if selection.Draining {
+		return unwanted
+	}
+
+	verdict := s.decide(selection, d.event)
+	if verdict == expr.Failed {
+		return Poison
+	}
+	if verdict != expr.Match && !d.invalid() {
+		return unwanted
+	}
+	return Restored
+}
+
+// fateOfSelected decides an event that the emitter has selected.
+func (c *Channel) fateOfSelected(d Delivery, seq uint64) Fate {
+	e := d.Emitter
+	_, failed := c.machine.Excluded(e.EmitterRef, fsm.Batch{First: seq, Last: seq})
+	if d.invalid() || slices.Contains(failed, seq) {
+		return Poison
+	}
+	if _, tried := c.machine.Retry(e.EmitterRef, seq); tried && e.Semantics == spec.AtMostOnce {
+		return Attempted
+	}
+	return Restored
+}
+
+func (d Delivery) invalid() bool {
+	return d.item.Request.Envelope(d.item.I).Flags&event.FlagPoison != 0
+}
+
+// selector keeps the latest compiled selection of an emitter.
+type selector struct {
+	selection spec.Selection
+	compiled  *expr.Filter
+}
+
+func (s *selector) decide(selection spec.Selection, e event.Event) expr.Verdict {
+	if s.compiled == nil || !s.selection.Equal(selection) {
+		compiled, err := expr.Compile(selection)
+		if err != nil {
+			return expr.Failed
+		}
+		*s = selector{selection: selection, compiled: compiled}
+	}
+	return s.compiled.Match(expr.NewInput(e)).Verdict
+}
+
+// Copies visits each event that has a delivery to restore, in order. One copy serves all of its emitters, so the restored
+// backlog is no larger than the original.
+func (c *Channel) Copies(ctx context.Context, visit func(apitype.RestoredEvent) error) error {
+	var current apitype.RestoredEvent
+	var currentSeq uint64
+
+	err := c.Pending(ctx, func(d Delivery) error {
+		if d.Fate != Restored {
+			return nil
+		}
+		if d.seq == currentSeq {
+			current.Emitters = append(current.Emitters, d.Emitter.Emitter)
+			return nil
+		}
+
+		if currentSeq != 0 {
+			if err := visit(current); err != nil {
+				return err
+			}
+		}
+		current = c.encode(d)
+		currentSeq = d.seq
+		return nil
+	})
+	if err != nil || currentSeq == 0 {
+		return err
+	}
+	return visit(current)
+}
+
+// encode returns a delivery as the API takes it. Its times are calendar times, because stamps mean nothing to a cluster
+// with another calendar.
+func (c *Channel) encode(d Delivery) apitype.RestoredEvent {
+	accepted := d.item.Request.StampOf(d.item.I)
+	delayFrom, sent := accepted, accepted
+
+	// The event may be a copy itself, and then knows its original.
+	if stamp, ok := ownNumber(&d.event, event.ExtensionRestored); ok {
+		delayFrom = stamp
+	}
+	if millis, ok := ownNumber(&d.event, event.ExtensionSent); ok {
+		sent = time.UnixMilli(millis).UnixNano()
+	}
+	messageID, ok := d.event.Extension(event.ExtensionMessageID)
+	if !ok {
+		messageID = c.machine.MessageID(d.item.Position())
+	}
+
+	cal := c.machine.Calendar()
+	return apitype.RestoredEvent{
+		Emitters:  []string{d.Emitter.Emitter},
+		Event:     d.event.AppendRecord(nil),
+		DelayFrom: cal.Time(delayFrom),
+		MessageID: messageID,
+		Sent:      cal.Time(sent),
+	}
+}
+
+func ownNumber(e *event.Event, extension string) (int64, bool) {
+	text, ok := e.Extension(extension)
+	n, _ := strconv.ParseInt(text, 10, 64) // Only nodes write it.
+	return n, ok
+}
+
+// Letter is one line of the file with the dead letters.
+type Letter struct {
+	Emitter  string          `json:"emitter"`
+	State    string          `json:"state"`
+	Attempts uint32          `json:"attempts"`
+	Status   uint16          `json:"status,omitempty"`
+	Reason   string          `json:"reason"`
+	Event    json.RawMessage `json:"event"`
+}
+
+// AsLetter returns the line for a delivery whose fate is Poison.
+func (d Delivery) AsLetter() Letter {
+	return Letter{
+		Emitter: d.Emitter.Emitter,
+		State:   "poison",
+		Reason:  "the event is invalid, or an expression of the emitter fails for it",
+		Event:   d.event.AppendStructured(nil),
+	}
+}
+
+// DeadLetters visits the open dead letters.
+func (c *Channel) DeadLetters(ctx context.Context, visit func(Letter) error) error {
+	for d := range c.machine.Letters(fsm.LetterQuery{Channel: c.Name}) {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+
+		item, err := c.reader.At(c.Index, d.Position)
+		if err != nil {
+			return fmt.Errorf("read the dead letter at %s: %w", d.Position, err)
+		}
+		e, err := item.Request.Event(item.I)
+		if err != nil {
+			return fmt.Errorf("decode the dead letter at %s: %w", d.Position, err)
+		}
+
+		letter := Letter{
+			Emitter:  d.Emitter,
+			State:    d.State,
+			Attempts: d.Attempts,
+			Status:   d.Status,
+			Reason:   d.Reason,
+			Event:    e.AppendStructured(nil),
+		}
+		if err := visit(letter); err != nil {
+			return err
+		}
+	}
+	return nil
+}
