@@ -9,14 +9,12 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"penstock/client/apitype"
 	"penstock/cluster/peer"
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/limit/semaphore"
-	"penstock/internal/loop"
 	"penstock/node/access"
 	"penstock/node/audit"
 	"penstock/node/dispatch/pending"
@@ -28,8 +26,6 @@ const (
 	maxConcurrentCancels           = 32
 	maxConcurrentCancelsPerChannel = 16
 )
-
-const cancelRetryPause = 250 * time.Millisecond
 
 // cancelAPI lets producers cancel their own delayed events.
 type cancelAPI struct {
@@ -136,7 +132,7 @@ func (a cancelAPI) cancelAt(ctx context.Context, emitters []fsm.EmitterInfo, sou
 	for i := range emitters {
 		calls.Go(func() {
 			e := &emitters[i]
-			result, err := a.cancelAtOne(ctx, *e, source, id)
+			result, err := a.deps.Pending.CancelEvent(ctx, e, source, id)
 			if err != nil {
 				errs[i] = fmt.Errorf("emitter %s: %w", e.Emitter, err)
 				return
@@ -147,28 +143,6 @@ func (a cancelAPI) cancelAt(ctx context.Context, emitters []fsm.EmitterInfo, sou
 	calls.Wait()
 
 	return results, cmp.Or(errs...)
-}
-
-// cancelAtOne tries again while the emitter restarts or changes its owner. If the client had to repeat the request instead,
-// it would hear "not pending" from the other emitters, at which this request has succeeded.
-func (a cancelAPI) cancelAtOne(ctx context.Context, e fsm.EmitterInfo, source, id string) (pending.Result, error) {
-	// Leave time for the audit record.
-	lastTry := time.Now().Add(peer.TimeLeft(ctx) * 3 / 4)
-
-	for {
-		result, err := a.deps.Pending.CancelEvent(ctx, &e, source, id)
-		if err == nil || errors.Is(err, peer.ErrForbidden) || time.Until(lastTry) < cancelRetryPause {
-			return result, err
-		}
-		if !loop.Sleep(ctx, cancelRetryPause) {
-			return result, err
-		}
-
-		var exists bool
-		if e, exists = a.deps.Machine.Emitter(e.EmitterRef); !exists {
-			return result, err
-		}
-	}
 }
 
 func cancelStatusOf(r pending.Result) string {

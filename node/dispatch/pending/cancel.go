@@ -28,6 +28,15 @@ const (
 	cancelChunk = 1 << 14
 	// cancelStepTime is how long one request of a bulk cancellation reads, so that a client can show progress.
 	cancelStepTime = 2 * time.Second
+	// cancelRetryPause is the time between two calls to the owner for one request of a producer.
+	cancelRetryPause = 250 * time.Millisecond
+)
+
+var (
+	// errCommit marks the failure of a proposal, which may be committed all the same.
+	errCommit = errors.New("commit the cancellation")
+	// errUnconfirmed marks the failure of a call to the owner, which may have cancelled events all the same.
+	errUnconfirmed = errors.New("the outcome is unknown")
 )
 
 // Result counts the pending events that a cancellation has found.
@@ -49,7 +58,7 @@ type candidate struct {
 	due int64 // 0 if it has no delay
 }
 
-const cancelEventMethod peer.Method[cancelEventRequest, Result] = "delayed.cancel-event"
+const cancelEventMethod peer.Method[cancelEventRequest, cancelEventResponse] = "delayed.cancel-event"
 
 // cancelEventRequest comes from a producer. Package peerauth checks Channel and Source against its token.
 type cancelEventRequest struct {
@@ -59,11 +68,75 @@ type cancelEventRequest struct {
 	EventID string              `json:"id"`
 }
 
+// cancelEventResponse is the owner's response to a cancelEventRequest.
+type cancelEventResponse struct {
+	Result
+	// Interrupted says why the owner failed after it may have cancelled events. An error between nodes is only text, so
+	// the owner returns one only if it has certainly changed nothing.
+	Interrupted string `json:"interrupted,omitempty"`
+}
+
 // CancelEvent cancels all delayed events of an emitter that have this source and id. The emitter must have a delay or a
-// deliver_at. After an error, some of them may be cancelled, and the call can be repeated.
+// deliver_at. An empty Result means that this call has cancelled nothing. After an error, some of the events may be
+// cancelled, and the call can be repeated.
+//
+// It tries again while the emitter restarts or changes its owner. If the producer had to repeat its request instead, it
+// would hear "not pending" from the channel's other emitters, at which the request has succeeded.
 func (s *Service) CancelEvent(ctx context.Context, e *fsm.EmitterInfo, source, id string) (Result, error) {
 	request := cancelEventRequest{Ref: e.EmitterRef, Channel: e.Channel, Source: source, EventID: id}
-	return askOwner(ctx, s, e, cancelEventMethod, request)
+
+	// Leave the caller time for its audit record.
+	lastTry := time.Now().Add(peer.TimeLeft(ctx) * 3 / 4)
+
+	var unconfirmed error
+	for {
+		result, err := s.askOwnerToCancel(ctx, e, request)
+		if errors.Is(err, errUnconfirmed) {
+			unconfirmed = err
+		}
+
+		// If nothing is pending any more, an earlier try of this call may be the reason.
+		if err == nil && result == (Result{}) {
+			return result, unconfirmed
+		}
+		if err == nil || errors.Is(err, peer.ErrForbidden) {
+			return result, err
+		}
+
+		if time.Until(lastTry) < cancelRetryPause || !loop.Sleep(ctx, cancelRetryPause) {
+			return result, err
+		}
+		latest, exists := s.deps.Machine.Emitter(e.EmitterRef)
+		if !exists {
+			return result, err
+		}
+		e = &latest
+	}
+}
+
+// askOwnerToCancel calls the owner once. Its error wraps errUnconfirmed unless the call has certainly changed nothing.
+func (s *Service) askOwnerToCancel(ctx context.Context, e *fsm.EmitterInfo, request cancelEventRequest) (Result, error) {
+	response, err := askOwner(ctx, s, e, cancelEventMethod, request)
+
+	call, callFailed := errors.AsType[*peer.CallError](err)
+	responseLost := callFailed && call.Started && !call.Remote
+	if responseLost {
+		return Result{}, fmt.Errorf("%w: %w", errUnconfirmed, err)
+	}
+	if response.Interrupted != "" {
+		return Result{}, fmt.Errorf("%w: node %s: %s", errUnconfirmed, e.Owner, response.Interrupted)
+	}
+	return response.Result, err
+}
+
+func (s *Service) serveCancelEvent(ctx context.Context, q cancelEventRequest) (cancelEventResponse, error) {
+	result, err := s.cancelEventHere(ctx, q)
+
+	mayHaveCancelled := result != (Result{}) || errors.Is(err, errCommit)
+	if err != nil && mayHaveCancelled {
+		return cancelEventResponse{Interrupted: err.Error()}, nil
+	}
+	return cancelEventResponse{Result: result}, err
 }
 
 func (s *Service) cancelEventHere(ctx context.Context, q cancelEventRequest) (Result, error) {
@@ -263,7 +336,7 @@ func (s *Service) commitCancel(ctx context.Context, e *fsm.EmitterInfo, candidat
 	cancel := commandFor(e, inTime)
 	committed, err := command.Commit[command.LettersResult](ctx, s.deps.Cluster, cancel)
 	if err != nil {
-		return result, nil, fmt.Errorf("commit the cancellation: %w", err)
+		return result, nil, fmt.Errorf("%w: %w", errCommit, err)
 	}
 	if committed.Status != command.OK {
 		return result, nil, errors.New("the emitter's due times have changed during the request")

@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"log/slog"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/cluster/peer"
 	"penstock/emit"
 	"penstock/fsm"
 	"penstock/fsm/command"
@@ -97,6 +99,60 @@ func TestACancellationIsNotConfirmedIfItsCommitWasSlow(t *testing.T) {
 	}
 
 	require.Equal(t, Result{TooLate: 1}, b.cancel("a"), "the owner may have read the event by now")
+}
+
+// A producer takes "not pending" to mean that its request has done nothing, and so does the audit trail.
+func TestACancellationThatMayHaveSucceededIsNotReportedAsNotPending(t *testing.T) {
+	for name, loseResponse := range map[string]func(bed){
+		"of the leader": func(b bed) {
+			b.AfterPropose = func([]byte) error { return peer.ErrConnClosed }
+		},
+		"of the owner": func(b bed) {
+			b.service.deps.Cluster = &lossyCluster{Cluster: b.Bed}
+		},
+	} {
+		t.Run("after a lost response "+name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newBed(t)
+				b.Send("c", "a")
+				loseResponse(b)
+
+				_, err := b.service.CancelEvent(t.Context(), b.emitter(), testbed.Event("a").Source, "a")
+				require.ErrorIs(t, err, errUnconfirmed)
+				require.Zero(t, b.emitter().Pending)
+				require.Equal(t, Result{}, b.cancel("a"), "the producer's next request gets a status")
+			})
+		})
+	}
+}
+
+// lossyCluster loses the response to its first call.
+type lossyCluster struct {
+	Cluster
+	hasLost bool
+}
+
+func (c *lossyCluster) Call(ctx context.Context, node, method string, body []byte) ([]byte, error) {
+	response, err := c.Cluster.Call(ctx, node, method, body)
+	if c.hasLost {
+		return response, err
+	}
+
+	c.hasLost = true
+	return nil, &peer.CallError{Node: node, Method: method, Started: true, Err: peer.ErrConnClosed}
+}
+
+func TestACancellationIsConfirmedByItsRetryIfTheFirstProposalWasLost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBed(t)
+		b.Send("c", "a")
+		b.BeforePropose = func(context.Context, []byte) error {
+			b.BeforePropose = nil
+			return peer.ErrConnClosed
+		}
+
+		require.Equal(t, Result{Cancelled: 1}, b.cancel("a"))
+	})
 }
 
 func TestAnEventThatBecomesDueDuringTheCommitDoesNotSaveTheOthers(t *testing.T) {

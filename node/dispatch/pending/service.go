@@ -55,7 +55,7 @@ type Service struct {
 func New(deps Deps) *Service {
 	s := &Service{deps: deps}
 
-	cancelEventMethod.Handle(deps.Cluster, s.cancelEventHere)
+	cancelEventMethod.Handle(deps.Cluster, s.serveCancelEvent)
 	cancelOneMethod.Handle(deps.Cluster, s.cancelOneHere)
 	cancelSelectedMethod.Handle(deps.Cluster, s.cancelSelectedHere)
 	inspectMethod.Handle(deps.Cluster, s.inspectHere)
