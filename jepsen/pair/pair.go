@@ -6,12 +6,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"syscall"
 
+	"penstock/internal/testkit/launch"
 	"penstock/jepsen/control"
 	"penstock/jepsen/history"
 	"penstock/jepsen/oracle"
@@ -61,7 +61,7 @@ type Node struct {
 func Open(o Options) (*Pair, error) {
 	p := &Pair{}
 	store := filepath.Join(o.DataDir, "store")
-	addrs, err := freeAddrs(3)
+	addrs, err := launch.FreeAddrs(3)
 	if err := errors.Join(err, os.MkdirAll(filepath.Join(store, bucketName), 0o755)); err != nil {
 		return p, err
 	}
@@ -80,19 +80,6 @@ func Open(o Options) (*Pair, error) {
 		p.Nodes = append(p.Nodes, newNode(o, name, addrs[i+1], newProxy(name, addrs[0], p.objects, o.IgnoreConditions)))
 	}
 	return p, nil
-}
-
-// freeAddrs looks below the range of ephemeral ports, so that no connection takes the port of a stopped node.
-func freeAddrs(n int) (addrs []string, err error) {
-	for port := 20000 + os.Getpid()%1000*10; port < 32000; port++ {
-		if l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port)); err == nil && l.Close() == nil {
-			addrs = append(addrs, l.Addr().String())
-		}
-		if len(addrs) == n {
-			return addrs, nil
-		}
-	}
-	return nil, errors.New("no free ports on loopback")
 }
 
 func newNode(o Options, name, addr string, proxy *Proxy) *Node {
