@@ -142,7 +142,20 @@ func (a cancelAPI) cancelAt(ctx context.Context, emitters []fsm.EmitterInfo, sou
 	}
 	calls.Wait()
 
-	return results, cmp.Or(errs...)
+	return results, firstCancelError(errs)
+}
+
+// firstCancelError returns the first error in errs, which has an element for each emitter. The result wraps
+// peer.ErrForbidden only if every owner has rejected the caller, because a 403 promises that nothing was cancelled. Owners
+// can disagree while a token is being revoked.
+func firstCancelError(errs []error) error {
+	first := cmp.Or(errs...)
+
+	someAllowed := slices.ContainsFunc(errs, func(err error) bool { return !errors.Is(err, peer.ErrForbidden) })
+	if someAllowed && errors.Is(first, peer.ErrForbidden) {
+		return errors.New(first.Error())
+	}
+	return first
 }
 
 func cancelStatusOf(r pending.Result) string {

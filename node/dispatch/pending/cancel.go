@@ -71,8 +71,8 @@ type cancelEventRequest struct {
 // cancelEventResponse is the owner's response to a cancelEventRequest.
 type cancelEventResponse struct {
 	Result
-	// Interrupted says why the owner failed after it may have cancelled events. An error between nodes is only text, so
-	// the owner returns one only if it has certainly changed nothing.
+	// Interrupted says why the owner failed after it may have cancelled events. Errors lose their type between nodes,
+	// so the owner's handler returns an error only if it has certainly changed nothing.
 	Interrupted string `json:"interrupted,omitempty"`
 }
 
@@ -95,12 +95,13 @@ func (s *Service) CancelEvent(ctx context.Context, e *fsm.EmitterInfo, source, i
 			unconfirmed = err
 		}
 
-		// If nothing is pending any more, an earlier try of this call may be the reason.
-		if err == nil && result == (Result{}) {
-			return result, unconfirmed
+		// "Not pending" and "forbidden" both say that nothing was done, which is unknown after an unconfirmed try.
+		notPending := err == nil && result == (Result{})
+		if notPending || errors.Is(err, peer.ErrForbidden) {
+			return Result{}, cmp.Or(unconfirmed, err)
 		}
-		if err == nil || errors.Is(err, peer.ErrForbidden) {
-			return result, err
+		if err == nil {
+			return result, nil
 		}
 
 		if time.Until(lastTry) < cancelRetryPause || !loop.Sleep(ctx, cancelRetryPause) {

@@ -126,13 +126,52 @@ func TestACancellationThatMayHaveSucceededIsNotReportedAsNotPending(t *testing.T
 	}
 }
 
-// lossyCluster loses the response to its first call.
+func TestACancellationThatMayHaveSucceededIsNotReportedAsForbidden(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBed(t)
+		b.Send("c", "a")
+		b.service.deps.Cluster = &lossyCluster{Cluster: b.Bed, laterErr: peer.ErrForbidden}
+
+		_, err := b.service.CancelEvent(t.Context(), b.emitter(), testbed.Event("a").Source, "a")
+		require.ErrorIs(t, err, errUnconfirmed)
+		require.NotErrorIs(t, err, peer.ErrForbidden)
+
+		_, err = b.service.CancelEvent(t.Context(), b.emitter(), testbed.Event("a").Source, "a")
+		require.ErrorIs(t, err, peer.ErrForbidden)
+	})
+}
+
+func TestACancellationThatAnIncompleteLookupInterruptsIsNotReportedAsNotPending(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBed(t)
+		b.fill(2, ownIndexed/2)
+
+		// The index has no room for the last event until the cancellation has been committed.
+		b.service.indexes.entries.Store(maxIndexedOnNode)
+		b.Send("c", "last")
+		b.AfterPropose = func([]byte) error {
+			b.service.indexes.entries.Store(ownIndexed)
+			return nil
+		}
+
+		_, err := b.service.CancelEvent(t.Context(), b.emitter(), testbed.Event("0/0").Source, "0/0")
+		require.ErrorIs(t, err, errUnconfirmed)
+		require.EqualValues(t, ownIndexed, b.emitter().Pending)
+	})
+}
+
+// lossyCluster loses the response to its first call. Later calls fail with laterErr, if that is set.
 type lossyCluster struct {
 	Cluster
-	hasLost bool
+	laterErr error
+	hasLost  bool
 }
 
 func (c *lossyCluster) Call(ctx context.Context, node, method string, body []byte) ([]byte, error) {
+	if c.hasLost && c.laterErr != nil {
+		return nil, &peer.CallError{Node: node, Method: method, Remote: true, Err: c.laterErr}
+	}
+
 	response, err := c.Cluster.Call(ctx, node, method, body)
 	if c.hasLost {
 		return response, err
