@@ -108,6 +108,13 @@ func (b *backups) keysInUse() encryption.Identities {
 
 // checkSaved restores the moment that status calls saved. It reports false if there was none to check.
 func (b *backups) checkSaved(ctx context.Context, keys encryption.Identities) bool {
+	// A node shares the reports of its peers for a second, and collecting them can take another. For that long, status
+	// may still quote a leader that has just been killed, and whose key no running node has.
+	const maxReportAge = 2 * time.Second
+	if !loop.Sleep(ctx, maxReportAge) {
+		return false
+	}
+
 	var before, after apitype.Cluster
 	var status apitype.Status
 	c, frozen := b.anyClient(), b.store.frozen()
