@@ -45,3 +45,22 @@ func TestAnOwnerThatLagsCatchesUpBeforeItReadsADueEvent(t *testing.T) {
 	require.False(t, due[0].Cancellable)
 	require.Equal(t, 1, catchUps, "one round trip serves all events that are due together")
 }
+
+func TestAnOwnerWhoseCatchUpHasFailedTriesAgainBeforeItReadsADueEvent(t *testing.T) {
+	b := testbed.New(t)
+	delaying := cutting(1)
+	delaying.Delay = spec.Duration(time.Hour)
+	b.Put(orders(delaying))
+	e := owned(b)
+	b.Send("orders", "perhaps cancelled")
+	b.Advance(time.Hour)
+
+	s := sourceOf(b, 1<<20)
+	s.timetable = emit.NewTimetable(&e.Spec, e.Order, emit.SinkDeps{})
+	s.now = b.Now
+	s.readIndex = func(context.Context) (uint64, error) { return 0, context.DeadlineExceeded }
+	for range 2 {
+		_, err := s.Next(t.Context(), 0)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+	}
+}

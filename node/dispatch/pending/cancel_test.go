@@ -286,3 +286,16 @@ func TestARequestToSendEarlyWaitsForASlowCancellationOnlyUntilItsDeadline(t *tes
 	require.Equal(t, emit.ReplayNotDelivered, duringCommit.State)
 	require.Contains(t, duringCommit.Detail, "wait for a cancellation")
 }
+
+func TestANewOwnerThatRunsOutOfTimeDoesNotCallAnUnreadEventAbsent(t *testing.T) {
+	b := newBed(t)
+	b.Send("c", "read", "unread")
+
+	_, err := b.service.lookUp(outOfTime{t.Context()}, b.emitter(), testbed.Event("unread").Source, "unread")
+	require.Error(t, err)
+}
+
+// outOfTime is a context that has no time left, but has not ended yet.
+type outOfTime struct{ context.Context }
+
+func (outOfTime) Deadline() (time.Time, bool) { return time.Now(), true }

@@ -250,3 +250,17 @@ func TestFullBackupsThatTimeOutAreDeletedAndBecomeRarer(t *testing.T) {
 		}
 	})
 }
+
+func TestPruningWaitsAsLongAsAnotherHistoryIsWithinTheRetention(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		h.withTwoFulls()
+		catalog := h.catalog()
+		s := &schedule{Uploader: &Uploader{cfg: Config{Keep: 1}}, catalog: catalog, anchor: catalog.fulls[1]}
+		keepSince := h.Now().Add(time.Hour)
+		abandonedBefore := keepSince.Add(47 * time.Hour)
+		require.NotEmpty(t, s.deletable(keepSince, abandonedBefore))
+
+		s.foreign = &upload{uploadName: uploadName{end: Moment{Time: keepSince.Add(time.Hour)}}}
+		require.Empty(t, s.deletable(keepSince, abandonedBefore))
+	})
+}
