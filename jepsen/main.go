@@ -1,3 +1,5 @@
+//go:build linux
+
 // Command jepsen is Penstock's black-box fault harness. It runs a cluster of real processes, injects the
 // faults listed in README.md, and checks the evidence from clients, destinations and disks.
 //

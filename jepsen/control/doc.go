@@ -1,3 +1,5 @@
+//go:build linux
+
 // Package control manages the cluster under test. Each node is a real `penstock server` process with its own
 // network namespace and two loop-mounted file systems, for data and dead letters.
 //

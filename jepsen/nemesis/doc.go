@@ -1,3 +1,5 @@
+//go:build linux
+
 // Package nemesis injects faults into processes, power, disks, files, links and destinations.
 //
 // Each activation is confirmed by an observed effect, such as an exit, a failed write or counted packets.

@@ -1,3 +1,5 @@
+//go:build linux
+
 // Package pair runs two nodes with wal.storage: s3 and an S3 server on loopback. Each node reaches the server
 // through a proxy of its own, which injects faults and records the log objects. It needs no root.
 package pair

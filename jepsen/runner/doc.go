@@ -1,3 +1,5 @@
+//go:build linux
+
 // Package runner executes one run. It creates the cluster, starts the clients and the nemesis, heals the
 // faults, waits for recovery, collects and checks the evidence, and writes the report.
 //
