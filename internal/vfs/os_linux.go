@@ -1,7 +1,6 @@
 package vfs
 
 import (
-	"fmt"
 	"os"
 
 	"golang.org/x/sys/unix"
@@ -65,27 +64,4 @@ func control(f *os.File, fn func(fd int) error) error {
 		return err
 	}
 	return ferr
-}
-
-// freeBytes returns the space available to unprivileged users.
-func freeBytes(dir string) (int64, error) {
-	st, err := statfs(dir)
-	return int64(st.Bavail) * st.Bsize, err
-}
-
-// TotalBytes returns the size of the operating system's file system that holds dir.
-func TotalBytes(dir string) (int64, error) {
-	st, err := statfs(dir)
-	return int64(st.Blocks) * st.Bsize, err
-}
-
-func statfs(dir string) (st unix.Statfs_t, err error) {
-	for {
-		if err = unix.Statfs(dir, &st); err == nil {
-			return st, nil
-		}
-		if err != unix.EINTR {
-			return st, fmt.Errorf("free space of %s: %w", dir, err)
-		}
-	}
 }

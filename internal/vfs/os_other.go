@@ -14,8 +14,3 @@ func dropCache(*os.File) error { return nil }
 func writeOut(*os.File, int64, int64) error { return nil }
 
 func setDirect(*os.File, bool) error { return errors.ErrUnsupported }
-
-func freeBytes(string) (int64, error) { return 0, errors.ErrUnsupported }
-
-// TotalBytes is not supported on this system.
-func TotalBytes(string) (int64, error) { return 0, errors.ErrUnsupported }
