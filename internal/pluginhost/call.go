@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"path"
 	"strings"
 	"time"
@@ -32,6 +33,7 @@ const exitWait = 2 * time.Second
 
 func (p *Process) dialOptions() []grpc.DialOption {
 	return []grpc.DialOption{
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return dialSocket(ctx, p.socket) }),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponse), grpc.ForceCodecV2(codec{end: p.end})),
 		experimental.WithBufferPool(wire.Buffers),
 		grpc.WithMaxHeaderListSize(maxResponse),

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -49,7 +48,7 @@ func newChild(p *Process, path string, env []string, out *output) *child {
 }
 
 // prepare sets the child's working directory and environment. Its socket gets a relative path, because socket paths are
-// limited to 107 bytes.
+// limited to maxSocketPath.
 func (c *child) prepare(dir string, handshakeEnv []string) {
 	c.cmd.Dir = dir
 	c.cmd.Env = slices.Concat([]string{"HOME=" + dir, "TMPDIR=" + dir}, c.cmd.Env, handshakeEnv, []string{
@@ -72,11 +71,7 @@ func (c *child) onStdout(line string) {
 	c.greeted = true
 }
 
-func (c *child) Start(context.Context) (err error) {
-	if c.process.dir, err = os.Open(c.cmd.Dir); err != nil {
-		return err
-	}
-
+func (c *child) Start(context.Context) error {
 	started := make(chan error)
 	go c.run(started)
 	return <-started
@@ -117,7 +112,8 @@ func (c *child) Kill(context.Context) error {
 
 // PluginToHost looks for the socket only in the child's own directory.
 func (c *child) PluginToHost(network, address string) (string, string, error) {
-	return network, filepath.Join(shortPath(c.process.dir), filepath.Base(address)), nil
+	c.process.socket = filepath.Join(c.cmd.Dir, filepath.Base(address))
+	return network, c.process.socket, nil
 }
 
 func (c *child) HostToPlugin(network, address string) (string, string, error) {

@@ -22,14 +22,6 @@ func yieldToNode(pid int) {
 	_ = os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", pid), []byte("1000"), 0)
 }
 
-// shortPath returns a path to an open directory that leaves space for the name of a socket.
-func shortPath(dir *os.File) string {
-	if len(dir.Name()) <= 80 {
-		return dir.Name()
-	}
-	return fmt.Sprintf("/proc/self/fd/%d", dir.Fd())
-}
-
 // residentBytes returns the resident memory of a process and its descendants. A process that is gone has none.
 func residentBytes(pid int) int64 {
 	var size, pages int64

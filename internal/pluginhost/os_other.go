@@ -12,5 +12,4 @@ import (
 func processAttributes() *syscall.SysProcAttr { return nil }
 func killGroup(p *os.Process) error           { return p.Kill() }
 func yieldToNode(int)                         {}
-func shortPath(dir *os.File) string           { return dir.Name() }
 func residentBytes(int) int64                 { return 0 }

@@ -55,7 +55,7 @@ type Process struct {
 	client  *goplugin.Client // nil for a stand-in
 	conn    Conn
 	pid     int
-	dir     *os.File
+	socket  string // set by the handshake
 
 	life context.Context // cancelling it kills the process, and its cause says why
 	end  context.CancelCauseFunc
@@ -163,12 +163,10 @@ func (p *Process) connect(c *child, dir string) error {
 	return nil
 }
 
-// cleanUp waits for the exit and removes the directory. It closes the connection before the directory, because the
-// socket's path may contain that descriptor's number, which another plugin could get next.
+// cleanUp waits for the exit and removes the directory.
 func (p *Process) cleanUp() {
 	if p.client != nil {
 		p.client.Kill()
-		p.dir.Close()
 	}
 }
 
