@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/fsm"
+	"penstock/internal/testkit/mount"
 	"penstock/internal/testkit/systems"
 )
 
@@ -69,7 +70,8 @@ func TestABurstDoesNotSlowTheCheckpointsAfterIt(t *testing.T) {
 // A write reports that the disk is full. The file keeps its content, and accepts the whole write once there is space.
 func TestStoreSurvivesAFullDisk(t *testing.T) {
 	systems.Only(t)
-	dir := smallDisk(t)
+	dir := t.TempDir()
+	mount.SmallDisk(t, dir, 32)
 	s, err := Open(filepath.Join(dir, "fsm.db"), Config{})
 	require.NoError(t, err)
 	defer s.Close()

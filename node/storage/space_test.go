@@ -5,7 +5,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"syscall"
 	"testing"
 	"time"
 
@@ -17,6 +16,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/spec"
+	"penstock/internal/testkit/mount"
 	"penstock/internal/testkit/systems"
 	"penstock/internal/vfs"
 	"penstock/node/config"
@@ -28,16 +28,6 @@ func alone(t *testing.T) config.Config {
 	c.Node.ID, c.Node.DataDir = "n1", t.TempDir()
 	c.WAL.Storage, c.WAL.SegmentBytes = config.StorageDisk, 1<<20
 	return c
-}
-
-// onSmallDisk mounts a file system of the given MiB on a directory. It skips the test if it cannot mount.
-func onSmallDisk(t *testing.T, dir string, size int) {
-	t.Helper()
-	require.NoError(t, os.MkdirAll(dir, 0o755))
-	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, fmt.Sprintf("size=%dm", size)); err != nil {
-		t.Skipf("cannot mount a small file system (needs root on Linux): %v", err)
-	}
-	t.Cleanup(func() { require.NoError(t, syscall.Unmount(dir, syscall.MNT_DETACH)) })
 }
 
 // fillBut takes all but so many bytes of the disk.
@@ -86,7 +76,7 @@ func TestACheckpointLeavesTheLogItsSpace(t *testing.T) {
 	cfg := alone(t)
 	cfg.WAL.SegmentBytes = segment
 	dir := cfg.Node.DataDir
-	onSmallDisk(t, dir, 96)
+	mount.SmallDisk(t, dir, 96)
 	fatal := func(code int, err error) { t.Errorf("fatal, exit code %d: %v", code, err) }
 	s := New(cfg, Host{}, slog.New(slog.DiscardHandler), fatal)
 	_, err := NewHome(s, prometheus.NewRegistry(), nil).Open(t.Context())
@@ -123,7 +113,7 @@ func TestACheckpointLeavesTheLogItsSpace(t *testing.T) {
 func TestDefaultLimitsAreFractionsOfTheDisk(t *testing.T) {
 	systems.Only(t)
 	cfg := alone(t)
-	onSmallDisk(t, cfg.Node.DataDir, 1000)
+	mount.SmallDisk(t, cfg.Node.DataDir, 1000)
 	require.EqualValues(t, 600<<20, logLimit(cfg))
 	require.EqualValues(t, 200<<20, DeadLetterLimit(cfg))
 }

@@ -17,6 +17,7 @@ import (
 	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/internal/testkit/destination"
+	"penstock/internal/testkit/mount"
 	"penstock/internal/testkit/systems"
 	"penstock/internal/testkit/wait"
 )
@@ -222,10 +223,7 @@ func mounted(t *testing.T) *group {
 	g := newGroup(t, options{})
 	for _, p := range g.nodes {
 		require.NoError(t, os.MkdirAll(p.DeadLetterDir, 0o700))
-		if err := syscall.Mount("tmpfs", p.DeadLetterDir, "tmpfs", 0, "size=1m"); err != nil {
-			t.Skipf("needs the right to mount: %v", err)
-		}
-		t.Cleanup(func() { _ = syscall.Unmount(p.DeadLetterDir, syscall.MNT_DETACH) })
+		mount.SmallDisk(t, p.DeadLetterDir, 1)
 	}
 	for _, p := range g.nodes {
 		p.Start()
@@ -319,14 +317,12 @@ func TestAVolumeThatIsFullOrReadOnlyLosesNothing(t *testing.T) {
 		}
 		return nil
 	})
-	require.NoError(t, syscall.Mount(owner.DeadLetterDir, owner.DeadLetterDir, "", syscall.MS_BIND, ""))
-	t.Cleanup(func() { _ = syscall.Unmount(owner.DeadLetterDir, syscall.MNT_DETACH) })
-	require.NoError(t, syscall.Mount("", owner.DeadLetterDir, "", syscall.MS_BIND|syscall.MS_REMOUNT|syscall.MS_RDONLY, ""))
+	makeWritable := mount.ReadOnly(t, owner.DeadLetterDir)
 	send()
 	moved := b.owner(owner)
 	allDead("buried while one volume is read-only")
 	require.NotEqual(t, owner.ID, moved.ID)
-	require.NoError(t, syscall.Unmount(owner.DeadLetterDir, syscall.MNT_DETACH))
+	makeWritable()
 	b.receiver.Script("it")
 	send()
 	wait.For(t, "delivery goes on", func() error {

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/client"
+	"penstock/internal/testkit/mount"
 	"penstock/internal/testkit/systems"
 	"penstock/internal/testkit/testcluster"
 	"penstock/internal/testkit/wait"
@@ -25,15 +26,8 @@ func (p *process) onSmallDisk(size int) {
 	for _, dir := range []string{p.DataDir, p.DeadLetterDir} {
 		require.NoError(p.g.t, os.MkdirAll(dir, 0o755))
 	}
-	if err := syscall.Mount("tmpfs", p.DataDir, "tmpfs", 0, fmt.Sprintf("size=%dm", size)); err != nil {
-		p.g.t.Skipf("a small file system cannot be mounted here (as root on Linux it can): %v", err)
-	}
-	p.g.t.Cleanup(func() {
-		p.Kill()
-		if err := syscall.Unmount(p.DataDir, syscall.MNT_DETACH); err != nil {
-			p.g.t.Errorf("unmount %s: %v", p.DataDir, err)
-		}
-	})
+	mount.SmallDisk(p.g.t, p.DataDir, size)
+	p.g.t.Cleanup(p.Kill)
 }
 
 // fill uses up the node's disk, including any space that the node frees meanwhile.

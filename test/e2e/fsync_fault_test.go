@@ -9,13 +9,13 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"penstock/client"
+	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/systems"
 	"penstock/internal/testkit/testcluster"
 	"penstock/internal/testkit/wait"
@@ -102,7 +102,7 @@ func strace(t *testing.T, p *process, inject string) (trace string, detach func(
 	var stderr bytes.Buffer
 	cmd := exec.Command("strace", "-f", "-o", trace, "-e", "trace=fsync,fdatasync", "-e", "inject=fsync,fdatasync:"+inject, "-p", strconv.Itoa(pid))
 	cmd.Stderr = &stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.SysProcAttr = launch.DiesWithParent()
 	require.NoError(t, cmd.Start())
 	done := make(chan struct{})
 	go func() { _ = cmd.Wait(); close(done) }()

@@ -14,7 +14,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -22,6 +21,7 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
+	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/wait"
 )
 
@@ -267,7 +267,7 @@ func (g *group) byID(id string) *process {
 // command is a penstock verb to be started; it dies with the test.
 func command(args ...string) *exec.Cmd {
 	cmd := exec.Command(binary, args...)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.SysProcAttr = launch.DiesWithParent()
 	return cmd
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/client"
+	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/systems"
 )
 
@@ -58,7 +59,7 @@ func payloads(t *testing.T) []string {
 func TestDevBecomesReadyAndStopsCleanly(t *testing.T) {
 	dir := t.TempDir()
 	cmd := exec.Command(binary, "dev", "--data", dir, "--port-base", freePortBase(t))
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.SysProcAttr = launch.DiesWithParent()
 	stdout, err := cmd.StdoutPipe()
 	require.NoError(t, err)
 	cmd.Stderr = os.Stderr
@@ -167,7 +168,7 @@ func TestTailFollowPrintsNewEvents(t *testing.T) {
 	_, err := g.client().PutChannel(context.Background(), "live", channelSpec("live", ""), client.PutOptions{})
 	require.NoError(t, err)
 	cmd := exec.Command(binary, "--addr", g.follower().HTTP, "--output", "json", "tail", "live", "-f")
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.SysProcAttr = launch.DiesWithParent()
 	stdout, err := cmd.StdoutPipe()
 	require.NoError(t, err)
 	require.NoError(t, cmd.Start())

@@ -25,7 +25,7 @@ func Start(cmd *exec.Cmd, log string) (*Process, error) {
 	defer out.Close() // the child has its own descriptor
 
 	cmd.Stdout, cmd.Stderr = out, out
-	cmd.SysProcAttr = diesWithParent()
+	cmd.SysProcAttr = DiesWithParent()
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("start %s: %w", cmd.Path, err)
 	}

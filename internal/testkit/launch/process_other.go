@@ -4,5 +4,5 @@ package launch
 
 import "syscall"
 
-// diesWithParent does nothing, because only Linux offers it. Package tests that just need ports still compile.
-func diesWithParent() *syscall.SysProcAttr { return nil }
+// DiesWithParent returns no attributes, because only Linux can kill a process when its parent ends.
+func DiesWithParent() *syscall.SysProcAttr { return nil }
