@@ -14,6 +14,7 @@ import (
 	"penstock/internal/spec"
 	"penstock/internal/testkit/bubble"
 	"penstock/internal/testkit/destination"
+	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/wait"
 )
 
@@ -74,12 +75,7 @@ func behaviours() map[string]behaviour {
 			unseen:   true,
 		},
 		"is not there": {
-			url: func(t *testing.T, _ string) string {
-				l, err := net.Listen("tcp", "127.0.0.2:0") // where no other test's server may get the port
-				require.NoError(t, err)
-				defer l.Close()
-				return "http://" + l.Addr().String()
-			},
+			url:      func(t *testing.T, _ string) string { return "http://" + launch.FreeAddr(t) },
 			end:      delivery.Dead,
 			class:    delivery.ClassTransient,
 			attempts: tries,

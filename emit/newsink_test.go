@@ -2,6 +2,7 @@ package emit
 
 import (
 	"os"
+	"runtime"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -17,7 +18,12 @@ func TestFileEmittersStayOutOfTheNodesDirectories(t *testing.T) {
 		_, err := NewSink(spec.Emitter{Kind: "file", File: &spec.File{Directory: dir}}, SinkDeps{DataDir: data, OwnDirs: []string{volume}})
 		return err
 	}
-	for _, dir := range []string{".", "wal", data, data + "/x/../wal/a", other + "/data/wal/a", "/proc/self/root" + data, volume, "link/a"} {
+
+	reserved := []string{".", "wal", data, data + "/x/../wal/a", other + "/data/wal/a", volume, "link/a"}
+	if runtime.GOOS == "linux" {
+		reserved = append(reserved, "/proc/self/root"+data)
+	}
+	for _, dir := range reserved {
 		require.ErrorContains(t, open(dir), "reserved", dir)
 	}
 	require.NoDirExists(t, data+"/wal")

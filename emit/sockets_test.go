@@ -21,6 +21,7 @@ import (
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/wait"
 	"penstock/internal/vfs/memfs"
 )
@@ -195,10 +196,7 @@ func TestEveryRetryCarriesTheSameIDs(t *testing.T) { // P6
 }
 
 func TestClosedPortIsRetriedUntilItOpens(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.2:0") // where no other test's server may get the port
-	require.NoError(t, err)
-	address := l.Addr().String()
-	require.NoError(t, l.Close())
+	address := launch.FreeAddr(t)
 	w := newHarness(t)
 	w.add(1)
 	cfg := quick("http://" + address)
@@ -210,7 +208,7 @@ func TestClosedPortIsRetriedUntilItOpens(t *testing.T) {
 	}, "a failed attempt is reported")
 
 	w.set(func() { require.Equal(t, delivery.ClassTransient, w.prior[1].Class) })
-	l, err = net.Listen("tcp", address)
+	l, err := net.Listen("tcp", address)
 	require.NoError(t, err)
 	server := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})}
 	go func() { _ = server.Serve(l) }()

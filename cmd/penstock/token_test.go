@@ -139,11 +139,20 @@ func TestCommandsSendTheTokenToTheNode(t *testing.T) {
 	require.Equal(t, exitUsage, run(nil, "--token-file", file))
 }
 
-func TestNotifierReportsStatesToTheServiceManager(t *testing.T) {
-	socket := filepath.Join(t.TempDir(), "notify")
+// listenAsServiceManager opens a notification socket. Its path is relative, because the absolute path of a test's
+// directory can be too long for a socket.
+func listenAsServiceManager(t *testing.T) (l *net.UnixConn, socket string) {
+	t.Chdir(t.TempDir())
+	socket = "notify"
+
 	l, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket, Net: "unixgram"})
 	require.NoError(t, err)
-	defer l.Close()
+	t.Cleanup(func() { _ = l.Close() })
+	return l, socket
+}
+
+func TestNotifierReportsStatesToTheServiceManager(t *testing.T) {
+	l, socket := listenAsServiceManager(t)
 	n := notifier{socket: socket}
 	n.reloading() // SIGHUP must not make a node ready while it waits for its seeds
 	n.reloaded()
@@ -167,10 +176,7 @@ func TestNotifierReportsStatesToTheServiceManager(t *testing.T) {
 
 // The watchdog is not fed without progress, or if the service manager watches no process or another one.
 func TestTheWatchdogIsFedWhileThereIsProgress(t *testing.T) {
-	socket := filepath.Join(t.TempDir(), "notify")
-	l, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket, Net: "unixgram"})
-	require.NoError(t, err)
-	defer l.Close()
+	l, socket := listenAsServiceManager(t)
 	checks := make(chan error)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})

@@ -28,6 +28,7 @@ import (
 	"penstock/internal/secret"
 	"penstock/internal/spec"
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/testkit/launch"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -268,9 +269,6 @@ func TestRetryAfterOfAResponseIsReported(t *testing.T) {
 }
 
 func TestNetworkFaultsAreTransientAndNameTheFault(t *testing.T) {
-	closed, err := net.Listen("tcp", "127.0.0.2:0") // where no other test's server may get the port
-	require.NoError(t, err)
-	require.NoError(t, closed.Close())
 	resets := serveRaw(t, func(c net.Conn) { _ = c.(*net.TCPConn).SetLinger(0) })
 	silent := serveRaw(t, func(c net.Conn) { _, _ = io.Copy(io.Discard, c) }) // until the client gives up
 	garbage := serveRaw(t, func(c net.Conn) { _, _ = io.WriteString(c, "hello\r\n\r\n") })
@@ -278,7 +276,7 @@ func TestNetworkFaultsAreTransientAndNameTheFault(t *testing.T) {
 	wrongCertificate.Config.ErrorLog = log.New(io.Discard, "", 0)
 	t.Cleanup(wrongCertificate.Close)
 	for name, c := range map[string]struct{ url, reason string }{
-		"closed port":       {"http://" + closed.Addr().String(), "refused"},
+		"closed port":       {"http://" + launch.FreeAddr(t), "refused"},
 		"unknown host":      {"http://no-such-host.invalid/", "no-such-host.invalid"},
 		"reset":             {resets, ""},
 		"hangs":             {silent, "no response within 200ms"},

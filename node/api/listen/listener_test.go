@@ -2,6 +2,7 @@ package listen
 
 import (
 	"bufio"
+	"cmp"
 	"errors"
 	"io"
 	"net"
@@ -10,6 +11,7 @@ import (
 	"os"
 	"runtime"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -97,10 +99,54 @@ func TestAFullListenerStillCloses(t *testing.T) {
 	require.Empty(t, limited.mu.from)
 }
 
-// One address cannot exceed its quota, so other addresses can still connect.
-func TestOneAddressCannotLockOthersOut(t *testing.T) {
+// listenForManyAddresses returns a listener, and a function that connects to it as if from the given address. The
+// addresses are made up, because macOS can bind no loopback address besides 127.0.0.1.
+func listenForManyAddresses(t *testing.T) (_ net.Listener, from func(ip string) net.Conn) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
+	disguising := &disguisingListener{Listener: l, addresses: map[string]net.Addr{}}
+
+	return disguising, func(ip string) net.Conn {
+		disguising.mu.Lock()
+		defer disguising.mu.Unlock()
+
+		c, err := net.Dial("tcp", l.Addr().String())
+		require.NoError(t, err)
+		t.Cleanup(func() { _ = c.Close() })
+
+		disguising.addresses[c.LocalAddr().String()] = &net.TCPAddr{IP: net.ParseIP(ip)}
+		return c
+	}
+}
+
+type disguisingListener struct {
+	net.Listener
+
+	mu        sync.Mutex
+	addresses map[string]net.Addr // by the client's real address
+}
+
+func (l *disguisingListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return disguisedConn{c, cmp.Or(l.addresses[c.RemoteAddr().String()], c.RemoteAddr())}, nil
+}
+
+type disguisedConn struct {
+	net.Conn
+	remote net.Addr
+}
+
+func (c disguisedConn) RemoteAddr() net.Addr { return c.remote }
+
+// One address cannot exceed its quota, so other addresses can still connect.
+func TestOneAddressCannotLockOthersOut(t *testing.T) {
+	l, from := listenForManyAddresses(t)
 	server := &httptest.Server{
 		Listener: Limit(l, Limits{10, 2, 3, 0}),
 		Config: &http.Server{
@@ -109,13 +155,6 @@ func TestOneAddressCannotLockOthersOut(t *testing.T) {
 	}
 	server.Start()
 	defer server.Close()
-	from := func(ip string) net.Conn {
-		d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(ip)}}
-		c, err := d.Dial("tcp", l.Addr().String())
-		require.NoError(t, err)
-		t.Cleanup(func() { _ = c.Close() })
-		return c
-	}
 	var held []net.Conn
 	for range 3 {
 		c := from("127.0.0.2")
@@ -148,8 +187,7 @@ func tryGet(c net.Conn) int {
 
 // Anonymous connections cannot lock others out, because the oldest idle one gives way.
 func TestManyAddressesCannotLockOthersOut(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
+	l, from := listenForManyAddresses(t)
 	busy := make(chan struct{})
 	limited := Limit(l, Limits{4, 2, 3, 2})
 	server := &httptest.Server{
@@ -167,13 +205,6 @@ func TestManyAddressesCannotLockOthersOut(t *testing.T) {
 	server.Start()
 	defer server.Close()
 	defer close(busy)
-	from := func(ip string) net.Conn {
-		d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(ip)}}
-		c, err := d.Dial("tcp", l.Addr().String())
-		require.NoError(t, err)
-		t.Cleanup(func() { _ = c.Close() })
-		return c
-	}
 	known, working := from("127.0.0.2"), from("127.0.0.3")
 	responses := bufio.NewReader(known)
 	ask := func(path string) int {
@@ -192,7 +223,7 @@ func TestManyAddressesCannotLockOthersOut(t *testing.T) {
 		idle = append(idle, c)
 	}
 	require.NoError(t, idle[0].SetDeadline(time.Now().Add(time.Minute)))
-	_, err = io.ReadAll(idle[0])
+	_, err := io.ReadAll(idle[0])
 	require.False(t, errors.Is(err, os.ErrDeadlineExceeded), "the one that waited longest was closed")
 	require.Equal(t, 204, ask("/v1/channels"), "an authenticated connection stays open")
 	limited.mu.Lock()
