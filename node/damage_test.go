@@ -69,7 +69,8 @@ func TestDamagedCheckpointIsSetAsideAndRebuilt(t *testing.T) {
 		"pages of zeros": func(t *testing.T, path string) {
 			info, err := os.Stat(path)
 			require.NoError(t, err)
-			overwrite(t, path, 8192, make([]byte, info.Size()-8192))
+			metaBytes := 2 * int64(os.Getpagesize())
+			overwrite(t, path, metaBytes, make([]byte, info.Size()-metaBytes))
 		},
 		"nothing of it left": func(t *testing.T, path string) { overwrite(t, path, 0, bytes.Repeat([]byte{0xff}, 65536)) },
 		"malformed row":      func(t *testing.T, path string) { spoilRow(t, path, func(v []byte) []byte { return v[:len(v)/2] }) },
@@ -126,7 +127,7 @@ func TestADamagedStableStoreIsADiskFault(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		cfg := stoppedWithEvents(t)
 		path := filepath.Join(cfg.Node.DataDir, "stable.db")
-		overwrite(t, path, 8192, bytes.Repeat([]byte{0xff}, 16384))
+		overwrite(t, path, 2*int64(os.Getpagesize()), bytes.Repeat([]byte{0xff}, 4*os.Getpagesize()))
 		err := Run(context.Background(), cfg, quiet(t))
 		require.Equal(t, datadir.ExitDisk, ExitCode(err), "%v", err)
 		require.ErrorContains(t, err, path)

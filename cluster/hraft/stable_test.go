@@ -93,6 +93,9 @@ func TestCrashWhileTheStableStoreIsMadeLeavesNone(t *testing.T) {
 	require.NoError(t, s.Close())
 }
 
+// page is the size of a page of bbolt, which follows the machine. It is 16 KiB on Apple silicon.
+var page = os.Getpagesize()
+
 func TestDamagedPagesOfTheStableStoreAreDamageAndNoPanic(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "stable.db")
@@ -104,16 +107,16 @@ func TestDamagedPagesOfTheStableStoreAreDamageAndNoPanic(t *testing.T) {
 	require.NoError(t, s.Close())
 	content, err := os.ReadFile(path)
 	require.NoError(t, err)
-	for _, with := range [][]byte{make([]byte, 4096), bytes.Repeat([]byte{0xff}, 4096), bytes.Repeat([]byte{0xff}, 16384), make([]byte, 16384)} {
-		for at := 0; at+len(with) <= len(content); at += 4096 {
+	for _, with := range [][]byte{make([]byte, page), bytes.Repeat([]byte{0xff}, page), bytes.Repeat([]byte{0xff}, 4*page), make([]byte, 4*page)} {
+		for at := 0; at+len(with) <= len(content); at += page {
 			what := fmt.Sprintf("%d bytes of %x at %d", len(with), with[0], at)
 			broken := bytes.Clone(content)
 			copy(broken[at:], with)
 			require.NoError(t, os.WriteFile(path, broken, 0o600))
 			s, err := OpenStable(datadir.On(nil, dir), false, nil)
 			if err == nil { // a page that holds nothing
-				require.GreaterOrEqual(t, at, 8192, what)
-				require.Len(t, with, 4096, what)
+				require.GreaterOrEqual(t, at, 2*page, what)
+				require.Len(t, with, page, what)
 				require.NoError(t, s.Close())
 				continue
 			}
@@ -182,17 +185,17 @@ func TestNoFlippedBitOfTheStableStoreBringsAnOlderVoteBack(t *testing.T) {
 		require.NoError(t, s.Close())
 	}
 	step := 61 // a sample that meets every bit of a byte
-	for bit := 0; bit < 2*4096*8; bit += step {
+	for bit := 0; bit < 2*page*8; bit += step {
 		try(bit)
 	}
 	for meta := range 2 { // both meta pages name the root
 		for bit := 0; bit < 64*8; bit += 3 {
-			try((meta*4096+16)*8 + bit)
+			try((meta*page+16)*8 + bit)
 		}
 	}
-	for at := 2; at < len(content)/4096; at++ {
+	for at := 2; at < len(content)/page; at++ {
 		for bit := 0; bit < 512*8; bit += step {
-			try(at*4096*8 + bit)
+			try(at*page*8 + bit)
 		}
 	}
 	require.Greater(t, rejected, 300)

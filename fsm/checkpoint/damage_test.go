@@ -15,7 +15,8 @@ import (
 	"penstock/internal/watchdog/watchdogtest"
 )
 
-const page = 4096
+// page is the size of a page of bbolt, which follows the machine.
+var page = os.Getpagesize()
 
 // filled makes a closed store of a few hundred pages.
 func filled(t *testing.T) (path string, content []byte) {
