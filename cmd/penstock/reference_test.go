@@ -14,6 +14,8 @@ import (
 const commandsMarker = "<!-- Generated from the commands: go test ./cmd/penstock -run CommandsDocument -update -->\n\n"
 
 func TestCommandsDocumentIsCurrent(t *testing.T) {
+	t.Setenv("TMPDIR", "/tmp") // the default of a flag
+
 	const path = "../../docs/reference/commands.md"
 	page, err := os.ReadFile(path)
 	require.NoError(t, err)

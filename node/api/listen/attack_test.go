@@ -2,6 +2,7 @@ package listen
 
 import (
 	"bufio"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -19,13 +20,10 @@ import (
 )
 
 // holdConnections opens 100 connections from five loopback addresses, each with one request.
-func holdConnections(t *testing.T, addr, request string, started func()) {
+func holdConnections(t *testing.T, from func(ip string) net.Conn, request string, started func()) {
 	for i := range 100 {
-		d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, byte(10+i%5))}}
-		c, err := d.Dial("tcp", addr)
-		require.NoError(t, err)
-		t.Cleanup(func() { _ = c.Close() })
-		_, err = io.WriteString(c, request)
+		c := from(fmt.Sprint("127.0.0.", 10+i%5))
+		_, err := io.WriteString(c, request)
 		require.NoError(t, err)
 		started()
 	}
@@ -36,8 +34,7 @@ func TestWaitingTailsGiveWayToOtherClients(t *testing.T) {
 	const limit = 64
 	for _, attack := range []string{"GET /wait", "GET /wait?token=eve", "GET /?token=eve", "POST /console/login"} {
 		t.Run(attack, func(t *testing.T) {
-			l, err := net.Listen("tcp", "127.0.0.1:0")
-			require.NoError(t, err)
+			l, from := listenForManyAddresses(t)
 			var waiting atomic.Int64
 			arrived, finish := make(chan struct{}, 1), make(chan struct{})
 			handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -79,7 +76,7 @@ func TestWaitingTailsGiveWayToOtherClients(t *testing.T) {
 				return c
 			}
 			honestTail, write := send("GET /wait?token=ada"), send("POST /wait?token=eve")
-			holdConnections(t, l.Addr().String(), attack+" HTTP/1.1\r\nHost: x\r\n\r\n", served)
+			holdConnections(t, from, attack+" HTTP/1.1\r\nHost: x\r\n\r\n", served)
 			require.Equal(t, 200, readStatus(t, send("POST /?token=shop")))
 			require.Eventually(t, func() bool { return waiting.Load() <= limit }, time.Minute, time.Millisecond)
 			release()
