@@ -107,19 +107,21 @@ func (s *Service) await(ctx context.Context, q Queue, end time.Time) bool {
 	case <-ctx.Done():
 	}
 
-	for ctx.Err() == nil {
+	// A context ends a moment after its deadline. In between, every call returns at once, and the loop would spin.
+	waiting := func() bool { return ctx.Err() == nil && peer.TimeLeft(ctx) > 0 }
+	for waiting() {
 		res, err := s.call(ctx, methodAwait, request{Queue: q})
 		if errors.Is(err, peer.ErrBusy) {
 			loop.Sleep(ctx, busyPause)
 		}
-		l.quiet.Store(!res.Ready && (err == nil || ctx.Err() != nil))
+		l.quiet.Store(!res.Ready && (err == nil || !waiting()))
 
 		// After an error, try to receive, because that handles a missing owner.
 		if res.Ready || err != nil {
 			break
 		}
 	}
-	return ctx.Err() == nil
+	return waiting()
 }
 
 // lines has a line for each queue with waiting polls on this node.
