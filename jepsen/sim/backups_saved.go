@@ -46,7 +46,7 @@ func (b *backups) runClone(ctx context.Context, h *host, lasts time.Duration) {
 	ctx, stop := context.WithTimeout(ctx, lasts)
 	defer stop()
 
-	clone := &process{isClone: true}
+	clone := &process{clone: &cloneView{atStart: b.store.frozen().objects}}
 	clone.life, clone.end = context.WithCancel(context.Background())
 	defer clone.end()
 
@@ -126,6 +126,7 @@ func (b *backups) checkSaved(ctx context.Context, keys encryption.Identities) bo
 	later := b.store.frozen()
 	maps.Copy(frozen.objects, later.objects)
 	frozen.byClone = later.byClone
+	frozen.prunedUnaware = later.prunedUnaware
 
 	if c.GetJSON(ctx, "/v1/cluster", nil, &after) != nil || before.ClusterID != after.ClusterID || !slices.Equal(keys, b.keysInUse()) {
 		return false
@@ -135,7 +136,8 @@ func (b *backups) checkSaved(ctx context.Context, keys encryption.Identities) bo
 	}
 
 	saved := status.Backup.Continuous.SavedIndex
-	if err := b.restoreSaved(frozen, chain.Request{ClusterID: after.ClusterID, BeforeIndex: saved + 1, Identities: keys}); err != nil {
+	request := chain.Request{ClusterID: after.ClusterID, BeforeIndex: saved + 1, Identities: keys}
+	if err := b.restoreSaved(frozen, request); err != nil && !b.prunedByUnawareClone(frozen, request) {
 		b.violation("backup", "status calls index %d of cluster %s saved: %v", saved, after.ClusterID, err)
 	}
 	if len(keys) > 0 && keys[0] != b.identities()[0] {
@@ -166,6 +168,25 @@ func (b *backups) restoreSaved(frozen *store, request chain.Request) error {
 	}
 	b.reach(savedBesideClone)
 	return nil
+}
+
+// prunedByUnawareClone recognizes a known limit: a clone prunes as usual until it sees an upload of the cluster, so it can
+// delete the saved moment of a cluster that cannot reach the bucket. That only excuses a failed restore if a later full
+// backup remains, and nothing else is missing. See docs/internals/design.md#authenticating-the-backup-chain.
+func (b *backups) prunedByUnawareClone(frozen *store, request chain.Request) bool {
+	catalogs := made(chain.List(context.Background(), readerOf(frozen), ""))
+	if !beginsAfter(catalogs, seenState{clusterID: request.ClusterID, index: request.BeforeIndex - 1}) {
+		return false
+	}
+
+	unpruned := frozen.frozen()
+	maps.Copy(unpruned.objects, frozen.prunedUnaware)
+	if b.restoreSaved(unpruned, request) != nil {
+		return false
+	}
+
+	b.reach(savedPrunedByClone)
+	return true
 }
 
 // fetchOwnHistory acts like an operator, who chooses the history that does not end with an upload of a clone.

@@ -25,17 +25,25 @@ type store struct {
 	away, flaky map[*host]int
 	// byClone has the keys of the objects that a clone has written.
 	byClone map[string]bool
+	// prunedUnaware has the objects that a clone deleted before it had seen that the cluster is still running.
+	prunedUnaware map[string][]byte
 }
 
 func newStore() *store {
-	return &store{objects: map[string][]byte{}, away: map[*host]int{}, flaky: map[*host]int{}, byClone: map[string]bool{}}
+	return &store{
+		objects:       map[string][]byte{},
+		away:          map[*host]int{},
+		flaky:         map[*host]int{},
+		byClone:       map[string]bool{},
+		prunedUnaware: map[string][]byte{},
+	}
 }
 
 // frozen returns a copy of the objects, without faults.
 func (s *store) frozen() *store {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return &store{objects: maps.Clone(s.objects), byClone: maps.Clone(s.byClone)}
+	return &store{objects: maps.Clone(s.objects), byClone: maps.Clone(s.byClone), prunedUnaware: maps.Clone(s.prunedUnaware)}
 }
 
 func troubleBucket(a *action, faults *map[*host]int) {
@@ -116,7 +124,7 @@ func (c bucketClient) Put(ctx context.Context, key string, data []byte, ifVersio
 		}
 
 		c.objects[key] = data
-		if c.process.isClone {
+		if c.process.clone != nil {
 			c.byClone[key] = true
 		}
 		if strings.HasPrefix(key, "log/") {
@@ -145,9 +153,24 @@ func (c bucketClient) Get(ctx context.Context, key string, _ func()) ([]byte, st
 
 func (c bucketClient) Delete(ctx context.Context, key string) error {
 	return c.request(ctx, func() error {
+		if clone := c.process.clone; clone != nil && !clone.sawCluster && c.objects[key] != nil {
+			c.prunedUnaware[key] = c.objects[key]
+		}
 		delete(c.objects, key)
 		return nil
 	})
+}
+
+// cloneView is what a clone knows about the bucket. The store's mutex guards it.
+type cloneView struct {
+	atStart    map[string][]byte // the objects when the disk was copied
+	sawCluster bool              // it has listed an object that the cluster wrote later
+}
+
+func (c bucketClient) noteListed(key string) {
+	if clone := c.process.clone; clone != nil && clone.atStart[key] == nil && !c.byClone[key] {
+		clone.sawCluster = true
+	}
 }
 
 // List has small pages, so that every reader needs several.
@@ -159,6 +182,7 @@ func (c bucketClient) List(ctx context.Context, prefix, page string) ([]bucket.L
 		for _, key := range slices.Sorted(maps.Keys(c.objects)) {
 			if strings.HasPrefix(key, prefix) && key > page && len(list) < pageSize {
 				list = append(list, bucket.Listed{Key: key, Bytes: int64(len(c.objects[key]))})
+				c.noteListed(key)
 			}
 		}
 		found <- list

@@ -65,8 +65,8 @@ type process struct {
 	life    context.Context // ends with the process
 	end     context.CancelFunc
 
-	encryptTo []string // its backup.encrypt_to
-	isClone   bool     // it runs on a copy of a disk, and has no host
+	encryptTo []string   // its backup.encrypt_to
+	clone     *cloneView // set if it runs on a copy of a disk, and has no host
 }
 
 func newHost(r *run, i int) *host {

@@ -4,7 +4,8 @@
 // A seed becomes a plan (plan.go, channel.go). A child process plays the plan in one testing/synctest bubble (child.go,
 // run.go), on simulated machines (host.go, disk.go, bucket.go). Its steps are faults (faults.go, members.go,
 // destination.go, upstream.go) and actions of an operator (operator.go, replay.go). The parent collects the results
-// (search.go), and makes a failed plan smaller (shrink.go).
+// (search.go), and makes a failed plan smaller (shrink.go). The command in ./build compiles the simulator so that a failed
+// run repeats (schedule_fixed.go).
 package main
 
 import (
@@ -47,6 +48,7 @@ type options struct {
 	runs, workers     int
 	plan, dir         string
 	keepGoing, totals bool
+	vary              bool
 }
 
 func parse(args []string, out io.Writer) (o options, err error) {
@@ -57,6 +59,7 @@ func parse(args []string, out io.Writer) (o options, err error) {
 	f.Uint64Var(&o.seed, "seed", 0, "play only this seed")
 	f.StringVar(&o.plan, "plan", "", "play only the plan in this `file`")
 	f.IntVar(&o.runs, "runs", 0, "stop after this many runs (default: no limit for a search, 1 for a seed or a plan)")
+	f.BoolVar(&o.vary, "vary", false, "give each run of a seed or a plan a different schedule")
 	f.IntVar(&o.workers, "workers", runtime.NumCPU(), "runs at a time")
 	f.DurationVar(&o.shrink, "shrink", 3*time.Minute, "time for making a failed plan smaller")
 	f.BoolVar(&o.keepGoing, "keep-going", false, "go on after a failure, and shrink nothing")
@@ -86,7 +89,13 @@ func (o options) plans() (next func() (plan, bool), err error) {
 				return nil, err
 			}
 		}
-		draw = func(int) plan { return p }
+		draw = func(i int) plan {
+			varied := p
+			if o.vary {
+				varied.Schedule += uint64(i)
+			}
+			return varied
+		}
 		o.runs = max(o.runs, 1)
 	}
 
@@ -123,6 +132,9 @@ func simulate(ctx context.Context, args []string, out io.Writer) int {
 	s := &search{out: out, dir: o.dir, workers: o.workers, keepGoing: o.keepGoing}
 	if s.next, err = o.plans(); err == nil {
 		err = os.MkdirAll(o.dir, 0o755)
+	}
+	if !scheduleIsFixed {
+		fmt.Fprintln(out, `this build does not fix the order of goroutines, so a failure may not repeat; see "make bin/sim"`)
 	}
 	if o.seed == 0 && o.plan == "" {
 		fmt.Fprintf(out, "seeds from %d on, for %v\n", o.from, o.time)
@@ -173,5 +185,5 @@ func explain(ctx context.Context, out io.Writer, o options, first failure) {
 	for _, why := range f.Why {
 		fmt.Fprintln(out, why)
 	}
-	fmt.Fprintf(out, "\nits timeline and log: %s\nplay it again: %s -plan %s -runs 10\n", f.dir, os.Args[0], filepath.Join(f.dir, "plan.json"))
+	fmt.Fprintf(out, "\nits timeline and log: %s\nplay it again: %s\n", f.dir, f.rerun())
 }

@@ -13,7 +13,10 @@ import (
 
 // plan is all that a seed decides before the run. It is stored as JSON, and shrinking removes parts of it.
 type plan struct {
-	Seed   uint64
+	Seed uint64
+	// Schedule selects one of the orders in which the goroutines can play this plan. A search uses 0.
+	Schedule uint64
+
 	Nodes  int
 	Bucket bool          // an active node and a standby, instead of a cluster
 	Time   time.Duration // for which the writers write

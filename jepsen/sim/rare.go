@@ -24,6 +24,7 @@ const (
 	backupHadGap          = "the continuous backup began a new chain"
 	savedWithNewKey       = "a saved moment was restored without the first key"
 	savedBesideClone      = "a saved moment was restored from a bucket with two histories"
+	savedPrunedByClone    = "a clone pruned the saved moment of a cluster that could not upload"
 	installedWithCarried  = "a node installed a snapshot after events were carried"
 )
 
@@ -117,7 +118,7 @@ func receivedAGroup(in check.Input) bool {
 
 func rareStates() []string {
 	all := []string{ownerChangedDuringJob, scheduleDelivered, floodRejected, installedWithCarried, momentRestored, backupHadGap, failedInBody}
-	all = append(all, savedWithNewKey, savedBesideClone)
+	all = append(all, savedWithNewKey, savedBesideClone, savedPrunedByClone)
 	all = slices.AppendSeq(slices.AppendSeq(all, maps.Values(loggedStates)), maps.Values(exitStates))
 	all = slices.AppendSeq(slices.AppendSeq(all, maps.Values(responseStates)), maps.Keys(evidentStates))
 	slices.Sort(all)

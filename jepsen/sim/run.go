@@ -70,8 +70,6 @@ type run struct {
 var runsBegin = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 
 func newRun(p plan, dir string) *run {
-	time.Sleep(time.Until(runsBegin))
-
 	r := &run{
 		plan:      p,
 		dir:       dir,

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// tries is how often shrink plays a smaller plan before it believes that the failure is gone. A plan does not fix the
-// order of goroutines, so a failure may not come every time.
+// tries is how often shrink plays a smaller plan before it believes that the failure is gone. Any change to a plan
+// reorders its goroutines, so each try has another schedule.
 const tries = 2
 
 // shrink removes steps, channels and features from a failed plan for as long as the same check breaks, until the time
@@ -25,6 +25,7 @@ func shrink(first failure, until time.Time, play func(plan) (failure, bool)) fai
 				return true
 			}
 			removeUnless(f.dir, first.dir)
+			p.Schedule++
 		}
 		return false
 	}

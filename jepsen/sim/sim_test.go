@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -16,6 +17,7 @@ import (
 	"penstock/internal/testkit/systems"
 	"penstock/jepsen/check"
 	"penstock/jepsen/history"
+	"penstock/wal/bucket"
 )
 
 func TestMain(m *testing.M) {
@@ -45,14 +47,16 @@ func TestShrinkingKeepsOnlyTheStepsThatAFlakyFailureNeeds(t *testing.T) {
 		p.Steps = append(p.Steps, step{Seed: uint64(i), Target: "b"})
 	}
 	needed, plays := []step{p.Steps[7], p.Steps[30]}, 0
+	var failingSchedule uint64
 	f := shrink(failure{plan: p, result: result{Broken: "set"}}, time.Now().Add(time.Hour), func(p plan) (failure, bool) {
 		f := failure{plan: p, result: result{Broken: "another check"}}
 		if plays++; slices.Contains(p.Steps, needed[0]) && slices.Contains(p.Steps, needed[1]) && plays%2 == 0 {
 			f.Broken = "set"
+			failingSchedule = p.Schedule
 		}
 		return f, true
 	})
-	require.Equal(t, plan{Channels: []channel{{Name: "b"}}, Steps: needed}, f.plan)
+	require.Equal(t, plan{Schedule: failingSchedule, Channels: []channel{{Name: "b"}}, Steps: needed}, f.plan)
 }
 
 func TestTheProductHasEachLogLineThatMarksARareState(t *testing.T) {
@@ -139,8 +143,55 @@ func TestAFailureNamesItsSeedItsCheckAndItsSteps(t *testing.T) {
 	require.Equal(t, exitFail, simulate(t.Context(), []string{"-plan", filepath.Join(dir, "plan.json"), "-dir", dir}, &out))
 	require.Contains(t, out.String(), `FAIL: seed 1 breaks "liveness"`)
 	require.Contains(t, out.String(), "no steps")
+	require.Regexp(t, `(?m)^rerun: .* -plan '.*plan.json'$`, out.String())
+	require.Contains(t, out.String(), "a failure may not repeat", "go test uses Go's own runtime")
 	pages := made(filepath.Glob(filepath.Join(dir, "*", "report.html")))
 	require.Len(t, pages, 2, "of the first failure and of the smallest")
+}
+
+func TestAFailureIsRerunByItsSeedUnlessItsPlanHasChanged(t *testing.T) {
+	f := failure{plan: drawPlan(7), dir: "kept"}
+	require.Contains(t, f.rerun(), " -seed 7")
+
+	f.plan.Schedule++
+	require.Contains(t, f.rerun(), " -plan 'kept/plan.json'")
+}
+
+func TestRunsOfOneSeedShareTheirScheduleUnlessToldToVary(t *testing.T) {
+	schedules := func(o options) (all []uint64) {
+		next := made(o.plans())
+		for p, ok := next(); ok; p, ok = next() {
+			all = append(all, p.Schedule)
+		}
+		return all
+	}
+
+	require.Equal(t, []uint64{0, 0, 0}, schedules(options{seed: 7, runs: 3}))
+	require.Equal(t, []uint64{0, 1, 2}, schedules(options{seed: 7, runs: 3, vary: true}))
+}
+
+func TestAClonesDeletionsAreOnlyExcusedUntilItSeesAnUploadOfTheCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, s := t.Context(), newStore()
+		cluster := readerOf(s)
+		for _, key := range []string{"a", "b", "c"} {
+			made(cluster.Put(ctx, key, []byte(key), bucket.Any))
+		}
+		clone := bucketClient{s, &process{life: ctx, clone: &cloneView{atStart: s.frozen().objects}}}
+		listAndDelete := func(c bucketClient, key string) {
+			_, _, err := c.List(ctx, "", "")
+			require.NoError(t, err)
+			require.NoError(t, c.Delete(ctx, key))
+		}
+
+		made(clone.Put(ctx, "the clone's", []byte("x"), bucket.Any))
+		listAndDelete(clone, "a")
+		listAndDelete(cluster, "b")
+		made(cluster.Put(ctx, "the cluster's", []byte("x"), bucket.Any))
+		listAndDelete(clone, "c")
+
+		require.Equal(t, map[string][]byte{"a": []byte("a")}, s.prunedUnaware)
+	})
 }
 
 func TestAMistakeInAPlanOrAFlagIsNeitherAPassNorAFailedSeed(t *testing.T) {

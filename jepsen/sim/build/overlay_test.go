@@ -1,0 +1,68 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// fakeToolchain has a runtime that consists of the texts which the hooks look for.
+func fakeToolchain(t *testing.T) (tools toolchain, runtimeDir string) {
+	tools = toolchain{GOVERSION: goRelease + ".3", GOROOT: t.TempDir(), GOMODCACHE: t.TempDir()}
+	runtimeDir = filepath.Join(tools.GOROOT, "src", "runtime")
+	require.NoError(t, os.MkdirAll(runtimeDir, 0o755))
+
+	sources := map[string]string{}
+	for _, h := range hooks {
+		sources[h.file] += h.after + "\n"
+	}
+	for name, source := range sources {
+		require.NoError(t, os.WriteFile(filepath.Join(runtimeDir, name), []byte(source), 0o644))
+	}
+	return tools, runtimeDir
+}
+
+func TestTheOverlayHasEveryHookAndLeavesTheToolchainUnchanged(t *testing.T) {
+	tools, dir := fakeToolchain(t)
+
+	files, err := patchRuntime(tools)
+
+	require.NoError(t, err)
+	for _, h := range hooks {
+		path := filepath.Join(dir, h.file)
+		require.Contains(t, files[path], h.after+h.code)
+
+		onDisk, err := os.ReadFile(path)
+		require.NoError(t, err)
+		require.NotContains(t, string(onDisk), h.code)
+	}
+}
+
+func TestTheOverlayIsRefusedForAnotherRelease(t *testing.T) {
+	tools, _ := fakeToolchain(t)
+	tools.GOVERSION = "go1.99.0"
+
+	_, err := patchRuntime(tools)
+
+	require.ErrorContains(t, err, "this is go1.99.0")
+}
+
+func TestTheOverlayIsRefusedForAToolchainInTheModuleCache(t *testing.T) {
+	tools, _ := fakeToolchain(t)
+	tools.GOMODCACHE = filepath.Dir(tools.GOROOT)
+
+	_, err := patchRuntime(tools)
+
+	require.ErrorContains(t, err, "module cache")
+}
+
+func TestTheOverlayIsRefusedIfAHookHasLostItsPlace(t *testing.T) {
+	tools, dir := fakeToolchain(t)
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "select.go"), []byte("package runtime"), 0o644))
+
+	_, err := patchRuntime(tools)
+
+	require.ErrorContains(t, err, "runtime/select.go")
+}
