@@ -17,7 +17,7 @@ export PENSTOCK_BINARY := $(CURDIR)/bin/penstock
 COMPILE := GOGC=400 $(GO)
 MAKEFLAGS += --no-print-directory
 
-.PHONY: build build-core demo help clean test test-race test-e2e test-systems test-connect test-all test-kubernetes test-upgrade soak
+.PHONY: build build-core demo help clean test test-race compile-race test-e2e test-systems test-connect test-all test-kubernetes test-upgrade soak
 .PHONY: fmt format check rules mutants screenshots site sim sim-mutants jepsen jepsen-short jepsen-mutants jepsen-chaos bin/report bin/jepsen bin/sim
 
 build: build-core ## bin/penstock, and the connectors in bin/penstock-connect
@@ -28,7 +28,7 @@ build-core: ## only bin/penstock
 
 demo: ## three nodes, a few thousand events, and a killed leader
 	@tools/build-with-progress.sh $(MAKE) build-core
-	@$(COMPILE) run ./test/demo -bin bin/penstock
+	@test/isolate.sh env $(COMPILE) run ./test/demo -bin bin/penstock
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -38,10 +38,14 @@ clean: ## remove all that was built or installed in this clone
 
 # Each of these targets passes ARGS to go test: make test-e2e ARGS='-v -run TestLeader'
 test: fmt build-core bin/report ## the package tests, and one short run of three processes
-	@test/run.sh packages smoke -- $(ARGS)
+	@test/isolate.sh test/run.sh packages smoke -- $(ARGS)
 
 test-race: race-deps bin/report ## the package tests with the race detector
-	@test/run.sh race -- $(ARGS)
+	@test/isolate.sh test/run.sh race -- $(ARGS)
+
+# CI fills the build cache for test-race while other tests wait.
+compile-race: race-deps
+	@test/run.sh compile_race
 
 test-e2e: e2e-deps build-core bin/report ## one path through each feature, on real processes
 	@test/run.sh e2e -- $(ARGS)
@@ -73,10 +77,15 @@ format: format-deps ## format the Go code, and the libraries for Python and Type
 	$(RUFF)
 	$(PRETTIER) --write
 
-check: fmt format-deps bin/staticcheck ## formatting, go vet and staticcheck, in all modules with product code; go vet also in bench
+# The packages that "make demo" and "make test" build on a Mac.
+MAC          := GOOS=darwin GOARCH=arm64
+MAC_PACKAGES  = $$($(MAC) $(GO) list -e ./... | grep -v "^$$($(GO) list -m)/test/") ./test/demo ./test/e2e ./test/repo ./test/report
+
+check: fmt format-deps bin/staticcheck ## formatting, go vet and staticcheck, in all modules with product code; go vet also in bench, and for macOS
 	$(RUFF) --check
 	$(PRETTIER) --check
 	$(COMPILE) vet ./... penstock/client/... penstock/plugin/...
+	$(MAC) $(COMPILE) vet $(MAC_PACKAGES) penstock/client/... penstock/plugin/...
 	$(COMPILE) -C connect vet ./...
 	$(COMPILE) -C bench vet ./...
 	bin/staticcheck ./... penstock/client/... penstock/plugin/...
@@ -124,6 +133,6 @@ bin/jepsen:
 	$(COMPILE) build -o $@ ./jepsen
 
 bin/sim:
-	$(COMPILE) build -o $@ ./jepsen/sim
+	$(COMPILE) run ./jepsen/sim/build -o $@
 
 include bench/bench.mk deploy/deploy.mk tools/deps.mk

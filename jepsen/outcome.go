@@ -1,3 +1,5 @@
+//go:build linux
+
 package main
 
 import (
@@ -10,6 +12,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"penstock/jepsen/check"
 	"penstock/jepsen/control"
@@ -29,6 +32,7 @@ type outcome struct {
 	Again    bool         `json:"again,omitempty"`    // the second try, after an INVALID one
 	Vacuous  bool         `json:"vacuous,omitempty"`  // INVALID only because too little happened
 	Replayed bool         `json:"replayed,omitempty"` // vacuous and retried; the retry counts instead
+	Rerun    string       `json:"rerun,omitempty"`    // the command that plays only this scenario again
 }
 
 // openList maps scenarios to their known failing checks. Any other failure in them counts.
@@ -155,6 +159,28 @@ func printOutcome(cmd *cobra.Command, out outcome) {
 	fmt.Fprintf(cmd.OutOrStdout(), "%-24s %-8s %6s  seed %d  %s\n", out.Scenario, out.Verdict, out.Took, out.Seed, strings.Join(out.Why[:min(1, len(out.Why))], ""))
 }
 
+// rerunCommand returns the command that plays one scenario of the suite again, with the suite's seed and flags.
+func rerunCommand(flags *pflag.FlagSet, scenario string, seed uint64) string {
+	// The flag --only takes a list in CSV format.
+	if strings.Contains(scenario, ",") {
+		scenario = `"` + scenario + `"`
+	}
+
+	command := fmt.Sprintf("bin/jepsen suite --only '%s' --seed %d", scenario, seed)
+	flags.Visit(func(f *pflag.Flag) {
+		if slices.Contains([]string{"only", "seed", "shard", "out"}, f.Name) {
+			return
+		}
+
+		value := f.Value.String()
+		if list, ok := f.Value.(pflag.SliceValue); ok {
+			value = strings.Join(list.GetSlice(), ",")
+		}
+		command += fmt.Sprintf(" --%s='%s'", f.Name, value)
+	})
+	return command
+}
+
 // summarize writes the summary. Unless the suite passed, it returns an error that sets the exit code.
 func summarize(cmd *cobra.Command, path string, done []outcome) error {
 	b, err := json.MarshalIndent(done, "", "  ")
@@ -173,6 +199,9 @@ func summarize(cmd *cobra.Command, path string, done []outcome) error {
 	for _, d := range done {
 		if d.Verdict != check.Pass {
 			printOutcome(cmd, d)
+		}
+		if verdict, _, _ := overall([]outcome{d}); verdict != check.Pass {
+			fmt.Fprintf(cmd.OutOrStdout(), "FAILED: scenario %s\nrerun: %s\n", d.Scenario, d.Rerun)
 		}
 	}
 

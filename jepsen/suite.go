@@ -1,3 +1,5 @@
+//go:build linux
+
 package main
 
 import (
@@ -208,6 +210,7 @@ func suiteCommand() *cobra.Command {
 					out.Again = true
 				}
 
+				out.Rerun = rerunCommand(cmd.Flags(), s.name, one.Seed-uint64(i))
 				out.Open = known.covers(s.name, out)
 				done = append(done, out)
 				printOutcome(cmd, out)

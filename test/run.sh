@@ -7,7 +7,7 @@ set -uo pipefail
 cd "$(dirname "$0")/.."
 go=${GO:-go}
 report=$PWD/bin/report
-results=$(mktemp)
+module_dir=.
 
 suites=()
 while [ $# -gt 0 ] && [ "$1" != -- ]; do
@@ -20,7 +20,7 @@ flags=("${@:2}")
 go_test() {
 	local own status=0
 	own=$(mktemp)
-	"$report" "$own" "$go" test -json -vet=off -timeout 40m "$@" ${flags[@]+"${flags[@]}"} || status=1
+	"$report" "$own" "$go" -C "$module_dir" test -json -vet=off -timeout 40m "$@" ${flags[@]+"${flags[@]}"} || status=1
 	# Some suites select tests by name, and must notice if one is renamed.
 	if [ ! -s "$own" ] && [ ${#flags[@]} = 0 ]; then
 		echo "FAILED: no test has run: go test $*" >"$own"
@@ -43,7 +43,7 @@ race_test_flags=("${race_flags[@]}" -cpu 1)
 export GORACE=${GORACE:-atexit_sleep_ms=50}
 
 # with_tests PATTERN... lists the packages that have tests, and those that are broken, so that go test reports them.
-with_tests() { "$go" list -e -f '{{if or .TestGoFiles .XTestGoFiles .Error}}{{.ImportPath}}{{end}}' "$@"; }
+with_tests() { "$go" -C "$module_dir" list -e -f '{{if or .TestGoFiles .XTestGoFiles .Error}}{{.ImportPath}}{{end}}' "$@"; }
 
 # One more than there are cores, because some tests wait.
 jobs=$(($(getconf _NPROCESSORS_ONLN) + 1))
@@ -59,9 +59,13 @@ unit_packages() {
 packages() { GOGC=400 go_test -toolexec 'env GOMAXPROCS=1' -p "$jobs" $(unit_packages) ./test/repo; }
 
 # With the race detector, tests need too much memory for that. So only their compilation gets the higher GOGC.
-race() {
+compile_race() {
 	export CGO_ENABLED=1
 	GOGC=400 "$go" list -e -export -test "${race_flags[@]}" $(unit_packages) >/dev/null # go test reports any error
+}
+
+race() {
+	compile_race
 	go_test "${race_test_flags[@]}" -p "$jobs" $(unit_packages)
 }
 
@@ -103,13 +107,23 @@ systems() {
 	return $status
 }
 
-connect() { cd connect && PENSTOCK_SYSTEMS=1 go_test -count=1 -p 1 -parallel 3 $(with_tests ./...); }
+connect() {
+	local module_dir=connect
+	PENSTOCK_SYSTEMS=1 go_test -count=1 -p 1 -parallel 3 $(with_tests ./...)
+}
 
 soak() {
 	go_test -count=1 -p 1 -timeout 2h ./fsm/... ./wal/... ./dlq ./emit ./node ./jepsen/sim &&
 		go_test -count=1 -p 1 -parallel 1 -timeout 6h $(with_tests ./test/...)
 }
 
+# This one runs no test, so there is nothing to count.
+if [ "${suites[*]}" = compile_race ]; then
+	compile_race
+	exit
+fi
+
+results=$(mktemp)
 failed=0
 for suite in "${suites[@]}"; do
 	("$suite") || failed=1

@@ -4,6 +4,7 @@
 //	report RESULTS COMMAND...   runs the command, shows what plain go test would, and appends to the file RESULTS
 //	report RESULTS              lists the tests that failed or were left out, counts all in one line, and removes RESULTS
 //
+// Each failure is followed by the command that reruns it.
 // A test that skips only because it belongs to another target is neither listed nor counted.
 package main
 
@@ -13,6 +14,9 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"strings"
+
+	"penstock/internal/testkit/systems"
 )
 
 func main() {
@@ -52,8 +56,31 @@ func run(resultsPath string, command []string) error {
 		return errors.Join(err, results.Close())
 	}
 
-	r := reporter{screen: os.Stdout, results: results, verbose: slices.Contains(command, "-v")}
+	r := reporter{screen: os.Stdout, results: results, verbose: slices.Contains(command, "-v"), goTest: plainGoTest(command, os.Getenv)}
 	return errors.Join(r.read(events), cmd.Wait(), results.Close())
+}
+
+// plainGoTest shortens a go test command to what decides how its tests behave, without its packages and its selection.
+func plainGoTest(command []string, getenv func(string) string) string {
+	var words []string
+	for _, name := range append(systems.Variables(), "RAPID_SEED") {
+		if value := getenv(name); value != "" {
+			words = append(words, name+"="+value)
+		}
+	}
+
+	words = append(words, "test/isolate.sh", "go")
+	if i := slices.Index(command, "-C"); i >= 0 && command[i+1] != "." {
+		words = append(words, "-C", command[i+1])
+	}
+	words = append(words, "test", "-count=1")
+	if slices.Contains(command, "-race") {
+		words = append(words, "-race", "-cpu=1") // test/run.sh explains why
+	}
+	if getenv("PENSTOCK_FULL") != "" {
+		words = append(words, "-timeout=0")
+	}
+	return strings.Join(words, " ")
 }
 
 func summarizeFile(path string) error {

@@ -20,8 +20,9 @@ type testEvent struct{ Action, Package, Test, Output string }
 // reporter turns test events back into the output of go test.
 type reporter struct {
 	screen  io.Writer
-	results io.Writer // gets a line for each result, which begins with passed, failed or leftOut
+	results io.Writer // gets a line for each result, which begins with passed, failed, rerun or leftOut
 	verbose bool
+	goTest  string      // begins the command that reruns a failed test
 	held    []testEvent // the output of running tests, which is shown only if they fail
 
 	failedPackages []string
@@ -50,6 +51,7 @@ func (r *reporter) read(events io.Reader) error {
 const (
 	passed  = "passed: "
 	failed  = "FAILED: "
+	rerun   = "rerun: "
 	leftOut = "left out: "
 )
 
@@ -62,16 +64,17 @@ func (r *reporter) take(e testEvent) {
 		return
 	}
 
+	unfinished := r.unfinishedTests(e.Package)
 	output := r.release(e)
 	if e.Action == "fail" && !r.verbose {
 		fmt.Fprint(r.screen, strings.Join(output, ""))
 	}
-	r.record(e, output)
+	r.record(e, output, unfinished)
 }
 
 // record counts top-level tests. It also counts a subtest that was left out, and a package that failed although none of
 // its tests did, for example because it does not compile.
-func (r *reporter) record(end testEvent, output []string) {
+func (r *reporter) record(end testEvent, output, unfinished []string) {
 	lastMessage := lastLogged(output)
 	name := strings.TrimSpace(end.Package + " " + end.Test)
 	topLevel := end.Test != "" && !strings.Contains(end.Test, "/")
@@ -83,9 +86,34 @@ func (r *reporter) record(end testEvent, output []string) {
 	case end.Action == "fail" && (topLevel || unreportedPackage):
 		r.failedPackages = append(r.failedPackages, end.Package)
 		fmt.Fprintln(r.results, failed+name+cmp.Or(crash(output), failedAssertion(output)))
+		fmt.Fprintln(r.results, rerun+r.rerunCommand(end, unfinished))
 	case end.Action == "skip" && end.Test != "" && !strings.HasPrefix(lastMessage, systems.SkipPrefix):
 		fmt.Fprintln(r.results, leftOut+name+": "+lastMessage)
 	}
+}
+
+// unfinishedTests returns the top-level tests of a package that have printed something but have not ended.
+func (r *reporter) unfinishedTests(pkg string) (names []string) {
+	for _, e := range r.held {
+		name, _, _ := strings.Cut(e.Test, "/")
+		if e.Package == pkg && !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// rerunCommand returns the command that runs only the failed test. If a whole package has failed, it selects the tests that
+// the crash interrupted, or all tests if there are none.
+func (r *reporter) rerunCommand(end testEvent, unfinished []string) string {
+	command := r.goTest + " " + end.Package
+	switch {
+	case end.Test != "":
+		return fmt.Sprintf("%s -run '^%s$'", command, end.Test)
+	case len(unfinished) > 0:
+		return fmt.Sprintf("%s -run '^(%s)$'", command, strings.Join(unfinished, "|"))
+	}
+	return command
 }
 
 // summarize prints the results that need attention, and then one line that counts all. It fails if no test has run.

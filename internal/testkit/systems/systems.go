@@ -40,6 +40,9 @@ func OnlyInAll(t testing.TB) {
 	}
 }
 
+// Variables returns the names of the environment variables that select tests.
+func Variables() []string { return []string{"PENSTOCK_SYSTEMS", "PENSTOCK_ALL", "PENSTOCK_FULL"} }
+
 // On reports whether PENSTOCK_SYSTEMS=1 or PENSTOCK_FULL=1 is set. Real servers are then installed.
 func On() bool { return os.Getenv("PENSTOCK_SYSTEMS") == "1" || Full() }
 
