@@ -17,7 +17,7 @@ export PENSTOCK_BINARY := $(CURDIR)/bin/penstock
 COMPILE := GOGC=400 $(GO)
 MAKEFLAGS += --no-print-directory
 
-.PHONY: build build-core demo help clean test test-race compile-race test-e2e test-systems test-connect test-all test-kubernetes test-upgrade soak
+.PHONY: build build-core demo help clean test test-race compile-race rerun test-e2e test-systems test-connect test-all test-kubernetes test-upgrade soak
 .PHONY: fmt format check rules mutants screenshots site sim sim-mutants jepsen jepsen-short jepsen-mutants jepsen-chaos bin/report bin/jepsen bin/sim
 
 build: build-core ## bin/penstock, and the connectors in bin/penstock-connect
@@ -57,7 +57,13 @@ test-connect: connect-deps build bin/report ## only the connectors, against real
 	@test/run.sh connect -- $(ARGS)
 
 test-all: all-deps fmt build bin/report ## all of the above, with every server and client that we test against
-	@PENSTOCK_ALL=1 test/run.sh packages race e2e systems -- $(ARGS)
+	@export PENSTOCK_ALL=1; test/isolate.sh test/run.sh packages race -- $(ARGS); status=$$?; \
+		test/run.sh e2e systems -- $(ARGS) && exit $$status
+
+# Tests of real servers also need the connectors, and may need the user's proxy for their downloads.
+WITH_SERVERS := $(PENSTOCK_SYSTEMS)$(PENSTOCK_FULL)
+rerun: $(if $(WITH_SERVERS),build,build-core) bin/report ## one test, as a failure prints it: make rerun PACKAGE=./wal TEST=TestX
+	@$(if $(WITH_SERVERS),,test/isolate.sh) test/run.sh rerun -- $(ARGS)
 
 test-upgrade: build-core ## a rolling upgrade from a released binary, and back: make test-upgrade FROM=path/to/penstock
 	PENSTOCK_SYSTEMS=1 PENSTOCK_PREVIOUS=$(or $(realpath $(FROM)),$(error FROM must be the binary of the previous release)) \

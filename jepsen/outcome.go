@@ -166,7 +166,7 @@ func rerunCommand(flags *pflag.FlagSet, scenario string, seed uint64) string {
 		scenario = `"` + scenario + `"`
 	}
 
-	command := fmt.Sprintf("bin/jepsen suite --only '%s' --seed %d", scenario, seed)
+	command := fmt.Sprintf("make build-core bin/jepsen && bin/jepsen suite --only '%s' --seed %d", scenario, seed)
 	flags.Visit(func(f *pflag.Flag) {
 		if slices.Contains([]string{"only", "seed", "shard", "out"}, f.Name) {
 			return

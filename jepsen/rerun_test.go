@@ -14,5 +14,5 @@ func TestARerunSelectsOneScenarioAndKeepsTheSuitesFlags(t *testing.T) {
 
 	command := rerunCommand(flags, "queues, clocks", 7)
 
-	require.Equal(t, `bin/jepsen suite --only '"queues, clocks"' --seed 7 --binary='bin/penstock' --short='true'`, command)
+	require.Equal(t, `make build-core bin/jepsen && bin/jepsen suite --only '"queues, clocks"' --seed 7 --binary='bin/penstock' --short='true'`, command)
 }

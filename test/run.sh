@@ -117,6 +117,16 @@ soak() {
 		go_test -count=1 -p 1 -parallel 1 -timeout 6h $(with_tests ./test/...)
 }
 
+# rerun runs the tests that a line of the report names, in the variables PACKAGE, TEST, MODULE_DIR and RACE.
+rerun() {
+	local module_dir=${MODULE_DIR:-.} selection=(-count=1 -timeout 6h -run "^(${TEST:-.*})\$" "${PACKAGE:?name a package}")
+	if [ -n "${RACE:-}" ]; then
+		CGO_ENABLED=1 go_test "${race_test_flags[@]}" "${selection[@]}"
+	else
+		go_test "${selection[@]}"
+	fi
+}
+
 # This one runs no test, so there is nothing to count.
 if [ "${suites[*]}" = compile_race ]; then
 	compile_race

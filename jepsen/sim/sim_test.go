@@ -143,7 +143,7 @@ func TestAFailureNamesItsSeedItsCheckAndItsSteps(t *testing.T) {
 	require.Equal(t, exitFail, simulate(t.Context(), []string{"-plan", filepath.Join(dir, "plan.json"), "-dir", dir}, &out))
 	require.Contains(t, out.String(), `FAIL: seed 1 breaks "liveness"`)
 	require.Contains(t, out.String(), "no steps")
-	require.Regexp(t, `(?m)^rerun: .* -plan '.*plan.json'$`, out.String())
+	require.Regexp(t, `(?m)^rerun: make sim ARGS='-plan ".*plan.json" -shrink 0'$`, out.String())
 	require.Contains(t, out.String(), "a failure may not repeat", "go test uses Go's own runtime")
 	pages := made(filepath.Glob(filepath.Join(dir, "*", "report.html")))
 	require.Len(t, pages, 2, "of the first failure and of the smallest")
@@ -151,10 +151,10 @@ func TestAFailureNamesItsSeedItsCheckAndItsSteps(t *testing.T) {
 
 func TestAFailureIsRerunByItsSeedUnlessItsPlanHasChanged(t *testing.T) {
 	f := failure{plan: drawPlan(7), dir: "kept"}
-	require.Contains(t, f.rerun(), " -seed 7")
+	require.Contains(t, f.rerun(), "-seed 7")
 
 	f.plan.Schedule++
-	require.Contains(t, f.rerun(), " -plan 'kept/plan.json'")
+	require.Contains(t, f.rerun(), `-plan "kept/plan.json"`)
 }
 
 func TestRunsOfOneSeedShareTheirScheduleUnlessToldToVary(t *testing.T) {

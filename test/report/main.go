@@ -56,29 +56,24 @@ func run(resultsPath string, command []string) error {
 		return errors.Join(err, results.Close())
 	}
 
-	r := reporter{screen: os.Stdout, results: results, verbose: slices.Contains(command, "-v"), goTest: plainGoTest(command, os.Getenv)}
+	r := reporter{screen: os.Stdout, results: results, verbose: slices.Contains(command, "-v"), makeRerun: makeRerun(command, os.Getenv)}
 	return errors.Join(r.read(events), cmd.Wait(), results.Close())
 }
 
-// plainGoTest shortens a go test command to what decides how its tests behave, without its packages and its selection.
-func plainGoTest(command []string, getenv func(string) string) string {
-	var words []string
+// makeRerun turns a go test command into a call of "make rerun" with the same settings, but without a package or a test.
+func makeRerun(command []string, getenv func(string) string) string {
+	words := []string{"make", "rerun"}
 	for _, name := range append(systems.Variables(), "RAPID_SEED") {
 		if value := getenv(name); value != "" {
 			words = append(words, name+"="+value)
 		}
 	}
 
-	words = append(words, "test/isolate.sh", "go")
 	if i := slices.Index(command, "-C"); i >= 0 && command[i+1] != "." {
-		words = append(words, "-C", command[i+1])
+		words = append(words, "MODULE_DIR="+command[i+1])
 	}
-	words = append(words, "test", "-count=1")
 	if slices.Contains(command, "-race") {
-		words = append(words, "-race", "-cpu=1") // test/run.sh explains why
-	}
-	if getenv("PENSTOCK_FULL") != "" {
-		words = append(words, "-timeout=0")
+		words = append(words, "RACE=1")
 	}
 	return strings.Join(words, " ")
 }

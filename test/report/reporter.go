@@ -19,11 +19,11 @@ type testEvent struct{ Action, Package, Test, Output string }
 
 // reporter turns test events back into the output of go test.
 type reporter struct {
-	screen  io.Writer
-	results io.Writer // gets a line for each result, which begins with passed, failed, rerun or leftOut
-	verbose bool
-	goTest  string      // begins the command that reruns a failed test
-	held    []testEvent // the output of running tests, which is shown only if they fail
+	screen    io.Writer
+	results   io.Writer // gets a line for each result, which begins with passed, failed, rerun or leftOut
+	verbose   bool
+	makeRerun string      // begins the command that reruns a failed test
+	held      []testEvent // the output of running tests, which is shown only if they fail
 
 	failedPackages []string
 }
@@ -106,12 +106,12 @@ func (r *reporter) unfinishedTests(pkg string) (names []string) {
 // rerunCommand returns the command that runs only the failed test. If a whole package has failed, it selects the tests that
 // the crash interrupted, or all tests if there are none.
 func (r *reporter) rerunCommand(end testEvent, unfinished []string) string {
-	command := r.goTest + " " + end.Package
+	command := r.makeRerun + " PACKAGE=" + end.Package
 	switch {
 	case end.Test != "":
-		return fmt.Sprintf("%s -run '^%s$'", command, end.Test)
+		return fmt.Sprintf("%s TEST='%s'", command, end.Test)
 	case len(unfinished) > 0:
-		return fmt.Sprintf("%s -run '^(%s)$'", command, strings.Join(unfinished, "|"))
+		return fmt.Sprintf("%s TEST='%s'", command, strings.Join(unfinished, "|"))
 	}
 	return command
 }

@@ -54,7 +54,7 @@ func reportOf(t *testing.T, pattern string) (during, end string, err error) {
 	cmd.Env = append(os.Environ(), "PENSTOCK_SAMPLE=1")
 	events, _ := cmd.Output() // some samples fail
 	var screen, results, summary strings.Builder
-	r := reporter{screen: &screen, results: &results, goTest: "go test"}
+	r := reporter{screen: &screen, results: &results, makeRerun: "make rerun"}
 	require.NoError(t, r.read(strings.NewReader(string(events))))
 	err = summarize(&summary, results.String())
 	return screen.String(), summary.String(), err
@@ -90,22 +90,22 @@ func TestReportNamesTheAssertionThatFailed(t *testing.T) {
 func TestReportPrintsTheCommandThatRerunsOnlyTheFailedTest(t *testing.T) {
 	_, end, err := reportOf(t, "^TestSample(Passes|Fails)$")
 	require.NoError(t, err)
-	require.Regexp(t, `\nrerun: go test \S+/test/report -run '\^TestSampleFails\$'\n`, end)
+	require.Regexp(t, `\nrerun: make rerun PACKAGE=\S+/test/report TEST='TestSampleFails'\n`, end)
 }
 
 func TestReportRerunsTheTestThatACrashInterrupted(t *testing.T) {
 	_, end, err := reportOf(t, "^TestSample(Passes|Dies)$")
 	require.NoError(t, err)
-	require.Regexp(t, `\nrerun: go test \S+ -run '\^\(?TestSampleDies\)?\$'\n`, end)
+	require.Regexp(t, `\nrerun: make rerun PACKAGE=\S+ TEST='TestSampleDies'\n`, end)
 }
 
 func TestARerunKeepsTheModuleTheSeedAndTheRaceDetector(t *testing.T) {
 	env := map[string]string{"PENSTOCK_ALL": "1", "RAPID_SEED": "7"}
 	command := strings.Fields("go -C connect test -json -race -cpu 1 -run TestA|TestB ./kafka ./nats")
 
-	got := plainGoTest(command, func(name string) string { return env[name] })
+	got := makeRerun(command, func(name string) string { return env[name] })
 
-	require.Equal(t, "PENSTOCK_ALL=1 RAPID_SEED=7 test/isolate.sh go -C connect test -count=1 -race -cpu=1", got)
+	require.Equal(t, "make rerun PENSTOCK_ALL=1 RAPID_SEED=7 MODULE_DIR=connect RACE=1", got)
 }
 
 func TestReportFailsIfNoTestHasRun(t *testing.T) {
