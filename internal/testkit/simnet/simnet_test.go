@@ -98,3 +98,24 @@ func TestADeadlineWakesAReader(t *testing.T) {
 		require.ErrorIs(t, err, os.ErrDeadlineExceeded)
 	})
 }
+
+func TestABlackholeEndsAnIdleConnectionSoonAndABusyOneLate(t *testing.T) {
+	withPair(t, func(t *testing.T, p pair) {
+		began := time.Now()
+		require.Equal(t, 1, p.Blackhole(b, a))
+		p.write(t, "lost")
+
+		got, err := io.ReadAll(p.to)
+		require.ErrorIs(t, err, syscall.ETIMEDOUT)
+		require.Empty(t, got)
+		require.Equal(t, keepAlive, time.Since(began))
+		require.NoError(t, p.to.Close())
+
+		_, err = p.sender.DialContext(t.Context(), "tcp", "10.0.0.2:80")
+		require.NoError(t, err, "new connections work")
+
+		_, err = io.ReadAll(p.from)
+		require.ErrorIs(t, err, syscall.ETIMEDOUT)
+		require.Equal(t, retransmitLimit, time.Since(began))
+	})
+}

@@ -55,12 +55,14 @@ func (l *listener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.addr) }
 
 // conn is one end of a TCP connection. The net's mutex guards it.
 type conn struct {
-	owner         *Process
-	addr          netip.AddrPort
-	peer          *conn
-	in            *inbox
-	writeDeadline time.Time
-	finished      bool // it has sent its last byte
+	owner          *Process
+	addr           netip.AddrPort
+	peer           *conn
+	in             *inbox
+	writeDeadline  time.Time
+	finished       bool // it has sent its last byte
+	blackholed     bool // nothing that it sends arrives any more
+	unacknowledged bool // it has sent something into the black hole
 }
 
 // link is the direction in which this end writes.
@@ -95,7 +97,27 @@ func (c *conn) Write(p []byte) (_ int, err error) {
 
 // send queues data for the peer. Nil data ends the stream.
 func (c *conn) send(data []byte) {
+	if c.blackholed {
+		c.unacknowledged = true
+		return
+	}
 	c.peer.in.append(message{data: data, at: c.owner.net.arrival(c.link())})
+}
+
+// blackhole loses all that this end sends from now on, and fails it when TCP would give up.
+func (c *conn) blackhole() {
+	n := c.owner.net
+	c.blackholed = true
+	c.unacknowledged = c.peer.in.holds()
+
+	time.AfterFunc(keepAlive, func() {
+		n.locked(func() {
+			if !c.unacknowledged {
+				c.fail(syscall.ETIMEDOUT)
+			}
+		})
+	})
+	time.AfterFunc(retransmitLimit, func() { n.locked(func() { c.fail(syscall.ETIMEDOUT) }) })
 }
 
 // CloseWrite ends the stream to the peer.
