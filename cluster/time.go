@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -19,6 +18,7 @@ import (
 	"penstock/internal/loop"
 	"penstock/internal/mutant"
 	"penstock/internal/vfs"
+	"penstock/internal/waitlock"
 )
 
 const (
@@ -43,9 +43,9 @@ type timekeeper struct {
 	*clock.Clock
 
 	net      *network
-	saving   sync.Mutex  // one writer of the file at a time
-	deviates atomic.Bool // the wall clock is far from the others', which has been logged
-	adjusted loop.Signal // fires after each comparison of the wall clocks
+	saving   waitlock.Mutex // one writer of the file at a time
+	deviates atomic.Bool    // the wall clock is far from the others', which has been logged
+	adjusted loop.Signal    // fires after each comparison of the wall clocks
 }
 
 // Now returns the cluster's time. On the leader, that is the stamp a new entry would get. Other nodes return their copy of

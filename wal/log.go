@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"penstock/internal/vfs"
+	"penstock/internal/waitlock"
 
 	"penstock/internal/mutant"
 )
@@ -70,9 +71,9 @@ type Log struct {
 
 	// placing keeps a segment file from being retired while a repair replaces it. It also orders the writing and the
 	// removal of an index.
-	placing sync.Mutex
+	placing waitlock.Mutex
 
-	markMu  sync.Mutex
+	markMu  waitlock.Mutex
 	marker  *marker // guarded by markMu
 	closing bool    // guarded by markMu: the next mark is the last
 

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
-	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
 
 	"penstock/internal/vfs"
+	"penstock/internal/waitlock"
 )
 
 const reserveName = "reserve"
@@ -43,8 +43,8 @@ func (s Stats) LackOfSpace() error {
 
 // spaceWatch tracks the free space of the file system.
 type spaceWatch struct {
-	mu      sync.Mutex   // held while the reserve file is created or removed
-	reserve atomic.Int64 // current size of the reserve file
+	mu      waitlock.Mutex // held while the reserve file is created or removed
+	reserve atomic.Int64   // current size of the reserve file
 
 	free     atomic.Int64 // -1 when not known
 	low      atomic.Bool

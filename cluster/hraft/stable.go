@@ -43,6 +43,7 @@ var stableTable = crc32.MakeTable(crc32.Castagnoli)
 //	+----------+-----------+
 type StableStore struct {
 	bolt *raftboltdb.BoltStore
+	fs   vfs.FS
 	Path string
 	Raw  *os.File // the file underlying bolt
 
@@ -75,7 +76,7 @@ func OpenStable(dir datadir.Dir, fresh bool, fatal func(int, error)) (*StableSto
 		return nil, &datadir.ExitError{Code: datadir.ExitDisk, Err: err}
 	}
 
-	s := &StableStore{bolt: bolt, Path: path, Raw: raw, stall: stableStall, fatal: fatal}
+	s := &StableStore{bolt: bolt, fs: dir.FS, Path: path, Raw: raw, stall: stableStall, fatal: fatal}
 	if mutant.On(mutant.VoteNotPersisted) {
 		s.volatile = new(volatileValues)
 	}
@@ -234,7 +235,9 @@ func (s *StableStore) Set(key, value []byte) error {
 
 	chaos.Point("cluster.before_vote")
 	defer s.watch(key).Stop()
-	if err := s.bolt.Set(key, sealValue(key, value)); err != nil {
+
+	commit := func() error { return s.bolt.Set(key, sealValue(key, value)) }
+	if err := s.fs.CommitMapped(s.Path, commit); err != nil {
 		err = fmt.Errorf("write %s to the stable store: %w", key, err)
 		s.fatal(datadir.ExitDisk, err)
 		return err

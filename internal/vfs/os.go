@@ -30,6 +30,8 @@ func (osFS) OpenMapped(name string, flag int, perm fs.FileMode) (*os.File, error
 	return os.OpenFile(name, flag, perm)
 }
 
+func (osFS) CommitMapped(_ string, commit func() error) error { return commit() }
+
 func (osFS) Rename(oldname, newname string) error { return os.Rename(oldname, newname) }
 
 func (osFS) Remove(name string) error { return os.Remove(name) }

@@ -57,6 +57,9 @@ type FS interface {
 	OpenFile(name string, flag int, perm fs.FileMode) (File, error)
 	// OpenMapped is OpenFile for bbolt, which maps its file into memory.
 	OpenMapped(name string, flag int, perm fs.FileMode) (*os.File, error)
+	// CommitMapped calls commit, which runs one bbolt transaction on such a file. bbolt syncs the file itself, so this is
+	// the only place where a simulated disk can make the transaction slow.
+	CommitMapped(name string, commit func() error) error
 
 	// Rename replaces newname if it exists. The change is durable after SyncDir.
 	Rename(oldname, newname string) error

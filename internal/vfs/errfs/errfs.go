@@ -25,6 +25,7 @@ const (
 	Write   Kind = "write"
 	Sync    Kind = "sync"
 	SyncDir Kind = "syncdir"
+	Commit  Kind = "commit" // CommitMapped, which takes two fsyncs
 	Rename  Kind = "rename" // Path is the new name
 	Remove  Kind = "remove"
 	Trunc   Kind = "truncate"
@@ -137,6 +138,14 @@ func (f *FS) Create(name string) (vfs.File, error) {
 // OpenFile implements vfs.FS.
 func (f *FS) OpenFile(name string, flag int, perm fs.FileMode) (vfs.File, error) {
 	return f.open(name, func() (vfs.File, error) { return f.FS.OpenFile(name, flag, perm) })
+}
+
+// CommitMapped implements vfs.FS.
+func (f *FS) CommitMapped(name string, commit func() error) error {
+	if err := f.ask(Op{Kind: Commit, Path: name}); err != nil {
+		return pathErr("commit", name, err)
+	}
+	return f.FS.CommitMapped(name, commit)
 }
 
 // Rename implements vfs.FS.

@@ -77,3 +77,6 @@ func must[T any](v T, err error) T {
 	}
 	return v
 }
+
+// CommitMapped implements vfs.FS.
+func (f *FS) CommitMapped(_ string, commit func() error) error { return commit() }
