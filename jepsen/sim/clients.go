@@ -44,6 +44,10 @@ func (p plan) specs() map[string]string {
 	if p.Reminders {
 		maps.Copy(specs, workload.RemindersSpec(base))
 	}
+	if emitters := p.progressEmitters(); emitters != nil {
+		progress := channel{Name: progressChannel, Semantics: "at-least-once", Order: "none", Emitters: emitters}
+		specs[progressChannel] = string(progress.spec(p))
+	}
 
 	if p.Flood {
 		flood := channel{Name: floodChannel, Semantics: "at-least-once", Order: "none"}

@@ -73,6 +73,13 @@ func (d *destinations) locked(f func()) {
 	f()
 }
 
+// hasSeen reports whether an emitter has sent an event, which is named by its source and its id.
+func (d *destinations) hasSeen(emitter, event string) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.tries[emitter+" "+event] > 0
+}
+
 // outage makes one destination treat all events in one of these ways.
 func outage(ways ...reaction) func(*action) {
 	return func(a *action) {

@@ -20,9 +20,11 @@ import (
 
 // diskFaults are the present faults of one machine's disk.
 type diskFaults struct {
-	slow    atomic.Int64 // added to the longest fsync
-	failing atomic.Int32 // while above 0, every fsync fails
-	trap    atomic.Pointer[trap]
+	slow        atomic.Int64 // added to the longest fsync
+	shortest    atomic.Int64 // the least time of an fsync
+	pausedUntil atomic.Int64 // in Unix nanoseconds
+	failing     atomic.Int32 // while above 0, every fsync fails
+	trap        atomic.Pointer[trap]
 }
 
 // trap springs just before the next operation of one kind on a path with the given part.
@@ -52,25 +54,53 @@ func (p *process) beforeDisk(op errfs.Op) error {
 		t.spring()
 	}
 
-	if op.Kind != errfs.Sync {
-		return nil
-	}
-
-	segment := strings.HasSuffix(op.Path, ".seg")
-	if h.failing.Load() > 0 && p.life.Err() == nil {
-		if segment {
+	if op.Kind == errfs.Sync && h.failing.Load() > 0 && p.life.Err() == nil {
+		if strings.HasSuffix(op.Path, ".seg") {
 			time.AfterFunc(time.Second, p.mustHaveEnded)
 		}
 		return syscall.EIO
 	}
 
-	// Other files are synced under a sync.Mutex, so a wait there would stop virtual time.
-	mayWait := segment || strings.HasPrefix(op.Path, deadDir)
-	longest := h.run.plan.Fsync + time.Duration(h.slow.Load())
-	if longest > 0 && mayWait {
-		time.Sleep(rand.N(longest))
+	for range timedFsyncs(op) {
+		h.awaitFsync()
 	}
 	return nil
+}
+
+// timedPaths are the prefixes of the files and directories whose fsyncs take time. The others are synced under a sync.Mutex,
+// so a wait there would stop virtual time.
+var timedPaths = []string{dataDir + "/wal", dataDir + "/clock", deadDir, filesDir}
+
+// timedFsyncs returns the number of fsyncs for which an operation waits.
+func timedFsyncs(op errfs.Op) int {
+	switch op.Kind {
+	case errfs.Commit:
+		return 2
+	case errfs.Sync, errfs.SyncDir:
+		if slices.ContainsFunc(timedPaths, func(prefix string) bool { return strings.HasPrefix(op.Path, prefix) }) {
+			return 1
+		}
+	}
+	return 0
+}
+
+// maxFsync keeps overlapping slow faults from adding up to a stall, at which a node would rightly exit.
+const maxFsync = 3 * time.Second
+
+// awaitFsync lets the time of one fsync pass.
+func (h *host) awaitFsync() {
+	takes := time.Duration(h.shortest.Load())
+	if longest := min(h.run.plan.Fsync+time.Duration(h.slow.Load()), maxFsync); longest > 0 {
+		takes = max(takes, rand.N(longest))
+	}
+
+	paused := time.Until(time.Unix(0, h.pausedUntil.Load()))
+	time.Sleep(max(takes, paused))
+}
+
+// pauseFor keeps new fsyncs from returning for this long.
+func (d *diskFaults) pauseFor(pause time.Duration) {
+	d.pausedUntil.Store(time.Now().Add(pause).UnixNano())
 }
 
 func (p *process) mustHaveEnded() {

@@ -193,6 +193,9 @@ func (r *run) readHistories(in *check.Input) {
 		in.TimedAttempts, in.Attempts = workload.SplitAttempts(r.destinations.attempts, workload.TimedHook)
 		in.ReminderAttempts, in.Attempts = workload.SplitAttempts(in.Attempts, workload.RemindersHook)
 	})
+	for _, e := range r.plan.progressEmitters() {
+		_, in.Attempts = workload.SplitAttempts(in.Attempts, e.Name) // their step has judged them
+	}
 
 	r.events.Lock()
 	defer r.events.Unlock()

@@ -126,8 +126,10 @@ func restart(a *action) {
 	a.lasting(release)
 }
 
-func (a *action) others(h *host) []*host {
-	return slices.DeleteFunc(slices.Clone(a.run.hosts), func(other *host) bool { return other == h })
+func (a *action) others(h *host) []*host { return without(a.run.hosts, h) }
+
+func without(hosts []*host, h *host) []*host {
+	return slices.DeleteFunc(slices.Clone(hosts), func(other *host) bool { return other == h })
 }
 
 // partition cuts the target off, alone or with a companion. Sometimes one node stays connected to both sides.

@@ -33,7 +33,9 @@ const (
 	maxOpen = 12000
 )
 
-// host is one machine, with a supervisor that starts its node again a second after each exit.
+// host is one machine, with a supervisor that starts its node again a second after each exit. An exit is a violation
+// unless a step allows its code. A real supervisor gives up after the codes 11, 13 and 15, so only a step in which an operator
+// replaces or rejoins the node may allow those.
 //
 // Goroutines cannot be killed. So a crash cuts the process off from the network, and hands a copy of its disk to the
 // next one. The old process is told to stop, and nothing that it does from then on has an effect.

@@ -135,6 +135,9 @@ func drawPlan(seed uint64) plan {
 	p.Reminders = d.oneIn(3) && !p.Tight && !p.Flood
 	p.Distant = p.Reminders && p.Seed%2 == 0
 	p.FirstClocks = pick(d, 0, 0, 0, 0, 5*time.Hour, -5*time.Hour)
+	if !calm {
+		p.drawDegradation(d)
+	}
 	return p
 }
 

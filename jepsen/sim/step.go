@@ -27,7 +27,7 @@ type kind struct {
 }
 
 func allKinds() []kind {
-	return slices.Concat(machineFaults, []kind{clockFault}, memberFaults, destinationFaults, operatorActions)
+	return slices.Concat(machineFaults, []kind{clockFault}, memberFaults, degradations, destinationFaults, operatorActions)
 }
 
 func kindOf(name string) kind {
@@ -57,6 +57,7 @@ const stepGracePeriod = 4 * time.Minute
 func (r *run) takeSteps() {
 	var running sync.WaitGroup
 	began := time.Now()
+	end := began.Add(r.plan.Time)
 	turn := make(chan struct{}, 1) // held by the running serial step
 
 	for i, s := range r.plan.Steps {
@@ -66,6 +67,7 @@ func (r *run) takeSteps() {
 		case k.alone:
 			running.Wait()
 			r.take(k, s, i+1)
+			began = began.Add(s.For) // so that the steps that had to wait don't all begin at once
 		case k.serial:
 			running.Go(func() {
 				select {
@@ -81,7 +83,7 @@ func (r *run) takeSteps() {
 	}
 
 	running.Wait()
-	time.Sleep(time.Until(began.Add(r.plan.Time)))
+	time.Sleep(time.Until(end))
 }
 
 func (r *run) take(k kind, s step, id int) {
@@ -89,7 +91,7 @@ func (r *run) take(k kind, s step, id int) {
 	defer cancel()
 
 	a := &action{run: r, step: s, dice: newDice(s.Seed), ctx: ctx, id: id}
-	a.hosts = a.resolve()
+	a.hosts = a.resolve(s.Target)
 	if !k.harmless {
 		a.log(history.Begin, "")
 		defer a.log(history.End, "")
@@ -98,9 +100,9 @@ func (r *run) take(k kind, s step, id int) {
 	k.do(a)
 }
 
-// resolve finds the nodes that the target means now. Without a leader or an owner, it takes any node.
-func (a *action) resolve() []*host {
-	name := a.Target
+// resolve finds the nodes that a target means now. Without a leader or an owner, it takes any node.
+func (a *action) resolve(target string) []*host {
+	name := target
 	switch name {
 	case "all":
 		return a.run.hosts
@@ -115,7 +117,7 @@ func (a *action) resolve() []*host {
 			return []*host{h}
 		}
 	}
-	if name == a.Target {
+	if name == target {
 		return nil
 	}
 	return []*host{pick(a.dice, a.run.hosts...)}
