@@ -18,10 +18,10 @@ import (
 	"penstock/internal/vnet"
 )
 
-// Timers are Raft's timeouts. Zero values select the defaults in docs/internals/design.md#raft-transport.
+// Timers are Raft's timeouts. Zero values select the defaults in docs/internals/design.md#elections.
 type Timers struct {
-	Heartbeat time.Duration // silence after which a follower looks for a leader; 400 ms
-	Election  time.Duration // length of one election round; Heartbeat, and never less
+	Heartbeat time.Duration // silence after which a follower looks for a leader; 1 s
+	Election  time.Duration // length of the first election round on fast disks; Heartbeat, and never less
 	Lease     time.Duration // silence of a majority after which a leader steps down; Heartbeat, and never more
 	Commit    time.Duration // idle time after which followers are told the commit index; 10 ms
 }
@@ -55,7 +55,7 @@ type Config struct {
 	TrailingLogs  uint64
 
 	LeaderWait time.Duration // how long a proposal waits for a leader to appear; 3 s, never past its own deadline
-	LeaseTTL   time.Duration // owner lease; 2 s
+	LeaseTTL   time.Duration // owner lease; 4 s
 
 	// RepairPatience is how long a start with a damaged log waits for nodes that do not respond; 30 s.
 	RepairPatience time.Duration
@@ -98,6 +98,8 @@ type Config struct {
 
 	// RemovedNodes returns the removed nodes that the replicated state lists (removed.go); nil for none.
 	RemovedNodes func() []string
+	// MayOwn reports whether a node with this ReportExtra is able to run emitters; nil if all are.
+	MayOwn func(extra json.RawMessage) bool
 	// OwnersWithWork, if set, names the nodes that should learn at once that the last applied entry is committed.
 	OwnersWithWork func() []string
 
@@ -121,12 +123,12 @@ func (c Config) withDefaults() Config {
 	}
 	c.Network = cmp.Or(c.Network, vnet.OS)
 
-	setDuration(&c.Timers.Heartbeat, 400*time.Millisecond)
+	setDuration(&c.Timers.Heartbeat, time.Second)
 	setDuration(&c.Timers.Election, c.Timers.Heartbeat)
 	setDuration(&c.Timers.Lease, c.Timers.Heartbeat)
 	setDuration(&c.Timers.Commit, 10*time.Millisecond)
 	setDuration(&c.LeaderWait, 3*time.Second)
-	setDuration(&c.LeaseTTL, 2*time.Second)
+	setDuration(&c.LeaseTTL, 4*time.Second)
 	setDuration(&c.RepairPatience, 30*time.Second)
 	setDuration(&c.ScrubEvery, 24*time.Hour)
 
@@ -151,6 +153,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Calendar == nil {
 		c.Calendar = func() calendar.Calendar { return calendar.Calendar{} }
+	}
+	if c.MayOwn == nil {
+		c.MayOwn = func(json.RawMessage) bool { return true }
 	}
 	if c.RemovedNodes == nil {
 		c.RemovedNodes = func() []string { return nil }

@@ -15,6 +15,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -42,6 +43,8 @@ type memLog struct {
 	cut      chan struct{} // DeleteRange waits for it
 	resets   int
 	deleted  uint64 // highest index ever dropped from the front
+
+	fsync atomic.Int64 // the nanoseconds that each StoreLogs takes
 }
 
 func (l *memLog) FirstIndex() (uint64, error) {
@@ -82,6 +85,7 @@ func (l *memLog) StoreLogs(entries []*raft.Log) error {
 	if stall != nil {
 		<-stall
 	}
+	time.Sleep(l.FsyncTime())
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, e := range entries {
@@ -129,6 +133,7 @@ func (l *memLog) GiveUp() error { return nil }
 func (l *memLog) AppendLogs(entries []*raft.Log) error       { return l.StoreLogs(entries) }
 func (l *memLog) Durable() uint64                            { return math.MaxUint64 }
 func (l *memLog) WaitDurable(uint64, <-chan struct{}) error  { return nil }
+func (l *memLog) FsyncTime() time.Duration                   { return time.Duration(l.fsync.Load()) }
 func (l *memLog) Unsynced() time.Duration                    { return 0 }
 func (l *memLog) GetHead(i uint64, e *raft.Log) (int, error) { return 0, l.GetLog(i, e) }
 func (l *memLog) Damage() []replica.LogDamage                { return nil }

@@ -93,6 +93,11 @@ func (n transportNode) MayStand() bool { return n.c.votes.mayStand() }
 
 func (n transportNode) IsLearner(peer string) bool { return n.in.learner(peer) }
 
+func (n transportNode) FsyncTime(peer string) time.Duration {
+	r, _ := n.c.view.reports.ofVoter(peer)
+	return min(r.Fsync, maxAwaitedFsync)
+}
+
 func (n transportNode) Filter(rpc raft.RPC) bool { return n.c.filterRPC(rpc) }
 
 func (n transportNode) Leads(peer string, term uint64) bool {
@@ -113,7 +118,7 @@ func (c *Cluster) raftConfig() *raft.Config {
 		ElectionTimeout:    t.Election,
 		LeaderLeaseTimeout: t.Lease,
 		CommitTimeout:      t.Commit,
-		MaxAppendEntries:   64,
+		MaxAppendEntries:   1024, // the most that the library allows; the transport also limits the bytes
 		BatchApplyCh:       true,
 		ShutdownOnRemove:   false,
 

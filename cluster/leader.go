@@ -63,15 +63,15 @@ func (t *leaderTerm) commitBarrier(ctx context.Context) (replica.Position, error
 
 // watch follows one instance until it is replaced or the cluster closes.
 func (c *Cluster) watch(in *raftInstance) {
-	tick := time.NewTicker(time.Second) // a fallback, because Raft may drop observations
-	defer tick.Stop()
-
+	timers := newElectionTimers(c.base, in.raft)
 	for {
 		c.updateView(in)
+		timers.adjust()
+
 		select {
 		case <-in.events:
 		case <-in.raft.LeaderCh():
-		case <-tick.C:
+		case <-time.After(timers.interval()): // also a fallback, because Raft may drop observations
 		case <-c.life.ctx.Done():
 			c.endLeaderTerm(in)
 			return

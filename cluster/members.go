@@ -6,6 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"penstock/cluster/fitness"
 	"penstock/cluster/gossip"
 )
 
@@ -30,6 +31,9 @@ type Member struct {
 	Incarnation     uint64
 	PayloadComplete bool
 	Extra           json.RawMessage
+
+	Lag     time.Duration // how long the leader had been ahead of it at its last report
+	Fitness fitness.State // as the leader judges it
 
 	Health Health
 	Down   bool // according to gossip alone
@@ -68,6 +72,7 @@ func (c *Cluster) Members() []Member {
 	leader := c.Leader()
 	now := time.Now()
 	out := make([]Member, 0, len(conf.Servers))
+	assessments := c.view.assessments()
 	self := c.replica.VoterID()
 	for _, s := range seatsOf(conf.Servers) {
 		m := Member{
@@ -103,6 +108,8 @@ func (c *Cluster) Members() []Member {
 			m.Reachable = m.LastContact < reachableAfter+reportInterval
 		}
 		m.Reachable = m.Reachable || m.VoterID == self
+		m.Lag = assessments[m.VoterID].Lag
+		m.Fitness = assessments[m.VoterID].Fitness
 
 		g, gossiped := c.gossip.node(m.ID)
 		m.NodeInfo = gossipedInfo(g)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"penstock/cluster/hraft"
 	"penstock/cluster/peer"
 )
 
@@ -271,6 +272,7 @@ func (t *leaderTerm) commitChange(ctx context.Context, prev uint64, m memberChan
 	err = await(ctx, f)
 	if m.Op == opTransfer {
 		t.life.spawn(func() { t.guardTransfer() })
+		err = t.awaitTransfer(ctx, err)
 	}
 	if err != nil {
 		return 0, changeError(m, err)
@@ -284,6 +286,26 @@ func (t *leaderTerm) commitChange(ctx context.Context, prev uint64, m memberChan
 	return f.(raft.IndexFuture).Index(), nil
 }
 
+// awaitTransfer takes Raft's result of a leadership transfer, and returns nil if this node has stepped down after all. Raft
+// gives up after one election timeout, but on slow disks the successor needs longer than that to store its own vote.
+func (t *leaderTerm) awaitTransfer(ctx context.Context, result error) error {
+	neverBegan := errors.Is(result, raft.ErrNotLeader) || errors.Is(result, raft.ErrEnqueueTimeout) ||
+		errors.Is(result, raft.ErrLeadershipTransferInProgress)
+	if result == nil || neverBegan {
+		return result
+	}
+
+	select {
+	case <-t.ctx.Done():
+	case <-ctx.Done():
+	case <-time.After(hraft.ElectionFsyncs * t.view.reports.slowestFsync()):
+	}
+	if t.raft.State() == raft.Follower {
+		return nil
+	}
+	return result
+}
+
 // changeError separates changes that certainly failed from those that may still take effect.
 func changeError(m memberChange, err error) error {
 	switch {
@@ -293,8 +315,6 @@ func changeError(m memberChange, err error) error {
 		return fmt.Errorf("%w: the previous change is not committed yet", ErrRejected)
 	case errors.Is(err, raft.ErrLeadershipTransferInProgress):
 		return fmt.Errorf("%w: leadership is being handed over", ErrRejected)
-	case m.Op == opTransfer: // the transfer ended, and this node still leads
-		return fmt.Errorf("%w: leadership was not handed to %s: %w", ErrRejected, m.ID, err)
 	case strings.Contains(err.Error(), "configuration changed since"): // the library has no error for it
 		return fmt.Errorf("%w: another request has just changed the members: %w", ErrRejected, err)
 	}

@@ -128,14 +128,21 @@ func (t *leaderTerm) mayLead(s raft.Server) error {
 	return t.upToDate(string(s.ID))
 }
 
-// successor returns the live voter with the longest log, or "". The library might pick a dead one.
+// successor returns the live voter with the longest log, or "". The library might pick a dead one. An unfit voter is only
+// chosen if there is no other.
 func (t *leaderTerm) successor() string {
-	best, bestIndex := "", uint64(0)
+	var candidates []string
 	for _, s := range t.raft.GetConfiguration().Configuration().Servers {
-		id := string(s.ID)
-		if id == t.self || t.mayLead(s) != nil {
-			continue
+		if string(s.ID) != t.self && t.mayLead(s) == nil {
+			candidates = append(candidates, string(s.ID))
 		}
+	}
+	if slices.ContainsFunc(candidates, t.view.isFit) {
+		candidates = slices.DeleteFunc(candidates, func(id string) bool { return !t.view.isFit(id) })
+	}
+
+	best, bestIndex := "", uint64(0)
+	for _, id := range candidates {
 		if r, _ := t.view.reports.ofVoter(id); best == "" || r.Self.LastIndex > bestIndex {
 			best, bestIndex = id, r.Self.LastIndex
 		}

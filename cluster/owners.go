@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"penstock/cluster/fitness"
 	"penstock/cluster/peer"
 	"penstock/internal/loop"
 )
@@ -18,21 +19,24 @@ import (
 // leaseMargin is a new leader's extra wait beyond a full owner lease. It covers drift between monotonic clocks.
 const leaseMargin = 200 * time.Millisecond
 
-// renewals renews the lease four times per TTL. A grant counts from the moment before the request.
+// renewInterval is the time from one request for the lease to the next.
+const renewInterval = 500 * time.Millisecond
+
+// renewals keeps the lease renewed. A grant counts from the moment before the request.
 func (c *Cluster) renewals(ctx context.Context) {
 	var logging sync.WaitGroup
 	defer logging.Wait()
 	logging.Go(func() { c.lease.logChanges(ctx, c.logger) })
 
 	for {
-		pause := c.cfg.LeaseTTL / 4
+		next := time.Now().Add(renewInterval)
 		leader := c.Leader()
 		aboutToLead := leader == "" && c.cfg.Single
 		if aboutToLead || (leader != "" && !c.renew(ctx, leader)) {
-			pause = catchUpPoll
+			next = time.Now().Add(catchUpPoll)
 		}
 
-		if !loop.Sleep(ctx, pause) {
+		if !loop.Sleep(ctx, time.Until(next)) {
 			return
 		}
 	}
@@ -75,11 +79,12 @@ func encodeLeaseRequest(held bool, applied uint64, voter string) []byte {
 // askLease asks the leader for the owner lease, which a node needs to run its emitters. If granted is false without an
 // error, the node must wait, for example because it has not yet applied every emitter move (see serveLease).
 func (c *Cluster) askLease(ctx context.Context, leader string) (granted bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, c.cfg.LeaseTTL/2)
+	ctx, cancel := c.view.whileLeads(ctx, leader, c.cfg.LeaseTTL)
 	defer cancel()
 
 	applied, _ := c.replica.State.Applied()
-	request := encodeLeaseRequest(c.lease.Valid(), applied, c.replica.Identity.Get().Voter)
+	held := c.lease.Valid()
+	request := encodeLeaseRequest(held, applied, c.replica.Identity.Get().Voter)
 	var response []byte
 	if leader == c.cfg.NodeID {
 		response, err = c.serveLease(ctx, leader, request)
@@ -88,6 +93,11 @@ func (c *Cluster) askLease(ctx context.Context, leader string) (granted bool, er
 	}
 	if err != nil {
 		return false, err
+	}
+
+	// The leader renews a held lease without checking for moves. If it has lapsed in the meantime, there may have been some.
+	if held && !c.lease.Valid() {
+		return false, nil
 	}
 	return len(response) == 1 && response[0] == 1, nil
 }
@@ -139,6 +149,11 @@ func (c *Cluster) serveLease(ctx context.Context, from string, request []byte) (
 		return []byte{0}, nil
 	}
 
+	// A node that is behind could not see a handover in time. Without a lease, its emitters move like those of a dead node.
+	if c.view.assessments()[voter].Fitness == fitness.Behind {
+		return []byte{0}, nil
+	}
+
 	stillHeld := request[0] == 1
 	appliedAllMoves := t.isReady() && binary.LittleEndian.Uint64(request[1:]) >= c.replica.State.OwnersIndex()
 	if !stillHeld && !(t.grants.mayReturn(from, time.Now()) && appliedAllMoves) {
@@ -159,7 +174,7 @@ type OwnerNode struct {
 	Live bool
 	// Silent is the time since its last lease, or since this leader's election.
 	Silent time.Duration
-	// Eligible means that the node is a live voter with all needed entries.
+	// Eligible means that the node is a live and fit voter with all needed entries, which Config.MayOwn accepts.
 	Eligible bool
 }
 
@@ -207,7 +222,7 @@ func (c *Cluster) Owners() (nodes []OwnerNode, mayMove bool) {
 		// A returning node has a lease before it reports. Until then it keeps its emitters and gets no new ones.
 		r, known := c.view.reports.ofVoter(s.oldest())
 		n.Live = n.Live && known && now.Sub(r.heard) < reportFresh
-		n.Eligible = n.Live && voters[id] && r.PayloadComplete
+		n.Eligible = n.Live && voters[id] && c.mayOwn(r) && c.view.isFit(s.oldest())
 		nodes = append(nodes, n)
 	}
 

@@ -205,7 +205,7 @@ func (c *Cluster) serveReadIndex(ctx context.Context, from string, _ []byte) ([]
 
 // ReadIndex waits until this node has applied everything committed before the call, and returns that index. A
 // local read after it is linearizable. It writes nothing to the log. It waits at most Config.LeaderWait for a
-// leader, and in total until ctx ends, or 10 s if ctx has no deadline.
+// leader, longer on slow disks, and in total until ctx ends, or 10 s if ctx has no deadline.
 func (c *Cluster) ReadIndex(ctx context.Context) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, peer.TimeLeft(ctx))
 	defer cancel()
@@ -232,7 +232,7 @@ func (c *Cluster) TryReadIndex(ctx context.Context) (uint64, error) {
 
 // findReadIndex asks the current leader until one responds.
 func (c *Cluster) findReadIndex(ctx context.Context) (uint64, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.cfg.LeaderWait)
+	ctx, cancel := context.WithTimeout(ctx, c.cfg.LeaderWait+c.readDelay())
 	defer cancel()
 
 	began := time.Now()
@@ -252,6 +252,12 @@ func (c *Cluster) findReadIndex(ctx context.Context) (uint64, error) {
 			return 0, ErrClosed
 		}
 	}
+}
+
+// readDelay returns the time that slow disks can add to a read. It may have to wait for the round before its own, and each
+// round waits for the entries in flight.
+func (c *Cluster) readDelay() time.Duration {
+	return 2 * targetInFlight * min(c.view.reports.slowestFsync(), maxAwaitedFsync)
 }
 
 // noResponse is the error of a read that no leader served.
@@ -306,18 +312,8 @@ func (c *Cluster) askReadIndex(ctx context.Context, leader string) (uint64, erro
 		return 0, ErrNoLeader
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	ctx, cancel := c.view.whileLeads(ctx, leader, 2*time.Second+c.readDelay())
 	defer cancel()
-	go func() {
-		defer cancel()
-		for changed := c.view.changed.Wait(); c.Leader() == leader || c.Leader() == ""; changed = c.view.changed.Wait() {
-			select {
-			case <-changed:
-			case <-ctx.Done():
-				return
-			}
-		}
-	}()
 
 	b, err := c.net.client.Call(ctx, peer.LaneControl, leader, methodReadIndex, nil)
 	if err != nil {

@@ -251,7 +251,7 @@ func TestReadsAreLinearizableUnderFaults(t *testing.T) {
 			switch i % 3 {
 			case 0:
 				leader.isolate(true, nodes...)
-				time.Sleep(900 * time.Millisecond)
+				awaitLeader(t, otherNodes(nodes, leader)...)
 				leader.isolate(false, nodes...)
 			case 1:
 				resume := leader.hangDisk()

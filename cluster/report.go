@@ -22,6 +22,9 @@ const (
 	reportInterval    = time.Second
 	reportFresh       = 3500 * time.Millisecond // an older report is considered stale
 	savePeersInterval = 5 * time.Second
+
+	// maxAwaitedFsync limits how far a reported fsync time can stretch another node's timeouts.
+	maxAwaitedFsync = time.Second
 )
 
 // report is each node's status, sent to the leader every second. The leader's response holds all reports.
@@ -33,6 +36,7 @@ type report struct {
 	PayloadComplete bool            `json:"payload_complete"`
 	InDoubt         bool            `json:"in_doubt,omitempty"` // it grants no votes and does not lead
 	Wall            int64           `json:"wall"`               // its wall clock, unix nanoseconds
+	Fsync           time.Duration   `json:"fsync,omitempty"`    // see hraft.Log.FsyncTime
 	Extra           json.RawMessage `json:"extra,omitempty"`
 	Age             time.Duration   `json:"age"` // in the leader's response: how long ago it was heard
 
@@ -43,6 +47,8 @@ type reportResponse struct {
 	Term    uint64   `json:"term"`
 	Now     int64    `json:"now"` // the cluster's time; 0 while a new leader has not set its clock yet
 	Reports []report `json:"reports"`
+
+	Assessments map[string]assessment `json:"assessments,omitempty"` // by voter id
 }
 
 // reportTable holds the newest report of each node.
@@ -92,6 +98,19 @@ func (t *reportTable) all(now time.Time) []report {
 	return out
 }
 
+// slowestFsync returns the longest fsync time in the fresh reports.
+func (t *reportTable) slowestFsync() (slowest time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	for _, r := range t.byID {
+		if time.Since(r.heard) < reportFresh {
+			slowest = max(slowest, r.Fsync)
+		}
+	}
+	return slowest
+}
+
 // reporter sends this node's report to the leader, and receives the reports of the others if it leads.
 type reporter struct {
 	*base
@@ -121,6 +140,7 @@ func (p *reporter) own() (report, error) {
 		PayloadComplete: complete,
 		InDoubt:         p.replica.InDoubt(),
 		Wall:            p.clock.wall(),
+		Fsync:           p.replica.Log.FsyncTime(),
 		heard:           time.Now(),
 	}
 	r.Self = p.net.self()
@@ -131,21 +151,32 @@ func (p *reporter) own() (report, error) {
 	return r, nil
 }
 
-// run sends a report every second. It also saves the clock and the peers, moves the floor and updates metrics. A failed
-// save ends the process.
+// run sends a report and updates the metrics every second.
 func (p *reporter) run(ctx context.Context) {
-	saved := time.Now()
-	for {
+	for ctx.Err() == nil {
+		leader := p.view.leader()
 		if err := p.send(ctx); err != nil {
 			p.logger.Debug("report to the leader", "error", err)
 		}
+		p.metrics.progress(p.base)
+		p.gossip.count()
+
+		// A new leader gets a report at once, because it needs one to give this node work.
+		pause, cancel := p.view.whileLeads(ctx, leader, reportInterval)
+		<-pause.Done()
+		cancel()
+	}
+}
+
+// saveLoop saves the clock and the peers, and moves the floor. It is separate from run, so that a slow disk cannot make
+// this node look silent. A failed save ends the process.
+func (p *reporter) saveLoop(ctx context.Context) {
+	saved := time.Now()
+	for {
 		if err := p.clock.save(); err != nil {
 			p.life.fatal(datadir.ExitDisk, err)
 		}
-
 		p.replica.Floor.Advance()
-		p.metrics.progress(p.base)
-		p.gossip.count()
 
 		if time.Since(saved) > savePeersInterval {
 			saved = time.Now()
@@ -181,7 +212,7 @@ func (p *reporter) send(ctx context.Context) error {
 		return fmt.Errorf("encode report: %w", err)
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	ctx, cancel := p.view.whileLeads(ctx, leader, 2*time.Second)
 	defer cancel()
 	sent := time.Now()
 	b, err := p.net.client.Call(ctx, peer.LaneControl, leader, methodReport, body)
@@ -197,6 +228,7 @@ func (p *reporter) send(ctx context.Context) error {
 	if resp.Now != 0 {
 		p.clock.Follow(resp.Now, time.Since(sent))
 	}
+	p.view.setAssessments(resp.Assessments)
 	for _, r := range resp.Reports {
 		// Overestimate the age, so that a relayed report never replaces a newer one.
 		r.heard = sent.Add(-r.Age)
@@ -251,7 +283,7 @@ func (p *reporter) serve(_ context.Context, from string, body []byte) ([]byte, e
 	p.replica.Peers.NoteEnd(r.Self.VoterID(), r.Self.LogEnd())
 	p.replica.Floor.Reached(r.Self.VoterID(), r.Base, r.Self.LastIndex)
 
-	resp := reportResponse{Term: t.term}
+	resp := reportResponse{Term: t.term, Assessments: p.view.assessments()}
 	if t.isReady() {
 		resp.Now, _ = p.clock.Now()
 	}

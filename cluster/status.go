@@ -4,6 +4,8 @@ import (
 	"math"
 	"strings"
 	"time"
+
+	"penstock/cluster/fitness"
 )
 
 // Status is this node's view of its own state.
@@ -46,6 +48,9 @@ type Status struct {
 	Floor, Horizon                   uint64
 	SnapshotIndex                    uint64
 
+	Fsync   time.Duration // the typical duration of the log's recent fsyncs, or 0 if it is idle
+	Fitness fitness.State // as the leader judges this node
+
 	Lease           bool
 	Incarnation     uint64
 	PayloadComplete bool
@@ -68,6 +73,8 @@ func (c *Cluster) Status() Status {
 		Floor:         c.replica.State.Floor(),
 		Horizon:       c.replica.State.Horizon(),
 		Lease:         c.lease.Valid(),
+		Fsync:         c.replica.Log.FsyncTime(),
+		Fitness:       c.view.assessments()[c.replica.VoterID()].Fitness,
 		Ready:         c.caughtUp.Load(),
 		InFlightBytes: c.inFlight.Used(),
 		Installs:      c.installs.Load(),

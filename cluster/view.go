@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"penstock/cluster/fitness"
 	"penstock/cluster/replica"
 	"penstock/internal/loop"
 )
@@ -34,6 +36,8 @@ type view struct {
 		majorityLost string // advice for the operator if too many voters have lost their data
 		foreignSeeds []Seed // see Status
 		waitingSeeds []Seed // see Status
+
+		assessed map[string]assessment // by voter id; replaced, but never modified
 
 		scanned uint64 // no command lies between the applied index and this one
 	}
@@ -71,6 +75,42 @@ func (v *view) term() uint64 {
 	v.st.Lock()
 	defer v.st.Unlock()
 	return v.st.term
+}
+
+// assessments returns the leader's last known opinion of each member, by voter id. The caller must not modify it.
+func (v *view) assessments() map[string]assessment {
+	v.st.Lock()
+	defer v.st.Unlock()
+	return v.st.assessed
+}
+
+func (v *view) setAssessments(all map[string]assessment) {
+	v.st.Lock()
+	defer v.st.Unlock()
+	v.st.assessed = all
+}
+
+func (v *view) isFit(voter string) bool { return v.assessments()[voter].Fitness == fitness.Fit }
+
+// whileLeads returns a context that also ends as soon as a node other than leader is known to lead.
+func (v *view) whileLeads(ctx context.Context, leader string, timeout time.Duration) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	go func() {
+		defer cancel()
+		for {
+			changed := v.changed.Wait()
+			if current := v.leader(); current != leader && current != "" {
+				return
+			}
+
+			select {
+			case <-changed:
+			case <-ctx.Done():
+				return
+			}
+		}
+	}()
+	return ctx, cancel
 }
 
 // committed returns the index up to which this node's log holds only committed entries. Raft's commit index is capped at

@@ -62,6 +62,7 @@ func (n *Node) openCluster(log replica.Log) error {
 		Check:           n.checkCommand,
 		InitCommand:     storage.InitCommand,
 		ReportExtra:     n.report,
+		MayOwn:          mayOwn,
 		Calendar:        n.machine.Calendar,
 		CalendarCommand: func(c calendar.Change) []byte { return command.Encode(command.Calendar(c)) },
 		SnapshotSpace:   n.storage.SpaceForState,
@@ -216,23 +217,21 @@ func members(c releasingCluster) owner.Members {
 			return nil, false
 		}
 
-		unfit := map[string]bool{}
-		for _, m := range c.Members() {
-			unfit[m.ID] = unfitOwner(&m)
-		}
-
 		out := make([]owner.Node, len(nodes))
 		for i, n := range nodes {
-			out[i] = owner.Node{ID: n.ID, Live: n.Live, Silent: n.Silent, Eligible: n.Eligible && !unfit[n.ID]}
+			out[i] = owner.Node(n)
 		}
 		return out, mayMove
 	}
 }
 
-// unfitOwner reports whether a member has declared that it cannot own emitters.
-func unfitOwner(m *cluster.Member) bool {
+// mayOwn reports whether a member's extra status allows it to own emitters.
+func mayOwn(extra json.RawMessage) bool {
 	var r reported
-	return len(m.Extra) > 0 && json.Unmarshal(m.Extra, &r) == nil && (r.VolumeFails || r.Leaving)
+	if json.Unmarshal(extra, &r) != nil {
+		return true // It has nothing to report.
+	}
+	return !r.VolumeFails && !r.Leaving
 }
 
 // lease adapts the cluster's owner lease to emit.Lease.

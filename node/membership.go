@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"penstock/cluster"
+	"penstock/cluster/fitness"
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/loop"
@@ -28,7 +29,7 @@ func nextOwners(c releasingCluster, from string) []string {
 func nextOwnersAmong(members []cluster.Member, from string) (ids []string) {
 	for _, m := range members {
 		canOwn := m.Suffrage == "voter" && m.Reachable && m.PayloadComplete
-		if m.ID != from && canOwn && !unfitOwner(&m) {
+		if m.ID != from && canOwn && mayOwn(m.Extra) && m.Fitness == fitness.Fit {
 			ids = append(ids, m.ID)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"penstock/cluster"
+	"penstock/cluster/fitness"
 	"penstock/dlq"
 	"penstock/emit/target"
 	"penstock/emit/webhook"
@@ -260,6 +261,8 @@ func notReadyReason(s cluster.Status, lease bool) error {
 		return fmt.Errorf("%s is not a member yet: penstock cluster join %s", s.NodeID, s.NodeID)
 	case s.Leader == "":
 		return errors.New("no leader is known")
+	case !lease && s.Fitness == fitness.Behind:
+		return errors.New("catching up, because it is seconds behind the leader")
 	case !lease:
 		return errors.New("no contact with a leader that has a quorum")
 	case !s.Ready:

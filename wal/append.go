@@ -140,7 +140,9 @@ func (l *Log) syncBatch(seg *segment) error {
 		return nil
 	}
 	err := seg.file.Sync()
-	l.metrics.fsync.Observe(time.Since(began).Seconds())
+	took := time.Since(began)
+	l.metrics.fsync.Observe(took.Seconds())
+	l.fsyncs.add(took)
 	return err
 }
 

@@ -38,6 +38,7 @@ type Log struct {
 	metrics  *metrics
 	lock     io.Closer
 	recovery Recovery
+	fsyncs   recentFsyncs
 
 	fuse   *fuse
 	closed chan struct{} // closed by Close, with the turn held

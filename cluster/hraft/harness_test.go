@@ -25,16 +25,18 @@ var testLogger = slog.New(slog.DiscardHandler)
 // plainNode is a follower that filters nothing. The peer "new" is a learner.
 type plainNode struct{}
 
-func (plainNode) Term() uint64               { return 0 }
-func (plainNode) MayStand() bool             { return true }
-func (plainNode) Leads(string, uint64) bool  { return false }
-func (plainNode) IsLearner(peer string) bool { return peer == "new" }
-func (plainNode) Filter(raft.RPC) bool       { return false }
-func (plainNode) SendingSnapshot(string)     {}
+func (plainNode) Term() uint64                   { return 0 }
+func (plainNode) MayStand() bool                 { return true }
+func (plainNode) Leads(string, uint64) bool      { return false }
+func (plainNode) FsyncTime(string) time.Duration { return 0 }
+func (plainNode) IsLearner(peer string) bool     { return peer == "new" }
+func (plainNode) Filter(raft.RPC) bool           { return false }
+func (plainNode) SendingSnapshot(string)         {}
 
 // durableLog is the base of the fake logs: everything in it is durable. Its other methods panic.
 type durableLog struct{ Log }
 
-func (durableLog) Durable() uint64         { return math.MaxUint64 }
-func (durableLog) Unsynced() time.Duration { return 0 }
-func (durableLog) SizeFrom(uint64) int64   { return 0 }
+func (durableLog) Durable() uint64          { return math.MaxUint64 }
+func (durableLog) FsyncTime() time.Duration { return 0 }
+func (durableLog) Unsynced() time.Duration  { return 0 }
+func (durableLog) SizeFrom(uint64) int64    { return 0 }

@@ -11,8 +11,8 @@ import (
 
 // LazyLog defers reading large payloads until they are used.
 //
-// For each request to a lagging follower, Raft reads the next 64 entries. The transport sends as many as
-// fit, and Raft reads the rest again for the next request. Large entries would be read dozens of times. So
+// For each request to a lagging follower, Raft reads the next 1,024 entries. The transport sends as many as
+// fit, and Raft reads the rest again for the next request. Large entries would be read hundreds of times. So
 // on a leader, LazyLog returns a stub for an uncached command. The transport and the state machine resolve
 // stubs with LogStore.Whole. Raft itself only decodes configurations, which are never stubs.
 //

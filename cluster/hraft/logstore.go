@@ -13,8 +13,14 @@ import (
 	"penstock/internal/mutant"
 )
 
-// silentAfter is how long a write to the log may be outstanding before the node stops sending.
-const silentAfter = 500 * time.Millisecond
+// ElectionFsyncs is the most fsyncs in a row that an election takes: six for the candidate's vote, and six for a voter's.
+const ElectionFsyncs = 12
+
+// silentAfter returns how long a write to the log may be outstanding before the node stops sending. A disk that is usually
+// slow gets longer, because replacing its node would take longer too.
+func silentAfter(fsync time.Duration) time.Duration {
+	return min(500*time.Millisecond+ElectionFsyncs*fsync, 4*time.Second)
+}
 
 // Log is the part of the write-ahead log that Raft needs. StoreLogs and DeleteRange are durable when they
 // return. Reads may run concurrently with writes. A read of a damaged entry returns an error that satisfies
@@ -37,6 +43,8 @@ type Log interface {
 	WaitDurable(index uint64, done <-chan struct{}) error
 	// Unsynced returns how long the oldest unsynced entry has waited, or 0 if all entries are durable.
 	Unsynced() time.Duration
+	// FsyncTime returns the typical duration of the recent fsyncs, or 0 if there were too few.
+	FsyncTime() time.Duration
 
 	// GetHead is like GetLog, but may leave the payload on disk. It returns the number of unread bytes.
 	GetHead(index uint64, e *raft.Log) (left int, err error)
@@ -171,12 +179,13 @@ func (s *LogStore) Unsynced() bool { return s.Log.Unsynced() > 0 }
 
 // Silent reports whether a write, or an fsync in the background, has been outstanding for too long.
 func (s *LogStore) Silent() bool {
-	if s.Log.Unsynced() > silentAfter {
-		return true
+	outstanding := s.Log.Unsynced()
+	if began := s.Writing.Load(); began != 0 {
+		outstanding = max(outstanding, time.Since(s.epoch)-time.Duration(began))
 	}
 
-	began := s.Writing.Load()
-	return began != 0 && time.Since(s.epoch)-time.Duration(began) > silentAfter
+	// The first comparison spares almost every request the computation of the fsync time.
+	return outstanding > silentAfter(0) && outstanding > silentAfter(s.FsyncTime())
 }
 
 // GetLog implements raft.LogStore.

@@ -28,7 +28,7 @@ func TestSilenceBeginsWithAWriteThatHangsAndEndsWithIt(t *testing.T) {
 		require.False(t, s.Silent())
 		done := make(chan error)
 		go func() { done <- s.StoreLog(&raft.Log{Index: 1}) }()
-		time.Sleep(silentAfter)
+		time.Sleep(silentAfter(0))
 		require.False(t, s.Silent())
 		time.Sleep(time.Millisecond)
 		require.True(t, s.Silent())

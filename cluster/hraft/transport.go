@@ -28,6 +28,7 @@ const KeptConnections = 3
 //
 //   - Heartbeats go through the main loop. The stock fast path changes the term concurrently, so a leader
 //     could write an entry in a term that it never won (hashicorp/raft#695).
+//   - A leader does not step down over heartbeats that wait for a follower's slow disk (heartbeat.go).
 //   - A server's address is its voter id, because Raft stores votes by address.
 //   - AppendEntries is cut to a byte limit. Raft continues after the last entry sent.
 //   - While a local write hangs for over silentAfter, nothing is sent, so the others elect a new leader.
@@ -50,6 +51,7 @@ type Transport struct {
 	Contacts    contacts
 	SteppedDown loop.Signal // the node fires it when its term as leader has ended
 	pipelines   sync.Map    // the set of open pipelines
+	heartbeats  sync.Map    // from peerInTerm to the *heartbeat in flight
 
 	incoming chan raft.RPC // from all connections, after the check of the sender
 	consumer chan raft.RPC
@@ -68,6 +70,8 @@ type Node interface {
 	Leads(peer string, term uint64) bool
 	// IsLearner reports whether peer is a member without a vote.
 	IsLearner(peer string) bool
+	// FsyncTime returns the fsync time that peer has reported, or 0.
+	FsyncTime(peer string) time.Duration
 	// Filter sees each incoming RPC first. If it responds to the RPC, Raft never sees it.
 	Filter(rpc raft.RPC) (responded bool)
 	// SendingSnapshot announces the start of a snapshot transfer to peer.
@@ -201,6 +205,14 @@ func (t *Transport) EncodePeer(_ raft.ServerID, addr raft.ServerAddress) []byte 
 
 // AppendEntries implements raft.Transport.
 func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	if isHeartbeat(args) {
+		return t.sendHeartbeat(id, target, args, resp)
+	}
+	return t.appendEntries(id, target, args, resp)
+}
+
+// appendEntries sends one request. Unless that is a heartbeat, it tries again when an unreachable peer is back.
+func (t *Transport) appendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	heartbeat := isHeartbeat(args)
 	t.bound(args)
 	t.paced(string(id), args)

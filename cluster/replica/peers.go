@@ -16,6 +16,7 @@ import (
 	"penstock/cluster/uid"
 	"penstock/internal/mutant"
 	"penstock/internal/vfs"
+	"penstock/internal/waitlock"
 )
 
 const (
@@ -71,6 +72,9 @@ type PeerStore struct {
 	// fatal ends the process if an identity cannot be saved.
 	fatal func(code int, err error)
 
+	// writing orders the writes of the file. It is taken under mu, and Save keeps it after releasing mu.
+	writing waitlock.Mutex
+
 	mu struct {
 		sync.Mutex
 		peers  map[string]*Peer // by voter id (names.go)
@@ -122,15 +126,22 @@ func OpenPeers(dir datadir.Dir, self string, fresh bool, moved func(string), fat
 	return b, nil
 }
 
-func (b *PeerStore) saveLocked() error {
+func (b *PeerStore) contentLocked() peersFile {
 	f := peersFile{Config: b.mu.config.Servers, ConfigIndex: b.mu.index, Own: b.mu.own}
 	for _, id := range slices.Sorted(maps.Keys(b.mu.peers)) {
 		if p := b.mu.peers[id]; p.Member {
 			f.Peers = append(f.Peers, *p)
 		}
 	}
+	return f
+}
 
-	err := b.file.Save(f)
+// saveLocked writes the store before anybody can read the change.
+func (b *PeerStore) saveLocked() error {
+	b.writing.Lock()
+	defer b.writing.Unlock()
+
+	err := b.file.Save(b.contentLocked())
 	// On a full disk the old file stays, and a later Save retries.
 	b.mu.dirty = vfs.IsNoSpace(err)
 	if b.mu.dirty {
@@ -139,14 +150,29 @@ func (b *PeerStore) saveLocked() error {
 	return err
 }
 
-// Save writes the store if it has changed.
+// Save writes the store if it has changed. The store stays usable meanwhile, because reports and new connections need it,
+// and must not wait for a slow disk.
 func (b *PeerStore) Save() error {
 	b.mu.Lock()
-	defer b.mu.Unlock()
 	if !b.mu.dirty {
+		b.mu.Unlock()
 		return nil
 	}
-	return b.saveLocked()
+	content := b.contentLocked()
+	b.mu.dirty = false
+	b.writing.Lock()
+	b.mu.Unlock()
+
+	err := b.file.Save(content)
+	b.writing.Unlock()
+	if !vfs.IsNoSpace(err) {
+		return err
+	}
+
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.mu.dirty = true
+	return nil
 }
 
 // Mismatch returns the reason why p cannot be the node recorded in k, or "".

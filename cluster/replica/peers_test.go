@@ -6,6 +6,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/cluster/datadir"
+	"penstock/internal/vfs"
+	"penstock/internal/vfs/errfs"
 )
 
 // Security hole 2a: one hello under a false name, or one lie about a third node, made every node reject the victim for
@@ -49,4 +51,27 @@ func TestForgedHelloOrHearsayCannotLockANodeOut(t *testing.T) {
 	}
 	require.Equal(t, far.Incarnation, get(b).Incarnation)
 	require.ErrorIs(t, b.UpdateFirstHand(real), datadir.ErrWiped, "and then an older copy is told")
+}
+
+func TestThePeerStoreStaysUsableWhileARoutineSaveWaitsForTheDisk(t *testing.T) {
+	duringFsync := func() {}
+	disk := errfs.Wrap(vfs.OS, func(op errfs.Op) error {
+		if op.Kind == errfs.Sync {
+			duringFsync()
+		}
+		return nil
+	})
+	b, err := OpenPeers(datadir.On(disk, t.TempDir()), "n1", true, nil, nil)
+	require.NoError(t, err)
+	b.mu.peers["n2"] = &Peer{ID: "n2", Member: true}
+	b.NoteEnd("n2", Position{Index: 1, Term: 1})
+
+	duringFsync = func() {
+		require.True(t, b.mu.TryLock())
+		b.mu.Unlock()
+		b.NoteEnd("n2", Position{Index: 2, Term: 1})
+	}
+	require.NoError(t, b.Save())
+
+	require.True(t, b.mu.dirty, "the next save includes what changed meanwhile")
 }

@@ -73,7 +73,7 @@ type Cluster struct {
 	// bytes in base64.
 	GossipKeys []string `yaml:"gossip_keys" reload:"true" sample:"${file:/etc/penstock/tls/gossip.key}" doc:"shared keys that authenticate nodes (penstock cluster keygen); the first is used, all are accepted"`
 
-	// Heartbeat is also the length of an election round, and the time after which a leader without a majority steps down.
+	// Heartbeat is also the shortest election round, and the time after which a leader without a majority steps down.
 	Heartbeat     spec.Duration `yaml:"heartbeat" doc:"a follower starts an election after this long without a leader, and a leader steps down after this long without a majority"`
 	SnapshotBytes spec.Size     `yaml:"snapshot_bytes" doc:"take a snapshot each time the log grows by this much on disk"`
 	// TrailingEntries matters only when snapshots follow each other quickly. Usually more entries are kept,
@@ -154,7 +154,7 @@ func Default() Config {
 		Node: Node{HTTP: "127.0.0.1:7070", Raft: "127.0.0.1:7071", Gossip: "127.0.0.1:7072"},
 		Cluster: Cluster{
 			Name:            "penstock",
-			Heartbeat:       ms(400),
+			Heartbeat:       ms(1000),
 			SnapshotBytes:   128 * mib,
 			TrailingEntries: 16,
 			ReplaceLost:     Delay(10 * time.Minute),

@@ -188,6 +188,7 @@ func (b *inBucket) reassign(term uint64) error {
 func (b *inBucket) Configure(c cluster.Config) cluster.Config {
 	c.Boundary = b.log
 	c.Timers = cluster.Timers{Heartbeat: soleElection, Election: soleElection}
+	c.LeaseTTL = 2 * time.Second // It must fit into what is left of the bucket lease when that is renewed.
 	c.RaftAddr = "127.0.0.1:0"
 	c.RaftAdvertise = ""
 	c.GossipAddr = ""

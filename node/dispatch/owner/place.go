@@ -9,7 +9,8 @@ import (
 	"penstock/internal/delivery"
 )
 
-// moveAfter is how long an owner with an expired lease must be silent before its emitters move.
+// moveAfter is how long an owner with an expired lease must be silent before its emitters move. It must exceed the
+// owner lease, because a node that has merely stopped reporting is not Live either.
 const moveAfter = 5 * time.Second
 
 // placement is the ownership of an emitter. Owner is "" if it has none. NextOwner is set during a handover.
@@ -28,7 +29,7 @@ type Node struct {
 	// Silent is the time since the leader last heard from it.
 	Silent time.Duration
 	// Eligible means that it may own emitters: it is a voter with all payloads and a working volume, and is
-	// not leaving. A live node that is not eligible hands over its emitters.
+	// neither leaving nor slow. A live node that is not eligible hands over its emitters.
 	Eligible bool
 }
 

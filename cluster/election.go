@@ -1,0 +1,96 @@
+package cluster
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"penstock/cluster/hraft"
+)
+
+// maxElectionTimeout ends the doubling. It leaves time for a vote on disks whose fsyncs take over a second.
+const maxElectionTimeout = 16 * time.Second
+
+// electionTimers adapts the timeouts of one Raft instance, so that an election starts promptly and has enough time to
+// finish (docs/internals/design.md#elections). It belongs to the goroutine that watches the instance.
+type electionTimers struct {
+	*base
+	raft    *raft.Raft
+	started time.Time
+
+	term       uint64 // as last seen
+	leaderless uint64 // the terms that this node has entered since it last knew a leader
+}
+
+func newElectionTimers(b *base, r *raft.Raft) *electionTimers {
+	return &electionTimers{base: b, raft: r, started: time.Now(), term: r.CurrentTerm()}
+}
+
+// interval returns the time until adjust is due again. It is random, so that followers don't stand at the same moment.
+func (e *electionTimers) interval() time.Duration {
+	fifth := e.cfg.Timers.Heartbeat / 5
+	return min(fifth+rand.N(fifth), time.Second)
+}
+
+// adjust sets the timeouts for the instance's present state, and starts an election that is due.
+func (e *electionTimers) adjust() {
+	term, state := e.raft.CurrentTerm(), e.raft.State()
+	if term != e.term {
+		e.term = term
+		e.leaderless++
+	}
+	if _, leader := e.raft.LeaderWithID(); leader != "" {
+		e.leaderless = 0
+	}
+
+	// A leader keeps the configured timeouts, because it accepts no entries while a transfer waits for an election.
+	timers := e.cfg.Timers
+	if state != raft.Leader {
+		timers = timers.lengthened(e.replica.Log.FsyncTime(), e.leaderless)
+	}
+
+	// The library looks for a silent leader only every one to two timeouts, so it can take three to notice. But it looks at
+	// once when the timeout is lowered, which we provoke by raising it first.
+	if state == raft.Follower && e.electionIsDue(timers.Heartbeat) {
+		e.set(timers.Heartbeat+time.Nanosecond, timers.Election+time.Nanosecond)
+	}
+	e.set(timers.Heartbeat, timers.Election)
+}
+
+func (e *electionTimers) electionIsDue(timeout time.Duration) bool {
+	contact := e.raft.LastContact()
+	if !contact.IsZero() {
+		return time.Since(contact) >= timeout
+	}
+
+	// After a start, give an existing leader the time to reach this node.
+	return e.cfg.Single || time.Since(e.started) >= timeout
+}
+
+func (e *electionTimers) set(heartbeat, election time.Duration) {
+	cfg := e.raft.ReloadableConfig()
+	cfg.HeartbeatTimeout = heartbeat
+	cfg.ElectionTimeout = election
+
+	// Raft has started with the configured timeouts, and lengthening keeps them valid.
+	if err := e.raft.ReloadConfig(cfg); err != nil {
+		panic(fmt.Sprintf("cluster: invalid election timeouts: %v", err))
+	}
+}
+
+// lengthened returns the timers for a node with the given fsync time, after some terms without a leader. The election
+// timeout starts at what this node's disk needs, and doubles with each such term, because other disks may be slower.
+func (t Timers) lengthened(fsync time.Duration, leaderless uint64) Timers {
+	const maxDoublings = 10 // keeps the shift from overflowing
+	needed := max(t.Election, hraft.ElectionFsyncs*fsync) << min(leaderless, maxDoublings)
+	t.Election = max(t.Election, min(needed, maxElectionTimeout))
+
+	// A node that has voted must wait just as long. Otherwise it would begin the next term while its candidate is still
+	// waiting for slower voters.
+	if leaderless > 0 {
+		t.Heartbeat = t.Election
+	}
+	return t
+}

@@ -1,0 +1,164 @@
+package fitness
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+)
+
+// bed is a judge with healthy voters n0, n1 and so on.
+type bed struct {
+	judge  Judge
+	voters []Voter
+	now    time.Time
+	idle   bool
+}
+
+func newBed(count int) *bed {
+	b := &bed{now: time.Unix(0, 0)}
+	for i := range count {
+		b.voters = append(b.voters, Voter{ID: fmt.Sprint("n", i), Reporting: true, MayOwn: true, Fsync: time.Millisecond})
+	}
+	b.after(1)
+	return b
+}
+
+// after lets the voters report once a second, and returns the last judgement.
+func (b *bed) after(seconds int) (unfit map[string]State) {
+	for range seconds {
+		b.now = b.now.Add(time.Second)
+		for i := range b.voters {
+			if !b.idle {
+				b.voters[i].LastIndex++
+			}
+		}
+		unfit = b.judge.Update(b.voters, b.now)
+	}
+	return unfit
+}
+
+func TestADiskIsSlowAfterFiveReportsAndUntilAMinuteAfterItsRecovery(t *testing.T) {
+	b := newBed(3)
+
+	b.voters[0].Fsync = 50 * time.Millisecond
+	require.Empty(t, b.after(4))
+	require.Equal(t, map[string]State{"n0": Slow}, b.after(1))
+
+	b.voters[0].Fsync = 15 * time.Millisecond
+	require.NotEmpty(t, b.after(300), "just below the limit is no recovery")
+
+	b.voters[0].Fsync = time.Millisecond
+	require.NotEmpty(t, b.after(59))
+	require.Empty(t, b.after(1))
+}
+
+func TestNoNodeIsUnfitUnlessItStandsOut(t *testing.T) {
+	for name, change := range map[string]func(b *bed){
+		"a disk is slower but still fast": func(b *bed) { b.voters[0].Fsync = slowFloor },
+		"a node is distant":               func(b *bed) { b.voters[0].Lag = time.Second },
+		"most disks are slow":             func(b *bed) { b.voters[0].Fsync, b.voters[1].Fsync = time.Second, time.Second/4 },
+		"most nodes lag":                  func(b *bed) { b.voters[0].Lag, b.voters[1].Lag = time.Minute, time.Minute },
+		"the quorum needs the slow node":  func(b *bed) { b.voters[0].Fsync, b.voters[1].Reporting = time.Second, false },
+		"an idle node repeats old fsyncs": func(b *bed) { b.voters[0].Fsync, b.idle = time.Second, true },
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := newBed(3)
+			change(b)
+			require.Empty(t, b.after(30))
+		})
+	}
+}
+
+func TestANodeThatFellBehindIsReadyAgainBeforeItGetsWork(t *testing.T) {
+	b := newBed(3)
+
+	b.voters[0].Lag = behindLag
+	require.Equal(t, Behind, b.after(1)["n0"])
+	b.voters[0].Lag = caughtUpLag
+	require.Equal(t, Behind, b.after(1)["n0"])
+
+	b.voters[0].Lag = 0
+	require.Equal(t, Slow, b.after(1)["n0"])
+	require.Empty(t, b.after(60))
+}
+
+func TestARestartedNodeGetsWorkAsSoonAsItHasCaughtUp(t *testing.T) {
+	b := newBed(3)
+
+	b.voters[0].Incarnation++
+	b.voters[0].Lag = time.Minute
+	b.voters[0].Fsync = 100 * time.Millisecond
+	require.Equal(t, Behind, b.after(20)["n0"])
+
+	b.voters[0].Lag = 0
+	require.Empty(t, b.after(1))
+}
+
+func TestAnUnfitNodeKeepsItsPlaceAgainstASlowOneButNotAgainstOneThatIsBehind(t *testing.T) {
+	b := newBed(3)
+	b.judge.Inherit("n2", Slow, b.now)
+
+	b.voters[0].Fsync = time.Second
+	require.Equal(t, map[string]State{"n2": Slow}, b.after(30))
+
+	b.voters[1].Lag = time.Minute
+	require.Equal(t, map[string]State{"n1": Behind}, b.after(1))
+}
+
+func TestUnfitNodesAreAMinorityLeaveSomebodyForTheWorkAndRecover(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		b := newBed(rapid.IntRange(1, 7).Draw(t, "voters"))
+		times := rapid.SampledFrom([]time.Duration{0, time.Millisecond, 50 * time.Millisecond, 4 * time.Second, time.Minute})
+		mostly := rapid.SampledFrom([]bool{true, true, true, false})
+
+		for range 30 {
+			v := &b.voters[rapid.IntRange(0, len(b.voters)-1).Draw(t, "voter")]
+			v.Fsync, v.Lag = times.Draw(t, "fsync"), times.Draw(t, "lag")
+			v.Reporting, v.MayOwn = mostly.Draw(t, "reporting"), mostly.Draw(t, "may own")
+			unfit := b.after(rapid.IntRange(1, 10).Draw(t, "seconds"))
+
+			workers := 0
+			for _, v := range b.voters {
+				if v.Reporting && v.MayOwn && unfit[v.ID] == Fit {
+					workers++
+				}
+			}
+			require.Less(t, 2*len(unfit), len(b.voters))
+			require.True(t, len(unfit) == 0 || workers > 0)
+		}
+
+		b.voters = newBed(len(b.voters)).voters
+		require.Empty(t, b.after(60))
+	})
+}
+
+func TestLagCountsFromTheFirstMissingEntryAndNotThroughIdleTime(t *testing.T) {
+	var timeline Timeline
+	start := time.Unix(0, 0)
+	timeline.Note(10, start)
+	timeline.Note(11, start.Add(time.Hour))
+	now := start.Add(time.Hour + time.Second)
+
+	require.Zero(t, timeline.Lag(11, now))
+	require.Equal(t, time.Second, timeline.Lag(10, now))
+	require.Equal(t, time.Hour+time.Second, timeline.Lag(9, now))
+}
+
+func TestALongTimelineStaysBoundedAndNeverOverestimates(t *testing.T) {
+	const last = 10_000
+	var timeline Timeline
+	for i := range int64(last + 1) {
+		timeline.Note(uint64(i), time.Unix(i, 0))
+	}
+
+	require.LessOrEqual(t, len(timeline.points), maxPoints)
+	for applied := range uint64(last) {
+		exact := time.Duration(last-applied-1) * time.Second
+		lag := timeline.Lag(applied, time.Unix(last, 0))
+		require.LessOrEqual(t, lag, exact)
+		require.GreaterOrEqual(t, lag, min(exact, 4*time.Minute))
+	}
+}

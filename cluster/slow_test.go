@@ -1,0 +1,260 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/cluster/fitness"
+	"penstock/cluster/peer"
+	"penstock/internal/loop"
+	"penstock/internal/testkit/bubble"
+	"penstock/internal/testkit/wait"
+	"penstock/internal/vfs"
+	"penstock/internal/vfs/errfs"
+)
+
+// startIdle starts nodes with the default timers, whose votes are as slow as their logs.
+func startIdle(t *testing.T, count int) (nodes []*testNode, leader *testNode) {
+	nodes = newTestNodes(t, count)
+	for _, n := range nodes {
+		n.cfg.FS = errfs.Wrap(vfs.OS, func(op errfs.Op) error {
+			if op.Kind == errfs.Commit {
+				time.Sleep(2 * n.log.FsyncTime())
+			}
+			return nil
+		})
+	}
+	startAll(nodes)
+
+	leader = awaitLeader(t, nodes...)
+	wait.Until(t, 10*time.Second, func() bool { return len(eligible(leader)) == count }, "all nodes become eligible")
+	return nodes, leader
+}
+
+// startBusy is like startIdle, but the leader commits a few entries a second and runs rounds of placement.
+func startBusy(t *testing.T, count int) (nodes []*testNode, leader *testNode) {
+	nodes, leader = startIdle(t, count)
+
+	var load sync.WaitGroup
+	t.Cleanup(load.Wait)
+	for _, n := range nodes {
+		c := n.c
+		load.Go(func() {
+			for range loop.Ticks(t.Context(), 300*time.Millisecond) {
+				if owners, _ := c.Owners(); len(owners) > 0 {
+					_, _ = c.Propose(t.Context(), []byte("x")) // The faults make some of them fail.
+				}
+			}
+		})
+	}
+	return nodes, leader
+}
+
+func setFsync(d time.Duration, nodes ...*testNode) {
+	for _, n := range nodes {
+		n.log.fsync.Store(int64(d))
+	}
+}
+
+func eligible(leader *testNode) (ids []string) {
+	owners, _ := leader.c.Owners()
+	for _, o := range owners {
+		if o.Eligible {
+			ids = append(ids, o.ID)
+		}
+	}
+	return ids
+}
+
+// watchLeases returns a function that fails the test if one of the nodes has lost its lease since.
+func watchLeases(t *testing.T, nodes ...*testNode) (requireKept func()) {
+	lost := map[string]<-chan struct{}{}
+	for _, n := range nodes {
+		lost[n.id] = n.c.Lease().Lost()
+	}
+
+	return func() {
+		t.Helper()
+		for id, signal := range lost {
+			select {
+			case <-signal:
+				t.Errorf("%s has lost its lease", id)
+			default:
+			}
+		}
+	}
+}
+
+func TestAnElectionFinishesOnSlowDisks(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct{ nodes, slow int }{{3, 1}, {3, 2}, {5, 2}, {5, 4}} {
+		t.Run(fmt.Sprintf("%d slow survivors of %d nodes", tc.slow, tc.nodes), func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				nodes, leader := startBusy(t, tc.nodes)
+				survivors := otherNodes(nodes, leader)
+				setFsync(700*time.Millisecond, survivors[:tc.slow]...)
+
+				leader.stop()
+
+				began := time.Now()
+				wait.Until(t, time.Minute, func() bool { return leaderOf(survivors...) != nil }, "a survivor leads")
+				t.Log("elected after", time.Since(began))
+			})
+		})
+	}
+}
+
+func TestFollowersNoticeADeadLeaderSoonAfterTheHeartbeatTimeout(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startBusy(t, 5)
+
+		leader.stop()
+		time.Sleep(1500 * time.Millisecond)
+
+		for _, n := range otherNodes(nodes, leader) {
+			require.NotEqual(t, leader.id, n.c.Leader())
+		}
+	})
+}
+
+func TestTheElectionTimeoutFollowsTheDiskAndDoublesUpToALimit(t *testing.T) {
+	timers := Timers{Heartbeat: time.Second, Election: time.Second}
+
+	require.Equal(t, timers, timers.lengthened(time.Millisecond, 0))
+	require.Equal(t, Timers{Heartbeat: time.Second, Election: 6 * time.Second}, timers.lengthened(500*time.Millisecond, 0))
+	require.Equal(t, Timers{Heartbeat: 4 * time.Second, Election: 4 * time.Second}, timers.lengthened(0, 2))
+	require.Equal(t, maxElectionTimeout, timers.lengthened(time.Second, 1000).Election)
+
+	long := Timers{Heartbeat: time.Minute, Election: time.Minute}
+	require.Equal(t, long, long.lengthened(0, 3), "a configured timeout is never shortened")
+}
+
+func TestNothingMovesWhileAllDisksAreEquallySlow(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startBusy(t, 3)
+		term := leader.c.Status().Term
+		requireLeasesKept := watchLeases(t, nodes...)
+
+		setFsync(700*time.Millisecond, nodes...)
+		for range 10 {
+			time.Sleep(time.Second)
+			_, err := followerOf(nodes, leader).c.ReadIndex(t.Context())
+			require.NoError(t, err)
+			require.Len(t, eligible(leader), 3)
+		}
+
+		require.Equal(t, term, leader.c.Status().Term)
+		requireLeasesKept()
+	})
+}
+
+func TestALeaderWaitsForFollowersOnlyAsLongAsTheirDisksExplain(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startBusy(t, 3)
+		followers := otherNodes(nodes, leader)
+		setFsync(700*time.Millisecond, followers...)
+		time.Sleep(3 * time.Second)
+
+		// Opening a segment blocks both followers for a few fsyncs.
+		for _, n := range followers {
+			defer n.hangDisk()()
+		}
+		time.Sleep(2 * time.Second)
+		require.True(t, leader.c.IsLeader())
+
+		// The excuse is no proof of leadership, and it ends.
+		_, err := leader.c.TryReadIndex(within(t, 500*time.Millisecond))
+		require.Error(t, err)
+		wait.Until(t, 5*time.Second, func() bool { return !leader.c.IsLeader() }, "the leader steps down")
+	})
+}
+
+func TestASlowLeaderHandsOverAndGetsWorkAgainAfterItHasRecovered(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		nodes, slow := startBusy(t, 3)
+		requireLeasesKept := watchLeases(t, nodes...)
+
+		setFsync(100*time.Millisecond, slow)
+		successor := awaitLeader(t, otherNodes(nodes, slow)...)
+
+		// The successor has never seen the slow disk, and still keeps work away.
+		setFsync(0, slow)
+		time.Sleep(30 * time.Second)
+		require.Equal(t, fitness.Slow, slow.c.Status().Fitness)
+		require.NotContains(t, eligible(successor), slow.id)
+		requireLeasesKept()
+
+		wait.Until(t, 35*time.Second, func() bool { return len(eligible(successor)) == 3 }, "it is eligible again")
+	})
+}
+
+func TestANodeThatIsBehindHasNoLeaseUntilItHasCaughtUp(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startBusy(t, 3)
+		lagging := followerOf(nodes, leader)
+
+		resume := sync.OnceFunc(lagging.hangDisk())
+		defer resume()
+		wait.Until(t, 15*time.Second, func() bool {
+			owners, _ := leader.c.Owners()
+			return slices.ContainsFunc(owners, func(o OwnerNode) bool { return o.ID == lagging.id && o.Silent > 5*time.Second })
+		}, "its requests for a lease do not keep its emitters from moving")
+		require.False(t, lagging.c.Lease().Valid())
+		require.Equal(t, fitness.Behind, lagging.c.Status().Fitness)
+
+		resume()
+		wait.Until(t, 15*time.Second, lagging.c.Lease().Valid, "it gets its lease back")
+	})
+}
+
+func TestARenewalCountsForNothingIfTheLeaseLapsedBeforeItArrived(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startBusy(t, 3)
+		follower := followerOf(nodes, leader).c
+
+		// The leader renews every held lease, but too late.
+		var lateGrants atomic.Int32
+		leader.c.net.server.Handle(methodLease, peer.FewSlots, func(_ context.Context, from string, request []byte) ([]byte, error) {
+			if held := request[0] == 1; !held || from != follower.cfg.NodeID {
+				return []byte{0}, nil
+			}
+			<-follower.Lease().Lost()
+			lateGrants.Add(1)
+			return []byte{1}, nil
+		})
+
+		<-follower.Lease().Lost()
+		time.Sleep(10 * time.Millisecond)
+
+		require.Positive(t, lateGrants.Load())
+		require.False(t, follower.Lease().Valid())
+	})
+}
+
+func TestATransferSucceedsAlthoughTheSuccessorsVoteOutlastsRaftsTimeout(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startIdle(t, 3)
+		successor := followerOf(nodes, leader)
+		setFsync(600*time.Millisecond, successor)
+		time.Sleep(2 * time.Second)
+
+		err := leader.c.TransferTo(t.Context(), successor.id)
+
+		require.NoError(t, err)
+		require.False(t, leader.c.view.leads())
+	})
+}
