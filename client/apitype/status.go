@@ -96,6 +96,10 @@ type Node struct {
 	State  string `json:"state"`            // ready | not ready | silent
 	Reason string `json:"reason,omitempty"` // unless it is ready
 	Owns   int    `json:"owns"`             // emitters
+	// LagSeconds is how far the node is behind the leader. It is absent if the node is silent, or there is no leader.
+	LagSeconds *float64 `json:"lag_seconds,omitempty"`
+	// Slow means that the leader keeps work away from the node, because of its disk or its lag.
+	Slow bool `json:"slow,omitempty"`
 	// Resources is absent if the node is silent.
 	Resources *Resources `json:"resources,omitempty"`
 }
@@ -105,7 +109,7 @@ type Resources struct {
 	LogBytes      uint64  `json:"log_bytes"`                 // of the log's segment files
 	LogLimitBytes uint64  `json:"log_limit_bytes"`           // wal.max_bytes, or its default for this disk
 	DiskFreeBytes *uint64 `json:"disk_free_bytes,omitempty"` // absent if it is unknown
-	// FsyncSeconds is the mean duration of the log's recent fsyncs. It is absent if there was none.
+	// FsyncSeconds is the median duration of the log's recent fsyncs. It is absent if there were too few.
 	FsyncSeconds float64       `json:"fsync_seconds,omitempty"`
 	Certificates []Certificate `json:"certificates,omitempty"` // none without TLS
 }

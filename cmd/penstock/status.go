@@ -127,15 +127,23 @@ func (o overview) headline(p *page) {
 }
 
 func (o overview) nodeTable(w io.Writer) {
-	row(w, "NODE", "ROLE", "STATE", "EMITTERS", "DETAIL")
+	row(w, "NODE", "ROLE", "STATE", "EMITTERS", "FSYNC", "LAG", "DETAIL")
 	for _, n := range o.Nodes {
 		role := humanize.Role(n.Leader, n.Voter)
 		if len(o.Nodes) == 1 && len(o.standbys()) > 0 {
 			role = "active"
 		}
-		row(w, n.ID, role, n.State, n.Owns, n.Reason)
+
+		var fsync, lag string
+		if n.Resources != nil && n.Resources.FsyncSeconds > 0 {
+			fsync = humanize.Latency(n.Resources.FsyncSeconds)
+		}
+		if n.LagSeconds != nil {
+			lag = humanize.Latency(*n.LagSeconds)
+		}
+		row(w, n.ID, role, n.State, n.Owns, fsync, lag, n.Reason)
 	}
 	for _, node := range o.standbys() {
-		row(w, node, "standby", apitype.NodeReady, "", "")
+		row(w, node, "standby", apitype.NodeReady, "", "", "", "")
 	}
 }

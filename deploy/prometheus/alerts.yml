@@ -68,6 +68,7 @@ groups:
             {{- else if eq $kind "node-in-doubt" }}A node may have lost log entries that it had acknowledged.
             {{- else if eq $kind "node-not-ready" }}A node is not ready, and may reject new events.
             {{- else if eq $kind "node-silent" }}A node is not responding.
+            {{- else if eq $kind "node-slow" }}A node is much slower than the others, which have taken over its work.
             {{- else if eq $kind "nonvoter-behind" }}A non-voting member's copy of the log is more than a minute behind.
             {{- else if eq $kind "offsets-behind" }}The offsets table is not being updated.
             {{- else if eq $kind "offsets-conflict" }}The leader has stopped writing to the offsets table because of a conflict.

@@ -7746,6 +7746,10 @@ components:
       properties:
         id:
           type: string
+        lag_seconds:
+          description: LagSeconds is how far the node is behind the leader. It is absent if the node is silent, or there is no leader.
+          format: double
+          type: number
         leader:
           type: boolean
         owns:
@@ -7758,6 +7762,9 @@ components:
           type: string
         resources:
           $ref: '#/components/schemas/Resources'
+        slow:
+          description: Slow means that the leader keeps work away from the node, because of its disk or its lag.
+          type: boolean
         state:
           description: ready | not ready | silent
           enum:
@@ -8253,7 +8260,7 @@ components:
           minimum: 0
           type: integer
         fsync_seconds:
-          description: FsyncSeconds is the mean duration of the log's recent fsyncs. It is absent if there was none.
+          description: FsyncSeconds is the median duration of the log's recent fsyncs. It is absent if there were too few.
           format: double
           type: number
         log_bytes:

@@ -43,6 +43,14 @@ func Duration(d time.Duration) string {
 	return "over a year"
 }
 
+// Latency formats a short time, given in seconds: "0.4 ms", "300 ms", "2.5 s".
+func Latency(seconds float64) string {
+	if seconds > 0 && seconds < 1 {
+		return Rate(seconds*1000) + " ms"
+	}
+	return Rate(seconds) + " s"
+}
+
 // Seconds is Duration for a number that may exceed a time.Duration.
 func Seconds(seconds float64) string { return Duration(time.Duration(min(seconds, 1e9) * 1e9)) }
 

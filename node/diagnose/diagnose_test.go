@@ -18,6 +18,7 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/cluster"
+	"penstock/cluster/fitness"
 	"penstock/emit"
 	"penstock/internal/delivery"
 	"penstock/internal/limit/cores"
@@ -180,6 +181,7 @@ type three struct {
 	service *Service
 	leader  string
 	down    map[string]bool
+	fitness map[string]fitness.State
 	reports map[string]*report // a node without one hangs
 	calls   int
 
@@ -197,7 +199,7 @@ func (c *three) Status() cluster.Status {
 
 func (c *three) Members() (all []cluster.Member) {
 	for _, id := range []string{"n1", "n2", "n3"} {
-		all = append(all, cluster.Member{ID: id, Suffrage: "voter", Reachable: !c.down[id], Leader: id == c.leader, LastContact: time.Hour})
+		all = append(all, cluster.Member{ID: id, Suffrage: "voter", Reachable: !c.down[id], Leader: id == c.leader, LastContact: time.Hour, Fitness: c.fitness[id]})
 	}
 	return all
 }
@@ -303,6 +305,34 @@ func TestANodeWithoutALeaderSaysSoFirstAndStillAsksTheOthers(t *testing.T) {
 		require.Equal(t, apitype.NodeReady, s.Nodes[1].State)
 		require.Equal(t, "n1 knows no leader", s.Headline)
 		require.Equal(t, "It reaches 2 of 3 voters.", s.Findings[0].Cause)
+	})
+}
+
+func TestASlowNodeGetsOneWarningWithTheFsyncTimes(t *testing.T) {
+	withThree(t, emit.Status{}, func(t *testing.T, c *three) {
+		c.fitness = map[string]fitness.State{"n3": fitness.Slow}
+		c.reports["n2"].Resources = &apitype.Resources{FsyncSeconds: 0.002}
+		c.reports["n3"].Resources = &apitype.Resources{FsyncSeconds: 0.3}
+
+		s := c.status(t, true)
+
+		require.Len(t, s.Findings, 1)
+		require.Equal(t, "n3 is slower than the other nodes", s.Headline)
+		require.Equal(t, apitype.Warning, s.Findings[0].Severity)
+		require.Contains(t, s.Findings[0].Cause, "ms on n2, 300 ms on n3.")
+		require.Equal(t, apitype.NodeReady, s.Nodes[2].State)
+		require.NotNil(t, s.Nodes[2].LagSeconds)
+	})
+}
+
+func TestAMissingLeaderPointsAtTheDisksIfAllVotersRespond(t *testing.T) {
+	withThree(t, emit.Status{}, func(t *testing.T, c *three) {
+		c.leader = ""
+
+		f := c.status(t, true).Findings[0]
+
+		require.Contains(t, f.Cause, "It reaches 3 of 3 voters, so slow disks")
+		require.NotContains(t, f.Remedy, "missing nodes")
 	})
 }
 

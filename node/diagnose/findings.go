@@ -24,6 +24,7 @@ const (
 	unbalanced   kind = "ledger-unbalanced"
 	nodeSilent   kind = "node-silent"
 	nodeNotReady kind = "node-not-ready"
+	nodeSlow     kind = "node-slow"
 	noSpareVoter kind = "no-spare-voter"
 	seedForeign  kind = "seed-foreign"
 	seedWaiting  kind = "seed-waiting"
@@ -72,7 +73,7 @@ const (
 // other findings off the list.
 var (
 	firstKinds = []kind{
-		noLeader, seedForeign, unbalanced, nodeSilent, nodeNotReady, seedWaiting, noSpareVoter, timeInDoubt,
+		noLeader, seedForeign, unbalanced, nodeSilent, nodeNotReady, nodeSlow, seedWaiting, noSpareVoter, timeInDoubt,
 		restoreUnfinished, channelFull, channelRejecting, channelUnknown,
 		emitterBlocked, emitterDown, credentialsRejected, filterMismatch, keysParked, sourceFailing, channelSilent, deadLetters, poison, emitterFailing,
 		emitterBehind, emitterPaused, oftenReceived, moveStuck, windowFilling,
@@ -205,28 +206,18 @@ func (v *view) clusterFindings(nodes []apitype.Node) (all []apitype.Finding) {
 	spare := reachable - (voters/2 + 1)
 
 	if v.cluster.Leader == "" || (spare < 0 && voters > 0) {
-		cause := fmt.Sprintf("It reaches %d of %s", reachable, humanize.Count(voters, "voter"))
-		if voters == 0 {
-			cause = "It has not joined a cluster yet"
-		}
-		electing := spare >= 0 && min(time.Since(v.cluster.LeaderSince), v.now.Sub(v.started)) < electionGrace
-		all = append(all, noLeader.of(severity(!electing), apitype.Finding{
-			Title:       v.deps.Name + " knows no leader",
-			Node:        v.deps.Name,
-			Command:     "penstock cluster status",
-			Cause:       cmp.Or(v.cluster.MajorityLost, cause),
-			Consequence: "It accepts no events, and its counts may be old. Acknowledged events are safe.",
-			Remedy:      "Start or reconnect the missing nodes. A majority of the voters must reach each other.",
-		}))
+		all = append(all, v.noLeaderFinding(nodes, voters, reachable))
 	}
 
 	anyReady := slices.ContainsFunc(nodes, func(n apitype.Node) bool { return n.State == apitype.NodeReady })
 	for _, n := range nodes {
-		switch n.State {
-		case apitype.NodeSilent:
+		switch {
+		case n.State == apitype.NodeSilent:
 			all = append(all, v.silentNodeFinding(n, spare))
-		case apitype.NodeNotReady:
+		case n.State == apitype.NodeNotReady:
 			all = append(all, notReadyFinding(n, !anyReady && v.cluster.Leader != ""))
+		case n.Slow:
+			all = append(all, slowNodeFinding(n, nodes))
 		}
 	}
 
@@ -239,6 +230,59 @@ func (v *view) clusterFindings(nodes []apitype.Node) (all []apitype.Finding) {
 		}))
 	}
 	return all
+}
+
+// noLeaderFinding says where to look for the cause, given the number of voters and of those that this node reaches.
+func (v *view) noLeaderFinding(nodes []apitype.Node, voters, reachable int) apitype.Finding {
+	f := apitype.Finding{
+		Title:       v.deps.Name + " knows no leader",
+		Node:        v.deps.Name,
+		Command:     "penstock cluster status",
+		Cause:       fmt.Sprintf("It reaches %d of %s", reachable, humanize.Count(voters, "voter")),
+		Consequence: "It accepts no events, and its counts may be old. Acknowledged events are safe.",
+		Remedy:      "Start or reconnect the missing nodes. A majority of the voters must reach each other.",
+	}
+
+	// A node that has just died still counts as reachable for a moment, but it sends no status.
+	missing := slices.ContainsFunc(nodes, func(n apitype.Node) bool { return n.Voter && n.State == apitype.NodeSilent })
+	switch {
+	case v.cluster.MajorityLost != "":
+		f.Cause = v.cluster.MajorityLost
+	case voters == 0:
+		f.Cause = "It has not joined a cluster yet"
+	case !missing:
+		f.Cause += ", so slow disks may be holding up the election." + describeFsyncs(nodes)
+		f.Remedy = "Check the latency of the nodes' disks, because each vote must be written to them. The election continues by itself."
+	}
+
+	electing := reachable > voters/2 && min(time.Since(v.cluster.LeaderSince), v.now.Sub(v.started)) < electionGrace
+	return noLeader.of(severity(!electing), f)
+}
+
+// slowNodeFinding describes a node that is ready, but from which the leader keeps work away.
+func slowNodeFinding(n apitype.Node, nodes []apitype.Node) apitype.Finding {
+	return nodeSlow.of(apitype.Warning, apitype.Finding{
+		Title:       n.ID + " is slower than the other nodes",
+		Node:        n.ID,
+		Cause:       "It has had a slow disk or fallen behind within the last minute." + describeFsyncs(nodes),
+		Consequence: "The other nodes take over its work. If one of them stops, the cluster may slow down to this node's speed.",
+		Remedy:      "Check its disk and its network. It gets its emitters back a minute after it has recovered.",
+		Command:     "penstock cluster status",
+	})
+}
+
+// describeFsyncs returns a sentence with the known fsync times, after a space. It returns "" if there are none.
+func describeFsyncs(nodes []apitype.Node) string {
+	var times []string
+	for _, n := range nodes {
+		if n.Resources != nil && n.Resources.FsyncSeconds > 0 {
+			times = append(times, humanize.Latency(n.Resources.FsyncSeconds)+" on "+n.ID)
+		}
+	}
+	if len(times) == 0 {
+		return ""
+	}
+	return " An fsync now takes " + strings.Join(times, ", ") + "."
 }
 
 // notReadyFinding describes a node that is not ready. noneLeft means that the cluster has a leader but no node that accepts

@@ -28,6 +28,7 @@ var sharedProblems = map[kind]string{
 
 	"node-not-ready": problemNode,
 	"node-silent":    problemNode,
+	"node-slow":      problemNode,
 }
 
 func problemOf(f apitype.Finding) string {
@@ -98,6 +99,7 @@ var summaries = map[kind]string{
 	"node-in-doubt":          "A node may have lost log entries that it had acknowledged.",
 	"node-not-ready":         "A node is not ready, and may reject new events.",
 	"node-silent":            "A node is not responding.",
+	"node-slow":              "A node is much slower than the others, which have taken over its work.",
 	"nonvoter-behind":        "A non-voting member's copy of the log is more than a minute behind.",
 	"offsets-behind":         "The offsets table is not being updated.",
 	"offsets-conflict":       "The leader has stopped writing to the offsets table because of a conflict.",

@@ -1,7 +1,6 @@
 package diagnose
 
 import (
-	"sync"
 	"time"
 
 	"penstock/client/apitype"
@@ -14,7 +13,11 @@ func (s *Service) resourcesHere() *apitype.Resources {
 	}
 
 	log := s.deps.Log()
-	out := &apitype.Resources{LogBytes: uint64(log.RetainedBytes), LogLimitBytes: uint64(log.MaxBytes)}
+	out := &apitype.Resources{
+		LogBytes:      uint64(log.RetainedBytes),
+		LogLimitBytes: uint64(log.MaxBytes),
+		FsyncSeconds:  s.deps.Cluster.Status().Fsync.Seconds(),
+	}
 	if log.FreeBytes >= 0 {
 		out.DiskFreeBytes = new(uint64(log.FreeBytes))
 	}
@@ -26,39 +29,5 @@ func (s *Service) resourcesHere() *apitype.Resources {
 			Expires: time.Unix(int64(expiry.value), 0).UTC(),
 		})
 	}
-
-	for _, m := range r.family("penstock_wal_fsync_seconds").GetMetric() {
-		h := m.GetHistogram()
-		out.FsyncSeconds = s.fsyncs.mean(fsyncReading{time.Now(), h.GetSampleCount(), h.GetSampleSum()})
-	}
 	return out
-}
-
-// fsyncReading is the histogram of the log's fsyncs at one time.
-type fsyncReading struct {
-	at      time.Time
-	count   uint64
-	seconds float64
-}
-
-// fsyncs turns the histogram, which counts from the node's start, into a recent mean. It is safe for concurrent use.
-type fsyncs struct {
-	mu           sync.Mutex
-	older, newer fsyncReading
-}
-
-// mean returns the mean fsync time over the last one or two minutes, or since the last call if that is longer ago. It
-// returns 0 if there was no fsync.
-func (f *fsyncs) mean(now fsyncReading) float64 {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if now.at.Sub(f.newer.at) >= time.Minute {
-		f.older = f.newer
-		f.newer = now
-	}
-
-	if now.count <= f.older.count {
-		return 0
-	}
-	return (now.seconds - f.older.seconds) / float64(now.count-f.older.count)
 }

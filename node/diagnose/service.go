@@ -91,7 +91,6 @@ type Service struct {
 
 	reports  shared[map[string]*report]
 	groups   shared[deadletter.Groups]
-	fsyncs   fsyncs
 	exported atomic.Pointer[[]apitype.Finding] // by UpdateMetrics, for Collect
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/cluster"
+	"penstock/cluster/fitness"
 	"penstock/fsm"
 	"penstock/internal/calendar"
 	"penstock/internal/delivery"
@@ -278,6 +279,10 @@ func (v *view) nodes(emitters []emitter) []apitype.Node {
 		}
 		if r := v.reports[m.ID]; r != nil {
 			n.Resources = r.Resources
+		}
+		if n.State != apitype.NodeSilent && v.cluster.Leader != "" {
+			n.LagSeconds = new(m.Lag.Seconds())
+			n.Slow = m.Fitness != fitness.Fit
 		}
 		all = append(all, n)
 	}
