@@ -11,8 +11,8 @@ import (
 const installIdleTimeout = 5 * time.Second
 
 // withIdleTimeout makes a snapshot installation fail if its sender stops sending. Raft reads a snapshot on its main
-// goroutine without a deadline, and meanwhile the node neither votes nor hears another leader. TCP keep-alive detects a
-// leader that lost power, but not one that is suspended or blocked on its disk, because its kernel still responds.
+// goroutine without a deadline, and meanwhile the node neither votes nor hears another leader. The connection ends by
+// itself if the leader loses power, but not if it is blocked on its disk, because it then still sends pulses.
 func (t *Transport) withIdleTimeout(rpc raft.RPC) raft.RPC {
 	req, ok := rpc.Command.(*raft.InstallSnapshotRequest)
 	if !ok || rpc.Reader == nil {

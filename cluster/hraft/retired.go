@@ -11,7 +11,7 @@ import (
 // The library keeps its connections until they fail, and backs off after each failure. Closing them for a rotation
 // would delay heartbeats and abort snapshots. Instead, a retired connection rejects the next request before sending
 // any of it. The library drops the connection, and skipRetired retries the request at once. A pipeline simply ends,
-// and the library opens another.
+// and the library opens another. A connection that has died in the pool counts as retired too.
 
 func (c *trackedConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)

@@ -70,7 +70,7 @@ func (e *Endpoint) Dial(ctx context.Context, addr string, h Header) (net.Conn, e
 }
 
 func (e *Endpoint) dial(ctx context.Context, addr string, h Header, port *certs.Port) (net.Conn, error) {
-	tcp, err := e.network.Dial(ctx, &net.Dialer{Timeout: DialTimeout, KeepAliveConfig: keepAlive}, addr)
+	tcp, err := e.network.Dial(ctx, &net.Dialer{Timeout: DialTimeout, KeepAlive: noKeepAlive}, addr)
 	if err != nil {
 		return nil, err
 	}
@@ -91,6 +91,7 @@ func (e *Endpoint) dial(ctx context.Context, addr string, h Header, port *certs.
 		return nil, fmt.Errorf("dial %s: %w", addr, err)
 	}
 
+	l.Conn = newPulseConn(l.Conn, tcp)
 	e.track(l)
 	return l, nil
 }
@@ -149,6 +150,7 @@ func (e *Endpoint) accept(tcp net.Conn, port *certs.Port, allowed func(Header) e
 	}
 
 	tcp.SetDeadline(time.Time{})
+	l.Conn = newPulseConn(l.Conn, tcp)
 	e.track(l)
 	return l, h, nil
 }

@@ -19,8 +19,8 @@ const (
 	DialTimeout    = time.Second     // for the TCP connection
 )
 
-// keepAlive detects within 11 s a peer that lost power, and so never closed its connections.
-var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 2 * time.Second, Count: 3}
+// noKeepAlive turns off TCP's keep-alive, because pulses do its job (pulse.go).
+const noKeepAlive = -1
 
 // Policy is the caller's part in admitting connections.
 type Policy struct {
@@ -64,8 +64,7 @@ func (e *ListenError) Unwrap() error { return e.Err }
 
 // Listen opens the port named "raft" or "gossip". Every error is a *ListenError.
 func (e *Endpoint) Listen(port, addr string, policy Policy) (*Listener, error) {
-	// serve enables keep-alive after the handshake, which saves four system calls for each unauthenticated caller.
-	cfg := net.ListenConfig{KeepAlive: -1}
+	cfg := net.ListenConfig{KeepAlive: noKeepAlive}
 	ln, err := e.network.Listen(cfg, addr)
 	if err != nil {
 		return nil, &ListenError{Port: port, Addr: addr, Err: err}
@@ -141,10 +140,6 @@ func (l *Listener) serve(p *inbound) {
 		return
 	}
 	defer conn.Close()
-
-	if tcp, ok := p.conn.(*net.TCPConn); ok {
-		_ = tcp.SetKeepAliveConfig(keepAlive) // fails only if the connection is already closed
-	}
 
 	l.mu.Lock()
 	admitted := l.mu.conns.promote(p, h.From)

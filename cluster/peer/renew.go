@@ -26,11 +26,11 @@ const (
 )
 
 // ErrRetired means that a request was not sent because its connection is retired. Send it on a new connection.
-var ErrRetired = errors.New("the connection is being renewed")
+var ErrRetired = errors.New("the connection is being replaced")
 
 // link is an authenticated connection, together with the credentials that it was opened with.
 type link struct {
-	net.Conn
+	net.Conn          // a *pulseConn once the handshake is over
 	tcp      net.Conn // below TLS
 	endpoint *Endpoint
 	port     *certs.Port
@@ -46,18 +46,18 @@ type link struct {
 	distrusted time.Time // zero while the peer is trusted
 }
 
-// Close skips the closing alert of TLS, because writing it can block. All messages carry their own length.
 func (l *link) Close() error {
 	l.endpoint.mu.Lock()
 	delete(l.endpoint.links, l)
 	l.endpoint.mu.Unlock()
-	return l.tcp.Close()
+	return l.Conn.Close()
 }
 
-// Retired reports whether a connection from Dial should take no new requests.
+// Retired reports whether a connection from Dial should take no new requests, because it is being renewed or has
+// ended.
 func Retired(conn net.Conn) bool {
 	l, ok := conn.(*link)
-	return ok && l.retired.Load()
+	return ok && (l.retired.Load() || l.Conn.(*pulseConn).ended())
 }
 
 // track registers a new connection. Its handshake is also how this node learns that a peer has a new certificate.

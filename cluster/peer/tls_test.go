@@ -113,7 +113,7 @@ func TestNeighbouringModesConnectAndPreferTLS(t *testing.T) {
 				got := "plain"
 				if conn, err := from.connect(to, kind); err != nil {
 					got = "rejected"
-				} else if _, ok := conn.(*link).Conn.(*tls.Conn); ok {
+				} else if _, ok := conn.(*link).Conn.(*pulseConn).Conn.(*tls.Conn); ok {
 					got = "tls"
 				}
 				require.Equal(t, want[i][j], got, "kind %d from %s to %s", kind, from.id, to.id)

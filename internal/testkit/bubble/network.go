@@ -16,21 +16,36 @@ import (
 	"penstock/internal/vnet"
 )
 
-// networks has the vnet.Network of each test that runs in a bubble.
+// networks has the machine of each test that runs in a bubble.
 var networks sync.Map
+
+type machine struct {
+	net     *simnet.Net
+	process *simnet.Process
+}
+
+var loopback = netip.MustParseAddr("127.0.0.1")
 
 // connect gives the test one machine, with the address 127.0.0.1.
 func connect(t *testing.T) {
-	networks.Store(t, simnet.New(1).Start(netip.MustParseAddr("127.0.0.1")))
+	n := simnet.New(1)
+	networks.Store(t, machine{net: n, process: n.Start(loopback)})
 	t.Cleanup(func() { networks.Delete(t) })
 }
 
 // Network returns the network of the test's bubble, or the real one outside a bubble.
 func Network(t testing.TB) vnet.Network {
 	if n, ok := networks.Load(t); ok {
-		return n.(vnet.Network)
+		return n.(machine).process
 	}
 	return vnet.OS
+}
+
+// Blackhole silently drops all further traffic of the connections that are open in the test's bubble.
+func Blackhole(t testing.TB) {
+	n, ok := networks.Load(t)
+	require.True(t, ok, "the test does not run in a bubble")
+	n.(machine).net.Blackhole(loopback, loopback)
 }
 
 // FreeAddr returns an unused address of the test's network, on loopback.

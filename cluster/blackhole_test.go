@@ -1,0 +1,87 @@
+package cluster
+
+import (
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"penstock/cluster/hraft"
+	"penstock/cluster/peer"
+	"penstock/internal/testkit/bubble"
+)
+
+func requireAllLanesWork(t *testing.T, nodes []*testNode) {
+	t.Helper()
+	for _, from := range nodes {
+		for _, to := range otherNodes(nodes, from) {
+			for _, lane := range []peer.Lane{peer.LaneControl, peer.LaneBulk} {
+				_, err := from.c.net.client.Call(t.Context(), lane, to.id, "unknown", nil)
+				require.ErrorIs(t, err, peer.ErrNoMethod)
+			}
+		}
+	}
+}
+
+func TestEveryNodeCommitsSoonAfterAllConnectionsDieSilently(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		awaitLeader(t, nodes...)
+		for _, n := range nodes {
+			n.propose(t, "before")
+		}
+		requireAllLanesWork(t, nodes)
+
+		bubble.Blackhole(t)
+		time.Sleep(9 * time.Second)
+
+		began := time.Now()
+		requireAllLanesWork(t, nodes)
+		for _, n := range nodes {
+			n.propose(t, "after")
+		}
+		awaitSame(t, nodes...)
+		require.Less(t, time.Since(began), time.Second)
+	})
+}
+
+func TestAVoteSpendsNoTimeOnConnectionsThatDiedInThePool(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+		leader.propose(t, "x")
+		awaitSame(t, nodes...)
+
+		followers := otherNodes(nodes, leader)
+		from, to := followers[0], followers[1]
+		ask := func() error {
+			header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(from.id), Addr: []byte(from.id)}
+			return from.c.view.instance().trans.RequestPreVote(raft.ServerID(to.id), raft.ServerAddress(to.id),
+				&raft.RequestPreVoteRequest{RPCHeader: header}, &raft.RequestPreVoteResponse{})
+		}
+
+		var wg sync.WaitGroup
+		for range hraft.KeptConnections {
+			wg.Go(func() { assert.NoError(t, ask()) })
+		}
+		wg.Wait()
+
+		// The leader reconnects at once, so that no election empties the pool.
+		bubble.Blackhole(t)
+		for _, n := range followers {
+			leader.c.net.moved(n.id)
+		}
+		time.Sleep(6 * time.Second)
+
+		began := time.Now()
+		require.NoError(t, ask())
+		require.Less(t, time.Since(began), time.Second)
+	})
+}

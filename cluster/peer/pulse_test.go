@@ -1,0 +1,124 @@
+package peer
+
+import (
+	"bytes"
+	"io"
+	"net"
+	"os"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/internal/testkit/frozen"
+)
+
+func withPulses(t *testing.T, conn net.Conn) *pulseConn {
+	c := newPulseConn(conn, conn)
+	t.Cleanup(func() { c.Close() })
+	return c
+}
+
+func requireReceives(t *testing.T, conn net.Conn, want []byte) {
+	t.Helper()
+	got := make([]byte, len(want))
+	_, err := io.ReadFull(conn, got)
+	require.NoError(t, err)
+	require.Equal(t, want, got)
+}
+
+func TestSilenceEndsBlockedReadsAndWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		near, _ := net.Pipe()
+		c := withPulses(t, near)
+		began := time.Now()
+
+		_, err := c.Write([]byte("lost"))
+		require.ErrorIs(t, err, errNoPulse)
+		_, err = c.Read(make([]byte, 1))
+		require.ErrorIs(t, err, errNoPulse)
+		require.Equal(t, 5*time.Second, time.Since(began))
+	})
+}
+
+func TestAnIdleConnectionOutlivesTheDeadlineOfItsLastRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		near, far := net.Pipe()
+		a, b := withPulses(t, near), withPulses(t, far)
+
+		a.SetDeadline(time.Now().Add(time.Minute))
+		_, err := a.Read(make([]byte, 1))
+		require.ErrorIs(t, err, os.ErrDeadlineExceeded)
+		time.Sleep(time.Minute)
+
+		a.SetDeadline(time.Time{})
+		go a.Write([]byte("next"))
+		requireReceives(t, b, []byte("next"))
+	})
+}
+
+func TestABlockedReaderHoldsUpAWriteOnlyUntilItsDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		near, far := net.Pipe()
+		a, b := withPulses(t, near), withPulses(t, far)
+		large := bytes.Repeat([]byte("snapshot"), maxChunk)
+
+		go a.Write(large)
+		time.Sleep(time.Minute)
+		requireReceives(t, b, large)
+
+		a.SetWriteDeadline(time.Now().Add(time.Minute))
+		_, err := a.Write(large)
+		require.ErrorIs(t, err, os.ErrDeadlineExceeded)
+	})
+}
+
+func TestASlowTransferNeedsNoPulses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		near, far := net.Pipe()
+		go func() {
+			for _, b := range []byte("\x04\x00slow") {
+				time.Sleep(4 * time.Second)
+				far.Write([]byte{b})
+			}
+		}()
+
+		requireReceives(t, withPulses(t, near), []byte("slow"))
+	})
+}
+
+// suspendedConn sleeps through the deadline of its first read.
+type suspendedConn struct {
+	net.Conn
+	resumed bool
+}
+
+func (c *suspendedConn) Read(p []byte) (int, error) {
+	if !c.resumed {
+		time.Sleep(time.Minute)
+		c.resumed = true
+	}
+	return c.Conn.Read(p)
+}
+
+func TestASuspendedProcessDoesNotBlameItsPeer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		near, far := net.Pipe()
+		go far.Write([]byte("\x04\x00here"))
+
+		requireReceives(t, withPulses(t, &suspendedConn{Conn: near}), []byte("here"))
+	})
+}
+
+func TestChunksMatchTheirFixture(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		near, far := net.Pipe()
+		go withPulses(t, near).Write([]byte("data"))
+
+		dataAndPulse := make([]byte, 8)
+		_, err := io.ReadFull(far, dataAndPulse)
+		require.NoError(t, err)
+		frozen.Equal(t, "testdata/format/chunks", dataAndPulse)
+	})
+}
