@@ -35,7 +35,7 @@ func (p *Producer) Cancel(ctx context.Context, r apitype.CancelRequest) (map[str
 	var last error
 	var unknown bool
 	for sleep(ctx, route.wait()) {
-		statuses, err := p.postCancel(ctx, route.base(), r)
+		statuses, err := p.postCancel(ctx, route, r)
 		if err == nil {
 			return statuses, nil
 		}
@@ -100,9 +100,9 @@ func (p *Producer) awaitSends(ctx context.Context, r apitype.CancelRequest) erro
 
 // postCancel makes one request. A 200 response counts only if it lists emitters, because it could otherwise be a proxy's
 // page.
-func (p *Producer) postCancel(ctx context.Context, base string, r apitype.CancelRequest) (map[string]string, error) {
+func (p *Producer) postCancel(ctx context.Context, route *route, r apitype.CancelRequest) (map[string]string, error) {
 	body, _ := json.Marshal(r) // Strings cannot fail.
-	resp, err := p.client.attempt(ctx, base, request{
+	resp, err := p.client.attempt(ctx, route.base(), &route.left, request{
 		method: http.MethodPost,
 		path:   path("channels", p.channel, "cancel"),
 		header: http.Header{"Content-Type": {"application/json"}},

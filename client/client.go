@@ -12,6 +12,7 @@ import (
 	"net/http/httptrace"
 	"net/url"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 	"unicode"
@@ -22,7 +23,8 @@ type Config struct {
 	// Addresses lists one or more nodes, each as host:port or as an http or https URL.
 	Addresses []string
 	// Timeout limits one attempt at one node, not counting any wait that the request asks for. The default of
-	// 15s exceeds the server's deadline, so that the server's definite response arrives first.
+	// 15s exceeds the server's deadline, so that the server's definite response arrives first. With several
+	// addresses, an attempt ends after about 2s if the node does not respond to a probe either.
 	Timeout time.Duration
 	// Token is sent with each request, unless it is empty. It never appears in errors.
 	Token string
@@ -45,6 +47,10 @@ type Client struct {
 	stale   bool
 	http    *http.Client
 	current atomic.Int64 // index into bases of the node that responded last
+	left    departures
+
+	mu     sync.Mutex
+	probes map[string]*probe // the latest for each base
 }
 
 // maxResponse is the maximum size of a response that is read into memory.
@@ -61,7 +67,7 @@ func New(cfg Config) (*Client, error) {
 		return nil, errors.New("client: the token has a line break or another control character")
 	}
 
-	c := &Client{timeout: cfg.Timeout, token: cfg.Token, stale: cfg.Stale}
+	c := &Client{timeout: cfg.Timeout, token: cfg.Token, stale: cfg.Stale, probes: map[string]*probe{}}
 	if c.timeout <= 0 {
 		c.timeout = 15 * time.Second
 	}
@@ -73,6 +79,7 @@ func New(cfg Config) (*Client, error) {
 		}
 		c.bases = append(c.bases, base)
 	}
+	c.left.bases = c.bases
 
 	transport := cfg.Transport
 	if transport == nil {
@@ -160,7 +167,7 @@ func (c *Client) do(ctx context.Context, r request) (*http.Response, error) {
 	var first, unknown error
 	for i := range c.bases {
 		n := (start + i) % len(c.bases)
-		resp, err := c.attempt(ctx, c.bases[n], r)
+		resp, err := c.attempt(ctx, c.bases[n], &c.left, r)
 		if err == nil && r.idempotent {
 			err = bufferBody(resp)
 		}
@@ -174,6 +181,12 @@ func (c *Client) do(ctx context.Context, r request) (*http.Response, error) {
 			first = err // a node's response is more useful than a connection error
 		}
 
+		// Even if this request can't fail over, the next one must not go to a vanished node.
+		next := int64((n + 1) % len(c.bases))
+		if c.left.within(c.bases[n], skipVanishedFor) {
+			c.current.Store(next)
+		}
+
 		canFailOver := mayTryNextNode(err, r.write) || (r.idempotent && Unknown(err))
 		if ctx.Err() != nil || !canFailOver {
 			return nil, stillUnknown(err, unknown)
@@ -182,7 +195,7 @@ func (c *Client) do(ctx context.Context, r request) (*http.Response, error) {
 		if unknown == nil && Unknown(err) {
 			unknown = err
 		}
-		c.current.Store(int64((n + 1) % len(c.bases)))
+		c.current.Store(next)
 	}
 
 	if unknown != nil {
@@ -223,9 +236,21 @@ func mayTryNextNode(err error, write bool) bool {
 	return errors.Is(err, errNotSent) || !write
 }
 
-// attempt sends the request to one node. On success, the caller must close the response body.
-func (c *Client) attempt(ctx context.Context, base string, r request) (*http.Response, error) {
-	ctx, progress, cancel := attemptContext(ctx, c.timeout+r.wait, r.stream)
+// attempt sends the request to one node, and notes in left if that node vanishes. On success, the caller must close the
+// response body.
+func (c *Client) attempt(ctx context.Context, base string, left *departures, r request) (*http.Response, error) {
+	ctx, progress, stopDeadline := attemptContext(ctx, c.timeout+r.wait, r.stream)
+	ctx, abandon := context.WithCancelCause(ctx)
+	stopWatching := c.watch(base, left, r.wait, abandon)
+	cancel := func() {
+		stopWatching()
+		stopDeadline()
+	}
+
+	// A stream is meant to last, so only its headers can be late.
+	if r.stream {
+		defer stopWatching()
+	}
 
 	u := base + r.path
 	if len(r.query) > 0 {

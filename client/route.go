@@ -10,6 +10,7 @@ import (
 type route struct {
 	addresses []address
 	current   int
+	left      departures
 }
 
 type address struct {
@@ -25,7 +26,7 @@ type address struct {
 const minAvoidTime = 30 * time.Second
 
 func newRoute(bases []string) *route {
-	r := &route{}
+	r := &route{left: departures{bases: bases}}
 	for _, base := range bases {
 		r.addresses = append(r.addresses, address{base: base})
 	}
@@ -34,7 +35,16 @@ func newRoute(bases []string) *route {
 
 func (r *route) base() string        { return r.addresses[r.current].base }
 func (r *route) wait() time.Duration { return time.Until(r.addresses[r.current].retryAt) }
-func (r *route) next()               { r.current = (r.current + 1) % len(r.addresses) }
+
+// next moves to the next address whose node has not just vanished.
+func (r *route) next() {
+	for range r.addresses {
+		r.current = (r.current + 1) % len(r.addresses)
+		if !r.left.within(r.base(), skipVanishedFor) {
+			return
+		}
+	}
+}
 
 // backOff records a failure at the current address, and delays the next request to it.
 func (r *route) backOff(err error) {

@@ -113,7 +113,7 @@ func (s *sender) overdue(f *Future) error {
 // post makes one request. A 200 response counts only if it has a result for each event, because it could otherwise be a
 // proxy's page.
 func (s *sender) post(ctx context.Context, body []byte, events int) ([]apitype.SentEvent, error) {
-	resp, err := s.client.attempt(ctx, s.route.base(), request{
+	resp, err := s.client.attempt(ctx, s.route.base(), &s.route.left, request{
 		method: http.MethodPost,
 		path:   path("channels", s.channel, "events"),
 		query:  url.Values{"detail": {"1"}},

@@ -4,8 +4,12 @@ import (
 	"net/http"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"penstock/client/apitype"
+	"penstock/internal/testkit/systems"
 )
 
 // oneByOne makes one request for each event.
@@ -50,4 +54,47 @@ func shunsLeader(t *testing.T, language string) {
 	d := open(t, language, command{Addresses: s.addresses})
 	d.oneByOne(5)
 	require.Equal(t, []int{0, 1, 0, 0, 0, 0}, s.nodes())
+}
+
+func leavesVanishedNode(t *testing.T, language string) {
+	s := newScripted(t, 2, func(c *call) {
+		switch {
+		case c.node == 0:
+			<-c.request.Context().Done()
+		case c.number == 1: // The election must not send the producer back to the first node.
+			c.reject(apitype.Problem{Status: 503, Type: apitype.KindNoLeader})
+		default:
+			c.forbid()
+		}
+	})
+	s.silent.Store(0, nil)
+
+	d := open(t, language, command{Addresses: s.addresses, TimeoutMS: int(time.Hour.Milliseconds())})
+	d.expect(d.enqueue(command{}), unknown)
+	require.Equal(t, []int{0, 1, 1}, s.nodes())
+}
+
+// The Go library has these tests in its own package, in virtual time.
+func TestTheOtherProducersWaitForSlowNodes(t *testing.T) {
+	systems.Only(t)
+	for name, test := range map[string]struct{ silent, want []int }{
+		"a node that responds to probes keeps its request":     {want: []int{0}},
+		"a network that is too slow for probes can still work": {silent: []int{0, 1}, want: []int{0, 1}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			inParallel(t, func(t *testing.T, language string) {
+				s := newScripted(t, 2, func(c *call) {
+					time.Sleep(5 * time.Second)
+					c.commit()
+				})
+				for _, node := range test.silent {
+					s.silent.Store(node, nil)
+				}
+
+				open(t, language, command{Addresses: s.addresses, TimeoutMS: int(patience.Milliseconds())}).oneByOne(1)
+				require.Equal(t, test.want, s.nodes())
+			}, "python", "typescript")
+		})
+	}
 }

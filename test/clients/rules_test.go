@@ -29,6 +29,7 @@ var rules = map[string]func(t *testing.T, language string){
 	"an unknown outcome stays unknown after a rejection":  staysUnknown,
 	"a retry ends before the dedup window does":           stopsRetrying,
 	"an unavailable node is left at once":                 failsOver,
+	"a vanished node is left, with an unknown outcome":    leavesVanishedNode,
 	"an overloaded node gets its pause":                   honoursRetryAfter,
 	"a request that never fits a limit shrinks":           shrinks,
 	"an interim response is no rejection":                 awaitsFinalResponse,

@@ -21,6 +21,7 @@ type scripted struct {
 	t         *testing.T
 	addresses []string
 	script    func(*call)
+	silent    sync.Map // the set of nodes that ignore probes
 
 	mu        sync.Mutex
 	calls     []*call
@@ -53,6 +54,11 @@ func newScripted(t *testing.T, nodes int, script func(*call)) *scripted {
 
 func (s *scripted) handler(node int) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/readyz" {
+			s.respondToProbe(w, r, node)
+			return
+		}
+
 		body, err := io.ReadAll(r.Body)
 		if err != nil {
 			return
@@ -71,6 +77,14 @@ func (s *scripted) handler(node int) http.HandlerFunc {
 		s.script(c)
 		c.body = nil
 	}
+}
+
+// respondToProbe says that the node is not ready, which must be enough to show that it is still there.
+func (s *scripted) respondToProbe(w http.ResponseWriter, r *http.Request, node int) {
+	if _, silent := s.silent.Load(node); silent {
+		<-r.Context().Done()
+	}
+	w.WriteHeader(http.StatusServiceUnavailable)
 }
 
 func (s *scripted) seen() (calls []*call, stored []string) {

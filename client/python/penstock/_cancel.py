@@ -37,7 +37,7 @@ class Cancellation:
             )
 
         address = self._route.current
-        response = self._connection.cancel(address, self._body, self.time_left())
+        response = self._connection.cancel(address, self._body, self.time_left(), self._route.may_leave())
         if not isinstance(response, Failure):
             return response
 

@@ -1,8 +1,10 @@
 """One request to one address, and the meaning of its response."""
 
 import contextlib
+import errno
 import http.client
 import json
+import math
 import selectors
 import socket
 import ssl
@@ -18,7 +20,9 @@ from ._event import Problem
 from ._route import Address
 
 _CONNECT_TIMEOUT = 3.0
-_WATCHDOG_SLACK = 0.05  # the watchdog must fire after the deadline of its request
+_PROBE_INTERVAL = 1.0
+_PROBE_TIMEOUT = 1.0
+_WATCHDOG_TICK = 0.05
 _MAX_TIMEOUT = 2e6  # a socket takes no infinity
 _MAX_RESPONSE = 16 << 20
 _MAX_UNTRUSTED_TEXT = 200
@@ -45,8 +49,23 @@ class Failure:
     retry_after: float = 0
 
 
+@dataclass(slots=True)
+class _Request:
+    address: Address
+    sock: socket.socket
+    deadline: float
+    probe_at: float  # infinite while no probe is planned
+
+    def abort(self) -> None:
+        with contextlib.suppress(OSError):
+            socket.socket.shutdown(self.sock, socket.SHUT_RDWR)  # the method of an SSLSocket would switch TLS off
+
+
 class Connection:
-    """An HTTP connection that neither retries nor follows redirects. Only interrupt may be called from another thread."""
+    """An HTTP connection that neither retries nor follows redirects.
+
+    Only interrupt and probe_if_late may be called from another thread.
+    """
 
     def __init__(self, channel: str, token: str | None, tls: ssl.SSLContext | None, timeout: float) -> None:
         self._path = f"/v1/channels/{quote(channel, safe='')}"
@@ -61,10 +80,10 @@ class Connection:
         self._timeout = min(timeout, _MAX_TIMEOUT)
 
         self._open: tuple[Address, http.client.HTTPConnection] | None = None
-        self._busy: tuple[socket.socket, float] | None = None  # with the deadline of its request
+        self._busy: _Request | None = None
         self._ended = False
 
-    def post(self, address: Address, body: bytes, events: int) -> Success | Failure:
+    def post(self, address: Address, body: bytes, events: int, may_leave: bool) -> Success | Failure:
         def interpret(response: http.client.HTTPResponse, text: bytes) -> Success | Failure:
             if response.status < 300:
                 return _success(response, text, events)
@@ -72,9 +91,10 @@ class Connection:
                 return _with_results(response, [{"conflict": True}] * events)
             return _rejection(response, text, self._token)
 
-        return self._exchange(address, "/events?detail=1", "application/cloudevents-batch+json", body, interpret)
+        content_type = "application/cloudevents-batch+json"
+        return self._exchange(address, "/events?detail=1", content_type, body, may_leave, interpret)
 
-    def cancel(self, address: Address, body: bytes, time_left: float) -> dict[str, str] | Failure:
+    def cancel(self, address: Address, body: bytes, time_left: float, may_leave: bool) -> dict[str, str] | Failure:
         """Returns the status of each emitter. The connection must be the caller's own, because this shortens its timeout."""
 
         def interpret(response: http.client.HTTPResponse, text: bytes) -> dict[str, str] | Failure:
@@ -82,14 +102,18 @@ class Connection:
 
         # The producer's thread for deadlines watches only the connection of its events.
         self._timeout = min(self._timeout, time_left)
-        watchdog = threading.Timer(self._timeout + _WATCHDOG_SLACK, self.interrupt)
-        watchdog.daemon = True
-        watchdog.start()
+        done = threading.Event()
+        threading.Thread(target=self._watch, args=(done,), daemon=True).start()
         try:
-            return self._exchange(address, "/cancel", "application/json", body, interpret)
+            return self._exchange(address, "/cancel", "application/json", body, may_leave, interpret)
         finally:
-            watchdog.cancel()
+            done.set()
             self.close()
+
+    def _watch(self, done: threading.Event) -> None:
+        while not done.wait(_WATCHDOG_TICK):
+            self.interrupt()
+            self.probe_if_late()
 
     def _exchange(
         self,
@@ -97,14 +121,17 @@ class Connection:
         path: str,
         content_type: str,
         body: bytes,
+        may_leave: bool,
         interpret: Callable[[http.client.HTTPResponse, bytes], _T],
     ) -> _T | Failure:
-        deadline = time.monotonic() + self._timeout
+        began = time.monotonic()
+        deadline = began + self._timeout
+        probe_at = began + _PROBE_INTERVAL if may_leave else math.inf
         sent = False
 
         try:
             connection = self._connect(address)
-            self._busy = (connection.sock, deadline)
+            self._busy = _Request(address, connection.sock, deadline, probe_at)
             if self._ended:
                 raise ConnectionAbortedError("the producer is closed")
 
@@ -122,6 +149,9 @@ class Connection:
                 return interpret(response, text)
         except Exception as error:  # whatever it is, the events must get an outcome
             self.close()
+            if address.left_at > began:
+                return Failure("the node responded to neither the request nor a probe", sent)
+
             reason = (
                 f"{type(error).__name__}: {_sanitize(str(error), self._token)}"  # it may quote a malformed response
             )
@@ -135,9 +165,37 @@ class Connection:
             self._ended = True
 
         busy = self._busy
-        if busy and (permanently or time.monotonic() > busy[1]):
-            with contextlib.suppress(OSError):
-                socket.socket.shutdown(busy[0], socket.SHUT_RDWR)  # the method of an SSLSocket would switch TLS off
+        if busy and (permanently or time.monotonic() > busy.deadline):
+            busy.abort()
+
+    def probe_if_late(self) -> None:
+        """Finds out in the background whether the node is merely busy, and ends the request if it has vanished."""
+        busy = self._busy
+        if not busy or time.monotonic() < busy.probe_at:
+            return
+
+        busy.probe_at = math.inf
+        with contextlib.suppress(RuntimeError):  # no thread can start while the interpreter exits
+            threading.Thread(target=self._probe, args=(busy,), daemon=True).start()
+
+    def _probe(self, request: _Request) -> None:
+        if not self._has_vanished(request.address):
+            request.probe_at = time.monotonic() + _PROBE_INTERVAL
+        elif self._busy is request:
+            request.address.left_at = time.monotonic()
+            request.abort()
+
+    def _has_vanished(self, address: Address) -> bool:
+        """Any response shows that the node is there, and so does the closed port of one that is shutting down."""
+        try:
+            with contextlib.closing(self._unconnected(address, _PROBE_TIMEOUT)) as connection:
+                connection.request("GET", "/readyz")
+                connection.getresponse().close()
+        except OSError as error:
+            return isinstance(error, TimeoutError) or error.errno in (errno.EHOSTUNREACH, errno.ENETUNREACH)
+        except http.client.HTTPException:
+            pass
+        return False
 
     def close(self) -> None:
         if self._open:
@@ -149,20 +207,21 @@ class Connection:
             return self._open[1]
         self.close()
 
-        connection: http.client.HTTPConnection
-        timeout = min(_CONNECT_TIMEOUT, self._timeout)
-        if address.secure:
-            self._tls = self._tls or ssl.create_default_context()
-            first_hop = address.proxy or address
-            connection = http.client.HTTPSConnection(first_hop.host, first_hop.port, timeout=timeout, context=self._tls)
-            if address.proxy:
-                connection.set_tunnel(address.host, address.port, address.proxy.headers)
-        else:
-            connection = http.client.HTTPConnection(address.host, address.port, timeout=timeout)
-
+        connection = self._unconnected(address, min(_CONNECT_TIMEOUT, self._timeout))
         self._open = (address, connection)
         connection.connect()
         connection.sock.settimeout(self._timeout)
+        return connection
+
+    def _unconnected(self, address: Address, timeout: float) -> http.client.HTTPConnection:
+        if not address.secure:
+            return http.client.HTTPConnection(address.host, address.port, timeout=timeout)
+
+        self._tls = self._tls or ssl.create_default_context()
+        first_hop = address.proxy or address
+        connection = http.client.HTTPSConnection(first_hop.host, first_hop.port, timeout=timeout, context=self._tls)
+        if address.proxy:
+            connection.set_tunnel(address.host, address.port, address.proxy.headers)
         return connection
 
 

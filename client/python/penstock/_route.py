@@ -1,6 +1,7 @@
 """The choice among a producer's addresses. Responses name nodes only by id, so none can lead it elsewhere."""
 
 import copy
+import math
 import random
 import time
 from collections.abc import Sequence
@@ -15,6 +16,10 @@ _MAX_RETRY_AFTER = 30.0
 # How long the search for the leader avoids a failed address, because trying an unreachable one delays events by seconds.
 # The time doubles with each further failure, up to four times.
 _FIRST_AVOIDANCE = 30.0
+# A producer must not return to a vanished leader while the other nodes elect a new one.
+_SKIP_VANISHED_FOR = 5.0
+# A node is left only once in this time, so that requests succeed on a network that is too slow for probes.
+_LEAVE_ONCE_IN = 30.0
 
 
 @dataclass(slots=True)
@@ -27,6 +32,10 @@ class Address:
     failures: int = 0  # consecutive failures
     paused_until: float = 0  # no request is sent here before this time
     avoid_until: float = 0  # the search for the leader skips it until this time
+    left_at: float = -math.inf  # when a request was last abandoned because the node had vanished
+
+    def left_within(self, seconds: float) -> bool:
+        return time.monotonic() - self.left_at < seconds
 
 
 def _parse(text: str, secure: bool) -> Address:
@@ -67,7 +76,16 @@ class Route:
         return max(0, self.current.paused_until - time.monotonic())
 
     def next(self) -> None:
-        self._at = (self._at + 1) % len(self._addresses)
+        """Moves to the next address whose node has not just vanished."""
+        for _ in self._addresses:
+            self._at = (self._at + 1) % len(self._addresses)
+            if not self.current.left_within(_SKIP_VANISHED_FOR):
+                return
+
+    def may_leave(self) -> bool:
+        """Whether a request to the current address may be abandoned, which takes another one that is worth trying."""
+        candidates = sum(not address.left_within(_LEAVE_ONCE_IN) for address in self._addresses)
+        return candidates > 1 and not self.current.left_within(_LEAVE_ONCE_IN)
 
     def back_off(self, retry_after: float) -> None:
         """Gives the current address a pause. The random part keeps clients with the same Retry-After apart."""

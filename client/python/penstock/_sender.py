@@ -138,6 +138,7 @@ class Sender:
             time.sleep(_TICK)
             self._queue.expire()
             self._connection.interrupt()
+            self._connection.probe_if_late()
 
     def _send_all(self) -> None:
         """Sends one request at a time, always with the oldest events, which keeps them in order."""
@@ -148,7 +149,7 @@ class Sender:
 
             began = time.monotonic()
             address = self._route.current
-            response = self._connection.post(address, body, len(batch))
+            response = self._connection.post(address, body, len(batch), self._route.may_leave())
             if isinstance(response, Success):
                 self._commit(batch, response)
                 _let_callers_run(batch)

@@ -60,7 +60,8 @@ class Cancellation {
    */
   async #attempt(aborted) {
     const address = this.#route.current;
-    const response = await Promise.race([this.#connection.cancel(address, this.#body), aborted]);
+    const request = this.#connection.cancel(address, this.#body, this.#route.mayLeave());
+    const response = await Promise.race([request, aborted]);
     if (!response) {
       this.#unknown = true;
       return undefined;

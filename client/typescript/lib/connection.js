@@ -6,6 +6,7 @@
 const http = require("node:http");
 const https = require("node:https");
 const { messageOf } = require("./event.js");
+const { watch } = require("./probe.js");
 const { TunnelAgent } = require("./proxy.js");
 
 const CONNECT_TIMEOUT_MS = 3000;
@@ -21,7 +22,7 @@ const EVENTS = { path: "/events?detail=1", contentType: "application/cloudevents
 const CANCEL = { path: "/cancel", contentType: "application/json" };
 
 /**
- * @typedef {{ origin: string, proxy: Proxy | undefined }} Address
+ * @typedef {{ origin: string, proxy: Proxy | undefined, leftAt: number }} Address
  * @typedef {{ position: string, duplicate_of?: string, conflict?: boolean, poisoned?: boolean }} Result
  * @typedef {{ results: Result[], node: string, leader: string }} Success
  * @typedef {object} Failure
@@ -55,11 +56,14 @@ class Connection {
     this.#tls = { ...tls };
   }
 
-  /** @param {Address} address @param {string} body @param {number} events @returns {Promise<Success | Failure>} */
-  async post(address, body, events) {
+  /**
+   * @param {Address} address @param {string} body @param {number} events @param {boolean} mayLeave
+   * @returns {Promise<Success | Failure>}
+   */
+  async post(address, body, events, mayLeave) {
     const progress = { connected: false };
     try {
-      const { response, text } = await this.#exchange(address, EVENTS, body, progress);
+      const { response, text } = await this.#exchange(address, EVENTS, body, mayLeave, progress);
       const status = response.statusCode ?? 0;
       if (status >= 200 && status < 300) return success(response, text, events);
 
@@ -72,11 +76,14 @@ class Connection {
     }
   }
 
-  /** @param {Address} address @param {string} body @returns {Promise<{ statuses: Record<string, CancelStatus> } | Failure>} */
-  async cancel(address, body) {
+  /**
+   * @param {Address} address @param {string} body @param {boolean} mayLeave
+   * @returns {Promise<{ statuses: Record<string, CancelStatus> } | Failure>}
+   */
+  async cancel(address, body, mayLeave) {
     const progress = { connected: false };
     try {
-      const { response, text } = await this.#exchange(address, CANCEL, body, progress);
+      const { response, text } = await this.#exchange(address, CANCEL, body, mayLeave, progress);
       const status = response.statusCode ?? 0;
       if (status >= 200 && status < 300) return { statuses: statusesOf(text) };
       return rejection(response, status, text, this.#token);
@@ -101,10 +108,11 @@ class Connection {
   }
 
   /**
-   * @param {Address} address @param {typeof EVENTS} endpoint @param {string} body @param {{ connected: boolean }} progress
+   * @param {Address} address @param {typeof EVENTS} endpoint @param {string} body @param {boolean} mayLeave
+   * @param {{ connected: boolean }} progress
    * @returns {Promise<{ response: http.IncomingMessage, text: string }>}
    */
-  #exchange(address, endpoint, body, progress) {
+  #exchange(address, endpoint, body, mayLeave, progress) {
     const secure = address.origin.startsWith("https:");
     const headers = { "content-type": endpoint.contentType, ...this.#headers };
     const options = { method: "POST", path: this.#path + endpoint.path, headers, agent: this.#agentFor(address) };
@@ -118,6 +126,7 @@ class Connection {
 
     /** @type {NodeJS.Timeout[]} */
     let timers = [];
+    let stopWatching = () => {};
     return new Promise((resolve, reject) => {
       /** @param {string} reason */
       const giveUp = (reason) => {
@@ -128,6 +137,13 @@ class Connection {
         setTimeout(giveUp, this.#timeoutMs, "timed out"),
         setTimeout(() => progress.connected || giveUp("timed out while connecting"), CONNECT_TIMEOUT_MS),
       ];
+
+      if (mayLeave) {
+        stopWatching = watch(address.origin, options.agent, () => {
+          address.leftAt = performance.now();
+          giveUp("the node responded to neither the request nor a probe");
+        });
+      }
 
       request.on("error", reject);
       request.on("response", (response) => {
@@ -148,7 +164,10 @@ class Connection {
       });
 
       request.end(body);
-    }).finally(() => timers.forEach(clearTimeout));
+    }).finally(() => {
+      timers.forEach(clearTimeout);
+      stopWatching();
+    });
   }
 }
 

@@ -137,7 +137,7 @@ class Producer {
     const began = performance.now();
     const address = this.#route.current;
     this.#sending = true;
-    const response = await this.#connection.post(address, body, batch.length);
+    const response = await this.#connection.post(address, body, batch.length, this.#route.mayLeave());
 
     for (const event of batch) {
       event.sending = false;

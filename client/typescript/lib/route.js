@@ -9,12 +9,17 @@ const MAX_RETRY_AFTER_MS = 30_000;
 // How long the search for the leader avoids a failed address, because trying an unreachable one delays events by seconds.
 // The time doubles with each further failure, up to four times.
 const FIRST_AVOIDANCE_MS = 30_000;
+// A producer must not return to a vanished leader while the other nodes elect a new one.
+const SKIP_VANISHED_FOR_MS = 5000;
+// A node is left only once in this time, so that requests succeed on a network that is too slow for probes.
+const LEAVE_ONCE_IN_MS = 30_000;
 
 class Address {
   node = ""; // the id of the node that last responded here
   failures = 0; // consecutive failures
   pausedUntil = 0; // no request is sent here before this time
   avoidUntil = 0; // the search for the leader skips it until this time
+  leftAt = -Infinity; // when a request was last abandoned because the node had vanished
 
   /** @param {string} text @param {boolean} secure */
   constructor(text, secure) {
@@ -30,6 +35,11 @@ class Address {
     this.text = text;
     this.origin = url.origin;
     this.proxy = proxyFor(url);
+  }
+
+  /** @param {number} ms */
+  leftWithin(ms) {
+    return performance.now() - this.leftAt < ms;
   }
 }
 
@@ -65,8 +75,18 @@ class Route {
     return this.current.pausedUntil - performance.now();
   }
 
+  // Moves to the next address whose node has not just vanished.
   next() {
-    this.#at = (this.#at + 1) % this.#addresses.length;
+    for (let tried = 0; tried < this.#addresses.length; tried++) {
+      this.#at = (this.#at + 1) % this.#addresses.length;
+      if (!this.current.leftWithin(SKIP_VANISHED_FOR_MS)) return;
+    }
+  }
+
+  // Whether a request to the current address may be abandoned, which takes another one that is worth trying.
+  mayLeave() {
+    const candidates = this.#addresses.filter((address) => !address.leftWithin(LEAVE_ONCE_IN_MS));
+    return candidates.length > 1 && candidates.includes(this.current);
   }
 
   /**

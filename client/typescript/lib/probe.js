@@ -1,0 +1,54 @@
+// A machine that loses its power or its network closes no connections. Probes tell it from a node that is merely busy.
+"use strict";
+
+const http = require("node:http");
+const https = require("node:https");
+
+const PROBE_INTERVAL_MS = 1000;
+const PROBE_TIMEOUT_MS = 1000;
+const UNREACHABLE = ["EHOSTUNREACH", "ENETUNREACH"];
+
+/**
+ * Probes a node until it has vanished, or until the returned function is called.
+ * @param {string} origin @param {http.Agent | undefined} agent @param {() => void} onVanished
+ */
+function watch(origin, agent, onVanished) {
+  let stopped = false;
+  let timer = setTimeout(probe, PROBE_INTERVAL_MS);
+
+  async function probe() {
+    const vanished = await hasVanished(origin, agent);
+    if (stopped) return;
+
+    if (vanished) onVanished();
+    else timer = setTimeout(probe, PROBE_INTERVAL_MS);
+  }
+
+  return () => {
+    stopped = true;
+    clearTimeout(timer);
+  };
+}
+
+/**
+ * Any response shows that the node is there, and so does the closed port of one that is shutting down.
+ * @param {string} origin @param {http.Agent | undefined} agent @returns {Promise<boolean>}
+ */
+function hasVanished(origin, agent) {
+  return new Promise((resolve) => {
+    const request = (origin.startsWith("https:") ? https : http).get(`${origin}/readyz`, { agent });
+    const timer = setTimeout(finish, PROBE_TIMEOUT_MS, true);
+
+    /** @param {boolean} vanished */
+    function finish(vanished) {
+      resolve(vanished);
+      clearTimeout(timer);
+      request.destroy();
+    }
+
+    request.on("response", () => finish(false));
+    request.on("error", (/** @type {NodeJS.ErrnoException} */ error) => finish(UNREACHABLE.includes(error.code ?? "")));
+  });
+}
+
+module.exports = { watch };
