@@ -53,6 +53,10 @@ func TestAHeavyRequestHoldsNoCPUSlotWhileItWaitsForTheCluster(t *testing.T) {
 					other.stop()
 					other.done <- other.wait() // for withQueues
 				}
+
+				// Let the last node step down first, because that would end the request early.
+				time.Sleep(3 * time.Second)
+
 				responded := make(chan struct{})
 				go func() {
 					defer close(responded)
