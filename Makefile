@@ -120,10 +120,10 @@ sim: bin/sim ## whole clusters in virtual time, with new seeds, for FOR=5m
 sim-mutants: ## search for each planted bug with the simulator, for at most FOR; MUTANTS="a b" selects
 	@jepsen/sim/mutants.sh $(FOR) '$(MUTANTS)' $(ARGS)
 
-jepsen: jepsen-deps build-core bin/jepsen ## the fault harness, in 33 minutes; like the next three, it needs root on Linux
+jepsen: jepsen-deps build-core bin/jepsen ## the fault harness, in 36 minutes; like the next three, it needs root on Linux
 	bin/jepsen suite --binary bin/penstock $(ARGS)
 
-jepsen-short: jepsen-deps build-core bin/jepsen ## its short form, in 7 minutes
+jepsen-short: jepsen-deps build-core bin/jepsen ## its short form, in 8 minutes
 	bin/jepsen suite --short --binary bin/penstock $(ARGS)
 
 jepsen-mutants: jepsen-deps bin/jepsen ## search for each planted bug with the harness

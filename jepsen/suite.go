@@ -42,6 +42,7 @@ func scenarios(short bool, each, mixed time.Duration) []scenario {
 			{"clocks", []string{"clocks"}, 40 * time.Second, 3, "ext4", func(o *runner.Options) { slow(o); apart(o) }, ""},
 			{"queues", []string{"kill", "partition", "power"}, 25 * time.Second, 3, "ext4", func(o *runner.Options) { slow(o); queues(o) }, ""},
 			onBucket("bucket", 24*time.Second, slow),
+			{"degraded", []string{"slow-election", "blackhole"}, 16 * time.Second, 3, "ext4", slow, ""},
 		}
 	}
 
@@ -49,6 +50,9 @@ func scenarios(short bool, each, mixed time.Duration) []scenario {
 	for _, f := range nemesis.Kinds() {
 		if f.Clocks {
 			continue // the run would be too short for a dedup window to end
+		}
+		if f.Degrades {
+			continue // these share one run, in which each acts alone
 		}
 
 		s := scenario{name: f.Name, nemesis: []string{f.Name}, time: each, nodes: 3, fs: "ext4"}
@@ -111,7 +115,8 @@ func scenarios(short bool, each, mixed time.Duration) []scenario {
 	return append(list,
 		onBucket("bucket", 3*time.Minute, func(*runner.Options) {}), // long enough for an outage of a minute
 		onBucket("bucket with a cut log", 24*time.Second, trimmed),
-		onBucket("bucket with kept disks", 24*time.Second, func(o *runner.Options) { trimmed(o); o.Bucket.KeepDisks = true }))
+		onBucket("bucket with kept disks", 24*time.Second, func(o *runner.Options) { trimmed(o); o.Bucket.KeepDisks = true }),
+		scenario{name: "degraded", nemesis: []string{"degraded"}, time: 40 * time.Second, nodes: 3, fs: "ext4"})
 }
 
 // onBucket plays every fault of a bucket at least once, which takes about a minute.
@@ -158,7 +163,7 @@ func suiteCommand() *cobra.Command {
 
 	cmd := &cobra.Command{
 		Use:   "suite",
-		Short: "each nemesis alone, then mixed, then the cases: about 33 minutes; --short: about 7",
+		Short: "each nemesis alone, then mixed, then the cases: about 36 minutes; --short: about 8",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := ensureBinary(cmd, &o); err != nil {
@@ -221,7 +226,7 @@ func suiteCommand() *cobra.Command {
 	}
 
 	runFlags(cmd, &o)
-	cmd.Flags().BoolVar(&short, "short", false, "the seven-minute form")
+	cmd.Flags().BoolVar(&short, "short", false, "the eight-minute form")
 	cmd.Flags().DurationVar(&each, "each", 16*time.Second, "time with faults of each nemesis alone")
 	cmd.Flags().DurationVar(&mixed, "mixed", 100*time.Second, "time with faults of each mix")
 	cmd.Flags().StringSliceVar(&open, "open", nil, "scenarios that are known to be open, with the checks that may fail: bitflip=liveness+logs; listed, but not counted")

@@ -72,8 +72,10 @@ func TestTheLongSuiteHasEveryKindAloneAndMixed(t *testing.T) {
 		}
 		kinds, err := nemesis.Expand(s.nemesis)
 		require.NoError(t, err)
-		if len(kinds) == 1 {
-			alone[kinds[0]] = true
+		if len(kinds) == 1 || s.name == "degraded" {
+			for _, kind := range kinds {
+				alone[kind] = true
+			}
 		} else {
 			mixed++
 		}

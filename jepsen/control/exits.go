@@ -13,11 +13,17 @@ const (
 	ExitDamage     = 3  // log damage that cannot currently be repaired
 	ExitDiskFault  = 10 // a write or fsync failed
 	ExitWiped      = 11 // a wiped, foreign or restored directory
+	ExitVersion    = 13 // data of another version
 	ExitRemoved    = 15 // removed from the cluster
 	ExitLateDamage = 17 // log damage that the next start repairs or cuts off
 
 	exitDrainFailed = 14 // of a drain that SIGTERM began
 )
+
+// Final reports whether a supervisor leaves the node down after this exit, so that only an operator brings it back.
+func (e Exit) Final() bool {
+	return e.Code == ExitWiped || e.Code == ExitVersion || e.Code == ExitRemoved
+}
 
 // lingering extends an allowance after its withdrawal, because the fault may still end the process a moment later.
 const lingering = 2 * time.Second

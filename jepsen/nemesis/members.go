@@ -109,7 +109,7 @@ func changeMember(ctx context.Context, a *Action, n *control.Node) (what string,
 		return "", err
 	}
 
-	// Restart the node as a supervisor would. It must exit again.
+	// Restart the node by hand. It must exit again.
 	if err := n.Process.Start(); err != nil {
 		return "", err
 	}
@@ -139,8 +139,8 @@ func ends(ctx context.Context, a *Action, n *control.Node) error {
 	return nil
 }
 
-// member makes a node a voter again. It keeps restarting the node meanwhile, because a removed node exits until it has been
-// joined.
+// member makes a node a voter again, as an operator would. It keeps starting the node meanwhile, because a removed node exits
+// until it has been joined.
 func member(ctx context.Context, a *Action, n *control.Node) error {
 	joined := make(chan error, 1)
 	go func() { joined <- a.Join(ctx, n.ID) }()
@@ -149,7 +149,7 @@ func member(ctx context.Context, a *Action, n *control.Node) error {
 	defer tick.Stop()
 
 	for {
-		if err := restart(ctx, a, n); err != nil {
+		if err := startNode(ctx, a, n); err != nil {
 			a.log(history.Note, "%v", err)
 		}
 		select {
@@ -157,7 +157,7 @@ func member(ctx context.Context, a *Action, n *control.Node) error {
 			if err != nil {
 				return err
 			}
-			return restart(ctx, a, n)
+			return startNode(ctx, a, n)
 		case <-tick.C:
 		}
 	}

@@ -53,6 +53,11 @@ type Env struct {
 	// Write sends one event to a node until the node acknowledges it or ctx ends. The history records it.
 	Write func(ctx context.Context, host string) error
 
+	// Progress returns once a node has acknowledged new events and the emitters have caught up with them, or with an error
+	// when ctx ends. A degraded cluster gets ProgressTimeout for that.
+	Progress        func(ctx context.Context, host string) error
+	ProgressTimeout time.Duration
+
 	// Date returns a node's wall clock, from its HTTP Date header.
 	Date   func(ctx context.Context, host string) (time.Time, error)
 	TmpDir string // for traces
@@ -193,6 +198,9 @@ type Fault struct {
 
 	// Alone means that no other fault runs in the same window. Damage also waits for a healthy cluster before and after.
 	Alone, Damage bool
+	// Degrades means that it begins on a healthy cluster, and lasts until that has made progress. Every node must work again
+	// afterwards. The group "mixed" excludes it.
+	Degrades bool
 	// Clocks means that it needs per-node wall clocks, so mixes exclude it.
 	Clocks bool
 	// Idle means that it holds the writers, so the group "mixed" excludes it.
@@ -210,7 +218,7 @@ type Fault struct {
 
 // Kinds lists every fault, by the order of the README.
 func Kinds() []Fault {
-	return slices.Concat(processFaults(), powerFaults(), networkFaults(), diskFaults(), damageFaults(), destinationFaults(), ownerFaults(), memberFaults(), clockFaults())
+	return slices.Concat(processFaults(), powerFaults(), networkFaults(), diskFaults(), damageFaults(), destinationFaults(), ownerFaults(), memberFaults(), clockFaults(), degradedFaults())
 }
 
 // Find returns the fault of a name.
@@ -227,16 +235,17 @@ func Groups() map[string][]string {
 	groups := map[string][]string{"all": nil, "crash": nil, "network": nil, "disk": nil, "damage": nil}
 	for _, f := range Kinds() {
 		groups["all"] = append(groups["all"], f.Name)
-		if !f.Damage && !f.Clocks && !f.Idle {
+		if !f.Damage && !f.Clocks && !f.Idle && !f.Degrades {
 			groups["mixed"] = append(groups["mixed"], f.Name)
 		}
 	}
 
 	for group, kinds := range map[string][]Fault{
-		"crash":   slices.Concat(processFaults(), powerFaults()),
-		"network": networkFaults(),
-		"disk":    diskFaults(),
-		"damage":  damageFaults(),
+		"crash":    slices.Concat(processFaults(), powerFaults()),
+		"network":  networkFaults(),
+		"disk":     diskFaults(),
+		"damage":   damageFaults(),
+		"degraded": degradedFaults(),
 	} {
 		for _, f := range kinds {
 			groups[group] = append(groups[group], f.Name)

@@ -157,7 +157,7 @@ func one(ctx context.Context, env *Env, step Step, id int) {
 		Rand:   rand.New(rand.NewPCG(step.Salt, 1)),
 	}
 
-	if fault.Damage {
+	if fault.Damage || fault.Degrades {
 		if err := healthy(ctx, env); err != nil {
 			a.log(history.Note, "left out: not all nodes were healthy before it: %v", err)
 			return
@@ -209,6 +209,10 @@ func one(ctx context.Context, env *Env, step Step, id int) {
 	}
 	a.log(history.End, "")
 
+	if fault.Degrades && ctx.Err() == nil {
+		a.requireProgress(ctx, "after", env.Cluster.Nodes())
+	}
+
 	// The restarted node may still find the damage and exit, so its exit codes stay allowed until it is healthy.
 	if fault.Damage {
 		_ = healthy(ctx, env)
@@ -245,8 +249,17 @@ func howMany(nodes, total int, r *rand.Rand) int {
 	return nodes
 }
 
-// restart starts a node unless it is running, and logs a note if it exits again immediately.
+// restart starts a node as a supervisor would, so an exit that is final is a violation.
 func restart(ctx context.Context, a *Action, n *control.Node) error {
+	if exit, _ := n.Process.LastExit(); exit.Final() {
+		a.log(history.Violation, "%s ended with %v, after which no supervisor starts it again", n.ID, exit)
+		return nil
+	}
+	return startNode(ctx, a, n)
+}
+
+// startNode starts a node unless it is running, and logs a note if it exits again immediately.
+func startNode(ctx context.Context, a *Action, n *control.Node) error {
 	if n.Process.Running() {
 		return nil
 	}

@@ -34,6 +34,10 @@ func (r *run) nemesisEnv() *nemesis.Env {
 		Applied:     r.obs.Highest,
 		HoldWriters: func(held bool) { r.env.Held.Store(held) },
 		Write:       r.writeOne,
+
+		Progress:        r.progress,
+		ProgressTimeout: r.scaled(progressTimeout),
+
 		Join: func(ctx context.Context, id string) error {
 			for _, suffrage := range []string{"nonvoter", "voter"} { // a vote comes only once it has caught up
 				err := poll(ctx, func(ctx context.Context) error {

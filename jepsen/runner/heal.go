@@ -15,7 +15,7 @@ import (
 	"penstock/jepsen/history"
 )
 
-// heal undoes whatever may still be broken and starts what does not run.
+// heal undoes whatever may still be broken and starts the nodes that a supervisor would start.
 func (r *run) heal(ctx context.Context) error {
 	var errs []error
 	for _, e := range webhooks() {
@@ -41,6 +41,9 @@ func (r *run) heal(ctx context.Context) error {
 		}
 
 		errs = append(errs, control.Flush(ctx, r.cluster.Net, n.Host))
+		if exit, _ := n.Process.LastExit(); exit.Final() {
+			continue // the liveness phase reports it
+		}
 		if n.Process.Running() {
 			_ = n.Process.Signal(syscall.SIGCONT)
 		}
