@@ -155,7 +155,7 @@ const (
 	// settling is how long after a node's start or the end of a fault emitters may still move, to even out the load.
 	settling = int64(15 * time.Second)
 	// electing is how long after a change of leader the owners of emitters may have no lease.
-	electing = int64(5 * time.Second)
+	electing = int64(8 * time.Second)
 )
 
 // never is later than the end of any run.

@@ -168,7 +168,7 @@ func killLeader(ctx context.Context, a *Action) error {
 	a.log(history.Note, "%s, the leader, ended with %v", leader.ID, exit)
 
 	// Give another node time to become the leader.
-	if err := sleep(ctx, 3*time.Second); err != nil {
+	if err := sleep(ctx, failoverTime); err != nil {
 		return err
 	}
 	return restart(ctx, a, leader)

@@ -206,7 +206,7 @@ func flipPair(ctx context.Context, a *Action) error {
 		return restart(ctx, a, victim)
 	})
 	a.damages(victim)
-	step := max(a.Hold/4, time.Second)
+	step := max(a.Hold/4, failoverTime/2)
 
 	if err := each(late, func(n *control.Node) error { return pauseOne(a, n) }); err != nil {
 		return err

@@ -22,7 +22,7 @@ func ownerFaults() []Fault {
 	}}
 }
 
-// moveTimeout is how long an emitter may take to move: the lease, 5 s of silence, an election, on a busy machine.
+// moveTimeout is how long an emitter may take to move: the lease, the owner's silence, an election, on a busy machine.
 const moveTimeout = 30 * time.Second
 
 func cutOwner(ctx context.Context, a *Action) error {

@@ -155,7 +155,7 @@ func pauseKill(ctx context.Context, a *Action) error {
 		return err
 	})
 
-	step := max(a.Hold/4, time.Second)
+	step := max(a.Hold/4, failoverTime/2)
 	if err := each(late, func(n *control.Node) error { return pauseOne(a, n) }); err != nil {
 		return err
 	}

@@ -26,6 +26,9 @@ const (
 	retryHold   = 5 * time.Second
 )
 
+// failoverTime is how long a fault waits for the other nodes to replace a leader, at the default cluster.heartbeat.
+const failoverTime = 4 * time.Second
+
 // Run executes the plan. Any kind that was never confirmed then gets two more tries on its own. Run returns
 // once all faults are undone, even if ctx ends early.
 func Run(ctx context.Context, env *Env, windows []Window) error {

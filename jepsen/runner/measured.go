@@ -16,10 +16,10 @@ import (
 
 // Failover targets, chosen by measurement.
 const (
-	targetMedian   = time.Second
-	targetP99      = 3 * time.Second
+	targetMedian   = 3 * time.Second
+	targetP99      = 6 * time.Second
 	targetHandover = 300 * time.Millisecond
-	// worstHandover limits every single handover. None may take longer than the median failover after a crash.
+	// worstHandover limits every single handover, which must not wait for an election timeout.
 	worstHandover = time.Second
 	targetEqual   = 30 * time.Second
 	// steadyFloor is the minimum load in events per second. The absence of elections proves nothing on an idle

@@ -45,10 +45,10 @@ func TestAMeasurementIsJudgedByItsTargetsAndByHowMuchWasMeasured(t *testing.T) {
 		{"no term was told", func(m *Measured) { m.Steady.TermFrom, m.Steady.TermTo = 0, 0 }, check.Invalid},
 		{"a false election", func(m *Measured) { m.Steady.TermTo++ }, check.Fail},
 		{"slow median", func(m *Measured) {
-			m.Kills[0].Took = 1100 * time.Millisecond
-			m.Kills[1].Took = 1200 * time.Millisecond
+			m.Kills[0].Took = targetMedian + time.Millisecond
+			m.Kills[1].Took = targetMedian + time.Millisecond
 		}, check.Fail},
-		{"slow worst", func(m *Measured) { m.Kills[1].Took = 4 * time.Second }, check.Fail},
+		{"slow worst", func(m *Measured) { m.Kills[1].Took = targetP99 + time.Second }, check.Fail},
 		{"slow hand-over", func(m *Measured) { m.Handovers[0].Took, m.Handovers[1].Took = time.Second, time.Second }, check.Fail},
 		{"one slow hand-over", func(m *Measured) { m.Handovers[1].Took = 1100 * time.Millisecond }, check.Fail},
 		{"a failed drain", func(m *Measured) { m.Handovers[0].Exit = "exit code 14" }, check.Fail},
