@@ -6,6 +6,8 @@ import (
 	"io"
 	"io/fs"
 	"os"
+
+	"penstock/internal/vfs"
 )
 
 // recover cleans up the directory at startup. It removes interrupted rewrites, moves invalid lines to the
@@ -58,6 +60,11 @@ func (v *Volume) recover() error {
 func (v *Volume) recoverActive() error {
 	if _, err := v.fs.Stat(v.path(activeName)); errors.Is(err, fs.ErrNotExist) {
 		return nil
+	}
+
+	// The last process may have ended before it could cut off a record whose fsync had failed.
+	if err := vfs.SyncAndDropCache(v.fs, v.path(activeName)); err != nil {
+		return err
 	}
 
 	number := v.next

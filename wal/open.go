@@ -18,8 +18,8 @@ const lockName = "LOCK"
 // ErrInUse if another process has them open.
 //
 // After an unclean stop, the page cache may hold data that never reached the
-// disk. Open therefore syncs the newest segment and drops its cached pages
-// before reading it.
+// disk. Open therefore syncs the mark and the newest segment, and drops their
+// cached pages before reading them.
 func Open(dir string, cfg Config) (*Log, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
@@ -92,6 +92,11 @@ func (l *Log) report() {
 // recover loads the log and prepares the directory for appending. It first finishes any repair that a crash interrupted,
 // and otherwise changes nothing until the log has been verified.
 func (l *Log) recover() error {
+	// If the last process failed to clear the closed flag, the page cache may hide that the flag is still on the disk.
+	if err := vfs.SyncAndDropCache(l.fs, filepath.Join(l.dir, markName)); err != nil {
+		return fmt.Errorf("wal: %w", err)
+	}
+
 	if err := l.finishRepairs(); err != nil {
 		return err
 	}

@@ -41,6 +41,10 @@ func TestAStartBypassesThePageCacheOfTheNewestSegmentUnlessTheLogWasClosed(t *te
 		var mu sync.Mutex
 		var got, want []errfs.Op
 		l, err := Open(testDir, testConfig(t, withPageCache(c.log.image().put(t), func(op errfs.Op) error {
+			if filepath.Base(op.Path) == markName {
+				return nil
+			}
+
 			mu.Lock()
 			defer mu.Unlock()
 			if isSegmentSync(op) || op.Kind == opDropCache {
@@ -57,6 +61,20 @@ func TestAStartBypassesThePageCacheOfTheNewestSegmentUnlessTheLogWasClosed(t *te
 		}
 		require.Equal(t, want, got, i)
 	}
+}
+
+func TestAStartReadsTheMarkFromTheDiskRatherThanThePageCache(t *testing.T) {
+	path := filepath.Join(testDir, markName)
+	disk := errfs.LostWrites{FS: small().closed().image().put(t), Path: path}
+
+	var err error
+	disk.OnDisk, err = vfs.ReadFile(small().closed().doubted().image().put(t), path)
+	require.NoError(t, err)
+
+	l, err := Open(testDir, testConfig(t, disk))
+	require.NoError(t, err)
+	defer l.Close()
+	require.Error(t, l.recovery.MarkBadSlot)
 }
 
 func TestAStartReportsATornBatchAndHowLongItTook(t *testing.T) {

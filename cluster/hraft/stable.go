@@ -71,6 +71,11 @@ func OpenStable(dir datadir.Dir, fresh bool, fatal func(int, error)) (*StableSto
 		}
 	}
 
+	// Raft repeats a vote that it finds here without storing it again, so it must find only what is durable.
+	if err := vfs.SyncAndDropCache(dir.FS, path); err != nil {
+		return nil, datadir.ExitDuring(datadir.ExitDisk, "open the vote store", err)
+	}
+
 	bolt, raw, err := openBolt(dir.FS, path)
 	if err != nil {
 		return nil, &datadir.ExitError{Code: datadir.ExitDisk, Err: err}

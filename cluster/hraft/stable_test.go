@@ -13,6 +13,8 @@ import (
 
 	"penstock/cluster/datadir"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/vfs"
+	"penstock/internal/vfs/errfs"
 	"penstock/internal/watchdog/watchdogtest"
 )
 
@@ -38,6 +40,25 @@ func TestStableStoreKeepsTermAndVote(t *testing.T) {
 	vote, err := s.Get([]byte("LastVoteCand"))
 	require.NoError(t, err)
 	require.Equal(t, "n2", string(vote))
+}
+
+func TestAVoteWhoseFsyncFailedIsGoneAfterARestart(t *testing.T) {
+	dir := t.TempDir()
+	s, err := OpenStable(datadir.On(nil, dir), true, nil)
+	require.NoError(t, err)
+	onDisk, err := os.ReadFile(s.Path)
+	require.NoError(t, err)
+	require.NoError(t, s.Set([]byte("LastVoteCand"), []byte("n2")))
+	require.NoError(t, s.Close())
+
+	disk := errfs.LostWrites{FS: vfs.OS, Path: s.Path, OnDisk: onDisk}
+	s, err = OpenStable(datadir.On(disk, dir), false, nil)
+	require.NoError(t, err)
+	defer s.Close()
+
+	vote, err := s.Get([]byte("LastVoteCand"))
+	require.NoError(t, err)
+	require.Empty(t, vote)
 }
 
 // breakStable changes the values of the store behind its back.

@@ -89,6 +89,11 @@ func Open(path string, cfg Config) (*Store, error) {
 		return nil, fmt.Errorf("open checkpoint: %w", err)
 	}
 
+	// The node deletes log that the checkpoint covers, so it must not see a checkpoint that is only in the page cache.
+	if err := vfs.SyncAndDropCache(cfg.FS, path); err != nil {
+		return nil, fmt.Errorf("open checkpoint: %w", err)
+	}
+
 	f, err := openFile(cfg.FS, path)
 	if err != nil {
 		return nil, fmt.Errorf("open checkpoint: %w", err)

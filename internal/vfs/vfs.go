@@ -87,6 +87,27 @@ type CacheDropper interface {
 	DropCache() error
 }
 
+// SyncAndDropCache makes reads of a file return only what is durable. An earlier process may have ended before its fsync,
+// or after a failed one, which can leave pages in the cache that the kernel will never write. A missing file is no error.
+func SyncAndDropCache(fsys FS, name string) (err error) {
+	f, err := fsys.OpenFile(name, os.O_RDWR, 0)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+
+	if err := f.Sync(); err != nil {
+		return err
+	}
+	if cached, ok := f.(CacheDropper); ok {
+		return cached.DropCache()
+	}
+	return nil
+}
+
 // Writeback is implemented by files whose content can be sent to the disk before a Sync, so that the Sync
 // finds little to do.
 type Writeback interface {
