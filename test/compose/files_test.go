@@ -175,8 +175,8 @@ func TestNodeConfigurationOfComposeIsAccepted(t *testing.T) {
 	}
 }
 
-// systemd restarts the node after a panic or a watchdog exit (both 2), and after a lost transfer (1). It does not
-// restart after damage, disk faults or removal. Both volumes are writable, and a drain has enough time.
+// systemd restarts the node after every failure except a wrong directory, a newer format or removal. Both volumes are
+// writable, and a drain has enough time.
 func TestSystemdUnitRestartsOnlyAfterRecoverableExits(t *testing.T) {
 	b, err := os.ReadFile(filepath.Join(root, "deploy/systemd/penstock.service"))
 	require.NoError(t, err)
@@ -187,10 +187,10 @@ func TestSystemdUnitRestartsOnlyAfterRecoverableExits(t *testing.T) {
 		}
 	}
 	require.Equal(t, "on-failure", unit["Restart"])
-	require.Equal(t, strings.Fields("3 10 11 13 15"), strings.Fields(unit["RestartPreventExitStatus"]))
+	require.Equal(t, strings.Fields("11 13 15"), strings.Fields(unit["RestartPreventExitStatus"]))
 	require.Equal(t, "notify", unit["Type"])
-	require.Equal(t, "600", unit["StartLimitIntervalSec"], "a panic at every start must not restart forever")
-	require.Equal(t, "30", unit["StartLimitBurst"])
+	require.Equal(t, "0", unit["StartLimitIntervalSec"], "DNS may come up long after the node")
+	require.Equal(t, "SIGPIPE", unit["RestartForceExitStatus"])
 	require.Equal(t, []string{"penstock", "penstock-dlq"}, strings.Fields(unit["StateDirectory"]))
 	for _, key := range []string{"WatchdogSec", "TimeoutStopSec"} {
 		seconds, err := strconv.Atoi(unit[key])
