@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"strconv"
 	"sync/atomic"
 
@@ -39,7 +40,11 @@ func (s *gossiper) round(responses []helloResponse) {
 	g := s.running.Load()
 	if g == nil {
 		var err error
-		if g, err = s.start(); err != nil {
+		g, err = s.start(responses)
+		if errors.Is(err, errNoRouteYet) {
+			return
+		}
+		if err != nil {
 			s.logger.Warn("gossip failed to start; health and discovery use only hellos and reports", "error", err)
 			return
 		}
@@ -60,7 +65,12 @@ func (s *gossiper) round(responses []helloResponse) {
 	}
 }
 
-func (s *gossiper) start() (*gossip.Gossip, error) {
+func (s *gossiper) start(responses []helloResponse) (*gossip.Gossip, error) {
+	advertised, err := s.advertise(responses)
+	if err != nil {
+		return nil, err
+	}
+
 	// A failed attempt closes the socket, so it may have to be reopened.
 	if s.net.packets == nil {
 		packets, err := s.cfg.Network.ListenPacket(s.net.gossipPort.Addr().String())
@@ -93,7 +103,7 @@ func (s *gossiper) start() (*gossip.Gossip, error) {
 		Dial: func(ctx context.Context, addr string) (net.Conn, error) {
 			return s.net.endpoint.Dial(ctx, addr, peer.Header{Kind: peer.KindGossip, Cluster: cluster, From: s.cfg.NodeID})
 		},
-		Advertise: s.advertise,
+		Advertise: func() (netip.AddrPort, error) { return advertised, nil },
 		Allow:     s.allow,
 		Confirmed: s.confirmed,
 		Logger:    s.logger,
@@ -124,8 +134,8 @@ func (s *gossiper) stop() {
 	}
 }
 
-// advertise resolves the advertised address. It prefers the IP family of the listener.
-func (s *gossiper) advertise() (netip.AddrPort, error) {
+// advertise resolves the advertised address.
+func (s *gossiper) advertise(responses []helloResponse) (netip.AddrPort, error) {
 	host, text, err := net.SplitHostPort(s.net.gossipAddr)
 	if err != nil {
 		return netip.AddrPort{}, err
@@ -147,12 +157,42 @@ func (s *gossiper) advertise() (netip.AddrPort, error) {
 	}
 
 	bound := s.net.gossipPort.Addr().AddrPort().Addr()
-	for _, ip := range found {
-		if bound.Is4() == ip.Unmap().Is4() {
-			return netip.AddrPortFrom(ip.Unmap(), uint16(port)), nil
+	ip, err := reachableIP(found, bound, s.cfg.NodeID, responses)
+	return netip.AddrPortFrom(ip, uint16(port)), err
+}
+
+var errNoRouteYet = errors.New("this node's address is unknown until a peer responds")
+
+// reachableIP chooses the address at which peers can reach this node, given those that its own name resolves to. It
+// prefers the IP family of the listener.
+func reachableIP(resolved []netip.Addr, bound netip.Addr, self string, responses []helloResponse) (netip.Addr, error) {
+	ip := resolved[0].Unmap()
+	sameFamily := func(ip netip.Addr) bool { return ip.Unmap().Is4() == bound.Is4() }
+	if i := slices.IndexFunc(resolved, sameFamily); i >= 0 {
+		ip = resolved[i].Unmap()
+	}
+
+	if !ip.IsLoopback() {
+		return ip, nil
+	}
+
+	// Debian and cloud-init map a machine's own name to 127.0.1.1, which is not what that name means to its peers.
+	if !bound.IsUnspecified() {
+		return bound.Unmap(), nil
+	}
+
+	// Use the address from which this node reaches them. That is a loopback address only if all are on this machine.
+	var source netip.Addr
+	for _, resp := range responses {
+		fromPeer := resp.err == nil && resp.Self.ID != self
+		if fromPeer && (!source.IsValid() || source.IsLoopback()) {
+			source = resp.local
 		}
 	}
-	return netip.AddrPortFrom(found[0].Unmap(), uint16(port)), nil
+	if !source.IsValid() {
+		return netip.Addr{}, errNoRouteYet
+	}
+	return source, nil
 }
 
 // hints returns the gossip addresses of new or restarted nodes. A hello then confirms their identity.

@@ -3,6 +3,7 @@ package cluster
 import (
 	"bytes"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -326,4 +327,30 @@ func TestCloseDuringTheFirstJoinRoundLeavesNothingOpen(t *testing.T) {
 		n.start()
 		time.Sleep(time.Duration(i%12) * 500 * time.Microsecond)
 	}
+}
+
+func TestGossipAdvertisesAnAddressThatPeersCanReach(t *testing.T) {
+	ip := netip.MustParseAddr
+	reached := func(id, from string) helloResponse {
+		return helloResponse{local: ip(from), hello: &hello{Self: replica.Peer{ID: id}}}
+	}
+	self, near, far := reached("n1", "127.0.0.1"), reached("n2", "127.0.0.1"), reached("n3", "10.0.0.1")
+
+	for name, c := range map[string]struct {
+		resolved, bound string
+		responses       []helloResponse
+		want            string
+	}{
+		"a public address":        {"192.0.2.1", "::", []helloResponse{far}, "192.0.2.1"},
+		"loopback":                {"127.0.1.1", "::", []helloResponse{self, near, far, near}, "10.0.0.1"},
+		"loopback, one interface": {"127.0.1.1", "10.0.0.9", nil, "10.0.0.9"},
+		"loopback, one machine":   {"127.0.0.1", "::", []helloResponse{near}, "127.0.0.1"},
+	} {
+		got, err := reachableIP([]netip.Addr{ip(c.resolved)}, ip(c.bound), "n1", c.responses)
+		require.NoError(t, err, name)
+		require.Equal(t, ip(c.want), got, name)
+	}
+
+	_, err := reachableIP([]netip.Addr{ip("127.0.1.1")}, ip("::"), "n1", []helloResponse{self, {err: net.ErrClosed}})
+	require.ErrorIs(t, err, errNoRouteYet)
 }

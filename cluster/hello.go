@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -200,7 +201,8 @@ func (j *joiner) learnFrom(h *hello) error {
 // helloResponse is the result of a hello to one address.
 type helloResponse struct {
 	addr   string
-	remote string // the IP address and port behind it
+	remote string     // the IP address and port behind it
+	local  netip.Addr // the address of this node from which it was reached
 	*hello
 	err  error
 	mute bool // the address accepted the connection but did not respond in time
@@ -271,7 +273,11 @@ func (j *joiner) ask(ctx context.Context, addr string) (resp helloResponse) {
 		return resp
 	}
 	defer conn.Close()
+
 	resp.remote = conn.RemoteAddr().String()
+	if local, ok := conn.LocalAddr().(*net.TCPAddr); ok {
+		resp.local = local.AddrPort().Addr().Unmap()
+	}
 
 	// Either the context or the connection's deadline may expire first.
 	defer func() {

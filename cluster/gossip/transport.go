@@ -64,7 +64,7 @@ func (t *transport) listen(label string, keys *Keyring) {
 	}
 }
 
-// FinalAdvertiseAddr implements memberlist.Transport. It resolves the name on every call.
+// FinalAdvertiseAddr implements memberlist.Transport.
 func (t *transport) FinalAdvertiseAddr(string, int) (net.IP, int, error) {
 	a, err := t.advertise()
 	if err != nil {
