@@ -30,18 +30,32 @@ func (s *Sink) Deliver(ctx context.Context, b *sink.Batch) sink.Result {
 
 	select {
 	case turn <- struct{}{}:
-		defer func() { <-turn }()
 	case <-ctx.Done():
 		return sink.Result{Class: delivery.ClassTransient, Reason: "standard output is busy"}
 	}
 	if ctx.Err() != nil {
+		<-turn
 		return sink.Result{Class: delivery.ClassTransient, Reason: "standard output is busy"}
 	}
 
-	if _, err := s.w.Write(lines); err != nil {
-		return sink.Result{Class: delivery.ClassTransient, Reason: "write standard output: " + err.Error()}
+	// A write cannot be interrupted, so it runs in a goroutine that may outlive the attempt. That goroutine keeps the turn,
+	// which means that there is at most one, and that no later batch overtakes it.
+	written := make(chan error, 1)
+	go func() {
+		_, err := s.w.Write(lines)
+		<-turn
+		written <- err
+	}()
+
+	select {
+	case err := <-written:
+		if err != nil {
+			return sink.Result{Class: delivery.ClassTransient, Reason: "write standard output: " + err.Error()}
+		}
+		return sink.Result{OK: true}
+	case <-ctx.Done():
+		return sink.Result{Class: delivery.ClassTransient, Reason: "standard output is blocked"}
 	}
-	return sink.Result{OK: true}
 }
 
 // Close does nothing, because the caller owns the writer.

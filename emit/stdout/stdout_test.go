@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -85,4 +86,20 @@ func TestWaitingForAStuckWriterEndsWithTheAttempt(t *testing.T) {
 	require.False(t, s.Deliver(ctx, sinktest.Batch("c", "1")).OK)
 	close(w.release)
 	require.True(t, (<-done).OK)
+}
+
+func TestABlockedWriteDoesNotKeepTheAttemptFromEnding(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := stuck{make(chan struct{})}
+		s := New(w)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+
+		require.Equal(t, delivery.ClassTransient, s.Deliver(ctx, sinktest.Batch("c", "1")).Class)
+		require.Len(t, turn, 1, "no other batch may be written meanwhile")
+
+		close(w.release)
+		synctest.Wait()
+		require.True(t, s.Deliver(t.Context(), sinktest.Batch("c", "2")).OK)
+	})
 }
