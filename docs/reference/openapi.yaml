@@ -8844,7 +8844,7 @@ components:
       additionalProperties: false
       properties:
         accept_warnings:
-          description: Turns off the warnings about files in the data directory, a filter that matches nothing, or repeated deliveries.
+          description: Turns off the warnings about files in the data directory or a temporary one, a filter that matches nothing, or repeated deliveries.
           items:
             enum:
               - local-files

@@ -21,6 +21,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"syscall"
 
 	"github.com/google/uuid"
 
@@ -48,10 +49,10 @@ const (
 func Open(fsys vfs.FS, dir, node string) (*Sink, error) {
 	s := &Sink{fs: fsys, dir: dir, node: node}
 	if err := s.makeDir(dir); err != nil {
-		return nil, fmt.Errorf("open file emitter: %w", err)
+		return nil, fmt.Errorf("open file emitter: %w", withSandboxHint(err))
 	}
 	if err := s.removeLeftovers(); err != nil {
-		return nil, fmt.Errorf("open file emitter: remove leftovers: %w", err)
+		return nil, fmt.Errorf("open file emitter: remove leftovers: %w", withSandboxHint(err))
 	}
 	return s, nil
 }
@@ -111,7 +112,7 @@ func (s *Sink) Deliver(ctx context.Context, b *sink.Batch) sink.Result {
 		return sink.NoDescriptor
 	}
 	if err != nil {
-		return sink.Result{Class: delivery.ClassTransient, Reason: err.Error()}
+		return sink.Result{Class: delivery.ClassTransient, Reason: withSandboxHint(err).Error()}
 	}
 	return sink.Result{OK: true}
 }
@@ -206,6 +207,14 @@ func writeLines(ctx context.Context, f io.Writer, deliveries []sink.Delivery) er
 
 // Close has nothing to close.
 func (s *Sink) Close() error { return nil }
+
+// withSandboxHint names the usual cause of a read-only file system, which is that the systemd unit protects the directory.
+func withSandboxHint(err error) error {
+	if !errors.Is(err, syscall.EROFS) {
+		return err
+	}
+	return fmt.Errorf("%w (under systemd, add the directory to ReadWritePaths=)", err)
+}
 
 // bare takes the paths out of a file error, so that reasons are the same on all nodes.
 func bare(err error) error {

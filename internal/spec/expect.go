@@ -14,7 +14,7 @@ func (e *Emitter) LateLimit() time.Duration { return cmp.Or(e.LateAfter, default
 
 // The values of accept_warnings.
 const (
-	WarningLocalFiles = "local-files" // the only copy of the files is in a node's data directory
+	WarningLocalFiles = "local-files" // the only copy of the files is in a node's data directory or a temporary one
 	WarningNoMatch    = "no-match"    // the types or the filter match no recent event
 	WarningRepeats    = "repeats"     // an emitter routinely needs more than one attempt
 

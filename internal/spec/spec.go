@@ -248,7 +248,7 @@ type Emitter struct {
 	// It stays zero if it is not set, so read it through LateLimit.
 	LateAfter Duration `json:"late_after,omitempty" yaml:"late_after" range:"1s to 365d"`
 
-	// Turns off the warnings about files in the data directory, a [filter that matches
+	// Turns off the warnings about files in the data directory or a temporary one, a [filter that matches
 	// nothing](../operate/troubleshooting.md#a-filter-is-dropping-events), or [repeated deliveries](../operate/runbook.md#outcomes-changed).
 	AcceptWarnings []string `json:"accept_warnings,omitempty" yaml:"accept_warnings" values:"local-files no-match repeats"`
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -72,14 +73,35 @@ func (a channelAPI) changeWarnings(ctx context.Context, have fsm.ChannelInfo, wa
 	out = append(out, want.TransformWarnings(a.queueNamed)...)
 	out = append(out, want.SchemeWarnings()...)
 	out = append(out, a.movedEvents(have, want)...)
+	return append(out, a.localFileWarnings(want)...)
+}
 
+// localFileWarnings lists the file emitters whose files are likely to be lost after they count as delivered.
+func (a channelAPI) localFileWarnings(want *spec.Channel) []string {
+	const advice = "set file.directory to shared storage, or copy them elsewhere and set accept_warnings: [" + spec.WarningLocalFiles + "]"
+
+	var out []string
 	for _, e := range want.Emitters {
-		if a.deps.InDataDir(e) && !e.Accepts(spec.WarningLocalFiles) {
+		if e.File == nil || e.Accepts(spec.WarningLocalFiles) {
+			continue
+		}
+
+		switch {
+		case a.deps.InDataDir(e):
 			out = append(out, fmt.Sprintf("emitter %s writes the only copy of its files into one node's data directory, so they are lost "+
-				"with that node; set file.directory to shared storage, or copy them elsewhere and set accept_warnings: [%s]", e.Name, spec.WarningLocalFiles))
+				"with that node; %s", e.Name, advice))
+		case isTemporaryDir(e.File.Directory):
+			out = append(out, fmt.Sprintf("emitter %s writes its files into a temporary directory, so under systemd they are deleted "+
+				"whenever the node stops; %s", e.Name, advice))
 		}
 	}
 	return out
+}
+
+// isTemporaryDir reports whether dir is in one of the directories that systemd's PrivateTmp= replaces.
+func isTemporaryDir(dir string) bool {
+	dir = path.Clean(dir) + "/"
+	return strings.HasPrefix(dir, "/tmp/") || strings.HasPrefix(dir, "/var/tmp/")
 }
 
 func (a channelAPI) queueNamed(name string) *spec.Emitter {

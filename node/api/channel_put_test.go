@@ -15,6 +15,20 @@ func (s *surface) putByKey(fields string, headers ...string) response {
 	return s.call("PUT", "/v1/channels/orders", `{"semantics":"at-least-once","order":"key"`+fields+`}`, headers...)
 }
 
+func TestAFileEmitterInATemporaryDirectoryGetsAWarning(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSurface(t)
+		apply := func(dir, fields string) string {
+			return s.putByKey(`,"emitters":[{"name":"e","kind":"file","file":{"directory":"` + dir + `"}` + fields + `}]`).ok(nil).body
+		}
+
+		require.Contains(t, apply("/tmp", ""), "temporary directory")
+		require.Contains(t, apply("/var/tmp/archive", ""), "temporary directory")
+		require.NotContains(t, apply("/tmpl/archive", ""), "temporary directory")
+		require.NotContains(t, apply("/tmp", `,"accept_warnings":["local-files"]`), "temporary directory")
+	})
+}
+
 func TestANewChannelRejectsEventsWithoutAKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
