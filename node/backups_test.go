@@ -113,7 +113,7 @@ func (e exposed) hashAt(index uint64) string {
 }
 
 func restoreFrom(cfg config.Config, data string, opts backup.RestoreOptions) (storage.RestoreReport, error) {
-	return storage.Restore(cfg, storage.Host{}, strings.NewReader(data), opts, slog.New(slog.DiscardHandler), ExitProcess(slog.Default()))
+	return storage.Restore(cfg, storage.Host{}, strings.NewReader(data), opts, slog.New(slog.DiscardHandler), ExitProcess(slog.Default(), nil))
 }
 
 const backupFixturePath = "storage/backup/testdata/format/orders.backup"

@@ -9,6 +9,7 @@ import (
 
 	"penstock/cluster/datadir"
 	"penstock/cluster/peer"
+	"penstock/internal/logbuffer"
 	"penstock/node/storage"
 )
 
@@ -49,10 +50,14 @@ func startError(part string, err error) error {
 	return storage.OpenError(part, err)
 }
 
-// ExitProcess returns the default of Options.Fatal, which logs the error and ends the process.
-func ExitProcess(log *slog.Logger) func(code int, err error) {
+// ExitProcess returns the default of Options.Fatal, which logs the error and ends the process. buffer is the queue
+// that log writes to, or nil.
+func ExitProcess(log *slog.Logger, buffer *logbuffer.Writer) func(code int, err error) {
 	return func(code int, err error) {
 		log.Error("exiting after a fatal error", "error", err, "exit_code", code)
+		if buffer != nil {
+			buffer.Flush()
+		}
 		os.Exit(code)
 	}
 }

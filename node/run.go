@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"penstock/cluster/datadir"
+	"penstock/internal/logbuffer"
 	"penstock/internal/pluginhost"
 	"penstock/internal/vnet"
 	"penstock/node/api/listen"
@@ -29,6 +30,8 @@ import (
 // Options connects a node to its process.
 type Options struct {
 	Logger *slog.Logger
+	// LogBuffer, if set, is the queue that Logger writes to. The node flushes it before a fatal exit.
+	LogBuffer *logbuffer.Writer
 	// Stdout is where stdout emitters write.
 	Stdout io.Writer
 
@@ -117,7 +120,7 @@ func (o Options) withDefaults(cfg config.Config) Options {
 		o.Standby = func() {}
 	}
 	if o.Fatal == nil {
-		o.Fatal = ExitProcess(o.Logger)
+		o.Fatal = ExitProcess(o.Logger, o.LogBuffer)
 	}
 	return o
 }

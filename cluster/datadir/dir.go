@@ -62,6 +62,9 @@ func (d Dir) Sync() error {
 	return nil
 }
 
+// LockName is the name of the lock file in the data directory.
+const LockName = "lock"
+
 // DirLock is an exclusive lock on a data directory. The kernel releases it when the process ends, so a
 // leftover lock file is harmless.
 type DirLock struct{ unlock func() error }
@@ -72,7 +75,7 @@ func (d Dir) Lock() (*DirLock, error) {
 		return nil, fmt.Errorf("make data directory: %w", err)
 	}
 
-	held, err := d.FS.Lock(d.Join("lock"))
+	held, err := d.FS.Lock(d.Join(LockName))
 	if errors.Is(err, vfs.ErrLocked) {
 		return nil, Exit(ExitInUse, ErrInUse, "%s", d.Path)
 	}

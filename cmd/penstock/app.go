@@ -16,6 +16,7 @@ import (
 	"penstock/cluster/datadir"
 	"penstock/internal/formats"
 	"penstock/internal/humanize"
+	"penstock/internal/logbuffer"
 	"penstock/node"
 	"penstock/node/storage/backup/archive"
 	"penstock/node/storage/backup/encryption"
@@ -39,6 +40,11 @@ type app struct {
 	stdin          io.Reader
 	stdout, stderr io.Writer
 	environ        []string
+	args           []string
+	isRoot         bool
+
+	// logBuffer is set only by the commands that run a node.
+	logBuffer *logbuffer.Writer
 
 	// These fields hold the flags that several commands share.
 	addr      string
@@ -62,6 +68,7 @@ var (
 
 // run executes the command that args select and returns the exit code.
 func (a *app) run(ctx context.Context, args []string) int {
+	a.args = args
 	a.stdout, a.stderr = escaper{a.stdout}, escaper{a.stderr}
 
 	root := a.rootCommand()
@@ -74,6 +81,10 @@ func (a *app) run(ctx context.Context, args []string) int {
 	err := root.ExecuteContext(ctx)
 	if err != nil && !errors.Is(err, errReported) {
 		fmt.Fprintln(a.stderr, "penstock: "+err.Error()+a.hint(err))
+	}
+
+	if a.logBuffer != nil {
+		a.logBuffer.Flush()
 	}
 	return exitCode(err)
 }

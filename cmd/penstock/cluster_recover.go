@@ -35,6 +35,11 @@ The cluster gets a new id, so the other nodes must join again, with new ids and 
 				return err
 			}
 
+			// Even a dry run can create files, because it opens the log and the state.
+			if err := a.checkDataOwner(cfg.Node.DataDir); err != nil {
+				return err
+			}
+
 			logger := slog.New(slog.NewTextHandler(a.stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 			report, err := storage.Recover(cfg, storage.RecoverOptions{
 				Do:         yes,

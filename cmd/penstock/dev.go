@@ -64,6 +64,8 @@ With --demo, a sample shop sends a few events a second to the channels orders an
 rejects refunds, so that you can try to find and fix a failure. The shop's receiver uses the port after the first node's.`,
 		Args: args(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			a.bufferStderr("text")
+
 			for _, name := range config.SettingVariables(a.environ) {
 				a.notef("warning: $%s is ignored, because a development cluster has fixed settings; use `penstock server` to change them", name)
 			}
@@ -149,6 +151,7 @@ func (a *app) dev(ctx context.Context, o devOptions, logger *slog.Logger) error 
 		running.Go(func() {
 			err := node.Run(ctx, cfg, node.Options{
 				Logger:     logger,
+				LogBuffer:  a.logBuffer,
 				GossipKeys: keys,
 				Stdout:     a.payloadOut(),
 				Hurry:      hurry,

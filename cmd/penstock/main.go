@@ -10,6 +10,6 @@ import (
 )
 
 func main() {
-	a := &app{stdin: os.Stdin, stdout: os.Stdout, stderr: os.Stderr, environ: os.Environ()}
+	a := &app{stdin: os.Stdin, stdout: os.Stdout, stderr: os.Stderr, environ: os.Environ(), isRoot: os.Geteuid() == 0}
 	os.Exit(a.run(context.Background(), os.Args[1:]))
 }

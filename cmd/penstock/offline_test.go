@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -24,4 +25,26 @@ func TestOfflineCommandsTakeTheFlagsOfServerAndNeedNoDNS(t *testing.T) {
 	require.NoError(t, os.WriteFile(empty, nil, 0o600))
 	_, _, errs = cli(t, nil, "", slices.Concat([]string{"config", "check", empty}, flags)...)
 	require.Contains(t, errs, "want a name that resolves")
+}
+
+func TestOfflineCommandsDoNotWriteAsRootToAnotherUsersDirectory(t *testing.T) {
+	dir := t.TempDir()
+	if os.Geteuid() == 0 {
+		require.NoError(t, os.Chown(dir, 1, 1))
+	}
+
+	for _, command := range []string{"restore --from -", "restore --from-bucket", "cluster recover", "cluster recover --yes"} {
+		for _, dataDir := range []string{dir, filepath.Join(dir, "missing")} {
+			var out strings.Builder
+			a := &app{stdin: strings.NewReader(plainBackup(t)), stdout: &out, stderr: &out, isRoot: true}
+			args := append(strings.Fields(command), "--reason", "disks lost", "--id", "n1", "--data-dir", dataDir, "--set", "wal.storage=disk")
+
+			require.Equal(t, exitFailed, a.run(t.Context(), args))
+			require.Regexp(t, `\n  (runuser|setpriv) .* `+command+` --reason 'disks lost'`, out.String())
+		}
+	}
+
+	written, err := os.ReadDir(dir)
+	require.NoError(t, err)
+	require.Empty(t, written)
 }

@@ -59,6 +59,9 @@ All emitters and sources are paused, because the old cluster may still be delive
 		if err != nil {
 			return err
 		}
+		if err := a.checkDataOwner(cfg.Node.DataDir); err != nil {
+			return err
+		}
 
 		var report storage.RestoreReport
 		if fromBucket {
@@ -111,7 +114,7 @@ func (a *app) restoreFromBucket(ctx context.Context, cfg config.Config, moment *
 func (a *app) restoreFromReader(cfg config.Config, name string, in io.Reader, opts backup.RestoreOptions) (storage.RestoreReport, error) {
 	opts.Actor = localActor()
 	logger := slog.New(slog.NewTextHandler(a.stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	report, err := storage.Restore(cfg, storage.Host{}, in, opts, logger, node.ExitProcess(logger.With("node", cfg.Node.ID)))
+	report, err := storage.Restore(cfg, storage.Host{}, in, opts, logger, node.ExitProcess(logger.With("node", cfg.Node.ID), nil))
 	if err != nil {
 		return report, fmt.Errorf("restore from %s: %w", name, err)
 	}

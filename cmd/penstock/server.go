@@ -122,7 +122,9 @@ func (s *settingFlags) load(environ []string) (config.Config, error) {
 
 // serve runs a node until it fails or a signal stops it.
 func (a *app) serve(ctx context.Context, file string, overrides map[string]string) error {
+	// An invalid configuration is reported through the buffer too, so that the process exits and can be restarted.
 	cfg, err := config.Load(file, a.environ, overrides)
+	a.bufferStderr(cfg.Log.Format)
 	if err != nil {
 		return err
 	}
@@ -140,7 +142,7 @@ func (a *app) serve(ctx context.Context, file string, overrides map[string]strin
 	if err != nil {
 		return usageError{err}
 	}
-	defer chaos.Start(settings, logger)()
+	defer chaos.Start(settings, logger, a.logBuffer.Flush)()
 
 	ctx, hurry, stop := untilSignalled(ctx)
 	defer stop()
@@ -162,13 +164,14 @@ func (a *app) serve(ctx context.Context, file string, overrides map[string]strin
 	}
 
 	err = node.Run(ctx, cfg, node.Options{
-		Logger:  logger,
-		Level:   &level,
-		Stdout:  a.payloadOut(),
-		Hurry:   hurry,
-		Version: version,
-		Traces:  true,
-		Standby: func() { started(standbyCtx, func(context.Context) error { return nil }) },
+		Logger:    logger,
+		LogBuffer: a.logBuffer,
+		Level:     &level,
+		Stdout:    a.payloadOut(),
+		Hurry:     hurry,
+		Version:   version,
+		Traces:    true,
+		Standby:   func() { started(standbyCtx, func(context.Context) error { return nil }) },
 		Ready: func(info node.Info) {
 			stopStandby()
 			started(watchdogCtx, info.Progress)
@@ -273,13 +276,8 @@ func newLogger(w io.Writer, format, level string, l *slog.LevelVar) (*slog.Logge
 	if err := l.UnmarshalText([]byte(level)); err != nil {
 		return nil, usageError{fmt.Errorf("--log-level %q: want debug, info, warn or error", level)}
 	}
-
-	o := &slog.HandlerOptions{Level: l}
-	switch format {
-	case "json":
-		return slog.New(slog.NewJSONHandler(w, o)), nil
-	case "text":
-		return slog.New(slog.NewTextHandler(w, o)), nil
+	if format != "json" && format != "text" {
+		return nil, usageError{errors.New("--log-format: want json or text")}
 	}
-	return nil, usageError{errors.New("--log-format: want json or text")}
+	return slog.New(logHandler(w, format, l)), nil
 }

@@ -115,8 +115,12 @@ func parse(v string) (time.Duration, error) {
 }
 
 // Start enables chaos mode if s.On is set, and returns a function that disables it.
-func Start(s Settings, log *slog.Logger) (stop func()) {
-	return start(s, log, func() { _ = syscall.Kill(os.Getpid(), syscall.SIGKILL) })
+// flushLog runs before the process kills itself, so that the log names the point.
+func Start(s Settings, log *slog.Logger, flushLog func()) (stop func()) {
+	return start(s, log, func() {
+		flushLog()
+		_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
+	})
 }
 
 // start turns on chaos mode if s asks for it. The mode calls kill after a random time, or at the point named in the trigger

@@ -59,14 +59,14 @@ export top=$PWD
 mkdir -p 127.0.0.{1,2,3}/{etc/penstock,var/lib/penstock,var/lib/penstock-dlq}
 ssh() { (cd "$top/${1#root@}" && env -u PENSTOCK_ADDR -u PENSTOCK_CA -u PENSTOCK_TOKEN_FILE bash -c "${*:2}"); }
 rsync() { ssh "${4%%:*}" "cp -R '$PWD/$3.' ${4#*:}"; }
-chown() { :; }
+runuser() { "${@:4}"; }
 systemctl() {
   if [ "$1" = stop ]; then kill -9 "$(cat pid)"; flock running true; return; fi
   set -a; . etc/penstock/environment; PENSTOCK_EMITTERS_SECRET_DIRS=/etc/penstock/secrets; set +a
   (flock 9; exec penstock server --config /etc/penstock/node.yaml) 9> running >> node.log 2>&1 &
   echo $! > pid
 }
-export -f chown systemctl
+export -f runuser systemctl
 trap 'tail -n 5 $top/*/node.log' ERR
 `
 
