@@ -84,7 +84,7 @@ func (t *leaderTerm) assess(judge *fitness.Judge, timeline *fitness.Timeline, no
 }
 
 // mayOwn reports whether a node could run emitters by its own account.
-func (b *base) mayOwn(r report) bool { return r.PayloadComplete && b.cfg.MayOwn(r.Extra) }
+func (b *base) mayOwn(r report) bool { return r.PayloadComplete && b.cfg.AcceptsEmitters(r.Extra) }
 
 // A slow leader waits before it hands over, so that its successor has heard why. The wait doubles with each attempt,
 // because even one that fails interrupts commits.

@@ -98,8 +98,8 @@ type Config struct {
 
 	// RemovedNodes returns the removed nodes that the replicated state lists (removed.go); nil for none.
 	RemovedNodes func() []string
-	// MayOwn reports whether a node with this ReportExtra is able to run emitters; nil if all are.
-	MayOwn func(extra json.RawMessage) bool
+	// AcceptsEmitters reports whether a node with this ReportExtra is able to run emitters; nil if all are.
+	AcceptsEmitters func(extra json.RawMessage) bool
 	// OwnersWithWork, if set, names the nodes that should learn at once that the last applied entry is committed.
 	OwnersWithWork func() []string
 
@@ -154,8 +154,8 @@ func (c Config) withDefaults() Config {
 	if c.Calendar == nil {
 		c.Calendar = func() calendar.Calendar { return calendar.Calendar{} }
 	}
-	if c.MayOwn == nil {
-		c.MayOwn = func(json.RawMessage) bool { return true }
+	if c.AcceptsEmitters == nil {
+		c.AcceptsEmitters = func(json.RawMessage) bool { return true }
 	}
 	if c.RemovedNodes == nil {
 		c.RemovedNodes = func() []string { return nil }

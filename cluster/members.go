@@ -32,7 +32,8 @@ type Member struct {
 	PayloadComplete bool
 	Extra           json.RawMessage
 
-	Lag     time.Duration // how long the leader had been ahead of it at its last report
+	MayOwn  bool          // nothing in its last report keeps it from running emitters
+	Lag     time.Duration // how long the leader had been ahead of it at its last report; negative if that is old
 	Fitness fitness.State // as the leader judges it
 
 	Health Health
@@ -105,10 +106,15 @@ func (c *Cluster) Members() []Member {
 			m.Incarnation = max(m.Incarnation, r.Self.Incarnation) // the last report may be from before a restart
 			m.PayloadComplete = r.PayloadComplete
 			m.Extra = r.Extra
+			m.MayOwn = c.mayOwn(r)
 			m.Reachable = m.LastContact < reachableAfter+reportInterval
 		}
 		m.Reachable = m.Reachable || m.VoterID == self
-		m.Lag = assessments[m.VoterID].Lag
+
+		m.Lag = -1
+		if a, ok := assessments[m.VoterID]; ok && m.Reachable {
+			m.Lag = a.Lag
+		}
 		m.Fitness = assessments[m.VoterID].Fitness
 
 		g, gossiped := c.gossip.node(m.ID)

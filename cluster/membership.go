@@ -286,7 +286,7 @@ func (t *leaderTerm) commitChange(ctx context.Context, prev uint64, m memberChan
 	return f.(raft.IndexFuture).Index(), nil
 }
 
-// awaitTransfer takes Raft's result of a leadership transfer, and returns nil if this node has stepped down after all. Raft
+// awaitTransfer takes Raft's result of a leadership transfer, and returns nil if an election has begun after all. Raft
 // gives up after one election timeout, but on slow disks the successor needs longer than that to store its own vote.
 func (t *leaderTerm) awaitTransfer(ctx context.Context, result error) error {
 	neverBegan := errors.Is(result, raft.ErrNotLeader) || errors.Is(result, raft.ErrEnqueueTimeout) ||
@@ -300,7 +300,7 @@ func (t *leaderTerm) awaitTransfer(ctx context.Context, result error) error {
 	case <-ctx.Done():
 	case <-time.After(hraft.ElectionFsyncs * t.view.reports.slowestFsync()):
 	}
-	if t.raft.State() == raft.Follower {
+	if t.raft.CurrentTerm() > t.term {
 		return nil
 	}
 	return result

@@ -174,7 +174,7 @@ type OwnerNode struct {
 	Live bool
 	// Silent is the time since its last lease, or since this leader's election.
 	Silent time.Duration
-	// Eligible means that the node is a live and fit voter with all needed entries, which Config.MayOwn accepts.
+	// Eligible means that the node is a live and fit voter with all needed entries, and passes Config.AcceptsEmitters.
 	Eligible bool
 }
 

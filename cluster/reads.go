@@ -257,7 +257,7 @@ func (c *Cluster) findReadIndex(ctx context.Context) (uint64, error) {
 // readDelay returns the time that slow disks can add to a read. It may have to wait for the round before its own, and each
 // round waits for the entries in flight.
 func (c *Cluster) readDelay() time.Duration {
-	return 2 * targetInFlight * min(c.view.reports.slowestFsync(), maxAwaitedFsync)
+	return 2 * targetInFlight * c.view.reports.slowestFsync()
 }
 
 // noResponse is the error of a read that no leader served.

@@ -98,7 +98,7 @@ func (t *reportTable) all(now time.Time) []report {
 	return out
 }
 
-// slowestFsync returns the longest fsync time in the fresh reports.
+// slowestFsync returns the longest fsync time in the fresh reports, up to maxAwaitedFsync.
 func (t *reportTable) slowestFsync() (slowest time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -108,7 +108,7 @@ func (t *reportTable) slowestFsync() (slowest time.Duration) {
 			slowest = max(slowest, r.Fsync)
 		}
 	}
-	return slowest
+	return min(slowest, maxAwaitedFsync)
 }
 
 // reporter sends this node's report to the leader, and receives the reports of the others if it leads.

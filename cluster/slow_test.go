@@ -252,9 +252,25 @@ func TestATransferSucceedsAlthoughTheSuccessorsVoteOutlastsRaftsTimeout(t *testi
 		setFsync(600*time.Millisecond, successor)
 		time.Sleep(2 * time.Second)
 
+		term := leader.c.Status().Term
 		err := leader.c.TransferTo(t.Context(), successor.id)
 
 		require.NoError(t, err)
-		require.False(t, leader.c.view.leads())
+		require.Greater(t, leader.c.view.instance().raft.CurrentTerm(), term)
+	})
+}
+
+func TestATransferThatTimesOutHasAnUnknownOutcome(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startIdle(t, 3)
+		successor := followerOf(nodes, leader)
+		defer successor.hangDisk()()
+		leader.propose(t, "an entry that the successor cannot store")
+
+		err := leader.c.TransferTo(t.Context(), successor.id)
+
+		require.Error(t, err)
+		require.NotErrorIs(t, err, ErrRejected)
 	})
 }

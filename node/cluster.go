@@ -62,7 +62,7 @@ func (n *Node) openCluster(log replica.Log) error {
 		Check:           n.checkCommand,
 		InitCommand:     storage.InitCommand,
 		ReportExtra:     n.report,
-		MayOwn:          mayOwn,
+		AcceptsEmitters: acceptsEmitters,
 		Calendar:        n.machine.Calendar,
 		CalendarCommand: func(c calendar.Change) []byte { return command.Encode(command.Calendar(c)) },
 		SnapshotSpace:   n.storage.SpaceForState,
@@ -225,8 +225,8 @@ func members(c releasingCluster) owner.Members {
 	}
 }
 
-// mayOwn reports whether a member's extra status allows it to own emitters.
-func mayOwn(extra json.RawMessage) bool {
+// acceptsEmitters reports whether a member's extra status allows it to own emitters.
+func acceptsEmitters(extra json.RawMessage) bool {
 	var r reported
 	if json.Unmarshal(extra, &r) != nil {
 		return true // It has nothing to report.

@@ -28,8 +28,8 @@ func nextOwners(c releasingCluster, from string) []string {
 
 func nextOwnersAmong(members []cluster.Member, from string) (ids []string) {
 	for _, m := range members {
-		canOwn := m.Suffrage == "voter" && m.Reachable && m.PayloadComplete
-		if m.ID != from && canOwn && mayOwn(m.Extra) && m.Fitness == fitness.Fit {
+		canOwn := m.Suffrage == "voter" && m.Reachable && m.MayOwn && m.Fitness == fitness.Fit
+		if m.ID != from && canOwn {
 			ids = append(ids, m.ID)
 		}
 	}

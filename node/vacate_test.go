@@ -10,11 +10,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/cluster"
+	"penstock/cluster/fitness"
 )
 
 func voters(reachable ...bool) (members []cluster.Member) {
 	for i, r := range reachable {
-		members = append(members, cluster.Member{ID: string(rune('a' + i)), Suffrage: "voter", Reachable: r, PayloadComplete: r})
+		members = append(members, cluster.Member{ID: string(rune('a' + i)), Suffrage: "voter", Reachable: r, MayOwn: r})
 	}
 	return members
 }
@@ -62,9 +63,10 @@ func TestANodeHasAllItsTimeToHandOverBeforeItLosesItsVote(t *testing.T) {
 
 // No emitter may move before the leader rejects the change.
 func TestNothingIsHandedOverForAChangeThatIsRejected(t *testing.T) {
-	nonvoter := append(voters(true, true, true), cluster.Member{ID: "n", Suffrage: "nonvoter", Reachable: true, PayloadComplete: true})
+	nonvoter := append(voters(true, true, true), cluster.Member{ID: "n", Suffrage: "nonvoter", Reachable: true, MayOwn: true})
 	leaver := voters(true, true)
-	leaver[1].Extra, _ = json.Marshal(reported{Leaving: true})
+	leaving, _ := json.Marshal(reported{Leaving: true})
+	leaver[1].MayOwn = acceptsEmitters(leaving)
 	for name, test := range map[string]struct {
 		members []cluster.Member
 		id      string
@@ -101,4 +103,11 @@ func TestNothingIsHandedOverForAChangeThatIsRejected(t *testing.T) {
 			require.Equal(t, test.moves, moved)
 		})
 	}
+}
+
+func TestAStoppingNodeHandsNothingToASlowOne(t *testing.T) {
+	members := voters(true, true, true)
+	members[1].Fitness = fitness.Slow
+
+	require.Equal(t, []string{"c"}, nextOwnersAmong(members, "a"))
 }

@@ -23,7 +23,7 @@ const (
 
 const (
 	// A disk is slow if its fsyncs exceed both slowFloor and slowFactor times those of the majority, in slowReports reports
-	// in a row. It must then fall below half of that limit to count as recovered.
+	// in a row.
 	slowFloor   = 20 * time.Millisecond
 	slowFactor  = 5
 	slowReports = 5
@@ -171,11 +171,7 @@ func (r *record) observeLag(lag, usual time.Duration, now time.Time) {
 }
 
 func (r *record) observeFsync(fsync, usual time.Duration, now time.Time) {
-	limit := max(slowFloor, slowFactor*usual)
-	if r.state == Slow {
-		limit /= 2
-	}
-	if fsync <= limit {
+	if fsync <= max(slowFloor, slowFactor*usual) {
 		r.slowStreak = 0
 		return
 	}

@@ -47,10 +47,10 @@ func TestADiskIsSlowAfterFiveReportsAndUntilAMinuteAfterItsRecovery(t *testing.T
 	require.Empty(t, b.after(4))
 	require.Equal(t, map[string]State{"n0": Slow}, b.after(1))
 
-	b.voters[0].Fsync = 15 * time.Millisecond
-	require.NotEmpty(t, b.after(300), "just below the limit is no recovery")
+	require.NotEmpty(t, b.after(300))
 
-	b.voters[0].Fsync = time.Millisecond
+	// A speed that was acceptable before the trouble is acceptable after it.
+	b.voters[0].Fsync = 15 * time.Millisecond
 	require.NotEmpty(t, b.after(59))
 	require.Empty(t, b.after(1))
 }

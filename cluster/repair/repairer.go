@@ -185,8 +185,8 @@ func (r *Repairer) WaitRepaired(ctx context.Context, index uint64, e *raft.Log, 
 	}
 }
 
-// exitUnrepaired ends the process. Supervisors do not restart after datadir.ExitDamage, so that code is only for a node
-// whose next start would fail too.
+// exitUnrepaired ends the process. It uses datadir.ExitDamage only if the next start would fail too, because that
+// code tells the operator to step in.
 func (r *Repairer) exitUnrepaired(err error) {
 	if r.replica.OnlyVoter() {
 		r.replica.Fatal(datadir.ExitDamage, err)

@@ -24,7 +24,7 @@ const (
 		"ledger":{"owner":"n2","pending":2400},"last_failure":{"at":"2025-01-02T03:04:00Z","class":"transient","error":"connection refused"}`
 	troubledStatus = `{"node_id":"n1","at":"2025-01-02T03:04:05Z","headline":"1 emitter needs attention","summary":"All 2 nodes are ready.",
 		"findings":[` + downFinding + `],"totals":{"channels":1,"emitters":12,"pending":2400},"emitters":[{` + downEmitter + `}],
-		"nodes":[{"id":"n1","voter":true,"state":"ready","owns":6},{"id":"n2","voter":true,"leader":true,"state":"ready","owns":6}]}`
+		"nodes":[{"id":"n1","voter":true,"state":"ready","owns":6,"lag_seconds":2.5,"resources":{"fsync_seconds":0.301}},{"id":"n2","voter":true,"leader":true,"state":"ready","owns":6}]}`
 )
 
 func statusOf(t *testing.T, status string) *fake {

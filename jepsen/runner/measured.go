@@ -16,8 +16,8 @@ import (
 
 // Failover targets, chosen by measurement.
 const (
-	targetMedian   = 3 * time.Second
-	targetP99      = 6 * time.Second
+	targetMedian   = 2 * time.Second
+	targetP99      = 4 * time.Second
 	targetHandover = 300 * time.Millisecond
 	// worstHandover limits every single handover, which must not wait for an election timeout.
 	worstHandover = time.Second

@@ -74,7 +74,7 @@ type Cluster struct {
 	GossipKeys []string `yaml:"gossip_keys" reload:"true" sample:"${file:/etc/penstock/tls/gossip.key}" doc:"shared keys that authenticate nodes (penstock cluster keygen); the first is used, all are accepted"`
 
 	// Heartbeat is also the shortest election round, and the time after which a leader without a majority steps down.
-	Heartbeat     spec.Duration `yaml:"heartbeat" doc:"a follower starts an election after this long without a leader, and a leader steps down after this long without a majority"`
+	Heartbeat     spec.Duration `yaml:"heartbeat" doc:"a follower starts an election after this long without a leader, and a leader steps down after this long without a majority; both can take longer on slow disks"`
 	SnapshotBytes spec.Size     `yaml:"snapshot_bytes" doc:"take a snapshot each time the log grows by this much on disk"`
 	// TrailingEntries matters only when snapshots follow each other quickly. Usually more entries are kept,
 	// because the log is truncated only up to the older of two snapshots.

@@ -267,7 +267,7 @@ func slowNodeFinding(n apitype.Node, nodes []apitype.Node) apitype.Finding {
 		Cause:       "It has had a slow disk or fallen behind within the last minute." + describeFsyncs(nodes),
 		Consequence: "The other nodes take over its work. If one of them stops, the cluster may slow down to this node's speed.",
 		Remedy:      "Check its disk and its network. It gets its emitters back a minute after it has recovered.",
-		Command:     "penstock cluster status",
+		Command:     "penstock status",
 	})
 }
 

@@ -280,7 +280,7 @@ func (v *view) nodes(emitters []emitter) []apitype.Node {
 		if r := v.reports[m.ID]; r != nil {
 			n.Resources = r.Resources
 		}
-		if n.State != apitype.NodeSilent && v.cluster.Leader != "" {
+		if n.State != apitype.NodeSilent && v.cluster.Leader != "" && m.Lag >= 0 {
 			n.LagSeconds = new(m.Lag.Seconds())
 			n.Slow = m.Fitness != fitness.Fit
 		}
