@@ -6,7 +6,6 @@ import (
 	le "encoding/binary"
 	"encoding/json"
 	"fmt"
-	"hash/crc32"
 	"io"
 	"io/fs"
 	"math/rand/v2"
@@ -24,6 +23,7 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
+	"penstock/internal/formats"
 	"penstock/internal/testkit/systems"
 	"penstock/internal/testkit/wait"
 )
@@ -449,15 +449,7 @@ func (a *abuse) nobodyHolds(t *testing.T, stop <-chan struct{}) {
 
 // peerHeader is the header of a connection between nodes, docs/internals/format/cluster.md.
 func peerHeader(kind byte, cluster []byte, from, to string) []byte {
-	b := make([]byte, 30, 30+len(from)+len(to))
-	copy(b, "PSTK")
-	b[4], b[5] = 1, kind
-	copy(b[8:24], cluster)
-	b[24], b[25] = byte(len(from)), byte(len(to))
-	b = append(append(b, from...), to...)
-	table := crc32.MakeTable(crc32.Castagnoli)
-	le.LittleEndian.PutUint32(b[26:], crc32.Update(crc32.Checksum(b[:26], table), table, b[30:]))
-	return b
+	return intruder{cluster: cluster, from: from}.header(formats.Version, kind, to)
 }
 
 // Row 14: a node port ignores all input until a header names this cluster and node.
@@ -482,9 +474,9 @@ func (a *abuse) frames(t *testing.T, stop <-chan struct{}) {
 		}
 		for _, send := range [][]byte{
 			junk, append([]byte("PSTK"), junk...), []byte("GET / HTTP/1.1\r\n\r\n"), request("cluster.propose", "x"),
-			append(peerHeader(2, bytes.Repeat([]byte{7}, 16), "n2", leader.ID), request("cluster.propose", "x")...),
+			append(peerHeader(2, bytes.Repeat([]byte{7}, 16), "n2", leader.ID), chunk(request("cluster.propose", "x"))...),
 			append(peerHeader(1, make([]byte, 16), "n2", leader.ID), junk...),
-			append(peerHeader(2, make([]byte, 16), "", leader.ID), request("cluster.member", `{"op":"remove","id":"n2"}`)...),
+			append(peerHeader(2, make([]byte, 16), "", leader.ID), chunk(request("cluster.member", `{"op":"remove","id":"n2"}`))...),
 			append(peerHeader(9, make([]byte, 16), "n2", leader.ID), junk...),
 		} {
 			for _, addr := range []string{leader.Raft, leader.Gossip} {

@@ -68,10 +68,31 @@ func (s intruder) say(addr string, version, kind byte, to string, message []byte
 			return nil
 		}
 		conn.Write(greeting[16:]) // the node's own proof, sent back
+		message = chunk(message)
 	}
 	conn.Write(message)
+
 	response, _ := io.ReadAll(io.LimitReader(conn, 1<<20))
+	if version > 1 {
+		return joinChunks(response)
+	}
 	return response
+}
+
+// chunk wraps a message of less than 64 KiB as nodes do after the handshake. Without it, even a node that accepted a
+// forged proof would not understand the message.
+func chunk(message []byte) []byte {
+	return append(endian.LittleEndian.AppendUint16(nil, uint16(len(message))), message...)
+}
+
+// joinChunks returns the data of a series of chunks, the last of which may be incomplete.
+func joinChunks(chunks []byte) (data []byte) {
+	for len(chunks) >= 2 {
+		end := min(2+int(endian.LittleEndian.Uint16(chunks)), len(chunks))
+		data = append(data, chunks[2:end]...)
+		chunks = chunks[end:]
+	}
+	return data
 }
 
 func sized(b []byte) []byte {
