@@ -44,7 +44,7 @@ func (c *Cluster) Drain(ctx context.Context) error {
 	}
 
 	transfer := t.raft.LeadershipTransferToServer(raft.ServerID(to), raft.ServerAddress(to))
-	if err := t.awaitTransfer(ctx, await(ctx, transfer)); err != nil && t.ctx.Err() == nil {
+	if err := await(ctx, transfer); err != nil && t.ctx.Err() == nil {
 		c.logger.Info("leadership was not handed over", "error", err)
 		return nil
 	}

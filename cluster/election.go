@@ -45,9 +45,10 @@ func (e *electionTimers) adjust() {
 		e.leaderless = 0
 	}
 
-	// A leader keeps the configured timeouts, because it accepts no entries while a transfer waits for an election.
 	timers := e.cfg.Timers
-	if state != raft.Leader {
+	if state == raft.Leader {
+		timers.Election = max(timers.Election, transferTime(e.view.reports.slowestFsync()))
+	} else {
 		timers = timers.lengthened(e.replica.Log.FsyncTime(), e.leaderless)
 	}
 
@@ -93,4 +94,17 @@ func (t Timers) lengthened(fsync time.Duration, leaderless uint64) Timers {
 		t.Heartbeat = t.Election
 	}
 	return t
+}
+
+// transferTime returns the election timeout that a leader needs. The library uses it only to limit a leadership transfer,
+// and accepts entries again afterwards. If the successor were still storing its vote by then, its log would be too short to
+// win.
+func transferTime(fsync time.Duration) time.Duration {
+	const (
+		fsyncs = hraft.ElectionFsyncs/2 + 4 // the successor's vote, this node's new term, and two writes in flight
+
+		// A transfer has two steps of this length, which together must not look like a hang to hraft.TransferGuard.
+		limit = 7 * time.Second
+	)
+	return min(fsyncs*fsync, limit)
 }

@@ -10,7 +10,6 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"penstock/cluster/hraft"
 	"penstock/cluster/peer"
 )
 
@@ -272,7 +271,11 @@ func (t *leaderTerm) commitChange(ctx context.Context, prev uint64, m memberChan
 	err = await(ctx, f)
 	if m.Op == opTransfer {
 		t.life.spawn(func() { t.guardTransfer() })
-		err = t.awaitTransfer(ctx, err)
+
+		// On a slow disk, Raft reports a timeout while this node is already storing its vote in the successor's term.
+		if t.raft.CurrentTerm() > t.term && !errors.Is(err, raft.ErrNotLeader) {
+			err = nil
+		}
 	}
 	if err != nil {
 		return 0, changeError(m, err)
@@ -286,27 +289,8 @@ func (t *leaderTerm) commitChange(ctx context.Context, prev uint64, m memberChan
 	return f.(raft.IndexFuture).Index(), nil
 }
 
-// awaitTransfer takes Raft's result of a leadership transfer, and returns nil if an election has begun after all. Raft
-// gives up after one election timeout, but on slow disks the successor needs longer than that to store its own vote.
-func (t *leaderTerm) awaitTransfer(ctx context.Context, result error) error {
-	neverBegan := errors.Is(result, raft.ErrNotLeader) || errors.Is(result, raft.ErrEnqueueTimeout) ||
-		errors.Is(result, raft.ErrLeadershipTransferInProgress)
-	if result == nil || neverBegan {
-		return result
-	}
-
-	select {
-	case <-t.ctx.Done():
-	case <-ctx.Done():
-	case <-time.After(hraft.ElectionFsyncs * t.view.reports.slowestFsync()):
-	}
-	if t.raft.CurrentTerm() > t.term {
-		return nil
-	}
-	return result
-}
-
-// changeError separates changes that certainly failed from those that may still take effect.
+// changeError separates changes that certainly failed from those that may still take effect, such as a transfer that
+// has timed out.
 func changeError(m memberChange, err error) error {
 	switch {
 	case errors.Is(err, raft.ErrNotLeader):

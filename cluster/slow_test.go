@@ -244,19 +244,23 @@ func TestARenewalCountsForNothingIfTheLeaseLapsedBeforeItArrived(t *testing.T) {
 	})
 }
 
-func TestATransferSucceedsAlthoughTheSuccessorsVoteOutlastsRaftsTimeout(t *testing.T) {
+func TestATransferOnSlowDisksReachesItsSuccessorInOneTerm(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		nodes, leader := startIdle(t, 3)
-		successor := followerOf(nodes, leader)
-		setFsync(600*time.Millisecond, successor)
+		// The first node of the configuration takes longest, because it stores its own vote before it asks for others.
+		nodes, _ := startIdle(t, 3)
+		successor, leader := nodes[0], nodes[2]
+		require.NoError(t, leader.c.TransferTo(t.Context(), leader.id))
+		awaitLeader(t, leader)
+		setFsync(700*time.Millisecond, nodes...)
 		time.Sleep(2 * time.Second)
 
 		term := leader.c.Status().Term
 		err := leader.c.TransferTo(t.Context(), successor.id)
 
 		require.NoError(t, err)
-		require.Greater(t, leader.c.view.instance().raft.CurrentTerm(), term)
+		awaitLeader(t, successor)
+		require.Equal(t, term+1, successor.c.Status().Term)
 	})
 }
 

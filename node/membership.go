@@ -26,14 +26,19 @@ func nextOwners(c releasingCluster, from string) []string {
 	return nextOwnersAmong(c.Members(), from)
 }
 
-func nextOwnersAmong(members []cluster.Member, from string) (ids []string) {
+// nextOwnersAmong returns the fit candidates, or the slow ones if there are no others.
+func nextOwnersAmong(members []cluster.Member, from string) []string {
+	candidates := map[fitness.State][]string{}
 	for _, m := range members {
-		canOwn := m.Suffrage == "voter" && m.Reachable && m.MayOwn && m.Fitness == fitness.Fit
-		if m.ID != from && canOwn {
-			ids = append(ids, m.ID)
+		if m.ID != from && m.Suffrage == "voter" && m.Reachable && m.MayOwn {
+			candidates[m.Fitness] = append(candidates[m.Fitness], m.ID)
 		}
 	}
-	return ids
+
+	if fit := candidates[fitness.Fit]; len(fit) > 0 {
+		return fit
+	}
+	return candidates[fitness.Slow]
 }
 
 // vacating wraps the cluster for the API, so that a live node hands over its emitters before losing its vote.

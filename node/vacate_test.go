@@ -105,9 +105,12 @@ func TestNothingIsHandedOverForAChangeThatIsRejected(t *testing.T) {
 	}
 }
 
-func TestAStoppingNodeHandsNothingToASlowOne(t *testing.T) {
+func TestAStoppingNodeHandsOverToASlowOneOnlyIfThereIsNoOther(t *testing.T) {
 	members := voters(true, true, true)
 	members[1].Fitness = fitness.Slow
 
 	require.Equal(t, []string{"c"}, nextOwnersAmong(members, "a"))
+
+	members[2].MayOwn = false
+	require.Equal(t, []string{"b"}, nextOwnersAmong(members, "a"))
 }

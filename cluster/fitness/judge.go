@@ -55,10 +55,12 @@ type record struct {
 	last  Voter
 	state State // as last returned
 
-	slowStreak     int
-	behind         bool
-	keptUp         bool // it has been up to date since it last started or was out of reach
-	probationUntil time.Time
+	slowStreak int
+	behind     bool
+	keptUp     bool // it has been up to date since it last started or was out of reach
+
+	// These are the ends of its probation after a slow disk, and after a lag.
+	diskProbation, lagProbation time.Time
 }
 
 // Inherit continues the previous leader's judgement of a voter. Without it, a slow leader would get its work back as soon
@@ -70,7 +72,7 @@ func (j *Judge) Inherit(id string, state State, now time.Time) {
 
 	r := &record{state: state, behind: state == Behind}
 	if state == Slow {
-		r.probationUntil = now.Add(probation)
+		r.diskProbation = now.Add(probation)
 	}
 	j.records[id] = r
 }
@@ -91,7 +93,7 @@ func (j *Judge) Update(voters []Voter, now time.Time) map[string]State {
 	}
 	j.records = records
 
-	slices.SortStableFunc(suspects, func(a, b *record) int { return cmp.Compare(a.rank(), b.rank()) })
+	slices.SortStableFunc(suspects, func(a, b *record) int { return cmp.Compare(a.rank(now), b.rank(now)) })
 	minority := (len(voters) - 1) / 2
 	unfit := map[string]State{}
 	for _, r := range suspects[:min(len(suspects), minority)] {
@@ -166,7 +168,7 @@ func (r *record) observeLag(lag, usual time.Duration, now time.Time) {
 
 	// A node that is only catching up after an absence needs no probation, unlike one that fell behind while it ran.
 	if r.behind && r.keptUp {
-		r.probationUntil = now.Add(probation)
+		r.lagProbation = now.Add(probation)
 	}
 }
 
@@ -178,7 +180,7 @@ func (r *record) observeFsync(fsync, usual time.Duration, now time.Time) {
 
 	r.slowStreak++
 	if r.slowStreak >= slowReports {
-		r.probationUntil = now.Add(probation)
+		r.diskProbation = now.Add(probation)
 	}
 }
 
@@ -189,22 +191,25 @@ func (r *record) deserves(now time.Time) State {
 		return Fit
 	case r.behind:
 		return Behind
-	case now.Before(r.probationUntil):
+	case now.Before(r.diskProbation), now.Before(r.lagProbation):
 		return Slow
 	}
 	return Fit
 }
 
-// rank orders the suspects when there are too many. Lag does the most harm. After that, a node that is already unfit stays
-// so, which keeps leadership from circling when slowness follows the leader.
-func (r *record) rank() int {
-	switch {
-	case r.behind && r.state == Behind:
-		return 0
-	case r.behind:
-		return 1
-	case r.state != Fit:
-		return 2
+// rank orders the suspects when there are too many, starting with the one that does the most harm. Among equals, a node that
+// is already unfit stays so, which keeps leadership from circling when slowness follows the leader.
+func (r *record) rank(now time.Time) int {
+	newcomer := 0
+	if r.state == Fit {
+		newcomer = 1
 	}
-	return 3
+
+	switch {
+	case r.behind:
+		return newcomer
+	case now.Before(r.diskProbation):
+		return 2 + newcomer
+	}
+	return 4 + newcomer
 }

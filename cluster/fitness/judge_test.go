@@ -162,3 +162,14 @@ func TestALongTimelineStaysBoundedAndNeverOverestimates(t *testing.T) {
 		require.GreaterOrEqual(t, lag, min(exact, 4*time.Minute))
 	}
 }
+
+func TestANodeThatHasCaughtUpLeavesItsPlaceToOneWithASlowDisk(t *testing.T) {
+	b := newBed(3)
+	b.voters[2].Lag = time.Minute
+	b.after(1)
+	b.voters[2].Lag = 0
+
+	b.voters[0].Fsync = time.Second
+
+	require.Equal(t, map[string]State{"n0": Slow}, b.after(slowReports))
+}

@@ -8,8 +8,8 @@ import (
 )
 
 // transferTimeout is how long a leader may reject everything because "leadership is being handed over".
-// The library gives a transfer one election timeout.
-const transferTimeout = 10 * time.Second
+// The library gives a transfer up to two election timeouts, which on slow disks are 7 s each.
+const transferTimeout = 15 * time.Second
 
 // ErrTransferHung ends the process. The library's "transfer in progress" flag is stuck, even in later
 // terms, and only a restart clears it (hashicorp/raft#696).
