@@ -37,8 +37,12 @@ func (d *departures) within(base string, period time.Duration) bool {
 
 // mayLeave reports whether a request to base may be abandoned, which takes another node that is worth trying.
 func (d *departures) mayLeave(base string) bool {
+	return !d.within(base, leaveOnceIn) && d.hasAlternative(base)
+}
+
+func (d *departures) hasAlternative(base string) bool {
 	isAlternative := func(other string) bool { return other != base && !d.within(other, leaveOnceIn) }
-	return !d.within(base, leaveOnceIn) && slices.ContainsFunc(d.bases, isAlternative)
+	return slices.ContainsFunc(d.bases, isAlternative)
 }
 
 // watch calls abandon if the node vanishes before stop is called. wait is how long the node was asked to hold the request.
@@ -49,7 +53,8 @@ func (c *Client) watch(base string, left *departures, wait time.Duration, abando
 
 	ctx, cancel := context.WithCancel(context.Background())
 	timer := time.AfterFunc(wait+probeInterval, func() {
-		if !c.awaitVanishing(ctx, base) {
+		// Other requests may have left the remaining nodes in the meantime.
+		if !c.awaitVanishing(ctx, base) || !left.hasAlternative(base) {
 			return
 		}
 
