@@ -261,7 +261,9 @@ func TestReadsAreLinearizableUnderFaults(t *testing.T) {
 			case 2:
 				_ = leader.c.Transfer(within(t, 5*time.Second)) // the fault before may be in its way
 			}
-			time.Sleep(200 * time.Millisecond)
+
+			// In virtual time each read waits for the next regular heartbeat, so leave time for several.
+			time.Sleep(800 * time.Millisecond)
 		}
 		cancel()
 		wg.Wait()
