@@ -27,6 +27,7 @@ FailureAction=exit-force
 [Service]
 Type=oneshot
 Restart=no
+RestartForceExitStatus=
 WatchdogSec=0
 StandardOutput=append:/test/output
 ExecStartPre=
