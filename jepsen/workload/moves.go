@@ -61,9 +61,13 @@ func (u *queueUser) startMoves(stop context.Context, operators []*client.Client)
 		return operators[u.random.IntN(len(operators))].Do(stop, http.MethodPost, path, nil, "application/json", text)
 	}
 
+	// The slowest task must still keep up with a quarter of the sender's rate. Otherwise the last one, with the backlog of a
+	// whole run, would outlast drainTimeout.
+	slowest := fmt.Sprintf("%d/s", max(3, int(time.Second/u.think)/2))
+
 	for started := 0; started < maxMoves && stop.Err() == nil; {
 		u.rest(stop, 30*u.think)
-		request := map[string]string{"to": history.MoveDestination, "rate": []string{"", "3/s", "10/s"}[u.random.IntN(3)]}
+		request := map[string]string{"to": history.MoveDestination, "rate": []string{"", slowest, "10/s"}[u.random.IntN(3)]}
 		response := post("/v1/emitters/"+moveChannels[0]+"/"+history.MoveSource+"/move", request)
 
 		var task struct{ ID string }
