@@ -116,7 +116,8 @@ func TestFollowersNoticeADeadLeaderSoonAfterTheHeartbeatTimeout(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		nodes, leader := startBusy(t, 5)
 
-		leader.stop()
+		// Stop only Raft, because stopping the whole node would give the followers more time.
+		require.NoError(t, leader.c.stopRaft())
 		time.Sleep(1500 * time.Millisecond)
 
 		for _, n := range otherNodes(nodes, leader) {
