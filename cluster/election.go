@@ -30,8 +30,9 @@ func newElectionTimers(b *base, r *raft.Raft) *electionTimers {
 
 // interval returns the time until adjust is due again. It is random, so that followers don't stand at the same moment.
 func (e *electionTimers) interval() time.Duration {
-	fifth := e.cfg.Timers.Heartbeat / 5
-	return min(fifth+rand.N(fifth), time.Second)
+	// The lower limit keeps a very short heartbeat, as with the log in a bucket, from making an idle node busy.
+	shortest := min(max(e.cfg.Timers.Heartbeat/5, 100*time.Millisecond), 500*time.Millisecond)
+	return shortest + rand.N(shortest)
 }
 
 // adjust sets the timeouts for the instance's present state, and starts an election that is due.
