@@ -190,10 +190,14 @@ func (c *pulseConn) SetDeadline(t time.Time) error {
 	return errors.Join(c.SetReadDeadline(t), c.SetWriteDeadline(t))
 }
 
+// SetReadDeadline fails only if Close has ended the connection. As on a socket, Read reports any other end.
 func (c *pulseConn) SetReadDeadline(t time.Time) error {
-	if c.pipeOut.SetReadDeadline(t) != nil {
-		return context.Cause(c.life)
+	if cause := context.Cause(c.life); errors.Is(cause, net.ErrClosed) {
+		return cause
 	}
+
+	// The pipe rejects a deadline only once the connection has ended, and Read then returns the cause without waiting.
+	_ = c.pipeOut.SetReadDeadline(t)
 	return nil
 }
 

@@ -58,6 +58,20 @@ func TestAnIdleConnectionOutlivesTheDeadlineOfItsLastRequest(t *testing.T) {
 	})
 }
 
+func TestAClosedPeerIsReportedByReadRatherThanSetDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		near, far := net.Pipe()
+		c := withPulses(t, near)
+
+		far.Close()
+		synctest.Wait()
+
+		require.NoError(t, c.SetDeadline(time.Now().Add(time.Minute)))
+		_, err := c.Read(make([]byte, 1))
+		require.ErrorIs(t, err, io.EOF)
+	})
+}
+
 func TestABlockedReaderHoldsUpAWriteOnlyUntilItsDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, far := net.Pipe()
