@@ -89,21 +89,69 @@ systems_in() {
 	fi
 }
 
+# systems_in_each DIRECTORY... runs one package after the other.
+systems_in_each() {
+	local status=0 dir
+	for dir; do
+		systems_in "$dir" || status=1
+	done
+	return $status
+}
+
+# Tests of real processes mostly wait, so the systems tests run in three groups that overlap:
+#
+#   ./test/e2e    | all other packages
+#                 | connectors_and_clients
+#   systems_without_deadlines, on the CPU time that is left
+#
+# A package that mounts anything must stay among the other packages, because a new mount namespace keeps the mounts of
+# concurrent tests alive.
+without_deadlines=(./node ./jepsen/sim ./cluster/repair ./emit ./fsm ./test/publish)
+after_connectors=(./test/openapi ./test/queues)
+
+other_systems_packages() {
+	grep -rlF --exclude-dir=connect --exclude-dir=bin --include='*_test.go' "$systems_call" . | xargs dirname | sort -u |
+		grep -vxF "$(printf '%s\n' ./test/e2e "${without_deadlines[@]}" "${after_connectors[@]}")"
+}
+
 systems() {
 	export PENSTOCK_SYSTEMS=1
-	local status=0 dir
-	# Several of these load the nodes fully and allow no election, so no other test runs beside them.
+	local status=0 pids=() pid
+
+	systems_without_deadlines &
+	pids+=($!)
+
+	# Several of these load the nodes fully and allow no election, so nothing else of normal priority runs beside them.
 	systems_in ./test/e2e || status=1
 
-	(connect) &
-	for dir in $(grep -rlF --exclude-dir=connect --exclude-dir=bin --include='*_test.go' "$systems_call" . | xargs dirname | sort -u); do
-		[ "$dir" = ./test/e2e ] || systems_in "$dir" || status=1
+	connectors_and_clients &
+	pids+=($!)
+	systems_in_each $(other_systems_packages) || status=1
+
+	for pid in "${pids[@]}"; do
+		wait "$pid" || status=1
 	done
+	return $status
+}
+
+# These tests only compute, or run in virtual time, so they pass however long they have to wait for a core.
+# Call the function in a subshell, because it lowers the priority of its shell.
+systems_without_deadlines() {
+	local status=0 shell=$BASHPID
+	chrt --idle --pid 0 "$shell" || renice 19 "$shell"
+
+	systems_in_each "${without_deadlines[@]}" || status=1
 	# These try every damaged bit of a log. In all other suites they take a sample.
 	go_test -run 'TestEach.*OfALogIsClassified' ./wal || status=1
 	# The random logs of the state machine have more seeds here.
 	go_test ./fsm || status=1
-	wait $! || status=1
+	return $status
+}
+
+connectors_and_clients() {
+	local status=0
+	connect || status=1
+	systems_in_each "${after_connectors[@]}" || status=1
 	return $status
 }
 
