@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -154,10 +155,12 @@ func TestDamagedPagesOfTheStableStoreAreDamageAndNoPanic(t *testing.T) {
 
 func TestAHangingWriteToTheStableStoreIsFatalAndAPauseOfTheProcessIsNot(t *testing.T) {
 	t.Run("hang", func(t *testing.T) {
-		fatal := make(chan error, 1)
-		s := &StableStore{stall: time.Millisecond, fatal: func(code int, err error) { fatal <- err }}
-		defer s.watch([]byte("CurrentTerm")).Stop()
-		require.ErrorContains(t, <-fatal, "write CurrentTerm to the stable store: no response from the disk in 1ms")
+		synctest.Test(t, func(t *testing.T) {
+			fatal := make(chan error, 1)
+			s := &StableStore{stall: time.Second, fatal: func(code int, err error) { fatal <- err }}
+			defer s.watch([]byte("CurrentTerm")).Stop()
+			require.ErrorContains(t, <-fatal, "write CurrentTerm to the stable store: no response from the disk in 1s")
+		})
 	})
 	t.Run("pause", func(t *testing.T) {
 		watchdogtest.Run(t, func(disk func()) {

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -141,13 +142,15 @@ func TestANewerFormatIsRejected(t *testing.T) {
 }
 
 func TestAStalledWriteIsFatal(t *testing.T) { // I11
-	fatal := make(chan error, 1)
-	s, err := Open(filepath.Join(t.TempDir(), "state"), Config{Stall: time.Millisecond, Fatal: func(err error) { fatal <- err }})
-	require.NoError(t, err)
-	done := s.watch("a test", 0)
-	require.ErrorContains(t, <-fatal, "a test has taken longer than 1ms")
-	done()
-	require.NoError(t, s.Close())
+	synctest.Test(t, func(t *testing.T) {
+		fatal := make(chan error, 1)
+		s, err := Open(filepath.Join(t.TempDir(), "state"), Config{Stall: time.Second, Fatal: func(err error) { fatal <- err }})
+		require.NoError(t, err)
+		done := s.watch("a test", 0)
+		require.ErrorContains(t, <-fatal, "a test has taken longer than 1s")
+		done()
+		require.NoError(t, s.Close())
+	})
 }
 
 func TestAClosedStoreRejectsCalls(t *testing.T) {

@@ -28,7 +28,8 @@ type Watch struct {
 }
 
 // Start calls expired, from a goroutine of its own, once the process has been running for limit, unless Stop
-// is called first.
+// is called first. Use a limit of at least 50 ms, because timers are only accurate to about a millisecond, and
+// much shorter ticks would all be ignored as late.
 func Start(limit time.Duration, expired func()) *Watch { return start(limit, expired, time.Now) }
 
 func start(limit time.Duration, expired func(), now func() time.Time) *Watch {
