@@ -147,6 +147,9 @@ func (n *testNode) isolate(cut bool, nodes ...*testNode) {
 			continue
 		}
 		m.c.net.blocked.Store(&f)
+
+		// A connection that has already been admitted can be dropped only after its handshake.
+		time.Sleep(5 * time.Millisecond)
 		for _, other := range nodes {
 			if other != m && (m == n || other == n) {
 				m.c.net.moved(other.id)

@@ -77,6 +77,8 @@ func eligible(leader *testNode) (ids []string) {
 func watchLeases(t *testing.T, nodes ...*testNode) (requireKept func()) {
 	lost := map[string]<-chan struct{}{}
 	for _, n := range nodes {
+		// The leader counts a node as eligible while its first grant is still on the way.
+		wait.Until(t, time.Second, n.c.Lease().Valid, "the node holds its lease")
 		lost[n.id] = n.c.Lease().Lost()
 	}
 
