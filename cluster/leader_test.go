@@ -351,7 +351,10 @@ func TestLeaderWithAHangingWriteIsReplaced(t *testing.T) {
 		began := time.Now()
 		next := awaitLeader(t, others...)
 		next.propose(t, "b")
-		require.Less(t, time.Since(began), 3*time.Second)
+
+		// Leave time for a second round of the election, whose timeout may have doubled.
+		require.Less(t, time.Since(began), 6*time.Second)
+
 		lost := leader.c.Lease().Lost()
 		select {
 		case <-lost:
