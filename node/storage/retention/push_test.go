@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -68,41 +69,46 @@ func (l boundLog) Stats() wal.Stats {
 // While events are rejected and all are delivered, no new entries arrive. Raft keeps the last entries. A few large ones
 // once held the log at its bound, so events were rejected for ever.
 func TestIdleFullLogFreesSpaceAfterDelivery(t *testing.T) {
-	b, log := testbed.NewOnWAL(t)
-	b.Put(channel("c", 1, 1))
-	e := b.Own(b.Emitter("c", "out"), "n1")
-	large := testbed.Event("")
-	large.Data, large.DataKind = make([]byte, 20<<10), event.DataBinary
-	for i := range 30 {
-		for j := range large.Data {
-			large.Data[j] = byte(rand.Uint32())
+	synctest.Test(t, func(t *testing.T) {
+		b, log := testbed.NewOnWAL(t)
+		b.Put(channel("c", 1, 1))
+		e := b.Own(b.Emitter("c", "out"), "n1")
+		large := testbed.Event("")
+		large.Data, large.DataKind = make([]byte, 20<<10), event.DataBinary
+		for i := range 30 {
+			for j := range large.Data {
+				large.Data[j] = byte(rand.Uint32())
+			}
+			large.ID = fmt.Sprint("large", i)
+			b.Commit(b.RequestOf("c", large))
 		}
-		large.ID = fmt.Sprint("large", i)
-		b.Commit(b.RequestOf("c", large))
-	}
-	require.Equal(t, command.OK, b.Report(e, command.Outcome{First: 1, Last: 30, Kind: delivery.Delivered}))
+		require.Equal(t, command.OK, b.Report(e, command.Outcome{First: 1, Last: 30, Kind: delivery.Delivered}))
 
-	k, _, _ := keeperOn(b)
-	c := &raftLike{bedCluster: bedCluster{Bed: b}, log: log}
-	k.Cluster, k.Log, k.SegmentBytes, k.Trailing = c, boundLog{log, 8 * wal.MinSegmentBytes}, wal.MinSegmentBytes, trailing
-	require.NoError(t, c.TakeSnapshot())
-	round := func() {
-		b.Advance(2 * time.Second)
-		k.snapshotAt, k.yieldedAt = time.Time{}, time.Time{}
-		require.NoError(t, k.Round(context.Background()))
-	}
-	before := b.Applied()
-	require.True(t, nearlyFull(k.Log.Stats()))
-	for range 4 {
-		round()
-	}
-	require.Eventually(t, func() bool { return !nearlyFull(k.Log.Stats()) }, time.Minute, 10*time.Millisecond)
-	require.Less(t, b.Applied()-before, uint64(4*trailing))
-	before = b.Applied()
-	for range 10 {
-		round()
-	}
-	require.Equal(t, before, b.Applied(), "nothing is appended once there is space")
+		k, _, _ := keeperOn(b)
+		c := &raftLike{bedCluster: bedCluster{Bed: b}, log: log}
+		k.Cluster, k.Log, k.SegmentBytes, k.Trailing = c, boundLog{log, 8 * wal.MinSegmentBytes}, wal.MinSegmentBytes, trailing
+		require.NoError(t, c.TakeSnapshot())
+		round := func() {
+			b.Advance(2 * time.Second)
+			k.snapshotAt, k.yieldedAt = time.Time{}, time.Time{}
+			require.NoError(t, k.Round(context.Background()))
+
+			// The log deletes segments in the background, and the next round must see the space that this frees.
+			synctest.Wait()
+		}
+		before := b.Applied()
+		require.True(t, nearlyFull(k.Log.Stats()))
+		for range 4 {
+			round()
+		}
+		require.False(t, nearlyFull(k.Log.Stats()))
+		require.Less(t, b.Applied()-before, uint64(4*trailing))
+		before = b.Applied()
+		for range 10 {
+			round()
+		}
+		require.Equal(t, before, b.Applied(), "nothing is appended once there is space")
+	})
 }
 
 // The leader once rewrote a paused emitter's whole backlog every second. When space was short, it counted previously
