@@ -108,6 +108,7 @@ func (p *push) resume(batch *trackedBatch, prior Prior, now time.Time) {
 	batch.firstFailed = prior.FirstFailed
 	batch.lastFailed = prior.LastFailed
 	batch.paused = prior.Paused
+	p.run.deps.Target.Inherit(prior.Class, prior.Status)
 
 	if prior.LastFailed.After(p.inherited.At) {
 		p.inherited = delivery.Attempt{

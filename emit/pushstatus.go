@@ -21,6 +21,9 @@ func (p *push) describe(s *Status, now time.Time) {
 	s.Limited = p.limited
 	s.Pace = t.Pace
 	s.ResponseTime = t.ResponseTime
+	if t.Lowered {
+		s.LoweredTo = t.Limit
+	}
 
 	if oldest := p.longestWaiting(); oldest != nil {
 		s.noteWaiting(oldest.waitsSince(), oldest.first)
@@ -31,7 +34,7 @@ func (p *push) describe(s *Status, now time.Time) {
 		}
 	}
 
-	if p.run.slots.anyFree() {
+	if s.InFlight < t.Limit {
 		s.AwaitsRate = p.cfg.Emitter.Rate.Interval() > 0 && p.schedule.anyDue() && !p.wakeAt.IsZero()
 		s.AwaitsKeys = len(p.run.lanes.byKey) > 0 && !p.schedule.anyDue() && p.run.waiting > s.InFlight+s.Retrying
 	}

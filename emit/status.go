@@ -37,6 +37,8 @@ type Status struct {
 
 	// ResponseTime is the destination's recent mean.
 	ResponseTime time.Duration `json:"response_time,omitempty"`
+	// LoweredTo is the number of attempts that may run at once, if timeouts keep it below the emitter's concurrency.
+	LoweredTo int `json:"lowered_to,omitempty"`
 	// These say why a free slot starts no attempt: the throttle, or the order of the waiting events.
 	AwaitsRate bool `json:"awaits_rate,omitempty"`
 	AwaitsKeys bool `json:"awaits_keys,omitempty"`

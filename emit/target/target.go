@@ -170,8 +170,9 @@ type Status struct {
 	// pass until enough of them have failed too.
 	Open      bool
 	OpenSince time.Time
-	// Limit is the number of attempts that may run at once.
-	Limit int
+	// Limit is the number of attempts that may run at once. Lowered means that timeouts keep it below the concurrency.
+	Limit   int
+	Lowered bool
 	// Pace is the number of requests per second to which rate limits have slowed the senders, or 0.
 	Pace float64
 	// ReplaysAt is the time until which a rate limit delays scheduled replays and jobs.
@@ -198,15 +199,35 @@ func (t *Target) Status() Status {
 	return Status{
 		Open:         h.resends.isOpen(),
 		OpenSince:    h.resends.since,
-		Limit:        h.limit,
+		Limit:        h.limit.current,
+		Lowered:      h.limit.lowered(),
 		Pace:         h.pace.rate,
 		ReplaysAt:    h.replayAt,
 		ProbeAt:      later(h.fresh.probeAt, h.resends.probeAt),
 		LastOK:       h.lastOK,
 		FailingSince: h.failingSince,
 		LastFailure:  h.lastFailure,
-		ramping:      h.limit < h.slots,
+		ramping:      h.limit.current < h.limit.ceiling,
 		ResponseTime: h.responseTime,
+	}
+}
+
+// Hangs reports whether an attempt has failed slowly, and the destination has handled none since that one began. The next
+// attempt will then probably hold its memory for long too.
+func (t *Target) Hangs() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.throttle.hanging
+}
+
+// Inherit tells a new Target about a failure from before a move or a restart. If that may have been a timeout, the Target
+// begins with a slow start, because a full burst would overload a small receiver again.
+func (t *Target) Inherit(class delivery.Class, status int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	if t.throttle.lastAlive.IsZero() && mayBeTimeout(class, status) {
+		t.throttle.limit.lowerTo(firstLimit)
 	}
 }
 

@@ -21,6 +21,8 @@ import (
 //   - One success ends both. So does the rejection of a single event (other 4xx). If new events were stopped,
 //     concurrency starts at two and rises by one with each success, so that the backlog does not overload the
 //     destination again.
+//   - Timeouts lower the concurrency, and responses raise it again (limit.go). The timeouts of resends lower only the
+//     concurrency of resends.
 //   - Resends leave a quarter of the slots to new events.
 //   - Requests are spaced evenly, at the emitter's rate or at the lower one that the pacer has found. If the
 //     destination rate-limits every request, everything is only probed.
@@ -37,10 +39,12 @@ type throttle struct {
 	lastFailure    delivery.Attempt
 	responseTime   time.Duration // only for Status
 
-	slots     int // from the spec's concurrency
-	limit     int // slots that may be used now
-	inFlight  int
-	resending int // of inFlight
+	slowAfter time.Duration // a failure that takes this long is a slow one
+	hanging   bool          // see Target.Hangs
+
+	limit, resendLimit adaptiveLimit // of all attempts, and of the resends among them
+	inFlight           int
+	resending          int // of inFlight
 
 	interval    time.Duration // from the spec's rate
 	pace        pacer
@@ -50,6 +54,12 @@ type throttle struct {
 }
 
 const (
+	defaultConcurrency = 16
+
+	// slowFailure tells a timeout from a refused connection. It is far below the usual timeout of an emitter, because the
+	// dialer, a gateway or a plugin may give up sooner.
+	slowFailure = time.Second
+
 	resendFailures    = 8
 	resendGracePeriod = time.Second
 	// newFailures is high enough that a destination which fails every second event never looks down.
@@ -70,12 +80,19 @@ const (
 
 func newThrottle(cfg Config) throttle {
 	e := cfg.Emitter
-	slots := cmp.Or(max(e.Concurrency, 0), 16)
+	slots := cmp.Or(max(e.Concurrency, 0), defaultConcurrency)
+
+	slowAfter := slowFailure
+	if e.Webhook != nil && e.Webhook.Timeout > 0 {
+		slowAfter = min(slowAfter, e.Webhook.Timeout.Duration())
+	}
+
 	return throttle{
 		retry:       e.Retry,
 		seed:        cfg.Seed,
-		slots:       slots,
-		limit:       slots,
+		slowAfter:   slowAfter,
+		limit:       newAdaptiveLimit(slots),
+		resendLimit: newAdaptiveLimit(slots),
 		interval:    e.Rate.Interval(),
 		minFailures: cfg.BreakerFailures,
 	}
@@ -86,6 +103,14 @@ type ticket struct {
 	Request
 	began time.Time
 	probe bool
+	limit int // the one for its kind, when it began
+}
+
+func (t *throttle) limitOf(kind rules) *adaptiveLimit {
+	if kind.resend {
+		return &t.resendLimit
+	}
+	return &t.limit
 }
 
 func (t *throttle) breakerOf(kind rules) *breaker {
@@ -116,11 +141,12 @@ func (t *throttle) enter(now time.Time, q Request) (admitted ticket, ok bool, ag
 	b.probing = b.isOpen()
 	t.count(kind, 1)
 	t.takeTurn(now, kind)
-	return ticket{Request: q, began: now, probe: b.probing}, true, time.Time{}
+	return ticket{Request: q, began: now, probe: b.probing, limit: t.limitOf(kind).current}, true, time.Time{}
 }
 
 func (t *throttle) hasSlot(kind rules) bool {
-	return t.inFlight < t.limit && (!kind.resend || t.resending < max(1, t.limit*3/4))
+	resendSlots := min(t.resendLimit.current, max(1, t.limit.current*3/4))
+	return t.inFlight < t.limit.current && (!kind.resend || t.resending < resendSlots)
 }
 
 func (t *throttle) count(kind rules, n int) {
@@ -189,11 +215,12 @@ func (t *throttle) learn(now time.Time, a ticket, res *sink.Result) {
 	case limited || (!res.OK && !Rejected(res.Class)):
 		t.rateLimiting = limited
 		t.failed(now, a)
+		t.noteIfSlow(now, a, res)
 		if !limited && res.Status != 0 { // it has passed the destination's rate limit
 			t.pace.accepted(now)
 		}
 	default:
-		t.succeeded(now, res.OK)
+		t.succeeded(now, a, res.OK)
 		t.pace.accepted(now)
 	}
 
@@ -201,18 +228,36 @@ func (t *throttle) learn(now time.Time, a ticket, res *sink.Result) {
 }
 
 // succeeded notes that the destination is up, because it has either accepted or explicitly rejected a batch.
-func (t *throttle) succeeded(now time.Time, accepted bool) {
-	t.limit = min(t.limit+1, t.slots)
+func (t *throttle) succeeded(now time.Time, a ticket, accepted bool) {
+	t.limit.responded(now.Sub(a.began))
+	t.resendLimit.responded(now.Sub(a.began))
 	if t.fresh.isOpen() {
-		t.limit = min(firstLimit, t.slots)
+		t.limit.lowerTo(firstLimit)
 	}
 
+	t.hanging = false
 	t.fresh = breaker{}
 	t.resends = breaker{}
 	t.lastAlive = now
 	t.failingSince = time.Time{}
 	if accepted {
 		t.lastOK = now
+	}
+}
+
+// noteIfSlow learns from the time that a failed attempt has taken.
+func (t *throttle) noteIfSlow(now time.Time, a ticket, res *sink.Result) {
+	kind := kinds[a.Kind]
+	took := now.Sub(a.began)
+	if took < t.slowAfter || kind.forced {
+		return
+	}
+
+	if !t.lastAlive.After(a.began) {
+		t.hanging = true
+	}
+	if mayBeTimeout(res.Class, res.Status) {
+		t.limitOf(kind).timedOut(now, took, a.limit, t.inFlight+1)
 	}
 }
 

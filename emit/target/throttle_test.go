@@ -116,7 +116,8 @@ func TestAttemptsThatHangBesideASuccessAreNoOutage(t *testing.T) {
 		for _, p := range hanging {
 			p.End(time.Now(), Sent{sink.Result{Class: delivery.ClassTransient}, Responded})
 		}
-		require.True(t, g.Status().Healthy(time.Now()))
+		require.False(t, g.Status().Open)
+		require.Zero(t, g.Status().FailingSince)
 	})
 }
 

@@ -148,6 +148,12 @@ func (v *view) delayOf(e *emitter, t trend) delay {
 		}
 	case v.hasBlockedKey(e):
 		return v.blockedKey(e)
+	case s.LoweredTo > 0 && v.now.Sub(s.LastSuccess) < recently:
+		return delay{
+			detail: loweredConcurrency(e),
+			cause:  fmt.Sprintf("The destination seems overloaded, and %s. It gets %s, while %s", loweredConcurrency(e), perSecond(t.leaving), arriving),
+			remedy: "A higher concurrency would not help. Give the destination more workers, or make it faster.",
+		}
 	case v.failuresPersist(e):
 		return delay{
 			detail:  "its oldest events keep failing",
@@ -167,6 +173,10 @@ func (v *view) delayOf(e *emitter, t trend) delay {
 		return v.unknownDelay(e, "It has read the oldest waiting event, but makes no attempts")
 	}
 	return slowDestination(e, t)
+}
+
+func loweredConcurrency(e *emitter) string {
+	return fmt.Sprintf("timeouts have lowered the concurrency from %d to %d", e.declared.Concurrency, e.status.LoweredTo)
 }
 
 // unknownDelay says what was observed, and that nothing explains it.

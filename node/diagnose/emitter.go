@@ -182,6 +182,8 @@ func (v *view) stateOf(e *emitter) (state, detail string, since time.Time) {
 		return apitype.EmitterBehind, "its backlog is full", since
 	case failing && v.isRateLimited(e):
 		return apitype.EmitterSlowed, "the destination limits the rate", since
+	case s.LoweredTo > 0 && s.FailingSince.IsZero() && e.Ledger.Pending > 0:
+		return apitype.EmitterSlowed, loweredConcurrency(e), since
 	case failing && (s.Retrying > 0 || fullOfRetries || (failedLately && e.loses())), failedLately && hasLetters:
 		return apitype.EmitterFailing, s.LastFailure.Reason, s.FailingSince.UTC()
 	case v.getsOnlyPoison(e):

@@ -134,3 +134,22 @@ func TestANodeThatHasJustStartedKeepsTheCauseOfAnOldDelay(t *testing.T) {
 		require.Equal(t, before.Cause, c.status(t, true).Findings[0].Cause)
 	})
 }
+
+func TestAnOverloadedDestinationIsNotAdvisedMoreConcurrency(t *testing.T) {
+	withReminders(t, func(t *testing.T, c *three) {
+		status := emit.Status{RunsFor: time.Hour, ReadTo: 2, Oldest: c.Now(), OldestSeq: 1, InFlight: 4, LoweredTo: 4}
+		c.ownerReports(status)
+
+		early := c.watch(t, readInterval).Emitters[0]
+		require.Equal(t, apitype.EmitterSlowed, early.State)
+		require.Equal(t, "timeouts have lowered the concurrency from 16 to 4", early.Detail)
+
+		c.watch(t, 5*time.Minute)
+		status.LastSuccess = c.Now()
+		c.ownerReports(status)
+
+		findings := c.watch(t, readInterval).Findings
+		require.Len(t, findings, 1)
+		require.Contains(t, findings[0].Remedy, "A higher concurrency would not help")
+	})
+}

@@ -1,0 +1,173 @@
+package emit
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/internal/delivery"
+	"penstock/internal/loop"
+	"penstock/internal/spec"
+)
+
+const webhookTimeout = 15 * time.Second
+
+// webhookDefaults returns an emitter with the default concurrency and retries of a webhook.
+func webhookDefaults() Config {
+	cfg := config()
+	cfg.Emitter.Concurrency = 16
+	cfg.Emitter.Retry.TTL = spec.Duration(75 * time.Hour)
+	cfg.Emitter.Retry.Backoff.Max = spec.Duration(5 * time.Minute)
+	return cfg
+}
+
+// backlogOf returns a harness with n batches of one event.
+func backlogOf(t *testing.T, n int) *harness {
+	w := newHarness(t)
+	w.control = NewControl()
+	for range n {
+		w.add(1)
+	}
+	return w
+}
+
+// timeOut is a destination that never responds.
+func timeOut(ctx context.Context, _ *Batch) Result {
+	loop.Sleep(ctx, webhookTimeout)
+	return Result{Class: delivery.ClassTransient, Reason: "no response"}
+}
+
+// smallReceiver is a destination with a few workers behind a queue. Like most servers, it also handles the requests that
+// their sender has abandoned.
+func smallReceiver(workers int, handler time.Duration) func(context.Context, *Batch) Result {
+	var mu sync.Mutex
+	freeAt := make([]time.Time, workers)
+
+	return func(ctx context.Context, b *Batch) Result {
+		mu.Lock()
+		slices.SortFunc(freeAt, time.Time.Compare)
+		takes := max(0, time.Until(freeAt[0])) + handler
+		freeAt[0] = time.Now().Add(takes)
+		mu.Unlock()
+
+		if takes >= webhookTimeout {
+			return timeOut(ctx, b)
+		}
+		return acceptAfter(takes)(ctx, b)
+	}
+}
+
+func TestABacklogDrainsAtTheSpeedOfASmallReceiver(t *testing.T) {
+	for _, c := range []struct {
+		workers, concurrency int
+		handler, watch       time.Duration
+	}{
+		{1, 16, 1200 * time.Millisecond, 400 * time.Second},
+		{1, 256, 200 * time.Millisecond, 15 * time.Minute},
+		{1, 16, 3 * time.Second, 20 * time.Minute},
+		{2, 16, 5 * time.Second, 30 * time.Minute},
+		{1, 16, 6 * time.Second, time.Hour},
+		{4, 16, 10 * time.Second, time.Hour},
+		{1, 16, 10 * time.Second, 3 * time.Hour},
+	} {
+		t.Run(fmt.Sprintf("%d workers of %s", c.workers, c.handler), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				capacity := c.workers * int(c.watch/c.handler)
+				w := backlogOf(t, capacity+c.concurrency)
+				w.deliver = smallReceiver(c.workers, c.handler)
+				cfg := webhookDefaults()
+				cfg.Emitter.Concurrency = c.concurrency
+
+				defer noError(t, w.start(cfg))
+				status := w.statusAt(c.watch)
+
+				t.Logf("delivered %d of a possible %d, with %d attempts", w.resolvedCount(), capacity, len(w.order()))
+				require.GreaterOrEqual(t, w.resolvedCount(), capacity*8/10)
+				require.NotZero(t, status.LoweredTo)
+			})
+		})
+	}
+}
+
+func TestABurstAtASmallReceiverEndsByItself(t *testing.T) {
+	for _, handler := range []time.Duration{1200 * time.Millisecond, 4 * time.Second, 10 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			const burst, later = 60, 400
+			w := backlogOf(t, burst)
+			w.deliver = smallReceiver(1, handler)
+			defer noError(t, w.start(webhookDefaults()))
+
+			// The steady traffic takes 60 % of the receiver's capacity.
+			for range later {
+				time.Sleep(handler * 10 / 6)
+				w.add(1)
+			}
+
+			t.Logf("%s: %d attempts", handler, len(w.order()))
+			require.Less(t, burst+later-w.resolvedCount(), 10, "pending, with a handler of %s", handler)
+		})
+	}
+}
+
+func TestAFewHangingEventsCostAtMostATenthOfTheThroughput(t *testing.T) {
+	for _, takes := range []time.Duration{2 * time.Second, 10 * time.Second, 14 * time.Second} {
+		for _, hanging := range [][]uint64{{1, 2, 3, 4, 5}, {12, 13, 14, 15, 16}, {16, 50, 90, 200, 300}} {
+			synctest.Test(t, func(t *testing.T) {
+				const watch = 15 * time.Minute
+				capacity := 16 * int(watch/takes)
+				w := backlogOf(t, capacity)
+				w.deliver = func(ctx context.Context, b *Batch) Result {
+					if slices.Contains(hanging, b.First) {
+						return timeOut(ctx, b)
+					}
+					return acceptAfter(takes)(ctx, b)
+				}
+
+				defer noError(t, w.start(webhookDefaults()))
+				time.Sleep(watch)
+
+				require.GreaterOrEqual(t, w.resolvedCount(), capacity*9/10, "responses after %s, and events %v hang", takes, hanging)
+			})
+		}
+	}
+}
+
+func TestASlowParallelReceiverRegainsItsConcurrencyAfterAnOutage(t *testing.T) {
+	for name, outage := range map[string]func(context.Context, *Batch) Result{"timeouts": timeOut, "errors": result(transient())} {
+		for _, concurrency := range []int{2, 16, 128} {
+			synctest.Test(t, func(t *testing.T) {
+				w := backlogOf(t, 40*concurrency+100)
+				w.deliver = outage
+				cfg := webhookDefaults()
+				cfg.Emitter.Concurrency = concurrency
+				defer noError(t, w.start(cfg))
+				time.Sleep(5 * time.Minute)
+
+				w.set(func() { w.deliver = acceptAfter(10 * time.Second) })
+				status := w.statusAt(9*time.Minute + time.Millisecond)
+
+				require.Equal(t, concurrency, status.InFlight, "after %s", name)
+				require.Zero(t, status.LoweredTo)
+			})
+		}
+	}
+}
+
+func TestANewOwnerStartsSlowlyAfterTimeouts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := backlogOf(t, 100)
+		w.deliver = acceptAfter(10 * time.Second)
+		w.prior[1] = Prior{Attempts: 1, Class: delivery.ClassTransient, FirstFailed: w.began, LastFailed: w.began}
+
+		defer noError(t, w.start(webhookDefaults()))
+
+		require.Equal(t, 2, w.statusAt(5*time.Second).InFlight)
+		require.Equal(t, 16, w.statusAt(35*time.Second).InFlight)
+	})
+}

@@ -1,0 +1,131 @@
+package target
+
+import (
+	"cmp"
+	"net/http"
+	"time"
+
+	"penstock/internal/delivery"
+)
+
+// adaptiveLimit is the number of attempts that may run at once. It follows additive increase and multiplicative decrease,
+// like TCP's congestion window (RFC 5681), with timeouts in the place of lost packets.
+//
+// It is more careful than TCP near the limit that last failed. A receiver goes on working through the requests that
+// Penstock has abandoned, so a single request too many makes all later ones time out too.
+//
+// A round is as many responses as the current limit.
+type adaptiveLimit struct {
+	ceiling int // the emitter's concurrency
+	current int
+
+	strikes   int           // rise with each timeout, and fall with each response
+	responses int           // since the limit last changed
+	fastest   time.Duration // of the responses since the limit last fell, or 0
+
+	// These fields describe the latest overload, and are zero before the first.
+	overloadedAt time.Time
+	failedLimit  int           // the limit under which it began
+	timeout      time.Duration // how long its attempts took, which a gateway may decide instead of the spec
+	patience     int           // the rounds to wait before failedLimit is tried again
+	recovering   bool          // a response has arrived since
+}
+
+const (
+	// It takes strikesPerTimeout responses to make up for a timeout, so the limit falls only if more than a third of the
+	// attempts time out. Fewer are blamed on their events.
+	strikesPerTimeout = 2
+	// fewestTimeouts keeps one or two hanging events from lowering the limit of a quiet emitter.
+	fewestTimeouts = 3
+
+	// queueingRounds is the wait between two increases while the receiver seems to queue requests. The limit must still
+	// rise, because the receiver may only have become slower.
+	queueingRounds = 16
+
+	// Patience grows by patienceFactor with each overload, up to maxPatience. It starts afresh once there has been none for
+	// the length of forgetAfter timeouts.
+	patienceFactor = 4
+	maxPatience    = 64
+	forgetAfter    = 2 * maxPatience
+)
+
+func newAdaptiveLimit(ceiling int) adaptiveLimit {
+	return adaptiveLimit{ceiling: ceiling, current: ceiling, recovering: true}
+}
+
+// timedOut notes an attempt that began under the given limit and timed out. It halves the limit once that has happened to
+// about half of the running attempts.
+func (l *adaptiveLimit) timedOut(now time.Time, took time.Duration, limitAtStart, running int) {
+	l.strikes += strikesPerTimeout
+	if l.strikes < strikesPerTimeout*max(fewestTimeouts, min(running, l.current)/2) {
+		return
+	}
+
+	// Only the first decrease says which limit was too high. The later ones are due to the queue that it has left behind.
+	if l.recovering {
+		if now.Sub(l.overloadedAt) > forgetAfter*took {
+			l.patience = 0
+		}
+		l.patience = min(max(1, patienceFactor*l.patience), maxPatience)
+		l.failedLimit = limitAtStart
+		l.recovering = false
+	}
+
+	l.overloadedAt = now
+	l.timeout = took
+	l.strikes = 0
+	l.lowerTo(l.current / 2)
+}
+
+// lowerTo makes the limit at most n, and at least 1.
+func (l *adaptiveLimit) lowerTo(n int) {
+	l.current = max(1, min(l.current, n))
+	l.responses = 0
+	l.fastest = 0
+}
+
+// responded notes that the destination has accepted or rejected a batch, and raises the limit if that is due.
+func (l *adaptiveLimit) responded(took time.Duration) {
+	l.strikes = max(0, l.strikes-1)
+	l.recovering = true
+	if l.current == l.ceiling {
+		return
+	}
+
+	l.fastest = min(cmp.Or(l.fastest, took), took)
+	l.responses++
+	if l.responses >= l.responsesPerIncrease(took) {
+		l.current++
+		l.responses = 0
+	}
+}
+
+// responsesPerIncrease returns how many responses it takes to raise the limit by one, given the latest response time. A
+// result of 1 is a slow start, which doubles the limit in each round.
+func (l *adaptiveLimit) responsesPerIncrease(took time.Duration) int {
+	hasRoom := l.timeout == 0 || took < l.timeout/3 // even twice the load would be handled in time
+	queueing := took > l.fastest*3/2
+
+	switch {
+	case hasRoom:
+		return 1
+	case queueing:
+		return l.current * max(queueingRounds, l.patience)
+	case l.current < l.failedLimit/2:
+		return 1
+	case l.current+1 == l.failedLimit:
+		return l.current * l.patience
+	}
+
+	// A high ceiling takes larger steps, so that it is regained in about as many rounds as the default one.
+	return min(l.current, defaultConcurrency)
+}
+
+// lowered reports whether timeouts keep the limit below its ceiling.
+func (l *adaptiveLimit) lowered() bool { return l.current < l.ceiling && l.timeout > 0 }
+
+// mayBeTimeout reports whether a failure is of the kind that a timeout causes, here or at a gateway.
+func mayBeTimeout(class delivery.Class, status int) bool {
+	unanswered := status == 0 || status == http.StatusRequestTimeout || status == http.StatusGatewayTimeout
+	return class == delivery.ClassTransient && unanswered
+}
