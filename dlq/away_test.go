@@ -32,7 +32,7 @@ func TestAVolumeThatCannotBeOpenedNowIsOpenedLater(t *testing.T) {
 		require.ErrorIs(t, v.Failing(), failure)
 		require.ErrorIs(t, v.Append(t.Context(), records(4, 4)), failure)
 		require.ErrorIs(t, v.Probe(), failure)
-		require.ErrorIs(t, v.Maintain(t.Context()), failure)
+		require.ErrorIs(t, v.Maintain(), failure)
 		require.Empty(t, all(t, v))
 		_, found, err := v.Get(record(1).ID)
 		require.NoError(t, err)

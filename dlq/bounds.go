@@ -1,56 +1,26 @@
 package dlq
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"slices"
 	"time"
 
-	"penstock/event"
-	"penstock/internal/delivery"
 	"penstock/internal/vfs"
 )
 
-// The overflow policies of a full volume.
-const (
-	// Block rejects a channel's new records, so its emitter is blocked and nothing is lost. MaxAge affects only metrics.
-	Block = "block"
-	// DropOldest deletes the oldest records of the channel that holds most, after passing them to Config.Discard.
-	DropOldest = "drop_oldest"
-)
-
-// Drop describes a record that must be deleted to keep the volume within its limits.
-type Drop struct {
-	ID               string
-	State            State
-	Channel, Emitter string
-	delivery.EmitterRef
-	Seq      uint64
-	Position event.Position
-	Owner    string
-	Epoch    uint64
-	At       time.Time
-	Cause    string // max_files, max_bytes or max_age
-}
-
-// Maintain seals an old active file, compacts if there are many files, and notices deleted files. With
-// DropOldest it also drops records older than MaxAge. Call it periodically, even while the volume is idle.
-func (v *Volume) Maintain(ctx context.Context) error {
+// Maintain seals an old active file, compacts if there are many files, and notices deleted files. Call it periodically,
+// even while the volume is idle.
+func (v *Volume) Maintain() error {
 	v.mu.Lock()
+	defer v.mu.Unlock()
+
 	if err := v.usable(); err != nil {
-		v.mu.Unlock()
 		return err
 	}
-	err := v.maintainLocked()
-	v.mu.Unlock()
-	if err != nil {
+	if err := v.maintainLocked(); err != nil {
 		return fmt.Errorf("maintain dead-letter volume: %w", err)
-	}
-
-	if v.cfg.Overflow == DropOldest && v.cfg.MaxAge > 0 {
-		return v.dropExpired(ctx)
 	}
 	return nil
 }
@@ -340,85 +310,6 @@ func (v *Volume) bytes() int64 {
 		n += s.size
 	}
 	return n
-}
-
-// dropExpired gives up the records that are older than max_age.
-func (v *Volume) dropExpired(ctx context.Context) error {
-	v.dropMu.Lock()
-	defer v.dropMu.Unlock()
-
-	if v.cfg.Now().Before(v.nextExpiry) {
-		return nil
-	}
-
-	limit := v.cfg.Now().Add(-v.cfg.MaxAge)
-	expired := func(s *segment) bool {
-		t := oldest(s.oldestDead, s.oldestPoisoned)
-		return !t.IsZero() && t.Before(limit)
-	}
-
-	var files []uint64
-	v.mu.Lock()
-	for i := range v.sealed {
-		if expired(&v.sealed[i]) {
-			files = append(files, v.sealed[i].number)
-		}
-	}
-	if v.active.size > 0 && expired(&v.active) {
-		files = append(files, v.next)
-	}
-	v.mu.Unlock()
-
-	for _, number := range files {
-		if _, err := v.dropFrom(ctx, number, "max_age", func(r *Record) bool { return r.At.Before(limit) }); err != nil {
-			return err
-		}
-		// Each drop costs an audit record, so let expired records accumulate.
-		v.nextExpiry = v.cfg.Now().Add(min(v.cfg.MaxAge, 10*time.Minute))
-	}
-	return nil
-}
-
-// dropFrom passes the chosen records of a file to Discard, and removes them if it succeeds.
-func (v *Volume) dropFrom(ctx context.Context, number uint64, cause string, choose func(*Record) bool) (int, error) {
-	var drops []Drop
-	chosen := map[string]bool{}
-	v.mu.Lock()
-	name := v.nameOf(number)
-	v.mu.Unlock()
-
-	err := v.records(name, -1, func(r Record) error {
-		if choose(&r) && v.isLatest(r.ID, number) {
-			chosen[r.ID] = true
-			drops = append(drops, Drop{
-				ID:         r.ID,
-				State:      r.State,
-				Channel:    r.Channel,
-				Emitter:    r.Emitter,
-				EmitterRef: r.EmitterRef,
-				Seq:        r.Seq,
-				Position:   r.Position,
-				Owner:      r.Owner,
-				Epoch:      r.Epoch,
-				At:         r.At,
-				Cause:      cause,
-			})
-		}
-		return nil
-	})
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return 0, err
-	}
-
-	if len(drops) > 0 {
-		if err := v.cfg.Discard(ctx, drops); err != nil {
-			return 0, fmt.Errorf("drop %d dead letters: %w", len(drops), err)
-		}
-		v.log.Warn("dead letters dropped", "cause", cause, "records", len(drops))
-		v.metrics.dropped.Add(float64(len(drops)))
-	}
-
-	return len(drops), v.updateFile(ctx, number, func(id []byte) edit { return edit{remove: chosen[string(id)]} })
 }
 
 func (v *Volume) nameOf(number uint64) string {

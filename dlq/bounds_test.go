@@ -1,7 +1,6 @@
 package dlq
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -25,10 +24,10 @@ func TestFilesAreSealedByAge(t *testing.T) {
 	v := open(t, fsys, func(cfg *Config) { cfg.Now, cfg.SealAge = c.Now, time.Minute })
 	require.NoError(t, v.Append(t.Context(), records(1, 1)))
 	c.now = c.now.Add(59 * time.Second)
-	require.NoError(t, v.Maintain(t.Context()))
+	require.NoError(t, v.Maintain())
 	require.Equal(t, []string{activeName}, names(t, fsys))
 	c.now = c.now.Add(time.Second)
-	require.NoError(t, v.Maintain(t.Context()))
+	require.NoError(t, v.Maintain())
 	require.Equal(t, []string{sealedName(1)}, names(t, fsys))
 	require.NoError(t, v.Append(t.Context(), records(2, 2)))
 	require.Len(t, latest(t, v), 2)
@@ -41,7 +40,7 @@ func TestFilesSealedByAgeAreMergedBeforeTheyUseUpMaxFiles(t *testing.T) {
 		require.NoError(t, v.Append(t.Context(), records(n, n)))
 		c.now = c.now.Add(time.Minute)
 		if n%2 == 0 {
-			require.NoError(t, v.Maintain(t.Context()))
+			require.NoError(t, v.Maintain())
 		}
 	}
 	require.Len(t, latest(t, v), 40)
@@ -53,69 +52,18 @@ func TestFilesSealedByAgeAreMergedBeforeTheyUseUpMaxFiles(t *testing.T) {
 	require.Len(t, latest(t, v), 39)
 }
 
-func TestDropOldestReportsEachRecordBeforeDroppingIt(t *testing.T) {
-	fsys := memfs.New()
-	var dropped []string
-	reject := false
-	v := open(t, fsys, func(c *Config) {
-		c.SegmentBytes, c.MaxFiles, c.Overflow = 2500, 3, DropOldest
-		c.Discard = func(_ context.Context, drops []Drop) error {
-			if reject {
-				return errors.New("no quorum")
-			}
-			for _, d := range drops {
-				require.Equal(t, "max_files", d.Cause)
-				require.EqualValues(t, 5, d.ChannelIndex)
-				dropped = append(dropped, d.ID)
-			}
-			return nil
-		}
-	})
-	held := func() int { return len(latest(t, v)) }
-	n := 0
-	for len(dropped) == 0 {
-		n++
-		require.NoError(t, v.Append(t.Context(), records(n, n)))
-		require.Less(t, n, 50)
-	}
-	require.Equal(t, n, held()+len(dropped))
-	for i, id := range dropped {
-		require.Equal(t, record(i+1).ID, id, "the oldest go")
-	}
-	reject = true
-	var err error
-	for err == nil {
-		n++
-		err = v.Append(t.Context(), records(n, n))
-	}
-	require.ErrorContains(t, err, "no quorum")
-	require.Equal(t, n-1, held()+len(dropped), "without a committed discard nothing goes")
-	reject = false
-	require.NoError(t, v.Append(t.Context(), records(n, n)))
-	require.Equal(t, n, held()+len(dropped))
-	_, err = Open("/other", Config{NodeID: "n1", FS: fsys, Overflow: DropOldest})
-	require.Error(t, err, "drop_oldest without a discard")
-	_, err = Open("/other", Config{NodeID: "n1", FS: fsys, Overflow: "lose"})
-	require.Error(t, err)
-}
-
 // A full volume accepts records again within one append after an operator removes a file or replays records. An
 // idle volume drops records that are too old. A restart changes none of this, and the byte gauge agrees with du.
-func TestVolumeNoticesRemovedFilesAndExpiredRecords(t *testing.T) {
+func TestVolumeNoticesRemovedFilesAndKeepsOldRecords(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "dlq")
 	c := &clock{at}
-	var dropped int
-	config := func(overflow string) Config {
-		return Config{
-			NodeID:       "n1",
-			FS:           vfs.OS,
-			MaxBytes:     64 << 10,
-			SegmentBytes: 8 << 10,
-			Now:          c.Now,
-			MaxAge:       time.Minute,
-			Overflow:     overflow,
-			Discard:      func(_ context.Context, drops []Drop) error { dropped += len(drops); return nil },
-		}
+	config := Config{
+		NodeID:       "n1",
+		FS:           vfs.OS,
+		MaxBytes:     64 << 10,
+		SegmentBytes: 8 << 10,
+		Now:          c.Now,
+		MaxAge:       time.Minute,
 	}
 	du := func() (n int64) {
 		files, err := filepath.Glob(filepath.Join(path, "*.jsonl"))
@@ -127,7 +75,7 @@ func TestVolumeNoticesRemovedFilesAndExpiredRecords(t *testing.T) {
 		}
 		return n
 	}
-	v, err := Open(path, config(Block))
+	v, err := Open(path, config)
 	require.NoError(t, err)
 	same := func() Stats {
 		st, err := v.Stats()
@@ -156,23 +104,20 @@ func TestVolumeNoticesRemovedFilesAndExpiredRecords(t *testing.T) {
 	require.NoError(t, v.Update(t.Context(), []Change{{ID: record(n - 1).ID, Resolved: true}, {ID: record(n - 2).ID, Resolved: true}})) // (ii)
 	require.NoError(t, v.Append(t.Context(), records(n, n)))
 	require.Equal(t, full-1, same().Dead)
-	c.now = c.now.Add(time.Hour) // (iii) idle: block keeps everything
-	require.NoError(t, v.Maintain(t.Context()))
+	c.now = c.now.Add(time.Hour) // (iii) max_age deletes nothing
+	require.NoError(t, v.Maintain())
 	require.Equal(t, full-1, same().Dead)
 	require.NoError(t, v.Close())
 
-	v, err = Open(path, config(DropOldest)) // (iv)
+	path = filepath.Join(t.TempDir(), "dlq")
+	v, err = Open(path, config) // (iv) an operator removes the active file
 	require.NoError(t, err)
-	before := same()
-	require.NoError(t, v.Maintain(t.Context()))
-	require.Equal(t, before.Dead, dropped)
-	require.Zero(t, same().Bytes, "an idle volume drops expired records")
 	require.NoError(t, v.Append(t.Context(), records(1, 1)))
 	require.NoError(t, os.Remove(filepath.Join(path, activeName)))
 	require.NoError(t, v.Append(t.Context(), records(2, 2)), "a removed active file is recreated")
 	same()
 	require.NoError(t, v.Close())
-	v, err = Open(path, config(Block))
+	v, err = Open(path, config)
 	require.NoError(t, err)
 	require.Equal(t, []string{"2"}, ids(all(t, v)), "records acknowledged after that are durable")
 	require.NoError(t, v.Close())
@@ -231,34 +176,6 @@ func TestFailingVolumeIsDistinguishedFromAFullOne(t *testing.T) {
 	require.NoError(t, v.Failing(), "fixed")
 	require.Equal(t, []string{activeName}, names(t, fsys))
 	require.NoError(t, v.Append(t.Context(), records(3, 3)))
-}
-
-func TestMaxAgeDropsOnlyExpiredRecordsAndNamesEachInFull(t *testing.T) {
-	var dropped []Drop
-	v := open(t, memfs.New(), func(c *Config) {
-		c.Now, c.MaxAge, c.Overflow = (&clock{record(3).At.Add(time.Hour)}).Now, time.Hour, DropOldest
-		c.Discard = func(_ context.Context, drops []Drop) error { dropped = append(dropped, drops...); return nil }
-	})
-	poison, failedAgain := record(1), record(2)
-	poison.State, failedAgain.At = Poison, record(4).At
-	require.NoError(t, v.Append(t.Context(), records(2, 3)))
-	require.NoError(t, v.locked(v.sealActive))
-	require.NoError(t, v.Append(t.Context(), []Record{poison, failedAgain, record(5)}))
-	require.NoError(t, v.Maintain(t.Context()))
-	require.Equal(t, []Drop{{
-		ID:         poison.ID,
-		State:      Poison,
-		Channel:    "orders",
-		Emitter:    "billing",
-		EmitterRef: poison.EmitterRef,
-		Seq:        1,
-		Position:   poison.Position,
-		Owner:      "n1",
-		Epoch:      7,
-		At:         poison.At,
-		Cause:      "max_age",
-	}}, dropped)
-	require.Equal(t, map[string]Record{failedAgain.ID: failedAgain, record(3).ID: record(3), record(5).ID: record(5)}, latest(t, v))
 }
 
 func TestAMergeKeepsTheStateOfEachRecordAndTheQuotaOfItsChannel(t *testing.T) {

@@ -10,8 +10,7 @@
 //
 // It guarantees:
 //   - Append returns nil only when the records and their file's name are durable (I8).
-//   - A record is deleted only at the caller's request, or after a committed discard (overflow: drop_oldest).
-//     Otherwise a full volume rejects new records until there is space.
+//   - A record is deleted only at the caller's request. A full volume rejects new records until there is space.
 //   - Channels share the volume by the rule of package fairshare, so one channel cannot fill it for the others.
 //   - A crash during a rewrite leaves either the old file or the new one. Other records stay byte for byte.
 //   - Open seals a non-empty active file, so a torn line never merges with the next record. Invalid lines are

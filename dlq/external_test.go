@@ -23,7 +23,7 @@ func TestAMovedVolumeIsCreatedAgain(t *testing.T) {
 	for name, first := range map[string]func(*Volume) error{
 		"append":   func(*Volume) error { return nil },
 		"probe":    (*Volume).Probe,
-		"maintain": func(v *Volume) error { return v.Maintain(t.Context()) },
+		"maintain": func(v *Volume) error { return v.Maintain() },
 	} {
 		v := onDisk(t)
 		require.NoError(t, os.Rename(v.dir, v.dir+".done"))

@@ -129,7 +129,7 @@ func TestRandomVolumes(t *testing.T) {
 					model[id] = max(old, count)
 				}
 			case 5:
-				require.NoError(rt, v.Maintain(rt.Context()))
+				require.NoError(rt, v.Maintain())
 			case 6:
 				require.NoError(rt, v.Close())
 				v, err = Open(dir, cfg)

@@ -35,7 +35,7 @@ func (v *Volume) Stats() (Stats, error) {
 		st.OldestDead = oldest(st.OldestDead, s.oldestDead)
 		st.OldestPoisoned = oldest(st.OldestPoisoned, s.oldestPoisoned)
 	}
-	st.Full = v.rejecting() || (v.cfg.Overflow == Block && v.checkSpace(v.largest("", 0), 4<<10) != nil)
+	st.Full = v.rejecting() || v.checkSpace(v.largest(), 4<<10) != nil
 	return st, nil
 }
 
@@ -44,7 +44,6 @@ type metrics struct {
 	v             *Volume
 	writeFailures prometheus.Counter
 	quarantined   prometheus.Counter
-	dropped       prometheus.Counter
 }
 
 var (
@@ -69,10 +68,6 @@ func newMetrics(v *Volume) *metrics {
 			Name: "penstock_dlq_quarantined_total",
 			Help: "Invalid lines moved to the quarantine file.",
 		}),
-		dropped: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "penstock_dlq_dropped_total",
-			Help: "Records discarded because the volume was full (overflow: drop_oldest). Each has an audit record.",
-		}),
 	}
 }
 
@@ -83,14 +78,12 @@ func (m *metrics) Describe(ch chan<- *prometheus.Desc) {
 	}
 	m.writeFailures.Describe(ch)
 	m.quarantined.Describe(ch)
-	m.dropped.Describe(ch)
 }
 
 // Collect implements prometheus.Collector.
 func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 	m.writeFailures.Collect(ch)
 	m.quarantined.Collect(ch)
-	m.dropped.Collect(ch)
 
 	st, err := m.v.Stats()
 	if err != nil {

@@ -1,7 +1,6 @@
 package dlq
 
 import (
-	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -56,9 +55,9 @@ func (v *Volume) bytesOf(channel string) int64 {
 	return n
 }
 
-// largest returns the channel that would hold most after n more bytes of the given one.
-func (v *Volume) largest(channel string, n int64) string {
-	held := map[string]int64{channel: n}
+// largest returns the channel that holds the most bytes, or "" if the volume is empty.
+func (v *Volume) largest() (channel string) {
+	held := map[string]int64{}
 	for _, s := range append([]segment{v.active}, v.sealed...) {
 		for name, bytes := range s.channels {
 			held[name] += bytes
@@ -71,40 +70,4 @@ func (v *Volume) largest(channel string, n int64) string {
 		}
 	}
 	return channel
-}
-
-// freeSpace makes space for n bytes of a channel. The largest channel loses its records in the oldest file that has any.
-// freeSpace holds no lock while Discard runs.
-func (v *Volume) freeSpace(ctx context.Context, channel string, n int64) error {
-	v.dropMu.Lock()
-	defer v.dropMu.Unlock()
-
-	v.mu.Lock()
-	bound := v.over(channel, n)
-	victim := v.largest(channel, n)
-	if bound == "" { // another drop has freed space
-		v.mu.Unlock()
-		return nil
-	}
-	number, err := v.oldestFileOf(victim)
-	v.mu.Unlock()
-	if err != nil {
-		return err
-	}
-
-	_, err = v.dropFrom(ctx, number, bound, func(r *Record) bool { return r.Channel == victim })
-	return err
-}
-
-// oldestFileOf returns the number of the oldest file with records of a channel, and seals that file.
-func (v *Volume) oldestFileOf(channel string) (uint64, error) {
-	if i := slices.IndexFunc(v.sealed, func(s segment) bool { return s.channels[channel] > 0 }); i >= 0 {
-		return v.sealed[i].number, nil
-	}
-	if v.active.channels[channel] == 0 {
-		return 0, fmt.Errorf("%w: channel %s has nothing to drop", ErrFull, channel)
-	}
-
-	number := v.next
-	return number, v.sealActive()
 }

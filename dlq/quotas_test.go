@@ -2,7 +2,6 @@ package dlq
 
 import (
 	"bytes"
-	"context"
 	"fmt"
 	"testing"
 	"time"
@@ -57,31 +56,6 @@ func TestChannelsThatFillTheVolumeLeaveSpaceForOthers(t *testing.T) {
 		require.ErrorIs(t, w.write("evil"), ErrFull, "a restart does not reset the quotas")
 		require.NoError(t, w.write("honest"))
 	}
-}
-
-func TestDropOldestTakesFromTheLargestChannel(t *testing.T) {
-	lost := map[string]int{}
-	w := &writer{
-		t: t,
-		Volume: open(t, memfs.New(), func(c *Config) {
-			c.MaxBytes, c.SegmentBytes, c.Overflow = 128<<10, 16<<10, DropOldest
-			c.Discard = func(_ context.Context, drops []Drop) error {
-				for _, d := range drops {
-					lost[d.Channel]++
-				}
-				return nil
-			}
-		}),
-	}
-	require.NoError(t, w.write("honest"))
-	for range 200 {
-		require.NoError(t, w.write("evil"))
-	}
-	for range 30 { // more than the reserve
-		require.NoError(t, w.write("honest"))
-	}
-	require.Zero(t, lost["honest"])
-	require.Equal(t, w.n, w.Len()+lost["evil"])
 }
 
 func TestFailedReplaysDoNotGrowAChannelBeyondItsQuota(t *testing.T) {

@@ -106,7 +106,7 @@ func TestUpdateSurvivesACrashAndAnErrorAtEveryStep(t *testing.T) {
 		return errors.Join(
 			v.Update(t.Context(), []Change{{ID: record(1).ID, Resolved: true}, failedReplay(record(2).ID, 9), failedReplay(record(10).ID, 9)}),
 			v.Update(t.Context(), []Change{{ID: record(4).ID, Resolved: true}, {ID: record(5).ID, Resolved: true}, {ID: record(6).ID, Resolved: true}}),
-			v.Maintain(t.Context()),
+			v.Maintain(),
 		)
 	}
 	check := func(t *testing.T, fsys vfs.FS) {

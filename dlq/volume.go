@@ -52,12 +52,8 @@ type Config struct {
 	// SealAge is the age at which Maintain seals the active file. Default 10 minutes.
 	SealAge time.Duration
 
-	// MaxAge limits the age of records; 0 means no limit. Overflow is Block (the default) or DropOldest.
-	// DropOldest requires Discard, which must commit the discard of the given records before it returns nil.
-	// Discard is called without the volume's main lock, and may see a record again after a crash.
-	MaxAge   time.Duration
-	Overflow string
-	Discard  func(ctx context.Context, drops []Drop) error
+	// MaxAge is exported as a metric, so that an alert can compare it with the age of the oldest record. It deletes nothing.
+	MaxAge time.Duration
 
 	// MaxLineBytes is the maximum length of a record. Default 64 MiB.
 	MaxLineBytes int
@@ -91,9 +87,6 @@ type Volume struct {
 	unopened    bool  // not opened yet; failing has the reason
 	closed      bool
 	rejected    map[string]rejection // the last one of each channel, for rejectionTTL
-
-	dropMu     waitlock.Mutex // one drop at a time; taken before mu
-	nextExpiry time.Time      // earliest time of the next drop by max_age; guarded by dropMu
 }
 
 const (
@@ -119,9 +112,6 @@ func Open(dir string, cfg Config) (*Volume, error) {
 
 	if cfg.NodeID == "" {
 		return nil, errors.New("open dead-letter volume: no node id")
-	}
-	if o := v.cfg.Overflow; o != Block && (o != DropOldest || cfg.Discard == nil) {
-		return nil, fmt.Errorf("open dead-letter volume: overflow %q: want %s, or %s with a Discard function", o, Block, DropOldest)
 	}
 
 	if err := v.open(); err != nil {
@@ -224,9 +214,6 @@ func (c Config) withDefaults() Config {
 	if c.SealAge == 0 {
 		c.SealAge = 10 * time.Minute
 	}
-	if c.Overflow == "" {
-		c.Overflow = Block
-	}
 	if c.MaxLineBytes == 0 {
 		c.MaxLineBytes = 64 << 20
 	}
@@ -312,7 +299,7 @@ func (v *Volume) checkIdentity() error {
 }
 
 // Append writes records to the volume, and returns nil once they and their file's name are durable. All records must be of
-// one channel. If the volume is full and its policy is DropOldest, older records are dropped to make room.
+// one channel. It returns ErrFull if they exceed that channel's quota.
 //
 // After an error, any of the records may have been written. Retrying is safe, because the latest record of an id wins.
 func (v *Volume) Append(ctx context.Context, records []Record) error {
@@ -328,23 +315,11 @@ func (v *Volume) Append(ctx context.Context, records []Record) error {
 		}
 	}
 
-	for {
-		err := v.appendLines(ctx, lines, records)
-		if !errors.Is(err, ErrFull) {
-			return err
-		}
-
-		channel := records[0].Channel
-		n := int64(len(lines))
-		if v.cfg.Overflow != DropOldest || n > v.cfg.MaxBytes {
-			v.noteRejection(channel, n)
-			return err
-		}
-		if err := v.freeSpace(ctx, channel, n); err != nil {
-			v.noteRejection(channel, n)
-			return fmt.Errorf("append to dead-letter volume: %w", err)
-		}
+	err = v.appendLines(ctx, lines, records)
+	if errors.Is(err, ErrFull) {
+		v.noteRejection(records[0].Channel, int64(len(lines)))
 	}
+	return err
 }
 
 func (v *Volume) appendLines(ctx context.Context, lines []byte, records []Record) error {
@@ -362,9 +337,7 @@ func (v *Volume) appendLines(ctx context.Context, lines []byte, records []Record
 	}
 
 	if err := v.append(records[0].Channel, lines); err != nil {
-		if v.cfg.Overflow != DropOldest || !errors.Is(err, ErrFull) {
-			v.metrics.writeFailures.Inc()
-		}
+		v.metrics.writeFailures.Inc()
 		if !errors.Is(err, ErrFull) {
 			v.failing = err
 		}

@@ -93,7 +93,6 @@ func TestWhateverFailsARunCountsWhatItHoldsAndEndsWithNothing(t *testing.T) {
 			cfg.Order = []spec.Order{spec.OrderKey, spec.OrderNone, spec.OrderTotal}[seed%3]
 			cfg.OnKeyFailure, cfg.MemoryBytes, cfg.MaxWaiting = []string{"park", "skip"}[seed%2], 12_000, 40
 			cfg.Emitter.Batch.Events, cfg.Emitter.Retry.MaxAttempts = 1+seed%4*2, 12
-			cfg.Overfull = func() bool { return seed%4 == 3 }
 			if seed >= 10 {
 				cfg.Semantics = spec.AtMostOnce
 			}

@@ -108,7 +108,7 @@ func (p *push) onAttempt(d attemptDone) {
 		p.putBack(batch, now)
 	case d.cause != "":
 		p.run.memory.load(batch, d.deliveries)
-		p.onBacklog(batch, d.cause)
+		p.finishGivingUp(batch, d.cause)
 	case d.sent.Fate == target.Withheld:
 		// If the lease is valid, the attempt was withheld because the epoch has ended. Pause, or the loop would spin.
 		if p.run.deps.Lease.Valid() {

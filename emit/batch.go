@@ -46,8 +46,8 @@ type trackedBatch struct {
 //	            ┌────────────────────── the attempt ends ────────────────┐
 //	            v       ┌─ a first attempt, or an operator's ─> sending ─┤
 //	read ──> waiting ───┼─ a retry in its turn ──────────────> retrying ─┘
-//	          │ ^       └─ a backlog or an outage ───────────> givingUp ─┐
-//	          │ └──── its payload cannot be loaded, or the volume fails ─┤
+//	          │ ^       └─ its TTL in an outage ─────────────> givingUp ─┐
+//	          │ └──── its payload cannot be loaded ──────────────────────┤
 //	          └──> finished <────────────────────────────────────────────┘
 //
 // A batch finishes when its final outcome is committed, or when it turns out to be resolved elsewhere. Of a join, only the

@@ -74,9 +74,6 @@ type Config struct {
 	// Resolved, if set, reports whether all deliveries from first to last are resolved. Run polls it for
 	// stuck and spilled batches, because operators may discard them.
 	Resolved func(first, last uint64) bool
-	// Overfull, if set, reports whether the backlog exceeds the channel's limit. While it does, the oldest
-	// waiting deliveries become dead letters, if they or the destination keep failing.
-	Overfull func() bool
 }
 
 // Deps holds the dependencies of a Run. All are required unless marked.

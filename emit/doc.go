@@ -69,7 +69,7 @@
 //	attempt.go           one attempt and its consequences
 //	retry.go             the time of the next attempt and its reason, also for explain
 //	join.go, partial.go  one attempt at several batches; one with a different result for each event
-//	giveup.go            giving up old events in a backlog or an outage
+//	giveup.go            giving up old events in an outage
 //	urgent.go            the retries that operators ask for
 //	pushstatus.go, failurelog.go
 //

@@ -7,63 +7,12 @@ import (
 	"penstock/internal/delivery"
 )
 
-// causeBacklog is the cause recorded for deliveries given up because the backlog is over its limit.
-const causeBacklog = "the backlog exceeds retention.max_unresolved or fills the log, the destination fails, and on_unresolved is dead_letter"
-
-// keepsFailing is the number of failed attempts after which a batch is unlikely to succeed soon.
-const keepsFailing = 4
-
-// backlogAhead limits the batches given up but not yet committed, and thus the overshoot.
-const backlogAhead = 64
-
-// giveUpBacklog turns the oldest waiting deliveries into dead letters while the backlog is over its limit and
-// this Run has seen the destination fail. They need no failed attempt of their own, because most get none
-// during an outage. While the destination works, it gives up only deliveries that keep failing, so that they
-// cause no backpressure on the channel's producers. Attempts in flight are not affected.
-func (p *push) giveUpBacklog(now time.Time) {
-	if p.cfg.Overfull == nil || !p.anyFailed || p.cfg.atMostOnce() || now.Before(p.backlogAt) {
-		return
-	}
-
-	healthy := p.run.deps.Target.Status().Healthy(now)
-	if healthy && len(p.schedule.notDue) == 0 {
-		return
-	}
-
-	for p.mayGiveUp() && p.cfg.Overfull() {
-		batch := p.schedule.takeOldest(func(batch *trackedBatch) bool {
-			return !p.run.exceedsMemory(batch) && (!healthy || batch.attempts >= keepsFailing)
-		})
-		if batch == nil {
-			return
-		}
-		p.startGivingUp(batch, causeBacklog)
-	}
-}
-
-// backlogPause is how long no backlog is given up after the volume has rejected its dead letters.
-const backlogPause = 5 * time.Second
-
-// writeFailed returns unwritten backlog letters to the schedule, and returns the other letters. Those deliveries
-// still have retries. Holding the emitter for them would keep it from noticing that its destination is back.
-func (p *push) writeFailed(letters []unwrittenLetter) (others []unwrittenLetter) {
-	now := time.Now()
-	p.backlogAt = now.Add(backlogPause)
-
-	for _, l := range letters {
-		if l.cause != causeBacklog {
-			others = append(others, l)
-			continue
-		}
-		p.run.memory.shed(l.batch)
-		p.putBack(l.batch, now)
-	}
-	return others
-}
+// maxGivingUp limits the batches that are given up without an attempt, and whose outcome is not committed yet.
+const maxGivingUp = 64
 
 // mayGiveUp reports whether another batch may be given up without an attempt now.
 func (p *push) mayGiveUp() bool {
-	return p.run.mayStart() && p.givingUp < backlogAhead && p.run.slots.anyFree()
+	return p.run.mayStart() && p.givingUp < maxGivingUp && p.run.slots.anyFree()
 }
 
 // startGivingUp loads the payload of the batch in order to write its dead letters. A slot must be free.
@@ -73,8 +22,8 @@ func (p *push) startGivingUp(batch *trackedBatch, cause string) {
 	p.launch(batch, cause)
 }
 
-// onBacklog gives up on the batch once its payload is loaded.
-func (p *push) onBacklog(batch *trackedBatch, cause string) {
+// finishGivingUp queues the dead letters of the batch once its payload is loaded.
+func (p *push) finishGivingUp(batch *trackedBatch, cause string) {
 	out := batch.newOutcome(p.cfg.Now())
 	if n := len(batch.history); n > 0 {
 		out.Status = batch.history[n-1].Status

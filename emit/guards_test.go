@@ -243,27 +243,24 @@ func TestAnEmitterGivesUpWithoutAnAttemptOnlyIfItMay(t *testing.T) {
 		"a closed breaker": func(r *runner) {
 			r.setTarget(NewTarget(r.cfg, nil, r.deps.Lease, nil))
 		},
-		"within the limits": func(r *runner) { r.cfg.Emitter.Retry.TTL, r.cfg.Overfull = 0, func() bool { return false } },
+		"no ttl": func(r *runner) { r.cfg.Emitter.Retry.TTL = 0 },
 	} {
-		for _, giveUp := range []func(*push, time.Time){(*push).giveUpBacklog, (*push).giveUpSpent} {
-			synctest.Test(t, func(t *testing.T) {
-				w := newHarness(t)
-				w.add(1)
-				r := w.idleRunner(config())
-				r.admit(w.batches[0])
-				batch := r.admitted.front()
-				r.push().anyFailed, batch.pushed.failedHere, batch.firstFailed = true, true, time.Now().Add(-time.Hour)
-				r.cfg.Overfull = func() bool { return true }
-				for !r.deps.Target.Status().Open {
-					tell(r.deps.Target, transient())
-				}
-				change(r)
-				giveUp(r.push(), time.Now())
-				require.Equal(t, name == "", batch.phase == phaseGivingUp, name)
-				r.attempts.Close()
-				require.Empty(t, w.order())
-			})
-		}
+		synctest.Test(t, func(t *testing.T) {
+			w := newHarness(t)
+			w.add(1)
+			r := w.idleRunner(config())
+			r.admit(w.batches[0])
+			batch := r.admitted.front()
+			r.push().anyFailed, batch.pushed.failedHere, batch.firstFailed = true, true, time.Now().Add(-time.Hour)
+			for !r.deps.Target.Status().Open {
+				tell(r.deps.Target, transient())
+			}
+			change(r)
+			r.push().giveUpSpent(time.Now())
+			require.Equal(t, name == "", batch.phase == phaseGivingUp, name)
+			r.attempts.Close()
+			require.Empty(t, w.order())
+		})
 	}
 }
 

@@ -107,12 +107,8 @@ func (w *letterWriter) succeeded() {
 	w.notBefore = time.Time{}
 }
 
-// failed queues the letters again and blocks the emitter, if there are any. Their deliveries stay pending.
+// failed queues the letters again and blocks the emitter. Their deliveries stay pending.
 func (w *letterWriter) failed(letters []unwrittenLetter, err error) {
-	if len(letters) == 0 {
-		return
-	}
-
 	w.queued = append(letters, w.queued...)
 
 	// Halve the size of the next write, because together the letters may be larger than the whole volume.

@@ -47,8 +47,6 @@ type batchSteps interface {
 	everySecond(now time.Time)
 	// idle reports whether everySecond has nothing to do, if no batch is tracked.
 	idle() bool
-	// writeFailed may take back dead letters that could not be written. It returns the others, which block the emitter.
-	writeFailed(letters []unwrittenLetter) (others []unwrittenLetter)
 	// committed is called when a report is in the log. After a final outcome, the mode calls runner.finish.
 	committed(rep report)
 	// forget is called by runner.finish.

@@ -149,32 +149,24 @@ func (v *slowVolume) Write(ctx context.Context, letters []DeadLetter) error {
 // A dead letter stays in memory until the volume has it. During the write, the emitter rereads only as much as fits in
 // memory.
 func TestLettersWaitingForTheVolumeCountAgainstMemory(t *testing.T) {
-	for name, change := range map[string]func(*Config){
-		"spent":    func(*Config) {},
-		"overfull": func(c *Config) { c.Overfull = func() bool { return true } },
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				w := newHarness(t)
-				w.deliver = result(transient())
-				for range 200 {
-					w.add(10)
-				}
-				cfg := config()
-				cfg.Pending, cfg.MemoryBytes = w.pending, 4*weight(w.batches[0].Deliveries)
-				change(&cfg)
-				v := &slowVolume{harness: w}
-				ctx, cancel := context.WithCancel(t.Context())
-				ended := make(chan error, 1)
-				go func() {
-					ended <- Run(ctx, cfg, Deps{Source: w, Proposer: w, DeadLetters: v, Lease: w, Target: w.target(cfg)})
-				}()
-				time.Sleep(2 * time.Hour)
-				cancel()
-				require.NoError(t, <-ended)
-				require.Equal(t, 2000, w.dead())
-				require.LessOrEqual(t, v.most, 50, "four batches, plus the one that is always read")
-			})
-		})
-	}
+	synctest.Test(t, func(t *testing.T) {
+		w := newHarness(t)
+		w.deliver = result(transient())
+		for range 200 {
+			w.add(10)
+		}
+		cfg := config()
+		cfg.Pending, cfg.MemoryBytes = w.pending, 4*weight(w.batches[0].Deliveries)
+		v := &slowVolume{harness: w}
+		ctx, cancel := context.WithCancel(t.Context())
+		ended := make(chan error, 1)
+		go func() {
+			ended <- Run(ctx, cfg, Deps{Source: w, Proposer: w, DeadLetters: v, Lease: w, Target: w.target(cfg)})
+		}()
+		time.Sleep(2 * time.Hour)
+		cancel()
+		require.NoError(t, <-ended)
+		require.Equal(t, 2000, w.dead())
+		require.LessOrEqual(t, v.most, 50, "four batches, plus the one that is always read")
+	})
 }

@@ -52,7 +52,7 @@ func (r *runner) onWritten(err error) {
 	letters := r.letters.take()
 	wasBlocked := r.letters.blocked
 	if err != nil {
-		r.letters.failed(r.mode.writeFailed(letters), err)
+		r.letters.failed(letters, err)
 	} else {
 		r.letters.succeeded()
 		for _, l := range letters {

@@ -269,21 +269,6 @@ func TestAnEventThatFailedOnceDoesNotWaitBehindThoseThatAlwaysFail(t *testing.T)
 	})
 }
 
-func TestEventsThatKeepFailingGiveWayAtTheBacklogLimit(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w, cfg := newHarness(t), defaultWebhook(spec.OrderNone)
-		cfg.Overfull = func() bool { return time.Since(w.began) > 10*time.Second }
-		w.gateway(responseTime, serverError, func(d Delivery) bool { return d.Seq > 3 })
-		defer noError(t, w.start(cfg))
-		for range 200 {
-			w.add(1)
-			time.Sleep(100 * time.Millisecond)
-		}
-		require.Equal(t, 3, w.dead())
-		require.Zero(t, w.pending())
-	})
-}
-
 func TestAChannelWithFailingEventsLeavesCapacityForOthers(t *testing.T) {
 	capacity := NewCapacity(NodeCapacity)
 	fill := func(channel string, pastFailures bool) (n int) {

@@ -296,9 +296,6 @@ func (p *pull) committed(rep report) {
 	}
 }
 
-// writeFailed takes no letters back, because a queue's dead letter has no attempts left.
-func (*pull) writeFailed(letters []unwrittenLetter) []unwrittenLetter { return letters }
-
 // stop does nothing, because leases outlast the Run and serve ends the waiting calls.
 func (*pull) stop(time.Time) {}
 

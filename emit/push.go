@@ -23,9 +23,8 @@ type push struct {
 	hurryUntil time.Time           // see Control.RetryAll
 
 	// These fields are for giving up on batches without an attempt (giveup.go).
-	anyFailed bool      // an attempt of this Run failed
-	givingUp  int       // batches in phaseGivingUp
-	backlogAt time.Time // no backlog is given up before
+	anyFailed bool // an attempt of this Run failed
+	givingUp  int  // batches in phaseGivingUp
 	outage    outage
 
 	// These fields feed the log, the status and the gauges.
@@ -134,7 +133,6 @@ func (p *push) unblock(batch *trackedBatch, now time.Time) {
 
 func (p *push) start(now time.Time) {
 	p.schedule.promoteDue(now)
-	p.giveUpBacklog(now)
 	p.startAttempts(now)
 
 	// The chooser may have emptied the queue by deferring throttled keys, and then no result would wake the loop.

@@ -72,19 +72,6 @@ func (s *schedule) promoteDue(now time.Time) {
 	}
 }
 
-// takeOldest removes roughly the oldest batch, if take accepts it. Retries come first, because they have waited longest.
-func (s *schedule) takeOldest(take func(*trackedBatch) bool) *trackedBatch {
-	switch due, notDue := s.retries.len(), len(s.notDue); {
-	case due > 0 && take(s.retries.front()):
-		return s.retries.pop()
-	case due == 0 && notDue > 0 && take(s.notDue[0]):
-		return heap.Pop(&s.notDue).(*trackedBatch)
-	case due+notDue == 0 && s.firstAttempts.len() > 0 && take(s.firstAttempts.front()):
-		return s.firstAttempts.pop()
-	}
-	return nil
-}
-
 // takeFront removes the head of either queue, if take accepts it.
 func (s *schedule) takeFront(take func(*trackedBatch) bool) *trackedBatch {
 	for _, q := range [...]*fifo[*trackedBatch]{&s.retries, &s.firstAttempts} {

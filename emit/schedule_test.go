@@ -60,10 +60,10 @@ func TestRetriesBecomeDueByTimeAndThenByAgeAlsoAfterARemoval(t *testing.T) {
 	require.Len(t, s.remove(func(batch *trackedBatch) bool { return batch.first%3 == 0 }), 14)
 	s.promoteDue(now.Add(5))
 	var got []uint64
-	for batch := s.takeOldest(func(*trackedBatch) bool { return true }); batch != nil; batch = s.takeOldest(func(batch *trackedBatch) bool { return batch.first < 25 }) {
+	for _, batch := range s.retries.all() {
 		got = append(got, batch.first)
 	}
-	require.Equal(t, []uint64{1, 2, 4, 5, 7, 8, 10, 11, 13, 14, 16, 17, 19, 20, 22, 23}, got)
+	require.Equal(t, []uint64{1, 2, 4, 5, 7, 8, 10, 11, 13, 14, 16, 17, 19}, got)
 }
 
 func TestARemovalOfAnyRetryKeepsTheOthersInOrder(t *testing.T) {

@@ -148,12 +148,11 @@ type EmitterInfo struct {
 	ChannelVersion uint64
 	Emitter        string
 
-	Spec           spec.Emitter
-	Semantics      spec.Semantics
-	Order          spec.Order
-	OnKeyFailure   string
-	Retention      spec.Retention
-	GivesUpBacklog bool // see spec.Channel.GivesUpBacklog
+	Spec         spec.Emitter
+	Semantics    spec.Semantics
+	Order        spec.Order
+	OnKeyFailure string
+	Retention    spec.Retention
 
 	Owner     string
 	NextOwner string // the target of a pending handover, or ""
@@ -260,7 +259,6 @@ func (e *emitter) info(cal calendar.Calendar) EmitterInfo {
 		NextSeq:         c.seq + 1,
 		DecidedSeq:      e.lastDecided(),
 		Filtered:        e.routing.filtered,
-		GivesUpBacklog:  c.spec.GivesUpBacklog(),
 		SelectedSeq:     e.routing.selected,
 		SelectionSeq:    e.routing.changed,
 		PausedAt:        e.pausedAt,

@@ -138,7 +138,7 @@ func requestOf(t require.TestingT, channel, version uint64, offset *event.Offset
 // channelOf is a valid spec with the given emitters.
 func channelOf(name string, emitters ...spec.Emitter) spec.Channel {
 	c := spec.Channel{Name: name, Semantics: spec.AtLeastOnce, Emitters: emitters}
-	c.Retention = spec.Retention{MaxUnresolved: 10 << 30, OnUnresolved: spec.OnUnresolvedReject} // as in the fixtures
+	c.Retention = spec.Retention{MaxUnresolved: 10 << 30} // as in the fixtures
 	c.ApplyDefaults()
 	return c
 }

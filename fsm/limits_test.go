@@ -201,7 +201,7 @@ func TestAReadOfSomethingUnknownFindsNothing(t *testing.T) {
 		found(m.Point(99, 1)), found(m.Offset("x", "", "")), found(m.Offset("c", "", "")), found(m.Source(99)), found(m.Rejects(1)),
 		found(m.Job([16]byte{9})), found(m.JobOf(gone)), found(m.AuditOf([16]byte{9})), found(newHarness(t).m.HashKey()),
 		found(m.Queue("x")), found(m.CarriedBefore(99, event.Position{})), found(m.LetterPosition(99, 1)), found(m.StretchAt(99, 1)),
-		{m.Batches(gone, 0, 1), m.BatchLetters(gone, 1), m.OldestLetters(99, 1), m.SettledBelow(gone), m.FindLetter(id), m.FindLetter(id[1:])},
+		{m.Batches(gone, 0, 1), m.BatchLetters(gone, 1), m.SettledBelow(gone), m.FindLetter(id), m.FindLetter(id[1:])},
 		{m.SeqFrom(99, 1), m.IndexBefore(99, 1), m.Written(99, 1), m.Offsets("x"), m.Undecided("n1"), m.PendingAfter(gone, 0)},
 	} {
 		for _, value := range result {

@@ -199,7 +199,6 @@ func TestEveryWayToListDeadLettersShowsTheSameOnes(t *testing.T) {
 				same(w, open, len(w.m.BatchLetters(e.EmitterRef, l.Seq+1)) > 0, "the next event has a batch of letters")
 			}
 		}
-		w.checkOldestLetters(all)
 	})
 }
 
@@ -213,21 +212,6 @@ func (t *LetterTotals) count(l FailedDelivery) {
 	}
 	if l.Claimed {
 		t.Claimed++
-	}
-}
-
-func (w *world) checkOldestLetters(all []FailedDelivery) {
-	for _, c := range w.m.Channels() {
-		emitters := where(w.m.Emitters(), func(e EmitterInfo) bool { return e.ChannelIndex == c.Index })
-		var want []FailedDelivery
-		for _, e := range emitters {
-			own := where(all, func(l FailedDelivery) bool { return l.EmitterRef == e.EmitterRef })
-			eighth := int(math.Ceil(float64(int(e.Pending)+len(own)) / 8))
-			want = append(want, where(own[:min(len(own), eighth, 12/len(emitters))], func(l FailedDelivery) bool {
-				return !l.Claimed && !slices.ContainsFunc(emitters, func(e EmitterInfo) bool { return !w.m.Resolved(e.EmitterRef, l.Seq) })
-			})...)
-		}
-		same(w, want, w.m.OldestLetters(c.Index, 12), "the letters that may free space")
 	}
 }
 

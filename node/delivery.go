@@ -87,7 +87,6 @@ func (n *Node) openRunners() {
 		HandoverGrace: handoverGrace(time.Duration(n.cfg.Drain)),
 		Flush:         emitterFlush(time.Duration(n.cfg.Drain)),
 		Leave:         leaveTimeout(time.Duration(n.cfg.Drain)),
-		Overfull:      func(e fsm.EmitterInfo) bool { return n.retention.Overfull(e) },
 		NextOwners:    func() []string { return nextOwners(n.cluster, n.cfg.MemberID()) },
 	}
 

@@ -374,7 +374,7 @@ func TestAPauseKeepsAnEventWhoseLastLeaseEnds(t *testing.T) {
 
 func TestARedriveEmptiesAFullBacklogIntoAQueueOfTheSameChannel(t *testing.T) {
 	withQueues(t, 1, func(t *testing.T, q queues) {
-		q.declare(`"retention":{"max_unresolved":"1MiB","on_unresolved":"reject"}`, `"queue":{"redrive":"dead"},"retry":{"max_attempts":1}`, `{"name":"dead","kind":"queue"}`)
+		q.declare(`"retention":{"max_unresolved":"1MiB"}`, `"queue":{"redrive":"dead"},"retry":{"max_attempts":1}`, `{"name":"dead","kind":"queue"}`)
 		for range 2 {
 			random := make([]byte, 700_000)
 			_, _ = rand.Read(random)

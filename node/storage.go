@@ -22,18 +22,11 @@ func (n *Node) openDeadLetters() (err error) {
 		MaxFiles:   n.cfg.DeadLetter.MaxFiles,
 		MaxBytes:   storage.DeadLetterLimit(n.cfg),
 		MaxAge:     time.Duration(n.cfg.DeadLetter.MaxAge),
-		Overflow:   n.cfg.DeadLetter.Overflow,
-		Discard:    n.dropDeadLetters,
 		Logger:     n.log,
 		Registerer: n.registry,
 		Now:        n.now,
 	})
 	return err
-}
-
-// dropDeadLetters implements dlq.Config.Discard. n.deadLetters is set before the first append.
-func (n *Node) dropDeadLetters(ctx context.Context, drops []dlq.Drop) error {
-	return n.deadLetters.Drop(ctx, drops)
 }
 
 // standbyVolume prunes the dead-letter files that a standby has from its time as the active node. Nothing else would,
@@ -84,8 +77,6 @@ func (n *Node) openRetention() {
 		Cluster:      n.cluster,
 		Log:          n.wal,
 		SegmentBytes: int64(n.cfg.WAL.SegmentBytes),
-		MaxBytes:     n.wal.Stats().MaxBytes,
-		MaxOpen:      int64(n.cfg.DeadLetter.MaxOpen),
 		Trailing:     uint64(n.cfg.Cluster.TrailingEntries),
 		Logger:       n.log,
 		CarrySizes:   n.opts.Sizes.Carry,
@@ -102,9 +93,6 @@ func (n *Node) openRetention() {
 	n.registry.MustRegister(n.retention.Eraser)
 
 	n.retention.Use(retention.NewMetrics(n.registry, n.machine))
-	if n.cfg.DeadLetter.Overflow == dlq.DropOldest {
-		n.retention.Drop = n.deadLetters.DropLetters
-	}
 
 	n.forecast = retention.NewForecast(n.machine, n.wal, int64(n.cfg.DeadLetter.MaxOpen))
 	n.registry.MustRegister(n.forecast)

@@ -45,10 +45,9 @@ type ChannelDedup struct {
 
 // Outage estimates how long a destination can be down before the responding node reaches its limits.
 type Outage struct {
-	OnUnresolved string           `json:"on_unresolved"` // with the default resolved
-	Log          Usage            `json:"log"`
-	LogMaxBytes  uint64           `json:"log_max_bytes"` // wal.max_bytes, of which Log's limit is a part
-	Backlogs     map[string]Usage `json:"backlogs"`      // by emitter
+	Log         Usage            `json:"log"`
+	LogMaxBytes uint64           `json:"log_max_bytes"` // wal.max_bytes, of which Log's limit is a part
+	Backlogs    map[string]Usage `json:"backlogs"`      // by emitter
 }
 
 // Usage describes one limit.

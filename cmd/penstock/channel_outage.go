@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"fmt"
 	"io"
 	"maps"
@@ -20,20 +19,14 @@ func outageTable(w io.Writer, o *apitype.Outage) {
 	row(w, "SPACE", "USED", "LIMIT", "COVERS AN OUTAGE OF", "AT THE LIMIT")
 	for _, name := range slices.Sorted(maps.Keys(o.Backlogs)) {
 		u := o.Backlogs[name]
-		row(w, "backlog of "+name, humanize.Bytes(u.Bytes), humanize.Bytes(u.LimitBytes), coveredText(u), cmp.Or(atLimit[o.OnUnresolved], o.OnUnresolved))
+		row(w, "backlog of "+name, humanize.Bytes(u.Bytes), humanize.Bytes(u.LimitBytes), coveredText(u), "new events get 429")
 	}
 
 	row(w, "log, all channels", humanize.Bytes(o.Log.Bytes), humanize.Bytes(o.Log.LimitBytes), coveredText(o.Log),
-		"the channel with the most gets 429, unless the nodes drop old dead letters")
+		"the channel with the most gets 429")
 
 	fmt.Fprintf(w, "The log's limit for undelivered events is a part of wal.max_bytes, which is %s. The rest is a reserve,\nso the log can be above its limit.\n", humanize.Bytes(o.LogMaxBytes))
 	fmt.Fprintln(w)
-}
-
-// atLimit explains the values of retention.on_unresolved.
-var atLimit = map[string]string{
-	"reject":      "new events get 429",
-	"dead_letter": "new events get 429; if attempts fail, the oldest become dead letters instead",
 }
 
 // coveredText describes the longest outage that the remaining space can absorb.

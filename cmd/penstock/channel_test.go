@@ -122,7 +122,7 @@ func TestChannelShowPrintsYAMLThatApplyTakesUnchanged(t *testing.T) {
 }
 
 func TestChannelShowSpeaksInUnitsWordsAndYAML(t *testing.T) {
-	f := newFake(t, map[string]string{"GET /v1/channels/c": `{"name":"c","spec":{"name":"c"},"outage":{"on_unresolved":"reject",
+	f := newFake(t, map[string]string{"GET /v1/channels/c": `{"name":"c","spec":{"name":"c"},"outage":{
 		"backlogs":{"e":{"bytes":1572864,"limit_bytes":121748901068,"covers_seconds":800000}}}}`})
 	_, out, _ := cli(t, f, "", "channel", "show", "c")
 	require.Regexp(t, `(?s)backlog of e +1.5 MiB +113 GiB +9 days +new events get 429\n.*\nchannels:\n  - name: c\n$`, out)

@@ -254,7 +254,7 @@ tests:
               instance: a
             exp_annotations:
               summary: "The oldest dead letter on a is past dead_letter.max_age"
-              description: "With overflow: block, old dead letters are not dropped. Replay or discard them."
+              description: "Old dead letters are never deleted automatically. Replay or discard them."
               runbook_url: https://penstock.example/docs/operate/runbook.html#penstockdeadlettermaxage
   - interval: 1m
     name: PenstockDeadLetterMaxAge is quiet

@@ -7837,11 +7837,7 @@ components:
           format: int64
           minimum: 0
           type: integer
-        on_unresolved:
-          description: with the default resolved
-          type: string
       required:
-        - on_unresolved
         - log
         - log_max_bytes
         - backlogs
@@ -9134,15 +9130,9 @@ components:
           pattern: ^([0-9]+(\.[0-9]+)?(d|h|m|s|ms|us|µs|ns))+$
           type: string
         max_unresolved:
-          description: 'The size limit for the backlog of one emitter. Allowed: 1MiB and more. Default: 3/4 of wal.max_bytes.'
+          description: 'The size limit for the backlog of one emitter, above which new events get 429. Allowed: 1MiB and more. Default: 3/4 of wal.max_bytes.'
           example: 8MiB
           pattern: ^[0-9]+(B|KiB|MiB|GiB|TiB|kB|MB|GB|TB)$
-          type: string
-        on_unresolved:
-          description: 'At that limit: reject new events, or turn old deliveries into dead letters. Default: dead_letter where allowed.'
-          enum:
-            - reject
-            - dead_letter
           type: string
       type: object
     SpecRetry:

@@ -145,22 +145,17 @@ const (
 	OnFullShorten = "shorten" // the oldest ids are forgotten early
 )
 
-// Retention limits the events that the log keeps for a channel. MaxUnresolved and OnUnresolved stay zero if
-// they are not set, because their defaults depend on the node and the channel.
-// See BacklogLimit and Channel.GivesUpBacklog.
+// Retention limits the events that the log keeps for a channel. MaxUnresolved stays zero if it is not set, because
+// its default depends on the node. See BacklogLimit.
 type Retention struct {
 	// How long an event stays readable after it was accepted, if there is space.
 	// Default: 72h.
 	Keep Duration `json:"keep" yaml:"keep" range:"0s to 3650d"`
 
-	// The size limit for the backlog of one emitter.
+	// The size limit for the backlog of one emitter, above which new events get 429.
 	// Allowed: 1MiB and more.
 	// Default: 3/4 of `wal.max_bytes`.
 	MaxUnresolved Size `json:"max_unresolved,omitempty" yaml:"max_unresolved"`
-
-	// At that limit: reject new events, or turn old deliveries into dead letters.
-	// Default: `dead_letter` where allowed.
-	OnUnresolved string `json:"on_unresolved,omitempty" yaml:"on_unresolved" values:"reject dead_letter"`
 }
 
 // Emitter is one destination of a channel. Kind determines which of Webhook, File, Stdout, Plugin and Queue is set.

@@ -139,7 +139,6 @@ func (c *Channel) validate(p *problems) error {
 	if c.Retention.MaxUnresolved != 0 && c.Retention.MaxUnresolved < minUnresolved {
 		p.add("retention.max_unresolved", "%v is not at least %v", c.Retention.MaxUnresolved, minUnresolved)
 	}
-	c.validateOnUnresolved(p)
 
 	c.validateSources(p)
 	c.validateEmitters(p)
@@ -170,21 +169,6 @@ func (c *Channel) validateEmitters(p *problems) {
 		if c.Order == OrderTotal && e.Concurrency > 1 {
 			p.add(path+".concurrency", "%d, but total order is delivered one at a time; leave it out or use 1", e.Concurrency)
 		}
-	}
-}
-
-// validateOnUnresolved rejects dead_letter for channels that cannot give up a delivery.
-func (c *Channel) validateOnUnresolved(p *problems) {
-	const path = "retention.on_unresolved"
-	if c.Retention.OnUnresolved != "" {
-		checkKey(p, path, &c.Retention, &c.Retention.OnUnresolved)
-	}
-	switch {
-	case c.Retention.OnUnresolved != OnUnresolvedDeadLetter:
-	case c.Semantics == AtMostOnce:
-		p.add(path, "dead_letter, but an at-most-once channel has no dead letters; use reject")
-	case c.parks():
-		p.add(path, "dead_letter conflicts with on_key_failure: park, which never gives up an event; use reject, or on_key_failure: skip")
 	}
 }
 

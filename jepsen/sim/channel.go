@@ -326,9 +326,6 @@ func (c channel) contract(p plan, e emitter) check.EmitterInfo {
 	}
 
 	info.GivesUp = !c.parks() && !info.AtMostOnce
-	if p.Tight { // a full backlog makes dead letters
-		info.Budget = check.Seconds
-	}
 	if !p.Tight && e.Kind != "file" && !e.Delays() && c.keepsUp(p, e) && c.isolates(e) {
 		info.Prompt = 5 * time.Second
 	}

@@ -40,9 +40,6 @@ const (
 	pendingTTL = 10 * time.Minute
 )
 
-// ActionDrop is the action with which a node discards dead letters by itself (overflow: drop_oldest).
-const ActionDrop = "dlq.drop"
-
 // ActionCancel is the routine action with which a producer cancels a delayed event.
 const ActionCancel = "event.cancel"
 
@@ -96,13 +93,13 @@ func AdminAction(action string) bool {
 
 func byAdmin(r *fsm.AuditRecord) bool { return r.Result != fsm.AuditRejected && AdminAction(r.Action) }
 
-// provoked names the account of a record that any producer can cause: a rejection, a drop or a cancellation. It is ""
-// for other records. Each of the three accounts serves the whole cluster, and may use only a quarter of the common allowance.
+// provoked names the account of a record that any producer can cause: a rejection or a cancellation. It is ""
+// for other records. Each of the two accounts serves the whole cluster, and may use only a quarter of the common allowance.
 func provoked(r *fsm.AuditRecord) string {
 	switch {
 	case r.Result == fsm.AuditRejected:
 		return "rejections"
-	case r.Action == ActionDrop, r.Action == ActionCancel:
+	case r.Action == ActionCancel:
 		return r.Action
 	}
 	return ""

@@ -98,12 +98,12 @@ func TestNoNumberOfOperatorsLocksTheAdminsOut(t *testing.T) {
 	require.NoError(t, trail.Do(t.Context(), Action{Actor: "root2", Name: "cluster.remove"}, succeed), "admins share their reserve")
 }
 
-func TestDropsAndRejectionsLeaveHalfOfTheCapacityToOperators(t *testing.T) {
+func TestCancellationsAndRejectionsLeaveHalfOfTheCapacityToOperators(t *testing.T) {
 	b := testbed.New(t)
 	trail := newTrail(b)
 	write(b, int(common.records/4), "producer", "channel.put", fsm.AuditRejected)
-	write(b, int(common.records/4), "node:n1", ActionDrop, fsm.AuditSuccess)
-	require.ErrorIs(t, trail.Do(t.Context(), Action{Actor: "node:n2", Name: ActionDrop}, succeed), ErrQuota, "all nodes have one account")
+	write(b, int(common.records/4), "shop", ActionCancel, fsm.AuditSuccess)
+	require.ErrorIs(t, trail.Do(t.Context(), Action{Actor: "billing", Name: ActionCancel}, succeed), ErrQuota, "all producers have one account")
 	write(b, int(common.records*36/100), "ada", "emitter.pause", fsm.AuditSuccess)
 	require.NoError(t, trail.Do(t.Context(), Action{Actor: "ada", Name: "emitter.pause"}, succeed))
 }

@@ -154,9 +154,9 @@ func TestARecordIsChargedOnceForItsWindowAndForAsLongAsItIsOpen(t *testing.T) {
 	}
 }
 
-func TestLargeDropsTakeOnlyAQuarterOfTheCapacity(t *testing.T) {
-	action := largeAction("node:n1")
-	action.Name = ActionDrop
+func TestLargeCancellationsTakeOnlyAQuarterOfTheCapacity(t *testing.T) {
+	action := largeAction("shop")
+	action.Name = ActionCancel
 	require.InDelta(t, common.bytes/4/100_000, flood(t, action, newTrail(testbed.New(t))), 2)
 }
 

@@ -105,11 +105,10 @@ type WAL struct {
 // DeadLetter is this node's dead-letter volume.
 type DeadLetter struct {
 	Directory string        `yaml:"directory" sample:"# /var/lib/penstock-dlq" doc:"default: dlq under node.data_dir"`
-	MaxFiles  int           `yaml:"max_files" doc:"maximum number of files; see overflow"`
+	MaxFiles  int           `yaml:"max_files" doc:"maximum number of files"`
 	MaxBytes  spec.Size     `yaml:"max_bytes" doc:"maximum total size; 0 is 20% of the disk, at most 5GiB"`
 	MaxOpen   int           `yaml:"max_open" doc:"maximum number of open dead letters in the cluster; each takes up to 1KiB of memory on every node"`
-	MaxAge    spec.Duration `yaml:"max_age" doc:"maximum age of a file; 0s means no limit"`
-	Overflow  string        `yaml:"overflow" enum:"block drop_oldest" doc:"when a channel has reached its quota of the volume, the log or max_open: block (lose nothing) | drop_oldest"`
+	MaxAge    spec.Duration `yaml:"max_age" doc:"age of a dead letter at which an alert fires; nothing is deleted; 0s means no alert"`
 	Scan      spec.Duration `yaml:"scan" doc:"interval between scheduled replays"`
 }
 
@@ -169,7 +168,6 @@ func Default() Config {
 		DeadLetter: DeadLetter{
 			MaxFiles: 100,
 			MaxOpen:  1_000_000,
-			Overflow: "block",
 			Scan:     ms(60_000),
 		},
 		Emitters: defaultEmitters(),

@@ -142,7 +142,6 @@ func TestBadSettingsAreNamed(t *testing.T) {
 		"body beyond a command":   {in("limits", "body_bytes: 9MiB"), []string{"limits.body_bytes", "9MiB", "8MiB"}},
 		"too many events":         {in("limits", "events: 10001"), []string{"limits.events", "10000"}},
 		"header bytes":            {in("limits", "header_bytes: 64MiB"), []string{"limits.header_bytes", "64MiB", "1MiB"}},
-		"overflow":                {in("dead_letter", "overflow: drop"), []string{"dead_letter.overflow", "drop", "block"}},
 		"count with a unit":       {in("dead_letter", "max_files: 5s"), []string{"dead_letter.max_files", "5s", "whole number"}},
 		"bool":                    {at("  insecure_plaintext: maybe\n"), []string{"node.insecure_plaintext", "maybe", "true or false"}},
 		"id":                      {strings.Replace(good, "n1", "Node 1", 1), []string{"n.yaml:2:7: ", "node.id", "Node 1"}},

@@ -73,7 +73,6 @@ var summaries = map[kind]string{
 	"clock-wrong":            "A node's clock differs from those of the other nodes.",
 	"credentials-rejected":   "The emitter's credentials are being rejected, or cannot be loaded.",
 	"dead-letters":           "Events could not be delivered, and have become dead letters.",
-	"dead-letters-dropped":   "A node is dropping its oldest dead letters to free space.",
 	"deliveries-lost":        "Deliveries on an at-most-once channel have failed, and their events are lost.",
 	"destination-down":       "The destination is down, so events are waiting.",
 	"disk-filling":           "A node's disk will be full within four hours at the current rate.",

@@ -48,11 +48,6 @@ func (s *Service) checkBacklog(ch fsm.ChannelInfo, stats wal.Stats) error {
 	}
 
 	limit := ch.Spec.Retention.BacklogLimit(stats.MaxBytes)
-	if ch.Spec.GivesUpBacklog() {
-		// The margin lets the owner turn the excess into dead letters first, if the destination is failing.
-		limit += limit / 8
-	}
-
 	for _, e := range ch.Spec.Emitters {
 		info, ok := s.deps.Machine.EmitterNamed(ch.Index, e.Name)
 		if ok && info.UnresolvedBytes > limit {

@@ -163,17 +163,11 @@ func TestTheBacklogOfAnyEmitterStopsProducersOnlyAboveItsLimit(t *testing.T) {
 	c.Emitters = append([]spec.Emitter{{Name: "idle", Kind: spec.KindStdout, Stdout: &spec.Stdout{}}}, c.Emitters...)
 	ch := bed.Put(c)
 	backlog := spec.Size(bed.Emitter(c.Name, "slow").UnresolvedBytes)
-	for _, step := range []struct {
-		reject bool
-		limit  spec.Size
-		full   bool
-	}{{true, backlog, false}, {true, backlog - 1, true}, {false, backlog/9*8 + 9, false}, {false, backlog/9*8 - 1, true}} {
-		ch.Spec.Retention = spec.Retention{MaxUnresolved: step.limit}
-		if step.reject {
-			ch.Spec.Retention.OnUnresolved = spec.OnUnresolvedReject
-		}
+
+	for limit, full := range map[spec.Size]bool{backlog: false, backlog - 1: true} {
+		ch.Spec.Retention = spec.Retention{MaxUnresolved: limit}
 		_, err := s.EncodeRecords(t.Context(), nil, ch, oneEvent)
-		require.Equal(t, step.full, ReasonOf(err) == BacklogFull, "%+v: %v", step, err)
+		require.Equal(t, full, ReasonOf(err) == BacklogFull, "limit %v: %v", limit, err)
 	}
 }
 

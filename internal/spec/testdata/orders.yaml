@@ -6,7 +6,7 @@ channels:
     dedup: {window: 10m, max_keys: 10M, on_full: reject}
     types: []
     on_invalid: reject
-    retention: {keep: 1h, max_unresolved: 10GiB, on_unresolved: reject}
+    retention: {keep: 1h, max_unresolved: 10GiB}
     emitters:
       - name: billing
         kind: webhook

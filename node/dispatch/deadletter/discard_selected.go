@@ -14,6 +14,9 @@ import (
 	"penstock/node/audit"
 )
 
+// discardBatch limits the number of dead letters in one discard command.
+const discardBatch = 500
+
 // maxDiscarded limits one request, so that a client can show progress.
 const maxDiscarded = 20_000
 
@@ -70,7 +73,7 @@ func (s *Service) ApplyDiscard(ctx context.Context, action audit.Action, selecti
 	auditErr := s.deps.Audit.Do(ctx, action, func(intent [16]byte) (result, detail string) {
 		rest := plan.letters
 		for {
-			from := max(0, len(rest)-dropBatch)
+			from := max(0, len(rest)-discardBatch)
 			err = s.discardPart(ctx, command.Discard{EmitterRef: plan.emitter, Intent: intent}, rest[from:], &out)
 			rest = rest[:from]
 			if err != nil || len(rest) == 0 || !time.Now().Before(stopAt) {

@@ -95,7 +95,7 @@ func (k *VolumeKeeper) Upkeep(ctx context.Context) {
 			return
 		}
 	}
-	if err := k.Volume.Maintain(ctx); err != nil {
+	if err := k.Volume.Maintain(); err != nil {
 		k.Logger.Warn("maintenance of the dead-letter volume failed", "error", err)
 		return
 	}

@@ -1,7 +1,6 @@
 package deadletter
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"log/slog"
@@ -10,7 +9,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/dlq"
 	"penstock/emit"
 	"penstock/emit/replay"
 	"penstock/fsm"
@@ -56,30 +54,6 @@ func TestAResponseOfAnOwnerThatDoesNotAddUpIsUnknown(t *testing.T) {
 	a, err := s.Replay(t.Context(), audit.Action{Actor: "a", Targets: []string{ids[0], "ff", ids[0], ids[1]}}, ReplayOptions{})
 	require.NoError(t, err)
 	require.Equal(t, map[emit.ReplayState]int{emit.ReplayDelivered: 3, emit.ReplayNotFound: 1}, a.Counts)
-}
-
-func TestDropDiscardsUnderAnIntentOfTheNode(t *testing.T) {
-	w := testbed.New(t)
-	ids := w.DeadLetters("n1", 3)
-	s := newService(w)
-	var drops []dlq.Drop
-	for _, l := range w.Machine.DeadLetters("", "", "")[:2] {
-		drops = append(drops, dlq.Drop{ID: l.ID, EmitterRef: l.EmitterRef, Seq: l.Seq, Cause: "max_bytes"})
-	}
-	require.NoError(t, s.Drop(t.Context(), drops))
-	require.NoError(t, s.Drop(t.Context(), drops), "an already discarded letter may be dropped")
-	left := w.Machine.DeadLetters("", "", "")
-	require.Len(t, left, 1)
-	require.Equal(t, ids[2], left[0].ID)
-	trail := w.Machine.Audit(fsm.AuditQuery{})
-	require.Len(t, trail, 1)
-	require.Equal(t, "node:n1", trail[0].Actor)
-	require.Equal(t, fsm.AuditSuccess, trail[0].Result)
-	w.BeforePropose = func(context.Context, []byte) error { return errors.New("no leader") }
-	require.Error(t, s.Drop(t.Context(), []dlq.Drop{{ID: ids[2], EmitterRef: left[0].EmitterRef, Seq: left[0].Seq}}),
-		"without a committed discard nothing goes")
-	w.BeforePropose = nil
-	require.NoError(t, s.Drop(t.Context(), []dlq.Drop{{ID: "x", EmitterRef: delivery.EmitterRef{ChannelIndex: 99}}}), "a letter of a removed emitter may be dropped")
 }
 
 func TestStaleClaimsAreReleasedAndThoseUnderWayAreNot(t *testing.T) {

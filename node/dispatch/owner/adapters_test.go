@@ -166,18 +166,6 @@ func TestAnEmitterRunsWithThePromisesOfItsChannel(t *testing.T) {
 	require.True(t, cfg.Resolved(1, 3))
 }
 
-func TestABacklogIsGivenUpOnlyIfItIsTooLargeAndTheChannelAllowsIt(t *testing.T) {
-	b, c := testbed.New(t), orders(stdout("out"))
-	for _, c.Retention.OnUnresolved = range []string{spec.OnUnresolvedReject, "dead_letter"} {
-		b.Put(c)
-		for _, large := range []bool{false, true} {
-			deps := depsOf(b)
-			deps.Overfull = func(fsm.EmitterInfo) bool { return large }
-			require.Equal(t, large && c.Retention.OnUnresolved == "dead_letter", runConfig(owned(b), deps).Overfull())
-		}
-	}
-}
-
 func TestNoTaskStartsInAnEpochThatHasEnded(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(orders(stdout("out")))

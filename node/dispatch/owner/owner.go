@@ -69,8 +69,6 @@ type Deps struct {
 	// NextOwners returns the nodes that may take over when this node stops. Without any, its emitters move
 	// only after moveAfter.
 	NextOwners func() []string
-	// Overfull reports whether an emitter has more undelivered events than this node may keep.
-	Overfull func(fsm.EmitterInfo) bool
 	// Redrive commits a copy of a queue's event to the queue that its spec names.
 	Redrive func(ctx context.Context, from *spec.Queue, b *emit.Batch) error
 	// RunReplays runs alongside each emit.Run until ctx ends, with the same target.
@@ -493,14 +491,7 @@ func runConfig(info fsm.EmitterInfo, deps Deps) emit.Config {
 		Resolved:      func(first, last uint64) bool { return deps.Machine.AllResolved(info.EmitterRef, first, last) },
 		Pending:       func() uint64 { return pending(deps.Machine, info) },
 		Accepted:      func() <-chan struct{} { return deps.Machine.EventsAccepted(info.ChannelIndex) },
-		Overfull:      func() bool { return overfull(deps, info.EmitterRef) },
 	}
-}
-
-// overfull implements emit.Config.Overfull. It reads the current spec, so a new limit needs no new runner.
-func overfull(deps Deps, ref delivery.EmitterRef) bool {
-	now, ok := deps.Machine.Emitter(ref)
-	return ok && now.GivesUpBacklog && deps.Overfull != nil && deps.Overfull(now)
 }
 
 // pending returns how many deliveries of the emitter are not resolved.

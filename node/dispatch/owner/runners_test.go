@@ -344,8 +344,6 @@ func TestOnlyItsOwnSettingsRestartAnEmitter(t *testing.T) {
 			{true, func() { c.OnKeyFailure = "skip" }},
 			{true, func() { c.Semantics = spec.AtMostOnce }},
 			{true, func() { c.Semantics = spec.AtLeastOnce }},
-			{false, func() { c.Retention.OnUnresolved = "dead_letter" }},
-			{false, func() { c.Retention.MaxUnresolved *= 2 }},
 			{false, func() { c.Types = []string{"t"} }},
 			{false, func() { c.Emitters[0].Start = "earliest" }},
 			{true, func() { c.Emitters = []spec.Emitter{spec.NewQueue("out", "q")} }},

@@ -188,7 +188,7 @@ func (f *Forecast) Backlogs(c fsm.ChannelInfo) map[string]Usage {
 
 var (
 	backlogDesc = prometheus.NewDesc("penstock_retention_backlog_ratio",
-		"Used fraction of retention.max_unresolved. At 1, on_unresolved applies.", []string{"channel", "emitter"}, nil)
+		"Used fraction of retention.max_unresolved. At 1, the channel rejects new events; with the default limit, only once the log is also 3/4 full.", []string{"channel", "emitter"}, nil)
 	pinnedDesc = prometheus.NewDesc("penstock_retention_pinned_ratio",
 		"Log pinned by undelivered events and dead letters, as a part of what one channel may hold. At 1, its new events are rejected.", nil, nil)
 	quotaDesc = prometheus.NewDesc("penstock_quota_used_ratio",

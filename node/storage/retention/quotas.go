@@ -7,6 +7,7 @@ import (
 	"penstock/fsm"
 	"penstock/internal/humanize"
 	"penstock/internal/limit/fairshare"
+	"penstock/internal/spec"
 	"penstock/wal"
 )
 
@@ -100,4 +101,11 @@ func CheckQuota(m *fsm.Machine, s wal.Stats, ch fsm.ChannelInfo, d Demand) error
 		return fmt.Errorf("channel %s has reached its quota of the log, because it writes faster than the log is freed; retry later, or raise wal.max_bytes", ch.Name)
 	}
 	return nil
+}
+
+// WaivesBacklogLimit reports whether a channel accepts events whatever its backlog, which it does if it leaves
+// retention.max_unresolved unset and the log is less than three quarters full. The default limit counts uncompressed
+// bytes, so it would otherwise stop the channel's other emitters while most of the log is free.
+func WaivesBacklogLimit(c *spec.Channel, s wal.Stats) bool {
+	return c.Retention.MaxUnresolved == 0 && uint64(s.RetainedBytes) < capacity(s)/4*3
 }

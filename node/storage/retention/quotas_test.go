@@ -1,7 +1,6 @@
 package retention
 
 import (
-	"context"
 	"crypto/rand"
 	"fmt"
 	"log/slog"
@@ -39,8 +38,6 @@ func newSmallLog(t *testing.T) *smallLog {
 		Cluster:      &raftLike{bedCluster: bedCluster{Bed: b}, log: log},
 		Log:          l.log,
 		SegmentBytes: wal.MinSegmentBytes,
-		MaxBytes:     l.log.most,
-		MaxOpen:      1 << 20,
 		Trailing:     trailing,
 		Logger:       slog.New(slog.DiscardHandler),
 	}
@@ -78,7 +75,7 @@ func TestBacklogsLeaveSpaceInTheLogForAnotherChannel(t *testing.T) {
 		l.Put(channel(name, time.Hour, 1))
 	}
 	require.Regexp(t, "channel evil has reached its quota of the log.*discard.*wal.max_bytes", l.fill("evil"))
-	require.InEpsilon(t, l.MaxBytes/4*3, l.log.SizeFrom(1), 0.1, "a lone channel")
+	require.InEpsilon(t, l.log.most/4*3, l.log.SizeFrom(1), 0.1, "a lone channel")
 	require.ErrorContains(t, l.fill("evil2"), "quota")
 	require.ErrorContains(t, l.fill("evil3"), "quota")
 	require.NoError(t, l.offer("honest"))
@@ -152,57 +149,6 @@ func TestAChannelAtItsQuotaOfTheCarriedRangesIsRejected(t *testing.T) {
 	}
 	require.ErrorContains(t, CheckQuota(b.Machine, spacious, evil, Demand{}), "channel evil has reached its quota of the carried ranges")
 	require.NoError(t, CheckQuota(b.Machine, spacious, honest, Demand{}))
-}
-
-func TestDropOldestTakesTheLargestChannelsLettersFirst(t *testing.T) {
-	for cause, limit := range map[string]func(*LogKeeper, *bedLog){
-		"the log is full":              func(_ *LogKeeper, l *bedLog) { l.stats.MaxBytes = l.stats.RetainedBytes / 3 * 4 },
-		"dead_letter.max_open reached": func(k *LogKeeper, _ *bedLog) { k.MaxOpen = 1000 },
-	} {
-		b := testbed.New(t)
-		b.Put(channel("honest", 1, 1))
-		b.Put(channel("evil", 1, 1))
-		b.Fail("honest", 10)
-		for range 40 {
-			b.Fail("evil", 21)
-		}
-		k, c, l := keeperOn(b)
-		c.follows = true
-		_, all := b.Machine.Holdings()
-		k.MaxOpen, l.stats = 1<<20, wal.Stats{RetainedBytes: all.Needed / 2, MaxBytes: all.Needed, FreeBytes: -1}
-		var dropped []fsm.FailedDelivery
-		k.Drop = func(_ context.Context, why string, letters []fsm.FailedDelivery) error {
-			require.Equal(t, cause, why)
-			dropped = letters
-			return nil
-		}
-		require.NoError(t, k.Round(t.Context()))
-		require.Empty(t, dropped, "there is space")
-		limit(k, l)
-		require.NoError(t, k.Round(t.Context()))
-		require.Len(t, dropped, 840/8, cause)
-		require.Equal(t, "evil", dropped[0].Channel)
-		require.EqualValues(t, 1, dropped[0].Seq)
-	}
-}
-
-func TestDropOldestMakesOnlyTheLargestChannelGiveUpDeliveries(t *testing.T) {
-	b := testbed.New(t)
-	b.Put(channel("honest", 1, 1))
-	b.Put(channel("evil", 1, 1))
-	b.Send("honest", make([]string, 10)...)
-	for range 40 {
-		b.Send("evil", make([]string, 21)...)
-	}
-	k, _, l := keeperOn(b)
-	_, all := b.Machine.Holdings()
-	k.MaxBytes, l.stats = 1<<30, wal.Stats{RetainedBytes: all.Needed / 2, MaxBytes: all.Needed / 8 * 5, FreeBytes: -1}
-	require.NoError(t, k.Round(t.Context()))
-	require.False(t, k.Overfull(b.Emitter("evil", "out")), "overflow is block")
-	k.Drop = func(context.Context, string, []fsm.FailedDelivery) error { return nil }
-	require.NoError(t, k.Round(t.Context()))
-	require.True(t, k.Overfull(b.Emitter("evil", "out")))
-	require.False(t, k.Overfull(b.Emitter("honest", "out")))
 }
 
 // The worst case is one outcome for each letter, with the longest reason. limits.md states the results.

@@ -7,8 +7,7 @@
 //
 //  1. Events kept only by retention.keep are deleted, oldest first.
 //  2. Events are carried even for a smaller gain.
-//  3. A channel whose backlog has reached its quota of the log rejects events (quotas.go). With overflow: drop_oldest it
-//     loses its oldest dead letters instead.
+//  3. A channel whose backlog has reached its quota of the log rejects events (quotas.go).
 //  4. A backlog that pins most of the log is carried as a whole (pass.go).
 //  5. At the limit or below the mark, node/api rejects new events with 507. Outcomes and Raft continue.
 //
@@ -26,7 +25,6 @@ import (
 	"errors"
 	"log/slog"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -56,24 +54,18 @@ type Log interface {
 	SizeFrom(index uint64) int64
 }
 
-// LogKeeper frees space in the log. All exported fields but Drop, Eraser and CarrySizes are required.
+// LogKeeper frees space in the log. All exported fields but Eraser and CarrySizes are required.
 type LogKeeper struct {
 	Machine      *fsm.Machine
 	Reader       *logread.Reader
 	Cluster      Cluster
 	Log          Log
 	SegmentBytes int64
-	MaxBytes     int64  // of the log
-	MaxOpen      int64  // dead_letter.max_open
 	Trailing     uint64 // entries that Raft keeps at the end of the log, whatever their size
 	Logger       *slog.Logger
-	// Drop discards dead letters, with an audit record. It is nil unless overflow is drop_oldest.
-	Drop func(ctx context.Context, cause string, letters []fsm.FailedDelivery) error
 	// Eraser meets wal.max_age.
 	Eraser     *Eraser
 	CarrySizes CarrySizes
-
-	losers atomic.Pointer[[]fsm.Holding] // the last result of overQuota
 
 	// Owned by Run.
 	pass         uint64    // the floor that the current pass aims for; 0 if idle
@@ -199,7 +191,7 @@ func (k *LogKeeper) Round(ctx context.Context) error {
 	stats := k.Log.Stats()
 	short := k.short(stats)
 	k.earn(short)
-	return errors.Join(k.dropOldest(ctx, stats), k.free(ctx, stats, short), k.erase(ctx))
+	return errors.Join(k.free(ctx, stats, short), k.erase(ctx))
 }
 
 // short reports whether space is short.

@@ -42,7 +42,6 @@ groups:
             {{- else if eq $kind "clock-wrong" }}A node's clock differs from those of the other nodes.
             {{- else if eq $kind "credentials-rejected" }}The emitter's credentials are being rejected, or cannot be loaded.
             {{- else if eq $kind "dead-letters" }}Events could not be delivered, and have become dead letters.
-            {{- else if eq $kind "dead-letters-dropped" }}A node is dropping its oldest dead letters to free space.
             {{- else if eq $kind "deliveries-lost" }}Deliveries on an at-most-once channel have failed, and their events are lost.
             {{- else if eq $kind "destination-down" }}The destination is down, so events are waiting.
             {{- else if eq $kind "disk-filling" }}A node's disk will be full within four hours at the current rate.
@@ -196,7 +195,7 @@ groups:
           severity: warning
         annotations:
           summary: "The oldest dead letter on {{ $labels.instance }} is past dead_letter.max_age"
-          description: "With overflow: block, old dead letters are not dropped. Replay or discard them."
+          description: "Old dead letters are never deleted automatically. Replay or discard them."
           runbook_url: https://penstock.example/docs/operate/runbook.html#penstockdeadlettermaxage
       - alert: PenstockDeadLetterRate
         expr: "sum by (job, channel, emitter) (rate(penstock_emit_deliveries_total{outcome=\"dead\"}[3m])) > 0.1"

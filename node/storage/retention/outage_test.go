@@ -1,7 +1,6 @@
 package retention
 
 import (
-	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -22,10 +21,6 @@ func TestOneOldDeliveryDoesNotLetKeptEventsFillTheLog(t *testing.T) {
 	traffic(t, b, 30)
 	k, _, l := keeperOn(b)
 	l.stats.Segments, l.stats.MaxBytes = 8, l.stats.RetainedBytes
-	k.Drop = func(context.Context, string, []fsm.FailedDelivery) error {
-		t.Error("dead letters were dropped although carrying frees enough")
-		return nil
-	}
 	require.NoError(t, k.Round(t.Context()))
 	require.Greater(t, b.Machine.Floor(), old.Index)
 }

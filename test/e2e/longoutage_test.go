@@ -32,7 +32,7 @@ type longOutage struct {
 	acked         int // the ids below it
 }
 
-func startLongOutage(t *testing.T, settings string, env ...string) *longOutage {
+func startLongOutage(t *testing.T, settings string) *longOutage {
 	o := &longOutage{
 		dead:    startReceiver(t),
 		healthy: startReceiver(t),
@@ -43,7 +43,6 @@ func startLongOutage(t *testing.T, settings string, env ...string) *longOutage {
 			SnapshotBytes:   "2MiB",
 			MaxBytes:        "32MiB",
 			TrailingEntries: 16,
-			Env:             append(env, "PENSTOCK_DEAD_LETTER_SCAN=1s"),
 		}),
 	}
 	o.dead.respondWith(503)
@@ -80,7 +79,7 @@ func (o *longOutage) end() apitype.LedgerRow {
 	waitDelivered(o.t, o.client(), "orders")
 	row := waitRow(o.t, o.client(), "dead", func(r apitype.LedgerRow) bool { return r.Dead == 0 })
 	require.Len(o.t, o.healthy.takenIDs(o.t), o.acked)
-	require.Len(o.t, o.dead.takenIDs(o.t), o.acked-int(row.Discarded))
+	require.Len(o.t, o.dead.takenIDs(o.t), o.acked)
 	return row
 }
 
@@ -94,7 +93,7 @@ func TestAnOutageBeyondTheBoundsAlertsThenRejectsEventsAndLosesNothing(t *testin
 	waitRow(t, o.client(), "healthy", func(r apitype.LedgerRow) bool { return r.Pending == 0 })
 	require.InDelta(t, 15.0/24, o.nodes[0].metric("penstock_retention_backlog_ratio"), 0.05, "enough for the finding backlog-filling")
 	shown, _ := o.run(0, "", "channel", "show", "orders")
-	require.Regexp(t, `backlog of dead +1[56] MiB +24 MiB +\d+ \w+ +new events get 429; if attempts fail, the oldest become dead letters`, shown)
+	require.Regexp(t, `backlog of dead +1[56] MiB +24 MiB +\d+ \w+ +new events get 429`, shown)
 
 	o.sendUntil("the channel has its quota of the log", func(status int) bool { return status == 429 })
 	require.InDelta(t, 16*32, o.acked, 32, "half of a log of 32 segments")
@@ -102,31 +101,14 @@ func TestAnOutageBeyondTheBoundsAlertsThenRejectsEventsAndLosesNothing(t *testin
 	require.Zero(t, o.end().Discarded)
 }
 
-func TestAFullDeadLetterVolumeRejectsEventsAndLosesNothing(t *testing.T) {
+func TestAFullBacklogRejectsEventsAndMakesNoDeadLetters(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	o := startLongOutage(t, `"retention":{"max_unresolved":"4MiB"}`, "PENSTOCK_DEAD_LETTER_MAX_BYTES=1MiB")
-	o.sendUntil("the channel rejects events", func(status int) bool {
-		return status == 429 && o.nodes[0].metric("penstock_dlq_write_failures_total") > 0
-	})
-	require.Zero(t, o.end().Discarded)
-}
+	o := startLongOutage(t, `"retention":{"max_unresolved":"4MiB"}`)
 
-func TestDropOldestFreesAFullLogAndAuditsEveryDiscard(t *testing.T) {
-	systems.Only(t)
-	t.Parallel()
-	o := startLongOutage(t, "", "PENSTOCK_DEAD_LETTER_OVERFLOW=drop_oldest")
-	o.sendUntil("more than the log holds", func(int) bool { return o.acked >= 38*32 })
-	row := o.end()
-	var recorded uint64
-	for _, r := range audited(t, o.client(), "dlq.drop") {
-		var n uint64
-		_, err := fmt.Sscanf(r.Detail, "%d discarded", &n)
-		require.NoError(t, err)
-		require.Contains(t, r.Reason, "the log is full")
-		recorded += n
-	}
-	require.Equal(t, row.Discarded, recorded)
-	require.NotContains(t, o.dead.takenIDs(t), "0")
-	require.Greater(t, o.acked-int(row.Discarded), 11*32, "most of its quota of 16 MiB")
+	o.sendUntil("the channel rejects events", func(status int) bool { return status == 429 })
+	require.InDelta(t, 4*32, o.acked, 6, "4 MiB of events")
+	waitRow(t, o.client(), "dead", func(r apitype.LedgerRow) bool { return int(r.Pending) == o.acked })
+
+	require.Zero(t, o.end().Discarded)
 }
