@@ -37,7 +37,10 @@ func (r *runner) recount() (c counts) {
 	one := map[bool]int{true: 1}
 	for _, batch := range r.admitted.all() {
 		c.waiting, c.limited, c.givingUp, c.retries = c.waiting+one[batch.phase != phaseFinished], c.limited+one[batch.pushed.limited], c.givingUp+one[batch.phase == phaseGivingUp], c.retries+one[batch.phase == phaseRetrying]
-		c.loaded, c.reloading = c.loaded+weight(batch.deliveries), c.reloading+batch.reserved
+		c.loaded += weight(batch.deliveries)
+		if batch.chargedTo != nil && batch.deliveries == nil {
+			c.reloading += batch.bytes
+		}
 		for _, a := range batch.history {
 			c.remembered += attemptBytes(a)
 		}
@@ -110,6 +113,8 @@ func TestWhateverFailsARunCountsWhatItHoldsAndEndsWithNothing(t *testing.T) {
 			time.Sleep(time.Minute)
 			w.look(func(r *runner) {
 				assert.Zero(t, r.counts(), "seed %d", seed)
+				assert.Zero(t, r.capacityUsed(), "seed %d", seed)
+				assert.Zero(t, r.deps.Budget.Used(), "seed %d", seed)
 				assert.Zero(t, r.slots.used+r.admitted.len()+len(r.lanes.byKey)+len(r.stuck)+len(r.push().chooser.throttled)+len(r.spill.byKey), "seed %d", seed)
 			})
 			noError(t, stop)
@@ -162,7 +167,8 @@ func TestADeadLetterHasItsLatestAttemptsAndOnlyTheLastWhenMemoryIsShort(t *testi
 			noError(t, stop)
 			l := w.letters[0]
 			require.Len(t, l.History, kept)
-			require.Equal(t, []any{fmt.Sprintf("%250d", 13-kept), kept > 1}, []any{l.History[0].Reason, l.History[0].Body.Len() > 0})
+			require.Equal(t, fmt.Sprintf("%250d", 13-kept), l.History[0].Reason)
+			require.Positive(t, l.History[0].Body.Len())
 			require.Equal(t, w.sent("c1")[11]-w.sent("c1")[0], l.LastFailed.Sub(l.FirstFailed))
 		})
 	}
@@ -189,26 +195,8 @@ func TestFinishedBatchesDoNotPileUpBehindOneThatWaits(t *testing.T) {
 	})
 }
 
-func TestACapacityGrantsItsSecondHalfOnlyToGetPastFailures(t *testing.T) {
-	m, reserved := NewCapacity(16*capacityStep), 0
-	for ; m.reserve(fmt.Sprint(reserved), false); reserved++ {
-		require.Equal(t, reserved == 7, m.halfUsed())
-	}
-	require.Equal(t, 8, reserved)
-	for m.reserve("failing", true) {
-		reserved++
-	}
-	require.Less(t, reserved, 16, "one channel leaves capacity for others")
-	require.True(t, m.reserve("other", true))
-	m.release("other", capacityStep)
-	m.release("failing", (reserved-8)*capacityStep)
-	m.release("0", capacityStep)
-	require.False(t, m.halfUsed())
-	require.Len(t, m.byChannel, 7)
-}
-
 func TestHistoriesCountTheirBytesWhileAttemptsComeAndGo(t *testing.T) {
-	m, batch := memory{limit: 1 << 20}, new(trackedBatch)
+	m, batch := newMemory(1<<20, trackingOnly(0)), new(trackedBatch)
 	check := func(want int) {
 		require.Equal(t, []int{want, want * attemptBytes(delivery.Attempt{})}, []int{len(batch.history), m.remembered})
 	}

@@ -18,19 +18,21 @@ func (r *runner) startReads(now time.Time) {
 	}
 }
 
-// wantsMore reports whether the mode needs another batch, and there is memory and capacity for it.
+// wantsMore reports whether the mode needs another batch, and there is memory for it.
 func (r *runner) wantsMore() bool {
 	if r.memory.full() {
 		return false
 	}
 
-	wanted := !r.letters.blocks() && r.mode.wantsMore()
-	return (wanted || r.mode.mustRead()) && r.hasCapacity()
+	// A dead letter keeps its payload until it is written, even if the budget has no room.
+	awaitsVolume := r.letters.blocks() || r.memory.enoughAhead(r.letters.unwritten())
+	wanted := !awaitsVolume && r.mode.wantsMore()
+	return wanted || r.mode.mustRead()
 }
 
 // readMore reads the next batch if it is wanted and the window allows it.
 func (r *runner) readMore(now time.Time) {
-	if r.reader.ready(now) && r.wantsMore() && !r.windowFull() && !r.farAhead() {
+	if r.reader.ready(now) && r.wantsMore() && !r.windowFull() && !r.farAhead() && r.hasCapacity() {
 		r.reader.readNext()
 	}
 }
@@ -38,7 +40,13 @@ func (r *runner) readMore(now time.Time) {
 // farAhead reports whether the channel is totally ordered and enough batches are already queued in its single lane, so that
 // reading more would not find anything to send.
 func (r *runner) farAhead() bool {
-	return r.cfg.Order == spec.OrderTotal && (r.admitted.len() >= totalAhead || r.memory.loaded >= r.cfg.MemoryBytes/2)
+	if r.cfg.Order != spec.OrderTotal {
+		return false
+	}
+
+	// A queue needs a full receive behind its leased events.
+	enoughUncached := r.memory.enoughAhead(r.atRest() - 2*MaxReceive)
+	return r.admitted.len() >= totalAhead || r.memory.loaded >= r.cfg.MemoryBytes/2 || enoughUncached
 }
 
 // totalAhead bounds the batches read ahead under order total.
@@ -161,8 +169,12 @@ func (r *runner) track(b *Batch, deliveries []Delivery) *trackedBatch {
 		batch.dueAt = min(due, r.cfg.Now().UnixNano())
 	}
 
+	if r.waiting == 0 {
+		r.progress.busySince = time.Now()
+	}
 	r.memory.load(batch, deliveries)
 	r.waiting++
+
 	// A batch that returns from the spill or from a delay may be older than those already admitted.
 	all := r.admitted.all()
 	if n := len(all); n > 0 && all[n-1].first > batch.first {
@@ -207,16 +219,3 @@ func (r *runner) leaveLanes(batch *trackedBatch) {
 		r.mode.unblock(free, now)
 	}
 }
-
-// exceedsMemory reports whether the batch needs a reload that does not fit in memory now. Any size fits if nothing
-// else is in flight or waiting for the volume. Retries leave a quarter of the memory to new events.
-func (r *runner) exceedsMemory(batch *trackedBatch) bool {
-	need := batch.bytes
-	others := r.slots.used + r.letters.unwritten()
-	if batch.attempts > 0 && r.slots.retries > 0 {
-		need += r.memory.limit / 4
-	}
-	return batch.deliveries == nil && others > 0 && !r.memory.fits(need)
-}
-
-func (r *runner) shed(batch *trackedBatch) { r.memory.shed(batch) }

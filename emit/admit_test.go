@@ -116,7 +116,7 @@ func TestAReloadWaitsForMemoryThatOthersWillFreeAndRetriesLeaveAQuarter(t *testi
 		"a further retry":            {1, 1, 1, 0, 450},
 	} {
 		r := newHarness(t).idleRunner(config())
-		r.memory = memory{limit: 1000, loaded: 200, reloading: 100}
+		r.memory.limit, r.memory.loaded, r.memory.reloading = 1000, 200, 100
 		r.slots.used, r.slots.retries, r.letters.queued = c.inFlight, c.retries, make([]unwrittenLetter, c.letters)
 		for _, bytes := range []int{450, 451, 700, 701, 2000} {
 			require.Equal(t, bytes > c.largest, r.exceedsMemory(&trackedBatch{attempts: c.attempts, bytes: bytes}), "%s, %d bytes", name, bytes)

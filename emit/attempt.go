@@ -37,7 +37,8 @@ func (p *push) startAttempts(now time.Time) {
 		}
 
 		if p.cfg.atMostOnce() && !batch.pushed.announced {
-			// Keep the slot during the commit, so that an announced attempt can be sent immediately.
+			// Keep the slot and the memory during the commit, so that an announced attempt can be sent immediately.
+			p.run.memory.reserve(batch, p.run.hangs)
 			p.run.outbox.note(batch, delivery.Attempted, batch.newOutcome(p.cfg.Now()))
 			continue
 		}
@@ -51,7 +52,7 @@ func (p *push) startAttempts(now time.Time) {
 func (p *push) launch(batch *trackedBatch, cause string) {
 	deliveries := batch.deliveries
 	prior := Prior{Attempts: batch.attempts}
-	p.run.memory.reserve(batch)
+	p.run.memory.reserve(batch, p.run.hangs)
 
 	p.run.background(func() func() {
 		d := attemptDone{batch: batch, deliveries: deliveries, cause: cause}
@@ -78,6 +79,7 @@ func (p *push) onAttempt(d attemptDone) {
 	batch := d.batch
 	now := time.Now()
 	p.run.memory.unreserve(batch)
+	p.noteReload(&d)
 
 	if d.cause == "" {
 		batch.pushed.permit.End(now, d.sent)
@@ -118,6 +120,24 @@ func (p *push) onAttempt(d attemptDone) {
 	default:
 		p.run.memory.load(batch, d.deliveries)
 		p.onSent(batch, &d.sent, now)
+	}
+}
+
+// noteReload logs when dropped payloads begin and cease to be unreadable.
+func (p *push) noteReload(d *attemptDone) {
+	// Reading a batch that was resolved elsewhere times out, unless a later one is pending.
+	if d.err != nil && p.cfg.Resolved != nil && p.cfg.Resolved(d.batch.first, d.batch.last) {
+		d.err = nil
+		d.gone = true
+	}
+
+	switch {
+	case d.err != nil && p.unreadable == nil && !p.run.stop.stopping:
+		p.unreadable = d.batch
+		p.run.log.Error("pending deliveries cannot be read", "after", d.batch.first-1, "error", d.err)
+	case d.err == nil && p.unreadable == d.batch:
+		p.unreadable = nil
+		p.run.log.Info("pending deliveries can be read again")
 	}
 }
 
@@ -230,6 +250,7 @@ func (p *push) retryLater(batch *trackedBatch, out Outcome) {
 	batch.due = now.Add(next.At.Sub(batch.lastFailed))
 	p.schedule.add(batch, now)
 	p.run.memory.shed(batch)
+	p.run.memory.shedResponse(batch)
 }
 
 // plan returns the next attempt at the batch, which has failed and is in its lanes, and notes whether it is stuck.

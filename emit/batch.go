@@ -24,7 +24,9 @@ type trackedBatch struct {
 	// deliveries is nil while the payload is dropped. Otherwise its size, bytes, counts in memory.loaded.
 	deliveries []Delivery
 	bytes      int
-	reserved   int // bytes counted in memory.reloading during a reload
+	droppable  bool            // see memory.allowDrop
+	charged    int             // the memory of its running attempt
+	chargedTo  *attemptAccount // nil without one
 
 	key     uint64   // see commonKey
 	keys    []uint64 // its lanes; nil if it has none

@@ -1,97 +1,98 @@
 package emit
 
-import (
-	"sync"
+import "penstock/emit/budget"
 
-	"penstock/internal/limit/fairshare"
-)
-
-// Capacity bounds the unresolved batches that all Runs of a node track. Each takes about 500 bytes, without its payload.
-// A Run has ownCapacity batches of its own, and reserves the rest in steps. It is safe for concurrent use.
-//
-// Channels share the capacity according to the quotas of package fairshare. The second half is set aside for Runs that need
-// to read past failing events.
-type Capacity struct {
-	size int
-
-	mu        sync.Mutex
-	reserved  int
-	byChannel map[string]int
-}
-
+// A Run's capacity is the number of unresolved batches that it may track. It has ownCapacity of its own, and reserves the
+// rest from the node's budget in steps.
 const (
-	// NodeCapacity is the number of batches that a node's Capacity grants.
-	NodeCapacity = 1 << 19
-	// ownCapacity is more than the queue of first attempts and the slots of the largest concurrency.
-	ownCapacity  = 4096
-	capacityStep = 1024
+	// trackedBytes is the memory of a tracked batch, without its payload.
+	trackedBytes = 640
+	// These many places in a lane, or spilled batches, take the memory of one tracked batch.
+	placesPerBatch  = 8
+	spilledPerBatch = 64
+
+	// ownCapacity keeps a healthy emitter going when the budget is used up. The batches that are being sent come on top, and
+	// so do up to maxConcluding whose final outcome is being committed.
+	ownCapacity   = 64
+	maxConcluding = 2048
+	capacityStep  = 16
+
+	// modestCapacity is more than the queue of first attempts and the slots of the largest concurrency.
+	modestCapacity = 4096
 )
 
-// NewCapacity returns a Capacity that grants up to size batches.
-func NewCapacity(size int) *Capacity { return &Capacity{size: size, byChannel: map[string]int{}} }
+// The percentages of the pool up to which a Run may reserve, by its purpose. A tracked batch stays until it is resolved, so
+// what failing emitters have taken may not come back for days.
+const (
+	toReadAhead      = 25
+	toPassFailures   = 75
+	toKeepDelivering = 90
+	toDelayOrLease   = 100
+)
 
-// reserve reports whether the channel gets another capacityStep.
-func (c *Capacity) reserve(channel string, pastFailures bool) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-
-	use := fairshare.Use{Limit: int64(c.size), Used: int64(c.reserved), Own: int64(c.byChannel[channel])}
-	if !use.Fits(capacityStep) || (!pastFailures && c.reserved+capacityStep > c.size/2) {
-		return false
-	}
-
-	c.reserved += capacityStep
-	c.byChannel[channel] += capacityStep
-	return true
-}
-
-// halfUsed reports whether only the second half is left.
-func (c *Capacity) halfUsed() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.reserved+capacityStep > c.size/2
-}
-
-func (c *Capacity) release(channel string, n int) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-
-	c.reserved -= n
-	c.byChannel[channel] -= n
-	if c.byChannel[channel] == 0 {
-		delete(c.byChannel, channel)
-	}
-}
-
-// reservation is the part of the node's Capacity that one Run holds.
+// reservation is the capacity that a Run has from the node's budget.
 type reservation struct {
-	size   int
-	denied bool // the Run needs more to get past failing or delayed events
+	account *budget.Account
+	size    int  // in batches
+	denied  bool // the Run needs more to get past failing or delayed events
 }
 
 // hasCapacity reports whether the Run may track another batch, and reserves capacity for it if necessary. A Run may exceed
 // Config.MaxWaiting only if it has nothing else to send and most of its batches are waiting because of failures.
 func (r *runner) hasCapacity() bool {
-	used := r.capacityUsed()
-	if used < min(ownCapacity+r.reservation.size, r.cfg.MaxWaiting) {
+	lacking := r.capacityUsed() + 1 - ownCapacity - r.reservation.size
+	if lacking <= 0 && r.waiting < r.cfg.MaxWaiting {
 		return true
 	}
 
 	waiting := r.mode.waiting()
 	pastFailures := waiting.untried == 0 && 2*(waiting.deferred+r.behindStuck) >= r.waiting
-	switch {
-	case !pastFailures && r.waiting >= r.cfg.MaxWaiting:
+	if !pastFailures && r.waiting >= r.cfg.MaxWaiting {
 		return false
-	case used < ownCapacity+r.reservation.size:
+	}
+	if lacking <= 0 {
 		return true
-	case r.deps.Capacity.reserve(r.cfg.Channel, pastFailures):
-		r.reservation.size += capacityStep
+	}
+
+	size := r.reservation.size + max(lacking, capacityStep)
+	if r.reservation.account.Grow(size*trackedBytes, r.purpose(waiting, pastFailures)) {
+		r.reservation.size = size
 		return true
-	case pastFailures && !r.reservation.denied:
+	}
+
+	if pastFailures && !r.reservation.denied {
 		r.reservation.denied = true
 		r.log.Warn("too many failing or delayed events wait; later events wait too", "waiting", r.waiting, "delayed", r.delays.events)
 	}
 	return false
+}
+
+// purpose returns why the Run needs more capacity, as the percentage of the pool that this justifies.
+func (r *runner) purpose(waiting waitCounts, pastFailures bool) int {
+	switch {
+	case r.atRest()-waiting.leased < ownCapacity, r.mode.mustRead():
+		return toDelayOrLease
+	case r.progress.isRecent() && r.waiting < modestCapacity:
+		return toKeepDelivering
+	case pastFailures:
+		return toPassFailures
+	}
+	return toReadAhead
+}
+
+// hasCapacityToResume reports whether the Run may track a batch that it has set aside. Some need no reservation, because the
+// delays or the spill may have taken all the capacity, and only their delivery frees it.
+func (r *runner) hasCapacityToResume() bool {
+	return r.atRest() < min(ownCapacity+r.setAside()/16, r.cfg.MaxWaiting) || r.hasCapacity()
+}
+
+// capacityIsShort reports whether the Run will soon be unable to read ahead.
+func (r *runner) capacityIsShort() bool {
+	if r.waiting >= r.cfg.MaxWaiting/2 {
+		return true
+	}
+	pool := r.deps.Budget.Tracked
+	return r.waiting >= ownCapacity/2 && pool.Used() >= pool.Limit()/100*toReadAhead
 }
 
 // fullOfDelayed reports whether the Run is out of capacity, and delayed events take most of what it has.
@@ -99,18 +100,31 @@ func (r *runner) fullOfDelayed() bool {
 	return r.reservation.denied && r.delays.asBatches() > r.waiting
 }
 
-func (r *runner) capacityUsed() int { return r.waiting + len(r.delays.reading) + r.delays.asBatches() }
+func (r *runner) capacityUsed() int {
+	furtherPlaces := max(0, r.lanes.places-r.waiting) // trackedBytes includes the first one
+	return r.atRest() + len(r.delays.reading) + r.setAside() + furtherPlaces/placesPerBatch
+}
 
-// releaseCapacity releases the steps that the Run does not use, except one.
+// atRest counts the tracked batches that are neither being sent nor about to finish.
+func (r *runner) atRest() int {
+	return r.waiting - r.slots.used - min(r.outbox.concluding, maxConcluding)
+}
+
+// setAside returns the number of tracked batches that would take the memory of the delays and the spill.
+func (r *runner) setAside() int { return r.delays.asBatches() + r.spill.count/spilledPerBatch }
+
+// releaseCapacity releases the capacity that the Run does not use, except one step.
 func (r *runner) releaseCapacity() {
 	spare := ownCapacity + r.reservation.size - r.capacityUsed()
-	if r.reservation.denied && spare >= capacityStep/2 {
+
+	// The running attempts may fail, and then need their capacity back.
+	if r.reservation.denied && spare-r.slots.used >= capacityStep/2 {
 		r.reservation.denied = false
 		r.log.Info("there is capacity for later events again")
 	}
 
-	if n := min(r.reservation.size, (spare/capacityStep-1)*capacityStep); n > 0 {
+	if n := min(r.reservation.size, spare-capacityStep); n > 0 {
 		r.reservation.size -= n
-		r.deps.Capacity.release(r.cfg.Channel, n)
+		r.reservation.account.Set(r.reservation.size * trackedBytes)
 	}
 }

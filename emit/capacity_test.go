@@ -28,28 +28,9 @@ func TestARunGoesBeyondItsLimitOnlyIfHalfOfItsBatchesFailAndNoneIsReady(t *testi
 	}
 }
 
-func TestARunReservesAsItGrowsAndKeepsOneSpareStepAsItShrinks(t *testing.T) {
-	r := newHarness(t).idleRunner(config())
-	r.deps.Capacity = NewCapacity(16 * capacityStep)
-	r.delays.heap = make(delayHeap, delaysPerBatch) // as large as one batch
-	for _, failing := range []int{0, NodeCapacity} {
-		for r.behindStuck = failing; r.hasCapacity(); r.waiting++ {
-			require.Less(t, r.waiting, NodeCapacity)
-		}
-		require.Equal(t, ownCapacity+r.deps.Capacity.reserved, r.waiting+1)
-		require.Equal(t, failing > 0, r.reservation.denied, "only failing events make it report a lack of capacity")
-	}
-	most := r.reservation.size
-	for freed := 0; r.waiting > 0; freed, r.waiting = freed+capacityStep/4, r.waiting-capacityStep/4 {
-		r.releaseCapacity()
-		want := max(0, most-max(0, freed/capacityStep-1)*capacityStep)
-		require.Equal(t, []any{want, want, freed < capacityStep/2}, []any{r.reservation.size, r.deps.Capacity.reserved, r.reservation.denied}, freed)
-	}
-}
-
 func TestOnlyTheLongBacklogOfAFailingKeyIsSetAsideAndOnlyWhenCapacityIsShort(t *testing.T) {
 	shortCapacity := func(r *runner, waiting int) {
-		r.cfg.MaxWaiting, r.waiting, r.deps.Capacity = NodeCapacity, waiting, NewCapacity(0)
+		r.cfg.MaxWaiting, r.waiting, r.deps.Budget = 1<<20, waiting, trackingOnly(0)
 	}
 	otherKeys := func(r *runner, n uint64) {
 		for key := range n {
@@ -121,23 +102,4 @@ func TestTheSpillIsReadOneBatchAtATimeAndForgottenOnceItIsDiscarded(t *testing.T
 		r.refill(time.Now())
 		require.Equal(t, spill{byKey: map[uint64]*fifo[uint64]{}}, r.spill)
 	})
-}
-
-func TestARunningEmitterReleasesCapacityThatItNoLongerNeeds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newHarness(t)
-		w.control, w.capacity = NewControl(), NewCapacity(NodeCapacity)
-		defer noError(t, w.start(config()))
-		require.True(t, w.capacity.reserve("ch", false))
-		w.look(func(r *runner) { r.reservation.size = capacityStep })
-		w.statusAt(time.Second)
-		require.Zero(t, w.capacity.reservedNow())
-	})
-}
-
-// reservedNow is for tests in which a Run uses the capacity meanwhile.
-func (m *Capacity) reservedNow() int {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.reserved
 }

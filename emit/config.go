@@ -7,6 +7,7 @@ import (
 	"math"
 	"time"
 
+	"penstock/emit/budget"
 	"penstock/emit/target"
 	"penstock/event"
 	"penstock/internal/calendar"
@@ -42,9 +43,9 @@ type Config struct {
 	// Window is how many deliveries Run may read beyond the oldest unresolved one. Default: no limit.
 	Window uint64
 	// MaxWaiting limits the unresolved batches that Run tracks, unless most of them wait because of failures. Then
-	// only Deps.Capacity limits them. Default 65,536.
+	// only Deps.Budget limits them. Default 65,536.
 	MaxWaiting int
-	// MemoryBytes limits the payload kept in memory. The rest is reloaded when needed. Default 32 MiB.
+	// MemoryBytes limits the payload that Run keeps even if Deps.Budget has room for more. Default 32 MiB.
 	MemoryBytes int
 
 	// Outcomes are proposed after OutcomeInterval (default 50 ms), and may then be deferred (package deferral). They go
@@ -87,10 +88,10 @@ type Deps struct {
 	Queue       QueueDeps    // only for a queue
 	Transformer *Transformer // only for a queue with a transform; other emitters have it in their sink
 
-	Control  *Control     // optional
-	Capacity *Capacity    // optional; share it between all Runs of a node
-	Metrics  *Metrics     // optional
-	Logger   *slog.Logger // optional
+	Control *Control       // optional
+	Budget  *budget.Budget // optional; share it between all Runs of a node
+	Metrics *Metrics       // optional
+	Logger  *slog.Logger   // optional
 }
 
 // NewTarget returns a Target that sends the attempts of cfg's emitter to s. m may be nil. The caller closes s

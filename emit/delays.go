@@ -45,8 +45,8 @@ type delayed struct {
 func (d *delayed) last() uint64 { return d.first + uint64(d.span) }
 
 const (
-	// delaysPerBatch delayed batches take the memory of one tracked batch in the Capacity.
-	delaysPerBatch = 8
+	// delaysPerBatch delayed batches take the memory of one tracked batch.
+	delaysPerBatch = 14
 
 	// dueAtOnce bounds the batches that are sorted into log order together, and so how far one can fall behind a later time.
 	dueAtOnce = 1 << 16
@@ -122,8 +122,8 @@ func (d *delays) findOldest() {
 	}
 }
 
-// takeDue moves the next due batches to reading, which must be empty.
-func (d *delays) takeDue(now int64) {
+// takeDue moves the next due batches to reading, which must be empty. It stops once they reach maxBytes, and returns their size.
+func (d *delays) takeDue(now int64, maxBytes int) (bytes int) {
 	if d.due.len() == 0 && len(d.heap) > 0 {
 		d.dueSince = d.heap[0].due
 		for d.due.len() < dueAtOnce && len(d.heap) > 0 && d.heap[0].due <= now {
@@ -132,10 +132,11 @@ func (d *delays) takeDue(now int64) {
 		slices.SortFunc(d.due.all(), func(a, b delayed) int { return cmp.Compare(a.first, b.first) })
 	}
 
-	for bytes := 0; d.due.len() > 0 && len(d.reading) < readDueBatches && bytes < readDueBytes; {
+	for d.due.len() > 0 && len(d.reading) < readDueBatches && bytes < maxBytes {
 		bytes += d.due.front().bytes
 		d.reading = append(d.reading, d.due.pop())
 	}
+	return bytes
 }
 
 // dueBy returns the time up to which batches count as due. With deliver_at it also waits for the wall clock, because this
@@ -184,8 +185,7 @@ func (r *runner) tryDelay(b *Batch) bool {
 	return true
 }
 
-// nextDelay returns the time until delayed batches can be read. ok is false if time alone does not help. The first
-// ownCapacity batches need no reservation, because the delays may have taken all the capacity.
+// nextDelay returns the time until delayed batches can be read. ok is false if time alone does not help.
 func (r *runner) nextDelay() (wait time.Duration, ok bool) {
 	d := &r.delays
 	if d.len() == 0 || len(d.reading) > 0 || r.stop.stopping || r.memory.full() || r.letters.blocks() {
@@ -196,7 +196,7 @@ func (r *runner) nextDelay() (wait time.Duration, ok bool) {
 	if !r.mode.wantsMore() && len(d.early) == 0 {
 		return 0, false
 	}
-	if (r.waiting >= ownCapacity && !r.hasCapacity()) || r.farAhead() {
+	if !r.hasCapacityToResume() || r.farAhead() {
 		return 0, false
 	}
 
@@ -218,7 +218,14 @@ func (r *runner) readDue() {
 	if wait, ok := r.nextDelay(); !ok || wait > 0 {
 		return
 	}
-	r.delays.takeDue(r.dueBy())
+
+	// Without room in the budget, read one batch at a time.
+	maxBytes := 1
+	if r.memory.cache.Grow(r.memory.cached()+readDueBytes, 100) {
+		maxBytes = readDueBytes
+	}
+
+	r.memory.readingDue = r.delays.takeDue(r.dueBy(), maxBytes)
 	if len(r.delays.reading) > 0 {
 		r.reader.readDelayed(r.delays.reading, r.cfg.Resolved)
 	}
@@ -229,6 +236,7 @@ func (r *runner) onDueRead(read dueRead) {
 	d := &r.delays
 	rest := d.reading
 	d.reading = nil
+	r.memory.readingDue = 0
 
 	for i := range read.batches {
 		b := &read.batches[i]

@@ -261,7 +261,7 @@ func TestARunThatIsFullOfDelayedEventsSaysSoAndHowFarItHasRead(t *testing.T) {
 		const fits = ownCapacity * delaysPerBatch
 		w, cfg := newHarness(t), config()
 		cfg.Order = spec.OrderNone
-		w.control, w.capacity = NewControl(), NewCapacity(0)
+		w.control, w.budget = NewControl(), trackingOnly(0)
 		for range fits + 1 {
 			w.addDue(24*time.Hour, 1)
 		}

@@ -50,8 +50,9 @@
 //	delays.go, spill.go  events that are set aside: until their time, or until their key moves
 //	due.go               when an event is due
 //	delaycontrol.go      how operators list delayed events, and send one early
-//	memory.go            the limit on the bytes of payloads and histories
-//	capacity.go          the limit on tracked batches, which the Runs of a node share
+//	memory.go            payloads and attempts, within the node's budget (package emit/budget)
+//	capacity.go          tracked batches, within the same budget
+//	history.go           the failed attempts that a dead letter lists
 //	slots.go             the limit on concurrent attempts
 //	outcomes.go          turning results into outcomes
 //	outbox.go            collecting outcomes, and committing them
@@ -100,7 +101,7 @@
 //   - No attempt starts before its events are due, unless an operator asks for it (P15).
 //   - With at-most-once, the attempt is announced in the log first and is never retried.
 //   - Runs share only their [Deps], so a failing emitter does not slow down the others.
-//   - Deps.Capacity, Config.MemoryBytes and Config.Emitter.Concurrency bound the memory.
+//   - Deps.Budget bounds the memory of all Runs together, and a batch of any size still gets its attempt.
 //   - Without the lease, a Run neither starts attempts nor proposes. It resumes when the lease returns.
 //
 // The package stores nothing and knows nothing of Raft; node/dispatch/owner implements its interfaces. DESIGN.md in

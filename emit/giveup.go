@@ -69,7 +69,7 @@ func (p *push) giveUpSpent(now time.Time) {
 	}
 
 	for p.mayGiveUp() {
-		batch := p.schedule.takeFront(expired)
+		batch := p.schedule.takeFront(func(batch *trackedBatch) bool { return expired(batch) && !p.run.exceedsMemory(batch) })
 		if batch == nil {
 			return
 		}
@@ -78,7 +78,7 @@ func (p *push) giveUpSpent(now time.Time) {
 }
 
 func (p *push) expiredInOutage(batch *trackedBatch, since, now time.Time, ttl time.Duration) bool {
-	if p.run.parks(batch) || p.run.exceedsMemory(batch) {
+	if p.run.parks(batch) {
 		return false
 	}
 

@@ -15,7 +15,7 @@ import (
 
 // idleRunner returns a runner without a loop, so that a test can take its steps one by one.
 func (w *harness) idleRunner(cfg Config) *runner {
-	r := newRunner(w.t.Context(), cfg.WithDefaults(), Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Target: w.target(cfg)})
+	r := newRunner(w.t.Context(), cfg.WithDefaults(), Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Target: w.target(cfg), Budget: w.budget})
 	w.t.Cleanup(func() { r.cutOff(); r.stopWrites(); r.reader.close(); r.attempts.Close() })
 	return r
 }

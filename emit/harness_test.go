@@ -13,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/emit/budget"
 	"penstock/emit/target"
 	"penstock/event"
 	"penstock/internal/delivery"
@@ -47,8 +48,8 @@ type harness struct {
 	sends   []send
 	began   time.Time
 
-	control  *Control  // for one Run, or nil
-	capacity *Capacity // or nil
+	control *Control       // for one Run, or nil
+	budget  *budget.Budget // or nil
 	// forgetful leaves journal, outcomes and sends empty, for long runs.
 	forgetful bool
 }
@@ -290,7 +291,7 @@ func (w *harness) startTo(cfg Config, to *target.Target) (stop func() error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() {
-		ended <- Run(ctx, cfg, Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Target: to, Control: w.control, Capacity: w.capacity})
+		ended <- Run(ctx, cfg, Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Target: to, Control: w.control, Budget: w.budget})
 	}()
 	return func() error {
 		cancel()

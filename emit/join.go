@@ -66,7 +66,7 @@ func (p *push) joinTo(leader *trackedBatch) *join {
 		j.members = append(j.members, next)
 		events -= next.events()
 		bytes -= next.bytes
-		p.run.memory.reserve(next)
+		p.run.memory.reserve(next, p.run.hangs)
 		next = behind.after(next, fits)
 		if next == nil && queue.len() > 0 && fits(queue.front()) {
 			next = queue.pop()
@@ -74,7 +74,6 @@ func (p *push) joinTo(leader *trackedBatch) *join {
 	}
 
 	if len(j.members) == 1 {
-		p.run.memory.unreserve(leader)
 		return nil
 	}
 	slices.SortFunc(j.members, func(a, b *trackedBatch) int { return cmp.Compare(a.first, b.first) })

@@ -16,8 +16,9 @@ import (
 // A batch leaves its lanes as soon as it is delivered. For any other final outcome it waits for the
 // commit. Otherwise a crash could make it arrive for the first time after a later event.
 type lanes struct {
-	order spec.Order
-	byKey map[uint64][]*trackedBatch
+	order  spec.Order
+	byKey  map[uint64][]*trackedBatch
+	places int // the total length of the lanes
 }
 
 func newLanes(order spec.Order) *lanes {
@@ -27,6 +28,7 @@ func newLanes(order spec.Order) *lanes {
 // enter appends the batch to its lanes and reports whether it may be sent immediately.
 func (l *lanes) enter(batch *trackedBatch) bool {
 	batch.keys = LaneKeys(l.order, batch.deliveries)
+	l.places += len(batch.keys)
 	for _, k := range batch.keys {
 		if len(l.byKey[k]) > 0 {
 			batch.blocked++
@@ -56,6 +58,7 @@ func (l *lanes) leave(batch *trackedBatch) (free []*trackedBatch) {
 			free = append(free, rest[0])
 		}
 	}
+	l.places -= len(batch.keys)
 	batch.keys = nil
 	return free
 }

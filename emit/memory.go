@@ -1,31 +1,94 @@
 package emit
 
 import (
-	"slices"
+	"time"
 
-	"penstock/internal/delivery"
-	"penstock/internal/untrusted"
+	"penstock/emit/budget"
 )
 
-// memory counts the bytes that the batches of a Run hold, and drops data that can be read again or is not essential.
+// memory counts the payloads, attempts and histories of a Run against the node's budget, and drops what can be read again.
+// capacity.go does the same for tracked batches.
+//
+//	read ──> cached ── reserve ──> in an attempt ── unreserve ──> resolved, or cached again
+//	           │                        ^
+//	           └──> dropped ── reserve ─┘  (the attempt reads it again)
+//
+// The accounts may lag behind the counts during one pass of the loop. settle ends each pass.
 type memory struct {
 	limit      int // Config.MemoryBytes
 	loaded     int // payload
-	reloading  int // payload that is being read again
+	attempting int // of loaded
+	reloading  int // payload that is being read again for an attempt
+	readingDue int // payload that is being read again at the end of its delay
 	remembered int // histories of attempts
+
+	cache, histories  *budget.Account
+	attempts, hanging attemptAccount
+	granted           chan struct{} // signals the end of a wait in admits
+	denied            bool          // the latest call of admits returned false
+
+	newlyCached []*trackedBatch // since the last settle
+	lastLoaded  int             // the size of the latest payload
+	uncached    bool            // waiting payloads were dropped in the last second, and further ones will be too
 }
 
-// fits reports whether n more bytes of payload stay within the limit.
+// attemptAccount is what the running attempts of a Run hold of one pool.
+type attemptAccount struct {
+	*budget.Account
+	used  int
+	waits bool // in this pass of the loop, the pool has put the account in line
+}
+
+const (
+	// attemptOverhead is the memory of an attempt besides its payload: a connection with its buffers and goroutines.
+	attemptOverhead = 32 << 10
+	// furtherAttempts is the percentage of a pool that is open to Runs that already have an attempt.
+	furtherAttempts = 75
+	// uncachedAhead is the payload that a Run reads ahead while it cannot keep any.
+	uncachedAhead = 256 << 10
+)
+
+func newMemory(limit int, b *budget.Budget) memory {
+	granted := make(chan struct{}, 1)
+	return memory{
+		limit:     limit,
+		cache:     b.Cached.Open(nil),
+		histories: b.Histories.Open(nil),
+		attempts:  attemptAccount{Account: b.Attempts.Open(granted)},
+		hanging:   attemptAccount{Account: b.Hanging.Open(granted)},
+		granted:   granted,
+	}
+}
+
+// close gives everything back to the budget.
+func (m *memory) close() {
+	m.cache.Set(0)
+	m.histories.Set(0)
+	m.attempts.Set(0)
+	m.hanging.Set(0)
+}
+
+// fits reports whether n more bytes of payload stay within the Run's own limit.
 func (m *memory) fits(n int) bool { return m.loaded+m.reloading+n <= m.limit }
 
 func (m *memory) full() bool { return !m.fits(1) }
 
-// load gives the batch its payload, unless it has one.
+// cached returns the payload that is not part of an attempt.
+func (m *memory) cached() int { return m.loaded - m.attempting + m.readingDue }
+
+// enoughAhead reports whether the given number of waiting batches is enough, because further payloads would only be dropped.
+func (m *memory) enoughAhead(batches int) bool {
+	return m.uncached && batches*m.lastLoaded >= uncachedAhead
+}
+
+// load gives the batch its payload, unless it has one. The payload stays until unload or allowDrop.
 func (m *memory) load(batch *trackedBatch, deliveries []Delivery) {
+	batch.droppable = false
 	if batch.deliveries == nil {
 		batch.deliveries = deliveries
 		batch.bytes = weight(deliveries)
 		m.loaded += batch.bytes
+		m.lastLoaded = batch.bytes
 	}
 }
 
@@ -36,68 +99,167 @@ func (m *memory) unload(batch *trackedBatch) {
 	}
 }
 
-// shed drops a waiting batch's payload if over half the memory is in use. It is reloaded later.
+// allowDrop notes that the batch does not need its payload before its next attempt.
+func (m *memory) allowDrop(batch *trackedBatch) {
+	if batch.deliveries != nil && !batch.droppable {
+		batch.droppable = true
+		m.newlyCached = append(m.newlyCached, batch)
+	}
+}
+
+// shed is allowDrop for a batch that may wait for long. Such batches leave half of the Run's limit to the others.
 func (m *memory) shed(batch *trackedBatch) {
 	if m.loaded > m.limit/2 {
 		m.unload(batch)
 	}
+	m.allowDrop(batch)
 }
 
-// reserve accounts for a payload that is about to be reloaded, until unreserve.
-func (m *memory) reserve(batch *trackedBatch) {
+// drop unloads those of the batches that allow it.
+func (m *memory) drop(batches []*trackedBatch) {
+	m.uncached = true
+	for _, batch := range batches {
+		if batch.droppable {
+			m.unload(batch)
+		}
+	}
+}
+
+// account returns the account for the next attempt.
+func (m *memory) account(hangs bool) *attemptAccount {
+	if hangs {
+		return &m.hanging
+	}
+	return &m.attempts
+}
+
+// admits reports whether the budget has room for an attempt at the batch. If not, either the end of a running attempt or a
+// signal on granted wakes the loop.
+func (m *memory) admits(batch *trackedBatch, hangs bool) bool {
+	a := m.account(hangs)
+	total := a.used + attemptOverhead + batch.bytesInAttempt()
+	if a.used > 0 {
+		m.denied = !a.Grow(total, furtherAttempts)
+	} else {
+		m.denied = !a.Acquire(total)
+		a.waits = m.denied
+	}
+	return !m.denied
+}
+
+// bytesInAttempt includes the copy into which a sink encodes several events.
+func (batch *trackedBatch) bytesInAttempt() int {
+	if batch.last > batch.first {
+		return 2 * batch.bytes
+	}
+	return batch.bytes
+}
+
+// reserve counts the batch as part of an attempt, until unreserve. A second call does nothing.
+func (m *memory) reserve(batch *trackedBatch, hangs bool) {
+	if batch.chargedTo != nil {
+		return
+	}
+
+	batch.droppable = false
 	if batch.deliveries == nil {
-		batch.reserved = batch.bytes
-		m.reloading += batch.reserved
+		m.reloading += batch.bytes
+	} else {
+		m.attempting += batch.bytes
 	}
+
+	// The further members of a join have no slot, and share the connection of their leader.
+	batch.charged = batch.bytesInAttempt()
+	if batch.phase != phaseWaiting {
+		batch.charged += attemptOverhead
+	}
+	batch.chargedTo = m.account(hangs)
+	batch.chargedTo.used += batch.charged
 }
 
+// unreserve ends reserve, if it was called. The payload must not have been loaded or unloaded in between.
 func (m *memory) unreserve(batch *trackedBatch) {
-	m.reloading -= batch.reserved
-	batch.reserved = 0
+	a := batch.chargedTo
+	if a == nil {
+		return
+	}
+
+	if batch.deliveries == nil {
+		m.reloading -= batch.bytes
+	} else {
+		m.attempting -= batch.bytes
+	}
+	m.allowDrop(batch)
+
+	// Give the memory back at once, so that waiting Runs get it before this one's next attempt.
+	batch.chargedTo = nil
+	a.used -= batch.charged
+	a.Set(a.used)
 }
 
-// historyKept bounds the attempts that are remembered for a dead letter.
-const historyKept = 8
-
-// remember adds an attempt to the history kept for a dead letter. When memory is short, only the latest
-// attempt is kept, without the response body.
-func (m *memory) remember(batch *trackedBatch, out Outcome, body untrusted.Text) {
-	a := delivery.Attempt{
-		At:     out.At,
-		Class:  out.Class,
-		Status: out.Status,
-		Cause:  out.Cause,
-		Reason: out.Reason,
-		Body:   body,
+// settle brings the accounts up to date, and drops the newly cached payloads if the budget has no room for them.
+func (m *memory) settle() {
+	if !m.cache.Grow(m.cached(), 100) {
+		m.drop(m.newlyCached)
 	}
+	clear(m.newlyCached)
+	m.newlyCached = m.newlyCached[:0]
 
-	if m.remembered > m.limit/2 {
-		m.forget(batch)
-		a.Body = untrusted.Text{}
-	}
-	if len(batch.history) == historyKept {
-		m.remembered -= attemptBytes(batch.history[0])
-		batch.history = slices.Delete(batch.history, 0, 1)
-	}
-	m.remembered += attemptBytes(a)
-	batch.history = append(batch.history, a)
-}
-
-func (m *memory) forget(batch *trackedBatch) {
-	for i := range batch.history {
-		m.remembered -= attemptBytes(batch.history[i])
-	}
-	batch.history = nil
-}
-
-func (m *memory) forgetLatest(batch *trackedBatch) {
-	if n := len(batch.history) - 1; n >= 0 {
-		m.remembered -= attemptBytes(batch.history[n])
-		batch.history = batch.history[:n]
+	m.cache.Set(m.cached())
+	m.histories.Set(m.remembered)
+	for _, a := range [...]*attemptAccount{&m.attempts, &m.hanging} {
+		if !a.waits {
+			a.Set(a.used)
+		}
+		a.waits = false
 	}
 }
 
-func attemptBytes(a delivery.Attempt) int { return 96 + len(a.Reason) + a.Body.Len() }
+// exceedsMemory reports whether an attempt at the batch has to wait for memory.
+//
+// A reload must also fit the Run's own limit, of which retries leave a quarter to new events. Any size fits that limit if
+// nothing else is in flight or waiting for the volume.
+func (r *runner) exceedsMemory(batch *trackedBatch) bool {
+	need := batch.bytes
+	if batch.attempts > 0 && r.slots.retries > 0 {
+		need += r.memory.limit / 4
+	}
+	others := r.slots.used + r.letters.unwritten()
+	if batch.deliveries == nil && others > 0 && !r.memory.fits(need) {
+		return true
+	}
+
+	return !r.memory.admits(batch, r.hangs)
+}
+
+func (r *runner) shed(batch *trackedBatch) { r.memory.shed(batch) }
+
+// stallAfter is how long a Run may go without progress before it counts as unable to send.
+const stallAfter = 5 * time.Second
+
+// progress records when a Run last got rid of an event, by resolving or leasing it.
+type progress struct {
+	at        time.Time
+	busySince time.Time // when the Run last went from no tracked batches to some
+}
+
+func (p *progress) isRecent() bool { return time.Since(p.at) < stallAfter }
+
+func (p *progress) stalled() bool { return !p.isRecent() && time.Since(p.busySince) >= stallAfter }
+
+// releaseMemory frees what a Run holds without using it, so that an emitter that cannot send holds almost nothing.
+func (r *runner) releaseMemory() {
+	r.memory.uncached = r.waiting > 0 && r.progress.stalled()
+	if r.memory.uncached && r.memory.cached() > 0 {
+		r.memory.drop(r.admitted.all())
+	}
+
+	r.attempts.EndIdle()
+	r.releaseCapacity()
+}
+
+// DeliveryOverhead is the memory of a Delivery besides the bytes of its event.
+const DeliveryOverhead = 384
 
 // weight estimates the memory used by the deliveries, in bytes. It includes their growth, so that the limit of a receive
 // holds for what the worker gets.
@@ -105,7 +267,7 @@ func weight(deliveries []Delivery) int {
 	n := 0
 	for i := range deliveries {
 		e := &deliveries[i].Event
-		n += 384 + len(e.Data) + len(e.ID) + len(e.Source) + len(e.Type) + len(e.Subject)
+		n += DeliveryOverhead + len(e.Data) + len(e.ID) + len(e.Source) + len(e.Type) + len(e.Subject)
 		n += len(e.Time) + len(e.DataContentType) + len(e.DataSchema) + deliveries[i].Growth
 		for _, x := range e.Extensions {
 			n += 40 + len(x.Name) + len(x.Value)

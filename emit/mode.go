@@ -31,6 +31,7 @@ type waitCounts struct {
 	deferred  int // wait because of an earlier attempt
 	scheduled int // are not due yet, or parked
 	limited   int // their last attempt was rate-limited
+	leased    int // a worker has them
 }
 
 // batchSteps takes a batch from its read to the commit of its final outcome.

@@ -33,8 +33,9 @@ type outbox struct {
 	// hurry is open while the running proposal is deferred, and nil otherwise.
 	hurry chan struct{}
 
-	committed int // reports so far
-	waiters   fifo[commitWaiter]
+	concluding int // final reports that are not committed yet
+	committed  int // reports so far
+	waiters    fifo[commitWaiter]
 }
 
 // commitWaiter is called once outbox.committed has reached its number.
@@ -67,6 +68,9 @@ func (o *outbox) add(rep report) {
 	}
 	if rep.awaited() {
 		o.awaited++
+	}
+	if rep.kind.Final() {
+		o.concluding++
 	}
 	o.queued = append(o.queued, rep)
 }
@@ -259,6 +263,11 @@ func (o *outbox) take(err error) (committed []report) {
 
 	if err == nil {
 		o.committed += len(reports)
+		for i := range reports {
+			if reports[i].kind.Final() {
+				o.concluding--
+			}
+		}
 		return reports
 	}
 

@@ -28,6 +28,7 @@ func (r *runner) resolve(batch *trackedBatch, kind delivery.Kind, template Outco
 		outcomes[i] = out
 	}
 
+	r.progress.at = time.Now()
 	if kind == delivery.Delivered {
 		r.meter.delivered(batch.deliveries, template.At)
 	}

@@ -269,25 +269,10 @@ func TestAnEventThatFailedOnceDoesNotWaitBehindThoseThatAlwaysFail(t *testing.T)
 	})
 }
 
-func TestAChannelWithFailingEventsLeavesCapacityForOthers(t *testing.T) {
-	capacity := NewCapacity(NodeCapacity)
-	fill := func(channel string, pastFailures bool) (n int) {
-		for ; capacity.reserve(channel, pastFailures); n += capacityStep {
-		}
-		return n
-	}
-	require.Equal(t, NodeCapacity/2, fill("down", false), "reading ahead uses only the first half")
-	hostile := fill("hostile", true)
-	require.Equal(t, NodeCapacity/8*3, hostile)
-	require.Positive(t, fill("honest", true))
-	capacity.release("hostile", hostile)
-	require.Greater(t, fill("honest", true), hostile/2)
-}
-
 func TestARunWithoutCapacitySaysSoAndReleasesWhatItReserved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, cfg := newHarness(t), defaultWebhook(spec.OrderKey)
-		w.control, w.capacity = NewControl(), NewCapacity(2*capacityStep)
+		w.control, w.budget = NewControl(), trackingOnly(2*capacityStep)
 		w.gateway(0, serverError, func(Delivery) bool { return time.Since(w.began) > 20*time.Second })
 		for range ownCapacity + 2*capacityStep {
 			w.add(2, 1, 2) // such batches do not spill
@@ -297,10 +282,10 @@ func TestARunWithoutCapacitySaysSoAndReleasesWhatItReserved(t *testing.T) {
 		waiting, err := w.control.Inspect(t.Context(), 1, 1)
 		require.NoError(t, err)
 		require.True(t, waiting.OutOfCapacity)
-		require.Equal(t, capacityStep, w.capacity.reservedNow())
+		require.Equal(t, capacityStep*trackedBytes, w.budget.Tracked.Used())
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		require.Zero(t, w.pending())
-		require.Zero(t, w.capacity.reservedNow())
+		require.Zero(t, w.budget.Used())
 	})
 }

@@ -124,10 +124,12 @@ func (p *pull) leaseIsOver(now time.Time) bool {
 // wantsMore reads past a long run of blocked events only once workers are busy with what blocks them and have little else
 // to do.
 func (p *pull) wantsMore() bool {
-	if n := p.fresh.Len(); n >= readyAhead || (n >= MaxReceive && p.run.memory.loaded >= readyBytes) {
+	n := p.fresh.Len()
+	enoughBytes := p.run.memory.loaded >= readyBytes || p.run.memory.enoughAhead(n)
+	if n >= readyAhead || (n >= MaxReceive && enoughBytes) {
 		return false
 	}
-	return p.counts[blocked] < ownCapacity/2 || (p.fresh.Len() < MaxReceive && p.deferred() > 0)
+	return p.counts[blocked] < modestCapacity/2 || (p.fresh.Len() < MaxReceive && p.deferred() > 0)
 }
 
 // mayBeStuck is always true. A queue cannot tell a slow key from a stuck one, because it reads on before a worker has tried
@@ -313,7 +315,7 @@ func (p *pull) deferred() int {
 }
 
 func (p *pull) waiting() waitCounts {
-	counts := waitCounts{deferred: p.deferred(), scheduled: len(p.parkedList)}
+	counts := waitCounts{deferred: p.deferred(), scheduled: len(p.parkedList), leased: p.counts[leased]}
 	for _, batch := range p.unblocked.all() {
 		if batch.attempts == 0 {
 			counts.untried++

@@ -192,12 +192,12 @@ func TestLeasedAndBlockedEventsLeaveTheMemoryToOthers(t *testing.T) {
 
 func TestALongRunOfOneKeyIsPassedOnlyOnceAWorkerHasItsHead(t *testing.T) {
 	queueTest(t, func(t *testing.T, q *queueHarness) {
-		const long = ownCapacity/2 + 5
+		const long = modestCapacity/2 + 5
 		q.cfg.Order = spec.OrderKey
 		q.put(long, queueKey(1))
 		q.put(3 * MaxReceive)
 		q.run()
-		require.EqualValues(t, 1+ownCapacity/2, queueField(q, &q.read))
+		require.EqualValues(t, 1+modestCapacity/2, queueField(q, &q.read))
 		q.gives(1)
 		require.EqualValues(t, long+MaxReceive, queueField(q, &q.read), "enough for one receive")
 	})
@@ -270,6 +270,6 @@ func TestAQueueKeepsNothingOfEventsThatHaveLeft(t *testing.T) {
 		q.halt()
 		require.Empty(t, p.messages)
 		require.Zero(t, p.counts)
-		require.Equal(t, memory{limit: p.run.memory.limit}, p.run.memory)
+		require.Zero(t, p.run.deps.Budget.Used())
 	})
 }

@@ -120,8 +120,8 @@ func TestTheDeadLetterOfADelayedEventHasItsPayloadAndItsBatchID(t *testing.T) {
 
 func TestDelaysThatHaveTakenAllTheCapacityStillEnd(t *testing.T) {
 	queueTest(t, func(t *testing.T, q *queueHarness) {
+		q.budget = trackingOnly(0)
 		r := q.idleRunner(q.cfg)
-		r.deps.Capacity = NewCapacity(0)
 		for seq := uint64(1); r.hasCapacity(); seq++ {
 			r.delays.heap.Push(delayed{first: seq})
 		}

@@ -53,7 +53,7 @@ func (q *queueHarness) run() {
 	q.control = NewControl()
 	cfg := q.cfg
 	q.set(func() { q.timetable = NewTimetable(&cfg.Emitter, cfg.Order, SinkDeps{}) })
-	deps := Deps{Source: q, Proposer: q, DeadLetters: q, Lease: q, Queue: q, Target: q.target(cfg), Control: q.control, Capacity: q.capacity, Metrics: q.metrics}
+	deps := Deps{Source: q, Proposer: q, DeadLetters: q, Lease: q, Queue: q, Target: q.target(cfg), Control: q.control, Budget: q.budget, Metrics: q.metrics}
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() { ended <- Run(ctx, cfg, deps) }()

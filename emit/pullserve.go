@@ -164,6 +164,7 @@ func (p *pull) lease(m *message, q Receive, reason string) Received {
 	p.setLease(m, q.Lease, reason, q.ID)
 	m.received = m.lastFailed
 	p.lastReceive = m.lastFailed
+	p.run.progress.at = time.Now()
 
 	if m.attempts == 1 {
 		m.firstFailed = m.received

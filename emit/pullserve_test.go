@@ -166,7 +166,7 @@ func TestWhileTheStateIsFullAQueueOffersOnlyEventsThatHaveARowInIt(t *testing.T)
 
 func TestAQueueWhoseLeasesFillItsCapacitySaysSo(t *testing.T) {
 	queueTest(t, func(t *testing.T, q *queueHarness) {
-		q.capacity = NewCapacity(0)
+		q.budget = trackingOnly(0)
 		q.put(1, queueDelay(1))
 		q.put(ownCapacity + 1)
 		for i := range uint64(ownCapacity) {

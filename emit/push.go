@@ -28,9 +28,10 @@ type push struct {
 	outage    outage
 
 	// These fields feed the log, the status and the gauges.
-	failures  failureLog
-	limited   int              // batches whose last attempt was rate-limited
-	inherited delivery.Attempt // the latest failure that earlier Runs have left to this one
+	failures   failureLog
+	unreadable *trackedBatch    // the batch whose failed reload was logged, or nil
+	limited    int              // batches whose last attempt was rate-limited
+	inherited  delivery.Attempt // the latest failure that earlier Runs have left to this one
 
 	// failedAt is the time of the last failure that describe has reported, by both clocks.
 	failedAt struct{ local, inCluster time.Time }
@@ -66,7 +67,9 @@ func (p *push) throttledUntil(key uint64) (time.Time, bool) {
 // wantsMore asks for just enough first attempts to keep the slots busy, unless push is looking for newer events or filling
 // a join.
 func (p *push) wantsMore() bool {
-	return p.schedule.firstAttempts.len() < max(32, 2*p.run.slots.size) || p.looksAhead() || p.fillsJoin()
+	ready := p.schedule.firstAttempts.len()
+	enough := ready >= max(32, 2*p.run.slots.size) || p.run.memory.enoughAhead(ready)
+	return !enough || p.looksAhead() || p.fillsJoin()
 }
 
 // looksAhead reports whether push reads towards the end of the backlog, to find events that do not fail. With
@@ -96,6 +99,7 @@ func (p *push) enter(batch *trackedBatch, prior Prior) {
 	if free {
 		p.schedule.add(batch, now)
 	}
+	p.run.memory.allowDrop(batch)
 	if !free || batch.due.After(now) || p.looksAhead() {
 		p.run.memory.shed(batch)
 	}
@@ -135,10 +139,8 @@ func (p *push) start(now time.Time) {
 	p.schedule.promoteDue(now)
 	p.startAttempts(now)
 
-	// The chooser may have emptied the queue by deferring throttled keys, and then no result would wake the loop.
-	if len(p.chooser.throttled) > 0 {
-		p.run.startReads(now)
-	}
+	// The chooser may have emptied the queue, and it may be long before a result wakes the loop.
+	p.run.startReads(now)
 }
 
 func (p *push) nextStart() time.Time {
@@ -174,6 +176,7 @@ func (p *push) committed(rep report) {
 func (p *push) stop(now time.Time) {
 	for _, batch := range p.run.outbox.dropAnnouncements() {
 		batch.pushed.permit.End(now, target.Sent{})
+		p.run.memory.unreserve(batch)
 		p.run.slots.release(batch)
 	}
 }
@@ -181,6 +184,9 @@ func (p *push) stop(now time.Time) {
 func (p *push) forget(batch *trackedBatch) {
 	if batch.phase == phaseGivingUp {
 		p.givingUp--
+	}
+	if p.unreadable == batch {
+		p.unreadable = nil
 	}
 	p.setLimited(batch, false)
 }

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"time"
 
+	"penstock/emit/budget"
 	"penstock/internal/loop"
 )
 
@@ -33,7 +34,8 @@ func Run(ctx context.Context, cfg Config, deps Deps) error {
 	r.outbox.running.Wait()
 	r.letters.running.Wait()
 	r.waitAttempts()
-	r.deps.Capacity.release(r.cfg.Channel, r.reservation.size)
+	r.memory.close()
+	r.reservation.account.Set(0)
 	if err != nil {
 		return fmt.Errorf("run emitter %s/%s: %w", cfg.Channel, cfg.Emitter.Name, err)
 	}
@@ -79,6 +81,8 @@ type runner struct {
 
 	began     time.Time
 	leaseLost bool
+	hangs     bool // Target.Hangs, which must not change during a pass of the loop
+	progress  progress
 	refreshAt time.Time
 	stop      stopState
 
@@ -96,7 +100,6 @@ func newRunner(ctx context.Context, cfg Config, deps Deps) *runner {
 		began:    time.Now(),
 		meter:    newMeter(deps.Metrics, cfg.Channel, cfg.Emitter.Name),
 		log:      logger.With("channel", cfg.Channel, "emitter", cfg.Emitter.Name, "epoch", cfg.Epoch),
-		memory:   memory{limit: cfg.MemoryBytes},
 		attempts: loop.NewWorkers(min(cfg.Emitter.Concurrency, 16)),
 		results:  make(chan func(), cfg.Emitter.Concurrency),
 		lanes:    newLanes(cfg.Order),
@@ -111,9 +114,11 @@ func newRunner(ctx context.Context, cfg Config, deps Deps) *runner {
 	if deps.Control == nil {
 		r.deps.Control = NewControl()
 	}
-	if deps.Capacity == nil {
-		r.deps.Capacity = NewCapacity(NodeCapacity)
+	if deps.Budget == nil {
+		r.deps.Budget = budget.New(budget.DefaultBytes)
 	}
+	r.memory = newMemory(cfg.MemoryBytes, r.deps.Budget)
+	r.reservation.account = r.deps.Budget.Tracked.Open(nil)
 
 	if cfg.Emitter.Queue != nil {
 		p := newPull(r)
@@ -168,6 +173,7 @@ func (r *runner) loop(ctx context.Context) error {
 		case <-accepted:
 		case <-attempted:
 		case <-r.deps.Control.wake:
+		case <-r.memory.granted:
 		case <-ended:
 			ended = nil
 			r.beginStop(time.Now(), r.cfg.GraceOf(ctx))
@@ -216,8 +222,11 @@ func (r *runner) startDue(now time.Time) *idleState {
 		r.everySecond(now)
 	}
 
+	r.hangs = r.deps.Target.Hangs()
 	r.startReads(now)
 	r.mode.start(now)
+	r.memory.settle()
+
 	r.letters.flush(r.writeCtx, now)
 	r.outbox.flush(r.writeCtx, now, r.stop.stopping)
 
@@ -293,7 +302,7 @@ func (r *runner) everySecond(now time.Time) {
 	r.delays.findOldest()
 	r.mode.everySecond(now)
 	r.dropDiscarded()
-	r.releaseCapacity()
+	r.releaseMemory()
 
 	parked, behind, stuckFor := r.stuckTotals()
 	r.behindStuck = behind

@@ -38,7 +38,7 @@ func (r *runner) mustAwaitSpill(b *Batch) bool {
 
 // trySpill reports whether it has put b into the spill.
 func (r *runner) trySpill(b *Batch) bool {
-	crowded := r.waiting >= r.cfg.MaxWaiting/2 || (r.waiting >= ownCapacity/2 && r.deps.Capacity.halfUsed())
+	crowded := r.capacityIsShort()
 	if (!crowded && r.spill.count == 0) || r.spill.count >= spillBatches {
 		return false
 	}
@@ -70,7 +70,7 @@ func (r *runner) backedUp(key uint64) bool {
 
 // refill reads the next spilled batch of a key that can move.
 func (r *runner) refill(now time.Time) {
-	if r.spill.count == 0 || r.spill.reading || now.Before(r.spill.readAt) || !r.wantsMore() {
+	if r.spill.count == 0 || r.spill.reading || now.Before(r.spill.readAt) || !r.wantsMore() || !r.hasCapacityToResume() {
 		return
 	}
 

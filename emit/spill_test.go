@@ -16,7 +16,7 @@ import (
 
 const spilledEvents = 150 // those after the first 100 spill
 
-// runSpilled throttles a key for five seconds, calls meanwhile during that time, and returns the log of a minute.
+// runSpilled throttles a key for four seconds, calls meanwhile during that time, and returns the log of a minute.
 func runSpilled(t *testing.T, meanwhile func(*harness)) string {
 	w, cfg := newHarness(t), defaultWebhook(spec.OrderKey)
 	cfg.MaxWaiting = 200
@@ -26,7 +26,7 @@ func runSpilled(t *testing.T, meanwhile func(*harness)) string {
 		}
 		return first > last
 	}
-	w.gateway(0, tooMany(5*time.Second), func(Delivery) bool { return time.Since(w.began) > 0 })
+	w.gateway(0, tooMany(4*time.Second), func(Delivery) bool { return time.Since(w.began) > 0 })
 	w.add(1, 1)
 	go func() {
 		time.Sleep(time.Second)

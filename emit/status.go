@@ -39,9 +39,10 @@ type Status struct {
 	ResponseTime time.Duration `json:"response_time,omitempty"`
 	// LoweredTo is the number of attempts that may run at once, if timeouts keep it below the emitter's concurrency.
 	LoweredTo int `json:"lowered_to,omitempty"`
-	// These say why a free slot starts no attempt: the throttle, or the order of the waiting events.
-	AwaitsRate bool `json:"awaits_rate,omitempty"`
-	AwaitsKeys bool `json:"awaits_keys,omitempty"`
+	// These say why a free slot starts no attempt: the throttle, the order of the waiting events, or the node's budget.
+	AwaitsRate   bool `json:"awaits_rate,omitempty"`
+	AwaitsKeys   bool `json:"awaits_keys,omitempty"`
+	AwaitsMemory bool `json:"awaits_memory,omitempty"`
 
 	Delayed  int     `json:"delayed,omitempty"` // events that Run has read, and that are not due
 	InFlight int     `json:"in_flight,omitempty"`

@@ -19,7 +19,7 @@ import (
 )
 
 // maxGrowthInFlight limits the bytes that a transform adds to all running attempts of one sink. The size of the originals
-// is limited by Config.MemoryBytes.
+// counts against Deps.Budget.
 const maxGrowthInFlight = 64 << 20
 
 // Transformer applies an emitter's transform when its events leave. It is safe for concurrent use.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"penstock/emit"
+	"penstock/emit/budget"
 	"penstock/emit/target"
 	"penstock/emit/webhook"
 	"penstock/fsm"
@@ -64,6 +65,9 @@ func (n *Node) openRunners() {
 	})
 	n.registry.MustRegister(audit.NewMetrics(n.machine, n.cluster.Now))
 
+	memory := budget.New(int(n.cfg.Limits.DeliveryMemory))
+	n.registry.MustRegister(memory.Gauge())
+
 	n.attempts = target.NewRecent(n.cluster.Now)
 	runnerDeps := owner.Deps{
 		NodeID:        n.cfg.MemberID(),
@@ -77,6 +81,7 @@ func (n *Node) openRunners() {
 		Sources:       n.sources,
 		Filters:       n.filters,
 		Rows:          owner.NewRowGate(n.machine, int64(n.cfg.DeadLetter.MaxOpen)),
+		Budget:        memory,
 		Sinks:         sinks,
 		Metrics:       emit.NewMetrics(n.registry),
 		Attempts:      n.attempts,

@@ -54,6 +54,17 @@ func (w *Workers) await() func() {
 	}
 }
 
+// EndIdle ends the goroutines that wait for a function, which frees their stacks.
+func (w *Workers) EndIdle() {
+	for {
+		select {
+		case w.next <- nil:
+		default:
+			return
+		}
+	}
+}
+
 // Close waits for the running functions, and ends the goroutines. It may be called twice.
 func (w *Workers) Close() {
 	w.close.Do(func() { close(w.closed) })

@@ -28,7 +28,7 @@ type Config struct {
 	Plugins    Plugins       `yaml:"plugins" doc:"the programs that channels may run on this node (docs/guides/plugins.md)"`
 	Backup     Backup        `yaml:"backup" doc:"backups from this node (docs/operate/backup.md)"`
 	Offsets    Offsets       `yaml:"offsets" doc:"a copy of the source offsets in DynamoDB; the same on every node (docs/reference/offsets.md)"`
-	Limits     Limits        `yaml:"limits" doc:"limits on HTTP requests and connections"`
+	Limits     Limits        `yaml:"limits" doc:"limits on HTTP requests, connections and memory"`
 	Drain      spec.Duration `yaml:"drain" doc:"time allowed to finish accepted work after SIGTERM"`
 	DrainDelay spec.Duration `yaml:"drain_delay" doc:"time after SIGTERM in which the node is not ready but still accepts requests; the drain follows"`
 	Log        Log           `yaml:"log" doc:"logging to stderr"`
@@ -131,6 +131,8 @@ type Limits struct {
 	Connections           int           `yaml:"connections" reload:"true" doc:"maximum number of open connections"`
 	ConnectionsPerAddress int           `yaml:"connections_per_address" reload:"true" doc:"maximum connections from one address; raise it behind a proxy"`
 
+	DeliveryMemory spec.Size `yaml:"delivery_memory" doc:"memory that all emitters of this node share for waiting events and running attempts"`
+
 	AuditWindow spec.Duration `yaml:"audit_window" doc:"audit records stay at least this long; actions that would displace them get 429" reload:"true"`
 }
 
@@ -178,6 +180,7 @@ func Default() Config {
 			Events:                event.DefaultEvents,
 			Depth:                 512,
 			InFlight:              4096,
+			DeliveryMemory:        512 * mib,
 			InFlightBytes:         64 * mib,
 			Request:               ms(10_000),
 			HeaderBytes:           64 * kib,

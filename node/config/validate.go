@@ -238,6 +238,7 @@ func (k *checker) limits() {
 	k.size("limits.event_bytes", l.EventBytes, kib, max(kib, l.BodyBytes))
 	k.number("limits.events", l.Events, 1, event.MaxEvents)
 	k.number("limits.depth", l.Depth, 1, 10_000)
+	k.size("limits.delivery_memory", l.DeliveryMemory, 16*mib, 1024*gib)
 	k.size("limits.in_flight_bytes", l.InFlightBytes, max(kib, l.BodyBytes), 64*gib)
 	k.number("limits.in_flight", l.InFlight, 1, 1_000_000)
 	k.size("limits.header_bytes", l.HeaderBytes, 4*kib, mib)

@@ -167,6 +167,12 @@ func (v *view) delayOf(e *emitter, t trend) delay {
 			cause:  fmt.Sprintf("Its rate is limited to %s, while %s", e.declared.Rate, arriving),
 			remedy: "Raise the emitter's rate.",
 		}
+	case s.AwaitsMemory:
+		return delay{
+			detail: "its attempts wait for memory",
+			cause:  "The running attempts on " + v.nameOf(e.Ledger.Owner) + " use all the memory that limits.delivery_memory allows them",
+			remedy: "Fix any destinations that hang, lower batch.bytes, or raise limits.delivery_memory.",
+		}
 	case s.Queue != nil:
 		return slowWorkers(e, t)
 	case s.InFlight == 0 && t.leaving == 0:

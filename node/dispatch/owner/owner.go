@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"penstock/emit"
+	"penstock/emit/budget"
 	"penstock/emit/target"
 	"penstock/fsm"
 	"penstock/internal/delivery"
@@ -54,7 +55,8 @@ type Deps struct {
 	ReadIndex func(context.Context) (uint64, error)
 
 	Dead     DeadLetterVolume
-	Rows     *RowGate // nil: no bound
+	Rows     *RowGate       // nil: no bound
+	Budget   *budget.Budget // nil: the default size
 	Sinks    emit.SinkDeps
 	Filters  *routing.Workers
 	Metrics  *emit.Metrics
@@ -77,8 +79,7 @@ type Deps struct {
 
 // Runners runs one emit.Run for each emitter this node owns.
 type Runners struct {
-	deps     Deps
-	capacity *emit.Capacity
+	deps Deps
 
 	// The active runners, and each emitter's last cancelled runner. Owned by the goroutine of Run.
 	running  map[ownership]*runner
@@ -165,7 +166,9 @@ func New(deps Deps) *Runners {
 		handovers: handovers{begun: map[ownership]bool{}},
 		newSink:   emit.NewSink,
 	}
-	r.capacity = emit.NewCapacity(emit.NodeCapacity)
+	if deps.Budget == nil {
+		r.deps.Budget = budget.New(budget.DefaultBytes)
+	}
 	r.run = r.runOnce
 	return r
 }
@@ -424,6 +427,7 @@ func (r *Runners) runOnce(ctx context.Context, info fsm.EmitterInfo) error {
 		Source: &source{
 			machine:     r.deps.Machine,
 			reader:      r.deps.Reader,
+			reads:       r.deps.Budget.Reads,
 			filters:     r.deps.Filters,
 			ref:         info.EmitterRef,
 			emitter:     info.Spec,
@@ -440,7 +444,7 @@ func (r *Runners) runOnce(ctx context.Context, info fsm.EmitterInfo) error {
 		Queue:       queueDeps{&r.deps, info},
 		Transformer: transformer,
 		Control:     emit.NewControl(),
-		Capacity:    r.capacity,
+		Budget:      r.deps.Budget,
 		Metrics:     r.deps.Metrics,
 		Logger:      r.deps.Logger,
 	}

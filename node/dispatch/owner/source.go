@@ -2,12 +2,14 @@ package owner
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"penstock/emit"
+	"penstock/emit/budget"
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/delivery"
@@ -23,6 +25,7 @@ const batchesAhead = 256
 type source struct {
 	machine *fsm.Machine
 	reader  *logread.Reader
+	reads   *budget.Reads
 	filters *routing.Workers
 	ref     delivery.EmitterRef
 	emitter spec.Emitter
@@ -137,7 +140,16 @@ func (s *source) materialize(ctx context.Context, next fsm.Batch) (batch emit.Ba
 		return batch, false, nil
 	}
 
-	ends, err := s.read(ctx, next, applied, resolved, &batch)
+	memory := s.reads.Begin()
+	defer memory.Release()
+
+	ends, err := s.read(ctx, next, applied, resolved, &memory, &batch)
+	for errors.Is(err, errNoMemory) {
+		if err := memory.Await(ctx); err != nil {
+			return batch, false, fmt.Errorf("wait for memory: %w", err)
+		}
+		ends, err = s.read(ctx, next, applied, resolved, &memory, &batch)
+	}
 	if err != nil {
 		return batch, false, err
 	}
@@ -185,10 +197,18 @@ func (s *source) awaitCancellations(ctx context.Context, b *emit.Batch) error {
 	return nil
 }
 
+// errNoMemory means that a read has to start again once it has more memory.
+var errNoMemory = errors.New("too many large batches are being read")
+
 // read fills b with the unresolved events, and returns the batch's first and last position.
 // It skips the resolved events between the two, because the log may no longer hold those that were filtered.
-func (s *source) read(ctx context.Context, next fsm.Batch, to uint64, resolved []uint64, b *emit.Batch) (ends [2]event.Position, err error) {
-	wanted := newDecoder(min(int(next.Last-next.First+1)-len(resolved), 16_384))
+func (s *source) read(ctx context.Context, next fsm.Batch, to uint64, resolved []uint64, memory *budget.Read, b *emit.Batch) (ends [2]event.Position, err error) {
+	size := readSize{memory: memory, events: int(next.Last-next.First+1) - len(resolved)}
+	if !size.fits() {
+		return ends, errNoMemory
+	}
+
+	wanted := newDecoder(min(size.events, 16_384))
 	reader := s.reader.InTurns(ctx, s.ref.ChannelIndex)
 	defer reader.EndTurn()
 
@@ -203,15 +223,18 @@ func (s *source) read(ctx context.Context, next fsm.Batch, to uint64, resolved [
 
 		if len(resolved) > 0 && resolved[0] == n.Seq {
 			resolved = resolved[1:]
-		} else {
+		} else if size.add(n) {
 			wanted.add(n)
 		}
-		return n.Seq < next.Last && (len(resolved) == 0 || resolved[0] != n.Seq+1)
+		return !size.exceeded && n.Seq < next.Last && (len(resolved) == 0 || resolved[0] != n.Seq+1)
 	}
 
 	for from := next.First; from <= next.Last; {
 		if err := reader.Numbered(ctx, s.ref.ChannelIndex, from, to, &hint, visit); err != nil {
 			return ends, err
+		}
+		if size.exceeded {
+			return ends, errNoMemory
 		}
 
 		// Without the batch's last event, its id would be wrong (I6).
@@ -227,6 +250,29 @@ func (s *source) read(ctx context.Context, next fsm.Batch, to uint64, resolved [
 	wanted.flush()
 	b.Deliveries = wanted.deliveries
 	return ends, wanted.err
+}
+
+// readSize counts a batch against the node's budget while it is read, because only the log knows its size.
+type readSize struct {
+	memory   *budget.Read
+	events   int // in the whole batch
+	seen     int // events so far
+	bytes    int // of those events
+	exceeded bool
+}
+
+// add counts an event, and reports whether there is memory for it.
+func (s *readSize) add(n logread.Numbered) bool {
+	s.seen++
+	s.bytes += int(n.Request.Envelope(n.I).Length)
+	s.exceeded = !s.fits()
+	return !s.exceeded
+}
+
+func (s *readSize) fits() bool {
+	overhead := s.events * emit.DeliveryOverhead
+	expected := s.bytes / max(1, s.seen) * s.events
+	return s.memory.Grow(overhead+s.bytes, overhead+expected)
 }
 
 // hint returns where an earlier read ended, if possible before first.

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/emit"
+	"penstock/emit/budget"
 	"penstock/event"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
@@ -377,4 +378,36 @@ func TestTheNextOwnerKnowsWhichReceivesAreExcused(t *testing.T) {
 	// A new source knows only the replicated state, as the next owner does.
 	batches := walk(t, sourceOf(b, 1<<20), 0)
 	require.EqualValues(t, 2, batches[0].Prior.Excused)
+}
+
+func TestALargeBatchWaitsForMemoryAndIsThenReadWhole(t *testing.T) {
+	// The smaller batch turns out to be large only partway through its read.
+	for _, events := range []int{84, 200} {
+		synctest.Test(t, func(t *testing.T) {
+			b := testbed.New(t)
+			b.Put(orders(cutting(events)))
+			owned(b)
+			for i := range events {
+				b.Send("orders", fmt.Sprint(i))
+			}
+			want := ids(walk(t, sourceOf(b, 1<<20), 0))
+
+			s := sourceOf(b, 1<<20)
+			s.reads = budget.NewReads(1 << 20)
+			other := s.reads.Begin()
+			require.True(t, other.Grow(1<<20, 1<<20))
+
+			read := make(chan emit.Batch, 1)
+			go func() {
+				batch, _ := s.Next(t.Context(), 0)
+				read <- batch
+			}()
+			synctest.Wait()
+			require.Empty(t, read)
+
+			other.Release()
+			require.Equal(t, want, ids([]emit.Batch{<-read}))
+			require.True(t, other.Grow(1<<20, 1<<20), "the read has released its memory")
+		})
+	}
 }

@@ -1,0 +1,112 @@
+package budget
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+)
+
+type client struct {
+	*Account
+	signal chan struct{}
+}
+
+func open(p *Pool) client {
+	signal := make(chan struct{}, 1)
+	return client{p.Open(signal), signal}
+}
+
+// fill grows a new account as far as the pool allows, and returns its size.
+func fill(p *Pool, percent int) (held int) {
+	for a := p.Open(nil); a.Grow(held+1, percent); {
+		held++
+	}
+	return held
+}
+
+func TestAGreedyAccountLeavesRoomForOthers(t *testing.T) {
+	p := NewPool(1000)
+
+	require.Equal(t, 375, fill(p, 50))
+	require.Positive(t, fill(p, 50))
+	require.Less(t, p.Used(), 500)
+	require.Greater(t, fill(p, 100), 250)
+}
+
+func TestOversizedRequestsTakeTurnsAndSmallOnesPassThem(t *testing.T) {
+	p := NewPool(1000)
+	first, second, third, small := open(p), open(p), open(p), open(p)
+
+	require.True(t, first.Acquire(5000))
+	require.False(t, first.Grow(5001, 100), "an overdraft is for one batch")
+	require.False(t, second.Acquire(5000))
+	require.False(t, third.Acquire(5000))
+	require.True(t, small.Acquire(10))
+
+	first.Set(0)
+	require.Len(t, second.signal, 1)
+	require.False(t, first.Acquire(5000), "it is now last in line")
+
+	// The second one no longer needs its grant.
+	second.Set(0)
+	require.True(t, third.Acquire(5000))
+	require.Equal(t, 5010, p.Used())
+}
+
+func TestAPoolStaysWithinItsLimitAndOneRequestAndServesEveryWaiter(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		const limit, largest = 100, 150
+		p := NewPool(limit)
+		clients := []client{open(p), open(p), open(p), open(p)}
+		using := make([]int, len(clients))
+
+		for range 100 {
+			i := rapid.IntRange(0, len(clients)-1).Draw(t, "client")
+			more := rapid.IntRange(0, largest).Draw(t, "more")
+			switch c := clients[i]; {
+			case more == 0:
+				c.Set(0)
+				using[i] = 0
+			case using[i] == 0 && c.Acquire(more), using[i] > 0 && c.Grow(using[i]+more, 100):
+				using[i] += more
+				c.Set(using[i])
+			}
+
+			require.LessOrEqual(t, using[0]+using[1]+using[2]+using[3], p.Used())
+			require.LessOrEqual(t, p.Used(), limit+largest)
+			if p.waiting.Len() > 0 {
+				require.NotNil(t, p.overdrawn, "nobody would end the wait")
+			}
+		}
+
+		for _, c := range clients {
+			c.Set(0)
+		}
+		require.Zero(t, p.Used())
+	})
+}
+
+func TestLargeReadsWaitForEachOtherButSmallOnesDoNot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const limit = 1 << 20
+		reads := NewReads(limit)
+		oversized, large, small := reads.Begin(), reads.Begin(), reads.Begin()
+
+		require.True(t, oversized.Grow(limit/2, 3*limit))
+		require.True(t, oversized.Grow(3*limit, 3*limit))
+		require.True(t, small.Grow(smallRead, smallRead))
+		require.False(t, large.Grow(limit/4, limit/2))
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		require.ErrorIs(t, large.Await(ctx), context.DeadlineExceeded)
+
+		oversized.Release()
+		require.NoError(t, large.Await(t.Context()))
+		require.True(t, large.Grow(limit/2, limit/2))
+	})
+}

@@ -1,0 +1,226 @@
+package emit
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"penstock/emit/budget"
+	"penstock/internal/spec"
+)
+
+// trackingOnly returns a default budget, except that it has room for only so many tracked batches.
+func trackingOnly(batches int) *budget.Budget {
+	b := budget.New(budget.DefaultBytes)
+	b.Tracked = budget.NewPool(batches * trackedBytes)
+	return b
+}
+
+// testNode is a set of emitters that share a budget.
+type testNode struct {
+	t        *testing.T
+	budget   *budget.Budget
+	emitters []*harness
+	stops    []func() error
+}
+
+const testBudget = 4 << 20
+
+// withNode runs test in virtual time. Afterwards it stops the emitters, which must give everything back.
+func withNode(t *testing.T, test func(t *testing.T, n *testNode)) {
+	synctest.Test(t, func(t *testing.T) {
+		n := &testNode{t: t, budget: budget.New(testBudget)}
+		defer func() {
+			for _, stop := range n.stops {
+				assert.NoError(t, stop())
+			}
+			assert.Zero(t, n.budget.Used())
+		}()
+		test(t, n)
+	})
+}
+
+// run starts an emitter with a backlog of events of the given size. They have four keys.
+func (n *testNode) run(order spec.Order, events, size int, deliver func(context.Context, *Batch) Result) *harness {
+	w := backlogOf(n.t, events)
+	w.budget = n.budget
+	w.deliver = deliver
+	data := make([]byte, size)
+	for i := range w.batches {
+		w.batches[i].Deliveries[0].Event.Data = data
+		w.batches[i].Deliveries[0].OrderKey = uint64(1 + i%4)
+	}
+
+	cfg := webhookDefaults()
+	cfg.Order = order
+	n.emitters = append(n.emitters, w)
+	n.stops = append(n.stops, w.start(cfg))
+	return w
+}
+
+// held returns the payload and the number of batches that the emitters hold. It does not rely on their own counts.
+func (n *testNode) held() (payload, batches int) {
+	synctest.Wait()
+	for _, w := range n.emitters {
+		w.look(func(r *runner) {
+			for _, batch := range r.admitted.all() {
+				if batch.deliveries != nil || batch.phase == phaseSending || batch.phase == phaseRetrying {
+					payload += batch.bytes
+				}
+				if batch.phase != phaseFinished {
+					batches++
+				}
+			}
+		})
+	}
+	return payload, batches
+}
+
+func TestTheBudgetHoldsWhileAllDestinationsFailAndWhenAllReturn(t *testing.T) {
+	for _, order := range []spec.Order{spec.OrderNone, spec.OrderKey, spec.OrderTotal} {
+		withNode(t, func(t *testing.T, n *testNode) {
+			const emitters, events = 20, 400
+			var up atomic.Bool
+			for range emitters {
+				n.run(order, events, 20<<10, func(ctx context.Context, b *Batch) Result {
+					if !up.Load() {
+						return transient()
+					}
+					return acceptAfter(100*time.Millisecond)(ctx, b)
+				})
+			}
+			watch := func(seconds int) {
+				for range seconds {
+					payload, batches := n.held()
+					require.LessOrEqual(t, payload, testBudget/2, order)
+					require.LessOrEqual(t, (batches-emitters*ownCapacity)*trackedBytes, testBudget/2, order)
+					time.Sleep(time.Second)
+				}
+			}
+
+			watch(20)
+			payload, _ := n.held()
+			require.Less(t, payload, emitters*50<<10, "an emitter that cannot send keeps at most its latest probes")
+
+			up.Store(true)
+			watch(120)
+			for _, w := range n.emitters {
+				require.Equal(t, events, w.resolvedCount(), order)
+			}
+		})
+	}
+}
+
+func TestAnEmitterThatCannotSendDropsItsPayloadsEvenIfThereIsRoom(t *testing.T) {
+	withNode(t, func(t *testing.T, n *testNode) {
+		n.run(spec.OrderKey, 100, 1000, result(transient()))
+		time.Sleep(10 * time.Second)
+
+		payload, batches := n.held()
+		require.Zero(t, payload)
+		require.Equal(t, 100, batches)
+	})
+}
+
+func TestHangingDestinationsDelayAHealthyOneByAtMostOneTimeout(t *testing.T) {
+	for _, order := range []spec.Order{spec.OrderNone, spec.OrderKey} {
+		withNode(t, func(t *testing.T, n *testNode) {
+			for range 20 {
+				n.run(order, 300, 1000, timeOut)
+			}
+			time.Sleep(time.Millisecond)
+
+			first := n.run(order, 50, 1000, acceptAfter(10*time.Millisecond))
+			require.True(t, first.statusAt(time.Second).AwaitsMemory, "the hanging attempts have taken all of it")
+			time.Sleep(webhookTimeout)
+			require.Equal(t, 50, first.resolvedCount())
+
+			// Once they are known to hang, they cost nothing.
+			time.Sleep(time.Minute)
+			later := n.run(order, 1000, 1000, acceptAfter(10*time.Millisecond))
+			time.Sleep(4 * time.Second)
+			require.Equal(t, 1000, later.resolvedCount())
+		})
+	}
+}
+
+func TestABatchLargerThanTheBudgetGetsThroughBesideBusyAndHangingEmitters(t *testing.T) {
+	withNode(t, func(t *testing.T, n *testNode) {
+		n.run(spec.OrderNone, 10, 2*testBudget, timeOut)
+		busy := n.run(spec.OrderNone, 2000, 1000, acceptAfter(time.Second))
+		time.Sleep(time.Second)
+
+		large := []*harness{
+			n.run(spec.OrderNone, 3, 2*testBudget, acceptAfter(time.Second)),
+			n.run(spec.OrderTotal, 3, 2*testBudget, acceptAfter(time.Second)),
+		}
+		time.Sleep(webhookTimeout + 7*time.Second)
+
+		for _, w := range large {
+			require.Equal(t, 3, w.resolvedCount())
+		}
+		require.Greater(t, busy.resolvedCount(), 200, "small batches did not wait for them")
+	})
+}
+
+func TestAHealthyEmitterKeepsItsSpeedWithoutAnyReservedCapacity(t *testing.T) {
+	withNode(t, func(t *testing.T, n *testNode) {
+		n.budget = trackingOnly(0)
+		w := n.run(spec.OrderNone, 3200, 10, acceptAfter(time.Millisecond))
+
+		time.Sleep(210 * time.Millisecond)
+
+		require.Len(t, w.order(), 3200)
+	})
+}
+
+func TestFailingEmittersLeaveCapacityForDelayedEvents(t *testing.T) {
+	withNode(t, func(t *testing.T, n *testNode) {
+		for range 10 {
+			n.run(spec.OrderTotal, 1000, 10, result(transient()))
+		}
+		time.Sleep(10 * time.Second)
+		require.True(t, slices.ContainsFunc(n.emitters, func(w *harness) bool { return w.statusAt(11 * time.Second).OutOfCapacity }))
+
+		const reminders = 3 * ownCapacity * delaysPerBatch
+		w := backlogOf(t, 0)
+		w.budget = n.budget
+		for range reminders {
+			w.addDue(time.Hour, 1)
+		}
+		defer noError(t, w.start(config()))
+
+		require.Equal(t, reminders, w.statusAt(time.Second).Delayed)
+	})
+}
+
+func TestADroppedPayloadThatCannotBeReadIsLoggedOnceAndSentLater(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, cfg := backlogOf(t, 1), config()
+		w.gateway(0, tooMany(10*time.Second), func(Delivery) bool { return time.Since(w.began) > 0 })
+		w.source = func() error {
+			if elapsed := time.Since(w.began); elapsed > 5*time.Second && elapsed < 30*time.Second {
+				return errRejected
+			}
+			return nil
+		}
+
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		var log strings.Builder
+		logger := slog.New(slog.NewTextHandler(&log, nil))
+		require.NoError(t, Run(ctx, cfg, Deps{Source: w, Proposer: w, DeadLetters: w, Lease: w, Target: w.target(cfg), Logger: logger}))
+
+		require.Equal(t, 1, strings.Count(log.String(), "cannot be read"))
+		require.Equal(t, 1, strings.Count(log.String(), "can be read again"))
+		require.Zero(t, w.pending())
+	})
+}
