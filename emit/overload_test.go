@@ -74,7 +74,7 @@ func TestABacklogDrainsAtTheSpeedOfASmallReceiver(t *testing.T) {
 		{2, 16, 5 * time.Second, 30 * time.Minute},
 		{1, 16, 6 * time.Second, time.Hour},
 		{4, 16, 10 * time.Second, time.Hour},
-		{1, 16, 10 * time.Second, 3 * time.Hour},
+		{1, 16, 10 * time.Second, 4 * time.Hour},
 	} {
 		t.Run(fmt.Sprintf("%d workers of %s", c.workers, c.handler), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -42,6 +42,9 @@ const (
 	// rise, because the receiver may only have become slower.
 	queueingRounds = 16
 
+	// aftermath is the time after a decrease, in timeouts, during which the next one belongs to the same overload.
+	aftermath = 3
+
 	// Patience grows by patienceFactor with each overload, up to maxPatience. It starts afresh once there has been none for
 	// the length of forgetAfter timeouts.
 	patienceFactor = 4
@@ -62,8 +65,8 @@ func (l *adaptiveLimit) timedOut(now time.Time, took time.Duration, limitAtStart
 	}
 
 	// Only the first decrease says which limit was too high. The later ones are due to the queue that it has left behind.
-	if l.recovering {
-		if now.Sub(l.overloadedAt) > forgetAfter*took {
+	if calm := now.Sub(l.overloadedAt); l.recovering && calm > aftermath*took {
+		if calm > forgetAfter*took {
 			l.patience = 0
 		}
 		l.patience = min(max(1, patienceFactor*l.patience), maxPatience)
