@@ -140,6 +140,7 @@ func (r *runner) admit(b Batch) *trackedBatch {
 	}
 
 	batch := r.track(&b, good)
+	batch.expiry = r.expiryOf(&b, good)
 	r.mode.enter(batch, b.Prior)
 	return batch
 }

@@ -52,6 +52,7 @@ func (p *push) startAttempts(now time.Time) {
 func (p *push) launch(batch *trackedBatch, cause string) {
 	deliveries := batch.deliveries
 	prior := Prior{Attempts: batch.attempts}
+	requested := batch.operator != nil
 	p.run.memory.reserve(batch, p.run.hangs)
 
 	p.run.background(func() func() {
@@ -60,7 +61,8 @@ func (p *push) launch(batch *trackedBatch, cause string) {
 			d.deliveries, d.gone, d.err = p.run.reader.reload(p.run.attemptCtx, batch.first)
 		}
 
-		if d.err == nil && !d.gone && cause == "" {
+		tooLate := !requested && p.run.tooLateToSend(batch)
+		if d.err == nil && !d.gone && cause == "" && !tooLate {
 			d.sent = batch.pushed.permit.Send(p.run.attemptCtx, &Batch{
 				ID:         batch.id,
 				First:      batch.first,

@@ -19,6 +19,7 @@ type trackedBatch struct {
 	seed        uint64
 	accepted    int64 // of its first event
 	dueAt       int64 // the end of its delay, or 0
+	expiry      batchExpiry
 	phase       batchPhase
 
 	// deliveries is nil while the payload is dropped. Otherwise its size, bytes, counts in memory.loaded.
@@ -61,6 +62,7 @@ const (
 	phaseSending                    // under at-most-once, also while its announcement is committed
 	phaseRetrying                   // counts in slots.retries
 	phaseGivingUp                   // without an attempt; it has a slot only until its payload is loaded
+	phaseExpiring                   // from phaseWaiting, until its discard is committed
 	phaseFinished
 )
 
@@ -74,6 +76,7 @@ type pushRecord struct {
 
 	origin     origin        // of its first attempt
 	permit     target.Permit // of its latest attempt
+	joined     bool          // it is a member of a running join
 	joinResult *target.Sent  // its response from a join, until the earlier batches have left its lanes
 	partOf     *division     // nil for a whole batch
 }

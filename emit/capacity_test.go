@@ -100,6 +100,6 @@ func TestTheSpillIsReadOneBatchAtATimeAndForgottenOnceItIsDiscarded(t *testing.T
 		r.cfg.Resolved = func(_, _ uint64) bool { return true }
 		r.onRefill(<-r.reader.done)
 		r.refill(time.Now())
-		require.Equal(t, spill{byKey: map[uint64]*fifo[uint64]{}}, r.spill)
+		require.Equal(t, spill{byKey: map[uint64]*fifo[uint64]{}, expiresAt: map[uint64]int64{}}, r.spill)
 	})
 }

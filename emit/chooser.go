@@ -12,7 +12,8 @@ import (
 // next applies these rules, in this order:
 //
 //  1. A batch must be due, and a slot must be free.
-//  2. A batch whose key the destination has rate-limited waits until that limit ends (throttledkeys.go).
+//  2. A batch whose key the destination has rate-limited waits until that limit ends (throttledkeys.go). One that has
+//     expired is discarded (expiry.go).
 //  3. First attempts and retries take turns. After a retry has failed, retries skip yieldTurns turns while first attempts
 //     wait. If the queue whose turn it is has nothing that may start, the other one goes.
 //  4. Retries use at most half of the slots.
@@ -29,7 +30,9 @@ type chooser struct {
 	payloads  payloadMemory
 	firstKind target.Kind // of a first attempt
 
-	throttled throttledKeys // rule 2
+	// These fields implement rule 2.
+	throttled throttledKeys
+	tryExpire func(*trackedBatch) bool // nil without expire_after
 
 	// These fields implement rule 3.
 	lastWasRetry bool
@@ -75,7 +78,8 @@ func (c *chooser) next(now time.Time) (chosen *trackedBatch, askAgain time.Time)
 		return nil, time.Time{}
 	}
 
-	c.deferThrottled(now)
+	c.skipIneligible(firstQueue, now)
+	c.skipIneligible(retryQueue, now)
 	for _, kind := range c.turnOrder() {
 		if !c.offers(kind) {
 			continue
@@ -101,17 +105,23 @@ func (c *chooser) next(now time.Time) (chosen *trackedBatch, askAgain time.Time)
 	return nil, askAgain
 }
 
-// deferThrottled makes the candidates of both queues wait while their keys are throttled.
-func (c *chooser) deferThrottled(now time.Time) {
-	if len(c.throttled) == 0 {
+// skipIneligible removes candidates from the queue until it offers one that has not expired, and whose key is not throttled.
+func (c *chooser) skipIneligible(kind queueKind, now time.Time) {
+	if len(c.throttled) == 0 && c.tryExpire == nil {
 		return
 	}
-	for _, kind := range [...]queueKind{firstQueue, retryQueue} {
-		for c.offers(kind) && c.throttled[c.candidate(kind).key].After(now) {
-			batch := c.takeCandidate(kind)
+
+	for c.offers(kind) {
+		switch batch := c.candidate(kind); {
+		case c.tryExpire != nil && c.tryExpire(batch):
+			c.takeCandidate(kind)
+		case c.throttled[batch.key].After(now):
+			c.takeCandidate(kind)
 			batch.due = c.throttled[batch.key]
 			c.schedule.add(batch, now)
 			c.payloads.shed(batch)
+		default:
+			return
 		}
 	}
 }

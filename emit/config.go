@@ -65,7 +65,8 @@ type Config struct {
 	// Now is the cluster's clock, used for records and the TTL. Waits use the local monotonic clock. Default
 	// time.Now.
 	Now func() time.Time
-	// Calendar converts the wall clock to the time of Now. An emitter with delayed events needs a new Run when it changes.
+	// Calendar converts the wall clock to the time of Now. An emitter with delayed or expiring events needs a new Run when
+	// it changes.
 	Calendar calendar.Calendar
 
 	// Pending, if set, counts the unresolved deliveries. Run polls it for penstock_emit_lag_events.
@@ -87,6 +88,7 @@ type Deps struct {
 
 	Queue       QueueDeps    // only for a queue
 	Transformer *Transformer // only for a queue with a transform; other emitters have it in their sink
+	Timetable   *Timetable   // only for the scheduled replays of an emitter whose events can have a delay
 
 	Control *Control       // optional
 	Budget  *budget.Budget // optional; share it between all Runs of a node

@@ -49,6 +49,7 @@
 //	lanes.go             the order of events
 //	delays.go, spill.go  events that are set aside: until their time, or until their key moves
 //	due.go               when an event is due
+//	expiry.go            discarding events that were not delivered in time
 //	delaycontrol.go      how operators list delayed events, and send one early
 //	memory.go            payloads and attempts, within the node's budget (package emit/budget)
 //	capacity.go          tracked batches, within the same budget
@@ -95,10 +96,12 @@
 //     with the same ids (P6).
 //   - A dead letter is fsynced before its outcome is proposed (I8). If the write fails, the delivery stays
 //     pending and the emitter is blocked: it starts nothing new until a write succeeds.
-//   - A Run gives up on no deliverable event until one of its own attempts has failed.
+//   - A Run gives up on no deliverable event until one of its own attempts has failed, or the event has expired.
 //   - With order key or total, an event is first sent only after all earlier events of its lane are delivered
 //     or have a committed final outcome. Duplicates may arrive late, but first arrivals are in order.
 //   - No attempt starts before its events are due, unless an operator asks for it (P15).
+//   - With expire_after, a batch is discarded only once all its events have expired. No attempt starts more than a second
+//     after that, unless an operator asks for it.
 //   - With at-most-once, the attempt is announced in the log first and is never retried.
 //   - Runs share only their [Deps], so a failing emitter does not slow down the others.
 //   - Deps.Budget bounds the memory of all Runs together, and a batch of any size still gets its attempt.

@@ -78,7 +78,7 @@ func (p *push) giveUpSpent(now time.Time) {
 }
 
 func (p *push) expiredInOutage(batch *trackedBatch, since, now time.Time, ttl time.Duration) bool {
-	if p.run.parks(batch) {
+	if p.run.parks(batch) || p.run.hasExpired(batch) {
 		return false
 	}
 

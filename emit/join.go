@@ -59,7 +59,7 @@ func (p *push) joinTo(leader *trackedBatch) *join {
 	fits := func(batch *trackedBatch) bool {
 		withinLimits := len(j.members) < p.joinLimit && batch.events() <= events && batch.bytes <= bytes
 		joinable := !batch.pushed.alone && batch.pushed.joinResult == nil && (batch.keys == nil || batch.attempts == 0)
-		return withinLimits && joinable && !p.run.exceedsMemory(batch)
+		return withinLimits && joinable && !p.run.hasExpired(batch) && !p.run.exceedsMemory(batch)
 	}
 
 	for next := leader; next != nil; {
@@ -85,6 +85,7 @@ func (p *push) launchJoin(j *join) {
 	payloads := make([][]Delivery, len(j.members))
 	for i, batch := range j.members {
 		payloads[i] = batch.deliveries
+		batch.pushed.joined = true
 	}
 
 	p.run.background(func() func() {
@@ -104,6 +105,9 @@ func (p *push) sendJoin(j *join, payloads [][]Delivery) attemptDone {
 			return d
 		}
 	}
+	if slices.ContainsFunc(j.members, p.run.tooLateToSend) {
+		return d
+	}
 
 	first, last := j.members[0], j.members[len(j.members)-1]
 	all := &Batch{ID: first.id, First: first.first, Last: last.last, Deliveries: slices.Concat(payloads...), Joined: true}
@@ -116,6 +120,7 @@ func (p *push) onJoin(j *join, d *attemptDone, now time.Time) {
 	var free []*trackedBatch
 	for _, batch := range j.members {
 		p.run.memory.unreserve(batch)
+		batch.pushed.joined = false
 		if batch.blocked == 0 {
 			free = append(free, batch)
 		}

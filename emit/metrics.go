@@ -43,7 +43,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		attempts: target.NewMetrics(reg),
 		outcomes: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "penstock_emit_deliveries_total",
-			Help: "Finished deliveries with a committed result: delivered, dead, poison, lost; with queues also moved and filtered.",
+			Help: "Finished deliveries with a committed result: delivered, dead, poison, lost, expired; with queues also moved and filtered.",
 		}, []string{"channel", "emitter", "outcome"}),
 		expressions: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "penstock_emit_filter_errors_total",

@@ -46,6 +46,8 @@ type batchSteps interface {
 	nextStart() time.Time
 	// everySecond does the work that nothing signals.
 	everySecond(now time.Time)
+	// expireWaiting discards the batches that have expired by the cluster's time now, unless they have an attempt or a lease.
+	expireWaiting(now int64)
 	// idle reports whether everySecond has nothing to do, if no batch is tracked.
 	idle() bool
 	// committed is called when a report is in the log. After a final outcome, the mode calls runner.finish.

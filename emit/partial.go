@@ -119,5 +119,7 @@ func (p *push) continueWhole(div *division) {
 
 	p.run.memory.unload(batch)
 	p.run.memory.load(batch, detach(div.rest))
+	batch.expiry.at = p.cfg.ExpiresAt(div.rest)
+	batch.expiry.events = len(div.rest)
 	p.onFailed(batch, div.failure)
 }

@@ -25,6 +25,7 @@ import (
 //	             └──── operator ──── parked <─┘
 //
 // With order, a receive may also lease blocked messages, and they are blocked again afterwards (pullgroups.go).
+// A message that is blocked, ready or parked can expire (expiry.go).
 //
 // Invariant: a worker gets its response only after the commit, and a lease does not end before that.
 type pull struct {
@@ -89,6 +90,7 @@ const (
 	acknowledged // but not committed yet
 	spent        // its attempts are used up, and it is on its way out
 	parked
+	expired // but its discard is not committed yet
 	messageStates
 )
 
@@ -195,6 +197,7 @@ func (p *pull) start(now time.Time) {
 	}
 
 	p.giveUp(now)
+	p.expireNextReady(now)
 	p.serve(now)
 
 	// Replace the ready events that serve has handed out.
@@ -244,6 +247,10 @@ func (p *pull) endLease(m *message) {
 
 // offer decides what happens next to a message without a lease.
 func (p *pull) offer(m *message) {
+	if !p.finishesReceive(m) && p.tryExpire(m) {
+		return
+	}
+
 	switch {
 	case m.blocked > 0 || p.awaitsFollowers(m):
 		p.setState(m, blocked)

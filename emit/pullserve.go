@@ -115,6 +115,11 @@ func (p *pull) receive(q Receive, now time.Time) (got []Received, err error) {
 			break
 		}
 
+		if p.tryExpire(m) {
+			followers = nil // They wait for the commit of the discard.
+			continue
+		}
+
 		bytes += m.bytes
 		if bytes > receiveBytes && len(got) > 0 {
 			break

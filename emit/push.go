@@ -50,6 +50,9 @@ func newPush(r *runner) *push {
 	if r.cfg.atMostOnce() {
 		p.chooser.firstKind = target.Only
 	}
+	if r.cfg.Emitter.ExpireAfter > 0 {
+		p.chooser.tryExpire = p.tryExpire
+	}
 	return p
 }
 
@@ -95,6 +98,9 @@ func (p *push) enter(batch *trackedBatch, prior Prior) {
 	if prior.Attempts > 0 {
 		p.resume(batch, prior, now)
 	}
+	if p.tryExpire(batch) {
+		return
+	}
 
 	if free {
 		p.schedule.add(batch, now)
@@ -130,7 +136,7 @@ func (p *push) resume(batch *trackedBatch, prior Prior, now time.Time) {
 }
 
 func (p *push) unblock(batch *trackedBatch, now time.Time) {
-	if !p.applyJoinResult(batch, now) {
+	if batch.phase != phaseExpiring && !p.applyJoinResult(batch, now) {
 		p.schedule.add(batch, now)
 	}
 }

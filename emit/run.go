@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"penstock/emit/budget"
+	"penstock/internal/delivery"
 	"penstock/internal/loop"
 )
 
@@ -78,6 +79,7 @@ type runner struct {
 	lanes       *lanes
 	stuck       map[*trackedBatch]stuckState // have failed, and are in a lane
 	behindStuck int                          // batches behind them, counted every second
+	expiryRound int64                        // the cluster's time at which the lanes last began to discard; see expiredBy
 
 	began     time.Time
 	leaseLost bool
@@ -87,6 +89,7 @@ type runner struct {
 	stop      stopState
 
 	expressionHasFailed bool // Only the first failure is logged.
+	anyExpired          bool // Only the first expiry is logged.
 }
 
 func newRunner(ctx context.Context, cfg Config, deps Deps) *runner {
@@ -104,12 +107,15 @@ func newRunner(ctx context.Context, cfg Config, deps Deps) *runner {
 		results:  make(chan func(), cfg.Emitter.Concurrency),
 		lanes:    newLanes(cfg.Order),
 		slots:    slots{size: cfg.Emitter.Concurrency},
-		spill:    spill{byKey: map[uint64]*fifo[uint64]{}},
+		spill:    spill{byKey: map[uint64]*fifo[uint64]{}, expiresAt: map[uint64]int64{}},
 		stuck:    map[*trackedBatch]stuckState{},
 	}
 
 	if cfg.Emitter.Filter != "" || cfg.Emitter.Transforms() {
 		r.meter.expressionsFailed(0) // Prometheus does not count the first value of a series as an increase.
+	}
+	if cfg.Emitter.ExpireAfter > 0 {
+		r.meter.resolved(delivery.Expired, 0)
 	}
 	if deps.Control == nil {
 		r.deps.Control = NewControl()
@@ -302,6 +308,9 @@ func (r *runner) everySecond(now time.Time) {
 	r.delays.findOldest()
 	r.mode.everySecond(now)
 	r.dropDiscarded()
+	if r.mayExpire() {
+		r.mode.expireWaiting(r.expiredBy())
+	}
 	r.releaseMemory()
 
 	parked, behind, stuckFor := r.stuckTotals()

@@ -17,6 +17,9 @@ type spill struct {
 	count   int
 	reading bool
 	readAt  time.Time // not before
+
+	// expiresAt estimates when the next batch of each key expires: not before the one that last left the spill.
+	expiresAt map[uint64]int64
 }
 
 const (
@@ -52,6 +55,7 @@ func (r *runner) trySpill(b *Batch) bool {
 			return false
 		}
 		r.spill.byKey[key] = new(fifo[uint64])
+		r.spill.expiresAt[key] = r.cfg.ExpiresAt(b.Deliveries)
 	}
 
 	r.spill.byKey[key].push(b.First)
@@ -68,14 +72,16 @@ func (r *runner) backedUp(key uint64) bool {
 	return len(r.lanes.byKey[key]) >= spillLane
 }
 
-// refill reads the next spilled batch of a key that can move.
+// refill reads the next spilled batch of a key that can move, or whose batches are expiring.
 func (r *runner) refill(now time.Time) {
 	if r.spill.count == 0 || r.spill.reading || now.Before(r.spill.readAt) || !r.wantsMore() || !r.hasCapacityToResume() {
 		return
 	}
 
+	expiredBy := r.expiredBy()
 	for key, firsts := range r.spill.byKey {
-		if r.backedUp(key) || r.dropResolvedSpill(key) {
+		mayHaveExpired := r.spill.expiresAt[key] < expiredBy
+		if (r.backedUp(key) && !mayHaveExpired) || r.dropResolvedSpill(key) {
 			continue
 		}
 		r.spill.reading = true
@@ -94,6 +100,7 @@ func (r *runner) dropResolvedSpill(key uint64) bool {
 
 	r.spill.count -= firsts.len()
 	delete(r.spill.byKey, key)
+	delete(r.spill.expiresAt, key)
 	return true
 }
 
@@ -122,9 +129,11 @@ func (r *runner) onRefill(d *readDone) {
 	r.spill.readAt = time.Time{}
 	r.spill.count--
 	if firsts.pop() == d.c.First { // otherwise it was resolved meanwhile
+		r.spill.expiresAt[d.spillKey] = r.cfg.ExpiresAt(d.c.Deliveries)
 		r.admit(d.c)
 	}
 	if firsts.len() == 0 {
 		delete(r.spill.byKey, d.spillKey)
+		delete(r.spill.expiresAt, d.spillKey)
 	}
 }

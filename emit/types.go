@@ -23,7 +23,7 @@ type (
 //
 // A final outcome covers only deliveries returned by the Source. A batch with gaps, from poison or
 // deliveries resolved earlier, gets one outcome per contiguous range. Failed and Attempted always cover the
-// whole batch.
+// whole batch, and Expired may include deliveries that were resolved earlier.
 type Outcome struct {
 	First, Last uint64
 	Kind        delivery.Kind

@@ -78,6 +78,8 @@ func (s *state) applyOutcome(e *emitter, o *command.Outcome) {
 		e.delivered += s.resolveRange(e, o, nil)
 	case delivery.Lost:
 		e.lost += s.resolveRange(e, o, nil)
+	case delivery.Expired:
+		e.discarded += s.resolveRange(e, o, nil)
 	case delivery.Moved:
 		n := s.resolveRange(e, o, nil)
 		e.delivered += n

@@ -426,7 +426,7 @@ func (d *driver) outcomes() command.Command {
 	mc := d.model.channels[e.ChannelIndex]
 	o := command.Outcomes{EmitterRef: e.EmitterRef, Epoch: e.Epoch, Node: e.Owner}
 	for range d.n(1, 3, "outcomes") {
-		out := command.Outcome{Kind: delivery.Kind(d.n(1, int(delivery.Moved), "kind")), Attempts: 1, At: d.stamp, Class: 1, Status: 500}
+		out := command.Outcome{Kind: delivery.Kind(d.n(1, int(delivery.Expired), "kind")), Attempts: 1, At: d.stamp, Class: 1, Status: 500}
 		runs := d.m.Batches(e.EmitterRef, e.StartSeq+uint64(d.n(0, 20, "from")), 3)
 		switch {
 		case d.n(0, 4, "anything") == 0 && e.CutSeq > e.StartSeq:
@@ -600,6 +600,8 @@ func (d *driver) learnOutcomes(o command.Outcomes) {
 			switch {
 			case state == "" && (out.Kind == delivery.Delivered || out.Kind == delivery.Moved):
 				e.states[seq] = "delivered"
+			case state == "" && out.Kind == delivery.Expired:
+				e.states[seq] = "discarded"
 			case state == "" && (out.Kind == delivery.Dead || out.Kind == delivery.Poison || out.Kind == delivery.Lost):
 				e.states[seq] = out.Kind.String()
 			case (state == "dead" || state == "poison") && out.Kind == delivery.Replayed:

@@ -59,7 +59,10 @@ func hunts() map[mutant.Name]hunt {
 // hunted returns the mutants that this harness should detect. It leaves out those that only the simulator can find, because
 // no workload here edits a transform, delays a webhook or classifies its responses.
 func hunted() []mutant.Name {
-	simulatorOnly := []mutant.Name{mutant.TransformNoVerdict, mutant.DelaysForgotten, mutant.CancelNotCommitted, mutant.ClassifyIgnored}
+	simulatorOnly := []mutant.Name{
+		mutant.TransformNoVerdict, mutant.DelaysForgotten, mutant.CancelNotCommitted, mutant.ClassifyIgnored,
+		mutant.ExpiryForgotten, mutant.ExpiryIgnoresDelay,
+	}
 	return slices.DeleteFunc(mutant.All(), func(name mutant.Name) bool { return slices.Contains(simulatorOnly, name) })
 }
 

@@ -8868,6 +8868,11 @@ components:
         draining:
           description: 'It gets no new events, and is removed when done. Default: false.'
           type: boolean
+        expire_after:
+          description: 'Discards an event that is still undelivered this long after it was due. Range: 1s to 365d. Default: never.'
+          example: 1h30m
+          pattern: ^([0-9]+(\.[0-9]+)?(d|h|m|s|ms|us|µs|ns))+$
+          type: string
         file:
           $ref: '#/components/schemas/SpecFile'
         filter:

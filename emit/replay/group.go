@@ -153,6 +153,9 @@ func (g *letterGroup) Reserve() error {
 		g.log.Warn("cannot replay dead letter", "id", g.letters[0].ID, "error", err)
 		return errors.New("the event cannot be read")
 	}
+	if g.claim.Scheduled && g.allExpired(g.replay.attempts, deliveries) {
+		return errExpired
+	}
 
 	g.batch.Deliveries = deliveries
 	return nil

@@ -134,6 +134,12 @@ func (r *Replayer) scan(ctx context.Context, cursor uint64) uint64 {
 				return cursor
 			}
 
+			// Expired letters are left to operators, so they do not block their lanes.
+			if g.hasExpired(ctx) {
+				cursor = last
+				continue
+			}
+
 			// If the order keys cannot be read, any later letter might share one of them, so the scan must stop.
 			// The next scan starts from the beginning, so that it still reaches the earlier letters.
 			if err := g.buildBatch(ctx); err != nil {

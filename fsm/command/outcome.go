@@ -161,7 +161,7 @@ func readOutcome(r *wire.Reader) Outcome {
 
 	kind := r.Byte()
 	o.Kind = delivery.Kind(kind &^ (hasWait | hasFingerprint | hasCause))
-	if r.Err() == nil && (o.Kind < delivery.Delivered || o.Kind > delivery.Moved) {
+	if r.Err() == nil && (o.Kind < delivery.Delivered || o.Kind > delivery.Expired) {
 		r.Fail("outcome kind %d", o.Kind)
 	}
 

@@ -8,7 +8,7 @@ import (
 
 // Every cluster stores these numbers in its logs, snapshots and checkpoints.
 func TestNumbersNeverChange(t *testing.T) {
-	for i, name := range []string{"unknown", "delivered", "failed", "dead", "poison", "lost", "attempted", "replayed", "replay-failed", "discarded", "filtered", "moved", "unknown"} {
+	for i, name := range []string{"unknown", "delivered", "failed", "dead", "poison", "lost", "attempted", "replayed", "replay-failed", "discarded", "filtered", "moved", "expired", "unknown"} {
 		require.Equal(t, name, Kind(i).String())
 	}
 	for i, name := range []string{"", "transient", "permanent", "auth", "poison", "lease", "rate-limited", "unknown"} {
@@ -22,7 +22,7 @@ func TestNumbersNeverChange(t *testing.T) {
 }
 
 func TestOnlyAnAttemptThatLeavesItsDeliveriesOpenIsNotFinal(t *testing.T) {
-	for _, k := range []Kind{Delivered, Dead, Poison, Lost, Replayed, Discarded, Filtered, Moved} {
+	for _, k := range []Kind{Delivered, Dead, Poison, Lost, Replayed, Discarded, Filtered, Moved, Expired} {
 		require.True(t, k.Final(), k)
 	}
 	for _, k := range []Kind{Failed, Attempted, ReplayFailed} {

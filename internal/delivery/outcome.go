@@ -38,6 +38,9 @@ const (
 
 	// Moved means that a queue's attempts were used up, and its redrive has put a copy into another queue. It is final.
 	Moved Kind = 11
+
+	// Expired means that pending deliveries have outlived the emitter's expire_after. They count as discarded. It is final.
+	Expired Kind = 12
 )
 
 var kinds = [...]string{
@@ -52,6 +55,7 @@ var kinds = [...]string{
 	Discarded:    "discarded",
 	Filtered:     "filtered",
 	Moved:        "moved",
+	Expired:      "expired",
 }
 
 // String returns the name used in metrics, logs and responses.

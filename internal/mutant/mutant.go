@@ -28,6 +28,8 @@ const (
 	ReplayReusesCopyID   Name = "replay-reuses-copy-id"   // queue: the copy of a second replay is taken for that of the first (docs/internals/design.md#copies)
 	TransformNoVerdict   Name = "transform-no-verdict"    // routing, emit: an attempt leaves out the events for which the transform fails (I6)
 	DelaysForgotten      Name = "delays-forgotten"        // emit: the next owner sends delayed events at once (P15)
+	ExpiryForgotten      Name = "expiry-forgotten"        // emit: expired events are still sent
+	ExpiryIgnoresDelay   Name = "expiry-ignores-delay"    // emit: expire_after counts from the commit of a batch's first event
 	CancelNotCommitted   Name = "cancel-not-committed"    // pending: a cancellation is confirmed, but never reaches the log (P15)
 	ClassifyIgnored      Name = "classify-ignored"        // webhook: a failure inside a 200 counts as delivered (docs/internals/design.md#classifying-responses)
 )
@@ -39,6 +41,6 @@ func All() []Name {
 		EmitOldEpoch, LabelAtFloor, NoBaseRecord, WipedNodeKeepsID, VoteNotPersisted,
 		GroupOutOfOrder, GroupOpensEarly,
 		CommitBeforeOwnFsync, WallClockLeads, AckBeforeCommit, LeasesForgotten, RedriveKeepsDedupID, ReplayReusesCopyID,
-		TransformNoVerdict, DelaysForgotten, CancelNotCommitted, ClassifyIgnored,
+		TransformNoVerdict, DelaysForgotten, CancelNotCommitted, ClassifyIgnored, ExpiryForgotten, ExpiryIgnoresDelay,
 	}
 }

@@ -22,5 +22,5 @@ func TestEveryPlantedBugHasItsOwnName(t *testing.T) {
 		require.False(t, seen[n])
 		seen[n] = true
 	}
-	require.Len(t, seen, 22)
+	require.Len(t, seen, 24)
 }

@@ -29,12 +29,13 @@ func (e *Emitter) EstimateDue(committed, now time.Time) time.Time {
 	return due
 }
 
-// validateDelays checks each emitter's delay and deliver_at. It needs the channel's order, because events with their own
-// delivery times overtake each other.
+// validateDelays checks each emitter's delay, deliver_at and expire_after. It needs the channel's order, because events with
+// their own delivery times overtake each other.
 func (c *Channel) validateDelays(p *problems) {
 	for _, e := range c.Emitters {
 		path := "emitters[" + e.Name + "]"
 		checkKey(p, path+".delay", &e, &e.Delay)
+		e.validateExpiry(p, path+".expire_after")
 		p.expression(path+".deliver_at", e.DeliverAt)
 		switch {
 		case e.DeliverAt == "":
@@ -45,5 +46,16 @@ func (c *Channel) validateDelays(p *problems) {
 		case e.Batch.Events != 1:
 			p.add(path+".deliver_at", "needs batch.events: 1, because each event has its own time")
 		}
+	}
+}
+
+func (e *Emitter) validateExpiry(p *problems, path string) {
+	if e.ExpireAfter == 0 {
+		return
+	}
+
+	checkKey(p, path, e, &e.ExpireAfter)
+	if e.Batch.Events > 1 && e.Delay+e.ExpireAfter <= e.Batch.Linger {
+		p.add(path, "must be longer than batch.linger (%v), or events would expire while their batch is still open", e.Batch.Linger)
 	}
 }

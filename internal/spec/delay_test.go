@@ -2,6 +2,7 @@ package spec
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 )
@@ -28,6 +29,21 @@ func TestADelayIsAtMostThirtyDaysAndDeliverAtNeedsSingleEventsWithoutOrder(t *te
 			require.ErrorContains(t, channel.Validate(), c.want)
 		}
 	}
+}
+
+func TestExpireAfterIsAtLeastASecondAndOutlastsAnOpenBatch(t *testing.T) {
+	validate := func(expireAfter time.Duration, batch Batch) error {
+		e := Emitter{Name: "e", Kind: KindStdout, ExpireAfter: Duration(expireAfter), Batch: batch}
+		channel := Channel{Name: "c", Semantics: AtLeastOnce, Order: OrderNone, Emitters: []Emitter{e}}
+		channel.ApplyDefaults()
+		return channel.Validate()
+	}
+	lingering := Batch{Events: 10, Linger: Duration(5 * time.Second)}
+
+	require.NoError(t, validate(time.Second, Batch{}))
+	require.NoError(t, validate(6*time.Second, lingering))
+	require.ErrorContains(t, validate(time.Millisecond, Batch{}), "emitters[e].expire_after")
+	require.ErrorContains(t, validate(5*time.Second, lingering), "longer than batch.linger (5s)")
 }
 
 func TestADurationMayBeginWithDays(t *testing.T) {

@@ -193,6 +193,10 @@ type Emitter struct {
 	// Allowed: a CEL expression, up to 4096 bytes; needs `order: none`, `batch.events: 1` and no `delay`.
 	DeliverAt string `json:"deliver_at,omitempty" yaml:"deliver_at"`
 
+	// [Discards an event](../guides/later.md#expire-stale-events) that is still undelivered this long after it was due.
+	// Default: never.
+	ExpireAfter Duration `json:"expire_after,omitempty" yaml:"expire_after" range:"1s to 365d"`
+
 	// It gets no new events, and is [removed when done](../guides/routing.md#remove-or-replace-an-emitter).
 	// Default: false.
 	Draining bool `json:"draining,omitempty" yaml:"draining"`

@@ -73,6 +73,7 @@ func (a channelAPI) changeWarnings(ctx context.Context, have fsm.ChannelInfo, wa
 	out = append(out, want.TransformWarnings(a.queueNamed)...)
 	out = append(out, want.SchemeWarnings()...)
 	out = append(out, a.movedEvents(have, want)...)
+	out = append(out, a.expiringEvents(have, want)...)
 	return append(out, a.localFileWarnings(want)...)
 }
 

@@ -291,3 +291,22 @@ func (a channelAPI) movedEvents(have fsm.ChannelInfo, want *spec.Channel) (warni
 	}
 	return warnings
 }
+
+// expiringEvents returns a warning for each existing emitter whose pending events may expire sooner under the new spec. It
+// also warns if none is pending, because a dry run may be reviewed long before the spec is applied.
+func (a channelAPI) expiringEvents(have fsm.ChannelInfo, want *spec.Channel) (warnings []string) {
+	for _, e := range want.Emitters {
+		old, exists := a.deps.Machine.EmitterNamed(have.Index, e.Name)
+		if !exists || e.ExpireAfter == 0 {
+			continue
+		}
+
+		shorter := old.Spec.ExpireAfter == 0 || e.ExpireAfter < old.Spec.ExpireAfter
+		dueSooner := e.Delay < old.Spec.Delay || e.DeliverAt != old.Spec.DeliverAt
+		if shorter || dueSooner {
+			warnings = append(warnings, fmt.Sprintf("emitter %s: expire_after also applies to the events that already wait, currently %s; "+
+				"those that were due more than %v ago are discarded", e.Name, humanize.Number(old.Pending), e.ExpireAfter))
+		}
+	}
+	return warnings
+}

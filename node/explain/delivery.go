@@ -114,6 +114,9 @@ func (s *Service) explainDead(f found, em fsm.EmitterInfo, d *apitype.Delivery) 
 		d.Next = "the emitter is paused"
 	case l.State == fsm.StateDead && !em.Spec.DeadLetter.Exhausted(l.Redeliveries):
 		d.Next = fmt.Sprintf("%s replays it on schedule (%d of %d done); to replay it now, run penstock dlq replay %s", keeper, l.Redeliveries, l.MaxRetries, l.ID)
+		if em.Spec.ExpireAfter > 0 {
+			d.Next = fmt.Sprintf("unless it has expired (%v after it was due), %s", em.Spec.ExpireAfter, d.Next)
+		}
 	case l.State == fsm.StatePoison:
 		d.Next = "it stays poison until you replay or discard it; fix the cause, then run penstock dlq replay --force " + l.ID
 	default:

@@ -215,6 +215,14 @@ func (s *Service) explainOutcome(ctx context.Context, o command.Outcome, seq uin
 			d.Next = "nothing: " + o.Reason
 		}
 		return true
+	case delivery.Expired:
+		// The range may include events that were cancelled or became dead letters before the rest of their batch expired.
+		if d.State == "discarded" {
+			return false
+		}
+		d.State = "discarded"
+		d.Next = "nothing: it expired, because it was not delivered within expire_after"
+		final = true
 	case delivery.Moved:
 		d.State = "delivered"
 		d.Next = "nothing: it reached its receive limit, so it was moved " + o.Reason

@@ -118,7 +118,7 @@ func ownershipOf(info fsm.Ownership) ownership {
 // sameSettings reports whether a runner that was started with a also serves b. It must cover every part of the
 // channel that runConfig uses.
 func sameSettings(a, b fsm.EmitterInfo) bool {
-	dueTimesMoved := a.Calendar.Revision != b.Calendar.Revision && a.Spec.MayHaveDelayed()
+	dueTimesMoved := a.Calendar.Revision != b.Calendar.Revision && (a.Spec.MayHaveDelayed() || a.Spec.ExpireAfter > 0)
 	if a.Paused != b.Paused || dueTimesMoved {
 		return false
 	}
@@ -443,6 +443,7 @@ func (r *Runners) runOnce(ctx context.Context, info fsm.EmitterInfo) error {
 		Target:      emit.NewTarget(cfg, sink, r.deps.Lease, r.deps.Metrics),
 		Queue:       queueDeps{&r.deps, info},
 		Transformer: transformer,
+		Timetable:   timetable,
 		Control:     emit.NewControl(),
 		Budget:      r.deps.Budget,
 		Metrics:     r.deps.Metrics,

@@ -1,0 +1,311 @@
+package emit
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus/testutil"
+	"github.com/stretchr/testify/require"
+
+	"penstock/internal/calendar"
+	"penstock/internal/delivery"
+	"penstock/internal/spec"
+)
+
+const testExpiry = 20 * time.Second
+
+// expiryCase runs test with an emitter whose events expire after testExpiry. It borrows the harness of queues for push
+// emitters too, because that one stamps its events and can slow down commits.
+func expiryCase(t *testing.T, kind string, order spec.Order, test func(t *testing.T, q *queueHarness)) {
+	queueCase(t, kind+" with order "+string(order), func(t *testing.T, q *queueHarness) {
+		if kind != spec.KindQueue {
+			q.cfg.Emitter = config().Emitter
+		}
+		q.cfg.Order = order
+		q.cfg.Emitter.ExpireAfter = spec.Duration(testExpiry)
+		test(t, q)
+	})
+}
+
+func expiryCases(t *testing.T, kinds []string, test func(t *testing.T, q *queueHarness)) {
+	for _, kind := range kinds {
+		for _, order := range []spec.Order{spec.OrderNone, spec.OrderKey, spec.OrderTotal} {
+			expiryCase(t, kind, order, test)
+		}
+	}
+}
+
+var (
+	pushOnly     = []string{spec.KindWebhook}
+	queueOnly    = []string{spec.KindQueue}
+	pushAndQueue = []string{spec.KindWebhook, spec.KindQueue}
+)
+
+func aged(age time.Duration) func(*Delivery) { return func(d *Delivery) { d.Accepted -= int64(age) } }
+
+// addAged adds one batch with events of these ages. Call it before the Run starts.
+func (w *harness) addAged(ages ...time.Duration) []Delivery {
+	w.add(len(ages))
+	deliveries := w.batches[len(w.batches)-1].Deliveries
+	for i, age := range ages {
+		deliveries[i].Accepted = time.Now().Add(-age).UnixNano()
+	}
+	return deliveries
+}
+
+func TestExpiryWorksThroughABacklogThatNobodyTakes(t *testing.T) {
+	expiryCases(t, pushAndQueue, func(t *testing.T, q *queueHarness) {
+		const events = 1000
+		q.cfg.MaxWaiting = 64
+		q.cfg.MemoryBytes = 8 << 10
+		q.commitTakes = 20 * time.Millisecond
+		q.deliver = result(transient())
+		q.put(events, queueKey(1))
+		q.run()
+
+		q.pass(testExpiry - time.Millisecond)
+		require.Zero(t, q.count(delivery.Expired))
+
+		q.pass(4 * time.Second)
+		require.Equal(t, events, q.count(delivery.Expired))
+		require.EqualValues(t, events, testutil.ToFloat64(q.metrics.outcomes.WithLabelValues("ch", "em", "expired")))
+	})
+}
+
+func TestExpiryReachesTheBacklogOfARateLimitedKey(t *testing.T) {
+	expiryCases(t, pushOnly, func(t *testing.T, q *queueHarness) {
+		q.cfg.MaxWaiting = 64
+		q.deliver = result(Result{Class: delivery.ClassRateLimited, Status: 429, RetryAfter: 10 * time.Minute})
+		q.put(300, queueKey(1))
+		q.run()
+
+		q.pass(testExpiry + 3*time.Second)
+		require.Equal(t, 300, q.count(delivery.Expired))
+	})
+}
+
+func TestExpiryCountsFromTheDueTime(t *testing.T) {
+	expiryCases(t, pushAndQueue, func(t *testing.T, q *queueHarness) {
+		q.cfg.Emitter.Delay = spec.Duration(time.Minute)
+		q.deliver = result(transient())
+		q.put(1, queueKey(1))
+		q.run()
+
+		q.pass(time.Minute + testExpiry - time.Millisecond)
+		require.Zero(t, q.kind(1))
+		q.pass(2 * time.Second)
+		require.Equal(t, delivery.Expired, q.kind(1))
+	})
+}
+
+func TestExpiryCountsAConfirmedOutageButNoCorrectionOfTheClocks(t *testing.T) {
+	expiryCase(t, spec.KindWebhook, spec.OrderNone, func(t *testing.T, q *queueHarness) {
+		outage := calendar.Outage{At: time.Now().UnixNano(), Length: 200 * time.Hour}
+		q.cfg.Calendar = calendar.Calendar{Offset: outage.Length + 5*time.Hour, Outages: []calendar.Outage{outage}}
+		q.put(1, aged(time.Second))
+		q.put(1)
+		q.run()
+
+		q.pass(time.Second)
+		require.Equal(t, delivery.Expired, q.kind(1))
+		require.Equal(t, delivery.Delivered, q.kind(2))
+	})
+}
+
+func TestExpiryLetsARunningAttemptFinishAndStartsNoOther(t *testing.T) {
+	expiryCases(t, pushOnly, func(t *testing.T, q *queueHarness) {
+		q.cfg.Emitter.Concurrency = 1
+		q.deliver = acceptAfter(1500 * time.Millisecond)
+		q.put(1, queueKey(1), aged(testExpiry-500*time.Millisecond))
+		q.put(1, queueKey(1), aged(testExpiry-1400*time.Millisecond))
+		q.put(1, queueKey(1))
+		q.run()
+
+		q.pass(5 * time.Second)
+		require.Equal(t, []uint64{1, 3}, q.sentSeqs())
+		require.Equal(t, delivery.Delivered, q.kind(1))
+		require.Equal(t, delivery.Expired, q.kind(2))
+	})
+}
+
+func TestExpiryKeepsABatchWholeUntilItsLastEventHasExpired(t *testing.T) {
+	expiryCase(t, spec.KindWebhook, spec.OrderNone, func(t *testing.T, q *queueHarness) {
+		q.addAged(time.Hour, time.Hour)
+		q.addAged(time.Hour, time.Second)
+		defer noError(t, q.start(q.cfg))
+
+		q.pass(time.Second)
+		require.Equal(t, []uint64{3, 4}, q.sentSeqs())
+		require.Equal(t, 2, q.count(delivery.Expired))
+	})
+}
+
+func TestExpiryLeavesThePoisonOfABatchToItsOwnOutcome(t *testing.T) {
+	expiryCase(t, spec.KindWebhook, spec.OrderNone, func(t *testing.T, q *queueHarness) {
+		q.addAged(time.Hour, time.Hour, time.Hour)[1].Poison = true
+		defer noError(t, q.start(q.cfg))
+
+		q.pass(time.Second)
+		require.Equal(t, delivery.Poison, q.kind(2))
+		require.Equal(t, 2, q.count(delivery.Expired))
+	})
+}
+
+func TestExpiryFreesAParkedKeyOnlyAfterTheCommit(t *testing.T) {
+	expiryCase(t, spec.KindWebhook, spec.OrderKey, func(t *testing.T, q *queueHarness) {
+		q.commitTakes = 3 * time.Second
+		q.deliver = rejectMarked("x.")
+		q.put(1, queueKey(1), aged(testExpiry/2))
+		q.put(1, queueKey(1))
+		q.run()
+
+		q.pass(time.Minute)
+		require.Equal(t, []string{"send c1", "failed 1-1", "expired 1-1", "send c2", "delivered 2-2"}, q.events())
+	})
+}
+
+// Events arrive faster than a commit takes, so another one expires during the commit of each discard.
+func TestExpiryEndsOnceTheDestinationOfABusyKeyIsBack(t *testing.T) {
+	expiryCases(t, pushOnly, func(t *testing.T, q *queueHarness) {
+		var up atomic.Bool
+		q.cfg.Emitter.ExpireAfter = spec.Duration(2 * time.Second)
+		q.cfg.Emitter.Retry.Backoff.Max = spec.Duration(time.Second)
+		q.commitTakes = 100 * time.Millisecond
+		q.deliver = func(context.Context, *Batch) Result {
+			time.Sleep(5 * time.Millisecond)
+			return Result{OK: up.Load(), Class: delivery.ClassTransient}
+		}
+		produce := func(events int) {
+			for range events {
+				q.put(1, queueKey(1))
+				q.pass(40 * time.Millisecond)
+			}
+		}
+
+		q.run()
+		produce(100)
+		up.Store(true)
+		produce(150)
+		expiredBefore := q.count(delivery.Expired)
+		require.Positive(t, expiredBefore)
+
+		produce(50)
+		require.Equal(t, expiredBefore, q.count(delivery.Expired))
+	})
+}
+
+func TestExpiryStopsAnAtMostOnceAttemptOnlyAfterASlowAnnouncement(t *testing.T) {
+	for commit, want := range map[time.Duration]delivery.Kind{expirySlack / 2: delivery.Delivered, 2 * expirySlack: delivery.Expired} {
+		expiryCase(t, spec.KindWebhook, spec.OrderNone, func(t *testing.T, q *queueHarness) {
+			q.cfg.Semantics = spec.AtMostOnce
+			q.commitTakes = commit
+			q.put(1, aged(testExpiry-time.Millisecond))
+			q.run()
+
+			q.pass(time.Minute)
+			require.Equal(t, want, q.kind(1))
+		})
+	}
+}
+
+func TestExpiryLetsTheMembersOfARunningJoinFinish(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, cfg := newHarness(t), joinConfig(spec.OrderTotal)
+		cfg.Emitter.ExpireAfter = spec.Duration(testExpiry)
+		w.deliver = acceptAfter(15 * time.Second)
+		for range 5 {
+			w.addAged(0)
+		}
+		defer noError(t, w.startWith(cfg, joiner{w}))
+
+		time.Sleep(time.Minute)
+		require.Equal(t, []uint64{1, 2, 3}, w.sentSeqs())
+		require.Equal(t, 3, w.count(delivery.Delivered))
+		require.Equal(t, 2, w.count(delivery.Expired))
+	})
+}
+
+func TestExpiryKeepsABatchOutOfAJoin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, cfg := newHarness(t), joinConfig(spec.OrderNone)
+		cfg.Emitter.ExpireAfter = spec.Duration(testExpiry)
+		cfg.Emitter.Concurrency = 1
+		w.deliver = acceptAfter(500 * time.Millisecond)
+		for _, age := range []time.Duration{0, 0, testExpiry - 400*time.Millisecond, 0} {
+			w.addAged(age)
+		}
+		defer noError(t, w.startWith(cfg, joiner{w}))
+
+		time.Sleep(time.Minute)
+		require.Equal(t, []uint64{1, 2, 4}, w.sentSeqs())
+	})
+}
+
+func TestExpiryIsCheckedAtEachReceive(t *testing.T) {
+	expiryCase(t, spec.KindQueue, spec.OrderNone, func(_ *testing.T, q *queueHarness) {
+		nearlyExpired := aged(testExpiry - 100*time.Millisecond)
+		q.put(2*readyAhead, nearlyExpired)
+		q.put(1)
+		q.run()
+		q.pass(200 * time.Millisecond)
+		q.gives(2*readyAhead + 1)
+
+		q.put(1)
+		q.put(1, nearlyExpired)
+		q.pass(200 * time.Millisecond)
+		q.gives(2*readyAhead + 2)
+	})
+}
+
+func TestExpiryWaitsForALeaseEvenUnderTheNextOwner(t *testing.T) {
+	expiryCases(t, queueOnly, func(t *testing.T, q *queueHarness) {
+		q.cfg.Emitter.Queue.PerKey = 2
+		q.put(2, queueKey(1))
+		q.run()
+		q.gives(1, 2)
+
+		q.pass(2 * testExpiry)
+		q.run()
+		q.pass(2 * time.Second)
+		require.Equal(t, Done, q.acknowledge(1, 1))
+		require.Zero(t, q.kind(2))
+
+		q.pass(testExpiry)
+		require.Equal(t, delivery.Expired, q.kind(2))
+	})
+}
+
+func TestExpiryDiscardsAParkedMessage(t *testing.T) {
+	expiryCase(t, spec.KindQueue, spec.OrderKey, func(t *testing.T, q *queueHarness) {
+		q.cfg.Emitter.Retry.MaxAttempts = 1
+		q.put(1, queueKey(1), aged(testExpiry/2))
+		q.put(1, queueKey(1))
+		q.run()
+		q.receive(1, time.Second)
+		q.pass(2 * time.Second)
+		require.True(t, q.lastOutcome().Parked)
+
+		q.pass(testExpiry / 2)
+		require.Equal(t, delivery.Expired, q.kind(1))
+		q.gives(2)
+	})
+}
+
+func TestExpiryWaitsUntilAPausedQueueResumes(t *testing.T) {
+	expiryCases(t, queueOnly, func(t *testing.T, q *queueHarness) {
+		q.cfg.Paused = true
+		q.put(3, queueKey(1))
+		q.run()
+		q.pass(2 * testExpiry)
+		require.Zero(t, q.count(delivery.Expired))
+
+		q.cfg.Paused = false
+		q.run()
+		q.gives()
+		q.pass(time.Second)
+		require.Equal(t, 3, q.count(delivery.Expired))
+	})
+}
