@@ -166,6 +166,8 @@ type Input struct {
 	TimedAttempts []destination.Attempt
 	// ReminderAttempts are those of the reminders. Only their own check reads them, because a replay copies an event.
 	ReminderAttempts []destination.Attempt
+	// DiscardCounts were read during the run, for the emitters whose events expire.
+	DiscardCounts []DiscardCount
 }
 
 // Verdict is the judgement of one run.
@@ -199,7 +201,7 @@ func Judge(in Input) Verdict {
 		checkDeliveries, checkKeyOrder, checkIDs, fencing, checkLedger, checkDeadLetters, checkFiles, checkLogs, checkStateHashes,
 		checkLeaders, checkClusterTime, checkWindows, checkBudgets, checkReactions, checkLiveness,
 		checkSelection, checkAtMostOnce, checkJobs, checkPauses, checkAudit, checkIsolation, checkWaits, checkBounds, checkQueues,
-		checkTransforms, checkDelays, checkReminders,
+		checkTransforms, checkDelays, checkExpiry, checkReminders,
 	}
 	if !in.Expect.Swarm {
 		checks = append(checks, checkVacuity)

@@ -2,14 +2,21 @@ package check
 
 import "time"
 
-// Timing says when an emitter's events are due. The zero value sends them at once.
+// Timing says when an emitter's events are due, and when they expire. The zero value sends them at once.
 type Timing struct {
 	Delay time.Duration            `json:",omitempty"` // after the commit
 	DueAt map[string]time.Duration `json:",omitempty"` // by tenant, since the start of the run
+
+	ExpireAfter time.Duration `json:",omitempty"` // after the due time; 0 is never
 }
 
 // Delays reports whether any event has to wait.
 func (t Timing) Delays() bool { return t.Delay > 0 || len(t.DueAt) > 0 }
+
+// due returns the due time of an event that was committed at the given time.
+func (t Timing) due(v *fate, committed int64) int64 {
+	return max(committed+int64(t.Delay), int64(t.DueAt[v.trait.Tenant]))
+}
 
 // clockError is how far the cluster's time may be ahead of the true time. Wrong wall clocks move it by at most 0.4 %.
 func clockError(at int64) int64 { return int64(100*time.Millisecond) + at/250 }
@@ -31,7 +38,7 @@ func checkDelays(in Input, f *facts) *Result {
 			}
 
 			r.Numbers["events"]++
-			due := max(v.sentAt+int64(e.Timing.Delay), int64(e.Timing.DueAt[v.trait.Tenant]))
+			due := e.Timing.due(v, v.sentAt)
 			if at+clockError(at) < due {
 				r.fail("%s got %s at %v, although it was not due before %v", e.Name, event, round(at), round(due))
 			}

@@ -55,9 +55,7 @@ func deadBy(in Input) map[string]map[string]bool {
 func checkDeliveries(in Input, f *facts) *Result {
 	r := newResult("deliveries")
 	kept := keptBy(in.Attempts)
-	delivered := keptOnce(in)
 	dead := deadBy(in)
-	written := deadInFiles(in)
 
 	for _, a := range in.Attempts {
 		for i, event := range a.Events {
@@ -82,18 +80,11 @@ func checkDeliveries(in Input, f *facts) *Result {
 		r.Numbers["kept "+e.Name] = int64(len(got))
 		r.Numbers["dead "+e.Name] = int64(len(dead[e.Name]))
 
-		var missing []history.Seen
-		for _, s := range f.due(e.Channel) {
-			name := s.Source + " " + s.ID
-			unlisted := in.Final.Truncated[e.Channel] || s.Position == ""
-			isDead := dead[e.Name][s.Position] || (unlisted && written[e.Name+" "+name])
-			if owes(f, e, name) && !delivered[e.Name][name] && !isDead {
-				missing = append(missing, s)
-			}
-			delete(got, name)
-		}
-		checkMissing(r, in, f, e, missing)
+		checkMissing(r, in, f, e, missingAt(in, f, e))
 
+		for _, s := range f.due(e.Channel) {
+			delete(got, s.Source+" "+s.ID)
+		}
 		for _, name := range sortedKeys(got) {
 			source, id, _ := strings.Cut(name, " ")
 			if f.mayBeGone(key{e.Channel, source, id}) {
@@ -104,6 +95,23 @@ func checkDeliveries(in Input, f *facts) *Result {
 	}
 
 	return r
+}
+
+// missingAt returns the events that the emitter had to send, and that are neither at its destination nor dead letters.
+func missingAt(in Input, f *facts, e EmitterInfo) (missing []history.Seen) {
+	delivered := keptOnce(in)[e.Name]
+	dead := deadBy(in)[e.Name]
+	written := deadInFiles(in)
+
+	for _, s := range f.due(e.Channel) {
+		name := s.Source + " " + s.ID
+		unlisted := in.Final.Truncated[e.Channel] || s.Position == ""
+		isDead := dead[s.Position] || (unlisted && written[e.Name+" "+name])
+		if owes(f, e, name) && !delivered[name] && !isDead {
+			missing = append(missing, s)
+		}
+	}
+	return missing
 }
 
 // owes reports whether the emitter certainly had to send the event.
@@ -117,6 +125,9 @@ func owes(f *facts, e EmitterInfo, event string) bool {
 func checkMissing(r *Result, in Input, f *facts, e EmitterInfo, missing []history.Seen) {
 	row, found := rowOf(in, e)
 	excused := min(int(row.Discarded), in.discarded(e.Name))
+	if e.Timing.ExpireAfter > 0 {
+		excused = int(row.Discarded) // checkExpiry judges these.
+	}
 	if e.AtMostOnce {
 		losable := slices.DeleteFunc(slices.Clone(missing), func(s history.Seen) bool { return !mayLose(in, f, e, s.Source+" "+s.ID) })
 		excused += min(int(row.Lost), len(losable))

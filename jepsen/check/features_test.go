@@ -73,6 +73,15 @@ func TestACheckOfFeaturesFailsUnlessThereIsAReason(t *testing.T) {
 		"an attempt before the event is due": {"delays", "was not due", func(in *Input) {
 			in.hook().Timing.Delay = time.Hour
 		}, func(in *Input) { in.hook().Timing.Delay = time.Millisecond }},
+		"an attempt after the event has expired": {"expiry", "had expired by", func(in *Input) {
+			in.hook().Timing.ExpireAfter = 20 * time.Second
+			in.again(3, 30*second)
+		}, func(in *Input) { in.hook().Timing.ExpireAfter = time.Minute }},
+		"a discard before the event has expired": {"expiry", "had not expired", func(in *Input) {
+			in.hook().Timing.ExpireAfter = 20 * time.Second
+			in.Attempts[4].Kept = false
+			in.DiscardCounts = []DiscardCount{{Emitter: "hook", By: 19 * second, Events: 1}}
+		}, func(in *Input) { in.DiscardCounts[0].By = 21 * second }},
 		"a duplicate at most once": {"at most once", "again", func(in *Input) {
 			in.hook().AtMostOnce = true
 			in.again(3, second)

@@ -92,7 +92,7 @@ func checkReasons(r *Result, in Input, f *facts, where string, e EmitterInfo, ro
 	if least, most := filteredBetween(in, f, e); row.Filtered < least || row.Filtered > most {
 		r.fail("%s has %d filtered deliveries, want %d to %d", where, row.Filtered, least, most)
 	}
-	if most := in.discarded(e.Name); row.Discarded > uint64(most) {
+	if most := in.discarded(e.Name); row.Discarded > uint64(most) && e.Timing.ExpireAfter == 0 {
 		r.fail("%s has %d discarded deliveries, and operators discarded %d", where, row.Discarded, most)
 	}
 	if e.Name != "" && !e.GivesUp && row.Dead > 0 {

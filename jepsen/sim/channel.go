@@ -179,7 +179,7 @@ func (c channel) String() string {
 		text += fmt.Sprintf("  %s: %s, batch %d, concurrency %d, retries for %s, types %v, tenants %v, transform %v%s\n", e.Name, e.Kind, e.Batch, e.Concurrency,
 			[]string{"four attempts", "days", "seconds"}[e.Budget], e.Types, e.Tenants, e.Transform, flags(", joins", e.Joins, ", rate", e.Limited, ", structured", e.Structured,
 				", fails in the body", e.FailsInBody,
-				fmt.Sprintf(", due %v", e.Timing), e.Delays()))
+				fmt.Sprintf(", timing %+v", e.Timing), e.Delays() || e.ExpireAfter > 0))
 	}
 	return text
 }
@@ -326,7 +326,7 @@ func (c channel) contract(p plan, e emitter) check.EmitterInfo {
 	}
 
 	info.GivesUp = !c.parks() && !info.AtMostOnce
-	if !p.Tight && e.Kind != "file" && !e.Delays() && c.keepsUp(p, e) && c.isolates(e) {
+	if !p.Tight && e.Kind != "file" && !e.Delays() && e.ExpireAfter == 0 && c.keepsUp(p, e) && c.isolates(e) {
 		info.Prompt = 5 * time.Second
 	}
 	return info

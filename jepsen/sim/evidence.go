@@ -126,6 +126,7 @@ func (r *run) evidence() check.Input {
 	for _, a := range r.actions {
 		in.Actions = append(in.Actions, *a)
 	}
+	in.DiscardCounts = r.discards
 
 	// Wait for the attempts and uploads that are still in flight.
 	time.Sleep(maxRequestLatency)

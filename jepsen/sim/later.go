@@ -19,15 +19,19 @@ func drawLater(p plan) (_ channel, wanted bool) {
 	c := drawChannel(d, "later", false)
 	c.Rate = min(c.Rate, 4)
 	for i := range c.Emitters {
-		e := &c.Emitters[i]
-		if c.Order != "none" || e.Kind == "file" || d.oneIn(3) {
-			e.Delay = time.Second + d.upTo(p.Time/2).Truncate(time.Second)
-			continue
-		}
-		e.Batch = 1
-		e.DueAt = map[string]time.Duration{tenants[0]: d.upTo(p.Time), tenants[1]: d.upTo(p.Time)}
+		c.drawTiming(d, p, &c.Emitters[i])
 	}
 	return c, true
+}
+
+// drawTiming gives an emitter of the channel a delay or a deliver_at.
+func (c channel) drawTiming(d dice, p plan, e *emitter) {
+	if c.Order != "none" || e.Kind == "file" || d.oneIn(3) {
+		e.Delay = time.Second + d.upTo(p.Time/2).Truncate(time.Second)
+		return
+	}
+	e.Batch = 1
+	e.DueAt = map[string]time.Duration{tenants[0]: d.upTo(p.Time), tenants[1]: d.upTo(p.Time)}
 }
 
 // delays reports whether an emitter of the channel delays its events.
@@ -52,10 +56,13 @@ func (p plan) longestDelay() (longest time.Duration) {
 	return longest
 }
 
-// addTiming adds delay or deliver_at to the spec of an emitter.
+// addTiming adds delay, deliver_at and expire_after to the spec of an emitter.
 func addTiming(s object, t check.Timing) {
 	if t.Delay > 0 {
 		s["delay"] = t.Delay.String()
+	}
+	if t.ExpireAfter > 0 {
+		s["expire_after"] = t.ExpireAfter.String()
 	}
 
 	expression := "null"

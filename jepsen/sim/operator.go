@@ -39,10 +39,11 @@ var operatorActions = []kind{
 func anyEmitter(p plan) []string { return p.emitters(func(channel, emitter) bool { return true }) }
 
 // replayable prefers the emitters that are likely to have dead letters. It leaves out the channels with delays, because
-// the checkers do not know the copies that such a replay appends.
+// the checkers do not know the copies that such a replay appends. It leaves out those with expiry, because the checkers
+// could not tell an operator's replay or discard from a late attempt or an early expiry.
 func replayable(p plan) []string {
 	may := func(c channel, e emitter) bool {
-		return e.Kind != "file" && c.Semantics != "at-most-once" && !c.delays()
+		return e.Kind != "file" && c.Semantics != "at-most-once" && !c.delays() && !c.expires()
 	}
 	likely := p.emitters(func(c channel, e emitter) bool { return may(c, e) && (c.Invalid || len(c.Troubles) > 0) })
 	return append(p.emitters(may), slices.Repeat(likely, 4)...)

@@ -129,6 +129,9 @@ func drawPlan(seed uint64) plan {
 	if c, wanted := drawLater(p); wanted {
 		p.Channels = append(p.Channels, c)
 	}
+	if c, wanted := drawExpiring(p); wanted {
+		p.Channels = append(p.Channels, c)
+	}
 
 	p.drawSteps(d, p.drawKinds(d, calm), calm)
 	p.Queues = d.oneIn(2) && !p.Tight

@@ -20,6 +20,7 @@ const (
 	scheduleDelivered     = "the schedule delivered a dead letter after an outage"
 	floodRejected         = "a channel had its quota of the dead letters"
 	failedInBody          = "a destination reported a failure inside a 200"
+	eventsExpired         = "an emitter discarded expired events"
 	momentRestored        = "a moment was restored from the bucket of the backup"
 	backupHadGap          = "the continuous backup began a new chain"
 	savedWithNewKey       = "a saved moment was restored without the first key"
@@ -118,7 +119,7 @@ func receivedAGroup(in check.Input) bool {
 
 func rareStates() []string {
 	all := []string{ownerChangedDuringJob, scheduleDelivered, floodRejected, installedWithCarried, momentRestored, backupHadGap, failedInBody}
-	all = append(all, savedWithNewKey, savedBesideClone, savedPrunedByClone)
+	all = append(all, savedWithNewKey, savedBesideClone, savedPrunedByClone, eventsExpired)
 	all = slices.AppendSeq(slices.AppendSeq(all, maps.Values(loggedStates)), maps.Values(exitStates))
 	all = slices.AppendSeq(slices.AppendSeq(all, maps.Values(responseStates)), maps.Keys(evidentStates))
 	slices.Sort(all)

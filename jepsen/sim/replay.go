@@ -199,7 +199,7 @@ func (r *run) scheduleResumes() {
 			before[name] = max(before[name], len(list))
 			if len(list) < before[name] {
 				r.reach(scheduleDelivered)
-			} else if !e.AtMostOnce && slices.ContainsFunc(list, func(d client.DeadLetter) bool { return d.Redeliveries == 0 }) {
+			} else if !e.AtMostOnce && e.Timing.ExpireAfter == 0 && slices.ContainsFunc(list, func(d client.DeadLetter) bool { return d.Redeliveries == 0 }) {
 				waiting = fmt.Errorf("%s still has its %d dead letters", name, len(list))
 			}
 		}

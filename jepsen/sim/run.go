@@ -57,6 +57,7 @@ type run struct {
 	observer      *workload.Observer
 	observations  *history.Writer[history.Observation]
 	stopObserving func()
+	discards      []check.DiscardCount // owned by watchDiscards until stopObserving
 
 	final  check.Final // owned by play
 	events struct {
@@ -285,6 +286,7 @@ func (r *run) observe() {
 	for _, c := range r.clients {
 		following.Go(func() { r.observer.Follow(ctx, c, r.plan.stretched(time.Second)) })
 	}
+	following.Go(func() { r.watchDiscards(ctx) })
 
 	r.stopObserving = func() {
 		cancel()
