@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	"github.com/stretchr/testify/require"
 
+	"penstock/emit/budget"
 	"penstock/internal/calendar"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
@@ -59,8 +60,7 @@ func (w *harness) addAged(ages ...time.Duration) []Delivery {
 func TestExpiryWorksThroughABacklogThatNobodyTakes(t *testing.T) {
 	expiryCases(t, pushAndQueue, func(t *testing.T, q *queueHarness) {
 		const events = 1000
-		q.cfg.MaxWaiting = 64
-		q.cfg.MemoryBytes = 8 << 10
+		q.budget = budget.New(16) // The Run tracks only ownCapacity batches, and keeps no payloads.
 		q.commitTakes = 20 * time.Millisecond
 		q.deliver = result(transient())
 		q.put(events, queueKey(1))
