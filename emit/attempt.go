@@ -101,6 +101,9 @@ func (p *push) onAttempt(d attemptDone) {
 	if d.sent.OK && batch.attempts > 0 {
 		p.hurryRest(now)
 	}
+	if p.endEarlyRetry(&d, now) {
+		return
+	}
 
 	switch {
 	case d.join != nil:

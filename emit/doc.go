@@ -72,6 +72,7 @@
 //	retry.go             the time of the next attempt and its reason, also for explain
 //	join.go, partial.go  one attempt at several batches; one with a different result for each event
 //	giveup.go            giving up old events in an outage
+//	inherit.go           continuing an outage that began under an earlier Run
 //	urgent.go            the retries that operators ask for
 //	pushstatus.go, failurelog.go
 //

@@ -37,6 +37,8 @@ func (p *push) finishGivingUp(batch *trackedBatch, cause string) {
 type outage struct {
 	samples []backlogSample
 	sortAt  time.Time // when to look for expired retries again
+
+	inheritedTTL bool // it began under an earlier Run, at least one TTL ago
 }
 
 type backlogSample struct {
@@ -60,6 +62,7 @@ func (p *push) giveUpSpent(now time.Time) {
 	}
 
 	p.sampleOutage(now, ttl)
+	p.outage.inheritedTTL = p.inheritedOutageExceeds(ttl, &status, now)
 	expired := func(batch *trackedBatch) bool { return p.expiredInOutage(batch, status.OpenSince, now, ttl) }
 
 	// Retries are not queued in order of age, so periodically move the expired ones to the front.
@@ -80,6 +83,11 @@ func (p *push) giveUpSpent(now time.Time) {
 func (p *push) expiredInOutage(batch *trackedBatch, since, now time.Time, ttl time.Duration) bool {
 	if p.run.parks(batch) || p.run.hasExpired(batch) {
 		return false
+	}
+
+	// The samples don't reach back into an inherited outage, so the batch's own age decides.
+	if p.outage.inheritedTTL && p.cfg.Now().Sub(batch.waitsSince()) >= ttl {
+		return true
 	}
 
 	ownTTLExpired := batch.pushed.failedHere && p.cfg.Now().Sub(batch.firstFailed)-batch.paused >= ttl

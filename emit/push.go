@@ -27,6 +27,10 @@ type push struct {
 	givingUp  int  // batches in phaseGivingUp
 	outage    outage
 
+	// These fields continue an outage that began under an earlier Run (inherit.go).
+	past  pastFailures
+	early earlyRetry
+
 	// These fields feed the log, the status and the gauges.
 	failures   failureLog
 	unreadable *trackedBatch    // the batch whose failed reload was logged, or nil
@@ -38,7 +42,7 @@ type push struct {
 }
 
 func newPush(r *runner) *push {
-	p := &push{run: r, cfg: &r.cfg, joinLimit: 1, failures: failureLog{log: r.log}}
+	p := &push{run: r, cfg: &r.cfg, joinLimit: 1, past: pastFailures{}, failures: failureLog{log: r.log}}
 	p.chooser = chooser{
 		schedule:  &p.schedule,
 		slots:     &r.slots,
@@ -119,6 +123,7 @@ func (p *push) resume(batch *trackedBatch, prior Prior, now time.Time) {
 	batch.paused = prior.Paused
 	p.run.deps.Target.Inherit(prior.Class, prior.Status)
 
+	p.past.add(prior)
 	if prior.LastFailed.After(p.inherited.At) {
 		p.inherited = delivery.Attempt{
 			At:     prior.LastFailed,

@@ -25,6 +25,11 @@ func (p *push) describe(s *Status, now time.Time) {
 		s.LoweredTo = t.Limit
 	}
 
+	if past, ok := p.inheritedOutage(&t); ok {
+		s.FailingSince = earliest(s.FailingSince, past.since)
+		s.Down = t.OpenAfter(past.attempts) && clusterNow.Sub(s.FailingSince) >= downAfter
+	}
+
 	if oldest := p.longestWaiting(); oldest != nil {
 		s.noteWaiting(oldest.waitsSince(), oldest.first)
 		s.OldestFailed = oldest.firstFailed

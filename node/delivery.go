@@ -108,9 +108,10 @@ func (n *Node) openRunners() {
 	}
 
 	n.runners = owner.New(runnerDeps)
+	n.runners.Serve(n.cluster)
 	n.queues.Serve(n.runners)
 	n.router = routing.New(routerDeps)
-	n.placer = &owner.Placer{Machine: n.machine, Cluster: n.cluster, Members: members(n.cluster), Logger: n.log}
+	n.placer = &owner.Placer{Machine: n.machine, Cluster: n.cluster, Members: members(n.cluster), Peers: n.cluster, Logger: n.log}
 }
 
 // openProxy sets up the configured proxy for webhooks. It deliberately ignores HTTPS_PROXY, because honoring it would

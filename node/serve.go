@@ -258,6 +258,7 @@ func (n *Node) openDiagnosis() {
 		Cluster:           n.cluster,
 		Machine:           n.machine,
 		Runners:           n.runners,
+		Relocated:         n.placer.Relocated,
 		Sources:           n.sources.HealthHere,
 		Ready:             n.ready,
 		Catalog:           n.catalog,

@@ -170,6 +170,10 @@ type Result struct {
 	// Postponed means that a replay has left copies that wait for their time. OK and Unsent are set too.
 	Postponed bool
 
+	// Stalled means that the attempt timed out although the destination was accepting connections, which suggests an overload
+	// rather than a broken path.
+	Stalled bool
+
 	// Status is the HTTP status, 0 where there is none.
 	Status int
 	// Class determines how a failure is handled.

@@ -41,8 +41,9 @@ type Target struct {
 	ref    delivery.EmitterRef
 	ended  loop.Signal // of an attempt
 
-	mu       sync.Mutex
-	throttle throttle
+	mu           sync.Mutex
+	throttle     throttle
+	reachability reachability
 }
 
 // New returns a Target with a closed breaker. The caller closes s after the last Send.
@@ -152,6 +153,12 @@ func (p Permit) Send(ctx context.Context, b *sink.Batch) (sent Sent) {
 	took := time.Since(began)
 	t.meter.attempt(outcomeOf(kind, &sent), took)
 	t.recent.add(t.ref, b, &sent.Result, took, kind.replay)
+
+	if sent.Fate == Responded && !sent.Unsent {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.reachability.observe(began, began.Add(took), &sent.Result, len(b.Deliveries))
+	}
 	return sent
 }
 
@@ -177,6 +184,12 @@ type Status struct {
 	Pace float64
 	// ReplaysAt is the time until which a rate limit delays scheduled replays and jobs.
 	ReplaysAt time.Time
+
+	// Reach says whether another node might do better.
+	Reach Reach
+	// WasUp means that the destination has accepted or rejected a batch from this Target.
+	WasUp    bool
+	failures int // in a row
 
 	// ProbeAt is the time of the next probe, while the breaker is open.
 	ProbeAt time.Time
@@ -204,6 +217,9 @@ func (t *Target) Status() Status {
 		Pace:         h.pace.rate,
 		ReplaysAt:    h.replayAt,
 		ProbeAt:      later(h.fresh.probeAt, h.resends.probeAt),
+		Reach:        t.reachability.reach,
+		WasUp:        !h.lastAlive.IsZero(),
+		failures:     h.resends.failures,
 		LastOK:       h.lastOK,
 		FailingSince: h.failingSince,
 		LastFailure:  h.lastFailure,
@@ -251,6 +267,9 @@ func (t *Target) ProbeNow(now time.Time) bool {
 func (s Status) Healthy(now time.Time) bool {
 	return !s.Open && !now.Before(s.ReplaysAt) && s.Pace == 0 && !s.ramping
 }
+
+// OpenAfter reports whether the breaker would be open if it had also seen this many earlier failures.
+func (s Status) OpenAfter(earlier int) bool { return s.Open || earlier+s.failures >= resendFailures }
 
 // WorkedSince reports whether the destination has accepted a request since then, and the breaker is closed.
 func (s Status) WorkedSince(then time.Time) bool { return !s.Open && s.LastOK.After(then) }

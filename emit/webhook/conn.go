@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"penstock/internal/vnet"
@@ -47,6 +48,7 @@ type dialer struct {
 	forwards    bool   // the proxy gets the requests themselves, and opens no tunnel
 	denyPrivate bool
 	lookUp      func(ctx context.Context, network, host string) ([]netip.Addr, error)
+	connections *atomic.Uint64 // how many it has opened
 }
 
 // newDialer returns the dialer for a webhook's connections. DenyPrivate does not apply to the proxy's own address, because
@@ -59,6 +61,7 @@ func newDialer(cfg Config, timeout time.Duration) dialer {
 		denyPrivate: cfg.Webhook.DenyPrivate,
 		lookUp:      net.DefaultResolver.LookupNetIP,
 		forwards:    cfg.Proxy != nil && canBeForwarded(cfg.Webhook),
+		connections: new(atomic.Uint64),
 	}
 	if d.denyPrivate && d.proxy == nil {
 		d.Control = denyPrivate
@@ -87,6 +90,7 @@ func (d dialer) with(config *tls.Config) func(ctx context.Context, network, addr
 		if err != nil {
 			return nil, err
 		}
+		d.connections.Add(1)
 
 		if config != nil {
 			if c, err = d.handshake(ctx, c, config, address); err != nil {

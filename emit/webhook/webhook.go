@@ -175,6 +175,8 @@ func (s *Sink) send(attemptCtx context.Context, b *sink.Batch, deadline time.Tim
 		}
 	}
 
+	connections := s.pool.dialer.connections.Load()
+
 	// Unlike http.Client, a round trip never follows a redirect.
 	resp, err := s.pool.dialer.proxy.roundTrip(t.transport, req)
 	if err != nil {
@@ -183,7 +185,14 @@ func (s *Sink) send(attemptCtx context.Context, b *sink.Batch, deadline time.Tim
 		if vfs.NoDescriptor(err) { // for a connection, so nothing was sent
 			return sink.NoDescriptor
 		}
-		return sink.Result{Class: delivery.ClassTransient, Reason: s.networkReason(ctx, err), Body: t.scrub(tlsFault(err))}
+
+		timedOut := errors.Is(context.Cause(ctx), errTimeout)
+		return sink.Result{
+			Class:   delivery.ClassTransient,
+			Reason:  s.networkReason(ctx, err),
+			Body:    t.scrub(tlsFault(err)),
+			Stalled: timedOut && s.pool.dialer.connections.Load() > connections,
+		}
 	}
 
 	result := s.judge(attemptCtx, &t, s.readResponse(resp, cancel))

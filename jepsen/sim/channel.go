@@ -282,7 +282,12 @@ const (
 )
 
 func (e emitter) webhookSpec() object {
-	url := "http://" + destinationAddr + "/d/" + e.Name
+	addr := destinationAddr
+	if strings.HasPrefix(e.Name, progressChannel) {
+		addr = progressAddr
+	}
+
+	url := "http://" + addr + "/d/" + e.Name
 	webhook := object{"url": url, "timeout": attemptTimeout.String(), "classify": classifyByStatus}
 	if e.FailsInBody {
 		webhook["url"] = url + "?" + failsInBodyParameter

@@ -5,10 +5,13 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"net/netip"
 	"slices"
 	"time"
 
 	"penstock/cluster/datadir"
+	"penstock/jepsen/check"
+	"penstock/jepsen/client"
 )
 
 // degradations are faults that last while every machine stays up. They run alone, so that nothing else can explain a
@@ -18,6 +21,7 @@ var degradations = []kind{
 	{name: "slow-election", targets: degradableOrAll, do: onHealthy(slowElection), alone: true},
 	{name: "blackhole", targets: degradableOrAll, do: onHealthy(blackhole), alone: true},
 	{name: "lag", targets: degradable, do: onHealthy(lag), alone: true},
+	{name: "no-route", targets: degradable, do: onHealthy(noRoute), alone: true},
 	{name: "disk-pause", targets: degradableOrAll, do: onHealthy(pauseDisks), alone: true},
 }
 
@@ -25,6 +29,9 @@ const (
 	// progressChannel has only healthy events, and as many emitters as there are nodes, so that a degraded node is likely
 	// to own one.
 	progressChannel = "progress"
+	// progressAddr is where that channel delivers. It has an address of its own, so that a node can lose its route there while
+	// the checkers still see every attempt of the other channels.
+	progressAddr = "127.0.0.97:80"
 	// progressTimeout is the time in which a degraded cluster must acknowledge and deliver a new event.
 	progressTimeout = time.Minute
 )
@@ -66,7 +73,7 @@ func (p plan) progressEmitters() []emitter {
 
 	var emitters []emitter
 	for i := range p.Nodes {
-		emitters = append(emitters, emitter{Name: progressEmitter(i), Kind: "webhook", Batch: 1, Concurrency: 16})
+		emitters = append(emitters, emitter{Name: progressEmitter(i), Kind: "webhook", Batch: 1, Concurrency: 16, Budget: check.Days})
 	}
 	return emitters
 }
@@ -138,6 +145,19 @@ func lag(a *action) {
 	}
 
 	a.keepProgressing(a.unaffected())
+}
+
+// noRoute drops all packets from one node to the destination of the progress channel.
+func noRoute(a *action) {
+	h := a.hosts[0]
+	ledger, _ := a.anyClient().Ledger(a.ctx, progressChannel) // Without it, the step merely isn't counted.
+	owns := slices.ContainsFunc(ledger.Emitters, func(row client.LedgerRow) bool { return row.Owner == h.nodeID() })
+
+	defer a.net.Cut(h.ip, netip.MustParseAddrPort(progressAddr).Addr())()
+	if owns {
+		a.confirm("it owns an emitter")
+	}
+	a.keepProgressing(a.run.hosts)
 }
 
 // pauseDisks stops the disks for so long that their nodes exit, and leaves the rest to the supervisor.

@@ -20,6 +20,7 @@ func TestADegradedClusterKeepsAcknowledgingAndDelivering(t *testing.T) {
 		"the leader is killed on fsyncs of 700 ms": {Kind: "slow-election", Target: "all", Seed: 1},
 		"all connections die silently":             {Kind: "blackhole", Target: "all"},
 		"the connections of one node die silently": {Kind: "blackhole", Target: "n2"},
+		"one node cannot reach a destination":      {Kind: "no-route", Target: "n2"},
 		"all disks pause":                          {Kind: "disk-pause", Target: "all"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -51,7 +51,7 @@ type reaction struct {
 var accepted = reaction{kept: true, status: http.StatusOK}
 
 // destinations are the receivers of all webhooks and sink plugins. They record each attempt when it arrives. The
-// network between a node and them never fails, so they see every attempt.
+// network between a node and them fails only at progressAddr, so they see every attempt that a checker judges.
 type destinations struct {
 	run *run
 

@@ -113,8 +113,10 @@ func newRun(p plan, dir string) *run {
 	r.observations = made(history.Create[history.Observation](filepath.Join(dir, "observations.jsonl")))
 	r.observer = workload.NewObserver(r.clock, r.observations)
 
-	receiver := r.net.Start(netip.MustParseAddrPort(destinationAddr).Addr())
-	go http.Serve(made(receiver.Listen(net.ListenConfig{}, destinationAddr)), r.destinations)
+	for _, addr := range []string{destinationAddr, progressAddr} {
+		receiver := r.net.Start(netip.MustParseAddrPort(addr).Addr())
+		go http.Serve(made(receiver.Listen(net.ListenConfig{}, addr)), r.destinations)
+	}
 	return r
 }
 

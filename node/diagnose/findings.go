@@ -50,6 +50,7 @@ const (
 	emitterFailing      kind = "emitter-failing"
 	emitterBehind       kind = "emitter-behind"
 	emitterPaused       kind = "emitter-paused"
+	emitterMoved        kind = "emitter-moved"
 	oftenReceived       kind = "often-received"
 	moveStuck           kind = "move-stuck"
 	windowFilling       kind = "window-filling"
@@ -76,7 +77,7 @@ var (
 		noLeader, seedForeign, unbalanced, nodeSilent, nodeNotReady, nodeSlow, seedWaiting, noSpareVoter, timeInDoubt,
 		restoreUnfinished, channelFull, channelRejecting, channelUnknown,
 		emitterBlocked, emitterDown, credentialsRejected, filterMismatch, keysParked, sourceFailing, channelSilent, deadLetters, poison, emitterFailing,
-		emitterBehind, emitterPaused, oftenReceived, moveStuck, windowFilling,
+		emitterBehind, emitterPaused, emitterMoved, oftenReceived, moveStuck, windowFilling,
 		logFilling, backupUnencrypted, backupForked, backupSettingsDiffer, backupBehind, backupGap, backupFailed, backupOverdue,
 	}
 	lastKinds = []kind{tokenExpired, tokenExpiring, noBackup, outcomesChanged}

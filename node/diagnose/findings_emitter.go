@@ -57,6 +57,9 @@ func (v *view) emitterFindings(e *emitter, groups []*deadletter.Group) (all []ap
 		all = append(all, v.poisonFinding(e, groups))
 	}
 
+	if f, ok := v.relocatedFinding(e); ok {
+		all = append(all, f)
+	}
 	if f, ok := v.displacedFinding(e); ok {
 		all = append(all, f)
 	}

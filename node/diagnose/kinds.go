@@ -80,6 +80,7 @@ var summaries = map[kind]string{
 	"emitter-behind":         "Events are waiting for longer than the emitter's late_after.",
 	"emitter-blocked":        "The emitter is blocked inside Penstock, and delivers nothing.",
 	"emitter-failing":        "Deliveries to the destination keep failing.",
+	"emitter-moved":          "The emitter failed from one node, and works from another.",
 	"emitter-paused":         "Events are waiting for an emitter that is paused.",
 	"erasure-overdue":        "A node still holds payloads that are older than wal.max_age.",
 	"filter-mismatch":        "The emitter's filter matches no events.",

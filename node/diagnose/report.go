@@ -8,6 +8,7 @@ import (
 	"penstock/cluster/peer"
 	"penstock/emit"
 	"penstock/internal/delivery"
+	"penstock/node/dispatch/owner"
 	"penstock/node/history"
 	"penstock/node/ingest/source"
 )
@@ -24,6 +25,7 @@ type report struct {
 	Displaced  []matching               `json:"displaced,omitempty"`
 	Backup     backupReport             `json:"backup"`
 	Emitters   []ownedEmitter           `json:"emitters,omitempty"`
+	Relocated  []owner.Relocated        `json:"relocated,omitempty"`
 	Waiting    []waitingSince           `json:"waiting,omitempty"`
 	Sources    map[uint64]source.Health `json:"sources"`
 	Tokens     []apitype.Token          `json:"tokens,omitempty"`
@@ -54,6 +56,9 @@ func (s *Service) reportHere(ctx context.Context, _ struct{}) (*report, error) {
 	}
 	if s.deps.Tokens != nil {
 		r.Tokens = s.deps.Tokens()
+	}
+	if s.deps.Relocated != nil {
+		r.Relocated = s.deps.Relocated()
 	}
 	r.Waiting = s.tracker.report(s.deps.Cluster.Now())
 	r.Resources = s.resourcesHere()

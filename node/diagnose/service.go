@@ -15,6 +15,7 @@ import (
 	"penstock/internal/delivery"
 	"penstock/internal/limit/cores"
 	"penstock/node/dispatch/deadletter"
+	"penstock/node/dispatch/owner"
 	"penstock/node/dispatch/routing"
 	"penstock/node/history"
 	"penstock/node/ingest/source"
@@ -59,8 +60,9 @@ type Deps struct {
 	Filters  *routing.Workers
 	Attempts *target.Recent
 
-	Log              func() wal.Stats       // optional; without it, the node reports no resources
-	Tokens           func() []apitype.Token // optional; access.Authorizer.Tokens
+	Log              func() wal.Stats         // optional; without it, the node reports no resources
+	Tokens           func() []apitype.Token   // optional; access.Authorizer.Tokens
+	Relocated        func() []owner.Relocated // optional; owner.Placer.Relocated
 	Backups          func() backup.State
 	ContinuousBackup func() *chain.State // optional; it returns nil without backup.s3
 

@@ -16,6 +16,7 @@ import (
 	"penstock/internal/delivery"
 	"penstock/internal/limit/cores"
 	"penstock/node/dispatch/deadletter"
+	"penstock/node/dispatch/owner"
 	"penstock/node/history"
 	"penstock/node/ingest/source"
 )
@@ -39,6 +40,7 @@ type view struct {
 	recent  map[history.Series]history.Figures // with the times of all owners
 	seconds float64                            // that recent covers
 
+	relocated  map[delivery.EmitterRef]owner.Relocated
 	mismatches *mismatches
 	tracker    *tracker
 	readEvent  func(channelIndex, seq uint64) *apitype.FindingEvent // nil if it cannot be read now
@@ -63,6 +65,7 @@ func (s *Service) newView(ctx context.Context, consumer MayConsume) (*view, erro
 		consumer:   consumer,
 		reports:    s.allReports(),
 		owned:      map[ownedKey]*ownedEmitter{},
+		relocated:  map[delivery.EmitterRef]owner.Relocated{},
 	}
 	if err := cores.Step(ctx); err != nil {
 		return nil, err
@@ -83,6 +86,10 @@ func (s *Service) newView(ctx context.Context, consumer MayConsume) (*view, erro
 
 	v.recent, v.seconds = s.deps.Rings.Recent(v.now)
 	for node, r := range v.reports {
+		for _, moved := range r.Relocated {
+			v.relocated[moved.Ref] = moved
+		}
+
 		for i := range r.Emitters {
 			e := &r.Emitters[i]
 			v.owned[ownedKey{node, e.Ref}] = e

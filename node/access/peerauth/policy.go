@@ -83,6 +83,7 @@ var methods = map[string]policy{
 	"dlq.replay":         {roles: operator},
 	"emitter.retry":      {roles: operator},
 	"emitter.test":       {roles: operator},
+	"emitter.reach":      {nodes: true},
 	"node.report":        {nodes: true}, // all clients share one response
 	"node.history":       {roles: viewer},
 	"emitter.attempts":   {roles: viewer},

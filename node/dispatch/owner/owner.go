@@ -372,7 +372,7 @@ func (r *Runners) keepRunning(ctx context.Context, info fsm.EmitterInfo) (uncomm
 			return false
 		}
 
-		r.controls.set(info.EmitterRef, control{failed: err})
+		r.controls.set(info.EmitterRef, control{failed: err, started: &info})
 		if !loop.Sleep(ctx, restartPause) || !r.catchUp(ctx, logger) {
 			return false
 		}
@@ -451,7 +451,7 @@ func (r *Runners) runOnce(ctx context.Context, info fsm.EmitterInfo) error {
 	}
 	moving.applyTo(&cfg, &deps)
 
-	r.controls.set(info.EmitterRef, control{run: deps.Control, started: &info})
+	r.controls.set(info.EmitterRef, control{run: deps.Control, target: deps.Target, started: &info})
 	defer r.startReplays(ctx, info, cfg, deps)()
 	return emit.Run(ctx, cfg, deps)
 }

@@ -19,6 +19,11 @@ type placement struct {
 	Owner, NextOwner string
 	Epoch            uint64
 	Busy             bool // see workload
+
+	// These are set only for a relocated emitter, which balancing leaves where it is.
+	Home       string   // its owner before the relocation
+	FailedFrom []string // the nodes to avoid if it needs a new owner
+	Relocating bool     // the pending handover is a relocation
 }
 
 // Node is a node as the leader sees it.
@@ -109,7 +114,7 @@ func dropVacated(eligible map[string]bool, emitters []placement) {
 			continue
 		}
 		gives[p.Owner] = true
-		if !eligible[p.NextOwner] {
+		if !eligible[p.NextOwner] || p.Relocating {
 			keeps[p.Owner] = true
 		}
 	}
@@ -129,7 +134,9 @@ func dropVacated(eligible map[string]bool, emitters []placement) {
 // rebalance returns the moves after which no further one would make the load more even. It prefers to move the newest
 // emitters.
 func rebalance(sorted []placement, load *spread) (moves []move) {
-	movable := slices.DeleteFunc(sorted, func(p placement) bool { return p.NextOwner != "" || !slices.Contains(load.nodes, p.Owner) })
+	movable := slices.DeleteFunc(sorted, func(p placement) bool {
+		return p.NextOwner != "" || p.Home != "" || !slices.Contains(load.nodes, p.Owner)
+	})
 	targets := make([]string, len(movable))
 	sweep := func(evenTotals bool) (changed bool) {
 		for i, p := range slices.Backward(movable) {

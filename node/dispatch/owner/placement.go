@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"sync"
 	"time"
 
+	"penstock/cluster/peer"
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/loop"
@@ -25,6 +27,7 @@ type Placer struct {
 	Machine *fsm.Machine
 	Cluster Cluster
 	Members Members
+	Peers   peer.Caller // optional; without it, no emitter is relocated
 	Logger  *slog.Logger
 
 	// Owned by Run: when the load became uneven, and when each pending handover was first seen.
@@ -33,6 +36,14 @@ type Placer struct {
 
 	work    workload // owned by Run
 	settled *settled // likewise; nil while there may be something to do
+
+	// Run also owns the state of the surveys.
+	eligible   []string       // as of the last plan; none unless this node may move emitters
+	surveyed   chan []verdict // nil between surveys
+	surveyedAt time.Time
+	surveys    sync.WaitGroup
+
+	relocations relocations
 }
 
 // settled records the inputs of a plan that had no moves. Until one of them changes, the next plan would be the same.
@@ -58,11 +69,15 @@ const rebalanceDelay = 1500 * time.Millisecond
 
 // Run checks the placement every placementInterval until ctx ends.
 func (p *Placer) Run(ctx context.Context) {
+	defer p.surveys.Wait()
 	loop.Every(ctx, placementInterval, p.Logger, "assign emitter owners", p.step)
 }
 
 func (p *Placer) step(ctx context.Context) error {
-	assignments := p.plan(time.Now())
+	now := time.Now()
+	assignments := p.plan(now)
+	p.startSurvey(ctx, now)
+
 	if len(assignments) == 0 {
 		return loop.ErrIdle
 	}
@@ -80,10 +95,18 @@ func (p *Placer) plan(now time.Time) []move {
 		p.asked = nil
 		p.work = workload{}
 		p.settled = nil
+		p.eligible = nil
+		p.surveyed = nil
+		p.relocations.forget()
 		return p.firstOwners(nodes)
 	}
 
 	nodes = slices.SortedFunc(slices.Values(nodes), func(a, b Node) int { return cmp.Compare(a.ID, b.ID) })
+	p.eligible = eligibleIDs(nodes)
+	if moves := p.relocate(now); len(moves) > 0 {
+		return moves
+	}
+
 	workChanged := p.work.count(p.Machine, now)
 	if !workChanged && p.settled != nil && p.settled.holds(nodes) {
 		return nil
@@ -113,6 +136,15 @@ func (p *Placer) plan(now time.Time) []move {
 	return plan
 }
 
+func eligibleIDs(nodes []Node) (ids []string) {
+	for _, n := range nodes {
+		if n.Live && n.Eligible {
+			ids = append(ids, n.ID)
+		}
+	}
+	return ids
+}
+
 // firstOwners places the emitters that never had an owner, because no earlier lease can cover them. It waits until
 // all nodes are eligible. Otherwise the first node to report would get every emitter.
 func (p *Placer) firstOwners(nodes []Node) []move {
@@ -134,6 +166,8 @@ func (p *Placer) placements(emitters []fsm.Ownership) []placement {
 			Busy:       p.work.busy(e.Ref),
 		}
 	}
+
+	p.relocations.annotate(placed)
 	return placed
 }
 

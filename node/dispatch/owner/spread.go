@@ -55,6 +55,11 @@ func (s *spread) groupsOf(p placement) []perNode {
 
 // add counts p n times for a node. It ignores a node that may own no emitters.
 func (s *spread) add(p placement, node string, n int) {
+	// A relocated emitter still counts for its former owner, or balancing would fill the gap with emitters that may fail there too.
+	if slices.Contains(s.nodes, p.Home) {
+		node = p.Home
+	}
+
 	if at := slices.Index(s.nodes, node); at >= 0 {
 		for _, counts := range s.groupsOf(p) {
 			counts[at] += n
@@ -62,9 +67,13 @@ func (s *spread) add(p placement, node string, n int) {
 	}
 }
 
-// give counts p for the node where it fits best, and returns that node.
+// give counts p for the node where it fits best, and returns that node. It avoids those from which p has failed.
 func (s *spread) give(p placement) string {
 	to := s.nodes[s.emptiest(s.groupsOf(p))]
+	if others := without(s.nodes, p.FailedFrom...); len(others) > 0 && !slices.Contains(others, to) {
+		to = others[0]
+	}
+
 	s.add(p, to, 1)
 	return to
 }

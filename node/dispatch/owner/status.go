@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"penstock/emit"
+	"penstock/emit/target"
 	"penstock/fsm"
 	"penstock/internal/delivery"
 )
@@ -20,7 +21,8 @@ type controls struct {
 // control has one of run, failed and catchingUp set.
 type control struct {
 	run        *emit.Control
-	started    *fsm.EmitterInfo // the emitter as run knows it
+	target     *target.Target   // of run
+	started    *fsm.EmitterInfo // the emitter as the current or failed run knows it
 	failed     error            // why the last run ended early, or could not start
 	catchingUp time.Time        // since when it waits for its first run
 }

@@ -49,6 +49,7 @@ groups:
             {{- else if eq $kind "emitter-behind" }}Events are waiting for longer than the emitter's late_after.
             {{- else if eq $kind "emitter-blocked" }}The emitter is blocked inside Penstock, and delivers nothing.
             {{- else if eq $kind "emitter-failing" }}Deliveries to the destination keep failing.
+            {{- else if eq $kind "emitter-moved" }}The emitter failed from one node, and works from another.
             {{- else if eq $kind "emitter-paused" }}Events are waiting for an emitter that is paused.
             {{- else if eq $kind "erasure-overdue" }}A node still holds payloads that are older than wal.max_age.
             {{- else if eq $kind "filter-mismatch" }}The emitter's filter matches no events.
