@@ -54,7 +54,8 @@ type trend struct {
 func (t trend) arrivals() string { return "the incoming rate is " + perSecond(t.arriving) }
 
 func perSecond(events float64) string {
-	rate := humanize.Rate(events)
+	// A rate that is a difference of two others may be a rounding error instead of 0.
+	rate := humanize.Rate(math.Round(events*1e6) / 1e6)
 	if rate == "1" {
 		return "1 event a second"
 	}
