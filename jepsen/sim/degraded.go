@@ -23,6 +23,7 @@ var degradations = []kind{
 	{name: "lag", targets: degradable, do: onHealthy(lag), alone: true},
 	{name: "no-route", targets: degradable, do: onHealthy(noRoute), alone: true},
 	{name: "disk-pause", targets: degradableOrAll, do: onHealthy(pauseDisks), alone: true},
+	{name: "overload", targets: degradable, do: onHealthy(overload), alone: true},
 }
 
 const (

@@ -22,6 +22,7 @@ func TestADegradedClusterKeepsAcknowledgingAndDelivering(t *testing.T) {
 		"the connections of one node die silently": {Kind: "blackhole", Target: "n2"},
 		"one node cannot reach a destination":      {Kind: "no-route", Target: "n2"},
 		"all disks pause":                          {Kind: "disk-pause", Target: "all"},
+		"a burst meets a small receiver":           {Kind: "overload", Target: "n1"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s.At, s.For = 5*time.Second, 10*time.Second

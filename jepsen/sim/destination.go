@@ -61,6 +61,7 @@ type destinations struct {
 	fixed    bool                   // troubles have ended
 	tries    map[string]int         // by emitter and event
 	marks    map[string]mark        // by sink
+	small    *smallReceiver         // if set, it serves the first emitter of the progress channel
 }
 
 func newDestinations(r *run) *destinations {
@@ -120,6 +121,9 @@ func (d *destinations) admit(a *destination.Attempt, e destination.Event) reacti
 	}
 
 	d.tries[a.Emitter+" "+name]++
+	if d.small != nil && a.Emitter == progressEmitter(0) {
+		return d.small.enqueue(name)
+	}
 	if outages := d.outages[a.Emitter]; len(outages) > 0 {
 		return *outages[len(outages)-1]
 	}

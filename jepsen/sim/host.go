@@ -111,6 +111,9 @@ func (h *host) config() config.Config {
 	c.DeadLetter.Scan = spec.Duration(p.Scan)
 	h.run.backups.configure(&c.Backup)
 
+	if newDice(p.Seed + 2).oneIn(2) {
+		c.Limits.DeliveryMemory = 16 << 20 // the least allowed, so that emitters compete for it
+	}
 	if p.Flood {
 		c.DeadLetter.MaxOpen = maxOpen
 	}
