@@ -1,6 +1,7 @@
 package dlq
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -10,9 +11,15 @@ import (
 	"penstock/internal/vfs"
 )
 
-// Maintain seals an old active file, compacts if there are many files, and notices deleted files. Call it periodically,
-// even while the volume is idle.
+// Maintain writes the noted replays that are due, seals an old active file, compacts if there are many files, and notices
+// deleted files. Call it periodically, even while the volume is idle.
 func (v *Volume) Maintain() error {
+	if v.replaysDue() {
+		if err := v.writeReplays(context.Background()); err != nil {
+			return err
+		}
+	}
+
 	v.mu.Lock()
 	defer v.mu.Unlock()
 

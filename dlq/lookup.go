@@ -29,7 +29,12 @@ func (v *Volume) Get(id string) (Record, bool, error) {
 		return Record{}, false, nil
 	}
 
-	return v.find(p.number(), id)
+	replays := changesByID(v.unwrittenReplays())
+	r, found, err := v.find(p.number(), id)
+	if found {
+		replays[id].apply(&r)
+	}
+	return r, found, err
 }
 
 // find returns the last record of an id in the file with the given number.
@@ -100,7 +105,7 @@ func (v *Volume) Holds(id string) bool {
 	return ok
 }
 
-// Export writes the latest line of each id that keep accepts, unchanged, and returns the count. A nil keep
+// Export writes the latest line of each id that keep accepts, and returns the count. A nil keep
 // accepts all. A record that exists throughout the export is written exactly once.
 func (v *Volume) Export(ctx context.Context, w io.Writer, keep func(*Record) bool) (n int, err error) {
 	done := map[uint64]bool{}
@@ -175,6 +180,7 @@ func (v *Volume) numbers() []uint64 {
 // latestOf calls fn for each intact line of the file that is the latest of its id. It uses one handle for
 // both passes, because the file may be sealed or rewritten in between.
 func (v *Volume) latestOf(number uint64, fn func(id uint64, line []byte) error) (err error) {
+	replays := changesByID(v.unwrittenReplays())
 	f, name, size, err := v.openNumbered(number)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // deleted or emptied
@@ -197,7 +203,12 @@ func (v *Volume) latestOf(number uint64, fn func(id uint64, line []byte) error) 
 		if p.last[hashID(id)] != at.from || !v.isLatest(string(id), number) {
 			return nil
 		}
-		return fn(hashID(id), line)
+
+		current, err := replays[string(id)].applyToLine(line)
+		if err != nil {
+			return err
+		}
+		return fn(hashID(id), current)
 	})
 }
 

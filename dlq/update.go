@@ -21,7 +21,7 @@ type Change struct {
 	ID string
 	// Resolved deletes the id's records. The delivery or discard must already be committed.
 	Resolved bool
-	// RedeliveryCount is the count of replays now; it never goes down.
+	// RedeliveryCount is the count of replays now. A record that has reached it already ignores the change.
 	RedeliveryCount int
 	// Attempt, if set, is a failed replay to add to the history.
 	Attempt *delivery.Attempt
@@ -35,11 +35,10 @@ const attemptsKept = 8
 // deleting a record late is harmless but deleting it early is not.
 func (v *Volume) Update(ctx context.Context, changes []Change) error {
 	byFile := map[uint64]bool{}
-	byID := make(map[string]*Change, len(changes))
+	byID := changesByID(changes)
 
 	v.mu.Lock()
 	for i := range changes {
-		byID[changes[i].ID] = &changes[i]
 		if p, ok := v.index.at[hashID([]byte(changes[i].ID))]; ok {
 			byFile[p.number()] = true
 			if changes[i].Resolved {
@@ -60,7 +59,7 @@ func (v *Volume) Update(ctx context.Context, changes []Change) error {
 			switch {
 			case c == nil:
 				return edit{}
-			case c.Resolved:
+			case slices.ContainsFunc(c, func(c Change) bool { return c.Resolved }):
 				return edit{remove: true}
 			}
 			return edit{change: c.apply}
@@ -71,8 +70,43 @@ func (v *Volume) Update(ctx context.Context, changes []Change) error {
 	return nil
 }
 
+// recordChanges are the changes to one record, oldest first.
+type recordChanges []Change
+
+func changesByID(changes []Change) map[string]recordChanges {
+	byID := make(map[string]recordChanges, len(changes))
+	for _, c := range changes {
+		byID[c.ID] = append(byID[c.ID], c)
+	}
+	return byID
+}
+
+func (changes recordChanges) apply(r *Record) {
+	for _, c := range changes {
+		c.apply(r)
+	}
+}
+
+// applyToLine returns the line of the changed record, which is line itself if there are no changes.
+func (changes recordChanges) applyToLine(line []byte) ([]byte, error) {
+	if len(changes) == 0 {
+		return line, nil
+	}
+
+	r, err := ParseLine(line)
+	if err != nil {
+		return nil, err
+	}
+	changes.apply(&r)
+	return r.AppendLine(nil)
+}
+
 func (c *Change) apply(r *Record) {
-	r.RedeliveryCount = max(r.RedeliveryCount, c.RedeliveryCount)
+	if c.RedeliveryCount <= r.RedeliveryCount {
+		return
+	}
+
+	r.RedeliveryCount = c.RedeliveryCount
 	if c.Attempt == nil {
 		return
 	}

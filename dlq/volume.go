@@ -87,6 +87,10 @@ type Volume struct {
 	unopened    bool  // not opened yet; failing has the reason
 	closed      bool
 	rejected    map[string]rejection // the last one of each channel, for rejectionTTL
+
+	replays      []Change       // failed replays that are not written yet, oldest first
+	replaysSince time.Time      // when the oldest of them was noted
+	replaysMu    waitlock.Mutex // is held while they are written, and taken before mu
 }
 
 const (
@@ -493,8 +497,12 @@ func (v *Volume) closeFile() error {
 	return f.Close()
 }
 
-// Close unlocks the volume. The next Open seals the active file.
+// Close writes the noted replays and unlocks the volume. The next Open seals the active file.
 func (v *Volume) Close() error {
+	if err := v.writeReplays(context.Background()); err != nil {
+		v.log.Warn("cannot write failed replays to the dead-letter volume", "error", err)
+	}
+
 	v.mu.Lock()
 	defer v.mu.Unlock()
 

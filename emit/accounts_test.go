@@ -108,7 +108,10 @@ func TestWhateverFailsARunCountsWhatItHoldsAndEndsWithNothing(t *testing.T) {
 			stop := w.startWith(cfg, m)
 			for all := int(w.batches[99].Last); !t.Failed() && w.resolvedCount() < all; time.Sleep(170*time.Millisecond + time.Since(w.began)/100) {
 				require.Less(t, time.Since(w.began), 3*time.Hour, "seed %d", seed)
-				w.look(func(r *runner) { r.checkBounds(t, seed) })
+				w.look(func(r *runner) {
+					r.checkBounds(t, seed)
+					r.push().releaseRejected(time.Now()) // as an operator would
+				})
 			}
 			time.Sleep(time.Minute)
 			w.look(func(r *runner) {

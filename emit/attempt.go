@@ -23,6 +23,7 @@ type attemptDone struct {
 func (p *push) startAttempts(now time.Time) {
 	p.wakeAt = time.Time{}
 	p.startRequested(now)
+	p.giveUpRejected(now)
 	p.giveUpSpent(now)
 	for p.run.mayStart() {
 		batch, askAgain := p.chooser.next(now)
@@ -242,13 +243,14 @@ func (p *push) spent(batch *trackedBatch, class delivery.Class) string {
 	return Spent(p.cfg.Emitter.Retry, batch.tried(class))
 }
 
-// retryLater reports the failed attempt, and sets the time of the next one.
+// retryLater reports the failed attempt, and sets the time of the next one, unless that is up to an operator.
 func (p *push) retryLater(batch *trackedBatch, out Outcome) {
 	next := p.plan(batch, out.Class, out.RetryAfter)
 	if p.run.stuck[batch] != notStuck {
 		out.Head = batch.deliveries[0].Position
 		out.Parked = next.Parked
 	}
+	batch.noteRejection(delivery.Attempt{Class: out.Class, Status: out.Status, Cause: out.Cause, Reason: out.Reason})
 	p.run.outbox.note(batch, delivery.Failed, out)
 
 	now := time.Now()

@@ -74,6 +74,9 @@ type pushRecord struct {
 	alone      bool // it has led a join that failed
 	announced  bool // at-most-once: the log has the announcement of the only attempt
 
+	// rejection is set while the batch must not be sent, because the destination has rejected it for good (rejected.go).
+	rejection *delivery.Attempt
+
 	origin     origin        // of its first attempt
 	permit     target.Permit // of its latest attempt
 	joined     bool          // it is a member of a running join

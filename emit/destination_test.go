@@ -92,7 +92,7 @@ func behaviours() map[string]behaviour {
 	for _, status := range []int{200, 201, 202, 204, 206, 299} {
 		rows[fmt.Sprint("responds with ", status)] = behaviour{steps: responses(status), end: delivery.Delivered, attempts: 1}
 	}
-	for _, status := range []int{300, 301, 302, 303, 304, 308, 400, 404, 405, 409, 410, 413, 415, 422, 451} {
+	for _, status := range []int{300, 301, 302, 303, 304, 308, 400, 402, 409, 410, 413, 415, 422, 451} {
 		rows[fmt.Sprint("responds with ", status)] = behaviour{steps: responses(status), end: delivery.Dead, class: delivery.ClassPermanent, attempts: 1}
 	}
 	for _, status := range []int{401, 403} {

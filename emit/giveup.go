@@ -24,13 +24,20 @@ func (p *push) startGivingUp(batch *trackedBatch, cause string) {
 
 // finishGivingUp queues the dead letters of the batch once its payload is loaded.
 func (p *push) finishGivingUp(batch *trackedBatch, cause string) {
-	out := batch.newOutcome(p.cfg.Now())
-	if n := len(batch.history); n > 0 {
-		out.Status = batch.history[n-1].Status
-		out.Cause = batch.history[n-1].Cause
-		out.Reason = batch.history[n-1].Reason
+	var last delivery.Attempt
+	class := delivery.ClassTransient
+	if rejection := batch.pushed.rejection; rejection != nil {
+		last = *rejection
+		class = rejection.Class
+	} else if n := len(batch.history); n > 0 {
+		last = batch.history[n-1]
 	}
-	p.run.letters.add(batch, delivery.Dead, delivery.ClassTransient, cause, out)
+
+	out := batch.newOutcome(p.cfg.Now())
+	out.Status = last.Status
+	out.Cause = last.Cause
+	out.Reason = last.Reason
+	p.run.letters.add(batch, delivery.Dead, class, cause, out)
 }
 
 // outage samples the end of the backlog while the breaker is open, oldest sample first.

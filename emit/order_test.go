@@ -155,7 +155,7 @@ func TestKeyIsSkippedOnlyAfterItsDeadLetterIsCommitted(t *testing.T) {
 func TestParkedKeyRetriesAtTheSlowestPaceAndResumesAfterARepair(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
-		w.deliver = result(Result{Class: delivery.ClassPermanent, Status: 404})
+		w.deliver = result(Result{Class: delivery.ClassPermanent, Cause: delivery.CauseTransform, Unsent: true})
 		cfg := config()
 		cfg.Order, cfg.OnKeyFailure = spec.OrderKey, "park"
 		w.add(1, 5)

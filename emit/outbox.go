@@ -95,12 +95,12 @@ func (o *outbox) notify() {
 
 // awaited reports whether the report should be committed soon. Failures and ordinary deliveries can wait. A delivered part
 // cannot, because the rest of its batch waits for it. Neither can an announced delivery, which would count as lost after a
-// crash.
+// crash, or a rejection, which would be sent again.
 func (rep *report) awaited() bool {
 	if rep.kind == delivery.Delivered {
 		return rep.batch.pushed.partOf != nil || rep.batch.pushed.announced
 	}
-	return rep.kind != delivery.Failed
+	return rep.kind != delivery.Failed || rep.batch.pushed.rejection != nil
 }
 
 // dropAnnouncements removes the at-most-once announcements that are not proposed yet, and returns their batches.

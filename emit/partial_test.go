@@ -33,6 +33,7 @@ func mixedOnce(w *harness) {
 
 func TestEachEventOfABatchGetsItsOwnOutcome(t *testing.T) {
 	const ok, poison, dead, lost = delivery.Delivered, delivery.Poison, delivery.Dead, delivery.Lost
+	const pending delivery.Kind = 0
 	for name, c := range map[string]struct {
 		change  func(*Config)
 		later   [][]uint64
@@ -43,7 +44,7 @@ func TestEachEventOfABatchGetsItsOwnOutcome(t *testing.T) {
 		"reloaded": {func(c *Config) { c.MemoryBytes = 1 },
 			[][]uint64{{5}, {6}}, []delivery.Kind{ok, poison, dead, ok, ok, ok}, []string{"no such column", "constraint"}},
 		"park": {func(c *Config) { c.OnKeyFailure = "park" },
-			[][]uint64{{3, 5}, {6}}, []delivery.Kind{ok, poison, ok, ok, ok, ok}, []string{"no such column"}},
+			nil, []delivery.Kind{ok, poison, pending, ok, pending, pending}, []string{"no such column"}},
 		"last attempt": {func(c *Config) { c.Emitter.Retry.MaxAttempts = 1 },
 			[][]uint64{{6}}, []delivery.Kind{ok, poison, dead, ok, dead, ok}, []string{"no such column", "constraint", "busy"}},
 		"at most once": {func(c *Config) { c.Semantics = spec.AtMostOnce }, [][]uint64{{6}}, []delivery.Kind{ok, lost, lost, ok, lost, ok}, nil},

@@ -90,6 +90,9 @@ func (s *postponingSink) postponeIfNotDue(ctx context.Context, b *Batch) (Result
 			res := s.postponer.Postpone(ctx, s.emitter, s.sender, b)
 			res.Unsent = true
 			res.Postponed = res.OK
+			if res.Class == delivery.ClassPermanent {
+				res.Cause = delivery.CauseNotSent
+			}
 			return res, true
 		}
 	}

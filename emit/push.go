@@ -21,6 +21,7 @@ type push struct {
 	// These fields track the retries that operators ask for (urgent.go).
 	requested  fifo[*trackedBatch] // waiting for a slot
 	hurryUntil time.Time           // see Control.RetryAll
+	releasedAt time.Time           // the last RetryAll, by the cluster's clock
 
 	// These fields are for giving up on batches without an attempt (giveup.go).
 	anyFailed bool // an attempt of this Run failed
@@ -110,7 +111,7 @@ func (p *push) enter(batch *trackedBatch, prior Prior) {
 		p.schedule.add(batch, now)
 	}
 	p.run.memory.allowDrop(batch)
-	if !free || batch.due.After(now) || p.looksAhead() {
+	if !free || batch.due.After(now) || batch.pushed.rejection != nil || p.looksAhead() {
 		p.run.memory.shed(batch)
 	}
 }
@@ -124,20 +125,22 @@ func (p *push) resume(batch *trackedBatch, prior Prior, now time.Time) {
 	p.run.deps.Target.Inherit(prior.Class, prior.Status)
 
 	p.past.add(prior)
-	if prior.LastFailed.After(p.inherited.At) {
-		p.inherited = delivery.Attempt{
-			At:     prior.LastFailed,
-			Class:  prior.Class,
-			Status: prior.Status,
-			Cause:  prior.Cause,
-			Reason: prior.Reason,
-		}
+	failure := delivery.Attempt{
+		At:     prior.LastFailed,
+		Class:  prior.Class,
+		Status: prior.Status,
+		Cause:  prior.Cause,
+		Reason: prior.Reason,
+	}
+	if failure.At.After(p.inherited.At) {
+		p.inherited = failure
 	}
 
 	// Convert the time of the failure to the local clock. A clock change must not lengthen the wait.
 	failed := now.Add(-max(0, p.cfg.Now().Sub(prior.LastFailed)))
 	batch.due = failed.Add(p.plan(batch, prior.Class, prior.RetryAfter).At.Sub(prior.LastFailed))
 	p.noteResponse(batch, failed, prior.Class, prior.RetryAfter)
+	p.resumeRejection(batch, failure)
 }
 
 func (p *push) unblock(batch *trackedBatch, now time.Time) {
@@ -207,7 +210,7 @@ func (p *push) deferred() int { return len(p.schedule.notDue) + p.schedule.retri
 func (p *push) waiting() waitCounts {
 	return waitCounts{
 		untried:   p.schedule.firstAttempts.len(),
-		deferred:  p.deferred(),
+		deferred:  p.deferred() + p.schedule.rejected.len(),
 		scheduled: len(p.schedule.notDue),
 		limited:   p.limited,
 	}

@@ -42,7 +42,7 @@ func (p *push) describe(s *Status, now time.Time) {
 	if s.InFlight < t.Limit {
 		s.AwaitsRate = p.cfg.Emitter.Rate.Interval() > 0 && p.schedule.anyDue() && !p.wakeAt.IsZero()
 		s.AwaitsMemory = p.run.memory.denied && p.schedule.anyDue()
-		s.AwaitsKeys = len(p.run.lanes.byKey) > 0 && !p.schedule.anyDue() && p.run.waiting > s.InFlight+s.Retrying
+		s.AwaitsKeys = len(p.run.lanes.byKey) > 0 && !p.schedule.anyDue() && p.run.waiting > s.InFlight+s.Retrying+p.schedule.rejected.len()
 	}
 
 	if f := t.LastFailure; !f.At.IsZero() {
@@ -83,6 +83,11 @@ func (p *push) longestWaiting() *trackedBatch {
 
 // nextAttempt returns the local time at which a waiting batch is tried. A probe needs a batch that is due.
 func (p *push) nextAttempt(probeAt time.Time) time.Time {
+	onlyRejected := p.schedule.rejected.len() > 0 && !p.schedule.anyDue() && len(p.schedule.notDue) == 0
+	if onlyRejected {
+		return time.Time{}
+	}
+
 	if !p.schedule.anyDue() && len(p.schedule.notDue) > 0 && p.schedule.notDue[0].due.After(probeAt) {
 		return p.schedule.notDue[0].due
 	}

@@ -38,7 +38,8 @@ type NextAttempt struct {
 }
 
 // Next computes the next attempt at a batch. It is pure, so the emitter and explain agree. Set parks if
-// the batch would be parked instead of given up. asked is the Retry-After delay, or 0.
+// the batch would be parked instead of given up. asked is the Retry-After delay, or 0. The time means nothing
+// after a failure that is delivery.RejectedForGood, because no attempt follows.
 func Next(retry spec.Retry, seed uint64, t Tried, parks bool, asked time.Duration) NextAttempt {
 	if t.Attempts == 0 {
 		return NextAttempt{}
@@ -71,7 +72,7 @@ func Spent(retry spec.Retry, t Tried) string {
 	case t.Attempts == 0:
 		return ""
 	case t.Class == delivery.ClassPermanent:
-		return "the destination rejected it permanently"
+		return causeRejected
 	case retry.MaxAttempts > 0 && int64(t.Attempts) >= int64(retry.MaxAttempts):
 		return fmt.Sprintf("retry.max_attempts %d used up", retry.MaxAttempts)
 	case ttl > 0 && t.used() >= ttl:

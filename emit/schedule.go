@@ -10,6 +10,7 @@ import (
 type schedule struct {
 	firstAttempts, retries fifo[*trackedBatch] // are due
 	notDue                 retryHeap           // wait for their backoff, or while their key is throttled
+	rejected               fifo[*trackedBatch] // are never due (rejected.go)
 }
 
 // queueKind names one of the two queues of due batches.
@@ -38,7 +39,7 @@ func (s *schedule) queue(kind queueKind) *fifo[*trackedBatch] {
 // anyDue reports whether a batch waits for a slot.
 func (s *schedule) anyDue() bool { return s.firstAttempts.len()+s.retries.len() > 0 }
 
-// remove takes the matching retries out of the schedule, and returns them.
+// remove takes the matching retries and rejected batches out of the schedule, and returns them.
 func (s *schedule) remove(match func(*trackedBatch) bool) (removed []*trackedBatch) {
 	take := func(batch *trackedBatch) bool {
 		if !match(batch) {
@@ -49,6 +50,7 @@ func (s *schedule) remove(match func(*trackedBatch) bool) (removed []*trackedBat
 	}
 
 	s.retries.deleteFunc(take)
+	s.rejected.deleteFunc(take)
 	s.notDue = slices.DeleteFunc(s.notDue, take)
 	if len(removed) > 0 {
 		heap.Init(&s.notDue)
@@ -58,11 +60,17 @@ func (s *schedule) remove(match func(*trackedBatch) bool) (removed []*trackedBat
 
 // add puts the batch into the appropriate queue.
 func (s *schedule) add(batch *trackedBatch, now time.Time) {
-	if batch.due.After(now) {
+	switch rejected := batch.pushed.rejection != nil; {
+	case rejected && batch.keys == nil:
+		// It cannot be parked, so giveUpRejected must find it ahead of those that are.
+		s.rejected.pushFront(batch)
+	case rejected:
+		s.rejected.push(batch)
+	case batch.due.After(now):
 		heap.Push(&s.notDue, batch)
-		return
+	default:
+		s.queue(queueOf(batch)).push(batch)
 	}
-	s.queue(queueOf(batch)).push(batch)
 }
 
 // promoteDue moves due batches from the heap to their queue.

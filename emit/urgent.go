@@ -43,6 +43,8 @@ const hurryWindow = time.Minute
 
 func (p *push) retryAll(now time.Time) (stuck int) {
 	p.hurryUntil = now.Add(hurryWindow)
+	p.releaseRejected(now)
+
 	others := 0
 	p.hurry(now, func(batch *trackedBatch) bool {
 		if p.run.stuck[batch] != notStuck {

@@ -235,6 +235,9 @@ func (s *state) advanceJob(c command.JobProgress) command.PlainResult {
 		s.resolveLetters(e, c.Filtered, delivery.Filtered)
 		s.moveNeed(e) // the emitter may have become sparse
 	}
+	if j.Resolves() {
+		s.rejectLetters(e, c.Rejected)
+	}
 
 	switch {
 	case j.State.Final():
@@ -246,6 +249,16 @@ func (s *state) advanceJob(c command.JobProgress) command.PlainResult {
 		s.endJob(j, command.JobAborted, fmt.Sprintf("events of more than %d keys have failed", maxBlockedKeys))
 	}
 	return command.PlainResult{Status: command.OK}
+}
+
+// rejectLetters ends the scheduled replays of dead letters that the destination has rejected during a job.
+func (s *state) rejectLetters(e *emitter, seqs []uint64) {
+	for _, seq := range seqs {
+		if d, l := e.letterAt(seq); l != nil && !l.closed && !d.rejected(l) {
+			l.replayRejected = true
+			s.mark(d.row)
+		}
+	}
 }
 
 // resolveLetters closes dead letters. Unlike updateLetters, it moves the emitter's list only once,

@@ -37,16 +37,38 @@ type letterRange struct {
 
 // letterSlot is one dead letter in a letterRange. A successful replay or a discard closes it.
 type letterSlot struct {
-	position event.Position
-	replays  uint32
-	closed   bool
+	position       event.Position
+	replays        uint32
+	closed         bool
+	replayRejected bool // the destination has rejected a replay for good
+}
+
+// The flags of a letterSlot in its row.
+const (
+	letterClosed = 1 << iota
+	letterReplayRejected
+)
+
+func (l *letterSlot) flags() (flags byte) {
+	if l.closed {
+		flags |= letterClosed
+	}
+	if l.replayRejected {
+		flags |= letterReplayRejected
+	}
+	return flags
+}
+
+// rejected reports whether the destination has ever rejected the letter l of d for good.
+func (d *letterRange) rejected(l *letterSlot) bool {
+	return l.replayRejected || delivery.RejectedForGood(d.class, d.cause)
 }
 
 // appendLetters encodes a range of dead letters.
 //
 //	key    channel, emitter, first seq
 //	value  poison b, class n, status n, attempts n, reason s, at z, stamp z, node s, epoch n, batch [16], count n,
-//	       { index difference n, ordinal n, replays n, closed b }; if either is set: fingerprint n; if set: cause n
+//	       { index difference n, ordinal n, replays n, flags 1 }; if either is set: fingerprint n; if set: cause n
 func appendLetters(dst []byte, e *emitter, id rowID) ([]byte, bool) {
 	first := id.nums[2]
 	i := e.lettersAt(first) - 1
@@ -65,7 +87,7 @@ func appendLetters(dst []byte, e *emitter, id rowID) ([]byte, bool) {
 	last := uint64(0)
 	for _, l := range d.letters {
 		dst = wire.AppendUint(wire.AppendUint(dst, l.position.Index-last), uint64(l.position.Ordinal))
-		dst = wire.AppendBool(wire.AppendUint(dst, uint64(l.replays)), l.closed)
+		dst = append(wire.AppendUint(dst, uint64(l.replays)), l.flags())
 		last = l.position.Index
 	}
 
@@ -97,11 +119,18 @@ func readLetters(s *state, e *emitter, id rowID, r *wire.Reader) {
 	last := uint64(0)
 	for range r.Count(4) {
 		last += r.Uint()
-		d.letters = append(d.letters, letterSlot{
+		l := letterSlot{
 			position: event.Position{Index: last, Ordinal: r.Uint32()},
 			replays:  r.Uint32(),
-			closed:   r.Bool(),
-		})
+		}
+
+		flags := r.Byte()
+		l.closed = flags&letterClosed != 0
+		l.replayRejected = flags&letterReplayRejected != 0
+		if flags != l.flags() {
+			r.Fail("flags of a dead letter: %d", flags)
+		}
+		d.letters = append(d.letters, l)
 	}
 
 	if r.Len() > 0 {
@@ -140,6 +169,7 @@ type FailedDelivery struct {
 	Attempts     uint32
 	Redeliveries uint32 // replays that failed
 	MaxRetries   int    // from the spec: scheduled replays stop when Redeliveries reaches it
+	Rejected     bool   // the destination has rejected it for good, so only an operator resends it
 
 	Claimed   bool  // a replay is running
 	ClaimedAt int64 // stamp
@@ -230,6 +260,7 @@ func (e *emitter) unnamedLetter(d *letterRange, i int) FailedDelivery {
 		Status:       d.status,
 		Attempts:     d.attempts,
 		Redeliveries: d.letters[i].replays,
+		Rejected:     d.rejected(&d.letters[i]),
 		Reason:       d.reason,
 		At:           d.at,
 		Stamp:        d.stamp,
@@ -258,7 +289,7 @@ type LetterQuery struct {
 	Channel, Emitter, State string
 	After                   LetterCursor
 	Limit                   int // 0 = 100
-	// Replayable selects only letters fit for a scheduled replay: dead, and below max_retries. An
+	// Replayable selects only letters fit for a scheduled replay: dead, not rejected, and below max_retries. An
 	// emitter has none while a job reads its dead letters.
 	Replayable bool
 }
@@ -360,7 +391,7 @@ func (e *emitter) openLetters(q LetterQuery, after uint64) func(func(FailedDeliv
 				if d.letters[i].closed || seq <= after {
 					continue
 				}
-				if q.Replayable && e.spec.DeadLetter.Exhausted(d.letters[i].replays) {
+				if q.Replayable && (d.rejected(&d.letters[i]) || e.spec.DeadLetter.Exhausted(d.letters[i].replays)) {
 					continue
 				}
 				if !yield(e.unnamedLetter(d, i)) {

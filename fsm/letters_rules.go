@@ -94,6 +94,7 @@ func (s *state) updateLetter(e *emitter, d *letterRange, l *letterSlot, seq uint
 	if o.Kind == delivery.ReplayFailed {
 		if claimed {
 			l.replays += o.Attempts
+			l.replayRejected = l.replayRejected || delivery.RejectedForGood(o.Class, o.Cause)
 			s.mark(d.row)
 		}
 		return

@@ -175,7 +175,7 @@ func TestEveryWayToListDeadLettersShowsTheSameOnes(t *testing.T) {
 		same(w, where(all, func(l FailedDelivery) bool { return l.State == StatePoison }), w.m.DeadLetters("", "", StatePoison), "the poison")
 		same(w, where(all, func(l FailedDelivery) bool {
 			j, busy := w.m.JobOf(l.EmitterRef)
-			return l.State == StateDead && int(l.Redeliveries) < l.MaxRetries && !(busy && !j.FromLog && j.EmitterRef == l.EmitterRef)
+			return l.State == StateDead && !l.Rejected && int(l.Redeliveries) < l.MaxRetries && !(busy && !j.FromLog && j.EmitterRef == l.EmitterRef)
 		}), w.paged(LetterQuery{Limit: 50, Replayable: true}), "the letters for a scheduled replay")
 		totals := w.m.LetterTotals()
 		for _, e := range w.m.Emitters() {

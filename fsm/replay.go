@@ -137,7 +137,7 @@ func (s *state) claimLetter(e *emitter, seq uint64, c *command.ReplayClaim) deli
 	}
 
 	switch {
-	case e.ch.spec.Semantics == spec.AtMostOnce, d.poison && !c.Force, d.poison && c.Scheduled:
+	case e.ch.spec.Semantics == spec.AtMostOnce, d.poison && !c.Force, c.Scheduled && (d.poison || d.rejected(l)):
 		return delivery.LetterForbidden
 	case c.Scheduled && e.spec.DeadLetter.Exhausted(l.replays):
 		return delivery.LetterExhausted

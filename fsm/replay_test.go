@@ -296,3 +296,38 @@ func TestEachLetterOfARangeIsFoundByItsIDAndKnownAsResolvedAfterADiscard(t *test
 		}
 	}
 }
+
+func TestADeadLetterGetsScheduledReplaysUntilItsDestinationRejectsIt(t *testing.T) {
+	transient := command.Outcome{Class: delivery.ClassTransient}
+	permanent := command.Outcome{Class: delivery.ClassPermanent}
+	unsent := command.Outcome{Class: delivery.ClassPermanent, Cause: delivery.CauseTransform}
+
+	for name, c := range map[string]struct {
+		first, replay command.Outcome
+		want          delivery.LetterState
+	}{
+		"out of retries":       {transient, transient, done},
+		"nothing was sent":     {unsent, unsent, done},
+		"rejected at first":    {permanent, transient, forbidden},
+		"rejected in a replay": {transient, permanent, forbidden},
+		"poison in a replay":   {transient, command.Outcome{Class: delivery.ClassPoison}, forbidden},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newHarness(t)
+			r.put(channelOf("c", fileEmitter("f", 1, 0, 0)))
+			index := r.send("c", "a").Index
+			e := r.own(r.emitter("c", 0))
+			r.report(e, command.Outcome{First: 1, Last: 1, Kind: delivery.Dead, Class: c.first.Class, Cause: c.first.Cause, Positions: positions(index, 0, 1)})
+
+			require.Equal(t, done, r.letters(claimOf(e, r.applyIntent(1), 1)).States[0], "an operator may always replay")
+			r.report(e, command.Outcome{First: 1, Last: 1, Kind: delivery.ReplayFailed, Class: c.replay.Class, Cause: c.replay.Cause, Attempts: 1})
+
+			listed, _, _ := r.reopen().DeadLetterPage(LetterQuery{Replayable: true})
+			require.Equal(t, c.want == done, len(listed) == 1, "a scan finds it after a restart")
+
+			scheduled := claimOf(e, [16]byte{9}, 1)
+			scheduled.Scheduled = true
+			require.Equal(t, c.want, r.letters(scheduled).States[0])
+		})
+	}
+}

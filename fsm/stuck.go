@@ -56,6 +56,7 @@ func (e *emitter) stuckLetter(seq uint64) (FailedDelivery, bool) {
 		Status:      t.Status,
 		Attempts:    t.Attempts,
 		Cause:       t.Cause,
+		Rejected:    delivery.RejectedForGood(t.Class, t.Cause),
 		Reason:      t.Reason,
 		At:          t.LastFailed,
 		Epoch:       e.epoch,

@@ -17,6 +17,7 @@ type DeadLetter struct {
 	BatchID        string   `json:"compaction_id,omitempty"`
 	Redeliveries   uint32   `json:"redeliveries"` // replays that failed
 	MaxRetries     int      `json:"max_retries"`
+	Rejected       bool     `json:"rejected,omitempty"` // the destination has rejected it permanently, so only an operator resends it
 	InReplay       bool     `json:"in_replay"`
 	Events         int      `json:"events,omitempty"` // the size of a parked or retrying batch
 

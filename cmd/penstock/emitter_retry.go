@@ -46,7 +46,8 @@ func (a *app) emitterRetryCommand() *cobra.Command {
 	var wait time.Duration
 	c := a.singleEmitterCommand("retry", "Retry an emitter's retrying and parked events now",
 		`Retry now instead of waiting for the backoff, after you have fixed the destination. The command watches the emitter and
-reports the result. It exits with 1 if deliveries still fail, and with 4 if no attempt has finished in time.`+sendAgainHelp,
+reports the result. It exits with 1 if deliveries still fail, and with 4 if no attempt has finished in time.
+It also resends parked events that the destination has rejected permanently.`+sendAgainHelp,
 		func(ctx context.Context, c *client.Client, channel, name string) error {
 			r, err := a.retry(ctx, c, channel, name, reason, wait)
 			if err != nil {

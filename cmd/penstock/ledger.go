@@ -20,7 +20,7 @@ func (a *app) ledgerCommand() *cobra.Command {
 		Use:   "ledger [CHANNEL[/EMITTER]]",
 		Short: "Count the events of each emitter by delivery state",
 		Long: `Show the ledger of each emitter: accepted = delivered + filtered + dead + poison + discarded + lost + pending.
-Pending includes parked events, which have used up their retries and block later events with the same key.
+Pending includes parked events, which were rejected or ran out of retries, and block later events with the same key.
 The exit code is 1 if a ledger does not balance.`,
 		Args: args(cobra.MaximumNArgs(1)),
 		RunE: func(cmd *cobra.Command, list []string) error {

@@ -136,6 +136,8 @@ func transact(ctx context.Context, pool *pgxpool.Pool, f func(pgx.Tx) error) err
 const (
 	stateBadData     = "22"
 	stateConstraint  = "23"
+	stateForeignKey  = "23503"
+	stateCheck       = "23514"
 	stateDuplicate   = "23505"
 	stateBadLogin    = "28"
 	stateNoPrivilege = "42501"

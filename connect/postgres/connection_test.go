@@ -70,6 +70,7 @@ func TestAgainstPostgreSQL(t *testing.T) {
 		"eight owners leave each event once":          testEightOwners,
 		"an old owner is fenced after pruning":        testFencing,
 		"a bad row harms no other":                    testBadRows,
+		"a row that arrives early is retried":         testEarlyRows,
 		"schemas widen the table and lose nothing":    testSchemas,
 		"applied changes make equal tables":           testApply,
 	} {

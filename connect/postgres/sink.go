@@ -145,10 +145,20 @@ type rejection struct {
 
 // asRejection turns an error that the server raises for a row into a rejection.
 func asRejection(err error) error {
+	if arrivedEarly(err) {
+		return rejection{err, plugin.ClassTransient}
+	}
 	if hasState(err, stateBadData, stateConstraint, stateOverLimit, stateRaised) {
 		return rejection{err, plugin.ClassPermanent}
 	}
 	return err
+}
+
+// arrivedEarly reports whether a row needs something that usually follows soon: the row that it refers to, or its partition.
+// PostgreSQL reports a missing partition as a violated check that has no constraint.
+func arrivedEarly(err error) bool {
+	e, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && (e.Code == stateForeignKey || (e.Code == stateCheck && e.ConstraintName == "" && e.TableName != ""))
 }
 
 type sink struct {
@@ -199,7 +209,7 @@ func (s *sink) writeInTime(ctx context.Context, batch *plugin.SinkBatch) ([]*plu
 	halfCtx, cancel := context.WithTimeout(ctx, time.Until(deadline)/2)
 	defer cancel()
 	results, err := s.bisect(halfCtx, batch, all)
-	if _, parked := errors.AsType[rejection](err); err == nil || parked || halfCtx.Err() == nil {
+	if _, heldBack := errors.AsType[rejection](err); err == nil || heldBack || halfCtx.Err() == nil {
 		return results, err
 	}
 
@@ -225,8 +235,10 @@ func (s *sink) bisect(ctx context.Context, batch *plugin.SinkBatch, deliveries [
 
 	if len(deliveries) == 1 {
 		results = []*plugin.Result{plugin.Failed(r.class, err)}
-		if batch.Parks && r.class != plugin.ClassPoison {
-			// The node will park the event, so later ones must not overtake it.
+		parked := batch.Parks && r.class == plugin.ClassPermanent
+		retriedInOrder := batch.Ordered && r.class == plugin.ClassTransient
+		if parked || retriedInOrder {
+			// The event stays pending, so later ones must not overtake it.
 			return results, fmt.Errorf("an earlier event was rejected: %w", err)
 		}
 		return results, nil

@@ -67,6 +67,27 @@ func testFencing(t *testing.T, db *pgtest.Server) {
 	require.Equal(t, "already_there", suite.Deliver(t, owner, later))
 }
 
+func testEarlyRows(t *testing.T, db *pgtest.Server) {
+	sink := openSink(t, db, 1, suite.Map{"table": "children"})
+	db.SQL(`CREATE TABLE parents (id text PRIMARY KEY); INSERT INTO parents VALUES ('1'), ('3');
+		ALTER TABLE children ADD FOREIGN KEY (ce_id) REFERENCES parents`)
+	batch := suite.Batch(1, "1", "2", "3")
+
+	batch.Ordered = true
+	require.Equal(t, "delivered transient transient", suite.Deliver(t, sink, batch), "no event overtakes it")
+	batch.Ordered = false
+	require.Equal(t, "already_there transient delivered", suite.Deliver(t, sink, batch), "it holds up no other")
+
+	db.SQL(`INSERT INTO parents VALUES ('2')`)
+	require.Equal(t, "already_there delivered already_there", suite.Deliver(t, sink, batch))
+
+	// The same holds for a row whose partition does not exist yet.
+	db.SQL(`CREATE TABLE parted (LIKE children) PARTITION BY RANGE (ce_seq); DROP TABLE children; ALTER TABLE parted RENAME TO children`)
+	require.Equal(t, "transient", suite.Deliver(t, sink, suite.Batch(4, "4")))
+	db.SQL(`CREATE TABLE all_children PARTITION OF children DEFAULT`)
+	require.Equal(t, "delivered", suite.Deliver(t, sink, suite.Batch(4, "4")))
+}
+
 func testBadRows(t *testing.T, db *pgtest.Server) {
 	sink := openSink(t, db, 1, suite.Map{"table": "public.Bad rows"})
 	db.SQL(`ALTER TABLE "Bad rows" ADD CONSTRAINT picky CHECK (ce_id <> '4')`)

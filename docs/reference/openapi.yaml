@@ -6200,6 +6200,9 @@ components:
           format: int64
           minimum: 0
           type: integer
+        rejected:
+          description: the destination has rejected it permanently, so only an operator resends it
+          type: boolean
         state:
           enum:
             - dead
@@ -8811,7 +8814,7 @@ components:
       additionalProperties: false
       properties:
         max_retries:
-          description: 'Maximum number of scheduled replays for one dead letter. Range: 0 to 1000. Default: 5.'
+          description: 'Maximum number of scheduled replays for a dead letter that ran out of retries. Range: 0 to 1000. Default: 5.'
           format: int64
           minimum: 0
           type: integer

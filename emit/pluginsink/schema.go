@@ -58,5 +58,8 @@ func (s session) prepare(ctx context.Context, channel *spec.Channel, version str
 	if plugin.ClassOf(err) != plugin.ClassPermanent || parks(channel) { // no event may overtake a parked one
 		return sink.Failure{}, err
 	}
-	return failure(delivery.ClassPermanent, err), nil
+
+	unprepared := failure(delivery.ClassPermanent, err)
+	unprepared.Cause = delivery.CauseNotSent
+	return unprepared, nil
 }

@@ -91,7 +91,11 @@ func (s *Sink) deliver(ctx context.Context, p *pluginhost.Process, b *sink.Batch
 
 	failures := map[uint64]sink.Failure{}
 	if err := s.getReady(ctx, p, &channel, b, failures); err != nil {
-		return failed(err)
+		res := failed(err)
+		if res.Class == delivery.ClassPermanent {
+			res.Cause = delivery.CauseNotSent
+		}
+		return res
 	}
 
 	// Check again, because the attempt may have waited a long time for its plugin.

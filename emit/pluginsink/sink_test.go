@@ -130,14 +130,16 @@ func TestEachProcessIsToldEachVersionOnceBeforeItsFirstEvent(t *testing.T) {
 	b.channel.Schemas = map[string]spec.RawJSON{"v:1": []byte(`{}`), "v:2": []byte(`{"title":"narrow"}`)}
 	require.True(t, b.send("a").OK)
 	require.Equal(t, map[uint64]sink.Failure{
-		2: {Class: delivery.ClassPermanent, Reason: "prepare schema v:2: plugin test reports an error", Body: text("the column would lose data")},
+		2: {Class: delivery.ClassPermanent, Cause: delivery.CauseNotSent, Reason: "prepare schema v:2: plugin test reports an error", Body: text("the column would lose data")},
 		3: {Class: delivery.ClassPoison, Reason: "the event's dataschema is not among the channel's schemas"},
 		4: {Class: delivery.ClassTransient, Reason: "plugin test reports an error with the code E42", Body: text("it is busy")},
 	}, b.send("b v:1", "c v:2", "d v:3", "busy", "e v:1").Failures)
 	b.process().Kill(errors.New("crash"))
 	require.True(t, b.send("f v:1").OK)
 	b.channel.Order = spec.OrderTotal
-	require.False(t, b.send("parked v:2", "behind v:1").Of(2).OK)
+	parked := b.send("parked v:2", "behind v:1")
+	require.False(t, parked.Of(2).OK)
+	require.False(t, delivery.RejectedForGood(parked.Class, parked.Cause), "nothing was sent")
 	require.Equal(t, "open prepare: a prepare:v:1 b e open prepare:v:1 f", b.read("journal"))
 }
 

@@ -164,7 +164,12 @@ func (g *letterGroup) Reserve() error {
 // Settle implements Supplier. A failure that does not count leaves no trace in the log.
 func (g *letterGroup) Settle(v Verdict) {
 	someArrived := v.OK || (v.Failures != nil && len(v.Failures) < len(g.letters))
-	if someArrived || v.Counts {
+	someRejected := false
+	for _, failure := range v.Failures {
+		someRejected = someRejected || delivery.RejectedForGood(failure.Class, failure.Cause)
+	}
+
+	if someArrived || someRejected || v.Counts {
 		g.finish(v.Result)
 		return
 	}
@@ -230,6 +235,7 @@ func (g *letterGroup) outcomeOf(res emit.Result, at time.Time) (emit.Outcome, em
 	case !res.OK:
 		out.Kind = delivery.ReplayFailed
 		out.Class = res.Class
+		out.Cause = res.Cause
 		out.Reason = emit.OneLine(res.Reason)
 		state = emit.ReplayNotDelivered
 	case res.Postponed, g.cfg.Emitter.Queue != nil:

@@ -18,6 +18,8 @@ type OpenLetter struct {
 	BatchID string
 	// Shared means that the batch has several events. They are replayed together, in the original form.
 	Shared bool
+	// Rejected means that the destination has rejected the event for good, so that only an operator replays it.
+	Rejected bool
 	// Claimed means that a replay of the letter is running.
 	Claimed bool
 	// Stamp is the cluster's time at which it became a dead letter.
@@ -27,7 +29,7 @@ type OpenLetter struct {
 // LetterStore gives a Replayer access to one emitter's dead letters in the replicated state and the log.
 type LetterStore interface {
 	// Replayable returns up to limit letters with Seq > after that qualify for a scheduled replay: not
-	// poison, and below max_retries. It includes claimed letters, because they block their lanes.
+	// poison, not rejected, and below max_retries. It includes claimed letters, because they block their lanes.
 	Replayable(ctx context.Context, after uint64, limit int) ([]OpenLetter, error)
 
 	// Await returns once the emitter has an open letter of any kind, or ctx has ended.
@@ -62,7 +64,7 @@ type LetterStore interface {
 	// restart. It is called concurrently with replays.
 	ReleaseStale(ctx context.Context) error
 
-	// Resolved updates the volume after the outcome is committed. It may fail: the volume is only a copy.
+	// Resolved is called after the outcome is committed. The volume is only a copy, so it may follow later.
 	Resolved(ctx context.Context, results []Result)
 }
 

@@ -61,7 +61,7 @@ func (g *memoryLetters) Replayable(_ context.Context, after uint64, limit int) (
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, l := range g.letters {
-		fit := l.state == delivery.LetterOpen && !l.Poison && l.Redeliveries < g.maxRetries
+		fit := l.state == delivery.LetterOpen && !l.Poison && !l.Rejected && l.Redeliveries < g.maxRetries
 		if l.Seq > after && fit && len(out) < limit {
 			out = append(out, l.OpenLetter)
 			out[len(out)-1].Claimed = l.holder != [16]byte{}

@@ -34,8 +34,8 @@ var rules = map[target.Kind]kindRule{
 	// A manual replay sends dead letters by id. A parked event is still pending, so Control.Retry sends it instead.
 	target.Manual: {parallel: 4, ignoresThrottledKeys: true, counts: always},
 
-	// A scheduled replay sends dead letters below max_retries, except poison, to their own emitter. Each scan has a new
-	// budget.
+	// A scheduled replay sends dead letters below max_retries, except poison and rejected ones, to their own emitter.
+	// Each scan has a new budget.
 	target.Scheduled: {parallel: 1, rate: 20, counts: ifOthersJustArrived},
 
 	// A job sends a range of dead letters, possibly to another emitter, or a range of delivered events. It sets its own

@@ -21,11 +21,11 @@ const (
 	scanPage     = 64
 )
 
-// Run performs scheduled replays until ctx ends. Each scan tries every letter below max_retries at most once,
+// Run performs scheduled replays until ctx ends. Each scan tries every replayable letter at most once,
 // one at a time, at a limited and increasing rate. An unhealthy destination gets a single probe.
 //
 // A scan stops early if its replays fail. The next scan resumes from there, so failing letters do not starve
-// the others. Within a lane, a letter waits until the earlier ones are resolved or have reached max_retries.
+// the others. Within a lane, a letter waits until the earlier ones are resolved or get no more scheduled replays.
 func (r *Replayer) Run(ctx context.Context) {
 	interval := r.cfg.Scan
 
@@ -249,6 +249,9 @@ func (g letterGroup) next(ctx context.Context, page *[]OpenLetter) (letterGroup,
 	*page = (*page)[1:]
 
 	all, err := g.withSiblings(ctx, g.letters[0])
+
+	// A sink with a result for each event may have rejected only some events of the batch.
+	all = slices.DeleteFunc(all, func(l OpenLetter) bool { return l.Rejected })
 	if len(all) > 1 {
 		g.letters = all
 		last := all[len(all)-1].Seq

@@ -233,3 +233,16 @@ func TestAScanNeverAttemptsPoison(t *testing.T) {
 		require.Empty(t, w.order())
 	})
 }
+
+func TestAScanLeavesTheRejectedEventsOutOfABatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newHarness(t)
+		letters := newMemoryLetters(2)
+		letters.change(func(l *storedLetter) { l.Shared = true }, 1, 2)
+		letters.change(func(l *storedLetter) { l.Rejected = true }, 1)
+
+		replayer(t, w, letters, func(*Config) {}).scan(t.Context(), 0)
+
+		require.Equal(t, []uint64{2}, w.sentSeqs())
+	})
+}

@@ -180,7 +180,7 @@ type Result struct {
 	Class delivery.Class
 	// RetryAfter is the delay requested by the destination, or 0.
 	RetryAfter time.Duration
-	// Cause is set if the emitter's spec is to blame for the failure.
+	// Cause is set if the emitter's spec is to blame for the failure, and for every permanent failure that sent nothing.
 	Cause delivery.Cause
 	// Reason is one human-readable line. Viewers read it, so it has only the node's own words and a code.
 	Reason string

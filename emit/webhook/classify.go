@@ -72,7 +72,7 @@ func (s *Sink) judge(ctx context.Context, t *target, response expr.Response) sin
 	}
 
 	result.RetryAfter = parseRetryAfter(response.Header, time.Now())
-	class, remark := s.classOf(ctx, t, response, usualClass(response.Status, result.RetryAfter))
+	class, remark := s.classOf(ctx, t, response, t.usualClass(response.Status, result.RetryAfter))
 	result.Class = class
 	result.Reason = statusReason(response.Status) + remark
 
@@ -147,7 +147,9 @@ func isSuccess(status int) bool { return status >= 200 && status < 300 }
 // usualClass returns the class of a response by its status, which is ClassNone for a success. Redirects are permanent,
 // because they are never followed and an operator must fix the URL. Unusual statuses are transient, because a retry loses
 // nothing.
-func usualClass(status int, retryAfter time.Duration) delivery.Class {
+func (t *target) usualClass(status int, retryAfter time.Duration) delivery.Class {
+	noRoute := status == http.StatusNotFound || status == http.StatusMethodNotAllowed
+
 	switch {
 	case isSuccess(status):
 		return delivery.ClassNone
@@ -158,6 +160,10 @@ func usualClass(status int, retryAfter time.Duration) delivery.Class {
 	case status == http.StatusUnauthorized, status == http.StatusForbidden:
 		return delivery.ClassAuth
 	case status == http.StatusRequestTimeout, status == http.StatusTooEarly:
+		return delivery.ClassTransient
+	case noRoute && t.spec.Path == "":
+		// Every event goes to the same URL, so the route is missing, as during a deployment. With webhook.path, the response
+		// is more likely about the resource that this event names.
 		return delivery.ClassTransient
 	case status >= 300 && status < 500:
 		return delivery.ClassPermanent

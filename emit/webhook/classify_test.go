@@ -12,6 +12,7 @@ import (
 
 	"penstock/emit/sink"
 	"penstock/internal/delivery"
+	"penstock/internal/spec"
 	"penstock/internal/testkit/bubble"
 )
 
@@ -29,6 +30,7 @@ func resultOf(t *testing.T, handler http.HandlerFunc, change ...func(*Config)) s
 }
 
 func TestStatusesFallIntoTheDocumentedClasses(t *testing.T) {
+	to := target{spec: &spec.Webhook{}}
 	for status := -1; status < 1000; status++ {
 		want := delivery.ClassTransient
 		switch {
@@ -38,12 +40,14 @@ func TestStatusesFallIntoTheDocumentedClasses(t *testing.T) {
 			want = delivery.ClassAuth
 		case status == 429:
 			want = delivery.ClassRateLimited
-		case status >= 300 && status < 500 && status != 408 && status != 425:
+		case status == 404, status == 405, status == 408, status == 425:
+			want = delivery.ClassTransient
+		case status >= 300 && status < 500:
 			want = delivery.ClassPermanent
 		}
-		require.Equal(t, want, usualClass(status, 0), "status %d", status)
+		require.Equal(t, want, to.usualClass(status, 0), "status %d", status)
 	}
-	require.Equal(t, delivery.ClassRateLimited, usualClass(403, time.Minute))
+	require.Equal(t, delivery.ClassRateLimited, to.usualClass(403, time.Minute))
 }
 
 func TestAFailureInsideASuccessfulResponseIsAFailure(t *testing.T) {
@@ -192,5 +196,15 @@ func TestAProxysOwnErrorIsNeverASuccess(t *testing.T) {
 			require.False(t, result.OK, status)
 			require.Equal(t, delivery.ClassTransient, result.Class)
 		})
+	}
+}
+
+func TestAMissingRouteIsTransientUnlessTheEventChoosesTheURL(t *testing.T) {
+	fixed := target{spec: &spec.Webhook{}}
+	fromEvent := target{spec: &spec.Webhook{Path: `["contacts", data.id]`}}
+
+	for _, status := range []int{http.StatusNotFound, http.StatusMethodNotAllowed} {
+		require.Equal(t, delivery.ClassTransient, fixed.usualClass(status, 0), status)
+		require.Equal(t, delivery.ClassPermanent, fromEvent.usualClass(status, 0), status)
 	}
 }

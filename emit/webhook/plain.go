@@ -76,7 +76,7 @@ func appendDataArray(dst []byte, b *sink.Batch) []byte {
 // required single events, or by another emitter. A batch keeps its members even as a dead letter, so it could otherwise
 // never be delivered.
 //
-// It stops at the first failure other than poison, so that no event overtakes another: even a rejected one is retried if
+// It stops at the first failure other than poison, so that no event overtakes another: even a rejected one stays first if
 // its key is parked. The requests share the timeout of one attempt, and the next attempt gets only the events that are left.
 func (s *Sink) deliverEach(ctx context.Context, b *sink.Batch) sink.Result {
 	deadline := time.Now().Add(s.timeout)

@@ -97,7 +97,7 @@ func (t target) request(ctx context.Context, b *sink.Batch, several *body) (*htt
 		err = appendPath(req.URL, b.Request(0).Path)
 	}
 	if err != nil {
-		return nil, &sink.Result{Class: delivery.ClassPermanent, Reason: "the URL is not usable"}
+		return nil, &sink.Result{Class: delivery.ClassPermanent, Cause: delivery.CauseRequest, Reason: "the URL is not usable"}
 	}
 
 	if pooled {

@@ -187,7 +187,7 @@ func TestStatusesBecomeClasses(t *testing.T) {
 	r := newReceiver(t)
 	s := newSink(t, r.URL, func(c *Config) { c.Webhook.Classify = `response.status == 418 ? "transient" : null` })
 	for status, want := range map[int]delivery.Class{
-		400: delivery.ClassPermanent, 401: delivery.ClassAuth, 403: delivery.ClassAuth, 404: delivery.ClassPermanent, 408: delivery.ClassTransient, 410: delivery.ClassPermanent,
+		400: delivery.ClassPermanent, 401: delivery.ClassAuth, 403: delivery.ClassAuth, 404: delivery.ClassTransient, 408: delivery.ClassTransient, 410: delivery.ClassPermanent,
 		413: delivery.ClassPermanent, 418: delivery.ClassTransient, 425: delivery.ClassTransient, 429: delivery.ClassRateLimited, 500: delivery.ClassTransient, 503: delivery.ClassTransient,
 		599: delivery.ClassTransient, 300: delivery.ClassPermanent, 304: delivery.ClassPermanent,
 	} {

@@ -81,6 +81,7 @@ type JobProgress struct {
 	JobResults
 	Resolved []uint64 // the delivered dead letters, ascending
 	Filtered []uint64 // the poison that its emitter does not select, ascending
+	Rejected []uint64 // the dead letters that the destination has rejected for good, ascending
 }
 
 // JobResults are the results of a job, or of a part of it. The counts are in events.
@@ -213,14 +214,17 @@ func decodeJobControl(r *wire.Reader) Command {
 	return JobControl{ID: readJobID(r), State: JobState(r.Byte())}
 }
 
-// Append appends | id [16] | epoch n | node s | from n | next n | results | resolved seqs |, and | filtered seqs |
-// if there are any.
+// Append appends | id [16] | epoch n | node s | from n | next n | results | resolved seqs | filtered seqs |
+// rejected seqs |. Empty lists after the resolved ones are left out from the end.
 func (c JobProgress) Append(dst []byte) []byte {
 	dst = wire.AppendUint(append(head(dst, KindJobProgress), c.ID[:]...), c.Epoch)
 	dst = wire.AppendUint(wire.AppendUint(wire.AppendString(dst, c.Node), c.From), c.Next)
 	dst = appendSeqs(AppendJobResults(dst, c.JobResults), c.Resolved)
-	if len(c.Filtered) > 0 {
+	if len(c.Filtered)+len(c.Rejected) > 0 {
 		dst = appendSeqs(dst, c.Filtered)
+	}
+	if len(c.Rejected) > 0 {
+		dst = appendSeqs(dst, c.Rejected)
 	}
 	return dst
 }
@@ -237,8 +241,13 @@ func decodeJobProgress(r *wire.Reader) Command {
 	}
 
 	if r.Len() > 0 {
-		if c.Filtered = readSeqs(r); len(c.Filtered) == 0 {
+		if c.Filtered = readSeqs(r); len(c.Filtered) == 0 && r.Len() == 0 {
 			r.Fail("empty list of filtered dead letters")
+		}
+	}
+	if r.Len() > 0 {
+		if c.Rejected = readSeqs(r); len(c.Rejected) == 0 {
+			r.Fail("empty list of rejected dead letters")
 		}
 	}
 	return c

@@ -33,6 +33,7 @@ func TestGoldenCommandsOfReplaysWithFiltersAndGroupsDecodeForEver(t *testing.T) 
 			},
 		},
 		"job-progress-filtered": JobProgress{ID: [16]byte{1}, Epoch: 4, Node: "n2", From: 5, Next: 300, Filtered: []uint64{6, 298}},
+		"job-progress-rejected": JobProgress{ID: [16]byte{1}, Epoch: 4, Node: "n2", From: 5, Next: 300, Rejected: []uint64{7, 297}},
 	} {
 		b := golden(t, name, Encode(c))
 		got, err := Decode(b)

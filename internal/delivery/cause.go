@@ -16,10 +16,12 @@ const (
 	CauseTransform Cause = 3
 	// CauseRequest means that an attempt sent nothing, because another part of the emitter's spec could not be applied to its events.
 	CauseRequest Cause = 4
+	// CauseNotSent means that a permanent failure sent nothing for another reason, such as a schema that a sink could not prepare.
+	CauseNotSent Cause = 5
 )
 
 // Known reports whether c is one of the constants above.
-func (c Cause) Known() bool { return c <= CauseRequest }
+func (c Cause) Known() bool { return c <= CauseNotSent }
 
 // LeftOut reports whether the event was left out of its batch before the first attempt. A replay gives such an event a
 // batch id of its own, and applies the emitter's filter again.
@@ -27,3 +29,10 @@ func (c Cause) LeftOut() bool { return c == CauseInvalid || c == CauseExpression
 
 // InSpec reports whether an attempt failed because of the emitter's spec, so that the destination is not to blame.
 func (c Cause) InSpec() bool { return c == CauseTransform || c == CauseRequest }
+
+// RejectedForGood reports whether a failure means that the destination has seen the events and will not take them. Only an
+// operator may send those again. A failure that sent nothing is harmless to repeat, whatever its class.
+func RejectedForGood(class Class, cause Cause) bool {
+	nothingSent := cause.LeftOut() || cause.InSpec() || cause == CauseNotSent
+	return (class == ClassPermanent || class == ClassPoison) && !nothingSent
+}

@@ -13,7 +13,8 @@ const (
 	// ClassTransient means that the delivery is retried with backoff, within its retry budget.
 	ClassTransient Class = 1
 
-	// ClassPermanent means that another attempt would fail too, so the delivery becomes a dead letter immediately.
+	// ClassPermanent means that another attempt would fail too, so the delivery is parked or becomes a dead letter
+	// immediately. See RejectedForGood.
 	ClassPermanent Class = 2
 
 	// ClassAuth means that the destination rejected the credentials. It is handled like ClassTransient, because rotating a

@@ -303,7 +303,7 @@ type Backoff struct {
 
 // DeadLetter bounds scheduled replays of a dead letter.
 type DeadLetter struct {
-	// Maximum number of scheduled replays for one dead letter.
+	// Maximum number of scheduled replays for a dead letter that ran out of retries.
 	// Default: 5.
 	MaxRetries int `json:"max_retries" yaml:"max_retries" range:"0 to 1000"`
 }

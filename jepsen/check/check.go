@@ -201,7 +201,7 @@ func Judge(in Input) Verdict {
 		checkDeliveries, checkKeyOrder, checkIDs, fencing, checkLedger, checkDeadLetters, checkFiles, checkLogs, checkStateHashes,
 		checkLeaders, checkClusterTime, checkWindows, checkBudgets, checkReactions, checkLiveness,
 		checkSelection, checkAtMostOnce, checkJobs, checkPauses, checkAudit, checkIsolation, checkWaits, checkBounds, checkQueues,
-		checkTransforms, checkDelays, checkExpiry, checkReminders,
+		checkTransforms, checkDelays, checkExpiry, checkRejections, checkReminders,
 	}
 	if !in.Expect.Swarm {
 		checks = append(checks, checkVacuity)

@@ -136,6 +136,13 @@ func TestACheckOfFeaturesFailsUnlessThereIsAReason(t *testing.T) {
 			in.hook().BackoffMax, in.Attempts[0].RetryAfter = time.Minute, 3*time.Second
 			in.again(1, second)
 		}, func(in *Input) { in.hook().BackoffMax = time.Second }},
+		"a rejected event that is sent again": {"rejections", "although it was rejected", func(in *Input) {
+			in.again(1, 100*second).Status = 400
+			in.again(1, 200*second)
+		}, func(in *Input) {
+			retry := history.Action{Kind: history.Retry, Channel: in.hook().Channel, Emitter: "hook", From: 199 * second, To: 199 * second}
+			in.Actions = append(in.Actions, retry)
+		}},
 		"too many attempts at once": {"bounds", "its concurrency is 1", func(in *Input) {
 			in.hook().BatchEvents, in.hook().Concurrency = 1, 1
 			in.again(1, second).Until = 3 * second

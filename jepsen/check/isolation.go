@@ -38,6 +38,8 @@ func faultSpans(in Input, emitter string) (all []span) {
 			backoff := 2 * int64(own.BackoffMax)
 			if parks := own.Ordered && !own.GivesUp; !parks { // a parked event waits for the longest backoff at once
 				backoff = min(backoff, 2*(end-f.T))
+			} else if f.Kind == "dest-reject" { // its keys stay parked until an operator acts
+				end = math.MaxInt64 / 4
 			}
 			all = append(all, span{f.T, end + recovery + backoff})
 		}

@@ -93,6 +93,8 @@ type DeadLetter struct {
 	Events   int    `json:"events,omitempty"` // of a parked or retrying batch
 	// Redeliveries counts the replays that have failed.
 	Redeliveries int `json:"redeliveries,omitempty"`
+	// Rejected means that only an operator resends it.
+	Rejected bool `json:"rejected,omitempty"`
 }
 
 // Page is one page of committed events.

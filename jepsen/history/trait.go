@@ -58,6 +58,7 @@ const (
 	Pause        ActionKind = "pause"
 	Discard      ActionKind = "discard"
 	Replay       ActionKind = "replay"
+	Retry        ActionKind = "retry"
 	LettersJob   ActionKind = "job of dead letters"
 	DeliveredJob ActionKind = "job of delivered events"
 )

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"math"
 	"net/http"
 	"net/url"
 	"slices"
@@ -14,13 +15,39 @@ import (
 	"penstock/jepsen/history"
 )
 
-// retryEmitter asks an emitter to retry now. The checkers make no allowance for it, because it only ends waits that
-// Penstock chose itself.
+// retryEmitter asks an emitter to retry now, which also resends its rejected parked events.
 func retryEmitter(a *action) {
 	c, _ := a.channel()
-	var result apitype.Retried
-	if a.post(a.ctx, "/v1/emitters/"+c.Name+"/"+a.Target+"/retry", apitype.ReasonRequest{Reason: a.reason()}, &result) == nil {
+	if result, err := a.retry(a.ctx, c.Name, a.Target, a.reason()); err == nil {
 		a.confirm("%+v", result)
+	}
+}
+
+// retry retries an emitter, and records that for the checkers.
+func (r *run) retry(ctx context.Context, channel, emitter, reason string) (result apitype.Retried, err error) {
+	record := &history.Action{Kind: history.Retry, From: r.clock.Now(), To: math.MaxInt64, Channel: channel, Emitter: emitter}
+	r.operator.mu.Lock()
+	r.actions = append(r.actions, record)
+	r.operator.mu.Unlock()
+
+	err = r.post(ctx, "/v1/emitters/"+channel+"/"+emitter+"/retry", apitype.ReasonRequest{Reason: reason}, &result)
+	if !errors.Is(err, errUnknown) {
+		record.To = r.clock.Now()
+	}
+	return result, err
+}
+
+// resendRejected retries the emitters that have rejected parked events, as an operator does after fixing the destination.
+// The other emitters must recover by themselves.
+func (r *run) resendRejected(ctx context.Context, channel string) {
+	parked, _ := r.anyClient().AllDeadLetters(ctx, url.Values{"channel": {channel}, "state": {"parked"}})
+
+	retried := map[string]bool{}
+	for _, d := range parked {
+		if d.Rejected && !retried[d.Emitter] {
+			retried[d.Emitter] = true
+			_, _ = r.retry(ctx, channel, d.Emitter, "the end") // resolve tries again
+		}
 	}
 }
 

@@ -182,9 +182,11 @@ func (r *run) controlJob(ctx context.Context, id, verb string) error {
 }
 
 // scheduleResumes demands that scheduled replays go on once the destinations are fixed. Each emitter that has a dead
-// letter without a failed replay must deliver something. Poison and parked events are not in that list.
+// letter without a failed replay must deliver something. Poison, parked and rejected events do not count.
 func (r *run) scheduleResumes() {
 	before := map[string]int{} // by emitter
+	awaitsReplay := func(d client.DeadLetter) bool { return d.Redeliveries == 0 && !d.Rejected }
+
 	r.within("scheduled replays", 5*time.Minute, func(ctx context.Context) (waiting error) {
 		for name, e := range r.contracts {
 			list, err := r.anyClient().AllDeadLetters(ctx, url.Values{
@@ -199,7 +201,7 @@ func (r *run) scheduleResumes() {
 			before[name] = max(before[name], len(list))
 			if len(list) < before[name] {
 				r.reach(scheduleDelivered)
-			} else if !e.AtMostOnce && e.Timing.ExpireAfter == 0 && slices.ContainsFunc(list, func(d client.DeadLetter) bool { return d.Redeliveries == 0 }) {
+			} else if !e.AtMostOnce && e.Timing.ExpireAfter == 0 && slices.ContainsFunc(list, awaitsReplay) {
 				waiting = fmt.Errorf("%s still has its %d dead letters", name, len(list))
 			}
 		}

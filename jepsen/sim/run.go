@@ -179,6 +179,9 @@ func (r *run) underLoad() {
 	// Keep the destinations failing a little longer, because the last healthy events must arrive in time despite that.
 	time.Sleep(6 * time.Second)
 	r.destinations.locked(func() { r.destinations.fixed = true })
+	for _, name := range r.plan.judged() {
+		r.resendRejected(last, name) // a parked key may have filled the log, and so hold up the writers
+	}
 
 	if r.plan.Flood {
 		r.within("flood deleted", healthTimeout, r.endFlood)
@@ -205,6 +208,7 @@ func (r *run) resolve() {
 			}
 
 			r.resumeAll(ctx, l)
+			r.resendRejected(ctx, name)
 			if i := slices.IndexFunc(l.Emitters, func(row apitype.LedgerRow) bool { return row.Pending > 0 }); i >= 0 {
 				time.Sleep(time.Second)
 				return fmt.Errorf("deliveries are pending: %+v", l.Emitters[i])

@@ -45,6 +45,7 @@ func deadLetterOf(d fsm.FailedDelivery, cal calendar.Calendar) apitype.DeadLette
 		BatchID:        d.BatchID,
 		Redeliveries:   d.Redeliveries,
 		MaxRetries:     d.MaxRetries,
+		Rejected:       d.Rejected,
 		InReplay:       d.Claimed,
 		Events:         d.StuckEvents,
 		Fingerprint:    d.Fingerprint.String(),

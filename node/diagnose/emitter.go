@@ -124,7 +124,7 @@ func (v *view) emitter(c *fsm.ChannelInfo, declared *spec.Emitter, row fsm.Balan
 		}
 
 		// An old response is left out, because it may quote a payload that is no longer needed.
-		if s.Retrying > 0 || v.now.Sub(f.At) < recently {
+		if s.Retrying > 0 || e.ParkedKeys > 0 || v.now.Sub(f.At) < recently {
 			e.LastFailure.Response = f.Body.For(v.consumer(c.Name))
 		}
 	}

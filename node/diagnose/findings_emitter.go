@@ -292,7 +292,7 @@ func (v *view) causesOf(e *emitter, groups []*deadletter.Group, state string) (c
 			largest = g
 			c.example = v.example(e, of.Newest.Seq)
 			c.first = g.First
-			c.rejected = of.Newest.Class == delivery.ClassPermanent && !c.inSpec
+			c.rejected = delivery.RejectedForGood(of.Newest.Class, of.Newest.Cause)
 		}
 
 		types[g.Type] = true
@@ -320,6 +320,8 @@ func (v *view) causesOf(e *emitter, groups []*deadletter.Group, state string) (c
 
 func selector(e *emitter) string { return " " + e.String() }
 
+const notResent = " Rejected events are not resent automatically."
+
 func (v *view) parkedFinding(e *emitter, groups []*deadletter.Group) apitype.Finding {
 	c := v.causesOf(e, groups, fsm.StateParked)
 	f := apitype.Finding{
@@ -329,6 +331,9 @@ func (v *view) parkedFinding(e *emitter, groups []*deadletter.Group) apitype.Fin
 		Consequence: "Later events of " + verb(e.ParkedKeys, "this key", "these keys") + " are not sent. " + v.waiting(e),
 		Remedy:      "Fix the destination and retry the emitter, or discard the parked events.",
 		Command:     "penstock emitter retry " + e.String(),
+	}
+	if c.rejected {
+		f.Consequence += notResent
 	}
 	if c.inSpec {
 		f.Remedy = "Fix the emitter's spec and retry the emitter, or discard the parked events."
@@ -362,6 +367,9 @@ func (v *view) deadFinding(e *emitter, groups []*deadletter.Group) apitype.Findi
 		}
 	case c.subject != "":
 		f.Title += " of " + c.subject
+	}
+	if c.rejected {
+		f.Consequence += notResent
 	}
 	return deadLetters.of(severity(ongoing && n > 1), f)
 }

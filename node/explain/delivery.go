@@ -112,6 +112,8 @@ func (s *Service) explainDead(f found, em fsm.EmitterInfo, d *apitype.Delivery) 
 		d.Next = "it stays until you discard it, because an at-most-once channel does not allow replays"
 	case em.Paused:
 		d.Next = "the emitter is paused"
+	case l.State == fsm.StateDead && l.Rejected:
+		d.Next = "the destination rejected it permanently, so it stays a dead letter until you replay or discard it; to replay it, run penstock dlq replay " + l.ID
 	case l.State == fsm.StateDead && !em.Spec.DeadLetter.Exhausted(l.Redeliveries):
 		d.Next = fmt.Sprintf("%s replays it on schedule (%d of %d done); to replay it now, run penstock dlq replay %s", keeper, l.Redeliveries, l.MaxRetries, l.ID)
 		if em.Spec.ExpireAfter > 0 {
@@ -202,6 +204,10 @@ func (s *Service) explainRetry(f found, em fsm.EmitterInfo, run fsm.Batch, r fsm
 	// Any event of a batch may have a key, so assume that one with several events is bound to a lane.
 	bound := em.Order == spec.OrderTotal || (em.Order == spec.OrderKey && (f.event.OrderKey() != "" || run.First != run.Last))
 	next := emit.Next(em.Spec.Retry, emit.Seed(em.EmitterRef, run.First), tried, bound && em.OnKeyFailure == "park", time.Duration(r.RetryAfter))
+	if delivery.RejectedForGood(r.Class, r.Cause) {
+		explainRejected(next.Parked, d)
+		return
+	}
 	d.NextAttempt = em.Calendar.Convert(next.At).Format(time.RFC3339Nano)
 
 	ttl := time.Duration(em.Spec.Retry.TTL)
@@ -226,6 +232,16 @@ func (s *Service) explainRetry(f found, em fsm.EmitterInfo, run fsm.Batch, r fsm
 	if r.RetryAfter > 0 {
 		d.Next += fmt.Sprintf("; the last response had a Retry-After of %s", time.Duration(r.RetryAfter).Round(time.Second))
 	}
+}
+
+// explainRejected describes a pending delivery that gets no further attempt by itself.
+func explainRejected(parked bool, d *apitype.Delivery) {
+	if !parked {
+		d.Next = "the destination rejected it permanently, so it becomes a dead letter without another attempt"
+		return
+	}
+	d.Next = "the destination rejected it permanently, so its key is parked and later events wait until you resend or discard it; " +
+		"to resend it, run penstock dlq replay " + d.DeadLetterID
 }
 
 // batchID reads the positions of a batch's ends from the log.

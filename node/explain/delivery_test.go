@@ -132,3 +132,13 @@ func TestExplainIgnoresOutcomesOfAnOldEpoch(t *testing.T) {
 	require.Equal(t, command.OK, s.Report(now, outcome(delivery.Discarded, 1, s.Now())))
 	require.Equal(t, "discarded", s.delivery("a").State)
 }
+
+func TestARejectedEventIsPromisedNoNextAttempt(t *testing.T) {
+	s, em := hooked(t, func(c *spec.Channel) { c.Order = spec.OrderTotal })
+	s.Send("orders", "a")
+	require.Equal(t, command.OK, s.Report(em, failed(1, s.Now(), delivery.ClassPermanent)))
+
+	d := s.delivery("a")
+	require.Empty(t, d.NextAttempt)
+	require.Contains(t, d.Next, "until you resend or discard it")
+}

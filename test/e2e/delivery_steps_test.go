@@ -139,8 +139,13 @@ func TestAKillAtEachStepOfDelivery(t *testing.T) {
 		pause()
 	}
 	replaying := func() { replay(func(int) int { return 0 }) }
-	// The newest records are in the active file, which is sealed before one of its records is rewritten.
-	sealing := func() { s.send(); replay(func(n int) int { return n - 1 }) }
+	// The newest records are in the active file, which is sealed before one of its records is rewritten. A larger file
+	// waits longer for its rewrite, so it must grow slowly.
+	sealing := func() {
+		s.send()
+		time.Sleep(time.Second)
+		replay(func(n int) int { return n - 1 })
+	}
 	s.send()
 	for range scale(t, 20, 2) {
 		for _, point := range []string{"emit.before_send", "emit.after_send", "dlq.after_fsync", "emit.after_outcome"} {

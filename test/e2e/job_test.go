@@ -93,7 +93,7 @@ func finishedEvents(g *group, n, status int) *batchRecorder {
 func TestReplayJobsFromTheCommandLine(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{Size: 1, Single: true})
-	dest := finishedEvents(g, 1000, http.StatusNotFound)
+	dest := finishedEvents(g, 1000, http.StatusGone)
 	out, _ := g.run(0, "", "dlq", "replay", "orders/w", "--error", "4xx", "--since", "2h", "--wait")
 	require.Regexp(t, `1000 +1000 +0 +0 +0 +0 +0`, out)
 	out, warnings := g.run(0, "", "replay", "orders/w", "--since", "2h", "--dry-run")
@@ -118,7 +118,7 @@ func TestReplayJobSurvivesTheDeathOfOwnerAndLeader(t *testing.T) {
 		n = 1_000_000
 	}
 	t.Run(apitype.JobDelivered, func(t *testing.T) { replayThroughKills(t, apitype.JobDelivered, n, http.StatusOK) })
-	t.Run(apitype.JobDeadLetters, func(t *testing.T) { replayThroughKills(t, apitype.JobDeadLetters, n, http.StatusNotFound) })
+	t.Run(apitype.JobDeadLetters, func(t *testing.T) { replayThroughKills(t, apitype.JobDeadLetters, n, http.StatusGone) })
 }
 
 func replayThroughKills(t *testing.T, kind string, n, status int) {

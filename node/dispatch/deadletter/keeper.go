@@ -57,7 +57,8 @@ const handOverRounds = 3
 // Pruning reads the whole volume. It runs at most every pruneInterval and for at most 1/pruneDivisor of the time, and
 // only if the number of records differs from the number of open dead letters. It also runs every
 // forcePruneInterval, because deleted files can hide obsolete records in that count. While the volume rejects records,
-// pruneInterval does not apply, because obsolete ones may be what holds an emitter.
+// pruneInterval does not apply, because obsolete ones may be what holds an emitter. A small volume is cheap to
+// rewrite, so it has a shorter interval.
 const (
 	pruneInterval      = time.Minute
 	pruneDivisor       = 20
@@ -108,7 +109,7 @@ func (k *VolumeKeeper) Upkeep(ctx context.Context) {
 
 		pause := pruneDivisor * time.Since(now)
 		k.urgentPruneAt = time.Now().Add(pause)
-		k.pruneAt = time.Now().Add(max(pruneInterval, pause))
+		k.pruneAt = time.Now().Add(max(min(pruneInterval, k.Volume.RewritePause()), pause))
 		k.forceAt = now.Add(forcePruneInterval)
 		if deadline := now.Add(k.PruneWithin); k.PruneWithin > 0 && deadline.Before(k.forceAt) {
 			k.forceAt = deadline

@@ -275,11 +275,26 @@ func TestKeeperReadsTheVolumeOnlyIfItMayHaveSurplusRecords(t *testing.T) {
 	}
 	require.Zero(t, reads)
 	require.Equal(t, command.OK, x.Report(x.e, command.Outcome{First: 1, Last: 1, Kind: delivery.Replayed}))
-	began := time.Now()
 	k.Upkeep(t.Context())
 	require.Equal(t, 2, volume.Len())
 	require.NotZero(t, reads)
-	require.GreaterOrEqual(t, k.pruneAt.Sub(began), pruneInterval, "not twice within a minute")
+}
+
+func TestKeeperPrunesALargeVolumeOnlyOnceAMinute(t *testing.T) {
+	x := newCut(t)
+	volume, err := dlq.Open("/dlq", dlq.Config{NodeID: "n1", FS: memfs.New()})
+	require.NoError(t, err)
+	defer volume.Close()
+
+	large := x.record(1)
+	large.Reason = strings.Repeat("x", 2<<20)
+	require.NoError(t, volume.Append(t.Context(), []dlq.Record{large}))
+	x.bury(delivery.Dead, 1, 1)
+
+	k := x.keeper(volume)
+	began := time.Now()
+	k.Upkeep(t.Context())
+	require.GreaterOrEqual(t, k.pruneAt.Sub(began), pruneInterval)
 }
 
 // The rounds of two nodes are not in step. A dead letter must be in some volume whichever node goes first.
@@ -338,6 +353,7 @@ func TestARejectedRecordHasObsoleteOnesPrunedInTheNextRound(t *testing.T) {
 			return volume.Append(t.Context(), []dlq.Record{{ID: fmt.Sprint(n), State: dlq.Dead, Channel: "c", Seq: 1, Owner: "n1", Event: testbed.Event("a")}})
 		}
 		round()
+		k.pruneAt = time.Now().Add(pruneInterval) // as for a large volume
 		require.NoError(t, write(0))
 		round()
 		require.Equal(t, 1, volume.Len(), "there is no hurry while there is space")

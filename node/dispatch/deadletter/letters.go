@@ -146,6 +146,7 @@ func (l *replaySource) letterOf(d *fsm.FailedDelivery) (replay.OpenLetter, error
 		Redeliveries: d.Redeliveries,
 		BatchID:      d.BatchID,
 		Claimed:      d.Claimed,
+		Rejected:     d.Rejected,
 		Stamp:        d.Stamp,
 	}
 	if d.BatchID == "" || d.BatchID == l.machine.BatchID(d.EmitterRef, d.Position, d.Position) {
@@ -309,18 +310,18 @@ func proposeLetters(ctx context.Context, through Cluster, c command.Command) ([]
 	return res.States, nil
 }
 
-// Resolved implements replay.LetterStore.
+// Resolved implements replay.LetterStore. It leaves the records of closed letters to the VolumeKeeper, which removes many
+// in one rewrite.
 func (l *replaySource) Resolved(ctx context.Context, results []replay.Result) {
-	changes := make([]dlq.Change, len(results))
-	for i, r := range results {
+	var failed []dlq.Change
+	for _, r := range results {
 		l.resolved(r.Letter.Seq)
-		changes[i] = dlq.Change{ID: r.Letter.ID, Resolved: r.Closed, RedeliveryCount: int(r.Letter.Redeliveries)}
 		if !r.Closed {
-			changes[i].Attempt = &r.Attempt
+			failed = append(failed, dlq.Change{ID: r.Letter.ID, RedeliveryCount: int(r.Letter.Redeliveries), Attempt: new(r.Attempt)})
 		}
 	}
 
-	if err := l.volume.Update(ctx, changes); err != nil {
+	if err := l.volume.NoteReplays(ctx, failed); err != nil {
 		l.log.Warn("cannot write the result of a replay to the dead-letter volume", "error", err)
 	}
 }

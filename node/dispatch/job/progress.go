@@ -67,7 +67,8 @@ func (p *progress) follow(ctx context.Context, window <-chan *step) error {
 			p.cmd.Filtered = append(p.cmd.Filtered, head.filtered...)
 			p.cmd.Next = head.next
 			p.cmd.Resolved = append(p.cmd.Resolved, head.resolved...)
-			if len(p.cmd.Resolved)+len(p.cmd.Filtered)+len(p.cmd.Blocked) < commitItems {
+			p.cmd.Rejected = append(p.cmd.Rejected, head.rejectedLetters...)
+			if len(p.cmd.Resolved)+len(p.cmd.Filtered)+len(p.cmd.Rejected)+len(p.cmd.Blocked) < commitItems {
 				continue
 			}
 		case <-tick.C:
@@ -88,8 +89,9 @@ func (p *progress) commit(ctx context.Context) error {
 		return nil
 	}
 
-	// The dead letters and the poison of one batch can interleave, so the list may be out of order.
+	// The dead letters and the poison of one batch can interleave, so the lists may be out of order.
 	slices.Sort(p.cmd.Resolved)
+	slices.Sort(p.cmd.Rejected)
 	res, err := p.propose(ctx)
 	for err != nil && loop.Sleep(ctx, pollInterval) {
 		res, err = p.propose(ctx)
@@ -105,6 +107,7 @@ func (p *progress) commit(ctx context.Context) error {
 	p.cmd.JobResults = command.JobResults{}
 	p.cmd.Resolved = nil
 	p.cmd.Filtered = nil
+	p.cmd.Rejected = nil
 	return nil
 }
 

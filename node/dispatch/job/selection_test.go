@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/emit"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
@@ -135,5 +136,17 @@ func TestAJobJudgesDueTimesByTheCalendar(t *testing.T) {
 
 		h.start(command.JobStart{FromLog: true}, "e")
 		h.finish(1, 0, 0, 0)
+	})
+}
+
+func TestADeadLetterThatIsRejectedInAJobGetsNoScheduledReplay(t *testing.T) {
+	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
+		h.finished(3, delivery.Dead, 503)
+		h.reject(2, emit.Result{Class: delivery.ClassPermanent, Status: 402})
+
+		h.start(command.JobStart{}, "e")
+		h.finish(2, 1, 0, 0)
+
+		require.True(t, h.Machine.DeadLetters("", "", "")[0].Rejected)
 	})
 }

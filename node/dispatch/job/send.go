@@ -94,6 +94,7 @@ func (s supplier) Settle(v replay.Verdict) {
 			s.succeed(run)
 		case v.Last, target.Rejected(res.Class):
 			s.fail(run, res)
+			s.noteRejection(run, res)
 			// The sink has held back the later events. A retry would let them overtake the rejected one.
 			v.Last = v.Last || (parks && res.Class == delivery.ClassPermanent)
 		default:
@@ -109,6 +110,16 @@ func (s supplier) succeed(deliveries []emit.Delivery) {
 		for i := range deliveries {
 			s.resolved = append(s.resolved, deliveries[i].Seq)
 		}
+	}
+}
+
+// noteRejection keeps the schedule from replaying dead letters that their destination has now rejected for good.
+func (s supplier) noteRejection(deliveries []emit.Delivery, res emit.Result) {
+	if !s.job.Resolves() || !delivery.RejectedForGood(res.Class, res.Cause) {
+		return
+	}
+	for i := range deliveries {
+		s.rejectedLetters = append(s.rejectedLetters, deliveries[i].Seq)
 	}
 }
 

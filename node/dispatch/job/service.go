@@ -104,16 +104,17 @@ func (s *Service) resume(ctx context.Context, id [16]byte, cfg emit.Config, deps
 
 // step moves a job's cursor to next. It has one batch, or only events that are not sent.
 type step struct {
-	batch    emit.Batch
-	bytes    uint64
-	accepted int64 // stamp of the batch's first event
-	next     uint64
-	results  command.JobResults
-	rejected command.JobResults // the events that the target's selection has rejected; they block no key
-	resolved []uint64           // the dead letters to close as delivered
-	filtered []uint64           // the poison to close as filtered
-	made     bool               // the results are complete
-	done     chan struct{}      // closed when the fields no longer change
+	batch           emit.Batch
+	bytes           uint64
+	accepted        int64 // stamp of the batch's first event
+	next            uint64
+	results         command.JobResults
+	rejected        command.JobResults // the events that the target's selection has rejected; they block no key
+	resolved        []uint64           // the dead letters to close as delivered
+	filtered        []uint64           // the poison to close as filtered
+	rejectedLetters []uint64           // the dead letters that the destination has rejected for good
+	made            bool               // the results are complete
+	done            chan struct{}      // closed when the fields no longer change
 }
 
 // read yields the job's remaining steps in log order, until yield returns false or ctx ends.

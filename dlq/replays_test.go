@@ -1,0 +1,64 @@
+package dlq
+
+import (
+	"bytes"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/internal/vfs/memfs"
+)
+
+// writtenReplays returns the number of replays that the first record has in its file.
+func writtenReplays(t *testing.T, v *Volume) int {
+	r, found, err := v.find(1, record(1).ID)
+	require.NoError(t, err)
+	require.True(t, found)
+	return r.RedeliveryCount
+}
+
+func TestFailedReplaysAreVisibleAtOnceAndWrittenTogetherLater(t *testing.T) {
+	c := &clock{at}
+	v := open(t, memfs.New(), func(cfg *Config) { cfg.Now = c.Now })
+	require.NoError(t, v.Append(t.Context(), records(1, 500)))
+	id := record(1).ID
+	before := writtenReplays(t, v)
+
+	for n := range 3 {
+		require.NoError(t, v.NoteReplays(t.Context(), []Change{failedReplay(id, before+n+1)}))
+		c.now = c.now.Add(time.Second)
+		require.NoError(t, v.Maintain())
+	}
+	require.Equal(t, before, writtenReplays(t, v))
+
+	got, _, err := v.Get(id)
+	require.NoError(t, err)
+	require.Equal(t, record(1).AttemptCount+3, got.AttemptCount)
+	var early, late bytes.Buffer
+	_, err = v.Export(t.Context(), &early, nil)
+	require.NoError(t, err)
+
+	c.now = c.now.Add(maxReplayWait)
+	require.NoError(t, v.Maintain())
+	require.Equal(t, before+3, writtenReplays(t, v))
+	_, err = v.Export(t.Context(), &late, nil)
+	require.NoError(t, err)
+	require.Equal(t, late.String(), early.String())
+}
+
+func TestFailedReplaysAreWrittenAtTheirLimitAndAtClose(t *testing.T) {
+	fsys := memfs.New()
+	v := open(t, fsys, func(*Config) {})
+	require.NoError(t, v.Append(t.Context(), records(1, 1)))
+	id := record(1).ID
+
+	require.NoError(t, v.NoteReplays(t.Context(), slices.Repeat([]Change{failedReplay(id, 8)}, maxUnwrittenReplays)))
+	require.Equal(t, 8, writtenReplays(t, v))
+	require.Empty(t, v.unwrittenReplays())
+
+	require.NoError(t, v.NoteReplays(t.Context(), []Change{failedReplay(id, 9)}))
+	require.NoError(t, v.Close())
+	require.Equal(t, 9, writtenReplays(t, open(t, fsys, func(*Config) {})))
+}

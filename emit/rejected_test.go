@@ -1,0 +1,124 @@
+package emit
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/internal/delivery"
+	"penstock/internal/spec"
+)
+
+// withRejectedEvent runs an emitter that has parked the event 1 after a 402. The event 2 waits behind it. restart begins a
+// new Run with the current cfg.
+func withRejectedEvent(t *testing.T, test func(t *testing.T, w *harness, cfg *Config, restart func())) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newHarness(t)
+		w.add(1, 5)
+		w.add(1, 5)
+		w.deliver = func(_ context.Context, b *Batch) Result {
+			if b.First == 1 {
+				return Result{Class: delivery.ClassPermanent, Status: 402, Reason: "declined"}
+			}
+			return Result{OK: true}
+		}
+
+		cfg := config()
+		cfg.Order = spec.OrderKey
+		cfg.OnKeyFailure = "park"
+		cfg.Resolved = func(first, _ uint64) bool { return w.kind(first) != 0 }
+		w.control = NewControl()
+		stop := w.start(cfg)
+		defer func() { noError(t, stop) }()
+		time.Sleep(time.Second)
+
+		test(t, w, &cfg, func() {
+			noError(t, stop)
+			w.control = NewControl()
+			stop = w.start(cfg)
+		})
+	})
+}
+
+func TestARejectedEventIsNotResentEvenByTheNextRun(t *testing.T) {
+	withRejectedEvent(t, func(t *testing.T, w *harness, _ *Config, restart func()) {
+		time.Sleep(time.Hour)
+		restart()
+		time.Sleep(time.Hour)
+		require.Equal(t, []string{"c1"}, w.order())
+
+		status, err := w.control.Status(t.Context())
+		require.NoError(t, err)
+		require.Zero(t, status.NextAttempt)
+		require.Zero(t, status.Retrying)
+	})
+}
+
+func TestARejectedEventIsResentOnceForEachRequestOfAnOperator(t *testing.T) {
+	withRejectedEvent(t, func(t *testing.T, w *harness, _ *Config, _ func()) {
+		require.Equal(t, ReplayNotDelivered, w.control.Retry(t.Context(), 1).State)
+		time.Sleep(time.Hour)
+		require.Len(t, w.sent("c1"), 2)
+
+		stuck, _, err := w.control.RetryAll(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, 1, stuck)
+		time.Sleep(time.Second)
+
+		// A successful retry of another event ends all waits, but releases no rejected event.
+		w.look(func(r *runner) { r.push().hurryRest(time.Now()) })
+		time.Sleep(time.Hour)
+		require.Len(t, w.sent("c1"), 3)
+	})
+}
+
+func TestARetryOfTheEmitterCoversRejectedEventsThatAreNotReadYet(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newHarness(t)
+		cfg := config()
+		cfg.Order = spec.OrderKey
+		cfg.OnKeyFailure = "park"
+		w.prior[1] = Prior{Attempts: 1, Class: delivery.ClassPermanent, FirstFailed: time.Now(), LastFailed: time.Now()}
+		w.control = NewControl()
+		stop := w.start(cfg)
+		time.Sleep(time.Second)
+
+		_, _, err := w.control.RetryAll(t.Context())
+		require.NoError(t, err)
+		w.add(1, 5)
+		time.Sleep(time.Second)
+
+		noError(t, stop)
+		require.Equal(t, delivery.Delivered, w.kind(1))
+	})
+}
+
+func TestARejectedEventFreesItsKeyWhenItIsDiscarded(t *testing.T) {
+	withRejectedEvent(t, func(t *testing.T, w *harness, _ *Config, _ func()) {
+		w.set(func() { w.resolved[1] = delivery.Discarded })
+		time.Sleep(time.Minute)
+		require.Equal(t, []string{"c1", "c2"}, w.order())
+	})
+}
+
+func TestARejectedEventBecomesADeadLetterUnsentOnceTheSpecStopsParking(t *testing.T) {
+	for name, change := range map[string]func(*Config){
+		"skip":     func(cfg *Config) { cfg.OnKeyFailure = "skip" },
+		"no order": func(cfg *Config) { cfg.Order = spec.OrderNone },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withRejectedEvent(t, func(t *testing.T, w *harness, cfg *Config, restart func()) {
+				change(cfg)
+				restart()
+				time.Sleep(5 * time.Second)
+
+				require.Equal(t, []string{"c1", "c2"}, w.order())
+				require.Equal(t, delivery.Dead, w.kind(1))
+				require.Equal(t, delivery.ClassPermanent, w.letters[0].Class)
+			})
+		})
+	}
+}
