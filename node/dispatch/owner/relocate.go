@@ -148,6 +148,11 @@ func (rs *relocations) requests(m *fsm.Machine, eligible []string, now time.Time
 			continue
 		}
 
+		// Without a verdict by now, the next attempt would say nothing about the outage that caused the move.
+		if r.stage(e.Owner, eligible, now) == stageOnTrial && now.Sub(r.movedAt) >= roundPause {
+			r.failing = false
+		}
+
 		request, asked := requests[e.Owner]
 		if s := r.stage(e.Owner, eligible, now); asked && s != stageSettled {
 			request.Emitters[s] = append(request.Emitters[s], ref)
@@ -170,7 +175,7 @@ func (rs *relocations) record(m *fsm.Machine, verdicts []verdict, now time.Time,
 		if v.Works {
 			rs.recordSuccess(e, now, log)
 		} else {
-			rs.recordFailure(e, v.Reason)
+			rs.recordFailure(e, v.Reason, now)
 			failed = append(failed, e)
 		}
 	}
@@ -178,7 +183,7 @@ func (rs *relocations) record(m *fsm.Machine, verdicts []verdict, now time.Time,
 }
 
 // recordFailure notes that an emitter fails from its owner. The caller holds mu.
-func (rs *relocations) recordFailure(e fsm.Ownership, reason string) {
+func (rs *relocations) recordFailure(e fsm.Ownership, reason string, now time.Time) {
 	if rs.of == nil {
 		rs.of = map[delivery.EmitterRef]*relocation{}
 	}
@@ -186,7 +191,12 @@ func (rs *relocations) recordFailure(e fsm.Ownership, reason string) {
 		rs.of[e.Ref] = &relocation{home: e.Owner}
 	}
 
+	// A new outage begins a new round, because the nodes that failed in an earlier one may have been repaired.
 	r := rs.of[e.Ref]
+	if !r.failing && now.Sub(r.movedAt) >= roundPause {
+		r.failedFrom = nil
+	}
+
 	r.failing = true
 	r.failedFrom = append(without(r.failedFrom, e.Owner), e.Owner)
 	r.reason = reason
@@ -239,6 +249,11 @@ func (rs *relocations) moveOn(m *fsm.Machine, failed []fsm.Ownership, eligible [
 		untried := r.untried(eligible)
 		if len(untried) == 0 || len(moves) == movesPerSurvey {
 			continue
+		}
+
+		// Nodes that have had a fault of their own come first, so that the round doesn't end on one of them.
+		if i := slices.IndexFunc(untried, func(id string) bool { return slices.Contains(r.success.FailedFrom, id) }); i >= 0 {
+			untried = untried[i : i+1]
 		}
 
 		r.movedTo = slices.MinFunc(untried, func(a, b string) int { return cmp.Compare(load[a], load[b]) })

@@ -283,3 +283,32 @@ func TestAFailoverAvoidsTheNodeFromWhichAnEmitterHasFailed(t *testing.T) {
 	nodes := append(live("n1", "n3"), Node{ID: "n2", Silent: moveAfter})
 	require.Equal(t, []move{{Node: "n3"}}, place([]placement{relocated}, nodes))
 }
+
+func TestALaterOutageTriesTheNodeOfAnEarlierFailureAgain(t *testing.T) {
+	withFleet(t, 3, func(t *testing.T, f *fleet) {
+		f.respond(refuses, "n1")
+		f.sendFor(time.Second)
+		time.Sleep(roundPause + time.Minute)
+		require.Equal(t, "n2", f.first().Owner)
+
+		f.respond(accepts, "n1")
+		f.respond(refuses, "n2", "n3")
+		f.sendFor(time.Minute)
+
+		require.Equal(t, "n1", f.first().Owner)
+	})
+}
+
+func TestATrialWithoutAVerdictEnds(t *testing.T) {
+	withFleet(t, 3, func(t *testing.T, f *fleet) {
+		f.respond(refuses, "n1")
+		f.respond(unavailable, "n2")
+		f.sendFor(time.Second)
+		time.Sleep(roundPause + time.Minute)
+
+		f.respond(accepts, threeNodes...)
+		f.sendFor(10 * time.Second)
+
+		require.Empty(t, f.placer.Relocated(), "a success so much later says nothing about n1")
+	})
+}

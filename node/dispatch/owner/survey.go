@@ -92,7 +92,7 @@ func (r *Runners) verdicts(ctx context.Context, request surveyRequest) ([]verdic
 		switch {
 		case reach == target.Reached && inOutage:
 			v.Works = true
-		case fails && failures[s] < movesPerSurvey:
+		case fails && failures[s] < movesPerSurvey && pending(r.deps.Machine, *c.started) > 0:
 			v.Reason = emit.OneLine(reason)
 			failures[s]++
 		default:
