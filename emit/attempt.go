@@ -25,7 +25,9 @@ func (p *push) startAttempts(now time.Time) {
 	p.startRequested(now)
 	p.giveUpRejected(now)
 	p.giveUpSpent(now)
-	for p.run.mayStart() {
+
+	// An operator's retry that is still waiting lacks a slot or memory, and gets the next that is free.
+	for p.run.mayStart() && p.requested.len() == 0 {
 		batch, askAgain := p.chooser.next(now)
 		p.wakeAt = earliest(p.wakeAt, askAgain)
 		if batch == nil {
@@ -39,7 +41,7 @@ func (p *push) startAttempts(now time.Time) {
 
 		if p.cfg.atMostOnce() && !batch.pushed.announced {
 			// Keep the slot and the memory during the commit, so that an announced attempt can be sent immediately.
-			p.run.memory.reserve(batch, p.run.hangs)
+			p.run.memory.reserve(batch)
 			p.run.outbox.note(batch, delivery.Attempted, batch.newOutcome(p.cfg.Now()))
 			continue
 		}
@@ -54,7 +56,7 @@ func (p *push) launch(batch *trackedBatch, cause string) {
 	deliveries := batch.deliveries
 	prior := Prior{Attempts: batch.attempts}
 	requested := batch.operator != nil
-	p.run.memory.reserve(batch, p.run.hangs)
+	p.run.memory.reserve(batch)
 
 	p.run.background(func() func() {
 		d := attemptDone{batch: batch, deliveries: deliveries, cause: cause}
@@ -118,7 +120,8 @@ func (p *push) onAttempt(d attemptDone) {
 		p.run.memory.load(batch, d.deliveries)
 		p.finishGivingUp(batch, d.cause)
 	case d.sent.Fate == target.Withheld:
-		// If the lease is valid, the attempt was withheld because the epoch has ended. Pause, or the loop would spin.
+		// If the lease is valid, the attempt was withheld because the epoch has ended or the batch has expired. Pause, or
+		// the loop would spin.
 		if p.run.deps.Lease.Valid() {
 			batch.due = now.Add(withheldPause)
 		}

@@ -51,6 +51,7 @@ type trackedBatch struct {
 //	read ──> waiting ───┼─ a retry in its turn ──────────────> retrying ─┘
 //	          │ ^       └─ its TTL in an outage ─────────────> givingUp ─┐
 //	          │ └──── its payload cannot be loaded ──────────────────────┤
+//	          ├──> expiring ─────────────────────────────────────────────┤
 //	          └──> finished <────────────────────────────────────────────┘
 //
 // A batch finishes when its final outcome is committed, or when it turns out to be resolved elsewhere. Of a join, only the

@@ -1,6 +1,9 @@
 package emit
 
-import "penstock/emit/budget"
+import (
+	"penstock/emit/budget"
+	"penstock/internal/spec"
+)
 
 // A Run's capacity is the number of unresolved batches that it may track. It has ownCapacity of its own, and reserves the
 // rest from the node's budget in steps.
@@ -19,15 +22,18 @@ const (
 
 	// modestCapacity is more than the queue of first attempts and the slots of the largest concurrency.
 	modestCapacity = 4096
+	// fewFailures batches can be passed even after a few large backlogs have taken all that they may.
+	fewFailures = 256
 )
 
 // The percentages of the pool up to which a Run may reserve, by its purpose. A tracked batch stays until it is resolved, so
 // what failing emitters have taken may not come back for days.
 const (
-	toReadAhead      = 25
-	toPassFailures   = 75
-	toKeepDelivering = 90
-	toDelayOrLease   = 100
+	toReadAhead       = 25
+	toPassFailures    = 75
+	toPassFewFailures = 85
+	toKeepDelivering  = 90
+	toDelayOrLease    = 100
 )
 
 // reservation is the capacity that a Run has from the node's budget.
@@ -46,8 +52,8 @@ func (r *runner) hasCapacity() bool {
 	}
 
 	waiting := r.mode.waiting()
-	pastFailures := waiting.untried == 0 && 2*(waiting.deferred+r.behindStuck) >= r.waiting
-	if !pastFailures && r.waiting >= r.cfg.MaxWaiting {
+	passesFailures := waiting.untried == 0 && 2*(waiting.deferred+r.behindStuck) >= r.waiting
+	if !passesFailures && r.waiting >= r.cfg.MaxWaiting {
 		return false
 	}
 	if lacking <= 0 {
@@ -55,12 +61,12 @@ func (r *runner) hasCapacity() bool {
 	}
 
 	size := r.reservation.size + max(lacking, capacityStep)
-	if r.reservation.account.Grow(size*trackedBytes, r.purpose(waiting, pastFailures)) {
+	if r.reservation.account.Grow(size*trackedBytes, r.purpose(waiting, passesFailures)) {
 		r.reservation.size = size
 		return true
 	}
 
-	if pastFailures && !r.reservation.denied {
+	if passesFailures && !r.reservation.denied {
 		r.reservation.denied = true
 		r.log.Warn("too many failing or delayed events wait; later events wait too", "waiting", r.waiting, "delayed", r.delays.events)
 	}
@@ -68,16 +74,18 @@ func (r *runner) hasCapacity() bool {
 }
 
 // purpose returns why the Run needs more capacity, as the percentage of the pool that this justifies.
-func (r *runner) purpose(waiting waitCounts, pastFailures bool) int {
+func (r *runner) purpose(waiting waitCounts, passesFailures bool) int {
 	switch {
 	case r.atRest()-waiting.leased < ownCapacity, r.mode.mustRead():
 		return toDelayOrLease
 	case r.progress.isRecent() && r.waiting < modestCapacity:
 		return toKeepDelivering
-	case pastFailures:
-		return toPassFailures
+	case !passesFailures, r.cfg.Order == spec.OrderTotal: // nothing can pass in a single lane
+		return toReadAhead
+	case r.waiting < fewFailures:
+		return toPassFewFailures
 	}
-	return toReadAhead
+	return toPassFailures
 }
 
 // hasCapacityToResume reports whether the Run may track a batch that it has set aside. Some need no reservation, because the

@@ -19,7 +19,8 @@ import (
 //  4. Retries use at most half of the slots.
 //  5. Each queue offers its head. But after every other failed retry, the newest retry moves to the head. And while the
 //     oldest first attempts keep failing, the search offers others (search.go).
-//  6. A payload that was dropped must fit into memory again.
+//  6. The attempt must get its memory. A queue without a running attempt keeps its turn until then, because small batches
+//     from the other queue could otherwise pass a large one forever.
 //  7. The throttle must grant a permit. It has the breakers, the slow start, the rate and the pacer (package target).
 //
 // An operator's retry bypasses the chooser (urgent.go), and so do the additional batches of a join (join.go).
@@ -52,7 +53,7 @@ type throttle interface {
 
 // payloadMemory is what the chooser needs to know about the memory of its Run.
 type payloadMemory interface {
-	// exceedsMemory reports whether the batch needs a reload that does not fit now.
+	// exceedsMemory reports whether an attempt at the batch has to wait for memory.
 	exceedsMemory(batch *trackedBatch) bool
 	// shed may drop the payload of a batch that has to wait.
 	shed(batch *trackedBatch)
@@ -87,6 +88,9 @@ func (c *chooser) next(now time.Time) (chosen *trackedBatch, askAgain time.Time)
 
 		batch := c.candidate(kind)
 		if c.payloads.exceedsMemory(batch) {
+			if c.running(kind) == 0 {
+				break
+			}
 			continue
 		}
 
@@ -124,6 +128,14 @@ func (c *chooser) skipIneligible(kind queueKind, now time.Time) {
 			return
 		}
 	}
+}
+
+// running returns the number of attempts that hold a slot for the queue.
+func (c *chooser) running(kind queueKind) int {
+	if kind == retryQueue {
+		return c.slots.retries
+	}
+	return c.slots.used - c.slots.retries
 }
 
 // turnOrder returns both queues, first the one whose turn it is.

@@ -151,14 +151,19 @@ func TestRetriesHoldAtMostHalfOfTheSlots(t *testing.T) {
 	require.Equal(t, []uint64{1, 5, 2, 6, 3, 7}, one.attempts(6, func(uint64) bool { return false }), "a single slot alternates")
 }
 
-func TestABatchThatDoesNotFitIntoMemoryStopsOnlyItsOwnQueue(t *testing.T) {
-	c := chooserOf(2, 2)
+func TestABatchThatWaitsForMemoryKeepsItsTurnUnlessItsQueueIsBeingServed(t *testing.T) {
+	c := chooserOf(2, 3)
 	c.slots.size = 8
+
 	c.tooLarge = map[uint64]bool{1: true}
-	require.Equal(t, []uint64{3, 4}, numbersOf(c.fill()))
-	require.Len(t, c.requests, 2, "it uses up no permit")
+	require.Empty(t, c.fill())
+	require.Empty(t, c.requests, "it uses up no permit")
+
+	c.tooLarge = map[uint64]bool{2: true}
+	require.Equal(t, []uint64{1, 4, 5}, numbersOf(c.fill()))
+
 	c.tooLarge = nil
-	require.Equal(t, []uint64{1, 2}, numbersOf(c.fill()))
+	require.Equal(t, []uint64{2, 3}, numbersOf(c.fill()))
 }
 
 func TestAQueueThatTheThrottleStopsLeavesItsTurnToTheOther(t *testing.T) {

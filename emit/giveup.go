@@ -43,7 +43,7 @@ func (p *push) finishGivingUp(batch *trackedBatch, cause string) {
 // outage samples the end of the backlog while the breaker is open, oldest sample first.
 type outage struct {
 	samples []backlogSample
-	sortAt  time.Time // when to look for expired retries again
+	sortAt  time.Time // when to look for spent retries again
 
 	inheritedTTL bool // it began under an earlier Run, at least one TTL ago
 }
@@ -53,11 +53,11 @@ type backlogSample struct {
 	end uint64 // deliveries up to this sequence number were waiting at that time
 }
 
-// outageSamples is the number of samples per TTL. Expiry is therefore accurate to 1/16 of the TTL.
+// outageSamples is the number of samples per TTL. Giving up is therefore accurate to 1/16 of the TTL.
 const outageSamples = 16
 
 // giveUpSpent enforces the TTL while the breaker is open, when most deliveries get no attempts. A delivery
-// expires one TTL after its first failure, provided that it has failed in this Run. It also expires after
+// is given up one TTL after its first failure, provided that it has failed in this Run. It is also given up after
 // waiting behind the open breaker for a whole TTL, because the failed probes stand in for its own attempts.
 // max_attempts counts only real attempts.
 func (p *push) giveUpSpent(now time.Time) {
@@ -70,16 +70,16 @@ func (p *push) giveUpSpent(now time.Time) {
 
 	p.sampleOutage(now, ttl)
 	p.outage.inheritedTTL = p.inheritedOutageExceeds(ttl, &status, now)
-	expired := func(batch *trackedBatch) bool { return p.expiredInOutage(batch, status.OpenSince, now, ttl) }
+	spent := func(batch *trackedBatch) bool { return p.spentInOutage(batch, status.OpenSince, now, ttl) }
 
-	// Retries are not queued in order of age, so periodically move the expired ones to the front.
+	// Retries are not queued in order of age, so periodically move the spent ones to the front.
 	if !now.Before(p.outage.sortAt) {
 		p.outage.sortAt = now.Add(max(visitInterval(p.schedule.retries.len()), ttl/(outageSamples*outageSamples)))
-		p.schedule.retries.moveToFront(expired)
+		p.schedule.retries.moveToFront(spent)
 	}
 
 	for p.mayGiveUp() {
-		batch := p.schedule.takeFront(func(batch *trackedBatch) bool { return expired(batch) && !p.run.exceedsMemory(batch) })
+		batch := p.schedule.takeFront(func(batch *trackedBatch) bool { return spent(batch) && !p.run.exceedsMemory(batch) })
 		if batch == nil {
 			return
 		}
@@ -87,7 +87,7 @@ func (p *push) giveUpSpent(now time.Time) {
 	}
 }
 
-func (p *push) expiredInOutage(batch *trackedBatch, since, now time.Time, ttl time.Duration) bool {
+func (p *push) spentInOutage(batch *trackedBatch, since, now time.Time, ttl time.Duration) bool {
 	if p.run.parks(batch) || p.run.hasExpired(batch) {
 		return false
 	}
@@ -97,12 +97,12 @@ func (p *push) expiredInOutage(batch *trackedBatch, since, now time.Time, ttl ti
 		return true
 	}
 
-	ownTTLExpired := batch.pushed.failedHere && p.cfg.Now().Sub(batch.firstFailed)-batch.paused >= ttl
+	ownTTLSpent := batch.pushed.failedHere && p.cfg.Now().Sub(batch.firstFailed)-batch.paused >= ttl
 	dueForLong := batch.dueAt == 0 || p.cfg.Now().Sub(batch.waitsSince()) >= ttl
-	return ownTTLExpired || (dueForLong && now.Sub(since) >= ttl && batch.last <= p.outage.backlogEndAt(now.Add(-ttl)))
+	return ownTTLSpent || (dueForLong && now.Sub(since) >= ttl && batch.last <= p.outage.backlogEndAt(now.Add(-ttl)))
 }
 
-// sampleOutage records where the backlog ends now, so that expiredInOutage can later tell which deliveries have waited
+// sampleOutage records where the backlog ends now, so that spentInOutage can later tell which deliveries have waited
 // for a whole TTL. Everything before the oldest admitted batch is resolved, so adding the pending count gives a lower
 // bound for that end.
 func (p *push) sampleOutage(now time.Time, ttl time.Duration) {
@@ -125,7 +125,7 @@ func (p *push) sampleOutage(now time.Time, ttl time.Duration) {
 		end = max(end, o.samples[n-1].end)
 	}
 
-	// Of the samples that are at least one TTL old, keep only the newest, because that is the one expiredInOutage needs.
+	// Of the samples that are at least one TTL old, keep only the newest, because that is the one spentInOutage needs.
 	for len(o.samples) > 1 && now.Sub(o.samples[1].at) >= ttl {
 		o.samples = o.samples[1:]
 	}

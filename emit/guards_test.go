@@ -226,7 +226,7 @@ func TestAnOutageGivesUpOnlyWhatHasWaitedForAWholeTTL(t *testing.T) {
 			"a recent last event":         {trackedBatch{first: 10, last: 11}, old, false},
 			"parked":                      {trackedBatch{last: 10, pushed: pushRecord{failedHere: true}, firstFailed: old, keys: []uint64{1}}, old, false},
 		} {
-			require.Equal(t, c.want, r.push().expiredInOutage(&c.batch, c.open, now, ttl), name)
+			require.Equal(t, c.want, r.push().spentInOutage(&c.batch, c.open, now, ttl), name)
 		}
 	})
 }

@@ -66,7 +66,7 @@ func (p *push) joinTo(leader *trackedBatch) *join {
 		j.members = append(j.members, next)
 		events -= next.events()
 		bytes -= next.bytes
-		p.run.memory.reserve(next, p.run.hangs)
+		p.run.memory.reserve(next)
 		next = behind.after(next, fits)
 		if next == nil && queue.len() > 0 && fits(queue.front()) {
 			next = queue.pop()

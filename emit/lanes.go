@@ -39,7 +39,7 @@ func (l *lanes) enter(batch *trackedBatch) bool {
 }
 
 // leave removes the batch from its lanes and returns the batches that this unblocks. It is at their heads, unless a
-// worker has leased it before the channel became ordered.
+// worker has leased it before the channel became ordered, or it has expired.
 func (l *lanes) leave(batch *trackedBatch) (free []*trackedBatch) {
 	for _, k := range batch.keys {
 		if i := slices.Index(l.byKey[k], batch); i > 0 {

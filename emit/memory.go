@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"penstock/emit/budget"
+	"penstock/emit/target"
 )
 
 // memory counts the payloads, attempts and histories of a Run against the node's budget, and drops what can be read again.
@@ -26,6 +27,7 @@ type memory struct {
 	attempts, hanging attemptAccount
 	granted           chan struct{} // signals the end of a wait in admits
 	denied            bool          // the latest call of admits returned false
+	admittedAsHanging bool          // it asked the pool for hanging attempts
 
 	newlyCached []*trackedBatch // since the last settle
 	lastLoaded  int             // the size of the latest payload
@@ -44,6 +46,8 @@ const (
 	attemptOverhead = 32 << 10
 	// furtherAttempts is the percentage of a pool that is open to Runs that already have an attempt.
 	furtherAttempts = 75
+	// borrowedAttempts is the percentage of the healthy destinations' pool that is open to those that sometimes hang.
+	borrowedAttempts = 25
 	// uncachedAhead is the payload that a Run reads ahead while it cannot keep any.
 	uncachedAhead = 256 << 10
 )
@@ -125,26 +129,33 @@ func (m *memory) drop(batches []*trackedBatch) {
 	}
 }
 
-// account returns the account for the next attempt.
-func (m *memory) account(hangs bool) *attemptAccount {
-	if hangs {
-		return &m.hanging
-	}
-	return &m.attempts
-}
+// admits asks the budget for an attempt at the batch, and reports whether it has room. The room is held for reserve until
+// the end of this pass. If there is none, the end of a running attempt or a signal on granted wakes the loop.
+func (m *memory) admits(batch *trackedBatch, hanging target.Hanging) bool {
+	need := attemptOverhead + batch.bytesInAttempt()
 
-// admits reports whether the budget has room for an attempt at the batch. If not, either the end of a running attempt or a
-// signal on granted wakes the loop.
-func (m *memory) admits(batch *trackedBatch, hangs bool) bool {
-	a := m.account(hangs)
-	total := a.used + attemptOverhead + batch.bytesInAttempt()
-	if a.used > 0 {
-		m.denied = !a.Grow(total, furtherAttempts)
-	} else {
-		m.denied = !a.Acquire(total)
+	// A destination that may be healthy need not wait behind dead ones while the healthy ones have memory to spare.
+	borrows := hanging == target.HangsSometimes && m.attempts.Grow(m.attempts.used+need, borrowedAttempts)
+	m.admittedAsHanging = hanging != target.HangsRarely && !borrows
+
+	switch a := m.nextAccount(); {
+	case borrows:
+		m.denied = false
+	case a.used > 0:
+		m.denied = !a.Grow(a.used+need, furtherAttempts)
+	default:
+		m.denied = !a.Acquire(need)
 		a.waits = m.denied
 	}
 	return !m.denied
+}
+
+// nextAccount returns the account that admits has chosen.
+func (m *memory) nextAccount() *attemptAccount {
+	if m.admittedAsHanging {
+		return &m.hanging
+	}
+	return &m.attempts
 }
 
 // bytesInAttempt includes the copy into which a sink encodes several events.
@@ -156,7 +167,7 @@ func (batch *trackedBatch) bytesInAttempt() int {
 }
 
 // reserve counts the batch as part of an attempt, until unreserve. A second call does nothing.
-func (m *memory) reserve(batch *trackedBatch, hangs bool) {
+func (m *memory) reserve(batch *trackedBatch) {
 	if batch.chargedTo != nil {
 		return
 	}
@@ -173,7 +184,7 @@ func (m *memory) reserve(batch *trackedBatch, hangs bool) {
 	if batch.phase != phaseWaiting {
 		batch.charged += attemptOverhead
 	}
-	batch.chargedTo = m.account(hangs)
+	batch.chargedTo = m.nextAccount()
 	batch.chargedTo.used += batch.charged
 }
 
@@ -215,7 +226,8 @@ func (m *memory) settle() {
 	}
 }
 
-// exceedsMemory reports whether an attempt at the batch has to wait for memory.
+// exceedsMemory reports whether an attempt at the batch has to wait for memory. Call it only for a batch that is about to
+// start, because it holds the memory or takes a place in line (see admits).
 //
 // A reload must also fit the Run's own limit, of which retries leave a quarter to new events. Any size fits that limit if
 // nothing else is in flight or waiting for the volume.
@@ -229,13 +241,13 @@ func (r *runner) exceedsMemory(batch *trackedBatch) bool {
 		return true
 	}
 
-	return !r.memory.admits(batch, r.hangs)
+	return !r.memory.admits(batch, r.deps.Target.Hanging())
 }
 
 func (r *runner) shed(batch *trackedBatch) { r.memory.shed(batch) }
 
-// stallAfter is how long a Run may go without progress before it counts as unable to send.
-const stallAfter = 5 * time.Second
+// progressTimeout is how long a Run may go without progress before it counts as unable to send.
+const progressTimeout = 5 * time.Second
 
 // progress records when a Run last got rid of an event, by resolving or leasing it.
 type progress struct {
@@ -243,13 +255,15 @@ type progress struct {
 	busySince time.Time // when the Run last went from no tracked batches to some
 }
 
-func (p *progress) isRecent() bool { return time.Since(p.at) < stallAfter }
+func (p *progress) isRecent() bool { return time.Since(p.at) < progressTimeout }
 
-func (p *progress) stalled() bool { return !p.isRecent() && time.Since(p.busySince) >= stallAfter }
+func (p *progress) hasStopped() bool {
+	return !p.isRecent() && time.Since(p.busySince) >= progressTimeout
+}
 
 // releaseMemory frees what a Run holds without using it, so that an emitter that cannot send holds almost nothing.
 func (r *runner) releaseMemory() {
-	r.memory.uncached = r.waiting > 0 && r.progress.stalled()
+	r.memory.uncached = r.waiting > 0 && r.progress.hasStopped()
 	if r.memory.uncached && r.memory.cached() > 0 {
 		r.memory.drop(r.admitted.all())
 	}

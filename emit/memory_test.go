@@ -66,6 +66,14 @@ func (n *testNode) run(order spec.Order, events, size int, deliver func(context.
 	return w
 }
 
+// runBlocked starts an emitter whose backlog waits behind a failing batch. Its batches have two keys, so they cannot spill.
+func (n *testNode) runBlocked(batches int) {
+	w := n.run(spec.OrderKey, 0, 0, result(transient()))
+	for range batches {
+		w.add(2, 1, 2)
+	}
+}
+
 // held returns the payload and the number of batches that the emitters hold. It does not rely on their own counts.
 func (n *testNode) held() (payload, batches int) {
 	synctest.Wait()
@@ -185,12 +193,12 @@ func TestAHealthyEmitterKeepsItsSpeedWithoutAnyReservedCapacity(t *testing.T) {
 func TestFailingEmittersLeaveCapacityForDelayedEvents(t *testing.T) {
 	withNode(t, func(t *testing.T, n *testNode) {
 		for range 10 {
-			n.run(spec.OrderTotal, 1000, 10, result(transient()))
+			n.runBlocked(1000)
 		}
 		time.Sleep(10 * time.Second)
 		require.True(t, slices.ContainsFunc(n.emitters, func(w *harness) bool { return w.statusAt(11 * time.Second).OutOfCapacity }))
 
-		const reminders = 3 * ownCapacity * delaysPerBatch
+		const reminders = 2 * ownCapacity * delaysPerBatch
 		w := backlogOf(t, 0)
 		w.budget = n.budget
 		for range reminders {
@@ -222,5 +230,82 @@ func TestADroppedPayloadThatCannotBeReadIsLoggedOnceAndSentLater(t *testing.T) {
 		require.Equal(t, 1, strings.Count(log.String(), "cannot be read"))
 		require.Equal(t, 1, strings.Count(log.String(), "can be read again"))
 		require.Zero(t, w.pending())
+	})
+}
+
+func TestLargeFailingBacklogsLeaveCapacityToPassAFewFailingEvents(t *testing.T) {
+	withNode(t, func(t *testing.T, n *testNode) {
+		n.budget = trackingOnly(8000)
+		for i := range 4 {
+			n.runBlocked(5000 / (i + 1))
+			time.Sleep(3 * time.Second)
+		}
+
+		w := n.run(spec.OrderNone, 200, 10, func(_ context.Context, b *Batch) Result {
+			if b.First <= 100 {
+				return transient()
+			}
+			return Result{OK: true}
+		})
+		time.Sleep(15 * time.Minute)
+
+		require.Equal(t, 100, w.resolvedCount())
+	})
+}
+
+func TestALargeRetryIsNotPassedForeverBySmallFirstAttempts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := backlogOf(t, 2000)
+		w.budget = budget.New(testBudget)
+		w.batches[0].Deliveries[0].Event.Data = make([]byte, 600<<10)
+		w.deliver = func(ctx context.Context, b *Batch) Result {
+			if b.First == 1 && b.Prior.Attempts == 0 {
+				return transient()
+			}
+			return acceptAfter(time.Second+time.Duration(b.First)*time.Millisecond)(ctx, b)
+		}
+
+		defer noError(t, w.start(webhookDefaults()))
+		time.Sleep(10 * time.Second)
+
+		require.NotZero(t, w.kind(1))
+	})
+}
+
+func TestDestinationsThatHangOnlySometimesLeaveMemoryToAHealthyOne(t *testing.T) {
+	withNode(t, func(t *testing.T, n *testNode) {
+		for range 20 {
+			n.run(spec.OrderNone, 300, 1000, func(ctx context.Context, b *Batch) Result {
+				if b.First%4 == 0 {
+					return timeOut(ctx, b)
+				}
+				return Result{OK: true}
+			})
+		}
+		time.Sleep(2 * time.Minute)
+
+		healthy := n.run(spec.OrderNone, 1000, 1000, acceptAfter(10*time.Millisecond))
+		time.Sleep(4 * time.Second)
+
+		require.Equal(t, 1000, healthy.resolvedCount())
+	})
+}
+
+func TestOneTimeoutDoesNotPutAnEmitterInLineBehindDeadDestinations(t *testing.T) {
+	withNode(t, func(t *testing.T, n *testNode) {
+		for range 40 {
+			n.run(spec.OrderNone, 50, 1000, timeOut)
+		}
+		time.Sleep(4 * time.Minute)
+
+		w := n.run(spec.OrderNone, 1, 1000, func(ctx context.Context, b *Batch) Result {
+			if b.Prior.Attempts == 0 {
+				return timeOut(ctx, b)
+			}
+			return Result{OK: true}
+		})
+		time.Sleep(webhookTimeout + 3*time.Second)
+
+		require.Equal(t, 1, w.resolvedCount())
 	})
 }

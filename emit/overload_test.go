@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -149,7 +150,16 @@ func TestASlowParallelReceiverRegainsItsConcurrencyAfterAnOutage(t *testing.T) {
 				defer noError(t, w.start(cfg))
 				time.Sleep(5 * time.Minute)
 
-				w.set(func() { w.deliver = acceptAfter(10 * time.Second) })
+				// The first response is quick, as for a duplicate, which must not make the others look queued.
+				var responded atomic.Bool
+				w.set(func() {
+					w.deliver = func(ctx context.Context, b *Batch) Result {
+						if !responded.Swap(true) {
+							return Result{OK: true}
+						}
+						return acceptAfter(10*time.Second)(ctx, b)
+					}
+				})
 				status := w.statusAt(9*time.Minute + time.Millisecond)
 
 				require.Equal(t, concurrency, status.InFlight, "after %s", name)

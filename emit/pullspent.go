@@ -44,7 +44,7 @@ func (p *pull) giveUp(now time.Time) {
 		}
 
 		p.run.slots.used++
-		p.run.memory.reserve(m.trackedBatch, p.run.hangs)
+		p.run.memory.reserve(m.trackedBatch)
 		p.run.background(func() func() {
 			b, err := p.run.deps.Queue.Load(m.first, m.position)
 			if err == nil && p.cfg.Emitter.Queue.Redrive != "" {

@@ -83,7 +83,6 @@ type runner struct {
 
 	began     time.Time
 	leaseLost bool
-	hangs     bool // Target.Hangs, which must not change during a pass of the loop
 	progress  progress
 	refreshAt time.Time
 	stop      stopState
@@ -228,7 +227,6 @@ func (r *runner) startDue(now time.Time) *idleState {
 		r.everySecond(now)
 	}
 
-	r.hangs = r.deps.Target.Hangs()
 	r.startReads(now)
 	r.mode.start(now)
 	r.memory.settle()

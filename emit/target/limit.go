@@ -1,7 +1,6 @@
 package target
 
 import (
-	"cmp"
 	"net/http"
 	"time"
 
@@ -19,15 +18,14 @@ type adaptiveLimit struct {
 	ceiling int // the emitter's concurrency
 	current int
 
-	strikes   int           // rise with each timeout, and fall with each response
-	responses int           // since the limit last changed
-	fastest   time.Duration // of the responses since the limit last fell, or 0
+	strikes   int // rise with each timeout, and fall with each response
+	responses int // since the limit last changed
 
-	// These fields describe the latest overload, and are zero before the first.
+	// These fields describe the latest overload, until the ceiling has worked again.
 	overloadedAt time.Time
 	failedLimit  int           // the limit under which it began
 	timeout      time.Duration // how long its attempts took, which a gateway may decide instead of the spec
-	patience     int           // the rounds to wait before failedLimit is tried again
+	patience     int           // the rounds between two increases near failedLimit
 	recovering   bool          // a response has arrived since
 }
 
@@ -38,18 +36,15 @@ const (
 	// fewestTimeouts keeps one or two hanging events from lowering the limit of a quiet emitter.
 	fewestTimeouts = 3
 
-	// queueingRounds is the wait between two increases while the receiver seems to queue requests. The limit must still
-	// rise, because the receiver may only have become slower.
-	queueingRounds = 16
-
 	// aftermath is the time after a decrease, in timeouts, during which the next one belongs to the same overload.
 	aftermath = 3
 
-	// Patience grows by patienceFactor with each overload, up to maxPatience. It starts afresh once there has been none for
-	// the length of forgetAfter timeouts.
-	patienceFactor = 4
+	// Patience grows by patienceFactor with each overload, up to maxPatience.
+	patienceFactor = 8
 	maxPatience    = 64
-	forgetAfter    = 2 * maxPatience
+
+	// After provenRounds at the ceiling, earlier overloads are forgotten.
+	provenRounds = 4
 )
 
 func newAdaptiveLimit(ceiling int) adaptiveLimit {
@@ -65,10 +60,7 @@ func (l *adaptiveLimit) timedOut(now time.Time, took time.Duration, limitAtStart
 	}
 
 	// Only the first decrease says which limit was too high. The later ones are due to the queue that it has left behind.
-	if calm := now.Sub(l.overloadedAt); l.recovering && calm > aftermath*took {
-		if calm > forgetAfter*took {
-			l.patience = 0
-		}
+	if l.recovering && now.Sub(l.overloadedAt) > aftermath*took {
 		l.patience = min(max(1, patienceFactor*l.patience), maxPatience)
 		l.failedLimit = limitAtStart
 		l.recovering = false
@@ -84,22 +76,20 @@ func (l *adaptiveLimit) timedOut(now time.Time, took time.Duration, limitAtStart
 func (l *adaptiveLimit) lowerTo(n int) {
 	l.current = max(1, min(l.current, n))
 	l.responses = 0
-	l.fastest = 0
 }
 
 // responded notes that the destination has accepted or rejected a batch, and raises the limit if that is due.
 func (l *adaptiveLimit) responded(took time.Duration) {
 	l.strikes = max(0, l.strikes-1)
 	l.recovering = true
-	if l.current == l.ceiling {
-		return
-	}
-
-	l.fastest = min(cmp.Or(l.fastest, took), took)
 	l.responses++
-	if l.responses >= l.responsesPerIncrease(took) {
+
+	switch {
+	case l.current < l.ceiling && l.responses >= l.responsesPerIncrease(took):
 		l.current++
 		l.responses = 0
+	case l.current == l.ceiling && l.responses >= provenRounds*l.ceiling && l.strikes == 0:
+		*l = newAdaptiveLimit(l.ceiling)
 	}
 }
 
@@ -107,21 +97,19 @@ func (l *adaptiveLimit) responded(took time.Duration) {
 // result of 1 is a slow start, which doubles the limit in each round.
 func (l *adaptiveLimit) responsesPerIncrease(took time.Duration) int {
 	hasRoom := l.timeout == 0 || took < l.timeout/3 // even twice the load would be handled in time
-	queueing := took > l.fastest*3/2
-
-	switch {
-	case hasRoom:
+	if hasRoom || l.current < l.failedLimit/2 {
 		return 1
-	case queueing:
-		return l.current * max(queueingRounds, l.patience)
-	case l.current < l.failedLimit/2:
-		return 1
-	case l.current+1 == l.failedLimit:
-		return l.current * l.patience
 	}
 
 	// A high ceiling takes larger steps, so that it is regained in about as many rounds as the default one.
-	return min(l.current, defaultConcurrency)
+	round := min(l.current, defaultConcurrency)
+
+	// The receiver's real limit may be well below the one that failed, because timeouts take time to show.
+	nearFailedLimit := l.current >= l.failedLimit*4/5 && l.current < l.failedLimit
+	if nearFailedLimit {
+		return round * l.patience
+	}
+	return round
 }
 
 // lowered reports whether timeouts keep the limit below its ceiling.

@@ -228,22 +228,15 @@ func (t *Target) Status() Status {
 	}
 }
 
-// Hangs reports whether an attempt has failed slowly, and the destination has handled none since that one began. The next
-// attempt will then probably hold its memory for long too.
-func (t *Target) Hangs() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.throttle.hanging
-}
-
 // Inherit tells a new Target about a failure from before a move or a restart. If that may have been a timeout, the Target
-// begins with a slow start, because a full burst would overload a small receiver again.
+// begins with a slow start, because a full burst would overload a small receiver again. It also expects attempts to hang.
 func (t *Target) Inherit(class delivery.Class, status int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
 	if t.throttle.lastAlive.IsZero() && mayBeTimeout(class, status) {
 		t.throttle.limit.lowerTo(firstLimit)
+		t.throttle.slowFailures.inRow = max(1, t.throttle.slowFailures.inRow)
 	}
 }
 

@@ -39,8 +39,8 @@ type throttle struct {
 	lastFailure    delivery.Attempt
 	responseTime   time.Duration // only for Status
 
-	slowAfter time.Duration // a failure that takes this long is a slow one
-	hanging   bool          // see Target.Hangs
+	slowAfter    time.Duration // a failure that takes this long is a slow one
+	slowFailures slowFailures
 
 	limit, resendLimit adaptiveLimit // of all attempts, and of the resends among them
 	inFlight           int
@@ -235,7 +235,7 @@ func (t *throttle) succeeded(now time.Time, a ticket, accepted bool) {
 		t.limit.lowerTo(firstLimit)
 	}
 
-	t.hanging = false
+	t.slowFailures.responded()
 	t.fresh = breaker{}
 	t.resends = breaker{}
 	t.lastAlive = now
@@ -253,9 +253,7 @@ func (t *throttle) noteIfSlow(now time.Time, a ticket, res *sink.Result) {
 		return
 	}
 
-	if !t.lastAlive.After(a.began) {
-		t.hanging = true
-	}
+	t.slowFailures.add()
 	if mayBeTimeout(res.Class, res.Status) {
 		t.limitOf(kind).timedOut(now, took, a.limit, t.inFlight+1)
 	}

@@ -7,4 +7,3 @@ func (r Retention) BacklogLimit(logBytes int64) uint64 {
 	}
 	return uint64(logBytes) / 4 * 3
 }
-

@@ -168,6 +168,9 @@ func (s *source) materialize(ctx context.Context, next fsm.Batch) (batch emit.Ba
 	if err := s.markDue(ctx, &batch); err != nil {
 		return batch, false, err
 	}
+
+	// Other reads should not wait for this one's round trip to the leader.
+	memory.Release()
 	if err := s.awaitCancellations(ctx, &batch); err != nil {
 		return batch, false, err
 	}
