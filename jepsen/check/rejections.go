@@ -36,7 +36,7 @@ func checkRejections(in Input, _ *facts) *Result {
 		}
 	}
 
-	return r.compared(int(r.Numbers["rejections"]), true, "no destination rejected an event in a calm time")
+	return r.compared(int(r.Numbers["rejections"]), true, "no destination recorded the time of a rejection between faults")
 }
 
 // mayBeUnread reports whether a rejection may not have been attributed to its event. The sender may have stopped waiting
