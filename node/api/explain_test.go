@@ -72,14 +72,14 @@ func TestExplainShowsDeadLettersAndPoison(t *testing.T) {
 	r := s.Send("orders", "a", "b")
 	for i, kind := range []delivery.Kind{delivery.Dead, delivery.Poison} {
 		o := outcome(kind, uint64(i+1), s.Now())
-		o.Class, o.Status, o.Reason = delivery.ClassPermanent, 410, "gone"
+		o.Class, o.Status, o.Reason = delivery.ClassTransient, 503, "unavailable"
 		o.Positions = []event.Position{{Index: r.Index, Ordinal: uint32(i)}}
 		require.Equal(t, command.OK, s.Report(em, o))
 	}
 	d := s.delivery("a")
 	require.Equal(t, "dead", d.State)
 	require.Equal(t, fsm.DeadLetterID(em.EmitterRef, event.Position{Index: r.Index}), d.DeadLetterID)
-	require.Equal(t, 410, d.LastAttempt().Status)
+	require.Equal(t, 503, d.LastAttempt().Status)
 	require.Contains(t, d.Next, "n1 replays it on schedule (0 of 5 done)")
 	require.Equal(t, "poison", s.delivery("b").State)
 	require.Contains(t, s.delivery("b").Next, "penstock dlq replay --force "+s.delivery("b").DeadLetterID)
