@@ -188,7 +188,7 @@ func (c *Cluster) newLeaderTerm(in *raftInstance, term uint64) *leaderTerm {
 		raft:   in.raft,
 		trans:  in.trans,
 		ready:  make(chan struct{}),
-		grants: newGrants(),
+		grants: newGrants(c.cfg.NodeID),
 	}
 	t.self = string(in.trans.LocalAddr())
 	t.reads.wake = make(chan struct{}, 1)

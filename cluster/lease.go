@@ -140,6 +140,8 @@ type grants struct {
 	// round clears it.
 	placementStarted bool
 	returning        map[string]time.Time // when each node was cleared, or zero if it is still waiting
+	misses           map[string]int       // how often in a row each follower has asked too late after being cleared
+	leader           string
 
 	// votes marks the nodes that got their last lease as voters. A demoted or removed node keeps that lease, and its
 	// emitters, until the lease expires.
@@ -149,8 +151,10 @@ type grants struct {
 	after  map[string]uint64 // the first round in which a former voter may have a lease again
 }
 
-func newGrants() *grants {
+func newGrants(leader string) *grants {
 	return &grants{
+		leader:    leader,
+		misses:    map[string]int{},
 		until:     map[string]time.Time{},
 		asked:     map[string]time.Time{},
 		returning: map[string]time.Time{},
@@ -159,8 +163,16 @@ func newGrants() *grants {
 	}
 }
 
-// clearedFor is how long a cleared node may take to ask again.
-const clearedFor = time.Second
+const (
+	// clearedFor is how long a cleared node may take to ask again.
+	clearedFor = time.Second
+
+	// Clearing a node keeps its emitters from moving, so a follower whose requests always take longer than clearedFor would
+	// hold them without ever getting a lease. After maxMisses it is not cleared for missPause, which is long enough for them
+	// to move.
+	maxMisses = 3
+	missPause = 7 * time.Second
+)
 
 // mayReturn reports whether a node whose lease lapsed may get a new one. It must wait for the next placement round, because
 // the current one may be moving its emitters.
@@ -174,9 +186,13 @@ func (g *grants) mayReturn(id string, now time.Time) bool {
 		return true
 	case waits && !cleared.IsZero() && now.Sub(cleared) < clearedFor:
 		delete(g.returning, id)
+		delete(g.misses, id)
 		return true
 	case !waits || !cleared.IsZero():
 		g.returning[id] = time.Time{}
+		if waits && id != g.leader {
+			g.misses[id]++
+		}
 	}
 	return false
 }
@@ -189,7 +205,8 @@ func (g *grants) startRound(now time.Time) {
 	g.placementStarted = true
 	g.rounds++
 	for id, cleared := range g.returning {
-		if cleared.IsZero() {
+		paused := g.misses[id] >= maxMisses && now.Sub(g.asked[id]) < missPause
+		if cleared.IsZero() && !paused {
 			g.returning[id] = now
 			g.asked[id] = now
 		}

@@ -69,3 +69,25 @@ func TestALeaseSignalsItsRenewalAndLogsEachLossOnce(t *testing.T) {
 		require.Equal(t, 1, strings.Count(log.String(), "lease renewed"))
 	})
 }
+
+func TestAFollowerThatAlwaysAsksTooLateForItsLeaseFallsSilentAndReturnsLater(t *testing.T) {
+	g, began := newGrants("n1"), time.Now()
+	now := began
+	askAfter := func(d time.Duration) bool {
+		g.startRound(now)
+		now = now.Add(d)
+		return g.mayReturn("n2", now)
+	}
+
+	var longestSilence time.Duration
+	for range 10 {
+		require.False(t, askAfter(2*clearedFor))
+		_, silent := g.state("n2", now, began)
+		longestSilence = max(longestSilence, silent)
+	}
+	require.GreaterOrEqual(t, longestSilence, missPause, "its emitters can move")
+
+	for healed := now; !askAfter(catchUpPoll); {
+		require.LessOrEqual(t, now.Sub(healed), missPause)
+	}
+}

@@ -30,7 +30,7 @@ func TestALeaderTrustsOnlyANodeThatHasJustReportedEveryNeededEntry(t *testing.T)
 		} {
 			own := *n.c.base
 			own.view = &view{} // no real report reaches it
-			term := &leaderTerm{base: &own, raft: running.raft, ctx: running.ctx, ready: running.ready, grants: newGrants()}
+			term := &leaderTerm{base: &own, raft: running.raft, ctx: running.ctx, ready: running.ready, grants: newGrants("n1")}
 			own.view.st.leaderTerm = term
 			r := report{Self: replica.Peer{ID: "n1"}, PayloadComplete: true, heard: time.Now()}
 			c.change(&r)

@@ -19,7 +19,7 @@ import (
 // its emitters. It gets no new lease before they have moved.
 func TestDemotedNodeKeepsItsEmittersUntilItsLeaseExpires(t *testing.T) {
 	t.Parallel()
-	g, now := newGrants(), time.Now()
+	g, now := newGrants("n1"), time.Now()
 	const ttl = 2 * time.Second
 	g.startRound(now)
 	g.grant("n2", true, now, ttl)

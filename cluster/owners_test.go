@@ -151,7 +151,7 @@ func TestAppliedIndexReachesTheCommitIndexOnAnIdleCluster(t *testing.T) {
 // The command that moves an emitter may be in flight when its silent owner returns. So the owner waits for the next
 // poll.
 func TestReturningNodeGetsItsLeaseBetweenTwoPolls(t *testing.T) {
-	g, now := newGrants(), time.Now()
+	g, now := newGrants("n1"), time.Now()
 	require.True(t, g.mayReturn("n2", now), "no emitter is moving yet")
 	g.startRound(now)
 	require.False(t, g.mayReturn("n2", now), "that poll may have decided to move the node's emitters")

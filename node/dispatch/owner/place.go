@@ -10,7 +10,8 @@ import (
 )
 
 // moveAfter is how long an owner with an expired lease must be silent before its emitters move. It must exceed the
-// owner lease, because a node that has merely stopped reporting is not Live either.
+// owner lease, because a node that has merely stopped reporting is not Live either. It must be below missPause in
+// package cluster.
 const moveAfter = 5 * time.Second
 
 // placement is the ownership of an emitter. Owner is "" if it has none. NextOwner is set during a handover.
