@@ -152,7 +152,7 @@ func (v *view) delayOf(e *emitter, t trend) delay {
 	case s.LoweredTo > 0 && v.now.Sub(s.LastSuccess) < recently:
 		return delay{
 			detail: loweredConcurrency(e),
-			cause:  fmt.Sprintf("The destination seems overloaded, and %s. It gets %s, while %s", loweredConcurrency(e), perSecond(t.leaving), arriving),
+			cause:  fmt.Sprintf("The destination seems overloaded (%s). It gets %s, while %s", loweredConcurrency(e), perSecond(t.leaving), arriving),
 			remedy: "A higher concurrency would not help. Give the destination more workers, or make it faster.",
 		}
 	case v.failuresPersist(e):
@@ -183,7 +183,7 @@ func (v *view) delayOf(e *emitter, t trend) delay {
 }
 
 func loweredConcurrency(e *emitter) string {
-	return fmt.Sprintf("timeouts have lowered the concurrency from %d to %d", e.declared.Concurrency, e.status.LoweredTo)
+	return fmt.Sprintf("concurrency %d of %d, lowered by timeouts", e.status.LoweredTo, e.declared.Concurrency)
 }
 
 // unknownDelay says what was observed, and that nothing explains it.

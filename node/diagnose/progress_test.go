@@ -142,7 +142,7 @@ func TestAnOverloadedDestinationIsNotAdvisedMoreConcurrency(t *testing.T) {
 
 		early := c.watch(t, readInterval).Emitters[0]
 		require.Equal(t, apitype.EmitterSlowed, early.State)
-		require.Equal(t, "timeouts have lowered the concurrency from 16 to 4", early.Detail)
+		require.Equal(t, "concurrency 4 of 16, lowered by timeouts", early.Detail)
 
 		c.watch(t, 5*time.Minute)
 		status.LastSuccess = c.Now()
