@@ -25,6 +25,7 @@ func TestExpiryDiscardsTheEventsOfAPausedEmitterWhenItResumes(t *testing.T) {
 		q.operate("channels/c/events", `[4,5]`)
 		time.Sleep(20 * time.Second)
 		require.EqualValues(t, 4, q.emitter("w").Ledger.Pending)
+		require.Contains(t, q.fateAtW(delayed[0].Position).Next, "it expires 20s after it is due")
 
 		q.operate("emitters/c/w/resume", "{}")
 		require.Equal(t, []string{"[4,5]"}, w.take())

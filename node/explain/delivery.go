@@ -83,6 +83,9 @@ func (s *Service) explainDelivery(ctx context.Context, f found, em fsm.EmitterIn
 	case s.explainDead(f, em, d):
 	case !s.machine.Resolved(em.EmitterRef, f.seq):
 		s.explainPending(ctx, f, em, d)
+		if em.Spec.ExpireAfter > 0 {
+			d.Next = fmt.Sprintf("it expires %v after it is due; until then, %s", em.Spec.ExpireAfter, d.Next)
+		}
 	default:
 		d.State = stateResolved
 		d.Next = "nothing: it is resolved, and its outcome is no longer in the readable log"
