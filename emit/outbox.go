@@ -100,7 +100,10 @@ func (rep *report) awaited() bool {
 	if rep.kind == delivery.Delivered {
 		return rep.batch.pushed.partOf != nil || rep.batch.pushed.announced
 	}
-	return rep.kind != delivery.Failed || rep.batch.pushed.rejection != nil
+
+	// Ask the outcome and not the batch, whose next attempt may end before this report is committed.
+	isRejection := func(out Outcome) bool { return delivery.RejectedForGood(out.Class, out.Cause) }
+	return rep.kind != delivery.Failed || slices.ContainsFunc(rep.outcomes, isRejection)
 }
 
 // dropAnnouncements removes the at-most-once announcements that are not proposed yet, and returns their batches.

@@ -66,3 +66,12 @@ func TestOutcomesGatherFromTheFirstOfThemOrFromTheLastProposal(t *testing.T) {
 		require.Equal(t, 80*time.Millisecond, due())
 	})
 }
+
+func TestAQueuedFailureIsNotAwaitedBecauseOfALaterRejection(t *testing.T) {
+	batch := new(trackedBatch)
+	queued := report{batch: batch, kind: delivery.Failed, outcomes: []Outcome{{Class: delivery.ClassTransient}}}
+
+	batch.noteRejection(delivery.Attempt{Class: delivery.ClassPermanent})
+
+	require.False(t, queued.awaited(), "the outbox has counted it already")
+}
