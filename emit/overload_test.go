@@ -181,3 +181,41 @@ func TestANewOwnerStartsSlowlyAfterTimeouts(t *testing.T) {
 		require.Equal(t, 16, w.statusAt(35*time.Second).InFlight)
 	})
 }
+
+func TestATimeoutAtAGatewayLowersTheConcurrencyToo(t *testing.T) {
+	for _, status := range []int{502, 503, 504} {
+		synctest.Test(t, func(t *testing.T) {
+			w := backlogOf(t, 500)
+			receiver := smallReceiver(1, 1200*time.Millisecond)
+			w.deliver = func(ctx context.Context, b *Batch) Result {
+				res := receiver(ctx, b)
+				if !res.OK {
+					res.Status = status
+				}
+				return res
+			}
+
+			defer noError(t, w.start(webhookDefaults()))
+			time.Sleep(10 * time.Minute)
+
+			require.GreaterOrEqual(t, w.resolvedCount(), 400, "with status %d", status)
+		})
+	}
+}
+
+func TestASlowHandlersOwnErrorsDoNotLowerTheConcurrency(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := backlogOf(t, 1000)
+		w.deliver = func(ctx context.Context, b *Batch) Result {
+			res := acceptAfter(2*time.Second)(ctx, b)
+			if b.First > 16 && b.First%2 == 0 {
+				return transient()
+			}
+			return res
+		}
+
+		defer noError(t, w.start(webhookDefaults()))
+
+		require.Zero(t, w.statusAt(time.Minute).LoweredTo)
+	})
+}

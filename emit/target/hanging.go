@@ -7,7 +7,7 @@ type Hanging uint8
 const (
 	// HangsRarely is the state of a healthy destination, and of one that fails quickly.
 	HangsRarely Hanging = iota
-	// HangsSometimes means that the latest attempt has failed slowly, or that several recent ones have.
+	// HangsSometimes means that the latest attempt has timed out, or that several recent ones have failed slowly.
 	HangsSometimes
 	// HangsAlways means that several attempts in a row have failed slowly.
 	HangsAlways
@@ -18,16 +18,19 @@ const responsesPerHang = 16
 
 // slowFailures derives Hanging from the attempts.
 type slowFailures struct {
-	inRow int
-	owed  int // the responses that would make up for the recent ones
+	unanswered bool // the latest attempt got no response at all
+	inRow      int
+	owed       int // the responses that would make up for the recent ones
 }
 
-func (s *slowFailures) add() {
+func (s *slowFailures) add(unanswered bool) {
+	s.unanswered = unanswered
 	s.inRow++
 	s.owed = min(s.owed+responsesPerHang, fewestTimeouts*responsesPerHang)
 }
 
 func (s *slowFailures) responded() {
+	s.unanswered = false
 	s.inRow = 0
 	s.owed = max(0, s.owed-1)
 }
@@ -40,7 +43,7 @@ func (t *Target) Hanging() Hanging {
 	switch s := t.throttle.slowFailures; {
 	case s.inRow >= fewestTimeouts:
 		return HangsAlways
-	case s.inRow > 0 || s.owed > responsesPerHang:
+	case s.unanswered || s.owed > responsesPerHang:
 		return HangsSometimes
 	}
 	return HangsRarely

@@ -115,8 +115,14 @@ func (l *adaptiveLimit) responsesPerIncrease(took time.Duration) int {
 // lowered reports whether timeouts keep the limit below its ceiling.
 func (l *adaptiveLimit) lowered() bool { return l.current < l.ceiling && l.timeout > 0 }
 
+// statusOriginTimeout is Cloudflare's form of 504.
+const statusOriginTimeout = 524
+
 // mayBeTimeout reports whether a failure is of the kind that a timeout causes, here or at a gateway.
 func mayBeTimeout(class delivery.Class, status int) bool {
-	unanswered := status == 0 || status == http.StatusRequestTimeout || status == http.StatusGatewayTimeout
-	return class == delivery.ClassTransient && unanswered
+	switch status {
+	case 0, http.StatusRequestTimeout, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout, statusOriginTimeout:
+		return class == delivery.ClassTransient
+	}
+	return false
 }

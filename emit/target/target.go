@@ -236,7 +236,7 @@ func (t *Target) Inherit(class delivery.Class, status int) {
 
 	if t.throttle.lastAlive.IsZero() && mayBeTimeout(class, status) {
 		t.throttle.limit.lowerTo(firstLimit)
-		t.throttle.slowFailures.inRow = max(1, t.throttle.slowFailures.inRow)
+		t.throttle.slowFailures.unanswered = true
 	}
 }
 

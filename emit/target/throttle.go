@@ -34,6 +34,7 @@ type throttle struct {
 	minFailures    int     // Config.BreakerFailures
 	rateLimiting   bool    // the latest failure was a rate limit
 	lastAlive      time.Time
+	lastTook       time.Duration // the response time at lastAlive
 	lastOK         time.Time
 	failingSince   time.Time // only for Status, like lastFailure
 	lastFailure    delivery.Attempt
@@ -229,8 +230,9 @@ func (t *throttle) learn(now time.Time, a ticket, res *sink.Result) {
 
 // succeeded notes that the destination is up, because it has either accepted or explicitly rejected a batch.
 func (t *throttle) succeeded(now time.Time, a ticket, accepted bool) {
-	t.limit.responded(now.Sub(a.began))
-	t.resendLimit.responded(now.Sub(a.began))
+	t.lastTook = now.Sub(a.began)
+	t.limit.responded(t.lastTook)
+	t.resendLimit.responded(t.lastTook)
 	if t.fresh.isOpen() {
 		t.limit.lowerTo(firstLimit)
 	}
@@ -253,8 +255,11 @@ func (t *throttle) noteIfSlow(now time.Time, a ticket, res *sink.Result) {
 		return
 	}
 
-	t.slowFailures.add()
-	if mayBeTimeout(res.Class, res.Status) {
+	t.slowFailures.add(res.Status == 0)
+
+	// A failure that comes as quickly as a success is the handler's own, and says nothing about its load.
+	outlastedSuccess := res.Status == 0 || took > t.lastTook
+	if outlastedSuccess && mayBeTimeout(res.Class, res.Status) {
 		t.limitOf(kind).timedOut(now, took, a.limit, t.inFlight+1)
 	}
 }

@@ -165,3 +165,11 @@ func TestReplaysAndTheRunTakeTurnsUnderARateLimit(t *testing.T) {
 		require.Equal(t, want, got, "the turns of replays and of the Run")
 	}
 }
+
+func TestOneSlowErrorResponseDoesNotCountAsHanging(t *testing.T) {
+	g := New(nil, nil, Config{Emitter: emitter()})
+	for _, want := range []Hanging{HangsRarely, HangsSometimes, HangsAlways} {
+		admit(g, First).End(time.Now().Add(2*time.Second), Sent{sink.Result{Class: delivery.ClassTransient, Status: 500}, Responded})
+		require.Equal(t, want, g.Hanging())
+	}
+}
