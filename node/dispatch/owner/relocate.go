@@ -50,6 +50,7 @@ type relocation struct {
 	failing    bool     // according to the latest verdict
 	failedFrom []string // the nodes that this round doesn't try again
 	reason     string
+	configured string // the latest of them whose failure was not a misconfiguration, or ""
 
 	movedTo string
 	movedAt time.Time
@@ -63,6 +64,26 @@ func (r *relocation) untried(nodes []string) []string {
 	return without(nodes, r.failedFrom...)
 }
 
+// candidates returns the nodes to which the emitter may move next. If the destination is down, the emitter waits for it
+// wherever its round ends, so that should not be a node with a fault of its own.
+func (r *relocation) candidates(owner string, eligible []string, suspect map[string]bool) []string {
+	untried := r.untried(eligible)
+	if i := slices.IndexFunc(untried, func(id string) bool { return suspect[id] }); i >= 0 {
+		return untried[i : i+1]
+	}
+
+	if len(untried) == 0 && r.mustReturn(owner, eligible) {
+		return []string{r.configured}
+	}
+	return untried
+}
+
+// mustReturn reports whether the owner is misconfigured, unlike a node that this round has tried before.
+func (r *relocation) mustReturn(owner string, eligible []string) bool {
+	isLatest := len(r.failedFrom) > 0 && r.failedFrom[len(r.failedFrom)-1] == owner
+	return isLatest && r.configured != owner && slices.Contains(eligible, r.configured)
+}
+
 func without(nodes []string, unwanted ...string) []string {
 	return slices.DeleteFunc(slices.Clone(nodes), func(id string) bool { return slices.Contains(unwanted, id) })
 }
@@ -73,7 +94,7 @@ func (r *relocation) stage(owner string, eligible []string, now time.Time) stage
 		return stageSettled
 	case !slices.Contains(r.failedFrom, owner):
 		return stageOnTrial
-	case len(r.untried(eligible)) == 0 && now.Sub(r.movedAt) < roundPause:
+	case len(r.untried(eligible)) == 0 && !r.mustReturn(owner, eligible) && now.Sub(r.movedAt) < roundPause:
 		return stageWaiting
 	}
 	return stageFailed
@@ -175,7 +196,7 @@ func (rs *relocations) record(m *fsm.Machine, verdicts []verdict, now time.Time,
 		if v.Works {
 			rs.recordSuccess(e, now, log)
 		} else {
-			rs.recordFailure(e, v.Reason, now)
+			rs.recordFailure(e, v, now)
 			failed = append(failed, e)
 		}
 	}
@@ -183,7 +204,7 @@ func (rs *relocations) record(m *fsm.Machine, verdicts []verdict, now time.Time,
 }
 
 // recordFailure notes that an emitter fails from its owner. The caller holds mu.
-func (rs *relocations) recordFailure(e fsm.Ownership, reason string, now time.Time) {
+func (rs *relocations) recordFailure(e fsm.Ownership, v verdict, now time.Time) {
 	if rs.of == nil {
 		rs.of = map[delivery.EmitterRef]*relocation{}
 	}
@@ -197,9 +218,16 @@ func (rs *relocations) recordFailure(e fsm.Ownership, reason string, now time.Ti
 		r.failedFrom = nil
 	}
 
+	if !r.failing || r.configured == e.Owner {
+		r.configured = ""
+	}
+
 	r.failing = true
 	r.failedFrom = append(without(r.failedFrom, e.Owner), e.Owner)
-	r.reason = reason
+	r.reason = v.Reason
+	if !v.Misconfigured {
+		r.configured = e.Owner
+	}
 }
 
 // recordSuccess notes that an emitter works from its owner. The caller holds mu.
@@ -238,6 +266,14 @@ func (rs *relocations) moveOn(m *fsm.Machine, failed []fsm.Ownership, eligible [
 	// Those that have gone longest without a move come first, so that long outages can't keep a new one waiting.
 	slices.SortStableFunc(failed, func(a, b fsm.Ownership) int { return rs.of[a.Ref].movedAt.Compare(rs.of[b.Ref].movedAt) })
 
+	// A node is suspect if any emitter has begun to work by leaving it.
+	suspect := map[string]bool{}
+	for _, r := range rs.of {
+		for _, node := range r.success.FailedFrom {
+			suspect[node] = true
+		}
+	}
+
 	var moves []move
 	for _, e := range failed {
 		r := rs.of[e.Ref]
@@ -246,17 +282,12 @@ func (rs *relocations) moveOn(m *fsm.Machine, failed []fsm.Ownership, eligible [
 			r.failedFrom = []string{e.Owner}
 		}
 
-		untried := r.untried(eligible)
-		if len(untried) == 0 || len(moves) == movesPerSurvey {
+		candidates := r.candidates(e.Owner, eligible, suspect)
+		if len(candidates) == 0 || len(moves) == movesPerSurvey {
 			continue
 		}
 
-		// Nodes that have had a fault of their own come first, so that the round doesn't end on one of them.
-		if i := slices.IndexFunc(untried, func(id string) bool { return slices.Contains(r.success.FailedFrom, id) }); i >= 0 {
-			untried = untried[i : i+1]
-		}
-
-		r.movedTo = slices.MinFunc(untried, func(a, b string) int { return cmp.Compare(load[a], load[b]) })
+		r.movedTo = slices.MinFunc(candidates, func(a, b string) int { return cmp.Compare(load[a], load[b]) })
 		r.movedAt = now
 		load[e.Owner]--
 		load[r.movedTo]++

@@ -312,3 +312,27 @@ func TestATrialWithoutAVerdictEnds(t *testing.T) {
 		require.Empty(t, f.placer.Relocated(), "a success so much later says nothing about n1")
 	})
 }
+
+func TestAnOutageDoesNotStrandAnEmitterOnANodeWithoutCredentials(t *testing.T) {
+	withFleet(t, 3, func(t *testing.T, f *fleet) {
+		f.respond(refuses, "n1", "n2")
+		f.respond(forbids, "n3")
+		f.sendFor(2 * time.Minute)
+
+		require.Equal(t, "n2", f.first().Owner)
+		require.Equal(t, 3, f.moves())
+	})
+}
+
+func TestAnOutageDoesNotStrandAnEmitterOnANodeThatAnotherHasLeft(t *testing.T) {
+	withFleet(t, 3, func(t *testing.T, f *fleet) {
+		f.respond(refuses, "n3")
+		f.Send("c2", "moves")
+		time.Sleep(time.Minute)
+
+		f.respond(refuses, threeNodes...)
+		f.sendFor(2 * time.Minute)
+
+		require.Equal(t, "n2", f.first().Owner)
+	})
+}

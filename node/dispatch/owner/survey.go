@@ -30,6 +30,9 @@ type verdict struct {
 	Epoch  uint64              `json:"epoch"`
 	Works  bool                `json:"works,omitempty"`
 	Reason string              `json:"reason,omitempty"` // of the last failure
+
+	// Misconfigured means that the node lacks credentials that work, or cannot open the sink.
+	Misconfigured bool `json:"misconfigured,omitempty"`
 }
 
 // survey returns the verdicts of the nodes that respond in time. The others are asked again in the next survey.
@@ -84,7 +87,7 @@ func (r *Runners) verdicts(ctx context.Context, request surveyRequest) ([]verdic
 			_ = c.run.RetryEarly(ctx) // If the Run is busy, the next survey asks again.
 		}
 
-		reach, reason := c.reach()
+		reach, failure := c.reach()
 		inOutage := s != stageSettled
 		fails := reach == target.Unreachable || (inOutage && reach == target.NeverReached)
 
@@ -93,7 +96,8 @@ func (r *Runners) verdicts(ctx context.Context, request surveyRequest) ([]verdic
 		case reach == target.Reached && inOutage:
 			v.Works = true
 		case fails && failures[s] < movesPerSurvey && pending(r.deps.Machine, *c.started) > 0:
-			v.Reason = emit.OneLine(reason)
+			v.Reason = emit.OneLine(failure.Reason)
+			v.Misconfigured = c.failed != nil || failure.Class == delivery.ClassAuth
 			failures[s]++
 		default:
 			continue
@@ -103,13 +107,13 @@ func (r *Runners) verdicts(ctx context.Context, request surveyRequest) ([]verdic
 	return verdicts, nil
 }
 
-// reach returns whether a started emitter gets through to its destination, and the reason for its last failure.
-func (c control) reach() (target.Reach, string) {
+// reach returns whether a started emitter gets through to its destination, and its last failure.
+func (c control) reach() (target.Reach, delivery.Attempt) {
 	if c.failed != nil {
-		return target.NeverReached, c.failed.Error()
+		return target.NeverReached, delivery.Attempt{Reason: c.failed.Error()}
 	}
 	s := c.target.Status()
-	return s.Reach, s.LastFailure.Reason
+	return s.Reach, s.LastFailure
 }
 
 // mayRelocate reports whether an emitter moves when it fails. Only webhooks and plugins have a remote destination, and an
