@@ -24,7 +24,7 @@ func (r *runner) wantsMore() bool {
 		return false
 	}
 
-	// A dead letter keeps its payload until it is written, even if the budget has no room.
+	// A dead letter keeps its payload for its first write, even if the budget has no room.
 	awaitsVolume := r.letters.blocks() || r.memory.enoughAhead(r.letters.unwritten())
 	wanted := !awaitsVolume && r.mode.wantsMore()
 	return wanted || r.mode.mustRead()

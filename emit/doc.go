@@ -58,6 +58,7 @@
 //	outcomes.go          turning results into outcomes
 //	outbox.go            collecting outcomes, and committing them
 //	letterwriter.go      writing dead letters to the volume
+//	letterreload.go      dropping their payloads while the volume fails
 //	stuck.go, status.go  Control: how operators inspect a Run, and retry what blocks a key
 //	metrics.go, latencies.go, fifo.go
 //

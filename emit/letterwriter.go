@@ -3,6 +3,7 @@ package emit
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -25,6 +26,8 @@ type letterWriter struct {
 	limit     int    // batches per write after a failed one; 0 for no limit
 	cause     string // why it is blocked
 	blocked   bool   // the emitter starts nothing until a write succeeds
+
+	awaitsMemory bool // the next write has to read a payload again, and the budget has no room
 }
 
 // unwrittenLetter is a batch that was given up and whose records are not on disk yet.
@@ -33,6 +36,10 @@ type unwrittenLetter struct {
 	kind    delivery.Kind
 	outcome Outcome
 	cause   string
+
+	// These fields are set only if the payload was dropped (letterreload.go).
+	dropped  []ContiguousRange // its sequence numbers
+	reloaded []Delivery
 }
 
 func newLetterWriter(cfg *Config, volume DeadLetterWriter, log *slog.Logger) *letterWriter {
@@ -62,12 +69,12 @@ func (w *letterWriter) blocks() bool {
 	return w.blocked || w.unwritten() >= max(64, 2*w.cfg.Emitter.Concurrency)
 }
 
-// due returns the time of the next write. ok is false if nothing is queued or a write is running.
+// due returns the time of the next write. ok is false if nothing is queued, a write is running, or memory is lacking.
 func (w *letterWriter) due() (at time.Time, ok bool) {
-	return w.notBefore, len(w.queued) > 0 && w.writing == nil
+	return w.notBefore, len(w.queued) > 0 && w.writing == nil && !w.awaitsMemory
 }
 
-// flush starts a write if one is due.
+// flush starts a write if one is due. The first queued letter must have its payload.
 func (w *letterWriter) flush(ctx context.Context, now time.Time) {
 	if at, ok := w.due(); !ok || now.Before(at) {
 		return
@@ -82,9 +89,15 @@ func (w *letterWriter) flush(ctx context.Context, now time.Time) {
 		w.limit = 0
 	}
 
+	// A letter without its payload needs a write of its own.
+	if n := slices.IndexFunc(w.writing, func(l unwrittenLetter) bool { return l.dropped != nil }); n >= 0 {
+		w.queued = slices.Concat(w.writing[n:], w.queued)
+		w.writing = w.writing[:n:n]
+	}
+
 	var records []DeadLetter
 	for i := range w.writing {
-		records = w.appendRecords(records, &w.writing[i])
+		records = w.appendRecords(records, &w.writing[i], w.writing[i].batch.deliveries)
 	}
 	w.running.Go(func() { w.done <- w.volume.Write(ctx, records) })
 }
@@ -132,8 +145,8 @@ func (w *letterWriter) abandon() (letters []unwrittenLetter) {
 	return letters
 }
 
-func (w *letterWriter) appendRecords(records []DeadLetter, l *unwrittenLetter) []DeadLetter {
-	for _, d := range l.batch.deliveries {
+func (w *letterWriter) appendRecords(records []DeadLetter, l *unwrittenLetter, deliveries []Delivery) []DeadLetter {
+	for _, d := range deliveries {
 		records = append(records, DeadLetter{
 			Channel:     w.cfg.Channel,
 			Emitter:     w.cfg.Emitter.Name,

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/emit/budget"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
 
@@ -307,5 +308,38 @@ func TestOneTimeoutDoesNotPutAnEmitterInLineBehindDeadDestinations(t *testing.T)
 		time.Sleep(webhookTimeout + 3*time.Second)
 
 		require.Equal(t, 1, w.resolvedCount())
+	})
+}
+
+func TestDeadLettersThatWaitForTheVolumeHoldNoPayloadAndAreWrittenWhole(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, cfg := backlogOf(t, 0), config()
+		w.budget = budget.New(testBudget)
+		w.deliver = result(Result{Class: delivery.ClassPermanent, Status: 400})
+		w.write = func() error { return errRejected }
+
+		// The poison splits the batch into two letters, one of them with a gap.
+		const size = 100 << 10
+		w.add(3)
+		for i := range 3 {
+			w.batches[0].Deliveries[i].Event.Data = make([]byte, size)
+		}
+		w.batches[0].Deliveries[1].Poison = true
+
+		defer noError(t, w.start(cfg))
+		require.NotEmpty(t, w.statusAt(time.Minute).Blocked)
+		synctest.Wait()
+		require.Less(t, w.budget.Used(), keptUnwritten)
+
+		w.set(func() { w.write = nil })
+		require.Empty(t, w.statusAt(2*time.Minute).Blocked)
+
+		require.Equal(t, []delivery.Kind{delivery.Dead, delivery.Poison, delivery.Dead}, []delivery.Kind{w.kind(1), w.kind(2), w.kind(3)})
+		require.Len(t, w.order(), 1, "the rejected events were not sent again")
+		require.Len(t, w.letters, 3)
+		for _, l := range w.letters {
+			require.Len(t, l.Event.Data, size)
+		}
+		require.Zero(t, w.budget.Used())
 	})
 }

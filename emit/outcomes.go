@@ -51,13 +51,18 @@ func (r *runner) onCommitted(committed []report) {
 // onWritten queues the outcomes of dead letters that are on disk (I8).
 func (r *runner) onWritten(err error) {
 	letters := r.letters.take()
+	for _, l := range letters {
+		r.memory.unreserve(l.batch)
+	}
+
 	wasBlocked := r.letters.blocked
 	if err != nil {
 		r.letters.failed(letters, err)
+		r.dropUnwritten()
 	} else {
 		r.letters.succeeded()
 		for _, l := range letters {
-			r.resolve(l.batch, l.kind, l.outcome)
+			r.resolveWritten(&l)
 		}
 	}
 

@@ -229,9 +229,8 @@ func (r *runner) startDue(now time.Time) *idleState {
 
 	r.startReads(now)
 	r.mode.start(now)
+	r.writeLetters(now)
 	r.memory.settle()
-
-	r.letters.flush(r.writeCtx, now)
 	r.outbox.flush(r.writeCtx, now, r.stop.stopping)
 
 	if idle == nil || !r.isIdle() {
