@@ -260,7 +260,7 @@ func (t *throttle) noteIfSlow(now time.Time, a ticket, res *sink.Result) {
 	// A failure that comes as quickly as a success is the handler's own, and says nothing about its load.
 	outlastedSuccess := res.Status == 0 || took > t.lastTook
 	if outlastedSuccess && mayBeTimeout(res.Class, res.Status) {
-		t.limitOf(kind).timedOut(now, took, a.limit, t.inFlight+1)
+		t.limitOf(kind).timedOut(took, a.limit, t.inFlight+1)
 	}
 }
 
