@@ -72,6 +72,9 @@ func (n *Node) drain(servers []*http.Server, stopLoops func(), loopsDone <-chan 
 	// Stop the emitters after the requests that wait for them, but while there still is a leader.
 	stopLoops()
 	failed("commit known outcomes", n.waitOutcomes(ctx, loopsDone))
+	if n.opts.AwaitOthers != nil {
+		n.opts.AwaitOthers(ctx)
+	}
 
 	wasLeader := n.cluster.IsLeader()
 	if err := n.cluster.Drain(ctx); err != nil {

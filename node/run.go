@@ -46,6 +46,9 @@ type Options struct {
 	Level *slog.LevelVar
 	// Closing Hurry shortens a drain: uploads are aborted immediately, and the rest within hurryTimeout.
 	Hurry <-chan struct{}
+	// AwaitOthers, if set, is called during a drain, after this node has committed its outcomes and while it still votes.
+	// Nodes that stop together can wait there, so that the slowest one has a quorum. It must return once ctx ends.
+	AwaitOthers func(ctx context.Context)
 
 	// Version is the program's version, which is shown to the other nodes.
 	Version string

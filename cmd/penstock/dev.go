@@ -147,8 +147,20 @@ func (a *app) dev(ctx context.Context, o devOptions, logger *slog.Logger) error 
 	errs := make(chan error, o.nodes+1)
 	var running sync.WaitGroup
 
+	// All nodes stop at once, so none may leave before the others have committed their last outcomes.
+	var committing sync.WaitGroup
+	committing.Add(len(configs))
+	allCommitted := make(chan struct{})
+	running.Go(func() {
+		committing.Wait()
+		close(allCommitted)
+	})
+
 	for _, cfg := range configs {
 		running.Go(func() {
+			committed := sync.OnceFunc(committing.Done)
+			defer committed() // A node that fails never drains.
+
 			err := node.Run(ctx, cfg, node.Options{
 				Logger:     logger,
 				LogBuffer:  a.logBuffer,
@@ -158,6 +170,13 @@ func (a *app) dev(ctx context.Context, o devOptions, logger *slog.Logger) error 
 				Traces:     true,
 				Demo:       consoleDemo,
 				Ready:      func(i node.Info) { ready <- i },
+				AwaitOthers: func(ctx context.Context) {
+					committed()
+					select {
+					case <-allCommitted:
+					case <-ctx.Done():
+					}
+				},
 			})
 			if err != nil {
 				errs <- fmt.Errorf("node %s: %w", cfg.Node.ID, err)

@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -134,4 +135,22 @@ func TestProductionChecklistAndPilotRunAsPrinted(t *testing.T) {
 	}
 	require.Contains(t, messages, `/services/T000/B000/XXXX {"text":"Large order 17"}`)
 	require.Contains(t, messages, `/services/T000/B000/XXXX {"text":"Has order 18 shipped?"}`)
+}
+
+func TestDevStopsCleanlyWhileOneNodeStillHasAnAttempt(t *testing.T) {
+	t.Parallel()
+
+	// The response comes after the other nodes could have stopped.
+	arrived := filepath.Join(t.TempDir(), "arrived")
+	slow := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		_ = os.WriteFile(arrived, nil, 0o600)
+		time.Sleep(1800 * time.Millisecond)
+	}))
+	defer slow.Close()
+
+	page := read(t, "README.md")
+	channel := strings.Replace(blocks(page, "yaml")[0], "https://billing.example.com", slow.URL, 1)
+
+	// besideDev requires the exit code 0.
+	besideDev(t, "cat > payments.yaml <<'END'\n"+channel+"END", blocks(page, "sh")[0], "until [ -e "+arrived+" ]; do sleep 0.1; done")
 }
