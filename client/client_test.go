@@ -12,6 +12,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -35,27 +36,40 @@ func serve(t *testing.T, h http.HandlerFunc) *node {
 
 // inMemory returns a transport to h that opens no socket, so that a test can run in virtual time.
 func inMemory(t *testing.T, h http.HandlerFunc) *http.Transport {
-	l := make(pipes)
+	l := &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{})}
 	server := &http.Server{Handler: h}
 	go server.Serve(l)
 	t.Cleanup(func() { noError(t, server.Shutdown(context.Background())) })
-	return &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
-		near, far := net.Pipe()
-		l <- far
-		return near, nil
-	}}
+	return &http.Transport{DialContext: l.dial}
 }
 
-// pipes is a listener in memory.
-type pipes chan net.Conn
+// pipeListener is a listener in memory. Like a real port, it refuses connections once it is closed, because a probe or a
+// dial can outlive the request that started it, and so the test.
+type pipeListener struct {
+	conns  chan net.Conn
+	closed chan struct{}
+}
 
-func (l pipes) Addr() net.Addr { return &net.TCPAddr{} }
-func (l pipes) Close() error   { close(l); return nil }
-func (l pipes) Accept() (net.Conn, error) {
-	if c, open := <-l; open {
-		return c, nil
+func (l *pipeListener) Addr() net.Addr { return &net.TCPAddr{} }
+func (l *pipeListener) Close() error   { close(l.closed); return nil }
+
+func (l *pipeListener) Accept() (net.Conn, error) {
+	select {
+	case conn := <-l.conns:
+		return conn, nil
+	case <-l.closed:
+		return nil, net.ErrClosed
 	}
-	return nil, net.ErrClosed
+}
+
+func (l *pipeListener) dial(context.Context, string, string) (net.Conn, error) {
+	near, far := net.Pipe()
+	select {
+	case l.conns <- far:
+		return near, nil
+	case <-l.closed:
+		return nil, syscall.ECONNREFUSED
+	}
 }
 
 func problem(w http.ResponseWriter, status int, kind, detail string) {
