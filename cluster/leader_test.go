@@ -439,7 +439,7 @@ func TestOwnersWaitAFullLeaseAfterAnElection(t *testing.T) {
 		}, "all three live and eligible")
 		var victim *testNode
 		for _, n := range nodes {
-			require.True(t, n.c.Lease().Valid())
+			wait.Until(t, time.Second, n.c.Lease().Valid, "each node receives its lease")
 			if n != leader {
 				victim = n
 			}

@@ -35,6 +35,11 @@ func startIdle(t *testing.T, count int) (nodes []*testNode, leader *testNode) {
 
 	leader = awaitLeader(t, nodes...)
 	wait.Until(t, 10*time.Second, func() bool { return len(eligible(leader)) == count }, "all nodes become eligible")
+
+	// A node is eligible as soon as the leader has granted its lease, but the response may still be on its way.
+	for _, n := range nodes {
+		wait.Until(t, time.Second, n.c.Lease().Valid, "each node receives its lease")
+	}
 	return nodes, leader
 }
 
@@ -77,8 +82,6 @@ func eligible(leader *testNode) (ids []string) {
 func watchLeases(t *testing.T, nodes ...*testNode) (requireKept func()) {
 	lost := map[string]<-chan struct{}{}
 	for _, n := range nodes {
-		// The leader counts a node as eligible while its first grant is still on the way.
-		wait.Until(t, time.Second, n.c.Lease().Valid, "the node holds its lease")
 		lost[n.id] = n.c.Lease().Lost()
 	}
 
