@@ -47,10 +47,15 @@ func Media(contentType string) string {
 //
 // A form becomes an object of strings, with the first value of each name and without files. If its field payload
 // holds a JSON object, as with Slack and GitHub, that object is the result.
+//
+// A form that starts like JSON is malformed. One body can be valid as both, with different fields, and a destination
+// that parsed it as JSON would act on values that no schema or filter has checked.
 func JSON(contentType string, data []byte) ([]byte, error) {
 	switch media := Media(contentType); {
 	case len(data) == 0:
 		return nil, ErrNoFields
+	case (media == Form || media == MultipartForm) && startsLikeJSON(data):
+		return nil, ErrMalformed
 	case media == Form:
 		form, err := url.ParseQuery(escapeStrays(string(data)))
 		if err != nil { // too many fields
@@ -69,6 +74,19 @@ func JSON(contentType string, data []byte) ([]byte, error) {
 		return nil, ErrMalformed
 	}
 	return data, nil
+}
+
+// startsLikeJSON reports whether a lenient JSON parser could find an object, an array, a string or a comment at the start
+// of data. Such parsers skip control characters and byte order marks, and some detect UTF-16 and UTF-32.
+func startsLikeJSON(data []byte) bool {
+	const byteOrderMarks = "\xef\xbb\xbf\xfe\xff"
+
+	for _, c := range data {
+		if c > ' ' && strings.IndexByte(byteOrderMarks, c) < 0 {
+			return c == '{' || c == '[' || c == '"' || c == '/'
+		}
+	}
+	return false
 }
 
 // escapeStrays escapes each semicolon, and each percent sign that begins no escape. They are ordinary characters in
