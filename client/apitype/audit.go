@@ -15,7 +15,7 @@ type AuditRecord struct {
 	Reason    string   `json:"reason,omitempty"`
 	RequestID string   `json:"request_id,omitempty"`
 	IDs       []string `json:"ids,omitempty"` // the targets
-	// Changes say what a channel.put changed, or what a connector.check contacted. Literal credentials are redacted.
+	// Changes say what a channel.put or channel.restore changed, or what a connector.check contacted. Literal credentials are redacted.
 	Changes  []string `json:"changes,omitempty"`
 	Open     bool     `json:"open"` // the operation has no outcome yet
 	Result   string   `json:"result,omitempty"`

@@ -5426,7 +5426,7 @@ components:
         at:
           type: string
         changes:
-          description: Changes say what a channel.put changed, or what a connector.check contacted. Literal credentials are redacted.
+          description: Changes say what a channel.put or channel.restore changed, or what a connector.check contacted. Literal credentials are redacted.
           items:
             type: string
           type: array

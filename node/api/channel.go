@@ -161,8 +161,8 @@ func (a channelAPI) applySpec(ctx context.Context, r *http.Request, action audit
 
 	result := command.ChannelResult{Index: ch.Index, Version: ch.Version}
 	if !same {
-		action.Changes = spec.AuditedChanges(specOf(have), want)
-		if result, prob = a.changeChannel(ctx, action, want, discards(r), cmd); prob != nil {
+		detail := a.discardDetail(have, want, cmd.Discard)
+		if result, prob = a.writeSpec(ctx, action, detail, have, want, cmd); prob != nil {
 			return putResponse{}, prob
 		}
 	}
@@ -257,20 +257,34 @@ func (a channelAPI) deleteChannel(r *http.Request) (apitype.Applied, *problem) {
 		cmd.IfVersion = version
 	}
 
-	result, prob := a.changeChannel(ctx, action, &spec.Channel{Name: ch.Name}, discards(r), cmd)
+	detail := a.discardDetail(ch, &spec.Channel{Name: ch.Name}, cmd.Discard)
+	result, prob := a.changeChannel(ctx, action, detail, cmd)
 	return a.changeResponse(ch.Name, result), prob
 }
 
-// changeChannel commits cmd, which turns the channel into want. It returns once this node has applied the change,
-// so that the client's next request sees it.
-func (a channelAPI) changeChannel(ctx context.Context, action audit.Action, want *spec.Channel, discard bool, cmd command.Command) (command.ChannelResult, *problem) {
-	var detail string
-	if ch, ok := a.deps.Machine.Channel(want.Name); ok && discard {
-		if lost := a.deliveriesAtRisk(ch, want); lost != "" {
-			detail = "discarded: " + lost
-		}
+// discardDetail describes, for the audit trail, the deliveries that are discarded when have becomes want.
+func (a channelAPI) discardDetail(have fsm.ChannelInfo, want *spec.Channel, discard bool) string {
+	if !discard || have.Version == 0 {
+		return ""
 	}
+	if lost := a.deliveriesAtRisk(have, want); lost != "" {
+		return "discarded: " + lost
+	}
+	return ""
+}
 
+// writeSpec is changeChannel for a command that gives the channel have the spec want. Every spec that comes from a caller
+// must be committed here, because the audit record of its changes is the only check on where an admin sends secrets.
+func (a channelAPI) writeSpec(ctx context.Context, action audit.Action, detail string, have fsm.ChannelInfo, want *spec.Channel,
+	cmd command.Command,
+) (command.ChannelResult, *problem) {
+	action.Changes = spec.AuditedChanges(specOf(have), want)
+	return a.changeChannel(ctx, action, detail, cmd)
+}
+
+// changeChannel commits and audits cmd, and records detail if it succeeds. It returns once this node has applied the change,
+// so that the client's next request sees it.
+func (a channelAPI) changeChannel(ctx context.Context, action audit.Action, detail string, cmd command.Command) (command.ChannelResult, *problem) {
 	var result command.ChannelResult
 	prob := a.audited(ctx, action, detail, func() (prob *problem) {
 		if result, prob = commit[command.ChannelResult](ctx, a.backend, cmd); prob != nil {

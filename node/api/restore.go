@@ -20,7 +20,6 @@ import (
 
 const (
 	actionRestoreReserve = "channel.restore-reserve"
-	actionRestore        = "channel.restore"
 	actionRestoreFinish  = "channel.restore-finish"
 	actionRestoreCancel  = "channel.restore-cancel"
 
@@ -58,10 +57,8 @@ func (a channelAPI) beginRestore(r *http.Request, in body[apitype.RestoreRequest
 
 	req, prob := in.decode()
 	action := actionOf(r, actionRestoreReserve, req.Reason, pathTargets(r)...)
-	detail := ""
 	if req.ID != "" {
-		action.Name = actionRestore
-		detail = fmt.Sprintf("%d deliveries from %.*s", req.Total, maxRestoreMoment, req.Moment)
+		action.Name = audit.ChannelRestore
 	}
 	if req.AllowReorder {
 		action.Reason = "allowing reorder: " + req.Reason
@@ -70,34 +67,53 @@ func (a channelAPI) beginRestore(r *http.Request, in body[apitype.RestoreRequest
 		return apitype.RestoreProgress{}, a.reject(ctx, action, prob)
 	}
 
-	cmd, prob := a.restoreCommand(ctx, name, req)
+	cmd, want, prob := a.restoreCommand(ctx, name, req)
 	if prob != nil {
 		return apitype.RestoreProgress{}, a.reject(ctx, action, prob)
 	}
 
-	prob = a.audited(ctx, action, detail, func() *problem {
-		result, prob := commit[command.ChannelResult](ctx, a.backend, cmd)
-		if prob != nil {
-			return prob
-		}
-		if result.Status == command.VersionMismatch {
-			return restoreConflict(result.Message)
-		}
-		return channelProblem(result)
-	})
+	var result command.ChannelResult
+	if req.ID == "" {
+		result, prob = a.changeChannel(ctx, action, "", cmd)
+	} else {
+		detail := fmt.Sprintf("%d deliveries from %.*s", req.Total, maxRestoreMoment, req.Moment)
+		result, prob = a.writeRestoredSpec(ctx, action, detail, &want, cmd)
+	}
+	if result.Status == command.VersionMismatch {
+		return apitype.RestoreProgress{}, restoreConflict(result.Message)
+	}
 	if prob != nil {
 		return apitype.RestoreProgress{}, prob
 	}
 	return a.latestRestore(ctx, name)
 }
 
-// restoreCommand validates a request. The spec must pass the same checks as one that is applied.
-func (a channelAPI) restoreCommand(ctx context.Context, name string, req apitype.RestoreRequest) (cmd command.RestoreBegin, prob *problem) {
+// writeRestoredSpec commits the start of a restore, which gives the channel the spec want unless it has one already.
+func (a channelAPI) writeRestoredSpec(ctx context.Context, action audit.Action, detail string, want *spec.Channel,
+	cmd command.RestoreBegin,
+) (command.ChannelResult, *problem) {
+	if prob := a.readIndex(ctx); prob != nil {
+		return command.ChannelResult{}, prob
+	}
+
+	have, exists := a.deps.Machine.Channel(want.Name)
+	if !exists || have.Restore.Placeholder {
+		return a.writeSpec(ctx, action, detail, fsm.ChannelInfo{}, want, cmd)
+	}
+
+	// Leave the caller's spec out of the command, or deleting the channel right now would let it in without a record.
+	cmd.Spec = have.Spec.Canonical()
+	return a.changeChannel(ctx, action, detail, cmd)
+}
+
+// restoreCommand validates a request, and returns its command and spec. The spec must pass the same checks as one
+// that is applied.
+func (a channelAPI) restoreCommand(ctx context.Context, name string, req apitype.RestoreRequest) (cmd command.RestoreBegin, want spec.Channel, prob *problem) {
 	cmd.AllowReorder = req.AllowReorder
 	text := []byte(`{"semantics": "at-least-once", "order": "none"}`) // A placeholder has no emitters and no sources.
 	if req.ID != "" {
 		if cmd.ID, prob = restoreID(req.ID); prob != nil {
-			return cmd, prob
+			return cmd, want, prob
 		}
 		cmd.Total = req.Total
 		cmd.Paused = req.Paused
@@ -106,25 +122,25 @@ func (a channelAPI) restoreCommand(ctx context.Context, name string, req apitype
 
 	// Validation compiles the schema, which is CPU-heavy.
 	if prob := waitForCore(ctx); prob != nil {
-		return cmd, prob
+		return cmd, want, prob
 	}
 	want, err := channelSpec(name, text)
 	if err != nil {
-		return cmd, badSpec(err.Error())
+		return cmd, want, badSpec(err.Error())
 	}
 	want, err = want.WithKept(&spec.Channel{})
 	if err != nil {
-		return cmd, badSpec(err.Error())
+		return cmd, want, badSpec(err.Error())
 	}
 	if err := a.deps.CheckSettings(&want); err != nil {
-		return cmd, badSpec(err.Error())
+		return cmd, want, badSpec(err.Error())
 	}
 
 	cmd.Spec = want.Canonical()
 	if prob := a.requireEnabled(command.ChannelPut{Spec: cmd.Spec}, "channel not restored"); prob != nil {
-		return cmd, prob
+		return cmd, want, prob
 	}
-	return cmd, a.verifyPlugins(ctx, &want)
+	return cmd, want, a.verifyPlugins(ctx, &want)
 }
 
 // restoreEvents adds a batch, unless the channel has it already. Either way it responds with the progress.

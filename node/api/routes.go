@@ -223,7 +223,7 @@ func (a *API) table() []route {
 			query:   q("timeout"),
 			body:    maxSpecBytes + maxSmallBody,
 			change:  true,
-			action:  actionRestore,
+			action:  "channel.restore",
 			handle:  typedBody(channels.beginRestore),
 		},
 		{
@@ -232,7 +232,7 @@ func (a *API) table() []route {
 			query:   q("timeout"),
 			body:    maxRestoreBatchBytes,
 			change:  true,
-			action:  actionRestore,
+			action:  "channel.restore",
 			handle:  typedBody(channels.restoreEvents),
 		},
 		{

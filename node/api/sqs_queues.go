@@ -176,8 +176,8 @@ func (c *sqsCall) Put(ctx context.Context, want *spec.Channel, version uint64, r
 		return c.actionError(prob)
 	}
 
-	action.Changes = spec.AuditedChanges(specOf(have), want)
-	return c.commitChange(ctx, action, want, false, cmd)
+	_, prob := channelAPI{backend: c.backend}.writeSpec(ctx, action, "", have, want, cmd)
+	return c.changeError(prob)
 }
 
 // Delete implements sqs.Directory.
@@ -192,11 +192,15 @@ func (c *sqsCall) Delete(ctx context.Context, q sqs.Queue) error {
 	}
 
 	cmd := command.ChannelDelete{Name: name, Discard: true, IfIndex: q.Ref.ChannelIndex, IfVersion: q.Version}
-	return c.commitChange(ctx, action, &spec.Channel{Name: name}, true, cmd)
+	channels := channelAPI{backend: c.backend}
+	have, _ := c.deps.Machine.Channel(name)
+	detail := channels.discardDetail(have, &spec.Channel{Name: name}, cmd.Discard)
+	_, prob := channels.changeChannel(ctx, action, detail, cmd)
+	return c.changeError(prob)
 }
 
-func (c *sqsCall) commitChange(ctx context.Context, action audit.Action, want *spec.Channel, discard bool, cmd command.Command) error {
-	_, prob := channelAPI{backend: c.backend}.changeChannel(ctx, action, want, discard, cmd)
+// changeError converts the outcome of a change to a channel into an error of sqs.Directory.
+func (c *sqsCall) changeError(prob *problem) error {
 	if prob != nil && prob.kind() == apitype.KindPrecondition {
 		return sqs.ErrChanged
 	}

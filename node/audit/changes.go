@@ -10,6 +10,7 @@ import (
 // The actions whose records have changes. Each has one target.
 const (
 	ChannelPut     = "channel.put"
+	ChannelRestore = "channel.restore"
 	ConnectorCheck = "connector.check"
 )
 
@@ -59,7 +60,7 @@ func splitStored(action string, stored []string) (targets, changes []string) {
 }
 
 func targetsIn(action string, stored []string) []string {
-	if action == ChannelPut || action == ConnectorCheck {
+	if action == ChannelPut || action == ChannelRestore || action == ConnectorCheck {
 		return stored[:min(len(stored), 1)]
 	}
 	return stored

@@ -42,7 +42,8 @@ type Cluster interface {
 type Action struct {
 	Actor, Name, Reason, RequestID string
 	Targets                        []string
-	// Changes are lines that say what a ChannelPut changes, or what a ConnectorCheck contacts. The log keeps them whole.
+	// Changes are lines that say what a ChannelPut or ChannelRestore changes, or what a ConnectorCheck contacts.
+	// The log keeps them whole.
 	Changes []string
 
 	// Routine marks a call that a protocol's clients make all the time. The quota never rejects it; see Do.
