@@ -139,7 +139,7 @@ func exitCode(err error) int {
 		return exitNothingSent
 	case errors.As(err, &usage):
 		return exitUsage
-	case errors.As(err, &damage), errors.Is(err, archive.ErrDamaged), errors.Is(err, encryption.ErrDamaged):
+	case errors.As(err, &damage), errors.Is(err, archive.ErrDamaged), errors.Is(err, encryption.ErrDamaged), errors.Is(err, encryption.ErrNotEncrypted):
 		return exitDamage
 	case errors.Is(err, archive.ErrTooNew), errors.Is(err, formats.ErrTooOld):
 		return datadir.ExitVersion

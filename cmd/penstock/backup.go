@@ -57,7 +57,7 @@ type checkedBackup struct {
 
 // addIdentityFlag adds --identity and returns its values, which can be passed to encryption.LoadIdentities.
 func addIdentityFlag(c *cobra.Command) *[]string {
-	return c.Flags().StringArray("identity", nil, "file with the private key of an encrypted backup; may be given several times")
+	return c.Flags().StringArray("identity", nil, "file with the private key of the backup, which must then be encrypted; may be given several times")
 }
 
 // openedBackup reads the plain text of a backup.

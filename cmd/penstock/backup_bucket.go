@@ -154,12 +154,8 @@ func (m *momentFlags) request(identityFiles []string) (r chain.Request, err erro
 	return r, err
 }
 
-// fetchBackup calls use with the backup of the requested restore point. The backup is streamed, so it needs no disk space.
-func (a *app) fetchBackup(ctx context.Context, cfg config.Config, request chain.Request, use func(io.Reader) error) error {
-	return a.withFetched(ctx, cfg, request, func(_ *chain.Fetched, in io.Reader) error { return use(in) })
-}
-
-// withFetched is like fetchBackup, but also tells use how the backup was assembled.
+// withFetched calls use with the backup of the requested restore point, and with a report of how it was assembled. The
+// backup is streamed, so it needs no disk space.
 func (a *app) withFetched(ctx context.Context, cfg config.Config, request chain.Request, use func(*chain.Fetched, io.Reader) error) error {
 	ctx, stop := interruptible(ctx)
 	defer stop()
@@ -175,7 +171,8 @@ func (a *app) withFetched(ctx context.Context, cfg config.Config, request chain.
 			a.notef("warning: an older full backup takes the place of a damaged one: %v", skipped)
 		}
 		if len(fetched.Ignored) > 0 {
-			a.notef("warning: ignored %s that the cluster in the newest full backup did not write, such as %s: find out who can write to the bucket",
+			a.notef("warning: ignored %s that the cluster in the newest full backup did not write, such as %s: find out who can write to the bucket, "+
+				"and check the restored channels with `penstock channel diff` before you resume them",
 				humanize.Count(len(fetched.Ignored), "object"), fetched.Ignored[0])
 		}
 		if len(fetched.Uncompared) > 0 {
@@ -240,7 +237,7 @@ Exit code 3 means that an object is missing or damaged. The error then names the
 
 		var summary backup.Summary
 		fetch := func(w io.Writer) error {
-			return a.fetchBackup(cmd.Context(), cfg, request, func(r io.Reader) (err error) {
+			return a.withFetched(cmd.Context(), cfg, request, func(_ *chain.Fetched, r io.Reader) (err error) {
 				summary, err = backup.Copy(w, r)
 				return err
 			})

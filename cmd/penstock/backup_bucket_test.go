@@ -130,6 +130,28 @@ func TestChannelRestoreToAChosenMomentRefusesABucketWithForeignObjects(t *testin
 	require.Contains(t, errs, "may be forged")
 }
 
+func TestRestoreFromABucketWithForeignObjectsMustPause(t *testing.T) {
+	b := newChainBucket(t)
+	for key, data := range b.objects {
+		b.upload(key, data)
+		b.upload(strings.Replace(key, "-000001-", "-000099-", 1), data)
+	}
+	dir := filepath.Join(t.TempDir(), "n1")
+	restore := slices.Concat(
+		[]string{"restore", "--from-bucket", "--id", "n1", "--data-dir", dir, "--set", "wal.storage=disk", "--set", "wal.segment_bytes=1MiB"},
+		b.flags,
+	)
+
+	code, _, errs := cli(t, nil, "", append(restore, "--no-pause")...)
+	require.Equal(t, exitDamage, code, errs)
+	require.NoDirExists(t, dir)
+
+	code, out, errs := cli(t, nil, "", restore...)
+	require.Zero(t, code, errs)
+	require.Contains(t, out, "paused:")
+	require.Contains(t, errs, "penstock channel diff")
+}
+
 func TestVerifyOfABucketTellsDamageFromAFailureToRead(t *testing.T) {
 	b := newChainBucket(t)
 	verify := func() (int, string) {

@@ -53,6 +53,17 @@ func TestEncryptedBackupIsReadOnlyWithItsKey(t *testing.T) {
 	}
 }
 
+func TestUnencryptedBackupIsRejectedWithAnIdentity(t *testing.T) {
+	for _, command := range [][]string{{"backup", "verify", "-"}, restoreFlags(t.TempDir())} {
+		code, _, errs := cli(t, nil, plainBackup(t), slices.Concat(command, []string{"--identity", agekey.New(t).File})...)
+		require.Equal(t, exitDamage, code, errs)
+		require.Contains(t, errs, "not encrypted")
+
+		code, _, _ = cli(t, nil, plainBackup(t), slices.Concat(command, []string{"--identity", ""})...)
+		require.NotZero(t, code, "an unset variable must not turn the check off")
+	}
+}
+
 func TestChangedEncryptedBackupIsReportedAsDamaged(t *testing.T) {
 	key := agekey.New(t)
 	stream := encryptedBackup(t, key)
@@ -84,9 +95,15 @@ func TestDownloadSaysWhetherItIsEncrypted(t *testing.T) {
 		require.Regexp(t, c.says, out)
 		files, _ := filepath.Glob(c.file)
 		require.Len(t, files, 1)
-		code, out, errs = cli(t, nil, "", "backup", "verify", files[0], "--identity", key.File)
+
+		encrypted := c.file == "*.backup.age"
+		verify := []string{"backup", "verify", files[0]}
+		if encrypted {
+			verify = append(verify, "--identity", key.File)
+		}
+		code, out, errs = cli(t, nil, "", verify...)
 		require.Zero(t, code, errs)
-		require.Regexp(t, "encrypted: +"+yesNo(c.file == "*.backup.age"), out)
+		require.Regexp(t, "encrypted: +"+yesNo(encrypted), out)
 	}
 }
 

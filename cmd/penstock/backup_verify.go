@@ -10,7 +10,6 @@ import (
 
 	"penstock/node/config"
 	"penstock/node/storage/backup"
-	"penstock/node/storage/backup/archive"
 	"penstock/node/storage/backup/chain"
 )
 
@@ -75,10 +74,10 @@ func (a *app) verifyFile(name string, identityFiles []string) error {
 func (a *app) verifyBucket(ctx context.Context, cfg config.Config, request chain.Request) error {
 	var summary backup.Summary
 	var skipped []error
-	var ignored int
+	var writerErr error
 	err := a.withFetched(ctx, cfg, request, func(fetched *chain.Fetched, in io.Reader) (err error) {
 		skipped = fetched.Skipped
-		ignored = len(fetched.Ignored)
+		writerErr = fetched.CheckOneWriter()
 		summary, err = backup.Verify(in)
 		return err
 	})
@@ -90,9 +89,8 @@ func (a *app) verifyBucket(ctx context.Context, cfg config.Config, request chain
 	if len(skipped) > 0 {
 		return fmt.Errorf("a restore reaches %s, but only from an older full backup: %w", point, errors.Join(skipped...))
 	}
-	// The ignored objects may be the real ones, if the newest full backup is forged.
-	if ignored > 0 {
-		return fmt.Errorf("a restore reaches %s, but %w: somebody else has written to the bucket", point, archive.ErrDamaged)
+	if writerErr != nil {
+		return fmt.Errorf("a restore reaches %s, but %w", point, writerErr)
 	}
 
 	return a.print(summary, func(w io.Writer) {

@@ -23,7 +23,6 @@ import (
 	"penstock/internal/spec"
 	"penstock/node/audit"
 	"penstock/node/config"
-	"penstock/node/storage/backup/archive"
 	"penstock/node/storage/backup/chain"
 	"penstock/node/storage/backup/salvage"
 )
@@ -283,9 +282,8 @@ func (r *channelRestore) restore(ctx context.Context, cfg config.Config, request
 	err := r.withFetched(ctx, cfg, request, func(fetched *chain.Fetched, in io.Reader) (err error) {
 		// The channel goes live at once, so a forged one would receive real events. A backup that contains this
 		// cluster's deletion is known to be ours, but a restore to a chosen moment has no such proof.
-		if deletion == nil && len(fetched.Ignored) > 0 {
-			return fmt.Errorf("%w: somebody else has written to the bucket, so the channel may be forged; "+
-				"the ignored objects may be your real backups, so check the bucket's access log before you remove anything", archive.ErrDamaged)
+		if err := fetched.CheckOneWriter(); err != nil && deletion == nil {
+			return err
 		}
 
 		old, err = salvage.Open(in, r.name, r.directory, deletion)

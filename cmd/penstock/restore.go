@@ -14,6 +14,7 @@ import (
 	"penstock/node/config"
 	"penstock/node/storage"
 	"penstock/node/storage/backup"
+	"penstock/node/storage/backup/chain"
 )
 
 // maxRestoreReason is the length of a reason that the audit trail keeps, in bytes.
@@ -104,7 +105,13 @@ func (a *app) restoreFromBucket(ctx context.Context, cfg config.Config, moment *
 		return report, err
 	}
 
-	err = a.fetchBackup(ctx, cfg, request, func(in io.Reader) (err error) {
+	err = a.withFetched(ctx, cfg, request, func(fetched *chain.Fetched, in io.Reader) (err error) {
+		// Forged emitters could send the node's secrets away as soon as it starts. A paused restore stays possible, or one
+		// stray object could block a recovery.
+		if err := fetched.CheckOneWriter(); err != nil && opts.NoPause {
+			return fmt.Errorf("%w; to restore it for a review, leave out --no-pause", err)
+		}
+
 		report, err = a.restoreFromReader(cfg, backupURL(cfg), in, opts)
 		return err
 	})

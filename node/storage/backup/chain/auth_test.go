@@ -204,3 +204,35 @@ func TestPlainFullBackupIsIgnoredBesideAnEncryptedDecoy(t *testing.T) {
 		require.Len(t, fetched.Ignored, len(h.store.objects)-len(authentic))
 	})
 }
+
+func TestFetchWithAnIdentityRejectsAnUnencryptedChain(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		h.step()
+		withIdentity := h.encrypt()
+
+		_, err := Fetch(t.Context(), h.store, withIdentity)
+
+		require.ErrorIs(t, err, encryption.ErrNotEncrypted)
+	})
+}
+
+func TestBackupsFromBeforeEncryptionAreRestoredOnlyWithoutAnIdentity(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		h.step()
+		h.traffic(2)
+		h.uploadLog()
+		lastPlain := h.saved()
+		withIdentity := h.encrypt()
+		h.traffic(2)
+		h.step()
+
+		// The cluster wrote the unencrypted objects itself, so they are no sign of a forgery.
+		require.Empty(t, h.requireRestores(withIdentity, h.saved()).Ignored)
+
+		withIdentity.BeforeIndex = lastPlain + 1
+		_, err := Fetch(t.Context(), h.store, withIdentity)
+		require.ErrorIs(t, err, encryption.ErrNotEncrypted)
+
+		h.requireRestores(Request{BeforeIndex: lastPlain + 1}, lastPlain)
+	})
+}

@@ -140,7 +140,7 @@ func (d *download) openNextPart() (err error) {
 
 	var encrypted bool
 	d.plain, encrypted, err = d.identities.Decrypt(bytes.NewReader(p.data))
-	if err == nil && p.encrypted && !encrypted {
+	if p.encrypted && !encrypted {
 		return fmt.Errorf("%w: it is not encrypted, although its name says so", archive.ErrDamaged)
 	}
 	return err

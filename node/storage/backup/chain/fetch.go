@@ -90,6 +90,16 @@ type Fetched struct {
 	reached bool        // an entry was left out, because the request excludes it
 }
 
+// CheckOneWriter returns an error that wraps archive.ErrDamaged if any object was ignored. A forged full backup makes the
+// real objects look foreign, so the state must then not be trusted until an operator has reviewed it.
+func (f *Fetched) CheckOneWriter() error {
+	if len(f.Ignored) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%w: somebody else has written to the bucket, so the backup may be forged; "+
+		"the ignored objects may be your real backups, so check the bucket's access log before you remove anything", archive.ErrDamaged)
+}
+
 type termStart struct{ index, term uint64 }
 
 // Fetch computes the state at a moment, from the last full backup before it and the log in between. It checks the state

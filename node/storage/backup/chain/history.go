@@ -283,7 +283,9 @@ func (r historyReader) linkAt(ctx context.Context, u *upload, index uint64) (str
 	})
 
 	// The restore reports these faults itself if it needs the upload.
-	if errors.Is(err, archive.ErrDamaged) || errors.Is(err, encryption.ErrWrongIdentity) || errors.Is(err, encryption.ErrNoIdentity) {
+	needsOtherKeys := errors.Is(err, encryption.ErrWrongIdentity) || errors.Is(err, encryption.ErrNoIdentity) ||
+		errors.Is(err, encryption.ErrNotEncrypted)
+	if needsOtherKeys || errors.Is(err, archive.ErrDamaged) {
 		return unknownLink, nil
 	}
 	return link, err

@@ -37,6 +37,9 @@ var (
 	ErrNoIdentity = errors.New("the backup is encrypted: name the file with its private key in --identity")
 	// ErrWrongIdentity means that none of the identities fits. A damaged header can look the same.
 	ErrWrongIdentity = errors.New("no key in --identity decrypts the backup: it was encrypted to other keys, or its header is damaged")
+	// ErrNotEncrypted means that the caller has identities, but that the backup is plain text, which anyone can write.
+	ErrNotEncrypted = errors.New("the backup is not encrypted, so it may be damaged or forged: " +
+		"leave out --identity only if you know that it was taken without encryption")
 	// ErrDamaged means that an encrypted stream was changed or cut short.
 	ErrDamaged = errors.New("the encrypted backup is damaged or incomplete")
 )
@@ -132,16 +135,15 @@ type unencrypted struct{ io.Writer }
 
 func (unencrypted) Close() error { return nil }
 
-// Identities are private keys. With none, only streams without encryption can be read.
+// Identities are private keys. With any, only encrypted streams can be read, and with none, only unencrypted ones.
 type Identities []age.Identity
 
 // LoadIdentities reads files as age-keygen writes them. Each may hold several keys, one on each line.
-// It skips an empty path, which is a flag that was not given.
 func LoadIdentities(paths ...string) (Identities, error) {
 	var all Identities
 	for _, path := range paths {
 		if path == "" {
-			continue
+			return nil, errors.New("--identity is empty: want the name of a file")
 		}
 		if strings.Contains(strings.ToUpper(path), "AGE-SECRET-KEY-") {
 			return nil, errors.New("--identity takes the name of a file, not the private key itself")
@@ -170,17 +172,21 @@ func loadFile(path string) (Identities, error) {
 	return identities, nil
 }
 
-// Decrypt returns the plain text of r, and whether r is encrypted. A stream without encryption passes unchanged.
+// Decrypt returns the plain text of r, and whether r is encrypted. A stream without encryption passes unchanged,
+// but only if there are no identities.
 //
-// It fails with ErrNoIdentity, ErrWrongIdentity or ErrDamaged. The reader fails with ErrDamaged, and returns only
-// bytes that are authentic. Read it to its end, because only that shows that nothing was cut off. If r itself fails,
-// both return the error of r instead.
+// It fails with ErrNoIdentity, ErrWrongIdentity, ErrNotEncrypted or ErrDamaged. The reader fails with ErrDamaged, and
+// returns only bytes that are authentic. Read it to its end, because only that shows that nothing was cut off. If r itself
+// fails, both return the error of r instead.
 func (ids Identities) Decrypt(r io.Reader) (plain io.Reader, encrypted bool, err error) {
 	source := &sourceReader{r: r}
 	buffered := bufio.NewReader(source)
 	encrypted, err = IsEncrypted(buffered)
 	if err != nil {
 		return nil, false, err
+	}
+	if !encrypted && len(ids) > 0 {
+		return nil, false, ErrNotEncrypted
 	}
 	if !encrypted {
 		return buffered, false, nil

@@ -58,7 +58,7 @@ func TestEachRecipientDecryptsAndNobodyElse(t *testing.T) {
 			}
 			_, err := decrypt(load(t, other.File), bytes.NewReader(stream))
 			require.ErrorIs(t, err, encryption.ErrWrongIdentity)
-			_, err = decrypt(load(t, ""), bytes.NewReader(stream))
+			_, err = decrypt(load(t), bytes.NewReader(stream))
 			require.ErrorIs(t, err, encryption.ErrNoIdentity)
 		})
 	}
@@ -67,7 +67,7 @@ func TestEachRecipientDecryptsAndNobodyElse(t *testing.T) {
 func TestStreamWithoutRecipientsPassesUnchanged(t *testing.T) {
 	for _, text := range []string{"", "short", strings.Repeat("long", 10_000)} {
 		require.Equal(t, text, string(encrypt(t, []byte(text))))
-		r, encrypted, err := load(t, agekey.New(t).File).Decrypt(strings.NewReader(text))
+		r, encrypted, err := encryption.Identities{}.Decrypt(strings.NewReader(text))
 		require.NoError(t, err)
 		require.False(t, encrypted)
 		plain, err := io.ReadAll(r)
