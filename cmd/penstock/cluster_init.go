@@ -32,6 +32,13 @@ import (
 //go:embed cluster_init.yaml.tmpl
 var nodeSettings string
 
+// gitignore lists what may be committed rather than what may not, so that it also covers tokens and keys that are added later.
+const gitignore = `# This directory holds the cluster's keys and tokens. Only channel specs belong in Git.
+/*
+!/.gitignore
+!/channels/
+`
+
 // clusterSetup generates the files of a new cluster. Its exported fields are for the template.
 type clusterSetup struct {
 	Name      string
@@ -67,7 +74,7 @@ func (a *app) clusterInitCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "init NAME HOST HOST HOST",
 		Short: "Generate the settings, certificates and tokens of a new cluster",
-		Long: `Write a directory for each of the nodes n1, n2 and n3, ready to be copied to /etc/penstock on its machine.
+		Long: `Write a directory for each of the nodes n1, n2 and n3, to be copied with shared/ to /etc/penstock on its machine.
 A host is the machine's own IP address or its DNS name. Pass five hosts for a cluster of five.
 
 The keys that must stay away from the nodes are written next to those directories.
@@ -104,7 +111,7 @@ The command contacts no machine and overwrites nothing, so it fails if its direc
 
 // generate builds all files in memory.
 func (s *clusterSetup) generate(hosts []string) error {
-	s.files = map[string][]byte{}
+	s.files = map[string][]byte{".gitignore": []byte(gitignore)}
 
 	if err := s.addNodes(hosts); err != nil {
 		return err
@@ -186,10 +193,9 @@ func (s *clusterSetup) addTokens() error {
 	if err != nil {
 		return fmt.Errorf("encode the tokens: %w", err)
 	}
+
+	// The nodes' directories get no copy, because deploying one of them again would bring back revoked tokens.
 	s.files["shared/tokens.yaml"] = table
-	for _, n := range s.Nodes {
-		s.files[n.ID+"/tokens.yaml"] = table
-	}
 	return nil
 }
 
@@ -273,7 +279,7 @@ func (s *clusterSetup) printNextSteps(w io.Writer, dir string) {
 		row(w, "  "+n.ID+"/", "copy to /etc/penstock on "+n.Host+", owned by the user penstock")
 		addresses = append(addresses, n.Address("7070"))
 	}
-	row(w, "  shared/", "add tokens and secrets here, and copy them to /etc/penstock on every machine")
+	row(w, "  shared/", "the tokens and secrets: copy to /etc/penstock on every machine, now and after each change")
 	row(w, "  tls/", "the certificate authority, for renewals and new nodes")
 	row(w, "  admin.token", "your token, which has every role but worker")
 	row(w, "  prometheus.token", "a read-only token for metrics")
@@ -283,5 +289,6 @@ func (s *clusterSetup) printNextSteps(w io.Writer, dir string) {
 
 	fmt.Fprintf(w, "\nStart the service on each machine, and then run this in %s:\n\n", dir)
 	fmt.Fprintf(w, "  export PENSTOCK_ADDR='%s' PENSTOCK_CA=$PWD/tls/ca.pem PENSTOCK_TOKEN_FILE=$PWD/admin.token\n", strings.Join(addresses, ","))
+	fmt.Fprintf(w, "  export PENSTOCK_EXPECT_CLUSTER=%s\n", s.Name)
 	fmt.Fprintln(w, "  penstock status")
 }

@@ -48,6 +48,9 @@ func TestClusterInitGivesEachNodeAllThatItNeedsAndNoOtherKey(t *testing.T) {
 			}
 		}
 
+		// Copying fails if a file is in both directories. Deploying such a file again could bring back a revoked token.
+		require.NoError(t, os.CopyFS(filepath.Join(dir, id), os.DirFS(filepath.Join(dir, "shared"))))
+
 		// The check resolves the node's name, and reads the files that the settings refer to.
 		settings := strings.NewReplacer("/etc/penstock", filepath.Join(dir, id), "n3.example", "10.0.0.3").Replace(own["node.yaml"])
 		code, _, errs := cli(t, nil, "", "config", "check", filepath.Join(directoryOf(t, map[string]string{"node.yaml": settings}), "node.yaml"))
@@ -56,6 +59,14 @@ func TestClusterInitGivesEachNodeAllThatItNeedsAndNoOtherKey(t *testing.T) {
 
 	_, renewed, errs := cli(t, nil, "", "tls", "issue", "node", "n3", "--dir", filepath.Join(dir, "tls"), "-o", "json")
 	require.Regexp(t, `(?s)n3\.example.*lb\.example|lb\.example.*n3\.example`, renewed, errs)
+}
+
+func TestClusterInitKeepsEverythingButChannelsOutOfGit(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "prod")
+	code, errs := initCluster(t, dir, "prod a b c")
+	require.Zero(t, code, errs)
+
+	require.Contains(t, privateFiles(t, dir)[".gitignore"], "\n/*\n!/.gitignore\n!/channels/\n")
 }
 
 func TestClusterInitNeverOverwritesAKey(t *testing.T) {
