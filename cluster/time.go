@@ -133,7 +133,7 @@ func (k *timekeeper) takeOver(t *leaderTerm) (calendar.Change, error) {
 	k.Clock.Lead(now)
 
 	if asked {
-		attrs := []any{"responses", len(others) + 1, "time", cal.Time(now)}
+		attrs := []any{"responses", len(others) + 1, "time", cal.CurrentTime(now)}
 		if stamp != 0 { // a new cluster has no entry yet
 			attrs = append(attrs, "since_last_entry", time.Duration(now-stamp).String())
 		}
@@ -264,7 +264,7 @@ func (k *timekeeper) adjust() {
 	off := time.Duration(own - median)
 	k.metrics.clockDeviation.Set(off.Seconds())
 	if now, ok := k.Clock.Now(); ok {
-		k.metrics.timeOffset.Set(cal.Time(now).Sub(time.Unix(0, median)).Seconds())
+		k.metrics.timeOffset.Set(cal.CurrentTime(now).Sub(time.Unix(0, median)).Seconds())
 	}
 
 	far := off.Abs() > clockAlarm

@@ -148,7 +148,7 @@ func (r *runner) dueBy() int64 {
 		return now.UnixNano()
 	}
 
-	if wall := time.Unix(0, r.cfg.Calendar.Stamp(time.Now())); wall.Before(now) && now.Sub(wall) <= longestWallWait {
+	if wall := time.Unix(0, r.cfg.Calendar.CurrentStamp(time.Now())); wall.Before(now) && now.Sub(wall) <= longestWallWait {
 		now = wall
 	}
 	return now.Add(-clockMargin).UnixNano()

@@ -48,8 +48,8 @@ func (t *Timetable) Due(ctx context.Context, d *Delivery, limitFrom int64) (int6
 	if err != nil {
 		return 0, err
 	}
-	if out.DeliverAt.After(cal.Time(d.Accepted)) {
-		due = max(due, cal.Stamp(out.DeliverAt))
+	if out.DeliverAt.After(cal.CurrentTime(d.Accepted)) {
+		due = max(due, cal.CurrentStamp(out.DeliverAt))
 	}
 	return due, nil
 }

@@ -19,7 +19,7 @@ func (s *state) changeCalendar(c command.Calendar) command.PlainResult {
 		return command.PlainResult{Status: command.Malformed, Message: "the time is not between the years 1970 and 2116"}
 	}
 
-	changed := s.calendar.With(change)
+	changed := s.calendar.With(change, s.stamp)
 	if changed.Revision == s.calendar.Revision {
 		return command.PlainResult{Status: command.OK}
 	}
@@ -36,7 +36,8 @@ func (s *state) changeCalendar(c command.Calendar) command.PlainResult {
 // appendCalendar encodes the table's only row. It exists from the first change on.
 //
 //	key    0
-//	value  revision n | offset z | set back z | doubt since z | stopped b | count n | { at z | length z }
+//	value  revision n | offset z | set back z | doubt since z | stopped b | count n | { at z | length z } |
+//	       count n | { at z | previous offset z }
 func appendCalendar(dst []byte, s *state, _ rowID) ([]byte, bool) {
 	c := &s.calendar
 	if c.Revision == 0 {
@@ -54,6 +55,12 @@ func appendCalendar(dst []byte, s *state, _ rowID) ([]byte, bool) {
 		dst = wire.AppendInt(dst, outage.At)
 		dst = wire.AppendInt(dst, int64(outage.Length))
 	}
+
+	dst = wire.AppendUint(dst, uint64(len(c.Corrections)))
+	for _, correction := range c.Corrections {
+		dst = wire.AppendInt(dst, correction.At)
+		dst = wire.AppendInt(dst, int64(correction.Previous))
+	}
 	return dst, true
 }
 
@@ -68,6 +75,12 @@ func readCalendar(s *state, _ rowID, r *wire.Reader) {
 		outage := calendar.Outage{At: r.Int()}
 		readDuration(r, &outage.Length)
 		c.Outages = append(c.Outages, outage)
+	}
+
+	for range r.Count(2) {
+		correction := calendar.Correction{At: r.Int()}
+		readDuration(r, &correction.Previous)
+		c.Corrections = append(c.Corrections, correction)
 	}
 }
 

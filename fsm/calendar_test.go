@@ -13,18 +13,22 @@ import (
 func TestGoldenSnapshotWithACalendarRestoresForEver(t *testing.T) {
 	r := newHarness(t)
 	r.apply(command.Calendar{Stamp: 1000, Wall: 900})
+	first := r.m.Stamp()
+	r.stamp += second
 	r.apply(command.Calendar{Stamp: 2000, Stopped: true})
 	r.apply(command.Calendar{Stamp: 3000, Wall: 3400})
+	later := r.m.Stamp()
 	r.apply(command.Calendar{Stamp: 4000, Stopped: true})
 	r.apply(command.Calendar{Stamp: 5000, Wall: -1}) // malformed
 	require.NoError(t, r.m.Checkpoint())
 
 	want := calendar.Calendar{
-		Revision: 4,
-		Offset:   400 * time.Nanosecond,
-		Outages:  []calendar.Outage{{At: 2000, Length: 500}},
-		SetBack:  1000,
-		Doubt:    calendar.Doubt{Since: 4000, Stopped: true},
+		Revision:    4,
+		Offset:      400 * time.Nanosecond,
+		Outages:     []calendar.Outage{{At: 2000, Length: 500}},
+		Corrections: []calendar.Correction{{At: first + 1}, {At: later + 1, Previous: -100}},
+		SetBack:     1000,
+		Doubt:       calendar.Doubt{Since: 4000, Stopped: true},
 	}
 	require.Equal(t, want, r.reopen().Calendar())
 	require.Equal(t, want, goldenSnapshot(t, "snapshot-calendar.bin", r.m).Calendar())

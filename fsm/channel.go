@@ -271,7 +271,7 @@ func (s *state) info(c *channel) ChannelInfo {
 
 	// The effective window is shorter if older keys were dropped, whether by a limit or under an earlier spec.
 	if c.dedup.shortened > 0 {
-		info.DedupWindow = min(info.DedupWindow, int64(s.calendar.Time(s.stamp).Sub(s.calendar.Time(c.dedup.shortened))))
+		info.DedupWindow = min(info.DedupWindow, int64(s.calendar.Elapsed(c.dedup.shortened, s.stamp)))
 	}
 	return info
 }

@@ -141,6 +141,9 @@ func TestTheCalendarFollowsAClockThatWasWrongAtTheFirstStart(t *testing.T) {
 				time.Sleep(c.wait)
 				require.Equal(t, []string{past}, w.take())
 
+				// Events from before the correction keep their times, so look at a later one.
+				require.Len(t, q.receive(600), 2)
+				q.publish(future)
 				for _, name := range []string{"SentTimestamp", "ApproximateFirstReceiveTimestamp"} {
 					millis, err := strconv.ParseInt(q.receive(0)[0].Attributes[name], 10, 64)
 					require.NoError(t, err)
@@ -259,7 +262,11 @@ var timestampPattern = regexp.MustCompile(`\d{4}-\d\d-\d\dT[\d:.]+Z`)
 
 func TestEveryTimeInTheAPIIsCalendarTime(t *testing.T) {
 	withTrueTime(t, 1, func(t *testing.T, q queues) {
+		// Wait until the times that the wrong clock has shown are over, because they are ambiguous.
 		q.whileStopped(func() { q.setClock(0, 0) })
+		q.status()
+		q.whileStopped(func() { time.Sleep(6 * time.Hour) })
+
 		hook := func(name, more string) string {
 			return fmt.Sprintf(`{"name":%q,"kind":"webhook",%s,"webhook":{"url":"http://127.0.0.1:1"}}`, name, more)
 		}
@@ -297,4 +304,89 @@ func TestEveryTimeInTheAPIIsCalendarTime(t *testing.T) {
 		_, tailed := q.nodes[0].request("GET", "/v1/channels/c/events?since="+soon, "", nil)
 		require.Empty(t, tailed)
 	}, clocksAhead(t, 5*time.Hour))
+}
+
+func TestRecordedTimesSurviveACorrection(t *testing.T) {
+	for name, disturb := range map[string]func(queues){
+		"forwards":  func(q queues) { q.setClock(0, time.Hour) },
+		"backwards": func(q queues) { q.setClock(0, -time.Hour) },
+		"wrong at boot": func(q queues) {
+			q.reboot(0, 10*time.Minute)
+			q.status()
+			q.setClock(0, 0)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withTrueTime(t, 1, func(t *testing.T, q queues) {
+				w := newBodies(t)
+				q.declare("", "", w.timed(`"retry":{}`), failingEmitter)
+				since := time.Now().Add(-time.Second).UTC().Format(time.RFC3339)
+				q.publish(`{}`)
+				time.Sleep(15 * time.Second)
+				require.Len(t, w.take(), 1)
+
+				recorded := func() map[string][]string {
+					times := map[string][]string{}
+					for _, path := range []string{
+						"audit?action=channel.put", "dlq?since=" + since, "dlq?since=5m", "dlq/groups", "dlq/export",
+						"channels/c/search?since=" + since, "channels/c/events?accepted=1&since=" + since,
+					} {
+						code, body := q.nodes[0].request("GET", "/v1/"+path, "", nil)
+						require.Equal(t, 200, code, "%s: %s", path, body)
+						times[path] = timestampPattern.FindAllString(body, -1)
+						require.NotEmpty(t, times[path], path)
+					}
+					return times
+				}
+				before := recorded()
+
+				disturb(q)
+				time.Sleep(calendarFollows)
+				require.Equal(t, before, recorded())
+
+				q.operate("jobs", `{"kind":"delivered","channel":"c","emitter":"w","since":"`+since+`"}`)
+				time.Sleep(5 * time.Second)
+				require.Len(t, w.take(), 1)
+			}, clocksAhead(t, 0))
+		})
+	}
+}
+
+// failingEmitter turns every event into a dead letter.
+const failingEmitter = `{"name":"dead","kind":"webhook","retry":{"max_attempts":1},"webhook":{"url":"http://127.0.0.1:1"}}`
+
+func TestAReminderWaitsForTheSecondOccurrenceOfItsTime(t *testing.T) {
+	withTrueTime(t, 1, func(t *testing.T, q queues) {
+		w := newBodies(t)
+		q.declare("", "", w.timed(atItsTime))
+		q.setClock(0, 0)
+		time.Sleep(calendarFollows)
+
+		reminder := dueIn(time.Minute)
+		q.publish(reminder)
+		require.Empty(t, w.take())
+
+		time.Sleep(time.Minute)
+		require.Equal(t, []string{reminder}, w.take())
+	}, clocksAhead(t, time.Hour))
+}
+
+func TestDeadLettersWithARepeatedTimeCanBeDiscardedAsCounted(t *testing.T) {
+	withTrueTime(t, 1, func(t *testing.T, q queues) {
+		q.declare("", "", failingEmitter)
+		q.setClock(0, 0)
+		time.Sleep(calendarFollows)
+		q.publish(`{}`)
+		time.Sleep(15 * time.Second)
+
+		group := ask[apitype.Groups](q.nodes[0], "GET /v1/dlq/groups", "").Groups[0]
+		request := apitype.DiscardRequest{Selector: group.Selector(), Reason: "test data", DryRun: true}
+		counted := ask[apitype.Discarded](q.nodes[0], "POST /v1/dlq/discard/selected", request)
+		require.EqualValues(t, 1, counted.Selected)
+
+		request.DryRun = false
+		request.Until = counted.Until
+		request.AtMost = counted.Selected
+		require.EqualValues(t, 1, ask[apitype.Discarded](q.nodes[0], "POST /v1/dlq/discard/selected", request).Discarded)
+	}, clocksAhead(t, time.Hour))
 }

@@ -51,6 +51,8 @@ type Group struct {
 	First    time.Time `json:"first"`
 	Last     time.Time `json:"last"`
 	LastHour []uint32  `json:"last_hour"`
+	// Until is set if Last is ambiguous because the clocks were set back. Use it instead of Last to select the group.
+	Until string `json:"until,omitempty"`
 	// Example is the id of the newest dead letter, and Reason is its reason. Response is a response of the destination
 	// to one of the group, or says why one is invalid. Only consumers see it.
 	Example  string `json:"example,omitempty"`
@@ -67,13 +69,17 @@ func (g Group) Selector() Selector {
 		g.Type = ""
 	}
 
+	if g.Until == "" {
+		g.Until = g.Last.Add(time.Millisecond - 1).Truncate(time.Millisecond).UTC().Format(time.RFC3339Nano)
+	}
+
 	return Selector{
 		Channel:     g.Channel,
 		Emitter:     g.Emitter,
 		State:       g.State,
 		Type:        g.Type,
 		Fingerprint: g.Fingerprint,
-		Until:       g.Last.Add(time.Millisecond - 1).Truncate(time.Millisecond).UTC().Format(time.RFC3339Nano),
+		Until:       g.Until,
 	}
 }
 
@@ -98,6 +104,7 @@ type Discarded struct {
 	Remaining uint64 `json:"remaining"`
 
 	// Until is the time of the latest selected failure. Pass it in the next request to avoid discarding newer failures.
+	// If the time is ambiguous because the clocks were set back, it has a suffix that begins with "@".
 	Until    string   `json:"until,omitempty"`
 	Warnings []string `json:"warnings,omitempty"`
 }

@@ -51,7 +51,8 @@ type Problem struct {
 	// First is the first readable index, for KindGone.
 	First uint64 `json:"first,omitempty"`
 	// SearchedBackTo is the time at which a search for an id has stopped, for KindNotFound. The event may be older. It is
-	// empty if the search has reached the oldest readable event.
+	// empty if the search has reached the oldest readable event. If the time is ambiguous because the clocks were set back,
+	// it has a suffix that begins with "@".
 	SearchedBackTo string `json:"searched_back_to,omitempty"`
 	// Leader is the current leader, if the node knows it.
 	Leader string `json:"leader,omitempty"`

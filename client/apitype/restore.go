@@ -41,6 +41,16 @@ type RestoredEvent struct {
 	// MessageID and Sent are what the workers of a queue saw.
 	MessageID string    `json:"message_id"`
 	Sent      time.Time `json:"sent"`
+	// Stamps take the place of DelayFrom and Sent if the backup is from the same cluster.
+	Stamps RestoredStamps `json:"stamps,omitzero"`
+}
+
+// RestoredStamps has the times of a RestoredEvent in nanoseconds of the cluster's time, which clock corrections don't affect.
+type RestoredStamps struct {
+	// History identifies the cluster that wrote the backup. Any other cluster ignores the stamps.
+	History   string `json:"history"`
+	DelayFrom int64  `json:"delay_from"`
+	Sent      int64  `json:"sent"`
 }
 
 // RestoreProgress is the committed state of a channel's restore.

@@ -35,7 +35,7 @@ type Corrector struct {
 // Next returns the change that is due, if any. Call it about once a second.
 func (r *Corrector) Next(cal calendar.Calendar, c Comparison) (change calendar.Change, due bool) {
 	wall, agreed := c.Agreed()
-	step := time.Unix(0, wall).Sub(cal.Time(c.Now))
+	step := time.Unix(0, wall).Sub(cal.CurrentTime(c.Now))
 	tooFar := step > calendar.MaxJump
 
 	upToDate := step.Abs() <= agree && !cal.InDoubt()

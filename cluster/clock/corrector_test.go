@@ -44,7 +44,7 @@ func TestTheCalendarFollowsOnlyAMajorityOfClocks(t *testing.T) {
 				walls := []int64{now + int64(c.ahead[0]), now + int64(c.ahead[1]), now + int64(c.ahead[2])}
 				if change, due := corrector.Next(cal, Comparison{Now: now, Own: walls[0], Walls: walls, Voters: 3}); due {
 					require.Equal(t, c.after, passed)
-					require.Equal(t, c.doubts, cal.With(change).InDoubt())
+					require.Equal(t, c.doubts, cal.With(change, change.Stamp).InDoubt())
 					return
 				}
 			}

@@ -87,7 +87,7 @@ func Decide(readings []Reading, applied int64, cal calendar.Calendar) (now int64
 	estimate, _ := Median(bridged)
 	if len(bridged) == 0 {
 		wall, _ := Median(walls)
-		estimate = cal.Stamp(time.Unix(0, max(wall, earliest)))
+		estimate = cal.CurrentStamp(time.Unix(0, max(wall, earliest)))
 	}
 
 	// Without a saved time, as after a restore, the last stamp may be old only because the cluster was idle.

@@ -186,6 +186,10 @@ func (a *app) withFetched(ctx context.Context, cfg config.Config, request chain.
 			a.notef("warning: --before leaves nothing out, because the bucket has no change from %s on: check the time and its zone",
 				request.Before.UTC().Format(time.RFC3339Nano))
 		}
+		if later, repeated := fetched.Repeated(); repeated && request.Until == nil {
+			a.notef("warning: the clocks were set back, so the time in --before occurred more than once, and the earliest is used; "+
+				"it came again after %s, which you get with --before-index %d", later, later.Index+1)
+		}
 
 		stream := fetched.Open(ctx)
 		defer stream.Close()

@@ -6507,7 +6507,7 @@ components:
           minimum: 0
           type: integer
         until:
-          description: Until is the time of the latest selected failure. Pass it in the next request to avoid discarding newer failures.
+          description: Until is the time of the latest selected failure. Pass it in the next request to avoid discarding newer failures. If the time is ambiguous because the clocks were set back, it has a suffix that begins with "@".
           type: string
         warnings:
           items:
@@ -7136,6 +7136,9 @@ components:
           type: integer
         type:
           description: empty if it is not known
+          type: string
+        until:
+          description: Until is set if Last is ambiguous because the clocks were set back. Use it instead of Last to select the group.
           type: string
       required:
         - channel
@@ -8081,7 +8084,7 @@ components:
           minimum: 0
           type: integer
         searched_back_to:
-          description: SearchedBackTo is the time at which a search for an id has stopped, for KindNotFound. The event may be older. It is empty if the search has reached the oldest readable event.
+          description: SearchedBackTo is the time at which a search for an id has stopped, for KindNotFound. The event may be older. It is empty if the search has reached the oldest readable event. If the time is ambiguous because the clocks were set back, it has a suffix that begins with "@".
           type: string
         standby:
           description: Standby is the name of the node that responds, if it is a standby that follows the log in a bucket.
@@ -8371,6 +8374,24 @@ components:
         sent:
           format: date-time
           type: string
+        stamps:
+          $ref: '#/components/schemas/RestoredStamps'
+      type: object
+    RestoredStamps:
+      additionalProperties: false
+      description: RestoredStamps has the times of a RestoredEvent in nanoseconds of the cluster's time, which clock corrections don't affect.
+      properties:
+        delay_from:
+          format: int64
+          minimum: 0
+          type: integer
+        history:
+          description: History identifies the cluster that wrote the backup. Any other cluster ignores the stamps.
+          type: string
+        sent:
+          format: int64
+          minimum: 0
+          type: integer
       type: object
     Retried:
       description: Retried is the response to a retry of an emitter. The attempts start at once, but the response does not wait for them.

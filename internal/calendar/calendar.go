@@ -1,8 +1,14 @@
 // Package calendar converts between stamps, which are instants of the cluster's steady time in Unix nanoseconds, and the
 // calendar times that people read and type (docs/internals/design.md#time).
 //
-// Penstock stores and compares stamps, and converts them only where a time enters or leaves. The conversion keeps the
-// order of stamps. It is part of the replicated state, so this package reads no clock.
+// Penstock stores and compares stamps, and converts them only where a time enters or leaves. There are two conversions:
+//
+//   - Time and Stamp are for things that have happened. They use the offset that was in effect then, so a recorded time
+//     stays the same. These times jump at each correction, so they must not be subtracted or sorted.
+//   - CurrentTime and CurrentStamp are for due times and for readings of the wall clock. They use only the current
+//     offset, and keep the order of stamps.
+//
+// The calendar is part of the replicated state, so this package reads no clock.
 package calendar
 
 import (
@@ -17,6 +23,9 @@ const (
 	// MaxOutages bounds the outages that a Calendar remembers. It affects the replicated state and must never change.
 	MaxOutages = 16
 
+	// MaxCorrections bounds the corrections that a Calendar remembers. It must never change either.
+	MaxCorrections = 16
+
 	// farthest is an instant in the year 2116. Sums of two instants up to it cannot overflow.
 	farthest = 1<<62 - 1
 )
@@ -27,14 +36,22 @@ type Calendar struct {
 	// Revision rises with each change.
 	Revision uint64
 
-	// Offset is the calendar time minus the stamp, for stamps after the last outage.
+	// Offset is the calendar time minus the stamp, since the last correction.
 	Offset time.Duration
+	// Corrections are the latest changes of Offset, in the order of their stamps.
+	Corrections []Correction
 	// Outages are in the order of their stamps.
 	Outages []Outage
 	// SetBack is the stamp of the latest correction backwards, or 0.
 	SetBack int64
 	// Doubt is zero unless the wall clocks are more than MaxJump ahead.
 	Doubt Doubt
+}
+
+// Correction is a change of the offset.
+type Correction struct {
+	At       int64         // the first stamp with the new offset
+	Previous time.Duration // the offset of lower stamps
 }
 
 // Outage is time that passed while all nodes were off, and that the cluster's time has not counted.
@@ -52,9 +69,19 @@ type Doubt struct {
 // InDoubt reports whether the calendar waits for the wall clocks to come back, or for an operator.
 func (c Calendar) InDoubt() bool { return c.Doubt.Since != 0 }
 
-// Time returns the calendar time of a stamp, in UTC.
+// OffsetAt returns the offset that was in effect at a stamp, or the oldest one that the calendar still remembers.
+func (c Calendar) OffsetAt(stamp int64) time.Duration {
+	for _, correction := range c.Corrections {
+		if stamp < correction.At {
+			return correction.Previous
+		}
+	}
+	return c.Offset
+}
+
+// Time returns the time that the calendar showed at a stamp, in UTC. The next MaxCorrections corrections don't change it.
 func (c Calendar) Time(stamp int64) time.Time {
-	return time.Unix(0, c.withoutOutages(stamp)).Add(c.Offset).UTC()
+	return time.Unix(0, stamp).Add(c.OffsetAt(stamp)).UTC()
 }
 
 // Timestamp returns the calendar time of a stamp in the API's format. It returns "" for 0.
@@ -73,16 +100,56 @@ func (c Calendar) Convert(stamp time.Time) time.Time {
 	return c.Time(stamp.UnixNano())
 }
 
-// Stamp is the inverse of Time. A time within an outage gets the stamp of that outage. A time that is too early or too
-// late for a stamp gets the nearest one, so the result is always positive.
+// Stamp returns the earliest stamp whose Time is t or later. So a time that occurred twice means its first occurrence, and
+// one that a correction skipped means that correction. A time that is too early or too late for a stamp gets the nearest
+// one, so the result is always positive.
 func (c Calendar) Stamp(t time.Time) int64 {
-	sinceEpoch := t.Add(-c.Offset).Sub(time.Unix(0, 0)) // Sub saturates, unlike UnixNano.
-	return max(c.withOutages(min(int64(sinceEpoch), farthest)), 1)
+	from := int64(1)
+	for _, correction := range c.Corrections {
+		if stamp := withoutOffset(t, correction.Previous); stamp < correction.At {
+			return max(stamp, from)
+		}
+		from = correction.At
+	}
+	return max(withoutOffset(t, c.Offset), from)
+}
+
+// CurrentTime returns the time of a stamp by the current offset, in UTC, as if the clocks had always been set as they
+// are now.
+func (c Calendar) CurrentTime(stamp int64) time.Time {
+	return time.Unix(0, c.withoutOutages(stamp)).Add(c.Offset).UTC()
+}
+
+// CurrentStamp is the inverse of CurrentTime. A time within an outage gets the stamp of that outage. As with Stamp, the
+// result is always positive.
+func (c Calendar) CurrentStamp(t time.Time) int64 {
+	return max(c.withOutages(withoutOffset(t, c.Offset)), 1)
+}
+
+// withoutOffset returns t minus an offset in Unix nanoseconds, but at most farthest.
+func withoutOffset(t time.Time, offset time.Duration) int64 {
+	sinceEpoch := t.Add(-offset).Sub(time.Unix(0, 0)) // Sub saturates, unlike UnixNano.
+	return min(int64(sinceEpoch), farthest)
 }
 
 // Add returns the stamp that lies d after another one, or before it if d is negative. Outages count as time that has passed.
 func (c Calendar) Add(stamp int64, d time.Duration) int64 {
 	return c.withOutages(c.withoutOutages(stamp) + int64(d))
+}
+
+// Elapsed returns the time that has passed between two stamps, including outages.
+func (c Calendar) Elapsed(from, to int64) time.Duration {
+	return c.CurrentTime(to).Sub(c.CurrentTime(from))
+}
+
+// Ago returns the positive stamp that a user means by an age, such as "2h". An age that reaches back across a correction
+// is ambiguous, because either the cluster's time or the calendar may have jumped, so it means the earlier instant.
+func (c Calendar) Ago(now int64, age time.Duration) int64 {
+	stamp := max(c.Add(now, -age), 1)
+	if c.OffsetAt(stamp) == c.OffsetAt(now) {
+		return stamp
+	}
+	return min(stamp, c.Stamp(c.Time(now).Add(-age)))
 }
 
 // withoutOutages returns the stamp that an instant would have if the cluster's time had counted the outages after it.
@@ -114,7 +181,7 @@ func (c Calendar) LimitFrom(stamp int64) int64 {
 	if c.InDoubt() || stamp < c.SetBack {
 		return 0
 	}
-	return c.Time(stamp).UnixNano()
+	return c.CurrentTime(stamp).UnixNano()
 }
 
 // Change is an observation of the wall clocks. It is absolute, so applying it twice does no harm.
@@ -133,23 +200,33 @@ func (c Change) Valid() bool {
 }
 
 // With returns the calendar after a valid change. Its Revision is the same if the change has no effect.
-func (c Calendar) With(change Change) Calendar {
+//
+// committed is the stamp of the change's log entry, which must not be lower than that of an earlier change. Stamps up to
+// it keep their times, because those may have been shown already.
+func (c Calendar) With(change Change, committed int64) Calendar {
 	if change.Wall == 0 {
 		return c.withDoubt(Doubt{Since: change.Stamp, Stopped: change.Stopped})
 	}
 
-	step := time.Unix(0, change.Wall).Sub(c.Time(change.Stamp))
+	step := time.Unix(0, change.Wall).Sub(c.CurrentTime(change.Stamp))
 	if step == 0 && !c.InDoubt() {
 		return c
 	}
 
-	// An outage moves only the stamps after it. Any other step means that all stamps were off, so it moves them all.
+	// Only an outage counts as time that has passed. Any other step means that the clocks were wrong.
 	switch {
 	case step > 0 && c.Doubt.Stopped:
 		kept := c.Outages[max(0, len(c.Outages)+1-MaxOutages):]
 		c.Outages = append(slices.Clone(kept), Outage{At: c.Doubt.Since, Length: step})
 	case step < 0:
 		c.SetBack = max(c.SetBack, change.Stamp)
+	}
+
+	// If several corrections share a stamp, the offsets between them were never in effect.
+	sharesStamp := len(c.Corrections) > 0 && c.Corrections[len(c.Corrections)-1].At > committed
+	if step != 0 && !sharesStamp {
+		kept := c.Corrections[max(0, len(c.Corrections)+1-MaxCorrections):]
+		c.Corrections = append(slices.Clone(kept), Correction{At: committed + 1, Previous: c.Offset})
 	}
 
 	c.Offset += step

@@ -40,7 +40,7 @@ func (a clusterAPI) confirmTime(r *http.Request, in body[apitype.ReasonRequest])
 	}
 
 	wall := time.Unix(0, change.Wall).UTC()
-	step := wall.Sub(cal.Time(change.Stamp)).Round(time.Second)
+	step := wall.Sub(cal.CurrentTime(change.Stamp)).Round(time.Second)
 	detail := "the time is " + wall.Format(time.RFC3339) + ", after a step of " + step.String()
 	if prob := a.audited(ctx, action, detail, func() *problem { return a.commitCalendar(ctx, change) }); prob != nil {
 		return apitype.ConfirmedTime{}, prob

@@ -112,7 +112,7 @@ func (a delayedAPI) delayedPageOf(ch fsm.ChannelInfo, page pending.Page) apitype
 			Emitter:     d.Emitter,
 			Position:    apitype.Position(d.Position),
 			AcceptedAt:  calendar.Time(d.Accepted),
-			DueAt:       calendar.Time(d.Due),
+			DueAt:       calendar.CurrentTime(d.Due),
 			EventID:     d.EventID,
 			EventSource: d.EventSource,
 			EventType:   d.EventType,

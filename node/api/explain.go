@@ -56,7 +56,7 @@ func (a channelAPI) explain(r *http.Request) (list[apitype.Explained], *problem)
 
 	out, err := a.deps.Explain.Event(ctx, q)
 	if stopped, ok := errors.AsType[*explain.NotReachedError](err); ok {
-		return list[apitype.Explained]{}, notReached(id, cal.Timestamp(stopped.Stamp))
+		return list[apitype.Explained]{}, notReached(id, cal.Cursor(stopped.Stamp))
 	}
 	if missing, ok := errors.AsType[*explain.NotFoundError](err); ok {
 		return list[apitype.Explained]{}, noSuchEvent(q, query.Get("channel"), missing.Stamp, cal)

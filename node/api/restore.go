@@ -156,7 +156,7 @@ func (a channelAPI) restoreEvents(r *http.Request, in body[apitype.RestoreBatch]
 	if prob != nil {
 		return apitype.RestoreProgress{}, prob
 	}
-	copies, prob := restoredCopies(batch.Events, a.deps.Machine.Calendar())
+	copies, prob := restoredCopies(batch.Events, a.deps.Machine.Calendar(), a.deps.Machine.HistoryID())
 	if prob != nil {
 		return apitype.RestoreProgress{}, prob
 	}
@@ -198,7 +198,7 @@ func (a channelAPI) commitCopies(ctx context.Context, ch fsm.ChannelInfo, copies
 }
 
 // restoredCopies addresses restored events to their emitters.
-func restoredCopies(events []apitype.RestoredEvent, cal calendar.Calendar) ([]event.Event, *problem) {
+func restoredCopies(events []apitype.RestoredEvent, cal calendar.Calendar, history [16]byte) ([]event.Event, *problem) {
 	if n := len(events); n == 0 || n > event.MaxEvents {
 		return nil, badRequest(fmt.Sprintf("events: got %d, want 1 to %d", n, event.MaxEvents)).notCommitted()
 	}
@@ -217,12 +217,21 @@ func restoredCopies(events []apitype.RestoredEvent, cal calendar.Calendar) ([]ev
 			return nil, badRequest(fmt.Sprintf("events[%d].emitters: want the names of 1 to %d emitters", i, spec.MaxEmitters)).notCommitted()
 		}
 
+		// A detour through calendar times would move the end of a delay by every correction since the backup.
+		stamps := d.Stamps
+		if stamps.History != hex.EncodeToString(history[:]) {
+			stamps = apitype.RestoredStamps{DelayFrom: cal.CurrentStamp(d.DelayFrom), Sent: cal.Stamp(d.Sent)}
+		}
+		if stamps.DelayFrom < 0 || stamps.Sent < 0 {
+			return nil, badRequest(fmt.Sprintf("events[%d].stamps: want no negative numbers", i)).notCommitted()
+		}
+
 		// The offset keeps a batch from being added twice. Deduplication would drop pending events that share an id.
 		e.ServerID = true
 		e.SetOwn(event.ExtensionQueue, addressees)
 		e.SetOwn(event.ExtensionMessageID, d.MessageID)
-		e.SetOwn(event.ExtensionSent, strconv.FormatInt(cal.Stamp(d.Sent)/int64(time.Millisecond), 10))
-		e.SetOwn(event.ExtensionRestored, strconv.FormatInt(cal.Stamp(d.DelayFrom), 10))
+		e.SetOwn(event.ExtensionSent, strconv.FormatInt(stamps.Sent/int64(time.Millisecond), 10))
+		e.SetOwn(event.ExtensionRestored, strconv.FormatInt(stamps.DelayFrom, 10))
 		copies[i] = e
 	}
 	return copies, nil

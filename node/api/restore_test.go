@@ -1,11 +1,17 @@
 package api
 
 import (
+	"encoding/hex"
+	"strconv"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/client/apitype"
+	"penstock/event"
 	"penstock/fsm"
+	"penstock/internal/calendar"
 	"penstock/internal/spec"
 	"penstock/internal/testkit/bubble"
 	"penstock/node/audit"
@@ -74,4 +80,28 @@ func TestRestoreAuditsNoChangesIfTheChannelKeepsItsSpec(t *testing.T) {
 		require.Equal(t, "channel.restore", s.lastRecord().Action)
 		require.Empty(t, s.lastRecord().Changes)
 	})
+}
+
+func TestARestoredDelayCountsFromItsStampOnlyInTheSameCluster(t *testing.T) {
+	source, other := [16]byte{1}, [16]byte{2}
+	accepted := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+	original := event.Event{ID: "a", Source: "s", Type: "t"}
+	restored := apitype.RestoredEvent{
+		Emitters:  []string{"out"},
+		Event:     original.AppendRecord(nil),
+		DelayFrom: accepted,
+		Stamps:    apitype.RestoredStamps{History: hex.EncodeToString(source[:]), DelayFrom: accepted.UnixNano()},
+	}
+
+	// The clocks have been set back by an hour since the backup.
+	corrected := accepted.Add(time.Hour).UnixNano()
+	cal := calendar.Calendar{}.With(calendar.Change{Stamp: corrected, Wall: accepted.UnixNano()}, corrected)
+
+	for history, want := range map[[16]byte]int64{source: accepted.UnixNano(), other: corrected} {
+		copies, prob := restoredCopies([]apitype.RestoredEvent{restored}, cal, history)
+		require.Nil(t, prob)
+
+		delayFrom, _ := copies[0].Extension(event.ExtensionRestored)
+		require.Equal(t, strconv.FormatInt(want, 10), delayFrom)
+	}
 }

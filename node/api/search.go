@@ -136,13 +136,13 @@ func stampIn(v url.Values, name string, now time.Time, cal calendar.Calendar) (i
 	if text == "" {
 		return 0, nil
 	}
-	if at, err := time.Parse(time.RFC3339, text); err == nil {
-		return cal.Stamp(at), nil
+	if stamp, ok := cal.Parse(text); ok {
+		return stamp, nil
 	}
 
 	age, err := apitype.ParseDuration(text)
 	if err != nil || age < 0 {
 		return 0, fmt.Errorf("%s %.64q: want a duration such as 2h, or a time such as 2026-01-02T15:04:05Z", name, text)
 	}
-	return max(cal.Add(now.UnixNano(), -age), 1), nil
+	return cal.Ago(now.UnixNano(), age), nil
 }

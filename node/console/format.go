@@ -134,8 +134,9 @@ func timeUnit(seconds float64) (size float64, name string) {
 	return 86400, "days"
 }
 
-// parseTime returns the zero time for a text that the API has left empty.
+// parseTime returns the zero time for a text that the API has left empty. It ignores the suffix of an ambiguous time.
 func parseTime(text string) time.Time {
+	text, _, _ = strings.Cut(text, "@")
 	t, _ := time.Parse(time.RFC3339Nano, text)
 	return t
 }

@@ -12,7 +12,6 @@ import (
 	"penstock/emit/target"
 	"penstock/event"
 	"penstock/fsm"
-	"penstock/internal/calendar"
 	"penstock/internal/delivery"
 )
 
@@ -58,7 +57,7 @@ func (s *Service) attempts(ctx context.Context, queries []attemptQuery) [][]apit
 		}
 		for i := range min(len(response), len(all)) {
 			for _, a := range slices.Backward(response[i]) {
-				all[i] = append(all[i], attemptOf(a, node, cal))
+				all[i] = append(all[i], attemptOf(a, node))
 			}
 		}
 	}
@@ -66,13 +65,19 @@ func (s *Service) attempts(ctx context.Context, queries []attemptQuery) [][]apit
 	for i, list := range all {
 		slices.SortStableFunc(list, func(a, b apitype.Attempt) int { return cmp.Or(a.At.Compare(b.At), cmp.Compare(a.Node, b.Node)) })
 		all[i] = list[max(0, len(list)-attemptsShown):]
+
+		// The times are converted after sorting, because calendar times can go backwards.
+		for j, a := range all[i] {
+			all[i][j].At = cal.Convert(a.At).Truncate(time.Millisecond)
+		}
 	}
 	return all
 }
 
-func attemptOf(a target.Attempt, node string, cal calendar.Calendar) apitype.Attempt {
+// attemptOf describes an attempt, and leaves At in the cluster's time.
+func attemptOf(a target.Attempt, node string) apitype.Attempt {
 	out := apitype.Attempt{
-		At:       cal.Convert(a.At).Truncate(time.Millisecond),
+		At:       a.At,
 		Took:     apitype.Duration(a.Took.Round(100 * time.Microsecond)),
 		Node:     node,
 		Position: apitype.Position(a.Position),

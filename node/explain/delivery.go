@@ -185,8 +185,9 @@ func (s *Service) explainPending(ctx context.Context, f found, em fsm.EmitterInf
 
 func explainDelayed(em fsm.EmitterInfo, id pending.ID, due int64, d *apitype.Delivery) {
 	d.DelayedID = id.String()
-	d.NextAttempt = em.Calendar.Timestamp(due)
-	d.Next = "it is delayed until " + em.Calendar.Time(due).Format(time.RFC3339)
+	dueAt := em.Calendar.CurrentTime(due)
+	d.NextAttempt = dueAt.Format(time.RFC3339Nano)
+	d.Next = "it is delayed until " + dueAt.Format(time.RFC3339)
 	if em.Paused {
 		d.Next += ", and the emitter is paused"
 	}

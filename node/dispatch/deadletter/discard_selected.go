@@ -46,7 +46,7 @@ func (c *Catalog) PlanDiscard(ctx context.Context, s Selector) (d DiscardPlan, e
 		return true
 	})
 
-	d.Counts.Until = c.deps.Machine.Calendar().Timestamp(until)
+	d.Counts.Until = c.deps.Machine.Calendar().Cursor(until)
 	later := max(0, len(d.letters)-maxDiscarded)
 	d.Counts.Remaining = eventsIn(d.letters[:later])
 	d.letters = d.letters[later:]

@@ -252,6 +252,9 @@ func (g *Group) For(consumer bool, cal calendar.Calendar) apitype.Group {
 		Last:     cal.Time(FailedAt(d)),
 		LastHour: g.LastHour[:],
 	}
+	if cal.Repeats(FailedAt(d)) {
+		out.Until = cal.Cursor(FailedAt(d))
+	}
 	if !g.Rest {
 		out.Type = g.Type
 		out.Fingerprint = d.Fingerprint.String()

@@ -74,16 +74,17 @@ func parseStamp(field, text string, now time.Time, cal calendar.Calendar) (int64
 		return 0, nil
 	}
 
-	age, err := apitype.ParseDuration(text)
-	if at, timeErr := time.Parse(time.RFC3339, text); timeErr == nil {
-		age, err = cal.Convert(now).Sub(at), nil
+	stamp, ok := cal.Parse(text)
+	if age, err := apitype.ParseDuration(text); err == nil {
+		stamp, ok = cal.Ago(now.UnixNano(), age), age >= 0
 	}
 
-	tooFarAhead := age < 0 && (field == "since" || age < -time.Hour)
-	if err != nil || tooFarAhead {
+	ahead := time.Unix(0, stamp).Sub(now)
+	tooFarAhead := ahead > 0 && (field == "since" || ahead > time.Hour)
+	if !ok || tooFarAhead {
 		return 0, fmt.Errorf("%s %.64q: want a duration such as 2h, or a past time such as 2026-01-02T15:04:05Z", field, text)
 	}
-	return max(cal.Add(now.UnixNano(), -age), 1), nil
+	return stamp, nil
 }
 
 // Every selects all dead letters of a channel and an emitter. "" stands for any.

@@ -91,5 +91,5 @@ func FirstEntry(m *fsm.Machine, h archive.Header, opts RestoreOptions) (entry []
 			"backup of cluster %.32s from %s, index %d, state hash %s; %d emitters paused",
 			h.ClusterID, h.Created.Format(time.RFC3339), h.Index, h.StateHash, len(paused)),
 	})
-	return command.AppendEntry(nil, m.Calendar().Stamp(time.Now()), commands), paused
+	return command.AppendEntry(nil, m.Calendar().CurrentStamp(time.Now()), commands), paused
 }

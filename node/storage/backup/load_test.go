@@ -194,3 +194,17 @@ func TestRestoreContinuesTheClustersTimeAfterACorrectionOfTheCalendar(t *testing
 		require.WithinDuration(t, b.Now().Add(time.Minute), time.Unix(0, entry.Stamp), time.Second, "delays and leases would end early")
 	})
 }
+
+func TestARestoredClusterStartsAtTheSecondOccurrenceOfARepeatedTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := withOrders(t, "out")
+		time.Sleep(time.Until(b.Now().Add(-5 * time.Hour)))
+		b.Commit(command.Calendar{Stamp: b.Now().UnixNano(), Wall: time.Now().UnixNano()})
+		time.Sleep(time.Minute)
+
+		data, _ := FirstEntry(b.Machine, archive.Header{}, RestoreOptions{})
+		entry, err := command.DecodeEntry(data)
+		require.NoError(t, err)
+		require.WithinDuration(t, b.Now().Add(time.Minute), time.Unix(0, entry.Stamp), time.Second)
+	})
+}

@@ -221,8 +221,7 @@ func (e *Eraser) Describe(ch chan<- *prometheus.Desc) {
 func (e *Eraser) Collect(ch chan<- prometheus.Metric) {
 	age := time.Duration(0)
 	if since, ok := e.Machine.ChangedSince(e.Oldest()); ok {
-		cal := e.Machine.Calendar()
-		age = max(cal.Convert(e.Now()).Sub(cal.Time(since)), 0)
+		age = max(e.Machine.Calendar().Elapsed(since, e.Now().UnixNano()), 0)
 	}
 	ch <- prometheus.MustNewConstMetric(unerasedDesc, prometheus.GaugeValue, age.Seconds())
 

@@ -49,7 +49,7 @@ func (m Moment) String() string {
 }
 
 // uploadName holds the fields that all object keys of one upload share. The upload contains the entries after base, up to
-// end.Index, and none of them is later than end.Time.
+// end.Index, and none of them is later than end.ClusterTime.
 type uploadName struct {
 	cluster string
 	kind    kind
@@ -238,7 +238,7 @@ func List(ctx context.Context, store bucket.Store, idPrefix string) ([]*Catalog,
 
 	// Group the uploads by cluster.
 	catalogs := map[string]*Catalog{}
-	newest := map[string]time.Time{} // the end of each cluster's last upload
+	newest := map[string]Moment{} // the end of each cluster's last upload
 	for _, u := range slices.SortedFunc(maps.Values(uploads), compareUploads) {
 		slices.SortFunc(u.parts, func(a, b part) int { return cmp.Compare(a.number, b.number) })
 		c := catalogs[u.cluster]
@@ -246,14 +246,14 @@ func List(ctx context.Context, store bucket.Store, idPrefix string) ([]*Catalog,
 			c = &Catalog{ClusterID: u.cluster}
 			catalogs[u.cluster] = c
 		}
-		if u.end.Time.After(newest[u.cluster]) {
-			newest[u.cluster] = u.end.Time
+		if u.end.ClusterTime().After(newest[u.cluster].ClusterTime()) {
+			newest[u.cluster] = u.end
 		}
 		c.add(u)
 	}
 
 	return slices.SortedFunc(maps.Values(catalogs), func(a, b *Catalog) int {
-		return cmp.Or(newest[a.ClusterID].Compare(newest[b.ClusterID]), strings.Compare(a.ClusterID, b.ClusterID))
+		return cmp.Or(newest[a.ClusterID].Time.Compare(newest[b.ClusterID].Time), strings.Compare(a.ClusterID, b.ClusterID))
 	}), nil
 }
 

@@ -24,7 +24,8 @@ import (
 type Request struct {
 	// ClusterID is the id of a cluster, or a prefix of it. It may be empty if the bucket has only one cluster.
 	ClusterID string
-	// Before leaves out the entries from this time on, and BeforeIndex those from this index on.
+	// Before leaves out the entries from this time on, and BeforeIndex those from this index on. A time that occurred
+	// more than once means the earliest instant that the bucket covers.
 	Before      time.Time
 	BeforeIndex uint64
 	Identities  encryption.Identities
@@ -34,19 +35,12 @@ type Request struct {
 	// and the first one for which it returns true is left out.
 	Until func(archive.Entry, command.Entry) bool
 
-	latestOffset time.Duration // of the newest upload; set by Fetch
+	cutoff cutoff // where Before lies in the cluster's time; set by Fetch
 }
 
 // excludes reports whether m lies beyond the requested moment.
 func (r Request) excludes(m Moment) bool {
-	// If the calendar was set back later, the time of the moment is too late, and would end the restore too soon.
-	offset := min(m.Offset, r.latestOffset)
-	if r.Until != nil {
-		offset = r.latestOffset // Before is from the audit trail, which shows all times by the present calendar.
-	}
-	at := m.ClusterTime().Add(offset)
-
-	pastTime := !r.Before.IsZero() && !at.Before(r.Before)
+	pastTime := !r.cutoff.at.IsZero() && !m.ClusterTime().Before(r.cutoff.at)
 	pastIndex := r.BeforeIndex > 0 && m.Index >= r.BeforeIndex
 	return pastTime || pastIndex
 }
@@ -113,7 +107,7 @@ func Fetch(ctx context.Context, store bucket.Store, request Request) (*Fetched, 
 	if err != nil {
 		return nil, err
 	}
-	request.latestOffset = catalog.newest().Offset
+	request.cutoff = catalog.cutoffAt(request.Before)
 
 	catalog, plain := catalog.withoutPlainAfterEncrypted(request.Identities)
 	fulls := &fullLoader{store: store, request: request, faults: map[string]error{}}
@@ -129,7 +123,7 @@ func Fetch(ctx context.Context, store bucket.Store, request Request) (*Fetched, 
 	if err != nil {
 		return nil, err
 	}
-	fulls.request.latestOffset = histories.catalog.newest().Offset
+	fulls.request.cutoff = histories.catalog.cutoffAt(request.Before)
 
 	ignored := slices.Concat(plain, forged)
 	f, err := fulls.restore(ctx, histories)
@@ -413,6 +407,12 @@ func (f *Fetched) complete() bool { return f.reached || f.read+1 == f.request.Be
 
 // LeavesOut reports whether the request stopped the restore before the newest moment.
 func (f *Fetched) LeavesOut() bool { return f.complete() }
+
+// Repeated reports whether the time in Request.Before came again after the clocks were set back. If so, it returns the end
+// of the last upload before that time's latest occurrence.
+func (f *Fetched) Repeated() (Moment, bool) {
+	return f.request.cutoff.repeatedAfter, f.request.cutoff.repeatedAfter.Index != 0
+}
 
 func (f *Fetched) moment() Moment {
 	return momentAt(f.read, time.Unix(0, f.machine.Stamp()), f.machine.Calendar())

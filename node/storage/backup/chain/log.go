@@ -160,6 +160,7 @@ func (p logPiece) write(w io.Writer) error {
 }
 
 // readLog reads the entries after a moment, up to the command at target, or up to the first command past Sizes.LogBytes.
+// It also stops at a correction of the calendar, so that the offset in the upload's name holds for all its entries.
 func (u *Uploader) readLog(after Moment, target uint64) (p logPiece, err error) {
 	base := after.Index
 	link := u.linkAt(base)
@@ -181,6 +182,7 @@ func (u *Uploader) readLog(after Moment, target uint64) (p logPiece, err error) 
 		return p, err
 	}
 
+	cal := u.deps.Machine.Calendar()
 	var latest time.Time
 	size := 0
 	for index := base + 1; index <= target; index++ {
@@ -197,12 +199,13 @@ func (u *Uploader) readLog(after Moment, target uint64) (p logPiece, err error) 
 		}
 
 		size += entryOverhead + len(e.Data)
-		if e.Command && size >= u.cfg.Sizes.LogBytes {
+		offsetChanges := cal.OffsetAt(latest.UnixNano()+1) != cal.OffsetAt(latest.UnixNano())
+		if e.Command && (size >= u.cfg.Sizes.LogBytes || offsetChanges) {
 			break
 		}
 	}
 
-	end := momentAt(p.header.Index, latest, u.deps.Machine.Calendar())
+	end := momentAt(p.header.Index, latest, cal)
 	p.header.Created = end.Time
 	p.offset = end.Offset
 	p.baseLink = after.Link

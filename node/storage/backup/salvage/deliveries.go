@@ -2,6 +2,7 @@ package salvage
 
 import (
 	"context"
+	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -193,8 +194,8 @@ func (c *Channel) Copies(ctx context.Context, visit func(apitype.RestoredEvent) 
 	return visit(current)
 }
 
-// encode returns a delivery as the API takes it. Its times are calendar times, because stamps mean nothing to a cluster
-// with another calendar.
+// encode returns a delivery as the API takes it. It has calendar times as well as stamps, because stamps mean nothing to a
+// cluster with another calendar.
 func (c *Channel) encode(d Delivery) apitype.RestoredEvent {
 	accepted := d.item.Request.StampOf(d.item.I)
 	delayFrom, sent := accepted, accepted
@@ -212,12 +213,14 @@ func (c *Channel) encode(d Delivery) apitype.RestoredEvent {
 	}
 
 	cal := c.machine.Calendar()
+	history := c.machine.HistoryID()
 	return apitype.RestoredEvent{
 		Emitters:  []string{d.Emitter.Emitter},
 		Event:     d.event.AppendRecord(nil),
-		DelayFrom: cal.Time(delayFrom),
+		DelayFrom: cal.CurrentTime(delayFrom),
 		MessageID: messageID,
 		Sent:      cal.Time(sent),
+		Stamps:    apitype.RestoredStamps{History: hex.EncodeToString(history[:]), DelayFrom: delayFrom, Sent: sent},
 	}
 }
 
