@@ -94,6 +94,12 @@ type ChannelPreview struct {
 	Semantics string   `json:"semantics"`
 	Version   uint64   `json:"version,omitempty"`
 	Warnings  []string `json:"warnings,omitempty"`
+
+	// TrialFailed means that a new or changed expression fails on the channel's latest events, or that a filter reads a field
+	// which none of them has. Warnings has the details. The server would still accept the change.
+	TrialFailed bool `json:"trial_failed,omitempty"`
+	// Untried says which new or changed expressions could not be tried, and why.
+	Untried []string `json:"untried,omitempty"`
 }
 
 // Change is one field that differs between two specs. From is empty for an addition, and To for a removal. From is redacted

@@ -47,13 +47,15 @@ type app struct {
 	logBuffer *logbuffer.Writer
 
 	// These fields hold the flags that several commands share.
-	addr      string
-	output    string
-	timeout   time.Duration
-	tokenFile string
-	tls       tlsFlags
-	stale     bool
-	variables variableFlags
+	addr        string
+	output      string
+	timeout     time.Duration
+	tokenFile   string
+	tls         tlsFlags
+	stale       bool
+	yes         bool
+	assignedIDs []string
+	variables   variableFlags
 }
 
 // usageError marks invalid arguments or flags.

@@ -41,46 +41,47 @@ func (a *app) channelCommand() *cobra.Command {
 
 func (a *app) channelApplyCommand() *cobra.Command {
 	var files channelFiles
-	var dryRun, prune bool
-	var o client.PutOptions
+	var flags applyFlags
 	c := &cobra.Command{
 		Use:   "apply -f PATH",
 		Short: "Create or change the channels of a YAML file or a directory (- is standard input)",
 		Long: `Create or update the channels in a YAML file (- is standard input), and print the delivery guarantee of each.
 A directory stands for all .yaml and .yml files in and below it, except for hidden ones.
 All files are validated first, and applying them twice changes nothing.
-A new or changed filter is tried on the channel's latest events, with a warning if it seems wrong.
+
+The command prints the difference first. It applies nothing if a file lacks one of its channel's emitters, or if a new or
+changed expression fails on the channel's latest events. The full trial requires the consumer role as well as admin.
 
 $(NAME) in a file is replaced by the value from --var or --var-file, so that one file can serve several environments.
 
 With --prune, the channels within --scope that are in no file are deleted, except those that an SQS client has created.
 A channel with pending events or dead letters is kept and makes the command fail, unless you also pass --discard.
+The command asks for confirmation before it deletes channels or discards events.
 
 Run "penstock channel example" for a commented file. docs/reference/channels.md explains every field.`,
 		Args: args(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if prune && len(files.scope) == 0 {
+			if flags.prune && len(files.scope) == 0 {
 				return usageError{errors.New("--prune requires --scope, which names the channels that these files are responsible for, such as --scope 'shop.*'")}
 			}
 
-			return a.withPlan(cmd, files, prune, func(c *client.Client, steps []channelStep) error {
+			return a.withPlan(cmd, files, flags.prune, func(c *client.Client, steps []channelStep) error {
 				if err := checkDeletions(steps); err != nil {
 					return err
 				}
-				if dryRun {
-					return a.dryRunSteps(cmd.Context(), c, steps, o)
-				}
-				return a.applySteps(cmd.Context(), c, steps, o)
+				return a.previewAndApply(cmd.Context(), c, steps, flags)
 			})
 		},
 	}
 
 	a.addChannelFileFlags(c, &files)
-	c.Flags().BoolVar(&prune, "prune", false, "delete the channels within --scope that are in no file")
-	c.Flags().BoolVar(&o.Discard, "discard", false, "drop the pending and dead deliveries of removed emitters and pruned channels")
-	c.Flags().StringVar(&o.Reason, "reason", "", "reason to record in the audit trail")
-	c.Flags().BoolVar(&dryRun, "dry-run", false, "show the changes without applying them; fails if they would be rejected")
-	return c
+	c.Flags().BoolVar(&flags.removeEmitters, "remove-emitters", false, "remove the emitters that are missing from their channel's file")
+	c.Flags().BoolVar(&flags.prune, "prune", false, "delete the channels within --scope that are in no file; implies --remove-emitters")
+	c.Flags().BoolVar(&flags.Discard, "discard", false, "drop the pending and dead deliveries of removed emitters and pruned channels")
+	c.Flags().BoolVar(&flags.ignoreTrial, "ignore-trial", false, "apply even if an expression fails on the channel's latest events")
+	c.Flags().StringVar(&flags.Reason, "reason", "", "reason to record in the audit trail")
+	c.Flags().BoolVar(&flags.dryRun, "dry-run", false, "show the changes without applying them; fails if they would be rejected")
+	return a.withYesFlag(c)
 }
 
 // withPlan calls do with the steps that make the cluster match the files. See planChannels.
@@ -143,14 +144,18 @@ func (a *app) readChannels(file string) ([]spec.Channel, error) {
 
 // applySteps executes a plan and prints the result. It stops at the first channel that it cannot apply, because later steps
 // may depend on that channel, but it continues after a failed deletion.
-func (a *app) applySteps(ctx context.Context, c *client.Client, steps []channelStep, o client.PutOptions) error {
+func (a *app) applySteps(ctx context.Context, c *client.Client, steps []channelStep, diff *channelsDiff, o client.PutOptions) error {
 	prune, err := newPruning(ctx, c, steps, o)
 	if err != nil {
 		return err
 	}
 
+	previews := map[string]apitype.ChannelPreview{}
+	for _, preview := range diff.Channels {
+		previews[preview.Name] = preview
+	}
+
 	applied, pruned := []apitype.Applied{}, []string{}
-	unchanged := unchangedChannels(ctx, c, steps)
 	var failed error
 	for _, step := range steps {
 		if step.declared == nil {
@@ -167,12 +172,9 @@ func (a *app) applySteps(ctx context.Context, c *client.Client, steps []channelS
 			continue
 		}
 
-		channel, isUnchanged := unchanged[step.name]
+		channel, isUnchanged := diff.unchanged[step.name]
 		if !isUnchanged {
-			err := retryTemporary(ctx, func() (err error) {
-				channel, err = c.PutChannel(ctx, step.name, step.declared.Canonical(), o)
-				return err
-			})
+			channel, err = putPreviewed(ctx, c, step, previews[step.name], o)
 			if err != nil {
 				failed = errors.Join(failed, fmt.Errorf("channel %q: %w", step.name, mentionDiscard(err, o)))
 				break
@@ -435,6 +437,14 @@ func (a *app) channelDeleteCommand() *cobra.Command {
 			}
 			defer c.Close()
 
+			ledger, err := c.Ledger(cmd.Context(), list[0])
+			if err != nil {
+				return err
+			}
+			if err := a.confirm(cmd.Context(), c, "delete 1 channel", describeLoss(target{channel: list[0]}, ledger)); err != nil {
+				return err
+			}
+
 			if err := c.DeleteChannel(cmd.Context(), list[0], o); err != nil {
 				return mentionDiscard(err, o)
 			}
@@ -444,7 +454,7 @@ func (a *app) channelDeleteCommand() *cobra.Command {
 
 	c.Flags().BoolVar(&o.Discard, "discard", false, "drop its pending and dead deliveries")
 	c.Flags().StringVar(&o.Reason, "reason", "", "reason to record in the audit trail")
-	return c
+	return a.withYesFlag(c)
 }
 
 // channelWithSources is the output of "channel show", which joins two responses.

@@ -3,7 +3,6 @@ package main
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -39,6 +38,8 @@ and no node checks whether it would accept the changes.`,
 					return err
 				}
 
+				a.printPreviewWarnings(diff)
+				a.printUntried(diff)
 				if err := a.print(diff, diff.print); err != nil {
 					return err
 				}
@@ -66,6 +67,9 @@ type channelsDiff struct {
 
 	// Skipped has the paths of the redacted values that were not compared, by channel.
 	Skipped map[string][]string `json:"skipped,omitempty"`
+
+	// unchanged is the result of unchangedChannels.
+	unchanged map[string]apitype.Applied
 }
 
 // undeclaredChannel is a channel that exists in the cluster but is not declared in any file.
@@ -81,7 +85,7 @@ func (a *app) diffSteps(ctx context.Context, c *client.Client, steps []channelSt
 		return nil, fmt.Errorf("look up the token's roles: %w", err)
 	}
 	if caller.Has("admin", "") {
-		return a.previewSteps(ctx, c, steps, client.PutOptions{})
+		return previewSteps(ctx, c, steps, client.PutOptions{})
 	}
 
 	diff := compareRedacted(steps)
@@ -141,9 +145,9 @@ func previewRedacted(step channelStep) apitype.ChannelPreview {
 }
 
 // previewSteps lets a node compare the specs, because only it knows the values that it shows as REDACTED.
-func (a *app) previewSteps(ctx context.Context, c *client.Client, steps []channelStep, o client.PutOptions) (*channelsDiff, error) {
+func previewSteps(ctx context.Context, c *client.Client, steps []channelStep, o client.PutOptions) (*channelsDiff, error) {
 	diff := &channelsDiff{Channels: []apitype.ChannelPreview{}}
-	unchanged := unchangedChannels(ctx, c, steps)
+	diff.unchanged = unchangedChannels(ctx, c, steps)
 	changes := map[string]bool{}
 
 	for _, step := range steps {
@@ -153,7 +157,7 @@ func (a *app) previewSteps(ctx context.Context, c *client.Client, steps []channe
 			continue
 		}
 
-		current, isUnchanged := unchanged[step.name]
+		current, isUnchanged := diff.unchanged[step.name]
 		preview := apitype.ChannelPreview{
 			Name:      current.Name,
 			Semantics: current.Semantics,
@@ -171,7 +175,6 @@ func (a *app) previewSteps(ctx context.Context, c *client.Client, steps []channe
 			}
 		}
 
-		a.printWarnings(preview.Name, preview.Warnings)
 		changes[step.name] = preview.Changed
 		diff.Drift = diff.Drift || preview.Changed
 		diff.Channels = append(diff.Channels, preview)
@@ -185,7 +188,11 @@ func (a *app) previewSteps(ctx context.Context, c *client.Client, steps []channe
 // previewStep asks a node for a dry run of one step. The node validates the spec against the channels that exist now, so if
 // an earlier step changes a dependency (followsChange), a rejection proves nothing and becomes a warning.
 func previewStep(ctx context.Context, c *client.Client, step channelStep, o client.PutOptions, followsChange bool) (apitype.ChannelPreview, error) {
-	preview, err := c.PreviewChannel(ctx, step.name, step.declared.Canonical(), o)
+	var preview apitype.ChannelPreview
+	err := retryTemporary(ctx, func() (err error) {
+		preview, err = c.PreviewChannel(ctx, step.name, step.declared.Canonical(), o)
+		return err
+	})
 	p, responded := client.AsProblem(err)
 	if !responded || p.Status != http.StatusBadRequest || !followsChange {
 		return preview, err
@@ -194,6 +201,7 @@ func previewStep(ctx context.Context, c *client.Client, step channelStep, o clie
 	preview = previewRedacted(step)
 	preview.Changed = true
 	preview.Warnings = []string{"it can be checked only after the channels that it depends on are applied; until then: " + p.Detail}
+	preview.Untried = []string{"no expression was tried, because the channel depends on another change"}
 	return preview, nil
 }
 
@@ -277,11 +285,17 @@ func (d *channelsDiff) print(w io.Writer) {
 	}
 }
 
-// dryRunSteps shows what the steps would change, field by field. It fails if one would be rejected.
-func (a *app) dryRunSteps(ctx context.Context, c *client.Client, steps []channelStep, o client.PutOptions) error {
-	diff, err := a.previewSteps(ctx, c, steps, o)
-	if err != nil {
-		return err
+func (a *app) printPreviewWarnings(diff *channelsDiff) {
+	for _, c := range diff.Channels {
+		a.printWarnings(c.Name, c.Warnings)
 	}
-	return errors.Join(a.print(diff, diff.print), errors.Join(diff.rejections()...))
+}
+
+// printUntried reports the expressions that the node could not try, so that silence means that they have passed.
+func (a *app) printUntried(diff *channelsDiff) {
+	for _, c := range diff.Channels {
+		for _, note := range c.Untried {
+			a.notef("penstock: note: channel %s: %s", c.Name, note)
+		}
+	}
 }

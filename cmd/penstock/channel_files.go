@@ -67,6 +67,9 @@ func (v *variableFlags) load() error {
 		if err := v.values.Set(assignment); err != nil {
 			return usageError{fmt.Errorf("--var: %w", err)}
 		}
+		if name, value, _ := strings.Cut(assignment, "="); strings.TrimSpace(value) == "" {
+			return usageError{fmt.Errorf("--var %s is empty, perhaps because a shell variable is unset; to use an empty value, put %[1]s= in a --var-file", name)}
+		}
 	}
 	return nil
 }

@@ -92,7 +92,7 @@ func TestABadDirectoryChangesNothingAndIsNoDrift(t *testing.T) {
 		`(?s)b.yaml: .*"chanels".*c.yaml: .*no channels`:    {"a.yaml": good, "b.yaml": "chanels: []", "c.yaml": ""},
 		`team: no such file`:                                {"a.yaml": good, "team": "-> unmounted"},
 	} {
-		for _, verb := range []string{"apply --prune --scope=*", "diff"} {
+		for _, verb := range []string{"apply --yes --prune --scope=*", "diff"} {
 			f := newFake(t, nil)
 			code, _, errs := cli(t, f, "", append(strings.Fields("channel "+verb), "-f", directoryOf(t, files))...)
 			require.Equal(t, exitFailed, code, errs)
@@ -105,7 +105,7 @@ func TestABadDirectoryChangesNothingAndIsNoDrift(t *testing.T) {
 func TestPruneDeletesOnlyTheVersionThatItHasSeen(t *testing.T) {
 	f := newFake(t, map[string]string{
 		"GET /v1/channels": `{"channels":[{"name":"a","spec":{"name":"a"}},{"name":"b","index":7,"version":2,"spec":{"name":"b"}}]}`,
-		"GET /v1/jobs":     "{}", "PUT /v1/channels/a": "{}", "DELETE /v1/channels/b": "{}",
+		"GET /v1/jobs":     "{}", "PUT /v1/channels/a": "{}", "DELETE /v1/channels/b": "{}", "GET /v1/ledgers": "{}",
 	})
 	respond, ifMatch := f.Config.Handler, make(chan string, 1)
 	f.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -114,7 +114,7 @@ func TestPruneDeletesOnlyTheVersionThatItHasSeen(t *testing.T) {
 		}
 		respond.ServeHTTP(w, r)
 	})
-	code, _, errs := cli(t, f, fileWith("a", ""), "channel", "apply", "-f", "-", "--prune", "--scope=*")
+	code, _, errs := cli(t, f, fileWith("a", ""), "channel", "apply", "-f", "-", "--prune", "--scope=*", "--yes")
 	require.Zero(t, code, errs)
 	require.Equal(t, `"7-2"`, <-ifMatch)
 }
@@ -123,8 +123,9 @@ func TestPruneDoesNotBeginAfterARejectedChannel(t *testing.T) {
 	f := newFake(t, map[string]string{
 		"GET /v1/channels": `{"channels":[{"name":"a","spec":{"name":"a"}},{"name":"b","spec":{"name":"b"}}]}`,
 		"GET /v1/jobs":     "{}", "PUT /v1/channels/a": "400 bad-request",
+		"GET /v1/ledgers": "{}", "PUT /v1/channels/a?dry_run=1": "{}",
 	})
-	code, _, _ := cli(t, f, fileWith("a", ""), "channel", "apply", "-f", "-", "--prune", "--scope=*")
+	code, _, _ := cli(t, f, fileWith("a", ""), "channel", "apply", "-f", "-", "--prune", "--scope=*", "--yes")
 	require.Equal(t, exitFailed, code)
 	require.NotContains(t, fmt.Sprint(f.requests), "DELETE")
 }
@@ -144,7 +145,7 @@ func TestPruneKeepsWhatAJobOrARedriveStillNeeds(t *testing.T) {
 	responses["GET /v1/jobs"] = `{"jobs":[{"id":"j1","channel":"replayed","state":"paused"},
 		{"id":"j2","kind":"move","channel":"sqs","to":"moved-to","state":"running"},
 		{"id":"j3","channel":"done","state":"done","ended_at":"2001-01-01T00:00:00Z"}]}`
-	for _, line := range []string{"channel apply -f - --prune --scope=*", "channel apply -f - --prune --scope=* --dry-run"} {
+	for _, line := range []string{"channel apply -f - --prune --scope=* --yes", "channel apply -f - --prune --scope=* --dry-run"} {
 		f := newFake(t, responses)
 		code, _, errs := cli(t, f, fileWith("a", ""), strings.Fields(line)...)
 		require.NotZero(t, code)
@@ -176,7 +177,7 @@ func TestAClusterFollowsADirectory(t *testing.T) {
 	}
 
 	require.Contains(t, run(exitDrift, "diff --scope=*"), "channel a (at-least-once): new")
-	require.NotContains(t, run(exitOK, "apply --prune --scope=*"), "no redrive until", "the target comes first")
+	require.NotContains(t, run(exitOK, "apply --yes --prune --scope=*"), "no redrive until", "the target comes first")
 	created, err := http.Post("http://"+sqsAddr, "application/x-www-form-urlencoded", strings.NewReader("Action=CreateQueue&QueueName=celery"))
 	require.NoError(t, err)
 	require.NoError(t, created.Body.Close())
@@ -197,7 +198,8 @@ func TestAClusterFollowsADirectory(t *testing.T) {
 	files["a.yaml"], files["z.yaml"] = fileWithQueue("a", "name: qa"), fileWithQueue("z", "name: qz, redrive: qa")
 	files["0.yaml"], files["idle.yaml"] = fileWithQueue("heir", "name: qi"), fileWith("idle", "")
 	require.Contains(t, run(exitDrift, "diff --scope=*"), "channel heir (at-least-once): new")
-	run(exitOK, "apply")
+	require.Contains(t, run(exitFailed, "apply"), "would lose 2 emitters")
+	run(exitOK, "apply --remove-emitters")
 	run(exitOK, "diff --scope=*")
 
 	code, _, errs := cli(t, cluster, "{}", "send", "busy")
@@ -206,17 +208,17 @@ func TestAClusterFollowsADirectory(t *testing.T) {
 	delete(files, "idle.yaml")
 	require.Contains(t, run(exitDrift, "diff --scope=*"), "channel idle: in no file")
 	require.NotContains(t, run(exitOK, "apply"), "pruned")
-	require.Contains(t, run(exitFailed, "apply --prune --scope=* --dry-run"), `channel "busy" would not be pruned`)
-	require.Regexp(t, `(?s)idle .* pruned.*prune channel "busy": .*1 pending.*--discard`, run(exitFailed, "apply --prune --scope=*"))
-	require.Regexp(t, `busy .* pruned`, run(exitOK, "apply --prune --scope=* --discard"))
+	require.Contains(t, run(exitFailed, "apply --yes --prune --scope=* --dry-run"), `channel "busy" would not be pruned`)
+	require.Regexp(t, `(?s)idle .* pruned.*prune channel "busy": .*1 pending.*--discard`, run(exitFailed, "apply --yes --prune --scope=*"))
+	require.Regexp(t, `busy .* pruned`, run(exitOK, "apply --yes --prune --scope=* --discard"))
 	run(exitOK, "diff --scope=*")
 
 	files["0.yaml"] = fileWithQueue("renamed", "name: qi")
-	require.Regexp(t, `(?s)renamed .* created.*heir .* pruned`, run(exitOK, "apply --prune --scope=*"))
+	require.Regexp(t, `(?s)renamed .* created.*heir .* pruned`, run(exitOK, "apply --yes --prune --scope=*"))
 	delete(files, "a.yaml")
-	require.Contains(t, run(exitFailed, "apply --prune --scope=*"), "has a redrive to its queue qa")
+	require.Contains(t, run(exitFailed, "apply --yes --prune --scope=*"), "has a redrive to its queue qa")
 	files = map[string]string{"other.yaml": fileWith("other", "")}
-	require.Contains(t, run(exitFailed, "apply --prune --scope=* --discard"), "would delete all channels")
+	require.Contains(t, run(exitFailed, "apply --yes --prune --scope=* --discard"), "would delete all channels")
 
 	_, list, _ := cli(t, cluster, "", "channel", "list")
 	require.Regexp(t, `^CHANNEL.*\na .*\ncelery .*\nhook .*\nrenamed .*\nz .*\n$`, list)

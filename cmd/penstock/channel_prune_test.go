@@ -84,7 +84,7 @@ func (c pruneCase) check(t *testing.T) {
 	require.NoError(t, err)
 
 	f := c.newCluster(t)
-	code, _, errs := cli(t, f, string(file), strings.Fields("channel apply -f - "+cmp.Or(c.flags, "--prune --scope=*"))...)
+	code, _, errs := cli(t, f, string(file), strings.Fields("channel apply -f - --yes "+cmp.Or(c.flags, "--prune --scope=*"))...)
 	require.Contains(t, errs, c.wantError)
 	require.Equal(t, c.wantError == "", code == exitOK, errs)
 
@@ -279,7 +279,7 @@ func TestApplyTakesAChannelAfterThoseThatItsQueuesDependOn(t *testing.T) {
 func TestPrunePassesDiscardOnOnlyIfItWasAskedFor(t *testing.T) {
 	for flags, discards := range map[string]bool{"--prune --scope=*": false, "--prune --scope=* --discard": true} {
 		f := pruneCase{cluster: sketch{"a", "old"}, files: sketch{"a"}}.newCluster(t)
-		code, _, errs := cli(t, f, fileWith("a", ""), strings.Fields("channel apply -f - "+flags)...)
+		code, _, errs := cli(t, f, fileWith("a", ""), strings.Fields("channel apply -f - --yes "+flags)...)
 		require.Zero(t, code, errs)
 
 		deletion := f.requests[len(f.requests)-1]

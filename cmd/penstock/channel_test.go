@@ -2,7 +2,6 @@ package main
 
 import (
 	"encoding/json"
-	"net/http"
 	"os"
 	"regexp"
 	"strings"
@@ -72,13 +71,13 @@ func TestEveryFieldOfAChannelIsExplained(t *testing.T) {
 }
 
 func TestARejectionOfDroppingDeliveriesNamesDiscard(t *testing.T) {
-	f := newFake(t, nil)
-	f.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Content-Type", "application/problem+json")
-		w.WriteHeader(http.StatusConflict)
-		_, _ = w.Write([]byte(`{"type":"urn:penstock:problem:has-deliveries","detail":"any words"}`))
+	f := newFake(t, map[string]string{
+		"GET /v1/channels/orders/ledger":    ledgerOK,
+		"PUT /v1/channels/orders?dry_run=1": "{}",
+		"PUT /v1/channels/orders":           "409 has-deliveries",
+		"DELETE /v1/channels/orders":        "409 has-deliveries",
 	})
-	for _, args := range []string{"channel delete orders", "channel apply -f -"} {
+	for _, args := range []string{"channel delete orders --yes", "channel apply -f -"} {
 		code, _, errs := cli(t, f, channelExample, strings.Fields(args)...)
 		require.Equal(t, exitFailed, code)
 		require.Contains(t, errs, "(--discard drops them)", args)
@@ -117,7 +116,7 @@ func TestChannelShowPrintsYAMLThatApplyTakesUnchanged(t *testing.T) {
 		require.Contains(t, out, "channels:\n  - name: ")
 		code, _, errs = cli(t, f, out, "channel", "apply", "-f", "-")
 		require.Zero(t, code, errs)
-		require.Equal(t, "PUT "+path+" "+string(want[0].Canonical()), f.requests[1])
+		require.Equal(t, "PUT "+path+" "+string(want[0].Canonical()), f.changes()[0])
 	}
 }
 

@@ -35,7 +35,10 @@ func newFake(t *testing.T, responses map[string]string) *fake {
 	f.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		f.requests = append(f.requests, strings.TrimSpace(r.Method+" "+r.URL.String()+" "+string(body)))
-		response, ok := f.responses[r.Method+" "+r.URL.Path]
+		response, ok := f.responses[r.Method+" "+r.URL.String()]
+		if !ok {
+			response, ok = f.responses[r.Method+" "+r.URL.Path]
+		}
 		if ok && r.URL.Path == "/v1/dlq" && r.URL.Query().Get("state") == "parked" {
 			response = `{"dead_letters":[]}`
 		}
@@ -54,6 +57,18 @@ func newFake(t *testing.T, responses map[string]string) *fake {
 	}))
 	t.Cleanup(f.Close)
 	return f
+}
+
+// changes returns the requests that are neither reads nor dry runs.
+func (f *fake) changes() (all []string) {
+	for _, r := range f.requests {
+		isDryRun := strings.Contains(r, "dry_run=1") || strings.Contains(r, `"dry_run":true`)
+		isRead := strings.HasPrefix(r, "GET ") || strings.HasPrefix(r, "POST /v1/channels/compare")
+		if !isDryRun && !isRead {
+			all = append(all, r)
+		}
+	}
+	return all
 }
 
 // cli runs one command line against f. With nil, no node responds.
@@ -130,7 +145,7 @@ func TestLedgerThatDoesNotBalanceFails(t *testing.T) {
 
 func TestExitCodes(t *testing.T) {
 	f := newFake(t, map[string]string{
-		"PUT /v1/channels/c": "504 unknown-outcome", "DELETE /v1/channels/u": "504 unknown-outcome", "DELETE /v1/channels/c": "409 conflict",
+		"PUT /v1/channels/c": "504 unknown-outcome", "POST /v1/jobs/u/cancel": "504 unknown-outcome", "POST /v1/jobs/c/cancel": "409 conflict",
 	})
 	for _, c := range []struct {
 		want int
@@ -162,11 +177,11 @@ func TestExitCodes(t *testing.T) {
 		{exitUsage, "server --set nonsense", "KEY=VALUE"},
 		{exitUsage, "dev --nodes 0", "1 to 9"},
 		{exitUsage, "ledger --addr nohost", "host:port"},
-		{exitFailed, "channel delete c", "409 conflict: told so"},
+		{exitFailed, "job cancel c --reason r", "409 conflict: told so"},
 		{exitFailed, "channel show c", "404 not-found"},
 		{exitFailed, "server", "node.id"},
 		{exitFailed, "config check /nowhere", "no such file"},
-		{exitUnknown, "channel delete u", "504 unknown-outcome"},
+		{exitUnknown, "job cancel u --reason r", "504 unknown-outcome"},
 	} {
 		code, out, errs := cli(t, f, "", strings.Fields(c.args)...)
 		require.Equal(t, c.want, code, "%s: %s", c.args, errs)
@@ -204,8 +219,8 @@ func TestChannelApplyPrintsTheSemantics(t *testing.T) {
 	code, out, errs := cli(t, f, text, "channel", "apply", "-f", "-", "--discard")
 	require.Zero(t, code, errs)
 	require.Contains(t, out, "at-least-once")
-	require.Len(t, f.requests, 1)
-	require.Contains(t, f.requests[0], `PUT /v1/channels/orders?discard=1 {`)
+	require.Len(t, f.changes(), 1)
+	require.Contains(t, f.changes()[0], `PUT /v1/channels/orders?discard=1 {`)
 
 	f.requests = nil
 	code, _, errs = cli(t, f, strings.Replace(text, "semantics: at-least-once", "semantic: x", 1), "channel", "apply", "-f", "-")
@@ -219,18 +234,18 @@ func TestApplyPutsOnlyTheChannelsThatChange(t *testing.T) {
 	const a, b = `{"name":"a","version":2,"warnings":["mind this"]}`, `{"name":"b","version":1}`
 	for _, c := range []struct {
 		compared string
-		requests int
+		puts     int
 	}{
-		{`{"unchanged":[` + a + `,` + b + `]}`, 1},
-		{`{"unchanged":[` + a + `]}`, 2},
-		{"400 bad-request", 3},
+		{`{"unchanged":[` + a + `,` + b + `]}`, 0},
+		{`{"unchanged":[` + a + `]}`, 1},
+		{"400 bad-request", 2},
 	} {
-		for _, command := range []string{"channel apply -f -", "channel apply -f - --dry-run"} {
+		for command, passes := range map[string]int{"channel apply -f -": 2, "channel apply -f - --dry-run": 1} {
 			f := newFake(t, map[string]string{"POST /v1/channels/compare": c.compared, "PUT /v1/channels/a": a, "PUT /v1/channels/b": b})
 			code, out, errs := cli(t, f, text, strings.Fields(command)...)
 			require.Zero(t, code, errs)
-			require.Len(t, f.requests, c.requests)
-			require.Equal(t, 2, strings.Count(out, "unchanged"), out)
+			require.Equal(t, passes*c.puts, strings.Count(fmt.Sprint(f.requests), "PUT "))
+			require.Equal(t, passes*2, strings.Count(out, "unchanged"), out)
 			require.Contains(t, errs, "mind this")
 		}
 	}
@@ -269,8 +284,10 @@ func TestFullyRejectedCommandPrintsOnlyTheError(t *testing.T) {
 		require.Contains(t, errs, "conflict")
 		require.Empty(t, out)
 	}
+
+	f.responses["PUT /v1/channels/a?dry_run=1"] = "{}"
 	_, out, _ := cli(t, f, "channels:\n"+channel("b")+channel("a"), "channel", "apply", "-f", "-")
-	require.Contains(t, out, "changed", "the output lists the channels applied before the rejection")
+	require.Regexp(t, `\nb .* changed`, out, "the output lists the channels applied before the rejection")
 }
 
 func TestTailPrintsEventsInOrder(t *testing.T) {

@@ -89,16 +89,16 @@ func (a *app) printDelayed(ctx context.Context, c *client.Client, channel string
 func (a *app) delayedSendCommand() *cobra.Command {
 	var reason string
 	c := &cobra.Command{
-		Use:   "send [CHANNEL[/EMITTER]] EVENT",
+		Use:   "send (CHANNEL[/EMITTER] EVENT | --id ID)",
 		Short: "Send a delayed event now",
 		Long: `Send a delayed event now, together with the rest of its batch, and wait for the first attempt. If that fails, the
 emitter retries as usual. The channel must have order: none, because the event overtakes earlier ones.`,
-		Args: args(cobra.RangeArgs(1, 2)),
+		Args: args(cobra.MaximumNArgs(2)),
 		RunE: func(cmd *cobra.Command, list []string) error {
 			if !cmd.Flags().Changed("timeout") {
 				a.timeout = replayTimeout
 			}
-			return a.withEvent(list, func(f eventFinder, event string) error {
+			return a.withEvent(cmd, list, func(f eventFinder, event eventRef) error {
 				id, err := f.delayedID(cmd.Context(), event)
 				if err != nil {
 					return err
@@ -109,7 +109,7 @@ emitter retries as usual. The channel must have order: none, because the event o
 	}
 
 	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit trail")
-	return c
+	return a.withIDFlag(c)
 }
 
 func (a *app) sendDelayedNow(ctx context.Context, c *client.Client, id, reason string) error {
@@ -135,28 +135,21 @@ func (a *app) sendDelayedNow(ctx context.Context, c *client.Client, id, reason s
 	return errReported
 }
 
-// bulkCancel holds the flags of a cancellation by selector.
-type bulkCancel struct {
-	apitype.CancelSelectedRequest
-	yes bool
-}
-
 func (a *app) delayedCancelCommand() *cobra.Command {
-	var flags bulkCancel
+	var flags apitype.CancelSelectedRequest
 	c := &cobra.Command{
-		Use:   "cancel [CHANNEL[/EMITTER]] [EVENT...] --reason TEXT",
+		Use:   "cancel (CHANNEL[/EMITTER] [EVENT...] | --id ID,...) --reason TEXT",
 		Short: "Cancel delayed events permanently",
 		Long: `Cancel delayed events at an emitter. The ledger counts them as discarded, and other emitters still receive them.
 An event can be cancelled until 3 seconds before it is due. The command exits with 1 if that was too late for any event.
 
 Without event ids, the command counts the matching events and asks for confirmation, or requires --yes in a script.
 Events that arrive after it has started are kept. This also works while an emitter is paused or has too many delayed events.`,
-		Args: args(cobra.MinimumNArgs(1)),
+		Args: cobra.ArbitraryArgs,
 	}
 	addDelayedSelector(c, &flags.DelayedSelector)
 	c.Flags().StringVar(&flags.Reason, "reason", "", "reason to record in the audit trail (required)")
 	c.Flags().BoolVar(&flags.DryRun, "dry-run", false, "count the selected events without cancelling them")
-	c.Flags().BoolVarP(&flags.yes, "yes", "y", false, "do not ask for confirmation")
 
 	c.RunE = func(cmd *cobra.Command, list []string) error {
 		if flags.Reason == "" && !flags.DryRun {
@@ -165,23 +158,19 @@ Events that arrive after it has started are kept. This also works while an emitt
 
 		ctx := cmd.Context()
 		hasSelectors := flags.DelayedSelector != apitype.DelayedSelector{} || flags.DryRun
-		return a.withClient(func(c *client.Client) error {
-			t, events, err := splitTarget(ctx, c, list, hasSelectors)
-			if err != nil {
-				return err
-			}
+		return a.withEvents(cmd, list, hasSelectors, func(f eventFinder, events []eventRef) error {
 			if len(events) == 0 {
-				return a.cancelSelected(ctx, c, t, flags)
+				return a.cancelSelected(ctx, f.client, f.within, flags)
 			}
 
-			ids, err := findAll(ctx, events, eventFinder{a, c, t}.delayedID)
+			ids, err := findAll(ctx, events, f.delayedID)
 			if err != nil {
 				return err
 			}
-			return a.cancelIDs(ctx, c, ids, flags.Reason)
+			return a.cancelIDs(ctx, f.client, ids, flags.Reason)
 		})
 	}
-	return c
+	return a.withIDFlag(a.withYesFlag(c))
 }
 
 // cancelIDs cancels the events one at a time. If a request fails, it still prints the results so far.
@@ -221,7 +210,7 @@ type cancelResult struct {
 	start string // the cursor that covers the events of an earlier count
 }
 
-func (a *app) cancelSelected(ctx context.Context, c *client.Client, t target, flags bulkCancel) error {
+func (a *app) cancelSelected(ctx context.Context, c *client.Client, t target, flags apitype.CancelSelectedRequest) error {
 	channel, emitter := t.channel, t.emitter
 	names := []string{emitter}
 	if emitter == "" {
@@ -236,12 +225,12 @@ func (a *app) cancelSelected(ctx context.Context, c *client.Client, t target, fl
 		parts[i].Emitter = name
 	}
 
-	if !flags.yes && !flags.DryRun {
-		if err := a.countAndConfirm(ctx, c, channel, flags.CancelSelectedRequest, parts); err != nil {
+	if !flags.DryRun {
+		if err := a.countAndConfirm(ctx, c, channel, flags, parts); err != nil {
 			return err
 		}
 	}
-	failed := a.runCancelPass(ctx, c, channel, flags.CancelSelectedRequest, parts)
+	failed := a.runCancelPass(ctx, c, channel, flags, parts)
 
 	heading := "CANCELLED"
 	if flags.DryRun {
@@ -277,7 +266,7 @@ func (a *app) countAndConfirm(ctx context.Context, c *client.Client, channel str
 	if total == 0 {
 		return nil
 	}
-	return a.confirmCounts("cancel", counts)
+	return a.confirmCounts(ctx, c, "permanently cancel", counts)
 }
 
 // runCancelPass makes one pass over each emitter's events, and stores the counts in parts.

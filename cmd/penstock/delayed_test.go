@@ -22,9 +22,9 @@ func TestDelayedEventsAreListedWithTheirTime(t *testing.T) {
 func TestDelayedCommandsFailUnlessTheyDidWhatWasAsked(t *testing.T) {
 	f := newFake(t, map[string]string{
 		"GET /v1/channels/c/ledger":            `{"emitters":[{"emitter":"e"},{"emitter":"f"}]}`,
-		"GET /v1/events/a":                     `{"events":[{"channel":"c","deliveries":[{"emitter":"e","delayed_id":"a"}]}]}`,
-		"GET /v1/events/b":                     `{"events":[{"channel":"c","deliveries":[{"emitter":"e","delayed_id":"b"}]}]}`,
-		"GET /v1/events/c":                     `{"events":[{"channel":"c","deliveries":[{"emitter":"e","delayed_id":"c"}]}]}`,
+		"GET /v1/events/a":                     `{"events":[{"id":"a","channel":"c","deliveries":[{"emitter":"e","delayed_id":"a"}]}]}`,
+		"GET /v1/events/b":                     `{"events":[{"id":"b","channel":"c","deliveries":[{"emitter":"e","delayed_id":"b"}]}]}`,
+		"GET /v1/events/c":                     `{"events":[{"id":"c","channel":"c","deliveries":[{"emitter":"e","delayed_id":"c"}]}]}`,
 		"POST /v1/delayed/a/cancel":            `{"status":"cancelled"}`,
 		"POST /v1/delayed/b/cancel":            `{"status":"too_late"}`,
 		"POST /v1/delayed/a/send":              `{"status":"delivered"}`,
@@ -43,9 +43,9 @@ func TestDelayedCommandsFailUnlessTheyDidWhatWasAsked(t *testing.T) {
 		"cancel c/e --reason r --yes":    0,
 		"cancel c/e --dry-run":           0,
 		"cancel c/f --reason r --yes":    exitFailed,
-		"send a":                         0,
-		"send b":                         exitFailed,
-		"send c":                         exitUnknown,
+		"send c a":                       0,
+		"send c b":                       exitFailed,
+		"send c c":                       exitUnknown,
 	} {
 		code, _, errs := cli(t, f, "", strings.Fields("delayed "+command)...)
 		require.Equal(t, want, code, "%s: %s", command, errs)

@@ -1,15 +1,11 @@
 package main
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"maps"
-	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -20,42 +16,39 @@ import (
 
 func (a *app) dlqDiscardCommand() *cobra.Command {
 	var r apitype.DiscardRequest
-	var yes bool
 	c := &cobra.Command{
-		Use:   "discard [CHANNEL[/EMITTER]] [EVENT...] --reason TEXT",
+		Use:   "discard (CHANNEL[/EMITTER] [EVENT...] | --id ID,...) --reason TEXT",
 		Short: "Discard failed events permanently",
 		Long: `Discard failed events, so that they are never delivered. The ledger counts them as discarded.
 
 Without event ids, the command counts the matching events and asks for confirmation, or requires --yes in a script.
 Events that fail after the count are kept, and so are parked events unless you pass --state parked.`,
-		Args: args(cobra.MinimumNArgs(1)),
+		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, list []string) error {
 			if r.Reason == "" && !r.DryRun {
 				return usageError{errors.New("--reason is required for the audit trail")}
 			}
-			return a.withClient(func(c *client.Client) error { return a.discard(cmd.Context(), c, list, r, yes) })
+
+			hasSelectors := r.Selector != apitype.Selector{} || r.DryRun
+			return a.withEvents(cmd, list, hasSelectors, func(f eventFinder, events []eventRef) error {
+				return a.discard(cmd.Context(), f, events, r)
+			})
 		},
 	}
 
 	addSelector(c, &r.Selector)
 	c.Flags().StringVar(&r.Reason, "reason", "", "reason to record in the audit trail (required)")
 	c.Flags().BoolVar(&r.DryRun, "dry-run", false, "count the selected events without discarding them")
-	c.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
-	return c
+	return a.withIDFlag(a.withYesFlag(c))
 }
 
-func (a *app) discard(ctx context.Context, c *client.Client, list []string, r apitype.DiscardRequest, yes bool) error {
-	hasSelectors := r.Selector != apitype.Selector{} || r.DryRun
-	t, events, err := splitTarget(ctx, c, list, hasSelectors)
-	if err != nil {
-		return err
-	}
+func (a *app) discard(ctx context.Context, f eventFinder, events []eventRef, r apitype.DiscardRequest) error {
 	if len(events) == 0 {
-		r.Channel, r.Emitter = t.channel, t.emitter
-		return a.discardSelected(ctx, c, r, yes)
+		r.Channel, r.Emitter = f.within.channel, f.within.emitter
+		return a.discardSelected(ctx, f.client, r)
 	}
 
-	ids, err := findAll(ctx, events, eventFinder{a, c, t}.letterIDToDiscard)
+	ids, err := findAll(ctx, events, f.letterIDToDiscard)
 	if err != nil {
 		return err
 	}
@@ -68,7 +61,7 @@ type discardResult struct {
 	apitype.Discarded
 }
 
-func (a *app) discardSelected(ctx context.Context, c *client.Client, r apitype.DiscardRequest, yes bool) error {
+func (a *app) discardSelected(ctx context.Context, c *client.Client, r apitype.DiscardRequest) error {
 	parts, total, err := countDiscard(ctx, c, r)
 	if err != nil {
 		return err
@@ -76,14 +69,12 @@ func (a *app) discardSelected(ctx context.Context, c *client.Client, r apitype.D
 
 	var failed error
 	if total > 0 && !r.DryRun {
-		if !yes {
-			counts := map[string]uint64{}
-			for _, d := range parts {
-				counts[r.Channel+"/"+d.Emitter] = d.Selected
-			}
-			if err := a.confirmCounts("discard", counts); err != nil {
-				return err
-			}
+		counts := map[string]uint64{}
+		for _, d := range parts {
+			counts[r.Channel+"/"+d.Emitter] = d.Selected
+		}
+		if err := a.confirmCounts(ctx, c, "permanently discard", counts); err != nil {
+			return err
 		}
 		failed = a.discardCounted(ctx, c, r, parts, total)
 	}
@@ -122,29 +113,6 @@ func countDiscard(ctx context.Context, c *client.Client, r apitype.DiscardReques
 		total += count.Selected
 	}
 	return parts, total, nil
-}
-
-// confirmCounts asks the operator to confirm that events are dropped permanently. counts holds their number for each
-// emitter.
-func (a *app) confirmCounts(verb string, counts map[string]uint64) error {
-	var total uint64
-	for _, n := range counts {
-		total += n
-	}
-	if !isTerminal(a.stdin) || !isTerminal(a.stderr) {
-		return usageError{fmt.Errorf("this would %s %s for good; without a terminal, confirm that with --yes", verb, humanize.Count(total, "event"))}
-	}
-
-	for _, emitter := range slices.Sorted(maps.Keys(counts)) {
-		a.notef("%s: %s", sanitize(emitter), humanize.Count(counts[emitter], "event"))
-	}
-	fmt.Fprintf(a.stderr, "%s %s for good? [y/N] ", strings.ToUpper(verb[:1])+verb[1:], humanize.Count(total, "event"))
-
-	answer, _ := bufio.NewReader(io.LimitReader(a.stdin, 100)).ReadString('\n') // The end of the input means no.
-	if answer = strings.ToLower(strings.TrimSpace(answer)); answer != "y" && answer != "yes" {
-		return errors.New("nothing was discarded; answer y, or use --yes")
-	}
-	return nil
 }
 
 // discardCounted discards what the count has found, and writes the results into parts.

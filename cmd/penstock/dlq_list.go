@@ -125,12 +125,12 @@ type anyLetter struct {
 }
 
 func (a *app) dlqShowCommand() *cobra.Command {
-	return a.withStaleFlag(&cobra.Command{
-		Use:   "show [CHANNEL[/EMITTER]] EVENT",
+	c := &cobra.Command{
+		Use:   "show (CHANNEL[/EMITTER] EVENT | --id ID)",
 		Short: "Show a failed event with its attempts and the destination's responses",
-		Args:  args(cobra.RangeArgs(1, 2)),
+		Args:  args(cobra.MaximumNArgs(2)),
 		RunE: func(cmd *cobra.Command, list []string) error {
-			return a.withEvent(list, func(f eventFinder, event string) error {
+			return a.withEvent(cmd, list, func(f eventFinder, event eventRef) error {
 				id, err := f.letterID(cmd.Context(), event)
 				if err != nil {
 					return err
@@ -147,7 +147,8 @@ func (a *app) dlqShowCommand() *cobra.Command {
 				return a.printPage(raw, d.describe)
 			})
 		},
-	})
+	}
+	return a.withIDFlag(a.withStaleFlag(c))
 }
 
 func (d anyLetter) describe(p *page) {

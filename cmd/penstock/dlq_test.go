@@ -92,9 +92,9 @@ func TestShowPrintsADeadLetterAsText(t *testing.T) {
 			"failures":[{"at":"2025-01-02T03:04:05Z","response":"no currency"}]}`,
 		"GET /v1/dlq/" + letterID(2): `{"id":"r","state":"replayed","resolved_at":"2025-01-02T03:04:05Z"}`,
 	})
-	_, out, _ := cli(t, f, "", "dlq", "show", letterID(1))
+	_, out, _ := cli(t, f, "", "dlq", "show", "--id", letterID(1))
 	require.Regexp(t, `(?s)type: +order.refunded\nreason: +422 Unprocessable Entity \(permanent\)\n.*response: +"no currency"`, out)
-	_, out, _ = cli(t, f, "", "dlq", "show", letterID(2))
+	_, out, _ = cli(t, f, "", "dlq", "show", "--id", letterID(2))
 	require.Regexp(t, `(?s)state: +replayed.*resolved: +2025`, out)
 }
 
@@ -102,12 +102,6 @@ func TestShowPrintsADeadLetterAsText(t *testing.T) {
 func byID(t *testing.T, status, bad string) (f *fake, requests chan []string) {
 	requests = make(chan []string, 10)
 	return serving(t, func(w http.ResponseWriter, r *http.Request) {
-		if strings.HasSuffix(r.URL.Path, "/ledger") {
-			w.Header().Set("Content-Type", "application/problem+json")
-			w.WriteHeader(http.StatusNotFound)
-			fmt.Fprint(w, `{"type":"urn:penstock:problem:no-such-channel","status":404}`)
-			return
-		}
 		if r.Method == http.MethodGet {
 			fmt.Fprint(w, "{}")
 			return
@@ -136,7 +130,7 @@ func TestManyIDsGoInOrderFiftyAtATime(t *testing.T) {
 	}
 	for verb, status := range map[string]string{"replay": "delivered", "discard": "discarded"} {
 		f, requests := byID(t, status, "")
-		code, out, errs := cli(t, f, "", append([]string{"dlq", verb, "--reason", "r"}, ids...)...)
+		code, out, errs := cli(t, f, "", "dlq", verb, "--reason", "r", "--id", strings.Join(ids, ","))
 		require.Zero(t, code, errs)
 		require.Equal(t, 120, strings.Count(out, status))
 		require.Len(t, requests, 3)
@@ -144,7 +138,7 @@ func TestManyIDsGoInOrderFiftyAtATime(t *testing.T) {
 	}
 
 	f, requests := byID(t, "delivered", letterID(7))
-	code, out, _ := cli(t, f, "", append([]string{"dlq", "replay"}, ids...)...)
+	code, out, _ := cli(t, f, "", "dlq", "replay", "--id", strings.Join(ids, ","))
 	require.Equal(t, exitFailed, code)
 	require.Len(t, requests, 1, "a later request could overtake the failed event of a key")
 	require.Equal(t, 70, strings.Count(out, "not sent"))
@@ -220,7 +214,7 @@ func TestDiscardTouchesOnlyWhatItHasCountedAndConfirmed(t *testing.T) {
 	require.Equal(t, exitUsage, code, "it needs a reason")
 	code, _, errs := cli(t, f, "y\n", discard...)
 	require.Equal(t, exitUsage, code)
-	require.Contains(t, errs, "60 events for good; without a terminal, confirm that with --yes")
+	require.Contains(t, errs, "permanently discard 60 events")
 	code, _, _ = onScreen(t.Context(), f, "\n", nil, discard...)
 	require.Equal(t, exitFailed, code)
 	code, _, _ = cli(t, f, "", append(discard, "--dry-run", "--yes")...)
@@ -229,7 +223,7 @@ func TestDiscardTouchesOnlyWhatItHasCountedAndConfirmed(t *testing.T) {
 
 	code, out, errs := onScreen(t.Context(), f, "y\n", nil, discard...)
 	require.Zero(t, code, errs)
-	require.Regexp(t, `Discard 60 events for good\?.*░+ +0% discarded`, errs)
+	require.Regexp(t, `(?s)discard 60 events.*Continue\?.*░+ +0% discarded`, errs)
 	require.Regexp(t, `c/a +30 +30 +0\nc/b +30 +30 +0`, out)
 	require.Len(t, real, 4)
 	for _, emitter := range []string{"a", "a", "b", "b"} {
@@ -238,7 +232,7 @@ func TestDiscardTouchesOnlyWhatItHasCountedAndConfirmed(t *testing.T) {
 
 	code, _, errs = cli(t, f, "", append(discard, "--yes")...)
 	require.Zero(t, code)
-	require.Empty(t, errs, "a pipe gets no question and no bar")
+	require.NotRegexp(t, `Continue|░`, errs, "a pipe gets no question and no bar")
 	require.Len(t, real, 4)
 }
 

@@ -16,6 +16,7 @@ import (
 	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/internal/humanize"
+	"penstock/internal/spec"
 )
 
 func (a *app) emitterCommand() *cobra.Command {
@@ -251,6 +252,10 @@ func (a *app) emitterPurgeCommand() *cobra.Command {
 				return usageError{errors.New("--reason is required, because a purge discards events")}
 			}
 
+			if err := a.confirmQueue(ctx, c, "permanently discard", target{channel, name}); err != nil {
+				return err
+			}
+
 			purged, err := c.PurgeQueue(ctx, channel, name, reason)
 			if err != nil {
 				return err
@@ -259,7 +264,20 @@ func (a *app) emitterPurgeCommand() *cobra.Command {
 		})
 
 	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit trail (required)")
-	return c
+	return a.withYesFlag(c)
+}
+
+// confirmQueue asks before an action on a queue's pending events. It asks even if the queue is empty, because the action
+// also covers the events that arrive before it starts.
+func (a *app) confirmQueue(ctx context.Context, c *client.Client, verb string, t target) error {
+	e, err := c.Emitter(ctx, t.channel, t.emitter)
+	if err != nil {
+		return err
+	}
+	if e.Kind != spec.KindQueue {
+		return fmt.Errorf("%s is not a queue", t)
+	}
+	return a.confirmCounts(ctx, c, verb, map[string]uint64{t.String(): e.Ledger.Pending})
 }
 
 // emitters adds the table that status, top and "emitter list" share.

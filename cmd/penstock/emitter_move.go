@@ -26,6 +26,10 @@ events stay, as do events that arrive later. The move runs as a job, which you c
 				return err
 			}
 
+			if err := a.confirmQueue(ctx, c, "move up to", target{channel, name}); err != nil {
+				return err
+			}
+
 			j, err := c.MoveQueue(ctx, channel, name, req)
 			if err != nil {
 				return err
@@ -47,7 +51,7 @@ events stay, as do events that arrive later. The move runs as a job, which you c
 	c.Flags().StringVar(&req.Rate, "rate", "", "maximum rate, such as 100/s")
 	c.Flags().StringVar(&req.Reason, "reason", "", "reason to record in the audit trail")
 	c.Flags().BoolVar(&wait, "wait", false, waitUsage)
-	return c
+	return a.withYesFlag(c)
 }
 
 // queueName translates CHANNEL/EMITTER into the queue's SQS name. It returns an SQS name unchanged.

@@ -10,20 +10,21 @@ import (
 
 func TestJobWaitOutlastsAFailureOfItsFirstPoll(t *testing.T) {
 	f := newFake(t, map[string]string{
+		"GET /v1/emitters/failed/queue":       `{"kind":"queue"}`,
 		"POST /v1/emitters/failed/queue/move": `{"id":"j","state":"running"}`,
 		"GET /v1/jobs/j":                      `{"id":"j","state":"done","ended_at":"2027-01-05T14:00:00Z"}`,
 	})
 	node := f.Config.Handler
 	var polls atomic.Int32
 	f.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Method == http.MethodGet && polls.Add(1) == 1 {
+		if r.URL.Path == "/v1/jobs/j" && polls.Add(1) == 1 {
 			w.WriteHeader(http.StatusInternalServerError)
 			return
 		}
 		node.ServeHTTP(w, r)
 	})
 
-	code, out, errs := cli(t, f, "", "emitter", "move", "failed/queue", "--wait")
+	code, out, errs := cli(t, f, "", "emitter", "move", "failed/queue", "--yes", "--wait")
 	require.Zero(t, code, errs)
 	require.Regexp(t, `state: +done`, out)
 }

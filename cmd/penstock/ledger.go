@@ -129,7 +129,12 @@ func (a *app) explainCommand() *cobra.Command {
 message id or its position. If you name the channel, the search reaches further back.`,
 		Args: args(cobra.RangeArgs(1, 2)),
 		RunE: func(cmd *cobra.Command, list []string) error {
-			return a.withEvent(list, func(f eventFinder, id string) error { return a.explain(cmd.Context(), f.client, f.within, id, o) })
+			last := len(list) - 1
+			t, err := optionalTarget(list[:last])
+			if err != nil {
+				return err
+			}
+			return a.withClient(func(c *client.Client) error { return a.explain(cmd.Context(), c, t, list[last], o) })
 		},
 	}
 
@@ -146,7 +151,7 @@ func (a *app) explain(ctx context.Context, c *client.Client, t target, id string
 	o.Channel = t.channel
 	x, err := c.Explain(ctx, id, o)
 	if p, ok := client.AsProblem(err); ok && p.Kind() == apitype.KindNotFound {
-		return fmt.Errorf("%w\nTo look for it in the events' data, run: penstock search %s", err, humanize.Shell(id))
+		return fmt.Errorf("%w\nTo look for it in the events' data, run: penstock search --word %s", err, humanize.Shell(id))
 	}
 	if err != nil {
 		return err

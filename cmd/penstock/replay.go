@@ -31,6 +31,7 @@ func newJobStarter(a *app, c *cobra.Command, kind string) *jobStarter {
 	f.StringVar(&s.req.Reason, "reason", "", "reason to record in the audit trail")
 	f.BoolVar(&s.dryRun, "dry-run", false, "show the planned attempts without making them")
 	f.BoolVar(&s.wait, "wait", false, waitUsage)
+	a.withIDFlag(a.withYesFlag(c))
 	return s
 }
 
@@ -45,7 +46,7 @@ Which command to use:
 
 func (a *app) replayCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use:   "replay CHANNEL/EMITTER (EVENT | --since TIME | --from-index N)",
+		Use:   "replay CHANNEL/EMITTER (EVENT | --id ID | --since TIME | --from-index N)",
 		Short: "Send delivered events again",
 		Long: `Start a job that sends events from the log to an emitter again. The ledger stays the same unless the emitter is a queue.
 Run it with --dry-run first to see how many events would be sent, and how many are no longer stored.` + sendAgainHelp,
@@ -62,14 +63,17 @@ Run it with --dry-run first to see how many events would be sent, and how many a
 		}
 		s.req.Channel, s.req.Emitter = t.channel, t.emitter
 
-		return a.withClient(func(c *client.Client) error {
-			if len(list) == 2 {
-				s.req.Position, err = eventFinder{a, c, t}.position(cmd.Context(), list[1])
+		return a.withEvents(cmd, list, false, func(f eventFinder, events []eventRef) error {
+			if len(events) > 1 {
+				return usageError{fmt.Errorf("want at most one event; usage: %s", cmd.UseLine())}
+			}
+			if len(events) == 1 {
+				s.req.Position, err = f.position(cmd.Context(), events[0])
 				if err != nil {
 					return err
 				}
 			}
-			return s.replayEach(cmd.Context(), c)
+			return s.replayEach(cmd.Context(), f.client)
 		})
 	}
 	return c
@@ -77,16 +81,17 @@ Run it with --dry-run first to see how many events would be sent, and how many a
 
 func (a *app) dlqReplayCommand() *cobra.Command {
 	c := &cobra.Command{
-		Use:   "replay [CHANNEL[/EMITTER]] [EVENT...]",
+		Use:   "replay (CHANNEL[/EMITTER] [EVENT...] | --id ID,...)",
 		Short: "Send dead letters again",
 		Long: `Send dead letters again. Check first that the destination works, for example with "emitter test".
 
 With event ids, the command makes one attempt for each event and prints the result. If a result is unknown, check it
-with "dlq show" before you try again. Without ids, it starts a job for each emitter, which you can follow with "job show".
+with "dlq show" before you try again. Without ids, it asks for confirmation and starts a job for each emitter,
+which you can follow with "job show".
 
 The emitter's current types and filter apply, so a poison event that they exclude is closed as filtered.
 An event that is not due yet still waits until its delivery time.` + sendAgainHelp,
-		Args: args(cobra.MinimumNArgs(1)),
+		Args: cobra.ArbitraryArgs,
 	}
 	s := newJobStarter(a, c, apitype.JobDeadLetters)
 	addSelector(c, &s.req.Selector)
@@ -102,30 +107,29 @@ An event that is not due yet still waits until its delivery time.` + sendAgainHe
 		if !cmd.Flags().Changed("timeout") {
 			a.timeout = replayTimeout
 		}
-		return a.withClient(func(c *client.Client) error { return s.replayLetters(cmd.Context(), c, list) })
+
+		r := s.req
+		hasJobFlags := r != apitype.JobRequest{Kind: r.Kind, Reason: r.Reason, Force: r.Force, IgnoreFilter: r.IgnoreFilter}
+		return a.withEvents(cmd, list, hasJobFlags, func(f eventFinder, events []eventRef) error {
+			return s.replayLetters(cmd.Context(), f, events)
+		})
 	}
 	return c
 }
 
-func (s *jobStarter) replayLetters(ctx context.Context, c *client.Client, list []string) error {
-	r := s.req
-	hasJobFlags := r != apitype.JobRequest{Kind: r.Kind, Reason: r.Reason, Force: r.Force, IgnoreFilter: r.IgnoreFilter}
-	t, events, err := splitTarget(ctx, c, list, hasJobFlags)
-	if err != nil {
-		return err
-	}
+func (s *jobStarter) replayLetters(ctx context.Context, f eventFinder, events []eventRef) error {
 	if len(events) == 0 {
-		return s.replaySelected(ctx, c, t)
+		return s.replaySelected(ctx, f.client, f.within)
 	}
 
-	ids, err := findAll(ctx, events, eventFinder{s.app, c, t}.letterID)
+	ids, err := findAll(ctx, events, f.letterID)
 	if err != nil {
 		return err
 	}
 	return s.runActionByID(ctx, replayByID, ids, apitype.ActionRequest{
-		Reason:       r.Reason,
-		Force:        r.Force,
-		IgnoreFilter: r.IgnoreFilter,
+		Reason:       s.req.Reason,
+		Force:        s.req.Force,
+		IgnoreFilter: s.req.IgnoreFilter,
 		DryRun:       s.dryRun,
 	})
 }
@@ -151,9 +155,6 @@ type replayResult struct {
 // replayEach replays the selected emitters one at a time, so that with --wait it stays below the limit on running jobs. It
 // prints the warnings last, because they describe what the replay has left out.
 func (s *jobStarter) replayEach(ctx context.Context, c *client.Client) error {
-	ctx, stop := interruptible(ctx)
-	defer stop()
-
 	names, err := selectedEmitters(ctx, c, s.req.Selector)
 	if err != nil {
 		return err
@@ -161,6 +162,16 @@ func (s *jobStarter) replayEach(ctx context.Context, c *client.Client) error {
 	if len(names) == 0 {
 		s.notef("channel %s has no matching events to replay", s.req.Channel)
 	}
+
+	if !s.dryRun && s.req.Position.IsZero() {
+		if err := s.confirmReplay(ctx, c, names); err != nil {
+			return err
+		}
+	}
+
+	// Catch signals only now, so that Ctrl-C still ends the command at the question.
+	ctx, stop := interruptible(ctx)
+	defer stop()
 
 	asList := s.req.Emitter == "" && s.output == "json"
 	req := s.req
@@ -194,6 +205,34 @@ func (s *jobStarter) replayEach(ctx context.Context, c *client.Client) error {
 		s.warnAbout(req.Channel+"/"+name, warnings[name])
 	}
 	return cmp.Or(failed, verdict)
+}
+
+// confirmReplay counts the events of each emitter's job with a dry run, and asks unless there are none.
+func (s *jobStarter) confirmReplay(ctx context.Context, c *client.Client, emitters []string) error {
+	verb := "resend"
+	counts := map[string]uint64{}
+
+	req := s.req
+	for _, req.Emitter = range emitters {
+		p, err := c.PreviewJob(ctx, req)
+		if err != nil {
+			return fmt.Errorf("%s/%s: %w", req.Channel, req.Emitter, err)
+		}
+		if p.Total == 0 {
+			continue
+		}
+
+		count := p.Selected
+		if !p.Complete {
+			verb, count = "resend up to", p.Total
+		}
+		counts[req.Channel+"/"+cmp.Or(req.To, req.Emitter)] = count
+	}
+
+	if len(counts) == 0 {
+		return nil
+	}
+	return s.confirmCounts(ctx, c, verb, counts)
 }
 
 // printPart prints the result for one emitter, under a heading if the replay covers a whole channel.

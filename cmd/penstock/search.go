@@ -127,7 +127,7 @@ func (a *app) search(ctx context.Context, list []string, o client.SearchOptions,
 	return err
 }
 
-// searchArguments separates the target from the search term. Unlike splitTarget, it needs only the consumer role.
+// searchArguments separates the target from the search term. It needs only the consumer role.
 func searchArguments(ctx context.Context, c *client.Client, list []string, o client.SearchOptions) (target, []string, error) {
 	if len(list) == 0 {
 		return target{}, nil, nil

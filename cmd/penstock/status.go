@@ -123,7 +123,12 @@ func (o overview) describe(p *page) {
 
 func (o overview) headline(p *page) {
 	p.line(bold+";"+tints[o.severity()], o.Headline)
-	p.paragraph("", o.Summary)
+
+	summary := o.Summary
+	if o.Cluster != "" {
+		summary = "Cluster " + o.Cluster + ": " + summary
+	}
+	p.paragraph("", summary)
 }
 
 func (o overview) nodeTable(w io.Writer) {

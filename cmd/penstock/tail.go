@@ -67,8 +67,8 @@ func (a *app) startOfTail(ctx context.Context, channel, from string) (start apit
 		return position, nil
 	}
 
-	err = a.withEvent([]string{channel, from}, func(f eventFinder, id string) (err error) {
-		start, err = f.position(ctx, id)
+	err = a.withClient(func(c *client.Client) (err error) {
+		start, err = eventFinder{a, c, target{channel: channel}}.position(ctx, eventRef{id: from, kind: anyID})
 		return err
 	})
 	return start, err

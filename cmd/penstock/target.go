@@ -11,7 +11,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"penstock/client"
-	"penstock/client/apitype"
 	"penstock/internal/spec"
 )
 
@@ -82,26 +81,6 @@ func (t target) noSuchEmitter() error {
 func isProblem(err error, kind string) bool {
 	p, ok := client.AsProblem(err)
 	return ok && p.Kind() == kind
-}
-
-// splitTarget reads the arguments [CHANNEL[/EMITTER]] [EVENT...], of which there is at least one. The first is the target
-// if such a channel exists. With flags that select events, it must be the target, and no event may follow.
-func splitTarget(ctx context.Context, c *client.Client, list []string, hasSelectors bool) (target, []string, error) {
-	t, err := parseTarget(list[0])
-	switch {
-	case hasSelectors && len(list) > 1:
-		return t, nil, usageError{errors.New("event ids cannot be combined with flags that apply to a whole channel or emitter, such as --type, --to or the count of --dry-run")}
-	case hasSelectors:
-		return t, nil, err
-	case err != nil:
-		return target{}, list, nil
-	}
-
-	err = t.check(ctx, c)
-	if isProblem(err, apitype.KindNoSuchChannel) {
-		return target{}, list, nil
-	}
-	return t, list[1:], err
 }
 
 // flagError shows the right form to a user who has passed a channel or an emitter as a flag.

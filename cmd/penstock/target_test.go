@@ -40,7 +40,7 @@ func TestAnUnknownEmitterIsAnErrorInsteadOfAnEmptyResult(t *testing.T) {
 		"GET /v1/emitters":               `{}`,
 	})
 
-	for _, command := range []string{"dlq %s", "dlq list %s", "dlq export %s", "dlq replay %s", "ledger %s", "emitter list %s", "job list %s", "explain %s e1"} {
+	for _, command := range []string{"dlq %s", "dlq list %s", "dlq export %s", "ledger %s", "emitter list %s", "job list %s", "explain %s e1"} {
 		code, _, errs := cli(t, f, "", strings.Fields(fmt.Sprintf(command, "orders/typo"))...)
 		require.Equal(t, exitFailed, code, command)
 		require.Contains(t, errs, `no emitter "typo"`, command)
@@ -48,7 +48,7 @@ func TestAnUnknownEmitterIsAnErrorInsteadOfAnEmptyResult(t *testing.T) {
 }
 
 func TestCommandsTakeTheProducersID(t *testing.T) {
-	event := `{"events":[{"channel":"c","position":"7.2","deliveries":[
+	event := `{"events":[{"id":"o1","channel":"c","position":"7.2","deliveries":[
 		{"emitter":"a","state":"dead","dead_letter_id":"at-a"},
 		{"emitter":"b","state":"pending","dead_letter_id":"at-b"},
 		{"emitter":"later","state":"pending","delayed_id":"delayed-1-2-3"}]}]}`
@@ -57,20 +57,19 @@ func TestCommandsTakeTheProducersID(t *testing.T) {
 		{command: "dlq replay c/a o1", posts: `["at-a"]`},
 		{command: "dlq replay c/a " + letterID(1), posts: `["at-a"]`},
 		{command: "dlq discard c/a o1 --reason r", posts: `["at-a"]`},
-		{command: "delayed cancel o1 --reason r", posts: "delayed-1-2-3/cancel"},
-		{command: "delayed send o1", posts: "delayed-1-2-3/send"},
+		{command: "delayed cancel c o1 --reason r", posts: "delayed-1-2-3/cancel"},
+		{command: "delayed send c o1", posts: "delayed-1-2-3/send"},
 		{command: "replay c/a o1", posts: `"7.2"`},
-		{command: "dlq replay o1", says: `(?s)ambiguous.*at-a +dead at c/a.*at-b +pending at c/b`},
+		{command: "dlq replay c o1", says: `(?s)ambiguous.*at-a +dead at c/a.*at-b +pending at c/b`},
 		{command: "dlq replay c/a o1 typo", says: "404"},
-		{command: "dlq replay c/", says: "no channel or event"},
+		{command: "dlq replay c/", says: "want CHANNEL"},
 		{command: "dlq discard c/b o1 --reason r", says: "batch of 3 events"},
 		{command: "delayed send c/a o1", says: "is not delayed; it is dead at c/a"},
 	} {
 		f := newFake(t, map[string]string{
 			"GET /v1/channels/c/ledger":     troubledLedger,
-			"GET /v1/channels/o1/ledger":    "404 no-such-channel",
 			"GET /v1/events/o1":             event,
-			"GET /v1/events/" + letterID(1): event,
+			"GET /v1/events/" + letterID(1): strings.Replace(event, "o1", letterID(1), 1),
 			"GET /v1/dlq/at-a":              `{}`,
 			"GET /v1/dlq/at-b":              `{"events":3}`,
 		})

@@ -36,7 +36,7 @@ func TestNoCommandPassesControlCharactersToATerminal(t *testing.T) {
 			http.Error(w, evil+"\x1b[2J\r\x9b.", http.StatusTeapot)
 		}
 	})
-	for _, command := range []string{"dlq show " + letterID(1), "dlq list", "dlq export", "tail c -n 1", "channel list", "cluster status"} {
+	for _, command := range []string{"dlq show --id " + letterID(1), "dlq list", "dlq export", "tail c -n 1", "channel list", "cluster status"} {
 		for _, output := range []string{"table", "json"} {
 			var out screen
 			a := &app{stdout: &out, stderr: &out}
@@ -47,7 +47,7 @@ func TestNoCommandPassesControlCharactersToATerminal(t *testing.T) {
 		}
 	}
 
-	_, out, _ := cli(t, f, "", "dlq", "show", letterID(1), "-o", "json")
+	_, out, _ := cli(t, f, "", "dlq", "show", "--id", letterID(1), "-o", "json")
 	var shown struct{ Reason string }
 	require.NoError(t, json.Unmarshal([]byte(out), &shown))
 	require.Equal(t, evil, shown.Reason, "escaping keeps the meaning of JSON")

@@ -126,7 +126,7 @@ func TestAReplayedDeadLetterHasTheFolderOfItsFirstAttempt(t *testing.T) {
 	proxy.LoseResponse("PUT /") // the batch lingers for longer than this takes to begin
 	sending.Wait()
 	c.WaitFor("a dead letter", func(l suite.Ledger) bool { return l.Emitters[0].Dead == 1 })
-	out, err := c.Run("dlq", "replay", "test/out", "--wait")
+	out, err := c.Run("dlq", "replay", "test/out", "--wait", "--yes")
 	require.NoError(t, err, out)
 	require.Equal(t, "1,true\n2,true", server.Query(`SELECT id, date > '2020-01-01' AND hour::int < 24 FROM '*/*/*.ndjson' ORDER BY 1`))
 }

@@ -28,7 +28,7 @@ func TestReplaysAndNewEmittersAreNotTakenForDuplicates(t *testing.T) {
 		require.NoError(t, err, out)
 		return out
 	}
-	job := func(args ...string) { run(append(args, "--wait")...) }
+	job := func(args ...string) { run(append(args, "--wait", "--yes")...) }
 	rows := func(table string) string { return db.SQL(`SELECT string_agg(ce_id, '' ORDER BY ce_id) FROM ` + table) }
 	objects := func() string { return bucket.Query(`SELECT string_agg(id, '' ORDER BY id) FROM '*.ndjson'`) }
 

@@ -5772,6 +5772,14 @@ components:
           type: string
         semantics:
           type: string
+        trial_failed:
+          description: TrialFailed means that a new or changed expression fails on the channel's latest events, or that a filter reads a field which none of them has. Warnings has the details. The server would still accept the change.
+          type: boolean
+        untried:
+          description: Untried says which new or changed expressions could not be tried, and why.
+          items:
+            type: string
+          type: array
         version:
           format: int64
           minimum: 0

@@ -14,6 +14,7 @@ import (
 	"penstock/internal/expr"
 	"penstock/internal/spec"
 	"penstock/node/audit"
+	"penstock/node/diagnose"
 )
 
 // channelAPI shows and changes channels and their emitters.
@@ -147,15 +148,19 @@ func (a channelAPI) applySpec(ctx context.Context, r *http.Request, action audit
 	}
 
 	ch, same := a.deps.Machine.ChannelIs(want.Name, cmd.Spec)
+	var trial diagnose.Trial
 	var advice []string
 	if !same {
-		advice = a.changeWarnings(ctx, have, want, a.mayConsume(r, want.Name))
+		trial = a.deps.Diagnosis.TryExpressions(ctx, have, want, a.mayConsume(r, want.Name))
+		advice = slices.Concat(trial.Warnings, a.changeWarnings(have, want))
 	}
 
 	if isOn(r, "dry_run") {
 		preview := a.dryRun(have, edit, want, discards(r))
 		preview.Changed = !same // reordering the emitters is a change, although no field differs
 		preview.Warnings = append(advice, a.warnings(ctx, want)...)
+		preview.TrialFailed = trial.Failed
+		preview.Untried = trial.Untried()
 		return putResponse{other: preview}, nil
 	}
 

@@ -67,9 +67,8 @@ func preconditionFailed(detail string) *problem {
 
 // changeWarnings lists the likely mistakes in a valid spec that differs from the stored one. They concern the spec itself,
 // so there is no need to repeat them when the same spec is applied again.
-func (a channelAPI) changeWarnings(ctx context.Context, have fsm.ChannelInfo, want *spec.Channel, consumer bool) []string {
-	out := a.deps.Diagnosis.TryFilters(ctx, have, want, consumer)
-	out = append(out, want.InboundWarnings()...)
+func (a channelAPI) changeWarnings(have fsm.ChannelInfo, want *spec.Channel) []string {
+	out := want.InboundWarnings()
 	out = append(out, want.TransformWarnings(a.queueNamed)...)
 	out = append(out, want.SchemeWarnings()...)
 	out = append(out, a.movedEvents(have, want)...)

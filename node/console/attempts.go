@@ -104,7 +104,7 @@ func (v *visit) resendAction(channel, emitter string, at apitype.Position) actio
 		Denied:  v.Needs("operator", ""),
 		Help:    emitter + " will receive this event again with the same id, so a destination that deduplicates will ignore it.",
 		URL:     link("resend", "channel", channel, "emitter", emitter, "position", at.String(), "back", eventPage(channel, at)),
-		Command: command("replay", channel+"/"+emitter, at.String(), "--wait"),
+		Command: command("replay", channel+"/"+emitter, "--id", at.String(), "--wait"),
 	}
 }
 

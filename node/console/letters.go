@@ -218,7 +218,7 @@ func (v *visit) tryAction(label, id, state, back string) action {
 		Label:   label,
 		URL:     link("try", "id", id, "state", state, "back", back),
 		Denied:  v.Needs("operator", ""),
-		Command: command("dlq", "replay", id),
+		Command: command("dlq", "replay", "--id", id),
 	}
 	if state == "poison" {
 		a.Command += " --force"

@@ -261,7 +261,7 @@ func (v *view) blockedKey(e *emitter) delay {
 		remedy: "Fix the destination and retry the emitter.",
 	}
 	if stuck, ok := v.deps.Machine.StuckAt(e.ref, e.progress.oldest.seq); ok {
-		d.remedy += " Or discard the event with: penstock dlq discard " + stuck.ID + " --reason REASON"
+		d.remedy += " Or discard the event with: penstock dlq discard --id " + stuck.ID + " --reason REASON"
 	}
 
 	subject, blocked := "The oldest event", "its order key"

@@ -116,16 +116,16 @@ func (s *Service) explainDead(f found, em fsm.EmitterInfo, d *apitype.Delivery) 
 	case em.Paused:
 		d.Next = "the emitter is paused"
 	case l.State == fsm.StateDead && l.Rejected:
-		d.Next = "the destination rejected it permanently, so it stays a dead letter until you replay or discard it; to replay it, run penstock dlq replay " + l.ID
+		d.Next = "the destination rejected it permanently, so it stays a dead letter until you replay or discard it; to replay it, run penstock dlq replay --id " + l.ID
 	case l.State == fsm.StateDead && !em.Spec.DeadLetter.Exhausted(l.Redeliveries):
-		d.Next = fmt.Sprintf("%s replays it on schedule (%d of %d done); to replay it now, run penstock dlq replay %s", keeper, l.Redeliveries, l.MaxRetries, l.ID)
+		d.Next = fmt.Sprintf("%s replays it on schedule (%d of %d done); to replay it now, run penstock dlq replay --id %s", keeper, l.Redeliveries, l.MaxRetries, l.ID)
 		if em.Spec.ExpireAfter > 0 {
 			d.Next = fmt.Sprintf("unless it has expired (%v after it was due), %s", em.Spec.ExpireAfter, d.Next)
 		}
 	case l.State == fsm.StatePoison:
-		d.Next = "it stays poison until you replay or discard it; fix the cause, then run penstock dlq replay --force " + l.ID
+		d.Next = "it stays poison until you replay or discard it; fix the cause, then run penstock dlq replay --force --id " + l.ID
 	default:
-		d.Next = "it stays a dead letter until you replay or discard it; to replay it, run penstock dlq replay " + l.ID
+		d.Next = "it stays a dead letter until you replay or discard it; to replay it, run penstock dlq replay --id " + l.ID
 	}
 	return true
 }
@@ -191,7 +191,7 @@ func explainDelayed(em fsm.EmitterInfo, id pending.ID, due int64, d *apitype.Del
 	if em.Paused {
 		d.Next += ", and the emitter is paused"
 	}
-	d.Next += "; to cancel it, run penstock delayed cancel " + d.DelayedID + " --reason REASON"
+	d.Next += "; to cancel it, run penstock delayed cancel --id " + d.DelayedID + " --reason REASON"
 }
 
 // explainRetry computes the next attempt in the same way as the owner. It cannot see delays caused by
@@ -245,7 +245,7 @@ func explainRejected(parked bool, d *apitype.Delivery) {
 		return
 	}
 	d.Next = "the destination rejected it permanently, so its key is parked and later events wait until you resend or discard it; " +
-		"to resend it, run penstock dlq replay " + d.DeadLetterID
+		"to resend it, run penstock dlq replay --id " + d.DeadLetterID
 }
 
 // batchID reads the positions of a batch's ends from the log.

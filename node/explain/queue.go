@@ -53,7 +53,7 @@ func (s *Service) explainQueued(em fsm.EmitterInfo, r fsm.RetryInfo, d *apitype.
 		d.NextAttempt = em.Calendar.Timestamp(leaseEnds.UnixNano())
 		d.Next = fmt.Sprintf("it is leased until %s, in receive %d (%s)", em.Calendar.Convert(leaseEnds).Format(time.RFC3339), r.Attempts, r.Reason)
 	case d.DeadLetterID != "":
-		d.Next = "it has reached its receive limit, so its key stays parked until you act; to replay it, run penstock dlq replay " + d.DeadLetterID
+		d.Next = "it has reached its receive limit, so its key stays parked until you act; to replay it, run penstock dlq replay --id " + d.DeadLetterID
 		return
 	case r.Class == delivery.ClassLease && maxReceives > 0 && int(r.Attempts-r.Excused) >= maxReceives:
 		d.Next = "it has reached its receive limit, so " + em.Owner + " takes it out of the queue"

@@ -47,8 +47,8 @@ func TestBackupPagesRunAsPrinted(t *testing.T) {
 		`touch stop; wait $(cat load.pid); cat acked.* > before`,
 
 		// The page must find this deletion among later ones.
-		`penstock channel delete orders --discard`,
-		`sed s/orders/other/ channels.yaml | penstock channel apply -f -; penstock channel delete other --discard; saved`,
+		`penstock channel delete orders --discard --yes`,
+		`sed s/orders/other/ channels.yaml | penstock channel apply -f -; penstock channel delete other --discard --yes; saved`,
 		bashOf(sectionOf(t, "docs/operate/recover.md", "## Restore a deleted channel")),
 		`missing before "after the copy"; saved`,
 		bucket[0], bucket[1],

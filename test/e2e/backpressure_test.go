@@ -161,7 +161,7 @@ func TestAStuckKeyIsVisibleAndCanBeFreed(t *testing.T) {
 		State:        "parked",
 		DeadLetterID: parked[0].ID,
 	}, awaitExplanation(t, c, "6", `waits for event "0"`).WaitsFor)
-	for _, args := range [][]string{{"explain", "6"}, {"dlq", "list", "--state", "parked"}, {"dlq", "show", parked[0].ID}} {
+	for _, args := range [][]string{{"explain", "6"}, {"dlq", "list", "--state", "parked"}, {"dlq", "show", "--id", parked[0].ID}} {
 		out, _ := g.run(0, "", args...)
 		t.Log("\n" + out)
 		require.Contains(t, out, parked[0].ID)

@@ -141,7 +141,7 @@ func loseAllDisks(t *testing.T, store *testbucket.Server) {
 		return nil
 	})
 	require.Equal(t, records, recordsOf(t, p))
-	runPenstock(t, 0, "", append([]string{"--addr", p.HTTP, "dlq", "replay", "--reason", "test"}, b.ids...)...)
+	runPenstock(t, 0, "", "--addr", p.HTTP, "dlq", "replay", "--reason", "test", "--id", strings.Join(b.ids, ","))
 	ledger := waitDelivered(t, p.Client(), "orders")
 	require.EqualValues(t, 215, ledger.Accepted)
 	require.EqualValues(t, 215, ledger.Emitters[0].Delivered)

@@ -61,13 +61,13 @@ func TestTheFirstCommandNamesTheCauseAndItsAdviceFixesIt(t *testing.T) {
 	down := g.follow(`leads/crm has been down.*\n.*connection refused`)
 	g.run(1, "", "status", "--check")
 	g.run(1, "", "emitter", "test", "leads/crm")
-	_, warnings := g.run(0, "", "dlq", "replay", "keyed", "--wait")
+	_, warnings := g.run(0, "", "dlq", "replay", "keyed", "--wait", "--yes")
 	require.Regexp(t, `leaves out 12 parked events.*penstock emitter retry keyed/billing\n$`, warnings)
 
 	fixed.Store(true)
 	crm.listen()
-	g.run(0, "", rejected...)
-	out, _ := g.run(0, "", append(parked, "--wait=50s")...)
+	g.run(0, "", append(rejected, "--yes")...)
+	out, _ := g.run(0, "", append(parked, "--wait=50s", "--yes")...)
 	require.Contains(t, out, "keyed/billing is delivering again")
 	g.run(0, "", append(down, "--wait=50s")...)
 	for _, name := range []string{"leads", "orders", "keyed"} {
@@ -106,7 +106,7 @@ func TestTheDemoFailsAndItsPrintedCommandsFixIt(t *testing.T) {
 	require.NoError(t, err)
 	_, _ = io.Copy(io.Discard, response.Body)
 	require.NoError(t, response.Body.Close())
-	out, _ := g.run(0, "", strings.Fields(guide[3])...)
+	out, _ := g.run(0, "", strings.Fields(guide[3]+" --yes")...)
 	require.Regexp(t, `PENDING\n\d+ +[1-9]\d* +0 `, out)
 
 	require.NoError(t, dev.Process.Signal(syscall.SIGTERM))

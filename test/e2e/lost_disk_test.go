@@ -115,7 +115,7 @@ func TestLostDiskHealsUnderLoad(t *testing.T) {
 		return nil
 	})
 	before := len(b.receiver.Received("it"))
-	runPenstock(t, 0, "", append([]string{"--addr", lost.HTTP, "dlq", "replay", "--reason", "test"}, b.ids...)...)
+	runPenstock(t, 0, "", "--addr", lost.HTTP, "dlq", "replay", "--reason", "test", "--id", strings.Join(b.ids, ","))
 	require.Len(t, b.receiver.Received("it"), before+len(b.ids))
 }
 

@@ -86,7 +86,7 @@ func TestOffsetsTableFollowsTheLogAndIsRefilledOnRequest(t *testing.T) {
 	table.Do("DeleteItem", table.key())
 	g.run(0, "", "offsets", "publish", "--all")
 	require.Equal(t, 7, table.position())
-	g.run(0, "", "channel", "delete", "orders", "--discard")
+	g.run(0, "", "channel", "delete", "orders", "--discard", "--yes")
 	table.await(0)
 }
 

@@ -121,7 +121,7 @@ func TestUnchangedHandlersOfGitHubAndStripeAcceptAFirstAttemptAndALateReplay(t *
 	status, response = call("POST", handlers+"/github", githubBody+" ", fromGitHub)
 	require.Equal(t, 400, status, "the handler verifies: %s", response)
 	for _, channel := range []string{"github", "stripe"} {
-		g.run(0, "", "replay", channel+"/handler", "--since", "1h", "--wait")
+		g.run(0, "", "replay", channel+"/handler", "--since", "1h", "--wait", "--yes")
 	}
 	requireHandled(2)
 }

@@ -83,7 +83,7 @@ func TestSourceStartsAtGivenOffsetsKeepsPoisonAndCleansUp(t *testing.T) {
 	require.Contains(t, all[9].raw, `"data_base64":"e/8="`)
 
 	c.run(0, "", "source", "resume", "numbers/in")
-	c.run(0, "", "channel", "delete", "numbers", "--discard")
+	c.run(0, "", "channel", "delete", "numbers", "--discard", "--yes")
 	wait.For(t, "the end of the cleanup", func() error {
 		if all, err := c.client().Sources(t.Context(), "numbers"); err == nil {
 			return fmt.Errorf("sources %+v", all)

@@ -52,7 +52,7 @@ curl -fsS "http://$PENSTOCK_ADDR/console/event?channel=tasks&position=$position"
 
 sed 's/\["id"\]/["after"]["id"]/' "$1" >fixed.py
 /usr/bin/python3 fixed.py jobs >worker.log 2>&1 &
-penstock dlq replay tasks/jobs --wait
+penstock dlq replay tasks/jobs --wait --yes
 await delivered 3
 await filtered 2
 grep '^postgres.* 42' worker.log

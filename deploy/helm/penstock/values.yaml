@@ -86,9 +86,9 @@ channels:
   tokenSecret: ""          # a Secret with an admin's token as admin.token; only the Job mounts it
   files: {}                # the text of each channel file, by a name that ends in .yaml
   configMap: ""            # instead of files: a ConfigMap of your own with such files
-  variables: {}            # the text for each $(NAME) in the files
+  variables: {}            # the text for each $(NAME) in the files, which must not be empty
   scope: []                # the channels that the files are responsible for: names, or prefixes such as "shop.*"
-  prune: false             # delete the channels within the scope that are in no file, unless they have pending events or dead letters
+  prune: false             # delete the channels and emitters in the scope that are in no file, unless they have pending events or dead letters
 
 # Only the nodes may reach each other's Raft and gossip ports. The cluster's network plugin must enforce policies.
 # It is off by default, because policies add up: without clients, it opens the HTTP port that your own policy closes.

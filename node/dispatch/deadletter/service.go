@@ -198,7 +198,7 @@ func (s *Service) group(ids []string) (groups map[ownedBy][]string, statuses map
 			statuses[id] = emit.ReplayStatus{
 				ID:     id,
 				State:  emit.ReplayUnknown,
-				Detail: "no result in time; check the id with penstock dlq show",
+				Detail: "no result in time; check it with penstock dlq show --id ID",
 			}
 			at := f.Letter.EmitterRef
 			e, _ := s.deps.Machine.Emitter(at)
@@ -273,11 +273,11 @@ func (s *Service) askOwner(ctx context.Context, owner string, q request) []emit.
 		return statusForAll(q.IDs, emit.ReplayNotDelivered, "not sent: "+call.Error())
 	}
 	if err != nil {
-		return statusForAll(q.IDs, emit.ReplayUnknown, "node "+owner+" gave no usable response in time; check the id with penstock dlq show")
+		return statusForAll(q.IDs, emit.ReplayUnknown, "node "+owner+" gave no usable response in time; check it with penstock dlq show --id ID")
 	}
 
 	if _, err := emit.CountReplay(q.IDs, all); err != nil {
-		return statusForAll(q.IDs, emit.ReplayUnknown, "the response of node "+owner+" is not complete; check the id with penstock dlq show")
+		return statusForAll(q.IDs, emit.ReplayUnknown, "the response of node "+owner+" is not complete; check it with penstock dlq show --id ID")
 	}
 	return all
 }

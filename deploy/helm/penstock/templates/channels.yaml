@@ -18,7 +18,7 @@
 {{- if not $channels.scope }}
 {{- fail "channels.prune requires channels.scope, which lists the channels that the files are responsible for" }}
 {{- end }}
-{{- $args = append $args "--prune" }}
+{{- $args = concat $args (list "--prune" "--yes") }}
 {{- end }}
 {{- with $channels.files }}
 apiVersion: v1

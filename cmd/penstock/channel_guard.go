@@ -1,0 +1,164 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"penstock/client"
+	"penstock/client/apitype"
+	"penstock/internal/humanize"
+)
+
+// applyFlags holds the flags that decide what "channel apply" may do.
+type applyFlags struct {
+	client.PutOptions
+	dryRun, prune               bool
+	removeEmitters, ignoreTrial bool
+}
+
+// previewAndApply prints what the steps would change, and executes them unless that looks like a mistake. It checks all
+// channels before it changes the first one.
+func (a *app) previewAndApply(ctx context.Context, c *client.Client, steps []channelStep, flags applyFlags) error {
+	diff, err := previewSteps(ctx, c, steps, flags.PutOptions)
+	if err != nil {
+		return err
+	}
+	mistakes := flags.check(diff)
+
+	// With JSON output, standard output is reserved for the result.
+	out := a.stdout
+	if a.output == "json" {
+		out = a.stderr
+	}
+	fmt.Fprintf(out, "Comparing the files with %s:\n", a.describeCluster(ctx, c))
+
+	if flags.dryRun {
+		a.printPreviewWarnings(diff)
+		a.printUntried(diff)
+		return errors.Join(a.print(diff, diff.print), mistakes, errors.Join(diff.rejections()...))
+	}
+
+	diff.print(out)
+	fmt.Fprintln(out)
+	a.printUntried(diff)
+	if mistakes != nil {
+		a.printPreviewWarnings(diff)
+		return fmt.Errorf("nothing was applied: %w", mistakes)
+	}
+
+	if err := a.confirmLosses(ctx, c, diff, flags.Discard); err != nil {
+		return err
+	}
+	return a.applySteps(ctx, c, steps, diff, flags.PutOptions)
+}
+
+// check returns an error for each change that needs a flag which is not set.
+func (f applyFlags) check(diff *channelsDiff) error {
+	var errs []error
+	for _, channel := range diff.Channels {
+		removed := removedEmitters(channel)
+		if len(removed) > 0 && !f.removeEmitters && !f.prune {
+			errs = append(errs, fmt.Errorf("channel %q would lose %s missing from its file (%s); if that is intended, pass --remove-emitters",
+				channel.Name, humanize.Count(len(removed), "emitter"), strings.Join(removed, ", ")))
+		}
+		if channel.TrialFailed && !f.ignoreTrial {
+			errs = append(errs, fmt.Errorf("channel %q has an expression that fails on its latest events; fix it, or pass --ignore-trial", channel.Name))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func removedEmitters(channel apitype.ChannelPreview) []string {
+	var names []string
+	for _, change := range channel.Changes {
+		rest, isEmitter := strings.CutPrefix(change.Path, "emitters[")
+		name, field, _ := strings.Cut(rest, "]")
+		if isEmitter && field == "" && len(change.To) == 0 {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// confirmLosses asks before channels are pruned, or emitters are removed together with their events.
+func (a *app) confirmLosses(ctx context.Context, c *client.Client, diff *channelsDiff, discard bool) error {
+	var targets []target
+	for _, channel := range diff.Undeclared {
+		targets = append(targets, target{channel: channel.Name})
+	}
+	if discard {
+		for _, channel := range diff.Channels {
+			for _, emitter := range removedEmitters(channel) {
+				targets = append(targets, target{channel.Name, emitter})
+			}
+		}
+	}
+	if len(targets) == 0 {
+		return nil
+	}
+
+	ledgers, err := c.Ledgers(ctx)
+	if err != nil {
+		return fmt.Errorf("read the ledgers: %w", err)
+	}
+	var details []string
+	for _, t := range targets {
+		if i := slices.IndexFunc(ledgers, func(l apitype.Ledger) bool { return l.Channel == t.channel }); i >= 0 {
+			details = append(details, describeLoss(t, ledgers[i]))
+		}
+	}
+
+	var counts []string
+	if n := len(diff.Undeclared); n > 0 {
+		counts = append(counts, humanize.Count(n, "channel"))
+	}
+	if n := len(targets) - len(diff.Undeclared); n > 0 {
+		counts = append(counts, humanize.Count(n, "emitter"))
+	}
+	return a.confirm(ctx, c, "delete "+strings.Join(counts, " and "), details...)
+}
+
+// describeLoss counts what would be deleted with a channel or an emitter.
+func describeLoss(t target, ledger apitype.Ledger) string {
+	var unresolved uint64
+	for _, e := range ledger.Emitters {
+		if !e.Removed && t.includes(t.channel, e.Emitter) {
+			unresolved += e.Pending + e.Dead + e.Poison
+		}
+	}
+
+	text := t.String() + ": " + humanize.Count(unresolved, "pending, dead or poison event")
+	if t.emitter == "" {
+		text += ", and the history of " + humanize.Count(ledger.Accepted, "accepted event")
+	}
+	return text
+}
+
+// putPreviewed applies a step only to the version of the channel that was previewed. Otherwise it could remove an emitter
+// that somebody has added since.
+func putPreviewed(ctx context.Context, c *client.Client, step channelStep, preview apitype.ChannelPreview, o client.PutOptions) (apitype.Applied, error) {
+	if preview.Version > 0 {
+		o.IfMatch = apitype.ChannelETag(preview.Index, preview.Version)
+	}
+
+	var applied apitype.Applied
+	err := retryTemporary(ctx, func() (err error) {
+		applied, err = c.PutChannel(ctx, step.name, step.declared.Canonical(), o)
+		return err
+	})
+	if !client.ChangedMeanwhile(err) {
+		return applied, err
+	}
+
+	// The other change may be our own, from an attempt whose response was lost.
+	same, compareErr := c.UnchangedChannels(ctx, []json.RawMessage{step.declared.Canonical()})
+	if compareErr != nil || len(same) == 0 {
+		return applied, fmt.Errorf("it has changed since the comparison, so run the command again: %w", err)
+	}
+	same[0].Changed = preview.Changed
+	return same[0], nil
+}

@@ -1,0 +1,91 @@
+package main
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/client/apitype"
+)
+
+const onlyChannelC = "channels:\n- {name: c, semantics: at-least-once, order: none}\n"
+
+func TestApplyStopsAtALikelyMistakeUnlessItsFlagAllowsIt(t *testing.T) {
+	const (
+		file    = "channels:\n- {name: first, semantics: at-least-once, order: none}\n- {name: c, semantics: at-least-once, order: none}\n"
+		removal = `"changes":[{"path":"emitters[a]","from":{}}]`
+		failure = `"trial_failed":true,"warnings":["would be poison"]`
+	)
+
+	for _, c := range []struct {
+		preview, flags, says string
+		code                 int
+	}{
+		{removal, "", "pass --remove-emitters", exitFailed},
+		{removal, "--dry-run", "pass --remove-emitters", exitFailed},
+		{removal, "--yes --discard --ignore-trial", "pass --remove-emitters", exitFailed},
+		{removal, "--remove-emitters", "  - emitters[a]\n", exitOK},
+		{removal, "--remove-emitters -o json", "  - emitters[a]\n", exitOK},
+		{removal, "--prune --scope=first,c", "  - emitters[a]\n", exitOK},
+		{removal, "--prune --scope=*", "delete 1 channel", exitUsage},
+		{removal, "--remove-emitters --discard", "c/a: 3 pending, dead or poison events", exitUsage},
+		{removal, "--remove-emitters --discard --yes", "delete 1 emitter", exitOK},
+		{failure, "--yes --remove-emitters", "would be poison", exitFailed},
+		{failure, "--ignore-trial", "would be poison", exitOK},
+		{`"untried":["could not try"]`, "", "channel c: could not try", exitOK},
+		{`"changes":[{"path":"emitters[a].filter","from":"true"}]`, "", "emitters[a].filter", exitOK},
+	} {
+		t.Run(c.flags, func(t *testing.T) {
+			f := pruneCase{
+				cluster: sketch{"first", "c", "old"},
+				files:   sketch{"first"},
+				responses: map[string]string{
+					"GET /v1/cluster":    cluster,
+					"GET /v1/ledgers":    `{"ledgers":[` + troubledLedger + `]}`,
+					"PUT /v1/channels/c": `{"name":"c","version":2,"changed":true,` + c.preview + `}`,
+				},
+			}.newCluster(t)
+
+			code, out, errs := cli(t, f, file, strings.Fields("channel apply -f - "+c.flags)...)
+			require.Equal(t, c.code, code, errs)
+			require.Contains(t, out+errs, c.says)
+			require.Contains(t, out+errs, "cluster prod")
+			require.Equal(t, c.code == exitOK, len(f.changes()) > 0, "a mistake also stops the channels before it")
+		})
+	}
+}
+
+func TestApplyChangesOnlyTheVersionThatItHasShown(t *testing.T) {
+	for compared, want := range map[string]int{
+		`{"unchanged":[]}`:             exitFailed,
+		`{"unchanged":[{"name":"c"}]}`: exitOK, // An attempt whose response was lost has made the change.
+	} {
+		f := newFake(t, map[string]string{
+			"PUT /v1/channels/c?dry_run=1": `{"name":"c","index":7,"version":2,"changed":true}`,
+			"PUT /v1/channels/c":           "412 " + apitype.KindPrecondition,
+			"POST /v1/channels/compare":    compared,
+		})
+		etags := make(chan string, 10)
+		front := serving(t, func(w http.ResponseWriter, r *http.Request) {
+			if etag := r.Header.Get("If-Match"); etag != "" {
+				etags <- etag
+			}
+			f.Config.Handler.ServeHTTP(w, r)
+		})
+
+		code, _, errs := cli(t, front, onlyChannelC, "channel", "apply", "-f", "-")
+		require.Equal(t, want, code, errs)
+		require.Len(t, etags, 1)
+		require.Equal(t, apitype.ChannelETag(7, 2), <-etags)
+	}
+}
+
+func TestAnEmptyVariableIsAnError(t *testing.T) {
+	for _, verb := range []string{"apply", "diff", "test"} {
+		code, _, errs := cli(t, newFake(t, nil), onlyChannelC, "channel", verb, "-f", "-", "--var", "CLINIC=")
+		require.Equal(t, exitUsage, code, errs)
+		require.Contains(t, errs, "--var CLINIC is empty")
+	}
+}

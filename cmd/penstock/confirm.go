@@ -1,0 +1,67 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"penstock/client"
+	"penstock/internal/humanize"
+)
+
+// withYesFlag adds --yes to a command that calls confirm.
+func (a *app) withYesFlag(c *cobra.Command) *cobra.Command {
+	c.Flags().BoolVarP(&a.yes, "yes", "y", false, "do not ask for confirmation; required without a terminal")
+	return c
+}
+
+// confirm announces an action that destroys or resends in bulk, and returns nil if the operator agrees or has passed --yes.
+// action completes the sentence "This will ..." and includes the count. Each of the details gets a line below it.
+func (a *app) confirm(ctx context.Context, c *client.Client, action string, details ...string) error {
+	a.notef("On %s, this will %s.", a.describeCluster(ctx, c), action)
+	for _, detail := range details {
+		a.notef("  %s", sanitize(detail))
+	}
+
+	if a.yes {
+		return nil
+	}
+	if !isTerminal(a.stdin) || !isTerminal(a.stderr) {
+		return usageError{errors.New("nothing was changed; without a terminal, confirm with --yes")}
+	}
+
+	fmt.Fprint(a.stderr, "Continue? [y/N] ")
+	answer, _ := bufio.NewReader(io.LimitReader(a.stdin, 100)).ReadString('\n') // The end of the input means no.
+	if answer = strings.ToLower(strings.TrimSpace(answer)); answer != "y" && answer != "yes" {
+		return errors.New("nothing was changed; answer y, or use --yes")
+	}
+	return nil
+}
+
+// confirmCounts is confirm for an action on events. counts holds their number by CHANNEL/EMITTER.
+func (a *app) confirmCounts(ctx context.Context, c *client.Client, verb string, counts map[string]uint64) error {
+	var total uint64
+	var details []string
+	for _, emitter := range slices.Sorted(maps.Keys(counts)) {
+		total += counts[emitter]
+		details = append(details, emitter+": "+humanize.Count(counts[emitter], "event"))
+	}
+	return a.confirm(ctx, c, verb+" "+humanize.Count(total, "event"), details...)
+}
+
+// describeCluster returns "cluster NAME". It falls back to the addresses, because a token may be allowed to make a change
+// without being allowed to read the name.
+func (a *app) describeCluster(ctx context.Context, c *client.Client) string {
+	view, err := c.Cluster(ctx)
+	if err != nil {
+		return "the cluster at " + a.addr
+	}
+	return "cluster " + sanitize(view.Cluster)
+}

@@ -1,0 +1,100 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestBulkCommandsNameTheClusterAndTheCountAndAsk(t *testing.T) {
+	responses := map[string]string{
+		"GET /v1/cluster":                      cluster,
+		"GET /v1/channels/c/ledger":            troubledLedger,
+		"GET /v1/emitters/c/a":                 `{"kind":"queue","ledger":{"pending":9,"parked":7}}`,
+		"POST /v1/jobs":                        `{"complete":true,"total":8,"selected":5}`,
+		"POST /v1/dlq/discard/selected":        `{"selected":4}`,
+		"POST /v1/emitters/c/a/delayed/cancel": `{"cancelled":6}`,
+	}
+
+	for command, count := range map[string]string{
+		"channel delete c":      "c: 12 pending, dead or poison events",
+		"emitter purge c/a":     "discard 9 events",
+		"emitter move c/a":      "move up to 9 events",
+		"emitter retry c/a":     "resend 7 parked events",
+		"replay c/a --since 1h": "resend 5 events",
+		"dlq replay c":          "resend 10 events",
+		"dlq discard c/a":       "discard 4 events",
+		"delayed cancel c/a":    "cancel 6 events",
+	} {
+		t.Run(command, func(t *testing.T) {
+			args := strings.Fields(command + " --reason r")
+
+			f := newFake(t, responses)
+			code, _, errs := cli(t, f, "y\n", args...)
+			require.Equal(t, exitUsage, code, errs)
+			require.Empty(t, f.changes(), "a pipe cannot confirm")
+
+			code, _, errs = onScreen(t.Context(), f, "\n", nil, args...)
+			require.Equal(t, exitFailed, code, errs)
+			require.Empty(t, f.changes(), "the default is no")
+
+			onScreen(t.Context(), f, "y\n", nil, args...)
+			require.NotEmpty(t, f.changes())
+
+			f = newFake(t, responses)
+			_, _, errs = cli(t, f, "", append(args, "--yes")...)
+			require.NotEmpty(t, f.changes())
+			require.Contains(t, errs, "On cluster prod,")
+			require.Contains(t, errs, count)
+		})
+	}
+}
+
+func TestAReplayThatWasNotFullyCountedNamesItsUpperBound(t *testing.T) {
+	f := newFake(t, map[string]string{"POST /v1/jobs": `{"complete":false,"total":800,"selected":0}`})
+
+	code, _, errs := cli(t, f, "", "replay", "c/a", "--since", "1h")
+	require.Equal(t, exitUsage, code)
+	require.Contains(t, errs, "resend up to 800 events")
+}
+
+func TestAProducersIDNeverNamesAnotherTarget(t *testing.T) {
+	for _, id := range []string{"payments", "delayed-6-8-1", letterID(1), "7.2"} {
+		for _, command := range []string{"dlq replay", "dlq discard", "delayed cancel", "delayed send"} {
+			f := newFake(t, map[string]string{
+				"GET /v1/dlq/" + letterID(1): `{"channel":"c","emitter":"a"}`,
+				"GET /v1/dlq/own":            `{}`,
+				"GET /v1/channels/c/ledger":  troubledLedger,
+				"GET /v1/events/" + id: `{"events":[{"id":"` + id + `","channel":"c","position":"9.0",
+					"deliveries":[{"emitter":"a","dead_letter_id":"own","delayed_id":"own"}]}]}`,
+			})
+
+			cli(t, f, "", strings.Fields(command+" --reason r "+id)...)
+			require.Empty(t, f.changes(), "%s %s", command, id)
+
+			_, _, errs := cli(t, f, "", strings.Fields(command+" --reason r c "+id)...)
+			require.Len(t, f.changes(), 1, errs)
+			require.Contains(t, f.changes()[0], "own")
+		}
+	}
+}
+
+func TestAPositionNeverSelectsAnEventWithThatID(t *testing.T) {
+	f := newFake(t, map[string]string{
+		"GET /v1/events/7.2": `{"events":[{"id":"7.2","position":"9.0"},{"id":"other","position":"7.2"}]}`,
+	})
+
+	_, _, errs := cli(t, f, "", "replay", "c/a", "--id", "7.2")
+	require.Len(t, f.changes(), 1, errs)
+	require.Contains(t, f.changes()[0], `"position":"7.2"`)
+}
+
+func TestAnEmptyEventIDNeverSelectsTheWholeChannel(t *testing.T) {
+	for _, last := range []string{"", "--", "--id="} {
+		f := newFake(t, nil)
+		code, _, errs := cli(t, f, "", "dlq", "discard", "c", "--yes", "--reason", "r", last)
+		require.Equal(t, exitUsage, code, errs)
+		require.Empty(t, f.requests)
+	}
+}
