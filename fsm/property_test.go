@@ -24,6 +24,8 @@ type model struct {
 }
 
 type modelChannel struct {
+	ordered  bool
+	restore  Restore          // without Progressed
 	accepted []event.Position // sequence number i+1
 	lastOf   map[string]keyAt // by id
 	window   int64
@@ -169,6 +171,9 @@ func (d *driver) step() {
 	if d.n(0, 1, "move") == 0 {
 		commands = append(commands, d.move()...)
 	}
+	if d.n(0, 1, "restore") == 0 {
+		commands = slices.Insert(commands, d.n(0, len(commands), "restore at"), d.restore())
+	}
 	results := d.apply(commands...)
 	ordinal := uint32(0)
 	for i, c := range commands {
@@ -306,6 +311,7 @@ type testMove struct {
 }
 
 func (d *driver) learnMove(c testMove, result []byte, ordinal *uint32) {
+	d.checkHold(c.copies, result)
 	d.learnRequest(c.copies, result, ordinal)
 	if res, _ := command.DecodeRequestResult(result); res.Status != command.OK {
 		return
@@ -450,7 +456,12 @@ func (d *driver) outcomes() command.Command {
 func (d *driver) learn(c command.Command, result []byte, ordinal *uint32) {
 	switch c := c.(type) {
 	case testRequest:
+		d.checkHold(c, result)
 		d.learnRequest(c, result, ordinal)
+	case command.RestoreBegin:
+		d.learnRestoreBegin(c, result)
+	case testCopies:
+		d.learnCopies(c, result, ordinal)
 	case testMove:
 		d.learnMove(c, result, ordinal)
 	case command.ChannelPut:
@@ -458,6 +469,7 @@ func (d *driver) learn(c command.Command, result []byte, ordinal *uint32) {
 		require.NoError(d, err)
 		if res.Status == command.OK {
 			d.learnChannel(res.Index, c)
+			require.False(d, d.model.channels[res.Index].restore.Placeholder, "a spec replaced the placeholder of a restore")
 		}
 	case command.ChannelDelete:
 		res, err := command.DecodeChannelResult(result)
@@ -520,6 +532,7 @@ func (d *driver) learnChannel(index uint64, p command.ChannelPut) {
 	}
 	want, err := spec.ParseJSON(p.Spec)
 	require.NoError(d, err)
+	c.ordered = want.Order != spec.OrderNone
 	if w := int64(want.Dedup.Window); c.window == 0 || w < c.window {
 		c.window = w // only the smallest window declared is sure to have been kept
 	}
@@ -635,6 +648,8 @@ func (d *driver) check() {
 		c := d.model.channels[info.Index]
 		require.NotNil(d, c)
 		require.EqualValues(d, len(c.accepted), info.Accepted)
+		info.Restore.Progressed = 0
+		require.Equal(d, c.restore, info.Restore)
 		for _, o := range d.m.Offsets(info.Name) {
 			require.Equal(d, c.offsets[o.Partition], o.Offset) // I7: the model only merges
 		}
