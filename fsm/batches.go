@@ -90,6 +90,24 @@ func (c *batchChunk) each(seq uint64, f func(Batch) bool) bool {
 	return true
 }
 
+// allSingle reports whether every closed batch that overlaps first..last has only one event.
+func (r *batches) allSingle(first, last uint64) bool {
+	for _, c := range r.chunks[r.chunkFrom(first):] {
+		next := c.first
+		for _, p := range c.pairs {
+			if next > last {
+				return true
+			}
+
+			next += p.length * p.count
+			if p.length > 1 && next > first {
+				return false
+			}
+		}
+	}
+	return true
+}
+
 // find returns the closed batch containing seq.
 func (r *batches) find(seq uint64) (found Batch, ok bool) {
 	r.each(seq, func(at Batch) bool {

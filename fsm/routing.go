@@ -248,8 +248,9 @@ func (e *emitter) undecided() Undecided {
 		Selection:  selection,
 	}
 
-	// Events from before a change of the spec may still be in larger batches.
-	if e.spec.TransformNeedsVerdict() || len(e.routing.old) > 0 {
+	// Events from before a change of the spec may still be in larger batches. Single ones are checked when they are due.
+	hasLargerBatches := len(e.routing.old) > 0 && !e.batches.allSingle(u.First, u.Last)
+	if e.spec.TransformNeedsVerdict() || hasLargerBatches {
 		u.Transform = e.spec.Transformation()
 	}
 	return u

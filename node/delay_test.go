@@ -219,7 +219,7 @@ func TestAReplayOfARangeNeitherSendsNorDoublesADelayedEvent(t *testing.T) {
 
 func TestAReplayIntoAQueueKeepsTheRestOfTheDelay(t *testing.T) {
 	withTrueTime(t, 1, func(t *testing.T, q queues) {
-		q.declare("", `"delay":"1m","transform":"data.a","queue":{"body":"data"}`)
+		q.declare("", `"deliver_at":"data.a","queue":{"body":"data"}`)
 		q.operate("channels/c/events", `{"b":1}`)
 		time.Sleep(30 * time.Second)
 		q.declare("", `"delay":"1m","queue":{"body":"data"}`)

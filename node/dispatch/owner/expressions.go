@@ -11,7 +11,7 @@ import (
 
 // An event for which an expression fails becomes poison, and leaves its batch. A batch must have the same members at every
 // attempt, so a batch of several events loses one only through a committed verdict (markFailed). A batch of one event has no
-// other members to protect, so the owner checks it when it reads it (markUntransformable and markDue).
+// other members to protect, so the owner checks it when it reads it (markDue and markUntransformable).
 
 // markFailed turns the deliveries whose verdict was a failure into poison, with the reason.
 func (s *source) markFailed(ctx context.Context, deliveries []emit.Delivery, failed []uint64) error {
@@ -37,7 +37,7 @@ func (s *source) markFailed(ctx context.Context, deliveries []emit.Delivery, fai
 	return nil
 }
 
-// markUntransformable turns a batch of one event into poison if the transform fails for it.
+// markUntransformable turns a batch of one event into poison if it is due and the transform fails for it.
 func (s *source) markUntransformable(ctx context.Context, b *emit.Batch) error {
 	if s.transformer == nil || b.First != b.Last {
 		return nil
@@ -45,6 +45,12 @@ func (s *source) markUntransformable(ctx context.Context, b *emit.Batch) error {
 
 	d := &b.Deliveries[0]
 	if d.Poison || d.Foreign {
+		return nil
+	}
+
+	// A waiting event is read again when it is due, and the transform may be fixed by then. As poison, it could no longer
+	// be cancelled.
+	if b.Cancellable && !b.Prior.Tried() {
 		return nil
 	}
 

@@ -116,6 +116,18 @@ func TestALargerBatchIsCheckedAgainstATransformThatComesWithSmallerBatches(t *te
 	require.Equal(t, failsForB, b.Machine.Undecided("n1")[0].Transform.Data)
 }
 
+func TestASingleEventThatAwaitsItsFilterGetsNoVerdictForANewTransform(t *testing.T) {
+	before, after := cutting(1), transforming(1)
+	before.Filter, after.Filter = "true", "true"
+	b := testbed.New(t)
+	b.Put(orders(before))
+	owned(b)
+	b.Send("orders", "a", "b")
+	b.Put(orders(after))
+
+	require.Empty(t, b.Machine.Undecided("n1")[0].Transform.Data)
+}
+
 // Such poison says that the event was never sent, which is untrue once its only attempt may have begun.
 func TestAnAtMostOnceEventWhoseAttemptWasAnnouncedNeverBecomesPoison(t *testing.T) {
 	b := testbed.New(t)

@@ -162,37 +162,39 @@ func (s *source) materialize(ctx context.Context, next fsm.Batch) (batch emit.Ba
 	batch.ID = s.machine.BatchID(s.ref, ends[0], ends[1])
 	batch.Prior = s.prior(next.First)
 
-	if err := s.markUntransformable(ctx, &batch); err != nil {
+	if err := s.markDue(ctx, &batch); err != nil {
 		return batch, false, err
 	}
-	if err := s.markDue(ctx, &batch); err != nil {
+	due := emit.LatestDue(batch.Deliveries)
+	batch.Cancellable = due > s.caughtUpFor.Load() && due > s.cancellationsFinalUpTo()
+
+	if err := s.markUntransformable(ctx, &batch); err != nil {
 		return batch, false, err
 	}
 
 	// Other reads should not wait for this one's round trip to the leader.
 	memory.Release()
-	if err := s.awaitCancellations(ctx, &batch); err != nil {
-		return batch, false, err
+	if !batch.Cancellable {
+		if err := s.awaitCancellations(ctx, due); err != nil {
+			return batch, false, err
+		}
 	}
 
 	// The resolved set only grows, so comparing sizes is enough.
 	return batch, len(s.machine.ResolvedOf(s.ref, next.First, next.Last)) != len(resolved), nil
 }
 
-// awaitCancellations makes sure that this node's state has every confirmed cancellation of the batch's events, or else marks
-// the batch as cancellable. See emit.CancelSlack. One round trip to the leader serves all batches that are due within a second.
-func (s *source) awaitCancellations(ctx context.Context, b *emit.Batch) error {
-	due := emit.LatestDue(b.Deliveries)
+// cancellationsFinalUpTo returns the latest due time for which no further cancellation can be confirmed. See emit.CancelSlack.
+func (s *source) cancellationsFinalUpTo() int64 { return s.now().Add(emit.CancelSlack).UnixNano() }
+
+// awaitCancellations makes sure that this node's state has every confirmed cancellation of the events with this due time,
+// which must no longer be cancellable. One round trip to the leader serves all batches that are due within a second.
+func (s *source) awaitCancellations(ctx context.Context, due int64) error {
 	if due <= s.caughtUpFor.Load() {
 		return nil
 	}
 
-	covered := s.now().Add(emit.CancelSlack).UnixNano()
-	if due > covered {
-		b.Cancellable = true
-		return nil
-	}
-
+	covered := s.cancellationsFinalUpTo()
 	if _, err := s.readIndex(ctx); err != nil {
 		return fmt.Errorf("check for cancellations: %w", err)
 	}

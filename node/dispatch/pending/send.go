@@ -1,6 +1,7 @@
 package pending
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -59,15 +60,41 @@ func (s *Service) sendHere(ctx context.Context, id ID) (emit.ReplayStatus, error
 		}
 	}
 
-	if _, err := s.owned(ctx, id.Ref); err != nil {
+	e, err := s.owned(ctx, id.Ref)
+	if err != nil {
 		return notSent(err), nil
 	}
 	if s.deps.Machine.Resolved(id.Ref, id.Seq) {
 		return emit.ReplayStatus{State: emit.ReplayResolved}, nil
 	}
+	if err := s.checkTransform(ctx, e, id.Seq); err != nil {
+		return notSent(err), nil
+	}
 
 	status, delayEnded := control.SendNow(ctx, id.Seq)
 	return status, nil
+}
+
+// checkTransform fails if the emitter's transform fails for a pending event. The emitter itself checks only events that
+// are due, so a queue would otherwise offer a message that no worker can receive.
+func (s *Service) checkTransform(ctx context.Context, e *fsm.EmitterInfo, seq uint64) error {
+	transformer := emit.NewTransformer(&e.Spec, s.deps.Sinks.For(e.EmitterRef, e.Epoch))
+	if transformer == nil {
+		return nil
+	}
+
+	var failure error
+	_, err := s.visitPending(ctx, e, seq, seq, func(d *emit.Delivery) bool {
+		_, failure = transformer.Apply(ctx, d.Event)
+		return false
+	})
+	if err := cmp.Or(err, ctx.Err()); err != nil {
+		return err
+	}
+	if failure != nil {
+		return fmt.Errorf("the transform failed: %w", failure)
+	}
+	return nil
 }
 
 // logKnowsAttempt reports whether the state machine would by itself reject the cancellation of a batch, because the batch
