@@ -69,7 +69,8 @@ func (e *NotCommittedError) Error() string { return "not committed: " + e.Err.Er
 func (e *NotCommittedError) Unwrap() error { return e.Err }
 
 var (
-	// ErrConflict means that the channel has an event with this source and id, but with other content.
+	// ErrConflict means that the channel has an event with this source and id that has other content, or that its
+	// producer has cancelled.
 	ErrConflict = errors.New("the channel has another event with this id")
 	// ErrClosed means that the Producer was closed before the event had its outcome.
 	ErrClosed = errors.New("the producer is closed")

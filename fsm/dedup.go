@@ -10,9 +10,9 @@ import (
 
 // dedup holds the producer ids that a channel has seen.
 //
-// Keys are appended in log order to chunks of at most chunkKeys. A chunk is immutable once it is full or its
-// generation is closed, so a checkpoint writes it only once. A generation covers 1/16 of the window and is
-// dropped as a whole.
+// Keys are appended in log order to chunks of at most chunkKeys. Once a chunk is full or its generation is
+// closed, only a producer's cancellation changes it, so a checkpoint usually writes it only once. A generation
+// covers 1/16 of the window and is dropped as a whole.
 //
 // The index is a sharded open-addressing hash table, rebuilt from the chunks on load. A slot holds 32 bits of
 // the key and a reference (chunk number, offset). Dropping a generation is cheap, because its slots stay

@@ -40,6 +40,27 @@ func (s *state) remember(c *channel, x *event.Envelope, p event.Position, seq ui
 	}
 }
 
+// cancelledContent replaces the content hash of an event that its producer has cancelled.
+const cancelledContent = 0
+
+// spoilContent makes every resend of a remembered key a conflict. Forgetting the key instead would let a late retry bring a
+// cancelled event back.
+func (s *state) spoilContent(c *channel, key *[16]byte) {
+	chunk, at := c.dedup.locate(key)
+	if chunk == nil {
+		return
+	}
+	chunk.contents[at] = cancelledContent
+
+	// The next checkpoint has to write the whole chunk again.
+	_, dirty := s.dirty[chunk.row]
+	_, unsaved := s.unsaved[chunk.row]
+	if !dirty && !unsaved {
+		s.weight += int64(len(chunk.keys)) * dedupWeight
+	}
+	s.mark(chunk.row)
+}
+
 // expectedKeys guesses how many keys a new chunk will get, so that it is allocated only once. It never affects the state.
 func (d *dedup) expectedKeys() int {
 	n := len(d.generations)

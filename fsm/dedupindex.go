@@ -37,12 +37,21 @@ func (d *dedup) entry(slot uint64) (*dedupChunk, int) {
 }
 
 func (d *dedup) find(key *[16]byte) (seen, bool) {
-	if d.shards == nil {
+	c, at := d.locate(key)
+	if c == nil {
 		return seen{}, false
+	}
+	return c.at(at), true
+}
+
+// locate returns a key's chunk and its offset there. The chunk is nil if the key is not remembered.
+func (d *dedup) locate(key *[16]byte) (*dedupChunk, int) {
+	if d.shards == nil {
+		return nil, 0
 	}
 	slots := d.shards[shardOf(key)].slots
 	if len(slots) == 0 {
-		return seen{}, false
+		return nil, 0
 	}
 
 	tag := tagOf(key)
@@ -51,10 +60,10 @@ func (d *dedup) find(key *[16]byte) (seen, bool) {
 			continue
 		}
 		if c, at := d.entry(slots[i]); c != nil && c.keys[at] == *key {
-			return c.at(at), true
+			return c, at
 		}
 	}
-	return seen{}, false
+	return nil, 0
 }
 
 // after returns the slot after i, wrapping around at n.

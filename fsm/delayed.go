@@ -39,6 +39,10 @@ func (s *state) cancel(c command.Cancel) command.LettersResult {
 		e.discarded += s.resolveRange(e, &ranges[i], nil)
 	}
 	s.releaseResolved(e, low, ranges)
+
+	if len(ranges) > 0 && c.DedupKey != [16]byte{} {
+		s.spoilContent(e.ch, &c.DedupKey)
+	}
 	return result
 }
 

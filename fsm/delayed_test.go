@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/event"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
 )
@@ -48,4 +49,24 @@ func TestACancellationHasNoEffectOnceItsDueTimesMayBeWrong(t *testing.T) {
 		r.apply(cancel)
 		require.False(t, r.m.Resolved(e.EmitterRef, 1), name)
 	}
+}
+
+func TestACancellationMakesAResendAConflictOnceItHasTakenEffect(t *testing.T) {
+	r := newHarness(t)
+	r.put(channelOf("c", fileEmitter("e", 1, 0, 0)))
+	e := r.own(r.emitter("c", 0))
+	r.send("c", "kept", "cancelled")
+
+	cancel := cancelOf(e, 2)
+	cancel.DedupKey = event.DedupKeyOf(event.HashKey{1}, e.ChannelIndex, "/s", "cancelled")
+	tooLate := cancel
+	tooLate.Deadline = 1
+	r.apply(tooLate)
+	require.False(t, r.send("c", "cancelled").Dups[0].Conflict)
+
+	require.NoError(t, r.m.Checkpoint())
+	r.apply(cancel)
+	require.True(t, r.send("c", "cancelled").Dups[0].Conflict)
+	require.False(t, r.send("c", "kept").Dups[0].Conflict)
+	require.Equal(t, dumpOf(t, r.m), dumpOf(t, r.reopen()), "the next checkpoint saves the chunk again")
 }

@@ -28,8 +28,11 @@ type Restore struct {
 // Begun reports whether a moment of the backup was chosen.
 func (r Restore) Begun() bool { return r.ID != [16]byte{} }
 
+// ReservesExisting reports whether the backup is being read for a channel that exists already, and accepts events as usual.
+func (r Restore) ReservesExisting() bool { return r != Restore{} && !r.Begun() && !r.Placeholder }
+
 // Unfinished reports whether the restore has yet to begin, or lacks copies.
-func (r Restore) Unfinished() bool { return r.Holds || r.Copied < r.Total }
+func (r Restore) Unfinished() bool { return r.Holds || r.ReservesExisting() || r.Copied < r.Total }
 
 func (s *state) beginRestore(b command.RestoreBegin) command.ChannelResult {
 	want, err := s.parseSpec(b.Spec)
@@ -38,6 +41,9 @@ func (s *state) beginRestore(b command.RestoreBegin) command.ChannelResult {
 	}
 
 	c := s.names[want.Name]
+	if b.Release {
+		return s.releaseReservation(c)
+	}
 	if conflict := c.restoreConflict(b); conflict != "" {
 		return command.ChannelResult{Status: command.VersionMismatch, Message: conflict}
 	}
@@ -47,16 +53,33 @@ func (s *state) beginRestore(b command.RestoreBegin) command.ChannelResult {
 	return s.beginCopying(want.Name, b)
 }
 
-// reserveName creates a placeholder. It leaves an existing channel alone, because that one may never have been deleted.
+// reserveName creates a placeholder. An existing channel may never have been deleted, so it goes on accepting events, and
+// is only marked so that cancellations wait for the copies.
 func (s *state) reserveName(name string, placeholder []byte) command.ChannelResult {
-	if c := s.names[name]; c != nil && !c.restore.Placeholder {
+	c := s.names[name]
+	if c != nil && c.restore.Begun() {
 		return command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version}
+	}
+	if c != nil && !c.restore.Placeholder {
+		return s.setRestore(c, Restore{})
 	}
 
 	if res := s.putChannel(command.ChannelPut{Spec: placeholder}); res.Status != command.OK {
 		return res
 	}
 	return s.setRestore(s.names[name], Restore{Holds: true, Placeholder: true})
+}
+
+// releaseReservation undoes what reserveName has done to an existing channel. c may be nil.
+func (s *state) releaseReservation(c *channel) command.ChannelResult {
+	if c == nil || !c.restore.ReservesExisting() {
+		return command.ChannelResult{Status: command.OK}
+	}
+
+	c.restore = Restore{}
+	s.mark(c.rowTally)
+	s.entry.news.setupOf(c)
+	return command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version, Changed: true}
 }
 
 // beginCopying gives the channel its spec unless it has one, and prepares it for the copies.
@@ -77,6 +100,7 @@ func (s *state) beginCopying(name string, b command.RestoreBegin) command.Channe
 	return s.setRestore(c, next)
 }
 
+// setRestore records a step. It adds the stamp, so the result is never the zero Restore.
 func (s *state) setRestore(c *channel, next Restore) command.ChannelResult {
 	next.Progressed = s.stamp
 	c.restore = next

@@ -86,7 +86,7 @@ func TestARestoreBehindNewEventsOfAnOrderedChannelNeedsConsent(t *testing.T) {
 	begin := restoreOf(spec.OrderKey, 1)
 	r.putWith(command.ChannelPut{Spec: begin.Spec})
 	require.Equal(t, command.OK, r.restoreStatus(reservation()))
-	require.Equal(t, command.OK, r.send("c", "new").Status, "a reservation leaves an existing channel alone")
+	require.Equal(t, command.OK, r.send("c", "new").Status, "a reservation does not hold an existing channel")
 
 	require.Equal(t, command.VersionMismatch, r.restoreStatus(begin))
 	begin.AllowReorder = true
@@ -117,4 +117,31 @@ func TestAReservationRejectsAnAppliedSpecUntilTheChannelIsDeleted(t *testing.T) 
 
 	require.Equal(t, command.OK, r.restoreStatus(command.ChannelDelete{Name: "c"}))
 	require.Equal(t, command.OK, r.restoreStatus(put))
+}
+
+func TestAReleaseEndsOnlyTheReservationOfAnExistingChannel(t *testing.T) {
+	begin := restoreOf(spec.OrderNone, 1)
+	put := command.ChannelPut{Spec: begin.Spec}
+	release := reservation()
+	release.Release = true
+
+	for name, c := range map[string]struct {
+		steps      []command.Command
+		unfinished bool
+	}{
+		"reserved":        {[]command.Command{put, reservation()}, true},
+		"released":        {[]command.Command{put, reservation(), release}, false},
+		"nothing to copy": {[]command.Command{put, reservation(), restoreOf(spec.OrderNone, 0), reservation()}, false},
+		"copying":         {[]command.Command{put, reservation(), begin, release}, true},
+		"a placeholder":   {[]command.Command{reservation(), release}, true},
+		"no channel":      {[]command.Command{release}, false},
+	} {
+		r := newHarness(t)
+		for _, step := range c.steps {
+			require.Equal(t, command.OK, r.restoreStatus(step), name)
+		}
+
+		channel, _ := r.m.Channel("c")
+		require.Equal(t, c.unfinished, channel.Restore.Unfinished(), name)
+	}
 }

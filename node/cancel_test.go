@@ -175,10 +175,6 @@ func TestACancellationNeedsTheProducersOwnSourceAndAcceptsAnIdempotencyKey(t *te
 		require.JSONEq(t, `{"emitters":[{"emitter":"q","status":"not_pending"}]}`, body)
 		_, body = cancelAs("erp-only", `{"source":"/erp","idempotency_key":"\"k\""}`) // Quotes are optional, as in the header.
 		require.JSONEq(t, `{"emitters":[{"emitter":"q","status":"cancelled"}]}`, body)
-
-		_, trail := q.nodes[0].request("GET", "/v1/audit?action=event.cancel&result=success", "", nil)
-		require.Contains(t, trail, "erp-only")
-		require.Contains(t, trail, "q: cancelled")
 	}, addProducers)
 }
 

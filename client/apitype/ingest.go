@@ -24,7 +24,7 @@ type SendResult struct {
 	Events      []SentEvent        `json:"events,omitempty"` // only with ?detail=1
 }
 
-// ConflictingEvent is an event that was not stored, because an event with different content already has its source and id.
+// ConflictingEvent is an event that was not stored, because its source and id belong to a different or cancelled event.
 type ConflictingEvent struct {
 	Ordinal     int      `json:"ordinal"` // the number of the event in the request, from 0
 	ID          string   `json:"id"`
@@ -36,7 +36,7 @@ type SentEvent struct {
 	ID       string   `json:"id"`
 	Source   string   `json:"source"`
 	Position Position `json:"position"`
-	// DuplicateOf is the position of the original. Conflict means that the original has other content.
+	// DuplicateOf is the position of the original. Conflict means that the original has other content or was cancelled.
 	DuplicateOf *Position `json:"duplicate_of,omitempty"`
 	Conflict    bool      `json:"conflict,omitempty"`
 

@@ -21,6 +21,10 @@ type JobRequest struct {
 	NewIDs       bool     `json:"new_ids,omitempty"`
 	Reason       string   `json:"reason,omitempty"`
 	DryRun       bool     `json:"dry_run,omitempty"` // the response is then a JobPreview
+
+	// IncludeCancelled accepts that cancelled events are sent too. It is required for a range of delivered events at an
+	// emitter with a delay or a deliver_at.
+	IncludeCancelled bool `json:"include_cancelled,omitempty"`
 }
 
 // MoveRequest starts a move task, which takes the waiting events out of a queue.

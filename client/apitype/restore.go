@@ -21,6 +21,9 @@ type RestoreRequest struct {
 	// AllowReorder lets an ordered channel take new events before the restored ones.
 	AllowReorder bool   `json:"allow_reorder,omitempty"`
 	Reason       string `json:"reason,omitempty"`
+
+	// Release ends the reservation of an existing channel, which then accepts cancellations again. It cannot have an ID.
+	Release bool `json:"release,omitempty"`
 }
 
 // RestoreBatch has the next events of a restore.

@@ -1,28 +1,47 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"io"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
+
+	"penstock/client"
+	"penstock/client/apitype"
+	"penstock/fsm"
 )
+
+// auditPageSize is the most records that a node returns at once.
+const auditPageSize = 1000
+
+var auditResults = []string{fsm.AuditSuccess, fsm.AuditFailure, fsm.AuditRejected, fsm.AuditTimeout, fsm.AuditUnknown}
 
 func (a *app) auditCommand() *cobra.Command {
 	var limit int
-	var open bool
+	var filter client.AuditOptions
 	c := &cobra.Command{
 		Use:   "audit",
 		Short: "List the audit trail, newest first",
 		Long:  "List the audit trail, newest first. With --output json, each record includes all affected ids and spec changes.",
 		Args:  args(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if limit < 0 {
+				return usageError{fmt.Errorf("--limit: got %d, want a positive number, or 0 for all records", limit)}
+			}
+			if filter.Result != "" && !slices.Contains(auditResults, filter.Result) {
+				return usageError{fmt.Errorf("--result: got %q, want one of %s", filter.Result, strings.Join(auditResults, ", "))}
+			}
+
 			c, err := a.connect()
 			if err != nil {
 				return err
 			}
 			defer c.Close()
 
-			records, err := c.Audit(cmd.Context(), limit, open)
+			records, err := newestAuditRecords(cmd.Context(), c, filter, limit)
 			if err != nil {
 				return err
 			}
@@ -43,9 +62,37 @@ func (a *app) auditCommand() *cobra.Command {
 		},
 	}
 
-	c.Flags().IntVarP(&limit, "limit", "n", 50, "maximum number of records, up to 1000")
-	c.Flags().BoolVar(&open, "open", false, "show only operations without an outcome")
+	c.Flags().IntVarP(&limit, "limit", "n", 50, "maximum number of records, or 0 for all")
+	c.Flags().StringVar(&filter.Action, "action", "", "show only this action, or those with a prefix such as channel.*")
+	c.Flags().StringVar(&filter.Actor, "actor", "", "show only the actions of this token or identity")
+	c.Flags().StringVar(&filter.Target, "target", "", "show only actions on this channel, CHANNEL/EMITTER, node or id")
+	c.Flags().StringVar(&filter.Result, "result", "", "show only this result: "+strings.Join(auditResults, ", "))
+	c.Flags().Uint64Var(&filter.Before, "before", 0, "show only records that are older than the one with this `SEQ`")
+	c.Flags().BoolVar(&filter.OpenOnly, "open", false, "show only operations without an outcome")
 	return a.withStaleFlag(c)
+}
+
+// newestAuditRecords returns up to limit matching records, newest first. A limit of 0 returns all that the trail has kept.
+func newestAuditRecords(ctx context.Context, c *client.Client, query client.AuditOptions, limit int) ([]apitype.AuditRecord, error) {
+	query.Newest = true
+	query.Limit = auditPageSize
+
+	records := []apitype.AuditRecord{}
+	for {
+		if limit > 0 {
+			query.Limit = min(limit-len(records), auditPageSize)
+		}
+		page, err := c.AuditPage(ctx, query)
+		if err != nil {
+			return nil, err
+		}
+
+		records = append(records, page.Records...)
+		if page.Before == 0 || (limit > 0 && len(records) >= limit) {
+			return records, nil
+		}
+		query.Before = page.Before
+	}
 }
 
 // abbreviateIDs abbreviates a list to its first id and the number of others.

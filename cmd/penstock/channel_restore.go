@@ -36,6 +36,9 @@ const (
 	backupWaitTimeout  = 2 * time.Minute
 	backupPollInterval = 250 * time.Millisecond
 
+	// releaseTimeout limits how long a failed or interrupted run tries to end its reservation.
+	releaseTimeout = 10 * time.Second
+
 	maxListedDeletions = 10
 )
 
@@ -159,15 +162,17 @@ func (r *channelRestore) run(ctx context.Context, cfg config.Config, request cha
 	}
 
 	// Reserve the channel first, because reading the backup can take a long time and producers do not retry a 404.
-	reserved, err := r.reserve(ctx)
-	if err != nil {
+	if err := r.reserve(ctx); err != nil {
+		if client.Unknown(err) || ctx.Err() != nil {
+			r.release(ctx)
+		}
 		return err
 	}
 
 	r.awaitBackup(ctx, cluster.StateHash.Index)
 	err = r.restore(ctx, cfg, request, deletion)
-	if err != nil && reserved {
-		r.notef("Producers of %s may get 503 until you run this command again. To give up, delete the channel.", r.name)
+	if err != nil && !r.dryRun {
+		r.release(ctx)
 	}
 	return err
 }
@@ -232,18 +237,43 @@ func (r *channelRestore) chooseDeletion(deletions []apitype.AuditRecord) (apityp
 	return apitype.AuditRecord{}, fmt.Errorf("--deletion: audit record %d is not a deletion of channel %s", r.deletionSeq, r.name)
 }
 
-// reserve asks the cluster to respond to the channel's producers with 503 instead of 404. It reports whether they are now
-// held back in this way.
-func (r *channelRestore) reserve(ctx context.Context) (bool, error) {
+// reserve asks the cluster to respond to the channel's producers with 503 instead of 404. If the channel exists, only
+// cancellations are held back.
+func (r *channelRestore) reserve(ctx context.Context) error {
 	if r.dryRun {
-		return false, nil
+		return nil
 	}
 
 	progress, err := r.begin(ctx, apitype.RestoreRequest{})
+	if err != nil {
+		return err
+	}
+
 	if progress.Holds {
 		r.notef("producers of %s get 503 for now, which they should retry", r.name)
+	} else if progress.ID == "" {
+		r.notef("warning: %s exists already, so cancellations since it was created have missed the events in the backup; "+
+			"further ones get 503 until the restore ends", r.name)
 	}
-	return progress.Holds, err
+	return nil
+}
+
+// release ends the reservation of an existing channel after a failure, because the restore may have been a mistake. It tells
+// the operator if producers still have to wait.
+func (r *channelRestore) release(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), releaseTimeout)
+	defer cancel()
+
+	progress, err := r.client.RestoreProgress(ctx, r.name)
+	if err == nil && progress.ID == "" && !progress.Placeholder {
+		progress, err = r.begin(ctx, apitype.RestoreRequest{Release: true})
+	}
+
+	if err != nil {
+		r.notef("Producers of %s may get 503 until you run this command again.", r.name)
+	} else if progress.Holds || progress.Copied < progress.Total {
+		r.notef("Producers of %s may get 503 until you run this command again. To give up, delete the channel.", r.name)
+	}
 }
 
 func (r *channelRestore) begin(ctx context.Context, request apitype.RestoreRequest) (progress apitype.RestoreProgress, err error) {

@@ -1,10 +1,13 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"path"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -57,4 +60,24 @@ func TestChannelRestoreWarnsOfTheSourcesAsTheyAreNow(t *testing.T) {
 	require.Len(t, warnings, 2)
 	require.Contains(t, warnings[0], "source a is not paused")
 	require.Contains(t, warnings[1], "source b is paused")
+}
+
+func TestAnInterruptedRestoreReleasesOnlyAnExistingChannelWithoutCopies(t *testing.T) {
+	interrupted, cancel := context.WithCancel(t.Context())
+	cancel()
+
+	for progress, want := range map[string]bool{
+		`{}`:                                true,
+		`{"holds":true,"placeholder":true}`: false,
+		`{"id":"01","total":2}`:             false,
+	} {
+		f := newFake(t, map[string]string{"GET /v1/channels/c/restore": progress, "POST /v1/channels/c/restore": progress})
+		c, err := client.New(client.Config{Addresses: []string{f.URL}})
+		require.NoError(t, err)
+
+		r := &channelRestore{app: &app{stderr: io.Discard}, client: c, name: "c"}
+		r.release(interrupted)
+		c.Close()
+		require.Equal(t, want, strings.Contains(strings.Join(f.requests, " "), `"release":true`), progress)
+	}
 }

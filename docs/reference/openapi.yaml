@@ -5224,7 +5224,7 @@ components:
         application/problem+json:
           schema:
             $ref: '#/components/schemas/Problem'
-      description: No event of the request is stored, because each has the id of a stored event with different content.
+      description: No event of the request is stored, because each has the id of a stored event that has different content or was cancelled.
       headers:
         X-Request-Id:
           $ref: '#/components/headers/X-Request-Id'
@@ -6084,7 +6084,7 @@ components:
         - time
       type: object
     ConflictingEvent:
-      description: ConflictingEvent is an event that was not stored, because an event with different content already has its source and id.
+      description: ConflictingEvent is an event that was not stored, because its source and id belong to a different or cancelled event.
       properties:
         duplicate_of:
           description: the position of the event that is stored
@@ -7470,6 +7470,9 @@ components:
           type: integer
         ignore_filter:
           type: boolean
+        include_cancelled:
+          description: IncludeCancelled accepts that cancelled events are sent too. It is required for a range of delivered events at an emitter with a delay or a deliver_at.
+          type: boolean
         kind:
           enum:
             - dead_letters
@@ -8349,6 +8352,9 @@ components:
           type: array
         reason:
           type: string
+        release:
+          description: Release ends the reservation of an existing channel, which then accepts cancellations again. It cannot have an ID.
+          type: boolean
         spec:
           description: Spec is the channel's spec at that moment. An existing channel keeps its current spec.
         total:
@@ -8554,7 +8560,7 @@ components:
           description: Deduplicated is false if the server generated the id, in which case sending the event again creates a second event.
           type: boolean
         duplicate_of:
-          description: DuplicateOf is the position of the original. Conflict means that the original has other content.
+          description: DuplicateOf is the position of the original. Conflict means that the original has other content or was cancelled.
           example: "737.11"
           pattern: ^[0-9]{1,18}(\.[0-9]{1,10})?$
           type: string

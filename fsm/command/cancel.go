@@ -16,6 +16,9 @@ type Cancel struct {
 	// Deadline is the latest stamp at which the command may apply.
 	Deadline int64
 	Seqs     []uint64 // ascending
+	// DedupKey is that of the source and id by which a producer cancels, and zero for an operator. If the command cancels
+	// an event, a resend with this key becomes a conflict.
+	DedupKey [16]byte
 }
 
 // The states of an event in the result of a Cancel.
@@ -29,22 +32,35 @@ const (
 // Kind implements Command.
 func (Cancel) Kind() Kind { return KindCancel }
 
-// Append appends | channel n | emitter n | spec version n | calendar revision n | deadline z | seqs |.
+// Append appends | channel n | emitter n | spec version n | calendar revision n | deadline z | seqs | dedup key [16] |.
+// A zero key is left out.
 func (c Cancel) Append(dst []byte) []byte {
 	dst = head(dst, KindCancel)
 	for _, n := range [...]uint64{c.ChannelIndex, c.EmitterIndex, c.SpecVersion, c.CalendarRevision} {
 		dst = wire.AppendUint(dst, n)
 	}
 	dst = wire.AppendInt(dst, c.Deadline)
-	return appendSeqs(dst, c.Seqs)
+	dst = appendSeqs(dst, c.Seqs)
+
+	if c.DedupKey != [16]byte{} {
+		dst = append(dst, c.DedupKey[:]...)
+	}
+	return dst
 }
 
 func decodeCancel(r *wire.Reader) Command {
-	return Cancel{
+	c := Cancel{
 		EmitterRef:       readEmitterRef(r),
 		SpecVersion:      r.Uint(),
 		CalendarRevision: r.Uint(),
 		Deadline:         r.Int(),
 		Seqs:             readSeqs(r),
 	}
+	if r.Len() > 0 {
+		copy(c.DedupKey[:], r.Raw(len(c.DedupKey)))
+		if c.DedupKey == [16]byte{} {
+			r.Fail("a zero dedup key")
+		}
+	}
+	return c
 }

@@ -17,12 +17,16 @@ type RestoreBegin struct {
 	AllowReorder bool
 	// Paused names the emitters that start paused, if the command creates the channel.
 	Paused []string
+	// Release ends the reservation of an existing channel instead. It has no effect on a placeholder, or once the
+	// copying has begun.
+	Release bool
 }
 
 // Kind implements Command.
 func (RestoreBegin) Kind() Kind { return KindRestoreBegin }
 
-// Append appends | spec s | id [16] | total n | allow reorder b | count n | { paused emitter s } |.
+// Append appends | spec s | id [16] | total n | allow reorder b | count n | { paused emitter s } | release b |.
+// The last field is left out unless it is set.
 func (c RestoreBegin) Append(dst []byte) []byte {
 	dst = wire.AppendBytes(head(dst, KindRestoreBegin), c.Spec)
 	dst = append(dst, c.ID[:]...)
@@ -32,6 +36,10 @@ func (c RestoreBegin) Append(dst []byte) []byte {
 	dst = wire.AppendUint(dst, uint64(len(c.Paused)))
 	for _, name := range c.Paused {
 		dst = wire.AppendString(dst, name)
+	}
+
+	if c.Release {
+		dst = wire.AppendBool(dst, true)
 	}
 	return dst
 }
@@ -44,6 +52,12 @@ func decodeRestoreBegin(r *wire.Reader) Command {
 
 	for range r.Count(1) {
 		c.Paused = append(c.Paused, string(r.Bytes()))
+	}
+
+	if r.Len() > 0 {
+		if c.Release = r.Bool(); !c.Release {
+			r.Fail("a release that is not set")
+		}
 	}
 	return c
 }

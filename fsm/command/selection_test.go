@@ -42,3 +42,19 @@ func TestGoldenCommandsOfReplaysWithFiltersAndGroupsDecodeForEver(t *testing.T) 
 		require.Equal(t, b, Encode(c), "%s: the encoding changed", name)
 	}
 }
+
+func TestGoldenCommandsWithTheOptionalPartsForCancellingDecodeForEver(t *testing.T) {
+	ref := delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}
+	for name, c := range map[string]Command{
+		"cancel-by-producer":    Cancel{EmitterRef: ref, Deadline: 1e18, Seqs: []uint64{5}, DedupKey: [16]byte{1, 15: 16}},
+		"restore-begin-release": RestoreBegin{Spec: []byte(`{"name":"c"}`), Release: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := golden(t, name, Encode(c))
+			got, err := Decode(b)
+			require.NoError(t, err)
+			require.Equal(t, c, got)
+			require.Equal(t, b, Encode(c))
+		})
+	}
+}

@@ -1,6 +1,6 @@
-// Package accesslog records logins and searches of payloads in the node's log, at a bounded rate.
+// Package accesslog records logins, searches of payloads and producers' cancellations in the node's log, at a bounded rate.
 //
-// These records are kept out of the audit trail, which is replicated and has a fixed size: any reader could fill it up, and
+// These records are kept out of the audit trail, which is replicated and has a fixed size: any caller could fill it up, and
 // a login would need a leader. Each source has its own allowance, so a flood suppresses its own lines first, and the next
 // line from that source says how many were suppressed. No request is ever rejected or delayed.
 package accesslog
@@ -24,6 +24,7 @@ const (
 	Login       Kind = "login"
 	FailedLogin Kind = "failed_login"
 	Search      Kind = "search"
+	Cancel      Kind = "cancel"
 )
 
 // Rates are in lines per second, and bursts are in lines.
@@ -54,6 +55,7 @@ type Log struct {
 
 	mu      sync.Mutex
 	node    *rate.Limiter
+	cancels *rate.Limiter // replaces node for cancellations, which are so common that they would hide the other kinds
 	sources *simplelru.LRU[source, *allowance]
 }
 
@@ -69,14 +71,18 @@ type allowance struct {
 
 // New returns a Log and registers its metric.
 func New(logger *slog.Logger, metrics prometheus.Registerer) *Log {
-	l := &Log{logger: logger, node: rate.NewLimiter(nodeRate, nodeBurst)}
+	l := &Log{
+		logger:  logger,
+		node:    rate.NewLimiter(nodeRate, nodeBurst),
+		cancels: rate.NewLimiter(nodeRate, nodeBurst),
+	}
 	l.sources, _ = simplelru.NewLRU[source, *allowance](maxSources, nil) // fails only for a size below 1
 
 	l.records = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "penstock_node_access_records_total",
-		Help: "Logins, failed logins and searches, by whether their line in the log was written or suppressed.",
+		Help: "Logins, failed logins, searches and cancellations by producers, by whether their line in the log was written or suppressed.",
 	}, []string{"kind", "line"})
-	for _, kind := range []Kind{Login, FailedLogin, Search} {
+	for _, kind := range []Kind{Login, FailedLogin, Search, Cancel} {
 		l.records.WithLabelValues(string(kind), "written")
 		l.records.WithLabelValues(string(kind), "suppressed")
 	}
@@ -114,7 +120,11 @@ func (l *Log) admit(s source) (suppressed int, ok bool) {
 		l.sources.Add(s, a)
 	}
 
-	if !a.lines.Allow() || !l.node.Allow() {
+	shared := l.node
+	if s.kind == Cancel {
+		shared = l.cancels
+	}
+	if !a.lines.Allow() || !shared.Allow() {
 		a.suppressed++
 		return 0, false
 	}

@@ -38,3 +38,17 @@ func TestAFloodOfRecordsWritesFewLinesAndHidesNoOtherSource(t *testing.T) {
 		require.LessOrEqual(t, strings.Count(out.String(), "\n"), nodeBurst, "many sources together have a limit too")
 	})
 }
+
+func TestCancellationsInManyChannelsHideNoLogin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var out strings.Builder
+		l := New(slog.New(slog.NewTextHandler(&out, nil)), prometheus.NewRegistry())
+		for i := range 2 * nodeBurst {
+			l.Add(Record{Kind: Cancel, Actor: "shop", Channel: fmt.Sprint(i)})
+		}
+		require.Equal(t, nodeBurst, strings.Count(out.String(), "\n"))
+
+		l.Add(Record{Kind: Login, Actor: "ada"})
+		require.Contains(t, out.String(), "actor=ada")
+	})
+}

@@ -14,13 +14,14 @@ import (
 	"penstock/cluster/peer"
 	"penstock/event"
 	"penstock/fsm"
+	"penstock/internal/accesslog"
 	"penstock/internal/limit/semaphore"
 	"penstock/node/access"
 	"penstock/node/audit"
 	"penstock/node/dispatch/pending"
 )
 
-// A node commits a producer's cancellation and its audit records in its own name, so they compete with delivery outcomes
+// A node commits producers' cancellations in its own name, so they compete with delivery outcomes
 // for capacity. Only a few may therefore run at a time, and channels take turns.
 const (
 	maxConcurrentCancels           = 32
@@ -50,6 +51,10 @@ func (a cancelAPI) cancel(r *http.Request, in body[apitype.CancelRequest]) (apit
 	if prob != nil {
 		return apitype.CancelResult{}, prob
 	}
+	if prob := checkNotRestoring(ch); prob != nil {
+		return apitype.CancelResult{}, prob
+	}
+
 	source, id, prob := a.eventToCancel(r, ch, req)
 	if prob != nil {
 		return apitype.CancelResult{}, prob
@@ -65,16 +70,31 @@ func (a cancelAPI) cancel(r *http.Request, in body[apitype.CancelRequest]) (apit
 	}
 	defer a.turns.Release(ch.Name)
 
-	action := actionOf(r, audit.ActionCancel, "", ch.Name, source, id)
-	action.Routine = true
+	results, err := a.cancelAt(ctx, emitters, source, id)
 
-	// A producer may not write to the audit trail, so only the calls to the owners carry its grant.
-	var out apitype.CancelResult
-	prob = a.auditedCancel(peer.WithGrant(ctx, nil), action, func() (detail string, err error) {
-		out.Emitters, err = a.cancelAt(ctx, emitters, source, id)
-		return summaryOf(out.Emitters), err
+	// Cancelling is routine for a producer, so audit records would displace those of operators.
+	outcome := "not confirmed"
+	if err == nil {
+		outcome = summaryOf(results)
+	}
+	a.deps.AccessLog.Add(accesslog.Record{
+		Kind:    accesslog.Cancel,
+		Actor:   actorOf(r),
+		Channel: ch.Name,
+		Remote:  r.RemoteAddr,
+		Detail:  fmt.Sprintf("id %.128q of source %.128q: %s", id, source, outcome),
 	})
-	return out, prob
+
+	return apitype.CancelResult{Emitters: results}, cancelProblem(err)
+}
+
+// checkNotRestoring rejects a cancellation that could miss events because a restore has yet to copy them.
+func checkNotRestoring(ch fsm.ChannelInfo) *problem {
+	if !ch.Restore.Unfinished() {
+		return nil
+	}
+	return newProblem(http.StatusServiceUnavailable, apitype.KindNotCommitted, "channel is being restored",
+		"some events are not back yet, so repeat the cancellation until `penstock channel restore` has finished").notCommitted()
 }
 
 // eventToCancel returns the source and the id that a request names, if the caller may use that source.
@@ -176,8 +196,7 @@ func summaryOf(results []apitype.Cancellation) string {
 	return strings.Join(parts, ", ")
 }
 
-// auditedCancel runs a cancellation between its two audit records. If it fails, some events may be cancelled all the same.
-// The client may repeat the request, so the status is 503 rather than that for an unknown outcome.
+// auditedCancel runs an operator's cancellation between its two audit records.
 func (a *backend) auditedCancel(ctx context.Context, action audit.Action, cancel func() (detail string, err error)) *problem {
 	var cancelErr error
 	err := a.deps.Audit.Do(ctx, action, func([16]byte) (result, detail string) {
@@ -186,14 +205,20 @@ func (a *backend) auditedCancel(ctx context.Context, action audit.Action, cancel
 		}
 		return fsm.AuditSuccess, detail
 	})
-
-	switch {
-	case err != nil:
+	if err != nil {
 		return a.actionProblem(err)
-	case errors.Is(cancelErr, peer.ErrForbidden):
-		return notAllowed(cancelErr)
-	case cancelErr != nil:
-		return ownerProblem("the cancellation is not confirmed, so repeat the request: " + cancelErr.Error())
+	}
+	return cancelProblem(cancelErr)
+}
+
+// cancelProblem returns the problem for a cancellation's error, or nil. Some events may be cancelled despite the error. The
+// client may repeat the request, so the status is 503 rather than that for an unknown outcome.
+func cancelProblem(err error) *problem {
+	switch {
+	case errors.Is(err, peer.ErrForbidden):
+		return notAllowed(err)
+	case err != nil:
+		return ownerProblem("the cancellation is not confirmed, so repeat the request: " + err.Error())
 	}
 	return nil
 }

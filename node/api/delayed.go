@@ -218,6 +218,11 @@ func (a delayedAPI) cancelSelected(r *http.Request, in body[apitype.CancelSelect
 	if prob != nil {
 		return apitype.CancelSelectedResult{}, prob
 	}
+	ch, prob := a.localChannel(e.Channel)
+	if prob = cmp.Or(prob, checkNotRestoring(ch)); prob != nil {
+		return apitype.CancelSelectedResult{}, prob
+	}
+
 	if req.Cursor == "" || step.Last >= e.NextSeq {
 		step.Last = e.NextSeq - 1
 	}

@@ -32,6 +32,8 @@ func validateJob(req *apitype.JobRequest) error {
 		return errors.New("to, error, force and ignore_filter: only for dead letters")
 	case fromLog && (req.State+req.Fingerprint+req.Until != "" || req.AtMost > 0):
 		return errors.New("state, fingerprint, until and at_most: only for dead letters")
+	case !fromLog && req.IncludeCancelled:
+		return errors.New("include_cancelled: only for delivered events")
 	case req.AtMost > 0 && req.Until == "":
 		return errors.New("at_most: needs until, because the job would otherwise include events that fail after they were counted")
 	case req.State == fsm.StateParked || req.State == fsm.StateRetrying:

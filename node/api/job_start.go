@@ -67,6 +67,9 @@ func (a jobAPI) start(r *http.Request, in body[apitype.JobRequest]) (startRespon
 	warnings := append(a.untouched(ctx, &req), a.warnings(&j, first)...)
 
 	detail := fmt.Sprintf("%s to %s (%s)", req.Kind, j.To, cmp.Or(selectionText(j.JobStart, a.deps.Machine.Calendar()), "all"))
+	if req.IncludeCancelled {
+		detail += ", including cancelled events"
+	}
 	err := a.deps.Audit.Do(ctx, action, func(intent [16]byte) (string, string) {
 		j.ID = intent
 		j.Actor = action.Actor
@@ -114,6 +117,13 @@ func (a jobAPI) plan(ctx context.Context, req *apitype.JobRequest) (fsm.Job, *pr
 	j, result := a.deps.Machine.PlanJobAt(c, a.deps.Cluster.Now().UnixNano())
 	if result.Status != command.OK {
 		return j, jobConflict(result.Message)
+	}
+
+	// The state does not record how a delivery ended, so a job cannot leave out the cancelled ones.
+	isRange := c.FromLog && c.Seq == 0
+	if isRange && from.Spec.Delays() && !req.IncludeCancelled {
+		return j, jobConflict(fmt.Sprintf("emitter %s delays its events, so replaying a range also sends those that were cancelled; "+
+			"accept that with include_cancelled (--include-cancelled), or replay single events", from.Emitter))
 	}
 	return j, nil
 }

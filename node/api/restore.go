@@ -60,6 +60,9 @@ func (a channelAPI) beginRestore(r *http.Request, in body[apitype.RestoreRequest
 	if req.ID != "" {
 		action.Name = audit.ChannelRestore
 	}
+	if req.Release {
+		action.Name = actionRestoreCancel
+	}
 	if req.AllowReorder {
 		action.Reason = "allowing reorder: " + req.Reason
 	}
@@ -109,6 +112,11 @@ func (a channelAPI) writeRestoredSpec(ctx context.Context, action audit.Action, 
 // restoreCommand validates a request, and returns its command and spec. The spec must pass the same checks as one
 // that is applied.
 func (a channelAPI) restoreCommand(ctx context.Context, name string, req apitype.RestoreRequest) (cmd command.RestoreBegin, want spec.Channel, prob *problem) {
+	if req.Release && req.ID != "" {
+		return cmd, want, badRequest("release: only without an id").notCommitted()
+	}
+
+	cmd.Release = req.Release
 	cmd.AllowReorder = req.AllowReorder
 	text := []byte(`{"semantics": "at-least-once", "order": "none"}`) // A placeholder has no emitters and no sources.
 	if req.ID != "" {

@@ -1,7 +1,6 @@
 package audit
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -39,9 +38,6 @@ const (
 	// pendingTTL is how long an intent stays charged if the result of its proposal is unknown.
 	pendingTTL = 10 * time.Minute
 )
-
-// ActionCancel is the routine action with which a producer cancels a delayed event.
-const ActionCancel = "event.cancel"
 
 // ErrQuota means that the actor has used its quota of the audit trail.
 var ErrQuota = errors.New("audit quota reached")
@@ -91,24 +87,16 @@ func AdminAction(action string) bool {
 	return false
 }
 
-func byAdmin(r *fsm.AuditRecord) bool { return r.Result != fsm.AuditRejected && AdminAction(r.Action) }
+func byAdmin(r *fsm.AuditRecord) bool { return !isRejection(r) && AdminAction(r.Action) }
 
-// provoked names the account of a record that any producer can cause: a rejection or a cancellation. It is ""
-// for other records. Each of the two accounts serves the whole cluster, and may use only a quarter of the common allowance.
-func provoked(r *fsm.AuditRecord) string {
-	switch {
-	case r.Result == fsm.AuditRejected:
-		return "rejections"
-	case r.Action == ActionCancel:
-		return r.Action
-	}
-	return ""
-}
+// isRejection reports whether r is a record that any caller can cause. All of these share one account, which may use only
+// a quarter of the common allowance.
+func isRejection(r *fsm.AuditRecord) bool { return r.Result == fsm.AuditRejected }
 
 // chargedWith reports whether r belongs to the account of the new record next.
 func chargedWith(next, r *fsm.AuditRecord) bool {
-	if account := provoked(next); account != "" {
-		return provoked(r) == account
+	if isRejection(next) {
+		return isRejection(r)
 	}
 	return r.Actor == next.Actor && (r.Action == ChannelDelete) == (next.Action == ChannelDelete)
 }
@@ -148,9 +136,13 @@ func admit(next *fsm.AuditRecord, routine bool, actions, admin holding, window t
 		return nil
 	case own.open >= maxUnfinished:
 		return fmt.Errorf("%w: %s has %d unfinished actions", ErrQuota, next.Actor, own.open)
-	case !actions.fits(common, next), provoked(next) != "" && overQuarter:
+	case !actions.fits(common, next), isRejection(next) && overQuarter:
+		account := next.Actor
+		if isRejection(next) {
+			account = "rejections"
+		}
 		return fmt.Errorf("%w: the account of %s has reached its quota of the audit trail, %d records of %d bytes within limits.audit_window (%s); "+
-			"wait, ask another operator, or lower that window", ErrQuota, cmp.Or(provoked(next), next.Actor), own.records, own.bytes, window)
+			"wait, ask another operator, or lower that window", ErrQuota, account, own.records, own.bytes, window)
 	}
 	return nil
 }

@@ -98,12 +98,13 @@ func TestNoNumberOfOperatorsLocksTheAdminsOut(t *testing.T) {
 	require.NoError(t, trail.Do(t.Context(), Action{Actor: "root2", Name: "cluster.remove"}, succeed), "admins share their reserve")
 }
 
-func TestCancellationsAndRejectionsLeaveHalfOfTheCapacityToOperators(t *testing.T) {
+func TestRejectionsTakeOnlyAQuarterOfTheCapacity(t *testing.T) {
 	b := testbed.New(t)
 	trail := newTrail(b)
 	write(b, int(common.records/4), "producer", "channel.put", fsm.AuditRejected)
-	write(b, int(common.records/4), "shop", ActionCancel, fsm.AuditSuccess)
-	require.ErrorIs(t, trail.Do(t.Context(), Action{Actor: "billing", Name: ActionCancel}, succeed), ErrQuota, "all producers have one account")
+	_, err := trail.commitIntent(t.Context(), Action{Actor: "billing", Name: "channel.put"}, fsm.AuditRejected)
+	require.ErrorIs(t, err, ErrQuota, "all rejections have one account")
+
 	write(b, int(common.records*36/100), "ada", "emitter.pause", fsm.AuditSuccess)
 	require.NoError(t, trail.Do(t.Context(), Action{Actor: "ada", Name: "emitter.pause"}, succeed))
 }

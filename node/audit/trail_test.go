@@ -154,12 +154,6 @@ func TestARecordIsChargedOnceForItsWindowAndForAsLongAsItIsOpen(t *testing.T) {
 	}
 }
 
-func TestLargeCancellationsTakeOnlyAQuarterOfTheCapacity(t *testing.T) {
-	action := largeAction("shop")
-	action.Name = ActionCancel
-	require.InDelta(t, common.bytes/4/100_000, flood(t, action, newTrail(testbed.New(t))), 2)
-}
-
 func TestRejectionsOfOneKindHideNoneOfAnother(t *testing.T) {
 	r, now := newRejections(), time.Unix(1e9, 0)
 	recorded := func(actor, action string) bool { ok, _ := r.record(actor, action, now); return ok }

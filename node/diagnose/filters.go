@@ -275,6 +275,10 @@ func (v *view) mismatchFinding(e *emitter) apitype.Finding {
 			spec.WarningNoMatch + "] at the emitter.",
 		Command: fmt.Sprint("penstock replay", selector(e), " --from-index ", max(m.fromIndex, 1), " --wait"),
 	}
+	if e.declared.Delays() {
+		// The command leaves the flag out, so that pasting it cannot send cancelled events.
+		f.Remedy += " The replay would also send events that their producers have cancelled, so add --include-cancelled to accept that."
+	}
 
 	switch {
 	case m.critical && m.gap.lastChange >= m.gap.lastMatch:

@@ -35,8 +35,15 @@ func restoreFinding(channel string, r fsm.Restore, now time.Time) apitype.Findin
 	if r.Placeholder {
 		f.Cause = "It has reserved the name, but has not finished reading the backup"
 	}
+	if r.ReservesExisting() {
+		f.Cause = "It has not finished reading the backup"
+		f.Remedy = "Unless the command is still running, run it again. To give up the restore, interrupt it while it reads the backup."
+	}
+
 	if r.Holds {
 		f.Consequence = "Producers get 503. " + f.Consequence
+	} else {
+		f.Consequence = "Cancellations get 503. " + f.Consequence
 	}
 
 	stalled := now.Sub(f.Since) >= restoreStalledAfter

@@ -61,8 +61,8 @@ func (s *Service) accept(ctx context.Context, ch fsm.ChannelInfo, offset *event.
 // reusedID describes a request in which every event is a conflict.
 func reusedID(r Receipt) error {
 	id, stored := r.Events[0].ID, r.Dups[0].Of
-	return reject(ReusedID, "no event of this request was stored, because each has the id of an earlier event with different content. "+
-		"The first event with the id %.256q is stored at %d.%d. Give each new event an id or Idempotency-Key of its own",
+	return reject(ReusedID, "no event of this request was stored, because each has the id of an earlier event "+
+		"that has different content or was cancelled. The first event with the id %.256q is stored at %d.%d. Give each new event an id or Idempotency-Key of its own",
 		id, stored.Index, stored.Ordinal)
 }
 

@@ -26,7 +26,7 @@ statuses:
   413: The request exceeds a limit. Nothing is committed.
   414: The path and the query are too long.
   415: The content type or the encoding is not supported.
-  422: No event of the request is stored, because each has the id of a stored event with different content.
+  422: No event of the request is stored, because each has the id of a stored event that has different content or was cancelled.
   429: Nothing is committed. Retry the request after Retry-After.
   431: The header is too large.
   500: A bug, or a damaged entry in the log. The field committed has the outcome of a write.

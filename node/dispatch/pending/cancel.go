@@ -10,6 +10,7 @@ import (
 
 	"penstock/cluster/peer"
 	"penstock/emit"
+	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
@@ -38,6 +39,10 @@ var (
 	// errUnconfirmed marks the failure of a call to the owner, which may have cancelled events all the same.
 	errUnconfirmed = errors.New("the outcome is unknown")
 )
+
+// byOperator is the dedup key of an operator's cancellation. The producer knows nothing of such a cancellation, so its
+// retry must remain a duplicate.
+var byOperator [16]byte
 
 // Result counts the pending events that a cancellation has found.
 type Result struct {
@@ -85,7 +90,7 @@ type cancelEventResponse struct {
 func (s *Service) CancelEvent(ctx context.Context, e *fsm.EmitterInfo, source, id string) (Result, error) {
 	request := cancelEventRequest{Ref: e.EmitterRef, Channel: e.Channel, Source: source, EventID: id}
 
-	// Leave the caller time for its audit record.
+	// Leave the caller time to respond.
 	lastTry := time.Now().Add(peer.TimeLeft(ctx) * 3 / 4)
 
 	var unconfirmed error
@@ -152,8 +157,11 @@ func (s *Service) cancelEventHere(ctx context.Context, q cancelEventRequest) (Re
 	// Even if the lookup is incomplete, cancel what it has found. That event may be the one that holds up the emitter.
 	seqs, incomplete := s.lookUp(ctx, e, q.Source, q.EventID)
 
+	hashKey, _ := s.deps.Machine.HashKey() // A cluster with a channel has its key.
+	dedupKey := event.DedupKeyOf(hashKey, e.ChannelIndex, q.Source, q.EventID)
+
 	// The index has only hashes, so the event itself decides.
-	result, err := s.cancelSeqs(ctx, e, seqs, func(d *emit.Delivery) bool {
+	result, err := s.cancelSeqs(ctx, e, seqs, dedupKey, func(d *emit.Delivery) bool {
 		return d.Event.Source == q.Source && d.Event.ID == q.EventID
 	})
 	return result, cmp.Or(err, incomplete)
@@ -171,11 +179,11 @@ func (s *Service) cancelOneHere(ctx context.Context, id ID) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	return s.cancelSeqs(ctx, e, []uint64{id.Seq}, func(*emit.Delivery) bool { return true })
+	return s.cancelSeqs(ctx, e, []uint64{id.Seq}, byOperator, func(*emit.Delivery) bool { return true })
 }
 
 // cancelSeqs cancels the wanted events among those with the given sequence numbers, which must ascend.
-func (s *Service) cancelSeqs(ctx context.Context, e *fsm.EmitterInfo, seqs []uint64, wanted func(*emit.Delivery) bool) (Result, error) {
+func (s *Service) cancelSeqs(ctx context.Context, e *fsm.EmitterInfo, seqs []uint64, dedupKey [16]byte, wanted func(*emit.Delivery) bool) (Result, error) {
 	var total Result
 	times := s.timetableOf(e)
 	for chunk := range slices.Chunk(seqs, cancelChunk) {
@@ -195,7 +203,7 @@ func (s *Service) cancelSeqs(ctx context.Context, e *fsm.EmitterInfo, seqs []uin
 			}
 		}
 
-		result, err := s.cancel(ctx, e, found)
+		result, err := s.cancel(ctx, e, found, dedupKey)
 		total.add(result)
 		if err != nil {
 			return total, err
@@ -260,7 +268,7 @@ func (s *Service) cancelSelectedHere(ctx context.Context, q Bulk) (BulkResult, e
 
 		result := Result{Cancelled: uint64(len(found))}
 		if !q.DryRun {
-			if result, err = s.cancel(ctx, e, found); err != nil {
+			if result, err = s.cancel(ctx, e, found, byOperator); err != nil {
 				return out, err
 			}
 		}
@@ -274,8 +282,8 @@ func (s *Service) cancelSelectedHere(ctx context.Context, q Bulk) (BulkResult, e
 }
 
 // cancel commits the cancellation of the candidates, which must ascend. e is the emitter as it was when their due times
-// were computed.
-func (s *Service) cancel(ctx context.Context, e *fsm.EmitterInfo, candidates []candidate) (Result, error) {
+// were computed. dedupKey is that of command.Cancel.
+func (s *Service) cancel(ctx context.Context, e *fsm.EmitterInfo, candidates []candidate, dedupKey [16]byte) (Result, error) {
 	if len(candidates) == 0 {
 		return Result{}, nil
 	}
@@ -294,7 +302,7 @@ func (s *Service) cancel(ctx context.Context, e *fsm.EmitterInfo, candidates []c
 			return total, err
 		}
 
-		result, again, err := s.commitCancel(ctx, e, candidates)
+		result, again, err := s.commitCancel(ctx, e, candidates, dedupKey)
 		if err != nil {
 			return total, err
 		}
@@ -320,7 +328,7 @@ func (s *Service) awaitVerdicts(ctx context.Context, ref delivery.EmitterRef, se
 }
 
 // commitCancel commits one command. It also returns the candidates that need another one.
-func (s *Service) commitCancel(ctx context.Context, e *fsm.EmitterInfo, candidates []candidate) (result Result, again []candidate, _ error) {
+func (s *Service) commitCancel(ctx context.Context, e *fsm.EmitterInfo, candidates []candidate, dedupKey [16]byte) (result Result, again []candidate, _ error) {
 	sentEarly, finish := s.early.beginCancel(e.EmitterRef)
 	defer finish()
 
@@ -335,6 +343,7 @@ func (s *Service) commitCancel(ctx context.Context, e *fsm.EmitterInfo, candidat
 	}
 
 	cancel := commandFor(e, inTime)
+	cancel.DedupKey = dedupKey
 	committed, err := command.Commit[command.LettersResult](ctx, s.deps.Cluster, cancel)
 	if err != nil {
 		return result, nil, fmt.Errorf("%w: %w", errCommit, err)

@@ -122,7 +122,7 @@ func (c *Channel) choose(name string) error {
 	if c.ChannelInfo, exists = c.machine.Channel(name); !exists {
 		return fmt.Errorf("there is no channel %s at that moment", name)
 	}
-	if c.Restore.Unfinished() {
+	if c.Restore.Unfinished() && !c.Restore.ReservesExisting() {
 		return fmt.Errorf("at that moment, an earlier restore of %s was unfinished; choose the deletion before it with --deletion", name)
 	}
 
