@@ -26,6 +26,9 @@ func (d *driver) restore() command.Command {
 		if c.Restore.Begun() {
 			return d.restoredCopies(c)
 		}
+		if d.rarely("release") {
+			return command.RestoreBegin{Spec: c.Spec.Canonical(), Release: true}
+		}
 		return d.restoreBegin(c.Name)
 	}
 
@@ -80,7 +83,7 @@ func (d *driver) restoredCopies(c ChannelInfo) testCopies {
 func (d *driver) learnRestoreBegin(begin command.RestoreBegin, result []byte) {
 	res, err := command.DecodeChannelResult(result)
 	require.NoError(d, err)
-	if res.Status != command.OK {
+	if res.Status != command.OK || begin.Release {
 		return
 	}
 

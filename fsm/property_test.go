@@ -257,6 +257,7 @@ func (d *driver) operator() command.Command {
 		first := uint64(d.n(1, int(e.NextSeq), "first"))
 		cancel := cancelOf(e, first, first+uint64(d.n(1, 3, "gap")))
 		cancel.CalendarRevision = e.Calendar.Revision
+		cancel.DedupKey = event.DedupKeyOf(event.HashKey{1}, e.ChannelIndex, "/s", fmt.Sprint("k", d.n(0, 30, "id")))
 		return cancel
 	case 7:
 		return command.Purge{EmitterRef: e.EmitterRef, Last: uint64(d.n(0, int(e.CutSeq), "last"))}
