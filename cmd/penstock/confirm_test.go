@@ -1,6 +1,7 @@
 package main
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 
@@ -78,6 +79,39 @@ func TestAProducersIDNeverNamesAnotherTarget(t *testing.T) {
 			require.Contains(t, f.changes()[0], "own")
 		}
 	}
+}
+
+func TestAProducersIDNeverDiscardsTheRestOfItsBatch(t *testing.T) {
+	id := letterID(1)
+	f := newFake(t, map[string]string{
+		"GET /v1/dlq/" + id: `{"channel":"c","emitter":"a","events":3}`,
+		"GET /v1/events/" + id: `{"events":[{"id":"` + id + `","channel":"c","position":"9.0",
+			"deliveries":[{"emitter":"a","dead_letter_id":"` + id + `"}]}]}`,
+	})
+
+	_, _, errs := cli(t, f, "", "dlq", "discard", "c", id, "--reason", "r")
+	require.Empty(t, f.changes())
+	require.Contains(t, errs, "batch of 3 events")
+
+	_, _, errs = cli(t, f, "", "dlq", "discard", "--id", id, "--reason", "r")
+	require.Len(t, f.changes(), 1, errs)
+}
+
+func TestExplainSuggestsAWorkingCommandForABlockedKey(t *testing.T) {
+	id := letterID(1)
+	f := newFake(t, map[string]string{
+		"GET /v1/dlq/" + id: `{"channel":"c","emitter":"a"}`,
+		"GET /v1/events/o1": `{"events":[{"id":"o1","channel":"c","position":"9.0",
+			"deliveries":[{"emitter":"a","state":"pending","dead_letter_id":"` + id + `"}]}]}`,
+	})
+
+	_, out, _ := cli(t, f, "", "explain", "o1")
+	suggested := regexp.MustCompile(`dlq replay [^,]+`).FindString(out)
+	require.NotEmpty(t, suggested, out)
+
+	_, _, errs := cli(t, f, "", strings.Fields(suggested)...)
+	require.Len(t, f.changes(), 1, errs)
+	require.Contains(t, f.changes()[0], id)
 }
 
 func TestAPositionNeverSelectsAnEventWithThatID(t *testing.T) {

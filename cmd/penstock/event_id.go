@@ -151,7 +151,8 @@ func (f eventFinder) letterID(ctx context.Context, ref eventRef) (string, error)
 // letterIDToDiscard is letterID, but does not let the id of one event discard a whole parked batch.
 func (f eventFinder) letterIDToDiscard(ctx context.Context, ref eventRef) (string, error) {
 	letterID, err := f.letterID(ctx, ref)
-	if err != nil || letterID == ref.id {
+	namesLetter := ref.kind == assignedID && letterID == ref.id
+	if err != nil || namesLetter {
 		return letterID, err
 	}
 

@@ -231,7 +231,7 @@ func printWaiting(w io.Writer, d apitype.Delivery) {
 		row(w, "  last response:", fmt.Sprintf("%q", response))
 	}
 	if id != "" && d.State == "pending" {
-		row(w, "  to free the key:", "penstock dlq replay "+id+", or dlq discard")
+		row(w, "  to free the key:", "penstock dlq replay --id "+id+", or dlq discard")
 	}
 }
 
