@@ -3,6 +3,7 @@ package node
 import (
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -65,6 +66,19 @@ func TestAReminderWhoseTransformFailsIsNotSentEarlyAndBecomesPoisonWhenDue(t *te
 		time.Sleep(time.Minute)
 		require.Len(t, q.letters("q", "poison"), 1)
 		require.Len(t, q.letters("w", "poison"), 1)
+	})
+}
+
+func TestTheAdviceToReplayPoisonWarnsOfCancellationsIfTheEmitterHasADelay(t *testing.T) {
+	withTrueTime(t, 1, func(t *testing.T, q queues) {
+		q.declare("", inAMinute+withATypo)
+		q.remind("t", time.Minute, "a")
+		time.Sleep(2 * time.Minute)
+
+		findings := ask[apitype.Status](q.nodes[0], "GET /v1/status", "").Findings
+		i := slices.IndexFunc(findings, func(f apitype.Finding) bool { return f.Kind == "poison" })
+		require.NotEqual(t, -1, i, describeFindings(findings))
+		require.Contains(t, findings[i].Remedy, "tried to cancel")
 	})
 }
 

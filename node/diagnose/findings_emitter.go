@@ -389,6 +389,9 @@ func (v *view) poisonFinding(e *emitter, groups []*deadletter.Group) apitype.Fin
 	if c.subject != "" {
 		f.Title += " of " + c.subject
 	}
+	if e.declared.Delays() {
+		f.Remedy += " Poison can't be cancelled, so a replay also sends the events that producers have tried to cancel in the meantime."
+	}
 
 	ongoing := v.now.Sub(c.last) < recently && c.last.Sub(c.first) >= failureGrace
 	return poison.of(severity(ongoing && v.getsOnlyPoison(e)), f)

@@ -37,7 +37,8 @@ func restoreFinding(channel string, r fsm.Restore, now time.Time) apitype.Findin
 	}
 	if r.ReservesExisting() {
 		f.Cause = "It has not finished reading the backup"
-		f.Remedy = "Unless the command is still running, run it again. To give up the restore, interrupt it while it reads the backup."
+		f.Remedy = "Unless the command is still running, run it again. " +
+			"To give up the restore instead, run the command and press Ctrl-C while it reads the backup."
 	}
 
 	if r.Holds {
