@@ -193,6 +193,8 @@ func previewStep(ctx context.Context, c *client.Client, step channelStep, o clie
 		preview, err = c.PreviewChannel(ctx, step.name, step.declared.Canonical(), o)
 		return err
 	})
+	redactNewValues(preview.Changes, step.declared)
+
 	p, responded := client.AsProblem(err)
 	if !responded || p.Status != http.StatusBadRequest || !followsChange {
 		return preview, err
@@ -203,6 +205,17 @@ func previewStep(ctx context.Context, c *client.Client, step channelStep, o clie
 	preview.Warnings = []string{"it can be checked only after the channels that it depends on are applied; until then: " + p.Detail}
 	preview.Untried = []string{"no expression was tried, because the channel depends on another change"}
 	return preview, nil
+}
+
+// redactNewValues hides the literal credentials that a node has echoed from the declared spec, because the difference
+// often ends up in a CI log.
+func redactNewValues(changes []apitype.Change, declared *spec.Channel) {
+	redactedAt := declared.RedactedValues()
+	for i, change := range changes {
+		if value := redactedAt(change.Path); value != nil && change.To != nil {
+			changes[i].To = value
+		}
+	}
 }
 
 // previewDeletions predicts which deletions would be rejected. A real deletion does not rely on it.

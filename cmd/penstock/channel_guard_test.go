@@ -89,3 +89,20 @@ func TestAnEmptyVariableIsAnError(t *testing.T) {
 		require.Contains(t, errs, "--var CLINIC is empty")
 	}
 }
+
+func TestApplyPrintsNoLiteralCredential(t *testing.T) {
+	node, _ := realNode(t)
+
+	for _, step := range []struct{ webhook, shows string }{
+		{`url: "https://x.example/?k=hush1"`, "https://x.example/?k=REDACTED"},
+		{`url: "https://x.example/?k=hush2", headers: {X.Key: hush3}`, "X.Key"},
+		{`url: "https://x.example/", headers: {X.Key: hush4, X: hush5}`, `headers.X.Key: "REDACTED" -> "REDACTED"`},
+	} {
+		file := fileWith("c", "{name: e, kind: webhook, webhook: {"+step.webhook+"}}")
+		code, out, errs := cli(t, node, file, "channel", "apply", "-f", "-")
+
+		require.Zero(t, code, errs)
+		require.Contains(t, out, step.shows)
+		require.NotContains(t, out+errs, "hush")
+	}
+}

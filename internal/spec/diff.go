@@ -45,6 +45,31 @@ func Diff(from, to *Channel) []Change {
 	return all
 }
 
+// RedactedValues returns a function that looks up the Path of a Change in the Redacted form of the spec. It returns JSON,
+// or nil if the spec has no such field.
+func (c *Channel) RedactedValues() func(path string) json.RawMessage {
+	root := valueOf(redactedOrNil(c))
+	return func(path string) json.RawMessage { return encoded(valueAt(root, "", path)) }
+}
+
+// valueAt searches value, whose own path is at. It cannot split the path, because a key may contain dots.
+func valueAt(value any, at, path string) any {
+	if at == path {
+		return value
+	}
+	if !strings.HasPrefix(path, at) {
+		return nil
+	}
+
+	object, _ := value.(map[string]any)
+	for key, child := range object {
+		if found := valueAt(child, joinPath(at, key), path); found != nil {
+			return found
+		}
+	}
+	return nil
+}
+
 // valueOf returns the spec as decoded JSON, with its defaults applied. Emitters and sources are keyed by name, so that
 // reordering them is not a change. It does not redact secrets.
 func valueOf(c *Channel) any {
