@@ -11,6 +11,7 @@ import (
 	"mime/multipart"
 	"net/url"
 	"strings"
+	"unicode"
 	"unicode/utf8"
 )
 
@@ -79,14 +80,13 @@ func JSON(contentType string, data []byte) ([]byte, error) {
 // startsLikeJSON reports whether a lenient JSON parser could find an object, an array, a string or a comment at the start
 // of data. Such parsers skip control characters and byte order marks, and some detect UTF-16 and UTF-32.
 func startsLikeJSON(data []byte) bool {
-	const byteOrderMarks = "\xef\xbb\xbf\xfe\xff"
+	const byteOrderMark = '\ufeff'
 
-	for _, c := range data {
-		if c > ' ' && strings.IndexByte(byteOrderMarks, c) < 0 {
-			return c == '{' || c == '[' || c == '"' || c == '/'
-		}
-	}
-	return false
+	start := bytes.TrimLeftFunc(data, func(r rune) bool {
+		// The byte order marks of UTF-16 and UTF-32 are invalid UTF-8.
+		return unicode.IsSpace(r) || unicode.IsControl(r) || r == byteOrderMark || r == utf8.RuneError
+	})
+	return len(start) > 0 && strings.IndexByte(`{["/#`, start[0]) >= 0
 }
 
 // escapeStrays escapes each semicolon, and each percent sign that begins no escape. They are ordinary characters in

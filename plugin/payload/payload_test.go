@@ -39,6 +39,8 @@ func TestDataThatStartsLikeJSONIsNeverAForm(t *testing.T) {
 		"UTF-16":            "\xfe\xff\x00{\x00}",
 		"UTF-32":            "\x00\x00\x00{",
 		"a comment":         "/**/{}",
+		"a # comment":       "#\n{}",
+		"a Unicode space":   "\u00a0\u2028{}",
 		"a line comment":    "//\n{}",
 	}
 
