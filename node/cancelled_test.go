@@ -125,6 +125,9 @@ func TestARangeReplayOfAnEmitterWithADelayNeedsConsentToSendCancelledEvents(t *t
 			}
 		}
 
+		_, preview := q.postJSON("jobs", `{"kind":"dead_letters","channel":"c","emitter":"w","force":true,"dry_run":true}`)
+		require.Contains(t, preview, "even if their producer has cancelled them", "a replay of poison gets a warning instead")
+
 		q.operate("jobs", fmt.Sprintf(job, "w", `"since":"1h","include_cancelled":true`))
 		time.Sleep(5 * time.Second)
 		require.Len(t, w.take(), 1)

@@ -255,7 +255,7 @@ func TestAChangedDelayMovesWaitingEventsAndADryRunSaysSo(t *testing.T) {
 		q.operate("channels/c/events", `1`)
 		applied := ask[apitype.Applied](q.nodes[0], "PUT /v1/channels/c?dry_run=1",
 			`{"semantics":"at-least-once","order":"none","emitters":[{"name":"q","kind":"queue","delay":"1s"}]}`)
-		require.Contains(t, fmt.Sprint(applied.Warnings), "also moves the events that wait, up to 2")
+		require.Contains(t, fmt.Sprint(applied.Warnings), "reschedules up to 2 waiting events")
 		q.declare("", `"delay":"1s"`)
 		time.Sleep(2 * time.Second)
 		require.Equal(t, "1 0 1", q.counts())

@@ -149,7 +149,7 @@ func TestApplyWarnsOfATransformThatFailsForRecentEvents(t *testing.T) {
 		applied := ask[apitype.Applied](q.nodes[0], "PUT /v1/channels/c",
 			`{"semantics":"at-least-once","order":"none","emitters":[{"name":"q","kind":"queue"},{"name":"e","kind":"stdout","transform":"data.a"}]}`)
 		require.Len(t, applied.Warnings, 1)
-		require.Contains(t, applied.Warnings[0], "emitter e: its transform fails for 1 of the last 2 events that it selects")
+		require.Contains(t, applied.Warnings[0], "emitter e: an expression fails for 1 of the last 2 events that it selects")
 	})
 }
 

@@ -173,6 +173,9 @@ To try Penstock on this machine, run "penstock dev --demo".`,
 	a.addTLSFlags(root)
 
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
+		if err := rejectSwallowedFlags(cmd); err != nil {
+			return err
+		}
 		if err := rejectEmptySelectors(cmd); err != nil {
 			return err
 		}

@@ -65,7 +65,7 @@ func (a *app) auditCommand() *cobra.Command {
 	c.Flags().IntVarP(&limit, "limit", "n", 50, "maximum number of records, or 0 for all")
 	c.Flags().StringVar(&filter.Action, "action", "", "show only this action, or those with a prefix such as channel.*")
 	c.Flags().StringVar(&filter.Actor, "actor", "", "show only the actions of this token or identity")
-	c.Flags().StringVar(&filter.Target, "target", "", "show only actions on this channel, CHANNEL/EMITTER, node or id")
+	c.Flags().StringVar(&filter.Target, "target", "", "show only actions on this channel, CHANNEL/EMITTER or node; those on single events match only the id from dlq list or delayed list")
 	c.Flags().StringVar(&filter.Result, "result", "", "show only this result: "+strings.Join(auditResults, ", "))
 	c.Flags().Uint64Var(&filter.Before, "before", 0, "show only records that are older than the one with this `SEQ`")
 	c.Flags().BoolVar(&filter.OpenOnly, "open", false, "show only operations without an outcome")

@@ -43,7 +43,7 @@ and no node checks whether it would accept the changes.`,
 				if err := a.print(diff, diff.print); err != nil {
 					return err
 				}
-				for _, rejection := range diff.rejections() {
+				for _, rejection := range slices.Concat(diff.rejectedChanges(), diff.rejectedDeletions()) {
 					a.notef("penstock: warning: %v", rejection)
 				}
 
@@ -256,14 +256,20 @@ func previewDeletions(ctx context.Context, c *client.Client, steps []channelStep
 	return undeclared, nil
 }
 
-// rejections returns an error for each change or deletion that the cluster would reject.
-func (d *channelsDiff) rejections() []error {
+// rejectedChanges returns an error for each declared channel that the cluster would reject.
+func (d *channelsDiff) rejectedChanges() []error {
 	var all []error
 	for _, c := range d.Channels {
 		if c.Rejected != "" {
 			all = append(all, fmt.Errorf("channel %q would be rejected: %s (--discard drops them)", c.Name, c.Rejected))
 		}
 	}
+	return all
+}
+
+// rejectedDeletions returns an error for each channel that --prune would have to keep.
+func (d *channelsDiff) rejectedDeletions() []error {
+	var all []error
 	for _, c := range d.Undeclared {
 		if c.Rejected != "" {
 			all = append(all, fmt.Errorf("channel %q would not be pruned: %s", c.Name, c.Rejected))

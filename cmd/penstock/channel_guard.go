@@ -11,6 +11,7 @@ import (
 	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/internal/humanize"
+	"penstock/internal/spec"
 )
 
 // applyFlags holds the flags that decide what "channel apply" may do.
@@ -39,7 +40,7 @@ func (a *app) previewAndApply(ctx context.Context, c *client.Client, steps []cha
 	if flags.dryRun {
 		a.printPreviewWarnings(diff)
 		a.printUntried(diff)
-		return errors.Join(a.print(diff, diff.print), mistakes, errors.Join(diff.rejections()...))
+		return errors.Join(a.print(diff, diff.print), mistakes, errors.Join(diff.rejectedDeletions()...))
 	}
 
 	diff.print(out)
@@ -53,12 +54,15 @@ func (a *app) previewAndApply(ctx context.Context, c *client.Client, steps []cha
 	if err := a.confirmLosses(ctx, c, diff, flags.Discard); err != nil {
 		return err
 	}
+	if err := a.confirmRescheduling(ctx, c, diff); err != nil {
+		return err
+	}
 	return a.applySteps(ctx, c, steps, diff, flags.PutOptions)
 }
 
 // check returns an error for each change that needs a flag which is not set.
 func (f applyFlags) check(diff *channelsDiff) error {
-	var errs []error
+	errs := diff.rejectedChanges()
 	for _, channel := range diff.Channels {
 		removed := removedEmitters(channel)
 		if len(removed) > 0 && !f.removeEmitters && !f.prune {
@@ -75,13 +79,77 @@ func (f applyFlags) check(diff *channelsDiff) error {
 func removedEmitters(channel apitype.ChannelPreview) []string {
 	var names []string
 	for _, change := range channel.Changes {
-		rest, isEmitter := strings.CutPrefix(change.Path, "emitters[")
-		name, field, _ := strings.Cut(rest, "]")
+		name, field, isEmitter := emitterField(change)
 		if isEmitter && field == "" && len(change.To) == 0 {
 			names = append(names, name)
 		}
 	}
 	return names
+}
+
+// emitterField splits the path of a change to an emitter. field is "" if the whole emitter is added or removed.
+func emitterField(change apitype.Change) (emitter, field string, ok bool) {
+	rest, ok := strings.CutPrefix(change.Path, "emitters[")
+	emitter, field, _ = strings.Cut(rest, "]")
+	return emitter, strings.TrimPrefix(field, "."), ok
+}
+
+// confirmRescheduling asks before a change that may send or discard the events that are already waiting, because applying
+// the old file again would not undo that.
+func (a *app) confirmRescheduling(ctx context.Context, c *client.Client, diff *channelsDiff) error {
+	risks := map[target][]string{}
+	for _, channel := range diff.Channels {
+		for _, change := range channel.Changes {
+			emitter, field, isEmitter := emitterField(change)
+			if risk := riskToPending(field, change); isEmitter && risk != "" {
+				t := target{channel.Name, emitter}
+				risks[t] = append(risks[t], risk)
+			}
+		}
+	}
+	if len(risks) == 0 {
+		return nil
+	}
+
+	ledgers, err := c.Ledgers(ctx)
+	if err != nil {
+		return fmt.Errorf("read the ledgers: %w", err)
+	}
+
+	var total uint64
+	var details []string
+	for _, ledger := range ledgers {
+		for _, e := range ledger.Emitters {
+			t := target{ledger.Channel, e.Emitter}
+			if e.Removed || e.Pending == 0 || len(risks[t]) == 0 {
+				continue
+			}
+			total += e.Pending
+			details = append(details, fmt.Sprintf("%s: %s %s", t, humanize.Count(e.Pending, "event"), strings.Join(risks[t], ", and ")))
+		}
+	}
+	if total == 0 {
+		return nil
+	}
+	return a.confirm(ctx, c, "affect "+humanize.Count(total, "pending event"), details...)
+}
+
+// riskToPending says what a change to an emitter's field may do to its pending events, or returns "" if it is harmless.
+func riskToPending(field string, change apitype.Change) string {
+	// A value that is absent, or that is no duration, counts as zero.
+	var from, to spec.Duration
+	_ = json.Unmarshal(change.From, &from)
+	_ = json.Unmarshal(change.To, &to)
+
+	switch {
+	case field == "delay" && to < from:
+		return "may be sent at once"
+	case field == "deliver_at":
+		return "may be sent at once, or become poison if deliver_at fails for them"
+	case field == "expire_after" && to > 0 && (from == 0 || to < from):
+		return "may be discarded as expired"
+	}
+	return ""
 }
 
 // confirmLosses asks before channels are pruned, or emitters are removed together with their events.
@@ -119,7 +187,11 @@ func (a *app) confirmLosses(ctx context.Context, c *client.Client, diff *channel
 	if n := len(targets) - len(diff.Undeclared); n > 0 {
 		counts = append(counts, humanize.Count(n, "emitter"))
 	}
-	return a.confirm(ctx, c, "delete "+strings.Join(counts, " and "), details...)
+	action := "delete " + strings.Join(counts, " and ")
+	if kept := len(diff.rejectedDeletions()); kept > 0 {
+		action = fmt.Sprintf("try to %s, of which %d can't be deleted at the moment", action, kept)
+	}
+	return a.confirm(ctx, c, action, details...)
 }
 
 // describeLoss counts what would be deleted with a channel or an emitter.

@@ -34,6 +34,14 @@ func TestApplyStopsAtALikelyMistakeUnlessItsFlagAllowsIt(t *testing.T) {
 		{removal, "--remove-emitters --discard --yes", "delete 1 emitter", exitOK},
 		{failure, "--yes --remove-emitters", "would be poison", exitFailed},
 		{failure, "--ignore-trial", "would be poison", exitOK},
+		{`"rejected":"has deliveries"`, "", "would be rejected", exitFailed},
+		{`"changes":[{"path":"emitters[b].delay","from":"24h"}]`, "", "may be sent at once", exitUsage},
+		{`"changes":[{"path":"emitters[b].delay","from":"24h"}]`, "--yes", "may be sent at once", exitOK},
+		{`"changes":[{"path":"emitters[b].delay","from":"1h","to":"24h"}]`, "", "emitters[b].delay", exitOK},
+		{`"changes":[{"path":"emitters[well].delay","from":"24h"}]`, "", "emitters[well].delay", exitOK},
+		{`"changes":[{"path":"emitters[b].deliver_at","from":"data.at","to":"data.att"}]`, "", "become poison", exitUsage},
+		{`"changes":[{"path":"emitters[b].expire_after","to":"5s"}]`, "", "may be discarded", exitUsage},
+		{`"changes":[{"path":"emitters[b].expire_after","from":"5s"}]`, "", "emitters[b].expire_after", exitOK},
 		{`"untried":["could not try"]`, "", "channel c: could not try", exitOK},
 		{`"changes":[{"path":"emitters[a].filter","from":"true"}]`, "", "emitters[a].filter", exitOK},
 	} {
@@ -104,5 +112,21 @@ func TestApplyPrintsNoLiteralCredential(t *testing.T) {
 		require.Zero(t, code, errs)
 		require.Contains(t, out, step.shows)
 		require.NotContains(t, out+errs, "hush")
+	}
+}
+
+func TestAnUnsetVariableNeverTurnsASafeguardOff(t *testing.T) {
+	for flags, says := range map[string]string{
+		"--reason --dry-run":             "--reason has no value",
+		"--reason --expect-cluster=prod": "--reason has no value",
+		"--expect-cluster=":              "--expect-cluster is empty",
+	} {
+		f := newFake(t, nil)
+
+		code, _, errs := cli(t, f, onlyChannelC, strings.Fields("channel apply -f - "+flags)...)
+
+		require.Equal(t, exitUsage, code, errs)
+		require.Contains(t, errs, says)
+		require.Empty(t, f.requests)
 	}
 }

@@ -40,7 +40,7 @@ func (a *app) confirm(ctx context.Context, c *client.Client, action string, deta
 	fmt.Fprint(a.stderr, "Continue? [y/N] ")
 	answer, _ := bufio.NewReader(io.LimitReader(a.stdin, 100)).ReadString('\n') // The end of the input means no.
 	if answer = strings.ToLower(strings.TrimSpace(answer)); answer != "y" && answer != "yes" {
-		return errors.New("nothing was changed; answer y, or use --yes")
+		return errors.New("nothing was changed")
 	}
 	return nil
 }

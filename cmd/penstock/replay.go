@@ -223,6 +223,11 @@ func (s *jobStarter) confirmReplay(ctx context.Context, c *client.Client, emitte
 			continue
 		}
 
+		// The job repeats these warnings, but by then it is too late to say no.
+		if !s.yes {
+			s.warnAbout(req.Channel+"/"+req.Emitter, p.Warnings)
+		}
+
 		count := p.Selected
 		if !p.Complete {
 			verb, count = "resend up to", p.Total

@@ -100,12 +100,26 @@ func flagError(cmd *cobra.Command, err error) error {
 	return usageError{err}
 }
 
-// rejectEmptySelectors keeps an unset variable in a script, as in --until "$CUTOFF", from selecting all events.
+// rejectEmptySelectors keeps an unset variable in a script, as in --until "$CUTOFF", from selecting all events or any
+// cluster.
 func rejectEmptySelectors(cmd *cobra.Command) error {
-	for _, name := range []string{"state", "type", "error", "fingerprint", "since", "until", "from", "to"} {
+	for _, name := range []string{"state", "type", "error", "fingerprint", "since", "until", "from", "to", "expect-cluster"} {
 		if flag := cmd.Flag(name); flag != nil && flag.Changed && flag.Value.String() == "" {
 			return usageError{fmt.Errorf("--%s is empty; give it a value, or leave it out", name)}
 		}
 	}
 	return nil
+}
+
+// rejectSwallowedFlags keeps an unset variable without quotes, as in --reason $WHY --dry-run, from turning the next flag into
+// a value.
+func rejectSwallowedFlags(cmd *cobra.Command) (err error) {
+	cmd.Flags().Visit(func(flag *pflag.Flag) {
+		rest, hasDashes := strings.CutPrefix(flag.Value.String(), "--")
+		name, _, _ := strings.Cut(rest, "=")
+		if hasDashes && cmd.Flag(name) != nil {
+			err = usageError{fmt.Errorf("--%s has no value before --%s, perhaps because a shell variable is unset", flag.Name, name)}
+		}
+	})
+	return err
 }

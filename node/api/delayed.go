@@ -290,8 +290,8 @@ func (a channelAPI) movedEvents(have fsm.ChannelInfo, want *spec.Channel) (warni
 			continue
 		}
 		if info, _ := a.deps.Machine.EmitterNamed(have.Index, e.Name); info.Pending > 0 {
-			warnings = append(warnings, fmt.Sprintf("emitter %s: the change of delay or deliver_at also moves the events that wait, up to %s; "+
-				"those whose new time has passed are sent at once", e.Name, humanize.Number(info.Pending)))
+			warnings = append(warnings, fmt.Sprintf("emitter %s: the change of delay or deliver_at reschedules up to %s; "+
+				"those whose new time has passed are sent at once", e.Name, humanize.Count(info.Pending, "waiting event")))
 		}
 	}
 	return warnings

@@ -123,7 +123,7 @@ func (a jobAPI) plan(ctx context.Context, req *apitype.JobRequest) (fsm.Job, *pr
 	isRange := c.FromLog && c.Seq == 0
 	if isRange && from.Spec.Delays() && !req.IncludeCancelled {
 		return j, jobConflict(fmt.Sprintf("emitter %s delays its events, so replaying a range also sends those that were cancelled; "+
-			"accept that with include_cancelled (--include-cancelled), or replay single events", from.Emitter))
+			"accept that with include_cancelled (--include-cancelled)", from.Emitter))
 	}
 	return j, nil
 }
@@ -228,6 +228,11 @@ func (a jobAPI) warnings(j *fsm.Job, p job.Preview) (all []string) {
 	} else if j.FromLog && j.Seq == 0 && target.Order != spec.OrderNone && target.NextSeq > j.Last+1 {
 		all = append(all, fmt.Sprintf("the newest %d events are left out, because the job ends before the emitter's oldest pending event",
 			target.NextSeq-j.Last-1))
+	}
+
+	// A cancelled event never becomes a dead letter, but it stays in the log, and its cancellation misses poison.
+	if target.Spec.Delays() && (!j.Resolves() || j.Force) {
+		all = append(all, "the emitter delays its events, and this replay sends them even if their producer has cancelled them")
 	}
 
 	if j.NewIDs {

@@ -126,7 +126,7 @@ func (s *Service) tryTransform(ctx context.Context, t *Trial, e *spec.Emitter, s
 		t.skip(e.Name, untriedNoEvents)
 	case result.Failures > 0:
 		t.Failed = true
-		t.warnf("emitter %s: its transform fails for %s of the last %s that it selects, which would be poison: %s",
+		t.warnf("emitter %s: an expression fails for %s of the last %s that it selects, which would be poison: %s",
 			e.Name, humanize.Number(result.Failures), humanize.Count(result.Selected, "event"), result.Reason)
 	}
 }

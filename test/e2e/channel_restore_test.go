@@ -108,7 +108,7 @@ func (s *shop) penstock(addr, stdin string, args ...string) (string, error) {
 }
 
 func (s *shop) apply(delay string) {
-	_, err := s.penstock(s.g.nodes[0].HTTP, fmt.Sprintf(shopChannel, s.url, delay), "channel", "apply", "-f", "-")
+	_, err := s.penstock(s.g.nodes[0].HTTP, fmt.Sprintf(shopChannel, s.url, delay), "channel", "apply", "-f", "-", "--yes")
 	require.NoError(s.t, err)
 }
 

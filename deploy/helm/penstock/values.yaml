@@ -89,6 +89,7 @@ channels:
   variables: {}            # the text for each $(NAME) in the files, which must not be empty
   scope: []                # the channels that the files are responsible for: names, or prefixes such as "shop.*"
   prune: false             # delete the channels and emitters in the scope that are in no file, unless they have pending events or dead letters
+  extraArgs: []            # flags for a change that apply would otherwise refuse: --remove-emitters, --ignore-trial or --yes
 
 # Only the nodes may reach each other's Raft and gossip ports. The cluster's network plugin must enforce policies.
 # It is off by default, because policies add up: without clients, it opens the HTTP port that your own policy closes.

@@ -20,6 +20,7 @@
 {{- end }}
 {{- $args = concat $args (list "--prune" "--yes") }}
 {{- end }}
+{{- $args = concat $args $channels.extraArgs }}
 {{- with $channels.files }}
 apiVersion: v1
 kind: ConfigMap
