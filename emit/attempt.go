@@ -64,14 +64,15 @@ func (p *push) launch(batch *trackedBatch, cause string) {
 			d.deliveries, d.gone, d.err = p.run.reader.reload(p.run.attemptCtx, batch.first)
 		}
 
-		tooLate := !requested && p.run.tooLateToSend(batch)
-		if d.err == nil && !d.gone && cause == "" && !tooLate {
+		tooLate := func() bool { return !requested && p.run.tooLateToSend(batch) }
+		if d.err == nil && !d.gone && cause == "" && !tooLate() {
 			d.sent = batch.pushed.permit.Send(p.run.attemptCtx, &Batch{
 				ID:         batch.id,
 				First:      batch.first,
 				Last:       batch.last,
 				Deliveries: d.deliveries,
 				Prior:      prior,
+				TooLate:    tooLate,
 			})
 		}
 		return func() { p.onAttempt(d) }

@@ -105,12 +105,13 @@ func (p *push) sendJoin(j *join, payloads [][]Delivery) attemptDone {
 			return d
 		}
 	}
-	if slices.ContainsFunc(j.members, p.run.tooLateToSend) {
+	tooLate := func() bool { return slices.ContainsFunc(j.members, p.run.tooLateToSend) }
+	if tooLate() {
 		return d
 	}
 
 	first, last := j.members[0], j.members[len(j.members)-1]
-	all := &Batch{ID: first.id, First: first.first, Last: last.last, Deliveries: slices.Concat(payloads...), Joined: true}
+	all := &Batch{ID: first.id, First: first.first, Last: last.last, Deliveries: slices.Concat(payloads...), Joined: true, TooLate: tooLate}
 	d.sent = j.leader.pushed.permit.Send(p.run.attemptCtx, all)
 	return d
 }

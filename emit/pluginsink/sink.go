@@ -102,6 +102,8 @@ func (s *Sink) deliver(ctx context.Context, p *pluginhost.Process, b *sink.Batch
 	switch {
 	case !s.cfg.MaySend():
 		return notMade("this node does not hold the lease, or the emitter is paused or has moved")
+	case b.TooLate != nil && b.TooLate():
+		return notMade("the events have expired while the plugin was starting")
 	case b.Joined && !s.joins.Load():
 		return notMade("the restarted plugin takes only one batch in an attempt")
 	}

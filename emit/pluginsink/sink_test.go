@@ -114,6 +114,15 @@ func TestAnAttemptIsNotMadeIfTheLeaseEndsWhileItsPluginStarts(t *testing.T) {
 	require.Equal(t, "open", b.read("journal"))
 }
 
+func TestAnAttemptIsNotMadeIfItsEventsExpireWhileItsPluginStarts(t *testing.T) {
+	b := start(t, testplugin.Config{}, spec.Plugin{})
+	batch := &sink.Batch{ID: "c", First: 1, Last: 1, Deliveries: []sink.Delivery{{Seq: 1, Event: event.Event{ID: "a"}}}}
+	batch.TooLate = func() bool { return b.read("journal") != "" }
+
+	require.True(t, b.Deliver(t.Context(), batch).NotMade)
+	require.Equal(t, "open", b.read("journal"))
+}
+
 // The process before it may have been a version that joins.
 func TestAPluginThatDoesNotJoinBatchesGetsNoJoinedAttempt(t *testing.T) {
 	b := start(t, testplugin.Config{}, spec.Plugin{})

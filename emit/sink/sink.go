@@ -78,6 +78,9 @@ type Batch struct {
 	Cancellable bool
 	// Joined is set, only for a Joiner, if Deliveries come from several batches. ID is then that of the first.
 	Joined bool
+	// TooLate, if set, reports whether the events have expired since the attempt began. A sink that had to wait before it
+	// could send should ask, and return NotMade if so.
+	TooLate func() bool
 
 	// Replay is set if the events are dead letters or poison.
 	Replay bool
