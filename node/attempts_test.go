@@ -21,6 +21,24 @@ func (in *incident) page(method, address string) string {
 	return html
 }
 
+func TestALoginPageStandsOutAmongSuccessfulAttempts(t *testing.T) {
+	withIncident(t, "none", func(t *testing.T, in *incident) {
+		in.respondWith(func(w http.ResponseWriter, _, _ string) { fmt.Fprint(w, "<html>PRIVATE</html>") })
+		in.send(1, "order.paid")
+		time.Sleep(8 * time.Second)
+
+		attempts := ask[apitype.EmitterDetail](in.running, "GET /v1/emitters/orders/billing", "").RecentAttempts
+		require.Len(t, attempts, 1)
+		require.Equal(t, &apitype.ResponseContent{MediaType: "text/html", Bytes: 20}, attempts[0].Content)
+
+		for _, address := range []string{"event?channel=orders&position=" + attempts[0].Position.String(), "emitter?channel=orders&name=billing"} {
+			page := in.page("GET", address)
+			require.Contains(t, page, "20 bytes of text/html")
+			require.NotContains(t, page, "PRIVATE")
+		}
+	})
+}
+
 func TestAnEventAndItsEmitterShowEveryAttempt(t *testing.T) {
 	withIncident(t, "none", func(t *testing.T, in *incident) {
 		time.Sleep(10 * time.Second) // the history has begun

@@ -1,6 +1,9 @@
 package apitype
 
-import "time"
+import (
+	"fmt"
+	"time"
+)
 
 // The states of an Emitter. docs/reference/retries.md explains them.
 const (
@@ -72,15 +75,17 @@ const AttemptLease = "lease"
 // Attempt is one request to a destination, or one receive of a queue.
 //
 // The node that made an attempt keeps its details in memory, until it restarts or newer attempts displace them. The log and
-// the dead letters record less, so an attempt that is only known from them has no Node, Took, Events or Position.
+// the dead letters record less, so an attempt that is only known from them has no Node, Took, Content, Events or Position.
 type Attempt struct {
 	At     time.Time `json:"at"` // its start, or its end if it has no Node
 	Took   Duration  `json:"took,omitempty"`
 	Result string    `json:"result"`           // delivered, lease, or the class of the failure
 	Status int       `json:"status,omitempty"` // of an HTTP response
 	Error  string    `json:"error,omitempty"`  // in Penstock's own words
-	// Response is the beginning of the destination's response to a failed attempt. Only a consumer of the channel gets it,
-	// and only when it asks about one event.
+	// Content describes the body of an HTTP response, whether or not the attempt succeeded.
+	Content *ResponseContent `json:"content,omitempty"`
+	// Response is the beginning of the destination's response to a failed attempt, or the target of a redirect. Only a
+	// consumer of the channel gets it, and only when it asks about one event.
 	Response string `json:"response,omitempty"`
 	Replay   bool   `json:"replay,omitempty"`
 	Node     string `json:"node,omitempty"`
@@ -91,6 +96,34 @@ type Attempt struct {
 	// log has the event.
 	EventID   string `json:"event_id,omitempty"`
 	EventType string `json:"event_type,omitempty"`
+}
+
+// ResponseContent describes the body of a destination's response without quoting it.
+type ResponseContent struct {
+	// MediaType is a well-known type such as text/html or application/json, or else "other". It is empty if there was none.
+	MediaType string `json:"media_type,omitempty"`
+	Bytes     uint32 `json:"bytes"`
+	// AtLeast means that the body may be longer than Bytes, because Penstock stopped reading it.
+	AtLeast bool `json:"at_least,omitempty"`
+}
+
+// String returns a description such as "5120 bytes of text/html".
+func (c ResponseContent) String() string {
+	text := fmt.Sprint(c.Bytes, " bytes")
+	if c.Bytes == 1 {
+		text = "1 byte"
+	}
+	if c.AtLeast {
+		text = "at least " + text
+	}
+
+	switch c.MediaType {
+	case "":
+		return text
+	case "other":
+		return text + " of an uncommon type"
+	}
+	return text + " of " + c.MediaType
 }
 
 // Queue is the owner's view of a queue. Waiting, Leased and Delayed add up to the ledger's pending events.

@@ -13,7 +13,7 @@ import (
 // attemptTimeLayout is the layout for the time of an attempt. It has milliseconds, because attempts follow each other closely.
 const attemptTimeLayout = "2006-01-02T15:04:05.000Z07:00"
 
-// attemptResult describes how an attempt ended, for example "delivered, status 200".
+// attemptResult describes how an attempt ended, for example "delivered, status 200, 512 bytes of text/html".
 func attemptResult(a apitype.Attempt) string {
 	text := a.Result
 	if a.Error != "" {
@@ -22,6 +22,9 @@ func attemptResult(a apitype.Attempt) string {
 		text += fmt.Sprint(", status ", a.Status)
 	}
 
+	if a.Content != nil {
+		text += ", " + a.Content.String()
+	}
 	if a.Replay {
 		text += " (a replay)"
 	}

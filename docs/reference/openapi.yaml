@@ -5350,12 +5350,14 @@ components:
         - version
       type: object
     Attempt:
-      description: Attempt is one request to a destination, or one receive of a queue. The node that made an attempt keeps its details in memory, until it restarts or newer attempts displace them. The log and the dead letters record less, so an attempt that is only known from them has no Node, Took, Events or Position.
+      description: Attempt is one request to a destination, or one receive of a queue. The node that made an attempt keeps its details in memory, until it restarts or newer attempts displace them. The log and the dead letters record less, so an attempt that is only known from them has no Node, Took, Content, Events or Position.
       properties:
         at:
           description: its start, or its end if it has no Node
           format: date-time
           type: string
+        content:
+          $ref: '#/components/schemas/ResponseContent'
         error:
           description: in Penstock's own words
           type: string
@@ -5379,7 +5381,7 @@ components:
         replay:
           type: boolean
         response:
-          description: Response is the beginning of the destination's response to a failed attempt. Only a consumer of the channel gets it, and only when it asks about one event.
+          description: Response is the beginning of the destination's response to a failed attempt, or the target of a redirect. Only a consumer of the channel gets it, and only when it asks about one event.
           type: string
         result:
           description: delivered, lease, or the class of the failure
@@ -8289,6 +8291,22 @@ components:
       required:
         - log_bytes
         - log_limit_bytes
+      type: object
+    ResponseContent:
+      description: ResponseContent describes the body of a destination's response without quoting it.
+      properties:
+        at_least:
+          description: AtLeast means that the body may be longer than Bytes, because Penstock stopped reading it.
+          type: boolean
+        bytes:
+          format: int64
+          minimum: 0
+          type: integer
+        media_type:
+          description: MediaType is a well-known type such as text/html or application/json, or else "other". It is empty if there was none.
+          type: string
+      required:
+        - bytes
       type: object
     RestoreBatch:
       additionalProperties: false

@@ -179,6 +179,8 @@ type Result struct {
 
 	// Status is the HTTP status, 0 where there is none.
 	Status int
+	// Content describes the body of the HTTP response, if there is a Status.
+	Content Content
 	// Class determines how a failure is handled.
 	Class delivery.Class
 	// RetryAfter is the delay requested by the destination, or 0.

@@ -32,6 +32,11 @@ type Attempt struct {
 	Status   int            `json:"status,omitempty"`
 	Reason   string         `json:"reason,omitempty"`
 	Replay   bool           `json:"replay,omitempty"`
+
+	// These are the values of the response's sink.Content.
+	MediaType    string `json:"media_type,omitempty"`
+	Bytes        uint32 `json:"bytes,omitempty"`
+	BytesAtLeast bool   `json:"bytes_at_least,omitempty"`
 }
 
 // Totals count the attempts of one emitter on this node. They only rise, until Recent forgets the emitter.
@@ -80,6 +85,7 @@ type record struct {
 	members     bitmap // nil if the attempt had all events from first to last
 	failed      bitmap // nil if its result holds for all members
 	reason      string
+	content     sink.Content
 	events      uint32
 	status      uint16
 	class       delivery.Class
@@ -108,6 +114,7 @@ func newRecord(b *sink.Batch, result *sink.Result) record {
 		last:     head.Seq,
 		events:   uint32(len(b.Deliveries)),
 		status:   uint16(result.Status),
+		content:  result.Content,
 	}
 	for i := range b.Deliveries {
 		r.first = min(r.first, b.Deliveries[i].Seq)
@@ -146,6 +153,10 @@ func (r *record) attempt() Attempt {
 		Status:   int(r.status),
 		Reason:   r.reason,
 		Replay:   r.replay,
+
+		MediaType:    r.content.MediaType(),
+		Bytes:        r.content.Bytes,
+		BytesAtLeast: r.content.AtLeast,
 	}
 }
 

@@ -6,7 +6,10 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
+	"regexp"
 	"strconv"
+	"strings"
 	"time"
 
 	"penstock/emit/sink"
@@ -31,35 +34,45 @@ var (
 	errBodyIncomplete = errors.New("the body did not arrive in full")
 )
 
-// readResponse reads and closes the body. cancel must end the request.
-func (s *Sink) readResponse(resp *http.Response, cancel context.CancelFunc) expr.Response {
+// readResponse reads, describes and closes the body. cancel must end the request.
+func (s *Sink) readResponse(resp *http.Response, cancel context.CancelFunc) (expr.Response, sink.Content) {
 	defer resp.Body.Close()
 	response := expr.Response{Status: resp.StatusCode, Header: resp.Header}
+	contentType := resp.Header.Get("Content-Type")
 	if resp.ContentLength == 0 {
-		return response
+		return response, sink.NewContent(contentType, 0)
 	}
 
-	if s.classifier != nil && s.classifier.ReadsBody() {
-		var err error
-		response.Body, err = io.ReadAll(io.LimitReader(resp.Body, maxClassifiedBytes+1))
-		if err != nil {
-			response.BodyErr = errBodyIncomplete // The text of err may quote the response.
-		} else if len(response.Body) > maxClassifiedBytes {
-			response.BodyErr = errBodyTooLarge
-		}
-		return response
+	// A body that cannot change the outcome gets little time.
+	classified := s.classifier != nil && s.classifier.ReadsBody()
+	limit := int64(maxClassifiedBytes + 1)
+	if !classified {
+		limit = drainedBytes
+		timer := time.AfterFunc(drainTime, cancel)
+		defer timer.Stop()
 	}
 
-	// The body cannot change the outcome, so it gets little time, and errors do not matter.
-	timer := time.AfterFunc(drainTime, cancel)
-	defer timer.Stop()
-	body := io.LimitReader(resp.Body, drainedBytes)
+	var err error
+	body := &io.LimitedReader{R: resp.Body, N: limit}
 	if isSuccess(resp.StatusCode) && s.classifier == nil && !s.quoteSuccess {
-		_, _ = io.Copy(io.Discard, body)
+		_, err = io.Copy(io.Discard, body)
 	} else {
-		response.Body, _ = io.ReadAll(body)
+		response.Body, err = io.ReadAll(body)
 	}
-	return response
+
+	reachedLimit := body.N == 0
+	if classified && err != nil {
+		response.BodyErr = errBodyIncomplete // The text of err may quote the response.
+	} else if classified && reachedLimit {
+		response.BodyErr = errBodyTooLarge
+	}
+
+	if resp.ContentLength > 0 {
+		return response, sink.NewContent(contentType, resp.ContentLength)
+	}
+	content := sink.NewContent(contentType, limit-body.N)
+	content.AtLeast = err != nil || reachedLimit
+	return response, content
 }
 
 // judge turns a response into the result of its attempt. ctx must not have the attempt's timeout, because a response that
@@ -89,9 +102,33 @@ func (s *Sink) judge(ctx context.Context, t *target, response expr.Response) sin
 		result = sink.Result{OK: true, Status: response.Status}
 	}
 	if result.Status != 0 && (!result.OK || s.quoteSuccess) { // A proxy's own rejection has no status.
-		result.Body = t.scrub(string(response.Body))
+		result.Body = t.quote(response)
 	}
 	return result
+}
+
+var loginInURL = regexp.MustCompile(`//[^/]*@`)
+
+// quote returns what consumers see of a response. For a redirect that is the host and path that it points to. The rest of
+// the address often holds a session, and the body usually just repeats it.
+func (t *target) quote(response expr.Response) untrusted.Text {
+	location := response.Header.Get("Location")
+	if !isRedirect(response.Status) || location == "" {
+		return t.scrub(string(response.Body))
+	}
+
+	// Hide secrets before cutting, because only whole ones are recognized.
+	location = t.scrub(location).For(true)
+	if end := strings.IndexAny(location, "?#"); end >= 0 {
+		location = location[:end]
+	}
+	location, _, _ = strings.Cut(loginInURL.ReplaceAllString(location, "//"), ";")
+
+	sameHost := strings.HasPrefix(location, "/") && !strings.HasPrefix(location, "//")
+	if own, err := url.Parse(t.url); err == nil && sameHost {
+		location = own.Scheme + "://" + own.Host + location
+	}
+	return t.scrub("Location: " + location)
 }
 
 // classOf returns the class of a response, which is ClassNone for a success, and what to add to its reason.
@@ -144,6 +181,8 @@ func (s *Sink) evaluate(ctx context.Context, t *target, response expr.Response) 
 
 func isSuccess(status int) bool { return status >= 200 && status < 300 }
 
+func isRedirect(status int) bool { return status >= 300 && status < 400 }
+
 // usualClass returns the class of a response by its status, which is ClassNone for a success. Redirects are permanent,
 // because they are never followed and an operator must fix the URL. Unusual statuses are transient, because a retry loses
 // nothing.
@@ -176,7 +215,7 @@ func statusReason(status int) string {
 	if name := http.StatusText(status); name != "" {
 		text += " " + name
 	}
-	if status >= 300 && status < 400 {
+	if isRedirect(status) {
 		text += " (redirects are not followed)"
 	}
 	return text

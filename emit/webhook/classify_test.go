@@ -68,8 +68,10 @@ func TestAFailureInsideASuccessfulResponseIsAFailure(t *testing.T) {
 
 func TestAnyStatusCanBeASuccess(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		require.Equal(t, sink.Result{OK: true, Status: 404}, resultOf(t, withJSON(404, "<gone>"), classifying(byOK)))
-		require.Equal(t, sink.Result{OK: true, Status: 200}, resultOf(t, withJSON(200, `{"ok":true}`), classifying(byOK)))
+		for status, body := range map[int]string{404: "<gone>", 200: `{"ok":true}`} {
+			want := sink.Result{OK: true, Status: status, Content: sink.NewContent("application/json", int64(len(body)))}
+			require.Equal(t, want, resultOf(t, withJSON(status, body), classifying(byOK)))
+		}
 	})
 }
 

@@ -80,7 +80,7 @@ func appendDataArray(dst []byte, b *sink.Batch) []byte {
 // its key is parked. The requests share the timeout of one attempt, and the next attempt gets only the events that are left.
 func (s *Sink) deliverEach(ctx context.Context, b *sink.Batch) sink.Result {
 	deadline := time.Now().Add(s.timeout)
-	var failed sink.Result
+	var failed, succeeded sink.Result
 	sent := false
 	failures := map[uint64]sink.Failure{}
 
@@ -88,6 +88,7 @@ func (s *Sink) deliverEach(ctx context.Context, b *sink.Batch) sink.Result {
 		result := s.send(ctx, single(b, i), deadline)
 		sent = sent || (!result.Unsent && !result.NotMade)
 		if result.OK {
+			succeeded = result
 			continue
 		}
 		if i == 0 && result.Class != delivery.ClassPoison && result.Class != delivery.ClassPermanent {
@@ -112,7 +113,7 @@ func (s *Sink) deliverEach(ctx context.Context, b *sink.Batch) sink.Result {
 	}
 
 	if len(failures) == 0 {
-		return sink.Result{OK: true}
+		return sink.Result{OK: true, Status: succeeded.Status, Content: succeeded.Content}
 	}
 	failed.NotMade = false // some events have a result
 	failed.Unsent = !sent

@@ -195,7 +195,11 @@ func (s *Sink) send(attemptCtx context.Context, b *sink.Batch, deadline time.Tim
 		}
 	}
 
-	result := s.judge(attemptCtx, &t, s.readResponse(resp, cancel))
+	response, content := s.readResponse(resp, cancel)
+	result := s.judge(attemptCtx, &t, response)
+	if result.Status != 0 {
+		result.Content = content
+	}
 
 	// After repeated failures the pool connects anew, in case the destination has moved. These responses show that it has not.
 	rightServer := result.OK || result.Class == delivery.ClassRateLimited || isSuccess(resp.StatusCode)

@@ -44,8 +44,13 @@ func (a attemptRow) Label() string {
 	return capital(a.Result)
 }
 
-// Reason is the error without the status that Label shows.
-func (a attemptRow) Reason() string { return strings.TrimPrefix(a.Error, a.Label()+" ") }
+// Reason is the error without the status that Label shows. For a success, it describes the response instead.
+func (a attemptRow) Reason() string {
+	if a.Error == "" && a.Content != nil {
+		return a.Content.String()
+	}
+	return strings.TrimPrefix(a.Error, a.Label()+" ")
+}
 
 // Tone returns the CSS class of the result.
 func (a attemptRow) Tone() string {
@@ -86,6 +91,9 @@ func (a attemptRow) step() step {
 		s.Title += " failed"
 	}
 
+	if a.Content != nil {
+		s.Text += " The response had " + a.Content.String() + "."
+	}
 	if a.Events > 1 {
 		s.Text += fmt.Sprintf(" The batch contained %d events.", a.Events)
 	}

@@ -87,6 +87,9 @@ func attemptOf(a target.Attempt, node string) apitype.Attempt {
 		Status:   a.Status,
 		Error:    a.Reason,
 	}
+	if a.Status != 0 {
+		out.Content = &apitype.ResponseContent{MediaType: a.MediaType, Bytes: a.Bytes, AtLeast: a.BytesAtLeast}
+	}
 	if a.Class != delivery.ClassNone {
 		out.Result = a.Class.String()
 	}
