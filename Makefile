@@ -76,9 +76,10 @@ test-kubernetes: kubernetes-deps build ## the Kubernetes manual on real kubelets
 	test/kubernetes/cluster/run.sh $(CURDIR)/bin/servers/kubernetes-$(KUBERNETES) $(ARGS)
 
 RUFF     := bin/servers/ruff/bin/ruff format --no-cache client/python/penstock
-PRETTIER := bin/servers/prettier/node_modules/.bin/prettier client/typescript/lib client/typescript/penstock.d.ts
+PRETTIER := bin/servers/prettier/node_modules/.bin/prettier client/typescript/lib client/typescript/penstock.d.ts \
+	node/console/static tools/site/manual.css
 
-format: format-deps ## format the Go code, and the libraries for Python and TypeScript
+format: format-deps ## format the Go code, the libraries for Python and TypeScript, and the style sheets and scripts
 	@"$$($(GO) env GOROOT)/bin/gofmt" -w $$(git ls-files '*.go')
 	$(RUFF)
 	$(PRETTIER) --write

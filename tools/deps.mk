@@ -49,7 +49,7 @@ client-deps:
 	@{ command -v node && command -v npm; } >/dev/null || $(APT_INSTALL) nodejs npm
 	@$(INSTALL) typescript mypy fastify flask
 
-# The formatters of those two clients.
+# The formatters of those two clients. Prettier also formats the style sheets and the script of the console.
 format-deps:
 	@$(APT_INSTALL) python3-venv
 	@$(INSTALL) ruff prettier

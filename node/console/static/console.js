@@ -7,7 +7,13 @@ const respondWithin = 15000;
 
 addEventListener("keydown", (event) => {
   const search = document.getElementById("search");
-  if (event.key === "/" && search && !event.ctrlKey && !event.metaKey && !event.target.matches("input, textarea, select")) {
+  if (
+    event.key === "/" &&
+    search &&
+    !event.ctrlKey &&
+    !event.metaKey &&
+    !event.target.matches("input, textarea, select")
+  ) {
     event.preventDefault();
     search.focus();
   }
@@ -38,8 +44,10 @@ addEventListener("click", async (event) => {
   const source = button.dataset.copy ? document.getElementById(button.dataset.copy) : button.nextElementSibling;
   const label = button.querySelector("[aria-live]") ?? button;
   label.dataset.original ??= label.textContent;
-  label.textContent = await copy(source) ? "Copied" : "Selected: press Ctrl+C";
-  setTimeout(() => { label.textContent = label.dataset.original; }, 2000);
+  label.textContent = (await copy(source)) ? "Copied" : "Selected: press Ctrl+C";
+  setTimeout(() => {
+    label.textContent = label.dataset.original;
+  }, 2000);
 });
 
 // Only the browser knows the path prefix of a proxy.
@@ -50,9 +58,11 @@ for (const address of document.querySelectorAll("[data-path]")) {
 // inUse reports whether a person is using the part: new content would take it away from under their hands.
 function inUse(part) {
   const selection = getSelection();
-  return part.matches(":focus-visible") ||
+  return (
+    part.matches(":focus-visible") ||
     part.querySelector(":focus-visible, details[open], a:hover, button:hover, summary:hover") !== null ||
-    (!selection.isCollapsed && selection.containsNode(part, true));
+    (!selection.isCollapsed && selection.containsNode(part, true))
+  );
 }
 
 function update(part, fresh) {
@@ -65,7 +75,9 @@ function update(part, fresh) {
   } else if (part.innerHTML !== fresh.innerHTML) {
     const lefts = Array.from(part.querySelectorAll(".scroll"), (box) => box.scrollLeft);
     part.replaceChildren(...fresh.childNodes);
-    part.querySelectorAll(".scroll").forEach((box, i) => { box.scrollLeft = lefts[i] ?? 0; });
+    part.querySelectorAll(".scroll").forEach((box, i) => {
+      box.scrollLeft = lefts[i] ?? 0;
+    });
   }
 }
 
@@ -73,9 +85,11 @@ function update(part, fresh) {
 function apply(page) {
   const parts = Array.from(document.querySelectorAll("[data-live]"));
   const free = parts.filter((part) => !inUse(part));
-  const anchor = parts.find((part) => !free.includes(part) && main.contains(part)) ??
-    Array.from(main.querySelectorAll("[data-live]:not([data-live=tail]), [data-live=tail] > tr"))
-      .find((part) => scrollY > 0 && part.getBoundingClientRect().top >= 0);
+  const anchor =
+    parts.find((part) => !free.includes(part) && main.contains(part)) ??
+    Array.from(main.querySelectorAll("[data-live]:not([data-live=tail]), [data-live=tail] > tr")).find(
+      (part) => scrollY > 0 && part.getBoundingClientRect().top >= 0,
+    );
   const top = anchor?.getBoundingClientRect().top;
   for (const part of free) {
     const fresh = page.getElementById(part.id);
@@ -117,14 +131,20 @@ async function refresh() {
   clearTimeout(timer);
   const slow = setTimeout(() => show("warn", `Waiting · ${age()} old`), 3000);
   try {
-    const response = await fetch(main.dataset.from || location.href,
-      { headers: { "Penstock-Refresh": "1" }, signal: AbortSignal.timeout(respondWithin) });
+    const response = await fetch(main.dataset.from || location.href, {
+      headers: { "Penstock-Refresh": "1" },
+      signal: AbortSignal.timeout(respondWithin),
+    });
     const page = new DOMParser().parseFromString(await response.text(), "text/html");
     if (response.redirected) {
       main.dataset.every = 0;
       show("dead", "", "Your session has ended. Reload the page to log in.");
     } else if (!response.ok) {
-      show("dead", `Not live · ${age()} old`, `${page.querySelector("main h1")?.textContent ?? "The node is not responding"}.`);
+      show(
+        "dead",
+        `Not live · ${age()} old`,
+        `${page.querySelector("main h1")?.textContent ?? "The node is not responding"}.`,
+      );
     } else if (apply(page)) {
       freshAt = Date.now();
       show("delivered", "Live");
