@@ -15,16 +15,11 @@ type idleState struct {
 	// Control.Status responds from these fields, so that it need not wake the Run.
 	status Status
 	began  time.Time
-	lease  Lease
 }
 
 func (idle *idleState) currentStatus() Status {
 	s := idle.status
 	s.RunsFor = time.Since(idle.began)
-	s.Blocked = ""
-	if !idle.lease.Valid() {
-		s.Blocked = withoutLease
-	}
 	return s
 }
 
@@ -36,7 +31,7 @@ func (r *runner) watchIdle() *idleState {
 		return nil
 	}
 
-	idle := &idleState{attempted: r.deps.Target.AttemptEnded(), began: r.began, lease: r.deps.Lease}
+	idle := &idleState{attempted: r.deps.Target.AttemptEnded(), began: r.began}
 	if r.cfg.Accepted != nil {
 		idle.accepted = r.cfg.Accepted()
 	}

@@ -61,7 +61,7 @@ func TestAnEmitterWithoutALeaseSleepsUntilItsRenewal(t *testing.T) {
 		require.Equal(t, before, testutil.ToFloat64(m.wakeups))
 		s, err := control.Status(t.Context())
 		require.NoError(t, err)
-		require.NotEmpty(t, s.Blocked)
+		require.Empty(t, s.Blocked, "a missing lease is the node's trouble")
 
 		w.add(1)
 		time.Sleep(1210 * time.Millisecond)

@@ -49,7 +49,11 @@ func TestAnEmitterNoticesEveryLossOfItsLeaseAtOnce(t *testing.T) {
 		for range 3 {
 			time.Sleep(110 * time.Millisecond)
 			w.setLease(false)
-			require.NotEmpty(t, w.statusAt(0).Blocked)
+			synctest.Wait()
+
+			noticed := make(chan bool, 1)
+			require.NoError(t, w.control.call(t.Context(), func(r *runner) { noticed <- r.leaseLost }))
+			require.True(t, <-noticed)
 			w.setLease(true)
 		}
 	})

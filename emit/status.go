@@ -50,7 +50,8 @@ type Status struct {
 	Limited  int     `json:"limited,omitempty"`  // batches whose last attempt was rate-limited
 	Pace     float64 `json:"pace,omitempty"`     // as in Waiting
 
-	// Blocked is the reason why the emitter starts nothing, whatever the destination does.
+	// Blocked is the reason why the emitter starts nothing, whatever the destination does. A missing lease is left
+	// out, because the node reports that once for all its emitters.
 	Blocked       string `json:"blocked,omitempty"`
 	OutOfCapacity bool   `json:"out_of_capacity,omitempty"` // as in Waiting
 	FullOfDelayed bool   `json:"full_of_delayed,omitempty"` // as in Waiting
@@ -87,9 +88,6 @@ func (r *runner) batchesBehind(head *trackedBatch) (most int) {
 	return most
 }
 
-// withoutLease is a reason for Status.Blocked.
-const withoutLease = "its node has no contact with a leader"
-
 // Status describes the Run. It does not wake an idle one.
 func (c *Control) Status(ctx context.Context) (Status, error) {
 	if idle := c.idle.Load(); idle != nil {
@@ -118,10 +116,7 @@ func (r *runner) status(now time.Time) Status {
 		s.noteWaiting(overdue, r.delays.nextDue())
 	}
 
-	switch {
-	case r.leaseLost:
-		s.Blocked = withoutLease
-	case r.letters.blocked:
+	if r.letters.blocked {
 		s.Blocked = "it cannot write dead letters: " + r.letters.cause
 	}
 	return s

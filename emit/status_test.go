@@ -133,9 +133,7 @@ func TestTheStatusNamesWhatBlocksTheEmitterForAsLongAsItDoes(t *testing.T) {
 		w.add(1)
 		defer noError(t, w.start(config()))
 		require.Equal(t, "it cannot write dead letters: rejected", w.statusAt(time.Second).Blocked)
-		w.setLease(false)
-		require.Contains(t, w.statusAt(time.Second).Blocked, "no contact with a leader")
-		w.set(func() { w.write, w.valid = nil, true })
+		w.set(func() { w.write = nil })
 		require.Empty(t, w.statusAt(10*time.Second).Blocked)
 	})
 }

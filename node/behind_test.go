@@ -152,7 +152,7 @@ func TestARejectedSecretIsNamedAndIsNoOutage(t *testing.T) {
 	withShop(t, "none", "", func(t *testing.T, s *shop) {
 		s.respondWith(func(w http.ResponseWriter, _, _ string) { w.WriteHeader(http.StatusUnauthorized) })
 		s.sellFor(time.Minute)
-		require.Contains(t, s.finds("credentials-rejected", apitype.Critical, apitype.EmitterFailing), "rejects its credentials")
+		require.Contains(t, s.finds("credentials-rejected", apitype.Warning, apitype.EmitterFailing), "rejects its credentials")
 		s.fix()
 		s.sellFor(time.Minute)
 		s.requireWell()
@@ -160,7 +160,7 @@ func TestARejectedSecretIsNamedAndIsNoOutage(t *testing.T) {
 		s.url += "/${env:PENSTOCK_SECRET_UNSET}"
 		s.apply("", "")
 		s.sellFor(10 * time.Second)
-		require.Contains(t, s.finds("credentials-rejected", apitype.Critical, apitype.EmitterFailing), "Check ${env:PENSTOCK_SECRET_UNSET} on")
+		require.Contains(t, s.finds("credentials-rejected", apitype.Warning, apitype.EmitterFailing), "Check ${env:PENSTOCK_SECRET_UNSET} on")
 	})
 }
 

@@ -125,7 +125,7 @@ var (
 		begin:    billingResponds(502, "no upstream"),
 		within:   failureNamedWithin,
 		kind:     "destination-down",
-		severity: apitype.Critical,
+		severity: apitype.Warning,
 		says:     []string{"orders/billing", "502"},
 	}
 	revokedToken = trouble{
@@ -167,7 +167,7 @@ var troubles = []trouble{
 		fix:      retryBilling,
 		within:   failureNamedWithin,
 		kind:     "credentials-rejected",
-		severity: apitype.Critical,
+		severity: apitype.Warning,
 		says:     []string{"orders/billing", "401", "bad signature"},
 	},
 	{
@@ -182,7 +182,7 @@ var troubles = []trouble{
 		fix:      func(p *pilot) { restoreOrders(p); retryBilling(p) },
 		within:   failureNamedWithin,
 		kind:     "credentials-rejected",
-		severity: apitype.Critical,
+		severity: apitype.Warning,
 		says:     []string{"orders/billing", "the token server responded with 401", "secrets/client"},
 	},
 	{
@@ -228,7 +228,7 @@ var troubles = []trouble{
 		fix:      retryBilling,
 		within:   failureNamedWithin,
 		kind:     "destination-down",
-		severity: apitype.Critical,
+		severity: apitype.Warning,
 		says:     []string{"orders/billing", "no such host"},
 	},
 	{
@@ -240,7 +240,7 @@ var troubles = []trouble{
 		},
 		within:   failureNamedWithin,
 		kind:     "destination-down",
-		severity: apitype.Critical,
+		severity: apitype.Warning,
 		says:     []string{"orders/billing", "expired"},
 	},
 	{

@@ -29,7 +29,7 @@ type Status struct {
 
 // The severities of findings.
 const (
-	Critical = "critical" // events are rejected, lost or not delivered, or one more fault stops the cluster
+	Critical = "critical" // events are late, lost or rejected, or one more fault stops the cluster
 	Warning  = "warning"
 )
 

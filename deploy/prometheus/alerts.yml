@@ -1,22 +1,29 @@
 # Each alert has its entry in docs/operate/runbook.md, and its test in alerts_test.yml.
 # Replace https://penstock.example throughout with the address of your copy of the manual.
+# The rules need Prometheus 2.42 or later. alertmanager.yml has a route that groups their alerts into pages.
 groups:
-  # The nodes decide what is wrong, and for how long it must be so. Each node exports the findings of the whole cluster.
+  # The nodes decide what is wrong, and how serious it is. Each node exports the findings of the whole cluster.
   # The kinds that these two rules leave out have rules of their own below.
+  # "for" lets a restart or an election pass, and "keep_firing_for" keeps a relapse from raising a second alert.
+  # Under a per-minute rate limit, a finding may come and go. max_over_time keeps those gaps from restarting "for".
   - name: penstock-findings
     rules:
       - alert: PenstockCriticalFinding
         expr: |
           max by (job, problem, channel, emitter, source) (penstock_finding{severity="critical",problem!~"node|elected-in-doubt"})
+          or max by (job, problem, channel, emitter, source) (max_over_time(penstock_finding{severity="critical",problem=~"delivery|ingest|dead-letters"}[1m]))
           or max by (job, problem, node) (penstock_finding{severity="critical",problem="node"})
+        for: 2m
+        keep_firing_for: 5m
         labels:
           severity: critical
         # The kind and the affected nodes can change during an incident, so they are looked up instead of being labels.
-        # The second lookup of the kind lets a critical finding win over a warning about the same problem.
+        # The first lookup of the kind covers a gap, and the last lets a critical finding win over a warning about the same problem.
         annotations: &finding
           summary: |-
             {{- $series := printf "penstock_finding{job=%q,problem=%q,channel=%q,emitter=%q,source=%q,node=~%q}" $labels.job $labels.problem $labels.channel $labels.emitter $labels.source (or $labels.node ".*") -}}
             {{- $kind := $labels.problem -}}
+            {{- range query (printf "max by (kind) (max_over_time(%s[1m]))" $series) | sortByLabel "kind" }}{{ $kind = .Labels.kind }}{{ end -}}
             {{- range query (printf "max by (kind) (%s)" $series) | sortByLabel "kind" }}{{ $kind = .Labels.kind }}{{ end -}}
             {{- range query (printf "max by (kind) (%s and penstock_finding{severity='critical'})" $series) | sortByLabel "kind" }}{{ $kind = .Labels.kind }}{{ end -}}
             {{- with $labels.channel }}{{ . }}{{ with or $labels.emitter $labels.source }}/{{ . }}{{ end }}: {{ end -}}
@@ -99,24 +106,29 @@ groups:
             {{- else }}Penstock reports {{ $kind }}.{{ end -}}
             {{- /* End of the sentences. */ -}}
             {{- range query (printf "max by (node) (%s)" $series) | sortByLabel "node" }}{{ with .Labels.node }} ({{ . }}){{ end }}{{ end -}}
-          description: "Run penstock status for the cause, the figures and the next command. The alert ends five minutes after the finding."
+          description: "Run penstock status for the cause, the figures and the next command. The alert ends about five minutes after the finding."
           runbook_url: |-
             {{- $series := printf "penstock_finding{job=%q,problem=%q,channel=%q,emitter=%q,source=%q,node=~%q}" $labels.job $labels.problem $labels.channel $labels.emitter $labels.source (or $labels.node ".*") -}}
             {{- $kind := $labels.problem -}}
+            {{- range query (printf "max by (kind) (max_over_time(%s[1m]))" $series) | sortByLabel "kind" }}{{ $kind = .Labels.kind }}{{ end -}}
             {{- range query (printf "max by (kind) (%s)" $series) | sortByLabel "kind" }}{{ $kind = .Labels.kind }}{{ end -}}
             {{- range query (printf "max by (kind) (%s and penstock_finding{severity='critical'})" $series) | sortByLabel "kind" }}{{ $kind = .Labels.kind }}{{ end -}}
             https://penstock.example/docs/operate/runbook.html#{{ $kind }}
-      # A node that has just restarted may export a warning for an incident that the others remember as critical.
+      # A node that has just restarted may export a warning for an incident that the others see as critical.
       - alert: PenstockWarningFinding
         expr: |
           (
-            max by (job, problem, channel, emitter, source) (penstock_finding{severity="warning",problem!~"node|dead-letters|poison|frequent-takeovers"})
+            (
+              max by (job, problem, channel, emitter, source) (penstock_finding{severity="warning",problem!~"node|dead-letters|poison|frequent-takeovers"})
+              or max by (job, problem, channel, emitter, source) (max_over_time(penstock_finding{severity="warning",problem=~"delivery|ingest"}[1m]))
+            )
             unless max by (job, problem, channel, emitter, source) (penstock_finding{severity="critical"})
           ) or (
             max by (job, problem, node) (penstock_finding{severity="warning",problem="node"})
             unless max by (job, problem, node) (penstock_finding{severity="critical"})
           )
         for: 5m
+        keep_firing_for: 5m
         labels:
           severity: warning
         annotations: *finding

@@ -14,47 +14,47 @@ tests:
       - series: 'penstock_finding{job="p",instance="a",kind="node-silent",problem="node",severity="critical",node="n3"}'
         values: '1x9'
     alert_rule_test:
-      - eval_time: 1m
-        alertname: PenstockCriticalFinding
-        exp_alerts:
-          - exp_labels: {job: p, severity: critical, problem: delivery, channel: c, emitter: e}
-            exp_annotations:
-              summary: "c/e: The destination is down, so events are waiting."
-              description: "Run penstock status for the cause, the figures and the next command. The alert ends five minutes after the finding."
-              runbook_url: https://penstock.example/docs/operate/runbook.html#destination-down
-          - exp_labels: {job: p, severity: critical, problem: node, node: n2}
-            exp_annotations:
-              summary: "A node is not responding. (n2)"
-              description: "Run penstock status for the cause, the figures and the next command. The alert ends five minutes after the finding."
-              runbook_url: https://penstock.example/docs/operate/runbook.html#node-silent
-          - exp_labels: {job: p, severity: critical, problem: node, node: n3}
-            exp_annotations:
-              summary: "A node is not responding. (n3)"
-              description: "Run penstock status for the cause, the figures and the next command. The alert ends five minutes after the finding."
-              runbook_url: https://penstock.example/docs/operate/runbook.html#node-silent
-  - interval: 1m
-    name: PenstockCriticalFinding keeps its labels when the kind and the node change
-    input_series:
-      - series: 'penstock_finding{job="p",instance="a",kind="destination-down",severity="critical",problem="delivery",channel="c",emitter="e"}'
-        values: '1 1 stale'
-      - series: 'penstock_finding{job="p",instance="a",kind="emitter-blocked",severity="critical",node="n2",problem="delivery",channel="c",emitter="e"}'
-        values: '_ _ 1 1'
-    alert_rule_test:
-      - eval_time: 1m
-        alertname: PenstockCriticalFinding
-        exp_alerts:
-          - exp_labels: {job: p, severity: critical, problem: delivery, channel: c, emitter: e}
-            exp_annotations:
-              summary: "c/e: The destination is down, so events are waiting."
-              description: "Run penstock status for the cause, the figures and the next command. The alert ends five minutes after the finding."
-              runbook_url: https://penstock.example/docs/operate/runbook.html#destination-down
       - eval_time: 2m
         alertname: PenstockCriticalFinding
         exp_alerts:
           - exp_labels: {job: p, severity: critical, problem: delivery, channel: c, emitter: e}
             exp_annotations:
+              summary: "c/e: The destination is down, so events are waiting."
+              description: "Run penstock status for the cause, the figures and the next command. The alert ends about five minutes after the finding."
+              runbook_url: https://penstock.example/docs/operate/runbook.html#destination-down
+          - exp_labels: {job: p, severity: critical, problem: node, node: n2}
+            exp_annotations:
+              summary: "A node is not responding. (n2)"
+              description: "Run penstock status for the cause, the figures and the next command. The alert ends about five minutes after the finding."
+              runbook_url: https://penstock.example/docs/operate/runbook.html#node-silent
+          - exp_labels: {job: p, severity: critical, problem: node, node: n3}
+            exp_annotations:
+              summary: "A node is not responding. (n3)"
+              description: "Run penstock status for the cause, the figures and the next command. The alert ends about five minutes after the finding."
+              runbook_url: https://penstock.example/docs/operate/runbook.html#node-silent
+  - interval: 1m
+    name: PenstockCriticalFinding keeps its labels when the kind and the node change
+    input_series:
+      - series: 'penstock_finding{job="p",instance="a",kind="destination-down",severity="critical",problem="delivery",channel="c",emitter="e"}'
+        values: '1 1 1 stale'
+      - series: 'penstock_finding{job="p",instance="a",kind="emitter-blocked",severity="critical",node="n2",problem="delivery",channel="c",emitter="e"}'
+        values: '_ _ _ 1 1'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: PenstockCriticalFinding
+        exp_alerts:
+          - exp_labels: {job: p, severity: critical, problem: delivery, channel: c, emitter: e}
+            exp_annotations:
+              summary: "c/e: The destination is down, so events are waiting."
+              description: "Run penstock status for the cause, the figures and the next command. The alert ends about five minutes after the finding."
+              runbook_url: https://penstock.example/docs/operate/runbook.html#destination-down
+      - eval_time: 3m
+        alertname: PenstockCriticalFinding
+        exp_alerts:
+          - exp_labels: {job: p, severity: critical, problem: delivery, channel: c, emitter: e}
+            exp_annotations:
               summary: "c/e: The emitter is blocked inside Penstock, and delivers nothing. (n2)"
-              description: "Run penstock status for the cause, the figures and the next command. The alert ends five minutes after the finding."
+              description: "Run penstock status for the cause, the figures and the next command. The alert ends about five minutes after the finding."
               runbook_url: https://penstock.example/docs/operate/runbook.html#emitter-blocked
   - interval: 1m
     name: PenstockCriticalFinding describes the critical finding, not a warning about the same problem
@@ -64,23 +64,42 @@ tests:
       - series: 'penstock_finding{job="p",instance="a",kind="outcomes-changed",severity="warning",problem="ingest",channel="c"}'
         values: '1x9'
     alert_rule_test:
-      - eval_time: 1m
+      - eval_time: 2m
         alertname: PenstockCriticalFinding
         exp_alerts:
           - exp_labels: {job: p, severity: critical, problem: ingest, channel: c}
             exp_annotations:
               summary: "c: The channel has received no events for longer than its silent_after."
-              description: "Run penstock status for the cause, the figures and the next command. The alert ends five minutes after the finding."
+              description: "Run penstock status for the cause, the figures and the next command. The alert ends about five minutes after the finding."
               runbook_url: https://penstock.example/docs/operate/runbook.html#channel-silent
-  - interval: 1m
-    name: PenstockCriticalFinding is quiet as soon as the metric has ended
+  - interval: 15s
+    name: PenstockCriticalFinding is quiet for a node that comes back, a moment of lateness, and a warning
     input_series:
-      - series: 'penstock_finding{job="p",instance="a",kind="emitter-failing",severity="critical",problem="delivery",channel="c",emitter="e"}'
+      - series: 'penstock_finding{job="p",instance="a",kind="node-silent",severity="critical",problem="node",node="n2"}'
+        values: '1x6 stale'
+      - series: 'penstock_finding{job="p",instance="a",kind="emitter-behind",severity="critical",problem="delivery",channel="c",emitter="e"}'
         values: '1 1 stale'
       - series: 'penstock_finding{job="p",instance="a",kind="no-backup",problem="no-backup",severity="warning"}'
-        values: '1x9'
+        values: '1x20'
     alert_rule_test:
-      - eval_time: 2m
+      - eval_time: 3m
+        alertname: PenstockCriticalFinding
+        exp_alerts: []
+  - interval: 30s
+    name: PenstockCriticalFinding fires for a finding that comes and goes, and keeps its text for five more minutes
+    input_series:
+      - series: 'penstock_finding{job="p",instance="a",kind="emitter-behind",severity="critical",problem="delivery",channel="c",emitter="e"}'
+        values: '_ 1 stale 1 stale 1 stale'
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: PenstockCriticalFinding
+        exp_alerts:
+          - exp_labels: {job: p, severity: critical, problem: delivery, channel: c, emitter: e}
+            exp_annotations:
+              summary: "c/e: Events are waiting for longer than the emitter's late_after."
+              description: "Run penstock status for the cause, the figures and the next command. The alert ends about five minutes after the finding."
+              runbook_url: https://penstock.example/docs/operate/runbook.html#emitter-behind
+      - eval_time: 9m
         alertname: PenstockCriticalFinding
         exp_alerts: []
   - interval: 1m
@@ -97,7 +116,7 @@ tests:
           - exp_labels: {job: p, severity: warning, problem: backup-behind}
             exp_annotations:
               summary: "Recent changes have not reached the backup bucket. (n2)"
-              description: "Run penstock status for the cause, the figures and the next command. The alert ends five minutes after the finding."
+              description: "Run penstock status for the cause, the figures and the next command. The alert ends about five minutes after the finding."
               runbook_url: https://penstock.example/docs/operate/runbook.html#backup-behind
   - interval: 1m
     name: PenstockWarningFinding is quiet for a short finding, one with rules of its own, and one that is critical on another node

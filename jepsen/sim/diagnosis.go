@@ -118,9 +118,8 @@ func diagnose(a *action) {
 	}
 
 	for kind, n := range map[string]uint64{"dead-letters": row.Dead, "poison": row.Poison, "keys-parked": row.Parked} {
-		// A finding that has kept coming back stays for a while after its cause, but then it has no command.
 		found := slices.ContainsFunc(status.Findings, func(f apitype.Finding) bool {
-			return f.Kind == kind && f.Emitter == a.Target && f.Command != ""
+			return f.Kind == kind && f.Emitter == a.Target
 		})
 		if found != (n > 0) {
 			a.violation(a.Target, "the finding %s is there: %v, and its ledger is %+v", kind, found, row)

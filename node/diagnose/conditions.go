@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"penstock/client/apitype"
@@ -101,8 +102,8 @@ var metricConditions = []condition{
 		holds:       sharedAbove(0.5),
 		figure:      percent,
 		title:       "The cluster uses {figure} of its capacity for {resource}",
-		consequence: "When the channel that uses the most reaches its quota, it will be blocked or its events will be rejected.",
-		remedy:      "Replay or discard the failed events of that channel.",
+		consequence: "Any channel that has reached its quota is blocked, or rejects events, until some of this capacity is freed.",
+		remedy:      "Replay or discard the failed events of the channel that has the most.",
 		command:     "penstock dlq",
 	},
 	{
@@ -347,7 +348,7 @@ var metricConditions = []condition{
 	},
 	{
 		kind:        "panic",
-		severity:    apitype.Critical,
+		severity:    apitype.Warning,
 		holds:       rose("node_panics_total", 10*time.Minute),
 		title:       "A request has made {node} panic",
 		consequence: "The client got a 500. This is a bug in Penstock.",
@@ -397,7 +398,7 @@ func sharedAbove(limit float64) func(*readings) []series {
 		}
 		for resource, sum := range sums {
 			if sum > limit && resource != "log" {
-				found = append(found, series{labels: labels{"resource": resource}, value: sum})
+				found = append(found, series{labels: labels{"resource": strings.ReplaceAll(resource, "_", " ")}, value: sum})
 			}
 		}
 		return found

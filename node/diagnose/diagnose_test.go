@@ -167,7 +167,7 @@ func TestANodeWithoutALeaderExportsOnlyItsOwnFindings(t *testing.T) {
 		require.NoError(t, c.service.UpdateMetrics(t.Context()))
 		require.Equal(t, 1, testutil.CollectAndCount(c.service, "penstock_finding"))
 		c.leader, c.down["n2"], c.down["n3"], c.reports = "", true, true, nil
-		c.pass(alertHold)
+		c.pass(time.Minute)
 		require.NoError(t, c.service.UpdateMetrics(t.Context()))
 		findings := *c.service.exported.Load()
 		require.Len(t, findings, 1)

@@ -10,7 +10,7 @@
 // pages cost the other nodes no more than one. A node that does not respond in time is named, and is itself a finding.
 //
 // The findings are also the metric penstock_finding (metrics.go), from which the alert rules page. So each rule and each
-// threshold exists once, here. steady.go holds findings over short gaps, so that one incident is one alert.
+// threshold exists once, here. Findings describe the present, and the alert rules hold them over short gaps.
 // The rule for severities is at the top of docs/operate/runbook.md.
 //
 // The package changes nothing, except for an operator's retry and test of an emitter (actions.go). Roles and the audit trail

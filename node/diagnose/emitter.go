@@ -194,8 +194,8 @@ func (v *view) stateOf(e *emitter) (state, detail string, since time.Time) {
 	return apitype.EmitterOK, "", since
 }
 
-// lacksCredentials reports whether events wait because a secret is rejected or unreadable. That needs a person, so one
-// such attempt is enough. It ends with the next success, unless the failures go on.
+// lacksCredentials reports whether events wait because a secret is rejected or unreadable. That rarely passes by itself, so
+// one such attempt is enough. It ends with the next success, unless the failures go on.
 func (v *view) lacksCredentials(e *emitter) bool {
 	s := &e.status
 	if s.LastFailure == nil || s.LastFailure.Class != delivery.ClassAuth || s.Retrying == 0 || e.Ledger.Pending == 0 {
@@ -245,15 +245,19 @@ func (v *view) getsOnlyPoison(e *emitter) bool {
 		return false
 	}
 
-	var failed, delivered float32
+	failed, delivered := v.outcomesWithin(e, recently)
+	return failed >= fewestRejections && delivered == 0
+}
+
+// outcomesWithin counts the emitter's events that have failed for good in the last window, and those that were delivered.
+func (v *view) outcomesWithin(e *emitter, window time.Duration) (failed, delivered float32) {
 	for _, step := range v.deps.Rings.Steps(0, e.ref) {
-		if v.now.Sub(time.Unix(step.At, 0)) <= recently {
+		if v.now.Sub(time.Unix(step.At, 0)) <= window {
 			failed += step.Failed
 			delivered += step.Delivered
 		}
 	}
-
-	return failed >= fewestRejections && delivered == 0
+	return failed, delivered
 }
 
 // loses reports whether the events of a failed attempt are lost instead of retried.

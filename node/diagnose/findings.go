@@ -10,7 +10,6 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/cluster"
-	"penstock/internal/delivery"
 	"penstock/internal/humanize"
 	"penstock/node/dispatch/deadletter"
 )
@@ -126,14 +125,7 @@ func (v *view) findings(nodes []apitype.Node, emitters []emitter, sources []apit
 		all = append(slices.DeleteFunc(all, timeOffset.is), doubtFinding(v.calendar, v.now))
 	}
 	all = append(all, tokenFindings(v.tokens(), time.Now())...)
-
-	byEmitter := map[delivery.EmitterRef][]*deadletter.Group{}
-	for _, g := range groups {
-		byEmitter[g.Newest.EmitterRef] = append(byEmitter[g.Newest.EmitterRef], g)
-	}
-	for i := range emitters {
-		all = append(all, v.emitterFindings(&emitters[i], byEmitter[emitters[i].ref])...)
-	}
+	all = append(all, v.allEmitterFindings(emitters, groups)...)
 
 	for _, s := range sources {
 		if s.State == "failing" || !s.GapSince.IsZero() {

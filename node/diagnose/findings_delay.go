@@ -17,7 +17,7 @@ func (v *view) delayFindings(e *emitter, window uint64) (all []apitype.Finding) 
 		if ahead := info.NextSeq - min(info.LowWater+1, info.NextSeq); ahead >= window/2 {
 			f := windowFinding(e, ahead, window)
 			f.Event = v.example(e, info.LowWater+1)
-			all = append(all, f)
+			all = append(all, windowFilling.of(severity(ahead >= window && v.isLate(e)), f))
 		}
 	}
 	return all
@@ -35,5 +35,5 @@ func windowFinding(e *emitter, ahead, window uint64) apitype.Finding {
 		f.Remedy = "Send its oldest delayed events now, or cancel them. Give long delays a channel of their own."
 		f.Command = "penstock delayed list " + e.String()
 	}
-	return windowFilling.of(severity(ahead >= window), f)
+	return f
 }

@@ -2,6 +2,7 @@ package diagnose
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -23,6 +24,8 @@ func TestAnEmitterHasAFindingFromHalfOfItsWindow(t *testing.T) {
 	})
 	v := &view{deps: &Deps{Machine: b.Machine}, readEvent: func(_, _ uint64) *apitype.FindingEvent { return nil }}
 	e := &emitter{channel: &c, declared: &c.Spec.Emitters[0], ref: b.Emitter("c", "e").EmitterRef}
+	e.OldestPending = v.now.Add(-time.Hour)
+
 	var severities []string
 	for range window {
 		b.Send("c", "")

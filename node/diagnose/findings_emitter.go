@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -25,6 +26,56 @@ const (
 	// quoted is the length of a destination's response in a finding, in characters.
 	quoted = 160
 )
+
+// allEmitterFindings returns what is wrong with the emitters. Trouble of a node or of the cluster is reported once,
+// however many emitters it stops.
+func (v *view) allEmitterFindings(emitters []emitter, groups []*deadletter.Group) (all []apitype.Finding) {
+	byEmitter := map[delivery.EmitterRef][]*deadletter.Group{}
+	for _, g := range groups {
+		byEmitter[g.Newest.EmitterRef] = append(byEmitter[g.Newest.EmitterRef], g)
+	}
+
+	byCause := map[string][]apitype.Finding{}
+	for i := range emitters {
+		e := &emitters[i]
+		for _, f := range v.emitterFindings(e, byEmitter[e.ref]) {
+			switch {
+			case emitterBehind.is(f) && v.cluster.Leader == "":
+				// Nothing is delivered without a leader, which has a finding of its own.
+			case emitterBlocked.is(f), emitterBehind.is(f) && !e.runs:
+				byCause[f.Cause] = append(byCause[f.Cause], f)
+			default:
+				all = append(all, f)
+			}
+		}
+	}
+
+	for _, cause := range slices.Sorted(maps.Keys(byCause)) {
+		all = append(all, merged(byCause[cause]))
+	}
+	return all
+}
+
+// merged turns the findings of emitters that one cause has stopped into one, with the most urgent as its example.
+func merged(same []apitype.Finding) apitype.Finding {
+	f := ranked(same)[0]
+	if len(same) == 1 {
+		return f
+	}
+
+	f.Title += ", and the same cause stops " + humanize.Count(len(same)-1, "other emitter")
+	f.Emitter = ""
+	f.Event = nil
+	for _, other := range same {
+		if other.Channel != f.Channel {
+			f.Channel = ""
+		}
+		if other.Node != f.Node {
+			f.Node = ""
+		}
+	}
+	return f
+}
 
 // emitterFindings returns what is wrong with one emitter. groups are its own, the largest first.
 func (v *view) emitterFindings(e *emitter, groups []*deadletter.Group) (all []apitype.Finding) {
@@ -78,19 +129,20 @@ func (v *view) emitterFindings(e *emitter, groups []*deadletter.Group) (all []ap
 func (v *view) stateFinding(e *emitter) (f apitype.Finding, ok bool) {
 	f = apitype.Finding{Since: e.Since, Command: "penstock emitter show " + e.String()}
 	var k kind
-	critical := false
+
+	// Penstock keeps retrying by itself, so nobody is needed until events are late or lost.
+	critical := v.isLate(e)
 
 	switch {
 	case e.State == apitype.EmitterBlocked:
 		k = emitterBlocked
-		critical = true
 		f.Title = e.String() + " is blocked"
 		f.Cause = capitalize(e.Detail, e.Name)
 		f.Node = v.nameOf(e.Ledger.Owner)
 		f.Remedy = "Fix the cause, and the emitter will resume automatically."
 	case e.State == apitype.EmitterDown:
 		k = emitterDown
-		critical = true
+		critical = critical || e.loses()
 		f.Title = e.String() + " is down"
 		f.Cause = lastFailure(e)
 		if !e.Since.IsZero() {
@@ -100,7 +152,6 @@ func (v *view) stateFinding(e *emitter) (f apitype.Finding, ok bool) {
 		f.Command = "penstock emitter retry " + e.String()
 	case e.State == apitype.EmitterFailing && v.lacksCredentials(e):
 		k = credentialsRejected
-		critical = true
 		f.Title = "The destination of " + e.String() + " rejects its credentials"
 		if e.LastFailure.Status == 0 {
 			f.Title = e.String() + " cannot use its credentials"
@@ -134,6 +185,7 @@ func (v *view) stateFinding(e *emitter) (f apitype.Finding, ok bool) {
 		f.Command = "penstock emitter retry " + e.String()
 	case e.State == apitype.EmitterPaused && e.Ledger.Pending > 0:
 		k = emitterPaused
+		critical = false // an operator has chosen to let the events wait
 		f.Title = e.String() + " is paused"
 		f.Cause = capitalize(e.Detail, e.Name)
 		f.Remedy = "Resume it when its destination is ready."
@@ -341,7 +393,7 @@ func (v *view) parkedFinding(e *emitter, groups []*deadletter.Group) apitype.Fin
 	if c.subject != "" {
 		f.Title += ", " + verb(e.ParkedKeys, "", "all ") + "at " + c.subject
 	}
-	return keysParked.of(apitype.Critical, f)
+	return keysParked.of(severity(v.isLate(e)), f)
 }
 
 func (v *view) deadFinding(e *emitter, groups []*deadletter.Group) apitype.Finding {
@@ -371,7 +423,14 @@ func (v *view) deadFinding(e *emitter, groups []*deadletter.Group) apitype.Findi
 	if c.rejected {
 		f.Consequence += notResent
 	}
-	return deadLetters.of(severity(ongoing && n > 1), f)
+
+	// A single dead letter is not critical, however many old ones there are. Scheduled replays may still deliver those
+	// that the destination has not rejected.
+	failed, _ := v.outcomesWithin(e, trendWindow)
+	allRecent := v.now.Sub(c.first) < recently
+	keepArriving := ongoing && n > 1 && (allRecent || failed > 1)
+	needPerson := c.rejected || v.now.Sub(c.first) > e.declared.LateLimit()
+	return deadLetters.of(severity(keepArriving && needPerson), f)
 }
 
 func (v *view) poisonFinding(e *emitter, groups []*deadletter.Group) apitype.Finding {

@@ -10,7 +10,7 @@ import (
 
 var (
 	findingDesc = prometheus.NewDesc("penstock_finding",
-		"1 for each finding of penstock status, up to the 100 most urgent. One that has raised an alert stays for five more minutes. Every node exports those of the whole cluster.",
+		"1 for each finding of penstock status, up to the 100 most urgent. Every node exports those of the whole cluster.",
 		[]string{"kind", "problem", "severity", "channel", "emitter", "source", "node"}, nil)
 	findingsDesc = prometheus.NewDesc("penstock_findings", "Number of findings, also of those beyond the first 100.", []string{"severity"}, nil)
 )

@@ -269,5 +269,5 @@ func (v *view) repeatsFinding(e *emitter) (apitype.Finding, bool) {
 
 // explainsRepeats reports whether a finding already describes the failed attempts of its emitter.
 func explainsRepeats(f apitype.Finding) bool {
-	return f.Severity == apitype.Critical || emitterFailing.is(f) || oftenReceived.is(f)
+	return f.Severity == apitype.Critical || keysParked.is(f) || (problemOf(f) == problemDelivery && !emitterBehind.is(f))
 }

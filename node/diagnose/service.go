@@ -89,7 +89,6 @@ type Service struct {
 	mismatches mismatches
 	tracker    tracker
 	examples   examples
-	incidents  incidents
 
 	reports  shared[map[string]*report]
 	groups   shared[deadletter.Groups]

@@ -145,9 +145,7 @@ func (s *Service) Emitter(ctx context.Context, channel, name string, consumer Ma
 	}
 
 	out.Backlog = new(v.backlog(&all[i]).Response())
-	out.Findings = slices.DeleteFunc(s.incidents.forStatus(out.Findings), func(f apitype.Finding) bool {
-		return f.Channel != channel || f.Emitter != name
-	})
+	out.Findings = ranked(out.Findings)
 	if left, grows := v.secondsLeft(&all[i]); grows {
 		out.Backlog.CoversSeconds = new(math.Floor(left))
 	}
@@ -192,11 +190,7 @@ func (s *Service) fullStatus(ctx context.Context, top int, consumer MayConsume) 
 	out.Totals.Sources = len(sources)
 	out.Backup = v.backups()
 
-	current := ranked(append(v.findings(out.Nodes, emitters, sources, groups.All), v.backupFindings(out.Backup, len(channels))...))
-	reliable := v.reliable(current)
-	s.incidents.observe(reliable)
-	out.Findings = s.incidents.forStatus(current)
-
+	out.Findings = ranked(append(v.findings(out.Nodes, emitters, sources, groups.All), v.backupFindings(out.Backup, len(channels))...))
 	out.Headline = headline(out.Findings, emitters, out.Totals)
 	out.Summary = summary(out.Findings, out.Nodes)
 
@@ -208,7 +202,7 @@ func (s *Service) fullStatus(ctx context.Context, top int, consumer MayConsume) 
 	}
 
 	convertStatus(v.calendar, &out)
-	return out, s.incidents.forAlerts(reliable), nil
+	return out, v.reliable(out.Findings), nil
 }
 
 // reliable returns only this node's own findings while it knows no leader. Its state is then old, and would raise

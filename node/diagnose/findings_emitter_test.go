@@ -1,0 +1,62 @@
+package diagnose
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/client/apitype"
+	"penstock/emit"
+	"penstock/internal/spec"
+)
+
+// withTwoEmitters gives n2 a second emitter with the same status, in another channel.
+func withTwoEmitters(t *testing.T, status emit.Status, test func(t *testing.T, c *three)) {
+	withThree(t, status, func(t *testing.T, c *three) {
+		c.Put(spec.Channel{
+			Name:      "refunds",
+			Semantics: spec.AtLeastOnce,
+			Order:     spec.OrderNone,
+			Emitters:  []spec.Emitter{{Name: "bank", Kind: spec.KindStdout, Stdout: &spec.Stdout{}}},
+		})
+		e := c.Own(c.Emitter("refunds", "bank"), "n2")
+		c.Send("refunds", "a")
+		c.reports["n2"].Emitters = append(c.reports["n2"].Emitters, ownedEmitter{Ref: e.EmitterRef, Status: status})
+		test(t, c)
+	})
+}
+
+func TestEmittersThatOneCauseBlocksShareAFinding(t *testing.T) {
+	withTwoEmitters(t, emit.Status{Blocked: "it cannot write dead letters"}, func(t *testing.T, c *three) {
+		findings := c.status(t, true).Findings
+		require.Len(t, findings, 1)
+		require.Equal(t, "orders/crm is blocked, and the same cause stops 1 other emitter", findings[0].Title)
+		require.Equal(t, "n2", findings[0].Node)
+		require.Empty(t, findings[0].Channel)
+		require.Equal(t, apitype.Warning, findings[0].Severity)
+
+		require.Equal(t, apitype.Critical, c.watch(t, 5*time.Minute).Findings[0].Severity)
+	})
+}
+
+func TestEmittersThatTheirOwnerDoesNotRunShareAFinding(t *testing.T) {
+	withTwoEmitters(t, emit.Status{}, func(t *testing.T, c *three) {
+		c.reports["n2"].Emitters = nil
+
+		findings := c.watch(t, 5*time.Minute).Findings
+		require.Len(t, findings, 1)
+		require.Equal(t, apitype.Critical, findings[0].Severity)
+	})
+}
+
+func TestAMissingLeaderIsNotRepeatedForEachEmitter(t *testing.T) {
+	withTwoEmitters(t, emit.Status{}, func(t *testing.T, c *three) {
+		c.leader = ""
+
+		findings := c.watch(t, 5*time.Minute).Findings
+		require.True(t, noLeader.is(findings[0]))
+		require.False(t, slices.ContainsFunc(findings, emitterBehind.is))
+	})
+}
