@@ -25,6 +25,10 @@ type JobRequest struct {
 	// IncludeCancelled accepts that cancelled events are sent too. It is required for a range of delivered events at an
 	// emitter with a delay or a deliver_at.
 	IncludeCancelled bool `json:"include_cancelled,omitempty"`
+
+	// ExpectMatch is a range of the channel's sequence numbers, such as "361-720". A replay of delivered events is rejected
+	// unless it would send at least one of these events. It does not narrow the replay.
+	ExpectMatch string `json:"expect_match,omitempty"`
 }
 
 // MoveRequest starts a move task, which takes the waiting events out of a queue.
@@ -65,6 +69,12 @@ type Job struct {
 
 	Failures []JobFailure `json:"failures,omitempty"` // only in a lookup by id
 	Warnings []string     `json:"warnings,omitempty"` // only in the response to its start
+}
+
+// SkippedAll reports whether a finished replay of delivered events has skipped some and attempted none. Skipping only a
+// part is normal, because the log also has the events of other emitters.
+func (j Job) SkippedAll() bool {
+	return j.Kind == JobDelivered && j.State == "done" && j.Skipped > 0 && j.Delivered+j.Failed == 0
 }
 
 // JobFailure describes the undelivered events of one batch.

@@ -25,6 +25,20 @@ type Status struct {
 	Channels []ChannelRate   `json:"channels"`
 	Emitters []Emitter       `json:"emitters"`
 	Sources  []ChannelSource `json:"sources"`
+
+	// Rejections lists up to ?top= counts of recently rejected requests, starting with those of authorized producers.
+	// MoreRejections is the number of counts that are left out.
+	Rejections     []Rejections `json:"rejections,omitempty"`
+	MoreRejections int          `json:"more_rejections,omitempty"`
+}
+
+// Rejections counts the requests that a channel has rejected for one reason, the latest of them within the last hour.
+// A node starts a new count after 15 minutes without such a request.
+type Rejections struct {
+	Channel  string  `json:"channel"`
+	Reason   string  `json:"reason"`   // such as too-large; new reasons may be added
+	Requests uint64  `json:"requests"` // each may have had many events
+	Seconds  float64 `json:"seconds"`  // since the first of them
 }
 
 // The severities of findings.

@@ -100,7 +100,7 @@ func (a *app) jobShowCommand() *cobra.Command {
 	return a.withStaleFlag(c)
 }
 
-const waitUsage = "wait for the job to finish; exit with 1 unless it delivered every selected event"
+const waitUsage = "wait for the job to finish; exit with 1 unless it delivered every selected event, or if it skipped them all"
 
 // awaitJob returns the job once it has ended. It tolerates a minute of errors, so that it outlasts a failover. The
 // caller must therefore know that the job exists.
@@ -133,7 +133,7 @@ func (a *app) awaitJob(ctx context.Context, c *client.Client, id string) (apityp
 // jobVerdict returns the error that sets the exit code for a finished job. Events that were skipped as too early do not
 // count as a failure.
 func jobVerdict(j apitype.Job) error {
-	if j.State == "done" && j.Failed+j.Gone+j.Expired+j.LeftOut == 0 {
+	if j.State == "done" && j.Failed+j.Gone+j.Expired+j.LeftOut == 0 && !j.SkippedAll() {
 		return nil
 	}
 	return errReported

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"penstock/client/apitype"
 )
 
 func TestJobWaitOutlastsAFailureOfItsFirstPoll(t *testing.T) {
@@ -34,4 +36,12 @@ func TestJobWaitDoesNotPollAJobThatDoesNotExist(t *testing.T) {
 	code, _, _ := cli(t, f, "", "job", "show", "mistyped", "--wait")
 	require.NotZero(t, code)
 	require.Len(t, f.requests, 1)
+}
+
+func TestAReplayFailsIfItSkipsEveryEventButNotIfItSkipsSome(t *testing.T) {
+	j := apitype.Job{Kind: apitype.JobDelivered, State: "done", Skipped: 780}
+	require.ErrorIs(t, jobVerdict(j), errReported)
+
+	j.Delivered = 15
+	require.NoError(t, jobVerdict(j))
 }

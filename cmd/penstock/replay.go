@@ -55,6 +55,7 @@ Run it with --dry-run first to see how many events would be sent, and how many a
 	s := newJobStarter(a, c, apitype.JobDelivered)
 	c.Flags().StringVar(&s.req.Type, "type", "", "only events of this type, or with a prefix such as order.*")
 	c.Flags().StringVar(&s.req.Since, "since", "", "start this long ago (2h, 3d), or at this time (RFC 3339)")
+	c.Flags().StringVar(&s.req.ExpectMatch, "expect-match", "", "fail unless the emitter now selects an event in this `range` of sequence numbers, which status prints")
 	c.Flags().BoolVar(&s.req.IncludeCancelled, "include-cancelled", false, "accept that cancelled events are sent too; required for a range if the emitter has a delay")
 
 	c.RunE = func(cmd *cobra.Command, list []string) error {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -111,6 +112,8 @@ func (o overview) describe(p *page) {
 		p.paragraph("", humanize.BackupLoss(c.Saved, c.UnsavedSince, o.At))
 	}
 
+	o.rejections(p)
+
 	if len(o.Emitters) == 0 {
 		return
 	}
@@ -118,6 +121,23 @@ func (o overview) describe(p *page) {
 	p.emitters(o.Emitters, o.At)
 	if o.Totals.Emitters > len(o.Emitters) {
 		p.paragraph("", fmt.Sprintf("These are %d of %s. See all with: penstock emitter list", len(o.Emitters), humanize.Count(o.Totals.Emitters, "emitter")))
+	}
+}
+
+// rejections prints plain counts, because a few rejected requests are no finding, but may have held many events.
+func (o overview) rejections(p *page) {
+	if len(o.Rejections) == 0 {
+		return
+	}
+
+	p.endLine()
+	for _, r := range o.Rejections {
+		span := time.Duration(max(r.Seconds, 1)) * time.Second
+		p.paragraph("", fmt.Sprintf("Rejected %s to %s in the last %s (%s).",
+			humanize.Count(r.Requests, "request"), r.Channel, humanize.Duration(span), r.Reason))
+	}
+	if o.MoreRejections > 0 {
+		p.paragraph("", "This list leaves out "+humanize.Count(o.MoreRejections, "more count")+".")
 	}
 }
 

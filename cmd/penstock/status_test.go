@@ -177,3 +177,12 @@ func TestTopInAPipePrintsPlainOverviews(t *testing.T) {
 	require.Contains(t, out.String(), "orders/crm")
 	require.NotContains(t, out.String(), "\033")
 }
+
+func TestStatusPrintsRecentRejectionsWithoutAFinding(t *testing.T) {
+	var o overview
+	require.NoError(t, json.Unmarshal([]byte(`{"rejections":[{"channel":"orders","reason":"too-large","requests":5,"seconds":180}]}`), &o.Status))
+
+	var p page
+	o.describe(&p)
+	require.Contains(t, p.text.String(), "Rejected 5 requests to orders in the last 3 minutes (too-large).")
+}

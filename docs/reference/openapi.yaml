@@ -7460,6 +7460,9 @@ components:
           description: A status (404), a range (4xx) or a class.
           pattern: ^([1-5](xx|[0-9]{2})|transient|rate-limited|permanent|auth|poison)$
           type: string
+        expect_match:
+          description: ExpectMatch is a range of the channel's sequence numbers, such as "361-720". A replay of delivered events is rejected unless it would send at least one of these events. It does not narrow the replay.
+          type: string
         fingerprint:
           description: The cause of a group.
           pattern: ^[0-9a-f]{8}$
@@ -8232,6 +8235,29 @@ components:
           maxLength: 1000
           type: string
       type: object
+    Rejections:
+      description: Rejections counts the requests that a channel has rejected for one reason, the latest of them within the last hour. A node starts a new count after 15 minutes without such a request.
+      properties:
+        channel:
+          type: string
+        reason:
+          description: such as too-large; new reasons may be added
+          type: string
+        requests:
+          description: each may have had many events
+          format: int64
+          minimum: 0
+          type: integer
+        seconds:
+          description: since the first of them
+          format: double
+          type: number
+      required:
+        - channel
+        - reason
+        - requests
+        - seconds
+      type: object
     ResolvedLetter:
       description: ResolvedLetter is a recently resolved dead letter. It shows how a replay with an unknown status ended.
       properties:
@@ -8762,11 +8788,12 @@ components:
       description: docs/reference/channels.md explains each key.
       properties:
         accept_warnings:
-          description: Turns off the warning about a rise in rejected requests or in duplicates.
+          description: Turns off the warning about a rise in rejected requests, in duplicates, or in events that reach no emitter.
           items:
             enum:
               - rejections
               - duplicates
+              - unrouted
             type: string
           type: array
         dedup:
@@ -9387,12 +9414,21 @@ components:
           format: int64
           minimum: 0
           type: integer
+        more_rejections:
+          format: int64
+          minimum: 0
+          type: integer
         node_id:
           description: of the node that responds
           type: string
         nodes:
           items:
             $ref: '#/components/schemas/Node'
+          type: array
+        rejections:
+          description: Rejections lists up to ?top= counts of recently rejected requests, starting with those of authorized producers. MoreRejections is the number of counts that are left out.
+          items:
+            $ref: '#/components/schemas/Rejections'
           type: array
         sources:
           items:

@@ -20,6 +20,7 @@ const (
 
 	WarningRejections = "rejections" // a channel keeps rejecting some requests
 	WarningDuplicates = "duplicates" // a channel keeps receiving duplicates
+	WarningUnrouted   = "unrouted"   // more events than usual reach no emitter
 )
 
 // Accepts reports whether the spec's author wants no warning of this kind.

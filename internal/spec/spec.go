@@ -111,8 +111,9 @@ type Channel struct {
 	// Allowed: up to 64.
 	Emitters []Emitter `json:"emitters" yaml:"emitters"`
 
-	// Turns off the [warning](../operate/runbook.md#outcomes-changed) about a rise in rejected requests or in duplicates.
-	AcceptWarnings []string `json:"accept_warnings,omitempty" yaml:"accept_warnings" values:"rejections duplicates"`
+	// Turns off the [warning](../operate/runbook.md#outcomes-changed) about a rise in rejected requests, in duplicates, or in
+	// events that reach no emitter.
+	AcceptWarnings []string `json:"accept_warnings,omitempty" yaml:"accept_warnings" values:"rejections duplicates unrouted"`
 
 	// [Versions of the schema](../guides/plugins.md#schema-versions).
 	// Allowed: up to 64 JSON Schemas, by `dataschema`.

@@ -50,6 +50,9 @@ func (a jobAPI) response(j *fsm.Job) apitype.Job {
 	} else if e, _ := a.deps.Machine.Emitter(j.TargetRef()); e.Paused {
 		out.Detail = "waiting, because emitter " + j.To + " is paused"
 	}
+	if out.SkippedAll() {
+		out.Detail = "nothing was sent; check the selection, and that the emitter's types and filter accept the events as they were stored"
+	}
 	return out
 }
 

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"math"
 	"net/http"
+	"strconv"
+	"strings"
 	"time"
 
 	"penstock/client/apitype"
@@ -47,6 +49,11 @@ func (a jobAPI) start(r *http.Request, in body[apitype.JobRequest]) (startRespon
 		return startResponse{}, reject(prob)
 	}
 
+	if req.ExpectMatch != "" {
+		if prob := a.confirmMatch(ctx, j, req.ExpectMatch); prob != nil {
+			return startResponse{}, reject(prob)
+		}
+	}
 	if req.AtMost > 0 {
 		if prob := a.confirmCount(ctx, &req); prob != nil {
 			return startResponse{}, reject(prob)
@@ -176,6 +183,44 @@ func (a jobAPI) dryRun(ctx context.Context, j *fsm.Job, warnings []string) (star
 		out.Warnings = append(out.Warnings, fmt.Sprintf("the dry run had time for only %d of %d events", examined, j.Total))
 	}
 	return startResponse{other: &out}, prob
+}
+
+// confirmMatch returns a problem unless the job would send an event in the expected range. The job's own counts cannot
+// show that, because it also sends later events, and skips those of other emitters as usual.
+func (a jobAPI) confirmMatch(ctx context.Context, j fsm.Job, expected string) *problem {
+	from, to, _ := strings.Cut(expected, "-")
+	first, firstErr := strconv.ParseUint(from, 10, 64)
+	last, lastErr := strconv.ParseUint(to, 10, 64)
+	if firstErr != nil || lastErr != nil || first > last || !j.FromLog {
+		return badRequest("expect_match: want a range of sequence numbers such as 361-720, in a replay of delivered events").notCommitted()
+	}
+
+	// Events that have left the log say nothing about the filter, and the job already reports itself as incomplete.
+	if last < j.Next && j.Expired > 0 {
+		return nil
+	}
+
+	j.Next, j.Last = max(j.Next, first), min(j.Last, last)
+	if j.Next > j.Last {
+		return jobConflict(fmt.Sprintf("the replay would recover nothing, because it does not cover events %d-%d; "+
+			"it starts after them, or ends before them at a pending event", first, last))
+	}
+
+	j.BatchEvents = 1
+	p, prob := a.preview(ctx, &j, 1)
+	switch {
+	case prob != nil || p.Selected > 0:
+		return prob
+	case !p.Complete:
+		return jobConflict(fmt.Sprintf("emitter %s selects none of the %s that there was time to check; "+
+			"if its types and filter accept the stored events, replay without expect_match (--expect-match)", j.Emitter, humanize.Count(p.Skipped, "event")))
+	case p.Rejected > 0:
+		return jobConflict(fmt.Sprintf("the replay would recover nothing, because the events would fail, the first one as %q", p.Rejection))
+	case p.TooEarly > 0:
+		return jobConflict("the replay would recover nothing yet, because it would skip " + humanize.Count(p.TooEarly, "event") + " still pending or not yet due")
+	}
+	return jobConflict(fmt.Sprintf("the replay would recover nothing, because emitter %s still selects none of the %s; "+
+		"change its types or filter to accept the events as they were stored, and try again", j.Emitter, humanize.Count(j.Last+1-j.Next, "dropped event")))
 }
 
 // confirmCount returns a problem if a valid request selects more events than its AtMost allows.

@@ -3,6 +3,8 @@ package diagnose
 import (
 	"context"
 	"fmt"
+	"math"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -64,7 +66,7 @@ func suspect(e *fsm.EmitterInfo) bool {
 		return false
 	}
 	if hasMatched(e) {
-		return e.Spec.Filter != "" && matchesOf(e) >= missedMatches && matchesOverdue(e)
+		return matchesOf(e) >= missedMatches && matchesOverdue(e)
 	}
 	return e.Spec.Filter != "" || matchesOverdue(e)
 }
@@ -74,8 +76,10 @@ type mismatch struct {
 	gap       gap
 	cause     string
 	critical  bool
+	displaced bool      // no field is missing, but other events have taken the place of the matches
 	since     time.Time // zero if the log no longer has that event
 	fromIndex uint64    // for the replay
+	lastTried uint64    // the sequence number of the gap's last event at the time of the trial
 }
 
 // mismatches are the results of the latest trials.
@@ -101,6 +105,19 @@ func (m *mismatches) of(machine *fsm.Machine, ref delivery.EmitterRef) *mismatch
 		return nil
 	}
 	return found
+}
+
+// explainsLoss reports whether an emitter of the channel has stopped matching, which says more than a share of events does.
+func (m *mismatches) explainsLoss(channelIndex uint64) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	for _, found := range m.byChannel[channelIndex] {
+		if found.critical || found.displaced {
+			return true
+		}
+	}
+	return false
 }
 
 func (m *mismatches) set(channelIndex uint64, found map[delivery.EmitterRef]*mismatch) {
@@ -143,10 +160,12 @@ func (s *Service) checkChannel(ctx context.Context, index uint64) (settled bool)
 	defer cancel()
 
 	c, _ := s.deps.Machine.ChannelByIndex(index)
-	sample := s.sampleOf(ctx, index)
+	sample := s.sampleOf(ctx, index, routing.FullSample)
 	found := map[delivery.EmitterRef]*mismatch{}
 	settled = true
-	for i := range c.Spec.Emitters {
+
+	// The order is random, so that it isn't always the same emitters for which the time runs out.
+	for _, i := range rand.Perm(len(c.Spec.Emitters)) {
 		e, ok := s.deps.Machine.EmitterNamed(index, c.Spec.Emitters[i].Name)
 		if !ok || e.Spec.Selection().All() {
 			continue
@@ -158,10 +177,9 @@ func (s *Service) checkChannel(ctx context.Context, index uint64) (settled bool)
 			continue
 		}
 
-		m, final := s.findMismatch(ctx, &e, sample())
+		m, final := s.findMismatch(ctx, &c.Spec, &e, sample())
 		if !final {
 			settled = false
-			m = s.mismatches.of(s.deps.Machine, e.EmitterRef)
 		}
 		if m != nil {
 			found[e.EmitterRef] = m
@@ -172,24 +190,28 @@ func (s *Service) checkChannel(ctx context.Context, index uint64) (settled bool)
 	return settled
 }
 
-// sampleOf reads the channel's latest events when they are first needed.
-func (s *Service) sampleOf(ctx context.Context, channelIndex uint64) func() routing.Sample {
+// sampleOf reads the channel's latest count events when they are first needed.
+func (s *Service) sampleOf(ctx context.Context, channelIndex, count uint64) func() routing.Sample {
 	return sync.OnceValue(func() routing.Sample {
 		applied, _ := s.deps.Machine.Applied()
-		return routing.ReadSample(ctx, s.deps.Reader, channelIndex, applied, s.deps.Machine.Calendar())
+		return routing.ReadSample(ctx, s.deps.Reader, channelIndex, applied, count, s.deps.Machine.Calendar())
 	})
 }
 
 // findMismatch runs a trial of the emitter's selection on the sample. It returns nil if matches may merely be rare. final
-// is false if it is too early to say, or if the trial could not run.
-func (s *Service) findMismatch(ctx context.Context, e *fsm.EmitterInfo, sample routing.Sample) (_ *mismatch, final bool) {
-	m := &mismatch{gap: gapOf(e), critical: matchesOf(e) > 0}
+// is false if it is too early to say, or if the trial could not run, in which case the earlier result stands.
+func (s *Service) findMismatch(ctx context.Context, c *spec.Channel, e *fsm.EmitterInfo, sample routing.Sample) (_ *mismatch, final bool) {
+	m := &mismatch{gap: gapOf(e), critical: matchesOf(e) > 0, lastTried: e.DecidedSeq}
+	inGap := sample[:min(uint64(len(sample)), gapLength(e))]
 	minEvents := 1
 	qualifier := ""
 	if hasMatched(e) {
-		// Only the producer can have changed. Events of other types than that of the last match may never have had the field.
-		sample = sample[:min(uint64(len(sample)), gapLength(e))]
+		// Only the producer can have changed. The gap may begin with events that were filtered as usual and still have
+		// the field, so judge only its newer half.
+		sample = inGap[:min(uint64(len(inGap)), max(gapLength(e)/2, missedMatches))]
 		minEvents = max(1, min(len(sample), missedMatches))
+
+		// Events of other types than that of the last match may never have had the field.
 		if matched, ok := s.typeOf(ctx, e, m.gap.lastMatch); ok {
 			sample = slices.DeleteFunc(slices.Clone(sample), func(other routing.SampledEvent) bool { return other.Type != matched })
 			qualifier = " with the type of its last match"
@@ -197,13 +219,11 @@ func (s *Service) findMismatch(ctx context.Context, e *fsm.EmitterInfo, sample r
 	}
 
 	trial, err := s.deps.Filters.Try(ctx, e.Spec.Selection(), sample)
-	if err != nil {
-		return nil, false
+	if err != nil || ctx.Err() != nil {
+		return s.mismatches.of(s.deps.Machine, e.EmitterRef), false
 	}
 
-	if first, ok := s.eventAt(ctx, e, m.gap.after()+1); ok {
-		m.since = time.Unix(0, first.Request.StampOf(first.I)).UTC()
-	}
+	m.since, _ = s.timeOf(ctx, e, m.gap.after()+1)
 
 	// If First fails, the replay still begins at the oldest event.
 	m.fromIndex, _ = s.deps.Reader.First()
@@ -214,6 +234,8 @@ func (s *Service) findMismatch(ctx context.Context, e *fsm.EmitterInfo, sample r
 	m.cause = whyNoMatch(trial) + qualifier
 	changed := !hasMatched(e)
 	switch {
+	case !changed && trial.Matches == 0 && (trial.Events < minEvents || trial.MissingField() == ""):
+		return s.findDisplaced(ctx, c, e, m, inGap)
 	case trial.Events < minEvents || trial.Matches > 0:
 		return nil, true
 	case changed && matchesOverdue(e) && (trial.OfTypes == 0 || trial.MissingField() != ""):
@@ -224,6 +246,87 @@ func (s *Service) findMismatch(ctx context.Context, e *fsm.EmitterInfo, sample r
 		return nil, false
 	}
 	return m, true
+}
+
+// findDisplaced is findMismatch for a producer that may have changed a type or a value. Matches also stop at night, so it
+// returns m only if other events have taken their place, and these are not meant for another emitter.
+func (s *Service) findDisplaced(ctx context.Context, c *spec.Channel, e *fsm.EmitterInfo, m *mismatch, inGap routing.Sample) (_ *mismatch, final bool) {
+	// Keep an earlier result, because the events that it rests on may have left the log.
+	if known := s.mismatches.of(s.deps.Machine, e.EmitterRef); known != nil && known.displaced {
+		return known, true
+	}
+
+	// If the emitter used to match everything, there is no usual rate of filtered events to compare with.
+	before := m.gap.lastMatch - e.StartSeq
+	share := float64(matchesOf(e)) / float64(before)
+	due, ok := m.since.Add(rareMatch), true
+	if share < 1 {
+		due, ok = displacedAt(m.gap.lastMatch, before, share, func(seq uint64) (time.Time, bool) { return s.timeOf(ctx, e, seq) })
+	}
+	if !ok {
+		return nil, ctx.Err() == nil
+	}
+	if s.deps.Cluster.Now().Before(due) {
+		return nil, false
+	}
+
+	others, err := s.deps.Filters.TryAll(ctx, narrowSelections(c), inGap[:min(len(inGap), maxRouted)])
+	if err != nil || others.Unselected == 0 {
+		return nil, err == nil
+	}
+
+	m.critical, m.displaced = false, true
+	m.cause = "it used to match " + percent(share) + " of the events, so the producer may have changed a type or a value"
+	return m, true
+}
+
+// displacedAt reports whether filtered events became more frequent when an emitter's matches stopped, and from when on
+// the matches are overdue. Up to its last match, the emitter had seen before events and matched the given share of them.
+func displacedAt(lastMatch, before uint64, share float64, timeOf func(seq uint64) (time.Time, bool)) (time.Time, bool) {
+	stopped, ok := timeOf(lastMatch)
+	if !ok {
+		return time.Time{}, false
+	}
+
+	// Measure the earlier traffic over as few events as span rareMatch, or over those that the log still has.
+	var perSecond float64
+	for n := uint64(missedMatches - 1); n < before; n *= 2 {
+		at, ok := timeOf(lastMatch - n)
+		if !ok {
+			break
+		}
+		perSecond = float64(n) / max(stopped.Sub(at).Seconds(), 1)
+		if stopped.Sub(at) >= rareMatch && float64(n)*share >= missedMatches {
+			break
+		}
+	}
+	if perSecond == 0 {
+		return time.Time{}, false
+	}
+
+	// Judge only the time until the matches are overdue, so that a job later in the night does not count. The extra
+	// filtered events must make up for half of the missed matches, and be more than chance explains.
+	events := max(rareMatch.Seconds()*perSecond, missedMatches/share)
+	due := stopped.Add(time.Duration(events/perSecond) * time.Second)
+	missed, expected := events*share, events*(1-share)
+	reached, ok := timeOf(lastMatch + uint64(expected+max(missed/2, 4*math.Sqrt(expected))))
+	return due, ok && !reached.After(due)
+}
+
+// narrowSelections returns the selections of the emitters that don't take every event.
+func narrowSelections(c *spec.Channel) (all []spec.Selection) {
+	for i := range c.Emitters {
+		all = append(all, c.Emitters[i].Selection())
+	}
+	return slices.DeleteFunc(all, spec.Selection.All)
+}
+
+func (s *Service) timeOf(ctx context.Context, e *fsm.EmitterInfo, seq uint64) (time.Time, bool) {
+	it, ok := s.eventAt(ctx, e, seq)
+	if !ok {
+		return time.Time{}, false
+	}
+	return time.Unix(0, it.Request.StampOf(it.I)).UTC(), true
 }
 
 func (s *Service) eventAt(ctx context.Context, e *fsm.EmitterInfo, seq uint64) (it logread.Item, found bool) {
@@ -261,6 +364,8 @@ func whyNoMatch(t *expr.Trial) string {
 	return "its filter matches none of the last " + events
 }
 
+const mustAcceptStored = "The emitter's types and filter must accept the events as they were stored, so fixing only the producer recovers none of them."
+
 func (v *view) mismatchFinding(e *emitter) apitype.Finding {
 	m := e.mismatch
 	info, _ := v.deps.Machine.Emitter(e.ref)
@@ -271,9 +376,11 @@ func (v *view) mismatchFinding(e *emitter) apitype.Finding {
 		Cause:       capitalize(m.cause, e.Name),
 		Since:       m.since,
 		Consequence: "It has filtered " + humanize.Count(dropped, "event") + " in a row. They are gone once retention.keep has passed.",
-		Remedy: "Fix the spec or the producer. Then replay the dropped events. If matches are merely rare, set accept_warnings: [" +
-			spec.WarningNoMatch + "] at the emitter.",
-		Command: fmt.Sprint("penstock replay", selector(e), " --from-index ", max(m.fromIndex, 1), " --wait"),
+		Remedy: "Correct or widen the emitter, and then replay the dropped events. " + mustAcceptStored +
+			" If matches are merely rare, set accept_warnings: [" + spec.WarningNoMatch + "] at the emitter.",
+		Command: fmt.Sprintf("penstock replay %s/%s --from-index %d --expect-match %d-%d --wait",
+			e.Channel, e.Name, max(m.fromIndex, 1), m.gap.lastMatch+1, m.lastTried),
+		Event: v.example(e, m.lastTried),
 	}
 	if e.declared.Delays() {
 		// The command leaves the flag out, so that pasting it cannot send cancelled events.
@@ -281,6 +388,8 @@ func (v *view) mismatchFinding(e *emitter) apitype.Finding {
 	}
 
 	switch {
+	case m.displaced:
+		f.Title = e.String() + " filters out all events"
 	case m.critical && m.gap.lastChange >= m.gap.lastMatch:
 		f.Title = e.String() + " matches no event since its types or filter changed"
 	case m.critical:

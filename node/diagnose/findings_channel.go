@@ -78,9 +78,9 @@ func (v *view) commandFor(r rejected) string {
 }
 
 // channelFindings returns what is wrong with the traffic of each channel: that it is full, rejects requests, gets
-// duplicates, or is silent.
+// duplicates or events for nobody, or is silent.
 func (v *view) channelFindings() (all []apitype.Finding) {
-	byChannel := v.rejectedByChannel()
+	byChannel := v.rejectedByChannel(time.Time{})
 	severities := map[string]string{}
 	for _, name := range slices.Sorted(maps.Keys(byChannel)) {
 		if f, ok := v.rejectionFinding(name, byChannel[name]); ok {
@@ -96,6 +96,9 @@ func (v *view) channelFindings() (all []apitype.Finding) {
 				all = append(all, f)
 			}
 		}
+		if f, ok := v.unroutedFinding(&c); ok {
+			all = append(all, f)
+		}
 		if c.Spec.SilentAfter != 0 && severities[c.Name] != apitype.Critical {
 			if f, ok := v.silenceFinding(c); ok {
 				all = append(all, f)
@@ -106,11 +109,14 @@ func (v *view) channelFindings() (all []apitype.Finding) {
 }
 
 // rejectedByChannel adds up what the nodes remember, because a load balancer spreads one sender over them. The most
-// frequent reason comes first.
-func (v *view) rejectedByChannel() map[string][]rejected {
+// frequent reason comes first. It leaves out bursts that ended before since.
+func (v *view) rejectedByChannel(since time.Time) map[string][]rejected {
 	byChannel := map[string][]rejected{}
 	for _, node := range slices.Sorted(maps.Keys(v.reports)) {
 		for _, r := range v.reports[node].Rejected {
+			if r.All.Last.Before(since) {
+				continue
+			}
 			if channel, _ := v.deps.Machine.Channel(r.Channel); r.After != channel.LastStamp {
 				r.recovered = r.Streak.Count == r.All.Count && v.isSustained(r.Streak)
 				r.Streak = tally{}
@@ -133,6 +139,24 @@ func (v *view) rejectedByChannel() map[string][]rejected {
 		})
 	}
 	return byChannel
+}
+
+// recentRejections lists the bursts that reach into the last hour, whether or not they are a finding. Those of producers
+// come first, so that unauthenticated callers cannot crowd them out.
+func (v *view) recentRejections() []apitype.Rejections {
+	var producers, others []apitype.Rejections
+	byChannel := v.rejectedByChannel(v.now.Add(-time.Hour))
+	for _, name := range slices.Sorted(maps.Keys(byChannel)) {
+		for _, r := range byChannel[name] {
+			count := apitype.Rejections{Channel: name, Reason: r.Reason, Requests: r.All.Count, Seconds: v.now.Sub(r.All.First).Seconds()}
+			if r.byProducer() {
+				producers = append(producers, count)
+			} else if r.Reason != reasonHandshake {
+				others = append(others, count)
+			}
+		}
+	}
+	return append(producers, others...)
 }
 
 // hasEnded reports whether a burst of rejections is over. A shorter pause is enough once the channel accepts events again.
@@ -251,7 +275,7 @@ func (r rejected) hasRisen() bool {
 	if r.isAnonymous() || r.recovered || textOf(r.Reason).retried {
 		return false
 	}
-	return r.Track.Run.Unusual >= lossRule.Periods && r.Track.Run.GoesOn()
+	return r.Track.HasChanged(lossRule)
 }
 
 // describe returns sentences about the rejections that t counts, without the last full stop.
@@ -349,7 +373,7 @@ func (v *view) rejectsSome(all []rejected) apitype.Finding {
 
 	first := all[0]
 	return apitype.Finding{
-		Title:       "Channel " + first.Channel + " is rejecting more events than usual",
+		Title:       "Channel " + first.Channel + " keeps rejecting some events",
 		Channel:     first.Channel,
 		Since:       first.Track.Run.Since.UTC(),
 		Cause:       strings.Join(causes, ". "),

@@ -111,9 +111,6 @@ func (v *view) emitterFindings(e *emitter, groups []*deadletter.Group) (all []ap
 	if f, ok := v.relocatedFinding(e); ok {
 		all = append(all, f)
 	}
-	if f, ok := v.displacedFinding(e); ok {
-		all = append(all, f)
-	}
 	if f, ok := v.repeatsFinding(e); ok && !slices.ContainsFunc(all, explainsRepeats) {
 		all = append(all, f)
 	}

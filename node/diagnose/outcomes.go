@@ -17,12 +17,14 @@ import (
 	"penstock/node/history"
 )
 
-// One rule, history.Track, finds a rise in the share of a bad outcome. It has two settings, depending on what the outcome costs.
+// One rule, history.Track, finds a rise in the share of a bad outcome. Its settings depend on what the outcome costs.
 var (
 	// lossRule is for rejected and conflicting events, which are not stored.
 	lossRule = history.Rule{MinShare: 0.001, Periods: 3}
 	// wasteRule is for duplicates and repeated attempts. They lose nothing, and a deploy may cause them for some minutes.
 	wasteRule = history.Rule{MinShare: 0.25, Periods: 20}
+	// unroutedRule is for events that no emitter selects. Filters may drop any share on purpose, so only a rise counts.
+	unroutedRule = history.Rule{MinShare: 0.01, Periods: 10, Baseline: 6}
 )
 
 // repeated is the track of a channel's duplicates, or of an emitter's repeated attempts.
@@ -79,9 +81,7 @@ func (m *repeats) all() (all []repeated) {
 
 // changed returns the tracks that are a finding.
 func (m *repeats) changed() []repeated {
-	return slices.DeleteFunc(m.all(), func(r repeated) bool {
-		return r.Track.Run.Unusual < wasteRule.Periods || !r.Track.Run.GoesOn()
-	})
+	return slices.DeleteFunc(m.all(), func(r repeated) bool { return !r.Track.HasChanged(wasteRule) })
 }
 
 func (m *repeats) restore(all []repeated) {
@@ -94,10 +94,10 @@ func (m *repeats) restore(all []repeated) {
 
 // savedOutcomes is what a node keeps across a restart.
 type savedOutcomes struct {
-	Rejected []rejected     `json:"rejected,omitempty"`
-	Repeated []repeated     `json:"repeated,omitempty"`
-	Matching []matching     `json:"matching,omitempty"`
-	Waiting  []waitingSince `json:"waiting,omitempty"`
+	Rejected []rejected          `json:"rejected,omitempty"`
+	Repeated []repeated          `json:"repeated,omitempty"`
+	Unrouted map[uint64]unrouted `json:"unrouted,omitempty"`
+	Waiting  []waitingSince      `json:"waiting,omitempty"`
 }
 
 // reviewOutcomes ends one period of all tracks.
@@ -107,12 +107,12 @@ func (s *Service) reviewOutcomes(ctx context.Context) {
 	now := s.deps.Cluster.Now()
 	s.rejections.review(now, s.deps.Machine.Channel, s.usualGap)
 	s.repeats.review(now.Add(-readInterval), s.repeatTotals(ctx), s.exists)
-	s.matchings.review(now, s.deps.Machine.Emitters())
+	s.reviewUnrouted(ctx, now)
 
 	saved := savedOutcomes{
 		Rejected: s.rejections.all(),
 		Repeated: s.repeats.all(),
-		Matching: s.matchings.all(),
+		Unrouted: s.unrouted.all(),
 		Waiting:  s.tracker.report(now),
 	}
 	encoded, _ := json.Marshal(saved) // all numbers are finite
@@ -130,7 +130,7 @@ func (s *Service) restoreOutcomes() {
 
 	s.rejections.restore(saved.Rejected)
 	s.repeats.restore(saved.Repeated)
-	s.matchings.restore(saved.Matching)
+	s.unrouted.set(saved.Unrouted)
 	s.tracker.restore(saved.Waiting, s.deps.Cluster.Now())
 }
 
@@ -197,7 +197,7 @@ func (v *view) longestRun(series history.Series, nodes ...string) (longest histo
 	return longest, ok
 }
 
-// describeRise compares the share during a run with the usual one.
+// describeRise compares the share during a run with the usual one, if the track has seen that.
 func (v *view) describeRise(t history.Track) string {
 	share := func(x float64) string {
 		if x < 0.01 {
@@ -205,8 +205,12 @@ func (v *view) describeRise(t history.Track) string {
 		}
 		return percent(x)
 	}
-	return fmt.Sprintf("Their share has been %s for %s, and was %s before",
-		share(t.Run.Total.Share()), humanize.Duration(v.now.Sub(t.Run.Since)), share(t.Usual))
+
+	text := fmt.Sprintf("Their share has been %s for %s", share(t.Run.Total.Share()), humanize.Duration(v.now.Sub(t.Run.Since)))
+	if usual, ok := t.Observed(); ok {
+		text += ", and was " + share(usual) + " before"
+	}
+	return text
 }
 
 func acceptHint(warning, where string) string {

@@ -195,3 +195,25 @@ func TestOneRejectionAmongManyThousandEventsIsNoChange(t *testing.T) {
 	}
 	require.Zero(t, track.Run)
 }
+
+func TestStatusCountsRejectionsThatAreNoFindingForAnHour(t *testing.T) {
+	withThree(t, emit.Status{}, func(t *testing.T, c *three) {
+		for range 5 {
+			c.service.NoteRejection(Rejection{Channel: "orders", Reason: "too-large", Authenticated: true})
+			c.service.NoteRejection(*forged)
+			c.service.NoteRejection(*forged)
+		}
+
+		require.Empty(t, c.found(t))
+
+		c.pass(50 * time.Minute)
+		status, err := c.service.Status(t.Context(), 1, func(string) bool { return false })
+		require.NoError(t, err)
+		require.Equal(t, "too-large", status.Rejections[0].Reason, "producers come first")
+		require.EqualValues(t, 5, status.Rejections[0].Requests)
+		require.Equal(t, 1, status.MoreRejections)
+
+		c.pass(11 * time.Minute)
+		require.Empty(t, c.status(t, false).Rejections)
+	})
+}

@@ -22,7 +22,7 @@ type report struct {
 	Conditions []heldCondition          `json:"conditions,omitempty"`
 	Rejected   []rejected               `json:"rejected,omitempty"`
 	Repeated   []repeated               `json:"repeated,omitempty"`
-	Displaced  []matching               `json:"displaced,omitempty"`
+	Unrouted   map[uint64]unrouted      `json:"unrouted,omitempty"`
 	Backup     backupReport             `json:"backup"`
 	Emitters   []ownedEmitter           `json:"emitters,omitempty"`
 	Relocated  []owner.Relocated        `json:"relocated,omitempty"`
@@ -48,7 +48,7 @@ func (s *Service) reportHere(ctx context.Context, _ struct{}) (*report, error) {
 		Sources:    s.deps.Sources(""),
 		Backup:     s.backupReport(),
 		Repeated:   s.repeats.changed(),
-		Displaced:  s.matchings.displaced(),
+		Unrouted:   s.unrouted.changed(),
 	}
 
 	if err := s.deps.Ready(); err != nil {

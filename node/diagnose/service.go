@@ -84,7 +84,7 @@ type Service struct {
 	conditions conditions
 	rejections *rejections
 	repeats    repeats
-	matchings  matchings
+	unrouted   unroutedTracks
 	senders    senders
 	mismatches mismatches
 	tracker    tracker

@@ -59,7 +59,7 @@ func (s *Service) TryExpressions(ctx context.Context, have fsm.ChannelInfo, want
 	defer cancel()
 
 	t := Trial{untried: map[string][]string{}}
-	sample := s.sampleOf(ctx, have.Index)
+	sample := s.sampleOf(ctx, have.Index, routing.FullSample)
 	for _, e := range want.Emitters {
 		selection, transform := needsTrial(&have.Spec, &e)
 		if !selection && !transform {

@@ -187,6 +187,9 @@ func (s *Service) fullStatus(ctx context.Context, top int, consumer MayConsume) 
 		Sources:  sources[:min(len(sources), top)],
 		Emitters: []apitype.Emitter{},
 	}
+	rejections := v.recentRejections()
+	out.Rejections = rejections[:min(len(rejections), top)]
+	out.MoreRejections = len(rejections) - len(out.Rejections)
 	out.Totals.Sources = len(sources)
 	out.Backup = v.backups()
 

@@ -15,6 +15,10 @@ const (
 	usualPeriods = 100
 	// calmPeriods is the number of ordinary periods in a row that end a run.
 	calmPeriods = 10
+	// chanceOutcomes is the number of bad outcomes in a run that a rule with a baseline puts down to chance.
+	chanceOutcomes = 20
+	// quotablePeriods is the shortest history that a finding may quote.
+	quotablePeriods = 5
 )
 
 // Rule says when a run of an outcome is a change.
@@ -23,6 +27,9 @@ type Rule struct {
 	MinShare float64
 	// Periods is the number of unusual periods that a run needs.
 	Periods int
+	// Baseline is set for an outcome that may be intended at any share. It is the number of periods from which a new
+	// track learns the usual share, before it judges any.
+	Baseline int
 }
 
 // Period counts the outcomes of a short time. Bad counts the outcome that is tracked, and Good the successes.
@@ -40,6 +47,12 @@ type Track struct {
 	// Usual is the outcome's share before the run. It does not change during a run, so a long fault never becomes normal.
 	Usual float64 `json:"usual,omitempty"`
 	Run   Run     `json:"run,omitzero"`
+
+	// Usual starts from an assumed share of 0. Weight is the part of it, from 0 to 1, that rests on observations instead.
+	Weight float64 `json:"weight,omitempty"`
+	// Learned counts the periods that have gone into Usual, and Outcomes their outcomes.
+	Learned  int    `json:"learned,omitempty"`
+	Outcomes uint64 `json:"outcomes,omitempty"`
 }
 
 // Run is the time since an outcome became unusually frequent.
@@ -59,11 +72,11 @@ func (t *Track) Add(rule Rule, began time.Time, p Period) {
 		return
 	}
 
-	unusual := t.isUnusual(rule, p)
+	unusual := t.IsUnusual(rule, p)
 	run := &t.Run
 	if run.Periods == 0 {
 		if !unusual {
-			t.learn(p.Share(), 1)
+			t.learn(p.Share(), 1, p)
 			return
 		}
 		run.Since = began
@@ -81,8 +94,8 @@ func (t *Track) Add(rule Rule, began time.Time, p Period) {
 	// Scattered outcomes and short bursts are a part of normal life, so they go into the history. An incident does not,
 	// because it would hide the next one.
 	isLong := run.Unusual >= rule.Periods
-	if (isLong && !t.isUnusual(rule, run.Total)) || (!isLong && run.Calm >= calmPeriods) {
-		t.learn(min(run.Total.Share(), float64(run.Unusual)/float64(run.Periods)), min(run.Periods, calmPeriods))
+	if (isLong && !t.IsUnusual(rule, run.Total)) || (!isLong && run.Calm >= calmPeriods) {
+		t.learn(min(run.Total.Share(), float64(run.Unusual)/float64(run.Periods)), min(run.Periods, calmPeriods), run.Total)
 		*run = Run{}
 	}
 	if run.Calm >= calmPeriods {
@@ -90,18 +103,57 @@ func (t *Track) Add(rule Rule, began time.Time, p Period) {
 	}
 }
 
-func (t *Track) isUnusual(rule Rule, p Period) bool {
+// IsUnusual reports whether the outcome is markedly more frequent in p than it used to be.
+func (t *Track) IsUnusual(rule Rule, p Period) bool {
 	share := p.Share()
-	return share >= rule.MinShare && share > min(markedRise*t.Usual, neverUsual)
+	if share < rule.MinShare || t.Learned < rule.Baseline {
+		return false
+	}
+	if rule.Baseline == 0 {
+		return share > min(markedRise*t.Usual, neverUsual)
+	}
+
+	// A short history may have missed a few bad outcomes by chance.
+	usual, _ := t.Observed()
+	return share > markedRise*(usual+2/float64(t.Outcomes))
 }
 
-func (t *Track) learn(share float64, periods int) {
+// Observed returns the share that the track has seen before its run, and whether it has seen enough to quote it.
+func (t Track) Observed() (share float64, ok bool) {
+	if t.Weight == 0 {
+		return 0, false
+	}
+	return min(t.Usual/t.Weight, 1), t.Learned >= quotablePeriods
+}
+
+// HasChanged reports whether the run is long enough for the rule, and goes on.
+func (t Track) HasChanged(rule Rule) bool {
+	if t.Run.Unusual < rule.Periods || !t.Run.GoesOn() {
+		return false
+	}
+	if rule.Baseline == 0 {
+		return true
+	}
+
+	// An outcome that is a part of normal life has streaks, so the run must be unusual even without one of those.
+	total := t.Run.Total
+	total.Bad -= min(total.Bad, chanceOutcomes)
+	return t.IsUnusual(rule, total)
+}
+
+func (t *Track) learn(share float64, periods int, total Period) {
 	t.Usual += (share - t.Usual) * float64(periods) / usualPeriods
+	t.Weight += (1 - t.Weight) * float64(periods) / usualPeriods
+	t.Learned += periods
+	t.Outcomes += total.Bad + total.Good
 }
 
 // Plus adds another node's track. Each node has counted its own bad outcomes, but the same good ones.
 func (t Track) Plus(other Track) Track {
 	t.Usual = min(t.Usual+other.Usual, 1)
+	t.Weight = max(t.Weight, other.Weight)
+	t.Learned = max(t.Learned, other.Learned)
+	t.Outcomes = max(t.Outcomes, other.Outcomes)
 
 	a, b := t.Run, other.Run
 	if b.Periods > a.Periods {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"math"
+	"slices"
 	"time"
 
 	"penstock/event"
@@ -33,24 +34,28 @@ type SampledEvent struct {
 	input    *expr.Input
 }
 
-// ReadSample reads the events up to the log index applied. After an error it returns those that it has.
-func ReadSample(ctx context.Context, reader *logread.Reader, channelIndex, applied uint64, cal calendar.Calendar) (sample Sample) {
+// FullSample asks ReadSample for as many events as a sample holds.
+const FullSample = math.MaxUint64
+
+// ReadSample looks at the latest count events up to the log index applied. After an error it returns those that it has.
+func ReadSample(ctx context.Context, reader *logread.Reader, channelIndex, applied, count uint64, cal calendar.Calendar) (sample Sample) {
 	ctx, cancel := context.WithTimeout(ctx, sampleTime)
 	defer cancel()
 
 	in := logread.Range{ChannelIndex: channelIndex, Lowest: channelIndex, Until: math.MaxInt64}
 	var request *logread.Request
 	bytes := 0
-	for at := (event.Position{Index: applied + 1}); !at.IsZero() && ctx.Err() == nil; {
+	for at := (event.Position{Index: applied + 1}); !at.IsZero() && count > 0 && ctx.Err() == nil; {
 		items, next, err := reader.Before(ctx, in, at)
 		if err != nil {
 			return sample
 		}
 
 		for _, it := range items {
-			if len(sample) == sampleEvents || (bytes >= sampleBytes && it.Request != request) {
+			if count == 0 || len(sample) == sampleEvents || (bytes >= sampleBytes && it.Request != request) {
 				return sample
 			}
+			count--
 
 			e, err := it.Request.Event(it.I)
 			if err != nil {
@@ -85,6 +90,44 @@ func (w *Workers) Try(ctx context.Context, s spec.Selection, sample Sample) (*ex
 		return nil
 	})
 	return trial, err
+}
+
+// Coverage counts the sampled events that at least one selection takes, and those that none does.
+type Coverage struct {
+	Selected, Unselected uint64
+	Example              event.Position // of the newest unselected event
+}
+
+// TryAll is Try for several selections together. An event for which a filter fails counts as selected, because it is
+// kept as poison.
+func (w *Workers) TryAll(ctx context.Context, selections []spec.Selection, sample Sample) (Coverage, error) {
+	var c Coverage
+	err := w.inLongTurn(ctx, func() (err error) {
+		filters := make([]*expr.Filter, len(selections))
+		for i, s := range selections {
+			if filters[i], err = expr.Compile(s); err != nil {
+				return err
+			}
+		}
+
+		for e := range sample.inTime() {
+			// Many expensive filters can take long even for one event, so the end of ctx also ends the search.
+			selected := slices.ContainsFunc(filters, func(f *expr.Filter) bool {
+				return ctx.Err() != nil || w.match(f, e.input).Verdict != expr.NoMatch
+			})
+			switch {
+			case ctx.Err() != nil:
+				return nil
+			case selected:
+				c.Selected++
+			default:
+				c.Unselected++
+				c.Example = cmp.Or(c.Example, e.position)
+			}
+		}
+		return nil
+	})
+	return c, err
 }
 
 // TransformTrial counts the sampled events that an emitter selects, and those among them for which its transform fails.
