@@ -74,7 +74,7 @@ func TestAnEventAndItsEmitterShowEveryAttempt(t *testing.T) {
 		for _, text := range []string{"Attempt returned 503", "Attempt returned 200", "It took 40", emitter.Destination, "Copy as curl"} {
 			require.Contains(t, page, text)
 		}
-		require.NotContains(t, page, "secret-path")
+		require.NotContains(t, page, "secret-query")
 		page = in.page("GET", "emitter?channel=orders&name=billing&last=15m")
 		require.Contains(t, page, "failed attempts")
 		require.Contains(t, page, "no pending events", "no event is pending, although one was a moment ago")

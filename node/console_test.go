@@ -385,3 +385,16 @@ func TestLoginsAndSearchesLeaveARecordWithoutTokensOrValues(t *testing.T) {
 		}
 	})
 }
+
+func TestAParkedEventIsLabelledAsParkedInTheListAndOnItsPage(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s, api := startTroubledSite(t)
+		s.logIn("root")
+		found, err := api.Search(t.Context(), "parked", client.SearchOptions{})
+		require.NoError(t, err)
+
+		const badge = `<span class="pill warn">Parked</span>`
+		require.Contains(t, s.visit("events?channel=parked", nil).html, badge)
+		require.Contains(t, s.visit("event?channel=parked&position="+found.Events[0].Position.String(), nil).html, badge)
+	})
+}

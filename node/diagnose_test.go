@@ -42,7 +42,7 @@ func withChannel(t *testing.T, semantics, order string, test func(t *testing.T, 
 			in.requests.Add(1)
 			(*in.response.Load())(w, r.Header.Get("Ce-Type"), r.Header.Get("Ce-Id"))
 		}))
-		in.url = web.URL + "/secret-path"
+		in.url = web.URL + "/billing?key=secret-query"
 		ask[apitype.Applied](in.running, "PUT /v1/channels/orders", fmt.Sprintf(
 			`{"semantics":%q,"order":%q,"emitters":[{"name":"billing","kind":"webhook","webhook":{"url":%q}}]}`, semantics, order, in.url))
 		test(t, in)
@@ -135,7 +135,7 @@ func TestStatusNamesADestinationThatIsDownAndOneRetryFixesIt(t *testing.T) {
 
 		e := ask[apitype.EmitterDetail](in.running, "GET /v1/emitters/orders/billing", "")
 		require.Equal(t, apitype.EmitterDown, e.State)
-		require.NotContains(t, e.Destination, "secret-path")
+		require.Equal(t, in.url, e.Destination+"?key=secret-query", "the destination has the path, but not the query")
 		require.Equal(t, 502, e.LastFailure.Status)
 		require.Len(t, e.Findings, 1)
 

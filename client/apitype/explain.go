@@ -53,6 +53,8 @@ type Delivery struct {
 	Owner        string `json:"owner"`
 	Epoch        uint64 `json:"epoch"`
 	DeadLetterID string `json:"dead_letter_id,omitempty"`
+	// Parked is set if a pending event was rejected or ran out of retries, and blocks later events with its key.
+	Parked bool `json:"parked,omitempty"`
 	// DelayedID is set while the event is not due. Operators send or cancel it by this id. NextAttempt has the time.
 	DelayedID string `json:"delayed_id,omitempty"`
 

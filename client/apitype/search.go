@@ -53,6 +53,8 @@ type DeliverySummary struct {
 	// State is pending, delivered, filtered, dead, poison, discarded, lost or not-started. It is resolved if the delivery
 	// has ended, is no open dead letter, and the node has not found its outcome in time.
 	State string `json:"state"`
+	// Parked is set if a pending event was rejected or ran out of retries, and blocks later events with its key.
+	Parked bool `json:"parked,omitempty"`
 	// Replayed is set if the event was filtered or discarded, and a node remembers that a replay has delivered it since.
 	Replayed bool `json:"replayed,omitempty"`
 }

@@ -192,27 +192,58 @@ func explainEvent(w io.Writer, e apitype.ExplainedEvent, wide, sharesID bool) {
 		row(w, "trace:", e.TraceID+" (not sampled)")
 	}
 
-	for _, d := range e.Deliveries {
+	full, folded := humanize.FoldDeliveries(e.Deliveries)
+	if wide {
+		full, folded = e.Deliveries, nil
+	}
+
+	for _, d := range full {
 		row(w)
-		row(w, "emitter:", d.Emitter)
-		row(w, "  state:", d.State)
-		row(w, "  next:", d.Next)
-		if d.NextAttempt != "" {
-			row(w, "  next attempt:", toSeconds(d.NextAttempt)+timeLeftText(d.NextAttempt))
+		printDelivery(w, d, wide)
+	}
+	for _, group := range folded {
+		row(w)
+		printDeliveryGroup(w, e.Channel, group)
+	}
+}
+
+// printDeliveryGroup summarizes uneventful deliveries. It keeps a line for each response, because even a successful one may
+// show that the event went to the wrong place.
+func printDeliveryGroup(w io.Writer, channel string, group humanize.DeliveryGroup) {
+	row(w, group.State+":", fmt.Sprintf("at %d emitters; for details, name one as %s/EMITTER, or add -o wide", len(group.Deliveries), channel))
+	if group.State != "delivered" {
+		return
+	}
+
+	for _, d := range group.Deliveries {
+		result := d.State
+		if last := d.LastAttempt(); last.Result == apitype.AttemptDelivered {
+			result = last.At.Format(attemptTimeLayout) + ": " + attemptResult(last)
 		}
-		row(w, "  attempts:", d.Attempts)
-		printAttempts(w, d)
-		if d.Reason != "" {
-			row(w, "  reason:", d.Reason)
-		}
-		printWaiting(w, d)
-		if d.DeadLetterID != "" && d.State != "pending" {
-			row(w, "  dead letter:", d.DeadLetterID)
-		}
-		if wide {
-			row(w, "  batch:", d.BatchID)
-			row(w, "  owner:", fmt.Sprintf("%s, epoch %d", d.Owner, d.Epoch))
-		}
+		row(w, "  "+d.Emitter+":", result)
+	}
+}
+
+// printDelivery prints what happened to an event at one emitter.
+func printDelivery(w io.Writer, d apitype.Delivery, wide bool) {
+	row(w, "emitter:", d.Emitter)
+	row(w, "  state:", d.State)
+	row(w, "  next:", d.Next)
+	if d.NextAttempt != "" {
+		row(w, "  next attempt:", toSeconds(d.NextAttempt)+timeLeftText(d.NextAttempt))
+	}
+	row(w, "  attempts:", d.Attempts)
+	printAttempts(w, d)
+	if d.Reason != "" {
+		row(w, "  reason:", d.Reason)
+	}
+	printWaiting(w, d)
+	if d.DeadLetterID != "" && d.State != "pending" {
+		row(w, "  dead letter:", d.DeadLetterID)
+	}
+	if wide {
+		row(w, "  batch:", d.BatchID)
+		row(w, "  owner:", fmt.Sprintf("%s, epoch %d", d.Owner, d.Epoch))
 	}
 }
 

@@ -6378,6 +6378,9 @@ components:
           type: string
         owner:
           type: string
+        parked:
+          description: Parked is set if a pending event was rejected or ran out of retries, and blocks later events with its key.
+          type: boolean
         reason:
           description: Reason says why the delivery is or was dead, poison or lost.
           type: string
@@ -6413,6 +6416,9 @@ components:
       properties:
         emitter:
           type: string
+        parked:
+          description: Parked is set if a pending event was rejected or ran out of retries, and blocks later events with its key.
+          type: boolean
         replayed:
           description: Replayed is set if the event was filtered or discarded, and a node remembers that a replay has delivered it since.
           type: boolean
@@ -6547,7 +6553,7 @@ components:
           minimum: 0
           type: integer
         destination:
-          description: Destination is a webhook's scheme and host, a directory, or the name of a plugin or a queue.
+          description: Destination is a webhook's declared URL without its query, a directory, or the name of a plugin or a queue.
           type: string
         detail:
           description: what it waits for, unless it is ok
@@ -6641,7 +6647,7 @@ components:
           minimum: 0
           type: integer
         destination:
-          description: Destination is a webhook's scheme and host, a directory, or the name of a plugin or a queue.
+          description: Destination is a webhook's declared URL without its query, a directory, or the name of a plugin or a queue.
           type: string
         detail:
           description: what it waits for, unless it is ok

@@ -61,8 +61,10 @@ const newChannelSpec = `channels:
     semantics: at-least-once
     order: none
     emitters:
-      - name: print
-        kind: stdout
+      - name: billing
+        kind: webhook
+        webhook:
+          url: https://billing.example.com/events
 `
 
 // freeName suggests an unused channel name. If the usual ones are taken, it derives one from the time.

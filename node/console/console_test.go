@@ -208,8 +208,8 @@ func TestASearchGoesFurtherBackOnlyInChannelsThatItHasCovered(t *testing.T) {
 		require.Contains(t, string(page), "until=2026-01-02T15%3A04%3A05Z")
 		return string(page)
 	}
-	require.Contains(t, find(""), "Only in b")
-	require.NotContains(t, find("&channel=a"), "Only in b")
+	require.Contains(t, find(""), "<option>b")
+	require.NotContains(t, find("&channel=a"), "Search only this channel")
 }
 
 // slowBrowser tells the test of each write.

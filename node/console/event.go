@@ -21,6 +21,7 @@ const maxData = 32 << 10
 type eventView struct {
 	apitype.Event
 	Stories []story
+	Folded  []storyGroup
 
 	Attributes [][2]string
 	Data       []token
@@ -36,9 +37,16 @@ type eventView struct {
 // story describes what has happened to the event at one emitter.
 type story struct {
 	apitype.Delivery
+	EmitterURL   string
 	Steps        []step
 	Replay       *action
 	WhileDelayed []action
+}
+
+// storyGroup holds uneventful stories with the same state, which take one line until the reader opens them.
+type storyGroup struct {
+	State   string
+	Stories []story
 }
 
 // Outcome says how a finished delivery has ended.
@@ -78,25 +86,39 @@ func (v *visit) event() error {
 	}
 	v.addOutputs(&view)
 
-	for _, d := range firstRows(e.Deliveries) {
-		s := story{Delivery: d, Steps: v.timeline(e.ExplainedEvent, d)}
-		if d.DeadLetterID != "" {
-			s.Replay = new(v.tryAction("Replay to "+d.Emitter, d.DeadLetterID, d.State, v.With()))
-		} else if e.Readable && slices.Contains([]string{"delivered", "discarded", "resolved"}, d.State) {
-			s.Replay = new(v.resendAction(e.Channel, d.Emitter, e.Position))
-		}
-		if d.DelayedID != "" {
-			s.WhileDelayed = v.delayedActions(d.DelayedID)
-		}
+	full, folded := humanize.FoldDeliveries(firstRows(e.Deliveries))
+	for _, d := range full {
 		if d.State == "pending" || d.DeadLetterID != "" {
 			v.Live.Every = slowRefresh
 		}
-		view.Stories = append(view.Stories, s)
+		view.Stories = append(view.Stories, v.story(e, d))
+	}
+
+	for _, group := range folded {
+		stories := storyGroup{State: group.State}
+		for _, d := range group.Deliveries {
+			stories.Stories = append(stories.Stories, v.story(e, d))
+		}
+		view.Folded = append(view.Folded, stories)
 	}
 
 	// Show the longest timelines first, because those are the deliveries that had trouble.
 	slices.SortStableFunc(view.Stories, func(a, b story) int { return len(b.Steps) - len(a.Steps) })
 	return v.show("event", cmp.Or(e.Type, "Event")+" "+e.ID, view)
+}
+
+// story adds the timeline and the buttons to a delivery.
+func (v *visit) story(e apitype.Event, d apitype.Delivery) story {
+	s := story{Delivery: d, EmitterURL: emitterPage(e.Channel, d.Emitter), Steps: v.timeline(e.ExplainedEvent, d)}
+	if d.DeadLetterID != "" {
+		s.Replay = new(v.tryAction("Replay to "+d.Emitter, d.DeadLetterID, d.State, v.With()))
+	} else if e.Readable && slices.Contains([]string{"delivered", "discarded", "resolved"}, d.State) {
+		s.Replay = new(v.resendAction(e.Channel, d.Emitter, e.Position))
+	}
+	if d.DelayedID != "" {
+		s.WhileDelayed = v.delayedActions(d.DelayedID)
+	}
+	return s
 }
 
 // addOutputs evaluates the transforms only on request, because the page may reload itself.
@@ -213,9 +235,11 @@ func finalStep(d apitype.Delivery, others []step) step {
 	return s
 }
 
+var replayAdvice = regexp.MustCompile(`; to (replay|resend) it.*`)
+
 func (v *visit) nextStep(d apitype.Delivery) step {
 	// Cut off the advice on replaying, because the page has a button for that.
-	next, _, _ := strings.Cut(d.Next, "; to replay it now")
+	next := replayAdvice.ReplaceAllString(d.Next, "")
 	s := step{Tone: "soft", Title: "Next: " + next, Future: true}
 	if wait := parseTime(d.NextAttempt).Sub(v.Status.At); wait > time.Second {
 		s.When = "in " + brief(wait.Seconds())

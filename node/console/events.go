@@ -295,15 +295,18 @@ func summarize(deliveries []apitype.DeliverySummary) deliverySummary {
 		return deliverySummary{State: "accepted"}
 	}
 
-	// An event that a replay has delivered is no longer shown as filtered or discarded.
+	// An event that a replay has delivered is no longer shown as filtered or discarded, nor a parked one as pending.
 	deliveries = slices.Clone(deliveries)
 	for i, d := range deliveries {
 		if d.Replayed {
 			deliveries[i].State = "delivered"
 		}
+		if d.Parked {
+			deliveries[i].State = "parked"
+		}
 	}
 
-	byUrgency := []string{"filtered", "delivered", "resolved", "discarded", "pending", "poison", "dead", "lost"}
+	byUrgency := []string{"filtered", "delivered", "resolved", "discarded", "pending", "parked", "poison", "dead", "lost"}
 	worst := slices.MaxFunc(deliveries, func(a, b apitype.DeliverySummary) int {
 		return slices.Index(byUrgency, a.State) - slices.Index(byUrgency, b.State)
 	})

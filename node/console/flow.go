@@ -2,6 +2,7 @@ package console
 
 import (
 	"fmt"
+	"slices"
 
 	"penstock/client/apitype"
 	"penstock/internal/humanize"
@@ -13,6 +14,7 @@ type flow struct {
 	Height, BoxY, BoxHeight int
 	In, Out                 []ribbon
 	Nodes                   []flowNode
+	rows                    int
 }
 
 // ribbon connects a channel or an emitter to the box of nodes. Its width shows the rate of events.
@@ -22,6 +24,7 @@ type ribbon struct {
 	Path       string
 	Y, Width   int // of its outer end; a Width of 0 is a dotted line
 	rate       float64
+	row        int
 }
 
 // Top returns the upper edge of the ribbon's outer end, and Thick the height of that end.
@@ -42,26 +45,29 @@ const (
 
 func (v *visit) flow() flow {
 	var f flow
-	for _, c := range v.Status.Channels {
-		f.In = append(f.In, ribbon{
-			Name: c.Name,
-			Note: humanize.Rate(c.Recent.Accepted) + "/s · " + inputOf(c),
-			Tone: "accent",
-			rate: c.Recent.Accepted,
-		})
-	}
+	for _, channel := range v.flowChannels() {
+		first := f.rows
+		for _, e := range v.Status.Emitters {
+			if e.Channel != channel {
+				continue
+			}
+			f.Out = append(f.Out, ribbon{
+				Name: shorten(e.Channel, max(10, 28-len(e.Name))) + " / " + e.Name,
+				Note: v.emitterSummary(e),
+				Tone: v.EmitterBadge(e).Tone,
+				rate: e.Recent.Delivered,
+				row:  f.rows,
+			})
+			f.rows++
+		}
 
-	for _, e := range v.Status.Emitters {
-		f.Out = append(f.Out, ribbon{
-			Name: shorten(e.Channel, max(10, 28-len(e.Name))) + " / " + e.Name,
-			Note: v.emitterSummary(e),
-			Tone: v.EmitterBadge(e).Tone,
-			rate: e.Recent.Delivered,
-		})
+		// A channel is level with its first emitter, and takes a row even if it has none.
+		f.In = append(f.In, v.channelRibbon(channel, first))
+		f.rows = max(f.rows, first+1)
 	}
 
 	f.BoxHeight = 44 + nodeRow*len(v.Status.Nodes)
-	f.Height = max(f.BoxHeight+32, flowRow*max(len(f.In), len(f.Out))+20)
+	f.Height = max(f.BoxHeight+32, flowRow*f.rows+20)
 	f.BoxY = (f.Height - flowMargin - f.BoxHeight) / 2
 	for i, n := range v.Status.Nodes {
 		f.Nodes = append(f.Nodes, flowNode{n, f.BoxY + 36 + nodeRow*i})
@@ -71,6 +77,38 @@ func (v *visit) flow() flow {
 	f.place(f.In, perRate, 196, 420)
 	f.place(f.Out, perRate, 860, 660)
 	return f
+}
+
+// flowChannels returns the channels of the emitters on the overview, so that both sides of the diagram belong together.
+// Channels without emitters fill any rows that are left.
+func (v *visit) flowChannels() []string {
+	var names []string
+	for _, e := range v.Status.Emitters {
+		if !slices.Contains(names, e.Channel) {
+			names = append(names, e.Channel)
+		}
+	}
+
+	spareRows := overviewTop - len(v.Status.Emitters)
+	for _, c := range v.Status.Channels {
+		if spareRows > 0 && !slices.Contains(names, c.Name) {
+			names = append(names, c.Name)
+			spareRows--
+		}
+	}
+	return names
+}
+
+// channelRibbon returns a channel's ribbon, which has no rate if the channel is too quiet to be in the status.
+func (v *visit) channelRibbon(name string, row int) ribbon {
+	r := ribbon{Name: name, Tone: "accent", row: row}
+	for _, c := range v.Status.Channels {
+		if c.Name == name {
+			r.rate = c.Recent.Accepted
+			r.Note = humanize.Rate(r.rate) + "/s · " + inputOf(c)
+		}
+	}
+	return r
 }
 
 // scale returns the largest width per unit of rate at which each ribbon fits its row and all of them together fit the box.
@@ -98,7 +136,7 @@ func (f flow) place(side []ribbon, perRate float64, outerX, innerX int) {
 	middle := (outerX + innerX) / 2
 	for i := range side {
 		r := &side[i]
-		r.Y = (f.Height - flowMargin) * (2*i + 1) / (2 * len(side))
+		r.Y = (f.Height - flowMargin) * (2*r.row + 1) / (2 * f.rows)
 		r.Path = fmt.Sprintf("M%d %dC%d %[2]d %[3]d %d %d %[4]d", outerX, r.Y, middle, y+(r.Width+gap)/2, innerX)
 		y += r.Width + gap
 	}

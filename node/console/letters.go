@@ -78,6 +78,11 @@ func (g groupRow) Label() string {
 	return cmp.Or(g.Class, "other")
 }
 
+// Message is the destination's response, or else the reason, without the status that Label shows.
+func (g groupRow) Message() string {
+	return strings.TrimPrefix(cmp.Or(g.Response, g.Reason), g.Label()+" ")
+}
+
 // chosenGroup is the selected group with its actions. The actions cover only failures up to the group's last one, so Count
 // cannot grow.
 type chosenGroup struct {

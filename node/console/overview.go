@@ -8,6 +8,10 @@ const (
 	// overviewTop is the number of channels and emitters on the overview, however many there are.
 	overviewTop = 6
 
+	// flowCandidates is the number of channels whose rates the overview loads. It needs more than it shows, because an
+	// emitter with a problem may belong to a quiet channel.
+	flowCandidates = 100
+
 	// openFindings is the number of findings that are shown without a click. Critical findings are always shown.
 	openFindings = 5
 )
@@ -19,9 +23,10 @@ type overviewView struct {
 }
 
 func (v *visit) overview() error {
-	if err := v.loadStatus(overviewTop); err != nil {
+	if err := v.loadStatus(flowCandidates); err != nil {
 		return err
 	}
+	v.Status.Emitters = v.Status.Emitters[:min(len(v.Status.Emitters), overviewTop)]
 
 	history, err := v.api.History(v.ctx, "", "", v.timeRange())
 	if err != nil {

@@ -162,7 +162,11 @@ func (s *Service) AddAttempts(ctx context.Context, events ...apitype.ExplainedEv
 	for i, list := range s.attempts(ctx, queries) {
 		asked[i].RecentAttempts = mergeAttempts(list, asked[i].RecentAttempts)
 		if closedUndelivered(asked[i].State) && deliveredByReplay(list) {
-			asked[i].Next = "nothing: a replay delivered it, although the ledger still counts it as " + asked[i].State
+			outcome := "delivered it"
+			if em, ok := s.deps.Machine.Emitter(queries[i].Ref); ok && em.Spec.Delays() {
+				outcome = "passed it on (as a delayed copy, if it was not due)"
+			}
+			asked[i].Next = "nothing: a replay " + outcome + ", although the ledger still counts it as " + asked[i].State
 		}
 	}
 }

@@ -1,9 +1,8 @@
 package diagnose
 
 import (
-	"fmt"
-	"net/url"
 	"slices"
+	"strings"
 	"time"
 
 	"penstock/client/apitype"
@@ -266,14 +265,13 @@ func (e *emitter) loses() bool { return e.channel.Spec.Semantics == spec.AtMostO
 // recently is how long a failure is considered to be ongoing.
 const recently = time.Minute
 
-// destination describes where an emitter delivers to. It leaves out the path and the query of a URL, because they may be
-// secrets.
+// destination describes where an emitter delivers to. Like the spec that viewers can read, it has a URL's path with its
+// secret references unresolved. It leaves out the query, which may hold a literal credential.
 func destination(e *spec.Emitter) string {
 	switch {
 	case e.Webhook != nil:
-		if u, err := url.Parse(e.Webhook.URL); err == nil && u.Host != "" {
-			return fmt.Sprintf("%s://%s", u.Scheme, u.Host)
-		}
+		address, _, _ := strings.Cut(e.Webhook.URL, "?")
+		return address
 	case e.File != nil:
 		return e.File.Directory
 	case e.Queue != nil:

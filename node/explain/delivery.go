@@ -62,6 +62,9 @@ func (s *Service) explainDeliveries(ctx context.Context, q Query, f found) []api
 		case closed == delivery.Replayed && r.response.State == "discarded":
 			r.response.State = "delivered"
 			r.response.Next = "nothing: a replay job delivered it"
+		case closed == delivery.Replayed && r.response.State == stateResolved && r.emitter.Spec.Delays():
+			r.response.State = "delivered"
+			r.response.Next = "nothing: a replay passed it on (as a delayed copy, if it was not due)"
 		case closed == delivery.Replayed && r.response.State == stateResolved:
 			r.response.State = "delivered"
 			r.response.Next = "nothing: a replay delivered it"
@@ -156,6 +159,7 @@ func (s *Service) explainPending(ctx context.Context, f found, em fsm.EmitterInf
 	}
 	if l, stuck := s.machine.StuckAt(em.EmitterRef, f.seq); stuck {
 		d.DeadLetterID = l.ID
+		d.Parked = l.State == fsm.StateParked
 	}
 
 	id := pending.ID{Ref: em.EmitterRef, Seq: f.seq}

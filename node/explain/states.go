@@ -118,7 +118,12 @@ func (s *States) Of(ctx context.Context, events []Listed) [][]apitype.DeliverySu
 	out := make([][]apitype.DeliverySummary, len(events))
 	for i := range deliveries {
 		for j, d := range deliveries[i] {
-			out[i] = append(out[i], apitype.DeliverySummary{Emitter: s.emitters[j].Emitter, State: d.State})
+			summary := apitype.DeliverySummary{Emitter: s.emitters[j].Emitter, State: d.State}
+			if d.State == "pending" {
+				stuck, _ := s.service.machine.StuckAt(s.emitters[j].EmitterRef, events[i].Seq)
+				summary.Parked = stuck.State == fsm.StateParked
+			}
+			out[i] = append(out[i], summary)
 		}
 	}
 	return out

@@ -249,10 +249,11 @@ func (s *story) editSpec(t *testing.T) {
 
 	b.open(s.home + "channel")
 	edit("name: events", "name: evil")
+	edit("name: billing", "name: evil")
 	b.click("main", "Apply")
 	b.shows("/v1/channels/evil/events", "Rejected requests")
 	b.click(".tabs", "Spec")
-	edit("kind: stdout", "kind: stdout\n        concurrency: 2")
+	edit("kind: webhook", "kind: webhook\n        concurrency: 2")
 	s.put(t, "evil", `"order":"none","emitters":[{"name":"print","kind":"stdout"},{"name":"evil","kind":"webhook","webhook":{"url":"URL/evil"}}]`)
 	b.click("main", "Apply")
 	b.shows("evil was changed while you were editing")

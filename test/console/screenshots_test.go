@@ -72,6 +72,48 @@ func TestScreenshots(t *testing.T) {
 	require.Empty(t, b.takeComplaints())
 }
 
+// TestScreenshotsOfManyEmitters is the part of "make screenshots" that has 25 channels, with 60 emitters on one of them.
+func TestScreenshotsOfManyEmitters(t *testing.T) {
+	if *screenshots == "" {
+		systems.RunsWith(t, "screenshots")
+	}
+	b, c := startBrowser(t), startCluster(t)
+	home := consoleOf(c.Nodes[1])
+	b.logIn(home, rootToken)
+
+	s := openShop(t, c)
+	for i := range 21 {
+		s.put(t, fmt.Sprint("site-", i), `"order":"none","emitters":[{"name":"archive","kind":"webhook","webhook":{"url":"URL/archive"}}]`)
+	}
+
+	// Each clinic gets its own results, and all notices. One more emitter is redirected, which parks its events.
+	emitters := []string{`{"name":"registry","kind":"webhook","retry":{"max_attempts":1},"webhook":{"url":"URL/moved"}}`}
+	for i := range 59 {
+		emitters = append(emitters, fmt.Sprintf(
+			`{"name":"clinic-%02d","kind":"webhook","types":["notice","result.%02[1]d"],"webhook":{"url":"URL/clinics/%02[1]d/results"}}`, i))
+	}
+	s.put(t, "results", `"order":"key","emitters":[`+strings.Join(emitters, ",")+"]")
+
+	go s.trade(t.Context())
+	result := s.send(t, "results", "result.07", "specimen-1", 1)
+	notice := s.send(t, "results", "notice", "everyone", 1)
+	s.awaitEmitter(t, "results", "registry", func(e apitype.Emitter) bool { return e.ParkedKeys == 2 })
+	s.awaitHistory(t, 2)
+
+	b.shoot(home, "many", [][2]string{
+		{"overview", "?last=15m"},
+		{"event", "event?channel=results&position=" + result.Position.String()},
+		{"broadcast", "event?channel=results&position=" + notice.Position.String()},
+		{"events", "events?channel=results"},
+		{"find", "find?all=1&q=c-1001"},
+		{"channel", "channel?last=15m&name=results"},
+		{"emitter", "emitter?last=15m&channel=results&name=clinic-07"},
+		{"parked", "dead-letters?state=parked"},
+		{"new-channel", "channel"},
+	})
+	require.Empty(t, b.takeComplaints())
+}
+
 // crowd adds a channel with long names, rejected requests and seven emitters that are down. It returns one of those.
 func (s *shop) crowd(t *testing.T) (channel, emitter string) {
 	channel = "marketplace-subscription-lifecycle-europe-west"

@@ -87,6 +87,8 @@ func (s *shop) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "no healthy upstream", http.StatusServiceUnavailable)
 	case path == "/shipping" && s.shippingRejects.Load():
 		http.Error(w, "the address has no postcode", http.StatusUnprocessableEntity)
+	case path == "/moved":
+		http.Redirect(w, r, "/login", http.StatusFound)
 	case path == "/evil":
 		http.Error(w, hostile+"\x1b[2J", http.StatusUnprocessableEntity)
 	}

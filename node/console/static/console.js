@@ -50,6 +50,10 @@ addEventListener("click", async (event) => {
   }, 2000);
 });
 
+// On a phone the sections scroll sideways, and the current one may start out of view.
+const currentSection = document.querySelector(".sections [aria-current]");
+currentSection?.parentElement.scrollTo(currentSection.offsetLeft - innerWidth / 2, 0);
+
 // Only the browser knows the path prefix of a proxy.
 for (const address of document.querySelectorAll("[data-path]")) {
   address.textContent = new URL(`..${address.dataset.path}`, location.href);
