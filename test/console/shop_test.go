@@ -167,7 +167,8 @@ func (s *shop) slowReplay(t testing.TB, kind string) (job apitype.Job) {
 func pages(event apitype.SentEvent, job string) [][2]string {
 	all := [][2]string{
 		{"overview", "?last=15m"}, {"events", "events?channel=orders"}, {"event", "event?channel=orders&position=" + event.Position.String()},
-		{"find", "find?q=c-1041"}, {"find-many", "find?q=c-1001"}, {"find-none", "find?q=nowhere"},
+		// Without all=1, a slow search shows an interim page that reloads while the test is looking at it.
+		{"find", "find?all=1&q=c-1041"}, {"find-many", "find?all=1&q=c-1001"}, {"find-none", "find?all=1&q=nowhere"},
 		{"channels", "channels"}, {"channel", "channel?name=payments"}, {"spec", "channel?name=payments&tab=spec"}, {"new-channel", "channel"},
 		{"emitters", "emitters"}, {"emitter", "emitter?channel=github&name=ci&last=15m"}, {"source", "source?channel=payments&name=bank&last=15m"},
 		{"dead-letters", "dead-letters"}, {"parked", "dead-letters?state=parked"}, {"jobs", "jobs"}, {"cluster", "cluster?last=15m"},
