@@ -124,6 +124,11 @@ func (t *target) quote(response expr.Response) untrusted.Text {
 	}
 	location, _, _ = strings.Cut(loginInURL.ReplaceAllString(location, "//"), ";")
 
+	// If the address was cut inside its login, the start of the password now stands where the port should be.
+	if _, err := url.Parse(location); err != nil {
+		return t.scrub("Location: not a valid URL")
+	}
+
 	sameHost := strings.HasPrefix(location, "/") && !strings.HasPrefix(location, "//")
 	if own, err := url.Parse(t.url); err == nil && sameHost {
 		location = own.Scheme + "://" + own.Host + location

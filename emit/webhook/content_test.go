@@ -51,6 +51,7 @@ func TestARedirectShowsItsHostAndPathOnlyToConsumers(t *testing.T) {
 		"https://me:hush@sso.example/a@b#hush":  `^Location: https://sso.example/a@b$`,
 		"//sso.example/login;jsessionid=hush":   `^Location: //sso.example/login$`,
 		"https://sso.example/hush?hush/welcome": `^Location: https://sso.example/.+/welcome$`,
+		"https://me:hush#x@sso.example/":        `^Location: not a valid URL$`,
 		"/login?next=hush":                      `^Location: http://[^/]+/login$`,
 	} {
 		bubble.Run(t, location, func(t *testing.T) {
