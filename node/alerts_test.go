@@ -129,3 +129,18 @@ func TestASingleDeadLetterIsAWarningBesideOldOnes(t *testing.T) {
 		requireOnlyFinding(t, p, "dead-letters", apitype.Critical)
 	})
 }
+
+func TestABurstOfRejectedEventsStaysCriticalLongEnoughToPage(t *testing.T) {
+	t.Parallel()
+	withFailingEmitter(t, "none", 422, func(t *testing.T, p *pilot) {
+		for range 5 {
+			p.must("POST /v1/channels/quiet/events", "{}")
+		}
+
+		time.Sleep(110 * time.Second)
+		requireOnlyFinding(t, p, "dead-letters", apitype.Critical)
+
+		time.Sleep(time.Minute)
+		requireOnlyFinding(t, p, "dead-letters", apitype.Warning)
+	})
+}

@@ -137,7 +137,7 @@ func (o overview) rejections(p *page) {
 			humanize.Count(r.Requests, "request"), r.Channel, humanize.Duration(span), r.Reason))
 	}
 	if o.MoreRejections > 0 {
-		p.paragraph("", "This list leaves out "+humanize.Count(o.MoreRejections, "more count")+".")
+		p.paragraph("", "This list leaves out "+humanize.Count(o.MoreRejections, "more line")+".")
 	}
 }
 

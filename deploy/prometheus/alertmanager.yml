@@ -1,4 +1,4 @@
-# An Alertmanager configuration that turns the alerts of alerts.yml into one page for each cause.
+# An Alertmanager configuration that turns the alerts of alerts.yml into one page for each cluster and problem.
 # Replace the two receivers with your own, or copy the route and the inhibit rules into your configuration.
 route:
   receiver: tickets
@@ -14,7 +14,11 @@ route:
 
 # While a cause is paging, its consequences don't.
 inhibit_rules:
-  - source_matchers: ['severity="critical"', 'problem=~"no-leader|bucket-silent"']
+  # A single node that is cut off also reports a missing leader, so that must not mute the channels of a working cluster.
+  - source_matchers: ['severity="critical"', 'problem="no-leader"']
+    target_matchers: ['problem="node"']
+    equal: [job]
+  - source_matchers: ['severity="critical"', 'problem="bucket-silent"']
     target_matchers: ['problem=~"node|ingest|delivery|source"']
     equal: [job]
   - source_matchers: ['severity="critical"', 'problem=~"volume-full|volume-failing"']

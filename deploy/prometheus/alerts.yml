@@ -11,7 +11,7 @@ groups:
       - alert: PenstockCriticalFinding
         expr: |
           max by (job, problem, channel, emitter, source) (penstock_finding{severity="critical",problem!~"node|elected-in-doubt"})
-          or max by (job, problem, channel, emitter, source) (max_over_time(penstock_finding{severity="critical",problem=~"delivery|ingest|dead-letters"}[1m]))
+          or max by (job, problem, channel, emitter, source) (max_over_time(penstock_finding{severity="critical",problem=~"delivery|ingest|dead-letters|poison|volume-failing"}[1m]))
           or max by (job, problem, node) (penstock_finding{severity="critical",problem="node"})
         for: 2m
         keep_firing_for: 5m

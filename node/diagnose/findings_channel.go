@@ -147,9 +147,10 @@ func (v *view) recentRejections() []apitype.Rejections {
 	var producers, others []apitype.Rejections
 	byChannel := v.rejectedByChannel(v.now.Add(-time.Hour))
 	for _, name := range slices.Sorted(maps.Keys(byChannel)) {
+		_, exists := v.deps.Machine.Channel(name)
 		for _, r := range byChannel[name] {
 			count := apitype.Rejections{Channel: name, Reason: r.Reason, Requests: r.All.Count, Seconds: v.now.Sub(r.All.First).Seconds()}
-			if r.byProducer() {
+			if exists && r.byProducer() {
 				producers = append(producers, count)
 			} else if r.Reason != reasonHandshake {
 				others = append(others, count)

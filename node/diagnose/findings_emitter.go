@@ -21,6 +21,9 @@ import (
 const (
 	// failureGrace is how long an event must have failed before its retries are a finding. Single failures are normal.
 	failureGrace = 30 * time.Second
+	// burstWindow is how long dead letters count as new. A rejected batch needs a person even if it took only a moment, so
+	// this is no shorter than the "for" of the critical alert.
+	burstWindow = 2 * time.Minute
 	// soon is how close a full log must be before a finding mentions it. It spans a long weekend.
 	soon = 4 * 24 * time.Hour
 	// quoted is the length of a destination's response in a finding, in characters.
@@ -424,9 +427,10 @@ func (v *view) deadFinding(e *emitter, groups []*deadletter.Group) apitype.Findi
 	// A single dead letter is not critical, however many old ones there are. Scheduled replays may still deliver those
 	// that the destination has not rejected.
 	failed, _ := v.outcomesWithin(e, trendWindow)
-	allRecent := v.now.Sub(c.first) < recently
-	keepArriving := ongoing && n > 1 && (allRecent || failed > 1)
-	needPerson := c.rejected || v.now.Sub(c.first) > e.declared.LateLimit()
+	allRecent := v.now.Sub(c.first) < burstWindow
+	keepArriving := v.now.Sub(c.last) < burstWindow && n > 1 && (allRecent || failed > 1)
+	neverReplayed := c.rejected || e.declared.DeadLetter.MaxRetries == 0
+	needPerson := neverReplayed || v.now.Sub(c.first) > e.declared.LateLimit()
 	return deadLetters.of(severity(keepArriving && needPerson), f)
 }
 

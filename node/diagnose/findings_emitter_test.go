@@ -60,3 +60,13 @@ func TestAMissingLeaderIsNotRepeatedForEachEmitter(t *testing.T) {
 		require.False(t, slices.ContainsFunc(findings, emitterBehind.is))
 	})
 }
+
+func TestANodeWithoutALeaderExportsNoMergedFinding(t *testing.T) {
+	withTwoEmitters(t, emit.Status{Blocked: "it cannot write dead letters"}, func(t *testing.T, c *three) {
+		findings := c.status(t, true).Findings
+		findings[0].Node = c.service.deps.Name
+
+		leaderless := view{deps: &c.service.deps}
+		require.Empty(t, leaderless.reliable(findings))
+	})
+}

@@ -214,7 +214,10 @@ func (v *view) reliable(findings []apitype.Finding) []apitype.Finding {
 	if v.cluster.Leader != "" {
 		return findings
 	}
-	return slices.DeleteFunc(slices.Clone(findings), func(f apitype.Finding) bool { return f.Node != v.deps.Name || f.Emitter != "" })
+	return slices.DeleteFunc(slices.Clone(findings), func(f apitype.Finding) bool {
+		aboutEmitters := f.Emitter != "" || emitterBlocked.is(f) // A merged finding names no emitter.
+		return f.Node != v.deps.Name || aboutEmitters
+	})
 }
 
 // roughly returns a rate's order of magnitude, so that similar rates don't swap places with every response.

@@ -65,18 +65,28 @@ func TestAlertmanagerRoutePagesOnceForEachCause(t *testing.T) {
 		require.Equal(t, http.StatusOK, status, response)
 	}
 
-	// One cluster loses a destination, and another its leader.
+	// One cluster loses a destination, and another its bucket.
 	fire("east", "critical", "delivery", "first")
-	fire("west", "critical", "no-leader", "")
-	await(2)
+	fire("west", "critical", "bucket-silent", "")
 
-	// Their other channels become late only after those pages. The warning comes last, and marks the end.
+	// A third one has a node that is cut off, which must not hide an outage of a destination.
+	fire("north", "critical", "no-leader", "")
+	await(3)
+	fire("north", "critical", "node", "")
+	fire("north", "critical", "delivery", "first")
+	await(4)
+
+	// The other channels become late only after those pages. The warning comes last, and marks the end.
 	for i := range 49 {
 		fire("east", "critical", "delivery", fmt.Sprint(i))
 		fire("west", "critical", "delivery", fmt.Sprint(i))
 	}
 	fire("east", "warning", "no-backup", "")
-	await(3)
+	await(5)
 
-	require.ElementsMatch(t, []string{"/pager east delivery", "/pager west no-leader", "/tickets east no-backup"}, received())
+	require.ElementsMatch(t, []string{
+		"/pager east delivery", "/tickets east no-backup",
+		"/pager west bucket-silent",
+		"/pager north no-leader", "/pager north delivery",
+	}, received())
 }
