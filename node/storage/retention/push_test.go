@@ -42,7 +42,7 @@ func (c *raftLike) TakeSnapshot() error {
 	c.snapshots = append(c.snapshots, applied)
 	first, _ := c.log.FirstIndex()
 	last, _ := c.log.LastIndex()
-	if to := min(applied, last-trailing); to >= first {
+	if to := min(applied, last-min(last, trailing)); to >= first {
 		if err := c.log.DeleteRange(first, to); err != nil {
 			return err
 		}
@@ -66,49 +66,68 @@ func (l boundLog) Stats() wal.Stats {
 	return s
 }
 
-// While events are rejected and all are delivered, no new entries arrive. Raft keeps the last entries. A few large ones
-// once held the log at its bound, so events were rejected for ever.
-func TestIdleFullLogFreesSpaceAfterDelivery(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		b, log := testbed.NewOnWAL(t)
-		b.Put(channel("c", 1, 1))
-		e := b.Own(b.Emitter("c", "out"), "n1")
-		large := testbed.Event("")
-		large.Data, large.DataKind = make([]byte, 20<<10), event.DataBinary
-		for i := range 30 {
-			for j := range large.Data {
-				large.Data[j] = byte(rand.Uint32())
-			}
-			large.ID = fmt.Sprint("large", i)
-			b.Commit(b.RequestOf("c", large))
-		}
-		require.Equal(t, command.OK, b.Report(e, command.Outcome{First: 1, Last: 30, Kind: delivery.Delivered}))
+// While new events are rejected and the old ones are delivered, no entries arrive. Raft keeps its last entries and takes
+// no snapshot without a new one, so the keeper must append some itself, or the rejections would never end.
+func TestAnIdleLogThatRejectsEventsFreesSpaceByItself(t *testing.T) {
+	for name, percentUsed := range map[string]int64{
+		"far beyond its limit":             500,
+		"at its limit":                     100,
+		"too full only for large requests": 85,
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { testIdleLogFreesSpace(t, percentUsed) })
+		})
+	}
+}
 
-		k, _, _ := keeperOn(b)
-		c := &raftLike{bedCluster: bedCluster{Bed: b}, log: log}
-		k.Cluster, k.Log, k.SegmentBytes, k.Trailing = c, boundLog{log, 8 * wal.MinSegmentBytes}, wal.MinSegmentBytes, trailing
-		require.NoError(t, c.TakeSnapshot())
-		round := func() {
+func testIdleLogFreesSpace(t *testing.T, percentUsed int64) {
+	// Fill the log with a few large entries, all of which Raft keeps, and deliver them.
+	const events = 10
+	b, log := testbed.NewOnWAL(t)
+	b.Put(channel("c", 1, 1))
+	emitter := b.Own(b.Emitter("c", "out"), "n1")
+	large := testbed.Event("")
+	large.Data, large.DataKind = make([]byte, 100<<10), event.DataBinary
+	for i := range events {
+		for j := range large.Data {
+			large.Data[j] = byte(rand.Uint32())
+		}
+		large.ID = fmt.Sprint("large", i)
+		b.Commit(b.RequestOf("c", large))
+	}
+	require.Equal(t, command.OK, b.Report(emitter, command.Outcome{First: 1, Last: events, Kind: delivery.Delivered}))
+
+	limit := log.Stats().RetainedBytes * 100 / percentUsed
+	k, _, _ := keeperOn(b)
+	k.Cluster = &raftLike{bedCluster: bedCluster{Bed: b}, log: log}
+	k.Log = boundLog{log, limit}
+	k.SegmentBytes = wal.MinSegmentBytes
+	k.Trailing = trailing
+	require.NoError(t, k.Cluster.TakeSnapshot())
+
+	admit := func() error {
+		return CheckQuota(b.Machine, k.Log.Stats(), b.Machine.Channels()[0], Demand{Bytes: limit / 8})
+	}
+	runRounds := func(n int) {
+		for range n {
 			b.Advance(2 * time.Second)
 			k.snapshotAt, k.yieldedAt = time.Time{}, time.Time{}
-			require.NoError(t, k.Round(context.Background()))
+			require.NoError(t, k.Round(t.Context()))
 
 			// The log deletes segments in the background, and the next round must see the space that this frees.
 			synctest.Wait()
 		}
-		before := b.Applied()
-		require.True(t, nearlyFull(k.Log.Stats()))
-		for range 4 {
-			round()
-		}
-		require.False(t, nearlyFull(k.Log.Stats()))
-		require.Less(t, b.Applied()-before, uint64(4*trailing))
-		before = b.Applied()
-		for range 10 {
-			round()
-		}
-		require.Equal(t, before, b.Applied(), "nothing is appended once there is space")
-	})
+	}
+	require.Error(t, admit())
+
+	before := b.Applied()
+	runRounds(4)
+	require.NoError(t, admit())
+	require.Less(t, b.Applied()-before, uint64(4*trailing))
+
+	before = b.Applied()
+	runRounds(10)
+	require.Equal(t, before, b.Applied(), "nothing is appended once there is space")
 }
 
 // The leader once rewrote a paused emitter's whole backlog every second. When space was short, it counted previously

@@ -77,6 +77,7 @@ type LogKeeper struct {
 	yieldedAt    time.Time
 	snapshotAt   time.Time
 	snapshotTook time.Duration
+	snapshotLast uint64 // the log's last entry at snapshotAt
 	metrics      *Metrics
 }
 
@@ -294,14 +295,19 @@ func (k *LogKeeper) freeSpace(ctx context.Context, stats wal.Stats) error {
 		return nil
 	}
 
-	k.snapshotAt = time.Now()
+	idle := stats.Last == k.snapshotLast
+	k.snapshotAt, k.snapshotLast = time.Now(), stats.Last
 	err := k.Cluster.TakeSnapshot()
 	k.snapshotTook = time.Since(k.snapshotAt)
 	if err != nil {
 		return err
 	}
 
-	if stats = k.Log.Stats(); stats.Segments < 2 || !nearlyFull(stats) || !k.retainsSegment(stats) {
+	// New entries normally push the old ones out. A quota can reject every producer well before the log is nearly full,
+	// though, and then no entry would ever arrive.
+	stats = k.Log.Stats()
+	needsPush := idle || nearlyFull(stats)
+	if !needsPush || stats.Segments < 2 || !k.retainsSegment(stats) {
 		return nil
 	}
 	return k.push(ctx, stats)
@@ -310,7 +316,7 @@ func (k *LogKeeper) freeSpace(ctx context.Context, stats wal.Stats) error {
 // tight reports whether space must be freed without pause. Snapshots may then take a tenth of the time.
 func tight(s wal.Stats) bool { return s.MaxBytes > 0 && s.RetainedBytes >= s.MaxBytes/16*13 }
 
-// nearlyFull reports whether ingest may be rejecting new events for lack of space, even those of a lone channel.
+// nearlyFull reports whether ingest may be rejecting even small requests of a channel without a backlog, for lack of space.
 func nearlyFull(s wal.Stats) bool {
 	return s.LowWater || (s.MaxBytes > 0 && s.RetainedBytes >= s.MaxBytes/16*15)
 }
