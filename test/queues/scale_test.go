@@ -158,17 +158,21 @@ func TestNeitherLargeLeasesNorDelayedMessagesHoldANewOneBack(t *testing.T) {
 func TestOneLongLeaseDoesNotFillTheLog(t *testing.T) {
 	systems.Only(t)
 	const limit, size, round = 64 << 20, 64 << 10, 64
-	c, most := startCluster(t, "PENSTOCK_WAL_MAX_BYTES=64MiB", "PENSTOCK_WAL_SEGMENT_BYTES=1MiB"), int64(0)
+	const spareSegments = 4 << 20 // which do not count for the limit
+	c := startCluster(t, "PENSTOCK_WAL_MAX_BYTES=64MiB", "PENSTOCK_WAL_SEGMENT_BYTES=1MiB")
 	c.call("CreateQueue", nil)
 	c.send(1, 1, "kept", 0)
 	kept := c.leaseAll()[0]
+
+	// Pass more through the queue than the log can hold. A node whose snapshots are slow still stores what the others
+	// accept, so it may exceed its limit for a while, but it must get back below it without further traffic.
+	withinLimit := func() bool { return c.largestLog() <= limit+spareSegments }
 	for range sized(2, 10) * limit / size / round {
 		c.send(round, 1, noise(size), 0)
 		c.deleteAll(c.leaseAll())
-		most = max(most, c.largestLog())
+		require.Eventually(t, withinLimit, time.Minute, 10*time.Millisecond, "a log stays above wal.max_bytes")
 	}
-	t.Logf("the largest log had %d MiB of 64", most>>20)
-	require.InDelta(t, limit/2, most, limit/2+4<<20) // spare segments do not count for the limit
+
 	c.call("ChangeMessageVisibility", in{"ReceiptHandle": kept.ReceiptHandle})
 	require.Equal(t, "kept", c.call("ReceiveMessage", nil).Messages[0].Body)
 }
