@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
@@ -158,7 +159,7 @@ func TestNeitherLargeLeasesNorDelayedMessagesHoldANewOneBack(t *testing.T) {
 func TestOneLongLeaseDoesNotFillTheLog(t *testing.T) {
 	systems.Only(t)
 	const limit, size, round = 64 << 20, 64 << 10, 64
-	const spareSegments = 4 << 20 // which do not count for the limit
+	const spareBytes = 4 << 20 // spare segments do not count for the limit
 	c := startCluster(t, "PENSTOCK_WAL_MAX_BYTES=64MiB", "PENSTOCK_WAL_SEGMENT_BYTES=1MiB")
 	c.call("CreateQueue", nil)
 	c.send(1, 1, "kept", 0)
@@ -166,21 +167,22 @@ func TestOneLongLeaseDoesNotFillTheLog(t *testing.T) {
 
 	// Pass more through the queue than the log can hold. A node whose snapshots are slow still stores what the others
 	// accept, so it may exceed its limit for a while, but it must get back below it without further traffic.
-	withinLimit := func() bool { return c.largestLog() <= limit+spareSegments }
+	withinLimit := func(t *assert.CollectT) { require.LessOrEqual(t, c.largestLog(t), int64(limit+spareBytes)) }
 	for range sized(2, 10) * limit / size / round {
 		c.send(round, 1, noise(size), 0)
 		c.deleteAll(c.leaseAll())
-		require.Eventually(t, withinLimit, time.Minute, 10*time.Millisecond, "a log stays above wal.max_bytes")
+		require.EventuallyWithT(t, withinLimit, time.Minute, 10*time.Millisecond, "a log stays above wal.max_bytes")
 	}
 
+	c.passes("behind the long lease")
 	c.call("ChangeMessageVisibility", in{"ReceiptHandle": kept.ReceiptHandle})
 	require.Equal(t, "kept", c.call("ReceiveMessage", nil).Messages[0].Body)
 }
 
-func (c *cluster) largestLog() (most int64) {
+func (c *cluster) largestLog(t require.TestingT) (most int64) {
 	for _, n := range c.Nodes {
 		files, err := os.ReadDir(filepath.Join(n.DataDir, "wal"))
-		require.NoError(c.t, err)
+		require.NoError(t, err)
 		sum := int64(0)
 		for _, f := range files {
 			if info, err := f.Info(); err == nil {
