@@ -2,8 +2,8 @@ package retention
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
-	"math/rand/v2"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -22,6 +22,7 @@ import (
 type raftLike struct {
 	bedCluster
 	log       *wal.Log
+	trailing  uint64
 	snapshots []uint64
 }
 
@@ -42,7 +43,7 @@ func (c *raftLike) TakeSnapshot() error {
 	c.snapshots = append(c.snapshots, applied)
 	first, _ := c.log.FirstIndex()
 	last, _ := c.log.LastIndex()
-	if to := min(applied, last-min(last, trailing)); to >= first {
+	if to := min(applied, last-min(last, c.trailing)); to >= first {
 		if err := c.log.DeleteRange(first, to); err != nil {
 			return err
 		}
@@ -66,6 +67,79 @@ func (l boundLog) Stats() wal.Stats {
 	return s
 }
 
+// sharedDiskLog reports a disk with room for only 16 segments, which is far less than wal.max_bytes.
+type sharedDiskLog struct {
+	*wal.Log
+	room int64
+}
+
+func (l sharedDiskLog) Stats() wal.Stats {
+	s := l.Log.Stats()
+	s.MaxBytes = 10 * l.room
+	s.SegmentBytes = l.room / 16
+	s.FreeBytes = s.LowWaterBytes + l.room - s.RetainedBytes
+	return s
+}
+
+// idleLog is a real log with one channel, which gets no entries except from the test and the keeper. Use it within
+// synctest.
+type idleLog struct {
+	*testbed.Bed
+	t      *testing.T
+	log    *wal.Log
+	raft   *raftLike
+	keeper *LogKeeper
+}
+
+func newIdleLog(t *testing.T, keep time.Duration) *idleLog {
+	b, log := testbed.NewOnWAL(t)
+	b.Put(channel("c", keep, 1))
+	b.Own(b.Emitter("c", "out"), "n1")
+
+	raft := &raftLike{bedCluster: bedCluster{Bed: b}, log: log, trailing: trailing}
+	k, _, _ := keeperOn(b)
+	k.Cluster = raft
+	k.SegmentBytes = wal.MinSegmentBytes
+	k.Trailing = trailing
+	return &idleLog{Bed: b, t: t, log: log, raft: raft, keeper: k}
+}
+
+// send commits n events that cannot be compressed, each in its own entry.
+func (l *idleLog) send(n, bytes int) {
+	for range n {
+		e := testbed.Event(rand.Text())
+		e.Data, e.DataKind = make([]byte, bytes), event.DataBinary
+		rand.Read(e.Data)
+		l.Commit(l.RequestOf("c", e))
+	}
+}
+
+func (l *idleLog) deliverFirst(n uint64) {
+	status := l.Report(l.Emitter("c", "out"), command.Outcome{First: 1, Last: n, Kind: delivery.Delivered})
+	require.Equal(l.t, command.OK, status)
+}
+
+// limitAt returns the limit of which the log now uses that percentage.
+func (l *idleLog) limitAt(percentUsed int64) int64 {
+	return l.log.Stats().RetainedBytes * 100 / percentUsed
+}
+
+// admit returns the error that a request of that size would get from the channel's quota.
+func (l *idleLog) admit(bytes int64) error {
+	return CheckQuota(l.Machine, l.keeper.Log.Stats(), l.Machine.Channels()[0], Demand{Bytes: bytes})
+}
+
+// runFor lets the keeper work, and returns the number of entries that it appended.
+func (l *idleLog) runFor(d time.Duration) int {
+	before := l.Applied()
+	for range d / roundInterval {
+		l.Advance(roundInterval)
+		require.NoError(l.t, l.keeper.Round(l.t.Context()))
+		time.Sleep(roundInterval)
+	}
+	return int(l.Applied() - before)
+}
+
 // While new events are rejected and the old ones are delivered, no entries arrive. Raft keeps its last entries and takes
 // no snapshot without a new one, so the keeper must append some itself, or the rejections would never end.
 func TestAnIdleLogThatRejectsEventsFreesSpaceByItself(t *testing.T) {
@@ -75,59 +149,69 @@ func TestAnIdleLogThatRejectsEventsFreesSpaceByItself(t *testing.T) {
 		"too full only for large requests": 85,
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { testIdleLogFreesSpace(t, percentUsed) })
+			synctest.Test(t, func(t *testing.T) {
+				l := newIdleLog(t, time.Nanosecond)
+				l.send(10, 100<<10)
+				l.deliverFirst(10)
+				limit := l.limitAt(percentUsed)
+				l.keeper.Log = boundLog{l.log, limit}
+				require.Error(t, l.admit(limit/8))
+
+				appended := l.runFor(time.Minute)
+
+				require.NoError(t, l.admit(limit/8))
+				require.Less(t, appended, 4*trailing)
+				require.Zero(t, l.runFor(time.Minute), "nothing is appended once there is space")
+			})
 		})
 	}
 }
 
-func testIdleLogFreesSpace(t *testing.T, percentUsed int64) {
-	// Fill the log with a few large entries, all of which Raft keeps, and deliver them.
-	const events = 10
-	b, log := testbed.NewOnWAL(t)
-	b.Put(channel("c", 1, 1))
-	emitter := b.Own(b.Emitter("c", "out"), "n1")
-	large := testbed.Event("")
-	large.Data, large.DataKind = make([]byte, 100<<10), event.DataBinary
-	for i := range events {
-		for j := range large.Data {
-			large.Data[j] = byte(rand.Uint32())
-		}
-		large.ID = fmt.Sprint("large", i)
-		b.Commit(b.RequestOf("c", large))
-	}
-	require.Equal(t, command.OK, b.Report(emitter, command.Outcome{First: 1, Last: events, Kind: delivery.Delivered}))
+// In a log of few segments, the quota rejects a backlog before the log is three quarters full.
+func TestAnIdleLogOnASharedDiskFreesSpaceOnceItsQuotaRejectsEvents(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newIdleLog(t, time.Nanosecond)
+		l.send(14, 200<<10)
+		l.deliverFirst(6)
+		l.keeper.Log = sharedDiskLog{l.log, l.limitAt(72)}
+		require.Error(t, l.admit(1))
 
-	limit := log.Stats().RetainedBytes * 100 / percentUsed
-	k, _, _ := keeperOn(b)
-	k.Cluster = &raftLike{bedCluster: bedCluster{Bed: b}, log: log}
-	k.Log = boundLog{log, limit}
-	k.SegmentBytes = wal.MinSegmentBytes
-	k.Trailing = trailing
-	require.NoError(t, k.Cluster.TakeSnapshot())
+		l.runFor(time.Minute)
 
-	admit := func() error {
-		return CheckQuota(b.Machine, k.Log.Stats(), b.Machine.Channels()[0], Demand{Bytes: limit / 8})
-	}
-	runRounds := func(n int) {
-		for range n {
-			b.Advance(2 * time.Second)
-			k.snapshotAt, k.yieldedAt = time.Time{}, time.Time{}
-			require.NoError(t, k.Round(t.Context()))
+		require.NoError(t, l.admit(1))
+	})
+}
 
-			// The log deletes segments in the background, and the next round must see the space that this frees.
-			synctest.Wait()
-		}
-	}
-	require.Error(t, admit())
+func TestAnIdleLogGetsNoNoOpsThatWouldTakeMoreSpaceThanTheyFree(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newIdleLog(t, time.Nanosecond)
+		l.keeper.Trailing, l.raft.trailing = 1000, 1000
+		l.send(10, 100<<10)
+		l.deliverFirst(10)
+		l.keeper.Log = boundLog{l.log, l.limitAt(78)}
 
-	before := b.Applied()
-	runRounds(4)
-	require.NoError(t, admit())
-	require.Less(t, b.Applied()-before, uint64(4*trailing))
+		appended := l.runFor(2*snapshotInterval + roundInterval)
 
-	before = b.Applied()
-	runRounds(10)
-	require.Equal(t, before, b.Applied(), "nothing is appended once there is space")
+		require.Less(t, appended, 5, "only yields are appended")
+		require.NoError(t, l.admit(1))
+	})
+}
+
+// After a trickle and then a bulk import, the older half of the entries may not even fill one segment.
+func TestAFullLogGivesUpHalfOfItsBytesWhateverTheSizesOfItsEntries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newIdleLog(t, 24*time.Hour)
+		l.send(40, 1)
+		l.send(20, 100<<10)
+		l.deliverFirst(60)
+		limit := l.limitAt(100)
+		l.keeper.Log = boundLog{l.log, limit}
+
+		l.runFor(roundInterval)
+
+		kept := l.log.SizeFrom(l.Machine.Horizon())
+		require.InEpsilon(t, limit/2, kept, 0.2)
+	})
 }
 
 // The leader once rewrote a paused emitter's whole backlog every second. When space was short, it counted previously

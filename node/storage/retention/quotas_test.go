@@ -35,7 +35,7 @@ func newSmallLog(t *testing.T) *smallLog {
 	l.LogKeeper = &LogKeeper{
 		Machine:      b.Machine,
 		Reader:       logread.New(log, b.Machine, 1<<20),
-		Cluster:      &raftLike{bedCluster: bedCluster{Bed: b}, log: log},
+		Cluster:      &raftLike{bedCluster: bedCluster{Bed: b}, log: log, trailing: trailing},
 		Log:          l.log,
 		SegmentBytes: wal.MinSegmentBytes,
 		Trailing:     trailing,

@@ -24,6 +24,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"sort"
 	"sync"
 	"time"
 
@@ -77,7 +78,7 @@ type LogKeeper struct {
 	yieldedAt    time.Time
 	snapshotAt   time.Time
 	snapshotTook time.Duration
-	snapshotLast uint64 // the log's last entry at snapshotAt
+	snapshotLast uint64 // the log's last entry at snapshotAt, before any no-ops
 	metrics      *Metrics
 }
 
@@ -101,6 +102,9 @@ const (
 
 	// maxNoOps limits the no-ops per snapshot.
 	maxNoOps = 256
+
+	// noOpBytes is the space that a no-op takes, which is one block of the log.
+	noOpBytes = 4 << 10
 )
 
 // Metrics holds the counters of a LogKeeper.
@@ -207,12 +211,14 @@ func crowded(s wal.Stats) bool {
 }
 
 // hurried reports whether space must be freed without pause.
-func (k *LogKeeper) hurried(s wal.Stats) bool { return tight(s) || k.inReserve(s, s.MaxBytes/16) }
+func (k *LogKeeper) hurried(s wal.Stats) bool {
+	return tight(s) || k.inReserve(s, int64(capacity(s))/16)
+}
 
 // inReserve reports whether a log with a large backlog reaches that deep into its reserve. With few segments, this
 // rejects the backlog's channel and begins a pass well below 3/4 of the log, so the freeing must begin there too.
 func (k *LogKeeper) inReserve(s wal.Stats, depth int64) bool {
-	limit := s.MaxBytes
+	limit := int64(capacity(s))
 	if limit == 0 || s.RetainedBytes < limit-reserve(s)+depth {
 		return false
 	}
@@ -273,7 +279,7 @@ func (k *LogKeeper) earn(short bool) {
 // freeSpace overrides retention.keep and takes snapshots, which would not be due without new events.
 func (k *LogKeeper) freeSpace(ctx context.Context, stats wal.Stats) error {
 	floor, horizon := k.Machine.Floor(), k.Machine.Horizon()
-	if to := min(middle(stats), floor); to > horizon && (k.hurried(stats) || time.Since(k.yieldedAt) >= yieldInterval) {
+	if to := min(k.middle(stats), floor); to > horizon && (k.hurried(stats) || time.Since(k.yieldedAt) >= yieldInterval) {
 		if _, err := k.propose(ctx, command.Yield{Index: to}); err != nil {
 			return err
 		}
@@ -306,7 +312,7 @@ func (k *LogKeeper) freeSpace(ctx context.Context, stats wal.Stats) error {
 	// New entries normally push the old ones out. A quota can reject every producer well before the log is nearly full,
 	// though, and then no entry would ever arrive.
 	stats = k.Log.Stats()
-	needsPush := idle || nearlyFull(stats)
+	needsPush := nearlyFull(stats) || (idle && k.worthPushing(stats))
 	if !needsPush || stats.Segments < 2 || !k.retainsSegment(stats) {
 		return nil
 	}
@@ -334,6 +340,12 @@ func (k *LogKeeper) released(s wal.Stats) uint64 {
 // wanted returns the index below which nothing is needed or kept.
 func (k *LogKeeper) wanted() uint64 { return min(k.Machine.Floor(), k.Machine.Horizon()) }
 
+// worthPushing reports whether a push would free clearly more than its no-ops take. With many trailing entries, it could
+// otherwise fill the log.
+func (k *LogKeeper) worthPushing(s wal.Stats) bool {
+	return k.span(k.released(s), k.wanted()) >= worthShort*int64(k.Trailing)*noOpBytes
+}
+
 // push appends no-ops (at least one) until Raft's trailing entries are past wanted, then takes a snapshot.
 func (k *LogKeeper) push(ctx context.Context, s wal.Stats) error {
 	end := k.wanted() + k.Trailing
@@ -345,8 +357,13 @@ func (k *LogKeeper) push(ctx context.Context, s wal.Stats) error {
 	return k.Cluster.TakeSnapshot()
 }
 
-// middle returns the index with half of the log before it.
-func middle(s wal.Stats) uint64 { return s.First + (s.Last-s.First)/2 }
+// middle returns the index with half of the log's bytes before it. Half of its entries would not do, because they may
+// all be in the first segment, and then giving them up frees nothing.
+func (k *LogKeeper) middle(s wal.Stats) uint64 {
+	half := k.Log.SizeFrom(s.First) / 2
+	entries := sort.Search(int(s.Last-s.First), func(n int) bool { return k.Log.SizeFrom(s.First+uint64(n)) <= half })
+	return s.First + uint64(entries)
+}
 
 // span returns the bytes of log between two indexes.
 func (k *LogKeeper) span(from, to uint64) int64 {
@@ -363,7 +380,7 @@ func (k *LogKeeper) target(stats wal.Stats, short bool) uint64 {
 	limit := min(k.Cluster.LogMayGo(), max(k.Machine.Kept(), k.Machine.Horizon()))
 	if short {
 		// freeSpace overrides retention.keep and the snapshots, but only up to the floor.
-		limit = max(limit, middle(stats))
+		limit = max(limit, k.middle(stats))
 	}
 	floor := k.Machine.Floor()
 	if floor >= limit || k.Machine.CarriedSpans()+carryEvents > fsm.MaxCarriedSpans {
