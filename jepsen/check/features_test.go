@@ -143,6 +143,11 @@ func TestACheckOfFeaturesFailsUnlessThereIsAReason(t *testing.T) {
 			retry := history.Action{Kind: history.Retry, Channel: in.hook().Channel, Emitter: "hook", From: 199 * second, To: 199 * second}
 			in.Actions = append(in.Actions, retry)
 		}},
+		"a rejected event of a batch that is sent again, unless the response was lost": {"rejections", "although it was rejected", func(in *Input) {
+			rejected := in.again(1, 100*second)
+			rejected.Status, rejected.Failed = 200, map[string]int{rejected.Events[0]: 400}
+			in.again(1, 200*second)
+		}, func(in *Input) { in.Attempts[len(in.Attempts)-2].Status = 0 }},
 		"too many attempts at once": {"bounds", "its concurrency is 1", func(in *Input) {
 			in.hook().BatchEvents, in.hook().Concurrency = 1, 1
 			in.again(1, second).Until = 3 * second

@@ -39,11 +39,14 @@ func checkRejections(in Input, _ *facts) *Result {
 	return r.compared(int(r.Numbers["rejections"]), true, "no destination recorded the time of a rejection between faults")
 }
 
-// mayBeUnread reports whether a rejection may not have been attributed to its event. The sender may have stopped waiting
-// for a slow response, and a sink that rejects joined batches as a whole names none of them.
+// mayBeUnread reports whether a rejection may not have been attributed to its event. The response may have been lost,
+// the sender may have stopped waiting for a slow one, and a sink that rejects joined batches as a whole names none of them.
 func mayBeUnread(in Input, a destination.Attempt) bool {
 	e, _ := in.emitter(a.Emitter)
-	return a.Until-a.At >= int64(time.Second) || (e.Joins && len(a.Failed) == 0) || in.mayBeCopy(a)
+	lost := a.Status == 0
+	slow := a.Until-a.At >= int64(time.Second)
+	unnamed := e.Joins && len(a.Failed) == 0
+	return lost || slow || unnamed || in.mayBeCopy(a)
 }
 
 // operatorMayResend reports whether an operator may have asked for the next attempt, or cut off the rejected one.
