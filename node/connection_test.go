@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"penstock/internal/spec"
 	"penstock/internal/testkit/bubble"
 	"penstock/internal/testkit/sqsclient"
+	"penstock/internal/testkit/systems"
 	"penstock/node/config"
 )
 
@@ -111,6 +113,40 @@ func TestBusyConnectionsEndAtTheirAgeAndNoRequestFailsOrDoubles(t *testing.T) {
 		}
 		require.Equal(t, map[string]int{node.HTTP: 3, node.SQS: 3}, dials)
 		require.Equal(t, "300 0 0", q.counts())
+	})
+}
+
+func TestANewConnectionOvertakesAbandonedOnesOnBothPorts(t *testing.T) {
+	systems.Only(t)
+
+	// The budget grows with the cores. This many handshakes take it over a second.
+	abandoned := 250 * runtime.GOMAXPROCS(0)
+	const startOfHandshake = "\x16"
+
+	withQueues(t, 1, func(t *testing.T, q queues) {
+		for _, port := range []string{q.nodes[0].cfg.Node.HTTP, q.nodes[0].cfg.Node.SQS} {
+			// Authenticate once, so that all connections of this address wait in the same queue.
+			q.must("ListQueues", nil)
+			var conns []net.Conn
+			for range abandoned {
+				conns = append(conns, bubble.Dial(t, port))
+			}
+			for _, c := range conns {
+				_, err := io.WriteString(c, startOfHandshake)
+				require.NoError(t, err)
+				require.NoError(t, c.Close())
+			}
+			time.Sleep(100 * time.Millisecond)
+
+			began := time.Now()
+			response, err := q.HTTP.Get("http://" + port + "/healthz")
+			require.NoError(t, err)
+			require.NoError(t, response.Body.Close())
+			require.Less(t, time.Since(began), 100*time.Millisecond)
+		}
+	}, func(c *config.Config) {
+		c.Limits.Connections, c.Limits.ConnectionsPerAddress = 2*abandoned, 2*abandoned
+		c.Limits.Header = spec.Duration(time.Minute)
 	})
 }
 

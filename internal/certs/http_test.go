@@ -174,6 +174,30 @@ func TestHandshakesAreBoundedInCPUTimeAndSize(t *testing.T) {
 	})
 }
 
+func TestHandshakesThatWaitForTheCPUAreServedNewestFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cpu := semaphore.NewFair(1, 1)
+		require.NoError(t, cpu.Acquire(t.Context(), "another handshake"))
+
+		var served []int
+		for i := range 3 {
+			client, server := net.Pipe()
+			go client.Write([]byte{recordHandshake})
+			go func() {
+				b := budget{ctx: t.Context(), cpu: cpu, source: "proxy", bytes: maxHandshakeBytes}
+				must(b.read(server, make([]byte, 1)))
+				served = append(served, i)
+				b.release()
+			}()
+			synctest.Wait()
+		}
+
+		cpu.Release("another handshake")
+		synctest.Wait()
+		require.Equal(t, []int{2, 1, 0}, served)
+	})
+}
+
 // deaf sends its ClientHello and never reads the response.
 type deaf struct{ net.Conn }
 

@@ -79,7 +79,8 @@ func (b *budget) read(conn net.Conn, p []byte) (int, error) {
 	}
 	b.bytes -= n
 
-	if err := b.cpu.Acquire(b.ctx, b.source); err != nil {
+	// The client that spoke last is the most likely to be still there.
+	if err := b.cpu.AcquireNewestFirst(b.ctx, b.source); err != nil {
 		return 0, err
 	}
 	b.held = true

@@ -4,6 +4,7 @@
 package semaphore
 
 import (
+	"container/list"
 	"context"
 	"errors"
 	"fmt"
@@ -23,31 +24,51 @@ type Fair struct {
 		sync.Mutex
 		free      int
 		held      map[string]int
-		waiting   map[string][]*waiter
-		pauseEnds map[string]time.Time // of the throttled owners
-		turns     []string             // the owners that wait, each once, the next one first
+		waiting   map[string]*list.List // of *waiter, the next one first; no list is empty
+		pauseEnds map[string]time.Time  // of the throttled owners
+		turns     []string              // the owners that wait, each once, the next one first
 	}
 }
 
-type waiter struct{ ready chan struct{} } // closed under the lock when it gets a slot
+type waiter struct {
+	ready chan struct{} // closed under the lock when it gets a slot
+	place *list.Element
+}
 
 // NewFair returns a semaphore with n slots, of which one owner may hold at most perOwner.
 func NewFair(n, perOwner int) *Fair {
 	f := &Fair{perOwner: perOwner}
 	f.mu.free = n
 	f.mu.held = map[string]int{}
-	f.mu.waiting = map[string][]*waiter{}
+	f.mu.waiting = map[string]*list.List{}
 	f.mu.pauseEnds = map[string]time.Time{}
 	return f
 }
 
-// Acquire waits for a slot, or returns ErrNoSlot when ctx ends. On success the caller must call Release.
+// Acquire waits for a slot behind the owner's other waiters, or returns ErrNoSlot when ctx ends. On success the caller must
+// call Release.
 func (f *Fair) Acquire(ctx context.Context, owner string) error {
+	return f.acquire(ctx, owner, (*list.List).PushBack)
+}
+
+// AcquireNewestFirst is like Acquire, but waits ahead of the owner's other waiters. Owners still take turns.
+//
+// Use it for clients that give up unnoticed and try again. Once the wait in a first-in, first-out queue exceeds their
+// timeout, it serves only those that have left, and their retries keep it that long. The price is that newer waiters can
+// starve this one, so ctx must have a deadline.
+func (f *Fair) AcquireNewestFirst(ctx context.Context, owner string) error {
+	return f.acquire(ctx, owner, (*list.List).PushFront)
+}
+
+// pushFunc adds a waiter to one end of its owner's queue.
+type pushFunc func(queue *list.List, waiter any) *list.Element
+
+func (f *Fair) acquire(ctx context.Context, owner string, push pushFunc) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("%w: %w", ErrNoSlot, err)
 	}
 
-	w := f.enqueue(owner)
+	w := f.enqueue(owner, push)
 	select {
 	case <-w.ready:
 		return nil
@@ -83,7 +104,10 @@ func (f *Fair) Wanted() bool {
 func (f *Fair) Waiting(owner string) int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return len(f.mu.waiting[owner])
+	if queue := f.mu.waiting[owner]; queue != nil {
+		return queue.Len()
+	}
+	return 0
 }
 
 // Held returns the number of slots in use.
@@ -96,15 +120,16 @@ func (f *Fair) Held() (n int) {
 	return n
 }
 
-func (f *Fair) enqueue(owner string) *waiter {
+func (f *Fair) enqueue(owner string, push pushFunc) *waiter {
 	w := &waiter{ready: make(chan struct{})}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	if len(f.mu.waiting[owner]) == 0 {
+	if f.mu.waiting[owner] == nil {
+		f.mu.waiting[owner] = list.New()
 		f.mu.turns = append(f.mu.turns, owner)
 	}
-	f.mu.waiting[owner] = append(f.mu.waiting[owner], w)
+	w.place = push(f.mu.waiting[owner], w)
 	f.serveLocked()
 	return w
 }
@@ -127,7 +152,7 @@ func (f *Fair) serveLocked() {
 		}
 
 		owner := f.mu.turns[at]
-		w := f.mu.waiting[owner][0]
+		w := f.mu.waiting[owner].Front().Value.(*waiter)
 		f.mu.turns = append(slices.Delete(f.mu.turns, at, at+1), owner)
 		f.forgetLocked(owner, w)
 
@@ -139,14 +164,9 @@ func (f *Fair) serveLocked() {
 
 // forgetLocked dequeues w, and removes its owner from turns if it has no other waiters.
 func (f *Fair) forgetLocked(owner string, w *waiter) {
-	left := f.mu.waiting[owner]
-	if left[0] == w {
-		left = left[1:]
-	} else {
-		left = slices.DeleteFunc(left, func(x *waiter) bool { return x == w })
-	}
-	f.mu.waiting[owner] = left
-	if len(left) > 0 {
+	queue := f.mu.waiting[owner]
+	queue.Remove(w.place)
+	if queue.Len() > 0 {
 		return
 	}
 

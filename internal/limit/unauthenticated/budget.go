@@ -78,8 +78,13 @@ func (b *Budget) Flooded() bool { return b.book(0) >= -burst/2 }
 // existing connections of their address, because behind a proxy a flood and honest callers share one address.
 func (b *Budget) take(ctx context.Context, address string, isNew bool, cost time.Duration) error {
 	turns, owner := b.queueOf(address), address
+	acquire := turns.Acquire
 	if isNew {
 		owner += " new"
+
+		// The newest caller is the most likely to be still there. One that has left never authenticates, so its handshake
+		// is never refunded, and serving the oldest first could keep the budget empty forever.
+		acquire = turns.AcquireNewestFirst
 	}
 
 	began := time.Now()
@@ -87,7 +92,7 @@ func (b *Budget) take(ctx context.Context, address string, isNew bool, cost time
 
 	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()
-	if err := turns.Acquire(ctx, owner); err != nil {
+	if err := acquire(ctx, owner); err != nil {
 		return fmt.Errorf("wait for the CPU quota of callers without a credential: %w", err)
 	}
 	defer turns.Release(owner)

@@ -3,6 +3,7 @@ package unauthenticated
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -131,6 +132,132 @@ func TestHonestCallersGetTheirTurnDuringAFlood(t *testing.T) {
 			})
 		})
 	}
+}
+
+// arrive starts a caller at every interval, whether or not the earlier ones have finished. stop waits for all of them.
+func arrive(interval time.Duration, caller func(i int)) (stop func()) {
+	var stopped atomic.Bool
+	var callers sync.WaitGroup
+	callers.Go(func() {
+		for i := 0; !stopped.Load(); i++ {
+			callers.Go(func() { caller(i) })
+			time.Sleep(interval)
+		}
+	})
+	return func() {
+		stopped.Store(true)
+		callers.Wait()
+	}
+}
+
+// visitWithin connects as a producer that leaves after the timeout, which the node notices only after the handshake. It
+// reports whether the producer was still there to authenticate.
+func visitWithin(b *Budget, address string, timeout time.Duration) bool {
+	began, a := time.Now(), b.Open(address)
+	defer a.Close()
+	if a.Received(hello) != nil || time.Since(began) > timeout {
+		return false
+	}
+
+	MarkAuthenticated(With(context.Background(), a))
+	return true
+}
+
+func TestImpatientProducersGetThroughAgainAfterAPause(t *testing.T) {
+	for _, addresses := range []int{1, 16, 500} {
+		t.Run(fmt.Sprint(addresses, " addresses"), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := NewBudget(2)
+				addressOf := func(i int) string { return fmt.Sprint(i % addresses) }
+
+				// These connections were opened and abandoned during the pause.
+				for i := range 3000 {
+					go visit(b, addressOf(i), false)
+				}
+				synctest.Wait()
+
+				// Producers now connect about three times as fast as the budget could pay for without refunds.
+				var timeouts atomic.Int64
+				stop := arrive(1500*time.Microsecond, func(i int) {
+					if !visitWithin(b, addressOf(i), 2*time.Second) {
+						timeouts.Add(1)
+					}
+				})
+
+				// The abandoned connections last for one wait, and the producers that they have delayed for another.
+				time.Sleep(2 * maxWait)
+				timeouts.Store(0)
+				time.Sleep(time.Second)
+				stop()
+				require.Zero(t, timeouts.Load())
+			})
+		})
+	}
+}
+
+// floodProxy opens connections without a credential from the address "proxy", twice as fast as two cores can pay for. It
+// returns once their queue is as long as it gets.
+func floodProxy(b *Budget) (stop func()) {
+	stop = arrive(2500*time.Microsecond, func(int) { _, _ = visit(b, "proxy", false) })
+	time.Sleep(2 * maxWait)
+	return stop
+}
+
+func TestNewCallersBehindAFloodedProxySucceedWithRetries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := NewBudget(2)
+		defer floodProxy(b)()
+
+		const callers, attempts = 20, 30
+		var succeeded atomic.Int64
+		var running sync.WaitGroup
+		for i := range uint64(callers) {
+			running.Go(func() {
+				jitter := rand.New(rand.NewPCG(i, 0))
+				for range attempts {
+					time.Sleep(time.Duration(jitter.Int64N(int64(time.Second))))
+					if visitWithin(b, "proxy", 2*time.Second) {
+						succeeded.Add(1)
+						return
+					}
+				}
+			})
+		}
+
+		running.Wait()
+		require.EqualValues(t, callers, succeeded.Load())
+	})
+}
+
+func TestEstablishedConnectionsBehindAFloodedProxyAreServedInOrder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := NewBudget(2)
+		var established [10]*Account
+		for i := range established {
+			established[i] = b.Open("proxy")
+			require.NoError(t, established[i].Received(hello))
+			established[i].End()
+		}
+		defer floodProxy(b)()
+
+		// Each sends a webhook, which needs a turn before its signature can be checked.
+		began := time.Now()
+		served := make(chan int, len(established))
+		for i, a := range established {
+			go func() {
+				if err := a.Received(make([]byte, 32<<10)); err != nil {
+					t.Error(err)
+				}
+				served <- i
+			}()
+			synctest.Wait()
+		}
+
+		for i := range established {
+			require.Equal(t, i, <-served)
+		}
+		require.Less(t, time.Since(began), 200*time.Millisecond)
+	})
 }
 
 // The budget of 10,000 cores never runs out, like that of a machine that is slower than the prices say.

@@ -57,6 +57,8 @@ type Listener struct {
 
 // Limit wraps l. The server needs ConnContext and Handler as well.
 func Limit(l net.Listener, limits Limits) *Listener {
+	shortenAcceptQueue(l)
+
 	c := &Listener{Listener: l, unauthenticatedCPU: unauthenticated.NewBudget(runtime.GOMAXPROCS(0))}
 	c.mu.limits = limits
 	c.mu.from = map[string]int{}
