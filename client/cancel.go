@@ -47,7 +47,7 @@ func (p *Producer) Cancel(ctx context.Context, r apitype.CancelRequest) (map[str
 		unknown = unknown || mayHaveCancelled
 
 		switch {
-		case mayHaveCancelled || !responded || problem.Status == http.StatusRequestTimeout:
+		case mayHaveCancelled || !responded || concernsOneNode(problem.Status):
 			route.backOff(err)
 			route.next()
 		case Retryable(err):

@@ -232,7 +232,8 @@ var errNotSent = errors.New("not sent")
 func mayTryNextNode(err error, write bool) bool {
 	var p *Problem
 	if errors.As(err, &p) {
-		return (p.Status == http.StatusServiceUnavailable && p.fromNode) || (!write && p.Status >= 500)
+		unavailableOrFull := p.Status == http.StatusServiceUnavailable || p.Status == http.StatusInsufficientStorage
+		return (unavailableOrFull && p.fromNode) || (!write && p.Status >= 500)
 	}
 	return errors.Is(err, errNotSent) || !write
 }

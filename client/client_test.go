@@ -161,6 +161,27 @@ func TestWriteMovesOnOnlyWhenCertainlyNotCommitted(t *testing.T) {
 	}
 }
 
+func TestWriteLeavesAFullNodeAndReportsWhenAllAreFull(t *testing.T) {
+	rejectAsFull := func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Retry-After", "5")
+		problem(w, 507, "storage-full", "no space")
+	}
+	full, alsoFull := serve(t, rejectAsFull), serve(t, rejectAsFull)
+	healthy := serve(t, func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{}`) })
+
+	c := connect(t, full.URL, healthy.URL)
+	for range 3 {
+		_, err := c.Send(ctx, "c", nil, "application/json", SendOptions{})
+		noError(t, err)
+	}
+	equal(t, 1, full.hits.Load())
+
+	_, err := connect(t, full.URL, alsoFull.URL).Send(ctx, "c", nil, "application/json", SendOptions{})
+	holds(t, Retryable(err) && !Unknown(err), err)
+	equal(t, 5*time.Second, RetryAfter(err))
+	equal(t, 1, alsoFull.hits.Load())
+}
+
 func TestRejectionsAreFinalAndTyped(t *testing.T) {
 	n := serve(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/problem+json")

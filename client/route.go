@@ -1,6 +1,7 @@
 package client
 
 import (
+	"net/http"
 	"slices"
 	"time"
 )
@@ -35,6 +36,11 @@ func newRoute(bases []string) *route {
 
 func (r *route) base() string        { return r.addresses[r.current].base }
 func (r *route) wait() time.Duration { return time.Until(r.addresses[r.current].retryAt) }
+
+// concernsOneNode reports whether a status may describe only the node that sent it, so that another could accept the request.
+func concernsOneNode(status int) bool {
+	return status == http.StatusRequestTimeout || status == http.StatusServiceUnavailable || status == http.StatusInsufficientStorage
+}
 
 // next moves to the next address whose node has not just vanished.
 func (r *route) next() {

@@ -180,7 +180,8 @@ func (s *sender) reject(batch []*Future, size int, began time.Time, err error) (
 	}
 
 	switch p, responded := AsProblem(err); {
-	case unknown || !responded || p.Status == http.StatusServiceUnavailable || p.Status == http.StatusRequestTimeout:
+	case unknown || !responded || concernsOneNode(p.Status):
+		// Each address has its own pause, so the producer waits only when it comes back to one that has failed.
 		s.events = half
 		s.route.backOff(err)
 		s.route.next()
@@ -189,7 +190,7 @@ func (s *sender) reject(batch []*Future, size int, began time.Time, err error) (
 		s.events = half
 		s.fail(batch[*p.Ordinal], err)
 		return false
-	case p.Status == http.StatusTooManyRequests || p.Status == http.StatusInsufficientStorage:
+	case p.Status == http.StatusTooManyRequests:
 		// Shrink the request, which may never fit a limit such as dedup.max_keys. Stay with this node, because
 		// moving on would evade a quota and spread an overload.
 		s.events = half

@@ -61,6 +61,7 @@ func TestACancellationIsRetriedAtTheNextAddress(t *testing.T) {
 		requests := make(chan apitype.CancelRequest, 100)
 		for _, respond := range []func(*call){
 			func(c *call) { c.reject(apitype.Problem{Status: 503, Type: apitype.KindNoLeader}) },
+			func(c *call) { c.reject(apitype.Problem{Status: 507, Type: apitype.KindStorageFull}) },
 			func(*call) { panic(http.ErrAbortHandler) },
 			func(c *call) { c.page(200) },
 			func(c *call) { <-c.request.Context().Done() },

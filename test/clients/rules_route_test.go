@@ -56,6 +56,40 @@ func shunsLeader(t *testing.T, language string) {
 	require.Equal(t, []int{0, 1, 0, 0, 0, 0}, s.nodes())
 }
 
+func leavesFullLeader(t *testing.T, language string) {
+	const leader = 0
+	s := newScripted(t, 2, func(c *call) {
+		if c.node == leader {
+			c.reject(apitype.Problem{Status: 507, Type: apitype.KindStorageFull, RetryAfterSeconds: 30})
+			return
+		}
+		c.commitAs(c.node, leader)
+	})
+
+	d := open(t, language, command{Addresses: s.addresses})
+	for range 3 {
+		d.expect(d.enqueue(command{TimeoutMS: 29_000}), committed)
+	}
+	require.Equal(t, []int{0, 1, 1, 1}, s.nodes())
+}
+
+func pausesWhenAllAreFull(t *testing.T, language string) {
+	const nodes = 3
+	s := newScripted(t, nodes, func(c *call) {
+		if c.number < nodes {
+			c.reject(apitype.Problem{Status: 507, Type: apitype.KindStorageFull, RetryAfterSeconds: 1})
+			return
+		}
+		c.commit()
+	})
+
+	open(t, language, command{Addresses: s.addresses}).oneByOne(1)
+
+	calls, _ := s.seen()
+	require.Equal(t, []int{0, 1, 2, 0}, s.nodes())
+	require.GreaterOrEqual(t, calls[nodes].at.Sub(calls[0].at), time.Second, "the first node's Retry-After")
+}
+
 func leavesVanishedNode(t *testing.T, language string) {
 	s := newScripted(t, 2, func(c *call) {
 		switch {

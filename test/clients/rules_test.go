@@ -30,6 +30,8 @@ var rules = map[string]func(t *testing.T, language string){
 	"a retry ends before the dedup window does":           stopsRetrying,
 	"an unavailable node is left at once":                 failsOver,
 	"a vanished node is left, with an unknown outcome":    leavesVanishedNode,
+	"a full node is left, even if it leads":               leavesFullLeader,
+	"each node gets its pause when all are full":          pausesWhenAllAreFull,
 	"an overloaded node gets its pause":                   honoursRetryAfter,
 	"a request that never fits a limit shrinks":           shrinks,
 	"an interim response is no rejection":                 awaitsFinalResponse,
@@ -220,7 +222,7 @@ func honoursRetryAfter(t *testing.T, language string) {
 			c.Header().Set("Retry-After", "1.0") // a gateway may send a fraction
 			c.reject(apitype.Problem{Status: 429, Type: apitype.KindQuota})
 		case 1:
-			c.reject(apitype.Problem{Status: 507, Type: apitype.KindStorageFull})
+			c.reject(apitype.Problem{Status: 429, Type: apitype.KindOverloaded})
 		default:
 			c.commit()
 		}

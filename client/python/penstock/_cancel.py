@@ -7,7 +7,7 @@ import time
 from ._connection import Connection, Failure
 from ._event import NotCommitted, Problem, SendError, UnknownOutcome
 from ._queue import TIMED_OUT, log
-from ._route import Route
+from ._route import Route, concerns_one_node
 
 
 class Cancellation:
@@ -45,10 +45,10 @@ class Cancellation:
         status = response.problem.status if response.problem else None
         self._unknown = self._unknown or response.unknown or status == 503
 
-        if response.unknown or status in (None, 503, 408):
+        if response.unknown or status is None or concerns_one_node(status):
             self._route.back_off(response.retry_after)
             self._route.next()
-        elif status in (429, 507):
+        elif status == 429:
             self._route.back_off(response.retry_after)
         else:
             raise self._error(response.reason, response.problem)

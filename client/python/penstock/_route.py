@@ -25,6 +25,11 @@ _LEAVE_ONCE_IN = 30.0
 _jitter = random.SystemRandom()
 
 
+def concerns_one_node(status: int) -> bool:
+    """Reports whether a status may describe only the node that sent it, so that another could accept the request."""
+    return status in (408, 503, 507)
+
+
 @dataclass(slots=True)
 class Address:
     host: str

@@ -17,7 +17,7 @@ from ._connection import Connection, Failure, Success
 from ._event import Event, NotCommitted, Receipt, encode
 from ._fork import ProcessKey, ReceiptFuture, current_process
 from ._queue import CANCELLED, Pending, Queue, log, report
-from ._route import Route
+from ._route import Route, concerns_one_node
 
 # The limits of one request. They are well below a node's defaults.
 _REQUEST_EVENTS = 1000
@@ -179,8 +179,8 @@ class Sender:
         problem = failure.problem
         half = max(len(batch) // 2, 1)
 
-        if failure.unknown or problem is None or problem.status in (503, 408):
-            # The node may be down, so try the next one.
+        if failure.unknown or problem is None or concerns_one_node(problem.status):
+            # The node may be down or full, so try the next one.
             self._events = half
             self._route.back_off(failure.retry_after)
             self._route.next()
@@ -189,7 +189,7 @@ class Sender:
             self._events = half
             self.queue.fail(batch[failure.ordinal], failure.reason, problem)
             return False
-        elif problem.status in (429, 507):
+        elif problem.status == 429:
             # Stay with this node, because moving on would only spread the overload.
             self._events = half
             self._route.back_off(failure.retry_after)

@@ -6,6 +6,7 @@
 
 const { timers } = require("./builtins.js");
 const { NotCommitted, UnknownOutcome, messageOf } = require("./event.js");
+const { concernsOneNode } = require("./route.js");
 
 // A single call to cancel. It has its own route and connection, so cancelling and sending don't block each other.
 class Cancellation {
@@ -72,10 +73,10 @@ class Cancellation {
     const { reason, unknown, problem, retryAfterMs = 0 } = response;
     this.#unknown ||= unknown || problem?.status === 503;
 
-    if (unknown || !problem || problem.status === 503 || problem.status === 408) {
+    if (unknown || !problem || concernsOneNode(problem.status)) {
       this.#route.backOff(retryAfterMs);
       this.#route.next();
-    } else if (problem.status === 429 || problem.status === 507) {
+    } else if (problem.status === 429) {
       this.#route.backOff(retryAfterMs);
     } else {
       throw this.#error(reason, problem);

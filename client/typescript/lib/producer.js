@@ -8,7 +8,7 @@ const { Cancellation } = require("./cancel.js");
 const { Connection } = require("./connection.js");
 const { NotCommitted, encode, messageOf } = require("./event.js");
 const { Pending, Queue } = require("./queue.js");
-const { Route } = require("./route.js");
+const { Route, concernsOneNode } = require("./route.js");
 
 // The limits of one request. They are well below a node's defaults.
 const REQUEST_EVENTS = 1000;
@@ -185,8 +185,8 @@ class Producer {
   #handleFailure(batch, size, { reason, unknown, problem, ordinal = -1, retryAfterMs = 0 }) {
     const half = Math.max(batch.length >> 1, 1);
 
-    if (unknown || !problem || problem.status === 503 || problem.status === 408) {
-      // The node may be down, so try the next one.
+    if (unknown || !problem || concernsOneNode(problem.status)) {
+      // The node may be down or full, so try the next one.
       this.#events = half;
       this.#route.backOff(retryAfterMs);
       this.#route.next();
@@ -195,7 +195,7 @@ class Producer {
       this.#events = half;
       this.#queue.fail(batch[ordinal], reason, problem);
       return false;
-    } else if (problem.status === 429 || problem.status === 507) {
+    } else if (problem.status === 429) {
       // Stay with this node, because moving on would only spread the overload.
       this.#events = half;
       this.#route.backOff(retryAfterMs);

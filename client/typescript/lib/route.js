@@ -123,4 +123,12 @@ class Route {
   }
 }
 
-module.exports = { Route };
+/**
+ * Reports whether a status may describe only the node that sent it, so that another could accept the request.
+ * @param {number} status
+ */
+function concernsOneNode(status) {
+  return status === 408 || status === 503 || status === 507;
+}
+
+module.exports = { Route, concernsOneNode };
