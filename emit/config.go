@@ -12,6 +12,7 @@ import (
 	"penstock/event"
 	"penstock/internal/calendar"
 	"penstock/internal/delivery"
+	"penstock/internal/limit/cores"
 	"penstock/internal/spec"
 )
 
@@ -90,10 +91,11 @@ type Deps struct {
 	Transformer *Transformer // only for a queue with a transform; other emitters have it in their sink
 	Timetable   *Timetable   // only for the scheduled replays of an emitter whose events can have a delay
 
-	Control *Control       // optional
-	Budget  *budget.Budget // optional; share it between all Runs of a node
-	Metrics *Metrics       // optional
-	Logger  *slog.Logger   // optional
+	Control   *Control         // optional
+	Budget    *budget.Budget   // optional; share it between all Runs of a node
+	Turnstile *cores.Turnstile // optional; share it between all Runs of a node
+	Metrics   *Metrics         // optional
+	Logger    *slog.Logger     // optional
 }
 
 // NewTarget returns a Target that sends the attempts of cfg's emitter to s. m may be nil. The caller closes s

@@ -9,6 +9,7 @@ import (
 
 	"penstock/emit/budget"
 	"penstock/internal/delivery"
+	"penstock/internal/limit/cores"
 	"penstock/internal/loop"
 )
 
@@ -149,8 +150,12 @@ func (r *runner) loop(ctx context.Context) error {
 	defer timer.Stop()
 	ended := ctx.Done()
 	hurry := r.cfg.Hurry
+	var ticket cores.Ticket
 
 	for {
+		// Wait for the CPU before looking at the clock and the lease, so that nothing starts on an outdated decision.
+		r.deps.Turnstile.Pass(&ticket)
+
 		now := time.Now()
 		leaseChanged := r.checkLease()
 		idle := r.startDue(now)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"sync"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 	"penstock/emit/webhook"
 	"penstock/fsm"
 	"penstock/internal/delivery"
+	"penstock/internal/limit/cores"
 	"penstock/internal/pluginhost"
 	"penstock/internal/secret"
 	"penstock/internal/spec"
@@ -88,6 +90,7 @@ func (n *Node) openRunners() {
 		Filters:       n.filters,
 		Rows:          owner.NewRowGate(n.machine, int64(n.cfg.DeadLetter.MaxOpen)),
 		Budget:        memory,
+		Turnstile:     cores.NewTurnstile(runtime.GOMAXPROCS(0)),
 		Sinks:         sinks,
 		Metrics:       emit.NewMetrics(n.registry),
 		Attempts:      n.attempts,

@@ -9,7 +9,7 @@ package budget
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// DefaultBytes is the default size of a node's Budget.
+// DefaultBytes is the default size of the Budget on a node with ample memory.
 const DefaultBytes = 512 << 20
 
 // Budget is the memory of all emitters of a node. It is safe for concurrent use.

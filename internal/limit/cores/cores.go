@@ -5,7 +5,7 @@
 // decompression, parsing, schema checks, scans, exports and metrics. Small requests need no slot.
 //
 // Begin attaches a request's state to its context, and whoever calls it calls Leave when the request ends. Background
-// work such as emitters has its own limits and uses no slots.
+// work uses no slots, so it takes none from producers. Emitters pass a Turnstile instead.
 //
 // A request must hold no slot while it waits. For the two usual waits, no handler has to do anything:
 //

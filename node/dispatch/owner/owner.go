@@ -22,6 +22,7 @@ import (
 	"penstock/fsm"
 	"penstock/internal/delivery"
 	"penstock/internal/expr"
+	"penstock/internal/limit/cores"
 	"penstock/internal/loop"
 	"penstock/internal/spec"
 	"penstock/node/dispatch/routing"
@@ -55,14 +56,15 @@ type Deps struct {
 	// If only that wait fails, it returns the index with the error.
 	ReadIndex func(context.Context) (uint64, error)
 
-	Dead     DeadLetterVolume
-	Rows     *RowGate       // nil: no bound
-	Budget   *budget.Budget // nil: the default size
-	Sinks    emit.SinkDeps
-	Filters  *routing.Workers
-	Metrics  *emit.Metrics
-	Attempts *target.Recent // optional
-	Logger   *slog.Logger
+	Dead      DeadLetterVolume
+	Rows      *RowGate         // nil: no bound
+	Budget    *budget.Budget   // nil: the default size
+	Turnstile *cores.Turnstile // nil: no bound
+	Sinks     emit.SinkDeps
+	Filters   *routing.Workers
+	Metrics   *emit.Metrics
+	Attempts  *target.Recent // optional
+	Logger    *slog.Logger
 
 	// Grace, HandoverGrace and Flush become Grace, HandoverGrace and Drain of emit.Config.
 	Grace, HandoverGrace, Flush time.Duration
@@ -456,6 +458,7 @@ func (r *Runners) runOnce(ctx context.Context, info fsm.EmitterInfo) error {
 		Timetable:   timetable,
 		Control:     emit.NewControl(),
 		Budget:      r.deps.Budget,
+		Turnstile:   r.deps.Turnstile,
 		Metrics:     r.deps.Metrics,
 		Logger:      r.deps.Logger,
 	}
