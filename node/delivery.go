@@ -69,7 +69,7 @@ func (n *Node) openRunners() {
 	})
 	n.registry.MustRegister(audit.NewMetrics(n.machine, n.cluster.Now))
 
-	memory := budget.New(int(n.cfg.Limits.DeliveryMemory))
+	memory := budget.New(int(n.storage.Memory.Delivery))
 	n.registry.MustRegister(memory.Gauge())
 
 	n.attempts = target.NewRecent(n.cluster.Now)

@@ -49,9 +49,6 @@ import (
 	"penstock/wal/bucket"
 )
 
-// entryCacheBytes bounds the decoded entries that tail and the emitters share.
-const entryCacheBytes = 64 << 20
-
 // Node is one running node.
 type Node struct {
 	cfg  config.Config // as it was at startup
@@ -205,7 +202,7 @@ func open(ctx context.Context, cfg config.Config, opts Options) (n *Node, err er
 		}
 	}
 
-	n.reader = logread.New(readableLog{n.wal, n.cluster}, n.machine, entryCacheBytes)
+	n.reader = logread.New(readableLog{n.wal, n.cluster}, n.machine, n.storage.Memory.ReadCache)
 	n.history = logread.NewClusterLog(n.cfg.MemberID(), readableLog{n.wal, n.cluster}, n.machine, n.cluster)
 	n.filters = routing.NewWorkers()
 	n.openTraces()

@@ -26,10 +26,13 @@ import (
 	"penstock/cluster/datadir"
 	"penstock/cluster/gossip"
 	"penstock/dlq"
+	"penstock/emit/budget"
 	"penstock/fsm"
 	"penstock/internal/spec"
 	"penstock/internal/testkit/bubble"
 	"penstock/node/config"
+	"penstock/node/dispatch/owner"
+	"penstock/node/dispatch/routing"
 	"penstock/node/storage"
 	"penstock/wal"
 )
@@ -278,6 +281,22 @@ func TestAHangingDestinationDoesNotHoldAStopBeyondTheDrain(t *testing.T) {
 		r.stop()
 		require.NoError(t, r.wait())
 		require.LessOrEqual(t, time.Since(stopped), drain)
+	})
+}
+
+func TestEmittersOnASmallNodeShareASmallerBudgetAndATurnstile(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		var emitters owner.Deps
+		n := runNodeWith(t, single(t), func(o *Options) {
+			o.Host.MemoryBytes = 896 << 20
+			o.interceptDispatch = func(_ *Node, deps *owner.Deps, _ *routing.Deps) { emitters = *deps }
+		}).awaitReady()
+		n.stop()
+		require.NoError(t, n.wait())
+
+		require.Equal(t, budget.New(128<<20).Attempts.Limit(), emitters.Budget.Attempts.Limit())
+		require.NotNil(t, emitters.Turnstile)
+		require.Contains(t, n.log.String(), `delivery_memory="128 MiB"`)
 	})
 }
 

@@ -62,7 +62,7 @@ func TestStatusReportsAFrozenEmitterWhateverHasStopped(t *testing.T) {
 	systems.Only(t)
 	parts := map[string]func(*freezer, *Node, *owner.Deps, *routing.Deps){
 		"reader": func(f *freezer, n *Node, runners *owner.Deps, _ *routing.Deps) {
-			runners.Reader = logread.New(frozenLog{readableLog{n.wal, n.cluster}, f}, n.machine, entryCacheBytes)
+			runners.Reader = logread.New(frozenLog{readableLog{n.wal, n.cluster}, f}, n.machine, n.storage.Memory.ReadCache)
 		},
 		"verdicts": func(f *freezer, n *Node, _ *owner.Deps, router *routing.Deps) {
 			router.Cluster = frozenProposals{n.cluster, f}

@@ -14,6 +14,7 @@ import (
 
 	"penstock/cluster/datadir"
 	"penstock/emit/target"
+	"penstock/internal/humanize"
 	"penstock/internal/logbuffer"
 	"penstock/internal/pluginhost"
 	"penstock/internal/secret"
@@ -190,7 +191,8 @@ func (n *Node) serve(ctx context.Context, listener, sqs net.Listener) error {
 	defer stop()
 	done := n.startLoops(background)
 	go n.announce(background, info)
-	n.log.Info("node started", append([]any{"http", listener.Addr().String()}, n.origin()...)...)
+	attrs := []any{"http", listener.Addr().String(), "delivery_memory", humanize.Bytes(uint64(n.storage.Memory.Delivery))}
+	n.log.Info("node started", append(attrs, n.origin()...)...)
 
 	select {
 	case <-ctx.Done():

@@ -251,6 +251,7 @@ func (a *app) dev(ctx context.Context, o devOptions, logger *slog.Logger) error 
 				LogBuffer:  a.logBuffer,
 				GossipKeys: keys,
 				Stdout:     payloads,
+				Host:       storage.Host{MemoryBytes: availableMemory() / int64(len(configs))},
 				Network:    ports,
 				Secrets:    files.secrets.store,
 				Attempted:  attempted,

@@ -16,6 +16,7 @@ import (
 	"penstock/internal/chaos"
 	"penstock/node"
 	"penstock/node/config"
+	"penstock/node/storage"
 )
 
 // serverFlags lists the settings that have their own flag. All others use --set KEY=VALUE.
@@ -171,6 +172,7 @@ func (a *app) serve(ctx context.Context, file string, overrides map[string]strin
 		Hurry:     hurry,
 		Version:   version,
 		Traces:    true,
+		Host:      storage.Host{MemoryBytes: availableMemory()},
 		Standby:   func() { started(standbyCtx, func(context.Context) error { return nil }) },
 		Ready: func(info node.Info) {
 			stopStandby()

@@ -131,7 +131,7 @@ type Limits struct {
 	Connections           int           `yaml:"connections" reload:"true" doc:"maximum number of open connections"`
 	ConnectionsPerAddress int           `yaml:"connections_per_address" reload:"true" doc:"maximum connections from one address; raise it behind a proxy"`
 
-	DeliveryMemory spec.Size `yaml:"delivery_memory" doc:"memory that all emitters of this node share for waiting events and running attempts"`
+	DeliveryMemory spec.Size `yaml:"delivery_memory" doc:"memory that all emitters of this node share for waiting events and running attempts; 0 means a seventh of the node's memory, from 16MiB to 512MiB"`
 
 	AuditWindow spec.Duration `yaml:"audit_window" doc:"audit records stay at least this long; actions that would displace them get 429" reload:"true"`
 }
@@ -180,7 +180,6 @@ func Default() Config {
 			Events:                event.DefaultEvents,
 			Depth:                 512,
 			InFlight:              4096,
-			DeliveryMemory:        512 * mib,
 			InFlightBytes:         64 * mib,
 			Request:               ms(10_000),
 			HeaderBytes:           64 * kib,

@@ -245,7 +245,9 @@ func (k *checker) limits() {
 	}
 
 	k.number("limits.depth", l.Depth, 1, 10_000)
-	k.size("limits.delivery_memory", l.DeliveryMemory, 16*mib, 1024*gib)
+	if l.DeliveryMemory != 0 {
+		k.size("limits.delivery_memory", l.DeliveryMemory, 16*mib, 1024*gib)
+	}
 	k.size("limits.in_flight_bytes", l.InFlightBytes, max(kib, l.BodyBytes), 64*gib)
 	k.number("limits.in_flight", l.InFlight, 1, 1_000_000)
 	k.size("limits.header_bytes", l.HeaderBytes, 4*kib, mib)

@@ -29,7 +29,7 @@ var errState = errors.New("the checkpoint is damaged")
 func (s *Storage) openCheckpoint() error {
 	if mayTuneGC() {
 		debug.SetGCPercent(loadPercent)
-		defer tuneGC()
+		defer s.tuneGC()
 	}
 
 	path := s.Dir.Join(checkpointName)
@@ -91,6 +91,9 @@ func (s *Storage) checkpoints(ctx context.Context) {
 	for range loop.Changes(ctx, checkpointPoll, checkInterval, s.Machine.Changed) {
 		s.reserveStateSpace()
 
+		// An outage can multiply the live heap between two checkpoints, so this cannot wait for the next one.
+		s.tuneGC()
+
 		applied, _ := s.Machine.Applied()
 		toReplay := s.WAL.SizeFrom(saved+1) - s.WAL.SizeFrom(applied+1)
 		if !s.Machine.CheckpointDue() && toReplay < checkpointLogBytes && time.Since(last) < checkpointInterval {
@@ -105,7 +108,6 @@ func (s *Storage) checkpoints(ctx context.Context) {
 		}
 		late.note(s.log, err)
 
-		tuneGC()
 		s.keepStartReserve()
 	}
 }

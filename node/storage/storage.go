@@ -38,12 +38,16 @@ type Host struct {
 	Bucket bucket.Store
 	// BackupBucket takes the place of the store that backup.s3 names.
 	BackupBucket bucket.Store
+	// MemoryBytes is the memory that the node may use, or 0 if unknown. The node never looks it up by itself, so that tests
+	// and the simulator behave the same on every machine.
+	MemoryBytes int64
 }
 
 // Storage is the log and the state in a locked data directory. A running node builds on it. Offline
 // recovery uses it alone. The exported fields are read-only, and do not change once log and state are open.
 type Storage struct {
-	Dir datadir.Dir
+	Dir    datadir.Dir
+	Memory MemoryLimits
 
 	// Set by Claim.
 	Lock       *datadir.DirLock
@@ -67,7 +71,14 @@ func New(cfg config.Config, host Host, log *slog.Logger, fatal func(int, error))
 	if host.Clock.Wall == nil {
 		host.Clock = clock.System()
 	}
-	return &Storage{cfg: cfg, host: host, log: log, Dir: datadir.On(host.FS, cfg.Node.DataDir), fatal: fatal}
+	return &Storage{
+		Dir:    datadir.On(host.FS, cfg.Node.DataDir),
+		Memory: memoryLimits(cfg, host.MemoryBytes),
+		cfg:    cfg,
+		host:   host,
+		log:    log,
+		fatal:  fatal,
+	}
 }
 
 // CheckVersion returns an error with the code datadir.ExitVersion if another version wrote the data directory, the log or
@@ -134,6 +145,7 @@ func (s *Storage) walConfig() wal.Config {
 		FS:           s.host.FS,
 		SegmentBytes: int64(s.cfg.WAL.SegmentBytes),
 		MaxBytes:     logLimit(s.cfg),
+		CacheBytes:   s.Memory.walCache,
 		SegmentSpan:  s.Deadline().SegmentSpan(),
 		TimeOf:       s.timeOfEntry,
 		EraseEvery:   s.Deadline().Interval(),

@@ -104,7 +104,10 @@ func (n *Node) Start() {
 		script := fmt.Sprintf(`ulimit -n %d && exec "$0" server --config "$1"`, c.OpenFiles)
 		cmd = exec.Command("sh", "-c", script, n.Binary, n.Config)
 	}
-	cmd.Env = slices.Concat(os.Environ(), c.Env, n.Env)
+
+	// The default would depend on the machine. A test can still choose another value through Env.
+	fixed := []string{"PENSTOCK_LIMITS_DELIVERY_MEMORY=512MiB"}
+	cmd.Env = slices.Concat(os.Environ(), fixed, c.Env, n.Env)
 
 	process, err := launch.Start(cmd, n.Log)
 	require.NoError(c.t, err)

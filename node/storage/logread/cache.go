@@ -90,8 +90,12 @@ func (c *cache) setInUse(e *Entry, inUse bool) {
 	}
 
 	now := time.Now()
-	if _, known := c.mu.inUse[e.Index]; !known && c.expireInUseLocked(now)+e.size > inUseFactor*c.limit {
-		return
+	if _, known := c.mu.inUse[e.Index]; !known {
+		// The first entry stays whatever its size, because on a small node a single request can exceed the limit.
+		others := c.expireInUseLocked(now)
+		if others > 0 && others+e.size > inUseFactor*c.limit {
+			return
+		}
 	}
 	c.mu.inUse[e.Index] = usedEntry{Entry: e, until: now.Add(inUseTime)}
 }

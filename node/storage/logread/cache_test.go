@@ -86,6 +86,24 @@ func TestTheBytesDecodedForADeliveryDoNotDependOnTheSizeOfItsRequest(t *testing.
 	require.LessOrEqual(t, float64(large)/float64(small), 1.5)
 }
 
+func TestARequestThatIsLargerThanTheCacheIsDecodedOnce(t *testing.T) {
+	const events = 1000
+	b := testbed.New(t)
+	c := b.Put(channel("orders"))
+	sendInRequests(b, events, events)
+	log := &meteredLog{Log: b.Log}
+	r := New(log, b.Machine, 1<<10)
+
+	var cursor Cursor
+	readOne(t, b, r, c.Index, 1, &cursor)
+	afterFirst := log.bytes
+
+	for seq := uint64(2); seq <= events; seq++ {
+		readOne(t, b, r, c.Index, seq, &cursor)
+	}
+	require.Equal(t, afterFirst, log.bytes)
+}
+
 func TestEntriesInUseAreLimitedInSizeAndTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const limit = 1 << 20
