@@ -82,17 +82,23 @@ func (n *Node) openCluster(log replica.Log) error {
 }
 
 // reported is the extra status that a node sends to its peers: its latest comparable state hash, whether
-// its volume is failing or it is stopping, and how far the continuous backup is.
+// its volume is failing, its disk is full or it is stopping, and how far the continuous backup is.
 type reported struct {
 	fsm.RingHash
 	VolumeFails bool            `json:",omitempty"`
+	DiskFull    bool            `json:",omitempty"` // the log is down to its last space, having released its reserve
 	Leaving     bool            `json:",omitempty"`
 	Backup      *chain.Progress `json:",omitempty"`
 }
 
 // report encodes this node's extra status for its peers. It returns nil if there is nothing to report.
 func (n *Node) report() json.RawMessage {
-	r := reported{VolumeFails: n.volume.Failing() != nil, Backup: n.backupProgress()}
+	log := n.wal.Stats()
+	r := reported{
+		VolumeFails: n.volume.Failing() != nil,
+		DiskFull:    log.LowWater && log.ReserveBytes == 0,
+		Backup:      n.backupProgress(),
+	}
 	select {
 	case <-n.leaving:
 		r.Leaving = true
@@ -100,7 +106,7 @@ func (n *Node) report() json.RawMessage {
 	}
 
 	hashes := n.machine.Hashes()
-	if len(hashes) == 0 && !r.VolumeFails && !r.Leaving && r.Backup == nil {
+	if len(hashes) == 0 && !r.VolumeFails && !r.DiskFull && !r.Leaving && r.Backup == nil {
 		return nil
 	}
 	if len(hashes) > 0 {

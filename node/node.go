@@ -285,6 +285,7 @@ func (n *Node) startLoops(ctx context.Context) <-chan struct{} {
 	wg.Go(func() { n.storage.Run(ctx) })
 	wg.Go(func() { n.storage.AuditRecoveries(ctx, n.audit, n.cluster.IsLeader) })
 	wg.Go(func() { n.trimCaches(ctx) })
+	wg.Go(func() { n.watchVotersDisks(ctx) })
 	wg.Go(func() { n.recordActions(ctx) })
 	wg.Go(func() { n.replaceLostVoters(ctx) })
 	wg.Go(func() { n.recordRemovals(ctx) })

@@ -2,10 +2,12 @@ package node
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"io/fs"
 	"time"
 
+	"penstock/cluster"
 	"penstock/dlq"
 	"penstock/fsm"
 	"penstock/internal/loop"
@@ -109,6 +111,42 @@ func (n *Node) trimCaches(ctx context.Context) {
 		n.reader.Uncache(passed)
 		n.wal.Uncache(min(passed, n.cluster.Replicated()))
 	}
+}
+
+// watchVotersDisks makes this node reject events while storing them would cost the cluster its majority. Producers leave
+// full nodes for this one, but those nodes must still store what it accepts, and exit when they can't.
+func (n *Node) watchVotersDisks(ctx context.Context) {
+	for range loop.Ticks(ctx, time.Second) {
+		n.ingest.SetFullVoters(indispensableFullVoters(n.cluster.Members(), n.cfg.MemberID()))
+	}
+}
+
+// indispensableFullVoters returns the running voters whose disks are full, or nil if the others are a majority without them.
+// It takes self to have space, because ingest checks this node's disk directly.
+func indispensableFullVoters(members []cluster.Member, self string) []string {
+	var voters, withSpace int
+	var full []string
+	for _, m := range members {
+		if m.Suffrage != "voter" {
+			continue
+		}
+		voters++
+		if !m.Reachable {
+			continue
+		}
+
+		var r reported
+		if m.ID != self && json.Unmarshal(m.Extra, &r) == nil && r.DiskFull {
+			full = append(full, m.ID)
+		} else {
+			withSpace++
+		}
+	}
+
+	if withSpace > voters/2 {
+		return nil
+	}
+	return full
 }
 
 // scrubInterval converts the configured interval for the cluster, where 0 selects the default.

@@ -38,7 +38,7 @@ func (s Stats) LackOfSpace() error {
 	case s.Shortage == OfDescriptors:
 		return errors.New("the node has reached its limit of open files; raise ulimit -n")
 	}
-	return fmt.Errorf("the log's file system is below its low-water mark: %d bytes free, %d required; deliveries continue and will free space", s.FreeBytes, s.LowWaterBytes)
+	return fmt.Errorf("the log's file system is below its low-water mark: %d bytes free, %d required; add disk space, or delete files that are not Penstock's", s.FreeBytes, s.LowWaterBytes)
 }
 
 // spaceWatch tracks the free space of the file system.

@@ -183,7 +183,7 @@ func TestALackOfSpaceNamesWhatIsLacking(t *testing.T) {
 	}
 
 	require.NoError(t, Stats{FreeBytes: 1, LowWaterBytes: 2}.LackOfSpace())
-	require.ErrorContains(t, Stats{LowWater: true, FreeBytes: 100, LowWaterBytes: 128}.LackOfSpace(), "100 bytes free, 128 required")
+	require.ErrorContains(t, Stats{LowWater: true, FreeBytes: 100, LowWaterBytes: 128}.LackOfSpace(), "100 bytes free, 128 required; add disk space")
 }
 
 // The log is low on space while it cannot create a file for its next segment (a spare). Compaction ends that, because a

@@ -478,6 +478,30 @@ type sizedLog struct {
 
 func (l sizedLog) Stats() wal.Stats { return *l.stats }
 
+func TestAQuotaThatOnlyThisNodesDiskCausesIsReportedAsAFullDisk(t *testing.T) {
+	b, stats := testbed.New(t), wal.Stats{MaxBytes: 1 << 30, LowWaterBytes: 1 << 20, FreeBytes: 2 << 30}
+	b.Log = sizedLog{b.Log, &stats}
+	s, c := surfaceOn(t, b), orders()
+	c.Emitters = []spec.Emitter{hook("billing")}
+	s.Put(c)
+	body := fmt.Sprintf("%q", strings.Repeat("x", 5000))
+	s.call("POST", ordersPath, body, jsonType).ok(nil)
+	stats.RetainedBytes = 20_000
+
+	// Other files leave the disk just above its low-water mark.
+	stats.FreeBytes = stats.LowWaterBytes + 10
+	p := s.call("POST", ordersPath, body, jsonType).problem(507, "storage-full")
+	require.Contains(t, p.Detail, "add disk space")
+
+	// A backlog that takes most of the log must not move on to another node.
+	stats.RetainedBytes = 5000
+	s.call("POST", ordersPath, body, jsonType).problem(429, "overloaded")
+
+	// With such a small log, a node with more free space would reject the request too.
+	stats.RetainedBytes, stats.MaxBytes = 20_000, 20_100
+	s.call("POST", ordersPath, body, jsonType).problem(429, "overloaded")
+}
+
 func TestAParkingChannelTakesEventsWhileTheLogHasSpace(t *testing.T) {
 	b, stats := testbed.New(t), wal.Stats{MaxBytes: 1000, RetainedBytes: 749, FreeBytes: 1 << 30}
 	b.Log = sizedLog{b.Log, &stats}

@@ -83,6 +83,7 @@ func (a *API) tellDiagnosis(q *http.Request, c *caller, reason string, p *proble
 	case p.fault == faultNoSpace:
 		r.Reason = diagnose.ReasonFull
 		r.Limit = p.Detail
+		r.StorageFull = p.Status == http.StatusInsufficientStorage
 		r.Authenticated = true // the limit is reached, no matter who ran into it
 	case revoked:
 		r.Reason = diagnose.ReasonRevoked

@@ -114,7 +114,7 @@ func (c *sqsCall) ingestError(err error) error {
 		return c.noCore(err)
 	case c.channel != "" && slices.Contains(spaceReasons, ingest.ReasonOf(err)):
 		c.metrics.rejections.count(rejection{c.channel, r.reason})
-		c.tellDiagnosis(diagnose.Rejection{Reason: diagnose.ReasonFull, Limit: err.Error()})
+		c.tellDiagnosis(diagnose.Rejection{Reason: diagnose.ReasonFull, Limit: err.Error(), StorageFull: ingest.ReasonOf(err) == ingest.StorageFull})
 		return r.kind.Errorf("%v", err)
 	case ingest.MayBeCommitted(err):
 		return c.rejected(r, "the request may or may not be committed: %v", err)

@@ -46,7 +46,7 @@ var reasonTexts = map[string]reasonText{
 	"unsupported-media-type": {why: "with an unsupported content type or encoding", remedy: fixTheSender},
 	"conflict":               {why: "with an offset that Penstock cannot store", remedy: fixTheSender},
 	ReasonReusedID:           {why: "with the id of an earlier event that has other content or was cancelled", remedy: "Let the sender give each event its own id, and send these events again. The response to the sender names the id."},
-	reasonHandshake:          {why: "with a failed TLS handshake", remedy: "Check that the sender uses https and trusts the nodes' certificates, and check its own certificate. The log level debug shows the error.", retried: true},
+	reasonHandshake:          {why: "with a failed TLS handshake", remedy: "Check that the sender uses https and trusts the nodes' certificates, and check its own certificate. Handshakes also time out on an overloaded node, so check its CPU and the sender's timeout. The log level debug shows the error.", retried: true},
 	ReasonNoChannel:          {why: "for this name", remedy: "Create the channel, or correct its name in the sender."},
 	ReasonFull:               {why: "for lack of space"},
 	"quota":                  {why: "over the sender's quota", remedy: "Raise the quota in the token file, or send less.", retried: true},
@@ -316,7 +316,7 @@ func notStored(r rejected) string {
 func (v *view) fullFinding(r rejected) apitype.Finding {
 	const burst = 15 * time.Second
 	lasts := r.All.span() >= burst || (r.Streak.Count > 0 && v.now.Sub(r.Streak.First) >= burst)
-	return channelFull.of(severity(lasts), apitype.Finding{
+	f := apitype.Finding{
 		Title:       r.Channel + " is full, and rejects events",
 		Channel:     r.Channel,
 		Since:       r.All.First.UTC(),
@@ -324,7 +324,14 @@ func (v *view) fullFinding(r rejected) apitype.Finding {
 		Consequence: v.describe(r, r.All) + ". " + notStored(r),
 		Remedy:      "Find the events that are using the space, and deliver or discard them (for a queue: penstock emitter purge), or raise the limit. Senders should retry these requests.",
 		Command:     "penstock channel show " + r.Channel,
-	})
+	}
+
+	// Other files may have filled the disk, in which case discarding events would not help.
+	if r.StorageFull {
+		f.Title = r.Node + " rejects events for " + r.Channel + " for lack of space"
+		f.Remedy = "Add disk space where it is short. If a backlog has filled the log, deliver it or raise wal.max_bytes. Senders should retry these requests at another node."
+	}
+	return channelFull.of(severity(lasts), f)
 }
 
 func (v *view) rejectsAll(r rejected, c fsm.ChannelInfo) apitype.Finding {

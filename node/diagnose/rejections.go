@@ -24,6 +24,10 @@ type Rejection struct {
 	Caller string `json:"caller"`
 	// Limit is the error's text for ReasonFull, and empty otherwise, because other errors may quote an event.
 	Limit string `json:"limit,omitempty"`
+	// StorageFull says that the limit is that of a node's disk or log, and not the channel's.
+	StorageFull bool `json:"storage_full,omitempty"`
+	// Node is the name of the node that rejected the request. NoteRejection sets it.
+	Node string `json:"node,omitempty"`
 	// Events is the number of rejected events. If it is not known, it is 0, and the request counts as one event.
 	Events uint64 `json:"events,omitempty"`
 	// Original is a stored event whose id the request has reused, if that is known.
@@ -194,6 +198,7 @@ func newRejections() *rejections {
 
 // NoteRejection counts a rejected request for the findings. It is cheap, and never waits for another node.
 func (s *Service) NoteRejection(r Rejection) {
+	r.Node = s.deps.Name
 	channel, exists := s.deps.Machine.Channel(r.Channel)
 	s.rejections.add(r, &channel, s.deps.Cluster.Now())
 

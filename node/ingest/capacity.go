@@ -3,6 +3,7 @@ package ingest
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"penstock/fsm"
 	"penstock/internal/humanize"
@@ -18,6 +19,10 @@ const (
 	ignoreBacklog
 )
 
+// SetFullVoters names the other nodes that the majority needs although their disks are full. While there are any, events are
+// rejected with StorageFull.
+func (s *Service) SetFullVoters(names []string) { s.fullVoters.Store(&names) }
+
 // checkCapacity rejects events when the disk or the log is nearly full, to leave space for outcomes and Raft's entries.
 // It also rejects them while an emitter's backlog exceeds retention.max_unresolved (P8), or their channel has reached its
 // quota of the log. Only the quota counts requests in flight; they can overshoot the other limits.
@@ -30,6 +35,33 @@ func (s *Service) checkCapacity(ch fsm.ChannelInfo, demand retention.Demand, bac
 		return reject(StorageFull, "the log has reached wal.max_bytes (%s); deliveries continue and will free space", humanize.Bytes(uint64(stats.MaxBytes)))
 	}
 
+	if full := s.fullVoters.Load(); full != nil && len(*full) > 0 {
+		return reject(StorageFull, "too few nodes have disk space for a majority; add disk space on %s", strings.Join(*full, " and "))
+	}
+
+	err := s.checkChannelLimits(ch, stats, demand, backlog)
+	if err == nil || !retention.LimitedByDisk(stats) {
+		return err
+	}
+
+	// If a backlog has filled the log, the backpressure is right. Another node would only let it grow until this one exits.
+	if _, all := s.deps.Machine.Holdings(); all.Needed >= stats.RetainedBytes/2 {
+		return err
+	}
+
+	// A channel's limits shrink with this node's free space. If only that stands in the way, report a full disk, so that the
+	// producer tries another node. It would otherwise wait here forever, since an idle log never reaches the low-water mark.
+	withAmpleDisk := stats
+	withAmpleDisk.FreeBytes = stats.MaxBytes + stats.LowWaterBytes
+	if s.checkChannelLimits(ch, withAmpleDisk, demand, backlog) == nil {
+		return reject(StorageFull, "the log's file system has only %s free, which leaves no space for channel %s; add disk space",
+			humanize.Bytes(uint64(stats.FreeBytes)), ch.Name)
+	}
+	return err
+}
+
+// checkChannelLimits checks the channel's backlog and its quota of a log with the given sizes.
+func (s *Service) checkChannelLimits(ch fsm.ChannelInfo, stats wal.Stats, demand retention.Demand, backlog backlogRule) error {
 	if backlog == limitBacklog {
 		if err := s.checkBacklog(ch, stats); err != nil {
 			return err

@@ -62,6 +62,7 @@ type Service struct {
 
 	deps               Deps
 	cfg                atomic.Pointer[Config]
+	fullVoters         atomic.Pointer[[]string] // see SetFullVoters
 	checker            intake.Checker
 	inFlight           inFlight
 	events             eventCounters

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"net/http"
@@ -10,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -159,4 +161,98 @@ func TestAFullDiskRejectsEventsAndNothingElse(t *testing.T) {
 	}
 	require.Len(t, delivered, len(acked), "rejected events were not stored")
 	waitApplied(t, g)
+}
+
+// Only the leader's disk is full. It rejects producers but still stores what the others accept, until it has to exit.
+func TestProducersCarryOnWhileTheLeadersDiskFillsCompletely(t *testing.T) {
+	systems.Only(t)
+	g := newGroup(t, options{SegmentBytes: "4MiB", SnapshotBytes: "8MiB"})
+	for _, p := range g.nodes {
+		p.onSmallDisk(256)
+		p.Start()
+	}
+	for _, p := range g.nodes {
+		p.WaitReady()
+	}
+
+	// The destination is down, so that no node can free any of its log.
+	c, hook := g.client(), startReceiver(t)
+	hook.respondWith(503)
+	retry := `"retry":{"ttl":"24h","backoff":{"min":"200ms","max":"1s"}}`
+	_, err := c.PutChannel(t.Context(), "full", channelSpec("full", `"retention":{"keep":"0s"}`, webhookEmitter("hook", hook.url(), retry)), client.PutOptions{})
+	require.NoError(t, err)
+
+	leader := g.leader()
+	leader.fill()
+	wait.For(t, "the leader notices", func() error {
+		if status, _ := leader.do(http.MethodGet, "/readyz", "", nil); status == http.StatusOK {
+			return errors.New("it is still ready")
+		}
+		return nil
+	})
+
+	// The status blames the node, and not the channel.
+	wait.For(t, "a finding names the node", func() error {
+		leader.post("/v1/channels/full/events", batchType, batch("full", 0, 1))
+		if _, text := leader.do(http.MethodGet, "/v1/status", "", nil); !strings.Contains(text, leader.ID+" rejects events for full") {
+			return errors.New(text)
+		}
+		return nil
+	})
+
+	// Send more than the leader's prepared segments and its reserve can hold. The deadline only detects a hang.
+	const events, eventBytes = 100, 256 << 10
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	producer := c.Producer("full", "/shop", client.ProducerOptions{})
+	defer producer.Close(ctx)
+	for range events {
+		incompressible := make([]byte, eventBytes)
+		rand.Read(incompressible)
+		_, err := producer.Send(ctx, client.Event{Type: "upload", Data: map[string][]byte{"file": incompressible}})
+		require.NoError(t, err)
+	}
+
+	require.Equal(t, 10, leader.WaitExit(), "the exit code for a disk fault")
+
+	// With free space it rejoins, and nothing is missing.
+	leader.freeUp()
+	leader.Start()
+	leader.WaitReady()
+	hook.respondWith(200)
+	waitDelivered(t, c, "full")
+	ledger, err := c.Ledger(t.Context(), "full")
+	require.NoError(t, err)
+	require.EqualValues(t, events, ledger.Emitters[0].Delivered)
+}
+
+func TestTheLastNodeWithSpaceDoesNotFillTheDisksOfTheMajority(t *testing.T) {
+	systems.Only(t)
+	g := newGroup(t, options{SegmentBytes: "4MiB", SnapshotBytes: "8MiB"})
+	for _, p := range g.nodes {
+		p.onSmallDisk(96)
+		p.Start()
+	}
+	for _, p := range g.nodes {
+		p.WaitReady()
+	}
+	_, err := g.client().PutChannel(t.Context(), "full", channelSpec("full", `"retention":{"keep":"0s"}`), client.PutOptions{})
+	require.NoError(t, err)
+
+	firstNodeReturns := func(want int) {
+		wait.For(t, fmt.Sprint("the first node returns ", want), func() error {
+			if status, text := g.nodes[0].post("/v1/channels/full/events", batchType, batch("full", 0, 1)); status != want {
+				return fmt.Errorf("%d %s", status, text)
+			}
+			return nil
+		})
+	}
+
+	g.nodes[1].fill()
+	g.nodes[2].fill()
+	firstNodeReturns(http.StatusInsufficientStorage)
+
+	// Space on one of the two is enough for a majority.
+	g.nodes[1].freeUp()
+	firstNodeReturns(http.StatusOK)
 }

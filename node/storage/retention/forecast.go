@@ -161,6 +161,9 @@ func capacity(s wal.Stats) uint64 {
 	return uint64(min(s.MaxBytes, s.RetainedBytes+max(0, s.FreeBytes-s.LowWaterBytes)))
 }
 
+// LimitedByDisk reports whether the free space would run out before the log reaches wal.max_bytes.
+func LimitedByDisk(s wal.Stats) bool { return capacity(s) < uint64(s.MaxBytes) }
+
 // Backlogs returns the undelivered events of the channel's emitters, by name.
 func (f *Forecast) Backlogs(c fsm.ChannelInfo) map[string]Usage {
 	f.mu.Lock()

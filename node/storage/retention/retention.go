@@ -7,7 +7,7 @@
 //
 //  1. Events kept only by retention.keep are deleted, oldest first.
 //  2. Events are carried even for a smaller gain.
-//  3. A channel whose backlog has reached its quota of the log rejects events (quotas.go).
+//  3. A channel whose backlog has reached its quota of the log rejects events (quotas.go), with 507 if the disk is the cause.
 //  4. A backlog that pins most of the log is carried as a whole (pass.go).
 //  5. At the limit or below the mark, node/api rejects new events with 507. Outcomes and Raft continue.
 //
