@@ -122,7 +122,7 @@ func (n *Node) watchVotersDisks(ctx context.Context) {
 }
 
 // indispensableFullVoters returns the running voters whose disks are full, or nil if the others are a majority without them.
-// It takes self to have space, because ingest checks this node's disk directly.
+// It assumes that self has space, because ingest checks this node's disk directly.
 func indispensableFullVoters(members []cluster.Member, self string) []string {
 	var voters, withSpace int
 	var full []string
