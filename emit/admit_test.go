@@ -190,10 +190,12 @@ func TestAReloadWaitsForMemoryThatOthersWillFreeAndRetriesLeaveAQuarter(t *testi
 
 		for _, bytes := range []int{450, 451, 700, 701, 2000} {
 			dropped := &trackedBatch{attempts: c.attempts, bytes: bytes}
-			require.Equal(t, bytes <= c.largest, r.tryReserveMemory(dropped), "%s, %d bytes", name, bytes)
+			_, ok := r.acquireMemory(dropped)
+			require.Equal(t, bytes <= c.largest, ok, "%s, %d bytes", name, bytes)
 
 			inMemory := &trackedBatch{attempts: c.attempts, bytes: bytes, deliveries: []Delivery{{}}}
-			require.True(t, r.tryReserveMemory(inMemory), "a batch that has its payload needs no reload")
+			_, ok = r.acquireMemory(inMemory)
+			require.True(t, ok, "a batch that has its payload needs no reload")
 		}
 	}
 }

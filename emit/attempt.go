@@ -41,7 +41,6 @@ func (p *push) startAttempts(now time.Time) {
 
 		if p.cfg.atMostOnce() && !batch.pushed.announced {
 			// Keep the slot and the memory during the commit, so that an announced attempt can be sent immediately.
-			p.run.memory.reserve(batch)
 			p.run.outbox.note(batch, delivery.Attempted, batch.newOutcome(p.cfg.Now()))
 			continue
 		}
@@ -51,12 +50,11 @@ func (p *push) startAttempts(now time.Time) {
 }
 
 // launch loads the payload of the batch in a new goroutine, and sends it unless there is a cause to give up. The batch
-// must hold a slot, and a permit to be sent. The goroutine reads only fields that cannot change until it reports.
+// must hold a slot and its memory, and a permit to be sent. The goroutine reads only fields that cannot change until it reports.
 func (p *push) launch(batch *trackedBatch, cause string) {
 	deliveries := batch.deliveries
 	prior := Prior{Attempts: batch.attempts}
 	requested := batch.operator != nil
-	p.run.memory.reserve(batch)
 
 	p.run.background(func() func() {
 		d := attemptDone{batch: batch, deliveries: deliveries, cause: cause}
@@ -84,7 +82,7 @@ func (p *push) launch(batch *trackedBatch, cause string) {
 func (p *push) onAttempt(d attemptDone) {
 	batch := d.batch
 	now := time.Now()
-	p.run.memory.unreserve(batch)
+	p.run.memory.release(batch)
 	p.noteReload(&d)
 
 	if d.cause == "" {

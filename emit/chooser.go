@@ -53,8 +53,10 @@ type throttle interface {
 
 // payloadMemory is what the chooser needs to know about the memory of its Run.
 type payloadMemory interface {
-	// tryReserveMemory reserves the memory for an attempt at the batch, and returns false if the attempt has to wait.
-	tryReserveMemory(batch *trackedBatch) bool
+	// acquireMemory returns the account to charge for an attempt at the batch, or false if the attempt has to wait.
+	acquireMemory(batch *trackedBatch) (*attemptAccount, bool)
+	// charge keeps that memory until the attempt ends.
+	charge(batch *trackedBatch, account *attemptAccount)
 	// shed may drop the payload of a batch that has to wait.
 	shed(batch *trackedBatch)
 }
@@ -70,7 +72,8 @@ const (
 	throttlePoll = 50 * time.Millisecond
 )
 
-// next removes the chosen batch from the schedule, and returns it with a slot and a permit. It returns nil if none may start.
+// next removes the chosen batch from the schedule, and returns it with a slot, its memory and a permit. It returns nil if
+// none may start.
 //
 // askAgain is zero unless the throttle has denied a permit. It can be set together with a batch, because the throttle may
 // stop only one of the queues.
@@ -87,7 +90,8 @@ func (c *chooser) next(now time.Time) (chosen *trackedBatch, askAgain time.Time)
 		}
 
 		batch := c.candidate(kind)
-		if !c.payloads.tryReserveMemory(batch) {
+		account, ok := c.payloads.acquireMemory(batch)
+		if !ok {
 			if c.running(kind) == 0 {
 				break
 			}
@@ -98,6 +102,7 @@ func (c *chooser) next(now time.Time) (chosen *trackedBatch, askAgain time.Time)
 		if permit.Granted() {
 			batch.pushed.permit = permit
 			c.grant(kind)
+			c.payloads.charge(batch, account)
 			return batch, askAgain
 		}
 

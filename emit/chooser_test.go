@@ -55,7 +55,11 @@ func (c *testChooser) Admit(now time.Time, q target.Request) (target.Permit, tim
 	return target.New(nil, nil, target.Config{}).Admit(now, q)
 }
 
-func (c *testChooser) tryReserveMemory(batch *trackedBatch) bool { return !c.tooLarge[batch.first] }
+func (c *testChooser) acquireMemory(batch *trackedBatch) (*attemptAccount, bool) {
+	return nil, !c.tooLarge[batch.first]
+}
+
+func (*testChooser) charge(*trackedBatch, *attemptAccount) {}
 
 func (c *testChooser) shed(batch *trackedBatch) { c.dropped = append(c.dropped, batch.first) }
 

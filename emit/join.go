@@ -56,19 +56,28 @@ func (p *push) joinTo(leader *trackedBatch) *join {
 	behind := p.run.lanes.walk()
 	events := p.cfg.Emitter.Batch.Events
 	bytes := cmp.Or(int(p.cfg.Emitter.Batch.Bytes), p.cfg.MemoryBytes)
-	fits := func(batch *trackedBatch) bool {
+
+	// admit charges the memory of a batch that it accepts, so that batch must become a member.
+	admit := func(batch *trackedBatch) bool {
 		withinLimits := len(j.members) < p.joinLimit && batch.events() <= events && batch.bytes <= bytes
 		joinable := !batch.pushed.alone && batch.pushed.joinResult == nil && (batch.keys == nil || batch.attempts == 0)
-		return withinLimits && joinable && !p.run.hasExpired(batch) && p.run.tryReserveMemory(batch)
+		if !withinLimits || !joinable || p.run.hasExpired(batch) {
+			return false
+		}
+
+		account, ok := p.run.acquireMemory(batch)
+		if ok {
+			p.run.memory.charge(batch, account)
+		}
+		return ok
 	}
 
 	for next := leader; next != nil; {
 		j.members = append(j.members, next)
 		events -= next.events()
 		bytes -= next.bytes
-		p.run.memory.reserve(next)
-		next = behind.after(next, fits)
-		if next == nil && queue.len() > 0 && fits(queue.front()) {
+		next = behind.after(next, admit)
+		if next == nil && queue.len() > 0 && admit(queue.front()) {
 			next = queue.pop()
 		}
 	}
@@ -120,7 +129,7 @@ func (p *push) sendJoin(j *join, payloads [][]Delivery) attemptDone {
 func (p *push) onJoin(j *join, d *attemptDone, now time.Time) {
 	var free []*trackedBatch
 	for _, batch := range j.members {
-		p.run.memory.unreserve(batch)
+		p.run.memory.release(batch)
 		batch.pushed.joined = false
 		if batch.blocked == 0 {
 			free = append(free, batch)

@@ -51,11 +51,12 @@ func (r *runner) writeLetters(now time.Time) {
 	}
 
 	// The write will probably fail again, so it must not take the memory of healthy emitters.
-	if !r.memory.admits(w.queued[0].batch, target.HangsAlways) {
+	account, ok := r.memory.acquire(w.queued[0].batch, target.HangsAlways)
+	if !ok {
 		w.awaitsMemory = true
 		return
 	}
-	r.memory.reserve(w.queued[0].batch)
+	r.memory.charge(w.queued[0].batch, account)
 
 	w.writing = []unwrittenLetter{w.queued[0]}
 	w.queued = w.queued[1:]

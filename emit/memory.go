@@ -10,9 +10,9 @@ import (
 // memory counts the payloads, attempts and histories of a Run against the node's budget, and drops what can be read again.
 // capacity.go does the same for tracked batches.
 //
-//	read ──> cached ── reserve ──> in an attempt ── unreserve ──> resolved, or cached again
+//	read ──> cached ─── charge ──> in an attempt ── release ──> resolved, or cached again
 //	           │                        ^
-//	           └──> dropped ── reserve ─┘  (the attempt reads it again)
+//	           └──> dropped ─── charge ─┘  (the attempt reads it again)
 //
 // The accounts may lag behind the counts during one pass of the loop. settle ends each pass.
 type memory struct {
@@ -25,9 +25,8 @@ type memory struct {
 
 	cache, histories  *budget.Account
 	attempts, hanging attemptAccount
-	granted           chan struct{} // signals the end of a wait in admits
-	denied            bool          // the latest call of admits returned false
-	admittedAsHanging bool          // it asked the pool for hanging attempts
+	granted           chan struct{} // signals the end of a wait in acquire
+	denied            bool          // the latest call of acquire returned false
 
 	newlyCached []*trackedBatch // since the last settle
 	lastLoaded  int             // the size of the latest payload
@@ -129,33 +128,31 @@ func (m *memory) drop(batches []*trackedBatch) {
 	}
 }
 
-// admits asks the budget for an attempt at the batch, and reports whether it has room. The room is held for reserve until
-// the end of this pass. If there is none, the end of a running attempt or a signal on granted wakes the loop.
-func (m *memory) admits(batch *trackedBatch, hanging target.Hanging) bool {
+// acquire asks the budget for an attempt at the batch, and returns the account that has been granted the memory. The grant
+// lapses at the end of this pass unless it is passed to charge. If there is no memory, acquire returns false, and the end of
+// a running attempt or a signal on granted wakes the loop.
+func (m *memory) acquire(batch *trackedBatch, hanging target.Hanging) (account *attemptAccount, ok bool) {
 	need := attemptOverhead + batch.bytesInAttempt()
 
 	// A destination that may be healthy need not wait behind dead ones while the healthy ones have memory to spare.
-	borrows := hanging == target.HangsSometimes && m.attempts.Grow(m.attempts.used+need, borrowedAttempts)
-	m.admittedAsHanging = hanging != target.HangsRarely && !borrows
-
-	switch a := m.nextAccount(); {
-	case borrows:
+	if hanging == target.HangsSometimes && m.attempts.Grow(m.attempts.used+need, borrowedAttempts) {
 		m.denied = false
-	case a.used > 0:
-		m.denied = !a.Grow(a.used+need, furtherAttempts)
-	default:
-		m.denied = !a.Acquire(need)
-		a.waits = m.denied
+		return &m.attempts, true
 	}
-	return !m.denied
-}
 
-// nextAccount returns the account that admits has chosen.
-func (m *memory) nextAccount() *attemptAccount {
-	if m.admittedAsHanging {
-		return &m.hanging
+	account = &m.hanging
+	if hanging == target.HangsRarely {
+		account = &m.attempts
 	}
-	return &m.attempts
+
+	if account.used > 0 {
+		ok = account.Grow(account.used+need, furtherAttempts)
+	} else {
+		ok = account.Acquire(need)
+		account.waits = !ok
+	}
+	m.denied = !ok
+	return account, ok
 }
 
 // bytesInAttempt includes the copy into which a sink encodes several events.
@@ -166,12 +163,9 @@ func (batch *trackedBatch) bytesInAttempt() int {
 	return batch.bytes
 }
 
-// reserve counts the batch as part of an attempt, until unreserve. A second call does nothing.
-func (m *memory) reserve(batch *trackedBatch) {
-	if batch.chargedTo != nil {
-		return
-	}
-
+// charge counts the batch as part of an attempt, until release. The account must come from acquire, and a batch that needs a
+// slot must already have it.
+func (m *memory) charge(batch *trackedBatch, account *attemptAccount) {
 	batch.droppable = false
 	if batch.deliveries == nil {
 		m.reloading += batch.bytes
@@ -184,12 +178,12 @@ func (m *memory) reserve(batch *trackedBatch) {
 	if batch.phase != phaseWaiting {
 		batch.charged += attemptOverhead
 	}
-	batch.chargedTo = m.nextAccount()
-	batch.chargedTo.used += batch.charged
+	batch.chargedTo = account
+	account.used += batch.charged
 }
 
-// unreserve ends reserve, if it was called. The payload must not have been loaded or unloaded in between.
-func (m *memory) unreserve(batch *trackedBatch) {
+// release ends charge, if it was called. The payload must not have been loaded or unloaded in between.
+func (m *memory) release(batch *trackedBatch) {
 	a := batch.chargedTo
 	if a == nil {
 		return
@@ -226,22 +220,26 @@ func (m *memory) settle() {
 	}
 }
 
-// tryReserveMemory reserves the memory for an attempt at the batch, and returns false if the attempt has to wait. Call it
-// only for a batch that is about to start, because even a failed call may take a place in line (see admits).
+// acquireMemory returns the account to charge for an attempt at the batch, or false if the attempt has to wait. Call it
+// only for a batch that is about to start, because even a failed call may take a place in line (see memory.acquire).
 //
 // A reload must also fit the Run's own limit, of which retries leave a quarter to new events. Any size fits that limit if
 // nothing else is in flight or waiting for the volume.
-func (r *runner) tryReserveMemory(batch *trackedBatch) bool {
+func (r *runner) acquireMemory(batch *trackedBatch) (*attemptAccount, bool) {
 	need := batch.bytes
 	if batch.attempts > 0 && r.slots.retries > 0 {
 		need += r.memory.limit / 4
 	}
 	others := r.slots.used + r.letters.unwritten()
 	if batch.deliveries == nil && others > 0 && !r.memory.fits(need) {
-		return false
+		return nil, false
 	}
 
-	return r.memory.admits(batch, r.deps.Target.Hanging())
+	return r.memory.acquire(batch, r.deps.Target.Hanging())
+}
+
+func (r *runner) charge(batch *trackedBatch, account *attemptAccount) {
+	r.memory.charge(batch, account)
 }
 
 func (r *runner) shed(batch *trackedBatch) { r.memory.shed(batch) }

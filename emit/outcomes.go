@@ -52,7 +52,7 @@ func (r *runner) onCommitted(committed []report) {
 func (r *runner) onWritten(err error) {
 	letters := r.letters.take()
 	for _, l := range letters {
-		r.memory.unreserve(l.batch)
+		r.memory.release(l.batch)
 	}
 
 	wasBlocked := r.letters.blocked

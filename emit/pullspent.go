@@ -36,7 +36,12 @@ func (p *pull) giveUp(now time.Time) {
 		return
 	}
 
-	for p.toGiveUp.len() > 0 && p.run.mayStart() && p.run.slots.anyFree() && p.run.tryReserveMemory(p.toGiveUp.front().trackedBatch) {
+	for p.toGiveUp.len() > 0 && p.run.mayStart() && p.run.slots.anyFree() {
+		account, ok := p.run.acquireMemory(p.toGiveUp.front().trackedBatch)
+		if !ok {
+			return
+		}
+
 		m := p.toGiveUp.pop()
 		if p.cfg.atMostOnce() {
 			p.conclude(m, delivery.Lost, m.reason)
@@ -44,7 +49,7 @@ func (p *pull) giveUp(now time.Time) {
 		}
 
 		p.run.slots.used++
-		p.run.memory.reserve(m.trackedBatch)
+		p.run.memory.charge(m.trackedBatch, account)
 		p.run.background(func() func() {
 			b, err := p.run.deps.Queue.Load(m.first, m.position)
 			if err == nil && p.cfg.Emitter.Queue.Redrive != "" {
@@ -59,7 +64,7 @@ func (p *pull) giveUp(now time.Time) {
 // does not allow the redrive, the event is treated as if no redrive were configured.
 func (p *pull) onSpent(m *message, b Batch, err error) {
 	p.run.slots.used--
-	p.run.memory.unreserve(m.trackedBatch)
+	p.run.memory.release(m.trackedBatch)
 
 	to := p.cfg.Emitter.Queue.Redrive
 	cause := fmt.Sprintf("retry.max_attempts %d used up", p.cfg.Emitter.Retry.MaxAttempts)

@@ -46,11 +46,10 @@ func (p *push) resumeRejection(batch *trackedBatch, failure delivery.Attempt) {
 
 // giveUpRejected turns rejected batches into dead letters, without another attempt, if the spec no longer parks them.
 func (p *push) giveUpRejected(now time.Time) {
-	for p.schedule.rejected.len() > 0 && p.mayGiveUp() {
+	for p.schedule.rejected.len() > 0 {
 		batch := p.schedule.rejected.front()
-		if p.run.parks(batch) || batch.due.After(now) || !p.run.tryReserveMemory(batch) {
+		if p.run.parks(batch) || batch.due.After(now) || !p.giveUpFront(&p.schedule.rejected, causeRejected) {
 			return
 		}
-		p.startGivingUp(p.schedule.rejected.pop(), causeRejected)
 	}
 }

@@ -80,16 +80,6 @@ func (s *schedule) promoteDue(now time.Time) {
 	}
 }
 
-// takeFront removes the head of either queue, if take accepts it.
-func (s *schedule) takeFront(take func(*trackedBatch) bool) *trackedBatch {
-	for _, q := range [...]*fifo[*trackedBatch]{&s.retries, &s.firstAttempts} {
-		if q.len() > 0 && take(q.front()) {
-			return q.pop()
-		}
-	}
-	return nil
-}
-
 // retryHeap orders batches by due time, then by age.
 type retryHeap []*trackedBatch
 

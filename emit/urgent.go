@@ -14,9 +14,15 @@ func (p *push) retryNow(batch *trackedBatch) { p.requested.push(batch) }
 
 // startRequested gives free slots to the attempts that operators have asked for.
 func (p *push) startRequested(now time.Time) {
-	for p.requested.len() > 0 && p.run.mayStart() && p.run.slots.anyFree() && p.run.tryReserveMemory(p.requested.front()) {
+	for p.requested.len() > 0 && p.run.mayStart() && p.run.slots.anyFree() {
+		account, ok := p.run.acquireMemory(p.requested.front())
+		if !ok {
+			return
+		}
+
 		batch := p.requested.pop()
 		p.run.slots.take(batch, phaseSending)
+		p.run.memory.charge(batch, account)
 		batch.pushed.permit, _ = p.run.deps.Target.Admit(now, target.Request{Kind: target.Urgent})
 		p.launch(batch, "")
 	}
