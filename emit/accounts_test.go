@@ -152,7 +152,7 @@ func TestWhateverFailsARunCountsWhatItHoldsAndEndsWithNothing(t *testing.T) {
 				require.Less(t, time.Since(w.began), 3*time.Hour, "seed %d", seed)
 				w.inLoop(func(r *runner) {
 					r.assertCountersAndLimits(t, seed)
-					r.push().releaseRejected(time.Now()) // as an operator would
+					r.push().releaseHeld(time.Now()) // as an operator would
 				})
 				time.Sleep(170*time.Millisecond + time.Since(w.began)/100)
 			}

@@ -252,11 +252,11 @@ func (p *push) retryLater(batch *trackedBatch, out Outcome) {
 		out.Head = batch.deliveries[0].Position
 		out.Parked = next.Parked
 	}
-	batch.noteRejection(delivery.Attempt{Class: out.Class, Status: out.Status, Cause: out.Cause, Reason: out.Reason})
 	p.run.outbox.note(batch, delivery.Failed, out)
 
 	now := time.Now()
 	batch.due = now.Add(next.At.Sub(batch.lastFailed))
+	p.holdIfLast(batch, delivery.Attempt{Class: out.Class, Status: out.Status, Cause: out.Cause, Reason: out.Reason}, out.Parked)
 	p.schedule.add(batch, now)
 	p.run.memory.shed(batch)
 	p.run.memory.shedResponse(batch)

@@ -75,8 +75,8 @@ type pushRecord struct {
 	alone      bool // it has led a join that failed
 	announced  bool // at-most-once: the log has the announcement of the only attempt
 
-	// rejection is set while the batch must not be sent, because the destination has rejected it for good (rejected.go).
-	rejection *delivery.Attempt
+	// heldAfter is the batch's last failure while only an operator may send it again (held.go), and nil otherwise.
+	heldAfter *delivery.Attempt
 
 	origin     origin        // of its first attempt
 	permit     target.Permit // of its latest attempt

@@ -111,8 +111,8 @@ func behaviours() map[string]behaviour {
 		"redirects": {
 			steps:    []destination.Step{{Status: 307, Location: "/hook/elsewhere"}},
 			end:      delivery.Dead,
-			class:    delivery.ClassPermanent,
-			attempts: 1,
+			class:    delivery.ClassTransient,
+			attempts: tries,
 		},
 		"has an unknown certificate": {
 			url: func(t *testing.T, _ string) string {
@@ -145,7 +145,7 @@ func behaviours() map[string]behaviour {
 	for _, status := range []int{200, 201, 202, 204, 206, 299} {
 		rows[fmt.Sprint("responds with ", status)] = behaviour{steps: responses(status), end: delivery.Delivered, attempts: 1}
 	}
-	for _, status := range []int{300, 301, 302, 303, 304, 308, 400, 402, 409, 410, 413, 415, 422, 451} {
+	for _, status := range []int{300, 301, 303, 304, 308, 400, 402, 409, 410, 413, 415, 422, 451} {
 		rows[fmt.Sprint("responds with ", status)] = behaviour{
 			steps:    responses(status),
 			end:      delivery.Dead,
@@ -161,7 +161,7 @@ func behaviours() map[string]behaviour {
 			attempts: tries,
 		}
 	}
-	for _, status := range []int{408, 425, 500, 501, 502, 503, 504, 507, 599} {
+	for _, status := range []int{302, 408, 423, 425, 500, 501, 502, 503, 504, 507, 599} {
 		rows[fmt.Sprint("responds with ", status)] = behaviour{
 			steps:    responses(status),
 			end:      delivery.Dead,
@@ -211,7 +211,9 @@ func requireBehaviour(t *testing.T, order spec.Order, row behaviour) {
 		cfg.Order = order
 		cfg.OnKeyFailure = "skip"
 		cfg.Grace = 10 * time.Millisecond
-		cfg.Emitter.Webhook.Timeout = spec.Duration(10 * time.Second)
+
+		// In real time, a timeout on a busy machine would cause a duplicate. The rows that expect one use virtual time.
+		cfg.Emitter.Webhook.Timeout = spec.Duration(time.Hour)
 		cfg.Emitter.Retry.MaxAttempts = 4
 		cfg.Emitter.Retry.Backoff = spec.Backoff{
 			Min:    spec.Duration(20 * time.Millisecond),

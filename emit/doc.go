@@ -78,7 +78,7 @@
 //	join.go, partial.go  one attempt at several batches; one with a different result for each event
 //	giveup.go            giving up old events in an outage
 //	inherit.go           continuing an outage that began under an earlier Run
-//	rejected.go          parked batches that only an operator sends again
+//	held.go              parked batches that only an operator sends again
 //	urgent.go            the retries that operators ask for
 //	pushstatus.go, failurelog.go
 //
@@ -105,6 +105,7 @@
 //     pending and the emitter is blocked: it starts nothing new until a write succeeds.
 //   - A Run gives up on no deliverable event until one of its own attempts has failed, or the event was rejected or has expired.
 //   - A batch that the destination has rejected for good is sent again only by an operator, once that failure is committed.
+//     So is a parked batch that has exhausted its retries ([spec.Emitter.ParkedExhausted]).
 //   - With order key or total, an event is first sent only after all earlier events of its lane are delivered
 //     or have a committed final outcome. Duplicates may arrive late, but first arrivals are in order.
 //   - No attempt starts before its events are due, unless an operator asks for it (P15).

@@ -374,3 +374,26 @@ func TestDeadLettersThatWaitForTheVolumeHoldNoPayloadAndAreWrittenWhole(t *testi
 		require.Zero(t, w.budget.Used())
 	})
 }
+
+// A Run whose emitter has moved ends without handling the results of its attempts. If it kept their memory, the pool would
+// shrink with every forced move.
+func TestARunThatEndsAbruptlyReturnsTheMemoryOfItsHangingAttempts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := backlogOf(t, 100)
+		w.budget = budget.New(testBudget)
+		w.deliver = timeOut
+
+		// Reject a commit while attempts are running, which by then come from the pool for hanging ones.
+		w.propose = func([]Outcome) error {
+			if w.budget.Hanging.Used() > 0 {
+				return ErrStaleEpoch
+			}
+			return nil
+		}
+		stop := w.start(webhookDefaults())
+		time.Sleep(10 * time.Minute)
+
+		require.ErrorIs(t, stop(), ErrStaleEpoch)
+		require.Zero(t, w.budget.Used())
+	})
+}

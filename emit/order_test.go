@@ -172,9 +172,10 @@ func TestParkedKeyRetriesAtTheSlowestPaceAndResumesAfterARepair(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 
-		// A failed transform has sent nothing, so unlike a rejection it is retried while it is parked.
+		// A failed transform has sent nothing, so it is retried while it is parked, even beyond max_retries.
 		w.deliver = alwaysRespond(Result{Class: delivery.ClassPermanent, Cause: delivery.CauseTransform, Unsent: true})
 		cfg := config()
+		cfg.Emitter.Retry.MaxAttempts = 1
 		cfg.Order = spec.OrderKey
 		cfg.OnKeyFailure = "park"
 		w.addEventWithKey(5)

@@ -43,7 +43,6 @@ func TestTheBudgetEndsBehindAnOpenBreaker(t *testing.T) {
 		w.deliver = alwaysRespond(transientFailure())
 		w.addEvents(1000)
 		cfg := config()
-		cfg.Pending = w.pending
 		stop := w.start(cfg)
 
 		// The TTL is 30 minutes, so the first events are due to be given up at minute 30, and these at minute 50.
@@ -75,7 +74,7 @@ func TestTheBudgetEndsBehindAnOpenBreaker(t *testing.T) {
 }
 
 // An outage that is shorter than the retry TTL of 30 minutes makes no dead letters. Neither does a longer one if the emitter
-// parks, which means that failed events stay pending and block their keys.
+// parks, which means that failed events stay pending and block their keys, in the end until an operator retries them.
 func TestEmitterGivesNothingUpWithinTheTTLOrWhenParking(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, park := range []bool{false, true} {
@@ -93,16 +92,22 @@ func TestEmitterGivesNothingUpWithinTheTTLOrWhenParking(t *testing.T) {
 			}
 
 			cfg := config()
-			cfg.Pending = w.pending
 			outage := 29 * time.Minute
 			if park {
 				cfg.Order = spec.OrderKey
 				outage = 5 * time.Hour
 			}
 
+			w.control = NewControl()
 			stop := w.start(cfg)
 			time.Sleep(outage)
 			down.Store(false)
+			if park {
+				time.Sleep(time.Hour)
+				require.EqualValues(t, 200, w.pending())
+				_, _, err := w.control.RetryAll(t.Context())
+				require.NoError(t, err)
+			}
 			time.Sleep(10 * time.Minute)
 			synctest.Wait()
 
@@ -172,7 +177,6 @@ func TestLettersWaitingForTheVolumeCountAgainstMemory(t *testing.T) {
 			w.addBatchOf(10)
 		}
 		cfg := config()
-		cfg.Pending = w.pending
 		cfg.MemoryBytes = 4 * weight(w.batches[0].Deliveries)
 		v := &slowVolume{harness: w}
 

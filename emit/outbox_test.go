@@ -100,7 +100,7 @@ func TestAQueuedFailureIsNotAwaitedBecauseOfALaterRejection(t *testing.T) {
 	batch := new(trackedBatch)
 	queued := report{batch: batch, kind: delivery.Failed, outcomes: []Outcome{{Class: delivery.ClassTransient}}}
 
-	batch.noteRejection(delivery.Attempt{Class: delivery.ClassPermanent})
+	batch.pushed.heldAfter = &delivery.Attempt{Class: delivery.ClassPermanent}
 
 	require.False(t, queued.awaited(), "the outbox has counted it already")
 }

@@ -30,6 +30,11 @@ func (p *push) describe(s *Status, now time.Time) {
 		s.Down = t.OpenAfter(past.attempts) && clusterNow.Sub(s.FailingSince) >= downAfter
 	}
 
+	// Without a batch to probe with, the breaker stays open however well the destination is doing.
+	if p.schedule.onlyHeld() && s.InFlight == 0 {
+		s.Down = false
+	}
+
 	if oldest := p.longestWaiting(); oldest != nil {
 		s.noteWaiting(oldest.waitsSince(), oldest.first)
 		s.OldestFailed = oldest.firstFailed
@@ -42,7 +47,7 @@ func (p *push) describe(s *Status, now time.Time) {
 	if s.InFlight < t.Limit {
 		s.AwaitsRate = p.cfg.Emitter.Rate.Interval() > 0 && p.schedule.anyDue() && !p.wakeAt.IsZero()
 		s.AwaitsMemory = p.run.memory.denied && p.schedule.anyDue()
-		s.AwaitsKeys = len(p.run.lanes.byKey) > 0 && !p.schedule.anyDue() && p.run.waiting > s.InFlight+s.Retrying+p.schedule.rejected.len()
+		s.AwaitsKeys = len(p.run.lanes.byKey) > 0 && !p.schedule.anyDue() && p.run.waiting > s.InFlight+s.Retrying+p.schedule.held.len()
 	}
 
 	if f := t.LastFailure; !f.At.IsZero() {
@@ -83,8 +88,7 @@ func (p *push) longestWaiting() *trackedBatch {
 
 // nextAttempt returns the local time at which a waiting batch is tried. A probe needs a batch that is due.
 func (p *push) nextAttempt(probeAt time.Time) time.Time {
-	onlyRejected := p.schedule.rejected.len() > 0 && !p.schedule.anyDue() && len(p.schedule.notDue) == 0
-	if onlyRejected {
+	if p.schedule.onlyHeld() {
 		return time.Time{}
 	}
 

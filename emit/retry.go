@@ -28,10 +28,10 @@ type NextAttempt struct {
 	// At is the earliest time of the attempt; zero means immediately. The throttle, a throttled key, busy
 	// slots or an earlier event in the lane can delay it.
 	At time.Time
-	// Spent names the exhausted retry limit, if any. The delivery is then given up or parked once another
+	// Spent names the retry limit that was reached, if any. The delivery is then given up or parked once another
 	// attempt fails in the current epoch.
 	Spent string
-	// Parked means that the delivery blocks its lane and is retried indefinitely at the longest backoff.
+	// Parked means that the delivery blocks its lane and is retried at the longest backoff until it is exhausted.
 	Parked bool
 	// Last means that the TTL expires with this attempt.
 	Last bool
@@ -39,7 +39,7 @@ type NextAttempt struct {
 
 // Next computes the next attempt at a batch. It is pure, so the emitter and explain agree. Set parks if
 // the batch would be parked instead of given up. asked is the Retry-After delay, or 0. The time means nothing
-// after a failure that is delivery.RejectedForGood, because no attempt follows.
+// for a batch that is rejected or exhausted (held.go), because no attempt follows.
 func Next(retry spec.Retry, seed uint64, t Tried, parks bool, asked time.Duration) NextAttempt {
 	if t.Attempts == 0 {
 		return NextAttempt{}
@@ -50,7 +50,7 @@ func Next(retry spec.Retry, seed uint64, t Tried, parks bool, asked time.Duratio
 
 	wait := target.RetryDelay(retry, seed, int(min(t.Attempts, 1<<30)), asked)
 	if n.Parked {
-		wait = max(wait, target.Backoff(retry, seed, 1<<30))
+		wait = max(wait, parkedWait(retry, seed, t))
 	} else if ttl := time.Duration(retry.TTL); ttl > 0 && asked <= 0 {
 		// The last attempt is made when the ttl ends rather than a whole backoff after it.
 		left := ttl - t.used()
@@ -63,6 +63,18 @@ func Next(retry spec.Retry, seed uint64, t Tried, parks bool, asked time.Duratio
 	}
 	n.At = t.LastFailed.Add(wait)
 	return n
+}
+
+// parkedWait returns the wait between the attempts at a parked batch, which is about backoff.max.
+func parkedWait(retry spec.Retry, seed uint64, t Tried) time.Duration {
+	if retry.TTL == 0 || t.used() < retry.TTL.Duration() {
+		return target.Backoff(retry, seed, 1<<30)
+	}
+
+	// Past the TTL, the time stands in for the number of attempts (spec.Emitter.ParkedExhausted), so a shorter wait would
+	// allow one too many. That rules out jitter, and the extra 1% covers a cluster clock that runs slow to correct itself.
+	_, longest := target.BackoffBounds(retry)
+	return longest + longest/100
 }
 
 // Spent returns the reason to give up on a delivery after a failed attempt, or "" to keep retrying.

@@ -10,7 +10,7 @@ import (
 type schedule struct {
 	firstAttempts, retries fifo[*trackedBatch] // are due
 	notDue                 retryHeap           // wait for their backoff, or while their key is throttled
-	rejected               fifo[*trackedBatch] // are never due (rejected.go)
+	held                   fifo[*trackedBatch] // wait for an operator (held.go)
 }
 
 // queueKind names one of the two queues of due batches.
@@ -39,7 +39,10 @@ func (s *schedule) queue(kind queueKind) *fifo[*trackedBatch] {
 // anyDue reports whether a batch waits for a slot.
 func (s *schedule) anyDue() bool { return s.firstAttempts.len()+s.retries.len() > 0 }
 
-// remove takes the matching retries and rejected batches out of the schedule, and returns them.
+// onlyHeld reports whether batches wait, but none of them will be sent without an operator.
+func (s *schedule) onlyHeld() bool { return s.held.len() > 0 && !s.anyDue() && len(s.notDue) == 0 }
+
+// remove takes the matching retries and held batches out of the schedule, and returns them.
 func (s *schedule) remove(match func(*trackedBatch) bool) (removed []*trackedBatch) {
 	take := func(batch *trackedBatch) bool {
 		if !match(batch) {
@@ -50,7 +53,7 @@ func (s *schedule) remove(match func(*trackedBatch) bool) (removed []*trackedBat
 	}
 
 	s.retries.deleteFunc(take)
-	s.rejected.deleteFunc(take)
+	s.held.deleteFunc(take)
 	s.notDue = slices.DeleteFunc(s.notDue, take)
 	if len(removed) > 0 {
 		heap.Init(&s.notDue)
@@ -60,12 +63,12 @@ func (s *schedule) remove(match func(*trackedBatch) bool) (removed []*trackedBat
 
 // add puts the batch into the appropriate queue.
 func (s *schedule) add(batch *trackedBatch, now time.Time) {
-	switch rejected := batch.pushed.rejection != nil; {
-	case rejected && batch.keys == nil:
+	switch held := batch.pushed.heldAfter != nil; {
+	case held && batch.keys == nil:
 		// It cannot be parked, so giveUpRejected must find it ahead of those that are.
-		s.rejected.pushFront(batch)
-	case rejected:
-		s.rejected.push(batch)
+		s.held.pushFront(batch)
+	case held:
+		s.held.push(batch)
 	case batch.due.After(now):
 		heap.Push(&s.notDue, batch)
 	default:

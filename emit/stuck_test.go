@@ -21,6 +21,7 @@ func withParkedKeys(t *testing.T, test func(*testing.T, *harness)) {
 		cfg := config()
 		cfg.Order = spec.OrderKey
 		cfg.Emitter.Concurrency = 1
+		cfg.Emitter.DeadLetter.MaxRetries = 100
 		w.control = NewControl()
 		cfg.Resolved = func(first, _ uint64) bool { return w.outcomeOf(first) != stillPending }
 		for _, key := range []uint64{1, 2, 1, 2} {

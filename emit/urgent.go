@@ -49,7 +49,7 @@ const hurryWindow = time.Minute
 
 func (p *push) retryAll(now time.Time) (stuck int) {
 	p.hurryUntil = now.Add(hurryWindow)
-	p.releaseRejected(now)
+	p.releaseHeld(now)
 
 	others := 0
 	p.hurry(now, func(batch *trackedBatch) bool {

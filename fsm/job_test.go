@@ -188,6 +188,23 @@ func TestAJobClosesPoisonAsFiltered(t *testing.T) {
 	require.EqualValues(t, 1, row.Filtered)
 }
 
+// A node that forgot the rejection would schedule replays that the others don't, and its state would differ from theirs.
+func TestARejectionDuringAJobSurvivesACheckpointAndARestart(t *testing.T) {
+	r := newHarness(t)
+	e := r.withDeadLetters(2)
+	start := command.JobStart{ID: r.applyIntent(1), EmitterRef: e.EmitterRef, Target: e.EmitterIndex}
+	require.Equal(t, command.OK, r.applyStatus(start))
+
+	// After this checkpoint, only the rejection can cause the dead letters to be written again.
+	require.NoError(t, r.m.Checkpoint())
+	progress := command.JobProgress{ID: start.ID, Epoch: e.Epoch, Node: e.Owner, From: 1, Next: 3, Rejected: []uint64{2}}
+	require.Equal(t, command.OK, r.applyStatus(progress))
+
+	letters := r.reopen().DeadLetters("c", "f", StateDead)
+	require.False(t, letters[0].Rejected)
+	require.True(t, letters[1].Rejected)
+}
+
 // withPendingInBetween returns an emitter with five events, of which the third and the fifth are pending.
 func withPendingInBetween(t *testing.T, order spec.Order) (*harness, EmitterInfo) {
 	r := newHarness(t)

@@ -170,6 +170,7 @@ type FailedDelivery struct {
 	Redeliveries uint32 // replays that failed
 	MaxRetries   int    // from the spec: scheduled replays stop when Redeliveries reaches it
 	Rejected     bool   // the destination has rejected it for good, so only an operator resends it
+	Exhausted    bool   // it was not rejected, but has had its last automatic attempt
 
 	Claimed   bool  // a replay is running
 	ClaimedAt int64 // stamp
@@ -271,6 +272,7 @@ func (e *emitter) unnamedLetter(d *letterRange, i int) FailedDelivery {
 		batch:        d.batch,
 	}
 	l.MaxRetries = e.spec.DeadLetter.MaxRetries
+	l.Exhausted = !d.poison && !l.Rejected && e.spec.DeadLetter.Exhausted(l.Redeliveries)
 
 	if k := e.claims[l.Seq]; k != nil {
 		l.Claimed = true

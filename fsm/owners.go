@@ -148,6 +148,10 @@ func (s *state) timePause(e *emitter) {
 		e.pausedAt = s.stamp
 	case !e.paused && e.pausedAt != 0:
 		for _, t := range e.retries {
+			// This budget has ended, and a credit would give the batch another attempt after every pause.
+			if e.exhausted(t) {
+				continue
+			}
 			t.Paused += max(0, s.stamp-max(e.pausedAt, t.FirstFailed))
 			s.mark(t.row)
 		}

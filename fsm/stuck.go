@@ -36,6 +36,15 @@ func (e *emitter) stuckState(t *retry) string {
 	return StateRetrying
 }
 
+// exhausted reports whether t is parked and has had its last automatic attempt, without having been rejected. The owner holds
+// the batch by the same rule (emit/held.go).
+func (e *emitter) exhausted(t *retry) bool {
+	if e.stuckState(t) != StateParked || delivery.RejectedForGood(t.Class, t.Cause) {
+		return false
+	}
+	return e.spec.ParkedExhausted(t.Attempts, spec.Duration(t.LastFailed-t.FirstFailed-t.Paused), t.Cause)
+}
+
 // stuckLetter describes the batch that contains seq, if it is stuck.
 func (e *emitter) stuckLetter(seq uint64) (FailedDelivery, bool) {
 	c, ok := e.batches.find(seq)
@@ -57,6 +66,8 @@ func (e *emitter) stuckLetter(seq uint64) (FailedDelivery, bool) {
 		Attempts:    t.Attempts,
 		Cause:       t.Cause,
 		Rejected:    delivery.RejectedForGood(t.Class, t.Cause),
+		Exhausted:   e.exhausted(t),
+		MaxRetries:  e.spec.DeadLetter.MaxRetries,
 		Reason:      t.Reason,
 		At:          t.LastFailed,
 		Epoch:       e.epoch,

@@ -348,6 +348,7 @@ func (w *world) runJob(e EmitterInfo) {
 		}
 		p.Resolved = seqs[:cut]
 		p.Filtered = seqs[cut:]
+		p.Rejected = w.some(j.Next, p.Next-1, 2)
 		p.JobResults = command.JobResults{Delivered: min(uint64(cut), j.Pending()+1), Failed: w.Uint64N(3) / 2, Gone: w.Uint64N(3) / 2, Blocked: w.some(1, 2, 3)}
 		w.do(p)
 	}

@@ -352,8 +352,8 @@ func TestRecordedTimesSurviveACorrection(t *testing.T) {
 	}
 }
 
-// failingEmitter turns every event into a dead letter.
-const failingEmitter = `{"name":"dead","kind":"webhook","retry":{"max_attempts":1},"webhook":{"url":"http://127.0.0.1:1"}}`
+// failingEmitter turns every event into a dead letter, which is never replayed.
+const failingEmitter = `{"name":"dead","kind":"webhook","retry":{"max_attempts":1},"dead_letter":{"max_retries":0},"webhook":{"url":"http://127.0.0.1:1"}}`
 
 func TestAReminderWaitsForTheSecondOccurrenceOfItsTime(t *testing.T) {
 	withTrueTime(t, 1, func(t *testing.T, q queues) {

@@ -190,11 +190,10 @@ var troubles = []trouble{
 		begin: inWorld(func(w *world) {
 			w.billing = func(w http.ResponseWriter, r *http.Request) { http.Redirect(w, r, "/login", http.StatusFound) }
 		}),
-		fix:      replayBilling,
 		within:   failureNamedWithin,
-		kind:     "dead-letters",
-		severity: apitype.Critical,
-		says:     []string{"orders/billing", "302", "redirects are not followed"},
+		kind:     "destination-down",
+		severity: apitype.Warning,
+		says:     []string{"orders/billing", "302", "redirects are not followed", "webhook.classify"},
 	},
 	{
 		name:     "the destination allows too few requests a minute",

@@ -17,7 +17,8 @@ type DeadLetter struct {
 	BatchID        string   `json:"compaction_id,omitempty"`
 	Redeliveries   uint32   `json:"redeliveries"` // replays that failed
 	MaxRetries     int      `json:"max_retries"`
-	Rejected       bool     `json:"rejected,omitempty"` // the destination has rejected it permanently, so only an operator resends it
+	Rejected       bool     `json:"rejected,omitempty"`  // the destination has rejected it permanently, so only an operator resends it
+	Exhausted      bool     `json:"exhausted,omitempty"` // it was not rejected, but has had its last automatic attempt, so only an operator resends it
 	InReplay       bool     `json:"in_replay"`
 	Events         int      `json:"events,omitempty"` // the size of a parked or retrying batch
 

@@ -60,7 +60,7 @@ channels:
         #   max_attempts: 0        # 0: no limit
         #   backoff: {min: 1s, max: 5m, jitter: 0.2}
         # dead_letter:
-        #   max_retries: 5         # scheduled replays of one dead letter
+        #   max_retries: 5         # further attempts at a dead letter or parked event
       - name: archive
         kind: file
         start: earliest

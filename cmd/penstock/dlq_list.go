@@ -98,7 +98,7 @@ func firstLetters(ctx context.Context, c *client.Client, f client.DeadLetterFilt
 func letterTable(w io.Writer, letters []apitype.DeadLetter) {
 	row(w, "ID", "EMITTER", "POSITION", "STATE", "CLASS", "STATUS", "ATTEMPTS", "AT", "OWNER", "EVENT", "TYPE", "REASON")
 	for _, d := range letters {
-		row(w, d.ID, d.Channel+"/"+d.Emitter, d.Position, letterState(d), d.Class, statusText(d.Status), d.Attempts, toSeconds(d.DeadLetteredAt), d.Owner,
+		row(w, d.ID, d.Channel+"/"+d.Emitter, d.Position, letterState(d), d.Class, statusText(d.Status), d.Attempts+d.Redeliveries, toSeconds(d.DeadLetteredAt), d.Owner,
 			d.EventID, d.EventType, d.Reason)
 	}
 }
@@ -171,6 +171,12 @@ func (d anyLetter) describe(p *page) {
 	p.field("cause", d.Cause)
 	p.field("fingerprint", d.Fingerprint)
 	p.field("attempts", fmt.Sprintf("%d, and %s", d.Attempts, humanize.Count(d.Redeliveries, "failed replay")))
+	switch resend := "; to resend it, run penstock dlq replay --id " + d.ID; {
+	case d.Exhausted:
+		p.field("retries", "exhausted"+resend)
+	case d.Rejected && d.State != statePoison:
+		p.field("retries", "none, because it was rejected"+resend)
+	}
 	if d.InReplay {
 		p.field("replay", "running now")
 	}

@@ -47,7 +47,7 @@ func (a *app) emitterRetryCommand() *cobra.Command {
 	c := a.singleEmitterCommand("retry", "Retry an emitter's retrying and parked events now",
 		`Retry now instead of waiting for the backoff, after you have fixed the destination. The command watches the emitter and
 reports the result. It exits with 1 if deliveries still fail, and with 4 if no attempt has finished in time.
-It also resends parked events that the destination has rejected permanently, so it asks first if any are parked.`+sendAgainHelp,
+It also resends parked events that were rejected or have exhausted their retries, so it asks first if any are parked.`+sendAgainHelp,
 		func(ctx context.Context, c *client.Client, channel, name string) error {
 			r, err := a.retry(ctx, c, channel, name, reason, wait)
 			if err != nil {
@@ -68,7 +68,7 @@ func (a *app) retry(ctx context.Context, c *client.Client, channel, name, reason
 		return r, err
 	}
 
-	// Retrying events would be sent again anyway, but parked ones may have been rejected permanently.
+	// Retrying events would be sent again anyway, but parked ones may be rejected or exhausted.
 	if parked := before.Ledger.Parked; parked > 0 {
 		if err := a.confirm(ctx, c, "resend "+humanize.Count(parked, "parked event")+" of "+channel+"/"+name); err != nil {
 			return r, err

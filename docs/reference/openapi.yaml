@@ -6193,6 +6193,9 @@ components:
           format: int64
           minimum: 0
           type: integer
+        exhausted:
+          description: it was not rejected, but has had its last automatic attempt, so only an operator resends it
+          type: boolean
         failures:
           description: Failures lists the failed attempts and replays, oldest first. Set only in a lookup by id.
           items:
@@ -8845,7 +8848,7 @@ components:
             - poison
           type: string
         on_key_failure:
-          description: 'After an ordered event''s last retry: park lets later events wait, skip makes it a dead letter. Default: park.'
+          description: 'When an ordered event has used its retry budget: park lets later events wait, skip makes it a dead letter. With skip, set a shorter retry.ttl. Default: park.'
           enum:
             - park
             - skip
@@ -8913,7 +8916,7 @@ components:
       additionalProperties: false
       properties:
         max_retries:
-          description: 'Maximum number of scheduled replays for a dead letter that ran out of retries. Range: 0 to 1000. Default: 5.'
+          description: 'Maximum number of further automatic attempts at a dead letter or a parked event, after which it waits for an operator. Range: 0 to 1000. Default: 5.'
           format: int64
           minimum: 0
           type: integer
@@ -9267,7 +9270,7 @@ components:
           minimum: 0
           type: integer
         ttl:
-          description: 'How long to retry after the first failed attempt; 0s means no limit. Range: 0s to 365d. Default: 75h for a webhook, else 30m.'
+          description: 'How long to retry after the first failed attempt; 0s means no limit. Range: 0s to 365d. Default: 75h; 0s for a queue.'
           example: 1h30m
           pattern: ^([0-9]+(\.[0-9]+)?(d|h|m|s|ms|us|µs|ns))+$
           type: string

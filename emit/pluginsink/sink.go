@@ -69,7 +69,7 @@ func (s *Sink) JoinsBatches() bool { return s.joins.Load() }
 func (s *Sink) Deliver(ctx context.Context, b *sink.Batch) sink.Result {
 	p, err := s.supervisor.Process(ctx)
 	if err != nil {
-		return failed(err)
+		return unprepared(err)
 	}
 
 	res := s.deliver(ctx, p, b)
@@ -91,11 +91,7 @@ func (s *Sink) deliver(ctx context.Context, p *pluginhost.Process, b *sink.Batch
 
 	failures := map[uint64]sink.Failure{}
 	if err := s.getReady(ctx, p, &channel, b, failures); err != nil {
-		res := failed(err)
-		if res.Class == delivery.ClassPermanent {
-			res.Cause = delivery.CausePreparation
-		}
-		return res
+		return unprepared(err)
 	}
 
 	// Check again, because the attempt may have waited a long time for its plugin.
@@ -134,6 +130,13 @@ func (s *Sink) deliver(ctx context.Context, p *pluginhost.Process, b *sink.Batch
 		}
 	}
 	return summarize(b, failures)
+}
+
+// unprepared is the result of an attempt that failed before the plugin was given any event.
+func unprepared(err error) sink.Result {
+	res := failed(err)
+	res.Cause = delivery.CausePreparation
+	return res
 }
 
 func notMade(reason string) sink.Result {
@@ -204,8 +207,34 @@ func CheckExactness(d *plugin.Description, semantics spec.Semantics, e *spec.Emi
 	case d.Exactness == plugin.ExactnessNone:
 		return fmt.Errorf("the channel is exactly-once, but plugin %s does not recognise duplicates with this configuration; use at-least-once", e.Plugin.Name)
 	case d.DedupWindowMs > 0 && d.DedupWindowMs < uint64(need.Duration().Milliseconds()):
+		window := spec.Duration(d.DedupWindowMs) * spec.Duration(time.Millisecond)
 		return fmt.Errorf("the channel is exactly-once, but the destination recognises a duplicate for only %v, and retries and replays take up to %v; "+
-			"widen its window, or lower retry.ttl, retry.backoff.max and dead_letter.max_retries", spec.Duration(d.DedupWindowMs)*spec.Duration(time.Millisecond), need)
+			"widen its window, or %s", window, need, settingsThatFit(*e, window, scan))
 	}
 	return nil
+}
+
+// settingsThatFit advises how to bring the emitter's retry window within the destination's.
+func settingsThatFit(e spec.Emitter, window spec.Duration, scan time.Duration) string {
+	if ttl := longestTTL(e, window, scan); ttl > 0 {
+		return fmt.Sprintf("set retry.ttl to %v or less", ttl)
+	}
+
+	// A window of a few minutes is already used up by the last backoff and the scheduled replays.
+	tenth := spec.Duration((window.Duration() / 10).Truncate(time.Second))
+	e.Retry.Backoff.Max = max(e.Retry.Backoff.Min, min(e.Retry.Backoff.Max, tenth))
+	e.DeadLetter.MaxRetries = 0
+	if ttl := longestTTL(e, window, scan); ttl > 0 {
+		return fmt.Sprintf("set retry.ttl to %v, retry.backoff.max to %v and dead_letter.max_retries to 0", ttl, e.Retry.Backoff.Max)
+	}
+	return "lower plugin.timeout and retry.backoff, which leave no time for any retry.ttl"
+}
+
+// longestTTL returns the longest retry.ttl, in whole seconds, whose retry window fits. It is not positive if none does.
+func longestTTL(e spec.Emitter, window spec.Duration, scan time.Duration) spec.Duration {
+	e.Retry.MaxAttempts = 0
+	e.Retry.TTL = spec.Duration(time.Second)
+	afterTTL := e.RetryWindow(scan) - e.Retry.TTL
+
+	return spec.Duration((window - afterTTL).Duration().Truncate(time.Second))
 }

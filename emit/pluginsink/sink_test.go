@@ -187,6 +187,7 @@ func TestARotatedSecretReachesThePluginAndNeverTheLog(t *testing.T) {
 	b := startPlugin(t, testplugin.Config{Password: "${env:PASSWORD}"}, spec.Plugin{})
 	require.Equal(t, sink.Result{
 		Class:  delivery.ClassAuth,
+		Cause:  delivery.CausePreparation,
 		Reason: "plugin test reports an error",
 		Body:   text("password ${env:PASSWORD} is rejected"),
 	}, b.send("a"))
@@ -264,4 +265,37 @@ func TestAPluginBehindATransformIsToldNoSchema(t *testing.T) {
 
 	require.True(t, b.send("a").OK)
 	require.Equal(t, "open a", b.read("journal"))
+}
+
+func TestATooShortDedupWindowIsRejectedWithSettingsThatFit(t *testing.T) {
+	for _, c := range []struct {
+		window time.Duration
+		advice string
+		follow func(*spec.Emitter)
+	}{
+		{
+			window: 24 * time.Hour,
+			advice: "set retry.ttl to 23h49m30s or less",
+			follow: func(e *spec.Emitter) { e.Retry.TTL = spec.Duration(24*time.Hour - 630*time.Second) },
+		},
+		{
+			window: 2 * time.Minute,
+			advice: "set retry.ttl to 1m18s, retry.backoff.max to 12s and dead_letter.max_retries to 0",
+			follow: func(e *spec.Emitter) {
+				e.Retry.TTL = spec.Duration(78 * time.Second)
+				e.Retry.Backoff.Max = spec.Duration(12 * time.Second)
+				e.DeadLetter.MaxRetries = 0
+			},
+		},
+	} {
+		channel := spec.Channel{Emitters: []spec.Emitter{{Kind: spec.KindPlugin, Plugin: &spec.Plugin{Timeout: spec.Duration(30 * time.Second)}}}}
+		channel.ApplyDefaults()
+		e := &channel.Emitters[0]
+		d := &plugin.Description{Exactness: plugin.ExactnessDedup, DedupWindowMs: uint64(c.window.Milliseconds())}
+
+		require.ErrorContains(t, CheckExactness(d, spec.ExactlyOnce, e, time.Minute), c.advice)
+
+		c.follow(e)
+		require.NoError(t, CheckExactness(d, spec.ExactlyOnce, e, time.Minute))
+	}
 }

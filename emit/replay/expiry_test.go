@@ -99,3 +99,20 @@ func TestALetterThatExpiresDuringItsClaimIsNotSent(t *testing.T) {
 		require.Zero(t, letters.letter(1).holder, "the claim is released")
 	})
 }
+
+func TestASinkLearnsThatAScheduledReplayHasExpiredWhileItWasStarting(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newHarness(t)
+		r, _ := expiringReplayer(t, w, 58*time.Second)
+
+		tooLate := false
+		w.deliver = func(_ context.Context, b *emit.Batch) emit.Result {
+			time.Sleep(5 * time.Second)
+			tooLate = b.TooLate != nil && b.TooLate()
+			return emit.Result{NotMade: true}
+		}
+
+		r.scan(t.Context(), fromStart)
+		require.True(t, tooLate)
+	})
+}

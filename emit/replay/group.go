@@ -153,7 +153,10 @@ func (g *letterGroup) Reserve() error {
 		g.log.Warn("cannot replay dead letter", "id", g.letters[0].ID, "error", err)
 		return errors.New("the event cannot be read")
 	}
-	if g.claim.Scheduled && g.allExpired(g.replay.attempts, deliveries) {
+
+	// A sink checks again if it has had to wait, as for the start of a plugin.
+	g.batch.TooLate = func() bool { return g.claim.Scheduled && g.allExpired(g.replay.attempts, deliveries) }
+	if g.batch.TooLate() {
 		return errExpired
 	}
 
@@ -161,22 +164,8 @@ func (g *letterGroup) Reserve() error {
 	return nil
 }
 
-// Settle implements Supplier. A failure that does not count leaves no trace in the log.
-func (g *letterGroup) Settle(charged AttemptResult) {
-	someArrived := charged.OK || (charged.Failures != nil && len(charged.Failures) < len(g.letters))
-	someRejected := false
-	for _, failure := range charged.Failures {
-		someRejected = someRejected || delivery.RejectedForGood(failure.Class, failure.Cause)
-	}
-
-	if someArrived || someRejected || charged.Counts {
-		g.finish(charged.Result)
-		return
-	}
-
-	g.release(g.seqs())
-	g.all(emit.ReplayNotDelivered, emit.OneLine(charged.Reason))
-}
+// Settle implements Supplier.
+func (g *letterGroup) Settle(charged AttemptResult) { g.finish(charged.Result) }
 
 // claimAll reserves all letters of g or none.
 func (g *letterGroup) claimAll() error {

@@ -332,7 +332,7 @@ func TestAJobBacksOffAndGivesUpOnceEnoughFailuresHaveCounted(t *testing.T) {
 
 			require.Equal(t, c.want, gaps(w.sendTimesOf("c1")), name)
 			for i, v := range s.results {
-				require.Equal(t, AttemptResult{Result: emit.Result{Class: delivery.ClassTransient}, Counts: i >= 2, Last: i == len(c.want)}, v, name)
+				require.Equal(t, AttemptResult{Result: emit.Result{Class: delivery.ClassTransient}, Last: i == len(c.want)}, v, name)
 			}
 		})
 	}

@@ -39,7 +39,6 @@ type Replay struct {
 	order    *laneOrder      // shared by Replays that may use the same lanes
 	slots    *slotPool
 	rate     *rate.Limiter // events per second; nil if unlimited
-	scan     time.Duration // the interval of scheduled replays
 
 	mu      sync.Mutex
 	blocked map[uint64]string // for each blocked lane, a description of its undelivered batch

@@ -131,7 +131,6 @@ func (r *Replayer) enter() bool {
 func (r *Replayer) newGroup(kind target.Kind, claim Claim) letterGroup {
 	p := newReplay(r.attempts, kind, r.cfg.Config, r.deps.Deps)
 	p.order = &r.order
-	p.scan = r.cfg.Scan
 	if kind == target.Manual {
 		p.slots = &r.slots
 	}

@@ -23,34 +23,24 @@ type kindRule struct {
 	// ignoresThrottledKeys means that the replay ignores a rate-limited key.
 	ignoresThrottledKeys bool
 
-	// waits means that the replay waits until an attempt is possible, instead of returning an error to its supplier.
+	// waits means that the replay waits until an attempt is possible, instead of returning an error to its supplier. It
+	// also waits for an outage to end (see countsFailure).
 	waits bool
-	// counts is the evidence that a failure needs to count against the batch.
-	counts evidence
 }
 
 // rules holds the rule for each kind of replay.
 var rules = map[target.Kind]kindRule{
 	// A manual replay sends dead letters by id. A parked event is still pending, so Control.Retry sends it instead.
-	target.Manual: {parallel: 4, ignoresThrottledKeys: true, counts: always},
+	target.Manual: {parallel: 4, ignoresThrottledKeys: true},
 
 	// A scheduled replay sends dead letters below max_retries, except poison and rejected ones, to their own emitter.
-	// Each scan has a new budget.
-	target.Scheduled: {parallel: 1, rate: 20, counts: ifOthersJustArrived},
+	// Every failure counts, even in an outage, because max_retries would otherwise be no limit on a quiet emitter.
+	target.Scheduled: {parallel: 1, rate: 20},
 
 	// A job sends a range of dead letters, possibly to another emitter, or a range of delivered events. It sets its own
 	// rate. It makes far fewer attempts than an emitter, because its cursor cannot move past a batch that is being retried.
-	target.Job: {attempts: 5, waits: true, counts: ifOthersArriveLater},
+	target.Job: {attempts: 5, waits: true},
 }
-
-// evidence says what it takes to blame a failure on the batch rather than on an outage. A rejection is always enough.
-type evidence uint8
-
-const (
-	always              evidence = iota
-	ifOthersJustArrived          // within the last scan interval
-	ifOthersArriveLater          // after the batch's first failure
-)
 
 const (
 	// outageWait is how long a batch may fail without evidence before its failures start to count, unless retry.ttl is
@@ -65,8 +55,8 @@ const (
 // AttemptResult is the response to an attempt of a Replay, and its consequence.
 type AttemptResult struct {
 	emit.Result
-	// Counts means that a failure counts against the batch. Last means that the batch gets no further attempt.
-	Counts, Last bool
+	// Last means that the batch gets no further attempt.
+	Last bool
 }
 
 // retryBudget tracks the retry budget of one batch. Failures that do not count against it have a separate backoff.
@@ -79,7 +69,7 @@ type retryBudget struct {
 
 // charge records a response, and returns the time of the next attempt.
 func (b *retryBudget) charge(res emit.Result) (charged AttemptResult, next time.Time) {
-	if res.OK {
+	if res.OK || !b.rule.waits {
 		return AttemptResult{Result: res, Last: true}, time.Time{}
 	}
 
@@ -88,10 +78,9 @@ func (b *retryBudget) charge(res emit.Result) (charged AttemptResult, next time.
 		b.firstFailed = now
 	}
 
-	charged = AttemptResult{Result: res, Counts: b.countsFailure(res, now)}
 	retry := b.cfg.Emitter.Retry
 	tried := &b.counted
-	if !charged.Counts {
+	if !b.countsFailure(res, now) {
 		retry = spec.Retry{Backoff: retry.Backoff}
 		tried = &b.free
 	}
@@ -104,12 +93,12 @@ func (b *retryBudget) charge(res emit.Result) (charged AttemptResult, next time.
 	}
 
 	plan := emit.Next(retry, b.seed, *tried, false, res.RetryAfter)
-	charged.Last = !b.rule.waits || plan.Spent != "" || b.counted.Attempts >= b.rule.attempts
-	return charged, plan.At
+	last := plan.Spent != "" || b.counted.Attempts >= b.rule.attempts
+	return AttemptResult{Result: res, Last: last}, plan.At
 }
 
-// countsFailure reports whether a failure counts against the batch. Failures during an outage or a rate limit are exempt
-// for a limited time.
+// countsFailure reports whether a failure counts against the batch of a job. That takes a rejection, or a later success of
+// another request as evidence that there is no outage. Other failures are exempt for a limited time.
 func (b *retryBudget) countsFailure(res emit.Result, now time.Time) bool {
 	gracePeriod := max(outageWait, time.Duration(b.cfg.Emitter.Retry.TTL))
 	if res.Status == http.StatusInternalServerError && !target.RateLimited(res.Class, res.RetryAfter) {
@@ -118,12 +107,10 @@ func (b *retryBudget) countsFailure(res emit.Result, now time.Time) bool {
 
 	status := b.deps.Target.Status()
 	switch {
-	case b.rule.counts == always, res.Class.BlamesEvents(), now.Sub(b.firstFailed) >= gracePeriod:
+	case res.Class.BlamesEvents(), now.Sub(b.firstFailed) >= gracePeriod:
 		return true
 	case target.RateLimited(res.Class, res.RetryAfter):
 		return false
-	case b.rule.counts == ifOthersJustArrived:
-		return status.WorkedSince(now.Add(-b.scan))
 	default:
 		return status.WorkedSince(b.firstFailed.Add(lateResponses)) || b.succeededSince(b.firstFailed)
 	}

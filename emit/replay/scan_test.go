@@ -87,16 +87,17 @@ func TestAScanSlowsDownAfterAFailureAndLogsOnlyIfItHasTriedALetter(t *testing.T)
 	})
 }
 
-// A scheduled replay (a scan) sends three dead letters of one batch in a single attempt. Nothing shows that the destination
-// is up, so the failure is not counted against them.
-func TestAScanTriesABatchOnceAndChargesNoLetterForAnOutage(t *testing.T) {
+// A scheduled replay (a scan) sends three dead letters of one batch in a single attempt. The failure counts, although
+// nothing shows that the destination is up.
+func TestAScanTriesABatchOnceAndCountsItsFailure(t *testing.T) {
 	down := sink.Failure{Class: delivery.ClassTransient}
 	withBatchOfThreeLetters(t, nil, func(t *testing.T, w *harness, store *faultyLetters, r *Replayer) {
 		w.deliver = alwaysRespond(emit.Result{Class: down.Class, Failures: map[uint64]sink.Failure{1: down, 2: down, 3: down}})
 
 		r.scan(t.Context(), fromStart)
 		require.Equal(t, []uint64{1, 2, 3}, w.sentSeqs())
-		require.Empty(t, store.outcomes)
+		require.Len(t, store.outcomes, 1)
+		require.Equal(t, delivery.ReplayFailed, store.outcomes[0].Kind)
 		require.Zero(t, store.claimedCount())
 	})
 }
@@ -245,31 +246,19 @@ func TestAScheduledReplayWaitsForAHeldKey(t *testing.T) {
 	})
 }
 
-// Scheduled replays that fail during an outage do not count towards a dead letter's max_retries. Failures count while other
-// letters are being accepted.
-func TestScheduledReplaysCountOnlyWhileTheDestinationWorks(t *testing.T) {
+// The breaker opens early in the outage, so most of these replays are probes.
+func TestScheduledReplaysEndAtMaxRetriesEvenInAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
-		letters := newMemoryLetters(8)
+		w.deliver = alwaysRespond(transientFailure())
+		r := newTestReplayer(t, w, newMemoryLetters(8), func(c *Config) { c.Order = spec.OrderKey })
 
-		// The destination is down for three hours, and afterwards fails only letter 8.
-		acceptedByKey := map[uint64][]uint64{}
-		w.deliver = func(_ context.Context, b *emit.Batch) emit.Result {
-			if time.Since(w.began) <= 3*time.Hour || b.First == 8 {
-				return transientFailure()
-			}
-			acceptedByKey[b.First%4] = append(acceptedByKey[b.First%4], b.First)
-			return emit.Result{OK: true}
-		}
-
-		r := newTestReplayer(t, w, letters, func(c *Config) { c.Order = spec.OrderKey })
 		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Hour)
 		defer cancel()
 		r.Run(ctx)
 
-		require.Equal(t, map[uint64][]uint64{0: {4}, 1: {1, 5}, 2: {2, 6}, 3: {3, 7}}, acceptedByKey)
-		require.Zero(t, letters.letter(1).Redeliveries)
-		require.NotZero(t, letters.letter(8).Redeliveries, "the letter failed while the others were accepted")
+		require.True(t, r.deps.Target.Status().Open)
+		require.Len(t, w.sentSeqs(), 8*r.cfg.Emitter.DeadLetter.MaxRetries)
 	})
 }
 

@@ -153,6 +153,8 @@ type Prior struct {
 	RetryAfter time.Duration
 	// Paused is how long the emitter has been paused since FirstFailed.
 	Paused time.Duration
+	// Parked is true when the last failure was reported as parking the batch.
+	Parked bool
 	// Attempted is true when the only attempt of an at-most-once delivery was announced.
 	Attempted bool
 }

@@ -84,7 +84,7 @@ func (s *Sink) judge(ctx context.Context, t *target, response expr.Response) sin
 	}
 
 	result.RetryAfter = parseRetryAfter(response.Header, time.Now())
-	class, cause, remark := s.classOf(ctx, t, response, t.usualClass(response.Status, result.RetryAfter))
+	class, cause, remark := s.classOf(ctx, t, response, t.usualClass(response, result.RetryAfter))
 	result.Class, result.Cause = class, cause
 	result.Reason = statusReason(response.Status) + remark
 
@@ -187,10 +187,11 @@ func isSuccess(status int) bool { return status >= 200 && status < 300 }
 
 func isRedirect(status int) bool { return status >= 300 && status < 400 }
 
-// usualClass returns the class of a response by its status, which is ClassNone for a success. Redirects are permanent,
-// because they are never followed and an operator must fix the URL. Unusual statuses are transient, because a retry loses
-// nothing.
-func (t *target) usualClass(status int, retryAfter time.Duration) delivery.Class {
+// usualClass returns the class of a response by its status, which is ClassNone for a success. It implements the table in
+// docs/reference/delivery-contract.md. Only an operator resends after a permanent failure, so whatever usually passes by
+// itself must be transient. Unusual statuses are transient too, because a retry loses nothing.
+func (t *target) usualClass(response expr.Response, retryAfter time.Duration) delivery.Class {
+	status := response.Status
 	noRoute := status == http.StatusNotFound || status == http.StatusMethodNotAllowed
 
 	switch {
@@ -202,7 +203,13 @@ func (t *target) usualClass(status int, retryAfter time.Duration) delivery.Class
 		return delivery.ClassRateLimited
 	case status == http.StatusUnauthorized, status == http.StatusForbidden:
 		return delivery.ClassAuth
-	case status == http.StatusRequestTimeout, status == http.StatusTooEarly:
+	case status == http.StatusRequestTimeout, status == http.StatusTooEarly, status == http.StatusLocked:
+		return delivery.ClassTransient
+	case status == http.StatusFound, status == http.StatusTemporaryRedirect:
+		// Maintenance pages and login proxies redirect for a while. Other redirects need a new URL or a classify expression.
+		return delivery.ClassTransient
+	case status == http.StatusConflict && response.Header.Get("Retry-After") != "":
+		// A bare 409 can mean "already done" as well as "in progress". The header settles that, even if its wait is zero.
 		return delivery.ClassTransient
 	case noRoute && t.spec.Path == "":
 		// Every event goes to the same URL, so the route is missing, as during a deployment. With webhook.path, the response

@@ -3,7 +3,10 @@ package webhook
 import (
 	"context"
 	"io"
+	"maps"
 	"net/http"
+	"os"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -12,6 +15,7 @@ import (
 
 	"penstock/emit/sink"
 	"penstock/internal/delivery"
+	"penstock/internal/expr"
 	"penstock/internal/spec"
 	"penstock/internal/testkit/bubble"
 )
@@ -43,16 +47,16 @@ func TestStatusesFallIntoTheDocumentedClasses(t *testing.T) {
 			want = delivery.ClassAuth
 		case status == 429:
 			want = delivery.ClassRateLimited
-		case status == 404, status == 405, status == 408, status == 425:
+		case status == 302, status == 307, status == 404, status == 405, status == 408, status == 423, status == 425:
 			want = delivery.ClassTransient
 		case status >= 300 && status < 500:
 			want = delivery.ClassPermanent
 		}
-		require.Equal(t, want, to.usualClass(status, noRetryAfter), "status %d", status)
+		require.Equal(t, want, to.usualClass(expr.Response{Status: status}, noRetryAfter), "status %d", status)
 	}
 
 	// A 403 with Retry-After is a rate limit.
-	require.Equal(t, delivery.ClassRateLimited, to.usualClass(403, time.Minute))
+	require.Equal(t, delivery.ClassRateLimited, to.usualClass(expr.Response{Status: 403}, time.Minute))
 }
 
 // Some APIs report errors in the body of a 200. The webhook's classify expression can turn such a response into a failure,
@@ -233,7 +237,75 @@ func TestAMissingRouteIsTransientUnlessTheEventChoosesTheURL(t *testing.T) {
 	fromEvent := target{spec: &spec.Webhook{Path: `["contacts", data.id]`}}
 
 	for _, status := range []int{http.StatusNotFound, http.StatusMethodNotAllowed} {
-		require.Equal(t, delivery.ClassTransient, fixed.usualClass(status, noRetryAfter), status)
-		require.Equal(t, delivery.ClassPermanent, fromEvent.usualClass(status, noRetryAfter), status)
+		require.Equal(t, delivery.ClassTransient, fixed.usualClass(expr.Response{Status: status}, noRetryAfter), status)
+		require.Equal(t, delivery.ClassPermanent, fromEvent.usualClass(expr.Response{Status: status}, noRetryAfter), status)
+	}
+}
+
+func TestAConflictWithRetryAfterIsTransientEvenWithoutAWait(t *testing.T) {
+	for _, wait := range []string{"7", "0", "Sun, 06 Nov 1994 08:49:37 GMT"} {
+		bubble.Test(t, func(t *testing.T) {
+			result := deliverToHandler(t, func(w http.ResponseWriter, _ *http.Request) {
+				w.Header().Set("Retry-After", wait)
+				w.WriteHeader(http.StatusConflict)
+			})
+			require.Equal(t, delivery.ClassTransient, result.Class, wait)
+		})
+	}
+}
+
+// classifyInGuide returns the first classify line of the API guide that follows the given words.
+func classifyInGuide(t *testing.T, words string) string {
+	page, err := os.ReadFile("../../docs/guides/apis.md")
+	require.NoError(t, err)
+
+	_, rest, _ := strings.Cut(string(page), words)
+	line := regexp.MustCompile(`classify: '([^']+)'`).FindStringSubmatch(rest)
+	require.NotNil(t, line, words)
+	return line[1]
+}
+
+func TestTheGuidesClassifyLinesDoWhatItSays(t *testing.T) {
+	var (
+		done       = classifyInGuide(t, "already has the event")
+		inProgress = classifyInGuide(t, "is still in progress")
+		redirects  = classifyInGuide(t, "does its work and then redirects")
+		byHeader   = classifyInGuide(t, "`x-amzn-ErrorType` header")
+		byBody     = classifyInGuide(t, "only in the body")
+	)
+	require.Contains(t, delivery.RedirectAdvice, redirects)
+
+	errorType := func(name string) http.Header { return http.Header{"X-Amzn-Errortype": {name}} }
+	for _, c := range []struct {
+		line   string
+		status int
+		header http.Header
+		body   string
+		want   delivery.Class
+	}{
+		{line: done, status: 409, want: delivery.ClassNone},
+		{line: done, status: 409, header: http.Header{"Retry-After": {"1"}}, want: delivery.ClassTransient},
+		{line: done, status: 400, want: delivery.ClassPermanent},
+		{line: inProgress, status: 409, want: delivery.ClassTransient},
+		{line: inProgress, status: 200, want: delivery.ClassNone},
+		{line: redirects, status: 302, want: delivery.ClassNone},
+		{line: redirects, status: 307, want: delivery.ClassTransient},
+		{line: byHeader, status: 400, header: errorType("ThrottlingException:http://internal.amazon.com/"), want: delivery.ClassRateLimited},
+		{line: byHeader, status: 400, header: errorType("ValidationException"), want: delivery.ClassPermanent},
+		{line: byHeader, status: 200, want: delivery.ClassNone},
+		{line: byBody, status: 400, body: `{"__type":"ThrottlingException"}`, want: delivery.ClassRateLimited},
+		{line: byBody, status: 400, body: `{"__type":"com.amazonaws#ProvisionedThroughputExceededException"}`, want: delivery.ClassRateLimited},
+		{line: byBody, status: 400, body: `{"__type":"ValidationException"}`, want: delivery.ClassPermanent},
+		{line: byBody, status: 200, body: "OK", want: delivery.ClassNone},
+	} {
+		bubble.Test(t, func(t *testing.T) {
+			result := deliverToHandler(t, func(w http.ResponseWriter, r *http.Request) {
+				maps.Copy(w.Header(), c.header)
+				respondJSON(c.status, c.body)(w, r)
+			}, withClassify(c.line))
+
+			require.Equal(t, c.want, result.Class, "%+v", c)
+			require.NotEqual(t, delivery.CauseUnclassified, result.Cause)
+		})
 	}
 }

@@ -62,6 +62,6 @@ func TestRedirectsAreNotFollowedAndLeakNoHeader(t *testing.T) {
 	s := newSink(t, from.URL, func(c *Config) { c.Webhook.Headers = map[string]string{"Authorization": "Bearer hidden"} })
 
 	res := s.Deliver(t.Context(), sinktest.Batch("c1", `{"n":1}`))
-	require.Equal(t, delivery.ClassPermanent, res.Class)
+	require.Equal(t, delivery.ClassTransient, res.Class)
 	require.Empty(t, target.all())
 }

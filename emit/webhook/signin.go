@@ -60,7 +60,7 @@ func withoutCredentials(err error) sink.Result {
 		// This is the normal end of a token at some providers, so it must not use up a retry.
 		return sink.Result{NotMade: true, Class: delivery.ClassTransient, Reason: err.Error()}
 	}
-	return sink.Result{Class: delivery.ClassAuth, Reason: err.Error(), Body: untrusted.In(err)}
+	return sink.Result{Class: delivery.ClassAuth, Cause: delivery.CausePreparation, Reason: err.Error(), Body: untrusted.In(err)}
 }
 
 // expand replaces the references in each text, and notes their values for the scrubber.

@@ -252,7 +252,7 @@ func TestRedirectsAreNotFollowed(t *testing.T) {
 		r.response = func(w http.ResponseWriter, req *http.Request) { http.Redirect(w, req, other.URL, status) }
 		res := s.Deliver(t.Context(), sinktest.Batch("c", "1"))
 		require.False(t, res.OK)
-		require.Equal(t, delivery.ClassPermanent, res.Class)
+		require.Equal(t, status, res.Status)
 	}
 	require.Empty(t, other.all(), "nothing reached the other host")
 }

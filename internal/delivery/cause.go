@@ -16,7 +16,8 @@ const (
 	CauseTransform Cause = 3
 	// CauseRequest means that an attempt sent nothing, because another part of the emitter's spec could not be applied to its events.
 	CauseRequest Cause = 4
-	// CausePreparation means that another step before sending failed permanently, such as preparing a schema or postponing a replay.
+	// CausePreparation means that another step before sending failed, such as reading a secret, signing in, starting a plugin
+	// or preparing a schema.
 	CausePreparation Cause = 5
 	// CauseUnclassified means that webhook.classify failed for a 2xx, so the destination may or may not have taken the events.
 	CauseUnclassified Cause = 6
@@ -32,10 +33,12 @@ func (c Cause) LeftOut() bool { return c == CauseInvalid || c == CauseExpression
 // InSpec reports whether an attempt failed because of the emitter's spec, so that the destination is not to blame.
 func (c Cause) InSpec() bool { return c == CauseTransform || c == CauseRequest }
 
+// BeforeSending reports whether the failure came before a request could be built, so that the destination saw nothing.
+func (c Cause) BeforeSending() bool { return c.LeftOut() || c.InSpec() || c == CausePreparation }
+
 // RejectedForGood reports whether a failure means that the destination has seen the events and will not take them. Only an
 // operator may send those again. A failure that sent nothing is harmless to repeat, whatever its class, and a
 // response that could not be classified is no rejection.
 func RejectedForGood(class Class, cause Cause) bool {
-	nothingSent := cause.LeftOut() || cause.InSpec() || cause == CausePreparation
-	return class.BlamesEvents() && !nothingSent && cause != CauseUnclassified
+	return class.BlamesEvents() && !cause.BeforeSending() && cause != CauseUnclassified
 }

@@ -67,3 +67,8 @@ func ParseClass(s string) (Class, error) {
 // BlamesEvents reports whether a failure of this class concerns the events themselves, so that it is no sign of an outage.
 // The events may not have been sent at all. Use RejectedForGood to learn whether the destination has refused them.
 func (c Class) BlamesEvents() bool { return c == ClassPermanent || c == ClassPoison }
+
+// RedirectAdvice is shown wherever a 302 is diagnosed, because only the user knows which of its two meanings applies.
+const RedirectAdvice = "A 302 is retried, so a handler that does its work and then redirects gets duplicates. " +
+	`For such a handler, set webhook.classify to 'response.status == 302 ? "success" : null'. ` +
+	"Be aware that this loses events whenever the redirect leads to a login or maintenance page."

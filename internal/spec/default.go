@@ -23,13 +23,12 @@ const (
 	defaultDirectory   = "out"
 	defaultTimeout     = Duration(15 * time.Second)
 	defaultMaxRetries  = 5
-	defaultTTL         = Duration(30 * time.Minute)
 
 	defaultBatchBytes = Size(8 << 20)
 )
 
-// defaultWebhookTTL covers an outage of three days, and the time to notice its end and catch up.
-const defaultWebhookTTL = Duration(75 * time.Hour)
+// defaultTTL covers an outage of three days, and the time to notice its end and catch up.
+const defaultTTL = Duration(75 * time.Hour)
 
 func defaultBackoff() Backoff {
 	return Backoff{Min: Duration(time.Second), Max: Duration(5 * time.Minute), Jitter: 0.2}
@@ -94,7 +93,7 @@ func presetEmitter(kind string) Emitter {
 		Start:        "latest",
 		IdempotentBy: cmp.Or(k.idempotentBy, ByEventID),
 		Batch:        cmp.Or(k.batch, Batch{Events: 1}),
-		Retry:        Retry{TTL: cmp.Or(k.ttl, defaultTTL), Backoff: defaultBackoff()},
+		Retry:        Retry{TTL: defaultTTL, Backoff: defaultBackoff()},
 		DeadLetter:   DeadLetter{MaxRetries: defaultMaxRetries},
 		complete:     true,
 	}

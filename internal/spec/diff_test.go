@@ -33,6 +33,6 @@ func TestTheDifferenceOfTwoSpecsIsByField(t *testing.T) {
 		e.Retry.TTL *= 2
 		c.Emitters = append(c.Emitters, e)
 	}
-	require.Contains(t, fmt.Sprint(Diff(&b, &c)), `~ emitters[new].retry.ttl: "30m" -> "1h"`)
+	require.Contains(t, fmt.Sprint(Diff(&b, &c)), `~ emitters[new].retry.ttl: "75h" -> "150h"`)
 	require.NotEmpty(t, Diff(nil, &b))
 }

@@ -15,10 +15,9 @@ const (
 type emitterKind struct {
 	name string
 
-	// The defaults. Zero values stand for ByEventID, one event per batch, and defaultTTL.
+	// The defaults. Zero values stand for ByEventID and one event per batch.
 	idempotentBy string
 	batch        Batch
-	ttl          Duration
 	// attempts, if set, is the whole budget: the kind then has no TTL and no scheduled replays.
 	attempts int
 
@@ -35,7 +34,6 @@ type emitterKind struct {
 var emitterKinds = []emitterKind{
 	{
 		name:       KindWebhook,
-		ttl:        defaultWebhookTTL,
 		needs:      "url",
 		hasSection: func(e *Emitter) bool { return e.Webhook != nil },
 		preset:     func(e *Emitter) { e.Webhook = &Webhook{Timeout: defaultTimeout} },

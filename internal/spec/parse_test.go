@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -52,7 +51,8 @@ func TestMinimalChannelGetsTheDocumentedDefaults(t *testing.T) {
 	require.JSONEq(t, `{"keep":"72h"}`, marshal(t, c.Retention))
 	w, f, s := c.Emitters[0], c.Emitters[1], c.Emitters[2]
 	require.JSONEq(t, `{"ttl":"75h","max_attempts":0,"backoff":{"min":"1s","max":"5m","jitter":0.2}}`, marshal(t, w.Retry))
-	require.Equal(t, Retry{TTL: Duration(30 * time.Minute), Backoff: w.Retry.Backoff}, f.Retry)
+	require.Equal(t, w.Retry, f.Retry)
+	require.Equal(t, w.Retry, s.Retry)
 	require.JSONEq(t, `{"events":1,"bytes":"0B","linger":"0s"}`, marshal(t, w.Batch))
 	require.JSONEq(t, `{"events":10000,"bytes":"8MiB","linger":"1s"}`, marshal(t, f.Batch))
 	require.Equal(t, "event-id", w.IdempotentBy)

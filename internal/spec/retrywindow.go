@@ -8,8 +8,7 @@ import (
 // RetryWindow returns how long the emitter's destination must remember an id to recognise its retries and its
 // scheduled replays. scan is the owner's dead_letter.scan. The result is in whole seconds, at most about ten years.
 //
-// The window does not include waits that have no limit: a pause, a parked event, or a dead letter that waits for
-// its turn or for the end of an outage.
+// The window does not include a pause, the time for which an event is parked, or a dead letter's wait for its turn.
 func (e *Emitter) RetryWindow(scan time.Duration) Duration {
 	// A round is the longest backoff plus one attempt.
 	round := e.Retry.Backoff.Max.Duration().Seconds()

@@ -43,7 +43,7 @@ type Channel struct {
 	// The [order](../concepts/ordering.md#ordering) in which events first reach a destination.
 	Order Order `json:"order" yaml:"order" required:"true" values:"none key total"`
 
-	// After an ordered event's last retry: park lets later events wait, skip makes it a dead letter.
+	// When an ordered event has used its retry budget: park lets later events wait, skip makes it a dead letter. With skip, set a shorter retry.ttl.
 	// Default: `park`.
 	OnKeyFailure string `json:"on_key_failure" yaml:"on_key_failure" values:"park skip"`
 
@@ -213,7 +213,7 @@ type Emitter struct {
 	// Limits on the attempts of a delivery.
 	Retry Retry `json:"retry" yaml:"retry"`
 
-	// Scheduled replays of dead letters.
+	// Automatic attempts after the retry budget.
 	DeadLetter DeadLetter `json:"dead_letter" yaml:"dead_letter"`
 
 	// Maximum number of concurrent attempts, besides [probes](../internals/design.md#throttling-and-circuit-breakers).
@@ -274,7 +274,7 @@ type Batch struct {
 // Retry limits the attempts of a delivery. 0 disables a limit, but at least one limit is required.
 type Retry struct {
 	// How long to retry after the first failed attempt; 0s means no limit.
-	// Default: 75h for a webhook, else 30m.
+	// Default: 75h; 0s for a queue.
 	TTL Duration `json:"ttl" yaml:"ttl" range:"0s to 365d"`
 
 	// The number of attempts; 0 means no limit.
@@ -302,15 +302,12 @@ type Backoff struct {
 	Jitter float64 `json:"jitter" yaml:"jitter"`
 }
 
-// DeadLetter bounds scheduled replays of a dead letter.
+// DeadLetter bounds the automatic attempts that follow the retry budget.
 type DeadLetter struct {
-	// Maximum number of scheduled replays for a dead letter that ran out of retries.
+	// Maximum number of further automatic attempts at a dead letter or a parked event, after which it waits for an operator.
 	// Default: 5.
 	MaxRetries int `json:"max_retries" yaml:"max_retries" range:"0 to 1000"`
 }
-
-// Exhausted reports whether a dead letter with this many replays gets no more scheduled ones.
-func (d DeadLetter) Exhausted(replays uint32) bool { return int64(replays) >= int64(d.MaxRetries) }
 
 // Webhook posts events to URL. Secrets holds up to two references (${env:NAME}, ${file:/path}) to the
 // signing keys of Scheme. The node that owns the emitter resolves them.

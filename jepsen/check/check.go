@@ -137,6 +137,9 @@ type Final struct {
 	Audited     []string                            `json:"audited,omitempty"` // the reasons in the audit trail; nil if it was not read
 	Liveness    []Liveness                          `json:"liveness"`
 	Alarms      []string                            `json:"alarms,omitempty"` // panics and data races in the nodes' logs
+
+	// Exhausted has the parked batches that an operator had to resend after the last fault, because their retries had ended.
+	Exhausted []client.DeadLetter `json:"exhausted,omitempty"`
 }
 
 // Liveness is one condition that had to be met in time after the faults were healed.
@@ -201,7 +204,7 @@ func Judge(in Input) Summary {
 		checkDeliveries, checkKeyOrder, checkIDs, fencing, checkLedger, checkDeadLetters, checkFiles, checkLogs, checkStateHashes,
 		checkLeaders, checkClusterTime, checkWindows, checkBudgets, checkReactions, checkLiveness,
 		checkSelection, checkAtMostOnce, checkJobs, checkPauses, checkAudit, checkIsolation, checkWaits, checkBounds, checkQueues,
-		checkTransforms, checkDelays, checkExpiry, checkRejections, checkReminders,
+		checkTransforms, checkDelays, checkExpiry, checkRejections, checkExhausted, checkReminders,
 	}
 	if !in.Expect.Swarm {
 		checks = append(checks, checkVacuity)

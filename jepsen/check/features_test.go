@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/jepsen/client"
 	"penstock/jepsen/destination"
 	"penstock/jepsen/history"
 )
@@ -32,6 +33,14 @@ func (in *Input) again(n int, at int64) *destination.Attempt {
 	a.At, a.Until = at, at+1
 	in.Attempts = append(in.Attempts, a)
 	return &in.Attempts[len(in.Attempts)-1]
+}
+
+// exhaustFirst records that hook had parked and exhausted the first event.
+func (in *Input) exhaustFirst(budget Budget) {
+	in.hook().Budget = budget
+	in.hook().BackoffMax = 4 * time.Second
+	first := gather(in.Ops).due(in.hook().Channel)[0]
+	in.Final.Exhausted = []client.DeadLetter{{Emitter: "hook", Position: first.Position, State: "parked", Exhausted: true}}
 }
 
 func (in *Input) fault(target string, from, to int64) {
@@ -148,6 +157,16 @@ func TestACheckOfFeaturesFailsUnlessThereIsAReason(t *testing.T) {
 			rejected.Status, rejected.Failed = 200, map[string]int{rejected.Events[0]: 400}
 			in.again(1, 200*second)
 		}, func(in *Input) { in.Attempts[len(in.Attempts)-2].Status = 0 }},
+		"an event that is exhausted one attempt early": {"exhausted", "after only", func(in *Input) {
+			in.exhaustFirst(FourAttempts)
+			for i := range int64(8) {
+				in.again(1, i*second).Status = 500
+			}
+		}, func(in *Input) { in.again(1, 9*second).Status = 500 }},
+		"an event that is exhausted before its time": {"exhausted", "after only", func(in *Input) {
+			in.exhaustFirst(Seconds)
+			in.again(1, 26*second).Status = 500
+		}, func(in *Input) { in.again(1, 30*second).Status = 500 }},
 		"too many attempts at once": {"bounds", "its concurrency is 1", func(in *Input) {
 			in.hook().BatchEvents, in.hook().Concurrency = 1, 1
 			in.again(1, second).Until = 3 * second

@@ -10,9 +10,9 @@ const strictAttempts = 4
 
 // tried is what the destination of an emitter saw of one event.
 type tried struct {
-	all, rejected     int // rejected: it did not return 200
-	permanent, poison bool
-	lastRejection     int64 // since the start of the run
+	all, rejected        int // rejected: it did not return 200
+	permanent, poison    bool
+	first, lastRejection int64 // since the start of the run
 }
 
 // triesOf counts the attempts by emitter and event, and those of all its events by emitter alone.
@@ -23,6 +23,9 @@ func triesOf(in Input) map[string]tried {
 			status := a.StatusOf(event)
 			for _, name := range []string{a.Emitter + " " + event, a.Emitter} {
 				t := tries[name]
+				if t.all == 0 {
+					t.first = in.since(a.At)
+				}
 				t.all++
 				if status != http.StatusOK {
 					t.rejected++

@@ -38,7 +38,7 @@ func faultSpans(in Input, emitter string) (all []span) {
 			backoff := 2 * int64(own.BackoffMax)
 			if parks := own.Ordered && !own.GivesUp; !parks { // a parked event waits for the longest backoff at once
 				backoff = min(backoff, 2*(end-f.T))
-			} else if f.Kind == "dest-reject" { // its keys stay parked until an operator acts
+			} else if mayNeedOperator(own, f) {
 				end = math.MaxInt64 / 4
 			}
 			all = append(all, span{f.T, end + recovery + backoff})
@@ -47,6 +47,13 @@ func faultSpans(in Input, emitter string) (all []span) {
 
 	slices.SortFunc(all, func(a, b span) int { return cmp.Compare(a.from, b.from) })
 	return all
+}
+
+// mayNeedOperator reports whether a fault can leave the keys of an emitter parked until an operator acts, because their events
+// are rejected or exhaust a short budget.
+func mayNeedOperator(e EmitterInfo, f history.Fault) bool {
+	failsAttempts := slices.Contains([]string{"outage", "dest-hang", "dest-no-response", "dest-limit"}, f.Kind)
+	return f.Kind == "dest-reject" || (failsAttempts && e.Budget != Days)
 }
 
 func overlaps(busy []span, from, to int64) bool {

@@ -93,8 +93,9 @@ type DeadLetter struct {
 	Events   int    `json:"events,omitempty"` // of a parked or retrying batch
 	// Redeliveries counts the replays that have failed.
 	Redeliveries int `json:"redeliveries,omitempty"`
-	// Rejected means that only an operator resends it.
-	Rejected bool `json:"rejected,omitempty"`
+	// Rejected and Exhausted are the two reasons why only an operator resends it.
+	Rejected  bool `json:"rejected,omitempty"`
+	Exhausted bool `json:"exhausted,omitempty"`
 }
 
 // Page is one page of committed events.

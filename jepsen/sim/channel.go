@@ -245,7 +245,6 @@ func (e emitter) spec() object {
 		s["webhook"] = e.webhookSpec()
 	case "plugin":
 		s["plugin"] = object{"name": "sim", "timeout": attemptTimeout.String(), "config": object{"joins": e.Joins}}
-		s["retry"] = object{"ttl": "75h"}
 	case "file":
 		s["file"] = object{"directory": filesDir + "/" + e.Name}
 	}
@@ -255,7 +254,7 @@ func (e emitter) spec() object {
 	case check.FourAttempts:
 		s["retry"] = object{"ttl": "1h", "max_attempts": 4, "backoff": backoff}
 	case check.Seconds:
-		s["retry"] = object{"ttl": "10s", "backoff": backoff}
+		s["retry"] = object{"ttl": check.ShortTTL.String(), "backoff": backoff}
 	}
 
 	if e.Limited {

@@ -15,7 +15,7 @@ import (
 	"penstock/jepsen/history"
 )
 
-// retryEmitter asks an emitter to retry now, which also resends its rejected parked events.
+// retryEmitter asks an emitter to retry now, which also resends its rejected and exhausted parked events.
 func retryEmitter(a *action) {
 	c, _ := a.channel()
 	if result, err := a.retry(a.ctx, c.Name, a.Target, a.reason()); err == nil {
@@ -37,14 +37,18 @@ func (r *run) retry(ctx context.Context, channel, emitter, reason string) (resul
 	return result, err
 }
 
-// resendRejected retries the emitters that have rejected parked events, as an operator does after fixing the destination.
-// The other emitters must recover by themselves.
-func (r *run) resendRejected(ctx context.Context, channel string) {
+// resendHeld retries the emitters that have rejected or exhausted parked events, as an operator does after fixing the
+// destination. The other emitters must recover by themselves.
+func (r *run) resendHeld(ctx context.Context, channel string) {
 	parked, _ := r.anyClient().AllDeadLetters(ctx, url.Values{"channel": {channel}, "state": {"parked"}})
 
 	retried := map[string]bool{}
 	for _, d := range parked {
-		if d.Rejected && !retried[d.Emitter] {
+		if d.Exhausted && !slices.Contains(r.final.Exhausted, d) {
+			r.reach(parkedExhausted)
+			r.final.Exhausted = append(r.final.Exhausted, d)
+		}
+		if (d.Rejected || d.Exhausted) && !retried[d.Emitter] {
 			retried[d.Emitter] = true
 			_, _ = r.retry(ctx, channel, d.Emitter, "the end") // resolve tries again
 		}

@@ -179,8 +179,11 @@ func (r *run) underLoad() {
 	// Keep the destinations failing a little longer, because the last healthy events must arrive in time despite that.
 	time.Sleep(6 * time.Second)
 	r.destinations.locked(func() { r.destinations.fixed = true })
+
+	// An attempt that is still running may be the last one of its event.
+	time.Sleep(2 * attemptTimeout)
 	for _, name := range r.plan.judged() {
-		r.resendRejected(last, name) // a parked key may have filled the log, and so hold up the writers
+		r.resendHeld(last, name) // a parked key may have filled the log, and so hold up the writers
 	}
 
 	if r.plan.Flood {
@@ -208,7 +211,7 @@ func (r *run) resolve() {
 			}
 
 			r.resumeAll(ctx, l)
-			r.resendRejected(ctx, name)
+			r.resendHeld(ctx, name)
 			if i := slices.IndexFunc(l.Emitters, func(row apitype.LedgerRow) bool { return row.Pending > 0 }); i >= 0 {
 				time.Sleep(time.Second)
 				return fmt.Errorf("deliveries are pending: %+v", l.Emitters[i])

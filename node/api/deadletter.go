@@ -46,6 +46,7 @@ func deadLetterOf(d fsm.FailedDelivery, cal calendar.Calendar) apitype.DeadLette
 		Redeliveries:   d.Redeliveries,
 		MaxRetries:     d.MaxRetries,
 		Rejected:       d.Rejected,
+		Exhausted:      d.Exhausted,
 		InReplay:       d.Claimed,
 		Events:         d.StuckEvents,
 		Fingerprint:    d.Fingerprint.String(),

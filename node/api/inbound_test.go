@@ -214,7 +214,6 @@ func TestInboundRejectsNothingForItsContent(t *testing.T) {
 	for i, body := range []string{
 		`{"k":7,"s":"a","n":1}`, // the only valid one
 		`{"k":7,"s":"a"}`, `{"s":"a","n":1}`, `{"k":7,"n":1}`, `{"k":7,"s":"\n","n":1}`, "{\xff\x00", "",
-		`{"k":7,"s":"a","n":1}` + strings.Repeat(" ", 100),
 	} {
 		var got apitype.SendResult
 		s.fromGitHub("x", body).ok(&got)
@@ -224,6 +223,23 @@ func TestInboundRejectsNothingForItsContent(t *testing.T) {
 	valid := s.storedEvents()[0]
 	require.Equal(t, "a 7", valid.Source+" "+valid.OrderKey())
 	s.fromGitHub("x", strings.Repeat(" ", 201)).problem(413, "too-large")
+}
+
+func TestAnInboundWebhookIsLimitedOnlyByTheSizeOfItsBody(t *testing.T) {
+	large := `{"text":"` + strings.Repeat("x", 187) + `"}`
+	for split, body := range map[string]string{"": large, "/": "[" + large + "]"} {
+		s := newSurface(t, func(c *limits) { c.Limits.EventBytes, c.Limits.BodyBytes = 100, len(body) })
+		c := orders()
+		c.Split = split
+		s.putInbound(c, spec.Inbound{Scheme: spec.SchemeGitHub}, "x")
+
+		var got apitype.SendResult
+		s.fromGitHub("x", body).ok(&got)
+
+		require.Zero(t, got.Poisoned)
+		require.Equal(t, large, string(s.storedEvents()[0].Data))
+		require.Equal(t, "application/json", s.storedEvents()[0].DataContentType)
+	}
 }
 
 func TestInboundRespondsOnlyToASignedChallenge(t *testing.T) {

@@ -37,7 +37,7 @@ func validateJob(req *apitype.JobRequest) error {
 	case req.AtMost > 0 && req.Until == "":
 		return errors.New("at_most: needs until, because the job would otherwise include events that fail after they were counted")
 	case req.State == fsm.StateParked || req.State == fsm.StateRetrying:
-		return errors.New("state: " + req.State + " events are still pending, so a replay job cannot send them; retry the emitter instead")
+		return errors.New("state: " + req.State + " events are still pending, so a replay job cannot send them; retry the emitter instead, or replay them by id")
 	case req.State == fsm.StatePoison && !req.Force:
 		return errors.New("state: poison is replayed only with force (--force)")
 	case !req.Position.IsZero() && (!fromLog || req.Since != "" || req.FromIndex != 0):

@@ -114,7 +114,7 @@ type DeadLetter struct {
 
 // Limits holds the limits on HTTP requests and connections.
 type Limits struct {
-	EventBytes spec.Size `yaml:"event_bytes" reload:"true" doc:"maximum size of one event"`
+	EventBytes spec.Size `yaml:"event_bytes" reload:"true" doc:"maximum size of one event, except from an inbound webhook"`
 	BodyBytes  spec.Size `yaml:"body_bytes" reload:"true" doc:"maximum size of a request body after decompression"`
 	Events     int       `yaml:"events" reload:"true" doc:"maximum number of events in one request"`
 	Depth      int       `yaml:"depth" reload:"true" doc:"maximum nesting depth of JSON"`

@@ -170,7 +170,7 @@ func pauseVerb(paused bool) string {
 
 var emitterActions = map[string]action{
 	"test":   {Label: "Test", Help: "Sends a test event to a webhook. Other destinations are checked without writing to them."},
-	"retry":  {Label: "Retry now", Help: "Retries the destination and all parked keys now, including events that were rejected permanently."},
+	"retry":  {Label: "Retry now", Help: "Retries the destination and all parked keys now, including events that were rejected or have exhausted their retries."},
 	"pause":  {Label: "Pause", Help: "Stops delivery. Events stay pending until you resume."},
 	"resume": {Label: "Resume", Help: "Resumes delivery of the pending events.", Class: "primary"},
 	"move": {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -93,6 +94,9 @@ func (v *view) emitterFindings(e *emitter, groups []*deadletter.Group) (all []ap
 
 	if f, ok := v.stateFinding(e); ok {
 		f.Event = v.example(e, e.progress.oldest.seq)
+		if e.Retrying > 0 && e.LastFailure != nil {
+			f.Remedy += redirectAdvice(e.LastFailure.Status)
+		}
 		all = append(all, f)
 	}
 	if e.mismatch != nil {
@@ -199,6 +203,14 @@ func (v *view) stateFinding(e *emitter) (f apitype.Finding, ok bool) {
 		f.Consequence = "The channel is at-most-once, so each failed attempt loses its events: " + humanize.Number(e.Ledger.Lost) + " so far. " + f.Consequence
 	}
 	return k.of(severity(critical), f), true
+}
+
+// redirectAdvice returns what to add to the remedy for a failure with this status, with a leading space, or "".
+func redirectAdvice(status int) string {
+	if status != http.StatusFound {
+		return ""
+	}
+	return " " + delivery.RedirectAdvice
 }
 
 func lastFailure(e *emitter) string {
@@ -325,6 +337,10 @@ type causes struct {
 	example       *apitype.FindingEvent // the newest event of the largest group
 	rejected      bool                  // the destination has judged the events of the largest group
 	inSpec        bool                  // the emitter's own spec has failed for them
+	status        int                   // of the response to them
+
+	// These count the events of all groups that wait for an operator.
+	rejectedEvents, exhaustedEvents uint64
 }
 
 func (v *view) causesOf(e *emitter, groups []*deadletter.Group, state string) (c causes) {
@@ -341,12 +357,15 @@ func (v *view) causesOf(e *emitter, groups []*deadletter.Group, state string) (c
 		count++
 		if count == 1 {
 			c.inSpec = of.Newest.Cause.InSpec()
+			c.status = g.Status
 			largest = g
 			c.example = v.example(e, of.Newest.Seq)
 			c.first = g.First
 			c.rejected = delivery.RejectedForGood(of.Newest.Class, of.Newest.Cause)
 		}
 
+		c.rejectedEvents += of.Rejected
+		c.exhaustedEvents += of.Exhausted
 		types[g.Type] = true
 		if g.First.Before(c.first) {
 			c.first = g.First
@@ -372,7 +391,17 @@ func (v *view) causesOf(e *emitter, groups []*deadletter.Group, state string) (c
 
 func selector(e *emitter) string { return " " + e.String() }
 
-const notResent = " Rejected events are not resent automatically."
+// notResent says which of the events wait for an operator, in sentences with a leading space. It returns "" if none does.
+func (c causes) notResent() (text string) {
+	if c.rejectedEvents > 0 {
+		text = " Rejected events are not resent automatically."
+	}
+	if n := c.exhaustedEvents; n > 0 {
+		text += " " + humanize.Count(n, "event") + verb(n, " has exhausted its retries and waits", " have exhausted their retries and wait") +
+			" for an operator."
+	}
+	return text
+}
 
 func (v *view) parkedFinding(e *emitter, groups []*deadletter.Group) apitype.Finding {
 	c := v.causesOf(e, groups, fsm.StateParked)
@@ -384,12 +413,11 @@ func (v *view) parkedFinding(e *emitter, groups []*deadletter.Group) apitype.Fin
 		Remedy:      "Fix the destination and retry the emitter, or discard the parked events.",
 		Command:     "penstock emitter retry " + e.String(),
 	}
-	if c.rejected {
-		f.Consequence += notResent
-	}
+	f.Consequence += c.notResent()
 	if c.inSpec {
 		f.Remedy = "Fix the emitter's spec and retry the emitter, or discard the parked events."
 	}
+	f.Remedy += redirectAdvice(c.status)
 	if c.subject != "" {
 		f.Title += ", " + verb(e.ParkedKeys, "", "all ") + "at " + c.subject
 	}
@@ -420,9 +448,8 @@ func (v *view) deadFinding(e *emitter, groups []*deadletter.Group) apitype.Findi
 	case c.subject != "":
 		f.Title += " of " + c.subject
 	}
-	if c.rejected {
-		f.Consequence += notResent
-	}
+	f.Consequence += c.notResent()
+	f.Remedy += redirectAdvice(c.status)
 
 	// A single dead letter is not critical, however many old ones there are. Scheduled replays may still deliver those
 	// that the destination has not rejected.

@@ -12,6 +12,7 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/delivery"
+	"penstock/internal/humanize"
 	"penstock/internal/spec"
 	"penstock/node/dispatch/pending"
 	"penstock/node/storage/logread"
@@ -120,15 +121,16 @@ func (s *Service) explainDead(f found, em fsm.EmitterInfo, d *apitype.Delivery) 
 		d.Next = "the emitter is paused"
 	case l.State == fsm.StateDead && l.Rejected:
 		d.Next = "the destination rejected it permanently, so it stays a dead letter until you replay or discard it; to replay it, run penstock dlq replay --id " + l.ID
-	case l.State == fsm.StateDead && !em.Spec.DeadLetter.Exhausted(l.Redeliveries):
+	case l.Exhausted:
+		d.Next = "its retries are exhausted after " + humanize.Count(l.Redeliveries, "failed replay") +
+			", so it stays a dead letter until you replay or discard it; to replay it, run penstock dlq replay --id " + l.ID
+	case l.State == fsm.StateDead:
 		d.Next = fmt.Sprintf("%s replays it on schedule (%d of %d done); to replay it now, run penstock dlq replay --id %s", keeper, l.Redeliveries, l.MaxRetries, l.ID)
 		if em.Spec.ExpireAfter > 0 {
 			d.Next = fmt.Sprintf("unless it has expired (%v after it was due), %s", em.Spec.ExpireAfter, d.Next)
 		}
-	case l.State == fsm.StatePoison:
-		d.Next = "it stays poison until you replay or discard it; fix the cause, then run penstock dlq replay --force --id " + l.ID
 	default:
-		d.Next = "it stays a dead letter until you replay or discard it; to replay it, run penstock dlq replay --id " + l.ID
+		d.Next = "it stays poison until you replay or discard it; fix the cause, then run penstock dlq replay --force --id " + l.ID
 	}
 	return true
 }
@@ -157,9 +159,10 @@ func (s *Service) explainPending(ctx context.Context, f found, em fsm.EmitterInf
 	if r.Attempts > 0 {
 		addAttempt(d, loggedAttempt(&em, r.LastFailed, r.Class, int(r.Status), r.Reason))
 	}
-	if l, stuck := s.machine.StuckAt(em.EmitterRef, f.seq); stuck {
-		d.DeadLetterID = l.ID
-		d.Parked = l.State == fsm.StateParked
+	stuck, isStuck := s.machine.StuckAt(em.EmitterRef, f.seq)
+	if isStuck {
+		d.DeadLetterID = stuck.ID
+		d.Parked = stuck.State == fsm.StateParked
 	}
 
 	id := pending.ID{Ref: em.EmitterRef, Seq: f.seq}
@@ -182,6 +185,8 @@ func (s *Service) explainPending(ctx context.Context, f found, em fsm.EmitterInf
 		if em.Order != spec.OrderNone {
 			d.Next += ", after earlier events, because the channel has order: " + string(em.Order)
 		}
+	case stuck.Exhausted:
+		d.Next = "its retries are exhausted, so " + awaitsResend(d)
 	default:
 		s.explainRetry(f, em, run, r, d)
 	}
@@ -222,6 +227,9 @@ func (s *Service) explainRetry(f found, em fsm.EmitterInfo, run fsm.Batch, r fsm
 	switch {
 	case next.Parked:
 		d.Next = fmt.Sprintf("%s keeps retrying at the longest interval: its key is parked (%s), and later events wait", em.Owner, next.Spent)
+		if !r.Cause.BeforeSending() {
+			d.Next += fmt.Sprintf("; the retries end once the retry budget and dead_letter.max_retries (%d) are used up", em.Spec.DeadLetter.MaxRetries)
+		}
 	case next.Spent != "":
 		d.Next = fmt.Sprintf("%s tries once more, then gives up: %s", em.Owner, next.Spent)
 	default:
@@ -248,8 +256,11 @@ func explainRejected(parked bool, d *apitype.Delivery) {
 		d.Next = "the destination rejected it permanently, so it becomes a dead letter without another attempt"
 		return
 	}
-	d.Next = "the destination rejected it permanently, so its key is parked and later events wait until you resend or discard it; " +
-		"to resend it, run penstock dlq replay --id " + d.DeadLetterID
+	d.Next = "the destination rejected it permanently, so " + awaitsResend(d)
+}
+
+func awaitsResend(d *apitype.Delivery) string {
+	return "its key is parked and later events wait until you resend or discard it; to resend it, run penstock dlq replay --id " + d.DeadLetterID
 }
 
 // batchID reads the positions of a batch's ends from the log.

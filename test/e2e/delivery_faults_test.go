@@ -139,14 +139,14 @@ func TestFaultsAreClassifiedAndDeliveryResumesAfterRepair(t *testing.T) {
 	unsigned.StartTLS()
 	t.Cleanup(unsigned.Close)
 	b.receiver.Script("reset", destination.Step{Fault: destination.Reset})
-	b.receiver.Script("loop", destination.Step{Status: 302, Location: b.web + "/hook/loop"})
+	b.receiver.Script("loop", destination.Step{Status: 308, Location: b.web + "/hook/loop"})
 	b.receiver.Script("hang", destination.Step{Fault: destination.Hang})
 	rows := map[string]struct{ url, state, class, reason string }{
 		"unknown-host": {"http://nowhere.invalid/hook/x", "pending", "transient", "nowhere.invalid"},
 		"closed-port":  {closed.url(), "pending", "transient", "refused"},
 		"reset":        {b.web + "/hook/reset", "pending", "transient", ""},
 		"certificate":  {unsigned.URL + "/hook/x", "pending", "transient", "certificate"},
-		"loop":         {b.web + "/hook/loop", "dead", "permanent", "302"},
+		"loop":         {b.web + "/hook/loop", "dead", "permanent", "308"},
 		"hang":         {b.web + "/hook/hang", "pending", "", ""},
 	}
 	put := func(name, url string) {

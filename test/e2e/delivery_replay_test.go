@@ -299,14 +299,8 @@ func TestDeadLetterAtMaxRetriesStaysAndIsNotSent(t *testing.T) {
 		return dead
 	}
 
-	// A scheduled replay counts only while other events arrive, so manual ones use up the limit.
 	wait.For(t, "both at max_retries", func() error {
 		dead := list()
-		for _, l := range dead {
-			if l.Redeliveries < 2 {
-				_, _ = b.c.Replay(ctx, apitype.ActionRequest{IDs: []string{l.ID}})
-			}
-		}
 		if len(dead) != 2 || dead[0].Redeliveries != 2 || dead[1].Redeliveries != 2 {
 			return fmt.Errorf("%+v", dead)
 		}

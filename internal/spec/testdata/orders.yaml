@@ -21,4 +21,4 @@ channels:
           headers: {Authorization: "Bearer ${env:BILLING_TOKEN}"}
         retry: {ttl: 30m, max_attempts: 0, backoff: {min: 1s, max: 5m, jitter: 0.2}}
         dead_letter: {max_retries: 5}
-      - {name: archive, kind: file, start: earliest, file: {directory: archive/orders}}
+      - {name: archive, kind: file, start: earliest, retry: {ttl: 30m}, file: {directory: archive/orders}}

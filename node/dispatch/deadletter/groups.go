@@ -48,6 +48,9 @@ type Group struct {
 	First    int64 // stamp
 	LastHour [hourSteps]uint32
 	Response untrusted.Text
+
+	// Rejected and Exhausted count those of Events that only an operator resends, by the reason.
+	Rejected, Exhausted uint64
 }
 
 // groupKey identifies a group within one emitter and state. The zero value is the group that collects the rarest causes.
@@ -76,6 +79,13 @@ func (t tally) add(d *fsm.FailedDelivery, eventType string, now int64) {
 	}
 
 	g.Events += Events(d)
+	if d.Rejected {
+		g.Rejected += Events(d)
+	}
+	if d.Exhausted {
+		g.Exhausted += Events(d)
+	}
+
 	g.First = min(g.First, at)
 	if at >= FailedAt(&g.Newest) {
 		g.Newest = *d
@@ -96,6 +106,8 @@ func (t tally) shown() (all []*Group) {
 			rest = &Group{Rest: true, First: g.First, Newest: g.Newest}
 		}
 		rest.Events += g.Events
+		rest.Rejected += g.Rejected
+		rest.Exhausted += g.Exhausted
 		rest.First = min(rest.First, g.First)
 		if FailedAt(&g.Newest) > FailedAt(&rest.Newest) {
 			rest.Newest = g.Newest

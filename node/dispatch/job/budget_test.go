@@ -57,6 +57,8 @@ func TestBatchThatFailsAmongSuccessesIsGivenUpSoon(t *testing.T) {
 func TestJobDoesNotWaitForEver(t *testing.T) {
 	for status, wait := range map[int]time.Duration{500: 5 * time.Minute, 503: time.Hour, 429: time.Hour} {
 		inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
+			h.channel.Emitters[0].Retry.TTL = spec.Duration(30 * time.Minute)
+			h.Put(h.channel)
 			h.finished(1, delivery.Dead, 503)
 			h.reject(1, transient(status))
 			h.start(command.JobStart{}, "e")

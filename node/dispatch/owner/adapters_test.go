@@ -36,7 +36,7 @@ func TestTheNextOwnerLearnsAllThatWasReportedOfABatch(t *testing.T) {
 	b.Commit(command.EmitterPause{EmitterRef: e.EmitterRef})
 
 	got := walk(t, sourceOf(b, 1<<20), 0)[0]
-	require.Equal(t, emit.Prior{Attempts: 1, FirstFailed: at, LastFailed: at, Attempted: true, RetryAfter: time.Minute, Paused: time.Millisecond}, got.Prior)
+	require.Equal(t, emit.Prior{Attempts: 1, FirstFailed: at, LastFailed: at, Attempted: true, Parked: true, RetryAfter: time.Minute, Paused: time.Millisecond}, got.Prior)
 	stuck, _ := b.Machine.StuckAt(e.EmitterRef, 1)
 	require.Equal(t, fsm.StateParked, stuck.State)
 	require.Equal(t, head, stuck.Position)

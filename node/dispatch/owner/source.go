@@ -317,6 +317,7 @@ func (s *source) prior(first uint64) emit.Prior {
 		Attempted:   r.Attempted,
 		RetryAfter:  time.Duration(r.RetryAfter),
 		Paused:      time.Duration(r.Paused),
+		Parked:      r.Parked,
 		Excused:     r.Excused,
 	}
 }

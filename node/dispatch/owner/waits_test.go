@@ -28,7 +28,8 @@ func failFirstFor(t *testing.T, b *testbed.Bed, d time.Duration) {
 
 func TestAPauseCostsNoBudget(t *testing.T) {
 	bubble(t, func(t *testing.T, b *testbed.Bed) {
-		c := orders(stdout("out")) // with a ttl of 30 minutes
+		c := orders(stdout("out"))
+		c.Emitters[0].Retry.TTL = spec.Duration(30 * time.Minute)
 		c.Order = spec.OrderTotal
 		b.Put(c)
 		b.Send("orders", "a")

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"net/http"
 	"time"
 
 	"github.com/google/uuid"
@@ -102,6 +103,9 @@ func (s *Service) testHere(ctx context.Context, q testRequest) (tested, error) {
 	}
 	if q.Sample == nil && result.Cause == delivery.CauseTransform {
 		out.Detail += ". The test's own event has none of your fields: give one with penstock emitter test CHANNEL/EMITTER --data FILE"
+	}
+	if !result.OK && result.Status == http.StatusFound {
+		out.Detail += ". " + delivery.RedirectAdvice
 	}
 
 	out.Skipped = e.Spec.Kind == spec.KindQueue || e.Spec.Kind == spec.KindStdout

@@ -80,6 +80,9 @@ func beginsWithBoundary(body []byte, contentType string) bool {
 // Events returns the message as one event, with the raw body as its data. If the channel splits, it returns the
 // elements of the array instead, which may be none. What cannot be an event is a result of event.Invalid.
 func (m Message) Events(lim event.Limits, newID func() string) []event.Event {
+	// A provider can't be asked for smaller events. Poison would take just as much space, and would lose its content type.
+	lim.EventBytes = lim.WithDefaults().BodyBytes
+
 	headers, err := m.storedHeaders()
 	if err != nil {
 		// A handler could mistake a webhook with only some of its headers for that of another account.

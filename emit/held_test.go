@@ -129,3 +129,51 @@ func TestARejectedEventBecomesADeadLetterUnsentOnceTheSpecStopsParking(t *testin
 		})
 	}
 }
+
+// Operators find a held batch by its committed failure, which must say that the batch is parked.
+func TestABatchBeyondLoweredLimitsIsHeldOnlyOnceAFailureHasParkedIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newHarness(t)
+		w.addEventWithKey(sameKey)
+		w.deliver = alwaysRespond(transientFailure())
+		w.prior[1] = Prior{Attempts: 50, Class: delivery.ClassTransient, FirstFailed: time.Now(), LastFailed: time.Now()}
+		cfg := config()
+		cfg.Order = spec.OrderKey
+		cfg.Emitter.Retry.MaxAttempts = 3
+
+		w.runAndStop(cfg, time.Hour)
+
+		require.Equal(t, []string{"c1"}, w.sentIDs())
+		require.True(t, w.prior[1].Parked)
+	})
+}
+
+func TestAnExhaustedBatchFollowsAChangedSpec(t *testing.T) {
+	for name, c := range map[string]struct {
+		change   func(*Config)
+		attempts int
+		outcome  delivery.Kind
+	}{
+		"unchanged":        {func(*Config) {}, 0, stillPending},
+		"two more retries": {func(cfg *Config) { cfg.Emitter.DeadLetter.MaxRetries += 2 }, 2, stillPending},
+		"skip":             {func(cfg *Config) { cfg.OnKeyFailure = "skip" }, 1, delivery.Dead},
+		"expiry":           {func(cfg *Config) { cfg.Emitter.ExpireAfter = spec.Duration(15 * time.Minute) }, 0, delivery.Expired},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newHarness(t)
+			w.addEventWithKey(sameKey)
+			w.deliver = alwaysRespond(transientFailure())
+			cfg := config()
+			cfg.Order = spec.OrderKey
+			cfg.Emitter.Retry.MaxAttempts = 3
+			w.runAndStop(cfg, 10*time.Minute)
+			require.Len(t, w.sentIDs(), 3+5)
+
+			c.change(&cfg)
+			w.runAndStop(cfg, 10*time.Minute)
+
+			require.Len(t, w.sentIDs(), 3+5+c.attempts, name)
+			require.Equal(t, c.outcome, w.outcomeOf(1), name)
+		})
+	}
+}

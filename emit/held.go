@@ -1,0 +1,55 @@
+package emit
+
+import (
+	"time"
+
+	"penstock/internal/delivery"
+	"penstock/internal/spec"
+)
+
+// A parked batch is held for an operator once the destination has rejected it for good, or its retries are exhausted. It then
+// waits in schedule.held, where the chooser never looks. Nothing records the hold itself: it follows from the committed
+// failures and the spec, so the next Run holds the batch too, unless the spec now allows more retries.
+
+const causeRejected = "the destination rejected it permanently"
+
+// holdIfLast holds the batch if no automatic attempt may follow its latest failure. A batch is held as exhausted only if that
+// failure was reported as parked, so that operators can find the batch.
+func (p *push) holdIfLast(batch *trackedBatch, failure delivery.Attempt, parked bool) {
+	batch.pushed.heldAfter = nil
+
+	rejected := delivery.RejectedForGood(failure.Class, failure.Cause)
+	failingFor := spec.Duration(batch.tried(failure.Class).used())
+	exhausted := parked && p.cfg.Emitter.ParkedExhausted(batch.attempts, failingFor, failure.Cause)
+	if !rejected && !exhausted {
+		return
+	}
+
+	batch.pushed.heldAfter = new(failure)
+	batch.due = time.Time{}
+
+	// The batch no longer waits for a rate limit, although its key stays throttled for as long as the destination asked.
+	p.setLimited(batch, false)
+}
+
+// releaseHeld makes the held batches due, because an operator has asked for it.
+func (p *push) releaseHeld(now time.Time) {
+	p.releasedAt = p.cfg.Now()
+	for p.schedule.held.len() > 0 {
+		batch := p.schedule.held.pop()
+		batch.pushed.heldAfter = nil
+		batch.due = time.Time{}
+		p.schedule.add(batch, now)
+	}
+}
+
+// giveUpRejected turns rejected batches into dead letters, without another attempt, if the spec no longer parks them. An
+// exhausted batch is not held under such a spec, so it is given up after its next failure, like any batch without retries left.
+func (p *push) giveUpRejected(now time.Time) {
+	for p.schedule.held.len() > 0 {
+		batch := p.schedule.held.front()
+		if p.run.parks(batch) || batch.due.After(now) || !p.giveUpFront(&p.schedule.held, causeRejected) {
+			return
+		}
+	}
+}
