@@ -12,7 +12,7 @@ import (
 
 // DelayedFilter selects the delayed events of a channel.
 type DelayedFilter struct {
-	apitype.DelayedSelector
+	apitype.PendingSelector
 	Emitter string // "" selects all
 	Limit   int    // 0 means no limit
 }
@@ -22,7 +22,7 @@ func (c *Client) Delayed(ctx context.Context, channel string, f DelayedFilter) (
 	query := queryOf(map[string]string{"emitter": f.Emitter, "type": f.Type, "since": f.Since, "until": f.Until})
 
 	// The limit of a request counts the events that it examines, so a small one helps only without a selector.
-	if f.Limit > 0 && f.DelayedSelector == (apitype.DelayedSelector{}) {
+	if f.Limit > 0 && f.PendingSelector == (apitype.PendingSelector{}) {
 		query.Set("limit", strconv.Itoa(min(f.Limit, maxPage)))
 	}
 

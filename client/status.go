@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"net/http"
-	"net/url"
 	"strconv"
 	"time"
 
@@ -13,8 +12,14 @@ import (
 // Status returns the findings for the whole cluster, and lists up to top channels, emitters and sources. It works without a
 // leader.
 func (c *Client) Status(ctx context.Context, top int) (apitype.Status, error) {
+	return c.StatusOf(ctx, "", top)
+}
+
+// StatusOf is Status for the channels that match a pattern, which is a name or a prefix followed by *. It includes the findings
+// about the cluster itself. An empty pattern matches all channels.
+func (c *Client) StatusOf(ctx context.Context, pattern string, top int) (apitype.Status, error) {
 	var out apitype.Status
-	err := c.get(ctx, path("status"), url.Values{"top": {strconv.Itoa(top)}}, &out)
+	err := c.get(ctx, path("status"), queryOf(map[string]string{"channel": pattern, "top": strconv.Itoa(top)}), &out)
 	return out, err
 }
 
@@ -46,10 +51,16 @@ func (c *Client) RetryEmitter(ctx context.Context, channel, emitter, reason stri
 	return out, err
 }
 
-// PurgeQueue discards all pending events of an emitter of the kind queue. The reason is required.
-func (c *Client) PurgeQueue(ctx context.Context, channel, emitter, reason string) (apitype.Purged, error) {
+// Purge takes one step in discarding an emitter's pending events. Call it again with the result's Next as the cursor, until
+// that is empty. A call with a cursor is safe to repeat, whereas one without would also discard newer events.
+func (c *Client) Purge(ctx context.Context, channel, emitter string, r apitype.PurgeRequest) (apitype.Purged, error) {
+	send := c.change
+	if r.DryRun || r.Cursor != "" {
+		send = c.changeIdempotent
+	}
+
 	var out apitype.Purged
-	err := c.change(ctx, http.MethodPost, path("emitters", channel, emitter, "purge"), nil, apitype.ReasonRequest{Reason: reason}, &out)
+	err := send(ctx, http.MethodPost, path("emitters", channel, emitter, "purge"), nil, r, &out)
 	return out, err
 }
 

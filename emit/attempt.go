@@ -119,7 +119,7 @@ func (p *push) onAttempt(d attemptDone) {
 		p.run.memory.load(batch, d.deliveries)
 		p.finishGivingUp(batch, d.cause)
 	case d.sent.Fate == target.Withheld:
-		// If the lease is valid, the attempt was withheld because the epoch has ended or the batch has expired. Pause, or
+		// If the lease is valid, the attempt was withheld because the Run is fenced or the batch has expired. Pause, or
 		// the loop would spin.
 		if p.run.deps.Lease.Valid() {
 			batch.due = now.Add(withheldPause)
@@ -274,5 +274,5 @@ func (p *push) plan(batch *trackedBatch, class delivery.Class, asked time.Durati
 	return next
 }
 
-// withheldPause is how long a batch waits between tries when its emitter has moved but the Run has not yet stopped.
+// withheldPause is how long a batch waits between tries when the Run is fenced but has not yet stopped.
 const withheldPause = 50 * time.Millisecond

@@ -35,8 +35,9 @@ type Config struct {
 
 	// Paused keeps a queue from leasing. Its workers can still finish. Other emitters have no Run while they are paused.
 	Paused bool
-	// Moved, if set, reports whether Epoch has ended in this node's state. No attempt begins after that.
-	Moved func() bool
+	// Fenced, if set, reports whether this node's state forbids attempts, because Epoch has ended or the emitter is paused. It
+	// covers the time until the Run is cancelled.
+	Fenced func() bool
 
 	// Recent, if set, remembers the attempts of NewTarget's result. Share it between all emitters of a node.
 	Recent *target.Recent
@@ -111,18 +112,18 @@ func NewTarget(cfg Config, s Sink, lease Lease, m *Metrics) *target.Target {
 	if m != nil {
 		c.Metrics = m.attempts
 	}
-	return target.New(s, epochLease{lease, cfg.Moved}, c)
+	return target.New(s, epochLease{lease, cfg.Fenced}, c)
 }
 
 // epochLease is the right to send in one epoch. The node's lease is not enough, because it can return after the
 // emitter has moved.
 type epochLease struct {
-	node  Lease
-	moved func() bool
+	node   Lease
+	fenced func() bool
 }
 
 // Valid checks the node's lease first, because a node regains its lease only after it has applied every move.
-func (l epochLease) Valid() bool { return l.node.Valid() && (l.moved == nil || !l.moved()) }
+func (l epochLease) Valid() bool { return l.node.Valid() && (l.fenced == nil || !l.fenced()) }
 
 // WithDefaults returns a copy of c in which unset fields have their default values.
 func (c Config) WithDefaults() Config {

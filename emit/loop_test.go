@@ -31,7 +31,7 @@ func TestAnEmitterSendsSoonAfterAnObstacleEndsWithoutASignal(t *testing.T) {
 			cfg := config()
 			moved := new(atomic.Bool)
 			cfg.Emitter.Concurrency = 1
-			cfg.Moved = moved.Load
+			cfg.Fenced = moved.Load
 			to := w.target(cfg)
 
 			time.AfterFunc(1210*time.Millisecond, obstruct(w, to, moved))

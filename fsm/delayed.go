@@ -24,21 +24,11 @@ func (s *state) cancel(c command.Cancel) command.LettersResult {
 		}
 
 		result.States[i] = e.cancelState(seq, s.stamp <= c.Deadline)
-		if result.States[i] != command.CancelDone {
-			continue
-		}
-		if last := len(ranges) - 1; last >= 0 && ranges[last].Last == seq-1 {
-			ranges[last].Last = seq
-		} else {
-			ranges = append(ranges, command.Outcome{First: seq, Last: seq})
+		if result.States[i] == command.CancelDone {
+			ranges = extendRanges(ranges, seq)
 		}
 	}
-
-	low := e.low
-	for i := range ranges {
-		e.discarded += s.resolveRange(e, &ranges[i], nil)
-	}
-	s.releaseResolved(e, low, ranges)
+	s.discardRanges(e, ranges)
 
 	if len(ranges) > 0 && c.DedupKey != [16]byte{} {
 		s.spoilContent(e.ch, &c.DedupKey)

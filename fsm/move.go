@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"fmt"
+	"slices"
 
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
@@ -118,4 +119,24 @@ func (s *state) fenceMove(j *Job, c *command.JobMove) command.Status {
 		next = seq + 1
 	}
 	return command.OK
+}
+
+// JobChannels returns the channels on which a job needs an operator, sorted. Those are its own, which is "" if it has been
+// deleted, and for a move those of the queue that it names, or else of the queues that redrive to this one.
+func (m *Machine) JobChannels(j command.JobStart) []string {
+	own, _ := m.ChannelByIndex(j.ChannelIndex)
+	channels := []string{own.Name}
+
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+
+	from := m.mu.emitter(j.EmitterRef)
+	movesBack := j.Move && j.Destination == "" && from != nil
+	for name, q := range m.mu.queues {
+		if name == j.Destination || (movesBack && m.mu.queues[q.spec.Queue.Redrive] == from) {
+			channels = append(channels, q.ch.spec.Name)
+		}
+	}
+	slices.Sort(channels)
+	return slices.Compact(channels)
 }

@@ -249,8 +249,8 @@ func (m *Machine) Ownership(ref delivery.EmitterRef) (Ownership, bool) {
 	return o.ownership(), true
 }
 
-// OwnersIndex returns an index that covers every ownership change applied here. It is the index of the last
-// change, or the index at which the state was loaded.
+// OwnersIndex returns an index that covers every ownership change and purge applied here. It is the index of the last
+// of those, or the index at which the state was loaded.
 func (m *Machine) OwnersIndex() uint64 {
 	m.mu.RLock()
 	defer m.mu.RUnlock()

@@ -271,7 +271,12 @@ func (d *driver) operator() command.Command {
 		cancel.DedupKey = event.DedupKeyOf(event.HashKey{1}, e.ChannelIndex, "/s", fmt.Sprint("k", d.n(0, 30, "id")))
 		return cancel
 	case 7:
-		return command.Purge{EmitterRef: e.EmitterRef, Last: uint64(d.n(0, int(e.CutSeq), "last"))}
+		purge := command.Purge{EmitterRef: e.EmitterRef, Last: uint64(d.n(0, int(e.NextSeq), "last"))}
+		if e.Paused {
+			first := uint64(d.n(1, int(e.NextSeq), "first"))
+			purge.Selected = &command.PurgeSelection{PausedAt: e.PausedAt, Seqs: []uint64{first, first + uint64(d.n(1, 3, "gap"))}}
+		}
+		return purge
 	case 4:
 		return command.ReplayRelease{EmitterRef: e.EmitterRef, Epoch: e.Epoch, Node: e.Owner, ID: id, Seqs: seqs}
 	}
@@ -522,8 +527,16 @@ func (d *driver) learn(c command.Command, result []byte, ordinal *uint32) {
 	case command.Purge:
 		res, err := command.DecodePlainResult(result)
 		require.NoError(d, err)
-		for seq := uint64(1); res.Status == command.OK && seq <= c.Last; seq++ {
-			if states := d.model.channels[c.ChannelIndex].emitters[c.EmitterIndex].states; states[seq] == "" {
+
+		// The events that a purge keeps are its last ones.
+		kept := command.PurgeCountsOf(res).Kept
+		for seq := c.Last; res.Status == command.OK && seq > 0; seq-- {
+			states := d.model.channels[c.ChannelIndex].emitters[c.EmitterIndex].states
+			switch {
+			case states[seq] != "", c.Selected != nil && !slices.Contains(c.Selected.Seqs, seq):
+			case kept > 0:
+				kept--
+			default:
 				states[seq] = "discarded"
 			}
 		}

@@ -4,9 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 
-	"penstock/fsm/command"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
@@ -97,37 +95,6 @@ func (m *Machine) QueueConflict(want *spec.Channel) string {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return m.mu.queueConflict(want)
-}
-
-// purge starts a new epoch, so that no lease on a discarded event can be committed afterwards. The result's message is
-// the number of discarded events.
-func (s *state) purge(p command.Purge) command.PlainResult {
-	e := s.emitter(p.EmitterRef)
-	switch {
-	case e == nil || e.spec.Queue == nil:
-		return command.PlainResult{Status: command.NoSuchEmitter}
-	case p.Last > e.cut:
-		return command.PlainResult{Status: command.Malformed}
-	case p.Last <= e.low:
-		return command.PlainResult{Status: command.OK, Message: "0"}
-	}
-
-	if e.routes() {
-		r := &e.routing
-		r.decided = max(r.decided, p.Last)
-		r.old = slices.DeleteFunc(r.old, func(o oldSelection) bool { return o.last <= p.Last })
-		s.mark(e.rowRouting())
-	}
-
-	low := e.low
-	all := []command.Outcome{{First: e.low + 1, Last: p.Last}}
-	n := s.resolveRange(e, &all[0], nil)
-	e.discarded += n
-	s.releaseResolved(e, low, all)
-
-	s.endClaims(e, "the queue was purged")
-	e.edit(s).epoch++
-	return command.PlainResult{Status: command.OK, Message: strconv.FormatUint(n, 10)}
 }
 
 // Queue finds a queue by its name.

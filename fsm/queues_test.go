@@ -160,7 +160,6 @@ func TestAnEmitterBecomesAQueueOrStopsBeingOneOnlyWhileNothingIsPending(t *testi
 
 		_, listed := r.m.Queue("Q")
 		require.Equal(t, from.Queue == nil, listed)
-		require.Equal(t, listed, r.applyStatus(command.Purge{EmitterRef: e.EmitterRef, Last: 5}) == command.OK)
 	}
 }
 
@@ -172,10 +171,10 @@ func TestAPurgeCountsItsEventsFreesTheLogAndIsHarmlessWhenRetried(t *testing.T) 
 	require.Equal(t, command.OK, r.carry(r.carryCommand("c", 1, 5, notCarried, positions(r.m.Floor(), 0, 5))))
 
 	// The retry finds nothing to discard, and begins no further epoch.
-	for _, discarded := range []string{"4", "0"} {
+	for _, discarded := range []uint64{4, 0} {
 		res, err := command.DecodePlainResult(r.apply(command.Purge{EmitterRef: e.EmitterRef, Last: 5})[0])
 		require.NoError(t, err)
-		require.Equal(t, command.PlainResult{Status: command.OK, Message: discarded}, res)
+		require.Equal(t, command.PurgeCounts{Discarded: discarded}.Result(), res)
 		require.Equal(t, e.Epoch+1, r.emitter("c", 0).Epoch)
 		require.Zero(t, r.m.CarriedTotal())
 	}

@@ -67,7 +67,7 @@ type state struct {
 
 	acceptedBytes uint64 // backs AcceptedBytes; not replicated
 
-	// owners backs OwnersIndex. moved is set if the current entry changed an owner. Neither is replicated.
+	// owners backs OwnersIndex. moved is set if the current entry changed an owner or purged. Neither is replicated.
 	owners uint64
 	moved  bool
 }

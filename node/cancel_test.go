@@ -197,13 +197,13 @@ func TestOneRequestCancelsTheSelectedDelayedEventsAndNoOthers(t *testing.T) {
 		q.remind("flood.a", -time.Hour, "due")
 		q.remind("flood.b", time.Hour, idsWithPrefix("b", 100)...)
 
-		flood := apitype.DelayedSelector{Type: "flood.*", Since: "30s"}
-		count := cancelSelected(apitype.CancelSelectedRequest{DelayedSelector: flood, DryRun: true})
+		flood := apitype.PendingSelector{Type: "flood.*", Since: "30s"}
+		count := cancelSelected(apitype.CancelSelectedRequest{PendingSelector: flood, DryRun: true})
 		require.EqualValues(t, 200, count.Cancelled)
 		require.Zero(t, q.emitter("w").Ledger.Discarded)
 
 		q.remind("flood.a", time.Hour, "after the count")
-		done := cancelSelected(apitype.CancelSelectedRequest{DelayedSelector: flood, Cursor: count.Start})
+		done := cancelSelected(apitype.CancelSelectedRequest{PendingSelector: flood, Cursor: count.Start})
 		require.Equal(t, apitype.CancelSelectedResult{Cancelled: 200, Start: count.Start}, done)
 
 		q.operate("emitters/c/w/resume", "{}")

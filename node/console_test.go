@@ -47,7 +47,7 @@ func startSite(t *testing.T, cfg config.Config) *site {
 
 func startSiteWithTokens(t *testing.T) *site {
 	keys := &site{file: filepath.Join(t.TempDir(), "tokens.yaml"), tokens: map[string]string{}}
-	for _, role := range []string{"root", "viewer", "producer"} {
+	for _, role := range []string{"root", "viewer", "producer", "growth"} {
 		keys.tokens[role] = access.NewToken()
 	}
 	keys.writeTokens(t)
@@ -60,6 +60,7 @@ func startSiteWithTokens(t *testing.T) *site {
 
 func (s *site) writeTokens(t *testing.T) {
 	allow := map[string]string{"root": `admin, operator, "producer:*", "consumer:*"`, "viewer": "viewer", "producer": `"producer:*"`}
+	allow["growth"] = `"operator:growth.*", "consumer:growth.*"`
 	text := "tokens:\n"
 	for name, token := range s.tokens {
 		hash, err := access.Hash(token)
@@ -301,7 +302,7 @@ func TestAViewerSeesNoPayloadAndCanDoNothing(t *testing.T) {
 		s.logIn("viewer")
 		pages, offered := s.crawl()
 		require.Empty(t, offered)
-		require.Contains(t, pages["dead-letters"].html, "Requires the operator role.")
+		require.Contains(t, pages["dead-letters"].html, "Requires the operator:")
 		require.Equal(t, 403, pages["audit"].StatusCode)
 		for address, p := range pages {
 			require.NotContains(t, p.html, "SECRET", address)

@@ -52,6 +52,7 @@ func (n *Node) openRunners() {
 		Sinks:    sinks,
 		Control:  func(ref delivery.EmitterRef) *emit.Control { return n.runners.Control(ref) }, // The runners are made later.
 		Outdated: func(e *fsm.EmitterInfo) bool { return n.runners.Outdated(e) },
+		SentUpTo: func(e *fsm.EmitterInfo) (uint64, bool) { return n.runners.SentUpTo(e) },
 		Logger:   n.log,
 	})
 

@@ -36,6 +36,7 @@ func withQueues(t *testing.T, size int, test func(t *testing.T, q queues), tune 
 		tokens, err := sqsclient.WriteTokens(t.TempDir(), map[string]string{
 			"aworkerkey": `allow: ["worker:q"]`, "producer": `allow: ["producer:c"]`, "consumer": `allow: ["consumer:*"]`, "operator": "allow: [operator]",
 			"withquota": `allow: ["producer:*", "worker:*"], quota: {events: 1}`, "onesource": `allow: ["producer:c source=/erp"]`,
+			"sameteam": `allow: ["operator:c*"]`, "otherteam": `allow: ["operator:growth.*"]`,
 			"fewbytes": `allow: ["worker:*"], quota: {events: 100, bytes: 1KiB}`,
 		})
 		require.NoError(t, err)

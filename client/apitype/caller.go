@@ -18,8 +18,8 @@ type Caller struct {
 	ExpiresAt string        `json:"expires_at,omitempty"` // empty if the credential does not expire
 }
 
-// GrantedRole is one role of a caller. The roles producer and consumer apply to the channels that match a pattern in
-// Channels and none in Except. A pattern is a name, or a prefix followed by *. The other roles have no patterns.
+// GrantedRole is one role of a caller. It applies to the channels that match a pattern in Channels and none in Except,
+// or to the whole cluster if it has no patterns. A pattern is a name, or a prefix followed by *.
 type GrantedRole struct {
 	Role     string   `json:"role"`
 	Channels []string `json:"channels,omitempty"`

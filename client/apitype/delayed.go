@@ -23,8 +23,8 @@ type DelayedPage struct {
 	Next string `json:"next,omitempty"`
 }
 
-// DelayedSelector chooses among delayed events. Its zero value selects all.
-type DelayedSelector struct {
+// PendingSelector chooses among pending events. Its zero value selects all.
+type PendingSelector struct {
 	Type string `json:"type,omitempty"` // of the event, or a prefix such as order.*
 	// Since and Until limit when the event was accepted, both inclusive: a time in RFC 3339, or an age such as 2h.
 	Since string `json:"since,omitempty"`
@@ -65,7 +65,7 @@ type Cancellation struct {
 
 // CancelSelectedRequest cancels an emitter's selected delayed events. Each request performs one step of about two seconds.
 type CancelSelectedRequest struct {
-	DelayedSelector
+	PendingSelector
 	Reason string `json:"reason,omitempty"`  // required, unless DryRun is set
 	DryRun bool   `json:"dry_run,omitempty"` // only count the events
 	// Cursor is the Next of the previous step, or the Start of a dry run. Without it, the step begins at the oldest event.

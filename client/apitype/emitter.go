@@ -134,9 +134,29 @@ type Queue struct {
 	LastReceive time.Time `json:"last_receive,omitzero"`
 }
 
-// Purged is the response to the purge of a queue.
+// PurgeRequest discards an emitter's pending events. With a selection, the emitter must be paused unless DryRun is set, and
+// each request performs one step of about two seconds.
+type PurgeRequest struct {
+	PendingSelector
+	Reason string `json:"reason,omitempty"`  // required, unless DryRun is set
+	DryRun bool   `json:"dry_run,omitempty"` // only count the events
+	// Cursor is the Next of the previous step, or the Start of a dry run. Send it with the same selection.
+	Cursor string `json:"cursor,omitempty"`
+}
+
+// Purged is the result of one step of a purge. No step touches an event that was accepted after the first one.
 type Purged struct {
+	// Discarded counts the events of this step. In a dry run, it counts those that would be discarded.
 	Discarded uint64 `json:"discarded"`
+	// Kept counts the matching events that stay pending, because they share a batch with other events and that batch may
+	// have been sent.
+	Kept uint64 `json:"kept"`
+	// Next is the cursor of the next step. The last step has none.
+	Next string `json:"next,omitempty"`
+	// Start is the cursor that covers the same events again from the beginning, for example after a dry run.
+	Start string `json:"start,omitempty"`
+	// Warnings name the dead letters and jobs that a purge leaves alone, each with the command for it.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // Retried is the response to a retry of an emitter. The attempts start at once, but the response does not wait for them.

@@ -159,7 +159,10 @@ func (a *app) applySteps(ctx context.Context, c *client.Client, steps []channelS
 			}
 		}
 
-		a.printWarnings(channel.Name, channel.Warnings)
+		printedBefore := func(warning string) bool {
+			return diff.warned && slices.Contains(previews[step.name].Warnings, warning)
+		}
+		a.printWarnings(channel.Name, slices.DeleteFunc(slices.Clone(channel.Warnings), printedBefore))
 		applied = append(applied, channel)
 	}
 

@@ -70,6 +70,7 @@ type channelsDiff struct {
 
 	// unchanged is the result of unchangedChannels.
 	unchanged map[string]apitype.Applied
+	warned    bool // the warnings in Channels have been printed
 }
 
 // undeclaredChannel is a channel that exists in the cluster but is not declared in any file.
@@ -323,7 +324,14 @@ func (d *channelsDiff) print(w io.Writer) {
 	}
 }
 
+// printPreviewWarnings prints the warnings of the dry runs, once. An apply does that only before a question, because they can be
+// about something that an earlier step of the same apply will fix, such as a missing redrive target.
 func (a *app) printPreviewWarnings(diff *channelsDiff) {
+	if diff.warned {
+		return
+	}
+	diff.warned = true
+
 	for _, c := range diff.Channels {
 		a.printWarnings(c.Name, c.Warnings)
 	}

@@ -131,6 +131,8 @@ func (a *app) confirmRescheduling(ctx context.Context, c *client.Client, diff *c
 	if total == 0 {
 		return nil
 	}
+
+	a.printPreviewWarnings(diff)
 	return a.confirm(ctx, c, "affect "+humanize.Count(total, "pending event"), details...)
 }
 
@@ -143,7 +145,7 @@ func riskToPending(field string, change apitype.Change) string {
 
 	switch {
 	case field == "delay" && to < from:
-		return "may be sent at once"
+		return "may be sent at once, unless expire_after discards them"
 	case field == "deliver_at":
 		return "may be sent at once, or become poison if deliver_at fails for them"
 	case field == "expire_after" && to > 0 && (from == 0 || to < from):
@@ -191,6 +193,8 @@ func (a *app) confirmLosses(ctx context.Context, c *client.Client, diff *channel
 	if kept := len(diff.rejectedDeletions()); kept > 0 {
 		action = fmt.Sprintf("try to %s, of which %d can't be deleted at the moment", action, kept)
 	}
+
+	a.printPreviewWarnings(diff)
 	return a.confirm(ctx, c, action, details...)
 }
 

@@ -20,7 +20,7 @@ func (a *app) clusterDedupBoundCommand() *cobra.Command {
 At the limit, a channel with dedup.on_full: shorten forgets its oldest ids early. With on_full: reject, new ids get 429.
 
 "cluster status" shows the limit and the usage. "channel show" shows a channel's effective dedup window.
-Required role: operator or admin.`,
+Required role: admin, or operator for all channels.`,
 		Args: args(cobra.ExactArgs(1)),
 		RunE: func(cmd *cobra.Command, list []string) error {
 			size, err := spec.ParseSize(list[0])

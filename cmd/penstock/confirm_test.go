@@ -13,6 +13,7 @@ func TestBulkCommandsNameTheClusterAndTheCountAndAsk(t *testing.T) {
 		"GET /v1/cluster":                      cluster,
 		"GET /v1/channels/c/ledger":            troubledLedger,
 		"GET /v1/emitters/c/a":                 `{"kind":"queue","ledger":{"pending":9,"parked":7}}`,
+		"POST /v1/emitters/c/a/purge":          `{"discarded":9}`,
 		"POST /v1/jobs":                        `{"complete":true,"total":8,"selected":5}`,
 		"POST /v1/dlq/discard/selected":        `{"selected":4}`,
 		"POST /v1/emitters/c/a/delayed/cancel": `{"cancelled":6}`,

@@ -22,7 +22,7 @@ func (a *app) delayedCommand() *cobra.Command {
 	return c
 }
 
-func addDelayedSelector(c *cobra.Command, s *apitype.DelayedSelector) {
+func addPendingSelector(c *cobra.Command, s *apitype.PendingSelector) {
 	f := c.Flags()
 	f.StringVar(&s.Type, "type", "", "only events of this type, or with a prefix such as order.*")
 	f.StringVar(&s.Since, "since", "", "only events accepted after this time (RFC 3339), or within this duration (2h, 3d)")
@@ -50,7 +50,7 @@ func (a *app) delayedListCommand() *cobra.Command {
 		},
 	}
 
-	addDelayedSelector(c, &filter.DelayedSelector)
+	addPendingSelector(c, &filter.PendingSelector)
 	c.Flags().IntVarP(&filter.Limit, "limit", "n", 100, "list at most this many events; 0 means no limit")
 	return c
 }
@@ -147,7 +147,7 @@ Without event ids, the command counts the matching events and asks for confirmat
 Events that arrive after it has started are kept. This also works while an emitter is paused or has too many delayed events.`,
 		Args: cobra.ArbitraryArgs,
 	}
-	addDelayedSelector(c, &flags.DelayedSelector)
+	addPendingSelector(c, &flags.PendingSelector)
 	c.Flags().StringVar(&flags.Reason, "reason", "", "reason to record in the audit trail (required)")
 	c.Flags().BoolVar(&flags.DryRun, "dry-run", false, "count the selected events without cancelling them")
 
@@ -157,7 +157,7 @@ Events that arrive after it has started are kept. This also works while an emitt
 		}
 
 		ctx := cmd.Context()
-		hasSelectors := flags.DelayedSelector != apitype.DelayedSelector{} || flags.DryRun
+		hasSelectors := flags.PendingSelector != apitype.PendingSelector{} || flags.DryRun
 		return a.withEvents(cmd, list, hasSelectors, func(f eventFinder, events []eventRef) error {
 			if len(events) == 0 {
 				return a.cancelSelected(ctx, f.client, f.within, flags)

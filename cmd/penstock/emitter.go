@@ -16,7 +16,6 @@ import (
 	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/internal/humanize"
-	"penstock/internal/spec"
 )
 
 func (a *app) emitterCommand() *cobra.Command {
@@ -248,43 +247,6 @@ func (a *app) readSample(file, eventType string) (*apitype.Sample, error) {
 		return nil, fmt.Errorf("--data %s: want one JSON value", file)
 	}
 	return &apitype.Sample{Type: eventType, Data: data}, nil
-}
-
-func (a *app) emitterPurgeCommand() *cobra.Command {
-	var reason string
-	c := a.singleEmitterCommand("purge", "Discard all waiting, leased and delayed events of a queue",
-		"Discard the pending events of a queue. The ledger counts them as discarded. Dead letters stay.",
-		func(ctx context.Context, c *client.Client, channel, name string) error {
-			if reason == "" {
-				return usageError{errors.New("--reason is required, because a purge discards events")}
-			}
-
-			if err := a.confirmQueue(ctx, c, "permanently discard", target{channel, name}); err != nil {
-				return err
-			}
-
-			purged, err := c.PurgeQueue(ctx, channel, name, reason)
-			if err != nil {
-				return err
-			}
-			return a.printPage(purged, func(p *page) { p.line(bold, channel+"/"+name+": discarded "+humanize.Count(purged.Discarded, "event")) })
-		})
-
-	c.Flags().StringVar(&reason, "reason", "", "reason to record in the audit trail (required)")
-	return a.withYesFlag(c)
-}
-
-// confirmQueue asks before an action on a queue's pending events. It asks even if the queue is empty, because the action
-// also covers the events that arrive before it starts.
-func (a *app) confirmQueue(ctx context.Context, c *client.Client, verb string, t target) error {
-	e, err := c.Emitter(ctx, t.channel, t.emitter)
-	if err != nil {
-		return err
-	}
-	if e.Kind != spec.KindQueue {
-		return fmt.Errorf("%s is not a queue", t)
-	}
-	return a.confirmCounts(ctx, c, verb, map[string]uint64{t.String(): e.Ledger.Pending})
 }
 
 // emitters adds the table that status, top and "emitter list" share.

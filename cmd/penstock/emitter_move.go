@@ -26,7 +26,7 @@ events stay, as do events that arrive later. The move runs as a job, which you c
 				return err
 			}
 
-			if err := a.confirmQueue(ctx, c, "move up to", target{channel, name}); err != nil {
+			if err := a.confirmMove(ctx, c, target{channel, name}); err != nil {
 				return err
 			}
 
@@ -73,4 +73,17 @@ func queueName(ctx context.Context, c *client.Client, arg string) (string, error
 		return "", fmt.Errorf("%s is not a queue", t)
 	}
 	return e.Destination, nil
+}
+
+// confirmMove asks before a move of a queue's pending events. It asks even if the queue is empty, because the move
+// also covers the events that arrive before it starts.
+func (a *app) confirmMove(ctx context.Context, c *client.Client, t target) error {
+	e, err := c.Emitter(ctx, t.channel, t.emitter)
+	if err != nil {
+		return err
+	}
+	if e.Kind != spec.KindQueue {
+		return fmt.Errorf("%s is not a queue", t)
+	}
+	return a.confirmCounts(ctx, c, "move up to", map[string]uint64{t.String(): e.Ledger.Pending})
 }

@@ -74,7 +74,7 @@ func (a *app) queueHintCommand() *cobra.Command {
   penstock emitter list                                   # list queues and their backlog
   penstock emitter show CHANNEL/EMITTER                   # count waiting, leased and delayed events
   penstock emitter move CHANNEL/EMITTER                   # redrive a dead-letter queue
-  penstock emitter purge CHANNEL/EMITTER --reason TEXT    # empty a queue
+  penstock emitter purge CHANNEL/EMITTER --reason TEXT    # drop pending events
   penstock channel apply -f FILE                          # create or change a queue`
 
 	return &cobra.Command{

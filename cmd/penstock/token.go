@@ -62,8 +62,8 @@ func (a *app) tokenNewCommand() *cobra.Command {
 		Long: `Generate a random token and an entry with its hash. Give the token to its user; Penstock keeps no copy.
 Add the entry to the token file (auth.tokens) on every node, or let --write and --add store both.
 
-Roles: producer:CHANNEL, consumer:CHANNEL, worker:QUEUE, viewer, operator, admin. A * at the end of a name matches
-any ending. --deny overrides --allow.
+Roles: producer:CHANNEL, consumer:CHANNEL, worker:QUEUE, viewer, operator, operator:CHANNEL, admin. A * at the end of a
+name matches any ending. --deny overrides --allow.
 
 With --access-key, generate a key for SQS clients instead. Every node needs its secret too. The entry refers to the
 file of --write, unless --secret-ref names the place where the nodes will find it.`,

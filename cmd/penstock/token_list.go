@@ -21,7 +21,7 @@ func (a *app) tokenListCommand() *cobra.Command {
 		Short: "List the tokens of the cluster, with their expiry and last use",
 		Args:  args(cobra.NoArgs),
 		Long: `List the static tokens and access keys of all nodes, with their roles, expiry and last use. This requires the
-operator or admin role. A node forgets when tokens were last used when it restarts.
+admin role, or operator for all channels. A node forgets when tokens were last used when it restarts.
 With --file, list the tokens of a token file instead. Entries for OIDC and certificates are never listed.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if file != "" {

@@ -3735,7 +3735,7 @@ paths:
   /v1/emitters/{channel}/{emitter}/purge:
     post:
       description: Needs operator or admin.
-      operationId: purgeQueue
+      operationId: purgeEmitter
       parameters:
         - description: The name of a channel.
           example: orders
@@ -3764,7 +3764,7 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/ReasonRequest'
+              $ref: '#/components/schemas/PurgeRequest'
         required: true
       responses:
         "200":
@@ -3804,7 +3804,7 @@ paths:
           $ref: '#/components/responses/GatewayTimeout'
       security:
         - token: []
-      summary: Discard the pending events of a queue
+      summary: Discard the pending events of an emitter
       tags:
         - emitters
   /v1/emitters/{channel}/{emitter}/resume:
@@ -4935,6 +4935,13 @@ paths:
             maximum: 1000
             minimum: 0
             type: integer
+        - description: 'Only these channels: a name, or a pattern such as growth.*.'
+          example: orders
+          in: query
+          name: channel
+          schema:
+            pattern: ^[a-z0-9._-]{1,63}[*]?$|^[*]$
+            type: string
       responses:
         "200":
           content:
@@ -7097,7 +7104,7 @@ components:
         - skip
       type: object
     GrantedRole:
-      description: GrantedRole is one role of a caller. The roles producer and consumer apply to the channels that match a pattern in Channels and none in Except. A pattern is a name, or a prefix followed by *. The other roles have no patterns.
+      description: GrantedRole is one role of a caller. It applies to the channels that match a pattern in Channels and none in Except, or to the whole cluster if it has no patterns. A pattern is a name, or a prefix followed by *.
       properties:
         channels:
           items:
@@ -8167,15 +8174,55 @@ components:
         - generation
         - through
       type: object
+    PurgeRequest:
+      additionalProperties: false
+      description: PurgeRequest discards an emitter's pending events. With a selection, the emitter must be paused unless DryRun is set, and each request performs one step of about two seconds.
+      properties:
+        cursor:
+          description: Cursor is the Next of the previous step, or the Start of a dry run. Send it with the same selection.
+          type: string
+        dry_run:
+          description: only count the events
+          type: boolean
+        reason:
+          description: required, unless DryRun is set
+          type: string
+        since:
+          description: 'Since and Until limit when the event was accepted, both inclusive: a time in RFC 3339, or an age such as 2h.'
+          type: string
+        type:
+          description: of the event, or a prefix such as order.*
+          type: string
+        until:
+          type: string
+      type: object
     Purged:
-      description: Purged is the response to the purge of a queue.
+      description: Purged is the result of one step of a purge. No step touches an event that was accepted after the first one.
       properties:
         discarded:
+          description: Discarded counts the events of this step. In a dry run, it counts those that would be discarded.
           format: int64
           minimum: 0
           type: integer
+        kept:
+          description: Kept counts the matching events that stay pending, because they share a batch with other events and that batch may have been sent.
+          format: int64
+          minimum: 0
+          type: integer
+        next:
+          description: Next is the cursor of the next step. The last step has none.
+          type: string
+        start:
+          description: Start is the cursor that covers the same events again from the beginning, for example after a dry run.
+          type: string
+        warnings:
+          description: Warnings name the dead letters and jobs that a purge leaves alone, each with the command for it.
+          items:
+            type: string
+          type: array
       required:
         - discarded
+        - kept
       type: object
     Queue:
       description: Queue is the owner's view of a queue. Waiting, Leased and Delayed add up to the ledger's pending events.

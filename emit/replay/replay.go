@@ -58,7 +58,7 @@ type Supplier interface {
 
 // These errors prevent or interrupt an attempt. Their texts are shown to operators.
 var (
-	errNoLease = errors.New("this node does not hold the lease, or the emitter has moved")
+	errNoLease = errors.New("this node does not hold the lease, or the emitter is paused or has moved")
 	errCutOff  = errors.New("interrupted") // the batch may have arrived, and the attempt does not count
 )
 

@@ -44,6 +44,7 @@ type Target struct {
 	mu           sync.Mutex
 	throttle     throttle
 	reachability reachability
+	highestSent  uint64
 }
 
 // New returns a Target with a closed breaker. The caller closes s after the last Send.
@@ -128,6 +129,12 @@ func (p Permit) Send(ctx context.Context, b *sink.Batch) (sent Sent) {
 	before, after := "emit.before_send", "emit.after_send"
 	if kind.replay {
 		before, after = "replay.before_send", "replay.after_send"
+	}
+
+	if !kind.replay {
+		t.mu.Lock()
+		t.highestSent = max(t.highestSent, b.Last)
+		t.mu.Unlock()
 	}
 
 	began := time.Now()
@@ -238,6 +245,13 @@ func (t *Target) Inherit(class delivery.Class, status int) {
 		t.throttle.limit.lowerTo(firstLimit)
 		t.throttle.slowFailures.unanswered = true
 	}
+}
+
+// HighestSent returns the highest sequence number of any pending batch whose attempt has begun, or 0.
+func (t *Target) HighestSent() uint64 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.highestSent
 }
 
 // AttemptEnded returns a channel that is closed when the next attempt has ended, and so may have changed the Status.

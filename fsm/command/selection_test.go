@@ -32,6 +32,7 @@ func TestGoldenCommandsOfReplaysWithFiltersAndGroupsDecodeForEver(t *testing.T) 
 				{First: 6, Last: 6, Kind: delivery.Poison, Positions: []event.Position{{Index: 9}}, Fingerprint: 0x8badf00d, Cause: delivery.CauseExpression},
 			},
 		},
+		"purge-selected":        Purge{EmitterRef: ref, Last: 300, Selected: &PurgeSelection{PausedAt: 1e18, Seqs: []uint64{5, 200}}},
 		"job-progress-filtered": JobProgress{ID: [16]byte{1}, Epoch: 4, Node: "n2", From: 5, Next: 300, Filtered: []uint64{6, 298}},
 		"job-progress-rejected": JobProgress{ID: [16]byte{1}, Epoch: 4, Node: "n2", From: 5, Next: 300, Rejected: []uint64{7, 297}},
 	} {

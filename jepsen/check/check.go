@@ -204,7 +204,7 @@ func Judge(in Input) Summary {
 		checkDeliveries, checkKeyOrder, checkIDs, fencing, checkLedger, checkDeadLetters, checkFiles, checkLogs, checkStateHashes,
 		checkLeaders, checkClusterTime, checkWindows, checkBudgets, checkReactions, checkLiveness,
 		checkSelection, checkAtMostOnce, checkJobs, checkPauses, checkAudit, checkIsolation, checkWaits, checkBounds, checkQueues,
-		checkTransforms, checkDelays, checkExpiry, checkRejections, checkExhausted, checkReminders,
+		checkTransforms, checkDelays, checkExpiry, checkRejections, checkExhausted, checkPurges, checkReminders,
 	}
 	if !in.Expect.Swarm {
 		checks = append(checks, checkVacuity)

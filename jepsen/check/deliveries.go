@@ -124,7 +124,7 @@ func owes(f *facts, e EmitterInfo, event string) bool {
 // ones if the run did not wait for them.
 func checkMissing(r *Result, in Input, f *facts, e EmitterInfo, missing []history.Seen) {
 	row, found := rowOf(in, e)
-	excused := min(int(row.Discarded), in.discarded(e.Name))
+	excused := min(int(row.Discarded), in.discarded(e.Name)+purgeable(in, f, e, missing))
 	if e.Timing.ExpireAfter > 0 {
 		excused = int(row.Discarded) // checkExpiry judges these.
 	}
@@ -288,12 +288,18 @@ func checkFiles(in Input, f *facts) *Result {
 		r.Numbers["files"] = int64(len(byName))
 		events += len(fileOf)
 
+		var missing []history.Seen
 		for _, s := range f.due(e.Channel) {
 			name := s.Source + " " + s.ID
 			if fileOf[name] == "" && in.Expect.Quiet && !lost && owes(f, e, name) && !e.AtMostOnce {
-				r.fail("%s at %s is in no file of %s", name, s.Position, e.Name)
+				missing = append(missing, s)
 			}
 			delete(fileOf, name)
+		}
+		row, _ := rowOf(in, e)
+		if purged := min(int(row.Discarded), purgeable(in, f, e, missing)); len(missing) > purged {
+			first := missing[0]
+			r.fail("%s %s at %s is in no file of %s (%d missing, %d purged)", first.Source, first.ID, first.Position, e.Name, len(missing), purged)
 		}
 
 		for _, event := range sortedKeys(fileOf) {

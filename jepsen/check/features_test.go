@@ -167,6 +167,15 @@ func TestACheckOfFeaturesFailsUnlessThereIsAReason(t *testing.T) {
 			in.exhaustFirst(Seconds)
 			in.again(1, 26*second).Status = 500
 		}, func(in *Input) { in.again(1, 30*second).Status = 500 }},
+		"a purged event that is sent": {"purges", "was purged", func(in *Input) {
+			in.Actions = []history.Action{{Kind: history.Purge, Emitter: "hook", From: 100 * second, To: 101 * second}}
+			in.again(1, 200*second)
+		}, func(in *Input) { in.Actions[0].Type = "another" }},
+		"a batch that a purge has made smaller": {"purges", "but without", func(in *Input) {
+			in.Actions = []history.Action{{Kind: history.Purge, Emitter: "hook", From: 100 * second, To: 101 * second}}
+			in.again(1, second)
+			in.Attempts[0].Events = slices.Concat(in.Attempts[0].Events, in.Attempts[2].Events)
+		}, func(in *Input) { in.Attempts[len(in.Attempts)-1].Batch = "another" }},
 		"too many attempts at once": {"bounds", "its concurrency is 1", func(in *Input) {
 			in.hook().BatchEvents, in.hook().Concurrency = 1, 1
 			in.again(1, second).Until = 3 * second

@@ -168,7 +168,8 @@ func checkWaits(in Input, f *facts) *Result {
 			}
 
 			mayBeReplay := in.mayBeCopy(next) || in.replaysByID(e.Name, in.since(next.At))
-			if !mayBeReplay && !mayNotKnowTheWait(in, e, a, next) {
+			mayBePurged := slices.ContainsFunc(in.purgesOf(e.Name), func(p history.Action) bool { return p.From <= in.since(next.At) })
+			if !mayBeReplay && !mayBePurged && !mayNotKnowTheWait(in, e, a, next) {
 				r.fail("%s was told at %v to wait %v with %s, and sent %v after %v", e.Name, round(responded), a.RetryAfter, a.Events[0], next.Events, round(next.At-a.Until))
 			}
 		}

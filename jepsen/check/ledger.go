@@ -89,10 +89,13 @@ func checkReasons(r *Result, in Input, f *facts, where string, e EmitterInfo, ro
 	if row.Lost > 0 && !e.AtMostOnce {
 		r.fail("%s has %d lost deliveries on an at-least-once channel", where, row.Lost)
 	}
-	if least, most := filteredBetween(in, f, e); row.Filtered < least || row.Filtered > most {
+
+	// A purge also discards the events that the filter has not reached yet.
+	purged := min(row.Discarded, uint64(in.purged(e.Name)))
+	if least, most := filteredBetween(in, f, e); row.Filtered+purged < least || row.Filtered > most {
 		r.fail("%s has %d filtered deliveries, want %d to %d", where, row.Filtered, least, most)
 	}
-	if most := in.discarded(e.Name); row.Discarded > uint64(most) && e.Timing.ExpireAfter == 0 {
+	if most := in.discarded(e.Name) + in.purged(e.Name); row.Discarded > uint64(most) && e.Timing.ExpireAfter == 0 {
 		r.fail("%s has %d discarded deliveries, and operators discarded %d", where, row.Discarded, most)
 	}
 	if e.Name != "" && !e.GivesUp && row.Dead > 0 {

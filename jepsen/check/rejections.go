@@ -61,6 +61,9 @@ func operatorMayResend(in Input, rejection, next destination.Attempt) bool {
 		if slices.Contains([]history.ActionKind{history.Spec, history.Pause}, a.Kind) {
 			return a.From <= in.since(rejection.Until)
 		}
+		if a.Kind == history.Purge && a.Emitter == e.Name { // its new epoch drops the outcomes that are not committed yet
+			return a.From <= in.since(next.At)
+		}
 		resends := a.Receiver == e.Name || (a.Kind == history.Retry && a.Emitter == e.Name)
 		return resends && a.From <= in.since(next.At)
 	})

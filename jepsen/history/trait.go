@@ -38,10 +38,15 @@ type Action struct {
 	// have it.
 	Reason string `json:"reason,omitempty"`
 
-	Events int  `json:"events,omitempty"` // the most that a discard drops
+	Events int  `json:"events,omitempty"` // the most that a discard or a purge drops
 	Force  bool `json:"force,omitempty"`  // poison is replayed too
 	// Until is the earliest time at which a pause may have ended.
 	Until int64 `json:"until,omitempty"`
+	// A purge covers the events that were committed when it counted them, by Counted, and only those of Type if that is set.
+	// Kept means that it has left some of them.
+	Counted int64  `json:"counted,omitempty"`
+	Type    string `json:"type,omitempty"`
+	Kept    bool   `json:"kept,omitempty"`
 	// Letters has the positions of the dead letters that were open just before a job.
 	Letters []string `json:"letters,omitempty"`
 	// Position is set if a job of delivered events selects only the event there.
@@ -57,6 +62,7 @@ const (
 	Spec         ActionKind = "spec"
 	Pause        ActionKind = "pause"
 	Discard      ActionKind = "discard"
+	Purge        ActionKind = "purge"
 	Replay       ActionKind = "replay"
 	Retry        ActionKind = "retry"
 	LettersJob   ActionKind = "job of dead letters"

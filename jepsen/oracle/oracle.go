@@ -275,14 +275,15 @@ func put(index uint64, p *Put, byName map[string]*channel, byIndex map[uint64]*c
 	ch.emitters = p.Emitters
 }
 
-// assign raises the epoch by one, if it is the one the proposer knew.
+// assign raises the epoch by one, unless the proposer's is out of date. The proposer's may be higher than the model's, because
+// purges raise the epoch too.
 func (s *State) assign(e Entry, a *Assign, emitter string) {
 	var epoch uint64
 	if terms := s.Owners[emitter]; len(terms) > 0 {
 		epoch = terms[len(terms)-1].Epoch
 	}
-	if emitter != "" && a.IfEpoch == epoch {
-		s.Owners[emitter] = append(s.Owners[emitter], Owner{Node: a.Node, Epoch: epoch + 1, Since: e.Stamp})
+	if emitter != "" && a.IfEpoch >= epoch {
+		s.Owners[emitter] = append(s.Owners[emitter], Owner{Node: a.Node, Epoch: a.IfEpoch + 1, Since: e.Stamp})
 	}
 }
 

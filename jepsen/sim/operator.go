@@ -25,6 +25,8 @@ var operatorActions = []kind{
 	{name: "resize", targets: anyEmitter, do: resize},
 	{name: "replace-emitter", targets: anyEmitter, do: replaceEmitter},
 	{name: "pause", targets: anyEmitter, do: pause},
+	{name: "purge", targets: purgeable, do: purgeAll},
+	{name: "purge-type", targets: purgeable, do: purgeType},
 	{name: "replay", targets: replayable, do: replayByID, harmless: true},
 	{name: "discard", targets: replayable, do: discard, harmless: true},
 	{name: "discard-group", targets: replayable, do: discardGroup, harmless: true},
@@ -246,7 +248,10 @@ func (a *action) noteSpec(c channel, change history.Action) {
 
 // pause pauses an emitter for a while and then resumes it. After an unknown outcome the emitter is never paused again,
 // because that request may still take effect.
-func pause(a *action) {
+func pause(a *action) { a.pauseAnd(func() {}) }
+
+// pauseAnd pauses the target for the time of the step, and calls atEnd before it resumes it.
+func (a *action) pauseAnd(atEnd func()) {
 	c, _ := a.channel()
 	if !a.begin("pause " + a.Target) {
 		return
@@ -272,6 +277,7 @@ func pause(a *action) {
 	}
 
 	a.lasting()
+	atEnd()
 	record.Until = a.clock.Now()
 	if set("resume") && sure {
 		a.end("pause " + a.Target)

@@ -19,6 +19,7 @@ const (
 	ownerChangedDuringJob = "an emitter changed its owner during a job"
 	scheduleDelivered     = "the schedule delivered a dead letter after an outage"
 	parkedExhausted       = "a parked event exhausted its retries"
+	purgeKeptBatch        = "a purge kept a batch that may have been sent"
 	floodRejected         = "a channel had its quota of the dead letters"
 	failedInBody          = "a destination reported a failure inside a 200"
 	eventsExpired         = "an emitter discarded expired events"
@@ -119,7 +120,7 @@ func receivedAGroup(in check.Input) bool {
 }
 
 func rareStates() []string {
-	all := []string{ownerChangedDuringJob, scheduleDelivered, parkedExhausted, floodRejected, installedWithCarried, momentRestored, backupHadGap, failedInBody}
+	all := []string{ownerChangedDuringJob, scheduleDelivered, parkedExhausted, purgeKeptBatch, floodRejected, installedWithCarried, momentRestored, backupHadGap, failedInBody}
 	all = append(all, savedWithNewKey, savedBesideClone, savedPrunedByClone, eventsExpired)
 	all = slices.AppendSeq(slices.AppendSeq(all, maps.Values(loggedStates)), maps.Values(exitStates))
 	all = slices.AppendSeq(slices.AppendSeq(all, maps.Values(responseStates)), maps.Keys(evidentStates))

@@ -22,13 +22,17 @@ func (g *Authorizer) Describe(a Actor) apitype.Caller {
 
 	for _, role := range Roles {
 		granted := apitype.GrantedRole{Role: string(role)}
+		everywhere := g.Allow(a, NeedAny(role), "") == nil
 		switch {
-		case role.perChannel() && out.OpenNode:
-			granted.Channels = []string{"*"}
-		case role.perChannel() && a.Known():
+		case !role.perChannel(), role == Operator && everywhere:
+			// The role is listed without patterns, as in the token file.
+		case a.Known():
 			granted.Channels, granted.Except = a.rights.channels(role)
+		case everywhere: // on an open node
+			granted.Channels = []string{"*"}
 		}
-		if len(granted.Channels) > 0 || (!role.perChannel() && g.Allow(a, NeedAny(role), "") == nil) {
+
+		if everywhere || len(granted.Channels) > 0 {
 			out.Roles = append(out.Roles, granted)
 		}
 	}

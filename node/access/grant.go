@@ -76,7 +76,7 @@ type encodedGrant struct {
 func (q *grant) equal(o *grant) bool {
 	return q.Actor == o.Actor && q.Token == o.Token && q.Channel == o.Channel && q.Via == o.Via && q.Expires == o.Expires &&
 		slices.Equal(q.Need.Any, o.Need.Any) && slices.Equal(q.Need.Also, o.Need.Also) && q.Need.Credential == o.Need.Credential &&
-		maps.EqualFunc(q.Claims, o.Claims, slices.Equal)
+		q.Need.AnyChannel == o.Need.AnyChannel && maps.EqualFunc(q.Claims, o.Claims, slices.Equal)
 }
 
 // Admit decodes a grant and runs the check of its route again against this node's token file. The caller must

@@ -11,7 +11,7 @@ import (
 func TestTheCacheOfGrantsComparesEveryField(t *testing.T) {
 	others := []grant{
 		{Actor: "a"}, {Token: "t"}, {Channel: "c"}, {Via: oidcToken}, {Claims: claims{"groups": {"g"}}}, {Expires: 1},
-		{Need: NeedAny(Viewer)}, {Need: Need{Also: []Role{Viewer}}}, {Need: Need{Credential: true}},
+		{Need: NeedAny(Viewer)}, {Need: Need{Also: []Role{Viewer}}}, {Need: Need{Credential: true}}, {Need: Need{AnyChannel: true}},
 	}
 	require.Len(t, others, reflect.TypeFor[grant]().NumField()-1+reflect.TypeFor[Need]().NumField())
 	for _, other := range others {

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// Role is a set of permissions. Producer and Consumer apply per channel. Worker applies per queue, whose
+// Role is a set of permissions. Producer, Consumer and Operator apply per channel. Worker applies per queue, whose
 // name then takes the place of a channel's in this package.
 type Role string
 
@@ -15,14 +15,16 @@ const (
 	Consumer Role = "consumer" // reads the events of a channel, payloads included
 	Worker   Role = "worker"   // receives, extends, gives back and acknowledges the events of a queue
 	Viewer   Role = "viewer"   // sees everything but payloads and the audit trail
-	Operator Role = "operator" // replays and discards dead letters, pauses emitters; is a viewer and reads the audit trail
+	Operator Role = "operator" // replays and discards dead letters, pauses emitters; is a viewer of the whole cluster
 	Admin    Role = "admin"    // changes channels and members; is a viewer and reads the audit trail
 )
 
 // Roles lists all roles in the order of the documentation.
 var Roles = []Role{Producer, Consumer, Worker, Viewer, Operator, Admin}
 
-func (r Role) perChannel() bool { return r == Producer || r == Consumer || r == Worker }
+func (r Role) perChannel() bool {
+	return r == Producer || r == Consumer || r == Worker || r == Operator
+}
 
 // rule is one item of an allow or deny list.
 type rule struct {
@@ -37,13 +39,16 @@ func parseRule(s string) (rule, error) {
 	source, isSource := strings.CutPrefix(option, "source=")
 	name, channel, scoped := strings.Cut(head, ":")
 	r := rule{role: Role(name), channel: channel, source: source}
+	if r.role == Operator && !scoped {
+		r.channel = "*"
+	}
 
 	switch {
 	case !slices.Contains(Roles, r.role):
 		return r, fmt.Errorf("%.64q: no such role, want one of %s", name, join(Roles))
 	case r.role == Worker && (channel == "" || strings.Contains(channel, "/")):
 		return r, fmt.Errorf("%.64q: want worker:QUEUE, without the channel; worker:* is every queue", s)
-	case r.role.perChannel() && channel == "":
+	case r.role.perChannel() && r.channel == "":
 		return r, fmt.Errorf("%.64q: want %s:CHANNEL; %s:* is every channel", s, name, name)
 	case !r.role.perChannel() && scoped:
 		return r, fmt.Errorf("%.64q: %s applies to the whole cluster, not per channel", s, name)
@@ -86,6 +91,9 @@ type Need struct {
 	Also []Role `json:"also,omitempty"`
 	// Credential requires a valid credential, even without a role. A role implies it.
 	Credential bool `json:"credential,omitempty"`
+	// AnyChannel is satisfied with the roles on at least one channel. It is the first check of a request whose channels
+	// follow from its ids or its body, and which must be checked again once they are known.
+	AnyChannel bool `json:"any_channel,omitempty"`
 }
 
 // NeedAny requires one of the roles.
@@ -117,7 +125,7 @@ func (n Need) String() string {
 
 // on describes the requirement for one channel.
 func (n Need) on(channel string) string {
-	if !slices.ContainsFunc(slices.Concat(n.Any, n.Also), Role.perChannel) {
+	if n.AnyChannel || !slices.ContainsFunc(slices.Concat(n.Any, n.Also), Role.perChannel) {
 		return n.String()
 	}
 	if channel == "" {
@@ -140,21 +148,25 @@ func holds(allow, deny []rule, role Role, channel string) bool {
 	if !role.perChannel() {
 		channel = ""
 	}
-	gives := []Role{role}
-	if role == Viewer {
-		gives = append(gives, Operator, Admin)
-	}
-
 	if slices.ContainsFunc(deny, func(r rule) bool { return r.matches(role, channel) }) {
 		return false
 	}
 	return slices.ContainsFunc(allow, func(r rule) bool {
-		return slices.ContainsFunc(gives, func(g Role) bool { return r.matches(g, channel) })
+		implied := role == Viewer && (r.role == Operator || r.role == Admin)
+		return implied || r.matches(role, channel)
 	})
 }
 
 func (n Need) met(allow, deny []rule, channel string) bool {
-	has := func(r Role) bool { return holds(allow, deny, r, channel) }
+	has := func(role Role) bool {
+		if !n.AnyChannel {
+			return holds(allow, deny, role, channel)
+		}
+
+		// Taken as a name, an allowed pattern is denied only by a pattern that covers all of it.
+		return slices.ContainsFunc(allow, func(r rule) bool { return holds(allow, deny, role, r.channel) })
+	}
+
 	if len(n.Any) > 0 && !slices.ContainsFunc(n.Any, has) {
 		return false
 	}

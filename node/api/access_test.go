@@ -236,6 +236,9 @@ func matrixOf(routes []route) string {
 			case gives(role), gives(access.Viewer) && (role == access.Operator || role == access.Admin):
 				mark = "x"
 			}
+			if mark == "x" && role == access.Operator && isClusterWide(r) {
+				mark = "all"
+			}
 			b.WriteString(strings.TrimRight(" "+mark, " ") + " |")
 		}
 		b.WriteByte('\n')

@@ -142,3 +142,23 @@ func (c *caller) visibleSources() access.Sources {
 func (a *backend) mayConsume(r *http.Request, channel string) bool {
 	return a.deps.Access.Allow(callerOf(r.Context()).Actor, needConsumer, channel) == nil
 }
+
+// mayOperate returns an error unless the actor is an operator of all the channels. "" stands for the whole cluster.
+func (a *backend) mayOperate(actor access.Actor, channels ...string) error {
+	for _, channel := range channels {
+		if err := a.deps.Access.Allow(actor, needOperator, channel); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// requireOperator rejects and audits an action unless its caller is an operator of all the channels. The node that carries out
+// the action checks again (package peerauth), but by then a part of the request may be done.
+func (a *backend) requireOperator(ctx context.Context, action audit.Action, channels ...string) *problem {
+	if err := a.mayOperate(callerOf(ctx).Actor, channels...); err != nil {
+		a.deps.Audit.Reject(ctx, action, "forbidden")
+		return notAllowed(err)
+	}
+	return nil
+}

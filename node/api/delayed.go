@@ -33,7 +33,7 @@ func (a delayedAPI) list(r *http.Request) (apitype.DelayedPage, *problem) {
 	defer cancel()
 
 	query := r.URL.Query()
-	selection, badSelector := a.selectionOf(apitype.DelayedSelector{
+	selection, badSelector := a.selectionOf(apitype.PendingSelector{
 		Type:  query.Get("type"),
 		Since: query.Get("since"),
 		Until: query.Get("until"),
@@ -80,7 +80,7 @@ func (a *backend) emittersOf(ch fsm.ChannelInfo) []fsm.EmitterInfo {
 }
 
 // selectionOf checks a selector by the rules for dead letters.
-func (a delayedAPI) selectionOf(in apitype.DelayedSelector) (pending.Selection, *problem) {
+func (a *backend) selectionOf(in apitype.PendingSelector) (pending.Selection, *problem) {
 	s, prob := a.parseSelector(apitype.Selector{Type: in.Type, Since: in.Since, Until: in.Until})
 	return pending.Selection{Type: s.Job.Type, Since: s.Job.Since, Until: s.Job.Until}, prob
 }
@@ -144,6 +144,9 @@ func (a delayedAPI) targetOf(ctx context.Context, r *http.Request, in body[apity
 	if !wellFormed || !exists || id.Seq <= e.StartSeq || id.Seq >= e.NextSeq {
 		return nil, a.reject(ctx, action, newProblem(http.StatusNotFound, apitype.KindNotFound, "no such delayed event",
 			fmt.Sprintf("%.64q is not the id of a delayed event; penstock delayed list prints the ids", r.PathValue("id"))).notCommitted())
+	}
+	if prob := a.requireOperator(ctx, action, e.Channel); prob != nil {
+		return nil, prob
 	}
 	return &delayedTarget{emitter: e, seq: id.Seq, action: action}, nil
 }
@@ -230,7 +233,7 @@ func (a delayedAPI) cancelSelected(r *http.Request, in body[apitype.CancelSelect
 	var result pending.BulkResult
 	takeStep := func() (detail string, err error) {
 		result, err = a.deps.Pending.CancelSelected(ctx, &e, step)
-		return fmt.Sprintf("%s cancelled (%s)", humanize.Count(result.Cancelled, "event"), selectorText(req.DelayedSelector)), err
+		return fmt.Sprintf("%s cancelled (%s)", humanize.Count(result.Cancelled, "event"), selectorText(req.PendingSelector)), err
 	}
 	if req.DryRun {
 		if _, err := takeStep(); err != nil {
@@ -256,7 +259,7 @@ func (a delayedAPI) stepOf(req apitype.CancelSelectedRequest) (pending.Bulk, *pr
 	if strings.TrimSpace(req.Reason) == "" && !req.DryRun {
 		return pending.Bulk{}, missingCancelReason()
 	}
-	selection, prob := a.selectionOf(req.DelayedSelector)
+	selection, prob := a.selectionOf(req.PendingSelector)
 	if prob != nil {
 		return pending.Bulk{}, prob
 	}
@@ -272,7 +275,7 @@ func (a delayedAPI) stepOf(req apitype.CancelSelectedRequest) (pending.Bulk, *pr
 }
 
 // selectorText describes a selector for the audit trail.
-func selectorText(s apitype.DelayedSelector) string {
+func selectorText(s apitype.PendingSelector) string {
 	var parts []string
 	for _, field := range [][2]string{{"type", s.Type}, {"since", s.Since}, {"until", s.Until}} {
 		if field[1] != "" {
@@ -291,7 +294,7 @@ func (a channelAPI) movedEvents(have fsm.ChannelInfo, want *spec.Channel) (warni
 		}
 		if info, _ := a.deps.Machine.EmitterNamed(have.Index, e.Name); info.Pending > 0 {
 			warnings = append(warnings, fmt.Sprintf("emitter %s: the change of delay or deliver_at reschedules up to %s; "+
-				"those whose new time has passed are sent at once", e.Name, humanize.Count(info.Pending, "waiting event")))
+				"those whose new time has passed are due at once", e.Name, humanize.Count(info.Pending, "waiting event")))
 		}
 	}
 	return warnings

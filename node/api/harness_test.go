@@ -94,6 +94,7 @@ func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*limits)) *surface {
 		Reader:   logread.New(b.Log, b.Machine, 1<<20),
 		Cluster:  b,
 		Control:  func(delivery.EmitterRef) *emit.Control { return nil },
+		SentUpTo: func(*fsm.EmitterInfo) (uint64, bool) { return 0, false },
 		Outdated: func(*fsm.EmitterInfo) bool { return false },
 		Logger:   log,
 	})

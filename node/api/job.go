@@ -134,7 +134,7 @@ func (a jobAPI) controlRoute(verb string, state command.JobState) route {
 	action := "job." + verb
 	return route{
 		pattern: "POST /v1/jobs/{id}/" + verb,
-		need:    needOperator,
+		need:    needSomeOperator,
 		query:   q("timeout"),
 		body:    maxSmallBody,
 		change:  true,
@@ -163,6 +163,9 @@ func (a jobAPI) control(r *http.Request, in body[apitype.ReasonRequest], actionN
 	j, prob := a.find(r.PathValue("id"))
 	if prob != nil {
 		return apitype.JobState{}, a.reject(ctx, action, prob)
+	}
+	if prob := a.requireOperator(ctx, action, a.deps.Machine.JobChannels(j.JobStart)...); prob != nil {
+		return apitype.JobState{}, prob
 	}
 
 	response := apitype.JobState{ID: j.Name(), State: state.String()}

@@ -40,6 +40,9 @@ func (a jobAPI) start(r *http.Request, in body[apitype.JobRequest]) (startRespon
 	if prob := cmp.Or(prob, checkReason(req.Reason, maxReason)); prob != nil {
 		return startResponse{}, reject(prob)
 	}
+	if prob := a.requireOperator(ctx, action, req.Channel); prob != nil {
+		return startResponse{}, prob
+	}
 
 	if prob := a.readIndex(ctx); prob != nil {
 		return startResponse{}, prob

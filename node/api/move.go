@@ -59,10 +59,15 @@ func (a jobAPI) move(r *http.Request, in body[apitype.MoveRequest]) (apitype.Job
 	return a.response(&j), nil
 }
 
-// mayMove checks the roles that a caller needs in addition to operator. Returning events to their sources needs none,
-// because they reach nobody new. A caller who chooses a destination must be allowed to read the events and to write there.
+// mayMove checks a caller's roles for a move. Returning events to their sources needs only operator at both ends, because they
+// reach nobody new. A caller who chooses a destination must also be allowed to read the events, and to write there.
 // The worker role is not enough to read a queue with a transform, because workers see only its result.
 func (a *backend) mayMove(actor access.Actor, from fsm.EmitterInfo, destination string) error {
+	move := command.JobStart{EmitterRef: from.EmitterRef, Move: true, Destination: destination}
+	if err := a.mayOperate(actor, a.deps.Machine.JobChannels(move)...); err != nil {
+		return err
+	}
+
 	to, exists := a.deps.Machine.Queue(destination)
 	if !exists || from.Spec.Queue == nil { // the plan rejects a wrong name
 		return nil

@@ -1,56 +1,201 @@
 package api
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
 	"net/http"
-	"strconv"
 	"strings"
 
 	"penstock/client/apitype"
+	"penstock/cluster/peer"
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/humanize"
 	"penstock/node/audit"
+	"penstock/node/dispatch/pending"
 )
 
 const actionPurge = "emitter.purge"
 
-func (a statusAPI) purgeQueue(r *http.Request, in body[apitype.ReasonRequest]) (apitype.Purged, *problem) {
+// purgeCursorFormat holds the first and the last sequence number that remain, and the stamps of since and until. Those may be
+// ages, which would otherwise select other events than the operator has counted. It ends with a checksum of the selection, so
+// that a client which forgets to send the selection again doesn't purge everything.
+const purgeCursorFormat = "%d.%d.%d.%d.%x"
+
+func selectorChecksum(s apitype.PendingSelector) uint32 {
+	return crc32.ChecksumIEEE([]byte(selectorText(s)))
+}
+
+// purgeEmitter takes one step of a purge. Without a selection, there is only one.
+func (a statusAPI) purgeEmitter(r *http.Request, in body[apitype.PurgeRequest]) (apitype.Purged, *problem) {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
 
-	e, action, prob := a.emitterOfAction(ctx, r, in, actionPurge)
+	req, prob := in.decode()
+	step, invalid := a.purgeStepOf(req)
+	e, action, prob := a.emitterOfReason(ctx, r, req.Reason, cmp.Or(prob, invalid), actionPurge)
+	if prob != nil {
+		return apitype.Purged{}, prob
+	}
+	if req.Cursor == "" || step.Last >= e.NextSeq {
+		step.Last = e.NextSeq - 1
+	}
+
+	result := pending.PurgeResult{Next: step.Last + 1}
+	switch {
+	case req.PendingSelector != apitype.PendingSelector{}:
+		result, prob = a.purgeSelected(ctx, action, e, step, selectorText(req.PendingSelector))
+	case req.DryRun:
+		result.Discarded = a.pendingUpTo(e, step.Last)
+	default:
+		result.PurgeCounts, prob = a.purgeAll(ctx, action, e, step.Last)
+		if result.Kept > 0 && e.Paused {
+			// The owner may know that the last batch was never sent. If it can't be asked, the events are reported as kept.
+			rest, _ := a.purgeSelected(ctx, action, e, step, "the last batch")
+			result.Discarded += rest.Discarded
+			result.Kept -= min(result.Kept, rest.Discarded)
+		}
+	}
 	if prob != nil {
 		return apitype.Purged{}, prob
 	}
 
-	switch {
-	case strings.TrimSpace(action.Reason) == "":
-		return apitype.Purged{}, a.reject(ctx, action, badRequest("reason: is required, because a purge discards events").notCommitted())
-	case e.Spec.Queue == nil:
-		return apitype.Purged{}, a.reject(ctx, action, newProblem(http.StatusConflict, apitype.KindConflict, "not purged", "only a queue can be purged").notCommitted())
+	cursorAt := func(first uint64) string {
+		return fmt.Sprintf(purgeCursorFormat, first, step.Last, step.Selection.Since, step.Selection.Until, selectorChecksum(req.PendingSelector))
 	}
-
-	return a.purge(ctx, action, e)
+	out := apitype.Purged{
+		Discarded: result.Discarded,
+		Kept:      result.Kept,
+		Start:     cursorAt(0),
+		Warnings:  a.leftByPurge(e, req.Type),
+	}
+	if result.Next <= step.Last {
+		out.Next = cursorAt(result.Next)
+	}
+	return out, nil
 }
 
-// purge discards the pending events of a queue. e must come from a linearizable read.
-func (a *backend) purge(ctx context.Context, action audit.Action, e fsm.EmitterInfo) (out apitype.Purged, prob *problem) {
+// purgeStepOf checks the request for a step.
+func (a statusAPI) purgeStepOf(req apitype.PurgeRequest) (pending.Bulk, *problem) {
+	if strings.TrimSpace(req.Reason) == "" && !req.DryRun {
+		return pending.Bulk{}, badRequest("reason: is required, because a purge discards events").notCommitted()
+	}
+
+	selection, prob := a.selectionOf(req.PendingSelector)
+	step := pending.Bulk{Selection: selection, DryRun: req.DryRun}
+	if selection.Until != 0 && selection.Since > selection.Until {
+		return step, badRequest("since: must be earlier than until").notCommitted()
+	}
+	if prob != nil || req.Cursor == "" {
+		return step, prob
+	}
+
+	var checksum uint32
+	_, err := fmt.Sscanf(req.Cursor, purgeCursorFormat, &step.First, &step.Last, &step.Selection.Since, &step.Selection.Until, &checksum)
+	if err != nil || checksum != selectorChecksum(req.PendingSelector) {
+		return step, badRequest(fmt.Sprintf("cursor %.64q: want the value of next or start from an earlier step with the same selection", req.Cursor)).notCommitted()
+	}
+	return step, nil
+}
+
+// pendingUpTo counts the pending events up to last. It subtracts the later ones, of which there are few.
+func (a statusAPI) pendingUpTo(e fsm.EmitterInfo, last uint64) uint64 {
+	n := e.Pending
+	for {
+		later, ok := a.deps.Machine.PendingRange(e.EmitterRef, last+1, e.NextSeq-1)
+		if !ok {
+			return n
+		}
+		n -= min(n, later.Last-later.First+1)
+		last = later.Last
+	}
+}
+
+// purgeAll discards the pending events up to last. It needs no owner. e must come from a linearizable read.
+func (a *backend) purgeAll(ctx context.Context, action audit.Action, e fsm.EmitterInfo, last uint64) (counts command.PurgeCounts, prob *problem) {
 	if e.Pending == 0 {
-		return out, nil
+		return counts, nil
 	}
 
 	err := a.deps.Audit.Do(ctx, action, func([16]byte) (string, string) {
 		var result command.PlainResult
-		result, prob = a.commitPlain(ctx, command.Purge{EmitterRef: e.EmitterRef, Last: e.CutSeq})
+		result, prob = a.commitPlain(ctx, command.Purge{EmitterRef: e.EmitterRef, Last: last})
 		if prob == nil && result.Status != command.OK {
-			prob = noSuchEmitter("the queue was removed during the request")
+			prob = noSuchEmitter("the emitter was removed during the request")
 		}
-		out.Discarded, _ = strconv.ParseUint(result.Message, 10, 64)
-		return outcomeOf(prob, "discarded "+humanize.Count(out.Discarded, "event"))
+		counts = command.PurgeCountsOf(result)
+		return outcomeOf(prob, purgeDetail(counts))
 	})
 	if err != nil {
-		return out, a.actionProblem(err)
+		return counts, a.actionProblem(err)
 	}
-	return out, prob
+	return counts, prob
+}
+
+// purgeSelected has the owner take one step. selection describes the step's selection for the audit trail.
+func (a statusAPI) purgeSelected(ctx context.Context, action audit.Action, e fsm.EmitterInfo, step pending.Bulk, selection string) (pending.PurgeResult, *problem) {
+	if step.DryRun {
+		result, err := a.deps.Pending.PurgeSelected(ctx, &e, step)
+		return result, purgeProblem(err)
+	}
+	if !e.Paused {
+		return pending.PurgeResult{}, a.reject(ctx, action, newProblem(http.StatusConflict, apitype.KindConflict, "not purged",
+			"a purge with a selection needs a paused emitter; run penstock emitter pause "+e.Channel+"/"+e.Emitter).notCommitted())
+	}
+
+	var result pending.PurgeResult
+	var stepErr error
+	err := a.deps.Audit.Do(ctx, action, func([16]byte) (string, string) {
+		if result, stepErr = a.deps.Pending.PurgeSelected(ctx, &e, step); stepErr != nil {
+			return fsm.AuditUnknown, stepErr.Error() + " (" + selection + ")"
+		}
+		return fsm.AuditSuccess, purgeDetail(result.PurgeCounts) + " (" + selection + ")"
+	})
+	if err != nil {
+		return result, a.actionProblem(err)
+	}
+	return result, purgeProblem(stepErr)
+}
+
+// purgeProblem returns the problem for the error of a step, or nil. Some events may be discarded despite the error.
+func purgeProblem(err error) *problem {
+	switch {
+	case errors.Is(err, peer.ErrForbidden):
+		return notAllowed(err)
+	case err != nil:
+		return ownerProblem("the purge is not finished, and is safe to run again: " + err.Error())
+	}
+	return nil
+}
+
+func purgeDetail(counts command.PurgeCounts) string {
+	detail := "discarded " + humanize.Count(counts.Discarded, "event")
+	if counts.Kept > 0 {
+		detail += ", and kept " + humanize.Number(counts.Kept)
+	}
+	return detail
+}
+
+// leftByPurge warns of the emitter's dead letters and jobs, which may still reach its destination after a purge.
+func (a statusAPI) leftByPurge(e fsm.EmitterInfo, eventType string) (warnings []string) {
+	selection := e.Channel + "/" + e.Emitter
+	if eventType != "" {
+		selection += " --type " + humanize.Shell(eventType)
+	}
+
+	if letters, _, _ := a.deps.Machine.DeadLetterPage(fsm.LetterQuery{Channel: e.Channel, Emitter: e.Emitter, Limit: 1}); len(letters) > 0 {
+		warnings = append(warnings, "a purge leaves the emitter's dead letters alone, and they may still be replayed; list them with `penstock dlq list "+selection+
+			"`, and drop them with `penstock dlq discard "+selection+" --reason REASON`")
+	}
+
+	for _, j := range a.deps.Machine.Jobs() {
+		movesHere := e.Spec.Queue != nil && j.Destination == e.Spec.Queue.Name
+		if !j.State.Final() && (j.EmitterRef == e.EmitterRef || j.TargetRef() == e.EmitterRef || movesHere) {
+			warnings = append(warnings, "a purge leaves the emitter's job alone; stop it with `penstock job cancel "+j.Name()+"`")
+		}
+	}
+	return warnings
 }

@@ -17,6 +17,7 @@ import (
 	"penstock/dlq"
 	"penstock/emit/replay"
 	"penstock/node/access"
+	"penstock/node/audit"
 	"penstock/node/dispatch/deadletter"
 )
 
@@ -49,7 +50,7 @@ func (a deadLetterAPI) replay(r *http.Request, in body[apitype.ActionRequest]) (
 	}
 
 	var warnings []string
-	out, prob := a.resolve(r, func(ctx context.Context) (deadletter.Result, error) {
+	out, prob := a.resolve(r, action, func(ctx context.Context) (deadletter.Result, error) {
 		warnings = a.lateLetters(req.IDs)
 		return a.deps.DeadLetters.Replay(ctx, action, deadletter.ReplayOptions{
 			Force:           req.Force,
@@ -87,16 +88,19 @@ func (a deadLetterAPI) discard(r *http.Request, in body[apitype.ActionRequest]) 
 	if prob != nil {
 		return apitype.ActionResult{}, a.reject(r.Context(), action, prob)
 	}
-	return a.resolve(r, func(ctx context.Context) (deadletter.Result, error) { return a.deps.DeadLetters.Discard(ctx, action) })
+	return a.resolve(r, action, func(ctx context.Context) (deadletter.Result, error) { return a.deps.DeadLetters.Discard(ctx, action) })
 }
 
 // resolve runs a replay or discard. It catches up first, because the operator may have the ids from another node.
-func (a deadLetterAPI) resolve(r *http.Request, do func(context.Context) (deadletter.Result, error)) (apitype.ActionResult, *problem) {
+func (a deadLetterAPI) resolve(r *http.Request, action audit.Action, do func(context.Context) (deadletter.Result, error)) (apitype.ActionResult, *problem) {
 	timeout, _ := timeoutOf(r, maxReplayWait) // already validated by the guard
 	ctx, cancel := context.WithTimeout(r.Context(), timeout)
 	defer cancel()
 
 	if prob := a.readIndex(ctx); prob != nil {
+		return apitype.ActionResult{}, prob
+	}
+	if prob := a.requireOperator(ctx, action, a.deps.DeadLetters.ChannelsOf(action.Targets)...); prob != nil {
 		return apitype.ActionResult{}, prob
 	}
 
@@ -183,7 +187,7 @@ func (a deadLetterAPI) exportFromOwners(ctx context.Context, w io.Writer, s dead
 		}
 
 		for _, owner := range slices.Sorted(maps.Keys(byOwner)) {
-			n, err := a.deps.DeadLetters.Export(ctx, w, owner, byOwner[owner])
+			n, err := a.deps.DeadLetters.Export(ctx, w, owner, s.Channel, byOwner[owner])
 			total += n
 			if err != nil {
 				return total, err

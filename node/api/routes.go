@@ -21,7 +21,7 @@ import (
 // route declares an endpoint and the checks that run before its handler.
 type route struct {
 	pattern string
-	// need is the required role, on the pattern's channel if it has one. The zero value is public.
+	// need is the required role, on the pattern's channel if it has one, and otherwise on all. The zero value is public.
 	need access.Need
 
 	// query lists the allowed parameters. If it is nil, the query is not checked.
@@ -59,6 +59,9 @@ var (
 	needExporter        = access.Need{Any: []access.Role{access.Operator}, Also: []access.Role{access.Consumer}} // dead letters with payload
 	needBackupTaker     = access.Need{Any: []access.Role{access.Admin}, Also: []access.Role{access.Consumer}}    // of every channel
 	needRestorer        = access.Need{Any: []access.Role{access.Admin}, Also: []access.Role{access.Producer}}    // a restore writes events
+
+	// needSomeOperator is for a route without a channel in its path. Its handler finds the channels, and calls requireOperator.
+	needSomeOperator = access.Need{Any: []access.Role{access.Operator}, AnyChannel: true}
 )
 
 const (
@@ -271,7 +274,7 @@ func (a *API) table() []route {
 		},
 		{
 			pattern: "POST /v1/delayed/{id}/send",
-			need:    needOperator,
+			need:    needSomeOperator,
 			query:   q("timeout"),
 			body:    maxSmallBody,
 			change:  true,
@@ -280,7 +283,7 @@ func (a *API) table() []route {
 		},
 		{
 			pattern: "POST /v1/delayed/{id}/cancel",
-			need:    needOperator,
+			need:    needSomeOperator,
 			query:   q("timeout"),
 			body:    maxSmallBody,
 			change:  true,
@@ -297,7 +300,7 @@ func (a *API) table() []route {
 			handle:  typedBody(delayed.cancelSelected),
 		},
 
-		{pattern: "GET /v1/status", need: needViewer, query: q("top"), handle: a.paged(typed(status.status))},
+		{pattern: "GET /v1/status", need: needViewer, query: q("top", "channel"), handle: a.paged(typed(status.status))},
 		{pattern: "GET /v1/history", need: needViewer, query: q("channel", "emitter", "last"), handle: a.paged(typed(status.history))},
 		{pattern: "GET /v1/emitters", need: needViewer, query: q("channel"), handle: a.paged(listed(status.emitters))},
 		{pattern: "GET /v1/emitters/{channel}/{emitter}", need: needViewer, query: q("only_failed"), handle: a.paged(typed(status.emitter))},
@@ -326,7 +329,7 @@ func (a *API) table() []route {
 			body:    maxSmallBody,
 			change:  true,
 			action:  actionPurge,
-			handle:  typedBody(status.purgeQueue),
+			handle:  typedBody(status.purgeEmitter),
 		},
 
 		{pattern: "GET /v1/cluster", need: needViewer, query: q(), handle: typed(nodes.clusterStatus)},
@@ -438,7 +441,7 @@ func (a *API) table() []route {
 
 		{
 			pattern: "POST /v1/dlq/replay",
-			need:    needOperator,
+			need:    needSomeOperator,
 			query:   q("timeout"),
 			body:    maxSmallBody,
 			change:  true,
@@ -447,7 +450,7 @@ func (a *API) table() []route {
 		},
 		{
 			pattern: "POST /v1/dlq/discard",
-			need:    needOperator,
+			need:    needSomeOperator,
 			query:   q("timeout"),
 			body:    maxSmallBody,
 			change:  true,
@@ -456,7 +459,7 @@ func (a *API) table() []route {
 		},
 		{
 			pattern: "POST /v1/dlq/discard/selected",
-			need:    needOperator,
+			need:    needSomeOperator,
 			query:   q("timeout"),
 			body:    maxSmallBody,
 			change:  true,
@@ -483,7 +486,7 @@ func (a *API) table() []route {
 		{pattern: "GET /v1/jobs/{id}", need: needViewer, query: q("stale"), handle: a.paged(typed(jobs.get))},
 		{
 			pattern: "POST /v1/jobs",
-			need:    needOperator,
+			need:    needSomeOperator,
 			query:   q("timeout"),
 			body:    maxSmallBody,
 			change:  true,

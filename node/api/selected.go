@@ -88,7 +88,13 @@ func (a deadLetterAPI) discardSelected(r *http.Request, in body[apitype.DiscardR
 		}
 		return a.reject(ctx, action, prob)
 	}
-	if prob := cmp.Or(prob, invalid, checkDiscard(req)); prob != nil {
+	if prob != nil {
+		return apitype.Discarded{}, reject(prob)
+	}
+	if prob := a.requireOperator(ctx, action, req.Channel); prob != nil {
+		return apitype.Discarded{}, prob
+	}
+	if prob := cmp.Or(invalid, checkDiscard(req)); prob != nil {
 		return apitype.Discarded{}, reject(prob)
 	}
 

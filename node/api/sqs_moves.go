@@ -16,7 +16,7 @@ import (
 func (c *sqsCall) StartMove(ctx context.Context, q sqs.Queue, destination string, interval time.Duration) (string, error) {
 	action := c.action(actionMove, q.Channel.Name+"/"+q.Emitter.Name)
 	from, _ := c.deps.Machine.Emitter(q.Ref) // the plan rejects a deleted queue
-	ctx, err := c.granted(ctx, needOperator, "")
+	ctx, err := c.granted(ctx, needOperator, q.Channel.Name)
 	if err != nil {
 		c.auditForbidden(ctx, action)
 		return "", err
@@ -44,7 +44,7 @@ func (c *sqsCall) MovesOf(q sqs.Queue) (all []sqs.Move) {
 func (c *sqsCall) CancelMove(ctx context.Context, handle string) (moved uint64, err error) {
 	jobs := jobAPI{c.backend}
 	action := c.action("job.cancel", handle)
-	ctx, err = c.granted(ctx, needOperator, "")
+	ctx, err = c.granted(ctx, needSomeOperator, "")
 	if err != nil {
 		c.auditForbidden(ctx, action)
 		return 0, err
@@ -56,6 +56,10 @@ func (c *sqsCall) CancelMove(ctx context.Context, handle string) (moved uint64, 
 	j, prob := jobs.find(handle)
 	if prob != nil || !j.Move || j.State.Final() {
 		return 0, sqs.NoResource.Errorf("TaskHandle: no running task has this handle")
+	}
+	if err := c.mayOperate(c.actor, c.deps.Machine.JobChannels(j.JobStart)...); err != nil {
+		c.auditForbidden(ctx, action)
+		return 0, c.denied(err)
 	}
 
 	prob = c.audited(ctx, action, "", func() *problem { return jobs.commit(ctx, command.JobControl{ID: j.ID, State: command.JobCancelled}) })

@@ -78,8 +78,8 @@ func (c *sqsCall) lacks(use sqs.Use, queue, channel string) string {
 		return "producer for the queue's channel"
 	case use == sqs.ToWork && !has(needWorker, queue):
 		return "worker:" + queue
-	case use == sqs.ToPurge && !has(needOperatorOrAdmin, ""):
-		return "operator or admin"
+	case use == sqs.ToPurge && !has(needOperatorOrAdmin, channel):
+		return "admin, or operator for the queue's channel"
 	case use == sqs.ToDescribe && !has(needWorker, queue) && !has(needProducerOrViewer, channel):
 		return "worker:" + queue + ", viewer, or producer for the queue's channel"
 	}
@@ -209,7 +209,7 @@ func (c *sqsCall) changeError(prob *problem) error {
 
 // Purge implements sqs.Messages.
 func (c *sqsCall) Purge(ctx context.Context, q sqs.Queue) error {
-	ctx, err := c.granted(ctx, needOperatorOrAdmin, "")
+	ctx, err := c.granted(ctx, needOperatorOrAdmin, q.Channel.Name)
 	if err != nil {
 		return err
 	}
@@ -217,6 +217,6 @@ func (c *sqsCall) Purge(ctx context.Context, q sqs.Queue) error {
 	e, _ := c.deps.Machine.Emitter(q.Ref) // a deleted queue has nothing pending
 	action := c.action(actionPurge, e.Channel+"/"+e.Emitter)
 	action.Routine = q.Temporary()
-	_, prob := c.purge(ctx, action, e)
+	_, prob := c.purgeAll(ctx, action, e, e.CutSeq)
 	return c.actionError(prob)
 }

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"penstock/client/apitype"
@@ -69,10 +70,14 @@ func (a statusAPI) status(r *http.Request) (apitype.Status, *problem) {
 	if prob != nil {
 		return apitype.Status{}, prob
 	}
+	pattern := r.URL.Query().Get("channel")
+	if len(pattern) > maxTarget || strings.Contains(strings.TrimSuffix(pattern, "*"), "*") {
+		return apitype.Status{}, badRequest(fmt.Sprintf("channel %.64q: want a name, or a prefix followed by *, of at most %d bytes", pattern, maxTarget))
+	}
 
 	ctx, cancel := a.begin(r)
 	defer cancel()
-	out, err := a.deps.Diagnosis.Status(ctx, top, a.consumerOf(r))
+	out, err := a.deps.Diagnosis.Status(ctx, pattern, top, a.consumerOf(r))
 	return out, readProblemOrNil(err)
 }
 

@@ -109,7 +109,7 @@ func (v *visit) resendAction(channel, emitter string, at apitype.Position) actio
 	return action{
 		Label:   "Send again…",
 		Confirm: "Send it to " + emitter,
-		Denied:  v.Needs("operator", ""),
+		Denied:  v.Needs("operator", channel),
 		Help:    emitter + " will receive this event again with the same id, so a destination that deduplicates will ignore it.",
 		URL:     link("resend", "channel", channel, "emitter", emitter, "position", at.String(), "back", eventPage(channel, at)),
 		Command: command("replay", channel+"/"+emitter, "--id", at.String(), "--wait"),

@@ -25,14 +25,14 @@ func (v *visit) nextDelayed(e apitype.Emitter) (rows []delayedRow) {
 
 	next, _ := v.api.Delayed(v.ctx, e.Channel, client.DelayedFilter{Emitter: e.Name, Limit: shownDelayed})
 	for _, d := range next {
-		rows = append(rows, delayedRow{d, v.delayedActions(d.ID)})
+		rows = append(rows, delayedRow{d, v.delayedActions(e.Channel, d.ID)})
 	}
 	return rows
 }
 
 // delayedActions returns buttons that lead back to this page.
-func (v *visit) delayedActions(id string) []action {
-	denied := v.Needs("operator", "")
+func (v *visit) delayedActions(channel, id string) []action {
+	denied := v.Needs("operator", channel)
 	return []action{
 		{
 			Label:   "Send now",

@@ -98,10 +98,11 @@ func (v *visit) emitter() error {
 		},
 	}
 
-	verbs := []string{"test", "retry", pauseVerb(e.Ledger.Paused)}
+	verbs := []string{pauseVerb(e.Ledger.Paused), "purge"}
 	if e.Kind == spec.KindQueue {
-		verbs = append(verbs[1:], "move", "purge")
+		verbs = slices.Insert(verbs, 1, "move")
 	} else {
+		view.Actions = append(view.Actions, v.emitterAction("test", e.Channel, e.Name))
 		view.Charts[0] = newChart("Events and attempts per second", h, rateAxis, delivered, failedAttempts, failed)
 		view.Charts = slices.Insert(view.Charts, 1, newChart("Response time", h, timeAxis, responded))
 	}
@@ -109,6 +110,7 @@ func (v *visit) emitter() error {
 		verbs = append(verbs, "drain")
 	}
 
+	view.Actions = append(view.Actions, v.retryAction(e.Channel, e.Name, e.Ledger.Parked > 0))
 	for _, verb := range verbs {
 		view.Actions = append(view.Actions, v.emitterAction(verb, e.Channel, e.Name))
 	}
@@ -183,9 +185,9 @@ var emitterActions = map[string]action{
 	"purge": {
 		Label:   "Purge…",
 		Class:   "dead",
-		Confirm: "Purge this queue",
+		Confirm: "Purge this emitter",
 		Reason:  true,
-		Help:    "Discards all waiting, leased and delayed events. Dead letters are kept.",
+		Help:    "Discards all pending events, including parked and delayed ones. Dead letters and jobs are kept.",
 	},
 	"drain": {
 		Label:   "Drain…",
@@ -201,10 +203,13 @@ func (v *visit) emitterAction(verb, channel, name string) action {
 	a := emitterActions[verb]
 	a.URL = link("emitter", "channel", channel, "name", name, "do", verb, "back", v.With())
 	a.Command = command("emitter", verb, channel+"/"+name)
-	a.Denied = v.Needs("operator", "")
+	a.Denied = v.Needs("operator", channel)
 
 	if verb == "purge" {
 		a.Command += " --reason REASON"
+		if v.Caller.Has("admin", "") {
+			a.Denied = ""
+		}
 	}
 	if verb == "move" {
 		// Omit the way back, because a move leads to the page of its job.
@@ -215,6 +220,18 @@ func (v *visit) emitterAction(verb, channel, name string) action {
 		a.URL = link("emitter", "channel", channel, "name", name, "do", verb)
 		a.Command = applyCommand(channel)
 		a.Denied = v.Needs("admin", "")
+	}
+	return a
+}
+
+// retryAction returns the button for a retry. Like the command line, it asks first if events are parked, because their
+// destination may have rejected them.
+func (v *visit) retryAction(channel, name string, hasParked bool) action {
+	a := v.emitterAction("retry", channel, name)
+	if hasParked {
+		a.Label += "…"
+		a.Confirm = "Resend the parked events"
+		a.URL += "&confirmed=1"
 	}
 	return a
 }
@@ -245,9 +262,7 @@ func (v *visit) controlEmitter() (err error) {
 		n.Title = "Started moving the events of " + n.Title
 		page = link("job", "id", task.ID)
 	case "purge":
-		var purged apitype.Purged
-		purged, err = v.api.PurgeQueue(v.ctx, channel, name, v.field("reason"))
-		n.Title = "Discarded " + humanize.Count(purged.Discarded, "event") + " of " + n.Title
+		n, err = v.purgeEmitter(channel, name)
 	case "drain":
 		n.Title += " is draining"
 		page = channelPage(channel)
@@ -296,7 +311,38 @@ func (v *visit) testEmitter(channel, name string) (notice, error) {
 	return n, err
 }
 
+func (v *visit) purgeEmitter(channel, name string) (notice, error) {
+	purged, err := v.api.Purge(v.ctx, channel, name, apitype.PurgeRequest{Reason: v.field("reason")})
+	n := notice{Title: "Discarded " + humanize.Count(purged.Discarded, "event") + " of " + channel + " / " + name}
+
+	if purged.Kept > 0 {
+		n.Text = "The purge kept " + humanize.Count(purged.Kept, "event") + " in a batch that also has newer events and may have been sent. "
+	}
+	for _, warning := range purged.Warnings {
+		n.Text += capital(humanize.Sentence(warning)) + " "
+	}
+	if n.Text != "" {
+		n.Tone = "warn"
+	}
+	return n, err
+}
+
 func (v *visit) retryEmitter(channel, name string) (notice, error) {
+	// Events may have been parked since the page was shown. A caller without the role goes on to be rejected and audited.
+	if v.Param("confirmed") == "" && v.Caller.Has("operator", channel) {
+		e, err := v.api.Emitter(v.ctx, channel, name)
+		if err != nil {
+			return notice{}, err
+		}
+		if parked := e.Ledger.Parked; parked > 0 {
+			return notice{
+				Title: "Nothing was retried",
+				Tone:  "warn",
+				Text:  "A retry would resend " + humanize.Count(parked, "parked event") + ". Confirm that with Retry now on the emitter's page.",
+			}, nil
+		}
+	}
+
 	result, err := v.api.RetryEmitter(v.ctx, channel, name, "")
 	n := notice{Title: channel + " / " + name + " is retrying now", Tone: "pending"}
 	if result.Probe {

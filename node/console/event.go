@@ -111,12 +111,12 @@ func (v *visit) event() error {
 func (v *visit) story(e apitype.Event, d apitype.Delivery) story {
 	s := story{Delivery: d, EmitterURL: emitterPage(e.Channel, d.Emitter), Steps: v.timeline(e.ExplainedEvent, d)}
 	if d.DeadLetterID != "" {
-		s.Replay = new(v.tryAction("Replay to "+d.Emitter, d.DeadLetterID, d.State, v.With()))
+		s.Replay = new(v.tryAction("Replay to "+d.Emitter, e.Channel, d.DeadLetterID, d.State, v.With()))
 	} else if e.Readable && slices.Contains([]string{"delivered", "discarded", "resolved"}, d.State) {
 		s.Replay = new(v.resendAction(e.Channel, d.Emitter, e.Position))
 	}
 	if d.DelayedID != "" {
-		s.WhileDelayed = v.delayedActions(d.DelayedID)
+		s.WhileDelayed = v.delayedActions(e.Channel, d.DelayedID)
 	}
 	return s
 }

@@ -90,7 +90,7 @@ func (v *visit) Needs(role, channel string) string {
 		return ""
 	case v.Caller.OpenNode:
 		return "Requires a browser on the node's own machine, because the node has no tokens."
-	case role != "producer" && role != "consumer":
+	case role == "admin", role == "operator" && channel == "":
 		return "Requires the " + role + " role."
 	}
 	return "Requires the " + role + ":" + cmp.Or(channel, "*") + " role."

@@ -47,7 +47,7 @@ func (v *visit) job() error {
 
 	view := jobView{Job: j}
 	if j.State == "running" || j.State == "paused" {
-		view.Actions = []action{v.jobAction(pauseVerb(j.State == "paused"), j.ID), v.jobAction("cancel", j.ID)}
+		view.Actions = []action{v.jobAction(pauseVerb(j.State == "paused"), j), v.jobAction("cancel", j)}
 		v.Live.Every = fastRefresh
 	}
 
@@ -67,11 +67,11 @@ var jobActions = map[string]action{
 	"cancel": {Label: "Cancel", Help: "Ends the job. Events that have not been sent yet are left unchanged.", Class: "dead"},
 }
 
-func (v *visit) jobAction(verb, id string) action {
+func (v *visit) jobAction(verb string, j apitype.Job) action {
 	a := jobActions[verb]
-	a.URL = link("job", "id", id, "do", verb)
-	a.Command = command("job", verb, id)
-	a.Denied = v.Needs("operator", "")
+	a.URL = link("job", "id", j.ID, "do", verb)
+	a.Command = command("job", verb, j.ID)
+	a.Denied = v.Needs("operator", j.Channel)
 	return a
 }
 

@@ -182,14 +182,14 @@ func (v *visit) choose(g groupRow) (*chosenGroup, error) {
 	}
 
 	count := humanize.Number(c.Count)
-	denied := v.Needs("operator", "")
+	denied := v.Needs("operator", g.Channel)
 	address := func(name string) string {
 		return link(name, append(selectorPairs(s), "count", fmt.Sprint(c.Count))...)
 	}
 
 	c.Replay = action{Label: "Replay " + count, URL: address("replay"), Denied: denied, Command: replayCommand(s, "")}
-	c.Retry = v.emitterAction("retry", g.Channel, g.Emitter)
-	c.Try = v.tryAction("Test with one", g.Example, g.State, v.With("group", g.ID))
+	c.Retry = v.retryAction(g.Channel, g.Emitter, g.State == "parked")
+	c.Try = v.tryAction("Test with one", g.Channel, g.Example, g.State, v.With("group", g.ID))
 	c.Retry.Class = "primary"
 	c.Discard = action{
 		Label:   "Discard…",
@@ -218,11 +218,11 @@ func replayCommand(s apitype.Selector, rate string) string {
 }
 
 // tryAction returns a button that replays one dead letter and then redirects to the page in back.
-func (v *visit) tryAction(label, id, state, back string) action {
+func (v *visit) tryAction(label, channel, id, state, back string) action {
 	a := action{
 		Label:   label,
 		URL:     link("try", "id", id, "state", state, "back", back),
-		Denied:  v.Needs("operator", ""),
+		Denied:  v.Needs("operator", channel),
 		Command: command("dlq", "replay", "--id", id),
 	}
 	if state == "poison" {
@@ -246,7 +246,7 @@ func (v *visit) tryOne() error {
 	n := notice{
 		Text:    strings.Join(out.Warnings, " "),
 		Quoted:  result.Detail,
-		Command: v.tryAction("", id, state, "").Command,
+		Command: v.tryAction("", "", id, state, "").Command,
 	}
 	switch result.Status {
 	case "delivered":

@@ -1,6 +1,8 @@
 package console
 
 import (
+	"slices"
+
 	"penstock/client/apitype"
 )
 
@@ -22,15 +24,19 @@ type overviewView struct {
 	Flow                   flow
 }
 
-func (v *visit) overview() error {
-	if err := v.loadStatus(flowCandidates); err != nil {
+func (v *visit) overview() (err error) {
+	pattern := v.Param("channel")
+	if v.Status, err = v.api.StatusOf(v.ctx, pattern, flowCandidates); err != nil {
 		return err
 	}
 	v.Status.Emitters = v.Status.Emitters[:min(len(v.Status.Emitters), overviewTop)]
 
-	history, err := v.api.History(v.ctx, "", "", v.timeRange())
-	if err != nil {
-		return err
+	// Nodes keep no history for a pattern, so its figures have no curves.
+	var history apitype.History
+	if pattern == "" {
+		if history, err = v.api.History(v.ctx, "", "", v.timeRange()); err != nil {
+			return err
+		}
 	}
 
 	findings := v.findings(v.Status.Findings)
@@ -69,12 +75,15 @@ type finding struct {
 
 func (v *visit) findings(all []apitype.Finding) (out []finding) {
 	for _, f := range all {
-		out = append(out, v.finding(f))
+		hasParked := slices.ContainsFunc(all, func(other apitype.Finding) bool {
+			return other.Kind == "keys-parked" && other.Channel == f.Channel && other.Emitter == f.Emitter
+		})
+		out = append(out, v.finding(f, hasParked))
 	}
 	return out
 }
 
-func (v *visit) finding(f apitype.Finding) finding {
+func (v *visit) finding(f apitype.Finding, hasParked bool) finding {
 	out := finding{Finding: f}
 	if f.Event != nil {
 		out.EventURL = eventPage(f.Channel, f.Event.Position)
@@ -83,7 +92,11 @@ func (v *visit) finding(f apitype.Finding) finding {
 	letters := func(label, state string) choice {
 		return choice{Label: label, URL: link("dead-letters", "channel", f.Channel, "emitter", f.Emitter, "state", state)}
 	}
+	mayOperate := v.Caller.Has("operator", f.Channel)
 	switch {
+	case f.Kind == "dead-letters" && !mayOperate:
+		out.Open = letters("Inspect", "dead")
+		out.Command = "" // It is the replay.
 	case f.Kind == "dead-letters":
 		out.Open = letters("Inspect and replay", "dead")
 	case f.Kind == "poison":
@@ -100,9 +113,14 @@ func (v *visit) finding(f apitype.Finding) finding {
 		out.Open = choice{Label: "Open cluster", URL: "cluster"}
 	}
 
-	for _, verb := range []string{"retry", "resume"} {
-		if a := v.emitterAction(verb, f.Channel, f.Emitter); a.Command == f.Command {
+	for _, a := range []action{v.retryAction(f.Channel, f.Emitter, hasParked), v.emitterAction("resume", f.Channel, f.Emitter)} {
+		if a.Command != f.Command {
+			continue
+		}
+		if mayOperate {
 			out.Fix = &a
+		} else {
+			out.Command = ""
 		}
 	}
 

@@ -72,7 +72,7 @@ func (v *visit) sourceAction(verb, channel, name string) action {
 	a := sourceActions[verb]
 	a.URL = link("source", "channel", channel, "name", name, "do", verb)
 	a.Command = command("source", verb, channel+"/"+name)
-	a.Denied = v.Needs("operator", "")
+	a.Denied = v.Needs("operator", channel)
 	switch verb {
 	case "test":
 		a.Command = command("connector", "check", channel)

@@ -249,7 +249,7 @@ func withThree(t *testing.T, status emit.Status, test func(t *testing.T, c *thre
 }
 
 func (c *three) status(t *testing.T, consumer bool) apitype.Status {
-	s, err := c.service.Status(t.Context(), 10, func(string) bool { return consumer })
+	s, err := c.service.Status(t.Context(), "", 10, func(string) bool { return consumer })
 	require.NoError(t, err)
 	return s
 }

@@ -322,7 +322,7 @@ func (v *view) fullFinding(r rejected) apitype.Finding {
 		Since:       r.All.First.UTC(),
 		Cause:       capitalize(r.Limit, r.Channel),
 		Consequence: v.describe(r, r.All) + ". " + notStored(r),
-		Remedy:      "Find the events that are using the space, and deliver or discard them (for a queue: penstock emitter purge), or raise the limit. Senders should retry these requests.",
+		Remedy:      "Find the events that are using the space, and deliver or discard them (penstock emitter purge), or raise the limit. Senders should retry these requests.",
 		Command:     "penstock channel show " + r.Channel,
 	}
 

@@ -24,7 +24,7 @@ func (s *Service) Describe(to chan<- *prometheus.Desc) {
 // UpdateMetrics sets the findings that Collect exports. Call it before each scrape. It waits for the other nodes, which
 // Collect must not do: a collector has no context, so it could not give up the request's CPU slot meanwhile.
 func (s *Service) UpdateMetrics(ctx context.Context) error {
-	_, findings, err := s.fullStatus(ctx, 0, func(string) bool { return false })
+	_, findings, err := s.fullStatus(ctx, "", 0, func(string) bool { return false })
 	if err != nil {
 		return err
 	}

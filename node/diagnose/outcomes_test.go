@@ -207,7 +207,7 @@ func TestStatusCountsRejectionsThatAreNoFindingForAnHour(t *testing.T) {
 		require.Empty(t, c.found(t))
 
 		c.pass(50 * time.Minute)
-		status, err := c.service.Status(t.Context(), 1, func(string) bool { return false })
+		status, err := c.service.Status(t.Context(), "", 1, func(string) bool { return false })
 		require.NoError(t, err)
 		require.Equal(t, "too-large", status.Rejections[0].Reason, "producers come first")
 		require.EqualValues(t, 5, status.Rejections[0].Requests)

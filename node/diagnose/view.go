@@ -5,6 +5,7 @@ import (
 	"context"
 	"math"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -159,15 +160,18 @@ func (s *Service) Emitter(ctx context.Context, channel, name string, consumer Ma
 const maxFindings = 100
 
 // Status returns the findings, with the first top channels, emitters and sources.
-func (s *Service) Status(ctx context.Context, top int, consumer MayConsume) (apitype.Status, error) {
-	out, _, err := s.fullStatus(ctx, top, consumer)
+//
+// Unless pattern is empty, it covers only the matching channels and the cluster itself. A pattern is a name, or a prefix
+// followed by *.
+func (s *Service) Status(ctx context.Context, pattern string, top int, consumer MayConsume) (apitype.Status, error) {
+	out, _, err := s.fullStatus(ctx, pattern, top, consumer)
 	out.MoreFindings = max(0, len(out.Findings)-maxFindings)
 	out.Findings = out.Findings[:min(len(out.Findings), maxFindings)]
 	return out, err
 }
 
 // fullStatus is Status without a limit on the findings. It also returns the findings for the alerts.
-func (s *Service) fullStatus(ctx context.Context, top int, consumer MayConsume) (apitype.Status, []apitype.Finding, error) {
+func (s *Service) fullStatus(ctx context.Context, pattern string, top int, consumer MayConsume) (apitype.Status, []apitype.Finding, error) {
 	groups := s.allGroups(ctx)
 	v, err := s.newView(ctx, consumer)
 	if err != nil {
@@ -176,25 +180,37 @@ func (s *Service) fullStatus(ctx context.Context, top int, consumer MayConsume) 
 
 	emitters := v.emitters("")
 	channels := v.channels()
-	sources := v.sources()
+	nodes := v.nodes(emitters)
+	backup := v.backups()
+	backupFindings := v.backupFindings(backup, len(channels))
+
+	// Narrow the view before the findings are made, because one finding can stand for several emitters.
+	emitters = slices.DeleteFunc(emitters, func(e emitter) bool { return excludes(pattern, e.Channel) })
+	channels = slices.DeleteFunc(channels, func(c apitype.ChannelRate) bool { return excludes(pattern, c.Name) })
+	sources := slices.DeleteFunc(v.sources(), func(s apitype.ChannelSource) bool { return excludes(pattern, s.Channel) })
+	rejections := slices.DeleteFunc(v.recentRejections(), func(r apitype.Rejections) bool { return excludes(pattern, r.Channel) })
+
 	out := apitype.Status{
 		Cluster:  v.cluster.ClusterName,
 		NodeID:   s.deps.Name,
 		At:       v.now,
-		Nodes:    v.nodes(emitters),
-		Totals:   v.totals(channels, emitters),
+		Nodes:    nodes,
+		Backup:   backup,
+		Totals:   v.totals(pattern, channels, emitters),
 		Channels: channels[:min(len(channels), top)],
 		Sources:  sources[:min(len(sources), top)],
 		Emitters: []apitype.Emitter{},
 	}
-	rejections := v.recentRejections()
 	out.Rejections = rejections[:min(len(rejections), top)]
 	out.MoreRejections = len(rejections) - len(out.Rejections)
 	out.Totals.Sources = len(sources)
-	out.Backup = v.backups()
 
-	out.Findings = ranked(append(v.findings(out.Nodes, emitters, sources, groups.All), v.backupFindings(out.Backup, len(channels))...))
+	findings := append(v.findings(nodes, emitters, sources, groups.All), backupFindings...)
+	out.Findings = ranked(slices.DeleteFunc(findings, func(f apitype.Finding) bool { return excludes(pattern, f.Channel) }))
 	out.Headline = headline(out.Findings, emitters, out.Totals)
+	if pattern != "" && len(channels) == 0 {
+		out.Headline = "No channel matches " + pattern
+	}
 	out.Summary = summary(out.Findings, out.Nodes)
 
 	slices.SortStableFunc(emitters, func(a, b emitter) int {
@@ -346,12 +362,38 @@ func (v *view) sourcesOn(info fsm.SourceInfo) map[uint64]source.Health {
 	return nil
 }
 
-func (v *view) totals(channels []apitype.ChannelRate, emitters []emitter) apitype.Totals {
+// excludes reports whether a status for the pattern leaves out a channel. It never leaves out what belongs to no channel.
+func excludes(pattern, channel string) bool {
+	if pattern == "" || channel == "" {
+		return false
+	}
+	if prefix, isPrefix := strings.CutSuffix(pattern, "*"); isPrefix {
+		return !strings.HasPrefix(channel, prefix)
+	}
+	return channel != pattern
+}
+
+// recentOf returns the sum of the recent figures of the channels that match the pattern.
+func (v *view) recentOf(pattern string) (sum history.Figures) {
+	// The cluster's own series is complete even if those of some channels did not fit.
+	if pattern == "" {
+		return v.recent[history.Series{}]
+	}
+
+	for _, c := range v.deps.Machine.Channels() {
+		if !excludes(pattern, c.Name) {
+			sum = sum.Plus(v.recent[history.Series{ChannelIndex: c.Index}])
+		}
+	}
+	return sum
+}
+
+func (v *view) totals(pattern string, channels []apitype.ChannelRate, emitters []emitter) apitype.Totals {
 	t := apitype.Totals{
 		Channels: len(channels),
 		Emitters: len(emitters),
 		Balanced: true,
-		Recent:   v.recent[history.Series{}].Rates(v.seconds),
+		Recent:   v.recentOf(pattern).Rates(v.seconds),
 	}
 	for _, c := range channels {
 		t.Accepted += c.Accepted

@@ -123,10 +123,8 @@ func (s *Service) outcomesIn(ctx context.Context, decoded command.Command, stamp
 				finished++
 			}
 		case command.Purge:
-			if !r.done && cmd.EmitterRef == r.emitter.EmitterRef && seq <= cmd.Last && r.response.State == stateResolved {
+			if !r.done && r.notePurge(cmd, seq) {
 				r.done = true
-				r.response.State = "discarded"
-				r.response.Next = "nothing: the queue was purged"
 				finished++
 			}
 		case command.Cancel:
@@ -151,6 +149,22 @@ func (s *Service) outcomesIn(ctx context.Context, decoded command.Command, stamp
 		}
 	}
 	return finished
+}
+
+// notePurge marks a resolved delivery as purged if the command covers it. It reports whether that is certain. A purge with
+// a selection may have come after a resume, and one without may have kept its last batch, so a later outcome can correct it.
+func (r *resolved) notePurge(cmd command.Purge, seq uint64) (certain bool) {
+	covered := seq <= cmd.Last
+	if cmd.Selected != nil {
+		_, covered = slices.BinarySearch(cmd.Selected.Seqs, seq)
+	}
+	if !covered || cmd.EmitterRef != r.emitter.EmitterRef || r.response.State != stateResolved {
+		return false
+	}
+
+	r.response.State = "discarded"
+	r.response.Next = "nothing: the emitter was purged"
+	return cmd.Selected == nil && r.emitter.Spec.Batch.Events == 1
 }
 
 // noteCancel marks a resolved delivery as cancelled. It assumes that the cancellation took effect, unless the delivery has

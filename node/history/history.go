@@ -59,13 +59,13 @@ type Figures struct {
 // then combines f with the figures of the same series for a later period.
 func (f Figures) then(g Figures) Figures {
 	pending := max(f.Pending, g.Pending)
-	f = f.plus(g)
+	f = f.Plus(g)
 	f.Pending = pending
 	return f
 }
 
-// plus combines f with the figures of another series for the same period.
-func (f Figures) plus(g Figures) Figures {
+// Plus combines f with the figures of another series for the same period.
+func (f Figures) Plus(g Figures) Figures {
 	f.Accepted += g.Accepted
 	f.Delivered += g.Delivered
 	f.Failed += g.Failed

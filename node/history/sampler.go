@@ -165,11 +165,11 @@ func (s *sample) addChannel(ctx context.Context, index uint64) (unfinished bool)
 
 		f = s.rows[e]
 		f.Accepted = 0 // an event counts once, however many emitters get it
-		sum = sum.plus(f)
+		sum = sum.Plus(f)
 	}
 
 	s.rows[channel] = sum
-	s.rows[Series{}] = s.rows[Series{}].plus(sum)
+	s.rows[Series{}] = s.rows[Series{}].Plus(sum)
 	s.sums = append(s.sums, channel)
 	return unfinished
 }

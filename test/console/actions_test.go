@@ -116,7 +116,7 @@ func (s *story) moveQueue(t *testing.T) {
 	b.comesToShow("The move is done: 3 of 3 events moved")
 	b.shows("sent to fresh")
 	b.open(s.home + "emitter?channel=tasks&name=fresh")
-	b.confirm("#actions", "Purge…", "Purge this queue")
+	b.confirm("#actions", "Purge…", "Purge this emitter")
 	b.shows("Discarded")
 }
 
@@ -142,7 +142,8 @@ func (s *story) emitter(t *testing.T) {
 
 	b.open(s.home)
 	s.shippingRejects.Store(false)
-	b.click("#findings", "Retry now")
+	b.press("#findings", "Retry now…")
+	b.click("details[open] form", "Resend the parked events")
 	b.shows("payments / shipping is retrying now")
 	s.awaitEmitter(t, "payments", "shipping", func(e apitype.Emitter) bool { return e.Ledger.Delivered == 4 })
 	b.open(s.home + "dead-letters?state=poison")

@@ -59,7 +59,7 @@ func TestScreenshots(t *testing.T) {
 	refund := s.breakAll(t)
 	job := s.slowReplay(t, "order.paid")
 	s.awaitHistory(t, 4)
-	b.shoot(home, "troubled", pages(refund, job.ID))
+	b.shoot(home, "troubled", append(pages(refund, job.ID), [2]string{"team", "?last=15m&channel=pay*"}))
 
 	channel, emitter := s.crowd(t)
 	s.awaitHistory(t, 2)
@@ -114,13 +114,13 @@ func TestScreenshotsOfManyEmitters(t *testing.T) {
 	require.Empty(t, b.takeComplaints())
 }
 
-// crowd adds a channel with long names, rejected requests and seven emitters that are down. It returns one of those.
+// crowd adds a channel with long names and errors, rejected requests and seven emitters that are down. It returns one of those.
 func (s *shop) crowd(t *testing.T) (channel, emitter string) {
 	channel = "marketplace-subscription-lifecycle-europe-west"
 	var emitters []string
 	for i := range 7 {
 		emitter = fmt.Sprint("partner-revenue-reconciliation-service-", i)
-		emitters = append(emitters, fmt.Sprintf(`{"name":%q,"kind":"webhook","webhook":{"url":"URL/ci"}}`, emitter))
+		emitters = append(emitters, fmt.Sprintf(`{"name":%q,"kind":"webhook","webhook":{"url":"https://%[1]s.invalid"}}`, emitter))
 	}
 	s.put(t, channel, `"order":"none","emitters":[`+strings.Join(emitters, ",")+"]")
 

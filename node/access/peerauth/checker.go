@@ -20,21 +20,25 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 	"penstock/node/access"
 )
 
 const maxCachedNames = 4096
 
-// Channels looks up a channel by its creation index.
-type Channels interface {
+// State is the part of fsm.Machine that tells which channels a request is for.
+type State interface {
+	Ownership(delivery.EmitterRef) (fsm.Ownership, bool)
+	Job(id [16]byte) (fsm.Job, bool)
+	JobChannels(command.JobStart) []string
 	ChannelByIndex(index uint64) (fsm.ChannelInfo, bool)
 }
 
 // Checker authorizes requests. It is safe for concurrent use.
 type Checker struct {
-	nodeID   string
-	auth     *access.Authorizer
-	channels Channels
+	nodeID string
+	auth   *access.Authorizer
+	state  State
 
 	// names caches channel names by index, so that ingest need not take the state machine's lock. The name for an index
 	// never changes.
@@ -42,9 +46,9 @@ type Checker struct {
 }
 
 // New returns the Checker of one node.
-func New(nodeID string, auth *access.Authorizer, channels Channels) *Checker {
+func New(nodeID string, auth *access.Authorizer, state State) *Checker {
 	names, _ := lru.New[uint64, string](maxCachedNames) // fails only for a size below 1
-	return &Checker{nodeID: nodeID, auth: auth, channels: channels, names: names}
+	return &Checker{nodeID: nodeID, auth: auth, state: state, names: names}
 }
 
 // Admit implements cluster.Config.Admit. The error wraps access.ErrForbidden or access.ErrUnknown.
@@ -164,6 +168,9 @@ func (c *Checker) check(q peer.Request, name string, p policy) (a access.Actor, 
 	if a, channel, err = c.auth.Admit(q.Grant); err != nil {
 		return a, "", err
 	}
+	if slices.Contains(p.roles, access.Operator) {
+		return a, channel, c.checkOperator(a, p, q.Body)
+	}
 	return a, channel, c.auth.Allow(a, access.Need{Any: p.roles}, channel)
 }
 
@@ -197,7 +204,7 @@ func (c *Checker) checkRequest(from string, a access.Actor, channel string, body
 func (c *Checker) checkOwnRequest(from string, body []byte) error {
 	if request, err := event.DecodeRequest(body); err == nil {
 		// If the versions differ, the state machine rejects the request as stale, or the sender is a moment ahead.
-		ch, ok := c.channels.ChannelByIndex(request.Header().ChannelIndex)
+		ch, ok := c.state.ChannelByIndex(request.Header().ChannelIndex)
 		if !ok || ch.Version != request.Header().SpecVersion || ch.Spec.Inbound != nil || ch.Spec.TakesCopies() {
 			return nil
 		}
@@ -210,7 +217,7 @@ func (c *Checker) nameOf(index uint64) (string, bool) {
 		return name, true
 	}
 
-	info, ok := c.channels.ChannelByIndex(index)
+	info, ok := c.state.ChannelByIndex(index)
 	if ok {
 		c.names.Add(index, info.Name)
 	}

@@ -1,9 +1,11 @@
 package peerauth
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 
@@ -14,6 +16,7 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 	"penstock/node/access"
 )
 
@@ -22,6 +25,23 @@ type channels map[uint64]string
 func (c channels) ChannelByIndex(index uint64) (fsm.ChannelInfo, bool) {
 	name, ok := c[index]
 	return fsm.ChannelInfo{Name: name}, ok
+}
+
+// Ownership gives each channel a source with the channel's own index.
+func (c channels) Ownership(ref delivery.EmitterRef) (fsm.Ownership, bool) {
+	name, ok := c[cmp.Or(ref.ChannelIndex, ref.EmitterIndex)]
+	return fsm.Ownership{Channel: name}, ok
+}
+
+// Job gives each channel a job whose id begins with the channel's index.
+func (channels) Job(id [16]byte) (j fsm.Job, ok bool) {
+	j.ChannelIndex = uint64(id[0])
+	return j, true
+}
+
+// JobChannels gives each channel a queue of the same name.
+func (c channels) JobChannels(j command.JobStart) []string {
+	return []string{c[j.ChannelIndex], cmp.Or(j.Destination, c[j.ChannelIndex])}
 }
 
 const orders, secret = 1, 2
@@ -38,6 +58,7 @@ func newLeader(t testing.TB) leader {
 	for name, rule := range map[string]string{
 		"producer": "producer:orders", "erp": "producer:orders source=erp/*", "consumer": "consumer:*",
 		"viewer": "viewer", "operator": "operator", "admin": "admin", "worker": "worker:orders",
+		"team":     "operator:ord*",
 		"restorer": "admin, producer:orders", "erp-admin": "admin, producer:orders source=erp/*",
 	} {
 		token := access.NewToken()
@@ -194,4 +215,41 @@ func TestARestoreNeedsAnAdminWhoMayProduceWithEverySource(t *testing.T) {
 	require.ErrorIs(t, send("restorer", secret), access.ErrForbidden)
 	require.ErrorIs(t, send("admin", orders), access.ErrForbidden)
 	require.ErrorIs(t, send("erp-admin", orders), access.ErrForbidden)
+}
+
+// Each grant names the team's own channel, as one from a mistaken node might.
+func TestATeamsOperatorIsAdmittedOnlyForItsOwnChannels(t *testing.T) {
+	const unknown = 9
+	l := newLeader(t)
+
+	for _, channel := range []uint64{orders, secret, unknown} {
+		ref := delivery.EmitterRef{ChannelIndex: channel, EmitterIndex: 7}
+		for _, cmd := range []command.Command{
+			command.EmitterPause{EmitterRef: ref},
+			command.EmitterPause{EmitterRef: delivery.EmitterRef{EmitterIndex: channel}},
+			command.GapDecision{Source: channel},
+			command.Purge{EmitterRef: ref},
+			command.Outcomes{EmitterRef: ref},
+			command.ReplayClaim{EmitterRef: ref},
+			command.ReplayRelease{EmitterRef: ref},
+			command.Discard{EmitterRef: ref},
+			command.JobStart{EmitterRef: ref},
+			command.JobControl{ID: [16]byte{byte(channel)}, State: command.JobPaused},
+		} {
+			err := l.send("team", cluster.MethodPropose, command.Encode(cmd))
+			require.Equal(t, channel == orders, err == nil, "%#v: %v", cmd, err)
+		}
+
+		name, _ := l.nameOf(channel)
+		body := fmt.Appendf(nil, `{"ref":{"ChannelIndex":%d},"channel":%q}`, channel, name)
+		for method, p := range methods {
+			if slices.Contains(p.roles, access.Operator) {
+				require.Equal(t, channel == orders, l.send("team", method, body) == nil, "%s %s", method, body)
+			}
+		}
+	}
+
+	move := command.JobStart{EmitterRef: delivery.EmitterRef{ChannelIndex: orders}, Move: true, Destination: "secret"}
+	require.ErrorContains(t, l.send("team", cluster.MethodPropose, command.Encode(move)), `channel "secret"`)
+	require.ErrorIs(t, l.send("team", cluster.MethodPropose, command.Encode(command.DedupBound{})), access.ErrForbidden)
 }

@@ -13,6 +13,11 @@ type policy struct {
 	leaving  bool          // a node that has just been removed may still send it
 	ownEvent bool          // the request is JSON with the channel and the source of an event, which the client must be allowed to send
 	named    bool          // the first line of the request names the queue for which the client needs its role
+
+	// channels finds the channels that the request acts on. Without it, an operator needs the role for the whole cluster.
+	channels func(c *Checker, body []byte) []string
+	// anyChannel lets the operator of any channel send it, because it acts on none.
+	anyChannel bool
 }
 
 var (
@@ -30,11 +35,11 @@ var commands = map[command.Kind]policy{
 
 	command.KindChannelPut:    {roles: admin},
 	command.KindChannelDelete: {roles: admin},
-	command.KindJobStart:      {roles: operator},
-	command.KindJobControl:    {roles: operator},
-	command.KindEmitterPause:  {roles: operator},
-	command.KindGapDecision:   {roles: operator},
-	command.KindPurge:         {roles: staff},
+	command.KindJobStart:      {roles: operator, channels: (*Checker).channelsOfCommand},
+	command.KindJobControl:    {roles: operator, channels: (*Checker).channelsOfCommand},
+	command.KindEmitterPause:  {roles: operator, channels: (*Checker).channelsOfCommand},
+	command.KindGapDecision:   {roles: operator, channels: (*Checker).channelsOfCommand},
+	command.KindPurge:         {roles: staff, channels: (*Checker).channelsOfCommand},
 
 	// A restore writes events, so checkRestore requires the role producer as well.
 	command.KindRestoreBegin:   {roles: admin},
@@ -48,15 +53,15 @@ var commands = map[command.Kind]policy{
 	command.KindCalendar: {roles: admin, nodes: true},
 
 	// Replays also run on a schedule, and a full dead-letter volume may discard.
-	command.KindOutcomes:      {roles: operator, nodes: true},
-	command.KindReplayClaim:   {roles: operator, nodes: true},
-	command.KindReplayRelease: {roles: operator, nodes: true},
-	command.KindDiscard:       {roles: operator, nodes: true},
+	command.KindOutcomes:      {roles: operator, nodes: true, channels: (*Checker).channelsOfCommand},
+	command.KindReplayClaim:   {roles: operator, nodes: true, channels: (*Checker).channelsOfCommand},
+	command.KindReplayRelease: {roles: operator, nodes: true, channels: (*Checker).channelsOfCommand},
+	command.KindDiscard:       {roles: operator, nodes: true, channels: (*Checker).channelsOfCommand},
 
 	command.KindDedupBound:  {roles: staff},
-	command.KindAuditIntent: {roles: staff, nodes: true},
+	command.KindAuditIntent: {roles: staff, nodes: true, anyChannel: true},
 	// A node that was asked to remove itself records the result when it is no longer a member.
-	command.KindAuditOutcome: {roles: staff, nodes: true, leaving: true},
+	command.KindAuditOutcome: {roles: staff, nodes: true, leaving: true, anyChannel: true},
 
 	command.KindSourceRequest: {nodes: true},
 	command.KindSourceForget:  {nodes: true},
@@ -80,22 +85,23 @@ var methods = map[string]policy{
 	cluster.MethodMember: {roles: admin},
 	"source.status":      {roles: viewer},
 	"offsets.publish":    {roles: admin},
-	"dlq.replay":         {roles: operator},
-	"emitter.retry":      {roles: operator},
-	"emitter.test":       {roles: operator},
+	"dlq.replay":         {roles: operator, channels: (*Checker).channelOfRef},
+	"emitter.retry":      {roles: operator, channels: (*Checker).channelOfRef},
+	"emitter.test":       {roles: operator, channels: (*Checker).channelOfRef},
 	"emitter.reach":      {nodes: true},
 	"node.report":        {nodes: true}, // all clients share one response
 	"node.history":       {roles: viewer},
 	"emitter.attempts":   {roles: viewer},
 	"emitter.inspect":    {roles: viewer, nodes: true}, // nodes keep examples of responses for the groups of dead letters
 	"job.entry":          {nodes: true},                // logread.ClusterLog; a job has no client once it has started
-	"dlq.records":        {roles: operator},
+	"dlq.records":        {roles: operator, channels: (*Checker).namedChannel},
 	"dlq.attempts":       {roles: viewer, nodes: true},
 
 	"delayed.list":            {roles: viewer},
-	"delayed.send":            {roles: operator},
-	"delayed.cancel":          {roles: operator},
-	"delayed.cancel-selected": {roles: operator},
+	"delayed.send":            {roles: operator, channels: (*Checker).channelOfRef},
+	"delayed.cancel":          {roles: operator, channels: (*Checker).channelOfRef},
+	"delayed.cancel-selected": {roles: operator, channels: (*Checker).channelOfRef},
+	"emitter.purge":           {roles: staff, channels: (*Checker).channelOfRef},
 	"delayed.cancel-event":    {roles: producer, ownEvent: true},
 
 	"queue.receive": {roles: worker, named: true},

@@ -273,7 +273,7 @@ operations:
     summary: Start a task that moves the waiting events of a queue
     statuses: [409]
     request: {application/json: {example: {rate: 50/s, reason: the workers are fixed}}}
-  POST /v1/emitters/{channel}/{emitter}/purge: {id: purgeQueue, tag: emitters, summary: Discard the pending events of a queue, statuses: [409]}
+  POST /v1/emitters/{channel}/{emitter}/purge: {id: purgeEmitter, tag: emitters, summary: Discard the pending events of an emitter, statuses: [409]}
   POST /v1/emitters/{channel}/{emitter}/pause: {id: pauseEmitter, tag: emitters, summary: Stop all attempts of an emitter, statuses: [409]}
   POST /v1/emitters/{channel}/{emitter}/resume: {id: resumeEmitter, tag: emitters, summary: End the pause of an emitter, statuses: [409]}
 
@@ -398,6 +398,7 @@ operations:
     summary: Say what is wrong with the cluster
     parameters:
       query top: {description: "The most channels, emitters and sources. The default is 10.", type: integer, minimum: 0, maximum: 1000}
+      query channel: {description: "Only these channels: a name, or a pattern such as growth.*.", pattern: '^[a-z0-9._-]{1,63}[*]?$|^[*]$', example: orders}
   GET /v1/history:
     id: getHistory
     tag: status

@@ -78,14 +78,13 @@ func (s *Service) unset(at delivery.EmitterRef, a *owned) {
 
 // request is a replay of dead letters of one emitter, sent to its owner.
 type request struct {
-	ChannelIndex uint64        `json:"channel_index"`
-	EmitterIndex uint64        `json:"emitter_index"`
-	Intent       []byte        `json:"intent"`
-	IDs          []string      `json:"ids"`
-	Force        bool          `json:"force,omitempty"`
-	DryRun       bool          `json:"dry_run,omitempty"`
-	IgnoreFilter bool          `json:"ignore_filter,omitempty"`
-	Within       time.Duration `json:"within"`
+	Ref          delivery.EmitterRef `json:"ref"`
+	Intent       []byte              `json:"intent"`
+	IDs          []string            `json:"ids"`
+	Force        bool                `json:"force,omitempty"`
+	DryRun       bool                `json:"dry_run,omitempty"`
+	IgnoreFilter bool                `json:"ignore_filter,omitempty"`
+	Within       time.Duration       `json:"within"`
 }
 
 // maxReplayTimeout bounds how long an owner works on one request.
@@ -97,7 +96,7 @@ func (s *Service) replayHere(ctx context.Context, q request) ([]emit.ReplayStatu
 	defer cancel()
 
 	s.mu.Lock()
-	a := s.mu.owned[delivery.EmitterRef{ChannelIndex: q.ChannelIndex, EmitterIndex: q.EmitterIndex}]
+	a := s.mu.owned[q.Ref]
 	s.mu.Unlock()
 	if a == nil {
 		reason := "not sent: the emitter is not running on " + s.deps.NodeID + "; if this lasts, `penstock status` shows why"

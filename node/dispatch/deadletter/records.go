@@ -11,7 +11,13 @@ import (
 )
 
 // recordsMethod asks an owner for the records of dead letters.
-const recordsMethod peer.Method[[]string, records] = "dlq.records"
+const recordsMethod peer.Method[recordsRequest, records] = "dlq.records"
+
+type recordsRequest struct {
+	// Channel, unless empty, is the only one whose records are returned. Package peerauth checks it against the caller's role.
+	Channel string   `json:"channel"`
+	IDs     []string `json:"ids"`
+}
 
 const (
 	// recordsBytes is the size at which a response is cut off. Its last record may exceed the limit.
@@ -27,11 +33,12 @@ type records struct {
 }
 
 // Export writes the records of dead letters from their owner's volume, and returns their number. It leaves out those
-// that were resolved meanwhile. It fails if the owner lacks the record of an open one, as just after a move.
-func (s *Service) Export(ctx context.Context, w io.Writer, owner string, ids []string) (int, error) {
+// that were resolved meanwhile. It fails if the owner lacks the record of an open one, as just after a move. channel is
+// that of all the ids, or "" if they are from several.
+func (s *Service) Export(ctx context.Context, w io.Writer, owner, channel string, ids []string) (int, error) {
 	n := 0
 	for ids = slices.Clone(ids); len(ids) > 0; {
-		got, err := s.recordsOf(ctx, owner, ids)
+		got, err := s.recordsOf(ctx, owner, recordsRequest{Channel: channel, IDs: ids})
 		if err != nil {
 			return n, fmt.Errorf("read the dead letters of node %s: %w", owner, err)
 		}
@@ -52,13 +59,21 @@ func (s *Service) Export(ctx context.Context, w io.Writer, owner string, ids []s
 	return n, nil
 }
 
-func (s *Service) recordsOf(ctx context.Context, owner string, ids []string) (records, error) {
+func (s *Service) recordsOf(ctx context.Context, owner string, q recordsRequest) (records, error) {
 	ctx, cancel := context.WithTimeout(ctx, recordsTimeout)
 	defer cancel()
-	return recordsMethod.Call(ctx, s.deps.Cluster, owner, ids)
+	return recordsMethod.Call(ctx, s.deps.Cluster, owner, q)
 }
 
-func (s *Service) recordsHere(ctx context.Context, ids []string) (records, error) {
-	found, lines, err := s.deps.Volume.Lines(ctx, ids, recordsBytes)
+func (s *Service) recordsHere(ctx context.Context, q recordsRequest) (records, error) {
+	if q.Channel != "" {
+		// This node may not have applied the newest dead letters yet, and would leave them out.
+		if _, err := s.deps.Cluster.ReadIndex(ctx); err != nil {
+			return records{}, fmt.Errorf("catch up with the log: %w", err)
+		}
+		q.IDs = slices.DeleteFunc(q.IDs, func(id string) bool { return s.deps.Machine.FindLetter(id).Letter.Channel != q.Channel })
+	}
+
+	found, lines, err := s.deps.Volume.Lines(ctx, q.IDs, recordsBytes)
 	return records{IDs: found, Lines: lines}, err
 }

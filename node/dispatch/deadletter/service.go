@@ -141,8 +141,7 @@ func (s *Service) replay(ctx context.Context, ids []string, groups map[ownedBy][
 	var mu sync.Mutex
 	for owner, g := range groups {
 		q := request{
-			ChannelIndex: owner.place.ChannelIndex,
-			EmitterIndex: owner.place.EmitterIndex,
+			Ref:          owner.place,
 			Intent:       res.Intent[:],
 			IDs:          g,
 			Force:        o.Force,
@@ -174,6 +173,20 @@ func ownerTimeout(ctx context.Context) time.Duration {
 		return maxReplayTimeout
 	}
 	return max(time.Until(at)*9/10, time.Millisecond)
+}
+
+// ChannelsOf returns the channels of the dead letters and stuck batches with these ids, including recently closed ones. It
+// leaves out the ids that this node's state doesn't have.
+func (s *Service) ChannelsOf(ids []string) (channels []string) {
+	for _, id := range ids {
+		found := s.Find(id)
+		if found.Open {
+			channels = append(channels, found.Letter.Channel)
+		} else if ch, exists := s.deps.Machine.ChannelByIndex(found.ChannelIndex); exists {
+			channels = append(channels, ch.Name)
+		}
+	}
+	return channels
 }
 
 type ownedBy struct {

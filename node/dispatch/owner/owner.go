@@ -101,6 +101,7 @@ type Runners struct {
 	atRest chan struct{}
 
 	controls   controls
+	sent       sentMarks
 	notDrained atomic.Bool
 
 	// run and newSink are runOnce and emit.NewSink, except in tests.
@@ -184,6 +185,7 @@ func (r *Runners) Run(ctx context.Context) {
 		return
 	}
 	defer r.leave(ctx)
+	r.sent.start(r.deps.Machine.Ownerships())
 
 	setup := r.deps.Machine.WatchSetup()
 	for {
@@ -239,6 +241,9 @@ func (r *Runners) reconcileChannel(ctx context.Context, channel uint64) {
 		info, owns := current[k]
 		if !owns {
 			delete(r.handovers.begun, k)
+			if now, _ := r.deps.Machine.Ownership(k.ref); now.Owner != r.deps.NodeID {
+				r.sent.forget(k.ref)
+			}
 		}
 
 		run := r.running[k]
@@ -288,7 +293,7 @@ func (r *Runners) forgetStopped() (channels []uint64) {
 }
 
 // errMoved cancels a runner whose epoch has ended. Its outcomes no longer count.
-var errMoved = errors.New("the emitter has another owner")
+var errMoved = errors.New("the emitter was moved or purged")
 
 // stopCause returns the cause for cancelling a single runner. A current epoch gets the longer grace period.
 func (r *Runners) stopCause(info fsm.Ownership) error {
@@ -302,6 +307,21 @@ func (r *Runners) stopCause(info fsm.Ownership) error {
 func moved(m *fsm.Machine, ref delivery.EmitterRef, epoch uint64) bool {
 	now, ok := m.Ownership(ref)
 	return !ok || now.Epoch != epoch
+}
+
+// fenced reports whether no attempt may begin, because the emitter's epoch has ended or it is paused. A pause does not stop an
+// at-most-once attempt, because the attempt has already been recorded, so its events would be lost.
+func fenced(m *fsm.Machine, ref delivery.EmitterRef, epoch uint64) bool {
+	now, exists := m.Ownership(ref)
+	if !exists || now.Epoch != epoch {
+		return true
+	}
+	if !now.Paused {
+		return false
+	}
+
+	e, _ := m.Emitter(ref)
+	return e.Semantics != spec.AtMostOnce
 }
 
 // releaseLabels deletes the series of a stopped emitter, unless an emitter still has its name. A recreated one shares the
@@ -463,6 +483,7 @@ func (r *Runners) runOnce(ctx context.Context, info fsm.EmitterInfo) error {
 		Logger:      r.deps.Logger,
 	}
 	moving.applyTo(&cfg, &deps)
+	defer r.sent.track(&info, deps.Target)()
 
 	r.controls.set(info.EmitterRef, control{run: deps.Control, target: deps.Target, started: &info})
 	defer r.startReplays(ctx, info, cfg, deps)()
@@ -502,7 +523,7 @@ func runConfig(info fsm.EmitterInfo, deps Deps) emit.Config {
 		Grace:         deps.Grace,
 		HandoverGrace: deps.HandoverGrace,
 		Drain:         deps.Flush,
-		Moved:         func() bool { return moved(deps.Machine, info.EmitterRef, info.Epoch) },
+		Fenced:        func() bool { return fenced(deps.Machine, info.EmitterRef, info.Epoch) },
 		Recent:        deps.Attempts,
 		Calendar:      info.Calendar,
 		Window:        fsm.Window,

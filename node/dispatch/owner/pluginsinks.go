@@ -54,12 +54,7 @@ func (s PluginSinks) Open(e spec.Emitter, sender emit.Sender) (emit.Sink, error)
 	}), nil
 }
 
-// maySend reports whether an attempt may proceed after it has waited for its plugin. A pause does not stop an at-most-once
-// attempt, because the attempt has already been recorded, so its events would be lost.
+// maySend reports whether an attempt may proceed after it has waited for its plugin.
 func (s PluginSinks) maySend(sender emit.Sender) bool {
-	if !s.Lease.Valid() || moved(s.Machine, sender.EmitterRef, sender.Epoch) {
-		return false
-	}
-	now, _ := s.Machine.Emitter(sender.EmitterRef)
-	return !now.Paused || now.Semantics == spec.AtMostOnce
+	return s.Lease.Valid() && !fenced(s.Machine, sender.EmitterRef, sender.Epoch)
 }

@@ -46,6 +46,13 @@ func (c *controls) get(ref delivery.EmitterRef) control {
 	return c.of[ref]
 }
 
+func (c *controls) has(ref delivery.EmitterRef) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	_, ok := c.of[ref]
+	return ok
+}
+
 func (c *controls) all() map[delivery.EmitterRef]control {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -18,15 +18,19 @@ import (
 	"penstock/internal/untrusted"
 )
 
-const retryMethod peer.Method[delivery.EmitterRef, apitype.Retried] = "emitter.retry"
+const retryMethod peer.Method[retryRequest, apitype.Retried] = "emitter.retry"
+
+type retryRequest struct {
+	Ref delivery.EmitterRef `json:"ref"`
+}
 
 // Retry asks an emitter's owner to end its waits; see emit.Control.RetryAll. A second call does no harm.
 func (s *Service) Retry(ctx context.Context, e fsm.EmitterInfo) (apitype.Retried, error) {
-	return retryMethod.Call(ctx, s.deps.Cluster, e.Owner, e.EmitterRef)
+	return retryMethod.Call(ctx, s.deps.Cluster, e.Owner, retryRequest{Ref: e.EmitterRef})
 }
 
-func (s *Service) retryHere(ctx context.Context, ref delivery.EmitterRef) (apitype.Retried, error) {
-	control, err := s.control(ref)
+func (s *Service) retryHere(ctx context.Context, q retryRequest) (apitype.Retried, error) {
+	control, err := s.control(q.Ref)
 	if err != nil {
 		return apitype.Retried{}, err
 	}

@@ -214,7 +214,7 @@ func (s *Service) cancelSeqs(ctx context.Context, e *fsm.EmitterInfo, seqs []uin
 
 const cancelSelectedMethod peer.Method[Bulk, BulkResult] = "delayed.cancel-selected"
 
-// Bulk is one step of the cancellation of an emitter's selected events.
+// Bulk is one step of the cancellation or the purge of an emitter's selected events.
 type Bulk struct {
 	Ref       delivery.EmitterRef `json:"ref"`
 	Selection Selection           `json:"selection"`

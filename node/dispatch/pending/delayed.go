@@ -33,7 +33,7 @@ func ParseID(text string) (id ID, ok bool) {
 	return id, err == nil && id.String() == text
 }
 
-// Selection chooses among delayed events. Its zero value selects all.
+// Selection chooses among pending events. Its zero value selects all.
 type Selection struct {
 	// Type is an event type, or a prefix followed by *.
 	Type string `json:"type,omitempty"`

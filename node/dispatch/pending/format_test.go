@@ -11,6 +11,7 @@ func TestCallsBetweenNodesKeepTheirFields(t *testing.T) {
 		cancelEventMethod.Messages(),
 		cancelOneMethod.Messages(),
 		cancelSelectedMethod.Messages(),
+		purgeMethod.Messages(),
 		inspectMethod.Messages(),
 		listMethod.Messages(),
 		retryMethod.Messages(),

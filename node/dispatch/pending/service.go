@@ -1,6 +1,6 @@
 // Package pending looks at and acts on the deliveries that an emitter has not finished. It lists, sends and cancels
-// delayed events, says why a delivery waits, and retries or tests a destination. Failed deliveries belong to package
-// deadletter.
+// delayed events, purges selected ones, says why a delivery waits, and retries or tests a destination. Failed deliveries
+// belong to package deadletter.
 //
 // Any node takes a request, and passes it to the emitter's owner. Authorization, auditing and HTTP are left to node/api.
 package pending
@@ -43,6 +43,8 @@ type Deps struct {
 	Control func(delivery.EmitterRef) *emit.Control
 	// Outdated reports whether an emitter still runs on this node with earlier settings.
 	Outdated func(*fsm.EmitterInfo) bool
+	// SentUpTo returns a sequence number above which no batch of an emitter has been sent, and whether the emitter still runs.
+	SentUpTo func(*fsm.EmitterInfo) (seq uint64, running bool)
 	Logger   *slog.Logger
 }
 
@@ -62,6 +64,7 @@ func New(deps Deps) *Service {
 	cancelSelectedMethod.Handle(deps.Cluster, s.cancelSelectedHere)
 	inspectMethod.Handle(deps.Cluster, s.inspectHere)
 	listMethod.Handle(deps.Cluster, s.listHere)
+	purgeMethod.Handle(deps.Cluster, s.purgeHere)
 	retryMethod.Handle(deps.Cluster, s.retryHere)
 	sendMethod.Handle(deps.Cluster, s.sendHere)
 	testMethod.Handle(deps.Cluster, s.testHere)

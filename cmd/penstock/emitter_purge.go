@@ -1,0 +1,141 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"penstock/client"
+	"penstock/client/apitype"
+	"penstock/internal/humanize"
+)
+
+func (a *app) emitterPurgeCommand() *cobra.Command {
+	var flags apitype.PurgeRequest
+	c := a.singleEmitterCommand("purge", "Discard an emitter's pending events permanently",
+		`Discard an emitter's pending events, whether they are waiting, retrying, parked, leased or delayed. The ledger counts them
+as discarded. Other emitters, dead letters and jobs are left alone, and attempts that are already running may still arrive.
+
+The command counts the events and asks for confirmation, or requires --yes in a script. Events that arrive after the count
+are kept. To select events with --type, --since or --until, pause the emitter first.
+
+A batch that may have been sent is discarded whole or not at all. The command exits with 1 if matching events remain for
+that reason, which can happen only if batch.events is above 1.`,
+		func(ctx context.Context, c *client.Client, channel, name string) error {
+			return a.purge(ctx, c, target{channel, name}, flags)
+		})
+
+	addPendingSelector(c, &flags.PendingSelector)
+	c.Flags().StringVar(&flags.Reason, "reason", "", "reason to record in the audit trail (required)")
+	c.Flags().BoolVar(&flags.DryRun, "dry-run", false, "count the selected events without discarding them")
+
+	// An unset variable in a script must not turn a selection into a purge of everything.
+	c.PreRunE = func(cmd *cobra.Command, _ []string) error {
+		for _, name := range []string{"type", "since", "until"} {
+			if f := cmd.Flag(name); f.Changed && f.Value.String() == "" {
+				return usageError{fmt.Errorf("--%s: must not be empty", name)}
+			}
+		}
+		return nil
+	}
+	return a.withYesFlag(c)
+}
+
+// purge counts the selected events, asks, and then discards those that it has counted.
+func (a *app) purge(ctx context.Context, c *client.Client, t target, r apitype.PurgeRequest) error {
+	if strings.TrimSpace(r.Reason) == "" && !r.DryRun {
+		return usageError{errors.New("--reason is required, because a purge discards events")}
+	}
+
+	count := r
+	count.DryRun = true
+	counted, err := a.runPurgePass(ctx, c, t, count)
+	if err != nil {
+		return err
+	}
+	if r.DryRun || counted.Discarded == 0 {
+		return a.printPurged(t, r, counted)
+	}
+
+	// The node checks this too, but only after the operator has answered the question.
+	if r.PendingSelector != (apitype.PendingSelector{}) {
+		if e, err := c.Emitter(ctx, t.channel, t.emitter); err == nil && !e.Ledger.Paused {
+			return fmt.Errorf("a purge with a selection needs a paused emitter; run `penstock emitter pause %s` first", t)
+		}
+	}
+	if err := a.confirmCounts(ctx, c, "permanently discard", map[string]uint64{t.String(): counted.Discarded}); err != nil {
+		return err
+	}
+
+	r.Cursor = counted.Start
+	purged, err := a.runPurgePass(ctx, c, t, r)
+	if err != nil && purged.Discarded > 0 {
+		return fmt.Errorf("purge %s, after discarding at least %s: %w", t, humanize.Count(purged.Discarded, "event"), err)
+	}
+	if err != nil {
+		return err
+	}
+	return a.printPurged(t, r, purged)
+}
+
+// runPurgePass takes all steps of a purge or its dry run, and returns the last result with the counts of all.
+func (a *app) runPurgePass(ctx context.Context, c *client.Client, t target, r apitype.PurgeRequest) (total apitype.Purged, _ error) {
+	verb := "discarded"
+	if r.DryRun {
+		verb = "counted"
+	}
+
+	retry := client.Retry{For: retryTimeout}
+	for {
+		var step apitype.Purged
+		err := retry.Do(ctx, func() (err error) {
+			step, err = c.Purge(ctx, t.channel, t.emitter, r)
+			return err
+		})
+		if err != nil {
+			return total, err
+		}
+
+		step.Discarded += total.Discarded
+		step.Kept += total.Kept
+		total = step
+		if step.Next == "" {
+			return total, nil
+		}
+
+		r.Cursor = step.Next
+		a.notef("%s: %s %s so far", sanitize(t.String()), verb, humanize.Count(total.Discarded, "event"))
+	}
+}
+
+// printPurged reports the result of r. It fails if a real purge has left matching events.
+func (a *app) printPurged(t target, r apitype.PurgeRequest, purged apitype.Purged) error {
+	discarded, kept := "discarded", "kept"
+	if r.DryRun {
+		discarded, kept = "would discard", "would keep"
+	}
+
+	whyKept := "A batch that may have been sent can't change its contents, so it stays whole if it also has other events. " +
+		"Drop delayed events with `penstock delayed cancel`. For others, see \"I sent events by mistake\" in docs/operate/troubleshooting.md."
+	if r.PendingSelector == (apitype.PendingSelector{}) {
+		whyKept = "The last batch also has events that arrived after the count, and may have been sent. To drop all of it, pause the emitter and purge again."
+	}
+
+	err := a.printPage(purged, func(p *page) {
+		p.line(bold, fmt.Sprintf("%s: %s %s", t, discarded, humanize.Count(purged.Discarded, "event")))
+		if purged.Kept > 0 {
+			p.line(red, fmt.Sprintf("%s: %s %s, still pending", t, kept, humanize.Count(purged.Kept, "matching event")))
+			p.paragraph("", whyKept)
+		}
+	})
+	a.warn(purged.Warnings)
+
+	if purged.Kept > 0 && !r.DryRun {
+		return cmp.Or(err, errReported)
+	}
+	return err
+}

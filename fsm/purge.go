@@ -1,0 +1,103 @@
+package fsm
+
+import (
+	"slices"
+
+	"penstock/fsm/command"
+)
+
+func (s *state) purge(p command.Purge) command.PlainResult {
+	e := s.emitter(p.EmitterRef)
+	switch {
+	case e == nil:
+		return command.PlainResult{Status: command.NoSuchEmitter}
+	case p.Last > e.ch.seq:
+		return command.PlainResult{Status: command.Malformed}
+	case p.Selected != nil:
+		return s.purgeSelected(e, p.Last, p.Selected)
+	}
+	return s.purgeUpTo(e, p.Last).Result()
+}
+
+// purgeUpTo discards the deliveries up to last, even while the emitter runs.
+func (s *state) purgeUpTo(e *emitter, last uint64) (counts command.PurgeCounts) {
+	// Later events may have joined the last batch. Nobody has seen an open batch, but a closed one may be on its way to the
+	// destination, and must then stay whole (I6).
+	if last > e.cut {
+		s.cutOpen(e)
+	} else if b, ok := e.batches.find(last); ok && e.nextUnresolved(last+1, b.Last) <= b.Last {
+		counts.Kept = uint64(e.pendingIn(Batch{b.First, last}))
+		last = b.First - 1
+	}
+	if last <= e.low {
+		return counts
+	}
+
+	if e.routes() {
+		r := &e.routing
+		r.decided = max(r.decided, last)
+		r.old = slices.DeleteFunc(r.old, func(o oldSelection) bool { return o.last <= last })
+		s.mark(e.rowRouting())
+	}
+
+	counts.Discarded = s.discardRanges(e, []command.Outcome{{First: e.low + 1, Last: last}})
+	s.fenceAfterPurge(e)
+	return counts
+}
+
+func (s *state) purgeSelected(e *emitter, last uint64, selected *command.PurgeSelection) command.PlainResult {
+	if !e.paused || e.pausedAt != selected.PausedAt {
+		return command.PlainResult{Status: command.StaleSpec}
+	}
+
+	var ranges []command.Outcome
+	for _, seq := range selected.Seqs {
+		if seq > min(last, e.lastDecided(), e.low+Window) {
+			return command.PlainResult{Status: command.Malformed}
+		}
+		if !e.has(seq) {
+			ranges = extendRanges(ranges, seq)
+		}
+	}
+
+	if last > e.cut {
+		s.cutOpen(e)
+	}
+	discarded := s.discardRanges(e, ranges)
+
+	// Only a queue keeps running during a pause.
+	if discarded > 0 && e.spec.Queue != nil {
+		s.fenceAfterPurge(e)
+	}
+	return command.PurgeCounts{Discarded: discarded}.Result()
+}
+
+// fenceAfterPurge starts a new epoch. The owner then forgets the events that it has read, and can neither send nor lease one
+// that was discarded.
+func (s *state) fenceAfterPurge(e *emitter) {
+	s.endClaims(e, "the emitter was purged")
+	e.edit(s).epoch++
+
+	// An owner that was cut off must apply the purge before it gets its lease back.
+	s.moved = true
+}
+
+// extendRanges adds a sequence number that is above all those in ranges.
+func extendRanges(ranges []command.Outcome, seq uint64) []command.Outcome {
+	if n := len(ranges); n > 0 && ranges[n-1].Last == seq-1 {
+		ranges[n-1].Last = seq
+		return ranges
+	}
+	return append(ranges, command.Outcome{First: seq, Last: seq})
+}
+
+// discardRanges discards the pending deliveries in the ranges, and returns their number.
+func (s *state) discardRanges(e *emitter, ranges []command.Outcome) (n uint64) {
+	low := e.low
+	for i := range ranges {
+		n += s.resolveRange(e, &ranges[i], nil)
+	}
+	e.discarded += n
+	s.releaseResolved(e, low, ranges)
+	return n
+}
