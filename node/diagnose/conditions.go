@@ -28,19 +28,11 @@ type condition struct {
 	title, consequence, remedy, command string
 }
 
-// Other findings refer to these kinds. For example, the finding that a channel is full replaces the warning that it is
-// filling up.
-const (
-	backlogFilling kind = "backlog-filling"
-	timeOffset     kind = "time-offset"
-	idsNearlyFull  kind = "ids-nearly-full"
-)
-
 const seeLog = "See the node's log for the reason."
 
 var metricConditions = []condition{
 	{
-		kind:        "log-damaged",
+		kind:        logDamaged,
 		severity:    apitype.Critical,
 		holds:       above("cluster_damaged_entries", 0),
 		figure:      number,
@@ -50,7 +42,7 @@ var metricConditions = []condition{
 		command:     "penstock cluster status",
 	},
 	{
-		kind:        "node-in-doubt",
+		kind:        nodeInDoubt,
 		severity:    apitype.Critical,
 		holds:       above("cluster_in_doubt", 0),
 		title:       "{node} may be missing log entries that it acknowledged",
@@ -59,7 +51,7 @@ var metricConditions = []condition{
 		command:     "penstock cluster status",
 	},
 	{
-		kind:        "elected-in-doubt",
+		kind:        electedInDoubt,
 		severity:    apitype.Critical,
 		holds:       rose("cluster_doubt_elections_total", 24*time.Hour),
 		title:       "{node} has voted although its log may be incomplete",
@@ -68,7 +60,7 @@ var metricConditions = []condition{
 		command:     "penstock audit",
 	},
 	{
-		kind:        "disk-filling",
+		kind:        diskFilling,
 		severity:    apitype.Warning,
 		after:       15 * time.Minute,
 		holds:       diskFillsWithin(4 * time.Hour),
@@ -78,7 +70,7 @@ var metricConditions = []condition{
 		remedy:      "Find out which other files are using up the disk space, or enlarge the disk.",
 	},
 	{
-		kind:        "erasure-overdue",
+		kind:        erasureOverdue,
 		severity:    apitype.Warning,
 		holds:       above("retention_erasure_overdue_seconds", 0),
 		figure:      humanize.Seconds,
@@ -97,7 +89,7 @@ var metricConditions = []condition{
 		command:     "penstock channel show {channel}",
 	},
 	{
-		kind:        "quota-filling",
+		kind:        quotaFilling,
 		severity:    apitype.Warning,
 		holds:       sharedAbove(0.5),
 		figure:      percent,
@@ -107,7 +99,7 @@ var metricConditions = []condition{
 		command:     "penstock dlq",
 	},
 	{
-		kind:        "volume-filling",
+		kind:        volumeFilling,
 		severity:    apitype.Warning,
 		holds:       ratioAbove("dlq_size_bytes", "dlq_max_bytes", 0.5),
 		figure:      percent,
@@ -117,7 +109,7 @@ var metricConditions = []condition{
 		command:     "penstock dlq",
 	},
 	{
-		kind:        "volume-full",
+		kind:        volumeFull,
 		severity:    apitype.Critical,
 		holds:       above("dlq_full", 0),
 		title:       "The dead-letter volume of {node} is full",
@@ -126,7 +118,7 @@ var metricConditions = []condition{
 		command:     "penstock dlq",
 	},
 	{
-		kind:        "volume-failing",
+		kind:        volumeFailing,
 		severity:    apitype.Critical,
 		holds:       rose("dlq_write_failures_total", recently),
 		title:       "{node} cannot write dead letters",
@@ -134,7 +126,7 @@ var metricConditions = []condition{
 		remedy:      seeLog,
 	},
 	{
-		kind:        "volume-damaged",
+		kind:        volumeDamaged,
 		severity:    apitype.Warning,
 		holds:       rose("dlq_quarantined_total", time.Hour),
 		figure:      number,
@@ -143,7 +135,7 @@ var metricConditions = []condition{
 		remedy:      "Check the disk.",
 	},
 	{
-		kind:        "deliveries-lost",
+		kind:        deliveriesLost,
 		severity:    apitype.Warning,
 		holds:       rose("emit_deliveries_total", 10*time.Minute, "outcome", "lost"),
 		title:       "{channel}/{emitter} has lost events in the last ten minutes",
@@ -152,7 +144,7 @@ var metricConditions = []condition{
 		command:     "penstock emitter show {channel}/{emitter}",
 	},
 	{
-		kind:        "plugin-failing",
+		kind:        pluginFailing,
 		severity:    apitype.Warning,
 		holds:       pluginKeepsFailing,
 		figure:      number,
@@ -162,7 +154,7 @@ var metricConditions = []condition{
 		command:     "penstock connector check {channel}",
 	},
 	{
-		kind:        "source-waiting",
+		kind:        sourceWaiting,
 		severity:    apitype.Warning,
 		after:       time.Minute,
 		holds:       where("source_up", func(v float64) bool { return v == 0 }),
@@ -172,7 +164,7 @@ var metricConditions = []condition{
 		command:     "penstock source list {channel}",
 	},
 	{
-		kind:        "cleanup-abandoned",
+		kind:        cleanupAbandoned,
 		severity:    apitype.Warning,
 		holds:       rose("source_cleanups_abandoned_total", time.Hour),
 		title:       "{node} could not clean up after a removed source",
@@ -190,7 +182,7 @@ var metricConditions = []condition{
 		command:     "penstock channel show {channel}",
 	},
 	{
-		kind:        "ids-near-bound",
+		kind:        idsNearBound,
 		severity:    apitype.Warning,
 		holds:       ratioAbove("fsm_dedup_bytes", "fsm_dedup_bound_bytes", 0.9),
 		figure:      percent,
@@ -200,7 +192,7 @@ var metricConditions = []condition{
 		command:     "penstock cluster status",
 	},
 	{
-		kind:        "window-shortened",
+		kind:        windowShortened,
 		severity:    apitype.Warning,
 		holds:       ratioAbove("fsm_dedup_declared_window_seconds", "fsm_dedup_window_seconds", 1),
 		figure:      func(v float64) string { return percent(1 / v) },
@@ -210,7 +202,7 @@ var metricConditions = []condition{
 		command:     "penstock channel show {channel}",
 	},
 	{
-		kind:        "action-without-outcome",
+		kind:        actionWithoutOutcome,
 		severity:    apitype.Warning,
 		holds:       above("audit_oldest_open_seconds", 120),
 		figure:      humanize.Seconds,
@@ -220,7 +212,7 @@ var metricConditions = []condition{
 		command:     "penstock audit --open",
 	},
 	{
-		kind:        "clock-wrong",
+		kind:        clockWrong,
 		severity:    apitype.Warning,
 		after:       5 * time.Minute,
 		holds:       offBy("cluster_clock_deviation_seconds", 1),
@@ -240,7 +232,7 @@ var metricConditions = []condition{
 		remedy:      "Check time synchronization (NTP) on all nodes. Penstock follows the clocks once those of a majority agree.",
 	},
 	{
-		kind:        "plaintext-accepted",
+		kind:        plaintextAccepted,
 		severity:    apitype.Warning,
 		after:       time.Hour,
 		holds:       where("tls_mode", func(v float64) bool { return v == 1 }, "mode", "accept"),
@@ -249,7 +241,7 @@ var metricConditions = []condition{
 		remedy:      "Switch the port to require.",
 	},
 	{
-		kind:        "certificate-expired",
+		kind:        certificateExpired,
 		severity:    apitype.Critical,
 		holds:       expiredFor(0, math.MaxInt64),
 		figure:      humanize.Seconds,
@@ -258,7 +250,7 @@ var metricConditions = []condition{
 		remedy:      "Replace its files. The node loads them within a second.",
 	},
 	{
-		kind:        "certificate-expiring",
+		kind:        certificateExpiring,
 		severity:    apitype.Warning,
 		holds:       expiredFor(-14*24*time.Hour, 0),
 		figure:      timeLeft,
@@ -267,7 +259,7 @@ var metricConditions = []condition{
 		remedy:      "Renew it.",
 	},
 	{
-		kind:        "tls-files-invalid",
+		kind:        tlsFilesInvalid,
 		severity:    apitype.Warning,
 		holds:       above("tls_reload_failing", 0),
 		title:       "{node} cannot load its TLS files",
@@ -275,7 +267,7 @@ var metricConditions = []condition{
 		remedy:      seeLog,
 	},
 	{
-		kind:        "token-file-invalid",
+		kind:        tokenFileInvalid,
 		severity:    apitype.Warning,
 		holds:       above("node_tokens_reload_failing", 0),
 		title:       "{node} cannot load its token file",
@@ -283,7 +275,7 @@ var metricConditions = []condition{
 		remedy:      seeLog,
 	},
 	{
-		kind:        "issuer-unreachable",
+		kind:        issuerUnreachable,
 		severity:    apitype.Warning,
 		after:       time.Minute,
 		holds:       above("node_oidc_issuer_failing", 0),
@@ -292,7 +284,7 @@ var metricConditions = []condition{
 		remedy:      seeLog,
 	},
 	{
-		kind:        "offsets-behind",
+		kind:        offsetsBehind,
 		severity:    apitype.Warning,
 		holds:       above("offsets_lag_seconds", 300),
 		figure:      humanize.Seconds,
@@ -302,7 +294,7 @@ var metricConditions = []condition{
 		command:     "penstock offsets publish",
 	},
 	{
-		kind:        "offsets-conflict",
+		kind:        offsetsConflict,
 		severity:    apitype.Warning,
 		holds:       above("offsets_conflict", 0),
 		title:       "{node} has stopped writing to the offsets table",
@@ -311,7 +303,7 @@ var metricConditions = []condition{
 		command:     "penstock offsets publish",
 	},
 	{
-		kind:        "nonvoter-behind",
+		kind:        nonvoterBehind,
 		severity:    apitype.Warning,
 		holds:       above("cluster_nonvoter_lag_seconds", 60),
 		figure:      humanize.Seconds,
@@ -321,7 +313,7 @@ var metricConditions = []condition{
 		command:     "penstock cluster status",
 	},
 	{
-		kind:        "bucket-silent",
+		kind:        bucketSilent,
 		severity:    apitype.Critical,
 		holds:       above("bucket_newest_object_age_seconds", 10),
 		figure:      humanize.Seconds,
@@ -330,7 +322,7 @@ var metricConditions = []condition{
 		remedy:      seeLog,
 	},
 	{
-		kind:        "bucket-errors",
+		kind:        bucketErrors,
 		severity:    apitype.Warning,
 		holds:       roseBy("bucket_failed_requests_total", recently, 6),
 		title:       "Requests of {node} to the bucket keep failing",
@@ -338,7 +330,7 @@ var metricConditions = []condition{
 		remedy:      seeLog,
 	},
 	{
-		kind:        "frequent-takeovers",
+		kind:        frequentTakeovers,
 		severity:    apitype.Warning,
 		holds:       takeOvers,
 		figure:      number,
@@ -347,7 +339,7 @@ var metricConditions = []condition{
 		remedy:      "The logs of both nodes have the reasons.",
 	},
 	{
-		kind:        "panic",
+		kind:        handlerPanicked,
 		severity:    apitype.Warning,
 		holds:       rose("node_panics_total", 10*time.Minute),
 		title:       "A request has made {node} panic",

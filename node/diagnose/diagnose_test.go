@@ -3,6 +3,7 @@ package diagnose
 import (
 	"context"
 	"encoding/json"
+	"maps"
 	"os"
 	"regexp"
 	"slices"
@@ -40,21 +41,12 @@ func read(t *testing.T, path string) string {
 }
 
 func TestEachKindOfFindingHasASectionInTheManual(t *testing.T) {
-	var kinds, sections []string
-	for _, k := range slices.Concat(firstKinds, lastKinds) {
-		kinds = append(kinds, string(k))
-	}
-	for _, c := range metricConditions {
-		kinds = append(kinds, string(c.kind))
-	}
+	var sections []kind
 	// Only the headings of findings start in lower case.
 	for _, m := range regexp.MustCompile(`(?m)^### ([a-z].*)$`).FindAllStringSubmatch(read(t, "docs/operate/runbook.md"), -1) {
-		sections = append(sections, m[1])
+		sections = append(sections, kind(m[1]))
 	}
-	require.ElementsMatch(t, kinds, sections)
-	for _, m := range regexp.MustCompile(`kind = "(.*)"`).FindAllStringSubmatch(read(t, "node/diagnose/findings.go"), -1) {
-		require.Contains(t, kinds, m[1], "it has no rank")
-	}
+	require.ElementsMatch(t, slices.Collect(maps.Keys(kinds)), sections)
 }
 
 // A misspelt metric would never hold.

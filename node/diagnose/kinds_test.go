@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -14,16 +15,14 @@ import (
 
 var update = flag.Bool("update", false, "write the summaries into the alert rules, and copy the rules into the Helm chart")
 
-func TestSummariesCoverExactlyTheKindsThatExist(t *testing.T) {
-	kinds := slices.Concat(firstKinds, lastKinds)
-	for _, c := range metricConditions {
-		kinds = append(kinds, c.kind)
-	}
+func TestKindsAreRankedInTheOrderOfTheirTableAndHaveASummary(t *testing.T) {
+	rows := regexp.MustCompile(`= declare\("([a-z-]+)"`).FindAllStringSubmatch(read(t, "node/diagnose/kinds.go"), -1)
+	require.Len(t, rows, len(kinds))
 
-	require.ElementsMatch(t, kinds, slices.Collect(maps.Keys(summaries)))
-	require.Subset(t, kinds, slices.Collect(maps.Keys(sharedProblems)))
-	for k, summary := range summaries {
-		require.Regexp(t, `^[A-Z][^{}\n]+\.$`, summary, k)
+	for i, row := range rows {
+		k := kind(row[1])
+		require.Equal(t, i, k.rank(), k)
+		require.Regexp(t, `^[A-Z][^{}\n]+\.$`, k.summary(), k)
 	}
 }
 
@@ -41,7 +40,7 @@ func TestAlertRulesHaveTheSummaryOfEachKind(t *testing.T) {
 
 	var sentences strings.Builder
 	keyword := "if"
-	for _, k := range slices.Sorted(maps.Keys(summaries)) {
+	for _, k := range slices.Sorted(maps.Keys(kinds)) {
 		fmt.Fprintf(&sentences, "%s{{- %s eq $kind %q }}%s\n", indent, keyword, k, k.summary())
 		keyword = "else if"
 	}
