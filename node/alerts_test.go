@@ -114,22 +114,6 @@ func TestDeliveryTroubleIsCriticalOnlyOnceEventsAreLate(t *testing.T) {
 	}
 }
 
-func TestASingleDeadLetterIsAWarningBesideOldOnes(t *testing.T) {
-	t.Parallel()
-	withFailingEmitter(t, "none", 422, func(t *testing.T, p *pilot) {
-		for range 2 {
-			time.Sleep(4 * time.Minute)
-			p.must("POST /v1/channels/quiet/events", "{}")
-			time.Sleep(20 * time.Second)
-			requireOnlyFinding(t, p, "dead-letters", apitype.Warning)
-		}
-
-		p.must("POST /v1/channels/quiet/events", "{}")
-		time.Sleep(20 * time.Second)
-		requireOnlyFinding(t, p, "dead-letters", apitype.Critical)
-	})
-}
-
 func TestABurstOfRejectedEventsStaysCriticalLongEnoughToPage(t *testing.T) {
 	t.Parallel()
 	withFailingEmitter(t, "none", 422, func(t *testing.T, p *pilot) {

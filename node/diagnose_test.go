@@ -82,6 +82,11 @@ func (in *incident) rejectRefunds(why string) {
 
 // send sends n events of a type, over five keys, and lets them arrive.
 func (in *incident) send(n int, eventType string) {
+	in.submit(n, eventType)
+	time.Sleep(2 * time.Second)
+}
+
+func (in *incident) submit(n int, eventType string) {
 	var events []string
 	for range n {
 		in.sent++
@@ -89,7 +94,6 @@ func (in *incident) send(n int, eventType string) {
 	}
 	code, response := in.request("POST", "/v1/channels/orders/events", "application/cloudevents-batch+json", strings.NewReader("["+strings.Join(events, ",")+"]"))
 	require.Equal(in.t, 200, code, response)
-	time.Sleep(2 * time.Second)
 }
 
 func (in *incident) status() apitype.Status {

@@ -51,7 +51,7 @@ channels:
         # delay: 24h               # example: send each event this long after its commit; at most 30d
         # Instead of delay, deliver_at can take the time from the event. See docs/guides/later.md.
         # expire_after: 1h         # example: discard an event that is undelivered this long after it was due
-        # late_after: 0s           # how long a due event may wait before the emitter is behind; 0s is 3m
+        # late_after: 0s           # how long a due event may wait before the emitter is behind; 0s is usually 3m
         # accept_warnings: [no-match]  # example: a filter that rarely matches is no mistake
         # draining: false          # true: take no new events, deliver the rest, then leave
         # batch: {events: 1, bytes: 0, linger: 0s}  # raise events to send several per request

@@ -6,7 +6,7 @@ route:
   group_by: [job, alertname, problem]
   group_wait: 30s
   # Emitters that share a destination become late at different times. Those that join a group wait for its next update.
-  group_interval: 15m
+  group_interval: 5m
   repeat_interval: 4h
   routes:
     - matchers: ['severity="critical"']

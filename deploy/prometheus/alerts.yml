@@ -6,12 +6,17 @@ groups:
   # The kinds that these two rules leave out have rules of their own below.
   # "for" lets a restart or an election pass, and "keep_firing_for" keeps a relapse from raising a second alert.
   # Under a per-minute rate limit, a finding may come and go. max_over_time keeps those gaps from restarting "for".
+  # A leader may come and go too. Its gaps are bridged once it has been missing for 120 seconds in ten minutes.
   - name: penstock-findings
     rules:
       - alert: PenstockCriticalFinding
         expr: |
           max by (job, problem, channel, emitter, source) (penstock_finding{severity="critical",problem!~"node|elected-in-doubt"})
           or max by (job, problem, channel, emitter, source) (max_over_time(penstock_finding{severity="critical",problem=~"delivery|ingest|dead-letters|poison|volume-failing"}[1m]))
+          or (
+            max by (job, problem) (max_over_time(penstock_finding{severity="critical",problem="no-leader"}[2m]))
+            and 5 * count_over_time((max by (job, problem) (penstock_finding{severity="critical",problem="no-leader"}))[10m:5s]) >= 120
+          )
           or max by (job, problem, node) (penstock_finding{severity="critical",problem="node"})
         for: 2m
         keep_firing_for: 5m

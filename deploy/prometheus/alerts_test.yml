@@ -32,6 +32,24 @@ tests:
               summary: "A node is not responding. (n3)"
               description: "Run penstock status for the cause, the figures and the next command. The alert ends about five minutes after the finding."
               runbook_url: https://penstock.example/docs/operate/runbook.html#node-silent
+  - interval: 15s
+    name: PenstockCriticalFinding fires for a leader that keeps disappearing
+    input_series:
+      - series: 'penstock_finding{job="p",instance="a",kind="no-leader",severity="critical",problem="no-leader",node="n1"}'
+        values: '1x3 stale _x5 1x3 stale _x5 1x3 stale _x5 1x3 stale _x5'
+    promql_expr_test:
+      - expr: max(max_over_time(ALERTS{alertname="PenstockCriticalFinding",alertstate="firing"}[10m]))
+        eval_time: 10m
+        exp_samples: [{labels: '{}', value: 1}]
+  - interval: 15s
+    name: PenstockCriticalFinding lets one slow election pass
+    input_series:
+      - series: 'penstock_finding{job="p",instance="a",kind="no-leader",severity="critical",problem="no-leader",node="n1"}'
+        values: '1x5 stale'
+    promql_expr_test:
+      - expr: max(max_over_time(ALERTS{alertname="PenstockCriticalFinding",alertstate="firing"}[10m]))
+        eval_time: 10m
+        exp_samples: []
   - interval: 1m
     name: PenstockCriticalFinding keeps its labels when the kind and the node change
     input_series:

@@ -9047,7 +9047,7 @@ components:
             - queue
           type: string
         late_after:
-          description: 'How long a due event may wait before the emitter is behind. Range: 1s to 365d. Allowed: 0 selects the default. Default: 3m.'
+          description: 'How long a due event may wait before the emitter is behind. If you set it, a burst that takes longer to drain is critical. Range: 1s to 365d. Allowed: 0 selects the default. Default: 3m, or a longer timeout while no attempt is failing, but at most half of expire_after.'
           example: 1h30m
           pattern: ^([0-9]+(\.[0-9]+)?(d|h|m|s|ms|us|µs|ns))+$
           type: string

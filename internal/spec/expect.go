@@ -1,7 +1,6 @@
 package spec
 
 import (
-	"cmp"
 	"slices"
 	"time"
 )
@@ -9,8 +8,35 @@ import (
 // defaultLateAfter outlasts seven retries with the default backoff, and a restart of every node.
 const defaultLateAfter = Duration(3 * time.Minute)
 
-// LateLimit returns how long a due event may wait before the emitter is behind.
-func (e *Emitter) LateLimit() time.Duration { return cmp.Or(e.LateAfter, defaultLateAfter).Duration() }
+// LateLimit returns how long a due event may wait before the emitter is behind. failing says whether its attempts are
+// failing, in which case a long timeout is no reason to wait.
+func (e *Emitter) LateLimit(failing bool) time.Duration {
+	if e.LateAfter != 0 {
+		return e.LateAfter.Duration()
+	}
+
+	limit := defaultLateAfter
+	if !failing {
+		limit = max(limit, e.attemptTimeout())
+	}
+
+	// Events must count as late before they expire, or an outage would leave nothing to report.
+	if e.ExpireAfter != 0 {
+		limit = min(limit, e.ExpireAfter/2)
+	}
+	return limit.Duration()
+}
+
+// attemptTimeout returns how long one attempt may take, or 0 for a kind without a timeout.
+func (e *Emitter) attemptTimeout() Duration {
+	switch {
+	case e.Webhook != nil:
+		return e.Webhook.Timeout
+	case e.Plugin != nil:
+		return e.Plugin.Timeout
+	}
+	return 0
+}
 
 // The values of accept_warnings.
 const (

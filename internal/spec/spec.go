@@ -242,8 +242,9 @@ type Emitter struct {
 	Queue *Queue `json:"queue,omitempty" yaml:"queue"`
 
 	// How long a due event may wait before the emitter is [behind](../operate/troubleshooting.md#events-are-late).
+	// If you set it, a burst that takes longer to drain is critical.
 	// Allowed: 0 selects the default.
-	// Default: `3m`.
+	// Default: `3m`, or a longer `timeout` while no attempt is failing, but at most half of `expire_after`.
 	//
 	// It stays zero if it is not set, so read it through LateLimit.
 	LateAfter Duration `json:"late_after,omitempty" yaml:"late_after" range:"1s to 365d"`

@@ -3,7 +3,6 @@ package diagnose
 import (
 	"fmt"
 	"math"
-	"slices"
 	"time"
 
 	"penstock/client/apitype"
@@ -19,7 +18,17 @@ func (v *view) isLate(e *emitter) bool {
 	if e.progress.oldest.estimated {
 		waited -= time.Duration(fsm.StampError)
 	}
-	return waited > e.declared.LateLimit()
+	return waited > e.lateLimit()
+}
+
+// lateLimit returns the emitter's late_after, whose default depends on whether its attempts are failing.
+func (e *emitter) lateLimit() time.Duration {
+	s := &e.status
+	failing := s.Retrying > 0 || !s.OldestFailed.IsZero() || s.Down || e.ParkedKeys > 0
+
+	// A timeout doesn't explain the wait of an emitter that can't make any attempts either.
+	stopped := !e.runs || s.Blocked != ""
+	return e.declared.LateLimit(failing || stopped)
 }
 
 // isFull reports whether the emitter's backlog uses up its own limit, or much of a log that has no space left.
@@ -42,6 +51,8 @@ const (
 	warmUp = 30 * time.Second
 	// catchUpMargin is the factor by which more events must leave than arrive. Less than that may be noise.
 	catchUpMargin = 1.1
+	// longestDrain is how far away the end of a backlog may be before it is critical, although it drains.
+	longestDrain = 24 * time.Hour
 )
 
 // trend describes the last trendWindow of an emitter, or the time since it was started or resumed.
@@ -65,22 +76,76 @@ func perSecond(events float64) string {
 // trendOf computes the emitter's trend. It uses the counters in the replicated state, so the trend survives a change of
 // owner.
 func (v *view) trendOf(e *emitter) trend {
-	t := trend{watched: min(trendWindow, v.now.Sub(e.progress.began), v.now.Sub(v.started))}
-	from := v.now.Add(-t.watched).Unix()
-	steps := slices.DeleteFunc(v.deps.Rings.Steps(0, e.ref), func(s history.Step) bool { return s.At < from })
+	t := trend{watched: v.watched(e, trendWindow)}
+	t.arriving, t.leaving = ratesOf(v.stepsWithin(e, t.watched))
+	t.improving = t.leaving > catchUpMargin*t.arriving && !e.progress.ageRises
+	return t
+}
+
+// watched shortens a window to the time since the emitter was started or resumed, or since this node was.
+func (v *view) watched(e *emitter, window time.Duration) time.Duration {
+	return min(window, v.now.Sub(e.progress.began), v.now.Sub(v.started))
+}
+
+// ratesOf returns how many events a second have arrived and left after the first of the steps. Discarded events don't count as
+// leaving, because expiry also shrinks the backlog of an emitter that delivers nothing.
+func ratesOf(steps []history.Step) (arriving, leaving float64) {
 	if len(steps) < 2 {
-		return t
+		return 0, 0
+	}
+
+	var resolved, discarded float64
+	for _, s := range steps[1:] {
+		resolved += float64(s.Delivered + s.Failed)
+		discarded += float64(s.Discarded)
 	}
 
 	first, last := steps[0], steps[len(steps)-1]
 	seconds := float64(last.At - first.At)
-	for _, s := range steps[1:] {
-		t.leaving += float64(s.Delivered+s.Failed) / seconds
-	}
+	return max(0, resolved+float64(last.Pending-first.Pending)) / seconds, (resolved - discarded) / seconds
+}
 
-	t.arriving = max(0, t.leaving+float64(last.Pending-first.Pending)/seconds)
-	t.improving = t.leaving > catchUpMargin*t.arriving && !e.progress.ageRises
-	return t
+// drainOf returns the rates since the peak of the backlog, and whether it drains. The events of one burst are equally old, so the
+// oldest never gets younger. It's therefore enough that the oldest event keeps changing.
+func (v *view) drainOf(e *emitter) (t trend, drains bool) {
+	window := max(warmUp, e.lateLimit())
+	steps := v.stepsWithin(e, v.watched(e, window))
+	peak := peakOf(steps)
+	t.arriving, t.leaving = ratesOf(steps[peak:])
+
+	// Every backlog shrinks between two bursts. One that reached a new peak when it was already late may be piling up, so it has
+	// to shrink for longer.
+	sincePeak := time.Duration(len(steps)-peak) * history.Spans[0].Step
+	peakedOnTime := v.waited(e)-sincePeak < window
+	pastPeak := peak <= len(steps)/2 || (peakedOnTime && sincePeak >= warmUp)
+
+	advances := v.now.Sub(e.progress.advanced) < window
+	return t, pastPeak && advances && t.leaving > t.arriving
+}
+
+// peakOf returns the index of the last step in which the backlog rose to its highest, as if nothing had been discarded.
+func peakOf(steps []history.Step) (peak int) {
+	var discarded, before, highest float32
+	for i, s := range steps {
+		backlog := s.Pending + discarded
+		if backlog > before && backlog >= highest {
+			peak, highest = i, backlog
+		}
+		before = backlog
+
+		// Pending is the step's highest, so it may still include the step's own discards.
+		discarded += s.Discarded
+	}
+	return peak
+}
+
+// secondsToCatchUp requires that more events leave than arrive.
+func (t trend) secondsToCatchUp(e *emitter) float64 {
+	return math.Ceil(float64(e.due()) / (t.leaving - t.arriving))
+}
+
+func (t trend) expectedEnd(e *emitter) string {
+	return " At this rate it will have caught up in " + humanize.Seconds(t.secondsToCatchUp(e)) + "."
 }
 
 // delay is the reason why an emitter is behind.
@@ -90,8 +155,8 @@ type delay struct {
 	remedy, command string
 }
 
-// behindFinding describes a late emitter. The finding is critical, unless the emitter is catching up or it is too early to
-// say.
+// behindFinding describes a late emitter. The finding is critical, unless the emitter is catching up, its backlog
+// drains in time, or it is too early to say.
 func (v *view) behindFinding(e *emitter) apitype.Finding {
 	t := v.trendOf(e)
 	d := v.delayOf(e, t)
@@ -107,15 +172,27 @@ func (v *view) behindFinding(e *emitter) apitype.Finding {
 		f.Command = "penstock emitter show " + e.String()
 	}
 
-	switch {
-	case t.improving && t.watched >= trendWindow:
-		left := math.Ceil(float64(e.due()) / (t.leaving - t.arriving))
-		f.Title += ", and is catching up"
-		f.Cause = fmt.Sprintf("It delivers %s, while %s", perSecond(t.leaving), t.arrivals())
-		f.Consequence += " At this rate it will have caught up in " + humanize.Seconds(left) + "."
-		f.Remedy = "No action is needed if that is soon enough."
-		return emitterBehind.of(apitype.Warning, f)
-	case t.improving || t.watched < warmUp:
+	if t.improving && t.watched >= trendWindow {
+		return catchingUp(e, t, f)
+	}
+
+	if drain, drains := v.drainOf(e); drains {
+		// The last of the waiting events may be as old as the first. Later arrivals don't hold it up.
+		longestWait := v.waited(e).Seconds() + float64(e.due())/drain.leaving
+		expiresFirst := e.declared.ExpireAfter != 0 && longestWait > e.declared.ExpireAfter.Duration().Seconds()
+		endsSoon := drain.secondsToCatchUp(e) <= longestDrain.Seconds()
+
+		// Whoever sets late_after has said that a burst must not make events wait any longer.
+		if e.declared.LateAfter == 0 && !expiresFirst && endsSoon {
+			return catchingUp(e, drain, f)
+		}
+		f.Consequence += drain.expectedEnd(e)
+		if expiresFirst {
+			f.Consequence += " Events may expire before then."
+		}
+	}
+
+	if t.improving || t.watched < warmUp {
 		// The trend is also short if only this node has just started, and then the cause still holds.
 		if v.now.Sub(e.progress.began) < trendWindow {
 			f.Cause = "It was started or resumed only recently, so it is not known yet whether it will catch up"
@@ -125,6 +202,21 @@ func (v *view) behindFinding(e *emitter) apitype.Finding {
 	}
 	return emitterBehind.of(apitype.Critical, f)
 }
+
+// catchingUp turns the finding about a late emitter into a warning that says when its backlog will end.
+func catchingUp(e *emitter, t trend, f apitype.Finding) apitype.Finding {
+	f.Title += ", and is catching up"
+	f.Cause = fmt.Sprintf("It delivers %s, while %s", perSecond(t.leaving), t.arrivals())
+	f.Consequence += t.expectedEnd(e)
+	f.Remedy = "No action is needed if that is soon enough."
+	if e.declared.Rate.Interval() > 0 {
+		f.Remedy += " You can also raise " + rateOrLateAfter
+	}
+	return emitterBehind.of(apitype.Warning, f)
+}
+
+// The rate is often the destination's limit, which nobody can raise.
+const rateOrLateAfter = "the emitter's rate, or its late_after to more than the longest wait that you expect."
 
 // delayOf names what the oldest events wait for, as far as that is known.
 func (v *view) delayOf(e *emitter, t trend) delay {
@@ -166,7 +258,7 @@ func (v *view) delayOf(e *emitter, t trend) delay {
 		return delay{
 			detail: "its rate is too low",
 			cause:  fmt.Sprintf("Its rate is limited to %s, while %s", e.declared.Rate, arriving),
-			remedy: "Raise the emitter's rate.",
+			remedy: "Raise " + rateOrLateAfter,
 		}
 	case s.AwaitsMemory:
 		return delay{

@@ -11,6 +11,7 @@ import (
 	"penstock/internal/delivery"
 	"penstock/internal/humanize"
 	"penstock/internal/spec"
+	"penstock/node/history"
 	"penstock/node/storage/retention"
 )
 
@@ -244,19 +245,17 @@ func (v *view) getsOnlyPoison(e *emitter) bool {
 		return false
 	}
 
-	failed, delivered := v.outcomesWithin(e, recently)
-	return failed >= fewestRejections && delivered == 0
+	var sum history.Figures
+	for _, step := range v.stepsWithin(e, recently) {
+		sum = sum.Plus(step.Figures)
+	}
+	return sum.Failed >= fewestRejections && sum.Delivered == 0
 }
 
-// outcomesWithin counts the emitter's events that have failed for good in the last window, and those that were delivered.
-func (v *view) outcomesWithin(e *emitter, window time.Duration) (failed, delivered float32) {
-	for _, step := range v.deps.Rings.Steps(0, e.ref) {
-		if v.now.Sub(time.Unix(step.At, 0)) <= window {
-			failed += step.Failed
-			delivered += step.Delivered
-		}
-	}
-	return failed, delivered
+// stepsWithin returns the emitter's history in the last window, oldest first.
+func (v *view) stepsWithin(e *emitter, window time.Duration) []history.Step {
+	from := v.now.Add(-window).Unix()
+	return slices.DeleteFunc(v.deps.Rings.Steps(0, e.ref), func(s history.Step) bool { return s.At < from })
 }
 
 // loses reports whether the events of a failed attempt are lost instead of retried.

@@ -451,14 +451,11 @@ func (v *view) deadFinding(e *emitter, groups []*deadletter.Group) apitype.Findi
 	f.Consequence += c.notResent()
 	f.Remedy += redirectAdvice(c.status)
 
-	// A single dead letter is not critical, however many old ones there are. Scheduled replays may still deliver those
-	// that the destination has not rejected.
-	failed, _ := v.outcomesWithin(e, trendWindow)
-	allRecent := v.now.Sub(c.first) < burstWindow
-	keepArriving := v.now.Sub(c.last) < burstWindow && n > 1 && (allRecent || failed > 1)
+	// Scheduled replays may still deliver the dead letters that the destination has not rejected.
 	neverReplayed := c.rejected || e.declared.DeadLetter.MaxRetries == 0
-	needPerson := neverReplayed || v.now.Sub(c.first) > e.declared.LateLimit()
-	return deadLetters.of(severity(keepArriving && needPerson), f)
+	needPerson := neverReplayed || v.now.Sub(c.first) > e.declared.LateLimit(true)
+	keepArriving := v.now.Sub(c.last) < burstWindow
+	return deadLetters.of(severity(needPerson && keepArriving && v.hasManyDeadLetters(e, groups)), f)
 }
 
 func (v *view) poisonFinding(e *emitter, groups []*deadletter.Group) apitype.Finding {

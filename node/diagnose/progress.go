@@ -19,6 +19,7 @@ type progress struct {
 	oldest   waitingEvent // zero if no event waits
 	began    time.Time    // when the emitter was first started, or was last resumed
 	ageRises bool         // the oldest event is older than the oldest one was at the start of the trend
+	advanced time.Time    // when another event last became the oldest, or zero if this node has not seen that
 }
 
 // waitingEvent is a pending event that is not known to be delayed or leased.
@@ -59,6 +60,7 @@ func (v *view) progressOf(e *emitter) progress {
 	reported, unreported := v.oldestWaiting(e, track.onTimeUntil)
 	oldest := older(reported, unreported, time.Duration(fsm.StampError))
 	track.note(e, oldest.since, v.now)
+	track.noteOldest(oldest.seq, v.now)
 
 	// This takes no margin, because events that keep falling due would otherwise drag the time of an unread one along.
 	track.advance(e, older(reported, unreported, 0).since, v.now)
@@ -70,6 +72,7 @@ func (v *view) progressOf(e *emitter) progress {
 	return progress{
 		oldest:   oldest,
 		began:    track.began,
+		advanced: track.advanced,
 		ageRises: len(track.ages) > 0 && v.now.Sub(oldest.since) > track.ages[0].age,
 	}
 }
@@ -174,6 +177,8 @@ type track struct {
 	began       time.Time
 	hasRun      bool        // since began
 	ages        []ageSample // within the trendWindow, and only while events wait
+	oldestSeq   uint64      // at the last observation, or 0 if no event was waiting
+	advanced    time.Time   // see progress
 }
 
 type ageSample struct {
@@ -225,6 +230,14 @@ func (t *track) note(e *emitter, oldest, now time.Time) {
 	if len(t.ages) == 0 || now.Sub(t.ages[len(t.ages)-1].at) >= ageSampleInterval {
 		t.ages = append(t.ages, ageSample{at: now, age: now.Sub(oldest)})
 	}
+}
+
+// noteOldest records which event is the oldest, or 0 for none.
+func (t *track) noteOldest(seq uint64, now time.Time) {
+	if t.oldestSeq != 0 && seq != t.oldestSeq {
+		t.advanced = now
+	}
+	t.oldestSeq = seq
 }
 
 // advance moves onTimeUntil up to the earliest time since which an event may have waited, which is zero if none waits.

@@ -36,7 +36,7 @@ var Spans = [...]Span{
 	{"7d", 7 * 24 * time.Hour, 2 * time.Hour},
 }
 
-// maxRows limits a frame. With the 420 frames of all rings, that is about 50 MiB. Idle channels and emitters have no row.
+// maxRows limits a frame. With the 420 frames of all rings, that is about 55 MiB. Idle channels and emitters have no row.
 const maxRows = 1024
 
 // Series names an emitter. With EmitterIndex 0 it names a channel, and the zero value names the cluster.
@@ -46,6 +46,9 @@ type Series = delivery.EmitterRef
 type Figures struct {
 	Accepted, Delivered, Failed float32 // counts
 	Pending                     float32 // the highest
+
+	// These are the parts of Failed that became dead letters, and that were discarded while they were pending.
+	Dead, Discarded float32 `json:"-"`
 
 	// Only the owners know these.
 	Oldest, P99                              float32 // the highest, in seconds
@@ -69,6 +72,8 @@ func (f Figures) Plus(g Figures) Figures {
 	f.Accepted += g.Accepted
 	f.Delivered += g.Delivered
 	f.Failed += g.Failed
+	f.Dead += g.Dead
+	f.Discarded += g.Discarded
 	f.Pending += g.Pending
 	return f.WithTimes(g)
 }

@@ -61,7 +61,7 @@ func TestASeriesThatDoesNotFitIsAGapAndNotIdle(t *testing.T) {
 func TestTheFirstVersionOfTheFileStaysReadableAndDamageIsNoticed(t *testing.T) {
 	const fixture = "testdata/format/history-1.gz"
 	want := new(Rings)
-	watch(want, watch(want, noon, 10*time.Second, Figures{1, 2, 3, 4, 5, 6, 7, 8, 0, 0, 0, 0}), 5*time.Second, Figures{})
+	watch(want, watch(want, noon, 10*time.Second, Figures{1, 2, 3, 4, 0, 0, 5, 6, 7, 8, 0, 0, 0, 0}), 5*time.Second, Figures{})
 	if frozen.Missing(t, fixture) {
 		require.NoError(t, want.save(vfs.OS, fixture))
 	}

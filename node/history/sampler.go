@@ -50,6 +50,7 @@ type reading struct {
 
 type counts struct {
 	accepted, delivered, failed uint64
+	dead, discarded             uint64 // parts of failed
 	attempts                    target.Totals
 }
 
@@ -157,7 +158,14 @@ func (s *sample) addChannel(ctx context.Context, index uint64) (unfinished bool)
 		}
 
 		e := Series{ChannelIndex: c.Index, EmitterIndex: row.EmitterIndex}
-		f := s.change(e, counts{row.Accepted, row.Delivered, row.Dead + row.Poison + row.Discarded + row.Lost, s.Attempts.Totals(e)})
+		f := s.change(e, counts{
+			accepted:  row.Accepted,
+			delivered: row.Delivered,
+			failed:    row.Dead + row.Poison + row.Discarded + row.Lost,
+			dead:      row.Dead,
+			discarded: row.Discarded,
+			attempts:  s.Attempts.Totals(e),
+		})
 		f.Pending = float32(row.Pending)
 		unfinished = unfinished || row.Pending+row.Dead+row.Poison > 0
 		s.rows[e] = f.WithTimes(s.times(ctx, e, row.Paused))
@@ -190,15 +198,21 @@ func (s *sample) addRejected(counts map[uint64]uint64) (added []Series) {
 }
 
 // change returns the rise of the counts. Failed falls when dead letters are replayed, which hides as many new ones.
+// So does Dead, also when they are discarded.
 func (s *sample) change(of Series, now counts) Figures {
 	before := s.before.counts[of]
 	s.after.counts[of] = now
 	rise := func(from, to uint64) float32 { return float32(to - min(from, to)) }
 	attempts := now.attempts.Since(before.attempts)
+
+	// Discarding a dead letter leaves failed unchanged, so it doesn't count as the discard of a pending event.
+	failed := rise(before.failed, now.failed)
 	return Figures{
 		Accepted:       rise(before.accepted, now.accepted),
 		Delivered:      rise(before.delivered, now.delivered),
-		Failed:         rise(before.failed, now.failed),
+		Failed:         failed,
+		Dead:           rise(before.dead, now.dead),
+		Discarded:      min(failed, rise(before.discarded, now.discarded)),
 		Attempts:       float32(attempts.Attempts),
 		FailedAttempts: float32(attempts.Failed),
 		AttemptSeconds: float32(attempts.Took.Seconds()),

@@ -46,6 +46,7 @@ type Group struct {
 	Rest     bool // it collects the rarest causes
 	Events   uint64
 	First    int64 // stamp
+	Previous int64 // the stamp of the letter before Newest, or 0
 	LastHour [hourSteps]uint32
 	Response untrusted.Text
 
@@ -78,6 +79,9 @@ func (t tally) add(d *fsm.FailedDelivery, eventType string, now int64) {
 		t[key] = g
 	}
 
+	if g.Events > 0 {
+		g.Previous = max(g.Previous, min(at, FailedAt(&g.Newest)))
+	}
 	g.Events += Events(d)
 	if d.Rejected {
 		g.Rejected += Events(d)
@@ -105,6 +109,10 @@ func (t tally) shown() (all []*Group) {
 		if rest == nil {
 			rest = &Group{Rest: true, First: g.First, Newest: g.Newest}
 		}
+		if rest.Events > 0 {
+			rest.Previous = max(rest.Previous, min(FailedAt(&g.Newest), FailedAt(&rest.Newest)))
+		}
+		rest.Previous = max(rest.Previous, g.Previous)
 		rest.Events += g.Events
 		rest.Rejected += g.Rejected
 		rest.Exhausted += g.Exhausted
