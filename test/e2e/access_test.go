@@ -106,7 +106,8 @@ func matrix(t *testing.T) map[string][]string {
 	for _, m := range regexp.MustCompile("(?m)^\\| `([A-Z]+ [^`]+)` \\|(.*)\\|$").FindAllStringSubmatch(string(b), -1) {
 		out[m[1]] = nil
 		for i, cell := range strings.Split(m[2], "|") {
-			if strings.TrimSpace(cell) == "x" {
+			// The test's operator has the role for all channels.
+			if mark := strings.TrimSpace(cell); mark == "x" || mark == "all" {
 				out[m[1]] = append(out[m[1]], []string{"producer", "consumer", "viewer", "operator", "admin"}[i])
 			}
 		}
