@@ -64,8 +64,9 @@ func (a *action) takePurgeSteps(request apitype.PurgeRequest) (total apitype.Pur
 		total.Discarded += step.Discarded
 		total.Kept += step.Kept
 		total.Start = step.Start
-		if request.Cursor = step.Next; step.Next == "" {
+		if step.Next == "" {
 			return total, nil
 		}
+		request.Cursor = step.Next
 	}
 }
