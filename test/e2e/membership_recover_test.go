@@ -92,11 +92,12 @@ func TestRecoverOfADamagedLog(t *testing.T) {
 		overwriteWith(t, path, from+600, make([]byte, end-from-600))
 	}
 	for name, damage := range map[string]func(){
-		"a sealed segment below the state, and a torn end": func() { flipBit(t, below, writtenTo(t, below)/2+100); tear() },
+		"a sealed segment below the state, and a torn end": func() { flipEntryIn(t, survivor, below); tear() },
 		"a segment file below the state lost":              func() { require.NoError(t, os.Remove(below)) },
 		"a sealed segment above the state": func() {
-			path, at := sealedBit(t, survivor, 1)
-			flipBit(t, path, at)
+			paths := segments(t, survivor)
+			newestSealed := paths[len(paths)-2]
+			flipEntryIn(t, survivor, newestSealed)
 		},
 		"a torn end": tear,
 	} {

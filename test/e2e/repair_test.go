@@ -155,6 +155,7 @@ func segments(t *testing.T, p *process) []string {
 }
 
 // sealedBit is a byte in the middle of the newest sealed segment. activeBit is near the end of the active one's data.
+// Either byte may be padding, so use flipEntry or flipEntryIn to be sure that an entry is lost.
 func sealedBit(t *testing.T, p *process, round int) (path string, at int64) {
 	t.Helper()
 	paths := segments(t, p)
@@ -328,18 +329,37 @@ func TestClusterRecoversWhenEveryStateIsAheadOfEveryLog(t *testing.T) {
 // log.
 func flipEntry(t *testing.T, p *process, index uint64) uint64 {
 	t.Helper()
+	return flipPayload(t, p, func(r wal.Record) bool { return index == 0 || r.Index == index })
+}
+
+// flipEntryIn flips a payload bit of the middle entry of a segment file on a stopped node.
+func flipEntryIn(t *testing.T, p *process, segment string) {
+	t.Helper()
+	flipPayload(t, p, func(r wal.Record) bool { return segmentOf(p, r) == segment })
+}
+
+// flipPayload destroys the middle one of the matching entries, and returns its index. It reads the log to find the
+// payload, because a fixed offset may fall into the padding of a batch, where a flipped bit loses no entry.
+func flipPayload(t *testing.T, p *process, matches func(wal.Record) bool) uint64 {
+	t.Helper()
 	var large []wal.Record
 	require.NoError(t, wal.Walk(vfs.OS, filepath.Join(p.DataDir, "wal"), func(r wal.Record) error {
-		if len(r.Data) > 300 && (index == 0 || r.Index == index) {
+		if len(r.Data) > 300 && matches(r) {
 			r.Data = nil
 			large = append(large, r)
 		}
 		return nil
 	}))
 	require.NotEmpty(t, large)
+
 	r := large[len(large)/2]
-	flipBit(t, filepath.Join(p.DataDir, "wal", fmt.Sprintf("wal-%020d.seg", r.Segment)), r.DataOffset(150))
+	flipBit(t, segmentOf(p, r), r.DataOffset(150))
 	return r.Index
+}
+
+// segmentOf returns the path of the segment file that holds a record.
+func segmentOf(p *process, r wal.Record) string {
+	return filepath.Join(p.DataDir, "wal", fmt.Sprintf("wal-%020d.seg", r.Segment))
 }
 
 // The entry lies in a sealed segment with an index, and after the snapshot. So Raft is the first to read it.
