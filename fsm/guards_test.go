@@ -126,7 +126,7 @@ func TestEveryCommandOfAnOwnerNeedsBothItsEpochAndItsNode(t *testing.T) {
 // with Force.
 func TestAJobSelectsALetterUpToEachOfItsLimits(t *testing.T) {
 	d := FailedDelivery{State: StateDead, Stamp: 10, Position: event.Position{Index: 5}, Class: delivery.ClassPermanent, Status: 404}
-	for start, want := range map[command.JobStart]bool{
+	for start, want := range map[*command.JobStart]bool{
 		{Since: 10}:          true,
 		{Since: 11}:          false,
 		{FromIndex: 5}:       true,
@@ -138,7 +138,7 @@ func TestAJobSelectsALetterUpToEachOfItsLimits(t *testing.T) {
 		{Error: "permanent"}: true,
 		{Error: "auth"}:      false,
 	} {
-		require.Equal(t, want, (&Job{JobStart: start, Started: 10}).SelectsLetter(&d), "%+v", start)
+		require.Equal(t, want, (&Job{JobStart: *start, Started: 10}).SelectsLetter(&d), "%+v", start)
 	}
 
 	require.False(t, (&Job{Started: 9}).SelectsLetter(&d), "it died after the start")

@@ -83,7 +83,7 @@ func (m *Machine) HeldForMove(ref delivery.EmitterRef, seq uint64) bool {
 // applyMove adds the copies and resolves their originals in one step. So no event is ever in both queues or in neither.
 func (s *state) applyMove(c command.JobMove) (command.RequestResult, error) {
 	j := s.jobs.byID(c.ID)
-	res, err := s.applyRequest(c.Body, func(*channel) command.Status { return s.fenceMove(j, &c) })
+	res, err := s.applyRequest(c.Body, func(to *channel) command.Status { return s.fenceMove(j, &c, to) })
 	if err != nil || res.Status != command.OK {
 		return res, err
 	}
@@ -104,9 +104,14 @@ func (s *state) applyMove(c command.JobMove) (command.RequestResult, error) {
 	return res, nil
 }
 
-// fenceMove returns OK if the task j, which may be nil, may move these events now.
-func (s *state) fenceMove(j *Job, c *command.JobMove) command.Status {
+// fenceMove returns OK if the task j, which may be nil, may move these events to that channel now.
+func (s *state) fenceMove(j *Job, c *command.JobMove, to *channel) command.Status {
 	if j == nil || j.State != command.JobRunning || j.EmitterRef != c.EmitterRef || len(c.Seqs) == 0 {
+		return command.AlreadyClosed
+	}
+
+	// The owner checks this too, but finds queues by name, and a name can pass to another channel at any moment.
+	if !j.MayAddTo(to.index) {
 		return command.AlreadyClosed
 	}
 
@@ -139,4 +144,22 @@ func (m *Machine) JobChannels(j command.JobStart) []string {
 	}
 	slices.Sort(channels)
 	return slices.Compact(channels)
+}
+
+// ScopeChannels returns the channels to which a job may add events, on which starting or resuming it needs an operator too.
+// A replay has none. "" stands for any channel, or for one that this node has yet to learn of.
+func (m *Machine) ScopeChannels(j command.JobStart) (channels []string) {
+	if j.Move && len(j.Scope) == 0 {
+		return []string{""}
+	}
+
+	applied, _ := m.Applied()
+	for _, index := range j.Scope {
+		c, exists := m.ChannelByIndex(index)
+		deleted := !exists && index <= applied
+		if !deleted {
+			channels = append(channels, c.Name)
+		}
+	}
+	return channels
 }

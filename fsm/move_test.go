@@ -173,6 +173,39 @@ func TestAMoveStepIsRejectedUnlessItsTaskRunsAndItsEventsAscendFromTheCursor(t *
 	require.Greater(t, r.emitter("c", 0).Epoch, from.Epoch)
 }
 
+func TestAMoveStepIsRejectedIfItsDestinationHasPassedToAnotherChannel(t *testing.T) {
+	r, from := withFivePendingEvents(t, spec.NewQueue("e", "Q"))
+	r.putChannel(channelOf("former", spec.NewQueue("e", "R")))
+
+	task := command.JobStart{
+		ID:          [16]byte{1},
+		EmitterRef:  from.EmitterRef,
+		Target:      from.EmitterIndex,
+		Move:        true,
+		Destination: "R",
+		Scope:       []uint64{r.emitter("former", 0).ChannelIndex},
+	}
+	r.apply(command.AuditIntent{ID: task.ID, Actor: "ops", Action: "emitter.move"})
+	require.Equal(t, command.OK, r.applyStatus(task))
+	require.Equal(t, dumpOf(t, r.m), dumpOf(t, r.reopen()), "the scope survives a restart")
+
+	r.putChannel(channelOf("former"))
+	r.putChannel(channelOf("d", spec.NewQueue("e", "R")))
+
+	require.Equal(t, command.AlreadyClosed, r.moveStep(task, 1))
+	require.Zero(t, r.emitter("d", 0).Pending)
+}
+
+func TestAScopeNeedsNoOperatorForADeletedChannelButAPlainOneForAnUnknownChannel(t *testing.T) {
+	r, from := withFivePendingEvents(t, spec.NewQueue("e", "Q"))
+	channelsOf := func(scope ...uint64) []string { return r.m.ScopeChannels(command.JobStart{Move: true, Scope: scope}) }
+
+	// The latest entry created no channel, which looks the same as one whose channel has been deleted.
+	require.Equal(t, []string{"c"}, channelsOf(from.ChannelIndex, r.index))
+	require.Equal(t, []string{"c", ""}, channelsOf(from.ChannelIndex, r.index+1))
+	require.Equal(t, []string{""}, channelsOf())
+}
+
 // Once events have moved to another queue, the log keeps neither their original entry nor the copy that compaction had
 // made of it (a carry).
 func TestAMoveTaskReleasesTheLogOfTheEventsThatItHasMoved(t *testing.T) {

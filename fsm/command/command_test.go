@@ -180,11 +180,15 @@ func TestGoldenStartOfAMoveTaskDecodesForEver(t *testing.T) {
 		Destination: "R",
 	}
 
-	b := golden(t, "job-start-move", Encode(want))
-	got, err := Decode(b)
-	require.NoError(t, err)
-	require.Equal(t, want, got)
-	require.Equal(t, b, Encode(want))
+	for name, scope := range map[string][]uint64{"job-start-move": nil, "job-start-move-scope": {7, 300}} {
+		want.Scope = scope
+		b := golden(t, name, Encode(want))
+
+		got, err := Decode(b)
+		require.NoError(t, err)
+		require.Equal(t, want, got)
+		require.Equal(t, b, Encode(want))
+	}
 }
 
 func TestGoldenEntryDecodesForEver(t *testing.T) {

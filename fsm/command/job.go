@@ -1,6 +1,8 @@
 package command
 
 import (
+	"slices"
+
 	"penstock/event"
 	"penstock/fsm/internal/wire"
 	"penstock/internal/delivery"
@@ -56,6 +58,15 @@ type JobStart struct {
 	Move bool
 	// Destination names the queue that gets the moved events. If it is "", each returns to the queue that has redriven it.
 	Destination string
+	// Scope has the creation indexes of the channels to which a move task may add events, in ascending order. It is empty if
+	// the task may add them anywhere.
+	Scope []uint64
+}
+
+// MayAddTo reports whether a move task may add events to the channel with that creation index.
+func (c JobStart) MayAddTo(channel uint64) bool {
+	_, listed := slices.BinarySearch(c.Scope, channel)
+	return listed || len(c.Scope) == 0
 }
 
 // Group narrows a selection of dead letters. Its zero value selects all.
@@ -119,6 +130,7 @@ const (
 	jobGroup
 	jobOneEvent
 	jobMove
+	jobScope
 )
 
 // AppendJobStart appends the encoding used in the command and in rows:
@@ -126,6 +138,7 @@ const (
 //	| id [16] | channel n | emitter n | target n | from log b | flags 1 | new ids b | type s | error s | since z |
 //	| from index n | interval z | with the flag 4: until z | fingerprint n | only poison b |
 //	| with the flag 8: seq n | with the flag 16: destination s |
+//	| with the flag 32: count n | { channel - the one before n } ... |
 func AppendJobStart(dst []byte, c JobStart) []byte {
 	dst = wire.AppendUint(append(dst, c.ID[:]...), c.ChannelIndex)
 	dst = wire.AppendUint(wire.AppendUint(dst, c.EmitterIndex), c.Target)
@@ -146,6 +159,9 @@ func AppendJobStart(dst []byte, c JobStart) []byte {
 	if c.Move {
 		flags |= jobMove
 	}
+	if len(c.Scope) > 0 {
+		flags |= jobScope
+	}
 
 	dst = wire.AppendBool(append(wire.AppendBool(dst, c.FromLog), flags), c.NewIDs)
 	dst = wire.AppendString(wire.AppendString(dst, c.Type), c.Error)
@@ -160,6 +176,9 @@ func AppendJobStart(dst []byte, c JobStart) []byte {
 	if c.Move {
 		dst = wire.AppendString(dst, c.Destination)
 	}
+	if flags&jobScope != 0 {
+		dst = appendSeqs(dst, c.Scope)
+	}
 	return dst
 }
 
@@ -168,7 +187,7 @@ func ReadJobStart(r *wire.Reader) JobStart {
 	c := JobStart{ID: readJobID(r), EmitterRef: readEmitterRef(r), Target: r.Uint(), FromLog: r.Bool()}
 
 	flags := r.Byte()
-	if flags > jobForce|jobIgnoreFilter|jobGroup|jobOneEvent|jobMove {
+	if flags > jobForce|jobIgnoreFilter|jobGroup|jobOneEvent|jobMove|jobScope {
 		r.Fail("job flags %d", flags)
 	}
 	c.Force = flags&jobForce != 0
@@ -195,6 +214,11 @@ func ReadJobStart(r *wire.Reader) JobStart {
 	if flags&jobMove != 0 {
 		c.Move = true
 		c.Destination = r.String(maxName)
+	}
+	if flags&jobScope != 0 {
+		if c.Scope = readSeqs(r); len(c.Scope) == 0 {
+			r.Fail("empty scope")
+		}
 	}
 
 	return c

@@ -164,7 +164,13 @@ func (a jobAPI) control(r *http.Request, in body[apitype.ReasonRequest], actionN
 	if prob != nil {
 		return apitype.JobState{}, a.reject(ctx, action, prob)
 	}
-	if prob := a.requireOperator(ctx, action, a.deps.Machine.JobChannels(j.JobStart)...); prob != nil {
+
+	// A team may stop any job on its queues, but may not set one going again that can write to other teams' channels.
+	channels := a.deps.Machine.JobChannels(j.JobStart)
+	if state == command.JobRunning {
+		channels = append(channels, a.deps.Machine.ScopeChannels(j.JobStart)...)
+	}
+	if prob := a.requireOperator(ctx, action, channels...); prob != nil {
 		return apitype.JobState{}, prob
 	}
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
 
 	"penstock/client/apitype"
@@ -48,31 +49,65 @@ func (a jobAPI) move(r *http.Request, in body[apitype.MoveRequest]) (apitype.Job
 	if prob != nil {
 		return apitype.Job{}, a.reject(ctx, action, prob)
 	}
-	if err := a.mayMove(callerOf(r.Context()).Actor, from, req.To); err != nil {
+	move, err := a.authorizeMove(callerOf(r.Context()).Actor, from, req.To)
+	if err != nil {
 		return apitype.Job{}, a.reject(ctx, action, notAllowed(err))
 	}
 
-	j, prob := a.startMove(ctx, action, from, req.To, interval)
+	j, prob := a.startMove(ctx, action, move, interval)
 	if prob != nil {
 		return apitype.Job{}, prob
 	}
 	return a.response(&j), nil
 }
 
-// mayMove checks a caller's roles for a move. Returning events to their sources needs only operator at both ends, because they
-// reach nobody new. A caller who chooses a destination must also be allowed to read the events, and to write there.
-// The worker role is not enough to read a queue with a transform, because workers see only its result.
-func (a *backend) mayMove(actor access.Actor, from fsm.EmitterInfo, destination string) error {
-	move := command.JobStart{EmitterRef: from.EmitterRef, Move: true, Destination: destination}
+// authorizeMove checks a caller's roles for a move, and returns a task whose scope is what those roles allow. The task
+// outlives the request and finds its queues by name, so the scope is all that keeps it out of other teams' channels.
+// from must come from a linearizable read.
+func (a *backend) authorizeMove(actor access.Actor, from fsm.EmitterInfo, destination string) (command.JobStart, error) {
+	move := command.JobStart{EmitterRef: from.EmitterRef, Target: from.EmitterIndex, Move: true, Destination: destination}
 	if err := a.mayOperate(actor, a.deps.Machine.JobChannels(move)...); err != nil {
-		return err
+		return move, err
+	}
+
+	// Returning events to their sources needs only operator at both ends, because they reach nobody new. Each event names
+	// its own source, which may be any queue if an earlier task has brought the event here.
+	if destination == "" {
+		move.Scope = a.returnScope(actor, from.ChannelIndex)
+		return move, nil
 	}
 
 	to, exists := a.deps.Machine.Queue(destination)
-	if !exists || from.Spec.Queue == nil { // the plan rejects a wrong name
+	if !exists || from.Spec.Queue == nil {
+		// The plan rejects a wrong name. If a queue gets that name in the meantime, nothing was checked for it.
+		move.Scope = []uint64{from.ChannelIndex}
+		return move, nil
+	}
+
+	move.Scope = []uint64{to.ChannelIndex}
+	return move, a.mayChooseDestination(actor, from, to)
+}
+
+// returnScope returns the channels with queues that the actor operates, or nil for an operator of the whole cluster.
+func (a *backend) returnScope(actor access.Actor, own uint64) []uint64 {
+	if a.mayOperate(actor, "") == nil {
 		return nil
 	}
 
+	// An empty scope would allow everything, so the task's own channel is listed even if a role has just been revoked.
+	scope := []uint64{own}
+	for _, c := range a.deps.Machine.Channels() {
+		if len(c.Spec.Queues()) > 0 && a.mayOperate(actor, c.Name) == nil {
+			scope = append(scope, c.Index)
+		}
+	}
+	slices.Sort(scope)
+	return slices.Compact(scope)
+}
+
+// mayChooseDestination returns an error unless the actor may read the events of one queue, and write to the other.
+// The worker role is not enough to read a queue with a transform, because workers see only its result.
+func (a *backend) mayChooseDestination(actor access.Actor, from, to fsm.EmitterInfo) error {
 	has := func(need access.Need, on string) bool { return a.deps.Access.Allow(actor, need, on) == nil }
 	seesWhole := has(needWorker, from.Spec.Queue.Name) && from.Spec.Transform == ""
 	switch {
@@ -80,20 +115,14 @@ func (a *backend) mayMove(actor access.Actor, from fsm.EmitterInfo, destination 
 		return fmt.Errorf("%w: a move to another queue needs consumer:%s, or worker:%s if that queue has no transform",
 			access.ErrForbidden, from.Channel, from.Spec.Queue.Name)
 	case !has(needProducer, to.Channel) || !a.deps.Access.Sources(actor, to.Channel).All():
-		return fmt.Errorf("%w: a move to the queue %s needs producer:%s, for any source", access.ErrForbidden, destination, to.Channel)
+		return fmt.Errorf("%w: a move to the queue %s needs producer:%s, for any source", access.ErrForbidden, to.Spec.Queue.Name, to.Channel)
 	}
 	return nil
 }
 
-// startMove starts a move task for a caller that has the roles. from must come from a linearizable read.
-func (a jobAPI) startMove(ctx context.Context, action audit.Action, from fsm.EmitterInfo, to string, interval time.Duration) (fsm.Job, *problem) {
-	start := command.JobStart{
-		EmitterRef:  from.EmitterRef,
-		Target:      from.EmitterIndex,
-		Move:        true,
-		Destination: to,
-		Interval:    int64(interval),
-	}
+// startMove starts a task that authorizeMove has returned.
+func (a jobAPI) startMove(ctx context.Context, action audit.Action, start command.JobStart, interval time.Duration) (fsm.Job, *problem) {
+	start.Interval = int64(interval)
 	j, result := a.deps.Machine.PlanJobAt(start, a.deps.Cluster.Now().UnixNano())
 	if result.Status != command.OK {
 		return j, a.reject(ctx, action, jobConflict(result.Message))
@@ -104,7 +133,7 @@ func (a jobAPI) startMove(ctx context.Context, action audit.Action, from fsm.Emi
 		j.ID = intent
 		j.Actor = action.Actor
 		prob = a.commit(ctx, j.JobStart)
-		return outcomeOf(prob, "job "+j.Name()+", to "+cmp.Or(to, "the source of each event"))
+		return outcomeOf(prob, "job "+j.Name()+", to "+cmp.Or(start.Destination, "the source of each event"))
 	})
 	if err != nil {
 		return j, a.actionProblem(err)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -109,5 +110,28 @@ func TestAMoveTaskIsCompletedForSQSOnlyIfNothingHasFailed(t *testing.T) {
 	} {
 		got := moveOf(&c.job, calendar.Calendar{})
 		require.Equal(t, c.want, sqs.Move{Status: got.Status, Failure: got.Failure})
+	}
+}
+
+func TestAPurgeWarnsOfAMoveTaskThatMayRefillItsQueue(t *testing.T) {
+	for _, c := range []struct {
+		move, redrive string
+		warns         bool
+	}{
+		{`{"to":"work"}`, "", true},
+		{`{}`, "dead", true},
+		{`{}`, "", false},
+	} {
+		s := withQueuesToMove(t, "")
+		work := spec.NewQueue("offer", "work")
+		work.Queue.Redrive = c.redrive
+		s.Put(spec.Channel{Name: "orders", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Emitters: []spec.Emitter{work}})
+
+		var job apitype.Job
+		s.call("POST", movePath, c.move).ok(&job)
+
+		purge := s.call("POST", "/v1/emitters/orders/offer/purge", `{"reason":"r"}`)
+		require.Equal(t, 200, purge.code, purge.body)
+		require.Equal(t, c.warns, strings.Contains(purge.body, "job cancel "+job.ID), "%+v", c)
 	}
 }

@@ -192,10 +192,22 @@ func (a statusAPI) leftByPurge(e fsm.EmitterInfo, eventType string) (warnings []
 	}
 
 	for _, j := range a.deps.Machine.Jobs() {
-		movesHere := e.Spec.Queue != nil && j.Destination == e.Spec.Queue.Name
-		if !j.State.Final() && (j.EmitterRef == e.EmitterRef || j.TargetRef() == e.EmitterRef || movesHere) {
+		if !j.State.Final() && (j.EmitterRef == e.EmitterRef || j.TargetRef() == e.EmitterRef || a.movesInto(&j, e)) {
 			warnings = append(warnings, "a purge leaves the emitter's job alone; stop it with `penstock job cancel "+j.Name()+"`")
 		}
 	}
 	return warnings
+}
+
+// movesInto reports whether a job moves events to the emitter's queue, either by name or back from its redrive target.
+func (a statusAPI) movesInto(j *fsm.Job, e fsm.EmitterInfo) bool {
+	if !j.Move || e.Spec.Queue == nil {
+		return false
+	}
+	if j.Destination != "" {
+		return j.Destination == e.Spec.Queue.Name
+	}
+
+	redriveTarget, _ := a.deps.Machine.Queue(e.Spec.Queue.Redrive)
+	return redriveTarget.EmitterRef == j.EmitterRef
 }

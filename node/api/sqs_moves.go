@@ -21,12 +21,13 @@ func (c *sqsCall) StartMove(ctx context.Context, q sqs.Queue, destination string
 		c.auditForbidden(ctx, action)
 		return "", err
 	}
-	if err := c.mayMove(c.actor, from, destination); err != nil {
+	move, err := c.authorizeMove(c.actor, from, destination)
+	if err != nil {
 		c.auditForbidden(ctx, action)
 		return "", c.denied(err)
 	}
 
-	j, prob := jobAPI{c.backend}.startMove(ctx, action, from, destination, interval)
+	j, prob := jobAPI{c.backend}.startMove(ctx, action, move, interval)
 	return j.Name(), c.moveError(prob)
 }
 

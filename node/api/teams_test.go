@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/client/apitype"
+	"penstock/internal/spec"
 	"penstock/internal/testkit/bubble"
 	"penstock/node/access"
 	"penstock/node/dispatch/pending"
@@ -104,4 +105,44 @@ func TestAMoveToANamedQueueNeedsAnOperatorOfBothChannels(t *testing.T) {
 	var job apitype.Job
 	s.call("POST", movePath, `{"to":"work"}`, as(`"operator:failures", "operator:orders"`)).ok(&job)
 	s.call("POST", "/v1/jobs/"+job.ID+"/resume", "{}", as(`"operator:failures"`)).problem(403, "forbidden")
+}
+
+func TestAMoveTaskMayAddEventsOnlyWhereItsCallerWasAuthorized(t *testing.T) {
+	for _, c := range []struct {
+		roles, body string
+		want        []string
+	}{
+		{`"operator:failures"`, `{}`, []string{"failures"}},
+		{`"operator:failures", "operator:orders"`, `{}`, []string{"failures", "orders"}},
+		{`operator`, `{}`, []string{"failures", "orders", "later"}},
+		{`operator, "consumer:*", "producer:*"`, `{"to":"work"}`, []string{"orders"}},
+	} {
+		s := withQueuesToMove(t, "")
+		s.call("POST", movePath, c.body, s.requireToken(c.roles)).ok(new(apitype.Job))
+		s.Put(spec.Channel{Name: "later", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Emitters: []spec.Emitter{spec.NewQueue("e", "new")}})
+
+		var reached []string
+		for _, channel := range s.Machine.Channels() {
+			if len(channel.Spec.Queues()) > 0 && s.Machine.Jobs()[0].MayAddTo(channel.Index) {
+				reached = append(reached, channel.Name)
+			}
+		}
+		require.ElementsMatch(t, c.want, reached, "%s with %s", c.body, c.roles)
+	}
+}
+
+func TestAMoveTaskThatMayReachAnyChannelCanBeStoppedByATeamButNotResumed(t *testing.T) {
+	s := withQueuesToMove(t, "")
+	var job apitype.Job
+	s.call("POST", movePath, `{}`, s.requireToken(`operator`)).ok(&job)
+
+	team := s.requireToken(`"operator:failures"`)
+	s.call("POST", "/v1/jobs/"+job.ID+"/pause", "{}", team).ok(new(apitype.JobState))
+	s.call("POST", "/v1/jobs/"+job.ID+"/resume", "{}", team).problem(403, "forbidden")
+	s.call("POST", "/v1/jobs/"+job.ID+"/cancel", "{}", team).ok(new(apitype.JobState))
+
+	// The team can then start a task of its own, and resume that.
+	s.call("POST", movePath, `{}`, team).ok(&job)
+	s.call("POST", "/v1/jobs/"+job.ID+"/pause", "{}", team).ok(new(apitype.JobState))
+	s.call("POST", "/v1/jobs/"+job.ID+"/resume", "{}", team).ok(new(apitype.JobState))
 }

@@ -31,6 +31,7 @@ type State interface {
 	Ownership(delivery.EmitterRef) (fsm.Ownership, bool)
 	Job(id [16]byte) (fsm.Job, bool)
 	JobChannels(command.JobStart) []string
+	ScopeChannels(command.JobStart) []string
 	ChannelByIndex(index uint64) (fsm.ChannelInfo, bool)
 }
 

@@ -44,6 +44,13 @@ func (c channels) JobChannels(j command.JobStart) []string {
 	return []string{c[j.ChannelIndex], cmp.Or(j.Destination, c[j.ChannelIndex])}
 }
 
+func (c channels) ScopeChannels(j command.JobStart) (names []string) {
+	for _, index := range j.Scope {
+		names = append(names, c[index])
+	}
+	return names
+}
+
 const orders, secret = 1, 2
 
 // leader is the checker of n1, with one token for each role.
@@ -249,7 +256,13 @@ func TestATeamsOperatorIsAdmittedOnlyForItsOwnChannels(t *testing.T) {
 		}
 	}
 
-	move := command.JobStart{EmitterRef: delivery.EmitterRef{ChannelIndex: orders}, Move: true, Destination: "secret"}
-	require.ErrorContains(t, l.send("team", cluster.MethodPropose, command.Encode(move)), `channel "secret"`)
+	move := func(destination string, scope ...uint64) error {
+		start := command.JobStart{EmitterRef: delivery.EmitterRef{ChannelIndex: orders}, Move: true, Destination: destination, Scope: scope}
+		return l.send("team", cluster.MethodPropose, command.Encode(start))
+	}
+	require.NoError(t, move("", orders))
+	require.ErrorContains(t, move("secret", orders), `channel "secret"`)
+	require.ErrorContains(t, move("", orders, secret), `channel "secret"`)
+
 	require.ErrorIs(t, l.send("team", cluster.MethodPropose, command.Encode(command.DedupBound{})), access.ErrForbidden)
 }

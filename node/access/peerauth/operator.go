@@ -32,9 +32,12 @@ func (c *Checker) channelsOfCommand(encoded []byte) []string {
 	decoded, _ := command.Decode(encoded)
 	switch cmd := decoded.(type) {
 	case command.JobStart:
-		return c.state.JobChannels(cmd)
+		return append(c.state.JobChannels(cmd), c.state.ScopeChannels(cmd)...)
 	case command.JobControl:
 		job, _ := c.state.Job(cmd.ID)
+		if cmd.State == command.JobRunning {
+			return append(c.state.JobChannels(job.JobStart), c.state.ScopeChannels(job.JobStart)...)
+		}
 		return c.state.JobChannels(job.JobStart)
 	case command.GapDecision:
 		return c.channelOf(delivery.EmitterRef{EmitterIndex: cmd.Source})

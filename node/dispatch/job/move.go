@@ -182,6 +182,8 @@ func (m *mover) destinationOf(it *item) string {
 		m.fail(it, "no redrive has brought it here, so it needs a destination")
 	case !exists || to.Spec.Draining || to.EmitterRef == m.task.EmitterRef:
 		m.fail(it, "the queue "+name+" is draining or removed")
+	case !m.task.MayAddTo(to.ChannelIndex):
+		m.fail(it, "the task was not authorized for the channel "+to.Channel+", which has the queue "+name)
 	default:
 		return name
 	}

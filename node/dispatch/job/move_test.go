@@ -354,6 +354,17 @@ func TestAMoveTaskKeepsAMessageWithoutAUsableSourceAndThoseBehindIt(t *testing.T
 	}
 }
 
+func TestAMoveTaskKeepsAMessageWhoseSourceIsOutsideItsScope(t *testing.T) {
+	withQueues(t, spec.OrderNone, func(t *testing.T, m *moveHarness) {
+		m.enqueue(message("a", event.ExtensionFrom, "second"), message("b", event.ExtensionFrom, "first"))
+		m.start(command.JobStart{Move: true, Scope: []uint64{m.Emitter("of-first", "work").ChannelIndex}}, "e")
+
+		m.finishMove(1, 1, 0)
+		require.Equal(t, map[string][]string{"first": {"b"}}, m.arrived)
+		require.Contains(t, m.job().Failures[0].Reason, "not authorized for the channel of-second")
+	})
+}
+
 func TestAMoveTaskPrefersItsDestinationToTheSourceOfAMessage(t *testing.T) {
 	withQueues(t, spec.OrderNone, func(t *testing.T, m *moveHarness) {
 		m.enqueue(message("a", event.ExtensionFrom, "first"))
