@@ -89,16 +89,16 @@ func (a *app) withPlan(cmd *cobra.Command, files channelFiles, prune bool, do fu
 		return usageError{err}
 	}
 
-	channels, err := a.readChannelFiles(files.paths)
+	declared, err := a.readChannelFiles(files.paths)
 	if err != nil {
 		return err
 	}
-	if err := files.scope.checkDeclared(channels); err != nil {
+	if err := files.scope.checkDeclared(channelsOf(declared)); err != nil {
 		return err
 	}
 
 	return a.withClient(func(c *client.Client) error {
-		steps, err := planChannels(cmd.Context(), c, channels, prune, files.scope)
+		steps, err := planChannels(cmd.Context(), c, declared, prune, files.scope)
 		if err != nil {
 			return err
 		}

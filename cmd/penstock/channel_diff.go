@@ -14,6 +14,7 @@ import (
 	"penstock/client/apitype"
 	"penstock/internal/humanize"
 	"penstock/internal/spec"
+	"penstock/internal/spec/specfile"
 )
 
 // errDrift ends a "channel diff" that has printed differences.
@@ -71,6 +72,20 @@ type channelsDiff struct {
 	// unchanged is the result of unchangedChannels.
 	unchanged map[string]apitype.Applied
 	warned    bool // the warnings in Channels have been printed
+
+	stated map[string]specfile.Stated // by channel
+}
+
+func newChannelsDiff(steps []channelStep) *channelsDiff {
+	diff := &channelsDiff{
+		Channels: []apitype.ChannelPreview{},
+		Skipped:  map[string][]string{},
+		stated:   map[string]specfile.Stated{},
+	}
+	for _, step := range steps {
+		diff.stated[step.name] = step.stated
+	}
+	return diff
 }
 
 // undeclaredChannel is a channel that exists in the cluster but is not declared in any file.
@@ -102,7 +117,7 @@ func (a *app) diffSteps(ctx context.Context, c *client.Client, steps []channelSt
 
 // compareRedacted compares the specs as a viewer sees them. It asks no node, so it cannot confirm a guess of a redacted value.
 func compareRedacted(steps []channelStep) (*channelsDiff, error) {
-	diff := &channelsDiff{Channels: []apitype.ChannelPreview{}, Skipped: map[string][]string{}}
+	diff := newChannelsDiff(steps)
 
 	for _, step := range steps {
 		if step.declared == nil {
@@ -162,7 +177,7 @@ func (e *channelError) Unwrap() error { return e.err }
 
 // previewSteps lets a node compare the specs, because only it knows the values that it shows as REDACTED.
 func previewSteps(ctx context.Context, c *client.Client, steps []channelStep, o client.PutOptions) (*channelsDiff, error) {
-	diff := &channelsDiff{Channels: []apitype.ChannelPreview{}}
+	diff := newChannelsDiff(steps)
 	diff.unchanged = unchangedChannels(ctx, c, steps)
 	changes := map[string]bool{}
 
@@ -312,7 +327,7 @@ func (d *channelsDiff) print(w io.Writer) {
 		if c.Changed && len(c.Changes) == 0 {
 			fmt.Fprintln(w, "  ~ the order of its emitters or sources")
 		}
-		for _, change := range c.Changes {
+		for _, change := range d.shownChanges(c) {
 			printChange(w, change)
 		}
 		for _, path := range d.Skipped[c.Name] {
@@ -322,6 +337,21 @@ func (d *channelsDiff) print(w io.Writer) {
 	for _, c := range d.Undeclared {
 		fmt.Fprintf(w, "channel %s: in no file; --prune deletes it\n", c.Name)
 	}
+}
+
+// shownChanges returns the changes that a person should review. The defaults of a new channel would bury what its file
+// says. In an existing channel they stay, because a key that returns to its default is a change like any other.
+func (d *channelsDiff) shownChanges(c apitype.ChannelPreview) (shown []apitype.Change) {
+	if c.Version != 0 {
+		return c.Changes
+	}
+
+	for _, change := range c.Changes {
+		if stated, ok := d.stated[c.Name].Filter(spec.Change(change)); ok {
+			shown = append(shown, apitype.Change(stated))
+		}
+	}
+	return shown
 }
 
 // printPreviewWarnings prints the warnings of the dry runs, once. An apply does that only before a question, because they can be

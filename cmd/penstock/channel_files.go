@@ -84,8 +84,9 @@ type channelFile struct {
 // declaration is a channel together with its place in a file.
 type declaration struct {
 	spec.Channel
-	file  channelFile
-	index int // among the file's channels
+	file   channelFile
+	index  int // among the file's channels
+	stated specfile.Stated
 }
 
 func channelsOf(declared []declaration) []spec.Channel {
@@ -129,8 +130,9 @@ func (a *app) parseChannelFile(file channelFile) ([]declaration, error) {
 
 	var declared []declaration
 	var errs []error
+	stated := specfile.StatedChannels(expanded)
 	for i, channel := range channels {
-		d := declaration{Channel: channel, file: file, index: i}
+		d := declaration{Channel: channel, file: file, index: i, stated: stated[channel.Name]}
 		if err := errors.Join(d.ValidateEdit(), expr.Validate(&d.Channel)); err != nil {
 			errs = append(errs, d.locate(err.Error()))
 		}
@@ -140,14 +142,13 @@ func (a *app) parseChannelFile(file channelFile) ([]declaration, error) {
 }
 
 // readChannelFiles reads and validates the channels in the given files and directories.
-func (a *app) readChannelFiles(paths []string) ([]spec.Channel, error) {
+func (a *app) readChannelFiles(paths []string) ([]declaration, error) {
 	files, err := findChannelFiles(paths)
 	if err != nil {
 		return nil, err
 	}
 
-	declared, err := a.parseChannelFiles(mapSlice(files, a.loadChannelFile))
-	return channelsOf(declared), err
+	return a.parseChannelFiles(mapSlice(files, a.loadChannelFile))
 }
 
 // parseChannelFiles validates files that are applied together. If any file is invalid, it returns the errors of all files

@@ -225,3 +225,42 @@ func TestAClusterFollowsADirectory(t *testing.T) {
 	_, list, _ := cli(t, cluster, "", "channel", "list")
 	require.Regexp(t, `^CHANNEL.*\na .*\ncelery .*\nhook .*\nrenamed .*\nz .*\n$`, list)
 }
+
+func TestANewChannelIsShownWithOnlyTheKeysThatItsFileStates(t *testing.T) {
+	cluster, _ := realNode(t)
+	apply := func(file string, flags ...string) string {
+		code, out, errs := cli(t, cluster, file, append([]string{"channel", "apply", "-f", "-"}, flags...)...)
+		require.Equal(t, exitOK, code, errs)
+		return out
+	}
+
+	// The concurrency is stated although it is the default, and the second emitter states its retries through an alias.
+	const file = `channels:
+  - name: orders
+    semantics: at-least-once
+    order: none
+    retention: {max_unresolved: 1GiB}
+    emitters:
+      - {name: a, kind: stdout, concurrency: 16, retry: &retry {backoff: {max: 9s}}}
+      - {name: b, kind: stdout, retry: *retry, filter: data.n < 1}
+`
+	require.Contains(t, apply(file, "--dry-run"), `channel orders (at-least-once): new
+  + emitters[a]
+    + concurrency: 16
+    + kind: "stdout"
+    + retry: {"backoff":{"max":"9s"}}
+  + emitters[b]
+    + filter: "data.n < 1"
+    + kind: "stdout"
+    + retry: {"backoff":{"max":"9s"}}
+  + name: "orders"
+  + order: "none"
+  + retention: {"max_unresolved":"1GiB"}
+  + semantics: "at-least-once"
+`)
+	require.Contains(t, apply(file, "--dry-run", "--output", "json"), `"on_invalid"`, "scripts get the whole spec")
+
+	// Once the channel exists, a key that returns to its default is shown.
+	apply(file)
+	require.Contains(t, apply(strings.Replace(file, " retry: *retry,", "", 1)), `retry.backoff.max: "9s" -> "5m"`)
+}

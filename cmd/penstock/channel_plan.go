@@ -10,6 +10,7 @@ import (
 	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/internal/spec"
+	"penstock/internal/spec/specfile"
 )
 
 // storedChannel is a channel of the cluster. Its spec is redacted.
@@ -29,6 +30,7 @@ type channelStep struct {
 	name     string
 	declared *spec.Channel  // nil if no file has the channel, so that it is to be deleted
 	stored   *storedChannel // nil if the channel is new, or if the plan did not need the cluster's channels
+	stated   specfile.Stated
 
 	after []string // the channels whose steps must come first
 
@@ -39,9 +41,9 @@ type channelStep struct {
 
 // planChannels returns the steps that make the cluster match the declared channels, in the order in which they must run.
 // With prune, it also deletes the other channels within the scope, except for those created by an SQS CreateQueue call.
-func planChannels(ctx context.Context, c *client.Client, declared []spec.Channel, prune bool, within scope) ([]channelStep, error) {
+func planChannels(ctx context.Context, c *client.Client, declared []declaration, prune bool, within scope) ([]channelStep, error) {
 	var stored []storedChannel
-	mayDepend := len(declared) > 1 && slices.ContainsFunc(declared, func(c spec.Channel) bool { return c.HasQueue() })
+	mayDepend := len(declared) > 1 && slices.ContainsFunc(declared, func(d declaration) bool { return d.HasQueue() })
 	if prune || mayDepend {
 		var list []apitype.Channel
 		err := retryTemporary(ctx, func() (err error) {
@@ -64,11 +66,11 @@ func planChannels(ctx context.Context, c *client.Client, declared []spec.Channel
 }
 
 // stepsOf returns the steps in the order of the files, and then the deletions.
-func stepsOf(declared []spec.Channel, stored []storedChannel, prune bool, within scope) (steps []channelStep) {
+func stepsOf(declared []declaration, stored []storedChannel, prune bool, within scope) (steps []channelStep) {
 	stepOf := map[string]int{}
 	for i := range declared {
 		stepOf[declared[i].Name] = i
-		steps = append(steps, channelStep{name: declared[i].Name, declared: &declared[i]})
+		steps = append(steps, channelStep{name: declared[i].Name, declared: &declared[i].Channel, stated: declared[i].stated})
 	}
 
 	for i := range stored {

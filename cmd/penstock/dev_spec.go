@@ -136,7 +136,7 @@ func (s *devSpec) watch(ctx context.Context, apply func() error) {
 
 // apply sends the loaded channels to the cluster, which checks all of them before the first one changes.
 func (s *devSpec) apply(ctx context.Context, c *client.Client) error {
-	steps, err := planChannels(ctx, c, channelsOf(s.declared), false, nil)
+	steps, err := planChannels(ctx, c, s.declared, false, nil)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,81 @@
+package specfile
+
+import (
+	"bytes"
+	"encoding/json"
+	"strings"
+
+	yaml3 "go.yaml.in/yaml/v3"
+
+	"penstock/internal/spec"
+)
+
+// Stated is one channel as its file has it, before any defaults were added. A nil Stated counts every key as stated.
+type Stated map[string]any
+
+// StatedChannels returns the channels of a file that spec.ParseYAML accepts, by name. It returns nil if it can't read the
+// file, which only makes the output of Filter longer.
+func StatedChannels(file []byte) map[string]Stated {
+	var doc struct{ Channels []map[string]any }
+	if err := yaml3.Unmarshal(spec.TrimBOM(file), &doc); err != nil {
+		return nil
+	}
+
+	channels := map[string]Stated{}
+	for _, channel := range doc.Channels {
+		name, _ := channel["name"].(string)
+		channels[name] = channel
+	}
+	return channels
+}
+
+// Filter takes one of the changes that create the channel, and removes the keys that the file doesn't state. It reports
+// false if the file states nothing of it.
+func (s Stated) Filter(c spec.Change) (spec.Change, bool) {
+	if s == nil {
+		return c, true
+	}
+
+	key, member, isMember := strings.Cut(strings.TrimSuffix(c.Path, "]"), "[")
+	stated, ok := s[key]
+	if isMember {
+		stated = memberNamed(stated, member)
+	}
+
+	c.To = onlyStated(c.To, stated)
+	return c, ok
+}
+
+// memberNamed returns the emitter or source with that name, or nil.
+func memberNamed(list any, name string) any {
+	members, _ := list.([]any)
+	for _, member := range members {
+		if keys, _ := member.(map[string]any); keys["name"] == name {
+			return member
+		}
+	}
+	return nil
+}
+
+// onlyStated removes the keys that stated lacks from a JSON object, at any depth. It leaves other values whole.
+func onlyStated(value json.RawMessage, stated any) json.RawMessage {
+	var object map[string]json.RawMessage
+	keys, isMapping := stated.(map[string]any)
+	if !isMapping || json.Unmarshal(value, &object) != nil {
+		return value
+	}
+
+	for key := range object {
+		if inner, ok := keys[key]; ok {
+			object[key] = onlyStated(object[key], inner)
+		} else {
+			delete(object, key)
+		}
+	}
+
+	var b bytes.Buffer
+	out := json.NewEncoder(&b)
+	out.SetEscapeHTML(false) // People read filters and URLs.
+	_ = out.Encode(object)   // It was decoded from JSON.
+	return bytes.TrimSpace(b.Bytes())
+}
