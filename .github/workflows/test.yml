@@ -18,6 +18,7 @@ jobs:
       matrix:
         include:
           - target: test
+          - target: demo
           - target: test-race
           - target: test-e2e
           - target: test-systems
