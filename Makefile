@@ -18,7 +18,7 @@ COMPILE := GOGC=400 $(GO)
 MAKEFLAGS += --no-print-directory
 
 .PHONY: build build-core demo help clean test test-race compile-race rerun test-e2e test-systems test-connect test-all test-kubernetes test-upgrade soak
-.PHONY: fmt format check rules mutants screenshots site sim sim-mutants jepsen jepsen-short jepsen-mutants jepsen-chaos bin/report bin/jepsen bin/sim
+.PHONY: check-gofmt format check rules mutants screenshots site sim sim-mutants jepsen jepsen-short jepsen-mutants jepsen-chaos bin/report bin/jepsen bin/sim
 
 build: build-core ## bin/penstock, and the connectors in bin/penstock-connect
 	$(COMPILE) -C connect build -ldflags '$(LDFLAGS)' -o ../bin/penstock-connect ./cmd/penstock-connect
@@ -26,7 +26,7 @@ build: build-core ## bin/penstock, and the connectors in bin/penstock-connect
 build-core: ## only bin/penstock
 	@$(COMPILE) build -ldflags '$(LDFLAGS)' -o bin/penstock ./cmd/penstock
 
-demo: ## three nodes, a few thousand events, and a killed leader
+demo: ## three nodes and a webhook, through a killed leader, an outage and a replay
 	@tools/build-with-progress.sh $(MAKE) build-core
 	@test/isolate.sh env $(COMPILE) run ./test/demo -bin bin/penstock
 
@@ -37,7 +37,7 @@ clean: ## remove all that was built or installed in this clone
 	rm -rf bin dist demo-data coverage.out
 
 # Each of these targets passes ARGS to go test: make test-e2e ARGS='-v -run TestLeader'
-test: fmt build-core bin/report ## the package tests, and one short run of three processes
+test: check-gofmt build-core bin/report ## the package tests, and one short run of three processes
 	@test/isolate.sh test/run.sh packages smoke -- $(ARGS)
 
 test-race: race-deps bin/report ## the package tests with the race detector
@@ -56,7 +56,7 @@ test-systems: systems-deps build bin/report ## attacks, exhaustive forms, and on
 test-connect: connect-deps build bin/report ## only the connectors, against real servers
 	@test/run.sh connect -- $(ARGS)
 
-test-all: all-deps fmt build bin/report ## all of the above, with every server and client that we test against
+test-all: all-deps check-gofmt build bin/report ## all of the above, with every server and client that we test against
 	@export PENSTOCK_ALL=1; test/isolate.sh test/run.sh packages race -- $(ARGS); status=$$?; \
 		test/run.sh e2e systems -- $(ARGS) && exit $$status
 
@@ -88,7 +88,7 @@ format: format-deps ## format the Go code, the libraries for Python and TypeScri
 MAC          := GOOS=darwin GOARCH=arm64
 MAC_PACKAGES  = $$($(MAC) $(GO) list -e ./... | grep -v "^$$($(GO) list -m)/test/") ./test/demo ./test/e2e ./test/repo ./test/report
 
-check: fmt format-deps bin/staticcheck ## formatting, go vet and staticcheck, in all modules with product code; go vet also in bench, and for macOS
+check: check-gofmt format-deps bin/staticcheck ## formatting, go vet and staticcheck, in all modules with product code; go vet also in bench, and for macOS
 	$(RUFF) --check
 	$(PRETTIER) --check
 	$(COMPILE) vet ./... penstock/client/... penstock/plugin/...
@@ -98,7 +98,7 @@ check: fmt format-deps bin/staticcheck ## formatting, go vet and staticcheck, in
 	bin/staticcheck ./... penstock/client/... penstock/plugin/...
 	cd connect && ../bin/staticcheck ./...
 
-fmt:
+check-gofmt:
 	@files=$$("$$($(GO) env GOROOT)/bin/gofmt" -l $$(git ls-files '*.go' 2>/dev/null || find . -name '*.go')); \
 	if [ -n "$$files" ]; then echo "these files need gofmt:"; echo "$$files"; exit 1; fi
 

@@ -64,6 +64,7 @@ require (
 
 replace penstock => ..
 
+// ../go.mod has the reason. A replace applies only in the module that states it.
 replace github.com/hashicorp/go-metrics => github.com/hashicorp/go-metrics v0.6.1
 
 replace penstock/client => ../client
