@@ -90,7 +90,7 @@ services:
     mem_limit: 1g
     secrets: [viewer]
     ports: ["127.0.0.1:${PENSTOCK_PORT_PROMETHEUS:-9090}:9090"]
-    volumes:                         # as in deploy/, so that the rules lie where prometheus.yml looks for them
+    volumes:                         # the same layout as deploy/, because prometheus.yml finds the rules by a relative path
       - ./deploy/compose/prometheus.yml:/etc/penstock/compose/prometheus.yml:ro
       - ./deploy/prometheus/alerts.yml:/etc/penstock/prometheus/alerts.yml:ro
       - prometheus-data:/prometheus

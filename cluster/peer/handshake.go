@@ -43,7 +43,7 @@ const (
 
 // ErrUnproven means that the other side hung up before it proved a gossip key.
 var ErrUnproven = errors.New("the other node closed the connection during the handshake; possible causes: " +
-	"TLS settings (docs/operate/tls.md), another cluster or node id, or an incompatible version, such as a build before 0.3.0 (docs/operate/upgrade.md)")
+	"TLS settings (docs/operate/tls.md), another cluster or node id, or an incompatible version (docs/operate/upgrade.md)")
 
 // ErrSilent means that the other side accepted the connection but did not respond in time.
 var ErrSilent = errors.New("the other side accepted the connection but did not respond")

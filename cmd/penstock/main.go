@@ -1,5 +1,6 @@
-// Command penstock contains the server, the development cluster and the client commands. The commands are
-// thin: their logic is in node and package client.
+// Command penstock contains the server, the development cluster and the client commands. The server's logic is
+// in node, and requests go through package client. What only the command line does is here, such as planning an apply,
+// asking for confirmation and formatting output.
 //
 // Data goes to standard output and messages go to standard error. docs/reference/commands.md lists the exit codes.
 package main

@@ -23,6 +23,6 @@ func RejectOld(name string, found uint32) error {
 		return nil
 	}
 	return fmt.Errorf("%s %w (format %d, this program reads %d) and was left unchanged: use it with the build that wrote it, "+
-		"and give this one empty directories or an unused bucket prefix (docs/operate/upgrade.md#builds-before-030)",
+		"and give this one empty directories or an unused bucket prefix",
 		name, ErrTooOld, found, Version)
 }
