@@ -168,21 +168,27 @@ func (c *Cluster) start() error {
 	}
 
 	c.life.enter(phaseFor[need])
+
+	// If this node crashed while it was forming a new cluster, the first entry may still be missing.
 	if err := c.replica.FinishBootstrap(); err != nil {
 		return err
 	}
 
 	ctx := c.life.ctx
 	c.replica.Log.Heal = func(index uint64, e *raft.Log, err error) error { return c.repair.WaitRepaired(ctx, index, e, err) }
+
+	// The ports open even if the log is damaged. Several nodes may need a repair at once, and each may hold the entries
+	// that another has lost.
 	if err := c.listen(); err != nil {
 		return err
 	}
 
-	for _, loop := range []func(context.Context){
+	// Raft is not running yet. The joiner starts it once the other nodes have confirmed this node's identity.
+	for _, run := range []func(context.Context){
 		c.joiner.run, c.repair.Run, c.votes.run, c.reports.run, c.reports.saveLoop, c.snapshots.run, c.assessMembers, c.yieldWhileSlow,
 		c.net.endpoint.Renew, c.rebuildLoop, c.renewals, c.watchFiles, c.catchUp, c.forwardReads, c.net.dropRemoved,
 	} {
-		c.life.spawn(func() { loop(ctx) })
+		c.life.spawn(func() { run(ctx) })
 	}
 	if c.cfg.ScrubEvery > 0 {
 		c.life.spawn(func() { c.repair.Scrub(ctx, c.cfg.ScrubEvery) })
@@ -213,7 +219,8 @@ func (c *Cluster) listen() error {
 	return nil
 }
 
-// catchUp marks the node ready once it has applied everything that was committed before it started.
+// catchUp marks the node ready once it has applied everything that was committed before it started. The node's own disk
+// cannot tell how much that is, so it makes a linearizable read, which asks the leader.
 func (c *Cluster) catchUp(ctx context.Context) {
 	for ctx.Err() == nil {
 		if _, err := c.ReadIndex(ctx); err == nil && c.reports.learnTime(ctx) {

@@ -12,6 +12,25 @@ import (
 	"penstock/cluster/snapshot"
 )
 
+// Raft calls this adapter with each committed entry, in log order, on every node. On the leader, the value that Apply
+// returns travels back through groupcommit.go and becomes the client's response. Apply is therefore the last place where a
+// 200 can be held back, and it waits there for the leader's own fsync (hraft/logstore.go explains why Raft has not).
+//
+// After a restart, the same path rebuilds the state. The library would normally restore the newest snapshot first, but the
+// state machine has its own checkpoint, which is usually newer, so we turn that off:
+//
+//  1. fsm.Open loads the checkpoint. If that is older than the newest snapshot, replica.Check restores the snapshot instead,
+//     because Raft never hands out the entries up to the snapshot's index.
+//  2. Raft starts at that index. It does not store its commit index, so it applies nothing until a leader has told it what
+//     is committed, or it has become the leader and committed an entry of its own term.
+//  3. Raft then calls Apply for every committed command after the snapshot. The state machine skips those that its
+//     checkpoint already covers, and applies the others exactly as it did before the restart.
+//
+// An acknowledged event that had not reached a checkpoint thus returns from the log in step 3.
+//
+// Raft treats an error from Apply as an ordinary result and continues with the next entry. A node that skipped an entry
+// would differ from the others forever, so every failure in Apply ends the process.
+
 var errCatchingUp = errors.New("the log has not reached the installed state yet")
 
 // fsmAdapter presents the state machine to Raft. Its methods run on Raft's FSM goroutine.
@@ -27,8 +46,9 @@ func (a *fsmAdapter) Apply(e *raft.Log) any {
 		return err
 	}
 
-	// Raft counts the leader's copy before its fsync, so wait for it here. The entry must have no effect, and must not be
-	// acknowledged, until it is durable (I1).
+	// Raft counts the leader's copy before its fsync, so "committed" may still be one disk short of a majority. The entry must
+	// have no effect, and must not be acknowledged, until that fsync has ended (I1). A follower has normally synced the entry
+	// already and doesn't wait. With the log in a bucket, this also waits for the upload.
 	if err := a.c.replica.Log.AwaitDurable(e.Index, nil); err != nil {
 		err = fmt.Errorf("wait for entry %d to be durable: %w", e.Index, err)
 		a.c.life.fatal(datadir.ExitCodeOf(err, datadir.ExitDisk), err)
@@ -63,7 +83,7 @@ func (a *fsmAdapter) withPayload(e *raft.Log) (*raft.Log, error) {
 }
 
 // tellOwners sends the commit index to the followers that have work in an applied entry, so that they don't have to wait
-// for the next entry to learn it.
+// for the next entry to learn it. If that entry is about to leave anyway, it carries the index and no notice is needed.
 func (c *Cluster) tellOwners(e *raft.Log) {
 	t := c.view.leaderTerm()
 	if t == nil || c.cfg.OwnersWithWork == nil || t.commits.entryFollows() {
@@ -99,7 +119,8 @@ func (a *fsmAdapter) Snapshot() (raft.FSMSnapshot, error) {
 		return nil, errCatchingUp
 	}
 
-	// Raft labels the snapshot with the last entry that it handed out, which may be a barrier that Apply never saw.
+	// Raft labels the snapshot with the last entry that it handed out. That may be a barrier, for whose fsync Apply has
+	// never waited, so wait for the whole log. Otherwise a power cut could leave a snapshot that is ahead of the log.
 	last, err := a.c.replica.Log.LastIndex()
 	if err != nil {
 		return nil, fmt.Errorf("snapshot the state machine: %w", err)
@@ -149,6 +170,8 @@ func (a *fsmAdapter) Restore(data io.ReadCloser) error {
 	c.replica.Log.Grown.Store(0)
 	c.replica.Log.Between.Store(0)
 	c.view.applied.Fire()
+
+	// The snapshot replaced a longer log, whose end Raft still remembers, so Raft must be restarted (see rebuildLoop).
 	if stale {
 		c.askRebuild()
 	}

@@ -14,13 +14,25 @@ import (
 	"penstock/internal/loop"
 )
 
+// An entry costs every node a write and an fsync, and as much CPU as dozens of the commands in it, so the leader packs many
+// commands into one entry. Collecting them for a fixed time would delay every request on a quiet cluster. Instead, an idle
+// leader sends a command at once, and commands collect only while an earlier entry is in flight. Entries therefore grow
+// with the load, up to Config.EntryBytes.
+//
+// With distant followers, that rule alone would make a command wait for two round trips: the rest of the previous entry's,
+// and then its own. So the next entry also leaves once the previous one is batchDelay old, up to targetInFlight entries.
+// That doesn't apply while the leader's disk is still syncing, because the entry would only queue there and cost another
+// fsync. A full entry leaves at once, unless maxInFlight entries are on their way. untilNext holds these rules.
+//
+// A single goroutine (run) builds the entries and hands them to Raft, so their stamps are taken in log order. Each entry
+// then has a goroutine that waits until it has been applied, and gives each command its own result.
+//
+// A caller can time out at any moment, and must then learn whether its command can still be committed (P7). The answer is
+// "certainly not" while the command is queued, and "unknown" once it is in an entry. The caller and run may act at the same
+// time, so a single compare-and-swap on the proposal's state decides between the two.
+
 const (
-	// An entry costs as much CPU as dozens of the commands in it, so commands are batched while an entry is in flight. An
-	// idle leader adds no delay.
-	//
-	// With distant followers, batching would make a command wait for two round trips, so the next entry goes out anyway
-	// after batchDelay, up to targetInFlight entries. That doesn't apply while the disk is busy, because the entry would
-	// only queue there and cost another fsync. A full entry never waits.
+	// batchDelay and targetInFlight decide when an entry that is not full leaves although others are in flight.
 	batchDelay     = 3 * time.Millisecond
 	targetInFlight = 3
 
@@ -36,8 +48,7 @@ const (
 	maxDeferred = 128
 )
 
-// A single compare-and-swap decides whether a queued proposal is taken into an entry or dropped. When the caller times out,
-// the state distinguishes "certainly not committed" from "unknown".
+// The states of a proposal. It leaves stateQueued once, by a compare-and-swap.
 const (
 	stateQueued int32 = iota
 	stateTaken
@@ -113,6 +124,8 @@ func (g *groupCommit) propose(ctx context.Context, command []byte, deferred bool
 		return nil, err
 	}
 
+	// Wake run only if this command changes when the next entry is due: it is the first in the queue, it fills an entry,
+	// or it ends a deferral. The queue stays deferred only while all its commands are.
 	g.mu.queue = append(g.mu.queue, p)
 	g.mu.bytes += len(command)
 	needsWake := len(g.mu.queue) == 1 || g.mu.bytes >= g.target
@@ -146,6 +159,8 @@ func (g *groupCommit) propose(ctx context.Context, command []byte, deferred bool
 		return r.result, r.err
 	default:
 	}
+
+	// take or close has dropped the command, but has not sent the result yet.
 	if p.state.Load() == stateDropped {
 		return nil, notCommitted(ReasonDeadline, ctx.Err())
 	}
@@ -206,7 +221,7 @@ func (g *groupCommit) untilNext() (wait time.Duration, ok bool) {
 		return g.spacing - time.Since(g.mu.tookAt), g.spacing > 0
 	case g.spacing > 0: // uploads run side by side, and cost far more time than CPU
 		return 0, true
-	case g.syncing():
+	case g.syncing(): // look again later, because the end of an fsync doesn't wake run
 		return batchDelay, true
 	}
 	return batchDelay - time.Since(g.mu.tookAt), true
@@ -221,6 +236,7 @@ func (g *groupCommit) take() []*proposal {
 	var batch []*proposal
 	size, n := 0, 0
 	for _, p := range g.mu.queue {
+		// The first command is always taken, so one that exceeds the target gets an entry of its own.
 		if len(batch) > 0 && size+len(p.command) > g.target {
 			break
 		}
@@ -294,7 +310,8 @@ func (g *groupCommit) submit(batch []*proposal) {
 
 var errNoResult = errors.New("the entry was applied without a result for this command")
 
-// finish gives each command its result, and reports whether the entry was committed and applied.
+// finish gives each command its result, and reports whether the entry was committed and applied. A future succeeds only
+// after fsmAdapter.Apply has returned on this node, so a result implies that the entry is durable on a majority.
 func (g *groupCommit) finish(batch []*proposal, future raft.ApplyFuture) bool {
 	perr := classifyApply(future.Error())
 	var results [][]byte
@@ -320,7 +337,7 @@ func (g *groupCommit) finish(batch []*proposal, future raft.ApplyFuture) bool {
 	return perr == nil
 }
 
-// close rejects queued and future proposals.
+// close rejects queued and future proposals. Those that are already in an entry get their outcome from Raft.
 func (g *groupCommit) close(why *ProposeError) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

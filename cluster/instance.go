@@ -122,7 +122,8 @@ func (c *Cluster) raftConfig() *raft.Config {
 		BatchApplyCh:       true,
 		ShutdownOnRemove:   false,
 
-		// We trigger snapshots ourselves. TrailingLogs keeps a compaction from ever deleting the whole log.
+		// We trigger snapshots ourselves. TrailingLogs keeps a compaction from ever deleting the whole log. Raft must not
+		// restore a snapshot at its start, because the state is already at least as new (see replica.Replica.Check).
 		SnapshotInterval:         24 * time.Hour,
 		SnapshotThreshold:        math.MaxUint64,
 		TrailingLogs:             c.cfg.TrailingLogs,
@@ -144,8 +145,12 @@ func (c *Cluster) newInstance() (*raftInstance, error) {
 		Logger:   c.raftLogger,
 	})
 
+	// Raft may read the entry at its starting index, although it needs only the term. If that entry is damaged, it gets this
+	// stand-in.
 	index, term := c.replica.Snapshots.Start()
 	c.replica.Log.StandIn = raft.Log{Index: index, Term: term, Type: raft.LogNoop}
+
+	// Count the log since the snapshot towards the next one, so that a node that restarts often still takes snapshots.
 	c.replica.Log.Grown.Store(c.replica.Log.SizeFrom(index + 1))
 
 	r, err := c.newRaft(in, log)
@@ -180,7 +185,8 @@ func (c *Cluster) newRaft(in *raftInstance, log raft.LogStore) (r *raft.Raft, er
 	return raft.NewRaft(c.raftConfig(), &fsmAdapter{c: c, abort: &in.abort}, log, stable, c.replica.Snapshots, in.trans)
 }
 
-// startRaft enters phaseRunning and starts an instance. It does nothing on a closed node.
+// startRaft enters phaseRunning and starts an instance. It does nothing on a closed node. From here on the node can vote,
+// so any doubt about its log must already be recorded.
 func (c *Cluster) startRaft() error {
 	if !c.life.enter(phaseRunning) {
 		return nil
@@ -228,7 +234,8 @@ func (c *Cluster) rebuildLoop(ctx context.Context) {
 			return
 		}
 
-		// Let the response to the installation go out. It can even arrive before startRaft has stored the instance.
+		// Give the response to the installation time to go out. Keep waiting while there is no instance, because an
+		// installation can finish before startRaft has stored the instance.
 		for loop.Sleep(ctx, rebuildGrace) && c.view.instance() == nil {
 		}
 		if ctx.Err() != nil {

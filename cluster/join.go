@@ -16,6 +16,24 @@ import (
 	"penstock/internal/vfs"
 )
 
+// Raft is safe only if a node remembers its votes and the entries that it has acknowledged. A node that comes back with an
+// empty disk, or with an old copy of its directory, has forgotten both. It could vote twice in one term, or help to elect a
+// leader that lacks a committed entry.
+//
+// The node cannot detect this by checking its own files, because an empty directory and an old copy are both perfectly
+// consistent. So the other nodes remember three things about it, and compare them when it says hello:
+//
+//   - The random id of its data directory, which reveals a new disk.
+//   - Its incarnation, a number that rises with each start, which reveals a copy from before an earlier start.
+//   - The end of its log, which reveals a log that has become shorter.
+//
+// Raft starts only after a majority of the voters, this node included, has responded in one round, and no response
+// contradicts the directory or the incarnation. If one does, the node must never vote under its old voter id again. It takes a
+// new id if a certificate proves its name (rejoin.go), and otherwise exits. A shorter log only puts the node in doubt, which
+// keeps it from voting until it has caught up (vote.go).
+//
+// The check relies on a peer that has met the node, so a wiped node goes unnoticed if none of those peers responds.
+
 const (
 	joinInterval       = 250 * time.Millisecond // between rounds before Raft runs
 	helloInterval      = 5 * time.Second        // between rounds once Raft runs and has a leader
@@ -50,7 +68,7 @@ type joiner struct {
 //	             │ all empty, same seeds, we are the smallest          │
 //	             └──> write a new cluster id and the first entry ──────┤
 //	state: ────────────────────────────────────────────────────────────┴─> a majority of the voters, itself included,
-//	                                                                       has responded and none knows us better ──> Raft
+//	                                                                       has responded and none contradicts us ──> Raft
 //
 // An empty node bootstraps only if all seeds agree, so a wiped majority waits for the remaining nodes.
 func (j *joiner) run(ctx context.Context) {
@@ -91,12 +109,14 @@ func (j *joiner) round(ctx context.Context) error {
 	}
 	j.noteSeeds(ours, responses)
 
+	// This directory may be a copy whose original still runs at the previous address, so give that process time to respond.
 	if busy := j.silentAddress(responses); busy != "" && time.Since(j.opened) < previousAddressTimeout {
 		j.life.waitingFor("a response from " + busy + ", this node's previous address")
 		return nil
 	}
 
-	// Don't raise the incarnation until a peer has checked it, or an old copy of the directory would pass for a later start.
+	// Don't raise the incarnation until a peer has checked it. Otherwise an old copy of the directory could catch up with
+	// the remembered number just by restarting.
 	unchecked := !j.claimed && ours.HasState && len(peersWithState(ours, responses)) == 0
 	if unchecked && quorumMissing(ours, responses) != "" {
 		j.noteStanding(ours, responses)
@@ -135,6 +155,7 @@ func (j *joiner) round(ctx context.Context) error {
 
 // startUp takes the next steps towards phaseRunning, as far as the responses allow.
 func (j *joiner) startUp(ctx context.Context, ours *hello, responses []helloResponse) error {
+	// If the log is shorter than a peer remembers, the doubt must be recorded before Raft can cast a vote.
 	if err := j.compareEnd(); err != nil {
 		return err
 	}
@@ -157,7 +178,8 @@ func (j *joiner) startUp(ctx context.Context, ours *hello, responses []helloResp
 		return nil
 	}
 
-	// Repairs and fetched snapshots raise the term, which would hide an old vote store.
+	// Check for an old copy of the vote store now, because a repair or a fetched snapshot raises the stored term and would
+	// hide it. If the check gives the node a new voter id, the responses no longer apply, and another round is needed.
 	if err := j.replica.CheckTerm(); err != nil || j.replica.VoterID() != ours.Self.VoterID() {
 		return err
 	}
@@ -177,11 +199,14 @@ func (j *joiner) startUp(ctx context.Context, ours *hello, responses []helloResp
 		j.life.enter(phaseFor[need])
 	}
 
+	// A repair or a fetch that has not finished is tried again in the next round.
 	if j.life.phase() != phaseJoining {
 		return nil
 	}
+
+	// The end of the log may have changed since the first check.
 	if err := j.replica.CheckTerm(); err != nil || j.replica.VoterID() != ours.Self.VoterID() {
-		return err // a new voter id needs another round of hellos
+		return err
 	}
 	return j.startRaft()
 }
@@ -201,6 +226,7 @@ func (j *joiner) repairLog(ctx context.Context, nodes []string) error {
 	lasted, _ = j.life.progress()
 	j.logger.Warn("the log is repaired as far as it can be", "took", lasted.Round(time.Millisecond).String(), "holes", j.replica.LostEntries())
 
+	// These checks were put off while the log was damaged, because they depend on where it ends.
 	need, err := j.replica.CheckState()
 	if err != nil {
 		return err
@@ -256,11 +282,13 @@ func (j *joiner) filterResponses(ours *hello, responses []helloResponse) ([]hell
 			}
 		case resp.You != nil && resp.Self.ID != ours.Self.ID:
 			switch {
-			case resp.Unlike == "":
+			case resp.Unlike == "": // the peer's record matches this directory
 				j.remembered.Add(resp.Self.ID, resp.You.LogEnd())
-			case j.life.phase().started(): // it was compared when it started, and has not changed its disk since
+			case j.life.phase().started():
+				// This node passed the check at its start and has not changed its disk since, so a peer cannot stop it now.
 				j.net.reject("conflict", resp.Self.ID, fmt.Sprintf("node %s has a conflicting record of this node, which keeps running: %s", resp.Self.ID, resp.Unlike))
 			case j.mayRenew() && resp.You.VoterID() == ours.Self.VoterID():
+				// renewIfLost will take a new voter id.
 				j.outdated = fmt.Sprintf("node %s says: %s", resp.Self.ID, resp.Unlike)
 			default:
 				rejected = fmt.Errorf("rejected by node %s: %w; bring the node back under a new id; %s",
@@ -277,7 +305,8 @@ func (j *joiner) filterResponses(ours *hello, responses []helloResponse) ([]hell
 }
 
 // claimIncarnation raises the incarnation once, after a round of hellos found no other process with this id and no
-// later start. If a copy of a running node's directory raised it earlier, peers would reject the original.
+// later start. It must not happen sooner, because a copy of a running node's directory would then announce the higher
+// number, and the peers would reject the original.
 func (j *joiner) claimIncarnation(responses []helloResponse) error {
 	if j.claimed {
 		return j.claimName(responses)
@@ -386,6 +415,8 @@ func quorumMissing(ours *hello, responses []helloResponse) string {
 			continue
 		}
 		present[resp.Self.VoterID()] = true
+
+		// The members may have changed while this node was down, so the newest configuration decides who counts.
 		if resp.ConfigIndex > index || voters == nil {
 			voters, index = resp.Voters, resp.ConfigIndex
 		}

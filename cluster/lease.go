@@ -7,6 +7,35 @@ import (
 	"time"
 )
 
+// The log says which node owns an emitter, but that alone cannot keep two nodes from running it. A node that is cut off
+// doesn't learn that its emitters have moved, and the leader cannot tell it from a dead one. Asking the leader before every
+// attempt would cost a round trip each time. So a node may send only while it holds a lease, which covers all its emitters,
+// and the leader takes emitters from a silent node only after that lease has run out.
+//
+// The invariant is that a lease ends on its holder before the leader considers it ended. No clocks are compared for this:
+//
+//   - The node counts LeaseTTL from before it sent its request (renew), and the leader counts from after the request
+//     arrived (serveLease). Both use their own monotonic clock.
+//   - A leader grants a lease only after a majority has confirmed that it still leads. A new leader does not know the grants
+//     of its predecessor, so it moves nothing for a whole lease plus leaseMargin (Owners).
+//   - A node whose lease has lapsed gets a new one only after it has applied every move (serveLease and mayReturn). It then
+//     knows which emitters it has lost.
+//
+// The lease limits when an attempt may start, and guarantees no more than that:
+//
+//   - An attempt that has passed the check is not recalled. A slow request, or one from a process that froze just after the
+//     check, can reach the destination while the next owner is sending.
+//   - A node that is cut off keeps sending until its lease ends. It cannot commit the outcomes, so the next owner repeats
+//     those deliveries.
+//   - The monotonic clocks must run at nearly the same rate. One that stands still, as in a suspended machine, prolongs a
+//     lease.
+//   - An assignment can commit while the former owner holds a lease: if the leader forces an overdue handover, or if a
+//     proposal that timed out commits after all. Both nodes can then start attempts until the former owner learns of the
+//     move.
+//
+// In all these cases the destination may see duplicates, which carry the same ids. The replicated state stays correct,
+// because the epoch fence rejects the outcomes of a former owner (fsm/owners.go).
+
 // Lease is the owner lease, which gives this node the right to run the emitters it owns
 // (docs/internals/design.md#emitter-owners). It is measured on the monotonic clock, starting before the node requested
 // it. A node whose lease has lapsed pauses, keeps its epochs, and resumes when the lease is renewed.
@@ -55,7 +84,8 @@ func (l *ownerLease) Held() <-chan struct{} {
 	return l.held
 }
 
-// extend makes the lease hold until the given time. It reports whether it had lapsed before.
+// extend makes the lease hold until the given time, and reports whether that revived a lapsed lease. It ignores a time that
+// has already passed, or that would shorten the lease.
 func (l *ownerLease) extend(until time.Time) (gained bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -76,6 +106,8 @@ func (l *ownerLease) extend(until time.Time) (gained bool) {
 	if l.timer != nil {
 		l.timer.Stop()
 	}
+
+	// The timer only wakes those who wait on Lost. Valid reads the clock itself, so a late timer cannot prolong the lease.
 	l.timer = time.AfterFunc(until.Sub(now), func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
@@ -175,7 +207,8 @@ const (
 )
 
 // mayReturn reports whether a node whose lease lapsed may get a new one. It must wait for the next placement round, because
-// the current one may be moving its emitters.
+// the current one may have decided to move its emitters, and a move that is not yet committed is missing from OwnersIndex.
+// So the node's first request only puts it on the list, startRound clears it, and a request soon after that succeeds.
 func (g *grants) mayReturn(id string, now time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -197,7 +230,7 @@ func (g *grants) mayReturn(id string, now time.Time) bool {
 	return false
 }
 
-// startRound starts a round of placement.
+// startRound starts a round of placement, and clears the nodes that are waiting to return.
 func (g *grants) startRound(now time.Time) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -208,6 +241,8 @@ func (g *grants) startRound(now time.Time) {
 		paused := g.misses[id] >= maxMisses && now.Sub(g.asked[id]) < missPause
 		if cleared.IsZero() && !paused {
 			g.returning[id] = now
+
+			// The node no longer counts as silent, so its emitters stay while it fetches its lease.
 			g.asked[id] = now
 		}
 	}
@@ -251,7 +286,8 @@ func (g *grants) grant(id string, votes bool, now time.Time, ttl time.Duration) 
 	g.asked[id] = now
 }
 
-// state reports whether id may hold a lease, and the time since its last grant or since the term began.
+// state reports whether id may hold a lease, and the time since it was last granted one or cleared to return. For a node that
+// has been neither, the time counts from since, the start of the term.
 func (g *grants) state(id string, now, since time.Time) (live bool, silent time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

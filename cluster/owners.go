@@ -22,7 +22,10 @@ const leaseMargin = 200 * time.Millisecond
 // renewInterval is the time from one request for the lease to the next.
 const renewInterval = 500 * time.Millisecond
 
-// renewals keeps the lease renewed. A grant counts from the moment before the request.
+// renewals keeps this node's lease renewed. lease.go explains what the lease guarantees.
+//
+// Each renewal waits for a heartbeat, and thus for a follower's disk. A lease therefore lasts several times renewInterval,
+// so that one slow renewal does not pause the emitters.
 func (c *Cluster) renewals(ctx context.Context) {
 	var logging sync.WaitGroup
 	defer logging.Wait()
@@ -47,6 +50,7 @@ const catchUpPoll = 50 * time.Millisecond
 
 // renew asks the leader once. It returns false if the node should ask again soon.
 func (c *Cluster) renew(ctx context.Context, leader string) bool {
+	// The lease counts from before the request. However long the response takes, it ends here before it does on the leader.
 	asked := time.Now()
 	granted, err := c.askLease(ctx, leader)
 	if err != nil {
@@ -95,7 +99,8 @@ func (c *Cluster) askLease(ctx context.Context, leader string) (granted bool, er
 		return false, err
 	}
 
-	// The leader renews a held lease without checking for moves. If it has lapsed in the meantime, there may have been some.
+	// The leader renews a held lease without checking for moves. If the lease has lapsed while the request was under way,
+	// emitters may have moved, so discard the grant and ask again as a node without a lease.
 	if held && !c.lease.Valid() {
 		return false, nil
 	}
@@ -121,6 +126,8 @@ func (c *Cluster) serveLease(ctx context.Context, from string, request []byte) (
 		return nil, ErrNoLeader
 	}
 
+	// A deposed leader may not know it yet, and its successor would not wait for a lease granted now. A majority that still
+	// follows this leader after the request arrived proves that no successor had been elected by then.
 	for heard := t.trans.Contacts.News.Wait(); !t.heardQuorum(arrived); heard = t.trans.Contacts.News.Wait() {
 		select {
 		case <-heard:
@@ -131,6 +138,7 @@ func (c *Cluster) serveLease(ctx context.Context, from string, request []byte) (
 		}
 	}
 
+	// With the log in a bucket, the only voter is its own majority, and only the Boundary knows whether it may be replaced.
 	if err := c.cfg.Boundary.CheckLease(c.cfg.LeaseTTL + leaseMargin); err != nil {
 		return nil, err
 	}
@@ -157,6 +165,7 @@ func (c *Cluster) serveLease(ctx context.Context, from string, request []byte) (
 		return []byte{0}, nil
 	}
 
+	// A node that still holds its lease cannot have lost an emitter through silence, so it need not have caught up.
 	stillHeld := request[0] == 1
 	appliedAllMoves := t.isReady() && binary.LittleEndian.Uint64(request[1:]) >= c.replica.State.OwnersIndex()
 	if !stillHeld && !(t.grants.mayReturn(from, time.Now()) && appliedAllMoves) {
@@ -175,7 +184,7 @@ type OwnerNode struct {
 	ID string
 	// Live means that the node may hold a lease and has reported recently. It keeps its emitters while eligible.
 	Live bool
-	// Silent is the time since its last lease, or since this leader's election.
+	// Silent is the time since it last got a lease or was cleared to return, or else since this leader's election.
 	Silent time.Duration
 	// Eligible means that the node is a live and fit voter with all needed entries, and passes Config.AcceptsEmitters.
 	Eligible bool

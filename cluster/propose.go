@@ -11,13 +11,26 @@ import (
 	"penstock/internal/loop"
 )
 
+// Any node accepts a command, but only the leader can append it, so a follower forwards it and returns the leader's result.
+// A result means that the leader has applied the command, and so that it is durable on a majority. The follower itself may
+// not have applied it yet.
+//
+// The hard part is failure. Retrying after every error would be wrong, because a command that has reached a log can still be
+// committed after its leader has died or the connection has broken, and it would then be applied twice. Every error
+// therefore has one of two outcomes (P7; outcome.go):
+//
+//   - NotCommitted: the command is in no log and never will be. If the only reason is that there was no leader, propose
+//     tries again, which hides a short election from the client.
+//   - Unknown: the command may be committed, now or later. It is never retried here. A producer gets 504 and sends the
+//     events again, and the state machine recognizes them as duplicates if they have the producer's ids.
+
 const (
 	methodPropose = "cluster.propose"
 	methodDefer   = "cluster.defer" // like methodPropose, for a deferred command
 	methodHurry   = "cluster.hurry" // ends the deferral of the leader's commands; it has no body
 
-	// hurryRetryDelay is the initial delay before a request to hurry is repeated. It has to be repeated because it may have
-	// overtaken its command.
+	// hurryRetryDelay is the initial delay before a request to hurry is repeated. The request is repeated because it may reach
+	// the leader before the command that it is meant for.
 	hurryRetryDelay = 20 * time.Millisecond
 
 	// maxCommand fits into a frame between nodes. event.MaxEventsIn keeps the limits of a request within it.
@@ -88,6 +101,7 @@ func (c *Cluster) propose(ctx context.Context, command []byte) ([]byte, *Propose
 			return nil, notCommitted(ReasonShutdown, ErrClosed)
 		}
 
+		// Subscribe before the attempt, so that a leader that appears during it ends the wait below at once.
 		changed := c.view.changed.Wait()
 		result, err := c.proposeOnce(ctx, command)
 		if err == nil || !err.retryable() {
@@ -116,12 +130,14 @@ func (c *Cluster) proposeOnce(ctx context.Context, command []byte) ([]byte, *Pro
 
 	deferred := deferral.Of(ctx) != nil
 	if t := c.view.leaderTerm(); t != nil {
+		// A forwarded command passes this check of the caller's rights on arrival, so a local one must pass it too.
 		if err := c.net.admit(ctx, methodPropose, command); err != nil {
 			return nil, notCommitted(ReasonForbidden, err)
 		}
 		return c.proposeHere(ctx, t, command, deferred)
 	}
 
+	// This node has no term as leader, so if the view names it anyway, the leadership is just changing.
 	leader := c.Leader()
 	if leader == "" || leader == c.cfg.NodeID {
 		return nil, notCommitted(ReasonNoLeader, ErrNoLeader)
@@ -144,6 +160,8 @@ func (c *Cluster) proposeOnce(ctx context.Context, command []byte) ([]byte, *Pro
 	return decodeOutcome(b)
 }
 
+// enterInFlight counts a command against the limit on bytes in flight, which turns overload into an early rejection
+// instead of a growing queue. After success the caller must call leave.
 func (c *Cluster) enterInFlight(ctx context.Context, command []byte) (leave func(), ok bool) {
 	owners := c.cfg.QuotaOwners(peer.Request{Method: methodPropose, Grant: peer.GrantOf(ctx), Body: command})
 	return c.inFlight.Enter(int64(len(command)+commandExtra), c.cfg.NodeID, owners)
@@ -158,7 +176,8 @@ func checkSize(command []byte) *ProposeError {
 	return nil
 }
 
-// check keeps commands out of the log if this version cannot apply them. A newer follower may forward one.
+// check rejects a command that this version cannot apply, which a newer follower may have forwarded. Once committed, such
+// a command would stop every node that doesn't know it.
 func (c *Cluster) check(command []byte) *ProposeError {
 	if c.cfg.Check == nil {
 		return nil
@@ -171,6 +190,7 @@ func (c *Cluster) check(command []byte) *ProposeError {
 
 // proposeHere proposes on this node, the leader.
 func (c *Cluster) proposeHere(ctx context.Context, t *leaderTerm, command []byte, deferred bool) ([]byte, *ProposeError) {
+	// A new leader first applies all earlier entries and sets its clock, so that its stamps don't go back (see prepare).
 	if !t.isReady() {
 		return nil, notCommitted(ReasonNoLeader, fmt.Errorf("%w: this node is about to lead", ErrNoLeader))
 	}
@@ -182,6 +202,8 @@ func (c *Cluster) proposeHere(ctx context.Context, t *leaderTerm, command []byte
 	if err := c.check(command); err != nil {
 		return nil, err
 	}
+
+	// While a bucket is failing, reject the command now, because appending it would leave its outcome unknown.
 	if err := c.cfg.Boundary.CheckWrite(); err != nil {
 		return nil, notCommitted(ReasonStorage, err)
 	}
@@ -201,6 +223,8 @@ func (c *Cluster) serveDefer(ctx context.Context, _ string, command []byte) ([]b
 	return encodeOutcome(c.proposeForwarded(ctx, command, true)), nil
 }
 
+// proposeForwarded proposes a follower's command. It never forwards the command again: if this node no longer leads or is
+// stopping, ReasonNoLeader makes the follower retry with the next leader.
 func (c *Cluster) proposeForwarded(ctx context.Context, command []byte, deferred bool) ([]byte, *ProposeError) {
 	t := c.view.leaderTerm()
 	switch {

@@ -15,6 +15,28 @@ import (
 	"penstock/internal/loop"
 )
 
+// A committed entry is on a majority of the voters, and a voter rejects any candidate whose log is behind its own. Since any
+// two majorities overlap, every leader has every committed entry. That argument breaks if a voter loses entries that it has
+// acknowledged. Suppose that A and B commit entry 7 while C lags, and that B then loses it to disk damage. B now sees nothing
+// wrong with C's log, so the two can elect C, which overwrites the last copy of entry 7 on A.
+//
+// So a node that may have lost acknowledged entries is "in doubt", and neither votes nor stands for election. Package replica
+// lists the causes, and keeps the doubt in a file so that a restart does not end it. A torn write is not a cause, because the
+// node never acknowledged it. A node in doubt still stores and acknowledges new entries, and so counts towards their commit.
+//
+// The obvious way to end the doubt is to wait until the log is as long as before. But the former length may be unknown, and
+// the entries that fill it may be different ones. Instead, the node asks the leader to commit a barrier, which is an empty
+// entry, and waits until its own log durably holds that entry. This is enough because:
+//
+//   - This node has not voted since the loss, so the loss played no part in the leader's election. The leader thus has every
+//     entry that was committed with this node's help, and the barrier comes after them.
+//   - The barrier is committed, so every later leader has it too.
+//   - The barrier is of the leader's term. If the disk also forgot a vote in that term, no other candidate of that term can
+//     get a second one, because no such candidate has a log that is as up to date.
+//
+// If so many voters are in doubt that the rest are no majority, there would never be a leader to ask. lastResort is the
+// exception for that case.
+
 const (
 	methodLogState = "cluster.log-state"
 
@@ -24,17 +46,6 @@ const (
 
 // voteGuard decides whether this node may take part in elections, and ends its doubt
 // (docs/internals/design.md#repair-and-doubt).
-//
-// A node that may have lost the end of its log does not vote until it holds an entry that was committed after
-// it started. It asks the leader to commit a barrier, and waits for that entry. This is enough because:
-//
-//   - The leader was elected without this node's vote since the loss. So its log has every entry that was
-//     committed with this node's help, and the barrier comes after them.
-//   - The barrier is committed, so every later leader has it too.
-//   - The barrier is of the leader's term. If the disk also forgot a vote in that term, no other candidate of
-//     that term can get a second one, because no such candidate has a log that is as up to date.
-//
-// Meanwhile the node stores and acknowledges new entries as usual.
 type voteGuard struct {
 	*base
 	net *network
@@ -94,9 +105,10 @@ func (v *voteGuard) mayStand() bool {
 	return v.mayVote(end) == nil
 }
 
-// lastResort is the exception for a node in doubt. It may vote if the voters without doubt are no majority, all
-// voters have responded, and none has a better log than the candidate. The candidate then holds every committed
-// entry that a voter without doubt has, and waiting would bring no better candidate.
+// lastResort returns nil if this node may vote despite its doubt. That requires that the voters without doubt are no
+// majority, that all voters have responded, and that none has a better log than the candidate. The candidate then holds every
+// committed entry that a voter without doubt has, and waiting would bring no better candidate. An entry that only the damaged
+// logs held may be lost, so such an election raises an alarm.
 func (v *voteGuard) lastResort(candidate replica.Position) error {
 	if own, err := v.replica.LogEnd(); err != nil || own.After(candidate) {
 		return errors.New("its own log may be ahead of the candidate's")
@@ -121,6 +133,7 @@ func (v *voteGuard) lastResort(candidate replica.Position) error {
 		switch r := v.voters[id]; {
 		case id == self:
 		case !r.Started || time.Since(r.at) > voterReportFresh:
+			// A voter that is silent, or still repairing its log, may turn out to have the only copy of an entry.
 			return fmt.Errorf("voter %s is not running", id)
 		case r.Leading || (replica.Position{Index: r.Last, Term: r.LastTerm}).After(candidate):
 			return fmt.Errorf("voter %s leads or has a better log", id)
@@ -156,9 +169,11 @@ func (v *voteGuard) run(ctx context.Context) {
 		switch leader := v.view.leader(); {
 		case barrier.Index > 0 && v.replica.HoldsCommitted(barrier):
 			v.endDoubt("the log has caught up")
-		case v.view.readyTerm() != nil: // it has committed a barrier itself
+		case v.view.readyTerm() != nil:
+			// This node won an election of last resort, and has committed a barrier of its own as the leader.
 			v.endDoubt("this node was elected as the best of all voters")
 		case leader == "":
+			// There is nobody to ask for a barrier, so collect the reports that lastResort needs.
 			v.pollVoters(ctx)
 		case barrier.Term < in.raft.CurrentTerm() && leader != v.cfg.NodeID:
 			// Ask again in each term, because an election of last resort can lose even a committed barrier.
@@ -169,6 +184,7 @@ func (v *voteGuard) run(ctx context.Context) {
 
 // askBarrier asks the leader for the entry that ends the doubt.
 func (v *voteGuard) askBarrier(ctx context.Context, in *raftInstance, leader string) {
+	// A barrier from an earlier term is ignored, because its leader has been deposed in the meantime.
 	s, err := v.ask(ctx, leader, logStateRequest{Barrier: true})
 	if err != nil || s.Barrier.Index == 0 || s.Barrier.Term < in.raft.CurrentTerm() {
 		v.logger.Debug("the leader committed no barrier", "leader", leader, "error", err)

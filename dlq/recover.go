@@ -13,6 +13,9 @@ import (
 // recover cleans up the directory at startup. It removes interrupted rewrites, moves invalid lines to the
 // quarantine, and seals the active file if any record remains in it.
 //
+// Unlike the log, the volume does not have to tell a torn write from damage, because it is only a copy. The replicated state
+// knows which dead letters are open, and the log keeps their payloads.
+//
 // A crash during recovery can duplicate lines but loses none. The quarantine is durable before a file is
 // rewritten, and a rewrite is durable before its original is deleted.
 func (v *Volume) recover() error {
@@ -57,12 +60,15 @@ func (v *Volume) recover() error {
 	return v.recoverActive()
 }
 
+// recoverActive turns the last process's active file into a sealed one. New records then start in a new file, so they can
+// never be appended to a torn line.
 func (v *Volume) recoverActive() error {
 	if _, err := v.fs.Stat(v.path(activeName)); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 
-	// The last process may have ended before it could cut off a record whose fsync had failed.
+	// After a failed fsync, the page cache may show a record that is not on the disk. The last process may have ended
+	// before it could cut that record off.
 	if err := vfs.SyncAndDropCache(v.fs, v.path(activeName)); err != nil {
 		return err
 	}
@@ -100,6 +106,8 @@ func (v *Volume) scrub(number uint64, name, target string) (segment, error) {
 				s.charge(channelOf(line), at.to-at.from)
 				return nil
 			}
+
+			// A record from a newer version is not damaged, so fail the start instead of quarantining it.
 			if errors.Is(err, ErrTooNew) {
 				return fmt.Errorf("%s at byte %d: %w", name, at.from, err)
 			}
@@ -111,6 +119,7 @@ func (v *Volume) scrub(number uint64, name, target string) (segment, error) {
 		return s, fmt.Errorf("scan %s: %w", name, err)
 	}
 
+	// The bad lines must be durable in the quarantine before keep removes them from the file.
 	if len(bad) > 0 {
 		if err := v.quarantine(name, bad); err != nil {
 			return s, fmt.Errorf("quarantine %d lines of %s: %w", len(bad), name, err)
@@ -133,7 +142,7 @@ func scanLine(line []byte) (Record, error) {
 	return ParseLine(line)
 }
 
-// keep moves the valid part of the file name to target.
+// keep durably moves the valid lines from the file called name to the file called target. good is their size in bytes.
 func (v *Volume) keep(name, target string, good int64, bad []span) error {
 	switch {
 	case good == 0:

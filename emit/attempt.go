@@ -7,6 +7,22 @@ import (
 	"penstock/internal/delivery"
 )
 
+// A request to the destination and a commit to the log cannot be made atomic, so a crash can always fall between the two.
+// Push sends first and commits the outcome afterwards. A crash then leaves the batch pending, and the next Run sends it
+// again with the same ids, so the destination may see a duplicate but misses nothing. An at-most-once channel makes the
+// opposite choice: it commits an announcement, then sends once, and counts an announced batch without an outcome as lost
+// (push.enter).
+//
+// An attempt begins in the loop (startAttempts), runs in a goroutine (launch), and ends in the loop again (onAttempt).
+// Leaving aside at-most-once channels, joins (join.go) and results for single events (partial.go), these are its
+// consequences:
+//
+//	delivered                         the outcome is queued, and the next batch of its key may go at once
+//	failed, with retries left         the failure is queued for commit, and the batch waits for its backoff
+//	failed for good, or budget spent  the batch becomes dead letters (letterwriter.go), or is parked (held.go)
+//	poison                            the batch becomes dead letters, even on a channel that parks
+//	withheld, not made or cut off     the batch returns to the schedule, and its retry budget is not charged
+
 // attemptDone is the report of a goroutine that has loaded a batch, and then sent it unless cause is set.
 type attemptDone struct {
 	batch      *trackedBatch
@@ -62,6 +78,7 @@ func (p *push) launch(batch *trackedBatch, cause string) {
 			d.deliveries, d.gone, d.err = p.run.reader.reload(p.run.attemptCtx, batch.first)
 		}
 
+		// The batch may expire while its payload is read or the sink waits. An operator's request overrides the expiry.
 		tooLate := func() bool { return !requested && p.run.tooLateToSend(batch) }
 		if d.err == nil && !d.gone && cause == "" && !tooLate() {
 			d.sent = batch.pushed.permit.Send(p.run.attemptCtx, &Batch{
@@ -164,7 +181,8 @@ func (p *push) onSent(batch *trackedBatch, sent *target.Sent, now time.Time) {
 	case sent.OK:
 		p.onDelivered(batch)
 	case cutOff && !p.cfg.atMostOnce():
-		// This does not count as an attempt. The delivery stays pending for the next Run.
+		// Penstock cut the attempt off, which says nothing about the destination, so it does not count. The delivery stays
+		// pending for the next Run.
 		p.schedule.add(batch, now)
 	case sent.Failures != nil:
 		p.divide(batch, sent.Result)
@@ -182,6 +200,8 @@ func (p *push) onDelivered(batch *trackedBatch) {
 
 	out := batch.newOutcome(p.cfg.Now())
 	p.run.resolve(batch, delivery.Delivered, out)
+
+	// The next batch of the key does not wait for this outcome to commit (see lanes).
 	p.run.leaveLanes(batch)
 }
 
@@ -222,11 +242,13 @@ func (p *push) onFailed(batch *trackedBatch, res Result) {
 		return
 	}
 
+	// Poison is a fault of the event itself, which no retry can fix, so it is neither retried nor parked.
 	if res.Class == delivery.ClassPoison {
 		p.run.letters.add(batch, delivery.Poison, res.Class, causePoison, out)
 		return
 	}
 
+	// A parked batch stays pending although its budget is spent, so that no later event of its key can overtake it.
 	cause := p.spent(batch, res.Class)
 	if cause == "" || p.run.parks(batch) {
 		out.RetryAfter = res.RetryAfter
@@ -236,8 +258,8 @@ func (p *push) onFailed(batch *trackedBatch, res Result) {
 	p.run.letters.add(batch, delivery.Dead, res.Class, cause, out)
 }
 
-// spent returns the reason to give up on the batch, or "" to keep retrying. It requires a failure in this Run:
-// failures under earlier owners are not enough.
+// spent returns the reason to give up on the batch, or "" to keep retrying. Failures in earlier Runs count towards the
+// budget, but the batch must also have failed in this one, which may be on another node or have a corrected spec.
 func (p *push) spent(batch *trackedBatch, class delivery.Class) string {
 	if !batch.pushed.failedHere {
 		return ""
@@ -252,8 +274,12 @@ func (p *push) retryLater(batch *trackedBatch, out Outcome) {
 		out.Head = batch.deliveries[0].Position
 		out.Parked = next.Parked
 	}
+
+	// The failure is committed so that the next owner can continue the count and the backoff. The retry does not wait for
+	// that.
 	p.run.outbox.note(batch, delivery.Failed, out)
 
+	// next.At is in the cluster's time, while the schedule uses the local monotonic clock, so carry over only the wait.
 	now := time.Now()
 	batch.due = now.Add(next.At.Sub(batch.lastFailed))
 	p.holdIfLast(batch, delivery.Attempt{Class: out.Class, Status: out.Status, Cause: out.Cause, Reason: out.Reason}, out.Parked)

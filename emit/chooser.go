@@ -9,6 +9,10 @@ import (
 // chooser decides which batch of push gets the next attempt. next is its entry point, and learn tells it the results.
 // It starts nothing and reads no clock. The loop goroutine owns it.
 //
+// Failing events must not hold up the rest. Sending the oldest due batch first would not achieve that, because a few
+// thousand events that always fail would fill every slot with their retries. Always preferring first attempts would starve
+// the retries of a busy emitter instead. So the two have separate queues, and retries yield more turns while they fail.
+//
 // next applies these rules, in this order:
 //
 //  1. A batch must be due, and a slot must be free.

@@ -122,7 +122,8 @@ type epochLease struct {
 	fenced func() bool
 }
 
-// Valid checks the node's lease first, because a node regains its lease only after it has applied every move.
+// Valid checks the node's lease before the epoch. A node regains its lease only after it has applied every move, so the
+// second check then sees them. In the other order, a move and a new lease could both arrive between the two checks.
 func (l epochLease) Valid() bool { return l.node.Valid() && (l.fenced == nil || !l.fenced()) }
 
 // WithDefaults returns a copy of c in which unset fields have their default values.

@@ -21,15 +21,21 @@
 //  1. [Run] reads a batch from its [Source] (reader.go). The batch waits for earlier events with the
 //     same key (lanes.go), and then for its turn, a free slot and a permit of the [target.Target] (chooser.go). If the
 //     sink asks for that, it takes other waiting batches along (join.go).
-//  2. The target makes one attempt through the sink (attempt.go). After a transient failure, [Next]
-//     schedules a retry (retry.go).
+//  2. The target checks the lease and the epoch, and makes one attempt through the sink (attempt.go). After a transient
+//     failure, Run commits the failed attempt, so that a later owner can continue the count, and [Next] schedules a retry
+//     with backoff (retry.go).
 //  3. After a permanent failure, or when the retry budget is spent, Run gives up (letterwriter.go). It fsyncs one
-//     [DeadLetter] per event to this node's volume (package dlq).
-//  4. Only then does Run commit the outcome (outbox.go). From here on the state machine is the authority
-//     on the dead letter (fsm/letters.go), and the log keeps its event. The volume is just a copy.
-//  5. An operator or the schedule starts a replay (package emit/replay). It commits a claim on the dead letter, which
-//     excludes other replays and discards (fsm/replay.go).
-//  6. The replay sends the event with its original ids, commits the outcome, and finally updates the volume.
+//     [DeadLetter] per event to this node's volume (package dlq). With on_key_failure: park, a batch that is in a lane is
+//     parked instead: it stays pending, and keeps blocking its key (held.go).
+//  4. Only after the fsync does Run commit the outcome (outbox.go), which lets the next event of the key go. From here on the
+//     state machine is the authority on the dead letter (fsm/letters.go), and the log keeps its event. The volume is a copy.
+//  5. An operator asks for a replay by id (replay/ids.go), or the owner's periodic scan picks the letter (replay/scan.go).
+//     The scan skips poison, letters that the destination has rejected for good, and those that have reached max_retries.
+//  6. The replay commits a claim on the dead letter, which excludes other replays and discards (replay/group.go,
+//     fsm/replay.go). It then reads the event from the log, and makes one attempt with the original ids through the same
+//     target.
+//  7. The replay commits its outcome, which ends the claim. A success closes the dead letter, while a failure leaves it open
+//     and counts towards max_retries. The volume catches up later.
 //
 // # From a receive to its acknowledgement
 //
@@ -99,11 +105,12 @@
 //
 // # Guarantees
 //
-//   - A delivery is done only once its outcome is committed. After an earlier crash the batch is sent again
+//   - A delivery is done only once its outcome is committed. After a crash before that commit, the batch is sent again
 //     with the same ids (P6).
 //   - A dead letter is fsynced before its outcome is proposed (I8). If the write fails, the delivery stays
 //     pending and the emitter is blocked: it starts nothing new until a write succeeds.
-//   - A Run gives up on no deliverable event until one of its own attempts has failed, or the event was rejected or has expired.
+//   - A Run gives up on a deliverable event only after one of its own attempts has failed, unless the event was rejected or
+//     has expired.
 //   - A batch that the destination has rejected for good is sent again only by an operator, once that failure is committed.
 //     So is a parked batch that has exhausted its retries ([spec.Emitter.ParkedExhausted]).
 //   - With order key or total, an event is first sent only after all earlier events of its lane are delivered
@@ -112,8 +119,9 @@
 //   - With expire_after, a batch is discarded only once all its events have expired. No attempt starts more than a second
 //     after that, unless an operator asks for it.
 //   - With at-most-once, the attempt is announced in the log first and is never retried.
-//   - Runs share only their [Deps], so a failing emitter does not slow down the others.
 //   - Deps.Budget bounds the memory of all Runs together, and a batch of any size still gets its attempt.
+//   - Each Run has its own slots and throttle, but because they share that budget, failing emitters can make the others
+//     wait for memory. Destinations that are known to hang have a separate pool, which limits that effect (memory.go).
 //   - Without the lease, a Run neither starts attempts nor proposes. It resumes when the lease returns.
 //
 // The package stores nothing and knows nothing of Raft; node/dispatch/owner implements its interfaces. The decisions and

@@ -13,8 +13,12 @@ import (
 //   - order key: a batch joins one lane for each key among its events. Events without a key add none.
 //   - order total: all batches share one lane.
 //
-// A batch leaves its lanes as soon as it is delivered. For any other final outcome it waits for the
-// commit. Otherwise a crash could make it arrive for the first time after a later event.
+// A batch with several keys blocks all of them, because its events never change once it may have been sent (I6).
+//
+// A batch leaves its lanes as soon as it is delivered, because waiting for the commit would limit every key to one event per
+// Raft round trip. After a crash it may be sent again behind a later event, but only as a duplicate, so first arrivals stay
+// in order. With any other final outcome, such as a dead letter, the batch stays in its lanes until the commit. Otherwise a
+// crash would leave it pending, and it could arrive for the first time after a later event.
 type lanes struct {
 	order  spec.Order
 	byKey  map[uint64][]*trackedBatch
@@ -38,8 +42,8 @@ func (l *lanes) enter(batch *trackedBatch) bool {
 	return batch.blocked == 0
 }
 
-// leave removes the batch from its lanes and returns the batches that this unblocks. It is at their heads, unless a
-// worker has leased it before the channel became ordered, or it has expired.
+// leave removes the batch from its lanes and returns the batches that this unblocks. The batch is normally at the head of
+// each lane. It can be further back if it has expired, or if a worker leased it before the channel became ordered.
 func (l *lanes) leave(batch *trackedBatch) (free []*trackedBatch) {
 	for _, k := range batch.keys {
 		if i := slices.Index(l.byKey[k], batch); i > 0 {

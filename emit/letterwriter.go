@@ -11,6 +11,20 @@ import (
 	"penstock/internal/loop"
 )
 
+// Giving up on a batch takes two writes: a record for each event to this node's volume, and the outcome to the log. The
+// invariant is that the records are fsynced before the outcome is proposed (I8):
+//
+//	add ─> flush (write and fsync) ─> runner.onWritten ─> outbox ─> commit ─> the batch leaves its lanes
+//
+// The other order would be unsafe, because nothing attempts or writes a batch again once its outcome is committed. A record
+// can be rebuilt from the log, but without the history of attempts and the response bodies, which the log does not have. In
+// this order, a crash between the two writes merely leaves the batch pending. If the next Run gives up on it too, it writes
+// the records again under the same ids, and readers count both copies as one.
+//
+// For the same reason, a failed write is never skipped. The deliveries stay pending and the write is retried. Meanwhile the
+// emitter starts no new attempts, since each could add another letter that has nowhere to go. A full volume therefore delays
+// events, but loses none.
+
 // letterWriter writes dead letters to the volume, one write at a time. The loop goroutine calls its methods.
 type letterWriter struct {
 	cfg     *Config
@@ -53,6 +67,8 @@ func (w *letterWriter) add(batch *trackedBatch, kind delivery.Kind, class delive
 		out.Reason = cause
 	}
 
+	// Operators group dead letters by their failure, including the response body. That body is untrusted text and stays out
+	// of the log, so the outcome carries only a hash.
 	failure := delivery.Attempt{Class: class, Status: out.Status, Reason: out.Reason}
 	if n := len(batch.history); n > 0 && batch.history[n-1].Reason == out.Reason {
 		failure.Body = batch.history[n-1].Body

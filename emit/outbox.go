@@ -15,8 +15,18 @@ import (
 	"penstock/internal/loop"
 )
 
-// outbox collects outcomes and commits them to the log. Only one proposal runs at a time, so proposals grow with
-// the load. A proposal that nobody waits for is deferred (package deferral). The loop goroutine calls its methods, except propose.
+// outbox collects outcomes and commits them to the log. The loop goroutine calls its methods, except propose.
+//
+// A commit for each attempt would cost an fsync on every node for each request to the destination. So outcomes are collected
+// for Config.OutcomeInterval, or for the shorter OutcomeLinger if the emitter is waiting for one of them. A proposal that
+// nobody waits for is also deferred (package deferral), so that it can share an entry with other commands. The price is
+// that a crash forgets the outcomes that are still here, and the next Run repeats those attempts.
+//
+// Only one proposal runs at a time. That keeps the reports for a batch in order, and makes proposals grow with the load.
+//
+// A proposal that fails may have been committed all the same, so propose sends the same outcomes again until it knows. That
+// is safe, because the state machine keeps the first final outcome of a delivery, and recognizes a repeated failure by its
+// time (Outcome.At). propose gives up only when the epoch has ended or the Run is out of time to drain.
 type outbox struct {
 	cfg      *Config
 	proposer Proposer
@@ -93,9 +103,9 @@ func (o *outbox) notify() {
 	}
 }
 
-// awaited reports whether the report should be committed soon. Failures and ordinary deliveries can wait. A delivered part
-// cannot, because the rest of its batch waits for it. Neither can an announced delivery, which would count as lost after a
-// crash, or a rejection, which would be sent again.
+// awaited reports whether the report should be committed soon. Ordinary deliveries and failed attempts can wait, with three
+// exceptions: a delivered part, because the rest of its batch waits for it; an announced delivery, which would count as lost
+// after a crash; and a rejection, which would be sent again after one. All other kinds of report are awaited.
 func (rep *report) awaited() bool {
 	if rep.kind == delivery.Delivered {
 		return rep.batch.pushed.partOf != nil || rep.batch.pushed.announced
@@ -129,10 +139,8 @@ func (o *outbox) uncommitted() (n int) {
 	return n
 }
 
-// due returns when a partly filled outbox must be proposed. ok is false if it is empty or a proposal is running.
-//
-// Every command costs each node an fsync, so outcomes are collected for a while. The wait is short if the emitter is
-// waiting for one of them, such as an announcement or an outcome that frees a lane.
+// due returns when a partly filled outbox must be proposed. ok is false if it is empty or a proposal is running. The wait is
+// short if the emitter is waiting for one of the outcomes, such as an announcement or an outcome that frees a lane.
 func (o *outbox) due() (at time.Time, ok bool) {
 	if o.proposing != nil || len(o.queued) == 0 {
 		return time.Time{}, false
@@ -146,8 +154,9 @@ func (o *outbox) due() (at time.Time, ok bool) {
 	return o.since.Add(o.cfg.OutcomeInterval), true
 }
 
-// flush starts a proposal if the outbox is full or due, or with hurry. The proposal is retried until ctx ends.
+// flush starts a proposal if the outbox is full or due, or if hurry is set. The proposal is retried until ctx ends.
 func (o *outbox) flush(ctx context.Context, now time.Time, hurry bool) {
+	// Queued reports cannot pass the running proposal, so end its deferral as soon as one of them is needed.
 	if o.hurry != nil && (hurry || !o.mayDefer()) {
 		close(o.hurry)
 		o.hurry = nil
@@ -168,8 +177,8 @@ func (o *outbox) flush(ctx context.Context, now time.Time, hurry bool) {
 	o.queued = o.queued[n:]
 	o.since = now
 
-	// Sort into log order. The state machine only advances a mark for deliveries resolved in order, but
-	// stores a bit for each of the others.
+	// Sort into log order, because deliveries that are resolved in order only advance a mark in the state machine, while
+	// each of the others costs a bit. The sort is stable, so the reports for one batch keep their order.
 	slices.SortStableFunc(o.proposing, func(a, b report) int { return cmp.Compare(a.batch.first, b.batch.first) })
 	outcomes := make([]Outcome, 0, n)
 	for i := range o.proposing {

@@ -57,7 +57,8 @@ func (r *reader) stopped() bool { return r.ctx.Err() != nil }
 // ready reports whether readNext may be called.
 func (r *reader) ready(now time.Time) bool { return !r.busy && !now.Before(r.notBefore) }
 
-// readNext starts to read the next batch. It is the same one again until the loop calls advance.
+// readNext starts to read the next batch. It reads the same batch again until the loop calls advance, so the loop can drop
+// one that it has no use for yet.
 func (r *reader) readNext() {
 	r.busy = true
 	after := r.after

@@ -37,8 +37,10 @@ type NextAttempt struct {
 	Last bool
 }
 
-// Next computes the next attempt at a batch. It is pure, so the emitter and explain agree. Set parks if
-// the batch would be parked instead of given up. asked is the Retry-After delay, or 0. The time means nothing
+// Next computes the next attempt at a batch. It is a pure function, and its jitter comes from seed, so the emitter, a later
+// owner and explain all compute the same time from the committed failures.
+//
+// Set parks if the batch would be parked instead of given up. asked is the Retry-After delay, or 0. The time means nothing
 // for a batch that is rejected or exhausted (held.go), because no attempt follows.
 func Next(retry spec.Retry, seed uint64, t Tried, parks bool, asked time.Duration) NextAttempt {
 	if t.Attempts == 0 {
@@ -77,7 +79,8 @@ func parkedWait(retry spec.Retry, seed uint64, t Tried) time.Duration {
 	return longest + longest/100
 }
 
-// Spent returns the reason to give up on a delivery after a failed attempt, or "" to keep retrying.
+// Spent returns the reason to give up on a delivery after a failed attempt, or "" to keep retrying. The TTL counts from the
+// first failure and leaves out pauses, so neither waiting in a backlog for the first attempt nor a pause uses it up.
 func Spent(retry spec.Retry, t Tried) string {
 	ttl := time.Duration(retry.TTL)
 	switch {

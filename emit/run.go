@@ -138,6 +138,8 @@ func newRunner(ctx context.Context, cfg Config, deps Deps) *runner {
 	r.outbox = newOutbox(&r.cfg, deps, r.meter, r.log)
 	r.letters = newLetterWriter(&r.cfg, deps.DeadLetters, r.log)
 
+	// Attempts and writes outlive ctx, so that a stopping Run can finish them and commit their outcomes (stop.go). Otherwise
+	// every planned move would cause duplicates.
 	detached := context.WithoutCancel(ctx)
 	r.attemptCtx, r.cutOff = context.WithCancel(detached)
 	r.writeCtx, r.stopWrites = context.WithCancel(detached)
@@ -209,6 +211,7 @@ func (r *runner) loop(ctx context.Context) error {
 		case then := <-r.results:
 			then()
 		case err := <-r.outbox.done:
+			// Nothing from this epoch can be committed any more, so there is no point in draining.
 			if errors.Is(err, ErrStaleEpoch) {
 				return ErrStaleEpoch
 			}

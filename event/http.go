@@ -20,7 +20,11 @@ import (
 //	application/x-ndjson                 one event per line; empty lines are skipped
 //	text/plain                           the same, with the line's text as data
 //
-// With def.Split, a plain JSON body gives one event for each element of an array instead.
+// The format is never guessed from the body. In particular a form is rejected, because curl -d labels any body as one, and
+// reading it as text would silently lose the fields of JSON.
+//
+// With def.Split, a plain JSON body gives one event for each element of an array instead, and whatever is outside the array
+// is dropped. The other formats ignore def.Split, because they already say where an event ends.
 //
 // The last three modes take source and type from the headers Penstock-Source and Penstock-Type (or ce-source
 // and ce-type), or else from def. With an Idempotency-Key K, the ids are K/ordinal. Otherwise they come from
@@ -36,6 +40,7 @@ func ParseHTTP(h http.Header, body io.Reader, lim Limits, def Defaults, newID fu
 		return nil, rejected
 	}
 
+	// If the body is a single event, apply the event's limit while reading, so that an oversized one is never held whole.
 	limit, what := lim.BodyBytes, "body"
 	oneEvent := m == modeBinary || m == modeStructured || (m == modeJSON && def.Split == "")
 	if oneEvent && lim.EventBytes < limit {
@@ -45,6 +50,8 @@ func ParseHTTP(h http.Header, body io.Reader, lim Limits, def Defaults, newID fu
 	if err != nil {
 		return nil, err
 	}
+
+	// Parsing a large body needs a CPU slot. Ask for it only now, so that a slow upload doesn't hold one.
 	if err := workOf(body)(len(b)); err != nil {
 		return nil, err
 	}
@@ -81,6 +88,7 @@ func ParseHTTP(h http.Header, body io.Reader, lim Limits, def Defaults, newID fu
 		return nil, rejected
 	}
 
+	// Remove the extensions that are reserved for the server, so that a producer can't forge them.
 	for i := range events {
 		events[i].dropOwn()
 	}
@@ -257,6 +265,8 @@ func IDFromKey(key string, ordinal int) string { return key + "/" + strconv.Itoa
 func (w *wrapper) wrap(data []byte, contentType string, ordinal int) Event {
 	e := w.base
 	e.Data, e.DataContentType = data, contentType
+
+	// An id from the Idempotency-Key is the same on every retry, so the state machine can detect duplicates by it.
 	if w.key != "" {
 		e.ID = IDFromKey(w.key, ordinal)
 	} else {

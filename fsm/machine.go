@@ -9,6 +9,20 @@ import (
 	"penstock/internal/loop"
 )
 
+// The state lives in memory, and applying an entry normally writes nothing to disk. Saving the state after each entry would
+// add a second fsync to every request, and isn't needed: the entry is already durable in the log, and the same log always
+// gives the same state (I4). That is why applying uses nothing but the entry and the state, and takes even the time from the
+// entry's stamp.
+//
+// A checkpoint only shortens the next start. It saves the changed rows and the applied index in one transaction
+// (checkpoint.go), so whenever the power fails, the store holds the exact state as of some index. Open loads that state, and
+// Raft then supplies the committed entries again. Applying them brings back all that had only been in memory, such as
+// accepted events, their dedup keys and the outcomes of deliveries.
+//
+// Raft resumes from its newest snapshot and knows nothing of the checkpoint, so it usually begins with entries that the
+// state already includes. The same happens on a new node, which receives entries from before its snapshot for the sake of
+// their payloads. Each entry must take effect exactly once, so apply skips everything up to the applied index.
+
 // Config configures a Machine. The zero value is valid.
 type Config struct {
 	// DirtyBytes is roughly how much may change before Apply itself checkpoints. Default 64 MiB.
@@ -38,7 +52,8 @@ type Machine struct {
 	}
 }
 
-// Open loads the state that the store holds and verifies its hash. An empty store is an empty state.
+// Open loads the store's checkpoint and verifies the hash of each table, so that a node never continues from a damaged
+// state. An empty store gives an empty state.
 func Open(store Store, cfg Config) (*Machine, error) {
 	if cfg.DirtyBytes <= 0 {
 		cfg.DirtyBytes = defaultDirtyBytes
@@ -85,7 +100,9 @@ func (m *Machine) Apply(index, term uint64, data []byte) ([][]byte, error) {
 		return results, err
 	}
 
-	// A full disk is not fatal, because the log still has the entry. The checkpoint loop reports it.
+	// Checkpoints normally run in the background (see CheckpointDue). They have fallen behind, so write one here, which
+	// bounds the unsaved changes. A full disk is not fatal, because the log still has the entry, and the checkpoint loop
+	// reports it.
 	if err := m.Checkpoint(); err != nil && !errors.Is(err, ErrNoSpace) {
 		return results, err
 	}
@@ -94,19 +111,22 @@ func (m *Machine) Apply(index, term uint64, data []byte) ([][]byte, error) {
 
 // apply applies an entry in memory. heavy reports that enough has changed to require a checkpoint.
 func (m *Machine) apply(index, term uint64, data []byte) (results [][]byte, heavy bool, err error) {
-	// Wake the readers after the unlock, or they would only wake to wait for it.
+	// This is deferred first so that it runs after the unlock. Otherwise readers would wake up only to wait for the lock.
 	var changed news
 	defer func() { m.announce(changed) }()
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
+	// A failed entry may have changed only a part of the state, so nothing may be applied on top of it.
 	if m.mu.err != nil {
 		return nil, false, m.mu.err
 	}
 
 	s := m.mu.state
 	if index <= s.index {
+		// The state already includes this entry. It remembers the terms of its latest entries, and a different term here
+		// would mean that the state was computed from another log.
 		if err := s.terms.check(index, term); err != nil {
 			return nil, false, m.failLocked(fmt.Errorf("apply: %w", err))
 		}
@@ -140,6 +160,8 @@ func (s *state) applyEntry(index, term uint64, data []byte) ([][]byte, error) {
 		return nil, err
 	}
 
+	// If a hash is due for comparison between nodes, record it before this entry changes anything. Then advance the time,
+	// so that the commands see the state after any expiry that their stamp causes.
 	s.ring(index)
 	s.advance(entry.Stamp)
 	s.entry = entryState{index: index}
@@ -151,16 +173,21 @@ func (s *state) applyEntry(index, term uint64, data []byte) ([][]byte, error) {
 		if out, err = s.applyCommand(out, c); err != nil {
 			return nil, fmt.Errorf("command %d: %w", i, err)
 		}
-		// If a later append moves out elsewhere, this result keeps the old array: it is never written again.
+
+		// The results share one buffer. If a later append reallocates it, this result keeps the old array, which stays intact.
 		results[i] = out[from:len(out):len(out)]
 	}
 	s.fitDedup()
 
 	s.index, s.term = index, term
+
+	// Remember the last entry that began a new epoch, by a move or a purge. A node whose lease has lapsed must apply it
+	// before it gets a new one.
 	if s.moved {
 		s.owners = index
 		s.moved = false
 	}
+
 	s.mark(rowKey(tableTerms, s.terms.push(appliedEntry{index, term})))
 	s.weight += entryWeight
 	return results, nil

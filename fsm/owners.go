@@ -8,6 +8,21 @@ import (
 	"penstock/internal/delivery"
 )
 
+// Each emitter and source has at most one owner, and an epoch that increases with every assignment. The epoch is a fencing
+// token. A node can lose an emitter without knowing it, and a command that it proposed earlier can reach the log at any later
+// time, so no check on the proposing node is enough. Instead, the owner puts its name and epoch into its commands, and the
+// state machine rejects them with StaleEpoch unless both are current (applyOutcomes in outcomes.go, claimLetters in
+// replay.go). The check happens in log order, so all nodes agree on whether a command came before or after a move.
+//
+// The name alone would not do, because an emitter can move away and back, and a command from the first period would then
+// count in the second. Assignments are fenced too: each names the epoch that it replaces (IfEpoch), so of two competing
+// assignments only the first takes effect, and proposing one again is harmless.
+//
+// The fence protects only the replicated state, and cannot stop a request to a destination. That is the job of the owner
+// lease (cluster/lease.go) and of the handover (node/dispatch/owner/handover.go). assign checks neither of them, so it is
+// up to the proposer to wait until the former owner has stopped. A delivery whose outcome is rejected stays pending, and the
+// new owner sends it again with the same ids.
+
 // placement is the state that emitters and sources have in common.
 type placement struct {
 	owner     string
@@ -67,9 +82,11 @@ func (x *source) edit(s *state) *placement {
 	return &x.placement
 }
 
-// assign sets owners, each independently. If any is rejected, the status is StaleEpoch or NoSuchEmitter.
+// assign sets owners and starts a new epoch for each, even if the owner stays the same. The items succeed or fail
+// independently. If any is rejected, the status is StaleEpoch or NoSuchEmitter.
 func (s *state) assign(a command.Assign) command.PlainResult {
 	return s.eachOwned(a.Items, func(o owned, item *command.Assignment) command.Status {
+		// The former owner can no longer commit or release its replays, so their claims would block the dead letters forever.
 		if e, ok := o.(*emitter); ok {
 			s.endClaims(e, "the emitter got another owner")
 		}
@@ -78,6 +95,8 @@ func (s *state) assign(a command.Assign) command.PlainResult {
 		p.owner = item.Node
 		p.nextOwner = ""
 		p.epoch++
+
+		// This advances OwnersIndex, which a node must have applied before it gets a lapsed lease back.
 		s.moved = true
 		return command.OK
 	})

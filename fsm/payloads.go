@@ -51,7 +51,12 @@ func (m *Machine) RetentionAt(channelIndex uint64, now int64) Retention {
 	return Retention{KeptAfter: m.mu.keepCutoff(c, now) - readGrace, NeedsSome: !c.idle()}
 }
 
-// erasedTo returns the end of the last carried run that lacks a payload, or 0.
+// erasedTo returns the sequence number up to which carried events may lack their payloads, or 0 if none does. A new
+// emitter must start after it.
+//
+// To free old segments, the leader copies ("carries") runs of consecutive events to the end of the log, and may leave out
+// the payloads that no emitter needs any more. The state records only which runs have such gaps, so the result is the last
+// event of the last of those runs.
 func (c *carried) erasedTo() uint64 {
 	for _, r := range slices.Backward(c.runs) {
 		if r.erased {

@@ -5,11 +5,23 @@ import (
 	"penstock/fsm/command"
 )
 
+// Whether an event is accepted is decided here, after its request has been committed. The receiving node can't decide it,
+// because its state may be behind, and because two nodes may receive the same event at the same moment and both find its id
+// unused. The log puts all requests into one order, so every node agrees on which came first (P5). This also makes it safe
+// for a producer to retry after an unknown outcome.
+//
+// The price is that duplicates and rejected requests are already in the log, which can't be changed. The state therefore
+// keeps a bitmap of each entry's rejected events, which every reader skips. They keep their ordinals, so an event's position
+// (log index and ordinal) depends only on the log.
+//
+// Accepting an event copies no data. The state machine reads only the event's envelope, which holds its length, flags and
+// hashes, and gives it the channel's next sequence number. The payload stays in the log, where emitters read it later.
+
 // requestFormat is the version of the request format that this binary reads (docs/internals/format/request.md).
 const requestFormat = 1
 
-// applyRequest applies new events, which a channel rejects while a restore holds it.
-// fence can reject the request of a source. It is nil for a producer's request.
+// applyRequest applies a request with new events, unless a restore is holding the channel. For a source's request, fence
+// can give another reason to reject it. For a producer's request, fence is nil.
 func (s *state) applyRequest(body []byte, fence func(*channel) command.Status) (command.RequestResult, error) {
 	return s.applyEvents(body, func(c *channel, _ *event.Request) command.Status {
 		switch {
@@ -25,9 +37,10 @@ func (s *state) applyRequest(body []byte, fence func(*channel) command.Status) (
 // requestFence returns OK, or the reason why a channel must not take a request.
 type requestFence func(*channel, *event.Request) command.Status
 
-// applyEvents accepts the events of one request, or rejects them all. Rejected events keep their ordinals, so
-// that positions depend only on the log. Readers skip them by the reject bitmap.
+// applyEvents accepts the events of one request, apart from duplicates, or rejects them all. A rejection is a status in the
+// result, because every node reaches the same one. An error stops the node.
 func (s *state) applyEvents(body []byte, fence requestFence) (command.RequestResult, error) {
+	// An unknown format is an error, because a newer node might accept the request, and rejecting it here would diverge.
 	if err := checkRequestFormat(body); err != nil {
 		return command.RequestResult{}, err
 	}
@@ -46,6 +59,7 @@ func (s *state) applyEvents(body []byte, fence requestFence) (command.RequestRes
 	res.Count = uint32(b.Len())
 	at.ordinal += res.Count
 
+	// The request takes up space in the log even if it is rejected, so count it for the channel's quota first.
 	c := s.channels[b.Header().ChannelIndex]
 	if c != nil {
 		c.written.add(at.index, len(body))
@@ -73,7 +87,7 @@ func (s *state) admit(c *channel, req *event.Request, fence requestFence) comman
 	switch {
 	case c == nil:
 		return command.NoSuchChannel
-	case c.version != h.SpecVersion:
+	case c.version != h.SpecVersion: // the events were checked against another spec, so the receiving node must check again
 		return command.StaleSpec
 	case h.Offset != nil && c.spec.HasSource(h.Offset.Source): // a producer could make the source skip records
 		return command.StaleEpoch
@@ -108,6 +122,8 @@ func (s *state) takeRequest(c *channel, req *event.Request, res *command.Request
 	for i := range req.Len() {
 		x := req.Envelope(i)
 		p := event.Position{Index: at.index, Ordinal: res.FirstOrdinal + uint32(i)}
+
+		// An id that the server generated is new on every retry, so remembering it would only cost memory.
 		keyed := remember && x.Flags&event.FlagServerID == 0
 		if keyed {
 			if first, ok := c.dedup.find(&x.DedupKey); ok {

@@ -22,6 +22,8 @@ import (
 	"penstock/wal"
 )
 
+// openCluster connects the cluster to the log and the state machine. Package cluster doesn't know what commands mean, so
+// whatever it needs to know about them is passed in here as a function.
 func (n *Node) openCluster(log replica.Log) error {
 	c := n.cfg
 	keys, err := n.opts.gossipKeys(c)
@@ -82,7 +84,7 @@ func (n *Node) openCluster(log replica.Log) error {
 }
 
 // reported is the extra status that a node sends to its peers: its latest comparable state hash, whether
-// its volume is failing, its disk is full or it is stopping, and how far the continuous backup is.
+// its volume is failing, its disk is full or it is stopping, and the progress of the continuous backup.
 type reported struct {
 	fsm.RingHash
 	VolumeFails bool            `json:",omitempty"`
@@ -199,7 +201,8 @@ type readableLog struct {
 	}
 }
 
-// GetLog implements logread.Log. An entry that the leader may still replace counts as missing.
+// GetLog implements logread.Log. An entry that is not known to be committed counts as missing, because a new leader may
+// still replace it, and a reader must never see an event that then disappears.
 func (l readableLog) GetLog(index uint64, out *raft.Log) error {
 	if index > l.cluster.Committed() {
 		return raft.ErrLogNotFound

@@ -318,19 +318,31 @@ func TestAViewerSeesNoPayloadAndCanDoNothing(t *testing.T) {
 	})
 }
 
+// A button such as "Discard 1 event" must not touch dead letters that arrived after its page was shown.
 func TestAnActionOnAGroupTouchesOnlyWhatWasCounted(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
+		// The channels "dead" and "parked" each have one failed event, so each has a form that discards one.
 		s, api := startTroubledSite(t)
 		s.logIn("root")
 		_, posts := s.crawl()
-		discard, reason := startingWith(t, "discard?channel=dead&count=1&", posts), url.Values{"reason": {"test"}}
-		_, err := api.Send(t.Context(), "dead", []byte("{}"), "application/json", client.SendOptions{Header: http.Header{"Penstock-Type": {hostileText}, "Penstock-Key": {"k"}}})
+		discard := startingWith(t, "discard?channel=dead&count=1&", posts)
+		reason := url.Values{"reason": {"test"}}
+
+		// A second event of the same type fails in the same way, and so joins the group after it was counted.
+		sameType := http.Header{"Penstock-Type": {hostileText}, "Penstock-Key": {"k"}}
+		_, err := api.Send(t.Context(), "dead", []byte("{}"), "application/json", client.SendOptions{Header: sameType})
 		require.NoError(t, err)
 		time.Sleep(5 * time.Second)
-		require.Equal(t, 409, s.visit(regexp.MustCompile(`until=[^&]*`).ReplaceAllString(discard, "until=0s"), reason).StatusCode)
+
+		// With its time limit moved to now ("0s" ago), the form matches both events, which is more than its count allows.
+		discardUntilNow := regexp.MustCompile(`until=[^&]*`).ReplaceAllString(discard, "until=0s")
+		require.Equal(t, http.StatusConflict, s.visit(discardUntilNow, reason).StatusCode)
+
+		// The original form discards the event that it counted, and leaves the new one.
 		require.Contains(t, s.visit(discard, reason).html, "Discarded 1 event")
 		require.Contains(t, s.visit("dead-letters?channel=dead", nil).html, "1 dead letter, 1 cause")
 
+		// The form works for a parked event too.
 		require.Contains(t, s.visit(startingWith(t, "discard?channel=parked&count=1&", posts), reason).html, "Discarded 1 event")
 		require.Contains(t, s.visit("dead-letters?channel=parked", nil).html, "No dead letters match")
 	})

@@ -49,6 +49,25 @@ import (
 	"penstock/wal/bucket"
 )
 
+// A node has no separate recovery mode. A start after a power cut takes the same steps as any other start, and each part
+// works out from its own files what was interrupted.
+//
+// An event is acknowledged only after its log entry has been fsynced on a majority of the voters (or stored in the bucket,
+// if the log lives there). The state, with its offsets, deduplication and pending deliveries, is computed from that log.
+// So the event survives a power cut as long as no start drops its entry silently, and no node that lacks the entry becomes
+// the leader. The steps of a start see to that:
+//
+//  1. The log cuts off a torn last write, which this node never acknowledged. It reports any other bad byte as damage
+//     (wal/scan.go).
+//  2. The state machine loads its checkpoint, which is usually somewhat behind the log.
+//  3. The cluster compares log, state and snapshots (cluster/replica/check.go), has the other nodes confirm that this is
+//     the disk that they remember (cluster/join.go), and repairs damage from their logs. Only then does Raft start.
+//  4. If acknowledged entries may still be missing, the node does not vote until it has caught up (cluster/vote.go).
+//  5. Raft applies the committed entries after the checkpoint, which restores the rest of the state.
+//
+// Most of step 3, and steps 4 and 5, need other nodes, so they run in the background after open has returned. Node.ready
+// reports when the node has caught up.
+
 // Node is one running node.
 type Node struct {
 	cfg  config.Config // as it was at startup
@@ -83,7 +102,7 @@ type Node struct {
 
 	cluster releasingCluster
 	volume  *dlq.Volume
-	clock   atomic.Pointer[cluster.Cluster] // used by now, which the volume may call before cluster is set
+	clock   atomic.Pointer[cluster.Cluster] // for Node.now, which the volume may call before cluster is set
 	reader  *logread.Reader
 	history *logread.ClusterLog
 
@@ -167,9 +186,13 @@ func open(ctx context.Context, cfg config.Config, opts Options) (n *Node, err er
 	}
 	n.registry.MustRegister(n.tls)
 
+	// Lock the directory before opening the port, so that a second process reports the directory as in use, which says more
+	// than a port conflict.
 	if err = n.storage.Claim(); err != nil {
 		return n, err
 	}
+
+	// Opening the log and the state can take a while, and a liveness probe must not kill the node meanwhile.
 	if err = starting.serve(); err != nil {
 		return n, err
 	}
@@ -202,6 +225,8 @@ func open(ctx context.Context, cfg config.Config, opts Options) (n *Node, err er
 		}
 	}
 
+	// The cluster is open, but Raft may not have started yet, so the remaining parts cannot assume a leader or a current
+	// state.
 	n.reader = logread.New(readableLog{n.wal, n.cluster}, n.machine, n.storage.Memory.ReadCache)
 	n.history = logread.NewClusterLog(n.cfg.MemberID(), readableLog{n.wal, n.cluster}, n.machine, n.cluster)
 	n.filters = routing.NewWorkers()
@@ -240,6 +265,7 @@ func (n *Node) ready() error {
 		return err
 	}
 
+	// Deduplication needs this key, which a new cluster gets from its ClusterInit command.
 	if _, ok := n.machine.HashKey(); !ok {
 		return errors.New("the cluster is being initialized")
 	}
@@ -330,6 +356,7 @@ func (n *Node) close() error { return errors.Join(n.closeParts(), n.storage.Unlo
 
 // closeParts closes every open part, but keeps the data directory locked.
 func (n *Node) closeParts() error {
+	// The cluster closes first, because Raft writes to the log and applies entries until it has stopped.
 	err := n.home.Close(func() error {
 		if n.cluster.Cluster == nil {
 			return nil

@@ -143,7 +143,7 @@ func (o Options) withDefaults(cfg config.Config) Options {
 	return o
 }
 
-// run listens and serves.
+// run opens the ports for clients and serves them. The HTTP port is free again, because open has stopped the startup server.
 func (n *Node) run(ctx context.Context) error {
 	listener, err := n.opts.Network.Listen(net.ListenConfig{}, n.cfg.Node.HTTP)
 	if err != nil {
@@ -187,6 +187,7 @@ func (n *Node) serve(ctx context.Context, listener, sqs net.Listener) error {
 	n.fitConnections()
 	go func() { served <- n.tls.http.Serve(server, limited, listen.Serve) }()
 
+	// The loops outlive ctx, because the drain first finishes the accepted requests, some of which wait for an emitter.
 	background, stop := context.WithCancel(context.Background())
 	defer stop()
 	done := n.startLoops(background)
@@ -209,7 +210,7 @@ func (n *Node) serve(ctx context.Context, listener, sqs net.Listener) error {
 	return n.drain(servers, stop, done)
 }
 
-// origin returns log attributes that describe the previous stop.
+// origin returns log attributes that say whether the directory is new, or else whether the previous stop was unclean.
 func (n *Node) origin() []any {
 	if n.storage.Fresh {
 		return []any{"fresh", true}

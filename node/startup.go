@@ -18,8 +18,9 @@ import (
 // progressInterval is the time between two log lines of a slow start.
 const progressInterval = 10 * time.Second
 
-// startup serves the HTTP port while the node opens its parts, and logs the progress. That includes the whole time in
-// which the node is a standby for the log in a bucket.
+// startup serves the HTTP port while the node opens its parts, and logs the progress. /healthz succeeds, so that a
+// supervisor does not kill a slow start, while /readyz and the API respond with 503. A standby for the log in a bucket stays
+// in this stage until it takes over.
 type startup struct {
 	node   *Node
 	api    *api.Standby
@@ -50,8 +51,11 @@ func (s *startup) serve() error {
 			n.log.Error("the HTTP port has failed during the start", "error", err)
 		}
 	})
+
+	// A standby can wait indefinitely, so its credentials must stay current although the node's own loops are not running.
 	s.wg.Go(func() { n.access.Run(ctx) })
 	s.wg.Go(func() { s.refresh(ctx) })
+
 	s.wg.Go(func() { s.logProgress(ctx) })
 	return nil
 }
@@ -77,7 +81,8 @@ func (s *startup) logProgress(ctx context.Context) {
 	}
 }
 
-// standBy implements bucket.Config.Waiting.
+// standBy implements bucket.Config.Waiting. It is called after each poll of the bucket, and announces the active node
+// whenever the epoch has changed.
 func (s *startup) standBy(h bucket.Head) {
 	if h.Epoch == s.epoch {
 		return

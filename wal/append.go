@@ -9,6 +9,23 @@ import (
 	"penstock/internal/chaos"
 )
 
+// A power cut during a write can leave any mixture of old and new sectors. Appending must make sure that this never harms
+// an acknowledged entry, and that the next start can tell such a torn write, which it may cut off, from damage, which it
+// must not (I10). Three rules provide that:
+//
+//   - Entries are written in batches of whole 4 KiB blocks, and a batch never shares a block with an earlier one. Packing
+//     entries tightly would save space, but each append would then rewrite a block that holds acknowledged entries.
+//   - The durable index advances only after the batch's fsync has succeeded, and nothing above it may be acknowledged (I1).
+//     A failed fsync stops the log instead of being retried, because the kernel may already have dropped the data (I11).
+//   - At most one batch is unsynced, because every writer first waits for the previous fsync (see begin). With two, a power
+//     cut could keep the second and lose the first, and that gap would look like damage.
+//
+// So only the last batch can be torn, and if it is, this node has never acknowledged it.
+//
+// There are two ways to append. StoreLogs returns after the fsync, which is what a follower needs before it responds.
+// AppendLogs returns after the write and leaves the fsync to the flush goroutine, so that a leader can send the entries in
+// the meantime. cluster/hraft/logstore.go explains why that is safe.
+
 // StoreLog implements raft.LogStore.
 func (l *Log) StoreLog(e *raft.Log) error { return l.StoreLogs([]*raft.Log{e}) }
 
@@ -58,6 +75,8 @@ func (l *Log) store(logs []*raft.Log, write func(*segment, []*raft.Log) error) e
 		}
 
 		n = l.withinSpan(tail, logs[:n])
+
+		// Only the last batch may be left unsynced, so the earlier ones are always stored with an fsync.
 		batch := l.storeBatch
 		if n == len(logs) {
 			batch = write
@@ -102,6 +121,7 @@ func (l *Log) fit(tail *segment, logs []*raft.Log) (n int, blocks uint32) {
 func (l *Log) storeBatch(tail *segment, logs []*raft.Log) error {
 	raw, offsets := l.writer.enc.encode(&tail.segmentHeader, tail.end, logs)
 
+	// The first batch of a segment counts as durable only once the mark is written too, so wait for both.
 	marked := l.markRolled()
 	err := l.guard("append", func() error {
 		if err := l.writeBatch(tail, raw); err != nil {
@@ -157,7 +177,8 @@ func (l *Log) publishLocked(tail *segment, raw []byte, offsets []uint32, logs []
 	}
 }
 
-// roll opens the next segment behind a full one.
+// roll starts the next segment, with space for at least the given number of blocks. openSegment syncs the directory, so
+// a power cut can't lose the new file's name after an entry in it has been acknowledged.
 func (l *Log) roll(blocks uint32) error {
 	chaos.Point("wal.before_segment")
 	seg, err := l.openSegment(kindRoll, l.mu.last+1, l.mu.lastTerm, l.tailOrPrev(), blocks)
@@ -170,9 +191,10 @@ func (l *Log) roll(blocks uint32) error {
 	return nil
 }
 
-// markRolled starts writing the mark if the next batch is the first of its segment. The mark must name a segment before any
-// entry in it is acknowledged, or the loss of the file would go unnoticed. The two syncs run concurrently, so this adds
-// almost no latency. If no mark is needed, the channel yields nil immediately.
+// markRolled starts writing the mark if the next batch is the first of its segment. The mark is a small file that records
+// how far the log is durable. It must name a segment before any entry in it is acknowledged, or the loss of the segment's
+// file would go unnoticed. The two syncs run concurrently, so this adds almost no latency. If no mark is needed, the channel
+// yields nil immediately.
 func (l *Log) markRolled() <-chan error {
 	if !l.writer.rolled {
 		return noError
@@ -201,13 +223,8 @@ var noError = func() <-chan error {
 	return c
 }()
 
-// AppendLogs is like StoreLogs, but leaves the last fsync to a background
-// goroutine. The entries are readable when it returns. The caller, a Raft
-// leader, must call WaitDurable before it acknowledges them (I1).
-//
-// Every later change waits for that fsync, so at most one batch is unsynced.
-// Recovery depends on this: it treats an intact batch after a missing one as
-// damage (docs/internals/format/wal.md).
+// AppendLogs is like StoreLogs, but leaves the last fsync to a background goroutine. The entries are readable when it
+// returns. The caller must call WaitDurable before it acknowledges them (I1). Every later write waits for that fsync.
 func (l *Log) AppendLogs(logs []*raft.Log) error { return l.put(logs, l.appendBatch) }
 
 // flushJob is a batch that was written and is to be synced.
@@ -224,6 +241,8 @@ func (l *Log) appendBatch(tail *segment, logs []*raft.Log) error {
 		return err
 	}
 
+	// Set unsynced before the entries become readable, so that whoever sees them also sees that an fsync is outstanding.
+	// The value is at least 1, because 0 means that everything is durable.
 	l.unsynced.Store(max(1, int64(time.Since(l.epoch))))
 	l.mu.Lock()
 	l.publishLocked(tail, raw, offsets, logs)
@@ -255,6 +274,7 @@ func (l *Log) flush() {
 	}
 }
 
+// flushBatch syncs a batch that appendBatch wrote, and then advances the durable index, which ends WaitDurable.
 func (l *Log) flushBatch(job flushJob) error {
 	marked := noError
 	if job.rolled {
@@ -310,6 +330,7 @@ func (l *Log) Durable() uint64 { return l.durable.Load() }
 // ErrInterrupted if done is closed.
 func (l *Log) WaitDurable(index uint64, done <-chan struct{}) error {
 	for l.durable.Load() < index {
+		// Read the index and take the channel under one lock, so that an fsync that ends in between is not missed.
 		l.mu.Lock()
 		durable, last, synced := l.mu.durable, l.mu.last, l.syncedLocked()
 		l.mu.Unlock()
@@ -326,7 +347,7 @@ func (l *Log) WaitDurable(index uint64, done <-chan struct{}) error {
 		case <-done:
 			return ErrInterrupted
 		case <-l.fuse.blown:
-			if l.durable.Load() < index { // both may have happened
+			if l.durable.Load() < index { // the entry may have been synced before the failure
 				return l.fuse.check()
 			}
 		case <-l.closed:

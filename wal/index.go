@@ -11,6 +11,17 @@ import (
 	"penstock/internal/vfs"
 )
 
+// A start has to know where every record lies. Scanning all segments would tell it, but the time for that grows with the
+// backlog, and the cluster is short of a voter meanwhile. So each sealed segment gets an index file with the positions of its
+// records, and a start reads only the segment's header and that file.
+//
+// This is safe because an index says where the records are, and never that they are intact. Every read from the disk verifies
+// its record, so damage in a skipped segment is still found before the entry is used, by that read or by the scrub. A torn
+// write cannot hide there either, because only the newest segment can be torn, and it has no index.
+//
+// An index is therefore only a cache, and is never synced. If it is missing, damaged or belongs to another version of the
+// segment, Open scans the segment instead.
+
 const (
 	indexMagic      = "PENSTIDX"
 	indexPrefix     = "index-"
@@ -41,9 +52,7 @@ func indexName(number uint64) string {
 //	       | unix ns         | segment.offsets                             |
 //	       +-----------------+---------------------------------------------+
 //
-// Bytes 20 to 56 bind it to the segment's header, end and live range. It is only a cache: it is never synced, and a file
-// that is missing, damaged or bound to something else makes Open scan the segment. It vouches for no entry, because
-// every read verifies its record.
+// Bytes 20 to 56 bind the index to the segment's header, end and live range.
 type segmentIndex struct {
 	header     segmentHeader
 	end        uint32
@@ -78,6 +87,7 @@ func (x *segmentIndex) encode() []byte {
 // readIndex builds the sealed segment k from its index file, or returns nil if the segment must be scanned. The returned
 // segment takes ownership of k.file.
 func readIndex(fsys vfs.FS, k link) *segment {
+	// A bad header or a short file is known damage, and only a scan can tell which entries it affects.
 	if k.rebuilt != nil {
 		return nil
 	}
@@ -138,8 +148,8 @@ func (l *Log) writeIndexes() {
 
 // writeNextIndex reports whether an index was due. A failed write is not retried, because it costs only a scan.
 func (l *Log) writeNextIndex() bool {
-	// If the segment is retired or found damaged concurrently, this lock ensures that its index is removed after we write
-	// it.
+	// The segment may be retired or found damaged during the write. This lock makes the removal of its index wait, so that
+	// no stale index is left behind.
 	l.placing.Lock()
 	defer l.placing.Unlock()
 

@@ -11,8 +11,7 @@ import (
 	"penstock/internal/vfs"
 )
 
-// loaded is the content of a directory. Loading writes nothing, but syncs the newest segment if the
-// log is opened for writing.
+// loaded is what load has found in the log's directory.
 type loaded struct {
 	dir listing
 
@@ -38,7 +37,8 @@ type loadOptions struct {
 	indexes  bool // do not read a sealed segment that has a valid index
 }
 
-// load reads a directory.
+// load reads the mark, follows the segment headers to build the chain, and verifies the segments. It changes no file, although
+// it may sync the newest segment if flag is os.O_RDWR.
 func load(fsys vfs.FS, path string, flag int, opts loadOptions) (*loaded, error) {
 	dir, err := list(fsys, path)
 	if err != nil {
@@ -48,6 +48,7 @@ func load(fsys vfs.FS, path string, flag int, opts loadOptions) (*loaded, error)
 	ld := &loaded{dir: dir}
 	ld.m, ld.markErr, err = readMark(fsys, path)
 	if errors.Is(err, errNoMark) {
+		// The mark is created before the first segment, so no crash can leave segments without a mark.
 		if len(dir.segments) == 0 {
 			ld.fresh = true
 			return ld, nil
@@ -109,8 +110,8 @@ type scanned struct {
 	err      error
 }
 
-// scanAll verifies the segments in parallel, because the node's start waits for it. It never takes the segment with the
-// last entry from an index, because votes depend on that entry.
+// scanAll verifies the segments in parallel, because the node's start waits for it. With opts.indexes, it skips the older
+// segments that have a valid index (see index.go).
 func (ld *loaded) scanAll(fsys vfs.FS, chain []link, flag int, opts loadOptions) []scanned {
 	if len(chain) == 0 {
 		return nil
@@ -120,6 +121,8 @@ func (ld *loaded) scanAll(fsys vfs.FS, chain []link, flag int, opts loadOptions)
 	newest := len(chain) - 1
 	out[newest] = ld.scanNewest(chain[newest], flag, opts.tolerate)
 
+	// The segment with the last entry is always scanned, because the node's votes depend on that entry. If the newest
+	// segment is still empty, that is the one before it.
 	holdsLast := newest
 	if seg := out[newest].seg; seg != nil && seg.n == 0 {
 		holdsLast--
@@ -144,6 +147,8 @@ func (ld *loaded) scanAll(fsys vfs.FS, chain []link, flag int, opts loadOptions)
 	return out
 }
 
+// scanNewest scans the only segment that can have unsynced writes. It syncs them first, because Open treats every entry
+// that it finds as durable.
 func (ld *loaded) scanNewest(k link, flag int, tolerate bool) scanned {
 	if flag == os.O_RDWR && !k.lost() && !ld.closedAt(k.hdr) {
 		if err := syncAndDropCache(k.file); err != nil {
@@ -160,7 +165,7 @@ func (ld *loaded) closedAt(hdr segmentHeader) bool {
 	return ld.m.closed && ld.markErr == nil && ld.m.newest == hdr.number && ld.m.gen == hdr.gen && hdr.kind != kindRepair
 }
 
-// add takes over one segment, in the order of the chain.
+// add appends a scanned segment. It must be called in the order of the chain.
 func (ld *loaded) add(r scanned) {
 	ld.segs = append(ld.segs, r.seg)
 	ld.lastTerm = r.lastTerm
@@ -200,11 +205,14 @@ func (ld *loaded) scan(k link, tolerate bool) scanned {
 	}
 	sc.sealedAt = k.sealedAt
 	sc.noTear = ld.markErr
+
+	// The mark's end is a block number in the segment that it names. A repair rewrites the file, which may move its batches.
 	if ld.m.newest == k.hdr.number && k.hdr.kind != kindRepair {
 		sc.markEnd = ld.m.end
 		sc.closed = ld.closedAt(k.hdr)
 	}
 
+	// scan stops at the first damage. salvage goes on past it, so that only the entries that are really lost need a repair.
 	out, err := sc.scan(k.liveEnd)
 	var damage *DamageError
 	if tolerate && errors.As(err, &damage) {
@@ -233,6 +241,7 @@ func (ld *loaded) lose(seg *segment, k link) scanned {
 	seg.end = max(k.sealedAt, 1)
 	seg.offsets = []uint32{blockData}
 
+	// No later header says where the newest segment ended, so the number of its lost entries is unknown.
 	if k.liveEnd == 0 {
 		seg.blocks = max(ld.m.end, 1)
 		return scanned{seg: seg, lastTerm: seg.prevTerm, openEnd: openFrom(seg, k.rebuilt)}
@@ -281,7 +290,7 @@ func (s *segment) adopt(out *found, rebuilt, cause *DamageError) {
 	s.damage = append(s.damage, out.damage...)
 }
 
-// stuck returns the damage that prevents appending, or nil.
+// stuck returns the damage in the newest segment, which prevents appending, or nil if there is none.
 func (ld *loaded) stuck() *DamageError {
 	if len(ld.segs) == 0 {
 		return nil

@@ -17,9 +17,9 @@ const lockName = "LOCK"
 // unchanged. It returns ErrTooNew or formats.ErrTooOld for the files of another version, and
 // ErrInUse if another process has them open.
 //
-// After an unclean stop, the page cache may hold data that never reached the
-// disk. Open therefore syncs the mark and the newest segment, and drops their
-// cached pages before reading them.
+// If the last process died but the machine kept running, the page cache may hold data that never reached the disk, and
+// that a later power cut would take away. Open therefore syncs the mark and the newest segment, and drops their cached
+// pages before reading them.
 func Open(dir string, cfg Config) (*Log, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
@@ -92,7 +92,8 @@ func (l *Log) report() {
 // recover loads the log and prepares the directory for appending. It first finishes any repair that a crash interrupted,
 // and otherwise changes nothing until the log has been verified.
 func (l *Log) recover() error {
-	// If the last process failed to clear the closed flag, the page cache may hide that the flag is still on the disk.
+	// If the last process failed while clearing the mark's closed flag, the page cache may show the flag as cleared
+	// although it is still set on the disk.
 	if err := vfs.SyncAndDropCache(l.fs, filepath.Join(l.dir, markName)); err != nil {
 		return fmt.Errorf("wal: %w", err)
 	}
@@ -155,12 +156,14 @@ func (l *Log) recover() error {
 	return nil
 }
 
-// ensureMark creates the mark of a new log, or replaces a lost one after
-// calling Config.MarkLost. A replacement covers the entries found, except for a
-// damaged end. No batch counts as torn until the mark is written a second time.
+// ensureMark creates the mark of a new log, or replaces a lost one. A replacement covers the entries that were found, but
+// leaves out the newest segment's entries if that segment is damaged. It gets only one valid slot, so that no batch counts as
+// torn until the mark has been written again.
 func (l *Log) ensureMark(ld *loaded) error {
 	slots := uint64(markSlots)
 	if ld.markLost != nil {
+		// The caller must record the loss first. Once the mark is replaced, the next start can no longer see that it was
+		// lost.
 		if err := l.cfg.MarkLost(ld.markLost); err != nil {
 			return fmt.Errorf("%w: %w", err, ld.markLost)
 		}
@@ -221,13 +224,17 @@ func (l *Log) adopt(ld *loaded) {
 		r.Short = r.Short || (seg.kind == kindCut && ld.m.lastIndex > l.mu.last)
 	}
 
-	l.setDurableLocked() // load synced the newest segment
+	// Everything that was found is durable, because either load or a clean close has synced the newest segment.
+	l.setDurableLocked()
+
+	// Later marks must keep recording the log's former length, or another restart would forget that entries are missing.
 	if r.Short || l.mu.stuck != nil {
 		l.mu.owed, l.mu.owedTerm = ld.m.lastIndex, ld.m.lastTerm
 	}
 }
 
-// reopened clears the mark's closed flag. It must run before anything else is written.
+// reopened clears the mark's closed flag. It must run before any append, because a scan that finds the flag stops at the
+// mark, and would miss the entries after it.
 func (l *Log) reopened() error {
 	m := l.marker.last
 	if !m.closed {
@@ -252,6 +259,8 @@ func (l *Log) survey(dir listing, m mark) error {
 		l.writer.number = max(l.writer.number, dir.segments[n-1])
 	}
 
+	// Dead files and spares count too, because they may be reused. The next generation must exceed every tag in them, or
+	// their old sectors would be taken for current or corrupt ones.
 	for _, n := range l.dead(dir) {
 		if _, err := l.surveyFile(filepath.Join(l.dir, segmentName(n))); err != nil {
 			return err
@@ -299,7 +308,8 @@ func (l *Log) surveyFile(path string) (fits bool, err error) {
 func (l *Log) makeAppendable(dir listing, torn bool) error {
 	dead := l.dead(dir)
 
-	// The names seen may not be durable yet.
+	// The last process may have died between renaming a file and syncing the directory. The names must be durable before
+	// the mark or a new entry depends on them.
 	if err := l.fs.SyncDir(l.dir); err != nil {
 		return fmt.Errorf("wal: %w", err)
 	}
@@ -313,6 +323,8 @@ func (l *Log) makeAppendable(dir listing, torn bool) error {
 		}
 		l.install(seg, nil)
 	case torn:
+		// Continue in a new segment instead of overwriting the torn batch. Its leftover sectors have the current
+		// generation, so behind a shorter batch they would look like damage at the next start.
 		term := l.mu.lastTerm
 		l.log.Warn("torn write cut off", "file", l.recovery.TornFile, "offset", l.recovery.TornOffset,
 			"bytes", l.recovery.TornBytes, "last", l.mu.last)
@@ -328,20 +340,23 @@ func (l *Log) makeAppendable(dir listing, torn bool) error {
 		l.install(seg, &term)
 	}
 
+	// The mark is written first, because a missing file counts as damage for as long as the mark requires it.
 	if err := l.tidy(); err != nil {
 		return err
 	}
 	return l.removeDead(dead)
 }
 
-// removeDead removes the segment files outside the chain. While the log is
-// damaged, they stay for inspection.
+// removeDead disposes of the segment files that are not part of the log's chain of segments. It quarantines those that may
+// be worth inspecting, and recycles or deletes the rest. While the chain itself is damaged, it leaves them all for inspection.
 func (l *Log) removeDead(dead []uint64) error {
-	if len(l.Damage()) > len(l.mu.loose) {
+	// Damage lists the damage in dead files (l.mu.loose) as well as that in the chain.
+	damageInChain := len(l.Damage()) - len(l.mu.loose)
+	if damageInChain > 0 {
 		return nil
 	}
 
-	// After a crash between the writes of the two slots, the older slot may still require these files.
+	// The mark's older slot may still require these files. Overwrite it too, because it takes over if the newer one goes bad.
 	if len(dead) > 0 {
 		if err := l.writeBothMarkSlots(); err != nil {
 			return err
@@ -351,7 +366,9 @@ func (l *Log) removeDead(dead []uint64) error {
 	for _, n := range dead {
 		path := filepath.Join(l.dir, segmentName(n))
 		l.recovery.DeadFiles++
-		if l.isDamagedDead(n) || l.recovery.MarkLost != nil { // without a mark, it may not be dead
+
+		// If the mark was lost, a file may only seem to be dead, so it is kept too.
+		if l.isDamagedDead(n) || l.recovery.MarkLost != nil {
 			l.setAside(n, path)
 			continue
 		}
@@ -365,6 +382,7 @@ func (l *Log) removeDead(dead []uint64) error {
 		}
 	}
 
+	// The damaged dead files are in quarantine now, so they no longer count as damage of the log.
 	l.mu.Lock()
 	l.mu.loose = nil
 	l.mu.Unlock()

@@ -8,18 +8,37 @@ import (
 	"penstock/internal/vfs"
 )
 
-// scanner reads one segment from its first batch on and says, at each place,
-// whether there is a batch, the end, a torn batch, or damage. It only reads.
+// This file tells a torn write from damage. A power cut during an append can leave any subset of the batch's sectors on the
+// disk. That batch was never acknowledged, so it can be cut off. But a batch that was synced and went bad later may hold
+// acknowledged entries, and must be reported so that it can be repaired (I10).
+//
+// The obvious rule is to end the log at the first bad checksum. It fails because both cases have a bad checksum, so one
+// flipped bit would silently discard every entry after it. The writer therefore leaves more evidence:
+//
+//   - Each batch starts on a new 4 KiB block, and is synced before the next one is written. So only the last batch can be
+//     torn, and tearing it cannot touch an earlier one.
+//   - A disk writes a 512-byte sector completely or not at all, and each sector ends in a tag with the segment's generation
+//     and the first block of its batch (block.go). A sector that the write did not reach is still zero or, in a recycled
+//     file, has an older generation. So a tear leaves sectors missing, but never leaves wrong ones.
+//   - The mark, a small file that is updated about once a second, records how far the log was durable (mark.go). Nothing
+//     below it can be torn, and neither can anything in a sealed segment, which is one that has a successor.
+//
+// A bad batch thus counts as torn only if it is in the newest segment, the mark does not cover it, no later batch has left a
+// sector, and missing sectors are all that is wrong with it. Everything else is damage. judgeEnd applies this rule.
+//
+// One case cannot be decided from this disk alone. If the disk loses whole sectors of the last batch after their fsync, and
+// before the mark covers them, the result looks exactly like a tear. The other nodes' copies are the protection against that.
+
+// scanner verifies one segment batch by batch, until it finds the end, a torn batch or damage. It never writes.
 type scanner struct {
 	file vfs.File
 	path string
 	hdr  segmentHeader
 
-	// sealedAt is the end mark that the next segment's header gives, 0 for
-	// the newest segment. Everything below it was synced long ago.
+	// sealedAt is the block at which this segment ends according to the next segment's header, or 0 for the newest
+	// segment. Everything below it was synced before the next segment began.
 	sealedAt uint32
-	// markEnd is the block below which the durable mark confirms this
-	// segment, 0 when the mark names an older one.
+	// markEnd is the block up to which the mark says that this segment is durable, or 0 if the mark does not apply to it.
 	markEnd uint32
 	// closed is set if the mark records a clean close at markEnd. Nothing was written after it.
 	closed bool
@@ -61,7 +80,7 @@ func (s *scanner) damage(block uint32, index uint64, kind DamageKind, format str
 	}
 }
 
-// limit is the block that no batch of this segment reaches past.
+// limit returns the number of the first block that cannot belong to a batch of this segment.
 func (s *scanner) limit() uint32 {
 	if s.sealedAt > 0 {
 		return s.sealedAt
@@ -69,7 +88,7 @@ func (s *scanner) limit() uint32 {
 	return s.hdr.blocks
 }
 
-// read returns n blocks from block p on; p+n is within limit.
+// read returns n blocks from block p on, which are valid until the next read. p+n must not exceed limit.
 func (s *scanner) read(p, n uint32) ([]byte, error) {
 	have := uint32(len(s.win) / blockSize)
 	if p < s.winAt || p+n > s.winAt+have {
@@ -103,6 +122,7 @@ func (s *scanner) checkSize() error {
 
 // batchAt returns the batch at block p. ok is false unless all its blocks are valid.
 func (s *scanner) batchAt(p uint32) (b batch, ok bool, err error) {
+	// A tag stores the first block of its batch in 16 bits, so no batch starts above 0xffff.
 	if p >= s.limit() || p > 0xffff {
 		return batch{}, false, nil
 	}
@@ -123,6 +143,7 @@ func (s *scanner) batchAt(p uint32) (b batch, ok bool, err error) {
 		return batch{}, false, err
 	}
 
+	// Sectors reach the disk in any order, so a valid first block says nothing about the others.
 	b = batch{start: p, blocks: n, firstIndex: first.firstIndex, raw: raw}
 	for i := range n {
 		h, ok := openBlock(raw[int(i)*blockSize:][:blockSize], s.hdr.number, t, p+i)
@@ -135,7 +156,7 @@ func (s *scanner) batchAt(p uint32) (b batch, ok bool, err error) {
 	return b, true, nil
 }
 
-// records walks the records of a batch; pos is relative to the batch.
+// records verifies each record of the batch and calls visit with its position within the batch.
 func (b *batch) records(visit func(h *recordHeader, pos int) error) error {
 	index := b.firstIndex
 	for pos := 0; pos < b.bytes; index++ {
@@ -165,7 +186,7 @@ func (b *batch) records(visit func(h *recordHeader, pos int) error) error {
 	return nil
 }
 
-// crcSpan is the CRC of n record bytes from pos on, without gathering them.
+// crcSpan returns the CRC of n record bytes from pos on, without copying them.
 func crcSpan(raw []byte, pos, n int) uint32 {
 	var c uint32
 	for n > 0 {
@@ -187,10 +208,10 @@ type tailState struct {
 // (docs/internals/design.md#torn-writes-and-damage).
 //
 // The end is clean if every sector from p on is zero or of an older generation. It is torn if the only other sectors
-// belong to the batch that starts at p, and every fully written block of that batch is valid. Anything else is damage,
-// and so is any end below the mark, an invalid batch whose blocks are all present and valid, and an apparent tear while
-// noTear is set.
+// belong to the batch that starts at p, and every fully written block of that batch is valid. Damage is returned as an
+// error.
 func (s *scanner) judgeEnd(p uint32, index uint64) (tailState, error) {
+	// The mark says that this batch was synced, so it may have been acknowledged, whatever it looks like now.
 	if p < s.markEnd {
 		return tailState{}, s.badBatch(p, index, s.kindBehind(p))
 	}
@@ -198,6 +219,8 @@ func (s *scanner) judgeEnd(p uint32, index uint64) (tailState, error) {
 	var v tailState
 	var batchBlocks uint32 // the batch's length, once a valid block reveals it
 	want := tag{gen: s.hdr.gen, start: uint16(p)}
+
+	// Read to the end of the file, because a gap proves nothing: a later batch may lie beyond any number of lost blocks.
 	for block := p; block < s.hdr.blocks; block++ {
 		raw, err := s.read(block, 1)
 		if err != nil {
@@ -207,9 +230,13 @@ func (s *scanner) judgeEnd(p uint32, index uint64) (tailState, error) {
 		current := 0
 		for sec := range uint32(sectorsPerBlock) {
 			t, state := readTag(raw[sec*sectorSize:], s.hdr.gen, block*sectorsPerBlock+sec)
+
+			// A sector is written atomically, so a power cut cannot produce an invalid tag.
 			if state == sectorBad {
 				return tailState{}, s.damage(block, index, DamageStray, "sector %d has an invalid tag", sec)
 			}
+
+			// A later batch is written only after this one has been synced, so this one was complete once.
 			if state == sectorCurrent && t != want {
 				return tailState{}, s.damage(p, index, DamageBlock, "bad, though a later batch starts at block %d", t.start)
 			}
@@ -218,6 +245,7 @@ func (s *scanner) judgeEnd(p uint32, index uint64) (tailState, error) {
 			}
 		}
 
+		// A block with missing sectors is what a tear leaves behind, and its checksum is expected to be wrong.
 		if current > 0 {
 			v = tailState{torn: true, tornBlocks: block + 1 - p}
 		}
@@ -225,6 +253,7 @@ func (s *scanner) judgeEnd(p uint32, index uint64) (tailState, error) {
 			continue
 		}
 
+		// All sectors of this block were written, so a power cut cannot explain a wrong checksum.
 		h, ok := openBlock(raw, s.hdr.number, want, block)
 		if !ok || (batchBlocks != 0 && h.batchBlocks != batchBlocks) {
 			return tailState{}, s.damage(block, index, DamageBlock, "all sectors are current, the block is not good")
@@ -232,12 +261,15 @@ func (s *scanner) judgeEnd(p uint32, index uint64) (tailState, error) {
 		batchBlocks = h.batchBlocks
 	}
 
+	// An interrupted write covers less than its batch. It cannot reach beyond the batch, or leave all of its blocks valid.
 	if batchBlocks != 0 && v.tornBlocks > batchBlocks {
 		return tailState{}, s.damage(p+batchBlocks, index, DamageStray, "written past the end of its batch of %d blocks", batchBlocks)
 	}
 	if v.torn && s.wholeBatch(p, v.tornBlocks, batchBlocks) {
 		return tailState{}, s.damage(p, index, DamageBlock, "every block is good, the batch is not")
 	}
+
+	// The unreadable part of the mark may have covered this batch, so cutting it off could lose acknowledged entries.
 	if v.torn && s.noTear != nil {
 		return tailState{}, s.damage(p, index, DamageMark, "looks torn, but the mark cannot confirm it: %w", s.noTear)
 	}
@@ -245,7 +277,7 @@ func (s *scanner) judgeEnd(p uint32, index uint64) (tailState, error) {
 	return v, nil
 }
 
-// kindBehind distinguishes a corrupt batch below the mark from a missing one.
+// kindBehind returns DamageBlock if the bad batch at p, which the mark covers, is corrupt, and DamageBehind if it is missing.
 func (s *scanner) kindBehind(p uint32) DamageKind {
 	raw, err := s.read(p, 1)
 	if err != nil {
@@ -280,7 +312,7 @@ func (s *scanner) wholeBatch(p, reached, batchBlocks uint32) bool {
 	return true
 }
 
-// badBatch names the first bad block of a batch that must be good.
+// badBatch returns the damage for a batch that cannot be torn. The error points at its first invalid block.
 func (s *scanner) badBatch(p uint32, index uint64, kind DamageKind) error {
 	t := tag{gen: s.hdr.gen, start: uint16(p)}
 	for b := p; b < s.limit(); b++ {
@@ -319,8 +351,8 @@ type found struct {
 // errStop ends a batch's walk at the first dead record.
 var errStop = errors.New("stop")
 
-// scan verifies the segment up to its end and collects the entries below
-// liveEnd (0: all).
+// scan verifies the segment and collects its entries. liveEnd is the first index of the next segment, or 0 if there is none.
+// Records from liveEnd on are dead: a truncation has removed them by starting the next segment at that index.
 func (s *scanner) scan(liveEnd uint64) (found, error) {
 	out := found{lastTerm: s.hdr.prevTerm}
 	if err := s.checkSize(); err != nil {
@@ -334,6 +366,8 @@ func (s *scanner) scan(liveEnd uint64) (found, error) {
 			out.end = s.sealedAt
 			return out, s.checkSealed(index, liveEnd)
 		}
+
+		// After a clean close the mark has the exact end, which saves reading the rest of the file.
 		if s.closed && p == s.markEnd {
 			return out, nil
 		}
@@ -342,6 +376,8 @@ func (s *scanner) scan(liveEnd uint64) (found, error) {
 		if err != nil {
 			return out, err
 		}
+
+		// Only the newest segment can end in a torn write.
 		if !ok && s.sealedAt > 0 {
 			return out, s.badBatch(p, index, DamageBlock)
 		}
@@ -350,6 +386,8 @@ func (s *scanner) scan(liveEnd uint64) (found, error) {
 			return out, err
 		}
 
+		// A complete batch is kept even above the mark, because it may have been acknowledged. If it was not, it is an
+		// ordinary uncommitted entry, which Raft will commit or replace.
 		if err := s.collect(&out, &b, index, liveEnd); err != nil {
 			return out, err
 		}
@@ -358,12 +396,13 @@ func (s *scanner) scan(liveEnd uint64) (found, error) {
 	}
 }
 
-// collect takes over the live records of one batch.
+// collect adds the live records of one batch to out.
 func (s *scanner) collect(out *found, b *batch, index, liveEnd uint64) error {
 	if b.firstIndex != index {
 		return s.damage(b.start, index, DamageRecord, "batch starts at index %d", b.firstIndex)
 	}
 
+	// The last offset marks the end of the previous batch rather than a record. It is added again below, for this batch.
 	if len(out.offsets) > 0 {
 		out.offsets = out.offsets[:len(out.offsets)-1]
 	}

@@ -32,31 +32,35 @@ type Corrector struct {
 	since int64         // the cluster's time at which they took that step, or 0
 }
 
-// Next returns the change that is due, if any. Call it about once a second.
+// Next returns the change of the calendar that is due, if any. The calendar follows the wall clocks of a majority once they
+// have differed from it by the same step for settleTime. Call Next about once a second.
 func (r *Corrector) Next(cal calendar.Calendar, c Comparison) (change calendar.Change, due bool) {
 	wall, agreed := c.Agreed()
-	step := time.Unix(0, wall).Sub(cal.CurrentTime(c.Now))
+	step := time.Unix(0, wall).Sub(cal.CurrentTime(c.Now)) // positive if the wall clocks are ahead
 	tooFar := step > calendar.MaxJump
 
-	upToDate := step.Abs() <= agree && !cal.Unconfirmed()
+	// If there is nothing to correct, forget any step that was settling.
+	upToDate := step.Abs() <= tolerance && !cal.Unconfirmed()
 	awaitsOperator := tooFar && cal.Unconfirmed()
 	if !agreed || upToDate || awaitsOperator {
 		*r = Corrector{}
 		return change, false
 	}
 
-	if r.since == 0 || (step-r.step).Abs() > agree {
+	// A new step, or one of a different size, starts the wait again.
+	if r.since == 0 || (step-r.step).Abs() > tolerance {
 		*r = Corrector{step: step, since: c.Now}
 	}
 	settled := time.Duration(c.Now-r.since) >= settleTime
 
 	// A calendar that is ahead sends events early, so it goes back at once. This node's own clock must show the step too,
 	// because reports that were held up in the network look like clocks that are behind.
-	urgent := step < -agree && time.Duration(c.Own-wall).Abs() <= agree
+	urgent := step < -tolerance && time.Duration(c.Own-wall).Abs() <= tolerance
 	if !settled && !urgent {
 		return change, false
 	}
 
+	// A jump beyond MaxJump needs an operator's confirmation. A change without Wall only records it as unconfirmed.
 	if tooFar {
 		return calendar.Change{Stamp: c.Now}, true
 	}

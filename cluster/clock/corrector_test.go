@@ -23,7 +23,7 @@ func TestTheCalendarFollowsOnlyAMajorityOfClocks(t *testing.T) {
 		after       time.Duration    // when a correction is due
 		wantJump    bool             // the correction is an unconfirmed jump
 	}{
-		"all are nearly right":        {ahead: [3]time.Duration{agree, agree, agree}, after: never},
+		"all are nearly right":        {ahead: [3]time.Duration{tolerance, tolerance, tolerance}, after: never},
 		"the leader is behind":        {ahead: [3]time.Duration{-hour, 0, 0}, after: never},
 		"no two agree":                {ahead: [3]time.Duration{-hour, hour, 2 * hour}, after: never},
 		"all have lost their time":    {ahead: [3]time.Duration{-50 * year, -50 * year, -50 * year}, after: never},

@@ -99,8 +99,8 @@ func Decide(readings []Reading, applied int64, cal calendar.Calendar) (now int64
 	return max(stopped, estimate), jump
 }
 
-// agree is how close instants must be to count as the same.
-const agree = 5 * time.Second
+// tolerance is how far apart two clocks may be and still count as showing the same time.
+const tolerance = 5 * time.Second
 
 // Median returns the lower median of instants, and how many of them are within 5 s of it. Both are 0 for none.
 func Median(instants []int64) (median int64, near int) {
@@ -111,7 +111,7 @@ func Median(instants []int64) (median int64, near int) {
 	sorted := slices.Sorted(slices.Values(instants))
 	median = sorted[(len(sorted)-1)/2]
 	for _, at := range sorted {
-		if time.Duration(at-median).Abs() <= agree {
+		if time.Duration(at-median).Abs() <= tolerance {
 			near++
 		}
 	}

@@ -11,11 +11,39 @@ import (
 	"penstock/internal/loop"
 )
 
+// A 200 promises that the entry is fsynced on a majority of the voters (P1). The Raft library achieves that by storing the
+// entry on the leader and only then sending it, so every request would wait for two fsyncs in a row. To overlap the two,
+// StoreLogs returns on a leader as soon as the entry is written, while its fsync is still running.
+//
+// The library takes that return to mean "durable", and counts the leader's copy towards the majority. With three nodes, it
+// therefore declares the entry committed once a single follower has synced it. If we responded then and the power failed,
+// the entry could be left on that follower alone, and the other two nodes could elect a leader that overwrites it.
+//
+// So the library's commit index is not enough. The invariant is that a node treats an entry as committed only if the library
+// says so and the entry is also at or below Durable, the last index that the node's own fsync covers. A follower responds
+// only after its fsync, so the leader's copy is the only one that can be counted too early. Once that copy is synced too,
+// the majority is real. Every later leader needs a vote from a member of that majority, and a node only votes for a log that
+// is at least as up to date as its own, so the entry survives even if all nodes lose power at once.
+//
+// Three checks keep the invariant on the path of a request:
+//
+//   - The state machine applies an entry only after AwaitDurable (fsmAdapter.Apply in cluster/fsm.go). The 200 is built
+//     from the result of applying the entry, so this is the wait that makes it safe.
+//   - The commit index that goes to followers is capped at Durable (Transport.bound), so they can't apply it early either.
+//   - A deposed leader may still hold unsynced entries, so it waits for their fsync before it confirms them to the new
+//     leader (Transport.respondDurably).
+//
+// If the leader loses power before its fsync ends, no client has been told that the entry is committed. The entry may or may
+// not survive on a follower, like any other entry in flight.
+//
+// docs/internals/design.md#sending-before-the-fsync lists the checks outside this path, such as for snapshots and reports.
+
 // ElectionFsyncs is the most fsyncs in a row that an election takes: six for the candidate's vote, and six for a voter's.
 const ElectionFsyncs = 12
 
-// silentAfter returns how long a write to the log may be outstanding before the node stops sending. A disk that is usually
-// slow gets longer, because replacing its node would take longer too.
+// silentAfter returns how long a write to the log may be outstanding before the node stops sending. A leader with a hanging
+// disk can commit nothing, but its heartbeats would keep the others from electing a new one. A disk that is usually slow
+// gets longer, because an election on such disks would take that long too.
 func silentAfter(fsync time.Duration) time.Duration {
 	return min(500*time.Millisecond+ElectionFsyncs*fsync, 4*time.Second)
 }
@@ -64,7 +92,7 @@ type LogStore struct {
 	Grown   atomic.Int64 // bytes of disk that were written since the last snapshot
 	Payload atomic.Int64 // bytes of entries stored since startup, without padding
 	Between atomic.Int64 // bytes of disk written between the two newest snapshots: only the older one holds them
-	Scan    atomic.Bool  // Raft starts, and reads the log from the last snapshot on
+	Scan    atomic.Bool  // set while a starting Raft reads the log after the last snapshot
 
 	// Heal waits for the repair of a damaged entry and reads it again. The default returns the damage.
 	Heal func(index uint64, e *raft.Log, err error) error
@@ -99,17 +127,17 @@ func (s *LogStore) StoreLog(e *raft.Log) error { return s.StoreLogs([]*raft.Log{
 
 // StoreLogs implements raft.LogStore. Only Raft's main goroutine calls it.
 //
-// On a leader it returns before the fsync, so that replication overlaps with it
-// (docs/internals/design.md#sending-before-the-fsync). Raft then wrongly counts the local copy as
-// durable. Three guards keep that safe: applying an entry waits for AwaitDurable, so does a successful response to
-// AppendEntries, and Durable caps every commit index that leaves the node.
+// On a follower it returns after the fsync, and Raft then responds to the leader. On a leader it usually returns before the
+// fsync, as the top of this file explains.
 func (s *LogStore) StoreLogs(entries []*raft.Log) error {
+	// A stub is an entry whose payload was left on disk (lazy.go), so storing it would lose its events.
 	for _, e := range entries {
 		if _, ok := stubOf(e); ok {
 			return fmt.Errorf("store entry %d: %w", e.Index, errStub)
 		}
 	}
 
+	// Record when the write began, so that Silent notices if it hangs.
 	s.begin()
 	defer s.Writing.Store(0)
 
@@ -143,9 +171,12 @@ func (s *LogStore) Beyond(index uint64) <-chan struct{} {
 
 func (s *LogStore) begin() { s.Writing.Store(max(1, int64(time.Since(s.epoch)))) }
 
-// mayOverlap reports whether entries may be sent before they are durable here. A configuration may not,
-// because it takes effect as soon as it is in the log. Nor may a leader's initial no-op. It commits the
-// entries of earlier terms (Raft paper, 5.4.2), and Durable would not hold those back.
+// mayOverlap reports whether entries may be sent before they are durable here. That is only allowed for a leader's commands
+// and barriers.
+//
+// A configuration takes effect as soon as it is in the log, without waiting for a commit, so no later check could hold it
+// back. The no-op that opens a term commits the entries of earlier terms (Raft paper, 5.4.2). Those are already below
+// Durable, so the leader could report them as committed, lose the no-op in a power cut, and see them overwritten.
 func (s *LogStore) mayOverlap(entries []*raft.Log) bool {
 	if !s.Leads() {
 		return false

@@ -24,21 +24,23 @@ const rpcTimeout = 10 * time.Second
 // KeptConnections is the number of idle connections pooled per peer.
 const KeptConnections = 3
 
-// Transport is Raft's network transport with the corrections listed in docs/internals/design.md#raft-transport:
+// Transport is Raft's network transport. We don't patch the library, so most corrections to its behaviour are made here,
+// where every request and response passes (WORKAROUNDS.md names the test for each):
 //
 //   - Heartbeats go through the main loop. The stock fast path changes the term concurrently, so a leader
 //     could write an entry in a term that it never won (hashicorp/raft#695).
 //   - A leader does not step down over heartbeats that wait for a follower's slow disk (heartbeat.go).
-//   - A server's address is its voter id, because Raft stores votes by address.
+//   - A server's address is its voter id. Raft stores votes by address, so two nodes that swapped network addresses
+//     could otherwise both win a term.
 //   - AppendEntries is cut to a byte limit. Raft continues after the last entry sent.
 //   - While a local write hangs for over silentAfter, nothing is sent, so the others elect a new leader.
-//   - Outgoing commit indexes and successful responses cover only durable entries (I1; LogStore.StoreLogs).
+//   - Outgoing commit indexes and successful responses cover only durable entries (I1; see logstore.go).
 //   - An incoming commit index counts only up to the request's last entry (matched).
 //   - A snapshot install fails if its sender stops sending (idle.go).
 //   - The Node can respond to an RPC itself and can forbid vote requests.
 //   - Traffic to a joining node is paced (pace.go), and payloads are read only when sent (lazy.go).
 //   - Entries for an unreachable peer wait until it responds to a heartbeat (await).
-//   - A request or a response whose term leaps is rejected (leap.go).
+//   - A request or a response whose term leaps is rejected, because no election can follow the highest term (leap.go).
 //   - A follower that waits for a commit learns of it at once, and an idle one gets few requests (commits.go).
 type Transport struct {
 	*raft.NetworkTransport
@@ -156,15 +158,18 @@ func matched(rpc raft.RPC) {
 	}
 }
 
-// bound lowers the commit index in a request if it relies on this node's unsynced entries. Otherwise followers
-// could apply entries before they are durable on a majority.
+// bound caps a request's commit index at this node's durable index. Raft counts the leader's copy before its fsync, so
+// followers could otherwise apply entries that are not yet durable on a majority. Every path that sends a commit index must
+// call it, which includes pipeline.go and commits.go.
 func (t *Transport) bound(args *raft.AppendEntriesRequest) {
 	args.LeaderCommitIndex = min(args.LeaderCommitIndex, t.own.Durable())
 }
 
-// respondDurably delays a success until the log is durable up to the request's last entry. A former leader may
-// already hold these entries unsynced, and Raft does not store them again. One check on arrival is enough, because
-// such entries predate the request, and Raft stores all others with an fsync.
+// respondDurably delays a successful response until the log is durable up to the request's last entry.
+//
+// A follower normally stores the entries with an fsync before it responds. But a former leader may already hold them without
+// one, and Raft does not store them again, so the new leader would count a copy that a power cut can still destroy. It is
+// enough to look for unsynced entries when the request arrives, because only a leader writes them.
 func (t *Transport) respondDurably(rpc raft.RPC) raft.RPC {
 	req, ok := rpc.Command.(*raft.AppendEntriesRequest)
 	if !ok || len(req.Entries) == 0 || !t.own.Unsynced() {
@@ -194,7 +199,8 @@ func (t *Transport) respondDurably(rpc raft.RPC) raft.RPC {
 // Consumer implements raft.Transport.
 func (t *Transport) Consumer() <-chan raft.RPC { return t.consumer }
 
-// SetHeartbeatHandler implements raft.Transport by doing nothing, which its contract allows.
+// SetHeartbeatHandler implements raft.Transport by doing nothing, which its contract allows. Heartbeats then go through
+// Raft's main loop like every other request.
 func (t *Transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
 // LocalAddr implements raft.Transport.
@@ -216,11 +222,14 @@ func (t *Transport) appendEntries(id raft.ServerID, target raft.ServerAddress, a
 	heartbeat := isHeartbeat(args)
 	t.bound(args)
 	t.paced(string(id), args)
+
+	// Cut before filling, so that only the payloads that will be sent are read from disk.
 	t.cut(args)
 	if err := t.fill(args.Entries); err != nil {
 		return err
 	}
 
+	// While its own disk hangs, a leader withholds even heartbeats, so that the followers elect another one.
 	for !t.own.Silent() {
 		start := time.Now()
 		err := skipRetired(func() error { return t.NetworkTransport.AppendEntries(id, target, args, resp) })
@@ -264,6 +273,8 @@ func (t *Transport) await(peer string, term uint64, since time.Time) bool {
 	return false
 }
 
+// heard records a peer's acceptance of a request. Linearizable reads and owner leases use these records as proof that a
+// majority still follows this leader.
 func (t *Transport) heard(peer string, sent time.Time, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) {
 	if !resp.Success || resp.Term != args.Term {
 		return
@@ -271,7 +282,7 @@ func (t *Transport) heard(peer string, sent time.Time, args *raft.AppendEntriesR
 	t.Contacts.Note(peer, args.Term, sent)
 }
 
-// cut drops entries from the tail until the request is within the bound; one entry always stays.
+// cut drops entries from the end until the request is within maxBytes. It always keeps one, so that replication advances.
 func (t *Transport) cut(args *raft.AppendEntriesRequest) {
 	args.Entries = args.Entries[:fitting(args.Entries, t.maxBytes)]
 }
@@ -364,8 +375,8 @@ func (t *Transport) Close() error {
 	return nil
 }
 
-// contacts remembers, per peer and term, when the newest accepted request was *sent*. The leader lease must count from then,
-// because a late response to an old request proves nothing about the present.
+// contacts remembers, per peer and term, when the newest accepted request was sent. It uses the time of sending, because a
+// late response to an old request doesn't prove that the peer still follows this leader.
 type contacts struct {
 	mu   sync.Mutex
 	term uint64

@@ -72,8 +72,8 @@ func (r *Repairer) Close() { r.fetches.closeAll() }
 // AtStartup makes one attempt to repair the log from nodes, the peers that have responded. It returns a
 // description of the obstacle if the caller should try again, or "" once Raft can start on the log.
 //
-// Entries are given up when every voter has responded without them. If patient is false, silent voters and
-// failed requests no longer delay that.
+// Entries are given up once every voter has responded without them. A silent voter or a failed request may yet bring them,
+// so either delays that while patient is true. The caller limits its patience, because a voter may never come back.
 func (r *Repairer) AtStartup(ctx context.Context, nodes []string, patient bool) (waiting string, err error) {
 	failed := r.repair(ctx, nodes)
 	lost := r.replica.BlockingDamage()
@@ -101,6 +101,8 @@ func (r *Repairer) AtStartup(ctx context.Context, nodes []string, patient bool) 
 		return "", datadir.OnlyCopy(replica.Describe(lost))
 	}
 
+	// Giving up is safe, because nothing is lost silently. Entries that a snapshot covers stay as holes. For later ones, the
+	// node is put in doubt before its log is cut, so it does not vote until a leader has sent them again.
 	if err = r.replica.DiscardDamage(); vfs.IsNoSpace(err) {
 		return "space to rewrite the log: " + err.Error(), nil
 	}
@@ -132,6 +134,7 @@ func (r *Repairer) Run(ctx context.Context) {
 			continue // AtStartup is in charge
 		}
 
+		// A failed read is not in the log's list of damage yet. Recheck adds it, along with any damage around it.
 		if index > 0 {
 			if err := r.replica.WAL.Recheck(ctx, index); err != nil && ctx.Err() == nil {
 				r.logger.Error("recheck a damaged entry", "index", index, "error", err)
@@ -151,14 +154,17 @@ func (r *Repairer) Run(ctx context.Context) {
 	}
 }
 
-// WaitRepaired rereads a damaged entry once it is repaired. Raft's reads must wait, because Raft panics on an
-// error or takes the entry for missing. If Raft needs the entry and 5 s pass, the process ends. The next start
-// then repairs or cuts the log.
+// WaitRepaired blocks one of Raft's reads until the damaged entry is repaired, and then reads it again. Simply returning the
+// error is not an option, because Raft would panic or take the entry for missing.
+//
+// If the entry is still damaged after readWait and no snapshot covers it, the process ends. A running node cannot cut its log
+// under Raft, but the next start can, after it has tried the repair again.
 func (r *Repairer) WaitRepaired(ctx context.Context, index uint64, e *raft.Log, err error) error {
 	deadline := time.NewTimer(readWait)
 	defer deadline.Stop()
 
 	for {
+		// Subscribe before making the request, so that a quick repair is not missed.
 		done := r.done.Wait()
 		r.Request(index)
 		select {
@@ -198,13 +204,13 @@ func (r *Repairer) exitUnrepaired(err error) {
 const (
 	// A scrub is paced to take 1/scrubShare of its interval.
 	scrubShare = 10
-	// firstScrub is the longest wait for the first scrub. A start does not read the old segments, and a node may never
-	// run for a whole interval. The wait leaves the disk to the node while it catches up.
+	// firstScrub is the longest wait for the first scrub. It is short, because a start does not read the old segments and
+	// the node may never run for a whole interval. It is not zero, so that the node has the disk to itself while it catches up.
 	firstScrub = time.Minute
 )
 
-// Scrub rereads old segments and snapshots soon after the start and then once per interval, until ctx ends. It requests
-// repairs.
+// Scrub rereads old segments and snapshots soon after the start and then once per interval, until ctx ends, and requests a
+// repair for any damage in the log. Without it, an entry that nobody reads could go bad on one node after another unnoticed.
 func (r *Repairer) Scrub(ctx context.Context, interval time.Duration) {
 	for pause := min(firstScrub, interval); loop.Sleep(ctx, pause); pause = interval {
 		if err := r.replica.WAL.Scrub(ctx, interval/scrubShare); err != nil && ctx.Err() == nil {

@@ -10,6 +10,18 @@ import (
 	"penstock/internal/vfs"
 )
 
+// The log, the state's checkpoint, the snapshots and the vote are separate files, and no write covers two of them atomically.
+// Each can be valid by itself while they contradict each other. The Raft library would not notice: it takes whatever log it
+// finds for everything that the node ever acknowledged, and votes accordingly.
+//
+// The checks in this file rely on the order in which the files are written. An entry is durable in the log before it is
+// applied, and a term is durable before the entries of that term. So a crash can leave the state behind the log, which is
+// harmless because Raft applies the rest again. But no crash leaves the state ahead of the log, unless the state came from
+// another node's snapshot, which the installation's marker records. Nor does a crash leave the stored term behind the log's.
+//
+// Those contradictions therefore prove that the disk has lost something. Lost entries put the node in doubt (see the package
+// comment), and a lost vote means that the node must not vote under its voter id again.
+
 // Need is the help that a replica needs from other nodes before Raft can start on it.
 type Need int
 
@@ -22,7 +34,7 @@ const (
 
 // Check makes state, snapshots and log agree before Raft starts, because the library checks none of this.
 //
-//  1. It completes an interrupted installation, or forgets it if its snapshot never became visible.
+//  1. It completes an interrupted snapshot installation, or forgets it if its snapshot never became visible.
 //  2. It looks for damage in the log. If it finds any, the caller repairs it and then calls CheckState.
 //  3. It restores a state that is older than the newest snapshot. Raft starts at the snapshot's index, and
 //     would never apply the entries before it (rqlite#2747).
@@ -104,13 +116,15 @@ func (r *Replica) resumeInstall() error {
 
 // checkLog raises the doubt if the log was cut or its end is damaged. A single node rejects any blocking damage.
 func (r *Replica) checkLog() error {
-	// A full disk is tolerable here, because no entry is affected and the repairer will retry.
+	// First repair the damage that cost no entry, such as a bad segment header, which needs no peer. A full disk is
+	// tolerable here, because the repairer will retry.
 	if err := r.WAL.Repair(nil); vfs.IsNoSpace(err) {
 		r.Logger.Warn("no disk space to repair the log; will retry", "error", err)
 	} else if err != nil {
 		return fmt.Errorf("repair the log: %w", err)
 	}
 
+	// The mark still records the log's former length if an earlier start cut damage off, and the log has not grown back yet.
 	mark, short := r.WAL.Recovered()
 	if short {
 		if err := r.raiseDoubt(mark, "damage was cut off the log"); err != nil {
@@ -126,6 +140,8 @@ func (r *Replica) checkLog() error {
 		return datadir.OnlyCopy(Describe(lost))
 	}
 
+	// An open end means that an unknown number of entries is lost, so no repair can prove that the log is complete again.
+	// Other damage raises the doubt only if its repair fails and the log has to be cut.
 	for _, d := range lost {
 		if d.OpenEnd {
 			if err := r.raiseDoubt(r.reached(), "the end of the log is damaged"); err != nil {
@@ -187,6 +203,8 @@ func (r *Replica) coverEnd() error {
 	if err != nil {
 		return err
 	}
+
+	// While the log catches up with a snapshot, it is expected to end before the state.
 	if start, _ := r.Snapshots.Start(); catching && start <= end.Index {
 		return nil
 	}
@@ -210,14 +228,17 @@ func (r *Replica) coverEnd() error {
 		return err
 	}
 
+	// Raft would start at the snapshot's index and leave a gap in the log. If the snapshot is ahead, make Raft start at the
+	// end of the log instead, so that the leader sends the missing entries.
 	if newest == nil || newest.StateIndex <= end.Index {
 		return nil
 	}
 	return r.Snapshots.CatchUpFrom(newest, end.Index, end.Term, until)
 }
 
-// CheckTerm rejects a stable store whose term is older than the log's. A term is durable before its entries, so
-// the file must be an old copy, with an old vote. A node that may take a new voter id does so instead.
+// CheckTerm rejects a stable store whose term is older than the log's. A term is durable before its entries, so the file
+// must be an old copy, and the node could vote a second time in a term that it has forgotten. A node that may take a new
+// voter id does so instead of failing.
 func (r *Replica) CheckTerm() error {
 	end, err := r.LogEnd()
 	if err != nil {
@@ -235,7 +256,8 @@ func (r *Replica) CheckTerm() error {
 		term, end.Term, err, datadir.KeepName)
 }
 
-// RaiseTerm raises the stored term before entries of that term arrive outside Raft. It casts no vote.
+// RaiseTerm raises the stored term without casting a vote. Call it before storing entries of that term outside Raft, or
+// CheckTerm would take the stable store for an old copy.
 func (r *Replica) RaiseTerm(term uint64) error {
 	key := []byte("CurrentTerm")
 	current, err := r.Stable.GetUint64(key)

@@ -8,7 +8,9 @@
 //	install           an unfinished snapshot installation (package snapshot)
 //	snapshots/*.snap  the two newest snapshots (package snapshot)
 //
-// A doubt is only raised before Raft starts. These are all its causes:
+// A node is in doubt if its log may lack entries that it has acknowledged. Its vote could then elect a leader that lacks
+// them too, so it does not vote until it has caught up (cluster/vote.go). A doubt is only raised before Raft starts, and it is
+// durable before any damage is cut off, because the cut removes evidence of the loss. These are all its causes:
 //
 //	the log's mark is lost                                NoteDoubt
 //	the log is shorter than its mark                      checkLog
@@ -18,7 +20,11 @@
 //	the log lacks the last entry of another's snapshot    doubtUnlessLogHas
 //	this node or a peer remembers a longer log            CompareEnd
 //
-// If the node is the only voter of its cluster, it fails to start instead, because no other node could send it the entries.
+// A torn write is not among them, because it was never acknowledged. Nor is damage in the middle of the log that a peer
+// repairs, because the log is then complete again.
+//
+// If the node is the only voter of its cluster, it fails to start instead of entering doubt, because no other node could
+// send it the entries.
 //
 // A start does not read the whole log, so a running node may find damage later. If Raft needs such an entry and no peer
 // repairs it, the node exits. The next start knows of the damage, and the rules above apply

@@ -60,11 +60,12 @@ func (p *pruning) checkDeletable(step channelStep) error {
 	return nil
 }
 
-// markRedrives sets redrivenFrom in the deletions among steps. It leaves out a queue that moves to a declared channel.
+// markRedrives records in each deletion which channels have a redrive to one of its queues (redrivenFrom). The plan deletes
+// those channels first, and keeps the target if one of them stays, so that pruning leaves no redrive without its queue.
 func markRedrives(steps []channelStep, stored []storedChannel) {
+	// Find the channels that the files declare, and for each queue of the other steps, the deletion that would remove it.
 	declared := map[string]bool{}
-	deletedWith := map[string]*channelStep{} // by queue
-
+	deletedWith := map[string]*channelStep{}
 	for i, step := range steps {
 		if step.declared != nil {
 			declared[step.name] = true
@@ -75,12 +76,15 @@ func markRedrives(steps []channelStep, stored []storedChannel) {
 		}
 	}
 
+	// A queue name that a declared channel takes over will still exist afterwards, so redrives to it are no obstacle.
 	for _, step := range steps {
 		for _, q := range step.declaredQueues() {
 			delete(deletedWith, q.Name)
 		}
 	}
 
+	// Find the stored redrives to the remaining queues. Those of a declared channel don't count, because its file is about
+	// to replace the stored spec.
 	for _, source := range stored {
 		for _, q := range source.outline.Queues() {
 			if target := deletedWith[q.Redrive]; target != nil && !declared[source.outline.Name] {

@@ -1,5 +1,6 @@
 // Package replay sends events again, either dead letters or events that were already delivered. It runs on the emitter's owner
-// and shares the target of its [emit.Run], so replays obey the same lease and throttle as first deliveries.
+// and shares the target of its [emit.Run], so replays obey the same lease and throttle as first deliveries. Only a replay by
+// id passes the throttle at once, because an operator is waiting for it.
 //
 // There are three kinds of replay: by id, on a schedule, and as a job. Each only supplies batches and records the results,
 // while a [Replay] keeps their order and makes the attempts. A [Replayer] is the supplier for the first two kinds, and

@@ -14,6 +14,21 @@ import (
 	"penstock/internal/spec"
 )
 
+// Several parties can want the same dead letter at once: two operators, the scheduled scan, a job, and a discard on any node.
+// Checking that the letter is open and then sending it would let two replays both send it, or let a discard succeed while the
+// event is on its way. A lock on the owner would not be enough, because discards do not go through the owner. So a replay
+// first claims the letter in the log, at the cost of a second commit:
+//
+//  1. It waits for its turn in the letter's lanes, and for a permit (Turn.Send).
+//  2. It commits the claim, and reads the event from the log (Reserve).
+//  3. It makes one attempt under the original batch id, so that the destination can recognize a duplicate.
+//  4. It commits the outcome, which ends the claim, and closes the letter unless the attempt failed (finish).
+//  5. It notes a failed attempt in the volume, which is only a copy. The record of a closed letter is pruned later.
+//
+// If the attempt is prevented after step 2, the claim is released. If the replay is interrupted between steps 3 and 4, nobody
+// knows whether the event arrived. The letter then stays open, the operator gets the status unknown, and a later replay may
+// send a duplicate. The abandoned claim ends with the epoch, or when the owner finds it (LetterStore.ReleaseStale).
+
 // letterGroup is the Supplier of one attempt: a single letter, or the open letters of one batch.
 type letterGroup struct {
 	*Replayer
@@ -112,6 +127,7 @@ func (g *letterGroup) send(ctx context.Context, turn *Turn) error {
 	case err == nil, denied, throttled, errors.Is(err, errStatusesSet):
 		// The statuses are already reported, or the letters will be tried later.
 	case errors.Is(err, errCutOff):
+		// The event may have arrived, so there is no outcome to commit. The claim is left to ReleaseStale.
 		g.deps.Letters.Over(g.claim, g.seqs())
 		g.all(emit.ReplayUnknown, "interrupted; look up the id for the result")
 	default:
@@ -142,7 +158,8 @@ func (g *letterGroup) Ready() error {
 	return errStatusesSet
 }
 
-// Reserve implements Supplier.
+// Reserve implements Supplier. It claims the letters and loads their events. It runs only once the attempt has a permit, so
+// a replay that is still waiting holds neither a claim nor a payload.
 func (g *letterGroup) Reserve() error {
 	if err := g.claimAll(); err != nil {
 		return err
@@ -167,7 +184,8 @@ func (g *letterGroup) Reserve() error {
 // Settle implements Supplier.
 func (g *letterGroup) Settle(charged AttemptResult) { g.finish(charged.Result) }
 
-// claimAll reserves all letters of g or none.
+// claimAll claims all letters of g or none, because a part of a batch must not be sent under the id of the whole
+// (withSiblings).
 func (g *letterGroup) claimAll() error {
 	ctx, cancel := context.WithTimeout(g.replay.attempts, emit.ProposeTimeout)
 	defer cancel()
@@ -238,7 +256,8 @@ func (g *letterGroup) outcomeOf(res emit.Result, at time.Time) (emit.Outcome, em
 // The volume still gets every reason.
 const reasonsPerReplay = 4096
 
-// finish commits the outcomes and then updates the volume.
+// finish commits the outcomes, and only then reports the statuses and updates the volume, so that an operator is never told
+// of a delivery that the replicated state does not have.
 func (g *letterGroup) finish(res emit.Result) {
 	at := g.cfg.Now()
 	var outcomes []emit.Outcome

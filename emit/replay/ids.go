@@ -35,6 +35,8 @@ func (r *Replayer) Replay(ctx context.Context, claim Claim, ids []string, dryRun
 		case dryRun:
 			g.all(emit.ReplayWould, "")
 		default:
+			// Take the turn before starting the goroutine, so that the turns are in log order. The send uses the Replayer's
+			// context and not the request's, so that a caller who times out cannot interrupt it.
 			turn := g.replay.Queue(&g.batch)
 			go func() { _ = g.send(r.open, turn) }() // its statuses have the error
 		}
@@ -142,9 +144,9 @@ func (r *Replayer) lettersOf(ctx context.Context, request letterGroup, id string
 
 var errResolved = errors.New("the dead letter is already resolved")
 
-// withSiblings returns l and the other open letters of its batch, which must be replayed as one. A destination that
-// deduplicates by batch id would mistake a part for the whole, and one that uses webhook-id would treat single events as
-// new.
+// withSiblings returns l and the other open letters of its batch, which must be replayed together. If they were sent in
+// parts, a destination that deduplicates by batch id would accept the first part and drop the rest. If they were sent as
+// single events, each would have a new webhook-id, and the destination could not recognize a duplicate.
 func (r *Replayer) withSiblings(ctx context.Context, l OpenLetter) ([]OpenLetter, error) {
 	if !l.Shared {
 		return []OpenLetter{l}, nil

@@ -133,6 +133,8 @@ func (p *Replay) attempt(ctx context.Context, b *emit.Batch, s Supplier) (emit.R
 	if !permit.Granted() {
 		return emit.Result{OK: err == nil}, err
 	}
+
+	// Reserve may wait for a commit, during which the lease can lapse. permit.Send checks it again.
 	if err := s.Reserve(); err != nil {
 		permit.End(time.Now(), target.Sent{})
 		return emit.Result{}, err

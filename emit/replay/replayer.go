@@ -47,8 +47,8 @@ func (c Config) withDefaults() Config {
 // Replayer supplies the dead letters of one emitter to replays by id and by schedule, on the emitter's owner. It is safe
 // for concurrent use.
 //
-// It offers a letter only under a committed claim, so no letter is in two replays at once on any node. It
-// updates the volume only after the outcome is committed. Replays carry the ids of the first attempt.
+// It sends a letter only under a committed claim, so that no other replay or discard can take the letter meanwhile. group.go
+// describes the steps.
 type Replayer struct {
 	cfg  Config
 	deps Deps

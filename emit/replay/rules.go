@@ -18,7 +18,8 @@ type kindRule struct {
 	// rate is the maximum number of batches per second, or 0 for no limit.
 	rate float64
 
-	// attempts is the number of counted failures after which the replay gives up. Without waits, it makes a single attempt.
+	// attempts is the number of counted failures after which the replay gives up on a batch. It applies only if waits is
+	// set, because the other kinds make a single attempt.
 	attempts uint32
 	// ignoresThrottledKeys means that the replay ignores a rate-limited key.
 	ignoresThrottledKeys bool
@@ -97,8 +98,13 @@ func (b *retryBudget) charge(res emit.Result) (charged AttemptResult, next time.
 	return AttemptResult{Result: res, Last: last}, plan.At
 }
 
-// countsFailure reports whether a failure counts against the batch of a job. That takes a rejection, or a later success of
-// another request as evidence that there is no outage. Other failures are exempt for a limited time.
+// countsFailure reports whether a failure counts against the attempts of a job's batch. Manual and scheduled replays never
+// get here, because they make one attempt and every failure of theirs counts.
+//
+// If a job counted failures during an outage, it would give up on one batch after another. So a failure counts only if it
+// blames the events, or if another request has succeeded since the batch first failed, which suggests that the destination
+// is up. A rate limit does not count even then. These exemptions end after gracePeriod, so that a batch cannot hold up the
+// job forever. That time is kept in memory, and starts again when the job restarts or moves.
 func (b *retryBudget) countsFailure(res emit.Result, now time.Time) bool {
 	gracePeriod := max(outageWait, time.Duration(b.cfg.Emitter.Retry.TTL))
 	if res.Status == http.StatusInternalServerError && !target.RateLimited(res.Class, res.RetryAfter) {

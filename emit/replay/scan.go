@@ -156,6 +156,8 @@ func (r *Replayer) scan(ctx context.Context, cursor uint64) uint64 {
 				continue
 			}
 
+			// Read the health before the attempt, which changes it. If the destination was unhealthy, one failure ends the
+			// scan.
 			healthy := r.deps.Target.Status().Healthy(time.Now())
 			err := g.sendWhenAdmitted(ctx)
 			if _, denied := errors.AsType[noPermit](err); denied {

@@ -8,7 +8,7 @@
 // The senders differ only by their [Kind]. kind.go has the table.
 //
 // The steps are separate, because a sender may have to commit something while it holds the slot: the announcement
-// of an at-most-once attempt, or the claim and the outcome of a replay.
+// of an at-most-once attempt, or the claim of a replay.
 //
 // The order of events, the budget of retries and the outcomes belong to the senders. A Target has no goroutine
 // and no timer.

@@ -122,6 +122,9 @@ type Sent struct {
 func (p Permit) Send(ctx context.Context, b *sink.Batch) (sent Sent) {
 	t := p.target
 	kind := kinds[p.ticket.Kind]
+
+	// Check the lease here and not in Admit, because the sender may have waited for a commit or a read since then. Once the
+	// sink has the batch, losing the lease no longer stops the attempt.
 	if ctx.Err() != nil || !t.lease.Valid() {
 		return Sent{Fate: Withheld}
 	}

@@ -263,23 +263,60 @@ func TestTheVariableOfALoopHidesOtherNames(t *testing.T) {
 	}
 }
 
+// A short filter can be built to make its compilation very expensive. Compile must either handle it cheaply, or reject it
+// before it does the work.
 func TestAFilterPaysBeforeItIsCompiled(t *testing.T) {
-	for text, want := range map[string]string{
-		`[1]` + strings.Repeat(`.map(a,{{a:a}:{a:a}})`, 20) + ` == []`: "",
-		inferredTypeBomb(14): "",
-		fmt.Sprintf(`event.id.matches(r"%s")`, strings.Repeat(`\pL`, 400)):               "of memory",
-		fmt.Sprintf(`event.id.matches("(%s){999}")`, strings.Repeat(`x`, 3000)):          "of memory",
-		fmt.Sprintf(`event.id.matches(r"(?i)%s")`, strings.Repeat(`[B-\x{1e942}]`, 270)): "of memory",
-		`data.n > 1e999999999`: "1:10: the evaluation costs more",
-		strings.Repeat(`event.id.matches(r"^\pL{490}$") || `, 25) + `true`: "",
+	const maxAllocated uint64 = 64 << 20
+
+	for _, tc := range []struct {
+		name    string
+		filter  string
+		wantErr string // empty if the filter is valid
+	}{
+		{
+			name:   "a type that grows fourfold with each map",
+			filter: `[1]` + strings.Repeat(`.map(a,{{a:a}:{a:a}})`, 20) + ` == []`,
+		},
+		{
+			name:   "a type that grows fourfold with each variable",
+			filter: inferredTypeBomb(14),
+		},
+		{
+			name:    "a pattern with many large Unicode classes",
+			filter:  fmt.Sprintf(`event.id.matches(r"%s")`, strings.Repeat(`\pL`, 400)),
+			wantErr: "of memory",
+		},
+		{
+			name:    "a pattern that expands to three million characters",
+			filter:  fmt.Sprintf(`event.id.matches("(%s){999}")`, strings.Repeat(`x`, 3000)),
+			wantErr: "of memory",
+		},
+		{
+			name:    "a pattern that folds the case of many wide ranges",
+			filter:  fmt.Sprintf(`event.id.matches(r"(?i)%s")`, strings.Repeat(`[B-\x{1e942}]`, 270)),
+			wantErr: "of memory",
+		},
+		{
+			name:    "a number with a billion digits",
+			filter:  `data.n > 1e999999999`,
+			wantErr: "1:10: the evaluation costs more", // the line and column of the number
+		},
+		{
+			name:   "many anchored patterns that repeat a large class",
+			filter: strings.Repeat(`event.id.matches(r"^\pL{490}$") || `, 25) + `true`,
+		},
 	} {
-		var err error
-		require.Less(t, allocated(func() { _, err = Compile(spec.Selection{Filter: text}) }), uint64(64<<20), text)
-		if want == "" {
-			require.NoError(t, err)
-		} else {
-			require.ErrorContains(t, err, want)
-		}
+		t.Run(tc.name, func(t *testing.T) {
+			var err error
+			bytesAllocated := allocated(func() { _, err = Compile(spec.Selection{Filter: tc.filter}) })
+			require.Less(t, bytesAllocated, maxAllocated)
+
+			if tc.wantErr == "" {
+				require.NoError(t, err)
+			} else {
+				require.ErrorContains(t, err, tc.wantErr)
+			}
+		})
 	}
 }
 

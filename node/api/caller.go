@@ -52,6 +52,8 @@ func (a *API) authorize(q *http.Request, r route) (ctx context.Context, err erro
 		return ctx, nil
 	}
 
+	// Browsers send a remembered password along with requests from any page, so only the routes for a producer's events
+	// accept Basic auth.
 	identify := c.auth.Identify
 	if r.takes == fromProducers {
 		identify = c.auth.IdentifyBasic
@@ -64,6 +66,8 @@ func (a *API) authorize(q *http.Request, r route) (ctx context.Context, err erro
 		return ctx, err
 	}
 
+	// The grant travels with a forwarded request in place of the token, so that the node that executes the request can
+	// check the caller's roles again in its own token file.
 	grant, err := c.auth.Grant(c.Actor, c.need, c.channel)
 	return peer.WithGrant(ctx, grant), err
 }

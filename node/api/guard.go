@@ -26,9 +26,12 @@ func (a *API) guard(r route) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 		ctx, err := a.authorize(q, r)
 		caller := callerOf(ctx)
+
+		// This is deferred before the first check, so that it sees the rejections of both guard and the handler.
 		defer a.noteRejection(w, q, r, caller)
 
-		// A node without tokens trusts every caller.
+		// Release the caller from the CPU quota for unauthenticated requests if it has a valid credential, even one without
+		// the role. A node without tokens knows no callers, so there it is enough to pass the check of a protected route.
 		if caller.Known() || (err == nil && !r.need.Public()) {
 			unauthenticated.MarkAuthenticated(ctx)
 		}
@@ -54,7 +57,8 @@ func (a *API) guard(r route) http.Handler {
 			w = &streamWriter{ResponseWriter: w, rc: http.NewResponseController(w), still: caller.allowed}
 		}
 
-		// The handler computes on a reserved core, and releases it before it writes.
+		// Heavy work in the handler takes one of a few CPU slots, so that Raft's heartbeats stay on time. offCore releases
+		// the slot before the response is written, because a slow client would otherwise hold it.
 		ctx = cores.Begin(ctx, a.deps.Cores, caller.Name)
 		defer cores.Leave(ctx)
 		w = &offCore{ResponseWriter: w, ctx: ctx}

@@ -18,10 +18,13 @@ import (
 // ingestAPI reads the requests of producers, and hands their events to ingest.Service.
 type ingestAPI struct{ *backend }
 
-// ingest accepts all events of a request or none. It returns 200 only after an fsync on a majority (P1).
+// ingest accepts all events of a request or none. It returns 200 only after an fsync on a majority (P1), because the
+// response is built from the result of applying the request's log entry, and the leader applies an entry only once it is
+// durable there (see cluster/fsm.go). Nothing is queued in this node's memory to be committed after the response.
 func (a ingestAPI) ingest(w http.ResponseWriter, r *http.Request) {
 	a.nameLeader(w.Header())
 
+	// Enter before reading the body, so that a full node or an exhausted quota costs no parsing.
 	request, err := a.deps.Ingest.Enter(r.Context(), ingest.Producer{Actor: callerOf(r.Context()).Actor, Access: a.deps.Access})
 	if err != nil {
 		a.ingestProblem(err).write(w)
@@ -29,6 +32,7 @@ func (a ingestAPI) ingest(w http.ResponseWriter, r *http.Request) {
 	}
 	defer request.Leave()
 
+	// This context ends with the request's timeout, but not when the client disconnects.
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
 
@@ -38,7 +42,8 @@ func (a ingestAPI) ingest(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	// A large response keeps its admission until the client has read it.
+	// A response that lists events can be large, so the request stays admitted while it is written. slowReaderGuard keeps
+	// a client that doesn't read from holding that capacity while other producers need it.
 	if len(response.Events) > 0 || response.Conflicts > 0 {
 		writeJSON(&slowReaderGuard{ResponseWriter: w, needed: a.deps.Ingest.Producers.Crowded}, response)
 		return

@@ -41,6 +41,8 @@ func checkAction(req apitype.ActionRequest) *problem {
 	return checkReason(req.Reason, maxReason)
 }
 
+// replay sends dead letters again by id. Any node accepts the request, and deadletter.Service forwards it to the owners. A
+// successful response does not mean that the events were delivered, because each id has a status of its own.
 func (a deadLetterAPI) replay(r *http.Request, in body[apitype.ActionRequest]) (apitype.ActionResult, *problem) {
 	req, prob := in.decode()
 	prob = cmp.Or(prob, checkAction(req))
@@ -51,6 +53,7 @@ func (a deadLetterAPI) replay(r *http.Request, in body[apitype.ActionRequest]) (
 
 	var warnings []string
 	out, prob := a.resolve(r, action, func(ctx context.Context) (deadletter.Result, error) {
+		// Compute the warnings first, because a successful replay closes the dead letters.
 		warnings = a.lateLetters(req.IDs)
 		return a.deps.DeadLetters.Replay(ctx, action, deadletter.ReplayOptions{
 			Force:           req.Force,
@@ -100,6 +103,9 @@ func (a deadLetterAPI) resolve(r *http.Request, action audit.Action, do func(con
 	if prob := a.readIndex(ctx); prob != nil {
 		return apitype.ActionResult{}, prob
 	}
+
+	// The caller must be an operator of every channel concerned. Only the state knows those, so this check follows the
+	// catch-up.
 	if prob := a.requireOperator(ctx, action, a.deps.DeadLetters.ChannelsOf(action.Targets)...); prob != nil {
 		return apitype.ActionResult{}, prob
 	}

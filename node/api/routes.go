@@ -523,6 +523,7 @@ func q(names ...string) []string { return append([]string{}, names...) }
 // anyPath is the pattern of the requests that have no route.
 const anyPath = "/"
 
+// newMux wraps every route in guard, so that no handler can be reached without the checks that its route declares.
 func (a *API) newMux(routes []route) *http.ServeMux {
 	mux, onlyRoutes := http.NewServeMux(), http.NewServeMux()
 	for _, r := range routes {
@@ -530,6 +531,7 @@ func (a *API) newMux(routes []route) *http.ServeMux {
 		onlyRoutes.Handle(r.pattern, http.NotFoundHandler())
 	}
 
+	// This pattern matches every method, so mux can no longer tell 404 from 405. onlyRoutes lacks it, and still can.
 	mux.HandleFunc(anyPath, func(w http.ResponseWriter, r *http.Request) {
 		fallback, _ := onlyRoutes.Handler(r)
 		noRoute(w, r, fallback)
@@ -542,6 +544,7 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	a.drain.handlerBegins()
 	defer a.drain.handlerEnds()
 
+	// The id goes into the log and the audit trail, so the client's own is kept only if it is short and printable.
 	id := r.Header[requestHeader]
 	if len(id) == 0 || !plainID(id[0]) {
 		id = []string{uuid.NewString()}
@@ -558,6 +561,7 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	a.dispatch(rec, r)
 	took := time.Since(start)
 
+	// Metrics are labelled with the pattern instead of the path, so that clients can't create new series.
 	route := r.Pattern
 	if route == anyPath || route == "" {
 		route = "other"
@@ -571,7 +575,8 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (a *API) dispatch(w http.ResponseWriter, r *http.Request) {
 	defer a.recovered(w, r)
 
-	// The mux would redirect an odd path even without a route, and curl takes a redirect for a success.
+	// The mux redirects a path such as /a//b to its clean form even if that has no route, and curl treats a redirect as a
+	// success. Respond with 404 in that case.
 	if p := r.URL.Path; !path.IsAbs(p) || path.Clean(p) != p {
 		if _, pattern := a.mux.Handler(r); pattern == anyPath || pattern == "" {
 			noRoute(w, r, http.NotFoundHandler())
@@ -604,14 +609,17 @@ func (a *API) recovered(w http.ResponseWriter, q *http.Request) {
 
 	prob := newProblem(http.StatusInternalServerError, apitype.KindInternal, "internal error",
 		"this is a bug; search the node's log for the request id")
+
+	// The handler may have proposed its command before it panicked.
 	if q.Method != http.MethodGet && q.Method != http.MethodHead {
 		prob.Committed = "unknown"
 	}
+
 	closeUnread(w, q)
 	prob.write(w)
 }
 
-// logResponse logs server errors as warnings, and all other responses at debug level.
+// logResponse logs server errors other than 503 as warnings, at a limited rate, and all other responses at debug level.
 func (a *API) logResponse(q *http.Request, route string, status int, took time.Duration) {
 	level := slog.LevelDebug
 	if status >= 500 && status != http.StatusServiceUnavailable && a.responses.Allow() {

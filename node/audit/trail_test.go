@@ -156,28 +156,46 @@ func TestARecordIsChargedOnceForItsWindowAndForAsLongAsItIsOpen(t *testing.T) {
 	}
 }
 
+// A kind of rejection is one actor with one action. A flood of one kind is thinned out, without suppressing the others.
 func TestRejectionsOfOneKindHideNoneOfAnother(t *testing.T) {
-	r, now := newRejections(), time.Unix(1e9, 0)
-	recorded := func(actor, action string) bool { ok, _ := r.record(actor, action, now); return ok }
-	for range rejectionBurst {
-		require.True(t, recorded("eve", "a"))
+	const sharedBurst = 100 // of the rate limit on all kinds together; see newRejections
+
+	r := newRejections()
+	now := time.Unix(1e9, 0) // any time will do
+	recorded := func(actor, action string) bool {
+		ok, _ := r.record(actor, action, now)
+		return ok
 	}
-	for _, apart := range []time.Duration{minRejectionInterval, 2 * minRejectionInterval} {
-		now = now.Add(apart - 1)
-		require.False(t, recorded("eve", "a"))
-		now = now.Add(1)
-		ok, skipped := r.record("eve", "a", now)
+
+	// The first rejections of a kind are all recorded.
+	for range rejectionBurst {
+		require.True(t, recorded("eve", "delete"))
+	}
+
+	// After that the interval between records doubles, and each record counts the rejections skipped before it.
+	for _, interval := range []time.Duration{minRejectionInterval, 2 * minRejectionInterval} {
+		now = now.Add(interval - time.Nanosecond)
+		require.False(t, recorded("eve", "delete"))
+
+		now = now.Add(time.Nanosecond)
+		ok, skipped := r.record("eve", "delete", now)
 		require.True(t, ok)
 		require.Equal(t, 1, skipped)
 	}
-	require.True(t, recorded("eve", "b"))
+
+	// Another action of the same actor is not affected.
+	require.True(t, recorded("eve", "pause"))
+
+	// A flood from many actors fills the table of kinds. It gets the shared burst, less the little that eve has just used.
 	count := 0
-	for i := range maxRejectionKinds {
-		if recorded(fmt.Sprint(i), "a") {
+	for actor := range maxRejectionKinds {
+		if recorded(fmt.Sprint(actor), "delete") {
 			count++
 		}
 	}
-	require.InDelta(t, 100, count, 5, "all kinds share one rate")
+	require.InDelta(t, sharedBurst, count, 5, "all kinds share one rate")
+
+	// Once those kinds have been quiet for long enough, the full table has space for a new one.
 	now = now.Add(maxRejectionInterval)
-	require.True(t, recorded("new", "a"), "quiet kinds free their entries")
+	require.True(t, recorded("new", "delete"), "quiet kinds free their entries")
 }

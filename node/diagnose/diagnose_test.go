@@ -154,12 +154,20 @@ func TestAFailedBackupIsAFindingForAnHour(t *testing.T) {
 	})
 }
 
+// A node that is cut off cannot know how the rest of the cluster is doing, so it must not keep exporting findings about it.
 func TestANodeWithoutALeaderExportsOnlyItsOwnFindings(t *testing.T) {
 	withThree(t, down, func(t *testing.T, c *three) {
+		// n2 reports that its emitter's destination is down, and n1, the node under test, exports that finding.
 		require.NoError(t, c.service.UpdateMetrics(t.Context()))
 		require.Equal(t, 1, testutil.CollectAndCount(c.service, "penstock_finding"))
-		c.leader, c.down["n2"], c.down["n3"], c.reports = "", true, true, nil
+
+		// n1 loses contact with both other nodes for a minute, and with them its leader and their reports.
+		c.leader = ""
+		c.down["n2"], c.down["n3"] = true, true
+		c.reports = nil
 		c.pass(time.Minute)
+
+		// The missing leader is now the only finding. There is none about the emitter, or about n2 and n3.
 		require.NoError(t, c.service.UpdateMetrics(t.Context()))
 		findings := *c.service.exported.Load()
 		require.Len(t, findings, 1)

@@ -85,37 +85,50 @@ func older(a, b waitingEvent, margin time.Duration) waitingEvent {
 	return a
 }
 
-// oldestWaiting returns the owner's oldest waiting event, and the first one that the owner does not account for.
+// oldestWaiting returns two candidates for the event that has waited longest, which the caller compares. An event is waiting
+// if it is pending and is not known to be delayed or leased. Either candidate may be zero.
+//
+//   - reported is the oldest waiting event according to the emitter's owner, which knows only the events that it has read.
+//   - unreported is the first pending event that the owner's report does not cover. It comes from the replicated state, so a
+//     stuck or missing owner cannot hide it, but its time is only an estimate.
+//
+// onTimeUntil is the time up to which the emitter is known to have kept up (see track).
 func (v *view) oldestWaiting(e *emitter, onTimeUntil time.Time) (reported, unreported waitingEvent) {
-	s := &e.status
-	_, firstStamp, pending := v.deps.Machine.PendingFrom(e.ref, 0)
-	if !pending {
+	status := &e.status
+	_, oldestPendingStamp, anyPending := v.deps.Machine.PendingFrom(e.ref, 0)
+	if !anyPending {
 		return waitingEvent{}, waitingEvent{}
 	}
 
-	// The report is a moment old, so its oldest event may be finished by now.
-	if !s.Oldest.IsZero() && !s.Oldest.Before(time.Unix(0, firstStamp)) {
-		reported.seq, _, _ = v.deps.Machine.PendingFrom(e.ref, s.OldestSeq)
-		reported.since = s.Oldest.UTC()
+	// The report is a moment old. If its event was due before the oldest pending event was committed, it has finished since.
+	reportsWaiting := !status.Oldest.IsZero()
+	if reportsWaiting && !status.Oldest.Before(time.Unix(0, oldestPendingStamp)) {
+		reported.seq, _, _ = v.deps.Machine.PendingFrom(e.ref, status.OldestSeq)
+		reported.since = status.Oldest.UTC()
 	}
 
-	// An owner that reports no waiting, delayed or leased event accounts for none, however far it has read.
-	var accountedFor uint64
-	if !s.Oldest.IsZero() || s.HoldsBack() {
-		accountedFor = s.ReadTo
+	// The report covers the events that the owner has read. But if it mentions no waiting, delayed or leased event, it
+	// explains none of the pending ones, however far the owner has read.
+	var coveredTo uint64
+	if reportsWaiting || status.HoldsBack() {
+		coveredTo = status.ReadTo
 	}
-	seq, stamp, ok := v.deps.Machine.PendingFrom(e.ref, accountedFor+1)
+	seq, stamp, ok := v.deps.Machine.PendingFrom(e.ref, coveredTo+1)
 	if !ok {
 		return reported, waitingEvent{}
 	}
 
-	// Only the owner can tell the time of a deliver_at, or a message's own delay and lease. A new owner must read all those
-	// events again, and they were not waiting while the previous one was on time.
+	// Estimate that the unreported event has waited since its commit, plus the emitter's fixed delay.
 	since := time.Unix(0, stamp).Add(e.declared.Delay.Duration())
+
+	// That is too early for an event with a deliver_at, or with its own delay or lease, whose time only the owner can tell.
+	// A new owner must read all those events again, and they were not waiting while the previous owner kept up.
 	if e.hasOwnTimes() && onTimeUntil.After(since) {
 		since = onTimeUntil
 	}
 
+	// The event is not waiting while its fixed delay runs. On a paused emitter, an event with its own time is assumed not to
+	// be due.
 	isDelayed := e.declared.Delay > 0 && since.After(v.now)
 	mayBeDelayed := e.hasOwnTimes() && e.Ledger.Paused
 	if isDelayed || mayBeDelayed {

@@ -12,6 +12,18 @@ import (
 	"penstock/node/ingest/intake"
 )
 
+// The receiving node does the expensive work on a request once: it checks the events against the channel's spec, encodes
+// them and compresses their payload. Doing that in the state machine would repeat it on every node, on the one goroutine
+// that applies all entries.
+//
+// The node uses its own copy of the spec, which may be out of date, or may change while the request is on its way. Asking
+// the leader first would cost a round trip and still leave that second gap. Instead, the command names the version of the
+// spec that was used, and the state machine rejects it unless that is still the channel's version. So a producer's event is
+// never accepted under a spec that it was not checked against.
+//
+// A rejected request has had no effect on the channel's events, so untilCurrent can safely catch up, check the events again
+// and propose them again. No other failure is retried here, least of all a proposal whose outcome is unknown.
+
 // maxTries limits how often a request is proposed, if the channel's spec keeps changing.
 const maxTries = 3
 
@@ -84,17 +96,23 @@ func (s *Service) commitIn(
 		return Receipt{}, err
 	}
 
+	// Check for space before proposing, because a committed request takes up the log even if it is then rejected. The
+	// reservation makes concurrent requests see this one until its result has arrived.
 	bytes := int64(len(cmd))
 	if err := s.reserveCapacity(ch, bytes, limitBacklog); err != nil {
 		return Receipt{}, err
 	}
 	defer s.releaseCapacity(ch, bytes)
 
+	// This returns a result only after the entry is durable on a majority and the leader has applied it. An error keeps
+	// its cause, from which the entrance tells "certainly not committed" from "unknown".
 	span.Commit()
 	result, err := command.CommitEncoded[command.RequestResult](ctx, s.deps.Cluster, cmd)
 	if err != nil {
 		return Receipt{}, &Error{NoResult, err}
 	}
+
+	// The entry is committed, but the state machine may still have rejected this request in it.
 	if result.Status != command.OK {
 		return Receipt{}, s.rejection(ch.Name, result.Status)
 	}

@@ -30,6 +30,7 @@ type Request struct {
 // Enter admits a producer's request before its events are read, so that a flood costs the node no parsing. It fails
 // with OverQuota or NoCapacity. After success the caller must call Leave.
 func (s *Service) Enter(ctx context.Context, p Producer) (Request, error) {
+	// The request's size is not known yet. A charge of zero only asks whether earlier requests have used up the quota.
 	if over := p.Access.Charge(p.Actor, 0, 0); over != nil {
 		s.events.countRejected(unreadRequest)
 		return Request{}, &Error{OverQuota, over}
@@ -41,6 +42,7 @@ func (s *Service) Enter(ctx context.Context, p Producer) (Request, error) {
 		return Request{}, s.NoCapacityError()
 	}
 
+	// A producer may use the whole node, so its work doesn't count as a flood. RejectBody takes that back.
 	cores.Exempt(ctx)
 	return Request{service: s, producer: p, reservation: reservation, awaitsEvents: true}, nil
 }
@@ -72,10 +74,12 @@ func (s *Service) RejectUnparsed(p Producer, bodyBytes int) {
 	p.Access.Charge(p.Actor, unreadRequest, int64(bodyBytes))
 }
 
-// admit keeps a producer's events in memory, checks their sources, and charges the quota. The quota also pays for the
+// admit reserves memory for a producer's events, checks their sources, and charges the quota. The charge includes the
 // malformed events, which the entrance has left out. admit returns the bytes that it has charged.
 func (r *Request) admit(ctx context.Context, channel string, offset *event.Offset, events []event.Event, malformed int) (int64, error) {
+	// From here on the caller counts the request by its events, so Leave must not count it again.
 	r.awaitsEvents = false
+
 	bytes, ok := r.reservation.keep(ctx, events)
 	if !ok {
 		return 0, r.service.NoCapacityError()
@@ -84,7 +88,8 @@ func (r *Request) admit(ctx context.Context, channel string, offset *event.Offse
 	p := &r.producer
 	forbidden := p.Access.Sources(p.Actor, channel).Check(offset, events)
 
-	// A wrong source is charged too. A request that only moves an offset counts as one event, because it costs a commit.
+	// A request with a wrong source is charged too, because it has already been read and parsed. One that only moves an
+	// offset counts as one event, because it costs a commit.
 	over := p.Access.Charge(p.Actor, int64(max(1, len(events)+malformed)), bytes)
 	switch {
 	case forbidden != nil:
@@ -95,8 +100,9 @@ func (r *Request) admit(ctx context.Context, channel string, offset *event.Offse
 	return bytes, nil
 }
 
-// Leave ends the request. Its body, and so the data of its events, must not be used afterwards. If a producer's request
-// has handed over no events, its entrance has rejected it, and Leave counts that. Leave does nothing for the zero value.
+// Leave ends the request. Its body, and so the data of its events, must not be used afterwards. A producer's request that
+// has handed over no events was rejected by its entrance, and Leave counts it as one rejected event. Leave does nothing for
+// the zero value.
 func (r *Request) Leave() {
 	if r.service == nil {
 		return

@@ -26,7 +26,8 @@ import (
 const (
 	logDir         = "wal"
 	checkpointName = "fsm.db"
-	// A drained node leaves this file behind. If it is missing at startup, the last stop was unclean.
+	// A drained node leaves this file behind. If it is missing at startup, the last stop was unclean. That is only reported
+	// to the operator: recovery does not depend on it, because each part checks its own files at every start.
 	cleanStopName = "clean-stop"
 )
 
@@ -119,10 +120,13 @@ func (s *Storage) Claim() (err error) {
 	if err = backup.CheckFinished(s.Dir); err != nil {
 		return err
 	}
+
+	// A start has to write a few small files, so on a nearly full disk it first deletes the reserves kept for that purpose.
 	if err = freeAtStart(s.Dir); err != nil {
 		return datadir.ExitDuring(datadir.ExitDisk, "start on a full disk", err)
 	}
 
+	// isFresh looks at the clean-stop marker, so it must run before the marker is removed.
 	s.Fresh = isFresh(s.Dir)
 	if s.CleanStart, err = takeCleanStop(s.Dir); err != nil {
 		return datadir.ExitDuring(datadir.ExitDisk, "start", err)
@@ -162,7 +166,8 @@ const (
 	forNode                  // a running node: old segments are taken from their indexes, and space is reserved
 )
 
-// openWAL opens the log even if it is damaged. The cluster repairs it before Raft starts, or else the start fails.
+// openWAL opens the log even if it is damaged, because the other nodes may have the lost entries. Before Raft starts, the
+// cluster repairs the damage, gives the entries up, or fails the start.
 func (s *Storage) openWAL(use logUse, markLost func(error) error, metrics prometheus.Registerer) (err error) {
 	if err := finishLogSwap(s.Dir, s.log); err != nil {
 		return err
@@ -181,8 +186,9 @@ func (s *Storage) openWAL(use logUse, markLost func(error) error, metrics promet
 	return err
 }
 
-// markLost handles a log of unknown length. The node must catch up from a leader before it votes again,
-// which a cluster of one cannot do.
+// markLost is called if the log's mark, which records how far the log was durable, is missing or unreadable. Acknowledged
+// entries could then be gone from the end without a trace, so the node is put in doubt and must catch up from a leader
+// before it votes again. A cluster of one has no leader to catch up from, so its start fails.
 func (s *Storage) markLost(error) error {
 	if s.cfg.Single() {
 		return datadir.OnlyCopy("the log's mark is lost")
@@ -196,6 +202,7 @@ func (s *Storage) noteLostMark(error) error {
 
 // CloseFiles writes a last checkpoint and closes the open files. Nothing may be applied concurrently.
 func (s *Storage) CloseFiles() (err error) {
+	// The log no longer grows, so the last checkpoint may use the disk space that was kept free for the log.
 	s.closing.Store(true)
 	if s.Machine != nil {
 		err = s.Machine.Checkpoint()

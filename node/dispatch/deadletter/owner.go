@@ -37,6 +37,8 @@ func (s *Service) RunReplays(ctx context.Context, info fsm.EmitterInfo, cfg emit
 	// Start the grace period as soon as ctx ends, because r.Run waits for running attempts.
 	defer context.AfterFunc(ctx, r.Close)()
 
+	// Claims from before a restart in this epoch would make their letters look as if they were being replayed. Release them
+	// before accepting requests.
 	if !r.Prepare(ctx) {
 		return
 	}
@@ -90,7 +92,8 @@ type request struct {
 // maxReplayTimeout bounds how long an owner works on one request.
 const maxReplayTimeout = 60 * time.Second
 
-// replayHere replays on this node, which must run the emitter.
+// replayHere replays dead letters on this node. The sender chose it from a state that may be out of date, so the emitter may
+// not be running here. If it has moved and this node does not know yet, the state machine rejects the claim.
 func (s *Service) replayHere(ctx context.Context, q request) ([]emit.ReplayStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, min(max(q.Within, time.Millisecond), maxReplayTimeout))
 	defer cancel()
@@ -112,6 +115,8 @@ func (s *Service) replayHere(ctx context.Context, q request) ([]emit.ReplayStatu
 	}
 
 	all, err := a.r.Replay(ctx, claim, q.IDs, q.DryRun)
+
+	// An id can also name a stuck batch, which is still pending, so the emitter's Run has to send it.
 	s.retryStuck(ctx, a, q, all)
 	return all, err
 }

@@ -112,6 +112,8 @@ func (s *Service) Replay(ctx context.Context, action audit.Action, o ReplayOptio
 		return s.replay(ctx, action.Targets, groups, statuses, o, res)
 	}
 
+	// The intent is committed before any owner is asked (I9). Its id becomes the id of the owners' claims, and the state
+	// machine rejects a manual claim without an open intent, so no dead letter is replayed by id without an audit record.
 	action.Reason = o.auditReason(action.Reason)
 	auditErr := s.deps.Audit.Do(ctx, action, func(intent [16]byte) (result, detail string) {
 		res.Intent = intent
@@ -194,7 +196,8 @@ type ownedBy struct {
 	place delivery.EmitterRef
 }
 
-// group groups the open dead letters by emitter. All other ids get their final status.
+// group groups the open dead letters by emitter, and gives them the status unknown until their owner responds. All other ids
+// get their final status.
 func (s *Service) group(ids []string) (groups map[ownedBy][]string, statuses map[string]emit.ReplayStatus) {
 	groups = map[ownedBy][]string{}
 	statuses = map[string]emit.ReplayStatus{}
@@ -275,7 +278,9 @@ func (a *Result) text() string {
 	return strings.Join(parts, ", ")
 }
 
-// askOwner sends the request to the owner of its emitter.
+// askOwner sends the request to the owner of its emitter, because only that node may send to the destination. A failed call
+// is reported as not delivered only if it certainly never started. Otherwise the owner may have sent the events, so the
+// status is unknown, and the call is not repeated.
 func (s *Service) askOwner(ctx context.Context, owner string, q request) []emit.ReplayStatus {
 	if owner == "" {
 		return statusForAll(q.IDs, emit.ReplayNotDelivered, "not sent: the emitter has no owner now")

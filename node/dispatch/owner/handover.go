@@ -13,10 +13,25 @@ import (
 	"penstock/internal/loop"
 )
 
-// A handover moves an emitter without duplicate deliveries. The leader first names the next owner. The
-// current owner stops the emitter, commits its outcomes, and then assigns it to the next owner. If it takes
-// too long, the leader reassigns the emitter as if the owner had died. If the next owner disappears first,
-// the leader cancels the handover, and the owner restarts the emitter in the same epoch.
+// A handover moves an emitter away from a live owner. Simply assigning it to another node would go wrong in two ways. The
+// owner holds a valid lease, so it would keep sending until it had applied the assignment. And the new epoch would make the
+// state machine reject the outcomes of its last attempts, which the next owner would then repeat. So the owner, which alone
+// knows when it has stopped, is the one to end its epoch:
+//
+//  1. The leader commits a Handover, which names the next owner but leaves the owner and the epoch as they are.
+//  2. The owner applies it and cancels the runner (reconcileChannel). The emitter starts no more attempts, gives the running
+//     ones a grace period, and commits their outcomes (emit/stop.go).
+//  3. Once the runner has exited, the owner commits an Assign (handOver), which starts the next epoch.
+//  4. The next owner applies the Assign and starts. The outcomes precede it in the log, so it knows what was delivered.
+//
+// If the next owner becomes unavailable, the leader names another one, or cancels the handover by naming the current owner.
+// That owner then restarts the emitter: in the same epoch if it has not begun step 3, and otherwise in a new one. A node that
+// is shutting down needs no step 1, and assigns its emitters by itself (leave).
+//
+// A handover avoids duplicates only if the attempts end within the grace period and their outcomes commit in time. Otherwise
+// the next owner repeats them. If the owner dies, its emitters move once it has been silent for moveAfter. If it stays live
+// but does not finish within handoverLimit, the leader forces the assignment without waiting for the lease (Placer.late). An
+// owner that has not even applied the Handover by then can still start attempts, and only its outcomes are fenced.
 
 const (
 	// handoverLimit is how long the leader waits before it forces a handover. It must exceed the time that an
@@ -35,12 +50,15 @@ type handovers struct {
 }
 
 // handOver starts the assignment of each stopped emitter of the channels that has a next owner. From then on, the emitter
-// never runs here again in the same epoch.
+// never runs here again in the same epoch, because the assignment may commit at any moment, even after its proposal has
+// timed out.
 func (r *Runners) handOver(ctx context.Context, channels []uint64) {
 	var stopped []fsm.Ownership
 	for _, channel := range channels {
 		for _, info := range r.owned[channel] {
 			k := ownershipOf(info)
+
+			// A runner that is still stopping may have outcomes to commit, which the new epoch would reject.
 			if info.NextOwner == "" || r.stopping[k.ref] != nil || r.handovers.begun[k] {
 				continue
 			}

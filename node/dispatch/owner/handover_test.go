@@ -435,35 +435,52 @@ func TestOwnerKeepsItsEpochIfItsHeirIsGone(t *testing.T) {
 // An assignment to the heir may be in flight when the handover is cancelled. The emitter must then not restart in the
 // epoch that the assignment ends.
 func TestAHandoverThatIsTakenBackTooLateStartsNothingInTheOldEpoch(t *testing.T) {
-	for name, lost := range map[string]error{"the assignment arrives": nil, "it does not": errors.New("no leader")} {
+	const (
+		assignmentDelay = 3 * time.Second
+
+		// In the record of runs, "+out/1" means that the emitter "out" started in epoch 1, and "-out/1" that it stopped.
+		stopped   = "+out/1 -out/1"
+		restarted = stopped + " +out/2"
+	)
+
+	for name, assignmentErr := range map[string]error{"the assignment arrives": nil, "it does not": errors.New("no leader")} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, b *testbed.Bed) {
-				e := owned(b)
+				e := owned(b) // by n1, the node under test
 				r := &runs{}
 				_, stop := started(b, r)
+
+				// Hold up n1's first proposal, which will be the assignment to n2.
 				first := true
 				b.BeforePropose = func(context.Context, []byte) error {
 					if !first {
 						return nil
 					}
 					first = false
-					time.Sleep(3 * time.Second)
-					return lost
+					time.Sleep(assignmentDelay)
+					return assignmentErr
 				}
+
+				// Start a handover to n2, and take it back while the assignment is in flight.
 				b.Commit(command.Handover{Items: []command.Assignment{moveOf(e, "n2")}})
-				time.Sleep(time.Second)
+				time.Sleep(assignmentDelay / 3)
 				b.Commit(command.Handover{Items: []command.Assignment{moveOf(e, "n1")}})
 				require.Empty(t, b.Emitter("orders", "out").NextOwner)
-				time.Sleep(time.Second)
-				require.Equal(t, "+out/1 -out/1", r.text())
-				time.Sleep(5 * time.Second)
-				if lost == nil {
+
+				// The assignment may still arrive, so the emitter stays stopped.
+				time.Sleep(assignmentDelay / 3)
+				require.Equal(t, stopped, r.text())
+
+				// Once the outcome is known, the emitter either belongs to n2, or runs on n1 in a new epoch.
+				time.Sleep(assignmentDelay + 2*time.Second)
+				if assignmentErr == nil {
 					require.Equal(t, "n2", b.Emitter("orders", "out").Owner)
-					require.Equal(t, "+out/1 -out/1", r.text())
+					require.Equal(t, stopped, r.text())
 				} else {
 					require.Equal(t, "n1", b.Emitter("orders", "out").Owner)
-					require.Equal(t, "+out/1 -out/1 +out/2", r.text(), "the owner runs the emitter again")
+					require.Equal(t, restarted, r.text(), "the owner runs the emitter again")
 				}
+
 				stop()
 			})
 		})

@@ -4,6 +4,23 @@
 // It connects emit to fsm (pending deliveries and ownership), the log (events), cluster (commits and the
 // lease) and dlq (dead letters). A runner is stopped as soon as the replicated state no longer names this
 // node as the owner in the runner's epoch. Checking the lease, retries and failure classes are left to emit.
+//
+// # One owner at a time
+//
+// If two nodes ran one emitter, they would send its events twice and out of order. Following the replicated state is not
+// enough to prevent that, because this node's copy of it may be out of date. Three mechanisms close the gap:
+//
+//   - The lease (cluster/lease.go) stops an owner that has lost contact with the leader. It expires on the owner before the
+//     leader gives the emitters away, which happens after moveAfter of silence (place.go).
+//   - The handover (handover.go) moves an emitter from a live owner, which stops first and then passes the emitter on itself.
+//   - The epoch fence (fsm/owners.go) rejects whatever a former owner still proposes.
+//
+// Just before every attempt, the emitter's target checks both the lease and, through fenced, the epoch in this node's state.
+// On one node, a new runner waits until its predecessor has exited (start).
+//
+// This keeps two nodes from starting attempts for one emitter at the same time, with the exceptions that cluster/lease.go
+// lists. It does not rule out duplicates: an attempt that has started may finish after a move, and the next owner
+// repeats every attempt whose outcome was not committed.
 package owner
 
 import (
@@ -189,6 +206,7 @@ func (r *Runners) Run(ctx context.Context) {
 
 	setup := r.deps.Machine.WatchSetup()
 	for {
+		// Get the signal before reading the state, so that a change during reconcile is not missed.
 		changed := r.deps.Machine.SetupChanged()
 		r.reconcile(ctx, append(setup.Take(), allSources))
 		select {
@@ -223,19 +241,21 @@ func (r *Runners) reconcile(ctx context.Context, channels []uint64) {
 		r.reconcileChannel(ctx, channel)
 	}
 
-	// Forget stopped runners only now, because a new runner takes over the uncommitted outcomes of its predecessor.
+	// Forget stopped runners only now, because a new runner must learn from its predecessor whether outcomes were left
+	// uncommitted. An emitter can be handed over once its runner is forgotten, so visit those channels too.
 	stopped := r.forgetStopped()
 	r.handOver(ctx, append(channels, stopped...))
 }
 
 func (r *Runners) reconcileChannel(ctx context.Context, channel uint64) {
-	// Read once, so that no emitter is both started and handed over.
+	// Read the ownerships once, and keep them for handOver, so that no emitter is both started and handed over.
 	ours := slices.DeleteFunc(r.deps.Machine.OwnershipsIn(channel), func(o fsm.Ownership) bool { return o.Owner != r.deps.NodeID })
 	current := make(map[ownership]fsm.Ownership, len(ours))
 	for _, info := range ours {
 		current[ownershipOf(info)] = info
 	}
 
+	// Stop the runners that are no longer wanted or whose settings have changed. The loop below starts their replacements.
 	for _, before := range r.owned[channel] {
 		k := ownershipOf(before)
 		info, owns := current[k]
@@ -295,7 +315,8 @@ func (r *Runners) forgetStopped() (channels []uint64) {
 // errMoved cancels a runner whose epoch has ended. Its outcomes no longer count.
 var errMoved = errors.New("the emitter was moved or purged")
 
-// stopCause returns the cause for cancelling a single runner. A current epoch gets the longer grace period.
+// stopCause returns the cause for cancelling a single runner. While its epoch is current, its outcomes still count, so it
+// gets the longer grace period of a handover to finish its attempts.
 func (r *Runners) stopCause(info fsm.Ownership) error {
 	if moved(r.deps.Machine, info.Ref, info.Epoch) {
 		return errMoved
@@ -341,7 +362,7 @@ func (r *Runners) wants(info fsm.Ownership) bool {
 	return (!info.Paused || r.isQueue(info.Ref)) && info.NextOwner == "" && !r.handovers.begun[ownershipOf(info)]
 }
 
-// start runs the task after its previous runner has exited, because both would write the same files.
+// start runs the task after its previous runner has exited, because both would send the same events and write the same files.
 func (r *Runners) start(ctx context.Context, info fsm.Ownership, t task, before *runner) *runner {
 	ctx, cancel := context.WithCancelCause(ctx)
 	run := &runner{info: info, task: t, cancel: cancel, done: make(chan struct{})}
@@ -376,8 +397,8 @@ func (r *Runners) signalEnd() {
 }
 
 // keepRunning runs the emitter until ctx ends. It restarts the emitter after an error, such as a sink that
-// cannot be opened. ErrStaleEpoch is the exception, because further attempts would be duplicates. This node
-// will cancel ctx once it has applied the new assignment.
+// cannot be opened. It does not restart after ErrStaleEpoch, because the epoch has ended and further attempts would be
+// duplicates. This node will cancel ctx once it has applied the entry that ended the epoch.
 func (r *Runners) keepRunning(ctx context.Context, info fsm.EmitterInfo) (uncommitted bool) {
 	logger := r.deps.Logger.With("channel", info.Channel, "emitter", info.Emitter, "epoch", info.Epoch)
 	for {
@@ -429,6 +450,7 @@ func (r *Runners) catchUp(ctx context.Context, logger *slog.Logger) bool {
 	return ctx.Err() == nil
 }
 
+// runOnce connects one emit.Run to the log, the state machine and the volume, and runs it alongside the emitter's replays.
 func (r *Runners) runOnce(ctx context.Context, info fsm.EmitterInfo) error {
 	// An expression that does not compile would fail for every event, and turn the whole backlog into poison.
 	if err := expr.CheckSupported(&info.Spec); err != nil {
@@ -486,6 +508,9 @@ func (r *Runners) runOnce(ctx context.Context, info fsm.EmitterInfo) error {
 	defer r.sent.track(&info, deps.Target)()
 
 	r.controls.set(info.EmitterRef, control{run: deps.Control, target: deps.Target, started: &info})
+
+	// Replays share the Run's target, and with it the lease check and the sink. This is deferred last, so that they have
+	// ended before the sink is closed.
 	defer r.startReplays(ctx, info, cfg, deps)()
 	return emit.Run(ctx, cfg, deps)
 }

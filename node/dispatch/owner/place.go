@@ -30,9 +30,9 @@ type placement struct {
 // Node is a node as the leader sees it.
 type Node struct {
 	ID string
-	// Live means that its lease has not expired.
+	// Live means that its lease has not expired, and that it has reported recently.
 	Live bool
-	// Silent is the time since the leader last heard from it.
+	// Silent is the time since the leader last granted it a lease, or cleared it to get one.
 	Silent time.Duration
 	// Eligible means that it may own emitters: it is a voter with all payloads and a working volume, and is
 	// neither leaving nor slow. A live node that is not eligible hands over its emitters.
@@ -87,6 +87,8 @@ func place(emitters []placement, nodes []Node) []move {
 		case owner.Live && owner.Eligible && p.NextOwner == "":
 			load.add(p, p.Owner, 1)
 		case owner.Live, owner.Silent >= moveAfter:
+			// A live owner is asked to hand over. A silent one loses the emitter without a handover, since its lease has
+			// run out.
 			unplaced = append(unplaced, p)
 		}
 	}
