@@ -179,6 +179,9 @@ func (d *driver) step() {
 	if d.n(0, 1, "move") == 0 {
 		commands = append(commands, d.move()...)
 	}
+	if d.n(0, 3, "purge") == 0 {
+		commands = append(commands, d.purgeSelected()...)
+	}
 	if d.n(0, 1, "restore") == 0 {
 		commands = slices.Insert(commands, d.n(0, len(commands), "restore at"), d.restore())
 	}
@@ -271,12 +274,7 @@ func (d *driver) operator() command.Command {
 		cancel.DedupKey = event.DedupKeyOf(event.HashKey{1}, e.ChannelIndex, "/s", fmt.Sprint("k", d.n(0, 30, "id")))
 		return cancel
 	case 7:
-		purge := command.Purge{EmitterRef: e.EmitterRef, Last: uint64(d.n(0, int(e.NextSeq), "last"))}
-		if e.Paused {
-			first := uint64(d.n(1, int(e.NextSeq), "first"))
-			purge.Selected = &command.PurgeSelection{PausedAt: e.PausedAt, Seqs: []uint64{first, first + uint64(d.n(1, 3, "gap"))}}
-		}
-		return purge
+		return command.Purge{EmitterRef: e.EmitterRef, Last: uint64(d.n(0, int(e.NextSeq), "last"))}
 	case 4:
 		return command.ReplayRelease{EmitterRef: e.EmitterRef, Epoch: e.Epoch, Node: e.Owner, ID: id, Seqs: seqs}
 	}
@@ -291,6 +289,27 @@ func (d *driver) operator() command.Command {
 	}
 }
 
+// purgeSelected pauses an emitter that has pending events. If it is already paused, it purges two events and resumes.
+func (d *driver) purgeSelected() []command.Command {
+	emitters := slices.DeleteFunc(d.m.Emitters(), func(e EmitterInfo) bool { return e.Pending == 0 })
+	if len(emitters) == 0 {
+		return nil
+	}
+
+	e := emitters[d.n(0, len(emitters)-1, "emitter")]
+	if !e.Paused {
+		return []command.Command{command.EmitterPause{EmitterRef: e.EmitterRef, Paused: true}}
+	}
+
+	last := e.NextSeq - 1
+	first := uint64(d.n(1, int(last), "first"))
+	selected := command.PurgeSelection{PausedAt: e.PausedAt, Seqs: []uint64{first, first + uint64(d.n(1, 3, "gap"))}}
+	return []command.Command{
+		command.Purge{EmitterRef: e.EmitterRef, Last: last, Selected: &selected},
+		command.EmitterPause{EmitterRef: e.EmitterRef},
+	}
+}
+
 // move starts a move task at a queue, or makes a step of one, or cancels it. The copies may go to any channel.
 func (d *driver) move() []command.Command {
 	queues := slices.DeleteFunc(d.m.Emitters(), func(e EmitterInfo) bool { return e.Spec.Queue == nil || e.Pending == 0 })
@@ -302,10 +321,11 @@ func (d *driver) move() []command.Command {
 	task, running := d.m.JobOf(from.EmitterRef)
 	if !running {
 		id := [16]byte{1: 1, 2: byte(d.n(0, 255, "task"))}
-		return []command.Command{
-			command.AuditIntent{ID: id, Actor: "a", Action: "b"},
-			command.JobStart{ID: id, EmitterRef: from.EmitterRef, Target: from.EmitterIndex, Move: true},
+		start := command.JobStart{ID: id, EmitterRef: from.EmitterRef, Target: from.EmitterIndex, Move: true}
+		if d.n(0, 1, "scoped") == 0 {
+			start.Scope = []uint64{from.ChannelIndex}
 		}
+		return []command.Command{command.AuditIntent{ID: id, Actor: "a", Action: "b"}, start}
 	}
 
 	if d.n(0, 5, "cancel") == 0 {
