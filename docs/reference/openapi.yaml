@@ -8819,7 +8819,7 @@ components:
       additionalProperties: false
       properties:
         jitter:
-          description: 'The random part of each wait, from 0 to 1. Allowed: 0 to 1. Default: 0.2.'
+          description: 'The fraction by which waits are spread, so that retries of different events don''t coincide. Allowed: 0 to 1. Default: 0.2.'
           format: double
           type: number
         max:

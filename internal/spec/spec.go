@@ -297,7 +297,7 @@ type Backoff struct {
 	// Default: 5m.
 	Max Duration `json:"max" yaml:"max" range:"0s to 365d"`
 
-	// The random part of each wait, from 0 to 1.
+	// The fraction by which waits are spread, so that retries of different events don't coincide.
 	// Allowed: 0 to 1.
 	// Default: 0.2.
 	Jitter float64 `json:"jitter" yaml:"jitter"`
