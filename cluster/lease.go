@@ -10,7 +10,8 @@ import (
 // The log says which node owns an emitter, but that alone cannot keep two nodes from running it. A node that is cut off
 // doesn't learn that its emitters have moved, and the leader cannot tell it from a dead one. Asking the leader before every
 // attempt would cost a round trip each time. So a node may send only while it holds a lease, which covers all its emitters,
-// and the leader takes emitters from a silent node only after that lease has run out.
+// and the leader takes emitters from a silent node only after that lease has run out. That is why moveAfter in
+// node/dispatch/owner (5 s) must exceed LeaseTTL (4 s).
 //
 // The invariant is that a lease ends on its holder before the leader considers it ended. No clocks are compared for this:
 //

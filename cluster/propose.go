@@ -22,7 +22,8 @@ import (
 //   - NotCommitted: the command is in no log and never will be. If the only reason is that there was no leader, propose
 //     tries again, which hides a short election from the client.
 //   - Unknown: the command may be committed, now or later. It is never retried here. A producer gets 504 and sends the
-//     events again, and the state machine recognizes them as duplicates if they have the producer's ids.
+//     events again, and the state machine recognizes them as duplicates if they have the producer's ids and arrive within
+//     the channel's dedup window.
 
 const (
 	methodPropose = "cluster.propose"

@@ -31,8 +31,8 @@ import (
 //   - This node has not voted since the loss, so the loss played no part in the leader's election. The leader thus has every
 //     entry that was committed with this node's help, and the barrier comes after them.
 //   - The barrier is committed, so every later leader has it too.
-//   - The barrier is of the leader's term. If the disk also forgot a vote in that term, no other candidate of that term can
-//     get a second one, because no such candidate has a log that is as up to date.
+//   - The barrier is of the leader's term. Even if the disk also forgot a vote in that term, this node won't vote for
+//     another candidate of that term, because no such candidate has a log that is as up to date.
 //
 // If so many voters are in doubt that the rest are no majority, there would never be a leader to ask. lastResort is the
 // exception for that case.

@@ -22,6 +22,11 @@ import (
 //	failed for good, or budget spent  the batch becomes dead letters (letterwriter.go), or is parked (held.go)
 //	poison                            the batch becomes dead letters, even on a channel that parks
 //	withheld, not made or cut off     the batch returns to the schedule, and its retry budget is not charged
+//
+// The sink decides which kind a failure is. For a webhook (webhook/classify.go), network errors, 5xx, 429, 401 and 403 are among
+// those that are retried, while most other 4xx are permanent, which is what "failed for good" means here. If the destination
+// itself gave such a response, the batch also counts as rejected, and only an operator sends it again
+// (delivery.RejectedForGood).
 
 // attemptDone is the report of a goroutine that has loaded a batch, and then sent it unless cause is set.
 type attemptDone struct {

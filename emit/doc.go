@@ -21,14 +21,16 @@
 //  1. [Run] reads a batch from its [Source] (reader.go). The batch waits for earlier events with the
 //     same key (lanes.go), and then for its turn, a free slot and a permit of the [target.Target] (chooser.go). If the
 //     sink asks for that, it takes other waiting batches along (join.go).
-//  2. The target checks the lease and the epoch, and makes one attempt through the sink (attempt.go). After a transient
-//     failure, Run commits the failed attempt, so that a later owner can continue the count, and [Next] schedules a retry
-//     with backoff (retry.go).
+//  2. The target checks the lease and the epoch (Valid in config.go), and makes one attempt through the sink (attempt.go).
+//     The batch's id is a hash of its place in the log (fsm/ids.go), so every node would send the same one. After a transient
+//     failure, [Next] schedules a retry with backoff (retry.go). Meanwhile Run commits the failed attempt, so that a later
+//     owner can continue the count.
 //  3. After a permanent failure, or when the retry budget is spent, Run gives up (letterwriter.go). It fsyncs one
 //     [DeadLetter] per event to this node's volume (package dlq). With on_key_failure: park, a batch that is in a lane is
 //     parked instead: it stays pending, and keeps blocking its key (held.go).
 //  4. Only after the fsync does Run commit the outcome (outbox.go), which lets the next event of the key go. From here on the
-//     state machine is the authority on the dead letter (fsm/letters.go), and the log keeps its event. The volume is a copy.
+//     state machine is the authority on the dead letter (fsm/letters.go), and the volume is a copy. The log keeps the event
+//     for as long as the dead letter is open (fsm/floor.go).
 //  5. An operator asks for a replay by id (replay/ids.go), or the owner's periodic scan picks the letter (replay/scan.go).
 //     The scan skips poison, letters that the destination has rejected for good, and those that have reached max_retries.
 //  6. The replay commits a claim on the dead letter, which excludes other replays and discards (replay/group.go,

@@ -16,14 +16,17 @@ import (
 //
 //	add ─> flush (write and fsync) ─> runner.onWritten ─> outbox ─> commit ─> the batch leaves its lanes
 //
-// The other order would be unsafe, because nothing attempts or writes a batch again once its outcome is committed. A record
-// can be rebuilt from the log, but without the history of attempts and the response bodies, which the log does not have. In
-// this order, a crash between the two writes merely leaves the batch pending. If the next Run gives up on it too, it writes
-// the records again under the same ids, and readers count both copies as one.
+// In the other order, a crash between the two writes would lose the history of attempts and the response bodies, because the
+// log doesn't have them, and nothing attempts a batch again once its outcome is committed. In this order, such a crash merely
+// leaves the batch pending. If the next Run gives up on it too, it writes the records again under the same ids, and readers
+// count both copies as one.
 //
 // For the same reason, a failed write is never skipped. The deliveries stay pending and the write is retried. Meanwhile the
 // emitter starts no new attempts, since each could add another letter that has nowhere to go. A full volume therefore delays
-// events, but loses none.
+// events. It loses none, although they can reach their expire_after meanwhile.
+//
+// The events themselves stay in the log. So when the emitter moves or the volume is lost, the owner rebuilds the records from
+// there, without that history (node/dispatch/deadletter/keeper.go).
 
 // letterWriter writes dead letters to the volume, one write at a time. The loop goroutine calls its methods.
 type letterWriter struct {

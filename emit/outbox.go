@@ -18,9 +18,9 @@ import (
 // outbox collects outcomes and commits them to the log. The loop goroutine calls its methods, except propose.
 //
 // A commit for each attempt would cost an fsync on every node for each request to the destination. So outcomes are collected
-// for Config.OutcomeInterval, or for the shorter OutcomeLinger if the emitter is waiting for one of them. A proposal that
-// nobody waits for is also deferred (package deferral), so that it can share an entry with other commands. The price is
-// that a crash forgets the outcomes that are still here, and the next Run repeats those attempts.
+// for Config.OutcomeInterval, or for the shorter OutcomeLinger if the emitter is waiting for one of them. An emitter that
+// pushes also defers a small proposal that nobody waits for (package deferral), so that it can share an entry with other
+// commands. The price is that a crash forgets the outcomes that are still here, and the next Run repeats those attempts.
 //
 // Only one proposal runs at a time. That keeps the reports for a batch in order, and makes proposals grow with the load.
 //
@@ -103,9 +103,12 @@ func (o *outbox) notify() {
 	}
 }
 
-// awaited reports whether the report should be committed soon. Ordinary deliveries and failed attempts can wait, with three
-// exceptions: a delivered part, because the rest of its batch waits for it; an announced delivery, which would count as lost
-// after a crash; and a rejection, which would be sent again after one. All other kinds of report are awaited.
+// awaited reports whether the report should be committed soon. Only deliveries and failed attempts can wait, and not even
+// those in these cases:
+//
+//   - A part of a batch was delivered, and the rest of the batch waits for that commit.
+//   - An announced batch was delivered, which would count as lost after a crash.
+//   - The destination rejected a batch, which would be sent again after a crash.
 func (rep *report) awaited() bool {
 	if rep.kind == delivery.Delivered {
 		return rep.batch.pushed.partOf != nil || rep.batch.pushed.announced

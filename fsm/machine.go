@@ -14,10 +14,13 @@ import (
 // gives the same state (I4). That is why applying uses nothing but the entry and the state, and takes even the time from the
 // entry's stamp.
 //
-// A checkpoint only shortens the next start. It saves the changed rows and the applied index in one transaction
-// (checkpoint.go), so whenever the power fails, the store holds the exact state as of some index. Open loads that state, and
-// Raft then supplies the committed entries again. Applying them brings back all that had only been in memory, such as
-// accepted events, their dedup keys and the outcomes of deliveries.
+// A checkpoint shortens the next start, and no acknowledgement depends on one. It saves the changed rows and the applied
+// index in one transaction (checkpoint.go), so whenever the power fails, the store holds the exact state as of some index.
+// Open loads that state, and Raft then supplies the committed entries again. Applying them brings back all that had only been
+// in memory, such as accepted events, their dedup keys and the outcomes of deliveries.
+//
+// A snapshot is a complete copy of one checkpoint (snapshot.go), so it costs more and is taken less often. Raft needs one
+// before old log can be deleted, and sends it to a node that is too far behind.
 //
 // Raft resumes from its newest snapshot and knows nothing of the checkpoint, so it usually begins with entries that the
 // state already includes. The same happens on a new node, which receives entries from before its snapshot for the sake of

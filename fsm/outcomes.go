@@ -9,7 +9,7 @@ import (
 // applyOutcomes applies an owner's outcomes, or none of them if any is invalid. The first final outcome of a
 // delivery wins, so retrying the command is safe.
 //
-// Only the current owner in the current epoch may report outcomes. This is the fence that owners.go describes.
+// The check of the owner and the epoch is the fence that owners.go describes.
 func (s *state) applyOutcomes(o command.Outcomes) command.OutcomesResult {
 	e := s.emitter(o.EmitterRef)
 	switch {

@@ -10,9 +10,10 @@ import (
 
 // Each emitter and source has at most one owner, and an epoch that increases with every assignment. The epoch is a fencing
 // token. A node can lose an emitter without knowing it, and a command that it proposed earlier can reach the log at any later
-// time, so no check on the proposing node is enough. Instead, the owner puts its name and epoch into its commands, and the
-// state machine rejects them with StaleEpoch unless both are current (applyOutcomes in outcomes.go, claimLetters in
-// replay.go). The check happens in log order, so all nodes agree on whether a command came before or after a move.
+// time, so no check on the proposing node is enough. Instead, the owner puts its name and epoch into its outcomes and claims,
+// and the state machine rejects them with StaleEpoch unless both are current (applyOutcomes in outcomes.go, claimLetters in
+// replay.go). The check happens in log order, so all nodes agree on whether a command came before or after a move. The copies
+// that an owner adds to a queue, as in a redrive, are ordinary requests, which rely on deduplication instead.
 //
 // The name alone would not do, because an emitter can move away and back, and a command from the first period would then
 // count in the second. Assignments are fenced too: each names the epoch that it replaces (IfEpoch), so of two competing

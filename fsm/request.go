@@ -8,7 +8,7 @@ import (
 // Whether an event is accepted is decided here, after its request has been committed. The receiving node can't decide it,
 // because its state may be behind, and because two nodes may receive the same event at the same moment and both find its id
 // unused. The log puts all requests into one order, so every node agrees on which came first (P5). This also makes it safe
-// for a producer to retry after an unknown outcome.
+// for a producer to retry after an unknown outcome, provided that it sends its own ids and retries within the dedup window.
 //
 // The price is that duplicates and rejected requests are already in the log, which can't be changed. The state therefore
 // keeps a bitmap of each entry's rejected events, which every reader skips. They keep their ordinals, so an event's position

@@ -57,12 +57,13 @@ import (
 // So the event survives a power cut as long as no start drops its entry silently, and no node that lacks the entry becomes
 // the leader. The steps of a start see to that:
 //
-//  1. The log cuts off a torn last write, which this node never acknowledged. It reports any other bad byte as damage
-//     (wal/scan.go).
+//  1. The log cuts off a torn last write, which this node never acknowledged. It reports other damage in the segments
+//     that it scans (wal/scan.go). Older segments are verified later, when they are read or scrubbed.
 //  2. The state machine loads its checkpoint, which is usually somewhat behind the log.
 //  3. The cluster compares log, state and snapshots (cluster/replica/check.go), has the other nodes confirm that this is
 //     the disk that they remember (cluster/join.go), and repairs damage from their logs. Only then does Raft start.
-//  4. If acknowledged entries may still be missing, the node does not vote until it has caught up (cluster/vote.go).
+//  4. If acknowledged entries may still be missing, the node does not vote until it has caught up (cluster/vote.go). The
+//     exception is damage on so many nodes that the rest can't elect a leader, which may lose entries and raises an alarm.
 //  5. Raft applies the committed entries after the checkpoint, which restores the rest of the state.
 //
 // Most of step 3, and steps 4 and 5, need other nodes, so they run in the background after open has returned. Node.ready

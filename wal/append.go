@@ -274,7 +274,6 @@ func (l *Log) flush() {
 	}
 }
 
-// flushBatch syncs a batch that appendBatch wrote, and then advances the durable index, which ends WaitDurable.
 func (l *Log) flushBatch(job flushJob) error {
 	marked := noError
 	if job.rolled {

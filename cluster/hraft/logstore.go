@@ -176,7 +176,8 @@ func (s *LogStore) begin() { s.Writing.Store(max(1, int64(time.Since(s.epoch))))
 //
 // A configuration takes effect as soon as it is in the log, without waiting for a commit, so no later check could hold it
 // back. The no-op that opens a term commits the entries of earlier terms (Raft paper, 5.4.2). Those are already below
-// Durable, so the leader could report them as committed, lose the no-op in a power cut, and see them overwritten.
+// Durable, so the cap on the commit index wouldn't hold them back. The leader could then report them as committed, lose the
+// no-op in a power cut, and see them overwritten.
 func (s *LogStore) mayOverlap(entries []*raft.Log) bool {
 	if !s.Leads() {
 		return false

@@ -9,8 +9,9 @@
 //	snapshots/*.snap  the two newest snapshots (package snapshot)
 //
 // A node is in doubt if its log may lack entries that it has acknowledged. Its vote could then elect a leader that lacks
-// them too, so it does not vote until it has caught up (cluster/vote.go). A doubt is only raised before Raft starts, and it is
-// durable before any damage is cut off, because the cut removes evidence of the loss. These are all its causes:
+// them too, so it does not vote until it has caught up, unless no leader could be elected otherwise (cluster/vote.go). A
+// doubt is only raised before Raft starts, and it is durable before any damage is cut off, because the cut removes evidence
+// of the loss. These are all its causes:
 //
 //	the log's mark is lost                                NoteDoubt
 //	the log is shorter than its mark                      checkLog

@@ -31,7 +31,7 @@ func (a *API) guard(r route) http.Handler {
 		defer a.noteRejection(w, q, r, caller)
 
 		// Release the caller from the CPU quota for unauthenticated requests if it has a valid credential, even one without
-		// the role. A node without tokens knows no callers, so there it is enough to pass the check of a protected route.
+		// the role. On a node without tokens nobody has a credential, so any caller that a protected route lets in is released.
 		if caller.Known() || (err == nil && !r.need.Public()) {
 			unauthenticated.MarkAuthenticated(ctx)
 		}

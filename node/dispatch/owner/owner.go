@@ -13,7 +13,7 @@
 //   - The lease (cluster/lease.go) stops an owner that has lost contact with the leader. It expires on the owner before the
 //     leader gives the emitters away, which happens after moveAfter of silence (place.go).
 //   - The handover (handover.go) moves an emitter from a live owner, which stops first and then passes the emitter on itself.
-//   - The epoch fence (fsm/owners.go) rejects whatever a former owner still proposes.
+//   - The epoch fence (fsm/owners.go) rejects the outcomes, claims and assignments that a former owner still proposes.
 //
 // Just before every attempt, the emitter's target checks both the lease and, through fenced, the epoch in this node's state.
 // On one node, a new runner waits until its predecessor has exited (start).
