@@ -21,6 +21,9 @@ const (
 	natsDefault = "NATS JetStream R3, default sync (not durable)"
 
 	stream, subject = "BENCH", "bench"
+
+	// connectionEach is the mode of a row whose callers share no connection, as separate processes can't.
+	connectionEach = "a connection each"
 )
 
 // natsSystem is NATS with one stream of three replicas, file storage.
@@ -104,8 +107,13 @@ func (n *natsSystem) stop() {
 	n.nodes = nil
 }
 
-// load publishes from one connection to the stream's leader, asynchronously, as its documentation advises.
+// load publishes to the stream's leader. Unless the row's mode is connectionEach, it does so asynchronously from one
+// connection, as the documentation of NATS advises.
 func (n *natsSystem) load(ctx context.Context, r row, d time.Duration) (sent, error) {
+	if r.mode == connectionEach {
+		return n.loadFromOwnConnections(ctx, r, d)
+	}
+
 	nc, js, err := n.leader(r.inFlight)
 	if err != nil {
 		return sent{}, err
@@ -133,6 +141,25 @@ func (n *natsSystem) load(ctx context.Context, r row, d time.Duration) (sent, er
 				return err
 			}
 		}, nil
+	})
+}
+
+// loadFromOwnConnections gives each caller a connection, on which it waits for one message at a time. That is how
+// Penstock's single requests are sent.
+func (n *natsSystem) loadFromOwnConnections(ctx context.Context, r row, d time.Duration) (sent, error) {
+	var callers []jetstream.JetStream
+	for range r.inFlight {
+		nc, js, err := n.leader(1)
+		if err != nil {
+			return sent{}, err
+		}
+		defer nc.Close()
+		callers = append(callers, js)
+	}
+
+	return fromCallers(r, d, func(caller int, data []byte) error {
+		_, err := callers[caller].Publish(ctx, subject, data)
+		return err
 	})
 }
 

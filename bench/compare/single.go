@@ -11,6 +11,7 @@ import (
 const (
 	oneInFlight   = "1 event in flight"
 	manyInFlight  = "64 single events in flight"
+	manyConnected = "64 single events on 64 connections"
 	withProducer  = "64 callers of the client library"
 	inBatches     = "10 batches of 100 in flight"
 	besideIdle    = "64 single events beside 1,000 idle emitters"
@@ -61,7 +62,7 @@ func compareSingle(ctx context.Context, o options) (string, error) {
 
 	text := roundsCaption(o) + ratioTable(singleRatios(&r)) + "\n" + r.table(theNATS, theOutbox, physics)
 	return text, drawChart(o.doc, "single", &r, []string{thisBuild, theNATS},
-		withProducer+perSecond, inBatches+perSecond, manyInFlight+perSecond)
+		withProducer+perSecond, inBatches+perSecond, manyConnected+perSecond, manyInFlight+perSecond)
 }
 
 func singleRatios(r *results) []ratio {
@@ -73,6 +74,8 @@ func singleRatios(r *results) []ratio {
 		r.against(theNATS, oneInFlight+cpuPerEvent),
 		r.against(theNATS, manyInFlight+perSecond),
 		r.against(theNATS, manyInFlight+cpuPerEvent),
+		r.against(theNATS, manyConnected+perSecond),
+		r.against(theNATS, manyConnected+cpuPerEvent),
 		r.against(theOutbox, toWebhook(flatOut)+perSecond),
 		r.against(theOutbox, toWebhook(flatOut)+cpuPerEvent),
 		r.against(theOutbox, toWebhook(steady)+cpuPerEvent),
@@ -81,8 +84,7 @@ func singleRatios(r *results) []ratio {
 	}
 }
 
-// nats uses its client as the documentation advises. That client gathers the writes of its callers, so one measurement
-// is the rival of both single requests and the client library. Of its two kinds of batches, the faster one counts.
+// nats measures NATS for each of Penstock's rows of ingest.
 func (s singleRun) nats(ctx context.Context, n note) error {
 	system := &natsSystem{always: true}
 	return withCluster(s.options, system, func() error {
@@ -91,22 +93,35 @@ func (s singleRun) nats(ctx context.Context, n note) error {
 			return fmt.Errorf("warm up: %w", err)
 		}
 
-		var got []measured
-		for _, r := range []row{messageRow(64, load.JSON), messageRow(1, load.JSON), batchRow(fastBatches, load.JSON), batchRow(atomicBatches, load.JSON)} {
-			m, err := measureWarm(ctx, s.options, system, r)
-			if err != nil {
-				return fmt.Errorf("%s: %w", r.name, err)
+		var shared, separate, one, fast, atomic measured
+		for _, step := range []struct {
+			row
+			into *measured
+		}{
+			{messageRow(64, load.JSON), &shared},
+			{messageRow(64, load.JSON).in(connectionEach), &separate},
+			{messageRow(1, load.JSON), &one},
+			{batchRow(fastBatches, load.JSON), &fast},
+			{batchRow(atomicBatches, load.JSON), &atomic},
+		} {
+			var err error
+			if *step.into, err = measureWarm(ctx, s.options, system, step.row); err != nil {
+				return fmt.Errorf("%s: %w", step.name, err)
 			}
-			got = append(got, m)
-		}
-		if got[3].rate > got[2].rate {
-			got[2] = got[3]
 		}
 
-		n.load(manyInFlight, got[0])
-		n.load(withProducer, got[0])
-		n.load(oneInFlight, got[1])
-		n.load(inBatches, got[2])
+		// On a shared connection, the client of NATS gathers its callers' writes, as our client library does. Single
+		// requests are compared both with that and with callers that have a connection each, as HTTP callers do.
+		n.load(withProducer, shared)
+		n.load(manyInFlight, shared)
+		n.load(manyConnected, separate)
+		n.load(oneInFlight, one)
+
+		// Of its two kinds of batches, the faster one counts.
+		if atomic.rate > fast.rate {
+			fast = atomic
+		}
+		n.load(inBatches, fast)
 		return nil
 	})
 }

@@ -34,7 +34,7 @@ type row struct {
 	name            string
 	inFlight, batch int
 	payload         string
-	mode            string // fastBatches or atomicBatches for NATS, throughFollower or byProducer for Penstock, or empty
+	mode            string // fastBatches, atomicBatches or connectionEach for NATS, throughFollower or byProducer for Penstock, or empty
 }
 
 func (r row) in(mode string) row {

@@ -3,9 +3,11 @@ package main
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/HdrHistogram/hdrhistogram-go"
+	"golang.org/x/sync/errgroup"
 
 	"penstock/internal/tool/load"
 )
@@ -50,6 +52,34 @@ func window(ctx context.Context, r row, d time.Duration, publish func() (wait fu
 		return sent{}, err
 	}
 	return watch.stop(watch.latency.TotalCount() * int64(r.batch)), nil
+}
+
+// fromCallers runs r.inFlight callers for the duration d. Each calls send with its own number, for one event after another.
+func fromCallers(r row, d time.Duration, send func(caller int, data []byte) error) (sent, error) {
+	var mu sync.Mutex // guards next and watch.latency
+	next := r.payloads()
+	watch := startStopwatch()
+
+	var callers errgroup.Group
+	for caller := range r.inFlight {
+		callers.Go(func() (err error) {
+			for began := time.Now(); err == nil && began.Sub(watch.began) < d; began = time.Now() {
+				mu.Lock()
+				data := next()
+				mu.Unlock()
+
+				err = send(caller, data)
+
+				mu.Lock()
+				watch.record(began)
+				mu.Unlock()
+			}
+			return err
+		})
+	}
+
+	err := callers.Wait()
+	return watch.stop(watch.latency.TotalCount()), err
 }
 
 // stopwatch measures a client that runs in this process.
