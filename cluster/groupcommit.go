@@ -16,13 +16,14 @@ import (
 
 // An entry costs every node a write and an fsync, and as much CPU as dozens of the commands in it, so the leader packs many
 // commands into one entry. Collecting them for a fixed time would delay every request on a quiet cluster. Instead, an idle
-// leader sends a command at once, and commands collect only while an earlier entry is in flight. Entries therefore grow
-// with the load, up to Config.EntryBytes.
+// leader sends a command at once, and commands collect while an earlier entry is in flight. Entries therefore grow with
+// the load, up to Config.EntryBytes. Only a command that nobody waits for may ask to be held back (package deferral).
 //
 // With distant followers, that rule alone would make a command wait for two round trips: the rest of the previous entry's,
 // and then its own. So the next entry also leaves once the previous one is batchDelay old, up to targetInFlight entries.
 // That doesn't apply while the leader's disk is still syncing, because the entry would only queue there and cost another
-// fsync. A full entry leaves at once, unless maxInFlight entries are on their way. untilNext holds these rules.
+// fsync. A full entry leaves at once, unless maxInFlight entries are on their way. untilNext holds these rules, and
+// a variant for the log in a bucket, whose uploads run side by side.
 //
 // A single goroutine (run) builds the entries and hands them to Raft, so their stamps are taken in log order. Each entry
 // then has a goroutine that waits until it has been applied, and gives each command its own result.

@@ -29,8 +29,8 @@ import (
 //
 // Raft starts only after a majority of the voters, this node included, has responded in one round, and no response
 // contradicts the directory or the incarnation. If one does, the node must never vote under its old voter id again. It takes a
-// new id if a certificate proves its name (rejoin.go), and otherwise exits. A shorter log only puts the node in doubt, which
-// keeps it from voting until it has caught up (vote.go).
+// new id if a certificate proves its name and it isn't the only voter (rejoin.go), and otherwise exits. A shorter log only
+// puts the node in doubt, which normally keeps it from voting until it has caught up (vote.go).
 //
 // The check relies on a peer that has met the node, so a wiped node goes unnoticed if none of those peers responds.
 

@@ -15,10 +15,10 @@ import (
 //
 // A batch with several keys blocks all of them, because its events never change once it may have been sent (I6).
 //
-// A batch leaves its lanes as soon as it is delivered, because waiting for the commit would limit every key to one event per
-// Raft round trip. After a crash it may be sent again behind a later event, but only as a duplicate, so first arrivals stay
+// A pushed batch leaves its lanes as soon as it is delivered, because waiting for the commit would limit every key to one event
+// per Raft round trip. After a crash it may be sent again behind a later event, but only as a duplicate, so first arrivals stay
 // in order. With any other final outcome, such as a dead letter, the batch stays in its lanes until the commit. Otherwise a
-// crash would leave it pending, and it could arrive for the first time after a later event.
+// crash would leave it pending, and it could arrive for the first time after a later event. A queue always waits for the commit.
 type lanes struct {
 	order  spec.Order
 	byKey  map[uint64][]*trackedBatch
