@@ -165,7 +165,7 @@ func (a jobAPI) control(r *http.Request, in body[apitype.ReasonRequest], actionN
 		return apitype.JobState{}, a.reject(ctx, action, prob)
 	}
 
-	// A team may stop any job on its queues, but may not set one going again that can write to other teams' channels.
+	// A team may stop any job on its queues, but may not resume one that can write to other teams' channels.
 	channels := a.deps.Machine.JobChannels(j.JobStart)
 	if state == command.JobRunning {
 		channels = append(channels, a.deps.Machine.ScopeChannels(j.JobStart)...)

@@ -79,7 +79,8 @@ func (a *backend) authorizeMove(actor access.Actor, from fsm.EmitterInfo, destin
 
 	to, exists := a.deps.Machine.Queue(destination)
 	if !exists || from.Spec.Queue == nil {
-		// The plan rejects a wrong name. If a queue gets that name in the meantime, nothing was checked for it.
+		// The plan rejects a wrong name. A queue could get that name in the meantime, though, and no role has been checked
+		// for its channel, so keep the task within its own.
 		move.Scope = []uint64{from.ChannelIndex}
 		return move, nil
 	}
