@@ -18,6 +18,8 @@ var settled = map[string]func(*Client) error{
 	},
 	"DeleteChannel": func(c *Client) error { return c.DeleteChannel(ctx, "c", DeleteOptions{}) },
 	"SetMember":     func(c *Client) error { return c.SetMember(ctx, "n4", "nonvoter") },
+	"DemoteMember":  func(c *Client) error { return c.DemoteMember(ctx, "n4", MemberOptions{}) },
+	"RemoveMember":  func(c *Client) error { return c.RemoveMember(ctx, "n4", MemberOptions{}) },
 }
 
 // noOutcome are ways in which a node leaves it open whether a change was made.
@@ -42,6 +44,18 @@ func TestAChangeThatMayBeMadeAgainIsMadeAtTheNextNode(t *testing.T) {
 				equal(t, before+1, ok.hits.Load())
 			})
 		}
+	}
+}
+
+// Asking the others would only add their troubles, such as a timeout, to each attempt of a long wait.
+func TestTheLeadersNotYetIsNotTriedAtTheNextNode(t *testing.T) {
+	for _, kind := range []string{apitype.KindNotYet, apitype.KindUnknownNode} {
+		waiting := serve(t, func(w http.ResponseWriter, _ *http.Request) { problem(w, 503, kind, "wait") })
+		next := serve(t, cut)
+
+		err := connect(t, waiting.URL, next.URL).SetMember(ctx, "n4", "voter")
+		holds(t, Retryable(err) && !Unknown(err), err)
+		equal(t, 0, next.hits.Load())
 	}
 }
 

@@ -16,6 +16,8 @@ import (
 	"sync/atomic"
 	"time"
 	"unicode"
+
+	"penstock/client/apitype"
 )
 
 // Config configures a Client.
@@ -232,6 +234,11 @@ var errNotSent = errors.New("not sent")
 func mayTryNextNode(err error, write bool) bool {
 	var p *Problem
 	if errors.As(err, &p) {
+		// These come from the leader, so every node would say the same.
+		if p.Kind() == apitype.KindNotYet || p.Kind() == apitype.KindUnknownNode {
+			return false
+		}
+
 		unavailableOrFull := p.Status == http.StatusServiceUnavailable || p.Status == http.StatusInsufficientStorage
 		return (unavailableOrFull && p.fromNode) || (!write && p.Status >= 500)
 	}

@@ -16,8 +16,10 @@ func (c *Client) Cluster(ctx context.Context) (apitype.Cluster, error) {
 	return out, err
 }
 
-// SetMember adds a nonvoter, or promotes or demotes a member. After an unknown outcome it tries the next
-// node.
+// SetMember makes a node a "nonvoter" or a "voter", and joins it first if necessary. To take a vote away, use DemoteMember.
+//
+// Like DemoteMember and RemoveMember, it succeeds if the change is already in effect, so repeat it while its error is
+// Retryable. Until a request for a voter has succeeded, the node may be a nonvoter.
 func (c *Client) SetMember(ctx context.Context, id, suffrage string) error {
 	return c.changeIdempotent(ctx, http.MethodPost, path("cluster", "members"), nil, apitype.MemberRequest{ID: id, Suffrage: suffrage}, nil)
 }
@@ -32,7 +34,7 @@ type MemberOptions struct {
 // handoverWait is the extra time for a node to hand over its emitters before it loses its vote.
 const handoverWait = 15 * time.Second
 
-// RemoveMember removes a node from the cluster.
+// RemoveMember removes a node from the cluster. The error is NotFound if the node never was a member.
 func (c *Client) RemoveMember(ctx context.Context, id string, o MemberOptions) error {
 	q := url.Values{}
 	if o.Force {
@@ -43,11 +45,12 @@ func (c *Client) RemoveMember(ctx context.Context, id string, o MemberOptions) e
 	}
 
 	return c.send(ctx, request{
-		method: http.MethodDelete,
-		path:   path("cluster", "members", id),
-		query:  q,
-		write:  true,
-		wait:   handoverWait,
+		method:     http.MethodDelete,
+		path:       path("cluster", "members", id),
+		query:      q,
+		write:      true,
+		idempotent: true,
+		wait:       handoverWait,
 	}, nil, nil)
 }
 
@@ -57,18 +60,20 @@ func (c *Client) ReplaceMember(ctx context.Context, id, reason string) error {
 	return c.send(ctx, request{method: http.MethodPost, path: path("cluster", "members", id, "replace"), write: true}, body, nil)
 }
 
-// DemoteMember makes a voter a nonvoter.
+// DemoteMember makes a voter a nonvoter. The error is NotFound if the node is not a member.
 func (c *Client) DemoteMember(ctx context.Context, id string, o MemberOptions) error {
 	body := apitype.DemoteRequest{Force: o.Force, Reason: o.Reason}
 	return c.send(ctx, request{
-		method: http.MethodPost,
-		path:   path("cluster", "members", id, "demote"),
-		write:  true,
-		wait:   handoverWait,
+		method:     http.MethodPost,
+		path:       path("cluster", "members", id, "demote"),
+		write:      true,
+		idempotent: true,
+		wait:       handoverWait,
 	}, body, nil)
 }
 
-// Transfer hands leadership to a node, or to the best one when to is empty.
+// Transfer hands leadership to a node, or to the best one when to is empty. Don't repeat the latter after an unknown
+// outcome, because the leadership would move again.
 func (c *Client) Transfer(ctx context.Context, to string) error {
 	return c.change(ctx, http.MethodPost, path("cluster", "transfer"), nil, apitype.TransferRequest{To: to}, nil)
 }

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/hashicorp/raft"
@@ -65,7 +66,7 @@ func (n *network) admitPeer(req peer.Request) error {
 	if !req.Member {
 		req.Leaving = IsProposal(req.Method) && n.leaving(req.From)
 		if !req.Leaving && n.isRemoved(req.From) {
-			return errRemovedPeer(req.From)
+			return fmt.Errorf("%w: %w", peer.ErrNotMember, errRemovedPeer(req.From))
 		}
 	}
 

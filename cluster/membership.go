@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -42,10 +43,19 @@ func (m memberChange) fromVoter() bool { return m.Op == opRemove || m.Op == opDe
 // ErrRejected means that a membership change was rejected and had no effect.
 var ErrRejected = errors.New("rejected")
 
-// ErrUnknownNode is the ErrRejected for a node that has not contacted the leader yet, so a later request may succeed.
-var ErrUnknownNode = fmt.Errorf("%w: unknown node", ErrRejected)
+// These kinds of ErrRejected tell a caller whether to repeat a join, promotion, demotion or removal. Repeating one is always
+// safe, because a change that is already in effect succeeds (docs/internals/design.md#changing-members).
+var (
+	// ErrNotYet means that the obstacle can go away without a different request.
+	ErrNotYet = fmt.Errorf("%w", ErrRejected)
+	// ErrUnknownNode is the ErrNotYet for a node that has not contacted the leader, which may also be a mistyped name.
+	ErrUnknownNode = fmt.Errorf("%w", ErrNotYet)
+	// ErrNoSuchMember means that the node is not a member. A removal gets it only if the node never was one.
+	ErrNoSuchMember = fmt.Errorf("%w", ErrRejected)
+)
 
-// AddNonvoter adds a member without a vote and starts replication to it. The node must have sent a hello.
+// AddNonvoter adds a member without a vote and starts replication to it. The node must have sent a hello, and must not
+// be a voter.
 func (c *Cluster) AddNonvoter(ctx context.Context, id string) error {
 	return c.change(ctx, memberChange{Op: opNonvoter, ID: id})
 }
@@ -118,7 +128,7 @@ func (c *Cluster) change(ctx context.Context, m memberChange) error {
 
 			canRetry := errors.Is(err, ErrNoLeader) || (c.Leader() != leader && !mayTakeEffect(err))
 			if !canRetry {
-				return err
+				return forwardError(err)
 			}
 		}
 
@@ -143,10 +153,19 @@ func mayTakeEffect(err error) bool {
 	return !errors.Is(err, ErrRejected)
 }
 
+// forwardError marks a change that the leader never began as ErrNoLeader, unless the leader rejected the caller.
+func forwardError(err error) error {
+	call, ok := errors.AsType[*peer.CallError](err)
+	if !ok || call.Started || errors.Is(err, peer.ErrForbidden) {
+		return err
+	}
+	return fmt.Errorf("%w: %w", ErrNoLeader, err)
+}
+
 // stepAside hands leadership over before the leader loses its vote. It first checks that the change is allowed.
 func (c *Cluster) stepAside(ctx context.Context, m memberChange) error {
 	if t := c.view.readyTerm(); t != nil {
-		_, err := t.planChange(m)
+		_, err := t.checkChange(ctx, m)
 		if errors.Is(err, ErrNoLeader) {
 			// It is too early to tell, and the caller will retry.
 			return nil
@@ -175,21 +194,30 @@ func (c *Cluster) serveMember(ctx context.Context, from string, body []byte) ([]
 }
 
 // The response to a membership change is one byte for the kind of error, followed by its text.
-var changeErrors = []error{1: ErrRejected, 2: ErrNoLeader, 3: errors.New("failed"), 4: ErrUnknownNode}
+var changeErrors = []error{
+	1:            ErrRejected,
+	2:            ErrNoLeader,
+	changeFailed: errors.New("failed"),
+	4:            ErrUnknownNode,
+	5:            ErrNotYet,
+	6:            ErrNoSuchMember,
+}
+
+// changeFailed is the kind of all other errors, after which the change may still take effect.
+const changeFailed = 3
 
 func encodeChange(err error) []byte {
-	switch {
-	case err == nil:
+	if err == nil {
 		return []byte{0}
-	case errors.Is(err, ErrUnknownNode):
-		return append([]byte{4}, err.Error()...)
-	case errors.Is(err, ErrRejected):
-		return append([]byte{1}, err.Error()...)
-	case errors.Is(err, ErrNoLeader):
-		return append([]byte{2}, err.Error()...)
-	default:
-		return append([]byte{3}, err.Error()...)
 	}
+
+	// Try each special case before the error that it wraps.
+	for _, kind := range []error{ErrUnknownNode, ErrNotYet, ErrNoSuchMember, ErrRejected, ErrNoLeader} {
+		if errors.Is(err, kind) {
+			return append([]byte{byte(slices.Index(changeErrors, kind))}, err.Error()...)
+		}
+	}
+	return append([]byte{changeFailed}, err.Error()...)
 }
 
 func decodeChange(b []byte) error {
@@ -213,7 +241,7 @@ func (c *Cluster) changeHere(ctx context.Context, m memberChange) error {
 	}
 
 	if !c.changing.TryLock() {
-		return fmt.Errorf("%w: another change of the members is under way", ErrRejected)
+		return fmt.Errorf("%w: another change of the members is under way", ErrNotYet)
 	}
 	defer c.changing.Unlock()
 
@@ -222,7 +250,7 @@ func (c *Cluster) changeHere(ctx context.Context, m memberChange) error {
 		return nil
 	}
 
-	changes, err := t.planChange(m)
+	changes, err := t.checkChange(ctx, m)
 	if err != nil {
 		return err
 	}
@@ -296,11 +324,11 @@ func changeError(m memberChange, err error) error {
 	case errors.Is(err, raft.ErrNotLeader):
 		return ErrNoLeader
 	case errors.Is(err, raft.ErrEnqueueTimeout):
-		return fmt.Errorf("%w: the previous change is not committed yet", ErrRejected)
+		return fmt.Errorf("%w: the previous change is not committed yet", ErrNotYet)
 	case errors.Is(err, raft.ErrLeadershipTransferInProgress):
-		return fmt.Errorf("%w: leadership is being handed over", ErrRejected)
+		return fmt.Errorf("%w: leadership is being handed over", ErrNotYet)
 	case strings.Contains(err.Error(), "configuration changed since"): // the library has no error for it
-		return fmt.Errorf("%w: another request has just changed the members: %w", ErrRejected, err)
+		return fmt.Errorf("%w: another request has just changed the members: %w", ErrNotYet, err)
 	}
 	return fmt.Errorf("%s %s: %w", m.Op, m.ID, err)
 }

@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -13,22 +15,57 @@ import (
 // promoteMaxLag is how many entries a node may be behind the leader when it is promoted or is handed leadership.
 const promoteMaxLag = 1024
 
-// planChange turns a request about a node into checked changes of its voter ids.
-func (t *leaderTerm) planChange(m memberChange) ([]memberChange, error) {
+// checkChange returns the steps of a change, and writes nothing. There are none if the change is already in effect.
+func (t *leaderTerm) checkChange(ctx context.Context, m memberChange) ([]memberChange, error) {
+	// An uncommitted configuration may still be undone, so it can neither confirm nor refuse a change of the members.
 	servers := t.raft.GetConfiguration().Configuration().Servers
+	committed, _ := t.replica.Peers.Configuration()
+	if m.Op != opTransfer && !slices.Equal(servers, committed.Servers) {
+		return nil, fmt.Errorf("%w: the previous change is not committed yet", ErrNotYet)
+	}
+
+	steps, err := t.planChange(servers, m)
+
+	// These two results commit nothing, so only a quorum can show that no newer leader has changed the members.
+	inEffect := err == nil && len(steps) == 0
+	if (inEffect || errors.Is(err, ErrNoSuchMember)) && t.awaitQuorum(ctx, time.Now()) != nil {
+		return nil, ErrNoLeader
+	}
+	return steps, err
+}
+
+// isInEffect reports whether a node's seat is already what a change asks for.
+func (t *leaderTerm) isInEffect(s seat, m memberChange) bool {
+	switch m.Op {
+	case opNonvoter, opDemote:
+		return len(s) == 1 && s.voter() == ""
+	case opPromote:
+		return len(s) == 1 && s.voter() != ""
+	case opRemove:
+		return len(s) == 0 && t.wasMember(m.ID)
+	}
+	return m.Op == opTransfer && m.ID == t.cfg.NodeID
+}
+
+// planChange turns a request about a node into checked changes of its voter ids.
+func (t *leaderTerm) planChange(servers []raft.Server, m memberChange) ([]memberChange, error) {
 	s := seatOf(servers, m.ID)
 
 	switch {
+	case t.isInEffect(s, m):
+		return nil, nil
 	case m.Op == opTransfer && m.ID == "":
 		m.ID = t.successor()
 	case m.Op == opNonvoter:
 		return []memberChange{{Op: opNonvoter, ID: t.currentVoter(m.ID)}}, t.joinable(servers, m.ID)
+	case len(s) == 0 && m.Op == opRemove:
+		return nil, fmt.Errorf("%w: %s never was a member, so nothing was removed", ErrNoSuchMember, m.ID)
 	case len(s) == 0:
-		return nil, fmt.Errorf("%w: %s is not a member", ErrRejected, m.ID)
+		return nil, fmt.Errorf("%w: %s is not a member", ErrNoSuchMember, m.ID)
 	case m.Op == opReplace:
 		return t.planSwap(servers, s)
 	case s.replacing() && m.Op != opRemove:
-		return nil, fmt.Errorf("%w: the voter id of %s is being replaced", ErrRejected, m.ID)
+		return nil, fmt.Errorf("%w: the voter id of %s is being replaced", ErrNotYet, m.ID)
 	default:
 		var changes []memberChange
 
@@ -45,7 +82,9 @@ func (t *leaderTerm) planChange(m memberChange) ([]memberChange, error) {
 	return []memberChange{m}, t.allowed(servers, m)
 }
 
-// allowed rejects unsafe or pointless changes of a voter id that Raft would accept.
+var errNoSuccessor = fmt.Errorf("%w: there is no other live voter to lead", ErrNotYet)
+
+// allowed rejects unsafe changes of a voter id that Raft would accept.
 func (t *leaderTerm) allowed(servers []raft.Server, m memberChange) error {
 	var found *raft.Server
 	for _, s := range servers {
@@ -56,21 +95,26 @@ func (t *leaderTerm) allowed(servers []raft.Server, m memberChange) error {
 
 	switch {
 	case m.Op == opTransfer && m.ID == "":
-		return fmt.Errorf("%w: there is no other live voter to lead", ErrRejected)
+		return errNoSuccessor
 	case found == nil:
-		return fmt.Errorf("%w: %s is not a member", ErrRejected, m.ID)
+		return fmt.Errorf("%w: %s is not a member", ErrNoSuchMember, m.ID)
 	case m.Op == opTransfer:
 		return t.mayLead(*found)
-	case m.Op == opPromote && found.Suffrage == raft.Voter:
-		return fmt.Errorf("%w: %s is a voter already", ErrRejected, m.ID)
-	case m.Op == opDemote && found.Suffrage != raft.Voter:
-		return fmt.Errorf("%w: %s has no vote", ErrRejected, m.ID)
 	case m.Op == opPromote:
 		if err := t.upToDate(m.ID); err != nil {
 			return err
 		}
 	}
-	return t.keepsQuorum(servers, m)
+
+	if err := t.keepsQuorum(servers, m); err != nil {
+		return err
+	}
+
+	// A leader hands over before it loses its vote.
+	if m.fromVoter() && m.ID == t.self && t.successor() == "" {
+		return errNoSuccessor
+	}
+	return nil
 }
 
 func (t *leaderTerm) joinable(servers []raft.Server, id string) error {
@@ -78,12 +122,15 @@ func (t *leaderTerm) joinable(servers []raft.Server, id string) error {
 		return fmt.Errorf("%w: %w", ErrRejected, err)
 	}
 	if len(seatOf(servers, id)) > 0 {
-		return fmt.Errorf("%w: %s is a member already", ErrRejected, id)
+		return fmt.Errorf("%w: %s is a voter already; to take its vote away, demote it", ErrRejected, id)
+	}
+	if t.cfg.GossipAddr == "" || len(t.cfg.GossipKeys) == 0 {
+		return fmt.Errorf("%w: this is a single node, which accepts no peers (docs/operate/operations.md#grow-one-node-into-three)", ErrRejected)
 	}
 
 	p, ok := t.replica.Peers.Get(id)
 	if !ok || p.Raft == "" {
-		return fmt.Errorf("%w: %s has not contacted the cluster yet; check that this is its node.id, and start it with this cluster's seeds", ErrUnknownNode, id)
+		return fmt.Errorf("%w: %s has not contacted the cluster yet; check that this is its node.id, and start it with the current members as its seeds", ErrUnknownNode, id)
 	}
 	return t.cfg.checkFeatureLevel(p)
 }
@@ -93,18 +140,18 @@ func (t *leaderTerm) upToDate(id string) error {
 	r, ok := t.view.reports.ofVoter(id)
 	switch {
 	case !ok || time.Since(r.heard) > reportFresh:
-		return fmt.Errorf("%w: the leader needs a fresh report from node %s", ErrRejected, id)
+		return fmt.Errorf("%w: the leader needs a fresh report from node %s", ErrNotYet, id)
 	case r.InDoubt:
 		return inDoubt(id)
 	case !r.PayloadComplete, r.Self.LastIndex+promoteMaxLag < t.raft.LastIndex():
-		return fmt.Errorf("%w: node %s is still copying the log: %d%%", ErrRejected, id, copiedPercent(r, t.raft.LastIndex()))
+		return fmt.Errorf("%w: node %s is still copying the log: %d%%", ErrNotYet, id, copiedPercent(r, t.raft.LastIndex()))
 	}
 	return nil
 }
 
 // inDoubt is the rejection for a node in doubt, which would raise the quorum without voting.
 func inDoubt(id string) error {
-	return fmt.Errorf("%w: node %s is in doubt: it neither votes nor leads until it has caught up", ErrRejected, id)
+	return fmt.Errorf("%w: node %s is in doubt: it neither votes nor leads until it has caught up", ErrNotYet, id)
 }
 
 func (t *leaderTerm) mayLead(s raft.Server) error {
@@ -158,6 +205,8 @@ func (t tally) quorum() int { return t.voters/2 + 1 }
 // spare is how many of the live voters may die before nothing can be committed.
 func (t tally) spare() int { return t.live - t.quorum() }
 
+func (t tally) allLive() tally { return tally{voters: t.voters, live: t.voters} }
+
 func (t *tally) count(votes, live bool) {
 	if votes {
 		t.voters++
@@ -197,23 +246,36 @@ func MayLoseVote(members []Member, id string, force bool) bool {
 	return live && checkTolerance(id, before, after, force) == nil
 }
 
-// checkTolerance applies the rules of keepsQuorum to the voter counts before and after a change.
+// checkTolerance applies the rules of keepsQuorum to the voter counts before and after a change. The error is ErrNotYet
+// if the change would be allowed once the silent voters are back.
 func checkTolerance(id string, before, after tally, force bool) error {
+	risk := quorumRisk(id, before, after, force)
+	if risk == nil {
+		return nil
+	}
+
+	if quorumRisk(id, before.allLive(), after.allLive(), force) == nil {
+		return fmt.Errorf("%w: a voter is silent, and %w", ErrNotYet, risk)
+	}
+	return fmt.Errorf("%w: %w", ErrRejected, risk)
+}
+
+// quorumRisk returns the reason why a change is unsafe, or nil.
+func quorumRisk(id string, before, after tally, force bool) error {
 	switch {
 	case after.voters == before.voters: // the change concerns a nonvoter
 		return nil
 	case after.voters == 0:
-		return fmt.Errorf("%w: %s is the only voter", ErrRejected, id)
+		return fmt.Errorf("%s is the only voter", id)
 	case after.spare() < 0:
-		return fmt.Errorf("%w: afterwards %d of %d voters would be live, and a majority is %d: it could never be committed",
-			ErrRejected, after.live, after.voters, after.quorum())
+		return fmt.Errorf("afterwards %d of %d voters would be live, but a commit needs %d", after.live, after.voters, after.quorum())
 	case force:
 		return nil
 	case after.voters == 1:
-		return fmt.Errorf("%w: one disk would hold the only copy; use force (--force) if you intend this", ErrRejected)
+		return errors.New("one disk would hold the only copy; use force (--force) if you intend this")
 	case after.spare() == 0 && before.spare() > 0:
-		return fmt.Errorf("%w: afterwards %d of %d voters would be live, so the cluster would no longer tolerate a failure; use force (--force) if you intend this",
-			ErrRejected, after.live, after.voters)
+		return fmt.Errorf("afterwards %d of %d voters would be live, so the cluster would no longer tolerate a failure; use force (--force) if you intend this",
+			after.live, after.voters)
 	}
 	return nil
 }

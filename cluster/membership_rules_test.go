@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -57,4 +58,22 @@ func TestALeaderTrustsOnlyANodeThatHasJustReportedEveryNeededEntry(t *testing.T)
 			}
 		}
 	})
+}
+
+func TestAQuorumRuleSaysNotYetOnlyIfASilentVotersReturnWouldHelp(t *testing.T) {
+	for name, c := range map[string]struct {
+		before, after tally
+		force, notYet bool
+	}{
+		"three to two":                         {before: tally{3, 3}, after: tally{2, 2}},
+		"three to two, one silent":             {before: tally{3, 2}, after: tally{2, 1}},
+		"three to two with force, one silent":  {before: tally{3, 2}, after: tally{2, 1}, force: true, notYet: true},
+		"five to four, one silent":             {before: tally{5, 4}, after: tally{4, 3}, notYet: true},
+		"three to four, the new one is silent": {before: tally{3, 3}, after: tally{4, 3}, notYet: true},
+		"the only voter":                       {before: tally{1, 1}, force: true},
+	} {
+		err := checkTolerance("n1", c.before, c.after, c.force)
+		require.ErrorIs(t, err, ErrRejected, name)
+		require.Equal(t, c.notYet, errors.Is(err, ErrNotYet), name)
+	}
 }

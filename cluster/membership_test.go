@@ -127,12 +127,13 @@ func TestChangesThatLoseTheQuorumAreRejected(t *testing.T) {
 		// Only one change runs at a time. The second is rejected, not queued.
 		leader.c.changing.Lock()
 		requireRejected(others[0].c.Remove(within(t, 5*time.Second), others[1].id, withForce), "another change of the members is under way")
+		require.ErrorIs(t, others[0].c.Demote(within(t, 5*time.Second), others[1].id, withForce), ErrNotYet)
 		leader.c.changing.Unlock()
 
 		// With one voter down, a change must not depend on it.
 		others[1].stop()
 		wait.Until(t, 10*time.Second, func() bool { return !hasContact(leader, others[1].id) }, "it is dead")
-		requireRejected(leader.c.Remove(within(t, 5*time.Second), others[0].id, withForce), "could never be committed")
+		requireRejected(leader.c.Remove(within(t, 5*time.Second), others[0].id, withForce), "a commit needs 2")
 		requireRejected(leader.c.TransferTo(within(t, 5*time.Second), others[1].id), "no contact")
 		require.NoError(t, leader.c.TransferTo(within(t, 5*time.Second), leader.id), "it leads already")
 
@@ -146,7 +147,7 @@ func TestChangesThatLoseTheQuorumAreRejected(t *testing.T) {
 }
 
 // A membership change takes effect, but its leader is deposed before it responds. The caller must be told that the
-// outcome is unknown. An automatic retry would be rejected as "not a member", as if nothing had been done (P7).
+// outcome is unknown. The next leader could reject an automatic retry, as if nothing had been done (P7).
 func TestChangeThatOutlivesItsLeaderIsNotReportedAsRejected(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {

@@ -3,11 +3,9 @@ package cluster
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
-	"slices"
 	"time"
-
-	"github.com/hashicorp/raft"
 
 	"penstock/cluster/peer"
 )
@@ -26,11 +24,11 @@ var changeNames = map[string]memberOp{
 	"transfer": opTransfer,
 }
 
-// ChangeIsNoop reports whether a membership change (join, promote, demote, remove, transfer) is already in effect, or
-// is a promotion for which the member is not ready yet. If so, err is the result that the change would get. It writes
-// nothing, and reports false after a second without a result.
-func (c *Cluster) ChangeIsNoop(ctx context.Context, change, id string) (noop bool, err error) {
-	m := memberChange{Op: changeNames[change], ID: id}
+// ChangeIsNoop reports whether a membership change (join, promote, demote, remove, transfer) is already in effect, has to
+// wait, or names no member. If so, err is the result that the change would get. Callers repeat such requests, so they must
+// leave no audit record. It writes nothing, and reports false after a second without a result.
+func (c *Cluster) ChangeIsNoop(ctx context.Context, change, id string, force bool) (noop bool, err error) {
+	m := memberChange{Op: changeNames[change], ID: id, Force: force}
 	leader := c.Leader()
 	if m.Op == "" || m.ID == "" || leader == "" {
 		return false, nil
@@ -68,48 +66,18 @@ func (c *Cluster) serveIsNoop(ctx context.Context, _ string, body []byte) ([]byt
 	return append([]byte{1}, encodeChange(err)...), nil
 }
 
-// isNoopHere is ChangeIsNoop on the leader. It confirms its leadership and uses only a committed configuration.
+// isNoopHere is ChangeIsNoop on the leader.
 func (c *Cluster) isNoopHere(ctx context.Context, m memberChange) (bool, error) {
 	t := c.view.readyTerm()
-	if t == nil || t.awaitQuorum(ctx, time.Now()) != nil {
+	if t == nil {
 		return false, nil
 	}
 
-	latest := t.raft.GetConfiguration().Configuration().Servers
-	if committed, _ := c.replica.Peers.Configuration(); !slices.Equal(latest, committed.Servers) {
-		return false, nil
+	steps, err := t.checkChange(ctx, m)
+	if errors.Is(err, ErrNotYet) || errors.Is(err, ErrNoSuchMember) {
+		return true, err
 	}
 
-	// Callers repeat a promotion until the member has caught up, and those attempts change nothing.
-	if s := seatOf(latest, m.ID); m.Op == opPromote && len(s) == 1 && s.voter() == "" {
-		err := t.upToDate(string(s[0].ID))
-		return err != nil, err
-	}
-
-	if !m.isNoop(latest, c.cfg.NodeID) {
-		return false, nil
-	}
-	if m.Op == opTransfer {
-		return true, nil
-	}
-
-	_, err := t.planChange(m)
-	return true, err
-}
-
-// isNoop reports whether the change is already in effect.
-func (m memberChange) isNoop(servers []raft.Server, leader string) bool {
-	s := seatOf(servers, m.ID)
-	member, votes := len(s) > 0, s.voter() != ""
-	switch m.Op {
-	case opNonvoter:
-		return member
-	case opPromote:
-		return votes && !s.replacing()
-	case opDemote:
-		return member && !votes
-	case opRemove:
-		return !member
-	}
-	return m.Op == opTransfer && m.ID == leader
+	// A final refusal is worth an audit record, so the caller goes on to attempt the change.
+	return err == nil && len(steps) == 0, nil
 }

@@ -24,26 +24,23 @@ func TestRetriedMembershipChangeSucceedsWithoutAnEntry(t *testing.T) {
 		before, _ := leader.log.LastIndex()
 		for _, n := range []*testNode{leader, follower} {
 			for _, x := range []struct {
-				change, id, response string
-				noop                 bool
+				change, id string
+				err        error
+				noop       bool
 			}{
-				{change: "join", id: follower.id, noop: true, response: "is a member already"},
-				{change: "promote", id: follower.id, noop: true, response: "is a voter already"},
-				{change: "remove", id: "n9", noop: true, response: "is not a member"},
+				{change: "join", id: "n9", noop: true, err: ErrUnknownNode},
+				{change: "promote", id: follower.id, noop: true},
+				{change: "remove", id: "n9", noop: true, err: ErrNoSuchMember},
+				{change: "demote", id: "n9", noop: true, err: ErrNoSuchMember},
 				{change: "transfer", id: leader.id, noop: true},
 				{change: "transfer", id: follower.id},
 				{change: "transfer"},
 				{change: "demote", id: follower.id},
 				{change: "remove", id: follower.id},
 			} {
-				noop, err := n.c.ChangeIsNoop(t.Context(), x.change, x.id)
+				noop, err := n.c.ChangeIsNoop(t.Context(), x.change, x.id, withoutForce)
 				require.Equal(t, x.noop, noop, "%s %s on %s", x.change, x.id, n.id)
-				if x.response == "" {
-					require.NoError(t, err)
-					continue
-				}
-				require.ErrorIs(t, err, ErrRejected)
-				require.ErrorContains(t, err, x.response)
+				require.ErrorIs(t, err, x.err)
 			}
 		}
 
@@ -52,10 +49,10 @@ func TestRetriedMembershipChangeSucceedsWithoutAnEntry(t *testing.T) {
 
 		// After a demotion, it is the second demotion that would change nothing.
 		require.NoError(t, leader.c.Demote(within(t, 5*time.Second), follower.id, withForce))
-		noop, err := leader.c.ChangeIsNoop(t.Context(), "demote", follower.id)
+		noop, err := leader.c.ChangeIsNoop(t.Context(), "demote", follower.id, withoutForce)
 		require.True(t, noop)
-		require.ErrorContains(t, err, "has no vote")
-		noop, _ = leader.c.ChangeIsNoop(t.Context(), "promote", follower.id)
+		require.NoError(t, err)
+		noop, _ = leader.c.ChangeIsNoop(t.Context(), "promote", follower.id, withoutForce)
 		require.False(t, noop)
 	})
 }
@@ -72,17 +69,34 @@ func TestPromotionIsANoopUntilTheNodeHasCaughtUp(t *testing.T) {
 		time.Sleep(2 * reportFresh)
 
 		for _, n := range otherNodes(nodes, late) {
-			noop, err := n.c.ChangeIsNoop(t.Context(), "promote", late.id)
+			noop, err := n.c.ChangeIsNoop(t.Context(), "promote", late.id, withoutForce)
 			require.True(t, noop, n.id)
-			require.ErrorIs(t, err, ErrRejected)
+			require.ErrorIs(t, err, ErrNotYet)
 			require.ErrorContains(t, err, "needs a fresh report")
 		}
 
 		late.start()
 		wait.Until(t, 15*time.Second, func() bool {
-			noop, _ := leader.c.ChangeIsNoop(t.Context(), "promote", late.id)
+			noop, _ := leader.c.ChangeIsNoop(t.Context(), "promote", late.id, withoutForce)
 			return !noop
 		}, "the promotion would take effect")
 		require.NoError(t, leader.c.Promote(within(t, 5*time.Second), late.id))
+	})
+}
+
+// Other nodes may have elected a new leader and changed the members, and a success that commits nothing would hide that.
+func TestALeaderWithoutAQuorumDoesNotConfirmAChangeAsDone(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startStableCluster(t, 3)
+		require.NoError(t, leader.c.Promote(within(t, time.Second), leader.id))
+
+		for _, n := range otherNodes(nodes, leader) {
+			n.stop()
+		}
+		time.Sleep(time.Millisecond)
+
+		require.True(t, leader.c.IsLeader(), "it hasn't noticed yet")
+		require.Error(t, leader.c.Promote(within(t, time.Second), leader.id))
 	})
 }

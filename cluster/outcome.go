@@ -40,6 +40,7 @@ const (
 	ReasonConnection     Reason = "connection-lost" // sent to the leader, no response
 	ReasonStorage        Reason = "storage"         // the leader's log failed under it
 	ReasonForbidden      Reason = "forbidden"       // the leader rejected the caller's grant
+	ReasonNotMember      Reason = "not-member"      // the leader rejected this node, which has been removed
 	ReasonUnsupported    Reason = "unsupported"     // the leader's version does not know the command; a later one may
 	ReasonInternal       Reason = "internal"
 )
@@ -116,6 +117,8 @@ func classifyCall(err error) *ProposeError {
 		return notCommitted(ReasonOverloaded, err)
 	case errors.Is(call.Err, peer.ErrForbidden):
 		return notCommitted(ReasonForbidden, err)
+	case errors.Is(call.Err, peer.ErrNotMember):
+		return notCommitted(ReasonNotMember, err)
 	case !call.Started && errors.Is(call.Err, peer.ErrFrame):
 		return notCommitted(ReasonTooLarge, err)
 	case !call.Started:

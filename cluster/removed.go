@@ -88,12 +88,12 @@ func (n *network) inOwnConfiguration(name string) bool {
 	return n.hasMember(name) || n.replica.Peers.MemberWithin(name, 0)
 }
 
-func (n *network) wasMember(name string) bool { return slices.Contains(n.everMembers(), name) }
+func (b *base) wasMember(name string) bool { return slices.Contains(b.everMembers(), name) }
 
 // everMembers returns the members that this node has seen, followed by the removed nodes of the replicated state. A name
 // may appear twice.
-func (n *network) everMembers() []string {
-	return append(n.replica.Peers.EverMembers(), n.cfg.RemovedNodes()...)
+func (b *base) everMembers() []string {
+	return append(b.replica.Peers.EverMembers(), b.cfg.RemovedNodes()...)
 }
 
 func (n *network) removedNodes() (names []string) {

@@ -86,7 +86,7 @@ func TestARemovedNodeIsRejected(t *testing.T) {
 
 			_, err = victim.c.net.dialRaft(t.Context(), n.id)
 			require.Error(t, err)
-			require.ErrorIs(t, ask(n), peer.ErrForbidden)
+			require.ErrorIs(t, ask(n), peer.ErrNotMember)
 			_, err = victim.c.net.endpoint.Dial(t.Context(), n.cfg.GossipAddr, peer.Header{Kind: peer.KindGossip, Cluster: n.c.replica.ClusterID(), From: victim.id})
 			require.Error(t, err)
 

@@ -147,9 +147,9 @@ func (c releasingCluster) Call(ctx context.Context, nodeID, method string, body 
 	return c.Cluster.Call(ctx, nodeID, method, body)
 }
 
-func (c releasingCluster) ChangeIsNoop(ctx context.Context, change, id string) (bool, error) {
+func (c releasingCluster) ChangeIsNoop(ctx context.Context, change, id string, force bool) (bool, error) {
 	cores.Leave(ctx)
-	return c.Cluster.ChangeIsNoop(ctx, change, id)
+	return c.Cluster.ChangeIsNoop(ctx, change, id, force)
 }
 
 func (c releasingCluster) AddNonvoter(ctx context.Context, id string) error {

@@ -13,9 +13,9 @@ INSTALL     := tools/servers/install.sh
 race-deps:
 	@command -v gcc >/dev/null || $(APT_INSTALL) gcc libc6-dev
 
-# The commands in the manual need curl and python3. The tests that fail or delay a real fsync need strace.
+# The commands in the manual need curl, jq and python3. The tests that fail or delay a real fsync need strace.
 e2e-deps:
-	@{ command -v curl && command -v python3; } >/dev/null || $(APT_INSTALL) curl python3
+	@{ command -v curl && command -v jq && command -v python3; } >/dev/null || $(APT_INSTALL) curl jq python3
 	@command -v strace >/dev/null || $(APT_INSTALL) strace || echo "could not install strace: its tests will be left out"
 
 systems-deps: e2e-deps connect-deps receiver-deps client-deps plugin-deps console-deps queue-deps tools-deps \

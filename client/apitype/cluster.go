@@ -1,5 +1,7 @@
 package apitype
 
+import "time"
+
 // Cluster is one node's view of the cluster.
 type Cluster struct {
 	ClusterID string `json:"cluster_id"`
@@ -34,6 +36,16 @@ type Cluster struct {
 	Known []Outsider `json:"known"`
 }
 
+// Member returns the member with the given id, if there is one.
+func (c Cluster) Member(id string) (Member, bool) {
+	for _, m := range c.Members {
+		if m.ID == id {
+			return m, true
+		}
+	}
+	return Member{}, false
+}
+
 // StateHash is the hash of the state at Index. Nodes at the same index have the same hash.
 type StateHash struct {
 	Index  uint64            `json:"index"`
@@ -65,6 +77,14 @@ type Member struct {
 	Incarnation     uint64 `json:"incarnation"`
 	PayloadComplete bool   `json:"payload_complete"`
 	Health          string `json:"health"`
+
+	// HistoryFrom is roughly when the oldest event in this member's log was accepted, among those within retention.keep.
+	// It is absent if the member has no such event, or has not reported its status.
+	HistoryFrom time.Time `json:"history_from,omitzero"`
+	// SoleHistoryUntil is present if this member is reachable, and has history that no other reachable member has. It is
+	// roughly when that history expires. Removing the member or erasing its disk before then loses it for search and replay.
+	SoleHistoryUntil time.Time `json:"sole_history_until,omitzero"`
+
 	NodeMeta
 }
 

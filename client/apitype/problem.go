@@ -16,6 +16,7 @@ const (
 	KindConflict        = "conflict"
 	KindHasDeliveries   = "has-deliveries"
 	KindUnknownNode     = "unknown-node"
+	KindNotYet          = "not-yet"
 	KindReusedID        = "reused-id"
 	KindPrecondition    = "precondition-failed"
 	KindUnauthorized    = "unauthorized"

@@ -155,6 +155,9 @@ func (r response) result(node, method string) ([]byte, error) {
 	case statusRejected:
 		e.Remote = true
 		e.Err = fmt.Errorf("%w: %s", ErrForbidden, strings.TrimPrefix(string(r.body), ErrForbidden.Error()+" "))
+	case statusNotMember:
+		e.Remote = true
+		e.Err = fmt.Errorf("%w: %s", ErrNotMember, strings.TrimPrefix(string(r.body), ErrNotMember.Error()+": "))
 	case statusAbandoned:
 		e.Started = true
 		e.Err = errAbandoned

@@ -26,11 +26,12 @@ const (
 	frameResponse = 2
 	maxFrame      = 16 << 20
 
-	statusOK       = 0
-	statusError    = 1 // the handler failed
-	statusBusy     = 2 // not started: too many requests at once
-	statusUnknown  = 3 // not started: no such method
-	statusRejected = 4 // not started: the grant is rejected
+	statusOK        = 0
+	statusError     = 1 // the handler failed
+	statusBusy      = 2 // not started: too many requests at once
+	statusUnknown   = 3 // not started: no such method
+	statusRejected  = 4 // not started: the grant is rejected
+	statusNotMember = 5 // not started: the sender is not a member
 
 	statusAbandoned = 255 // local only: the caller stopped waiting
 

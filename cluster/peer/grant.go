@@ -16,6 +16,10 @@ const maxGrant = 4 << 10
 // ErrForbidden means that the executing node rejected the request. Nothing was done.
 var ErrForbidden = errors.New("forbidden")
 
+// ErrNotMember means that the executing node rejected the node that sent the request. Nothing was done. Unlike
+// ErrForbidden, it says nothing about the user, whose request may succeed through another node.
+var ErrNotMember = errors.New("not a member")
+
 type grantKey struct{}
 
 // WithGrant returns a context whose requests carry the grant, of at most 4 KiB. With nil they are the node's
@@ -43,13 +47,16 @@ type Request struct {
 	Body    []byte // must not be modified or retained
 }
 
-// Admit returns an error that wraps ErrForbidden if admit rejects the request. A nil admit accepts everything.
+// Admit returns an error if admit rejects the request. It wraps ErrNotMember if that of admit does, and ErrForbidden
+// otherwise. A nil admit accepts everything.
 func Admit(admit func(Request) error, req Request, node string) error {
 	if admit == nil {
 		return nil
 	}
-	if err := admit(req); err != nil {
-		return fmt.Errorf("%w on node %s: %w", ErrForbidden, node, err)
+
+	err := admit(req)
+	if err == nil || errors.Is(err, ErrNotMember) {
+		return err
 	}
-	return nil
+	return fmt.Errorf("%w on node %s: %w", ErrForbidden, node, err)
 }

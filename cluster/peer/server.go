@@ -3,6 +3,7 @@ package peer
 import (
 	"bufio"
 	"context"
+	"errors"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -122,7 +123,10 @@ func (s *Server) run(fn Handler, info Request, req request) response {
 	ctx, cancel := context.WithTimeout(s.ctx, min(timeout, MaxTimeout))
 	defer cancel()
 
-	if err := Admit(s.admit, info, s.node); err != nil {
+	switch err := Admit(s.admit, info, s.node); {
+	case errors.Is(err, ErrNotMember):
+		return response{id: req.id, status: statusNotMember, body: []byte(err.Error())}
+	case err != nil:
 		return response{id: req.id, status: statusRejected, body: []byte(err.Error())}
 	}
 

@@ -42,6 +42,7 @@ func TestACallerTakesOnlyARejectionAsProofThatNothingWasDone(t *testing.T) {
 	require.False(t, started(response{status: statusBusy}))
 	require.False(t, started(response{status: statusUnknown}))
 	require.False(t, started(response{status: statusRejected}))
+	require.False(t, started(response{status: statusNotMember}))
 
 	require.True(t, started(response{status: statusError}))
 	require.True(t, started(response{status: statusAbandoned}))

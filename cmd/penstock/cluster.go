@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -66,6 +67,7 @@ func (a *app) clusterStatusCommand() *cobra.Command {
 
 				row(w)
 				membersTable(a.output, s.Members)(w)
+				printHistory(w, s.Members)
 
 				if len(s.Known) == 0 {
 					return
@@ -104,5 +106,18 @@ func printMembers(w io.Writer, members []apitype.Member) {
 			m.Health = "replacing"
 		}
 		row(w, m.ID, humanize.Role(m.Leader, m.Suffrage == "voter"), m.Health, m.HTTP, m.Raft, m.LastIndex, m.AppliedIndex, m.Lag, m.Incarnation, m.Version)
+	}
+}
+
+// printHistory shows where each member's history begins. It prints nothing if no member has any.
+func printHistory(w io.Writer, members []apitype.Member) {
+	if !slices.ContainsFunc(members, func(m apitype.Member) bool { return !m.HistoryFrom.IsZero() }) {
+		return
+	}
+
+	row(w)
+	row(w, "NODE", "HISTORY FROM", "ONLY COPY UNTIL")
+	for _, m := range members {
+		row(w, m.ID, timeText(m.HistoryFrom), timeText(m.SoleHistoryUntil))
 	}
 }

@@ -2,11 +2,8 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"net/http"
-	"slices"
 	"strings"
 	"time"
 
@@ -14,6 +11,8 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
+	"penstock/internal/humanize"
+	"penstock/internal/loop"
 )
 
 // membershipCommand builds a command that changes the membership through any node.
@@ -52,12 +51,12 @@ func (a *app) clusterJoinCommand() *cobra.Command {
 	var voter bool
 	var wait time.Duration
 	c := a.membershipCommand("join NODE", "Add a running node as a nonvoter",
-		`Add a node that is running with this cluster's seeds. It receives the state and the log, but does not vote.
+		`Add a node that is running with the current members as its seeds. It copies the log, but does not vote.
 With --voter, the command waits until the node has caught up and then promotes it, even if it had joined before.
 To bring back a removed node, run this command before you start it, because it exits unless it is a member.`,
 		1, func(ctx context.Context, c *client.Client, ids []string) error {
 			if !voter {
-				return a.addNonvoter(ctx, c, ids[0])
+				return a.repeatChange(ctx, retryTimeout, func() error { return c.SetMember(ctx, ids[0], "nonvoter") })
 			}
 			return a.makeVoter(ctx, c, ids[0], wait)
 		})
@@ -72,7 +71,16 @@ func (a *app) clusterPromoteCommand() *cobra.Command {
 	c := a.membershipCommand("promote NODE", "Make a nonvoter a voter",
 		"Make a nonvoter a voter. This is rejected until the node has caught up with the leader; --wait keeps trying.",
 		1, func(ctx context.Context, c *client.Client, ids []string) error {
-			return a.promote(ctx, c, ids[0], wait)
+			// The API would join the node, which could bring back one that was removed on purpose.
+			_, isMember, err := currentMember(ctx, c, ids[0], wait)
+			if err != nil {
+				return err
+			}
+			if !isMember {
+				return fmt.Errorf("%s is not a member; to add it, run: penstock cluster join %[1]s --voter", humanize.Shell(ids[0]))
+			}
+
+			return a.makeVoter(ctx, c, ids[0], wait)
 		})
 	c.Flags().DurationVar(&wait, "wait", 0, "how long to wait for the node to catch up")
 	return c
@@ -84,28 +92,30 @@ func withMemberFlags(c *cobra.Command, o *client.MemberOptions) *cobra.Command {
 	return c
 }
 
+// withRemovalFlags is withMemberFlags for a command that calls removeMember.
+func (a *app) withRemovalFlags(c *cobra.Command, o *client.MemberOptions) *cobra.Command {
+	c.Flags().BoolVarP(&a.yes, "yes", "y", false, "do not ask before removing the last member with some of the history")
+	return withMemberFlags(c, o)
+}
+
 func (a *app) clusterDemoteCommand() *cobra.Command {
 	var o client.MemberOptions
 	return withMemberFlags(a.membershipCommand("demote NODE", "Make a voter a nonvoter",
 		`Make a voter a nonvoter. A leader transfers its leadership first.
 The change is rejected if it would leave no quorum. It needs --force if it would leave no spare voter.`,
 		1, func(ctx context.Context, c *client.Client, ids []string) error {
-			demote := func() error { return c.DemoteMember(ctx, ids[0], o) }
-			isDemoted := func(s apitype.Cluster) bool {
-				m := memberOf(s, ids[0])
-				return m == nil || m.Suffrage != "voter"
-			}
-			return changeOnce(ctx, c, demote, isDemoted)
+			return a.repeatChange(ctx, retryTimeout, func() error { return c.DemoteMember(ctx, ids[0], o) })
 		}), &o)
 }
 
 func (a *app) clusterRemoveCommand() *cobra.Command {
 	var o client.MemberOptions
-	return withMemberFlags(a.membershipCommand("remove NODE", "Remove a node from the cluster",
+	return a.withRemovalFlags(a.membershipCommand("remove NODE", "Remove a node from the cluster",
 		`Remove a node, whether it is running or not. A leader transfers its leadership first. The node drains and
 exits with code 15. The members reject it until it joins again.
 Without TLS it needs a new id if it has lost its data directory.
 
+If the node is the last live member with some of the history, the command warns you, and on a terminal it asks.
 The change is rejected if it would leave no quorum. It needs --force if it would leave no spare voter.`,
 		1, func(ctx context.Context, c *client.Client, ids []string) error {
 			return a.removeMember(ctx, c, ids[0], o)
@@ -115,7 +125,7 @@ The change is rejected if it would leave no quorum. It needs --force if it would
 func (a *app) clusterReplaceCommand() *cobra.Command {
 	var o client.MemberOptions
 	var wait time.Duration
-	c := withMemberFlags(a.membershipCommand("replace OLD [NEW]", "Replace a member with a new node, or with its new disk",
+	c := a.withRemovalFlags(a.membershipCommand("replace OLD [NEW]", "Replace a member with a new node, or with its new disk",
 		`Add NEW, wait until it has caught up, promote it, and remove OLD. OLD may be down.
 If the command is interrupted, run it again to continue.
 
@@ -125,19 +135,7 @@ has caught up, instead of after cluster.replace_lost. This needs TLS between all
 			if len(ids) == 1 {
 				return a.replaceDisk(ctx, c, ids[0], o.Reason, wait)
 			}
-
-			if err := a.makeVoter(ctx, c, ids[1], wait); err != nil {
-				return err
-			}
-
-			s, err := c.Cluster(ctx)
-			if err != nil {
-				return err
-			}
-			if memberOf(s, ids[0]) == nil {
-				return nil // An earlier run has removed it.
-			}
-			return a.removeMember(ctx, c, ids[0], o)
+			return a.replaceMachine(ctx, c, ids[0], ids[1], o, wait)
 		}), &o)
 
 	c.Args = args(cobra.RangeArgs(1, 2))
@@ -145,21 +143,69 @@ has caught up, instead of after cluster.replace_lost. This needs TLS between all
 	return c
 }
 
-func memberOf(s apitype.Cluster, id string) *apitype.Member {
-	for _, m := range s.Members {
-		if m.ID == id {
-			return &m
+// replaceMachine makes newID a voter, and then removes oldID.
+func (a *app) replaceMachine(ctx context.Context, c *client.Client, oldID, newID string, o client.MemberOptions, wait time.Duration) error {
+	if oldID == newID {
+		return usageError{fmt.Errorf("OLD and NEW are both %s; give the new node another id, or leave out NEW if only the disk is new", oldID)}
+	}
+
+	_, isMember, err := currentMember(ctx, c, oldID, retryTimeout)
+	if err != nil {
+		return err
+	}
+
+	// Catch a mistyped name before anything changes. Removing a non-member has no effect, and fails unless it once was one.
+	if !isMember {
+		remove := func() error { return c.RemoveMember(ctx, oldID, client.MemberOptions{Reason: o.Reason}) }
+		if err := a.repeatChange(ctx, retryTimeout, remove); err != nil {
+			return err
 		}
 	}
-	return nil
+
+	if err := a.makeVoter(ctx, c, newID, wait); err != nil {
+		return err
+	}
+	return a.removeMember(ctx, c, oldID, o)
 }
 
-func (a *app) removeMember(ctx context.Context, c *client.Client, id string, o client.MemberOptions) error {
-	a.warnAboutFiles(ctx, c, id)
+// currentMember looks up a member at a node that is up to date. It waits for a leader for wait, or at least retryTimeout.
+func currentMember(ctx context.Context, c *client.Client, id string, wait time.Duration) (m apitype.Member, isMember bool, err error) {
+	var view apitype.Cluster
+	err = client.Retry{For: max(wait, retryTimeout)}.Do(ctx, func() (err error) {
+		// Any node responds with its own view, even one that has not joined. A linearizable read first moves the client
+		// on to a member, and lets that member catch up.
+		if _, err := c.LatestChannels(ctx); err != nil {
+			return err
+		}
+		view, err = c.Cluster(ctx)
+		return err
+	})
 
-	remove := func() error { return c.RemoveMember(ctx, id, o) }
-	isRemoved := func(s apitype.Cluster) bool { return memberOf(s, id) == nil }
-	if err := changeOnce(ctx, c, remove, isRemoved); err != nil {
+	m, isMember = view.Member(id)
+	return m, isMember, err
+}
+
+// makeVoter joins a node unless it is a member, and promotes it once it has caught up.
+func (a *app) makeVoter(ctx context.Context, c *client.Client, id string, wait time.Duration) error {
+	return a.repeatChange(ctx, wait, func() error { return c.SetMember(ctx, id, "voter") })
+}
+
+// removeMember removes a node, after it has warned of what only that node may have.
+func (a *app) removeMember(ctx context.Context, c *client.Client, id string, o client.MemberOptions) error {
+	m, _, err := currentMember(ctx, c, id, retryTimeout)
+	if err != nil {
+		return err
+	}
+
+	a.warnAboutFiles(ctx, c, id)
+	if warning := humanize.SoleHistory(m); warning != "" {
+		fmt.Fprintf(a.stderr, "warning: %s\n", sanitize(warning))
+		if !a.yes && a.canAsk() && !a.askToContinue() {
+			return fmt.Errorf("%s was not removed; to keep it without a vote, run: penstock cluster demote %[1]s", id)
+		}
+	}
+
+	if err := a.repeatChange(ctx, retryTimeout, func() error { return c.RemoveMember(ctx, id, o) }); err != nil {
 		return err
 	}
 
@@ -168,138 +214,47 @@ func (a *app) removeMember(ctx context.Context, c *client.Client, id string, o c
 	return nil
 }
 
-// changeOnce makes a membership change that is not idempotent, so it retries only while it is certain that the change was
-// not made. After an unknown outcome, it instead polls the cluster until isDone reports true. Each of the two phases is
-// limited to retryTimeout.
-func changeOnce(ctx context.Context, c *client.Client, change func() error, isDone func(apitype.Cluster) bool) error {
-	deadline := time.Now().Add(retryTimeout)
-	var unknownErr error
+// repeatChange repeats a join, promotion, demotion or removal until it is done or refused. It keeps trying for wait while
+// the cluster asks it to. An unknown node may be a typo, and so may an address that doesn't respond, so those get only
+// retryTimeout, as does an unknown outcome.
+func (a *app) repeatChange(ctx context.Context, wait time.Duration, change func() error) error {
+	began := time.Now()
+	lastToldToWait := began
+	mayBeCommitted := false
+	lastReason := ""
+
 	for {
-		if unknownErr == nil {
-			err := change()
-			switch {
-			case client.Unknown(err):
-				unknownErr = err
-				deadline = time.Now().Add(retryTimeout)
-			case err == nil || !client.Retryable(err) || time.Now().After(deadline):
-				return err
+		err := change()
+		if !client.Retryable(err) {
+			return err
+		}
+
+		p, responded := client.AsProblem(err)
+		deadline := lastToldToWait.Add(retryTimeout)
+		switch {
+		case client.Unknown(err):
+			mayBeCommitted = true
+		case responded && p.Kind() != apitype.KindUnknownNode:
+			lastToldToWait = time.Now()
+			deadline = began.Add(wait)
+		}
+
+		if !time.Now().Before(deadline) || !loop.Sleep(ctx, changeInterval) {
+			if mayBeCommitted && !client.Unknown(err) {
+				return &client.UnknownError{Err: err}
 			}
-		} else if s, err := c.Cluster(ctx); err == nil && s.Leader != "" && isDone(s) {
-			return nil
-		} else if time.Now().After(deadline) {
-			return unknownErr
+			return err
 		}
 
-		select {
-		case <-ctx.Done():
-			return errors.Join(unknownErr, ctx.Err())
-		case <-time.After(300 * time.Millisecond):
+		if responded && p.Detail != lastReason {
+			lastReason = p.Detail
+			a.notef("waiting: %s", strings.TrimPrefix(lastReason, "rejected: "))
 		}
 	}
 }
 
-// makeVoter joins a node unless it is a member, and promotes it once it has caught up.
-func (a *app) makeVoter(ctx context.Context, c *client.Client, id string, wait time.Duration) error {
-	s, err := c.Cluster(ctx)
-	if err != nil {
-		return err
-	}
-
-	m := memberOf(s, id)
-	if m == nil {
-		if err := a.addNonvoter(ctx, c, id); err != nil {
-			return err
-		}
-		a.notef("%s joined as a nonvoter and is catching up", id)
-	} else if m.Suffrage == "voter" {
-		return nil
-	}
-	return a.promote(ctx, c, id, wait)
-}
-
-// addNonvoter adds a nonvoter. It waits for a node that has just started and is not known to the cluster yet.
-func (a *app) addNonvoter(ctx context.Context, c *client.Client, id string) error {
-	join := func() error { return c.SetMember(ctx, id, "nonvoter") }
-	isMember := func(s apitype.Cluster) bool { return memberOf(s, id) != nil }
-
-	deadline := time.Now().Add(retryTimeout)
-	announced := false
-	for {
-		err := changeOnce(ctx, c, join, isMember)
-		if err == nil || client.Unknown(err) {
-			return err
-		}
-
-		var p *client.Problem
-		undiscovered := errors.As(err, &p) && p.Kind() == apitype.KindUnknownNode
-		if !undiscovered || time.Now().After(deadline) {
-			return err
-		}
-
-		if !announced {
-			announced = true
-			a.notef("waiting for the cluster to discover %s", id)
-		}
-
-		if !awaitDiscovery(ctx, c, id) {
-			return err
-		}
-	}
-}
-
-// awaitDiscovery waits a while for the cluster to discover a node, and reports whether another join is worth
-// trying. It polls the status, because every rejected join would add a record to the audit trail.
-func awaitDiscovery(ctx context.Context, c *client.Client, id string) bool {
-	for until := time.Now().Add(5 * time.Second); time.Now().Before(until); {
-		select {
-		case <-time.After(200 * time.Millisecond):
-		case <-ctx.Done():
-			return false
-		}
-
-		s, err := c.Cluster(ctx)
-		if err == nil && slices.ContainsFunc(s.Known, func(o apitype.Outsider) bool { return o.ID == id }) {
-			return true
-		}
-	}
-	return true
-}
-
-// promote retries until the node has caught up or wait is over.
-func (a *app) promote(ctx context.Context, c *client.Client, id string, wait time.Duration) error {
-	deadline := time.Now().Add(wait)
-	var lastDetail string
-	for {
-		err := c.SetMember(ctx, id, "voter")
-		if err == nil {
-			return nil
-		}
-
-		var p *client.Problem
-		retryable := errors.As(err, &p) && (p.Status == http.StatusConflict || client.Retryable(err))
-		if !retryable || time.Now().After(deadline) {
-			return err
-		}
-
-		// An earlier request may have succeeded even though its response was lost.
-		if s, err := c.Cluster(ctx); err == nil {
-			if m := memberOf(s, id); m != nil && m.Suffrage == "voter" {
-				return nil
-			}
-		}
-
-		if p.Detail != lastDetail {
-			lastDetail = p.Detail
-			a.notef("waiting: %s", strings.TrimPrefix(lastDetail, "rejected: "))
-		}
-
-		select {
-		case <-time.After(time.Second):
-		case <-ctx.Done():
-			return fmt.Errorf("%w (last: %w)", ctx.Err(), err)
-		}
-	}
-}
+// changeInterval is the pause between the attempts of repeatChange.
+const changeInterval = 500 * time.Millisecond
 
 func (a *app) clusterTransferCommand() *cobra.Command {
 	return &cobra.Command{

@@ -1,108 +1,122 @@
 package main
 
 import (
-	"context"
-	"fmt"
 	"io"
-	"net/http"
-	"net/http/httptest"
-	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"penstock/client"
+	"penstock/client/apitype"
 )
 
-// members is a fake node. It responds to the first membership change with an unknown outcome, and rejects a second. It
-// applies the change after the first poll of its members, if at all.
-type members struct {
-	asked   atomic.Int64
-	present atomic.Bool
-	pending atomic.Bool // the change has been accepted, but is not visible yet
-	makes   bool
-}
-
-func (m *members) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if r.Method == http.MethodGet {
-		list := `{"id":"n1","suffrage":"voter"}`
-		if m.present.Load() {
-			list += `,{"id":"n4","suffrage":"nonvoter"}`
-		}
-		fmt.Fprintf(w, `{"leader":"n1","members":[%s]}`, list)
-		if m.pending.Swap(false) {
-			m.present.Store(!m.present.Load())
-		}
-		return
+func TestAChangeOfMembersIsRepeatedForAsLongAsItsObstacleDeserves(t *testing.T) {
+	problem := func(status int, kind string) error {
+		return &client.Problem{Problem: apitype.Problem{Status: status, Type: apitype.ProblemPrefix + kind}}
 	}
-	status, kind, committed := 504, "unknown-outcome", "unknown"
-	if m.asked.Add(1) > 1 {
-		status, kind, committed = 409, "conflict", "no"
-	} else if m.makes {
-		m.pending.Store(true)
-	}
-	w.Header().Set("Content-Type", "application/problem+json")
-	w.WriteHeader(status)
-	fmt.Fprintf(w, `{"type":"urn:penstock:problem:%s","title":"t","status":%d,"detail":"d","committed":%q}`, kind, status, committed)
-}
+	notYet, undiscovered := problem(503, apitype.KindNotYet), problem(503, apitype.KindUnknownNode)
+	lost := &client.UnknownError{Err: io.EOF}
+	const wait = 10 * time.Minute
 
-// After an unknown outcome the command polls the members. A retry would be rejected, and would not reveal the first
-// outcome.
-func TestMembershipChangeWithUnknownOutcomeIsPolledNotRetried(t *testing.T) {
-	for _, c := range []struct {
-		name    string
-		present bool
-		change  func(a *app, c *client.Client) error
+	for name, c := range map[string]struct {
+		responses []error // the last one is repeated
+		took      time.Duration
+		exit      int
 	}{
-		{"join", false, func(a *app, c *client.Client) error { return a.addNonvoter(context.Background(), c, "n4") }},
-		{"remove", true, func(_ *app, c *client.Client) error {
-			return (&app{stderr: io.Discard}).removeMember(context.Background(), c, "n4", client.MemberOptions{})
-		}},
+		"done in the end":      {[]error{undiscovered, notYet, lost, nil}, 3 * changeInterval, exitOK},
+		"refused":              {[]error{problem(409, apitype.KindConflict)}, 0, exitFailed},
+		"never catches up":     {[]error{notYet}, wait, exitFailed},
+		"never discovered":     {[]error{undiscovered}, retryTimeout, exitFailed},
+		"never responds":       {[]error{lost}, retryTimeout, exitUnknown},
+		"lost, then no leader": {[]error{lost, problem(503, apitype.KindNoLeader)}, wait, exitUnknown},
 	} {
-		for _, makes := range []bool{true, false} {
-			t.Run(fmt.Sprint(c.name, " is made: ", makes), func(t *testing.T) {
-				if !makes { // only these cases wait until the command gives up
-					shorten(t, &retryTimeout, 100*time.Millisecond)
-				}
-				m := &members{makes: makes}
-				m.present.Store(c.present)
-				n := httptest.NewServer(m)
-				defer n.Close()
-				cl, err := client.New(client.Config{Addresses: []string{n.URL, n.URL}})
-				require.NoError(t, err)
-				defer cl.Close()
-				err = c.change(&app{}, cl)
-				if makes {
-					require.NoError(t, err)
-				} else {
-					require.True(t, client.Unknown(err), "%v", err)
-				}
+		synctest.Test(t, func(t *testing.T) {
+			began, attempts := time.Now(), 0
+			err := (&app{stderr: io.Discard}).repeatChange(t.Context(), wait, func() error {
+				attempts++
+				return c.responses[min(attempts, len(c.responses))-1]
 			})
-		}
+
+			require.Equal(t, c.exit, exitCode(err), name)
+			require.Equal(t, c.took, time.Since(began), name)
+		})
 	}
 }
 
-// The command waits for a node that has just started. Its polls must not each cause a rejection and an audit record.
-func TestJoinAsksAgainWhenTheClusterKnowsTheNode(t *testing.T) {
-	var asked, looked atomic.Int64
-	n := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch known := looked.Load() >= 5; {
-		case r.Method == http.MethodGet && known:
-			fmt.Fprint(w, `{"leader":"n1","members":[{"id":"n1"}],"known":[{"id":"n4"}]}`)
-		case r.Method == http.MethodGet:
-			looked.Add(1)
-			fmt.Fprint(w, `{"leader":"n1","members":[{"id":"n1"}],"known":[]}`)
-		case asked.Add(1) == 1 || !known:
-			w.Header().Set("Content-Type", "application/problem+json")
-			w.WriteHeader(http.StatusConflict)
-			fmt.Fprint(w, `{"type":"urn:penstock:problem:unknown-node","status":409,"detail":"any words","committed":"no"}`)
-		}
-	}))
-	defer n.Close()
-	cl, err := client.New(client.Config{Addresses: []string{n.URL}})
-	require.NoError(t, err)
-	defer cl.Close()
-	require.NoError(t, (&app{stderr: io.Discard}).addNonvoter(t.Context(), cl, "n4"))
-	require.EqualValues(t, 2, asked.Load())
+// withMembers returns a node whose members are n1, and n2 with the only copy of some history. n0 is a former member.
+func withMembers(t *testing.T) *fake {
+	return newFake(t, map[string]string{
+		"GET /v1/channels": `{}`,
+		"GET /v1/cluster": `{"leader":"n1","members":[{"id":"n1","history_from":"2030-01-02T09:00:00Z"},
+			{"id":"n2","history_from":"2030-01-01T09:00:00Z","sole_history_until":"2030-01-05T09:00:00Z"}]}`,
+		"POST /v1/cluster/members":      `{}`,
+		"DELETE /v1/cluster/members/n0": `{}`,
+		"DELETE /v1/cluster/members/n1": `{}`,
+		"DELETE /v1/cluster/members/n2": `{}`,
+	})
+}
+
+func TestPromoteRefusesANonMemberAndNamesTheJoin(t *testing.T) {
+	f := withMembers(t)
+
+	code, _, errs := cli(t, f, "", "cluster", "promote", "n0")
+	require.Equal(t, exitFailed, code)
+	require.Contains(t, errs, "penstock cluster join n0 --voter")
+	require.Empty(t, f.changes())
+}
+
+func TestReplaceChecksItsNamesBeforeItAddsANode(t *testing.T) {
+	f := withMembers(t)
+
+	code, _, _ := cli(t, f, "", "cluster", "replace", "n1", "n1")
+	require.Equal(t, exitUsage, code)
+	require.Empty(t, f.changes())
+
+	code, _, _ = cli(t, f, "", "cluster", "replace", "typo", "n4")
+	require.Equal(t, exitFailed, code)
+	require.Equal(t, []string{"DELETE /v1/cluster/members/typo"}, f.changes())
+
+	code, _, errs := cli(t, f, "", "cluster", "replace", "n0", "n1")
+	require.Equal(t, exitOK, code, "a finished replacement can be run again: %s", errs)
+}
+
+func TestRemovalWarnsOfTheLastMemberWithSomeHistoryAndAsksOnlyOnATerminal(t *testing.T) {
+	const warning, removal = "keep n2 as a non-voter until 2030-01-05T09:00:00Z", "DELETE /v1/cluster/members/n2"
+
+	for _, args := range [][]string{{"cluster", "remove", "n2"}, {"cluster", "replace", "n2", "n4"}} {
+		f := withMembers(t)
+		code, _, errs := onScreen(t.Context(), f, "n\n", nil, args...)
+		require.Equal(t, exitFailed, code)
+		require.Contains(t, errs, warning)
+		require.NotContains(t, f.changes(), removal)
+
+		onScreen(t.Context(), f, "y\n", nil, args...)
+		require.Contains(t, f.changes(), removal)
+
+		f = withMembers(t)
+		code, _, errs = cli(t, f, "", args...)
+		require.Equal(t, exitOK, code)
+		require.Contains(t, errs, warning)
+		require.Contains(t, f.changes(), removal)
+	}
+
+	code, _, errs := onScreen(t.Context(), withMembers(t), "", nil, "cluster", "remove", "n1")
+	require.Equal(t, exitOK, code)
+	require.NotContains(t, errs, "history")
+}
+
+func TestClusterStatusShowsWhereEachMembersHistoryBegins(t *testing.T) {
+	code, out, _ := cli(t, withMembers(t), "", "cluster", "status")
+	require.Equal(t, exitOK, code)
+	require.Regexp(t, `n1 +2030-01-02T09:00:00Z.*\nn2 +2030-01-01T09:00:00Z.* 2030-01-05T09:00:00Z`, out)
+}
+
+func TestAnUnnamedTransferIsNotRepeatedAfterAnUnknownOutcome(t *testing.T) {
+	f := newFake(t, map[string]string{"POST /v1/cluster/transfer": "504 unknown-outcome"})
+
+	code, _, _ := cli(t, f, "", "cluster", "transfer")
+	require.Equal(t, exitUnknown, code)
+	require.Len(t, f.changes(), 1)
 }

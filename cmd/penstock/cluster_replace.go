@@ -27,10 +27,10 @@ func (a *app) replaceDisk(ctx context.Context, c *client.Client, id, reason stri
 		}
 
 		state := id + " has not returned with a new data directory; that needs TLS between all nodes, and a leader"
-		switch m := memberOf(s, id); {
-		case m == nil && len(s.Members) > 0:
+		switch m, isMember := s.Member(id); {
+		case !isMember && len(s.Members) > 0:
 			return fmt.Errorf("%s is not a member", id)
-		case m == nil:
+		case !isMember:
 		case m.Replacement == "" && !nextRequest.IsZero():
 			return nil
 		case m.Replacement == "" && m.Reachable && time.Since(start) > retryTimeout:

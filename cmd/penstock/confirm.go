@@ -33,16 +33,24 @@ func (a *app) confirm(ctx context.Context, c *client.Client, action string, deta
 	if a.yes {
 		return nil
 	}
-	if !isTerminal(a.stdin) || !isTerminal(a.stderr) {
+	if !a.canAsk() {
 		return usageError{errors.New("nothing was changed; without a terminal, confirm with --yes")}
 	}
-
-	fmt.Fprint(a.stderr, "Continue? [y/N] ")
-	answer, _ := bufio.NewReader(io.LimitReader(a.stdin, 100)).ReadString('\n') // The end of the input means no.
-	if answer = strings.ToLower(strings.TrimSpace(answer)); answer != "y" && answer != "yes" {
+	if !a.askToContinue() {
 		return errors.New("nothing was changed")
 	}
 	return nil
+}
+
+// canAsk reports whether a person can see a question and answer it.
+func (a *app) canAsk() bool { return isTerminal(a.stdin) && isTerminal(a.stderr) }
+
+// askToContinue reports whether the operator answers yes. The end of the input means no.
+func (a *app) askToContinue() bool {
+	fmt.Fprint(a.stderr, "Continue? [y/N] ")
+	answer, _ := bufio.NewReader(io.LimitReader(a.stdin, 100)).ReadString('\n')
+	answer = strings.ToLower(strings.TrimSpace(answer))
+	return answer == "y" || answer == "yes"
 }
 
 // confirmCounts is confirm for an action on events. counts holds their number by CHANNEL/EMITTER.

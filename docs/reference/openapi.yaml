@@ -2388,7 +2388,7 @@ paths:
           $ref: '#/components/responses/GatewayTimeout'
       security:
         - token: []
-      summary: Add a member, or give it a vote
+      summary: Add a member, with or without a vote
       tags:
         - cluster
   /v1/cluster/members/{id}:
@@ -7693,6 +7693,10 @@ components:
           type: integer
         health:
           type: string
+        history_from:
+          description: HistoryFrom is roughly when the oldest event in this member's log was accepted, among those within retention.keep. It is absent if the member has no such event, or has not reported its status.
+          format: date-time
+          type: string
         http:
           type: string
         id:
@@ -7720,6 +7724,10 @@ components:
           type: boolean
         replacement:
           description: the new voter id of a node that lost its disk
+          type: string
+        sole_history_until:
+          description: SoleHistoryUntil is present if this member is reachable, and has history that no other reachable member has. It is roughly when that history expires. Removing the member or erasing its disk before then loses it for search and replay.
+          format: date-time
           type: string
         suffrage:
           type: string

@@ -3,14 +3,12 @@
 package runner
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"net/url"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -39,15 +37,9 @@ func (r *run) nemesisEnv() *nemesis.Env {
 		ProgressTimeout: r.scaled(progressTimeout),
 
 		Join: func(ctx context.Context, id string) error {
-			for _, suffrage := range []string{"nonvoter", "voter"} { // a vote comes only once it has caught up
-				err := poll(ctx, func(ctx context.Context) error {
-					return r.member(ctx, http.MethodPost, "/v1/cluster/members", fmt.Sprintf(`{"id":%q,"suffrage":%q}`, id, suffrage))
-				})
-				if err != nil {
-					return fmt.Errorf("as %s: %w", suffrage, err)
-				}
-			}
-			return nil
+			return poll(ctx, func(ctx context.Context) error {
+				return r.member(ctx, http.MethodPost, "/v1/cluster/members", fmt.Sprintf(`{"id":%q,"suffrage":"voter"}`, id))
+			})
 		},
 		Snapshot: func(ctx context.Context, host string) error {
 			for _, c := range r.admin {
@@ -141,19 +133,6 @@ func (r *run) owner(ctx context.Context, emitter, not string) (string, error) {
 	return "", err
 }
 
-// alreadyApplied reports whether a rejection means that the change was already made, by an earlier try whose response was lost.
-func alreadyApplied(method string, a client.Response) bool {
-	if a.Status != http.StatusConflict {
-		return false
-	}
-
-	already := []string{"is a voter already", "is a member already", "leads already", "has no vote"}
-	if method == http.MethodDelete {
-		already = []string{"is not a member"}
-	}
-	return slices.ContainsFunc(already, func(s string) bool { return bytes.Contains(a.Body, []byte(s)) })
-}
-
 // member sends a membership request to each node in turn, until one accepts it.
 func (r *run) member(ctx context.Context, method, path, body string) error {
 	var errs []error
@@ -162,7 +141,7 @@ func (r *run) member(ctx context.Context, method, path, body string) error {
 		a := c.Do(bounded, method, path, nil, "application/json", []byte(body))
 		cancel()
 
-		if a.Outcome == client.Done || alreadyApplied(method, a) {
+		if a.Outcome == client.Done {
 			return nil
 		}
 		errs = append(errs, errors.New(c.Node+": "+a.Error()))

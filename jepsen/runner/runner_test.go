@@ -5,7 +5,6 @@ package runner
 import (
 	"bytes"
 	"fmt"
-	"net/http"
 	"os"
 	"path/filepath"
 	"testing"
@@ -14,7 +13,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/jepsen/check"
-	"penstock/jepsen/client"
 	"penstock/jepsen/destination"
 	"penstock/jepsen/history"
 	"penstock/jepsen/nemesis"
@@ -133,17 +131,6 @@ func TestOptionsNameEverythingThatIsWrong(t *testing.T) {
 	for _, part := range []string{`workload is named "x"`, "fat", "9 nodes", "1s", "/nowhere"} {
 		require.ErrorContains(t, err, part)
 	}
-}
-
-func TestRetryRecognizesAnAppliedMembershipChange(t *testing.T) {
-	rejected := func(detail string) client.Response {
-		return client.Response{Outcome: client.NotDone, Status: http.StatusConflict, Body: []byte(`{"detail":"rejected: ` + detail + `"}`)}
-	}
-	require.True(t, alreadyApplied(http.MethodPost, rejected("n2r2 is a voter already")))
-	require.True(t, alreadyApplied(http.MethodPost, rejected("n4 is a member already")))
-	require.True(t, alreadyApplied(http.MethodDelete, rejected("n2 is not a member")))
-	require.False(t, alreadyApplied(http.MethodPost, rejected("n9 is not a member")), "it cannot be promoted")
-	require.False(t, alreadyApplied(http.MethodPost, rejected("n4 has not caught up")))
 }
 
 func TestARunWhoseHistoryWasCutShortProvesNothing(t *testing.T) {

@@ -144,7 +144,7 @@ func removeMember(a *action) {
 
 func demoteMember(a *action) {
 	h := a.hosts[0]
-	demoted := a.until("the cluster is healthy before", a.healthy) && a.changeMember(h.nodeID(), "nonvoter", func(ctx context.Context, _ string) error {
+	demoted := a.until("the cluster is healthy before", a.healthy) && a.changeMember(h.nodeID(), "nonvoter", func(ctx context.Context) error {
 		return a.post(ctx, "/v1/cluster/members/"+h.nodeID()+"/demote", apitype.DemoteRequest{Force: true, Reason: a.reason()}, nil)
 	})
 	if demoted {
@@ -161,21 +161,20 @@ func demoteMember(a *action) {
 }
 
 func (a *action) join(h *host) bool {
-	return a.changeMember(h.nodeID(), "voter", func(ctx context.Context, now string) error {
-		next := map[string]string{"": "nonvoter", "nonvoter": "voter"}[now]
-		return a.post(ctx, "/v1/cluster/members", apitype.MemberRequest{ID: h.nodeID(), Suffrage: next}, nil)
+	return a.changeMember(h.nodeID(), "voter", func(ctx context.Context) error {
+		return a.post(ctx, "/v1/cluster/members", apitype.MemberRequest{ID: h.nodeID(), Suffrage: "voter"}, nil)
 	})
 }
 
 func (a *action) remove(id string) bool {
-	return a.changeMember(id, "", func(ctx context.Context, _ string) error {
+	return a.changeMember(id, "", func(ctx context.Context) error {
 		return errorOf(a.anyClient().Do(ctx, http.MethodDelete, "/v1/cluster/members/"+id, url.Values{"force": {"1"}, "reason": {a.reason()}}, "", nil))
 	})
 }
 
 // changeMember calls change until a leader that holds its lease reports the wanted suffrage for the node, where "" means
 // that it is not a member. It returns false after a timeout.
-func (a *action) changeMember(id, want string, change func(ctx context.Context, now string) error) bool {
+func (a *action) changeMember(id, want string, change func(ctx context.Context) error) bool {
 	return a.until(fmt.Sprintf("%s becomes %q", id, want), func(ctx context.Context) error {
 		status, err := a.leaderStatus(ctx)
 		if err != nil {
@@ -193,7 +192,7 @@ func (a *action) changeMember(id, want string, change func(ctx context.Context, 
 		if now == want {
 			return errors.New("the change may not be committed yet")
 		}
-		return errors.Join(fmt.Errorf("it is %q", now), change(ctx, now))
+		return errors.Join(fmt.Errorf("it is %q", now), change(ctx))
 	})
 }
 

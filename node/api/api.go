@@ -70,7 +70,7 @@ type Cluster interface {
 	TransferTo(ctx context.Context, id string) error
 	TakeSnapshot() error
 	// ChangeIsNoop reports whether a membership change would have no effect, and returns its result in that case.
-	ChangeIsNoop(ctx context.Context, change, id string) (bool, error)
+	ChangeIsNoop(ctx context.Context, change, id string, force bool) (bool, error)
 }
 
 // Auditor records operators' actions. See audit.Trail.

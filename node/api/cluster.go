@@ -2,6 +2,7 @@ package api
 
 import (
 	"net/http"
+	"time"
 
 	"penstock/client/apitype"
 	"penstock/cluster"
@@ -51,8 +52,11 @@ func (a clusterAPI) clusterStatus(r *http.Request) (apitype.Cluster, *problem) {
 		out.Hashes = append(out.Hashes, apitype.RingHash{K: h.K, Index: h.Index, Hash: h.Hash})
 	}
 
-	for _, m := range a.deps.Cluster.Members() {
-		out.Members = append(out.Members, memberOf(m, last))
+	members := a.deps.Cluster.Members()
+	for _, m := range members {
+		member := memberOf(m, last)
+		member.HistoryFrom, member.SoleHistoryUntil = a.historyOf(m, members)
+		out.Members = append(out.Members, member)
 	}
 	for _, o := range a.deps.Cluster.Outsiders() {
 		out.Known = append(out.Known, apitype.Outsider{
@@ -88,6 +92,34 @@ func memberOf(m cluster.Member, last uint64) apitype.Member {
 		out.Lag = last - m.LastIndex
 	}
 	return out
+}
+
+// historyOf returns when a member's history begins, and until when it is the only live member with a part of it. Each
+// time is zero if there is no such history.
+func (a clusterAPI) historyOf(m cluster.Member, members []cluster.Member) (from, soleUntil time.Time) {
+	// A new node reports a base of 0 until it has received something, as if it had the whole log.
+	if m.Applied == 0 {
+		return time.Time{}, time.Time{}
+	}
+
+	now, cal := a.deps.Cluster.Now().UnixNano(), a.deps.Machine.Calendar()
+	if own := a.deps.Machine.HistoryIn(m.BaseIndex+1, m.LastIndex, now); own.Oldest != 0 {
+		from = cal.Time(own.Oldest).Truncate(time.Second)
+	}
+
+	// An unreachable member doesn't count as another holder, because it may never return.
+	lastSoleEntry := m.LastIndex
+	for _, other := range members {
+		hasCopy := other.Applied > 0 && other.PayloadComplete
+		if other.ID != m.ID && other.Reachable && hasCopy {
+			lastSoleEntry = min(lastSoleEntry, other.BaseIndex)
+		}
+	}
+
+	if sole := a.deps.Machine.HistoryIn(m.BaseIndex+1, lastSoleEntry, now); m.Reachable && sole.Expires != 0 {
+		soleUntil = cal.Time(sole.Expires).Truncate(time.Second).Add(time.Second)
+	}
+	return from, soleUntil
 }
 
 // snapshot takes a snapshot on this node.

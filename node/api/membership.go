@@ -14,18 +14,38 @@ import (
 	"penstock/node/audit"
 )
 
-// addMember adds a known node as a non-voter, or promotes a non-voter that has every needed payload.
+// addMember makes a node a non-voter or a voter. The cluster doesn't remember that a vote was asked for, so the caller
+// repeats the request until the node has caught up.
 func (a clusterAPI) addMember(r *http.Request, in body[apitype.MemberRequest]) (apitype.MemberChanged, *problem) {
 	req, prob := in.decode()
 	if prob != nil {
 		return apitype.MemberChanged{}, prob
 	}
 
+	join := func(ctx context.Context) error { return a.deps.Cluster.AddNonvoter(ctx, req.ID) }
+	promote := func(ctx context.Context) error { return a.deps.Cluster.Promote(ctx, req.ID) }
+
 	switch req.Suffrage {
 	case "", "nonvoter":
-		return a.changeMembers(r, "cluster.join", req, func(ctx context.Context) error { return a.deps.Cluster.AddNonvoter(ctx, req.ID) })
+		return a.changeMembers(r, "cluster.join", req, join)
 	case "voter":
-		return a.changeMembers(r, "cluster.promote", req, func(ctx context.Context) error { return a.deps.Cluster.Promote(ctx, req.ID) })
+		changed, prob := a.changeMembers(r, "cluster.promote", req, promote)
+		if prob == nil || prob.Status != http.StatusNotFound {
+			return changed, prob
+		}
+
+		// A join is also refused if a concurrent request has just made the node a voter. So its problem counts only if
+		// the node still isn't a member.
+		_, joinProblem := a.changeMembers(r, "cluster.join", req, join)
+		if joinProblem != nil && joinProblem.Status != http.StatusConflict {
+			return changed, joinProblem
+		}
+
+		changed, prob = a.changeMembers(r, "cluster.promote", req, promote)
+		if prob != nil && joinProblem != nil {
+			return changed, joinProblem
+		}
+		return changed, prob
 	default:
 		return apitype.MemberChanged{}, badRequest(fmt.Sprintf("suffrage %.32q: want nonvoter or voter", req.Suffrage)).notCommitted()
 	}
@@ -50,7 +70,15 @@ func (a clusterAPI) replaceMember(r *http.Request, in body[apitype.ReasonRequest
 	}
 
 	req := apitype.MemberRequest{ID: r.PathValue("id"), Reason: given.Reason}
-	return a.changeMembers(r, "cluster.replace", req, func(ctx context.Context) error { return a.deps.Cluster.Replace(ctx, req.ID) })
+	if prob := checkMemberRequest(req); prob != nil {
+		return apitype.MemberChanged{}, prob
+	}
+
+	err := a.clusterAction(r, "cluster.replace", req, func(ctx context.Context) error { return a.deps.Cluster.Replace(ctx, req.ID) })
+	if err != nil {
+		return apitype.MemberChanged{}, a.memberProblem(err, "members not changed")
+	}
+	return apitype.MemberChanged{ID: req.ID, Status: "ok"}, nil
 }
 
 func (a clusterAPI) removeMember(r *http.Request) (apitype.MemberChanged, *problem) {
@@ -59,20 +87,41 @@ func (a clusterAPI) removeMember(r *http.Request) (apitype.MemberChanged, *probl
 	return a.changeMembers(r, "cluster.remove", req, func(ctx context.Context) error { return a.deps.Cluster.Remove(ctx, req.ID, req.Force) })
 }
 
+// changeMembers makes a change that is safe to repeat: a join, promotion, demotion or removal. Its status tells the caller
+// whether repeating can help. Transfers and replacements of a disk don't come here, and get 409 for every refusal.
 func (a clusterAPI) changeMembers(
 	r *http.Request, action string, req apitype.MemberRequest, do func(context.Context) error,
 ) (apitype.MemberChanged, *problem) {
-	switch {
-	case req.ID == "" || len(req.ID) > 63:
-		return apitype.MemberChanged{}, badRequest("id: want a node id of 1 to 63 bytes").notCommitted()
-	case len(req.Reason) > maxActionReason:
-		return apitype.MemberChanged{}, badRequest(fmt.Sprintf("reason: want at most %d bytes", maxActionReason)).notCommitted()
+	if prob := checkMemberRequest(req); prob != nil {
+		return apitype.MemberChanged{}, prob
 	}
 
-	if err := a.clusterAction(r, action, req, do); err != nil {
+	err := a.clusterAction(r, action, req, do)
+	if err == nil {
+		return apitype.MemberChanged{ID: req.ID, Status: "ok"}, nil
+	}
+
+	var p *problem
+	switch {
+	case errors.Is(err, cluster.ErrUnknownNode):
+		p = newProblem(http.StatusServiceUnavailable, apitype.KindUnknownNode, "unknown node", err.Error())
+	case errors.Is(err, cluster.ErrNotYet):
+		p = newProblem(http.StatusServiceUnavailable, apitype.KindNotYet, "not yet", err.Error())
+	case errors.Is(err, cluster.ErrNoSuchMember):
+		p = newProblem(http.StatusNotFound, apitype.KindNotFound, "no such member", err.Error())
+	default:
 		return apitype.MemberChanged{}, a.memberProblem(err, "members not changed")
 	}
-	return apitype.MemberChanged{ID: req.ID, Status: "ok"}, nil
+
+	p.Leader = a.deps.Cluster.Status().Leader
+	return apitype.MemberChanged{}, p.notCommitted()
+}
+
+func checkMemberRequest(req apitype.MemberRequest) *problem {
+	if req.ID == "" || len(req.ID) > 63 {
+		return badRequest("id: want a node id of 1 to 63 bytes").notCommitted()
+	}
+	return checkReason(req.Reason, maxActionReason)
 }
 
 // transfer hands leadership to the given node, or else to the best candidate.
@@ -101,12 +150,13 @@ func transferTo(ctx context.Context, c Cluster, id string) error {
 	return c.TransferTo(ctx, id)
 }
 
-// clusterAction runs an action between its audit intent and outcome (P9). An action without effect leaves no record.
+// clusterAction runs an action between its audit intent and outcome (P9). One that is already in effect, or has to
+// wait, leaves no record.
 func (a clusterAPI) clusterAction(r *http.Request, actionName string, req apitype.MemberRequest, do func(context.Context) error) error {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
 
-	if noop, err := a.deps.Cluster.ChangeIsNoop(ctx, strings.TrimPrefix(actionName, "cluster."), req.ID); noop {
+	if noop, err := a.deps.Cluster.ChangeIsNoop(ctx, strings.TrimPrefix(actionName, "cluster."), req.ID, req.Force); noop {
 		return err
 	}
 
@@ -149,8 +199,6 @@ func (a clusterAPI) memberProblem(err error, title string) *problem {
 		return a.actionProblem(err)
 	case errors.Is(err, peer.ErrForbidden):
 		p = newProblem(http.StatusForbidden, apitype.KindForbidden, title, err.Error()).notCommitted()
-	case errors.Is(err, cluster.ErrUnknownNode):
-		p = newProblem(http.StatusConflict, apitype.KindUnknownNode, title, err.Error()).notCommitted()
 	case errors.Is(err, cluster.ErrRejected):
 		p = newProblem(http.StatusConflict, apitype.KindConflict, title, err.Error()).notCommitted()
 	case errors.Is(err, cluster.ErrNoLeader), errors.Is(err, audit.ErrNoIntent):

@@ -58,7 +58,6 @@ func TestFailedMembershipChangeReportsItsOutcome(t *testing.T) {
 		committed string
 	}{
 		{cluster.ErrRejected, 409, "conflict", "no"},
-		{cluster.ErrUnknownNode, 409, "unknown-node", "no"},
 		{cluster.ErrNoLeader, 503, "no-leader", "no"},
 		{cluster.ErrClosed, 503, "shutting-down", "no"},
 		{context.DeadlineExceeded, 504, "unknown-outcome", "unknown"},
@@ -75,6 +74,24 @@ func TestFailedMembershipChangeReportsItsOutcome(t *testing.T) {
 			require.Equal(t, "n2", p.Leader)
 		}
 	}
+}
+
+// A client repeats a 503 by itself, which is safe only for changes that name their result.
+func TestTransfersAndDiskReplacementsGet409ForEveryRefusal(t *testing.T) {
+	s := newSurface(t)
+	for _, s.MemberError = range []error{cluster.ErrNotYet, cluster.ErrNoSuchMember} {
+		s.call("POST", "/v1/cluster/transfer", "{}").problem(409, "conflict")
+		s.call("POST", "/v1/cluster/members/n3/replace", "{}").problem(409, "conflict")
+	}
+}
+
+func TestAChangeOfMembersThatMustWaitSaysWhenToRetry(t *testing.T) {
+	s := newSurface(t)
+	s.MemberError = cluster.ErrNotYet
+
+	response := s.call("POST", "/v1/cluster/members/n3/demote", "{}")
+	require.Equal(t, "no", response.problem(503, "not-yet").Committed)
+	require.Equal(t, "1", response.header.Get("Retry-After"))
 }
 
 func TestChannelsAreMadeShownChangedAndRemoved(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"net/http"
 	"slices"
 	"time"
 
@@ -195,7 +196,8 @@ func (v *visit) memberAction(verb, label, id string) action {
 	}
 }
 
-// removal returns the button that removes a member, with a description of the quorum that would remain.
+// removal returns the button that removes a member, with a description of the quorum that would remain and of any
+// history that would be lost.
 func (v *visit) removal(m apitype.Member, before, after quorum) action {
 	a := v.memberAction("remove", "Remove…", m.ID)
 	a.Class = "dead"
@@ -213,6 +215,10 @@ func (v *visit) removal(m apitype.Member, before, after quorum) action {
 		a.Force = "I accept that one more failure stops the cluster"
 		a.Command += " --force"
 	}
+
+	if warning := humanize.SoleHistory(m); warning != "" {
+		a.Help = warning + " " + a.Help
+	}
 	return a
 }
 
@@ -229,7 +235,7 @@ func (v *visit) changeMember() (err error) {
 		err = v.api.SetMember(v.ctx, id, "nonvoter")
 	case "promote":
 		n.Title = id + " is a voter"
-		err = v.api.SetMember(v.ctx, id, "voter")
+		err = v.promote(id)
 	case "remove":
 		n.Title = id + " was removed"
 		n.Text = "Its machine still has the gossip key, its certificate and the events. Erase its disk."
@@ -242,6 +248,19 @@ func (v *visit) changeMember() (err error) {
 	}
 
 	return v.done("cluster", n)
+}
+
+// promote refuses a non-member, which the API would join, because the page may be older than that node's removal.
+func (v *visit) promote(id string) error {
+	c, err := v.api.Cluster(v.ctx)
+	if err != nil {
+		return err
+	}
+
+	if _, ok := c.Member(id); !ok {
+		return rejection(http.StatusConflict, id+" is not a member. Join it first: "+command("cluster", "join", id))
+	}
+	return v.api.SetMember(v.ctx, id, "voter")
 }
 
 func (v *visit) backup() error {

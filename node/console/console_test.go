@@ -300,6 +300,25 @@ func TestARemovalAsksForForceOnlyIfTheLeaderWould(t *testing.T) {
 	}
 }
 
+func TestARemovalWarnsOnlyOfTheLastMemberWithSomeHistory(t *testing.T) {
+	m := apitype.Member{ID: "n1", Suffrage: "nonvoter"}
+	require.NotContains(t, new(visit).removal(m, quorum{3, 3}, quorum{3, 3}).Help, "history")
+
+	m.SoleHistoryUntil = time.Date(2030, 1, 4, 9, 0, 0, 0, time.UTC)
+	require.Contains(t, new(visit).removal(m, quorum{3, 3}, quorum{3, 3}).Help, "keep n1 as a non-voter until 2030-01-04T09:00:00Z")
+}
+
+func TestPromoteOnAnOldPageDoesNotBringBackARemovedNode(t *testing.T) {
+	c := withAPI("ours", func(w http.ResponseWriter, r *http.Request) {
+		require.Equal(t, http.MethodGet, r.Method)
+		emptyResponse(w, r)
+	})
+
+	page, err := io.ReadAll(ask(c, "POST", "cluster?do=promote&id=n4", "", logIn(c)).Body)
+	require.NoError(t, err)
+	require.Contains(t, string(page), "penstock cluster join n4")
+}
+
 func TestTheSearchBoxFindsAWordInTheData(t *testing.T) {
 	for role, want := range map[string]string{"consumer": `class="pill dead"`, "viewer": "Only ids were searched"} {
 		c := withAPI("ours", emptyResponse)

@@ -95,17 +95,11 @@ func (g *group) joinWithin(id string, within time.Duration) *process {
 	p := g.add(id)
 	p.Start()
 	c := g.client() // shared, because a node limits the connections per address
-	for _, suffrage := range []string{"nonvoter", "voter"} {
-		wait.Within(g.t, within, id+" becomes "+suffrage, func() error {
-			ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-			defer cancel()
-			err := c.SetMember(ctx, id, suffrage)
-			if err != nil {
-				time.Sleep(200 * time.Millisecond) // each attempt is two records of the audit
-			}
-			return err
-		})
-	}
+	wait.Within(g.t, within, id+" becomes a voter", func() error {
+		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		defer cancel()
+		return c.SetMember(ctx, id, "voter")
+	})
 	p.WaitReady()
 	return p
 }

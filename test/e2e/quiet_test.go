@@ -64,7 +64,9 @@ func TestReadsAndNoOpChangesWriteNothingToTheLog(t *testing.T) {
 		{"POST", "/v1/dlq/replay", `{"ids":["00000000000000000000000000000000"]}`, 200},
 		{"POST", "/v1/dlq/discard", `{"ids":["00000000000000000000000000000000"],"reason":"r"}`, 200},
 		{"POST", "/v1/cluster/transfer", `{"to":"` + leader + `"}`, 200},
-		{"POST", "/v1/cluster/members", `{"id":"n2","suffrage":"voter"}`, 409},
+		{"POST", "/v1/cluster/members", `{"id":"n2","suffrage":"voter"}`, 200},
+		{"POST", "/v1/cluster/members", `{"id":"n9","suffrage":"voter"}`, 503},
+		{"DELETE", "/v1/cluster/members/n9", "", 404},
 	}
 	t.Run("with a majority", func(t *testing.T) {
 		before := b.awaitQuiet()

@@ -119,13 +119,11 @@ func (d *drill) restoreFirstNode(ctx context.Context, backup []byte) error {
 
 func (d *drill) joinOtherNodes(ctx context.Context) error {
 	for _, id := range Nodes[1:] {
-		for _, suffrage := range []string{"nonvoter", "voter"} {
-			err := d.await(ctx, id+" to become a "+suffrage, func(ctx context.Context) error {
-				return d.nodes[Nodes[0]].SetMember(ctx, id, suffrage)
-			})
-			if err != nil {
-				return err
-			}
+		err := d.await(ctx, id+" to become a voter", func(ctx context.Context) error {
+			return d.nodes[Nodes[0]].SetMember(ctx, id, "voter")
+		})
+		if err != nil {
+			return err
 		}
 	}
 	return nil

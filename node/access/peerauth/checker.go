@@ -52,7 +52,7 @@ func New(nodeID string, auth *access.Authorizer, state State) *Checker {
 	return &Checker{nodeID: nodeID, auth: auth, state: state, names: names}
 }
 
-// Admit implements cluster.Config.Admit. The error wraps access.ErrForbidden or access.ErrUnknown.
+// Admit implements cluster.Config.Admit. The error wraps access.ErrForbidden, access.ErrUnknown or peer.ErrNotMember.
 func (c *Checker) Admit(q peer.Request) error {
 	if !cluster.IsProposal(q.Method) {
 		return c.checkMethod(q)
@@ -157,7 +157,7 @@ func (c *Checker) checkOwnEvent(q peer.Request, a access.Actor, granted string) 
 func (c *Checker) check(q peer.Request, name string, p policy) (a access.Actor, channel string, err error) {
 	switch {
 	case !q.Member && !(q.Leaving && p.leaving):
-		return a, "", fmt.Errorf("%w: %s from node %s, which is not a member", access.ErrForbidden, name, q.From)
+		return a, "", fmt.Errorf("%w: node %s may not send %s", peer.ErrNotMember, q.From, name)
 	case len(q.Grant) == 0 && p.nodes:
 		return a, "", nil
 	case len(q.Grant) == 0:

@@ -366,7 +366,7 @@ operations:
   POST /v1/cluster/members:
     id: addMember
     tag: cluster
-    summary: Add a member, or give it a vote
+    summary: Add a member, with or without a vote
     statuses: [404, 409]
     request: {application/json: {example: {id: n4, suffrage: voter}}}
   DELETE /v1/cluster/members/{id}: {id: removeMember, tag: cluster, summary: Remove a member, statuses: [409]}

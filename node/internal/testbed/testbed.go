@@ -378,7 +378,7 @@ func (b *Bed) Transfer(context.Context) error { return b.recordAction("transfer"
 func (b *Bed) TransferTo(_ context.Context, id string) error { return b.recordAction("transfer", id) }
 
 // ChangeIsNoop always returns false, so no change is skipped as redundant.
-func (b *Bed) ChangeIsNoop(context.Context, string, string) (bool, error) { return false, nil }
+func (b *Bed) ChangeIsNoop(context.Context, string, string, bool) (bool, error) { return false, nil }
 
 // TakeSnapshot records the action.
 func (b *Bed) TakeSnapshot() error { return b.recordAction("snapshot", "") }

@@ -1,0 +1,53 @@
+package fsm
+
+// HistorySpan describes the events in a part of the log that are still within their channels' retention.keep. It is zero
+// if there are none. The state only knows the times of points, so Oldest can be up to a minute early, and Expires up to
+// a minute late.
+type HistorySpan struct {
+	Oldest  int64 // the stamp of the oldest event
+	Expires int64 // the stamp at which retention.keep has ended for all of them
+}
+
+// HistoryIn returns the span of the history in the log entries first to last, as of the stamp now. It reads no entries,
+// so it also works for those that this node lacks.
+func (m *Machine) HistoryIn(first, last uint64, now int64) HistorySpan {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+
+	var span HistorySpan
+	for _, c := range m.mu.order {
+		firstKept := max(first, m.mu.horizon, c.kept(m.mu.keepCutoff(c, now)))
+		oldest, newest, ok := c.stampsIn(firstKept, last)
+		if !ok {
+			continue
+		}
+
+		if span.Oldest == 0 || oldest < span.Oldest {
+			span.Oldest = oldest
+		}
+		span.Expires = max(span.Expires, m.mu.calendar.Add(newest, c.spec.Retention.Keep.Duration()))
+	}
+	return span
+}
+
+// stampsIn returns bounds on the stamps of the channel's events in the log entries first to last, if there are any.
+func (c *channel) stampsIn(first, last uint64) (oldest, newest int64, ok bool) {
+	beginsByLast := func(p *point) bool { return p.index <= last }
+	begin, entries, ok := c.points.stretch(beginsByLast)
+	if !ok || entries.last(begin, last) < first {
+		return 0, 0, false
+	}
+
+	newest = c.lastStamp
+	if next, ok := c.points.after(beginsByLast); ok {
+		newest = next.prev
+	}
+
+	// The oldest event is in the stretch around first, unless that stretch has ended by then.
+	beginsByFirst := func(p *point) bool { return p.index <= first }
+	start, _ := c.points.find(beginsByFirst)
+	if begin, entries, ok := c.points.stretch(beginsByFirst); !ok || entries.last(begin, last) < first {
+		start, _ = c.points.after(beginsByFirst)
+	}
+	return start.stamp, newest, true
+}
