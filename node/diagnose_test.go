@@ -165,7 +165,7 @@ func TestStatusNamesTheTypeThatADestinationRejectsAndAReplayFixesIt(t *testing.T
 		require.Equal(t, "1 emitter needs attention", in.status().Headline)
 
 		in.fix()
-		ask[apitype.Job](in.running, "POST /v1/jobs", apitype.JobRequest{Kind: apitype.JobDeadLetters, Selector: in.groups("").Groups[0].Selector()})
+		ask[apitype.Job](in.running, "POST /v1/jobs", apitype.JobRequest{Kind: apitype.JobDeadLetters, Selector: in.groups("").Groups[0].Selector})
 		in.requireWell()
 	})
 }
@@ -205,7 +205,7 @@ func TestAnActionOnAGroupTouchesNoOtherCauseAndNothingThatFailedLater(t *testing
 		in.rejectRefunds("currency is required")
 		in.send(3, "order.refunded")
 
-		query := "?type=order.*&fingerprint=" + groups[1].Fingerprint + "&until=" + groups[1].Selector().Until
+		query := "?type=order.*&fingerprint=" + groups[1].Fingerprint + "&until=" + groups[1].Selector.Until
 		require.Len(t, ask[apitype.DeadLetterPage](in.running, "GET /v1/dlq"+query, "").DeadLetters, 4)
 		_, export := in.request("GET", "/v1/dlq/export"+query, "", nil)
 		require.Equal(t, 4, strings.Count(export, "\n"))
@@ -214,13 +214,13 @@ func TestAnActionOnAGroupTouchesNoOtherCauseAndNothingThatFailedLater(t *testing
 			require.Equal(t, http.StatusConflict, code)
 			require.Contains(t, response, "selects 18 events")
 		}
-		discarded := ask[apitype.Discarded](in.running, "POST /v1/dlq/discard/selected", apitype.DiscardRequest{Selector: groups[1].Selector(), AtMost: 4, Reason: "test data"})
+		discarded := ask[apitype.Discarded](in.running, "POST /v1/dlq/discard/selected", apitype.DiscardRequest{Selector: groups[1].Selector, AtMost: 4, Reason: "test data"})
 		require.EqualValues(t, 4, discarded.Selected)
 		require.EqualValues(t, 4, discarded.Discarded)
 		require.Zero(t, discarded.Remaining)
 
 		in.fix()
-		job := ask[apitype.Job](in.running, "POST /v1/jobs", apitype.JobRequest{Kind: apitype.JobDeadLetters, Selector: groups[0].Selector()})
+		job := ask[apitype.Job](in.running, "POST /v1/jobs", apitype.JobRequest{Kind: apitype.JobDeadLetters, Selector: groups[0].Selector})
 		require.EqualValues(t, 9, job.Total)
 		time.Sleep(2 * time.Second)
 		groups = in.groups("").Groups

@@ -68,7 +68,7 @@ type CancelSelectedRequest struct {
 	PendingSelector
 	Reason string `json:"reason,omitempty"`  // required, unless DryRun is set
 	DryRun bool   `json:"dry_run,omitempty"` // only count the events
-	// Cursor is the Next of the previous step, or the Start of a dry run. Without it, the step begins at the oldest event.
+	// Cursor is the Next of the previous step, or the Start of a dry run. Send it with the same selection.
 	Cursor string `json:"cursor,omitempty"`
 }
 

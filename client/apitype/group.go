@@ -1,11 +1,8 @@
 package apitype
 
-import (
-	"strings"
-	"time"
-)
+import "time"
 
-// Selector chooses dead letters for a list, an export, a replay or a discard. Empty fields match all.
+// Selector chooses dead letters for a list, an export, a replay or a discard. Omitted fields match all.
 type Selector struct {
 	Channel string `json:"channel,omitempty"`
 	Emitter string `json:"emitter,omitempty"`
@@ -51,42 +48,21 @@ type Group struct {
 	First    time.Time `json:"first"`
 	Last     time.Time `json:"last"`
 	LastHour []uint32  `json:"last_hour"`
-	// Until is set if Last is ambiguous because the clocks were set back. Use it instead of Last to select the group.
-	Until string `json:"until,omitempty"`
 	// Example is the id of the newest dead letter, and Reason is its reason. Response is a response of the destination
 	// to one of the group, or says why one is invalid. Only consumers see it.
 	Example  string `json:"example,omitempty"`
 	Reason   string `json:"reason"`
 	Response string `json:"response,omitempty"`
-}
 
-// Selector returns a selector for the group's events, which excludes failures after the millisecond of Last. It can match
-// additional events if the group has no fingerprint, if the selector has no type, or while types are unread. An action
-// should therefore also pass Events as its AtMost.
-func (g Group) Selector() Selector {
-	// A selector would reject a type with an asterisk, or treat it as a prefix.
-	if strings.Contains(g.Type, "*") {
-		g.Type = ""
-	}
-
-	if g.Until == "" {
-		g.Until = g.Last.Add(time.Millisecond - 1).Truncate(time.Millisecond).UTC().Format(time.RFC3339Nano)
-	}
-
-	return Selector{
-		Channel:     g.Channel,
-		Emitter:     g.Emitter,
-		State:       g.State,
-		Type:        g.Type,
-		Fingerprint: g.Fingerprint,
-		Until:       g.Until,
-	}
+	// Selector chooses the group's events for a discard or a replay job, and leaves out later failures. Send it with Events
+	// as AtMost, because it can match other groups too if the group has no usable type or no fingerprint.
+	Selector Selector `json:"selector"`
 }
 
 // DiscardRequest discards the selected dead letters of one emitter.
 type DiscardRequest struct {
 	Selector
-	// AtMost, unless it is 0, makes the request fail if it selects more events.
+	// AtMost, if it is given, makes the request fail if it selects more events.
 	AtMost uint64 `json:"at_most,omitempty"`
 	Reason string `json:"reason,omitempty"` // required, except in a dry run
 	DryRun bool   `json:"dry_run,omitempty"`

@@ -205,7 +205,7 @@ func nextCommand(g apitype.Group, s apitype.Selector) string {
 	}
 
 	flags.WriteString(" " + g.Channel + "/" + g.Emitter)
-	add("type", g.Selector().Type)
+	add("type", g.Selector.Type)
 	add("fingerprint", g.Fingerprint)
 	add("since", s.Since)
 	add("until", s.Until)

@@ -25,9 +25,9 @@ func TestDLQShowsCausesOnceTheNodeHasReadThem(t *testing.T) {
 			return
 		}
 		fmt.Fprint(w, `{"complete":true,"events":1250,"groups":[
-			{"channel":"c","emitter":"a","state":"dead","type":"order.refunded","fingerprint":"f1","events":1200,"reason":"422 No","response":"no currency"},
+			{"channel":"c","emitter":"a","state":"dead","type":"order.refunded","selector":{"type":"order.refunded"},"fingerprint":"f1","events":1200,"reason":"422 No","response":"no currency"},
 			{"channel":"c","emitter":"b","state":"parked","fingerprint":"f2","events":47},
-			{"channel":"c","emitter":"a","state":"poison","type":"x; rm -r ~","fingerprint":"f3","events":3}]}`)
+			{"channel":"c","emitter":"a","state":"poison","type":"x; rm -r ~","selector":{"type":"x; rm -r ~"},"fingerprint":"f3","events":3}]}`)
 	})
 	code, out, errs := cli(t, f, "", "dlq")
 	require.Zero(t, code, errs)

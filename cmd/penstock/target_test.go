@@ -101,7 +101,7 @@ func TestExplainShowsInternalIDsOnlyInWideOutput(t *testing.T) {
 }
 
 func TestAnEmptySelectorIsAnErrorInsteadOfSelectingEverything(t *testing.T) {
-	for _, command := range []string{"dlq discard c --until= --yes", "delayed cancel c --type= --yes", "dlq replay c --fingerprint="} {
+	for _, command := range []string{"dlq discard c --until= --yes", "delayed cancel c --type= --yes", "dlq replay c --fingerprint=", "dlq replay c --rate="} {
 		f := newFake(t, nil)
 		code, _, errs := cli(t, f, "", strings.Fields(command+" --reason r")...)
 		require.Equal(t, exitUsage, code, errs)

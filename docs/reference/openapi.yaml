@@ -5597,7 +5597,8 @@ components:
       description: CancelSelectedRequest cancels an emitter's selected delayed events. Each request performs one step of about two seconds.
       properties:
         cursor:
-          description: Cursor is the Next of the previous step, or the Start of a dry run. Without it, the step begins at the oldest event.
+          description: Cursor is the Next of the previous step, or the Start of a dry run. Send it with the same selection.
+          minLength: 1
           type: string
         dry_run:
           description: only count the events
@@ -5609,15 +5610,18 @@ components:
           type: string
         since:
           description: 'The earliest time: RFC 3339, or a duration before now such as 2h.'
+          minLength: 1
           pattern: ^(([0-9]{1,5}(d|h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
           type: string
         type:
           description: One type of event, or a prefix such as order.*.
           maxLength: 512
+          minLength: 1
           pattern: ^[^*]+(\.\*)?$
           type: string
         until:
           description: 'The latest time: RFC 3339, or a duration before now such as 2h.'
+          minLength: 1
           pattern: ^(([0-9]{1,5}(d|h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
           type: string
       type: object
@@ -6472,13 +6476,14 @@ components:
       description: DiscardRequest discards the selected dead letters of one emitter.
       properties:
         at_most:
-          description: AtMost, unless it is 0, makes the request fail if it selects more events.
+          description: AtMost, if it is given, makes the request fail if it selects more events.
           format: int64
-          minimum: 0
+          minimum: 1
           type: integer
         channel:
           description: The name of a channel.
           example: orders
+          minLength: 1
           pattern: ^[a-z0-9][a-z0-9._-]{0,62}$
           type: string
         dry_run:
@@ -6486,14 +6491,17 @@ components:
         emitter:
           description: The name of an emitter.
           example: billing
+          minLength: 1
           pattern: ^[a-z0-9][a-z0-9._-]{0,62}$
           type: string
         error:
           description: A status (404), a range (4xx) or a class.
+          minLength: 1
           pattern: ^([1-5](xx|[0-9]{2})|transient|rate-limited|permanent|auth|poison)$
           type: string
         fingerprint:
           description: The cause of a group.
+          minLength: 1
           pattern: ^[0-9a-f]{8}$
           type: string
         reason:
@@ -6501,6 +6509,7 @@ components:
           type: string
         since:
           description: 'The earliest time: RFC 3339, or a duration before now such as 2h.'
+          minLength: 1
           pattern: ^(([0-9]{1,5}(d|h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
           type: string
         state:
@@ -6510,14 +6519,17 @@ components:
             - poison
             - parked
             - retrying
+          minLength: 1
           type: string
         type:
           description: One type of event, or a prefix such as order.*.
           maxLength: 512
+          minLength: 1
           pattern: ^[^*]+(\.\*)?$
           type: string
         until:
           description: 'The latest time: RFC 3339, or a duration before now such as 2h.'
+          minLength: 1
           pattern: ^(([0-9]{1,5}(d|h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
           type: string
       required:
@@ -7162,6 +7174,8 @@ components:
           type: string
         response:
           type: string
+        selector:
+          $ref: '#/components/schemas/Selector'
         state:
           enum:
             - dead
@@ -7176,9 +7190,6 @@ components:
         type:
           description: empty if it is not known
           type: string
-        until:
-          description: Until is set if Last is ambiguous because the clocks were set back. Use it instead of Last to select the group.
-          type: string
       required:
         - channel
         - emitter
@@ -7188,6 +7199,7 @@ components:
         - last
         - last_hour
         - reason
+        - selector
       type: object
     Groups:
       description: Groups has the selected dead letters by cause, the largest group first. Without a state in the selector, it has the parked events too. The counts add up to those of the ledger.
@@ -7470,11 +7482,12 @@ components:
         at_most:
           description: for dead letters, as in DiscardRequest
           format: int64
-          minimum: 0
+          minimum: 1
           type: integer
         channel:
           description: The name of a channel.
           example: orders
+          minLength: 1
           pattern: ^[a-z0-9][a-z0-9._-]{0,62}$
           type: string
         dry_run:
@@ -7483,24 +7496,28 @@ components:
         emitter:
           description: The name of an emitter.
           example: billing
+          minLength: 1
           pattern: ^[a-z0-9][a-z0-9._-]{0,62}$
           type: string
         error:
           description: A status (404), a range (4xx) or a class.
+          minLength: 1
           pattern: ^([1-5](xx|[0-9]{2})|transient|rate-limited|permanent|auth|poison)$
           type: string
         expect_match:
           description: ExpectMatch is a range of the channel's sequence numbers, such as "361-720". A replay of delivered events is rejected unless it would send at least one of these events. It does not narrow the replay.
+          minLength: 1
           type: string
         fingerprint:
           description: The cause of a group.
+          minLength: 1
           pattern: ^[0-9a-f]{8}$
           type: string
         force:
           type: boolean
         from_index:
           format: int64
-          minimum: 0
+          minimum: 1
           type: integer
         ignore_filter:
           type: boolean
@@ -7511,17 +7528,20 @@ components:
           enum:
             - dead_letters
             - delivered
+          minLength: 1
           type: string
         new_ids:
           type: boolean
         position:
           description: 'for delivered events: only the one at this position'
           example: "737.11"
+          minLength: 1
           pattern: ^[0-9]{1,18}(\.[0-9]{1,10})?$
           type: string
         rate:
           description: A number for each second, minute or hour.
           example: 50/s
+          minLength: 1
           pattern: ^[1-9][0-9]{0,6}/[smh]$
           type: string
         reason:
@@ -7531,6 +7551,7 @@ components:
           type: string
         since:
           description: 'The earliest time: RFC 3339, or a duration before now such as 2h.'
+          minLength: 1
           pattern: ^(([0-9]{1,5}(d|h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
           type: string
         state:
@@ -7538,17 +7559,21 @@ components:
           enum:
             - dead
             - poison
+          minLength: 1
           type: string
         to:
+          minLength: 1
           pattern: ^[a-z0-9][a-z0-9._-]{0,62}$
           type: string
         type:
           description: One type of event, or a prefix such as order.*.
           maxLength: 512
+          minLength: 1
           pattern: ^[^*]+(\.\*)?$
           type: string
         until:
           description: 'The latest time: RFC 3339, or a duration before now such as 2h.'
+          minLength: 1
           pattern: ^(([0-9]{1,5}(d|h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
           type: string
       required:
@@ -7789,6 +7814,7 @@ components:
         rate:
           description: A number for each second, minute or hour.
           example: 50/s
+          minLength: 1
           pattern: ^[1-9][0-9]{0,6}/[smh]$
           type: string
         reason:
@@ -7798,6 +7824,7 @@ components:
           type: string
         to:
           description: the name of a queue; without it, each event returns to the queue that has redriven it
+          minLength: 1
           type: string
       type: object
     Node:
@@ -8188,6 +8215,7 @@ components:
       properties:
         cursor:
           description: Cursor is the Next of the previous step, or the Start of a dry run. Send it with the same selection.
+          minLength: 1
           type: string
         dry_run:
           description: only count the events
@@ -8197,11 +8225,14 @@ components:
           type: string
         since:
           description: 'Since and Until limit when the event was accepted, both inclusive: a time in RFC 3339, or an age such as 2h.'
+          minLength: 1
           type: string
         type:
           description: of the event, or a prefix such as order.*
+          minLength: 1
           type: string
         until:
+          minLength: 1
           type: string
       type: object
     Purged:
@@ -8629,6 +8660,31 @@ components:
         - first_index
         - partly_deleted
         - filter_failures
+      type: object
+    Selector:
+      description: Selector chooses dead letters for a list, an export, a replay or a discard. Omitted fields match all.
+      properties:
+        channel:
+          type: string
+        emitter:
+          type: string
+        error:
+          description: a status (404), a range (4xx) or a class (transient)
+          type: string
+        fingerprint:
+          description: Fingerprint selects the dead letters of the Group with this fingerprint.
+          type: string
+        since:
+          description: 'Since and Until limit the time of the failure, both inclusive: a time in RFC 3339, or an age such as 2h.'
+          type: string
+        state:
+          description: State is dead, poison, parked or retrying. Without it, the selector matches dead and poison.
+          type: string
+        type:
+          description: of the event, or a prefix such as order.*
+          type: string
+        until:
+          type: string
       type: object
     SendResult:
       description: SendResult is the response to a committed ingest request. Each of its events is stored, unless it is a conflict.

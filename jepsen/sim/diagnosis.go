@@ -74,7 +74,7 @@ func discardGroup(a *action) {
 
 	var result apitype.Discarded
 	err = a.post(a.ctx, "/v1/dlq/discard/selected", apitype.DiscardRequest{
-		Selector: g.Selector(),
+		Selector: g.Selector,
 		AtMost:   g.Events,
 		Reason:   a.reason(),
 	}, &result)

@@ -130,7 +130,7 @@ func (u *queueUser) replay(ctx context.Context, node *client.Client, body string
 	// A dry run supplies a time limit, so that a delayed request cannot select the next message's dead letter.
 	var counted struct{ Until string }
 	count := map[string]any{"channel": copiesChannel, "emitter": failingQueue, "dry_run": true}
-	if u.operate(ctx, node, "/v1/dlq/discard/selected", count, &counted).Outcome != client.Done {
+	if u.operate(ctx, node, "/v1/dlq/discard/selected", count, &counted).Outcome != client.Done || counted.Until == "" {
 		return false
 	}
 

@@ -67,7 +67,10 @@ func (u *queueUser) startMoves(stop context.Context, operators []*client.Client)
 
 	for started := 0; started < maxMoves && stop.Err() == nil; {
 		u.rest(stop, 30*u.think)
-		request := map[string]string{"to": history.MoveDestination, "rate": []string{"", slowest, "10/s"}[u.random.IntN(3)]}
+		request := map[string]string{"to": history.MoveDestination}
+		if rate := []string{"", slowest, "10/s"}[u.random.IntN(3)]; rate != "" {
+			request["rate"] = rate
+		}
 		response := post("/v1/emitters/"+moveChannels[0]+"/"+history.MoveSource+"/move", request)
 
 		var task struct{ ID string }

@@ -20,6 +20,8 @@ type handler struct {
 type content struct {
 	json  reflect.Type
 	media []string
+
+	rejectsEmpty bool // see typedAction
 }
 
 func jsonOf[T any]() content { return content{json: reflect.TypeFor[T]()} }
@@ -48,14 +50,25 @@ func typed[Out any](handle func(*http.Request) (Out, *problem), before ...func(h
 
 // typedBody is typed for a route whose request has a JSON body.
 func typedBody[In, Out any](handle func(*http.Request, body[In]) (Out, *problem), before ...func(http.ResponseWriter, Out)) handler {
-	h := typed(func(r *http.Request) (Out, *problem) { return handle(r, body[In]{r.Body}) }, before...)
+	h := typed(func(r *http.Request) (Out, *problem) { return handle(r, body[In]{from: r.Body}) }, before...)
 	h.request = jsonOf[In]()
+	return h
+}
+
+// typedAction is typedBody for a route that discards, cancels, moves or resends events. An omitted field of such a request
+// usually means "all" or "no limit", so its body rejects empty fields, which is what a script's unset variables become.
+func typedAction[In, Out any](handle func(*http.Request, body[In]) (Out, *problem)) handler {
+	h := typed(func(r *http.Request) (Out, *problem) { return handle(r, body[In]{from: r.Body, rejectsEmpty: true}) })
+	h.request = content{json: reflect.TypeFor[In](), rejectsEmpty: true}
 	return h
 }
 
 // body is a request's unread body of type T. The route table limits its size. The handler reads it, because the
 // handler's deadline includes the upload, and because some handlers audit a malformed request.
-type body[T any] struct{ from io.Reader }
+type body[T any] struct {
+	from         io.Reader
+	rejectsEmpty bool
+}
 
 func (b body[T]) bytes() ([]byte, *problem) {
 	text, err := io.ReadAll(b.from)
@@ -78,8 +91,13 @@ func (b body[T]) decode() (v T, prob *problem) {
 		if e, ok := errors.AsType[*strictjson.Error](err); ok {
 			prob.Line, prob.Column, prob.Byte = e.Line, e.Column, &e.Byte
 		}
+		return v, prob
 	}
-	return v, prob
+
+	if b.rejectsEmpty {
+		return v, checkNoEmptyField(text, reflect.ValueOf(v))
+	}
+	return v, nil
 }
 
 // either is a response that has one of two types. Exactly one field is set.

@@ -46,7 +46,7 @@ func listed[Out any](handle func(*http.Request) (list[Out], *problem)) handler {
 
 // listedBody is listed for a route whose request has a JSON body.
 func listedBody[In, Out any](handle func(*http.Request, body[In]) (list[Out], *problem)) handler {
-	h := listed(func(r *http.Request) (list[Out], *problem) { return handle(r, body[In]{r.Body}) })
+	h := listed(func(r *http.Request) (list[Out], *problem) { return handle(r, body[In]{from: r.Body}) })
 	h.request = jsonOf[In]()
 	return h
 }

@@ -82,6 +82,9 @@ func (s *schemas) content(of content, more map[string]object, request bool) obje
 	if of.json != nil {
 		out["application/json"] = object{"schema": s.of(of.json, request)}
 	}
+	if of.rejectsEmpty {
+		forbidEmpty(s.named[of.json.Name()])
+	}
 	for _, name := range of.media {
 		if name != "*/*" {
 			out[name] = object{"schema": object{"type": "string"}}
@@ -95,6 +98,19 @@ func (s *schemas) content(of content, more map[string]object, request bool) obje
 		maps.Copy(out[name].(object), fields)
 	}
 	return out
+}
+
+// forbidEmpty adds the rule of checkNoEmptyField to a request's schema, which already forbids null.
+func forbidEmpty(schema object) {
+	for key, value := range schema["properties"].(object) {
+		switch property := value.(object); {
+		case key == mayBeEmpty:
+		case property["type"] == "string":
+			property["minLength"] = 1
+		case property["type"] == "integer":
+			property["minimum"] = 1
+		}
+	}
 }
 
 // alternatives returns the two types of an either, and otherwise t alone.

@@ -41,7 +41,7 @@ type route struct {
 	// stream lifts the time limit for as long as the client keeps reading.
 	stream bool
 
-	// handle comes from typed or typedBody, unless it writes its own response.
+	// handle comes from typed, typedBody or typedAction, unless it writes its own response.
 	handle handler
 }
 
@@ -297,7 +297,7 @@ func (a *API) table() []route {
 			body:    maxSmallBody,
 			change:  true,
 			action:  actionCancelDelayed,
-			handle:  typedBody(delayed.cancelSelected),
+			handle:  typedAction(delayed.cancelSelected),
 		},
 
 		{pattern: "GET /v1/status", need: needViewer, query: q("top", "channel"), handle: a.paged(typed(status.status))},
@@ -329,7 +329,7 @@ func (a *API) table() []route {
 			body:    maxSmallBody,
 			change:  true,
 			action:  actionPurge,
-			handle:  typedBody(status.purgeEmitter),
+			handle:  typedAction(status.purgeEmitter),
 		},
 
 		{pattern: "GET /v1/cluster", need: needViewer, query: q(), handle: typed(nodes.clusterStatus)},
@@ -446,7 +446,7 @@ func (a *API) table() []route {
 			body:    maxSmallBody,
 			change:  true,
 			action:  "dlq.replay",
-			handle:  typedBody(letters.replay),
+			handle:  typedAction(letters.replay),
 		},
 		{
 			pattern: "POST /v1/dlq/discard",
@@ -455,7 +455,7 @@ func (a *API) table() []route {
 			body:    maxSmallBody,
 			change:  true,
 			action:  "dlq.discard",
-			handle:  typedBody(letters.discard),
+			handle:  typedAction(letters.discard),
 		},
 		{
 			pattern: "POST /v1/dlq/discard/selected",
@@ -464,7 +464,7 @@ func (a *API) table() []route {
 			body:    maxSmallBody,
 			change:  true,
 			action:  "dlq.discard",
-			handle:  typedBody(letters.discardSelected),
+			handle:  typedAction(letters.discardSelected),
 		},
 		{
 			pattern: "GET /v1/dlq/export",
@@ -491,7 +491,7 @@ func (a *API) table() []route {
 			body:    maxSmallBody,
 			change:  true,
 			action:  "job.start",
-			handle:  typedBody(jobs.start),
+			handle:  typedAction(jobs.start),
 		},
 		{
 			pattern: "POST /v1/emitters/{channel}/{emitter}/move",
@@ -500,7 +500,7 @@ func (a *API) table() []route {
 			body:    maxSmallBody,
 			change:  true,
 			action:  actionMove,
-			handle:  typedBody(jobs.move),
+			handle:  typedAction(jobs.move),
 		},
 		jobs.controlRoute("pause", command.JobPaused),
 		jobs.controlRoute("resume", command.JobRunning),

@@ -72,7 +72,7 @@ func (a deadLetterAPI) groups(r *http.Request) (list[apitype.Groups], *problem) 
 	for _, g := range groups.All {
 		out.Events += g.Events
 	}
-	return listOf(out, groups.All, func(g *deadletter.Group) apitype.Group { return g.For(consumer(g.Newest.Channel), s.Calendar) }), nil
+	return listOf(out, groups.All, func(g *deadletter.Group) apitype.Group { return g.For(consumer(g.Newest.Channel), s) }), nil
 }
 
 func (a deadLetterAPI) discardSelected(r *http.Request, in body[apitype.DiscardRequest]) (apitype.Discarded, *problem) {

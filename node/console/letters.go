@@ -159,16 +159,10 @@ func (view lettersView) title() string {
 // choose loads the newest dead letters of a group and builds its actions.
 func (v *visit) choose(g groupRow) (*chosenGroup, error) {
 	c := &chosenGroup{groupRow: g, Count: g.Events}
-	s := g.Selector()
-	s.Error = v.Param("error")
+	s := g.Selector
 
-	// Use a fixed time, because a relative one would select different events by the time the user clicks.
-	if v.Param("since") != "" {
-		s.Since = g.First.Truncate(time.Millisecond).UTC().Format(time.RFC3339Nano)
-	}
-
-	// Without a type or a fingerprint, the selector may match other groups too.
-	if s.Type == "" || s.Fingerprint == "" {
+	// Without an exact type or a fingerprint, the selector may match other groups too.
+	if s.Type == "" || strings.HasSuffix(s.Type, "*") || s.Fingerprint == "" {
 		wider, err := v.api.Groups(v.ctx, s)
 		if err != nil {
 			return nil, err

@@ -12,7 +12,6 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/fsm"
-	"penstock/internal/calendar"
 	"penstock/internal/delivery"
 	"penstock/internal/humanize"
 	"penstock/internal/secret"
@@ -353,7 +352,7 @@ func (v *view) causesOf(e *emitter, groups []*deadletter.Group, state string) (c
 		}
 
 		// The empty calendar keeps the times in the cluster's time, like those of all findings.
-		g := of.For(v.consumer(e.Channel), calendar.Calendar{})
+		g := of.For(v.consumer(e.Channel), deadletter.Selector{})
 		count++
 		if count == 1 {
 			c.inSpec = of.Newest.Cause.InSpec()

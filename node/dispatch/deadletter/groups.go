@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"penstock/client/apitype"
 	"penstock/fsm"
-	"penstock/internal/calendar"
 	"penstock/internal/delivery"
 	"penstock/internal/limit/cores"
 	"penstock/internal/loop"
@@ -259,9 +259,9 @@ func (c *Catalog) addExamples(ctx context.Context, groups []*Group) bool {
 	return add()
 }
 
-// For describes the group to a consumer of its channel, or to anybody else.
-func (g *Group) For(consumer bool, cal calendar.Calendar) apitype.Group {
-	d := &g.Newest
+// For describes the group to a consumer of its channel, or to anybody else. query is the selector that it was counted with.
+func (g *Group) For(consumer bool, query Selector) apitype.Group {
+	d, cal := &g.Newest, query.Calendar
 	out := apitype.Group{
 		Channel:  d.Channel,
 		Emitter:  d.Emitter,
@@ -271,9 +271,7 @@ func (g *Group) For(consumer bool, cal calendar.Calendar) apitype.Group {
 		First:    cal.Time(g.First),
 		Last:     cal.Time(FailedAt(d)),
 		LastHour: g.LastHour[:],
-	}
-	if cal.Repeats(FailedAt(d)) {
-		out.Until = cal.Cursor(FailedAt(d))
+		Selector: g.selector(query),
 	}
 	if !g.Rest {
 		out.Type = g.Type
@@ -285,4 +283,32 @@ func (g *Group) For(consumer bool, cal calendar.Calendar) apitype.Group {
 		out.Response = g.Response.For(consumer)
 	}
 	return out
+}
+
+// selector narrows the query to the group, as far as the criteria of a job allow.
+func (g *Group) selector(query Selector) apitype.Selector {
+	d := &g.Newest
+	s := apitype.Selector{
+		Channel: d.Channel,
+		Emitter: d.Emitter,
+		State:   d.State,
+		Type:    query.Job.Type,
+		Error:   query.Job.Error,
+		Until:   query.Calendar.Cursor(FailedAt(d)),
+	}
+	if !g.Rest || query.Job.Fingerprint != 0 {
+		s.Fingerprint = d.Fingerprint.String()
+	}
+
+	// A selector can't name a type that is too long, or one with an asterisk, which it would reject or treat as a prefix.
+	hasType := g.Type != "" && len(g.Type) <= maxType && !strings.Contains(g.Type, "*")
+	if hasType {
+		s.Type = g.Type
+	}
+
+	// Without a type, only the times set the group apart from others. The query's own since may be an age, which moves on.
+	if !hasType || query.Job.Since != 0 {
+		s.Since = query.Calendar.Cursor(g.First)
+	}
+	return s
 }

@@ -3,6 +3,7 @@ package deadletter
 import (
 	"context"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -68,15 +69,17 @@ func (f failing) selector(in apitype.Selector) Selector {
 }
 
 // groups asks until all types are read.
-func (f failing) groups() (all []apitype.Group) {
+func (f failing) groups() []apitype.Group { return f.groupsOf(Every("", "")) }
+
+func (f failing) groupsOf(query Selector) (all []apitype.Group) {
 	for {
-		groups, err := f.catalog.Groups(f.T.Context(), Every("", ""), f.Now())
+		groups, err := f.catalog.Groups(f.T.Context(), query, f.Now())
 		require.NoError(f.T, err)
 		if groups.Unread > 0 {
 			continue
 		}
 		for _, g := range groups.All {
-			all = append(all, g.For(true, calendar.Calendar{}))
+			all = append(all, g.For(true, query))
 		}
 		return all
 	}
@@ -102,6 +105,44 @@ func TestRareCausesAreOneGroupAndTheCountsAddUp(t *testing.T) {
 	require.Empty(t, groups[1].Fingerprint)
 	require.Equal(t, uint64(11), groups[1].Events)
 	require.Zero(t, groups[1].LastHour[hourSteps-1])
+}
+
+func TestAGroupsSelectorChoosesWhatTheQueryCountedForIt(t *testing.T) {
+	for name, query := range map[string]apitype.Selector{
+		"all":         {},
+		"age":         {Since: "30m"},
+		"prefix":      {Type: "order.*"},
+		"fingerprint": {Fingerprint: "80000001"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFailing(t)
+			fail := func(n int, eventType string, cause delivery.Fingerprint) {
+				f.fail(n, eventType, 1<<31|cause)
+				f.Advance(time.Second)
+			}
+
+			fail(5, "order.paid", 1)
+			f.Advance(time.Hour)
+			fail(5, "order.paid", 1)
+			fail(4, "order.*", 1)
+			fail(3, "order."+strings.Repeat("x", maxType), 1)
+			for i := range maxShown + 5 {
+				fail(1, fmt.Sprint("order.rare", i), 1)
+				fail(1, fmt.Sprint("refund.rare", i), 2)
+			}
+
+			groups := f.groupsOf(f.selector(query))
+			require.Len(t, groups, maxShown+1)
+			fail(1, "order.paid", 1)
+			f.Advance(time.Hour)
+
+			for _, g := range groups {
+				plan, err := f.catalog.PlanDiscard(t.Context(), f.selector(g.Selector))
+				require.NoError(t, err)
+				require.Equal(t, g.Events, plan.Counts.Selected, "%+v", g.Selector)
+			}
+		})
+	}
 }
 
 func TestPagesInBothOrdersShowEachSelectedLetterOnce(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 	"penstock/internal/calendar"
 	"penstock/internal/delivery"
 	"penstock/internal/limit/cores"
+	"penstock/internal/spec"
 )
 
 // Selector chooses dead letters, or stuck batches. Lists, exports and discards choose by the rule of a job, so that
@@ -44,6 +45,10 @@ func ParseSelector(in apitype.Selector, now time.Time, cal calendar.Calendar) (s
 	}
 
 	switch {
+	case in.Channel != "" && !spec.ValidName(in.Channel):
+		return s, fmt.Errorf("channel %.64q: want the exact name of one channel; patterns are not supported here", in.Channel)
+	case in.Emitter != "" && !spec.ValidName(in.Emitter):
+		return s, fmt.Errorf("emitter %.64q: want the exact name of one emitter; patterns are not supported here", in.Emitter)
 	case in.State != "" && in.State != fsm.StateDead && in.State != fsm.StatePoison && !s.Stuck():
 		return s, fmt.Errorf("state %.64q: want dead, poison, parked or retrying", in.State)
 	case len(in.Type) > maxType:
