@@ -63,10 +63,15 @@ func (c *Client) CancelDelayed(ctx context.Context, id, reason string) (apitype.
 }
 
 // CancelSelected cancels one page of an emitter's selected delayed events. Call it again with the result's Next as the
-// cursor, until that is empty. The call is safe to repeat.
+// cursor, until that is empty. A call with a cursor is safe to repeat, whereas one without would also cancel newer events.
 func (c *Client) CancelSelected(ctx context.Context, channel, emitter string, r apitype.CancelSelectedRequest) (apitype.CancelSelectedResult, error) {
+	send := c.change
+	if r.DryRun || r.Cursor != "" {
+		send = c.changeIdempotent
+	}
+
 	var out apitype.CancelSelectedResult
-	err := c.changeIdempotent(ctx, http.MethodPost, path("emitters", channel, emitter, "delayed", "cancel"), nil, r, &out)
+	err := send(ctx, http.MethodPost, path("emitters", channel, emitter, "delayed", "cancel"), nil, r, &out)
 	return out, err
 }
 

@@ -207,32 +207,24 @@ func (a delayedAPI) cancelOne(r *http.Request, in body[apitype.ReasonRequest]) (
 	return out, prob
 }
 
-// stepCursorFormat holds the first and the last sequence number that a bulk cancellation has yet to examine.
-const stepCursorFormat = "%d-%d"
-
 // cancelSelected takes one step in cancelling an emitter's selected events.
 func (a delayedAPI) cancelSelected(r *http.Request, in body[apitype.CancelSelectedRequest]) (apitype.CancelSelectedResult, *problem) {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
 
 	req, prob := in.decode()
-	step, invalid := a.stepOf(req)
-	e, action, prob := a.emitterOfReason(ctx, r, req.Reason, cmp.Or(prob, invalid), actionCancelDelayed)
+	step, prob := a.bulkStepOf(ctx, r, apitype.PurgeRequest(req), prob, actionCancelDelayed)
 	if prob != nil {
 		return apitype.CancelSelectedResult{}, prob
 	}
-	ch, prob := a.localChannel(e.Channel)
+	ch, prob := a.localChannel(step.emitter.Channel)
 	if prob = cmp.Or(prob, checkNotRestoring(ch)); prob != nil {
 		return apitype.CancelSelectedResult{}, prob
 	}
 
-	if req.Cursor == "" || step.Last >= e.NextSeq {
-		step.Last = e.NextSeq - 1
-	}
-
 	var result pending.BulkResult
 	takeStep := func() (detail string, err error) {
-		result, err = a.deps.Pending.CancelSelected(ctx, &e, step)
+		result, err = a.deps.Pending.CancelSelected(ctx, &step.emitter, step.Bulk)
 		return fmt.Sprintf("%s cancelled (%s)", humanize.Count(result.Cancelled, "event"), selectorText(req.PendingSelector)), err
 	}
 	if req.DryRun {
@@ -240,38 +232,15 @@ func (a delayedAPI) cancelSelected(r *http.Request, in body[apitype.CancelSelect
 			prob = ownerProblem(err.Error()).notCommitted()
 		}
 	} else {
-		prob = a.auditedCancel(ctx, action, takeStep)
+		prob = a.auditedCancel(ctx, step.action, takeStep)
 	}
 
-	out := apitype.CancelSelectedResult{
+	return apitype.CancelSelectedResult{
 		Cancelled: result.Cancelled,
 		TooLate:   result.TooLate,
-		Start:     fmt.Sprintf(stepCursorFormat, 0, step.Last),
-	}
-	if result.Next <= step.Last {
-		out.Next = fmt.Sprintf(stepCursorFormat, result.Next, step.Last)
-	}
-	return out, prob
-}
-
-// stepOf checks the request for a step.
-func (a delayedAPI) stepOf(req apitype.CancelSelectedRequest) (pending.Bulk, *problem) {
-	if strings.TrimSpace(req.Reason) == "" && !req.DryRun {
-		return pending.Bulk{}, missingCancelReason()
-	}
-	selection, prob := a.selectionOf(req.PendingSelector)
-	if prob != nil {
-		return pending.Bulk{}, prob
-	}
-
-	step := pending.Bulk{Selection: selection, DryRun: req.DryRun}
-	if req.Cursor == "" {
-		return step, nil
-	}
-	if _, err := fmt.Sscanf(req.Cursor, stepCursorFormat, &step.First, &step.Last); err != nil {
-		return step, badRequest(fmt.Sprintf("cursor %.64q: want the value of next or start from an earlier step", req.Cursor)).notCommitted()
-	}
-	return step, nil
+		Next:      step.cursorAt(result.Next),
+		Start:     step.cursorAt(0),
+	}, prob
 }
 
 // selectorText describes a selector for the audit trail.

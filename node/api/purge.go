@@ -1,13 +1,9 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"hash/crc32"
 	"net/http"
-	"strings"
 
 	"penstock/client/apitype"
 	"penstock/cluster/peer"
@@ -20,41 +16,34 @@ import (
 
 const actionPurge = "emitter.purge"
 
-// purgeCursorFormat holds the first and the last sequence number that remain, and the stamps of since and until. Those may be
-// ages, which would otherwise select other events than the operator has counted. It ends with a checksum of the selection, so
-// that a client which forgets to send the selection again doesn't purge everything.
-const purgeCursorFormat = "%d.%d.%d.%d.%x"
-
-func selectorChecksum(s apitype.PendingSelector) uint32 {
-	return crc32.ChecksumIEEE([]byte(selectorText(s)))
-}
-
 // purgeEmitter takes one step of a purge. Without a selection, there is only one.
 func (a statusAPI) purgeEmitter(r *http.Request, in body[apitype.PurgeRequest]) (apitype.Purged, *problem) {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
 
 	req, prob := in.decode()
-	step, invalid := a.purgeStepOf(req)
-	e, action, prob := a.emitterOfReason(ctx, r, req.Reason, cmp.Or(prob, invalid), actionPurge)
+	if req.DryRun {
+		// A count changes nothing, so it can end when its caller gives up. The console relies on that while there is no leader.
+		defer context.AfterFunc(r.Context(), cancel)()
+	}
+
+	step, prob := a.bulkStepOf(ctx, r, req, prob, actionPurge)
 	if prob != nil {
 		return apitype.Purged{}, prob
 	}
-	if req.Cursor == "" || step.Last >= e.NextSeq {
-		step.Last = e.NextSeq - 1
-	}
+	e, action := step.emitter, step.action
 
 	result := pending.PurgeResult{Next: step.Last + 1}
 	switch {
 	case req.PendingSelector != apitype.PendingSelector{}:
-		result, prob = a.purgeSelected(ctx, action, e, step, selectorText(req.PendingSelector))
+		result, prob = a.purgeSelected(ctx, action, e, step.Bulk, selectorText(req.PendingSelector))
 	case req.DryRun:
 		result.Discarded = a.pendingUpTo(e, step.Last)
 	default:
 		result.PurgeCounts, prob = a.purgeAll(ctx, action, e, step.Last)
 		if result.Kept > 0 && e.Paused {
 			// The owner may know that the last batch was never sent. If it can't be asked, the events are reported as kept.
-			rest, _ := a.purgeSelected(ctx, action, e, step, "the last batch")
+			rest, _ := a.purgeSelected(ctx, action, e, step.Bulk, "the last batch")
 			result.Discarded += rest.Discarded
 			result.Kept -= min(result.Kept, rest.Discarded)
 		}
@@ -63,42 +52,13 @@ func (a statusAPI) purgeEmitter(r *http.Request, in body[apitype.PurgeRequest]) 
 		return apitype.Purged{}, prob
 	}
 
-	cursorAt := func(first uint64) string {
-		return fmt.Sprintf(purgeCursorFormat, first, step.Last, step.Selection.Since, step.Selection.Until, selectorChecksum(req.PendingSelector))
-	}
-	out := apitype.Purged{
+	return apitype.Purged{
 		Discarded: result.Discarded,
 		Kept:      result.Kept,
-		Start:     cursorAt(0),
+		Next:      step.cursorAt(result.Next),
+		Start:     step.cursorAt(0),
 		Warnings:  a.leftByPurge(e, req.Type),
-	}
-	if result.Next <= step.Last {
-		out.Next = cursorAt(result.Next)
-	}
-	return out, nil
-}
-
-// purgeStepOf checks the request for a step.
-func (a statusAPI) purgeStepOf(req apitype.PurgeRequest) (pending.Bulk, *problem) {
-	if strings.TrimSpace(req.Reason) == "" && !req.DryRun {
-		return pending.Bulk{}, badRequest("reason: is required, because a purge discards events").notCommitted()
-	}
-
-	selection, prob := a.selectionOf(req.PendingSelector)
-	step := pending.Bulk{Selection: selection, DryRun: req.DryRun}
-	if selection.Until != 0 && selection.Since > selection.Until {
-		return step, badRequest("since: must be earlier than until").notCommitted()
-	}
-	if prob != nil || req.Cursor == "" {
-		return step, prob
-	}
-
-	var checksum uint32
-	_, err := fmt.Sscanf(req.Cursor, purgeCursorFormat, &step.First, &step.Last, &step.Selection.Since, &step.Selection.Until, &checksum)
-	if err != nil || checksum != selectorChecksum(req.PendingSelector) {
-		return step, badRequest(fmt.Sprintf("cursor %.64q: want the value of next or start from an earlier step with the same selection", req.Cursor)).notCommitted()
-	}
-	return step, nil
+	}, nil
 }
 
 // pendingUpTo counts the pending events up to last. It subtracts the later ones, of which there are few.

@@ -2,9 +2,11 @@ package console
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"time"
 
@@ -98,21 +100,21 @@ func (v *visit) emitter() error {
 		},
 	}
 
-	verbs := []string{pauseVerb(e.Ledger.Paused), "purge"}
-	if e.Kind == spec.KindQueue {
-		verbs = slices.Insert(verbs, 1, "move")
-	} else {
+	if e.Kind != spec.KindQueue {
 		view.Actions = append(view.Actions, v.emitterAction("test", e.Channel, e.Name))
 		view.Charts[0] = newChart("Events and attempts per second", h, rateAxis, delivered, failedAttempts, failed)
 		view.Charts = slices.Insert(view.Charts, 1, newChart("Response time", h, timeAxis, responded))
 	}
-	if !e.Ledger.Draining {
-		verbs = append(verbs, "drain")
-	}
 
-	view.Actions = append(view.Actions, v.retryAction(e.Channel, e.Name, e.Ledger.Parked > 0))
-	for _, verb := range verbs {
-		view.Actions = append(view.Actions, v.emitterAction(verb, e.Channel, e.Name))
+	view.Actions = append(view.Actions,
+		v.retryAction(e.Channel, e.Name, e.Ledger.Parked > 0),
+		v.emitterAction(pauseVerb(e.Ledger.Paused), e.Channel, e.Name))
+	if e.Kind == spec.KindQueue {
+		view.Actions = append(view.Actions, v.emitterAction("move", e.Channel, e.Name))
+	}
+	view.Actions = append(view.Actions, v.purgeAction(e.Channel, e.Name))
+	if !e.Ledger.Draining {
+		view.Actions = append(view.Actions, v.emitterAction("drain", e.Channel, e.Name))
 	}
 
 	v.Live.Every = slowRefresh
@@ -183,11 +185,11 @@ var emitterActions = map[string]action{
 		Help:    "Moves the waiting events back to the queues they came from, or to another queue.",
 	},
 	"purge": {
-		Label:   "Purge…",
-		Class:   "dead",
-		Confirm: "Purge this emitter",
-		Reason:  true,
-		Help:    "Discards all pending events, including parked and delayed ones. Dead letters and jobs are kept.",
+		Label:  "Purge…",
+		Class:  "dead",
+		Reason: true,
+		Help: "Discards all pending events, including parked and delayed ones. Later arrivals, dead letters and jobs are kept. " +
+			"To discard only one type, use the command line with --type.",
 	},
 	"drain": {
 		Label:   "Drain…",
@@ -233,6 +235,30 @@ func (v *visit) retryAction(channel, name string, hasParked bool) action {
 		a.Confirm = "Resend the parked events"
 		a.URL += "&confirmed=1"
 	}
+	return a
+}
+
+// purgeCountTimeout is short because counting needs a leader, and the rest of an emitter's page works without one.
+const purgeCountTimeout = time.Second
+
+// purgeAction returns the button for a purge. Its form has the count and the cursor of a dry run, so it spares the events
+// that arrive later. A live refresh leaves an open form alone.
+func (v *visit) purgeAction(channel, name string) action {
+	a := v.emitterAction("purge", channel, name)
+	if a.Denied != "" {
+		return a
+	}
+
+	ctx, cancel := context.WithTimeout(v.ctx, purgeCountTimeout)
+	defer cancel()
+	counted, err := v.api.Purge(ctx, channel, name, apitype.PurgeRequest{DryRun: true})
+	if err != nil {
+		a.Denied = "The pending events could not be counted. Check that the cluster has a leader, or use the command line."
+		return a
+	}
+
+	a.Confirm = "Discard " + humanize.Count(counted.Discarded, "event") + " of " + channel + "/" + name
+	a.URL += "&cursor=" + url.QueryEscape(counted.Start)
 	return a
 }
 
@@ -312,7 +338,12 @@ func (v *visit) testEmitter(channel, name string) (notice, error) {
 }
 
 func (v *visit) purgeEmitter(channel, name string) (notice, error) {
-	purged, err := v.api.Purge(v.ctx, channel, name, apitype.PurgeRequest{Reason: v.field("reason")})
+	cursor := v.Param("cursor")
+	if cursor == "" {
+		return notice{}, errNoSuchAction
+	}
+
+	purged, err := v.api.Purge(v.ctx, channel, name, apitype.PurgeRequest{Cursor: cursor, Reason: v.field("reason")})
 	n := notice{Title: "Discarded " + humanize.Count(purged.Discarded, "event") + " of " + channel + " / " + name}
 
 	if purged.Kept > 0 {

@@ -116,8 +116,8 @@ func (s *story) moveQueue(t *testing.T) {
 	b.comesToShow("The move is done: 3 of 3 events moved")
 	b.shows("sent to fresh")
 	b.open(s.home + "emitter?channel=tasks&name=fresh")
-	b.confirm("#actions", "Purge…", "Purge this emitter")
-	b.shows("Discarded")
+	b.confirm("#actions", "Purge…", "Discard 3 events of tasks/fresh")
+	b.shows("Discarded 3 events")
 }
 
 func (s *story) emitter(t *testing.T) {

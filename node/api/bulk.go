@@ -1,0 +1,78 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"hash/crc32"
+	"net/http"
+	"strings"
+
+	"penstock/client/apitype"
+	"penstock/fsm"
+	"penstock/node/audit"
+	"penstock/node/dispatch/pending"
+)
+
+// bulkStep is one step of a purge or of a bulk cancellation.
+type bulkStep struct {
+	pending.Bulk
+	emitter  fsm.EmitterInfo
+	action   audit.Action
+	selector apitype.PendingSelector
+}
+
+// bulkStepOf checks the request for a step, and audits a rejection. malformed is the problem from decoding it, if any.
+func (a *backend) bulkStepOf(ctx context.Context, r *http.Request, req apitype.PurgeRequest, malformed *problem, actionName string) (bulkStep, *problem) {
+	selection, badSelector := a.selectionOf(req.PendingSelector)
+	e, action, prob := a.emitterOfReason(ctx, r, req.Reason, cmp.Or(malformed, badSelector, checkBulk(req, selection)), actionName)
+	if prob != nil {
+		return bulkStep{}, prob
+	}
+
+	step := bulkStep{
+		Bulk:     pending.Bulk{Selection: selection, Last: e.NextSeq - 1, DryRun: req.DryRun},
+		emitter:  e,
+		action:   action,
+		selector: req.PendingSelector,
+	}
+	if req.Cursor == "" {
+		return step, nil
+	}
+
+	_, err := fmt.Sscanf(req.Cursor, bulkCursorFormat, &step.First, &step.Last, &step.Selection.Since, &step.Selection.Until)
+	if err != nil || req.Cursor != step.cursorAt(step.First) {
+		detail := fmt.Sprintf("cursor %.64q: want the value of next or start from an earlier step with the same path and selection", req.Cursor)
+		return bulkStep{}, a.reject(ctx, action, badRequest(detail).notCommitted())
+	}
+	step.Last = min(step.Last, e.NextSeq-1)
+	return step, nil
+}
+
+func checkBulk(req apitype.PurgeRequest, selection pending.Selection) *problem {
+	if strings.TrimSpace(req.Reason) == "" && !req.DryRun {
+		return badRequest("reason: is required, because this request discards events").notCommitted()
+	}
+
+	// A cursor has its own times, so it stays valid when an age in since moves past a fixed until.
+	if req.Cursor == "" && selection.Until != 0 && selection.Since > selection.Until {
+		return badRequest("since: must be earlier than until").notCommitted()
+	}
+	return nil
+}
+
+// bulkCursorFormat holds the first and the last sequence number that remain, and the stamps of since and until. Those may be
+// ages, which would otherwise select other events than the operator has counted.
+const bulkCursorFormat = "%d.%d.%d.%d"
+
+// cursorAt returns the cursor that continues at a sequence number, or "" if nothing remains. It ends with a checksum, so
+// that a client which forgets the selection, or mixes up emitters or actions, doesn't discard events that it never counted.
+func (s *bulkStep) cursorAt(first uint64) string {
+	if first > s.Last {
+		return ""
+	}
+
+	bounds := fmt.Sprintf(bulkCursorFormat, first, s.Last, s.Selection.Since, s.Selection.Until)
+	request := fmt.Appendf(nil, "%s %s %d %d %s", bounds, s.action.Name, s.emitter.ChannelIndex, s.emitter.EmitterIndex, selectorText(s.selector))
+	return fmt.Sprintf("%s.%x", bounds, crc32.ChecksumIEEE(request))
+}
