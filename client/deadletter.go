@@ -20,8 +20,8 @@ type DeadLetterFilter struct {
 	apitype.Selector
 	Events bool
 	Limit  int // of DeadLetters; 0 means all
-	// AllNodes lets Export get the records from all owners, through the node that responds.
-	AllNodes bool
+	// Local limits Export to the records on the node that responds, which works even while another owner is down.
+	Local bool
 }
 
 // maxPage is the size of the largest page of dead letters.
@@ -126,12 +126,12 @@ func (c *Client) perform(ctx context.Context, p string, r apitype.ActionRequest)
 // exportWait gives the node time to skip records that do not match the filter.
 const exportWait = 45 * time.Second
 
-// Export copies the records in the responding node's dead-letter volume to w, byte for byte. It does not time out as long
-// as data keeps arriving.
+// Export copies the records of the selected dead letters from all nodes to w, byte for byte. After an error, what it has written
+// is incomplete, and may end with a line that is not a record. It does not time out as long as data keeps arriving.
 func (c *Client) Export(ctx context.Context, f DeadLetterFilter, w io.Writer) error {
 	q := f.query()
-	if f.AllNodes {
-		q.Set("all_nodes", "1")
+	if f.Local {
+		q.Set("all_nodes", "0")
 	}
 
 	resp, err := c.do(ctx, request{
@@ -146,8 +146,28 @@ func (c *Client) Export(ctx context.Context, f DeadLetterFilter, w io.Writer) er
 	}
 	defer func() { _ = resp.Body.Close() }()
 
-	if _, err := io.Copy(w, resp.Body); err != nil {
+	out := &lineTracker{w: w}
+	_, err = io.Copy(out, resp.Body)
+
+	// A proxy may end an aborted response cleanly, but only a complete export ends with a whole line.
+	if err == nil && out.midLine {
+		err = io.ErrUnexpectedEOF
+	}
+	if err != nil {
 		return fmt.Errorf("export ended early: %w", err)
 	}
 	return nil
+}
+
+// lineTracker remembers whether the output so far ends in the middle of a line.
+type lineTracker struct {
+	w       io.Writer
+	midLine bool
+}
+
+func (l *lineTracker) Write(p []byte) (int, error) {
+	if len(p) > 0 {
+		l.midLine = p[len(p)-1] != '\n'
+	}
+	return l.w.Write(p)
 }

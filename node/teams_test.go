@@ -69,7 +69,7 @@ func TestATeamsOperatorDoesItsWorkThroughEveryNode(t *testing.T) {
 			mixed := fmt.Sprintf(`{"ids":[%q,%q],"reason":"r"}`, own, letterOf("payments"))
 			code, _ := n.request("POST", "/v1/dlq/discard", "application/json", strings.NewReader(mixed))
 			require.Equal(t, http.StatusForbidden, code)
-			_, exported := n.request("GET", "/v1/dlq/export?all_nodes=1&channel=growth.mail", "", nil)
+			_, exported := n.request("GET", "/v1/dlq/export?channel=growth.mail", "", nil)
 			require.Contains(t, exported, own)
 
 			// These three each cause one request.

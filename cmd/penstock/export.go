@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -10,6 +11,7 @@ import (
 	"io"
 	"io/fs"
 	"maps"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,6 +19,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"penstock/client"
+	"penstock/client/apitype"
+	"penstock/internal/humanize"
 	"penstock/internal/vfs"
 )
 
@@ -28,8 +32,8 @@ func (a *app) dlqExportCommand() *cobra.Command {
 		Short: "Export dead letters with their payloads",
 		Args:  args(cobra.MaximumNArgs(1)),
 		Long: `Export dead letters as JSON lines, including their payloads. Each dead letter appears once.
-A node stores only the dead letters of its own emitters, so list all nodes in --addr. If records are missing,
-the command names their node and fails.`,
+Any node can export those of the whole cluster. If a node with dead letters is down, the command prints what
+the nodes in --addr have, names what is missing, and fails. With --file, a failed export leaves no file.`,
 		RunE: func(cmd *cobra.Command, list []string) error {
 			t, err := optionalTarget(list)
 			if err != nil {
@@ -53,8 +57,7 @@ the command names their node and fails.`,
 	return c
 }
 
-// export collects the records of every node. It fails if it missed a dead letter that was open both before
-// and after the export.
+// export writes the records of the whole cluster. If that fails, it writes those that it can reach, and still returns an error.
 func (a *app) export(ctx context.Context, f client.DeadLetterFilter, w io.Writer) error {
 	c, err := a.connect()
 	if err != nil {
@@ -62,44 +65,49 @@ func (a *app) export(ctx context.Context, f client.DeadLetterFilter, w io.Writer
 	}
 	defer c.Close()
 
-	before, _, err := firstLetters(ctx, c, f)
-	if err != nil {
+	out := &dedupWriter{w: w, seen: map[string]bool{}}
+	_, err = retryWhileScanning(ctx, func() (struct{}, error) { return struct{}{}, c.Export(ctx, f, out) })
+	if err == nil {
+		if len(out.seen) == 0 {
+			return targetOf(f.Selector).check(ctx, c)
+		}
+		return nil
+	}
+
+	// Asking each node can't help if the request itself was rejected.
+	p, responded := client.AsProblem(err)
+	if (responded && p.Status < http.StatusInternalServerError) || ctx.Err() != nil {
 		return err
 	}
-	if len(before) == 0 {
-		if err := targetOf(f.Selector).check(ctx, c); err != nil {
-			return err
-		}
+
+	// Nor can it help without a majority, which this list needs too.
+	open, _, listErr := firstLetters(ctx, c, f)
+	if listErr != nil {
+		return fmt.Errorf("%w; could not list what is missing: %w", err, listErr)
 	}
+	return errors.Join(err, a.exportReachable(ctx, f, open, out))
+}
 
-	out := &dedupWriter{w: w, seen: map[string]bool{}}
-	var failed error
+// exportReachable adds the records that each node in --addr has itself. Its error counts the open dead letters that are still missing.
+func (a *app) exportReachable(ctx context.Context, f client.DeadLetterFilter, open []apitype.DeadLetter, out *dedupWriter) error {
+	f.Local = true
+	var errs []error
 	for _, address := range client.SplitAddresses(a.addr) {
-		failed = errors.Join(failed, a.exportFromNode(ctx, address, f, out))
-
 		// Drop the partial line that an interrupted response leaves behind.
 		out.line = out.line[:0]
+		errs = append(errs, a.exportFromNode(ctx, address, f, out))
 	}
 
-	after, _, err := firstLetters(ctx, c, f)
-	if err != nil {
-		return errors.Join(failed, err)
-	}
-
-	notExported, missingByOwner := map[string]bool{}, map[string]int{}
-	for _, d := range before {
-		notExported[d.ID] = !out.seen[d.ID]
-	}
-	for _, d := range after {
-		if notExported[d.ID] {
-			missingByOwner[d.Owner]++
+	missing := map[string]int{}
+	for _, d := range open {
+		if !out.seen[d.ID] {
+			missing[fmt.Sprintf("%s/%s on node %s", d.Channel, d.Emitter, cmp.Or(d.Owner, "(none)"))]++
 		}
 	}
-
-	for _, owner := range slices.Sorted(maps.Keys(missingByOwner)) {
-		failed = errors.Join(failed, fmt.Errorf("%d dead letters of node %s are missing: add the node to --addr, or wait until it has written them", missingByOwner[owner], owner))
+	for _, place := range slices.Sorted(maps.Keys(missing)) {
+		errs = append(errs, fmt.Errorf("missing: %s of %s", humanize.Count(missing[place], "dead letter"), place))
 	}
-	return failed
+	return errors.Join(errs...)
 }
 
 func (a *app) exportFromNode(ctx context.Context, address string, f client.DeadLetterFilter, w io.Writer) error {
@@ -112,8 +120,8 @@ func (a *app) exportFromNode(ctx context.Context, address string, f client.DeadL
 	return c.Export(ctx, f, w)
 }
 
-// dedupWriter drops JSON lines whose id it has already written. Duplicates occur just after an emitter has moved,
-// when its records are on two nodes.
+// dedupWriter drops JSON lines whose id it has already written. Duplicates occur when each node is asked after an
+// export has failed halfway, and just after an emitter has moved, when its records are on two nodes.
 type dedupWriter struct {
 	w    io.Writer
 	seen map[string]bool

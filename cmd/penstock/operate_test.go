@@ -44,23 +44,30 @@ func TestEmitterPauseAndResumePrintTheirResult(t *testing.T) {
 	require.Equal(t, "resume  orders/billing  done\n", out)
 }
 
-// Each node keeps the records of its own emitters. An export has each record of all nodes once, or names the missing
-// ones.
-func TestExportCoversAllNodes(t *testing.T) {
-	list := `{"dead_letters":[{"id":"a","owner":"n1"},{"id":"b","owner":"n2"}]}`
-	one := newFake(t, map[string]string{"GET /v1/dlq": list, "GET /v1/dlq/export": "{\"id\":\"a\",\"data\": 1.0}\n"})
-	two := newFake(t, map[string]string{"GET /v1/dlq": list, "GET /v1/dlq/export": "{\"id\":\"b\"}\n{\"id\":\"a\",\"data\": 1.0}\n"})
-	code, out, errs := cli(t, one, "", "dlq", "export", "--addr", one.URL+","+two.URL)
-	require.Zero(t, code, errs)
-	require.Equal(t, "{\"id\":\"a\",\"data\": 1.0}\n{\"id\":\"b\"}\n", out)
-	code, _, errs = cli(t, one, "", "dlq", "export")
-	require.Equal(t, 1, code)
-	require.Contains(t, errs, "1 dead letters of node n2 are missing")
+func TestExportNeedsOneRequestToOneNode(t *testing.T) {
+	const records = "{\"id\":\"a\",\"data\": 1.0}\n{\"id\":\"b\"}\n"
+	f := newFake(t, map[string]string{"GET /v1/dlq/export": records})
 
-	brokenOff := newFake(t, map[string]string{"GET /v1/dlq": list, "GET /v1/dlq/export": "{\"id\":\"a\",\"da"})
-	code, out, errs = cli(t, one, "", "dlq", "export", "--addr", brokenOff.URL+","+two.URL)
+	code, out, errs := cli(t, f, "", "dlq", "export")
 	require.Zero(t, code, errs)
-	require.Equal(t, "{\"id\":\"b\"}\n{\"id\":\"a\",\"data\": 1.0}\n", out, "a truncated line does not corrupt the next node's records")
+	require.Equal(t, records, out)
+	require.Equal(t, []string{"GET /v1/dlq/export"}, f.requests)
+}
+
+func TestExportWithAnOwnerDownPrintsTheRestAndNamesWhatIsMissing(t *testing.T) {
+	const list = `{"dead_letters":[{"id":"a","owner":"n1"},{"id":"b","owner":"n2"},{"id":"c","channel":"orders","emitter":"mail","owner":"n3"}]}`
+	const a, b = "{\"id\":\"a\"}\n", "{\"id\":\"b\"}\n"
+
+	for _, failure := range []string{"503 not-ready", a + `{"id":"c","da`} {
+		nodeWith := func(own string) string {
+			return newFake(t, map[string]string{"GET /v1/dlq": list, "GET /v1/dlq/export": failure, "GET /v1/dlq/export?all_nodes=0": own}).URL
+		}
+
+		code, out, errs := cli(t, nil, "", "dlq", "export", "--addr", nodeWith(a)+","+nodeWith(b))
+		require.Equal(t, 1, code)
+		require.Equal(t, a+b, out)
+		require.Contains(t, errs, "missing: 1 dead letter of orders/mail on node n3")
+	}
 }
 
 func TestDeadLettersOfAnUnknownChannel(t *testing.T) {

@@ -36,6 +36,7 @@ func TestAnUnknownEmitterIsAnErrorInsteadOfAnEmptyResult(t *testing.T) {
 	f := newFake(t, map[string]string{
 		"GET /v1/channels/orders/ledger": ledgerOK,
 		"GET /v1/dlq":                    `{}`,
+		"GET /v1/dlq/export":             "",
 		"GET /v1/dlq/groups":             `{"complete":true}`,
 		"GET /v1/emitters":               `{}`,
 	})

@@ -61,7 +61,7 @@ func TestUnreadExportsAreFew(t *testing.T) {
 		read := make(chan struct{})
 		defer close(read)
 		for range maxPages / 2 {
-			r := httptest.NewRequest("GET", "http://localhost/v1/dlq/export", nil)
+			r := httptest.NewRequest("GET", "http://localhost/v1/dlq/export?all_nodes=0", nil)
 			r.RemoteAddr = "127.0.0.1:1"
 			go s.api.ServeHTTP(unreadWriter{httptest.NewRecorder(), read}, r)
 			time.Sleep(time.Second)

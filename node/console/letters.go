@@ -331,7 +331,7 @@ func (v *visit) discard() error {
 func (v *visit) export() error {
 	s := v.selector()
 	sent, err := v.download("dead-letters.ndjson", func(w io.Writer) error {
-		return v.api.Export(v.ctx, client.DeadLetterFilter{Selector: s, AllNodes: true}, w)
+		return v.api.Export(v.ctx, client.DeadLetterFilter{Selector: s}, w)
 	})
 	if sent || err != nil {
 		return err

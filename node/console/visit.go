@@ -245,7 +245,9 @@ func (v *visit) download(name string, write func(io.Writer) error) (bool, error)
 	file := &attachment{w: v.w, name: name}
 	err := write(file)
 	if err != nil && file.begun {
-		// Abort the response, so that the browser sees that the file is incomplete.
+		// Abort the response, so that the browser sees that the file is incomplete. Flush first, because the last bytes
+		// may say why.
+		_ = http.NewResponseController(v.w).Flush()
 		panic(http.ErrAbortHandler)
 	}
 	return file.begun, err

@@ -42,7 +42,7 @@ func recordsOf(t *testing.T, p *process) map[string]string {
 	var out bytes.Buffer
 	wait.For(t, "an export", func() error {
 		out.Reset()
-		return p.Client().Export(context.Background(), client.DeadLetterFilter{}, &out)
+		return p.Client().Export(context.Background(), client.DeadLetterFilter{Local: true}, &out)
 	})
 	all := map[string]string{}
 	for line := range strings.SplitSeq(strings.TrimSpace(out.String()), "\n") {

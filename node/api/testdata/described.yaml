@@ -90,7 +90,7 @@ parameters:
   query stale: {description: Respond from the node's own state. That needs no majority.}
   query reason: &reason {description: "Why, for the audit trail.", maxLength: 1000, example: planned change}
   query discard: {description: Drop the pending and dead deliveries that prevent the change.}
-  query all_nodes: {description: Get the records from the owners of the emitters. Without it the node has only its own.}
+  query all_nodes: {description: "Export the records of the whole cluster, or fail. With false, the node exports only those that it stores.", default: true}
   query dry_run: {description: Only show what would change.}
   query only_failed: {description: List only failed attempts in recent_attempts.}
   query force: {description: Allow a change that leaves no spare voter.}

@@ -2,12 +2,14 @@ package deadletter
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
 	"time"
 
 	"penstock/cluster/peer"
+	"penstock/internal/limit/cores"
 )
 
 // recordsMethod asks an owner for the records of dead letters.
@@ -36,6 +38,10 @@ type records struct {
 // that were resolved meanwhile. It fails if the owner lacks the record of an open one, as just after a move. channel is
 // that of all the ids, or "" if they are from several.
 func (s *Service) Export(ctx context.Context, w io.Writer, owner, channel string, ids []string) (int, error) {
+	if owner == "" {
+		return 0, errors.New("an emitter with dead letters has no owner at the moment")
+	}
+
 	n := 0
 	for ids = slices.Clone(ids); len(ids) > 0; {
 		got, err := s.recordsOf(ctx, owner, recordsRequest{Channel: channel, IDs: ids})
@@ -54,12 +60,15 @@ func (s *Service) Export(ctx context.Context, w io.Writer, owner, channel string
 	}
 
 	if slices.ContainsFunc(ids, func(id string) bool { return s.Find(id).Open }) {
-		return n, fmt.Errorf("node %s has not written all records yet", owner)
+		return n, fmt.Errorf("node %s lacks some records, because it has not written them yet or their files were removed", owner)
 	}
 	return n, nil
 }
 
 func (s *Service) recordsOf(ctx context.Context, owner string, q recordsRequest) (records, error) {
+	// Release the CPU slot, so that a stalled owner does not hold up other requests.
+	cores.Leave(ctx)
+
 	ctx, cancel := context.WithTimeout(ctx, recordsTimeout)
 	defer cancel()
 	return recordsMethod.Call(ctx, s.deps.Cluster, owner, q)
