@@ -162,7 +162,7 @@ func (a *app) applySteps(ctx context.Context, c *client.Client, steps []channelS
 		printedBefore := func(warning string) bool {
 			return diff.warned && slices.Contains(previews[step.name].Warnings, warning)
 		}
-		a.printWarnings(channel.Name, slices.DeleteFunc(slices.Clone(channel.Warnings), printedBefore))
+		a.printWarnings(previews[step.name], slices.DeleteFunc(slices.Clone(channel.Warnings), printedBefore))
 		applied = append(applied, channel)
 	}
 
@@ -230,9 +230,17 @@ func resultOf(c apitype.Applied) string {
 	return "changed"
 }
 
-func (a *app) printWarnings(channel string, warnings []string) {
+// printWarnings prints the warnings about a change, except those about removed emitters, which its diff already shows.
+func (a *app) printWarnings(change apitype.ChannelPreview, warnings []string) {
+	shown := map[string]bool{}
+	for _, emitter := range removedEmitters(change) {
+		shown[spec.RemovalWarning(emitter)] = true
+	}
+
 	for _, warning := range warnings {
-		a.notef("penstock: warning: channel %s: %s", channel, warning)
+		if !shown[warning] {
+			a.notef("penstock: warning: channel %s: %s", change.Name, warning)
+		}
 	}
 }
 

@@ -68,12 +68,24 @@ func preconditionFailed(detail string) *problem {
 // changeWarnings lists the likely mistakes in a valid spec that differs from the stored one. They concern the spec itself,
 // so there is no need to repeat them when the same spec is applied again.
 func (a channelAPI) changeWarnings(have fsm.ChannelInfo, want *spec.Channel) []string {
-	out := want.InboundWarnings()
+	out := removalWarnings(have, want)
+	out = append(out, want.InboundWarnings()...)
 	out = append(out, want.TransformWarnings(a.queueNamed)...)
 	out = append(out, want.SchemeWarnings()...)
 	out = append(out, a.movedEvents(have, want)...)
 	out = append(out, a.expiringEvents(have, want)...)
 	return append(out, a.localFileWarnings(want)...)
+}
+
+// removalWarnings names the emitters that want omits, because the caller may have expected a PUT to merge the specs.
+func removalWarnings(have fsm.ChannelInfo, want *spec.Channel) []string {
+	var out []string
+	for _, old := range have.Spec.Emitters {
+		if !slices.ContainsFunc(want.Emitters, func(e spec.Emitter) bool { return e.Name == old.Name }) {
+			out = append(out, spec.RemovalWarning(old.Name))
+		}
+	}
+	return out
 }
 
 // localFileWarnings lists the file emitters whose files are likely to be lost after they count as delivered.

@@ -109,3 +109,22 @@ func TestPlainJSONGetsATimeThatMakesNoConflict(t *testing.T) {
 		require.Equal(t, "2000-01-01T00:00:01.5Z", s.storedEvents()[0].Time)
 	})
 }
+
+func TestPutNamesTheEmittersThatItRemoves(t *testing.T) {
+	s := newSurface(t)
+	s.call("PUT", "/v1/channels/users", `{"semantics":"at-least-once","order":"none","emitters":[
+		{"name":"crm","kind":"stdout"},{"name":"mail","kind":"stdout"},{"name":"search","kind":"stdout"}]}`)
+	keepOnlyMail := func(query string) []string {
+		var response struct{ Warnings []string }
+		s.call("PUT", "/v1/channels/users"+query, `{"semantics":"at-least-once","order":"none","emitters":[{"name":"mail","kind":"stdout"}]}`).ok(&response)
+		return response.Warnings
+	}
+
+	for _, query := range []string{"?dry_run=1", ""} {
+		warnings := keepOnlyMail(query)
+		require.Len(t, warnings, 2, query)
+		require.Contains(t, warnings[0], "emitter crm")
+		require.Contains(t, warnings[1], "emitter search")
+	}
+	require.Empty(t, keepOnlyMail(""))
+}
