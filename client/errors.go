@@ -50,7 +50,8 @@ func (p *Problem) Error() string {
 	return s
 }
 
-// UnknownError means that a write was sent and may or may not be committed. Retry it with the same ids.
+// UnknownError means that a write was sent and may or may not be committed. Send events again with the same ids.
+// Other writes are not always safe to repeat: see [Client.StartJob] and [Client.Purge].
 type UnknownError struct{ Err error }
 
 // Error returns the cause, marked as an unknown outcome.
@@ -88,7 +89,8 @@ func Unknown(err error) bool {
 }
 
 // Retryable reports whether retrying the request with the same ids may succeed. That is the case after an
-// unknown outcome or a temporary failure: 429, 503, 507, or no node reached.
+// unknown outcome or a temporary failure: 429, 503, 507, or no node reached. It does not mean that a retry is harmless: see
+// [UnknownError].
 func Retryable(err error) bool {
 	if Unknown(err) || errors.Is(err, errNotSent) {
 		return true

@@ -16,6 +16,7 @@ func (c *Client) StartJob(ctx context.Context, r apitype.JobRequest) (apitype.Jo
 }
 
 // MoveQueue starts a move task for a queue. Use Job to follow its progress, and ControlJob to cancel it.
+// After an Unknown error, list the jobs instead of retrying the call.
 func (c *Client) MoveQueue(ctx context.Context, channel, emitter string, r apitype.MoveRequest) (apitype.Job, error) {
 	var out apitype.Job
 	err := c.change(ctx, http.MethodPost, path("emitters", channel, emitter, "move"), nil, r, &out)

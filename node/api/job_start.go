@@ -87,7 +87,7 @@ func (a jobAPI) start(r *http.Request, in body[apitype.JobRequest]) (startRespon
 		return outcomeOf(prob, detail)
 	})
 	if err != nil {
-		return startResponse{}, a.actionProblem(err)
+		return startResponse{}, a.actionProblem(err).unsafeToRepeat(jobAdvice)
 	}
 
 	// A follower may not have applied the job yet, and then responds with the plan.
@@ -97,7 +97,7 @@ func (a jobAPI) start(r *http.Request, in body[apitype.JobRequest]) (startRespon
 
 	out := a.response(&j)
 	out.Warnings = warnings
-	return startResponse{usual: &out}, prob
+	return startResponse{usual: &out}, prob.unsafeToRepeat(jobAdvice)
 }
 
 // plan checks a request against this node's state.

@@ -137,12 +137,12 @@ func (a jobAPI) startMove(ctx context.Context, action audit.Action, start comman
 		return outcomeOf(prob, "job "+j.Name()+", to "+cmp.Or(start.Destination, "the source of each event"))
 	})
 	if err != nil {
-		return j, a.actionProblem(err)
+		return j, a.actionProblem(err).unsafeToRepeat(jobAdvice)
 	}
 
 	// A follower may not have applied the job yet, and then returns the plan.
 	if started, ok := a.deps.Machine.Job(j.ID); ok {
 		j = started
 	}
-	return j, prob
+	return j, prob.unsafeToRepeat(jobAdvice)
 }

@@ -21,6 +21,8 @@ type problem struct {
 	apitype.Problem
 	// fault is set where metrics and findings need more than the kind. Clients do not see it.
 	fault fault
+	// cause is the error behind an unknown outcome.
+	cause error
 }
 
 // fault tells apart problems of the same kind.
@@ -195,5 +197,23 @@ func unknownOutcome(err error) *problem {
 	p := newProblem(http.StatusGatewayTimeout, apitype.KindUnknownOutcome, "unknown outcome",
 		fmt.Sprintf("the request may or may not be committed; send it again with the same ids: %v", err)).retryAfter(time.Second)
 	p.Committed = "unknown"
+	p.cause = err
+	return p
+}
+
+// This is the advice after an unknown outcome, for the requests that can do harm if they are simply sent again.
+const (
+	jobAdvice   = "the job may have started, and a second one would send its events again, so list the jobs before you retry the request"
+	purgeAdvice = "events may have been discarded; repeat the request only with a cursor from its dry run or its previous step, " +
+		"because without one it also discards newer events"
+)
+
+// unsafeToRepeat replaces the advice of an unknown outcome, and drops Retry-After, which would contradict it. It returns any other
+// problem unchanged, including nil.
+func (p *problem) unsafeToRepeat(advice string) *problem {
+	if p != nil && p.cause != nil {
+		p.Detail = advice + ": " + p.cause.Error()
+		p.RetryAfterSeconds = 0
+	}
 	return p
 }

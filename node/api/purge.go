@@ -49,7 +49,7 @@ func (a statusAPI) purgeEmitter(r *http.Request, in body[apitype.PurgeRequest]) 
 		}
 	}
 	if prob != nil {
-		return apitype.Purged{}, prob
+		return apitype.Purged{}, prob.unsafeToRepeat(purgeAdvice)
 	}
 
 	return apitype.Purged{
@@ -126,7 +126,7 @@ func purgeProblem(err error) *problem {
 	case errors.Is(err, peer.ErrForbidden):
 		return notAllowed(err)
 	case err != nil:
-		return ownerProblem("the purge is not finished, and is safe to run again: " + err.Error())
+		return ownerProblem("the purge is not finished, and is safe to repeat with a cursor from its dry run or its previous step: " + err.Error())
 	}
 	return nil
 }

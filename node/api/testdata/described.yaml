@@ -31,7 +31,10 @@ statuses:
   431: The header is too large.
   500: A bug, or a damaged entry in the log. The field committed has the outcome of a write.
   503: Nothing is committed. Retry the request, at any node.
-  504: The outcome is unknown. Retry the request with the same ids.
+  504: >-
+    The outcome is unknown. Send events again with the same ids. Before you start a job or a move again, list the jobs. Repeat a
+    purge or a bulk cancellation only with a cursor from its dry run or its previous step. For other requests, follow the
+    advice in detail.
   507: The disk or the log is full. Nothing is committed.
 
 headers:
