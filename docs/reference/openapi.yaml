@@ -3198,10 +3198,11 @@ paths:
           schema:
             pattern: ^(([0-9]{1,5}(d|h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
             type: string
-        - description: Get the records from the owners of the emitters. Without it the node has only its own.
+        - description: Export the records of the whole cluster, or fail. With false, the node exports only those that it stores.
           in: query
           name: all_nodes
           schema:
+            default: true
             type: boolean
       responses:
         "200":
@@ -5119,7 +5120,7 @@ components:
         application/problem+json:
           schema:
             $ref: '#/components/schemas/Problem'
-      description: The outcome is unknown. Retry the request with the same ids.
+      description: The outcome is unknown. Send events again with the same ids. Before you start a job or a move again, list the jobs. Repeat a purge or a bulk cancellation only with a cursor from its dry run or its previous step. For other requests, follow the advice in detail.
       headers:
         Retry-After:
           $ref: '#/components/headers/Retry-After'
