@@ -3764,6 +3764,10 @@ paths:
       requestBody:
         content:
           application/json:
+            example:
+              dry_run: true
+              reason: test orders
+              type: order.test
             schema:
               $ref: '#/components/schemas/PurgeRequest'
         required: true

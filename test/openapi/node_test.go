@@ -51,6 +51,7 @@ type node struct {
 	dir, url    string
 	api         *client.Client
 	destination string
+	cluster     *testcluster.Cluster
 }
 
 // startNode adds the top-level sections in more to the configuration.
@@ -71,13 +72,14 @@ func startNode(t *testing.T, more string) *node {
 auth: {tokens: "${file:%s}"}
 emitters: {file_dirs: [%q]} # generated specs must write nowhere else
 `, self, tokens, t.TempDir())
-	server := testcluster.Start(t, testcluster.Options{
+	n.cluster = testcluster.Start(t, testcluster.Options{
 		Name:     "shop",
 		Size:     1,
 		Settings: more,
-		Env:      []string{"PENSTOCK_DEAD_LETTER_SCAN=1h"},
+		Env:      []string{"PENSTOCK_DEAD_LETTER_SCAN=1h", "PENSTOCK_SECRET_HOOK=" + hookSecret},
 		Token:    token,
-	}).Nodes[0]
+	})
+	server := n.cluster.Nodes[0]
 	t.Cleanup(func() { assert.False(t, server.Ended(), "the node has exited") })
 
 	n.url = "http://" + server.HTTP
@@ -88,6 +90,14 @@ emitters: {file_dirs: [%q]} # generated specs must write nowhere else
 
 // call requires a success, and returns the response's body.
 func (n *node) call(method, path, body string, header ...string) string {
+	n.t.Helper()
+	status, text := n.request(method, path, body, header...)
+	require.Less(n.t, status, 300, "%s %s: %s", method, path, text)
+	return text
+}
+
+// request returns the response's status and body.
+func (n *node) request(method, path, body string, header ...string) (int, string) {
 	n.t.Helper()
 	r, err := http.NewRequestWithContext(n.t.Context(), method, n.url+path, strings.NewReader(body))
 	require.NoError(n.t, err)
@@ -101,8 +111,7 @@ func (n *node) call(method, path, body string, header ...string) string {
 	defer response.Body.Close()
 	text, err := io.ReadAll(response.Body)
 	require.NoError(n.t, err)
-	require.Less(n.t, response.StatusCode, 300, "%s %s: %s", method, path, text)
-	return string(text)
+	return response.StatusCode, string(text)
 }
 
 func (n *node) write(name, text string) (path string) {

@@ -15,7 +15,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"go.yaml.in/yaml/v3"
 
 	"penstock/client"
 	"penstock/client/apitype"
@@ -25,10 +24,11 @@ import (
 	"penstock/internal/testkit/wait"
 )
 
-// cannotSucceed are the operations that Schemathesis can only see rejected.
+// cannotSucceed are the operations that Schemathesis can only see rejected. None of them has an example of its body.
 var cannotSucceed = []string{
-	"addMember", "removeMember", "demoteMember", "replaceMember", "transferLeadership", // These need a second node.
-	"restoreEvents", // Its events are in the binary format of the log, which no generator produces.
+	"replaceMember",      // It needs a member that has lost its disk.
+	"transferLeadership", // It needs a second voter.
+	"restoreEvents",      // Its events are in the binary format of the log, which no generator produces.
 }
 
 func TestSchemathesisFindsNo500AndNoResponseOutsideTheDocument(t *testing.T) {
@@ -51,16 +51,11 @@ func TestSchemathesisFindsNo500AndNoResponseOutsideTheDocument(t *testing.T) {
 	t.Log(n.run(installed(t, "servers/schemathesis/bin/schemathesis"), append([]string{
 		"--config-file", config, "run", n.url + "/openapi.yaml", "--max-examples", examples, "--continue-on-failure",
 	}, seed...)...))
+	n.runMembershipExamples(config)
 	after := n.successes()
 
-	var document struct {
-		Paths map[string]map[string]struct {
-			ID string `yaml:"operationId"`
-		}
-	}
-	require.NoError(t, yaml.Unmarshal([]byte(n.call("GET", "/openapi.yaml", "")), &document))
 	var without []string
-	for path, operations := range document.Paths {
+	for path, operations := range n.operations() {
 		for method, operation := range operations {
 			route := strings.ToUpper(method) + " " + path
 			if after[route] == before[route] && !slices.Contains(cannotSucceed, operation.ID) {
@@ -69,6 +64,23 @@ func TestSchemathesisFindsNo500AndNoResponseOutsideTheDocument(t *testing.T) {
 		}
 	}
 	require.Empty(t, without, "these operations never succeeded")
+}
+
+// runMembershipExamples comes last, because generated requests could otherwise take the leadership away from this node.
+func (n *node) runMembershipExamples(config string) {
+	run := func(operationID string) {
+		n.run(installed(n.t, "servers/schemathesis/bin/schemathesis"), "--config-file", config, "run", n.url+"/openapi.yaml",
+			"--phases", "examples", "--include-operation-id", operationID)
+	}
+
+	// Schemathesis doesn't retry after a 503, so it repeats changes that are already done.
+	n.startNewcomer()
+	n.callWhenReady("POST", "/v1/cluster/members", `{"id": "n4", "suffrage": "voter"}`)
+	run("addMember")
+
+	n.callWhenReady("POST", "/v1/cluster/members/n4/demote", `{"force": true}`)
+	run("demoteMember")
+	run("removeMember")
 }
 
 // isolated reports whether this process has a network without a way out. If not, it runs the test in such a network.
@@ -90,7 +102,7 @@ func isolated(t *testing.T) bool {
 		t.Skipf("this machine cannot create a network namespace: %v\n%s", err, out)
 	}
 	cmd := exec.CommandContext(t.Context(), "unshare", append(args, self, "-test.v", "-test.run", "^"+t.Name()+"$")...)
-	cmd.Env = slices.Concat(os.Environ(), testbucket.Env, []string{inside + "=1", "PENSTOCK_SECRET_HOOK=" + hookSecret})
+	cmd.Env = slices.Concat(os.Environ(), testbucket.Env, []string{inside + "=1"})
 	out, err := cmd.CombinedOutput()
 	t.Logf("%s", out)
 	require.NoError(t, err)
@@ -99,6 +111,13 @@ func isolated(t *testing.T) bool {
 }
 
 const hookSecret = "the-secret-of-this-test"
+
+// sign returns GitHub's signature of a body.
+func sign(body string) string {
+	mac := hmac.New(sha256.New, []byte(hookSecret))
+	mac.Write([]byte(body))
+	return fmt.Sprintf("%x", mac.Sum(nil))
+}
 
 // prepare creates what the document's examples name. It returns a configuration with the ids that the node has chosen.
 func (n *node) prepare() string {
@@ -127,14 +146,13 @@ func (n *node) prepare() string {
 		return started.ID
 	}
 	delayed := n.prepareDelayed()
-	signature := hmac.New(sha256.New, []byte(hookSecret))
-	signature.Write([]byte(`{"action": "opened"}`)) // the document's example
+	signature := sign(`{"action": "opened"}`) // the document's example
 	config, err := os.ReadFile("testdata/schemathesis.toml")
 	require.NoError(n.t, err)
 	return strings.NewReplacer(
 		"SLOW_JOB", job("slow"), "CANCELLED_JOB", job("cancelled"), "LETTER", letters.DeadLetters[0].ID,
 		"SENT_EARLY", delayed[0].ID, "CANCELLED_EVENT", delayed[1].ID,
-		"POSITION", sent.Events[0].Position.String(), "SIGNATURE", fmt.Sprintf("%x", signature.Sum(nil)),
+		"POSITION", sent.Events[0].Position.String(), "SIGNATURE", signature,
 	).Replace(string(config))
 }
 

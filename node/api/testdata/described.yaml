@@ -276,7 +276,12 @@ operations:
     summary: Start a task that moves the waiting events of a queue
     statuses: [409]
     request: {application/json: {example: {rate: 50/s, reason: the workers are fixed}}}
-  POST /v1/emitters/{channel}/{emitter}/purge: {id: purgeEmitter, tag: emitters, summary: Discard the pending events of an emitter, statuses: [409]}
+  POST /v1/emitters/{channel}/{emitter}/purge:
+    id: purgeEmitter
+    tag: emitters
+    summary: Discard the pending events of an emitter
+    statuses: [409]
+    request: {application/json: {example: {type: order.test, dry_run: true, reason: test orders}}}
   POST /v1/emitters/{channel}/{emitter}/pause: {id: pauseEmitter, tag: emitters, summary: Stop all attempts of an emitter, statuses: [409]}
   POST /v1/emitters/{channel}/{emitter}/resume: {id: resumeEmitter, tag: emitters, summary: End the pause of an emitter, statuses: [409]}
 
