@@ -162,7 +162,7 @@ func (a *app) applySteps(ctx context.Context, c *client.Client, steps []channelS
 		printedBefore := func(warning string) bool {
 			return diff.warned && slices.Contains(previews[step.name].Warnings, warning)
 		}
-		a.printWarnings(previews[step.name], slices.DeleteFunc(slices.Clone(channel.Warnings), printedBefore))
+		a.printWarnings(channel.Name, slices.DeleteFunc(slices.Clone(channel.Warnings), printedBefore))
 		applied = append(applied, channel)
 	}
 
@@ -230,17 +230,9 @@ func resultOf(c apitype.Applied) string {
 	return "changed"
 }
 
-// printWarnings prints the warnings about a change, except those about removed emitters, which its diff already shows.
-func (a *app) printWarnings(change apitype.ChannelPreview, warnings []string) {
-	shown := map[string]bool{}
-	for _, emitter := range removedEmitters(change) {
-		shown[spec.RemovalWarning(emitter)] = true
-	}
-
+func (a *app) printWarnings(channel string, warnings []string) {
 	for _, warning := range warnings {
-		if !shown[warning] {
-			a.notef("penstock: warning: channel %s: %s", change.Name, warning)
-		}
+		a.notef("penstock: warning: channel %s: %s", channel, warning)
 	}
 }
 

@@ -363,7 +363,7 @@ func (a *app) printPreviewWarnings(diff *channelsDiff) {
 	diff.warned = true
 
 	for _, c := range diff.Channels {
-		a.printWarnings(c, c.Warnings)
+		a.printWarnings(c.Name, c.Warnings)
 	}
 }
 

@@ -158,9 +158,3 @@ func encoded(v any) json.RawMessage {
 	_ = out.Encode(v)        // v was decoded from JSON
 	return bytes.TrimSpace(b.Bytes())
 }
-
-// RemovalWarning returns the warning for a change that removes an emitter. Nodes share it with the command line, which reports
-// removals itself and so leaves this warning out.
-func RemovalWarning(emitter string) string {
-	return "this change removes emitter " + emitter + ", which is missing from the spec, so it gets no further events"
-}

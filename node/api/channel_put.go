@@ -82,7 +82,7 @@ func removalWarnings(have fsm.ChannelInfo, want *spec.Channel) []string {
 	var out []string
 	for _, old := range have.Spec.Emitters {
 		if !slices.ContainsFunc(want.Emitters, func(e spec.Emitter) bool { return e.Name == old.Name }) {
-			out = append(out, spec.RemovalWarning(old.Name))
+			out = append(out, "this change removes emitter "+old.Name+", which is missing from the spec, so it gets no further events")
 		}
 	}
 	return out
