@@ -130,7 +130,7 @@ func (t *leaderTerm) joinable(servers []raft.Server, id string) error {
 
 	p, ok := t.replica.Peers.Get(id)
 	if !ok || p.Raft == "" {
-		return fmt.Errorf("%w: %s has not contacted the cluster yet; check that this is its node.id, and start it with the current members as its seeds", ErrUnknownNode, id)
+		return fmt.Errorf("%w: %s has not contacted the cluster yet; check that this is its node.id, and start it with the current voters as its seeds", ErrUnknownNode, id)
 	}
 	return t.cfg.checkFeatureLevel(p)
 }
@@ -254,8 +254,12 @@ func checkTolerance(id string, before, after tally, force bool) error {
 		return nil
 	}
 
-	if quorumRisk(id, before.allLive(), after.allLive(), force) == nil {
+	lasting := quorumRisk(id, before.allLive(), after.allLive(), force)
+	switch {
+	case lasting == nil:
 		return fmt.Errorf("%w: a voter is silent, and %w", ErrNotYet, risk)
+	case after.live < after.voters:
+		return fmt.Errorf("%w: %w; even with the silent voters back, %w", ErrRejected, risk, lasting)
 	}
 	return fmt.Errorf("%w: %w", ErrRejected, risk)
 }

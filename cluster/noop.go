@@ -74,10 +74,10 @@ func (c *Cluster) isNoopHere(ctx context.Context, m memberChange) (bool, error) 
 	}
 
 	steps, err := t.checkChange(ctx, m)
-	if errors.Is(err, ErrNotYet) || errors.Is(err, ErrNoSuchMember) {
+	if m.Op != opTransfer && (errors.Is(err, ErrNotYet) || errors.Is(err, ErrNoSuchMember)) {
 		return true, err
 	}
 
-	// A final refusal is worth an audit record, so the caller goes on to attempt the change.
+	// A final refusal, which that of a transfer always is, is worth an audit record, so the caller goes on to attempt the change.
 	return err == nil && len(steps) == 0, nil
 }

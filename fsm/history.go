@@ -11,6 +11,10 @@ type HistorySpan struct {
 // HistoryIn returns the span of the history in the log entries first to last, as of the stamp now. It reads no entries,
 // so it also works for those that this node lacks.
 func (m *Machine) HistoryIn(first, last uint64, now int64) HistorySpan {
+	if first > last {
+		return HistorySpan{}
+	}
+
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 

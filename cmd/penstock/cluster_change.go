@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net/http"
 	"strings"
 	"time"
 
@@ -51,7 +52,7 @@ func (a *app) clusterJoinCommand() *cobra.Command {
 	var voter bool
 	var wait time.Duration
 	c := a.membershipCommand("join NODE", "Add a running node as a nonvoter",
-		`Add a node that is running with the current members as its seeds. It copies the log, but does not vote.
+		`Add a node that is running with the current voters as its seeds. It copies the log, but does not vote.
 With --voter, the command waits until the node has caught up and then promotes it, even if it had joined before.
 To bring back a removed node, run this command before you start it, because it exits unless it is a member.`,
 		1, func(ctx context.Context, c *client.Client, ids []string) error {
@@ -168,26 +169,64 @@ func (a *app) replaceMachine(ctx context.Context, c *client.Client, oldID, newID
 	return a.removeMember(ctx, c, oldID, o)
 }
 
-// currentMember looks up a member at a node that is up to date. It waits for a leader for wait, or at least retryTimeout.
+// currentMember looks up a member at a node that is up to date. It keeps trying for wait, or at least retryTimeout.
 func currentMember(ctx context.Context, c *client.Client, id string, wait time.Duration) (m apitype.Member, isMember bool, err error) {
-	var view apitype.Cluster
-	err = client.Retry{For: max(wait, retryTimeout)}.Do(ctx, func() (err error) {
-		// Any node responds with its own view, even one that has not joined. A linearizable read first moves the client
-		// on to a member, and lets that member catch up.
-		if _, err := c.LatestChannels(ctx); err != nil {
-			return err
+	deadline := time.Now().Add(max(wait, retryTimeout))
+	for {
+		view, err := currentView(ctx, c)
+		if err == nil {
+			m, isMember = view.Member(id)
+			return m, isMember, nil
 		}
-		view, err = c.Cluster(ctx)
-		return err
-	})
 
-	m, isMember = view.Member(id)
-	return m, isMember, err
+		p, responded := client.AsProblem(err)
+		refused := responded && p.Status < http.StatusInternalServerError && !client.Retryable(err)
+		if refused || time.Now().After(deadline) || !loop.Sleep(ctx, changeInterval) {
+			return apitype.Member{}, false, err
+		}
+	}
 }
 
-// makeVoter joins a node unless it is a member, and promotes it once it has caught up.
+// currentView returns the cluster as a member sees it. Any node responds with its own view, even one that has not joined.
+func currentView(ctx context.Context, c *client.Client) (apitype.Cluster, error) {
+	// A linearizable read moves the client on to a member, and lets that member catch up.
+	if _, err := c.LatestChannels(ctx); err != nil {
+		return apitype.Cluster{}, err
+	}
+
+	view, err := c.Cluster(ctx)
+	if err != nil {
+		return view, err
+	}
+
+	// A load balancer may have chosen another node for the second request.
+	if _, isMember := view.Member(view.NodeID); !isMember || view.Leader == "" {
+		return view, fmt.Errorf("node %s is not a member, or knows no leader", view.NodeID)
+	}
+	return view, nil
+}
+
+// makeVoter joins a node unless it is a member, and promotes it once it has caught up. It stops if somebody removes the
+// node meanwhile, because the next request would join it again.
 func (a *app) makeVoter(ctx context.Context, c *client.Client, id string, wait time.Duration) error {
-	return a.repeatChange(ctx, wait, func() error { return c.SetMember(ctx, id, "voter") })
+	wasMember := false
+	err := a.repeatChange(ctx, wait, func() error {
+		_, isMember, err := currentMember(ctx, c, id, retryTimeout)
+		if err != nil {
+			return err
+		}
+		if wasMember && !isMember {
+			return fmt.Errorf("%s was removed while it was catching up", id)
+		}
+
+		wasMember = isMember
+		return c.SetMember(ctx, id, "voter")
+	})
+
+	if p, ok := client.AsProblem(err); ok && p.Kind() == apitype.KindNotYet {
+		return fmt.Errorf("%w; %s may be left as a nonvoter, so run the command again or remove it", err, id)
+	}
+	return err
 }
 
 // removeMember removes a node, after it has warned of what only that node may have.
@@ -214,12 +253,12 @@ func (a *app) removeMember(ctx context.Context, c *client.Client, id string, o c
 	return nil
 }
 
-// repeatChange repeats a join, promotion, demotion or removal until it is done or refused. It keeps trying for wait while
-// the cluster asks it to. An unknown node may be a typo, and so may an address that doesn't respond, so those get only
-// retryTimeout, as does an unknown outcome.
+// repeatChange repeats a join, promotion, demotion or removal until it is done or refused. Once the leader has said "not
+// yet", it keeps trying for wait. Other failures get at least retryTimeout, but don't start that long wait, because the
+// node's id or the address may be wrong.
 func (a *app) repeatChange(ctx context.Context, wait time.Duration, change func() error) error {
 	began := time.Now()
-	lastToldToWait := began
+	patience := retryTimeout
 	mayBeCommitted := false
 	lastReason := ""
 
@@ -230,12 +269,14 @@ func (a *app) repeatChange(ctx context.Context, wait time.Duration, change func(
 		}
 
 		p, responded := client.AsProblem(err)
-		deadline := lastToldToWait.Add(retryTimeout)
+		deadline := began.Add(patience)
 		switch {
 		case client.Unknown(err):
 			mayBeCommitted = true
-		case responded && p.Kind() != apitype.KindUnknownNode:
-			lastToldToWait = time.Now()
+		case responded && p.Kind() == apitype.KindUnknownNode:
+			deadline = began.Add(retryTimeout)
+		case responded && p.Kind() == apitype.KindNotYet:
+			patience = max(wait, retryTimeout)
 			deadline = began.Add(wait)
 		}
 

@@ -2,6 +2,8 @@ package main
 
 import (
 	"io"
+	"net/http"
+	"net/http/httptest"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -25,12 +27,13 @@ func TestAChangeOfMembersIsRepeatedForAsLongAsItsObstacleDeserves(t *testing.T) 
 		took      time.Duration
 		exit      int
 	}{
-		"done in the end":      {[]error{undiscovered, notYet, lost, nil}, 3 * changeInterval, exitOK},
-		"refused":              {[]error{problem(409, apitype.KindConflict)}, 0, exitFailed},
-		"never catches up":     {[]error{notYet}, wait, exitFailed},
-		"never discovered":     {[]error{undiscovered}, retryTimeout, exitFailed},
-		"never responds":       {[]error{lost}, retryTimeout, exitUnknown},
-		"lost, then no leader": {[]error{lost, problem(503, apitype.KindNoLeader)}, wait, exitUnknown},
+		"done in the end":           {[]error{undiscovered, notYet, lost, nil}, 3 * changeInterval, exitOK},
+		"refused":                   {[]error{problem(409, apitype.KindConflict)}, 0, exitFailed},
+		"never catches up":          {[]error{notYet}, wait, exitFailed},
+		"never discovered":          {[]error{undiscovered}, retryTimeout, exitFailed},
+		"never responds":            {[]error{lost}, retryTimeout, exitUnknown},
+		"lost, then no leader":      {[]error{lost, problem(503, apitype.KindNoLeader)}, retryTimeout, exitUnknown},
+		"no leader while it copies": {[]error{notYet, problem(503, apitype.KindNoLeader)}, wait, exitFailed},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			began, attempts := time.Now(), 0
@@ -49,7 +52,7 @@ func TestAChangeOfMembersIsRepeatedForAsLongAsItsObstacleDeserves(t *testing.T) 
 func withMembers(t *testing.T) *fake {
 	return newFake(t, map[string]string{
 		"GET /v1/channels": `{}`,
-		"GET /v1/cluster": `{"leader":"n1","members":[{"id":"n1","history_from":"2030-01-02T09:00:00Z"},
+		"GET /v1/cluster": `{"node_id":"n1","leader":"n1","members":[{"id":"n1","history_from":"2030-01-02T09:00:00Z"},
 			{"id":"n2","history_from":"2030-01-01T09:00:00Z","sole_history_until":"2030-01-05T09:00:00Z"}]}`,
 		"POST /v1/cluster/members":      `{}`,
 		"DELETE /v1/cluster/members/n0": `{}`,
@@ -64,6 +67,36 @@ func TestPromoteRefusesANonMemberAndNamesTheJoin(t *testing.T) {
 	code, _, errs := cli(t, f, "", "cluster", "promote", "n0")
 	require.Equal(t, exitFailed, code)
 	require.Contains(t, errs, "penstock cluster join n0 --voter")
+	require.Empty(t, f.changes())
+}
+
+func TestAWaitingPromotionDoesNotUndoARemoval(t *testing.T) {
+	f := withMembers(t)
+	f.responses["POST /v1/cluster/members"] = "503 not-yet"
+
+	// Somebody removes n2 after the first attempt.
+	serve := f.Config.Handler
+	f.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPost {
+			f.responses["GET /v1/cluster"] = `{"node_id":"n1","leader":"n1","members":[{"id":"n1"}]}`
+		}
+		serve.ServeHTTP(w, r)
+	}))
+	defer f.Close()
+
+	code, _, errs := cli(t, f, "", "cluster", "replace", "n1", "n2", "--wait", "30s")
+	require.Equal(t, exitFailed, code)
+	require.Contains(t, errs, "n2 was removed")
+	require.Len(t, f.changes(), 1)
+}
+
+func TestReplaceDoesNotTrustTheViewOfANodeThatHasNotJoined(t *testing.T) {
+	shorten(t, &retryTimeout, 0)
+	f := withMembers(t)
+	f.responses["GET /v1/cluster"] = `{"node_id":"n4","members":[]}`
+
+	code, _, _ := cli(t, f, "", "cluster", "replace", "n1", "n4")
+	require.Equal(t, exitFailed, code)
 	require.Empty(t, f.changes())
 }
 

@@ -57,7 +57,8 @@ the nodes in --addr have, names what is missing, and fails. With --file, a faile
 	return c
 }
 
-// export writes the records of the whole cluster. If that fails, it writes those that it can reach, and still returns an error.
+// export writes the records of the whole cluster. If that fails, it writes those that it can reach, and returns an error
+// unless they turn out to be all.
 func (a *app) export(ctx context.Context, f client.DeadLetterFilter, w io.Writer) error {
 	c, err := a.connect()
 	if err != nil {
@@ -85,7 +86,12 @@ func (a *app) export(ctx context.Context, f client.DeadLetterFilter, w io.Writer
 	if listErr != nil {
 		return fmt.Errorf("%w; could not list what is missing: %w", err, listErr)
 	}
-	return errors.Join(err, a.exportReachable(ctx, f, open, out))
+	if incomplete := a.exportReachable(ctx, f, open, out); incomplete != nil {
+		return errors.Join(err, incomplete)
+	}
+
+	// Just after an emitter has moved, its former owner still has the records.
+	return nil
 }
 
 // exportReachable adds the records that each node in --addr has itself. Its error counts the open dead letters that are still missing.

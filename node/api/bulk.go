@@ -3,12 +3,14 @@ package api
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"hash/crc32"
 	"net/http"
 	"strings"
 
 	"penstock/client/apitype"
+	"penstock/cluster/peer"
 	"penstock/fsm"
 	"penstock/node/audit"
 	"penstock/node/dispatch/pending"
@@ -75,4 +77,15 @@ func (s *bulkStep) cursorAt(first uint64) string {
 	bounds := fmt.Sprintf(bulkCursorFormat, first, s.Last, s.Selection.Since, s.Selection.Until)
 	request := fmt.Appendf(nil, "%s %s %d %d %s", bounds, s.action.Name, s.emitter.ChannelIndex, s.emitter.EmitterIndex, selectorText(s.selector))
 	return fmt.Sprintf("%s.%x", bounds, crc32.ChecksumIEEE(request))
+}
+
+// stepProblem returns the problem for the error of a step, or nil. Some events may be discarded despite the error.
+func stepProblem(err error) *problem {
+	switch {
+	case errors.Is(err, peer.ErrForbidden):
+		return notAllowed(err)
+	case err != nil:
+		return ownerProblem("the request is not finished; repeat it only with a cursor from its dry run or its previous step: " + err.Error())
+	}
+	return nil
 }

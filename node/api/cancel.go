@@ -196,8 +196,10 @@ func summaryOf(results []apitype.Cancellation) string {
 	return strings.Join(parts, ", ")
 }
 
-// auditedCancel runs an operator's cancellation between its two audit records.
-func (a *backend) auditedCancel(ctx context.Context, action audit.Action, cancel func() (detail string, err error)) *problem {
+// auditedCancel runs an operator's cancellation between its two audit records. problemOf converts the error of cancel.
+func (a *backend) auditedCancel(
+	ctx context.Context, action audit.Action, problemOf func(error) *problem, cancel func() (detail string, err error),
+) *problem {
 	var cancelErr error
 	err := a.deps.Audit.Do(ctx, action, func([16]byte) (result, detail string) {
 		if detail, cancelErr = cancel(); cancelErr != nil {
@@ -208,7 +210,7 @@ func (a *backend) auditedCancel(ctx context.Context, action audit.Action, cancel
 	if err != nil {
 		return a.actionProblem(err)
 	}
-	return cancelProblem(cancelErr)
+	return problemOf(cancelErr)
 }
 
 // cancelProblem returns the problem for a cancellation's error, or nil. Some events may be cancelled despite the error. The

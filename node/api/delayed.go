@@ -199,7 +199,7 @@ func (a delayedAPI) cancelOne(r *http.Request, in body[apitype.ReasonRequest]) (
 	}
 
 	out := apitype.Cancellation{Emitter: target.emitter.Emitter}
-	prob = a.auditedCancel(ctx, target.action, func() (string, error) {
+	prob = a.auditedCancel(ctx, target.action, cancelProblem, func() (string, error) {
 		result, err := a.deps.Pending.Cancel(ctx, &target.emitter, target.seq)
 		out.Status = cancelStatusOf(result)
 		return out.Status, err
@@ -232,7 +232,7 @@ func (a delayedAPI) cancelSelected(r *http.Request, in body[apitype.CancelSelect
 			prob = ownerProblem(err.Error()).notCommitted()
 		}
 	} else {
-		prob = a.auditedCancel(ctx, step.action, takeStep)
+		prob = a.auditedCancel(ctx, step.action, stepProblem, takeStep)
 	}
 
 	return apitype.CancelSelectedResult{

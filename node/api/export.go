@@ -114,6 +114,14 @@ func (a deadLetterAPI) checkOwners(r *http.Request, s deadletter.Selector) *prob
 		return prob
 	}
 
+	// A mistyped name would otherwise give an empty export that looks complete.
+	if _, prob := a.localChannel(s.Channel); prob != nil && s.Channel != "" {
+		return prob
+	}
+	if _, prob := a.localEmitter(s.Channel, s.Emitter); prob != nil && s.Channel != "" && s.Emitter != "" {
+		return prob
+	}
+
 	lastByOwner := map[string]fsm.FailedDelivery{}
 	err := a.deps.Catalog.Select(ctx, s, fsm.LetterCursor{}, func(d *fsm.FailedDelivery) bool {
 		if d.StuckEvents == 0 {

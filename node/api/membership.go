@@ -42,7 +42,7 @@ func (a clusterAPI) addMember(r *http.Request, in body[apitype.MemberRequest]) (
 		}
 
 		changed, prob = a.changeMembers(r, "cluster.promote", req, promote)
-		if prob != nil && joinProblem != nil {
+		if joinProblem != nil && prob != nil && prob.Status == http.StatusNotFound {
 			return changed, joinProblem
 		}
 		return changed, prob

@@ -2,11 +2,9 @@ package api
 
 import (
 	"context"
-	"errors"
 	"net/http"
 
 	"penstock/client/apitype"
-	"penstock/cluster/peer"
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/humanize"
@@ -99,7 +97,7 @@ func (a *backend) purgeAll(ctx context.Context, action audit.Action, e fsm.Emitt
 func (a statusAPI) purgeSelected(ctx context.Context, action audit.Action, e fsm.EmitterInfo, step pending.Bulk, selection string) (pending.PurgeResult, *problem) {
 	if step.DryRun {
 		result, err := a.deps.Pending.PurgeSelected(ctx, &e, step)
-		return result, purgeProblem(err)
+		return result, stepProblem(err)
 	}
 	if !e.Paused {
 		return pending.PurgeResult{}, a.reject(ctx, action, newProblem(http.StatusConflict, apitype.KindConflict, "not purged",
@@ -117,18 +115,7 @@ func (a statusAPI) purgeSelected(ctx context.Context, action audit.Action, e fsm
 	if err != nil {
 		return result, a.actionProblem(err)
 	}
-	return result, purgeProblem(stepErr)
-}
-
-// purgeProblem returns the problem for the error of a step, or nil. Some events may be discarded despite the error.
-func purgeProblem(err error) *problem {
-	switch {
-	case errors.Is(err, peer.ErrForbidden):
-		return notAllowed(err)
-	case err != nil:
-		return ownerProblem("the purge is not finished, and is safe to repeat with a cursor from its dry run or its previous step: " + err.Error())
-	}
-	return nil
+	return result, stepProblem(stepErr)
 }
 
 func purgeDetail(counts command.PurgeCounts) string {

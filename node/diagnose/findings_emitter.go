@@ -351,7 +351,7 @@ func (v *view) causesOf(e *emitter, groups []*deadletter.Group, state string) (c
 			continue
 		}
 
-		// The empty calendar keeps the times in the cluster's time, like those of all findings.
+		// A selector without a calendar keeps the times in the cluster's time, like those of all findings.
 		g := of.For(v.consumer(e.Channel), deadletter.Selector{})
 		count++
 		if count == 1 {

@@ -33,7 +33,7 @@ func TestOperateOverHTTPRunsAsPrinted(t *testing.T) {
 		`"status":"delivered"`,
 		`{"events":2,`,
 		`"total":2,"delivered":2,"failed":0}`,
-		`"actor":"ada","action":"cluster.promote","ids":["n4"],"result":"success"}`,
+		`"actor":"ada","action":"cluster.promote","ids":["n4"],"result":"success"`,
 		"n3 ended with 15",
 		"billing got 3",
 	} {

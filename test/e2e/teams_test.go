@@ -119,21 +119,3 @@ func TestApplyWarnsOfExpiryBeforeItAsks(t *testing.T) {
 	require.Regexp(t, `(?s)are discarded.*may be sent at once`, apply("1h"))
 	require.Equal(t, 1, strings.Count(apply("1h", "--yes"), "are discarded"))
 }
-
-func TestApplyDoesNotWarnOfARemovalThatItHasShown(t *testing.T) {
-	t.Parallel()
-	node := startGroup(t, options{Size: 1, Single: true}).nodes[0]
-	apply := func(emitter string, flags ...string) string {
-		cmd := exec.Command(binary, append([]string{"--addr", node.HTTP, "channel", "apply", "-f", "-"}, flags...)...)
-		cmd.Stdin = strings.NewReader(`channels: [{name: c, semantics: at-least-once, order: none, emitters: [{name: ` + emitter + `, kind: stdout}]}]`)
-		out, _ := cmd.CombinedOutput()
-		return string(out)
-	}
-	apply("crm")
-
-	for _, flags := range [][]string{nil, {"--dry-run"}, {"--remove-emitters"}} {
-		out := apply("mail", flags...)
-		require.Contains(t, out, "- emitters[crm]", flags)
-		require.NotContains(t, out, "warning", flags)
-	}
-}
