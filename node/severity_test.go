@@ -1,10 +1,12 @@
 package node
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -22,11 +24,18 @@ const severityTick = 10 * time.Second
 type situation struct {
 	emitter string // its members, where URL stands for the destination
 	minutes int
+	// semantics and order are those of the channel, by default at-least-once and none.
+	semantics, order string
+	// destination responds to a request, given the time since the start. The default is respondByType.
+	destination func(w http.ResponseWriter, elapsed time.Duration)
 	// play is called at each tick. The type of an event says how the destination responds to it.
 	play func(in *incident, second int)
 
 	// want is Critical if the finding is critical for long enough to page, Warning if it never is, and "" for no finding.
 	want, says string
+	// timeline replaces want with a pattern of its own.
+	timeline  string
+	neverSays string
 }
 
 func hookWith(members string) string { return members + `"kind":"webhook","webhook":{"url":"URL"}` }
@@ -107,9 +116,14 @@ func playSituations(t *testing.T, all map[string]situation) {
 func (s situation) run(t *testing.T) {
 	in := &incident{running: start(t, single(t))}
 	defer func() { in.stop(); require.NoError(t, in.wait()) }()
-	emitter := strings.ReplaceAll(s.emitter, "URL", bubble.Server(t, http.HandlerFunc(respondByType)).URL)
-	ask[apitype.Applied](in.running, "PUT /v1/channels/orders", fmt.Sprintf(
-		`{"semantics":"at-least-once","order":"none","emitters":[{"name":"billing",%s}]}`, emitter))
+
+	began, handler := time.Now(), respondByType
+	if s.destination != nil {
+		handler = func(w http.ResponseWriter, _ *http.Request) { s.destination(w, time.Since(began)) }
+	}
+	emitter := strings.ReplaceAll(s.emitter, "URL", bubble.Server(t, http.HandlerFunc(handler)).URL)
+	ask[apitype.Applied](in.running, "PUT /v1/channels/orders", fmt.Sprintf(`{"semantics":%q,"order":%q,"emitters":[{"name":"billing",%s}]}`,
+		cmp.Or(s.semantics, "at-least-once"), cmp.Or(s.order, "none"), emitter))
 
 	// The timeline has the initial of the worst severity at each tick.
 	var timeline, said string
@@ -123,11 +137,15 @@ func (s situation) run(t *testing.T) {
 			said = describeFindings(findings)
 		}
 		timeline += worst
+
+		if s.neverSays != "" {
+			require.NotContains(t, said, s.neverSays, timeline)
+		}
 	}
 
 	// The alert bridges a minute, so 80 critical seconds outlast its wait of two minutes.
 	patterns := map[string]string{apitype.Critical: `c{8}`, apitype.Warning: `^\.*w[w.]*$`, "": `^\.+$`}
-	require.Regexp(t, patterns[s.want], timeline, said)
+	require.Regexp(t, cmp.Or(s.timeline, patterns[s.want]), timeline, said)
 	require.Contains(t, said, s.says)
 }
 
@@ -231,5 +249,93 @@ func TestABacklogThatDrainsInTimeIsAWarning(t *testing.T) {
 			emitter: hookWith(rate), minutes: 6, want: apitype.Critical,
 			play: sendEvery(240, 200, "ok"),
 		},
+	})
+}
+
+// failingBetween is a destination that responds with a status from one second until another.
+func failingBetween(from, until float64, status int) func(http.ResponseWriter, time.Duration) {
+	return func(w http.ResponseWriter, elapsed time.Duration) {
+		if elapsed.Seconds() >= from && elapsed.Seconds() < until {
+			w.WriteHeader(status)
+		}
+	}
+}
+
+// withQuota is a destination that accepts so many events in each period, and then says when the next period begins.
+func withQuota(events int, period time.Duration) func(http.ResponseWriter, time.Duration) {
+	var mu sync.Mutex
+	used := map[time.Duration]int{}
+	return func(w http.ResponseWriter, elapsed time.Duration) {
+		mu.Lock()
+		defer mu.Unlock()
+
+		current := elapsed.Truncate(period)
+		used[current]++
+		if used[current] > events {
+			w.Header().Set("Retry-After", fmt.Sprint(int((current+period-elapsed).Seconds())+1))
+			w.WriteHeader(http.StatusTooManyRequests)
+		}
+	}
+}
+
+func TestABacklogBehindAQuotaIsJudgedOverAWholePeriod(t *testing.T) {
+	// One event arrives every five seconds, which makes 36 in three minutes.
+	mailing := together(sendOnce(100, "ok"), sendEvery(10, 2, "ok"))
+	playSituations(t, map[string]situation{
+		"a quota below the traffic": {
+			emitter: hookWith(""), order: "total", minutes: 9, want: apitype.Critical, neverSays: "catching up",
+			destination: withQuota(28, 3*time.Minute), play: mailing,
+		},
+		"a quota above the traffic": {
+			emitter: hookWith(""), order: "total", minutes: 6, want: apitype.Warning, says: "catching up",
+			destination: withQuota(20, time.Minute), play: mailing,
+		},
+		"a short outage is no quota": {
+			emitter: hookWith(`"rate":"16/m",`), order: "total", minutes: 6, want: apitype.Warning, says: "catching up",
+			destination: failingBetween(60, 110, http.StatusServiceUnavailable), play: mailing,
+		},
+		"nor is one spell of 429": {
+			emitter: hookWith(`"rate":"16/m",`), order: "total", minutes: 6, want: apitype.Warning, says: "catching up",
+			destination: failingBetween(60, 110, http.StatusTooManyRequests), play: mailing,
+		},
+	})
+}
+
+func TestAnAtMostOnceEmitterIsCriticalWhileItLosesEvents(t *testing.T) {
+	const semantics, pagesAndClears = "at-most-once", `^[.w]+c{8,}w+$`
+	hook := hookWith(`"rate":"30/m",`)
+	playSituations(t, map[string]situation{
+		"with a late backlog": {
+			emitter: hook, semantics: semantics, minutes: 6, timeline: pagesAndClears,
+			destination: failingBetween(200, 260, http.StatusPaymentRequired), play: sendOnce(300, "ok"),
+		},
+		"without a backlog": {
+			emitter: hook, semantics: semantics, minutes: 3, timeline: pagesAndClears,
+			destination: failingBetween(20, 80, http.StatusTooManyRequests), play: sendEvery(10, 1, "ok"),
+		},
+		"a healthy mailing": {
+			emitter: hook, semantics: semantics, minutes: 5, want: apitype.Warning,
+			play: sendOnce(300, "ok"),
+		},
+		"a redirect gets its advice": {
+			emitter: hook, semantics: semantics, minutes: 2, want: apitype.Critical, says: "classify",
+			destination: failingBetween(0, 120, http.StatusFound), play: sendEvery(10, 4, "ok"),
+		},
+	})
+}
+
+func TestAnAtMostOnceQueueIsCriticalWhileItsLeasesLapse(t *testing.T) {
+	withQueues(t, 1, func(t *testing.T, q queues) {
+		findings := func() string { return describeFindings(ask[apitype.Status](q.nodes[0], "GET /v1/status", "").Findings) }
+		q.declare(`"semantics":"at-most-once"`, "")
+		time.Sleep(severityTick)
+
+		q.send("never acknowledged")
+		q.gets(5, "never acknowledged")
+		time.Sleep(2 * severityTick)
+		require.Regexp(t, "critical.*c/q loses events", findings())
+
+		time.Sleep(time.Minute)
+		require.NotContains(t, findings(), "critical")
 	})
 }

@@ -78,7 +78,7 @@ func perSecond(events float64) string {
 func (v *view) trendOf(e *emitter) trend {
 	t := trend{watched: v.watched(e, trendWindow)}
 	t.arriving, t.leaving = ratesOf(v.stepsWithin(e, t.watched))
-	t.improving = t.leaving > catchUpMargin*t.arriving && !e.progress.ageRises
+	t.improving = t.leaving > catchUpMargin*t.arriving && !e.progress.ageRises && v.quotaRate(e) > t.arriving
 	return t
 }
 
@@ -112,6 +112,9 @@ func (v *view) drainOf(e *emitter) (t trend, drains bool) {
 	steps := v.stepsWithin(e, v.watched(e, window))
 	peak := peakOf(steps)
 	t.arriving, t.leaving = ratesOf(steps[peak:])
+
+	// Behind a quota, the backlog peaks just as the quota renews, so the time since then leaves out the wait.
+	t.leaving = min(t.leaving, v.quotaRate(e))
 
 	// Every backlog shrinks between two bursts. One that reached a new peak when it was already late may be piling up, so it has
 	// to shrink for longer.

@@ -153,7 +153,8 @@ func (v *view) waited(e *emitter) time.Duration {
 func (v *view) stateOf(e *emitter) (state, detail string, since time.Time) {
 	s, owner := &e.status, e.Ledger.Owner
 	failedLately := s.LastFailure != nil && v.now.Sub(s.LastFailure.At) < recently
-	failing := (e.Ledger.Pending > 0 && s.LastFailure != nil) || (failedLately && e.loses())
+	losing := failedLately && e.loses()
+	failing := (e.Ledger.Pending > 0 && s.LastFailure != nil) || losing
 	fullOfRetries := s.OutOfCapacity && !s.FullOfDelayed
 	hasLetters := e.Ledger.Dead+e.Ledger.Poison > 0
 
@@ -174,6 +175,11 @@ func (v *view) stateOf(e *emitter) (state, detail string, since time.Time) {
 		return apitype.EmitterDown, s.LastFailure.Reason, s.FailingSince.UTC()
 	case e.ParkedKeys > 0:
 		return apitype.EmitterParked, humanize.Count(e.ParkedKeys, "order key") + " parked", since
+	case losing:
+		// Losses come before lateness, because a backlog that is being lost shrinks as if it were catching up.
+		return apitype.EmitterFailing, s.LastFailure.Reason, s.FailingSince.UTC()
+	case v.workersLoseEvents(e):
+		return apitype.EmitterFailing, "its workers do not acknowledge some events", since
 	case v.isLate(e):
 		return apitype.EmitterBehind, v.delayOf(e, v.trendOf(e)).detail, since
 	case e.mismatch != nil:
@@ -184,7 +190,7 @@ func (v *view) stateOf(e *emitter) (state, detail string, since time.Time) {
 		return apitype.EmitterSlowed, "the destination limits the rate", since
 	case s.LoweredTo > 0 && s.FailingSince.IsZero() && e.Ledger.Pending > 0:
 		return apitype.EmitterSlowed, loweredConcurrency(e), since
-	case failing && (s.Retrying > 0 || fullOfRetries || (failedLately && e.loses())), failedLately && hasLetters:
+	case failing && (s.Retrying > 0 || fullOfRetries), failedLately && hasLetters:
 		return apitype.EmitterFailing, s.LastFailure.Reason, s.FailingSince.UTC()
 	case v.getsOnlyPoison(e):
 		return apitype.EmitterFailing, "its new events are poison", since
@@ -260,6 +266,20 @@ func (v *view) stepsWithin(e *emitter, window time.Duration) []history.Step {
 
 // loses reports whether the events of a failed attempt are lost instead of retried.
 func (e *emitter) loses() bool { return e.channel.Spec.Semantics == spec.AtMostOnce }
+
+// workersLoseEvents reports whether a queue has lost events recently. A lease that lapses leaves no failure in its status.
+func (v *view) workersLoseEvents(e *emitter) bool {
+	if e.Queue == nil || e.Ledger.Lost == 0 {
+		return false
+	}
+
+	// The history doesn't tell losses from poison, so leave out as many as could be poison.
+	var lostOrPoison float32
+	for _, step := range v.stepsWithin(e, recently) {
+		lostOrPoison += step.Failed - step.Dead - step.Discarded
+	}
+	return lostOrPoison > float32(e.Ledger.Poison)
+}
 
 // recently is how long a failure is considered to be ongoing.
 const recently = time.Minute

@@ -93,7 +93,8 @@ func (v *view) emitterFindings(e *emitter, groups []*deadletter.Group) (all []ap
 
 	if f, ok := v.stateFinding(e); ok {
 		f.Event = v.example(e, e.progress.oldest.seq)
-		if e.Retrying > 0 && e.LastFailure != nil {
+		losing := e.loses() && (emitterDown.is(f) || emitterFailing.is(f))
+		if (e.Retrying > 0 || losing) && e.LastFailure != nil {
 			f.Remedy += redirectAdvice(e.LastFailure.Status)
 		}
 		all = append(all, f)
@@ -173,6 +174,12 @@ func (v *view) stateFinding(e *emitter) (f apitype.Finding, ok bool) {
 		if e.status.LastFailure.Cause.InSpec() {
 			f.Remedy = "Fix the emitter's spec."
 		}
+	case e.State == apitype.EmitterFailing && v.workersLoseEvents(e):
+		k = emitterFailing
+		critical = true
+		f.Title = e.String() + " loses events"
+		f.Cause = "Its workers have received events without acknowledging them, and the channel is at-most-once"
+		f.Remedy = "Fix the workers, or lengthen the lease."
 	case e.State == apitype.EmitterFailing && v.hasBlockedKey(e):
 		d := v.blockedKey(e)
 		k = emitterFailing
