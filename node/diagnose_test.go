@@ -185,7 +185,7 @@ func TestStatusNamesParkedKeysAndOneRetryFreesThemAll(t *testing.T) {
 
 		in.fix()
 		job := ask[apitype.Job](in.running, "POST /v1/jobs", `{"kind":"dead_letters","channel":"orders","emitter":"billing"}`)
-		require.Equal(t, []string{"this leaves out 5 parked events, still pending; send them with: penstock emitter retry orders/billing"}, job.Warnings)
+		require.Equal(t, []string{"this leaves out 5 parked events, still pending; send all of the emitter's parked events with: penstock emitter retry orders/billing"}, job.Warnings)
 		require.Equal(t, 5, ask[apitype.Retried](in.running, "POST /v1/emitters/orders/billing/retry", "").Keys)
 		in.requireWell()
 	})

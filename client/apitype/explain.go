@@ -53,6 +53,9 @@ type Delivery struct {
 	Owner        string `json:"owner"`
 	Epoch        uint64 `json:"epoch"`
 	DeadLetterID string `json:"dead_letter_id,omitempty"`
+	// StuckEvents is the size of the batch that DeadLetterID stands for while the event is pending. A replay or a discard
+	// acts on the whole batch.
+	StuckEvents int `json:"stuck_events,omitempty"`
 	// Parked is set if a pending event was rejected or ran out of retries, and blocks later events with its key.
 	Parked bool `json:"parked,omitempty"`
 	// DelayedID is set while the event is not due. Operators send or cancel it by this id. NextAttempt has the time.
@@ -103,4 +106,6 @@ type Blocker struct {
 	// State is parked or retrying once an attempt has failed. DeadLetterID then works for show, replay and discard.
 	State        string `json:"state,omitempty"`
 	DeadLetterID string `json:"dead_letter_id,omitempty"`
+	// StuckEvents is the size of the batch that DeadLetterID stands for.
+	StuckEvents int `json:"stuck_events,omitempty"`
 }

@@ -175,7 +175,7 @@ func (p *page) groups(all apitype.Groups, s apitype.Selector) {
 	if len(shown) < len(all.Groups) {
 		p.paragraph("", fmt.Sprintf("These are the %d largest groups. --output wide shows all.", len(shown)))
 	}
-	p.paragraph("", "Fix the cause before you send events again. To discard them instead, use penstock dlq discard with --reason.")
+	p.paragraph("", "Fix the cause before you send events again. To discard them instead, use penstock dlq discard with the same selection and --reason.")
 }
 
 func (p *page) group(g apitype.Group, s apitype.Selector) {
@@ -188,6 +188,14 @@ func (p *page) group(g apitype.Group, s apitype.Selector) {
 	p.line(bold, title)
 	p.paragraph("  ", g.Reason+" "+quoted(g.Response))
 	p.paragraph("  ", fmt.Sprintf("The first failed %s ago, and the last %s ago.", humanize.Duration(time.Since(g.First)), humanize.Duration(time.Since(g.Last))))
+
+	selectsOtherTypes := g.Type == "" || g.Selector.Type != g.Type
+	switch {
+	case isStuck(g.State):
+		p.paragraph("  ", "This resends all of the emitter's retrying and parked events:")
+	case selectsOtherTypes && g.Fingerprint != "":
+		p.paragraph("  ", "This also resends any other types that failed for the same reason:")
+	}
 	p.line(cyan, "    "+nextCommand(g, s))
 }
 

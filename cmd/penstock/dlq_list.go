@@ -171,7 +171,12 @@ func (d anyLetter) describe(p *page) {
 	p.field("cause", d.Cause)
 	p.field("fingerprint", d.Fingerprint)
 	p.field("attempts", fmt.Sprintf("%d, and %s", d.Attempts, humanize.Count(d.Redeliveries, "failed replay")))
-	switch resend := "; to resend it, run penstock dlq replay --id " + d.ID; {
+
+	subject := "it"
+	if d.Events > 1 {
+		subject = "a batch of " + humanize.Count(d.Events, "event")
+	}
+	switch resend := "; to resend " + subject + ", run penstock dlq replay --id " + d.ID; {
 	case d.Exhausted:
 		p.field("retries", "exhausted"+resend)
 	case d.Rejected && d.State != statePoison:

@@ -120,9 +120,11 @@ func (a *app) printPurged(t target, r apitype.PurgeRequest, purged apitype.Purge
 	}
 
 	whyKept := "A batch that may have been sent can't change its contents, so it stays whole if it also has other events. " +
-		"Drop delayed events with `penstock delayed cancel`. For others, see \"I sent events by mistake\" in docs/operate/troubleshooting.md."
+		"Drop delayed events with `penstock delayed cancel` and the same selection. " +
+		"For others, see \"I sent events by mistake\" in docs/operate/troubleshooting.md."
 	if r.PendingSelector == (apitype.PendingSelector{}) {
-		whyKept = "The last batch also has events that arrived after the count, and may have been sent. To drop all of it, pause the emitter and purge again."
+		whyKept = "The last batch also has events that arrived after the count, and may have been sent. " +
+			"To drop all of it, along with every event that has arrived since, pause the emitter and purge again."
 	}
 
 	err := a.printPage(purged, func(p *page) {

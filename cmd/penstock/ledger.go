@@ -249,9 +249,9 @@ func printDelivery(w io.Writer, d apitype.Delivery, wide bool) {
 
 // printWaiting prints what blocks a pending delivery, and the command that unblocks it.
 func printWaiting(w io.Writer, d apitype.Delivery) {
-	response, id := d.LastAttempt().Response, d.DeadLetterID
+	response, id, events := d.LastAttempt().Response, d.DeadLetterID, d.StuckEvents
 	if b := d.WaitsFor; b != nil {
-		response, id = b.LastResponse, b.DeadLetterID
+		response, id, events = b.LastResponse, b.DeadLetterID, b.StuckEvents
 		row(w, "  waits for:", fmt.Sprintf("event %q, attempts: %d", b.EventID, b.Attempts))
 		if b.LastReason != "" {
 			row(w, "  its last failure:", b.LastReason)
@@ -262,7 +262,11 @@ func printWaiting(w io.Writer, d apitype.Delivery) {
 		row(w, "  last response:", fmt.Sprintf("%q", response))
 	}
 	if id != "" && d.State == "pending" {
-		row(w, "  to free the key:", "penstock dlq replay --id "+id+", or dlq discard")
+		remedy := "penstock dlq replay --id " + id + ", or dlq discard"
+		if events > 1 {
+			remedy += "; both act on a batch of " + humanize.Count(events, "event")
+		}
+		row(w, "  to free the key:", remedy)
 	}
 }
 

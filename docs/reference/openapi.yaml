@@ -5538,6 +5538,11 @@ components:
         state:
           description: State is parked or retrying once an attempt has failed. DeadLetterID then works for show, replay and discard.
           type: string
+        stuck_events:
+          description: StuckEvents is the size of the batch that DeadLetterID stands for.
+          format: int64
+          minimum: 0
+          type: integer
       required:
         - event_id
         - position
@@ -6433,6 +6438,11 @@ components:
             - resolved
             - not-started
           type: string
+        stuck_events:
+          description: StuckEvents is the size of the batch that DeadLetterID stands for while the event is pending. A replay or a discard acts on the whole batch.
+          format: int64
+          minimum: 0
+          type: integer
         waits_for:
           $ref: '#/components/schemas/Blocker'
       required:

@@ -250,7 +250,7 @@ func (a jobAPI) untouched(ctx context.Context, req *apitype.JobRequest) (all []s
 		return nil
 	}
 
-	all = a.leftParked(ctx, s, "send them with: penstock emitter retry "+req.Channel+"/"+req.Emitter)
+	all = a.leftParked(ctx, s, "send all of the emitter's parked events with: penstock emitter retry "+req.Channel+"/"+req.Emitter)
 	s.State = fsm.StatePoison
 	if req.Force {
 		return all
@@ -272,7 +272,7 @@ func (a jobAPI) warnings(j *fsm.Job, p job.Preview) (all []string) {
 	}
 	if j.LeftOut > 0 {
 		all = append(all, fmt.Sprintf("the replay is incomplete: it leaves out up to %d delivered events, because an earlier event is failing; "+
-			"get that one delivered or discard it first", j.LeftOut))
+			"first get that one delivered, or discard it along with the rest of its batch", j.LeftOut))
 	} else if j.FromLog && j.Seq == 0 && target.Order != spec.OrderNone && target.NextSeq > j.Last+1 {
 		all = append(all, fmt.Sprintf("the newest %d events are left out, because the job ends before the emitter's oldest pending event",
 			target.NextSeq-j.Last-1))

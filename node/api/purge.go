@@ -55,7 +55,7 @@ func (a statusAPI) purgeEmitter(r *http.Request, in body[apitype.PurgeRequest]) 
 		Kept:      result.Kept,
 		Next:      step.cursorAt(result.Next),
 		Start:     step.cursorAt(0),
-		Warnings:  a.leftByPurge(e, req.Type),
+		Warnings:  a.leftByPurge(e, req.PendingSelector),
 	}, nil
 }
 
@@ -127,15 +127,21 @@ func purgeDetail(counts command.PurgeCounts) string {
 }
 
 // leftByPurge warns of the emitter's dead letters and jobs, which may still reach its destination after a purge.
-func (a statusAPI) leftByPurge(e fsm.EmitterInfo, eventType string) (warnings []string) {
+func (a statusAPI) leftByPurge(e fsm.EmitterInfo, purged apitype.PendingSelector) (warnings []string) {
 	selection := e.Channel + "/" + e.Emitter
-	if eventType != "" {
-		selection += " --type " + humanize.Shell(eventType)
+	if purged.Type != "" {
+		selection += " --type " + humanize.Shell(purged.Type)
+	}
+
+	// No discard matches a time limit, because a purge selects by the time of arrival, and a discard by the time of failure.
+	remedy := "drop them with `penstock dlq discard " + selection + " --reason REASON`"
+	if purged.Since != "" || purged.Until != "" {
+		remedy = "discard only those that you meant to purge, because the list ignores the time limit"
 	}
 
 	if letters, _, _ := a.deps.Machine.DeadLetterPage(fsm.LetterQuery{Channel: e.Channel, Emitter: e.Emitter, Limit: 1}); len(letters) > 0 {
 		warnings = append(warnings, "a purge leaves the emitter's dead letters alone, and they may still be replayed; list them with `penstock dlq list "+selection+
-			"`, and drop them with `penstock dlq discard "+selection+" --reason REASON`")
+			"`, and "+remedy)
 	}
 
 	for _, j := range a.deps.Machine.Jobs() {

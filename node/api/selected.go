@@ -114,7 +114,7 @@ func (a deadLetterAPI) discardSelected(r *http.Request, in body[apitype.DiscardR
 	}
 
 	out := plan.Counts
-	warnings := a.leftParked(ctx, s, "discard them with --state parked")
+	warnings := a.leftParked(ctx, s, "discard them with --state parked, which drops whole batches even if they have other events")
 	if req.DryRun {
 		out.Remaining = 0
 	} else if out, err = a.deps.DeadLetters.ApplyDiscard(ctx, action, cmp.Or(s.String(), "all"), plan); err != nil {

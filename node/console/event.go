@@ -111,7 +111,11 @@ func (v *visit) event() error {
 func (v *visit) story(e apitype.Event, d apitype.Delivery) story {
 	s := story{Delivery: d, EmitterURL: emitterPage(e.Channel, d.Emitter), Steps: v.timeline(e.ExplainedEvent, d)}
 	if d.DeadLetterID != "" {
-		s.Replay = new(v.tryAction("Replay to "+d.Emitter, e.Channel, d.DeadLetterID, d.State, v.With()))
+		label := "Replay to " + d.Emitter
+		if d.StuckEvents > 1 {
+			label = "Replay a batch of " + humanize.Count(d.StuckEvents, "event")
+		}
+		s.Replay = new(v.tryAction(label, e.Channel, d.DeadLetterID, d.State, v.With()))
 	} else if e.Readable && slices.Contains([]string{"delivered", "discarded", "resolved"}, d.State) {
 		s.Replay = new(v.resendAction(e.Channel, d.Emitter, e.Position))
 	}
@@ -191,12 +195,16 @@ func (v *visit) timeline(e apitype.ExplainedEvent, d apitype.Delivery) []step {
 	}
 
 	if b := d.WaitsFor; b != nil {
+		state := cmp.Or(b.State, "pending")
+		if b.StuckEvents > 1 {
+			state += " in a batch of " + humanize.Count(b.StuckEvents, "event")
+		}
 		steps = append(steps, step{
 			Tone:   "pending",
 			Title:  "Blocked by an earlier event",
 			Quoted: b.LastResponse,
 			Link:   choice{Label: b.EventID, URL: eventPage(e.Channel, b.Position)},
-			Text:   "An earlier event with the same key is " + cmp.Or(b.State, "pending") + ", after " + humanize.Count(b.Attempts, "attempt") + ":",
+			Text:   "An earlier event with the same key is " + state + ", after " + humanize.Count(b.Attempts, "attempt") + ":",
 		})
 	}
 

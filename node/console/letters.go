@@ -201,6 +201,12 @@ func (v *visit) choose(g groupRow) (*chosenGroup, error) {
 		Denied:  cmp.Or(denied, v.Needs("consumer", g.Channel)),
 		Command: dlqCommand("export", s),
 	}
+
+	// A stuck batch is listed under its first event, but the actions reach all of its events.
+	if slices.ContainsFunc(c.Letters.DeadLetters, func(d apitype.DeadLetter) bool { return d.Events > 1 }) {
+		c.Try.Label = "Test with one batch"
+		c.Discard.Help = "Each batch is discarded whole, including its good events and those of other types. " + c.Discard.Help
+	}
 	return c, nil
 }
 

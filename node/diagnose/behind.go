@@ -338,9 +338,10 @@ func (v *view) notRead(e *emitter) delay {
 
 func fullOfDelayed(e *emitter) delay {
 	return delay{
-		detail:  "it holds too many delayed events",
-		cause:   "It holds " + humanize.Count(e.Delayed, "delayed event") + " and has no capacity for more, so it reads no later events, even if they are due",
-		remedy:  "Cancel delayed events that you do not need. The command counts them, and cancels them if you leave out --dry-run.",
+		detail: "it holds too many delayed events",
+		cause:  "It holds " + humanize.Count(e.Delayed, "delayed event") + " and has no capacity for more, so it reads no later events, even if they are due",
+		remedy: "Cancel delayed events that you do not need. The command counts all delayed events, so narrow it with --type, --since " +
+			"or --until before you leave out --dry-run.",
 		command: "penstock delayed cancel " + e.String() + " --dry-run --reason REASON",
 	}
 }
@@ -356,7 +357,12 @@ func (v *view) blockedKey(e *emitter) delay {
 		remedy: "Fix the destination and retry the emitter.",
 	}
 	if stuck, ok := v.deps.Machine.StuckAt(e.ref, e.progress.oldest.seq); ok {
-		d.remedy += " Or discard the event with: penstock dlq discard --id " + stuck.ID + " --reason REASON"
+		offer := " Or discard the event"
+		if stuck.StuckEvents > 1 {
+			offer = " The event is in a batch of " + humanize.Count(stuck.StuckEvents, "event") +
+				", and any of them may be the cause. You can discard only the whole batch, including its good events,"
+		}
+		d.remedy += offer + " with: penstock dlq discard --id " + stuck.ID + " --reason REASON"
 	}
 
 	subject, blocked := "The oldest event", "its order key"

@@ -377,6 +377,7 @@ func (v *view) mismatchFinding(e *emitter) apitype.Finding {
 		Since:       m.since,
 		Consequence: "It has filtered " + humanize.Count(dropped, "event") + " in a row. They are gone once retention.keep has passed.",
 		Remedy: "Correct or widen the emitter, and then replay the dropped events. " + mustAcceptStored +
+			" The replay also repeats any events in its range that were delivered." +
 			" If matches are merely rare, set accept_warnings: [" + spec.WarningNoMatch + "] at the emitter.",
 		Command: fmt.Sprintf("penstock replay %s/%s --from-index %d --expect-match %d-%d --wait",
 			e.Channel, e.Name, max(m.fromIndex, 1), m.gap.lastMatch+1, m.lastTried),

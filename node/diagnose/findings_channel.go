@@ -322,8 +322,9 @@ func (v *view) fullFinding(r rejected) apitype.Finding {
 		Since:       r.All.First.UTC(),
 		Cause:       capitalize(r.Limit, r.Channel),
 		Consequence: v.describe(r, r.All) + ". " + notStored(r),
-		Remedy:      "Find the events that are using the space, and deliver or discard them (penstock emitter purge), or raise the limit. Senders should retry these requests.",
-		Command:     "penstock channel show " + r.Channel,
+		Remedy: "Find the events that are using the space and get them delivered, or raise the limit. You can also discard an emitter's " +
+			"whole backlog (penstock emitter purge). Senders should retry these requests.",
+		Command: "penstock channel show " + r.Channel,
 	}
 
 	// Other files may have filled the disk, in which case discarding events would not help.

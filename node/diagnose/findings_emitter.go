@@ -409,6 +409,18 @@ func (c causes) notResent() (text string) {
 	return text
 }
 
+// parkedEvents names what a discard would drop, because one bad event parks its whole batch.
+func (v *view) parkedEvents(e *emitter) string {
+	batches, events := v.deps.Machine.Parked(e.ref)
+	switch batches {
+	case events:
+		return "the parked events"
+	case 1:
+		return "a batch of " + humanize.Count(events, "event") + ", including its good ones"
+	}
+	return humanize.Number(batches) + " batches with " + humanize.Count(events, "event") + ", including the good ones"
+}
+
 func (v *view) parkedFinding(e *emitter, groups []*deadletter.Group) apitype.Finding {
 	c := v.causesOf(e, groups, fsm.StateParked)
 	f := apitype.Finding{
@@ -416,12 +428,12 @@ func (v *view) parkedFinding(e *emitter, groups []*deadletter.Group) apitype.Fin
 		Cause:       c.text,
 		Event:       c.example,
 		Consequence: "Later events of " + verb(e.ParkedKeys, "this key", "these keys") + " are not sent. " + v.waiting(e),
-		Remedy:      "Fix the destination and retry the emitter, or discard the parked events.",
+		Remedy:      "Fix the destination and retry the emitter, or discard " + v.parkedEvents(e) + ".",
 		Command:     "penstock emitter retry " + e.String(),
 	}
 	f.Consequence += c.notResent()
 	if c.inSpec {
-		f.Remedy = "Fix the emitter's spec and retry the emitter, or discard the parked events."
+		f.Remedy = "Fix the emitter's spec and retry the emitter, or discard " + v.parkedEvents(e) + "."
 	}
 	f.Remedy += redirectAdvice(c.status)
 	if c.subject != "" {

@@ -162,6 +162,7 @@ func (s *Service) explainPending(ctx context.Context, f found, em fsm.EmitterInf
 	stuck, isStuck := s.machine.StuckAt(em.EmitterRef, f.seq)
 	if isStuck {
 		d.DeadLetterID = stuck.ID
+		d.StuckEvents = stuck.StuckEvents
 		d.Parked = stuck.State == fsm.StateParked
 	}
 
@@ -260,7 +261,11 @@ func explainRejected(parked bool, d *apitype.Delivery) {
 }
 
 func awaitsResend(d *apitype.Delivery) string {
-	return "its key is parked and later events wait until you resend or discard it; to resend it, run penstock dlq replay --id " + d.DeadLetterID
+	wait := "its key is parked and later events wait until you resend or discard it"
+	if d.StuckEvents > 1 {
+		wait += ", either of which acts on a batch of " + humanize.Count(d.StuckEvents, "event")
+	}
+	return wait + "; to resend it, run penstock dlq replay --id " + d.DeadLetterID
 }
 
 // batchID reads the positions of a batch's ends from the log.

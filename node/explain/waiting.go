@@ -83,7 +83,8 @@ func (s *Service) explainWaiting(ctx context.Context, q Query, f found, em fsm.E
 	case w.Blocked != "":
 		d.Next += "; but the emitter is blocked, because it cannot write dead letters: " + w.Blocked
 	case w.FullOfDelayed:
-		d.Next += "; the emitter holds as many delayed events as it can, so it reads no later ones; to make room, select some with: " +
+		d.Next += "; the emitter holds as many delayed events as it can, so it reads no later ones; " +
+			"to make room, add --type, --since or --until to this command, which otherwise selects all of them: " +
 			"penstock delayed cancel " + em.Channel + "/" + em.Emitter + " --dry-run --reason REASON"
 	case w.OutOfCapacity:
 		d.Next += "; too many events are waiting for a retry, so the emitter has stopped reading new ones"
@@ -109,6 +110,7 @@ func (s *Service) blocker(ctx context.Context, em fsm.EmitterInfo, first uint64)
 		first = l.Seq
 		b.State = l.State
 		b.DeadLetterID = l.ID
+		b.StuckEvents = l.StuckEvents
 	}
 
 	// Skip the filtered events at the start of the batch, because they block nothing.
