@@ -49,6 +49,7 @@ func (a *app) replayCommand() *cobra.Command {
 		Use:   "replay CHANNEL/EMITTER (EVENT | --id ID | --since TIME | --from-index N)",
 		Short: "Send delivered events again",
 		Long: `Start a job that sends events from the log to an emitter again. The ledger stays the same unless the emitter is a queue.
+The job also sends matching events that were discarded or purged.
 Run it with --dry-run first to see how many events would be sent, and how many are no longer stored.` + sendAgainHelp,
 		Args: args(cobra.RangeArgs(1, 2)),
 	}

@@ -69,6 +69,7 @@ func preconditionFailed(detail string) *problem {
 // so there is no need to repeat them when the same spec is applied again.
 func (a channelAPI) changeWarnings(have fsm.ChannelInfo, want *spec.Channel) []string {
 	out := removalWarnings(have, want)
+	out = append(out, a.startWarnings(have, want)...)
 	out = append(out, want.InboundWarnings()...)
 	out = append(out, want.TransformWarnings(a.queueNamed)...)
 	out = append(out, want.SchemeWarnings()...)
@@ -84,6 +85,42 @@ func removalWarnings(have fsm.ChannelInfo, want *spec.Channel) []string {
 		if !slices.ContainsFunc(want.Emitters, func(e spec.Emitter) bool { return e.Name == old.Name }) {
 			out = append(out, "this change removes emitter "+old.Name+", which is missing from the spec, so it gets no further events")
 		}
+	}
+	return out
+}
+
+// startWarnings names the new emitters that start in the channel's past. How far back they reach depends on what the other
+// emitters of the cluster still need, rather than on retention.keep.
+func (a channelAPI) startWarnings(have fsm.ChannelInfo, want *spec.Channel) []string {
+	if have.Seq == 0 {
+		return nil
+	}
+
+	// A file may still list an emitter that has finished draining, which the state machine ignores.
+	exists := func(e spec.Emitter) bool {
+		_, ok := a.deps.Machine.EmitterNamed(have.Index, e.Name)
+		return ok
+	}
+	anotherDrains := slices.ContainsFunc(want.Emitters, func(e spec.Emitter) bool { return e.Draining && exists(e) })
+
+	var out []string
+	for _, e := range want.Emitters {
+		if e.Start == "latest" || e.Draining || exists(e) {
+			continue
+		}
+
+		const partial = "may get only part of the channel's earlier events, or none"
+		warning := fmt.Sprintf("new emitter %s has start: %s, so it ", e.Name, e.Start)
+		switch {
+		case anotherDrains:
+			warning += "repeats events that also go to a draining emitter; to rename or replace an emitter, leave out start"
+		case want.Semantics == spec.AtMostOnce:
+			warning += partial
+		default:
+			warning += partial + "; to send all that are still stored, use `penstock replay " + want.Name + "/" + e.Name +
+				" --since TIME` instead of start, because using both can send events twice"
+		}
+		out = append(out, warning)
 	}
 	return out
 }

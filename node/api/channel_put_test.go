@@ -2,6 +2,8 @@ package api
 
 import (
 	"context"
+	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -127,4 +129,44 @@ func TestPutNamesTheEmittersThatItRemoves(t *testing.T) {
 		require.Contains(t, warnings[1], "emitter search")
 	}
 	require.Empty(t, keepOnlyMail(""))
+}
+
+func TestANewEmitterThatStartsInThePastGetsAWarning(t *testing.T) {
+	const (
+		old      = `{"name":"old","kind":"stdout","start":"earliest"}`
+		draining = `{"name":"old","kind":"stdout","start":"earliest","draining":true}`
+		drained  = `{"name":"gone","kind":"stdout","start":"earliest","draining":true}`
+		earliest = `,{"name":"new","kind":"stdout","start":"earliest"}`
+	)
+	for _, c := range []struct{ name, semantics, emitters, says, omits string }{
+		{"earliest", "at-least-once", old + earliest, "penstock replay orders/new", "draining"},
+		{"an index", "at-least-once", old + `,{"name":"new","kind":"stdout","start":"1"}`, "only part", "draining"},
+		{"at most once", "at-most-once", old + earliest, "only part", "replay"},
+		{"a rename", "at-least-once", draining + earliest, "repeats events", "replay"},
+		{"beside a finished drain", "at-least-once", old + "," + drained + earliest, "only part", "gone"},
+		{"latest", "at-least-once", draining + `,{"name":"new","kind":"stdout"}`, "", "start"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newSurface(t)
+				warnings := func(query, emitters string) string {
+					var response struct{ Warnings []string }
+					body := fmt.Sprintf(`{"semantics":%q,"order":"none","emitters":[%s]}`, c.semantics, emitters)
+					s.call("PUT", "/v1/channels/orders"+query, body).ok(&response)
+					return strings.Join(response.Warnings, "\n")
+				}
+
+				require.Empty(t, warnings("", old))
+				require.Empty(t, warnings("?dry_run=true", c.emitters), "the channel has no events yet")
+				s.call("POST", ordersPath, "{}", jsonType).ok(nil)
+
+				for _, query := range []string{"?dry_run=true", ""} {
+					got := warnings(query, c.emitters)
+					require.Contains(t, got, c.says)
+					require.NotContains(t, got, c.omits)
+				}
+				require.Empty(t, warnings("", c.emitters), "the emitter is no longer new")
+			})
+		})
+	}
 }

@@ -282,6 +282,7 @@ func (a jobAPI) warnings(j *fsm.Job, p job.Preview) (all []string) {
 	if target.Spec.Delays() && (!j.Resolves() || j.Force) {
 		all = append(all, "the emitter delays its events, and this replay sends them even if their producer has cancelled them")
 	}
+	all = append(all, a.discardWarnings(j)...)
 
 	if j.NewIDs {
 		return all
@@ -295,6 +296,24 @@ func (a jobAPI) warnings(j *fsm.Job, p job.Preview) (all []string) {
 	}
 	if p.Oldest != 0 {
 		all = append(all, a.lateReplay(j.TargetRef(), p.Oldest)...)
+	}
+	return all
+}
+
+// discardWarnings warns that a range replay may send discarded events. The state only counts them, so the warning also appears
+// if all of them lie outside the range.
+func (a jobAPI) discardWarnings(j *fsm.Job) (all []string) {
+	if !j.FromLog || j.Seq != 0 {
+		return nil
+	}
+
+	ledger, _ := a.deps.Machine.LedgerOf(j.Channel)
+	for _, row := range ledger.Rows {
+		involved := row.EmitterIndex == j.EmitterIndex || row.EmitterIndex == j.TargetRef().EmitterIndex
+		if involved && row.Discarded > 0 {
+			all = append(all, fmt.Sprintf("emitter %s has discarded %s, for example in a purge, and this replay also sends "+
+				"any discarded events that match its selection", row.Emitter, humanize.Count(row.Discarded, "event")))
+		}
 	}
 	return all
 }
