@@ -19,15 +19,14 @@ func TestTheChartAppliesAndPrunesChannelsAsPrinted(t *testing.T) {
 	begin(t)
 	page, err := os.ReadFile("../../../docs/guides/git.md")
 	require.NoError(t, err)
-	_, section, found := strings.Cut(string(page), "## With Helm")
-	require.True(t, found)
-	printed := headingOrBlock.FindStringSubmatch(section)[2]
+	printed := blocksByHeading(t, string(page))["With Helm"]
+	require.NotEmpty(t, printed)
 
 	shell(t, `mkdir channels
 		echo 'channels: [{name: orders, semantics: at-least-once, order: none, emitters: [{name: log, kind: stdout, late_after: 1h}]}]' > channels/orders.yaml
 		echo 'channels: [{name: shop.stray, semantics: at-least-once, order: none}]' | penstock channel apply -f -
 		if penstock channel diff -f channels --scope 'orders,shop.*'; then false; fi`)
-	require.Contains(t, shell(t, printed), "stray")
+	require.Contains(t, runBlocks(t, printed), "stray")
 	shell(t, "penstock channel diff -f channels --scope 'orders,shop.*'")
 	shell(t, "helm -n events upgrade prod deploy/helm/penstock --reuse-values --set channels.enabled=false") // later tests make their own channels
 }

@@ -26,7 +26,7 @@ var user struct {
 	dir    string
 	in     io.Writer
 	lines  chan string
-	blocks map[string]string // by heading; each heading has at most one
+	blocks map[string][]string // by heading
 	unused map[string]bool
 	events int // acknowledged
 	broken bool
@@ -79,19 +79,29 @@ func readPage(t *testing.T) {
 		require.NoError(t, err)
 		page = append(page, text...)
 	}
-	user.blocks, user.unused = map[string]string{}, map[string]bool{}
-	heading := ""
-	for _, m := range headingOrBlock.FindAllStringSubmatch(string(page), -1) {
-		if m[1] != "" {
-			heading = m[1]
-			continue
-		}
-		require.NotContains(t, user.blocks, heading, "a heading has two blocks")
-		user.blocks[heading], user.unused[heading] = m[2], true
+
+	user.blocks, user.unused = blocksByHeading(t, string(page)), map[string]bool{}
+	for heading := range user.blocks {
+		user.unused[heading] = true
 	}
 }
 
-func block(t *testing.T, heading string) string {
+// blocksByHeading returns the blocks under each heading, in their order.
+func blocksByHeading(t *testing.T, page string) map[string][]string {
+	found := map[string][]string{}
+	heading := ""
+	for _, m := range headingOrBlock.FindAllStringSubmatch(page, -1) {
+		if m[1] != "" {
+			heading = m[1]
+			require.NotContains(t, found, heading, "two sections have the same heading")
+			continue
+		}
+		found[heading] = append(found[heading], m[2])
+	}
+	return found
+}
+
+func blocksUnder(t *testing.T, heading string) []string {
 	require.Contains(t, user.blocks, heading)
 	delete(user.unused, heading)
 	return user.blocks[heading]
@@ -101,7 +111,7 @@ func block(t *testing.T, heading string) string {
 func startShell(t *testing.T) {
 	user.dir = filepath.Join(filepath.Dir(os.Getenv("KUBECONFIG")), "user")
 	require.NoError(t, os.CopyFS(filepath.Join(user.dir, "deploy/helm/penstock"), os.DirFS("../../../deploy/helm/penstock")))
-	require.NoError(t, os.WriteFile(filepath.Join(user.dir, "my-values.yaml"), []byte(block(t, "Reach AWS by role")), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(user.dir, "my-values.yaml"), []byte(blocksUnder(t, "Reach AWS by role")[0]), 0o600))
 	cmd := exec.Command("unshare", "--mount", "sh", "-c", "mount --bind /dev/null /etc/resolv.conf && exec bash 2>&1")
 	cmd.Dir, cmd.Env = user.dir, append(os.Environ(), "PATH="+os.Getenv("PATH")+":"+filepath.Dir(os.Getenv("PENSTOCK_BINARY")))
 	in, err := cmd.StdinPipe()
@@ -118,13 +128,23 @@ func startShell(t *testing.T) {
 	}()
 }
 
-// follow runs the block under a heading, as printed.
+// follow runs the blocks under a heading, as printed.
 func follow(t *testing.T, heading string) string {
 	t.Helper()
 	began := time.Now()
-	out := shell(t, block(t, heading))
+	out := runBlocks(t, blocksUnder(t, heading))
 	t.Logf("%s: %s", heading, time.Since(began).Round(time.Second))
 	return out
+}
+
+// runBlocks runs each block separately, because a chain of && that fails halfway shows only in the block's status.
+func runBlocks(t *testing.T, blocks []string) string {
+	t.Helper()
+	var outputs []string
+	for _, block := range blocks {
+		outputs = append(outputs, shell(t, block))
+	}
+	return strings.Join(outputs, "\n")
 }
 
 // shell runs commands in the user's shell, and returns their output. The first one that fails ends them, and the test.
