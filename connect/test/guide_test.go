@@ -28,7 +28,8 @@ func TestGuideFromPostgreSQLToS3RunsAsPrinted(t *testing.T) {
 	require.NoError(t, err)
 	script := "set -euo pipefail\n"
 	for _, block := range regexp.MustCompile("(?ms)^```bash\n(.*?)^```$").FindAllSubmatch(guide, -1)[1:] {
-		script += string(block[1])
+		// "set -e" ignores a failure in the middle of a chain of &&, so check each block's status.
+		script += string(block[1]) + "(exit $?)\n"
 	}
 	db, bucket, node := pgtest.New(t), s3test.New(t), suite.FreeAddr(t)
 	_, nodePort, _ := net.SplitHostPort(node)

@@ -117,7 +117,14 @@ func TestComposeIsRestoredFromABucketAsPrinted(t *testing.T) {
 
 	page, err := os.ReadFile(filepath.Join(root, "docs/operate/recover.md"))
 	require.NoError(t, err)
-	t.Log(follow(string(regexp.MustCompile("(?s)### With Compose.*?```sh\n(.*?)```").FindSubmatch(page)[1])))
+	_, section, _ := strings.Cut(string(page), "\n### With Compose\n")
+	section, _, _ = strings.Cut(section, "\n#")
+	steps := regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(section, -1)
+	require.Len(t, steps, 3)
+
+	for _, step := range steps {
+		t.Log(follow(step[1]))
+	}
 	p.step("restored")
 	p.waitReady()
 	sent.through(50)

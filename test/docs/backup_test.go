@@ -22,11 +22,11 @@ func TestBackupPagesRunAsPrinted(t *testing.T) {
 	files := blocks(sectionOf(t, "docs/reference/backups.md", "## Backup files"), "bash")
 	restore := blocks(sectionOf(t, "docs/operate/recover.md", "## Restore to a point in time"), "bash")
 	require.Len(t, bucket, 2)
-	require.Len(t, files, 3)
-	require.Len(t, restore, 3)
+	require.Len(t, files, 4)
+	require.Len(t, restore, 4)
 
 	// The page's timestamp is only an example, so restore the newest point instead.
-	restore[0] = regexp.MustCompile(`--before \S+`).ReplaceAllString(restore[0], "")
+	verifyAndRestore := regexp.MustCompile(`--before \S+`).ReplaceAllString(restore[0]+restore[1], "")
 
 	age, err := filepath.Abs(root + "/bin/servers/age/usr/bin")
 	require.NoError(t, err)
@@ -42,8 +42,8 @@ func TestBackupPagesRunAsPrinted(t *testing.T) {
 		missing, load, saved,
 		`saved`, // a node that is still taking its first backup would reject another
 		// The nodes encrypt their downloads, so add --identity as the page says.
-		strings.NewReplacer("verify ", "verify --identity key.txt ").Replace(files[0]+files[1]),
-		"("+asFirstNode+"copy\n"+strings.Replace(files[2], "--from", "--identity key.txt --from", 1)+")",
+		strings.NewReplacer("verify ", "verify --identity key.txt ").Replace(files[0]+files[1]+files[2]),
+		"("+asFirstNode+"copy\n"+strings.Replace(files[3], "--from", "--identity key.txt --from", 1)+")",
 		`touch stop; wait $(cat load.pid); cat acked.* > before`,
 
 		// The page must find this deletion among later ones.
@@ -54,9 +54,9 @@ func TestBackupPagesRunAsPrinted(t *testing.T) {
 		bucket[0], bucket[1],
 
 		`kill -9 $(cat n1.pid n2.pid n3.pid); wait $(cat n1.pid n2.pid n3.pid) || true; rm -r n1 n2 n3`,
-		"("+asFirstNode+"n1\n"+restore[0]+")",
+		"("+asFirstNode+"n1\n"+verifyAndRestore+")",
 		`node n1 7070; penstock health --ready --wait 1m --addr 127.0.0.1:7070; node n2 7080; node n3 7090`,
-		restore[1], restore[2],
+		restore[2], restore[3],
 		`missing before "after the restore"`,
 		`for n in $(cat before); do until grep -rqF --include='*.ndjson' "$n" n1 n2 n3; do sleep 0.2; done; done`,
 		`kill $(cat n1.pid n2.pid n3.pid); wait $(cat n1.pid n2.pid n3.pid); echo all ended`)
@@ -64,7 +64,7 @@ func TestBackupPagesRunAsPrinted(t *testing.T) {
 	require.Contains(t, out, "all ended")
 	require.Contains(t, out, " 0 are missing, after the copy")
 	hashes := regexp.MustCompile(`state hash: +(\w+)\n`).FindAllStringSubmatch(out, -1)
-	require.Len(t, hashes, 5)
+	require.Len(t, hashes, 6)
 	require.Equal(t, hashes[0][1], hashes[2][1], "the hashes of the file and of the state that it restores")
 }
 

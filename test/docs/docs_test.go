@@ -40,11 +40,17 @@ func read(t *testing.T, path string) string {
 
 var block = regexp.MustCompile("(?ms)^```([a-z]*)\n(.*?)^```$")
 
-// blocks returns the fenced blocks of a document that have the given mark.
+// blocks returns the fenced blocks of a document that have the given mark. Each bash block gets a last line that checks
+// its status, because "set -e" ignores a failure in the middle of a chain of &&.
 func blocks(text, mark string) (out []string) {
+	check := ""
+	if mark == "bash" {
+		check = "(exit $?)\n"
+	}
+
 	for _, m := range block.FindAllStringSubmatch(text, -1) {
 		if m[1] == mark {
-			out = append(out, m[2])
+			out = append(out, m[2]+check)
 		}
 	}
 	return out

@@ -107,9 +107,9 @@ func TestProductionChecklistAndPilotRunAsPrinted(t *testing.T) {
 	repository, err := filepath.Abs(root)
 	require.NoError(t, err)
 	pilot := blocks(read(t, "docs/start/pilot.md"), "bash")
-	require.Len(t, pilot, 10)
+	require.Len(t, pilot, 13)
 	checklist := blocks(read(t, "docs/start/production.md"), "bash")
-	require.Len(t, checklist, 5)
+	require.Len(t, checklist, 6)
 	copyShared := checklist[3]
 
 	script := strings.Join([]string{
@@ -117,9 +117,9 @@ func TestProductionChecklistAndPilotRunAsPrinted(t *testing.T) {
 		machines, tokenArrives, saved,
 		checklist[0], relocate, strings.Join(checklist[1:], "\n"),
 		pilot[0], copyShared, `responds 200 shop.token`, pilot[1], pilot[2], pilot[3],
-		pilot[4], copyShared, `responds 200 shop-new.token`, pilot[5], pilot[6], copyShared, `responds 401 shop.token`,
+		pilot[4], copyShared, `responds 200 shop-new.token`, pilot[5], pilot[6], pilot[7], copyShared, `responds 401 shop.token`,
 		`until [ "$(penstock ledger | grep -cE ' (slack|reminder) +\S+ +2 +2 ')" = 2 ]; do sleep 0.2; done; saved`,
-		pilot[7], pilot[8], `echo "all disks are lost"`, pilot[9],
+		pilot[8], pilot[9], pilot[10], `echo "all disks are lost"`, pilot[11], pilot[12],
 		`for i in 1 2 3; do ssh root@10.0.0.$i systemctl stop penstock; done`,
 	}, "\n")
 	script = strings.NewReplacer(

@@ -42,7 +42,8 @@ func TestUpgradeRunsAsPrinted(t *testing.T) {
 		start,
 		`mkdir bin new; for d in bin new; do cp -L "$(command -v penstock)" $d/; done; export PATH=$PWD/bin:$PATH; hash -r`,
 		missing, load,
-		strings.Join(blocks(read(t, "docs/operate/upgrade.md"), "bash"), "\n"),
+		// The loop ends with status 0 even if it breaks, so make that a failure.
+		strings.ReplaceAll(bashOf(read(t, "docs/operate/upgrade.md")), "|| break", "|| exit"),
 		`touch stop; wait $(cat load.pid); cat acked.* > all; missing all "after the upgrade"; cat failed 2>/dev/null || true`,
 		`kill $(cat n1.pid n2.pid n3.pid); wait $(cat n1.pid n2.pid n3.pid); echo all ended`,
 	}, "\n")

@@ -69,7 +69,11 @@ func TestTheGuideForTeamsWorksAsPrinted(t *testing.T) {
 
 	run(`penstock emitter pause growth.email/send
 		for type in promo receipt promo; do echo {} | penstock send growth.email --event-type $type --token-file growth-app.token; done`)
-	require.Contains(t, run(printedIn(t, "../operate/troubleshooting.md", "emitter purge")), "discarded 2 events")
+
+	const troubleshooting = "../operate/troubleshooting.md"
+	run(printedIn(t, troubleshooting, "emitter pause growth.email"))
+	require.Contains(t, run(printedIn(t, troubleshooting, "sent by mistake")), "discarded 2 events")
+	run(printedIn(t, troubleshooting, "emitter resume growth.email"))
 
 	wait.Until(t, wait.Limit, func() bool { _, ok := types.Load("receipt"); return ok }, "the receipt arrives")
 	_, sent := types.Load("promo")
