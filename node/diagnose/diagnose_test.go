@@ -185,6 +185,7 @@ type three struct {
 	reports map[string]*report // a node without one hangs
 	calls   int
 
+	majorityLost               string
 	foreignSeeds, waitingSeeds []cluster.Seed
 }
 
@@ -192,6 +193,7 @@ func (c *three) Status() cluster.Status {
 	return cluster.Status{
 		Leader:       c.leader,
 		Lease:        c.leader != "",
+		MajorityLost: c.majorityLost,
 		ForeignSeeds: c.foreignSeeds,
 		WaitingSeeds: c.waitingSeeds,
 	}
@@ -306,6 +308,21 @@ func TestANodeWithoutALeaderSaysSoFirstAndStillAsksTheOthers(t *testing.T) {
 		require.Equal(t, apitype.NodeReady, s.Nodes[1].State)
 		require.Equal(t, "n1 knows no leader", s.Headline)
 		require.Equal(t, "It reaches 2 of 3 voters.", s.Findings[0].Cause)
+	})
+}
+
+func TestANodeWithoutALeaderCallsEventsSafeOnlyIfTheDisksSurvive(t *testing.T) {
+	withThree(t, emit.Status{}, func(t *testing.T, c *three) {
+		c.leader = ""
+		c.pass(electionGrace)
+		require.Contains(t, c.status(t, true).Findings[0].Consequence, "safe as long as a majority of the voters still have their disks")
+
+		c.majorityLost = "2 of 3 voters have lost their data"
+		c.pass(electionGrace)
+		f := c.status(t, true).Findings[0]
+		require.NotContains(t, f.Consequence, "safe")
+		require.Contains(t, f.Consequence, "only on the lost disks")
+		require.NotContains(t, f.Remedy, "Start or reconnect", "the nodes are already running")
 	})
 }
 

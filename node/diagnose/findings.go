@@ -141,12 +141,13 @@ func (v *view) clusterFindings(nodes []apitype.Node) (all []apitype.Finding) {
 
 // noLeaderFinding says where to look for the cause, given the number of voters and of those that this node reaches.
 func (v *view) noLeaderFinding(nodes []apitype.Node, voters, reachable int) apitype.Finding {
+	const stopped = "It accepts no events, and its counts may be old. "
 	f := apitype.Finding{
 		Title:       v.deps.Name + " knows no leader",
 		Node:        v.deps.Name,
 		Command:     "penstock cluster status",
 		Cause:       fmt.Sprintf("It reaches %d of %s", reachable, humanize.Count(voters, "voter")),
-		Consequence: "It accepts no events, and its counts may be old. Acknowledged events are safe.",
+		Consequence: stopped + "Acknowledged events are safe as long as a majority of the voters still have their disks.",
 		Remedy:      "Start or reconnect the missing nodes. A majority of the voters must reach each other.",
 	}
 
@@ -155,6 +156,8 @@ func (v *view) noLeaderFinding(nodes []apitype.Node, voters, reachable int) apit
 	switch {
 	case v.cluster.MajorityLost != "":
 		f.Cause = v.cluster.MajorityLost
+		f.Consequence = stopped + "Some acknowledged events may exist only on the lost disks."
+		f.Remedy = "Try to bring the disks back first, because a recovery keeps only the events that have reached the recovered node."
 	case voters == 0:
 		f.Cause = "It has not joined a cluster yet"
 	case !missing:
