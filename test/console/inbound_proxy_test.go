@@ -114,6 +114,22 @@ func TestTheGuidesProxyExposesOnlyTheInboundPath(t *testing.T) {
 			require.Contains(t, text, "Send signed webhooks here", path)
 		}
 	})
+
+	// A flood makes connections to every node fail, as this restart does. By default, nginx then avoids them all for a while.
+	t.Run("a failed connection takes no node out of use", func(t *testing.T) {
+		for _, n := range nodes.Nodes {
+			n.Kill()
+		}
+		status, _ := request(t, http.MethodPost, proxy+inboundPath, "{}", inboundSecret)
+		require.Equal(t, http.StatusBadGateway, status)
+
+		for _, n := range nodes.Nodes {
+			n.Start()
+		}
+		nodes.Nodes[0].WaitReady()
+		status, text := request(t, http.MethodPost, proxy+inboundPath, "{}", inboundSecret)
+		require.NotEqual(t, http.StatusBadGateway, status, text)
+	})
 }
 
 func signAsGitHub(r *http.Request, body, secret string) {
