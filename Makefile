@@ -109,7 +109,7 @@ mutants: ## list small changes to the code that no test notices: make mutants SE
 	$(GO) run ./test/mutate $(if $(SEED),-seed $(SEED)) $(if $(N),-n $(N)) $(ARGS) $(PACKAGES)
 
 screenshots: console-deps build-core ## every page of the console, into bin/screenshots and docs/images; ONLY=regexp selects
-	$(GO) test -vet=off -count=1 -timeout 20m -run TestScreenshots ./test/console -screenshots '$(or $(ONLY),.)'
+	PENSTOCK_SYSTEMS=1 $(GO) test -vet=off -count=1 -timeout 20m -run 'TestScreenshots|TestEveryConfirmation' ./test/console -screenshots '$(or $(ONLY),.)'
 
 site: site-deps ## the manual as a static site, in bin/site; it needs micromamba
 	@$(GO) run ./tools/site

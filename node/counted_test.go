@@ -80,6 +80,21 @@ func TestTheConsolePurgesOnlyWhatItsButtonHasCounted(t *testing.T) {
 	})
 }
 
+func TestTheOverviewsLedgerHasAColumnForDiscardedEvents(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := startSite(t, single(t))
+		s.putChannel("orders")
+		s.visit("emitter?channel=orders&name=out&do=pause", url.Values{})
+		for range 3 {
+			ask[any](s.running, "POST /v1/channels/orders/events", `{}`)
+		}
+		ask[any](s.running, "POST /v1/emitters/orders/out/purge", `{"reason": "a mistake"}`)
+		time.Sleep(time.Minute)
+
+		require.Regexp(t, `(?s)Discarded or lost.*title="3 discarded, 0 lost">\s*3\s`, s.visit("", nil).html)
+	})
+}
+
 func TestAnEmittersPageOpensWithoutALeaderButOffersNoPurge(t *testing.T) {
 	withMailer(t, 3, "none", "", func(t *testing.T, m *mailer) {
 		s := &site{running: m.nodes[0], home: "http://" + m.nodes[0].cfg.Node.HTTP + "/console/", browser: bubble.Client(t)}

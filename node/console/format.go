@@ -35,6 +35,7 @@ var functions = template.FuncMap{
 	"time":      parseTime,
 	"list":      func(items ...any) []any { return items },
 	"summarize": summarize,
+	"add":       func(a, b uint64) uint64 { return a + b },
 	"unsigned":  func(n int) uint64 { return uint64(n) },
 }
 
