@@ -278,6 +278,15 @@ func withQuota(events int, period time.Duration) func(http.ResponseWriter, time.
 	}
 }
 
+// onlyFor is a destination that accepts everything once some time has passed.
+func onlyFor(limit time.Duration, respond func(http.ResponseWriter, time.Duration)) func(http.ResponseWriter, time.Duration) {
+	return func(w http.ResponseWriter, elapsed time.Duration) {
+		if elapsed < limit {
+			respond(w, elapsed)
+		}
+	}
+}
+
 func TestABacklogBehindAQuotaIsJudgedOverAWholePeriod(t *testing.T) {
 	// One event arrives every five seconds, which makes 36 in three minutes.
 	mailing := together(sendOnce(100, "ok"), sendEvery(10, 2, "ok"))
@@ -289,6 +298,10 @@ func TestABacklogBehindAQuotaIsJudgedOverAWholePeriod(t *testing.T) {
 		"a quota above the traffic": {
 			emitter: hookWith(""), order: "total", minutes: 6, want: apitype.Warning, says: "catching up",
 			destination: withQuota(20, time.Minute), play: mailing,
+		},
+		"a quota that was lifted": {
+			emitter: hookWith(`"rate":"30/m",`), order: "total", minutes: 6, want: apitype.Warning, says: "catching up",
+			destination: onlyFor(2*time.Minute, withQuota(8, time.Minute)), play: mailing,
 		},
 		"a short outage is no quota": {
 			emitter: hookWith(`"rate":"16/m",`), order: "total", minutes: 6, want: apitype.Warning, says: "catching up",
@@ -327,15 +340,26 @@ func TestAnAtMostOnceEmitterIsCriticalWhileItLosesEvents(t *testing.T) {
 func TestAnAtMostOnceQueueIsCriticalWhileItsLeasesLapse(t *testing.T) {
 	withQueues(t, 1, func(t *testing.T, q queues) {
 		findings := func() string { return describeFindings(ask[apitype.Status](q.nodes[0], "GET /v1/status", "").Findings) }
-		q.declare(`"semantics":"at-most-once"`, "")
-		time.Sleep(severityTick)
+		send := func(data string) { ask[any](q.nodes[0], "POST /v1/channels/c/events", data) }
+		const good, poison = `{"n":1}`, `{"n":"not a number"}`
+		q.declare(`"semantics":"at-most-once"`, `"filter":"data.n > 0"`)
 
-		q.send("never acknowledged")
-		q.gets(5, "never acknowledged")
+		// Old poison must not hide a loss.
+		send(poison)
+		time.Sleep(2 * time.Minute)
+		send(good)
+		time.Sleep(time.Second)
+		require.Len(t, q.receive(5), 1)
 		time.Sleep(2 * severityTick)
 		require.Regexp(t, "critical.*c/q loses events", findings())
 
 		time.Sleep(time.Minute)
+		require.NotContains(t, findings(), "critical")
+
+		// Nor is new poison a loss, even if it is discarded at once.
+		send(poison)
+		time.Sleep(severityTick)
+		ask[any](q.nodes[0], "POST /v1/dlq/discard/selected", `{"channel":"c","emitter":"q","state":"poison","reason":"r"}`)
 		require.NotContains(t, findings(), "critical")
 	})
 }

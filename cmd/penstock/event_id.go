@@ -158,7 +158,8 @@ func (f eventFinder) letterIDToDiscard(ctx context.Context, ref eventRef) (strin
 
 	letter, err := f.letter(ctx, letterID)
 	if err == nil && letter.Events > 1 {
-		return "", fmt.Errorf("event %q is in a batch of %d events; to discard all of them, use --id %s", ref.id, letter.Events, letterID)
+		return "", fmt.Errorf("event %q is in a batch of %d events; fix the destination and resend it with `penstock dlq replay`, "+
+			"or, to discard all of them, use --id %s", ref.id, letter.Events, letterID)
 	}
 	return letterID, err
 }

@@ -89,7 +89,7 @@ func removalWarnings(have fsm.ChannelInfo, want *spec.Channel) []string {
 	return out
 }
 
-// startWarnings names the new emitters that start in the channel's past. How far back they reach depends on what the other
+// startWarnings names the new emitters that start in the past of a channel with events. How far back they reach depends on what the other
 // emitters of the cluster still need, rather than on retention.keep.
 func (a channelAPI) startWarnings(have fsm.ChannelInfo, want *spec.Channel) []string {
 	if have.Seq == 0 {
@@ -114,7 +114,8 @@ func (a channelAPI) startWarnings(have fsm.ChannelInfo, want *spec.Channel) []st
 		switch {
 		case anotherDrains:
 			warning += "repeats events that also go to a draining emitter; to rename or replace an emitter, leave out start"
-		case want.Semantics == spec.AtMostOnce:
+		case want.Semantics == spec.AtMostOnce, e.Delays():
+			// A replay is no alternative here: it would be refused, or would skip the events that are not due yet.
 			warning += partial
 		default:
 			warning += partial + "; to send all that are still stored, use `penstock replay " + want.Name + "/" + e.Name +

@@ -142,6 +142,7 @@ func TestANewEmitterThatStartsInThePastGetsAWarning(t *testing.T) {
 		{"earliest", "at-least-once", old + earliest, "penstock replay orders/new", "draining"},
 		{"an index", "at-least-once", old + `,{"name":"new","kind":"stdout","start":"1"}`, "only part", "draining"},
 		{"at most once", "at-most-once", old + earliest, "only part", "replay"},
+		{"a delay", "at-least-once", old + `,{"name":"new","kind":"stdout","start":"earliest","delay":"1h"}`, "only part", "replay"},
 		{"a rename", "at-least-once", draining + earliest, "repeats events", "replay"},
 		{"beside a finished drain", "at-least-once", old + "," + drained + earliest, "only part", "gone"},
 		{"latest", "at-least-once", draining + `,{"name":"new","kind":"stdout"}`, "", "start"},

@@ -203,8 +203,12 @@ func (v *visit) choose(g groupRow) (*chosenGroup, error) {
 	}
 
 	// A stuck batch is listed under its first event, but the actions reach all of its events.
-	if slices.ContainsFunc(c.Letters.DeadLetters, func(d apitype.DeadLetter) bool { return d.Events > 1 }) {
+	listed := c.Letters.DeadLetters
+	if len(listed) > 0 && listed[0].Events > 1 {
 		c.Try.Label = "Test with one batch"
+	}
+	isStuck := g.State == "parked" || g.State == "retrying"
+	if isStuck && uint64(len(listed)) < c.Count {
 		c.Discard.Help = "Each batch is discarded whole, including its good events and those of other types. " + c.Discard.Help
 	}
 	return c, nil

@@ -269,16 +269,13 @@ func (e *emitter) loses() bool { return e.channel.Spec.Semantics == spec.AtMostO
 
 // workersLoseEvents reports whether a queue has lost events recently. A lease that lapses leaves no failure in its status.
 func (v *view) workersLoseEvents(e *emitter) bool {
-	if e.Queue == nil || e.Ledger.Lost == 0 {
+	if e.Queue == nil || v.now.Sub(e.progress.lossSeen) >= recently {
 		return false
 	}
 
-	// The history doesn't tell losses from poison, so leave out as many as could be poison.
-	var lostOrPoison float32
-	for _, step := range v.stepsWithin(e, recently) {
-		lostOrPoison += step.Failed - step.Dead - step.Discarded
-	}
-	return lostOrPoison > float32(e.Ledger.Poison)
+	// This node may have noticed an old loss only now. The history has the time, although it can't tell a loss from poison.
+	hasLossOrPoison := func(s history.Step) bool { return s.Failed > s.Dead+s.Discarded }
+	return slices.ContainsFunc(v.stepsWithin(e, recently), hasLossOrPoison)
 }
 
 // recently is how long a failure is considered to be ongoing.

@@ -491,7 +491,10 @@ func (v *view) poisonFinding(e *emitter, groups []*deadletter.Group) apitype.Fin
 	if c.subject != "" {
 		f.Title += " of " + c.subject
 	}
-	if e.declared.Delays() {
+	if e.loses() {
+		f.Remedy = "Fix the producer or the spec. An at-most-once channel can't replay, so export the events and send them again " +
+			"(docs/guides/routing.md#send-an-export-again), or discard them."
+	} else if e.declared.Delays() {
 		f.Remedy += " Poison can't be cancelled, so a replay also sends the events that producers have tried to cancel in the meantime."
 	}
 

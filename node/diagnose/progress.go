@@ -20,6 +20,7 @@ type progress struct {
 	began    time.Time    // when the emitter was first started, or was last resumed
 	ageRises bool         // the oldest event is older than the oldest one was at the start of the trend
 	advanced time.Time    // when another event last became the oldest, or zero if this node has not seen that
+	lossSeen time.Time    // when this node last noticed that more events were lost
 }
 
 // waitingEvent is a pending event that is not known to be delayed or leased.
@@ -61,6 +62,9 @@ func (v *view) progressOf(e *emitter) progress {
 	oldest := older(reported, unreported, time.Duration(fsm.StampError))
 	track.note(e, oldest.since, v.now)
 	track.noteOldest(oldest.seq, v.now)
+	if e.Ledger.Lost > track.lost {
+		track.lost, track.lossSeen = e.Ledger.Lost, v.now
+	}
 
 	// This takes no margin, because events that keep falling due would otherwise drag the time of an unread one along.
 	track.advance(e, older(reported, unreported, 0).since, v.now)
@@ -73,6 +77,7 @@ func (v *view) progressOf(e *emitter) progress {
 		oldest:   oldest,
 		began:    track.began,
 		advanced: track.advanced,
+		lossSeen: track.lossSeen,
 		ageRises: len(track.ages) > 0 && v.now.Sub(oldest.since) > track.ages[0].age,
 	}
 }
@@ -192,6 +197,8 @@ type track struct {
 	ages        []ageSample // within the trendWindow, and only while events wait
 	oldestSeq   uint64      // at the last observation, or 0 if no event was waiting
 	advanced    time.Time   // see progress
+	lost        uint64      // events, at the last observation
+	lossSeen    time.Time   // see progress
 }
 
 type ageSample struct {

@@ -29,16 +29,25 @@ func (v *view) quotaRate(e *emitter) float64 {
 	}
 
 	// Beginnings and ends alternate, so these two edges are of the same kind.
-	period := steps[edges[len(edges)-3] : edges[len(edges)-1]+1]
-	began, ended := time.Unix(period[0].At, 0), time.Unix(period[len(period)-1].At, 0)
+	first, last := edges[len(edges)-3], edges[len(edges)-1]
+	period := steps[first : last+1]
 
-	// The quota no longer applies if these waits had another cause, or if two periods have passed without a new one.
-	if failure.At.Before(began) || v.now.Sub(ended) > 2*ended.Sub(began) {
+	// The quota doesn't apply if these waits had another cause, or if the current burst has clearly exceeded it.
+	const clearly = 1.25
+	lifted := deliveredIn(steps[last+1:]) > clearly*deliveredIn(period[1:])
+	if lifted || failure.At.Before(time.Unix(period[0].At, 0)) {
 		return math.Inf(1)
 	}
 
 	_, leaving := ratesOf(period)
 	return leaving
+}
+
+func deliveredIn(steps []history.Step) (events float32) {
+	for _, s := range steps {
+		events += s.Delivered
+	}
+	return events
 }
 
 // waitEdges returns the index of the step before each beginning and each end of a wait, in which events were pending but

@@ -66,7 +66,7 @@ stub() {
 }
 
 command_not_found_handle() { stub "$@"; }
-for name in cd kill wait . source; do eval "$name() { stub $name \"\$@\"; }"; done
+for name in cd kill wait . source command exec; do eval "$name() { stub $name \"\$@\"; }"; done
 
 # A loop that waits for real output would never end, so each one repeats at most once.
 repeat_once() { (( repeated = !repeated )); }
@@ -98,6 +98,7 @@ func paste(t *testing.T, block string, failing int) (calls []string, stderr stri
 	// Keep the block away from real programs and files, and make its calls run one after the other.
 	block = programPath.ReplaceAllString(block, "$1$2$3")
 	block = absolutePath.ReplaceAllString(block, "$1./$2")
+	block = strings.ReplaceAll(block, "PATH=", "PATH_IN_BLOCK=")
 	block = background.ReplaceAllString(block, "")
 	block = pauseOfLoop.ReplaceAllString(block, "repeat_once || break; done")
 
@@ -173,7 +174,7 @@ func hazardOf(t *testing.T, block string) string {
 		}
 
 		withFailure, _ := paste(t, block, i+1)
-		for _, later := range withFailure[i+1:] {
+		for _, later := range withFailure[min(i+1, len(withFailure)):] {
 			if later == call {
 				break // A loop has repeated the step, and this time it succeeded.
 			}
@@ -267,6 +268,7 @@ func TestThePasteCheckNoticesEachKindOfHazard(t *testing.T) {
 func TestEveryRestoreVerifiesItsBackupFirst(t *testing.T) {
 	restores := regexp.MustCompile(` restore .*--from`)
 
+	found := 0
 	for path, text := range allPages(t) {
 		for section := range strings.SplitSeq(text, "\n##") {
 			steps := shellBlocks(section)
@@ -274,6 +276,7 @@ func TestEveryRestoreVerifiesItsBackupFirst(t *testing.T) {
 				continue
 			}
 
+			found++
 			heading, _, _ := strings.Cut(section, "\n")
 			before := steps[:slices.IndexFunc(steps, harmful.MatchString)]
 			if !strings.Contains(strings.Join(before, ""), "backup verify") {
@@ -281,6 +284,7 @@ func TestEveryRestoreVerifiesItsBackupFirst(t *testing.T) {
 			}
 		}
 	}
+	require.GreaterOrEqual(t, found, 4, "there are restores for machines, Compose, Kubernetes and a point in time")
 }
 
 func TestTheRecipeForMixedBatchesStatesItsConditionsFirst(t *testing.T) {
