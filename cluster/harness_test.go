@@ -213,13 +213,21 @@ type toySM struct {
 	stall   waitlock.Mutex // a test locks it to keep entries from being applied
 
 	checkpoint func() // stands for the disk; may be nil
+
+	// afterOwnersRead is called once, between reading the next OwnersIndex and returning it.
+	afterOwnersRead atomic.Pointer[func()]
 }
 
 // OwnersIndex implements StateMachine: a command "owners" moves an emitter.
 func (t *toySM) OwnersIndex() uint64 {
 	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.owners
+	index := t.owners
+	t.mu.Unlock()
+
+	if stall := t.afterOwnersRead.Swap(nil); stall != nil {
+		(*stall)()
+	}
+	return index
 }
 
 type toyState struct {

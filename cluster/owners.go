@@ -166,10 +166,16 @@ func (c *Cluster) serveLease(ctx context.Context, from string, request []byte) (
 	}
 
 	// A node that still holds its lease cannot have lost an emitter through silence, so it need not have caught up.
-	stillHeld := request[0] == 1
-	appliedAllMoves := t.isReady() && binary.LittleEndian.Uint64(request[1:]) >= c.replica.State.OwnersIndex()
-	if !stillHeld && !(t.grants.mayReturn(from, time.Now()) && appliedAllMoves) {
-		return []byte{0}, nil
+	if stillHeld := request[0] == 1; !stillHeld {
+		if !t.grants.mayReturn(from, time.Now()) {
+			return []byte{0}, nil
+		}
+
+		// Read the index only now. Until mayReturn has cleared the node, a round may still commit a move of its emitters.
+		appliedAllMoves := t.isReady() && binary.LittleEndian.Uint64(request[1:]) >= c.replica.State.OwnersIndex()
+		if !appliedAllMoves {
+			return []byte{0}, nil
+		}
 	}
 
 	t.grants.grant(from, votes, time.Now(), c.cfg.LeaseTTL)

@@ -3,6 +3,7 @@ package cluster
 import (
 	"encoding/binary"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -199,4 +200,41 @@ func TestALeaseRequestWithAValueOfALaterReleaseIsRejectedByName(t *testing.T) {
 	_, err := new(Cluster).serveLease(t.Context(), "n2", request)
 
 	require.ErrorContains(t, err, "unknown value 2 for held")
+}
+
+// The leader may stall at any point of a lease request. If a move commits and the next round begins meanwhile, an index of
+// the moves that it has read before the stall is out of date.
+func TestAReturningNodeGetsNoLeaseFromAStaleIndexOfTheMoves(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startStableCluster(t, 3)
+		returning := followerOf(nodes, leader)
+		returning.stop()
+		time.Sleep(leader.c.cfg.LeaseTTL + 2*leaseMargin)
+
+		beforeMove, _ := leader.sm.Applied()
+		granted := func(applied uint64) bool {
+			const held = false
+			response, err := leader.c.serveLease(within(t, 5*time.Second), returning.id, encodeLeaseRequest(held, applied, ""))
+			require.NoError(t, err)
+			return response[0] == 1
+		}
+
+		// This round decides to move the node's emitters, so the node has to wait for the next one.
+		leader.c.Owners()
+		require.False(t, granted(beforeMove))
+
+		// If the next request reads the index, the move overtakes it.
+		move := sync.OnceFunc(func() {
+			leader.propose(t, "owners")
+			leader.c.Owners()
+		})
+		leader.sm.afterOwnersRead.Store(&move)
+		require.False(t, granted(beforeMove))
+
+		// The node gets its lease once it has applied the move.
+		move()
+		afterMove, _ := leader.sm.Applied()
+		require.True(t, granted(afterMove))
+	})
 }
