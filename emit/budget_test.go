@@ -55,6 +55,36 @@ func TestAPauseUnderAnEarlierOwnerCostsNoRetries(t *testing.T) {
 	}
 }
 
+func TestAPauseDoesNotExhaustAParkedEvent(t *testing.T) {
+	// The event's failures span a day, which is beyond the TTL and its further retries unless the emitter was paused.
+	const day = 24 * time.Hour
+	for paused, want := range map[time.Duration]delivery.Kind{0: stillPending, day: delivery.Delivered} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newHarness(t)
+			cfg := config()
+			cfg.Order = spec.OrderKey
+			cfg.OnKeyFailure = "park"
+			cfg.Emitter.Retry.MaxAttempts = 2
+			cfg.Emitter.DeadLetter.MaxRetries = 3
+
+			// It was parked at max_attempts, and has all of max_retries left.
+			w.addEventWithKey(5)
+			w.prior[1] = Prior{
+				Attempts:    2,
+				Class:       delivery.ClassTransient,
+				Parked:      true,
+				FirstFailed: time.Now().Add(-day),
+				LastFailed:  time.Now(),
+				Paused:      paused,
+			}
+
+			w.runAndStop(cfg, time.Hour)
+
+			require.Equal(t, want, w.outcomeOf(1))
+		})
+	}
+}
+
 // An operator can ask to retry an event now. The request starts no attempt if that would break the order, if its batch
 // already has such a request, or if the emitter is stopping.
 func TestAnOperatorsRetryNeitherOvertakesNorDoublesAnAttempt(t *testing.T) {
