@@ -34,7 +34,8 @@ import (
 //     proposal that timed out commits after all. Both nodes can then start attempts until the former owner learns of the
 //     move.
 //
-// In all these cases the destination may see duplicates, which carry the same ids. The replicated state stays correct,
+// In all these cases the destination may see duplicates, which carry the same ids. An at-most-once event is not repeated,
+// but one that the next owner counts as lost may still arrive, even after newer ones. The replicated state stays correct,
 // because the epoch fence rejects the outcomes of a former owner (fsm/owners.go).
 
 // Lease is the owner lease, which gives this node the right to run the emitters it owns

@@ -9,8 +9,8 @@
 //   - StoreLogs returns nil only after an fdatasync (I1). After AppendLogs, the
 //     caller must not acknowledge anything above Durable.
 //   - GetLog verifies the checksum of every entry that it reads from disk.
-//     Damage is a *[DamageError], never raft.ErrLogNotFound, and never silently
-//     shortens the log (I10).
+//     Damage is a *[DamageError], never raft.ErrLogNotFound, and does not silently
+//     shorten the log (I10). scan.go describes the one exception.
 //   - Compaction keeps every entry from floor-1 on (I3). Entries removed by a
 //     truncation or a reset never come back.
 //   - With Config.EraseEvery, the bytes of a deleted segment leave all files within that time (erase.go).
@@ -36,8 +36,9 @@
 // every record (scan.go), except in sealed segments that have an index
 // (index.go). The hard part is a bad batch at the end. If it lies
 // above the mark, nothing follows it, and each of its sectors is either fully
-// new or untouched, then a power cut tore the write. That batch was never
-// acknowledged, and Open cuts it off by starting a new segment. Anything else
+// new or untouched, it counts as torn by a power cut. Unless the disk has dropped
+// a synced write, that batch was never acknowledged, so Open cuts it off by
+// starting a new segment. Anything else
 // is damage. Open then fails or, with Config.AllowDamage, keeps every intact
 // record and lists the lost ones (salvage.go). Finally it writes the mark and
 // removes the files outside the chain.

@@ -27,7 +27,8 @@ import (
 // sector, and missing sectors are all that is wrong with it. Everything else is damage. judgeEnd applies this rule.
 //
 // One case cannot be decided from this disk alone. If the disk loses whole sectors of the last batch after their fsync, and
-// before the mark covers them, the result looks exactly like a tear. The other nodes' copies are the protection against that.
+// before the mark covers them, the result looks exactly like a tear. The node normally gets those entries again from the
+// leader. But it is not in doubt, so it and a lagging node can also elect a leader that lacks them, which loses them.
 
 // scanner verifies one segment batch by batch, until it finds the end, a torn batch or damage. It never writes.
 type scanner struct {

@@ -147,6 +147,8 @@ var errResolved = errors.New("the dead letter is already resolved")
 // withSiblings returns l and the other open letters of its batch, which must be replayed together. If they were sent in
 // parts, a destination that deduplicates by batch id would accept the first part and drop the rest. If they were sent as
 // single events, each would have a new webhook-id, and the destination could not recognize a duplicate.
+//
+// A scheduled replay still leaves out the letters that the destination has rejected (letterGroup.next).
 func (r *Replayer) withSiblings(ctx context.Context, l OpenLetter) ([]OpenLetter, error) {
 	if !l.Shared {
 		return []OpenLetter{l}, nil
