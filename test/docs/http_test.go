@@ -42,3 +42,9 @@ func TestOperateOverHTTPRunsAsPrinted(t *testing.T) {
 	require.Regexp(t, `{"id":"[0-9a-f]{32}","reason":`, out)
 	require.NotContains(t, out, "urn:penstock:problem")
 }
+
+func TestREADMECopiesItsRecipesFromOperateOverHTTP(t *testing.T) {
+	recipes := blocks(read(t, "README.md"), "bash")
+	require.Len(t, recipes, 2)
+	require.Subset(t, blocks(read(t, "docs/operate/http.md"), "bash"), recipes)
+}
