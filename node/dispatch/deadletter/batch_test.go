@@ -176,19 +176,23 @@ func TestDeadLettersBesidePoisonAreReplayed(t *testing.T) {
 	sink, err := file.Open(fsys, "/out", "n1")
 	require.NoError(t, err)
 	r, l := x.replayer(t, sink)
+
 	x.bury(delivery.Poison, 2, 2)
 	x.bury(delivery.Dead, 1, 1)
 	x.bury(delivery.Dead, 3, 4)
+
 	page, err := l.Replayable(t.Context(), 0, 10)
 	require.NoError(t, err)
 	require.Len(t, page, 3)
 	together, err := l.Siblings(t.Context(), page[1])
 	require.NoError(t, err)
 	require.Equal(t, page, together)
+
 	require.Equal(t, emit.ReplayDelivered, x.replay(r, 3, false).State)
 	b, err := vfs.ReadFile(fsys, "/out/"+x.id+".ndjson")
 	require.NoError(t, err)
 	require.Equal(t, 3, strings.Count(string(b), "\n"))
+
 	left := x.Machine.DeadLetters("", "", "")
 	require.Len(t, left, 1)
 	require.Equal(t, fsm.StatePoison, left[0].State)
@@ -220,11 +224,15 @@ func TestTheListForAScanMarksClaimedAndNewLetters(t *testing.T) {
 	sink, err := file.Open(memfs.New(), "/out", "n1")
 	require.NoError(t, err)
 	_, l := x.replayer(t, sink)
+
 	x.bury(delivery.Dead, 1, 1)
 	_, err = l.Claim(t.Context(), replay.Claim{ID: [16]byte{1}, Scheduled: true}, []uint64{1})
 	require.NoError(t, err)
+
+	// The second letter arrives after the scan has begun.
 	began := l.Stamp()
 	x.bury(delivery.Dead, 2, 2)
+
 	page, err := l.Replayable(t.Context(), 0, 10)
 	require.NoError(t, err)
 	require.Len(t, page, 2)
@@ -243,12 +251,14 @@ func TestReplayToAWebhookMatchesTheFirstAttempt(t *testing.T) {
 		got = append(got, request{r.Header.Get(webhook.HeaderID), r.Header.Get(webhook.HeaderBatchID), r.Header.Get("Content-Type")})
 	}))
 	defer server.Close()
+
 	for name, discarded := range map[string][]uint64{"whole": nil, "one left": {1, 4}} {
 		got = nil
 		x := newCut(t)
 		sink, err := webhook.New(webhook.Config{Webhook: spec.Webhook{URL: server.URL}})
 		require.NoError(t, err)
 		r, _ := x.replayer(t, sink)
+
 		require.True(t, sink.Deliver(t.Context(), x.good()).OK, "the first attempt arrives, but no outcome records it")
 		x.bury(delivery.Poison, 2, 2)
 		x.bury(delivery.Dead, 1, 1)
@@ -257,13 +267,17 @@ func TestReplayToAWebhookMatchesTheFirstAttempt(t *testing.T) {
 			x.Commit(command.AuditIntent{ID: [16]byte{9}, Actor: "a", Action: "dlq.discard"})
 			x.Commit(command.Discard{EmitterRef: x.e.EmitterRef, Intent: [16]byte{9}, Seqs: discarded})
 		}
+
 		require.Equal(t, emit.ReplayDelivered, x.replay(r, 3, false).State, name)
 		require.Len(t, got, 2)
 		require.Equal(t, got[0], got[1], name)
 		require.Equal(t, x.id, got[1].id)
+
+		// The poison was never sent, so a forced replay gives it an id of its own.
 		require.Equal(t, emit.ReplayDelivered, x.replay(r, 2, true).State, name)
 		require.Equal(t, fsm.KeptPoisonID(x.id, x.all[1].Position), got[2].batch)
 		require.NotEqual(t, x.id, got[2].id)
+
 		require.NoError(t, sink.Close())
 	}
 }
@@ -273,11 +287,13 @@ func TestPoisonThatWasSentIsReplayedAsItWasSent(t *testing.T) {
 	x := newCut(t)
 	_, l := x.replayer(t, nowhere{})
 	x.bury(delivery.Poison, 1, 4)
+
 	sent, state, err := l.Find(t.Context(), fsm.DeadLetterID(x.e.EmitterRef, x.all[2].Position))
 	require.NoError(t, err)
 	require.Equal(t, delivery.LetterOpen, state)
 	require.True(t, sent.Shared)
 	require.Equal(t, x.id, sent.BatchID)
+
 	together, err := l.Siblings(t.Context(), sent)
 	require.NoError(t, err)
 	var seqs []uint64
@@ -285,6 +301,8 @@ func TestPoisonThatWasSentIsReplayedAsItWasSent(t *testing.T) {
 		seqs = append(seqs, s.Seq)
 	}
 	require.Equal(t, []uint64{1, 3, 4}, seqs)
+
+	// The second event was poison when it was accepted, so it was never sent with the others.
 	kept, _, err := l.Find(t.Context(), fsm.DeadLetterID(x.e.EmitterRef, x.all[1].Position))
 	require.NoError(t, err)
 	require.False(t, kept.Shared)
@@ -316,12 +334,14 @@ func TestAReplayByIDEndsBeforeTheNextOwnerBegins(t *testing.T) {
 	a, _ := x.attached(t, sink)
 	claim, ids := replay.Claim{ID: [16]byte{1}}, []string{fsm.DeadLetterID(x.e.EmitterRef, x.all[0].Position)}
 	x.Commit(command.AuditIntent{ID: claim.ID, Actor: "a", Action: "dlq.replay"})
+
 	replayed := make(chan []emit.ReplayStatus, 1)
 	go func() {
 		all, _ := a.r.Replay(t.Context(), claim, ids, false)
 		replayed <- all
 	}()
 	<-sink.asked
+
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -332,6 +352,7 @@ func TestAReplayByIDEndsBeforeTheNextOwnerBegins(t *testing.T) {
 		t.Fatal("the stop did not wait for the running replay")
 	case <-time.After(50 * time.Millisecond):
 	}
+
 	close(sink.response)
 	<-ended
 	require.Equal(t, emit.ReplayDelivered, (<-replayed)[0].State)
@@ -355,6 +376,7 @@ func TestAScheduledReplayHasNoMoreThanItsGraceWhenTheEmitterStops(t *testing.T) 
 	sink := hanging{make(chan struct{})}
 	a, l := x.attached(t, sink)
 	s := New(Deps{NodeID: "n1", Machine: x.Machine, Reader: l.reader, Cluster: x.Bed, Volume: l.volume, Scan: time.Millisecond, Logger: l.log})
+
 	ctx, stop := context.WithCancel(t.Context())
 	cfg := a.cfg
 	cfg.Grace = 20 * time.Millisecond
@@ -364,6 +386,7 @@ func TestAScheduledReplayHasNoMoreThanItsGraceWhenTheEmitterStops(t *testing.T) 
 		s.RunReplays(ctx, x.e, cfg, a.deps)
 	}()
 	<-sink.asked
+
 	stop()
 	select {
 	case <-ended:

@@ -86,21 +86,27 @@ func (f failing) groupsOf(query Selector) (all []apitype.Group) {
 }
 
 func TestRareCausesAreOneGroupAndTheCountsAddUp(t *testing.T) {
+	const rare, common = maxShown + 10, 50
+
 	f := newFailing(t)
-	for i := range delivery.Fingerprint(maxShown + 10) {
+	for i := range delivery.Fingerprint(rare) {
 		f.fail(1, "rare", 1<<31|i)
 	}
 	f.Advance(10 * time.Minute)
-	f.fail(50, "common", 0)
+	f.fail(common, "common", 0)
+
 	groups, sum := f.groups(), uint64(0)
 	for _, g := range groups {
 		sum += g.Events
 	}
-	require.EqualValues(t, maxShown+60, sum)
+	require.EqualValues(t, rare+common, sum)
 	require.Len(t, groups, maxShown+1)
+
 	require.Equal(t, "common", groups[0].Type)
 	require.Equal(t, "010201a6", groups[0].Fingerprint)
-	require.Equal(t, uint32(50), groups[0].LastHour[hourSteps-1])
+	require.Equal(t, uint32(common), groups[0].LastHour[hourSteps-1])
+
+	// The common cause takes one of the groups that are shown, which leaves 11 rare causes without one.
 	require.Equal(t, "other causes", groups[1].Reason)
 	require.Empty(t, groups[1].Fingerprint)
 	require.Equal(t, uint64(11), groups[1].Events)
@@ -151,11 +157,13 @@ func TestPagesInBothOrdersShowEachSelectedLetterOnce(t *testing.T) {
 		f.fail(3, "order.paid", 0)
 		f.fail(2, "refund", 0)
 	}
+
 	for _, newest := range []bool{false, true} {
 		want := []uint64{4, 5, 9, 10, 14, 15, 19, 20}
 		if newest {
 			want = []uint64{20, 19, 15, 14, 10, 9, 5, 4}
 		}
+
 		for limit := 1; limit < 10; limit++ {
 			var got []uint64
 			for q, more := (PageQuery{Selector: f.selector(apitype.Selector{Type: "refund"}), Limit: limit, Newest: newest}), true; more; {

@@ -98,8 +98,11 @@ func TestRecordsAreLeftAloneUntilTheNodeHasCaughtUp(t *testing.T) {
 	volume, err := dlq.Open("/dlq", dlq.Config{NodeID: "n1", FS: memfs.New()})
 	require.NoError(t, err)
 	defer volume.Close()
+
+	// The state machine knows no emitter with these indexes.
 	r := dlq.Record{ID: "0123", State: dlq.Dead, EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Seq: 1, Owner: "n1", Event: testbed.Event("a")}
 	require.NoError(t, volume.Append(t.Context(), []dlq.Record{r}))
+
 	caughtUp := false
 	k := &VolumeKeeper{
 		NodeID:   "n1",
@@ -109,8 +112,10 @@ func TestRecordsAreLeftAloneUntilTheNodeHasCaughtUp(t *testing.T) {
 		Logger:   slog.New(slog.DiscardHandler),
 		CaughtUp: func() bool { return caughtUp },
 	}
+
 	k.Upkeep(t.Context())
 	require.True(t, volume.Holds("0123"))
+
 	caughtUp = true
 	k.Upkeep(t.Context())
 	require.False(t, volume.Holds("0123"), "its emitter is really gone")
@@ -147,11 +152,13 @@ func TestALostEventKeepsNoOtherDeadLetterOutOfTheVolume(t *testing.T) {
 	c.ApplyDefaults()
 	b.Put(c)
 	e := b.Own(b.Emitter("c", "e"), "n1")
+
 	first, second := b.Send("c", "a"), b.Send("c", "b")
 	require.Equal(t, command.OK, b.Report(e,
 		command.Outcome{First: 1, Last: 1, Kind: delivery.Dead, Positions: []event.Position{{Index: first.Index}}},
 		command.Outcome{First: 2, Last: 2, Kind: delivery.Dead, Positions: []event.Position{{Index: second.Index}}},
 	))
+
 	volume, err := dlq.Open("/dlq", dlq.Config{NodeID: "n1", FS: memfs.New()})
 	require.NoError(t, err)
 	defer volume.Close()
@@ -162,6 +169,7 @@ func TestALostEventKeepsNoOtherDeadLetterOutOfTheVolume(t *testing.T) {
 		Logger:  slog.New(slog.DiscardHandler),
 		Reader:  logread.New(holed{b.Log, first.Index}, b.Machine, 1<<20),
 	}
+
 	k.Upkeep(t.Context())
 	letters := b.Machine.DeadLetters("", "", "")
 	require.Len(t, letters, 2)
@@ -197,13 +205,18 @@ func TestPruneKeepsARecordWhoseOutcomeComesInBetween(t *testing.T) {
 	defer volume.Close()
 	k, r := x.keeper(volume), x.record(1)
 	require.NoError(t, volume.Append(t.Context(), []dlq.Record{r}))
+
+	// The outcome is not committed yet.
 	k.prune(t.Context())
 	require.True(t, volume.Holds(r.ID))
 	require.False(t, k.mine(r.ID))
+
+	// The outcome is applied between the two checks of a prune, which are mine and keeps.
 	x.bury(delivery.Dead, 1, 1)
 	require.True(t, k.keeps(&r))
 	k.prune(t.Context())
 	require.True(t, volume.Holds(r.ID))
+
 	require.Equal(t, command.OK, x.Report(x.e, command.Outcome{First: 1, Last: 1, Kind: delivery.Replayed}))
 	k.prune(t.Context())
 	require.False(t, volume.Holds(r.ID))
@@ -226,9 +239,12 @@ func TestARecordIsKeptWhileItsOutcomeIsApplied(t *testing.T) {
 	})
 	e := b.Own(b.Emitter("c", "e"), "n1")
 	k := &VolumeKeeper{NodeID: "n1", Machine: b.Machine}
+
 	for seq := uint64(1); seq <= n; seq++ {
 		at := event.Position{Index: b.Send("c", fmt.Sprint("k", seq)).Index}
 		r := dlq.Record{EmitterRef: e.EmitterRef, Seq: seq, Position: at}
+
+		// Keep checking the record until the outcome has been applied.
 		stop, began, kept := make(chan struct{}), make(chan struct{}), make(chan bool)
 		go func() {
 			all := k.keeps(&r)
@@ -243,6 +259,7 @@ func TestARecordIsKeptWhileItsOutcomeIsApplied(t *testing.T) {
 				}
 			}
 		}()
+
 		<-began
 		require.Equal(t, command.OK, b.Report(e, command.Outcome{First: seq, Last: seq, Kind: delivery.Dead, Positions: []event.Position{at}}))
 		close(stop)
@@ -263,17 +280,21 @@ func TestKeeperReadsTheVolumeOnlyIfItMayHaveSurplusRecords(t *testing.T) {
 	volume, err := dlq.Open("/dlq", dlq.Config{NodeID: "n1", FS: fsys})
 	require.NoError(t, err)
 	defer volume.Close()
+
 	x.bury(delivery.Dead, 1, 1)
 	x.bury(delivery.Dead, 3, 4)
 	k := x.keeper(volume)
 	k.Upkeep(t.Context())
 	require.Equal(t, 3, volume.Len())
+
 	reads = 0
 	for range 5 {
-		k.pruneAt = time.Time{}
+		k.pruneAt = time.Time{} // skips the pause between two prunes
 		k.Upkeep(t.Context())
 	}
 	require.Zero(t, reads)
+
+	// The replay leaves a record without an open letter.
 	require.Equal(t, command.OK, x.Report(x.e, command.Outcome{First: 1, Last: 1, Kind: delivery.Replayed}))
 	k.Upkeep(t.Context())
 	require.Equal(t, 2, volume.Len())
@@ -314,9 +335,11 @@ func TestAFormerOwnerKeepsRecordsWhileTheNewOneRebuildsThem(t *testing.T) {
 		}
 		c.ApplyDefaults()
 		b.Put(c)
+
 		e := b.Own(b.Emitter("c", "e"), "n1")
 		at := []event.Position{{Index: b.Send("c", "a").Index}}
 		require.Equal(t, command.OK, b.Report(e, command.Outcome{First: 1, Last: 1, Kind: delivery.Dead, Positions: at}))
+
 		volume, err := dlq.Open("/dlq", dlq.Config{NodeID: "n1", FS: memfs.New()})
 		require.NoError(t, err)
 		defer volume.Close()
@@ -326,6 +349,8 @@ func TestAFormerOwnerKeepsRecordsWhileTheNewOneRebuildsThem(t *testing.T) {
 		if restarted {
 			k = fresh
 		}
+
+		// Each change of owner starts the wait again.
 		for _, owner := range []string{"n2", "n3"} {
 			b.Own(b.Emitter("c", "e"), owner)
 			for range 2 {
@@ -333,6 +358,7 @@ func TestAFormerOwnerKeepsRecordsWhileTheNewOneRebuildsThem(t *testing.T) {
 				require.Equal(t, 1, volume.Len(), "%s may not have the record yet", owner)
 			}
 		}
+
 		k.Upkeep(t.Context())
 		require.Zero(t, volume.Len())
 	}
@@ -345,6 +371,7 @@ func TestARejectedRecordHasObsoleteOnesPrunedInTheNextRound(t *testing.T) {
 		require.NoError(t, err)
 		defer volume.Close()
 		k := &VolumeKeeper{NodeID: "n1", Machine: b.Machine, Volume: volume, Logger: slog.New(slog.DiscardHandler)}
+
 		round := func() {
 			time.Sleep(upkeepInterval)
 			k.Upkeep(t.Context())
@@ -352,15 +379,18 @@ func TestARejectedRecordHasObsoleteOnesPrunedInTheNextRound(t *testing.T) {
 		write := func(n int) error { // for a channel that was deleted
 			return volume.Append(t.Context(), []dlq.Record{{ID: fmt.Sprint(n), State: dlq.Dead, Channel: "c", Seq: 1, Owner: "n1", Event: testbed.Event("a")}})
 		}
+
 		round()
 		k.pruneAt = time.Now().Add(pruneInterval) // as for a large volume
 		require.NoError(t, write(0))
 		round()
 		require.Equal(t, 1, volume.Len(), "there is no hurry while there is space")
+
 		for n := 1; err == nil; n++ {
 			err = write(n)
 		}
 		require.ErrorIs(t, err, dlq.ErrFull)
+
 		round()
 		require.NoError(t, write(-1))
 	})

@@ -105,6 +105,7 @@ func TestALetterInAReplayIsNotDiscarded(t *testing.T) {
 func TestARebuiltRecordHasAllThatTheClusterKnows(t *testing.T) {
 	ref, p, at := delivery.EmitterRef{ChannelIndex: 2, EmitterIndex: 4}, event.Position{Index: 7, Ordinal: 3}, time.Unix(0, 8).UTC()
 	e := fsm.EmitterInfo{Owner: "n2", Epoch: 5, Spec: spec.Emitter{Retry: spec.Retry{TTL: 1, MaxAttempts: 2}, DeadLetter: spec.DeadLetter{MaxRetries: 3}}}
+
 	got := recordOf(&fsm.FailedDelivery{
 		ID:           "id",
 		State:        fsm.StatePoison,
@@ -123,6 +124,7 @@ func TestARebuiltRecordHasAllThatTheClusterKnows(t *testing.T) {
 		Redeliveries: 2,
 		Attempts:     6,
 	}, e)
+
 	require.Equal(t, dlq.Record{
 		ID:              "id",
 		State:           dlq.Poison,
@@ -149,12 +151,15 @@ func TestARebuiltRecordHasAllThatTheClusterKnows(t *testing.T) {
 func TestTheOwnerGetsEachOptionOfAReplayAndNoOther(t *testing.T) {
 	w := testbed.New(t)
 	ids, s := w.DeadLetters("n2", 1), newService(w)
+
 	for _, o := range []ReplayOptions{{}, {Force: true}, {DryRun: true}, {IgnoreFilter: true}} {
 		var q request
 		w.OnCall = func(_ string, body []byte) ([]byte, error) { return nil, json.Unmarshal(body, &q) }
 		o.MayIgnoreFilter = func(string) error { return nil }
+
 		a, err := s.Replay(t.Context(), audit.Action{Actor: "a", Targets: []string{ids[0], ids[0]}}, o)
 		require.NoError(t, err)
+
 		require.Equal(t, ids, q.IDs)
 		require.Equal(t, a.Intent[:], q.Intent)
 		require.Equal(t, o.Force, q.Force)
@@ -202,6 +207,7 @@ func TestAStuckBatchIsNotSentByADryRunOrToAnotherEmitter(t *testing.T) {
 	w.Put(spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderTotal, Emitters: []spec.Emitter{{Name: "e", Kind: spec.KindStdout}}})
 	e, head := w.Own(w.Emitter("c", "e"), "n1"), event.Position{Index: w.Send("c", "a").Index}
 	w.Report(e, command.Outcome{First: 1, Last: 1, Kind: delivery.Failed, Attempts: 1, At: 1, Wait: command.Wait{Head: head}})
+
 	for want, c := range map[emit.ReplayState]struct {
 		ref delivery.EmitterRef
 		q   request
@@ -211,6 +217,7 @@ func TestAStuckBatchIsNotSentByADryRunOrToAnotherEmitter(t *testing.T) {
 	} {
 		statuses := statusForAll([]string{fsm.DeadLetterID(e.EmitterRef, head)}, emit.ReplayNotFound, "")
 		newService(w).retryStuck(t.Context(), &owned{cfg: emit.Config{EmitterRef: c.ref}}, c.q, statuses)
+
 		require.Equal(t, want, statuses[0].State)
 	}
 }

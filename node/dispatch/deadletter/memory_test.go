@@ -18,6 +18,8 @@ import (
 func TestALoadedDeadLetterDoesNotKeepItsRequest(t *testing.T) {
 	b := testbed.New(t)
 	ch := b.Put(spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone})
+
+	// Each request has a small event, which is loaded below, and a large one.
 	large := testbed.Event("")
 	large.Data, large.DataKind = make([]byte, 900<<10), event.DataBinary
 	var at []event.Position
@@ -25,6 +27,7 @@ func TestALoadedDeadLetterDoesNotKeepItsRequest(t *testing.T) {
 		index, _ := b.Commit(b.RequestOf("c", testbed.Event(""), large))
 		at = append(at, event.Position{Index: index})
 	}
+
 	kept := heap.Kept(func() any {
 		var all []event.Event
 		for _, p := range at {
@@ -34,5 +37,7 @@ func TestALoadedDeadLetterDoesNotKeepItsRequest(t *testing.T) {
 		}
 		return all
 	})
+
+	// Keeping just two of the requests would exceed this limit.
 	require.Less(t, kept, int64(1<<20))
 }

@@ -22,6 +22,7 @@ func TestAResponseOfAnOwnerThatDoesNotAddUpIsUnknown(t *testing.T) {
 	w := testbed.New(t)
 	ids := w.DeadLetters("n2", 2)
 	s := newService(w)
+
 	for name, response := range map[string]func(request) ([]byte, error){
 		"none":    func(request) ([]byte, error) { return nil, errors.New("connection lost") },
 		"garbage": func(request) ([]byte, error) { return []byte("{"), nil },
@@ -39,18 +40,22 @@ func TestAResponseOfAnOwnerThatDoesNotAddUpIsUnknown(t *testing.T) {
 			require.NoError(t, json.Unmarshal(body, &q))
 			return response(q)
 		}
+
 		a, err := s.Replay(t.Context(), audit.Action{Actor: "a", Name: "dlq.replay", Targets: ids}, ReplayOptions{})
 		require.NoError(t, err, name)
 		require.Equal(t, map[emit.ReplayState]int{emit.ReplayUnknown: 2}, a.Counts, name)
 		rec, _ := w.Machine.AuditOf(a.Intent)
 		require.Equal(t, fsm.AuditUnknown, rec.Result, name)
 	}
+
+	// A complete response is accepted. The repeated id counts twice, and "ff" is no dead letter.
 	w.OnCall = func(_ string, body []byte) ([]byte, error) {
 		var q request
 		require.NoError(t, json.Unmarshal(body, &q))
 		require.Positive(t, q.Within)
 		return json.Marshal(statusForAll(q.IDs, emit.ReplayDelivered, ""))
 	}
+
 	a, err := s.Replay(t.Context(), audit.Action{Actor: "a", Targets: []string{ids[0], "ff", ids[0], ids[1]}}, ReplayOptions{})
 	require.NoError(t, err)
 	require.Equal(t, map[emit.ReplayState]int{emit.ReplayDelivered: 3, emit.ReplayNotFound: 1}, a.Counts)
@@ -63,21 +68,26 @@ func TestStaleClaimsAreReleasedAndThoseUnderWayAreNot(t *testing.T) {
 	l := &replaySource{info: info, nodeID: "n1", machine: w.Machine, cluster: w, log: slog.New(slog.DiscardHandler)}
 	before := &replaySource{info: info, nodeID: "n1", machine: w.Machine, cluster: w, log: l.log} // the process before
 	old, mine, other := replay.Claim{ID: [16]byte{1}, Scheduled: true}, replay.Claim{ID: [16]byte{2}, Scheduled: true}, replay.Claim{ID: [16]byte{3}, Scheduled: true}
+
 	_, err := before.Claim(t.Context(), old, []uint64{1})
 	require.NoError(t, err)
 	states, err := l.Claim(t.Context(), mine, []uint64{2})
 	require.NoError(t, err)
 	require.Equal(t, []delivery.LetterState{delivery.LetterOpen}, states)
+
 	states, err = l.Claim(t.Context(), other, []uint64{1, 2})
 	require.NoError(t, err)
 	require.Equal(t, []delivery.LetterState{delivery.LetterInProgress, delivery.LetterInProgress}, states)
 	require.NoError(t, l.Release(t.Context(), other, []uint64{1, 2}), "releasing an unheld claim does nothing")
+
+	// Only the claim of the earlier process is stale.
 	require.NoError(t, l.ReleaseStale(t.Context()))
 	claimed := map[uint64]bool{}
 	for _, d := range w.Machine.DeadLetters("", "", "") {
 		claimed[d.Seq] = d.Claimed
 	}
 	require.Equal(t, map[uint64]bool{1: false, 2: true, 3: false}, claimed)
+
 	require.NoError(t, l.Release(t.Context(), mine, []uint64{2}))
 	states, err = l.Claim(t.Context(), other, []uint64{1, 2})
 	require.NoError(t, err)
@@ -93,12 +103,15 @@ func TestAReplayOfAPausedEmitterIsForbiddenAndSaysWhy(t *testing.T) {
 		t.Fatal("the replay must not be dispatched")
 		return nil, nil
 	}
+
 	e := w.Emitter("c", "e")
 	w.Commit(command.EmitterPause{EmitterRef: e.EmitterRef, Paused: true})
+
 	a, err := s.Replay(t.Context(), audit.Action{Actor: "a", Name: "dlq.replay", Targets: ids}, ReplayOptions{})
 	require.NoError(t, err)
 	require.Equal(t, map[emit.ReplayState]int{emit.ReplayForbidden: 2}, a.Counts)
 	require.Contains(t, a.Statuses[0].Detail, "paused")
+
 	a, err = s.Discard(t.Context(), audit.Action{Actor: "a", Name: "dlq.discard", Reason: "r", Targets: ids[:1]})
 	require.NoError(t, err)
 	require.Equal(t, map[emit.ReplayState]int{discarded: 1}, a.Counts)

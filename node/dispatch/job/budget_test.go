@@ -26,17 +26,21 @@ func TestJobWaitsThroughAnOutageOrARateLimit(t *testing.T) {
 				h.channel.Emitters[0].Retry = h.Emitter("c", "e").Spec.Retry
 				h.channel.Emitters[0].Retry.MaxAttempts = 1
 				h.Put(h.channel)
-				h.finished(30, delivery.Dead, 503)
+
+				const letters, attemptsBeforeOutage = 30, 10
+				h.finished(letters, delivery.Dead, 503)
 				back := time.Now().Add(length)
 				h.response = func(*emit.Batch) emit.Result {
-					if h.attempts > 10 && time.Now().Before(back) {
+					if h.attempts > attemptsBeforeOutage && time.Now().Before(back) {
 						return transient(status)
 					}
 					return emit.Result{OK: true}
 				}
+
 				h.start(command.JobStart{}, "e")
 				h.runFor(length + 6*time.Minute)
-				require.EqualValues(t, 30, h.job().Delivered, "status %d, order %s", status, order)
+
+				require.EqualValues(t, letters, h.job().Delivered, "status %d, order %s", status, order)
 				require.Less(t, h.attempts, 80)
 			})
 		}
@@ -61,10 +65,12 @@ func TestJobDoesNotWaitForEver(t *testing.T) {
 			h.Put(h.channel)
 			h.finished(1, delivery.Dead, 503)
 			h.reject(1, transient(status))
+
 			h.start(command.JobStart{}, "e")
 			h.own()
 			time.Sleep(wait)
 			require.Zero(t, h.job().Failed)
+
 			time.Sleep(10 * time.Minute)
 			require.EqualValues(t, 1, h.job().Failed)
 		})

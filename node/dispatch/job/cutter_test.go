@@ -42,6 +42,7 @@ func TestTheNextOwnerFindsTheSameStepsAfterEveryKindOfCut(t *testing.T) {
 		c, _ := h.Machine.Channel("c")
 		return spec.Batch{Events: 100, Bytes: spec.Size(c.Bytes / 3)}
 	}
+
 	for name, c := range map[string]struct {
 		begin   func(*harness)
 		cursors []uint64
@@ -88,6 +89,7 @@ func TestTheNextOwnerFindsTheSameStepsAfterEveryKindOfCut(t *testing.T) {
 			c.begin(h)
 			all, cursors := h.stepsFrom(1)
 			require.Equal(t, c.cursors, cursors, name)
+
 			for i, next := range cursors[:len(cursors)-1] {
 				rest, _ := h.stepsFrom(next)
 				require.Equal(t, all[i+1:], rest, name)
@@ -125,13 +127,16 @@ func TestADestinationCanTellAJobsOwnBatchFromAnOriginalOne(t *testing.T) {
 			h.finished(2, delivery.Dead, 503)
 			h.addEmitter(spec.Emitter{Batch: spec.Batch{Events: 2}})
 			original := h.Machine.DeadLetters("", "", "")[0].BatchID
+
 			var got emit.Batch
 			h.response = func(b *emit.Batch) emit.Result { got = *b; return emit.Result{OK: true} }
+
 			h.start(s.start, s.to)
 			h.finish(2, 0, 0, 0)
+
 			j := h.job()
 			want := emit.Batch{ID: j.BatchID([]uint64{1, 2}), First: 1, Last: 2, Job: j.Name()}
-			if i == 0 {
+			if i == 0 { // only the first source sends dead letters to their own emitter
 				want = emit.Batch{ID: original, First: 1, Last: 2, Part: true, Replay: true}
 			}
 			want.Operation = j.Name()
@@ -163,6 +168,7 @@ func TestAJobLeavesOutUnselectedLettersInsideItsRange(t *testing.T) {
 			h.finished(2, delivery.Dead, 404)
 			h.finished(2, delivery.Poison, 503)
 			h.finished(2, delivery.Dead, 503)
+
 			h.start(command.JobStart{Error: "503", Type: "t.1"}, to)
 			if to == "e" { // the batch is sent whole, although only its first event has the type
 				h.finish(2, 0, 0, 0)
@@ -181,9 +187,11 @@ func TestAJobWaitsForAClaimOnAnyLetterOfABatch(t *testing.T) {
 			e := h.Emitter("c", "e")
 			h.Commit(command.ReplayClaim{EmitterRef: e.EmitterRef, Epoch: e.Epoch, Node: "n1", ID: [16]byte{1}, Scheduled: true, Seqs: []uint64{claimed}})
 			h.start(command.JobStart{}, "e")
+
 			j := h.job()
 			s := supplier{step: &step{batch: emit.Batch{Deliveries: []emit.Delivery{{Seq: 1}, {Seq: 2}, {Seq: 3}}}}, machine: h.Machine, job: &j}
 			require.Error(t, s.Ready())
+
 			h.Report(e, command.Outcome{First: claimed, Last: claimed, Kind: delivery.Replayed})
 			require.NoError(t, s.Ready())
 			require.Len(t, s.batch.Deliveries, 2)
@@ -233,6 +241,7 @@ func TestAJobRetriesBehindARejectedEventUnlessItsLaneParks(t *testing.T) {
 	} {
 		st := &step{batch: emit.Batch{Deliveries: []emit.Delivery{{Seq: 1}, {Seq: 2}, {Seq: 3}, {Seq: 4}}}}
 		s := supplier{step: st, job: &fsm.Job{}, cfg: &emit.Config{Order: c.order, OnKeyFailure: c.onFailure}}
+
 		s.Settle(replay.AttemptResult{
 			Last: c.last,
 			Result: emit.Result{
@@ -242,6 +251,7 @@ func TestAJobRetriesBehindARejectedEventUnlessItsLaneParks(t *testing.T) {
 				},
 			},
 		})
+
 		require.Len(t, st.batch.Deliveries, c.retried, "%+v", c)
 		require.EqualValues(t, 3-c.retried, st.results.Failed, "%+v", c)
 		require.Equal(t, []uint64{2}, st.resolved)
@@ -252,14 +262,18 @@ func TestTheCursorNeverPassesAnInterruptedStep(t *testing.T) {
 	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
 		h.finished(4, delivery.Dead, 503)
 		h.start(command.JobStart{}, "e")
+
+		// The second of the three steps was interrupted, so it is not marked as made.
 		window, done := make(chan *step, 3), make(chan struct{})
 		window <- &step{next: 3, resolved: []uint64{2, 1}, made: true, done: done}
 		window <- &step{next: 4, done: done}
 		window <- &step{next: 5, resolved: []uint64{4}, made: true, done: done}
 		close(window)
 		close(done)
+
 		j := h.job()
 		require.NoError(t, newProgress(h.service(h.log).deps, &j, h.Emitter("c", "e").Epoch, func() {}).follow(t.Context(), window))
+
 		require.EqualValues(t, 3, h.job().Next)
 		require.Equal(t, 2, h.openLetters())
 	})
@@ -269,9 +283,12 @@ func TestAJobSendsNoLetterBeyondItsRangeOrAfterItsReaderHasStopped(t *testing.T)
 	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
 		h.finished(3, delivery.Dead, 503)
 		h.start(command.JobStart{}, "e")
+
+		// The range ends at the second of the three letters. A reader that stops at once gets only the first.
 		for _, goOn := range []bool{true, false} {
 			j, sent := h.job(), 0
 			j.Last = 2
+
 			require.NoError(t, h.service(h.log).read(t.Context(), &j, func(s *step) bool { sent += len(s.batch.Deliveries); return goOn }))
 			require.Equal(t, map[bool]int{true: 2, false: 1}[goOn], sent)
 		}

@@ -23,8 +23,10 @@ func TestJobKeepsTheOrderOfAKey(t *testing.T) {
 	for order, keys := range map[spec.Order]uint64{spec.OrderKey: 3, spec.OrderTotal: 1} {
 		inVirtualTime(t, order, 1, func(t *testing.T, h *harness) {
 			h.finished(60, delivery.Dead, 503)
+
 			h.start(command.JobStart{}, "e")
 			h.finish(60, 0, 0, 0)
+
 			last := map[uint64]uint64{}
 			for _, seq := range h.seqs() {
 				require.Greater(t, seq, last[seq%keys])
@@ -56,10 +58,14 @@ func TestJobSelectsByTypeErrorAndAge(t *testing.T) {
 		h.finished(2, delivery.Dead, 503)
 		h.finished(2, delivery.Poison, 404)
 		h.finished(4, delivery.Dead, 410)
+
+		// The job covers letters 7 to 10, and skips the two with the other type. Letters 11 and 12 come after its start.
 		h.start(command.JobStart{Type: "t.1", Error: "4xx", Since: since}, "e")
 		h.finished(2, delivery.Dead, 410)
 		h.finish(2, 0, 2, 0)
 		require.ElementsMatch(t, []uint64{7, 9}, h.seqs())
+
+		// With force, the two poison letters are delivered along with the first two dead ones.
 		h.start(command.JobStart{Type: "t.*", Error: "404", Force: true}, "e")
 		h.finish(4, 0, 0, 0)
 	})
@@ -91,46 +97,59 @@ func TestCopyLeavesTheDeadLettersOpen(t *testing.T) {
 }
 
 func TestRedeliveriesAfterFailoverHaveTheSameIDs(t *testing.T) {
+	const events = 400
+	const selected = events / 2 // every other event has the type t.1
+
 	for _, newIDs := range []bool{false, true} {
 		inVirtualTime(t, spec.OrderKey, 4, func(t *testing.T, h *harness) {
-			h.finished(400, delivery.Delivered, 200)
+			h.finished(events, delivery.Delivered, 200)
 			h.start(command.JobStart{FromLog: true, Type: "t.1", NewIDs: newIDs}, "e")
 			h.runFor(600 * time.Millisecond)
+
+			// The second owner cannot commit its progress, so the third one sends the same events again.
 			h.BeforePropose = func(context.Context, []byte) error { return errors.New("no leader") }
 			h.runFor(600 * time.Millisecond)
 			h.BeforePropose = nil
+
+			// A new batch size must not change the batches of a job that has started.
 			h.channel.Emitters[0].Batch.Events = 7
 			h.Put(h.channel)
-			h.finish(200, 0, 200, 0)
-			require.Greater(t, len(h.taken), 200)
+			h.finish(selected, 0, events-selected, 0)
+
+			require.Greater(t, len(h.taken), selected)
 			distinct := map[taken]bool{}
 			for _, x := range h.taken {
 				distinct[x] = true
 				require.Equal(t, newIDs, x.id != strconv.FormatUint(x.seq, 10))
 			}
-			require.Len(t, distinct, 200)
+			require.Len(t, distinct, selected)
 		})
 	}
 }
 
 func TestRatePauseAndCancel(t *testing.T) {
 	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
-		h.finished(300, delivery.Dead, 503)
+		const letters = 300
+		h.finished(letters, delivery.Dead, 503)
 		h.start(command.JobStart{Interval: int64(100 * time.Millisecond)}, "e")
+
+		// At this rate, each run of ten seconds delivers about 100 events.
 		h.own()
 		time.Sleep(10 * time.Second)
 		h.control(command.JobPaused)
 		time.Sleep(time.Minute)
 		require.InDelta(t, 98, len(h.seqs()), 2)
+
 		h.control(command.JobRunning)
 		time.Sleep(10 * time.Second)
 		h.control(command.JobCancelled)
 		time.Sleep(time.Minute)
+
 		seqs := slices.Sorted(slices.Values(h.seqs()))
 		require.InDelta(t, 200, len(seqs), 10)
 		require.Len(t, slices.Compact(slices.Clone(seqs)), len(seqs), "a pause redelivers nothing")
 		require.InDelta(t, len(seqs), h.job().Delivered, 16, "the cursor follows closely")
-		require.EqualValues(t, 300-h.openLetters(), h.job().Delivered)
+		require.EqualValues(t, letters-h.openLetters(), h.job().Delivered)
 	})
 }
 
@@ -139,11 +158,14 @@ func TestJobWaitsForAnEarlierReplayAndSkipsItsLetter(t *testing.T) {
 		h.finished(2, delivery.Dead, 503)
 		h.start(command.JobStart{Error: "404"}, "e") // empty; it only names the target for own
 		h.own()
+
 		e := h.Emitter("c", "e")
 		h.Commit(command.ReplayClaim{EmitterRef: e.EmitterRef, Epoch: e.Epoch, Node: "n1", ID: [16]byte{1}, Scheduled: true, Seqs: []uint64{1}})
 		h.start(command.JobStart{}, "e")
 		time.Sleep(time.Minute)
 		require.Empty(t, h.seqs())
+
+		// The earlier replay delivers the first letter, so the job skips it and delivers only the second.
 		h.Report(e, command.Outcome{First: 1, Last: 1, Kind: delivery.Replayed})
 		time.Sleep(time.Minute)
 		require.Equal(t, []uint64{2}, h.seqs())
@@ -152,20 +174,27 @@ func TestJobWaitsForAnEarlierReplayAndSkipsItsLetter(t *testing.T) {
 }
 
 func TestJobHoldsTheLogUntilSpaceIsShort(t *testing.T) {
+	const perEntry = 100
+
 	inVirtualTime(t, spec.OrderNone, 10, func(t *testing.T, h *harness) {
 		for range 3 {
-			h.finished(100, delivery.Delivered, 200)
+			h.finished(perEntry, delivery.Delivered, 200)
 		}
-		h.start(command.JobStart{FromLog: true, FromIndex: h.positions[100].Index}, "e")
+
+		// The job starts at the second entry, and holds it beyond its retention.
+		h.start(command.JobStart{FromLog: true, FromIndex: h.positions[perEntry].Index}, "e")
 		h.Advance(96 * time.Hour)
 		h.Commit(command.Tick{})
-		require.Equal(t, h.positions[100].Index, h.Machine.Horizon())
-		h.Commit(command.Yield{Index: h.positions[100].Index + 1})
-		h.finish(100, 0, 0, 100)
-		require.EqualValues(t, 201, slices.Min(h.seqs()))
+		require.Equal(t, h.positions[perEntry].Index, h.Machine.Horizon())
+
+		// Once the second entry is given up for space, its events count as gone and only the third is delivered.
+		h.Commit(command.Yield{Index: h.positions[perEntry].Index + 1})
+		h.finish(perEntry, 0, 0, perEntry)
+		require.EqualValues(t, 2*perEntry+1, slices.Min(h.seqs()))
+
 		h.Advance(time.Second)
 		h.Commit(command.Tick{})
-		require.Greater(t, h.Machine.Horizon(), h.positions[299].Index)
+		require.Greater(t, h.Machine.Horizon(), h.positions[3*perEntry-1].Index)
 	})
 }
 
@@ -178,18 +207,24 @@ type lateLog struct {
 func (l lateLog) FirstIndex() (uint64, error) { return l.first, nil }
 
 func TestOwnerReadsEntriesThatItLacksFromAnotherMember(t *testing.T) {
+	const perEntry = 100
+
 	inVirtualTime(t, spec.OrderNone, 10, func(t *testing.T, h *harness) {
 		for range 3 {
-			h.finished(100, delivery.Delivered, 200)
+			h.finished(perEntry, delivery.Delivered, 200)
 		}
-		h.Log.(*testbed.MemLog).DropBefore(h.positions[100].Index)
-		h.log = lateLog{h.Log, h.positions[200].Index}
+
+		// No member has the first entry, and the owner also lacks the second.
+		h.Log.(*testbed.MemLog).DropBefore(h.positions[perEntry].Index)
+		h.log = lateLog{h.Log, h.positions[2*perEntry].Index}
+
 		h.start(command.JobStart{FromLog: true}, "e")
 		h.runFor(time.Minute)
 		require.Zero(t, h.job().Gone, "a member that does not respond may have the entries")
+
 		other := logread.NewClusterLog("n2", h.Log, h.Machine, h.Bed)
 		h.OnCall = func(_ string, body []byte) ([]byte, error) { return other.Serve(t.Context(), "n1", body) }
-		h.finish(200, 0, 0, 100)
+		h.finish(2*perEntry, 0, 0, perEntry)
 	})
 }
 
@@ -221,8 +256,10 @@ func TestJobRetriesOnlyTheEventsThatMayStillSucceed(t *testing.T) {
 				},
 			}
 		}
+
 		h.start(command.JobStart{}, "e")
-		h.finish(3, 1, 0, 0)
+		h.finish(3, 1, 0, 0) // only event 3 fails
+
 		require.Equal(t, []uint64{1, 4, 2}, h.seqs())
 		require.Equal(t, 1, h.openLetters())
 	})
@@ -231,6 +268,8 @@ func TestJobRetriesOnlyTheEventsThatMayStillSucceed(t *testing.T) {
 func TestNextOwnerDoesNotRedeliverTheFailedRestOfABatch(t *testing.T) {
 	inVirtualTime(t, spec.OrderNone, 4, func(t *testing.T, h *harness) {
 		h.finished(8, delivery.Dead, 503)
+
+		// The destination rejects three events of the first batch, and is down for the second.
 		rejected, down := sink.Failure{Class: delivery.ClassPermanent}, true
 		h.response = func(c *emit.Batch) emit.Result {
 			if c.First > 4 {
@@ -238,9 +277,11 @@ func TestNextOwnerDoesNotRedeliverTheFailedRestOfABatch(t *testing.T) {
 			}
 			return emit.Result{Class: rejected.Class, Failures: map[uint64]sink.Failure{2: rejected, 3: rejected, 4: rejected}}
 		}
+
 		h.start(command.JobStart{}, "e")
 		h.runFor(time.Second)
 		require.EqualValues(t, 3, h.job().Failed)
+
 		down = false
 		h.finish(5, 3, 0, 0)
 	})
@@ -260,8 +301,10 @@ func TestEventsThatASinkHeldBackDoNotOvertakeTheRejectedOne(t *testing.T) {
 				},
 			}
 		}
+
 		h.start(command.JobStart{}, "e")
-		h.finish(1, 2, 0, 0)
+		h.finish(1, 2, 0, 0) // event 2 fails, and so does event 3 behind it
+
 		require.Equal(t, []uint64{1}, h.seqs())
 	})
 }

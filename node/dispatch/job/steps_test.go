@@ -50,20 +50,27 @@ func (h *harness) addEmitter(e spec.Emitter) {
 }
 
 func TestADryRunCountsWhatTheJobThenDoes(t *testing.T) {
+	const ampleLimit, shortLimit = 100, 2
+
 	for _, s := range sources {
 		inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
 			h.addEmitter(spec.Emitter{})
 			oldest := h.Now().Add(time.Millisecond).UnixNano()
 			h.finished(5, delivery.Dead, 503)
 			h.finished(5, delivery.Dead, 503)
+
+			// Of the ten letters, the five with odd numbers have this type.
 			s.start.Type = "t.1"
-			p, err := h.preview(s.start, s.to, 100)
+			p, err := h.preview(s.start, s.to, ampleLimit)
 			require.NoError(t, err)
 			require.Equal(t, Preview{Selected: 5, Batches: 5, Skipped: 5, Oldest: oldest, Complete: true}, p)
-			part, err := h.preview(s.start, s.to, 2)
+
+			// This dry run stops after letters 1 and 3, so it has skipped only letter 2.
+			part, err := h.preview(s.start, s.to, shortLimit)
 			require.NoError(t, err)
 			require.Equal(t, Preview{Selected: 2, Batches: 2, Skipped: 1, Oldest: oldest}, part)
 			require.Zero(t, h.attempts)
+
 			h.start(s.start, s.to)
 			h.finish(p.Selected, 0, p.Skipped, 0)
 			require.ElementsMatch(t, []uint64{1, 3, 5, 7, 9}, h.seqs())
@@ -76,14 +83,16 @@ func TestRejectedEventsAreCountedOnceHoweverManyThereAre(t *testing.T) {
 		const n = 2*maxRejected + 1
 		h.finished(n, delivery.Dead, 503)
 		h.addEmitter(spec.Emitter{Filter: `data.id == "65"`})
+
 		p, err := h.preview(command.JobStart{}, "other", 100)
 		require.NoError(t, err)
 		require.EqualValues(t, 1, p.Selected)
 		require.EqualValues(t, n-1, p.Rejected)
 		require.EqualValues(t, n-1, p.Skipped)
 		require.Contains(t, p.Rejection, "--ignore-filter")
+
 		h.start(command.JobStart{}, "other")
-		h.finish(1, n-1, 0, 0)
+		h.finish(1, n-1, 0, 0) // the job counts rejected events as failed
 	})
 }
 
@@ -94,14 +103,18 @@ func TestAJobSkipsNothingThatItCannotReadYet(t *testing.T) {
 			for range 3 {
 				h.finished(2, delivery.Dead, 503)
 			}
-			fix := h.unreadable(3, errors.New("the disk is busy"))
+
+			const firstUnreadable = 3 // the first event of the second entry
+			fix := h.unreadable(firstUnreadable, errors.New("the disk is busy"))
 			_, err := h.preview(s.start, s.to, 100)
 			require.ErrorContains(t, err, "the disk is busy")
+
 			h.start(s.start, s.to)
 			before := h.ReadIndexCalls.Load()
 			h.runFor(time.Minute)
-			require.EqualValues(t, 3, h.job().Next)
+			require.EqualValues(t, firstUnreadable, h.job().Next)
 			require.Less(t, h.ReadIndexCalls.Load()-before, int64(2*time.Minute/restartPause), "it pauses between two tries")
+
 			fix()
 			h.finish(6, 0, 0, 0)
 			require.Equal(t, 6, h.attempts)
@@ -110,31 +123,38 @@ func TestAJobSkipsNothingThatItCannotReadYet(t *testing.T) {
 }
 
 func TestEventsOfALostEntryAreCountedAsGone(t *testing.T) {
+	const perEntry = 64
+
 	for _, s := range sources {
 		inVirtualTime(t, spec.OrderNone, 2, func(t *testing.T, h *harness) {
 			h.addEmitter(spec.Emitter{})
 			for range 3 {
-				h.finished(64, delivery.Dead, 503)
+				h.finished(perEntry, delivery.Dead, 503)
 			}
-			h.unreadable(65, &logread.LostError{Index: h.positions[64].Index})
+			h.unreadable(perEntry+1, &logread.LostError{Index: h.positions[perEntry].Index})
+
 			p, err := h.preview(s.start, s.to, 1000)
 			require.NoError(t, err)
-			require.EqualValues(t, 128, p.Selected)
-			require.EqualValues(t, 64, p.Gone)
+			require.EqualValues(t, 2*perEntry, p.Selected)
+			require.EqualValues(t, perEntry, p.Gone)
+
 			h.start(s.start, s.to)
-			h.finish(128, 0, 0, 64)
+			h.finish(2*perEntry, 0, 0, perEntry)
 		})
 	}
 }
 
 func TestAJobsBatchesKeepToTheTargetsLimitOfBytes(t *testing.T) {
+	// A quarter of the channel's bytes is exactly two of its eight events. With one byte less, a batch holds only one.
 	for slack, batches := range map[int]int{-1: 8, 0: 4} {
 		inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
 			h.finished(8, delivery.Dead, 503)
 			c, _ := h.Machine.Channel("c")
 			h.addEmitter(spec.Emitter{Batch: spec.Batch{Events: 100, Bytes: spec.Size(int(c.Bytes)/4 + slack)}})
+
 			h.start(command.JobStart{}, "other")
 			h.finish(8, 0, 0, 0)
+
 			ids := map[string]bool{}
 			for _, x := range h.taken {
 				ids[x.batch] = true
@@ -182,6 +202,8 @@ func TestProgressIsProposedAgainWithoutRedeliveringABatch(t *testing.T) {
 	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
 		h.finished(20, delivery.Dead, 503)
 		h.start(command.JobStart{}, "e")
+
+		// For a minute, every proposal is committed but appears to have timed out.
 		back := time.Now().Add(time.Minute)
 		h.AfterPropose = func([]byte) error {
 			if time.Now().Before(back) {
@@ -189,6 +211,7 @@ func TestProgressIsProposedAgainWithoutRedeliveringABatch(t *testing.T) {
 			}
 			return nil
 		}
+
 		h.finish(20, 0, 0, 0)
 		require.Equal(t, 20, h.attempts)
 	})
@@ -265,12 +288,16 @@ func TestPoisonInsideADeadBatchIsSentApartAndOnlyByForce(t *testing.T) {
 				at := []event.Position{{Index: index, Ordinal: uint32(i)}}
 				h.Report(e, command.Outcome{First: uint64(i + 1), Last: uint64(i + 1), Kind: kind, Positions: at, Batch: batch})
 			}
+
 			var cursors []uint64
 			h.AfterPropose = func([]byte) error { cursors = append(cursors, h.job().Next); return nil }
 			h.start(command.JobStart{Force: force, Interval: int64(time.Second)}, "e")
+
+			// The first attempt at the poison fails, which gives the job time to commit its cursor there.
 			h.response = func(b *emit.Batch) emit.Result {
 				return emit.Result{OK: b.First != 2 || h.attempts > 2, Class: delivery.ClassTransient}
 			}
+
 			h.finish(uint64(len(want)), 0, 0, 0)
 			require.Equal(t, want, h.seqs())
 			require.Equal(t, force, cursors[0] == 2, "the cursor stays at poison that the job has yet to send")

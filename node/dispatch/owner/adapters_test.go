@@ -47,6 +47,7 @@ func TestTheNextOwnerLearnsAllThatWasReportedOfABatch(t *testing.T) {
 func TestTheVolumeGetsEveryFieldOfADeadLetter(t *testing.T) {
 	ref, p := delivery.EmitterRef{ChannelIndex: 2, EmitterIndex: 4}, event.Position{Index: 7, Ordinal: 3}
 	limits, history := delivery.Limits{MaxRetries: 6}, []delivery.Attempt{{Status: 410}}
+
 	require.Equal(t, dlq.Record{
 		ID:            fsm.DeadLetterID(ref, p),
 		State:         dlq.Dead,
@@ -97,6 +98,8 @@ func TestABatchHasExactlyItsPendingEventsWhicheverAreResolved(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(orders(cutting(size)))
 	e, index := owned(b), b.Send("orders", make([]string, size*batches)...).Index
+
+	// The bits of a batch's number say which of its events are resolved. That covers every combination but all five.
 	want := make([][]uint64, batches)
 	for i := range uint64(size * batches) {
 		if (i/size)>>(i%size)&1 == 1 {
@@ -105,6 +108,7 @@ func TestABatchHasExactlyItsPendingEventsWhicheverAreResolved(t *testing.T) {
 			want[i/size] = append(want[i/size], i+1)
 		}
 	}
+
 	all := walk(t, sourceOf(b, 1<<20), 0)
 	require.Len(t, all, batches)
 	for i, c := range all {
@@ -113,6 +117,7 @@ func TestABatchHasExactlyItsPendingEventsWhicheverAreResolved(t *testing.T) {
 			got = append(got, d.Seq)
 		}
 		require.Equal(t, want[i], got)
+
 		first := event.Position{Index: index, Ordinal: uint32(size * i)}
 		require.Equal(t, b.Machine.BatchID(e.EmitterRef, first, event.Position{Index: index, Ordinal: first.Ordinal + size - 1}), c.ID)
 	}
@@ -139,6 +144,7 @@ func TestExactlyTheEventsWhoseFilterFailedBecomePoison(t *testing.T) {
 	b.Put(orders(out))
 	e, s := owned(b), sourceOf(b, 1<<20)
 	s.filters = routing.NewWorkers()
+
 	b.Send("orders", "a", "b", "c", "d")
 	b.Commit(command.Verdicts{
 		Node: "n1",
@@ -146,6 +152,7 @@ func TestExactlyTheEventsWhoseFilterFailedBecomePoison(t *testing.T) {
 			{EmitterRef: e.EmitterRef, Epoch: e.Epoch, First: 1, Last: 4, Selected: []uint64{2, 3, 4}, Failed: []uint64{2, 4}},
 		},
 	})
+
 	got := walk(t, s, 0)[0].Deliveries
 	require.Len(t, got, 3)
 	for i, d := range got {
@@ -159,6 +166,7 @@ func TestAnEmitterRunsWithThePromisesOfItsChannel(t *testing.T) {
 	c.Semantics, c.Order, c.OnKeyFailure = spec.AtMostOnce, spec.OrderKey, "skip"
 	b.Put(c)
 	e := owned(b)
+
 	cfg := runConfig(e, depsOf(b))
 	require.Equal(t, c.Semantics, cfg.Semantics)
 	require.Equal(t, c.Order, cfg.Order)
@@ -168,9 +176,11 @@ func TestAnEmitterRunsWithThePromisesOfItsChannel(t *testing.T) {
 	require.Equal(t, e.Epoch, cfg.Epoch)
 	require.Equal(t, "n1", cfg.Node)
 	require.Equal(t, uint64(fsm.Window), cfg.Window)
+
 	b.Send("orders", "a", "b", "c")
 	b.Report(e, delivered(1, 1), delivered(3, 3))
 	require.False(t, cfg.Resolved(1, 3))
+
 	b.Report(e, delivered(2, 2))
 	require.True(t, cfg.Resolved(1, 3))
 }

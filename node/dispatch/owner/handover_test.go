@@ -155,6 +155,7 @@ func TestAPlannedMoveRedeliversNothing(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			p := pairOf(t, takes, nil)
 			p.sends(time.Second)
+
 			for _, to := range []string{"n2", "n1", "n2", "n1"} {
 				p.handOver(to)
 				p.sends(12 * time.Second)
@@ -162,6 +163,7 @@ func TestAPlannedMoveRedeliversNothing(t *testing.T) {
 				require.Empty(t, p.emitter().NextOwner)
 			}
 			p.end()
+
 			require.Zero(t, p.r.duplicates())
 			require.False(t, p.r.both, "both sent at once")
 			require.NotZero(t, p.r.by["n1"])
@@ -187,15 +189,18 @@ func TestAPlannedMoveWaitsForABoundedTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := pairOf(t, time.Hour, nil)
 		p.sends(time.Second)
+
 		p.r.mu.Lock()
 		p.r.takes = 0 // from now on
 		p.r.mu.Unlock()
+
 		p.handOver("n2")
 		began := time.Now()
 		for p.emitter().Owner != "n2" {
 			time.Sleep(100 * time.Millisecond)
 		}
 		require.Less(t, time.Since(began), handoverLimit, "before the leader would")
+
 		p.end()
 		require.NotZero(t, p.r.duplicates())
 	})
@@ -222,10 +227,12 @@ func TestStoppingNodeHandsOverItsEmitters(t *testing.T) {
 			d.NextOwners = func() []string { return map[string][]string{"n1": {"n2"}}[d.NodeID] }
 		})
 		p.sends(3 * time.Second)
+
 		began := time.Now()
 		p.stop["n1"]()
 		require.Less(t, time.Since(began), 2*time.Second)
 		require.Equal(t, "n2", p.emitter().Owner)
+
 		p.sends(time.Second)
 		p.end()
 		require.Zero(t, p.r.duplicates())
@@ -250,6 +257,8 @@ func TestStoppingNodeShortensRunningHandovers(t *testing.T) {
 // All nodes stop at once, so no node takes the emitters. The node commits all known outcomes, and stops in bounded
 // time.
 func TestNodeWithoutAnHeirStopsInTime(t *testing.T) {
+	const leave = 250 * time.Millisecond
+
 	synctest.Test(t, func(t *testing.T) {
 		var quorumLost atomic.Bool
 		p := pairOf(t, 10*time.Millisecond, func(d *Deps) {
@@ -262,20 +271,24 @@ func TestNodeWithoutAnHeirStopsInTime(t *testing.T) {
 					return ctx.Err()
 				}
 			}
-			d.Leave = 250 * time.Millisecond
+			d.Leave = leave
 			d.NextOwners = func() []string { return []string{"n9"} }
 		})
+
 		p.sends(time.Second)
 		time.Sleep(time.Second)
 		quorumLost.Store(true)
+
 		r := p.nodes["n1"]
 		began := time.Now()
 		go p.stop["n1"]()
 		<-r.AtRest()
 		require.Less(t, time.Since(began), 50*time.Millisecond)
 		require.NoError(t, r.Flushed())
+
+		// Without a quorum the handover cannot be committed, so the stop takes all the time that it is allowed.
 		p.stop["n1"]()
-		require.Equal(t, 250*time.Millisecond, time.Since(began).Round(50*time.Millisecond))
+		require.Equal(t, leave, time.Since(began).Round(50*time.Millisecond))
 		p.stop["n2"]()
 	})
 }
@@ -292,6 +305,7 @@ func TestStoppingNodeSpreadsItsEmittersEvenly(t *testing.T) {
 		}
 		return out
 	}
+
 	require.Equal(t, []string{"1 to n2 if 4", "2 to n3 if 0", "4 to n3 if 0", "5 to n2 if 0"}, to(distribute(all, "n1", []string{"n2", "n3"}, map[delivery.EmitterRef]bool{{EmitterIndex: 6}: true})),
 		"evenly, to its heir if that takes it, and what could not say all it knows stays")
 }
@@ -312,14 +326,18 @@ func TestALeaderAsksALivingOwnerToHandOver(t *testing.T) {
 		all := proposed(b, nil)
 		nodes := []Node{{ID: "n1", Live: true, Eligible: true}, {ID: "n2", Live: true, Eligible: true}}
 		p := placerOf(b, &nodes)
+
 		run(t, p.Run, rebalanceDelay-200*time.Millisecond)
 		require.Empty(t, *all)
+
 		run(t, p.Run, time.Second)
 		require.Len(t, *all, 1, "asked once")
 		require.IsType(t, command.Handover{}, (*all)[0])
 		e := b.Emitter("orders", "b")
 		require.Equal(t, "n1", e.Owner)
 		require.Equal(t, "n2", e.NextOwner)
+
+		// No owner is running, so the request is ignored until the leader moves the emitter itself.
 		run(t, p.Run, handoverLimit-2*time.Second)
 		require.Equal(t, "n1", b.Emitter("orders", "b").Owner)
 		run(t, p.Run, 2*time.Second)
@@ -392,6 +410,8 @@ func TestNoEmitterIsGivenAwayWhileItRuns(t *testing.T) {
 			at = append(at, r.text())
 			return nil
 		}
+
+		// The log message is a hook for committing the handover just after the decision to run the emitter.
 		deps := depsOf(b)
 		deps.Logger = slog.New(onMessage{
 			Handler: slog.DiscardHandler,
@@ -401,9 +421,11 @@ func TestNoEmitterIsGivenAwayWhileItRuns(t *testing.T) {
 				b.Commit(command.Handover{Items: []command.Assignment{moveOf(e, "n2")}})
 			},
 		})
+
 		runners := New(deps)
 		runners.run = r.run
 		run(t, runners.Run, 20*time.Second)
+
 		require.Equal(t, "n2", b.Emitter("orders", "out").Owner)
 		require.Equal(t, []string{"+out/1 -out/1"}, at)
 	})
@@ -415,15 +437,18 @@ func TestOwnerKeepsItsEpochIfItsHeirIsGone(t *testing.T) {
 		p := pairOf(t, 4*time.Second, nil)
 		p.sends(6 * time.Second)
 		before := p.emitter()
+
 		p.handOver("n2")
 		p.sends(time.Second)
 		require.Equal(t, "n2", p.emitter().NextOwner, "the owner is still finishing its attempts in flight")
+
 		nodes := []Node{{ID: "n1", Live: true, Eligible: true}, {ID: "n2"}}
 		run(t, placerOf(p.Bed, &nodes).Run, time.Second)
 		now := p.emitter()
 		require.Equal(t, "n1", now.Owner)
 		require.Empty(t, now.NextOwner)
 		require.Equal(t, before.Epoch, now.Epoch)
+
 		p.sends(10 * time.Second)
 		p.end()
 		require.Equal(t, before.Epoch, p.emitter().Epoch)
@@ -497,11 +522,13 @@ func TestANodeThatIsVacatedGetsNothingMeanwhile(t *testing.T) {
 		}
 		nodes := []Node{{ID: "n1", Live: true, Eligible: true}, {ID: "n2", Live: true, Eligible: true}}
 		p := placerOf(b, &nodes)
+
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 		defer cancel()
 		var vacate sync.WaitGroup
 		vacate.Go(func() { p.Vacate(ctx, "n1", []string{"n2"}) })
 		run(t, p.Run, 8*time.Second)
+
 		for _, name := range []string{"b", "c"} {
 			require.Empty(t, b.Emitter("orders", name).NextOwner, name)
 		}
@@ -521,16 +548,20 @@ func TestAFormerOwnerDoesNotSendWhatItAnnouncedInItsEpoch(t *testing.T) {
 		c.Semantics = spec.AtMostOnce
 		p.Put(c)
 		waitIdle()
+
 		p.AfterPropose = func([]byte) error { // the response to the announcement comes late
 			time.Sleep(time.Second)
 			return nil
 		}
+
 		p.Send("orders", "late")
 		waitIdle()
+
 		p.Own(p.emitter(), "n2")
 		time.Sleep(time.Minute)
 		p.stop["n1"]()
 		p.stop["n2"]()
+
 		require.Zero(t, p.emitter().Pending, "the new owner counts the event as lost")
 		require.Empty(t, p.r.by)
 	})

@@ -40,13 +40,16 @@ func runUntilCleanup(t *testing.T, r *Runners) {
 }
 
 func TestEventsAndChangesOfOtherChannelsWakeNoIdleEmitter(t *testing.T) {
+	const idleChannels = 100
+
 	synctest.Test(t, func(t *testing.T) {
 		b, registry := testbed.New(t), prometheus.NewRegistry()
-		putChannels(b, "idle", 100, "n1")
+		putChannels(b, "idle", idleChannels, "n1")
 		deps := depsOf(b)
 		deps.Metrics = emit.NewMetrics(registry)
 		r := New(deps)
 		runUntilCleanup(t, r)
+
 		wakeups := func() float64 {
 			families, err := registry.Gather()
 			require.NoError(t, err)
@@ -58,14 +61,17 @@ func TestEventsAndChangesOfOtherChannelsWakeNoIdleEmitter(t *testing.T) {
 			require.Fail(t, "no such metric")
 			return 0
 		}
+
 		time.Sleep(time.Minute)
 		before := wakeups()
+
 		putChannels(b, "busy", 1, "n2")
 		for i := range 100 {
 			b.Send("busy0", fmt.Sprint(i))
 			time.Sleep(time.Second)
 		}
-		require.Len(t, r.Statuses(t.Context()), 100)
+
+		require.Len(t, r.Statuses(t.Context()), idleChannels)
 		require.Equal(t, before, wakeups())
 	})
 }
@@ -98,6 +104,8 @@ func TestBusyEmittersOfDifferentChannelsMoveApartAndStay(t *testing.T) {
 	all := putChannels(b, "c", 9, "n1", "n2", "n3")
 	p := placerOf(b, &nodes)
 	require.Empty(t, p.plan(now))
+
+	// Deliver enough events to make all three emitters of n1 busy.
 	ids := make([]string, busyRate*countInterval/time.Second)
 	for i := range ids {
 		ids[i] = fmt.Sprint(i)
@@ -107,17 +115,21 @@ func TestBusyEmittersOfDifferentChannelsMoveApartAndStay(t *testing.T) {
 		b.Send(e.Channel, ids...)
 		require.Equal(t, command.OK, b.Report(e, command.Outcome{First: 1, Last: uint64(len(ids)), Kind: delivery.Delivered}))
 	}
+
 	now = now.Add(countInterval)
 	require.Empty(t, p.plan(now), "rebalancing waits")
 	for _, m := range p.plan(now.Add(rebalanceDelay)) {
 		e, _ := b.Machine.Emitter(m.EmitterRef)
 		b.Own(e, m.Node)
 	}
+
 	var owners []string
 	for _, e := range busy {
 		owners = append(owners, b.Emitter(e.Channel, "out").Owner)
 	}
 	require.ElementsMatch(t, []string{"n1", "n2", "n3"}, owners)
+
+	// Nothing moves back when the emitters stop counting as busy.
 	for range 2 * busyFor / countInterval {
 		now = now.Add(countInterval)
 		require.Empty(t, p.plan(now))
@@ -143,13 +155,17 @@ func TestARecreatedEmitterHasGaugesAfterItsPredecessorHasStopped(t *testing.T) {
 		deps.Grace = 5 * time.Second
 		r := New(deps)
 		r.newSink = func(spec.Emitter, emit.SinkDeps) (emit.Sink, error) { return hanging{}, nil }
+
 		putChannels(b, "c", 1, "n1")
 		runUntilCleanup(t, r)
 		b.Send("c0", "a")
 		time.Sleep(time.Second)
+
+		// The old emitter's attempt hangs, so it is still stopping when the new one is created.
 		b.Commit(command.ChannelDelete{Name: "c0", Discard: true})
 		putChannels(b, "c", 1, "n1")
 		time.Sleep(time.Minute)
+
 		series, err := testutil.GatherAndCount(registry, "penstock_emit_lag_events")
 		require.NoError(t, err)
 		require.Equal(t, 1, series)

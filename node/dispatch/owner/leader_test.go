@@ -138,12 +138,16 @@ func TestAProposalThatKeepsFailingIsLoggedOnce(t *testing.T) {
 		b.Send("orders", "a")
 		later := b.Now().Add(time.Hour)
 		b.Clock = func() time.Time { return later }
+
 		var log bytes.Buffer
 		logger := slog.New(slog.NewTextHandler(&log, nil))
 		nodes := []Node{{ID: "n1", Live: true, Eligible: true}}
 		all := proposed(b, &cluster.ProposeError{Outcome: cluster.NotCommitted, Reason: cluster.ReasonNoLeader})
+
 		run(t, (&Ticker{Machine: b.Machine, Cluster: b, IsLeader: func() bool { return true }, Logger: logger}).Run, 10*time.Second)
 		run(t, (&Placer{Machine: b.Machine, Cluster: b, Members: func() ([]Node, bool) { return nodes, true }, Logger: logger}).Run, 10*time.Second)
+
+		// The ticker and the placer log one line each.
 		require.Greater(t, len(*all), 100)
 		require.Equal(t, 2, strings.Count(log.String(), "\n"), log.String())
 	})

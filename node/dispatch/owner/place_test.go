@@ -110,14 +110,17 @@ func TestPlacementSettlesAndIsEven(t *testing.T) {
 			}
 			nodes = append(nodes, n)
 		}
+
 		es := emitters(rapid.IntRange(0, 20).Draw(t, "emitters"))
 		for i := range es {
 			es[i].Owner = rapid.SampledFrom([]string{"", "n0", "n1", "n2", "gone"}).Draw(t, "owner")
 		}
+
 		placeUntilStable(t, es, nodes)
 		if eligible == 0 {
 			return
 		}
+
 		lowest, highest := 1<<30, 0
 		l := loads(es)
 		for _, n := range nodes {
@@ -158,25 +161,30 @@ func TestANodeThatIsVacatedIsGivenNothing(t *testing.T) {
 	for i, owner := range []string{"a", "b", "b", "b", "c", "c", "c"} {
 		es[i].Owner = owner
 	}
+
 	es[0].NextOwner = "b"
 	for _, a := range place(es, live("a", "b", "c")) {
 		require.NotEqual(t, "a", a.Node)
 	}
+
 	for i := range 3 { // b has died
 		es[1+i].NextOwner = ""
 	}
 	nodes := live("a", "c", "d")
 	es[0].NextOwner = "c"
 	nodes = append(nodes, Node{ID: "b", Silent: moveAfter})
+
 	plan := place(es, nodes)
 	require.Len(t, plan, 3)
 	for _, a := range plan {
 		require.Contains(t, []string{"c", "d"}, a.Node)
 	}
+
 	third := placement{EmitterRef: delivery.EmitterRef{ChannelIndex: 1, EmitterIndex: 3}} // no owner
 	one, two := emittersOf("a", 2)[0], emittersOf("a", 2)[1]
 	one.NextOwner = "c"
 	require.Equal(t, "a", place([]placement{one, two, third}, live("a", "c"))[0].Node, "the node keeps an emitter, so it may get more")
+
 	two.Owner, two.NextOwner = "c", "a"
 	require.Equal(t, "a", place([]placement{one, two, third}, live("a", "c"))[0].Node, "no other node is available")
 }
@@ -212,19 +220,22 @@ func TestOnePlanMovesTheWholeSurplusAndNoMore(t *testing.T) {
 
 func TestOnePlanSpreadsChannelsAndBusyEmittersForGood(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
+		const channels = 8
 		ids := []string{"a", "b", "c", "d", "e"}[:rapid.IntRange(1, 5).Draw(t, "nodes")]
 		es := make([]placement, rapid.IntRange(0, 40).Draw(t, "emitters"))
 		for i := range es {
 			es[i] = placement{
-				EmitterRef: delivery.EmitterRef{ChannelIndex: rapid.Uint64Range(1, 8).Draw(t, "channel"), EmitterIndex: uint64(i)},
+				EmitterRef: delivery.EmitterRef{ChannelIndex: rapid.Uint64Range(1, channels).Draw(t, "channel"), EmitterIndex: uint64(i)},
 				Owner:      rapid.SampledFrom(ids).Draw(t, "owner"),
 				Busy:       rapid.Bool().Draw(t, "busy"),
 			}
 		}
+
 		for _, m := range place(es, live(ids...)) {
 			es[m.EmitterIndex].Owner = m.Node
 		}
 		require.Empty(t, place(es, live(ids...)))
+
 		requireEven := func(in func(placement) bool) {
 			load := loads(slices.DeleteFunc(slices.Clone(es), func(p placement) bool { return !in(p) }))
 			for _, a := range ids {
@@ -234,7 +245,7 @@ func TestOnePlanSpreadsChannelsAndBusyEmittersForGood(t *testing.T) {
 			}
 		}
 		requireEven(func(p placement) bool { return p.Busy })
-		for channel := range uint64(9) {
+		for channel := range uint64(channels + 1) {
 			requireEven(func(p placement) bool { return p.ChannelIndex == channel })
 		}
 	})

@@ -194,6 +194,7 @@ func TestAnEmitterStaysIfItsNodeIsProbablyNotToBlame(t *testing.T) {
 					f.respond(accepts, threeNodes...)
 					f.sendFor(30 * time.Second)
 				}
+
 				require.Zero(t, f.moves())
 			})
 		})

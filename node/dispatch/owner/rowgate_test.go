@@ -47,10 +47,14 @@ func TestDeadLettersAreBoundedBeforeTheyAreCommitted(t *testing.T) {
 }
 
 func TestFailedAttemptsBeyondAChannelsQuotaGetNoRow(t *testing.T) {
+	const maxOpen = 1600
+	const quota = 700 // the retry rows that one channel may take while no other has any
+
 	b := testbed.New(t)
 	evil, honest := twoChannels(b)
 	deps := depsOf(b)
-	deps.Rows = NewRowGate(b.Machine, 1600)
+	deps.Rows = NewRowGate(b.Machine, maxOpen)
+
 	at := time.Now()
 	report := func(e fsm.EmitterInfo, kind delivery.Kind, first, last uint64) int64 {
 		var all []emit.Outcome
@@ -62,10 +66,13 @@ func TestFailedAttemptsBeyondAChannelsQuotaGetNoRow(t *testing.T) {
 		own, _ := b.Machine.RowsOf(e.ChannelIndex)
 		return own.Retries
 	}
-	require.EqualValues(t, 700, report(evil, delivery.Failed, 1, 1000))
+
+	require.EqualValues(t, quota, report(evil, delivery.Failed, 1, 1000))
 	require.EqualValues(t, 10, report(honest, delivery.Failed, 1, 10))
+
 	report(evil, delivery.Failed, 1, 1)
 	row, _ := b.Machine.Retry(evil.EmitterRef, 1)
 	require.EqualValues(t, 2, row.Attempts, "a batch with a row keeps counting")
+
 	require.Zero(t, report(evil, delivery.Delivered, 1, 1000))
 }

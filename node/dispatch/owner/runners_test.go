@@ -113,21 +113,27 @@ func TestAnEmitterRunsHereOnlyWhileThisNodeOwnsIt(t *testing.T) {
 		r := &runs{}
 		_, stop := started(b, r)
 		require.Empty(t, r.text())
+
 		e := owned(b)
 		waitIdle()
 		require.Equal(t, "+out/1", r.text())
+
 		b.Send("orders", "a")
 		waitIdle()
 		require.Equal(t, "+out/1", r.text(), "a change that keeps the ownership restarts nothing")
+
 		e = b.Own(e, "n2")
 		waitIdle()
 		require.Equal(t, "+out/1 -out/1", r.text())
+
 		b.Own(e, "n1")
 		waitIdle()
 		require.Equal(t, "+out/1 -out/1 +out/3", r.text())
+
 		b.Commit(command.EmitterPause{EmitterRef: e.EmitterRef, Paused: true})
 		waitIdle()
 		require.Equal(t, "+out/1 -out/1 +out/3 -out/3", r.text())
+
 		b.Commit(command.EmitterPause{EmitterRef: e.EmitterRef})
 		waitIdle()
 		stop()
@@ -142,6 +148,7 @@ func TestAnEmitterNeverRunsTwiceAtOnce(t *testing.T) {
 		_, stop := started(b, r)
 		e := owned(b)
 		waitIdle()
+
 		for i := range 6 {
 			node := "n1"
 			if i%2 == 0 {
@@ -150,15 +157,18 @@ func TestAnEmitterNeverRunsTwiceAtOnce(t *testing.T) {
 			e = b.Own(e, node)
 			waitIdle()
 		}
+
 		c := orders(stdout("out"))
 		c.Emitters[0].Concurrency = 77
 		b.Put(c) // another version of the spec
 		waitIdle()
+
 		time.Sleep(time.Minute)
 		now, most := r.running(e)
 		require.Equal(t, 1, most)
 		require.Equal(t, 1, now, "the last one runs")
 		require.True(t, strings.HasSuffix(r.text(), fmt.Sprintf("+out/%d", e.Epoch)))
+
 		stop()
 		now, most = r.running(e)
 		require.Zero(t, now)
@@ -216,17 +226,21 @@ func TestOnlyAnEmitterThatStopsWithTheNodeFailsTheDrain(t *testing.T) {
 		r := &runs{end: fmt.Errorf("run: %w", emit.ErrNotDrained)}
 		e := owned(b)
 		runners, stop := started(b, r)
+
 		b.Own(e, "n2")
 		waitIdle()
 		require.Equal(t, "+out/1 -out/1", r.text())
+
 		stop()
 		require.NoError(t, runners.Flushed())
 	})
+
 	bubble(t, func(t *testing.T, b *testbed.Bed) {
 		r := &runs{end: fmt.Errorf("run: %w", emit.ErrNotDrained)}
 		owned(b)
 		runners, stop := started(b, r)
 		require.NoError(t, runners.Flushed())
+
 		stop()
 		require.ErrorIs(t, runners.Flushed(), emit.ErrNotDrained)
 	})
@@ -239,16 +253,20 @@ func TestAnEmitterThatIsHandedOverWhileTheNodeStopsFailsTheDrainToo(t *testing.T
 		b.Commit(command.Handover{Items: []command.Assignment{moveOf(e, to)}})
 		waitIdle()
 	}
+
 	for _, steps := range [][]string{{"n2"}, {"n2", "n1"}, {"n2", "n1", "n2"}} {
 		bubble(t, func(t *testing.T, b *testbed.Bed) {
 			r := &runs{end: fmt.Errorf("run: %w", emit.ErrNotDrained), stopping: 5 * time.Second}
 			e := owned(b)
 			runners, stop := started(b, r)
+
 			for _, to := range steps {
 				handOver(b, e, to)
 			}
+
 			b.BeforePropose = func(context.Context, []byte) error { return errors.New("no leader") }
 			stop()
+
 			require.ErrorIs(t, runners.Flushed(), emit.ErrNotDrained, steps)
 			require.Equal(t, "+out/1 -out/1", r.text(), steps)
 		})
@@ -261,6 +279,7 @@ func TestOwnerDeliversEventsAndCommitsTheirOutcomes(t *testing.T) {
 		b := testbed.New(t)
 		b.Put(orders(stdout("out")))
 		owned(b)
+
 		var out bytes.Buffer
 		deps := depsOf(b)
 		deps.Sinks = emit.SinkDeps{DataDir: t.TempDir(), NodeID: "n1", Stdout: &out}
@@ -268,19 +287,25 @@ func TestOwnerDeliversEventsAndCommitsTheirOutcomes(t *testing.T) {
 		ctx, cancel := context.WithCancel(context.Background())
 		done := make(chan struct{})
 		go func() { defer close(done); runners.Run(ctx) }()
-		for i := range 50 {
+
+		// The third event of each request is a duplicate of the first.
+		const requests = 50
+		const accepted = 2 * requests
+		for i := range requests {
 			b.Send("orders", fmt.Sprint(i, "a"), fmt.Sprint(i, "b"), fmt.Sprint(i, "a"))
 		}
 		time.Sleep(10 * time.Second)
+
 		e := b.Emitter("orders", "out")
 		require.Zero(t, e.Pending)
 		ledger, _ := b.Machine.LedgerOf("orders")
 		require.True(t, ledger.Rows[0].Balanced())
-		require.Equal(t, uint64(100), ledger.Rows[0].Delivered)
+		require.Equal(t, uint64(accepted), ledger.Rows[0].Delivered)
+
 		cancel()
 		<-done
 		require.NoError(t, runners.Flushed())
-		require.Equal(t, 100, bytes.Count(out.Bytes(), []byte{'\n'}), "each accepted event once")
+		require.Equal(t, accepted, bytes.Count(out.Bytes(), []byte{'\n'}), "each accepted event once")
 	})
 }
 
@@ -306,6 +331,7 @@ func TestNoEmitterStartsBeforeTheNodeHasCaughtUp(t *testing.T) {
 		deps.CaughtUp = caughtUp.Load
 		runners := New(deps)
 		runners.run = r.run
+
 		ctx, cancel := context.WithCancel(context.Background())
 		done := make(chan struct{})
 		go func() {
@@ -314,12 +340,15 @@ func TestNoEmitterStartsBeforeTheNodeHasCaughtUp(t *testing.T) {
 		}()
 		waitIdle()
 		require.Empty(t, r.text())
+
 		caughtUp.Store(true)
 		waitIdle()
 		require.Equal(t, "+out/1", r.text())
+
 		caughtUp.Store(false) // once is enough: from then on the lease decides
 		waitIdle()
 		require.Equal(t, "+out/1", r.text())
+
 		cancel()
 		<-done
 	})
@@ -331,6 +360,7 @@ func TestOnlyItsOwnSettingsRestartAnEmitter(t *testing.T) {
 		r := &runs{}
 		_, stop := started(b, r)
 		defer stop()
+
 		c, want := orders(stdout("out")), "+out/1"
 		for i, step := range []struct {
 			restarts bool
@@ -356,6 +386,7 @@ func TestOnlyItsOwnSettingsRestartAnEmitter(t *testing.T) {
 			step.change()
 			b.Put(c)
 			waitIdle()
+
 			if step.restarts {
 				want += " -out/1 +out/1"
 			}
@@ -370,6 +401,7 @@ func TestARestartedEmitterWaitsForItsOwnOutcomes(t *testing.T) {
 		b := testbed.New(t)
 		b.Put(orders(cutting(1)))
 		owned(b)
+
 		deps, applied, runs := depsOf(b), make(chan struct{}), atomic.Int32{}
 		deps.ReadIndex = func(ctx context.Context) (uint64, error) {
 			select {
@@ -384,12 +416,17 @@ func TestARestartedEmitterWaitsForItsOwnOutcomes(t *testing.T) {
 			<-ctx.Done()
 			return nil
 		}
+
+		// Let only the first run catch up.
 		go r.Run(t.Context())
 		applied <- struct{}{}
 		synctest.Wait()
+
+		// The new batch size restarts the emitter, but the second run has to wait.
 		b.Put(orders(cutting(2)))
 		time.Sleep(time.Minute)
 		require.EqualValues(t, 1, runs.Load())
+
 		close(applied)
 		time.Sleep(2 * restartPause)
 		require.EqualValues(t, 2, runs.Load())
@@ -406,9 +443,12 @@ func TestAnEmitterStartsOnANodeThatAlwaysLags(t *testing.T) {
 		}
 		runners := New(deps)
 		runners.run = r.run
+
 		go runners.Run(t.Context())
 		time.Sleep(time.Minute)
 		require.Empty(t, r.text())
+
+		// This entry brings the node to the index that it was first given, although a new call would return a later one.
 		b.Send("orders", "a")
 		time.Sleep(2 * restartPause)
 		require.Equal(t, "+out/1", r.text())
@@ -427,12 +467,16 @@ func TestUncommittedOutcomesFailTheDrainWhileTheNextRunCatchesUp(t *testing.T) {
 			}
 			return 1, nil
 		}
+
 		runners := New(deps)
 		runners.run = (&runs{end: emit.ErrNotDrained}).run
+
+		// After a second, the node loses its leader and a new batch size restarts the emitter.
 		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 		defer stop()
 		time.AfterFunc(time.Second, func() { cutOff.Store(true); b.Put(orders(cutting(2))) })
 		runners.Run(ctx)
+
 		require.ErrorIs(t, runners.Flushed(), emit.ErrNotDrained)
 	})
 }

@@ -59,14 +59,18 @@ func TestBatchesComeInLogOrderWithAcceptedEventsOnly(t *testing.T) {
 	b, _ := testbed.NewOnWAL(t)
 	b.Put(orders(cutting(2)))
 	e := owned(b)
+
+	// The second "a" and the second "c" are duplicates, so they have a position but get no sequence number.
 	one, _ := b.Commit(b.Request("orders", "a", "b", "a"), b.Request("orders", "c"))
 	two, _ := b.Commit(b.Request("orders", "c", "d", "e", "f"))
+
 	all := walk(t, sourceOf(b, 1<<20), 0)
 	require.Equal(t, []string{
 		fmt.Sprintf("1-2: 1=a@%d.0 2=b@%d.1", one, one),
 		fmt.Sprintf("3-4: 3=c@%d.3 4=d@%d.1", one, two),
 		fmt.Sprintf("5-6: 5=e@%d.2 6=f@%d.3", two, two),
 	}, ids(all))
+
 	for _, c := range all {
 		first, last := c.Deliveries[0].Position, c.Deliveries[len(c.Deliveries)-1].Position
 		require.Equal(t, b.Machine.BatchID(e.EmitterRef, first, last), c.ID)
@@ -127,12 +131,15 @@ func TestAnOutcomeAppliedWhileABatchIsReadLeavesNoHalfOfIt(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(orders(cutting(4)))
 	e := owned(b)
+
 	var third uint64
 	for i := range 8 {
 		if r := b.Send("orders", fmt.Sprint(i)); i == 2 {
 			third = r.Index
 		}
 	}
+
+	// Resolve the first batch just before its third event is read.
 	s := sourceOf(b, 1)
 	applied := false
 	s.reader = logread.New(hookLog{
@@ -144,6 +151,7 @@ func TestAnOutcomeAppliedWhileABatchIsReadLeavesNoHalfOfIt(t *testing.T) {
 			}
 		},
 	}, b.Machine, 1)
+
 	c, err := s.Next(context.Background(), 0)
 	require.NoError(t, err)
 	require.True(t, applied)
@@ -153,24 +161,28 @@ func TestAnOutcomeAppliedWhileABatchIsReadLeavesNoHalfOfIt(t *testing.T) {
 
 // Asking about a whole run must agree with asking about each delivery.
 func TestResolvedDeliveriesOfARunAreThoseResolvedOneByOne(t *testing.T) {
+	const events, batchSize = 24, 4
+
 	b := testbed.New(t)
-	b.Put(orders(cutting(4)))
+	b.Put(orders(cutting(batchSize)))
 	e := owned(b)
-	for i := range 24 {
+	for i := range events {
 		b.Send("orders", fmt.Sprint(i))
 	}
+
 	check := func(index uint64) {
 		t.Helper()
-		for first := uint64(1); first <= 24; first += 4 {
+		for first := uint64(1); first <= events; first += batchSize {
 			var want []uint64
-			for seq := first; seq < first+4; seq++ {
+			for seq := first; seq < first+batchSize; seq++ {
 				if b.Machine.Resolved(delivery.EmitterRef{ChannelIndex: e.ChannelIndex, EmitterIndex: index}, seq) {
 					want = append(want, seq)
 				}
 			}
-			require.Equal(t, want, b.Machine.ResolvedOf(delivery.EmitterRef{ChannelIndex: e.ChannelIndex, EmitterIndex: index}, first, first+3), "from %d", first)
+			require.Equal(t, want, b.Machine.ResolvedOf(delivery.EmitterRef{ChannelIndex: e.ChannelIndex, EmitterIndex: index}, first, first+batchSize-1), "from %d", first)
 		}
 	}
+
 	check(e.EmitterIndex)
 	for _, o := range []command.Outcome{delivered(1, 2), delivered(10, 11), delivered(3, 9), delivered(20, 24), delivered(12, 13), delivered(14, 19)} {
 		require.Equal(t, command.OK, b.Report(e, o))
@@ -184,10 +196,12 @@ func TestARetryLooksBackWithoutDisturbingTheWalkForward(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(orders(stdout("out")))
 	owned(b)
+
 	const events = 600 // more than are asked for at a time
 	for i := range events / 3 {
 		b.Send("orders", fmt.Sprint(i, "a"), fmt.Sprint(i, "b"), fmt.Sprint(i, "c"))
 	}
+
 	s := sourceOf(b, 1<<20)
 	after := uint64(0)
 	for after < events {
@@ -195,6 +209,8 @@ func TestARetryLooksBackWithoutDisturbingTheWalkForward(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, after+1, c.First, "in order, none left out")
 		after = c.Last
+
+		// Now and then, go back halfway as a retry would.
 		if after%7 == 0 {
 			back := after / 2
 			again, err := s.Next(context.Background(), back-1)
@@ -269,6 +285,7 @@ func TestPoisonKeysAndPriorAttemptsComeWithTheBatch(t *testing.T) {
 	c.Order = spec.OrderKey
 	b.Put(c)
 	e := owned(b)
+
 	ch, _ := b.Machine.Channel("orders")
 	good, bad := testbed.Event("a"), testbed.Event("b")
 	good.Subject = "key"
@@ -276,6 +293,7 @@ func TestPoisonKeysAndPriorAttemptsComeWithTheBatch(t *testing.T) {
 		[]event.Event{good, bad}, []bool{false, true})
 	require.NoError(t, err)
 	b.Commit(command.Request{Body: body})
+
 	at := time.Date(2026, 5, 1, 0, 0, 0, 7, time.UTC)
 	for i := range 2 {
 		require.Equal(t, command.OK, b.Report(e, command.Outcome{
@@ -289,6 +307,7 @@ func TestPoisonKeysAndPriorAttemptsComeWithTheBatch(t *testing.T) {
 			Reason:   "no",
 		}))
 	}
+
 	all := walk(t, sourceOf(b, 1<<20), 0)
 	require.Len(t, all, 2)
 	require.NotZero(t, all[0].Deliveries[0].OrderKey)
@@ -301,6 +320,7 @@ func TestPoisonKeysAndPriorAttemptsComeWithTheBatch(t *testing.T) {
 		Status:      401,
 		Reason:      "no",
 	}, all[0].Prior)
+
 	require.True(t, all[1].Deliveries[0].Poison)
 	require.Zero(t, all[1].Deliveries[0].OrderKey)
 	require.Zero(t, all[1].Prior)
@@ -325,14 +345,18 @@ func TestALargeBatchIsDecodedCompletelyAndInOrder(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(orders(cutting(events)))
 	owned(b)
+
 	sent := make([]string, events)
 	for i := range sent {
 		sent[i] = fmt.Sprint(i)
 	}
-	b.Send("orders", sent[:events-100]...) // both halves need this request
-	for _, id := range sent[events-100:] {
+
+	const sentSingly = 100
+	b.Send("orders", sent[:events-sentSingly]...) // both halves need this request
+	for _, id := range sent[events-sentSingly:] {
 		b.Send("orders", id)
 	}
+
 	c, err := sourceOf(b, 1<<20).Next(t.Context(), 0)
 	require.NoError(t, err)
 	require.Len(t, c.Deliveries, events)
@@ -348,6 +372,7 @@ func TestADecoderKeepsFewLogEntriesAlive(t *testing.T) {
 	for i := range 3 * maxQueuedRequests {
 		b.Send("orders", fmt.Sprint(i))
 	}
+
 	s, d, most := sourceOf(b, 1), newDecoder(0), 0
 	applied, _ := b.Machine.Applied()
 	require.NoError(t, s.reader.Numbered(t.Context(), s.ref.ChannelIndex, 1, applied, new(logread.Cursor), func(n logread.Numbered) bool {
@@ -355,6 +380,7 @@ func TestADecoderKeepsFewLogEntriesAlive(t *testing.T) {
 		most = max(most, len(d.queue))
 		return true
 	}))
+
 	require.Equal(t, maxQueuedRequests, most)
 }
 

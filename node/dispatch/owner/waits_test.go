@@ -35,6 +35,7 @@ func TestAPauseCostsNoBudget(t *testing.T) {
 		b.Send("orders", "a")
 		ref := owned(b).EmitterRef
 		failFirstFor(t, b, 24*time.Hour)
+
 		pass := func(minutes int) {
 			for range minutes {
 				b.Advance(time.Minute)
@@ -42,26 +43,35 @@ func TestAPauseCostsNoBudget(t *testing.T) {
 				synctest.Wait()
 			}
 		}
+
+		// Only 25 of these 85 minutes count towards the TTL of 30.
 		pass(5)
 		b.Commit(command.EmitterPause{EmitterRef: ref, Paused: true})
 		pass(60)
 		b.Commit(command.EmitterPause{EmitterRef: ref})
 		pass(20)
 		require.Len(t, b.Machine.DeadLetters("", "", fsm.StateRetrying), 1)
+
+		// Ten more minutes exceed it.
 		pass(10)
 		require.Len(t, b.Machine.DeadLetters("", "", fsm.StateParked), 1)
 	})
 }
 
 func TestAFailingEventDoesNotStopItsEmitterFarAhead(t *testing.T) {
-	const ahead = 1 << 16
+	const ahead, requests = 1 << 16, 8
+
 	bubble(t, func(t *testing.T, b *testbed.Bed) {
-		for range 8 {
-			b.Send("orders", make([]string, ahead/8+1)...)
+		// Leave the first event pending, and also a few that come after a long run of delivered ones.
+		for range requests {
+			b.Send("orders", make([]string, ahead/requests+1)...)
 		}
 		require.Equal(t, command.OK, b.Report(owned(b), delivered(2, ahead)))
+
 		failFirstFor(t, b, time.Hour)
 		time.Sleep(time.Minute)
+
+		// Only the failing event is left.
 		require.EqualValues(t, 1, b.Emitter("orders", "out").Pending)
 	})
 }

@@ -55,6 +55,7 @@ func TestAGateLetsALetterThroughOnlyWithAVerdictOfTheReceiver(t *testing.T) {
 			}
 			return sent
 		}
+
 		other := delivery.EmitterRef{ChannelIndex: g.to.ChannelIndex, EmitterIndex: g.to.EmitterIndex + 1}
 		require.Equal(t, sent, decide(fsm.FailedDelivery{EmitterRef: g.to, State: fsm.StateDead}, false), "%+v", c)
 		require.Equal(t, sent, decide(fsm.FailedDelivery{EmitterRef: g.to, State: fsm.StatePoison}, false), "%+v", c)
@@ -65,15 +66,19 @@ func TestAGateLetsALetterThroughOnlyWithAVerdictOfTheReceiver(t *testing.T) {
 }
 
 func TestAGateLetsAJobsEventThroughOnlyIfBothSelectionsMatch(t *testing.T) {
+	// The first two selections match the event, the next two don't, and the last one fails.
 	selections := []spec.Selection{{}, {Filter: "true"}, {Filter: "false"}, {Types: []string{"other"}}, {Filter: failing}}
+	const matching, failingAt = 2, 4
+
 	for i, now := range selections {
 		g, b := gateOf(t, now)
 		for k, before := range selections {
 			result, err := g.Event(t.Context(), &fsm.Job{Channel: "c", Types: before.Types, Filter: before.Filter}, testbed.Event("a"))
 			require.NoError(t, err)
-			require.Equal(t, i < 2 && k < 2, result.Verdict == expr.Match, "%+v, then %+v", before, now)
-			require.Equal(t, (i == 4 && (k < 2 || k == 4)) || (k == 4 && i < 2), result.Verdict == expr.Failed, "%+v, then %+v", before, now)
+			require.Equal(t, i < matching && k < matching, result.Verdict == expr.Match, "%+v, then %+v", before, now)
+			require.Equal(t, (i == failingAt && (k < matching || k == failingAt)) || (k == failingAt && i < matching), result.Verdict == expr.Failed, "%+v, then %+v", before, now)
 		}
+
 		b.Commit(command.ChannelDelete{Name: "c"})
 		_, err := g.Event(t.Context(), &fsm.Job{Channel: "c"}, testbed.Event("a"))
 		require.Error(t, err, "the emitter is gone")

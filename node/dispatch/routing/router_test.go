@@ -72,9 +72,11 @@ func TestSixtyEmittersShareOneCommit(t *testing.T) {
 		filters, ids = append(filters, fmt.Sprintf(`data.id == "%d"`, i)), append(ids, fmt.Sprint(i))
 	}
 	r, b := routerWith(t, filters...)
+
 	sent := b.Send("c", ids...)
 	runRound(t, r)
 	runRound(t, r)
+
 	require.Equal(t, sent.Index+1, b.Applied())
 	for i, e := range b.Machine.Emitters() {
 		seq := uint64(i + 1)

@@ -19,10 +19,12 @@ func TestCostlySearchesDoNotDelayTheFiltersOfEmitters(t *testing.T) {
 	whileRunning(t, func(t *testing.T, x *running) {
 		long := testbed.Event("")
 		long.Data = fmt.Appendf(nil, "%q", strings.Repeat("x", 20_000))
+
 		ctx, stop := context.WithCancel(t.Context())
 		var all sync.WaitGroup
 		defer all.Wait()
 		defer stop()
+
 		var evaluations atomic.Int64
 		began := time.Now()
 		for range 4 {
@@ -38,6 +40,7 @@ func TestCostlySearchesDoNotDelayTheFiltersOfEmitters(t *testing.T) {
 				}
 			})
 		}
+
 		require.LessOrEqual(t, x.worstWait("orders"), 2*roundPause)
 		require.InDelta(t, float64(time.Since(began)/costlyTime), evaluations.Load(), 1, "the searches use one worker, all the time")
 	})

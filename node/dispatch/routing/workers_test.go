@@ -140,11 +140,13 @@ func TestHostileChannelsDoNotMakeEachEventOfAReplayWait(t *testing.T) {
 		}
 		x.channel("honest", `data.id != ""`)
 		time.Sleep(time.Second)
+
 		gate, began := x.workers.Gate(x.Machine, x.Emitter("honest", "e0").EmitterRef), time.Now()
 		for range 1000 {
 			_, err := gate.Reason(t.Context(), testbed.Event("e"), 0)
 			require.NoError(t, err)
 		}
+
 		require.Less(t, time.Since(began), time.Second)
 	})
 }
