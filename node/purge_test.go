@@ -224,7 +224,10 @@ func TestAPurgeOfManyEventsTakesSeveralCommands(t *testing.T) {
 		for i := range 18_000 {
 			ids = append(ids, fmt.Sprint("p", i))
 		}
-		m.post(slices.Insert(ids, 17_000, "r")...)
+
+		// The first command ends with the batch that reaches 16,384 events, so the second begins after 17,000. The spared event
+		// stays clear of that boundary, where it would hide a purge that skips an event between two commands.
+		m.post(slices.Insert(ids, 17_500, "r")...)
 
 		m.requirePurge(params{"type": "p"}, 18_000, 0)
 		m.requireFinally("r")
