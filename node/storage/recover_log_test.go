@@ -204,8 +204,12 @@ func TestLostEntryKeepsItsKnownTerm(t *testing.T) {
 	for i := range 8 {
 		b.Send("orders", fmt.Sprint(i))
 	}
+
+	// The entries 4 to 6 are lost. The remains of entry 4 have term 2, a state gives entry 6 term 3, and the term of entry 5
+	// is unknown. The intact entries have term 1 before the hole, and term 4 after it.
 	known := lostTerms([]wal.Damage{{First: 4, Last: 4, Known: true, Term: 2}, {First: 5, Last: 6}}, map[uint64]uint64{6: 3, 9: 3})
-	log := rewrite(t, raised{b, 7, 4}.bed(), known, rescue.LostEntries{First: 4, Last: 6})
+	log := rewrite(t, raised{Bed: b, from: 7, term: 4}.bed(), known, rescue.LostEntries{First: 4, Last: 6})
+
 	var terms []uint64
 	for i := uint64(3); i <= 7; i++ {
 		var e raft.Log
@@ -247,13 +251,16 @@ func TestARewrittenLogIsNeverSentWithoutASnapshot(t *testing.T) {
 	for i := range 8 {
 		b.Send("orders", fmt.Sprint(i))
 	}
+
 	for _, hole := range []rescue.LostEntries{{First: 5, Last: 6}, {First: 1, Last: 4}} {
 		log := rewrite(t, b, nil, hole)
 		base, term := log.Base()
 		require.EqualValues(t, 2, base)
 		require.EqualValues(t, 1, term)
+
 		var e raft.Log
 		require.ErrorIs(t, log.GetLog(1, &e), raft.ErrLogNotFound, "Raft sends a snapshot then")
+
 		last, err := log.LastIndex()
 		require.NoError(t, err)
 		applied, _ := b.Machine.Applied()

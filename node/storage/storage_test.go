@@ -27,6 +27,8 @@ func TestTheCleanStopMarkerIsWrittenAndTakenDurably(t *testing.T) {
 	disk := memfs.New()
 	leave := func(fsys vfs.FS) error { return leaveCleanStop(rootOf(fsys)) }
 	take := func(fsys vfs.FS) error { _, err := takeCleanStop(rootOf(fsys)); return err }
+
+	// A crash may leave either state, unless the operation had already returned.
 	expect := func(want bool) func(vfs.FS, bool) {
 		return func(after vfs.FS, done bool) {
 			clean, err := takeCleanStop(rootOf(after))
@@ -34,7 +36,9 @@ func TestTheCleanStopMarkerIsWrittenAndTakenDurably(t *testing.T) {
 			require.True(t, clean == want || !done)
 		}
 	}
+
 	crashtest.Run(t, disk, leave, expect(true))
+
 	require.NoError(t, leave(disk))
 	crashtest.Run(t, disk, take, expect(false))
 }
@@ -73,14 +77,18 @@ func TestTheMarkerIsTakenOnce(t *testing.T) {
 	clean, err := takeCleanStop(datadir.On(nil, dir))
 	require.NoError(t, err)
 	require.False(t, clean)
+
+	// Leaving the marker twice still counts as one clean stop.
 	require.NoError(t, leaveCleanStop(datadir.On(nil, dir)))
 	require.NoError(t, leaveCleanStop(datadir.On(nil, dir)))
 	clean, err = takeCleanStop(datadir.On(nil, dir))
 	require.NoError(t, err)
 	require.True(t, clean)
+
 	clean, err = takeCleanStop(datadir.On(nil, dir))
 	require.NoError(t, err)
 	require.False(t, clean)
+
 	require.Error(t, leaveCleanStop(datadir.On(nil, filepath.Join(dir, "none"))))
 }
 
@@ -96,7 +104,9 @@ func TestALogIsPutInPlaceOnlyWhereARecoveryLeftNone(t *testing.T) {
 			for _, d := range there {
 				require.NoError(t, os.Mkdir(filepath.Join(dir, d), 0o700))
 			}
+
 			require.NoError(t, finishLogSwap(datadir.On(nil, dir), slog.New(slog.DiscardHandler)))
+
 			entries, err := os.ReadDir(dir)
 			require.NoError(t, err)
 			require.Len(t, entries, len(there))

@@ -37,11 +37,14 @@ func TestVerifyFindsInconsistenciesBehindValidChecksums(t *testing.T) {
 	} {
 		r, err := archive.NewReader(bytes.NewReader(fixture(t)))
 		require.NoError(t, err)
+
+		// Writing the archive again gives the false header a valid checksum.
 		h, out := r.Header, new(bytes.Buffer)
 		c.change(&h)
 		require.NoError(t, archive.Write(out, h, r, func(index uint64) (archive.Entry, error) {
 			return archive.Entry{Index: index, Term: h.Term}, nil
 		}))
+
 		_, err = Verify(out)
 		require.ErrorIs(t, err, archive.ErrDamaged)
 		require.ErrorContains(t, err, c.want)

@@ -96,6 +96,8 @@ func TestAStandbyAppliesOnlyCommandsThatItsStateLacks(t *testing.T) {
 	cache, err := OpenCache(hurtLog{}, state)
 	require.NoError(t, err)
 	state.applied = 2 // as after a restore
+
+	// The state already has the entries 1 and 2, and entry 4 is not a command, so only entry 3 is applied.
 	for i, c := range []struct {
 		kind    raft.LogType
 		applied uint64
@@ -103,6 +105,7 @@ func TestAStandbyAppliesOnlyCommandsThatItsStateLacks(t *testing.T) {
 		e := bucket.Entry{Index: uint64(i + 1), Term: 7, Type: uint8(c.kind)}
 		require.NoError(t, cache.Append([]bucket.Entry{e}))
 		require.Equal(t, c.applied, state.applied)
+
 		index, term := cache.Last()
 		require.Equal(t, e.Index, index)
 		require.Equal(t, e.Term, term)

@@ -125,8 +125,11 @@ func TestAStandbyGetsEachEntryOfABatchAsTheActiveNodeStoredIt(t *testing.T) {
 			{Index: 1, Term: 2, Type: raft.LogCommand, Data: []byte("event")},
 			{Index: 2, Term: 3, Type: raft.LogConfiguration, Data: []byte("members")},
 		}
+
 		require.NoError(t, l.StoreLogs(batch))
 		require.EqualValues(t, 2, l.Durable())
+
+		// The standby takes over, and shares only the bucket with the first node.
 		require.NoError(t, l.Writer.Release(t.Context()))
 		standby := newActiveNode(t, store)
 		for _, want := range batch {

@@ -77,31 +77,44 @@ func backwards(t *testing.T, r *Reader, in Range, from event.Position) (all []ev
 }
 
 func TestABackwardScanSkipsNoEventOfItsRange(t *testing.T) {
+	// The bits of a round's number choose its bounds, so that the rounds cover every combination.
+	const (
+		withLowest   = 1
+		withUntil    = 2
+		withFrom     = 4
+		earlierUntil = 8 // also the nanoseconds by which Until then precedes an event's stamp
+	)
+
 	for seed := range uint64(3) {
 		b, channels := mixedLog(t, seed)
 		applied, _ := b.Machine.Applied()
+
+		// Each seed deletes more of the log's beginning.
 		first := 1 + seed*100
 		b.Log.(*testbed.MemLog).DropBefore(first)
 		r, random := New(b.Log, b.Machine, cacheBytes), rand.New(rand.NewPCG(seed, 2))
+
 		for c, events := range channels {
 			pick := func() numberedEvent { return events[random.IntN(len(events))] }
 			for round := range 40 {
 				in, from := Range{ChannelIndex: c, Lowest: 1, Until: math.MaxInt64}, event.Position{Index: applied + 1}
-				if round&1 != 0 {
+				if round&withLowest != 0 {
 					in.Lowest = pick().at.Index
 				}
-				if round&2 != 0 {
-					in.Until = pick().stamp - int64(round&8)
+				if round&withUntil != 0 {
+					in.Until = pick().stamp - int64(round&earlierUntil)
 				}
-				if round&4 != 0 {
+				if round&withFrom != 0 {
 					from = pick().at
 				}
+
 				var want []event.Position
 				for _, e := range events {
 					if e.at.Index >= max(first, in.Lowest) && e.stamp <= in.Until && e.at.Compare(from) < 0 {
 						want = append(want, e.at)
 					}
 				}
+
 				require.Equal(t, want, backwards(t, r, in, from), "seed %d, %+v, from %s", seed, in, from)
 			}
 		}
@@ -122,21 +135,25 @@ func TestAnEventKeepsItsNumberWhenTheLogBeforeItIsDeleted(t *testing.T) {
 }
 
 func TestABackwardScanJumpsOverTheEntriesOfOtherChannels(t *testing.T) {
+	const busyEntries, readLimit = 1000, 40
+
 	b := testbed.New(t)
 	b.Put(lasting("busy"))
 	sparse := b.Put(lasting("sparse")).Index
+
 	var want []event.Position
 	for round := range 2 {
 		want = append(want, event.Position{Index: b.Send("sparse", fmt.Sprint(round)).Index})
-		for range 1000 {
+		for range busyEntries {
 			b.Send("busy", "")
 		}
 		b.Advance(time.Minute)
 	}
+
 	applied, _ := b.Machine.Applied()
 	in := Range{ChannelIndex: sparse, Lowest: 1, Until: math.MaxInt64}
 	require.Equal(t, want, backwards(t, New(b.Log, b.Machine, cacheBytes), in, event.Position{Index: applied + 1}))
-	require.Less(t, b.Log.(*testbed.MemLog).Reads(), 40)
+	require.Less(t, b.Log.(*testbed.MemLog).Reads(), readLimit)
 }
 
 func TestABackwardScanEndsWithTheCarriedEvents(t *testing.T) {

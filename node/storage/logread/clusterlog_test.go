@@ -47,6 +47,8 @@ func (p peers) Call(ctx context.Context, id, _ string, body []byte) ([]byte, err
 }
 
 func TestANodeCallsAnEntryGoneOnlyIfEveryMemberSaysSo(t *testing.T) {
+	// This node's log begins at 10, and the horizon is at 3. Each other member is given by the first index of its log.
+	const unreachable = 0
 	read := func(index uint64, others ...fromLog) error {
 		var e raft.Log
 		err := NewClusterLog("self", fromLog(10), spanState{}, peers(others)).GetLog(index, &e)
@@ -55,12 +57,16 @@ func TestANodeCallsAnEntryGoneOnlyIfEveryMemberSaysSo(t *testing.T) {
 		}
 		return err
 	}
-	require.NoError(t, read(10, 0), "its own first entry")
-	require.NoError(t, read(9, 0, 10, 9), "the last member has it")
+
+	require.NoError(t, read(10, unreachable), "its own first entry")
+	require.NoError(t, read(9, unreachable, 10, 9), "the last member has it")
 	require.NoError(t, read(3, 1), "at the horizon")
+
 	require.ErrorIs(t, read(2, 1), raft.ErrLogNotFound)
-	require.ErrorIs(t, read(5, 0, 6), ErrNoResponse)
-	require.ErrorIs(t, read(5, 6, 0), ErrNoResponse)
+
+	// No member that responds has entry 5, but an unreachable one might.
+	require.ErrorIs(t, read(5, unreachable, 6), ErrNoResponse)
+	require.ErrorIs(t, read(5, 6, unreachable), ErrNoResponse)
 	require.Equal(t, &GoneError{Index: 5, First: 6}, read(5, 6, 8))
 }
 

@@ -113,6 +113,8 @@ func TestWalkNumbersAcceptedEventsOnly(t *testing.T) {
 func TestScanResumesExactlyWhereItStopped(t *testing.T) {
 	b := testbed.New(t)
 	c := b.Put(channel("orders"))
+
+	// Each entry has two requests, so a scan can stop inside a request, between two requests, or between two entries.
 	var want []string
 	var last uint64
 	for i := range 5 {
@@ -120,6 +122,7 @@ func TestScanResumesExactlyWhereItStopped(t *testing.T) {
 		want = append(want, ids...)
 		last, _ = b.Commit(b.Request("orders", ids[:1]...), b.Request("orders", ids[1:]...))
 	}
+
 	r := New(b.Log, b.Machine, cacheBytes)
 	for step := 1; step <= len(want); step++ {
 		var got []string
@@ -137,6 +140,7 @@ func TestScanResumesExactlyWhereItStopped(t *testing.T) {
 			require.Positive(t, at.Compare(next), "every call advances the position")
 			next = at
 		}
+
 		require.Equal(t, want, got, "in steps of %d", step)
 	}
 }
@@ -274,15 +278,18 @@ func TestCacheCountsTheEventsAndNotOnlyTheirBytes(t *testing.T) {
 }
 
 func TestReadersShareTheCache(t *testing.T) {
+	const events, readers, smallCacheBytes = 20, 4, 4000
+
 	b := testbed.New(t)
 	c := b.Put(channel("orders"))
 	var last uint64
-	for i := range 20 {
+	for i := range events {
 		last = b.Send("orders", fmt.Sprint(i), fmt.Sprint(i)).Index
 	}
-	r := New(b.Log, b.Machine, 4000)
+
+	r := New(b.Log, b.Machine, smallCacheBytes)
 	var wg sync.WaitGroup
-	for range 4 {
+	for range readers {
 		wg.Go(func() {
 			n := 0
 			_, err := r.Scan(context.Background(), c.Index, event.Position{Index: 1}, last, func(it Item) bool {
@@ -291,7 +298,7 @@ func TestReadersShareTheCache(t *testing.T) {
 				}
 				return true
 			})
-			if err != nil || n != 20 {
+			if err != nil || n != events {
 				t.Errorf("%d events, %v", n, err)
 			}
 		})
@@ -305,10 +312,14 @@ func TestReadFromAHintMatchesAFreshRead(t *testing.T) {
 	b := testbed.New(t)
 	c := b.Put(channel("orders"))
 	b.Put(channel("other"))
-	for i := range 40 {
+
+	// Each entry has seven events for orders, of which two are duplicates.
+	const entries, acceptedPerEntry = 40, 5
+	for i := range entries {
 		id := func(k int) string { return fmt.Sprint(i, "-", k) }
 		b.Commit(b.Request("orders", id(0), id(1), id(0)), b.Request("other", id(0)), b.Request("orders", id(1)), b.Request("orders", id(2), id(3), id(4)))
 	}
+
 	last, _ := b.Machine.Applied()
 	r := New(b.Log, b.Machine, cacheBytes)
 	read := func(from, to uint64, hint *Cursor) (got []string) {
@@ -321,13 +332,15 @@ func TestReadFromAHintMatchesAFreshRead(t *testing.T) {
 		require.NoError(t, err)
 		return got
 	}
-	const all = 40 * 5
+
+	const all = entries * acceptedPerEntry
 	for _, length := range []uint64{1, 3, 7, 50} {
 		var hint Cursor
 		for from := uint64(1); from <= all; from += length {
 			to := min(all, from+length-1)
 			require.Equal(t, read(from, to, nil), read(from, to, &hint))
 			require.Equal(t, to, hint.Seq)
+
 			if back := from / 2; back > 0 { // the hint is of no use, and does no harm
 				old := hint
 				require.Equal(t, read(back, to, nil), read(back, to, &old))

@@ -17,14 +17,18 @@ func TestTheEntryCacheCountsWhatDecodedEventsKeep(t *testing.T) {
 	const limit = 2 << 20
 	b := testbed.New(t)
 	b.Put(spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone})
+
+	// Extensions with short names and no values take far more memory when decoded than they take in the log.
 	e := testbed.Event("")
 	for i := range event.MaxExtensions {
 		e.Extensions = append(e.Extensions, event.Extension{Name: fmt.Sprintf("%c%d", 'a'+i/10, i%10)})
 	}
+
 	first := b.Applied() + 1
 	for range 100 {
 		b.Commit(b.RequestOf("c", slices.Repeat([]event.Event{e}, 50)...))
 	}
+
 	kept := heap.Kept(func() any {
 		r := New(b.Log, b.Machine, limit)
 		for index := first; index <= b.Applied(); index++ {
@@ -35,6 +39,7 @@ func TestTheEntryCacheCountsWhatDecodedEventsKeep(t *testing.T) {
 		}
 		return r
 	})
+
 	require.Less(t, kept, int64(limit*5/4))
 }
 

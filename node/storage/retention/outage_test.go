@@ -65,14 +65,30 @@ func (l *bedLog) SizeFrom(index uint64) int64 {
 
 func TestForecastDividesTheFreeSpaceByTheRateOfSelectedEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		const (
+			maxBytes       = 400_000
+			freeBytes      = 261_000
+			backlogLimit   = maxBytes / 4 * 3
+			maxOpenLetters = 1000
+			entryBytes     = 1000 // see bedLog.SizeFrom
+			elapsedSeconds = 10
+		)
+
 		b := testbed.New(t)
-		f := NewForecast(b.Machine, &bedLog{Bed: b, stats: wal.Stats{MaxBytes: 400_000, FreeBytes: 261_000}}, 1000)
+		f := NewForecast(b.Machine, &bedLog{Bed: b, stats: wal.Stats{MaxBytes: maxBytes, FreeBytes: freeBytes}}, maxOpenLetters)
 		c := wantingOnePercent(b, 1)
-		time.Sleep(10 * time.Second)
+		time.Sleep(elapsedSeconds * time.Second)
 		f.measure()
+
+		// The emitter selects one event in 100, and its backlog has been growing since the start.
 		seconds, _ := f.Backlogs(c)["out"].SecondsLeft()
-		require.InEpsilon(t, 300_000/(float64(c.Bytes)/100/10)-10, seconds, 0.001)
-		require.Equal(t, Usage{Bytes: 21_000, Limit: 261_000 / 4 * 3, PerSecond: 2300}, f.Log())
+		require.InEpsilon(t, backlogLimit/(float64(c.Bytes)/100/elapsedSeconds)-elapsedSeconds, seconds, 0.001)
+
+		// The backlog pins all entries except those that created the channel and assigned its emitter.
+		const pinnedBytes, writtenBytes = 21 * entryBytes, 23 * entryBytes
+		require.Equal(t, Usage{Bytes: pinnedBytes, Limit: freeBytes / 4 * 3, PerSecond: writtenBytes / elapsedSeconds}, f.Log())
+
+		// A rate covers up to two windows, so it takes two idle ones to reach zero.
 		for range 2 {
 			time.Sleep(rateWindow)
 			f.measure()

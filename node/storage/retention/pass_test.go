@@ -48,11 +48,15 @@ func TestAPassFollowsWhileDeliveredEventsFillTheLastSpace(t *testing.T) {
 	l.Put(channel("evil", time.Hour, 1))
 	l.Put(channel("honest", time.Hour, 1))
 	e := l.Own(l.Emitter("honest", "out"), "n1")
+
+	// One channel fills its quota with a backlog, and the other takes the remaining space with events that are delivered.
 	_ = l.fill("evil")
-	for n := uint64(0); l.offer("honest") == nil; n += 64 {
-		l.Report(e, command.Outcome{First: n + 1, Last: n + 64, Kind: delivery.Delivered})
+	for n := uint64(0); l.offer("honest") == nil; n += eventsPerOffer {
+		l.Report(e, command.Outcome{First: n + 1, Last: n + eventsPerOffer, Kind: delivery.Delivered})
 	}
 	require.ErrorContains(t, l.offer("honest"), "writes faster")
+
+	// Pretend that a pass has just ended, so that the log has not grown since.
 	s := l.log.Stats()
 	l.passDone = s.Last
 	require.NotZero(t, l.passStep(s))

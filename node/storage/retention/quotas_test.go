@@ -44,7 +44,9 @@ func newSmallLog(t *testing.T) *smallLog {
 	return l
 }
 
-// offer sends 64 events that do not compress, about 32 KiB in all, unless ingest would reject them.
+const eventsPerOffer = 64
+
+// offer sends eventsPerOffer events that do not compress, about 32 KiB in all, unless ingest would reject them.
 func (l *smallLog) offer(name string) error {
 	ch, _ := l.Bed.Machine.Channel(name)
 	if s := l.log.Stats(); s.RetainedBytes >= s.MaxBytes {
@@ -52,7 +54,7 @@ func (l *smallLog) offer(name string) error {
 	} else if err := CheckQuota(l.Bed.Machine, s, ch, Demand{Bytes: 32 << 10}); err != nil {
 		return err
 	}
-	events := make([]event.Event, 64)
+	events := make([]event.Event, eventsPerOffer)
 	for i := range events {
 		events[i] = testbed.Event("")
 		events[i].Data, events[i].DataKind = make([]byte, 400), event.DataBinary
@@ -87,11 +89,15 @@ func TestDeliveredEventsBehindABacklogAreFreed(t *testing.T) {
 	evil := l.Put(channel("evil", time.Hour, 1))
 	l.Put(channel("honest", time.Hour, 1))
 	e := l.Own(l.Emitter("honest", "out"), "n1")
+
 	_ = l.fill("evil")
 	before := shown(t, l.Bed, evil.Index)
+
 	for n := uint64(0); n < 60; n++ { // more than the quarter that is free
 		require.NoError(t, l.offer("honest"), "request %d", n)
-		l.Report(e, command.Outcome{First: 64*n + 1, Last: 64*n + 64, Kind: delivery.Delivered})
+		l.Report(e, command.Outcome{First: eventsPerOffer*n + 1, Last: eventsPerOffer*n + eventsPerOffer, Kind: delivery.Delivered})
+
+		// Clearing the times lets each round act without waiting after the previous one.
 		for range 16 {
 			l.snapshotAt, l.steppedAt = time.Time{}, time.Time{}
 			require.NoError(t, l.Round(t.Context()))
@@ -99,6 +105,7 @@ func TestDeliveredEventsBehindABacklogAreFreed(t *testing.T) {
 				"the log deletes segments in the background")
 		}
 	}
+
 	require.Equal(t, before, shown(t, l.Bed, evil.Index))
 }
 
@@ -107,13 +114,18 @@ func TestLargeFailingEventsAmongSmallOnesLeaveSpaceInTheLog(t *testing.T) {
 	evil := l.Put(channel("evil", time.Hour, 1))
 	l.Put(channel("honest", time.Hour, 1))
 	e := l.Own(l.Emitter("evil", "out"), "n1")
-	events := slices.Repeat([]event.Event{testbed.Event("")}, 20)
-	events[0].Data, events[0].DataKind = make([]byte, 120<<10), event.DataBinary
+
+	const perRequest, largeBytes = 20, 120 << 10
+	events := slices.Repeat([]event.Event{testbed.Event("")}, perRequest)
+	events[0].Data, events[0].DataKind = make([]byte, largeBytes), event.DataBinary
 	_, _ = rand.Read(events[0].Data)
-	for n := uint64(0); CheckQuota(l.Bed.Machine, l.log.Stats(), evil, Demand{Bytes: 120 << 10}) == nil; n += 20 {
+
+	// Fill the quota with requests of which only the first event, the large one, stays undelivered.
+	for n := uint64(0); CheckQuota(l.Bed.Machine, l.log.Stats(), evil, Demand{Bytes: largeBytes}) == nil; n += perRequest {
 		l.Commit(l.RequestOf("evil", events...))
-		l.Report(e, command.Outcome{First: n + 2, Last: n + 20, Kind: delivery.Delivered})
+		l.Report(e, command.Outcome{First: n + 2, Last: n + perRequest, Kind: delivery.Delivered})
 	}
+
 	for n := range 12 { // a twentieth of the log, which nothing frees meanwhile
 		require.NoError(t, l.offer("honest"), "request %d", n)
 	}
@@ -138,6 +150,8 @@ func TestAChannelAtItsQuotaOfTheCarriedRangesIsRejected(t *testing.T) {
 	b := testbed.New(t)
 	evil, honest := b.Put(channel("evil", 1, 1)), b.Put(channel("honest", 1, 1))
 	request, spacious := b.Request("evil", make([]string, n)...), wal.Stats{MaxBytes: 1 << 40, FreeBytes: -1}
+
+	// Carry each event as a range of its own, until the channel has 15/16 of all ranges.
 	for first := uint64(1); first <= fsm.MaxCarriedSpans/16*15; first += n {
 		require.NoError(t, CheckQuota(b.Machine, spacious, evil, Demand{}))
 		index, _ := b.Commit(request)
@@ -147,6 +161,7 @@ func TestAChannelAtItsQuotaOfTheCarriedRangesIsRejected(t *testing.T) {
 		}
 		b.Commit(carry)
 	}
+
 	require.ErrorContains(t, CheckQuota(b.Machine, spacious, evil, Demand{}), "channel evil has reached its quota of the carried ranges")
 	require.NoError(t, CheckQuota(b.Machine, spacious, honest, Demand{}))
 }
@@ -159,6 +174,7 @@ func TestARowOfTheStateTakesLessThanItsStatedMemory(t *testing.T) {
 		b.Put(channel("c", 1, 1))
 		e := b.Own(b.Emitter("c", "out"), "n1")
 		index := b.Send("c", make([]string, n)...).Index
+
 		outcomes := command.Outcomes{EmitterRef: e.EmitterRef, Epoch: e.Epoch, Node: e.Owner}
 		for i := range uint64(n) {
 			o := command.Outcome{First: i + 1, Last: i + 1, Kind: kind, Attempts: 1, At: 1, Reason: strings.Repeat("x", delivery.MaxReason)}
@@ -168,12 +184,14 @@ func TestARowOfTheStateTakesLessThanItsStatedMemory(t *testing.T) {
 			outcomes.Outcomes = append(outcomes.Outcomes, o)
 		}
 		entry := command.AppendEntry(nil, b.Now().UnixNano(), [][]byte{command.Encode(outcomes)})
+
 		each := heap.Kept(func() any {
 			_, err := b.Machine.Apply(index+1, 1, entry)
 			require.NoError(t, err)
 			b.Machine.StateHash()
 			return []any{b, entry}
 		}) / n
+
 		own, _ := b.Machine.RowsOf(e.ChannelIndex)
 		require.EqualValues(t, n, own.Letters+own.Retries)
 		t.Logf("%v: %d bytes", kind, each)

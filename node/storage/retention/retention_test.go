@@ -252,23 +252,29 @@ func TestADeadLetterBehindDeliveredEventsIsCarried(t *testing.T) {
 }
 
 func TestCarryIsSkippedWhenItFreesTooLittle(t *testing.T) {
+	const stuckEvents = 30
+	const manySegments, lessThanASegment = 100 << 10, 3 << 10 // keeperOn sets segments of 4 KiB
+
 	b := testbed.New(t)
 	b.Put(channel("busy", 1, 1))
 	b.Put(channel("stuck", 1, 1))
 	k, _, l := keeperOn(b)
-	for i := range 30 {
+	for i := range stuckEvents {
 		b.Send("stuck", fmt.Sprint("s", i))
 	}
-	l.stats.RetainedBytes = 100 << 10
+
+	l.stats.RetainedBytes = manySegments
 	require.NoError(t, k.Round(context.Background()))
 	require.Zero(t, b.Machine.CarriedTotal().Events, "all of the log is needed")
+
 	traffic(t, b, 1)
-	l.stats.RetainedBytes = 3 << 10
+	l.stats.RetainedBytes = lessThanASegment
 	require.NoError(t, k.Round(context.Background()))
 	require.Zero(t, b.Machine.CarriedTotal().Events, "a carry would free less than a segment")
-	l.stats.RetainedBytes = 100 << 10
+
+	l.stats.RetainedBytes = manySegments
 	require.NoError(t, k.Round(context.Background()))
-	require.EqualValues(t, 30, b.Machine.CarriedTotal().Events)
+	require.EqualValues(t, stuckEvents, b.Machine.CarriedTotal().Events)
 }
 
 // Carrying is limited per second. The remainder waits for the next second.
@@ -276,25 +282,31 @@ func TestCarryKeepsToItsRateLimit(t *testing.T) {
 	b := testbed.New(t)
 	b.Put(channel("busy", 1, 1))
 	b.Put(channel("stuck", 1, 1))
+
+	const largeEvents = 6
 	large := testbed.Event("large")
 	large.Data, large.DataKind = make([]byte, 700<<10), event.DataBinary
-	for i := range 6 {
+	for i := range largeEvents {
 		large.ID = fmt.Sprint("large", i)
 		b.Commit(b.RequestOf("stuck", large))
 	}
+
+	// Delivered traffic makes the stuck events a small part of the log, so that carrying them is worthwhile.
 	for range 30 {
 		traffic(t, b, 30)
 	}
+
 	k, _, l := keeperOn(b)
 	l.stats.RetainedBytes = 1 << 30
 	require.NoError(t, k.Round(context.Background()))
 	carried := b.Machine.CarriedTotal().Events
 	require.Positive(t, carried)
-	require.Less(t, carried, uint64(6), "one second's allowance")
+	require.Less(t, carried, uint64(largeEvents), "one second's allowance")
+
 	for range 10 {
 		require.NoError(t, k.Round(context.Background()))
 	}
-	require.EqualValues(t, 6, b.Machine.CarriedTotal().Events)
+	require.EqualValues(t, largeEvents, b.Machine.CarriedTotal().Events)
 }
 
 // When space is short, kept events are dropped, oldest first and at most half at a time. Needed events stay. A snapshot
@@ -304,20 +316,27 @@ func TestKeptEventsYieldFirst(t *testing.T) {
 	b.Put(channel("busy", time.Hour, 1))
 	traffic(t, b, 50)
 	k, c, l := keeperOn(b)
+
+	// Space is short from 3/4 of the limit, which is 768 KiB.
+	const belowThreshold, aboveThreshold = 700 << 10, 800 << 10
 	l.stats.MaxBytes = 1 << 20
-	l.stats.RetainedBytes = 700 << 10
+	l.stats.RetainedBytes = belowThreshold
 	require.NoError(t, k.Round(context.Background()))
 	require.LessOrEqual(t, b.Machine.Horizon(), uint64(5), "there is space")
-	l.stats.RetainedBytes = 800 << 10
+
+	l.stats.RetainedBytes = aboveThreshold
 	c.mayGo = 2
 	c.follows = true // each node looks after its own log
 	require.NoError(t, k.Round(context.Background()))
 	applied, _ := b.Machine.Applied()
 	require.InDelta(t, applied/2, b.Machine.Horizon(), 2)
 	require.Equal(t, []string{"snapshot "}, b.Actions())
+
 	require.NoError(t, k.Round(context.Background()))
 	require.InDelta(t, applied/2, b.Machine.Horizon(), 2, "the next yield waits until the dropped events are deleted")
 	require.Len(t, b.Actions(), 1)
+
+	// Now the log is tiny and the dropped events are deleted, but the disk is at its low-water mark.
 	l.stats.RetainedBytes, l.stats.LowWater, k.yieldedAt = 1, true, time.Time{}
 	b.Put(channel("stuck", 1, 1))
 	b.Send("stuck", "s")
@@ -330,37 +349,45 @@ func TestKeptEventsYieldFirst(t *testing.T) {
 
 // The state machine moves the horizon once a second. A busy log can fill many small segments in that time.
 func TestAFreeSegmentIsReleasedWithinTheSecond(t *testing.T) {
+	const events = 20
+	const halfTheLog, twiceTheLog = 512 << 10, 2 << 20 // keeperOn reports a log of 1 MiB
+
 	for name, c := range map[string]struct {
 		keep                       time.Duration
 		segment                    int64
 		follows, pending, released bool
 	}{
-		"delivered":           {segment: 512 << 10, released: true},
-		"pending":             {segment: 512 << 10, pending: true},
-		"kept":                {segment: 512 << 10, keep: time.Hour},
-		"less than a segment": {segment: 2 << 20},
-		"on a follower":       {segment: 512 << 10, follows: true},
+		"delivered":           {segment: halfTheLog, released: true},
+		"pending":             {segment: halfTheLog, pending: true},
+		"kept":                {segment: halfTheLog, keep: time.Hour},
+		"less than a segment": {segment: twiceTheLog},
+		"on a follower":       {segment: halfTheLog, follows: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := testbed.New(t)
 				b.Put(channel("busy", max(c.keep, 1), 1))
 				e := b.Own(b.Emitter("busy", "out"), "n1")
+
 				var last uint64
-				for i := range 20 {
+				for i := range events {
 					last = b.Send("busy", fmt.Sprint(i)).Index
 				}
 				b.Advance(time.Millisecond)
 				if !c.pending {
-					b.Report(e, command.Outcome{First: 1, Last: 20, Kind: delivery.Delivered})
+					b.Report(e, command.Outcome{First: 1, Last: events, Kind: delivery.Delivered})
 				}
+
 				k, cluster, _ := keeperOn(b)
 				k.SegmentBytes, cluster.follows = c.segment, c.follows
 				before, _ := b.Machine.Applied()
+
+				// Stop the keeper before its next regular round is due.
 				ctx, cancel := context.WithTimeout(t.Context(), roundInterval/2)
 				defer cancel()
 				k.Run(ctx)
 				require.Equal(t, c.released, b.Machine.Horizon() > last)
+
 				if c.released {
 					before++
 				}

@@ -71,6 +71,7 @@ func TestRoundTrip(t *testing.T) {
 			c.header.Term += rapid.Uint64Max(2).Draw(t, "term")
 			c.entries = append(c.entries, Entry{c.header.Index, c.header.Term, rapid.Bool().Draw(t, "command"), []byte(data)})
 		}
+
 		got, err := decode(c.encode(t))
 		require.NoError(t, err)
 		require.Equal(t, c, got)
@@ -140,16 +141,21 @@ func FuzzReader(f *testing.F) {
 	b, _ := fixture(f)
 	f.Add(b, byte(kindEnd), []byte{})
 	f.Add(b[:len(magic)+4], byte(kindHeader), []byte(`{"base":2,"base_term":1,"index":3,"term":1}`))
+
+	// This seed ends just before the frame of entry 6, which is found by its index and the first byte of its term.
 	f.Add(b[:bytes.Index(b, []byte("\x06\x00\x00\x00\x00\x00\x00\x00\x02"))-frameHead], byte(kindEntry), make([]byte, entryHead))
+
 	f.Fuzz(func(t *testing.T, start []byte, kind byte, payload []byte) {
 		framed := bytes.NewBuffer(slices.Clone(start))
 		require.NoError(t, writeFrame(framed, kind, nil, payload))
+
 		for _, in := range [][]byte{start, framed.Bytes()} {
 			c, err := decode(in)
 			if errors.Is(err, ErrDamaged) || errors.Is(err, ErrTooNew) {
 				continue
 			}
 			require.NoError(t, err)
+
 			again, err := decode(c.encode(t))
 			require.NoError(t, err)
 			require.Equal(t, c, again)

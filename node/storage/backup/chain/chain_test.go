@@ -193,14 +193,17 @@ func FuzzObjectIsRejectedOrAgreesWithItsKey(f *testing.F) {
 	require.NoError(f, err)
 	f.Add(fixtureKey(fixture), fixture)
 	f.Add(fixtureKey(fixture)+encryption.Extension, []byte("age-encryption.org/v1\n"))
+
 	f.Fuzz(func(t *testing.T, key string, data []byte) {
 		store := objects{key: data}
 		catalogs, err := List(t.Context(), store, "")
 		require.NoError(t, err)
+
 		for _, c := range catalogs {
 			c.Summary()
 			_, err := Fetch(t.Context(), store, Request{})
 			require.True(t, err != nil || len(c.fulls) == 1)
+
 			if u := slices.Concat(c.fulls, c.logs)[0]; u.usable() {
 				if entries, err := readEntries(store, nil, u); err == nil {
 					require.Len(t, entries, int(u.end.Index-u.base))
@@ -294,25 +297,33 @@ func TestPruningGoesByAgeAndCountAndRemovesAbandonedUploads(t *testing.T) {
 	add := func(k kind, base, index uint64, hour time.Duration, last bool) {
 		store[somePart(k, base, Moment{Index: index, Time: someTime.Add(hour * time.Hour)}, 1, 0, last).key()] = nil
 	}
+
+	// The hours 0 to 3 each have a full backup, at the indexes 10 to 40, and a log that continues it for an hour.
 	for hour := range time.Duration(4) {
 		index := 10 * uint64(hour+1)
 		add(fullKind, 2, index, hour, true)
 		add(logKind, index, index+10, hour+1, true)
 	}
-	add(fullKind, 2, 45, 4, false)
+
+	// This upload never got its last part.
+	const abandonedEnd = 45
+	add(fullKind, 2, abandonedEnd, 4, false)
+
 	expired := func(keep int, keepSince, abandonedBefore time.Duration) (ends []uint64) {
 		for _, u := range store.catalog(t).expired(keep, someTime.Add(keepSince), someTime.Add(abandonedBefore)) {
 			ends = append(ends, u.end.Index)
 		}
 		return ends
 	}
+
 	require.Empty(t, expired(1, time.Hour, 0), "extra backups do not shorten the history")
 	require.Equal(t, []uint64{10, 20}, expired(1, time.Hour+1, 0), "the full backup, and then its log")
 	require.Equal(t, []uint64{10, 20, 20, 30}, expired(2, 1000*time.Hour, 0), "backup.keep of them stay, however old they are")
-	require.Equal(t, []uint64{45}, expired(4, 0, 5*time.Hour))
+	require.Equal(t, []uint64{abandonedEnd}, expired(4, 0, 5*time.Hour))
 }
 
 func TestListHasTheClusterWithTheNewestUploadLast(t *testing.T) {
+	// The order of the ids differs from that of the uploads, so sorting by id would fail.
 	store := objects{}
 	oldestFirst := []string{strings.Repeat("b", 32), strings.Repeat("c", 32), strings.Repeat("a", 32)}
 	for i, id := range oldestFirst {
@@ -322,6 +333,7 @@ func TestListHasTheClusterWithTheNewestUploadLast(t *testing.T) {
 		_, err := put(t.Context(), store, someKey, nil, defaultPartBytes, piece.name(), piece.write)
 		require.NoError(t, err)
 	}
+
 	catalogs, err := List(t.Context(), store, "")
 	require.NoError(t, err)
 	for i, id := range oldestFirst {

@@ -51,11 +51,13 @@ func TestEachRecipientDecryptsAndNobodyElse(t *testing.T) {
 			first, second, other := newKey(t), newKey(t), newKey(t)
 			stream := encrypt(t, []byte("marked payload"), first.Public, second.Public)
 			require.NotContains(t, string(stream), "marked")
+
 			for _, files := range [][]string{{first.File}, {other.File, second.File}} {
 				plain, err := decrypt(load(t, files...), bytes.NewReader(stream))
 				require.NoError(t, err)
 				require.Equal(t, "marked payload", string(plain))
 			}
+
 			_, err := decrypt(load(t, other.File), bytes.NewReader(stream))
 			require.ErrorIs(t, err, encryption.ErrWrongIdentity)
 			_, err = decrypt(load(t), bytes.NewReader(stream))
@@ -78,16 +80,23 @@ func TestStreamWithoutRecipientsPassesUnchanged(t *testing.T) {
 
 func TestDecryptNoticesEveryCutAndFlip(t *testing.T) {
 	const magic, chunk, tag = len("age-encryption.org/"), 64 << 10, 16
+	const lastChunkBytes = 10
+	const pastHeader = 250 // an offset a little way into the first chunk
+
 	key := agekey.New(t)
 	identities := load(t, key.File)
-	stream := encrypt(t, make([]byte, chunk+10), key.Public)
-	lastChunk := len(stream) - 10 - tag
+	stream := encrypt(t, make([]byte, chunk+lastChunkBytes), key.Public)
+	lastChunk := len(stream) - lastChunkBytes - tag
+
 	for at := magic; at < len(stream); at++ {
-		if at > 250 && at < lastChunk-2 {
+		if at > pastHeader && at < lastChunk-2 {
 			continue // the inside of the first chunk
 		}
+
 		_, err := decrypt(identities, bytes.NewReader(stream[:at]))
 		require.ErrorIs(t, err, encryption.ErrDamaged, "cut at %d", at)
+
+		// A flip in the recipient's part of the header can look like a stream for another key.
 		flipped := slices.Clone(stream)
 		flipped[at] ^= 1
 		_, err = decrypt(identities, bytes.NewReader(flipped))
@@ -108,6 +117,7 @@ func TestDecryptDoesNotCallAFailedReadDamage(t *testing.T) {
 func TestBadKeysAreRejectedWithoutBeingShown(t *testing.T) {
 	key := agekey.New(t)
 	secret := key.Private[len("AGE-SECRET-KEY-1"):]
+
 	for want, keys := range map[string][]string{
 		"key 2 is a private key":    {key.Public, key.Private},
 		"key 1 is a private key":    {"# created: today\n" + strings.ToLower(key.Private)},
@@ -119,6 +129,7 @@ func TestBadKeysAreRejectedWithoutBeingShown(t *testing.T) {
 		require.ErrorContains(t, err, want)
 		require.NotContains(t, strings.ToUpper(err.Error()), secret)
 	}
+
 	public := filepath.Join(t.TempDir(), "public.txt")
 	require.NoError(t, os.WriteFile(public, []byte(key.Public), 0o600))
 	for want, path := range map[string]string{"not the private key itself": key.Private, "is not a file of private keys": public} {
