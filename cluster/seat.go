@@ -8,8 +8,8 @@ import (
 	"penstock/cluster/peer"
 )
 
-// seat holds the entries of one node in a Raft configuration, oldest first. There is one entry, except while the
-// node's voter id is being replaced (replace.go). At most one of them votes (V3).
+// seat is one node's place in the cluster: its entries in a Raft configuration, oldest first. There is one entry, except
+// while the node's voter id is being replaced (replace.go). At most one of them votes (V3).
 type seat []raft.Server
 
 // seatOf returns the seat of the named node, which is empty if the node is not a member.

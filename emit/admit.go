@@ -9,12 +9,16 @@ import (
 	"penstock/internal/spec"
 )
 
+// startReads starts the reads of the log that the Run is ready for. A batch is read for the first time when its turn comes,
+// and read again if it was set aside, either for a delay (delays.go) or behind a backed-up key (spill.go).
 func (r *runner) startReads(now time.Time) {
+	// Every pass of the loop comes through here, which keeps the count current for other goroutines.
 	r.deps.Control.delayed.Store(uint64(r.delays.events))
+
 	if !r.stop.stopping {
-		r.readDue()
-		r.refill(now)
-		r.readMore(now)
+		r.readDelayed()
+		r.readSpilled(now)
+		r.readNext(now)
 	}
 }
 
@@ -30,8 +34,8 @@ func (r *runner) wantsMore() bool {
 	return wanted || r.mode.mustRead()
 }
 
-// readMore reads the next batch if it is wanted and the window allows it.
-func (r *runner) readMore(now time.Time) {
+// readNext reads the next batch if it is wanted and the window allows it.
+func (r *runner) readNext(now time.Time) {
 	if r.reader.ready(now) && r.wantsMore() && !r.windowFull() && !r.farAhead() && r.hasCapacity() {
 		r.reader.readNext()
 	}

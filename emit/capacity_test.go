@@ -169,7 +169,7 @@ func TestABatchThatCanNeitherJoinNorPassTheSpillIsReadOnlyOnceASecond(t *testing
 	}
 }
 
-// The spill holds only the sequence numbers of the batches behind a stuck key, and refill reads them back from the log. It
+// The spill holds only the sequence numbers of the batches behind a stuck key, and readSpilled reads them back from the log. It
 // runs one read at a time, and drops keys whose events were all discarded.
 func TestTheSpillIsReadOneBatchAtATimeAndForgottenOnceItIsDiscarded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -180,14 +180,14 @@ func TestTheSpillIsReadOneBatchAtATimeAndForgottenOnceItIsDiscarded(t *testing.T
 		r.putInSpill(keyA, 1, 3)
 		r.putInSpill(keyB, 2)
 
-		r.refill(time.Now())
+		r.readSpilled(time.Now())
 		synctest.Wait()
 		require.Len(t, r.reader.done, 1, "only one read starts, although both keys could move")
 
 		// An operator discards everything. One key is forgotten when its read fails, and the other before it is read.
 		r.cfg.Resolved = func(_, _ uint64) bool { return true }
 		r.onRefill(<-r.reader.done)
-		r.refill(time.Now())
+		r.readSpilled(time.Now())
 
 		empty := spill{byKey: map[uint64]*fifo[uint64]{}, expiresAt: map[uint64]int64{}}
 		require.Equal(t, empty, r.spill)

@@ -209,8 +209,8 @@ func (r *runner) nextDelay() (wait time.Duration, ok bool) {
 	return wait, true
 }
 
-// readDue starts to read the batches whose time has come.
-func (r *runner) readDue() {
+// readDelayed starts to read the batches whose time has come.
+func (r *runner) readDelayed() {
 	if wait, ok := r.nextDelay(); !ok || wait > 0 {
 		return
 	}

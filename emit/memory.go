@@ -17,8 +17,8 @@ import (
 // The accounts may lag behind the counts during one pass of the loop. settle ends each pass.
 type memory struct {
 	limit      int // Config.MemoryBytes
-	loaded     int // payload
-	attempting int // of loaded
+	loaded     int // bytes of payload in memory
+	attempting int // the part of loaded that attempts are using
 	reloading  int // payload that is being read again for an attempt
 	readingDue int // payload that is being read again at the end of its delay
 	remembered int // histories of attempts
@@ -36,7 +36,7 @@ type memory struct {
 // attemptAccount is what the running attempts of a Run hold of one pool.
 type attemptAccount struct {
 	*budget.Account
-	used  int
+	used  int  // bytes charged to running attempts; the pool only knows the total that the Account was last given
 	waits bool // in this pass of the loop, the pool has put the account in line
 }
 
@@ -182,13 +182,15 @@ func (m *memory) charge(batch *trackedBatch, account *attemptAccount) {
 	account.used += batch.charged
 }
 
-// release ends charge, if it was called. The payload must not have been loaded or unloaded in between.
+// release undoes charge at the end of an attempt, and does nothing for a batch that is not charged. The payload must not have
+// been loaded or unloaded in between, because its presence tells which counter charge has added it to.
 func (m *memory) release(batch *trackedBatch) {
-	a := batch.chargedTo
-	if a == nil {
+	account := batch.chargedTo
+	if account == nil {
 		return
 	}
 
+	// The payload no longer belongs to an attempt. If it is loaded, it counts as cached again.
 	if batch.deliveries == nil {
 		m.reloading -= batch.bytes
 	} else {
@@ -196,10 +198,11 @@ func (m *memory) release(batch *trackedBatch) {
 	}
 	m.allowDrop(batch)
 
-	// Give the memory back at once, so that waiting Runs get it before this one's next attempt.
+	// Tell the node's pool the new total now instead of in settle, so that waiting Runs get the memory before this one's
+	// next attempt.
 	batch.chargedTo = nil
-	a.used -= batch.charged
-	a.Set(a.used)
+	account.used -= batch.charged
+	account.Set(account.used)
 }
 
 // settle brings the accounts up to date, and drops the newly cached payloads if the budget has no room for them.

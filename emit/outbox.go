@@ -22,6 +22,14 @@ import (
 // pushes also defers a small proposal that nobody waits for (package deferral), so that it can share an entry with other
 // commands. The price is that a crash forgets the outcomes that are still here, and the next Run repeats those attempts.
 //
+// The unit of the outbox is a report, which holds outcomes of one batch. Four terms describe reports and proposals:
+//
+//   - A report is awaited if it should be committed soon, because the emitter needs the commit to go on, or because
+//     forgetting it in a crash would do more harm than an ordinary repeated attempt (see report.awaited).
+//   - A report is concluding while its outcome is final, such as delivered or dead, but not committed yet.
+//   - A proposal is deferred if the leader may hold it until another command needs a log entry, for at most deferral.Limit.
+//   - To hurry is to give up these waits, by ending the deferral and proposing queued reports as soon as possible.
+//
 // Only one proposal runs at a time. That keeps the reports for a batch in order, and makes proposals grow with the load.
 //
 // A proposal that fails may have been committed all the same, so propose sends the same outcomes again until it knows. That
@@ -40,7 +48,7 @@ type outbox struct {
 	since     time.Time // when the oldest of them began to wait
 	awaited   int       // queued reports that the emitter is waiting for
 	proposing []report
-	// hurry is open while the running proposal is deferred, and nil otherwise.
+	// hurry is open while the running proposal is deferred, and nil otherwise. Closing it ends the deferral.
 	hurry chan struct{}
 
 	concluding int // final reports that are not committed yet
@@ -157,7 +165,8 @@ func (o *outbox) due() (at time.Time, ok bool) {
 	return o.since.Add(o.cfg.OutcomeInterval), true
 }
 
-// flush starts a proposal if the outbox is full or due, or if hurry is set. The proposal is retried until ctx ends.
+// flush starts a proposal if the outbox is full or due, or if hurry is set, as it is while the Run stops. The proposal is
+// retried until ctx ends.
 func (o *outbox) flush(ctx context.Context, now time.Time, hurry bool) {
 	// Queued reports cannot pass the running proposal, so end its deferral as soon as one of them is needed.
 	if o.hurry != nil && (hurry || !o.mayDefer()) {

@@ -30,7 +30,7 @@ type reader struct {
 type readDone struct {
 	c        Batch
 	err      error
-	spillKey uint64 // set for a refill
+	spillKey uint64 // set when a spilled batch is read again
 }
 
 // newReader returns a reader that stops reading when ctx ends.

@@ -72,8 +72,8 @@ func (r *runner) backedUp(key uint64) bool {
 	return len(r.lanes.byKey[key]) >= spillLane
 }
 
-// refill reads the next spilled batch of a key that can move, or whose batches are expiring.
-func (r *runner) refill(now time.Time) {
+// readSpilled reads the next spilled batch of a key that can move, or whose batches are expiring.
+func (r *runner) readSpilled(now time.Time) {
 	if r.spill.count == 0 || r.spill.reading || now.Before(r.spill.readAt) || !r.wantsMore() || !r.hasCapacityToResume() {
 		return
 	}

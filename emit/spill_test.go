@@ -56,7 +56,7 @@ func TestSpilledDeliveriesThatWereResolvedAreNoReadError(t *testing.T) {
 	})
 }
 
-// The events of a rate-limited key after the first 100 are set aside, and a refill reads them from the log again later. If
+// The events of a rate-limited key after the first 100 are set aside, and readSpilled reads them from the log again later. If
 // that read fails, the Run logs where it failed, and later that it has recovered.
 func TestAFailedRefillLogsItsStartAndItsEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

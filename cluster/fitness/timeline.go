@@ -14,6 +14,7 @@ const maxPoints = 512
 // The zero value is ready for use. It is not safe for concurrent use.
 type Timeline struct{ points []point }
 
+// point is an applied index of this node, with the time at which it was first noted.
 type point struct {
 	applied uint64
 	at      time.Time

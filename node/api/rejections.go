@@ -190,6 +190,7 @@ type rejections struct {
 
 type rejection struct{ channel, reason string }
 
+// tally counts the rejections for one channel and reason, and remembers when one of them was last logged.
 type tally struct {
 	count  float64
 	logged time.Time

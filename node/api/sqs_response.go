@@ -73,6 +73,9 @@ func (b *sqsBody) Write(p []byte) (int, error) {
 		if err := b.flush(); err != nil {
 			return 0, err
 		}
+
+		// The caller goes on encoding when Write returns, which needs a core. flush may have given it up to wait for a slow
+		// client, and otherwise this is where a long response lets other requests have their turn.
 		b.takeCore()
 	}
 	return len(p), nil

@@ -171,12 +171,21 @@ func (s *Service) AddAttempts(ctx context.Context, events ...apitype.ExplainedEv
 	}
 }
 
-// mergeAttempts joins the attempts that the nodes remember with those that the log and the dead letters have recorded. A
-// recorded attempt bears the time of its end, so it is the same as the last remembered one that began by then, if both
-// have the same result.
+// mergeAttempts joins two lists that may describe the same attempts, and returns the latest ones, oldest first. Remembered
+// attempts come from the memory of the nodes that made them, so they are detailed but don't survive a restart. Recorded
+// attempts come from the log and the dead letters, which are durable but say less.
 func mergeAttempts(remembered, recorded []apitype.Attempt) []apitype.Attempt {
 	all := slices.Clone(remembered)
 	for _, r := range recorded {
+		// A lease is a worker's receive from a queue, and not a request to a destination. It has no status, so sameResult
+		// would mistake it for any failed attempt without one.
+		if r.Result == apitype.AttemptLease {
+			all = append(all, r)
+			continue
+		}
+
+		// A recorded attempt bears the time of its end, so it matches the last remembered one with the same result that
+		// began by then.
 		match := -1
 		for i, a := range remembered {
 			if sameResult(a, r) && !a.At.After(r.At) {
@@ -184,7 +193,7 @@ func mergeAttempts(remembered, recorded []apitype.Attempt) []apitype.Attempt {
 			}
 		}
 
-		if match < 0 || r.Result == apitype.AttemptLease {
+		if match < 0 {
 			all = append(all, r)
 			continue
 		}

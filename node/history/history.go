@@ -124,7 +124,8 @@ type frame struct {
 	Cut     bool // a row has not fitted, so one that is missing may not have been idle
 }
 
-// Rings holds this node's frames. It is safe for concurrent use.
+// Rings holds this node's frames, in one ring for each of the Spans. A ring is a bounded list of frames, oldest first, which
+// drops old frames as new ones are added. Rings is safe for concurrent use.
 type Rings struct {
 	mu    sync.Mutex
 	rings [len(Spans)][]*frame

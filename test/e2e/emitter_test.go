@@ -108,7 +108,7 @@ func TestLastEventBeforeSilenceIsDeliveredAfterItsLinger(t *testing.T) {
 		sent := time.Now() // before the request, because the linger may begin long before a slow response arrives
 		_, err := c.Send(ctx, "silence", batch("s", i, 1), batchType, client.SendOptions{})
 		require.NoError(t, err)
-		wait.For(t, "delivered within linger plus 1 s", func() error {
+		wait.For(t, "delivered without a further event", func() error {
 			if n := hook.count(); n <= i {
 				return fmt.Errorf("%d requests", n)
 			}

@@ -75,7 +75,10 @@ func Payloads(cfg Config) [][]byte {
 func buildRequest(cfg Config, p *payloads, run string) *request {
 	var head, body bytes.Buffer
 	var inHead, inBody []int
-	id := func(b *bytes.Buffer, at *[]int) {
+
+	// The zeros only reserve space for the request's number. Their offset goes into at, so that stamp can overwrite them
+	// in each copy that is sent.
+	writeID := func(b *bytes.Buffer, at *[]int) {
 		b.WriteString(run)
 		b.WriteByte('-')
 		*at = append(*at, b.Len())
@@ -90,7 +93,7 @@ func buildRequest(cfg Config, p *payloads, run string) *request {
 	switch {
 	case cfg.Batch == 1:
 		head.WriteString("Ce-Specversion: 1.0\r\nCe-Source: /bench\r\nCe-Type: bench\r\nCe-Id: ")
-		id(&head, &inHead)
+		writeID(&head, &inHead)
 		head.WriteString("\r\nContent-Type: " + contentType(cfg.Payload) + "\r\n")
 		body.Write(p.next())
 	case cfg.Payload == Random:
@@ -98,13 +101,13 @@ func buildRequest(cfg Config, p *payloads, run string) *request {
 		for i := range cfg.Batch {
 			body.WriteString([]string{"[", ","}[min(i, 1)])
 			body.WriteString(`{"specversion":"1.0","source":"/bench","type":"bench","id":"`)
-			id(&body, &inBody)
+			writeID(&body, &inBody)
 			fmt.Fprintf(&body, `/%d","datacontenttype":"application/octet-stream","data_base64":"%s"}`, i, base64.StdEncoding.EncodeToString(p.next()))
 		}
 		body.WriteByte(']')
 	default:
 		head.WriteString("Content-Type: application/x-ndjson\r\nIdempotency-Key: ")
-		id(&head, &inHead)
+		writeID(&head, &inHead)
 		head.WriteString("\r\n")
 		for range cfg.Batch {
 			body.Write(p.next())

@@ -43,7 +43,8 @@ type State interface {
 	CarriedAt(channelIndex uint64, p event.Position) (fsm.CarriedRun, bool)
 	// CarriedBefore returns the last carried run that begins before a position.
 	CarriedBefore(channelIndex uint64, p event.Position) (fsm.CarriedRun, bool)
-	// StretchAt returns the channel's last stretch that begins at or before an index.
+	// StretchAt returns the channel's last stretch that begins at or before an index. A stretch is the channel's events
+	// between two neighbouring points, which are the entries whose sequence numbers the state machine remembers.
 	StretchAt(channelIndex, index uint64) (fsm.Stretch, bool)
 	// EntryFrom and EntryUpTo find the channel's own entries, so that a scan reads no others.
 	EntryFrom(channelIndex, index uint64) uint64
