@@ -39,7 +39,7 @@ func (s *state) appendAudit(r *AuditRecord) {
 	}
 
 	s.audit.add(r)
-	s.mark(auditRow(r.Seq))
+	s.markDirty(auditRow(r.Seq))
 	s.pruneAudit()
 }
 
@@ -71,7 +71,7 @@ func (s *state) closeIntent(r *AuditRecord, result, detail string) {
 	s.audit.bytes += r.Size()
 
 	s.audit.open--
-	s.mark(auditRow(r.Seq))
+	s.markDirty(auditRow(r.Seq))
 }
 
 // abandonIntent closes the intent of an interrupted action as unknown (I9).
@@ -113,7 +113,7 @@ func (s *state) pruneAudit() {
 		extra--
 		a.bytes -= r.Size()
 		delete(a.byID, r.ID)
-		s.mark(auditRow(r.Seq))
+		s.markDirty(auditRow(r.Seq))
 		return true
 	})
 }

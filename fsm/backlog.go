@@ -7,15 +7,15 @@ import (
 )
 
 // unresolvedBytes estimates the size of the backlog. Individual event sizes are not stored, so it scales the
-// bytes since need, and the carried bytes, by the pending fraction. One stuck delivery thus does not count
+// bytes since floorPoint, and the carried bytes, by the pending fraction. One stuck delivery thus does not count
 // for everything delivered after it.
 func (e *emitter) unresolvedBytes() uint64 {
 	var bytes, events uint64
-	if e.frontier() < e.ch.seq {
-		bytes = e.ch.bytes - e.need.bytes
-		events = e.ch.seq + 1 - e.need.seq
+	if e.resolvedOrCarriedTo() < e.ch.seq {
+		bytes = e.ch.bytes - e.floorPoint.bytes
+		events = e.ch.seq + 1 - e.floorPoint.seq
 	}
-	if e.held > 0 {
+	if e.pendingCarriedTo > 0 {
 		bytes += e.ch.carried.bytes
 		events += e.ch.carried.events
 	}

@@ -193,9 +193,9 @@ func readBatches(_ *state, e *emitter, id rowID, r *wire.Reader) {
 	e.batches.chunks = append(e.batches.chunks, c)
 }
 
-func markBatches(s *state, e *emitter, _ table) {
+func markBatchesDirty(s *state, e *emitter, _ table) {
 	for _, c := range e.batches.chunks {
-		s.mark(c.row)
+		s.markDirty(c.row)
 	}
 }
 

@@ -18,8 +18,8 @@ func (s *state) cutOpen(e *emitter) {
 		return
 	}
 
-	s.mark(e.batches.add(e, e.cut+1, e.open.events, 1))
-	s.mark(e.rowProgress)
+	s.markDirty(e.batches.add(e, e.cut+1, e.open.events, 1))
+	s.markDirty(e.rowProgress)
 	e.cut += e.open.events
 	e.open = openBatch{}
 	s.entry.news.work(e)
@@ -30,7 +30,7 @@ func (s *state) cutOpen(e *emitter) {
 func (s *state) forgetBatches(e *emitter, first, last uint64) {
 	list := &e.batches
 	for _, row := range list.prune(e.low) {
-		s.mark(row)
+		s.markDirty(row)
 	}
 
 	// Start one event earlier, because the previous chunk may have been resolved before it was closed.
@@ -47,7 +47,7 @@ func (s *state) forgetBatches(e *emitter, first, last uint64) {
 			continue
 		}
 		for _, row := range list.collapse(i) {
-			s.mark(row)
+			s.markDirty(row)
 		}
 	}
 }
@@ -80,7 +80,7 @@ func (s *state) gather(e *emitter, bytes uint64) {
 // gatherSingles adds count events as one batch each.
 func (s *state) gatherSingles(e *emitter, count uint64) {
 	s.cutOpen(e)
-	s.mark(e.batches.add(e, e.cut+1, 1, count))
+	s.markDirty(e.batches.add(e, e.cut+1, 1, count))
 	e.cut += count
 	s.entry.news.work(e)
 }
@@ -93,12 +93,12 @@ func (e *emitter) single() bool { return e.spec.Batch.Events <= 1 }
 func (s *state) cutBacklog(e *emitter) {
 	c := e.ch
 	if e.single() {
-		s.mark(e.batches.add(e, e.cut+1, 1, c.seq-e.cut))
+		s.markDirty(e.batches.add(e, e.cut+1, 1, c.seq-e.cut))
 		e.cut = c.seq
 		return
 	}
 
-	from := e.need
+	from := e.floorPoint
 	for from.seq <= c.seq {
 		to, ok := c.points.after(func(p *point) bool { return p.seq <= from.seq })
 		if !ok {

@@ -24,7 +24,7 @@ func (s *state) changeCalendar(c command.Calendar) command.PlainResult {
 		return command.PlainResult{Status: command.OK}
 	}
 	s.calendar = changed
-	s.mark(rowKey(tableCalendar, 0))
+	s.markDirty(rowKey(tableCalendar, 0))
 
 	// The owners of emitters must compute their due times again.
 	for _, ch := range s.order {

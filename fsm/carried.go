@@ -138,7 +138,7 @@ func (s *state) countCarried(c *channel, r *carriedRun) {
 	r.row = rowKey(tableCarried, c.index, r.first)
 	c.carried.count(r)
 	s.locations.add(r)
-	s.mark(r.row)
+	s.markDirty(r.row)
 }
 
 // uncountCarried accounts for a run that leaves the channel's list.
@@ -147,7 +147,7 @@ func (s *state) uncountCarried(c *channel, r *carriedRun) {
 	c.carried.events -= r.count
 	c.carried.spans -= len(r.spans)
 	s.locations.remove(r)
-	s.mark(r.row)
+	s.markDirty(r.row)
 }
 
 // appendCarried encodes a run of carried events.
@@ -183,8 +183,8 @@ func readCarried(s *state, c *channel, id rowID, in *wire.Reader) {
 	s.locations.add(r)
 }
 
-// markCarried also drops the runs, so that they stop holding the floor.
-func markCarried(s *state, c *channel, _ table) {
+// markCarriedDirty also drops the runs, so that they stop holding the floor.
+func markCarriedDirty(s *state, c *channel, _ table) {
 	for _, r := range c.carried.runs {
 		s.uncountCarried(c, r)
 	}
@@ -196,10 +196,10 @@ func markCarried(s *state, c *channel, _ table) {
 //	key    channel, emitter
 //	value  seq n
 func appendHeld(dst []byte, e *emitter, _ rowID) ([]byte, bool) {
-	return wire.AppendUint(dst, e.held), e.held > 0
+	return wire.AppendUint(dst, e.pendingCarriedTo), e.pendingCarriedTo > 0
 }
 
-func readHeld(_ *state, e *emitter, _ rowID, r *wire.Reader) { e.held = r.Uint() }
+func readHeld(_ *state, e *emitter, _ rowID, r *wire.Reader) { e.pendingCarriedTo = r.Uint() }
 
 // CarriedRun is a range of a channel's events that a carry command copied to a later entry.
 type CarriedRun struct {

@@ -63,7 +63,7 @@ func (s *state) applyCarry(c command.Carry) command.PlainResult {
 	s.weight += int64(len(c.Spans)) * 32
 
 	for _, e := range ch.emitters {
-		s.moveNeed(e)
+		s.advanceFloorPoint(e)
 	}
 	return command.PlainResult{Status: command.OK}
 }
@@ -156,24 +156,24 @@ func (e *emitter) hasPendingBatch(first, last uint64) (pending bool) {
 	return pending
 }
 
-// frontier returns a sequence number up to which every delivery is resolved or carried.
-func (e *emitter) frontier() uint64 { return max(e.low, e.held) }
+// resolvedOrCarriedTo returns a sequence number up to which every delivery is resolved or carried.
+func (e *emitter) resolvedOrCarriedTo() uint64 { return max(e.low, e.pendingCarriedTo) }
 
-// base returns the last sequence number before the batch with the lowest unresolved delivery.
-func (e *emitter) base() uint64 {
+// wholeBatchesResolvedTo returns the last sequence number before the batch with the lowest unresolved delivery.
+func (e *emitter) wholeBatchesResolvedTo() uint64 {
 	if r, ok := e.batches.find(e.low + 1); ok && r.First <= e.low {
 		return r.First - 1
 	}
 	return e.low
 }
 
-// moveNeed advances e.held and e.need past resolved and carried deliveries, so that the floor can rise. Call
+// advanceFloorPoint advances e.pendingCarriedTo and e.floorPoint past resolved and carried deliveries, so that the floor can rise. Call
 // it after resolving or carrying.
-func (s *state) moveNeed(e *emitter) {
-	base := e.base()
+func (s *state) advanceFloorPoint(e *emitter) {
+	base := e.wholeBatchesResolvedTo()
 	at := base
 	if len(e.ch.carried.runs) > 0 {
-		for at = max(at, e.held); at < e.ch.seq; {
+		for at = max(at, e.pendingCarriedTo); at < e.ch.seq; {
 			if r := e.ch.carried.covers(at + 1); r != nil {
 				at = r.last()
 			} else if last := e.unneededAfter(at); last > at {
@@ -187,14 +187,14 @@ func (s *state) moveNeed(e *emitter) {
 	if at == base {
 		at = 0
 	}
-	if at != e.held {
-		e.held = at
-		s.mark(rowKey(tableHeld, e.ch.index, e.index))
+	if at != e.pendingCarriedTo {
+		e.pendingCarriedTo = at
+		s.markDirty(rowKey(tableHeld, e.ch.index, e.index))
 	}
 
-	if p, ok := e.ch.points.find(func(p *point) bool { return p.seq <= max(base, at)+1 }); ok && p.seq > e.need.seq {
-		e.need = p
-		s.mark(e.rowProgress)
+	if p, ok := e.ch.points.find(func(p *point) bool { return p.seq <= max(base, at)+1 }); ok && p.seq > e.floorPoint.seq {
+		e.floorPoint = p
+		s.markDirty(e.rowProgress)
 	}
 }
 

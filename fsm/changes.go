@@ -31,7 +31,7 @@ func (s *state) noteChange() {
 		return
 	}
 
-	s.mark(rowChanges)
+	s.markDirty(rowChanges)
 	if n > 0 && s.stamp-s.changes[n-1].from < second {
 		s.changes[n-1].to = s.stamp
 		s.changes[n-1].last = s.entry.index

@@ -26,7 +26,7 @@ type channel struct {
 	emitters []*emitter // in the order of the spec
 	points   points
 	dedup    dedup
-	held     dedupCount
+	dedupUse dedupCount
 	carried  carried
 	offsets  map[offsetID]*offset
 	retired  []LedgerRow // of removed emitters, oldest first
@@ -149,7 +149,7 @@ func readChannel(s *state, id rowID, r *wire.Reader) {
 // appendTally encodes a channel's counters.
 //
 //	key    channel
-//	value  seq n, duplicates n, poisoned n, bytes n, last stamp z, gaps of the last stretch s; if set: the restore
+//	value  seq n, duplicates n, poisoned n, bytes n, last stamp z, entry deltas of the last stretch s; if set: the restore
 func appendTally(dst []byte, c *channel, _ rowID) ([]byte, bool) {
 	dst = wire.AppendUint(wire.AppendUint(dst, c.seq), c.duplicates)
 	dst = wire.AppendUint(wire.AppendUint(dst, c.poisoned), c.bytes)
@@ -164,7 +164,7 @@ func readTally(_ *state, c *channel, _ rowID, r *wire.Reader) {
 	c.poisoned = r.Uint()
 	c.bytes = r.Uint()
 	c.lastStamp = r.Int()
-	c.points.open = readGaps(r)
+	c.points.open = readEntryDeltas(r)
 	c.restore = readRestore(r)
 }
 
@@ -263,7 +263,7 @@ func (s *state) info(c *channel) ChannelInfo {
 		Seq:         c.seq,
 		DedupKeys:   c.dedup.keys,
 		DedupWindow: int64(c.spec.Dedup.Window),
-		DedupBytes:  c.held.bytes,
+		DedupBytes:  c.dedupUse.bytes,
 		DedupFull:   s.dedupFull(c),
 		LastStamp:   c.lastStamp,
 		Restore:     c.restore,

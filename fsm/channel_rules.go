@@ -34,7 +34,7 @@ func (s *state) putChannel(p command.ChannelPut) command.ChannelResult {
 		c = newChannel(s.create())
 		c.spec.Name = want.Name
 		s.insertChannel(c)
-		s.mark(c.rowGenerations)
+		s.markDirty(c.rowGenerations)
 	}
 
 	s.lengthenDedup(c, &want)
@@ -68,14 +68,14 @@ func (s *state) putChannel(p command.ChannelPut) command.ChannelResult {
 		}
 	}
 
-	wasRejecting := c.held.reject
+	wasRejecting := c.dedupUse.reject
 	s.countDedup(c)
 	if !wasRejecting {
 		s.fitRejecting(c)
 	}
 
-	s.mark(c.rowSpec)
-	s.mark(c.rowTally)
+	s.markDirty(c.rowSpec)
+	s.markDirty(c.rowTally)
 	s.activate(c)
 	s.entry.news.setupOf(c)
 	return command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version, Changed: true}
@@ -143,23 +143,23 @@ func (s *state) putEmitter(c *channel, want *spec.Emitter) *emitter {
 			}
 			s.setSpec(e, want)
 		}
-		s.mark(e.rowProgress)
+		s.markDirty(e.rowProgress)
 		return e
 	}
 
 	e := newEmitter(c, s.create(), want.Name)
 	s.setSpec(e, want)
 
-	e.need = s.startPoint(c, want.Start)
-	e.start = e.need.seq - 1
+	e.floorPoint = s.startPoint(c, want.Start)
+	e.start = e.floorPoint.seq - 1
 	e.low = e.start
 	e.cut = e.start
-	s.mark(e.rowEmitter)
-	s.mark(e.rowProgress)
+	s.markDirty(e.rowEmitter)
+	s.markDirty(e.rowProgress)
 
 	if c.seq > e.start {
 		s.cutBacklog(e)
-		s.moveNeed(e) // its first events may be carried already
+		s.advanceFloorPoint(e) // its first events may be carried already
 	}
 	return e
 }
@@ -183,7 +183,7 @@ func (s *state) retireEmitter(c *channel, e *emitter) {
 	if extra := len(c.retired) - maxRetired; extra > 0 {
 		c.retired = slices.Delete(c.retired, 0, extra)
 	}
-	s.mark(c.rowRetired)
+	s.markDirty(c.rowRetired)
 
 	s.forget(e)
 }
@@ -219,7 +219,7 @@ func (s *state) deleteChannel(d command.ChannelDelete) command.ChannelResult {
 	}
 
 	s.removeSources(c, func(string) bool { return false })
-	s.markChannel(c)
+	s.markChannelDirty(c)
 	s.uncountDedup(c)
 	s.removeChannel(c)
 
@@ -242,5 +242,5 @@ func (s *state) forget(e *emitter) {
 		}
 	}
 
-	s.markEmitter(e)
+	s.markEmitterDirty(e)
 }

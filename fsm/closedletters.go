@@ -49,7 +49,7 @@ func (s *state) rememberClosed(l closedLetter) {
 		n++
 	}
 	x.add(n-1, l)
-	s.mark(rowKey(tableClosed, x.first+uint64(n-1)))
+	s.markDirty(rowKey(tableClosed, x.first+uint64(n-1)))
 
 	if x.size() <= maxClosed {
 		return
@@ -61,7 +61,7 @@ func (s *state) rememberClosed(l closedLetter) {
 			delete(x.byID, l.id())
 		}
 	}
-	s.mark(rowKey(tableClosed, x.first))
+	s.markDirty(rowKey(tableClosed, x.first))
 	x.chunks[0] = nil
 	x.chunks = x.chunks[1:]
 	x.first++

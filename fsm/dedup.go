@@ -131,9 +131,9 @@ func readDedup(_ *state, ch *channel, id rowID, r *wire.Reader) {
 	ch.dedup.chunks = append(ch.dedup.chunks, c)
 }
 
-func markDedup(s *state, c *channel, _ table) {
+func markDedupDirty(s *state, c *channel, _ table) {
 	for _, chunk := range c.dedup.chunks {
-		s.mark(chunk.row)
+		s.markDirty(chunk.row)
 	}
 }
 

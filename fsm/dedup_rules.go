@@ -35,7 +35,7 @@ func (s *state) remember(c *channel, x *event.Envelope, p event.Position, seq ui
 	g.keys++
 	d.keys++
 	if len(chunk.keys) == 1 || s.last != chunk.row {
-		s.mark(chunk.row)
+		s.markDirty(chunk.row)
 		s.last = chunk.row
 	}
 }
@@ -58,7 +58,7 @@ func (s *state) spoilContent(c *channel, key *[16]byte) {
 	if !dirty && !unsaved {
 		s.weight += int64(len(chunk.keys)) * dedupWeight
 	}
-	s.mark(chunk.row)
+	s.markDirty(chunk.row)
 }
 
 // expectedKeys guesses how many keys a new chunk will get, so that it is allocated only once. It never affects the state.
@@ -106,7 +106,7 @@ func (s *state) openGeneration(c *channel) {
 		d.generations = append(d.generations, generation{from: s.stamp, to: s.stamp})
 		d.closed = false
 	}
-	s.mark(c.rowGenerations)
+	s.markDirty(c.rowGenerations)
 }
 
 // expireDedup drops the generations that are wholly older than the window.
@@ -122,7 +122,7 @@ func (s *state) dropGeneration(c *channel) {
 	d := &c.dedup
 	g := d.generations[0]
 	for i := range g.chunks {
-		s.mark(d.chunks[i].row)
+		s.markDirty(d.chunks[i].row)
 		d.chunks[i] = nil
 	}
 
@@ -137,7 +137,7 @@ func (s *state) dropGeneration(c *channel) {
 	d.shortened = g.to
 	d.shrink()
 	s.countDedup(c)
-	s.mark(c.rowGenerations)
+	s.markDirty(c.rowGenerations)
 }
 
 // dedups reports whether the channel remembers producer ids at all.

@@ -60,24 +60,24 @@ func (h dedupUsers) Len() int { return len(h) }
 func (h dedupUsers) Less(i, j int) bool {
 	a, b := h[i], h[j]
 	switch {
-	case a.held.spare != b.held.spare:
-		return a.held.spare > b.held.spare
-	case a.held.bytes != b.held.bytes:
-		return a.held.bytes > b.held.bytes
+	case a.dedupUse.spare != b.dedupUse.spare:
+		return a.dedupUse.spare > b.dedupUse.spare
+	case a.dedupUse.bytes != b.dedupUse.bytes:
+		return a.dedupUse.bytes > b.dedupUse.bytes
 	}
 	return a.index < b.index
 }
 
 func (h dedupUsers) Swap(i, j int) {
 	h[i], h[j] = h[j], h[i]
-	h[i].held.heapIndex, h[j].held.heapIndex = i+1, j+1
+	h[i].dedupUse.heapIndex, h[j].dedupUse.heapIndex = i+1, j+1
 }
 
 // Push implements heap.Interface.
 func (h *dedupUsers) Push(x any) {
 	c := x.(*channel)
 	*h = append(*h, c)
-	c.held.heapIndex = len(*h)
+	c.dedupUse.heapIndex = len(*h)
 }
 
 // Pop implements heap.Interface.
@@ -86,7 +86,7 @@ func (h *dedupUsers) Pop() any {
 	c := (*h)[last]
 	(*h)[last] = nil
 	*h = (*h)[:last]
-	c.held.heapIndex = 0
+	c.dedupUse.heapIndex = 0
 	return c
 }
 
@@ -113,21 +113,21 @@ func rejectsFull(c *spec.Channel) bool { return c.Dedup.OnFull != spec.OnFullSho
 // countDedup brings the totals up to date after the channel's ids, or its on_full, have changed.
 func (s *state) countDedup(c *channel) {
 	t := &s.remembered
-	old := c.held
+	old := c.dedupUse
 
-	c.held.bytes = c.dedup.bytes()
-	c.held.spare = c.dedup.spare()
-	c.held.reject = rejectsFull(&c.spec)
+	c.dedupUse.bytes = c.dedup.bytes()
+	c.dedupUse.spare = c.dedup.spare()
+	c.dedupUse.reject = rejectsFull(&c.spec)
 
-	t.bytes += c.held.bytes - old.bytes
+	t.bytes += c.dedupUse.bytes - old.bytes
 	if old.reject {
 		t.rejecting -= old.bytes
 	}
-	if c.held.reject {
-		t.rejecting += c.held.bytes
+	if c.dedupUse.reject {
+		t.rejecting += c.dedupUse.bytes
 	}
 
-	belongsInHeap := !c.held.reject && c.held.bytes > 0
+	belongsInHeap := !c.dedupUse.reject && c.dedupUse.bytes > 0
 	switch {
 	case belongsInHeap && old.heapIndex == 0:
 		heap.Push(&t.yielding, c)
@@ -147,8 +147,8 @@ func (s *state) uncountDedup(c *channel) {
 // rejectingLimit returns the bytes that a channel with on_full: reject may use.
 func (s *state) rejectingLimit(c *channel) uint64 {
 	others := s.remembered.rejecting
-	if c.held.reject {
-		others -= c.held.bytes
+	if c.dedupUse.reject {
+		others -= c.dedupUse.bytes
 	}
 
 	all := s.dedupBound / 8 * 7
@@ -176,7 +176,7 @@ func (s *state) keysFit(c *channel, n uint64) bool {
 	if c.dedup.keys < dedupShards {
 		more += dedupChannelBytes + dedupShards*dedupShardBytes
 	}
-	return c.held.bytes+more <= s.rejectingLimit(c)
+	return c.dedupUse.bytes+more <= s.rejectingLimit(c)
 }
 
 // fresh counts the request's events with an unknown producer id.
@@ -214,14 +214,14 @@ func (s *state) fitDedup() {
 func (s *state) lengthenDedup(c *channel, want *spec.Channel) {
 	if c.seq > 0 && want.Dedup.Window > c.spec.Dedup.Window {
 		c.dedup.shortened = max(c.dedup.shortened, s.calendar.Add(s.stamp, -c.spec.Dedup.Window.Duration()))
-		s.mark(c.rowGenerations)
+		s.markDirty(c.rowGenerations)
 	}
 }
 
 // fitRejecting trims a channel that has just switched to on_full: reject to its limit. The full window is
 // guaranteed only for ids that arrive after the switch.
 func (s *state) fitRejecting(c *channel) {
-	for c.held.reject && c.held.bytes > s.rejectingLimit(c) {
+	for c.dedupUse.reject && c.dedupUse.bytes > s.rejectingLimit(c) {
 		s.dropGeneration(c)
 	}
 }
@@ -241,7 +241,7 @@ func (s *state) boundDedup(b command.DedupBound) command.PlainResult {
 	}
 
 	s.dedupBound = b.Bytes
-	s.mark(rowDedupBound)
+	s.markDirty(rowDedupBound)
 	return command.PlainResult{Status: command.OK}
 }
 
@@ -282,8 +282,8 @@ func (s *state) dedupFull(c *channel) (full float64) {
 	if maxKeys := c.spec.Dedup.MaxKeys; maxKeys > 0 {
 		full = float64(c.dedup.keys) / float64(maxKeys)
 	}
-	if c.held.reject {
-		full = max(full, float64(c.held.bytes)/float64(max(s.rejectingLimit(c), 1)))
+	if c.dedupUse.reject {
+		full = max(full, float64(c.dedupUse.bytes)/float64(max(s.rejectingLimit(c), 1)))
 	}
 	return min(full, 1)
 }

@@ -32,11 +32,11 @@ type emitter struct {
 	batches batches
 	routing routing
 
-	// need holds back the floor, and only increases. It is a point at or below the first event still needed
+	// floorPoint holds back the floor, and only increases. It is a point at or below the first event still needed
 	// at its original position. It is meaningless while there is no such event.
-	need point
-	// Every delivery up to held is resolved or carried. It is 0 if low already implies that.
-	held uint64
+	floorPoint point
+	// Every delivery up to pendingCarriedTo is resolved or carried. It is 0 if low already implies that.
+	pendingCarriedTo uint64
 
 	delivered, dead, poison, discarded, lost uint64
 	moved                                    uint64 // the part of delivered that went to another queue
@@ -46,8 +46,8 @@ type emitter struct {
 	claims  map[uint64]*claim // replays under way, by sequence number
 
 	// These fields are derived from the rows.
-	letterSlots uint64 // in letters, open and closed
-	carriedTo   uint64 // every open letter up to this sequence number is carried; it only saves searching
+	letterSlots      uint64 // in letters, open and closed
+	lettersCarriedTo uint64 // every open letter up to this sequence number is carried; it only saves searching
 
 	rowEmitter, rowProgress string
 }
@@ -109,12 +109,12 @@ func readEmitter(_ *state, e *emitter, _ rowID, r *wire.Reader) {
 // appendProgress encodes the values of an emitter that change with its deliveries.
 //
 //	key    channel, emitter
-//	value  low n, cut n, open events n, bytes n, since z, need: seq n, index n, stamp z, prev z, bytes n; delivered n,
+//	value  low n, cut n, open events n, bytes n, since z, floor point: seq n, index n, stamp z, prev z, bytes n; delivered n,
 //	       dead n, poison n, discarded n, lost n; if set: moved n
 func appendProgress(dst []byte, e *emitter, _ rowID) ([]byte, bool) {
 	dst = wire.AppendUint(wire.AppendUint(dst, e.low), e.cut)
 	dst = wire.AppendInt(wire.AppendUint(wire.AppendUint(dst, e.open.events), e.open.bytes), e.open.since)
-	dst = appendPoint(dst, e.need, point{})
+	dst = appendPoint(dst, e.floorPoint, point{})
 
 	for _, n := range [...]uint64{e.delivered, e.dead, e.poison, e.discarded, e.lost} {
 		dst = wire.AppendUint(dst, n)
@@ -129,7 +129,7 @@ func readProgress(_ *state, e *emitter, _ rowID, r *wire.Reader) {
 	e.low = r.Uint()
 	e.cut = r.Uint()
 	e.open = openBatch{events: r.Uint(), bytes: r.Uint(), since: r.Int()}
-	e.need = readPoint(r, point{})
+	e.floorPoint = readPoint(r, point{})
 
 	e.delivered = r.Uint()
 	e.dead = r.Uint()

@@ -8,27 +8,27 @@ import (
 	"penstock/fsm/internal/wire"
 )
 
-// gaps lists the log entries that hold a channel's accepted events within one stretch, which runs from one point to the
+// entryDeltas lists the log entries that hold a channel's accepted events within one stretch, which runs from one point to the
 // next (points.go). This lets a reader skip other channels' entries (docs/internals/design.md#history-and-search). The
 // first entry is that of the point, and each further one is stored as a varint distance from the previous one. There
 // are fewer than pointEvents of them.
-type gaps []byte
+type entryDeltas []byte
 
 // entries yields the stretch's entries in order. first is the index of its point.
-func (g gaps) entries(first uint64) iter.Seq[uint64] {
+func (d entryDeltas) entries(first uint64) iter.Seq[uint64] {
 	return func(yield func(uint64) bool) {
-		index, rest := first, g
+		index, rest := first, d
 		for yield(index) && len(rest) > 0 {
-			gap, size := binary.Uvarint(rest)
-			index += gap
+			delta, size := binary.Uvarint(rest)
+			index += delta
 			rest = rest[size:]
 		}
 	}
 }
 
 // last returns the stretch's last entry at or before limit, which must not be below first.
-func (g gaps) last(first, limit uint64) (last uint64) {
-	for index := range g.entries(first) {
+func (d entryDeltas) last(first, limit uint64) (last uint64) {
+	for index := range d.entries(first) {
 		if index > limit {
 			break
 		}
@@ -37,17 +37,17 @@ func (g gaps) last(first, limit uint64) (last uint64) {
 	return last
 }
 
-func readGaps(r *wire.Reader) gaps {
+func readEntryDeltas(r *wire.Reader) entryDeltas {
 	all := r.Bytes()
 	for rest := all; len(rest) > 0; {
-		gap, size := binary.Uvarint(rest)
-		if size <= 0 || gap == 0 {
+		delta, size := binary.Uvarint(rest)
+		if size <= 0 || delta == 0 {
 			r.Fail("bad distance between two entries")
 			return nil
 		}
 		rest = rest[size:]
 	}
-	return append(gaps(nil), all...)
+	return append(entryDeltas(nil), all...)
 }
 
 // addEntry adds an entry to the last stretch, which begins at the entry first, unless the stretch has it already.
@@ -57,8 +57,8 @@ func (p *points) addEntry(first, index uint64) {
 	}
 }
 
-// stretch returns the first entry and the gaps of the last stretch whose point satisfies begun. See find.
-func (p *points) stretch(begun func(*point) bool) (first uint64, _ gaps, ok bool) {
+// stretch returns the first entry and the entry deltas of the last stretch whose point satisfies begun. See find.
+func (p *points) stretch(begun func(*point) bool) (first uint64, _ entryDeltas, ok bool) {
 	i := sort.Search(len(p.chunks), func(i int) bool { return !begun(&p.chunks[i].points[0]) })
 	if i == 0 {
 		return 0, nil, false
@@ -90,8 +90,8 @@ func (m *Machine) EntryFrom(channelIndex, index uint64) uint64 {
 	}
 
 	begun := func(p *point) bool { return p.index <= index }
-	if first, gaps, ok := c.points.stretch(begun); ok {
-		for own := range gaps.entries(first) {
+	if first, deltas, ok := c.points.stretch(begun); ok {
+		for own := range deltas.entries(first) {
 			if own >= index {
 				return own
 			}
@@ -115,9 +115,9 @@ func (m *Machine) EntryUpTo(channelIndex, index uint64, stamp int64) uint64 {
 		return 0
 	}
 
-	first, gaps, ok := c.points.stretch(func(p *point) bool { return p.index <= index && p.stamp <= stamp })
+	first, deltas, ok := c.points.stretch(func(p *point) bool { return p.index <= index && p.stamp <= stamp })
 	if !ok {
 		return 0
 	}
-	return gaps.last(first, index)
+	return deltas.last(first, index)
 }

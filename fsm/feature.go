@@ -96,7 +96,7 @@ func (s *state) raiseFeature(f command.Feature) (command.PlainResult, error) {
 
 	if f.Level > s.feature {
 		s.feature = f.Level
-		s.mark(rowFeature)
+		s.markDirty(rowFeature)
 	}
 	return command.PlainResult{Status: command.OK}, nil
 }

@@ -154,7 +154,7 @@ func TestStateAboveTheFeatureLevelIsFromALaterVersion(t *testing.T) {
 	// Write the checkpoint that a later release would leave behind.
 	r := newHarness(t)
 	r.m.mu.feature = FeatureLevel + 1
-	r.m.mu.mark(rowFeature)
+	r.m.mu.markDirty(rowFeature)
 	r.apply(command.Tick{})
 	require.NoError(t, r.m.Checkpoint())
 

@@ -12,8 +12,8 @@ func (s *state) floor() uint64 {
 	floor := min(s.index+1, s.locations.lowest())
 	for _, c := range s.active {
 		for _, e := range c.emitters {
-			if e.frontier() < c.seq {
-				floor = min(floor, e.need.index)
+			if e.resolvedOrCarriedTo() < c.seq {
+				floor = min(floor, e.floorPoint.index)
 			}
 			floor = min(floor, e.oldestLetter())
 		}
@@ -54,18 +54,18 @@ func (s *state) raiseHorizon(h uint64) {
 	}
 
 	s.horizon = h
-	s.mark(rowClock)
+	s.markDirty(rowClock)
 
 	for _, c := range s.order {
 		for _, row := range c.points.prune(h) {
-			s.mark(row)
+			s.markDirty(row)
 		}
 	}
 
 	for len(s.rejectIndexes) > 0 && s.rejectIndexes[0] < h {
 		index := s.rejectIndexes[0]
 		delete(s.rejects, index)
-		s.mark(rowKey(tableRejects, index))
+		s.markDirty(rowKey(tableRejects, index))
 		s.rejectIndexes = s.rejectIndexes[1:]
 	}
 }
@@ -116,8 +116,8 @@ func (m *Machine) Passed(node string) uint64 {
 	passed := m.mu.index
 	for _, c := range m.mu.active {
 		for _, e := range c.emitters {
-			if e.frontier() < c.seq && e.owner == node && !e.paused {
-				passed = min(passed, e.need.index)
+			if e.resolvedOrCarriedTo() < c.seq && e.owner == node && !e.paused {
+				passed = min(passed, e.floorPoint.index)
 			}
 		}
 	}

@@ -27,7 +27,7 @@ func (m *Machine) Fork(id [16]byte) {
 func (s *state) fork(id [16]byte) {
 	s.forks = slices.DeleteFunc(s.forks, func(f fork) bool { return f.index == s.index }) // one row per index
 	s.forks = append(s.forks, fork{s.index, id})
-	s.mark(rowKey(tableForks, s.index))
+	s.markDirty(rowKey(tableForks, s.index))
 }
 
 // clusterAt returns the id of the cluster that wrote the entry at index.

@@ -162,7 +162,7 @@ func TestGoldenSnapshotWithAnErasedPayloadRestoresForEver(t *testing.T) {
 func TestGoldenSnapshotWithAForkAndAHandoverRestoresForEver(t *testing.T) {
 	r, e := withFivePendingEvents(t, spec.NewQueue("e", "Q"))
 	r.m.Fork([16]byte{0xa})
-	r.index += 4096 // for a row in the ring of hashes
+	r.index += 4096 // for a row with a periodic hash
 	r.apply(command.Handover{Items: []command.Assignment{{EmitterRef: e.EmitterRef, Node: "n2", IfEpoch: e.Epoch}}})
 
 	m := goldenSnapshot(t, "snapshot-fork.bin", r.m)

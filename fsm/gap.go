@@ -56,13 +56,13 @@ func (s *state) decideGap(c command.GapDecision) command.PlainResult {
 func (s *state) changeGap(x *source, g Gap) {
 	s.setGap(x, g)
 	x.revision++
-	s.markSource(x)
+	s.markSourceDirty(x)
 }
 
 func (s *state) setGap(x *source, g Gap) {
 	if x.gap != g {
 		x.gap = g
-		s.mark(rowKey(tableGaps, x.index))
+		s.markDirty(rowKey(tableGaps, x.index))
 	}
 }
 

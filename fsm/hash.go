@@ -40,16 +40,16 @@ func (m *Machine) StateHash() (index uint64, hash string, tables map[string]stri
 	return m.mu.state.index, hash, tables
 }
 
-// RingHash is the hash of the state before the first command at or past K*4096; Index is the entry applied
+// PeriodicHash is the hash of the state before the first command at or past K*4096; Index is the entry applied
 // last before it.
-type RingHash struct {
+type PeriodicHash struct {
 	K, Index uint64
 	Hash     string
 }
 
-// ring records a RingHash every ringInterval indexes, so that nodes can be compared under load.
-func (s *state) ring(index uint64) {
-	k := index / ringInterval
+// recordHashIfDue records a PeriodicHash every hashInterval indexes, so that nodes can be compared under load.
+func (s *state) recordHashIfDue(index uint64) {
+	k := index / hashInterval
 	var last uint64
 	if n := len(s.hashes); n > 0 {
 		last = s.hashes[n-1].K
@@ -62,26 +62,26 @@ func (s *state) ring(index uint64) {
 	h, _ := s.hash()
 
 	first := last + 1
-	if k >= ringHashes {
-		first = max(first, k-ringHashes+1)
+	if k >= hashesKept {
+		first = max(first, k-hashesKept+1)
 	}
 	for n := first; n <= k; n++ {
-		s.hashes = append(s.hashes, RingHash{K: n, Index: s.index, Hash: h})
-		s.mark(rowKey(tableHashes, n))
+		s.hashes = append(s.hashes, PeriodicHash{K: n, Index: s.index, Hash: h})
+		s.markDirty(rowKey(tableHashes, n))
 	}
 
-	for len(s.hashes) > ringHashes {
-		s.mark(rowKey(tableHashes, s.hashes[0].K))
+	for len(s.hashes) > hashesKept {
+		s.markDirty(rowKey(tableHashes, s.hashes[0].K))
 		s.hashes = s.hashes[1:]
 	}
 }
 
-// appendHash encodes a RingHash.
+// appendHash encodes a PeriodicHash.
 //
 //	key    k
 //	value  index n, hash s
 func appendHash(dst []byte, s *state, id rowID) ([]byte, bool) {
-	i, ok := slices.BinarySearchFunc(s.hashes, id.nums[0], func(h RingHash, k uint64) int { return cmp.Compare(h.K, k) })
+	i, ok := slices.BinarySearchFunc(s.hashes, id.nums[0], func(h PeriodicHash, k uint64) int { return cmp.Compare(h.K, k) })
 	if !ok {
 		return dst, false
 	}
@@ -89,11 +89,11 @@ func appendHash(dst []byte, s *state, id rowID) ([]byte, bool) {
 }
 
 func readHash(s *state, id rowID, r *wire.Reader) {
-	s.hashes = append(s.hashes, RingHash{K: id.nums[0], Index: r.Uint(), Hash: r.String(64)})
+	s.hashes = append(s.hashes, PeriodicHash{K: id.nums[0], Index: r.Uint(), Hash: r.String(64)})
 }
 
-// Hashes returns the ring of state hashes, ascending.
-func (m *Machine) Hashes() []RingHash {
+// Hashes returns the latest periodic hashes, ascending.
+func (m *Machine) Hashes() []PeriodicHash {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return slices.Clone(m.mu.hashes)

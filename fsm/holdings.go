@@ -1,8 +1,8 @@
 package fsm
 
-// Rows counts the state that failed deliveries leave on every node. Unlike the rest of the state, it grows with each
+// FailureCounts counts the state that failed deliveries leave on every node. Unlike the rest of the state, it grows with each
 // event. The state machine only counts it; owners and ingest keep it within its bounds.
-type Rows struct {
+type FailureCounts struct {
 	Letters int64 // open dead letters and poison, and the remains of closed ones
 	Retries int64 // batches with a failed attempt, also parked ones
 }
@@ -11,16 +11,16 @@ type Rows struct {
 // closed.
 const closedPerLetter = 16
 
-func (r *Rows) add(c *channel) {
+func (f *FailureCounts) add(c *channel) {
 	for _, e := range c.emitters {
 		open := e.dead + e.poison
-		r.Letters += int64(open + (e.letterSlots-open)/closedPerLetter)
-		r.Retries += int64(len(e.retries))
+		f.Letters += int64(open + (e.letterSlots-open)/closedPerLetter)
+		f.Retries += int64(len(e.retries))
 	}
 }
 
-// RowsOf returns the rows of one channel, and those of all channels.
-func (m *Machine) RowsOf(channelIndex uint64) (own, all Rows) {
+// FailureCountsOf returns the counts of one channel, and those of all channels.
+func (m *Machine) FailureCountsOf(channelIndex uint64) (own, all FailureCounts) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 
@@ -37,7 +37,7 @@ func (m *Machine) RowsOf(channelIndex uint64) (own, all Rows) {
 type Holding struct {
 	Channel      string
 	ChannelIndex uint64
-	Rows
+	FailureCounts
 	Needed int64 // uncompressed size of the events that pending deliveries and dead letters keep in the log
 	Pinned int64 // the most that those can take: the carried ones, and all requests since the oldest other one
 	Ranges int64 // carried spans; see MaxCarriedSpans
@@ -86,8 +86,8 @@ func (c *channel) neededBytes() (needed, pinned uint64) {
 			same = max(same, n)
 		}
 
-		if e.frontier() < c.seq && e.need.seq < from.seq {
-			from = e.need
+		if e.resolvedOrCarriedTo() < c.seq && e.floorPoint.seq < from.seq {
+			from = e.floorPoint
 		}
 		if seq, l := e.oldestUncarried(); l != nil && seq < from.seq {
 			from, _ = c.points.find(func(p *point) bool { return p.seq <= seq })

@@ -102,7 +102,7 @@ func (j *Job) firstWanted(c *channel) uint64 {
 
 	begun := func(p *point) bool { return p.index <= j.FromIndex }
 	byIndex, _ := c.points.find(begun)
-	if first, gaps, ok := c.points.stretch(begun); ok && gaps.last(first, noIndex) < j.FromIndex {
+	if first, deltas, ok := c.points.stretch(begun); ok && deltas.last(first, noIndex) < j.FromIndex {
 		if byIndex, ok = c.points.after(begun); !ok {
 			return c.seq + 1
 		}
@@ -168,7 +168,7 @@ func (s *state) startJob(c command.JobStart) command.PlainResult {
 
 	if len(s.jobs) == maxJobs {
 		oldest := slices.IndexFunc(s.jobs, func(j *Job) bool { return j.State.Final() })
-		s.mark(s.jobs[oldest].row())
+		s.markDirty(s.jobs[oldest].row())
 		s.jobs = slices.Delete(s.jobs, oldest, oldest+1)
 	}
 
@@ -176,7 +176,7 @@ func (s *state) startJob(c command.JobStart) command.PlainResult {
 	j.Actor = s.audit.byID[c.ID].Actor
 	s.jobs = append(s.jobs, &j)
 	s.entry.news.setupOf(s.channels[j.ChannelIndex])
-	s.mark(j.row())
+	s.markDirty(j.row())
 
 	s.restartQueue(&j)
 	if j.Total == 0 {
@@ -198,7 +198,7 @@ func (s *state) controlJob(c command.JobControl) command.PlainResult {
 	default:
 		j.State = c.State
 		j.noteProgress(s.stamp)
-		s.mark(j.row())
+		s.markDirty(j.row())
 		s.entry.news.setupOf(s.channels[j.ChannelIndex])
 	}
 	return command.PlainResult{Status: command.OK}
@@ -226,14 +226,14 @@ func (s *state) advanceJob(c command.JobProgress) command.PlainResult {
 	j.noteProgress(s.stamp)
 	j.Add(c.JobResults)
 	j.Total = max(j.Total, j.Events()) // a selected dead letter takes the others of its batch along
-	s.mark(j.row())
+	s.markDirty(j.row())
 
 	if j.Resolves() && len(c.Resolved) > 0 {
 		s.resolveLetters(e, c.Resolved, delivery.Replayed)
 	}
 	if j.Resolves() && len(c.Filtered) > 0 {
 		s.resolveLetters(e, c.Filtered, delivery.Filtered)
-		s.moveNeed(e) // the emitter may have become sparse
+		s.advanceFloorPoint(e) // the emitter may have become sparse
 	}
 	if j.Resolves() {
 		s.rejectLetters(e, c.Rejected)
@@ -256,7 +256,7 @@ func (s *state) rejectLetters(e *emitter, seqs []uint64) {
 	for _, seq := range seqs {
 		if d, l := e.letterAt(seq); l != nil && !l.closed && !d.rejected(l) {
 			l.replayRejected = true
-			s.mark(d.row)
+			s.markDirty(d.row)
 		}
 	}
 }
@@ -283,7 +283,7 @@ func (s *state) resolveLetters(e *emitter, seqs []uint64, as delivery.Kind) {
 	e.letters = slices.Delete(e.letters, from+len(open), to)
 
 	s.dropCarried(e.ch, first, last)
-	s.mark(e.rowProgress)
+	s.markDirty(e.rowProgress)
 }
 
 // endJob records the job's outcome in the audit trail, in the same entry, so no crash can lose it (P9). The outcome
@@ -293,7 +293,7 @@ func (s *state) endJob(j *Job, state command.JobState, detail string) {
 	j.Detail = detail
 	j.Ended = s.stamp
 	j.Blocked = nil
-	s.mark(j.row())
+	s.markDirty(j.row())
 	s.restartQueue(j)
 
 	result := AuditFailure

@@ -70,7 +70,7 @@ func TestJobExcludesOtherReplaysUntilItEnds(t *testing.T) {
 
 	// check expects the result of an operator's claim, and the number of letters that a scheduled replay would see.
 	check := func(want delivery.LetterState, scheduled int) {
-		page, _, _ := r.m.DeadLetterPage(LetterQuery{Replayable: true})
+		page, _, _ := r.m.FailedDeliveryPage(LetterQuery{Replayable: true})
 		require.Len(t, page, scheduled)
 		claim := command.ReplayClaim{EmitterRef: e.EmitterRef, Epoch: e.Epoch, Node: e.Owner, ID: start.ID, Seqs: []uint64{2}}
 		res, err := command.DecodeLettersResult(r.apply(claim)[0])

@@ -147,9 +147,9 @@ func readLetters(s *state, e *emitter, id rowID, r *wire.Reader) {
 	}
 }
 
-func markLetters(s *state, e *emitter, _ table) {
+func markLettersDirty(s *state, e *emitter, _ table) {
 	for _, d := range e.letters {
-		s.mark(d.row)
+		s.markDirty(d.row)
 	}
 }
 
@@ -296,9 +296,9 @@ type LetterQuery struct {
 	Replayable bool
 }
 
-// DeadLetterPage returns up to q.Limit open dead letters after the cursor, the next cursor, and whether more
+// FailedDeliveryPage returns up to q.Limit open dead letters after the cursor, the next cursor, and whether more
 // follow. It does not scan the letters of earlier pages.
-func (m *Machine) DeadLetterPage(q LetterQuery) (page []FailedDelivery, next LetterCursor, more bool) {
+func (m *Machine) FailedDeliveryPage(q LetterQuery) (page []FailedDelivery, next LetterCursor, more bool) {
 	page, next, more = m.letterPage(nil, q)
 	for i := range page {
 		page[i].Name()
@@ -448,9 +448,9 @@ func (m *Machine) LetterTotals() []LetterTotals {
 	return all
 }
 
-// DeadLetters is DeadLetterPage without a limit. An empty filter matches everything.
+// DeadLetters is FailedDeliveryPage without a limit. An empty filter matches everything.
 func (m *Machine) DeadLetters(channel, emitter, state string) []FailedDelivery {
-	all, _, _ := m.DeadLetterPage(LetterQuery{Channel: channel, Emitter: emitter, State: state, Limit: math.MaxInt})
+	all, _, _ := m.FailedDeliveryPage(LetterQuery{Channel: channel, Emitter: emitter, State: state, Limit: math.MaxInt})
 	return all
 }
 

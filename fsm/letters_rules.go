@@ -35,13 +35,13 @@ func (s *state) addLetters(e *emitter, o *command.Outcome) {
 			d.first = seq
 			d.row = rowKey(tableDead, e.ch.index, e.index, seq)
 			e.insertLetters(d)
-			s.mark(d.row)
+			s.markDirty(d.row)
 		}
 
 		d.letters = append(d.letters, letterSlot{position: positionOf(o, seq)})
 		s.open[letterID(e.ref(), positionOf(o, seq))] = letterRef{e, seq}
-		if seq <= e.carriedTo && e.ch.carried.covers(seq) == nil {
-			e.carriedTo = seq - 1
+		if seq <= e.lettersCarriedTo && e.ch.carried.covers(seq) == nil {
+			e.lettersCarriedTo = seq - 1
 		}
 	})
 
@@ -79,7 +79,7 @@ func (s *state) updateLetters(e *emitter, o *command.Outcome) {
 		if open {
 			i++
 		} else {
-			s.mark(d.row)
+			s.markDirty(d.row)
 			e.removeLetters(i)
 		}
 	}
@@ -95,12 +95,12 @@ func (s *state) updateLetter(e *emitter, d *letterRange, l *letterSlot, seq uint
 		if claimed {
 			l.replays += o.Attempts
 			l.replayRejected = l.replayRejected || delivery.RejectedForGood(o.Class, o.Cause)
-			s.mark(d.row)
+			s.markDirty(d.row)
 		}
 		return
 	}
 
-	s.mark(d.row)
+	s.markDirty(d.row)
 	l.closed = true
 	delete(s.open, letterID(e.ref(), l.position))
 	s.rememberClosed(closedLetter{
@@ -121,7 +121,7 @@ func (s *state) updateLetter(e *emitter, d *letterRange, l *letterSlot, seq uint
 		e.delivered++
 	case delivery.Filtered:
 		e.routing.filtered++
-		s.mark(e.rowRouting())
+		s.markDirty(e.rowRouting())
 	default:
 		e.discarded++
 	}
@@ -159,7 +159,7 @@ func (e *emitter) oldestLetter() uint64 {
 // oldestUncarried returns the lowest open letter whose event was not carried. Without one it returns nil, and a
 // sequence number above all letters.
 func (e *emitter) oldestUncarried() (seq uint64, _ *letterSlot) {
-	seq = e.carriedTo + 1
+	seq = e.lettersCarriedTo + 1
 	for _, d := range e.letters[max(e.lettersAt(seq)-1, 0):] {
 		for seq = max(seq, d.first); seq-d.first < uint64(len(d.letters)); seq++ {
 			if l := &d.letters[seq-d.first]; !l.closed && e.ch.carried.covers(seq) == nil {
@@ -170,13 +170,13 @@ func (e *emitter) oldestUncarried() (seq uint64, _ *letterSlot) {
 	return seq, nil
 }
 
-// skipCarriedLetters advances each emitter's carriedTo past its carried dead letters, so that floor does not visit them
+// skipCarriedLetters advances each emitter's lettersCarriedTo past its carried dead letters, so that floor does not visit them
 // again and again.
 func (s *state) skipCarriedLetters() {
 	for _, c := range s.active {
 		for _, e := range c.emitters {
 			seq, _ := e.oldestUncarried()
-			e.carriedTo = seq - 1
+			e.lettersCarriedTo = seq - 1
 		}
 	}
 }

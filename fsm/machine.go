@@ -165,7 +165,7 @@ func (s *state) applyEntry(index, term uint64, data []byte) ([][]byte, error) {
 
 	// If a hash is due for comparison between nodes, record it before this entry changes anything. Then advance the time,
 	// so that the commands see the state after any expiry that their stamp causes.
-	s.ring(index)
+	s.recordHashIfDue(index)
 	s.advance(entry.Stamp)
 	s.entry = entryState{index: index}
 
@@ -191,7 +191,7 @@ func (s *state) applyEntry(index, term uint64, data []byte) ([][]byte, error) {
 		s.moved = false
 	}
 
-	s.mark(rowKey(tableTerms, s.terms.push(appliedEntry{index, term})))
+	s.markDirty(rowKey(tableTerms, s.terms.push(appliedEntry{index, term})))
 	s.weight += entryWeight
 	return results, nil
 }

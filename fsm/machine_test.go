@@ -105,7 +105,7 @@ func TestOldEntriesAreSkippedOnlyIfTheyAreTheSame(t *testing.T) {
 func TestTheAppliedRingForgetsTheOldest(t *testing.T) {
 	// The entries have even indexes, and the term changes from 1 to 2 within the ring.
 	const firstIndex, forgotten = 10, 300
-	var ring termRing
+	var ring recentTerms
 	for i := range uint64(termSlots + forgotten) {
 		ring.push(appliedEntry{index: firstIndex + 2*i, term: 1 + i/5000})
 	}
@@ -121,9 +121,9 @@ func TestTheAppliedRingForgetsTheOldest(t *testing.T) {
 	require.NoError(t, ring.check(newestIndex, 2))
 }
 
-// The machine records its state hash every ringInterval log indexes, so that nodes can compare them. Indexes without a
+// The machine records its state hash every hashInterval log indexes, so that nodes can compare them. Indexes without a
 // command get their hashes too, and a restart preserves them.
-func TestTheRingOfHashesIsTheSameHoweverItWasReached(t *testing.T) {
+func TestPeriodicHashesAreTheSameHoweverTheyWereReached(t *testing.T) {
 	r := newHarness(t)
 	r.putChannel(channelOf("c", batchEmitter("f", 2)))
 	for range 5 {
@@ -131,14 +131,14 @@ func TestTheRingOfHashesIsTheSameHoweverItWasReached(t *testing.T) {
 		r.index += 3000
 	}
 
-	// One gap in the indexes is longer than the whole ring.
-	r.index += 100 * ringInterval
+	// One gap in the indexes is longer than all the kept hashes cover.
+	r.index += 100 * hashInterval
 	r.send("c", "")
 
 	hashes := r.m.Hashes()
-	require.Len(t, hashes, ringHashes)
+	require.Len(t, hashes, hashesKept)
 	last := hashes[len(hashes)-1]
-	require.Equal(t, r.index/ringInterval, last.K)
+	require.Equal(t, r.index/hashInterval, last.K)
 	require.Equal(t, last.Hash, hashes[0].Hash, "all slots within the gap have the hash from before it")
 	require.Equal(t, dumpOf(t, r.m), dumpOf(t, r.reopen()), "the state survives a restart")
 }

@@ -29,7 +29,7 @@ func (s *state) initCluster(c command.ClusterInit) command.PlainResult {
 		s.fork(c.ClusterID)
 	case !s.cluster.set:
 		s.cluster = cluster{set: true, id: c.ClusterID, key: c.Key, name: c.Name}
-		s.mark(rowCluster)
+		s.markDirty(rowCluster)
 	}
 	return command.PlainResult{Status: command.OK}
 }

@@ -100,7 +100,7 @@ func (s *state) applyMove(c command.JobMove) (command.RequestResult, error) {
 	j.Delivered += uint64(len(c.Seqs))
 	j.Total = max(j.Total, j.Events())
 	j.noteProgress(s.stamp)
-	s.mark(j.row())
+	s.markDirty(j.row())
 	return res, nil
 }
 

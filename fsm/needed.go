@@ -79,7 +79,7 @@ func (c *channel) neededPlain(all []Needed, index uint64, limit int) []Needed {
 func (c *channel) firstUncarried() uint64 {
 	first := c.seq + 1
 	for _, e := range c.emitters {
-		first = min(first, max(e.base(), e.held)+1)
+		first = min(first, max(e.wholeBatchesResolvedTo(), e.pendingCarriedTo)+1)
 		for _, d := range e.letters {
 			if r := c.carried.covers(d.first); r == nil || r.last()+1 < d.first+uint64(len(d.letters)) {
 				first = min(first, d.first)
@@ -222,8 +222,8 @@ func (c *channel) pointFrom(floor uint64, needed bool) (first point, ok bool) {
 	if needed {
 		first, ok = c.points.find(func(p *point) bool { return p.index <= floor })
 		for _, e := range c.emitters {
-			if e.frontier() < c.seq && e.need.index <= floor && e.need.seq > first.seq {
-				first, ok = e.need, true
+			if e.resolvedOrCarriedTo() < c.seq && e.floorPoint.index <= floor && e.floorPoint.seq > first.seq {
+				first, ok = e.floorPoint, true
 			}
 		}
 	}
@@ -259,7 +259,7 @@ func (c *channel) bytesAt(seq uint64) uint64 {
 // pendingBelow slightly overestimates the pending and dead deliveries up to end that are not carried.
 func (e *emitter) pendingBelow(end uint64) uint64 {
 	n := uint64(0)
-	if at := e.frontier(); at < end {
+	if at := e.resolvedOrCarriedTo(); at < end {
 		n = e.countUnresolved(at+1, end)
 	}
 

@@ -34,7 +34,7 @@ func (s *state) mergeOffset(c *channel, o *event.Offset) {
 
 	have.value = have.value.Merge(o.SourceOffset)
 	c.offsetEdits++
-	s.mark(have.row)
+	s.markDirty(have.row)
 }
 
 // offsetsOf returns the offsets of one source, sorted by partition.
@@ -89,9 +89,9 @@ func readOffset(_ *state, c *channel, id rowID, r *wire.Reader) {
 	c.offsets[key] = &offset{value: value, row: id.row}
 }
 
-func markOffsets(s *state, c *channel, _ table) {
+func markOffsetsDirty(s *state, c *channel, _ table) {
 	for _, o := range c.offsets {
-		s.mark(o.row)
+		s.markDirty(o.row)
 	}
 }
 

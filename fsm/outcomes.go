@@ -38,9 +38,9 @@ func (s *state) applyOutcomes(o command.Outcomes) command.OutcomesResult {
 // releaseResolved lets go of the log and the rows that the outcomes have made unnecessary. low is the
 // low-water mark before them.
 func (s *state) releaseResolved(e *emitter, low uint64, outcomes []command.Outcome) {
-	s.mark(e.rowProgress)
+	s.markDirty(e.rowProgress)
 	if e.low > low || len(e.ch.carried.runs) > 0 {
-		s.moveNeed(e)
+		s.advanceFloorPoint(e)
 		s.dropCarriedOf(e, outcomes)
 	}
 
@@ -88,7 +88,7 @@ func (s *state) applyOutcome(e *emitter, o *command.Outcome) {
 	case delivery.Filtered:
 		s.updateLetters(e, o)
 		e.routing.filtered += s.resolveRange(e, o, nil)
-		s.mark(e.rowRouting())
+		s.markDirty(e.rowRouting())
 	case delivery.Dead, delivery.Poison:
 		s.addLetters(e, o)
 	case delivery.Failed, delivery.Attempted:
@@ -114,7 +114,7 @@ func (s *state) resolveRange(e *emitter, o *command.Outcome, each func(seq uint6
 			}
 			if t := e.retries[r.First]; t != nil && e.hasAll(r.First, r.Last) {
 				delete(e.retries, r.First)
-				s.mark(t.row)
+				s.markDirty(t.row)
 			}
 			return len(e.retries) > 0
 		})

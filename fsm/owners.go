@@ -72,14 +72,14 @@ func (x *source) ownership() Ownership {
 }
 
 func (e *emitter) edit(s *state) *placement {
-	s.mark(e.rowEmitter)
-	s.mark(rowKey(tableNextOwners, e.ch.index, e.index))
+	s.markDirty(e.rowEmitter)
+	s.markDirty(rowKey(tableNextOwners, e.ch.index, e.index))
 	s.entry.news.setupOf(e.ch)
 	return &e.placement
 }
 
 func (x *source) edit(s *state) *placement {
-	s.mark(rowKey(tableSources, x.index))
+	s.markDirty(rowKey(tableSources, x.index))
 	return &x.placement
 }
 
@@ -173,7 +173,7 @@ func (s *state) timePause(e *emitter) {
 				continue
 			}
 			t.Paused += max(0, s.stamp-max(e.pausedAt, t.FirstFailed))
-			s.mark(t.row)
+			s.markDirty(t.row)
 		}
 		e.pausedAt = 0
 	}

@@ -11,7 +11,7 @@ import (
 	"penstock/fsm/internal/wire"
 )
 
-// The density of points. Each costs 64 bytes and its gaps, but with fewer of them readers scan further.
+// The density of points. Each costs 64 bytes and its entry deltas, but with fewer of them readers scan further.
 const (
 	pointEvents  = 64          // add a point after this many events
 	pointSpan    = 60 * second // or after this time, so that a slow channel's events expire
@@ -31,14 +31,14 @@ type point struct {
 
 type pointChunk struct {
 	points []point
-	closed []gaps // for each point, of the stretch before it; so a row changes only when it gets a point
+	closed []entryDeltas // for each point, of the stretch before it; so a row changes only when it gets a point
 	row    string
 }
 
 // points are a channel's sparse points, ascending in every field, from about the horizon to the tip.
 type points struct {
 	chunks []*pointChunk
-	open   gaps // of the last stretch; stored in the tally, which changes with each event anyway
+	open   entryDeltas // of the last stretch; stored in the tally, which changes with each event anyway
 }
 
 func (p *points) last() (point, bool) {
@@ -112,16 +112,16 @@ func (s *state) addPoint(c *channel) {
 		return
 	}
 
-	s.mark(c.points.add(c.index, c.entryPoint))
+	s.markDirty(c.points.add(c.index, c.entryPoint))
 }
 
-// pointAt returns the greatest known point at or below seq. It includes the emitters' need points, because
+// pointAt returns the greatest known point at or below seq. It includes the emitters' floor points, because
 // only those are guaranteed to be at or above the floor.
 func (c *channel) pointAt(seq uint64) (point, bool) {
 	best, ok := c.points.find(func(p *point) bool { return p.seq <= seq })
 	for _, e := range c.emitters {
-		if e.frontier() < c.seq && e.need.seq <= seq && (!ok || e.need.seq > best.seq) {
-			best, ok = e.need, true
+		if e.resolvedOrCarriedTo() < c.seq && e.floorPoint.seq <= seq && (!ok || e.floorPoint.seq > best.seq) {
+			best, ok = e.floorPoint, true
 		}
 	}
 	return best, ok
@@ -144,9 +144,9 @@ func (s *state) startPoint(c *channel, start string) point {
 	erasedTo := c.carried.erasedTo()
 	first, ok := c.points.after(func(p *point) bool { return p.index < floor || p.seq <= erasedTo })
 	for _, e := range c.emitters {
-		usable := e.frontier() < c.seq && e.need.index >= floor && e.need.seq > erasedTo
-		if usable && (!ok || e.need.seq < first.seq) {
-			first, ok = e.need, true
+		usable := e.resolvedOrCarriedTo() < c.seq && e.floorPoint.index >= floor && e.floorPoint.seq > erasedTo
+		if usable && (!ok || e.floorPoint.seq < first.seq) {
+			first, ok = e.floorPoint, true
 		}
 	}
 	if !ok {
@@ -182,8 +182,8 @@ func readPoint(r *wire.Reader, base point) point {
 // appendPoints encodes a chunk of points.
 //
 //	key    channel, first seq
-//	value  count n, { seq n, index n, stamp z, prev z, bytes n, gaps s }; each number but those of the first point
-//	       is the difference to the one before, and gaps belongs to the stretch before the point
+//	value  count n, { seq n, index n, stamp z, prev z, bytes n, entry deltas s }; each number but those of the first point
+//	       is the difference to the one before, and the entry deltas belong to the stretch before the point
 func appendPoints(dst []byte, c *channel, id rowID) ([]byte, bool) {
 	p, first := &c.points, id.nums[1]
 	i, ok := slices.BinarySearchFunc(p.chunks, first, func(c *pointChunk, f uint64) int { return cmp.Compare(c.points[0].seq, f) })
@@ -207,7 +207,7 @@ func readPoints(_ *state, c *channel, id rowID, r *wire.Reader) {
 	for range r.Count(6) {
 		base = readPoint(r, base)
 		chunk.points = append(chunk.points, base)
-		chunk.closed = append(chunk.closed, readGaps(r))
+		chunk.closed = append(chunk.closed, readEntryDeltas(r))
 	}
 
 	if len(chunk.points) == 0 {
@@ -217,9 +217,9 @@ func readPoints(_ *state, c *channel, id rowID, r *wire.Reader) {
 	c.points.chunks = append(c.points.chunks, chunk)
 }
 
-func markPoints(s *state, c *channel, _ table) {
+func markPointsDirty(s *state, c *channel, _ table) {
 	for _, chunk := range c.points.chunks {
-		s.mark(chunk.row)
+		s.markDirty(chunk.row)
 	}
 }
 

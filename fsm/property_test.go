@@ -810,7 +810,7 @@ func (d *driver) checkEmitter(e EmitterInfo, floor uint64) {
 		require.Equal(d, l, found.Letter)
 	}
 
-	page, _, more := d.m.DeadLetterPage(LetterQuery{Channel: e.Channel, Emitter: e.Emitter, Limit: 1000})
+	page, _, more := d.m.FailedDeliveryPage(LetterQuery{Channel: e.Channel, Emitter: e.Emitter, Limit: 1000})
 	require.False(d, more)
 	require.Equal(d, letters, page)
 

@@ -37,7 +37,7 @@ func (s *state) purgeUpTo(e *emitter, last uint64) (counts command.PurgeCounts) 
 		r := &e.routing
 		r.decided = max(r.decided, last)
 		r.old = slices.DeleteFunc(r.old, func(o oldSelection) bool { return o.last <= last })
-		s.mark(e.rowRouting())
+		s.markDirty(e.rowRouting())
 	}
 
 	counts.Discarded = s.discardRanges(e, []command.Outcome{{First: e.low + 1, Last: last}})

@@ -184,7 +184,7 @@ func (w *world) checkStuck(e EmitterInfo, pending []Batch) {
 func (w *world) paged(q LetterQuery) (all []FailedDelivery) {
 	for more := true; more; {
 		var page []FailedDelivery
-		page, q.After, more = w.m.DeadLetterPage(q)
+		page, q.After, more = w.m.FailedDeliveryPage(q)
 		w.requireThat(len(page) == q.Limit || !more, "a page is full")
 		all = append(all, page...)
 	}
@@ -378,36 +378,36 @@ func TestAReaderFindsEveryEventAboveTheHorizon(t *testing.T) {
 // equal a fresh count.
 func TestTotalsAreTheSumsOfTheirParts(t *testing.T) {
 	checkDuringRandomLogs(t, func(w *world) {
-		var rows Rows
+		var rows FailureCounts
 		var carried CarriedTotal
 		var dedup uint64
 		var sum Holding
 		each, all := w.m.Holdings()
 
 		for _, c := range w.m.Channels() {
-			own := w.rowsOf(c)
+			own := w.failureCountsOf(c)
 			spans := carried.Spans
 			for _, run := range w.m.mu.channels[c.Index].carried.runs {
 				carried = CarriedTotal{carried.Events + run.count, carried.Bytes + run.bytes, carried.Spans + uint64(len(run.spans))}
 			}
 
-			got, _ := w.m.RowsOf(c.Index)
+			got, _ := w.m.FailureCountsOf(c.Index)
 			requireSame(w, own, got, "the rows of a channel")
 
 			var h Holding
 			if i := slices.IndexFunc(each, func(h Holding) bool { return h.Channel == c.Name }); i >= 0 {
 				h = each[i]
 			}
-			requireSame(w, own, h.Rows, "the rows that a channel holds")
+			requireSame(w, own, h.FailureCounts, "the rows that a channel holds")
 			requireSame(w, int64(carried.Spans-spans), h.Ranges, "the ranges that a channel holds")
 			requireSame(w, len(w.needed(c)) > 0, h.Needed > 0, "a channel holds the log")
 
-			rows = Rows{rows.Letters + own.Letters, rows.Retries + own.Retries}
+			rows = FailureCounts{rows.Letters + own.Letters, rows.Retries + own.Retries}
 			dedup += c.DedupBytes
-			sum = Holding{Rows: rows, Needed: sum.Needed + h.Needed, Pinned: sum.Pinned + h.Pinned, Ranges: sum.Ranges + h.Ranges}
+			sum = Holding{FailureCounts: rows, Needed: sum.Needed + h.Needed, Pinned: sum.Pinned + h.Pinned, Ranges: sum.Ranges + h.Ranges}
 		}
 
-		_, allRows := w.m.RowsOf(0)
+		_, allRows := w.m.FailureCountsOf(0)
 		requireSame(w, rows, allRows, "the total of rows")
 		requireSame(w, sum, all, "the total of holdings")
 		requireSame(w, carried, w.m.CarriedTotal(), "the total of carried events")
@@ -425,8 +425,8 @@ func TestTotalsAreTheSumsOfTheirParts(t *testing.T) {
 	})
 }
 
-// rowsOf counts a channel's dead letters and retries one by one.
-func (w *world) rowsOf(c ChannelInfo) (rows Rows) {
+// failureCountsOf counts a channel's dead letters and retries one by one.
+func (w *world) failureCountsOf(c ChannelInfo) (rows FailureCounts) {
 	for _, e := range where(w.m.Emitters(), func(e EmitterInfo) bool { return e.ChannelIndex == c.Index }) {
 		open := int64(e.Dead + e.Poison)
 		slots := int64(0)

@@ -50,7 +50,7 @@ func (s *state) reject() *EntryRejects {
 		at.rejects = &EntryRejects{}
 		s.rejects[at.index] = at.rejects
 		s.rejectIndexes = append(s.rejectIndexes, at.index)
-		s.mark(rowKey(tableRejects, at.index))
+		s.markDirty(rowKey(tableRejects, at.index))
 	}
 	return at.rejects
 }

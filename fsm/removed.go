@@ -17,7 +17,7 @@ func (m *Machine) RemovedNodes() []string {
 
 func (s *state) setRemovedNodes(c command.RemovedNodes) command.PlainResult {
 	s.removedNodes = c.Names
-	s.mark(rowKey(tableRemovedNodes, 0))
+	s.markDirty(rowKey(tableRemovedNodes, 0))
 	return command.PlainResult{Status: command.OK}
 }
 

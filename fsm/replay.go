@@ -145,7 +145,7 @@ func (s *state) claimLetter(e *emitter, seq uint64, c *command.ReplayClaim) deli
 
 	k := &claim{id: c.ID, scheduled: c.Scheduled, stamp: s.stamp, row: rowKey(tableClaims, e.ch.index, e.index, seq)}
 	e.claims[seq] = k
-	s.mark(k.row)
+	s.markDirty(k.row)
 	return delivery.LetterOpen
 }
 
@@ -173,7 +173,7 @@ func (s *state) releaseLetters(c command.ReplayRelease) command.LettersResult {
 func (s *state) unclaim(e *emitter, seq uint64) {
 	if k := e.claims[seq]; k != nil {
 		delete(e.claims, seq)
-		s.mark(k.row)
+		s.markDirty(k.row)
 	}
 }
 
@@ -231,7 +231,7 @@ func (s *state) discard(c command.Discard) command.LettersResult {
 	if n := len(c.Seqs); n > 0 {
 		s.dropCarried(e.ch, c.Seqs[0], c.Seqs[n-1]) // ascending
 	}
-	s.mark(e.rowProgress)
+	s.markDirty(e.rowProgress)
 	return res
 }
 
@@ -255,8 +255,8 @@ func readClaim(_ *state, e *emitter, id rowID, r *wire.Reader) {
 	e.claims[id.nums[2]] = k
 }
 
-func markClaims(s *state, e *emitter, _ table) {
+func markClaimsDirty(s *state, e *emitter, _ table) {
 	for _, k := range e.claims {
-		s.mark(k.row)
+		s.markDirty(k.row)
 	}
 }

@@ -154,7 +154,7 @@ func TestMaxRetriesBindsTheScheduleOnly(t *testing.T) {
 		require.Equal(t, granted, scheduled())
 		fail()
 	}
-	page, _, _ := r.m.DeadLetterPage(LetterQuery{Replayable: true})
+	page, _, _ := r.m.FailedDeliveryPage(LetterQuery{Replayable: true})
 	require.Len(t, page, 1, "at max_retries the schedule no longer sees the letter")
 	for range 10 {
 		require.Equal(t, exhausted, scheduled())
@@ -272,7 +272,7 @@ func TestDeadLettersComeInPages(t *testing.T) {
 	var seqs []uint64
 	q := LetterQuery{Limit: 3}
 	for {
-		page, next, more := r.m.DeadLetterPage(q)
+		page, next, more := r.m.FailedDeliveryPage(q)
 		for _, l := range page {
 			seqs = append(seqs, l.Seq)
 		}
@@ -284,7 +284,7 @@ func TestDeadLettersComeInPages(t *testing.T) {
 	}
 	require.Equal(t, []uint64{1, 2, 3, 4, 5, 6, 7, 8, 1, 2}, seqs)
 
-	page, _, more := r.m.DeadLetterPage(LetterQuery{Emitter: "f", State: StatePoison})
+	page, _, more := r.m.FailedDeliveryPage(LetterQuery{Emitter: "f", State: StatePoison})
 	require.False(t, more)
 	require.Len(t, page, 1)
 	require.EqualValues(t, 8, page[0].Seq)
@@ -387,7 +387,7 @@ func TestADeadLetterGetsScheduledReplaysUntilItsDestinationRejectsIt(t *testing.
 			require.Equal(t, granted, r.applyToLetters(claimOf(e, r.applyIntent(1), 1)).States[0], "an operator may always replay")
 			r.report(e, command.Outcome{First: 1, Last: 1, Kind: delivery.ReplayFailed, Class: c.replay.Class, Cause: c.replay.Cause, Attempts: 1})
 
-			listed, _, _ := r.reopen().DeadLetterPage(LetterQuery{Replayable: true})
+			listed, _, _ := r.reopen().FailedDeliveryPage(LetterQuery{Replayable: true})
 			require.Equal(t, c.want == granted, len(listed) == 1, "a scan finds it after a restart")
 
 			scheduled := claimOf(e, [16]byte{9}, 1)

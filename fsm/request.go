@@ -176,7 +176,7 @@ func (s *state) takeRequest(c *channel, req *event.Request, res *command.Request
 	if o := req.Header().Offset; o != nil {
 		s.mergeOffset(c, o)
 	}
-	s.mark(c.rowTally)
+	s.markDirty(c.rowTally)
 }
 
 // dedupWeight estimates the bytes that an accepted event adds to the next checkpoint.
@@ -191,9 +191,9 @@ func (s *state) prepareEmitters(c *channel) []*emitter {
 			s.cutOpen(e)
 		}
 
-		if e.frontier() == c.seq {
-			e.need = c.entryPoint
-			s.mark(e.rowProgress)
+		if e.resolvedOrCarriedTo() == c.seq {
+			e.floorPoint = c.entryPoint
+			s.markDirty(e.rowProgress)
 		}
 
 		if !e.single() {
@@ -212,6 +212,6 @@ func (s *state) cutAfterRequest(c *channel, accepted uint64) {
 		case e.spec.Batch.Linger == 0:
 			s.cutOpen(e)
 		}
-		s.mark(e.rowProgress)
+		s.markDirty(e.rowProgress)
 	}
 }

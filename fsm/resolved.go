@@ -144,9 +144,9 @@ func readResolved(_ *state, e *emitter, id rowID, r *wire.Reader) {
 	e.count += b.ones()
 }
 
-func markResolved(s *state, e *emitter, _ table) {
+func markResolvedDirty(s *state, e *emitter, _ table) {
 	for _, b := range e.blocks {
-		s.mark(b.row)
+		s.markDirty(b.row)
 	}
 }
 

@@ -2,7 +2,7 @@ package fsm
 
 import "math/bits"
 
-// resolve adds seq, which must not be resolved. Blocks that changed go through s.mark.
+// resolve adds seq, which must not be resolved. Blocks that changed go through s.markDirty.
 func (s *state) resolve(e *emitter, seq uint64) {
 	r := &e.resolvedSet
 	if seq != r.low+1 {
@@ -15,7 +15,7 @@ func (s *state) resolve(e *emitter, seq uint64) {
 
 		b.words[seq%blockBits/64] |= 1 << (seq % 64)
 		r.count++
-		s.mark(b.row)
+		s.markDirty(b.row)
 		return
 	}
 
@@ -94,7 +94,7 @@ func (s *state) eachWord(e *emitter, first, last uint64, create bool, f func(wor
 			f(&b.words[at%blockBits/64], mask)
 		}
 
-		s.mark(b.row)
+		s.markDirty(b.row)
 		if b.empty() {
 			delete(r.blocks, n)
 		}
@@ -114,7 +114,7 @@ func (s *state) absorb(e *emitter) {
 		if b.full() { // then seq is its first
 			r.count -= blockBits
 			r.low += blockBits
-			s.mark(b.row)
+			s.markDirty(b.row)
 			delete(r.blocks, seq/blockBits)
 			continue
 		}
@@ -128,7 +128,7 @@ func (s *state) absorb(e *emitter) {
 		*word &^= ^uint64(0) >> (64 - run) << (seq % 64)
 		r.count -= run
 		r.low += run
-		s.mark(b.row)
+		s.markDirty(b.row)
 		if b.empty() {
 			delete(r.blocks, seq/blockBits)
 		}

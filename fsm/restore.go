@@ -77,7 +77,7 @@ func (s *state) releaseReservation(c *channel) command.ChannelResult {
 	}
 
 	c.restore = Restore{}
-	s.mark(c.rowTally)
+	s.markDirty(c.rowTally)
 	s.entry.news.setupOf(c)
 	return command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version, Changed: true}
 }
@@ -104,7 +104,7 @@ func (s *state) beginCopying(name string, b command.RestoreBegin) command.Channe
 func (s *state) setRestore(c *channel, next Restore) command.ChannelResult {
 	next.Progressed = s.stamp
 	c.restore = next
-	s.mark(c.rowTally)
+	s.markDirty(c.rowTally)
 	s.entry.news.setupOf(c)
 	return command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version, Changed: true}
 }
@@ -181,7 +181,7 @@ func (s *state) applyRestoreRequest(req command.RestoreRequest) (command.Request
 	if target.restore.Copied == target.restore.Total {
 		target.restore.Holds = false
 	}
-	s.mark(target.rowTally)
+	s.markDirty(target.rowTally)
 	return res, nil
 }
 

@@ -38,7 +38,7 @@ func (s *state) noteAttempt(e *emitter, o *command.Outcome) {
 		t = &retry{row: rowKey(tableRetry, e.ch.index, e.index, found.First)}
 		e.retries[found.First] = t
 	}
-	s.mark(t.row)
+	s.markDirty(t.row)
 
 	if o.Kind == delivery.Attempted {
 		t.Attempted = true
@@ -121,9 +121,9 @@ func readRetry(_ *state, e *emitter, id rowID, r *wire.Reader) {
 	e.retries[id.nums[2]] = t
 }
 
-func markRetries(s *state, e *emitter, _ table) {
+func markRetriesDirty(s *state, e *emitter, _ table) {
 	for _, t := range e.retries {
-		s.mark(t.row)
+		s.markDirty(t.row)
 	}
 }
 

@@ -94,7 +94,7 @@ func (e *emitter) sparse() bool { return e.routing.filtered > 0 }
 // nextNeeded returns the first event in first..last that a pending batch needs, or last+1. A batch needs its
 // unresolved events. It also needs its first and last one, because their positions make its id.
 func (e *emitter) nextNeeded(first, last uint64) uint64 {
-	first = max(first, e.base()+1)
+	first = max(first, e.wholeBatchesResolvedTo()+1)
 	c, closed := e.batches.find(first)
 	switch {
 	case !closed || first > last:

@@ -41,7 +41,7 @@ func (e *emitter) changeRouting(s *state, want spec.Selection) {
 		r.drainTo = e.ch.seq
 	}
 
-	s.mark(e.rowRouting())
+	s.markDirty(e.rowRouting())
 }
 
 // selectionOverflow describes the first emitter that has no space for another change of its selection, or returns "".
@@ -68,7 +68,7 @@ func (c *channel) retireDrained(s *state) {
 			c.emitters = slices.Delete(c.emitters, i, i+1)
 			s.retireEmitter(c, e)
 			s.dropCarried(c, 1, c.seq)
-			s.mark(c.rowSpec)
+			s.markDirty(c.rowSpec)
 			s.entry.news.setupOf(c)
 		}
 	}
@@ -123,10 +123,10 @@ func (e *emitter) decide(s *state, v command.VerdictRange) {
 		r.old = slices.Delete(r.old, 0, 1)
 	}
 
-	s.mark(e.rowRouting())
-	s.mark(e.rowProgress)
+	s.markDirty(e.rowRouting())
+	s.markDirty(e.rowProgress)
 
-	s.moveNeed(e)
+	s.advanceFloorPoint(e)
 	s.dropCarried(e.ch, e.batchStart(v.First), v.Last)
 	s.dropCarriedIfNowSparse(e, wasSparse)
 	s.forgetBatches(e, v.First, v.Last)

@@ -63,8 +63,8 @@ func newTracker() tracker {
 	return tracker{rows: map[string]sum{}, dirty: map[string]struct{}{}, unsaved: map[string]struct{}{}}
 }
 
-// mark notes that a row may have been changed, added or deleted.
-func (t *tracker) mark(key string) { t.dirty[key] = struct{}{} }
+// markDirty notes that a row may have been changed, added or deleted.
+func (t *tracker) markDirty(key string) { t.dirty[key] = struct{}{} }
 
 // flush brings sums and rows up to date with the state. The order does not matter: sums add up.
 func (s *state) flush() {
@@ -94,7 +94,7 @@ func (s *state) sortedRows() []string { return slices.Sorted(maps.Keys(s.tracker
 
 // rowID is a parsed row key.
 type rowID struct {
-	row   string // the whole key, as mark takes it
+	row   string // the whole key, as markDirty takes it
 	table table
 	key   string    // row without the table's number
 	nums  [3]uint64 // the numbers at the start of key

@@ -74,7 +74,7 @@ func (s *state) putSources(c *channel) {
 		if !x.active {
 			s.beginSource(x, c)
 		}
-		s.markSource(x)
+		s.markSourceDirty(x)
 	}
 }
 
@@ -102,7 +102,7 @@ func (s *state) removeSources(c *channel, stays func(name string) bool) {
 
 		for _, o := range c.offsetsOf(x.spec.Name) {
 			id := offsetID{x.spec.Name, o.Partition}
-			s.mark(c.offsets[id].row)
+			s.markDirty(c.offsets[id].row)
 			delete(c.offsets, id)
 			c.offsetEdits++
 		}
@@ -131,12 +131,12 @@ func (s *state) forgetSource(f command.SourceForget) command.PlainResult {
 
 func (s *state) dropSource(x *source) {
 	s.sources = slices.DeleteFunc(s.sources, func(o *source) bool { return o == x })
-	s.markSource(x)
+	s.markSourceDirty(x)
 }
 
-func (s *state) markSource(x *source) {
-	s.mark(rowKey(tableSources, x.index))
-	s.mark(rowKey(tableCheckpoints, x.index))
+func (s *state) markSourceDirty(x *source) {
+	s.markDirty(rowKey(tableSources, x.index))
+	s.markDirty(rowKey(tableCheckpoints, x.index))
 }
 
 // applySourceRequest applies the events, the checkpoint and the offsets of a request, or none of them.
@@ -164,7 +164,7 @@ func (s *state) applySourceRequest(req command.SourceRequest) (command.RequestRe
 	p.Accepted += uint64(res.Accepted)
 	p.Duplicates += uint64(res.Duplicates)
 	p.Poisoned += uint64(res.Poisoned)
-	s.mark(rowKey(tableCheckpoints, x.index))
+	s.markDirty(rowKey(tableCheckpoints, x.index))
 	return res, nil
 }
 

@@ -13,8 +13,8 @@ const (
 	// the resolved set, which takes one bit for each (docs/internals/design.md#bounded-memory).
 	Window = 1 << 28
 
-	ringInterval = 4096 // indexes between two hashes of the ring
-	ringHashes   = 64   // hashes kept
+	hashInterval = 4096 // log indexes from one PeriodicHash to the next
+	hashesKept   = 64   // how many of them the state keeps
 	second       = int64(1e9)
 )
 
@@ -58,8 +58,8 @@ type state struct {
 	remembered dedupTotal // follows from the rows
 	crowded    []*channel // scratch of fitDedup: channels that exceeded max_keys in this entry
 
-	terms  termRing
-	hashes []RingHash
+	terms  recentTerms
+	hashes []PeriodicHash
 
 	entry     entryState // scratch of applyEntry
 	gathering []*emitter // scratch of prepareEmitters
@@ -97,16 +97,16 @@ func newState() *state {
 	}
 
 	for _, row := range metaRows {
-		s.mark(row)
+		s.markDirty(row)
 	}
-	s.mark(rowDedupBound)
+	s.markDirty(rowDedupBound)
 	return s
 }
 
 // create returns a new, unique creation index, which is at least the entry's index.
 func (s *state) create() uint64 {
 	s.created = max(s.entry.index, s.created+1)
-	s.mark(rowCreated)
+	s.markDirty(rowCreated)
 	return s.created
 }
 
@@ -115,7 +115,7 @@ func (s *state) create() uint64 {
 func (s *state) advance(stamp int64) {
 	before := s.stamp
 	s.stamp = max(s.stamp, stamp)
-	s.mark(rowClock)
+	s.markDirty(rowClock)
 	if before/second == s.stamp/second {
 		return
 	}

@@ -108,7 +108,7 @@ func TestStuckBatchesComeInPages(t *testing.T) {
 
 	q := LetterQuery{State: StateParked, Limit: 1}
 	for _, seq := range []uint64{1, 3} {
-		page, after, more := r.m.DeadLetterPage(q)
+		page, after, more := r.m.FailedDeliveryPage(q)
 		require.Len(t, page, 1)
 		require.Equal(t, seq, page[0].Seq)
 		require.Equal(t, seq == 1, more)

@@ -55,33 +55,33 @@ const (
 var tables = [tableEnd]tableDef{
 	tableMeta:         global("meta", appendMeta, readMeta),
 	tableChannel:      global("channels", appendChannel, readChannel),
-	tableTally:        perChannel("tallies", appendTally, readTally, markChannelRow),
-	tablePoints:       perChannel("points", appendPoints, readPoints, markPoints),
-	tableEmitter:      perEmitter("emitters", appendEmitter, readEmitter, markEmitterRow),
-	tableProgress:     perEmitter("progress", appendProgress, readProgress, markEmitterRow),
-	tableResolved:     perEmitter("resolved", appendResolved, readResolved, markResolved),
-	tableBatches:      perEmitter("batches", appendBatches, readBatches, markBatches),
-	tableRetry:        perEmitter("retries", appendRetry, readRetry, markRetries),
-	tableDead:         perEmitter("dead", appendLetters, readLetters, markLetters),
-	tableOffset:       perChannel("offsets", appendOffset, readOffset, markOffsets),
+	tableTally:        perChannel("tallies", appendTally, readTally, markChannelRowDirty),
+	tablePoints:       perChannel("points", appendPoints, readPoints, markPointsDirty),
+	tableEmitter:      perEmitter("emitters", appendEmitter, readEmitter, markEmitterRowDirty),
+	tableProgress:     perEmitter("progress", appendProgress, readProgress, markEmitterRowDirty),
+	tableResolved:     perEmitter("resolved", appendResolved, readResolved, markResolvedDirty),
+	tableBatches:      perEmitter("batches", appendBatches, readBatches, markBatchesDirty),
+	tableRetry:        perEmitter("retries", appendRetry, readRetry, markRetriesDirty),
+	tableDead:         perEmitter("dead", appendLetters, readLetters, markLettersDirty),
+	tableOffset:       perChannel("offsets", appendOffset, readOffset, markOffsetsDirty),
 	tableRejects:      global("rejects", appendRejects, readRejects),
-	tableDedup:        perChannel("dedup", appendDedup, readDedup, markDedup),
-	tableGenerations:  perChannel("generations", appendGenerations, readGenerations, markChannelRow),
+	tableDedup:        perChannel("dedup", appendDedup, readDedup, markDedupDirty),
+	tableGenerations:  perChannel("generations", appendGenerations, readGenerations, markChannelRowDirty),
 	tableTerms:        global("terms", appendTerms, readTerms),
 	tableHashes:       global("hashes", appendHash, readHash),
-	tableRetired:      perChannel("retired", appendRetired, readRetired, markChannelRow),
+	tableRetired:      perChannel("retired", appendRetired, readRetired, markChannelRowDirty),
 	tableAudit:        global("audit", appendAuditRecord, readAuditRecord),
-	tableClaims:       perEmitter("claims", appendClaim, readClaim, markClaims),
+	tableClaims:       perEmitter("claims", appendClaim, readClaim, markClaimsDirty),
 	tableClosed:       global("closed", appendClosed, readClosed),
-	tableCarried:      perChannel("carried", appendCarried, readCarried, markCarried),
-	tableHeld:         perEmitter("held", appendHeld, readHeld, markEmitterRow),
-	tableNextOwners:   perEmitter("next-owners", appendNextOwner, readNextOwner, markEmitterRow),
+	tableCarried:      perChannel("carried", appendCarried, readCarried, markCarriedDirty),
+	tableHeld:         perEmitter("held", appendHeld, readHeld, markEmitterRowDirty),
+	tableNextOwners:   perEmitter("next-owners", appendNextOwner, readNextOwner, markEmitterRowDirty),
 	tableBounds:       global("bounds", appendBound, readBound),
 	tableForks:        global("forks", appendFork, readFork),
 	tableJobs:         global("jobs", appendJob, readJob),
 	tableSources:      global("sources", appendSource, readSource),
 	tableCheckpoints:  global("checkpoints", appendSourceProgress, readSourceProgress),
-	tableRouting:      perEmitter("routing", appendRouting, readRouting, markEmitterRow),
+	tableRouting:      perEmitter("routing", appendRouting, readRouting, markEmitterRowDirty),
 	tableRemovedNodes: global("removed", appendRemovedNodes, readRemovedNodes),
 	tableGaps:         global("gaps", appendGap, readGap),
 	tableChanges:      global("changes", appendChanges, readChanges),
@@ -98,8 +98,8 @@ type tableDef struct {
 	decode func(s *state, id rowID, r *wire.Reader)
 
 	// At most one of these is set. It marks all rows of a channel or emitter that is being removed.
-	markChannel func(*state, *channel, table)
-	markEmitter func(*state, *emitter, table)
+	markChannelDirty func(*state, *channel, table)
+	markEmitterDirty func(*state, *emitter, table)
 }
 
 // global defines a table whose rows do not vanish with a channel or an emitter.
@@ -109,22 +109,22 @@ func global(name string, encode func([]byte, *state, rowID) ([]byte, bool), deco
 
 // perChannel defines a table whose keys begin with a channel's creation index.
 func perChannel(name string, encode func([]byte, *channel, rowID) ([]byte, bool),
-	decode func(*state, *channel, rowID, *wire.Reader), mark func(*state, *channel, table),
+	decode func(*state, *channel, rowID, *wire.Reader), markDirty func(*state, *channel, table),
 ) tableDef {
 	def := within(name, "channel", func(s *state, id rowID) *channel { return s.channels[id.nums[0]] }, encode, decode)
-	def.markChannel = mark
+	def.markChannelDirty = markDirty
 	return def
 }
 
 // perEmitter defines a table whose keys begin with the creation indexes of a channel and of one of its emitters.
 func perEmitter(name string, encode func([]byte, *emitter, rowID) ([]byte, bool),
-	decode func(*state, *emitter, rowID, *wire.Reader), mark func(*state, *emitter, table),
+	decode func(*state, *emitter, rowID, *wire.Reader), markDirty func(*state, *emitter, table),
 ) tableDef {
 	find := func(s *state, id rowID) *emitter {
 		return s.emitter(delivery.EmitterRef{ChannelIndex: id.nums[0], EmitterIndex: id.nums[1]})
 	}
 	def := within(name, "emitter", find, encode, decode)
-	def.markEmitter = mark
+	def.markEmitterDirty = markDirty
 	return def
 }
 
@@ -150,11 +150,11 @@ func within[P any](name, parent string, find func(*state, rowID) *P,
 	}
 }
 
-// markChannelRow is the mark function of a table with at most one row for each channel.
-func markChannelRow(s *state, c *channel, t table) { s.mark(rowKey(t, c.index)) }
+// markChannelRowDirty is the markDirty function of a table with at most one row for each channel.
+func markChannelRowDirty(s *state, c *channel, t table) { s.markDirty(rowKey(t, c.index)) }
 
-// markEmitterRow is the mark function of a table with at most one row for each emitter.
-func markEmitterRow(s *state, e *emitter, t table) { s.mark(rowKey(t, e.ch.index, e.index)) }
+// markEmitterRowDirty is the markDirty function of a table with at most one row for each emitter.
+func markEmitterRowDirty(s *state, e *emitter, t table) { s.markDirty(rowKey(t, e.ch.index, e.index)) }
 
 func (t table) String() string { return tables[t].name }
 
@@ -179,21 +179,21 @@ func (s *state) readRow(row string, value []byte) error {
 	return nil
 }
 
-// markChannel marks every row of the channel but those of its emitters.
-func (s *state) markChannel(c *channel) {
-	s.mark(c.rowSpec) // its table is global, because reading this row creates the channel
+// markChannelDirty marks every row of the channel but those of its emitters.
+func (s *state) markChannelDirty(c *channel) {
+	s.markDirty(c.rowSpec) // its table is global, because reading this row creates the channel
 	for t := tableMeta; t < tableEnd; t++ {
-		if mark := tables[t].markChannel; mark != nil {
-			mark(s, c, t)
+		if markDirty := tables[t].markChannelDirty; markDirty != nil {
+			markDirty(s, c, t)
 		}
 	}
 }
 
-// markEmitter marks every row of the emitter.
-func (s *state) markEmitter(e *emitter) {
+// markEmitterDirty marks every row of the emitter.
+func (s *state) markEmitterDirty(e *emitter) {
 	for t := tableMeta; t < tableEnd; t++ {
-		if mark := tables[t].markEmitter; mark != nil {
-			mark(s, e, t)
+		if markDirty := tables[t].markEmitterDirty; markDirty != nil {
+			markDirty(s, e, t)
 		}
 	}
 }

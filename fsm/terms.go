@@ -16,15 +16,15 @@ const (
 
 type appliedEntry struct{ index, term uint64 }
 
-// termRing holds the last termSlots applied entries. Entry number n since the beginning lies in slot n %
+// recentTerms holds the last termSlots applied entries. Entry number n since the beginning lies in slot n %
 // termSlots.
-type termRing struct {
+type recentTerms struct {
 	slots []appliedEntry // grows to termSlots, then is a ring
 	next  uint64         // number of the next entry
 }
 
 // push adds an entry and returns the number of the row that changed.
-func (r *termRing) push(e appliedEntry) (row uint64) {
+func (r *recentTerms) push(e appliedEntry) (row uint64) {
 	slot := r.next % termSlots
 	if slot == uint64(len(r.slots)) {
 		r.slots = append(r.slots, e)
@@ -36,7 +36,7 @@ func (r *termRing) push(e appliedEntry) (row uint64) {
 }
 
 // at returns the i-th oldest entry of the ring.
-func (r *termRing) at(i int) appliedEntry {
+func (r *recentTerms) at(i int) appliedEntry {
 	if len(r.slots) < termSlots {
 		return r.slots[i]
 	}
@@ -44,7 +44,7 @@ func (r *termRing) at(i int) appliedEntry {
 }
 
 // check verifies that a repeated entry is the one that was applied. Entries older than the ring pass.
-func (r *termRing) check(index, term uint64) error {
+func (r *recentTerms) check(index, term uint64) error {
 	n := len(r.slots)
 	if n == 0 || index < r.at(0).index {
 		return nil
@@ -69,7 +69,7 @@ func (r *termRing) check(index, term uint64) error {
 	return nil
 }
 
-func (r *termRing) row(n uint64) []appliedEntry {
+func (r *recentTerms) row(n uint64) []appliedEntry {
 	lo := int(n) * termsPerRow
 	if lo >= len(r.slots) {
 		return nil
@@ -78,7 +78,7 @@ func (r *termRing) row(n uint64) []appliedEntry {
 }
 
 // setRow is the inverse of row. Rows must arrive in ascending order.
-func (r *termRing) setRow(n uint64, entries []appliedEntry) error {
+func (r *recentTerms) setRow(n uint64, entries []appliedEntry) error {
 	if uint64(len(r.slots)) != n*termsPerRow || len(r.slots)+len(entries) > termSlots {
 		return fmt.Errorf("row %d of the applied ring is out of place", n)
 	}

@@ -24,9 +24,9 @@ func TestStateWithASpecKeyOfALaterLevelIsFromALaterVersion(t *testing.T) {
 	// Write the checkpoint that a later release would leave behind.
 	c := r.m.mu.names["c"]
 	c.canonical = putWebhook(`"from_a_later_release":true`).Spec
-	r.m.mu.mark(c.rowSpec)
+	r.m.mu.markDirty(c.rowSpec)
 	r.m.mu.feature = FeatureLevel + 1
-	r.m.mu.mark(rowFeature)
+	r.m.mu.markDirty(rowFeature)
 	require.NoError(t, r.m.Checkpoint())
 
 	_, err := Open(r.store, Config{})

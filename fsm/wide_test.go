@@ -86,7 +86,7 @@ func TestJumpsOverWholeBlocksMissNoPendingEvent(t *testing.T) {
 
 		// Once the first event is carried or delivered, the emitter must jump to just before the other one.
 		require.Equal(t, command.OK, r.carry(r.carryCommand("c", 1, 1, notCarried, at)))
-		require.Equal(t, pending-1, e.held)
+		require.Equal(t, pending-1, e.pendingCarriedTo)
 
 		r.reopen() // After this checkpoint, the next one saves only what changes below.
 		r.deliver(1, 1)

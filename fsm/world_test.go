@@ -83,7 +83,7 @@ func (w *world) run(steps int) {
 	for range steps {
 		w.stamp += oneOf[int64](w, 0, 0, 1, 1, 2, 4, 4, 8, 40, 120) * second / 4
 		if w.IntN(60) == 0 {
-			w.index += w.Uint64N(3 * ringInterval)
+			w.index += w.Uint64N(3 * hashInterval)
 			w.term++
 		}
 

@@ -86,7 +86,7 @@ func (n *Node) openCluster(log replica.Log) error {
 // reported is the extra status that a node sends to its peers: its latest comparable state hash, whether
 // its volume is failing, its disk is full or it is stopping, and the progress of the continuous backup.
 type reported struct {
-	fsm.RingHash
+	fsm.PeriodicHash
 	VolumeFails bool            `json:",omitempty"`
 	DiskFull    bool            `json:",omitempty"` // the log is down to its last space, having released its reserve
 	Leaving     bool            `json:",omitempty"`
@@ -112,7 +112,7 @@ func (n *Node) report() json.RawMessage {
 		return nil
 	}
 	if len(hashes) > 0 {
-		r.RingHash = hashes[len(hashes)-1]
+		r.PeriodicHash = hashes[len(hashes)-1]
 	}
 
 	b, err := json.Marshal(r)

@@ -93,7 +93,7 @@ func TestExplainShowsDeadLettersAndPoison(t *testing.T) {
 	s.get("/v1/dlq?events=1").ok(&list)
 	require.Equal(t, []string{"a", "b"}, []string{list.DeadLetters[0].EventID, list.DeadLetters[1].EventID})
 	require.NotEmpty(t, list.DeadLetters[0].EventSource)
-	page, _, _ := s.Machine.DeadLetterPage(fsm.LetterQuery{Limit: 2})
+	page, _, _ := s.Machine.FailedDeliveryPage(fsm.LetterQuery{Limit: 2})
 	out := make([]apitype.DeadLetter, len(page))
 	deadLetterAPI{s.api.backend}.nameEvents(t.Context(), page, out, 1)
 	require.Empty(t, out[0].EventID, "no more is decompressed than the bound allows")

@@ -139,7 +139,7 @@ func (a statusAPI) leftByPurge(e fsm.EmitterInfo, purged apitype.PendingSelector
 		remedy = "discard only those that you meant to purge, because the list ignores the time limit"
 	}
 
-	if letters, _, _ := a.deps.Machine.DeadLetterPage(fsm.LetterQuery{Channel: e.Channel, Emitter: e.Emitter, Limit: 1}); len(letters) > 0 {
+	if letters, _, _ := a.deps.Machine.FailedDeliveryPage(fsm.LetterQuery{Channel: e.Channel, Emitter: e.Emitter, Limit: 1}); len(letters) > 0 {
 		warnings = append(warnings, "a purge leaves the emitter's dead letters alone, and they may still be replayed; list them with `penstock dlq list "+selection+
 			"`, and "+remedy)
 	}

@@ -106,7 +106,7 @@ func (s *Service) checkPoison(ch fsm.ChannelInfo, poison []bool) error {
 		letters += max(events, ch.Spec.Emitters[i].Batch.Events)
 	}
 
-	own, all := s.deps.Machine.RowsOf(ch.Index)
+	own, all := s.deps.Machine.FailureCountsOf(ch.Index)
 	if retention.LetterUse(own, all, s.deps.MaxOpen).Fits(min(int64(letters), s.deps.MaxOpen/16)) {
 		return nil
 	}

@@ -89,7 +89,7 @@ func (l *replaySource) each(fn func(fsm.FailedDelivery) bool) {
 	q := l.query(0, pageSize)
 	for more := true; more; {
 		var page []fsm.FailedDelivery
-		page, q.After, more = l.machine.DeadLetterPage(q)
+		page, q.After, more = l.machine.FailedDeliveryPage(q)
 		for i := range page {
 			if page[i].EmitterIndex == l.info.EmitterIndex && !fn(page[i]) {
 				return
@@ -102,7 +102,7 @@ func (l *replaySource) each(fn func(fsm.FailedDelivery) bool) {
 func (l *replaySource) Replayable(_ context.Context, after uint64, limit int) ([]replay.OpenLetter, error) {
 	q := l.query(after, limit)
 	q.Replayable = true
-	page, _, _ := l.machine.DeadLetterPage(q)
+	page, _, _ := l.machine.FailedDeliveryPage(q)
 
 	out := make([]replay.OpenLetter, 0, len(page))
 	for i := range page {

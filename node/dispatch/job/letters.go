@@ -34,7 +34,7 @@ func (s *Service) readLetters(ctx context.Context, j *fsm.Job, c *cutter) error 
 
 	for more := true; more; {
 		var page []fsm.FailedDelivery
-		page, q.After, more = s.deps.Machine.DeadLetterPage(q)
+		page, q.After, more = s.deps.Machine.FailedDeliveryPage(q)
 		for i := range page {
 			d := &page[i]
 			if d.EmitterRef != j.EmitterRef || d.Seq > j.Last || c.stopped {

@@ -61,7 +61,7 @@ func (q queueDeps) PendingAfter(seq uint64) bool {
 }
 
 func (q queueDeps) MayLease() bool {
-	own, all := q.deps.Machine.RowsOf(q.info.ChannelIndex)
+	own, all := q.deps.Machine.FailureCountsOf(q.info.ChannelIndex)
 	return q.deps.Rows == nil || retention.RetryUse(own, all, q.deps.Rows.maxOpen).Fits(1)
 }
 

@@ -68,7 +68,7 @@ func (g *RowGate) reserve(next *write) error {
 	})
 
 	ch, _ := g.machine.ChannelByIndex(next.ChannelIndex)
-	own, all := g.machine.RowsOf(next.ChannelIndex)
+	own, all := g.machine.FailureCountsOf(next.ChannelIndex)
 	use := retention.LetterUse(own, all, g.maxOpen)
 	owners := g.owners(ch)
 	for _, w := range g.written {
@@ -108,7 +108,7 @@ func (p *proposer) withinQuota(outcomes []emit.Outcome) []emit.Outcome {
 		return outcomes
 	}
 
-	own, all := g.machine.RowsOf(p.info.ChannelIndex)
+	own, all := g.machine.FailureCountsOf(p.info.ChannelIndex)
 	use := retention.RetryUse(own, all, g.maxOpen)
 	kept := slices.DeleteFunc(slices.Clone(outcomes), func(o emit.Outcome) bool {
 		if !failed(o) {

@@ -63,7 +63,7 @@ func TestFailedAttemptsBeyondAChannelsQuotaGetNoRow(t *testing.T) {
 			all = append(all, emit.Outcome{First: seq, Last: seq, Kind: kind, Attempts: 1, At: at, Class: delivery.ClassTransient})
 		}
 		require.NoError(t, (&proposer{deps: deps, info: e}).Propose(t.Context(), all))
-		own, _ := b.Machine.RowsOf(e.ChannelIndex)
+		own, _ := b.Machine.FailureCountsOf(e.ChannelIndex)
 		return own.Retries
 	}
 

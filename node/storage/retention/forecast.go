@@ -231,8 +231,8 @@ func (f *Forecast) collectQuotas(ch chan<- prometheus.Metric) {
 		for resource, u := range map[string]fairshare.Use{
 			"log":            logUse(h, all, stats.RetainedBytes, stats),
 			"carried_ranges": rangeUse(h, all),
-			"dead_letters":   LetterUse(h.Rows, all.Rows, f.maxOpen),
-			"retries":        RetryUse(h.Rows, all.Rows, f.maxOpen),
+			"dead_letters":   LetterUse(h.FailureCounts, all.FailureCounts, f.maxOpen),
+			"retries":        RetryUse(h.FailureCounts, all.FailureCounts, f.maxOpen),
 		} {
 			if u.Own > 0 {
 				ch <- prometheus.MustNewConstMetric(quotaDesc, prometheus.GaugeValue, float64(u.Own)/float64(max(u.Limit, 1)), resource, h.Channel)

@@ -54,13 +54,13 @@ func rangeUse(own, all fsm.Holding) fairshare.Use {
 }
 
 // LetterUse is a channel's use of dead_letter.max_open.
-func LetterUse(own, all fsm.Rows, maxOpen int64) fairshare.Use {
+func LetterUse(own, all fsm.FailureCounts, maxOpen int64) fairshare.Use {
 	return fairshare.Use{Limit: maxOpen, Used: all.Letters, Own: own.Letters}
 }
 
 // RetryUse is a channel's use of the rows for failed attempts. They have a limit of their own, half of dead_letter.max_open,
 // because they could otherwise keep their own batches from becoming dead letters.
-func RetryUse(own, all fsm.Rows, maxOpen int64) fairshare.Use {
+func RetryUse(own, all fsm.FailureCounts, maxOpen int64) fairshare.Use {
 	return fairshare.Use{Limit: maxOpen / 2, Used: all.Retries, Own: own.Retries}
 }
 

@@ -192,7 +192,7 @@ func TestARowOfTheStateTakesLessThanItsStatedMemory(t *testing.T) {
 			return []any{b, entry}
 		}) / n
 
-		own, _ := b.Machine.RowsOf(e.ChannelIndex)
+		own, _ := b.Machine.FailureCountsOf(e.ChannelIndex)
 		require.EqualValues(t, n, own.Letters+own.Retries)
 		t.Logf("%v: %d bytes", kind, each)
 		require.Less(t, each, most)
@@ -205,9 +205,9 @@ func TestClosedLettersCountWhileTheirRangeKeepsThem(t *testing.T) {
 	b.Fail("c", 1601)
 	e := b.Emitter("c", "out")
 	b.Report(e, command.Outcome{First: 2, Last: 1601, Kind: delivery.Replayed})
-	own, _ := b.Machine.RowsOf(ch.Index)
+	own, _ := b.Machine.FailureCountsOf(ch.Index)
 	require.EqualValues(t, 101, own.Letters)
 	b.Report(e, command.Outcome{First: 1, Last: 1, Kind: delivery.Replayed})
-	own, _ = b.Machine.RowsOf(ch.Index)
+	own, _ = b.Machine.FailureCountsOf(ch.Index)
 	require.Zero(t, own.Letters)
 }
