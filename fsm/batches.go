@@ -9,6 +9,21 @@ import (
 	"penstock/internal/delivery"
 )
 
+// Compaction groups an emitter's events into batches, and a destination can recognize a repeated batch by its id, the
+// compaction_id. If the sending node formed the batches, their boundaries would depend on its timing. After a crash, its
+// successor would send the same events in other groups under other ids, and the destination would take them for new ones.
+//
+// The state machine therefore forms the batches, from nothing but the log (batches_rules.go). The open batch closes at
+// the spec's limit on events or bytes, or once the stamps show that its linger time has passed. Because time advances
+// only with entries, the leader proposes a Tick for an overdue batch. A change to the emitter, a purge or a cancellation
+// can close it early, but those are in the log too. So every node finds the same boundaries, and finds them again after a
+// restart.
+//
+// Invariant: only closed batches are sent, and a closed batch keeps its range until all of it is resolved (I6). Its id
+// need not be stored here, because it is a hash of the cluster, the channel, the emitter and the positions of the range's
+// first and last event (ids.go). The id thus stays the same when an attempt leaves out events that are already resolved,
+// such as filtered ones. Replay jobs can form batches of their own: see Job.BatchID.
+
 // Batch is a closed range of channel sequence numbers that one emitter delivers together.
 type Batch struct{ First, Last uint64 }
 
@@ -16,6 +31,7 @@ type Batch struct{ First, Last uint64 }
 // any backlog of equally long batches takes only a few bytes.
 type batches struct{ chunks []*batchChunk }
 
+// batchPair stands for count consecutive batches of length events each.
 type batchPair struct{ length, count uint64 }
 
 const pairsPerRow = 256

@@ -10,6 +10,21 @@ import (
 	"penstock/fsm/internal/wire"
 )
 
+// The log is deleted only from its oldest end, so a single delayed event or open dead letter could keep everything after
+// it on disk. The leader therefore carries such events: it appends a Carry command with a copy of them, after which
+// deliveries no longer need the original entries. Package node/storage/retention decides when that is worth the writes.
+//
+// The copy is not a new event. It keeps its sequence number and its position, and thus its ids and its place in the order
+// (I6), and neither dedup nor the ledger sees it. Only its location changes, which is the entry that its bytes are read
+// from. The state records this for each run of consecutive sequence numbers. A run lists its original positions as spans,
+// each of which covers consecutive events of one entry.
+//
+// Invariant: an event belongs to at most one run, and a run holds the floor at or below its location for as long as an
+// emitter needs any of its events (I3). Those events can be carried again when their location has become old in turn.
+//
+// Deliveries continue while the leader prepares a copy, so applyCarry checks it against the current state. It ignores the
+// copy if none of its events is needed any more, or if they are no longer where the leader found them (carried_rules.go).
+
 // MaxCarriedSpans limits the state kept for carried events: about 24 bytes per span and 300 per run. At the
 // limit carrying stops, and only deliveries advance the floor.
 const MaxCarriedSpans = 1 << 20
@@ -191,7 +206,7 @@ func markCarriedDirty(s *state, c *channel, _ table) {
 	c.carried.runs = nil
 }
 
-// appendHeld encodes how far an emitter's deliveries are resolved or carried.
+// appendHeld encodes pendingCarriedTo, which says how far an emitter's deliveries are resolved or carried.
 //
 //	key    channel, emitter
 //	value  seq n

@@ -167,8 +167,8 @@ func (e *emitter) wholeBatchesResolvedTo() uint64 {
 	return e.low
 }
 
-// advanceFloorPoint advances e.pendingCarriedTo and e.floorPoint past resolved and carried deliveries, so that the floor can rise. Call
-// it after resolving or carrying.
+// advanceFloorPoint moves e.pendingCarriedTo and e.floorPoint past resolved and carried deliveries, so that the floor can
+// rise. Call it after resolving or carrying.
 func (s *state) advanceFloorPoint(e *emitter) {
 	base := e.wholeBatchesResolvedTo()
 	at := base

@@ -146,7 +146,8 @@ func readChannel(s *state, id rowID, r *wire.Reader) {
 	s.insertChannel(c)
 }
 
-// appendTally encodes a channel's counters.
+// appendTally encodes a channel's tally, which is the row with its running counters. It is separate from the row with the
+// spec, so that accepting events doesn't rewrite the spec.
 //
 //	key    channel
 //	value  seq n, duplicates n, poisoned n, bytes n, last stamp z, entry deltas of the last stretch s; if set: the restore

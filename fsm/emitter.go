@@ -10,8 +10,40 @@ import (
 	"penstock/internal/spec"
 )
 
+// An emitter may be millions of events behind, so the state keeps no record for each pending delivery. Instead, four
+// sequence numbers divide the channel's events. Each is the last event of the part to its left, and none ever decreases:
+//
+//	            start    <=    low        <=          cut    <=    ch.seq
+//	--------------+-------------+----------------------+--------------+---> sequence numbers
+//	  before the  |  resolved   |  in closed batches,  |  the open    |  not yet
+//	  emitter     |             |  pending or resolved |  batch       |  accepted
+//
+// Accepting an event raises ch.seq, closing a batch raises cut, and resolving low+1 raises low, the low-water mark.
+// Deliveries that are resolved out of order wait in a bitmap until low reaches them (resolved.go). A dead letter counts
+// as resolved, so it can lie on either side of low.
+//
+// One more position says what may be sent:
+//
+//   - lastDecided() lies between low and cut. It equals cut unless events are waiting for a verdict, which is the owner's
+//     committed decision on whether the emitter's filter selects them (routing.go).
+//
+// The others say how much of the log the emitter needs (floor.go):
+//
+//   - wholeBatchesResolvedTo() is low, rounded down to the end of a batch. A partly resolved batch still needs its first
+//     event, because that event's position is part of its id.
+//   - pendingCarriedTo continues from there over the events that were carried (carried.go) or that no pending batch
+//     needs. It can pass low and even cut, and is 0 if it has got no further.
+//   - floorPoint is a point (points.go) at or before the first event above both of those. Its log index holds back the
+//     floor.
+//   - resolvedOrCarriedTo() is the greater of low and pendingCarriedTo. While it equals ch.seq, no pending delivery needs
+//     its original entry, so floorPoint is ignored. The channel's next request then moves floorPoint to its own entry.
+//   - lettersCarriedTo is independent of the rest. It only shortens the search for the oldest open dead letter that was
+//     not carried.
+//
+// For example, if 101..110 is a batch and low is 104, then wholeBatchesResolvedTo() is 100. Unless event 101 is carried,
+// floorPoint stays at or before it until the rest of the batch is resolved.
+
 // emitter is the progress of one destination. Its deliveries are the channel's sequence numbers above start.
-// Those up to cut are in closed batches, and cut+1..ch.seq is the open batch.
 //
 // Invariant: start <= low <= cut <= ch.seq.
 type emitter struct {

@@ -153,7 +153,7 @@ func markLettersDirty(s *state, e *emitter, _ table) {
 	}
 }
 
-// FailedDelivery is the replicated record of an open dead letter or poison delivery.
+// FailedDelivery describes an open dead letter, a poison delivery or a stuck batch (stuck.go).
 type FailedDelivery struct {
 	ID               string // stable: DeadLetterID
 	Channel, Emitter string
@@ -161,7 +161,7 @@ type FailedDelivery struct {
 	Seq      uint64
 	Position event.Position
 
-	State        string // "dead" or "poison"
+	State        string // "dead" or "poison"; for a stuck batch, StateParked or StateRetrying
 	Class        delivery.Class
 	Cause        delivery.Cause
 	Status       uint16
@@ -296,8 +296,9 @@ type LetterQuery struct {
 	Replayable bool
 }
 
-// FailedDeliveryPage returns up to q.Limit open dead letters after the cursor, the next cursor, and whether more
-// follow. It does not scan the letters of earlier pages.
+// FailedDeliveryPage returns up to q.Limit open dead letters after the cursor, the next cursor, and whether more follow.
+// It does not scan the letters of earlier pages. If q.State is StateParked or StateRetrying, it lists stuck batches
+// instead.
 func (m *Machine) FailedDeliveryPage(q LetterQuery) (page []FailedDelivery, next LetterCursor, more bool) {
 	page, next, more = m.letterPage(nil, q)
 	for i := range page {

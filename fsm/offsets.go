@@ -11,6 +11,21 @@ import (
 	"penstock/fsm/internal/wire"
 )
 
+// A source offset says how far a source or a producer has read in one partition of its input, so that it can resume there
+// after a crash. Saving the offset apart from the events would leave a moment at which only one of them is durable. If
+// the offset came first, a crash would skip records, and if it came second, a crash would repeat them.
+//
+// The offset therefore travels in the same command as its events: a producer's in the request's header (takeRequest), and
+// a source's beside the request (applySourceRequest). Applying the command materializes the offset, which means merging
+// it into the channel's map of current values. A rejected request changes no offset, but one that holds only duplicates
+// does, because its events were accepted before. An offset says nothing about what has been delivered.
+//
+// The map is recovered like the rest of the state, from the checkpoint and the entries after it, so an offset outlives
+// the entry that brought it. Offsets published elsewhere, as in DynamoDB, are only copies (node/ingest/offsets).
+//
+// Invariant: an offset never decreases (I7). Merging takes the maximum of each field, so a late or repeated request
+// cannot move it back. sources_rules.go sets the start offsets of a new source, and deletes the offsets of a removed one.
+
 // offsetID names one source offset of a channel.
 type offsetID struct{ source, partition string }
 

@@ -11,6 +11,20 @@ import (
 	"penstock/fsm/internal/wire"
 )
 
+// Emitters count in sequence numbers, but the log is read and deleted by index. An entry doesn't contain its events'
+// sequence numbers, because they are assigned only when it is applied, and remembering the position of every event would
+// take too much memory.
+//
+// Each channel therefore keeps a sparse index. A point ties one sequence number to its log entry, and a stretch is the
+// channel's events from one point up to the next. To find an event, a reader starts at a point at or before it and counts
+// the channel's accepted events, skipping other channels' entries (entries.go) and rejected events (rejects.go). Points
+// also record times and sizes, from which retention and the estimates of a backlog are computed.
+//
+// Invariant: a point names the channel's first accepted event in its entry, so counting can begin at the start of that
+// entry. An entry is thus never split between stretches, and a large one can make its stretch exceed the limits below.
+//
+// The price is precision. A pending event holds the log from a point onwards, so it may keep some earlier entries too.
+
 // The density of points. Each costs 64 bytes and its entry deltas, but with fewer of them readers scan further.
 const (
 	pointEvents  = 64          // add a point after this many events
@@ -29,6 +43,7 @@ type point struct {
 	bytes      uint64 // uncompressed bytes of all the channel's events before it
 }
 
+// pointChunk holds the consecutive points that are stored in one row.
 type pointChunk struct {
 	points []point
 	closed []entryDeltas // for each point, of the stretch before it; so a row changes only when it gets a point
@@ -38,7 +53,7 @@ type pointChunk struct {
 // points are a channel's sparse points, ascending in every field, from about the horizon to the tip.
 type points struct {
 	chunks []*pointChunk
-	open   entryDeltas // of the last stretch; stored in the tally, which changes with each event anyway
+	open   entryDeltas // of the last stretch; stored with the channel's counters, which change with each event anyway
 }
 
 func (p *points) last() (point, bool) {
@@ -226,7 +241,8 @@ func markPointsDirty(s *state, c *channel, _ table) {
 // Point maps a sequence number to the log: Seq is the channel's first accepted event in entry Index.
 type Point struct{ Seq, Index uint64 }
 
-// Point returns the greatest known point at or below seq. For a pending delivery it lies at or above the floor.
+// Point returns the greatest known point at or below seq. For a pending delivery that was not carried, it lies at or
+// above the floor.
 func (m *Machine) Point(channelIndex, seq uint64) (Point, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()

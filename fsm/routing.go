@@ -88,7 +88,8 @@ func (e *emitter) tooManyFailures() bool {
 	return pending > spec.MaxBatchEvents
 }
 
-// sparse reports whether nextNeeded defines the events that the emitter needs. Otherwise it needs whole batches.
+// sparse reports whether the emitter has ever filtered an event out. It then needs only some events of a pending batch
+// (see nextNeeded), whereas other emitters need whole batches.
 func (e *emitter) sparse() bool { return e.routing.filtered > 0 }
 
 // nextNeeded returns the first event in first..last that a pending batch needs, or last+1. A batch needs its

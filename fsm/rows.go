@@ -7,6 +7,13 @@ import (
 	"slices"
 )
 
+// Encoding the whole state for every checkpoint or hash would take too long. The state is therefore divided into rows,
+// each of which is a key and the canonical encoding of one small part, and only the rows that have changed are encoded
+// again.
+//
+// Invariant: whatever adds, changes or removes a part of the replicated state calls markDirty with the key of its row. If
+// the call is missing, the running node looks right, but its checkpoint and its hash keep the old row.
+
 // rowKey builds a row's in-memory key, which is the table's number followed by the row's own key. The numbers are
 // big-endian, so that keys sort numerically.
 func rowKey(t table, parts ...uint64) string {

@@ -14,7 +14,7 @@ type table uint8
 const (
 	tableMeta         table = 1
 	tableChannel      table = 2
-	tableTally        table = 3
+	tableTally        table = 3 // a channel's running counters
 	tablePoints       table = 4
 	tableEmitter      table = 5
 	tableProgress     table = 6
@@ -33,7 +33,7 @@ const (
 	tableClaims       table = 19
 	tableClosed       table = 20
 	tableCarried      table = 21
-	tableHeld         table = 22
+	tableHeld         table = 22 // an emitter's pendingCarriedTo
 	tableNextOwners   table = 23
 	tableBounds       table = 24
 	tableForks        table = 25

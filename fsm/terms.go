@@ -8,7 +8,7 @@ import (
 )
 
 // After installing a snapshot, a node receives older entries again (docs/internals/design.md#snapshots-and-new-nodes).
-// The ring of applied entries lets it verify that they match before it skips them.
+// Remembering the latest terms lets it verify that they match before it skips them.
 const (
 	termSlots   = 8192
 	termsPerRow = 256
@@ -16,8 +16,8 @@ const (
 
 type appliedEntry struct{ index, term uint64 }
 
-// recentTerms holds the last termSlots applied entries. Entry number n since the beginning lies in slot n %
-// termSlots.
+// recentTerms is a ring buffer with the index and term of the last termSlots applied entries. Entry number n since the
+// beginning lies in slot n % termSlots.
 type recentTerms struct {
 	slots []appliedEntry // grows to termSlots, then is a ring
 	next  uint64         // number of the next entry
