@@ -22,7 +22,8 @@ import (
 //
 // So a node that may have lost acknowledged entries is "in doubt", and neither votes nor stands for election. Package replica
 // lists the causes, and keeps the doubt in a file so that a restart does not end it. A torn write is not a cause, because the
-// node never acknowledged it. A node in doubt still stores and acknowledges new entries, and so counts towards their commit.
+// node never acknowledged it (wal/scan.go has the exception). A node in doubt still stores and acknowledges new entries,
+// and so counts towards their commit.
 //
 // The obvious way to end the doubt is to wait until the log is as long as before. But the former length may be unknown, and
 // the entries that fill it may be different ones. Instead, the node asks the leader to commit a barrier, which is an empty

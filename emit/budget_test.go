@@ -135,7 +135,7 @@ func TestAStoppingEmitterAdmitsNothingThatItHasRead(t *testing.T) {
 
 		// A read from the spill and a read from the log both return after the stop.
 		stop(r)
-		r.onRefill(&readDone{spillKey: sameKey, c: w.batches[0]})
+		r.onSpilledRead(&readDone{spillKey: sameKey, c: w.batches[0]})
 		r.finishRead(w.batches[1])
 
 		require.Zero(t, r.waiting)

@@ -186,7 +186,7 @@ func TestTheSpillIsReadOneBatchAtATimeAndForgottenOnceItIsDiscarded(t *testing.T
 
 		// An operator discards everything. One key is forgotten when its read fails, and the other before it is read.
 		r.cfg.Resolved = func(_, _ uint64) bool { return true }
-		r.onRefill(<-r.reader.done)
+		r.onSpilledRead(<-r.reader.done)
 		r.readSpilled(time.Now())
 
 		empty := spill{byKey: map[uint64]*fifo[uint64]{}, expiresAt: map[uint64]int64{}}

@@ -197,7 +197,7 @@ func (r *runner) loop(ctx context.Context) error {
 		case <-leaseChanged:
 		case d := <-r.reader.done:
 			if d.spillKey != 0 {
-				r.onRefill(d)
+				r.onSpilledRead(d)
 			} else {
 				r.onRead()
 			}

@@ -104,8 +104,8 @@ func (r *runner) dropResolvedSpill(key uint64) bool {
 	return true
 }
 
-// onRefill admits a batch that was read back from the spill.
-func (r *runner) onRefill(d *readDone) {
+// onSpilledRead admits a batch that was read back from the spill.
+func (r *runner) onSpilledRead(d *readDone) {
 	r.spill.reading = false
 	if r.stop.stopping || r.reader.stopped() {
 		return

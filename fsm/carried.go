@@ -15,15 +15,16 @@ import (
 // deliveries no longer need the original entries. Package node/storage/retention decides when that is worth the writes.
 //
 // The copy is not a new event. It keeps its sequence number and its position, and thus its ids and its place in the order
-// (I6), and neither dedup nor the ledger sees it. Only its location changes, which is the entry that its bytes are read
-// from. The state records this for each run of consecutive sequence numbers. A run lists its original positions as spans,
-// each of which covers consecutive events of one entry.
+// (I6), and neither dedup nor the ledger sees it. What changes is its location, the entry that its bytes are read from. A
+// payload that no emitter needs may be left out (payloads.go). The state records this for each run of consecutive
+// sequence numbers. A run lists its original positions as spans, each of which covers consecutive events of one entry.
 //
 // Invariant: an event belongs to at most one run, and a run holds the floor at or below its location for as long as an
 // emitter needs any of its events (I3). Those events can be carried again when their location has become old in turn.
 //
-// Deliveries continue while the leader prepares a copy, so applyCarry checks it against the current state. It ignores the
-// copy if none of its events is needed any more, or if they are no longer where the leader found them (carried_rules.go).
+// Deliveries continue while the leader prepares a copy, so applyCarry checks it against the current state. It ignores a
+// copy that it can't use, for example because its events have moved or none of them is needed any more
+// (carried_rules.go).
 
 // MaxCarriedSpans limits the state kept for carried events: about 24 bytes per span and 300 per run. At the
 // limit carrying stops, and only deliveries advance the floor.

@@ -6,9 +6,9 @@
 //
 //  1. The event arrives in a committed log entry, as part of a request. [Machine.Apply] takes the time from the entry,
 //     and applies its commands in order (machine.go). A request can still be rejected as a whole (request.go).
-//  2. If the channel remembers the producer's id, the event is a duplicate and goes no further (dedup.go). Otherwise it
-//     is accepted and gets the channel's next sequence number. Its payload stays in the log, and a sparse index leads
-//     back to it (points.go).
+//  2. If the channel remembers the id that the producer gave it, the event is a duplicate and goes no further (dedup.go).
+//     Otherwise it is accepted and gets the channel's next sequence number. Its payload stays in the log, and a sparse
+//     index leads back to it (points.go).
 //  3. If the request says how far its sender has read, the same command merges that into the channel's source offsets, so
 //     an offset is never saved without its events (offsets.go).
 //  4. Each emitter of the channel now owes a delivery, and adds the event to its open batch, which closes by count, size

@@ -22,19 +22,19 @@ import (
 // Deliveries that are resolved out of order wait in a bitmap until low reaches them (resolved.go). A dead letter counts
 // as resolved, so it can lie on either side of low.
 //
-// One more position says what may be sent:
+// One more sequence number says what may be sent:
 //
 //   - lastDecided() lies between low and cut. It equals cut unless events are waiting for a verdict, which is the owner's
-//     committed decision on whether the emitter's filter selects them (routing.go).
+//     committed decision on whether the emitter gets them, usually according to its filter (routing.go).
 //
-// The others say how much of the log the emitter needs (floor.go):
+// Five more values say how much of the log the emitter needs (floor.go):
 //
 //   - wholeBatchesResolvedTo() is low, rounded down to the end of a batch. A partly resolved batch still needs its first
 //     event, because that event's position is part of its id.
 //   - pendingCarriedTo continues from there over the events that were carried (carried.go) or that no pending batch
-//     needs. It can pass low and even cut, and is 0 if it has got no further.
-//   - floorPoint is a point (points.go) at or before the first event above both of those. Its log index holds back the
-//     floor.
+//     needs. It can pass low and even cut, and is 0 unless it is above wholeBatchesResolvedTo().
+//   - floorPoint is a point (points.go) at or before the first event above both wholeBatchesResolvedTo() and
+//     pendingCarriedTo. Its log index holds back the floor.
 //   - resolvedOrCarriedTo() is the greater of low and pendingCarriedTo. While it equals ch.seq, no pending delivery needs
 //     its original entry, so floorPoint is ignored. The channel's next request then moves floorPoint to its own entry.
 //   - lettersCarriedTo is independent of the rest. It only shortens the search for the oldest open dead letter that was
@@ -67,7 +67,7 @@ type emitter struct {
 	// floorPoint holds back the floor, and only increases. It is a point at or below the first event still needed
 	// at its original position. It is meaningless while there is no such event.
 	floorPoint point
-	// Every delivery up to pendingCarriedTo is resolved or carried. It is 0 if low already implies that.
+	// Every delivery up to pendingCarriedTo is resolved or carried. It is 0 unless it is above wholeBatchesResolvedTo().
 	pendingCarriedTo uint64
 
 	delivered, dead, poison, discarded, lost uint64

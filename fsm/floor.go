@@ -3,18 +3,18 @@ package fsm
 import "penstock/fsm/command"
 
 // Applying an entry doesn't make it dispensable, because the state holds no payloads. Two indexes, which every node
-// computes alike, say which entries are still needed:
+// computes alike, say which entries are still needed. Each is the first entry of the part to its right:
 //
 //	                horizon       <=        floor             applied index
 //	-------------------+----------------------+---------------------+---> log indexes
 //	  no longer read   |  kept as history     |  kept for deliveries
 //
-// Three things hold back the floor: the floorPoint of each emitter that has pending deliveries in their original entries
-// (emitter.go), the entry of each open dead letter or poison event that was not carried, and the location of each carried
-// run (carried.go). Without any of them, the floor is the index after the applied one.
+// Three things hold back the floor: the floorPoint of each emitter whose pending batches still need an event in its
+// original entry (emitter.go), the entry of each open dead letter or poison event that was not carried, and the location
+// of each carried run (carried.go). Without any of them, the floor is the index after the applied one.
 //
-// The horizon follows the floor once per second of the stamps, as far as retention.keep and replay jobs allow. A Yield
-// command overrides those two, but never the floor.
+// The horizon follows the floor once per second of cluster time, as far as retention.keep and replay jobs allow. A Yield
+// command can raise the horizon further, but never above the floor.
 //
 // Invariant: horizon <= floor, and neither ever decreases. This package deletes no log itself. Package
 // node/storage/retention does that, and also has to keep what Raft still needs.

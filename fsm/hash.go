@@ -40,8 +40,8 @@ func (m *Machine) StateHash() (index uint64, hash string, tables map[string]stri
 	return m.mu.state.index, hash, tables
 }
 
-// PeriodicHash is the hash of the state before the first command at or past index K*4096. Index is the entry applied last
-// before it. Busy nodes are seldom at the same index, so they compare their hashes for the same K instead.
+// PeriodicHash is the hash of the state before the first command at or past index K*4096. Index is the last entry that
+// the hash includes. Busy nodes are seldom at the same index, so they compare their hashes for the same K instead.
 type PeriodicHash struct {
 	K, Index uint64
 	Hash     string

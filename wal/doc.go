@@ -38,8 +38,9 @@
 // above the mark, nothing follows it, and each of its sectors is either fully
 // new or untouched, it counts as torn by a power cut. Unless the disk has dropped
 // a synced write, that batch was never acknowledged, so Open cuts it off by
-// starting a new segment. Anything else
-// is damage. Open then fails or, with Config.AllowDamage, keeps every intact
+// starting a new segment. Anything else is damage.
+//
+// After damage, Open fails or, with Config.AllowDamage, keeps every intact
 // record and lists the lost ones (salvage.go). Finally it writes the mark and
 // removes the files outside the chain.
 //

@@ -21,8 +21,8 @@
 //	the log lacks the last entry of another's snapshot    doubtUnlessLogHas
 //	this node or a peer remembers a longer log            CompareEnd
 //
-// A torn write is not among them, because it was never acknowledged. Nor is damage in the middle of the log that a peer
-// repairs, because the log is then complete again.
+// A torn write is not among them, because it was never acknowledged (wal/scan.go has the exception). Nor is damage in the
+// middle of the log that a peer repairs, because the log is then complete again.
 //
 // If the node is the only voter of its cluster, it fails to start instead of entering doubt, because no other node could
 // send it the entries.

@@ -139,7 +139,7 @@ func compareAccepted(r *Result, in Input, f *facts, channel string, state oracle
 }
 
 // checkStateHashes verifies that the same log gives the same state on every node (I4 in docs/internals/design.md).
-// A key of Hashes names either a log index, or the number of a hash in the node's ring of recent hashes. For the
+// A key of Hashes names either a log index, or the number of a hash in the node's list of periodic hashes. For the
 // latter, the value includes the index, so the nodes must agree on that too.
 func checkStateHashes(in Input, _ *facts) *Result {
 	r := newResult("state hashes")

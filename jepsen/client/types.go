@@ -23,7 +23,7 @@ type IngestResponse struct {
 	Events     []history.Ack `json:"events"`
 }
 
-// Hash is one entry of the ring of state hashes.
+// Hash is one of a node's periodic state hashes.
 type Hash struct {
 	K     uint64 `json:"k"`
 	Index uint64 `json:"index"`

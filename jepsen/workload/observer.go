@@ -112,7 +112,7 @@ func (o *Observer) Note(obs history.Observation) {
 	o.applied = max(o.applied, obs.Applied)
 	o.mu.Unlock()
 
-	// Each response repeats the whole ring of hashes, so record only the new ones.
+	// Each response repeats all recent hashes, so record only the new ones.
 	if was.Hashes != nil && obs.Hashes != nil {
 		fresh := map[string]string{}
 		for k, h := range obs.Hashes {
