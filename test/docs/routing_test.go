@@ -43,7 +43,7 @@ func TestSendingAnExportAgainRunsAsPrinted(t *testing.T) {
 		`penstock dev --nodes 1 --port-base 7070 --data data > dev.log 2>&1 &`,
 		`until penstock health --ready; do sleep 0.2; done`,
 		setup,
-		leftovers, bashOf(section),
+		leftovers, "{ "+bashOf(section)+"\n} || true",
 		`rm poison.ndjson`, bashOf(section),
 		`penstock tail shop --output json | jq -c 'del(.penstockindex, .penstockordinal, .penstockaccepted)' | sed 's/^/event /'`,
 		`kill $(jobs -p); wait`)

@@ -158,6 +158,7 @@ func TestAStuckKeyIsVisibleAndCanBeFreed(t *testing.T) {
 		LastStatus:   422,
 		LastReason:   "422 Unprocessable Entity",
 		LastResponse: "amount must be a number\n",
+		StuckEvents:  1,
 		State:        "parked",
 		DeadLetterID: parked[0].ID,
 	}, awaitExplanation(t, c, "6", `waits for event "0"`).WaitsFor)
