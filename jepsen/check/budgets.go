@@ -57,7 +57,9 @@ func checkBudgets(in Input, f *facts) *Result {
 				continue // the response to its write never arrived
 			}
 			if !strings.HasPrefix(p.invoke.IDs[0], "doomed") {
-				r.fail("%s at %s is a dead letter, and its destination rejects nothing of the kind", p.invoke.IDs[0], s.Position)
+				if longestOutage(in, p.invoke.T, l.to) < ttl-Tolerance(ttl) {
+					r.fail("%s at %s is a dead letter, and its destination rejects nothing of the kind", p.invoke.IDs[0], s.Position)
+				}
 				continue
 			}
 
@@ -91,6 +93,30 @@ func timedAttempts(in Input) map[string][]destination.Attempt {
 		}
 	}
 	return byID
+}
+
+// outageFailures is the number of failed attempts in a row after which the circuit breaker may be open.
+const outageFailures = 8
+
+// longestOutage returns the longest time between from and to for which the circuit breaker may have stayed open. An event
+// that waits behind it for a whole ttl becomes a dead letter, even if the destination would have taken it.
+func longestOutage(in Input, from, to int64) time.Duration {
+	var longest int64
+	failures, openSince := 0, to
+	for _, a := range slices.SortedFunc(slices.Values(in.TimedAttempts), func(a, b destination.Attempt) int { return cmp.Compare(a.At, b.At) }) {
+		at := min(max(in.since(a.At), from), to)
+		if a.Kept {
+			longest = max(longest, at-openSince)
+			failures, openSince = 0, to
+			continue
+		}
+
+		failures++
+		if failures == outageFailures {
+			openSince = at
+		}
+	}
+	return time.Duration(max(longest, to-openSince))
 }
 
 // overrunAttempts is the number of attempts after the ttl that no owner needs: it gives up after the first, and a

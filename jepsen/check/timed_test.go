@@ -145,7 +145,11 @@ func TestABudgetEndsWhenItsTimeIsOver(t *testing.T) {
 		"late, for its owner went down a moment after it was due": {"doomed-1", 14 * time.Second, func(in *timed) {
 			in.Faults = []history.Fault{{T: int64(11500 * time.Millisecond), Phase: history.Exited, Targets: []string{"n1"}}, {T: int64(12 * time.Second), Phase: history.Started, Targets: []string{"n1"}}}
 		}, ""},
-		"one that its destination takes": {"again-1", 10500 * time.Millisecond, nil, "rejects nothing of the kind"},
+		"one that its destination takes":          {"again-1", 10500 * time.Millisecond, nil, "rejects nothing of the kind"},
+		"one that waited behind the open breaker": {"again-1", 20 * time.Second, nil, ""},
+		"one that waited although the breaker had closed": {"again-1", 20 * time.Second, func(in *timed) {
+			in.TimedAttempts = append(in.TimedAttempts, destination.Attempt{At: in.Began + int64(12*time.Second), Kept: true})
+		}, "rejects nothing of the kind"},
 	}
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
