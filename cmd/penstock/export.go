@@ -75,9 +75,10 @@ func (a *app) export(ctx context.Context, f client.DeadLetterFilter, w io.Writer
 		return nil
 	}
 
-	// Asking each node can't help if the request itself was rejected.
+	// Asking each node can't help if the request itself was rejected, or if the output has failed.
 	p, responded := client.AsProblem(err)
-	if (responded && p.Status < http.StatusInternalServerError) || ctx.Err() != nil {
+	rejected := responded && p.Status < http.StatusInternalServerError
+	if rejected || out.writeErr != nil || ctx.Err() != nil {
 		return err
 	}
 
@@ -102,6 +103,9 @@ func (a *app) exportReachable(ctx context.Context, f client.DeadLetterFilter, op
 		// Drop the partial line that an interrupted response leaves behind.
 		out.line = out.line[:0]
 		errs = append(errs, a.exportFromNode(ctx, address, f, out))
+		if out.writeErr != nil {
+			return out.writeErr
+		}
 	}
 
 	missing := map[string]int{}
@@ -132,6 +136,9 @@ type dedupWriter struct {
 	w    io.Writer
 	seen map[string]bool
 	line []byte
+
+	// writeErr is the error of w, which may then end in a torn record. The export must stop and fail.
+	writeErr error
 }
 
 func (d *dedupWriter) Write(p []byte) (int, error) {
@@ -153,10 +160,11 @@ func (d *dedupWriter) Write(p []byte) (int, error) {
 		}
 
 		if !d.seen[head.ID] {
-			d.seen[head.ID] = true
 			if _, err := d.w.Write(d.line); err != nil {
+				d.writeErr = err
 				return 0, err
 			}
+			d.seen[head.ID] = true
 		}
 		d.line = d.line[:0]
 	}

@@ -1,10 +1,12 @@
 package main
 
 import (
+	"bytes"
 	"errors"
 	"io"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -67,6 +69,50 @@ func TestExportWithAnOwnerDownPrintsTheRestAndNamesWhatIsMissing(t *testing.T) {
 		require.Equal(t, 1, code)
 		require.Equal(t, a+b, out)
 		require.Contains(t, errs, "missing: 1 dead letter of orders/mail on node n3")
+	}
+}
+
+// brieflyFullDisk fails one write, and accepts those before and after it.
+type brieflyFullDisk struct {
+	failingWrite int // counted from 1
+	writes       int
+}
+
+func (d *brieflyFullDisk) Write(p []byte) (int, error) {
+	d.writes++
+	if d.writes == d.failingWrite {
+		return 0, syscall.ENOSPC
+	}
+	return len(p), nil
+}
+
+// A script may discard the dead letters as soon as their export has succeeded.
+func TestExportStopsAndFailsIfItCannotWriteARecord(t *testing.T) {
+	const list = `{"dead_letters":[{"id":"a"},{"id":"b"}]}`
+	const records = "{\"id\":\"a\"}\n{\"id\":\"b\"}\n"
+
+	for name, c := range map[string]struct {
+		fromAllNodes string
+		failingWrite int
+	}{
+		"the first record":        {fromAllNodes: records, failingWrite: 1},
+		"the last record":         {fromAllNodes: records, failingWrite: 2},
+		"while it asks each node": {fromAllNodes: "503 not-ready", failingWrite: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			responses := map[string]string{"GET /v1/dlq": list, "GET /v1/dlq/export": c.fromAllNodes, "GET /v1/dlq/export?all_nodes=0": records}
+			nodes := newFake(t, responses).URL + "," + newFake(t, responses).URL
+			disk := &brieflyFullDisk{failingWrite: c.failingWrite}
+			var errs bytes.Buffer
+			a := &app{stdout: disk, stderr: &errs}
+
+			code := a.run(t.Context(), []string{"dlq", "export", "--addr", nodes})
+
+			require.Equal(t, 1, code)
+			require.Equal(t, c.failingWrite, disk.writes, "nothing may follow a record that might be torn")
+			require.Contains(t, errs.String(), syscall.ENOSPC.Error())
+			require.NotContains(t, errs.String(), "missing", "no node is to blame")
+		})
 	}
 }
 
