@@ -82,8 +82,9 @@ systems_in() {
 	names=$(awk -F '[ (]' -v call="\t$systems_call" '/^func / { name = $2 } index($0, call) == 1 { print name }' "$1"/*_test.go | paste -sd '|')
 	[ -n "$names" ] || return 0
 	# The long package tests take up to four times as long with the race detector, so only "make test-all" turns it on.
+	# They then need a longer timeout, which also counts the time that a package at idle priority waits for a core.
 	if [ "${PENSTOCK_ALL:-}" = 1 ] && [[ $1 != ./test/* ]]; then
-		CGO_ENABLED=1 go_test "${race_test_flags[@]}" -count=1 -run "^($names)\$" "$1"
+		CGO_ENABLED=1 go_test "${race_test_flags[@]}" -count=1 -timeout 2h -run "^($names)\$" "$1"
 	else
 		go_test -count=1 -parallel 3 -run "^($names)\$" "$1"
 	fi
