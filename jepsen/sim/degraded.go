@@ -61,6 +61,12 @@ func (p *plan) drawDegradation(d dice) {
 		Seed:   d.Uint64(),
 	})
 	slices.SortStableFunc(p.Steps, func(a, b step) int { return cmp.Compare(a.At, b.At) })
+
+	// With a shorter wal.max_age, most appends to the slowest disks start a segment, and the extra fsyncs cost the nodes their
+	// leases. docs/operate/slow-nodes.md lists this limit.
+	if k.name == "slow-election" && p.MaxAge > 0 {
+		p.MaxAge = max(p.MaxAge, 2*time.Minute)
+	}
 }
 
 // progressEmitters returns the emitters of the progress channel, which only a plan with a degradation has.
