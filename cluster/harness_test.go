@@ -78,11 +78,7 @@ func (l *memLog) LastIndex() (uint64, error) {
 func (l *memLog) GetLog(index uint64, e *raft.Log) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	switch {
-	case index == l.base && index > 0:
-		*e = raft.Log{Index: index, Term: l.baseTerm, Type: raft.LogNoop}
-		return nil
-	case index <= l.base || index > l.base+uint64(len(l.entries)):
+	if index <= l.base || index > l.base+uint64(len(l.entries)) {
 		return raft.ErrLogNotFound
 	}
 	*e = l.entries[index-l.base-1]

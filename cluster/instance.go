@@ -135,8 +135,6 @@ func (c *Cluster) raftConfig() *raft.Config {
 
 func (c *Cluster) newInstance() (*raftInstance, error) {
 	in := &raftInstance{stream: hraft.NewStreamLayer(c.replica.VoterID(), c.net.dialRaft), events: make(chan raft.Observation, 64)}
-	applied, _ := c.replica.State.Applied()
-	log := &hraft.LazyLog{LogStore: c.replica.Log, Leads: in.leading, Over: c.life.over, Applied: applied}
 	in.trans = hraft.NewTransport(hraft.TransportConfig{
 		Stream:   in.stream,
 		MaxBytes: c.cfg.AppendBytes,
@@ -145,10 +143,16 @@ func (c *Cluster) newInstance() (*raftInstance, error) {
 		Logger:   c.raftLogger,
 	})
 
-	// Raft may read the entry at its starting index, although it needs only the term. If that entry is damaged, it gets this
-	// stand-in.
+	applied, _ := c.replica.State.Applied()
 	index, term := c.replica.Snapshots.Start()
-	c.replica.Log.StandIn = raft.Log{Index: index, Term: term, Type: raft.LogNoop}
+	log := &hraft.LazyLog{
+		LogStore:   c.replica.Log,
+		Leads:      in.leading,
+		Over:       c.life.over,
+		Applied:    applied,
+		StartIndex: index,
+		StartTerm:  term,
+	}
 
 	// Count the log since the snapshot towards the next one, so that a node that restarts often still takes snapshots.
 	c.replica.Log.Grown.Store(c.replica.Log.SizeFrom(index + 1))

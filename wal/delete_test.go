@@ -81,8 +81,8 @@ func TestWholeLogDeleteKeepsTheBase(t *testing.T) {
 	for _, l := range []*Log{l, mustOpen(t, afterPowerCut(fsys))} {
 		requireRange(t, l, 5001, 5000)
 		var e raft.Log
-		require.NoError(t, l.GetLog(5000, &e))
-		require.Equal(t, raft.Log{Index: 5000, Term: 7, Type: raft.LogNoop}, e)
+		require.EqualValues(t, 7, l.Stats().BaseTerm)
+		require.ErrorIs(t, l.GetLog(5000, &e), raft.ErrLogNotFound, "the base is not an entry")
 		require.ErrorIs(t, l.GetLog(5001, &e), raft.ErrLogNotFound)
 		require.ErrorIs(t, l.GetLog(4999, &e), raft.ErrLogNotFound)
 

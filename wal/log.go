@@ -195,8 +195,7 @@ func (l *Log) firstLocked() uint64 {
 	return l.mu.base + 1
 }
 
-// LastIndex returns the last entry's index, or 0 for a new log. If the log has been emptied, it returns the base. NewRaft
-// then reads the no-op at the base, which gives it the right index and term for its consistency check.
+// LastIndex returns the last entry's index, or 0 for a new log. If the log has been emptied, it returns the base.
 func (l *Log) LastIndex() (uint64, error) {
 	if err := l.usable(); err != nil {
 		return 0, err
@@ -214,10 +213,10 @@ func (l *Log) Base() (index, term uint64) {
 	return l.mu.base, l.mu.baseTerm
 }
 
-// GetLog reads one entry. Outside [base, last] (and at base 0) it returns
-// exactly raft.ErrLogNotFound, which Raft compares with ==; at base it returns
-// an empty no-op of the base's term. Data and Extensions are shared: read
-// only. Damage is a *DamageError.
+// GetLog reads one entry. Outside [base+1, last] it returns exactly
+// raft.ErrLogNotFound, which Raft compares with ==. The base is not an entry,
+// and only Base returns its term. Data and Extensions are shared: read only.
+// Damage is a *DamageError.
 func (l *Log) GetLog(index uint64, out *raft.Log) error {
 	p, err := l.locate(index, out)
 	if err != nil || p.seg == nil {
@@ -264,9 +263,6 @@ func (l *Log) locate(index uint64, out *raft.Log) (place, error) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	switch {
-	case index == l.mu.base && index != 0:
-		*out = raft.Log{Index: index, Term: l.mu.baseTerm, Type: raft.LogNoop}
-		return place{}, nil
 	case index <= l.mu.base || index > l.mu.last:
 		return place{}, raft.ErrLogNotFound
 	case l.mu.cache.get(index, out):

@@ -93,21 +93,17 @@ func (m *model) check(l *Log, limit uint64) error {
 	}
 
 	for i := max(base, 1) - 1; i <= last+1; i++ {
-		if err := m.checkEntry(l, i, base, baseTerm); err != nil {
+		if err := m.checkEntry(l, i, base); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (m *model) checkEntry(l *Log, i, base, baseTerm uint64) error {
+func (m *model) checkEntry(l *Log, i, base uint64) error {
 	var got raft.Log
 	err := l.GetLog(i, &got)
 	switch {
-	case i == base && base > 0:
-		if err != nil || got.Type != raft.LogNoop || got.Term != baseTerm || got.Index != base || len(got.Data) > 0 {
-			return fmt.Errorf("base entry: %v %v", got, err)
-		}
 	case i <= base || i > m.last:
 		if err != raft.ErrLogNotFound { //nolint:errorlint // raft compares with ==
 			return fmt.Errorf("index %d outside [%d,%d]: %v", i, base+1, m.last, err)

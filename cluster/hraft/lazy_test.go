@@ -18,6 +18,8 @@ type failingLog struct {
 	broken atomic.Bool
 }
 
+func (l *failingLog) Base() (index, term uint64) { return 0, 0 }
+
 func (l *failingLog) GetLog(index uint64, e *raft.Log) error {
 	if l.broken.Load() {
 		return io.ErrUnexpectedEOF

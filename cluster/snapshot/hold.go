@@ -44,19 +44,19 @@ func (h *Hold) Release() {
 // Read reads an entry, or returns ErrDeleted. It does not wait for the repair of a damaged entry.
 func (h *Hold) Read(index uint64) (e raft.Log, err error) {
 	err = h.floor.log.Log.GetLog(index, &e)
-
-	// Check the base after the read, because GetLog returns an empty entry for the base rather than an error.
-	if base, _ := h.floor.log.Base(); base >= index {
-		return e, ErrDeleted
-	}
-	return e, err
+	return e, h.explain(index, err)
 }
 
 // Term returns the term of an entry or of the log's base, or ErrDeleted.
 func (h *Hold) Term(index uint64) (uint64, error) {
 	term, err := h.floor.log.RawTermOf(index)
-	if base, _ := h.floor.log.Base(); base > index {
-		return 0, ErrDeleted
+	return term, h.explain(index, err)
+}
+
+// explain tells an entry that has been deleted from one that the log has not reached yet.
+func (h *Hold) explain(index uint64, err error) error {
+	if base, _ := h.floor.log.Base(); errors.Is(err, raft.ErrLogNotFound) && index <= base {
+		return ErrDeleted
 	}
-	return term, err
+	return err
 }

@@ -82,6 +82,9 @@ var arrows = []arrow{
 var testsMay = map[string][]string{
 	"cluster": {"wal"},    // repair needs real damage in the real log
 	"node":    {"client"}, // the console is tested against the real API
+	// What a read of the base returns is up to the real log.
+	"cluster/hraft":  {"wal"},
+	"cluster/repair": {"wal"},
 	// The client has a call for each route.
 	"node/api": {"client"},
 	// The cost of a scrape is measured with the real collectors of running emitters.

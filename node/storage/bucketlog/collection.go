@@ -135,9 +135,8 @@ func (c *Collection) entry(index uint64) (bucket.Entry, error) {
 // ReadEntry reads an entry of the local log for the bucket.
 func ReadEntry(log hraft.Log, index uint64) (bucket.Entry, error) {
 	var e raft.Log
-	err := log.GetLog(index, &e)
-	if base, _ := log.Base(); base >= index { // the base reads as an empty entry
-		return bucket.Entry{}, fmt.Errorf("the local log now begins after entry %d", base)
+	if err := log.GetLog(index, &e); err != nil {
+		return bucket.Entry{}, fmt.Errorf("read entry %d of the local log: %w", index, err)
 	}
-	return entryOf(&e), err
+	return entryOf(&e), nil
 }
