@@ -325,6 +325,8 @@ func (s *toySM) Restore(r io.Reader) error {
 	return nil
 }
 
+func (s *toySM) VerifySnapshot(r io.Reader) error { return json.NewDecoder(r).Decode(new(toyState)) }
+
 func (s *toySM) Snapshot() (replica.Snapshot, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

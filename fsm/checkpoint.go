@@ -1,19 +1,24 @@
 package fsm
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
 )
 
 // Checkpoint atomically persists the changed rows, the applied index and the hash. Apply may run during the
-// write. Errors are fatal, except for ErrNoSpace: the previous checkpoint then stays valid, the log keeps the
-// entries since, and a later checkpoint writes all the changes.
+// write. Errors are fatal, unless IsPostponed says otherwise.
 func (m *Machine) Checkpoint() error {
 	m.storeMu.Lock()
 	defer m.storeMu.Unlock()
-	return m.checkpointLocked()
+	_, err := m.checkpointLocked()
+	return err
 }
+
+// IsPostponed reports whether a checkpoint failed only because the disk is full, or because the store is waiting for
+// RewriteCheckpoint. The log keeps the entries in the meantime, and a later checkpoint writes all the changes.
+func IsPostponed(err error) bool { return errors.Is(err, ErrNoSpace) || errors.Is(err, ErrDamaged) }
 
 // CheckpointDue reports whether an eighth of Config.DirtyBytes has changed. Calling Checkpoint from another
 // goroutine at that point saves Apply from waiting for the disk. It also saves memory, because a checkpoint holds
@@ -31,12 +36,14 @@ func (m *Machine) Unsaved() int64 {
 	return m.mu.weight + m.mu.postponed
 }
 
-// checkpointLocked writes a checkpoint. The caller must hold storeMu.
-func (m *Machine) checkpointLocked() error {
+// checkpointLocked writes a checkpoint, and returns its head. The caller must hold storeMu.
+func (m *Machine) checkpointLocked() (head, error) {
 	m.mu.Lock()
-	if err := m.mu.err; err != nil {
+
+	// Writing to a damaged store would be in vain, and could crash the process.
+	if err := cmp.Or(m.mu.err, m.mu.damage); err != nil {
 		m.mu.Unlock()
-		return err
+		return head{}, err
 	}
 	s := m.mu.state
 	weight := s.weight
@@ -44,6 +51,9 @@ func (m *Machine) checkpointLocked() error {
 	m.mu.Unlock()
 
 	err := m.store.Write(h.encode(), rows)
+	if errors.Is(err, ErrDamaged) {
+		return head{}, m.noteDamage(err) // the rewrite includes these rows
+	}
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -55,14 +65,14 @@ func (m *Machine) checkpointLocked() error {
 			s.unsaved[string(append([]byte{rows[i].Table}, rows[i].Key...))] = struct{}{}
 		}
 		s.postponed += weight
-		return fmt.Errorf("checkpoint: %w", err)
+		return head{}, fmt.Errorf("checkpoint: %w", err)
 	}
 	if err != nil {
-		return m.failLocked(fmt.Errorf("checkpoint: %w", err))
+		return head{}, m.failLocked(fmt.Errorf("checkpoint: %w", err))
 	}
 
 	s.postponed = 0
-	return nil
+	return h, nil
 }
 
 // takeUnsaved returns the rows to write, sorted, and counts them as saved.
@@ -92,7 +102,7 @@ func (s *state) takeUnsaved() (head, []Row) {
 
 // allRows yields every row of the flushed state in order. The value is valid until the next one.
 func (s *state) allRows(yield func(Row) bool) {
-	var value []byte
+	value := []byte{} // never nil, which would delete the row
 	for _, key := range s.sortedRows() {
 		var ok bool
 		if value, ok = s.appendRow(value[:0], key); !ok {

@@ -3,6 +3,7 @@ package fsm
 import (
 	"errors"
 	"io"
+	"iter"
 )
 
 // Detached returns a machine that starts from a snapshot and stores nothing. It is for computing a later state offline.
@@ -25,6 +26,10 @@ func (stateAsStore) Write([]byte, []Row) error                  { return nil }
 func (stateAsStore) Replace([]byte, func(func(Row) bool)) error { return errors.ErrUnsupported }
 func (s stateAsStore) View() (View, error)                      { return s, nil }
 func (stateAsStore) Close() error                               { return nil }
+
+func (stateAsStore) Rewrite(iter.Seq[Row], func() ([]byte, []Row, error)) error {
+	return errors.ErrUnsupported
+}
 
 func (s stateAsStore) Head() []byte {
 	h := s.state.head()

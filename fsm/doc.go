@@ -58,7 +58,7 @@
 //	Freeing the log     floor, carried, needed, payloads, changes
 //	Accounting          ledger, backlog, holdings, written, audit
 //	The cluster         meta, calendar, feature, level, level_next, fork, removed
-//	Saving the state    rows, tables, store, checkpoint, head, snapshot, detached
+//	Saving the state    rows, tables, store, checkpoint, rewrite, head, snapshot, detached
 //	Checking the state  hash, terms, inspect
 //
 // # Storage and concurrency

@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"io"
+	"iter"
 	"maps"
 	"slices"
 
@@ -50,6 +51,20 @@ func (m *memStore) Replace(head []byte, rows func(yield func(Row) bool)) error {
 	})
 
 	return m.Write(head, all)
+}
+
+func (m *memStore) Rewrite(rows iter.Seq[Row], finish func() ([]byte, []Row, error)) error {
+	next := newMemStore()
+	if err := next.Replace(nil, rows); err != nil {
+		return err
+	}
+
+	head, changed, err := finish()
+	if err != nil {
+		return err
+	}
+	m.rows = next.rows
+	return m.Write(head, changed)
 }
 
 func (m *memStore) View() (View, error) { return &memStore{head: m.head, rows: m.rows}, nil }

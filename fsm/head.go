@@ -98,6 +98,9 @@ type loader struct {
 	s    *state
 	head head
 	buf  []byte
+	last string // the key of the previous row
+
+	verifyOnly bool // rows outside tableMeta are hashed, but neither decoded nor kept
 
 	metaErr     error // of the first unreadable row of tableMeta
 	metaChecked bool
@@ -109,16 +112,33 @@ func newLoader(h head) *loader {
 	return &loader{s: s, head: h}
 }
 
+// newVerifier returns a loader that needs no memory for the state. It finds any change to rows that were once valid, but
+// not a row that was invalid when its hash was computed. Call verify after the last row, instead of finish.
+func newVerifier(h head) *loader {
+	l := newLoader(h)
+	l.verifyOnly = true
+	return l
+}
+
 func (l *loader) row(t uint8, key, value []byte) error {
-	row := string(append(append(l.buf[:0], t), key...))
+	l.buf = append(append(l.buf[:0], t), key...)
+	row := string(l.buf)
 	if err := l.read(table(t), row, value); err != nil {
 		return err
 	}
 
+	// The sums are the same in any order, but a row may need an earlier one to be read.
+	if row <= l.last {
+		return fmt.Errorf("row of table %s, key %x: out of order", table(t), key)
+	}
+	l.last = row
+
 	var h sum
 	h, l.s.tracker.buf = hashRow(l.s.tracker.buf, row, value)
-	l.s.tracker.rows[row] = h
 	l.s.tracker.sums[t].add(h)
+	if !l.verifyOnly {
+		l.s.tracker.rows[row] = h
+	}
 	return nil
 }
 
@@ -131,6 +151,9 @@ func (l *loader) read(t table, row string, value []byte) error {
 
 	if err := l.checkMeta(); err != nil {
 		return err
+	}
+	if l.verifyOnly {
+		return t.check()
 	}
 	return l.s.readRow(row, value)
 }
@@ -163,15 +186,23 @@ func (l *loader) checkHash(t table) error {
 	return nil
 }
 
-// finish checks the rows against the head and returns the state.
-func (l *loader) finish() (*state, error) {
+// verify compares the rows with the head.
+func (l *loader) verify() error {
 	if err := l.checkMeta(); err != nil {
-		return nil, err
+		return err
 	}
 	for t := tableMeta; t < tableEnd; t++ {
 		if err := l.checkHash(t); err != nil {
-			return nil, err
+			return err
 		}
+	}
+	return nil
+}
+
+// finish verifies the rows and returns the state.
+func (l *loader) finish() (*state, error) {
+	if err := l.verify(); err != nil {
+		return nil, err
 	}
 
 	l.s.index = l.head.index

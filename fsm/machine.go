@@ -7,6 +7,7 @@ import (
 
 	"penstock/fsm/command"
 	"penstock/internal/loop"
+	"penstock/internal/waitlock"
 )
 
 // The state lives in memory, and applying an entry normally writes nothing to disk. Saving the state after each entry would
@@ -45,13 +46,16 @@ type Machine struct {
 	applied, setup loop.Signal // see signals.go
 
 	// storeMu is held while the store is written or a view of it is opened. It is taken before mu.
-	storeMu sync.Mutex
+	storeMu waitlock.Mutex
 
 	mu struct {
 		sync.RWMutex
 		*state
 		err     error // the first failure; final
 		watches []*Watch
+
+		damage  error  // what is known to be wrong with the store; nil once its content has been replaced
+		damages uint64 // how often damage was found
 	}
 }
 
@@ -104,9 +108,9 @@ func (m *Machine) Apply(index, term uint64, data []byte) ([][]byte, error) {
 	}
 
 	// Checkpoints normally run in the background (see CheckpointDue). They have fallen behind, so write one here, which
-	// bounds the unsaved changes. A full disk is not fatal, because the log still has the entry, and the checkpoint loop
-	// reports it.
-	if err := m.Checkpoint(); err != nil && !errors.Is(err, ErrNoSpace) {
+	// bounds the unsaved changes. A full disk or a damaged store is not fatal, because the log still has the entry, and the
+	// checkpoint loop reports it.
+	if err := m.Checkpoint(); err != nil && !IsPostponed(err) {
 		return results, err
 	}
 	return results, nil

@@ -158,6 +158,14 @@ func markEmitterRowDirty(s *state, e *emitter, t table) { s.markDirty(rowKey(t, 
 
 func (t table) String() string { return tables[t].name }
 
+// check rejects a number that is not one of this version's tables.
+func (t table) check() error {
+	if t == 0 || t >= tableEnd {
+		return fmt.Errorf("row of table %d: no such table in this version", uint8(t))
+	}
+	return nil
+}
+
 // appendRow appends the value of a row. It reports false if the state has no such row.
 func (s *state) appendRow(dst []byte, row string) ([]byte, bool) {
 	id := parseRow(row)
@@ -167,8 +175,8 @@ func (s *state) appendRow(dst []byte, row string) ([]byte, bool) {
 // readRow loads a row. Rows must arrive in key order.
 func (s *state) readRow(row string, value []byte) error {
 	id := parseRow(row)
-	if id.table == 0 || id.table >= tableEnd {
-		return fmt.Errorf("row of table %d: no such table in this version", id.table)
+	if err := id.table.check(); err != nil {
+		return err
 	}
 
 	r := wire.NewReader(value)

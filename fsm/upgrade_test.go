@@ -32,7 +32,7 @@ func TestStateWithASpecKeyOfALaterLevelIsFromALaterVersion(t *testing.T) {
 	_, err := Open(r.store, Config{})
 	require.ErrorIs(t, err, command.ErrUnknown)
 
-	_, err = InspectSnapshot(bytes.NewReader(snapshotOf(t, r.m)))
+	_, err = InspectSnapshot(bytes.NewReader(streamOf(t, r.store)))
 	require.ErrorIs(t, err, command.ErrUnknown)
 	require.NotErrorIs(t, err, ErrSnapshot)
 }

@@ -55,6 +55,13 @@ func replayBilling(p *pilot) {
 	p.must("POST /v1/jobs", `{"channel":"orders","emitter":"billing","kind":"dead_letters","reason":"it is fixed"}`)
 }
 
+// damageCheckpoint changes the spec of orders in the first node's checkpoint, and lets a snapshot find that.
+func damageCheckpoint(p *pilot) {
+	flipInCheckpoint(p.t, p.nodes[0].cfg, "/channels/orders")
+	code, text := p.callAt(context.Background(), 0, "POST /v1/cluster/snapshot", sqsclient.Token, "")
+	require.Equal(p.t, http.StatusConflict, code, text)
+}
+
 func restoreTokens(p *pilot) { p.writeTokens(shopsRights) }
 
 func restoreOrders(p *pilot) { p.declareOrders(`data.cents > 1000`, "") }
@@ -211,6 +218,15 @@ var troubles = []trouble{
 		kind:     "emitter-behind",
 		severity: apitype.Critical,
 		says:     []string{"ledger/books", "Event “entry-0”", "order key “account-0”", "dlq discard"},
+	},
+	{
+		name:     "a bit flips in the checkpoint",
+		begin:    damageCheckpoint,
+		fix:      (*pilot).restartInTurn,
+		within:   failureNamedWithin,
+		kind:     "checkpoint-damaged",
+		severity: apitype.Warning,
+		says:     []string{"n1", "disk"},
 	},
 	{
 		name:     "the token file is damaged",

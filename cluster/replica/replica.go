@@ -26,6 +26,8 @@ type StateMachine interface {
 	Checkpoint() error
 	Restore(r io.Reader) error
 	Snapshot() (Snapshot, error)
+	// VerifySnapshot is as in snapshot.State.
+	VerifySnapshot(r io.Reader) error
 
 	// Floor is the lowest index whose entry is still needed, Horizon the lowest that is still readable; Horizon <= Floor.
 	Floor() uint64
@@ -145,7 +147,7 @@ func OpenDamaged(cfg Config, log Log, state StateMachine) (r *Replica, damaged [
 }
 
 func (r *Replica) openSnapshots() (err error) {
-	r.Snapshots, err = snapshot.Open(r.Dir, r.Log, r.Logger, func() {
+	r.Snapshots, err = snapshot.Open(r.Dir, r.Log, r.State, r.Logger, func() {
 		r.SnapshotDamaged()
 
 		// Make a new snapshot due immediately, whatever the interval.

@@ -64,7 +64,7 @@ func (x *Export) open(takeSnapshot func() error) (err error) {
 		return fmt.Errorf("read the term of entry %d: %w", x.Base, err)
 	}
 
-	file, data, err := openData(k.snaps.Dir.FS, k.snaps.Path(m.ID), m)
+	file, data, err := k.snaps.openForCopy(m)
 	if err != nil {
 		return err
 	}

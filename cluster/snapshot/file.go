@@ -222,27 +222,87 @@ func readSnapMeta(fsys vfs.FS, path string) (*Meta, error) {
 	return m, nil
 }
 
-// openData opens the data of a snapshot after it has read all of it and checked its CRC.
-func openData(fsys vfs.FS, path string, m *Meta) (io.Closer, *io.SectionReader, error) {
+// stateCheck returns an error if the bytes of a state are damaged. It need not read all of them.
+type stateCheck func(state io.Reader) error
+
+func checksumOnly(io.Reader) error { return nil }
+
+// openData opens the data of a snapshot after it has read all of it, and verified its CRC and its state.
+func openData(fsys vfs.FS, path string, m *Meta, check stateCheck) (io.Closer, *io.SectionReader, error) {
 	f, err := fsys.Open(path)
 	if err != nil {
 		return nil, nil, fmt.Errorf("open snapshot: %w", err)
 	}
 
-	sum := crc32.New(crcTable)
-	if _, err := io.Copy(sum, io.NewSectionReader(f, snapHead, m.Size)); err != nil {
+	if err := verifyData(io.NewSectionReader(f, snapHead, m.Size), m.crc, check); err != nil {
 		f.Close()
-		return nil, nil, fmt.Errorf("read snapshot: %w", err)
-	}
-	if sum.Sum32() != m.crc {
-		f.Close()
-		return nil, nil, datadir.Damaged("snapshot %s: data checksum mismatch", m.ID)
+		return nil, nil, fmt.Errorf("snapshot %s: %w", filepath.Base(path), err)
 	}
 	return f, io.NewSectionReader(f, snapHead, m.Size), nil
 }
 
+// checkData makes the checks of openData.
+func checkData(fsys vfs.FS, path string, m *Meta, check stateCheck) error {
+	f, _, err := openData(fsys, path, m, check)
+	if err != nil {
+		return err
+	}
+	return f.Close()
+}
+
+// verifyData reads the data of a snapshot once, for both the CRC and the check of its state. The CRC alone is not enough,
+// because it was computed over whatever the writer had.
+func verifyData(data io.Reader, crc uint32, check stateCheck) error {
+	r := &summingReader{r: data}
+	damage := checkState(r, check)
+
+	// A failed read also fails the check, but doesn't prove that the file is damaged.
+	if _, err := io.Copy(io.Discard, r); err != nil {
+		return fmt.Errorf("read the data: %w", err)
+	}
+	if r.crc != crc {
+		return datadir.Damaged("data checksum mismatch")
+	}
+	if damage != nil {
+		return datadir.Damaged("%v", damage)
+	}
+	return nil
+}
+
+// checkState reads the state header, and passes the rest to check.
+func checkState(data io.Reader, check stateCheck) error {
+	head := make([]byte, StateHeaderLen)
+	if _, err := io.ReadFull(data, head); err != nil {
+		return fmt.Errorf("read the state header: %w", err)
+	}
+
+	_, _, err := decodeStateHeader(head)
+	if errors.Is(err, datadir.ErrTooNew) {
+		return nil // a restore reports that, with its own exit code
+	}
+	if err != nil {
+		return err
+	}
+	return check(data)
+}
+
+// summingReader computes the CRC of all that is read. After an error it returns that error for good.
+type summingReader struct {
+	r   io.Reader
+	crc uint32
+	err error
+}
+
+func (r *summingReader) Read(p []byte) (n int, err error) {
+	if r.err == nil {
+		n, r.err = r.r.Read(p)
+		r.crc = crc32.Update(r.crc, crcTable, p[:n])
+	}
+	return n, r.err
+}
+
 // verifySnapshot reads a whole file back from disk and checks it, bypassing the page cache where the system allows.
-func verifySnapshot(fsys vfs.FS, path string) error {
+func verifySnapshot(fsys vfs.FS, path string, check stateCheck) error {
 	f, err := fsys.Open(path)
 	if err != nil {
 		return fmt.Errorf("open snapshot: %w", err)
@@ -258,11 +318,5 @@ func verifySnapshot(fsys vfs.FS, path string) error {
 	if err != nil {
 		return err
 	}
-	m.ID = filepath.Base(path)
-
-	data, _, err := openData(fsys, path, m)
-	if err != nil {
-		return err
-	}
-	return data.Close()
+	return checkData(fsys, path, m, check)
 }

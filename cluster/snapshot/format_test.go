@@ -33,7 +33,7 @@ func TestSnapshotAndMarkerMatchTheirFixtures(t *testing.T) {
 	require.Equal(t, uint64(24), m.LabelIndex)
 	require.Equal(t, "n1", string(raft.DecodeConfiguration(m.Configuration).Servers[0].ID))
 
-	f, data, err := openData(vfs.OS, path, m)
+	f, data, err := openData(vfs.OS, path, m, checksumOnly)
 	require.NoError(t, err)
 	defer f.Close()
 	b, err := io.ReadAll(data)
@@ -75,7 +75,7 @@ func TestEveryFlippedBitOfASnapshotIsSeen(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		f, _, err := openData(vfs.OS, path, m)
+		f, _, err := openData(vfs.OS, path, m, checksumOnly)
 		if err == nil {
 			f.Close()
 		}

@@ -110,8 +110,13 @@ func (k *Sink) Close() error {
 		return err
 	}
 
-	// Verify the file before relying on it, because it allows older log entries to be deleted.
-	if err := verifySnapshot(k.store.Dir.FS, k.tmp); err != nil {
+	// Verify the file before relying on it, because it allows older log entries to be deleted, and an installation clears the
+	// log. This node's own state was verified while it was written.
+	check := k.store.state.VerifySnapshot
+	if k.isLocal {
+		check = checksumOnly
+	}
+	if err := verifySnapshot(k.store.Dir.FS, k.tmp, check); err != nil {
 		_ = k.store.Dir.FS.Remove(k.tmp)
 		return fmt.Errorf("read a new snapshot back: %w", err)
 	}

@@ -26,6 +26,9 @@ type State interface {
 	// Restore replaces the state; Checkpoint makes it durable.
 	Restore(r io.Reader) error
 	Checkpoint() error
+	// VerifySnapshot returns an error if the bytes of a state are damaged, without loading that state. Those of a later
+	// version pass.
+	VerifySnapshot(r io.Reader) error
 	// Floor is the lowest index whose entry is still needed, Horizon the lowest that is still readable;
 	// Horizon <= Floor.
 	Floor() uint64
@@ -44,6 +47,7 @@ type Store struct {
 	Dir        datadir.Dir // of the snapshot files
 	Log        *hraft.LogStore
 	Floor      *Floor
+	state      State
 	markerFile datadir.Sealed
 	logger     *slog.Logger
 	onDamage   func() // if set, called for each snapshot that is set aside
@@ -61,10 +65,11 @@ type Store struct {
 const KeepSnapshots = 2
 
 // Open loads the snapshots of a data directory. It sets damaged ones aside and removes temporary files.
-func Open(dataDir datadir.Dir, log *hraft.LogStore, logger *slog.Logger, onDamage func()) (*Store, error) {
+func Open(dataDir datadir.Dir, log *hraft.LogStore, state State, logger *slog.Logger, onDamage func()) (*Store, error) {
 	s := &Store{
 		Dir:        datadir.Dir{FS: dataDir.FS, Path: dataDir.Join("snapshots")},
 		Log:        log,
+		state:      state,
 		markerFile: MarkerFile(dataDir),
 		logger:     logger,
 		onDamage:   onDamage,
@@ -102,10 +107,7 @@ func Open(dataDir datadir.Dir, log *hraft.LogStore, logger *slog.Logger, onDamag
 func (s *Store) load(path string) error {
 	m, err := readSnapMeta(s.Dir.FS, path)
 	if err == nil {
-		var f io.Closer
-		if f, _, err = openData(s.Dir.FS, path, m); err == nil {
-			f.Close()
-		}
+		err = checkData(s.Dir.FS, path, m, s.state.VerifySnapshot)
 	}
 	if errors.Is(err, datadir.ErrDamaged) {
 		return s.setAside(path, err)
@@ -178,9 +180,15 @@ func (s *Store) All() []*Meta {
 // Scrub reads every snapshot from disk and sets the damaged ones aside.
 func (s *Store) Scrub() {
 	for _, m := range s.All() {
-		if err := verifySnapshot(s.Dir.FS, s.Path(m.ID)); errors.Is(err, datadir.ErrDamaged) || errors.Is(err, os.ErrNotExist) {
-			s.Drop(m, err)
-		}
+		s.dropIfDamaged(m, verifySnapshot(s.Dir.FS, s.Path(m.ID), s.state.VerifySnapshot))
+	}
+}
+
+// dropIfDamaged drops a snapshot if err says that it is damaged or missing. The older snapshot then takes its place, and a
+// new one becomes due.
+func (s *Store) dropIfDamaged(m *Meta, err error) {
+	if errors.Is(err, datadir.ErrDamaged) || errors.Is(err, os.ErrNotExist) {
+		s.Drop(m, err)
 	}
 }
 
@@ -201,9 +209,18 @@ func (s *Store) sortLocked() {
 // Path returns the path of a snapshot's file.
 func (s *Store) Path(id string) string { return s.Dir.Join(id + ".snap") }
 
-// OpenData verifies the checksum of a snapshot's data and opens it. The caller must close the file.
+// OpenData verifies the checksum of a snapshot's data and opens it for a restore, which verifies the state by itself. The
+// caller must close the file.
 func (s *Store) OpenData(m *Meta) (file io.Closer, data io.Reader, err error) {
-	return openData(s.Dir.FS, s.Path(m.ID), m)
+	return openData(s.Dir.FS, s.Path(m.ID), m, checksumOnly)
+}
+
+// openForCopy opens the data of a snapshot that is about to leave this node. It verifies the state too, and drops the
+// snapshot if it is damaged, so that it is not offered again.
+func (s *Store) openForCopy(m *Meta) (file io.Closer, data *io.SectionReader, err error) {
+	file, data, err = openData(s.Dir.FS, s.Path(m.ID), m, s.state.VerifySnapshot)
+	s.dropIfDamaged(m, err)
+	return file, data, err
 }
 
 // Newest returns the newest snapshot, or nil.
@@ -290,13 +307,9 @@ func (s *Store) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 		return nil, nil, fmt.Errorf("label snapshot %s: %w", id, err)
 	}
 
-	f, data, err := s.OpenData(m)
+	f, data, err := s.openForCopy(m)
 	if err != nil {
 		pin.release()
-		if errors.Is(err, datadir.ErrDamaged) || errors.Is(err, os.ErrNotExist) {
-			// The older snapshot will be sent instead, and a new one becomes due.
-			s.Drop(m, err)
-		}
 		return nil, nil, err
 	}
 	return m.raftMeta(label, term), &Reader{f: f, data: data, pin: pin}, nil

@@ -50,6 +50,7 @@ groups:
             {{- else if eq $kind "channel-rejecting" }}All requests to the channel are being rejected.
             {{- else if eq $kind "channel-silent" }}The channel has received no events for longer than its silent_after.
             {{- else if eq $kind "channel-unknown" }}A producer is sending events to a channel that does not exist.
+            {{- else if eq $kind "checkpoint-damaged" }}A node found its saved state damaged, so its disk is suspect.
             {{- else if eq $kind "cleanup-abandoned" }}A removed source has left resources behind in the other system.
             {{- else if eq $kind "clock-wrong" }}A node's clock differs from those of the other nodes.
             {{- else if eq $kind "credentials-rejected" }}The emitter's credentials are being rejected, or cannot be loaded.

@@ -64,7 +64,7 @@ func load(path string) (err error) {
 
 func requireDamaged(t *testing.T, path string, err error, what string) {
 	t.Helper()
-	require.ErrorIs(t, err, ErrDamaged, what)
+	require.ErrorIs(t, err, fsm.ErrDamaged, what)
 	require.ErrorContains(t, err, path, what)
 }
 
@@ -94,7 +94,7 @@ func TestADamagedPageIsAnErrorThatNamesTheFile(t *testing.T) {
 }
 
 // Random bytes in page headers must never crash a load. Some hit unused space or a row's content, which the state
-// machine's hash covers. All others must give an ErrDamaged that names the file.
+// machine's hash covers. All others must give an fsm.ErrDamaged that names the file.
 func TestScatteredDamageIsAnError(t *testing.T) {
 	path, content := filledStoreFile(t)
 	random := rand.New(rand.NewPCG(1, 2))
@@ -131,7 +131,7 @@ func TestTruncatedOrForeignFileIsDamaged(t *testing.T) {
 	}
 }
 
-// The store turns bbolt's panics into ErrDamaged, but must let a panic in the caller's own callback through.
+// The store turns bbolt's panics into fsm.ErrDamaged, but must let a panic in the caller's own callback through.
 func TestAPanicOfTheReaderIsNotDamage(t *testing.T) {
 	path, _ := filledStoreFile(t)
 	v, err := open(t, path).View()

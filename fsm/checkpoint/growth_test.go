@@ -2,7 +2,9 @@ package checkpoint
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
+	"io"
 	"math"
 	"os"
 	"path/filepath"
@@ -206,6 +208,16 @@ func TestGrowthOfProducerIDs(t *testing.T) {
 	require.NoError(t, snap.Close())
 	t.Logf("snapshot: %d MiB in %v", size>>20, time.Since(began).Round(time.Millisecond))
 
+	began = time.Now()
+	stream, err := os.Open(out.Name())
+	require.NoError(t, err)
+	require.NoError(t, errors.Join(fsm.VerifySnapshot(stream), stream.Close()))
+	t.Logf("verifying it: %v", time.Since(began).Round(time.Millisecond))
+
+	measureRewrite(t, g, path)
+	require.NoError(t, m.Checkpoint())
+	info, _ = m.Channel("c")
+
 	_, hash, _ := m.StateHash()
 	require.NoError(t, store.Close())
 
@@ -230,4 +242,40 @@ func TestGrowthOfProducerIDs(t *testing.T) {
 		require.LessOrEqual(t, large, small*12/10, "time per event")
 		require.Less(t, took, 10*time.Second)
 	}
+}
+
+// measureRewrite damages the checkpoint and rewrites it, while about 20,000 events a second are applied.
+func measureRewrite(t *testing.T, g *grower, path string) {
+	require.NoError(t, os.Truncate(path, 1<<20))
+	require.ErrorIs(t, snapshotError(g.m), fsm.ErrDamaged)
+
+	began := time.Now()
+	done := make(chan error, 1)
+	go func() { done <- g.m.RewriteCheckpoint() }()
+
+	var longestApply, longestRead time.Duration
+	for len(done) == 0 {
+		at := time.Now()
+		g.grow(g.n + growthRequest)
+		longestApply = max(longestApply, time.Since(at))
+
+		at = time.Now()
+		g.m.Applied()
+		longestRead = max(longestRead, time.Since(at))
+		time.Sleep(time.Millisecond)
+	}
+	require.NoError(t, <-done)
+
+	t.Logf("rewrite: %v, with a longest apply of %v and a longest read of %v", time.Since(began).Round(time.Millisecond), longestApply, longestRead)
+}
+
+func snapshotError(m *fsm.Machine) error {
+	snap, err := m.Snapshot()
+	if err != nil {
+		return err
+	}
+	defer snap.Close()
+
+	_, err = snap.WriteTo(io.Discard)
+	return err
 }

@@ -1,19 +1,22 @@
-// Package checkpoint implements fsm.Store with one bbolt file, plus a ".new" file during Replace.
+// Package checkpoint implements fsm.Store with one bbolt file, plus a ".new" file during Replace and Rewrite.
 //
 // Writes are atomic and fsynced, and do not affect open views. A later format yields ErrTooNew. An unreadable
-// file yields ErrDamaged instead of a panic. The rows are opaque here; fsm verifies their hash.
+// file yields fsm.ErrDamaged instead of a panic. The rows are opaque here; fsm verifies their hash.
 //
 // Bucket "penstock" holds "format" (u32le) and "head". Each table has a bucket whose name is the table's
 // number as one byte. To make commits cheaper, bbolt's freelist is not stored but rebuilt on open.
 package checkpoint
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"iter"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -37,15 +40,16 @@ type Config struct {
 	Stall time.Duration
 	// Fatal is called when a write stalls; it must end the process. Default: panic.
 	Fatal func(error)
-	// FreeSpace, if set, returns the bytes by which the file may grow. Write fails early if it might need more.
+	// FreeSpace, if set, returns the bytes by which the file may grow. Write and Rewrite fail early if they might need more.
 	FreeSpace func() int64
 }
 
 const (
 	format       = 1
 	defaultStall = 10 * time.Second
+	newSuffix    = ".new"
 	lockTimeout  = time.Second
-	replaceBytes = 8 << 20 // of rows in one transaction of Replace
+	replaceBytes = 8 << 20 // of rows in one transaction of Replace or Rewrite
 )
 
 var (
@@ -85,7 +89,7 @@ func Open(path string, cfg Config) (*Store, error) {
 	}
 
 	// Remove the leftover of an interrupted Replace.
-	if err := cfg.FS.Remove(path + ".new"); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err := removeNew(cfg.FS, path); err != nil {
 		return nil, fmt.Errorf("open checkpoint: %w", err)
 	}
 
@@ -120,11 +124,26 @@ func (s *Store) watch(what string, bytes int) (done func()) {
 
 // Write implements fsm.Store. Running out of space modifies no live page, so it is safe to retry.
 func (s *Store) Write(head []byte, rows []fsm.Row) error {
-	err := s.write(head, rows)
+	return markNoSpace(s.write(head, rows))
+}
+
+// markNoSpace adds fsm.ErrNoSpace to an error that means a full disk.
+func markNoSpace(err error) error {
 	if lacksSpace(err) {
-		err = fmt.Errorf("%w: %w", fsm.ErrNoSpace, err)
+		return fmt.Errorf("%w: %w", fsm.ErrNoSpace, err)
 	}
 	return err
+}
+
+// checkSpace returns fsm.ErrNoSpace unless the files may grow by need bytes.
+func (s *Store) checkSpace(need int64) error {
+	if s.cfg.FreeSpace == nil || need == 0 {
+		return nil
+	}
+	if free := s.cfg.FreeSpace(); need > free {
+		return fmt.Errorf("%w: it may need %d more bytes, but only %d are free beyond the space reserved for the log", fsm.ErrNoSpace, need, free)
+	}
+	return nil
 }
 
 // lacksSpace reports whether err means a full disk. It also checks the text, because bbolt does not wrap the errors from
@@ -148,13 +167,11 @@ func (s *Store) write(head []byte, rows []fsm.Row) error {
 	}
 	defer func() { _ = f.release() }()
 
-	if s.cfg.FreeSpace != nil {
-		if need := f.growth(int64(len(rows)), int64(size)); need > 0 && need > s.cfg.FreeSpace() {
-			return fmt.Errorf("%w: it may need %d more bytes, but only %d are free beyond the space reserved for the log", fsm.ErrNoSpace, need, s.cfg.FreeSpace())
-		}
+	if err := s.checkSpace(f.growth(int64(len(rows)), int64(size))); err != nil {
+		return err
 	}
 
-	err = f.db.Update(func(tx *bolt.Tx) error {
+	err = update(s.path, f.db, func(tx *bolt.Tx) error {
 		for _, r := range rows {
 			if err := putRow(tx, r); err != nil {
 				return err
@@ -183,81 +200,168 @@ func putRow(tx *bolt.Tx, r fsm.Row) error {
 
 // Replace implements fsm.Store. It writes and fsyncs a new file, and renames it over the old one.
 func (s *Store) Replace(head []byte, rows func(yield func(fsm.Row) bool)) error {
-	next := s.path + ".new"
-	if err := s.cfg.FS.Remove(next); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("replace checkpoint: %w", err)
+	f, err := s.create(func(w *filler) error {
+		if err := w.put(rows); err != nil {
+			return err
+		}
+		return w.finish(head)
+	})
+	if err == nil {
+		err = s.switchTo(f)
 	}
-
-	f, err := openFile(s.cfg.FS, next)
 	if err != nil {
 		return fmt.Errorf("replace checkpoint: %w", err)
 	}
-	if err := s.fill(f, head, rows); err != nil {
-		return errors.Join(fmt.Errorf("replace checkpoint: %w", err), f.release())
+	return nil
+}
+
+// Rewrite implements fsm.Store. It works like Replace, but stays within Config.FreeSpace.
+func (s *Store) Rewrite(rows iter.Seq[fsm.Row], finish func() ([]byte, []fsm.Row, error)) error {
+	// The new file will be about as large as the old one, so don't begin what can't succeed.
+	used, _ := s.Size(0)
+	if err := s.checkSpace(used); err != nil {
+		return err
 	}
 
+	f, err := s.create(func(w *filler) error {
+		w.spareLog = true
+		if err := w.put(rows); err != nil {
+			return err
+		}
+
+		head, changed, err := finish()
+		if err != nil {
+			return err
+		}
+		if err := w.put(slices.Values(changed)); err != nil {
+			return err
+		}
+		return w.finish(head)
+	})
+	if err != nil {
+		return markNoSpace(err)
+	}
+	return s.switchTo(f)
+}
+
+// create makes a new file beside the store's, and has fill write its content. If that fails, it removes the file, because
+// the disk may be full.
+func (s *Store) create(fill func(*filler) error) (*file, error) {
+	if err := removeNew(s.cfg.FS, s.path); err != nil {
+		return nil, err
+	}
+
+	f, err := openFile(s.cfg.FS, s.path+newSuffix)
+	if err != nil {
+		return nil, errors.Join(err, removeNew(s.cfg.FS, s.path))
+	}
+
+	w := &filler{store: s, file: f}
+	if err := fill(w); err != nil {
+		w.abort()
+		return nil, errors.Join(err, f.release(), removeNew(s.cfg.FS, s.path))
+	}
+	return f, nil
+}
+
+// removeNew removes the unfinished successor of the file at path, if there is one.
+func removeNew(fsys vfs.FS, path string) error {
+	if err := fsys.Remove(path + newSuffix); !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// switchTo renames a file from create over the store's, and takes ownership of it.
+func (s *Store) switchTo(f *file) error {
 	s.mu.Lock()
 	old := s.mu.file
 	if old == nil {
 		s.mu.Unlock()
-		return errors.Join(errors.New("replace checkpoint: closed"), f.release())
+		return errors.Join(errors.New("checkpoint is closed"), f.release())
 	}
-	err = errors.Join(s.cfg.FS.Rename(next, s.path), s.cfg.FS.SyncDir(filepath.Dir(s.path)))
+	err := errors.Join(s.cfg.FS.Rename(s.path+newSuffix, s.path), s.cfg.FS.SyncDir(filepath.Dir(s.path)))
 	if err == nil {
 		s.mu.file = f
 		s.mu.pathCheck = vfs.PathCheck{}
 	}
 	s.mu.Unlock()
 	if err != nil {
-		return errors.Join(fmt.Errorf("replace checkpoint: %w", err), f.release())
+		return errors.Join(err, f.release())
 	}
 
 	return old.release()
 }
 
-// fill writes the rows in transactions of a bounded size, each watched, and the head with the last one.
-func (s *Store) fill(f *file, head []byte, rows func(yield func(fsm.Row) bool)) error {
-	tx, err := f.db.Begin(true)
-	if err != nil {
-		return err
-	}
+// filler writes the content of a new file, in transactions of about replaceBytes each.
+type filler struct {
+	store    *Store
+	file     *file
+	spareLog bool // give up rather than use the space reserved for the log
 
-	size := 0
-	rows(func(r fsm.Row) bool {
-		// bbolt keeps the value until the commit, and rows reuses it.
-		r.Value = append(make([]byte, 0, len(r.Value)), r.Value...)
-		if err = putRow(tx, r); err != nil {
-			return false
-		}
-
-		size += len(r.Key) + len(r.Value)
-		if size < replaceBytes {
-			return true
-		}
-
-		size = 0
-		if err = s.commit(tx); err != nil {
-			return false
-		}
-		tx, err = f.db.Begin(true)
-		return err == nil
-	})
-	if err != nil {
-		if tx != nil {
-			_ = tx.Rollback() // report the first error
-		}
-		return err
-	}
-
-	if err := tx.Bucket(bucketMeta).Put(keyHead, head); err != nil {
-		return errors.Join(err, tx.Rollback())
-	}
-	return s.commit(tx)
+	tx   *bolt.Tx // nil between transactions
+	size int64    // of the rows in tx
 }
 
-func (s *Store) commit(tx *bolt.Tx) error {
-	defer s.watch("a commit", replaceBytes)()
+func (w *filler) put(rows iter.Seq[fsm.Row]) error {
+	for r := range rows {
+		if err := w.begin(); err != nil {
+			return err
+		}
+
+		// bbolt keeps the value until the commit, and rows reuses it.
+		r.Value = bytes.Clone(r.Value)
+		if err := putRow(w.tx, r); err != nil {
+			return err
+		}
+
+		w.size += int64(len(r.Key) + len(r.Value))
+		if w.size < replaceBytes {
+			continue
+		}
+		if err := w.commit(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// finish stores the head, and commits the last transaction.
+func (w *filler) finish(head []byte) error {
+	if err := w.begin(); err != nil {
+		return err
+	}
+	if err := w.tx.Bucket(bucketMeta).Put(keyHead, head); err != nil {
+		return err
+	}
+	return w.commit()
+}
+
+func (w *filler) begin() (err error) {
+	if w.tx == nil {
+		w.tx, err = w.file.db.Begin(true)
+	}
+	return err
+}
+
+func (w *filler) commit() error {
+	// Check before every transaction, because the log grows too. Pages may be half full.
+	if w.spareLog {
+		if err := w.store.checkSpace(2 * w.size); err != nil {
+			return err
+		}
+	}
+
+	tx := w.tx
+	w.tx, w.size = nil, 0
+	defer w.store.watch("a commit", replaceBytes)()
 	return tx.Commit()
+}
+
+func (w *filler) abort() {
+	if w.tx != nil {
+		_ = w.tx.Rollback() // the caller reports the error that led here
+	}
 }
 
 // Close closes the file. Views that are open keep it until they are closed.
@@ -428,7 +532,7 @@ func checkFormat(db *bolt.DB) error {
 	}
 
 	if len(have) != 4 {
-		return fmt.Errorf("%w: format of %d bytes", ErrDamaged, len(have))
+		return fmt.Errorf("%w: format of %d bytes", fsm.ErrDamaged, len(have))
 	}
 	if v := binary.LittleEndian.Uint32(have); v != format {
 		return fmt.Errorf("format %d, this binary knows %d: %w", v, format, ErrTooNew)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"runtime/debug"
 	"sync"
 
 	bolt "go.etcd.io/bbolt"
@@ -47,10 +48,11 @@ func openView(path string, f *file) (_ *view, err error) {
 		}
 	}()
 	defer catch(path, &err)
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 
 	meta := tx.Bucket(bucketMeta)
 	if meta == nil {
-		return nil, fmt.Errorf("%w: %s: the metadata bucket is missing", ErrDamaged, path)
+		return nil, fmt.Errorf("%w: %s: the metadata bucket is missing", fsm.ErrDamaged, path)
 	}
 	return &view{path: path, file: f, tx: tx, head: bytes.Clone(meta.Get(keyHead))}, nil
 }
@@ -72,14 +74,20 @@ func (v *view) Rows(f func(fsm.Row) error) (err error) {
 		}
 	}()
 
+	// The file is mapped into memory, so a block that the disk can't read is a fault and not an error. Copy each row, so
+	// that the fault happens here and not in the callback.
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	var key, value []byte
+
 	for t := 1; t < 256; t++ {
 		b := v.tx.Bucket([]byte{byte(t)})
 		if b == nil {
 			continue
 		}
-		err := b.ForEach(func(k, value []byte) error {
+		err := b.ForEach(func(k, v []byte) error {
+			key, value = append(key[:0], k...), append(value[:0], v...)
 			inCallback = true
-			err := f(fsm.Row{Table: byte(t), Key: k, Value: value})
+			err := f(fsm.Row{Table: byte(t), Key: key, Value: value})
 			inCallback = false
 			return err
 		})

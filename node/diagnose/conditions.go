@@ -42,6 +42,14 @@ var metricConditions = []condition{
 		command:     "penstock cluster status",
 	},
 	{
+		kind:        checkpointDamaged,
+		severity:    apitype.Warning,
+		holds:       above("fsm_damaged_checkpoints_total", 0),
+		title:       "{node} found damage in its state checkpoint, fsm.db",
+		consequence: "Nothing is lost, and the node rewrites the file from memory. Its disk may damage other files too.",
+		remedy:      "Check the disk and the memory of that machine. The finding lasts until the node restarts.",
+	},
+	{
 		kind:        nodeInDoubt,
 		severity:    apitype.Critical,
 		holds:       above("cluster_in_doubt", 0),

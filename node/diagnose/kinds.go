@@ -70,6 +70,7 @@ var (
 
 	// What a node finds in its own metrics. See conditions.go.
 	logDamaged           = declare("log-damaged", ownProblem, "A node's log has damaged entries.")
+	checkpointDamaged    = declare("checkpoint-damaged", ownProblem, "A node found its saved state damaged, so its disk is suspect.")
 	nodeInDoubt          = declare("node-in-doubt", ownProblem, "A node may have lost log entries that it had acknowledged.")
 	electedInDoubt       = declare("elected-in-doubt", ownProblem, "Nodes with damaged logs elected a leader, so acknowledged events may be lost.")
 	diskFilling          = declare("disk-filling", ownProblem, "A node's disk will be full within four hours at the current rate.")

@@ -15,10 +15,24 @@ import (
 )
 
 // StateMachine returns the open state in the form that the cluster takes.
-func (s *Storage) StateMachine() replica.StateMachine { return stateMachine{s.Machine} }
+func (s *Storage) StateMachine() replica.StateMachine { return stateMachine{s.Machine, s} }
 
 // stateMachine adapts fsm.Machine for the cluster.
-type stateMachine struct{ *fsm.Machine }
+type stateMachine struct {
+	*fsm.Machine
+	storage *Storage
+}
+
+// Checkpoint implements replica.StateMachine.
+func (s stateMachine) Checkpoint() error { return s.storage.checkpoint() }
+
+// VerifySnapshot implements replica.StateMachine.
+func (stateMachine) VerifySnapshot(r io.Reader) error {
+	if err := fsm.VerifySnapshot(r); !IsOtherVersion(err) {
+		return err
+	}
+	return nil
+}
 
 // Snapshot implements replica.StateMachine.
 func (s stateMachine) Snapshot() (replica.Snapshot, error) {

@@ -154,7 +154,7 @@ func (b *inBucket) becomeVoter(ctx context.Context) error {
 		FS:      s.host.FS,
 		Logger:  s.log,
 	}
-	return rescue.Resume(cfg, b.log, stateMachine{s.Machine}, uid.ID(head.ClusterID), head.Epoch<<termBits)
+	return rescue.Resume(cfg, b.log, s.StateMachine(), uid.ID(head.ClusterID), head.Epoch<<termBits)
 }
 
 // reassign raises the epoch of every emitter and source. The owner's name never changes here, so a destination

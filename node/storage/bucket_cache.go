@@ -90,7 +90,7 @@ func (d cacheDir) openFiles() (*bucketlog.Cache, error) {
 	if err := d.openCheckpoint(); err != nil {
 		return nil, err
 	}
-	return bucketlog.OpenCache(repairableLog{d.WAL}, stateMachine{d.Machine})
+	return bucketlog.OpenCache(repairableLog{d.WAL}, d.StateMachine())
 }
 
 func (d cacheDir) discard(cluster uuid.UUID) error {

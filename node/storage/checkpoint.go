@@ -13,6 +13,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/checkpoint"
 	"penstock/internal/loop"
+	"penstock/internal/waitlock"
 )
 
 const (
@@ -20,9 +21,12 @@ const (
 	checkpointPoll     = 250 * time.Millisecond
 	checkpointLogBytes = 32 << 20
 	checkInterval      = time.Second
-)
 
-var errState = errors.New("the checkpoint is damaged")
+	// After a rewrite of a damaged checkpoint, the next one waits for rewritePause, or for rewriteRest times as long as the
+	// last one took. A disk that damages every copy then costs a bounded share of its bandwidth.
+	rewritePause = 10 * time.Second
+	rewriteRest  = 10
+)
 
 // openCheckpoint loads the last saved state. It sets a damaged checkpoint aside. That loses nothing,
 // because the cluster rebuilds the state from a snapshot and the log.
@@ -34,7 +38,7 @@ func (s *Storage) openCheckpoint() error {
 
 	path := s.Dir.Join(checkpointName)
 	err := s.loadState(path)
-	if !errors.Is(err, errState) {
+	if !errors.Is(err, fsm.ErrDamaged) {
 		return err
 	}
 
@@ -47,12 +51,9 @@ func (s *Storage) openCheckpoint() error {
 	return s.loadState(path)
 }
 
-// loadState opens the checkpoint. It returns errState if the checkpoint is damaged.
+// loadState opens the checkpoint. It returns fsm.ErrDamaged if the checkpoint is damaged.
 func (s *Storage) loadState(path string) (err error) {
 	s.store, err = checkpoint.Open(path, checkpoint.Config{FS: s.host.FS, Fatal: s.fatalDisk, FreeSpace: s.SpaceForState})
-	if errors.Is(err, checkpoint.ErrDamaged) {
-		return fmt.Errorf("%w: %w", errState, err)
-	}
 	if err != nil {
 		return err
 	}
@@ -64,7 +65,7 @@ func (s *Storage) loadState(path string) (err error) {
 
 	if !IsOtherVersion(err) && !errors.Is(err, syscall.EIO) {
 		// Only this node writes the checkpoint, so any other error means damage.
-		err = fmt.Errorf("%w: %w", errState, err)
+		err = fmt.Errorf("%w: %w", fsm.ErrDamaged, err)
 	}
 
 	err = errors.Join(fmt.Errorf("%s: %w", path, err), s.store.Close())
@@ -96,20 +97,69 @@ func (s *Storage) checkpoints(ctx context.Context) {
 
 		applied, _ := s.Machine.Applied()
 		toReplay := s.WAL.SizeFrom(saved+1) - s.WAL.SizeFrom(applied+1)
-		if !s.Machine.CheckpointDue() && toReplay < checkpointLogBytes && time.Since(last) < checkpointInterval {
+		due := s.Machine.CheckpointDue() || toReplay >= checkpointLogBytes || time.Since(last) >= checkpointInterval
+		if !due && s.Machine.CheckpointDamage() == nil {
 			continue
 		}
 
 		last = time.Now()
 		saved = applied
-		err := s.Machine.Checkpoint()
-		if err != nil && !errors.Is(err, fsm.ErrNoSpace) {
+		err := s.checkpoint()
+		if err != nil && !fsm.IsPostponed(err) {
 			s.fatalDisk(fmt.Errorf("checkpoint: %w", err))
 		}
 		late.note(s.log, err)
-
 		s.keepStartReserve()
 	}
+}
+
+// checkpoint writes a checkpoint. If a snapshot has found the file damaged, it first rewrites all of it. Errors are fatal
+// unless fsm.IsPostponed says otherwise.
+func (s *Storage) checkpoint() error {
+	if err := s.rewriter.rewrite(s.Machine, s.log); err != nil {
+		return err
+	}
+	return s.Machine.Checkpoint()
+}
+
+// rewriter rewrites a damaged checkpoint at a bounded rate. It is safe for concurrent use.
+type rewriter struct {
+	mu        waitlock.Mutex
+	notBefore time.Time
+	reported  uint64 // the number of damaged checkpoints that have been logged
+}
+
+// rewrite rewrites the checkpoint if it is damaged, unless the last attempt is too recent.
+func (r *rewriter) rewrite(m *fsm.Machine, log *slog.Logger) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	damage := m.CheckpointDamage()
+	if damage == nil {
+		return nil
+	}
+	if n := m.DamagedCheckpoints(); n > r.reported {
+		r.reported = n
+		log.Error("the checkpoint is damaged, so check this node's disk; the state in memory is not affected", "error", damage)
+	}
+
+	began := time.Now()
+	if began.Before(r.notBefore) {
+		return damage
+	}
+
+	err := m.RewriteCheckpoint()
+	took := time.Since(began)
+	r.notBefore = time.Now().Add(max(rewritePause, rewriteRest*took))
+	if errors.Is(err, fsm.ErrNoSpace) {
+		return fmt.Errorf("%w: %w", fsm.ErrDamaged, err)
+	}
+	if err != nil {
+		return err
+	}
+
+	log.Info("the checkpoint was rewritten from memory", "took", took.Round(time.Millisecond).String())
+	return nil
 }
 
 // postponed logs when checkpoints start failing for lack of space, and when they recover.
@@ -117,7 +167,7 @@ type postponed struct{ since time.Time }
 
 func (p *postponed) note(log *slog.Logger, err error) {
 	switch {
-	case err != nil && p.since.IsZero():
+	case errors.Is(err, fsm.ErrNoSpace) && p.since.IsZero():
 		p.since = time.Now()
 		log.Error("no space for a checkpoint; until one succeeds, a restart replays more of the log", "error", err)
 	case err == nil && !p.since.IsZero():

@@ -49,7 +49,7 @@ func OpenError(part string, err error) error {
 		return &datadir.ExitError{Code: datadir.ExitVersion, Err: err}
 	case errors.Is(err, dlq.ErrForeign): // the volume is opened before the cluster checks its identity
 		return &datadir.ExitError{Code: datadir.ExitForeign, Err: err}
-	case errors.Is(err, errState), errors.Is(err, fsm.ErrNoSpace), vfs.DiskFault(err), vfs.IsNoSpace(err) && !vfs.NoDescriptor(err):
+	case errors.Is(err, fsm.ErrDamaged), errors.Is(err, fsm.ErrNoSpace), vfs.DiskFault(err), vfs.IsNoSpace(err) && !vfs.NoDescriptor(err):
 		return &datadir.ExitError{Code: datadir.ExitDisk, Err: err}
 	}
 	return err

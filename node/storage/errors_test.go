@@ -19,7 +19,7 @@ func TestEveryFileOfALaterVersionIsReportedAsTooNew(t *testing.T) {
 }
 
 func TestADamagedCheckpointIsADiskFault(t *testing.T) {
-	err := OpenError("state", fmt.Errorf("%w: %w", errors.New("malformed"), errState))
+	err := OpenError("state", fmt.Errorf("%w: %w", errors.New("malformed"), fsm.ErrDamaged))
 	require.Equal(t, 10, datadir.ExitCodeOf(err, 0))
 }
 

@@ -149,7 +149,7 @@ func (s *Storage) RecoverFrom(report *RecoverReport, rewrite func(found rescue.R
 		return repairableLog{fresh}, err
 	}
 
-	found, err := rescue.Recover(cfg, repairableLog{s.WAL}, stateMachine{s.Machine})
+	found, err := rescue.Recover(cfg, repairableLog{s.WAL}, s.StateMachine())
 	if found != nil {
 		found.At = report.At // it names the report
 		report.Recovery = *found

@@ -15,7 +15,7 @@ import (
 // entry, and this version cannot recover the node.
 func (s *Storage) planRecover(opts RecoverOptions) (*rescue.Recovery, error) {
 	cfg := s.recoverConfig()
-	plan, err := rescue.Plan(cfg, repairableLog{s.WAL}, stateMachine{s.Machine})
+	plan, err := rescue.Plan(cfg, repairableLog{s.WAL}, s.StateMachine())
 	if err != nil {
 		return nil, err
 	}
@@ -35,7 +35,7 @@ func (s *Storage) planRecover(opts RecoverOptions) (*rescue.Recovery, error) {
 	}
 
 	cfg.Unknown = unknown
-	return rescue.Plan(cfg, repairableLog{s.WAL}, stateMachine{s.Machine})
+	return rescue.Plan(cfg, repairableLog{s.WAL}, s.StateMachine())
 }
 
 // firstUnknown returns the first unapplied entry that this version cannot apply, or nil if there is none.

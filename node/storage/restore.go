@@ -92,7 +92,7 @@ func (s *Storage) restore(r *archive.Reader, opts backup.RestoreOptions, target 
 	tls := s.cfg.TLS
 	cfg := s.recoverConfig()
 	cfg.Certified = !s.cfg.Single() && tls.Mode(tls.Raft) == certs.Require && tls.Mode(tls.Gossip) == certs.Require
-	if err := rescue.Adopt(cfg, repairableLog{s.WAL}, stateMachine{s.Machine}, load); err != nil {
+	if err := rescue.Adopt(cfg, repairableLog{s.WAL}, s.StateMachine(), load); err != nil {
 		return report, &datadir.ExitError{Code: datadir.ExitFailed, Err: err} // the codes in err are those of a server
 	}
 

@@ -59,12 +59,13 @@ type Storage struct {
 	WAL     *wal.Log
 	Machine *fsm.Machine
 
-	cfg     config.Config // as it was at startup
-	host    Host
-	log     *slog.Logger
-	fatal   func(exitCode int, err error)
-	store   *checkpoint.Store
-	closing atomic.Bool // the log no longer grows
+	cfg      config.Config // as it was at startup
+	host     Host
+	log      *slog.Logger
+	fatal    func(exitCode int, err error)
+	store    *checkpoint.Store
+	rewriter rewriter
+	closing  atomic.Bool // the log no longer grows
 }
 
 // New returns a Storage without touching any file. fatal must end the process.
@@ -205,8 +206,12 @@ func (s *Storage) CloseFiles() (err error) {
 	// The log no longer grows, so the last checkpoint may use the disk space that was kept free for the log.
 	s.closing.Store(true)
 	if s.Machine != nil {
-		err = s.Machine.Checkpoint()
+		err = s.checkpoint()
 	}
+	if errors.Is(err, fsm.ErrDamaged) {
+		err = nil // the next start sets the file aside, and rebuilds the state from a snapshot and the log
+	}
+
 	if s.store != nil {
 		err = errors.Join(err, s.store.Close())
 	}

@@ -10,7 +10,7 @@ import (
 // and pure.
 type stateMetrics struct {
 	machine                               *fsm.Machine
-	applied, floor, horizon               *prometheus.Desc
+	applied, floor, horizon, damaged      *prometheus.Desc
 	accepted, duplicates, filtered, keys  *prometheus.Desc
 	dedupBytes, dedupBound                *prometheus.Desc
 	window, declared, full                *prometheus.Desc
@@ -26,6 +26,7 @@ func newStateMetrics(m *fsm.Machine) *stateMetrics {
 		applied:    desc("applied_index", "Index of the last log entry applied by this node."),
 		floor:      desc("floor_index", "Lowest index still needed by a pending delivery or an open dead letter."),
 		horizon:    desc("horizon_index", "Lowest index that can still be read."),
+		damaged:    desc("damaged_checkpoints_total", "Times that this node has found its state checkpoint damaged while running."),
 		accepted:   desc("accepted_events_total", "Events accepted on the channel since it was created.", "channel"),
 		duplicates: desc("duplicate_events_total", "Events dropped as duplicates since the channel was created.", "channel"),
 		filtered:   desc("filtered_deliveries_total", "Events that the emitter did not select, since it was created.", "channel", "emitter"),
@@ -48,7 +49,7 @@ func newStateMetrics(m *fsm.Machine) *stateMetrics {
 func (c *stateMetrics) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		c.applied, c.floor, c.horizon, c.accepted, c.duplicates, c.keys, c.dedupBytes, c.dedupBound, c.window, c.declared, c.full,
-		c.filtered, c.pending, c.dead, c.poison, c.epoch, c.balance,
+		c.filtered, c.pending, c.dead, c.poison, c.epoch, c.balance, c.damaged,
 	} {
 		ch <- d
 	}
@@ -64,6 +65,7 @@ func (c *stateMetrics) Collect(ch chan<- prometheus.Metric) {
 	gauge(c.applied, applied)
 	gauge(c.floor, c.machine.Floor())
 	gauge(c.horizon, c.machine.Horizon())
+	c.collectDamage(ch)
 	c.collectDedupTotals(ch)
 
 	for _, ci := range c.machine.Channels() {
@@ -82,8 +84,9 @@ func (c *stateMetrics) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-// CollectActive implements activeCollector. Findings read everything but the ids from the state itself.
+// CollectActive implements activeCollector. Findings read everything but the ids and the damage from the state itself.
 func (c *stateMetrics) CollectActive(ch chan<- prometheus.Metric) {
+	c.collectDamage(ch)
 	c.collectDedupTotals(ch)
 	for _, ci := range c.machine.ChannelsWithIDs() {
 		if dedupInTrouble(&ci) {
@@ -95,6 +98,10 @@ func (c *stateMetrics) CollectActive(ch chan<- prometheus.Metric) {
 // dedupInTrouble is true well before an alert about the channel's ids would be.
 func dedupInTrouble(ci *fsm.ChannelInfo) bool {
 	return ci.DedupFull > 0.5 || ci.DedupWindow < int64(ci.Spec.Dedup.Window)
+}
+
+func (c *stateMetrics) collectDamage(ch chan<- prometheus.Metric) {
+	ch <- prometheus.MustNewConstMetric(c.damaged, prometheus.CounterValue, float64(c.machine.DamagedCheckpoints()))
 }
 
 func (c *stateMetrics) collectDedupTotals(ch chan<- prometheus.Metric) {

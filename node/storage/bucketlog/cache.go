@@ -105,7 +105,7 @@ func (c *Cache) TrimAfter(pause time.Duration) error {
 func (c *Cache) trim() error {
 	c.saved = time.Now()
 	err := c.state.Checkpoint()
-	if errors.Is(err, fsm.ErrNoSpace) {
+	if fsm.IsPostponed(err) {
 		return nil
 	}
 	if err != nil {
