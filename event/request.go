@@ -28,8 +28,9 @@ import (
 //	| 16 bytes       | u64     | u64          | u64       | u32    | u8    | 3  |
 //	+----------------+---------+--------------+-----------+--------+-------+----+
 //
-// The request has no checksum of its own, because it is always inside a log record, a Raft message or a peer message, and
-// each of those has one. DecodeRequest checks the structure: all lengths must add up, and no reserved bit may be set.
+// The request has no checksum of its own, because it is stored inside a log record and travels between nodes inside the
+// chunks of a connection (package peer), and both have one. DecodeRequest checks the structure: all lengths must add up,
+// and no reserved bit may be set.
 const (
 	requestVersion = 1
 	requestHeader  = 32

@@ -6,13 +6,17 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"penstock/cluster/gossip"
 	"penstock/cluster/peer"
+	"penstock/internal/loop"
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/vnet"
 
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
@@ -86,6 +90,94 @@ func TestLeaderPausedDuringAnInstallationDoesNotBlockItsFollower(t *testing.T) {
 	})
 }
 
+// slowNetwork dials connections that send a kilobyte after each pause.
+type slowNetwork struct {
+	vnet.Network
+	pause time.Duration
+}
+
+func (n slowNetwork) Dial(ctx context.Context, d *net.Dialer, addr string) (net.Conn, error) {
+	conn, err := n.Network.Dial(ctx, d, addr)
+	if err != nil {
+		return nil, err
+	}
+
+	open, cancel := context.WithCancel(context.Background())
+	return slowConn{Conn: conn, pause: n.pause, open: open, cancel: cancel}, nil
+}
+
+type slowConn struct {
+	net.Conn
+	pause  time.Duration
+	open   context.Context
+	cancel context.CancelFunc
+}
+
+func (c slowConn) Close() error {
+	c.cancel()
+	return c.Conn.Close()
+}
+
+func (c slowConn) Write(p []byte) (written int, err error) {
+	for part := range slices.Chunk(p, 1<<10) {
+		loop.Sleep(c.open, c.pause)
+		if _, err := c.Conn.Write(part); err != nil {
+			return written, err
+		}
+		written += len(part)
+	}
+	return written, nil
+}
+
+// installOverLink announces a snapshot of size bytes, and sends data over a real connection between nodes, whose link
+// pauses before each kilobyte. It returns the reader that the follower's Raft would get.
+func installOverLink(t *testing.T, pause time.Duration, size int64, data io.Reader) io.Reader {
+	ring, err := gossip.NewKeyring([][]byte{gossip.NewKey()})
+	require.NoError(t, err)
+	endpoint := peer.NewEndpoint(slowNetwork{bubble.Network(t), pause}, ring, peer.TLS{}, testLogger)
+	l, err := endpoint.Listen("raft", "127.0.0.1:0", peer.Policy{Allowed: func(peer.Header) error { return nil }})
+	require.NoError(t, err)
+	t.Cleanup(func() { l.Close() })
+
+	follower := newTestTransport(t, "f", "")
+	l.Handle(peer.KindRaft, follower.stream.Serve)
+	leader := newTestTransport(t, "l", "")
+	leader.stream.dialNode = func(ctx context.Context, _ string) (net.Conn, error) {
+		return endpoint.Dial(ctx, l.Addr().String(), peer.Header{Kind: peer.KindRaft, From: "l", To: "f"})
+	}
+
+	req := &raft.InstallSnapshotRequest{RPCHeader: raft.RPCHeader{Addr: []byte("l")}, SnapshotVersion: 1, Term: 1, Leader: []byte("l"), Size: size}
+	go leader.InstallSnapshot("f", "f", req, &raft.InstallSnapshotResponse{}, data)
+	return (<-follower.Consumer()).Reader
+}
+
+// A connection passes nothing on until a whole chunk of 64 KiB has arrived, which takes 16 seconds here.
+func TestInstallationSurvivesALinkOnWhichAChunkTakesLongerThanTheTimeout(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		// The leader's deadline grows with the size, so it allows a slow start of a large snapshot.
+		const size = 8 << 20
+		snapshot := installOverLink(t, 250*time.Millisecond, size, bytes.NewReader(make([]byte, size)))
+
+		_, err := io.CopyN(io.Discard, snapshot, 200<<10)
+		require.NoError(t, err)
+	})
+}
+
+func TestPulsesDoNotKeepAStalledInstallationAlive(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		more, stopped := io.Pipe()
+		defer stopped.Close()
+		snapshot := installOverLink(t, 0, 8<<20, io.MultiReader(bytes.NewReader(make([]byte, 1<<20)), more))
+
+		began := time.Now()
+		_, err := io.Copy(io.Discard, snapshot)
+		require.ErrorIs(t, err, net.ErrClosed)
+		require.Less(t, time.Since(began), installIdleTimeout+time.Second)
+	})
+}
+
 // slowReader returns one byte after each delay, until it is ended.
 type slowReader struct {
 	each  time.Duration
@@ -105,7 +197,11 @@ func (r *slowReader) Read(p []byte) (int, error) {
 func TestInstallationSurvivesASlowSenderOrReceiver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slow := &slowReader{each: installIdleTimeout - time.Millisecond, ended: make(chan struct{})}
-		r := &idleTimeoutReader{Reader: slow, giveUp: func() { close(slow.ended) }}
+		r := &idleTimeoutReader{
+			Reader:   slow,
+			progress: func() uint64 { return 0 },
+			giveUp:   func() { close(slow.ended) },
+		}
 
 		// Each byte arrives just in time. The receiver's own pauses between reads do not count.
 		for range 3 {

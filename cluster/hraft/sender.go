@@ -41,7 +41,7 @@ func (t *Transport) receive(conn *trackedConn, logger *Logger) {
 			}
 
 			select {
-			case t.incoming <- rpc:
+			case t.incoming <- t.withIdleTimeout(rpc, conn):
 			case <-t.done:
 				return
 			}

@@ -1,11 +1,13 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
 	"os"
 	"sync"
@@ -37,6 +39,8 @@ type Endpoint struct {
 
 	// expiries holds the expiry time of the last certificate that each node has presented.
 	expiries map[string]time.Time
+	// warned holds the time of each recent warning about damaged data, by peer.
+	warned map[string]time.Time
 }
 
 // NewEndpoint returns an endpoint. The caller runs Renew for as long as the endpoint is in use.
@@ -48,6 +52,7 @@ func NewEndpoint(network vnet.Network, keys *gossip.Keyring, tls TLS, logger *sl
 		logger:   logger,
 		links:    map[*link]struct{}{},
 		expiries: map[string]time.Time{},
+		warned:   map[string]time.Time{},
 	}
 }
 
@@ -91,9 +96,31 @@ func (e *Endpoint) dial(ctx context.Context, addr string, h Header, port *certs.
 		return nil, fmt.Errorf("dial %s: %w", addr, err)
 	}
 
-	l.Conn = newPulseConn(l.Conn, tcp)
+	l.Conn = newPulseConn(l.Conn, tcp, func() { e.warnOfDamage(l.to, addr) })
 	e.track(l)
 	return l, nil
+}
+
+// damageWarningInterval is the shortest time between two warnings about damaged data from one peer.
+const damageWarningInterval = time.Minute
+
+// warnOfDamage logs a wrong checksum. peer is empty if this node has dialled a gossip port, which it knows only by its
+// address.
+func (e *Endpoint) warnOfDamage(peer, addr string) {
+	peer = cmp.Or(peer, addr)
+
+	e.mu.Lock()
+	maps.DeleteFunc(e.warned, func(_ string, at time.Time) bool { return time.Since(at) >= damageWarningInterval })
+	_, recently := e.warned[peer]
+	if !recently {
+		e.warned[peer] = time.Now()
+	}
+	e.mu.Unlock()
+
+	if !recently {
+		e.logger.Warn("closed a connection because data from another node failed its checksum; check the network between the two",
+			"peer", peer, "remote", addr)
+	}
 }
 
 // noteIfExpired remembers an expired certificate for which a dial to the node has failed.
@@ -150,7 +177,7 @@ func (e *Endpoint) accept(tcp net.Conn, port *certs.Port, allowed func(Header) e
 	}
 
 	tcp.SetDeadline(time.Time{})
-	l.Conn = newPulseConn(l.Conn, tcp)
+	l.Conn = newPulseConn(l.Conn, tcp, func() { e.warnOfDamage(h.From, tcp.RemoteAddr().String()) })
 	e.track(l)
 	return l, h, nil
 }

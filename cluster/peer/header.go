@@ -66,10 +66,10 @@ func (h Header) encode() []byte {
 	return b
 }
 
-var headerTable = crc32.MakeTable(crc32.Castagnoli)
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 func headerCRC(b []byte) uint32 {
-	return crc32.Update(crc32.Checksum(b[:26], headerTable), headerTable, b[headerFixed:])
+	return crc32.Update(crc32.Checksum(b[:26], castagnoli), castagnoli, b[headerFixed:])
 }
 
 // readHeader reads and validates a connection's header. It never reads past the header.
