@@ -2,6 +2,7 @@ package logread
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 
 	"penstock/event"
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/node/internal/testbed"
 )
@@ -122,4 +124,103 @@ func TestAReaderFindsNoEventAtARejectedOrUnusedPosition(t *testing.T) {
 			require.Equal(t, at, it.Position())
 		}
 	}
+}
+
+// carryOf returns a command that carries the events first..last of a channel, with placeholders for the erased ones.
+func carryOf(t *testing.T, b *testbed.Bed, channelIndex, first, last uint64, erased ...uint64) command.Carry {
+	carry := command.Carry{ChannelIndex: channelIndex, First: first}
+
+	var events event.Joiner
+	require.NoError(t, New(b.Log, b.Machine, cacheBytes).Numbered(t.Context(), channelIndex, first, b.Applied(), nil, func(n Numbered) bool {
+		if slices.Contains(erased, n.Seq) {
+			events.AddErased()
+		} else {
+			require.NoError(t, events.Add(n.Request.Request, n.I))
+		}
+		carry.Spans = append(carry.Spans, command.Span{Position: n.Position(), Count: 1, Stamp: n.Request.StampOf(n.I)})
+		return n.Seq < last
+	}))
+
+	carry.Body = events.Encode(channelIndex)
+	return carry
+}
+
+// Two nodes carry the same events, and their commands share an entry. If an emitter was added between their reads, one
+// copy lacks a payload that is needed again, so the state machine rejects it. The state names only the entry.
+func TestAReaderDoesNotUseARejectedCopy(t *testing.T) {
+	type copyFunc func(first, last uint64, erased ...uint64) command.Carry
+
+	for name, copies := range map[string]func(copyFunc) []command.Command{
+		"the rejected one is first": func(of copyFunc) []command.Command {
+			return []command.Command{of(1, 4, 1), of(1, 4)}
+		},
+		"the rejected one is last": func(of copyFunc) []command.Command {
+			return []command.Command{of(1, 4), of(1, 4, 1)}
+		},
+		"two rejected ones lack different payloads": func(of copyFunc) []command.Command {
+			return []command.Command{of(1, 4, 1), of(1, 4, 3), of(1, 4)}
+		},
+		"the rejected one spans two accepted ones": func(of copyFunc) []command.Command {
+			return []command.Command{of(1, 4, 2, 3), of(1, 2), of(3, 4)}
+		},
+		"the rejected one overlaps in part": func(of copyFunc) []command.Command {
+			return []command.Command{of(2, 3, 3), of(1, 4), of(3, 4, 4)}
+		},
+		"the rejected one has a wrong position": func(of copyFunc) []command.Command {
+			wrong := of(1, 4)
+			wrong.Spans[3].Index += 100
+			return []command.Command{wrong, of(1, 4)}
+		},
+		"the rejected one has the body of another channel": func(of copyFunc) []command.Command {
+			wrong := of(1, 4)
+			other := []event.Event{testbed.Event("w"), testbed.Event("x"), testbed.Event("y"), testbed.Event("z")}
+			wrong.Body, _ = event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: wrong.ChannelIndex + 1}, event.HashKey{1}, other, nil)
+			return []command.Command{wrong, of(1, 4)}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			b := testbed.New(t)
+			c := b.Put(stuck("orders"))
+			original := b.Send("orders", "a", "b", "c", "d").Index
+			b.Commit(copies(func(first, last uint64, erased ...uint64) command.Carry {
+				return carryOf(t, b, c.Index, first, last, erased...)
+			})...)
+			require.EqualValues(t, 4, b.Machine.CarriedTotal().Events)
+
+			var ids []string
+			require.NoError(t, New(b.Log, b.Machine, cacheBytes).Numbered(t.Context(), c.Index, 1, b.Applied(), nil, func(n Numbered) bool {
+				require.Equal(t, event.Position{Index: original, Ordinal: uint32(n.Seq - 1)}, n.Position())
+				e, err := n.Request.Event(n.I)
+				require.NoError(t, err)
+				ids = append(ids, e.ID)
+				return n.Seq < 4
+			}))
+			require.Equal(t, []string{"a", "b", "c", "d"}, ids)
+		})
+	}
+}
+
+// The accepted copy has a placeholder too, for an event that was delivered.
+func TestADeadLetterIsReadFromTheCopyThatHasItsPayload(t *testing.T) {
+	b := testbed.New(t)
+	c := b.Put(stuck("orders"))
+	e := b.Own(b.Emitter("orders", "out"), "n1")
+	delivered := event.Position{Index: b.Send("orders", "a", "b").Index}
+	dead := event.Position{Index: delivered.Index, Ordinal: 1}
+	require.Equal(t, command.OK, b.Report(e,
+		command.Outcome{First: 1, Last: 1, Kind: delivery.Delivered},
+		command.Outcome{First: 2, Last: 2, Kind: delivery.Dead, Positions: []event.Position{dead}}))
+
+	location, _ := b.Commit(carryOf(t, b, c.Index, 1, 2, 1, 2), carryOf(t, b, c.Index, 1, 2, 1))
+	b.Log.(*testbed.MemLog).DropBefore(location)
+	r := New(b.Log, b.Machine, cacheBytes)
+
+	it, err := r.At(c.Index, dead)
+	require.NoError(t, err)
+	letter, err := it.Request.Event(it.I)
+	require.NoError(t, err)
+	require.Equal(t, "b", letter.ID)
+
+	_, err = r.At(c.Index, delivered)
+	require.ErrorAs(t, err, new(*GoneError))
 }
