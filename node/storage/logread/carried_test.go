@@ -224,3 +224,27 @@ func TestADeadLetterIsReadFromTheCopyThatHasItsPayload(t *testing.T) {
 	_, err = r.At(c.Index, delivered)
 	require.ErrorAs(t, err, new(*GoneError))
 }
+
+// A replay job reads the original of an event whose copy has no payload, and gives the event up after a GoneError.
+func TestAnErasedCopyDoesNotHideASilentMember(t *testing.T) {
+	b := testbed.New(t)
+	c := b.Put(stuck("orders"))
+	e := b.Own(b.Emitter("orders", "out"), "n1")
+	erased := event.Position{Index: b.Send("orders", "a", "b").Index}
+	require.Equal(t, command.OK, b.Report(e, command.Outcome{First: 1, Last: 1, Kind: delivery.Delivered}))
+	location, _ := b.Commit(carryOf(t, b, c.Index, 1, 2, 1))
+	require.LessOrEqual(t, b.Machine.Horizon(), erased.Index)
+
+	// This node has joined after the carry. Its only peer is given by the first index of its log.
+	b.Log.(*testbed.MemLog).DropBefore(location)
+	read := func(p event.Position, peer fromLog) error {
+		log := NewClusterLog("self", b.Log, b.Machine, peers{peer})
+		_, err := New(log, b.Machine, cacheBytes).ForClients(b.Now).At(c.Index, p)
+		return err
+	}
+
+	const unreachable = 0
+	require.ErrorIs(t, read(erased, unreachable), ErrNoResponse)
+	require.NoError(t, read(event.Position{Index: erased.Index, Ordinal: 1}, unreachable), "a copy with a payload is enough")
+	require.ErrorAs(t, read(erased, fromLog(location)), new(*GoneError), "the peer responds, and lacks the original too")
+}
