@@ -198,6 +198,16 @@ func (h *harness) Status() cluster.Status {
 	return cluster.Status{ClusterID: someCluster, LastIndex: h.Applied()}
 }
 
+// Committed is the applied index if the log has that entry of the state, as for a cluster without a leader.
+func (h *harness) Committed() uint64 {
+	applied, term := h.Machine.Applied()
+	var last raft.Log
+	if err := h.wal.GetLog(applied, &last); err != nil || last.Term != term {
+		return 0
+	}
+	return applied
+}
+
 func (h *harness) HoldLog() *snapshot.Hold {
 	return snapshot.NewFloor(hraft.NewLogStore(damagedLog{h.wal, h}), h.Machine, nil, nil).Hold()
 }

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
 	"penstock/fsm/command"
@@ -353,4 +354,35 @@ func TestUntilFindsAnEntryFromBeforeAForwardStepOfTheCalendar(t *testing.T) {
 		}
 		h.requireRestores(request, wanted)
 	})
+}
+
+// A node that has fetched its state from a peer keeps its own log, which may end with entries that were never committed.
+// It stops before a leader has corrected them.
+func TestAStoppingNodeUploadsNoEntryThatWasNeverCommitted(t *testing.T) {
+	for name, missing := range map[string]uint64{"its log is as long as its state": 0, "its log is shorter": 1} {
+		t.Run(name, func(t *testing.T) {
+			inVirtualTime(t, func(t *testing.T, h *harness) {
+				h.traffic(3)
+				h.step()
+				saved := h.saved()
+
+				// The entries fill several uploads.
+				never := command.AppendEntry(nil, h.Machine.Stamp()+1, [][]byte{command.Encode(h.Request("orders", "never"))})
+				h.NewTerm()
+				h.traffic(10)
+				require.NoError(t, h.wal.DeleteRange(saved+1, h.Applied()))
+				for index := saved + 1; index <= h.Applied()-missing; index++ {
+					require.NoError(t, h.wal.StoreLog(&raft.Log{Index: index, Term: 1, Type: raft.LogCommand, Data: never}))
+				}
+
+				h.follows.Store(true)
+				err := h.uploader.Flush(t.Context())
+				require.Equal(t, saved, h.catalog().newest().Index)
+				require.ErrorIs(t, err, errUnconfirmed)
+
+				_, err = Fetch(t.Context(), h.store, Request{})
+				require.NoError(t, err)
+			})
+		})
+	}
 }
