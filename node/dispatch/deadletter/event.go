@@ -16,7 +16,7 @@ type Logged struct {
 
 // LoggedOf returns the event of an item. It shares memory with the whole request.
 func LoggedOf(it logread.Item, seq uint64) (Logged, error) {
-	e, err := it.Request.Event(it.I)
+	e, err := logread.Numbered{Item: it, Seq: seq}.Event()
 	envelope := it.Request.Envelope(it.I)
 	return Logged{
 		Delivery: emit.Delivery{

@@ -119,6 +119,11 @@ func (m *mover) readPage(ctx context.Context) (byQueue map[string][]emit.Deliver
 		}
 
 		it, err := m.load(ctx, b)
+		if err != nil && m.Machine.Resolved(m.task.EmitterRef, b.First) {
+			// The event was acknowledged in the meantime, so the log need not have it any more.
+			next = b.First + 1
+			continue
+		}
 		if err != nil {
 			return nil, 0, fmt.Errorf("read sequence number %d: %w", b.First, err)
 		}

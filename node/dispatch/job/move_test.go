@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 	"penstock/internal/spec"
 	"penstock/node/dispatch/queue"
 	"penstock/node/internal/testbed"
+	"penstock/node/storage/logread"
 )
 
 const testPageEvents = 3
@@ -305,6 +307,38 @@ func TestAMoveTaskDoesNotSkipAMessageThatItCannotRead(t *testing.T) {
 		log.BeforeRead = nil
 		m.finishMove(2, 0, 0)
 		require.Equal(t, ids, m.arrived["first"])
+	})
+}
+
+func TestAMoveTaskNeverMovesAPlaceholder(t *testing.T) {
+	withQueues(t, spec.OrderNone, func(t *testing.T, m *moveHarness) {
+		m.enqueue(message("a"))
+		m.EraseInLog(m.Applied())
+		m.enqueue(message("b"))
+		m.startMove("first", 0)
+
+		require.ErrorAs(t, m.runOwner(t.Context()), new(*logread.ErasedError))
+		require.Empty(t, m.arrived["first"])
+	})
+}
+
+func TestAMoveTaskPassesAMessageThatIsAcknowledgedAndErasedWhileItIsRead(t *testing.T) {
+	withQueues(t, spec.OrderNone, func(t *testing.T, m *moveHarness) {
+		m.enqueue(message("a"))
+		m.EraseInLog(m.Applied())
+		m.enqueue(message("b"))
+		m.startMove("first", 0)
+
+		acknowledge := sync.OnceFunc(func() {
+			require.Equal(t, command.OK, m.Report(m.Emitter("c", "e"), command.Outcome{First: 1, Last: 1, Kind: delivery.Delivered}))
+		})
+		m.Log.(*testbed.MemLog).BeforeRead = func(uint64) error {
+			acknowledge()
+			return nil
+		}
+
+		require.NoError(t, m.runOwner(t.Context()))
+		require.Equal(t, []string{"b"}, m.arrived["first"])
 	})
 }
 

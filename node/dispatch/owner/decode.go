@@ -99,7 +99,7 @@ func decode(out []emit.Delivery, events []logread.Numbered) (err error) {
 	for i, n := range events {
 		d := &out[i]
 		envelope := n.Request.Envelope(n.I)
-		if d.Event, err = n.Request.Event(n.I); err != nil {
+		if d.Event, err = n.Event(); err != nil {
 			return err
 		}
 		d.Seq = n.Seq

@@ -150,6 +150,11 @@ func (s *source) materialize(ctx context.Context, next fsm.Batch) (batch emit.Ba
 		}
 		ends, err = s.read(ctx, next, applied, resolved, &memory, &batch)
 	}
+
+	// An event may have been resolved, and then carried without its payload, since this read began.
+	if erased, ok := errors.AsType[*logread.ErasedError](err); ok && s.machine.Resolved(s.ref, erased.Seq) {
+		return batch, true, nil
+	}
 	if err != nil {
 		return batch, false, err
 	}

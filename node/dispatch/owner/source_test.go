@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -436,4 +437,41 @@ func TestALargeBatchWaitsForMemoryAndIsThenReadWhole(t *testing.T) {
 			require.True(t, other.Grow(1<<20, 1<<20), "the read has released its memory")
 		})
 	}
+}
+
+func TestAPendingEventWithoutItsPayloadIsAnErrorThatNamesIt(t *testing.T) {
+	b := testbed.New(t)
+	b.Put(orders(cutting(2)))
+	e := owned(b)
+	b.Send("orders", "a")
+	at := event.Position{Index: b.Send("orders", "b").Index}
+	b.EraseInLog(at.Index)
+	s := sourceOf(b, 1<<20)
+
+	_, err := s.Next(t.Context(), 0)
+	erased, ok := errors.AsType[*logread.ErasedError](err)
+	require.True(t, ok, "got %v", err)
+	require.Equal(t, &logread.ErasedError{Seq: 2, Position: at}, erased)
+
+	// The error ends once the event is resolved.
+	require.Equal(t, command.OK, b.Report(e, delivered(2, 2)))
+	require.Equal(t, []string{fmt.Sprintf("1-2: 1=a@%d.0", at.Index-1)}, ids(walk(t, s, 0)))
+}
+
+// An event may be resolved and then carried without its payload between the start of a read and its end.
+func TestABatchIsReadAgainIfAnEventIsResolvedAndErasedMeanwhile(t *testing.T) {
+	b := testbed.New(t)
+	b.Put(orders(cutting(2)))
+	e := owned(b)
+	first := b.Send("orders", "a").Index
+	second := b.Send("orders", "b").Index
+
+	s := sourceOf(b, 1)
+	resolve := sync.OnceFunc(func() {
+		require.Equal(t, command.OK, b.Report(e, delivered(2, 2)))
+		b.EraseInLog(second)
+	})
+	s.reader = logread.New(hookLog{Log: b.Log, before: func(uint64) { resolve() }}, b.Machine, 1)
+
+	require.Equal(t, []string{fmt.Sprintf("1-2: 1=a@%d.0", first)}, ids(walk(t, s, 0)))
 }

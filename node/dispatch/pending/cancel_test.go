@@ -299,3 +299,18 @@ func TestANewOwnerThatRunsOutOfTimeDoesNotCallAnUnreadEventAbsent(t *testing.T) 
 type outOfTime struct{ context.Context }
 
 func (outOfTime) Deadline() (time.Time, bool) { return time.Now(), true }
+
+func TestAWalkOverPendingEventsStopsAtAPlaceholder(t *testing.T) {
+	b := newBed(t)
+	b.Send("c", "a")
+	b.EraseInLog(b.Send("c", "b").Index)
+
+	var ids []string
+	next, err := b.service.visitPending(t.Context(), b.emitter(), 1, 2, func(d *emit.Delivery) bool {
+		ids = append(ids, d.Event.ID)
+		return true
+	})
+	require.ErrorAs(t, err, new(*logread.ErasedError))
+	require.EqualValues(t, 2, next)
+	require.Equal(t, []string{"a"}, ids)
+}

@@ -67,7 +67,7 @@ func (s *Service) visitPending(ctx context.Context, e *fsm.EmitterInfo, first, l
 		applied, _ := s.deps.Machine.Applied()
 		err := s.deps.Reader.Numbered(ctx, e.ChannelIndex, run.First, applied, &cursor, func(n logread.Numbered) bool {
 			d := emit.Delivery{Seq: n.Seq, Position: n.Position(), Accepted: n.Request.StampOf(n.I)}
-			if d.Event, decodeErr = n.Request.Event(n.I); decodeErr != nil {
+			if d.Event, decodeErr = n.Event(); decodeErr != nil {
 				return false
 			}
 

@@ -113,7 +113,7 @@ func (t *turn) decideGroup(ctx context.Context, group []*emitterFilter) {
 	var decodeErr error
 	err := t.deps.Reader.Numbered(ctx, group[0].ChannelIndex, group[0].First, applied, nil, func(n logread.Numbered) bool {
 		var e event.Event
-		if e, decodeErr = n.Request.Event(n.I); decodeErr != nil {
+		if e, decodeErr = n.Event(); decodeErr != nil {
 			return false
 		}
 

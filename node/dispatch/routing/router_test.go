@@ -199,3 +199,14 @@ func TestAVerdictAsksTheTransformThatReplacedAnother(t *testing.T) {
 	_, failed := b.Machine.Excluded(b.Emitter("c", "e0").EmitterRef, fsm.Batch{First: 1, Last: 3})
 	require.Equal(t, []uint64{1, 3}, failed)
 }
+
+// No filter would match the empty event, so the real one would count as filtered and never be sent.
+func TestAFilterNeverJudgesThePlaceholderOfAPendingEvent(t *testing.T) {
+	r, b := routerWith(t, `event.id.startsWith("a")`)
+	b.Send("c", "a1")
+	b.EraseInLog(b.Send("c", "a2").Index)
+
+	runRound(t, r)
+	require.EqualValues(t, 1, b.Emitter("c", "e0").DecidedSeq)
+	require.Zero(t, b.Emitter("c", "e0").Filtered)
+}

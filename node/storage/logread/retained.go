@@ -3,6 +3,7 @@ package logread
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"penstock/event"
@@ -88,6 +89,26 @@ func (r *retainer) seqOf(ctx context.Context, channelIndex uint64, it Item) (seq
 
 // Erased reports whether the event was carried without its content, because only its position was needed.
 func (it Item) Erased() bool { return it.Request.Envelope(it.I).Erased() }
+
+// ErasedError reports that a reader has asked for the content of an event, and found only its placeholder. That is a fault
+// unless the event has been resolved since the reader chose it.
+type ErasedError struct {
+	Seq      uint64
+	Position event.Position
+}
+
+func (e *ErasedError) Error() string {
+	return fmt.Sprintf("the log has only a placeholder for event %d of the channel, at %s", e.Seq, e.Position)
+}
+
+// Event is like Request.Event, but returns an ErasedError for a placeholder, which would decode as an empty event. Use it for
+// every event that may be sent, copied or judged by a filter.
+func (n Numbered) Event() (event.Event, error) {
+	if n.Erased() {
+		return event.Event{}, &ErasedError{Seq: n.Seq, Position: n.Position()}
+	}
+	return n.Request.Event(n.I)
+}
 
 // KeptFrom returns an index from which on the channel has no expired event. It is 0 if r lets none expire.
 func (r *Reader) KeptFrom(channelIndex uint64) uint64 {

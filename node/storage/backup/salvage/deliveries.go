@@ -45,7 +45,7 @@ type Delivery struct {
 func (c *Channel) Pending(ctx context.Context, visit func(Delivery) error) error {
 	filters := make([]selector, len(c.Emitters))
 	visitEvent := func(n logread.Numbered) error {
-		e, err := n.Request.Event(n.I)
+		e, err := n.Event()
 		if err != nil {
 			return fmt.Errorf("decode event %d of the backup: %w", n.Seq, err)
 		}

@@ -16,6 +16,7 @@ import (
 	"penstock/internal/expr"
 	"penstock/internal/spec"
 	"penstock/node/storage/backup/archive"
+	"penstock/node/storage/logread"
 )
 
 // history is the state and the log of a cluster with one channel, c.
@@ -127,6 +128,23 @@ func TestSalvageAppliesTheFilterUnderWhichAnUndecidedEventWasAccepted(t *testing
 	h.commit(h.request("c", "d"))
 
 	require.Equal(t, map[Fate][]string{Restored: {"some/a", "all/a", "all/b", "some/c", "all/c", "all/d"}}, h.fates())
+}
+
+func TestSalvageNeverRestoresAPlaceholder(t *testing.T) {
+	h := newHistory(t, `{"emitters": [`+hook("e", "")+`]}`)
+	c, _ := h.machine.Channel("c")
+	var placeholder event.Joiner
+	placeholder.AddErased()
+
+	// The state has the event, but the log has only its placeholder.
+	applied := h.entry(h.request("a"))
+	require.NoError(t, h.log.add(h.entry(command.Request{Body: placeholder.Encode(c.Index)})))
+	_, err := h.machine.Apply(applied.Index, applied.Term, applied.Data)
+	require.NoError(t, err)
+
+	require.NoError(t, h.choose("c"))
+	err = h.Pending(t.Context(), func(Delivery) error { return nil })
+	require.ErrorAs(t, err, new(*logread.ErasedError))
 }
 
 func TestSalvageSkipsAnAtMostOnceDeliveryThatHadItsAttempt(t *testing.T) {
