@@ -1,8 +1,10 @@
 package cluster
 
 import (
+	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -212,5 +214,63 @@ func TestAReadAtAFollowerDoesNotWaitForRaftsNewsOfTheCommit(t *testing.T) {
 		require.NoError(t, err)
 		require.Contains(t, follower.sm.commands(), "news")
 		require.Less(t, time.Since(began), time.Second)
+	})
+}
+
+// Raft builds a request with several reads, and does not wait for them when it steps down. If a new leader rewrites the log
+// between two of them, the request joins the start of one log to the end of another.
+func TestADeposedLeaderNeverSendsAMixtureOfTwoLogs(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 5)
+		network := newPartitions(nodes...)
+
+		var slow atomic.Uint64 // a leader's read of this entry waits for resume
+		resumed := make(chan struct{})
+		resume := sync.OnceFunc(func() { close(resumed) })
+		defer resume()
+		for _, n := range nodes {
+			n.startWithLog(interceptedLog{Log: n.log, beforeHead: func(index uint64) {
+				if index == slow.Load() {
+					<-resumed
+				}
+			}})
+		}
+
+		old := awaitLeader(t, nodes...)
+		old.propose(t, "before")
+		awaitSameCommands(t, nodes...)
+		time.Sleep(2 * reportInterval) // all nodes learn the cluster's time
+		victim := followerOf(nodes, old)
+		majority := otherNodes(otherNodes(nodes, old), victim)
+
+		// The leader and the victim are cut off. The victim gets one more entry, and the read of the next one is slow.
+		network.separate(old, majority...)
+		network.separate(victim, majority...)
+		phantom := lastIndexIn(old.log) + 1
+		go old.c.Propose(within(t, time.Second), []byte("never committed"))
+		wait.Until(t, time.Second, func() bool { return lastIndexIn(victim.log) == phantom }, "the victim gets the entry")
+		slow.Store(phantom + 1)
+		go old.c.Propose(within(t, time.Second), []byte("never committed either"))
+		wait.Until(t, time.Second, func() bool { return lastIndexIn(old.log) > phantom }, "the leader stores the next entry")
+		time.Sleep(10 * time.Millisecond)
+		slow.Store(0)
+
+		// The majority elects a leader, which replaces both entries on the old one. Then the read goes on.
+		commit(t, "committed", majority...)
+		network.reconnect(old, majority...)
+		wait.Until(t, 30*time.Second, func() bool { return slices.Contains(old.sm.commands(), "committed") }, "the old leader catches up")
+		resume()
+		time.Sleep(time.Second)
+
+		// The victim returns only under the next leader, which finds its last entry matching and looks no further back.
+		second := awaitLeader(t, majority...)
+		second.stop()
+		rest := otherNodes(otherNodes(nodes, second), victim)
+		commit(t, "later", rest...)
+		network.reconnect(victim, majority...)
+		awaitSameCommands(t, rest...)
+		wait.Until(t, 30*time.Second, func() bool { return slices.Contains(victim.sm.commands(), "later") }, "the victim catches up")
+		require.Equal(t, old.sm.commands(), victim.sm.commands())
 	})
 }

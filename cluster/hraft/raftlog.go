@@ -75,7 +75,8 @@ func (r *recentLines) allow(msg string) bool {
 func (l *Logger) Log(level hclog.Level, msg string, args ...any) {
 	slogLevel := slog.LevelDebug
 	if level >= hclog.Error {
-		expected := closing[msg] || slices.ContainsFunc(args, isRetired) || (l.Leaves.Load() && ofPeer(args))
+		withheld := slices.ContainsFunc(args, isRetired) || slices.ContainsFunc(args, isDeposed)
+		expected := closing[msg] || withheld || (l.Leaves.Load() && ofPeer(args))
 		if !expected {
 			slogLevel = slog.LevelWarn
 		}
