@@ -24,6 +24,7 @@ import (
 
 	"penstock/cluster/clock"
 	"penstock/cluster/gossip"
+	"penstock/cluster/hraft"
 	"penstock/cluster/replica"
 	"penstock/internal/testkit/bubble"
 	"penstock/internal/testkit/wait"
@@ -119,6 +120,9 @@ func (l *memLog) DeleteRange(from, to uint64) error {
 	defer l.mu.Unlock()
 	last := l.base + uint64(len(l.entries))
 	switch {
+	case from == hraft.PrefixStart:
+		l.allowed = max(l.allowed, min(to, max(last, 1)-1))
+		l.dropLocked()
 	case from <= l.base+1 && to >= last: // whole
 		l.entries = nil
 	case to >= last:

@@ -1,11 +1,18 @@
 package cluster
 
 import (
+	"log/slog"
+	"path/filepath"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
+
+	"penstock/internal/testkit/bubble"
+	"penstock/internal/testkit/wait"
+	"penstock/wal"
 )
 
 // A snapshot is normally due after a fixed amount of log (interval). When a large burst of writes has ended, one is
@@ -92,5 +99,59 @@ func TestAnIdleNodeTakesNoSnapshots(t *testing.T) {
 			require.False(t, q.due(grown, between, payload, interval))
 			time.Sleep(time.Second / 4)
 		}
+	})
+}
+
+// Raft computes the range of a compaction from the end of the log that it remembers. If a new leader cuts the log back to the
+// snapshot meanwhile, that range covers the whole log.
+func TestACompactionThatMeetsATruncationKeepsTheLog(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		network := newPartitions(nodes...)
+
+		// The compaction waits until the truncation is done, and the append after the truncation waits for the compaction.
+		compacting, truncated, compacted := make(chan struct{}), make(chan struct{}), make(chan struct{})
+		interleave := func(from uint64, do func() error) error {
+			if isCompaction := from <= 1; isCompaction {
+				close(compacting)
+				<-truncated
+				defer close(compacted)
+				return do()
+			}
+
+			err := do()
+			close(truncated)
+			<-compacted
+			return err
+		}
+
+		logs := map[*testNode]*wal.Log{}
+		for _, n := range nodes {
+			l, err := wal.Open(filepath.Join(n.dir, "wal"), wal.Config{SegmentBytes: walSegment, Logger: slog.New(slog.DiscardHandler)})
+			require.NoError(t, err)
+			t.Cleanup(func() { n.stop(); l.Close() })
+			logs[n] = l
+			n.startWithLog(interceptedLog{Log: realLog{l}, aroundDelete: interleave})
+		}
+		old := awaitLeader(t, nodes...)
+		old.propose(t, "pending")
+		awaitSameCommands(t, nodes...)
+		pending := lastIndexIn(logs[old])
+
+		// The leader is cut off with as many uncommitted entries as TrailingLogs, and takes its first snapshot.
+		others := otherNodes(nodes, old)
+		network.separate(old, others...)
+		go old.c.Propose(within(t, time.Second), []byte("never committed"))
+		wait.Until(t, time.Second, func() bool { return lastIndexIn(logs[old]) > pending }, "the leader stores the entry")
+		go old.c.TakeSnapshot()
+		<-compacting
+
+		commit(t, "committed", others...)
+		network.reconnect(old, others...)
+		<-compacted
+
+		require.NoError(t, logs[old].GetLog(pending, new(raft.Log)), "the entry is committed, and the state still needs it")
+		awaitSameCommands(t, nodes...)
 	})
 }

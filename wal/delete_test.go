@@ -27,6 +27,8 @@ func TestDeleteRangeHandlesEachRangeThatRaftUses(t *testing.T) {
 		"nothing: inverted":              {min: 15, max: 14, first: 11, last: 20},
 		"prefix of what is needed still": {min: 11, max: 15, first: 11, last: 20},
 		"prefix from far below":          {min: 0, max: 15, first: 11, last: 20},
+		"prefix from 0 to the end":       {min: 0, max: 20, first: 11, last: 20},
+		"prefix from 0 past the end":     {min: 0, max: 99, first: 11, last: 20},
 		"suffix":                         {min: 15, max: 20, first: 11, last: 14},
 		"suffix past last":               {min: 15, max: 99, first: 11, last: 14},
 		"last entry":                     {min: 20, max: 20, first: 11, last: 19},
@@ -277,4 +279,13 @@ func TestABatchWithAGapOrADuplicateIsRejectedWhole(t *testing.T) {
 	}
 
 	requireRange(t, l, 1, 1)
+}
+
+// A compaction can arrive after a cut has emptied the log. Its permission must not cover the entries that come afterwards.
+func TestAPrefixReleasesNoEntryThatIsAppendedLater(t *testing.T) {
+	l := mustOpen(t, memfs.New())
+
+	require.NoError(t, l.DeleteRange(0, 20))
+
+	require.Zero(t, l.Stats().Allowed)
 }

@@ -208,6 +208,12 @@ func TestLogBehavesAsItsModel(t *testing.T) {
 				require.NoError(rt, l.DeleteRange(rapid.Uint64Range(0, base+1).Draw(rt, "min"), to))
 				m.allowed = max(m.allowed, to)
 			},
+			"prefix that a cut has overtaken": func(rt *rapid.T) {
+				require.NoError(rt, l.DeleteRange(0, m.last+rapid.Uint64Range(0, 2).Draw(rt, "past")))
+				if base, _ := l.Base(); m.last > base {
+					m.allowed = max(m.allowed, m.last-1)
+				}
+			},
 			"stale": func(rt *rapid.T) {
 				base, _ := l.Base()
 				require.NoError(rt, l.DeleteRange(0, base))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"penstock/cluster/hraft"
 	"penstock/cluster/replica"
 	"penstock/fsm"
 	"penstock/wal/bucket"
@@ -114,5 +115,5 @@ func (c *Cache) trim() error {
 
 	c.unsaved = false
 	c.log.SetFloor(min(c.state.Floor(), c.state.Horizon()+1))
-	return c.log.DeleteRange(0, c.last.Index-1) // the floor limits this
+	return c.log.DeleteRange(hraft.PrefixStart, c.last.Index-1) // the floor limits this
 }
