@@ -1,7 +1,11 @@
 package cluster
 
 import (
+	"fmt"
+	"os"
+	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -12,6 +16,7 @@ import (
 	"penstock/cluster/replica"
 	"penstock/internal/testkit/bubble"
 	"penstock/internal/testkit/wait"
+	"penstock/wal"
 )
 
 // A node that may have lost acknowledged entries is "in doubt", and does not vote until it holds a new entry from the
@@ -201,4 +206,99 @@ func TestRaftNeverStartsOnADamagedLogOrAClosedNode(t *testing.T) {
 
 	require.Equal(t, phaseRepairing, life.close())
 	require.False(t, life.enter(phaseRunning))
+}
+
+// A node that fetches a snapshot clears its log unless that holds the label. If the label's entry is only unreadable, the node
+// gives up entries that it has acknowledged, and must not vote.
+func TestAFetchedSnapshotNeverClearsTheLogWithoutADoubt(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		const floor, label = 20, 19
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+		for i := range 30 {
+			leader.propose(t, fmt.Sprintf("a%d", i))
+		}
+		leader.releaseEntriesBelow(t, floor)
+		takeTwoSnapshots(t, nodes...)
+		leader.propose(t, "after")
+		awaitSameCommands(t, nodes...)
+		victim := followerOf(nodes, leader)
+		victim.awaitCompactedBelow(t, floor)
+
+		// The victim loses its state and its snapshots. Its disk is slow, so that the log isn't refilled at once.
+		victim.stop()
+		require.NoError(t, os.RemoveAll(filepath.Join(victim.dir, "snapshots")))
+		victim.sm = &toySM{}
+		acknowledged := lastIndexIn(victim.log)
+		victim.log.fsync.Store(int64(time.Second))
+		victim.startWithLog(interceptedLog{Log: victim.log, beforeGet: func(index uint64) error {
+			if base, _ := victim.log.Base(); index == label && base < label {
+				return &wal.DamageError{Kind: wal.DamagePayload, Index: index}
+			}
+			return nil
+		}})
+		wait.Until(t, 30*time.Second, func() bool { return victim.c.view.instance() != nil }, "Raft starts")
+
+		end, err := victim.c.replica.LogEnd()
+		require.NoError(t, err)
+		require.Less(t, end.Index, acknowledged, "the log was cleared")
+		require.Error(t, victim.c.votes.mayVote(end))
+
+		wait.Until(t, time.Minute, func() bool { return !victim.c.replica.InDoubt() }, "the doubt ends")
+		require.GreaterOrEqual(t, lastIndexIn(victim.log), acknowledged)
+	})
+}
+
+// A leader sends a needless snapshot if it has missed a follower's responses. The follower normally finds the label in its
+// log and declines, which it can't do if that entry has become unreadable.
+func TestALeadersSnapshotNeverClearsTheLogWithoutADoubt(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		const floor, label = 20, 19
+		nodes := newTestNodes(t, 3)
+		var damaged atomic.Pointer[testNode]
+		for _, n := range nodes {
+			n.startWithLog(interceptedLog{Log: n.log, beforeGet: func(index uint64) error {
+				if base, _ := n.log.Base(); damaged.Load() == n && index == label && base < label {
+					return &wal.DamageError{Kind: wal.DamagePayload, Index: index}
+				}
+				return nil
+			}})
+		}
+		leader := awaitLeader(t, nodes...)
+		for i := range 30 {
+			leader.propose(t, fmt.Sprintf("a%d", i))
+		}
+		leader.releaseEntriesBelow(t, floor)
+		takeTwoSnapshots(t, nodes...)
+		victim := followerOf(nodes, leader)
+		acknowledged := lastIndexIn(victim.log)
+		damaged.Store(victim)
+
+		meta, data, err := leader.c.replica.Snapshots.Open(leader.c.replica.Snapshots.Newest().ID)
+		require.NoError(t, err)
+		defer data.Close()
+		from, to := []byte(leader.c.replica.VoterID()), victim.c.replica.VoterID()
+		req := &raft.InstallSnapshotRequest{
+			RPCHeader:          raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: from, Addr: from},
+			SnapshotVersion:    meta.Version,
+			Term:               leader.c.Status().Term,
+			Leader:             from,
+			LastLogIndex:       meta.Index,
+			LastLogTerm:        meta.Term,
+			Configuration:      raft.EncodeConfiguration(meta.Configuration),
+			ConfigurationIndex: meta.ConfigurationIndex,
+			Size:               meta.Size,
+		}
+		transport := leader.c.view.instance().trans
+		require.NoError(t, transport.InstallSnapshot(raft.ServerID(to), raft.ServerAddress(to), req, new(raft.InstallSnapshotResponse), data))
+
+		require.EqualValues(t, label, lastIndexIn(victim.log), "the log was cleared")
+		require.True(t, victim.c.replica.InDoubt())
+
+		wait.Until(t, time.Minute, func() bool { return !victim.c.replica.InDoubt() }, "the doubt ends")
+		require.GreaterOrEqual(t, lastIndexIn(victim.log), acknowledged)
+	})
 }

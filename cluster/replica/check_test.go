@@ -10,6 +10,7 @@ import (
 
 	"penstock/cluster/datadir"
 	"penstock/cluster/peer"
+	"penstock/cluster/snapshot"
 	"penstock/cluster/uid"
 )
 
@@ -236,4 +237,46 @@ func TestANodeRemembersTheBestLogOfAPeerAcrossRestartsOfBoth(t *testing.T) {
 	require.NoError(t, b.UpdateFirstHand(Peer{ID: "n2", Directory: fixedID(2), Incarnation: 2}))
 	p, _ := b.Get("n2")
 	require.Equal(t, Position{50, 3}, p.LogEnd())
+}
+
+// receiveSnapshot stores a leader's snapshot of the state at index, as Raft does before it asks for the installation.
+func receiveSnapshot(t *testing.T, r *Replica, label Position, index uint64) {
+	conf, confIndex := r.Peers.Configuration()
+	sink, err := r.Snapshots.Create(raft.SnapshotVersionMax, label.Index, label.Term, conf, confIndex, nil)
+	require.NoError(t, err)
+
+	state := &fakeState{index: index}
+	_, err = sink.Write(snapshot.EncodeStateHeader(index, state.Term()))
+	require.NoError(t, err)
+	_, err = state.WriteTo(sink)
+	require.NoError(t, err)
+	require.NoError(t, sink.Close())
+}
+
+// An installation clears a log that doesn't show its label. That loses nothing if the log is shorter or has another entry
+// there. But an unreadable entry may be the label, and then the entries after it may be committed. Nobody remembers the end of
+// this log, so only the installation itself can notice.
+func TestAnInstallationRaisesTheDoubtIfItMayClearCommittedEntries(t *testing.T) {
+	label := Position{Index: 20, Term: 3}
+	damagedLabel := []LogDamage{{First: 20, Last: 20}}
+	for name, c := range map[string]struct {
+		log   fakeLog
+		doubt bool
+	}{
+		"a shorter log":                  {log: fakeLog{last: 19, term: 3}},
+		"another entry at the label":     {log: fakeLog{last: 50, term: 2}},
+		"an unreadable label at the end": {log: fakeLog{last: 20, term: 3, damage: damagedLabel}},
+		"entries after such a label":     {log: fakeLog{last: 21, term: 3, damage: damagedLabel}, doubt: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newTestReplica(t, &c.log, noSnapshot, nothingApplied)
+			receiveSnapshot(t, r, label, 30)
+
+			_, err := r.Check()
+
+			require.NoError(t, err)
+			require.Equal(t, label.Index, c.log.last, "the log was cleared")
+			require.Equal(t, c.doubt, r.InDoubt())
+		})
+	}
 }

@@ -10,8 +10,8 @@
 //
 // A node is in doubt if its log may lack entries that it has acknowledged. Its vote could then elect a leader that lacks
 // them too, so it does not vote until it has caught up, unless no leader could be elected otherwise (cluster/vote.go). A
-// doubt is only raised before Raft starts, and it is durable before any damage is cut off, because the cut removes evidence
-// of the loss. These are all its causes:
+// doubt is only raised while Raft can't vote, which is before it starts or while it installs a snapshot. It is durable before
+// any damage is cut off, because the cut removes evidence of the loss. These are all its causes:
 //
 //	the log's mark is lost                                NoteDoubt
 //	the log is shorter than its mark                      checkLog
@@ -19,6 +19,7 @@
 //	no peer could repair an entry, so the log was cut     DiscardDamage
 //	the log ends before the state or a snapshot           coverEnd
 //	the log lacks the last entry of another's snapshot    doubtUnlessLogHas
+//	the log is cleared because a label is unreadable      doubtClearedLog
 //	this node or a peer remembers a longer log            CompareEnd
 //
 // A torn write is not among them, because it was never acknowledged (wal/scan.go has the exception). Nor is damage in the

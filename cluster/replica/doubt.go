@@ -171,6 +171,12 @@ func (r *Replica) doubtUnlessLogHas(state Position) error {
 	return r.Doubt.markUnconfirmed()
 }
 
+// doubtClearedLog raises the doubt before an installation clears a log that ends at last, and whose entry at the snapshot's
+// label is unreadable.
+func (r *Replica) doubtClearedLog(last uint64) error {
+	return r.raiseDoubt(last, fmt.Sprintf("a snapshot replaces the log up to %d, which is too damaged to be compared with it", last))
+}
+
 // RememberedEnd is the furthest end of this node's log that any peer remembers. It accumulates over all hellos, because a
 // peer may stop responding later.
 type RememberedEnd struct {

@@ -159,6 +159,7 @@ func (r *Replica) openSnapshots() (err error) {
 
 	r.Floor = snapshot.NewFloor(r.Log, r.State, r.Snapshots, r.Logger)
 	r.Snapshots.Floor = r.Floor
+	r.Snapshots.BeforeLoss = r.doubtClearedLog
 	return nil
 }
 

@@ -52,6 +52,10 @@ type Store struct {
 	logger     *slog.Logger
 	onDamage   func() // if set, called for each snapshot that is set aside
 
+	// BeforeLoss is called before an installation clears entries up to last that may be committed. It must record that
+	// durably. The owner of the store sets it, like Floor.
+	BeforeLoss func(last uint64) error
+
 	mu struct {
 		sync.Mutex
 		snaps  []*Meta // newest state first
