@@ -4,6 +4,8 @@ import (
 	"context"
 	"net"
 	"sync"
+	"sync/atomic"
+	"syscall"
 
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
@@ -17,6 +19,7 @@ type interceptedLog struct {
 	replica.Log
 	beforeGet    func(index uint64) error
 	beforeHead   func(index uint64)
+	beforeStore  func(last uint64) error
 	aroundDelete func(from uint64, do func() error) error
 }
 
@@ -36,6 +39,15 @@ func (l interceptedLog) GetHead(index uint64, e *raft.Log) (int, error) {
 	return l.Log.GetHead(index, e)
 }
 
+func (l interceptedLog) StoreLogs(entries []*raft.Log) error {
+	if l.beforeStore != nil {
+		if err := l.beforeStore(entries[len(entries)-1].Index); err != nil {
+			return err
+		}
+	}
+	return l.Log.StoreLogs(entries)
+}
+
 func (l interceptedLog) DeleteRange(from, to uint64) error {
 	do := func() error { return l.Log.DeleteRange(from, to) }
 	if l.aroundDelete == nil {
@@ -49,6 +61,18 @@ func (n *testNode) startWithLog(log replica.Log) {
 	c, err := Open(n.cfg, log, n.sm)
 	require.NoError(n.t, err, "start %s", n.id)
 	n.c = c
+}
+
+// startWithRoomUpTo starts the node on a disk that is full once the log has reached index, until makeRoom is called.
+func (n *testNode) startWithRoomUpTo(index uint64) (makeRoom func()) {
+	var freed atomic.Bool
+	n.startWithLog(interceptedLog{Log: n.log, beforeStore: func(last uint64) error {
+		if last > index && !freed.Load() {
+			return syscall.ENOSPC
+		}
+		return nil
+	}})
+	return func() { freed.Store(true) }
 }
 
 func lastIndexIn(log raft.LogStore) uint64 {
