@@ -187,6 +187,7 @@ func (c *Cluster) start() error {
 	for _, run := range []func(context.Context){
 		c.joiner.run, c.repair.Run, c.votes.run, c.reports.run, c.reports.saveLoop, c.snapshots.run, c.assessMembers, c.yieldWhileSlow,
 		c.net.endpoint.Renew, c.rebuildLoop, c.renewals, c.watchFiles, c.catchUp, c.forwardReads, c.net.dropRemoved,
+		c.endHopelessInstalls,
 	} {
 		c.life.spawn(func() { run(ctx) })
 	}

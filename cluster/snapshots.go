@@ -35,7 +35,7 @@ func (s *snapshotter) run(ctx context.Context) {
 	for range loop.Changes(ctx, snapshotCheckInterval, time.Second, s.view.applied.Wait) {
 		grown := log.Grown.Load()
 		interval := s.interval()
-		if s.view.instance() == nil {
+		if s.view.instance() == nil || s.replica.Snapshots.Pending() != nil {
 			continue
 		}
 
@@ -58,6 +58,11 @@ func (s *snapshotter) take() error {
 	in := s.view.instance()
 	if in == nil {
 		return fmt.Errorf("take snapshot: %w", ErrNoLeader)
+	}
+
+	// Raft would refuse too, but it would log that as a failure, and return only the error's text.
+	if s.replica.Snapshots.Pending() != nil {
+		return fmt.Errorf("take snapshot: %w", errCatchingUp)
 	}
 
 	if m := s.replica.Snapshots.Newest(); m != nil && s.cfg.SnapshotSpace != nil {

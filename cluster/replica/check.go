@@ -91,6 +91,11 @@ func (r *Replica) resumeInstall() error {
 					return err
 				}
 			}
+
+			// It is also the only record that the node lacks payloads.
+			if r.Snapshots.Floor.BeforeLog() {
+				return nil
+			}
 			return r.Snapshots.ForgetMarker()
 		}
 		r.Logger.Info("discarding an incomplete snapshot installation", "label", marker.LabelIndex)
@@ -199,17 +204,20 @@ func (r *Replica) coverEnd() error {
 		return fmt.Errorf("read the end of the log: %w", err)
 	}
 
-	_, catching, err := r.Snapshots.CatchingUp()
+	installed, catching, err := r.Snapshots.CatchingUp()
 	if err != nil {
 		return err
 	}
 
-	// While the log catches up with a snapshot, it is expected to end before the state.
-	if start, _ := r.Snapshots.Start(); catching && start <= end.Index {
+	// While the log catches up with a snapshot, it is expected to end before the installed state. A state that has moved on
+	// since then has applied entries from this log.
+	applied, _ := r.State.Applied()
+	start, _ := r.Snapshots.Start()
+	if catching && start <= end.Index && applied <= installed {
 		return nil
 	}
 
-	until, _ := r.State.Applied()
+	until := applied
 	newest := r.Snapshots.Newest()
 	if newest != nil {
 		until = max(until, newest.StateIndex)

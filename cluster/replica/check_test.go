@@ -280,3 +280,23 @@ func TestAnInstallationRaisesTheDoubtIfItMayClearCommittedEntries(t *testing.T) 
 		})
 	}
 }
+
+// An installation explains a log that ends before the installed state. It doesn't explain one that ends before entries which
+// the node has applied since, while it was still waiting for its floor to rise.
+func TestAnUnfinishedInstallationHidesNoLossOfLaterEntries(t *testing.T) {
+	log := &fakeLog{}
+	r := newTestReplica(t, log, noSnapshot, nothingApplied)
+	receiveSnapshot(t, r, Position{Index: 20, Term: 3}, 30)
+	_, err := r.Check()
+	require.NoError(t, err)
+	require.False(t, r.InDoubt())
+
+	state := r.State.(*fakeState)
+	state.index, state.floor = 40, 10
+	log.last = 39
+	_, err = r.Check()
+
+	require.NoError(t, err)
+	require.True(t, r.InDoubt())
+	require.NotNil(t, r.Snapshots.Pending())
+}

@@ -145,7 +145,7 @@ func (r *Replica) raiseDoubt(until uint64, why string) error {
 // entry at state. It must be called before the snapshot is used.
 //
 // The node keeps its own log, which may end with entries that were never committed. While the log is shorter than the
-// state, the installation's marker says so. A log that is long enough loses that marker at once, so it needs the doubt.
+// state, the installation's marker says so. A log that is long enough can lose that marker at once, so it needs the doubt.
 func (r *Replica) PrepareForFetched(state Position) error {
 	end, err := r.LogEnd()
 	if err != nil {

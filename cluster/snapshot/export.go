@@ -31,7 +31,7 @@ func (k *Floor) Export(takeSnapshot func() error) (*Export, error) {
 
 	k.mu.Lock()
 	base, _ := k.log.Base()
-	x.Base = max(base, max(k.sm.Horizon(), 1)-1, 2) // the first two entries never hold a payload
+	x.Base = max(base, max(k.sm.Horizon(), 1)-1, lowestLabel)
 	x.hold.From(x.Base + 1)
 	k.mu.holds[x.hold] = struct{}{}
 	k.mu.Unlock()

@@ -19,6 +19,9 @@ const (
 	// restoreRate is the lowest rate, in bytes per second, at which a receiver is expected to restore a state. It reports
 	// no progress until it has finished.
 	restoreRate = 1 << 20
+
+	// lowestLabel is the last of the entries that never hold a payload: the first configuration, and the first leader's no-op.
+	lowestLabel = 2
 )
 
 // Floor is the only caller of Log.SetFloor. It passes the minimum of the state machine's floor and horizon,
@@ -93,8 +96,7 @@ func (k *Floor) pin(m *Meta) (label, term uint64, p *floorPin, err error) {
 		label = base
 	}
 
-	// Entries 1 and 2 are the first configuration and the first leader's no-op, so they never hold a payload.
-	label = max(label, 2)
+	label = max(label, lowestLabel)
 	if label > m.StateIndex {
 		return 0, 0, nil, fmt.Errorf("the log begins above its state at %d", m.StateIndex)
 	}
@@ -203,6 +205,12 @@ func (k *Floor) Advance() {
 func (k *Floor) yields(p *floorPin, floor uint64) bool {
 	obstructs := p.label+1 < floor
 	return obstructs && p.peer != "" && k.MustYield != nil && k.MustYield(p.peer)
+}
+
+// BeforeLog reports whether the state needs a payload from before the start of the log.
+func (k *Floor) BeforeLog() bool {
+	base, _ := k.log.Base()
+	return base > lowestLabel && k.sm.Floor() <= base
 }
 
 // Pinned returns the number of transfers that hold the floor.
