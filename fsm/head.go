@@ -205,6 +205,12 @@ func (l *loader) finish() (*state, error) {
 		return nil, err
 	}
 
+	// No hash covers the position in the head, and a wrong one would skip entries or apply them twice. But the rows have it too.
+	if last := l.s.terms.newest(); last != (appliedEntry{l.head.index, l.head.term}) {
+		return nil, fmt.Errorf("the head is at entry %d of term %d, but the rows are at entry %d of term %d",
+			l.head.index, l.head.term, last.index, last.term)
+	}
+
 	l.s.index = l.head.index
 	l.s.term = l.head.term
 	l.s.owners = l.head.index

@@ -48,6 +48,9 @@ type Machine struct {
 	// storeMu is held while the store is written or a view of it is opened. It is taken before mu.
 	storeMu waitlock.Mutex
 
+	// replacements counts how often the store's whole content was replaced. A change needs both locks, and a read either one.
+	replacements uint64
+
 	mu struct {
 		sync.RWMutex
 		*state

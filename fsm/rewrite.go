@@ -12,19 +12,34 @@ import (
 // log. A snapshot therefore verifies the rows as it copies them. If they are wrong, it fails, and the machine takes neither
 // checkpoints nor snapshots until RewriteCheckpoint has replaced the store's content with the state in memory.
 
-// noteDamage records that the store is damaged, and returns an error that wraps ErrDamaged.
-func (m *Machine) noteDamage(cause error) error {
+// noteDamage records that the store's present content is damaged, and returns an error that wraps ErrDamaged. The caller
+// must hold storeMu.
+func (m *Machine) noteDamage(cause error) error { return m.noteDamageIn(m.replacements, cause) }
+
+// noteDamageIn is like noteDamage, for the content that the store had after a number of replacements.
+func (m *Machine) noteDamageIn(replacements uint64, cause error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
 	if !errors.Is(cause, ErrDamaged) {
 		cause = fmt.Errorf("%w: %w", ErrDamaged, cause)
 	}
-	if m.mu.damage == nil {
-		m.mu.damage = fmt.Errorf("%w; the node rewrites it from memory, so try again", cause)
+
+	switch {
+	case replacements != m.replacements: // nothing is left to rewrite, but the disk is suspect all the same
 		m.mu.damages++
+		return cause
+	case m.mu.damage == nil:
+		m.mu.damages++
+		m.mu.damage = fmt.Errorf("%w; the node rewrites it from memory, so try again", cause)
 	}
 	return m.mu.damage
+}
+
+// replacedLocked records that the store has a new content. The caller must hold storeMu too.
+func (m *Machine) replacedLocked() {
+	m.replacements++
+	m.mu.damage = nil
 }
 
 // CheckpointDamage returns an error that wraps ErrDamaged while the store is waiting for RewriteCheckpoint, or else nil.
@@ -67,7 +82,7 @@ func (m *Machine) RewriteCheckpoint() error {
 		return m.failLocked(fmt.Errorf("rewrite the checkpoint: %w", err))
 	}
 
-	m.mu.damage = nil
+	m.replacedLocked()
 	m.mu.postponed = 0
 	return nil
 }
@@ -87,22 +102,46 @@ func (m *Machine) lastChanges() (head []byte, rows []Row, err error) {
 	return h.encode(), rows, nil
 }
 
-// currentRows yields the rows that existed at the last flush, in order, each as it is at that moment. It locks the state for
-// one row at a time. The value is valid until the next row.
+// currentRows yields all rows in order, each as it is at that moment. It locks the state for one row at a time. The value is
+// valid until the next row.
 func (m *Machine) currentRows(yield func(Row) bool) {
-	m.mu.RLock()
-	keys := slices.Collect(maps.Keys(m.mu.tracker.rows))
-	m.mu.RUnlock()
+	keys := m.beginRewrite()
 	slices.Sort(keys)
 
+	var hashed []byte
 	value, exists := []byte{}, false // never nil, which would delete the row
 	for _, key := range keys {
 		m.mu.Lock()
 		value, exists = m.mu.appendRow(value[:0], key)
+		known := m.mu.tracker.rows[key]
 		m.mu.Unlock()
+
+		// A row that differs from its hash is normally marked already. If a rule has forgotten that, every later snapshot
+		// would fail, so mark it now.
+		var current sum
+		current, hashed = hashRow(hashed, key, value)
+		if !exists || current != known {
+			m.mu.Lock()
+			m.mu.markDirty(key)
+			m.mu.Unlock()
+		}
 
 		if exists && !yield(Row{Table: key[0], Key: []byte(key[1:]), Value: value}) {
 			return
 		}
 	}
+}
+
+// beginRewrite returns the keys of all rows. It forgets which are unsaved, so that the end of the rewrite has to repeat only
+// those that change from now on, however long the store has been waiting.
+func (m *Machine) beginRewrite() []string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	s := m.mu.state
+	s.flush()
+	clear(s.unsaved)
+	s.postponed += s.weight
+	s.weight = 0
+	return slices.Collect(maps.Keys(s.tracker.rows))
 }

@@ -290,3 +290,45 @@ func TestVerifySnapshotDoesNotCallALaterVersionDamaged(t *testing.T) {
 	require.ErrorAs(t, err, new(*ErrTooNew))
 	require.NotErrorIs(t, err, ErrSnapshot)
 }
+
+// With a higher index, the machine would skip entries. With a lower one, it would apply them twice.
+func TestALoadFindsAFlippedBitAnywhereInTheHead(t *testing.T) {
+	r, _, _ := withReplayJob(t)
+	require.NoError(t, r.m.Checkpoint())
+
+	for bit := range 8 * len(r.store.head) {
+		r.store.head[bit/8] ^= 1 << (bit % 8)
+		_, err := Open(r.store, Config{})
+		r.store.head[bit/8] ^= 1 << (bit % 8)
+
+		require.Error(t, err, "bit %d", bit)
+	}
+}
+
+// A rule that forgets markDirty leaves a stale hash, which would fail every snapshot until the node restarts.
+func TestARewriteRenewsTheHashOfARowThatChangedUnmarked(t *testing.T) {
+	r, store := withFaultyStore(t, Config{})
+	damageStore(t, r.m, store.memStore)
+	r.m.mu.created++
+
+	require.NoError(t, r.m.RewriteCheckpoint())
+
+	_, err := tryToSnapshot(r.m)
+	require.NoError(t, err)
+}
+
+func TestDamageInAReplacedStoreDoesNotStopCheckpoints(t *testing.T) {
+	r, store := withFaultyStore(t, Config{})
+	sound := snapshotOf(t, r.m)
+	store.rows[r.m.mu.order[0].rowSpec][0] ^= 1
+	snapshot, err := r.m.Snapshot()
+	require.NoError(t, err)
+	defer snapshot.Close()
+
+	require.NoError(t, r.m.Restore(bytes.NewReader(sound)))
+	_, err = snapshot.WriteTo(io.Discard)
+
+	require.ErrorIs(t, err, ErrDamaged)
+	require.NoError(t, r.m.Checkpoint())
+	require.EqualValues(t, 1, r.m.DamagedCheckpoints(), "the disk is suspect all the same")
+}

@@ -43,6 +43,14 @@ func (r *recentTerms) at(i int) appliedEntry {
 	return r.slots[(r.next+uint64(i))%termSlots]
 }
 
+// newest returns the last applied entry, or the zero value if there is none.
+func (r *recentTerms) newest() appliedEntry {
+	if len(r.slots) == 0 {
+		return appliedEntry{}
+	}
+	return r.at(len(r.slots) - 1)
+}
+
 // check verifies that a repeated entry is the one that was applied. Entries older than the ring pass.
 func (r *recentTerms) check(index, term uint64) error {
 	n := len(r.slots)

@@ -224,7 +224,7 @@ func (s *Store) Rewrite(rows iter.Seq[fsm.Row], finish func() ([]byte, []fsm.Row
 	}
 
 	f, err := s.create(func(w *filler) error {
-		w.spareLog = true
+		w.keepsLogSpace = true
 		if err := w.put(rows); err != nil {
 			return err
 		}
@@ -295,9 +295,9 @@ func (s *Store) switchTo(f *file) error {
 
 // filler writes the content of a new file, in transactions of about replaceBytes each.
 type filler struct {
-	store    *Store
-	file     *file
-	spareLog bool // give up rather than use the space reserved for the log
+	store         *Store
+	file          *file
+	keepsLogSpace bool // give up rather than use the space reserved for the log
 
 	tx   *bolt.Tx // nil between transactions
 	size int64    // of the rows in tx
@@ -346,7 +346,7 @@ func (w *filler) begin() (err error) {
 
 func (w *filler) commit() error {
 	// Check before every transaction, because the log grows too. Pages may be half full.
-	if w.spareLog {
+	if w.keepsLogSpace {
 		if err := w.store.checkSpace(2 * w.size); err != nil {
 			return err
 		}

@@ -22,10 +22,10 @@ const (
 	checkpointLogBytes = 32 << 20
 	checkInterval      = time.Second
 
-	// After a rewrite of a damaged checkpoint, the next one waits for rewritePause, or for rewriteRest times as long as the
+	// After a rewrite of a damaged checkpoint, the next one waits for minRewritePause, or for rewritePauseFactor times as long as the
 	// last one took. A disk that damages every copy then costs a bounded share of its bandwidth.
-	rewritePause = 10 * time.Second
-	rewriteRest  = 10
+	minRewritePause    = 10 * time.Second
+	rewritePauseFactor = 10
 )
 
 // openCheckpoint loads the last saved state. It sets a damaged checkpoint aside. That loses nothing,
@@ -150,7 +150,7 @@ func (r *rewriter) rewrite(m *fsm.Machine, log *slog.Logger) error {
 
 	err := m.RewriteCheckpoint()
 	took := time.Since(began)
-	r.notBefore = time.Now().Add(max(rewritePause, rewriteRest*took))
+	r.notBefore = time.Now().Add(max(minRewritePause, rewritePauseFactor*took))
 	if errors.Is(err, fsm.ErrNoSpace) {
 		return fmt.Errorf("%w: %w", fsm.ErrDamaged, err)
 	}

@@ -66,7 +66,7 @@ func TestADamagedCheckpointIsRewrittenAtABoundedRate(t *testing.T) {
 		require.NoError(t, s.checkpoint(), "the first rewrite doesn't wait")
 
 		s.damage(t)
-		time.Sleep(rewritePause - time.Second)
+		time.Sleep(minRewritePause - time.Second)
 		require.ErrorIs(t, s.checkpoint(), fsm.ErrDamaged)
 		time.Sleep(time.Second)
 		require.NoError(t, s.checkpoint())
@@ -86,7 +86,7 @@ func TestADamagedCheckpointWaitsForSpace(t *testing.T) {
 		require.NoError(t, s.Machine.Err())
 
 		s.space = math.MaxInt64
-		time.Sleep(rewritePause)
+		time.Sleep(minRewritePause)
 		require.NoError(t, s.checkpoint())
 		require.NoError(t, s.Machine.CheckpointDamage())
 	})
