@@ -81,10 +81,7 @@ func TestANodeInDoubtGetsNoVoteAndNoLeadership(t *testing.T) {
 
 		putInDoubt := func(n *testNode) {
 			// A doubt ends when the log reaches this entry, so an unreachable one makes it last.
-			n.c.votes.mu.Lock()
-			n.c.votes.barrier = replica.Position{Index: 1 << 40, Term: 1 << 40}
-			n.c.votes.mu.Unlock()
-			require.NoError(t, n.c.replica.Doubt.Raise(0, "a test"))
+			raiseDoubtWithBarrier(t, n, 0, replica.Position{Index: 1 << 40, Term: 1 << 40})
 			wait.Until(t, 10*time.Second, func() bool {
 				r, _ := leader.c.view.reports.get(n.id)
 				return r.InDoubt
@@ -136,16 +133,40 @@ func TestADoubtEndsWithOneBarrierHoweverFarTheLogHadReached(t *testing.T) {
 		before := leader.c.Status().LastIndex
 
 		// The victim remembers a barrier from the leader of an earlier term, which has since been lost.
-		victim.c.votes.mu.Lock()
-		victim.c.votes.barrier = replica.Position{Index: 1 << 40, Term: 1}
-		victim.c.votes.mu.Unlock()
-
-		require.NoError(t, victim.c.replica.Doubt.Raise(1<<40, "a test"))
+		raiseDoubtWithBarrier(t, victim, 1<<40, replica.Position{Index: 1 << 40, Term: 1})
 		wait.Until(t, 20*time.Second, func() bool { return !victim.c.replica.InDoubt() }, "the doubt does not end")
 
 		var e raft.Log
 		require.NoError(t, victim.log.GetLog(before+1, &e), "the doubt ended without a new entry")
 		require.Equal(t, raft.LogBarrier, e.Type)
+	})
+}
+
+// raiseDoubtWithBarrier puts a running node in doubt, as if a leader had already given it the barrier.
+func raiseDoubtWithBarrier(t *testing.T, n *testNode, until uint64, barrier replica.Position) {
+	n.c.votes.mu.Lock()
+	defer n.c.votes.mu.Unlock()
+
+	require.NoError(t, n.c.replica.Doubt.Raise(until, "a test"))
+	n.c.votes.barrier, n.c.votes.losses = barrier, n.c.replica.Doubt.Losses()
+}
+
+// An installation can clear the log of a node that is in doubt already, and its new base then passes the old barrier.
+func TestABarrierDoesNotEndTheDoubtAboutALaterLoss(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startStableCluster(t, 3)
+		leader.propose(t, "a")
+		awaitSameCommands(t, nodes...)
+		victim := followerOf(nodes, leader)
+		end, err := victim.c.replica.LogEnd()
+		require.NoError(t, err)
+
+		raiseDoubtWithBarrier(t, victim, end.Index, end)
+		require.NoError(t, victim.c.replica.Doubt.Raise(end.Index, "a second loss"))
+		wait.Until(t, 20*time.Second, func() bool { return !victim.c.replica.InDoubt() }, "the doubt does not end")
+
+		require.NoError(t, victim.log.GetLog(end.Index+1, new(raft.Log)), "the doubt ended without a new barrier")
 	})
 }
 

@@ -23,7 +23,7 @@ func (c *Cluster) endHopelessInstalls(ctx context.Context) {
 
 func (c *Cluster) endHopelessInstall(ctx context.Context) error {
 	marker := c.replica.Snapshots.Pending()
-	if marker == nil || !c.replica.Floor.BeforeLog() {
+	if marker == nil || !c.replica.Floor.NeedsEntriesBeforeLog() {
 		return nil
 	}
 
@@ -31,7 +31,7 @@ func (c *Cluster) endHopelessInstall(ctx context.Context) error {
 	// as long as this node is far behind or has no leader, which is no trouble of its own.
 	_, err := c.ReadIndex(ctx)
 	caughtUp := err == nil
-	if !caughtUp || !c.replica.Floor.BeforeLog() {
+	if !caughtUp || !c.replica.Floor.NeedsEntriesBeforeLog() {
 		return nil
 	}
 

@@ -54,7 +54,6 @@ type Status struct {
 	Lease           bool
 	Incarnation     uint64
 	PayloadComplete bool
-	CatchingUp      uint64 // the index an installation must still reach; 0 for none
 	InDoubt         bool   // it may lack entries that it acknowledged, and neither votes nor leads
 	DamagedEntries  uint64 // of the log, not repaired yet
 	Installs        uint64 // snapshots received and installed since this process started
@@ -119,9 +118,6 @@ func (c *Cluster) Status() Status {
 	s.PayloadComplete, _ = c.view.payloadComplete()
 	s.InDoubt = c.replica.InDoubt()
 	s.DamagedEntries = c.replica.LostEntries()
-	if m := c.replica.Snapshots.Pending(); m != nil {
-		s.CatchingUp = m.Until
-	}
 
 	switch in := c.view.instance(); {
 	case c.life.ctx.Err() != nil:

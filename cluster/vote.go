@@ -55,6 +55,7 @@ type voteGuard struct {
 
 	mu      sync.Mutex
 	barrier replica.Position       // the entry that ends the doubt; zero until the leader has responded
+	losses  uint64                 // the doubt's count from before barrier was requested
 	voters  map[string]voterReport // collected while there is no leader
 	alarmed bool                   // this node has joined an election despite its doubt
 }
@@ -163,16 +164,21 @@ func (v *voteGuard) run(ctx context.Context) {
 			continue
 		}
 
+		// An installation can clear the log of a node that is in doubt already. The barrier must come after that loss too.
+		losses := v.replica.Doubt.Losses()
 		v.mu.Lock()
+		if losses != v.losses {
+			v.barrier, v.losses = replica.Position{}, losses
+		}
 		barrier := v.barrier
 		v.mu.Unlock()
 
 		switch leader := v.view.leader(); {
 		case barrier.Index > 0 && v.replica.HoldsCommitted(barrier):
-			v.endDoubt("the log has caught up")
+			v.endDoubt(losses, "the log has caught up")
 		case v.view.readyTerm() != nil:
 			// This node won an election of last resort, and has committed a barrier of its own as the leader.
-			v.endDoubt("this node was elected as the best of all voters")
+			v.endDoubt(losses, "this node was elected as the best of all voters")
 		case leader == "":
 			// There is nobody to ask for a barrier, so collect the reports that lastResort needs.
 			v.pollVoters(ctx)
@@ -198,10 +204,15 @@ func (v *voteGuard) askBarrier(ctx context.Context, in *raftInstance, leader str
 	v.barrier = s.Barrier
 }
 
-// endDoubt records that this node is no longer in doubt. It ends the process if that cannot be stored.
-func (v *voteGuard) endDoubt(why string) {
-	if err := v.replica.Doubt.End(); err != nil {
+// endDoubt records that this node is no longer in doubt, unless it has had more than the given number of losses. It ends the
+// process if that cannot be stored.
+func (v *voteGuard) endDoubt(losses uint64, why string) {
+	ended, err := v.replica.Doubt.EndAfter(losses)
+	if err != nil {
 		v.life.fatal(datadir.ExitDisk, err)
+		return
+	}
+	if !ended {
 		return
 	}
 	v.logger.Warn("this node is no longer in doubt", "because", why)

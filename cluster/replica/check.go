@@ -93,7 +93,7 @@ func (r *Replica) resumeInstall() error {
 			}
 
 			// It is also the only record that the node lacks payloads.
-			if r.Snapshots.Floor.BeforeLog() {
+			if r.Snapshots.Floor.NeedsEntriesBeforeLog() {
 				return nil
 			}
 			return r.Snapshots.ForgetMarker()

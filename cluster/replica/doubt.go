@@ -35,7 +35,8 @@ type Doubt struct {
 	on   atomic.Bool
 	mu   struct {
 		sync.Mutex
-		note DoubtNote
+		note   DoubtNote
+		losses uint64 // calls of Raise since the start
 	}
 }
 
@@ -70,6 +71,7 @@ func (d *Doubt) Raise(until uint64, why string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
+	d.mu.losses++
 	if d.on.Load() && d.mu.note.Until >= until {
 		return nil
 	}
@@ -102,11 +104,33 @@ func (d *Doubt) saveLocked(note DoubtNote) error {
 	return nil
 }
 
+// Losses counts the losses that have raised the doubt since the start. Proof that the node has caught up is only valid while
+// this number stays the same.
+func (d *Doubt) Losses() uint64 {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.mu.losses
+}
+
 // End removes the doubt durably.
 func (d *Doubt) End() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	return d.endLocked()
+}
 
+// EndAfter is like End, but does nothing if Losses is no longer the given number.
+func (d *Doubt) EndAfter(losses uint64) (ended bool, err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	if d.mu.losses != losses {
+		return false, nil
+	}
+	return true, d.endLocked()
+}
+
+func (d *Doubt) endLocked() error {
 	if err := d.file.Remove(); err != nil {
 		return err
 	}

@@ -207,8 +207,8 @@ func (k *Floor) yields(p *floorPin, floor uint64) bool {
 	return obstructs && p.peer != "" && k.MustYield != nil && k.MustYield(p.peer)
 }
 
-// BeforeLog reports whether the state needs a payload from before the start of the log.
-func (k *Floor) BeforeLog() bool {
+// NeedsEntriesBeforeLog reports whether the state needs a payload from before the start of the log.
+func (k *Floor) NeedsEntriesBeforeLog() bool {
 	base, _ := k.log.Base()
 	return base > lowestLabel && k.sm.Floor() <= base
 }
