@@ -48,6 +48,10 @@ func (p plan) specs() map[string]string {
 		progress := channel{Name: progressChannel, Semantics: "at-least-once", Order: "none", Emitters: emitters}
 		specs[progressChannel] = string(progress.spec(p))
 	}
+	if p.overtakes() {
+		bulk := channel{Name: bulkChannel, Semantics: "at-least-once", Order: "none"}
+		specs[bulkChannel] = string(bulk.spec(p))
+	}
 
 	if p.Flood {
 		flood := channel{Name: floodChannel, Semantics: "at-least-once", Order: "none"}

@@ -152,6 +152,14 @@ func (h *host) sizes() node.Sizes {
 	}
 }
 
+// memory returns 0 for a machine that has plenty.
+func (h *host) memory() int64 {
+	if h.run.plan.overtakes() {
+		return scantMemory
+	}
+	return 0
+}
+
 func (h *host) clock() clock.Source {
 	booted := h.booted
 	return clock.Source{
@@ -187,6 +195,7 @@ func (h *host) start() {
 			Clock:        h.clock(),
 			Bucket:       bucketClient{h.run.bucket, p},
 			BackupBucket: bucketClient{h.run.backups.store, p},
+			MemoryBytes:  h.memory(),
 		},
 		Network: p.network,
 		Plugins: p.startPlugin,

@@ -144,10 +144,7 @@ func removeMember(a *action) {
 
 func demoteMember(a *action) {
 	h := a.hosts[0]
-	demoted := a.until("the cluster is healthy before", a.healthy) && a.changeMember(h.nodeID(), "nonvoter", func(ctx context.Context) error {
-		return a.post(ctx, "/v1/cluster/members/"+h.nodeID()+"/demote", apitype.DemoteRequest{Force: true, Reason: a.reason()}, nil)
-	})
-	if demoted {
+	if a.until("the cluster is healthy before", a.healthy) && a.demote(h) {
 		var ends []func()
 		distance := pick[time.Duration](a.dice, 0, 150) * time.Millisecond // as a warm copy in another region
 		for _, other := range a.others(h) {
@@ -158,6 +155,12 @@ func demoteMember(a *action) {
 		a.lasting(ends...)
 		_ = a.join(h) && a.until("the cluster heals", a.healthy)
 	}
+}
+
+func (a *action) demote(h *host) bool {
+	return a.changeMember(h.nodeID(), "nonvoter", func(ctx context.Context) error {
+		return a.post(ctx, "/v1/cluster/members/"+h.nodeID()+"/demote", apitype.DemoteRequest{Force: true, Reason: a.reason()}, nil)
+	})
 }
 
 func (a *action) join(h *host) bool {
@@ -203,9 +206,14 @@ func transfer(a *action) {
 }
 
 func snapshot(a *action) {
-	if a.clientOf(a.hosts[0]).Do(a.ctx, http.MethodPost, "/v1/cluster/snapshot", nil, "", nil).Outcome == client.Done {
+	if a.takeSnapshot(a.hosts[0]) {
 		a.confirm("taken")
 	}
+}
+
+// takeSnapshot asks the node for a snapshot, and reports whether it has taken one.
+func (a *action) takeSnapshot(h *host) bool {
+	return a.clientOf(h).Do(a.ctx, http.MethodPost, "/v1/cluster/snapshot", nil, "", nil).Outcome == client.Done
 }
 
 // restore loses all disks right after a backup, and builds a new cluster from it. The writers wait meanwhile, because

@@ -140,6 +140,7 @@ func drawPlan(seed uint64) plan {
 	p.FirstClocks = pick(d, 0, 0, 0, 0, 5*time.Hour, -5*time.Hour)
 	if !calm {
 		p.drawDegradation(d)
+		p.drawOvertaking(d)
 	}
 	return p
 }

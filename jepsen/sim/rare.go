@@ -31,7 +31,10 @@ const (
 	installedWithCarried  = "a node installed a snapshot after events were carried"
 )
 
-const eventsCarried = "the leader carried old events forward"
+const (
+	eventsCarried   = "the leader carried old events forward"
+	entryGoneUnsent = "a large entry was gone when the leader was about to send it"
+)
 
 // loggedStates maps a part of a node's log line to its state.
 var loggedStates = map[string]string{
@@ -40,6 +43,7 @@ var loggedStates = map[string]string{
 	"this node is no longer in doubt":                         "a node was in doubt, and caught up",
 	"the checkpoint is damaged":                               "a node rebuilt a damaged checkpoint",
 	installLine:                                               "a node installed a snapshot",
+	unsentLine:                                                entryGoneUnsent,
 	"carrying old events forward":                             eventsCarried,
 	"erasing old log for wal.max_age":                         "a node erased log for its deadline",
 	"deleting events before retention.keep":                   "a full log gave up delivered events",
@@ -53,7 +57,10 @@ var loggedStates = map[string]string{
 	"this node was removed":                                   "a removed node drained",
 }
 
-const installLine = "a snapshot was installed"
+const (
+	installLine = "a snapshot was installed"
+	unsentLine  = " for a follower: "
+)
 
 var exitStates = map[int]string{
 	datadir.ExitFenced:  "a former active node of the bucket was fenced",

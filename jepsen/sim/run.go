@@ -138,6 +138,7 @@ func (r *run) play() check.Input {
 	apply := func(ctx context.Context) error { return workload.Apply(ctx, r.clients, r.plan.specs()) }
 	if r.within("cluster forms", healthTimeout, r.healthy) && r.within("channels exist", healthTimeout, apply) {
 		r.correctClocks()
+		r.takeFirstSteps()
 		r.underLoad()
 		r.resolve()
 		r.readAll()

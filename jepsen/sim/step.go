@@ -22,12 +22,14 @@ type kind struct {
 	serial bool
 	// An alone step waits until all others have ended, and no other begins before its end.
 	alone bool
+	// A first step runs before the clients begin, whatever its time.
+	first bool
 	// A harmless step is no excuse for a late delivery.
 	harmless bool
 }
 
 func allKinds() []kind {
-	return slices.Concat(machineFaults, []kind{clockFault}, memberFaults, degradations, destinationFaults, operatorActions)
+	return slices.Concat(machineFaults, []kind{clockFault, overtakeFault}, memberFaults, degradations, destinationFaults, operatorActions)
 }
 
 func kindOf(name string) kind {
@@ -53,7 +55,15 @@ type action struct {
 // stepGracePeriod is how long a step may take after the end of the plan.
 const stepGracePeriod = 4 * time.Minute
 
-// takeSteps returns when the last step has ended.
+func (r *run) takeFirstSteps() {
+	for i, s := range r.plan.Steps {
+		if k := kindOf(s.Kind); k.first {
+			r.take(k, s, i+1)
+		}
+	}
+}
+
+// takeSteps takes all other steps, and returns when the last one has ended.
 func (r *run) takeSteps() {
 	var running sync.WaitGroup
 	began := time.Now()
@@ -63,7 +73,7 @@ func (r *run) takeSteps() {
 	for i, s := range r.plan.Steps {
 		time.Sleep(time.Until(began.Add(s.At)))
 		switch k := kindOf(s.Kind); {
-		case r.failed():
+		case r.failed(), k.first:
 		case k.alone:
 			running.Wait()
 			r.take(k, s, i+1)
