@@ -93,6 +93,8 @@ func discardGroup(a *action) {
 
 // diagnose asks one node what is wrong. If the emitter's ledger stays the same meanwhile, the responses must agree with it.
 func diagnose(a *action) {
+	a.checkDamageFindings(a.ctx, pick(a.dice, a.run.hosts...))
+
 	c, _ := a.channel()
 	var (
 		before, after apitype.Ledger

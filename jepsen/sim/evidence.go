@@ -42,6 +42,10 @@ func (r *run) readAll() {
 		}
 	}
 
+	for _, h := range r.hosts {
+		r.checkDamageFindings(context.Background(), h)
+	}
+
 	r.within("audit trail read", healthTimeout, r.readAudit)
 
 	// Scheduled replays keep running, so the ledgers count only if they are the same before and after the dead letters are

@@ -44,7 +44,8 @@ type host struct {
 	name string
 	ip   netip.Addr
 
-	wallOffset atomic.Int64
+	wallOffset  atomic.Int64
+	everDamaged atomic.Bool // a step has damaged the checkpoint of one of its processes
 	diskFaults
 
 	mu       sync.Mutex // never held while waiting
@@ -66,6 +67,9 @@ type process struct {
 	hurry   chan struct{}
 	life    context.Context // ends with the process
 	end     context.CancelFunc
+
+	damaged     atomic.Bool // a step has damaged its checkpoint
+	knowsDamage atomic.Bool // a snapshot has met that damage, and the finding is due
 
 	encryptTo []string   // its backup.encrypt_to
 	clone     *cloneView // set if it runs on a copy of a disk, and has no host

@@ -55,6 +55,9 @@ func (w lineWriter) Write(p []byte) (int, error) {
 				w.run.reach(state)
 			}
 		}
+		if strings.Contains(line, rewriteLine) {
+			w.run.checkRewrite(w.host)
+		}
 	}
 	return len(p), nil
 }

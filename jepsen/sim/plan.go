@@ -141,6 +141,7 @@ func drawPlan(seed uint64) plan {
 	if !calm {
 		p.drawDegradation(d)
 		p.drawOvertaking(d)
+		p.drawCheckpointDamage(d)
 	}
 	return p
 }

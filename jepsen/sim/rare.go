@@ -29,6 +29,8 @@ const (
 	savedBesideClone      = "a saved moment was restored from a bucket with two histories"
 	savedPrunedByClone    = "a clone pruned the saved moment of a cluster that could not upload"
 	installedWithCarried  = "a node installed a snapshot after events were carried"
+	snapshotMetDamage     = "a snapshot met a damaged row of a running node's checkpoint"
+	damageReported        = "a node had the finding for its damaged checkpoint"
 )
 
 const (
@@ -41,7 +43,8 @@ var loggedStates = map[string]string{
 	"torn write cut off":                                      "a node cut off a torn write",
 	"damaged entries repaired":                                "a node repaired its log from the others",
 	"this node is no longer in doubt":                         "a node was in doubt, and caught up",
-	"the checkpoint is damaged":                               "a node rebuilt a damaged checkpoint",
+	rewriteLine:                                               "a running node rewrote a damaged checkpoint",
+	"the checkpoint is damaged; setting it aside":             "a node rebuilt a damaged checkpoint",
 	installLine:                                               "a node installed a snapshot",
 	unsentLine:                                                entryGoneUnsent,
 	"carrying old events forward":                             eventsCarried,
@@ -59,6 +62,7 @@ var loggedStates = map[string]string{
 
 const (
 	installLine = "a snapshot was installed"
+	rewriteLine = "the checkpoint was rewritten from memory"
 	unsentLine  = " for a follower: "
 )
 
@@ -128,7 +132,7 @@ func receivedAGroup(in check.Input) bool {
 
 func rareStates() []string {
 	all := []string{ownerChangedDuringJob, scheduleDelivered, parkedExhausted, purgeKeptBatch, floodRejected, installedWithCarried, momentRestored, backupHadGap, failedInBody}
-	all = append(all, savedWithNewKey, savedBesideClone, savedPrunedByClone, eventsExpired)
+	all = append(all, savedWithNewKey, savedBesideClone, savedPrunedByClone, eventsExpired, snapshotMetDamage, damageReported)
 	all = slices.AppendSeq(slices.AppendSeq(all, maps.Values(loggedStates)), maps.Values(exitStates))
 	all = slices.AppendSeq(slices.AppendSeq(all, maps.Values(responseStates)), maps.Keys(evidentStates))
 	slices.Sort(all)

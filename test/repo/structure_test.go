@@ -68,7 +68,8 @@ var arrows = []arrow{
 	{"tools/site", nil},
 	{"connect", []string{"plugin"}},
 	// The simulator runs the nodes. Its checkers are those of the fault harness. Some of its writers use the Go producer.
-	{"jepsen/sim", with(base, "client", "node", "cluster/clock", "cluster/datadir", "wal/bucket", "jepsen")},
+	// It loads the nodes' snapshots with fsm, to see that none is damaged.
+	{"jepsen/sim", with(base, "client", "node", "fsm", "cluster/clock", "cluster/datadir", "wal/bucket", "jepsen")},
 	// The reference for the state hashes of a log in a bucket.
 	{"jepsen/replay", []string{"fsm", "jepsen/oracle"}},
 	// Black boxes: the public API, and the read-only decoder of the log. The fault harness has a client of its own.
