@@ -156,6 +156,39 @@ func takeTwoSnapshots(t *testing.T, nodes ...*testNode) {
 	}
 }
 
+// The snapshot must reach the start of the node's own log. On a quiet cluster, the peers would never take another one by
+// themselves.
+func TestANodeThatFetchesASnapshotGetsANewerOneThanItsPeersHad(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		const floor = 30
+		nodes := newTestNodes(t, 3)
+		startAll(nodes)
+		takeTwoSnapshots(t, nodes...)
+		leader := awaitLeader(t, nodes...)
+		victim := followerOf(nodes, leader)
+
+		// Only the victim takes further snapshots, so its log begins after those of the others.
+		for i := range floor {
+			leader.propose(t, fmt.Sprintf("a%d", i))
+		}
+		for range snapshot.KeepSnapshots {
+			leader.releaseEntriesBelow(t, floor)
+			awaitSameCommands(t, nodes...)
+			require.NoError(t, victim.c.TakeSnapshot())
+		}
+		victim.awaitCompactedBelow(t, floor)
+
+		victim.stop()
+		require.NoError(t, os.RemoveAll(filepath.Join(victim.dir, "snapshots")))
+		victim.sm = &toySM{}
+		victim.start()
+
+		wait.Until(t, time.Minute, func() bool { return victim.c.view.instance() != nil }, "the victim gets a snapshot")
+		awaitSameCommands(t, nodes...)
+	})
+}
+
 // A node that has lost its state machine rebuilds it from its snapshot and its compacted log.
 func TestStateOfADeletedStoreIsRebuilt(t *testing.T) {
 	t.Parallel()

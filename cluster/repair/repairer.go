@@ -61,7 +61,7 @@ func New(rep *replica.Replica, node Node, client *peer.Client, server *peer.Serv
 		wanted:   make(chan uint64, 1),
 	}
 	server.Handle(methodLogRead, peer.FewSlots, r.serveLogRead)
-	server.Handle(methodSnapOpen, peer.FewSlots, peer.WithoutBody(r.serveSnapOpen))
+	server.Handle(methodSnapOpen, peer.FewSlots, r.serveSnapOpen)
 	server.Handle(methodSnapRead, peer.FewSlots, r.serveSnapRead)
 	return r
 }

@@ -68,10 +68,21 @@ func (t *fetchTable) closeAll() {
 	}
 }
 
-func (r *Repairer) serveSnapOpen(_ context.Context, from string, _ []byte) ([]byte, error) {
+// serveSnapOpen opens the newest snapshot for a peer. The body is the base of that peer's log as a u64, which the snapshot
+// must reach.
+func (r *Repairer) serveSnapOpen(_ context.Context, from string, body []byte) ([]byte, error) {
+	if len(body) != 8 {
+		return nil, fmt.Errorf("%w: snapshot request of %d bytes", peer.ErrFrame, len(body))
+	}
+	base := binary.LittleEndian.Uint64(body)
+
+	// On a quiet cluster, the next snapshot may be weeks away. Take it now, so that the peer finds it when it asks again.
 	newest := r.replica.Snapshots.Newest()
-	if newest == nil {
-		return nil, errors.New("no snapshot here")
+	if newest == nil || newest.StateIndex < base {
+		if applied, _ := r.replica.State.Applied(); applied >= base {
+			r.replica.MakeSnapshotDue()
+		}
+		return nil, fmt.Errorf("no snapshot here reaches entry %d yet", base)
 	}
 
 	meta, data, err := r.replica.Snapshots.Open(newest.ID)
@@ -165,7 +176,8 @@ func (r *Repairer) FetchSnapshot(ctx context.Context, nodes []string) (need repl
 
 // fetchFrom takes the newest snapshot of a peer and makes it this node's.
 func (r *Repairer) fetchFrom(ctx context.Context, node string) error {
-	b, err := r.client.Call(ctx, peer.LaneBulk, node, methodSnapOpen, nil)
+	base, baseTerm := r.replica.Log.Base()
+	b, err := r.client.Call(ctx, peer.LaneBulk, node, methodSnapOpen, binary.LittleEndian.AppendUint64(nil, base))
 	if err != nil {
 		return err
 	}
@@ -176,7 +188,7 @@ func (r *Repairer) fetchFrom(ctx context.Context, node string) error {
 	}
 
 	label, term := offer.LabelIndex, offer.LabelTerm
-	if base, baseTerm := r.replica.Log.Base(); label < base {
+	if label < base {
 		// Our log begins above the snapshot's label, so continue from our own base.
 		label, term = base, baseTerm
 	}

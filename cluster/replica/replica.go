@@ -149,9 +149,7 @@ func OpenDamaged(cfg Config, log Log, state StateMachine) (r *Replica, damaged [
 func (r *Replica) openSnapshots() (err error) {
 	r.Snapshots, err = snapshot.Open(r.Dir, r.Log, r.State, r.Logger, func() {
 		r.SnapshotDamaged()
-
-		// Make a new snapshot due immediately, whatever the interval.
-		r.Log.Grown.Store(1 << 60)
+		r.MakeSnapshotDue()
 	})
 	if err != nil {
 		return err
@@ -162,6 +160,9 @@ func (r *Replica) openSnapshots() (err error) {
 	r.Snapshots.BeforeLoss = r.doubtClearedLog
 	return nil
 }
+
+// MakeSnapshotDue makes a running node take a snapshot soon, however little its log has grown.
+func (r *Replica) MakeSnapshotDue() { r.Log.Grown.Store(1 << 60) }
 
 // checkFresh rejects a directory that has a log or a state but no cluster id, which means that its identity file was
 // replaced.
