@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	bolt "go.etcd.io/bbolt"
 
 	"penstock/fsm"
 )
@@ -127,4 +128,15 @@ func TestAFlippedKeyFailsALaterWriteWithoutACrash(t *testing.T) {
 
 	require.NoError(t, s.Rewrite(rowsOf(row(1, "a", "1")), finishWith()))
 	require.Equal(t, []string{"new", "1 a=1"}, contents(t, s))
+}
+
+// The next start would take the file for that of a later version, and refuse to set it aside.
+func TestAFlippedFormatUnderAnOpenStoreIsDamage(t *testing.T) {
+	s := open(t, filepath.Join(t.TempDir(), "fsm.db"))
+	require.NoError(t, s.mu.file.db.Update(func(tx *bolt.Tx) error {
+		return tx.Bucket(bucketMeta).Put(keyFormat, []byte{format ^ 2, 0, 0, 0})
+	}))
+
+	_, err := s.View()
+	require.ErrorIs(t, err, fsm.ErrDamaged)
 }

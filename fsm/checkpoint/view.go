@@ -2,6 +2,7 @@ package checkpoint
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"runtime/debug"
@@ -53,6 +54,11 @@ func openView(path string, f *file) (_ *view, err error) {
 	meta := tx.Bucket(bucketMeta)
 	if meta == nil {
 		return nil, fmt.Errorf("%w: %s: the metadata bucket is missing", fsm.ErrDamaged, path)
+	}
+
+	// Open has accepted the format, so another one now is damage and not a later version.
+	if !bytes.Equal(meta.Get(keyFormat), binary.LittleEndian.AppendUint32(nil, format)) {
+		return nil, fmt.Errorf("%w: %s: its format number has changed", fsm.ErrDamaged, path)
 	}
 	return &view{path: path, file: f, tx: tx, head: bytes.Clone(meta.Get(keyHead))}, nil
 }
