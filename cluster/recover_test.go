@@ -204,7 +204,7 @@ func TestNoSnapshotIsKeptThatEndsBeforeALostEntry(t *testing.T) {
 
 		// states returns the applied index of each snapshot, newest first.
 		states := func() (all []uint64) {
-			s, err := snapshot.Open(datadir.On(nil, n.dir), hraft.NewLogStore(n.log), n.sm, n.cfg.Logger, nil)
+			s, err := snapshot.Open(datadir.On(nil, n.dir), hraft.NewLogStore(n.log), n.sm.VerifySnapshot, n.cfg.Logger, nil)
 			require.NoError(t, err)
 			for _, m := range s.All() {
 				all = append(all, m.StateIndex)

@@ -26,7 +26,7 @@ type StateMachine interface {
 	Checkpoint() error
 	Restore(r io.Reader) error
 	Snapshot() (Snapshot, error)
-	// VerifySnapshot is as in snapshot.State.
+	// VerifySnapshot is a snapshot.StateCheck.
 	VerifySnapshot(r io.Reader) error
 
 	// Floor is the lowest index whose entry is still needed, Horizon the lowest that is still readable; Horizon <= Floor.
@@ -147,7 +147,7 @@ func OpenDamaged(cfg Config, log Log, state StateMachine) (r *Replica, damaged [
 }
 
 func (r *Replica) openSnapshots() (err error) {
-	r.Snapshots, err = snapshot.Open(r.Dir, r.Log, r.State, r.Logger, func() {
+	r.Snapshots, err = snapshot.Open(r.Dir, r.Log, r.State.VerifySnapshot, r.Logger, func() {
 		r.SnapshotDamaged()
 		r.MakeSnapshotDue()
 	})

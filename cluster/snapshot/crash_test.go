@@ -35,14 +35,13 @@ type indexState struct {
 	index uint64
 }
 
-func (s *indexState) Applied() (uint64, uint64)      { return s.index, 1 }
-func (s *indexState) Checkpoint() error              { return nil }
-func (s *indexState) VerifySnapshot(io.Reader) error { return nil }
-func (s *indexState) Restore(r io.Reader) error      { _, err := fmt.Fscan(r, &s.index); return err }
+func (s *indexState) Applied() (uint64, uint64) { return s.index, 1 }
+func (s *indexState) Checkpoint() error         { return nil }
+func (s *indexState) Restore(r io.Reader) error { _, err := fmt.Fscan(r, &s.index); return err }
 
 // openStore opens the store on a disk, and fails the test if it finds a damaged snapshot.
 func openStore(t *testing.T, fsys vfs.FS) *Store {
-	s, err := Open(datadir.Dir{FS: fsys, Path: "/"}, hraft.NewLogStore(&emptyLog{}), &indexState{}, slog.New(slog.DiscardHandler),
+	s, err := Open(datadir.Dir{FS: fsys, Path: "/"}, hraft.NewLogStore(&emptyLog{}), checksumOnly, slog.New(slog.DiscardHandler),
 		func() { t.Error("a damaged snapshot became visible") })
 	require.NoError(t, err)
 	return s

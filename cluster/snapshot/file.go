@@ -222,13 +222,14 @@ func readSnapMeta(fsys vfs.FS, path string) (*Meta, error) {
 	return m, nil
 }
 
-// stateCheck returns an error if the bytes of a state are damaged. It need not read all of them.
-type stateCheck func(state io.Reader) error
+// StateCheck returns an error if the bytes of a state are damaged, without loading that state. Those of a later version
+// pass. It need not read all of them.
+type StateCheck func(state io.Reader) error
 
 func checksumOnly(io.Reader) error { return nil }
 
 // openData opens the data of a snapshot after it has read all of it, and verified its CRC and its state.
-func openData(fsys vfs.FS, path string, m *Meta, check stateCheck) (io.Closer, *io.SectionReader, error) {
+func openData(fsys vfs.FS, path string, m *Meta, check StateCheck) (io.Closer, *io.SectionReader, error) {
 	f, err := fsys.Open(path)
 	if err != nil {
 		return nil, nil, fmt.Errorf("open snapshot: %w", err)
@@ -242,7 +243,7 @@ func openData(fsys vfs.FS, path string, m *Meta, check stateCheck) (io.Closer, *
 }
 
 // checkData makes the checks of openData.
-func checkData(fsys vfs.FS, path string, m *Meta, check stateCheck) error {
+func checkData(fsys vfs.FS, path string, m *Meta, check StateCheck) error {
 	f, _, err := openData(fsys, path, m, check)
 	if err != nil {
 		return err
@@ -252,9 +253,9 @@ func checkData(fsys vfs.FS, path string, m *Meta, check stateCheck) error {
 
 // verifyData reads the data of a snapshot once, for both the CRC and the check of its state. The CRC alone is not enough,
 // because it was computed over whatever the writer had.
-func verifyData(data io.Reader, crc uint32, check stateCheck) error {
+func verifyData(data io.Reader, crc uint32, check StateCheck) error {
 	r := &summingReader{r: data}
-	damage := checkState(r, check)
+	damage := checkHeaderAndState(r, check)
 
 	// A failed read also fails the check, but doesn't prove that the file is damaged.
 	if _, err := io.Copy(io.Discard, r); err != nil {
@@ -269,8 +270,8 @@ func verifyData(data io.Reader, crc uint32, check stateCheck) error {
 	return nil
 }
 
-// checkState reads the state header, and passes the rest to check.
-func checkState(data io.Reader, check stateCheck) error {
+// checkHeaderAndState reads the state header, and passes the rest to check.
+func checkHeaderAndState(data io.Reader, check StateCheck) error {
 	head := make([]byte, StateHeaderLen)
 	if _, err := io.ReadFull(data, head); err != nil {
 		return fmt.Errorf("read the state header: %w", err)
@@ -302,7 +303,7 @@ func (r *summingReader) Read(p []byte) (n int, err error) {
 }
 
 // verifySnapshot reads a whole file back from disk and checks it, bypassing the page cache where the system allows.
-func verifySnapshot(fsys vfs.FS, path string, check stateCheck) error {
+func verifySnapshot(fsys vfs.FS, path string, check StateCheck) error {
 	f, err := fsys.Open(path)
 	if err != nil {
 		return fmt.Errorf("open snapshot: %w", err)

@@ -112,7 +112,7 @@ func (k *Sink) Close() error {
 
 	// Verify the file before relying on it, because it allows older log entries to be deleted, and an installation clears the
 	// log. This node's own state was verified while it was written.
-	check := k.store.state.VerifySnapshot
+	check := k.store.checkState
 	if k.isLocal {
 		check = checksumOnly
 	}

@@ -26,9 +26,6 @@ type State interface {
 	// Restore replaces the state; Checkpoint makes it durable.
 	Restore(r io.Reader) error
 	Checkpoint() error
-	// VerifySnapshot returns an error if the bytes of a state are damaged, without loading that state. Those of a later
-	// version pass.
-	VerifySnapshot(r io.Reader) error
 	// Floor is the lowest index whose entry is still needed, Horizon the lowest that is still readable;
 	// Horizon <= Floor.
 	Floor() uint64
@@ -47,7 +44,7 @@ type Store struct {
 	Dir        datadir.Dir // of the snapshot files
 	Log        *hraft.LogStore
 	Floor      *Floor
-	state      State
+	checkState StateCheck
 	markerFile datadir.Sealed
 	logger     *slog.Logger
 	onDamage   func() // if set, called for each snapshot that is set aside
@@ -69,11 +66,11 @@ type Store struct {
 const KeepSnapshots = 2
 
 // Open loads the snapshots of a data directory. It sets damaged ones aside and removes temporary files.
-func Open(dataDir datadir.Dir, log *hraft.LogStore, state State, logger *slog.Logger, onDamage func()) (*Store, error) {
+func Open(dataDir datadir.Dir, log *hraft.LogStore, checkState StateCheck, logger *slog.Logger, onDamage func()) (*Store, error) {
 	s := &Store{
 		Dir:        datadir.Dir{FS: dataDir.FS, Path: dataDir.Join("snapshots")},
 		Log:        log,
-		state:      state,
+		checkState: checkState,
 		markerFile: MarkerFile(dataDir),
 		logger:     logger,
 		onDamage:   onDamage,
@@ -111,7 +108,7 @@ func Open(dataDir datadir.Dir, log *hraft.LogStore, state State, logger *slog.Lo
 func (s *Store) load(path string) error {
 	m, err := readSnapMeta(s.Dir.FS, path)
 	if err == nil {
-		err = checkData(s.Dir.FS, path, m, s.state.VerifySnapshot)
+		err = checkData(s.Dir.FS, path, m, s.checkState)
 	}
 	if errors.Is(err, datadir.ErrDamaged) {
 		return s.setAside(path, err)
@@ -184,7 +181,7 @@ func (s *Store) All() []*Meta {
 // Scrub reads every snapshot from disk and sets the damaged ones aside.
 func (s *Store) Scrub() {
 	for _, m := range s.All() {
-		s.dropIfDamaged(m, verifySnapshot(s.Dir.FS, s.Path(m.ID), s.state.VerifySnapshot))
+		s.dropIfDamaged(m, verifySnapshot(s.Dir.FS, s.Path(m.ID), s.checkState))
 	}
 }
 
@@ -222,7 +219,7 @@ func (s *Store) OpenData(m *Meta) (file io.Closer, data io.Reader, err error) {
 // openForCopy opens the data of a snapshot that is about to leave this node. It verifies the state too, and drops the
 // snapshot if it is damaged, so that it is not offered again.
 func (s *Store) openForCopy(m *Meta) (file io.Closer, data *io.SectionReader, err error) {
-	file, data, err = openData(s.Dir.FS, s.Path(m.ID), m, s.state.VerifySnapshot)
+	file, data, err = openData(s.Dir.FS, s.Path(m.ID), m, s.checkState)
 	s.dropIfDamaged(m, err)
 	return file, data, err
 }

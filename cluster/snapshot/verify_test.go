@@ -57,7 +57,7 @@ func newPickyStore(t *testing.T) *pickyStore {
 }
 
 func (s *pickyStore) open(t *testing.T, dir datadir.Dir) {
-	store, err := Open(dir, hraft.NewLogStore(s.log), s.state, slog.New(slog.DiscardHandler), func() { s.setAside++ })
+	store, err := Open(dir, hraft.NewLogStore(s.log), s.state.VerifySnapshot, slog.New(slog.DiscardHandler), func() { s.setAside++ })
 	require.NoError(t, err)
 	store.Floor = NewFloor(store.Log, s.state, store, store.logger)
 	s.Store = store
