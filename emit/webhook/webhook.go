@@ -223,14 +223,17 @@ func (s *Sink) networkReason(ctx context.Context, err error) string {
 	if rejected, ok := errors.AsType[*proxyError](err); ok {
 		return rejected.Error()
 	}
-	if errors.Is(context.Cause(ctx), errTimeout) {
+
+	// Read the cause only once, because the deadline may pass at any moment.
+	cause := context.Cause(ctx)
+	if errors.Is(cause, errTimeout) {
 		return fmt.Sprintf("no response within %s", s.timeout)
 	}
 
 	var network *net.OpError
 	switch {
-	case ctx.Err() != nil:
-		return context.Cause(ctx).Error()
+	case cause != nil:
+		return cause.Error()
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
 		return "connection closed before a response"
 	case errors.As(err, &network):
