@@ -34,10 +34,12 @@ const (
 	// the leader before the command that it is meant for.
 	hurryRetryDelay = 20 * time.Millisecond
 
-	// maxCommand fits into a frame between nodes. event.MaxEventsIn keeps the limits of a request within it.
-	maxCommand            = 15 << 20
 	defaultProposeTimeout = 10 * time.Second
 )
+
+// MaxCommandBytes is the size of the largest command, which fits into a frame between nodes. event.MaxEventsIn keeps the limits
+// of a request within it.
+const MaxCommandBytes = 15 << 20
 
 // Propose commits one command and returns the state machine's result for it, from any node. It waits no longer than ctx,
 // or 10 s when ctx has no deadline, and no longer than Config.LeaderWait for a leader. Every error is a *ProposeError.
@@ -171,8 +173,8 @@ func (c *Cluster) enterInFlight(ctx context.Context, command []byte) (leave func
 var errOverloaded = errors.New("too many bytes in flight")
 
 func checkSize(command []byte) *ProposeError {
-	if len(command) > maxCommand {
-		return notCommitted(ReasonTooLarge, fmt.Errorf("command of %d bytes exceeds the limit of %d", len(command), maxCommand))
+	if len(command) > MaxCommandBytes {
+		return notCommitted(ReasonTooLarge, fmt.Errorf("command of %d bytes exceeds the limit of %d", len(command), MaxCommandBytes))
 	}
 	return nil
 }

@@ -56,7 +56,7 @@ func TestAForwardedCommandThatIsTooLargeIsRejected(t *testing.T) {
 		nodes, leader := startStableCluster(t, 2)
 		follower := followerOf(nodes, leader)
 
-		b, err := follower.c.net.client.Call(within(t, 5*time.Second), peer.LaneBulk, leader.id, methodPropose, make([]byte, maxCommand+1))
+		b, err := follower.c.net.client.Call(within(t, 5*time.Second), peer.LaneBulk, leader.id, methodPropose, make([]byte, MaxCommandBytes+1))
 		require.NoError(t, err)
 
 		_, rejected := decodeOutcome(b)

@@ -225,7 +225,11 @@ func (o *outbox) mayDefer() bool {
 	return true
 }
 
-// positionsPerProposal limits a command's size. Only dead letters of large batches reach it.
+// positionsPerProposal keeps a proposal within the size of one command. Each outcome counts as a position too, so large batches
+// reach it with their dead letters, or with the gaps that a filter leaves.
+//
+// A report is never divided, so the last one may exceed the limit by a whole batch. In the worst case that leaves only 2% of a
+// command free, so neither this limit nor an outcome can grow much (TestTheLargestProposalFitsIntoOneCommand).
 const positionsPerProposal = 16_384
 
 // nextSize returns the number of queued reports that fit into one proposal.

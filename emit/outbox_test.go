@@ -1,13 +1,19 @@
 package emit
 
 import (
+	"math"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/cluster"
+	"penstock/event"
+	"penstock/fsm/command"
 	"penstock/internal/delivery"
+	"penstock/internal/spec"
 )
 
 // The outbox collects outcomes and commits them in groups. A callback passed to afterCommit runs exactly when all outcomes
@@ -103,4 +109,110 @@ func TestAQueuedFailureIsNotAwaitedBecauseOfALaterRejection(t *testing.T) {
 	batch.pushed.heldAfter = &delivery.Attempt{Class: delivery.ClassPermanent}
 
 	require.False(t, queued.awaited(), "the outbox has counted it already")
+}
+
+// A proposal is committed as one command, so one that is too large would be rejected forever. Each case queues far more than
+// a proposal takes, and the outbox decides where the first proposal ends.
+func TestTheLargestProposalFitsIntoOneCommand(t *testing.T) {
+	// A batch has the most outcomes if its filter has left a gap after each event.
+	resolveRanges := func(r *runner, kind delivery.Kind, ranges int) {
+		batch := &trackedBatch{}
+		deliveries := make([]Delivery, ranges)
+		for i := range deliveries {
+			deliveries[i].Seq = uint64(1 + 2*i)
+		}
+		r.memory.load(batch, deliveries)
+		r.resolve(batch, kind, Outcome{})
+	}
+	fail := func(r *runner, batches int) {
+		for range batches {
+			r.outbox.note(&trackedBatch{}, delivery.Failed, Outcome{})
+		}
+	}
+
+	// The outbox takes one more report even if the earlier ones have used up its limit exactly.
+	const mostRanges = spec.MaxBatchEvents / 2
+	mostReports := Config{}.WithDefaults().OutcomeBatch
+	for _, c := range []struct {
+		name         string
+		fill         func(r *runner)
+		wantOutcomes int
+	}{
+		{
+			name:         "an emitter with dead letters",
+			fill:         func(r *runner) { resolveRanges(r, delivery.Dead, positionsPerProposal/2) },
+			wantOutcomes: positionsPerProposal/2 + mostRanges,
+		},
+		{
+			name:         "an emitter whose other outcomes have no positions",
+			fill:         func(r *runner) { resolveRanges(r, delivery.Lost, positionsPerProposal) },
+			wantOutcomes: positionsPerProposal + mostRanges,
+		},
+		{
+			name: "an emitter that also reports all the failures that it can",
+			fill: func(r *runner) {
+				fail(r, mostReports-2)
+				resolveRanges(r, delivery.Lost, positionsPerProposal-(mostReports-2))
+			},
+			wantOutcomes: positionsPerProposal + mostRanges,
+		},
+		{
+			name:         "a queue, whose leases are reported as one failure for each message",
+			fill:         func(r *runner) { fail(r, 2*positionsPerProposal) },
+			wantOutcomes: mostReports,
+		},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newHarness(t)
+				var proposal []Outcome
+				w.propose = func(outcomes []Outcome) error {
+					proposal = outcomes
+					return ErrStaleEpoch // The harness doesn't have these events.
+				}
+
+				r := w.runnerWithoutLoop(config())
+				c.fill(r)
+				for range 2 {
+					resolveRanges(r, delivery.Dead, mostRanges)
+				}
+				r.outbox.flush(t.Context(), time.Now(), true)
+				<-r.outbox.done
+
+				require.Equal(t, c.wantOutcomes, len(proposal))
+				require.LessOrEqual(t, largestEncoding(proposal), cluster.MaxCommandBytes)
+			})
+		})
+	}
+}
+
+// largestEncoding returns the size of the command for these outcomes, if each has the longest reason and the largest numbers.
+func largestEncoding(outcomes []Outcome) int {
+	reason := strings.Repeat("x", delivery.MaxReason)
+	position := event.Position{Index: math.MaxUint64, Ordinal: math.MaxUint32}
+	cmd := command.Outcomes{
+		EmitterRef: delivery.EmitterRef{ChannelIndex: math.MaxUint64, EmitterIndex: math.MaxUint64},
+		Epoch:      math.MaxUint64,
+		Node:       strings.Repeat("n", 255),
+	}
+
+	for _, o := range outcomes {
+		largest := command.Outcome{
+			First:    math.MaxUint64 - (o.Last - o.First),
+			Last:     math.MaxUint64,
+			Attempts: math.MaxUint32,
+			Cause:    delivery.CauseInvalid,
+			Status:   math.MaxUint16,
+			Reason:   reason,
+		}
+		for range o.Positions {
+			largest.Positions = append(largest.Positions, position)
+			largest.Fingerprint = math.MaxUint32
+		}
+		if o.Kind == delivery.Failed {
+			largest.Wait = command.Wait{RetryAfter: math.MaxInt64, Head: position, Receive: math.MaxUint64, Excused: math.MaxUint32}
+		}
+		cmd.Outcomes = append(cmd.Outcomes, largest)
+	}
+	return len(cmd.Append(nil))
 }

@@ -88,8 +88,9 @@ type Source interface {
 
 // Proposer commits outcomes.
 type Proposer interface {
-	// Propose commits the outcomes in order. An error matching ErrStaleEpoch ends the Run. After any other
-	// error Run proposes the same outcomes again, so committing them must be idempotent.
+	// Propose commits the outcomes in order, and either all of them or none, so the caller must keep them within the size of
+	// one command. An error matching ErrStaleEpoch ends the Run. After any other error Run proposes the same outcomes again,
+	// so committing them must be idempotent.
 	Propose(ctx context.Context, outcomes []Outcome) error
 }
 

@@ -2,7 +2,9 @@ package replay
 
 import (
 	"context"
+	"math"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -10,8 +12,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/cluster"
 	"penstock/emit"
 	"penstock/emit/sink"
+	"penstock/fsm/command"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
@@ -194,19 +198,20 @@ func TestTheOutcomeOfAReplaySaysWhereTheEventWent(t *testing.T) {
 	}
 }
 
-// To keep Raft entries small, a replay commits at most reasonsPerReplay failure reasons. The dead letters on disk (the
-// volume) still each get their own.
-func TestTheLogGetsALimitedNumberOfReasonsAndTheVolumeAll(t *testing.T) {
+// The outcomes of a replay are committed as one command, so only the first reasonsPerReplay of them have a reason. The dead
+// letters on disk (the volume) still each get their own.
+func TestTheReplayOfTheLargestBatchFitsIntoOneCommand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
-		store := &faultyLetters{memoryLetters: newMemoryLetters(reasonsPerReplay + 1), fails: map[string]int{}}
+		store := &faultyLetters{memoryLetters: newMemoryLetters(spec.MaxBatchEvents), fails: map[string]int{}}
 
-		// Every letter of one large batch is rejected, with its own id as the reason.
+		// Every letter is rejected with a reason of its own, so each needs an outcome.
+		reasonOf := func(id string) string { return id + strings.Repeat(".", delivery.MaxReason-len(id)) }
 		failures := map[uint64]sink.Failure{}
 		for _, l := range store.letters {
 			l.Shared = true
 			l.BatchID = "batch"
-			failures[l.Seq] = sink.Failure{Class: delivery.ClassPermanent, Reason: l.ID}
+			failures[l.Seq] = sink.Failure{Class: delivery.ClassPermanent, Reason: reasonOf(l.ID)}
 		}
 		w.deliver = alwaysRespond(emit.Result{Class: delivery.ClassPermanent, Failures: failures})
 		r := newTestReplayer(t, w, store.memoryLetters)
@@ -214,11 +219,27 @@ func TestTheLogGetsALimitedNumberOfReasonsAndTheVolumeAll(t *testing.T) {
 
 		replayByID(t, r, "id1")
 
+		// Give the outcomes the largest numbers, as in a cluster that has run for a long time.
+		var cmd command.Outcomes
+		for _, o := range store.outcomes {
+			cmd.Outcomes = append(cmd.Outcomes, command.Outcome{
+				First:     math.MaxUint64,
+				Last:      math.MaxUint64,
+				Attempts:  math.MaxUint32,
+				Cause:     delivery.CauseInvalid,
+				Status:    math.MaxUint16,
+				Reason:    o.Reason,
+				Positions: o.Positions,
+			})
+		}
+		require.Equal(t, spec.MaxBatchEvents, len(cmd.Outcomes))
+		require.LessOrEqual(t, len(cmd.Append(nil)), cluster.MaxCommandBytes)
+
 		firstWithoutReason := slices.IndexFunc(store.outcomes, func(o emit.Outcome) bool { return o.Reason == "" })
 		require.Equal(t, reasonsPerReplay, firstWithoutReason)
-		require.Len(t, store.volume, reasonsPerReplay+1)
+		require.Equal(t, spec.MaxBatchEvents, len(store.volume))
 		for _, stored := range store.volume {
-			require.Equal(t, stored.Letter.ID, stored.Attempt.Reason)
+			require.Equal(t, reasonOf(stored.Letter.ID), stored.Attempt.Reason)
 		}
 	})
 }

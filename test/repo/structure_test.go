@@ -86,6 +86,9 @@ var testsMay = map[string][]string{
 	// What a read of the base returns is up to the real log.
 	"cluster/hraft":  {"wal"},
 	"cluster/repair": {"wal"},
+	// The largest proposal is measured with the real encoding, against the real limit.
+	"emit":        {"fsm/command", "cluster"},
+	"emit/replay": {"fsm/command", "cluster"},
 	// The client has a call for each route.
 	"node/api": {"client"},
 	// The cost of a scrape is measured with the real collectors of running emitters.

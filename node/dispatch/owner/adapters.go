@@ -19,15 +19,7 @@ type DeadLetterVolume interface {
 	Append(ctx context.Context, records []dlq.Record) error
 }
 
-// maxOutcomeBytes limits one Outcomes command. Dead outcomes list every position, so they could exceed the
-// cluster's size limit and be rejected forever.
-const maxOutcomeBytes = 1 << 20
-
-// outcomeBytes returns an upper bound for the encoded size of o.
-func outcomeBytes(o *emit.Outcome) int { return 120 + len(o.Reason) + 15*len(o.Positions) }
-
-// proposer commits an emitter's outcomes in order, in as few commands as possible. A partial failure is
-// harmless, because outcomes are idempotent and the caller retries them all.
+// proposer commits an emitter's outcomes.
 type proposer struct {
 	deps Deps
 	info fsm.EmitterInfo
@@ -35,30 +27,16 @@ type proposer struct {
 	overQuota atomic.Bool
 }
 
-// Propose commits the outcomes that withinQuota allows. It uses several commands if they are large, so some may be
-// committed despite an error. It returns emit.ErrStaleEpoch if another owner has taken over.
+// Propose commits the outcomes that withinQuota allows. It returns emit.ErrStaleEpoch if another owner has taken over.
+//
+// They are always one command. If a crash could fall between two outcomes of a batch, the next owner would send the rest of
+// that batch under the id of the whole (I6).
 func (p *proposer) Propose(ctx context.Context, outcomes []emit.Outcome) error {
 	outcomes = p.withinQuota(outcomes)
-	for len(outcomes) > 0 {
-		n, size := 0, 0
-		for n < len(outcomes) {
-			size += outcomeBytes(&outcomes[n])
-			if n > 0 && size > maxOutcomeBytes {
-				break
-			}
-			n++
-		}
-
-		if err := p.propose(ctx, outcomes[:n]); err != nil {
-			return err
-		}
-		outcomes = outcomes[n:]
+	if len(outcomes) == 0 {
+		return nil
 	}
-	return nil
-}
 
-// propose commits the outcomes as a single command.
-func (p *proposer) propose(ctx context.Context, outcomes []emit.Outcome) error {
 	cmd := command.Outcomes{
 		EmitterRef: p.info.EmitterRef,
 		Epoch:      p.info.Epoch,

@@ -187,63 +187,6 @@ func TestOutcomesAreCommittedUnderTheOwnersEpoch(t *testing.T) {
 	require.ErrorIs(t, p.Propose(context.Background(), []emit.Outcome{{First: 2, Last: 2, Kind: delivery.Delivered, At: at}}), lost)
 }
 
-// Outcomes that name each position of a large batch can exceed the size limit of a command. Unless they are split, they
-// are rejected and proposed again for ever.
-func TestManyOutcomesAreSplitIntoCommandsThatTheClusterTakes(t *testing.T) {
-	c := &taker{t: t}
-	const events, batches = 10_000, 200
-	var outcomes []emit.Outcome
-	var want []uint64
-	for i := range batches {
-		o := emit.Outcome{
-			First:    uint64(i*events + 1),
-			Last:     uint64((i + 1) * events),
-			Kind:     delivery.Dead,
-			Attempts: 1,
-			At:       time.Unix(1, 0),
-			Reason:   "gone",
-			BatchID:  strings.Repeat("0f", 16),
-		}
-		for k := range events {
-			o.Positions = append(o.Positions, event.Position{Index: uint64(i + 1), Ordinal: uint32(k)})
-		}
-		outcomes, want = append(outcomes, o), append(want, o.First)
-	}
-	require.NoError(t, (&proposer{deps: Deps{NodeID: "n1", Cluster: c}}).Propose(context.Background(), outcomes))
-	require.Equal(t, want, c.seen, "all of them, in order")
-	require.Greater(t, len(c.sizes), 1)
-	for _, size := range c.sizes {
-		require.LessOrEqual(t, size, maxOutcomeBytes)
-	}
-
-	c.fail, c.seen = 2, nil
-	require.Error(t, (&proposer{deps: Deps{NodeID: "n1", Cluster: c}}).Propose(context.Background(), outcomes))
-	require.Less(t, len(c.seen), batches, "it stops at the first error")
-}
-
-// taker takes outcomes without a state machine behind it.
-type taker struct {
-	t     *testing.T
-	sizes []int
-	seen  []uint64
-	fail  int // the how-manieth proposal from now on fails
-}
-
-func (c *taker) Propose(_ context.Context, cmd []byte) ([]byte, error) {
-	if c.fail--; c.fail == 0 {
-		return nil, errors.New("connection lost")
-	}
-	decoded, err := command.Decode(cmd)
-	require.NoError(c.t, err)
-	c.sizes = append(c.sizes, len(cmd))
-	for _, o := range decoded.(command.Outcomes).Outcomes {
-		c.seen = append(c.seen, o.First)
-	}
-	return command.OutcomesResult{Status: command.OK}.Append(nil), nil
-}
-
-func (c *taker) Now() time.Time { return time.Now() }
-
 func TestALetterIsWrittenUnderTheIDTheStateMachineGivesIt(t *testing.T) {
 	p := event.Position{Index: 7, Ordinal: 3}
 	at := time.Date(2026, 5, 1, 0, 0, 0, 7, time.UTC)
