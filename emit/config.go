@@ -126,22 +126,29 @@ type epochLease struct {
 // second check then sees them. In the other order, a move and a new lease could both arrive between the two checks.
 func (l epochLease) Valid() bool { return l.node.Valid() && (l.fenced == nil || !l.fenced()) }
 
+// The defaults of Config.
+const (
+	defaultMaxWaiting   = 65_536
+	defaultMemoryBytes  = 32 << 20
+	defaultOutcomeBatch = 1024
+)
+
 // WithDefaults returns a copy of c in which unset fields have their default values.
 func (c Config) WithDefaults() Config {
 	if c.Window == 0 {
 		c.Window = math.MaxUint64
 	}
 	if c.MaxWaiting == 0 {
-		c.MaxWaiting = 65_536
+		c.MaxWaiting = defaultMaxWaiting
 	}
 	if c.MemoryBytes == 0 {
-		c.MemoryBytes = 32 << 20
+		c.MemoryBytes = defaultMemoryBytes
 	}
 	if c.OutcomeLinger == 0 {
 		c.OutcomeLinger = 3 * time.Millisecond
 	}
 	if c.OutcomeBatch == 0 {
-		c.OutcomeBatch = 1024
+		c.OutcomeBatch = defaultOutcomeBatch
 	}
 	if c.OutcomeInterval == 0 {
 		c.OutcomeInterval = 50 * time.Millisecond

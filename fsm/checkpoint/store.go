@@ -354,7 +354,7 @@ func (w *filler) commit() error {
 
 	tx := w.tx
 	w.tx, w.size = nil, 0
-	defer w.store.watch("a commit", replaceBytes)()
+	defer w.store.watch("a commit", int(replaceBytes))()
 	return tx.Commit()
 }
 

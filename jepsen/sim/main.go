@@ -5,7 +5,7 @@
 // run.go), on simulated machines (host.go, disk.go, bucket.go). Its steps are faults (faults.go, members.go,
 // destination.go, upstream.go) and actions of an operator (operator.go, replay.go). The parent collects the results
 // (search.go), and makes a failed plan smaller (shrink.go). The command in ./build compiles the simulator so that a failed
-// run repeats (schedule_fixed.go).
+// run repeats (schedule_fixed.go), and so that a seed can shrink the product's internal thresholds (./limit).
 package main
 
 import (
@@ -22,6 +22,8 @@ import (
 	"path/filepath"
 	"runtime"
 	"time"
+
+	"penstock/jepsen/sim/limit"
 )
 
 // The exit codes are those of the fault harness.
@@ -135,6 +137,9 @@ func simulate(ctx context.Context, args []string, out io.Writer) int {
 	}
 	if !scheduleIsFixed {
 		fmt.Fprintln(out, `this build does not fix the order of goroutines, so a failure may not repeat; see "make bin/sim"`)
+	}
+	if !limit.InUse() {
+		fmt.Fprintln(out, `this build keeps the real limits, and cannot tell which of them a run crosses; see "make bin/sim"`)
 	}
 	if o.seed == 0 && o.plan == "" {
 		fmt.Fprintf(out, "seeds from %d on, for %v\n", o.from, o.time)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"penstock/jepsen/sim/limit"
 	"penstock/jepsen/workload"
 )
 
@@ -35,6 +36,9 @@ type plan struct {
 	Queues                bool // adds the fault harness's queues, with their workers
 	Reminders             bool // adds delayed events, which are cancelled, sent early and replayed
 	Distant               bool // the first of those is due in weeks, and stays pending until the end
+
+	// Limits has the internal thresholds that are smaller than the real ones. Only the build of "make bin/sim" uses them.
+	Limits limit.Values
 
 	Channels []channel
 	Steps    []step
@@ -142,7 +146,9 @@ func drawPlan(seed uint64) plan {
 		p.drawDegradation(d)
 		p.drawOvertaking(d)
 		p.drawCheckpointDamage(d)
+		p.drawCrashLoop(d)
 	}
+	p.Limits = limit.Draw(d.Rand)
 	return p
 }
 
@@ -221,6 +227,10 @@ func (p plan) validate() error {
 		return fmt.Errorf("it has %d Nodes, a Time of %v and %d Channels: want 1 to 5, at least 1s in nanoseconds, and at least 1", p.Nodes, p.Time, len(p.Channels))
 	}
 
+	if err := p.Limits.Validate(); err != nil {
+		return fmt.Errorf("in Limits: %w", err)
+	}
+
 	for i, s := range p.Steps {
 		if !slices.ContainsFunc(allKinds(), func(k kind) bool { return k.name == s.Kind }) {
 			return fmt.Errorf("in Steps[%d]: the Kind %q is unknown; the totals of a run list the kinds", i, s.Kind)
@@ -277,6 +287,9 @@ func (p plan) String() string {
 			", reminders", p.Reminders, ", a distant one", p.Distant))
 	if p.FirstClocks != 0 {
 		fmt.Fprintf(&b, "the clocks are %v ahead at first\n", p.FirstClocks)
+	}
+	if len(p.Limits) > 0 {
+		fmt.Fprintf(&b, "smaller limits: %v\n", p.Limits)
 	}
 
 	for _, c := range p.Channels {

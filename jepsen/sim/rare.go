@@ -9,6 +9,7 @@ import (
 	"penstock/jepsen/check"
 	"penstock/jepsen/client"
 	"penstock/jepsen/history"
+	"penstock/jepsen/sim/limit"
 )
 
 // A rare state is one that tests seldom reach, and in which bugs therefore last. The totals say how many runs reached
@@ -135,8 +136,24 @@ func rareStates() []string {
 	all = append(all, savedWithNewKey, savedBesideClone, savedPrunedByClone, eventsExpired, snapshotMetDamage, damageReported)
 	all = slices.AppendSeq(slices.AppendSeq(all, maps.Values(loggedStates)), maps.Values(exitStates))
 	all = slices.AppendSeq(slices.AppendSeq(all, maps.Values(responseStates)), maps.Keys(evidentStates))
+	for _, l := range limit.Table {
+		all = append(all, crossedState(l))
+	}
 	slices.Sort(all)
 	return all
+}
+
+// crossedState returns the state of a run that has crossed the limit.
+func crossedState(l limit.Limit) string { return "the limit " + l.Name + " was crossed: " + l.Beyond }
+
+// crossedStates returns the states for the limits that this process has crossed.
+func crossedStates() (reached []string) {
+	for _, l := range limit.Table {
+		if l.Crossed() {
+			reached = append(reached, crossedState(l))
+		}
+	}
+	return reached
 }
 
 func statesIn(in check.Input) (reached []string) {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -11,7 +12,7 @@ import (
 // reorders its goroutines, so each try has another schedule.
 const tries = 2
 
-// shrink removes steps, channels and features from a failed plan for as long as the same check breaks, until the time
+// shrink removes steps, channels, features and smaller limits from a failed plan for as long as the same check breaks, until the time
 // is up. play returns false if it could not play a plan. Only the directory of the smallest failure stays, beside the
 // first one's.
 func shrink(first failure, until time.Time, play func(plan) (failure, bool)) failure {
@@ -30,21 +31,38 @@ func shrink(first failure, until time.Time, play func(plan) (failure, bool)) fai
 		return false
 	}
 
-	for size := len(best.plan.Steps); size > 0; size /= 2 {
-		for at := 0; at < len(best.plan.Steps); {
-			p := best.plan
-			p.Steps = slices.Delete(slices.Clone(p.Steps), at, min(at+size, len(p.Steps)))
-			if !breaks(p) {
-				at += size
-			}
+	// The limits go first, because a failure that needs one of them is mostly explained by its name.
+	removeParts(func() int { return len(best.plan.Limits) }, func(from, to int) bool {
+		p := best.plan
+		p.Limits = maps.Clone(p.Limits)
+		for _, name := range slices.Sorted(maps.Keys(p.Limits))[from:to] {
+			delete(p.Limits, name)
 		}
-	}
+		return breaks(p)
+	})
+	removeParts(func() int { return len(best.plan.Steps) }, func(from, to int) bool {
+		p := best.plan
+		p.Steps = slices.Delete(slices.Clone(p.Steps), from, to)
+		return breaks(p)
+	})
 
 	// Each successful call of breaks replaces best, so repeat until no simpler plan fails.
 	for slices.ContainsFunc(simpler(best.plan), breaks) {
 	}
 
 	return best
+}
+
+// removeParts tries to remove all items of a list, then each half, and so on down to single items. tryRemove reports whether
+// it has removed the items from..to-1.
+func removeParts(length func() int, tryRemove func(from, to int) bool) {
+	for size := length(); size > 0; size /= 2 {
+		for at := 0; at < length(); {
+			if !tryRemove(at, min(at+size, length())) {
+				at += size
+			}
+		}
+	}
 }
 
 func removeUnless(dir, kept string) {

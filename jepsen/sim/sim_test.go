@@ -17,6 +17,7 @@ import (
 	"penstock/internal/testkit/systems"
 	"penstock/jepsen/check"
 	"penstock/jepsen/history"
+	"penstock/jepsen/sim/limit"
 	"penstock/wal/bucket"
 )
 
@@ -41,8 +42,11 @@ func TestAPlanFollowsFromItsSeedAndSurvivesItsFile(t *testing.T) {
 	require.Len(t, drawn, len(allKinds()), "some seed draws each kind of step")
 }
 
-func TestShrinkingKeepsOnlyTheStepsThatAFlakyFailureNeeds(t *testing.T) {
-	p := plan{Flood: true, Channels: []channel{{Name: "a"}, {Name: "b"}}}
+func TestShrinkingKeepsOnlyTheStepsAndLimitsThatAFlakyFailureNeeds(t *testing.T) {
+	p := plan{Flood: true, Channels: []channel{{Name: "a"}, {Name: "b"}}, Limits: limit.Values{}}
+	for _, l := range limit.Table {
+		p.Limits[l.Name] = l.Small[0]
+	}
 	for i := range 40 {
 		p.Steps = append(p.Steps, step{Seed: uint64(i), Target: "b"})
 	}
@@ -50,13 +54,18 @@ func TestShrinkingKeepsOnlyTheStepsThatAFlakyFailureNeeds(t *testing.T) {
 	var failingSchedule uint64
 	f := shrink(failure{plan: p, result: result{Broken: "set"}}, time.Now().Add(time.Hour), func(p plan) (failure, bool) {
 		f := failure{plan: p, result: result{Broken: "another check"}}
-		if plays++; slices.Contains(p.Steps, needed[0]) && slices.Contains(p.Steps, needed[1]) && plays%2 == 0 {
+		plays++
+		hasSteps := slices.Contains(p.Steps, needed[0]) && slices.Contains(p.Steps, needed[1])
+		if hasSteps && p.Limits["spillLane"] == 11 && plays%2 == 0 {
 			f.Broken = "set"
 			failingSchedule = p.Schedule
 		}
 		return f, true
 	})
-	require.Equal(t, plan{Schedule: failingSchedule, Channels: []channel{{Name: "b"}}, Steps: needed}, f.plan)
+
+	want := plan{Schedule: failingSchedule, Limits: limit.Values{"spillLane": 11}, Channels: []channel{{Name: "b"}}, Steps: needed}
+	require.Equal(t, want, f.plan)
+	require.Contains(t, f.plan.String(), "smaller limits: spillLane 11\n")
 }
 
 func TestTheProductHasEachLogLineThatMarksARareState(t *testing.T) {
@@ -196,7 +205,15 @@ func TestAClonesDeletionsAreOnlyExcusedUntilItSeesAnUploadOfTheCluster(t *testin
 
 func TestAMistakeInAPlanOrAFlagIsNeitherAPassNorAFailedSeed(t *testing.T) {
 	good, path := string(made(json.Marshal(small(step{Kind: "kill", Target: "n1"})))), filepath.Join(t.TempDir(), "plan.json")
-	for right, wrong := range map[string]string{`"Steps"`: `"Step"`, `"kill"`: `"kil"`, `"n1"`: `"n9"`, `"Nodes":3`: `"Nodes":0`} {
+	for _, mistake := range [][2]string{
+		{`"Steps"`, `"Step"`},
+		{`"kill"`, `"kil"`},
+		{`"n1"`, `"n9"`},
+		{`"Nodes":3`, `"Nodes":0`},
+		{`"Limits":null`, `"Limits":{"spillLanes":11}`},
+		{`"Limits":null`, `"Limits":{"spillLane":10}`},
+	} {
+		right, wrong := mistake[0], mistake[1]
 		require.NoError(t, os.WriteFile(path, []byte(strings.Replace(good, right, wrong, 1)), 0o600))
 		var out strings.Builder
 		require.Equal(t, exitBroken, simulate(t.Context(), []string{"-plan", path}, &out), wrong)

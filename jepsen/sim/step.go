@@ -133,9 +133,12 @@ func (a *action) resolve(target string) []*host {
 	return []*host{pick(a.dice, a.run.hosts...)}
 }
 
-// someOwner prefers the owner of the emitter on which the previous step has acted.
+// someOwner prefers the owner of the emitter on which the previous step has acted, and then that of a crash loop.
 func (a *action) someOwner() string {
 	name := a.plan.Steps[max(a.id-2, 0)].Target
+	if a.plan.channelOf(name) == "" {
+		name = crashLoopEmitter
+	}
 	if a.plan.channelOf(name) == "" {
 		name = pick(a.dice, anyEmitter(a.plan)...)
 	}

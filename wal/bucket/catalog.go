@@ -129,7 +129,7 @@ func (p *packer) cutPacks(ctx context.Context, src Source) error {
 func (p *packer) writeState(ctx context.Context, state io.Reader) error {
 	p.State = nil
 	for {
-		body, err := io.ReadAll(io.LimitReader(state, partBytes))
+		body, err := io.ReadAll(io.LimitReader(state, int64(partBytes)))
 		if err != nil {
 			return fmt.Errorf("read the state: %w", err)
 		}

@@ -1,9 +1,11 @@
-// Command build compiles the simulator with a changed Go runtime, in which a seed also fixes the order of goroutines.
+// Command build compiles the simulator with a changed Go runtime, in which a seed also fixes the order of goroutines, and with
+// variables in place of the product's internal thresholds, which a seed may shrink (limits.go).
 //
 //	go run ./jepsen/sim/build -o bin/sim
 //
-// The changes are passed to go build as an overlay, so they reach no other binary and leave the toolchain as it is. If they
-// cannot be applied, the command says why and builds the simulator without them. Run it in the root of the repository.
+// The changes are passed to go build as an overlay, so they reach no other binary and leave the toolchain as it is. If those
+// to the runtime cannot be applied, the command says why and builds the simulator without them. Run it in the root of the
+// repository.
 package main
 
 import (
@@ -40,6 +42,10 @@ func build(output string, withBugs bool) error {
 		if files, err = mutant.Apply("."); err != nil {
 			return err
 		}
+	}
+
+	if err := patchLimits(".", files); err != nil {
+		return err
 	}
 
 	args := []string{"build", "-o", output}
