@@ -31,7 +31,7 @@ type checkpoint struct {
 	Members members `json:"members,omitempty"`
 
 	// Accepted is where the server's WAL ended when an operator last skipped a gap. Since then, Suffix is appended to every
-	// event ID, because the server may be reusing LSNs.
+	// event ID, because the server may be reusing LSNs, and its clock may have been set back with it.
 	Accepted uint64 `json:"accepted,omitempty"`
 	Suffix   string `json:"suffix,omitempty"`
 

@@ -237,6 +237,97 @@ func TestTransactionOfAnotherHistoryAtTheSameLSNIsNotTakenForTheLastOne(t *testi
 	}
 }
 
+// awaitSyncedSlots waits until the standby has all of the server's WAL, and a copy of the slot of each host.
+func awaitSyncedSlots(t *testing.T, db, standby *pgtest.Server, bySlot map[string]*host) {
+	suite.Eventually(t, "the standby's copies of the slots", func() error {
+		db.SQL(`RESET ROLE; SELECT pg_log_standby_snapshot()`)
+		for slot, h := range bySlot {
+			h.catchUp(db, slot)
+		}
+		awaitReplay(db, standby)
+
+		const synced = `SELECT count(*) FROM pg_replication_slots WHERE synced AND NOT temporary`
+		if n := standby.SQL(`RESET ROLE; SELECT pg_sync_replication_slots();` + synced); !strings.HasSuffix(n, fmt.Sprint(len(bySlot))) {
+			return errors.New(n)
+		}
+		return nil
+	})
+}
+
+func awaitReplay(db, standby *pgtest.Server) {
+	standby.WaitFor(`SELECT pg_last_wal_replay_lsn() >= '` + db.SQL(`SELECT pg_current_wal_flush_lsn()`) + `'`)
+}
+
+// peekIDs opens the source again, and returns the source and id of its next n events without committing them.
+func (h *host) peekIDs(n int) (ids []string) {
+	h.restart()
+	suite.Eventually(h.t, "the changes", func() error {
+		for _, r := range h.read().GetRecords() {
+			ids = append(ids, r.Event.Source+" "+r.Event.Id)
+		}
+		if len(ids) < n {
+			return fmt.Errorf("the source has read %q", ids)
+		}
+		return nil
+	})
+	return ids
+}
+
+func TestAChangeKeepsItsIDAfterARestartAndAFailover(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	db := pgtest.NewOfVersion(t, pgtest.Newest)
+	standby := db.NewStandby()
+	h := replicate(t, db, "t", "n int PRIMARY KEY")
+	awaitSyncedSlots(t, db, standby, map[string]*host{"t": h})
+
+	const changes = 5
+	db.SQL(`INSERT INTO t VALUES (1), (2); UPDATE t SET n = 3 WHERE n = 2; DELETE FROM t WHERE n = 1; TRUNCATE t`)
+	ids := h.peekIDs(changes)
+	require.Equal(t, ids, h.peekIDs(changes), "after a restart of the source")
+
+	h.close()
+	awaitReplay(db, standby)
+	db.Stop()
+	db.Start()
+	require.Equal(t, ids, h.peekIDs(changes), "after a crash of the server")
+
+	h.moveTo(standby, "t")
+	db.Stop()
+	standby.SQL(`RESET ROLE; SELECT pg_promote()`)
+	require.Equal(t, ids, h.peekIDs(changes), "after a failover")
+}
+
+// A database is split into two shards by promoting its standby. Both keep the system identifier, and go on at the same LSN.
+func TestTwoServersOfOneOriginGiveTheirChangesDifferentIDs(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	east := pgtest.New(t)
+	east.SQL(`CREATE TABLE t (n int, padding text); CREATE PUBLICATION t FOR TABLE t`)
+	west := east.NewStandby()
+	west.SQL(`RESET ROLE; SELECT pg_promote()`)
+
+	// The rows have random lengths, so that some dozens of the transactions commit at the same LSN on both servers.
+	const rows = 2000
+	ids, lsns := map[string]bool{}, map[string]bool{}
+	for _, db := range []*pgtest.Server{east, west} {
+		h := newHost(t, db, suite.Map{"publication": "t", "slot": "t"})
+		db.SQL(fmt.Sprintf(`DO $$ BEGIN FOR n IN 1..%d LOOP
+			INSERT INTO t VALUES (n, repeat('x', (random() * 200)::int)); COMMIT;
+		END LOOP; END $$`, rows))
+		h.take(rows)
+
+		for _, e := range h.events {
+			lsn, _, _ := strings.Cut(e.Id, "-")
+			lsns[e.Source+" "+lsn] = true
+			ids[e.Source+" "+e.Id] = true
+		}
+	}
+
+	require.Less(t, len(lsns), 2*rows, "the servers must share some LSNs, or the test proves nothing")
+	require.Equal(t, 2*rows, len(ids))
+}
+
 func TestAFailoverToAStandbyThatLagsIsAGap(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -246,17 +337,7 @@ func TestAFailoverToAStandbyThatLagsIsAGap(t *testing.T) {
 		"\n\\c -reuse-previous=on replication=database\nALTER_REPLICATION_SLOT busy (FAILOVER)") // as the guide says for an old slot
 	quiet, busy := replicate(t, db, "quiet", "n int"), newHost(t, db, suite.Map{"publication": "busy", "slot": "busy", "heartbeat": "100ms"})
 	db.SQL(`INSERT INTO quiet VALUES (1); INSERT INTO busy VALUES (1)`)
-	suite.Eventually(t, "the standby's copies of both slots", func() error {
-		db.SQL(`RESET ROLE; SELECT pg_log_standby_snapshot()`)
-		quiet.catchUp(db, "quiet")
-		busy.catchUp(db, "busy")
-		standby.WaitFor(`SELECT pg_last_wal_replay_lsn() >= '` + db.SQL(`SELECT pg_current_wal_flush_lsn()`) + `'`)
-		const synced = `SELECT count(*) FROM pg_replication_slots WHERE synced AND NOT temporary`
-		if n := standby.SQL(`RESET ROLE; SELECT pg_sync_replication_slots();` + synced); !strings.HasSuffix(n, "2") {
-			return errors.New(n)
-		}
-		return nil
-	})
+	awaitSyncedSlots(t, db, standby, map[string]*host{"quiet": quiet, "busy": busy})
 	standby.Stop()
 	db.SQL(noise(5) + `INSERT INTO busy VALUES (2)`)
 	quiet.catchUp(db, "quiet")

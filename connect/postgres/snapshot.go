@@ -25,7 +25,9 @@ const (
 
 // progress is the snapshot's part of the checkpoint. Tables are copied in OID order.
 type progress struct {
-	Began    int64  `json:"began"` // in milliseconds; with Rows, it makes the ids of the events
+	// Began and Rows make the ids of the events. Began is in nanoseconds, because one spec can start the snapshots of
+	// several copies of a server together.
+	Began    int64  `json:"began"`
 	Rows     uint64 `json:"rows,omitempty"`
 	Finished bool   `json:"finished,omitempty"`
 
@@ -84,7 +86,7 @@ func openSnapshot(ctx context.Context, p publication, stream *stream) (*snapshot
 		if err != nil {
 			return nil, err
 		}
-		s.progress = &progress{Began: time.Now().UnixMilli(), Running: running}
+		s.progress = &progress{Began: time.Now().UnixNano(), Running: running}
 		stream.at.Snapshot = s.progress
 	}
 

@@ -237,7 +237,7 @@ func TestSnapshotResumesAtItsRowAndBeginsAgainAfterASkip(t *testing.T) {
 	}
 	h.finishSnapshot()
 	require.Len(t, h.events, 3001, "each row comes once, and the huge one in two parts")
-	require.Regexp(t, `-2000#2$`, h.events[2000].Id)
+	require.Regexp(t, `^snapshot-\d{19}-2000#2$`, h.events[2000].Id, "the start is in nanoseconds, because sources start together")
 
 	h.pause(db, "p_snapshot")
 	db.SQL(`DELETE FROM t WHERE n > 2; SELECT pg_drop_replication_slot('p_snapshot')`)

@@ -162,8 +162,15 @@ func (s *stream) enqueue(ctx context.Context, op string, oid uint32, before, aft
 		record.Event.Extensions = append(record.Event.Extensions, &plugin.Extension{Name: earlyExtension, Value: "true"})
 	}
 
-	s.push(record, fmt.Sprintf("%016X-%d", uint64(begin.FinalLSN), number), begin.CommitTime, func() { s.at.pass(begin, number) })
+	s.push(record, changeID(begin, number), begin.CommitTime, func() { s.at.pass(begin, number) })
 	return nil
+}
+
+// changeID returns the ID of the change with this number in the transaction. It has the commit time, because the copies of
+// a server share its identity and write different changes at the same LSNs. The time comes from the WAL, so a change that
+// is read again keeps its ID, even on a promoted standby.
+func changeID(t *pglogrepl.BeginMessage, number uint64) string {
+	return fmt.Sprintf("%016X-%d-%d", uint64(t.FinalLSN), t.CommitTime.UnixMicro(), number)
 }
 
 // push fills in the ID, source and time of a record, and queues it. passed is called once the record is in a batch.
