@@ -11,8 +11,6 @@ import (
 
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
-
-	"penstock/plugin"
 )
 
 const (
@@ -71,11 +69,10 @@ func beginChunk() string {
 // readChunk reads the next chunk into s.chunk. It may leave s.chunk nil, for example when no tables are left and the
 // snapshot is finished.
 func (s *snapshot) readChunk(ctx context.Context) error {
-	t, err := s.publication.nextTable(ctx, s.Table)
-	if errors.Is(err, pgx.ErrNoRows) {
+	t, err := s.publication.nextTable(ctx, s.stream.at.Members.publication(), s.Table)
+	if errors.Is(err, errNoTableLeft) {
 		s.Finished = true
 		s.cursor = cursor{}
-		plugin.SetGauge("snapshot_tables_left", 0)
 		return nil
 	}
 	if err != nil {

@@ -24,6 +24,9 @@ type publication struct {
 // does not report.
 type members map[uint32]uint32
 
+// publication returns the OID of the publication itself.
+func (m members) publication() uint32 { return m[0] }
+
 // The catalog of schemas is new in PostgreSQL 15.
 const (
 	selectMembers = `SELECT 0::oid, oid, 'the publication' FROM pg_publication WHERE pubname = $1

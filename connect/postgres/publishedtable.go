@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/jackc/pglogrepl"
@@ -38,6 +39,8 @@ const (
 		WHERE found AND problem IS NOT NULL AND $2::bigint IN (0, c.oid::bigint)`
 )
 
+var errNoTableLeft = errors.New("the publication has no further table")
+
 // publishedTable is a table as its publication shows it. nextTable sets the first two fields, and describe the others.
 type publishedTable struct {
 	oid  uint32
@@ -53,19 +56,34 @@ type publishedTable struct {
 // ordering has a column's type without domains, and the operators of that type.
 type ordering struct{ base, equal, greater string }
 
-// nextTable returns the published table with the lowest OID that is at least first, or pgx.ErrNoRows. It also updates the
+// nextTable returns the published table with the lowest OID that is at least first, or errNoTableLeft. It also updates the
 // snapshot's gauges.
-func (p publication) nextTable(ctx context.Context, first uint32) (*publishedTable, error) {
+//
+// It returns errBlocked while the name does not belong to the publication with the OID self. A missing publication has no
+// tables either, so the same statement must check that.
+func (p publication) nextTable(ctx context.Context, self, first uint32) (*publishedTable, error) {
+	const sql = `SELECT coalesce(next.oid, 0), coalesce(name, ''), coalesce(tables_left, 0), coalesce(estimate, 0)
+		FROM pg_publication LEFT JOIN (
+			SELECT * FROM (SELECT c.oid, ` + fromClause + ` AS name, count(*) OVER (ORDER BY c.oid DESC) AS tables_left,
+				sum(greatest(reltuples::float8, 0)) OVER () AS estimate ` + snapshotTables + `) AS tables
+			WHERE oid::bigint >= $3::bigint ORDER BY oid LIMIT 1
+		) AS next ON true
+		WHERE pubname = $1 AND pg_publication.oid::bigint = $2::bigint`
+
 	var t publishedTable
 	var left, estimate float64
-	err := p.pool.QueryRow(ctx, `SELECT * FROM (SELECT c.oid, `+fromClause+`, count(*) OVER (ORDER BY c.oid DESC),
-		sum(greatest(reltuples::float8, 0)) OVER () `+snapshotTables+`) AS tables
-		WHERE oid::bigint >= $2::bigint ORDER BY oid LIMIT 1`, p.name, int64(first)).Scan(&t.oid, &t.from, &left, &estimate)
+	err := p.pool.QueryRow(ctx, sql, p.name, int64(self), int64(first)).Scan(&t.oid, &t.from, &left, &estimate)
+	if errors.Is(err, pgx.ErrNoRows) {
+		return nil, errBlocked
+	}
 	if err != nil {
 		return nil, fmt.Errorf("list the tables: %w", err)
 	}
 
 	plugin.SetGauge("snapshot_tables_left", left)
+	if left == 0 {
+		return nil, errNoTableLeft
+	}
 	plugin.SetGauge("snapshot_rows_estimated", estimate)
 	return &t, nil
 }

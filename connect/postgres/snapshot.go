@@ -19,7 +19,7 @@ const (
 	// maxRunning is the length of Running above which ended transactions are removed before a checkpoint.
 	maxRunning = 100
 
-	// blockedRetryDelay is the delay before a retry when a lock or a running transaction blocks the snapshot.
+	// blockedRetryDelay is the delay before a blocked snapshot tries again.
 	blockedRetryDelay = 100 * time.Millisecond
 )
 
@@ -224,7 +224,8 @@ func (s *snapshot) due() bool {
 	return s.active() && s.chunk == nil && !s.stream.replaying && time.Now().After(s.nextAttempt)
 }
 
-// fetch reads the next chunk. If a lock or a running transaction blocks it, fetch schedules a retry.
+// fetch reads the next chunk. If a lock, a running transaction or a missing publication blocks it, fetch schedules a retry.
+// A publication that stays away ends the wait as a gap, when Read next compares it.
 func (s *snapshot) fetch(ctx context.Context) error {
 	if s.AtEnd && len(s.Again) == 0 {
 		s.begin(s.Table + 1)

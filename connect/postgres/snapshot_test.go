@@ -248,6 +248,47 @@ func TestSnapshotResumesAtItsRowAndBeginsAgainAfterASkip(t *testing.T) {
 	h.requireNumbers("1 2 1 2")
 }
 
+// A publication may be renamed and renamed back, as long as none of its tables changes in between.
+func TestSnapshotWaitsWhileItsPublicationIsMissing(t *testing.T) {
+	onEachVersion(t, func(t *testing.T, db *pgtest.Server) {
+		const rows = 100
+		db.SQL(fmt.Sprintf(`CREATE TABLE first AS SELECT generate_series(1, %d) AS n; ALTER TABLE first ADD PRIMARY KEY (n);
+			CREATE TABLE second (n int PRIMARY KEY); INSERT INTO second VALUES (0)`, rows-1))
+
+		for name, meanwhile := range map[string]string{
+			"missing": ``,
+			"smaller": `CREATE PUBLICATION smaller FOR TABLE second`,
+		} {
+			t.Run(name, func(t *testing.T) {
+				db := db.For(t)
+				db.SQL(`CREATE PUBLICATION ` + name + ` FOR TABLE first, second`)
+				h := newHost(t, db, withSnapshot(name).With(suite.Map{"heartbeat": "1h"}))
+				h.take(1)
+
+				db.SQL(fmt.Sprintf(`ALTER PUBLICATION %[1]s RENAME TO %[1]s_away; %s`, name, meanwhile))
+				require.NoError(t, h.source.(*replication).stream.snapshot.fetch(t.Context()))
+				db.SQL(fmt.Sprintf(`DROP PUBLICATION IF EXISTS %[1]s; ALTER PUBLICATION %[1]s_away RENAME TO %[1]s`, name))
+
+				// With this heartbeat, only a record brings the next checkpoint, so look at the snapshot itself.
+				h.runUntil(func() bool { return !h.source.(*replication).stream.snapshot.active() })
+				require.Equal(t, rows, len(h.events))
+			})
+		}
+
+		// The wait ends at a gap if the publication does not return.
+		db.SQL(`CREATE PUBLICATION gone FOR TABLE first`)
+		h := newHost(t, db, withSnapshot("gone"))
+		h.take(1)
+		db.SQL(`ALTER PUBLICATION gone RENAME TO gone_away`)
+		h.requireGap("publication gone does not exist")
+
+		db.SQL(`ALTER PUBLICATION gone_away RENAME TO gone`)
+		h.restart()
+		h.finishSnapshot()
+		require.Equal(t, rows-1, len(h.events))
+	})
+}
+
 func TestTurningTheSnapshotOffAndOnSendsATableThatWasAddedLater(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
