@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -36,6 +37,19 @@ func TestDeletedRecordsOfANewPartitionAreAGap(t *testing.T) {
 	h.gap("deleted the unread offsets 3 to 3")
 	h.config = suite.Map{"on_gap": "skip"}
 	require.Equal(t, []string{"e"}, h.read(1))
+}
+
+// An operator who lets a new source start over need not know where each partition begins.
+func TestASkipOverDeletedRecordsKeepsTheHistoryOfTheStartOffsets(t *testing.T) {
+	h := newHost(startBrokers(t))
+	h.Produce(0, "deleted", "kept")
+	h.DeleteBefore(0, 1)
+	h.committed.Offsets = []*plugin.Offset{{Partition: h.Name + "/0@2"}}
+	h.gap("deleted the unread offsets 0 to 0")
+
+	h.committed.SkipGap = true
+	require.Equal(t, []string{"kept"}, h.read(1))
+	require.Equal(t, h.Name+"/0@2/1", h.log[0].Event.Id)
 }
 
 func TestOneSkipPassesTheGapsOfAllPartitions(t *testing.T) {
@@ -91,10 +105,34 @@ func TestARecreatedTopicIsAGap(t *testing.T) {
 	require.Equal(t, []string{"d"}, h.read(1))
 }
 
+// newSourceExample matches the start_offsets with which the manual replaces the source "shop".
+var newSourceExample = regexp.MustCompile(`name: shop-2\s+start_offsets: (.*)`)
+
+// successor returns a new source in the same channel, whose partitions have the names that a page of the manual gives them.
+// A partition without a position starts at 0.
+func (h *host) successor(t *testing.T, page string, positions map[int32]uint64) *host {
+	text, err := os.ReadFile("../../docs/" + page)
+	require.NoError(t, err)
+	example := newSourceExample.FindSubmatch(text)
+	require.NotNil(t, example, "%s has no example of a new source", page)
+
+	next := newHost(&brokers{h.Topic, t, h.ctx})
+	next.log = slices.Clone(h.log) // step fails at an id that the channel already has
+	for _, name := range regexp.MustCompile(`orders/[^:]+`).FindAllString(string(example[1]), -1) {
+		name = strings.Replace(name, "orders", h.Name, 1)
+		p, _, ok := parseName(name)
+		require.True(t, ok, name)
+		next.committed.Offsets = append(next.committed.Offsets, &plugin.Offset{Partition: name, Position: positions[p.number]})
+	}
+
+	require.Len(t, next.committed.Offsets, int(h.Partitions), "the example must list every partition")
+	return next
+}
+
 // The snapshot and the restart repeat the leader epoch too, so only the last record tells the histories apart.
 func TestARestoredBrokerThatHasGrownPastTheOffsetIsAGap(t *testing.T) {
 	parallel(t)
-	b := topicIn(t, kafkatest.Start(t, kafkatest.Options{}), 1)
+	b := topicIn(t, kafkatest.Start(t, kafkatest.Options{}), 2)
 	broker, snapshot := b.Brokers[0], t.TempDir()
 	restart := func(meanwhile func() error) {
 		broker.Stop()
@@ -119,6 +157,17 @@ func TestARestoredBrokerThatHasGrownPastTheOffsetIsAGap(t *testing.T) {
 	b.Produce(0, "b", "c")
 	paused.gap("offset 1 is another record now")
 	upgraded.gap("offset 1 is another record now")
+
+	// These share the restore, because it takes most of the test's time. Only partition 0 has diverged, at offset 1.
+	t.Run("a new source at the fork reuses no id", func(t *testing.T) {
+		h := paused.successor(t, "reference/connectors.md", map[int32]uint64{0: 1})
+		require.Equal(t, []string{"b", "c"}, h.read(2))
+	})
+	t.Run("a new source that starts over reuses no id", func(t *testing.T) {
+		h := paused.successor(t, "guides/sources.md", nil)
+		require.Equal(t, []string{"a", "b", "c"}, h.read(3))
+	})
+
 	paused.committed.SkipGap = true
 	require.Equal(t, []string{"a", "b", "c"}, paused.read(3))
 	require.Equal(t, b.Name+"/0@1/1", paused.log[3].Event.Id)
