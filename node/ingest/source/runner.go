@@ -18,16 +18,17 @@ var errLeaseLost = errors.New("this node has lost contact with the leader")
 // runner runs one revision of a source in one epoch.
 type runner struct {
 	Deps
-	info fsm.SourceInfo
-	mu   struct {
+	info      fsm.SourceInfo
+	conflicts *conflicts
+	mu        struct {
 		sync.Mutex
 		health Health
 		plugin Plugin // nil between two processes
 	}
 }
 
-func newRunner(deps Deps, info fsm.SourceInfo) *runner {
-	r := &runner{Deps: deps, info: info}
+func newRunner(deps Deps, info fsm.SourceInfo, conflicts *conflicts) *runner {
+	r := &runner{Deps: deps, info: info, conflicts: conflicts}
 	r.Logger = deps.Logger.With("channel", info.Channel, "source", info.Name, "epoch", info.Epoch)
 	r.mu.health.State = stateStarting
 	return r

@@ -62,8 +62,9 @@ type Service struct {
 	deps Deps
 	mu   struct {
 		sync.Mutex
-		runners   map[uint64]*runner // by creation index
-		abandoned int                // cleanups
+		runners   map[uint64]*runner    // by creation index
+		conflicts map[uint64]*conflicts // by creation index
+		abandoned int                   // cleanups
 	}
 }
 
@@ -71,13 +72,14 @@ type Service struct {
 func New(deps Deps) *Service {
 	s := &Service{deps: deps}
 	s.mu.runners = map[uint64]*runner{}
+	s.mu.conflicts = map[uint64]*conflicts{}
 	statusMethod.Handle(deps.Cluster, s.statusHere)
 	return s
 }
 
 // Run runs a source until ctx ends, or cleans up after a removed one. Calls for one source must not overlap.
 func (s *Service) Run(ctx context.Context, info fsm.SourceInfo) {
-	r := newRunner(s.deps, info)
+	r := newRunner(s.deps, info, s.conflictsOf(info.Index))
 	s.mu.Lock()
 	s.mu.runners[info.Index] = r
 	s.mu.Unlock()

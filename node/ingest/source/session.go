@@ -225,6 +225,8 @@ func (s *session) try(ctx context.Context, p proposal) (command.Status, error) {
 	if err != nil {
 		return 0, fmt.Errorf("commit: %w", err)
 	}
+
+	s.conflicts.note(s.Logger, result.Dups)
 	return result.Status, nil
 }
 
