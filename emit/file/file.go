@@ -1,13 +1,14 @@
 // Package file delivers each batch as one NDJSON file, with one structured CloudEvent per line, in log order.
 //
-//	DIRECTORY/COMPACTION_ID.ndjson                 a delivered batch
-//	DIRECTORY/.COMPACTION_ID~NODE~RUN.ndjson.tmp   a batch being written
+//	DIRECTORY/COMPACTION_ID.ndjson                        a delivered batch
+//	DIRECTORY/.COMPACTION_ID.NUMBER~NODE~RUN.ndjson.tmp   a batch being written by one attempt
 //
 // A file with its final name is complete and durable: it was written, fsynced and renamed, and then the
 // directory was fsynced. Its content never changes, because the events of a batch never change (I6). A retry
 // on any node writes the same bytes. So consumers can merge the files of all nodes by name.
 //
-// Open removes temporary files left by earlier processes of this node. The package removes nothing else.
+// A failed attempt removes its temporary file, and Open removes those that this node has left all the same, as in a crash.
+// The package removes nothing else.
 package file
 
 import (
@@ -23,8 +24,6 @@ import (
 	"sync"
 	"syscall"
 
-	"github.com/google/uuid"
-
 	"penstock/emit/sink"
 	"penstock/internal/delivery"
 	"penstock/internal/vfs"
@@ -37,13 +36,7 @@ type Sink struct {
 	node string
 }
 
-// run distinguishes the temporary files of this process from those of earlier ones.
-var run = strings.ReplaceAll(uuid.NewString(), "-", "")[:12]
-
-const (
-	suffix    = ".ndjson"
-	tmpSuffix = ".ndjson.tmp"
-)
+const suffix = ".ndjson"
 
 // Open makes the directory and removes leftovers. dir is absolute; node is this node's id.
 func Open(fsys vfs.FS, dir, node string) (*Sink, error) {
@@ -73,25 +66,6 @@ func (s *Sink) makeDir(dir string) error {
 		return err
 	}
 	return s.fs.SyncDir(filepath.Dir(dir))
-}
-
-func (s *Sink) removeLeftovers() error {
-	entries, err := s.fs.ReadDir(s.dir)
-	if err != nil {
-		return err
-	}
-
-	for _, e := range entries {
-		name := e.Name()
-		ours := strings.HasPrefix(name, ".") && strings.HasSuffix(name, tmpSuffix) && strings.Contains(name, "~"+s.node+"~")
-		if !ours || strings.HasSuffix(name, "~"+run+tmpSuffix) {
-			continue
-		}
-		if err := s.fs.Remove(filepath.Join(s.dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-	}
-	return nil
 }
 
 // Deliver writes the batch's file. File system errors are transient, because an operator can fix a full disk
@@ -145,7 +119,9 @@ func (s *Sink) publish(ctx context.Context, b *sink.Batch) error {
 
 // write writes a batch to a temporary file, syncs it, and renames it into place. It does not sync the directory.
 func (s *Sink) write(ctx context.Context, b *sink.Batch) (err error) {
-	tmp := filepath.Join(s.dir, "."+b.ID+"~"+s.node+"~"+run+tmpSuffix)
+	tmp := s.claimTemporary(b.ID)
+	defer release(tmp)
+
 	f, err := s.fs.OpenFile(tmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
 	if err != nil {
 		return fmt.Errorf("create: %w", bare(err))

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -165,8 +166,62 @@ func TestCrashAtAnyStepLeavesTheWholeFileOrNone(t *testing.T) {
 	}
 }
 
+// A Run abandons an attempt that hangs in an fsync, and the next Run on this node writes the same batch.
+func TestAnAbandonedAttemptDoesNotPublishTheUnfinishedFileOfItsSuccessor(t *testing.T) {
+	hangs, resume, ended := make(chan struct{}), make(chan struct{}), make(chan struct{})
+	base := memfs.New()
+	batch := sinktest.Batch(batchID, "1", "2")
+
+	var published string
+	var syncs, writes atomic.Int32
+	fsys := errfs.Wrap(base, func(op errfs.Op) error {
+		switch {
+		case op.Kind == errfs.Sync && syncs.Add(1) == 1:
+			close(hangs)
+			<-resume
+		case op.Kind == errfs.Write && writes.Add(1) == 2: // The successor has opened its file.
+			close(resume)
+			<-ended
+			published = content(t, base, batchID+suffix)
+		}
+		return nil
+	})
+
+	abandoned := openSink(t, fsys)
+	go func() {
+		defer close(ended)
+		abandoned.Deliver(t.Context(), batch)
+	}()
+	<-hangs
+
+	successor := openSink(t, fsys)
+	require.Len(t, fileNames(t, base), 1, "the file of a running attempt is no leftover")
+	require.True(t, successor.Deliver(t.Context(), batch).OK)
+
+	require.Equal(t, 2, strings.Count(published, "\n"), "a file with its final name is complete")
+	require.Equal(t, []string{batchID + suffix}, fileNames(t, base))
+}
+
+func TestTemporaryFilesThatCannotBeRemovedDoNotPileUp(t *testing.T) {
+	base := memfs.New()
+	s := openSink(t, errfs.Wrap(base, func(op errfs.Op) error {
+		if op.Kind == errfs.Rename || op.Kind == errfs.Remove {
+			return errors.New("operation not permitted")
+		}
+		return nil
+	}))
+
+	for range 5 {
+		require.False(t, s.Deliver(t.Context(), sinktest.Batch(batchID, "1")).OK)
+	}
+	require.Len(t, fileNames(t, base), 1)
+
+	openSink(t, base)
+	require.Empty(t, fileNames(t, base), "the next Run removes the file, even in the same process")
+}
+
 // Opening a sink deletes the temporary files that a crashed process of this node has left. Their names have the form
-// .BATCH~NODE~PROCESS plus a suffix.
+// .BATCH.NUMBER~NODE~PROCESS plus a suffix.
 func TestLeftoversOfAnEarlierProcessAreRemovedAndNothingElse(t *testing.T) {
 	fsys := memfs.New()
 	openSink(t, fsys)
@@ -176,10 +231,9 @@ func TestLeftoversOfAnEarlierProcessAreRemovedAndNothingElse(t *testing.T) {
 
 	keep := []string{
 		batchID + ".ndjson", "notes.txt", ".hidden",
-		"." + batchID + "~n2~aaaaaaaaaaaa" + tmpSuffix,   // another node's, on shared storage
-		"." + batchID + "~n1~" + run + tmpSuffix,         // this process's, of another emitter with the same directory
-		"." + batchID + "~x.n1~aaaaaaaaaaaa" + tmpSuffix, // a node whose name ends like ours
-		"." + batchID + "~n10~aaaaaaaaaaaa" + tmpSuffix,  // or begins like it
+		"." + batchID + ".0~n2~aaaaaaaaaaaa" + tmpSuffix,   // another node's, on shared storage
+		"." + batchID + ".0~x.n1~aaaaaaaaaaaa" + tmpSuffix, // a node whose name ends like ours
+		"." + batchID + ".0~n10~aaaaaaaaaaaa" + tmpSuffix,  // or begins like it
 		batchID + "~n1~aaaaaaaaaaaa" + tmpSuffix, "." + batchID + "~n1~notes",
 	}
 	for _, name := range keep {
@@ -187,7 +241,7 @@ func TestLeftoversOfAnEarlierProcessAreRemovedAndNothingElse(t *testing.T) {
 	}
 
 	// Only this one is a temporary file of an earlier process on this node.
-	put("." + batchID + "~n1~aaaaaaaaaaaa" + tmpSuffix)
+	put("." + batchID + ".0~n1~aaaaaaaaaaaa" + tmpSuffix)
 
 	openSink(t, fsys)
 	require.ElementsMatch(t, keep, fileNames(t, fsys))
