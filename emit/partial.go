@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"penstock/internal/delivery"
+	"penstock/internal/spec"
 )
 
 // division is an attempt whose events had different results. The events with a final result form parts, which are
@@ -25,7 +26,7 @@ func (p *push) divide(batch *trackedBatch, response Result) {
 		case res.OK:
 			delivered = append(delivered, run...)
 		case p.isFinal(batch, res.Class):
-			p.failPart(div.newPart(run), res)
+			p.failRun(div, run, res)
 		default:
 			if div.rest == nil {
 				div.failure = res
@@ -64,6 +65,29 @@ func (div *division) newPart(deliveries []Delivery) *trackedBatch {
 		history:     slices.Clip(batch.history),
 	}
 }
+
+// failRun gives up on neighbouring events that have failed in the same way.
+//
+// A webhook has a result for each event only if it has sent them one by one. If its spec is then rolled back, it sends the
+// rest under the batch's id, and the receiver would drop a replay with that id as a duplicate. So each of these events gets
+// an id of its own. They can't share one, because a replay collects only adjacent letters (fsm.Machine.BatchLetters). For
+// the same reason, it matters that the rest always follows them, and that their outcomes are committed in order.
+func (p *push) failRun(div *division, run []Delivery, res Result) {
+	if p.cfg.SinkKnowsParts() {
+		p.failPart(div.newPart(run), res)
+		return
+	}
+
+	for alone := range slices.Chunk(run, 1) {
+		part := div.newPart(alone)
+		part.id = p.cfg.IDKey.ID("penstock part 1", []byte(div.whole.id), []byte(alone[0].Position.String()))
+		p.failPart(part, res)
+	}
+}
+
+// SinkKnowsParts reports whether the sink is told when it gets only a part of a batch, as a plugin is. Other destinations
+// may take the second part with the same id for a duplicate.
+func (c *Config) SinkKnowsParts() bool { return c.Emitter.Kind == spec.KindPlugin }
 
 func (p *push) failPart(part *trackedBatch, res Result) {
 	out := part.newOutcome(p.cfg.Now())

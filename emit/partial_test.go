@@ -2,6 +2,8 @@ package emit
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -78,6 +80,7 @@ func TestEachEventOfABatchGetsItsOwnOutcome(t *testing.T) {
 				cfg := config()
 				cfg.Order = spec.OrderKey
 				cfg.OnKeyFailure = "skip"
+				cfg.Emitter.Kind = spec.KindPlugin
 				c.change(&cfg)
 
 				failThreeEventsOnce(w)
@@ -98,12 +101,42 @@ func TestEachEventOfABatchGetsItsOwnOutcome(t *testing.T) {
 				require.Len(t, w.letters, len(c.reasons))
 				for i, l := range w.letters {
 					require.Equal(t, c.reasons[i], l.Reason)
-					require.Equal(t, "c1", l.BatchID)
+					require.Equal(t, "c1", l.BatchID, "a plugin's dead letters keep the id of their batch")
 					require.Equal(t, uint32(1), l.Attempts)
 				}
 			})
 		})
 	}
+}
+
+// After a rollback of its spec, a webhook sends the rest of the batch under the batch's id again.
+func TestEachEventThatAWebhookFailsAloneGetsABatchIDOfItsOwn(t *testing.T) {
+	poison := sink.Failure{Class: delivery.ClassPoison, Reason: "not an object"}
+	rejected := sink.Failure{Class: delivery.ClassPermanent, Reason: "400"}
+	busy := sink.Failure{Class: delivery.ClassTransient, Reason: "503"}
+	attempts := []map[uint64]sink.Failure{
+		{1: poison, 2: poison, 4: rejected, 5: busy, 6: busy, 7: busy},
+		{5: rejected, 6: busy, 7: busy},
+	}
+
+	synctest.Test(t, func(t *testing.T) {
+		w := newHarness(t)
+		w.deliver = func(context.Context, *Batch) Result {
+			return Result{Class: delivery.ClassTransient, Failures: attempts[len(w.sentIDs())-1]}
+		}
+		w.addBatchOf(7)
+		cfg := config()
+		cfg.Emitter.Retry.MaxAttempts = len(attempts)
+
+		w.runAndStop(cfg, 2*time.Minute)
+
+		members := map[string][]uint64{}
+		for _, l := range w.letters {
+			members[l.BatchID] = append(members[l.BatchID], l.Seq)
+		}
+		require.Equal(t, []uint64{6, 7}, members["c1"], "the rest keeps its id, under which it may have arrived")
+		require.ElementsMatch(t, [][]uint64{{1}, {2}, {4}, {5}, {6, 7}}, slices.Collect(maps.Values(members)))
+	})
 }
 
 func TestADeadLetterAndARetryUseTheResponseToTheirOwnEvent(t *testing.T) {

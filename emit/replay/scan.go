@@ -253,6 +253,7 @@ func (g letterGroup) next(ctx context.Context, page *[]OpenLetter) (letterGroup,
 	all, err := g.withSiblings(ctx, g.letters[0])
 
 	// A sink with a result for each event may have rejected only some events of the batch.
+	siblings := len(all)
 	all = slices.DeleteFunc(all, func(l OpenLetter) bool { return l.Rejected })
 	if len(all) > 1 {
 		g.letters = all
@@ -260,6 +261,10 @@ func (g letterGroup) next(ctx context.Context, page *[]OpenLetter) (letterGroup,
 		for len(*page) > 0 && (*page)[0].Seq <= last {
 			*page = (*page)[1:]
 		}
+	}
+
+	if len(all) < siblings && !g.cfg.SinkKnowsParts() {
+		renamePart(g.letters)
 	}
 	return g, err == nil
 }

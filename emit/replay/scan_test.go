@@ -296,6 +296,34 @@ func TestAScheduledReplayCommitsWhatArrivedAlsoDuringAnOutage(t *testing.T) {
 	})
 }
 
+// An operator may replay the rejected event later, under the batch's id. A webhook's receiver would drop that request if the
+// scan had used the id already, whereas a plugin is told that it has only a part of the batch.
+func TestAScanRenamesThePartOfABatchUnlessItGoesToAPlugin(t *testing.T) {
+	for kind, keepsID := range map[string]bool{spec.KindWebhook: false, spec.KindPlugin: true} {
+		for _, rejected := range []bool{true, false} {
+			synctest.Test(t, func(t *testing.T) {
+				w := newHarness(t)
+				var sentAs string
+				w.deliver = func(_ context.Context, b *emit.Batch) emit.Result {
+					sentAs = b.ID
+					return emit.Result{OK: true}
+				}
+
+				letters := newMemoryLetters(3)
+				letters.change(func(l *storedLetter) { l.Shared, l.BatchID = true, "whole" }, 1, 2, 3)
+				letters.change(func(l *storedLetter) { l.Rejected = rejected }, 1)
+				replayer := newTestReplayer(t, w, letters)
+				replayer.cfg.Emitter.Kind = kind
+
+				replayer.scan(t.Context(), fromStart)
+
+				require.NotEmpty(t, sentAs)
+				require.Equal(t, keepsID || !rejected, sentAs == "whole", "%s, rejected: %v", kind, rejected)
+			})
+		}
+	}
+}
+
 // Only an operator may resend an event that the destination has permanently rejected. A scheduled replay (a scan) sends the
 // rest of its batch without it.
 func TestAScanLeavesTheRejectedEventsOutOfABatch(t *testing.T) {
