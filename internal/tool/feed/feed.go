@@ -196,7 +196,9 @@ func (f *Feed) resume(ctx context.Context, in *reader, b *batch, r io.Reader) er
 	f.summary.Resumed = at.String()
 	b.end = at
 	b.closed = at.Closed
-	return nil
+
+	// The last run may have ended between the commit of its events and that of the fingerprint.
+	return f.storeFingerprint(ctx, in.head)
 }
 
 // input sends the records from next until the input ends. due fires when the current request should be sent.

@@ -57,6 +57,42 @@ func TestARotatedFileIsRejected(t *testing.T) {
 	}
 }
 
+// The first run ends between the commit of its events and that of the fingerprint, and the second has nothing to send.
+func TestALaterRunStoresAMissingFingerprint(t *testing.T) {
+	asFileAndPipe(t, func(t *testing.T, c *cluster, send func(Config, string) error) {
+		cfg := Config{Source: "s"}
+		require.NoError(t, send(cfg, "11\n12\n"))
+		c.head = apitype.SourceOffset{}
+
+		require.NoError(t, send(cfg, "11\n12\n"))
+
+		require.ErrorIs(t, send(cfg, "21\n22\n23\n"), errOtherInput)
+		require.Equal(t, []string{"11", "12"}, c.accepted)
+	})
+}
+
+func TestAnInputIsRejectedUnlessALineEndsAtTheOffset(t *testing.T) {
+	asFileAndPipe(t, func(t *testing.T, c *cluster, send func(Config, string) error) {
+		cfg := Config{Source: "s"}
+		c.offset = &apitype.SourceOffset{Position: 2, Record: 1}
+
+		require.ErrorContains(t, send(cfg, "1234567\n"), "no line ends there")
+		require.Empty(t, c.accepted)
+
+		require.NoError(t, send(cfg, "1\n2\n"), "the rejected input has left no fingerprint")
+		require.Equal(t, []string{"2"}, c.accepted)
+	})
+}
+
+func TestAClosedInputResumesAfterALastLineWithoutNewline(t *testing.T) {
+	asFileAndPipe(t, func(t *testing.T, c *cluster, send func(Config, string) error) {
+		for _, text := range []string{"1\n2", "1\n2", "1\n2\n3\n"} {
+			require.NoError(t, send(Config{Source: "s", Close: true}, text))
+		}
+		require.Equal(t, []string{"1", "2", "3"}, c.accepted)
+	})
+}
+
 func TestARejectedInputCanBeCorrected(t *testing.T) {
 	asFileAndPipe(t, func(t *testing.T, c *cluster, send func(Config, string) error) {
 		c.before = func(int) error { return &client.Problem{Problem: apitype.Problem{Status: 400}} }

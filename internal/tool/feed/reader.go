@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 
 	"penstock/client/apitype"
 )
@@ -139,8 +140,8 @@ func (r *reader) whole() (record, error) {
 	return record{data: b, kind: whole, line: 1, end: r.offset(), head: r.head.extend(b)}, nil
 }
 
-// skip advances to the offset of an earlier run. To detect a replaced input, it checks the fingerprint and the
-// length. A seekable input must also have a line end at the offset.
+// skip advances to the offset of an earlier run. To detect a replaced input, it checks the fingerprint, the length,
+// and that a line ends at the offset.
 func (r *reader) skip(src io.Reader, at apitype.SourceOffset, want fingerprint) error {
 	if at.Position == 0 {
 		return nil
@@ -155,48 +156,55 @@ func (r *reader) skip(src io.Reader, at apitype.SourceOffset, want fingerprint) 
 	}
 	r.head = r.head.extend(head)
 
-	// Seek if possible. That fails for a pipe, whose bytes must be read and discarded instead.
-	if s, ok := src.(io.ReadSeeker); ok {
-		size, err := s.Seek(0, io.SeekEnd)
-		if err == nil {
-			return r.seek(s, size, at)
-		}
-	}
-
-	n, err := io.CopyN(io.Discard, r.r, int64(at.Position))
-	if err == io.EOF {
-		return fmt.Errorf("the input has only %d bytes, so it is not the one that was sent before", n)
-	}
-	r.pos, r.line = at.Position, at.Record
-	return err
-}
-
-// seek moves a seekable input of the given size to the offset, after checking that a line ends there.
-func (r *reader) seek(s io.ReadSeeker, size int64, at apitype.SourceOffset) error {
-	pos := int64(at.Position)
-	if pos < 0 || pos > size {
-		return fmt.Errorf("the input has only %d bytes, so it is not the one that was sent before", size)
-	}
-
-	if r.lines && pos < size {
-		if _, err := s.Seek(pos-1, io.SeekStart); err != nil {
-			return err
-		}
-		var around [2]byte
-		if _, err := io.ReadFull(s, around[:]); err != nil {
-			return err
-		}
-		if around[0] != '\n' && around[1] != '\n' {
-			return errors.New("no line ends there, so this is not the input that was sent before")
-		}
-	}
-
-	if _, err := s.Seek(pos, io.SeekStart); err != nil {
+	last, err := r.readByteBefore(src, at.Position)
+	if err != nil {
 		return err
 	}
-	r.r.Reset(s)
 	r.pos, r.line = at.Position, at.Record
+	if !r.lines || last == '\n' {
+		return nil
+	}
+
+	// A run with --close may have sent a last line that had no newline yet.
+	next, err := r.r.Peek(1)
+	switch {
+	case err == io.EOF:
+		return nil
+	case err != nil:
+		return err
+	case next[0] != '\n':
+		return errors.New("no line ends there, so this is not the input that was sent before")
+	}
 	return nil
+}
+
+// readByteBefore moves from the start of the input to pos, which must not be 0, and returns the last byte that it has passed.
+func (r *reader) readByteBefore(src io.Reader, pos uint64) (byte, error) {
+	passed, err := r.pass(src, int64(min(pos-1, math.MaxInt64)))
+
+	var last byte
+	if err == nil {
+		last, err = r.r.ReadByte()
+	}
+	if err == io.EOF {
+		return 0, fmt.Errorf("the input has only %d bytes, so it is not the one that was sent before", passed)
+	}
+	return last, err
+}
+
+// pass moves over the first n bytes of the input. If the input is shorter, it returns its size and io.EOF.
+func (r *reader) pass(src io.Reader, n int64) (int64, error) {
+	// Seek if possible. That fails for a pipe, whose bytes must be read and discarded instead.
+	if s, ok := src.(io.Seeker); ok {
+		if size, err := s.Seek(0, io.SeekEnd); err == nil {
+			if size < n {
+				return size, io.EOF
+			}
+			r.r.Reset(src)
+			return s.Seek(n, io.SeekStart)
+		}
+	}
+	return io.CopyN(io.Discard, r.r, n)
 }
 
 // isCloudEvent reports whether a JSON text is a structured CloudEvent. Anything else is the data of one.
