@@ -2,6 +2,7 @@ package emit
 
 import (
 	"cmp"
+	"context"
 	"sort"
 	"time"
 
@@ -32,6 +33,20 @@ func (r *runner) wantsMore() bool {
 	awaitsVolume := r.letters.blocks() || r.memory.enoughAhead(r.letters.unwritten())
 	wanted := !awaitsVolume && r.mode.wantsMore()
 	return wanted || r.mode.mustRead()
+}
+
+// Saturated reports whether the Run reads no further because enough events wait for their attempts, and has committed the
+// outcomes of the poison that it has read. A paused queue stays that way.
+func (c *Control) Saturated(ctx context.Context) (bool, error) {
+	response := make(chan bool, 1)
+	err := c.call(ctx, func(r *runner) {
+		hasEnough := !r.mode.wantsMore() || r.farAhead()
+		response <- hasEnough && !r.reader.busy && r.letters.unwritten() == 0 && r.outbox.empty()
+	})
+	if err != nil {
+		return false, err
+	}
+	return <-response, nil
 }
 
 // readNext reads the next batch if it is wanted and the window allows it.

@@ -338,3 +338,28 @@ func TestARunFromBeforeTheEmitterBecameAQueueServesNoWorker(t *testing.T) {
 		q.requireNotServing()
 	})
 }
+
+// A purge relies on this to tell whether a paused queue will still make poison of the events that its filter has failed for.
+func TestAPausedQueueIsSaturatedOnlyOnceItHasEnoughMessagesAndItsPoisonIsCommitted(t *testing.T) {
+	queueTest(t, func(t *testing.T, q *queueHarness) {
+		saturated := func() bool {
+			q.advance(10 * time.Second)
+			saturated, err := q.control.Saturated(t.Context())
+			require.NoError(t, err)
+			return saturated
+		}
+
+		q.cfg.Paused = true
+		q.startNewRun()
+		q.putEvents(readyAhead - 1)
+		require.False(t, saturated(), "it reads on")
+
+		q.locked(func() { q.propose = func([]Outcome) error { return errRejected } })
+		q.putEvents(1, func(d *Delivery) { d.Poison = true })
+		q.putEvents(10)
+		require.False(t, saturated(), "its poison is not committed")
+
+		q.locked(func() { q.propose = nil })
+		require.True(t, saturated())
+	})
+}

@@ -183,6 +183,8 @@ type Undecided struct {
 	// Transform is the present one, also for events that were accepted under another, because attempts use it too. It
 	// is empty if all the batches are single events, because the owner checks those when it reads them.
 	Transform spec.Transform
+	// AwaitsPoison means that the range stays empty until some of the events whose expressions have failed are resolved.
+	AwaitsPoison bool
 }
 
 // Undecided returns a range for each of the node's emitters that needs verdicts, including paused ones. It leaves out
@@ -235,18 +237,20 @@ func (m *Machine) UndecidedOf(ref delivery.EmitterRef) Undecided {
 // undecided returns the next range of events that need a routing decision, and the selection that applies to them.
 func (e *emitter) undecided() Undecided {
 	selection, last := e.nextSelection()
-	if e.tooManyFailures() {
+	awaitsPoison := e.tooManyFailures()
+	if awaitsPoison {
 		last = e.lastDecided()
 	}
 
 	u := Undecided{
-		EmitterRef: e.ref(),
-		Channel:    e.ch.spec.Name,
-		Emitter:    e.name,
-		Epoch:      e.epoch,
-		First:      e.lastDecided() + 1,
-		Last:       min(last, e.low+decideAhead),
-		Selection:  selection,
+		EmitterRef:   e.ref(),
+		Channel:      e.ch.spec.Name,
+		Emitter:      e.name,
+		Epoch:        e.epoch,
+		First:        e.lastDecided() + 1,
+		Last:         min(last, e.low+decideAhead),
+		Selection:    selection,
+		AwaitsPoison: awaitsPoison,
 	}
 
 	// Events from before a change of the spec may still be in larger batches. Single ones are checked when they are due.

@@ -79,11 +79,25 @@ func (s *bulkStep) cursorAt(first uint64) string {
 	return fmt.Sprintf("%s.%x", bounds, crc32.ChecksumIEEE(request))
 }
 
+func noVerdictsProblem(err error) *problem {
+	return newProblem(http.StatusConflict, apitype.KindConflict, "nothing was discarded", err.Error()).notCommitted()
+}
+
+// auditResultOf returns the result in the audit trail for the error of a purge or a cancellation.
+func auditResultOf(err error) string {
+	if errors.Is(err, pending.ErrNoVerdicts) {
+		return fsm.AuditFailure
+	}
+	return fsm.AuditUnknown
+}
+
 // stepProblem returns the problem for the error of a step, or nil. Some events may be discarded despite the error.
 func stepProblem(err error) *problem {
 	switch {
 	case errors.Is(err, peer.ErrForbidden):
 		return notAllowed(err)
+	case errors.Is(err, pending.ErrNoVerdicts):
+		return noVerdictsProblem(err)
 	case err != nil:
 		return ownerProblem("the request is not finished; repeat it only with a cursor from its dry run or its previous step: " + err.Error())
 	}

@@ -162,7 +162,19 @@ func (a cancelAPI) cancelAt(ctx context.Context, emitters []fsm.EmitterInfo, sou
 	}
 	calls.Wait()
 
-	return results, firstCancelError(errs)
+	// A 409 promises that nothing was cancelled. Otherwise the producer gets a 503, and the 409 when it repeats the request.
+	err := firstCancelError(errs)
+	if errors.Is(err, pending.ErrNoVerdicts) && mayHaveCancelled(results, errs) {
+		return results, errors.New(err.Error())
+	}
+	return results, err
+}
+
+// mayHaveCancelled reports whether any emitter has cancelled an event, or has failed in a way that leaves this open.
+func mayHaveCancelled(results []apitype.Cancellation, errs []error) bool {
+	cancelled := func(r apitype.Cancellation) bool { return r.Status == apitype.Cancelled }
+	unconfirmed := func(err error) bool { return err != nil && !errors.Is(err, pending.ErrNoVerdicts) }
+	return slices.ContainsFunc(results, cancelled) || slices.ContainsFunc(errs, unconfirmed)
 }
 
 // firstCancelError returns the first error in errs, which has an element for each emitter. The result wraps
@@ -203,7 +215,7 @@ func (a *backend) auditedCancel(
 	var cancelErr error
 	err := a.deps.Audit.Do(ctx, action, func([16]byte) (result, detail string) {
 		if detail, cancelErr = cancel(); cancelErr != nil {
-			return fsm.AuditUnknown, cancelErr.Error()
+			return auditResultOf(cancelErr), cancelErr.Error()
 		}
 		return fsm.AuditSuccess, detail
 	})
@@ -219,6 +231,8 @@ func cancelProblem(err error) *problem {
 	switch {
 	case errors.Is(err, peer.ErrForbidden):
 		return notAllowed(err)
+	case errors.Is(err, pending.ErrNoVerdicts):
+		return noVerdictsProblem(err)
 	case err != nil:
 		return ownerProblem("the cancellation is not confirmed, so repeat the request: " + err.Error())
 	}

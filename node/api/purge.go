@@ -108,7 +108,7 @@ func (a statusAPI) purgeSelected(ctx context.Context, action audit.Action, e fsm
 	var stepErr error
 	err := a.deps.Audit.Do(ctx, action, func([16]byte) (string, string) {
 		if result, stepErr = a.deps.Pending.PurgeSelected(ctx, &e, step); stepErr != nil {
-			return fsm.AuditUnknown, stepErr.Error() + " (" + selection + ")"
+			return auditResultOf(stepErr), stepErr.Error() + " (" + selection + ")"
 		}
 		return fsm.AuditSuccess, purgeDetail(result.PurgeCounts) + " (" + selection + ")"
 	})

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -86,8 +87,7 @@ func (m *mover) movePage(ctx context.Context) error {
 
 	// If the cursor did not move, the queue's filter has not been evaluated for the next event yet.
 	if next == m.progress.cmd.Next {
-		loop.Sleep(ctx, pollInterval)
-		return nil
+		return m.awaitVerdicts(ctx)
 	}
 
 	for _, queue := range slices.Sorted(maps.Keys(byQueue)) {
@@ -100,6 +100,34 @@ func (m *mover) movePage(ctx context.Context) error {
 	}
 
 	m.progress.cmd.Next = next
+	return m.progress.commit(ctx)
+}
+
+// awaitVerdicts waits a little for the verdict of the next event, or fails the rest of the task if it can't come. After too many
+// failures of the filter, the verdicts wait until the queue has made poison of them, which it can't while the task holds them.
+func (m *mover) awaitVerdicts(ctx context.Context) error {
+	next := m.progress.cmd.Next
+	if undecided := m.Machine.UndecidedOf(m.task.EmitterRef); !undecided.AwaitsPoison || undecided.First > next {
+		loop.Sleep(ctx, pollInterval)
+		return nil
+	}
+
+	first, err := m.load(ctx, fsm.Batch{First: next, Last: next})
+	if err != nil {
+		return fmt.Errorf("read sequence number %d: %w", next, err)
+	}
+
+	left := m.task.Last + 1 - next
+	m.progress.cmd.Add(command.JobResults{
+		Failed: left,
+		Failures: []command.JobFailure{{
+			Position: first.Position,
+			Events:   uint32(min(left, math.MaxUint32)),
+			Reason: "not moved: the queue's filter has failed for so many events that it evaluates no later ones; " +
+				"let the queue run until the failed events have become poison, then start another move",
+		}},
+	})
+	m.progress.cmd.Next = m.task.Last + 1
 	return m.progress.commit(ctx)
 }
 

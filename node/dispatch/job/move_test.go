@@ -470,3 +470,19 @@ func TestAMoveTaskLeavesTheMessagesThatWereNotDueAtItsStart(t *testing.T) {
 		require.Equal(t, []string{"due", "received"}, m.arrived["first"])
 	})
 }
+
+// The verdicts wait until the queue has made poison of the failed events, which the task keeps from it.
+func TestAMoveTaskDoesNotWaitForVerdictsThatCannotCome(t *testing.T) {
+	withQueues(t, spec.OrderNone, func(t *testing.T, m *moveHarness) {
+		m.changeSource(func(e *spec.Emitter) { e.Filter = "data.n > 0" })
+		m.enqueue(message("early"))
+		m.StallVerdicts(m.Own(m.Emitter("c", "e"), "n1"))
+		m.enqueue(message("late"), message("later"))
+		m.startMove("first", 0)
+
+		m.finishMove(1, 2, spec.MaxBatchEvents+1)
+
+		require.Equal(t, []string{"early"}, m.arrived["first"])
+		require.Contains(t, m.job().Failures[0].Reason, "then start another move")
+	})
+}

@@ -14,7 +14,6 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
-	"penstock/internal/expr"
 	"penstock/internal/loop"
 )
 
@@ -50,6 +49,8 @@ type Result struct {
 	Cancelled uint64 `json:"cancelled"`
 	// TooLate events were due, nearly due, or already being sent. They may arrive.
 	TooLate uint64 `json:"too_late"`
+
+	refusal
 }
 
 func (r *Result) add(other Result) {
@@ -100,9 +101,9 @@ func (s *Service) CancelEvent(ctx context.Context, e *fsm.EmitterInfo, source, i
 			unconfirmed = err
 		}
 
-		// "Not pending" and "forbidden" both say that nothing was done, which is unknown after an unconfirmed try.
+		// These responses all say that nothing was done, which is unknown after an unconfirmed try.
 		notPending := err == nil && result == (Result{})
-		if notPending || errors.Is(err, peer.ErrForbidden) {
+		if notPending || errors.Is(err, peer.ErrForbidden) || errors.Is(err, ErrNoVerdicts) {
 			return Result{}, cmp.Or(unconfirmed, err)
 		}
 		if err == nil {
@@ -132,11 +133,11 @@ func (s *Service) askOwnerToCancel(ctx context.Context, e *fsm.EmitterInfo, requ
 	if response.Interrupted != "" {
 		return Result{}, fmt.Errorf("%w: node %s: %s", errUnconfirmed, e.Owner, response.Interrupted)
 	}
-	return response.Result, err
+	return response.Result, cmp.Or(err, response.err())
 }
 
 func (s *Service) serveCancelEvent(ctx context.Context, q cancelEventRequest) (cancelEventResponse, error) {
-	result, err := s.cancelEventHere(ctx, q)
+	result, err := refuseIfStalled(s.cancelEventHere(ctx, q))
 
 	mayHaveCancelled := result != (Result{}) || errors.Is(err, errCommit)
 	if err != nil && mayHaveCancelled {
@@ -171,7 +172,8 @@ const cancelOneMethod peer.Method[ID, Result] = "delayed.cancel"
 
 // Cancel cancels one delayed event of an emitter. After an error it may be cancelled, and the call can be repeated.
 func (s *Service) Cancel(ctx context.Context, e *fsm.EmitterInfo, seq uint64) (Result, error) {
-	return askOwner(ctx, s, e, cancelOneMethod, ID{Ref: e.EmitterRef, Seq: seq})
+	result, err := askOwner(ctx, s, e, cancelOneMethod, ID{Ref: e.EmitterRef, Seq: seq})
+	return result, cmp.Or(err, result.err())
 }
 
 func (s *Service) cancelOneHere(ctx context.Context, id ID) (Result, error) {
@@ -179,7 +181,7 @@ func (s *Service) cancelOneHere(ctx context.Context, id ID) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	return s.cancelSeqs(ctx, e, []uint64{id.Seq}, byOperator, func(*emit.Delivery) bool { return true })
+	return refuseIfStalled(s.cancelSeqs(ctx, e, []uint64{id.Seq}, byOperator, func(*emit.Delivery) bool { return true }))
 }
 
 // cancelSeqs cancels the wanted events among those with the given sequence numbers, which must ascend.
@@ -236,7 +238,8 @@ type BulkResult struct {
 // is paused, or has stopped reading because it has too many. After an error the step can be repeated.
 func (s *Service) CancelSelected(ctx context.Context, e *fsm.EmitterInfo, step Bulk) (BulkResult, error) {
 	step.Ref = e.EmitterRef
-	return askOwner(ctx, s, e, cancelSelectedMethod, step)
+	result, err := askOwner(ctx, s, e, cancelSelectedMethod, step)
+	return result, cmp.Or(err, result.err())
 }
 
 func (s *Service) cancelSelectedHere(ctx context.Context, q Bulk) (BulkResult, error) {
@@ -268,11 +271,18 @@ func (s *Service) cancelSelectedHere(ctx context.Context, q Bulk) (BulkResult, e
 
 		result := Result{Cancelled: uint64(len(found))}
 		if !q.DryRun {
-			if result, err = s.cancel(ctx, e, found, byOperator); err != nil {
-				return out, err
-			}
+			result, err = s.cancel(ctx, e, found, byOperator)
 		}
 		out.add(result)
+
+		// A refusal would hide what this step has cancelled, so it is left to the next step.
+		if errors.Is(err, errStalled) {
+			out.NoVerdicts = out.Result == Result{}
+			return out, nil
+		}
+		if err != nil {
+			return out, err
+		}
 		out.Next = next
 
 		if out.Next > q.Last || !time.Now().Before(stopAt) {
@@ -312,38 +322,6 @@ func (s *Service) cancel(ctx context.Context, e *fsm.EmitterInfo, candidates []c
 		candidates = again
 	}
 	return total, nil
-}
-
-// awaitVerdicts waits until the events of closed batches have their verdicts, up to seq.
-func (s *Service) awaitVerdicts(ctx context.Context, ref delivery.EmitterRef, seq uint64) error {
-	for first := true; ; first = false {
-		changed := s.deps.Machine.Changed()
-		if e, _ := s.deps.Machine.Emitter(ref); e.DecidedSeq >= min(seq, e.CutSeq) {
-			return nil
-		}
-
-		// Compile only once, because every commit wakes this loop.
-		if first {
-			if err := checkDecidable(s.deps.Machine.UndecidedOf(ref)); err != nil {
-				return err
-			}
-		}
-
-		if !loop.SleepOrWake(ctx, time.Second, changed) {
-			return fmt.Errorf("wait until the emitter's filter has reached the event: %w", ctx.Err())
-		}
-	}
-}
-
-// checkDecidable fails if the events will get no verdicts on this node, because their expressions need a later release.
-func checkDecidable(next fsm.Undecided) error {
-	if _, err := expr.Compile(next.Selection); err != nil {
-		return expr.Unsupported("filter", err)
-	}
-	if err := expr.NewTransform(next.Transform).Compile(); err != nil {
-		return fmt.Errorf("the transform %w: %w", expr.ErrUnsupported, err)
-	}
-	return nil
 }
 
 // commitCancel commits one command. It also returns the candidates that need another one.

@@ -27,18 +27,24 @@ type PurgeResult struct {
 	command.PurgeCounts
 	// Next is the First of the next step. It is above Last after the final step.
 	Next uint64 `json:"next"`
+
+	refusal
 }
 
 // PurgeSelected takes one step of about two seconds in discarding an emitter's selected events. Only a dry run works without
 // a pause. It fails while a paused emitter still waits for its attempts. After an error the step can be repeated.
 func (s *Service) PurgeSelected(ctx context.Context, e *fsm.EmitterInfo, step Bulk) (PurgeResult, error) {
 	step.Ref = e.EmitterRef
-	return askOwner(ctx, s, e, purgeMethod, step)
+	result, err := askOwner(ctx, s, e, purgeMethod, step)
+	return result, cmp.Or(err, result.err())
 }
 
 func (s *Service) purgeHere(ctx context.Context, q Bulk) (PurgeResult, error) {
 	stopAt := time.Now().Add(min(cancelStepTime, peer.TimeLeft(ctx)/2))
 	p, err := s.preparePurge(ctx, q, stopAt)
+	if errors.Is(err, errStalled) {
+		return PurgeResult{Next: q.First, refusal: noVerdicts}, nil
+	}
 	if err != nil {
 		return PurgeResult{}, err
 	}

@@ -1,0 +1,120 @@
+package pending
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"penstock/fsm"
+	"penstock/internal/delivery"
+	"penstock/internal/expr"
+	"penstock/internal/loop"
+)
+
+const stalledAdvice = "the emitter is paused, and its filter or transform has failed for so many events that it evaluates no later ones; " +
+	"resume it until the failed events have become poison, or purge it without a selection"
+
+var (
+	// ErrNoVerdicts means that a request needs verdicts that can't come without an operator. It has discarded nothing, and
+	// repeating it does not help.
+	ErrNoVerdicts = errors.New(stalledAdvice)
+	// errStalled is the same trouble on the owner, where a request may have discarded some events already.
+	errStalled = errors.New(stalledAdvice)
+)
+
+// refusal is the part of an owner's response that stands for ErrNoVerdicts, because errors lose their type between nodes.
+type refusal struct {
+	NoVerdicts bool `json:"no_verdicts,omitempty"`
+}
+
+var noVerdicts = refusal{NoVerdicts: true}
+
+func (r refusal) err() error {
+	if r.NoVerdicts {
+		return ErrNoVerdicts
+	}
+	return nil
+}
+
+// refuseIfStalled turns errStalled into a refusal, unless the cancellation has a result already.
+func refuseIfStalled(result Result, err error) (Result, error) {
+	if errors.Is(err, errStalled) && result == (Result{}) {
+		return Result{refusal: noVerdicts}, nil
+	}
+	return result, err
+}
+
+// awaitVerdicts waits until the events of closed batches have their verdicts, up to seq. It fails with errStalled if
+// they can't come without an operator.
+func (s *Service) awaitVerdicts(ctx context.Context, ref delivery.EmitterRef, seq uint64) error {
+	for first := true; ; first = false {
+		changed := s.deps.Machine.Changed()
+		e, _ := s.deps.Machine.Emitter(ref)
+		if e.DecidedSeq >= min(seq, e.CutSeq) {
+			return nil
+		}
+		if s.verdictsStalled(ctx, &e) {
+			return errStalled
+		}
+
+		// Compile only once, because every commit wakes this loop.
+		if first {
+			if err := checkDecidable(s.deps.Machine.UndecidedOf(ref)); err != nil {
+				return err
+			}
+		}
+
+		if !loop.SleepOrWake(ctx, time.Second, changed) {
+			return fmt.Errorf("wait until the emitter's filter has reached the event: %w", ctx.Err())
+		}
+	}
+}
+
+// verdictsStalled reports whether the verdicts after e.DecidedSeq wait for poison that the emitter will not make while it is
+// paused. If in doubt, it returns false.
+func (s *Service) verdictsStalled(ctx context.Context, e *fsm.EmitterInfo) bool {
+	if !e.Paused || !s.deps.Machine.UndecidedOf(e.EmitterRef).AwaitsPoison || s.mayMakePoison(ctx, e) {
+		return false
+	}
+
+	// The emitter's last outcomes, or a resume, may not be applied here yet.
+	if _, err := s.deps.Cluster.ReadIndex(ctx); err != nil {
+		return false
+	}
+	latest, _ := s.deps.Machine.Emitter(e.EmitterRef)
+	unchanged := latest.PausedAt == e.PausedAt && latest.Epoch == e.Epoch && latest.DecidedSeq == e.DecidedSeq
+	return unchanged && s.deps.Machine.UndecidedOf(e.EmitterRef).AwaitsPoison
+}
+
+// mayMakePoison reports whether a paused emitter may still turn failed events into poison. It does so until its Run has
+// ended. A queue keeps its Run, which reads on until it has enough messages ready for its workers.
+func (s *Service) mayMakePoison(ctx context.Context, e *fsm.EmitterInfo) bool {
+	if e.Spec.Queue == nil {
+		_, running := s.deps.SentUpTo(e)
+		return running
+	}
+
+	// A move task waits for the end of the pause, and keeps its events from the Run meanwhile.
+	if task, ok := s.deps.Machine.JobOf(e.EmitterRef); ok && task.Move && task.Last >= e.DecidedSeq {
+		return false
+	}
+
+	control := s.deps.Control(e.EmitterRef)
+	if control == nil || s.deps.Outdated(e) {
+		return true
+	}
+	saturated, err := control.Saturated(ctx)
+	return err != nil || !saturated
+}
+
+// checkDecidable fails if the events will get no verdicts on this node, because their expressions need a later release.
+func checkDecidable(next fsm.Undecided) error {
+	if _, err := expr.Compile(next.Selection); err != nil {
+		return expr.Unsupported("filter", err)
+	}
+	if err := expr.NewTransform(next.Transform).Compile(); err != nil {
+		return fmt.Errorf("the transform %w: %w", expr.ErrUnsupported, err)
+	}
+	return nil
+}
