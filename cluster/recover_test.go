@@ -339,7 +339,7 @@ func TestLogThatBeginsAfterTheStateIsNotRecovered(t *testing.T) {
 
 		require.ErrorIs(t, err, datadir.ErrDamaged)
 		require.ErrorContains(t, err, "the log begins after 4, and the state on this disk ends at 0")
-		require.ErrorContains(t, err, "restore a backup of the disk")
+		requireAdviceOnOlderCopies(t, err)
 		require.Equal(t, before, readDirFiles(t, n.dir))
 	})
 }
@@ -443,6 +443,7 @@ func TestAClusterOfOneThatLostLogAndStateIsRejected(t *testing.T) {
 			require.ErrorAs(t, err, &exit)
 			require.Equal(t, datadir.ExitDamage, exit.Code)
 			require.ErrorContains(t, err, "a cluster of one has no other copy")
+			requireAdviceOnOlderCopies(t, err)
 
 			_, err = rescue.Recover(rescue.Config{NodeID: n.id, Name: "test", DataDir: n.dir}, n.log, n.sm)
 			require.ErrorContains(t, err, "neither a log nor a state is left on this disk")
@@ -550,4 +551,13 @@ func TestTheEntryOfARecoveryIsInALaterTermThanAnyNoted(t *testing.T) {
 		n.start()
 		awaitLeader(t, n).propose(t, "z")
 	})
+}
+
+// requireAdviceOnOlderCopies checks a message that offers an older copy of the disk as a way out.
+func requireAdviceOnOlderCopies(t *testing.T, err error) {
+	t.Helper()
+	require.ErrorContains(t, err, "run `penstock cluster recover` on it before you start the node")
+	require.ErrorContains(t, err, "drop or overwrite")
+	require.ErrorContains(t, err, "never recover a member of a cluster that still has its majority")
+	require.ErrorContains(t, err, "docs/operate/recover.md#go-back-to-a-copy-of-a-disk")
 }

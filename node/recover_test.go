@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -246,5 +247,59 @@ func TestARecoveryGivesOnlyLaterEventsNewBatchIDs(t *testing.T) {
 		keptNow, laterNow := idsAfterStart()
 		require.Equal(t, kept, keptNow)
 		require.NotEqual(t, later, laterNow)
+	})
+}
+
+// A node on an older copy of its disk gives the positions since that copy to other events. Only the recovery keeps their
+// files from getting the names of earlier ones.
+func TestARecoveredCopyOfADiskOverwritesNoDeliveredFile(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		cfg, out, olderCopy := single(t), t.TempDir(), t.TempDir()
+
+		// Each run of the node sends its events at the same pace, so that they get the same positions.
+		var sent []string
+		runAndSend := func(prefix string) {
+			e := startExposed(t, cfg)
+			defer e.end()
+
+			for i := range 5 {
+				data := fmt.Sprintf(`"%s-%d"`, prefix, i)
+				sent = append(sent, data)
+				e.post("/v1/channels/orders/events", data+"\n")
+				time.Sleep(5 * time.Second)
+			}
+			e.until(func() bool { return e.node.machine.Overview().Pending == 0 })
+		}
+
+		e := startExposed(t, cfg)
+		spec := fmt.Sprintf(`{"semantics":"at-least-once","order":"none","emitters":[{"name":"out","kind":"file","file":{"directory":%q}}]}`, out)
+		code, body := e.request("PUT", "/v1/channels/orders", "application/json", strings.NewReader(spec))
+		require.Equal(t, http.StatusCreated, code, body)
+		e.end()
+
+		require.NoError(t, os.CopyFS(olderCopy, os.DirFS(cfg.Node.DataDir)))
+		runAndSend("original")
+
+		// The same copy may be needed more than once.
+		for _, prefix := range []string{"first", "second"} {
+			require.NoError(t, os.RemoveAll(cfg.Node.DataDir))
+			require.NoError(t, os.CopyFS(cfg.Node.DataDir, os.DirFS(olderCopy)))
+			_, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, Reason: "an older copy of the disk"})
+			require.NoError(t, err)
+			runAndSend(prefix)
+		}
+
+		files, err := filepath.Glob(filepath.Join(out, "*.ndjson"))
+		require.NoError(t, err)
+		var delivered []byte
+		for _, file := range files {
+			text, err := os.ReadFile(file)
+			require.NoError(t, err)
+			delivered = append(delivered, text...)
+		}
+		for _, data := range sent {
+			require.Contains(t, string(delivered), data)
+		}
 	})
 }

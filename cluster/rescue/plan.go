@@ -12,7 +12,7 @@ import (
 )
 
 // otherWays is the advice for a node that cannot be recovered.
-const otherWays = "restore a backup of the disk or recover another node; otherwise start over with an empty data directory"
+const otherWays = "recover another node or restore a backup, or else start over with an empty data directory; " + datadir.OlderCopy
 
 // inspect examines the data directory and fills in the plan. It fails if the node cannot be recovered.
 func (r *recovering) inspect() error {

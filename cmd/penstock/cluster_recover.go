@@ -21,13 +21,18 @@ func (a *app) clusterRecoverCommand() *cobra.Command {
 	var cutUnknown uint64
 	c := &cobra.Command{
 		Use:   "recover --config FILE",
-		Short: "Make a stopped node the only voter, after a majority is permanently lost",
+		Short: "Make a stopped node the only voter, after a majority is permanently lost or rolled back",
 		Long: `Rebuild a cluster from the data directory of one stopped node. Use this only if a majority of the voters'
-disks is permanently lost. Without --yes, the command only prints its plan and the possible losses.
+disks is permanently lost or was rolled back. Without --yes, the command only prints its plan and the possible losses.
 Pass the configuration and flags of that node's "penstock server".
 
 Run it on the survivor with the longest log (compare "log LAST"). Then set cluster.seeds to this node and start it.
-The cluster gets a new id, so the other nodes must join again, with new ids and empty data directories.`,
+The cluster gets a new id, so the other nodes must join again, with new ids and empty data directories.
+
+If only an older copy of a disk is left, such as a volume snapshot, recover it before you start a node on it, even in
+a cluster of one. Otherwise new events reuse the batch ids and sequence numbers of lost ones, and destinations
+drop or overwrite events. Never recover a member of a cluster that still has its majority, but empty its data
+directory and add it again.`,
 		Args: args(cobra.NoArgs),
 		RunE: func(*cobra.Command, []string) error {
 			cfg, err := settings.load(a.environ)
