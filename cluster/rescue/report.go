@@ -2,6 +2,7 @@ package rescue
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"penstock/cluster/replica"
@@ -121,5 +122,16 @@ func (r *Recovery) MayLose() []string {
 	if r.Unproven > 0 {
 		out = append(out, fmt.Sprintf("The last %d entries of the log become committed, also those whose producers never got a response.", r.Unproven))
 	}
+
+	if r.wasAlone() {
+		return out
+	}
 	return append(out, "The other nodes must never start again from their present disks. They do not start if they reach this node, but two that reach only each other would continue as the old cluster.")
+}
+
+// wasAlone reports whether the node is known to have been its cluster's only member.
+func (r *Recovery) wasAlone() bool {
+	onlyVoter := slices.Equal(r.Voters, []string{r.Node})
+	knowsItsPeers := !slices.Contains(r.Rebuilt, replica.PeersName)
+	return onlyVoter && knowsItsPeers && len(r.Others) == 0
 }
