@@ -2,7 +2,9 @@ package docs
 
 import (
 	"encoding/json"
+	"maps"
 	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -18,6 +20,9 @@ func TestSendingAnExportAgainRunsAsPrinted(t *testing.T) {
 	events := []string{
 		attributes + `"id":"json","subject":"s","partitionkey":"7","tries":3,"gift":false,"data":{"amount":5,"note":null}}`,
 		attributes + `"id":"lines","data":{` + "\n" + `"amount":5}}`,
+		attributes + `"id":"digits","data":{"order":1234567890123456789, "price":1.10,"data":"é","crc":"0"}}`,
+		attributes + `"id":"digits-in-lines","data":[` + "\r\n" + `1234567890123456789]}`,
+		attributes + `"id":"null","data":null}`,
 		attributes + `"id":"binary","datacontenttype":"image/png","data_base64":"AP8K"}`,
 		attributes + `"id":"text","datacontenttype":"text/plain","data":"héllo"}`,
 		attributes + `"id":"empty","data_base64":""}`,
@@ -32,7 +37,7 @@ func TestSendingAnExportAgainRunsAsPrinted(t *testing.T) {
 		filter 'int(event.id) > 0' true
 		curl -sS --fail-with-body 127.0.0.1:7070/v1/channels/shop/events -H 'Content-Type: application/cloudevents-batch+json' \
 			-d '[` + strings.Join(events, ",") + `]'
-		until [ "$(penstock dlq export | wc -l)" -eq 6 ]; do sleep 0.2; done
+		until [ "$(penstock dlq export | wc -l)" -eq ` + strconv.Itoa(len(events)) + ` ]; do sleep 0.2; done
 		filter true '` + skipCopies + `'`
 
 	// The first export fails because its file exists, and neither file of that earlier run may be sent.
@@ -45,11 +50,14 @@ func TestSendingAnExportAgainRunsAsPrinted(t *testing.T) {
 		setup,
 		leftovers, "{ "+bashOf(section)+"\n} || true",
 		`rm poison.ndjson`, bashOf(section),
-		`penstock tail shop --output json | jq -c 'del(.penstockindex, .penstockordinal, .penstockaccepted)' | sed 's/^/event /'`,
+		`penstock tail shop --output json | sed 's/^/event /'`,
 		`kill $(jobs -p); wait`)
 
 	parse := func(text string) (event map[string]any) {
-		require.NoError(t, json.Unmarshal([]byte(text), &event))
+		decoder := json.NewDecoder(strings.NewReader(text))
+		decoder.UseNumber()
+		require.NoError(t, decoder.Decode(&event))
+		maps.DeleteFunc(event, func(name string, _ any) bool { return strings.HasPrefix(name, "penstock") })
 		return event
 	}
 	var want, stored []map[string]any
