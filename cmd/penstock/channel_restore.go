@@ -17,6 +17,7 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
+	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/humanize"
 	"penstock/internal/loop"
@@ -72,6 +73,9 @@ type channelRestoreReport struct {
 
 	Bytes          uint64 `json:"bytes"` // of all events, uncompressed
 	DeadLetterFile string `json:"dead_letter_file,omitempty"`
+
+	// ResendFile has only the events of the dead letters, in the form that "penstock send" takes.
+	ResendFile string `json:"resend_file,omitempty"`
 }
 
 type restoredEmitter struct {
@@ -91,7 +95,8 @@ func (a *app) channelRestoreCommand() *cobra.Command {
 		Use:   "restore CHANNEL --config FILE",
 		Short: "Restore a deleted channel and its pending deliveries from the continuous backup",
 		Long: `Create a deleted channel again, and give each emitter the deliveries that were pending just before the deletion,
-with their ids, attributes, order and due times. Dead letters are written to a file, and sources stay paused.
+with their ids, attributes, order and due times. Sources stay paused. Dead letters are written to a file,
+and their events to a second one that you can pass to "penstock send".
 
 The command reads and decrypts the backup on this machine, and needs only the backup.s3 settings.
 While it runs, producers get 503 instead of 404 until the channel can accept new events.
@@ -104,7 +109,7 @@ If it is interrupted, run it again: it continues where it stopped, and sends not
 	identityFiles := addIdentityFlag(c)
 	c.Flags().Lookup("before").Usage = "the state just before this time, such as 2027-01-05T14:03:07.25Z (default: the latest deletion)"
 	c.Flags().Lookup("cluster-id").Usage = "the id of the cluster that wrote the backup (default: the running one)"
-	c.Flags().StringVar(&r.directory, "directory", ".", "directory for the file with the dead letters, and for a temporary copy of the log")
+	c.Flags().StringVar(&r.directory, "directory", ".", "directory for the files with the dead letters, and for a temporary copy of the log")
 	c.Flags().StringVar(&r.reason, "reason", "", "reason to record in the audit trail")
 	c.Flags().BoolVar(&r.dryRun, "dry-run", false, "read the backup and count the deliveries, without changing anything")
 	c.Flags().BoolVar(&r.allowReorder, "allow-reorder", false, "let new events of an ordered channel overtake the restored ones")
@@ -362,32 +367,55 @@ func (r *channelRestore) survey(ctx context.Context, old *salvage.Channel) (*cha
 	}
 
 	if r.dryRun {
-		return report, r.count(ctx, old, report, io.Discard)
+		return report, r.count(ctx, old, report, io.Discard, io.Discard)
 	}
 
-	// A file of this name is from an earlier run for the same moment, so it has the same content.
-	file := filepath.Join(r.directory, fmt.Sprintf("%s-dead-letters-%s.ndjson", r.name, old.RestoreID()[:8]))
-	if err := os.Remove(file); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return nil, err
+	// Files with these names are from an earlier run for the same moment, so they have the same content.
+	id := old.RestoreID()[:8]
+	letterFile := filepath.Join(r.directory, fmt.Sprintf("%s-dead-letters-%s.ndjson", r.name, id))
+	resendFile := filepath.Join(r.directory, fmt.Sprintf("%s-resend-%s.ndjson", r.name, id))
+	for _, file := range []string{letterFile, resendFile} {
+		if err := os.Remove(file); err != nil && !errors.Is(err, os.ErrNotExist) {
+			return nil, err
+		}
 	}
-	if err := writeNewFile(file, func(w io.Writer) error { return r.count(ctx, old, report, w) }); err != nil {
+
+	err := writeNewFile(letterFile, func(letters io.Writer) error {
+		return writeNewFile(resendFile, func(events io.Writer) error {
+			return r.count(ctx, old, report, letters, events)
+		})
+	})
+	if err != nil {
 		return nil, err
 	}
 
 	if !slices.ContainsFunc(report.Emitters, func(e restoredEmitter) bool { return e.DeadLetters > 0 }) {
-		return report, os.Remove(file)
+		return report, errors.Join(os.Remove(letterFile), os.Remove(resendFile))
 	}
-	report.DeadLetterFile = file
+	report.DeadLetterFile = letterFile
+	report.ResendFile = resendFile
 	return report, nil
 }
 
-// count fills in the report's totals, and writes dead letters and poison events to letters as NDJSON.
-func (r *channelRestore) count(ctx context.Context, old *salvage.Channel, report *channelRestoreReport, letters io.Writer) error {
+// count fills in the report's totals, and writes dead letters and poison events to letters as NDJSON. It also writes their bare
+// events to events, because a tool that extracted them from the letters might round their numbers.
+func (r *channelRestore) count(ctx context.Context, old *salvage.Channel, report *channelRestoreReport, letters, events io.Writer) error {
 	encoder := json.NewEncoder(letters)
 	encoder.SetEscapeHTML(false)
+	written := map[event.Position]bool{}
 	export := func(l salvage.Letter) error {
 		report.emitter(l.Emitter).DeadLetters++
-		return encoder.Encode(l)
+		if err := encoder.Encode(l); err != nil {
+			return err
+		}
+
+		// A resent event reaches every emitter, so one line is enough even if it failed at several.
+		if written[l.Position] {
+			return nil
+		}
+		written[l.Position] = true
+		_, err := fmt.Fprintf(events, "%s\n", l.Event)
+		return err
 	}
 	if err := old.DeadLetters(ctx, export); err != nil {
 		return err
@@ -655,6 +683,8 @@ func (r *channelRestore) printReport(report *channelRestoreReport) error {
 		}
 		if report.DeadLetterFile != "" {
 			row(w, "The dead letters are in "+report.DeadLetterFile+".")
+			row(w, "To send their events to all emitters again, without stored headers and SQS message attributes, run:")
+			row(w, fmt.Sprintf("  penstock send %s %s", r.name, humanize.Shell(report.ResendFile)))
 		}
 	})
 }

@@ -80,3 +80,49 @@ saved() {
   until [ "$(penstock status -o json | number '["backup"]["continuous"].get("saved_index", 0)')" -ge $want ]; do sleep 0.2; done
 }
 `
+
+// Each event is a dead letter at two emitters, and still pending at a third.
+func TestResendingTheDeadLettersOfARestoredChannelKeepsEveryByte(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	restore := bashOf(sectionOf(t, "docs/operate/recover.md", "## Restore a deleted channel"))
+	resend, _, _ := strings.Cut(bashOf(sectionOf(t, "docs/operate/recover.md", "### Resend the dead letters")), "\n")
+
+	const attributes = `{"specversion":"1.0","source":"/shop","type":"paid",`
+	payloads := []string{
+		`"data":{"order": 1234567890123456789, "price":1.10,"big":1E400,"text":"<\u00e9é>","twice":1,"twice":2}}`,
+		`"data":-9007199254740993}`,
+		`"data_base64":"AP8K"}`,
+	}
+	var events []string
+	for i, payload := range payloads {
+		events = append(events, attributes+`"id":"`+strconv.Itoa(i)+`",`+payload)
+	}
+
+	setup := `cat > node.yaml <<EOF
+node: {id: n1, data_dir: n1, http: "127.0.0.1:7070", raft: "127.0.0.1:7071", gossip: "127.0.0.1:7072"}
+wal: {storage: disk}
+backup: {s3: {bucket: ` + testbucket.Name + `, prefix: prod, endpoint: "` + testbucket.InMemory(t).URL + `"}, log_every: 200ms}
+EOF
+		penstock server --config node.yaml > n1.log 2>&1 &
+		until penstock health --ready; do kill -0 $!; sleep 0.2; done
+		echo "channels: [{name: orders, semantics: at-least-once, order: none, emitters: [{name: later, kind: file, delay: 1h},
+			{name: a, kind: file, filter: 'int(event.type) > 0'}, {name: b, kind: file, filter: 'int(event.type) > 0'}]}]" |
+			penstock channel apply -f - --ignore-trial
+		printf '%s\n' '` + strings.Join(events, "' '") + `' | penstock send orders
+		until [ "$(penstock dlq export | wc -l)" -eq 6 ]; do sleep 0.2; done`
+
+	out := runInTrialDirectory(t,
+		`mkdir /tmp/penstock-try; cd /tmp/penstock-try; export PENSTOCK_ADDR=127.0.0.1:7070 `+strings.Join(testbucket.Env, " "),
+		setup, saved, `saved; penstock channel delete orders --discard --yes; saved`,
+		"{ "+strings.Replace(restore, "--identity key.txt", "", 1)+"\n} | tee restore.out",
+		`eval "$(grep 'penstock send' restore.out) --output json"`,
+		`penstock tail orders --output json | tail -n 3 | sed 's/^/event /'`,
+		`kill $(jobs -p); wait`)
+
+	require.Regexp(t, strings.Replace(regexp.QuoteMeta(resend), "ID", "[0-9a-f]+", 1), out, "the restore prints the page's command")
+	require.Regexp(t, `"sent": *3,\s*"accepted": *3,`, out)
+	for _, payload := range payloads {
+		require.Regexp(t, `(?m)^event .*`+regexp.QuoteMeta(payload)+`$`, out)
+	}
+}

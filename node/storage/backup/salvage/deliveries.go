@@ -243,15 +243,19 @@ type Letter struct {
 	Status   uint16          `json:"status,omitempty"`
 	Reason   string          `json:"reason"`
 	Event    json.RawMessage `json:"event"`
+
+	// Position is the same for all letters of one event, which may have failed at several emitters.
+	Position event.Position `json:"-"`
 }
 
 // AsLetter returns the line for a delivery whose fate is Poison.
 func (d Delivery) AsLetter() Letter {
 	return Letter{
-		Emitter: d.Emitter.Emitter,
-		State:   "poison",
-		Reason:  "the event is invalid, or an expression of the emitter fails for it",
-		Event:   d.event.AppendStructured(nil),
+		Emitter:  d.Emitter.Emitter,
+		State:    "poison",
+		Reason:   "the event is invalid, or an expression of the emitter fails for it",
+		Event:    d.event.AppendStructured(nil),
+		Position: d.item.Position(),
 	}
 }
 
@@ -278,6 +282,7 @@ func (c *Channel) DeadLetters(ctx context.Context, visit func(Letter) error) err
 			Status:   d.Status,
 			Reason:   d.Reason,
 			Event:    e.AppendStructured(nil),
+			Position: d.Position,
 		}
 		if err := visit(letter); err != nil {
 			return err
