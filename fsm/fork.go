@@ -14,7 +14,11 @@ type fork struct {
 
 // Fork gives all later events batch ids of their own. A restored cluster reuses the positions that the old one
 // assigned after the backup. With the same ids, a destination would drop new events as duplicates. Batches that
-// end at or before the applied index keep their ids, because they do hold the same events (P6).
+// end at or before the applied index keep their ids, so that a destination recognizes those that it already has (P6).
+//
+// In two rare cases, such a batch has other events than the one that the old cluster delivered under its id. The old
+// cluster may have purged, cancelled or discarded some of them after the backup. And a recovery forks only after the
+// uncommitted end of the log, which a later leader may have replaced (docs/internals/design.md#recovery-and-warm-copies).
 //
 // Fork changes the state outside the log. Call it only offline, before the first snapshot of a new cluster whose
 // nodes all start from that snapshot.
