@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -200,6 +201,26 @@ func TestAnAbandonedAttemptDoesNotPublishTheUnfinishedFileOfItsSuccessor(t *test
 
 	require.Equal(t, 2, strings.Count(published, "\n"), "a file with its final name is complete")
 	require.Equal(t, []string{batchID + suffix}, fileNames(t, base))
+}
+
+// Two emitters may reach one directory by different paths, and one of them may start while the other is writing.
+func TestTheFileOfARunningAttemptIsNoLeftoverUnderAnotherPath(t *testing.T) {
+	dir := t.TempDir()
+	link := filepath.Join(t.TempDir(), "link")
+	require.NoError(t, os.Symlink(dir, link))
+
+	fsys := errfs.Wrap(vfs.OS, func(op errfs.Op) error {
+		if op.Kind != errfs.Rename {
+			return nil
+		}
+		_, err := Open(vfs.OS, link, "n1")
+		return err
+	})
+	s, err := Open(fsys, dir, "n1")
+	require.NoError(t, err)
+
+	res := s.Deliver(t.Context(), sinktest.Batch(batchID, "1"))
+	require.True(t, res.OK, res.Reason)
 }
 
 func TestTemporaryFilesThatCannotBeRemovedDoNotPileUp(t *testing.T) {

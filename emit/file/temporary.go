@@ -16,17 +16,18 @@ const tmpSuffix = ".ndjson.tmp"
 // run distinguishes the temporary files of this process from those of earlier ones.
 var run = strings.ReplaceAll(uuid.NewString(), "-", "")[:12]
 
-// inUse holds the paths of the temporary files that this process is writing or removing. All sinks share it, because an
-// attempt that hangs on the disk is abandoned, and can outlive its sink.
+// inUse holds the names of the temporary files that this process is writing or removing. All sinks share it, because an
+// attempt that hangs on the disk is abandoned, and can outlive its sink. It leaves out the directories, because two sinks
+// may reach the same one by different paths.
 var inUse sync.Map
 
 // claim reserves a temporary file until release, and reports whether it was free.
 func claim(path string) bool {
-	_, taken := inUse.LoadOrStore(path, struct{}{})
+	_, taken := inUse.LoadOrStore(filepath.Base(path), struct{}{})
 	return !taken
 }
 
-func release(path string) { inUse.Delete(path) }
+func release(path string) { inUse.Delete(filepath.Base(path)) }
 
 // claimTemporary returns the path of a temporary file that no other attempt is using. It takes the lowest free number, so
 // that a retry overwrites a file that its predecessor could not remove, instead of adding another.
