@@ -85,12 +85,17 @@ func TestAnInputIsRejectedUnlessALineEndsAtTheOffset(t *testing.T) {
 }
 
 func TestAClosedInputResumesAfterALastLineWithoutNewline(t *testing.T) {
-	asFileAndPipe(t, func(t *testing.T, c *cluster, send func(Config, string) error) {
-		for _, text := range []string{"1\n2", "1\n2", "1\n2\n3\n"} {
-			require.NoError(t, send(Config{Source: "s", Close: true}, text))
-		}
-		require.Equal(t, []string{"1", "2", "3"}, c.accepted)
-	})
+	for name, newline := range map[string]string{"LF": "\n", "CRLF": "\r\n"} {
+		t.Run(name, func(t *testing.T) {
+			asFileAndPipe(t, func(t *testing.T, c *cluster, send func(Config, string) error) {
+				first := "1" + newline + "2"
+				for _, text := range []string{first, first, first + newline + "3" + newline} {
+					require.NoError(t, send(Config{Source: "s", Close: true}, text))
+				}
+				require.Equal(t, []string{"1", "2", "3"}, c.accepted)
+			})
+		})
+	}
 }
 
 func TestARejectedInputCanBeCorrected(t *testing.T) {

@@ -172,7 +172,7 @@ func (r *reader) skip(src io.Reader, at apitype.SourceOffset, want fingerprint) 
 		return nil
 	case err != nil:
 		return err
-	case next[0] != '\n':
+	case next[0] != '\n' && next[0] != '\r':
 		return errors.New("no line ends there, so this is not the input that was sent before")
 	}
 	return nil
