@@ -78,7 +78,7 @@ func (f eventFinder) uniqueDeliveryID(ctx context.Context, ref eventRef, wanted 
 
 			state := d.State + " at " + e.Channel + "/" + d.Emitter
 			if idOf(e, d) == "" {
-				others = append(others, state)
+				others = append(others, state+whyPending(d))
 				continue
 			}
 			match = idOf(e, d)
@@ -97,6 +97,15 @@ func (f eventFinder) uniqueDeliveryID(ctx context.Context, ref eventRef, wanted 
 		return "", err
 	}
 	return "", fmt.Errorf("event %q is not %s; it is %s", ref.id, wanted, cmp.Or(strings.Join(others, ", "), "in a channel without emitters"))
+}
+
+// whyPending returns a remark on what a pending delivery waits for, or "". An event that still waits for its filter doesn't
+// count as delayed yet, which would puzzle an operator who only read "pending".
+func whyPending(d apitype.Delivery) string {
+	if d.State != "pending" || d.Next == "" {
+		return ""
+	}
+	return " (" + d.Next + ")"
 }
 
 // position returns the log position of the only event with this id.

@@ -51,7 +51,7 @@ func TestAnUnknownEmitterIsAnErrorInsteadOfAnEmptyResult(t *testing.T) {
 func TestCommandsTakeTheProducersID(t *testing.T) {
 	event := `{"events":[{"id":"o1","channel":"c","position":"7.2","deliveries":[
 		{"emitter":"a","state":"dead","dead_letter_id":"at-a"},
-		{"emitter":"b","state":"pending","dead_letter_id":"at-b"},
+		{"emitter":"b","state":"pending","dead_letter_id":"at-b","next":"the emitter is paused"},
 		{"emitter":"later","state":"pending","delayed_id":"delayed-1-2-3"}]}]}`
 
 	for _, c := range []struct{ command, posts, says string }{
@@ -66,6 +66,7 @@ func TestCommandsTakeTheProducersID(t *testing.T) {
 		{command: "dlq replay c/", says: "want CHANNEL"},
 		{command: "dlq discard c/b o1 --reason r", says: "batch of 3 events"},
 		{command: "delayed send c/a o1", says: "is not delayed; it is dead at c/a"},
+		{command: "delayed cancel c/b o1 --reason r", says: `it is pending at c/b \(the emitter is paused\)`},
 	} {
 		f := newFake(t, map[string]string{
 			"GET /v1/channels/c/ledger":     troubledLedger,

@@ -173,6 +173,8 @@ func (s *Service) explainPending(ctx context.Context, f found, em fsm.EmitterInf
 		explainDelayed(em, id, due, d)
 	case em.Owner == "":
 		d.Next = "it is waiting for the emitter to be assigned to a node"
+	case run.Last > em.DecidedSeq && em.Paused && s.machine.UndecidedOf(em.EmitterRef).AwaitsPoison:
+		d.Next = pending.ErrNoVerdicts.Error()
 	case run.Last > em.DecidedSeq:
 		d.Next = em.Owner + " has not applied the filter to its batch yet"
 	case em.Spec.Queue != nil:

@@ -142,3 +142,13 @@ func TestARejectedEventIsPromisedNoNextAttempt(t *testing.T) {
 	require.Empty(t, d.NextAttempt)
 	require.Contains(t, d.Next, "until you resend or discard it")
 }
+
+func TestAnEventWhoseVerdictCannotComeNamesTheWayOut(t *testing.T) {
+	s, em := hooked(t, func(c *spec.Channel) { c.Emitters[0].Filter = "data.n > 0" })
+	s.StallVerdicts(em)
+	s.Send("orders", "late")
+	require.Equal(t, "n1 has not applied the filter to its batch yet", s.delivery("late").Next)
+
+	s.Commit(command.EmitterPause{EmitterRef: em.EmitterRef, Paused: true})
+	require.Contains(t, s.delivery("late").Next, "resume it until")
+}
