@@ -2,6 +2,7 @@ package feed
 
 import (
 	"bytes"
+	"io"
 	"strings"
 	"testing"
 
@@ -96,6 +97,19 @@ func TestAClosedInputResumesAfterALastLineWithoutNewline(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A script may read a file's header itself, and leave the rest of its standard input to the command.
+func TestOffsetsCountFromWhereAnOpenFileStands(t *testing.T) {
+	c := &cluster{}
+	for _, text := range []string{"id\n11\n22\n", "id\n11\n22\n33\n", "id\n11\n22\n33\n"} {
+		stdin := strings.NewReader(text)
+		_, err := stdin.Seek(int64(len("id\n")), io.SeekStart)
+		require.NoError(t, err)
+
+		require.NoError(t, New(Config{Source: "s"}, c).Stream(ctx, "-", stdin))
+	}
+	require.Equal(t, []string{"11", "22", "33"}, c.accepted)
 }
 
 func TestARejectedInputCanBeCorrected(t *testing.T) {

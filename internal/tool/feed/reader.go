@@ -195,16 +195,28 @@ func (r *reader) readByteBefore(src io.Reader, pos uint64) (byte, error) {
 // pass moves over the first n bytes of the input. If the input is shorter, it returns its size and io.EOF.
 func (r *reader) pass(src io.Reader, n int64) (int64, error) {
 	// Seek if possible. That fails for a pipe, whose bytes must be read and discarded instead.
-	if s, ok := src.(io.Seeker); ok {
-		if size, err := s.Seek(0, io.SeekEnd); err == nil {
-			if size < n {
-				return size, io.EOF
-			}
-			r.r.Reset(src)
-			return s.Seek(n, io.SeekStart)
-		}
+	s, ok := src.(io.Seeker)
+	if !ok {
+		return io.CopyN(io.Discard, r.r, n)
 	}
-	return io.CopyN(io.Discard, r.r, n)
+	readAhead, err := s.Seek(0, io.SeekCurrent)
+	if err != nil {
+		return io.CopyN(io.Discard, r.r, n)
+	}
+
+	// The input begins in the middle of a file if a script has read a part of its standard input.
+	start := readAhead - int64(r.r.Buffered())
+	end, err := s.Seek(0, io.SeekEnd)
+	if err != nil {
+		return 0, err
+	}
+	if end-start < n {
+		return end - start, io.EOF
+	}
+
+	r.r.Reset(src)
+	_, err = s.Seek(start+n, io.SeekStart)
+	return n, err
 }
 
 // isCloudEvent reports whether a JSON text is a structured CloudEvent. Anything else is the data of one.
