@@ -281,7 +281,7 @@ func flipStable(t *testing.T, g *group, w *writers) {
 }
 
 // The test follows docs/operate/runbook.md. All nodes have applied an entry and then lost it, so none may lead.
-// After the checkpoints are moved aside, the node with the longest log leads.
+// After the checkpoints are moved aside, one node is recovered, and new nodes join it.
 func TestClusterRecoversWhenEveryStateIsAheadOfEveryLog(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -314,12 +314,26 @@ func TestClusterRecoversWhenEveryStateIsAheadOfEveryLog(t *testing.T) {
 		p.Kill()
 		require.NoError(t, os.Rename(filepath.Join(p.DataDir, "fsm.db"), filepath.Join(p.DataDir, "fsm.db.aside")))
 	}
-	for _, p := range g.nodes {
-		p.Start()
+
+	// All logs end just before the lost entry, so any node will do.
+	survivor := g.nodes[0]
+	for _, p := range slices.Clone(g.nodes[1:]) {
+		g.leave(p)
 	}
-	for _, p := range g.nodes {
+	survivor.WriteConfig([]string{survivor.Gossip})
+	runPenstock(t, 0, "", "cluster", "recover", "--config", survivor.Config, "--yes", "--reason", "every log lost an entry")
+	survivor.Start()
+	survivor.WaitReady()
+
+	for _, name := range []string{"n4", "n5"} {
+		p := g.layout(name)
+		p.WriteConfig([]string{survivor.Gossip})
+		g.nodes = append(g.nodes, p)
+		p.Start()
+		survivor.cli("join", name, "--voter")
 		p.WaitReady()
 	}
+
 	w = startWriters(t, "load", g.addresses(), 2, 5)
 	w.waitAcks(100)
 	checkStored(t, g, "load", w.halt())
