@@ -106,13 +106,9 @@ func (r *runner) onRead() {
 		return
 	}
 
-	last := lastRangeStart(c.Deliveries)
-	if r.cfg.Emitter.Kind == spec.KindPlugin { // each event may get an outcome of its own
-		last = c.Last
-	}
-	if r.beyond(last) {
-		// Deliveries resolved by earlier Runs left a gap. Read this again once the window has advanced.
-		r.ahead = last
+	// Any event may need an outcome of its own, so the whole batch must lie in the window.
+	if r.beyond(c.Last) {
+		r.ahead = c.Last // The batch is read again once the window has advanced.
 		return
 	}
 

@@ -123,29 +123,6 @@ func TestAnEmitterReadsAheadOnlyAsFarAsItCanUse(t *testing.T) {
 	}
 }
 
-// Outcomes may be reported only within a window of events that begins at the oldest unresolved one. A plugin can give each
-// event its own outcome, so its whole batch must lie in the window. For other sinks, the start of the batch is enough.
-func TestAPluginGetsABatchOnlyIfEachOfItsEventsIsInTheWindow(t *testing.T) {
-	for plugin, wantAdmitted := range map[bool]int{false: 2, true: 1} {
-		synctest.Test(t, func(t *testing.T) {
-			w := newHarness(t)
-			cfg := config()
-			cfg.Window = 5
-			if plugin {
-				cfg.Emitter.Kind = spec.KindPlugin
-			}
-
-			// The second batch begins within the window, but ends beyond it.
-			w.addBatchOf(3)
-			w.addBatchOf(3)
-
-			r := w.runnerWithoutLoop(cfg)
-			require.Equal(t, 2, r.readAhead())
-			require.Equal(t, wantAdmitted, r.waiting)
-		})
-	}
-}
-
 func TestAnEventForAnotherEmitterIsClosedWithoutAnAttemptOrADeadLetter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)

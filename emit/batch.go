@@ -127,19 +127,6 @@ func ContiguousRanges(deliveries []Delivery) []ContiguousRange {
 	return out
 }
 
-// lastRangeStart returns the highest sequence number at which an outcome for these deliveries can start. That is
-// the start of the last contiguous range that is either free of poison, or all poison for one reason.
-func lastRangeStart(deliveries []Delivery) uint64 {
-	i := len(deliveries) - 1
-	for ; i > 0; i-- {
-		prev, cur := &deliveries[i-1], &deliveries[i]
-		if prev.Seq+1 != cur.Seq || prev.Poison != cur.Poison || prev.Reason != cur.Reason {
-			break
-		}
-	}
-	return deliveries[i].Seq
-}
-
 // detach returns a copy of the deliveries that does not keep the rest of their batch alive.
 func detach(deliveries []Delivery) []Delivery {
 	deliveries = slices.Clone(deliveries)

@@ -338,10 +338,6 @@ func TestEachReasonOfPoisonGetsItsOwnOutcomeAndNothingIsSent(t *testing.T) {
 			w.batches[0].Deliveries[i].Reason = reason
 		}
 
-		// The window must be checked against the start of the last outcome.
-		require.Equal(t, uint64(2), lastRangeStart(w.batches[0].Deliveries[:3]))
-		require.Equal(t, uint64(4), lastRangeStart(w.batches[0].Deliveries))
-
 		w.runAndStop(config(), time.Second)
 
 		require.Empty(t, w.sentIDs())

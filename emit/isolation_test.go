@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/emit/sink"
 	"penstock/internal/delivery"
 	"penstock/internal/loop"
 	"penstock/internal/spec"
@@ -135,6 +136,15 @@ func TestNothingIsReportedBeyondTheWindow(t *testing.T) {
 			}
 		},
 		"poison splits the batch 51-60 beyond the window": func(w *harness) { w.batches[5].Deliveries[7].Poison = true },
+		"a webhook that sends event by event splits that batch": func(w *harness) {
+			others := w.deliver
+			w.deliver = func(ctx context.Context, c *Batch) Result {
+				if c.First != 51 {
+					return others(ctx, c)
+				}
+				return Result{Class: delivery.ClassPermanent, Failures: map[uint64]sink.Failure{58: {Class: delivery.ClassPermanent}}}
+			}
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
