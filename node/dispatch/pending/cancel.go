@@ -49,8 +49,8 @@ type Result struct {
 	Cancelled uint64 `json:"cancelled"`
 	// TooLate events were due, nearly due, or already being sent. They may arrive.
 	TooLate uint64 `json:"too_late"`
-
-	refusal
+	// NoVerdicts stands for ErrNoVerdicts between nodes.
+	NoVerdicts bool `json:"no_verdicts,omitempty"`
 }
 
 func (r *Result) add(other Result) {
@@ -133,15 +133,21 @@ func (s *Service) askOwnerToCancel(ctx context.Context, e *fsm.EmitterInfo, requ
 	if response.Interrupted != "" {
 		return Result{}, fmt.Errorf("%w: node %s: %s", errUnconfirmed, e.Owner, response.Interrupted)
 	}
-	return response.Result, cmp.Or(err, response.err())
+	if response.NoVerdicts {
+		return Result{}, ErrNoVerdicts
+	}
+	return response.Result, err
 }
 
 func (s *Service) serveCancelEvent(ctx context.Context, q cancelEventRequest) (cancelEventResponse, error) {
-	result, err := refuseIfStalled(s.cancelEventHere(ctx, q))
+	result, err := s.cancelEventHere(ctx, q)
 
 	mayHaveCancelled := result != (Result{}) || errors.Is(err, errCommit)
 	if err != nil && mayHaveCancelled {
 		return cancelEventResponse{Interrupted: err.Error()}, nil
+	}
+	if errors.Is(err, ErrNoVerdicts) {
+		return cancelEventResponse{Result: Result{NoVerdicts: true}}, nil
 	}
 	return cancelEventResponse{Result: result}, err
 }
@@ -173,7 +179,10 @@ const cancelOneMethod peer.Method[ID, Result] = "delayed.cancel"
 // Cancel cancels one delayed event of an emitter. After an error it may be cancelled, and the call can be repeated.
 func (s *Service) Cancel(ctx context.Context, e *fsm.EmitterInfo, seq uint64) (Result, error) {
 	result, err := askOwner(ctx, s, e, cancelOneMethod, ID{Ref: e.EmitterRef, Seq: seq})
-	return result, cmp.Or(err, result.err())
+	if result.NoVerdicts {
+		return Result{}, ErrNoVerdicts
+	}
+	return result, err
 }
 
 func (s *Service) cancelOneHere(ctx context.Context, id ID) (Result, error) {
@@ -181,7 +190,12 @@ func (s *Service) cancelOneHere(ctx context.Context, id ID) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	return refuseIfStalled(s.cancelSeqs(ctx, e, []uint64{id.Seq}, byOperator, func(*emit.Delivery) bool { return true }))
+
+	result, err := s.cancelSeqs(ctx, e, []uint64{id.Seq}, byOperator, func(*emit.Delivery) bool { return true })
+	if errors.Is(err, ErrNoVerdicts) {
+		return Result{NoVerdicts: true}, nil
+	}
+	return result, err
 }
 
 // cancelSeqs cancels the wanted events among those with the given sequence numbers, which must ascend.
@@ -239,7 +253,10 @@ type BulkResult struct {
 func (s *Service) CancelSelected(ctx context.Context, e *fsm.EmitterInfo, step Bulk) (BulkResult, error) {
 	step.Ref = e.EmitterRef
 	result, err := askOwner(ctx, s, e, cancelSelectedMethod, step)
-	return result, cmp.Or(err, result.err())
+	if result.NoVerdicts {
+		return BulkResult{}, ErrNoVerdicts
+	}
+	return result, err
 }
 
 func (s *Service) cancelSelectedHere(ctx context.Context, q Bulk) (BulkResult, error) {
@@ -275,9 +292,9 @@ func (s *Service) cancelSelectedHere(ctx context.Context, q Bulk) (BulkResult, e
 		}
 		out.add(result)
 
-		// A refusal would hide what this step has cancelled, so it is left to the next step.
-		if errors.Is(err, errStalled) {
-			out.NoVerdicts = out.Result == Result{}
+		if errors.Is(err, ErrNoVerdicts) {
+			// The error would hide what this step has counted. In that case the next step reports it.
+			out.NoVerdicts = out.Cancelled == 0 && out.TooLate == 0
 			return out, nil
 		}
 		if err != nil {

@@ -27,8 +27,8 @@ type PurgeResult struct {
 	command.PurgeCounts
 	// Next is the First of the next step. It is above Last after the final step.
 	Next uint64 `json:"next"`
-
-	refusal
+	// NoVerdicts stands for ErrNoVerdicts between nodes.
+	NoVerdicts bool `json:"no_verdicts,omitempty"`
 }
 
 // PurgeSelected takes one step of about two seconds in discarding an emitter's selected events. Only a dry run works without
@@ -36,14 +36,17 @@ type PurgeResult struct {
 func (s *Service) PurgeSelected(ctx context.Context, e *fsm.EmitterInfo, step Bulk) (PurgeResult, error) {
 	step.Ref = e.EmitterRef
 	result, err := askOwner(ctx, s, e, purgeMethod, step)
-	return result, cmp.Or(err, result.err())
+	if result.NoVerdicts {
+		return PurgeResult{}, ErrNoVerdicts
+	}
+	return result, err
 }
 
 func (s *Service) purgeHere(ctx context.Context, q Bulk) (PurgeResult, error) {
 	stopAt := time.Now().Add(min(cancelStepTime, peer.TimeLeft(ctx)/2))
 	p, err := s.preparePurge(ctx, q, stopAt)
-	if errors.Is(err, errStalled) {
-		return PurgeResult{Next: q.First, refusal: noVerdicts}, nil
+	if errors.Is(err, ErrNoVerdicts) {
+		return PurgeResult{NoVerdicts: true}, nil
 	}
 	if err != nil {
 		return PurgeResult{}, err

@@ -12,40 +12,14 @@ import (
 	"penstock/internal/loop"
 )
 
-const stalledAdvice = "the emitter is paused, and its filter or transform has failed for so many events that it evaluates no later ones; " +
-	"resume it until the failed events have become poison, or purge it without a selection"
+// ErrNoVerdicts means that a request needs verdicts that can't come without an operator, so repeating it does not help.
+//
+// Errors lose their type between nodes, so an owner reports this one as the field NoVerdicts of its response, and only if the
+// request has discarded nothing. The node that asked turns the field back into the error.
+var ErrNoVerdicts = errors.New("the emitter is paused, and its filter or transform has failed for so many events that it evaluates " +
+	"no later ones; resume it until the failed events have become poison, or purge it without a selection")
 
-var (
-	// ErrNoVerdicts means that a request needs verdicts that can't come without an operator. It has discarded nothing, and
-	// repeating it does not help.
-	ErrNoVerdicts = errors.New(stalledAdvice)
-	// errStalled is the same trouble on the owner, where a request may have discarded some events already.
-	errStalled = errors.New(stalledAdvice)
-)
-
-// refusal is the part of an owner's response that stands for ErrNoVerdicts, because errors lose their type between nodes.
-type refusal struct {
-	NoVerdicts bool `json:"no_verdicts,omitempty"`
-}
-
-var noVerdicts = refusal{NoVerdicts: true}
-
-func (r refusal) err() error {
-	if r.NoVerdicts {
-		return ErrNoVerdicts
-	}
-	return nil
-}
-
-// refuseIfStalled turns errStalled into a refusal, unless the cancellation has a result already.
-func refuseIfStalled(result Result, err error) (Result, error) {
-	if errors.Is(err, errStalled) && result == (Result{}) {
-		return Result{refusal: noVerdicts}, nil
-	}
-	return result, err
-}
-
-// awaitVerdicts waits until the events of closed batches have their verdicts, up to seq. It fails with errStalled if
+// awaitVerdicts waits until the events of closed batches have their verdicts, up to seq. It fails with ErrNoVerdicts if
 // they can't come without an operator.
 func (s *Service) awaitVerdicts(ctx context.Context, ref delivery.EmitterRef, seq uint64) error {
 	for first := true; ; first = false {
@@ -55,7 +29,7 @@ func (s *Service) awaitVerdicts(ctx context.Context, ref delivery.EmitterRef, se
 			return nil
 		}
 		if s.verdictsStalled(ctx, &e) {
-			return errStalled
+			return ErrNoVerdicts
 		}
 
 		// Compile only once, because every commit wakes this loop.
@@ -74,7 +48,8 @@ func (s *Service) awaitVerdicts(ctx context.Context, ref delivery.EmitterRef, se
 // verdictsStalled reports whether the verdicts after e.DecidedSeq wait for poison that the emitter will not make while it is
 // paused. If in doubt, it returns false.
 func (s *Service) verdictsStalled(ctx context.Context, e *fsm.EmitterInfo) bool {
-	if !e.Paused || !s.deps.Machine.UndecidedOf(e.EmitterRef).AwaitsPoison || s.mayMakePoison(ctx, e) {
+	awaitsPoison := func() bool { return s.deps.Machine.UndecidedOf(e.EmitterRef).AwaitsPoison }
+	if !e.Paused || !awaitsPoison() || s.mayMakePoison(ctx, e) {
 		return false
 	}
 
@@ -84,7 +59,7 @@ func (s *Service) verdictsStalled(ctx context.Context, e *fsm.EmitterInfo) bool 
 	}
 	latest, _ := s.deps.Machine.Emitter(e.EmitterRef)
 	unchanged := latest.PausedAt == e.PausedAt && latest.Epoch == e.Epoch && latest.DecidedSeq == e.DecidedSeq
-	return unchanged && s.deps.Machine.UndecidedOf(e.EmitterRef).AwaitsPoison
+	return unchanged && awaitsPoison()
 }
 
 // mayMakePoison reports whether a paused emitter may still turn failed events into poison. It does so until its Run has
