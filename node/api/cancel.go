@@ -70,11 +70,11 @@ func (a cancelAPI) cancel(r *http.Request, in body[apitype.CancelRequest]) (apit
 	}
 	defer a.turns.Release(ch.Name)
 
-	results, err := a.cancelAt(ctx, emitters, source, id)
+	results, prob := a.cancelAt(ctx, emitters, source, id)
 
 	// Cancelling is routine for a producer, so audit records would displace those of operators.
 	outcome := "not confirmed"
-	if err == nil {
+	if prob == nil {
 		outcome = summaryOf(results)
 	}
 	a.deps.AccessLog.Add(accesslog.Record{
@@ -85,7 +85,7 @@ func (a cancelAPI) cancel(r *http.Request, in body[apitype.CancelRequest]) (apit
 		Detail:  fmt.Sprintf("id %.128q of source %.128q: %s", id, source, outcome),
 	})
 
-	return apitype.CancelResult{Emitters: results}, cancelProblem(err)
+	return apitype.CancelResult{Emitters: results}, prob
 }
 
 // checkNotRestoring rejects a cancellation that could miss events because a restore has yet to copy them.
@@ -144,8 +144,8 @@ func (a cancelAPI) delayingEmitters(ch fsm.ChannelInfo) ([]fsm.EmitterInfo, *pro
 }
 
 // cancelAt asks the owners of all emitters at the same time.
-func (a cancelAPI) cancelAt(ctx context.Context, emitters []fsm.EmitterInfo, source, id string) ([]apitype.Cancellation, error) {
-	results := make([]apitype.Cancellation, len(emitters))
+func (a cancelAPI) cancelAt(ctx context.Context, emitters []fsm.EmitterInfo, source, id string) ([]apitype.Cancellation, *problem) {
+	results := make([]pending.Result, len(emitters))
 	errs := make([]error, len(emitters))
 
 	var calls sync.WaitGroup
@@ -157,37 +157,43 @@ func (a cancelAPI) cancelAt(ctx context.Context, emitters []fsm.EmitterInfo, sou
 				errs[i] = fmt.Errorf("emitter %s: %w", e.Emitter, err)
 				return
 			}
-			results[i] = apitype.Cancellation{Emitter: e.Emitter, Status: cancelStatusOf(result)}
+			results[i] = result
 		})
 	}
 	calls.Wait()
 
-	// A 409 promises that nothing was cancelled. Otherwise the producer gets a 503, and the 409 when it repeats the request.
-	err := firstCancelError(errs)
-	if errors.Is(err, pending.ErrNoVerdicts) && mayHaveCancelled(results, errs) {
-		return results, errors.New(err.Error())
+	if prob := combinedCancelProblem(results, errs); prob != nil {
+		return nil, prob
 	}
-	return results, err
+
+	cancellations := make([]apitype.Cancellation, len(emitters))
+	for i, result := range results {
+		cancellations[i] = apitype.Cancellation{Emitter: emitters[i].Emitter, Status: cancelStatusOf(result)}
+	}
+	return cancellations, nil
 }
 
-// mayHaveCancelled reports whether any emitter has cancelled an event, or has failed in a way that leaves this open.
-func mayHaveCancelled(results []apitype.Cancellation, errs []error) bool {
-	cancelled := func(r apitype.Cancellation) bool { return r.Status == apitype.Cancelled }
-	unconfirmed := func(err error) bool { return err != nil && !errors.Is(err, pending.ErrNoVerdicts) }
-	return slices.ContainsFunc(results, cancelled) || slices.ContainsFunc(errs, unconfirmed)
-}
-
-// firstCancelError returns the first error in errs, which has an element for each emitter. The result wraps
-// peer.ErrForbidden only if every owner has rejected the caller, because a 403 promises that nothing was cancelled. Owners
-// can disagree while a token is being revoked.
-func firstCancelError(errs []error) error {
+// combinedCancelProblem returns the problem for a cancellation with one result and one error for each emitter, or nil.
+//
+// A 403 or a 409 promises that nothing was cancelled at any emitter. If the owners disagree, as they can while a token is
+// being revoked, the producer gets a 503 instead, and learns the rest when it repeats the request.
+func combinedCancelProblem(results []pending.Result, errs []error) *problem {
 	first := cmp.Or(errs...)
-
-	someAllowed := slices.ContainsFunc(errs, func(err error) bool { return !errors.Is(err, peer.ErrForbidden) })
-	if someAllowed && errors.Is(first, peer.ErrForbidden) {
-		return errors.New(first.Error())
+	if first == nil {
+		return nil
 	}
-	return first
+
+	allForbidden, nothingCancelled := true, true
+	for i, err := range errs {
+		unchanged := (err == nil && results[i].Cancelled == 0) || errors.Is(err, pending.ErrNoVerdicts)
+		nothingCancelled = nothingCancelled && unchanged
+		allForbidden = allForbidden && errors.Is(err, peer.ErrForbidden)
+	}
+
+	if allForbidden || nothingCancelled {
+		return cancelProblem(first)
+	}
+	return unconfirmedCancelProblem(first)
 }
 
 func cancelStatusOf(r pending.Result) string {
@@ -225,8 +231,7 @@ func (a *backend) auditedCancel(
 	return problemOf(cancelErr)
 }
 
-// cancelProblem returns the problem for a cancellation's error, or nil. Some events may be cancelled despite the error. The
-// client may repeat the request, so the status is 503 rather than that for an unknown outcome.
+// cancelProblem returns the problem for the error of a cancellation at one emitter, or nil.
 func cancelProblem(err error) *problem {
 	switch {
 	case errors.Is(err, peer.ErrForbidden):
@@ -234,7 +239,13 @@ func cancelProblem(err error) *problem {
 	case errors.Is(err, pending.ErrNoVerdicts):
 		return noVerdictsProblem(err)
 	case err != nil:
-		return ownerProblem("the cancellation is not confirmed, so repeat the request: " + err.Error())
+		return unconfirmedCancelProblem(err)
 	}
 	return nil
+}
+
+// unconfirmedCancelProblem says that some events may be cancelled despite the error. The client may repeat the request, so the
+// status is 503 rather than that for an unknown outcome.
+func unconfirmedCancelProblem(err error) *problem {
+	return ownerProblem("the cancellation is not confirmed, so repeat the request: " + err.Error())
 }
