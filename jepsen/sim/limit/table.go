@@ -57,16 +57,19 @@ var Table = []Limit{
 		File:   "emit/spill.go",
 		Type:   "int",
 		Small:  []int64{1, 3},
-		Beyond: "the spill has as many keys as it may",
-		Probe:  Probe{Before: "r.spill.byKey[key].push(b.First)", If: "len(r.spill.byKey) == spillKeys"},
+		Beyond: "the spill turns a further key away",
+		Probe: Probe{
+			Before: "if !crowded || !r.backedUp(key) ||",
+			If:     "len(r.spill.byKey) == spillKeys && crowded && r.backedUp(key) && !merelySlow && !b.Several()",
+		},
 	},
 	{
 		Name:   "spillBatches",
 		File:   "emit/spill.go",
 		Type:   "int",
 		Small:  []int64{8},
-		Beyond: "the spill is full",
-		Probe:  Probe{Before: "crowded := r.capacityIsShort()", If: "r.spill.count >= spillBatches"},
+		Beyond: "a batch waits because the spill is full",
+		Probe:  Probe{Before: "return behind && (", If: "behind && r.spill.count >= spillBatches"},
 	},
 	{
 		Name:   "keptUnwritten",
@@ -130,7 +133,10 @@ var Table = []Limit{
 		Type:   "int",
 		Small:  []int64{1, 3},
 		Beyond: "an owner looks up the pending batches in parts",
-		Probe:  Probe{Before: "s.mu.from = after", If: "len(s.mu.batches) == batchesAhead"},
+		Probe: Probe{
+			Before: "s.mu.from = after",
+			If:     "len(s.mu.batches) == batchesAhead && len(s.machine.Batches(s.ref, s.mu.batches[batchesAhead-1].Last+1, 1)) > 0",
+		},
 	},
 	{
 		Name:   "splitFrom",
