@@ -69,9 +69,12 @@ func (div *division) newPart(deliveries []Delivery) *trackedBatch {
 // failRun gives up on neighbouring events that have failed in the same way.
 //
 // A webhook has a result for each event only if it has sent them one by one. If its spec is then rolled back, it sends the
-// rest under the batch's id, and the receiver would drop a replay with that id as a duplicate. So each of these events gets
-// an id of its own. They can't share one, because a replay collects only adjacent letters (fsm.Machine.BatchLetters). For
-// the same reason, it matters that the rest always follows them, and that their outcomes are committed in order.
+// rest under the batch's id, and the receiver would drop a replay with that id as a duplicate. So each failed event gets an id
+// of its own. One id for all of them would not do, because a replay collects only adjacent letters (fsm.Machine.BatchLetters),
+// so two replays could send different events under it.
+//
+// If the rest fails later, its letters keep the batch's id. They are adjacent only because the webhook's rest always follows
+// the events that it has finished, and because outcomes are committed in order.
 func (p *push) failRun(div *division, run []Delivery, res Result) {
 	if p.cfg.SinkKnowsParts() {
 		p.failPart(div.newPart(run), res)

@@ -39,7 +39,8 @@ type Outcome struct {
 	Reason string
 	// Positions lists the positions of First..Last. It is set for Dead and Poison.
 	Positions []event.Position
-	// BatchID is the id for a replay, which is usually that of the whole batch (see failRun). It is set for Dead and Poison, like Fingerprint.
+	// BatchID is the id for a replay, which is that of the whole batch unless failRun has chosen another. It is set for Dead
+	// and Poison, like Fingerprint.
 	BatchID     string
 	Fingerprint delivery.Fingerprint
 	// RetryAfter is the delay that the destination requested, or the length of a lease. It is set for Failed.

@@ -7,7 +7,7 @@
 // directory was fsynced. Its content never changes, because the events of a batch never change (I6). A retry
 // on any node writes the same bytes. So consumers can merge the files of all nodes by name.
 //
-// A failed attempt removes its temporary file, and Open removes those that this node has left all the same, as in a crash.
+// A failed attempt removes its temporary file. If it can't, or the node crashes, the next Open on this node removes the file.
 // The package removes nothing else.
 package file
 

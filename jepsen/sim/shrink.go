@@ -12,9 +12,9 @@ import (
 // reorders its goroutines, so each try has another schedule.
 const tries = 2
 
-// shrink removes steps, channels, features and smaller limits from a failed plan for as long as the same check breaks, until the time
-// is up. play returns false if it could not play a plan. Only the directory of the smallest failure stays, beside the
-// first one's.
+// shrink removes steps, channels, features and smaller limits from a failed plan for as long as the same check breaks,
+// until the time is up. play returns false if it could not play a plan. Only the directory of the smallest failure stays,
+// beside the first one's.
 func shrink(first failure, until time.Time, play func(plan) (failure, bool)) failure {
 	best := first
 	breaks := func(p plan) bool {
