@@ -90,8 +90,14 @@ func damageCheckpoint(a *action) {
 
 	// A start checks the rows too, so a restart also ends the damage.
 	a.until("the node takes a snapshot again", func(context.Context) error {
-		if h.running() == p && !a.takeSnapshot(h) {
+		switch {
+		case h.running() != p:
+			return nil
+		case !a.takeSnapshot(h):
 			return errors.New("it fails")
+		case !h.hasSnapshotBesides(older):
+			// The request also succeeds if nothing was applied since the last snapshot, but then it reads no row.
+			return errors.New("it has no new one")
 		}
 		return nil
 	})
@@ -165,6 +171,15 @@ func (h *host) snapshots() map[string][]byte {
 		}
 	}
 	return files
+}
+
+func (h *host) hasSnapshotBesides(older map[string][]byte) bool {
+	for path := range h.snapshots() {
+		if older[path] == nil {
+			return true
+		}
+	}
+	return false
 }
 
 // requireSnapshotsLoad loads the state from each snapshot that the node keeps, except for the older ones.
