@@ -203,7 +203,7 @@ func fetchOwnHistory(frozen *store, request chain.Request) (*chain.Fetched, erro
 		for _, history := range fork.Histories {
 			if strings.Contains(key, history.Link+"-") {
 				request.History = history.Link
-				return chain.Fetch(ctx, readerOf(frozen), request)
+				return fetchAcrossGap(frozen, request)
 			}
 		}
 	}
@@ -226,6 +226,30 @@ func fetchOwnHistory(frozen *store, request chain.Request) (*chain.Fetched, erro
 		return chain.Fetch(ctx, readerOf(frozen), request)
 	}
 	return fetched, err
+}
+
+// fetchAcrossGap fetches a moment of the chosen history. If a clone has continued the uploads before a gap, it follows the
+// advice to choose that clone's history. Of several, it takes one that has the cluster's own entry at that moment.
+func fetchAcrossGap(frozen *store, request chain.Request) (*chain.Fetched, error) {
+	ctx := context.Background()
+	fetched, err := chain.Fetch(ctx, readerOf(frozen), request)
+	other, advised := errors.AsType[*chain.OtherHistoryError](err)
+	if !advised {
+		return fetched, err
+	}
+
+	request.History = ""
+	own, ownErr := chain.Fetch(ctx, readerOf(frozen.withoutClones()), request)
+	if ownErr != nil {
+		return nil, errors.Join(err, ownErr)
+	}
+	for _, history := range other.Histories {
+		request.History = history.Link
+		if fetched, err := chain.Fetch(ctx, readerOf(frozen), request); err == nil && fetched.Header.StateHash == own.Header.StateHash {
+			return fetched, nil
+		}
+	}
+	return nil, fmt.Errorf("no history has the cluster's own state: %w", err)
 }
 
 // withoutClones returns a frozen store without the objects of clones.

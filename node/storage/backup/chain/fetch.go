@@ -101,7 +101,8 @@ type termStart struct{ index, term uint64 }
 // log of a day can be far larger than any disk of a node.
 //
 // A failed download gives ErrNotRead, and the log of a later version archive.ErrTooNew. A gap or a damaged object gives a
-// BrokenError, which wraps archive.ErrDamaged unless a key would help. Several histories give a ForkError.
+// BrokenError, which wraps archive.ErrDamaged unless a key would help. Several histories give a ForkError, and a
+// moment that only another history reaches gives an OtherHistoryError.
 func Fetch(ctx context.Context, store bucket.Store, request Request) (*Fetched, error) {
 	catalog, err := findCluster(ctx, store, request.ClusterID)
 	if err != nil {
@@ -128,11 +129,11 @@ func Fetch(ctx context.Context, store bucket.Store, request Request) (*Fetched, 
 	ignored := slices.Concat(plain, forged)
 	f, err := fulls.restore(ctx, histories)
 	if err != nil && len(ignored) > 0 {
-		return nil, fmt.Errorf("%w; but first find out who wrote the %d objects that do not belong to the newest full backup, such as %s",
+		err = fmt.Errorf("%w; but first find out who wrote the %d objects that do not belong to the newest full backup, such as %s",
 			err, len(ignored), ignored[0])
 	}
 	if err != nil {
-		return nil, err
+		return nil, withOtherHistories(err, fulls.request, histories.catalog, catalog)
 	}
 
 	f.Ignored = ignored

@@ -128,12 +128,56 @@ type ForkError struct {
 }
 
 func (e *ForkError) Error() string {
+	return fmt.Sprintf("found %d histories of this cluster, because a clone or an old copy of its disks has written to the same prefix, "+
+		"so choose one with --history:%s", len(e.Histories), listHistories(e.Histories))
+}
+
+func listHistories(ends []Moment) string {
 	var text strings.Builder
-	for _, m := range e.Histories {
+	for _, m := range ends {
 		fmt.Fprintf(&text, "\n  %s ends at %s", m.Link, m)
 	}
-	return fmt.Sprintf("found %d histories of this cluster, because a clone or an old copy of its disks has written to the same prefix, "+
-		"so choose one with --history:%s", len(e.Histories), &text)
+	return text.String()
+}
+
+// OtherHistoryError means that Request.History has a gap at the requested moment, but another history reaches that moment.
+//
+// That happens if a clone has continued the cluster's last uploads before the gap. They then lead only to the clone's history,
+// and nothing in the bucket shows where the cluster's uploads end and the clone's begin. So the operator has to decide.
+type OtherHistoryError struct {
+	// Histories has the newest moment of each that reaches the requested one. Its Link selects it as Request.History.
+	Histories []Moment
+	Cause     error
+}
+
+func (e *OtherHistoryError) Error() string {
+	return fmt.Sprintf("%v; another history reaches the requested moment, so if that moment is from before the clone was made, "+
+		"choose that history with --history:%s", e.Cause, listHistories(e.Histories))
+}
+
+func (e *OtherHistoryError) Unwrap() error { return e.Cause }
+
+// withOtherHistories adds to the error of a restore from the chosen history which others of all would reach the moment.
+func withOtherHistories(err error, request Request, chosen, all *Catalog) error {
+	if request.History == "" || chosen.reaches(request) {
+		return err
+	}
+
+	var others []Moment
+	for _, tip := range all.tips() {
+		if all.leadingTo(tip.endPoint()).reaches(request) {
+			others = append(others, tip.end)
+		}
+	}
+	if len(others) == 0 {
+		return err
+	}
+	return &OtherHistoryError{Histories: others, Cause: err}
+}
+
+// reaches reports whether the requested moment lies within a span. It is false if the request is for the newest moment.
+func (c *Catalog) reaches(request Request) bool {
+	return slices.ContainsFunc(c.Spans(), func(s Span) bool { return !request.excludes(s.From) && request.excludes(s.To) })
 }
 
 // historyReader tells the histories in an authentic catalog apart.

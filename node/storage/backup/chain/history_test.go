@@ -68,3 +68,37 @@ func TestFetchReportsABranchThatItCouldNotCompare(t *testing.T) {
 		require.Equal(t, want, h.requireRestores(Request{}, h.Applied()).Uncompared)
 	})
 }
+
+func TestFetchNamesTheCloneThatHasContinuedTheUploadsBeforeAGap(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		h.step()
+		h.Commit(command.Tick{})
+		h.uploadLog()
+		lastSaved := h.uploader.ownProgress().Saved
+
+		// The cluster has a gap, and then begins a new chain.
+		h.Commit(command.Tick{})
+		h.Commit(command.Tick{})
+		h.uploader.startChain(h.uploader.momentNow(h.Applied()))
+		h.step()
+		h.Commit(command.Tick{})
+		h.uploadLog()
+		own := h.uploader.ownProgress().Saved
+
+		// A clone still has the entries of the gap. It continues the old chain, and ends with an entry of its own.
+		clone, err := h.uploader.readLog(lastSaved, own.Index)
+		require.NoError(t, err)
+		last := &clone.entries[len(clone.entries)-1]
+		last.Data = command.AppendEntry(nil, h.Now().UnixNano()+1, nil)
+		clone.endLink = someKey.link(*last)
+		_, err = h.uploader.put(t.Context(), clone.name(), clone.write)
+		require.NoError(t, err)
+
+		_, err = Fetch(t.Context(), h.store, Request{BeforeIndex: lastSaved.Index + 1, History: own.Link})
+
+		var other *OtherHistoryError
+		require.ErrorAs(t, err, &other)
+		require.Equal(t, []Moment{clone.name().end}, other.Histories)
+		h.requireRestores(Request{BeforeIndex: lastSaved.Index + 1, History: other.Histories[0].Link}, lastSaved.Index)
+	})
+}
