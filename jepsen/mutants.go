@@ -47,6 +47,7 @@ func hunts() map[mutant.Name]hunt {
 		"vote-not-persisted":      {[]string{"kill-all", "kill"}, 30 * time.Second, nil, append([]string{"leaders and terms", "reactions"}, lost...)}, // a node does not start if its stored vote is older than its log
 		"commit-before-own-fsync": {[]string{"power-unsynced"}, 60 * time.Second, unordered, lost},
 		"wall-clock-leads":        {[]string{"clocks"}, 40 * time.Second, apart, []string{"cluster time", "dedup windows", "retry budgets"}},
+		"follower-skips-entries":  {[]string{"restart"}, 25 * time.Second, nil, []string{"reactions"}},
 		"ack-before-commit":       {[]string{"kill-all", "delay", "fsync-slow", "partition", "partition-oneway", "kill"}, 72 * time.Second, queues, []string{"queues"}}, // a slow commit widens the gap
 		"leases-forgotten":        {[]string{"restart", "kill"}, 25 * time.Second, queues, []string{"queues"}},
 		"group-out-of-order":      {[]string{"restart", "kill"}, 25 * time.Second, queues, []string{"queues"}},

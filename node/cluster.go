@@ -11,7 +11,6 @@ import (
 	"penstock/cluster"
 	"penstock/cluster/peer"
 	"penstock/cluster/replica"
-	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/calendar"
 	"penstock/internal/limit/cores"
@@ -83,10 +82,9 @@ func (n *Node) openCluster(log replica.Log) error {
 	return nil
 }
 
-// reported is the extra status that a node sends to its peers: its latest comparable state hash, whether
-// its volume is failing, its disk is full or it is stopping, and the progress of the continuous backup.
+// reported is the extra status that a node sends to its peers: whether its volume is failing, its disk is full or it is
+// stopping, and the progress of the continuous backup.
 type reported struct {
-	fsm.PeriodicHash
 	VolumeFails bool            `json:",omitempty"`
 	DiskFull    bool            `json:",omitempty"` // the log is down to its last space, having released its reserve
 	Leaving     bool            `json:",omitempty"`
@@ -107,12 +105,8 @@ func (n *Node) report() json.RawMessage {
 	default:
 	}
 
-	hashes := n.machine.Hashes()
-	if len(hashes) == 0 && !r.VolumeFails && !r.DiskFull && !r.Leaving && r.Backup == nil {
+	if r == (reported{}) {
 		return nil
-	}
-	if len(hashes) > 0 {
-		r.PeriodicHash = hashes[len(hashes)-1]
 	}
 
 	b, err := json.Marshal(r)

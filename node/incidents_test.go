@@ -16,6 +16,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/client/apitype"
+	"penstock/fsm"
+	"penstock/fsm/checkpoint"
 	"penstock/internal/loop"
 	"penstock/internal/testkit/sqsclient"
 	"penstock/internal/testkit/systems"
@@ -60,6 +62,38 @@ func damageCheckpoint(p *pilot) {
 	flipInCheckpoint(p.t, p.nodes[0].cfg, "/channels/orders")
 	code, text := p.callAt(context.Background(), 0, "POST /v1/cluster/snapshot", sqsclient.Token, "")
 	require.Equal(p.t, http.StatusConflict, code, text)
+}
+
+// alterState changes the state of the third node outside the log, as a bug in the state machine would.
+func alterState(p *pilot) {
+	p.nodes[2].stop()
+
+	store, err := checkpoint.Open(filepath.Join(p.nodes[2].cfg.Node.DataDir, checkpointName), checkpoint.Config{})
+	require.NoError(p.t, err)
+	machine, err := fsm.Open(store, fsm.Config{})
+	require.NoError(p.t, err)
+	machine.Fork([16]byte{1})
+	require.NoError(p.t, machine.Checkpoint())
+	require.NoError(p.t, store.Close())
+
+	p.startNode(2)
+}
+
+// replaceThirdNode follows the runbook for a node whose state differs. The finding must last until that node is removed.
+func replaceThirdNode(p *pilot) {
+	old := p.nodes[2]
+	old.stop()
+	time.Sleep(time.Minute)
+	require.True(p.t, slices.ContainsFunc(p.status().Findings, func(f apitype.Finding) bool { return f.Kind == "state-differs" }))
+
+	fresh := &pilotNode{cfg: old.cfg}
+	fresh.cfg.Node.ID, fresh.cfg.Node.DataDir = "n4", p.t.TempDir()
+	p.nodes[2] = fresh
+	p.startNode(2)
+
+	script := &quietCluster{pilot: p}
+	script.repeatUntilDone(addMember, asVoter("n4"))
+	script.repeatUntilDone("DELETE /v1/cluster/members/n3", "")
 }
 
 func restoreTokens(p *pilot) { p.writeTokens(shopsRights) }
@@ -227,6 +261,16 @@ var troubles = []trouble{
 		kind:     "checkpoint-damaged",
 		severity: apitype.Warning,
 		says:     []string{"n1", "disk"},
+	},
+	{
+		name:     "the state of a node differs",
+		nodes:    3,
+		begin:    alterState,
+		fix:      replaceThirdNode,
+		within:   time.Minute,
+		kind:     "state-differs",
+		severity: apitype.Critical,
+		says:     []string{"n3 differs", "on n1 and n2", "stop it"},
 	},
 	{
 		name:     "the token file is damaged",

@@ -265,6 +265,7 @@ func (n *Node) openDiagnosis() {
 		Rings:             n.sampler.Rings,
 		Forecast:          n.forecast,
 		Metrics:           n.registry,
+		Logger:            n.log,
 		Cores:             n.cores,
 		Reader:            n.clientReader(),
 		Filters:           n.filters,

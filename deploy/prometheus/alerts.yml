@@ -97,6 +97,7 @@ groups:
             {{- else if eq $kind "seed-waiting" }}A seed node is running, but has not been joined to the cluster.
             {{- else if eq $kind "source-failing" }}The source has failed, and is not reading events.
             {{- else if eq $kind "source-waiting" }}The source has not read any events for a minute.
+            {{- else if eq $kind "state-differs" }}Nodes have different states for the same log, so events may be lost.
             {{- else if eq $kind "time-offset" }}Penstock's time differs from the nodes' clocks by more than a minute.
             {{- else if eq $kind "time-unconfirmed" }}The clocks have jumped forward, and the new time needs to be confirmed.
             {{- else if eq $kind "tls-files-invalid" }}A node cannot load its TLS files, and would fail to restart.

@@ -138,6 +138,10 @@ func compareAccepted(r *Result, in Input, f *facts, channel string, state oracle
 	r.Numbers["accepted "+channel] = int64(len(state.Accepted[channel]))
 }
 
+// DifferenceLine is the message that a node logs when it raises the finding state-differs. No fault excuses it, so it is either
+// a real difference or a false alarm.
+const DifferenceLine = "two nodes have different states"
+
 // checkStateHashes verifies that the same log gives the same state on every node (I4 in docs/internals/design.md).
 // A key of Hashes names either a log index, or the number of a hash in the node's list of periodic hashes. For the
 // latter, the value includes the index, so the nodes must agree on that too.

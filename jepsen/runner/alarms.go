@@ -9,12 +9,14 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"penstock/jepsen/check"
 )
 
 // alarming lists the prefixes of the Go runtime's crash and race reports. No fault excuses them.
 var alarming = []string{"panic: ", "fatal error: ", "WARNING: DATA RACE", "runtime: out of memory", "unexpected fault address"}
 
-// alarms returns the lines with such a prefix from all logs in dir.
+// alarms returns the lines from all logs in dir that have such a prefix, or report that the states of two nodes differ.
 func alarms(dir string) (found []string, err error) {
 	files, err := filepath.Glob(filepath.Join(dir, "*.log"))
 	if err != nil {
@@ -30,7 +32,8 @@ func alarms(dir string) (found []string, err error) {
 		lines := bufio.NewScanner(f)
 		lines.Buffer(nil, 16<<20)
 		for n := 1; lines.Scan(); n++ {
-			if slices.ContainsFunc(alarming, func(s string) bool { return strings.HasPrefix(lines.Text(), s) }) {
+			isCrash := slices.ContainsFunc(alarming, func(s string) bool { return strings.HasPrefix(lines.Text(), s) })
+			if isCrash || strings.Contains(lines.Text(), check.DifferenceLine) {
 				found = append(found, fmt.Sprintf("%s:%d: %.300s", filepath.Base(path), n, lines.Text()))
 			}
 		}

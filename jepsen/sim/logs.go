@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+
+	"penstock/jepsen/check"
 )
 
 // logs is one file with the log lines of all nodes and the steps, in the order of virtual time.
@@ -57,6 +59,9 @@ func (w lineWriter) Write(p []byte) (int, error) {
 		}
 		if strings.Contains(line, rewriteLine) {
 			w.run.checkRewrite(w.host)
+		}
+		if strings.Contains(line, check.DifferenceLine) {
+			w.run.violation(w.host, "it reports a difference: %s", line[strings.Index(line, "first="):len(line)-1])
 		}
 	}
 	return len(p), nil

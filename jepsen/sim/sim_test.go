@@ -68,7 +68,7 @@ func TestShrinkingKeepsOnlyTheStepsAndLimitsThatAFlakyFailureNeeds(t *testing.T)
 	require.Contains(t, f.plan.String(), "smaller limits: spillLane 11\n")
 }
 
-func TestTheProductHasEachLogLineThatMarksARareState(t *testing.T) {
+func TestTheProductHasEachLogLineThatARunLooksFor(t *testing.T) {
 	var product []byte
 	for _, dir := range []string{"cluster", "dlq", "emit", "node", "wal"} {
 		require.NoError(t, filepath.WalkDir(filepath.Join("..", "..", dir), func(path string, _ fs.DirEntry, err error) error {
@@ -81,6 +81,7 @@ func TestTheProductHasEachLogLineThatMarksARareState(t *testing.T) {
 	for part := range loggedStates {
 		require.True(t, bytes.Contains(product, []byte(part)), part)
 	}
+	require.True(t, bytes.Contains(product, []byte(check.DifferenceLine)))
 }
 
 func small(steps ...step) plan {

@@ -201,7 +201,15 @@ func (c *three) Status() cluster.Status {
 
 func (c *three) Members() (all []cluster.Member) {
 	for _, id := range []string{"n1", "n2", "n3"} {
-		all = append(all, cluster.Member{ID: id, Suffrage: "voter", Reachable: !c.down[id], Leader: id == c.leader, LastContact: time.Hour, Fitness: c.fitness[id]})
+		all = append(all, cluster.Member{
+			ID:          id,
+			VoterID:     id,
+			Suffrage:    "voter",
+			Reachable:   !c.down[id],
+			Leader:      id == c.leader,
+			LastContact: time.Hour,
+			Fitness:     c.fitness[id],
+		})
 	}
 	return all
 }

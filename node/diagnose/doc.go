@@ -4,7 +4,8 @@
 //	emitters it runs (emit.Status) ─┐
 //	sources it runs                 ├─ report ─> view ─> status of each emitter ─> findings, the most urgent first
 //	rejected requests, backups      │             ^
-//	its metrics (conditions.go)    ─┘             └─ replicated state, groups of dead letters, recent rates
+//	its metrics (conditions.go)     │             │
+//	differing states (statecheck.go)┘             └─ replicated state, groups of dead letters, recent rates
 //
 // A report has only what no other node knows (report.go). All callers share the reports of one second, so many open
 // pages cost the other nodes no more than one. A node that does not respond in time is named, and is itself a finding.

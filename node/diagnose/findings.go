@@ -33,6 +33,7 @@ func ranked(all []apitype.Finding) []apitype.Finding {
 // findings returns all that is wrong with nodes, channels, emitters and sources.
 func (v *view) findings(nodes []apitype.Node, emitters []emitter, sources []apitype.ChannelSource, groups []*deadletter.Group) []apitype.Finding {
 	all := append(v.clusterFindings(nodes), v.reportedFindings()...)
+	all = append(all, v.stateFindings()...)
 	all = append(all, v.seedFindings()...)
 	all = append(all, v.restoreFindings()...)
 	if v.calendar.Unconfirmed() {

@@ -9,6 +9,7 @@ import (
 func TestCallsBetweenNodesKeepTheirFields(t *testing.T) {
 	frozen.JSON(t, "testdata/format/calls.txt",
 		attemptsMethod.Messages(),
+		hashesMethod.Messages(),
 		historyMethod.Messages(),
 		reportMethod.Messages(),
 	)

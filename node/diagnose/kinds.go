@@ -26,6 +26,7 @@ var (
 	// The cluster and its nodes.
 	noLeader        = declare("no-leader", ownProblem, "The cluster has no leader, so it accepts no events.")
 	seedForeign     = declare("seed-foreign", ownProblem, "A seed node belongs to another cluster with the same name.")
+	stateDiffers    = declare("state-differs", ownProblem, "Nodes have different states for the same log, so events may be lost.")
 	unbalanced      = declare("ledger-unbalanced", ownProblem, "An emitter's ledger does not balance, which is a bug in Penstock.")
 	nodeSilent      = declare("node-silent", problemNode, "A node is not responding.")
 	nodeNotReady    = declare("node-not-ready", problemNode, "A node is not ready, and may reject new events.")

@@ -13,12 +13,16 @@ var (
 		"1 for each finding of penstock status, up to the 100 most urgent. Every node exports those of the whole cluster.",
 		[]string{"kind", "problem", "severity", "channel", "emitter", "source", "node"}, nil)
 	findingsDesc = prometheus.NewDesc("penstock_findings", "Number of findings, also of those beyond the first 100.", []string{"severity"}, nil)
+
+	differencesDesc = prometheus.NewDesc("penstock_state_differences_total",
+		"Times that this node has found two members with different states for the same log. It should always be 0.", nil, nil)
 )
 
 // Describe implements prometheus.Collector.
 func (s *Service) Describe(to chan<- *prometheus.Desc) {
 	to <- findingDesc
 	to <- findingsDesc
+	to <- differencesDesc
 }
 
 // UpdateMetrics sets the findings that Collect exports. Call it before each scrape. It waits for the other nodes, which
@@ -32,8 +36,10 @@ func (s *Service) UpdateMetrics(ctx context.Context) error {
 	return nil
 }
 
-// Collect implements prometheus.Collector. It exports nothing before the first UpdateMetrics.
+// Collect implements prometheus.Collector. It exports no findings before the first UpdateMetrics.
 func (s *Service) Collect(to chan<- prometheus.Metric) {
+	to <- prometheus.MustNewConstMetric(differencesDesc, prometheus.CounterValue, float64(s.differences.total()))
+
 	findings := s.exported.Load()
 	if findings == nil {
 		return

@@ -24,8 +24,12 @@ type Metrics interface {
 	Reading() func(name string) *dto.MetricFamily
 }
 
-// Run checks this node's metrics, the outcomes of requests and deliveries, and the filters until ctx ends.
+// Run checks this node's metrics, the outcomes of requests and deliveries, the filters and the members' states until ctx ends.
 func (s *Service) Run(ctx context.Context) {
+	var comparing sync.WaitGroup
+	defer comparing.Wait()
+	comparing.Go(func() { s.compareStates(ctx) })
+
 	for range loop.Ticks(ctx, readInterval) {
 		s.conditions.check(s.deps.Name, s.deps.Metrics.Reading(), s.deps.Cluster.Now())
 		s.reviewOutcomes(ctx)

@@ -30,7 +30,8 @@ type report struct {
 	Sources    map[uint64]source.Health `json:"sources"`
 	Tokens     []apitype.Token          `json:"tokens,omitempty"`
 
-	Resources *apitype.Resources `json:"resources,omitempty"`
+	Differences []comparison       `json:"differences,omitempty"`
+	Resources   *apitype.Resources `json:"resources,omitempty"`
 }
 
 type ownedEmitter struct {
@@ -61,6 +62,7 @@ func (s *Service) reportHere(ctx context.Context, _ struct{}) (*report, error) {
 		r.Relocated = s.deps.Relocated()
 	}
 	r.Waiting = s.tracker.report(s.deps.Cluster.Now())
+	r.Differences = s.differences.all()
 	r.Resources = s.resourcesHere()
 
 	recent, _ := s.deps.Rings.Recent(s.deps.Cluster.Now())

@@ -2,6 +2,7 @@ package diagnose
 
 import (
 	"context"
+	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -55,6 +56,7 @@ type Deps struct {
 	Rings    *history.Rings
 	Forecast *retention.Forecast
 	Metrics  Metrics
+	Logger   *slog.Logger
 
 	Reader   *logread.Reader
 	Filters  *routing.Workers
@@ -90,6 +92,8 @@ type Service struct {
 	tracker    tracker
 	examples   examples
 
+	differences differences
+
 	reports  shared[map[string]*report]
 	groups   shared[deadletter.Groups]
 	exported atomic.Pointer[[]apitype.Finding] // by UpdateMetrics, for Collect
@@ -101,7 +105,9 @@ func New(deps Deps) *Service {
 	s.repeats.tracks = map[history.Series]history.Track{}
 	s.mismatches.due = map[uint64]bool{}
 	s.mismatches.byChannel = map[uint64]map[delivery.EmitterRef]*mismatch{}
+	s.differences.byPair = map[pair]comparison{}
 
+	hashesMethod.Handle(deps.Cluster, s.hashesHere)
 	reportMethod.Handle(deps.Cluster, s.reportHere)
 	historyMethod.Handle(deps.Cluster, s.historyHere)
 	attemptsMethod.Handle(deps.Cluster, s.attemptsHere)

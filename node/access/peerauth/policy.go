@@ -90,6 +90,7 @@ var methods = map[string]policy{
 	"emitter.test":       {roles: operator, channels: (*Checker).channelOfRef},
 	"emitter.reach":      {nodes: true},
 	"node.report":        {nodes: true}, // all clients share one response
+	"node.hashes":        {nodes: true},
 	"node.history":       {roles: viewer},
 	"emitter.attempts":   {roles: viewer},
 	"emitter.inspect":    {roles: viewer, nodes: true}, // nodes keep examples of responses for the groups of dead letters

@@ -1,0 +1,139 @@
+package diagnose
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"penstock/client/apitype"
+	"penstock/cluster"
+	"penstock/cluster/peer"
+)
+
+const (
+	differenceConsequence = "Events may be lost, repeated or counted wrongly, and a snapshot can spread the difference to other nodes."
+	differenceRunbook     = "(docs/operate/runbook.md#state-differs)"
+)
+
+// stateFindings names each member whose state differs from that of a majority of the voters. If there is no such majority, a
+// single finding names all sides. Neither says who is right, because a wrong state can spread through snapshots.
+func (v *view) stateFindings() (all []apitype.Finding) {
+	differing := v.differingPairs()
+	if len(differing) == 0 {
+		return nil
+	}
+
+	outliers, hasMajority := outliersAmong(v.members, differing)
+	if !hasMajority {
+		return []apitype.Finding{noMajorityFinding(differing)}
+	}
+	for _, id := range outliers {
+		all = append(all, outlierFinding(id, differing))
+	}
+	return all
+}
+
+// differingPairs returns the differences between current members, ordered by their pairs. It takes those of all nodes, because
+// a node that has just started can't compare itself with one that is stopped.
+func (v *view) differingPairs() []comparison {
+	earliest := map[pair]comparison{}
+	for _, r := range v.reports {
+		for _, c := range r.Differences {
+			old, known := earliest[c.Members]
+			if bothAreMembers(v.members, c.Members) && (!known || c.index() < old.index()) {
+				earliest[c.Members] = c
+			}
+		}
+	}
+
+	return slices.SortedFunc(maps.Values(earliest), func(a, b comparison) int { return slices.Compare(a.Members[:], b.Members[:]) })
+}
+
+// outliersAmong returns the voter ids of the members that differ from a majority of the voters. hasMajority is false unless
+// these explain every difference, and a majority of the voters remains without them.
+func outliersAmong(members []cluster.Member, differing []comparison) (outliers []string, hasMajority bool) {
+	voters := map[string]bool{}
+	for _, m := range members {
+		if m.Suffrage == "voter" {
+			voters[m.VoterID] = true
+		}
+	}
+	majority := len(voters)/2 + 1
+
+	remainingVoters := len(voters)
+	for _, m := range members {
+		otherVoters := 0
+		for _, c := range differing {
+			if other, involved := c.Members.other(m.VoterID); involved && voters[other] {
+				otherVoters++
+			}
+		}
+		if otherVoters < majority {
+			continue
+		}
+
+		outliers = append(outliers, m.VoterID)
+		if voters[m.VoterID] {
+			remainingVoters--
+		}
+	}
+
+	unexplained := slices.ContainsFunc(differing, func(c comparison) bool {
+		return !slices.Contains(outliers, c.Members[0]) && !slices.Contains(outliers, c.Members[1])
+	})
+	return outliers, !unexplained && remainingVoters >= majority
+}
+
+func outlierFinding(id string, differing []comparison) apitype.Finding {
+	own := slices.DeleteFunc(slices.Clone(differing), func(c comparison) bool { return !slices.Contains(c.Members[:], id) })
+	name := peer.NameOf(id)
+
+	return stateDiffers.of(apitype.Critical, apitype.Finding{
+		Title:       "The state of " + name + " differs from that of the majority",
+		Node:        name,
+		Cause:       describeDifferences(own),
+		Consequence: differenceConsequence,
+		Remedy: "Move the leadership away from " + name + " and stop it, before you add or wipe any node. " +
+			"Then keep its disk, and replace it " + differenceRunbook + ".",
+		Command: "penstock cluster status",
+	})
+}
+
+func noMajorityFinding(differing []comparison) apitype.Finding {
+	var names []string
+	for _, c := range differing {
+		names = append(names, peer.NameOf(c.Members[0]), peer.NameOf(c.Members[1]))
+	}
+	slices.Sort(names)
+
+	return stateDiffers.of(apitype.Critical, apitype.Finding{
+		Title:       "The states of " + strings.Join(slices.Compact(names), " and ") + " differ, and no majority is known to agree",
+		Cause:       describeDifferences(differing),
+		Consequence: differenceConsequence,
+		Remedy:      "Start any voter that is down, so that it is compared too. Don't add or wipe any node yet " + differenceRunbook + ".",
+		Command:     "penstock cluster status",
+	})
+}
+
+// describeDifferences says which node had which hash, and lists the nodes that had the same one together.
+func describeDifferences(differing []comparison) string {
+	var hashes []stateHash // in the order in which they first appear
+	nodes := map[stateHash][]string{}
+	for _, c := range differing {
+		for side, hash := range c.Hashes {
+			if nodes[hash] == nil {
+				hashes = append(hashes, hash)
+			}
+			if name := peer.NameOf(c.Members[side]); !slices.Contains(nodes[hash], name) {
+				nodes[hash] = append(nodes[hash], name)
+			}
+		}
+	}
+
+	var parts []string
+	for _, hash := range hashes {
+		parts = append(parts, fmt.Sprintf("%s at index %d on %s", hash.Hash, hash.Index, strings.Join(nodes[hash], " and ")))
+	}
+	return "The state hash was " + strings.Join(parts, ", but ")
+}
