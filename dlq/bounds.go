@@ -12,7 +12,7 @@ import (
 )
 
 // Maintain writes the noted replays that are due, seals an old active file, compacts if there are many files, and notices
-// deleted files. Call it periodically, even while the volume is idle.
+// deleted or changed files. Call it periodically, even while the volume is idle.
 func (v *Volume) Maintain() error {
 	if v.replaysDue() {
 		if err := v.writeReplays(context.Background()); err != nil {
@@ -131,19 +131,88 @@ func (v *Volume) maintainLocked() error {
 	return nil
 }
 
-// refresh forgets the files that were deleted externally.
+// Losses counts how often the volume has found a file deleted, changed or damaged since Open. Each time, records may have
+// gone that the caller should rebuild.
+func (v *Volume) Losses() uint64 {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.losses
+}
+
+// refresh brings the index in line with the files that were deleted or changed externally.
 func (v *Volume) refresh() error {
 	for i := len(v.sealed) - 1; i >= 0; i-- {
-		info, err := v.fs.Stat(v.path(sealedName(v.sealed[i].number)))
-		if err != nil {
-			if err := v.vanished(i, err); err != nil {
-				return err
-			}
-			continue
+		if err := v.checkSealed(i); err != nil {
+			return err
 		}
-		v.sealed[i].size = info.Size()
 	}
 	return v.checkActive()
+}
+
+// checkSealed detects that the i-th sealed file was deleted or changed externally. It may remove the file from v.sealed.
+func (v *Volume) checkSealed(i int) error {
+	s := &v.sealed[i]
+	name := sealedName(s.number)
+	info, err := v.fs.Stat(v.path(name))
+	if err != nil {
+		return v.vanished(i, err)
+	}
+	if s.matches(info) {
+		return nil
+	}
+
+	if info.IsDir() {
+		if err := v.moveAside(name); err != nil {
+			return err
+		}
+		return v.vanished(i, fs.ErrNotExist)
+	}
+
+	v.log.Warn("dead-letter file was changed externally or is damaged", "file", name, "bytes", info.Size(), "expected", s.size)
+	return v.rescan(i)
+}
+
+// rescan reads the i-th sealed file again, as Open does. It removes the file if no valid record is left.
+func (v *Volume) rescan(i int) error {
+	number := v.sealed[i].number
+	name := sealedName(number)
+	v.sealed[i].damaged = true // so that the next check tries again after an error
+	v.forget(number)
+
+	s, err := v.scrub(number, name, name)
+	if err != nil {
+		return err
+	}
+
+	if s.size == 0 {
+		v.sealed = slices.Delete(v.sealed, i, i+1)
+	} else {
+		s.modified = v.modTime(name)
+		v.sealed[i] = s
+	}
+	return v.reindex()
+}
+
+// noteDamage has the next check read a file again. A bad disk changes neither the size nor the time of a file, so only a
+// reader can find such damage.
+func (v *Volume) noteDamage(number uint64) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+
+	if number == v.next && v.active.size > 0 {
+		v.active.damaged = true
+	}
+	for i := range v.sealed {
+		if v.sealed[i].number == number {
+			v.sealed[i].damaged = true
+		}
+	}
+}
+
+// forget removes a file's records from the index, because the file may no longer have them.
+func (v *Volume) forget(number uint64) {
+	v.index.dropFile(number)
+	v.losses++
 }
 
 // vanished forgets the i-th sealed file if err is fs.ErrNotExist, and returns err otherwise.
@@ -155,7 +224,7 @@ func (v *Volume) vanished(i int, err error) error {
 	gone := v.sealed[i]
 	v.log.Warn("dead-letter file was deleted externally", "file", sealedName(gone.number), "records", gone.records)
 	v.sealed = slices.Delete(v.sealed, i, i+1)
-	v.index.dropFile(gone.number)
+	v.forget(gone.number)
 	return v.reindex()
 }
 
@@ -191,9 +260,9 @@ func (v *Volume) activeReplaced() bool {
 	return v.file != nil && errors.Is(v.place.CheckFile(v.fs.Stat, v.path(activeName), v.file), vfs.ErrMisplaced)
 }
 
-// checkActive detects an externally deleted, replaced or resized active file, where appends would be lost.
+// checkActive detects an externally deleted, replaced or changed active file, where appends would be lost.
 func (v *Volume) checkActive() error {
-	if v.active.size == 0 || v.broken {
+	if v.active.size == 0 {
 		return nil
 	}
 
@@ -201,27 +270,33 @@ func (v *Volume) checkActive() error {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		v.log.Warn("active dead-letter file was deleted externally", "records", v.active.records)
-		if err := v.closeFile(); err != nil {
-			v.log.Debug("close active dead-letter file", "error", err)
-		}
-		v.active = segment{}
-		v.index.dropFile(v.next)
-		return v.reindex()
 	case err != nil:
 		return err
-	case info.Size() != v.active.size || v.activeReplaced():
-		v.log.Warn("active dead-letter file was changed externally", "bytes", info.Size(), "expected", v.active.size)
-		if err := v.closeFile(); err != nil {
-			v.log.Debug("close active dead-letter file", "error", err)
-		}
-		v.active = segment{}
-		v.index.dropFile(v.next)
-		if err := v.recoverActive(); err != nil {
-			return err
-		}
-		return v.reindex()
+	case v.broken && info.Size() >= v.active.size:
+		return nil // A failed write explains the rest, which repairActive cuts off.
+	case v.active.matches(info) && !v.activeReplaced():
+		return nil
+	default:
+		v.log.Warn("active dead-letter file was changed externally or is damaged", "bytes", info.Size(), "expected", v.active.size)
 	}
-	return nil
+
+	if err := v.closeFile(); err != nil {
+		v.log.Debug("close active dead-letter file", "error", err)
+	}
+	v.active = segment{}
+	v.forget(v.next)
+
+	if info != nil && info.IsDir() {
+		err = v.moveAside(activeName)
+	} else {
+		err = v.recoverActive()
+	}
+	if err != nil {
+		// The next append overwrites the file, so the records that were read from it must not count.
+		v.forget(v.next)
+		return err
+	}
+	return v.reindex()
 }
 
 // compact removes superseded records and merges small adjacent files, so that files sealed by age do not use
@@ -270,7 +345,9 @@ func (v *Volume) merge(i int) error {
 		}
 	}
 
+	newer.damaged = newer.damaged || older.damaged
 	newer.size += older.size
+	newer.modified = v.modTime(sealedName(newer.number))
 	newer.records += older.records
 	newer.replaced += older.replaced
 	for channel, bytes := range older.channels {

@@ -99,6 +99,9 @@ func resolved(numbers ...int) (changes []Change) {
 // noneKnownOpen makes Prune ask its keep function about every record.
 func noneKnownOpen(string) bool { return false }
 
+// allOpen makes Rebuild accept every record.
+func allOpen(string) bool { return true }
+
 // sealAfter makes a volume seal its active file once that holds n test records.
 func sealAfter(n int64) func(*Config) {
 	return func(c *Config) { c.SegmentBytes = n * 1000 }

@@ -194,6 +194,9 @@ func (v *Volume) latestOf(number uint64, fn func(id uint64, line []byte) error) 
 	if err != nil {
 		return err
 	}
+	if len(p.bad) > 0 {
+		v.noteDamage(number)
+	}
 
 	return v.eachLineIn(f, name, size, func(at span, line []byte, whole bool) error {
 		id, _, ok := headOf(line)
@@ -226,19 +229,17 @@ func (v *Volume) openNumbered(number uint64) (f vfs.File, name string, size int6
 	return f, name, size, err
 }
 
-// Rebuild durably appends the records that the volume lacks. A new owner uses it to fill its volume from the
+// Rebuild durably appends the records that the volume lacks. An owner uses it to fill its volume from the
 // state machine and the log. Existing records are kept, because they have more detail. It is idempotent.
-func (v *Volume) Rebuild(ctx context.Context, records iter.Seq2[Record, error]) (added int, err error) {
+//
+// A dead letter can be resolved while the rebuild runs, so a record is added only if open accepts its id both before and
+// after the write.
+func (v *Volume) Rebuild(ctx context.Context, records iter.Seq2[Record, error], open func(id string) bool) (added int, err error) {
 	var batch []Record
 	size := 0
 	flush := func() error {
-		err := v.Append(ctx, batch)
-		if err == nil {
-			if len(batch) > 0 {
-				chaos.Point("dlq.in_rebuild")
-			}
-			added += len(batch)
-		}
+		n, err := v.appendOpen(ctx, batch, open)
+		added += n
 		batch, size = batch[:0], 0
 		return err
 	}
@@ -264,6 +265,28 @@ func (v *Volume) Rebuild(ctx context.Context, records iter.Seq2[Record, error]) 
 		return added, fmt.Errorf("rebuild dead-letter volume: %w", err)
 	}
 	return added, nil
+}
+
+// appendOpen appends the records that open accepts, and removes those again that were resolved during the write. It
+// returns the number that stay, and may modify records.
+func (v *Volume) appendOpen(ctx context.Context, records []Record, open func(id string) bool) (int, error) {
+	records = slices.DeleteFunc(records, func(r Record) bool { return !open(r.ID) })
+	if len(records) == 0 {
+		return 0, nil
+	}
+
+	if err := v.Append(ctx, records); err != nil {
+		return 0, err
+	}
+	chaos.Point("dlq.in_rebuild")
+
+	var resolved []Change
+	for i := range records {
+		if !open(records[i].ID) {
+			resolved = append(resolved, Change{ID: records[i].ID, Resolved: true})
+		}
+	}
+	return len(records) - len(resolved), v.Update(ctx, resolved)
 }
 
 // Len returns the number of ids in the index, without checking the directory.

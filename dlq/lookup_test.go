@@ -86,11 +86,11 @@ func TestRebuildAddsMissingRecordsAndIsIdempotent(t *testing.T) {
 	newer := record(2)
 	newer.Epoch, newer.Owner = 8, "n1"
 
-	added, err := v.Rebuild(t.Context(), recordSeq(record(1), newer, record(3)))
+	added, err := v.Rebuild(t.Context(), recordSeq(record(1), newer, record(3)), allOpen)
 	require.NoError(t, err)
 	require.Equal(t, 1, added, "only record 3 was missing")
 
-	added, err = v.Rebuild(t.Context(), recordSeq(record(1), record(2), newer, record(3)))
+	added, err = v.Rebuild(t.Context(), recordSeq(record(1), record(2), newer, record(3)), allOpen)
 	require.NoError(t, err)
 	require.Zero(t, added)
 
@@ -99,7 +99,7 @@ func TestRebuildAddsMissingRecordsAndIsIdempotent(t *testing.T) {
 	require.Equal(t, record(2), got[record(2).ID], "an existing record is kept, because it has more detail than a rebuilt one")
 
 	broken := func(yield func(Record, error) bool) { yield(Record{}, errors.New("the log is not readable")) }
-	_, err = v.Rebuild(t.Context(), broken)
+	_, err = v.Rebuild(t.Context(), broken, allOpen)
 	require.ErrorContains(t, err, "the log is not readable")
 }
 

@@ -17,7 +17,7 @@ type Stats struct {
 	Full bool
 }
 
-// Stats returns the current figures, after checking for externally deleted files.
+// Stats returns the current figures, after checking for externally deleted or changed files.
 func (v *Volume) Stats() (Stats, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()

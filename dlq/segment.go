@@ -13,10 +13,27 @@ import (
 type segment struct {
 	number                     uint64
 	size                       int64
-	records                    int // lines, including those with a duplicate id
-	replaced                   int // lines superseded by a later record
+	modified                   time.Time // the file's modification time after the volume last wrote it; zero if unknown
+	damaged                    bool      // it has invalid lines, or could not be read again, so the index may be wrong about it
+	records                    int       // lines, including those with a duplicate id
+	replaced                   int       // lines superseded by a later record
 	oldestDead, oldestPoisoned time.Time
 	channels                   map[string]int64 // bytes by channel
+}
+
+// matches reports whether the file still is as the volume left it.
+func (s *segment) matches(info fs.FileInfo) bool {
+	sameTime := s.modified.IsZero() || info.ModTime().Equal(s.modified)
+	return !s.damaged && info.Size() == s.size && sameTime
+}
+
+// modTime returns the modification time of a file, or zero if it cannot be read.
+func (v *Volume) modTime(name string) time.Time {
+	info, err := v.fs.Stat(v.path(name))
+	if err != nil {
+		return time.Time{}
+	}
+	return info.ModTime()
 }
 
 func (s *segment) charge(channel string, bytes int64) {

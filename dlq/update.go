@@ -146,6 +146,11 @@ func (v *Volume) updateFile(ctx context.Context, number uint64, decide func(id [
 		return ErrClosed
 	}
 
+	// Sealing or rewriting a file would hide an external change from later checks.
+	if err := v.refresh(); err != nil {
+		return err
+	}
+
 	if number == v.next && v.active.size > 0 {
 		if err := v.sealActive(); err != nil {
 			return err
@@ -209,10 +214,16 @@ func (v *Volume) rewriteSealed(i int, decide func(id []byte) edit) error {
 		return v.vanished(i, err)
 	}
 
-	// Quarantine lines that have been damaged since the volume was opened.
+	// Lines that have been damaged since the volume was opened move to the quarantine, and their ids leave the index.
 	if len(p.bad) > 0 {
-		if err := v.quarantine(name, p.bad); err != nil {
-			return fmt.Errorf("quarantine lines of %s: %w", name, err)
+		if err := v.rescan(i); err != nil {
+			return err
+		}
+		if isGone := i == len(v.sealed) || v.sealed[i].number != old.number; isGone {
+			return nil
+		}
+		if p, err = v.planOf(name, -1); err != nil {
+			return v.vanished(i, err)
 		}
 	}
 
@@ -297,6 +308,7 @@ func (v *Volume) replaceSealed(i int, tmp string, next segment, removed []uint64
 		v.sealed = slices.Delete(v.sealed, i, i+1)
 		_ = v.fs.Remove(tmp)
 	} else {
+		next.modified = v.modTime(name)
 		v.sealed[i] = next
 	}
 

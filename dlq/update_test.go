@@ -217,7 +217,7 @@ func TestAVolumeReportsSuccessOnlyForWhatIsDurable(t *testing.T) {
 			_, err := v.Prune(t.Context(), noneKnownOpen, func(r *Record) bool { return r.Seq == 2 })
 			return err
 		}, []int{2}},
-		"rebuild": {func(v *Volume) error { _, err := v.Rebuild(t.Context(), recordSeq(record(4))); return err }, []int{1, 2, 3, 4}},
+		"rebuild": {func(v *Volume) error { _, err := v.Rebuild(t.Context(), recordSeq(record(4)), allOpen); return err }, []int{1, 2, 3, 4}},
 		"merge":   {func(v *Volume) error { return v.locked(v.compact) }, []int{1, 2, 3}},
 	} {
 		// Fail each disk operation in turn. Every round counts the operations in steps, which extends the loop.

@@ -24,7 +24,7 @@ import (
 // Errors of a volume.
 var (
 	// ErrFull means that the volume is at its limit or the channel at its quota, and nothing was written. To free space,
-	// replay or discard records, or remove sealed files.
+	// replay or discard records.
 	ErrFull = errors.New("dead-letter volume is full")
 
 	// ErrForeign means that the directory is the volume of another node.
@@ -79,6 +79,7 @@ type Volume struct {
 	file        vfs.File      // of the active segment; nil while there is none open
 	place       vfs.PathCheck // of file
 	index       index
+	losses      uint64 // see Losses
 
 	broken      bool  // the active file may hold more than its durable size
 	dirUnsynced bool  // a name may not be durable yet
@@ -175,6 +176,7 @@ func (v *Volume) checkDirectory() error {
 	}
 	v.lock = nil
 	v.broken = false
+	v.losses++
 
 	next := v.next + 1
 	err := v.open()
@@ -365,7 +367,15 @@ func (v *Volume) appendLines(ctx context.Context, lines []byte, records []Record
 // count adds a record to the index and to the statistics of segment s, which has the given number.
 func (v *Volume) count(s *segment, number uint64, r *Record) {
 	s.note(r.State, r.At)
-	before, duplicate := v.index.put(hashID([]byte(r.ID)), newIndexEntry(number, r.State))
+
+	// When an older file is read again, the records of later files still supersede its own.
+	hash := hashID([]byte(r.ID))
+	if latest, held := v.index.at[hash]; held && latest.number() > number {
+		s.replaced++
+		return
+	}
+
+	before, duplicate := v.index.put(hash, newIndexEntry(number, r.State))
 	switch {
 	case !duplicate:
 	case before == number:
@@ -384,13 +394,13 @@ func (v *Volume) append(channel string, lines []byte) error {
 	if err := v.checkDirectory(); err != nil {
 		return err
 	}
+	if err := v.checkActive(); err != nil {
+		return err
+	}
 	if v.broken {
 		if err := v.repairActive(); err != nil {
 			return err
 		}
-	}
-	if err := v.checkActive(); err != nil {
-		return err
 	}
 	if err := v.checkSpace(channel, int64(len(lines))); err != nil {
 		return err
@@ -426,6 +436,7 @@ func (v *Volume) append(channel string, lines []byte) error {
 
 	// The lines are durable, so they now count towards the file's size.
 	v.active.size += int64(len(lines))
+	v.active.modified = v.modTime(activeName)
 	v.active.charge(channel, int64(len(lines)))
 	chaos.Point("dlq.after_fsync")
 	return nil
@@ -483,6 +494,7 @@ func (v *Volume) seal() error {
 
 func (v *Volume) addSealed(s segment, number uint64) {
 	s.number = number
+	s.modified = v.modTime(sealedName(number))
 	v.sealed = append(v.sealed, s)
 	v.next = number + 1
 }

@@ -41,14 +41,32 @@ type VolumeKeeper struct {
 	pruneAt       time.Time                                      // earliest time of the next prune
 	urgentPruneAt time.Time                                      // the same while the volume rejects records
 	forceAt       time.Time                                      // time of the next unconditional prune
+	pruned        recordCount                                    // after the last prune
+
+	lost      map[string]bool // the open dead letters that cannot be rebuilt, because the log has lost their events
+	losses    uint64          // the volume's Losses at the last search for missing records
+	shortfall int             // the missing records that the last search has already left to the retries of a rebuild
+	searchAt  time.Time       // earliest time of the next search
 }
+
+// recordCount compares the number of records in the volume with the number that it should have.
+type recordCount struct{ held, expected int }
+
+func (t recordCount) shortfall() int { return max(0, t.expected-t.held) }
 
 // ownerRounds is the keeper's progress in one epoch of an emitter.
 type ownerRounds struct {
 	epoch   uint64
 	rebuilt bool // this node owns it, and the volume was filled
 	foreign int  // rounds of Upkeep in which another node has owned it, up to handOverRounds
+
+	retryPause time.Duration // after a failed rebuild; 0 if the last one succeeded
+	retryAt    time.Time
 }
+
+// rebuildInterval is the shortest time between two searches for missing records, so that a job that keeps removing files
+// cannot keep the node busy. It is also the longest pause before a failed rebuild is retried.
+const rebuildInterval = 30 * time.Second
 
 // handOverRounds is the round in which a former owner removes its records. The new owner has had two full intervals
 // by then to rebuild them, so the dead letters do not disappear from all volumes in between.
@@ -88,6 +106,7 @@ func (k *VolumeKeeper) Upkeep(ctx context.Context) {
 		k.setup = k.Machine.WatchSetup()
 		k.unsettled = map[uint64]bool{}
 		k.rounds = map[uint64]map[delivery.EmitterRef]ownerRounds{}
+		k.lost = map[string]bool{}
 	}
 
 	if err := k.Volume.Failing(); err != nil {
@@ -101,11 +120,25 @@ func (k *VolumeKeeper) Upkeep(ctx context.Context) {
 		return
 	}
 
-	moved := k.followOwners(ctx) && k.Volume.Len() != k.open()
+	// A record is written before its dead letter opens, so counting the dead letters first never shows a false shortfall.
+	expected := k.expected()
+	k.findMissing(k.count(expected))
+	handedOver := k.followOwners(ctx)
+
+	count := k.count(expected)
+	k.shortfall = min(k.shortfall, count.shortfall())
+
+	// A shortfall can hide obsolete records, but not if nothing has changed since the last prune.
+	mayHaveObsolete := count.held > count.expected || (count.held < count.expected && count != k.pruned)
+
 	now := time.Now()
+	moved := handedOver && count.held != count.expected
 	allowed := (k.Volume.Rejecting() && now.After(k.urgentPruneAt)) || now.After(k.pruneAt)
-	if moved || (allowed && (k.Volume.Len() != k.open() || now.After(k.forceAt))) {
-		k.prune(ctx)
+	if moved || (allowed && (mayHaveObsolete || now.After(k.forceAt))) {
+		k.pruned = recordCount{}
+		if k.prune(ctx) {
+			k.pruned = k.count(expected)
+		}
 
 		pause := pruneDivisor * time.Since(now)
 		k.urgentPruneAt = time.Now().Add(pause)
@@ -118,8 +151,36 @@ func (k *VolumeKeeper) Upkeep(ctx context.Context) {
 	}
 }
 
-// followOwners adds the records of newly owned emitters, and counts a round for those that other nodes have newly got. It
-// reports whether one of these has reached handOverRounds.
+func (k *VolumeKeeper) count(expected int) recordCount {
+	return recordCount{held: k.Volume.Len(), expected: expected}
+}
+
+// findMissing has followOwners rebuild the emitters with dead letters again, if the volume may lack some of their records.
+//
+// It needs both of its signs. Obsolete records can hide a loss in the count, and a dead letter whose outcome was still
+// uncommitted when its record was lost shows only in the count.
+func (k *VolumeKeeper) findMissing(count recordCount) {
+	losses := k.Volume.Losses()
+	mayLack := losses != k.losses || count.shortfall() > k.shortfall
+	if !mayLack || time.Now().Before(k.searchAt) {
+		return
+	}
+
+	k.losses = losses
+	k.shortfall = count.shortfall()
+	for _, letters := range k.Machine.LetterTotals() {
+		ref := letters.EmitterRef
+		if t := k.rounds[ref.ChannelIndex][ref]; t.rebuilt {
+			t.rebuilt = false
+			k.rounds[ref.ChannelIndex][ref] = t
+			k.unsettled[ref.ChannelIndex] = true
+			k.searchAt = time.Now().Add(rebuildInterval)
+		}
+	}
+}
+
+// followOwners adds the records of the owned emitters that are not rebuilt yet, and counts a round for those that other nodes
+// have newly got. It reports whether one of these has reached handOverRounds.
 func (k *VolumeKeeper) followOwners(ctx context.Context) (reached bool) {
 	for _, channel := range k.setup.Take() {
 		k.unsettled[channel] = true
@@ -138,8 +199,7 @@ func (k *VolumeKeeper) followOwners(ctx context.Context) (reached bool) {
 
 			switch {
 			case o.Owner == k.NodeID && !t.rebuilt:
-				e, ok := k.Machine.Emitter(o.Ref)
-				t.rebuilt = ok && k.rebuild(ctx, e)
+				k.rebuild(ctx, o.Ref, &t)
 			case o.Owner != k.NodeID && o.Owner != "" && t.foreign < handOverRounds:
 				t.foreign++
 				reached = reached || t.foreign == handOverRounds
@@ -157,27 +217,42 @@ func (k *VolumeKeeper) followOwners(ctx context.Context) (reached bool) {
 	return reached
 }
 
-// open counts the open dead letters of the emitters that this node owns.
-func (k *VolumeKeeper) open() (n int) {
+// expected counts the records that the volume should have: the open dead letters of the emitters that this node owns,
+// apart from those that cannot be rebuilt.
+func (k *VolumeKeeper) expected() (n int) {
 	for _, t := range k.Machine.LetterTotals() {
 		if e, ok := k.Machine.Emitter(t.EmitterRef); ok && e.Owner == k.NodeID {
 			n += int(t.Dead + t.Poison)
 		}
 	}
-	return n
+
+	maps.DeleteFunc(k.lost, func(id string, _ bool) bool { return !k.mine(id) })
+	return n - len(k.lost)
 }
 
-// rebuild adds an emitter's missing records, and reports whether it succeeded.
-func (k *VolumeKeeper) rebuild(ctx context.Context, e fsm.EmitterInfo) bool {
-	added, err := k.Volume.Rebuild(ctx, k.records(e))
-	if err != nil {
-		k.Logger.Warn("cannot rebuild the dead-letter volume; will retry", "channel", e.Channel, "emitter", e.Emitter, "added", added, "error", err)
-		return false
+// rebuild adds an emitter's missing records unless it is too early for a retry, and notes the result in t.
+func (k *VolumeKeeper) rebuild(ctx context.Context, ref delivery.EmitterRef, t *ownerRounds) {
+	began := time.Now()
+	e, ok := k.Machine.Emitter(ref)
+	if !ok || began.Before(t.retryAt) {
+		return
 	}
+
+	added, err := k.Volume.Rebuild(ctx, k.records(e), k.mine)
+	if err != nil {
+		if t.retryPause == 0 {
+			k.Logger.Warn("cannot rebuild the dead-letter volume; will retry", "channel", e.Channel, "emitter", e.Emitter, "added", added, "error", err)
+		}
+		t.retryPause = min(max(2*t.retryPause, upkeepInterval/2), rebuildInterval)
+		t.retryAt = began.Add(t.retryPause)
+		return
+	}
+
+	t.rebuilt = true
+	t.retryPause = 0
 	if added > 0 {
 		k.Logger.Info("dead letters rebuilt in the volume", "channel", e.Channel, "emitter", e.Emitter, "epoch", e.Epoch, "records", added)
 	}
-	return true
 }
 
 // records yields the emitter's open dead letters that the volume lacks.
@@ -185,13 +260,17 @@ func (k *VolumeKeeper) records(e fsm.EmitterInfo) iter.Seq2[dlq.Record, error] {
 	l := &replaySource{info: e, nodeID: k.NodeID, machine: k.Machine, reader: k.Reader, volume: k.Volume, log: k.Logger}
 	return func(yield func(dlq.Record, error) bool) {
 		l.each(func(d fsm.FailedDelivery) bool {
-			if k.Volume.Holds(d.ID) {
+			if k.Volume.Holds(d.ID) || k.lost[d.ID] {
 				return true
 			}
 
 			ev, err := Load(k.Reader, &d)
+			if err != nil && !k.mine(d.ID) {
+				return true // It was resolved meanwhile, so the log no longer has to keep its event.
+			}
 			if lost := (*logread.LostError)(nil); errors.As(err, &lost) {
 				k.Logger.Warn("skipping a dead letter in the rebuild because its event is lost", "id", d.ID, "error", err)
+				k.lost[d.ID] = true
 				return true
 			}
 			if err != nil {
@@ -205,7 +284,7 @@ func (k *VolumeKeeper) records(e fsm.EmitterInfo) iter.Seq2[dlq.Record, error] {
 	}
 }
 
-// recordOf builds a record from the replicated state. Only the previous owner has the destination's responses.
+// recordOf builds a record from the replicated state. Only the original record has the destination's responses.
 func recordOf(d *fsm.FailedDelivery, e fsm.EmitterInfo) dlq.Record {
 	state := dlq.Dead
 	if d.State == fsm.StatePoison {
@@ -226,7 +305,7 @@ func recordOf(d *fsm.FailedDelivery, e fsm.EmitterInfo) dlq.Record {
 		Epoch:           e.Epoch,
 		Class:           d.Class,
 		Status:          int(d.Status),
-		Cause:           "rebuilt from the log after a change of owner",
+		Cause:           "rebuilt from the log",
 		Reason:          d.Reason,
 		RedeliveryCount: int(d.Redeliveries),
 		AttemptCount:    d.Attempts,
@@ -271,8 +350,9 @@ func (k *VolumeKeeper) keeps(r *dlq.Record) bool {
 	return open
 }
 
-// prune removes resolved records and those of other nodes' emitters. The new owner rebuilds the latter.
-func (k *VolumeKeeper) prune(ctx context.Context) {
+// prune removes resolved records and those of other nodes' emitters. The new owner rebuilds the latter. It reports
+// whether it succeeded.
+func (k *VolumeKeeper) prune(ctx context.Context) bool {
 	removed, err := k.Volume.Prune(ctx, k.mine, k.keeps)
 	if err != nil {
 		k.Logger.Warn("cannot prune the dead-letter volume; will retry", "error", err)
@@ -280,4 +360,5 @@ func (k *VolumeKeeper) prune(ctx context.Context) {
 	if removed > 0 {
 		k.Logger.Info("pruned resolved and moved records from the dead-letter volume", "records", removed)
 	}
+	return err == nil
 }

@@ -1,12 +1,17 @@
 package deadletter
 
 import (
+	"bytes"
 	"context"
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
+	"io"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -20,6 +25,7 @@ import (
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
+	"penstock/internal/vfs"
 	"penstock/internal/vfs/errfs"
 	"penstock/internal/vfs/memfs"
 	"penstock/node/internal/testbed"
@@ -394,4 +400,193 @@ func TestARejectedRecordHasObsoleteOnesPrunedInTheNextRound(t *testing.T) {
 		round()
 		require.NoError(t, write(-1))
 	})
+}
+
+// keptVolume is a volume of real files, and its keeper.
+type keptVolume struct {
+	*cut
+	dir    string
+	fsys   *errfs.FS
+	keeper *VolumeKeeper
+	logged bytes.Buffer
+}
+
+func newKeptVolume(t *testing.T, x *cut, cfg dlq.Config) *keptVolume {
+	v := &keptVolume{cut: x, dir: filepath.Join(t.TempDir(), "dlq"), fsys: errfs.Wrap(vfs.OS, nil)}
+	cfg.NodeID, cfg.FS = "n1", v.fsys
+	volume, err := dlq.Open(v.dir, cfg)
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, volume.Close()) })
+
+	v.keeper = x.keeper(volume)
+	v.keeper.Logger = slog.New(slog.NewTextHandler(&v.logged, nil))
+	return v
+}
+
+// runFor runs the rounds of Upkeep that fall into d.
+func (v *keptVolume) runFor(d time.Duration) {
+	for range d / upkeepInterval {
+		time.Sleep(upkeepInterval)
+		v.keeper.Upkeep(context.Background())
+	}
+}
+
+// file returns the path of the only file with records.
+func (v *keptVolume) file(t *testing.T) string {
+	files, err := filepath.Glob(filepath.Join(v.dir, "*.jsonl"))
+	require.NoError(t, err)
+	require.Len(t, files, 1)
+	return files[0]
+}
+
+// exported returns the sequence numbers of the records that can be read from the files.
+func (v *keptVolume) exported(t *testing.T) (seqs []uint64) {
+	_, err := v.keeper.Volume.Export(t.Context(), io.Discard, func(r *dlq.Record) bool {
+		seqs = append(seqs, r.Seq)
+		return true
+	})
+	require.NoError(t, err)
+	return seqs
+}
+
+// cutWithLetters returns a batch whose events 3 and 4 are dead letters.
+func cutWithLetters(t *testing.T) *cut {
+	x := newCut(t)
+	x.bury(delivery.Dead, 3, 4)
+	return x
+}
+
+func (x *cut) resolve(seq uint64) {
+	require.Equal(x.T, command.OK, x.Report(x.e, command.Outcome{First: seq, Last: seq, Kind: delivery.Replayed}))
+}
+
+func TestKeeperRebuildsTheRecordsOfAFileThatWasTamperedWith(t *testing.T) {
+	x := cutWithLetters(t)
+	for name, tamper := range map[string]func(path string, size int64) error{
+		"removed":           func(path string, _ int64) error { return os.Remove(path) },
+		"emptied":           func(path string, _ int64) error { return os.Truncate(path, 0) },
+		"cut short":         func(path string, size int64) error { return os.Truncate(path, size-10) },
+		"directory removed": func(path string, _ int64) error { return os.RemoveAll(filepath.Dir(path)) },
+		"replaced":          func(path string, _ int64) error { return vfs.WriteFileAtomic(vfs.OS, path, []byte("x\n"), 0o600) },
+		"overwritten with as many bytes": func(path string, size int64) error {
+			if err := os.WriteFile(path, make([]byte, size), 0o600); err != nil {
+				return err
+			}
+			return os.Chtimes(path, time.Now(), time.Now()) // The kernel's clock may not have moved since the last write.
+		},
+	} {
+		for kind, cfg := range map[string]dlq.Config{"active": {}, "sealed": {SegmentBytes: 1000}} {
+			t.Run(kind+" "+name, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					v := newKeptVolume(t, x, cfg)
+					v.runFor(upkeepInterval)
+					path := v.file(t)
+					require.Contains(t, filepath.Base(path), kind)
+					info, err := os.Stat(path)
+					require.NoError(t, err)
+
+					require.NoError(t, tamper(path, info.Size()))
+					v.runFor(upkeepInterval)
+
+					require.ElementsMatch(t, []uint64{3, 4}, v.exported(t))
+				})
+			})
+		}
+	}
+}
+
+// A record is written before its outcome is committed, so the search that follows the loss cannot find its dead letter yet.
+func TestKeeperRebuildsARecordThatWasLostBeforeItsOutcomeWasCommitted(t *testing.T) {
+	x := cutWithLetters(t)
+	synctest.Test(t, func(t *testing.T) {
+		v := newKeptVolume(t, x, dlq.Config{})
+		v.runFor(upkeepInterval)
+		require.NoError(t, v.keeper.Volume.Append(t.Context(), []dlq.Record{x.record(1)}))
+		require.NoError(t, os.Remove(v.file(t)))
+		v.runFor(upkeepInterval)
+
+		x.bury(delivery.Dead, 1, 1)
+		v.runFor(rebuildInterval)
+
+		require.ElementsMatch(t, []uint64{1, 3, 4}, v.exported(t))
+	})
+}
+
+// The old copy has as many records as there are open dead letters, so the count shows nothing.
+func TestKeeperCorrectsAFileThatWasReplacedByAnOldCopy(t *testing.T) {
+	x := cutWithLetters(t)
+	synctest.Test(t, func(t *testing.T) {
+		v := newKeptVolume(t, x, dlq.Config{})
+		v.runFor(upkeepInterval)
+		old, err := os.ReadFile(v.file(t))
+		require.NoError(t, err)
+
+		require.NoError(t, v.keeper.Volume.Append(t.Context(), []dlq.Record{x.record(1)}))
+		x.bury(delivery.Dead, 1, 1)
+		x.resolve(3)
+		require.NoError(t, os.WriteFile(v.file(t), old, 0o600))
+		v.runFor(time.Minute)
+
+		require.ElementsMatch(t, []uint64{1, 4}, v.exported(t))
+	})
+}
+
+func TestARebuildLeavesNoRecordOfALetterThatIsResolvedMeanwhile(t *testing.T) {
+	x := cutWithLetters(t)
+	v := newKeptVolume(t, x, dlq.Config{})
+	v.keeper.pruneAt = time.Now().Add(time.Hour) // so that no prune hides the record
+
+	resolve := sync.OnceFunc(func() { x.resolve(3) })
+	v.fsys.Set(func(op errfs.Op) error {
+		if op.Kind == errfs.Write {
+			resolve()
+		}
+		return nil
+	})
+	v.keeper.Upkeep(t.Context())
+
+	require.Equal(t, []uint64{4}, v.exported(t))
+}
+
+func TestKeeperRebuildsAtMostTwiceAMinute(t *testing.T) {
+	x := cutWithLetters(t)
+	synctest.Test(t, func(t *testing.T) {
+		v := newKeptVolume(t, x, dlq.Config{})
+		v.runFor(upkeepInterval)
+		v.logged.Reset()
+
+		for range time.Minute / upkeepInterval {
+			require.NoError(t, os.RemoveAll(v.dir))
+			v.runFor(upkeepInterval)
+		}
+
+		require.Equal(t, 2, strings.Count(v.logged.String(), "\n"))
+	})
+}
+
+func TestARecordThatCannotBeRebuiltCausesNoLoop(t *testing.T) {
+	x := cutWithLetters(t)
+	for name, cause := range map[string]struct {
+		lostEntry uint64
+		maxBytes  int64
+		lines     int
+	}{
+		"its event is lost":  {lostEntry: x.all[0].Position.Index, lines: 2},
+		"the volume is full": {maxBytes: 1000, lines: 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				v := newKeptVolume(t, x, dlq.Config{MaxBytes: cause.maxBytes})
+				v.keeper.Reader = logread.New(holed{x.Log, cause.lostEntry}, x.Machine, 1<<20)
+				v.runFor(time.Minute)
+				pruneAt, searchAt := v.keeper.pruneAt, v.keeper.searchAt
+
+				v.runFor(10 * time.Minute)
+
+				require.Equal(t, pruneAt, v.keeper.pruneAt, "the volume was pruned again")
+				require.Equal(t, searchAt, v.keeper.searchAt, "the keeper searched again")
+				require.Equal(t, cause.lines, strings.Count(v.logged.String(), "\n"))
+			})
+		})
+	}
 }
