@@ -3,6 +3,7 @@ package cluster
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -22,6 +23,9 @@ type electionTimers struct {
 
 	term       uint64 // as last seen
 	leaderless uint64 // the terms that this node has entered since it last knew a leader
+
+	lastLeader raft.ServerID
+	leaderSeen time.Time // when this node last knew a leader
 }
 
 func newElectionTimers(b *base, r *raft.Raft) *electionTimers {
@@ -38,12 +42,14 @@ func (e *electionTimers) interval() time.Duration {
 // adjust sets the timeouts for the instance's present state, and starts an election that is due.
 func (e *electionTimers) adjust() {
 	term, state := e.raft.CurrentTerm(), e.raft.State()
-	if term != e.term {
+	isNewTerm := term != e.term
+	if isNewTerm {
 		e.term = term
 		e.leaderless++
 	}
 	if _, leader := e.raft.LeaderWithID(); leader != "" {
 		e.leaderless = 0
+		e.lastLeader, e.leaderSeen = leader, time.Now()
 	}
 
 	timers := e.cfg.Timers
@@ -53,12 +59,52 @@ func (e *electionTimers) adjust() {
 		timers = timers.lengthened(e.replica.Log.FsyncTime(), e.leaderless)
 	}
 
-	// The library looks for a silent leader only every one to two timeouts, so it can take three to notice. But it looks at
-	// once when the timeout is lowered, which we provoke by raising it first.
-	if state == raft.Follower && e.electionIsDue(timers.Heartbeat) {
+	// A candidate enters a new term when it asks for real votes, and one of them may have to come from a slower disk than
+	// its own. Its rounds of pre-votes store nothing, so they keep the shorter timeout.
+	awaitsSlowVote := false
+	if state == raft.Candidate && isNewTerm {
+		voteTime := min(hraft.ElectionFsyncs*e.slowestNeededFsync(), maxElectionTimeout)
+		awaitsSlowVote = voteTime > timers.Election
+		timers.Election = max(timers.Election, voteTime)
+	}
+
+	// The library looks for a silent leader only every one to two timeouts, so it can take three to notice, and a candidate
+	// keeps the timeout that its round began with. But both look again when the heartbeat timeout is lowered, which we provoke
+	// by raising it first.
+	if awaitsSlowVote || (state == raft.Follower && e.electionIsDue(timers.Heartbeat)) {
 		e.set(timers.Heartbeat+time.Nanosecond, timers.Election+time.Nanosecond)
 	}
 	e.set(timers.Heartbeat, timers.Election)
+}
+
+// slowestNeededFsync returns the fsync time of the slowest voter without which this node cannot win, or 0 if it knows none.
+// Waiting for any other node would only delay the next round after a split vote.
+func (e *electionTimers) slowestNeededFsync() time.Duration {
+	// Reports come through the leader, so the last ones arrived a heartbeat timeout before this node gave up on it.
+	freshSince := e.leaderSeen.Add(-e.cfg.Timers.Heartbeat - reportFresh)
+
+	voters := 0
+	var fsyncs []time.Duration // of the other voters that are likely to respond
+	for _, s := range e.raft.GetConfiguration().Configuration().Servers {
+		if s.Suffrage != raft.Voter {
+			continue
+		}
+		voters++
+
+		r, ok := e.view.reports.ofVoter(string(s.ID))
+		canVote := ok && r.heard.After(freshSince) && !r.InDoubt
+		if canVote && s.ID != e.lastLeader && r.Self.ID != e.cfg.NodeID {
+			fsyncs = append(fsyncs, r.Fsync)
+		}
+	}
+
+	// Half of the voters, rounded down, make a majority together with this node.
+	needed := min(voters/2, len(fsyncs))
+	if needed == 0 {
+		return 0
+	}
+	slices.Sort(fsyncs)
+	return min(fsyncs[needed-1], maxAwaitedFsync)
 }
 
 func (e *electionTimers) electionIsDue(timeout time.Duration) bool {

@@ -124,6 +124,59 @@ func TestAnElectionFinishesOnSlowDisks(t *testing.T) {
 	}
 }
 
+// The slow voter needs longer to store its vote than the candidate's own disk would make it wait. A candidate that gave up
+// would ignore that vote, and need another term.
+func TestACandidateWaitsForTheVoteOfASlowVoter(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startIdle(t, 3)
+		survivors := otherNodes(nodes, leader)
+		fast, slow := survivors[0], survivors[1]
+		term := leader.c.Status().Term
+
+		setFsyncTime(700*time.Millisecond, slow)
+		time.Sleep(3 * reportInterval)
+
+		// The slow node misses the last entry, so it cannot stand too and split the vote.
+		leader.propose(t, "the slow node is still storing this entry")
+		time.Sleep(100 * time.Millisecond)
+		leader.propose(t, "so it never receives this one")
+		require.NoError(t, leader.c.stopRaft())
+
+		wait.Until(t, time.Minute, fast.c.IsLeader, "the fast node leads")
+		require.Equal(t, term+1, fast.c.Status().Term)
+	})
+}
+
+func TestACandidateAllowsOnlyForTheDisksThatAMajorityNeeds(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		const fsync = 300 * time.Millisecond
+		nodes, leader := startIdle(t, 5)
+		followers := otherNodes(nodes, leader)
+		candidate := followers[0].c
+		slowestNeeded := func() time.Duration {
+			time.Sleep(3 * reportInterval)
+			timers := newElectionTimers(candidate.base, candidate.view.instance().raft)
+			timers.lastLeader, timers.leaderSeen = raft.ServerID(leader.c.net.self().VoterID()), time.Now()
+			return timers.slowestNeededFsync()
+		}
+
+		setFsyncTime(fsync, followers[1])
+		require.Zero(t, slowestNeeded(), "two fast followers are enough")
+
+		setFsyncTime(fsync, followers[2])
+		require.Equal(t, fsync, slowestNeeded(), "the leader's fast disk is of no use once it has died")
+
+		for _, n := range followers[1:3] {
+			require.NoError(t, leader.c.Demote(within(t, 10*time.Second), n.id, true))
+		}
+		setFsyncTime(fsync/2, followers[3])
+		setFsyncTime(0, followers[1])
+		require.Equal(t, fsync/2, slowestNeeded(), "nonvoters don't count, whether they are fast or slow")
+	})
+}
+
 // Several timeouts grow with a node's fsync time. If disks become slow just as the leader dies, no entry is written that
 // could reveal it, so the nodes have to learn it from storing their votes.
 func TestVotesCountTowardsTheFsyncTime(t *testing.T) {
