@@ -20,6 +20,9 @@ func (c *Client) Cluster(ctx context.Context) (apitype.Cluster, error) {
 //
 // Like DemoteMember and RemoveMember, it succeeds if the change is already in effect, so repeat it while its error is
 // Retryable. Until a request for a voter has succeeded, the node may be a nonvoter.
+//
+// A request for a voter succeeds only while the node can vote. For a node that was removed it is refused, so add such a node as
+// a nonvoter first.
 func (c *Client) SetMember(ctx context.Context, id, suffrage string) error {
 	return c.changeIdempotent(ctx, http.MethodPost, path("cluster", "members"), nil, apitype.MemberRequest{ID: id, Suffrage: suffrage}, nil)
 }

@@ -196,3 +196,21 @@ func TestAnInstallationDoesNotWaitForEntriesThatTheLeaderLacksToo(t *testing.T) 
 		require.Equal(t, 1, strings.Count(lines.String(), "level=ERROR"), lines.String())
 	})
 }
+
+// Before an installation begins, the node's reports show an empty log that is complete and only a few entries behind.
+func TestAPromotionWaitsForTheInstallationOfASnapshot(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		j := newLateJoin(t, 3)
+		makeRoom := j.joinHalfway(t)
+
+		// The leader's newest report is from before the installation.
+		early := report{Self: j.joiner.c.net.self(), PayloadComplete: true, heard: time.Now().Add(time.Hour)}
+		j.leader.c.view.reports.put(early)
+		requireNotYetAVoter(t, j.joiner.id, "snapshot", j.leader)
+
+		makeRoom()
+		awaitPromotion(t, j.leader, j.joiner.id)
+		require.True(t, j.joiner.c.Status().PayloadComplete)
+	})
+}

@@ -24,6 +24,7 @@ type leaderTerm struct {
 	since time.Time
 	raft  *raft.Raft
 	trans *hraft.Transport
+	net   *network
 
 	ctx     context.Context
 	cancel  context.CancelFunc
@@ -187,6 +188,7 @@ func (c *Cluster) newLeaderTerm(in *raftInstance, term uint64) *leaderTerm {
 		since:  time.Now(),
 		raft:   in.raft,
 		trans:  in.trans,
+		net:    c.net,
 		ready:  make(chan struct{}),
 		grants: newGrants(c.cfg.NodeID),
 	}

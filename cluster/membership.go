@@ -61,6 +61,7 @@ func (c *Cluster) AddNonvoter(ctx context.Context, id string) error {
 }
 
 // Promote gives a member its vote. It is rejected until the node holds every payload that may be needed and has caught up.
+// Even for a voter, it succeeds only if the node can vote now. A former member needs AddNonvoter first.
 func (c *Cluster) Promote(ctx context.Context, id string) error {
 	return c.change(ctx, memberChange{Op: opPromote, ID: id})
 }

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,6 +26,13 @@ func (t *leaderTerm) checkChange(ctx context.Context, m memberChange) ([]memberC
 	}
 
 	steps, err := t.planChange(servers, m)
+
+	// A caller who is told that a node is a voter may go on to take another one down.
+	if err == nil && m.Op == opPromote {
+		if err := t.confirmCanVote(ctx, seatOf(servers, m.ID).newest()); err != nil {
+			return nil, err
+		}
+	}
 
 	// These two results commit nothing, so only a quorum can show that no newer leader has changed the members.
 	inEffect := err == nil && len(steps) == 0
@@ -60,6 +68,8 @@ func (t *leaderTerm) planChange(servers []raft.Server, m memberChange) ([]member
 		return []memberChange{{Op: opNonvoter, ID: t.currentVoter(m.ID)}}, t.joinable(servers, m.ID)
 	case len(s) == 0 && m.Op == opRemove:
 		return nil, fmt.Errorf("%w: %s never was a member, so nothing was removed", ErrNoSuchMember, m.ID)
+	case len(s) == 0 && m.Op == opPromote && t.wasMember(m.ID):
+		return nil, fmt.Errorf("%w: %s was removed from the cluster; to bring it back, add it as a nonvoter first", ErrRejected, m.ID)
 	case len(s) == 0:
 		return nil, fmt.Errorf("%w: %s is not a member", ErrNoSuchMember, m.ID)
 	case m.Op == opReplace:
@@ -145,6 +155,35 @@ func (t *leaderTerm) upToDate(id string) error {
 		return inDoubt(id)
 	case !r.PayloadComplete, r.Self.LastIndex+promoteMaxLag < t.raft.LastIndex():
 		return fmt.Errorf("%w: node %s is still copying the log: %d%%", ErrNotYet, id, copiedPercent(r, t.raft.LastIndex()))
+	}
+	return nil
+}
+
+// confirmCanVote returns ErrNotYet unless a voter id could take part in an election now. It asks the node itself, because the
+// last heartbeat and the last report may be from before a crash, a loss of its disk or the start of an installation.
+func (t *leaderTerm) confirmCanVote(ctx context.Context, id string) error {
+	if id == t.self {
+		if t.replica.InDoubt() {
+			return inDoubt(id)
+		}
+		return nil
+	}
+
+	name := peer.NameOf(id)
+	silent := fmt.Errorf("%w: node %s does not respond as a member; start it, or replace it if it has lost its disk", ErrNotYet, name)
+	if !t.inContact(id) {
+		return silent
+	}
+
+	s, err := askLogState(peer.WithGrant(ctx, nil), t.net, name, logStateRequest{})
+	base, _ := t.replica.Log.Base()
+	switch {
+	case err != nil, !s.Started, cmp.Or(s.Voter, name) != id:
+		return silent
+	case s.InDoubt:
+		return inDoubt(id)
+	case s.Installing, s.Last < base:
+		return fmt.Errorf("%w: node %s is still catching up from a snapshot", ErrNotYet, name)
 	}
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/cluster/replica"
 	"penstock/internal/testkit/bubble"
 	"penstock/internal/testkit/wait"
 )
@@ -99,4 +100,132 @@ func TestALeaderWithoutAQuorumDoesNotConfirmAChangeAsDone(t *testing.T) {
 		require.True(t, leader.c.IsLeader(), "it hasn't noticed yet")
 		require.Error(t, leader.c.Promote(within(t, time.Second), leader.id))
 	})
+}
+
+// requireNotYetAVoter requires that each of the nodes tells a caller who asks for a voter to wait, on both paths.
+func requireNotYetAVoter(t *testing.T, id, why string, nodes ...*testNode) {
+	t.Helper()
+	for _, n := range nodes {
+		noop, err := n.c.ChangeIsNoop(t.Context(), "promote", id, withoutForce)
+		require.False(t, noop && err == nil, "%s calls the promotion done", n.id)
+
+		err = n.c.Promote(within(t, 5*time.Second), id)
+		require.ErrorIs(t, err, ErrNotYet, n.id)
+		require.ErrorContains(t, err, why, n.id)
+	}
+}
+
+func awaitPromotion(t *testing.T, via *testNode, id string) {
+	t.Helper()
+	wait.Until(t, 30*time.Second, func() bool { return via.c.Promote(within(t, 3*time.Second), id) == nil }, "%s can vote", id)
+}
+
+func TestAPromotionIsNotDoneFromTheMomentThatItsNodeDies(t *testing.T) {
+	t.Parallel()
+	for name, hasVote := range map[string]bool{"a voter": true, "a nonvoter": false} {
+		bubble.Run(t, name, func(t *testing.T) {
+			nodes, leader := startStableCluster(t, 4)
+			victim := followerOf(nodes, leader)
+			if !hasVote {
+				require.NoError(t, leader.c.Demote(within(t, 5*time.Second), victim.id, withForce))
+			}
+			time.Sleep(2 * reportInterval)
+
+			victim.stop()
+			requireNotYetAVoter(t, victim.id, "", otherNodes(nodes, victim)...)
+			time.Sleep(2 * reportFresh)
+			requireNotYetAVoter(t, victim.id, "", otherNodes(nodes, victim)...)
+
+			victim.start()
+			awaitPromotion(t, leader, victim.id)
+		})
+	}
+}
+
+func TestAPromotionIsNotDoneWhileItsVoterIsInDoubt(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startStableCluster(t, 3)
+		victim := followerOf(nodes, leader)
+
+		// No report has told the leader yet.
+		raiseDoubtWithBarrier(t, victim, 0, replica.Position{Index: 1 << 40, Term: 1 << 40})
+		requireNotYetAVoter(t, victim.id, "in doubt", nodes...)
+
+		require.NoError(t, victim.c.replica.Doubt.End())
+		awaitPromotion(t, leader, victim.id)
+	})
+}
+
+func TestAPromotionIsNotDoneWhileItsVoterRunsOnAnEmptyDisk(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		h := startReplacingCluster(t, 3)
+		h.commitAndSync()
+		leader, victim := h.leader(), h.follower()
+
+		victim.loseDisk()
+		requireNotYetAVoter(t, victim.id, "", leader)
+		h.awaitLeaderKnows(victim)
+		requireNotYetAVoter(t, victim.id, "", leader)
+
+		h.requireReplacementFinishes(victim)
+		awaitPromotion(t, leader, victim.id)
+	})
+}
+
+func TestAPromotionOfTheOnlyVoterIsDone(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		_, leader := startStableCluster(t, 1)
+		require.NoError(t, leader.c.Promote(within(t, time.Second), leader.id))
+	})
+}
+
+func TestAPromotionDoesNotBringBackARemovedNode(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startStableCluster(t, 4)
+		victim := followerOf(nodes, leader)
+		victim.stop()
+		remove(t, leader, victim)
+
+		for _, n := range otherNodes(nodes, victim) {
+			err := n.c.Promote(within(t, 5*time.Second), victim.id)
+			require.ErrorContains(t, err, "as a nonvoter first")
+			require.ErrorIs(t, err, ErrRejected)
+			require.NotErrorIs(t, err, ErrNotYet)
+			require.NotErrorIs(t, err, ErrNoSuchMember, "the API would join it")
+		}
+	})
+}
+
+// The next leader may drop a change that only this leader's log holds.
+func TestAnUncommittedChangeIsNotReportedAsDone(t *testing.T) {
+	t.Parallel()
+	for _, change := range []string{"promote", "demote"} {
+		bubble.Run(t, change, func(t *testing.T) {
+			nodes, leader := startStableCluster(t, 4)
+			subject := followerOf(nodes, leader)
+			if change == "promote" {
+				require.NoError(t, leader.c.Demote(within(t, 5*time.Second), subject.id, withForce))
+			}
+			time.Sleep(2 * reportInterval)
+
+			// The followers still respond to heartbeats, but take long to store the change.
+			for _, n := range otherNodes(nodes, leader) {
+				n.log.fsync.Store(int64(500 * time.Millisecond))
+			}
+			done, ctx := make(chan error, 1), within(t, 5*time.Second)
+			go func() { done <- leader.c.change(ctx, memberChange{changeNames[change], subject.id, withForce}) }()
+			time.Sleep(100 * time.Millisecond)
+
+			noop, err := leader.c.ChangeIsNoop(t.Context(), change, subject.id, withForce)
+			require.True(t, noop)
+			require.ErrorIs(t, err, ErrNotYet)
+			require.ErrorContains(t, err, "not committed")
+
+			require.NoError(t, <-done)
+		})
+	}
 }

@@ -60,7 +60,7 @@ type voteGuard struct {
 	alarmed bool                   // this node has joined an election despite its doubt
 }
 
-// logState is a node's response to a node in doubt.
+// logState is a node's response to a node in doubt, or to a leader that checks whether it can vote.
 type logState struct {
 	Voter    string           `json:"voter,omitempty"` // its voter id, unless that is its name
 	Started  bool             `json:"started"`         // its Raft runs, so its repair is over
@@ -70,6 +70,8 @@ type logState struct {
 	LastTerm uint64           `json:"last_term"`
 	InDoubt  bool             `json:"in_doubt"`
 	Barrier  replica.Position `json:"barrier,omitzero"` // committed after the question arrived
+
+	Installing bool `json:"installing,omitempty"` // its installation of a snapshot is unfinished
 }
 
 type logStateRequest struct {
@@ -192,7 +194,7 @@ func (v *voteGuard) run(ctx context.Context) {
 // askBarrier asks the leader for the entry that ends the doubt.
 func (v *voteGuard) askBarrier(ctx context.Context, in *raftInstance, leader string) {
 	// A barrier from an earlier term is ignored, because its leader has been deposed in the meantime.
-	s, err := v.ask(ctx, leader, logStateRequest{Barrier: true})
+	s, err := askLogState(ctx, v.net, leader, logStateRequest{Barrier: true})
 	if err != nil || s.Barrier.Index == 0 || s.Barrier.Term < in.raft.CurrentTerm() {
 		v.logger.Debug("the leader committed no barrier", "leader", leader, "error", err)
 		return
@@ -242,7 +244,7 @@ func (v *voteGuard) pollVoters(ctx context.Context) {
 		}
 		wg.Go(func() {
 			// A new disk under the same name cannot speak for the log of the old one.
-			if s, err := v.ask(ctx, name, logStateRequest{}); err == nil && cmp.Or(s.Voter, name) == id {
+			if s, err := askLogState(ctx, v.net, name, logStateRequest{}); err == nil && cmp.Or(s.Voter, name) == id {
 				v.mu.Lock()
 				defer v.mu.Unlock()
 				v.voters[id] = voterReport{s, time.Now()}
@@ -252,8 +254,8 @@ func (v *voteGuard) pollVoters(ctx context.Context) {
 	wg.Wait()
 }
 
-// ask requests the state of another node's log.
-func (v *voteGuard) ask(ctx context.Context, node string, q logStateRequest) (logState, error) {
+// askLogState requests the state of another node's log.
+func askLogState(ctx context.Context, net *network, node string, q logStateRequest) (logState, error) {
 	body, err := json.Marshal(q)
 	if err != nil {
 		return logState{}, fmt.Errorf("encode question: %w", err)
@@ -261,7 +263,7 @@ func (v *voteGuard) ask(ctx context.Context, node string, q logStateRequest) (lo
 
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	b, err := v.net.client.Call(ctx, peer.LaneControl, node, methodLogState, body)
+	b, err := net.client.Call(ctx, peer.LaneControl, node, methodLogState, body)
 	if err != nil {
 		return logState{}, err
 	}
@@ -285,9 +287,16 @@ func (v *voteGuard) serve(ctx context.Context, _ string, body []byte) ([]byte, e
 		return nil, err
 	}
 
+	// This comes after the end of the log is read, because an installation moves that end before it is finished.
+	_, installing, err := v.replica.Snapshots.CatchingUp()
+	if err != nil {
+		return nil, fmt.Errorf("check the installation of a snapshot: %w", err)
+	}
+
 	t := v.view.readyTerm()
 	s := logState{Last: end.Index, LastTerm: end.Term, InDoubt: v.replica.InDoubt(), Started: v.view.instance() != nil}
 	s.Voter = v.replica.Identity.Get().Voter
+	s.Installing = installing
 	if t != nil {
 		s.Leading, s.Term = true, t.term
 	}

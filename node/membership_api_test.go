@@ -70,9 +70,13 @@ func TestAChangeOfMembersCanBeRepeatedUntilItIsDone(t *testing.T) {
 		expectEverywhere(200, "DELETE /v1/cluster/members/n4", "")
 		expectEverywhere(404, "POST /v1/cluster/members/n4/demote", "{}")
 
+		// A script that is still waiting for the voter does not undo the removal.
+		require.Contains(t, c.expectAt(0, 409, addMember, asVoter("n4")), "as a nonvoter first")
+
 		// Going down to two voters always needs force, and with force it needs both of them.
 		c.killNode(2)
 		time.Sleep(10 * time.Second)
+		c.expectAt(0, 503, addMember, asVoter("n3"))
 		c.expectAt(0, 503, "DELETE /v1/cluster/members/n2?force=1", "")
 		c.expectAt(0, 409, "DELETE /v1/cluster/members/n2", "")
 
@@ -83,7 +87,8 @@ func TestAChangeOfMembersCanBeRepeatedUntilItIsDone(t *testing.T) {
 			records = append(records, r.Action+" "+r.Result)
 		}
 		require.Equal(t, []string{
-			"cluster.join success", "cluster.promote success", "cluster.demote success", "cluster.remove success", "cluster.remove rejected",
+			"cluster.join success", "cluster.promote success", "cluster.demote success", "cluster.remove success",
+			"cluster.promote rejected", "cluster.remove rejected",
 		}, records, "neither waiting nor repeating leaves a record")
 	})
 }

@@ -37,9 +37,7 @@ func (r *run) nemesisEnv() *nemesis.Env {
 		ProgressTimeout: r.scaled(progressTimeout),
 
 		Join: func(ctx context.Context, id string) error {
-			return poll(ctx, func(ctx context.Context) error {
-				return r.member(ctx, http.MethodPost, "/v1/cluster/members", fmt.Sprintf(`{"id":%q,"suffrage":"voter"}`, id))
-			})
+			return poll(ctx, func(ctx context.Context) error { return r.askForVoter(ctx, id) })
 		},
 		Snapshot: func(ctx context.Context, host string) error {
 			for _, c := range r.admin {
@@ -144,9 +142,29 @@ func (r *run) member(ctx context.Context, method, path, body string) error {
 		if a.Outcome == client.Done {
 			return nil
 		}
-		errs = append(errs, errors.New(c.Node+": "+a.Error()))
+
+		err := errors.New(c.Node + ": " + a.Error())
+		if a.Status == http.StatusConflict {
+			err = fmt.Errorf("%w: %w", errRefused, err)
+		}
+		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
+}
+
+var errRefused = errors.New("refused")
+
+// askForVoter returns nil if the node is a voter. It adds a former member as a nonvoter, so that a later call can succeed.
+func (r *run) askForVoter(ctx context.Context, id string) error {
+	askFor := func(suffrage string) error {
+		return r.member(ctx, http.MethodPost, "/v1/cluster/members", fmt.Sprintf(`{"id":%q,"suffrage":%q}`, id, suffrage))
+	}
+
+	err := askFor("voter")
+	if errors.Is(err, errRefused) {
+		return errors.Join(err, askFor("nonvoter"))
+	}
+	return err
 }
 
 func (r *run) setDestination(ctx context.Context, emitter, mode string) error {

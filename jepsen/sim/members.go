@@ -163,9 +163,19 @@ func (a *action) demote(h *host) bool {
 	})
 }
 
+// join makes a node a voter. A former member is refused as a voter until it has been added as a nonvoter.
 func (a *action) join(h *host) bool {
+	askFor := func(ctx context.Context, suffrage string) client.Response {
+		body := fmt.Appendf(nil, `{"id":%q,"suffrage":%q}`, h.nodeID(), suffrage)
+		return a.anyClient().Do(ctx, http.MethodPost, "/v1/cluster/members", nil, "application/json", body)
+	}
+
 	return a.changeMember(h.nodeID(), "voter", func(ctx context.Context) error {
-		return a.post(ctx, "/v1/cluster/members", apitype.MemberRequest{ID: h.nodeID(), Suffrage: "voter"}, nil)
+		response := askFor(ctx, "voter")
+		if response.Status == http.StatusConflict {
+			response = askFor(ctx, "nonvoter")
+		}
+		return errorOf(response)
 	})
 }
 

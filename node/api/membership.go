@@ -15,7 +15,8 @@ import (
 )
 
 // addMember makes a node a non-voter or a voter. The cluster doesn't remember that a vote was asked for, so the caller
-// repeats the request until the node has caught up.
+// repeats the request until the node has caught up. A request for a voter joins only a node that never was a member, because
+// the leader rejects the promotion of a former one.
 func (a clusterAPI) addMember(r *http.Request, in body[apitype.MemberRequest]) (apitype.MemberChanged, *problem) {
 	req, prob := in.decode()
 	if prob != nil {

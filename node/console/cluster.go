@@ -250,7 +250,7 @@ func (v *visit) changeMember() (err error) {
 	return v.done("cluster", n)
 }
 
-// promote refuses a non-member, which the API would join, because the page may be older than that node's removal.
+// promote names the command that joins a non-member, because the page may be older than that node's removal.
 func (v *visit) promote(id string) error {
 	c, err := v.api.Cluster(v.ctx)
 	if err != nil {
