@@ -2,10 +2,12 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -59,7 +61,7 @@ To bring back a removed node, run this command before you start it, because it e
 			if !voter {
 				return a.repeatChange(ctx, retryTimeout, func() error { return c.SetMember(ctx, ids[0], "nonvoter") })
 			}
-			return a.makeVoter(ctx, c, ids[0], wait)
+			return a.makeVoter(ctx, c, ids[0], time.Now().Add(wait))
 		})
 
 	c.Flags().BoolVar(&voter, "voter", false, "wait until the node has caught up, then promote it")
@@ -72,8 +74,10 @@ func (a *app) clusterPromoteCommand() *cobra.Command {
 	c := a.membershipCommand("promote NODE", "Make a nonvoter a voter",
 		"Make a nonvoter a voter. This is rejected until the node has caught up with the leader; --wait keeps trying.",
 		1, func(ctx context.Context, c *client.Client, ids []string) error {
-			// The API would join the node, which could bring back one that was removed on purpose.
-			_, isMember, err := currentMember(ctx, c, ids[0], wait)
+			deadline := time.Now().Add(wait)
+
+			// The API would join a node that never was a member.
+			_, isMember, err := a.currentMember(ctx, c, ids[0], wait)
 			if err != nil {
 				return err
 			}
@@ -81,9 +85,9 @@ func (a *app) clusterPromoteCommand() *cobra.Command {
 				return fmt.Errorf("%s is not a member; to add it, run: penstock cluster join %[1]s --voter", humanize.Shell(ids[0]))
 			}
 
-			return a.makeVoter(ctx, c, ids[0], wait)
+			return a.promote(ctx, c, ids[0], time.Until(deadline))
 		})
-	c.Flags().DurationVar(&wait, "wait", 0, "how long to wait for the node to catch up")
+	c.Flags().DurationVar(&wait, "wait", 0, "how long to wait for a leader, and for the node to catch up")
 	return c
 }
 
@@ -119,7 +123,7 @@ Without TLS it needs a new id if it has lost its data directory.
 If the node is the last live member with some of the history, the command warns you, and on a terminal it asks.
 The change is rejected if it would leave no quorum. It needs --force if it would leave no spare voter.`,
 		1, func(ctx context.Context, c *client.Client, ids []string) error {
-			return a.removeMember(ctx, c, ids[0], o)
+			return a.removeMember(ctx, c, ids[0], retryTimeout, func() error { return c.RemoveMember(ctx, ids[0], o) })
 		}), &o)
 }
 
@@ -127,8 +131,8 @@ func (a *app) clusterReplaceCommand() *cobra.Command {
 	var o client.MemberOptions
 	var wait time.Duration
 	c := a.withRemovalFlags(a.membershipCommand("replace OLD [NEW]", "Replace a member with a new node, or with its new disk",
-		`Add NEW, wait until it has caught up, promote it, and remove OLD. OLD may be down.
-If the command is interrupted, run it again to continue.
+		`Add NEW, wait until it has caught up, promote it, and remove OLD. OLD may be down, but it is removed only
+while NEW can vote. If the command is interrupted, run it again to continue.
 
 Without NEW, OLD has lost its disk and is running again with an empty one. It gets its vote back as soon as it
 has caught up, instead of after cluster.replace_lost. This needs TLS between all nodes.`,
@@ -140,7 +144,7 @@ has caught up, instead of after cluster.replace_lost. This needs TLS between all
 		}), &o)
 
 	c.Args = args(cobra.RangeArgs(1, 2))
-	c.Flags().DurationVar(&wait, "wait", 10*time.Minute, "how long the node may take to catch up")
+	c.Flags().DurationVar(&wait, "wait", 10*time.Minute, "how long to wait for a leader, and for the node to catch up")
 	return c
 }
 
@@ -150,7 +154,8 @@ func (a *app) replaceMachine(ctx context.Context, c *client.Client, oldID, newID
 		return usageError{fmt.Errorf("OLD and NEW are both %s; give the new node another id, or leave out NEW if only the disk is new", oldID)}
 	}
 
-	_, isMember, err := currentMember(ctx, c, oldID, retryTimeout)
+	deadline := time.Now().Add(wait)
+	_, isMember, err := a.currentMember(ctx, c, oldID, wait)
 	if err != nil {
 		return err
 	}
@@ -158,20 +163,35 @@ func (a *app) replaceMachine(ctx context.Context, c *client.Client, oldID, newID
 	// Catch a mistyped name before anything changes. Removing a non-member has no effect, and fails unless it once was one.
 	if !isMember {
 		remove := func() error { return c.RemoveMember(ctx, oldID, client.MemberOptions{Reason: o.Reason}) }
-		if err := a.repeatChange(ctx, retryTimeout, remove); err != nil {
+		if err := a.repeatChange(ctx, stepWait(deadline), remove); err != nil {
 			return err
 		}
 	}
 
-	if err := a.makeVoter(ctx, c, newID, wait); err != nil {
+	if err := a.makeVoter(ctx, c, newID, deadline); err != nil {
 		return err
 	}
-	return a.removeMember(ctx, c, oldID, o)
+
+	// The new node may die while the removal waits for a confirmation or another voter, so check it before each attempt.
+	return a.removeMember(ctx, c, oldID, stepWait(deadline), func() error {
+		if err := c.SetMember(ctx, newID, "voter"); err != nil {
+			return err
+		}
+		return c.RemoveMember(ctx, oldID, o)
+	})
 }
 
-// currentMember looks up a member at a node that is up to date. It keeps trying for wait, or at least retryTimeout.
-func currentMember(ctx context.Context, c *client.Client, id string, wait time.Duration) (m apitype.Member, isMember bool, err error) {
-	deadline := time.Now().Add(max(wait, retryTimeout))
+// stepWait returns how long a join or removal within a longer command may wait: until the command's deadline, but at least as long
+// as it would on its own.
+func stepWait(deadline time.Time) time.Duration { return max(time.Until(deadline), retryTimeout) }
+
+// currentMember looks up a member at a node that is up to date. It keeps trying for at least retryTimeout, and for wait once a
+// node has responded, because until then the address may be wrong.
+func (a *app) currentMember(ctx context.Context, c *client.Client, id string, wait time.Duration) (m apitype.Member, isMember bool, err error) {
+	began := time.Now()
+	patience := retryTimeout
+	noteWaiting := sync.OnceFunc(func() { a.notef("waiting: %s", errNoCurrentView) })
+
 	for {
 		view, err := currentView(ctx, c)
 		if err == nil {
@@ -179,13 +199,27 @@ func currentMember(ctx context.Context, c *client.Client, id string, wait time.D
 			return m, isMember, nil
 		}
 
-		p, responded := client.AsProblem(err)
-		refused := responded && p.Status < http.StatusInternalServerError && !client.Retryable(err)
-		if refused || time.Now().After(deadline) || !loop.Sleep(ctx, changeInterval) {
+		p, isProblem := client.AsProblem(err)
+		if isProblem && p.Status < http.StatusInternalServerError && !client.Retryable(err) {
+			return apitype.Member{}, false, err
+		}
+
+		// The node's own text suggests a stale read, which can't help a change.
+		if isProblem && p.Kind() == apitype.KindNoLeader {
+			err = fmt.Errorf("the cluster has no leader: %w", errNoCurrentView)
+		}
+
+		if isProblem || errors.Is(err, errNoCurrentView) {
+			patience = max(wait, retryTimeout)
+			noteWaiting()
+		}
+		if time.Since(began) > patience || !loop.Sleep(ctx, changeInterval) {
 			return apitype.Member{}, false, err
 		}
 	}
 }
+
+var errNoCurrentView = errors.New("no member that knows a leader has responded")
 
 // currentView returns the cluster as a member sees it. Any node responds with its own view, even one that has not joined.
 func currentView(ctx context.Context, c *client.Client) (apitype.Cluster, error) {
@@ -201,37 +235,51 @@ func currentView(ctx context.Context, c *client.Client) (apitype.Cluster, error)
 
 	// A load balancer may have chosen another node for the second request.
 	if _, isMember := view.Member(view.NodeID); !isMember || view.Leader == "" {
-		return view, fmt.Errorf("node %s is not a member, or knows no leader", view.NodeID)
+		return view, fmt.Errorf("%w: node %s is not a member, or knows no leader", errNoCurrentView, view.NodeID)
 	}
 	return view, nil
 }
 
-// makeVoter joins a node unless it is a member, and promotes it once it has caught up. It stops if somebody removes the
-// node meanwhile, because the next request would join it again.
-func (a *app) makeVoter(ctx context.Context, c *client.Client, id string, wait time.Duration) error {
-	wasMember := false
-	err := a.repeatChange(ctx, wait, func() error {
-		_, isMember, err := currentMember(ctx, c, id, retryTimeout)
-		if err != nil {
-			return err
-		}
-		if wasMember && !isMember {
-			return fmt.Errorf("%s was removed while it was catching up", id)
-		}
+// makeVoter joins a node unless it is a member, and promotes it once it has caught up. Only the join can bring back a removed
+// node, so a removal during the wait for the promotion ends the command.
+func (a *app) makeVoter(ctx context.Context, c *client.Client, id string, deadline time.Time) error {
+	if err := a.joinUnlessMember(ctx, c, id, deadline); err != nil {
+		return err
+	}
+	return a.promote(ctx, c, id, time.Until(deadline))
+}
 
-		wasMember = isMember
-		return c.SetMember(ctx, id, "voter")
-	})
+func (a *app) joinUnlessMember(ctx context.Context, c *client.Client, id string, deadline time.Time) error {
+	_, isMember, err := a.currentMember(ctx, c, id, time.Until(deadline))
+	if err != nil || isMember {
+		return err
+	}
 
+	joinErr := a.repeatChange(ctx, stepWait(deadline), func() error { return c.SetMember(ctx, id, "nonvoter") })
+	if p, ok := client.AsProblem(joinErr); !ok || p.Status != http.StatusConflict {
+		return joinErr
+	}
+
+	// A join is also refused if somebody else has just made the node a voter.
+	_, isMember, err = a.currentMember(ctx, c, id, time.Until(deadline))
+	if err != nil || isMember {
+		return err
+	}
+	return joinErr
+}
+
+// promote asks for a voter until the node can vote.
+func (a *app) promote(ctx context.Context, c *client.Client, id string, wait time.Duration) error {
+	err := a.repeatChange(ctx, wait, func() error { return c.SetMember(ctx, id, "voter") })
 	if p, ok := client.AsProblem(err); ok && p.Kind() == apitype.KindNotYet {
 		return fmt.Errorf("%w; %s may be left as a nonvoter, so run the command again or remove it", err, id)
 	}
 	return err
 }
 
-// removeMember removes a node, after it has warned of what only that node may have.
-func (a *app) removeMember(ctx context.Context, c *client.Client, id string, o client.MemberOptions) error {
-	m, _, err := currentMember(ctx, c, id, retryTimeout)
+// removeMember warns of what only the node may have, and then repeats remove until the node is removed.
+func (a *app) removeMember(ctx context.Context, c *client.Client, id string, wait time.Duration, remove func() error) error {
+	m, _, err := a.currentMember(ctx, c, id, wait)
 	if err != nil {
 		return err
 	}
@@ -244,7 +292,7 @@ func (a *app) removeMember(ctx context.Context, c *client.Client, id string, o c
 		}
 	}
 
-	if err := a.repeatChange(ctx, retryTimeout, func() error { return c.RemoveMember(ctx, id, o) }); err != nil {
+	if err := a.repeatChange(ctx, wait, remove); err != nil {
 		return err
 	}
 
@@ -253,14 +301,15 @@ func (a *app) removeMember(ctx context.Context, c *client.Client, id string, o c
 	return nil
 }
 
-// repeatChange repeats a join, promotion, demotion or removal until it is done or refused. Once the leader has said "not
-// yet", it keeps trying for wait. Other failures get at least retryTimeout, but don't start that long wait, because the
-// node's id or the address may be wrong.
+// repeatChange repeats a join, promotion, demotion or removal until it is done or refused. It keeps trying for wait while the
+// leader says "not yet". Other failures get at least retryTimeout, and no more than that while the address or the node's id may
+// be wrong: until a node has responded, and while the leader doesn't know the id.
 func (a *app) repeatChange(ctx context.Context, wait time.Duration, change func() error) error {
 	began := time.Now()
 	patience := retryTimeout
 	mayBeCommitted := false
 	lastReason := ""
+	var unknownSince time.Time
 
 	for {
 		err := change()
@@ -269,14 +318,26 @@ func (a *app) repeatChange(ctx context.Context, wait time.Duration, change func(
 		}
 
 		p, responded := client.AsProblem(err)
+		isUnknownNode := responded && p.Kind() == apitype.KindUnknownNode
+		if responded && !isUnknownNode {
+			patience = max(wait, retryTimeout)
+			unknownSince = time.Time{}
+		}
+
 		deadline := began.Add(patience)
 		switch {
 		case client.Unknown(err):
 			mayBeCommitted = true
-		case responded && p.Kind() == apitype.KindUnknownNode:
-			deadline = began.Add(retryTimeout)
+		case isUnknownNode:
+			// A leader that was elected after a long wait needs time to hear from the node too.
+			if unknownSince.IsZero() {
+				unknownSince = time.Now()
+			}
+			deadline = unknownSince.Add(retryTimeout)
+			if limit := began.Add(max(wait, retryTimeout)); deadline.After(limit) {
+				deadline = limit
+			}
 		case responded && p.Kind() == apitype.KindNotYet:
-			patience = max(wait, retryTimeout)
 			deadline = began.Add(wait)
 		}
 

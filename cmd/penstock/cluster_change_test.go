@@ -4,6 +4,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -27,12 +28,16 @@ func TestAChangeOfMembersIsRepeatedForAsLongAsItsObstacleDeserves(t *testing.T) 
 		took      time.Duration
 		exit      int
 	}{
-		"done in the end":           {[]error{undiscovered, notYet, lost, nil}, 3 * changeInterval, exitOK},
-		"refused":                   {[]error{problem(409, apitype.KindConflict)}, 0, exitFailed},
-		"never catches up":          {[]error{notYet}, wait, exitFailed},
-		"never discovered":          {[]error{undiscovered}, retryTimeout, exitFailed},
-		"never responds":            {[]error{lost}, retryTimeout, exitUnknown},
-		"lost, then no leader":      {[]error{lost, problem(503, apitype.KindNoLeader)}, retryTimeout, exitUnknown},
+		"done in the end":      {[]error{undiscovered, notYet, lost, nil}, 3 * changeInterval, exitOK},
+		"refused":              {[]error{problem(409, apitype.KindConflict)}, 0, exitFailed},
+		"never catches up":     {[]error{notYet}, wait, exitFailed},
+		"never discovered":     {[]error{undiscovered}, retryTimeout, exitFailed},
+		"never responds":       {[]error{lost}, retryTimeout, exitUnknown},
+		"lost, then no leader": {[]error{lost, problem(503, apitype.KindNoLeader)}, wait, exitUnknown},
+		"never a leader":       {[]error{problem(503, apitype.KindNoLeader)}, wait, exitFailed},
+		"discovered by a late leader": {
+			append(slices.Repeat([]error{problem(503, apitype.KindNoLeader)}, 100), undiscovered, nil), 101 * changeInterval, exitOK,
+		},
 		"no leader while it copies": {[]error{notYet, problem(503, apitype.KindNoLeader)}, wait, exitFailed},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -70,24 +75,103 @@ func TestPromoteRefusesANonMemberAndNamesTheJoin(t *testing.T) {
 	require.Empty(t, f.changes())
 }
 
-func TestAWaitingPromotionDoesNotUndoARemoval(t *testing.T) {
-	f := withMembers(t)
-	f.responses["POST /v1/cluster/members"] = "503 not-yet"
-
-	// Somebody removes n2 after the first attempt.
+// afterEach calls react with each request that f has responded to, so that a test can change the later responses.
+func (f *fake) afterEach(t *testing.T, react func(request string)) {
 	serve := f.Config.Handler
 	f.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Method == http.MethodPost {
-			f.responses["GET /v1/cluster"] = `{"node_id":"n1","leader":"n1","members":[{"id":"n1"}]}`
-		}
 		serve.ServeHTTP(w, r)
+		react(f.requests[len(f.requests)-1])
 	}))
-	defer f.Close()
+	t.Cleanup(f.Close)
+}
 
-	code, _, errs := cli(t, f, "", "cluster", "replace", "n1", "n2", "--wait", "30s")
+const (
+	setMember  = "POST /v1/cluster/members"
+	n0Nonvoter = setMember + ` {"id":"n0","suffrage":"nonvoter"}`
+	n0Voter    = setMember + ` {"id":"n0","suffrage":"voter"}`
+)
+
+func TestJoinAsAVoterBringsBackAFormerMemberInTwoSteps(t *testing.T) {
+	f := withMembers(t)
+
+	code, _, errs := cli(t, f, "", "cluster", "join", "n0", "--voter")
+	require.Equal(t, exitOK, code, errs)
+	require.Equal(t, []string{n0Nonvoter, n0Voter}, f.changes())
+}
+
+func TestJoinAsAVoterSucceedsIfSomebodyElseWasFaster(t *testing.T) {
+	f := withMembers(t)
+	f.responses[setMember] = "409 conflict"
+	f.afterEach(t, func(request string) {
+		if request == n0Nonvoter {
+			f.responses[setMember] = `{}`
+			f.responses["GET /v1/cluster"] = `{"node_id":"n1","leader":"n1","members":[{"id":"n0"},{"id":"n1"}]}`
+		}
+	})
+
+	code, _, errs := cli(t, f, "", "cluster", "join", "n0", "--voter")
+	require.Equal(t, exitOK, code, errs)
+}
+
+func TestAWaitingPromotionDoesNotUndoARemoval(t *testing.T) {
+	f := withMembers(t)
+
+	// Somebody removes n0 right after it has joined.
+	f.afterEach(t, func(request string) {
+		if request == n0Nonvoter {
+			f.responses[setMember] = "409 conflict"
+		}
+	})
+
+	code, _, _ := cli(t, f, "", "cluster", "replace", "n1", "n0")
 	require.Equal(t, exitFailed, code)
-	require.Contains(t, errs, "n2 was removed")
-	require.Len(t, f.changes(), 1)
+	require.Equal(t, []string{n0Nonvoter, n0Voter}, f.changes())
+}
+
+func TestReplaceChecksTheNewNodeBeforeEachAttemptToRemoveTheOldOne(t *testing.T) {
+	const check, removal = setMember + ` {"id":"n2","suffrage":"voter"}`, "DELETE /v1/cluster/members/n1"
+	f := withMembers(t)
+	f.responses[removal] = "503 not-yet"
+
+	// The new node is lost while the removal waits.
+	f.afterEach(t, func(request string) {
+		if request == removal {
+			f.responses[removal] = `{}`
+			f.responses[setMember] = "409 conflict"
+		}
+	})
+
+	code, _, _ := cli(t, f, "", "cluster", "replace", "n1", "n2")
+	require.Equal(t, exitFailed, code)
+	require.Equal(t, []string{check, check, removal, check}, f.changes())
+}
+
+func TestJoinAndReplaceWaitForALeader(t *testing.T) {
+	shorten(t, &retryTimeout, 0)
+
+	for _, args := range [][]string{{"cluster", "join", "n2", "--voter"}, {"cluster", "replace", "n1", "n2"}} {
+		f := withMembers(t)
+		withLeader := f.responses["GET /v1/cluster"]
+		f.responses["GET /v1/cluster"] = "503 no-leader"
+		f.afterEach(t, func(request string) {
+			if request == "GET /v1/cluster" {
+				f.responses["GET /v1/cluster"] = withLeader
+			}
+		})
+
+		code, _, errs := cli(t, f, "", args...)
+		require.Equal(t, exitOK, code, errs)
+		require.Contains(t, errs, "waiting: ")
+	}
+}
+
+func TestAJoinThatFindsNoLeaderDoesNotPassOnTheAdviceForReads(t *testing.T) {
+	shorten(t, &retryTimeout, 0)
+	f := newFake(t, map[string]string{"GET /v1/channels": "503 no-leader"})
+
+	code, _, errs := cli(t, f, "", "cluster", "join", "n4", "--voter", "--wait", "0s")
+	require.Equal(t, exitFailed, code)
+	require.Contains(t, errs, "the cluster has no leader")
 }
 
 func TestReplaceDoesNotTrustTheViewOfANodeThatHasNotJoined(t *testing.T) {
@@ -95,7 +179,7 @@ func TestReplaceDoesNotTrustTheViewOfANodeThatHasNotJoined(t *testing.T) {
 	f := withMembers(t)
 	f.responses["GET /v1/cluster"] = `{"node_id":"n4","members":[]}`
 
-	code, _, _ := cli(t, f, "", "cluster", "replace", "n1", "n4")
+	code, _, _ := cli(t, f, "", "cluster", "replace", "n1", "n4", "--wait", "0s")
 	require.Equal(t, exitFailed, code)
 	require.Empty(t, f.changes())
 }
