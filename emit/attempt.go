@@ -38,6 +38,8 @@ type attemptDone struct {
 	err        error  // the payload could not be reloaded
 	gone       bool   // the batch is no longer pending
 	cause      string // if set, the reason to give up without an attempt
+
+	leaseEnd <-chan struct{} // of the lease under which the attempt began
 }
 
 // startAttempts fills the free slots.
@@ -76,9 +78,10 @@ func (p *push) launch(batch *trackedBatch, cause string) {
 	deliveries := batch.deliveries
 	prior := Prior{Attempts: batch.attempts}
 	requested := batch.operator != nil
+	leaseEnd := p.run.leaseEnd
 
 	p.run.background(func() func() {
-		d := attemptDone{batch: batch, deliveries: deliveries, cause: cause}
+		d := attemptDone{batch: batch, deliveries: deliveries, cause: cause, leaseEnd: leaseEnd}
 		if d.deliveries == nil {
 			d.deliveries, d.gone, d.err = p.run.reader.reload(p.run.attemptCtx, batch.first)
 		}
@@ -115,7 +118,11 @@ func (p *push) onAttempt(d attemptDone) {
 	}
 
 	if d.sent.Fate == target.Responded && !d.sent.Unsent {
-		p.chooser.learn(batch, !d.sent.OK && !d.sent.Class.BlamesEvents())
+		failed := !d.sent.OK && !d.sent.Class.BlamesEvents()
+		p.chooser.learn(batch, failed)
+		if failed {
+			p.outage.add(&d, now)
+		}
 	}
 	p.run.slots.release(batch)
 
@@ -220,7 +227,6 @@ func (p *push) onFailed(batch *trackedBatch, res Result) {
 	batch.attempts++
 	batch.unreported++
 	batch.pushed.failedHere = true
-	p.anyFailed = true
 
 	out := batch.newOutcome(p.cfg.Now())
 	out.Class = res.Class

@@ -112,7 +112,7 @@
 //   - A dead letter is fsynced before its outcome is proposed (I8). If the write fails, the delivery stays
 //     pending and the emitter is blocked: it starts nothing new until a write succeeds.
 //   - A Run gives up on a deliverable event only after one of its own attempts has failed, unless the event was rejected or
-//     has expired.
+//     has expired. To give up without a last attempt, it needs a failure under its present lease (giveup.go).
 //   - A batch that the destination has rejected for good is sent again only by an operator, once that failure is committed.
 //     So is a parked batch that has exhausted its retries ([spec.Emitter.ParkedExhausted]).
 //   - With order key or total, an event is first sent only after all earlier events of its lane are delivered

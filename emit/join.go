@@ -96,9 +96,11 @@ func (p *push) launchJoin(j *join) {
 		payloads[i] = batch.deliveries
 		batch.pushed.joined = true
 	}
+	leaseEnd := p.run.leaseEnd
 
 	p.run.background(func() func() {
 		d := p.sendJoin(j, payloads)
+		d.leaseEnd = leaseEnd
 		return func() { p.onAttempt(d) }
 	})
 }

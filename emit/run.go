@@ -84,6 +84,7 @@ type runner struct {
 
 	began     time.Time
 	leaseLost bool
+	leaseEnd  <-chan struct{} // closed once the lease that checkLease saw has lapsed, even if it is renewed later
 	progress  progress
 	refreshAt time.Time
 	stop      stopState
@@ -254,15 +255,16 @@ func (r *runner) background(work func() (then func())) {
 	r.attempts.Go(func() { r.results <- work() })
 }
 
-// checkLease updates leaseLost, and returns a channel that is closed when it is out of date. The node logs the changes.
+// checkLease updates leaseLost and leaseEnd, and returns a channel that is closed when they are out of date.
+// The node logs the changes.
 func (r *runner) checkLease() <-chan struct{} {
 	// Get the channel before checking the lease, so that no loss goes unnoticed.
-	lost := r.deps.Lease.Lost()
+	r.leaseEnd = r.deps.Lease.Lost()
 	r.leaseLost = !r.deps.Lease.Valid()
 	if r.leaseLost {
 		return r.deps.Lease.Held()
 	}
-	return lost
+	return r.leaseEnd
 }
 
 // untilNext returns how long the loop may sleep when nothing comes in.

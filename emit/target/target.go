@@ -184,9 +184,10 @@ func (p Permit) End(now time.Time, sent Sent) {
 // Status is the state of a Target's throttle at one moment.
 type Status struct {
 	// Open means that the breaker is open, since OpenSince. Of retries and replays, only probes pass. New events
-	// pass until enough of them have failed too.
+	// pass until enough of them have failed too, which StopsNew reports.
 	Open      bool
 	OpenSince time.Time
+	StopsNew  bool
 	// Limit is the number of attempts that may run at once. Lowered means that timeouts keep it below the concurrency.
 	Limit   int
 	Lowered bool
@@ -222,6 +223,7 @@ func (t *Target) Status() Status {
 	return Status{
 		Open:         h.resends.isOpen(),
 		OpenSince:    h.resends.since,
+		StopsNew:     h.fresh.isOpen(),
 		Limit:        h.limit.current,
 		Lowered:      h.limit.lowered(),
 		Pace:         h.pace.rate,
