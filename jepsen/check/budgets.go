@@ -57,7 +57,8 @@ func checkBudgets(in Input, f *facts) *Result {
 				continue // the response to its write never arrived
 			}
 			if !strings.HasPrefix(p.invoke.IDs[0], "doomed") {
-				if longestOutage(in, p.invoke.T, l.to) < ttl-Tolerance(ttl) {
+				// The ttl may end in the pause between two probes.
+				if longestOutage(in, p.invoke.T, l.to) < ttl-time.Duration(step) {
 					r.fail("%s at %s is a dead letter, and its destination rejects nothing of the kind", p.invoke.IDs[0], s.Position)
 				}
 				continue
@@ -95,28 +96,41 @@ func timedAttempts(in Input) map[string][]destination.Attempt {
 	return byID
 }
 
-// outageFailures is the number of failed attempts in a row after which the circuit breaker may be open.
-const outageFailures = 8
+const (
+	// resendFailures is the number of failed attempts in a row after which the circuit breaker for resends may be open.
+	resendFailures = 8
+	// newFailures is the number of different events that must fail in a row before the one for new events may be open.
+	newFailures = 32
+)
 
-// longestOutage returns the longest time between from and to for which the circuit breaker may have stayed open. An event
-// that waits behind it for a whole ttl becomes a dead letter, even if the destination would have taken it.
+// longestOutage returns the longest time between from and to for which failed attempts show that the destination was down. An
+// outage lasts from the opening of the breaker for resends to its last failure, and counts only if it has stopped new events too.
+// An event that waits through it for a whole ttl becomes a dead letter, even if the destination would have taken it.
 func longestOutage(in Input, from, to int64) time.Duration {
-	var longest int64
-	failures, openSince := 0, to
+	var longest, openSince int64
+	failures, failedEvents := 0, map[string]bool{}
 	for _, a := range slices.SortedFunc(slices.Values(in.TimedAttempts), func(a, b destination.Attempt) int { return cmp.Compare(a.At, b.At) }) {
-		at := min(max(in.since(a.At), from), to)
+		at := max(in.since(a.At), from)
+		if at > to {
+			break
+		}
 		if a.Kept {
-			longest = max(longest, at-openSince)
-			failures, openSince = 0, to
+			failures = 0
+			clear(failedEvents)
 			continue
 		}
 
 		failures++
-		if failures == outageFailures {
+		if failures == resendFailures {
 			openSince = at
 		}
+
+		failedEvents[strings.Join(a.Events, " ")] = true
+		if len(failedEvents) >= newFailures {
+			longest = max(longest, at-openSince)
+		}
 	}
-	return time.Duration(max(longest, to-openSince))
+	return time.Duration(longest)
 }
 
 // overrunAttempts is the number of attempts after the ttl that no owner needs: it gives up after the first, and a

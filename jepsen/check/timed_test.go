@@ -145,10 +145,22 @@ func TestABudgetEndsWhenItsTimeIsOver(t *testing.T) {
 		"late, for its owner went down a moment after it was due": {"doomed-1", 14 * time.Second, func(in *timed) {
 			in.Faults = []history.Fault{{T: int64(11500 * time.Millisecond), Phase: history.Exited, Targets: []string{"n1"}}, {T: int64(12 * time.Second), Phase: history.Started, Targets: []string{"n1"}}}
 		}, ""},
-		"one that its destination takes":          {"again-1", 10500 * time.Millisecond, nil, "rejects nothing of the kind"},
-		"one that waited behind the open breaker": {"again-1", 20 * time.Second, nil, ""},
+		"one that its destination takes": {"again-1", 10500 * time.Millisecond, nil, "rejects nothing of the kind"},
+		"one that waited behind retries of a bad event": {"again-1", 20 * time.Second, func(in *timed) {
+			in.rejected("n1", 0, 19*time.Second)
+			in.rejected("n1", 0, 19*time.Second)
+		}, "rejects nothing of the kind"},
+		"one that waited behind the open breaker": {"again-1", 20 * time.Second, func(in *timed) { in.outage(32, 19*time.Second) }, ""},
+		"one that waited although too few new events had failed": {"again-1", 20 * time.Second, func(in *timed) {
+			in.outage(31, 19*time.Second)
+		}, "rejects nothing of the kind"},
+		"one that waited while no probe was sent": {"again-1", 20 * time.Second, func(in *timed) {
+			in.TimedAttempts = nil
+			in.outage(32, 5*time.Second)
+		}, "rejects nothing of the kind"},
 		"one that waited although the breaker had closed": {"again-1", 20 * time.Second, func(in *timed) {
-			in.TimedAttempts = append(in.TimedAttempts, destination.Attempt{At: in.Began + int64(12*time.Second), Kept: true})
+			in.outage(32, 19*time.Second)
+			in.TimedAttempts = append(in.TimedAttempts, destination.Attempt{At: in.Began + int64(5*time.Second), Kept: true})
 		}, "rejects nothing of the kind"},
 	}
 	for name, c := range cases {
@@ -165,6 +177,14 @@ func TestABudgetEndsWhenItsTimeIsOver(t *testing.T) {
 			shows(t, in.judge(checkBudgets), c.says)
 		})
 	}
+}
+
+// outage records that this many events fail when the run begins, and that the probes fail until the given time.
+func (in *timed) outage(events int, until time.Duration) {
+	for i := range events {
+		in.TimedAttempts = append(in.TimedAttempts, destination.Attempt{At: in.Began, From: "n1", Events: []string{fmt.Sprint("/jepsen/c doomed-", i+1)}})
+	}
+	in.rejected("n1", 0, until)
 }
 
 // rejected records an attempt of a node at the event doomed-1 in each second from one time of the run to another.
