@@ -463,7 +463,7 @@ func TestBucketOutageDoesNotDelayErasure(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		store, cfg := newMemoryBucket(), single(t)
-		cfg.WAL.MaxAge = spec.Duration(time.Minute)
+		cfg.WAL.MaxAge = spec.Duration(shortMaxAge)
 		e := startBackedUp(t, cfg, store)
 		onDisk := func() (found bool) {
 			require.NoError(t, filepath.WalkDir(cfg.Node.DataDir, func(path string, _ fs.DirEntry, _ error) error {
@@ -476,14 +476,14 @@ func TestBucketOutageDoesNotDelayErasure(t *testing.T) {
 		store.inject(hanging)
 		e.post("/v1/channels/orders/events", `"MARKED"`+"\n")
 		require.True(t, onDisk())
-		time.Sleep(time.Minute)
+		time.Sleep(shortMaxAge)
 		require.False(t, onDisk())
 
 		store.inject(nil)
 		e.untilSaved()
-		time.Sleep(3 * time.Minute)
+		time.Sleep(3 * shortMaxAge)
 		puts := store.clone().puts
-		time.Sleep(3 * time.Minute)
+		time.Sleep(3 * shortMaxAge)
 		require.Equal(t, puts, store.clone().puts, "erasure comes to rest, and so do the uploads")
 	})
 }
@@ -493,12 +493,12 @@ func TestBucketOfAQuietClusterLosesErasedPayloads(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		const every = 30 * time.Second
 		store, cfg := newMemoryBucket(), single(t)
-		cfg.WAL.MaxAge = spec.Duration(time.Minute)
+		cfg.WAL.MaxAge = spec.Duration(shortMaxAge)
 		cfg.Backup.Every = spec.Duration(every)
 		e := startBackedUp(t, cfg, store)
 		e.sendSaved(1, "MARKED")
 		require.True(t, store.contains("MARKED"))
-		time.Sleep(time.Minute + time.Duration(cfg.Backup.Keep+2)*every) // with one interval until the next check
+		time.Sleep(shortMaxAge + time.Duration(cfg.Backup.Keep+2)*every) // with one interval until the next check
 		require.False(t, store.contains("MARKED"))
 		got, _, err := store.fetch(t.Context(), chain.Request{})
 		require.NoError(t, err)

@@ -62,8 +62,8 @@ func (p *plan) drawDegradation(d dice) {
 	})
 	slices.SortStableFunc(p.Steps, func(a, b step) int { return cmp.Compare(a.At, b.At) })
 
-	// With a shorter wal.max_age, most appends to the slowest disks start a segment, and the extra fsyncs cost the nodes their
-	// leases. docs/operate/slow-nodes.md lists this limit.
+	// Other plans go below the minimum of wal.max_age, so that short runs erase. Here most appends to the slowest disks would then
+	// start a segment, and the extra fsyncs would cost the nodes their leases.
 	if k.name == "slow-election" && p.MaxAge > 0 {
 		p.MaxAge = max(p.MaxAge, 2*time.Minute)
 	}

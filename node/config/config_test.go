@@ -128,6 +128,7 @@ func TestBadSettingsAreNamed(t *testing.T) {
 		"s3":                      {in("wal", "storage: s3\n  s3: {bucket: events}"), []string{"n.yaml:8:12: ", "wal.storage", "s3", "remove cluster.seeds"}},
 		"other storage":           {in("wal", "storage: tape"), []string{"wal.storage", "tape", "clustered, disk or s3"}},
 		"size without unit":       {in("wal", "max_bytes: 50"), []string{"wal.max_bytes", "50", "unit"}},
+		"short deadline":          {in("wal", "max_age: 119s"), []string{"wal.max_age", "2m"}},
 		"size too small":          {in("wal", "max_bytes: 1MiB"), []string{"wal.max_bytes", "1MiB", "256MiB"}},
 		"disk with seeds":         {in("wal", "storage: disk"), []string{"cluster.seeds", "disk"}},
 		"auth":                    {in("auth", "issuer: https://x"), []string{"auth.audience", "must be set"}},

@@ -17,6 +17,10 @@ import (
 	"penstock/wal"
 )
 
+// minMaxAge is the shortest wal.max_age. A shorter one starts a segment every few seconds, and on slow disks the extra fsyncs
+// would stall deliveries.
+const minMaxAge = 2 * time.Minute
+
 var namePattern = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,62}$`)
 
 // reference matches a reference to a secret.
@@ -208,7 +212,7 @@ func (k *checker) storage() {
 	if k.WAL.MaxBytes != 0 {
 		k.size("wal.max_bytes", k.WAL.MaxBytes, 4*k.WAL.SegmentBytes, 1<<20*gib)
 	}
-	k.span("wal.max_age", k.WAL.MaxAge, time.Minute, 20*365*24*time.Hour)
+	k.span("wal.max_age", k.WAL.MaxAge, minMaxAge, 20*365*24*time.Hour)
 	if k.WAL.Scrub != 0 {
 		k.span("wal.scrub", k.WAL.Scrub, time.Second, 365*24*time.Hour)
 	}
