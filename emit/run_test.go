@@ -304,7 +304,11 @@ func TestFailingVolumeBlocksTheEmitterAndLosesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
 		w.write = func() error { return errors.New("no space left on device") }
-		w.deliver = alwaysRespond(Result{Class: delivery.ClassPermanent, Status: 400})
+		w.deliver = func(context.Context, *Batch) Result {
+			// An attempt that took no time could overtake the first failed write.
+			time.Sleep(time.Millisecond)
+			return Result{Class: delivery.ClassPermanent, Status: 400}
+		}
 		cfg := config()
 		cfg.Emitter.Concurrency = 1
 		w.addEvents(100)
