@@ -51,38 +51,47 @@ func (v *view) differingPairs() []comparison {
 }
 
 // outliersAmong returns the voter ids of the members that differ from a majority of the voters. hasMajority is false unless
-// these explain every difference, and a majority of the voters remains without them.
+// these explain every difference, and that majority doesn't depend on other outliers.
 func outliersAmong(members []cluster.Member, differing []comparison) (outliers []string, hasMajority bool) {
-	voters := map[string]bool{}
+	var voters []string
 	for _, m := range members {
 		if m.Suffrage == "voter" {
-			voters[m.VoterID] = true
+			voters = append(voters, m.VoterID)
 		}
 	}
 	majority := len(voters)/2 + 1
 
-	remainingVoters := len(voters)
 	for _, m := range members {
-		otherVoters := 0
-		for _, c := range differing {
-			if other, involved := c.Members.other(m.VoterID); involved && voters[other] {
-				otherVoters++
-			}
+		if countDiffering(m.VoterID, voters, differing) >= majority {
+			outliers = append(outliers, m.VoterID)
 		}
-		if otherVoters < majority {
-			continue
-		}
+	}
+	isOutlier := func(id string) bool { return slices.Contains(outliers, id) }
 
-		outliers = append(outliers, m.VoterID)
-		if voters[m.VoterID] {
-			remainingVoters--
+	for _, c := range differing {
+		if !isOutlier(c.Members[0]) && !isOutlier(c.Members[1]) {
+			return nil, false
 		}
 	}
 
-	unexplained := slices.ContainsFunc(differing, func(c comparison) bool {
-		return !slices.Contains(outliers, c.Members[0]) && !slices.Contains(outliers, c.Members[1])
-	})
-	return outliers, !unexplained && remainingVoters >= majority
+	// Only voters that were compared make a majority, because one that is down may have any state.
+	agreeing := slices.DeleteFunc(voters, isOutlier)
+	for _, id := range outliers {
+		if countDiffering(id, agreeing, differing) < majority {
+			return nil, false
+		}
+	}
+	return outliers, true
+}
+
+// countDiffering returns how many of the others are known to differ from the member with this voter id.
+func countDiffering(id string, others []string, differing []comparison) (n int) {
+	for _, c := range differing {
+		if other, involved := c.Members.other(id); involved && slices.Contains(others, other) {
+			n++
+		}
+	}
+	return n
 }
 
 func outlierFinding(id string, differing []comparison) apitype.Finding {

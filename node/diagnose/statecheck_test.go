@@ -118,6 +118,7 @@ func TestADifferenceNamesWhoDiffersFromTheMajorityOrElseAllSides(t *testing.T) {
 		"axy":   sides("n1", "n2", "n3"),
 		"aaxx":  sides("n1", "n2", "n3", "n4"),
 		"aaxxy": sides("n1", "n2", "n3", "n4", "n5"),
+		"aa-xy": sides("n1", "n2", "n4", "n5"),
 	} {
 		c := newComparer([]string{"n1", "n2", "n3", "n4", "n5"}[:len(states)]...)
 		all := responses{}
