@@ -139,16 +139,15 @@ func (d *differences) update(members []cluster.Member, responses map[string]stat
 	before := maps.Clone(d.byPair)
 	compared := compareAll(members, responses)
 
-	// If two members that differed agree by now, one of them has a new state. Nobody can tell which, so all that is known of
-	// either is out of date.
+	// A difference ends once its members agree at the same point or a later one, or when one of them has left.
 	for _, c := range compared {
 		if old, differed := before[c.Members]; differed && c.agrees() && c.index() >= old.index() {
-			d.forget(c.Members[0])
-			d.forget(c.Members[1])
+			d.forgetOutdated(c.Members, before)
 		}
 	}
 	maps.DeleteFunc(d.byPair, func(p pair, _ comparison) bool { return !bothAreMembers(members, p) })
 
+	// The first comparison that showed a difference is kept, because it is the closest to the cause.
 	for _, c := range compared {
 		if _, known := d.byPair[c.Members]; !known && !c.agrees() {
 			d.byPair[c.Members] = c
@@ -163,8 +162,17 @@ func (d *differences) update(members []cluster.Member, responses map[string]stat
 	d.logChanges(before, logger)
 }
 
-func (d *differences) forget(id string) {
-	maps.DeleteFunc(d.byPair, func(p pair, _ comparison) bool { return p[0] == id || p[1] == id })
+// forgetOutdated takes two members that differed before and agree now. One of them has taken over the other's state, but nobody
+// can tell which. So a third member is still known to differ from them only if it differed from both.
+func (d *differences) forgetOutdated(reconciled pair, before map[pair]comparison) {
+	for side, id := range reconciled {
+		twin := reconciled[1-side]
+		maps.DeleteFunc(d.byPair, func(p pair, _ comparison) bool {
+			third, involved := p.other(id)
+			_, differedFromBoth := before[pairOf(twin, third)]
+			return involved && !differedFromBoth
+		})
+	}
 }
 
 func bothAreMembers(members []cluster.Member, p pair) bool {

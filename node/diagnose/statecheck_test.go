@@ -172,6 +172,12 @@ func TestADifferenceLastsUntilItsNodeIsRepairedOrRemoved(t *testing.T) {
 		require.Empty(t, c.round(responses{"n1": quietAt(5000, "q"), "n3": quietAt(5000, "q")}))
 	})
 
+	t.Run("it is stopped, and a node with a third state is repaired", func(t *testing.T) {
+		c := newComparer("n1", "n2", "n3")
+		c.round(responses{"n1": quietAt(5000, "q"), "n2": quietAt(5000, "y"), "n3": quietAt(5000, "x")})
+		require.Equal(t, named, c.round(responses{"n1": quietAt(5100, "r"), "n2": quietAt(5100, "r")}))
+	})
+
 	t.Run("its state spreads to another node", func(t *testing.T) {
 		c := withDifference()
 		titles := c.round(responses{"n1": quietAt(5100, "r"), "n2": quietAt(5100, "y"), "n3": quietAt(5100, "y")})
