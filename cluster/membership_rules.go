@@ -175,6 +175,7 @@ func (t *leaderTerm) confirmCanVote(ctx context.Context, id string) error {
 		return silent
 	}
 
+	// The leader asks on its own behalf, so the grant of the operator's request must not go along.
 	s, err := askLogState(peer.WithGrant(ctx, nil), t.net, name, logStateRequest{})
 	base, _ := t.replica.Log.Base()
 	switch {

@@ -120,7 +120,7 @@ func (k *VolumeKeeper) Upkeep(ctx context.Context) {
 		return
 	}
 
-	// A record is written before its dead letter opens, so counting the dead letters first never shows a false shortfall.
+	// A record is written before its dead letter opens, so count the dead letters first, or a new one would look missing.
 	expected := k.expected()
 	k.findMissing(k.count(expected))
 	handedOver := k.followOwners(ctx)
@@ -157,8 +157,8 @@ func (k *VolumeKeeper) count(expected int) recordCount {
 
 // findMissing has followOwners rebuild the emitters with dead letters again, if the volume may lack some of their records.
 //
-// It needs both of its signs. Obsolete records can hide a loss in the count, and a dead letter whose outcome was still
-// uncommitted when its record was lost shows only in the count.
+// It watches both the volume's losses and the number of records. Obsolete records can hide a loss in that number, but only the
+// number shows a record that was lost before its dead letter was committed.
 func (k *VolumeKeeper) findMissing(count recordCount) {
 	losses := k.Volume.Losses()
 	mayLack := losses != k.losses || count.shortfall() > k.shortfall
