@@ -79,10 +79,17 @@ func alterState(p *pilot) {
 	p.startNode(2)
 }
 
-// replaceThirdNode follows the runbook for a node whose state differs. The finding must last until that node is removed.
+// replaceThirdNode follows the runbook for a node whose state differs. The finding must last until that node is removed,
+// even if the others restart in turn.
 func replaceThirdNode(p *pilot) {
 	old := p.nodes[2]
 	old.stop()
+	for i := range 2 {
+		p.nodes[i].stop()
+		p.startNode(i)
+		p.awaitReady(i)
+		time.Sleep(2 * time.Second)
+	}
 	time.Sleep(time.Minute)
 	require.True(p.t, slices.ContainsFunc(p.status().Findings, func(f apitype.Finding) bool { return f.Kind == "state-differs" }))
 

@@ -34,8 +34,8 @@ func (v *view) stateFindings() (all []apitype.Finding) {
 	return all
 }
 
-// differingPairs returns the differences between current members, ordered by their pairs. It takes those of all nodes, because
-// a node that has just started can't compare itself with one that is stopped.
+// differingPairs returns the differences between current members, ordered by their pairs. It takes those of all nodes, so that
+// every node has the finding even if only one has compared itself with a member that is stopped by now.
 func (v *view) differingPairs() []comparison {
 	earliest := map[pair]comparison{}
 	for _, r := range v.reports {

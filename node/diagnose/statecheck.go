@@ -21,6 +21,7 @@ const hashesMethod peer.Method[struct{}, stateHashes] = "node.hashes"
 
 const (
 	compareInterval = 10 * time.Second
+	quickRounds     = 30 // after a start, at most
 
 	// stillFor is how long a node's index must stand still before it hashes its present state. That stops the state machine
 	// until all changed rows are hashed, and would be in vain under load, where two nodes are seldom at the same index.
@@ -32,6 +33,9 @@ type stateHashes struct {
 	Periodic []fsm.PeriodicHash `json:"periodic,omitempty"` // ascending
 	// Present is zero unless the node's index stands still.
 	Present stateHash `json:"present,omitzero"`
+
+	// Differences are those that the node remembers, for a caller that has just started.
+	Differences []comparison `json:"differences,omitempty"`
 }
 
 // stateHash is the hash of a state that includes the entries up to Index.
@@ -52,12 +56,22 @@ func (s *Service) hashesHere(ctx context.Context, _ struct{}) (stateHashes, erro
 		hashes.Present.Index, hashes.Present.Hash, _ = s.deps.Machine.StateHash()
 	}
 	hashes.Periodic = s.deps.Machine.Hashes()
+	hashes.Differences = s.differences.all()
 	return hashes, nil
 }
 
 // compareStates compares the members' states until ctx ends.
 func (s *Service) compareStates(ctx context.Context) {
-	for range loop.Ticks(ctx, compareInterval) {
+	// The first rounds come quickly, so that this node has inherited the differences before a rolling restart reaches the next.
+	for round := 0; ; round++ {
+		pause := compareInterval
+		if round < quickRounds && !s.differences.hasInherited() {
+			pause = time.Second
+		}
+		if !loop.Sleep(ctx, pause) {
+			return
+		}
+
 		var responses map[string]stateHashes
 		if len(s.deps.Cluster.Members()) > 1 {
 			responses = callAll(ctx, s, hashesMethod, struct{}{})
@@ -126,15 +140,19 @@ func compareAll(members []cluster.Member, responses map[string]stateHashes) (all
 // stopped next, and because the hashes that showed a difference on a quiet cluster are gone with the next entry.
 // It is safe for concurrent use.
 type differences struct {
-	mu     sync.Mutex
-	byPair map[pair]comparison
-	found  uint64 // since the start
+	mu        sync.Mutex
+	byPair    map[pair]comparison
+	found     uint64 // since the start
+	inherited bool   // it has taken over what another member remembered
 }
 
 // update takes the responses of one round, and logs the differences that begin and end.
 func (d *differences) update(members []cluster.Member, responses map[string]stateHashes, logger *slog.Logger) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
+	logged := maps.Clone(d.byPair)
+	d.inherit(responses)
 
 	before := maps.Clone(d.byPair)
 	compared := compareAll(members, responses)
@@ -159,7 +177,29 @@ func (d *differences) update(members []cluster.Member, responses map[string]stat
 		}
 	}
 
-	d.logChanges(before, logger)
+	d.logChanges(logged, logger)
+}
+
+// inherit takes over the differences that the other members remember, because a node that has just started can't compare
+// itself with one that is stopped. It does so only once, or two nodes could keep reminding each other of one that has ended.
+func (d *differences) inherit(responses map[string]stateHashes) {
+	const withOwn = 2
+	if d.inherited || len(responses) < withOwn {
+		return
+	}
+
+	d.inherited = true
+	for _, response := range responses {
+		for _, c := range response.Differences {
+			d.byPair[c.Members] = c
+		}
+	}
+}
+
+func (d *differences) hasInherited() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.inherited
 }
 
 // forgetOutdated takes two members that differed before and agree now. One of them has taken over the other's state, but nobody
