@@ -272,7 +272,7 @@ func (a *app) joinUnlessMember(ctx context.Context, c *client.Client, id string,
 func (a *app) promote(ctx context.Context, c *client.Client, id string, wait time.Duration) error {
 	err := a.repeatChange(ctx, wait, func() error { return c.SetMember(ctx, id, "voter") })
 	if p, ok := client.AsProblem(err); ok && p.Kind() == apitype.KindNotYet {
-		return fmt.Errorf("%w; %s may be left as a nonvoter, so run the command again or remove it", err, id)
+		return fmt.Errorf("%w; run the command again, because if %s is not a voter yet, it may be left as a nonvoter", err, id)
 	}
 	return err
 }
