@@ -234,6 +234,9 @@ func (v *view) silentNodeFinding(n apitype.Node, spare int) apitype.Finding {
 		f.Cause = "The last certificate that it presented expired at " + expiry.UTC().Format(time.RFC3339) + ", so the other nodes reject it"
 		f.Remedy = "Replace its certificate files, which it loads within a second. Start the node if it is down."
 	}
+	if slices.ContainsFunc(v.stateFindings(), func(differs apitype.Finding) bool { return differs.Node == n.ID }) {
+		f.Remedy = "Its state differs from that of the majority, so leave it stopped and replace it " + differenceRunbook + "."
+	}
 
 	switch {
 	case !n.Voter || spare > 0:

@@ -103,7 +103,7 @@ func outlierFinding(id string, differing []comparison) apitype.Finding {
 		Node:        name,
 		Cause:       describeDifferences(own),
 		Consequence: differenceConsequence,
-		Remedy: "Move the leadership away from " + name + " and stop it, before you add or wipe any node. " +
+		Remedy: "Start any other voter that is down. Move the leadership away from " + name + " and stop it, before you add or wipe any node. " +
 			"Then keep its disk, and replace it " + differenceRunbook + ".",
 		Command: "penstock cluster status",
 	})

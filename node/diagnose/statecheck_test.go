@@ -222,3 +222,17 @@ func TestANodeHashesItsPresentStateOnlyWhileItsIndexStandsStill(t *testing.T) {
 		require.Equal(t, stateHash{index, hash}, quiet.Present)
 	})
 }
+
+func TestAStoppedNodeWhoseStateDiffersIsNotToBeStartedAgain(t *testing.T) {
+	withThree(t, emit.Status{}, func(t *testing.T, c *three) {
+		hashes := [2]stateHash{{7, "aa"}, {7, "ff"}}
+		c.reports["n2"].Differences = []comparison{{pair{"n1", "n3"}, hashes}, {pair{"n2", "n3"}, hashes}}
+		c.down["n3"] = true
+
+		findings := c.status(t, false).Findings
+
+		require.Len(t, findings, 2)
+		require.Equal(t, "node-silent", findings[1].Kind)
+		require.Contains(t, findings[1].Remedy, "leave it stopped")
+	})
+}
