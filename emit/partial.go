@@ -83,7 +83,7 @@ func (p *push) failRun(div *division, run []Delivery, res Result) {
 
 	for alone := range slices.Chunk(run, 1) {
 		part := div.newPart(alone)
-		part.id = p.cfg.IDKey.ID("penstock part 1", []byte(div.whole.id), []byte(alone[0].Position.String()))
+		part.id = p.cfg.IDKey.ID("event of a divided batch", []byte(div.whole.id), []byte(alone[0].Position.String()))
 		p.failPart(part, res)
 	}
 }
