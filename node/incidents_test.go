@@ -82,13 +82,16 @@ func alterState(p *pilot) {
 // replaceThirdNode follows the runbook for a node whose state differs. The finding must last until that node is removed,
 // even if the others restart in turn.
 func replaceThirdNode(p *pilot) {
+	// One node's comparison is enough for the finding, so give the others their turn before that node restarts.
+	time.Sleep(30 * time.Second)
+
 	old := p.nodes[2]
 	old.stop()
 	for i := range 2 {
 		p.nodes[i].stop()
 		p.startNode(i)
 		p.awaitReady(i)
-		time.Sleep(2 * time.Second)
+		time.Sleep(10 * time.Second)
 	}
 	time.Sleep(time.Minute)
 	require.True(p.t, slices.ContainsFunc(p.status().Findings, func(f apitype.Finding) bool { return f.Kind == "state-differs" }))
@@ -277,7 +280,7 @@ var troubles = []trouble{
 		within:   time.Minute,
 		kind:     "state-differs",
 		severity: apitype.Critical,
-		says:     []string{"n3 differs", "on n1 and n2", "stop it"},
+		says:     []string{"n3 differs", "on n3", "stop it"},
 	},
 	{
 		name:     "the token file is damaged",

@@ -1,6 +1,7 @@
 package diagnose
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -125,11 +126,18 @@ func noMajorityFinding(differing []comparison) apitype.Finding {
 	})
 }
 
-// describeDifferences says which node had which hash, and lists the nodes that had the same one together.
+// describeDifferences says which node had which hash, and lists the nodes that had the same one together. Two pairs are often
+// first compared at different points of the log, so it describes only the earliest.
 func describeDifferences(differing []comparison) string {
+	earliest := slices.MinFunc(differing, func(a, b comparison) int { return cmp.Compare(a.index(), b.index()) }).index()
+
 	var hashes []stateHash // in the order in which they first appear
 	nodes := map[stateHash][]string{}
 	for _, c := range differing {
+		if c.index() > earliest {
+			continue
+		}
+
 		for side, hash := range c.Hashes {
 			if nodes[hash] == nil {
 				hashes = append(hashes, hash)

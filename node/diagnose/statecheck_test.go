@@ -236,3 +236,11 @@ func TestAStoppedNodeWhoseStateDiffersIsNotToBeStartedAgain(t *testing.T) {
 		require.Contains(t, findings[1].Remedy, "leave it stopped")
 	})
 }
+
+func TestADifferenceIsDescribedAtItsEarliestPoint(t *testing.T) {
+	cause := describeDifferences([]comparison{
+		{pair{"n1", "n3"}, [2]stateHash{{9, "bb"}, {9, "ee"}}},
+		{pair{"n2", "n3"}, [2]stateHash{{7, "aa"}, {7, "ff"}}},
+	})
+	require.Equal(t, "The state hash was aa at index 7 on n2, but ff at index 7 on n3", cause)
+}
