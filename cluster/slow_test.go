@@ -100,8 +100,14 @@ func watchLeases(t *testing.T, nodes ...*testNode) (requireKept func()) {
 	}
 }
 
+// If the timeouts didn't grow, every vote from a slow disk would arrive after its term had ended, and no node would ever win.
 func TestAnElectionFinishesOnSlowDisks(t *testing.T) {
 	t.Parallel()
+
+	// Raft's timers are random even in virtual time, so any term can end in a split vote. With four slow survivors, about one
+	// election in a hundred needs four terms or more. A term lasts up to twice the timeout, so this limit leaves time for ten.
+	const limit = 10 * 2 * maxElectionTimeout
+
 	for _, tc := range []struct{ nodes, slow int }{
 		{nodes: 3, slow: 1},
 		{nodes: 3, slow: 2},
@@ -117,7 +123,7 @@ func TestAnElectionFinishesOnSlowDisks(t *testing.T) {
 				leader.stop()
 
 				began := time.Now()
-				wait.Until(t, time.Minute, func() bool { return leaderOf(survivors...) != nil }, "a survivor leads")
+				wait.Until(t, limit, func() bool { return leaderOf(survivors...) != nil }, "a survivor leads")
 				t.Log("elected after", time.Since(began))
 			})
 		})
