@@ -18,7 +18,7 @@ COMPILE := GOGC=400 $(GO)
 MAKEFLAGS += --no-print-directory
 
 .PHONY: build build-core demo help clean test test-race compile-race rerun test-e2e test-systems test-connect test-all test-kubernetes test-upgrade soak
-.PHONY: check-gofmt format check rules mutants screenshots site sim sim-mutants jepsen jepsen-short jepsen-mutants jepsen-chaos bin/report bin/jepsen bin/sim
+.PHONY: check-gofmt format check rules mutants fuzz screenshots site sim sim-mutants jepsen jepsen-short jepsen-mutants jepsen-chaos bin/report bin/jepsen bin/sim
 
 build: build-core ## bin/penstock, and the connectors in bin/penstock-connect
 	$(COMPILE) -C connect build -ldflags '$(LDFLAGS)' -o ../bin/penstock-connect ./cmd/penstock-connect
@@ -107,6 +107,10 @@ rules: bin/promtool ## check and test the alert rules
 
 mutants: ## list small changes to the code that no test notices: make mutants SEED=1 N=50 PACKAGES="wal fsm"
 	$(GO) run ./test/mutate $(if $(SEED),-seed $(SEED)) $(if $(N),-n $(N)) $(ARGS) $(PACKAGES)
+
+fuzz: FOR = 30s
+fuzz: ## each fuzz test with new inputs, for FOR=30s; ONLY=regexp selects
+	@test/isolate.sh test/fuzz.sh $(FOR) '$(or $(ONLY),.)' $(ARGS)
 
 screenshots: console-deps build-core ## every page of the console, into bin/screenshots and docs/images; ONLY=regexp selects
 	PENSTOCK_SYSTEMS=1 $(GO) test -vet=off -count=1 -timeout 20m -run 'TestScreenshots|TestEveryConfirmation' ./test/console -screenshots '$(or $(ONLY),.)'
