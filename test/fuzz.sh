@@ -15,9 +15,12 @@ tests=$(git grep --untracked -o -E '^func Fuzz[A-Za-z0-9_]*' -- '*_test.go' | se
 	exit 1
 }
 
+# By default Go shrinks each input that reaches new code for up to a minute, which would leave no time to search.
+flags=(-vet=off -run '^$' -fuzztime "$limit" -fuzzminimizetime 100x "$@")
+
 failed=0
 while read -r dir name; do
-	if output=$("${GO:-go}" -C "$dir" test -vet=off -run '^$' -fuzz "^$name\$" -fuzztime "$limit" "$@" 2>&1 </dev/null); then
+	if output=$("${GO:-go}" -C "$dir" test -fuzz "^$name\$" "${flags[@]}" 2>&1 </dev/null); then
 		inputs=$(sed -n -E 's/.* execs: ([0-9]+) .*/\1/p' <<<"$output" | tail -n 1)
 
 		# go test also succeeds if the test was skipped, or if its seeds took all the time.
