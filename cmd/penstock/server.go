@@ -178,7 +178,7 @@ func (a *app) serve(ctx context.Context, file string, overrides map[string]strin
 			stopStandby()
 			started(watchdogCtx, info.Progress)
 		},
-		Reload: reloadOnSIGHUP(ctx, manager, logger, func() (config.Config, error) { return config.Load(file, a.environ, overrides) }),
+		Reload: reloadOnSIGHUP(ctx, manager, logger, func() (config.Config, error) { return config.Reload(file, a.environ, overrides) }),
 	})
 	return withPortHint(err)
 }

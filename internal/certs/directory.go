@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"penstock/internal/smallfile"
 	"penstock/internal/vfs"
 )
 
@@ -41,8 +42,8 @@ func (d Directory) Write(name string, pair Pair) error {
 
 // Authority loads the directory's CA.
 func (d Directory) Authority() (*Authority, error) {
-	cert, certErr := readFile(d.Cert(CAName))
-	key, keyErr := readFile(d.Key(CAName))
+	cert, certErr := smallfile.Read(d.Cert(CAName), maxFileBytes)
+	key, keyErr := smallfile.Read(d.Key(CAName), maxFileBytes)
 	if err := cmp.Or(certErr, keyErr); err != nil {
 		return nil, fmt.Errorf("read the CA: %w", err)
 	}

@@ -7,26 +7,15 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"os"
+
+	"penstock/internal/smallfile"
 )
 
 const maxFileBytes = 1 << 20
 
-// readFile reads a regular file of at most 1 MiB. It rejects devices and pipes, because reading them may never end.
-func readFile(path string) ([]byte, error) {
-	info, err := os.Stat(path)
-	if err != nil {
-		return nil, err
-	}
-	if !info.Mode().IsRegular() || info.Size() > maxFileBytes {
-		return nil, fmt.Errorf("%s: want a regular file of at most 1 MiB", path)
-	}
-	return os.ReadFile(path)
-}
-
 // ReadCertificates returns the certificates in a PEM file of at most 1 MiB. A file without any is an error.
 func ReadCertificates(path string) ([]*x509.Certificate, error) {
-	text, err := readFile(path)
+	text, err := smallfile.Read(path, maxFileBytes)
 	if err != nil {
 		return nil, err
 	}

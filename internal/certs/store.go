@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"maps"
 	"sync/atomic"
+
+	"penstock/internal/smallfile"
 )
 
 // Files are the paths of a node's PEM files.
@@ -22,7 +24,7 @@ func (f Files) read() (map[string]string, error) {
 		if path == "" {
 			continue
 		}
-		text, err := readFile(path)
+		text, err := smallfile.Read(path, maxFileBytes)
 		if err != nil {
 			return nil, err
 		}

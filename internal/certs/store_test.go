@@ -78,7 +78,7 @@ func TestBadFilesLeaveThePreviousCredentialsInUse(t *testing.T) {
 		"unknown authority":          {good, newCA().Cert},
 		"incomplete":                 {good, slices.Concat(ca.Cert, ca.Cert[:100])},
 		"found no PEM certificate":   {good, nil},
-		"at most 1 MiB":              {good, make([]byte, maxFileBytes+1)},
+		"larger than 1048576 bytes":  {good, make([]byte, maxFileBytes+1)},
 		"incompatible key usage":     {serverOnly, ca.Cert},
 		`want node "n1"`:             {must(ca.Issue(Node, "n2", nil, tomorrow)), ca.Cert},
 		"want a node of cluster":     {must(ca.Issue(Client, "n1", nil, tomorrow)), ca.Cert},

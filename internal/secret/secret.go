@@ -9,12 +9,12 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"regexp"
 	"strings"
-	"syscall"
+
+	"penstock/internal/smallfile"
 )
 
 // MaxBytes is the maximum size of a secret file, and of all secrets in one text together.
@@ -91,18 +91,9 @@ func readEnv(name string) (string, error) {
 // readFile returns a regular file without its trailing white space, unless one of the reserved references
 // points to the same file. It checks the open file, so the path cannot be swapped after the check.
 func readFile(open func(string, int, fs.FileMode) (*os.File, error), name string, reserved []string) (string, error) {
-	f, err := open(name, os.O_RDONLY|syscall.O_NONBLOCK, 0) // opening a FIFO would block otherwise
+	content, info, err := smallfile.ReadWith(open, name, MaxBytes)
 	if err != nil {
 		return "", cmp.Or(errors.Unwrap(err), err) // the reference already has the path
-	}
-	defer f.Close()
-
-	info, err := f.Stat()
-	if err != nil {
-		return "", err
-	}
-	if !info.Mode().IsRegular() {
-		return "", errors.New("not a regular file")
 	}
 
 	for _, ref := range reserved {
@@ -113,9 +104,5 @@ func readFile(open func(string, int, fs.FileMode) (*os.File, error), name string
 		}
 	}
 
-	b, err := io.ReadAll(io.LimitReader(f, MaxBytes+1))
-	if len(b) > MaxBytes {
-		return "", errTooLarge
-	}
-	return strings.TrimRight(string(b), " \t\r\n"), err
+	return strings.TrimRight(string(content), " \t\r\n"), nil
 }

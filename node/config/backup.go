@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"penstock/internal/smallfile"
 	"penstock/internal/spec"
 	"penstock/node/storage/backup/encryption"
 )
@@ -81,7 +82,7 @@ func (k *checker) backupS3() {
 // LoadBackup is Load for a command that only reads the backup bucket. It validates only backup.s3, so that the command also
 // runs on a machine that is not a node.
 func LoadBackup(path string, environ []string, overrides map[string]string) (Config, error) {
-	c, err := read(path, environ, overrides)
+	c, err := read(smallfile.ReadOnce, path, environ, overrides)
 	if err != nil {
 		return Config{}, err
 	}

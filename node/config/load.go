@@ -6,17 +6,34 @@ import (
 	"fmt"
 	"maps"
 	"net"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
+
+	"penstock/internal/smallfile"
 )
+
+// maxFileBytes limits the configuration file.
+const maxFileBytes = 1 << 20
+
+// fileReader is smallfile.Read or smallfile.ReadOnce.
+type fileReader func(path string, limit int64) ([]byte, error)
 
 // Load reads and validates a node's configuration. Later sources override earlier ones: the defaults, the
 // file (skipped if path is empty), the PENSTOCK_SECTION_KEY variables in environ (formatted like os.Environ),
 // and overrides (from flags, by key). It creates nothing on disk.
 func Load(path string, environ []string, overrides map[string]string) (Config, error) {
-	c, err := LoadOffline(path, environ, overrides)
+	return loadForNode(smallfile.ReadOnce, path, environ, overrides)
+}
+
+// Reload is Load for a running node. It accepts only a regular file, because a pipe would block all later reloads, or seem
+// to be an empty configuration once it has been read.
+func Reload(path string, environ []string, overrides map[string]string) (Config, error) {
+	return loadForNode(smallfile.Read, path, environ, overrides)
+}
+
+func loadForNode(readFile fileReader, path string, environ []string, overrides map[string]string) (Config, error) {
+	c, err := readValid(readFile, path, environ, overrides)
 	if err != nil {
 		return Config{}, err
 	}
@@ -29,7 +46,11 @@ func Load(path string, environ []string, overrides map[string]string) (Config, e
 // LoadOffline is Load for a command that starts no node. It does not resolve the node's names, because they may exist
 // only while the node runs, or have been lost with it.
 func LoadOffline(path string, environ []string, overrides map[string]string) (Config, error) {
-	c, err := read(path, environ, overrides)
+	return readValid(smallfile.ReadOnce, path, environ, overrides)
+}
+
+func readValid(readFile fileReader, path string, environ []string, overrides map[string]string) (Config, error) {
+	c, err := read(readFile, path, environ, overrides)
 	if err != nil {
 		return Config{}, err
 	}
@@ -40,13 +61,13 @@ func LoadOffline(path string, environ []string, overrides map[string]string) (Co
 }
 
 // read is Load without validation.
-func read(path string, environ []string, overrides map[string]string) (Config, error) {
+func read(readFile fileReader, path string, environ []string, overrides map[string]string) (Config, error) {
 	c := Default()
 	c.origins = map[string]origin{}
 	s := schemaOf(&c)
 
 	if path != "" {
-		b, err := os.ReadFile(path)
+		b, err := readFile(path, maxFileBytes)
 		if err != nil {
 			return Config{}, fmt.Errorf("read configuration: %w", err)
 		}

@@ -7,12 +7,13 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
 	"strings"
 	"time"
 
 	gooidc "github.com/coreos/go-oidc/v3/oidc"
 	"golang.org/x/oauth2"
+
+	"penstock/internal/smallfile"
 )
 
 const (
@@ -85,13 +86,16 @@ func download(ctx context.Context, client *http.Client, url string) ([]byte, err
 	return io.ReadAll(resp.Body)
 }
 
+// maxRootsBytes is several times the size of a bundle of all public CAs.
+const maxRootsBytes = 1 << 20
+
 // readRoots loads the CA certificates in a PEM file. For an empty path it returns nil, which means the system's roots.
 func readRoots(path string) (*x509.CertPool, error) {
 	if path == "" {
 		return nil, nil
 	}
 
-	pem, err := os.ReadFile(path)
+	pem, err := smallfile.ReadOnce(path, maxRootsBytes)
 	if err != nil {
 		return nil, fmt.Errorf("auth.issuer_ca: %w", err)
 	}
