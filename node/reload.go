@@ -33,10 +33,13 @@ func (n *Node) reloads(ctx context.Context) {
 func (n *Node) refreshCredentials() {
 	n.tls.reload(n.log)
 
+	wasFailing := n.access.ReloadFailing()
 	changes, err := n.access.Refresh()
+	repaired := wasFailing && !n.access.ReloadFailing()
+
 	if err != nil {
 		n.log.Error("cannot reload tokens; the previous tokens remain valid", "error", err)
-	} else if len(changes) > 0 {
+	} else if len(changes) > 0 || repaired {
 		n.log.Info("tokens reloaded", "changed", changes)
 	}
 }

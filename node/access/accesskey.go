@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"regexp"
 	"strings"
+
+	"penstock/internal/secret"
 )
 
 // AccessKey is the credential of an SQS client. Its signatures are HMACs, so every node needs the secret itself rather than
@@ -37,24 +39,28 @@ func (k AccessKey) check(hash string) error {
 }
 
 // readSecrets resolves the secrets of a table's access keys, which follow the same rules for length and characters as
-// static tokens. It modifies the table without a lock, so the table must not be in use yet.
-func (g *Authorizer) readSecrets(t *Table) error {
+// static tokens. It modifies the table without a lock, so the table must not be in use yet. It returns the inputs
+// that it has read, including one that failed.
+func (g *Authorizer) readSecrets(t *Table) ([]input, error) {
+	var inputs []input
 	for i := range t.tokens {
 		e := &t.tokens[i]
 		if e.key.ID == "" {
 			continue
 		}
 
-		text, err := g.readReference(e.key.Secret)
+		text, found, err := g.readInput(e.key.Secret, secret.MaxBytes)
+		inputs = append(inputs, found)
+
 		e.secret = strings.TrimSpace(string(text))
 		if err == nil {
 			err = checkToken(e.secret)
 		}
 		if err != nil {
-			return fmt.Errorf("tokens[%d] (%q): access_key.secret %s: %w", i, e.name, e.key.Secret, err)
+			return inputs, fmt.Errorf("tokens[%d] (%q): access_key.secret %s: %w", i, e.name, e.key.Secret, err)
 		}
 	}
-	return nil
+	return inputs, nil
 }
 
 // IdentifyKey authenticates the owner of an access key. verify must check the request's signature, and is called only

@@ -53,10 +53,9 @@ type Authorizer struct {
 	table    atomic.Pointer[Table] // the last valid token file; empty without one
 	failing  atomic.Bool           // the last load of source failed; written under mu
 
-	mu       sync.Mutex // serializes reloads and guards the fields below
-	source   string
-	stamp    fileStamp
-	rejected fileStamp // the invalid version that Refresh has already reported
+	mu     sync.Mutex // serializes reloads and guards the fields below
+	source string
+	inputs []input // of the last load of source, even if it failed
 }
 
 // Open reads the token file and the issuer's CA. It does not contact the issuer: Run does.

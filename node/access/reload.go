@@ -1,20 +1,27 @@
 package access
 
 import (
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"reflect"
 	"regexp"
 	"slices"
-	"time"
+
+	"penstock/internal/smallfile"
 )
 
-// fileStamp identifies one version of a file.
-type fileStamp struct {
-	size    int64
-	changed time.Time
+// maxFileBytes limits the token file. It is several times the size of one with maxEntries entries.
+const maxFileBytes = 4 << 20
+
+// input is a file or a variable that a load has read, and what it found there.
+type input struct {
+	ref   string
+	limit int64
+
+	digest  [sha256.Size]byte // of the content
+	failure string            // why there was none
 }
 
 var reference = regexp.MustCompile(`^\$\{(env|file):([^{}\x00-\x1f]+)\}$`)
@@ -39,10 +46,10 @@ func (g *Authorizer) Load(source string) (changes []string, err error) {
 		return nil, errOpened
 	}
 
-	stamp := stampOf(source)
-	next, err := g.read(source)
+	next, inputs, err := g.read(source)
 	if err != nil {
 		if source == g.source {
+			g.inputs = inputs
 			g.failing.Store(true)
 		}
 		return nil, err
@@ -50,8 +57,7 @@ func (g *Authorizer) Load(source string) (changes []string, err error) {
 
 	g.failing.Store(false)
 	g.source = source
-	g.stamp = stamp
-	g.rejected = stamp
+	g.inputs = inputs
 
 	next.inheritLastUse(g.table.Load())
 	before := g.table.Swap(next)
@@ -68,67 +74,67 @@ func (g *Authorizer) Load(source string) (changes []string, err error) {
 // ReloadFailing reports whether the last attempt to load the token file in use failed.
 func (g *Authorizer) ReloadFailing() bool { return g.failing.Load() }
 
-// Refresh calls Load if the file has changed. It also does so after a failure, because a fix may leave the file's size and
-// time as they were: a chmod, or a secret that arrives late. It reports each invalid version of the file only once.
+// Refresh calls Load if the token file or one of its secrets has changed, so it parses and reports each invalid version
+// only once. It compares content, because a new file may have the size and the time of the old one.
 func (g *Authorizer) Refresh() (changes []string, err error) {
 	g.mu.Lock()
-	source, stamp := g.source, g.stamp
+	source, inputs := g.source, g.inputs
 	g.mu.Unlock()
 
-	now := stampOf(source)
-	if now == stamp && !g.ReloadFailing() {
+	if !slices.ContainsFunc(inputs, g.hasChanged) {
 		return nil, nil
 	}
-
-	changes, err = g.Load(source)
-	if err != nil {
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		if g.rejected == now {
-			return nil, nil
-		}
-		g.rejected = now
-	}
-	return changes, err
+	return g.Load(source)
 }
 
-func stampOf(source string) (s fileStamp) {
-	if m := reference.FindStringSubmatch(source); m != nil && m[1] == "file" {
-		if info, err := os.Stat(m[2]); err == nil {
-			s = fileStamp{info.Size(), info.ModTime()}
-		}
-	}
-	return s
+func (g *Authorizer) hasChanged(before input) bool {
+	_, now, _ := g.readInput(before.ref, before.limit) // now includes the error
+	return now != before
 }
 
-// read loads the token table and its secrets from source. An empty source gives an empty table.
-func (g *Authorizer) read(source string) (*Table, error) {
+// read loads the token table and its secrets from source. An empty source gives an empty table. Even after an error it
+// returns the inputs that it has read, because only a change of one of them can fix the error.
+func (g *Authorizer) read(source string) (*Table, []input, error) {
 	if source == "" {
-		return &Table{}, nil
+		return &Table{}, nil, nil
 	}
 	if err := CheckSource(source); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 
-	text, err := g.readReference(source)
+	text, file, err := g.readInput(source, maxFileBytes)
+	inputs := []input{file}
 	if err != nil {
-		return nil, fmt.Errorf("tokens from %s: %w", source, err)
+		return nil, inputs, fmt.Errorf("tokens from %s: %w", source, err)
 	}
 	t, err := ParseTable(text)
 	if err != nil {
-		return nil, fmt.Errorf("tokens from %s: %w", source, err)
+		return nil, inputs, fmt.Errorf("tokens from %s: %w", source, err)
 	}
-	if err := g.readSecrets(t); err != nil {
-		return nil, fmt.Errorf("tokens from %s: %w", source, err)
+
+	secrets, err := g.readSecrets(t)
+	inputs = append(inputs, secrets...)
+	if err != nil {
+		return nil, inputs, fmt.Errorf("tokens from %s: %w", source, err)
 	}
-	return t, nil
+	return t, inputs, nil
 }
 
-// readReference returns the content of the file or variable that source refers to. source must be a valid reference.
-func (g *Authorizer) readReference(source string) ([]byte, error) {
-	m := reference.FindStringSubmatch(source)
+// readInput is readReference, but also describes what it has found.
+func (g *Authorizer) readInput(ref string, limit int64) ([]byte, input, error) {
+	text, err := g.readReference(ref, limit)
+	if err != nil {
+		return nil, input{ref: ref, limit: limit, failure: err.Error()}, err
+	}
+	return text, input{ref: ref, limit: limit, digest: sha256.Sum256(text)}, nil
+}
+
+// readReference returns the content of a variable, or of a regular file of at most limit bytes. ref must be a valid
+// reference.
+func (g *Authorizer) readReference(ref string, limit int64) ([]byte, error) {
+	m := reference.FindStringSubmatch(ref)
 	if m[1] == "file" {
-		return os.ReadFile(m[2])
+		return smallfile.Read(m[2], limit)
 	}
 	if text := g.cfg.Getenv(m[2]); text != "" {
 		return []byte(text), nil

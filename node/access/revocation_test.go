@@ -65,6 +65,7 @@ func TestAReplacedTokenStopsWorkingHoweverLittleItsFileChanges(t *testing.T) {
 		"within the same second": {"", time.Millisecond},
 		"an older file":          {"", -time.Hour},
 		"the same time":          {"\n", 0},
+		"the same size and time": {"", 0},
 	} {
 		for _, brokenBetween := range []bool{false, true} {
 			leaked, old := entry(t, "shop", "viewer")
