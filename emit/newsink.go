@@ -70,6 +70,8 @@ type SinkDeps struct {
 	TransformTurns *semaphore.Fair
 	// Trace, if set, wraps each new sink, so that its attempts get spans.
 	Trace func(s Sink, sender Sender, emitter string) Sink
+	// Panics, if set, makes a panic in a webhook, file, stdout or plugin sink fail only its attempt.
+	Panics *Panics
 
 	forTest bool // set by Try
 }
@@ -106,12 +108,15 @@ func (d SinkDeps) takeTurn(ctx context.Context) (end func(), err error) {
 
 // NewSink creates the sink for an emitter, behind its transform. It does not connect to a webhook's destination.
 func NewSink(e spec.Emitter, deps SinkDeps) (Sink, error) {
-	inner, err := sinkOfKind(e, deps)
+	onPanic := deps.Panics.handlerFor(e)
+	inner, err := sinkOfKind(e, deps, onPanic)
 	if err != nil {
 		return nil, err
 	}
 
-	s := withPostponing(withTransform(inner, &e, deps), &e, deps)
+	// Recovery covers only the innermost sink, because postponing appends to the log.
+	s := withRecovery(inner, onPanic)
+	s = withPostponing(withTransform(s, &e, deps), &e, deps)
 	if deps.Trace != nil {
 		s = deps.Trace(s, deps.Sender, e.Name)
 	}
@@ -129,7 +134,7 @@ type sinkWithCredentials struct {
 	sink.CredentialHolder
 }
 
-func sinkOfKind(e spec.Emitter, deps SinkDeps) (Sink, error) {
+func sinkOfKind(e spec.Emitter, deps SinkDeps, onPanic sink.OnPanic) (Sink, error) {
 	switch {
 	case e.Kind == spec.KindWebhook && e.Webhook != nil:
 		w := *e.Webhook
@@ -145,6 +150,7 @@ func sinkOfKind(e spec.Emitter, deps SinkDeps) (Sink, error) {
 			Secrets:      deps.Secrets,
 			RetryWindow:  e.RetryWindow(deps.Scan).Duration(),
 			AWSNodeRole:  deps.AWSNodeRole,
+			OnPanic:      onPanic,
 		})
 	case e.Kind == spec.KindFile && e.File != nil:
 		dir, err := deps.directoryOf(e)
@@ -157,7 +163,7 @@ func sinkOfKind(e spec.Emitter, deps SinkDeps) (Sink, error) {
 	case e.Kind == spec.KindQueue && deps.Queue != nil:
 		return deps.Queue(e, deps.Sender), nil
 	case e.Kind == spec.KindStdout && deps.Stdout != nil:
-		return stdout.New(deps.Stdout), nil
+		return stdout.New(deps.Stdout, onPanic), nil
 	}
 	return nil, fmt.Errorf("emitter %q: kind %q is unknown or not configured", e.Name, e.Kind)
 }

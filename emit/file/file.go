@@ -13,6 +13,7 @@ package file
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -126,27 +127,33 @@ func (s *Sink) write(ctx context.Context, b *sink.Batch) (err error) {
 	if err != nil {
 		return fmt.Errorf("create: %w", bare(err))
 	}
+
+	// Don't go by err, which is nil during a panic.
+	renamed := false
 	defer func() {
-		if err != nil {
+		if !renamed {
 			err = errors.Join(err, ignoreMissing(s.fs.Remove(tmp)))
 		}
 	}()
 
-	err = writeLines(ctx, vfs.NewPieceWriter(f), b.Deliveries)
-	if err == nil {
-		err = f.Sync()
-	}
-	if cerr := f.Close(); err == nil {
-		err = cerr
-	}
-	if err != nil {
+	if err := writeAndClose(ctx, f, b.Deliveries); err != nil {
 		return fmt.Errorf("write: %w", bare(err))
 	}
-
-	if err = s.fs.Rename(tmp, filepath.Join(s.dir, b.ID+suffix)); err != nil {
+	if err := s.fs.Rename(tmp, filepath.Join(s.dir, b.ID+suffix)); err != nil {
 		return fmt.Errorf("rename: %w", bare(err))
 	}
+	renamed = true
 	return nil
+}
+
+// writeAndClose makes the lines durable in f. It closes f even if it panics.
+func writeAndClose(ctx context.Context, f vfs.File, deliveries []sink.Delivery) (err error) {
+	defer func() { err = cmp.Or(err, f.Close()) }()
+
+	if err := writeLines(ctx, vfs.NewPieceWriter(f), deliveries); err != nil {
+		return err
+	}
+	return f.Sync()
 }
 
 // pieceBytes is the amount encoded and written at a time. It fits into a core's cache, and it keeps memory

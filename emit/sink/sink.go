@@ -20,6 +20,9 @@ type Sink interface {
 	//
 	// It must return soon after ctx ends; a failure is then not counted. Two calls with the same batch
 	// must send the same ids, and under the same spec the same bytes (P6). It must not retain c.
+	//
+	// The caller may recover from a panic, so Deliver must release its locks, turns and files with defer. Any other
+	// goroutine that runs the sink's code must defer OnPanic.Recover.
 	Deliver(ctx context.Context, c *Batch) Result
 	// Close releases connections and files. It is called after the last Deliver.
 	Close() error

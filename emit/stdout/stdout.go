@@ -13,13 +13,19 @@ import (
 )
 
 // Sink writes to one writer.
-type Sink struct{ w io.Writer }
+type Sink struct {
+	w       io.Writer
+	onPanic sink.OnPanic
+}
 
 // turn is a process-wide lock on standard output. It is a channel so that waiting can be cancelled.
 var turn = make(chan struct{}, 1)
 
-// New returns a Sink that writes to w.
-func New(w io.Writer) *Sink { return &Sink{w: w} }
+// midLine means that a failed write may have left half a line. Only the holder of turn may use it.
+var midLine bool
+
+// New returns a Sink that writes to w. onPanic may be nil.
+func New(w io.Writer, onPanic sink.OnPanic) *Sink { return &Sink{w: w, onPanic: onPanic} }
 
 // Deliver writes the batch's lines.
 func (s *Sink) Deliver(ctx context.Context, b *sink.Batch) sink.Result {
@@ -42,7 +48,7 @@ func (s *Sink) Deliver(ctx context.Context, b *sink.Batch) sink.Result {
 	// which means that there is at most one, and that no later batch overtakes it.
 	written := make(chan error, 1)
 	go func() {
-		_, err := s.w.Write(lines)
+		err := s.write(lines)
 		<-turn
 		written <- err
 	}()
@@ -56,6 +62,25 @@ func (s *Sink) Deliver(ctx context.Context, b *sink.Batch) sink.Result {
 	case <-ctx.Done():
 		return sink.Result{Class: delivery.ClassTransient, Reason: "standard output is blocked"}
 	}
+}
+
+// write ends any half line first, because the batch would otherwise count as delivered although nobody can parse its first
+// event. The caller holds turn.
+func (s *Sink) write(lines []byte) (err error) {
+	defer s.onPanic.Recover(&err)
+
+	wasMidLine := midLine
+	if wasMidLine {
+		lines = append([]byte{'\n'}, lines...)
+	}
+
+	midLine = true // in case Write panics
+	n, err := s.w.Write(lines)
+	midLine = wasMidLine
+	if n > 0 {
+		midLine = lines[n-1] != '\n'
+	}
+	return err
 }
 
 // Close does nothing, because the caller owns the writer.

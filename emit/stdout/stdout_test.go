@@ -46,7 +46,7 @@ func (s *slowWriter) lines() []string {
 // takes only one byte at a time.
 func TestSinkContract(t *testing.T) {
 	w := &slowWriter{}
-	sinktest.Run(t, New(w), func() []string {
+	sinktest.Run(t, New(w, nil), func() []string {
 		if got := w.lines(); len(got) > 1 || got[0] != "" {
 			for i := range got {
 				got[i] = strings.TrimSuffix(got[i], "\n")
@@ -68,7 +68,7 @@ type brokenWriter struct{}
 func (brokenWriter) Write([]byte) (int, error) { return 0, errors.New("broken pipe") }
 
 func TestBrokenPipeIsTransient(t *testing.T) {
-	res := New(brokenWriter{}).Deliver(t.Context(), sinktest.Batch("c", "1"))
+	res := New(brokenWriter{}, nil).Deliver(t.Context(), sinktest.Batch("c", "1"))
 	require.False(t, res.OK)
 	require.Equal(t, delivery.ClassTransient, res.Class)
 	require.Contains(t, res.Reason, "broken pipe")
@@ -86,7 +86,7 @@ func (s stuckWriter) Write(p []byte) (int, error) {
 // ends.
 func TestWaitingForAStuckWriterEndsWithTheAttempt(t *testing.T) {
 	w := stuckWriter{make(chan struct{})}
-	s := New(w)
+	s := New(w, nil)
 
 	// The first attempt takes the turn to write, and blocks.
 	done := make(chan sink.Result)
@@ -107,7 +107,7 @@ func TestWaitingForAStuckWriterEndsWithTheAttempt(t *testing.T) {
 func TestABlockedWriteDoesNotKeepTheAttemptFromEnding(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := stuckWriter{make(chan struct{})}
-		s := New(w)
+		s := New(w, nil)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 
@@ -118,4 +118,41 @@ func TestABlockedWriteDoesNotKeepTheAttemptFromEnding(t *testing.T) {
 		synctest.Wait()
 		require.True(t, s.Deliver(t.Context(), sinktest.Batch("c", "2")).OK)
 	})
+}
+
+// tearingWriter takes only the start of its first write, and then calls fail.
+type tearingWriter struct {
+	bytes.Buffer
+	fail func() error
+}
+
+func (w *tearingWriter) Write(p []byte) (int, error) {
+	if w.Len() > 0 {
+		return w.Buffer.Write(p)
+	}
+	n, _ := w.Buffer.Write(p[:10])
+	return n, w.fail()
+}
+
+func TestAWriteThatEndsInMidLineSpoilsNoLaterBatch(t *testing.T) {
+	for name, fail := range map[string]func() error{
+		"error": func() error { return errors.New("no space left on device") },
+		"panic": func() error { panic("bug") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := &tearingWriter{fail: fail}
+			s := New(w, func(any) {})
+			batch := sinktest.Batch("c", "1")
+
+			result := s.Deliver(t.Context(), batch)
+			require.False(t, result.OK)
+			require.Equal(t, delivery.ClassTransient, result.Class)
+			require.Empty(t, turn)
+
+			require.True(t, s.Deliver(t.Context(), batch).OK)
+			require.True(t, s.Deliver(t.Context(), batch).OK)
+			line := string(batch.Event(0).AppendStructured(nil))
+			require.Equal(t, []string{line[:10], line, line, ""}, strings.Split(w.String(), "\n"))
+		})
+	}
 }

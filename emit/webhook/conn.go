@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -12,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"penstock/emit/sink"
 	"penstock/internal/vnet"
 )
 
@@ -20,19 +22,37 @@ const copyBytes = 128 << 10
 
 var copyBuffers = sync.Pool{New: func() any { return new([copyBytes]byte) }}
 
-// conn is a connection to the destination, above TLS.
+// conn is a connection to the destination, above TLS. net/http dials, reads and writes in goroutines of its own, so each
+// of these needs its own recovery from a panic.
 type conn struct {
 	net.Conn
 	responses *responseReader
+	onPanic   sink.OnPanic
+	readErr   error // of the latest Read
 }
 
-func newConn(c net.Conn) conn { return conn{c, newResponseReader(c)} }
+func newConn(c net.Conn, onPanic sink.OnPanic) *conn {
+	return &conn{Conn: c, responses: newResponseReader(c), onPanic: onPanic}
+}
 
-func (c conn) Read(p []byte) (int, error) { return c.responses.Read(p) }
+// Read keeps failing after a panic, because the reader has lost its place, and net/http ignores an error while it peeks.
+func (c *conn) Read(p []byte) (n int, err error) {
+	if !errors.Is(c.readErr, sink.ErrPanicked) {
+		n, c.readErr = c.read(p)
+	}
+	return n, c.readErr
+}
+
+func (c *conn) read(p []byte) (_ int, err error) {
+	defer c.onPanic.Recover(&err)
+	return c.responses.Read(p)
+}
 
 // ReadFrom sends a body in few writes. Without it, net/http allocates 32 KiB for each request and writes that much
 // at a time.
-func (c conn) ReadFrom(r io.Reader) (int64, error) {
+func (c *conn) ReadFrom(r io.Reader) (_ int64, err error) {
+	defer c.onPanic.Recover(&err)
+
 	buffer := copyBuffers.Get().(*[copyBytes]byte)
 	defer copyBuffers.Put(buffer)
 
@@ -49,6 +69,7 @@ type dialer struct {
 	denyPrivate bool
 	lookUp      func(ctx context.Context, network, host string) ([]netip.Addr, error)
 	connections *atomic.Uint64 // how many it has opened
+	onPanic     sink.OnPanic
 }
 
 // newDialer returns the dialer for a webhook's connections. DenyPrivate does not apply to the proxy's own address, because
@@ -62,6 +83,7 @@ func newDialer(cfg Config, timeout time.Duration) dialer {
 		lookUp:      net.DefaultResolver.LookupNetIP,
 		forwards:    cfg.Proxy != nil && canBeForwarded(cfg.Webhook),
 		connections: new(atomic.Uint64),
+		onPanic:     cfg.OnPanic,
 	}
 	if d.denyPrivate && d.proxy == nil {
 		d.Control = denyPrivate
@@ -82,7 +104,9 @@ func (d dialer) dial(ctx context.Context, address string) (net.Conn, error) {
 // with returns a dial function for net/http, with TLS unless config is nil. net/http lets a dial outlive its
 // request, so the dialer's timeout bounds the connection and its handshake together.
 func (d dialer) with(config *tls.Config) func(ctx context.Context, network, address string) (net.Conn, error) {
-	return func(ctx context.Context, _, address string) (net.Conn, error) {
+	return func(ctx context.Context, _, address string) (_ net.Conn, err error) {
+		defer d.onPanic.Recover(&err)
+
 		ctx, cancel := context.WithTimeout(ctx, d.Timeout)
 		defer cancel()
 
@@ -97,12 +121,19 @@ func (d dialer) with(config *tls.Config) func(ctx context.Context, network, addr
 				return nil, err
 			}
 		}
-		return newConn(c), nil
+		return newConn(c, d.onPanic), nil
 	}
 }
 
-// handshake closes tcp if it fails.
+// handshake closes tcp if it fails or panics.
 func (d dialer) handshake(ctx context.Context, tcp net.Conn, config *tls.Config, address string) (net.Conn, error) {
+	established := false
+	defer func() {
+		if !established {
+			_ = tcp.Close()
+		}
+	}()
+
 	config = config.Clone()
 	config.ServerName, _, _ = net.SplitHostPort(address) // the dial has accepted the address
 
@@ -111,8 +142,6 @@ func (d dialer) handshake(ctx context.Context, tcp net.Conn, config *tls.Config,
 	if err == context.DeadlineExceeded {
 		err = &net.OpError{Op: "dial", Net: "tcp", Err: fmt.Errorf("no TLS handshake within %s", d.Timeout)}
 	}
-	if err != nil {
-		_ = tcp.Close()
-	}
+	established = err == nil
 	return c, err
 }

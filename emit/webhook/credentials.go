@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"penstock/emit/sink"
 	"penstock/internal/untrusted"
 	"penstock/plugin/signin"
 )
@@ -46,11 +47,14 @@ func (c *credential) usable() bool {
 // credentialCache holds the one credential of a sink. It is safe for concurrent use.
 type credentialCache struct {
 	signin.Cache[*credential]
+	onPanic sink.OnPanic
 }
 
 // get returns the credential for these inputs, and calls obtain if one is due. from names the issuer for errors.
 func (c *credentialCache) get(ctx context.Context, from, inputs string, obtain func(context.Context) (*credential, error)) (*credential, error) {
-	got, err := c.Get(ctx, inputs, func(ctx context.Context) (*credential, time.Duration, error) {
+	got, err := c.Get(ctx, inputs, func(ctx context.Context) (_ *credential, _ time.Duration, err error) {
+		defer c.onPanic.Recover(&err) // The cache runs this in a goroutine of its own.
+
 		fresh, err := obtain(ctx)
 		if err != nil {
 			return nil, 0, err

@@ -56,6 +56,9 @@ func withoutCredentials(err error) sink.Result {
 	if vfs.NoDescriptor(err) {
 		return sink.NoDescriptor
 	}
+	if errors.Is(err, sink.ErrPanicked) {
+		return sink.Panicked
+	}
 	if errors.Is(err, signin.ErrBetweenCredentials) {
 		// This is the normal end of a token at some providers, so it must not use up a retry.
 		return sink.Result{NotMade: true, Class: delivery.ClassTransient, Reason: err.Error()}

@@ -78,6 +78,8 @@ type Config struct {
 	RetryWindow time.Duration
 	// AWSNodeRole lets a webhook without an access key sign with the node's own AWS credentials.
 	AWSNodeRole bool
+	// OnPanic, if set, recovers from panics outside the goroutine of Deliver: while signing in, and on a connection.
+	OnPanic sink.OnPanic
 }
 
 // Sink is a webhook destination. It is safe for concurrent use.
@@ -128,6 +130,7 @@ func New(cfg Config) (*Sink, error) {
 		s.timeout = defaultTimeout
 	}
 
+	s.credentials.onPanic = cfg.OnPanic
 	s.credentials.Timeout = s.timeout
 	s.credentials.TimeoutCause = errTimeout
 	if err := s.prepareSignIn(cfg); err != nil {
@@ -220,6 +223,9 @@ var errTimeout = errors.New("timeout")
 // networkReason describes a failed request. Viewers can read the reason but must not see payloads. So only
 // known kinds of errors keep their text: net/http quotes malformed responses, which may echo the request.
 func (s *Sink) networkReason(ctx context.Context, err error) string {
+	if errors.Is(err, sink.ErrPanicked) {
+		return sink.ErrPanicked.Error()
+	}
 	if rejected, ok := errors.AsType[*proxyError](err); ok {
 		return rejected.Error()
 	}

@@ -23,8 +23,9 @@ func TestOnlyTheTargetCallsASink(t *testing.T) {
 			return true
 		})
 	}
-	// The others are themselves sinks. They only pass the target's call on, with transformed data or within a span.
-	require.Equal(t, []string{"emit/postpone.go", "emit/target/target.go", "emit/transform.go", "node/tracing/attempt.go"}, callers)
+	// The others are themselves sinks. They only pass the target's call on, with transformed data, within a span, or to
+	// recover from a panic.
+	require.Equal(t, []string{"emit/panics.go", "emit/postpone.go", "emit/target/target.go", "emit/transform.go", "node/tracing/attempt.go"}, callers)
 }
 
 // isPluginClient recognises the gRPC client of a plugin, whose method is also named Deliver.
