@@ -41,6 +41,7 @@ func (n *Node) openRunners() {
 
 	n.queues = queue.New(queue.Deps{Machine: n.machine, Cluster: n.cluster, Append: n.ingest.Copy})
 	sinks := n.sinkDeps()
+	sinks.Panics = emit.NewPanics(n.panics, n.log) // All sinks share it, so that the limit on log lines is the node's.
 
 	n.audit = audit.New(n.cluster, n.machine, time.Duration(n.cfg.Limits.AuditWindow), n.log)
 	n.pending = pending.New(pending.Deps{

@@ -66,6 +66,7 @@ func (n *Node) openAPI() {
 		Sources:           n.sources,
 		Gatherer:          n.registry,
 		Metrics:           n.registry,
+		Panics:            n.panics,
 		Logger:            n.log,
 		Plugins:           n.plugins,
 		Audit:             n.audit,

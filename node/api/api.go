@@ -145,6 +145,7 @@ type Deps struct {
 	OpenMetrics bool
 	Gatherer    prometheus.Gatherer
 	Metrics     prometheus.Registerer
+	Panics      prometheus.Counter // already registered, because sinks count there too
 	Logger      *slog.Logger
 }
 

@@ -135,6 +135,8 @@ func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*limits)) *surface {
 		Filters:  filters,
 	})
 	registry.MustRegister(diagnosis)
+	panics := prometheus.NewCounter(prometheus.CounterOpts{Name: "penstock_node_panics_total"})
+	registry.MustRegister(panics)
 	s.api = New(cfg.Timeout, Deps{
 		Pending:       deliveries,
 		Catalog:       catalog,
@@ -164,6 +166,7 @@ func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*limits)) *surface {
 		Ready:         func() error { return errNotReady },
 		Gatherer:      registry,
 		Metrics:       registry,
+		Panics:        panics,
 		Logger:        slog.New(slog.DiscardHandler),
 	})
 	return s

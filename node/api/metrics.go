@@ -19,7 +19,6 @@ type metrics struct {
 	requests   *prometheus.CounterVec
 	seconds    *prometheus.HistogramVec
 	rejections *rejections
-	panics     prometheus.Counter
 	series     sync.Map // responseSeries by responseKey, because a lookup by labels costs several times as much
 }
 
@@ -58,12 +57,8 @@ func newMetrics(reg prometheus.Registerer, cpus *cores.Cores, machine *fsm.Machi
 		}, []string{"route"}),
 	}
 	m.rejections = newRejections(func(channel string) bool { _, ok := machine.Channel(channel); return ok })
-	m.panics = prometheus.NewCounter(prometheus.CounterOpts{
-		Name: "penstock_node_panics_total",
-		Help: "Panics in request handlers; any value above 0 is a bug.",
-	})
 
-	reg.MustRegister(m.requests, m.seconds, m.rejections, m.panics,
+	reg.MustRegister(m.requests, m.seconds, m.rejections,
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "penstock_node_computing_requests",
 			Help: "Heavy requests that use a core now. Further ones wait for their turn.",

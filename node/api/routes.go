@@ -604,7 +604,7 @@ func (a *API) recovered(w http.ResponseWriter, q *http.Request) {
 		panic(p)
 	}
 
-	a.metrics.panics.Inc()
+	a.deps.Panics.Inc()
 	a.deps.Logger.Error("a handler panicked: this is a bug", "route", q.Pattern, "request", q.Header.Get(requestHeader), "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
 
 	prob := newProblem(http.StatusInternalServerError, apitype.KindInternal, "internal error",

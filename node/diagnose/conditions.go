@@ -347,11 +347,11 @@ var metricConditions = []condition{
 		remedy:      "The logs of both nodes have the reasons.",
 	},
 	{
-		kind:        handlerPanicked,
+		kind:        panicked,
 		severity:    apitype.Warning,
 		holds:       rose("node_panics_total", 10*time.Minute),
-		title:       "A request has made {node} panic",
-		consequence: "The client got a 500. This is a bug in Penstock.",
+		title:       "{node} has recovered from a panic",
+		consequence: "A request got a 500, or a delivery attempt failed. This is a bug in Penstock.",
 		remedy:      "Please report it, with the stack from the node's log.",
 	},
 }

@@ -84,7 +84,7 @@ func TestAConditionIsAFindingForAsLongAsItsMetricSaysSo(t *testing.T) {
 
 	panics.Inc()
 	backlog.WithLabelValues("orders", "crm").Set(0.6)
-	require.Equal(t, []string{"The backlog of orders/crm is at 60 % of its limit", "A request has made n2 panic"}, after(9*time.Minute, 0))
+	require.Equal(t, []string{"The backlog of orders/crm is at 60 % of its limit", "n2 has recovered from a panic"}, after(9*time.Minute, 0))
 	backlog.Reset()
 	require.Empty(t, after(2*time.Minute, 0))
 

@@ -104,7 +104,7 @@ var (
 	bucketSilent         = declare("bucket-silent", ownProblem, "Writes to the log's bucket have stopped.")
 	bucketErrors         = declare("bucket-errors", ownProblem, "Requests to the log's bucket keep failing.")
 	frequentTakeovers    = declare("frequent-takeovers", ownProblem, "The active node keeps changing, which interrupts ingest.")
-	handlerPanicked      = declare("panic", ownProblem, "A request handler has panicked, which is a bug in Penstock.")
+	panicked             = declare("panic", ownProblem, "A request handler or a delivery attempt has panicked, which is a bug in Penstock.")
 
 	// These come last, because unauthenticated callers can cause some of them, and must not push others off the list.
 	tokenExpired    = declare("token-expired", ownProblem, "A caller is using an expired token.")
@@ -134,7 +134,7 @@ func (k kind) rank() int {
 	}
 
 	// A newer node may report a condition that this one doesn't know. It is listed with the last of the known ones.
-	return kinds[handlerPanicked].rank
+	return kinds[panicked].rank
 }
 
 func (k kind) summary() string { return kinds[k].summary }

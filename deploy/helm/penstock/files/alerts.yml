@@ -87,7 +87,7 @@ groups:
             {{- else if eq $kind "offsets-conflict" }}The leader has stopped writing to the offsets table because of a conflict.
             {{- else if eq $kind "often-received" }}Workers keep receiving the same message without deleting it.
             {{- else if eq $kind "outcomes-changed" }}The share of requests or deliveries with a bad outcome has risen markedly.
-            {{- else if eq $kind "panic" }}A request handler has panicked, which is a bug in Penstock.
+            {{- else if eq $kind "panic" }}A request handler or a delivery attempt has panicked, which is a bug in Penstock.
             {{- else if eq $kind "plaintext-accepted" }}A port still accepts connections without TLS.
             {{- else if eq $kind "plugin-failing" }}A plugin keeps failing.
             {{- else if eq $kind "poison" }}Events cannot be delivered as they are, and have been set aside as poison.
