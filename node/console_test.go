@@ -345,6 +345,9 @@ func TestAnActionOnAGroupTouchesOnlyWhatWasCounted(t *testing.T) {
 		// The form works for a parked event too.
 		require.Contains(t, s.visit(startingWith(t, "discard?channel=parked&count=1&", posts), reason).html, "Discarded 1 event")
 		require.Contains(t, s.visit("dead-letters?channel=parked", nil).html, "No dead letters match")
+
+		// A link that has outlived its channel doesn't claim that all is well.
+		require.Contains(t, s.visit("dead-letters?channel=deleted", nil).html, "It may have been removed")
 	})
 }
 

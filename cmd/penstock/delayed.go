@@ -220,6 +220,13 @@ func (a *app) cancelSelected(ctx context.Context, c *client.Client, t target, fl
 		}
 	}
 
+	// Delayed events are selected by the same rules as dead letters.
+	if len(names) == 0 {
+		if err := checkSelector(ctx, c, apitype.Selector{Channel: channel, Type: flags.Type, Since: flags.Since, Until: flags.Until}); err != nil {
+			return err
+		}
+	}
+
 	parts := make([]cancelResult, len(names))
 	for i, name := range names {
 		parts[i].Emitter = name

@@ -87,7 +87,7 @@ func selectedEmitters(ctx context.Context, c *client.Client, s apitype.Selector)
 		return []string{s.Emitter}, nil
 	}
 
-	return emittersWhere(ctx, c, s.Channel, func(e apitype.LedgerRow) bool {
+	names, err := emittersWhere(ctx, c, s.Channel, func(e apitype.LedgerRow) bool {
 		// Without a state, parked events are counted too, so that the node can warn about them.
 		counts := map[string]uint64{
 			"":            e.Dead + e.Poison + e.Parked,
@@ -98,6 +98,23 @@ func selectedEmitters(ctx context.Context, c *client.Client, s apitype.Selector)
 		}
 		return counts[s.State] > 0
 	})
+	if err == nil && len(names) == 0 {
+		err = checkSelector(ctx, c, s)
+	}
+	return names, err
+}
+
+// checkSelector lets the node check the selector of a command that has no emitter to send it to. A mistake in the flags would
+// otherwise look like a selection that matches nothing.
+func checkSelector(ctx context.Context, c *client.Client, s apitype.Selector) error {
+	if s == (apitype.Selector{Channel: s.Channel}) {
+		return nil
+	}
+
+	_, err := retryWhileScanning(ctx, func() ([]apitype.DeadLetter, error) {
+		return c.DeadLetters(ctx, client.DeadLetterFilter{Selector: s, Limit: 1})
+	})
+	return err
 }
 
 // retryWhileScanning retries a read while the node is still reading the types of the dead letters, for at most retryTimeout.
@@ -116,19 +133,10 @@ func retryWhileScanning[T any](ctx context.Context, read func() (T, error)) (T, 
 	}
 }
 
-func targetOf(s apitype.Selector) target { return target{s.Channel, s.Emitter} }
-
 func (a *app) showGroups(ctx context.Context, c *client.Client, s apitype.Selector) error {
 	all, err := a.completeGroups(ctx, c, s)
 	if err != nil {
 		return err
-	}
-
-	// An empty result may mean that the channel or emitter does not exist.
-	if len(all.Groups) == 0 {
-		if err := targetOf(s).check(ctx, c); err != nil {
-			return err
-		}
 	}
 
 	if !all.Complete {

@@ -60,13 +60,6 @@ func (a *app) listLetters(ctx context.Context, c *client.Client, f client.DeadLe
 		truncated = truncated || more
 	}
 
-	// An empty result may mean that the channel or emitter does not exist.
-	if len(letters) == 0 {
-		if err := targetOf(f.Selector).check(ctx, c); err != nil {
-			return err
-		}
-	}
-
 	if truncated {
 		out["truncated"] = true
 		defer a.warn([]string{fmt.Sprintf("--limit %d truncated the list; `penstock dlq` counts all", f.Limit)})

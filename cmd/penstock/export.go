@@ -69,9 +69,6 @@ func (a *app) export(ctx context.Context, f client.DeadLetterFilter, w io.Writer
 	out := &dedupWriter{w: w, seen: map[string]bool{}}
 	_, err = retryWhileScanning(ctx, func() (struct{}, error) { return struct{}{}, c.Export(ctx, f, out) })
 	if err == nil {
-		if len(out.seen) == 0 {
-			return targetOf(f.Selector).check(ctx, c)
-		}
 		return nil
 	}
 

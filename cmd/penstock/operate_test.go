@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -117,13 +118,23 @@ func TestExportStopsAndFailsIfItCannotWriteARecord(t *testing.T) {
 }
 
 func TestDeadLettersOfAnUnknownChannel(t *testing.T) {
-	f := newFake(t, map[string]string{"GET /v1/dlq": `{"dead_letters":[]}`, "GET /v1/channels/orders/ledger": `{}`, "GET /v1/channels/typo/ledger": "404 no-such-channel x"})
-	code, _, errs := cli(t, f, "", "dlq", "list", "orders")
-	require.Zero(t, code, errs)
-	code, _, errs = cli(t, f, "", "dlq", "list", "typo")
-	require.Equal(t, 1, code)
-	require.Contains(t, errs, "no-such-channel")
-	code, _, errs = cli(t, f, "", "dlq", "list", "orders/typo")
-	require.Equal(t, 1, code)
-	require.Contains(t, errs, `has no emitter "typo"`)
+	const unknown = "404 no-such-channel x"
+	f := newFake(t, map[string]string{"GET /v1/dlq": unknown, "GET /v1/dlq/groups": unknown, "GET /v1/dlq/export": unknown})
+
+	for _, command := range []string{"dlq typo", "dlq list typo", "dlq export typo"} {
+		code, _, errs := cli(t, f, "", strings.Fields(command)...)
+		require.Equal(t, exitFailed, code, command)
+		require.Contains(t, errs, "no-such-channel", command)
+	}
+}
+
+func TestAWrongSelectorFailsEvenIfNoEmitterHasEvents(t *testing.T) {
+	f := newFake(t, map[string]string{"GET /v1/channels/orders/ledger": `{"emitters":[{"emitter":"billing"}]}`, "GET /v1/dlq": "400 bad-request x"})
+
+	for _, command := range []string{"dlq replay", "dlq discard", "delayed cancel"} {
+		code, _, errs := cli(t, f, "", strings.Fields(command+" orders --since 1h --until 2h --dry-run")...)
+		require.Equal(t, exitFailed, code, command)
+		require.Contains(t, errs, "bad-request", command)
+		require.Equal(t, "GET /v1/dlq?channel=orders&limit=1&since=1h&until=2h", f.requests[len(f.requests)-1], command)
+	}
 }

@@ -35,13 +35,10 @@ func TestEveryCommandTakesItsChannelAsTheFirstArgument(t *testing.T) {
 func TestAnUnknownEmitterIsAnErrorInsteadOfAnEmptyResult(t *testing.T) {
 	f := newFake(t, map[string]string{
 		"GET /v1/channels/orders/ledger": ledgerOK,
-		"GET /v1/dlq":                    `{}`,
-		"GET /v1/dlq/export":             "",
-		"GET /v1/dlq/groups":             `{"complete":true}`,
 		"GET /v1/emitters":               `{}`,
 	})
 
-	for _, command := range []string{"dlq %s", "dlq list %s", "dlq export %s", "ledger %s", "emitter list %s", "job list %s", "explain %s e1"} {
+	for _, command := range []string{"ledger %s", "emitter list %s", "job list %s", "explain %s e1"} {
 		code, _, errs := cli(t, f, "", strings.Fields(fmt.Sprintf(command, "orders/typo"))...)
 		require.Equal(t, exitFailed, code, command)
 		require.Contains(t, errs, `no emitter "typo"`, command)

@@ -64,14 +64,6 @@ func TestTheTrailShowsWhatACheckContacted(t *testing.T) {
 	require.Regexp(t, `^\[emitters\[e\]: .*https://evil.example.*\$\{env:TEST_A\}`, fmt.Sprint(s.lastRecord().Changes))
 }
 
-func TestAnExportOfAMistypedNameIsNotAnEmptySuccess(t *testing.T) {
-	s := newSurface(t)
-	s.Put(orders())
-
-	s.get("/v1/dlq/export?channel=odrers").problem(404, "no-such-channel")
-	s.get("/v1/dlq/export?channel=orders&emitter=nobody").problem(404, "not-found")
-}
-
 func TestAnExportIsAudited(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())

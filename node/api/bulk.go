@@ -26,8 +26,15 @@ type bulkStep struct {
 
 // bulkStepOf checks the request for a step, and audits a rejection. malformed is the problem from decoding it, if any.
 func (a *backend) bulkStepOf(ctx context.Context, r *http.Request, req apitype.PurgeRequest, malformed *problem, actionName string) (bulkStep, *problem) {
-	selection, badSelector := a.selectionOf(req.PendingSelector)
-	e, action, prob := a.emitterOfReason(ctx, r, req.Reason, cmp.Or(malformed, badSelector, checkBulk(req, selection)), actionName)
+	// A cursor has its own times, so it stays valid when an age in since moves past a fixed until. Its checksum covers the
+	// times in the request.
+	selector := req.PendingSelector
+	if req.Cursor != "" {
+		selector.Since, selector.Until = "", ""
+	}
+
+	selection, badSelector := a.selectionOf(selector)
+	e, action, prob := a.emitterOfReason(ctx, r, req.Reason, cmp.Or(malformed, badSelector, checkBulk(req)), actionName)
 	if prob != nil {
 		return bulkStep{}, prob
 	}
@@ -51,14 +58,9 @@ func (a *backend) bulkStepOf(ctx context.Context, r *http.Request, req apitype.P
 	return step, nil
 }
 
-func checkBulk(req apitype.PurgeRequest, selection pending.Selection) *problem {
+func checkBulk(req apitype.PurgeRequest) *problem {
 	if strings.TrimSpace(req.Reason) == "" && !req.DryRun {
 		return badRequest("reason: is required, because this request discards events").notCommitted()
-	}
-
-	// A cursor has its own times, so it stays valid when an age in since moves past a fixed until.
-	if req.Cursor == "" && selection.Until != 0 && selection.Since > selection.Until {
-		return badRequest("since: must be earlier than until").notCommitted()
 	}
 	return nil
 }
