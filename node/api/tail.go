@@ -60,7 +60,8 @@ func (a tailAPI) tail(form string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) { a.servePage(w, r, form) }
 }
 
-// servePage returns a channel's events in order, up to this node's applied index.
+// servePage returns a channel's events in order, up to this node's applied index. It involves the leader only if the channel is
+// unknown, or if a wait ends without events.
 func (a tailAPI) servePage(w http.ResponseWriter, r *http.Request, form string) {
 	q, prob := tailQueryOf(r)
 	if prob != nil {
@@ -222,8 +223,18 @@ func (a tailAPI) page(ctx context.Context, slot *pageSlot, channelIndex uint64, 
 		if applied := a.deps.Cluster.Applied(); next.Index <= applied {
 			continue // the scan hit its limit before the end of the log
 		}
+
 		if more := a.waitMore(ctx, slot, changed, deadline.C); !more {
-			return nil, next, nil
+			// An empty page must not hide that this node is cut off.
+			if confirmed, err := a.confirmCurrent(ctx); !confirmed {
+				return nil, next, err
+			}
+
+			// If catching up has brought new entries, scan one last time.
+			if next.Index > a.deps.Cluster.Applied() || slot.enter(ctx) != nil {
+				return nil, next, nil
+			}
+			q.wait = 0
 		}
 		if err := stillAllowed(ctx); err != nil {
 			return nil, next, err
@@ -251,7 +262,38 @@ func inputOf(ctx context.Context) context.Context {
 	return context.Background()
 }
 
-// waitMore waits for the next applied entry. If it returns false, the client gets an empty page.
+// errNotCurrent fails a waiting read that has found no events on a node that may be missing some.
+var errNotCurrent = errors.New("this node cannot confirm that it has the newest events, so repeat the request at another node")
+
+// confirmCurrent waits until this node has applied everything that is committed. It gives up without an error if the
+// request must not wait. The caller must not hold a page slot, because a node that is cut off takes seconds to fail.
+func (a tailAPI) confirmCurrent(ctx context.Context) (confirmed bool, err error) {
+	// A request that has spent its time waiting for a slot would fail even on a healthy node, and lose the progress of its scan.
+	if a.mustNotWait(ctx) || ctx.Err() != nil {
+		return false, nil
+	}
+
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(a.drain.begun, cancel)()
+	defer context.AfterFunc(inputOf(ctx), cancel)()
+
+	_, err = a.deps.Cluster.ReadIndex(ctx)
+	if a.mustNotWait(ctx) {
+		return false, nil
+	}
+	if err != nil {
+		return false, fmt.Errorf("%w: %w", errNotCurrent, err)
+	}
+	return true, nil
+}
+
+// mustNotWait reports whether the node drains or the client may have left.
+func (a tailAPI) mustNotWait(ctx context.Context) bool {
+	return a.drain.begun.Err() != nil || inputOf(ctx).Err() != nil
+}
+
+// waitMore releases the slot and waits for the next applied entry. It returns true if there is one and it holds the slot again.
 func (a tailAPI) waitMore(ctx context.Context, slot *pageSlot, changed <-chan struct{}, deadline <-chan time.Time) bool {
 	cores.Leave(ctx)
 	slot.leave()
@@ -393,6 +435,8 @@ func readProblem(err error) *problem {
 		return unauthorized("the token expired or was removed while this request waited")
 	case errors.Is(err, access.ErrForbidden):
 		return newProblem(http.StatusForbidden, apitype.KindForbidden, "not allowed", err.Error()).notCommitted()
+	case errors.Is(err, errNotCurrent):
+		return readIndexProblem(err)
 	case isBusy(err):
 		return busy(err)
 	case errors.Is(err, logread.ErrNoResponse), errors.Is(err, logread.ErrCatchingUp):
