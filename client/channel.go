@@ -24,10 +24,18 @@ func (c *Client) LatestChannels(ctx context.Context) ([]apitype.Channel, error) 
 	return out.Channels, err
 }
 
-// Channel returns one channel.
+// Channel returns one channel as the node knows it, which may be out of date.
 func (c *Client) Channel(ctx context.Context, name string) (apitype.Channel, error) {
 	var out apitype.Channel
 	err := c.read(ctx, path("channels", name), nil, &out)
+	return out, err
+}
+
+// LatestChannel is Channel with every change that was committed before the call, so use it to fetch a spec that you will
+// change. It needs a majority, unless [Config.Stale] is set.
+func (c *Client) LatestChannel(ctx context.Context, name string) (apitype.Channel, error) {
+	var out apitype.Channel
+	err := c.read(ctx, path("channels", name), url.Values{"stale": {"0"}}, &out)
 	return out, err
 }
 

@@ -324,11 +324,12 @@ func (a *app) channelListCommand() *cobra.Command {
 }
 
 func (a *app) channelShowCommand() *cobra.Command {
-	return &cobra.Command{
+	return a.withStaleFlag(&cobra.Command{
 		Use:   "show CHANNEL",
 		Short: "Show a channel and its spec",
 		Args:  args(cobra.ExactArgs(1)),
 		Long: `Show a channel and its spec. With -o yaml, print only the spec, as a file for "channel apply".
+That file has every committed change, so it needs a majority unless you pass --stale.
 Literal header, field and query values of webhooks are printed as REDACTED. Applying the file keeps their stored values,
 unless the URL of that emitter changes.`,
 		Annotations: map[string]string{printsYAML: "yes"},
@@ -339,13 +340,18 @@ unless the URL of that emitter changes.`,
 			}
 			defer c.Close()
 
+			// Applying an outdated file would undo the changes that this node has missed.
+			if a.output == "yaml" {
+				ch, err := c.LatestChannel(cmd.Context(), list[0])
+				if err != nil {
+					return err
+				}
+				return writeChannelFile(a.stdout, ch.Spec)
+			}
+
 			ch, err := c.Channel(cmd.Context(), list[0])
 			if err != nil {
 				return err
-			}
-
-			if a.output == "yaml" {
-				return writeChannelFile(a.stdout, ch.Spec)
 			}
 
 			shown := channelWithSources{Channel: ch}
@@ -379,7 +385,7 @@ unless the URL of that emitter changes.`,
 				}
 			})
 		},
-	}
+	})
 }
 
 // printWithoutEffect lists the SQS attributes that a channel stores but does not act on.

@@ -120,6 +120,16 @@ func TestChannelShowPrintsYAMLThatApplyTakesUnchanged(t *testing.T) {
 	}
 }
 
+func TestChannelShowNeedsAMajorityOnlyForAFile(t *testing.T) {
+	for flags, query := range map[string]string{"-o yaml": "?stale=0", "-o yaml --stale": "?stale=1", "-o json": "", "": ""} {
+		f := newFake(t, map[string]string{"GET /v1/channels/c": `{"name":"c","spec":{"name":"c"}}`})
+
+		code, _, errs := cli(t, f, "", strings.Fields("channel show c "+flags)...)
+		require.Zero(t, code, errs)
+		require.Equal(t, []string{"GET /v1/channels/c" + query}, f.requests, flags)
+	}
+}
+
 func TestChannelShowSpeaksInUnitsWordsAndYAML(t *testing.T) {
 	f := newFake(t, map[string]string{"GET /v1/channels/c": `{"name":"c","spec":{"name":"c"},"outage":{
 		"backlogs":{"e":{"bytes":1572864,"limit_bytes":121748901068,"covers_seconds":800000}}}}`})

@@ -107,6 +107,15 @@ func (a *backend) fresh(ctx context.Context, r *http.Request) *problem {
 	return suggestStale(a.readIndex(ctx))
 }
 
+// freshIfAsked makes a read linearizable only if the client asked for ?stale=0. It is for reads that must work without a
+// majority by default.
+func (a *backend) freshIfAsked(ctx context.Context, r *http.Request) *problem {
+	if !queryOf(r).Has("stale") {
+		return nil
+	}
+	return a.fresh(ctx, r)
+}
+
 func stale(r *http.Request) bool { return isOn(r, "stale") }
 
 // suggestStale adds a hint about ?stale=1 to a 503.

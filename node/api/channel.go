@@ -48,13 +48,9 @@ func (a channelAPI) listChannels(r *http.Request) (list[apitype.ChannelList], *p
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 
-	// By default the list comes from local state, so that it works without a majority.
-	if r.URL.Query().Has("stale") {
-		if prob := a.fresh(ctx, r); prob != nil {
-			return list[apitype.ChannelList]{}, prob
-		}
+	if prob := a.freshIfAsked(ctx, r); prob != nil {
+		return list[apitype.ChannelList]{}, prob
 	}
-
 	if prob := waitForCore(ctx); prob != nil {
 		return list[apitype.ChannelList]{}, prob
 	}
@@ -65,6 +61,9 @@ func (a channelAPI) getChannel(r *http.Request) (apitype.Channel, *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 
+	if prob := a.freshIfAsked(ctx, r); prob != nil {
+		return apitype.Channel{}, prob
+	}
 	ch, prob := a.channelOfPath(ctx, r)
 	if prob != nil {
 		return apitype.Channel{}, prob
