@@ -233,7 +233,7 @@ paths:
       description: Needs viewer.
       operationId: listChannels
       parameters:
-        - description: Respond from the node's own state. That needs no majority.
+        - description: With false, the response has every committed change, which needs a majority. By default it comes from the node's own state.
           in: query
           name: stale
           schema:
@@ -359,7 +359,7 @@ paths:
           schema:
             pattern: ^[a-z0-9][a-z0-9._-]{0,62}$
             type: string
-        - description: Respond from the node's own state. That needs no majority.
+        - description: With false, the response has every committed change, which needs a majority. By default it comes from the node's own state.
           in: query
           name: stale
           schema:
@@ -778,7 +778,7 @@ paths:
             maximum: 10000
             minimum: 1
             type: integer
-        - description: How long to wait for the first event, at most 60s.
+        - description: How long to wait for the first event, at most 60s. If none arrives and the node can't confirm that it is current, the response is a 503.
           in: query
           name: wait
           schema:
@@ -1034,7 +1034,7 @@ paths:
             maximum: 10000
             minimum: 1
             type: integer
-        - description: How long to wait for the first event, at most 60s.
+        - description: How long to wait for the first event, at most 60s. If none arrives and the node can't confirm that it is current, the response is a 503.
           in: query
           name: wait
           schema:
@@ -1897,7 +1897,7 @@ paths:
           schema:
             pattern: ^(([0-9]{1,5}(d|h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
             type: string
-        - description: 'The latest time: RFC 3339, or a duration before now such as 2h.'
+        - description: 'The latest time: RFC 3339, or a duration before now such as 2h. It must not be earlier than since.'
           in: query
           name: until
           schema:
@@ -2890,7 +2890,7 @@ paths:
           schema:
             pattern: ^(([0-9]{1,5}(d|h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
             type: string
-        - description: 'The latest time: RFC 3339, or a duration before now such as 2h.'
+        - description: 'The latest time: RFC 3339, or a duration before now such as 2h. It must not be earlier than since.'
           in: query
           name: until
           schema:
@@ -3192,7 +3192,7 @@ paths:
           schema:
             pattern: ^(([0-9]{1,5}(d|h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
             type: string
-        - description: 'The latest time: RFC 3339, or a duration before now such as 2h.'
+        - description: 'The latest time: RFC 3339, or a duration before now such as 2h. It must not be earlier than since.'
           in: query
           name: until
           schema:
@@ -3295,7 +3295,7 @@ paths:
           schema:
             pattern: ^(([0-9]{1,5}(d|h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
             type: string
-        - description: 'The latest time: RFC 3339, or a duration before now such as 2h.'
+        - description: 'The latest time: RFC 3339, or a duration before now such as 2h. It must not be earlier than since.'
           in: query
           name: until
           schema:
@@ -5630,7 +5630,7 @@ components:
           pattern: ^[^*]+(\.\*)?$
           type: string
         until:
-          description: 'The latest time: RFC 3339, or a duration before now such as 2h.'
+          description: 'The latest time: RFC 3339, or a duration before now such as 2h. It must not be earlier than since.'
           minLength: 1
           pattern: ^(([0-9]{1,5}(d|h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
           type: string
@@ -6543,7 +6543,7 @@ components:
           pattern: ^[^*]+(\.\*)?$
           type: string
         until:
-          description: 'The latest time: RFC 3339, or a duration before now such as 2h.'
+          description: 'The latest time: RFC 3339, or a duration before now such as 2h. It must not be earlier than since.'
           minLength: 1
           pattern: ^(([0-9]{1,5}(d|h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
           type: string
@@ -7587,7 +7587,7 @@ components:
           pattern: ^[^*]+(\.\*)?$
           type: string
         until:
-          description: 'The latest time: RFC 3339, or a duration before now such as 2h.'
+          description: 'The latest time: RFC 3339, or a duration before now such as 2h. It must not be earlier than since.'
           minLength: 1
           pattern: ^(([0-9]{1,5}(d|h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$
           type: string

@@ -105,7 +105,7 @@ parameters:
   query since: &since
     description: "The earliest time: RFC 3339, or a duration before now such as 2h."
     pattern: &time '^(([0-9]{1,5}(d|h|m|s|ms))+|[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9:.]+(Z|[+-][0-9]{2}:[0-9]{2}))$'
-  query until: &until {description: "The latest time: RFC 3339, or a duration before now such as 2h.", pattern: *time}
+  query until: &until {description: "The latest time: RFC 3339, or a duration before now such as 2h. It must not be earlier than since.", pattern: *time}
   query limit: {description: The most items in a page., type: integer, minimum: 1, maximum: 1000}
   header traceparent: {description: The W3C trace context for the events that have none of their own.}
   header tracestate: {description: The state that belongs to traceparent.}
@@ -175,7 +175,9 @@ operations:
       query since: {description: Skip the events that were accepted earlier., format: date-time}
       query limit: {description: The most events in a page., type: integer, minimum: 1, maximum: 10000}
       query accepted: {description: "Add the time of acceptance to each event, as penstockaccepted.", type: boolean}
-      query wait: {description: "How long to wait for the first event, at most 60s.", pattern: *duration}
+      query wait:
+        description: How long to wait for the first event, at most 60s. If none arrives and the node can't confirm that it is current, the response is a 503.
+        pattern: *duration
   GET /v1/channels/{channel}/events.json:
     id: readEvents
     tag: events
@@ -218,8 +220,13 @@ operations:
       query channel: {description: Only events of this channel. The search then reaches further back.}
       query until: {description: "Search back from this time, or from this duration ago. Use searched_back_to of a 404 to look further."}
 
-  GET /v1/channels: {id: listChannels, tag: channels, summary: List the channels}
-  GET /v1/channels/{channel}: {id: getChannel, tag: channels, summary: Show a channel with its spec, headers: [ETag]}
+  GET /v1/channels:
+    id: listChannels
+    tag: channels
+    summary: List the channels
+    parameters: &localByDefault
+      query stale: {description: "With false, the response has every committed change, which needs a majority. By default it comes from the node's own state."}
+  GET /v1/channels/{channel}: {id: getChannel, tag: channels, summary: Show a channel with its spec, headers: [ETag], parameters: *localByDefault}
   PUT /v1/channels/{channel}:
     id: putChannel
     tag: channels
