@@ -2,9 +2,11 @@ package node
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"time"
 
+	"penstock/internal/yamlfile"
 	"penstock/node/api/listen"
 	"penstock/node/config"
 )
@@ -38,10 +40,18 @@ func (n *Node) refreshCredentials() {
 	repaired := wasFailing && !n.access.ReloadFailing()
 
 	if err != nil {
-		n.log.Error("cannot reload tokens; the previous tokens remain valid", "error", err)
+		n.log.Error("cannot reload tokens; the previous tokens remain valid", "error", err, panicStack(err))
 	} else if len(changes) > 0 || repaired {
 		n.log.Info("tokens reloaded", "changed", changes)
 	}
+}
+
+// panicStack returns the stack of a panic in the YAML reader. For any other error it returns an empty attribute, which is not logged.
+func panicStack(err error) slog.Attr {
+	if bug, ok := errors.AsType[*yamlfile.PanicError](err); ok {
+		return slog.String("stack", bug.Stack)
+	}
+	return slog.Attr{}
 }
 
 // reload applies the reloadable settings and logs the changes. After an error only tokens may have changed.
@@ -60,7 +70,7 @@ func (n *Node) reload(next config.Config) {
 	}
 	tokens, err := n.access.Load(next.Auth.Tokens)
 	if err != nil {
-		n.log.Error(reloadFailed, "error", err)
+		n.log.Error(reloadFailed, "error", err, panicStack(err))
 		return
 	}
 

@@ -96,6 +96,12 @@ func TestAnEntryIsAddedToTheFileOfTokens(t *testing.T) {
 		require.Equal(t, 2, strings.Count(names(), "name:"), names())
 		require.True(t, strings.HasPrefix(names(), layout), "the existing content is unchanged")
 	}
+
+	require.NoError(t, os.WriteFile(table, []byte("---\r\n---\r\ntokens:\r\n- {name: x, hash: "+hash+", allow: [viewer]}\r\n"), 0o640))
+	code, errs = add("007")
+	require.Zero(t, code, errs)
+	require.NotRegexp(t, `[^\r]\n`, names(), "the file keeps its line endings")
+
 	require.NoError(t, os.WriteFile(table, []byte("tokens: [{name: x, hash: \""+hash+"\", allow: [viewer]}]\n"), 0o640))
 	code, errs = add("d")
 	require.NotZero(t, code)

@@ -15,6 +15,8 @@ func TestVariablesFillInAnyValueAndLeaveSecretsAlone(t *testing.T) {
 		"a: {concurrency: $(N), b: [$(N)]}": "a: {concurrency: 4, b: [4]}",
 		"filter: |\n  data.n > $(N)\nb: c":  "filter: |\n  data.n > 4\nb: c",
 		"a: $(LOOP) $$(N) # $(UNSET)":       "a: $(N) $(N) # ",
+		"a: &a {b: $(N)}\nc: {<<: *a}":      "a: &a {b: 4}\nc: {<<: *a}",
+		"---\n# off\n---\na: $(N)":          "---\n# off\n---\na: 4",
 		"name: orders$(EMPTY)":              "name: orders",
 		"a: ['$(TEXT)']":                    "a: ['a, b # c']",
 	} {
@@ -37,6 +39,11 @@ func TestVariablesCannotChangeTheStructureOfAFile(t *testing.T) {
 		{"a: $(X)", "null"},
 		{"a: $(X)", "!has(data.test)"},
 		{"a: $(X)", "|"},
+		{"a: $(X)", "! b"},
+		{"a: &a b\nc: $(X)", "*a"},
+		{"a: &a b\nc: $(X)\nd: *a", "&a e"},
+		{"$(X): {a: b}", "<<"},
+		{"a: b # $(X)", "\u2028c: d"},
 		{"a: {b: $(X)}", "c, draining: true"},
 		{"a: {b: '$(X)'}", "c', d: 'e"},
 		{`a: "$(X)"`, `b\n`},
@@ -51,6 +58,7 @@ func TestVariablesCannotChangeTheStructureOfAFile(t *testing.T) {
 
 func FuzzEscapedVariablesAreLeftAsTheyWere(f *testing.F) {
 	f.Add("a: $(X) $$(X) $$$(X) $(")
+	f.Add("a: &a {b: $(X)}\nc: {<<: *a, $(X): !$(X)}\n---\n# $(X)\n---\n")
 	f.Fuzz(func(t *testing.T, file string) {
 		v := Variables{"X": "x"}
 		require.Equal(t, file, v.replace(string(EscapeVariables([]byte(file)))))
