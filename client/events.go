@@ -67,11 +67,13 @@ func (c *Client) follow(ctx context.Context, channel string, o TailOptions, fn f
 		o.Wait = followWait
 	}
 
+	inOutage := false
 	for failures := 0; ; {
 		end, err := c.Tail(ctx, channel, o, fn)
 		o.From = end.Next
 		if err == nil || end.Events > 0 {
 			failures = 0
+			inOutage = false
 		}
 
 		if err == nil {
@@ -82,6 +84,12 @@ func (c *Client) follow(ctx context.Context, channel string, o TailOptions, fn f
 		permanent := responded && !Retryable(err) && p.Status < 500
 		if permanent || errors.Is(err, errStopIteration) {
 			return err
+		}
+
+		// A page that broke after some events is no outage yet, and neither is the end of ctx.
+		if !inOutage && end.Events == 0 && ctx.Err() == nil && o.OnOutage != nil {
+			inOutage = true
+			o.OnOutage(err)
 		}
 
 		failures++

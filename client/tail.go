@@ -30,6 +30,9 @@ type TailOptions struct {
 	// OnMissing, if set, is called with the range of log indexes whose events are retained but not available on any
 	// reachable node. Such events are only skipped if From is unset.
 	OnMissing func(first, last uint64)
+	// OnOutage, if set, is called once when Follow finds that no node can serve it, and again only after a node has.
+	// Follow keeps trying, so without this an outage looks like a quiet channel.
+	OnOutage func(err error)
 }
 
 // TailEvent is one line of a page. Raw is the structured CloudEvent. In Tail, it is valid until the callback returns.

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -312,6 +313,29 @@ func TestTailPrintsEventsInOrder(t *testing.T) {
 	code, out, _ = cli(t, f, "", "tail", "c", "-f", "-n", "1")
 	require.Zero(t, code)
 	require.Equal(t, 1, strings.Count(out, "\n"))
+}
+
+func TestTailWarnsOnceForEachOutageWhileItFollows(t *testing.T) {
+	const event = `{"specversion":"1.0","id":"e","source":"/s","type":"t","penstockindex":5,"penstockordinal":0}` + "\n"
+	var requests atomic.Int32
+	f := newFake(t, nil)
+	f.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		switch requests.Add(1) {
+		case 1, 2, 4:
+			w.Header().Set("Content-Type", "application/problem+json")
+			w.WriteHeader(http.StatusServiceUnavailable)
+			_, _ = io.WriteString(w, `{"type":"urn:penstock:problem:no-leader","status":503,"detail":"this node is cut off"}`)
+		case 3:
+			// An empty page ends the first outage.
+		default:
+			_, _ = io.WriteString(w, event)
+		}
+	})
+
+	code, out, errs := cli(t, f, "", "tail", "c", "-f", "-n", "1", "-o", "json")
+	require.Zero(t, code, errs)
+	require.Equal(t, event, out)
+	require.Equal(t, 2, strings.Count(errs, "this node is cut off"), errs)
 }
 
 // Text from other users must not control the reader's terminal.

@@ -88,6 +88,9 @@ func (a *app) tail(ctx context.Context, channel string, o client.TailOptions, li
 	o.OnMissing = func(first, last uint64) {
 		fmt.Fprintf(a.stderr, "warning: events at the indexes %d to %d are missing, because no reachable node has that part of the log\n", first, last)
 	}
+	o.OnOutage = func(err error) {
+		a.warn([]string{"cannot read new events, but will keep trying: " + err.Error()})
+	}
 
 	err = a.printEvents(out, c.Events(ctx, channel, o), o.Follow, limit)
 	err = errors.Join(ignoreInterrupt(err), ignoreInterrupt(out.Flush()))
