@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -29,6 +30,10 @@ func Load(path string, environ []string, overrides map[string]string) (Config, e
 // Reload is Load for a running node. It accepts only a regular file, because a pipe would block all later reloads, or seem
 // to be an empty configuration once it has been read.
 func Reload(path string, environ []string, overrides map[string]string) (Config, error) {
+	// The null device is a common way to say "no file", and it reads the same every time.
+	if path == os.DevNull {
+		path = ""
+	}
 	return loadForNode(smallfile.Read, path, environ, overrides)
 }
 

@@ -32,3 +32,11 @@ func TestAnEndlessConfigurationIsRejected(t *testing.T) {
 	_, err := config.Load("/dev/zero", nil, nil)
 	require.ErrorContains(t, err, "/dev/zero: larger than 1048576 bytes")
 }
+
+func TestTheNullDeviceIsAnEmptyConfigurationAtEveryReload(t *testing.T) {
+	environ := []string{"PENSTOCK_WAL_STORAGE=disk", "PENSTOCK_NODE_DATA_DIR=" + t.TempDir(), "PENSTOCK_NODE_ID=plain"}
+
+	c, err := config.Reload(os.DevNull, environ, nil)
+	require.NoError(t, err)
+	require.Equal(t, "plain", c.Node.ID)
+}
