@@ -200,4 +200,10 @@ func TestNoKindOfFileHasItsSecretQuotedInAnError(t *testing.T) {
 	_, err := readers["tokens"](t, "tokens:\n- name: a\n    hunter2\n")
 	require.ErrorContains(t, err, "tokens[0]: name: ")
 	require.NotContains(t, err.Error(), "hunter2")
+
+	for _, file := range []string{"auth: hunter2\n", "auth.tokens: '${env:A}'\nauth: {tokens: hunter2}\n"} {
+		_, err := readers["configuration"](t, file)
+		require.ErrorContains(t, err, ": auth")
+		require.NotContains(t, err.Error(), "hunter2")
+	}
 }
