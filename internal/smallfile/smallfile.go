@@ -40,9 +40,6 @@ func ReadWith(open func(string, int, fs.FileMode) (*os.File, error), path string
 	if !info.Mode().IsRegular() {
 		return nil, nil, &fs.PathError{Op: "read", Path: path, Err: ErrNotRegular}
 	}
-	if info.Size() > limit {
-		return nil, nil, tooLarge(path, limit)
-	}
 
 	content, err := readAll(f, limit)
 	return content, info, err
@@ -67,11 +64,7 @@ func readAll(f *os.File, limit int64) ([]byte, error) {
 		return nil, err
 	}
 	if int64(len(content)) > limit {
-		return nil, tooLarge(f.Name(), limit)
+		return nil, &fs.PathError{Op: "read", Path: f.Name(), Err: fmt.Errorf("larger than %d bytes", limit)}
 	}
 	return content, nil
-}
-
-func tooLarge(path string, limit int64) error {
-	return &fs.PathError{Op: "read", Path: path, Err: fmt.Errorf("larger than %d bytes", limit)}
 }
