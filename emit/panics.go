@@ -96,15 +96,10 @@ func (s *recoveringSink) JoinsBatches() bool {
 }
 
 // Deliver implements sink.Sink.
-func (s *recoveringSink) Deliver(ctx context.Context, b *Batch) Result {
-	result, err := s.try(ctx, b)
-	if err != nil {
-		return sink.Panicked
-	}
-	return result
-}
+func (s *recoveringSink) Deliver(ctx context.Context, b *Batch) (result Result) {
+	// A panic skips the return statement, and so leaves this result in place.
+	result = sink.Panicked
+	defer s.onPanic.Recover(new(error))
 
-func (s *recoveringSink) try(ctx context.Context, b *Batch) (_ Result, err error) {
-	defer s.onPanic.Recover(&err)
-	return s.Sink.Deliver(ctx, b), nil
+	return s.Sink.Deliver(ctx, b)
 }
