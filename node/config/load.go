@@ -17,7 +17,7 @@ import (
 // maxFileBytes limits the configuration file.
 const maxFileBytes = 1 << 20
 
-// fileReader is smallfile.Read or smallfile.ReadOnce.
+// fileReader is smallfile.ReadOnce while a process starts, when the file may be a pipe, and smallfile.Read afterwards.
 type fileReader func(path string, limit int64) ([]byte, error)
 
 // Load reads and validates a node's configuration. Later sources override earlier ones: the defaults, the
