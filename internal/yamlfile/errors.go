@@ -71,6 +71,8 @@ func syntaxError(err error) error {
 		message += " (check the indentation of this line)"
 	case message == "did not find expected ',' or ']'", message == "did not find expected ',' or '}'":
 		message += fmt.Sprintf(" (the bracket is at %d:%d)", load.ContextMark.Line, load.ContextMark.Column)
+	case strings.HasPrefix(message, "exceeded max depth"):
+		return &Error{Line: at.Line, Column: at.Column, Message: limitMessage}
 	case message == "could not find expected ':'":
 		at, message = load.ContextMark, colonHint
 	case message == "found unexpected end of stream":
@@ -91,11 +93,17 @@ func Quotable(key, value *yaml.Node) bool {
 
 // describeKey returns a noun such as "field", followed by the key if that is safe.
 func describeKey(noun string, key, value *yaml.Node) string {
-	switch {
-	case Quotable(key, value):
+	if Quotable(key, value) {
 		return fmt.Sprintf("%s %q", noun, key.Value)
-	case key.Style == 0 && IsNull(value) && strings.Contains(key.Value, ":"):
-		return noun + " (" + colonHint + ")"
 	}
 	return noun
+}
+
+// FirstWord returns the part of a value that an error may quote. YAML appends a line that is indented too far to the value
+// above it, and that line may hold a secret.
+func FirstWord(value string) string {
+	if end := strings.IndexAny(value, " \n"); end >= 0 {
+		return value[:end]
+	}
+	return value
 }

@@ -1,7 +1,9 @@
 package yamlfile
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 
 	"go.yaml.in/yaml/v4"
 )
@@ -11,6 +13,9 @@ const (
 	maxMemory = 128 << 20
 	maxDepth  = 128
 )
+
+var limitMessage = fmt.Sprintf("the document needs more than %dMiB of memory or %d levels by here; "+
+	"look for aliases that multiply or contain themselves", maxMemory>>20, maxDepth)
 
 // The estimated memory, in bytes, of reading a file and converting it to JSON. A byte of text may take six bytes as a JSON
 // escape, and is copied several times.
@@ -36,8 +41,7 @@ func (e *expander) expand(n *yaml.Node, depth int) (*yaml.Node, error) {
 	// An alias inside its own anchor ends at the limit on depth.
 	e.budget -= nodeCost + textByteCost*len(n.Value)
 	if e.budget < 0 || depth > maxDepth {
-		return nil, errorAt(written, "the document needs more than %dMiB of memory or %d levels by here; "+
-			"look for aliases that multiply or contain themselves", maxMemory>>20, maxDepth)
+		return nil, errorAt(written, "%s", limitMessage)
 	}
 
 	if err := checkTag(n); err != nil {
@@ -114,6 +118,8 @@ func checkKeys(written, expanded *yaml.Node) error {
 		switch at := written.Content[i]; {
 		case key.Kind != yaml.ScalarNode:
 			return errorAt(at, "want a plain key, not a map or a list%s", HowToQuote)
+		case written.Style&yaml.FlowStyle != 0 && lacksSpaceAfterColon(key, value):
+			return errorAt(at, "%s", colonHint)
 		case seen[id] && id.isMerge:
 			return errorAt(at, "the key << is given twice; write <<: [*a, *b] to merge several maps")
 		case seen[id]:
@@ -122,6 +128,12 @@ func checkKeys(written, expanded *yaml.Node) error {
 		seen[id] = true
 	}
 	return nil
+}
+
+// lacksSpaceAfterColon reports whether a pair in braces is written like {type:string}, which YAML reads as one key without
+// a value. A schema would silently ignore that key.
+func lacksSpaceAfterColon(key, value *yaml.Node) bool {
+	return key.Style == 0 && strings.Contains(key.Value, ":") && IsNull(value) && value.Value == ""
 }
 
 // merge replaces a mapping's merge key, if it has one, with the keys that it stands for. The mapping's own keys win wherever

@@ -33,48 +33,58 @@ var meanings = map[string]string{
 	"{1.10: 2020-01-01, no: yes}":          `{"1.10":"2020-01-01","no":"yes"}`,
 	"[1e3, 0.5, 1.00000000000000000001]":   `[1000,0.5,1.00000000000000000001]`,
 	`["\ud83d\uDE00", "\\ud83d\\ude00\/"]`: `["😀","\\ud83d\\ude00/"]`,
-	"[\"a \u2028 b\u0085c\"]":              "[\"a \\u2028 b\u0085c\"]",
+	"[-0, !!float -0, -0.0, -00]":          `[0,0,-0,0]`,
+	"[+1.00000000000000000001, .99999999999999999999, -01_0.00000000000000000001, 1.e-4000, 10e-1, 0.0e-9]": `[1.00000000000000000001,0.99999999999999999999,-10.00000000000000000001,1e-4000,1,0]`,
+	"---\n...\n%YAML 1.2\n---\na: 1":  `{"a":1}`,
+	"---\n%YAML 1.2 # c\n\n---\na: 1": `{"a":1}`,
+	"# c\r%YAML 1.2\r---\ra: 1":       `{"a":1}`,
+	"a:b:\nc: {'d:e', f:g: 1}":        `{"a:b":null,"c":{"d:e":null,"f:g":1}}`,
+	"[\"\\ud83d \\ude00 \uFFFF\"]":    "[\"\uFFFD \uFFFD \uFFFF\"]",
+	"[\"a \u2028 b\u0085c\"]":         "[\"a \\u2028 b\u0085c\"]",
 }
 
 // mistakes has invalid files, and the beginning of each one's error.
 var mistakes = map[string]string{
-	"a: 1\n---\nb: 2":          "3:1: more than one YAML document",
-	"a: 1\n...\n---\n[]":       "4:1: more than one YAML document",
-	"a: &a 1\n--- *a":          "2:5: " + aliasMessage,
-	"a: 1\nb: 2\n'a': 3":       `3:1: the key "a" is given twice`,
-	"&k a: 1\n*k : 2":          `2:1: the key "a" is given twice`,
-	"{<<: {}, <<: {}}":         "1:10: the key << is given twice",
-	"{<<: {a: 1, a: 2}}":       `1:13: the key "a" is given twice`,
-	"a: &a 1\n<<: *a":          "2:1: only a map or a list of maps",
-	"<<: [[]]":                 "1:1: only a map or a list of maps",
-	"{[a]: 1}":                 "1:2: want a plain key",
-	"a: ! has(x)":              "1:4: " + tagMessage,
-	"a: &x ! has(x)":           "1:4: " + tagMessage,
-	"a: ! [b]":                 "1:4: " + tagMessage,
-	"a: !":                     "1:4: " + tagMessage,
-	"a: ![1].all(x)":           "1:4: " + tagMessage,
-	"a: !b!c":                  "1:4: " + tagMessage,
-	"a: !!binary aGk=":         "1:4: " + tagMessage,
-	"!!merge <<: {}":           "1:1: " + tagMessage,
-	"a: 1\n--- !x":             "2:5: " + tagMessage,
-	"a: !!null [b]":            "1:4: the value does not fit its tag !!null",
-	"a: !!null b":              "1:4: the value does not fit its tag !!null",
-	"a: !!int 0.5":             "1:4: the value does not fit its tag !!int",
-	"a: !!seq b":               "1:4: the value does not fit its tag !!seq",
-	"a: *b\nb: &b 1":           "1:4: " + aliasMessage,
-	"&a [*a, *a]":              "1:5: the document needs more than 128MiB of memory or 128 levels",
-	"&a {<<: *a}":              "1:5: the document needs more than 128MiB of memory or 128 levels",
-	"a:\n  b: 1\n c: 2":        "3:2: did not find expected key (check the indentation",
-	"a: 1\n  b: 2":             "2:4: mapping values are not allowed in this context (check the indentation",
-	"- a: 1\n b: 2":            "2:2: did not find expected '-' indicator (check the indentation",
-	"a: 1\nb:2\nc: 3":          "2:1: " + colonHint,
-	"a: [b\nc: d":              "2:2: did not find expected ',' or ']' (the bracket is at 1:4)",
-	"a: {b: c]":                "1:9: did not find expected ',' or '}' (the bracket is at 1:4)",
-	"a: 'b\n\n":                "1:4: this quote is never closed",
-	"a: 1\r\nb: \xe4":          "2:4: the text is not UTF-8",
-	"\xff\xfea\x00":            "1:1: the text is not UTF-8",
-	"a: 1\rä: \x00":            "2:4: found the invisible character U+0000",
-	"# comment\u2028admin: me": "1:10: found the invisible character U+2028",
+	"a: 1\n---\nb: 2":                 "3:1: more than one YAML document",
+	"a: 1\n...\n---\n[]":              "4:1: more than one YAML document",
+	"a: &a 1\n--- *a":                 "2:5: " + aliasMessage,
+	"a: 1\nb: 2\n'a': 3":              `3:1: the key "a" is given twice`,
+	"&k a: 1\n*k : 2":                 `2:1: the key "a" is given twice`,
+	"{<<: {}, <<: {}}":                "1:10: the key << is given twice",
+	"{<<: {a: 1, a: 2}}":              `1:13: the key "a" is given twice`,
+	"a: &a 1\n<<: *a":                 "2:1: only a map or a list of maps",
+	"<<: [[]]":                        "1:1: only a map or a list of maps",
+	"{[a]: 1}":                        "1:2: want a plain key",
+	"a: ! has(x)":                     "1:4: " + tagMessage,
+	"a: &x ! has(x)":                  "1:4: " + tagMessage,
+	"a: ! [b]":                        "1:4: " + tagMessage,
+	"a: !":                            "1:4: " + tagMessage,
+	"a: ![1].all(x)":                  "1:4: " + tagMessage,
+	"a: !b!c":                         "1:4: " + tagMessage,
+	"a: !!binary aGk=":                "1:4: " + tagMessage,
+	"!!merge <<: {}":                  "1:1: " + tagMessage,
+	"a: 1\n--- !x":                    "2:5: " + tagMessage,
+	"a: !!null [b]":                   "1:4: the value does not fit its tag !!null",
+	"a: !!null b":                     "1:4: the value does not fit its tag !!null",
+	"a: !!int 0.5":                    "1:4: the value does not fit its tag !!int",
+	"a: !!seq b":                      "1:4: the value does not fit its tag !!seq",
+	"a: *b\nb: &b 1":                  "1:4: " + aliasMessage,
+	"&a [*a, *a]":                     "1:5: the document needs more than 128MiB of memory or 128 levels",
+	"&a {<<: *a}":                     "1:5: the document needs more than 128MiB of memory or 128 levels",
+	"a:\n  b: 1\n c: 2":               "3:2: did not find expected key (check the indentation",
+	"a: 1\n  b: 2":                    "2:4: mapping values are not allowed in this context (check the indentation",
+	"- a: 1\n b: 2":                   "2:2: did not find expected '-' indicator (check the indentation",
+	"a: 1\nb:2\nc: 3":                 "2:1: " + colonHint,
+	"schema: {type:string}":           "1:10: " + colonHint,
+	"# c\r%TAG ! x\n---\na: 1":        "2:1: %TAG is not supported",
+	"\uFEFF\uFEFF%TAG ! x\n---\na: 1": "1:1: %TAG is not supported",
+	"a: [b\nc: d":                     "2:2: did not find expected ',' or ']' (the bracket is at 1:4)",
+	"a: {b: c]":                       "1:9: did not find expected ',' or '}' (the bracket is at 1:4)",
+	"a: 'b\n\n":                       "1:4: this quote is never closed",
+	"a: 1\r\nb: \xe4":                 "2:4: the text is not UTF-8",
+	"\xff\xfea\x00":                   "1:1: the text is not UTF-8",
+	"a: 1\rä: \x00":                   "2:4: found the invisible character U+0000",
+	"# comment\u2028admin: me":        "1:10: found the invisible character U+2028",
 }
 
 func TestParseGivesAFileItsMeaning(t *testing.T) {
@@ -104,12 +114,14 @@ func TestParseTakesLittleMemoryForAHostileFile(t *testing.T) {
 	}
 
 	for name, file := range map[string]string{
-		"aliases of aliases":     laughs,
-		"aliases of a long text": "- &a " + strings.Repeat("<", 100_000) + strings.Repeat("\n- *a", 50),
-		"nested merges":          strings.Repeat("{<<: ", 120) + "{" + keys.String() + strings.Repeat("}", 121),
-		"nested lists":           strings.Repeat("[", 9000) + strings.Repeat("]", 9000),
-		"unclosed lists":         strings.Repeat("[", 1<<20),
-		"nested blocks":          strings.Repeat("- ", 1<<19),
+		"aliases of aliases":      laughs,
+		"aliases of a long text":  "- &a " + strings.Repeat("<", 100_000) + strings.Repeat("\n- *a", 50),
+		"nested merges":           strings.Repeat("{<<: ", 120) + "{" + keys.String() + strings.Repeat("}", 121),
+		"nested lists":            strings.Repeat("[", 9000) + strings.Repeat("]", 9000),
+		"unclosed lists":          strings.Repeat("[", 1<<20),
+		"a long list in brackets": "[" + strings.Repeat("a,", 1<<19) + "]",
+		"a long prefix for tags":  "%TAG !a! " + strings.Repeat("b", 100_000) + "\n---\n[" + strings.Repeat("!a!b ,", 2000) + "]",
+		"nested blocks":           strings.Repeat("- ", 1<<19),
 	} {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
@@ -117,8 +129,20 @@ func TestParseTakesLittleMemoryForAHostileFile(t *testing.T) {
 		runtime.ReadMemStats(&after)
 
 		require.ErrorAs(t, err, new(*Error), name)
-		require.Regexp(t, `128MiB|depth`, err.Error(), name)
+		require.Regexp(t, `128MiB|depth|%TAG`, err.Error(), name)
 		require.Less(t, (after.TotalAlloc-before.TotalAlloc)>>20, uint64(128), "MiB for %s", name)
+	}
+}
+
+// The parser's time grows with the depth times the number of comments, so it has to stop before it reaches them.
+func TestParseStopsReadingAtTheLimitOnDepth(t *testing.T) {
+	_, err := Parse([]byte(strings.Repeat("- ", 1000) + "a\n- 'never closed"))
+	require.ErrorContains(t, err, "128 levels")
+}
+
+func TestDecodeRejectsAnEmptyItemOfAList(t *testing.T) {
+	for file, position := range map[string]string{"[a, ~]": "1:5", "[null]": "1:2", "- a\n-\n- b": "2:2"} {
+		require.ErrorContains(t, Unmarshal([]byte(file), new([]string)), position+": this item of the list is empty", file)
 	}
 }
 
@@ -147,9 +171,8 @@ func TestDecodeExplainsAnUnknownKey(t *testing.T) {
 	}
 
 	for file, want := range map[string]string{
-		"tll: 1h":  `1:1: unknown field "tll", want one of: ttl`,
-		"'': 1h":   `1:1: unknown field, want one of: ttl`,
-		"{ttl:1h}": "1:2: unknown field (" + colonHint + "), want one of: ttl",
+		"tll: 1h": `1:1: unknown field "tll", want one of: ttl`,
+		"'': 1h":  `1:1: unknown field, want one of: ttl`,
 	} {
 		require.EqualError(t, Unmarshal([]byte(file), new(settings)), want)
 	}
