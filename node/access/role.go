@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"penstock/internal/yamlfile"
 )
 
 // Role is a set of permissions. Producer, Consumer and Operator apply per channel. Worker applies per queue, whose
@@ -43,19 +45,20 @@ func parseRule(s string) (rule, error) {
 		r.channel = "*"
 	}
 
+	shown := yamlfile.FirstWord(s)
 	switch {
 	case !slices.Contains(Roles, r.role):
-		return r, fmt.Errorf("%.64q: no such role, want one of %s", name, join(Roles))
+		return r, fmt.Errorf("%.64q: no such role, want one of %s", yamlfile.FirstWord(name), join(Roles))
 	case r.role == Worker && (channel == "" || strings.Contains(channel, "/")):
-		return r, fmt.Errorf("%.64q: want worker:QUEUE, without the channel; worker:* is every queue", s)
+		return r, fmt.Errorf("%.64q: want worker:QUEUE, without the channel; worker:* is every queue", shown)
 	case r.role.perChannel() && r.channel == "":
-		return r, fmt.Errorf("%.64q: want %s:CHANNEL; %s:* is every channel", s, name, name)
+		return r, fmt.Errorf("%.64q: want %s:CHANNEL; %s:* is every channel", shown, name, name)
 	case !r.role.perChannel() && scoped:
-		return r, fmt.Errorf("%.64q: %s applies to the whole cluster, not per channel", s, name)
+		return r, fmt.Errorf("%.64q: %s applies to the whole cluster, not per channel", shown, name)
 	case restricted && (r.role != Producer || !isSource || source == "" || strings.Contains(source, " source=")):
-		return r, fmt.Errorf("%.64q: want \"producer:CHANNEL source=SOURCE\", with one source per rule", s)
+		return r, fmt.Errorf("%.64q: want \"producer:CHANNEL source=SOURCE\", with one source per rule", shown)
 	case !validPattern(channel) || !validPattern(source):
-		return r, fmt.Errorf("%.64q: a * is allowed only at the end", s)
+		return r, fmt.Errorf("%.64q: a * is allowed only at the end", shown)
 	}
 	return r, nil
 }
