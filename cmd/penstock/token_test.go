@@ -102,10 +102,10 @@ func TestAnEntryIsAddedToTheFileOfTokens(t *testing.T) {
 	require.Zero(t, code, errs)
 	require.NotRegexp(t, `[^\r]\n`, names(), "the file keeps its line endings")
 
-	require.NoError(t, os.WriteFile(table, []byte("tokens: [{name: x, hash: \""+hash+"\", allow: [viewer]}]\n"), 0o640))
+	require.NoError(t, os.WriteFile(table, []byte("<<: {tokens: [{name: x, hash: \""+hash+"\", allow: [viewer]}]}\n"), 0o640))
 	code, errs = add("d")
 	require.NotZero(t, code)
-	require.Contains(t, errs, "cannot append the entry")
+	require.Contains(t, errs, "comes from an alias or a merge")
 	require.NoFileExists(t, filepath.Join(dir, "d.token"))
 
 	require.NoError(t, os.WriteFile(table, []byte("oidc:\n  - {match: {groups: ops}, allow: [viewer]}"), 0o640))
@@ -117,6 +117,36 @@ func TestAnEntryIsAddedToTheFileOfTokens(t *testing.T) {
 
 	code, _, _ = cli(t, nil, "", "token", "new", "e", "--allow", "viewer", "--add", table)
 	require.Equal(t, exitUsage, code, "the token's destination is required")
+}
+
+func TestAnEntryIsAddedWhereverTheListOfTokensIs(t *testing.T) {
+	token := "{name: a, hash: sha256:" + strings.Repeat("a", 64) + ", allow: [viewer]}"
+	oidc := "oidc: [{match: {sub: me}, allow: [admin]}]\n"
+
+	for _, file := range []string{
+		"tokens:\n  - " + token + "\n---\n",
+		"tokens:\n  - " + token + "\n...\n",
+		"tokens:\n  - " + token + "\n" + oidc,
+		"tokens: [" + token + "]\n",
+		oidc + "---\n",
+		oidc + "tokens:\n",
+		oidc + "tokens: []\n",
+	} {
+		dir := t.TempDir()
+		table := filepath.Join(dir, "tokens.yaml")
+		require.NoError(t, os.WriteFile(table, []byte("# keep\n"+file), 0o600))
+
+		code, _, errs := cli(t, nil, "", "token", "new", "b", "--allow", "viewer", "--write", filepath.Join(dir, "b.token"), "--add", table)
+		require.Zero(t, code, "%s%s", file, errs)
+
+		text, err := os.ReadFile(table)
+		require.NoError(t, err)
+		parsed, err := access.ParseTable(text)
+		require.NoError(t, err)
+		require.Len(t, parsed.Tokens(), strings.Count(file, token)+1, "%s", text)
+		require.Contains(t, string(text), "# keep")
+		require.Equal(t, strings.Contains(file, oidc), strings.Contains(string(text), oidc))
+	}
 }
 
 func TestCommandsSendTheTokenToTheNode(t *testing.T) {
