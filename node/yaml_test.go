@@ -100,7 +100,10 @@ var pitfalls = map[string]map[string]example{
 			file: configHead + "  data_dir: '/a\n\n    b'\n",
 			same: configHead + `  data_dir: "/a\nb"`,
 		},
-		"tokens": {file: tokenHead + accessKey + "  deny:\n  - 'ad\n\n    min'\n", rejected: `"ad\\nmin": no such role`},
+		"tokens": {
+			file: tokenHead + accessKey + "  deny:\n  - 'consumer:a\n\n    b'\n",
+			same: tokenHead + accessKey + `  deny: ["consumer:a\nb"]`,
+		},
 	},
 
 	"CRLF adds no line breaks": {
@@ -185,7 +188,7 @@ func TestNoKindOfFileHasItsSecretQuotedInAnError(t *testing.T) {
 		" {secret: *hunter2}", " {secret: !hunter2}", " {secret: !hunter2!x y}", " {secret: !!int hunter2}", " {secret: @hunter2}",
 		" {secret: 'hunter2}", ` {secret: "\hunter2"}`, " {secret: [hunter2]}", " {secret: {hunter2}}", " {<<: hunter2}",
 		"\n    secret: a: hunter2", "\n    secret: a\n    hunter2\n", "\n    pst_hunter2_and_the_rest_of_a_token: x",
-		"\n    secret: |hunter2", "\n    secret: hunter2\xff",
+		"\n    secret: |hunter2", "\n    secret: hunter2\xff", "\n    secret:hunter2", "\n    secret=hunter2", " hunter2",
 	}
 
 	for kind, read := range readers {
