@@ -151,7 +151,7 @@ func FuzzReader(f *testing.F) {
 
 		for _, in := range [][]byte{start, framed.Bytes()} {
 			c, err := decode(in)
-			if errors.Is(err, ErrDamaged) || errors.Is(err, ErrTooNew) {
+			if errors.Is(err, ErrDamaged) || errors.Is(err, ErrTooNew) || errors.Is(err, formats.ErrTooOld) {
 				continue
 			}
 			require.NoError(t, err)
