@@ -30,7 +30,7 @@ import (
 func (l *Log) StoreLog(e *raft.Log) error { return l.StoreLogs([]*raft.Log{e}) }
 
 // StoreLogs appends entries and returns when they are durable (I1). The first
-// index must be LastIndex+1, even on an empty log; only Reset moves the base.
+// index must be LastIndex+1, even on an empty log; only Reset can skip indexes.
 // Entries that exceed one segment are written as several batches. A crash
 // between two batches leaves a prefix, which Raft allows.
 //

@@ -13,6 +13,7 @@
 //     shorten the log (I10). scan.go describes the one exception.
 //   - Compaction keeps every entry from floor-1 on (I3). Entries removed by a
 //     truncation or a reset never come back.
+//   - After a reset, [Log.Prepend] can add older entries. They are the only ones that may go while the floor is below them.
 //   - With Config.EraseEvery, the bytes of a deleted segment leave all files within that time (erase.go).
 //   - A failed or hung write or fsync is never retried. The log calls
 //     Config.Fatal once, and all later calls fail (I11).

@@ -33,7 +33,7 @@ const (
 	kindRecover  segmentKind = 3 // follows a torn tail
 	kindTruncate segmentKind = 4 // a suffix, or everything, was removed
 	kindReset    segmentKind = 5 // a new base
-	kindRepair   segmentKind = 6 // written again in place of a damaged one
+	kindRepair   segmentKind = 6 // written again in place of a damaged one, or prepended
 	kindCut      segmentKind = 7 // damage was cut off; superseded segments are quarantined
 	kindReplace  segmentKind = 8 // a new base over damage; superseded segments are quarantined
 )
@@ -98,7 +98,8 @@ func (k segmentKind) String() string {
 // no entries. If prev's start is 0, there is no copy.
 //
 // A repair segment replaces a damaged one under the same number and generation. Its batches are laid out again and fill the
-// file, so the next segment's prev end does not apply to it.
+// file, so the next segment's prev end does not apply to it. A prev end of 2^32-1 means that prev was prepended, or does not
+// exist yet (prepend.go).
 type segmentHeader struct {
 	kind     segmentKind
 	number   uint64

@@ -167,6 +167,9 @@ func (ld *loaded) closedAt(hdr segmentHeader) bool {
 
 // add appends a scanned segment. It must be called in the order of the chain.
 func (ld *loaded) add(r scanned) {
+	if n := len(ld.segs); n > 0 {
+		ld.segs[n-1].prepended = r.seg.leftRoom()
+	}
 	ld.segs = append(ld.segs, r.seg)
 	ld.lastTerm = r.lastTerm
 	if !r.seg.indexed {

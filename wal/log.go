@@ -96,8 +96,12 @@ type Log struct {
 		floor   uint64 // nothing is deleted while this is 0
 		allowed uint64 // highest index that Raft allows to be deleted
 
+		// These three are derived from segs; see setSegmentsLocked.
+		segBytes       int64
+		prependedBytes int64
+		prependedLast  uint64
+
 		cache    tailCache
-		segBytes int64      // of segs; see setSegmentsLocked
 		obsolete []*segment // no longer in the chain; retired after the next mark
 
 		// owed is the log's former last index, after damage was cut off. The mark keeps recording it until the log is that
@@ -156,6 +160,11 @@ type Stats struct {
 	MaxBytes      int64 // Config.MaxBytes
 	SegmentBytes  int64 // Config.SegmentBytes
 
+	// CanPrepend is set if the log began with a reset, and has deleted none of the segments that it has appended since.
+	CanPrepend     bool
+	PrependedBytes int64  // the part of RetainedBytes that DropPrepended can free
+	PrependedLast  uint64 // the newest prepended entry, or 0 if there is none
+
 	FreeBytes     int64    // free space at the last check, or -1 if unknown
 	LowWaterBytes int64    // the low-water mark, with NeedBeside
 	LowWater      bool     // space is short, so new events should be rejected
@@ -206,7 +215,7 @@ func (l *Log) LastIndex() (uint64, error) {
 	return l.mu.last, nil
 }
 
-// Base is (index, term) just below the first entry; index is 0 or at least 2.
+// Base is (index, term) just below the first entry; index is 0 or at least 2. Only Prepend and Reset can lower it.
 func (l *Log) Base() (index, term uint64) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -343,6 +352,9 @@ func (l *Log) Stats() Stats {
 		s.RetainedBytes += seg.bytes()
 	}
 
+	s.CanPrepend = len(l.mu.segs) > 0 && l.mu.segs[0].leftRoom() // the metrics may ask before there is a segment
+	s.PrependedBytes, s.PrependedLast = l.mu.prependedBytes, l.mu.prependedLast
+
 	s.Spares = len(l.prep.ready)
 	s.ReserveBytes = l.space.reserve.Load()
 	s.DiskBytes = s.RetainedBytes + int64(s.Spares)*l.cfg.SegmentBytes + s.ReserveBytes
@@ -359,9 +371,14 @@ func (l *Log) Stats() Stats {
 
 // setSegmentsLocked replaces the chain. It sums up its size here, because ingest asks for that with every request.
 func (l *Log) setSegmentsLocked(segs []*segment) {
-	l.mu.segs, l.mu.segBytes = segs, 0
+	l.mu.segs = segs
+	l.mu.segBytes, l.mu.prependedBytes, l.mu.prependedLast = 0, 0, 0
 	for _, seg := range segs {
 		l.mu.segBytes += seg.bytes()
+		if seg.prepended {
+			l.mu.prependedBytes += seg.bytes()
+			l.mu.prependedLast = seg.next() - 1
+		}
 	}
 }
 

@@ -18,6 +18,9 @@ type segment struct {
 	// newest segment while holding the writer's turn; elsewhere it is fixed.
 	end uint32
 
+	// prepended is set if Prepend has written the segment. Such segments are the oldest of the chain. It never changes.
+	prepended bool
+
 	// began is the time of the first entry that has one; zero until the writer needs it. Guarded by the turn.
 	began time.Time
 

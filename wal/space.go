@@ -119,6 +119,13 @@ func (l *Log) watchSpace() {
 	}
 }
 
+// measureFreeSpace updates Stats.FreeBytes ahead of the next check, after a change that the caller may want to build on.
+func (l *Log) measureFreeSpace() {
+	if free, err := vfs.FreeBytes(l.fs, l.dir); err == nil {
+		l.space.free.Store(free)
+	}
+}
+
 func (l *Log) checkSpace() {
 	free, err := vfs.FreeBytes(l.fs, l.dir)
 	if err != nil {

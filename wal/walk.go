@@ -96,7 +96,9 @@ func (w *walker) open() (c chainLoader, err error) {
 			break
 		}
 
-		if err == nil && !slices.ContainsFunc(c.chain, func(k link) bool { return k.rebuilt != nil && isMissing(k.rebuilt) }) {
+		lacksAppended := slices.ContainsFunc(c.chain, func(k link) bool { return k.rebuilt != nil && isMissing(k.rebuilt) })
+		lacksPrepended := slices.ContainsFunc(c.loose, func(d Damage) bool { return d.Kind == DamageMissing })
+		if err == nil && !lacksAppended && !lacksPrepended {
 			break
 		}
 	}
