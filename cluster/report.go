@@ -37,6 +37,7 @@ type report struct {
 	InDoubt         bool            `json:"in_doubt,omitempty"` // it grants no votes and does not lead
 	Wall            int64           `json:"wall"`               // its wall clock, unix nanoseconds
 	Fsync           time.Duration   `json:"fsync,omitempty"`    // see hraft.Log.FsyncTime
+	HistoryCopy     HistoryCopy     `json:"history_copy,omitzero"`
 	Extra           json.RawMessage `json:"extra,omitempty"`
 	Age             time.Duration   `json:"age"` // in the leader's response: how long ago it was heard
 
@@ -145,6 +146,9 @@ func (p *reporter) own() (report, error) {
 	}
 	r.Self = p.net.self()
 	r.Self.LastIndex, r.Self.LastTerm = end.Index, end.Term
+	if p.cfg.HistoryCopy != nil {
+		r.HistoryCopy = p.cfg.HistoryCopy()
+	}
 	if p.cfg.ReportExtra != nil {
 		r.Extra = p.cfg.ReportExtra()
 	}
@@ -283,7 +287,7 @@ func (p *reporter) serve(_ context.Context, from string, body []byte) ([]byte, e
 	r.heard = time.Now()
 	p.view.reports.put(r)
 	p.replica.Peers.NoteEnd(r.Self.VoterID(), r.Self.LogEnd())
-	p.replica.Floor.Reached(r.Self.VoterID(), r.Base, r.Self.LastIndex)
+	p.replica.Floor.Reached(r.Self.VoterID(), r.baseWithoutCopies(), r.Self.LastIndex)
 
 	resp := reportResponse{Term: t.term, Assessments: p.view.assessments()}
 	if t.isReady() {

@@ -87,8 +87,8 @@ func (x *Export) Entry(index uint64) (e raft.Log, err error) {
 	return e, err
 }
 
-// Obstructs reports whether the export holds entries that the state no longer needs.
-func (x *Export) Obstructs() bool { return x.hold.next.Load() < x.hold.floor.sm.Horizon() }
+// Obstructs reports whether the export holds entries that this node would otherwise delete.
+func (x *Export) Obstructs() bool { return x.hold.next.Load() < x.hold.WantedFrom() }
 
 // Close releases the log and the snapshot.
 func (x *Export) Close() error {

@@ -20,6 +20,10 @@ const (
 	// no progress until it has finished.
 	restoreRate = 1 << 20
 
+	// copiesHeldFor is how long a hold counts as an obstacle to ReleaseCopies. That is called again well within this time
+	// for as long as space is short.
+	copiesHeldFor = 10 * time.Second
+
 	// lowestLabel is the last of the entries that never hold a payload: the first configuration, and the first leader's no-op.
 	lowestLabel = 2
 )
@@ -43,6 +47,10 @@ type Floor struct {
 		sync.Mutex
 		pins  map[*floorPin]struct{}
 		holds map[*Hold]struct{}
+
+		// At copiesHeldAt, a hold kept ReleaseCopies from deleting the copies below copiesHeld.
+		copiesHeld   uint64
+		copiesHeldAt time.Time
 	}
 }
 
@@ -146,7 +154,7 @@ func (p *floorPin) readerClosed() {
 	}
 }
 
-// Reached records the extent of a peer's log. It ignores reports from before the installation, whose base
+// Reached records the extent of a peer's log without its copied history. It ignores reports from before the installation, whose base
 // is below the label.
 func (k *Floor) Reached(peer string, base, last uint64) {
 	k.mu.Lock()
@@ -199,6 +207,49 @@ func (k *Floor) Advance() {
 	}
 
 	k.log.SetFloor(floor)
+}
+
+// ReleaseCopies lets drop delete copied history below index, although it may lie above the horizon. It lowers the index to
+// spare whatever else the floor protects, and reports whether only a hold is in the way. drop runs under the floor's lock, so
+// that no hold can begin on the entries that it deletes, and it must not block.
+func (k *Floor) ReleaseCopies(index uint64, drop func(below uint64)) (held bool) {
+	// One snapshot is enough here, because the copies end before the snapshot with which the log began.
+	oldest, ok := k.snaps.Oldest()
+	if !ok || k.snaps.Pending() != nil {
+		return false
+	}
+
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	unneeded := min(index, oldest+1, k.sm.Floor())
+	for p := range k.mu.pins {
+		unneeded = min(unneeded, p.label+1)
+	}
+
+	unheld := unneeded
+	for h := range k.mu.holds {
+		unheld = min(unheld, h.next.Load())
+	}
+
+	drop(unheld)
+
+	held = unneeded == index && unheld < index
+	if held {
+		k.mu.copiesHeld, k.mu.copiesHeldAt = index, time.Now()
+	}
+	return held
+}
+
+// wantedFrom returns the oldest entry that this node would keep if nothing held it.
+func (k *Floor) wantedFrom() uint64 {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	if time.Since(k.mu.copiesHeldAt) > copiesHeldFor {
+		return k.sm.Horizon()
+	}
+	return max(k.sm.Horizon(), k.mu.copiesHeld)
 }
 
 // yields reports whether a pin must go, because the log needs space and could be deleted up to floor without it.

@@ -245,6 +245,16 @@ func (s *Store) Behind() (uint64, bool) {
 	return s.mu.snaps[KeepSnapshots-1].StateIndex, true
 }
 
+// Oldest returns the index of the oldest snapshot. It returns false if there is none.
+func (s *Store) Oldest() (uint64, bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.mu.snaps) == 0 {
+		return 0, false
+	}
+	return s.mu.snaps[len(s.mu.snaps)-1].StateIndex, true
+}
+
 // Generation rises with each installation. A snapshot that was begun in an earlier one is rejected.
 func (s *Store) Generation() uint64 {
 	s.mu.Lock()
