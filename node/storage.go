@@ -14,6 +14,7 @@ import (
 	"penstock/internal/spec"
 	"penstock/node/audit"
 	"penstock/node/storage"
+	"penstock/node/storage/historycopy"
 	"penstock/node/storage/retention"
 )
 
@@ -98,6 +99,31 @@ func (n *Node) openRetention() {
 
 	n.forecast = retention.NewForecast(n.machine, n.wal, int64(n.cfg.DeadLetter.MaxOpen))
 	n.registry.MustRegister(n.forecast)
+}
+
+func (n *Node) openHistoryCopier() {
+	copier := historycopy.New(historycopy.Deps{
+		NodeID:     n.cfg.MemberID(),
+		Log:        n.wal,
+		Cluster:    n.cluster,
+		State:      n.machine,
+		Logger:     n.log,
+		HasSpace:   n.retention.HasSpaceForCopies,
+		ErasureDue: func() uint64 { return n.storage.Deadline().Due(n.machine, n.cluster.Now()) },
+		Trusts:     n.diagnosis.Trusts,
+	})
+
+	n.retention.Copies = retention.Copies{List: n.wal.Prepended, Shed: copier.Shed}
+	n.copier.Store(copier)
+}
+
+// historyCopy describes the copy of the history for this node's report. The cluster may ask before the copier exists.
+func (n *Node) historyCopy() cluster.HistoryCopy {
+	state := cluster.HistoryCopy{Last: n.wal.Stats().PrependedLast}
+	if copier := n.copier.Load(); copier != nil {
+		state.Obstacle = copier.Obstacle()
+	}
+	return state
 }
 
 // trimInterval is the minimum time between cache trims. A busy log grows by a few megabytes in that time.

@@ -271,6 +271,27 @@ func (d *differences) all() []comparison {
 	return slices.Collect(maps.Values(d.byPair))
 }
 
+// Trusts reports whether this node may rely on a member's log. That is not so if the member differs from this node, or from
+// a third one that this node doesn't differ from. Until this node has heard what the others remember, it trusts nobody.
+func (s *Service) Trusts(m cluster.Member) bool {
+	members := s.deps.Cluster.Members()
+	self := slices.IndexFunc(members, func(own cluster.Member) bool { return own.ID == s.deps.NodeID })
+	return self >= 0 && s.differences.trusts(members[self].VoterID, m.VoterID)
+}
+
+func (d *differences) trusts(self, member string) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	for p := range d.byPair {
+		third, involved := p.other(member)
+		if _, differsFromBoth := d.byPair[pairOf(self, third)]; involved && !differsFromBoth {
+			return false
+		}
+	}
+	return d.inherited
+}
+
 func (d *differences) total() uint64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -95,6 +95,8 @@ var methods = map[string]policy{
 	"emitter.attempts":   {roles: viewer},
 	"emitter.inspect":    {roles: viewer, nodes: true}, // nodes keep examples of responses for the groups of dead letters
 	"job.entry":          {nodes: true},                // logread.ClusterLog; a job has no client once it has started
+	"history.offer":      {nodes: true},
+	"history.extent":     {nodes: true},
 	"dlq.records":        {roles: operator, channels: (*Checker).namedChannel},
 	"dlq.attempts":       {roles: viewer, nodes: true},
 

@@ -93,8 +93,9 @@ var ErrNoResponse = errors.New("this node lacks the entry, and a member that may
 
 // GetLog implements Log. It returns a GoneError only if no member has the entry.
 func (l *ClusterLog) GetLog(index uint64, out *raft.Log) error {
-	if !l.fetches(index) {
-		return l.own.GetLog(index, out)
+	// Try this node's log first, and decide afterwards, because it may delete its copied history at any time.
+	if err := l.own.GetLog(index, out); !errors.Is(err, raft.ErrLogNotFound) || !l.fetches(index) {
+		return err
 	}
 
 	first, err := l.own.FirstIndex()

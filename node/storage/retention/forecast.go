@@ -225,7 +225,7 @@ func (f *Forecast) collect(ch chan<- prometheus.Metric, emitters []fsm.EmitterIn
 }
 
 func (f *Forecast) collectQuotas(ch chan<- prometheus.Metric) {
-	stats := f.log.Stats()
+	stats := withoutCopies(f.log.Stats())
 	each, all := f.machine.Holdings()
 	for _, h := range each {
 		for resource, u := range map[string]fairshare.Use{

@@ -75,6 +75,7 @@ const inFlightWeight = 4
 // log or the carried ranges are short.
 func CheckQuota(m *fsm.Machine, s wal.Stats, ch fsm.ChannelInfo, d Demand) error {
 	const remedy = "get its emitters to deliver, and replay or discard its dead letters"
+	s = withoutCopies(s)
 	limit := int64(capacity(s))
 	bytes := min(d.Bytes, limit/8) + inFlightWeight*d.OwnInFlight // a small log must still take a large request
 	logShort := s.RetainedBytes+d.OthersInFlight+bytes > limit-reserve(s)
@@ -107,5 +108,6 @@ func CheckQuota(m *fsm.Machine, s wal.Stats, ch fsm.ChannelInfo, d Demand) error
 // retention.max_unresolved unset and the log is less than three quarters full. The default limit counts uncompressed
 // bytes, so it would otherwise stop the channel's other emitters while most of the log is free.
 func WaivesBacklogLimit(c *spec.Channel, s wal.Stats) bool {
+	s = withoutCopies(s)
 	return c.Retention.MaxUnresolved == 0 && uint64(s.RetainedBytes) < capacity(s)/4*3
 }

@@ -47,8 +47,8 @@ func (u *Uploader) reasonToGiveUp(next uint64, waited time.Duration) string {
 		return "they have waited for over " + humanize.Duration(u.cfg.HoldFor)
 	}
 
-	horizon := u.deps.Machine.Horizon()
-	if next >= horizon { // the state holds them anyway
+	wanted := u.hold.WantedFrom()
+	if next >= wanted { // the node keeps them anyway
 		return ""
 	}
 
@@ -58,7 +58,7 @@ func (u *Uploader) reasonToGiveUp(next uint64, waited time.Duration) string {
 		capacity = min(capacity, log.RetainedBytes+max(0, log.FreeBytes-log.LowWaterBytes))
 	}
 
-	held := u.deps.Log.SizeFrom(next) - u.deps.Log.SizeFrom(horizon)
+	held := u.deps.Log.SizeFrom(next) - u.deps.Log.SizeFrom(wanted)
 	// Quotas can reject events once the log is half full, so the hold ends well before that.
 	if log.LowWater || (log.RetainedBytes >= capacity/4 && held >= capacity/32) {
 		return "the log needs their space"
