@@ -15,7 +15,7 @@ import (
 
 // script is a workload that goes through every step of the crash argument
 // (docs/internals/format/wal.md): append, roll, prefix, suffix, whole truncation, reset,
-// and restarts. Each step says what it does to the log and to the model.
+// prepend and restarts. Each step says what it does to the log and to the model.
 type script struct {
 	name string
 	do   func(l *Log) error
@@ -35,6 +35,26 @@ func cutStep(from, to uint64) script {
 		name: fmt.Sprintf("delete [%d,%d]", from, to),
 		do:   func(l *Log) error { return l.DeleteRange(from, to) },
 		want: func(m *model) { m.cut(from) },
+	}
+}
+
+func prependStep(from, to, term uint64, size int) script {
+	return script{
+		name: fmt.Sprintf("prepend [%d,%d] of %d", from, to, size),
+		do:   func(l *Log) error { return l.Prepend(entries(from, to, term, size), term) },
+		want: func(m *model) { m.prepend(entries(from, to, term, size), term) },
+	}
+}
+
+// dropPrependedStep drops the segments below index, which must be the start of one.
+func dropPrependedStep(index uint64) script {
+	return script{
+		name: fmt.Sprintf("drop the prepended below %d", index),
+		do: func(l *Log) error {
+			l.DropPrepended(index)
+			return l.Reclaim()
+		},
+		want: func(m *model) { m.base, m.baseTerm = index-1, m.entries[index-1].Term },
 	}
 }
 
@@ -69,6 +89,21 @@ func crashScript() []script {
 			want: func(m *model) { m.cut(1001) },
 		},
 		storeStep(1001, 1002, 5, 100),
+		prependStep(995, 1000, 4, 3000),
+		prependStep(990, 994, 4, 5000), // as large as an appended segment, so it is recycled
+		prependStep(989, 989, 4, 0),
+		dropPrependedStep(995),
+		prependStep(980, 994, 4, 700), // under the name of a dropped one
+		cutStep(1001, 1002),           // the new segment follows a prepended one
+		storeStep(1001, 1002, 6, 9000),
+		dropPrependedStep(1001),
+		prependStep(998, 1000, 4, 10),
+		{
+			name: "reset over prepended segments",
+			do:   func(l *Log) error { return l.Reset(2000, 7) },
+			want: func(m *model) { m.reset(2000, 7) },
+		},
+		prependStep(1999, 2000, 7, 10), // before anything was appended
 	}
 }
 
@@ -157,6 +192,14 @@ func TestCrashAtEveryOperationKeepsAckedEntries(t *testing.T) {
 		logs := entries(m.last+1, m.last+2, 99, 6000)
 		require.NoError(t, l.StoreLogs(logs), p.what)
 		m.store(logs)
+
+		// An interrupted prepend can be taken up again.
+		if base, term := l.Base(); m.resetAt > 0 {
+			older := entries(base-1, base, term, 2000)
+			require.NoError(t, l.Prepend(older, term), p.what)
+			m.prepend(older, term)
+		}
+
 		again := afterPowerCut(p.disk)
 		require.NoError(t, l.Close())
 

@@ -3,6 +3,7 @@ package wal
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -57,6 +58,19 @@ func repairedFixture(t *testing.T, fsys vfs.FS, dir string) (want []*raft.Log, h
 	return want, 2
 }
 
+// keepOnlyLogFiles removes the spares and the lock from a new fixture.
+func keepOnlyLogFiles(t *testing.T, dir string) {
+	t.Helper()
+	files, err := os.ReadDir(dir)
+	require.NoError(t, err)
+
+	for _, file := range files {
+		if _, isSegment := parseName(file.Name(), segmentPrefix); !isSegment && file.Name() != markName {
+			require.NoError(t, os.Remove(filepath.Join(dir, file.Name())))
+		}
+	}
+}
+
 // installFixture copies the files of a directory in testdata/format to the log's directory.
 func installFixture(t *testing.T, fsys vfs.FS, name string) {
 	t.Helper()
@@ -78,13 +92,7 @@ func TestRepairedFormatDecodesForEver(t *testing.T) {
 	golden := filepath.Join("testdata", "format", "repaired")
 	if frozen.Missing(t, golden) {
 		repairedFixture(t, vfs.OS, golden)
-		names, err := os.ReadDir(golden)
-		require.NoError(t, err)
-		for _, e := range names {
-			if _, ok := parseName(e.Name(), segmentPrefix); !ok && e.Name() != markName {
-				require.NoError(t, os.Remove(filepath.Join(golden, e.Name())))
-			}
-		}
+		keepOnlyLogFiles(t, golden)
 	}
 
 	want, hole := repairedFixture(t, memfs.New(), testDir)
@@ -115,4 +123,36 @@ func TestRepairedFormatDecodesForEver(t *testing.T) {
 		requireEntry(t, l, e)
 	}
 	require.NoError(t, l.Close())
+}
+
+// Every release must read the committed files of a log that was reset to index 100, and then got two prepended segments.
+// The oldest one must still have room for another.
+func TestPrependedFormatDecodesForEver(t *testing.T) {
+	oldest, older, appended := entries(96, 97, term1, 500), entries(98, 100, term2, 1500), entries(101, 102, term2, 700)
+
+	golden := filepath.Join("testdata", "format", "prepended")
+	if frozen.Missing(t, golden) {
+		cfg := testConfig(t, vfs.OS)
+		cfg.SegmentBytes = MinSegmentBytes
+		l, err := Open(golden, cfg)
+		require.NoError(t, err)
+
+		require.NoError(t, l.Reset(100, term2))
+		require.NoError(t, l.StoreLogs(appended))
+		require.NoError(t, l.Prepend(older, term1))
+		require.NoError(t, l.Prepend(oldest, term1))
+		require.NoError(t, l.Close())
+		keepOnlyLogFiles(t, golden)
+	}
+
+	fsys := memfs.New()
+	installFixture(t, fsys, "prepended")
+	l := mustOpen(t, fsys)
+
+	requireRange(t, l, 96, 102)
+	for _, e := range slices.Concat(oldest, older, appended) {
+		requireEntry(t, l, e)
+	}
+	require.Equal(t, []PrependedSegment{{Next: 98, Bytes: 2 * blockSize}, {Next: 101, Bytes: 3 * blockSize}}, l.Prepended())
+	require.NoError(t, l.Prepend(entries(95, 95, term1, 1), term1))
 }

@@ -47,7 +47,7 @@ func (l *Log) keep() {
 			return
 		}
 
-		if l.tidy() != nil {
+		if l.reclaim() != nil {
 			return // the fuse has reported the error
 		}
 		l.writeIndexes()
@@ -72,6 +72,13 @@ func (l *Log) pause(d time.Duration) bool {
 			return false
 		}
 	}
+}
+
+// reclaim is tidy for callers without the turn. It waits for any other such call, which may still be removing files.
+func (l *Log) reclaim() error {
+	l.reclaiming.Lock()
+	defer l.reclaiming.Unlock()
+	return l.tidy()
 }
 
 // tidy updates the mark, and then retires the segments dropped earlier. The order matters, because a missing file

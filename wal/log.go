@@ -72,6 +72,9 @@ type Log struct {
 	// removal of an index.
 	placing waitlock.Mutex
 
+	// reclaiming is taken before markMu and placing, and never with the turn. See reclaim.
+	reclaiming waitlock.Mutex
+
 	markMu  waitlock.Mutex
 	marker  *marker // guarded by markMu
 	closing bool    // guarded by markMu: the next mark is the last

@@ -25,6 +25,9 @@ type model struct {
 	last           uint64
 	floor, allowed uint64
 	entries        map[uint64]*raft.Log
+
+	// resetAt is the base that the last reset has set, or 0. The entries up to it are prepended ones.
+	resetAt uint64
 }
 
 func newModel() *model { return &model{entries: map[uint64]*raft.Log{}} }
@@ -47,10 +50,19 @@ func (m *model) cut(from uint64) {
 		delete(m.entries, i)
 	}
 	m.last = from - 1
+	m.resetAt = min(m.resetAt, m.last)
+}
+
+func (m *model) prepend(logs []*raft.Log, prevTerm uint64) {
+	for _, e := range logs {
+		m.entries[e.Index] = e
+	}
+	m.base, m.baseTerm = logs[0].Index-1, prevTerm
 }
 
 func (m *model) reset(index, term uint64) {
 	*m = model{base: index, baseTerm: term, last: index, floor: m.floor, allowed: min(m.allowed, index), entries: map[uint64]*raft.Log{}}
+	m.resetAt = index
 }
 
 // restart forgets the state that exists only in memory.
@@ -90,6 +102,10 @@ func (m *model) check(l *Log, limit uint64) error {
 		return fmt.Errorf("base %d has term %d", base, baseTerm)
 	case last == 0 && first != 0, last > 0 && first != base+1:
 		return fmt.Errorf("first index %d with base %d", first, base)
+	}
+
+	if got := l.Stats().PrependedLast; max(got, base) != max(m.resetAt, base) {
+		return fmt.Errorf("the prepended entries end at %d, want %d", got, m.resetAt)
 	}
 
 	for i := max(base, 1) - 1; i <= last+1; i++ {
@@ -229,6 +245,36 @@ func TestLogBehavesAsItsModel(t *testing.T) {
 				require.NoError(rt, l.Reset(index, term))
 				m.reset(index, term)
 				limit = 0
+			},
+			"prepend": func(rt *rapid.T) {
+				base, baseTerm := l.Base()
+				if base < 3 {
+					rt.Skip("nothing is missing")
+				}
+
+				// The sizes vary, so that a file of an earlier prepend of the same indexes can't pass for this one.
+				first := base - rapid.Uint64Range(0, min(base-3, 9)).Draw(rt, "more")
+				logs := entries(first, base, baseTerm, rapid.SampledFrom([]int{0, 100, 3952, 9000}).Draw(rt, "size"))
+				prevTerm := rapid.Uint64Range(1, baseTerm).Draw(rt, "previous term")
+
+				err := l.Prepend(logs, prevTerm)
+				if droppedAppended := base > m.resetAt; droppedAppended && errors.Is(err, ErrCannotPrepend) {
+					return
+				}
+				require.NoError(rt, err)
+
+				m.prepend(logs, prevTerm)
+				m.resetAt = max(m.resetAt, base) // a whole truncation leaves room, as a reset does
+				limit = 0
+			},
+			"drop prepended": func(rt *rapid.T) {
+				index := rapid.Uint64Range(m.base, m.last+1).Draw(rt, "index")
+				l.DropPrepended(index)
+				limit = max(limit, min(index, m.resetAt+1))
+
+				if left := l.Prepended(); len(left) > 0 {
+					require.Greater(rt, left[0].Next, index)
+				}
 			},
 			"restart": func(*rapid.T) {
 				require.NoError(rt, l.Close())
