@@ -122,7 +122,7 @@ func NotFound(err error) bool {
 	return errors.As(err, &p) && p.Status == http.StatusNotFound
 }
 
-// Gone returns the first readable index when err is a 410.
+// Gone returns the index at which to continue when err is a 410. A read from there may get another 410.
 func Gone(err error) (first uint64, ok bool) {
 	var p *Problem
 	if errors.As(err, &p) && p.Status == http.StatusGone {

@@ -35,9 +35,9 @@ type Members interface {
 	Handle(method string, fn func(ctx context.Context, from string, body []byte) ([]byte, error))
 }
 
-// ClusterLog is this node's log, extended by the older entries of other members. A node that got its state from a
-// snapshot has the log only from the floor on, but clients and jobs may read from the horizon on. It is safe
-// for concurrent use.
+// ClusterLog is this node's log, extended by the older entries of other members. Clients and jobs may read from the
+// horizon on, but a node that got its state from a snapshot lacks those entries until it has copied them, and a small one
+// may never have them all. It is safe for concurrent use.
 type ClusterLog struct {
 	self    string
 	own     Log
@@ -93,14 +93,30 @@ var ErrNoResponse = errors.New("this node lacks the entry, and a member that may
 
 // GetLog implements Log. It returns a GoneError only if no member has the entry.
 func (l *ClusterLog) GetLog(index uint64, out *raft.Log) error {
+	err := l.find(index, out)
+	if !errors.As(err, new(*GoneError)) {
+		return err
+	}
+
+	// The members are asked one after another, so an entry can slip through: a member copies it after we have asked, and
+	// its last holder then deletes it or leaves. That member has it now, so a second round finds it.
+	return l.find(index, out)
+}
+
+// find looks for an entry in this node's log, and then asks each other member once.
+func (l *ClusterLog) find(index uint64, out *raft.Log) error {
 	// Try this node's log first, and decide afterwards, because it may delete its copied history at any time.
-	if err := l.own.GetLog(index, out); !errors.Is(err, raft.ErrLogNotFound) || !l.fetches(index) {
+	if err := l.own.GetLog(index, out); !errors.Is(err, raft.ErrLogNotFound) || index < l.state.Horizon() {
 		return err
 	}
 
 	first, err := l.own.FirstIndex()
 	if err != nil {
 		return err
+	}
+	if index >= first {
+		// Either the log has not reached the entry yet, or this node has just copied it.
+		return l.own.GetLog(index, out)
 	}
 
 	var noResponse error

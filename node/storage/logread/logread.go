@@ -56,7 +56,8 @@ type State interface {
 
 // GoneError reports that the requested index is no longer in the log.
 type GoneError struct {
-	// Index is the requested index, and First the lowest readable one.
+	// Index is the requested index, and First is where a reader continues. No retained event lies between them, but the
+	// entry at First may be gone too.
 	Index, First uint64
 }
 
@@ -170,11 +171,20 @@ func (r *Reader) readError(index uint64, err error) error {
 	if !errors.Is(err, raft.ErrLogNotFound) {
 		return fmt.Errorf("read log: %w", err)
 	}
-	first, ferr := r.First()
-	if ferr == nil && index < first {
+	if first, ferr := r.goneBelow(); ferr == nil && index < first {
 		return &GoneError{Index: index, First: first}
 	}
 	return fmt.Errorf("read log: index %d: %w: %w", index, ErrCatchingUp, err)
+}
+
+// goneBelow returns the index below which an entry that the log didn't find is gone for good.
+func (r *Reader) goneBelow() (uint64, error) {
+	// The first index of a ClusterLog leaves out the members that are down, so a reader that continued there would skip their
+	// events. From the horizon on, the ClusterLog itself says whether an entry is gone.
+	if _, borrows := r.log.(*ClusterLog); borrows {
+		return max(r.state.Horizon(), 1), nil
+	}
+	return r.First()
 }
 
 func (r *Reader) decode(raw *raft.Log) (*Entry, error) {
