@@ -278,8 +278,6 @@ func (r run) from(index uint64) run {
 	return run{entries: r.entries[at:], prevTerm: r.entries[at-1].Term}
 }
 
-var errUnreadable = errors.New("it cannot read the next entry")
-
 // fetch returns at least one entry. The last one is base.
 func (c *Copier) fetch(ctx context.Context, donor string, base replica.Position) (run, error) {
 	callCtx, cancel := context.WithTimeout(ctx, callTimeout)
@@ -308,7 +306,7 @@ func (c *Copier) fetch(ctx context.Context, donor string, base replica.Position)
 		fetched = fetched.from(firstRead + 1)
 	}
 	if len(fetched.entries) == 0 {
-		return run{}, errUnreadable
+		return run{}, fmt.Errorf("it cannot read entry %d", next)
 	}
 	return fetched, nil
 }
