@@ -21,3 +21,13 @@ func TestTheProgressOfANewNodeCountsFromTheStartOfItsLog(t *testing.T) {
 		require.Equal(t, c.percent, copiedPercent(r, leadersLast))
 	}
 }
+
+// The leader holds its log for a node until that node reports a base at the snapshot's label. Copies lower the base again,
+// and must neither hide that report nor count as progress.
+func TestCopiedHistoryDoesNotChangeWhereAReportedLogBegins(t *testing.T) {
+	r := report{Base: 200, HistoryCopy: HistoryCopy{Last: 1000}}
+	r.Self.LastIndex = 1500
+
+	require.EqualValues(t, 1000, r.baseWithoutCopies())
+	require.EqualValues(t, 50, copiedPercent(r, 2000))
+}

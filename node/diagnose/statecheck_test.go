@@ -244,3 +244,26 @@ func TestADifferenceIsDescribedAtItsEarliestPoint(t *testing.T) {
 	})
 	require.Equal(t, "The state hash was aa at index 7 on n2, but ff at index 7 on n3", cause)
 }
+
+func TestANodeTrustsNoLogOfAMemberWhoseStateIsKnownToDiffer(t *testing.T) {
+	c := newComparer("n1", "n2", "n3", "new")
+	trustedBy := func(self string) (ids []string) {
+		for _, m := range c.members {
+			if m.VoterID != self && c.differences.trusts(self, m.VoterID) {
+				ids = append(ids, m.VoterID)
+			}
+		}
+		return ids
+	}
+	require.Empty(t, trustedBy("new"), "it has not heard what the others remember")
+
+	c.differences.inherited = true
+	require.Equal(t, []string{"n1", "n2", "n3"}, trustedBy("new"))
+
+	c.round(responses{"n1": quietAt(7, "a"), "n2": quietAt(7, "a"), "n3": quietAt(7, "x")})
+	require.Empty(t, trustedBy("new"), "it doesn't know which side it is on")
+
+	c.round(responses{"n1": quietAt(9, "b"), "n2": quietAt(9, "b"), "n3": quietAt(9, "y"), "new": quietAt(9, "b")})
+	require.Equal(t, []string{"n1", "n2"}, trustedBy("new"))
+	require.Empty(t, trustedBy("n3"))
+}
