@@ -1,9 +1,14 @@
 package cluster
 
 import (
+	"encoding/json"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"penstock/cluster/datadir"
+	"penstock/cluster/replica"
+	"penstock/cluster/snapshot"
 )
 
 // A joining node gets a snapshot and then copies the entries after its log's base. The reported percentage covers only
@@ -22,12 +27,38 @@ func TestTheProgressOfANewNodeCountsFromTheStartOfItsLog(t *testing.T) {
 	}
 }
 
-// The leader holds its log for a node until that node reports a base at the snapshot's label. Copies lower the base again,
-// and must neither hide that report nor count as progress.
-func TestCopiedHistoryDoesNotChangeWhereAReportedLogBegins(t *testing.T) {
+func TestCopiedHistoryDoesNotCountAsTheProgressOfANewNode(t *testing.T) {
 	r := report{Base: 200, HistoryCopy: HistoryCopy{Last: 1000}}
 	r.Self.LastIndex = 1500
-
-	require.EqualValues(t, 1000, r.baseWithoutCopies())
 	require.EqualValues(t, 50, copiedPercent(r, 2000))
+}
+
+// The leader holds its log for a node until that node reports a base at the snapshot's label. The node may have lowered its
+// base again before its first report.
+func TestAReportWithCopiedHistoryEndsTheHoldOfASnapshotTransfer(t *testing.T) {
+	b := newStoreFixture(t, t.TempDir())
+	b.appendEntries(t, entrySpan{first: 1, last: 50, term: 1})
+	b.sm.state = toyState{Index: 40, Term: 1, Floor: 20}
+	require.NoError(t, b.takeSnapshot(t, 40))
+
+	label, sent, err := b.store.Open(b.store.Newest().ID)
+	require.NoError(t, err)
+	sent.(*snapshot.Reader).Assign("n4")
+	require.NoError(t, sent.Close())
+
+	peers, err := replica.OpenPeers(datadir.On(nil, t.TempDir()), "n1", freshDir, nil, nil)
+	require.NoError(t, err)
+	leader := &reporter{base: &base{replica: &replica.Replica{Peers: peers, Floor: b.store.Floor}, view: &view{}}}
+	leader.view.st.leaderTerm = &leaderTerm{}
+
+	holdsAfter := func(copies HistoryCopy) bool {
+		body, err := json.Marshal(report{Self: replica.Peer{ID: "n4", LastIndex: 50}, Base: 5, HistoryCopy: copies})
+		require.NoError(t, err)
+		_, err = leader.serve(t.Context(), "n4", body)
+		require.NoError(t, err)
+		return b.store.Floor.Pinned() > 0
+	}
+
+	require.True(t, holdsAfter(HistoryCopy{}), "this report is from before the installation")
+	require.False(t, holdsAfter(HistoryCopy{Last: label.Index}))
 }

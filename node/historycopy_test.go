@@ -133,5 +133,16 @@ func TestASmallNodeDropsItsCopiesWithoutShorteningTheHistory(t *testing.T) {
 		require.Greater(t, c.firstIndexOf(small), copiedFrom)
 		require.Zero(t, c.metric(small, "retention_yields_total"))
 		require.EqualValues(t, history+load, c.replayOrders().Delivered)
+
+		// While the large nodes are down, the small one does not send a reader past the events that only they have.
+		for node := range small {
+			c.killNode(node)
+		}
+		time.Sleep(10 * time.Second)
+		for _, page := range []string{"GET /v1/channels/orders/events", "GET /v1/channels/orders/events.json"} {
+			var gone apitype.Problem
+			require.NoError(t, json.Unmarshal([]byte(c.expectAt(small, http.StatusGone, page+"?from=1", "")), &gone))
+			require.Less(t, gone.First, copiedFrom)
+		}
 	})
 }
