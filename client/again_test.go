@@ -19,7 +19,7 @@ var settled = map[string]func(*Client) error{
 	"DeleteChannel": func(c *Client) error { return c.DeleteChannel(ctx, "c", DeleteOptions{}) },
 	"SetMember":     func(c *Client) error { return c.SetMember(ctx, "n4", "nonvoter") },
 	"DemoteMember":  func(c *Client) error { return c.DemoteMember(ctx, "n4", MemberOptions{}) },
-	"RemoveMember":  func(c *Client) error { return c.RemoveMember(ctx, "n4", MemberOptions{}) },
+	"RemoveMember":  func(c *Client) error { _, err := c.RemoveMember(ctx, "n4", MemberOptions{}); return err },
 }
 
 // noOutcome are ways in which a node leaves it open whether a change was made.

@@ -288,7 +288,7 @@ func TestChangesCarryTheirOptions(t *testing.T) {
 		if r.Method == http.MethodPut {
 			fmt.Fprint(w, `{"name":"c","index":4,"version":2,"changed":true,"semantics":"at-least-once"}`)
 		} else {
-			w.WriteHeader(http.StatusNoContent)
+			fmt.Fprint(w, `{}`)
 		}
 	})
 	c := connect(t, n.URL)
@@ -297,7 +297,8 @@ func TestChangesCarryTheirOptions(t *testing.T) {
 	equal(t, apitype.Applied{Name: "c", Index: 4, Version: 2, Changed: true, Semantics: "at-least-once"}, a)
 	noError(t, c.DeleteChannel(ctx, "c", DeleteOptions{}))
 	noError(t, c.SetMember(ctx, "n4", "nonvoter"))
-	noError(t, c.RemoveMember(ctx, "n4", MemberOptions{}))
+	_, err = c.RemoveMember(ctx, "n4", MemberOptions{})
+	noError(t, err)
 	noError(t, c.Transfer(ctx, ""))
 	equal(t, []string{
 		`PUT /v1/channels/c?discard=1 {"name":"c"}`, `DELETE /v1/channels/c `,

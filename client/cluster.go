@@ -29,7 +29,7 @@ func (c *Client) SetMember(ctx context.Context, id, suffrage string) error {
 
 // MemberOptions are the options of a membership change.
 type MemberOptions struct {
-	// Force allows a change that leaves no spare voter.
+	// Force allows a change that leaves no spare voter, and a removal that gives up history.
 	Force  bool
 	Reason string // for the audit trail
 }
@@ -37,8 +37,9 @@ type MemberOptions struct {
 // handoverWait is the extra time for a node to hand over its emitters before it loses its vote.
 const handoverWait = 15 * time.Second
 
-// RemoveMember removes a node from the cluster. The error is NotFound if the node never was a member.
-func (c *Client) RemoveMember(ctx context.Context, id string, o MemberOptions) error {
+// RemoveMember removes a node from the cluster. The error is NotFound if the node never was a member. It is Retryable
+// while the node is the last live member with some of the history. The result says if history went with the node.
+func (c *Client) RemoveMember(ctx context.Context, id string, o MemberOptions) (apitype.MemberChanged, error) {
 	q := url.Values{}
 	if o.Force {
 		q.Set("force", "1")
@@ -47,14 +48,16 @@ func (c *Client) RemoveMember(ctx context.Context, id string, o MemberOptions) e
 		q.Set("reason", o.Reason)
 	}
 
-	return c.send(ctx, request{
+	var out apitype.MemberChanged
+	err := c.send(ctx, request{
 		method:     http.MethodDelete,
 		path:       path("cluster", "members", id),
 		query:      q,
 		write:      true,
 		idempotent: true,
 		wait:       handoverWait,
-	}, nil, nil)
+	}, nil, &out)
+	return out, err
 }
 
 // ReplaceMember moves a node's vote from its lost data directory to its new one.

@@ -114,7 +114,7 @@ func (c *Cluster) yieldWhileSlow(ctx context.Context) {
 
 		c.logger.Warn("handing over leadership, because this node is slower than the others")
 		attempt, cancel := context.WithTimeout(ctx, memberTimeout)
-		if err := c.changeHere(attempt, memberChange{Op: opTransfer}); err != nil {
+		if _, err := c.changeHere(attempt, memberChange{Op: opTransfer}); err != nil {
 			c.logger.Warn("the handover of leadership was not confirmed", "error", err)
 		}
 		cancel()

@@ -351,7 +351,7 @@ func TestWritesResumeWithinTwoSecondsOfAPlannedChangeOfLeader(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(context.Context, *testNode) error{
 		"transfer": func(ctx context.Context, leader *testNode) error { return leader.c.Transfer(ctx) },
-		"removal":  func(ctx context.Context, leader *testNode) error { return leader.c.Remove(ctx, leader.id, withForce) },
+		"removal":  func(ctx context.Context, leader *testNode) error { return leader.remove(ctx, leader.id, withForce) },
 	} {
 		bubble.Run(t, name, func(t *testing.T) {
 			nodes := newTestNodes(t, 3)
@@ -548,7 +548,8 @@ func TestMembersChangeOneByOne(t *testing.T) {
 
 		unknown := leader.c.AddNonvoter(within(t, 2*time.Second), "n9")
 		require.ErrorIs(t, unknown, ErrRejected)
-		require.ErrorIs(t, decodeChange(encodeChange(unknown)), ErrUnknownNode, "a follower learns the kind too")
+		_, forwarded := decodeChange(encodeChange(HistoryKept, unknown))
+		require.ErrorIs(t, forwarded, ErrUnknownNode, "a follower learns the kind too")
 		require.ErrorContains(t, leader.c.Promote(within(t, 2*time.Second), "n9"), "not a member")
 
 		n4 := newTestNode(t, "n4")
@@ -558,9 +559,9 @@ func TestMembersChangeOneByOne(t *testing.T) {
 		require.NoError(t, n4.c.Demote(within(t, 5*time.Second), "n4", withoutForce))
 
 		follower := followerOf(nodes, leader)
-		require.ErrorIs(t, follower.c.Remove(within(t, 8*time.Second), leader.id, withoutForce), ErrRejected, "two voters would tolerate no failure")
+		require.ErrorIs(t, follower.remove(within(t, 8*time.Second), leader.id, withoutForce), ErrRejected, "two voters would tolerate no failure")
 		require.Equal(t, leader.id, follower.c.Leader(), "a rejected removal causes no handover")
-		require.NoError(t, follower.c.Remove(within(t, 8*time.Second), leader.id, withForce), "a follower can ask for the leader's removal")
+		require.NoError(t, follower.remove(within(t, 8*time.Second), leader.id, withForce), "a follower can ask for the leader's removal")
 
 		others := otherNodes(nodes, leader)
 		next := awaitLeader(t, others...)

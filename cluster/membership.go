@@ -33,7 +33,7 @@ const (
 type memberChange struct {
 	Op memberOp `json:"op"`
 	ID string   `json:"id"` // a name in a request, a voter id after planChange
-	// Force allows a change after which the cluster tolerates no failure.
+	// Force allows a change after which the cluster tolerates no failure, and a removal that loses history.
 	Force bool `json:"force,omitempty"`
 }
 
@@ -72,9 +72,10 @@ func (c *Cluster) Demote(ctx context.Context, id string, force bool) error {
 	return c.change(ctx, memberChange{opDemote, id, force})
 }
 
-// Remove removes a live or dead member. A leader hands over first. For force, see Demote.
-func (c *Cluster) Remove(ctx context.Context, id string, force bool) error {
-	return c.change(ctx, memberChange{opRemove, id, force})
+// Remove removes a live or dead member. A leader hands over first. The last live member with some of the history gets
+// ErrNotYet until another has copied it. Force gives that history up, besides what it does for Demote.
+func (c *Cluster) Remove(ctx context.Context, id string, force bool) (HistoryLoss, error) {
+	return c.sendChange(ctx, memberChange{opRemove, id, force})
 }
 
 // Replace moves a node's vote from its lost voter id to its new one, without the waiting times of Replacer. It is
@@ -93,9 +94,15 @@ func (c *Cluster) TransferTo(ctx context.Context, id string) error {
 	return c.change(ctx, memberChange{Op: opTransfer, ID: id})
 }
 
-// change sends a membership change to the leader, and retries while that is safe. Changes are made one at a time, each
-// against the configuration that it was planned for.
+// change is sendChange for a change that removes nobody.
 func (c *Cluster) change(ctx context.Context, m memberChange) error {
+	_, err := c.sendChange(ctx, m)
+	return err
+}
+
+// sendChange sends a membership change to the leader, and retries while that is safe. Changes are made one at a time, each
+// against the configuration that it was planned for.
+func (c *Cluster) sendChange(ctx context.Context, m memberChange) (HistoryLoss, error) {
 	ctx, cancel := context.WithTimeout(ctx, min(memberTimeout, peer.TimeLeft(ctx)))
 	defer cancel()
 
@@ -104,32 +111,33 @@ func (c *Cluster) change(ctx context.Context, m memberChange) error {
 		leader := c.Leader()
 		switch {
 		case leader == c.cfg.NodeID && c.net.admit(ctx, methodMember, nil) != nil:
-			return c.net.admit(ctx, methodMember, nil)
+			return HistoryKept, c.net.admit(ctx, methodMember, nil)
 		case leader == c.cfg.NodeID && m.fromVoter() && m.ID == leader:
 			if err := c.stepAside(ctx, m); err != nil {
-				return err
+				return HistoryKept, err
 			}
 		case leader == c.cfg.NodeID:
-			if err := c.changeHere(ctx, m); !errors.Is(err, ErrNoLeader) {
-				return err
+			if loss, err := c.changeHere(ctx, m); !errors.Is(err, ErrNoLeader) {
+				return loss, err
 			}
 		case leader != "":
 			body, err := json.Marshal(m)
 			if err != nil {
-				return fmt.Errorf("encode member change: %w", err)
+				return HistoryKept, fmt.Errorf("encode member change: %w", err)
 			}
 
+			var loss HistoryLoss
 			b, err := c.net.client.Call(ctx, peer.LaneControl, leader, methodMember, body)
 			if err == nil {
-				err = decodeChange(b)
+				loss, err = decodeChange(b)
 			}
 			if err == nil {
-				return nil
+				return loss, nil
 			}
 
 			canRetry := errors.Is(err, ErrNoLeader) || (c.Leader() != leader && !mayTakeEffect(err))
 			if !canRetry {
-				return forwardError(err)
+				return HistoryKept, forwardError(err)
 			}
 		}
 
@@ -137,9 +145,9 @@ func (c *Cluster) change(ctx context.Context, m memberChange) error {
 		case <-changed:
 		case <-time.After(50 * time.Millisecond):
 		case <-ctx.Done():
-			return fmt.Errorf("%s %s: %w", m.Op, m.ID, ctx.Err())
+			return HistoryKept, fmt.Errorf("%s %s: %w", m.Op, m.ID, ctx.Err())
 		case <-c.life.ctx.Done():
-			return ErrClosed
+			return HistoryKept, ErrClosed
 		}
 	}
 }
@@ -166,7 +174,7 @@ func forwardError(err error) error {
 // stepAside hands leadership over before the leader loses its vote. It first checks that the change is allowed.
 func (c *Cluster) stepAside(ctx context.Context, m memberChange) error {
 	if t := c.view.readyTerm(); t != nil {
-		_, err := t.checkChange(ctx, m)
+		_, _, err := t.checkChange(ctx, m)
 		if errors.Is(err, ErrNoLeader) {
 			// It is too early to tell, and the caller will retry.
 			return nil
@@ -176,7 +184,7 @@ func (c *Cluster) stepAside(ctx context.Context, m memberChange) error {
 		}
 	}
 
-	if err := c.changeHere(ctx, memberChange{Op: opTransfer}); err != nil && !errors.Is(err, ErrNoLeader) {
+	if _, err := c.changeHere(ctx, memberChange{Op: opTransfer}); err != nil && !errors.Is(err, ErrNoLeader) {
 		return fmt.Errorf("hand over before the leader loses its vote: %w", err)
 	}
 	return nil
@@ -189,12 +197,13 @@ func (c *Cluster) serveMember(ctx context.Context, from string, body []byte) ([]
 	}
 
 	if m.fromVoter() && m.ID == c.cfg.NodeID {
-		return encodeChange(c.change(ctx, m)), nil
+		return encodeChange(c.sendChange(ctx, m)), nil
 	}
 	return encodeChange(c.changeHere(ctx, m)), nil
 }
 
-// The response to a membership change is one byte for the kind of error, followed by its text.
+// The response to a membership change is one byte for the kind of error, followed by its text. After a success the byte
+// is 0, and the HistoryLoss follows.
 var changeErrors = []error{
 	1:            ErrRejected,
 	2:            ErrNoLeader,
@@ -207,9 +216,9 @@ var changeErrors = []error{
 // changeFailed is the kind of all other errors, after which the change may still take effect.
 const changeFailed = 3
 
-func encodeChange(err error) []byte {
+func encodeChange(loss HistoryLoss, err error) []byte {
 	if err == nil {
-		return []byte{0}
+		return append([]byte{0}, loss...)
 	}
 
 	// Try each special case before the error that it wraps.
@@ -221,41 +230,50 @@ func encodeChange(err error) []byte {
 	return append([]byte{changeFailed}, err.Error()...)
 }
 
-func decodeChange(b []byte) error {
+func decodeChange(b []byte) (HistoryLoss, error) {
 	switch {
 	case len(b) == 0 || int(b[0]) >= len(changeErrors):
-		return fmt.Errorf("%w: response to a member change of %d bytes", peer.ErrFrame, len(b))
+		return HistoryKept, fmt.Errorf("%w: response to a member change of %d bytes", peer.ErrFrame, len(b))
 	case b[0] == 0:
-		return nil
+		return HistoryLoss(b[1:]), nil
 	}
 
 	kind := changeErrors[b[0]]
-	return fmt.Errorf("%w: %s", kind, strings.TrimPrefix(string(b[1:]), kind.Error()+": "))
+	return HistoryKept, fmt.Errorf("%w: %s", kind, strings.TrimPrefix(string(b[1:]), kind.Error()+": "))
 }
 
 // changeHere makes a change on the leader. A concurrent change is rejected, because its caller did not know about
 // the first.
-func (c *Cluster) changeHere(ctx context.Context, m memberChange) error {
+func (c *Cluster) changeHere(ctx context.Context, m memberChange) (HistoryLoss, error) {
 	t := c.view.readyTerm()
 	if t == nil {
-		return ErrNoLeader
+		return HistoryKept, ErrNoLeader
 	}
 
 	if !c.changing.TryLock() {
-		return fmt.Errorf("%w: another change of the members is under way", ErrNotYet)
+		return HistoryKept, fmt.Errorf("%w: another change of the members is under way", ErrNotYet)
 	}
 	defer c.changing.Unlock()
 
 	_, prev := c.replica.Peers.Configuration()
 	if m.Op == opTransfer && m.ID == c.cfg.NodeID {
-		return nil
+		return HistoryKept, nil
 	}
 
-	changes, err := t.checkChange(ctx, m)
+	changes, loss, err := t.checkChange(ctx, m)
 	if err != nil {
-		return err
+		return HistoryKept, err
 	}
-	return t.commitChanges(ctx, prev, changes)
+
+	// The audit record of a change with an unknown outcome can't tell what was lost, so the log does.
+	if loss != HistoryKept && len(changes) > 0 {
+		t.logger.Warn("removing a member although no other live member has some of the history", "peer", m.ID, "forced", m.Force)
+	}
+
+	if err := t.commitChanges(ctx, prev, changes); err != nil {
+		return HistoryKept, err
+	}
+	return loss, nil
 }
 
 // commitChanges commits changes in order. The first applies only to the configuration at index prev, and each

@@ -70,7 +70,7 @@ func TestRemovedNodeIsToldOnceAndCannotDisturbTheCluster(t *testing.T) {
 		leader = awaitLeader(t, rest...)
 		wait.Until(t, 10*time.Second, func() bool { return victim.c.Lease().Valid() }, "it has a lease")
 
-		require.NoError(t, leader.c.Remove(within(t, 8*time.Second), victim.id, withoutForce))
+		require.NoError(t, leader.remove(within(t, 8*time.Second), victim.id, withoutForce))
 		select {
 		case err := <-told:
 			require.ErrorIs(t, err, ErrRemoved)
@@ -120,27 +120,27 @@ func TestChangesThatLoseTheQuorumAreRejected(t *testing.T) {
 			require.ErrorContains(t, err, why)
 		}
 
-		requireRejected(leader.c.Remove(within(t, 5*time.Second), others[0].id, withoutForce), "no longer tolerate a failure")
+		requireRejected(leader.remove(within(t, 5*time.Second), others[0].id, withoutForce), "no longer tolerate a failure")
 		requireRejected(leader.c.Demote(within(t, 5*time.Second), others[0].id, withoutForce), "no longer tolerate a failure")
 		requireRejected(leader.c.Demote(within(t, 5*time.Second), "n9", withoutForce), "not a member")
 
 		// Only one change runs at a time. The second is rejected, not queued.
 		leader.c.changing.Lock()
-		requireRejected(others[0].c.Remove(within(t, 5*time.Second), others[1].id, withForce), "another change of the members is under way")
+		requireRejected(others[0].remove(within(t, 5*time.Second), others[1].id, withForce), "another change of the members is under way")
 		require.ErrorIs(t, others[0].c.Demote(within(t, 5*time.Second), others[1].id, withForce), ErrNotYet)
 		leader.c.changing.Unlock()
 
 		// With one voter down, a change must not depend on it.
 		others[1].stop()
 		wait.Until(t, 10*time.Second, func() bool { return !hasContact(leader, others[1].id) }, "it is dead")
-		requireRejected(leader.c.Remove(within(t, 5*time.Second), others[0].id, withForce), "a commit needs 2")
+		requireRejected(leader.remove(within(t, 5*time.Second), others[0].id, withForce), "a commit needs 2")
 		requireRejected(leader.c.TransferTo(within(t, 5*time.Second), others[1].id), "no contact")
 		require.NoError(t, leader.c.TransferTo(within(t, 5*time.Second), leader.id), "it leads already")
 
-		require.NoError(t, leader.c.Remove(within(t, 8*time.Second), others[1].id, withoutForce), "the dead voter can be removed")
+		require.NoError(t, leader.remove(within(t, 8*time.Second), others[1].id, withoutForce), "the dead voter can be removed")
 		commit(t, "two of two", leader, others[0])
 
-		requireRejected(leader.c.Remove(within(t, 5*time.Second), others[0].id, withoutForce), "one disk would hold the only copy")
+		requireRejected(leader.remove(within(t, 5*time.Second), others[0].id, withoutForce), "one disk would hold the only copy")
 		require.NoError(t, leader.c.Transfer(within(t, 5*time.Second)))
 		wait.Until(t, 5*time.Second, others[0].c.IsLeader, "handed over to the live one")
 	})
@@ -161,15 +161,15 @@ func TestChangeThatOutlivesItsLeaderIsNotReportedAsRejected(t *testing.T) {
 		leader.c.net.server.Handle(methodMember, peer.FewSlots, func(context.Context, string, []byte) ([]byte, error) {
 			close(came)
 			<-deposed
-			return encodeChange(changeError(memberChange{Op: opRemove, ID: gone.id}, raft.ErrLeadershipLost)), nil
+			return encodeChange(HistoryKept, changeError(memberChange{Op: opRemove, ID: gone.id}, raft.ErrLeadershipLost)), nil
 		})
 
 		response := make(chan error, 1)
-		go func() { response <- asked.c.Remove(within(t, 10*time.Second), gone.id, withForce) }()
+		go func() { response <- asked.remove(within(t, 10*time.Second), gone.id, withForce) }()
 		<-came
 
 		// Meanwhile the change takes effect, and the asking node becomes the leader.
-		require.NoError(t, leader.c.Remove(within(t, 5*time.Second), gone.id, withForce))
+		require.NoError(t, leader.remove(within(t, 5*time.Second), gone.id, withForce))
 		wait.Until(t, 10*time.Second, func() bool { return leader.c.TransferTo(within(t, 3*time.Second), asked.id) == nil }, "the leader hands over")
 		wait.Until(t, 10*time.Second, asked.c.IsLeader, "it leads")
 

@@ -39,7 +39,7 @@ func TestRetriedMembershipChangeSucceedsWithoutAnEntry(t *testing.T) {
 				{change: "demote", id: follower.id},
 				{change: "remove", id: follower.id},
 			} {
-				noop, err := n.c.ChangeIsNoop(t.Context(), x.change, x.id, withoutForce)
+				noop, _, err := n.c.ChangeIsNoop(t.Context(), x.change, x.id, withoutForce)
 				require.Equal(t, x.noop, noop, "%s %s on %s", x.change, x.id, n.id)
 				require.ErrorIs(t, err, x.err)
 			}
@@ -50,10 +50,10 @@ func TestRetriedMembershipChangeSucceedsWithoutAnEntry(t *testing.T) {
 
 		// After a demotion, it is the second demotion that would change nothing.
 		require.NoError(t, leader.c.Demote(within(t, 5*time.Second), follower.id, withForce))
-		noop, err := leader.c.ChangeIsNoop(t.Context(), "demote", follower.id, withoutForce)
+		noop, _, err := leader.c.ChangeIsNoop(t.Context(), "demote", follower.id, withoutForce)
 		require.True(t, noop)
 		require.NoError(t, err)
-		noop, _ = leader.c.ChangeIsNoop(t.Context(), "promote", follower.id, withoutForce)
+		noop, _, _ = leader.c.ChangeIsNoop(t.Context(), "promote", follower.id, withoutForce)
 		require.False(t, noop)
 	})
 }
@@ -70,7 +70,7 @@ func TestPromotionIsANoopUntilTheNodeHasCaughtUp(t *testing.T) {
 		time.Sleep(2 * reportFresh)
 
 		for _, n := range otherNodes(nodes, late) {
-			noop, err := n.c.ChangeIsNoop(t.Context(), "promote", late.id, withoutForce)
+			noop, _, err := n.c.ChangeIsNoop(t.Context(), "promote", late.id, withoutForce)
 			require.True(t, noop, n.id)
 			require.ErrorIs(t, err, ErrNotYet)
 			require.ErrorContains(t, err, "needs a fresh report")
@@ -78,7 +78,7 @@ func TestPromotionIsANoopUntilTheNodeHasCaughtUp(t *testing.T) {
 
 		late.start()
 		wait.Until(t, 15*time.Second, func() bool {
-			noop, _ := leader.c.ChangeIsNoop(t.Context(), "promote", late.id, withoutForce)
+			noop, _, _ := leader.c.ChangeIsNoop(t.Context(), "promote", late.id, withoutForce)
 			return !noop
 		}, "the promotion would take effect")
 		require.NoError(t, leader.c.Promote(within(t, 5*time.Second), late.id))
@@ -106,7 +106,7 @@ func TestALeaderWithoutAQuorumDoesNotConfirmAChangeAsDone(t *testing.T) {
 func requireNotYetAVoter(t *testing.T, id, why string, nodes ...*testNode) {
 	t.Helper()
 	for _, n := range nodes {
-		noop, err := n.c.ChangeIsNoop(t.Context(), "promote", id, withoutForce)
+		noop, _, err := n.c.ChangeIsNoop(t.Context(), "promote", id, withoutForce)
 		require.False(t, noop && err == nil, "%s calls the promotion done", n.id)
 
 		err = n.c.Promote(within(t, 5*time.Second), id)
@@ -220,7 +220,7 @@ func TestAnUncommittedChangeIsNotReportedAsDone(t *testing.T) {
 			go func() { done <- leader.c.change(ctx, memberChange{changeNames[change], subject.id, withForce}) }()
 			time.Sleep(100 * time.Millisecond)
 
-			noop, err := leader.c.ChangeIsNoop(t.Context(), change, subject.id, withForce)
+			noop, _, err := leader.c.ChangeIsNoop(t.Context(), change, subject.id, withForce)
 			require.True(t, noop)
 			require.ErrorIs(t, err, ErrNotYet)
 			require.ErrorContains(t, err, "not committed")

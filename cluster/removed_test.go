@@ -40,7 +40,7 @@ func makeLeader(t *testing.T, n *testNode) {
 // remove removes the victim by force, and retries until the leader accepts the change.
 func remove(t *testing.T, leader, victim *testNode) {
 	t.Helper()
-	wait.Until(t, 30*time.Second, func() bool { return leader.c.Remove(within(t, 5*time.Second), victim.id, withForce) == nil }, "not removed")
+	wait.Until(t, 30*time.Second, func() bool { return leader.remove(within(t, 5*time.Second), victim.id, withForce) == nil }, "not removed")
 }
 
 // heartbeat sends one over a pooled connection, or else a new one. Its term is too old to change anything.

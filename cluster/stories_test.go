@@ -152,7 +152,8 @@ func (s *story) change(verb, id string) error {
 	case "promote":
 		return leader.Promote(ctx, id)
 	case "remove":
-		return leader.Remove(ctx, id, withoutForce)
+		_, err := leader.Remove(ctx, id, withoutForce)
+		return err
 	}
 	require.Equal(s.t, "transfer", verb)
 	if err := leader.TransferTo(ctx, id); err != nil {

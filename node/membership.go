@@ -55,7 +55,7 @@ func (v vacating) Demote(ctx context.Context, id string, force bool) error {
 }
 
 // Remove implements api.Cluster.
-func (v vacating) Remove(ctx context.Context, id string, force bool) error {
+func (v vacating) Remove(ctx context.Context, id string, force bool) (cluster.HistoryLoss, error) {
 	ctx, cancel := v.first.before(ctx, id, force)
 	defer cancel()
 	return v.releasingCluster.Remove(ctx, id, force)

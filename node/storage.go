@@ -126,6 +126,21 @@ func (n *Node) historyCopy() cluster.HistoryCopy {
 	return state
 }
 
+// historyIn implements cluster.Config.HistoryIn.
+func (n *Node) historyIn(first, last uint64) (firstNeeded uint64, ok bool) {
+	span := n.machine.HistoryIn(first, last, n.now().UnixNano())
+	return max(first, n.machine.Horizon()), span.Expires != 0
+}
+
+// stateDifferences implements cluster.Config.StateDifferences.
+func (n *Node) stateDifferences(voterID string) int {
+	// The cluster may ask while the node is still opening. The copier is opened after the diagnosis.
+	if n.copier.Load() == nil {
+		return 0
+	}
+	return n.diagnosis.Differences(voterID)
+}
+
 // trimInterval is the minimum time between cache trims. A busy log grows by a few megabytes in that time.
 const trimInterval = 100 * time.Millisecond
 

@@ -82,7 +82,8 @@ type Member struct {
 	// It is absent if the member has no such event, or has not reported its status.
 	HistoryFrom time.Time `json:"history_from,omitzero"`
 	// SoleHistoryUntil is present if this member is reachable, and has history that no other reachable member has. It is
-	// roughly when that history expires. Removing the member or erasing its disk before then loses it for search and replay.
+	// roughly when that history expires. The member's removal waits until another has copied it, but erasing its disk
+	// loses it for search and replay.
 	SoleHistoryUntil time.Time `json:"sole_history_until,omitzero"`
 
 	NodeMeta

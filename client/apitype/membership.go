@@ -21,6 +21,12 @@ type DemoteRequest struct {
 type MemberChanged struct {
 	ID     string `json:"id"`
 	Status string `json:"status"` // always ok
+
+	// HistoryLost is true if a removal has given up history that no other live member has, or may have done so. That happens
+	// only if the removal was forced, or the member was silent.
+	HistoryLost bool `json:"history_lost,omitempty"`
+	// Warning describes that loss.
+	Warning string `json:"warning,omitempty"`
 }
 
 // TransferRequest hands leadership to a node, or to the best candidate if To is empty.

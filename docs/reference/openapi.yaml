@@ -7766,7 +7766,7 @@ components:
           description: the new voter id of a node that lost its disk
           type: string
         sole_history_until:
-          description: SoleHistoryUntil is present if this member is reachable, and has history that no other reachable member has. It is roughly when that history expires. Removing the member or erasing its disk before then loses it for search and replay.
+          description: SoleHistoryUntil is present if this member is reachable, and has history that no other reachable member has. It is roughly when that history expires. The member's removal waits until another has copied it, but erasing its disk loses it for search and replay.
           format: date-time
           type: string
         suffrage:
@@ -7792,10 +7792,16 @@ components:
     MemberChanged:
       description: MemberChanged is the response to a change of the members.
       properties:
+        history_lost:
+          description: HistoryLost is true if a removal has given up history that no other live member has, or may have done so. That happens only if the removal was forced, or the member was silent.
+          type: boolean
         id:
           type: string
         status:
           description: always ok
+          type: string
+        warning:
+          description: Warning describes that loss.
           type: string
       required:
         - id

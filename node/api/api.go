@@ -65,12 +65,12 @@ type Cluster interface {
 	Promote(ctx context.Context, id string) error
 	Demote(ctx context.Context, id string, force bool) error
 	Replace(ctx context.Context, id string) error
-	Remove(ctx context.Context, id string, force bool) error
+	Remove(ctx context.Context, id string, force bool) (cluster.HistoryLoss, error)
 	Transfer(ctx context.Context) error
 	TransferTo(ctx context.Context, id string) error
 	TakeSnapshot() error
 	// ChangeIsNoop reports whether a membership change would have no effect, and returns its result in that case.
-	ChangeIsNoop(ctx context.Context, change, id string, force bool) (bool, error)
+	ChangeIsNoop(ctx context.Context, change, id string, force bool) (bool, cluster.HistoryLoss, error)
 }
 
 // Auditor records operators' actions. See audit.Trail.

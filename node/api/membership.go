@@ -23,8 +23,8 @@ func (a clusterAPI) addMember(r *http.Request, in body[apitype.MemberRequest]) (
 		return apitype.MemberChanged{}, prob
 	}
 
-	join := func(ctx context.Context) error { return a.deps.Cluster.AddNonvoter(ctx, req.ID) }
-	promote := func(ctx context.Context) error { return a.deps.Cluster.Promote(ctx, req.ID) }
+	join := keepsHistory(func(ctx context.Context) error { return a.deps.Cluster.AddNonvoter(ctx, req.ID) })
+	promote := keepsHistory(func(ctx context.Context) error { return a.deps.Cluster.Promote(ctx, req.ID) })
 
 	switch req.Suffrage {
 	case "", "nonvoter":
@@ -60,7 +60,8 @@ func (a clusterAPI) demoteMember(r *http.Request, in body[apitype.DemoteRequest]
 	}
 
 	req := apitype.MemberRequest{ID: r.PathValue("id"), Reason: given.Reason, Force: given.Force}
-	return a.changeMembers(r, "cluster.demote", req, func(ctx context.Context) error { return a.deps.Cluster.Demote(ctx, req.ID, req.Force) })
+	demote := keepsHistory(func(ctx context.Context) error { return a.deps.Cluster.Demote(ctx, req.ID, req.Force) })
+	return a.changeMembers(r, "cluster.demote", req, demote)
 }
 
 // replaceMember moves a node's vote from its lost data directory to its new one.
@@ -75,8 +76,8 @@ func (a clusterAPI) replaceMember(r *http.Request, in body[apitype.ReasonRequest
 		return apitype.MemberChanged{}, prob
 	}
 
-	err := a.clusterAction(r, "cluster.replace", req, func(ctx context.Context) error { return a.deps.Cluster.Replace(ctx, req.ID) })
-	if err != nil {
+	replace := keepsHistory(func(ctx context.Context) error { return a.deps.Cluster.Replace(ctx, req.ID) })
+	if _, err := a.clusterAction(r, "cluster.replace", req, replace); err != nil {
 		return apitype.MemberChanged{}, a.memberProblem(err, "members not changed")
 	}
 	return apitype.MemberChanged{ID: req.ID, Status: "ok"}, nil
@@ -85,21 +86,40 @@ func (a clusterAPI) replaceMember(r *http.Request, in body[apitype.ReasonRequest
 func (a clusterAPI) removeMember(r *http.Request) (apitype.MemberChanged, *problem) {
 	q := r.URL.Query()
 	req := apitype.MemberRequest{ID: r.PathValue("id"), Reason: q.Get("reason"), Force: isOn(r, "force")}
-	return a.changeMembers(r, "cluster.remove", req, func(ctx context.Context) error { return a.deps.Cluster.Remove(ctx, req.ID, req.Force) })
+	return a.changeMembers(r, "cluster.remove", req, func(ctx context.Context) (cluster.HistoryLoss, error) {
+		return a.deps.Cluster.Remove(ctx, req.ID, req.Force)
+	})
+}
+
+// memberAction carries out a change of the members, or a transfer.
+type memberAction func(context.Context) (cluster.HistoryLoss, error)
+
+// keepsHistory adapts an action that removes nobody.
+func keepsHistory(do func(context.Context) error) memberAction {
+	return func(ctx context.Context) (cluster.HistoryLoss, error) { return cluster.HistoryKept, do(ctx) }
+}
+
+// describeLoss returns the text for the response and the audit record of a removal, or "" if nothing was lost.
+func describeLoss(id string, loss cluster.HistoryLoss) string {
+	switch loss {
+	case cluster.HistoryKept:
+		return ""
+	case cluster.HistoryLost:
+		return "history went with " + id + ": no live member has some of its delivered events, so they can't be searched or replayed"
+	}
+	return "history may have gone with " + id + ": no live member has some of the delivered events, and the leader doesn't know which it had"
 }
 
 // changeMembers makes a change that is safe to repeat: a join, promotion, demotion or removal. Its status tells the caller
 // whether repeating can help. Transfers and replacements of a disk don't come here, and get 409 for every refusal.
-func (a clusterAPI) changeMembers(
-	r *http.Request, action string, req apitype.MemberRequest, do func(context.Context) error,
-) (apitype.MemberChanged, *problem) {
+func (a clusterAPI) changeMembers(r *http.Request, action string, req apitype.MemberRequest, do memberAction) (apitype.MemberChanged, *problem) {
 	if prob := checkMemberRequest(req); prob != nil {
 		return apitype.MemberChanged{}, prob
 	}
 
-	err := a.clusterAction(r, action, req, do)
+	loss, err := a.clusterAction(r, action, req, do)
 	if err == nil {
-		return apitype.MemberChanged{ID: req.ID, Status: "ok"}, nil
+		return apitype.MemberChanged{ID: req.ID, Status: "ok", HistoryLost: loss != cluster.HistoryKept, Warning: describeLoss(req.ID, loss)}, nil
 	}
 
 	var p *problem
@@ -135,10 +155,8 @@ func (a clusterAPI) transfer(r *http.Request, in body[apitype.TransferRequest]) 
 		return apitype.Transferred{}, badRequest(fmt.Sprintf("want at most 63 bytes in to, and %d in reason", maxActionReason)).notCommitted()
 	}
 
-	err := a.clusterAction(r, "cluster.transfer", apitype.MemberRequest{ID: req.To, Reason: req.Reason}, func(ctx context.Context) error {
-		return transferTo(ctx, a.deps.Cluster, req.To)
-	})
-	if err != nil {
+	transfer := keepsHistory(func(ctx context.Context) error { return transferTo(ctx, a.deps.Cluster, req.To) })
+	if _, err := a.clusterAction(r, "cluster.transfer", apitype.MemberRequest{ID: req.To, Reason: req.Reason}, transfer); err != nil {
 		return apitype.Transferred{}, a.memberProblem(err, "leadership not transferred")
 	}
 	return apitype.Transferred{Leader: a.deps.Cluster.Status().Leader, Status: "ok"}, nil
@@ -153,12 +171,12 @@ func transferTo(ctx context.Context, c Cluster, id string) error {
 
 // clusterAction runs an action between its audit intent and outcome (P9). One that is already in effect, or has to
 // wait, leaves no record.
-func (a clusterAPI) clusterAction(r *http.Request, actionName string, req apitype.MemberRequest, do func(context.Context) error) error {
+func (a clusterAPI) clusterAction(r *http.Request, actionName string, req apitype.MemberRequest, do memberAction) (cluster.HistoryLoss, error) {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
 
-	if noop, err := a.deps.Cluster.ChangeIsNoop(ctx, strings.TrimPrefix(actionName, "cluster."), req.ID, req.Force); noop {
-		return err
+	if noop, loss, err := a.deps.Cluster.ChangeIsNoop(ctx, strings.TrimPrefix(actionName, "cluster."), req.ID, req.Force); noop {
+		return loss, err
 	}
 
 	action := actionOf(r, actionName, req.Reason)
@@ -169,18 +187,19 @@ func (a clusterAPI) clusterAction(r *http.Request, actionName string, req apityp
 		action.Reason = "forced: " + action.Reason
 	}
 
+	var loss cluster.HistoryLoss
 	var actionErr error
 	err := a.deps.Audit.Do(ctx, action, func([16]byte) (string, string) {
-		actionErr = do(ctx)
-		return actionResult(actionErr)
+		if loss, actionErr = do(ctx); actionErr != nil {
+			return failedActionResult(actionErr)
+		}
+		return fsm.AuditSuccess, describeLoss(req.ID, loss)
 	})
-	return errors.Join(err, actionErr)
+	return loss, errors.Join(err, actionErr)
 }
 
-func actionResult(err error) (result, detail string) {
+func failedActionResult(err error) (result, detail string) {
 	switch {
-	case err == nil:
-		return fsm.AuditSuccess, ""
 	case errors.Is(err, cluster.ErrRejected):
 		return fsm.AuditRejected, err.Error()
 	case errors.Is(err, cluster.ErrNoLeader), errors.Is(err, cluster.ErrClosed), errors.Is(err, peer.ErrForbidden):

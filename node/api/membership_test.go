@@ -36,7 +36,7 @@ func TestTheSlowerOfTwoRequestsForANewVoterSucceedsToo(t *testing.T) {
 	s.call("POST", "/v1/cluster/members", `{"id":"n3","suffrage":"voter"}`).ok(nil)
 }
 
-func TestAMemberThatIsStillCopyingIsNoSecondHolderOfTheHistory(t *testing.T) {
+func TestAMemberIsMarkedOnlyIfItIsLiveAndItsOwnEntriesHoldHistory(t *testing.T) {
 	s := newSurface(t)
 	channel := orders()
 	channel.Retention.Keep = spec.Duration(time.Hour)
@@ -44,14 +44,12 @@ func TestAMemberThatIsStillCopyingIsNoSecondHolderOfTheHistory(t *testing.T) {
 	s.Send("orders", "a")
 
 	last := s.Applied()
-	holder := cluster.Member{ID: "n1", Reachable: true, LastIndex: last, Applied: last, PayloadComplete: true}
-	isSoleHolderBeside := func(other cluster.Member) bool {
-		other.ID, other.Reachable = "n2", true
-		_, until := clusterAPI{s.api.backend}.historyOf(holder, []cluster.Member{holder, other})
+	isMarked := func(reachable bool, soleUpTo uint64) bool {
+		_, until := clusterAPI{s.api.backend}.historyOf(cluster.Member{Reachable: reachable, LastIndex: last, Applied: last, SoleUpTo: soleUpTo})
 		return !until.IsZero()
 	}
 
-	require.True(t, isSoleHolderBeside(cluster.Member{PayloadComplete: true}), "n2 has received nothing")
-	require.True(t, isSoleHolderBeside(cluster.Member{LastIndex: 1, Applied: 1}), "n2 is installing a snapshot")
-	require.False(t, isSoleHolderBeside(holder), "n2 has everything")
+	require.True(t, isMarked(true, last))
+	require.False(t, isMarked(true, last-1), "another member has the event")
+	require.False(t, isMarked(false, last), "it is down")
 }

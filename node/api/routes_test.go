@@ -48,6 +48,27 @@ func TestMembershipChangesAreMappedToTheCluster(t *testing.T) {
 	require.Len(t, s.Actions(), 7)
 }
 
+func TestARemovalSaysInItsResponseAndAuditRecordIfHistoryWentWithIt(t *testing.T) {
+	for loss, want := range map[cluster.HistoryLoss]string{
+		cluster.HistoryKept:      `^$`,
+		cluster.HistoryLost:      `^history went with n3`,
+		cluster.HistoryMaybeLost: `^history may have gone with n3`,
+	} {
+		s := newSurface(t)
+		s.HistoryLoss = loss
+
+		var removed apitype.MemberChanged
+		s.call("DELETE", "/v1/cluster/members/n3", "").ok(&removed)
+		require.Equal(t, loss != cluster.HistoryKept, removed.HistoryLost)
+		require.Regexp(t, want, removed.Warning)
+
+		var trail apitype.AuditPage
+		s.call("GET", "/v1/audit?action=cluster.remove", "").ok(&trail)
+		require.Len(t, trail.Records, 1)
+		require.Regexp(t, want, trail.Records[0].Detail)
+	}
+}
+
 // A membership change fails like any proposal: it is rejected, not begun, or has an unknown outcome (P7).
 func TestFailedMembershipChangeReportsItsOutcome(t *testing.T) {
 	s := newSurface(t)

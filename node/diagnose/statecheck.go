@@ -292,6 +292,16 @@ func (d *differences) trusts(self, member string) bool {
 	return d.inherited
 }
 
+// Differences returns from how many members' states that of a voter id is known to differ.
+func (s *Service) Differences(voterID string) (count int) {
+	for _, c := range s.differences.all() {
+		if _, involved := c.Members.other(voterID); involved {
+			count++
+		}
+	}
+	return count
+}
+
 func (d *differences) total() uint64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
