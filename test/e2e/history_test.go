@@ -2,18 +2,16 @@ package e2e
 
 import (
 	"fmt"
-	"net/http"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/client"
 	"penstock/internal/testkit/systems"
 	"penstock/internal/testkit/wait"
 )
 
-// Nodes that join a restored one get only the events that are still needed.
+// Nodes that join a restored one first get the events that are still needed, and copy the others afterwards.
 func TestEveryNodeRespondsWithTheWholeHistoryOrSaysWhatIsMissing(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -52,24 +50,33 @@ func TestEveryNodeRespondsWithTheWholeHistoryOrSaysWhatIsMissing(t *testing.T) {
 		require.Contains(t, out, "delivered", p.ID)
 	}
 
-	var early client.TailEvent
-	_, err := joined.Client().Tail(t.Context(), "orders", client.TailOptions{Limit: 1}, func(e client.TailEvent) error { early = e; return nil })
-	require.NoError(t, err)
+	// Going down to two voters needs force, which would give the history up, so wait for the copy as the manual says.
+	wait.For(t, "the new nodes have copied the history", func() error {
+		view, err := joined.Client().Cluster(t.Context())
+		if err != nil {
+			return err
+		}
+		for _, m := range view.Members {
+			if m.HistoryFrom.IsZero() || !m.SoleHistoryUntil.IsZero() {
+				return fmt.Errorf("%s has history from %v, and the only copy until %v", m.ID, m.HistoryFrom, m.SoleHistoryUntil)
+			}
+		}
+		return nil
+	})
 	_, stderr = g.run(0, "", "cluster", "remove", restored.ID, "--force")
 	require.Contains(t, stderr, "may hold the only copy of files that orders/files delivered")
+	require.NotContains(t, stderr, "history")
+
 	restored.WaitExit()
 	for _, p := range g.nodes[1:] { // they have cached the entries
 		p.Kill()
 		p.Start()
 	}
-	joined.WaitReady()
-	wait.For(t, "the events are gone", func() error {
-		if status, response := joined.do(http.MethodGet, "/v1/channels/orders/events?from="+early.Position.String(), "", nil); status != http.StatusGone {
-			return fmt.Errorf("%d %s", status, response)
-		}
-		return nil
-	})
+	for _, p := range g.nodes[1:] {
+		p.WaitReady()
+	}
+
 	events, warnings := tail(joined, "--since", "50m")
-	require.Less(t, events, 200)
-	require.Regexp(t, `events at the indexes \d+ to \d+ are missing`, warnings)
+	require.Equal(t, 200, events)
+	require.Empty(t, warnings)
 }
