@@ -200,16 +200,15 @@ func TestACheckOfFeaturesFailsUnlessThereIsAReason(t *testing.T) {
 	}
 }
 
-func TestDeliveredEventsMayEndWithTheLastOfTheFirstDisks(t *testing.T) {
+func TestDeliveredEventsMustOutliveAllOfTheFirstDisks(t *testing.T) {
 	in := good()
-	for _, l := range in.Logs {
+	for node, l := range in.Logs {
 		l.Entries = l.Entries[5:]
-	}
-	for _, node := range sortedKeys(in.Logs) {
-		require.Zero(t, horizonOf(in), "%s still has its first disk", node)
 		in.Faults = append(in.Faults, history.Fault{Kind: "lost-disk", Phase: history.Begin, Targets: []string{node}})
 	}
-	require.Equal(t, in.Logs["n1"].Entries[0].Index, horizonOf(in))
+	in.final("n2", "orders", func(s []history.Seen) []history.Seen { return s[1:] })
+
+	require.Contains(t, fmt.Sprint(checkSetOf(in).Violations), "lost (prefix)")
 }
 
 func TestOnlyAnEventThatHasExpiredMayBeGone(t *testing.T) {

@@ -11,23 +11,7 @@ func horizonOf(in Input) uint64 {
 	if in.Expect.Trimmed {
 		return math.MaxUint64 // it moves with the log
 	}
-
-	horizon := oracle.Horizon(in.Logs, committedIndex(in.Observations))
-
-	// A node that starts from a snapshot does not get the delivered events, so they are gone once every original disk has
-	// been lost.
-	lost, oldest := disksLost(in), uint64(math.MaxUint64)
-	for node, log := range in.Logs {
-		if !lost[node] || len(log.Entries) == 0 {
-			return horizon
-		}
-		oldest = min(oldest, log.Entries[0].Index)
-	}
-
-	if len(in.Logs) == 0 || oldest <= 2 {
-		return horizon
-	}
-	return max(horizon, oldest)
+	return oracle.Horizon(in.Logs, committedIndex(in.Observations))
 }
 
 // firstIndexSince returns the lowest known log index of an event that was first sent at t or later. All events from that

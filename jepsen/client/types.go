@@ -37,6 +37,9 @@ type Member struct {
 	Leader    bool   `json:"leader"`
 	Reachable bool   `json:"reachable"`
 	Applied   uint64 `json:"applied_index"`
+
+	// SoleHistoryUntil is empty unless the member has history that no other reachable member has.
+	SoleHistoryUntil string `json:"sole_history_until"`
 }
 
 // Cluster is the response of GET /v1/cluster.

@@ -39,6 +39,8 @@ type Env struct {
 	// Evict removes a node also when no voter is left to spare; Demote takes its vote likewise.
 	Evict  func(ctx context.Context, id string) error
 	Demote func(ctx context.Context, id string) error
+	// HistoryShared returns when no member has history that all others lack, or with an error when ctx ends.
+	HistoryShared func(ctx context.Context) error
 
 	// Snapshot makes one node take a snapshot; Transfer hands the leadership to the node with this id.
 	Snapshot func(ctx context.Context, host string) error

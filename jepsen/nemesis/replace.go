@@ -25,6 +25,10 @@ func loseDisk(ctx context.Context, a *Action) error {
 
 // replace gives a node an empty disk, sees it rejected under its old id, and lets it join under a new one.
 func replace(ctx context.Context, a *Action, n *control.Node) error {
+	// An operator erases a disk only after the node that was replaced before has copied the history.
+	if err := a.HistoryShared(ctx); err != nil {
+		return fmt.Errorf("wait for the copy of the history: %w", err)
+	}
 	if err := a.Cluster.LoseDisk(ctx, n); err != nil {
 		return err
 	}

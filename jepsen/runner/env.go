@@ -91,7 +91,25 @@ func (r *run) nemesisEnv() *nemesis.Env {
 				return r.member(ctx, http.MethodPost, "/v1/cluster/members/"+id+"/demote", `{"force":true}`)
 			})
 		},
+		HistoryShared: func(ctx context.Context) error { return poll(ctx, r.historyShared) },
 	}
+}
+
+// historyShared fails if any node knows of a member that has history which all others lack.
+func (r *run) historyShared(ctx context.Context) error {
+	for _, c := range r.admin {
+		status, err := c.Cluster(ctx)
+		if err != nil {
+			return fmt.Errorf("read the status of %s: %w", c.Node, err)
+		}
+
+		for _, m := range status.Members {
+			if m.SoleHistoryUntil != "" {
+				return fmt.Errorf("%s reports that only %s has some of the history", c.Node, m.ID)
+			}
+		}
+	}
+	return nil
 }
 
 func (r *run) writeOne(ctx context.Context, host string) error {

@@ -48,9 +48,9 @@ func (p plan) specs() map[string]string {
 		progress := channel{Name: progressChannel, Semantics: "at-least-once", Order: "none", Emitters: emitters}
 		specs[progressChannel] = string(progress.spec(p))
 	}
-	if p.overtakes() {
+	if p.overtakes() || p.cutsLog() {
 		bulk := channel{Name: bulkChannel, Semantics: "at-least-once", Order: "none"}
-		specs[bulkChannel] = string(bulk.spec(p))
+		specs[bulkChannel] = string(bulk.spec(plan{Keep: false}))
 	}
 
 	if p.Flood {

@@ -210,17 +210,13 @@ func (r *run) readHistories(in *check.Input) {
 // expect returns what the checkers should require of this run.
 func (r *run) expect() check.Expect {
 	p := r.plan
-	r.events.Lock()
-	defer r.events.Unlock()
-
-	installed := r.events.reached[loggedStates[installLine]] // a snapshot brings no delivered events
 	e := check.Expect{
 		Swarm:        true,
 		Channels:     p.judged(),
 		MinFinalRead: p.Nodes,
 		Bucket:       p.Bucket,
-		Trimmed:      !p.Keep || p.Tight || installed || r.restored.Load(),
-		Expired:      int64(time.Since(r.began) - p.keep()),
+		Trimmed:      !p.Keep || p.Tight || r.restored.Load(),
+		Expired:      max(int64(time.Since(r.began)-p.keep()), r.cutAt),
 		Quiet:        slices.ContainsFunc(r.final.Liveness, func(l check.Liveness) bool { return l.Name == "deliveries resolved" && l.OK }),
 	}
 

@@ -105,11 +105,20 @@ func loseDisks(a *action) {
 	for _, h := range a.hosts {
 		loseDisk(a, h)
 	}
+
+	// The next serial step may damage any node, and the cluster only promises to survive that if the data is there twice.
+	a.awaitDispensable(a.run.hosts...)
 }
 
 // loseDisk first starts the node under its old id, which the others must reject.
 func loseDisk(a *action, h *host) {
-	if !a.until("the cluster is healthy before", a.healthy) {
+	// The new node has only the entries before its snapshot to copy, and a quiet plan seldom takes one by itself.
+	if a.plan.cutsLog() {
+		for _, other := range a.others(h) {
+			a.takeSnapshot(other)
+		}
+	}
+	if !a.awaitDispensable(h) {
 		return
 	}
 
@@ -128,13 +137,20 @@ func loseDisk(a *action, h *host) {
 	}
 
 	h.hold(func() { h.kill("renamed"); h.wipe(); h.id = fmt.Sprint(h.name, "r", a.id) })()
-	_ = a.join(h) && a.remove(old) && a.until("the cluster heals", a.healthy)
+	awaitCrash := func() {}
+	if a.plan.cutsLog() && a.oneIn(2) {
+		awaitCrash = a.crashDuringCopy(h)
+	}
+
+	replaced := a.join(h) && a.remove(old)
+	awaitCrash()
+	_ = replaced && a.until("the cluster heals", a.healthy)
 }
 
 func removeMember(a *action) {
 	h := a.hosts[0]
 	defer h.allow(datadir.ExitRemoved)()
-	if a.until("the cluster is healthy before", a.healthy) && a.remove(h.nodeID()) {
+	if a.awaitDispensable(h) && a.remove(h.nodeID()) {
 		a.confirm("%s is no member", h.nodeID())
 		a.lasting()
 		_ = a.join(h) && a.until("the cluster heals", a.healthy)
@@ -179,6 +195,7 @@ func (a *action) join(h *host) bool {
 	})
 }
 
+// remove uses force, because a cluster of three has no voter to spare. That would also give up the member's sole history.
 func (a *action) remove(id string) bool {
 	return a.changeMember(id, "", func(ctx context.Context) error {
 		return errorOf(a.anyClient().Do(ctx, http.MethodDelete, "/v1/cluster/members/"+id, url.Values{"force": {"1"}, "reason": {a.reason()}}, "", nil))

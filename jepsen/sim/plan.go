@@ -147,6 +147,7 @@ func drawPlan(seed uint64) plan {
 		p.drawOvertaking(d)
 		p.drawCheckpointDamage(d)
 		p.drawCrashLoop(d)
+		p.drawHistoryCopy()
 	}
 	p.Limits = limit.Draw(d.Rand)
 	return p

@@ -53,6 +53,7 @@ type run struct {
 	offsetWriters []*workload.OffsetWriter
 	*operator
 	restored atomic.Bool
+	cutAt    int64 // the time on clock at which a first step had cut the log, or 0
 
 	observer      *workload.Observer
 	observations  *history.Writer[history.Observation]
@@ -223,6 +224,11 @@ func (r *run) resolve() {
 
 	r.within("jobs ended", resolveTimeout, r.jobsEnded)
 	r.scheduleResumes()
+
+	// A copy rightly stops before a small log gets short of space.
+	if !r.plan.Tight && !r.plan.Bucket {
+		r.within("history copied", copyTimeout, r.historyCopied)
+	}
 }
 
 // within polls a condition, and records whether it came true in time.

@@ -29,7 +29,7 @@ type kind struct {
 }
 
 func allKinds() []kind {
-	return slices.Concat(machineFaults, []kind{clockFault, overtakeFault, checkpointFault}, memberFaults, degradations, destinationFaults, operatorActions)
+	return slices.Concat(machineFaults, []kind{clockFault, overtakeFault, cutLogFault, checkpointFault}, memberFaults, degradations, destinationFaults, operatorActions)
 }
 
 func kindOf(name string) kind {
