@@ -52,6 +52,10 @@ func (p plan) specs() map[string]string {
 		bulk := channel{Name: bulkChannel, Semantics: "at-least-once", Order: "none"}
 		specs[bulkChannel] = string(bulk.spec(plan{Keep: false}))
 	}
+	if p.cutsLog() {
+		archive := channel{Name: archiveChannel, Semantics: "at-least-once", Order: "none"}
+		specs[archiveChannel] = string(archive.spec(p))
+	}
 
 	if p.Flood {
 		flood := channel{Name: floodChannel, Semantics: "at-least-once", Order: "none"}

@@ -20,6 +20,9 @@ var cutLogFault = kind{name: cutLogKind, targets: cuttable, do: cutLog, first: t
 const (
 	cutLogKind = "cut-log"
 
+	// archiveChannel has no emitters and keeps its events, so they are history as soon as they are accepted.
+	archiveChannel = "archive"
+
 	// firstPayload is the oldest entry that a node copies, because the first two never hold events.
 	firstPayload = 3
 
@@ -63,7 +66,8 @@ func (p plan) cutsLog() bool {
 // keepsHistory reports whether the cluster must keep the delivered events through the loss of any disks, one at a time.
 func (p plan) keepsHistory() bool { return p.Keep && !p.Tight && !p.Bucket }
 
-// cutLog fills the first segment with events that nobody keeps, and takes snapshots until every node has deleted it.
+// cutLog fills the first segment with events that nobody keeps, and takes snapshots until every node has deleted it. It then
+// writes some history.
 func cutLog(a *action) {
 	for range 3 {
 		a.writeBulk(a.hosts[0], largeEventBytes)
@@ -82,9 +86,20 @@ func cutLog(a *action) {
 		return nil
 	})
 
-	if cut {
-		a.cutAt = a.clock.Now()
-		a.confirm("up to %d", a.statusOf(a.hosts[0]).BaseIndex)
+	if !cut {
+		return
+	}
+	a.cutAt = a.clock.Now()
+	a.confirm("up to %d", a.statusOf(a.hosts[0]).BaseIndex)
+
+	// A snapshot brings the log from the oldest pending event on. In many plans one of the clients' first events stays pending,
+	// so without these there would be nothing to copy.
+	for range 20 + a.IntN(100) {
+		size := 100
+		if a.oneIn(10) {
+			size += a.IntN(largeEventBytes / 2)
+		}
+		a.writeRandom(a.hosts[0], archiveChannel, size)
 	}
 }
 

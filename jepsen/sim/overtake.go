@@ -106,8 +106,10 @@ func (a *action) writeBacklog(leader *host) (target uint64) {
 	return target
 }
 
-// writeBulk sends one event that cannot be compressed. A failure only makes the step miss its aim.
-func (a *action) writeBulk(h *host, size int) {
+func (a *action) writeBulk(h *host, size int) { a.writeRandom(h, bulkChannel, size) }
+
+// writeRandom sends one event that cannot be compressed. A failure only makes the step miss its aim.
+func (a *action) writeRandom(h *host, channel string, size int) {
 	data := make([]byte, size)
 	rand.Read(data)
 
@@ -115,10 +117,10 @@ func (a *action) writeBulk(h *host, size int) {
 		"Content-Type":   {"application/octet-stream"},
 		"Ce-Specversion": {"1.0"},
 		"Ce-Id":          {fmt.Sprint(a.clock.Now())},
-		"Ce-Source":      {"/" + bulkChannel},
+		"Ce-Source":      {"/" + channel},
 		"Ce-Type":        {types[0]},
 	}
-	a.clientOf(h).DoWith(a.ctx, http.MethodPost, "/v1/channels/"+bulkChannel+"/events", nil, header, data)
+	a.clientOf(h).DoWith(a.ctx, http.MethodPost, "/v1/channels/"+channel+"/events", nil, header, data)
 }
 
 // awaitEntry returns within milliseconds after the node has stored the entry, or else after five seconds.
