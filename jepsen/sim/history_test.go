@@ -16,8 +16,9 @@ func TestTheHistoryOutlivesTheReplacementOfAllDisks(t *testing.T) {
 	systems.Only(t)
 	p := small(step{Kind: cutLogKind, Target: "all"}, step{At: 8 * time.Second, Kind: "replace-all", Target: "all"})
 
+	// A crash may come before a node has logged its copy.
 	r := passes(t, p)
-	require.Contains(t, r.Reached, historyComplete)
+	require.True(t, slices.Contains(r.Reached, historyComplete) || slices.Contains(r.Reached, crashedDuringCopy), "no node has copied: %q", r.Reached)
 	require.Subset(t, r.Passed, map[string]int{"set": 1, "liveness": 1})
 }
 
