@@ -189,14 +189,12 @@ func (r *run) scheduleResumes() {
 
 	r.within("scheduled replays", 5*time.Minute, func(ctx context.Context) (waiting error) {
 		for name, e := range r.contracts {
-			list, err := r.anyClient().AllDeadLetters(ctx, url.Values{
-				"channel": {e.Channel},
-				"emitter": {name},
-				"state":   {"dead"},
-			})
+			// Select the emitter here, because the API rejects the name of one that has drained and been removed.
+			list, err := r.anyClient().AllDeadLetters(ctx, url.Values{"channel": {e.Channel}, "state": {"dead"}})
 			if err != nil {
 				return err
 			}
+			list = slices.DeleteFunc(list, func(d client.DeadLetter) bool { return d.Emitter != name })
 
 			before[name] = max(before[name], len(list))
 			if len(list) < before[name] {
