@@ -125,6 +125,10 @@ func (s *Service) replayHere(ctx context.Context, q request) ([]emit.ReplayStatu
 func UnknownEmitter(c fsm.ChannelInfo, name string) error {
 	var names []string
 	for _, e := range c.Spec.Emitters {
+		// An emitter stays in the spec after it has drained.
+		if e.Name == name && e.Draining {
+			return fmt.Errorf("no such emitter %q: it has drained, and was removed from channel %s", name, c.Name)
+		}
 		names = append(names, e.Name)
 	}
 	if len(names) == 0 {
