@@ -111,6 +111,7 @@ func (n *Node) openHistoryCopier() {
 		HasSpace:   n.retention.HasSpaceForCopies,
 		ErasureDue: func() uint64 { return n.storage.Deadline().Due(n.machine, n.cluster.Now()) },
 		Trusts:     n.diagnosis.Trusts,
+		Informed:   n.diagnosis.Informed,
 	})
 
 	n.retention.Copies = retention.Copies{List: n.wal.Prepended, Shed: copier.Shed}

@@ -15,7 +15,8 @@ import (
 )
 
 // The same log must give the same state on every node (I4). So each node regularly asks all members for the hashes of their
-// states, and compares every two of them (docs/internals/design.md#state-hash). It only reports what it finds.
+// states, and compares every two of them (docs/internals/design.md#state-hash). It reports what it finds, and stops nothing but the
+// reliance on such a member's history.
 
 const hashesMethod peer.Method[struct{}, stateHashes] = "node.hashes"
 
@@ -269,6 +270,11 @@ func (d *differences) all() []comparison {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return slices.Collect(maps.Values(d.byPair))
+}
+
+// Informed reports whether this node has heard which differences the others remember, or has nobody to ask.
+func (s *Service) Informed() bool {
+	return s.differences.hasInherited() || len(s.deps.Cluster.Members()) == 1
 }
 
 // Trusts reports whether this node may rely on a member's log. That is not so if the member differs from this node, or from

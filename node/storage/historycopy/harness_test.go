@@ -78,7 +78,7 @@ type testNode struct {
 	copier   *Copier
 	handlers map[string]func(context.Context, string, []byte) ([]byte, error)
 
-	leads, unreachable, distrusted, lags, full bool
+	leads, unreachable, distrusted, uninformed, lags, full bool
 
 	damaged    map[uint64]bool
 	erasureDue uint64
@@ -120,7 +120,8 @@ func (n *testNode) start() {
 		Logger:     discard,
 		HasSpace:   func() bool { return !n.full },
 		ErasureDue: func() uint64 { return n.erasureDue },
-		Trusts:     func(m cluster.Member) bool { return !n.w.node(m.ID).distrusted },
+		Trusts:     func(m cluster.Member) bool { return !n.uninformed && !n.w.node(m.ID).distrusted },
+		Informed:   func() bool { return !n.uninformed },
 	})
 }
 

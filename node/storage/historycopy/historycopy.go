@@ -85,11 +85,14 @@ type Deps struct {
 	ErasureDue func() uint64
 	// Trusts reports whether a member's log may stand in for this node's, as far as the comparison of states can tell.
 	Trusts func(cluster.Member) bool
+	// Informed reports whether the node has heard from the others since its start, so that Trusts can tell.
+	Informed func() bool
 }
 
 // Copier copies the history to one node, and serves the copiers of the others.
 type Copier struct {
-	deps Deps
+	deps    Deps
+	started time.Time
 
 	obstacle atomic.Value  // a cluster.CopyObstacle
 	shedding atomic.Uint64 // while Shed runs, the index below which it may delete copies
@@ -99,7 +102,7 @@ type Copier struct {
 
 // New returns a Copier and registers its handlers for other nodes' requests.
 func New(deps Deps) *Copier {
-	c := &Copier{deps: deps}
+	c := &Copier{deps: deps, started: time.Now()}
 	c.obstacle.Store(cluster.CopyObstacle(""))
 
 	offerMethod.Handle(deps.Cluster, c.offer)

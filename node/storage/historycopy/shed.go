@@ -3,6 +3,7 @@ package historycopy
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"penstock/cluster/peer"
 )
@@ -15,6 +16,9 @@ import (
 // that do so at once, at least one hears that the other is about to delete them.
 
 const extentMethod peer.Method[struct{}, extent] = "history.extent"
+
+// maxUninformed is how long after its start a node waits to hear from the others, before it concludes that they are down.
+const maxUninformed = 15 * time.Second
 
 // extent is the range of entries that a node has, and is not about to delete.
 type extent struct {
@@ -31,13 +35,18 @@ func (c *Copier) extent(context.Context, struct{}) (extent, error) {
 }
 
 // Shed deletes the copies below index unless that would shorten the cluster's history. It returns false if the caller has
-// to find the space elsewhere. It also returns true if only a backup's hold is in the way, which ends by itself. Calls must
-// not overlap.
+// to find the space elsewhere. It also returns true if the obstacle ends by itself: a backup holds the copies, or the node
+// has only just started. Calls must not overlap.
 func (c *Copier) Shed(ctx context.Context, index uint64) (handled bool, err error) {
 	// Nobody reads below the horizon, so those copies can go without a question.
 	horizon := c.deps.State.Horizon()
 	if dropped, _ := c.drop(horizon); dropped {
 		return true, c.reclaim()
+	}
+
+	// A node that has just started trusts nobody yet, so it would mistake its copies for the last ones.
+	if !c.deps.Informed() && time.Since(c.started) < maxUninformed {
+		return true, nil
 	}
 
 	c.shedding.Store(index)

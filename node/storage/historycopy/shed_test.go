@@ -65,6 +65,25 @@ func TestShedKeepsCopiesThatNoReliableMemberHas(t *testing.T) {
 	}
 }
 
+func TestShedGivesUpNoHistoryBeforeARestartedNodeHasHeardFromTheOthers(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.founder("large")
+		small := w.copyHolder("small")
+
+		small.cutPower()
+		small.uninformed = true
+		require.True(t, small.shed(label+1), "the caller would raise the horizon")
+		small.requireLogFrom(startHorizon)
+
+		time.Sleep(maxUninformed)
+		require.False(t, small.shed(label+1), "the others may never respond")
+
+		small.uninformed = false
+		require.True(t, small.shed(label+1))
+		small.requireLogFrom(label + 1)
+	})
+}
+
 func TestShedNeedsNoOtherMemberForCopiesBelowTheHorizon(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		old := w.founder("old")

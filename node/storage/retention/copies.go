@@ -14,7 +14,7 @@ import (
 type Copies struct {
 	// List returns them, oldest first.
 	List func() []wal.PrependedSegment
-	// Shed deletes those below an index, and returns false if the space has to be found elsewhere.
+	// Shed deletes those below an index, now or soon, and returns false if the space has to be found elsewhere.
 	Shed func(ctx context.Context, index uint64) (bool, error)
 }
 
