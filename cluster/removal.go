@@ -49,7 +49,9 @@ func (b *base) liveReports(servers []raft.Server, except string) (live []report)
 // received something, as if it had the whole log.
 func (r report) isSettled() bool { return r.Applied > 0 && r.PayloadComplete && !r.InDoubt }
 
-// isOutlier reports whether one node differs in its state from more members than another does. Nobody copies from such a node.
+// isOutlier reports whether one node differs in its state from more members than another does. The other node then
+// doesn't copy from it. The copier is stricter, and distrusts both sides of any difference of its own. That rule would be wrong
+// here, because a node with a wrong state must be free to leave once the majority has the history.
 func (b *base) isOutlier(one, another report) bool {
 	return b.cfg.StateDifferences(one.Self.VoterID()) > b.cfg.StateDifferences(another.Self.VoterID())
 }
