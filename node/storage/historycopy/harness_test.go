@@ -78,7 +78,7 @@ type testNode struct {
 	copier   *Copier
 	handlers map[string]func(context.Context, string, []byte) ([]byte, error)
 
-	leads, unreachable, distrusted, uninformed, lags, full bool
+	leads, unreachable, unreported, distrusted, uninformed, lags, full bool
 
 	damaged    map[uint64]bool
 	erasureDue uint64
@@ -188,7 +188,7 @@ func (n *testNode) KeepsUp() bool { return !n.lags }
 func (n *testNode) Members() (members []cluster.Member) {
 	for _, m := range n.w.nodes {
 		log := m.Stats()
-		members = append(members, cluster.Member{ID: m.id, Leader: m.leads, Reachable: !m.unreachable, BaseIndex: log.BaseIndex, LastIndex: log.Last})
+		members = append(members, cluster.Member{ID: m.id, Leader: m.leads, Reachable: !m.unreachable && !m.unreported, BaseIndex: log.BaseIndex, LastIndex: log.Last})
 	}
 	return members
 }
@@ -202,6 +202,10 @@ func (n *testNode) Call(ctx context.Context, id, method string, body []byte) ([]
 		n.w.mu.Lock()
 		n.w.donors = append(n.w.donors, id)
 		n.w.mu.Unlock()
+	}
+
+	if n.w.node(id).unreachable {
+		return nil, fmt.Errorf("%s is unreachable", id)
 	}
 
 	response, err := n.w.node(id).handlers[method](ctx, n.id, body)

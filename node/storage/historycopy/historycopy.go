@@ -225,18 +225,18 @@ func (c *Copier) noteComplete() {
 	}
 }
 
-// trustedPeers returns the other members that are reachable, and whose logs this node may rely on.
+// trustedPeers returns the other members whose logs this node may rely on.
 func (c *Copier) trustedPeers() []cluster.Member {
 	return slices.DeleteFunc(slices.Clone(c.deps.Cluster.Members()), func(m cluster.Member) bool {
-		return m.ID == c.deps.NodeID || !m.Reachable || !c.deps.Trusts(m)
+		return m.ID == c.deps.NodeID || !c.deps.Trusts(m)
 	})
 }
 
-// donors returns the members that have reported the entry at base. The leader comes last, because producers wait for it.
+// donors returns the reachable members that have reported the entry at base. The leader comes last, because producers wait for it.
 func (c *Copier) donors(base uint64) (ids []string) {
 	for _, m := range c.trustedPeers() {
 		switch {
-		case m.BaseIndex >= base || m.LastIndex < base:
+		case !m.Reachable || m.BaseIndex >= base || m.LastIndex < base:
 		case m.Leader:
 			ids = append(ids, m.ID)
 		default:

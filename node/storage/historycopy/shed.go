@@ -78,7 +78,8 @@ func (c *Copier) reclaim() error {
 	return nil
 }
 
-// anotherMemberHas asks all members at once, so that a slow one doesn't hide one that has the entries.
+// anotherMemberHas asks all members at once, so that a slow one doesn't hide one that has the entries. That includes those
+// that seem unreachable, because all do while there is no leader to pass their reports on.
 func (c *Copier) anotherMemberHas(ctx context.Context, wanted extent) bool {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()

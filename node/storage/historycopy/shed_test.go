@@ -84,6 +84,18 @@ func TestShedGivesUpNoHistoryBeforeARestartedNodeHasHeardFromTheOthers(t *testin
 	})
 }
 
+// Reports reach the members through the leader, so they are all stale during a long election.
+func TestShedFindsAHolderWhoseReportIsStale(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		large := w.founder("large")
+		small := w.copyHolder("small")
+		large.unreported = true
+
+		require.True(t, small.shed(label+1))
+		small.requireLogFrom(label + 1)
+	})
+}
+
 func TestShedNeedsNoOtherMemberForCopiesBelowTheHorizon(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		old := w.founder("old")
