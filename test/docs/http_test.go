@@ -21,6 +21,7 @@ func TestOperateOverHTTPRunsAsPrinted(t *testing.T) {
 
 	out := runInTrialDirectory(t, threeNodes(t), setup,
 		bashOf(read(t, "docs/operate/http.md")),
+		`while api_retry "/v1/jobs/$job" && [ "$(jq -r .state out.json)" = running ]; do sleep 1; done`,
 		`wait $(cat n3.pid) || echo "n3 ended with $?"`,
 		`echo "billing got $(wc -l < billing.log)"`,
 		`kill -9 $(jobs -p)`)
@@ -33,9 +34,11 @@ func TestOperateOverHTTPRunsAsPrinted(t *testing.T) {
 		`"status":"delivered"`,
 		`{"events":2,`,
 		`"total":2,"delivered":2,"failed":0}`,
+		`{"id":"n4","reachable":true,"sole_history_until":null}`,
+		`"dry_run":true,"complete":true,"total":3,"selected":3,`,
 		`"actor":"ada","action":"cluster.promote","ids":["n4"],"result":"success"`,
 		"n3 ended with 15",
-		"billing got 3",
+		"billing got 6",
 	} {
 		require.Contains(t, out, want)
 	}
