@@ -49,7 +49,7 @@ type Problem struct {
 	Field   string `json:"field,omitempty"`
 	Limit   int64  `json:"limit,omitempty"` // the limit that the request exceeds
 
-	// First is the first readable index, for KindGone.
+	// First is the index at which to continue, for KindGone. It may be gone too.
 	First uint64 `json:"first,omitempty"`
 	// SearchedBackTo is the time at which a search for an id has stopped, for KindNotFound. The event may be older. It is
 	// empty if the search has reached the oldest readable event. If the time is ambiguous because the clocks were set back,

@@ -8158,7 +8158,7 @@ components:
         field:
           type: string
         first:
-          description: First is the first readable index, for KindGone.
+          description: First is the index at which to continue, for KindGone. It may be gone too.
           format: int64
           minimum: 0
           type: integer

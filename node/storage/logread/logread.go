@@ -62,7 +62,7 @@ type GoneError struct {
 }
 
 func (e *GoneError) Error() string {
-	return fmt.Sprintf("index %d is gone: the first readable index is %d", e.Index, e.First)
+	return fmt.Sprintf("index %d is gone: the first index that may be readable is %d", e.Index, e.First)
 }
 
 // ErrCatchingUp means that the state came from a snapshot, and the leader has not sent or confirmed the entry yet.

@@ -25,6 +25,9 @@ func TestAReaderIsNotSentPastTheEventsOfAMemberThatIsDown(t *testing.T) {
 	require.EqualValues(t, 3, continuesAt(read(1, unreachable, 6)))
 	require.ErrorIs(t, read(3, unreachable, 6), ErrNoResponse)
 
+	// The horizon can't be read here, so the error must not promise that it can.
+	require.ErrorContains(t, read(1, 8, 6), "the first index that may be readable is 3")
+
 	// Once every member has responded, the reader may pass what none of them has.
 	require.EqualValues(t, 6, continuesAt(read(3, 8, 6)))
 }
