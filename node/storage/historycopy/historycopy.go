@@ -34,7 +34,7 @@ import (
 
 const (
 	// restFactor is how much longer a Copier rests than it works, so that it slows down with the disks and the network.
-	restFactor = 2
+	restFactor = 5
 
 	// checkInterval is the pause after a step that has copied nothing. It grows up to maxRetryPause while steps fail.
 	checkInterval = time.Second

@@ -268,17 +268,17 @@ func (n *testNode) runUntilCleanup() {
 	})
 }
 
-func TestTheCopyRestsTwiceAsLongAsItWorks(t *testing.T) {
+func TestTheCopyRestsFiveTimesAsLongAsItWorks(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		w.founder("old")
 		n := w.joiner("new")
 		w.beforeResponse = func(string) { time.Sleep(time.Second) }
 		n.runUntilCleanup()
 
-		time.Sleep(8500 * time.Millisecond)
-		require.Len(t, w.asked(), 3, "the steps begin at 0, 3 and 6 seconds")
+		time.Sleep(17500 * time.Millisecond)
+		require.Len(t, w.asked(), 3, "the steps begin at 0, 6 and 12 seconds")
 
-		time.Sleep(time.Minute)
+		time.Sleep(5 * time.Minute)
 		n.requireLogFrom(startHorizon)
 	})
 }
