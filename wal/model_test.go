@@ -249,7 +249,7 @@ func TestLogBehavesAsItsModel(t *testing.T) {
 			"prepend": func(rt *rapid.T) {
 				base, baseTerm := l.Base()
 				if base < 3 {
-					rt.Skip("nothing is missing")
+					rt.Skip("no entry can precede this base, so rapid draws another action")
 				}
 
 				// The sizes vary, so that a file of an earlier prepend of the same indexes can't pass for this one.
