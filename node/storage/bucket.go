@@ -19,6 +19,7 @@ import (
 	"penstock/cluster/rescue"
 	"penstock/cluster/uid"
 	"penstock/fsm/command"
+	"penstock/internal/loop"
 	"penstock/node/audit"
 	"penstock/node/storage/bucketlog"
 	"penstock/wal/bucket"
@@ -107,8 +108,18 @@ func (b *inBucket) takeOver(ctx context.Context) (err error) {
 
 	b.log = bucketlog.Log{Log: repairableLog{s.WAL}, Flush: time.Duration(s.cfg.WAL.S3.Flush)}
 	follower := b.bucket.Follow(marker.ClusterID, cache)
+
+	// Save the active node's time after each heartbeat. If this node restarts and then finds no active node, it would
+	// otherwise continue from its wall clock or an older copy, and could end leases and dedup windows early.
+	var lastHead bucket.Head
+	saves := loop.Failures{Log: s.log, Action: "save the cluster's time"}
 	waiting := func(h bucket.Head) {
 		b.standby(h)
+		if h.Nonce != lastHead.Nonce {
+			lastHead = h
+			saves.Note(ctx, b.saveTime(follower))
+		}
+
 		if err := cache.TrimAfter(s.Deadline().Interval()); err != nil {
 			s.log.Warn("cannot trim the local copy of the log; will retry", "error", err)
 		}
@@ -119,12 +130,22 @@ func (b *inBucket) takeOver(ctx context.Context) (err error) {
 		Waiting:    waiting,
 		Now:        b.clusterTime,
 	})
-
-	// Continue the cluster's time from the former active node, so that it does not depend on this machine's wall clock.
-	if now, known := follower.ActiveNodeTime(); known && err == nil {
-		return cluster.SaveTime(s.Dir, s.host.Clock, now)
+	if err != nil {
+		return err
 	}
-	return err
+
+	// Save once more, because the last head may be new to this node, or the last save may have failed.
+	return b.saveTime(follower)
+}
+
+// saveTime makes this node continue the cluster's time from the active node, so that it does not depend on this machine's
+// wall clock. It keeps the saved time if the follower has not seen a heartbeat yet.
+func (b *inBucket) saveTime(follower *bucket.Follower) error {
+	now, known := follower.ActiveNodeTime()
+	if !known {
+		return nil
+	}
+	return cluster.SaveTime(b.local.Dir, b.local.host.Clock, now)
 }
 
 // clusterTime implements bucket.Config.Now. A leader sets its clock before it grants the first lease.
