@@ -61,6 +61,7 @@
 //	lanes.go             the order of events
 //	delays.go, spill.go  events that are set aside: until their time, or until their key moves
 //	due.go               when an event is due
+//	transformer.go       evaluating the expressions of a transform, within the channel's turn
 //	expiry.go            discarding events that were not delivered in time
 //	delaycontrol.go      how operators list delayed events, and send one early
 //	memory.go            payloads and attempts, within the node's budget (package emit/budget)
@@ -95,15 +96,15 @@
 //	queue.go             the calls of workers
 //	pull.go              its fields, the states of a message, and its side of mode.go
 //	pullserve.go         leases and acknowledgements
+//	pullgroups.go        several events of one key in one receive
 //	pullspent.go         events whose attempts are used up
 //	pullstatus.go
 //
 // For package emit/replay:
 //
-//	postpone.go          the replay of an event that is not due
 //	replaystatus.go      the result for each id
 //
-// newsink.go opens a sink of one of the kinds in webhook/, file/, stdout/ and pluginsink/. trial.go tests a destination.
+// The package imports no kind of sink. Those are in webhook/, file/, stdout/ and pluginsink/, and package emit/factory opens them.
 //
 // # Guarantees
 //

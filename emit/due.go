@@ -20,9 +20,8 @@ type Timetable struct {
 	calendar  func() calendar.Calendar
 }
 
-// NewTimetable returns the Timetable of an emitter on a channel with this order. It uses only the turns, the sender and
-// the calendar of deps.
-func NewTimetable(e *spec.Emitter, order spec.Order, deps SinkDeps) *Timetable {
+// NewTimetable returns the Timetable of an emitter on a channel with this order.
+func NewTimetable(e *spec.Emitter, order spec.Order, deps ExpressionDeps) *Timetable {
 	t := &Timetable{
 		delay:     e.Delay.Duration(),
 		order:     order,

@@ -56,7 +56,7 @@ func (q *queueHarness) startNewRun() {
 
 	q.control = NewControl()
 	cfg := q.cfg
-	q.locked(func() { q.timetable = NewTimetable(&cfg.Emitter, cfg.Order, SinkDeps{}) })
+	q.locked(func() { q.timetable = NewTimetable(&cfg.Emitter, cfg.Order, ExpressionDeps{}) })
 	deps := Deps{
 		Source:      q,
 		Proposer:    q,

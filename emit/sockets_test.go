@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -18,12 +17,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	"github.com/stretchr/testify/require"
 
+	"penstock/emit/webhook"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/internal/testkit/bubble"
 	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/wait"
-	"penstock/internal/vfs/memfs"
 )
 
 // These run the whole emitter against receivers over HTTP.
@@ -42,7 +41,13 @@ func fastRetryWebhook(url string) Config {
 
 func webhookSink(t *testing.T, cfg Config) Sink {
 	t.Helper()
-	s, err := NewSink(cfg.Emitter, SinkDeps{Network: bubble.Network(t)})
+	s, err := webhook.New(webhook.Config{
+		Webhook:     *cfg.Emitter.Webhook,
+		Network:     bubble.Network(t),
+		Concurrency: cfg.Emitter.Concurrency,
+		BatchEvents: cfg.Emitter.Batch.Events,
+		RetryWindow: cfg.Emitter.RetryWindow(0).Duration(),
+	})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, s.Close()) })
 	return s
@@ -293,30 +298,6 @@ func TestWorkingReceiverKeepsItsPaceBesideAHangingOne(t *testing.T) {
 		close(release)
 		require.Empty(t, bad.outcomes)
 	})
-}
-
-func TestEveryKindIsBuiltFromItsSpec(t *testing.T) {
-	var out strings.Builder
-	deps := SinkDeps{DataDir: "/data", NodeID: "n1", FS: memfs.New(), Stdout: &out}
-	for _, e := range []spec.Emitter{
-		{Name: "w", Kind: "webhook", Webhook: &spec.Webhook{URL: "http://127.0.0.1:1/"}},
-		{Name: "f", Kind: "file", File: &spec.File{Directory: "out"}},
-		{Name: "s", Kind: "stdout", Stdout: &spec.Stdout{}},
-		{Name: "s", Kind: "stdout"},
-	} {
-		s, err := NewSink(e, deps)
-		require.NoError(t, err, e.Kind)
-		require.NoError(t, s.Close())
-	}
-
-	_, err := deps.FS.Stat("/data/out")
-	require.NoError(t, err, "a relative directory is under the data directory")
-
-	// These lack their settings, or have an unknown kind.
-	for _, e := range []spec.Emitter{{Kind: "webhook"}, {Kind: "file"}, {Kind: "kafka"}, {}} {
-		_, err := NewSink(e, deps)
-		require.Error(t, err, e.Kind)
-	}
 }
 
 // An emitter's metrics are labelled with its channel and its name, and are removed when the emitter is deleted.

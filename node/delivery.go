@@ -12,6 +12,7 @@ import (
 
 	"penstock/emit"
 	"penstock/emit/budget"
+	"penstock/emit/factory"
 	"penstock/emit/sink"
 	"penstock/emit/target"
 	"penstock/emit/webhook"
@@ -41,7 +42,7 @@ func (n *Node) openRunners() {
 
 	n.queues = queue.New(queue.Deps{Machine: n.machine, Cluster: n.cluster, Append: n.ingest.Copy})
 	sinks := n.sinkDeps()
-	sinks.Panics = emit.NewPanics(n.panics, n.log) // All sinks share it, so that the limit on log lines is the node's.
+	sinks.Panics = factory.NewPanics(n.panics, n.log) // All sinks share it, so that the limit on log lines is the node's.
 
 	n.audit = audit.New(n.cluster, n.machine, time.Duration(n.cfg.Limits.AuditWindow), n.log)
 	n.pending = pending.New(pending.Deps{
@@ -147,9 +148,9 @@ func (n *Node) openProxy() (err error) {
 }
 
 // sinkDeps returns the resources of this node that emitters may use.
-func (n *Node) sinkDeps() emit.SinkDeps {
+func (n *Node) sinkDeps() factory.Deps {
 	dir := n.cfg.Node.DataDir
-	return emit.SinkDeps{
+	return factory.Deps{
 		NodeID:         n.cfg.Node.ID,
 		Stdout:         n.opts.Stdout,
 		Secrets:        n.secrets,
@@ -251,8 +252,8 @@ func (n *Node) openTraces() {
 	n.tracer = tracing.New(n.spans.Provider())
 }
 
-// traceSink implements emit.SinkDeps.Trace.
-func (n *Node) traceSink(s emit.Sink, sender emit.Sender, emitter string) emit.Sink {
+// traceSink implements factory.Deps.Trace.
+func (n *Node) traceSink(s emit.Sink, sender factory.Sender, emitter string) emit.Sink {
 	// A missing channel is harmless, because the sink of a deleted channel is closed immediately.
 	ch, _ := n.machine.ChannelByIndex(sender.ChannelIndex)
 	return n.tracer.Sink(s, ch.Name, emitter)

@@ -51,7 +51,7 @@ func expiringReplayer(t *testing.T, w *harness, overdue ...time.Duration) (*Repl
 		cfg.Emitter.ExpireAfter = spec.Duration(time.Minute)
 	})
 	r.deps.Letters = letters
-	r.deps.Timetable = emit.NewTimetable(&r.cfg.Emitter, r.cfg.Order, emit.SinkDeps{})
+	r.deps.Timetable = emit.NewTimetable(&r.cfg.Emitter, r.cfg.Order, emit.ExpressionDeps{})
 	return r, letters
 }
 

@@ -21,6 +21,7 @@ import (
 	"penstock/client/apitype"
 	"penstock/dlq"
 	"penstock/emit"
+	"penstock/emit/factory"
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/accesslog"
@@ -162,7 +163,7 @@ func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*limits)) *surface {
 		Alive:         filters.Check,
 		Forecast:      forecast,
 		CheckSettings: func(*spec.Channel) error { return nil },
-		InDataDir:     emit.SinkDeps{DataDir: "/data"}.InDataDir,
+		InDataDir:     factory.Deps{DataDir: "/data"}.InDataDir,
 		Ready:         func() error { return errNotReady },
 		Gatherer:      registry,
 		Metrics:       registry,

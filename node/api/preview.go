@@ -6,7 +6,7 @@ import (
 	"net/http"
 
 	"penstock/client/apitype"
-	"penstock/emit"
+	"penstock/emit/factory"
 	"penstock/event"
 	"penstock/internal/accesslog"
 	"penstock/internal/spec"
@@ -75,7 +75,7 @@ func previewQueryOf(req apitype.PreviewRequest) (q search.PreviewQuery, err erro
 		if err := checkSample(req.Sample); err != nil {
 			return q, err
 		}
-		q.Event = new(emit.TestEvent("sample", req.Sample.Type, req.Sample.Data))
+		q.Event = new(factory.TestEvent("sample", req.Sample.Type, req.Sample.Data))
 	}
 
 	for i, e := range req.Emitters {
@@ -107,7 +107,7 @@ func checkSample(s *apitype.Sample) error {
 		return errors.New("sample.data: is missing; want a JSON value")
 	}
 
-	e := emit.TestEvent("sample", s.Type, s.Data)
+	e := factory.TestEvent("sample", s.Type, s.Data)
 	if _, err := event.ParseStructured(e.AppendStructured(nil)); err != nil {
 		return fmt.Errorf("sample: %w", err)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/emit"
+	"penstock/emit/factory"
 	"penstock/fsm/command"
 	"penstock/internal/spec"
 	"penstock/internal/testkit/systems"
@@ -230,7 +231,7 @@ func BenchmarkScrape(b *testing.B) {
 		Reader:  logread.New(bed.Log, bed.Machine, 1<<20),
 		Cluster: bed,
 		Lease:   testbed.Lease{},
-		Sinks:   emit.SinkDeps{NodeID: "n1", Stdout: io.Discard},
+		Sinks:   factory.Deps{NodeID: "n1", Stdout: io.Discard},
 		Metrics: emit.NewMetrics(registry),
 		Logger:  slog.New(slog.DiscardHandler),
 	})

@@ -25,7 +25,9 @@ func TestOnlyTheTargetCallsASink(t *testing.T) {
 	}
 	// The others are themselves sinks. They only pass the target's call on, with transformed data, within a span, or to
 	// recover from a panic.
-	require.Equal(t, []string{"emit/panics.go", "emit/postpone.go", "emit/target/target.go", "emit/transform.go", "node/tracing/attempt.go"}, callers)
+	require.Equal(t, []string{
+		"emit/factory/panics.go", "emit/factory/postpone.go", "emit/factory/transform.go", "emit/target/target.go", "node/tracing/attempt.go",
+	}, callers)
 }
 
 // isPluginClient recognises the gRPC client of a plugin, whose method is also named Deliver.
@@ -41,5 +43,5 @@ func TestOnlyARunAndAReplayAskForPermits(t *testing.T) {
 			askers = append(askers, s.path)
 		}
 	}
-	require.Equal(t, []string{"emit/chooser.go", "emit/replay/replay.go", "emit/trial.go", "emit/urgent.go"}, askers)
+	require.Equal(t, []string{"emit/chooser.go", "emit/factory/trial.go", "emit/replay/replay.go", "emit/urgent.go"}, askers)
 }

@@ -113,6 +113,26 @@ func TestTheStateMachineCannotReachCEL(t *testing.T) {
 	}
 }
 
+// The engine knows a destination only as a sink.Sink. Its tests may use real sinks.
+func TestTheDeliveryEngineImportsNoKindOfSink(t *testing.T) {
+	engine := []string{"emit", "emit/budget", "emit/replay", "emit/sink", "emit/target"}
+
+	seen := map[string]bool{}
+	for _, s := range sources(t) {
+		if s.test || !slices.Contains(engine, s.dir) {
+			continue
+		}
+		seen[s.dir] = true
+
+		for _, imported := range s.imports(t) {
+			if folder := strings.TrimPrefix(imported, module+"/"); under(folder, "emit") && !slices.Contains(engine, folder) {
+				t.Errorf("%s imports %s, which belongs in emit/factory", s.path, imported)
+			}
+		}
+	}
+	require.Len(t, seen, len(engine), "the folders have moved")
+}
+
 // The arrows keep node/tracing from the state machine, and from everything that it imports.
 func TestOnlyTracingImportsOpenTelemetry(t *testing.T) {
 	for _, s := range sources(t) {

@@ -63,7 +63,7 @@ func (s *Service) newOfferer(j *fsm.Job, c *cutter) *offerer {
 
 	// An operator who names one event means it, so that event is scheduled again even if it was cancelled.
 	if e, ok := o.machine.Emitter(j.EmitterRef); ok && e.Spec.MayHaveDelayed() && j.Seq == 0 {
-		o.timetable = emit.NewTimetable(&e.Spec, e.Order, emit.SinkDeps{Calendar: o.machine.Calendar})
+		o.timetable = emit.NewTimetable(&e.Spec, e.Order, emit.ExpressionDeps{Calendar: o.machine.Calendar})
 	}
 	return o
 }

@@ -236,7 +236,7 @@ func (m *mover) delayed(it *item) bool {
 	}
 
 	if m.timetable == nil {
-		m.timetable = emit.NewTimetable(&m.cfg.Emitter, m.cfg.Order, emit.SinkDeps{Calendar: m.Machine.Calendar})
+		m.timetable = emit.NewTimetable(&m.cfg.Emitter, m.cfg.Order, emit.ExpressionDeps{Calendar: m.Machine.Calendar})
 	}
 
 	// Due does not wait for a turn here, so it needs no context. If deliver_at fails, the event stays, and becomes poison

@@ -25,7 +25,7 @@ func TestAnOwnerThatLagsCatchesUpBeforeItReadsADueEvent(t *testing.T) {
 	// The cancellation reaches this node's state only when the node catches up.
 	catchUps := 0
 	s := sourceOf(b, 1<<20)
-	s.timetable = emit.NewTimetable(&e.Spec, e.Order, emit.SinkDeps{})
+	s.timetable = emit.NewTimetable(&e.Spec, e.Order, emit.ExpressionDeps{})
 	s.now = b.Now
 	s.readIndex = func(context.Context) (uint64, error) {
 		catchUps++
@@ -56,7 +56,7 @@ func TestAnOwnerWhoseCatchUpHasFailedTriesAgainBeforeItReadsADueEvent(t *testing
 	b.Advance(time.Hour)
 
 	s := sourceOf(b, 1<<20)
-	s.timetable = emit.NewTimetable(&e.Spec, e.Order, emit.SinkDeps{})
+	s.timetable = emit.NewTimetable(&e.Spec, e.Order, emit.ExpressionDeps{})
 	s.now = b.Now
 	s.readIndex = func(context.Context) (uint64, error) { return 0, context.DeadlineExceeded }
 	for range 2 {

@@ -27,8 +27,8 @@ func readPoison(t *testing.T, b *testbed.Bed) (read, poison []string) {
 	s := sourceOf(b, 1<<20)
 	s.emitter = b.Emitter("orders", "out").Spec
 	s.filters = routing.NewWorkers()
-	s.transformer = emit.NewTransformer(&s.emitter, emit.SinkDeps{})
-	s.timetable = emit.NewTimetable(&s.emitter, spec.OrderNone, emit.SinkDeps{})
+	s.transformer = emit.NewTransformer(&s.emitter, emit.ExpressionDeps{})
+	s.timetable = emit.NewTimetable(&s.emitter, spec.OrderNone, emit.ExpressionDeps{})
 
 	for _, batch := range walk(t, s, 0) {
 		for _, d := range batch.Deliveries {

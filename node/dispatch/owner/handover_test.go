@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/emit"
+	"penstock/emit/factory"
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
@@ -111,7 +112,7 @@ func pairOf(t *testing.T, takes time.Duration, change func(*Deps)) *pair {
 			change(&deps)
 		}
 		r := New(deps)
-		r.newSink = func(spec.Emitter, emit.SinkDeps) (emit.Sink, error) { return sender{p.r, node}, nil }
+		r.newSink = func(spec.Emitter, factory.Deps) (emit.Sink, error) { return sender{p.r, node}, nil }
 		ctx, cancel := context.WithCancel(context.Background())
 		done := make(chan struct{})
 		go func() { defer close(done); r.Run(ctx) }()

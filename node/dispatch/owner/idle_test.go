@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/emit"
+	"penstock/emit/factory"
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
@@ -154,7 +155,7 @@ func TestARecreatedEmitterHasGaugesAfterItsPredecessorHasStopped(t *testing.T) {
 		deps.Metrics = emit.NewMetrics(registry)
 		deps.Grace = 5 * time.Second
 		r := New(deps)
-		r.newSink = func(spec.Emitter, emit.SinkDeps) (emit.Sink, error) { return hanging{}, nil }
+		r.newSink = func(spec.Emitter, factory.Deps) (emit.Sink, error) { return hanging{}, nil }
 
 		putChannels(b, "c", 1, "n1")
 		runUntilCleanup(t, r)

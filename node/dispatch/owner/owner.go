@@ -35,6 +35,7 @@ import (
 
 	"penstock/emit"
 	"penstock/emit/budget"
+	"penstock/emit/factory"
 	"penstock/emit/target"
 	"penstock/fsm"
 	"penstock/internal/delivery"
@@ -77,7 +78,7 @@ type Deps struct {
 	Rows      *RowGate         // nil: no bound
 	Budget    *budget.Budget   // nil: the default size
 	Turnstile *cores.Turnstile // nil: no bound
-	Sinks     emit.SinkDeps
+	Sinks     factory.Deps
 	Filters   *routing.Workers
 	Metrics   *emit.Metrics
 	Attempts  *target.Recent // optional
@@ -121,9 +122,9 @@ type Runners struct {
 	sent       sentMarks
 	notDrained atomic.Bool
 
-	// run and newSink are runOnce and emit.NewSink, except in tests.
+	// run and newSink are runOnce and factory.NewSink, except in tests.
 	run     func(ctx context.Context, info fsm.EmitterInfo) error
-	newSink func(spec.Emitter, emit.SinkDeps) (emit.Sink, error)
+	newSink func(spec.Emitter, factory.Deps) (emit.Sink, error)
 }
 
 // ownership identifies a runner. If any field changes, the runner is replaced.
@@ -185,7 +186,7 @@ func New(deps Deps) *Runners {
 		hurry:     make(chan struct{}),
 		atRest:    make(chan struct{}),
 		handovers: handovers{begun: map[ownership]bool{}},
-		newSink:   emit.NewSink,
+		newSink:   factory.NewSink,
 	}
 	if deps.Budget == nil {
 		r.deps.Budget = budget.New(budget.DefaultBytes)
@@ -470,11 +471,11 @@ func (r *Runners) runOnce(ctx context.Context, info fsm.EmitterInfo) error {
 
 	cfg := runConfig(info, r.deps)
 	cfg.Hurry = r.hurry
-	transformer := emit.NewTransformer(&info.Spec, sinks)
+	transformer := emit.NewTransformer(&info.Spec, sinks.Expressions())
 	moving := moveViewOf(r.deps.Machine, info)
 	var timetable *emit.Timetable
 	if info.Spec.MayHaveDelayed() {
-		timetable = emit.NewTimetable(&info.Spec, info.Order, sinks)
+		timetable = emit.NewTimetable(&info.Spec, info.Order, sinks.Expressions())
 	}
 
 	deps := emit.Deps{

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"penstock/emit"
+	"penstock/emit/factory"
 	"penstock/emit/pluginsink"
 	"penstock/fsm"
 	"penstock/internal/pluginhost"
@@ -13,7 +14,7 @@ import (
 	"penstock/plugin"
 )
 
-// PluginSinks implements emit.PluginSinks. It gives each sink its identity from the replicated state.
+// PluginSinks implements factory.PluginSinks. It gives each sink its identity from the replicated state.
 type PluginSinks struct {
 	Host    *pluginhost.Host
 	Machine *fsm.Machine
@@ -23,7 +24,7 @@ type PluginSinks struct {
 }
 
 // Open returns a sink for the destination of e, with the sender's marks and epoch.
-func (s PluginSinks) Open(e spec.Emitter, sender emit.Sender) (emit.Sink, error) {
+func (s PluginSinks) Open(e spec.Emitter, sender factory.Sender) (emit.Sink, error) {
 	info, ok := s.Machine.Emitter(sender.EmitterRef)
 	first, _ := s.Machine.ChannelByIndex(sender.ChannelIndex)
 	if !ok {
@@ -55,6 +56,6 @@ func (s PluginSinks) Open(e spec.Emitter, sender emit.Sender) (emit.Sink, error)
 }
 
 // maySend reports whether an attempt may proceed after it has waited for its plugin.
-func (s PluginSinks) maySend(sender emit.Sender) bool {
+func (s PluginSinks) maySend(sender factory.Sender) bool {
 	return s.Lease.Valid() && !fenced(s.Machine, sender.EmitterRef, sender.Epoch)
 }

@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"penstock/emit"
+	"penstock/emit/factory"
 	"penstock/fsm/command"
 	"penstock/internal/spec"
 	"penstock/node/internal/testbed"
@@ -17,9 +17,9 @@ func TestAPauseStopsAnAttemptThatWaitsForItsPluginUnlessThatLosesEvents(t *testi
 		c.Semantics = semantics
 		b.Put(c)
 		sinks, e := PluginSinks{Machine: b.Machine, Lease: depsOf(b).Lease}, owned(b)
-		require.True(t, sinks.maySend(emit.Sender{EmitterRef: e.EmitterRef, Epoch: e.Epoch}))
+		require.True(t, sinks.maySend(factory.Sender{EmitterRef: e.EmitterRef, Epoch: e.Epoch}))
 		b.Commit(command.EmitterPause{EmitterRef: e.EmitterRef, Paused: true})
-		require.Equal(t, goesOn, sinks.maySend(emit.Sender{EmitterRef: e.EmitterRef, Epoch: e.Epoch}), semantics)
+		require.Equal(t, goesOn, sinks.maySend(factory.Sender{EmitterRef: e.EmitterRef, Epoch: e.Epoch}), semantics)
 	}
 }
 
@@ -28,5 +28,5 @@ func TestAMoveStopsAnAttemptThatWaitsForItsPlugin(t *testing.T) {
 	b.Put(orders(stdout("out")))
 	sinks, e := PluginSinks{Machine: b.Machine, Lease: depsOf(b).Lease}, owned(b)
 	b.Own(e, "n2")
-	require.False(t, sinks.maySend(emit.Sender{EmitterRef: e.EmitterRef, Epoch: e.Epoch}))
+	require.False(t, sinks.maySend(factory.Sender{EmitterRef: e.EmitterRef, Epoch: e.Epoch}))
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/emit"
+	"penstock/emit/factory"
 	"penstock/fsm/command"
 	"penstock/internal/loop"
 	"penstock/internal/spec"
@@ -55,7 +56,7 @@ func newFilteredBacklog(t *testing.T, events uint64) *filteredBacklog {
 // runOwner runs a new owner for the given time.
 func (b *filteredBacklog) runOwner(d time.Duration) {
 	deps := depsOf(b.Bed)
-	deps.Sinks = emit.SinkDeps{DataDir: b.t.TempDir(), NodeID: "n1"}
+	deps.Sinks = factory.Deps{DataDir: b.t.TempDir(), NodeID: "n1"}
 	run(b.t, New(deps).Run, d)
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/emit"
+	"penstock/emit/factory"
 	"penstock/fsm"
 	"penstock/internal/delivery"
 	"penstock/internal/loop"
@@ -82,7 +83,7 @@ func (f *fleet) addNode(t *testing.T, node string) *Runners {
 	deps := depsOf(f.Bed)
 	deps.NodeID = node
 	r := New(deps)
-	r.newSink = func(spec.Emitter, emit.SinkDeps) (emit.Sink, error) {
+	r.newSink = func(spec.Emitter, factory.Deps) (emit.Sink, error) {
 		if _, broken := f.noSink.Load(node); broken {
 			return nil, errors.New("no sink")
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/emit"
+	"penstock/emit/factory"
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
@@ -282,7 +283,7 @@ func TestOwnerDeliversEventsAndCommitsTheirOutcomes(t *testing.T) {
 
 		var out bytes.Buffer
 		deps := depsOf(b)
-		deps.Sinks = emit.SinkDeps{DataDir: t.TempDir(), NodeID: "n1", Stdout: &out}
+		deps.Sinks = factory.Deps{DataDir: t.TempDir(), NodeID: "n1", Stdout: &out}
 		runners := New(deps)
 		ctx, cancel := context.WithCancel(context.Background())
 		done := make(chan struct{})

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/emit"
+	"penstock/emit/factory"
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/spec"
@@ -19,7 +20,7 @@ import (
 // failFirstFor runs the bed's emitter until the test ends. Its destination fails the first event for d.
 func failFirstFor(t *testing.T, b *testbed.Bed, d time.Duration) {
 	sink, runners := rejectingFirst{until: time.Now().Add(d)}, New(depsOf(b))
-	runners.newSink = func(spec.Emitter, emit.SinkDeps) (emit.Sink, error) { return sink, nil }
+	runners.newSink = func(spec.Emitter, factory.Deps) (emit.Sink, error) { return sink, nil }
 	ctx, cancel := context.WithCancel(context.Background())
 	var run sync.WaitGroup
 	run.Go(func() { runners.Run(ctx) })

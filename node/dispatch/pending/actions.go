@@ -12,6 +12,7 @@ import (
 	"penstock/client/apitype"
 	"penstock/cluster/peer"
 	"penstock/emit"
+	"penstock/emit/factory"
 	"penstock/fsm"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
@@ -73,7 +74,7 @@ type tested struct {
 	RawResponse untrusted.Text `json:"response,omitzero"`
 }
 
-// Test tries the destination of an emitter other than a plugin; see emit.Try. It runs on the owner, because the owner's
+// Test tries the destination of an emitter other than a plugin; see factory.Try. It runs on the owner, because the owner's
 // network and secrets are the ones that matter. ctx must have a deadline. sample may be nil.
 func (s *Service) Test(ctx context.Context, e fsm.EmitterInfo, sample *apitype.Sample, consumer bool) (apitype.EmitterTest, error) {
 	deadline, _ := ctx.Deadline()
@@ -96,7 +97,7 @@ func (s *Service) testHere(ctx context.Context, q testRequest) (tested, error) {
 	id := "test-" + uuid.NewString()
 	began := time.Now()
 	sample := cmp.Or(q.Sample, &apitype.Sample{})
-	result := emit.Try(ctx, e.Spec, s.deps.Sinks.For(e.EmitterRef, e.Epoch), emit.TestEvent(id, sample.Type, sample.Data))
+	result := factory.Try(ctx, e.Spec, s.deps.Sinks.For(e.EmitterRef, e.Epoch), factory.TestEvent(id, sample.Type, sample.Data))
 
 	out := apitype.EmitterTest{
 		OK:     result.OK,

@@ -95,7 +95,7 @@ var errLogEnds = errors.New("the log ends before it")
 type timetable struct{ *emit.Timetable }
 
 func (s *Service) timetableOf(e *fsm.EmitterInfo) timetable {
-	return timetable{emit.NewTimetable(&e.Spec, e.Order, s.deps.Sinks.For(e.EmitterRef, e.Epoch))}
+	return timetable{emit.NewTimetable(&e.Spec, e.Order, s.deps.Sinks.For(e.EmitterRef, e.Epoch).Expressions())}
 }
 
 // dueOf returns the time at which an event is due, or 0 if it has no delay. It reports false if ctx has ended, or if

@@ -78,7 +78,7 @@ func (s *Service) sendHere(ctx context.Context, id ID) (emit.ReplayStatus, error
 // checkTransform fails if the emitter's transform fails for a pending event. The emitter itself checks only events that
 // are due, so a queue would otherwise offer a message that no worker can receive.
 func (s *Service) checkTransform(ctx context.Context, e *fsm.EmitterInfo, seq uint64) error {
-	transformer := emit.NewTransformer(&e.Spec, s.deps.Sinks.For(e.EmitterRef, e.Epoch))
+	transformer := emit.NewTransformer(&e.Spec, s.deps.Sinks.For(e.EmitterRef, e.Epoch).Expressions())
 	if transformer == nil {
 		return nil
 	}

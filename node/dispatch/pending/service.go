@@ -14,6 +14,7 @@ import (
 
 	"penstock/cluster/peer"
 	"penstock/emit"
+	"penstock/emit/factory"
 	"penstock/fsm"
 	"penstock/internal/delivery"
 	"penstock/internal/expr"
@@ -37,7 +38,7 @@ type Deps struct {
 	Machine      *fsm.Machine
 	Reader       *logread.Reader
 	Cluster      Cluster
-	Sinks        emit.SinkDeps
+	Sinks        factory.Deps
 
 	// Control returns the control of an emitter that runs on this node, or nil.
 	Control func(delivery.EmitterRef) *emit.Control

@@ -11,6 +11,7 @@ import (
 
 	"penstock/cluster/peer"
 	"penstock/emit"
+	"penstock/emit/factory"
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
@@ -28,8 +29,8 @@ import (
 // copyBytes is the size at which copies begin another request.
 const copyBytes = 1 << 20
 
-// Sink implements emit.SinkDeps.Queue.
-func (s *Service) Sink(e spec.Emitter, sender emit.Sender) emit.Sink {
+// Sink implements factory.Deps.Queue.
+func (s *Service) Sink(e spec.Emitter, sender factory.Sender) emit.Sink {
 	return replaySink{s, sender.EmitterRef, e.Name}
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/emit"
+	"penstock/emit/factory"
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
@@ -37,7 +38,7 @@ func recordingSink(t *testing.T) (emit.Sink, map[string]bool) {
 		},
 	})
 	q, _ := bed.Machine.Queue("q")
-	return s.Sink(q.Spec, emit.Sender{EmitterRef: q.EmitterRef}), identities
+	return s.Sink(q.Spec, factory.Sender{EmitterRef: q.EmitterRef}), identities
 }
 
 func TestAJobMakesTheSameCopiesIfItsNextOwnerCutsOtherBatches(t *testing.T) {
@@ -135,7 +136,7 @@ func TestAMessageThatWasMovedBackWaitsForTheDelayOfItsNextQueue(t *testing.T) {
 	moved := c.received()
 
 	const delay = 15 * time.Second
-	timetable := emit.NewTimetable(&spec.Emitter{Delay: spec.Duration(delay)}, spec.OrderNone, emit.SinkDeps{})
+	timetable := emit.NewTimetable(&spec.Emitter{Delay: spec.Duration(delay)}, spec.OrderNone, emit.ExpressionDeps{})
 	due, err := timetable.Due(t.Context(), &moved, moved.Accepted)
 	require.NoError(t, err)
 	require.Equal(t, moved.Accepted+int64(delay), due)

@@ -8,35 +8,36 @@ import (
 	"time"
 
 	"penstock/emit"
+	"penstock/emit/factory"
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
 
-// Postponer implements emit.Postponer with the copies that queues use.
+// Postponer implements factory.Postponer with the copies that queues use.
 type Postponer struct {
 	Service *Service
 	Clock   func() time.Time // the cluster's
 }
 
-// Now implements emit.Postponer.
+// Now implements factory.Postponer.
 func (p Postponer) Now() int64 { return p.Clock().UnixNano() }
 
-// JobStarted implements emit.Postponer.
-func (p Postponer) JobStarted(sender emit.Sender) (int64, bool) {
+// JobStarted implements factory.Postponer.
+func (p Postponer) JobStarted(sender factory.Sender) (int64, bool) {
 	j, ok := p.Service.deps.Machine.JobOf(sender.EmitterRef)
 	return j.Started, ok
 }
 
-// Order implements emit.Postponer.
-func (p Postponer) Order(sender emit.Sender) spec.Order {
+// Order implements factory.Postponer.
+func (p Postponer) Order(sender factory.Sender) spec.Order {
 	ch, _ := p.Service.deps.Machine.ChannelByIndex(sender.ChannelIndex)
 	return ch.Spec.Order
 }
 
-// Postpone implements emit.Postponer. An event that is still pending at the emitter needs no copy.
-func (p Postponer) Postpone(ctx context.Context, emitter string, sender emit.Sender, b *emit.Batch) emit.Result {
+// Postpone implements factory.Postponer. An event that is still pending at the emitter needs no copy.
+func (p Postponer) Postpone(ctx context.Context, emitter string, sender factory.Sender, b *emit.Batch) emit.Result {
 	machine := p.Service.deps.Machine
 	to, _ := machine.EmitterNamed(sender.ChannelIndex, emitter)
 	if p.copyMayApplyTwice(to, sender, b) {
@@ -69,7 +70,7 @@ func (p Postponer) Postpone(ctx context.Context, emitter string, sender emit.Sen
 
 // copyMayApplyTwice reports whether b has a dead letter that may have arrived already, at a destination that recognizes
 // duplicates by their sequence number or batch id. A copy keeps neither. The batches of a job's own have new ids anyway.
-func (p Postponer) copyMayApplyTwice(to fsm.EmitterInfo, sender emit.Sender, b *emit.Batch) bool {
+func (p Postponer) copyMayApplyTwice(to fsm.EmitterInfo, sender factory.Sender, b *emit.Batch) bool {
 	needsSameDelivery := to.Spec.Kind == spec.KindPlugin || to.Spec.IdempotentBy == spec.ByBatchID
 	if !needsSameDelivery || b.Job != "" || to.EmitterRef != sender.EmitterRef {
 		return false

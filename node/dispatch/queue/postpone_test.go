@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/emit"
+	"penstock/emit/factory"
 	"penstock/event"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
@@ -42,7 +43,7 @@ func TestPostponingMakesNoCopyThatTheDestinationCouldApplyTwice(t *testing.T) {
 			require.Equal(t, command.OK, c.bed.Report(e, dead))
 
 			replay := &emit.Batch{Job: want.job, Deliveries: []emit.Delivery{{Seq: 1, Event: testbed.Event("a"), Position: at}}}
-			result := Postponer{Service: c.Service}.Postpone(t.Context(), "e", emit.Sender{EmitterRef: e.EmitterRef}, replay)
+			result := Postponer{Service: c.Service}.Postpone(t.Context(), "e", factory.Sender{EmitterRef: e.EmitterRef}, replay)
 			require.Len(t, c.requests, want.copies)
 			require.Equal(t, want.copies > 0, result.OK, result.Reason)
 		})

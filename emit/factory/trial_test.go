@@ -1,13 +1,16 @@
-package emit
+package factory
 
 import (
 	"cmp"
 	"context"
+	"errors"
+	"io"
 	"net"
 	"net/http"
 	"os"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -21,32 +24,48 @@ import (
 	"penstock/internal/vnet"
 )
 
+func webhookEmitter(url string) spec.Emitter {
+	return spec.Emitter{
+		Name:        "crm",
+		Kind:        spec.KindWebhook,
+		Concurrency: 1,
+		Webhook:     &spec.Webhook{URL: url, Timeout: spec.Duration(5 * time.Second)},
+	}
+}
+
 // Try lets an operator test a destination. It sends one event of the type TestEventType, never retries, and describes the
 // response.
 func TestATestOfAWebhookSendsOneMarkedEventAndReportsTheResponse(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		// The receiver responds with the status in the event's id, or not at all.
-		g := newReceiver(t, func(id string, w http.ResponseWriter, r *http.Request) {
+		var requests atomic.Int32
+		receiver := bubble.Server(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			requests.Add(1)
 			assert.Equal(t, TestEventType, r.Header.Get("ce-type"))
-			if status, err := strconv.Atoi(id); err == nil {
+
+			// A server notices that its client has gone only once it has read the body.
+			_, _ = io.Copy(io.Discard, r.Body)
+			if status, err := strconv.Atoi(r.Header.Get("ce-id")); err == nil {
 				w.WriteHeader(status)
 			} else {
 				<-r.Context().Done()
 			}
-		})
-		e := fastRetryWebhook(g.URL).Emitter
-		deps := SinkDeps{Network: bubble.Network(t)}
+		}))
+		e := webhookEmitter(receiver.URL)
+		deps := Deps{Network: bubble.Network(t)}
 
 		for id, reason := range map[string]string{"202": "responded with 202", "503": "503", "silent": "no response in time"} {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			res := Try(ctx, e, deps, TestEvent(id, "", nil))
 			cancel()
 			require.Equal(t, id == "202", res.OK, id)
-			require.Equal(t, 1, g.count(id), id)
+			require.EqualValues(t, 1, requests.Swap(0), id)
 			require.Contains(t, res.Reason, reason)
 		}
 	})
 }
+
+var errRejected = errors.New("connection refused")
 
 // rejectingNetwork rejects each connection that the dialer itself allows.
 type rejectingNetwork struct{ vnet.Network }
@@ -65,9 +84,9 @@ func TestAPrivateAddressIsDeniedIfTheNodeOrTheEmitterSaysSo(t *testing.T) {
 			{node: true, emitter: false},
 			{node: false, emitter: true},
 		} {
-			e := fastRetryWebhook("http://10.0.0.1/").Emitter
+			e := webhookEmitter("http://10.0.0.1/")
 			e.Webhook.DenyPrivate = c.emitter
-			res := Try(t.Context(), e, SinkDeps{Network: rejectingNetwork{}, DenyPrivate: c.node}, TestEvent("id", "", nil))
+			res := Try(t.Context(), e, Deps{Network: rejectingNetwork{}, DenyPrivate: c.node}, TestEvent("id", "", nil))
 			require.Equal(t, c.node || c.emitter, strings.Contains(res.Reason, "private"), res.Reason)
 		}
 	})
@@ -97,7 +116,7 @@ func TestATestOfOtherDestinationsGivesAReasonAndWritesNothing(t *testing.T) {
 		"has no destination":      {spec.Emitter{Kind: spec.KindQueue}, delivery.ClassNone},
 		"standard output":         {spec.Emitter{Kind: spec.KindStdout}, delivery.ClassNone},
 	} {
-		res := Try(t.Context(), c.emitter, SinkDeps{DataDir: data}, TestEvent("id", "", nil))
+		res := Try(t.Context(), c.emitter, Deps{DataDir: data}, TestEvent("id", "", nil))
 		require.Equal(t, c.class == delivery.ClassNone, res.OK, reason)
 		require.Equal(t, c.class, res.Class, reason)
 		require.Contains(t, res.Reason, reason)

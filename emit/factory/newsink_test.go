@@ -1,13 +1,17 @@
-package emit
+package factory
 
 import (
 	"os"
 	"runtime"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/emit/sink"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
+	"penstock/internal/vfs/memfs"
 )
 
 func TestFileEmittersStayOutOfTheNodesDirectories(t *testing.T) {
@@ -15,7 +19,7 @@ func TestFileEmittersStayOutOfTheNodesDirectories(t *testing.T) {
 	require.NoError(t, os.Symlink(data, other+"/data"))
 	require.NoError(t, os.Symlink(volume, data+"/link"))
 	open := func(dir string) error {
-		_, err := NewSink(spec.Emitter{Kind: "file", File: &spec.File{Directory: dir}}, SinkDeps{DataDir: data, OwnDirs: []string{volume}})
+		_, err := NewSink(spec.Emitter{Kind: "file", File: &spec.File{Directory: dir}}, Deps{DataDir: data, OwnDirs: []string{volume}})
 		return err
 	}
 
@@ -37,7 +41,7 @@ func TestFileEmittersStayInTheAllowedDirectories(t *testing.T) {
 	data, allowed, other := t.TempDir(), t.TempDir(), t.TempDir()
 	require.NoError(t, os.Symlink(other, allowed+"/link"))
 	open := func(dir string) error {
-		_, err := NewSink(spec.Emitter{Kind: "file", File: &spec.File{Directory: dir}}, SinkDeps{DataDir: data, FileDirs: []string{allowed}})
+		_, err := NewSink(spec.Emitter{Kind: "file", File: &spec.File{Directory: dir}}, Deps{DataDir: data, FileDirs: []string{allowed}})
 		return err
 	}
 
@@ -57,7 +61,7 @@ func TestFileEmittersStayOutOfADataDirectoryThatIsOnlyACache(t *testing.T) {
 	data, other := t.TempDir(), t.TempDir()
 	t.Chdir(data)
 	for _, dataDir := range []string{data, "."} {
-		deps := SinkDeps{DataDir: dataDir, DataDirIsCache: true}
+		deps := Deps{DataDir: dataDir, DataDirIsCache: true}
 		for dir, inside := range map[string]bool{"out": true, data + "/out": true, other: false} {
 			e := fileEmitter(dir)
 			require.Equal(t, inside, deps.InDataDir(e), dir)
@@ -71,24 +75,24 @@ func TestFileEmittersStayOutOfADataDirectoryThatIsOnlyACache(t *testing.T) {
 
 // labelled is a sink that shows who has made it, and for whom.
 type labelled struct {
-	Sink
+	sink.Sink
 	by     string
 	sender Sender
 }
 
-func (labelled) Open(_ spec.Emitter, s Sender) (Sink, error) {
+func (labelled) Open(_ spec.Emitter, s Sender) (sink.Sink, error) {
 	return labelled{by: "plugin", sender: s}, nil
 }
 
 // NewSink tells each sink which emitter and epoch it sends for. It fails if the node does not support the kind of sink, or
 // if the spec lacks its settings.
 func TestASinkIsMadeForItsSenderAndOnlyIfSpecAndNodeHaveItsParts(t *testing.T) {
-	sender := Sender{EmitterRef: config().EmitterRef, Epoch: 7}
-	deps := SinkDeps{
+	sender := Sender{EmitterRef: delivery.EmitterRef{ChannelIndex: 3, EmitterIndex: 5}, Epoch: 7}
+	deps := Deps{
 		Plugins: labelled{},
 		Stdout:  os.Stdout,
-		Queue:   func(_ spec.Emitter, s Sender) Sink { return labelled{by: "queue", sender: s} },
-		Trace: func(inner Sink, s Sender, emitter string) Sink {
+		Queue:   func(_ spec.Emitter, s Sender) sink.Sink { return labelled{by: "queue", sender: s} },
+		Trace: func(inner sink.Sink, s Sender, emitter string) sink.Sink {
 			return labelled{Sink: inner, by: "trace of " + emitter, sender: s}
 		},
 	}.For(sender.EmitterRef, sender.Epoch)
@@ -104,7 +108,7 @@ func TestASinkIsMadeForItsSenderAndOnlyIfSpecAndNodeHaveItsParts(t *testing.T) {
 
 	// The node lacks the part.
 	for _, e := range []spec.Emitter{plugin, queue, {Kind: spec.KindStdout}} {
-		_, err := NewSink(e, SinkDeps{})
+		_, err := NewSink(e, Deps{})
 		require.ErrorContains(t, err, "not configured", e.Kind)
 	}
 
@@ -112,5 +116,29 @@ func TestASinkIsMadeForItsSenderAndOnlyIfSpecAndNodeHaveItsParts(t *testing.T) {
 	for _, e := range []spec.Emitter{{Kind: spec.KindPlugin}, {Kind: spec.KindFile}, {Kind: spec.KindWebhook}, {Kind: "other"}} {
 		_, err := NewSink(e, deps)
 		require.ErrorContains(t, err, "not configured", e.Kind)
+	}
+}
+
+func TestEveryKindIsBuiltFromItsSpec(t *testing.T) {
+	var out strings.Builder
+	deps := Deps{DataDir: "/data", NodeID: "n1", FS: memfs.New(), Stdout: &out}
+	for _, e := range []spec.Emitter{
+		{Name: "w", Kind: "webhook", Webhook: &spec.Webhook{URL: "http://127.0.0.1:1/"}},
+		{Name: "f", Kind: "file", File: &spec.File{Directory: "out"}},
+		{Name: "s", Kind: "stdout", Stdout: &spec.Stdout{}},
+		{Name: "s", Kind: "stdout"},
+	} {
+		s, err := NewSink(e, deps)
+		require.NoError(t, err, e.Kind)
+		require.NoError(t, s.Close())
+	}
+
+	_, err := deps.FS.Stat("/data/out")
+	require.NoError(t, err, "a relative directory is under the data directory")
+
+	// These lack their settings, or have an unknown kind.
+	for _, e := range []spec.Emitter{{Kind: "webhook"}, {Kind: "file"}, {Kind: "kafka"}, {}} {
+		_, err := NewSink(e, deps)
+		require.Error(t, err, e.Kind)
 	}
 }

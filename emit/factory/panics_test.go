@@ -1,4 +1,4 @@
-package emit
+package factory
 
 import (
 	"bytes"
@@ -57,13 +57,13 @@ func (p *planted) pass(place string) {
 // buggySink is a plugin's or a queue's sink, and also standard output and a store of secrets.
 type buggySink struct{ bug *planted }
 
-func (s buggySink) Open(spec.Emitter, Sender) (Sink, error) { return s, nil }
-func (s buggySink) Close() error                            { return nil }
-func (s buggySink) JoinsBatches() bool                      { return true }
+func (s buggySink) Open(spec.Emitter, Sender) (sink.Sink, error) { return s, nil }
+func (s buggySink) Close() error                                 { return nil }
+func (s buggySink) JoinsBatches() bool                           { return true }
 
-func (s buggySink) Deliver(context.Context, *Batch) Result {
+func (s buggySink) Deliver(context.Context, *sink.Batch) sink.Result {
 	s.bug.pass("deliver")
-	return Result{OK: true}
+	return sink.Result{OK: true}
 }
 
 func (s buggySink) Write(p []byte) (int, error) {
@@ -140,7 +140,7 @@ func TestAPanicInASinkFailsOnlyItsAttempt(t *testing.T) {
 				Plugin:      new(spec.Plugin),
 				File:        &spec.File{Directory: "out"},
 				Webhook:     &spec.Webhook{URL: destination.URL, Headers: map[string]string{"X-Key": "${env:KEY}"}},
-			}, SinkDeps{
+			}, Deps{
 				Panics:  record.panics(),
 				Plugins: buggySink{bug},
 				Stdout:  buggySink{bug},
@@ -155,7 +155,7 @@ func TestAPanicInASinkFailsOnlyItsAttempt(t *testing.T) {
 
 			result := s.Deliver(t.Context(), batch)
 			require.Contains(t, result.Reason, sink.ErrPanicked.Error())
-			require.Equal(t, Result{Class: delivery.ClassTransient, Reason: result.Reason}, result, "it may have been sent")
+			require.Equal(t, sink.Result{Class: delivery.ClassTransient, Reason: result.Reason}, result, "it may have been sent")
 			require.EqualValues(t, 1, record.count.Load())
 			require.Contains(t, record.log.String(), "emitter=crm")
 			require.Contains(t, record.log.String(), "(*planted).pass")
@@ -169,7 +169,7 @@ func TestAPanicInASinkFailsOnlyItsAttempt(t *testing.T) {
 
 func TestAPanicInATrialFailsOnlyThatTrial(t *testing.T) {
 	e := spec.Emitter{Kind: spec.KindWebhook, Concurrency: 1, Webhook: &spec.Webhook{URL: "http://crm.example/${env:KEY}"}}
-	deps := SinkDeps{Panics: new(panicRecord).panics(), Secrets: buggySink{&planted{place: "secret"}}}
+	deps := Deps{Panics: new(panicRecord).panics(), Secrets: buggySink{&planted{place: "secret"}}}
 
 	require.Equal(t, sink.Panicked, Try(t.Context(), e, deps, TestEvent("id", "", nil)))
 }
@@ -180,13 +180,15 @@ type buggyPostponer struct{ Postponer }
 func (buggyPostponer) Order(Sender) spec.Order { return spec.OrderNone }
 func (buggyPostponer) Now() int64              { return 0 }
 
-func (buggyPostponer) Postpone(context.Context, string, Sender, *Batch) Result { panic(panicText) }
+func (buggyPostponer) Postpone(context.Context, string, Sender, *sink.Batch) sink.Result {
+	panic(panicText)
+}
 
 func TestAPanicWhileAppendingToTheLogIsNotRecovered(t *testing.T) {
-	deps := SinkDeps{
+	deps := Deps{
 		Panics:    new(panicRecord).panics(),
 		Stdout:    io.Discard,
-		Queue:     func(spec.Emitter, Sender) Sink { return buggySink{&planted{place: "deliver"}} },
+		Queue:     func(spec.Emitter, Sender) sink.Sink { return buggySink{&planted{place: "deliver"}} },
 		Postponer: buggyPostponer{},
 	}
 	replay := sinktest.Batch("b", "1")
@@ -202,7 +204,7 @@ func TestAPanicWhileAppendingToTheLogIsNotRecovered(t *testing.T) {
 }
 
 func TestARecoveringSinkStillJoinsBatches(t *testing.T) {
-	deps := SinkDeps{Panics: new(panicRecord).panics(), Plugins: buggySink{}}
+	deps := Deps{Panics: new(panicRecord).panics(), Plugins: buggySink{}}
 	s, err := NewSink(spec.Emitter{Kind: spec.KindPlugin, Plugin: new(spec.Plugin)}, deps)
 	require.NoError(t, err)
 
@@ -212,7 +214,7 @@ func TestARecoveringSinkStillJoinsBatches(t *testing.T) {
 func TestEveryPanicIsCountedButFewAreLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		record := new(panicRecord)
-		deps := SinkDeps{Panics: record.panics(), Plugins: buggySink{}} // It follows a nil pointer.
+		deps := Deps{Panics: record.panics(), Plugins: buggySink{}} // It follows a nil pointer.
 		attempt := func() {
 			s, err := NewSink(spec.Emitter{Kind: spec.KindPlugin, Plugin: new(spec.Plugin)}, deps)
 			require.NoError(t, err)

@@ -1,4 +1,4 @@
-package emit
+package factory
 
 import (
 	"context"
@@ -77,12 +77,12 @@ func stackWithoutArguments() string {
 // recoveringSink turns a panic into a failed attempt. Otherwise one event would end each node that takes its emitter over
 // (docs/internals/design.md#panics).
 type recoveringSink struct {
-	Sink
+	sink.Sink
 	onPanic sink.OnPanic
 }
 
 // withRecovery returns s itself if onPanic is nil.
-func withRecovery(s Sink, onPanic sink.OnPanic) Sink {
+func withRecovery(s sink.Sink, onPanic sink.OnPanic) sink.Sink {
 	if onPanic == nil {
 		return s
 	}
@@ -96,7 +96,7 @@ func (s *recoveringSink) JoinsBatches() bool {
 }
 
 // Deliver implements sink.Sink.
-func (s *recoveringSink) Deliver(ctx context.Context, b *Batch) (result Result) {
+func (s *recoveringSink) Deliver(ctx context.Context, b *sink.Batch) (result sink.Result) {
 	// A panic skips the return statement, and so leaves this result in place.
 	result = sink.Panicked
 	defer s.onPanic.Recover(new(error))

@@ -1,4 +1,4 @@
-package emit
+package factory
 
 import (
 	"cmp"
@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"time"
 
+	"penstock/emit/sink"
 	"penstock/emit/target"
 	"penstock/event"
 	"penstock/internal/delivery"
@@ -36,16 +37,16 @@ func TestEvent(id, eventType string, data []byte) event.Event {
 
 // Try tests the destination of a webhook, file or stdout emitter. A webhook gets one request, with the event test.
 // Nothing is written to the others. The result always has a reason. The emitter's throttle does not learn of it.
-func Try(ctx context.Context, e spec.Emitter, deps SinkDeps, test event.Event) Result {
+func Try(ctx context.Context, e spec.Emitter, deps Deps, test event.Event) sink.Result {
 	switch e.Kind {
 	case spec.KindWebhook:
 		return tryWebhook(ctx, e, deps, test)
 	case spec.KindQueue:
-		return Result{OK: true, Reason: "a queue has no destination; its workers connect to node.sqs"}
+		return sink.Result{OK: true, Reason: "a queue has no destination; its workers connect to node.sqs"}
 	case spec.KindFile:
 		return tryDirectory(e, deps)
 	}
-	return Result{OK: true, Reason: "it writes to the node's standard output"}
+	return sink.Result{OK: true, Reason: "it writes to the node's standard output"}
 }
 
 // unleased is a lease that is always valid. A test needs no real lease, because it delivers no event from the log.
@@ -53,16 +54,16 @@ type unleased struct{}
 
 func (unleased) Valid() bool { return true }
 
-func tryWebhook(ctx context.Context, e spec.Emitter, deps SinkDeps, test event.Event) Result {
+func tryWebhook(ctx context.Context, e spec.Emitter, deps Deps, test event.Event) sink.Result {
 	deps.forTest = true
 	s, err := NewSink(e, deps)
 	if err != nil {
-		return Result{Class: delivery.ClassPermanent, Reason: err.Error()}
+		return sink.Result{Class: delivery.ClassPermanent, Reason: err.Error()}
 	}
 	defer s.Close() // it only drops idle connections
 
 	permit, _ := target.New(s, unleased{}, target.Config{Emitter: e}).Admit(time.Now(), target.Request{Kind: target.Manual})
-	sent := permit.Send(ctx, &Batch{ID: test.ID, Deliveries: []Delivery{{Event: test}}})
+	sent := permit.Send(ctx, &sink.Batch{ID: test.ID, Deliveries: []sink.Delivery{{Event: test}}})
 	permit.End(time.Now(), sent)
 
 	switch {
@@ -74,20 +75,20 @@ func tryWebhook(ctx context.Context, e spec.Emitter, deps SinkDeps, test event.E
 	return sent.Result
 }
 
-func tryDirectory(e spec.Emitter, deps SinkDeps) Result {
+func tryDirectory(e spec.Emitter, deps Deps) sink.Result {
 	dir, err := deps.directoryOf(e)
 	if err != nil {
-		return Result{Class: delivery.ClassPermanent, Reason: err.Error()}
+		return sink.Result{Class: delivery.ClassPermanent, Reason: err.Error()}
 	}
 
 	info, err := cmp.Or[vfs.FS](deps.FS, vfs.OS).Stat(dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return Result{OK: true, Reason: dir + " does not exist yet; the emitter creates it"}
+		return sink.Result{OK: true, Reason: dir + " does not exist yet; the emitter creates it"}
 	case err != nil:
-		return Result{Class: delivery.ClassTransient, Reason: err.Error()}
+		return sink.Result{Class: delivery.ClassTransient, Reason: err.Error()}
 	case !info.IsDir():
-		return Result{Class: delivery.ClassPermanent, Reason: dir + " is not a directory"}
+		return sink.Result{Class: delivery.ClassPermanent, Reason: dir + " is not a directory"}
 	}
-	return Result{OK: true, Reason: dir + " is a directory; only a delivery shows whether it can be written"}
+	return sink.Result{OK: true, Reason: dir + " is a directory; only a delivery shows whether it can be written"}
 }

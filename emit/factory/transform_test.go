@@ -1,4 +1,4 @@
-package emit
+package factory
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/emit/sink"
 	"penstock/emit/sink/sinktest"
 	"penstock/emit/target"
 	"penstock/internal/delivery"
@@ -22,15 +23,15 @@ import (
 )
 
 // sinkFunc is a sink that joins batches.
-type sinkFunc func(*Batch) Result
+type sinkFunc func(*sink.Batch) sink.Result
 
-func (f sinkFunc) Deliver(_ context.Context, b *Batch) Result { return f(b) }
-func (sinkFunc) Close() error                                 { return nil }
-func (sinkFunc) JoinsBatches() bool                           { return true }
+func (f sinkFunc) Deliver(_ context.Context, b *sink.Batch) sink.Result { return f(b) }
+func (sinkFunc) Close() error                                           { return nil }
+func (sinkFunc) JoinsBatches() bool                                     { return true }
 
 // behindTransform wraps the sink in the given transform.
-func behindTransform(transform string, f sinkFunc) Sink {
-	return withTransform(f, &spec.Emitter{Transform: transform}, SinkDeps{})
+func behindTransform(transform string, f sinkFunc) sink.Sink {
+	return withTransform(f, &spec.Emitter{Transform: transform}, Deps{})
 }
 
 func TestASinkWithoutATransformIsNotWrapped(t *testing.T) {
@@ -39,11 +40,11 @@ func TestASinkWithoutATransformIsNotWrapped(t *testing.T) {
 
 func TestASinkGetsATransformedCopyOfAllOfABatchOrNothing(t *testing.T) {
 	var got []string
-	s := behindTransform(`[data.a]`, func(b *Batch) Result {
+	s := behindTransform(`[data.a]`, func(b *sink.Batch) sink.Result {
 		for e := range b.Events() {
 			got = append(got, string(e.Data))
 		}
-		return Result{OK: true}
+		return sink.Result{OK: true}
 	})
 
 	b := sinktest.Batch("b", `{"a":1}`, `{"a":2}`)
@@ -52,7 +53,7 @@ func TestASinkGetsATransformedCopyOfAllOfABatchOrNothing(t *testing.T) {
 
 	// The second event lacks the field, so the first is not sent either.
 	res := s.Deliver(t.Context(), sinktest.Batch("b", `{"a":3}`, `{}`))
-	require.Equal(t, Result{Unsent: true, Class: delivery.ClassPermanent, Cause: delivery.CauseTransform, Reason: res.Reason}, res)
+	require.Equal(t, sink.Result{Unsent: true, Class: delivery.ClassPermanent, Cause: delivery.CauseTransform, Reason: res.Reason}, res)
 	require.Contains(t, res.Reason, "nothing was sent: the transform failed: 1:")
 	require.Equal(t, []string{"[1]", "[2]"}, got)
 	require.True(t, target.New(s, unleased{}, target.Config{}).JoinsBatches())
@@ -60,7 +61,7 @@ func TestASinkGetsATransformedCopyOfAllOfABatchOrNothing(t *testing.T) {
 
 func TestAFailedTransformDoesNotCloseTheBreaker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		down := behindTransform(`data.a`, func(*Batch) Result { return Result{Class: delivery.ClassTransient} })
+		down := behindTransform(`data.a`, func(*sink.Batch) sink.Result { return sink.Result{Class: delivery.ClassTransient} })
 		to := target.New(down, unleased{}, target.Config{Emitter: spec.Emitter{Concurrency: 1}})
 		attempt := func(data string) {
 			time.Sleep(time.Minute)
@@ -87,14 +88,14 @@ func TestTheResultsOfRunningAttemptsShareOneLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var running atomic.Int32
 		release := make(chan struct{})
-		s := behindTransform(`[`+strings.Repeat("data,", 100)+`data]`, func(*Batch) Result {
+		s := behindTransform(`[`+strings.Repeat("data,", 100)+`data]`, func(*sink.Batch) sink.Result {
 			running.Add(1)
 			<-release
-			return Result{OK: true}
+			return sink.Result{OK: true}
 		})
 
 		// The transform repeats the data 101 times, so each event grows to about a megabyte.
-		growing := func(megabytes int) *Batch {
+		growing := func(megabytes int) *sink.Batch {
 			data := make([]string, megabytes)
 			for i := range data {
 				data[i] = `"` + strings.Repeat("x", 10_000) + `"`
@@ -118,7 +119,7 @@ func TestTheResultsOfRunningAttemptsShareOneLimit(t *testing.T) {
 }
 
 // webhookWithPath returns a sink that computes the body, the path and an Idempotency-Key from each event.
-func webhookWithPath(t *testing.T, h http.HandlerFunc) Sink {
+func webhookWithPath(t *testing.T, h http.HandlerFunc) sink.Sink {
 	server := httptest.NewServer(h)
 	t.Cleanup(server.Close)
 	s, err := NewSink(spec.Emitter{
@@ -129,7 +130,7 @@ func webhookWithPath(t *testing.T, h http.HandlerFunc) Sink {
 			Path:       `["to", data.a]`,
 			HeaderFrom: map[string]string{"Idempotency-Key": "event.id"},
 		},
-	}, SinkDeps{})
+	}, Deps{})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, s.Close()) })
 	return s
@@ -178,7 +179,7 @@ func TestEachEventOfAnEarlierBatchGetsItsOwnForm(t *testing.T) {
 		ContentType: "application/x-www-form-urlencoded",
 		Fields:      map[string]string{"/key": "ours"},
 	}
-	s, err := NewSink(spec.Emitter{Kind: spec.KindWebhook, Transform: "data", Webhook: webhook}, SinkDeps{})
+	s, err := NewSink(spec.Emitter{Kind: spec.KindWebhook, Transform: "data", Webhook: webhook}, Deps{})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, s.Close()) })
 

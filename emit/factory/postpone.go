@@ -1,9 +1,10 @@
-package emit
+package factory
 
 import (
 	"context"
 	"slices"
 
+	"penstock/emit"
 	"penstock/emit/sink"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
@@ -18,29 +19,33 @@ type Postponer interface {
 	// JobStarted returns the cluster's time at the start of the sender's unfinished job.
 	JobStarted(Sender) (int64, bool)
 	// Postpone commits the copies.
-	Postpone(ctx context.Context, emitter string, sender Sender, b *Batch) Result
+	Postpone(ctx context.Context, emitter string, sender Sender, b *sink.Batch) sink.Result
 }
 
 // postponingSink keeps every kind of replay from sending an event before it is due. A pending batch needs no check,
 // because its Run has waited.
 type postponingSink struct {
-	Sink
+	sink.Sink
 	emitter   string
 	sender    Sender
 	postponer Postponer
-	timetable *Timetable // nil unless the emitter delays
+
+	// These are set only if the emitter delays.
+	timetable *emit.Timetable
+	order     spec.Order
 }
 
 // withPostponing wraps s in a postponingSink, unless the emitter is a queue or there is no Postponer. It also wraps an
 // emitter without a delay, because copies from under an earlier spec may be pending.
-func withPostponing(s Sink, e *spec.Emitter, deps SinkDeps) Sink {
+func withPostponing(s sink.Sink, e *spec.Emitter, deps Deps) sink.Sink {
 	if deps.Postponer == nil || e.Kind == spec.KindQueue {
 		return s
 	}
 
 	wrapped := &postponingSink{Sink: s, emitter: e.Name, sender: deps.Sender, postponer: deps.Postponer}
 	if e.Delays() {
-		wrapped.timetable = NewTimetable(e, deps.Postponer.Order(deps.Sender), deps)
+		wrapped.order = deps.Postponer.Order(deps.Sender)
+		wrapped.timetable = emit.NewTimetable(e, wrapped.order, deps.Expressions())
 	}
 	return wrapped
 }
@@ -52,7 +57,7 @@ func (s *postponingSink) JoinsBatches() bool {
 }
 
 // Deliver postpones the whole batch if any of its events is not due.
-func (s *postponingSink) Deliver(ctx context.Context, b *Batch) Result {
+func (s *postponingSink) Deliver(ctx context.Context, b *sink.Batch) sink.Result {
 	if isReplay := b.Replay || b.Job != ""; isReplay && s.timetable != nil {
 		if res, kept := s.postponeIfNotDue(ctx, b); kept {
 			return res
@@ -63,13 +68,13 @@ func (s *postponingSink) Deliver(ctx context.Context, b *Batch) Result {
 
 // postponeIfNotDue postpones the batch if any of its events is not due. It returns true with a result if the batch must not be sent
 // now, and false if all its events are due.
-func (s *postponingSink) postponeIfNotDue(ctx context.Context, b *Batch) (Result, bool) {
+func (s *postponingSink) postponeIfNotDue(ctx context.Context, b *sink.Batch) (sink.Result, bool) {
 	now := s.postponer.Now()
 	dueBy := now
 
 	// On an ordered channel, a job decides what is due by its start time. Otherwise an event that became due during the job
 	// would overtake the postponed copies before it.
-	if b.Job != "" && s.timetable.order != spec.OrderNone {
+	if b.Job != "" && s.order != spec.OrderNone {
 		if started, ok := s.postponer.JobStarted(s.sender); ok {
 			dueBy = started
 		}
@@ -78,9 +83,9 @@ func (s *postponingSink) postponeIfNotDue(ctx context.Context, b *Batch) (Result
 	for i := range b.Deliveries {
 		switch due, err := s.timetable.Due(ctx, &b.Deliveries[i], now); {
 		case ctx.Err() != nil:
-			return Result{Unsent: true, Class: delivery.ClassTransient, Reason: delivery.NothingSent + "cut off"}, true
+			return sink.Result{Unsent: true, Class: delivery.ClassTransient, Reason: delivery.NothingSent + "cut off"}, true
 		case err != nil:
-			return Result{
+			return sink.Result{
 				Unsent: true,
 				Class:  delivery.ClassPermanent,
 				Cause:  delivery.CauseRequest,
@@ -96,11 +101,11 @@ func (s *postponingSink) postponeIfNotDue(ctx context.Context, b *Batch) (Result
 			return res, true
 		}
 	}
-	return Result{}, false
+	return sink.Result{}, false
 }
 
 // asOriginals removes the marks of a copy, so that the destination gets the event as it was accepted.
-func asOriginals(b *Batch) *Batch {
+func asOriginals(b *sink.Batch) *sink.Batch {
 	plain := b
 	for i := range b.Deliveries {
 		if b.Deliveries[i].Event.Addressees() == "" {

@@ -1,4 +1,4 @@
-package emit
+package factory
 
 import (
 	"cmp"
@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"time"
 
+	"penstock/emit"
 	"penstock/emit/file"
 	"penstock/emit/sink"
 	"penstock/emit/stdout"
@@ -22,8 +23,8 @@ import (
 	"penstock/internal/vnet"
 )
 
-// SinkDeps holds the node's resources and settings for sinks.
-type SinkDeps struct {
+// Deps holds the node's resources and settings for sinks.
+type Deps struct {
 	// DataDir is the base of a file emitter's relative directory.
 	DataDir string
 	// DataDirIsCache means that DataDir may be lost at any time, so file emitters must stay out of it.
@@ -58,7 +59,7 @@ type SinkDeps struct {
 	Plugins PluginSinks
 	Sender  Sender
 	// Queue returns the sink through which replays reach a queue of the sender's channel.
-	Queue func(e spec.Emitter, sender Sender) Sink
+	Queue func(e spec.Emitter, sender Sender) sink.Sink
 	// Postponer, if set, takes the replays of events that are not due.
 	Postponer Postponer
 
@@ -69,7 +70,7 @@ type SinkDeps struct {
 	// semaphore's owners are channels.
 	TransformTurns *semaphore.Fair
 	// Trace, if set, wraps each new sink, so that its attempts get spans.
-	Trace func(s Sink, sender Sender, emitter string) Sink
+	Trace func(s sink.Sink, sender Sender, emitter string) sink.Sink
 	// Panics, if set, makes a panic in a webhook, file, stdout or plugin sink fail only its attempt.
 	Panics *Panics
 
@@ -78,7 +79,7 @@ type SinkDeps struct {
 
 // PluginSinks opens the sinks of plugin emitters.
 type PluginSinks interface {
-	Open(e spec.Emitter, sender Sender) (Sink, error)
+	Open(e spec.Emitter, sender Sender) (sink.Sink, error)
 }
 
 // Sender is the emitter whose deliveries go to a sink, with its owner's epoch.
@@ -88,13 +89,18 @@ type Sender struct {
 }
 
 // For returns a copy of d with the sender.
-func (d SinkDeps) For(ref delivery.EmitterRef, epoch uint64) SinkDeps {
+func (d Deps) For(ref delivery.EmitterRef, epoch uint64) Deps {
 	d.Sender = Sender{ref, epoch}
 	return d
 }
 
+// Expressions returns what the sender's expressions need, for an emit.Transformer or an emit.Timetable.
+func (d Deps) Expressions() emit.ExpressionDeps {
+	return emit.ExpressionDeps{Turns: d.TransformTurns, ChannelIndex: d.Sender.ChannelIndex, Calendar: d.Calendar}
+}
+
 // takeTurn waits until an expression of the sender's channel may use the CPU.
-func (d SinkDeps) takeTurn(ctx context.Context) (end func(), err error) {
+func (d Deps) takeTurn(ctx context.Context) (end func(), err error) {
 	if d.TransformTurns == nil {
 		return func() {}, nil
 	}
@@ -107,7 +113,7 @@ func (d SinkDeps) takeTurn(ctx context.Context) (end func(), err error) {
 }
 
 // NewSink creates the sink for an emitter, behind its transform. It does not connect to a webhook's destination.
-func NewSink(e spec.Emitter, deps SinkDeps) (Sink, error) {
+func NewSink(e spec.Emitter, deps Deps) (sink.Sink, error) {
 	onPanic := deps.Panics.handlerFor(e)
 	inner, err := sinkOfKind(e, deps, onPanic)
 	if err != nil {
@@ -130,11 +136,11 @@ func NewSink(e spec.Emitter, deps SinkDeps) (Sink, error) {
 // sinkWithCredentials exposes the credentials of the innermost sink, so that no wrapper has to pass the call on. Only
 // webhooks hold credentials, and they join no batches.
 type sinkWithCredentials struct {
-	Sink
+	sink.Sink
 	sink.CredentialHolder
 }
 
-func sinkOfKind(e spec.Emitter, deps SinkDeps, onPanic sink.OnPanic) (Sink, error) {
+func sinkOfKind(e spec.Emitter, deps Deps, onPanic sink.OnPanic) (sink.Sink, error) {
 	switch {
 	case e.Kind == spec.KindWebhook && e.Webhook != nil:
 		w := *e.Webhook
@@ -169,7 +175,7 @@ func sinkOfKind(e spec.Emitter, deps SinkDeps, onPanic sink.OnPanic) (Sink, erro
 }
 
 // directoryOf returns the directory of a file emitter, if it may write there.
-func (d SinkDeps) directoryOf(e spec.Emitter) (string, error) {
+func (d Deps) directoryOf(e spec.Emitter) (string, error) {
 	dir := filepath.Clean(e.File.Directory)
 	if !filepath.IsAbs(dir) {
 		dir = filepath.Join(d.DataDir, dir)
@@ -181,12 +187,12 @@ func (d SinkDeps) directoryOf(e spec.Emitter) (string, error) {
 }
 
 // InDataDir reports whether e is a file emitter whose files would be lost with the data directory.
-func (d SinkDeps) InDataDir(e spec.Emitter) bool {
+func (d Deps) InDataDir(e spec.Emitter) bool {
 	return e.File != nil && (!filepath.IsAbs(e.File.Directory) || within(d.DataDir, e.File.Directory))
 }
 
 // CheckDirectory rejects a file emitter whose directory does not suit this node's settings.
-func (d SinkDeps) CheckDirectory(e spec.Emitter) error {
+func (d Deps) CheckDirectory(e spec.Emitter) error {
 	if e.File == nil {
 		return nil
 	}
@@ -206,7 +212,7 @@ func (d SinkDeps) CheckDirectory(e spec.Emitter) error {
 
 // reserved reports whether dir belongs to the node. Validation of the spec cannot decide this for absolute
 // paths and symbolic links, because they differ from node to node.
-func (d SinkDeps) reserved(dir string) bool {
+func (d Deps) reserved(dir string) bool {
 	if slices.ContainsFunc(d.OwnDirs, func(own string) bool { return within(own, dir) }) {
 		return true
 	}
