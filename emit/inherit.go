@@ -62,18 +62,25 @@ func (c *Control) RetryEarly(ctx context.Context) error {
 	})
 }
 
+// retryEarly implements [Control.RetryEarly].
 func (p *push) retryEarly(now time.Time) {
-	if p.early.made || p.cfg.Emitter.Retry.MaxAttempts > 0 {
+	attemptsAreLimited := p.cfg.Emitter.Retry.MaxAttempts > 0
+	if p.early.made || attemptsAreLimited {
 		return
 	}
 
-	p.hurry(now, func(batch *trackedBatch) bool {
-		if p.early.made || !batch.due.After(now) || !p.hasRetriesLeft(batch) {
+	// hurry offers each waiting retry in turn. Choose the first one that isn't due anyway and may be sent without an operator,
+	// and remember its regular time, to which it returns if the attempt fails (see endEarlyRetry).
+	chooseFirst := func(batch *trackedBatch) bool {
+		qualifies := batch.due.After(now) && p.hasRetriesLeft(batch)
+		if p.early.made || !qualifies {
 			return false
 		}
+
 		p.early = earlyRetry{made: true, batch: batch, due: batch.due}
 		return true
-	})
+	}
+	p.hurry(now, chooseFirst)
 }
 
 func (p *push) hasRetriesLeft(batch *trackedBatch) bool { return p.run.stuck[batch] != stuckParked }

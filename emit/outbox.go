@@ -282,28 +282,33 @@ func (o *outbox) propose(ctx context.Context, outcomes []Outcome) error {
 	return ctx.Err()
 }
 
-// take ends the proposal that sent err to done, and returns the committed reports. After an error it queues
-// them again.
-func (o *outbox) take(err error) (committed []report) {
+// endProposal handles the result of the running proposal, which the loop has received from done. It returns the reports that
+// are now committed. After an error it returns none, and queues the reports for the next proposal.
+func (o *outbox) endProposal(err error) (committed []report) {
 	reports := o.proposing
 	o.proposing = nil
 	o.hurry = nil
 
-	if err == nil {
-		o.committed += len(reports)
-		for i := range reports {
-			if reports[i].kind.Final() {
-				o.concluding--
-			}
-		}
-		return reports
+	if err != nil {
+		o.requeue(reports)
+		return nil
 	}
 
+	o.committed += len(reports)
+	for i := range reports {
+		if reports[i].kind.Final() {
+			o.concluding--
+		}
+	}
+	return reports
+}
+
+// requeue puts reports back ahead of the newer ones, because those of one batch must be committed in order.
+func (o *outbox) requeue(reports []report) {
 	o.queued = append(reports, o.queued...)
 	for i := range reports {
 		if reports[i].awaited() {
 			o.awaited++
 		}
 	}
-	return nil
 }

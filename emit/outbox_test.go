@@ -50,7 +50,7 @@ func TestAWaiterIsCalledAsSoonAsAllEarlierReportsAreCommittedAndNoSooner(t *test
 				})
 			case 2: // The running proposal ends.
 				if running {
-					committed += len(o.take(<-o.done))
+					committed += len(o.endProposal(<-o.done))
 					o.notify()
 				}
 			default: // The loop offers to start a proposal.
@@ -89,7 +89,7 @@ func TestOutcomesGatherFromTheFirstOfThemOrFromTheLastProposal(t *testing.T) {
 
 		// Two are proposed at 30 ms, and the third counts its 50 ms from then.
 		o.flush(t.Context(), time.Now(), false)
-		o.take(<-o.done)
+		o.endProposal(<-o.done)
 		require.Equal(t, 80*time.Millisecond, due())
 
 		// An attempt waits for its announcement, which shortens the 50 ms to 3 ms as long as it is queued.

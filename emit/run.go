@@ -216,7 +216,7 @@ func (r *runner) loop(ctx context.Context) error {
 			if errors.Is(err, ErrStaleEpoch) {
 				return ErrStaleEpoch
 			}
-			r.onCommitted(r.outbox.take(err))
+			r.onCommitted(r.outbox.endProposal(err))
 			r.outbox.notify()
 		case err := <-r.letters.done:
 			r.onWritten(err)

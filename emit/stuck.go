@@ -180,17 +180,26 @@ func (c *Control) awaitAttempt(ctx context.Context, request func(*runner, chan<-
 	return ReplayStatus{State: ReplayUnknown, Detail: "no result in time; look up the event with penstock explain"}
 }
 
+// retryNow gives the stuck batch that contains seq its next attempt at once. response gets one status: the attempt's result,
+// or the reason why there is no attempt.
 func (r *runner) retryNow(seq uint64, response chan<- ReplayStatus) {
+	// find returns nil for a batch that isn't tracked, which then doesn't count as stuck either.
 	batch := r.find(seq)
-	switch {
-	case r.stuck[batch] == notStuck || batch.blocked > 0 || !r.mayStart():
+	isNextInItsLanes := r.stuck[batch] != notStuck && batch.blocked == 0
+	if !isNextInItsLanes || !r.mayStart() {
 		response <- ReplayStatus{State: ReplayNotDelivered, Detail: "not sent: the emitter is not ready for it; try again"}
-	case len(r.mode.withdraw(func(queued *trackedBatch) bool { return queued == batch })) == 0:
-		response <- ReplayStatus{State: ReplayInProgress}
-	default:
-		batch.operator = response
-		r.mode.retryNow(batch)
+		return
 	}
+
+	// Take the batch out of the schedule, so that it isn't sent twice. If it isn't there, an attempt is already running.
+	withdrawn := r.mode.withdraw(func(queued *trackedBatch) bool { return queued == batch })
+	if len(withdrawn) == 0 {
+		response <- ReplayStatus{State: ReplayInProgress}
+		return
+	}
+
+	batch.operator = response
+	r.mode.retryNow(batch)
 }
 
 // respond gives the result to the waiting operator, if there is one.

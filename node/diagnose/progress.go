@@ -160,13 +160,15 @@ func (v *view) unread(e *emitter) uint64 {
 	return min(info.NextSeq-min(seq, info.NextSeq), e.due())
 }
 
-// onTimeElsewhere lets a node that has just started continue the count of the others, so that restarts do not reset it.
+// onTimeElsewhere returns the time until which the emitter has kept up, according to the nodes' reports. A node that has just
+// started begins its own track there, because a restart would otherwise make late events look new. If the nodes disagree, the
+// earliest time wins, and if none of them reports waiting events, the emitter is on time until now.
 func (v *view) onTimeElsewhere(ref delivery.EmitterRef) time.Time {
 	until := v.now
-	for _, r := range v.reports {
-		for _, w := range r.Waiting {
-			if w.Ref == ref && w.Since.Before(until) {
-				until = w.Since
+	for _, nodeReport := range v.reports {
+		for _, waiting := range nodeReport.Waiting {
+			if waiting.Ref == ref && waiting.Since.Before(until) {
+				until = waiting.Since
 			}
 		}
 	}

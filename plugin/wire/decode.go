@@ -144,11 +144,15 @@ func (d *decoder) sourceBatch(b []byte, m *pluginv1.SourceBatch) {
 	}
 }
 
+// record decodes one record of a source's batch.
 func (d *decoder) record(b []byte) *pluginv1.Record {
+	const eventTag = 1<<3 | delimited
+
 	m := new(pluginv1.Record)
 	var f field
 	for d.next(&b, &f) {
-		if f.tag == 1<<3|delimited && m.Event == nil {
+		// Protobuf merges a message field that occurs twice, so only the first occurrence is decoded by hand.
+		if f.tag == eventTag && m.Event == nil {
 			m.Event = d.event(f.value, new(pluginv1.Event))
 		} else {
 			d.err = library.Unmarshal(f.raw, m)
