@@ -13,6 +13,9 @@ import (
 func checkKey[Section, Field any](p *problems, path string, section *Section, field *Field) {
 	tag := tagOf(section, field)
 	values := strings.Fields(tag.Get("values"))
+	if len(values) == 0 && tag.Get("range") == "" {
+		panic(fmt.Sprintf("spec: %s has neither a values tag nor a range tag, so it needs a check of its own", path))
+	}
 
 	switch field := any(field).(type) {
 	case *int:

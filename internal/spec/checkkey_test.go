@@ -32,3 +32,16 @@ func TestDeclaredRangesEndAtTheLimitsThatOtherCodeReliesOn(t *testing.T) {
 	requireRangeEndsAt(t, &q, &q.Wait, Duration(MaxWait))
 	requireRangeEndsAt(t, &q, &q.PerKey, MaxReceive)
 }
+
+// Without the panic, a free-form string would be checked against no values, and every value would be rejected.
+func TestCheckingAKeyWithoutValuesOrARangePanics(t *testing.T) {
+	var section struct {
+		Text  string
+		List  []string
+		Count int
+	}
+
+	require.Panics(t, func() { checkKey(new(problems), "text", &section, &section.Text) })
+	require.Panics(t, func() { checkKey(new(problems), "list", &section, &section.List) })
+	require.Panics(t, func() { checkKey(new(problems), "count", &section, &section.Count) })
+}
