@@ -243,3 +243,35 @@ func TestAStuckWorkerFailsTheHealthCheck(t *testing.T) {
 	s.api.deps.Alive = func() error { return errors.New("a filter of channel secret is stuck") }
 	require.NotContains(t, s.get("/healthz").problem(503, "not-ready").Detail, "secret")
 }
+
+// justStarted is a node whose only report about itself is from before it applied anything.
+type justStarted struct {
+	Cluster
+	replacing bool
+}
+
+func (j justStarted) Status() cluster.Status {
+	return cluster.Status{AppliedIndex: 8, Replacing: j.replacing}
+}
+
+func (justStarted) Members() []cluster.Member { return []cluster.Member{{ID: "n1"}, {ID: "n2"}} }
+
+func TestClusterStatusShowsTheNodesOwnRowAsOfNow(t *testing.T) {
+	s := newSurface(t)
+	s.Put(orders())
+	s.api.deps.Cluster = justStarted{Cluster: s.api.deps.Cluster}
+
+	var got apitype.Cluster
+	s.get("/v1/cluster").ok(&got)
+	own, other := got.Members[0], got.Members[1]
+	require.Equal(t, got.NodeID, own.ID)
+	require.EqualValues(t, 8, own.AppliedIndex)
+	require.Equal(t, got.LastIndex, own.LastIndex)
+	require.Zero(t, own.Lag)
+	require.NotZero(t, other.Lag)
+
+	// While the node replaces its old disk, the row stands for that disk.
+	s.api.deps.Cluster = justStarted{Cluster: s.api.deps.Cluster, replacing: true}
+	s.get("/v1/cluster").ok(&got)
+	require.Zero(t, got.Members[0].AppliedIndex)
+}
