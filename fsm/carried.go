@@ -199,23 +199,26 @@ func readCarried(s *state, c *channel, id rowID, in *wire.Reader) {
 	s.locations.add(r)
 }
 
-// markCarriedDirty also drops the runs, so that they stop holding the floor.
-func markCarriedDirty(s *state, c *channel, _ table) {
+// dropCarried deletes the runs of a channel that is being removed, so that they stop holding the floor, and marks their rows.
+func dropCarried(s *state, c *channel, _ table) {
 	for _, r := range c.carried.runs {
 		s.uncountCarried(c, r)
 	}
 	c.carried.runs = nil
 }
 
-// appendHeld encodes pendingCarriedTo, which says how far an emitter's deliveries are resolved or carried.
+// appendPendingCarriedTo encodes how far an emitter's deliveries are resolved or carried. The table is called "held" in
+// hashes and messages.
 //
 //	key    channel, emitter
 //	value  seq n
-func appendHeld(dst []byte, e *emitter, _ rowID) ([]byte, bool) {
+func appendPendingCarriedTo(dst []byte, e *emitter, _ rowID) ([]byte, bool) {
 	return wire.AppendUint(dst, e.pendingCarriedTo), e.pendingCarriedTo > 0
 }
 
-func readHeld(_ *state, e *emitter, _ rowID, r *wire.Reader) { e.pendingCarriedTo = r.Uint() }
+func readPendingCarriedTo(_ *state, e *emitter, _ rowID, r *wire.Reader) {
+	e.pendingCarriedTo = r.Uint()
+}
 
 // CarriedRun is a range of a channel's events that a carry command copied to a later entry.
 type CarriedRun struct {

@@ -189,7 +189,7 @@ func (s *state) advanceFloorPoint(e *emitter) {
 	}
 	if at != e.pendingCarriedTo {
 		e.pendingCarriedTo = at
-		s.markDirty(rowKey(tableHeld, e.ch.index, e.index))
+		s.markDirty(rowKey(tablePendingCarriedTo, e.ch.index, e.index))
 	}
 
 	if p, ok := e.ch.points.find(func(p *point) bool { return p.seq <= max(base, at)+1 }); ok && p.seq > e.floorPoint.seq {

@@ -12,39 +12,39 @@ type table uint8
 
 // Rows are loaded in the order of these numbers, so a row never needs one of a later table to be read.
 const (
-	tableMeta         table = 1
-	tableChannel      table = 2
-	tableTally        table = 3 // a channel's running counters
-	tablePoints       table = 4
-	tableEmitter      table = 5
-	tableProgress     table = 6
-	tableResolved     table = 7
-	tableBatches      table = 8
-	tableRetry        table = 9
-	tableDead         table = 10
-	tableOffset       table = 11
-	tableRejects      table = 12
-	tableDedup        table = 13
-	tableGenerations  table = 14
-	tableTerms        table = 15
-	tableHashes       table = 16
-	tableRetired      table = 17
-	tableAudit        table = 18
-	tableClaims       table = 19
-	tableClosed       table = 20
-	tableCarried      table = 21
-	tableHeld         table = 22 // an emitter's pendingCarriedTo
-	tableNextOwners   table = 23
-	tableBounds       table = 24
-	tableForks        table = 25
-	tableJobs         table = 26
-	tableSources      table = 27
-	tableCheckpoints  table = 28
-	tableRouting      table = 29
-	tableRemovedNodes table = 30
-	tableGaps         table = 31
-	tableChanges      table = 32
-	tableCalendar     table = 33
+	tableMeta             table = 1
+	tableChannel          table = 2
+	tableTally            table = 3 // a channel's running counters
+	tablePoints           table = 4
+	tableEmitter          table = 5
+	tableProgress         table = 6
+	tableResolved         table = 7
+	tableBatches          table = 8
+	tableRetry            table = 9
+	tableDead             table = 10
+	tableOffset           table = 11
+	tableRejects          table = 12
+	tableDedup            table = 13
+	tableGenerations      table = 14
+	tableTerms            table = 15
+	tableHashes           table = 16
+	tableRetired          table = 17
+	tableAudit            table = 18
+	tableClaims           table = 19
+	tableClosed           table = 20
+	tableCarried          table = 21
+	tablePendingCarriedTo table = 22
+	tableNextOwners       table = 23
+	tableBounds           table = 24
+	tableForks            table = 25
+	tableJobs             table = 26
+	tableSources          table = 27
+	tableCheckpoints      table = 28
+	tableRouting          table = 29
+	tableRemovedNodes     table = 30
+	tableGaps             table = 31
+	tableChanges          table = 32
+	tableCalendar         table = 33
 
 	tableEnd table = iota + 1 // one more than the lines above
 )
@@ -53,39 +53,39 @@ const (
 // stands above its encoder. In keys every number is 8 bytes big-endian. In values n is a varint, z a zigzag varint,
 // s a varint length and bytes, and b is 0 or 1. docs/internals/format/state.md lists all layouts.
 var tables = [tableEnd]tableDef{
-	tableMeta:         global("meta", appendMeta, readMeta),
-	tableChannel:      global("channels", appendChannel, readChannel),
-	tableTally:        perChannel("tallies", appendTally, readTally, markChannelRowDirty),
-	tablePoints:       perChannel("points", appendPoints, readPoints, markPointsDirty),
-	tableEmitter:      perEmitter("emitters", appendEmitter, readEmitter, markEmitterRowDirty),
-	tableProgress:     perEmitter("progress", appendProgress, readProgress, markEmitterRowDirty),
-	tableResolved:     perEmitter("resolved", appendResolved, readResolved, markResolvedDirty),
-	tableBatches:      perEmitter("batches", appendBatches, readBatches, markBatchesDirty),
-	tableRetry:        perEmitter("retries", appendRetry, readRetry, markRetriesDirty),
-	tableDead:         perEmitter("dead", appendLetters, readLetters, markLettersDirty),
-	tableOffset:       perChannel("offsets", appendOffset, readOffset, markOffsetsDirty),
-	tableRejects:      global("rejects", appendRejects, readRejects),
-	tableDedup:        perChannel("dedup", appendDedup, readDedup, markDedupDirty),
-	tableGenerations:  perChannel("generations", appendGenerations, readGenerations, markChannelRowDirty),
-	tableTerms:        global("terms", appendTerms, readTerms),
-	tableHashes:       global("hashes", appendHash, readHash),
-	tableRetired:      perChannel("retired", appendRetired, readRetired, markChannelRowDirty),
-	tableAudit:        global("audit", appendAuditRecord, readAuditRecord),
-	tableClaims:       perEmitter("claims", appendClaim, readClaim, markClaimsDirty),
-	tableClosed:       global("closed", appendClosed, readClosed),
-	tableCarried:      perChannel("carried", appendCarried, readCarried, markCarriedDirty),
-	tableHeld:         perEmitter("held", appendHeld, readHeld, markEmitterRowDirty),
-	tableNextOwners:   perEmitter("next-owners", appendNextOwner, readNextOwner, markEmitterRowDirty),
-	tableBounds:       global("bounds", appendBound, readBound),
-	tableForks:        global("forks", appendFork, readFork),
-	tableJobs:         global("jobs", appendJob, readJob),
-	tableSources:      global("sources", appendSource, readSource),
-	tableCheckpoints:  global("checkpoints", appendSourceProgress, readSourceProgress),
-	tableRouting:      perEmitter("routing", appendRouting, readRouting, markEmitterRowDirty),
-	tableRemovedNodes: global("removed", appendRemovedNodes, readRemovedNodes),
-	tableGaps:         global("gaps", appendGap, readGap),
-	tableChanges:      global("changes", appendChanges, readChanges),
-	tableCalendar:     global("calendar", appendCalendar, readCalendar),
+	tableMeta:             global("meta", appendMeta, readMeta),
+	tableChannel:          global("channels", appendChannel, readChannel),
+	tableTally:            perChannel("tallies", appendTally, readTally, markChannelRowDirty),
+	tablePoints:           perChannel("points", appendPoints, readPoints, markPointsDirty),
+	tableEmitter:          perEmitter("emitters", appendEmitter, readEmitter, markEmitterRowDirty),
+	tableProgress:         perEmitter("progress", appendProgress, readProgress, markEmitterRowDirty),
+	tableResolved:         perEmitter("resolved", appendResolved, readResolved, markResolvedDirty),
+	tableBatches:          perEmitter("batches", appendBatches, readBatches, markBatchesDirty),
+	tableRetry:            perEmitter("retries", appendRetry, readRetry, markRetriesDirty),
+	tableDead:             perEmitter("dead", appendLetters, readLetters, markLettersDirty),
+	tableOffset:           perChannel("offsets", appendOffset, readOffset, markOffsetsDirty),
+	tableRejects:          global("rejects", appendRejects, readRejects),
+	tableDedup:            perChannel("dedup", appendDedup, readDedup, markDedupDirty),
+	tableGenerations:      perChannel("generations", appendGenerations, readGenerations, markChannelRowDirty),
+	tableTerms:            global("terms", appendTerms, readTerms),
+	tableHashes:           global("hashes", appendHash, readHash),
+	tableRetired:          perChannel("retired", appendRetired, readRetired, markChannelRowDirty),
+	tableAudit:            global("audit", appendAuditRecord, readAuditRecord),
+	tableClaims:           perEmitter("claims", appendClaim, readClaim, markClaimsDirty),
+	tableClosed:           global("closed", appendClosed, readClosed),
+	tableCarried:          perChannel("carried", appendCarried, readCarried, dropCarried),
+	tablePendingCarriedTo: perEmitter("held", appendPendingCarriedTo, readPendingCarriedTo, markEmitterRowDirty),
+	tableNextOwners:       perEmitter("next-owners", appendNextOwner, readNextOwner, markEmitterRowDirty),
+	tableBounds:           global("bounds", appendBound, readBound),
+	tableForks:            global("forks", appendFork, readFork),
+	tableJobs:             global("jobs", appendJob, readJob),
+	tableSources:          global("sources", appendSource, readSource),
+	tableCheckpoints:      global("checkpoints", appendSourceProgress, readSourceProgress),
+	tableRouting:          perEmitter("routing", appendRouting, readRouting, markEmitterRowDirty),
+	tableRemovedNodes:     global("removed", appendRemovedNodes, readRemovedNodes),
+	tableGaps:             global("gaps", appendGap, readGap),
+	tableChanges:          global("changes", appendChanges, readChanges),
+	tableCalendar:         global("calendar", appendCalendar, readCalendar),
 }
 
 // tableDef connects a table to the state. Build it with global, perChannel or perEmitter.
