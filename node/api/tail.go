@@ -114,7 +114,9 @@ func (a tailAPI) servePage(w http.ResponseWriter, r *http.Request, form string) 
 	h.Set("Penstock-First", strconv.FormatUint(first, 10))
 	h.Set("Penstock-Applied", strconv.FormatUint(applied, 10))
 	if !q.exact {
-		a.noteMissing(h, ch.Index, q.from.Index, first)
+		// The only member with some entries may have gone down while the request waited, and the page then skipped them too.
+		firstNow, _ := a.deps.Reader.First() // It is 0 after an error.
+		a.noteMissing(h, ch.Index, q.from.Index, max(first, firstNow))
 	}
 
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(maxTailWrite))

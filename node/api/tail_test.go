@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -85,6 +86,36 @@ func TestAPageEndsBeforeAnEntryThatCannotBeRead(t *testing.T) {
 	require.Equal(t, fmt.Sprint(at)+".0", p.next)
 	require.Equal(t, 500, s.get("/v1/channels/orders/events?from="+p.next).code)
 	require.NotEmpty(t, s.tail(fmt.Sprintf("?from=%d", at+1)).ids)
+}
+
+// shrinkingLog loses its entries below first once it has been asked for its first index, as when the only member that has
+// them goes down.
+type shrinkingLog struct {
+	logread.Log
+	first uint64
+	asked atomic.Bool
+}
+
+func (l *shrinkingLog) FirstIndex() (uint64, error) {
+	if l.asked.Swap(true) {
+		return l.first, nil
+	}
+	return l.Log.FirstIndex()
+}
+
+func TestAPageReportsTheEventsThatWentMissingDuringItsRequest(t *testing.T) {
+	s := newSurface(t)
+	s.Put(orders())
+	s.Send("orders", "old")
+	last, _ := s.Machine.Applied()
+	s.Send("orders", "new")
+	s.api.deps.Reader = logread.New(&shrinkingLog{Log: s.Log, first: last + 1}, s.Machine, 1<<20)
+
+	response := s.get("/v1/channels/orders/events")
+
+	require.NotContains(t, string(response.body), `"old"`)
+	require.Contains(t, string(response.body), `"new"`)
+	require.Regexp(t, fmt.Sprintf(`^\d+-%d$`, last), response.header.Get("Penstock-Missing"))
 }
 
 func TestPagesOfAnySizeShowEveryEventOnce(t *testing.T) {
