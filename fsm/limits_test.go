@@ -82,7 +82,7 @@ func TestSourcesAreBoundedInTheCluster(t *testing.T) {
 	require.Equal(t, command.OK, r.putChannel(c).Status)
 }
 
-// A channel tracks the offsets of at most maxPartitions partitions. At that limit the known ones still advance, but
+// A channel tracks the offsets of at most MaxOffsets partitions. At that limit the known ones still advance, but
 // neither a producer, a source nor a spec can add another.
 func TestAChannelWithAllItsPartitionsTakesOnlyKnownOnes(t *testing.T) {
 	r := newHarness(t)
@@ -93,11 +93,11 @@ func TestAChannelWithAllItsPartitionsTakesOnlyKnownOnes(t *testing.T) {
 
 	// The producer has one partition and the request begins with another, so these are one too many.
 	req := r.nextRequest(10)
-	for i := range maxPartitions - 1 {
+	for i := range MaxOffsets - 1 {
 		req.Offsets = append(req.Offsets, command.PartitionOffset{Partition: fmt.Sprint(i)})
 	}
 	require.Equal(t, command.TooMany, r.commitSource(req))
-	req.Offsets = req.Offsets[:maxPartitions-1]
+	req.Offsets = req.Offsets[:MaxOffsets-1]
 	require.Equal(t, command.OK, r.commitSource(req))
 
 	require.Equal(t, command.OK, r.commitSource(r.nextRequest(11)))

@@ -91,7 +91,7 @@ func (s *state) admit(c *channel, req *event.Request, fence requestFence) comman
 		return command.StaleSpec
 	case h.Offset != nil && c.spec.HasSource(h.Offset.Source): // a producer could make the source skip records
 		return command.StaleEpoch
-	case h.Offset != nil && len(c.offsets) >= maxPartitions &&
+	case h.Offset != nil && len(c.offsets) >= MaxOffsets &&
 		c.offsets[offsetID{h.Offset.Source, h.Offset.Partition}] == nil:
 		return command.TooMany
 	case dedups(&c.spec) && !s.admitKeys(c, req):

@@ -37,8 +37,8 @@ func (s *state) rejectSources(c *channel, want *spec.Channel) (command.Status, s
 	switch {
 	case count > maxSources:
 		return command.TooMany, fmt.Sprintf("more than %d sources in the cluster", maxSources)
-	case partitions > maxPartitions:
-		return command.TooMany, fmt.Sprintf("more than %d offsets in the channel", maxPartitions)
+	case partitions > MaxOffsets:
+		return command.TooMany, fmt.Sprintf("more than %d offsets in the channel", MaxOffsets)
 	}
 	return 0, ""
 }
@@ -187,7 +187,7 @@ func fence(x *source, c *channel, req *command.SourceRequest) command.Status {
 			partitions++
 		}
 	}
-	if partitions > maxPartitions {
+	if partitions > MaxOffsets {
 		return command.TooMany
 	}
 	return command.OK

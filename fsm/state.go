@@ -4,10 +4,12 @@ import "penstock/internal/calendar"
 
 // These limits affect the replicated state and must never change.
 const (
-	maxChannels   = 10_000
-	maxEmitters   = 64
-	maxPartitions = 65_536 // source offsets of one channel
-	maxRetired    = 64     // removed emitters whose last ledger a channel remembers
+	maxChannels = 10_000
+	maxEmitters = 64
+	maxRetired  = 64 // removed emitters whose last ledger a channel remembers
+
+	// MaxOffsets is how many offsets a channel can store, one for each source and partition.
+	MaxOffsets = 65_536
 
 	// Window is how far beyond its low-water mark an emitter may report outcomes, in deliveries. It bounds
 	// the resolved set, which takes one bit for each (docs/internals/design.md#bounded-memory).

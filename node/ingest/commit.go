@@ -7,6 +7,7 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/humanize"
 	"penstock/internal/limit/cores"
 	"penstock/internal/limit/semaphore"
 	"penstock/node/ingest/intake"
@@ -172,7 +173,8 @@ func (s *Service) rejection(channel string, status command.Status) error {
 	case command.Restoring:
 		return errRestoring
 	case command.TooMany:
-		return reject(TooManyOffsets, "the channel cannot store an offset for another source and partition")
+		return reject(TooManyOffsets, "the channel already stores %s offsets, which is the limit; "+
+			"reuse a source and partition, or send to another channel", humanize.Number(fsm.MaxOffsets))
 	case command.DedupFull:
 		ch, _ := s.deps.Machine.Channel(channel)
 		return dedupFull(ch)

@@ -81,6 +81,15 @@ func TestALaggingNodeDoesNotConfirmAnOffsetThatIsGone(t *testing.T) {
 	}
 }
 
+func TestTheRefusalOfANewOffsetGivesTheLimit(t *testing.T) {
+	s, _, _ := newService(t)
+
+	err := s.rejection(orders.Name, command.TooMany)
+
+	require.Equal(t, TooManyOffsets, ReasonOf(err))
+	require.ErrorContains(t, err, "65,536 offsets")
+}
+
 func TestAProducerGetsNoReceiptForARequestThatTheStateMachineRejects(t *testing.T) {
 	s, bed, _ := newService(t)
 	c := orders

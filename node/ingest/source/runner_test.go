@@ -22,7 +22,7 @@ func TestABatchWithTooManyPartitionsFailsItsSourceAndIsNotAcknowledged(t *testin
 		}
 		s := r.play(many)
 		r.at("start", -1, func() error { time.Sleep(time.Second); return nil })
-		want := Health{State: stateFailing, Error: "commit: the channel cannot store the offsets of more partitions", Failures: 1}
+		want := Health{State: stateFailing, Error: "commit: the channel cannot store more than 65,536 offsets", Failures: 1}
 		require.Equal(r.t, want, healthOf(r.run(2500 * time.Millisecond)[0]), "and the gauges have ended with the process")
 		require.Empty(r.t, s.acked)
 	})

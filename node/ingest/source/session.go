@@ -9,7 +9,9 @@ import (
 	"time"
 
 	"penstock/event"
+	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/humanize"
 	"penstock/internal/loop"
 	"penstock/plugin"
 	"penstock/plugin/pluginv1"
@@ -189,7 +191,7 @@ func (s *session) commit(ctx, graceCtx context.Context, p proposal) error {
 			err = errors.New("the channel's dedup window is full")
 			pause = dedupPause
 		case status == command.TooMany:
-			return errors.New("commit: the channel cannot store the offsets of more partitions")
+			return fmt.Errorf("commit: the channel cannot store more than %s offsets", humanize.Number(fsm.MaxOffsets))
 		default:
 			return fmt.Errorf("commit: the source has changed or moved (%v)", status)
 		}
