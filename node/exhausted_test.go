@@ -175,6 +175,18 @@ func TestExhaustedAndRejectedEventsAreToldApart(t *testing.T) {
 	}
 }
 
+func TestA413IsDiagnosedWithTheWaysOut(t *testing.T) {
+	for _, order := range []string{"none", "key"} {
+		t.Run(order, func(t *testing.T) {
+			withFailingHook(t, 1, order, threeAttempts, http.StatusRequestEntityTooLarge, func(t *testing.T, h *failingHook) {
+				time.Sleep(time.Minute)
+
+				require.Contains(t, h.finding().Remedy, "troubleshooting.md#a-batch-is-too-large")
+			})
+		})
+	}
+}
+
 func TestA302IsDiagnosedWithItsClassifyLine(t *testing.T) {
 	for _, order := range []string{"none", "key"} {
 		for state, retry := range map[string]string{"retrying": "{}", "exhausted": threeAttempts} {

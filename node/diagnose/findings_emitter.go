@@ -219,6 +219,15 @@ func redirectAdvice(status int) string {
 	return " " + delivery.RedirectAdvice
 }
 
+// tooLargeAdvice is like redirectAdvice, for dead or parked events that the destination found too large.
+func tooLargeAdvice(status int) string {
+	if status != http.StatusRequestEntityTooLarge {
+		return ""
+	}
+	return " A batch is resent whole, even after you lower batch.bytes, so first raise the destination's size limit. " +
+		"If you can't, see docs/operate/troubleshooting.md#a-batch-is-too-large."
+}
+
 func lastFailure(e *emitter) string {
 	return "The last attempt failed: " + withResponse(e.LastFailure.Error, e.LastFailure.Response)
 }
@@ -435,7 +444,7 @@ func (v *view) parkedFinding(e *emitter, groups []*deadletter.Group) apitype.Fin
 	if c.inSpec {
 		f.Remedy = "Fix the emitter's spec and retry the emitter, or discard " + v.parkedEvents(e) + "."
 	}
-	f.Remedy += redirectAdvice(c.status)
+	f.Remedy += redirectAdvice(c.status) + tooLargeAdvice(c.status)
 	if c.subject != "" {
 		f.Title += ", " + verb(e.ParkedKeys, "", "all ") + "at " + c.subject
 	}
@@ -467,7 +476,7 @@ func (v *view) deadFinding(e *emitter, groups []*deadletter.Group) apitype.Findi
 		f.Title += " of " + c.subject
 	}
 	f.Consequence += c.notResent()
-	f.Remedy += redirectAdvice(c.status)
+	f.Remedy += redirectAdvice(c.status) + tooLargeAdvice(c.status)
 
 	// Scheduled replays may still deliver the dead letters that the destination has not rejected.
 	neverReplayed := c.rejected || e.declared.DeadLetter.MaxRetries == 0
