@@ -479,14 +479,40 @@ func (a *app) announceDevCluster(ctx context.Context, d *devCluster, addresses [
 		return err
 	}
 
-	channel := sampleChannel
-	if names := d.spec.names(); len(names) > 0 {
-		channel = names[0]
-	}
 	a.notef("console: %s/console", url)
-	a.notef("queues: aws --endpoint-url %s --region us-east-1 --no-sign-request sqs create-queue --queue-name jobs", sqsURL)
-	a.notef("try: echo '{\"hello\":\"world\"}' | penstock send %s --addr %s; penstock ledger --addr %s", channel, addresses[0], addresses[0])
+	for _, hint := range devHints(channelsOf(d.spec.declared), addresses[0], sqsURL) {
+		a.notef("%s", hint)
+	}
 	return nil
+}
+
+// devHints suggests what to try first. channels are those of the user's files, if there are any.
+func devHints(channels []spec.Channel, address, sqsURL string) []string {
+	sqsCommand := "create-queue --queue-name jobs"
+	for _, c := range channels {
+		if queues := c.Queues(); len(queues) > 0 {
+			sqsCommand = "get-queue-url --queue-name " + queues[0].Name
+			break
+		}
+	}
+
+	first := spec.Channel{Name: sampleChannel}
+	if len(channels) > 0 {
+		first = channels[0]
+	}
+
+	hints := []string{
+		fmt.Sprintf("queues: aws --endpoint-url %s --region us-east-1 --no-sign-request sqs %s", sqsURL, sqsCommand),
+		fmt.Sprintf(`try: echo '{"hello":"world"}' | penstock send %s --addr %s; penstock ledger --addr %[2]s`, first.Name, address),
+	}
+
+	// The suggested event is unlikely to match a filter, and the user would then wait for an attempt that never comes.
+	for _, e := range first.Emitters {
+		if e.Filter != "" {
+			hints = append(hints, fmt.Sprintf("  to reach %s, send an event that matches its filter: %s", e.Name, e.Filter))
+		}
+	}
+	return hints
 }
 
 // runDemo creates the sample shop's channels and sends its events until ctx is done.

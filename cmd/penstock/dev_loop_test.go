@@ -77,6 +77,29 @@ func TestDevNamesTheNextStepAfterAWrongGuess(t *testing.T) {
 	}
 }
 
+func TestDevHintsFitTheUsersFile(t *testing.T) {
+	file := saveIn(t, t.TempDir(), "c.yaml", `channels:
+  - name: payments
+    semantics: at-least-once
+    order: none
+    emitters:
+      - {name: billing, kind: stdout, filter: data.cents > 0}
+      - {name: receipts, kind: queue}
+`)
+	channels := channelsOf(loadedDevSpec(t, io.Discard, file).declared)
+
+	hints := strings.Join(devHints(channels, "node:7070", "http://node:7075"), "\n")
+	require.Contains(t, hints, "sqs get-queue-url --queue-name receipts")
+	require.Contains(t, hints, "penstock send payments --addr node:7070")
+	require.Contains(t, hints, "to reach billing, send an event that matches its filter: data.cents > 0")
+	require.NotContains(t, hints, "to reach receipts")
+
+	// Without a file there is no queue yet.
+	hints = strings.Join(devHints(nil, "node:7070", "http://node:7075"), "\n")
+	require.Contains(t, hints, "sqs create-queue --queue-name jobs")
+	require.Contains(t, hints, "penstock send "+sampleChannel)
+}
+
 func TestDevSecretsAreThoseThatTheFileRefersTo(t *testing.T) {
 	dir := t.TempDir()
 	saveIn(t, dir, "key", "value\n")
