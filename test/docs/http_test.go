@@ -19,8 +19,12 @@ func TestOperateOverHTTPRunsAsPrinted(t *testing.T) {
 		node n4 7100
 		cat > billing.py` + billing
 
+	// The README's request is a repeat by then, which succeeds too.
+	addFromREADME := strings.Replace(blocks(read(t, "README.md"), "bash")[1], "n1.example.com", "127.0.0.1", 1)
+
 	out := runInTrialDirectory(t, threeNodes(t), setup,
 		bashOf(read(t, "docs/operate/http.md")),
+		`echo "README: $(`+addFromREADME+`)"`,
 		`while api_retry "/v1/jobs/$job" && [ "$(jq -r .state out.json)" = running ]; do sleep 1; done`,
 		`wait $(cat n3.pid) || echo "n3 ended with $?"`,
 		`echo "billing got $(wc -l < billing.log)"`,
@@ -37,17 +41,44 @@ func TestOperateOverHTTPRunsAsPrinted(t *testing.T) {
 		`{"id":"n4","reachable":true,"sole_history_until":null}`,
 		`"dry_run":true,"complete":true,"total":3,"selected":3,`,
 		`"actor":"ada","action":"cluster.promote","ids":["n4"],"result":"success"`,
+		`README: {"id":"n4","status":"ok"}`,
 		"n3 ended with 15",
 		"billing got 6",
 	} {
 		require.Contains(t, out, want)
 	}
 	require.Regexp(t, `{"id":"[0-9a-f]{32}","reason":`, out)
-	require.NotContains(t, out, "urn:penstock:problem")
+
+	// api_retry prints the 503s that it waits through, but nothing may be refused.
+	for line := range strings.Lines(out) {
+		if strings.Contains(line, "urn:penstock:problem") {
+			require.Contains(t, line, `"status":503`)
+		}
+	}
 }
 
-func TestREADMECopiesItsRecipesFromOperateOverHTTP(t *testing.T) {
-	recipes := blocks(read(t, "README.md"), "bash")
-	require.Len(t, recipes, 2)
-	require.Subset(t, blocks(read(t, "docs/operate/http.md"), "bash"), recipes)
+func TestREADMEReplaysADeadLetterOfTheDemo(t *testing.T) {
+	t.Parallel()
+	page := read(t, "README.md")
+	require.Contains(t, page, "`bin/penstock dev --demo`")
+
+	out := besideDev(t, "penstock dev --demo &",
+		`until [[ $(penstock dlq list 2>&1) = *orders* ]]; do sleep 0.1; done`,
+		blocks(page, "bash")[0])
+
+	require.Contains(t, out, `"status":"delivered"`)
+}
+
+func TestAPIRetrySaysWhyItWaitsButStopsAtARefusal(t *testing.T) {
+	t.Parallel()
+	helpers := blocks(read(t, "docs/operate/http.md"), "bash")[0]
+	_, helpers, _ = strings.Cut(helpers, "\n")
+
+	out := besideDev(t, "penstock dev &", "URL=http://127.0.0.1:7070 CA=none TOKEN=", helpers,
+		`api_retry '/v1/dlq?channel=ordres' || echo "refused with $code"`,
+		`api_retry /v1/cluster/members -d '{"id": "n44", "suffrage": "voter"}' 2> waiting.txt & waiting=$!`,
+		`until grep -s n44 waiting.txt; do kill -0 $waiting; sleep 0.1; done`)
+
+	require.Contains(t, out, "refused with 404")
+	require.Contains(t, out, `"status":503`)
 }

@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -18,10 +19,12 @@ import (
 	"penstock/internal/testkit/testbucket"
 )
 
-// besideDev runs commands once the "penstock dev -f" in start is ready.
+var devInBackground = regexp.MustCompile(`(penstock dev\b[^&\n]*) &`)
+
+// besideDev runs commands once the "penstock dev" in start is ready.
 func besideDev(t *testing.T, start string, commands ...string) string {
 	dir := t.TempDir()
-	script := strings.Replace(start, ".yaml &", ".yaml --port-base 7070 > dev.out & dev=$!", 1) + `
+	script := devInBackground.ReplaceAllString(start, "$1 --port-base 7070 > dev.out & dev=$$!") + `
 until grep -qs ^READY dev.out; do kill -0 $dev; sleep 0.1; done
 export PENSTOCK_ADDR=127.0.0.1:7070
 ` + strings.Join(commands, "\n") + "\nkill $(jobs -p); wait $dev"
