@@ -6,6 +6,8 @@ import (
 	"io"
 
 	"github.com/hashicorp/raft"
+
+	"penstock/cluster/hraft"
 )
 
 var errExportOvertaken = errors.New("this node is installing a snapshot from the leader")
@@ -62,6 +64,14 @@ func (x *Export) open(takeSnapshot func() error) (err error) {
 
 	if x.BaseTerm, err = k.log.RawTermOf(x.Base); err != nil {
 		return fmt.Errorf("read the term of entry %d: %w", x.Base, err)
+	}
+
+	// A node that has fetched its state keeps its own log, which may end with entries that were never committed. Damage is
+	// left for Entry to report, so that the caller can have it repaired.
+	term, err := k.log.RawTermOf(m.StateIndex)
+	leadsToState := err == nil && term == m.StateTerm
+	if !leadsToState && !hraft.IsDamage(err) {
+		return errors.Join(fmt.Errorf("this node's log has not caught up with its state at entry %d", m.StateIndex), err)
 	}
 
 	file, data, err := k.snaps.openForCopy(m)
