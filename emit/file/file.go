@@ -139,6 +139,11 @@ func (s *Sink) write(ctx context.Context, b *sink.Batch) (err error) {
 	if err := writeAndClose(ctx, f, b.Deliveries); err != nil {
 		return fmt.Errorf("write: %w", bare(err))
 	}
+
+	// If this attempt was abandoned during the fsync, its successor may have delivered the batch under a newer spec.
+	if ctx.Err() != nil {
+		return errCutOff
+	}
 	if err := s.fs.Rename(tmp, filepath.Join(s.dir, b.ID+suffix)); err != nil {
 		return fmt.Errorf("rename: %w", bare(err))
 	}

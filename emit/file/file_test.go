@@ -203,6 +203,39 @@ func TestAnAbandonedAttemptDoesNotPublishTheUnfinishedFileOfItsSuccessor(t *test
 	require.Equal(t, []string{batchID + suffix}, fileNames(t, base))
 }
 
+// A change of the transform stops the Run, which abandons an attempt that hangs in an fsync. The next Run then delivers the
+// same batch with other content.
+func TestAnAbandonedAttemptDoesNotReplaceTheFileThatItsSuccessorHasDelivered(t *testing.T) {
+	hangs, resume, ended := make(chan struct{}), make(chan struct{}), make(chan struct{})
+	base := memfs.New()
+
+	var syncs atomic.Int32
+	fsys := errfs.Wrap(base, func(op errfs.Op) error {
+		if op.Kind == errfs.Sync && syncs.Add(1) == 1 {
+			close(hangs)
+			<-resume
+		}
+		return nil
+	})
+
+	ctx, abandon := context.WithCancel(t.Context())
+	abandoned := openSink(t, fsys)
+	go func() {
+		defer close(ended)
+		abandoned.Deliver(ctx, sinktest.Batch(batchID, `"old transform"`))
+	}()
+	<-hangs
+	abandon()
+
+	res := openSink(t, fsys).Deliver(t.Context(), sinktest.Batch(batchID, `"new transform"`))
+	close(resume)
+	<-ended
+
+	require.True(t, res.OK, res.Reason)
+	require.Contains(t, content(t, base, batchID+suffix), "new transform")
+	require.Equal(t, []string{batchID + suffix}, fileNames(t, base))
+}
+
 // Two emitters may reach one directory by different paths, and one of them may start while the other is writing.
 func TestTheFileOfARunningAttemptIsNoLeftoverUnderAnotherPath(t *testing.T) {
 	dir := t.TempDir()
