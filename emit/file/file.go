@@ -4,8 +4,8 @@
 //	DIRECTORY/.COMPACTION_ID.NUMBER~NODE~RUN.ndjson.tmp   a batch being written by one attempt
 //
 // A file with its final name is complete and durable: it was written, fsynced and renamed, and then the
-// directory was fsynced. Its content never changes, because the events of a batch never change (I6). A retry
-// on any node writes the same bytes. So consumers can merge the files of all nodes by name.
+// directory was fsynced. It always holds the same events (I6), so consumers can merge the files of all nodes by name. A
+// retry on any node writes the same bytes, unless the transform has changed.
 //
 // A failed attempt removes its temporary file. If it can't, or the node crashes, the next Open on this node removes the file.
 // The package removes nothing else.
@@ -140,11 +140,16 @@ func (s *Sink) write(ctx context.Context, b *sink.Batch) (err error) {
 		return fmt.Errorf("write: %w", bare(err))
 	}
 
-	// If this attempt was abandoned during the fsync, its successor may have delivered the batch under a newer spec.
+	// If this attempt was abandoned during the fsync, its successor may have delivered the batch with a newer transform, and the
+	// rename would replace that file. Otherwise it carries on, because an at-most-once batch has no successor.
+	final := filepath.Join(s.dir, b.ID+suffix)
 	if ctx.Err() != nil {
-		return errCutOff
+		if _, err := s.fs.Stat(final); !errors.Is(err, fs.ErrNotExist) {
+			return errCutOff
+		}
 	}
-	if err := s.fs.Rename(tmp, filepath.Join(s.dir, b.ID+suffix)); err != nil {
+
+	if err := s.fs.Rename(tmp, final); err != nil {
 		return fmt.Errorf("rename: %w", bare(err))
 	}
 	renamed = true

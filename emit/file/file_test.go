@@ -236,6 +236,24 @@ func TestAnAbandonedAttemptDoesNotReplaceTheFileThatItsSuccessorHasDelivered(t *
 	require.Equal(t, []string{batchID + suffix}, fileNames(t, base))
 }
 
+// An at-most-once batch gets no second attempt, so giving up after the fsync would lose it.
+func TestAnAttemptThatIsCutOffDuringItsFsyncStillDeliversIfNoOtherHas(t *testing.T) {
+	ctx, cutOff := context.WithCancel(t.Context())
+	base := memfs.New()
+	fsys := errfs.Wrap(base, func(op errfs.Op) error {
+		if op.Kind == errfs.Sync {
+			cutOff()
+		}
+		return nil
+	})
+
+	res := openSink(t, fsys).Deliver(ctx, sinktest.Batch(batchID, "1"))
+
+	require.Error(t, ctx.Err())
+	require.True(t, res.OK, res.Reason)
+	require.Equal(t, []string{batchID + suffix}, fileNames(t, base))
+}
+
 // Two emitters may reach one directory by different paths, and one of them may start while the other is writing.
 func TestTheFileOfARunningAttemptIsNoLeftoverUnderAnotherPath(t *testing.T) {
 	dir := t.TempDir()
