@@ -99,6 +99,12 @@ func (a tailAPI) servePage(w http.ResponseWriter, r *http.Request, form string) 
 		readProblem(err).write(w)
 		return
 	}
+
+	// The only member with some entries may have gone down while the request waited, and the page then skipped them too. If it
+	// went down only after the scan, the response names too much as missing, which is the safer mistake.
+	if firstNow, err := a.deps.Reader.First(); err == nil {
+		first = max(first, firstNow)
+	}
 	if !q.exact && next.Index < max(first, a.deps.Reader.KeptFrom(ch.Index)) {
 		next.Ordinal |= skipMark
 	}
@@ -114,9 +120,7 @@ func (a tailAPI) servePage(w http.ResponseWriter, r *http.Request, form string) 
 	h.Set("Penstock-First", strconv.FormatUint(first, 10))
 	h.Set("Penstock-Applied", strconv.FormatUint(applied, 10))
 	if !q.exact {
-		// The only member with some entries may have gone down while the request waited, and the page then skipped them too.
-		firstNow, _ := a.deps.Reader.First() // It is 0 after an error.
-		a.noteMissing(h, ch.Index, q.from.Index, max(first, firstNow))
+		a.noteMissing(h, ch.Index, q.from.Index, first)
 	}
 
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(maxTailWrite))
