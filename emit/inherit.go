@@ -69,8 +69,7 @@ func (p *push) retryEarly(now time.Time) {
 		return
 	}
 
-	// hurry offers each waiting retry in turn. Choose the first one that isn't due anyway and may be sent without an operator,
-	// and remember its regular time, to which it returns if the attempt fails (see endEarlyRetry).
+	// Choose the first retry that isn't due yet and isn't parked. Remember its regular time, so that endEarlyRetry can restore it.
 	chooseFirst := func(batch *trackedBatch) bool {
 		qualifies := batch.due.After(now) && p.hasRetriesLeft(batch)
 		if p.early.made || !qualifies {

@@ -185,13 +185,13 @@ func (c *Control) awaitAttempt(ctx context.Context, request func(*runner, chan<-
 func (r *runner) retryNow(seq uint64, response chan<- ReplayStatus) {
 	// find returns nil for a batch that isn't tracked, which then doesn't count as stuck either.
 	batch := r.find(seq)
-	isNextInItsLanes := r.stuck[batch] != notStuck && batch.blocked == 0
-	if !isNextInItsLanes || !r.mayStart() {
+	canRetry := r.stuck[batch] != notStuck && batch.blocked == 0
+	if !canRetry || !r.mayStart() {
 		response <- ReplayStatus{State: ReplayNotDelivered, Detail: "not sent: the emitter is not ready for it; try again"}
 		return
 	}
 
-	// Take the batch out of the schedule, so that it isn't sent twice. If it isn't there, an attempt is already running.
+	// Take the batch out of the schedule, so that it isn't sent twice. If it isn't there, an attempt is already running or requested.
 	withdrawn := r.mode.withdraw(func(queued *trackedBatch) bool { return queued == batch })
 	if len(withdrawn) == 0 {
 		response <- ReplayStatus{State: ReplayInProgress}

@@ -199,7 +199,8 @@ func readCarried(s *state, c *channel, id rowID, in *wire.Reader) {
 	s.locations.add(r)
 }
 
-// dropCarried deletes the runs of a channel that is being removed, so that they stop holding the floor, and marks their rows.
+// dropCarried deletes the runs of a channel that is being removed, so that they stop holding the floor, and marks their
+// rows dirty.
 func dropCarried(s *state, c *channel, _ table) {
 	for _, r := range c.carried.runs {
 		s.uncountCarried(c, r)

@@ -509,7 +509,8 @@ func devHints(channels []spec.Channel, address, sqsURL string) []string {
 	// The suggested event is unlikely to match a filter, and the user would then wait for an attempt that never comes.
 	for _, e := range first.Emitters {
 		if e.Filter != "" {
-			hints = append(hints, fmt.Sprintf("  to reach %s, send an event that matches its filter: %s", e.Name, e.Filter))
+			filter := strings.ReplaceAll(strings.TrimSpace(e.Filter), "\n", "\n    ")
+			hints = append(hints, fmt.Sprintf("  to reach %s, send an event that matches its filter: %s", e.Name, filter))
 		}
 	}
 	return hints

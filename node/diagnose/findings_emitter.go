@@ -224,8 +224,8 @@ func tooLargeAdvice(status int) string {
 	if status != http.StatusRequestEntityTooLarge {
 		return ""
 	}
-	return " A batch is resent whole, even after you lower batch.bytes, so first raise the destination's size limit. " +
-		"If you can't, see docs/operate/troubleshooting.md#a-batch-is-too-large."
+	return " The same request will be too large again, even after you lower batch.bytes, so first raise the destination's size limit. " +
+		"If you can't, see docs/operate/troubleshooting.md#a-request-is-too-large."
 }
 
 func lastFailure(e *emitter) string {
