@@ -74,7 +74,14 @@ func (f *Follower) claim(ctx context.Context, h Head, cfg Config) (*Writer, erro
 	h.Epoch++
 	h.ActiveNode = cfg.ActiveNode
 	h.Released = false
+
+	// Announce the time that this node will continue from, because it may commit entries and die before its first heartbeat.
+	// Another standby would then use its own copy, which may be ahead.
 	h.Time = time.Time{}
+	if now, known := f.ActiveNodeTime(); known {
+		h.Time = now.UTC()
+	}
+
 	h, err := f.bucket.writeHead(ctx, h)
 	if err != nil {
 		return nil, err

@@ -81,6 +81,42 @@ func TestOnlyAFollowerThatWatchedTheActiveNodeKnowsItsTime(t *testing.T) {
 	})
 }
 
+// Two standbys can have different copies of the time, as when one of them got a heartbeat late. If one takes over, commits
+// and dies before its first heartbeat, the other must continue from that node's time. Its own copy may be ahead, and would
+// then end the new entries' delays and leases early.
+func TestAClaimPassesTheClaimantsTimeOn(t *testing.T) {
+	simulate(t, func(t *testing.T, o *objects) {
+		const lag = 3 * time.Second
+		active := newActiveNode(t, o)
+		first, second := newProcess(t, o), newProcess(t, o)
+		poll := func(p *process) {
+			_, err := p.follower.CatchUp(t.Context())
+			require.NoError(t, err)
+		}
+
+		// Both standbys see a heartbeat, but the first one's copy lags.
+		for range 2 {
+			time.Sleep(heartbeatInterval + pollInterval)
+			poll(first)
+			poll(second)
+		}
+		first.follower.clock.time = first.follower.clock.time.Add(-lag)
+
+		require.NoError(t, active.Release(t.Context()))
+		released, err := first.follower.bucket.existingHead(t.Context())
+		require.NoError(t, err)
+		w, err := first.follower.claim(t.Context(), released, Config{Flush: testFlush, Now: activeNodeNow})
+		require.NoError(t, err)
+		w.Close()
+		poll(second)
+
+		claimantsTime, _ := first.follower.ActiveNodeTime()
+		now, known := second.follower.ActiveNodeTime()
+		require.True(t, known)
+		require.WithinRange(t, now, claimantsTime.Add(-time.Second), claimantsTime)
+	})
+}
+
 // The active node writes its clock to the head object for its successor. After an outage it has lost its lease, and
 // Config.Now returns nothing. It must then write its last known time plus the time that has passed.
 func TestAnActiveNodeWithoutALeaseStillPassesItsTimeOn(t *testing.T) {

@@ -48,7 +48,7 @@ type Head struct {
 
 	// Durable is a place that the log has reached. A missing object up to there is damage, and not the end.
 	Durable Mark `json:"durable"`
-	// Time is the active node's Config.Now when it sent this version, or zero.
+	// Time is the active node's Config.Now when it sent this version, or zero. In a claim, it is Follower.ActiveNodeTime.
 	Time time.Time `json:"time,omitzero"`
 
 	version string
