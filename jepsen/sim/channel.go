@@ -345,6 +345,9 @@ func (c channel) keepsUp(p plan, e emitter) bool {
 		return false
 	case announces && p.Bucket:
 		return c.Rate <= 2
+	case p.Bucket && p.Limits["defaultOutcomeBatch"] > 0:
+		// Those ten commits then hold only forty outcomes.
+		return c.Rate <= 10
 	}
 	return c.Rate <= 10 || (e.Concurrency > 1 && !announces)
 }

@@ -296,4 +296,11 @@ func TestAnEmitterThatCannotKeepUpOnABucketHasNoDeadline(t *testing.T) {
 	c, e := channel{Semantics: "at-most-once", Rate: 10}, emitter{Kind: "webhook", Batch: 1, Concurrency: 1}
 	require.Zero(t, c.contract(plan{Bucket: true}, e).Prompt)
 	require.NotZero(t, c.contract(plan{}, e).Prompt)
+
+	// A fast writer outruns an emitter that can commit only four outcomes at a time.
+	c, e = channel{Semantics: "at-least-once", Rate: 40}, emitter{Kind: "webhook", Batch: 1, Concurrency: 16}
+	small := map[string]int64{"defaultOutcomeBatch": 4}
+	require.Zero(t, c.contract(plan{Bucket: true, Limits: small}, e).Prompt)
+	require.NotZero(t, c.contract(plan{Bucket: true}, e).Prompt)
+	require.NotZero(t, c.contract(plan{Limits: small}, e).Prompt)
 }
