@@ -46,7 +46,11 @@ func (b *backups) runClone(ctx context.Context, h *host, lasts time.Duration) {
 	ctx, stop := context.WithTimeout(ctx, lasts)
 	defer stop()
 
-	clone := &process{clone: &cloneView{atStart: b.store.frozen().objects}}
+	// If the node doesn't respond, the index stays 0, and any later upload counts as revealing the cluster.
+	var before apitype.Cluster
+	_ = b.anyClient().GetJSON(ctx, "/v1/cluster", nil, &before)
+
+	clone := &process{clone: &cloneView{atStart: b.store.frozen().objects, sharedUpTo: before.AppliedIndex}}
 	clone.life, clone.end = context.WithCancel(context.Background())
 	defer clone.end()
 
@@ -171,22 +175,39 @@ func (b *backups) restoreSaved(frozen *store, request chain.Request) error {
 }
 
 // prunedByUnawareClone recognizes a known limit: a clone prunes as usual until it sees an upload of the cluster, so it can
-// delete the saved moment of a cluster that cannot reach the bucket. That only excuses a failed restore if a later full
-// backup remains, and nothing else is missing. See docs/internals/design.md#authenticating-the-backup-chain.
+// delete the saved moment of a cluster that cannot reach the bucket. That only excuses a failed restore if a later
+// moment remains, and nothing else is missing. See docs/internals/design.md#authenticating-the-backup-chain.
 func (b *backups) prunedByUnawareClone(frozen *store, request chain.Request) bool {
-	catalogs := made(chain.List(context.Background(), readerOf(frozen), ""))
-	if !beginsAfter(catalogs, seenState{clusterID: request.ClusterID, index: request.BeforeIndex - 1}) {
+	catalogs := made(chain.List(context.Background(), readerOf(frozen), request.ClusterID))
+	saved := seenState{clusterID: request.ClusterID, index: request.BeforeIndex - 1}
+
+	// What remains need not begin after the saved moment. The cluster continues the deleted chain until its next check, and
+	// calls those moments saved too. A clone with a new key also uploads older entries again, for that key.
+	deletedTo := newestIndex(made(chain.List(context.Background(), readerOf(&store{objects: frozen.prunedUnaware}), request.ClusterID)))
+	laterMomentRemains := deletedTo > 0 && deletedTo < newestIndex(catalogs)
+	if !beginsAfter(catalogs, saved) && !laterMomentRemains {
 		return false
 	}
 
+	// Undoing the deletions also brings back the branches of earlier clones, so the cluster's own uploads may suffice instead.
 	unpruned := frozen.frozen()
 	maps.Copy(unpruned.objects, frozen.prunedUnaware)
-	if b.restoreSaved(unpruned, request) != nil {
+	if b.restoreSaved(unpruned, request) != nil && b.restoreSaved(unpruned.withoutClones(), request) != nil {
 		return false
 	}
 
 	b.reach(savedPrunedByClone)
 	return true
+}
+
+// newestIndex returns the latest index that a full backup and the log after it reach, or 0.
+func newestIndex(catalogs []*chain.Catalog) (index uint64) {
+	for _, catalog := range catalogs {
+		for _, span := range catalog.Spans() {
+			index = max(index, span.To.Index)
+		}
+	}
+	return index
 }
 
 // fetchOwnHistory acts like an operator, who chooses the history that does not end with an upload of a clone.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"path"
 	"slices"
 	"strings"
 	"sync"
@@ -164,13 +165,21 @@ func (c bucketClient) Delete(ctx context.Context, key string) error {
 // cloneView is what a clone knows about the bucket. The store's mutex guards it.
 type cloneView struct {
 	atStart    map[string][]byte // the objects when the disk was copied
-	sawCluster bool              // it has listed an object that the cluster wrote later
+	sharedUpTo uint64            // an index that the cluster had applied by then, or 0
+	sawCluster bool              // it has listed an upload of the cluster that it can tell from its own history
 }
 
 func (c bucketClient) noteListed(key string) {
-	if clone := c.process.clone; clone != nil && clone.atStart[key] == nil && !c.byClone[key] {
-		clone.sawCluster = true
+	clone := c.process.clone
+	if clone == nil || clone.atStart[key] != nil || c.byClone[key] {
+		return
 	}
+
+	// A cluster that catches up after an outage first uploads entries that the clone has too, so they reveal nothing.
+	var base, end uint64
+	_, err := fmt.Sscanf(path.Base(key), "%d-%d", &base, &end)
+	hasOnlySharedEntries := err == nil && end <= clone.sharedUpTo
+	clone.sawCluster = clone.sawCluster || !hasOnlySharedEntries
 }
 
 // List has small pages, so that every reader needs several.

@@ -187,7 +187,7 @@ func TestAClonesDeletionsAreOnlyExcusedUntilItSeesAnUploadOfTheCluster(t *testin
 		for _, key := range []string{"a", "b", "c"} {
 			made(cluster.Put(ctx, key, []byte(key), bucket.Any))
 		}
-		clone := bucketClient{s, &process{life: ctx, clone: &cloneView{atStart: s.frozen().objects}}}
+		clone := bucketClient{s, &process{life: ctx, clone: &cloneView{atStart: s.frozen().objects, sharedUpTo: 20}}}
 		listAndDelete := func(c bucketClient, key string) {
 			_, _, err := c.List(ctx, "", "")
 			require.NoError(t, err)
@@ -195,9 +195,10 @@ func TestAClonesDeletionsAreOnlyExcusedUntilItSeesAnUploadOfTheCluster(t *testin
 		}
 
 		made(clone.Put(ctx, "the clone's", []byte("x"), bucket.Any))
+		made(cluster.Put(ctx, "id/log/0010-0020-entries that both have", []byte("x"), bucket.Any))
 		listAndDelete(clone, "a")
 		listAndDelete(cluster, "b")
-		made(cluster.Put(ctx, "the cluster's", []byte("x"), bucket.Any))
+		made(cluster.Put(ctx, "id/log/0020-0021-the cluster's", []byte("x"), bucket.Any))
 		listAndDelete(clone, "c")
 
 		require.Equal(t, map[string][]byte{"a": []byte("a")}, s.prunedUnaware)
