@@ -103,6 +103,13 @@ func (p *partitions) separate(a *testNode, others ...*testNode) {
 	}
 }
 
+// mute cuts only the connections that a opens, so it still responds to the others.
+func (p *partitions) mute(a *testNode, others ...*testNode) {
+	for _, b := range others {
+		p.cuts.Store(route{a.id, b.cfg.RaftAddr}, nil)
+	}
+}
+
 func (p *partitions) reconnect(a *testNode, others ...*testNode) {
 	for _, b := range others {
 		p.cuts.Delete(route{a.id, b.cfg.RaftAddr})

@@ -64,7 +64,7 @@ func (t *leaderTerm) commitBarrier(ctx context.Context) (replica.Position, error
 
 // watch follows one instance until it is replaced or the cluster closes.
 func (c *Cluster) watch(in *raftInstance) {
-	timers := newElectionTimers(c.base, in.raft)
+	timers := newElectionTimers(c.base, in)
 	for {
 		c.updateView(in)
 		timers.adjust()
@@ -88,8 +88,7 @@ func (c *Cluster) watch(in *raftInstance) {
 // updateView copies Raft's state into the view, and begins or ends the term as leader.
 func (c *Cluster) updateView(in *raftInstance) {
 	term := in.raft.CurrentTerm()
-	state := in.raft.State()
-	_, leaderID := in.raft.LeaderWithID()
+	state, leaderID := in.stateAndLeader()
 	leader := peer.NameOf(leaderID)
 	if in.raft.CurrentTerm() != term {
 		return // the term changed while reading; the next call follows soon

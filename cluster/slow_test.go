@@ -163,7 +163,7 @@ func TestACandidateAllowsOnlyForTheDisksThatAMajorityNeeds(t *testing.T) {
 		candidate := followers[0].c
 		slowestNeeded := func() time.Duration {
 			time.Sleep(3 * reportInterval)
-			timers := newElectionTimers(candidate.base, candidate.view.instance().raft)
+			timers := newElectionTimers(candidate.base, candidate.view.instance())
 			timers.lastLeader, timers.leaderSeen = raft.ServerID(leader.c.net.self().VoterID()), time.Now()
 			return timers.slowestNeededFsync()
 		}

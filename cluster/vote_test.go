@@ -75,6 +75,7 @@ func TestANodeRespondsInRaftsPlaceOnlyWhenItsDoubtOrItsDurableLogDecides(t *test
 		b.appendEntries(t, entrySpan{first: 1, last: 50, term: 3})
 		own := *n.c.base
 		own.replica = b.replica(t)
+		own.replica.NodeID = n.id
 		own.replica.Stable = n.c.replica.Stable
 		own.replica.Log = hraft.NewLogStore(&halfDurable{memLog: b.log, end: 49})
 		c := &Cluster{base: &own, votes: &voteGuard{base: &own}}
