@@ -162,7 +162,7 @@ func (j *joiner) respondToHello(conn net.Conn, h peer.Header) {
 	}
 
 	// The record is read before the configuration. In the other order, a node that was just added would look removed.
-	you, unlike := j.replica.Peers.Check(theirs.Self)
+	you, unlike := j.checkIdentity(theirs)
 	ours := j.ourHello()
 	ours.You, ours.Unlike = you, unlike
 	if other, ok := j.replica.Peers.Namesake(theirs.Self); ok {
@@ -183,8 +183,21 @@ func (j *joiner) respondToHello(conn net.Conn, h peer.Header) {
 	}
 }
 
+// checkIdentity returns this node's record of the member that a hello claims to be from, or nil, and the reason if that claim
+// is false.
+func (j *joiner) checkIdentity(h *hello) (known *replica.Peer, mismatch string) {
+	known, mismatch = j.replica.Peers.Check(h.Self)
+	if mismatch != "" || !j.net.reusesRemovedID(h) {
+		return known, mismatch
+	}
+	return &replica.Peer{ID: h.Self.ID}, fmt.Sprintf("node %s is a former member, and this data directory is empty", h.Self.ID)
+}
+
 // learnFrom records the content of a hello. It fails if the sender's identity is false.
 func (j *joiner) learnFrom(h *hello) error {
+	if j.net.reusesRemovedID(h) {
+		return j.net.reject("conflict", h.Self.ID, "an empty data directory uses the id of the former member "+h.Self.ID)
+	}
 	if err := j.replica.Peers.UpdateFirstHand(h.Self); err != nil {
 		return j.net.reject("conflict", h.Self.ID, "a node's identity does not match its record: "+err.Error())
 	}

@@ -62,6 +62,19 @@ func (n *network) isRemoved(name string) bool {
 	return name != n.cfg.NodeID && !n.isMember(name) && n.wasMember(name)
 }
 
+// reusesRemovedID reports whether a hello comes from an empty directory under the bare name of a removed node. If such a node
+// joined, it would take the old configurations in the log for its own, and could elect itself under one of them. A node that
+// has met the removed one recognizes the new directory anyway, but all of those may have left too.
+func (n *network) reusesRemovedID(h *hello) bool {
+	if h.ConfigIndex > 0 || h.Self.VoterID() != h.Self.ID || !n.isRemoved(h.Self.ID) {
+		return false
+	}
+
+	// A member can be removed before it has received anything.
+	known, _ := n.replica.Peers.Voter(h.Self.ID)
+	return known.Directory != h.Self.Directory
+}
+
 // isMember reports whether a node is a member according to the majority of the nodes that know a newer configuration, or
 // else according to our own. What a node says about itself is ignored.
 func (n *network) isMember(name string) bool {

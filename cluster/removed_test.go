@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"penstock/cluster/datadir"
 	"penstock/cluster/peer"
 	"penstock/cluster/uid"
 	"penstock/internal/testkit/bubble"
@@ -187,5 +188,43 @@ func TestAFollowerThatMissedTheRemovalOrTheJoinLearnsItFromHellos(t *testing.T) 
 		away.start()
 		victim.propose(t, "n4 leads")
 		awaitSameCommands(t, nodes...)
+	})
+}
+
+// An empty node under the founder's name would replay the configuration in which that name was the only voter, and could
+// then elect itself.
+func TestAnEmptyDirectoryCannotReuseTheIDOfARemovedNodeThatNoMemberHasMet(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		founder, second, third := newTestNode(t, "n1"), newTestNode(t, "n2"), newTestNode(t, "n3")
+		founder.cfg.Seeds = []string{founder.cfg.GossipAddr}
+		founder.start()
+		awaitLeader(t, founder)
+
+		// Each node replaces the one before it, so the third never meets the founder.
+		for _, pair := range [][2]*testNode{{founder, second}, {second, third}} {
+			old, successor := pair[0], pair[1]
+			old.cfg.Seeds = []string{old.cfg.GossipAddr}
+			joinNode(t, successor, old)
+			makeLeader(t, successor)
+			remove(t, successor, old)
+			old.stop()
+		}
+
+		namesake := newTestNode(t, founder.id)
+		namesake.cfg.Seeds = []string{third.cfg.GossipAddr}
+		namesake.start()
+		wait.Until(t, 10*time.Second, func() bool { return len(namesake.fatals) > 0 }, "the empty node keeps running")
+		require.Equal(t, datadir.ExitForeign, <-namesake.fatals)
+		require.ErrorIs(t, third.c.AddNonvoter(within(t, time.Second), founder.id), ErrUnknownNode)
+		namesake.stop()
+
+		// The founder itself may return, because it still has its directory.
+		founder.cfg.Seeds = []string{third.cfg.GossipAddr}
+		founder.cfg.Removed = func(error) {}
+		founder.start()
+		wait.Until(t, 10*time.Second, func() bool { return third.c.AddNonvoter(within(t, time.Second), founder.id) == nil }, "not added")
+		third.propose(t, "back")
+		awaitSameCommands(t, founder, third)
 	})
 }
