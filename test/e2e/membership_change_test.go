@@ -8,6 +8,7 @@ import (
 	"net"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -194,4 +195,39 @@ func TestARestoredClusterRejectsARemovedNodeUntilItJoins(t *testing.T) {
 	first.cli("join", back.ID)
 	back.WaitReady()
 	require.True(t, greets("n4"))
+}
+
+// One voter is down while another is replaced. The third then dies and the first returns, without ever having heard of the
+// new node. Those two are a majority, so they must elect a leader and keep every acknowledged event.
+func TestAVoterThatMissedAReplacementElectsALeaderWithTheNewNode(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	g := startGroup(t, options{})
+	third, old, away := g.nodes[0], g.nodes[1], g.nodes[2]
+	_, err := g.client().PutChannel(t.Context(), "orders", channelSpec("orders", ""), client.PutOptions{})
+	require.NoError(t, err)
+	w := startWriters(t, "orders", g.addresses(), 3, 3)
+	w.waitAcks(50)
+
+	away.Kill()
+	g.leave(away)
+	added := g.add("n4")
+	added.Start()
+	third.cli("replace", old.ID, added.ID)
+	require.Equal(t, exitRemoved, old.WaitExit())
+	g.leave(old)
+	w.waitAcks(50)
+
+	third.Kill()
+	g.leave(third)
+	acked := w.halt()
+	returned := time.Now()
+	away.Start()
+	g.nodes = append(g.nodes, away)
+
+	away.WaitReady()
+	sendByID(t, g.client(), "orders", batch("later", 0, 1))
+	t.Logf("writes resumed %s after the voter's return", time.Since(returned).Round(time.Millisecond))
+	acked["later-0"] = true
+	checkStored(t, g, "orders", acked)
 }
