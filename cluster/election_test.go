@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/cluster/datadir"
+	"penstock/cluster/hraft"
 	"penstock/internal/testkit/bubble"
 	"penstock/internal/testkit/wait"
 	"penstock/internal/vfs"
@@ -41,6 +42,21 @@ func TestANodeInDoubtDoesNotElectItselfUnderOldMembers(t *testing.T) {
 		requireElection(t, n2, n3)
 		wait.Until(t, electionLimit, func() bool { return !n1.c.replica.InDoubt() }, "the doubt does not end")
 		awaitSameCommands(t, n1, n2, n3)
+	})
+}
+
+// A node's members can change between the start of its election and its own vote. So that vote must not depend on whether the
+// node seems to be alone at that moment.
+func TestANodeInDoubtDoesNotVoteForItself(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader := startStableCluster(t, 3)
+		follower := followerOf(nodes, leader)
+		checkVote := transportNode{follower.c, follower.c.view.instance()}.checkVote
+		require.NoError(t, checkVote(follower.id))
+
+		require.NoError(t, follower.c.replica.Doubt.Raise(0, "a test"))
+		require.ErrorIs(t, checkVote(follower.id), hraft.ErrMayNotStand)
 	})
 }
 
@@ -94,6 +110,7 @@ func TestAHalfStoredVoteElectsNobody(t *testing.T) {
 		disk.failAfter(2)
 		require.NoError(t, leader.askToTakeOver(voter))
 		leader.stop()
+		wait.Until(t, time.Second, func() bool { return len(voter.fatals) > 0 }, "the vote was stored")
 		require.Equal(t, datadir.ExitDisk, <-voter.fatals)
 		voter.stop()
 		voter.cfg.FS = nil
@@ -197,47 +214,88 @@ func TestAFollowerThatReturnsInALaterTermGetsEntriesAgain(t *testing.T) {
 	})
 }
 
-// A node has been cut off, and so is a candidate. It hears from the leader once more, in a way that leaves it a candidate, and
-// the leader dies. It must not keep rejecting the third node for the sake of that leader.
+// A candidate counts its votes against the members that it began with, and keeps any leader that it hears from. So it must
+// obey no request that Raft would handle without making it a follower.
+func TestACandidateRefusesSnapshotsAndRequestsToTakeOver(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader, links := startPartitionableCluster(t)
+		candidate, third := otherNodes(nodes, leader)[0], otherNodes(nodes, leader)[1]
+
+		// The candidate's log falls behind, so only the third node can succeed the leader.
+		links.separate(candidate, leader, third)
+		leader.propose(t, "acknowledged")
+		time.Sleep(5 * time.Second)
+		links.reconnect(candidate, leader, third)
+
+		// These are the leader's last two requests.
+		snapshot := &raft.InstallSnapshotRequest{
+			RPCHeader:       leader.raftHeader(),
+			SnapshotVersion: 1,
+			Term:            leader.raftTerm(),
+			LastLogIndex:    lastIndexIn(leader.log),
+			LastLogTerm:     leader.raftTerm(),
+			Configuration:   raft.EncodeConfiguration(raft.Configuration{Servers: raftMembersOf(leader)}),
+		}
+		to, trans := raft.ServerID(candidate.id), leader.c.view.instance().trans
+		takeOverErr := leader.askToTakeOver(candidate)
+		snapshotErr := trans.InstallSnapshot(to, raft.ServerAddress(to), snapshot, new(raft.InstallSnapshotResponse), strings.NewReader(""))
+		leader.stop()
+
+		requireElection(t, candidate, third)
+		require.ErrorContains(t, takeOverErr, errStanding.Error())
+		require.ErrorContains(t, snapshotErr, errStanding.Error())
+	})
+}
+
+// A node that was asked to take over remains a candidate when it hears from the winner of its term. If that leader dies, the
+// node must not keep rejecting the third one.
 func TestACandidateForgetsADeadLeader(t *testing.T) {
 	t.Parallel()
-	for name, lastWords := range map[string]func(t *testing.T, leader, candidate *testNode){
-		"that has begun a snapshot": func(t *testing.T, leader, candidate *testNode) {
-			req := &raft.InstallSnapshotRequest{
-				RPCHeader:       leader.raftHeader(),
-				SnapshotVersion: 1,
-				Term:            leader.raftTerm(),
-				LastLogIndex:    lastIndexIn(leader.log),
-				LastLogTerm:     leader.raftTerm(),
-				Configuration:   raft.EncodeConfiguration(raft.Configuration{Servers: raftMembersOf(leader)}),
-			}
-			to, trans := raft.ServerID(candidate.id), leader.c.view.instance().trans
-			require.Error(t, trans.InstallSnapshot(to, raft.ServerAddress(to), req, new(raft.InstallSnapshotResponse), strings.NewReader("")))
-		},
-		"whose heartbeat follows a request to take over": func(t *testing.T, leader, candidate *testNode) {
-			require.NoError(t, leader.askToTakeOver(candidate))
+	bubble.Test(t, func(t *testing.T) {
+		nodes, former, links := startPartitionableCluster(t)
+		loser, winner := otherNodes(nodes, former)[0], otherNodes(nodes, former)[1]
 
-			req := &raft.AppendEntriesRequest{RPCHeader: leader.raftHeader(), Term: leader.raftTerm()}
-			to, trans := raft.ServerID(candidate.id), leader.c.view.instance().trans
-			require.NoError(t, trans.NetworkTransport.AppendEntries(to, raft.ServerAddress(to), req, new(raft.AppendEntriesResponse)))
-		},
-	} {
-		bubble.Run(t, name, func(t *testing.T) {
-			nodes, leader, links := startPartitionableCluster(t)
-			candidate, third := otherNodes(nodes, leader)[0], otherNodes(nodes, leader)[1]
+		// Both followers stand in the same term, but one of them reaches nobody.
+		links.mute(loser, former, winner)
+		require.NoError(t, former.askToTakeOver(loser))
+		links.separate(loser, former, winner)
+		require.NoError(t, former.askToTakeOver(winner))
+		winner.propose(t, "acknowledged")
 
-			// The candidate's log falls behind, so only the third node can win.
-			links.separate(candidate, leader, third)
-			leader.propose(t, "acknowledged")
-			time.Sleep(5 * time.Second)
+		links.reconnect(loser, former, winner)
+		heartbeat := &raft.AppendEntriesRequest{RPCHeader: winner.raftHeader(), Term: winner.raftTerm()}
+		to, trans := raft.ServerID(loser.id), winner.c.view.instance().trans
+		require.NoError(t, trans.NetworkTransport.AppendEntries(to, raft.ServerAddress(to), heartbeat, new(raft.AppendEntriesResponse)))
+		winner.stop()
+		require.Equal(t, raft.Candidate, loser.c.view.instance().raft.State())
 
-			links.reconnect(candidate, leader, third)
-			lastWords(t, leader, candidate)
-			leader.stop()
+		requireElection(t, loser, former)
+	})
+}
 
-			requireElection(t, candidate, third)
-		})
-	}
+// An uncommitted demotion outlives the term in which it was stored. It must be held back in the next term too.
+func TestADemotionFromAnEarlierTermBlocksNoElection(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		nodes, leader, droppers := startClusterThatDropsEntries(t, 4)
+		followers := otherNodes(nodes, leader)
+		demoted, staying := followers[0], followers[1:]
+
+		droppers.dropOn(staying...)
+		require.NotErrorIs(t, leader.c.Demote(within(t, 100*time.Millisecond), demoted.id, withoutForce), ErrRejected)
+
+		// The leader is elected again, and has the time to send what it may.
+		term := leader.raftTerm()
+		require.NoError(t, staying[0].askToTakeOver(leader))
+		wait.Until(t, 10*time.Second, func() bool { return leader.c.view.instance().leads(term + 1) }, "it is not elected again")
+		time.Sleep(100 * time.Millisecond)
+
+		leader.stop()
+		droppers.stopDropping()
+
+		requireElection(t, followers...)
+	})
 }
 
 // A request to take over has no term, so it can arrive after its receiver was demoted. That node must not lead, even if its

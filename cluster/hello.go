@@ -190,6 +190,8 @@ func (j *joiner) checkIdentity(h *hello) (known *replica.Peer, mismatch string) 
 	if mismatch != "" || !j.net.reusesRemovedID(h) {
 		return known, mismatch
 	}
+
+	// This node may have no record of the removed one, but the sender heeds a mismatch only if a record comes with it.
 	return &replica.Peer{ID: h.Self.ID}, fmt.Sprintf("node %s is a former member, and this data directory is empty", h.Self.ID)
 }
 

@@ -102,7 +102,7 @@ func TestANodeRespondsInRaftsPlaceOnlyWhenItsDoubtOrItsDurableLogDecides(t *test
 
 		// In doubt, the node refuses to take over and to vote.
 		require.NoError(t, own.replica.Doubt.Raise(0, "a test"))
-		require.ErrorIs(t, filter(&raft.TimeoutNowRequest{}).Error, hraft.ErrInDoubt)
+		require.ErrorIs(t, filter(&raft.TimeoutNowRequest{}).Error, errInDoubt)
 		vote := filter(&raft.RequestVoteRequest{Term: 9, LastLogIndex: 60, LastLogTerm: 2})
 		require.False(t, vote.Response.(*raft.RequestVoteResponse).Granted)
 		preVote := filter(&raft.RequestPreVoteRequest{Term: 9, LastLogIndex: 60, LastLogTerm: 2})

@@ -19,10 +19,13 @@ import (
 // stops leading or the transport closes first.
 func (t *Transport) awaitLossOfVote(peer string, args *raft.AppendEntriesRequest) error {
 	for _, e := range args.Entries {
-		// A new leader may not know yet what earlier terms have committed. Peer may have got a vote since such an entry, and
-		// then nothing could be committed while it is held back.
-		isOwnConfiguration := e.Type == raft.LogConfiguration && e.Term == args.Term
-		if !isOwnConfiguration || HasVote(raft.DecodeConfiguration(e.Data), peer) {
+		if e.Type != raft.LogConfiguration || HasVote(raft.DecodeConfiguration(e.Data), peer) {
+			continue
+		}
+
+		// A new leader doesn't know yet how much of the earlier terms is committed, so this may be an old configuration from
+		// before peer's promotion. A voter must get it, because the next commit may need that voter.
+		if e.Term < args.Term && !t.node.IsLearner(peer) {
 			continue
 		}
 
