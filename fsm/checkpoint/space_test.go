@@ -195,9 +195,10 @@ func everything(t *testing.T, s *Store) (head string, rows map[string]int) {
 	return string(v.Head()), rows
 }
 
-// A write that grows the file replaces its memory map. A concurrent request for the size once read the old map and
-// crashed the process.
+// With a limited address space, a write that grows the file replaces its memory map. A concurrent request for the size
+// once read the old map and crashed the process.
 func TestSizeIsSafeWhileAWriteGrowsTheFile(t *testing.T) {
+	limitAddressSpace(t)
 	s, err := Open(filepath.Join(t.TempDir(), "fsm.db"), Config{})
 	require.NoError(t, err)
 	defer s.Close()
