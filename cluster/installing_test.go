@@ -13,7 +13,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/cluster/datadir"
 	"penstock/cluster/rescue"
+	"penstock/cluster/snapshot"
 	"penstock/internal/testkit/bubble"
 	"penstock/internal/testkit/wait"
 )
@@ -106,6 +108,42 @@ func TestANodeWhoseStateNeedsEntriesBelowItsLogIsNotComplete(t *testing.T) {
 			j.joiner.stop()
 			_, err := j.joiner.planRecovery()
 			require.NoError(t, err)
+		})
+	}
+}
+
+// The marker of a second installation replaces that of the first before its snapshot is visible. A crash in between must
+// not make the node forget that it still lacks payloads.
+func TestAnAbortedInstallationDoesNotEndTheOneBeforeIt(t *testing.T) {
+	t.Parallel()
+	for name, whileDown := range map[string]func(*testing.T, *testNode){
+		"after a restart":        func(*testing.T, *testNode) {},
+		"without its checkpoint": func(_ *testing.T, n *testNode) { n.sm = &toySM{} },
+		"without its snapshot": func(t *testing.T, n *testNode) {
+			require.NoError(t, os.RemoveAll(filepath.Join(n.dir, "snapshots")))
+		},
+	} {
+		bubble.Run(t, name, func(t *testing.T) {
+			j := newLateJoin(t, 3)
+			j.joinHalfway(t)
+			j.joiner.stop()
+
+			second := &snapshot.Marker{Phase: snapshot.PhaseInstalling, ID: "never renamed", LabelIndex: j.halfway + 1, LabelTerm: 2}
+			require.NoError(t, snapshot.MarkerFile(datadir.On(nil, j.joiner.dir)).Save(second))
+			whileDown(t, j.joiner)
+
+			makeRoom := j.joiner.startWithRoomUpTo(j.halfway)
+			time.Sleep(3 * reportInterval)
+			require.True(t, j.joiner.c.replica.Floor.NeedsEntriesBeforeLog())
+			require.False(t, j.joiner.c.Status().PayloadComplete)
+
+			j.joiner.stop()
+			_, err := j.joiner.planRecovery()
+			require.ErrorContains(t, err, "still catching up")
+
+			makeRoom()
+			j.joiner.start()
+			j.joiner.awaitPayloadComplete(t)
 		})
 	}
 }

@@ -300,3 +300,23 @@ func TestAnUnfinishedInstallationHidesNoLossOfLaterEntries(t *testing.T) {
 	require.True(t, r.InDoubt())
 	require.NotNil(t, r.Snapshots.Pending())
 }
+
+// After a crash, nothing tells whether the marker of an aborted installation has replaced an earlier one. So the marker must
+// not explain a log that ends before the state, which may have lost acknowledged entries.
+func TestAnAbortedInstallationHidesNoLossOfEntries(t *testing.T) {
+	r := newTestReplica(t, &fakeLog{base: 20, last: 29, term: 3}, 30, 30)
+	r.State.(*fakeState).floor = 10
+
+	aborted := &snapshot.Marker{Phase: snapshot.PhaseInstalling, ID: "never renamed", LabelIndex: 50, LabelTerm: 3}
+	require.NoError(t, snapshot.MarkerFile(r.Dir).Save(aborted))
+	require.NoError(t, r.openSnapshots())
+
+	_, err := r.Check()
+
+	require.NoError(t, err)
+	require.True(t, r.InDoubt())
+	require.True(t, r.Doubt.Note().Unconfirmed, "the state may have come from another node")
+	require.False(t, r.Snapshots.Pending().Own, "a recovery must not rely on this node")
+	start, _ := r.Snapshots.Start()
+	require.LessOrEqual(t, start, uint64(29), "Raft must leave no gap in the log")
+}

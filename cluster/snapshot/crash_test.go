@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"slices"
+	"syscall"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -15,6 +16,7 @@ import (
 	"penstock/cluster/hraft"
 	"penstock/internal/vfs"
 	"penstock/internal/vfs/crashtest"
+	"penstock/internal/vfs/errfs"
 	"penstock/internal/vfs/memfs"
 )
 
@@ -136,4 +138,36 @@ func TestAfterAFaultAtAnyStepOfAnInstallRaftStartsFromTheLabel(t *testing.T) {
 		require.Equal(t, []uint64{state}, snapshotIndexes(s))
 		require.EqualValues(t, state, s.Pending().Until)
 	})
+}
+
+// The node keeps running after such an error, and the next leader may send entries instead of another snapshot. A marker that
+// was left behind would then never end.
+func TestAnInstallationThatFailsToStoreItsSnapshotChangesNothing(t *testing.T) {
+	faults := map[string]func() errfs.Injector{
+		"the rename fails":         func() errfs.Injector { return errfs.OnNth(errfs.Rename, "*.snap", 1, syscall.EIO, nil) },
+		"the directory sync fails": func() errfs.Injector { return errfs.OnNth(errfs.SyncDir, "snapshots", 1, syscall.EIO, nil) },
+	}
+
+	for name, fault := range faults {
+		for _, catchingUp := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s, catching up: %t", name, catchingUp), func(t *testing.T) {
+				disk := diskWithTwoSnapshots(t)
+				fsys := errfs.Wrap(disk, nil)
+				s := openStore(t, fsys)
+				if catchingUp {
+					require.NoError(t, errors.Join(saveSnapshot(s, 50, 40), completeInstall(s)))
+				}
+				marker, snapshots := s.Pending(), snapshotIndexes(s)
+
+				fsys.Set(fault())
+				require.ErrorIs(t, saveSnapshot(s, 70, 60), syscall.EIO)
+
+				restarted := openStore(t, disk.CrashClone(0, 0))
+				for _, store := range []*Store{s, restarted} {
+					require.Equal(t, marker, store.Pending())
+					require.Equal(t, snapshots, snapshotIndexes(store))
+				}
+			})
+		}
+	}
 }

@@ -401,6 +401,7 @@ func (s *Store) put(tmp string, m *Meta, gen uint64, marker *Marker) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
+	earlier := s.mu.marker
 	if marker == nil {
 		if err := s.forwardLocked(m, gen); err != nil {
 			return err
@@ -413,12 +414,10 @@ func (s *Store) put(tmp string, m *Meta, gen uint64, marker *Marker) error {
 		s.mu.gen++
 	}
 
-	chaos.Point("cluster.before_snapshot_rename")
-	if err := s.Dir.FS.Rename(tmp, s.Path(m.ID)); err != nil {
-		return fmt.Errorf("rename snapshot: %w", err)
-	}
-	chaos.Point("cluster.before_snapshot_directory_sync")
-	if err := s.Dir.Sync(); err != nil {
+	if err := s.renameDurably(tmp, m.ID); err != nil {
+		if marker != nil {
+			return errors.Join(err, s.withdrawLocked(m.ID, earlier))
+		}
 		return err
 	}
 
@@ -437,4 +436,15 @@ func (s *Store) put(tmp string, m *Meta, gen uint64, marker *Marker) error {
 		s.mu.snaps = s.mu.snaps[:len(s.mu.snaps)-1]
 	}
 	return nil
+}
+
+// renameDurably gives a finished file the name of snapshot id.
+func (s *Store) renameDurably(tmp, id string) error {
+	chaos.Point("cluster.before_snapshot_rename")
+	if err := s.Dir.FS.Rename(tmp, s.Path(id)); err != nil {
+		return fmt.Errorf("rename snapshot: %w", err)
+	}
+
+	chaos.Point("cluster.before_snapshot_directory_sync")
+	return s.Dir.Sync()
 }
