@@ -218,7 +218,7 @@ func (p *reporter) send(ctx context.Context) error {
 
 	ctx, cancel := p.view.whileLeads(ctx, leader, 2*time.Second)
 	defer cancel()
-	sent := time.Now()
+	sent, sentSinceBoot := time.Now(), p.cfg.Clock.SinceBoot()
 	b, err := p.net.client.Call(ctx, peer.LaneControl, leader, methodReport, body)
 	if err != nil {
 		return err
@@ -230,7 +230,7 @@ func (p *reporter) send(ctx context.Context) error {
 	}
 
 	if resp.Now != 0 {
-		p.clock.Follow(resp.Now, time.Since(sent))
+		p.clock.Follow(resp.Now, p.cfg.Clock.SinceBoot()-sentSinceBoot)
 	}
 	p.view.setAssessments(resp.Assessments)
 	for _, r := range resp.Reports {

@@ -48,7 +48,7 @@ type timekeeper struct {
 }
 
 // Now returns the cluster's time. On the leader, that is the stamp a new entry would get. Other nodes return their copy of
-// the leader's clock.
+// the leader's clock, which goes back if it turns out to be more than 5 s ahead.
 func (c *Cluster) Now() time.Time {
 	now, _ := c.clock.Now()
 	return time.Unix(0, max(now, c.replica.State.Stamp()))

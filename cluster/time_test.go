@@ -3,6 +3,7 @@ package cluster
 import (
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
@@ -145,4 +146,43 @@ func TestSavesOfTheClockDoNotOverlap(t *testing.T) {
 			require.NoError(t, <-errs)
 		}
 	}
+}
+
+// All machines sleep for an hour, as on one laptop, while the response to a report is on its way. Package time doesn't count
+// that sleep, so by its measure the response is fresh, and would prove that the follower is an hour ahead.
+func TestAResponseFromBeforeASleepDoesNotSetAFollowersTimeBack(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		var slept atomic.Int64
+		var sleepAfterReading atomic.Pointer[testNode]
+		var follower *testNode
+		var awoke time.Time
+
+		nodes := newTestNodes(t, 3)
+		useLongTimers(nodes)
+		for _, n := range nodes {
+			whileAwake := n.cfg.Clock.SinceBoot
+			n.cfg.Clock.SinceBoot = func() time.Duration {
+				reading := whileAwake() + time.Duration(slept.Load())
+				if sleepAfterReading.CompareAndSwap(n, nil) {
+					slept.Store(int64(time.Hour))
+					awoke = follower.c.Now()
+				}
+				return reading
+			}
+		}
+		startAll(nodes)
+		leader := awaitLeader(t, nodes...)
+		follower = otherNodes(nodes, leader)[0]
+		time.Sleep(3 * reportInterval)
+		synctest.Wait()
+
+		before := follower.c.Now()
+		sleepAfterReading.Store(leader)
+		require.NoError(t, follower.c.reports.send(t.Context()))
+		synctest.Wait()
+
+		require.WithinDuration(t, before.Add(time.Hour), awoke, time.Second)
+		require.WithinDuration(t, awoke, follower.c.Now(), time.Second)
+	})
 }

@@ -184,31 +184,54 @@ func TestExpiryFreesAParkedKeyOnlyAfterTheCommit(t *testing.T) {
 // arrive faster than a commit takes, so another one expires during the commit of each discard.
 func TestExpiryEndsOnceTheDestinationOfABusyKeyIsBack(t *testing.T) {
 	expiryCases(t, pushOnly, func(t *testing.T, q *queueHarness) {
-		var up atomic.Bool
-		q.cfg.Emitter.ExpireAfter = spec.Duration(2 * time.Second)
-		q.cfg.Emitter.Retry.Backoff.Max = spec.Duration(time.Second)
-		q.commitTakes = 100 * time.Millisecond
-		q.deliver = func(context.Context, *Batch) Result {
-			time.Sleep(5 * time.Millisecond)
-			return Result{OK: up.Load(), Class: delivery.ClassTransient}
-		}
-		produce := func(events int) {
-			for range events {
-				q.putEvents(1, withKey(1))
-				q.advance(40 * time.Millisecond)
-			}
-		}
-
-		q.startNewRun()
-		produce(100)
-		up.Store(true)
-		produce(150)
-		expiredBefore := q.countOutcomes(delivery.Expired)
-		require.Positive(t, expiredBefore)
-
-		produce(50)
-		require.Equal(t, expiredBefore, q.countOutcomes(delivery.Expired))
+		requireBusyKeyRecovers(t, q, func() {})
 	})
+}
+
+// The owner's time jumps a day ahead, discards an event, and returns before the outage begins.
+func TestExpiryLetsABusyKeyRecoverAfterTheTimeHasGoneBack(t *testing.T) {
+	expiryCases(t, pushOnly, func(t *testing.T, q *queueHarness) {
+		var ahead atomic.Int64
+		q.cfg.Now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
+
+		requireBusyKeyRecovers(t, q, func() {
+			ahead.Store(int64(24 * time.Hour))
+			q.putEvents(1, withKey(1))
+			q.advance(time.Second)
+			require.Equal(t, 1, q.countOutcomes(delivery.Expired))
+			ahead.Store(0)
+		})
+	})
+}
+
+// requireBusyKeyRecovers starts a Run, calls beforeOutage, and then takes a busy key through an outage of its destination.
+func requireBusyKeyRecovers(t *testing.T, q *queueHarness, beforeOutage func()) {
+	var up atomic.Bool
+	q.cfg.Emitter.ExpireAfter = spec.Duration(2 * time.Second)
+	q.cfg.Emitter.Retry.Backoff.Max = spec.Duration(time.Second)
+	q.commitTakes = 100 * time.Millisecond
+	q.deliver = func(context.Context, *Batch) Result {
+		time.Sleep(5 * time.Millisecond)
+		return Result{OK: up.Load(), Class: delivery.ClassTransient}
+	}
+	produce := func(events int) {
+		for range events {
+			q.putEvents(1, withKey(1))
+			q.advance(40 * time.Millisecond)
+		}
+	}
+
+	q.startNewRun()
+	beforeOutage()
+
+	produce(100)
+	up.Store(true)
+	produce(150)
+	expiredBefore := q.countOutcomes(delivery.Expired)
+	require.Positive(t, expiredBefore)
+
+	produce(50)
+	require.Equal(t, expiredBefore, q.countOutcomes(delivery.Expired))
 }
 
 // An at-most-once attempt is committed to the log before it is made. If the event expires during that commit, it is still

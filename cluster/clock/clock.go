@@ -25,7 +25,7 @@ type Clock struct {
 	off   time.Duration // the error bound of at
 	basis Basis
 	told  bool  // the node has heard from a leader or has led, so Now is valid
-	last  int64 // the highest instant that Now has returned
+	last  int64 // the highest instant that Now has returned since it last went back
 	saved Saved
 }
 
@@ -36,8 +36,8 @@ func New(src Source, s Saved) *Clock {
 	return c
 }
 
-// Now returns the cluster's time; it is the same or later at each call. ok is false until the node has
-// heard a leader's time or leads itself.
+// Now returns the cluster's time. It is the same or later at each call, unless another node's reading has shown
+// that it was more than 5 s ahead. ok is false until the node has heard a leader's time or leads itself.
 func (c *Clock) Now() (now int64, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -60,11 +60,21 @@ func (c *Clock) setLocked(at int64, off time.Duration) {
 	c.rate = 1
 }
 
-// Lead starts a leader's clock at now, the result of Decide, but never before an instant that Now has
-// returned.
+// undoJumpLocked lets Now go back to at if it has run far ahead of that reading, whose error bound is off. That happens
+// when a machine overestimates its sleep. After a smaller error, Now only stands still until the time has caught up.
+func (c *Clock) undoJumpLocked(at int64, off time.Duration) {
+	if time.Duration(c.last-at) > off+tolerance {
+		c.last = at
+	}
+}
+
+// Lead starts a leader's clock at now, the result of Decide. If Now has returned a slightly later instant, the clock
+// starts there instead.
 func (c *Clock) Lead(now int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
+	c.undoJumpLocked(now, 0)
 	c.setLocked(max(now, c.last), 0)
 	c.basis = Measured
 	c.told = true
@@ -84,7 +94,8 @@ func (c *Clock) Steer(walls []int64, voters int) {
 }
 
 // Follow adopts the leader's time from a response that took roundTrip. It ignores a slow response that is less
-// precise than the current copy, unless the two contradict each other.
+// precise than the current copy, unless the two contradict each other. roundTrip must be measured by the time since
+// boot, or a response that has waited out the machine's sleep would pass for a fresh one.
 func (c *Clock) Follow(leader int64, roundTrip time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -98,6 +109,7 @@ func (c *Clock) Follow(leader int64, roundTrip time.Duration) {
 		return
 	}
 
+	c.undoJumpLocked(at, off)
 	c.setLocked(at, off)
 	c.basis = Measured
 	c.told = true

@@ -318,3 +318,60 @@ func TestMedian(t *testing.T) {
 	require.Zero(t, m)
 	require.Zero(t, near)
 }
+
+// followerAfterOverestimatedSleep returns a follower's clock that has just handed out a time which is a day ahead. A machine
+// that wakes up adds its sleep to the time since boot, and measures that sleep with a clock that may be wrong.
+func followerAfterOverestimatedSleep(t *testing.T, real *time.Duration) *Clock {
+	m := newMachine(real, "a")
+	c := New(m.source(), Saved{})
+	c.Follow(start.UnixNano(), 0)
+
+	m.began -= 24 * time.Hour
+	require.Equal(t, 24*time.Hour, sinceStart(t, c))
+	return c
+}
+
+func TestAFollowerWhoseTimeHasJumpedAheadReturnsToTheLeadersTime(t *testing.T) {
+	var real time.Duration
+	c := followerAfterOverestimatedSleep(t, &real)
+
+	real += time.Second
+	c.Follow(start.Add(real).UnixNano(), 0)
+	require.Equal(t, real, sinceStart(t, c))
+
+	c.Lead(decide([]Reading{c.Reading()}, nothingApplied))
+	require.Equal(t, real, sinceStart(t, c), "the whole cluster continues from this time")
+}
+
+// The node is elected before any leader has corrected its copy.
+func TestANewLeaderWhoseTimeHasJumpedAheadContinuesFromAnotherVoter(t *testing.T) {
+	var real time.Duration
+	other := New(newMachine(&real, "b").source(), Saved{})
+	other.Follow(start.UnixNano(), 0)
+	c := followerAfterOverestimatedSleep(t, &real)
+
+	real += time.Second
+	require.False(t, c.Reading().Precise(), "it asks the other voters")
+	c.Lead(decide([]Reading{other.Reading(), c.Reading()}, nothingApplied))
+
+	require.Equal(t, real, sinceStart(t, c))
+}
+
+func TestNowDoesNotGoBackForAnOrdinaryError(t *testing.T) {
+	behind := func(d time.Duration) int64 { return start.Add(-d).UnixNano() }
+	for name, disturb := range map[string]func(*Clock){
+		"a new leader is a little behind":  func(c *Clock) { c.Follow(behind(tolerance), 0) },
+		"a response was a minute late":     func(c *Clock) { c.Follow(behind(time.Minute), time.Minute) },
+		"both at once":                     func(c *Clock) { c.Follow(behind(time.Minute+tolerance), time.Minute) },
+		"it leads from an earlier reading": func(c *Clock) { c.Lead(behind(tolerance)) },
+	} {
+		var real time.Duration
+		c := New(newMachine(&real, "a").source(), Saved{})
+		c.Follow(start.UnixNano(), 0)
+		require.Zero(t, sinceStart(t, c))
+
+		disturb(c)
+
+		require.Zero(t, sinceStart(t, c), name)
+	}
+}

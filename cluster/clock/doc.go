@@ -27,6 +27,10 @@
 // A node also saves its copy to a file. After an outage of all nodes the time since boot shows how long the
 // outage lasted, whatever was done to the wall clocks meanwhile.
 //
+// The time since boot includes the machine's sleep, which a hardware clock measures and may get wrong. A copy
+// that is more than 5 s ahead therefore goes back at the next response, or when its node becomes the leader and
+// another voter has a better reading. Whoever remembers an instant of a copy must allow for that.
+//
 // # The exception
 //
 // Only a wall clock can measure how long a machine was off. When every voter's machine was restarted in one

@@ -64,3 +64,33 @@ func TestAnOwnerWhoseCatchUpHasFailedTriesAgainBeforeItReadsADueEvent(t *testing
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 	}
 }
+
+// A catch-up covers the events that are due by the owner's time. If that time was far ahead, they can be cancelled again
+// once it has gone back.
+func TestAnOwnerWhoseTimeHasGoneBackCatchesUpAgain(t *testing.T) {
+	b := testbed.New(t)
+	delaying := cutting(1)
+	delaying.Delay = spec.Duration(time.Hour)
+	b.Put(orders(delaying))
+	e := owned(b)
+	b.Send("orders", "perhaps cancelled")
+
+	catchUps := 0
+	s := sourceOf(b, 1<<20)
+	s.timetable = emit.NewTimetable(&e.Spec, e.Order, emit.ExpressionDeps{})
+	s.readIndex = func(context.Context) (uint64, error) {
+		catchUps++
+		return 0, nil
+	}
+
+	s.now = func() time.Time { return b.Now().Add(24 * time.Hour) }
+	walk(t, s, 0)
+	require.Equal(t, 1, catchUps)
+
+	s.now = b.Now
+	require.True(t, walk(t, s, 0)[0].Cancellable)
+
+	b.Advance(time.Hour)
+	walk(t, s, 0)
+	require.Equal(t, 2, catchUps)
+}

@@ -171,7 +171,15 @@ func (s *source) materialize(ctx context.Context, next fsm.Batch) (batch emit.Ba
 		return batch, false, err
 	}
 	due := emit.LatestDue(batch.Deliveries)
-	batch.Cancellable = due > s.caughtUpFor.Load() && due > s.cancellationsFinalUpTo()
+	if due != 0 {
+		finalUpTo := s.cancellationsFinalUpTo()
+		batch.Cancellable = due > finalUpTo
+
+		// If this node's time has gone back, the last catch-up covers events that can still be cancelled.
+		if s.caughtUpFor.Load() > finalUpTo {
+			s.caughtUpFor.Store(0)
+		}
+	}
 
 	if err := s.markUntransformable(ctx, &batch); err != nil {
 		return batch, false, err
