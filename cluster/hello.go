@@ -162,7 +162,10 @@ func (j *joiner) respondToHello(conn net.Conn, h peer.Header) {
 	}
 
 	// The record is read before the configuration. In the other order, a node that was just added would look removed.
-	you, unlike := j.checkIdentity(theirs)
+	you, unlike := j.replica.Peers.Check(theirs.Self)
+	if j.net.reusesRemovedID(theirs) {
+		unlike = fmt.Sprintf("node %s is a former member, and this data directory is empty", theirs.Self.ID)
+	}
 	ours := j.ourHello()
 	ours.You, ours.Unlike = you, unlike
 	if other, ok := j.replica.Peers.Namesake(theirs.Self); ok {
@@ -181,18 +184,6 @@ func (j *joiner) respondToHello(conn net.Conn, h peer.Header) {
 	if theirs.ClusterName == j.cfg.Name && clusterIDsAgree {
 		j.learnFrom(theirs)
 	}
-}
-
-// checkIdentity returns this node's record of the member that a hello claims to be from, or nil, and the reason if that claim
-// is false.
-func (j *joiner) checkIdentity(h *hello) (known *replica.Peer, mismatch string) {
-	known, mismatch = j.replica.Peers.Check(h.Self)
-	if mismatch != "" || !j.net.reusesRemovedID(h) {
-		return known, mismatch
-	}
-
-	// This node may have no record of the removed one, but the sender heeds a mismatch only if a record comes with it.
-	return &replica.Peer{ID: h.Self.ID}, fmt.Sprintf("node %s is a former member, and this data directory is empty", h.Self.ID)
 }
 
 // learnFrom records the content of a hello. It fails if the sender's identity is false.

@@ -62,17 +62,14 @@ func (n *network) isRemoved(name string) bool {
 	return name != n.cfg.NodeID && !n.isMember(name) && n.wasMember(name)
 }
 
-// reusesRemovedID reports whether a hello comes from an empty directory under the bare name of a removed node. If such a node
-// joined, it would take the old configurations in the log for its own, and could elect itself under one of them. A node that
-// has met the removed one recognizes the new directory anyway, but all of those may have left too.
+// reusesRemovedID reports whether a hello comes from an empty directory under the voter id of a removed member that this node
+// knows only from the log. If such a node joined, it would take the old configurations for its own, and could elect itself under
+// one of them. A node that has met the removed member recognizes the new directory anyway, but all of those may have left too.
 func (n *network) reusesRemovedID(h *hello) bool {
-	if h.ConfigIndex > 0 || h.Self.VoterID() != h.Self.ID || !n.isRemoved(h.Self.ID) {
-		return false
-	}
-
-	// A member can be removed before it has received anything.
-	known, _ := n.replica.Peers.Voter(h.Self.ID)
-	return known.Directory != h.Self.Directory
+	known, _ := n.replica.Peers.Voter(h.Self.VoterID())
+	neverMet := known.Member && known.Directory.IsZero()
+	isEmpty := h.ConfigIndex == 0
+	return neverMet && isEmpty && n.isRemoved(h.Self.ID)
 }
 
 // isMember reports whether a node is a member according to the majority of the nodes that know a newer configuration, or

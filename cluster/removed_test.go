@@ -191,40 +191,70 @@ func TestAFollowerThatMissedTheRemovalOrTheJoinLearnsItFromHellos(t *testing.T) 
 	})
 }
 
+// replaceTheFounderTwice leaves a cluster of one node, which has never met the founder. The founder is stopped.
+func replaceTheFounderTwice(t *testing.T) (founder, third *testNode) {
+	founder, second, third := newTestNode(t, "n1"), newTestNode(t, "n2"), newTestNode(t, "n3")
+	founder.cfg.Seeds = []string{founder.cfg.GossipAddr}
+	founder.start()
+	awaitLeader(t, founder)
+
+	for _, pair := range [][2]*testNode{{founder, second}, {second, third}} {
+		old, successor := pair[0], pair[1]
+		old.cfg.Seeds = []string{old.cfg.GossipAddr}
+		joinNode(t, successor, old)
+		makeLeader(t, successor)
+		remove(t, successor, old)
+		old.stop()
+	}
+	return founder, third
+}
+
 // An empty node under the founder's name would replay the configuration in which that name was the only voter, and could
 // then elect itself.
 func TestAnEmptyDirectoryCannotReuseTheIDOfARemovedNodeThatNoMemberHasMet(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
-		founder, second, third := newTestNode(t, "n1"), newTestNode(t, "n2"), newTestNode(t, "n3")
-		founder.cfg.Seeds = []string{founder.cfg.GossipAddr}
-		founder.start()
-		awaitLeader(t, founder)
-
-		// Each node replaces the one before it, so the third never meets the founder.
-		for _, pair := range [][2]*testNode{{founder, second}, {second, third}} {
-			old, successor := pair[0], pair[1]
-			old.cfg.Seeds = []string{old.cfg.GossipAddr}
-			joinNode(t, successor, old)
-			makeLeader(t, successor)
-			remove(t, successor, old)
-			old.stop()
-		}
+		founder, third := replaceTheFounderTwice(t)
 
 		namesake := newTestNode(t, founder.id)
 		namesake.cfg.Seeds = []string{third.cfg.GossipAddr}
 		namesake.start()
 		wait.Until(t, 10*time.Second, func() bool { return len(namesake.fatals) > 0 }, "the empty node keeps running")
 		require.Equal(t, datadir.ExitForeign, <-namesake.fatals)
-		require.ErrorIs(t, third.c.AddNonvoter(within(t, time.Second), founder.id), ErrUnknownNode)
-		namesake.stop()
+	})
+}
 
-		// The founder itself may return, because it still has its directory.
+// The manual says to add a former member first and to start it afterwards, because it would otherwise exit at once.
+func TestARemovedNodeReturnsWithItsDirectoryAlthoughNoMemberHasMetIt(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		founder, third := replaceTheFounderTwice(t)
+
+		require.NoError(t, third.c.AddNonvoter(within(t, time.Second), founder.id))
 		founder.cfg.Seeds = []string{third.cfg.GossipAddr}
-		founder.cfg.Removed = func(error) {}
 		founder.start()
-		wait.Until(t, 10*time.Second, func() bool { return third.c.AddNonvoter(within(t, time.Second), founder.id) == nil }, "not added")
+
 		third.propose(t, "back")
 		awaitSameCommands(t, founder, third)
+	})
+}
+
+// A restored cluster still lists the names that its predecessor had removed, but its log has none of their configurations.
+func TestAnEmptyDirectoryMayUseANameThatOnlyTheStateListsAsRemoved(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		restored, added := newTestNode(t, "n1"), newTestNode(t, "n2")
+		restored.cfg.RemovedNodes = func() []string { return []string{added.id} }
+		restored.cfg.Seeds = []string{restored.cfg.GossipAddr}
+		restored.start()
+		awaitLeader(t, restored)
+
+		added.cfg.Seeds = []string{restored.cfg.GossipAddr}
+		added.start()
+		wait.Until(t, 10*time.Second, func() bool { return restored.c.AddNonvoter(within(t, time.Second), added.id) == nil }, "not added")
+
+		restored.propose(t, "on both")
+		awaitSameCommands(t, restored, added)
+		require.Empty(t, added.fatals)
 	})
 }

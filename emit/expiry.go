@@ -99,7 +99,7 @@ func (r *runner) expire(batch *trackedBatch) {
 	}
 
 	// Begin a round, in which everySecond discards the expired batches behind this one, so that they share its commit.
-	// The last round lies in the future if this node's time has gone back.
+	// Compare with !=, because the last round lies in the future if this node's time has gone back.
 	if now := r.expiredBy(); batch.keys != nil && now != r.expiryRound {
 		r.expiryRound = now
 		r.refreshAt = time.Time{}

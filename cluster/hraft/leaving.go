@@ -12,12 +12,12 @@ import (
 // demotion, the others would need its vote under the old members, and would never get it (Raft thesis, 4.2.2).
 //
 // The leader therefore sends such a configuration to that node only once it is committed. The commit can't depend on the
-// node's copy, because the new members decide it. A removed node may never get the entry, and doesn't need it, because it
-// learns of its removal from the other nodes' hellos.
+// node's copy, because the new members decide it. For simplicity, this applies to every node without a vote, even one that never
+// had any. A removed node may never get the entry, and doesn't need it, because it learns of its removal from the hellos.
 
-// awaitLossOfVote blocks while the request has an uncommitted configuration in which peer has no vote. It fails if this node
+// holdBackConfiguration blocks while the request has an uncommitted configuration in which peer has no vote. It fails if this node
 // stops leading or the transport closes first.
-func (t *Transport) awaitLossOfVote(peer string, args *raft.AppendEntriesRequest) error {
+func (t *Transport) holdBackConfiguration(peer string, args *raft.AppendEntriesRequest) error {
 	for _, e := range args.Entries {
 		if e.Type != raft.LogConfiguration || HasVote(raft.DecodeConfiguration(e.Data), peer) {
 			continue

@@ -174,11 +174,7 @@ func (s *source) materialize(ctx context.Context, next fsm.Batch) (batch emit.Ba
 	if due != 0 {
 		finalUpTo := s.cancellationsFinalUpTo()
 		batch.Cancellable = due > finalUpTo
-
-		// If this node's time has gone back, the last catch-up covers events that can still be cancelled.
-		if s.caughtUpFor.Load() > finalUpTo {
-			s.caughtUpFor.Store(0)
-		}
+		s.forgetEarlyCatchUp(finalUpTo)
 	}
 
 	if err := s.markUntransformable(ctx, &batch); err != nil {
@@ -199,6 +195,14 @@ func (s *source) materialize(ctx context.Context, next fsm.Batch) (batch emit.Ba
 
 // cancellationsFinalUpTo returns the latest due time for which no further cancellation can be confirmed. See emit.CancelSlack.
 func (s *source) cancellationsFinalUpTo() int64 { return s.now().Add(emit.CancelSlack).UnixNano() }
+
+// forgetEarlyCatchUp makes the next batch catch up again if the last catch-up covers events that can still be cancelled. That
+// happens when this node's time has gone back.
+func (s *source) forgetEarlyCatchUp(finalUpTo int64) {
+	if s.caughtUpFor.Load() > finalUpTo {
+		s.caughtUpFor.Store(0)
+	}
+}
 
 // awaitCancellations makes sure that this node's state has every confirmed cancellation of the events with this due time,
 // which must no longer be cancellable. One round trip to the leader serves all batches that are due within a second.
