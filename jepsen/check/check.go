@@ -97,6 +97,9 @@ type Expect struct {
 	TTLNanos     int64 `json:"retry_ttl"`     // of that channel
 	BackoffNanos int64 `json:"retry_backoff"` // of that channel, always the same
 
+	// FeedNanos is how long a follower that is behind may get no entries, or 0 if there is no limit.
+	FeedNanos int64 `json:"feed,omitempty"`
+
 	Trimmed bool  `json:"trimmed"`       // resolved events may be deleted, so earlier reads count too
 	Expired int64 `json:"expired"`       // events first sent before this Op.T may have outlived retention.keep
 	Quiet   bool  `json:"deliveries_in"` // all deliveries were resolved at the end
@@ -204,7 +207,7 @@ func Judge(in Input) Summary {
 		checkDeliveries, checkKeyOrder, checkIDs, fencing, checkLedger, checkDeadLetters, checkFiles, checkLogs, checkStateHashes,
 		checkLeaders, checkClusterTime, checkWindows, checkBudgets, checkReactions, checkLiveness,
 		checkSelection, checkAtMostOnce, checkJobs, checkPauses, checkAudit, checkIsolation, checkWaits, checkBounds, checkQueues,
-		checkTransforms, checkDelays, checkExpiry, checkRejections, checkExhausted, checkPurges, checkReminders,
+		checkTransforms, checkDelays, checkExpiry, checkRejections, checkExhausted, checkPurges, checkReminders, checkFollowers,
 	}
 	if !in.Expect.Swarm {
 		checks = append(checks, checkVacuity)

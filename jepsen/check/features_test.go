@@ -48,6 +48,34 @@ func (in *Input) fault(target string, from, to int64) {
 		history.Fault{ID: 9, Phase: history.Begin, T: from, Targets: []string{target}}, history.Fault{ID: 9, Phase: history.End, T: to})
 }
 
+// starve lets n1 lead for 40 s, in which the log of n2 stays behind.
+func (in *Input) starve() {
+	in.Expect.FeedNanos = 30 * second
+	for at := second; at <= 40*second; at += second {
+		in.Observations = append(in.Observations,
+			history.Observation{T: at, Node: "n1", Up: true, State: "leader", Term: 2, Commit: 16, Last: 16},
+			history.Observation{T: at, Node: "n2", Up: true, State: "follower", Term: 3, Last: 9})
+	}
+}
+
+// starveBesideAKill adds a fault to starve that is no excuse.
+func (in *Input) starveBesideAKill() {
+	in.starve()
+	in.fault("n3", 15*second, 20*second)
+	in.Faults[len(in.Faults)-2].Kind = "kill"
+}
+
+// changeObserved changes the observations of a node from the 20th second on.
+func changeObserved(node string, change func(*history.Observation)) func(*Input) {
+	return func(in *Input) {
+		for i, o := range in.Observations {
+			if o.Node == node && o.T >= 20*second {
+				change(&in.Observations[i])
+			}
+		}
+	}
+}
+
 // Each case plants a violation, and then gives the reason that makes the same evidence right.
 func TestACheckOfFeaturesFailsUnlessThereIsAReason(t *testing.T) {
 	forever := Selection{Until: math.MaxInt64, Tenants: []string{""}}
@@ -56,6 +84,16 @@ func TestACheckOfFeaturesFailsUnlessThereIsAReason(t *testing.T) {
 		check, says   string
 		plant, excuse func(*Input)
 	}{
+		"a follower that stays behind, unless it gets some entries": {"followers", "the log of n2 ended at 9", (*Input).starve,
+			changeObserved("n2", func(o *history.Observation) { o.Last++ })},
+		"a follower that stays behind, unless it is down": {"followers", "the log of n2 ended at 9", (*Input).starve,
+			changeObserved("n2", func(o *history.Observation) { o.Up = false })},
+		"a follower that stays behind, unless a new term begins": {"followers", "n1 led term 2", (*Input).starve,
+			changeObserved("n1", func(o *history.Observation) { o.Term = 4 })},
+		"a follower that stays behind, unless the leader is gone": {"followers", "n1 led term 2", (*Input).starve,
+			changeObserved("n1", func(o *history.Observation) { o.Up, o.State = false, "" })},
+		"a follower that stays behind, unless a fault may cut it off": {"followers", "from 1s to 32s", (*Input).starveBesideAKill,
+			func(in *Input) { in.Faults[len(in.Faults)-2].Kind = "partition" }},
 		"another tenant's event": {"selection", "does not select", func(in *Input) {
 			in.hook().Selections = []Selection{forever}
 			in.give("w1-3", history.Trait{Tenant: "acme"})

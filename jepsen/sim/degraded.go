@@ -69,12 +69,12 @@ func (p *plan) drawDegradation(d dice) {
 	}
 }
 
-// progressEmitters returns the emitters of the progress channel, which only a plan with a degradation has.
+// progressEmitters returns the emitters of the progress channel, which only a plan with a degradation or an interruption has.
 func (p plan) progressEmitters() []emitter {
-	degrades := func(s step) bool {
-		return slices.ContainsFunc(degradations, func(k kind) bool { return k.name == s.Kind })
+	probes := func(s step) bool {
+		return slices.ContainsFunc(slices.Concat(degradations, interruptions), func(k kind) bool { return k.name == s.Kind })
 	}
-	if !slices.ContainsFunc(p.Steps, degrades) {
+	if !slices.ContainsFunc(p.Steps, probes) {
 		return nil
 	}
 

@@ -151,7 +151,8 @@ func excuseStray(l *oracle.Log, flipped []int) *oracle.Log {
 
 func (r *run) readDisks(in *check.Input) {
 	for _, h := range r.hosts {
-		if !r.plan.Bucket {
+		// The log of a lost voter may end with entries that were never committed.
+		if !r.plan.Bucket && h != r.lost.Load() {
 			in.Logs[h.name] = excuseStray(oracle.Read(h.disk, h.name, dataDir+"/wal"), h.flipped)
 		}
 		must(collect.DeadLetters(&r.final, h.disk, h.name, deadDir))
@@ -213,7 +214,7 @@ func (r *run) expect() check.Expect {
 	e := check.Expect{
 		Swarm:        true,
 		Channels:     p.judged(),
-		MinFinalRead: p.Nodes,
+		MinFinalRead: len(r.liveClients()),
 		Bucket:       p.Bucket,
 		Trimmed:      !p.Keep || p.Tight || r.restored.Load(),
 		Expired:      max(int64(time.Since(r.began)-p.keep()), r.cutAt),
@@ -222,6 +223,9 @@ func (r *run) expect() check.Expect {
 
 	if p.Bucket {
 		e.MinFinalRead = 1
+	}
+	if !p.Bucket && !p.Tight { // a follower whose log is full rightly takes no entries
+		e.FeedNanos = int64(feedTimeout)
 	}
 	if p.Timed {
 		e.WindowNanos = int64(timedWindow)

@@ -45,6 +45,11 @@ func (r *run) watchDiscards(ctx context.Context) {
 	highest := map[string]uint64{}
 
 	for len(channels) > 0 && loop.Sleep(ctx, r.plan.stretched(time.Second/2)) {
+		// Nothing can expire before the clients begin, and a linearizable read would disturb the first steps.
+		if !r.loaded.Load() {
+			continue
+		}
+
 		for _, c := range channels {
 			ledger, err := r.anyClient().Ledger(ctx, c.Name)
 			if err != nil {

@@ -144,15 +144,25 @@ func partition(a *action) {
 		far = far[1:]
 	}
 
+	heal := a.cut(near, far)
+	a.confirm("%d nodes from %d", len(near), len(far))
+	a.lasting(heal)
+}
+
+// cut stops all traffic between two groups of nodes until heal is called.
+func (r *run) cut(near, far []*host) (heal func()) {
 	var heals []func()
 	for _, x := range near {
 		for _, y := range far {
-			heals = append(heals, a.net.Cut(x.ip, y.ip), a.net.Cut(y.ip, x.ip))
+			heals = append(heals, r.net.Cut(x.ip, y.ip), r.net.Cut(y.ip, x.ip))
 		}
 	}
 
-	a.confirm("%d nodes from %d", len(near), len(far))
-	a.lasting(heals...)
+	return func() {
+		for _, healLink := range heals {
+			healLink()
+		}
+	}
 }
 
 func partitionOneWay(a *action) {

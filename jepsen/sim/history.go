@@ -167,10 +167,11 @@ func (r *run) historyCopied(ctx context.Context) error {
 	return nil
 }
 
-// statuses returns each node's view of the cluster.
+// statuses returns each live node's view of the cluster.
 func (r *run) statuses(ctx context.Context) ([]apitype.Cluster, error) {
-	all := make([]apitype.Cluster, len(r.clients))
-	for i, c := range r.clients {
+	live := r.liveClients()
+	all := make([]apitype.Cluster, len(live))
+	for i, c := range live {
 		if err := c.GetJSON(ctx, "/v1/cluster", nil, &all[i]); err != nil {
 			return nil, fmt.Errorf("read the status of %s: %w", c.Node, err)
 		}

@@ -275,6 +275,9 @@ func (h *host) hold(do func()) (release func()) {
 	}
 }
 
+// killAndStart kills the node, and starts it again at once.
+func (h *host) killAndStart() { h.hold(func() { h.kill("killed") })() }
+
 // allow accepts these exit codes until end is called.
 func (h *host) allow(codes ...int) (end func()) {
 	add := func(n int) {

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"penstock/jepsen/check"
 )
@@ -18,6 +19,22 @@ type logs struct {
 	run *run
 	mu  sync.Mutex
 	out *bufio.Writer
+
+	cue atomic.Pointer[cue]
+}
+
+// cue springs when a node logs a line, before that node goes on.
+type cue struct {
+	host, line string
+	spring     func()
+}
+
+// Level implements slog.Leveler. Raft's lines are debug lines, so those are on while a cue waits.
+func (l *logs) Level() slog.Level {
+	if l.cue.Load() != nil {
+		return slog.LevelDebug
+	}
+	return slog.LevelInfo
 }
 
 func newLogs(r *run) *logs {
@@ -40,7 +57,7 @@ func (l *logs) of(host string, life context.Context) *slog.Logger {
 		}
 		return a
 	}
-	return slog.New(slog.NewTextHandler(lineWriter{l, host, life}, &slog.HandlerOptions{ReplaceAttr: dropNoise}))
+	return slog.New(slog.NewTextHandler(lineWriter{l, host, life}, &slog.HandlerOptions{Level: l, ReplaceAttr: dropNoise}))
 }
 
 type lineWriter struct {
@@ -52,10 +69,16 @@ type lineWriter struct {
 func (w lineWriter) Write(p []byte) (int, error) {
 	if line := string(p); w.life.Err() == nil {
 		w.write(w.host, line)
+		if c := w.cue.Load(); c != nil && c.host == w.host && strings.Contains(line, c.line) && w.cue.CompareAndSwap(c, nil) {
+			c.spring()
+		}
 		for part, state := range loggedStates {
 			if strings.Contains(line, part) {
 				w.run.reach(state)
 			}
+		}
+		if strings.Contains(line, laterTermLine) {
+			w.run.reach(laterTermFound)
 		}
 		if strings.Contains(line, rewriteLine) {
 			w.run.checkRewrite(w.host)

@@ -3,9 +3,9 @@
 //
 // A seed becomes a plan (plan.go, channel.go). A child process plays the plan in one testing/synctest bubble (child.go,
 // run.go), on simulated machines (host.go, disk.go, bucket.go). Its steps are faults (faults.go, members.go,
-// destination.go, upstream.go) and actions of an operator (operator.go, replay.go). The parent collects the results
-// (search.go), and makes a failed plan smaller (shrink.go). The command in ./build compiles the simulator so that a failed
-// run repeats (schedule_fixed.go), and so that a seed can shrink the product's internal thresholds (./limit).
+// interrupt.go, destination.go, upstream.go) and actions of an operator (operator.go, replay.go). The parent collects the
+// results (search.go), and makes a failed plan smaller (shrink.go). The command in ./build compiles the simulator so that a
+// failed run repeats (schedule_fixed.go), and so that a seed can shrink the product's internal thresholds (./limit).
 package main
 
 import (

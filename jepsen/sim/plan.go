@@ -148,6 +148,7 @@ func drawPlan(seed uint64) plan {
 		p.drawCheckpointDamage(d)
 		p.drawCrashLoop(d)
 		p.drawHistoryCopy()
+		p.drawInterruptions()
 	}
 	p.Limits = limit.Draw(d.Rand)
 	return p

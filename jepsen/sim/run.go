@@ -26,6 +26,9 @@ import (
 // The times in which a cluster must be back after the last fault has ended.
 const (
 	healthTimeout = time.Minute
+	// feedTimeout is for the first entries of a follower that is behind. It allows for a request on a dead connection, and
+	// for Raft's longest backoff, which take 10 s each.
+	feedTimeout = 30 * time.Second
 	// resolveTimeout allows for the longest backoff, twice, because a parked event may hold back another.
 	resolveTimeout = 15 * time.Minute
 )
@@ -52,8 +55,10 @@ type run struct {
 	upstreams     map[string]*upstream // by channel
 	offsetWriters []*workload.OffsetWriter
 	*operator
+	loaded   atomic.Bool // the clients have begun
 	restored atomic.Bool
-	cutAt    int64 // the time on clock at which a first step had cut the log, or 0
+	lost     atomic.Pointer[host] // a voter that is down for good, or nil
+	cutAt    int64                // the time on clock at which a first step had cut the log, or 0
 
 	observer      *workload.Observer
 	observations  *history.Writer[history.Observation]
@@ -169,6 +174,7 @@ func (r *run) underLoad() {
 	last, endRetries := context.WithCancel(context.Background())
 	defer endRetries()
 
+	r.loaded.Store(true)
 	r.startClients(&clients, stop, last)
 	clients.Go(func() { r.backups.disturb(stop) })
 	clients.Go(func() { r.backups.changeKeysAndClone(stop) })
@@ -255,7 +261,8 @@ func (r *run) bound(full time.Duration) time.Duration {
 	return full
 }
 
-// healthy fails unless every node is a ready voter without damage. On a bucket, the active node must be ready.
+// healthy fails unless every node is a ready voter without damage, except that a lost one only has to remain a voter.
+// On a bucket, the active node must be ready.
 func (r *run) healthy(ctx context.Context) error {
 	if r.plan.Bucket {
 		if len(r.serving(ctx)) == 0 {
@@ -264,13 +271,17 @@ func (r *run) healthy(ctx context.Context) error {
 		return nil
 	}
 
-	for _, c := range r.clients {
+	lost := r.lost.Load()
+	for _, c := range r.liveClients() {
 		var s apitype.Cluster
 		if err := errors.Join(errorOf(c.Do(ctx, http.MethodGet, "/readyz", nil, "", nil)), c.GetJSON(ctx, "/v1/cluster", nil, &s)); err != nil {
 			return fmt.Errorf("%s: %w", c.Node, err)
 		}
 
-		lacks := func(m apitype.Member) bool { return m.Suffrage != "voter" || !m.PayloadComplete }
+		lacks := func(m apitype.Member) bool {
+			isLost := lost != nil && m.ID == lost.nodeID()
+			return m.Suffrage != "voter" || (!m.PayloadComplete && !isLost)
+		}
 		if s.InDoubt || s.DamagedEntries > 0 || len(s.Members) != len(r.hosts) || slices.ContainsFunc(s.Members, lacks) {
 			return fmt.Errorf("%s: in doubt %t, %d damaged entries, members %+v", c.Node, s.InDoubt, s.DamagedEntries, s.Members)
 		}
@@ -278,9 +289,15 @@ func (r *run) healthy(ctx context.Context) error {
 	return nil
 }
 
-// serving returns the nodes that must serve reads: all of them, or on a bucket the active node.
+// liveClients returns the clients of all nodes but a lost one.
+func (r *run) liveClients() []*client.Client {
+	lost := r.lost.Load()
+	return slices.DeleteFunc(slices.Clone(r.clients), func(c *client.Client) bool { return lost != nil && c.Node == lost.name })
+}
+
+// serving returns the nodes that must serve reads: all live ones, or on a bucket the active node.
 func (r *run) serving(ctx context.Context) []*client.Client {
-	return slices.DeleteFunc(slices.Clone(r.clients), func(c *client.Client) bool { return r.plan.Bucket && !c.Ready(ctx) })
+	return slices.DeleteFunc(r.liveClients(), func(c *client.Client) bool { return r.plan.Bucket && !c.Ready(ctx) })
 }
 
 func (r *run) leaderStatus(ctx context.Context) (s apitype.Cluster, err error) {
@@ -315,7 +332,9 @@ func (r *run) anyClient() *client.Client {
 	if i := slices.IndexFunc(r.hosts, func(h *host) bool { return r.plan.Bucket && h.name == r.observer.Leader() }); i >= 0 {
 		return r.clients[i]
 	}
-	return r.clients[rand.N(len(r.clients))]
+
+	live := r.liveClients()
+	return live[rand.N(len(live))]
 }
 
 func (r *run) clientOf(h *host) *client.Client { return r.clients[slices.Index(r.hosts, h)] }

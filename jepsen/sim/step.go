@@ -24,12 +24,14 @@ type kind struct {
 	alone bool
 	// A first step runs before the clients begin, whatever its time.
 	first bool
+	// A last step runs after all others have ended, while the clients still work. A run takes only one.
+	last bool
 	// A harmless step is no excuse for a late delivery.
 	harmless bool
 }
 
 func allKinds() []kind {
-	return slices.Concat(machineFaults, []kind{clockFault, overtakeFault, cutLogFault, checkpointFault}, memberFaults, degradations, destinationFaults, operatorActions)
+	return slices.Concat(machineFaults, []kind{clockFault, overtakeFault, cutLogFault, checkpointFault}, memberFaults, degradations, interruptions, destinationFaults, operatorActions)
 }
 
 func kindOf(name string) kind {
@@ -55,10 +57,12 @@ type action struct {
 // stepGracePeriod is how long a step may take after the end of the plan.
 const stepGracePeriod = 4 * time.Minute
 
+// takeFirstSteps lets the followers catch up after each step, so that the next fault can't hide one that is left behind.
 func (r *run) takeFirstSteps() {
 	for i, s := range r.plan.Steps {
-		if k := kindOf(s.Kind); k.first {
+		if k := kindOf(s.Kind); k.first && !r.failed() {
 			r.take(k, s, i+1)
+			r.within("followers caught up", healthTimeout, r.caughtUp)
 		}
 	}
 }
@@ -73,7 +77,7 @@ func (r *run) takeSteps() {
 	for i, s := range r.plan.Steps {
 		time.Sleep(time.Until(began.Add(s.At)))
 		switch k := kindOf(s.Kind); {
-		case r.failed(), k.first:
+		case r.failed(), k.first, k.last:
 		case k.alone:
 			running.Wait()
 			r.take(k, s, i+1)
@@ -94,6 +98,10 @@ func (r *run) takeSteps() {
 
 	running.Wait()
 	time.Sleep(time.Until(end))
+
+	if i := slices.IndexFunc(r.plan.Steps, func(s step) bool { return kindOf(s.Kind).last }); i >= 0 && !r.failed() {
+		r.take(kindOf(r.plan.Steps[i].Kind), r.plan.Steps[i], i+1)
+	}
 }
 
 func (r *run) take(k kind, s step, id int) {
