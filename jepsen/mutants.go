@@ -59,12 +59,13 @@ func hunts() map[mutant.Name]hunt {
 
 // hunted returns the mutants that this harness should detect. It leaves out those that only the simulator can find, because
 // no workload here edits a transform, delays a webhook, classifies its responses or filters for a file emitter, and no
-// fault aims a deletion at a request, damages a running node's checkpoint or cuts a log whose events are kept.
+// fault aims a deletion at a request or a crash at a handover or a promotion, damages a running node's checkpoint or cuts a
+// log whose events are kept.
 func hunted() []mutant.Name {
 	simulatorOnly := []mutant.Name{
 		"transform-no-verdict", "delays-forgotten", "cancel-not-committed", "classify-ignored",
 		"expiry-forgotten", "expiry-ignores-delay", "base-sent-as-entry", "snapshot-rows-unchecked", "outcomes-cut",
-		"history-not-copied",
+		"history-not-copied", "new-voter-rejected", "later-term-starves",
 	}
 	return slices.DeleteFunc(mutant.All(), func(name mutant.Name) bool { return slices.Contains(simulatorOnly, name) })
 }
