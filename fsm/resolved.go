@@ -169,6 +169,17 @@ func (m *Machine) AllResolved(ref delivery.EmitterRef, first, last uint64) bool 
 	return e == nil || e.hasAll(first, last)
 }
 
+// NextUnresolved returns the first sequence number in first..last for which Resolved is false, or last+1.
+func (m *Machine) NextUnresolved(ref delivery.EmitterRef, first, last uint64) uint64 {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+
+	if e := m.mu.emitter(ref); e != nil {
+		return e.nextUnresolved(first, last)
+	}
+	return last + 1
+}
+
 // ResolvedOf returns the resolved sequence numbers in first..last, ascending. See Resolved.
 func (m *Machine) ResolvedOf(ref delivery.EmitterRef, first, last uint64) (all []uint64) {
 	m.mu.RLock()

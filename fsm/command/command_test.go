@@ -191,6 +191,24 @@ func TestGoldenStartOfAMoveTaskDecodesForEver(t *testing.T) {
 	}
 }
 
+func TestGoldenStartOfAReschedulingReplayDecodesForEver(t *testing.T) {
+	want := JobStart{
+		ID:         [16]byte{1},
+		EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8},
+		Target:     8,
+		FromLog:    true,
+		Reschedule: true,
+		Since:      1e18,
+		Group:      Group{Until: 2e18},
+	}
+	b := golden(t, "job-start-reschedule", Encode(want))
+
+	got, err := Decode(b)
+	require.NoError(t, err)
+	require.Equal(t, want, got)
+	require.Equal(t, b, Encode(want))
+}
+
 func TestGoldenEntryDecodesForEver(t *testing.T) {
 	e := Entry{Stamp: 1_700_000_000_123_456_789, Commands: [][]byte{Encode(Tick{}), Encode(Feature{Level: 1})}}
 	b := golden(t, "entry", AppendEntry(nil, e.Stamp, e.Commands))

@@ -152,7 +152,11 @@ func (v *visit) resend() error {
 	case job.Delivered > 0:
 		n.Title = emitter + " has accepted the event again"
 	case job.Failed > 0:
-		n.Title, n.Tone = "The event was sent again, but delivery failed", "dead"
+		// The job may have failed the event without an attempt, which only the reason tells.
+		n.Title, n.Tone = "The event could not be delivered to "+emitter, "dead"
+		if len(job.Failures) > 0 {
+			n.Text = capital(job.Failures[0].Reason)
+		}
 	case job.Pending > 0 && job.EndedAt == "":
 		n.Title, n.Tone = "The event is on its way to "+emitter, "pending"
 		n.Text = "You can follow or cancel the replay on the Jobs page."

@@ -53,7 +53,7 @@ func (v *visit) job() error {
 
 	title := "The replay is " + j.State + ": " + humanize.Number(j.Delivered) + " delivered"
 	if j.Failed > 0 {
-		title += ", " + humanize.Number(j.Failed) + " failed again"
+		title += ", " + humanize.Number(j.Failed) + " failed"
 	}
 	if j.Kind == apitype.JobMove {
 		title = "The move is " + j.State + ": " + humanize.Number(j.Delivered) + " of " + humanize.Count(j.Total, "event") + " moved"

@@ -9,11 +9,13 @@ import (
 	"penstock/emit/replay"
 	"penstock/internal/delivery"
 	"penstock/node/dispatch/routing"
+	"penstock/node/ingest/intake"
 )
 
 // chooser returns replay.Deps.Choose for the dead letters of one emitter.
 func (s *Service) chooser(ref delivery.EmitterRef) func(context.Context, []replay.OpenLetter) ([]replay.Choice, error) {
 	var idle atomic.Pointer[routing.Gate] // keeps its compiled filter between batches
+	var checker intake.Checker
 	return func(ctx context.Context, letters []replay.OpenLetter) ([]replay.Choice, error) {
 		gate := cmp.Or(idle.Swap(nil), s.deps.Filters.Gate(s.deps.Machine, ref))
 		defer idle.Store(gate)
@@ -25,7 +27,7 @@ func (s *Service) chooser(ref delivery.EmitterRef) func(context.Context, []repla
 				return nil, fmt.Errorf("dead letter %s was resolved meanwhile", l.ID)
 			}
 
-			e, err := Load(s.deps.Reader, &d)
+			e, err := LoadForReplay(ctx, s.deps.Reader, &checker, s.deps.Machine, &d)
 			if err != nil {
 				return nil, fmt.Errorf("dead letter %s: %w", l.ID, err)
 			}

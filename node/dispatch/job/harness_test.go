@@ -30,14 +30,15 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // harness is a node with channel c and its emitter e. It is also the destination.
 type harness struct {
 	*testbed.Bed
-	t         *testing.T
-	channel   spec.Channel
-	log       logread.Log
-	positions []event.Position // by sequence number - 1
-	cause     delivery.Cause   // of the outcomes of finished
-	response  func(*emit.Batch) emit.Result
-	registry  *prometheus.Registry
-	metrics   *emit.Metrics
+	t           *testing.T
+	channel     spec.Channel
+	log         logread.Log
+	positions   []event.Position // by sequence number - 1
+	cause       delivery.Cause   // of the outcomes of finished
+	response    func(*emit.Batch) emit.Result
+	registry    *prometheus.Registry
+	metrics     *emit.Metrics
+	pendingKeys int // see Deps.PendingKeys
 
 	mu       sync.Mutex
 	attempts int
@@ -150,6 +151,8 @@ func (h *harness) service(log logread.Log) *Service {
 		Cluster: h.Bed,
 		Filters: routing.NewWorkers(),
 		Logger:  slog.New(slog.DiscardHandler),
+
+		PendingKeys: h.pendingKeys,
 	})
 }
 

@@ -31,7 +31,7 @@ type Cluster interface {
 	ReadIndex(ctx context.Context) (uint64, error)
 }
 
-// Deps are the parts a Service works with. All but PageEvents are required.
+// Deps are the parts a Service works with. All but the last two are required.
 type Deps struct {
 	NodeID  string
 	Machine *fsm.Machine
@@ -42,8 +42,9 @@ type Deps struct {
 	Queues  Queues
 	Logger  *slog.Logger
 
-	// PageEvents replaces the number of events in a page of a move task. Only tests set it.
-	PageEvents int
+	// PageEvents replaces the number of events in a page of a move task, and PendingKeys the number of pending keys that a
+	// job remembers. Only tests set them.
+	PageEvents, PendingKeys int
 }
 
 // Service runs and previews jobs. It is safe for concurrent use.
@@ -109,7 +110,7 @@ type step struct {
 	accepted        int64 // stamp of the batch's first event
 	next            uint64
 	results         command.JobResults
-	rejected        command.JobResults // the events that the target's selection has rejected; they block no key
+	rejected        command.JobResults // the events that fail without an attempt; they block no key
 	resolved        []uint64           // the dead letters to close as delivered
 	filtered        []uint64           // the poison to close as filtered
 	rejectedLetters []uint64           // the dead letters that the destination has rejected for good
