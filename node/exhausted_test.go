@@ -181,6 +181,7 @@ func TestA413IsDiagnosedWithTheWaysOut(t *testing.T) {
 			withFailingHook(t, 1, order, threeAttempts, http.StatusRequestEntityTooLarge, func(t *testing.T, h *failingHook) {
 				time.Sleep(time.Minute)
 
+				require.Contains(t, h.finding().Remedy, "batch.events: 1")
 				require.Contains(t, h.finding().Remedy, "troubleshooting.md#a-request-is-too-large")
 			})
 		})

@@ -151,6 +151,7 @@ func sinkOfKind(e spec.Emitter, deps Deps, onPanic sink.OnPanic) (sink.Sink, err
 			Proxy:        deps.Proxy,
 			Concurrency:  e.Concurrency,
 			BatchEvents:  e.Batch.Events,
+			IdempotentBy: e.IdempotentBy,
 			TakeTurn:     deps.takeTurn,
 			QuoteSuccess: deps.forTest,
 			Secrets:      deps.Secrets,

@@ -73,7 +73,7 @@ func appendDataArray(dst []byte, b *sink.Batch) []byte {
 }
 
 // deliverEach sends each event in a request of its own, in order. It handles a batch that was formed before the spec
-// required single events, or by another emitter. A batch keeps its members even as a dead letter, so it could otherwise
+// asked for single events, or by another emitter. A batch keeps its members even as a dead letter, so it could otherwise
 // never be delivered.
 //
 // It stops at the first failure other than poison, so that no event overtakes another: even a rejected one stays first if

@@ -1,8 +1,8 @@
 // Package webhook delivers batches over HTTP, signed according to Standard Webhooks. A batch of one event
 // uses CloudEvents binary mode. It uses structured mode if the spec says so, if its headers would be too large, or if
 // its data is itself a CloudEvent. A batch of several uses batch mode, even if only one event is left to send.
-// In plain mode the body is only the data, or always a JSON array of it if the emitter has batches. If the spec needs
-// single events, each event of a batch gets a request of its own.
+// In plain mode the body is only the data, or always a JSON array of it if the emitter has batches. With batch.events: 1,
+// each event of an older batch gets a request of its own, unless the destination deduplicates by batch id.
 //
 // Each request has these headers, in addition to those of CloudEvents and of the spec:
 //
@@ -68,6 +68,8 @@ type Config struct {
 	Concurrency int
 	// BatchEvents is the emitter's batch.events. Above 1, every body in plain mode is an array.
 	BatchEvents int
+	// IdempotentBy is the emitter's idempotent_by.
+	IdempotentBy string
 	// TakeTurn, if set, waits until webhook.classify may use the CPU. The sink calls end after the evaluation.
 	TakeTurn func(context.Context) (end func(), err error)
 	// QuoteSuccess makes the result of a success have the start of the response too, for a test.
@@ -86,6 +88,7 @@ type Config struct {
 type Sink struct {
 	spec    spec.Webhook
 	batches bool // the emitter may close batches of several events
+	splits  bool // each event of a batch gets a request of its own
 	secrets Secrets
 	timeout time.Duration
 	pool    *pool
@@ -125,6 +128,7 @@ func New(cfg Config) (*Sink, error) {
 	}
 
 	s.batches = cfg.BatchEvents > 1
+	s.splits = cfg.splitsBatches()
 	s.window = []string{strconv.FormatInt(int64(cfg.RetryWindow/time.Second), 10)}
 	if s.timeout <= 0 {
 		s.timeout = defaultTimeout
@@ -144,15 +148,21 @@ func New(cfg Config) (*Sink, error) {
 
 // Deliver makes one attempt.
 func (s *Sink) Deliver(ctx context.Context, b *sink.Batch) sink.Result {
-	if b.Several() && s.needsSingleEvents() {
+	if b.Several() && s.splits {
 		return s.deliverEach(ctx, b)
 	}
 	return s.send(ctx, b, time.Now().Add(s.timeout))
 }
 
-// needsSingleEvents includes plain mode without batches, where nothing would tell the destination that an array is a batch.
-func (s *Sink) needsSingleEvents() bool {
-	return s.spec.SingleEventKey() != "" || (s.spec.SendsPlainData() && !s.batches)
+// splitsBatches reports whether a batch of several events is sent event by event.
+func (c *Config) splitsBatches() bool {
+	// These requests have no form for a batch. In plain mode, nothing would tell the destination that an array is one.
+	if c.Webhook.SingleEventKey() != "" || (c.Webhook.SendsPlainData() && c.BatchEvents <= 1) {
+		return true
+	}
+
+	// A destination that deduplicates by batch id would process the events again if it has already stored their batch.
+	return c.BatchEvents == 1 && c.IdempotentBy != spec.ByBatchID
 }
 
 // send makes one request, whose response must arrive by the deadline.

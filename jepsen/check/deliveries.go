@@ -1,6 +1,7 @@
 package check
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 
@@ -168,6 +169,32 @@ func changed(r *Result, f *facts, in Input, emitter, event, sum, where string) {
 	}
 }
 
+// eventOfBatch matches the batch id of a request with one event of a split batch, and captures the id of that batch.
+var eventOfBatch = regexp.MustCompile(`^([0-9a-f]{32})-[0-9]+$`)
+
+// splitEvents returns the members of the batches that were sent event by event after a change to batch.events: 1. They are
+// an exception to P6. The keys are emitter + event.
+func splitEvents(in Input) map[string]bool {
+	split := map[string]bool{} // emitter + batch
+	for _, a := range in.Attempts {
+		e, _ := in.emitter(a.Emitter)
+		if match := eventOfBatch.FindStringSubmatch(a.Batch); match != nil && e.SplitsBatches {
+			split[a.Emitter+" "+a.Batch] = true
+			split[a.Emitter+" "+match[1]] = true
+		}
+	}
+
+	events := map[string]bool{}
+	for _, a := range in.Attempts {
+		if split[a.Emitter+" "+a.Batch] {
+			for _, event := range a.Events {
+				events[a.Emitter+" "+event] = true
+			}
+		}
+	}
+	return events
+}
+
 // checkIDs verifies that every retry carries the same batch id and webhook id, and the same members in the same order (I6).
 // A retry may omit members that have since been resolved, but may never add or reorder any.
 func checkIDs(in Input, f *facts) *Result {
@@ -175,6 +202,7 @@ func checkIDs(in Input, f *facts) *Result {
 	batchOf := map[string]string{}    // emitter + event -> batch
 	members := map[string][]string{}  // emitter + batch -> events
 	webhookIDs := map[string]string{} // emitter + batch -> webhook id
+	split := splitEvents(in)
 
 	for _, a := range in.Attempts {
 		e, _ := in.emitter(a.Emitter)
@@ -196,7 +224,8 @@ func checkIDs(in Input, f *facts) *Result {
 			if in.mayBeCopy(a) {
 				break
 			}
-			if was, ok := batchOf[a.Emitter+" "+event]; ok && was != a.Batch && !mayBePoison(f, e, event) {
+			mayChangeBatch := mayBePoison(f, e, event) || split[a.Emitter+" "+event]
+			if was, ok := batchOf[a.Emitter+" "+event]; ok && was != a.Batch && !mayChangeBatch {
 				r.fail("%s came to %s in compaction %s and then in %s", event, a.Emitter, was, a.Batch)
 			}
 			batchOf[a.Emitter+" "+event] = a.Batch

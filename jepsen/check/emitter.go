@@ -27,7 +27,11 @@ type EmitterInfo struct {
 	Passing bool
 	Joins   bool // it takes several batches in one attempt
 
-	// FailsUnsent means that a strict transform came after some verdicts, so that a batch can fail without a request.
+	// SplitsBatches means that a webhook went from batches to batch.events: 1, so that it sends the older ones event by event.
+	SplitsBatches bool
+
+	// FailsUnsent means that an event can fail without a request, because a strict transform came after some verdicts, or
+	// because an earlier event of a split batch has failed.
 	FailsUnsent bool
 	Timing      Timing
 

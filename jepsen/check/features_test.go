@@ -117,6 +117,11 @@ func TestACheckOfFeaturesFailsUnlessThereIsAReason(t *testing.T) {
 			in.give("w1-3", history.Trait{Garbled: true})
 			in.Attempts[4].WebhookID = in.Attempts[2].WebhookID
 		}, func(in *Input) { in.Attempts[4].WebhookID = "its own" }},
+		"an event that leaves its batch": {"ids", "and then in", func(in *Input) {
+			const batch = "00112233445566778899aabbccddeeff"
+			in.Attempts[2].Batch = batch
+			in.again(2, second).Batch = batch + "-2"
+		}, func(in *Input) { in.hook().SplitsBatches = true }},
 		"an attempt before the event is due": {"delays", "was not due", func(in *Input) {
 			in.hook().Timing.Delay = time.Hour
 		}, func(in *Input) { in.hook().Timing.Delay = time.Millisecond }},

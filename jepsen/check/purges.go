@@ -93,12 +93,13 @@ func checkPurgedStayAway(r *Result, in Input, f *facts, e EmitterInfo, p history
 
 func checkBatchesStayWhole(r *Result, in Input, f *facts, e EmitterInfo) {
 	members := map[string][]string{} // by batch
+	split := splitEvents(in)
 	for _, a := range in.Attempts {
 		if a.Emitter != e.Name || in.mayBeCopy(a) {
 			continue
 		}
 		for _, event := range members[a.Batch] {
-			if !slices.Contains(a.Events, event) && !mayBeLetter(f, e, event) {
+			if !slices.Contains(a.Events, event) && !mayBeLetter(f, e, event) && !split[e.Name+" "+event] {
 				r.fail("%s sent the batch %s again at %v, but without %s", e.Name, a.Batch, round(in.since(a.At)), event)
 			}
 		}

@@ -151,7 +151,8 @@ func reselect(a *action) {
 	a.changeSpec(func(c *channel, i int) { c.Emitters[i].selection = drawSelection(a.dice) })
 }
 
-// resize changes the size of batches and the concurrency. The batches that exist must keep their members.
+// resize changes the size of batches and the concurrency. The batches that exist must keep their members, unless a
+// webhook now sends single events.
 func resize(a *action) {
 	a.changeSpec(func(c *channel, i int) {
 		e := &c.Emitters[i]
@@ -230,6 +231,11 @@ func (a *action) noteSpec(c channel, change history.Action) {
 			a.contracts[e.Name] = info
 		} else if e.Name != a.Target {
 			continue
+		}
+
+		if e.Kind == "webhook" && e.Batch == 1 && info.BatchEvents > 1 {
+			info.SplitsBatches = true
+			info.FailsUnsent = true
 		}
 
 		info.BatchEvents = max(info.BatchEvents, e.Batch)

@@ -15,6 +15,7 @@ import (
 	"penstock/internal/delivery"
 	"penstock/internal/humanize"
 	"penstock/internal/secret"
+	"penstock/internal/spec"
 	"penstock/node/dispatch/deadletter"
 )
 
@@ -220,12 +221,16 @@ func redirectAdvice(status int) string {
 }
 
 // tooLargeAdvice is like redirectAdvice, for dead or parked events that the destination found too large.
-func tooLargeAdvice(status int) string {
+func tooLargeAdvice(e *spec.Emitter, status int) string {
 	if status != http.StatusRequestEntityTooLarge {
 		return ""
 	}
-	return " The same request will be too large again, even after you lower batch.bytes, so first raise the destination's size limit. " +
-		"If you can't, see docs/operate/troubleshooting.md#a-request-is-too-large."
+
+	advice := " The same request will be too large again, even after you lower batch.bytes, so first raise the destination's size limit."
+	if e.Kind == spec.KindWebhook && e.IdempotentBy != spec.ByBatchID {
+		advice += " If you can't, and the request is a batch, resend it with batch.events: 1, which gives each event its own request."
+	}
+	return advice + " See docs/operate/troubleshooting.md#a-request-is-too-large."
 }
 
 func lastFailure(e *emitter) string {
@@ -444,7 +449,7 @@ func (v *view) parkedFinding(e *emitter, groups []*deadletter.Group) apitype.Fin
 	if c.inSpec {
 		f.Remedy = "Fix the emitter's spec and retry the emitter, or discard " + v.parkedEvents(e) + "."
 	}
-	f.Remedy += redirectAdvice(c.status) + tooLargeAdvice(c.status)
+	f.Remedy += redirectAdvice(c.status) + tooLargeAdvice(e.declared, c.status)
 	if c.subject != "" {
 		f.Title += ", " + verb(e.ParkedKeys, "", "all ") + "at " + c.subject
 	}
@@ -476,7 +481,7 @@ func (v *view) deadFinding(e *emitter, groups []*deadletter.Group) apitype.Findi
 		f.Title += " of " + c.subject
 	}
 	f.Consequence += c.notResent()
-	f.Remedy += redirectAdvice(c.status) + tooLargeAdvice(c.status)
+	f.Remedy += redirectAdvice(c.status) + tooLargeAdvice(e.declared, c.status)
 
 	// Scheduled replays may still deliver the dead letters that the destination has not rejected.
 	neverReplayed := c.rejected || e.declared.DeadLetter.MaxRetries == 0
