@@ -48,6 +48,24 @@ func (in *Input) fault(target string, from, to int64) {
 		history.Fault{ID: 9, Phase: history.Begin, T: from, Targets: []string{target}}, history.Fault{ID: 9, Phase: history.End, T: to})
 }
 
+// replayAllButLast records a finished replay of hook's whole log, which has sent nine of its ten events and has these other counts.
+func (in *Input) replayAllButLast(job history.Job) {
+	for n := 1; n < 10; n++ {
+		in.again(n, 60*second)
+	}
+
+	job.State, job.Delivered = "done", 9
+	job.Total = job.Delivered + job.Skipped + job.TooEarly
+	in.Actions = []history.Action{{
+		Kind:     history.DeliveredJob,
+		From:     59 * second,
+		To:       61 * second,
+		Emitter:  "hook",
+		Receiver: "hook",
+		Job:      &job,
+	}}
+}
+
 // starve lets n1 lead for 40 s, in which the log of n2 stays behind.
 func (in *Input) starve() {
 	in.Expect.FeedNanos = 30 * second
@@ -139,28 +157,18 @@ func TestACheckOfFeaturesFailsUnlessThereIsAReason(t *testing.T) {
 			in.again(3, second)
 		}, func(in *Input) { in.hook().AtMostOnce = false }},
 		"a job that skips": {"jobs", "have not arrived", func(in *Input) {
-			in.again(1, 60*second)
-			in.Actions = []history.Action{{
-				Kind:     history.DeliveredJob,
-				From:     59 * second,
-				To:       61 * second,
-				Emitter:  "hook",
-				Receiver: "hook",
-				Job:      &history.Job{State: "done", Total: 2, Delivered: 1, Skipped: 1},
-			}}
+			in.replayAllButLast(history.Job{Skipped: 1})
 		}, func(in *Input) { in.Actions[0].Job.Skipped, in.Actions[0].Job.Gone = 0, 1 }},
-		"a job that finds pending events in an ordered range": {"jobs", "too early", func(in *Input) {
-			in.hook().Ordered = true
-			in.again(1, 60*second)
-			in.Actions = []history.Action{{
-				Kind:     history.DeliveredJob,
-				From:     59 * second,
-				To:       61 * second,
-				Emitter:  "hook",
-				Receiver: "hook",
-				Job:      &history.Job{State: "done", Total: 2, Delivered: 1, TooEarly: 1},
-			}}
-		}, func(in *Input) { in.hook().Ordered = false }},
+		"a job that ends before its range does": {"jobs", "have not arrived", func(in *Input) {
+			in.replayAllButLast(history.Job{})
+		}, func(in *Input) { in.Actions[0].From = in.Ops[18].T }},
+		"a job that takes a delivered event for a pending one": {"jobs", "have not arrived", func(in *Input) {
+			in.replayAllButLast(history.Job{TooEarly: 1})
+		}, func(in *Input) { in.again(10, 70*second) }},
+		"a job that skips an invalid event": {"jobs", "have not arrived", func(in *Input) {
+			in.replayAllButLast(history.Job{Skipped: 1})
+			in.give("w1-10", history.Trait{Invalid: true})
+		}, func(in *Input) { in.Actions[0].Job.Skipped, in.Actions[0].Job.Failed = 0, 1 }},
 		"a job that gives up for no reason": {"jobs", "nothing rejected them", func(in *Input) {
 			in.Actions = []history.Action{{Kind: history.LettersJob, From: 59 * second, Emitter: "hook", Receiver: "hook", Job: &history.Job{Total: 1, Failed: 1}}}
 		}, func(in *Input) { in.again(1, 60*second).Status = 400 }},

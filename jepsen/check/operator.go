@@ -12,7 +12,7 @@ import (
 const noActions = "no operator did this during the run"
 
 // checkJobs verifies that a replay job skips nothing: each event that it had to send has arrived, or the job counts it
-// as failed, gone or too early.
+// as failed or gone. An event that was still pending must arrive too, unless its own delivery may have ended otherwise.
 func checkJobs(in Input, f *facts) *Result {
 	r := newResult("jobs")
 	for _, a := range in.Actions {
@@ -35,12 +35,10 @@ func checkJobs(in Input, f *facts) *Result {
 		if j.Failed > 0 && !mayFail(in, f, a) {
 			r.fail("a %s for %s counts events as failed, although nothing rejected them: %+v", a.Kind, a.Receiver, *j)
 		}
-		if e, _ := in.emitter(a.Receiver); j.TooEarly > 0 && e.Ordered && !e.Timing.Delays() {
-			r.fail("a %s for %s counts events as too early, although its range has no pending or delayed ones: %+v", a.Kind, a.Receiver, *j)
-		}
 
 		missing := slices.DeleteFunc(owedBy(in, f, a), func(event string) bool { return arrived[event] })
-		if j.State == "done" && len(missing) > j.Failed+j.Gone+j.TooEarly+closedElsewhere(in, a) {
+		excused := j.Failed + j.Gone + min(j.TooEarly, mayEndUnsent(in, f, a, missing)) + closedElsewhere(in, a)
+		if j.State == "done" && len(missing) > excused {
 			r.fail("a %s for %s is done, but %d events have not arrived, such as %s: %+v", a.Kind, a.Receiver, len(missing), missing[0], *j)
 		}
 	}
@@ -48,11 +46,41 @@ func checkJobs(in Input, f *facts) *Result {
 	return r.compared(len(r.Numbers), true, noActions)
 }
 
-// mayFail reports whether the destination or the receiver's expressions may have rejected an event of a job.
+// mayFail reports whether a job had a reason to count an event as failed.
 func mayFail(in Input, f *facts, job history.Action) bool {
 	e, _ := in.emitter(job.Receiver)
 	selects := slices.ContainsFunc(e.Selections, func(s Selection) bool { return s.Tenants != nil || s.Types != nil || s.None })
-	return selects || e.wasStrict() || rejectedSince(f, e.Name, job.From)
+	if selects || e.wasStrict() || rejectedSince(f, e.Name, job.From) {
+		return true
+	}
+	if job.Kind != history.DeliveredJob {
+		return false
+	}
+
+	hasInvalid := false
+	for k, v := range f.fates {
+		hasInvalid = hasInvalid || (k.channel == e.Channel && v.trait.Invalid)
+	}
+
+	// An event can only be behind a pending one with its key if it was resolved without a delivery.
+	resolvedUnsent := hasInvalid || in.purged(e.Name)+in.discarded(e.Name) > 0 || f.tries[e.Name].rejected > 0
+	return (hasInvalid && !job.Force) || (e.Ordered && resolvedUnsent)
+}
+
+// mayEndUnsent counts the events that need not arrive after a job has found them pending. They may have been dropped by an
+// operator or by an older filter, or have become dead letters. During a fault, they may also have arrived long before.
+func mayEndUnsent(in Input, f *facts, job history.Action, events []string) (n int) {
+	e, _ := in.emitter(job.Receiver)
+	if !in.Expect.Quiet || in.purged(e.Name)+in.discarded(e.Name) > 0 || overlaps(faultSpans(in, ""), job.From, job.From) {
+		return len(events)
+	}
+
+	for _, event := range events {
+		if !owes(f, e, event) || mayBeLetter(f, e, event) {
+			n++
+		}
+	}
+	return n
 }
 
 // arrivedSince counts an attempt from its response, because only then can it close a dead letter.
@@ -82,26 +110,32 @@ func closedElsewhere(in Input, job history.Action) int {
 	return in.discarded(job.Emitter)
 }
 
-// owedBy returns the events that a job certainly had to send. A job of delivered events begins at the channel's first
-// event, so its total says how far it reaches, unless it has a position.
+// owedBy returns the events that a job certainly had to send, or else count as failed. A job of delivered events reaches from
+// the channel's first event at least to the last one that was acknowledged before it, unless it has a position.
 func owedBy(in Input, f *facts, job history.Action) (owed []string) {
-	e, _ := in.emitter(job.Receiver)
-	due := f.due(e.Channel)
 	if f.trimmed && job.Kind == history.DeliveredJob {
 		return nil // it began at the oldest event that was left
 	}
 
-	for i, s := range due {
+	e, _ := in.emitter(job.Receiver)
+	for _, s := range f.due(e.Channel) {
 		v := f.fates[key{e.Channel, s.Source, s.ID}]
-		inRange := i < job.Job.Total
-		if job.Position != "" {
-			inRange = s.Position == job.Position
+		if v == nil {
+			continue
 		}
 
+		selected := e.decide(v.trait, job.From, math.MaxInt64)&filters == 0
+		var isOwed bool
 		switch {
-		case v == nil || v.trait.Invalid:
-		case job.Kind == history.LettersJob && slices.Contains(job.Letters, s.Position),
-			job.Kind == history.DeliveredJob && inRange && e.decide(v.trait, job.From, math.MaxInt64) == sends:
+		case job.Kind == history.LettersJob: // only poison has yet to pass the filter
+			isOwed = slices.Contains(job.Letters, s.Position) && (selected || e.first(v)&poisons == 0)
+		case job.Position != "":
+			isOwed = selected && s.Position == job.Position
+		default:
+			isOwed = selected && v.ok > 0 && v.ackedAt < job.From
+		}
+
+		if isOwed {
 			owed = append(owed, s.Source+" "+s.ID)
 		}
 	}

@@ -19,6 +19,7 @@ func checkKeyOrder(in Input, f *facts) *Result {
 		ordered = true
 
 		byJob := map[string]*order{}
+		pendingDuringJob := map[string]bool{}
 		for _, a := range in.Attempts {
 			if a.Emitter != e.Name {
 				continue
@@ -27,8 +28,12 @@ func checkKeyOrder(in Input, f *facts) *Result {
 				byJob[a.Job] = newOrder(f, e)
 			}
 			for _, event := range a.KeptEvents() {
-				// A job may give up on a rejected event, and its next owner may try again.
-				if (a.Job == "" && in.mayBeCopy(a)) || (a.Job != "" && f.tries[e.Name+" "+event].rejected > 0) {
+				if a.Job == "" && in.mayBeCopy(a) {
+					pendingDuringJob[event] = true
+				}
+
+				// A job may pass over a pending or rejected event, and its next owner may send it after all.
+				if pendingDuringJob[event] || (a.Job != "" && f.tries[e.Name+" "+event].rejected > 0) {
 					byJob[a.Job].seen[event] = true
 				}
 				byJob[a.Job].arrive(r, event)

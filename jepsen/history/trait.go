@@ -39,7 +39,7 @@ type Action struct {
 	Reason string `json:"reason,omitempty"`
 
 	Events int  `json:"events,omitempty"` // the most that a discard or a purge drops
-	Force  bool `json:"force,omitempty"`  // poison is replayed too
+	Force  bool `json:"force,omitempty"`  // poison is replayed too, or in a range the invalid events
 	// Until is the earliest time at which a pause may have ended.
 	Until int64 `json:"until,omitempty"`
 	// A purge covers the events that were committed when it counted them, by Counted, and only those of Type if that is set.

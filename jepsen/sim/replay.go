@@ -102,7 +102,11 @@ func replayLetters(a *action) {
 	record.Receiver, request.To = a.receiver()
 	record.Force = request.Force
 	if request.To == "" {
-		for _, d := range a.letters("dead") {
+		letters := a.letters("dead")
+		if request.Force {
+			letters = append(letters, a.letters("poison")...)
+		}
+		for _, d := range letters {
 			record.Letters = append(record.Letters, d.Position)
 		}
 	}
@@ -112,8 +116,8 @@ func replayLetters(a *action) {
 
 func replayDelivered(a *action) {
 	record := a.record(history.DeliveredJob)
-	record.Receiver = a.Target
-	a.runJob(record, apitype.JobRequest{Kind: apitype.JobDelivered, FromIndex: 1, NewIDs: a.oneIn(2)})
+	record.Receiver, record.Force = a.Target, a.oneIn(2)
+	a.runJob(record, apitype.JobRequest{Kind: apitype.JobDelivered, FromIndex: 1, Force: record.Force, NewIDs: a.oneIn(2)})
 }
 
 // replayOne sends one event again that a search has listed as delivered. Earlier events may still be pending.
