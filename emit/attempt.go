@@ -112,6 +112,9 @@ func (p *push) onAttempt(d attemptDone) {
 
 	if d.cause == "" {
 		batch.pushed.permit.End(now, d.sent)
+		if d.join != nil {
+			d.respondToMembers()
+		}
 		if batch.operator != nil {
 			p.onRequested(&d)
 		}

@@ -138,7 +138,7 @@ func TestAnOperatorsRetryThatFailsAfterADiscardIsNotReportedAsDelivered(t *testi
 		})
 
 		got := w.control.Retry(t.Context(), 1)
-		require.Equal(t, ReplayNotDelivered, got.State)
+		require.Equal(t, ReplayFailed, got.State)
 		require.Contains(t, got.Detail, "503")
 		stopCleanly(t, stop)
 	})

@@ -105,7 +105,7 @@ func TestAnOperatorsRetryNeitherOvertakesNorDoublesAnAttempt(t *testing.T) {
 		response := make(chan ReplayStatus, 1)
 		for _, seq := range []uint64{3, 5} {
 			r.retryNow(seq, response)
-			require.Equal(t, ReplayNotDelivered, (<-response).State)
+			require.Equal(t, ReplayNotSent, (<-response).State)
 		}
 
 		// Events 1 and 2 share a batch, so the second request finds the first in progress.

@@ -109,7 +109,7 @@ func TestTheOwnerNamesTheBatchAtTheHeadOfAChainOfLanes(t *testing.T) {
 		stopCleanly(t, stop)
 		_, err := w.control.Inspect(t.Context(), 1, 1)
 		require.ErrorContains(t, err, "stopping")
-		require.Equal(t, ReplayNotDelivered, w.control.Retry(t.Context(), 1).State)
+		require.Equal(t, ReplayNotSent, w.control.Retry(t.Context(), 1).State)
 	})
 }
 
@@ -130,7 +130,7 @@ func TestAnOperatorsRetryIsMadeAtOnceAndItsSuccessFreesTheKey(t *testing.T) {
 		time.Sleep(time.Second)
 
 		// The operator learns why a retry has failed, or that it could not be made.
-		require.Equal(t, ReplayStatus{State: ReplayNotDelivered, Detail: "slow down"}, w.control.Retry(t.Context(), 2))
+		require.Equal(t, ReplayStatus{State: ReplayFailed, Detail: "slow down"}, w.control.Retry(t.Context(), 2))
 		w.respondWith(alwaysRespond(Result{NotMade: true}))
 		require.Contains(t, w.control.Retry(t.Context(), 2).Detail, "not ready")
 

@@ -152,7 +152,7 @@ func (r *runner) sendNow(seq uint64, response chan<- ReplayStatus) bool {
 	case i < 0 && seq <= r.reader.after:
 		response <- ReplayStatus{State: ReplayInProgress}
 	case i < 0 || !r.mayStart():
-		response <- ReplayStatus{State: ReplayNotDelivered, Detail: "not sent: the emitter is not ready for it; try again"}
+		response <- ReplayStatus{State: ReplayNotSent, Detail: "the emitter is not ready for it; try again"}
 	default:
 		e := heap.Remove(&d.heap, i).(delayed)
 		if d.len() == len(d.heap) {

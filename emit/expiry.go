@@ -106,7 +106,7 @@ func (r *runner) expire(batch *trackedBatch) {
 	}
 
 	batch.phase = phaseExpiring
-	batch.respond(ReplayNotDelivered, "not sent: the event has expired")
+	batch.respond(ReplayNotSent, "the event has expired")
 	delete(r.stuck, batch)
 	r.memory.unload(batch)
 

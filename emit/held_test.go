@@ -62,7 +62,7 @@ func TestARejectedEventIsNotResentEvenByTheNextRun(t *testing.T) {
 // The destination has permanently rejected event 1, which stays pending. Retry and RetryAll each send it exactly once more.
 func TestARejectedEventIsResentOnceForEachRequestOfAnOperator(t *testing.T) {
 	withRejectedEvent(t, func(t *testing.T, w *harness, _ *Config, _ func()) {
-		require.Equal(t, ReplayNotDelivered, w.control.Retry(t.Context(), 1).State)
+		require.Equal(t, ReplayFailed, w.control.Retry(t.Context(), 1).State)
 		time.Sleep(time.Hour)
 		require.Len(t, w.sendTimesOf("c1"), 2)
 

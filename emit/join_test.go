@@ -232,3 +232,34 @@ func TestJoinedBatchesKeepOrderAndOutcomesUnderRandomFailures(t *testing.T) {
 		})
 	}
 }
+
+// The event that an operator sends early need not lead the join that it ends up in.
+func TestAnEventSentEarlyInAJoinGetsItsOwnResult(t *testing.T) {
+	for rejected, want := range map[uint64]ReplayState{3: ReplayDelivered, 4: ReplayFailed} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newHarness(t)
+			cfg := joinConfig(spec.OrderNone)
+			cfg.Emitter.Concurrency = 1
+			cfg.Emitter.Delay = spec.Duration(time.Hour)
+			w.control = NewControl()
+			w.deliver = distantDestination(func(b *Batch) Result {
+				if b.Last < rejected {
+					return Result{OK: true}
+				}
+				return Result{Failures: map[uint64]sink.Failure{rejected: {Class: delivery.ClassPermanent, Reason: "no"}}}
+			})
+			w.addDelayedEvent(0)
+			defer stopCleanly(t, w.startWith(cfg, joiningSink{w}))
+			time.Sleep(time.Second)
+
+			// Event 3 waits for the slot that event 2 holds, and takes event 4 along.
+			w.addDelayedEvent(0)
+			w.addDelayedEvent(0)
+			w.addDelayedEvent(time.Hour)
+			time.Sleep(50 * time.Millisecond)
+			status, _ := w.control.SendNow(t.Context(), 4)
+
+			require.Equal(t, want, status.State)
+		})
+	}
+}

@@ -243,7 +243,7 @@ func TestAParkedEventBlocksItsKeyInAQueueUntilAnOperatorActs(t *testing.T) {
 		"retry": {
 			action: func(q *queueHarness) {
 				requireRetryReturns(q, ReplayDelivered)
-				requireRetryReturns(q, ReplayNotDelivered) // It is no longer parked.
+				requireRetryReturns(q, ReplayNotSent) // It is no longer parked.
 			},
 			next: 1,
 		},

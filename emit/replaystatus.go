@@ -12,12 +12,16 @@ type ReplayState string
 const (
 	ReplayDelivered ReplayState = "delivered"
 
-	// ReplayNotDelivered means that the attempt failed or was definitely not made. The dead letter remains.
-	ReplayNotDelivered ReplayState = "failed"
-	ReplayNotFound     ReplayState = "not_found"
-	ReplayResolved     ReplayState = "resolved"
-	ReplayInProgress   ReplayState = "in_progress"
-	ReplayForbidden    ReplayState = "forbidden"
+	// ReplayFailed means that an attempt was made, and failed. The dead letter remains.
+	ReplayFailed ReplayState = "failed"
+
+	// ReplayNotSent means that it is certain that no attempt was made. The dead letter remains. In doubt, use ReplayUnknown.
+	ReplayNotSent ReplayState = "not_sent"
+
+	ReplayNotFound   ReplayState = "not_found"
+	ReplayResolved   ReplayState = "resolved"
+	ReplayInProgress ReplayState = "in_progress"
+	ReplayForbidden  ReplayState = "forbidden"
 
 	// ReplayUnknown means that there was no result in time. Look up the id before retrying the replay.
 	ReplayUnknown ReplayState = "unknown"
@@ -50,8 +54,8 @@ func CountReplay(ids []string, all []ReplayStatus) (ReplayCounts, error) {
 	counts := ReplayCounts{}
 	for i, s := range all {
 		switch s.State {
-		case ReplayDelivered, ReplayNotDelivered, ReplayNotFound, ReplayResolved, ReplayInProgress, ReplayForbidden, ReplayUnknown, ReplayWould,
-			ReplayFiltered, ReplayWouldFilter:
+		case ReplayDelivered, ReplayFailed, ReplayNotSent, ReplayNotFound, ReplayResolved, ReplayInProgress, ReplayForbidden, ReplayUnknown,
+			ReplayWould, ReplayFiltered, ReplayWouldFilter:
 		default:
 			return nil, fmt.Errorf("unknown state %q for %s", s.State, s.ID)
 		}

@@ -168,7 +168,7 @@ func (c *Control) Retry(ctx context.Context, seq uint64) ReplayStatus {
 func (c *Control) awaitAttempt(ctx context.Context, request func(*runner, chan<- ReplayStatus)) ReplayStatus {
 	response := make(chan ReplayStatus, 1)
 	if err := c.call(ctx, func(r *runner) { request(r, response) }); err != nil {
-		return ReplayStatus{State: ReplayNotDelivered, Detail: "not sent: " + err.Error()}
+		return ReplayStatus{State: ReplayNotSent, Detail: err.Error()}
 	}
 
 	select {
@@ -187,7 +187,7 @@ func (r *runner) retryNow(seq uint64, response chan<- ReplayStatus) {
 	batch := r.find(seq)
 	canRetry := r.stuck[batch] != notStuck && batch.blocked == 0
 	if !canRetry || !r.mayStart() {
-		response <- ReplayStatus{State: ReplayNotDelivered, Detail: "not sent: the emitter is not ready for it; try again"}
+		response <- ReplayStatus{State: ReplayNotSent, Detail: "the emitter is not ready for it; try again"}
 		return
 	}
 

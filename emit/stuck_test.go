@@ -86,7 +86,7 @@ func TestTheRetriesOfOperatorsKeepToTheConcurrencyAndLaterAttemptsGoOnWithoutThe
 		// There is one slot, so the second retry waits for the 200 ms of the first.
 		go w.control.Retry(t.Context(), 1)
 		require.Equal(t, 1, w.statusAt(0).InFlight)
-		require.Equal(t, ReplayNotDelivered, w.control.Retry(t.Context(), 2).State)
+		require.Equal(t, ReplayFailed, w.control.Retry(t.Context(), 2).State)
 		require.Equal(t, inMillis(1500, 1700), w.sendTimes())
 
 		// Both events are then retried once a minute again.

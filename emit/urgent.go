@@ -28,19 +28,42 @@ func (p *push) startRequested(now time.Time) {
 	}
 }
 
+const detailInterrupted = "interrupted; look up the event with penstock explain"
+
 // onRequested ends an attempt that an operator asked for. After a success, finish gives the operator the result.
 func (p *push) onRequested(d *attemptDone) {
 	switch {
 	case d.gone:
 		d.batch.respond(ReplayResolved, "")
 	case d.sent.Fate == target.CutOff:
-		d.batch.respond(ReplayUnknown, "interrupted; look up the event with penstock explain")
+		d.batch.respond(ReplayUnknown, detailInterrupted)
 	case d.sent.Fate != target.Responded:
-		d.batch.respond(ReplayNotDelivered, "not sent: the emitter is not ready for it; try again")
+		d.batch.respond(ReplayNotSent, "the emitter is not ready for it; try again")
 	case d.sent.OK:
 		delete(p.chooser.throttled, d.batch.key)
-	default:
-		d.batch.respond(ReplayNotDelivered, OneLine(d.sent.Reason))
+	case d.join == nil: // The leader of a join that is still waiting was delivered, and another member has failed.
+		d.batch.respond(ReplayFailed, OneLine(d.sent.Reason))
+	}
+}
+
+// respondToMembers answers the operators whose batch was in a join and may not have been delivered. Otherwise they would get
+// the result of whatever happens to the batch next, such as its expiry, as if this attempt had not been made.
+func (d *attemptDone) respondToMembers() {
+	for i, batch := range d.join.members {
+		if batch.operator == nil {
+			continue
+		}
+
+		switch d.sent.Fate {
+		case target.CutOff:
+			batch.respond(ReplayUnknown, detailInterrupted)
+		case target.Responded:
+			for _, res := range d.sent.Runs(d.payloads[i]) {
+				if !res.OK {
+					batch.respond(ReplayFailed, OneLine(res.Reason))
+				}
+			}
+		}
 	}
 }
 

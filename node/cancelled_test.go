@@ -59,7 +59,7 @@ func TestAReminderWhoseTransformFailsIsNotSentEarlyAndBecomesPoisonWhenDue(t *te
 
 		for _, emitter := range []string{"q", "w"} {
 			require.Len(t, q.delayed(emitter), 1, emitter)
-			require.Equal(t, "failed", q.sendNow(q.delayed(emitter)[0].ID), emitter)
+			require.Equal(t, "not_sent", q.sendNow(q.delayed(emitter)[0].ID), emitter)
 			require.Len(t, q.delayed(emitter), 1, emitter)
 		}
 

@@ -198,10 +198,10 @@ func TestDeadLettersAreReplayedDiscardedAndAudited(t *testing.T) {
 			return strings.Contains(text, ids[3]) && strings.Contains(text, ids[4]) && strings.Contains(text, ids[5])
 		})
 		require.Len(t, r.letters(), 3)
-		soon(t, "the owner has started", func() bool { // until then nothing is sent, certainly
+		soon(t, "the owner has started", func() bool {
 			status, out = r.do(http.MethodPost, "/v1/dlq/replay", `{"ids":`+list(ids[3:]...)+`}`)
 			require.Equal(t, 200, status)
-			return !strings.Contains(fmt.Sprint(out["results"]), "not sent")
+			return out["counts"].(map[string]any)["not_sent"] == nil
 		})
 		require.Equal(t, map[string]any{"delivered": 3.0}, out["counts"], out)
 		row = r.row()

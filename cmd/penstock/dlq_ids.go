@@ -35,7 +35,7 @@ var (
 	replayByID = actionByID{
 		do:              (*client.Client).Replay,
 		successStatuses: []string{"delivered", "filtered", "resolved", "would_replay", "would_filter"},
-		stopStatuses:    []string{"failed", "unknown", "in_progress"},
+		stopStatuses:    []string{"failed", "not_sent", "unknown", "in_progress"},
 	}
 	discardByID = actionByID{do: (*client.Client).Discard, successStatuses: []string{"discarded", "resolved"}}
 )
@@ -127,12 +127,12 @@ func (action actionByID) run(ctx context.Context, c *client.Client, ids []string
 
 func notSent(ids []string) apitype.ActionResult {
 	return apitype.ActionResult{
-		Counts: map[string]int{"failed": len(ids)},
+		Counts: map[string]int{"not_sent": len(ids)},
 		Results: mapSlice(ids, func(id string) apitype.ActionStatus {
 			return apitype.ActionStatus{
 				ID:     id,
-				Status: "failed",
-				Detail: "not sent, because an earlier id was not delivered and may have the same key",
+				Status: "not_sent",
+				Detail: "an earlier id was not delivered and may have the same key",
 			}
 		}),
 	}

@@ -160,7 +160,7 @@ func TestASelectionThatFailsLetsNothingThroughUnlessItIsIgnored(t *testing.T) {
 	fails := func(context.Context, []OpenLetter) ([]Choice, error) { return nil, errRejected }
 	withBatchOfThreeLetters(t, fails, func(t *testing.T, w *harness, _ *faultyLetters, r *Replayer) {
 		got := replayAll(t, r, operator, forReal)
-		require.Equal(t, []emit.ReplayState{emit.ReplayNotDelivered, emit.ReplayNotDelivered, emit.ReplayNotDelivered}, got)
+		require.Equal(t, []emit.ReplayState{emit.ReplayNotSent, emit.ReplayNotSent, emit.ReplayNotSent}, got)
 		require.Empty(t, w.sentIDs())
 
 		require.Equal(t, emit.ReplayDelivered, replayAll(t, r, Claim{ID: operator.ID, IgnoreFilter: true}, forReal)[0])
@@ -175,7 +175,7 @@ func TestAReplayThatFailsBeforeItsAttemptSendsNothingAndKeepsNoClaim(t *testing.
 			store.fails[method] = 100
 
 			got := replayAll(t, r, operator, forReal)
-			require.Equal(t, []emit.ReplayState{emit.ReplayNotDelivered, emit.ReplayNotDelivered, emit.ReplayNotDelivered}, got, method)
+			require.Equal(t, []emit.ReplayState{emit.ReplayNotSent, emit.ReplayNotSent, emit.ReplayNotSent}, got, method)
 			require.Empty(t, w.sentIDs(), method)
 			require.Zero(t, store.claimedCount(), method)
 		})
@@ -211,7 +211,7 @@ func TestTheResultOfAReplayIsProposedUntilItIsCommittedAndThenReachesTheVolume(t
 			Body:   untrusted.Stored([]byte("body")),
 		})
 
-		require.Equal(t, emit.ReplayNotDelivered, replayAll(t, r, operator, forReal)[0])
+		require.Equal(t, emit.ReplayFailed, replayAll(t, r, operator, forReal)[0])
 		require.Equal(t, (20+40+80)*time.Millisecond, time.Since(w.began), "the pauses after the three failed proposals")
 
 		require.Equal(t, []emit.Outcome{

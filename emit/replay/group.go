@@ -134,7 +134,7 @@ func (g *letterGroup) send(ctx context.Context, turn *Turn) error {
 		if g.claimed {
 			g.release(g.seqs())
 		}
-		g.all(emit.ReplayNotDelivered, "not sent: "+emit.OneLine(err.Error()))
+		g.all(emit.ReplayNotSent, emit.OneLine(err.Error()))
 	}
 	return err
 }
@@ -244,7 +244,7 @@ func (g *letterGroup) outcomeOf(res emit.Result, at time.Time) (emit.Outcome, em
 		out.Class = res.Class
 		out.Cause = res.Cause
 		out.Reason = emit.OneLine(res.Reason)
-		state = emit.ReplayNotDelivered
+		state = emit.ReplayFailed
 	case res.Postponed, g.cfg.Emitter.Queue != nil:
 		// The replay has appended a copy of the event, and the reason says where it is.
 		out.Reason = res.Reason

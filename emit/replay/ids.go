@@ -74,7 +74,7 @@ func (r *Replayer) findGroups(ctx context.Context, request letterGroup, ids []st
 		for _, l := range append(letters, OpenLetter{ID: id}) {
 			seen[l.ID] = true
 			if err != nil {
-				request.report(emit.ReplayStatus{ID: l.ID, State: emit.ReplayNotDelivered, Detail: "not sent: " + emit.OneLine(err.Error())})
+				request.report(emit.ReplayStatus{ID: l.ID, State: emit.ReplayNotSent, Detail: emit.OneLine(err.Error())})
 				unreadableID = id
 			}
 		}
@@ -84,7 +84,7 @@ func (r *Replayer) findGroups(ctx context.Context, request letterGroup, ids []st
 	// An unreadable letter could be in any lane, so an ordered channel must not send any of the others.
 	if unreadableID != "" && r.cfg.Order != spec.OrderNone {
 		for _, g := range groups {
-			g.all(emit.ReplayNotDelivered, "not sent: it might overtake dead letter "+unreadableID+", which cannot be read")
+			g.all(emit.ReplayNotSent, "it might overtake dead letter "+unreadableID+", which cannot be read")
 		}
 		return nil
 	}
@@ -101,7 +101,7 @@ func (r *Replayer) leaveOutBehindRunning(groups, running []letterGroup) []letter
 			beforeLanes := emit.LaneKeys(r.cfg.Order, before.batch.Deliveries)
 			shared := slices.ContainsFunc(beforeLanes, func(lane uint64) bool { return slices.Contains(lanes, lane) })
 			if shared && before.batch.First < g.batch.First {
-				g.all(emit.ReplayNotDelivered, fmt.Sprintf("not sent: %v dead letter %s, which is not delivered yet", ErrBehind, before.letters[0].ID))
+				g.all(emit.ReplayNotSent, fmt.Sprintf("%v dead letter %s, which is not delivered yet", ErrBehind, before.letters[0].ID))
 				running = append(running, g)
 				return true
 			}

@@ -139,7 +139,7 @@ func TestAReplayThatIsStoppedAtItsClaimSaysWhyAndReleasesOnlyWhatItMayHold(t *te
 		{happens: discard(2), state: emit.ReplayInProgress, detail: "same batch", released: [][]uint64{{1}}},
 		{
 			happens:  func(_ *harness, store *memoryLetters, _ *Replayer) { store.claimErr = emit.ErrStaleEpoch },
-			state:    emit.ReplayNotDelivered,
+			state:    emit.ReplayNotSent,
 			detail:   "stale epoch",
 			released: nil,
 		},
@@ -147,19 +147,19 @@ func TestAReplayThatIsStoppedAtItsClaimSaysWhyAndReleasesOnlyWhatItMayHold(t *te
 		// After any other error, the claim may have been committed all the same.
 		{
 			happens:  func(_ *harness, store *memoryLetters, _ *Replayer) { store.claimErr = errRejected },
-			state:    emit.ReplayNotDelivered,
+			state:    emit.ReplayNotSent,
 			detail:   "rejected",
 			released: [][]uint64{{1, 2}},
 		},
 		{
 			happens:  func(w *harness, _ *memoryLetters, _ *Replayer) { w.setLease(false) },
-			state:    emit.ReplayNotDelivered,
+			state:    emit.ReplayNotSent,
 			detail:   "lease",
 			released: [][]uint64{{1, 2}},
 		},
 		{
 			happens:  func(_ *harness, _ *memoryLetters, r *Replayer) { r.cutOff() },
-			state:    emit.ReplayNotDelivered,
+			state:    emit.ReplayNotSent,
 			detail:   "stopping",
 			released: [][]uint64{{1, 2}},
 		},
@@ -255,12 +255,12 @@ func TestALetterInAnotherReplayHoldsUpOnlyTheLaterOnesThatAChainOfKeysTiesToIt(t
 		r := newTestReplayer(t, w, store, func(c *Config) { c.Order = spec.OrderKey })
 
 		require.Equal(t, []emit.ReplayState{
-			emit.ReplayNotDelivered, // 14 has the key of 10, which is in one batch with 9.
-			emit.ReplayNotDelivered, // 9 has the key of 5.
-			emit.ReplayInProgress,   // 5 is in the other replay.
-			emit.ReplayDelivered,    // 1 comes before 5.
-			emit.ReplayDelivered,    // 6 comes before 10.
-			emit.ReplayDelivered,    // 11 has an unrelated key.
+			emit.ReplayNotSent,    // 14 has the key of 10, which is in one batch with 9.
+			emit.ReplayNotSent,    // 9 has the key of 5.
+			emit.ReplayInProgress, // 5 is in the other replay.
+			emit.ReplayDelivered,  // 1 comes before 5.
+			emit.ReplayDelivered,  // 6 comes before 10.
+			emit.ReplayDelivered,  // 11 has an unrelated key.
 		}, states(replayByID(t, r, "id14", "id9", "id5", "id1", "id6", "id11")))
 		require.Equal(t, 3, len(w.sends))
 		require.Equal(t, 3, store.claims)
@@ -321,7 +321,7 @@ func TestAFilteredLetterWhoseClaimFailsOnceIsNeitherClosedNorSent(t *testing.T) 
 	withBatchOfThreeLetters(t, choices(slices.Repeat([]Choice{{Filtered: true}}, 3)...), func(t *testing.T, w *harness, store *faultyLetters, r *Replayer) {
 		store.fails["Claim"] = 1
 
-		require.Equal(t, emit.ReplayNotDelivered, replayByID(t, r, "id1")[0].State)
+		require.Equal(t, emit.ReplayNotSent, replayByID(t, r, "id1")[0].State)
 		require.Zero(t, len(w.sends))
 		require.Zero(t, len(store.outcomes))
 		require.Zero(t, store.claimedCount())
@@ -354,7 +354,7 @@ func TestAReplayWithoutADescriptorUsesNoRedelivery(t *testing.T) {
 		require.NoError(t, err)
 		synctest.Wait()
 
-		require.Equal(t, []emit.ReplayState{emit.ReplayNotDelivered}, states(all))
+		require.Equal(t, []emit.ReplayState{emit.ReplayNotSent}, states(all))
 		require.Zero(t, store.letter(1).Redeliveries)
 		require.Zero(t, store.letter(1).holder, "the claim is released")
 	})
@@ -373,7 +373,7 @@ func TestAReplayResolvesOnlyTheLettersThatArrived(t *testing.T) {
 
 		all, err := newTestReplayer(t, w, store).Replay(t.Context(), operator, []string{"id1", "id2"}, forReal)
 		require.NoError(t, err)
-		require.Equal(t, []emit.ReplayState{emit.ReplayDelivered, emit.ReplayNotDelivered}, states(all))
+		require.Equal(t, []emit.ReplayState{emit.ReplayDelivered, emit.ReplayFailed}, states(all))
 		require.Equal(t, "no such column", all[1].Detail)
 		require.Equal(t, 1, store.openCount())
 	})

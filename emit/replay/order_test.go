@@ -81,7 +81,7 @@ func TestAManualReplayKeepsTheOrderAndStopsALaneAtAFailure(t *testing.T) {
 
 		// Letter 12 holds back 16 and 20 under order key, and all later ones under order total. The first status is that of 20.
 		o.requireInOrder(t, map[spec.Order]int{spec.OrderKey: 17, spec.OrderTotal: 11}[o.cfg.Order])
-		require.Equal(t, emit.ReplayNotDelivered, all[0].State)
+		require.Equal(t, emit.ReplayNotSent, all[0].State)
 		require.Contains(t, all[0].Detail, "id12")
 	})
 }
@@ -278,7 +278,7 @@ func TestAReplayByIDDoesNotOvertakeAnIDThatAnotherReplayHas(t *testing.T) {
 
 		all, err := r.Replay(t.Context(), operator, []string{"id1", "id2"}, forReal)
 		require.NoError(t, err)
-		require.Equal(t, []emit.ReplayState{emit.ReplayInProgress, emit.ReplayNotDelivered}, states(all))
+		require.Equal(t, []emit.ReplayState{emit.ReplayInProgress, emit.ReplayNotSent}, states(all))
 		require.Empty(t, w.sentIDs())
 	})
 }
@@ -326,13 +326,14 @@ func TestAReplayWaitsForEachOfItsLanesAndIsBlockedByAny(t *testing.T) {
 // which results have that effect.
 func TestOnlyALetterThatStaysOpenBlocksItsLaneInAReplay(t *testing.T) {
 	for state, blocks := range map[emit.ReplayState]bool{
-		emit.ReplayDelivered:    false,
-		emit.ReplayResolved:     false,
-		emit.ReplayFiltered:     false,
-		emit.ReplayNotDelivered: true,
-		emit.ReplayInProgress:   true,
-		emit.ReplayForbidden:    true,
-		emit.ReplayUnknown:      true,
+		emit.ReplayDelivered:  false,
+		emit.ReplayResolved:   false,
+		emit.ReplayFiltered:   false,
+		emit.ReplayFailed:     true,
+		emit.ReplayNotSent:    true,
+		emit.ReplayInProgress: true,
+		emit.ReplayForbidden:  true,
+		emit.ReplayUnknown:    true,
 	} {
 		group := letterGroup{report: func(emit.ReplayStatus) {}}
 

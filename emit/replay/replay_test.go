@@ -295,8 +295,8 @@ func TestEachIDHasAStatusAndOnlyValidOnesAreSentOnce(t *testing.T) {
 			emit.ReplayDelivered,
 			emit.ReplayDelivered, // id1 again
 			emit.ReplayNotFound,
-			emit.ReplayNotDelivered, // id5 fails
-			emit.ReplayForbidden,    // id11 is poison
+			emit.ReplayFailed,    // id5 fails
+			emit.ReplayForbidden, // id11 is poison
 			emit.ReplayResolved,
 			emit.ReplayInProgress,
 			emit.ReplayDelivered, // id2 again
@@ -401,15 +401,14 @@ func TestWithoutQuorumNothingIsDispatched(t *testing.T) {
 
 		all, err := r.Replay(t.Context(), operator, []string{"id1"}, forReal)
 		require.NoError(t, err)
-		require.Equal(t, emit.ReplayNotDelivered, all[0].State)
-		require.Contains(t, all[0].Detail, "not sent")
+		require.Equal(t, emit.ReplayNotSent, all[0].State)
 
 		// Nothing is sent without the lease either, even if a claim would succeed.
 		w.setLease(false)
 		store.claimErr = nil
 		all, err = r.Replay(t.Context(), operator, []string{"id1"}, forReal)
 		require.NoError(t, err)
-		require.Contains(t, all[0].Detail, "not sent")
+		require.Equal(t, emit.ReplayNotSent, all[0].State)
 		require.Empty(t, w.sentIDs())
 	})
 }
@@ -465,7 +464,7 @@ func TestScheduledReplayStopsAtMaxRetriesAndSparesADestinationThatFails(t *testi
 
 		all, err := r.Replay(t.Context(), operator, []string{"id1"}, forReal)
 		require.NoError(t, err)
-		require.Equal(t, emit.ReplayNotDelivered, all[0].State, "a manual replay is still attempted")
+		require.Equal(t, emit.ReplayFailed, all[0].State, "a manual replay is still attempted")
 		stop()
 	})
 }
@@ -561,8 +560,7 @@ func TestNothingOfABatchIsSentWhenTheRestIsNotKnown(t *testing.T) {
 
 		all, err := r.Replay(t.Context(), operator, []string{"id1"}, forReal)
 		require.NoError(t, err)
-		require.Equal(t, emit.ReplayNotDelivered, all[0].State)
-		require.Contains(t, all[0].Detail, "not sent")
+		require.Equal(t, emit.ReplayNotSent, all[0].State)
 
 		// The schedule does not send it either.
 		stop := runSchedule(t, r)
@@ -682,7 +680,7 @@ func TestQueuedReplaysAreNotSentOnceTheEmitterStops(t *testing.T) {
 
 		counts, err := emit.CountReplay(ids, all)
 		require.NoError(t, err)
-		require.Equal(t, emit.ReplayCounts{emit.ReplayDelivered: 8, emit.ReplayNotDelivered: 12}, counts)
+		require.Equal(t, emit.ReplayCounts{emit.ReplayDelivered: 8, emit.ReplayNotSent: 12}, counts)
 		require.Len(t, w.sentIDs(), 8)
 	})
 }
@@ -706,7 +704,7 @@ func TestNothingIsReplayedWhileAnEmitterIsPaused(t *testing.T) {
 		counts, err := emit.CountReplay([]string{"id3", "id1", "id2"}, all)
 		require.NoError(t, err)
 		require.Len(t, w.sentIDs(), 1, "%v", all)
-		require.Equal(t, emit.ReplayCounts{emit.ReplayDelivered: 1, emit.ReplayForbidden: 1, emit.ReplayNotDelivered: 1}, counts)
+		require.Equal(t, emit.ReplayCounts{emit.ReplayDelivered: 1, emit.ReplayForbidden: 1, emit.ReplayNotSent: 1}, counts)
 	})
 }
 

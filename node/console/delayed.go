@@ -77,6 +77,8 @@ func (v *visit) endDelay() error {
 	switch result.Status {
 	case "delivered":
 		n.Title = "The event was sent early"
+	case "not_sent":
+		n.Title, n.Tone = "The event was not sent", "warn"
 	case apitype.Cancelled:
 		n.Title = "The event was cancelled"
 	case apitype.TooLate:

@@ -257,6 +257,8 @@ func (v *visit) tryOne() error {
 		n.Title = "The event was replayed, and the destination accepted it"
 	case "failed":
 		n.Title, n.Tone = "The event was replayed, but it failed again", "dead"
+	case "not_sent":
+		n.Title, n.Tone = "The event was not sent", "warn"
 	default:
 		n.Title, n.Tone = "The result of the replay: "+strings.ReplaceAll(result.Status, "_", " "), "warn"
 	}

@@ -96,7 +96,7 @@ func TestManualReplayReportsEachIDAndIsAudited(t *testing.T) {
 	ids := []string{b.ids[0], b.ids[1], b.ids[1], foreign, "no id at all", b.ids[2]}
 	wait.For(t, "the emitter runs again", func() error {
 		res = b.replay(apitype.ActionRequest{IDs: ids, Reason: "fixed"})
-		if s := statusOf(res)[b.ids[1]]; s == "failed" { // certainly not sent: it is starting
+		if s := statusOf(res)[b.ids[1]]; s == "not_sent" { // It is still starting.
 			return fmt.Errorf("%v", res.Results)
 		}
 		return nil
@@ -235,10 +235,7 @@ func TestLeaderKilledInMidReplay(t *testing.T) {
 	require.NoError(t, r.err, "the request was begun, and gets a response")
 	require.Len(t, r.res.Results, 12)
 	for _, s := range r.res.Results {
-		require.Contains(t, []string{"delivered", "failed", "unknown"}, s.Status, "%v", r.res.Results)
-		if s.Status == "failed" {
-			require.Contains(t, s.Detail, "not sent")
-		}
+		require.Contains(t, []string{"delivered", "not_sent", "unknown"}, s.Status, "%v", r.res.Results)
 	}
 	b.c = newClient(t, owner.HTTP, asked.HTTP)
 	b.receiver.Script("it")

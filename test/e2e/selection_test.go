@@ -37,7 +37,7 @@ func lettersOf(t *testing.T, c *client.Client, emitter string, n uint64) []apity
 func replayed(t *testing.T, c *client.Client, r apitype.ActionRequest) (result apitype.ActionResult) {
 	t.Helper()
 	wait.For(t, "the emitter takes a replay", func() (err error) {
-		if result, err = c.Replay(t.Context(), r); err == nil && result.Counts["failed"] > 0 {
+		if result, err = c.Replay(t.Context(), r); err == nil && result.Counts["not_sent"] > 0 {
 			err = fmt.Errorf("%+v", result)
 		}
 		return err

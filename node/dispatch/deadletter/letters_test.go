@@ -181,7 +181,7 @@ func TestIgnoringAFilterNeedsTheRightAlsoInADryRun(t *testing.T) {
 
 func TestAReplayCountsAsNotSentOnlyIfTheCallNeverStarted(t *testing.T) {
 	w := testbed.New(t)
-	for started, want := range map[bool]emit.ReplayState{false: emit.ReplayNotDelivered, true: emit.ReplayUnknown} {
+	for started, want := range map[bool]emit.ReplayState{false: emit.ReplayNotSent, true: emit.ReplayUnknown} {
 		w.OnCall = func(string, []byte) ([]byte, error) {
 			return nil, &peer.CallError{Started: started, Err: context.Canceled}
 		}
@@ -225,8 +225,8 @@ func TestAStuckBatchIsNotSentByADryRunOrToAnotherEmitter(t *testing.T) {
 func TestTheAuditTrailSaysSuccessOnlyIfEveryLetterIsClosed(t *testing.T) {
 	for state, want := range map[emit.ReplayState]string{
 		emit.ReplayResolved: fsm.AuditSuccess, emit.ReplayFiltered: fsm.AuditSuccess, discarded: fsm.AuditSuccess, emit.ReplayUnknown: fsm.AuditUnknown,
-		emit.ReplayNotDelivered: fsm.AuditFailure, emit.ReplayInProgress: fsm.AuditFailure, emit.ReplayForbidden: fsm.AuditFailure,
-		emit.ReplayNotFound: fsm.AuditFailure,
+		emit.ReplayFailed: fsm.AuditFailure, emit.ReplayInProgress: fsm.AuditFailure, emit.ReplayForbidden: fsm.AuditFailure,
+		emit.ReplayNotFound: fsm.AuditFailure, emit.ReplayNotSent: fsm.AuditFailure,
 	} {
 		var a Result
 		got, _ := a.outcome(a.fill([]string{"a", "b"}, map[string]emit.ReplayStatus{"a": {ID: "a", State: emit.ReplayDelivered}, "b": {ID: "b", State: state}}))

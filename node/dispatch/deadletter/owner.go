@@ -102,8 +102,8 @@ func (s *Service) replayHere(ctx context.Context, q request) ([]emit.ReplayStatu
 	a := s.mu.owned[q.Ref]
 	s.mu.Unlock()
 	if a == nil {
-		reason := "not sent: the emitter is not running on " + s.deps.NodeID + "; if this lasts, `penstock status` shows why"
-		return statusForAll(q.IDs, emit.ReplayNotDelivered, reason), nil
+		reason := "the emitter is not running on " + s.deps.NodeID + "; if this lasts, `penstock status` shows why"
+		return statusForAll(q.IDs, emit.ReplayNotSent, reason), nil
 	}
 
 	claim := replay.Claim{Force: q.Force, IgnoreFilter: q.IgnoreFilter}
@@ -111,7 +111,7 @@ func (s *Service) replayHere(ctx context.Context, q request) ([]emit.ReplayStatu
 
 	// This node may not have applied the intent or the dead letters yet.
 	if _, err := s.deps.Cluster.ReadIndex(ctx); err != nil {
-		return statusForAll(q.IDs, emit.ReplayNotDelivered, "not sent: "+err.Error()), nil
+		return statusForAll(q.IDs, emit.ReplayNotSent, err.Error()), nil
 	}
 
 	all, err := a.r.Replay(ctx, claim, q.IDs, q.DryRun)

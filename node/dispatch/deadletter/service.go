@@ -279,16 +279,16 @@ func (a *Result) text() string {
 }
 
 // askOwner sends the request to the owner of its emitter, because only that node may send to the destination. A failed call
-// is reported as not delivered only if it certainly never started. Otherwise the owner may have sent the events, so the
+// is reported as not sent only if it certainly never started. Otherwise the owner may have sent the events, so the
 // status is unknown, and the call is not repeated.
 func (s *Service) askOwner(ctx context.Context, owner string, q request) []emit.ReplayStatus {
 	if owner == "" {
-		return statusForAll(q.IDs, emit.ReplayNotDelivered, "not sent: the emitter has no owner now")
+		return statusForAll(q.IDs, emit.ReplayNotSent, "the emitter has no owner now")
 	}
 
 	all, err := replayMethod.Call(ctx, s.deps.Cluster, owner, q)
 	if call, ok := errors.AsType[*peer.CallError](err); ok && !call.Started {
-		return statusForAll(q.IDs, emit.ReplayNotDelivered, "not sent: "+call.Error())
+		return statusForAll(q.IDs, emit.ReplayNotSent, call.Error())
 	}
 	if err != nil {
 		return statusForAll(q.IDs, emit.ReplayUnknown, "node "+owner+" gave no usable response in time; check it with penstock dlq show --id ID")

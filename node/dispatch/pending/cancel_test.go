@@ -283,7 +283,7 @@ func TestARequestToSendEarlyWaitsForASlowCancellationOnlyUntilItsDeadline(t *tes
 	}
 
 	require.Equal(t, Result{Cancelled: 1}, b.cancel("a"))
-	require.Equal(t, emit.ReplayNotDelivered, duringCommit.State)
+	require.Equal(t, emit.ReplayNotSent, duringCommit.State)
 	require.Contains(t, duringCommit.Detail, "wait for a cancellation")
 }
 

@@ -33,7 +33,7 @@ func (s *Service) Send(ctx context.Context, e *fsm.EmitterInfo, seq uint64) emit
 }
 
 func notSent(err error) emit.ReplayStatus {
-	return emit.ReplayStatus{State: emit.ReplayNotDelivered, Detail: "not sent: " + err.Error()}
+	return emit.ReplayStatus{State: emit.ReplayNotSent, Detail: err.Error()}
 }
 
 func (s *Service) sendHere(ctx context.Context, id ID) (emit.ReplayStatus, error) {
