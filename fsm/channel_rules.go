@@ -238,7 +238,7 @@ func (s *state) forget(e *emitter) {
 
 	for _, d := range e.letters {
 		for i := range d.letters {
-			delete(s.open, letterID(e.ref(), d.letters[i].position))
+			delete(s.open, s.letterID(e.ref(), d.letters[i].position))
 		}
 	}
 

@@ -38,8 +38,6 @@ func (x *closedLetters) size() int {
 	return (len(x.chunks)-1)*closedChunk + len(x.chunks[len(x.chunks)-1])
 }
 
-func (x *closedLetter) id() [16]byte { return letterID(x.ref, x.position) }
-
 // rememberClosed remembers a letter that was resolved.
 func (s *state) rememberClosed(l closedLetter) {
 	x := &s.closedLetters
@@ -48,7 +46,9 @@ func (s *state) rememberClosed(l closedLetter) {
 		x.chunks = append(x.chunks, make([]closedLetter, 0, closedChunk))
 		n++
 	}
-	x.add(n-1, l)
+	chunk := append(x.chunks[n-1], l)
+	x.chunks[n-1] = chunk
+	s.indexClosed(&chunk[len(chunk)-1])
 	s.markDirty(rowKey(tableClosed, x.first+uint64(n-1)))
 
 	if x.size() <= maxClosed {
@@ -57,8 +57,9 @@ func (s *state) rememberClosed(l closedLetter) {
 
 	// Drop the oldest chunk.
 	for i := range x.chunks[0] {
-		if l := &x.chunks[0][i]; x.byID[l.id()] == l {
-			delete(x.byID, l.id())
+		l := &x.chunks[0][i]
+		if id := s.letterID(l.ref, l.position); x.byID[id] == l {
+			delete(x.byID, id)
 		}
 	}
 	s.markDirty(rowKey(tableClosed, x.first))
@@ -67,9 +68,9 @@ func (s *state) rememberClosed(l closedLetter) {
 	x.first++
 }
 
-func (x *closedLetters) add(chunk int, l closedLetter) {
-	x.chunks[chunk] = append(x.chunks[chunk], l)
-	x.byID[l.id()] = &x.chunks[chunk][len(x.chunks[chunk])-1]
+// indexClosed adds an element of a chunk to the index by id.
+func (s *state) indexClosed(l *closedLetter) {
+	s.closedLetters.byID[s.letterID(l.ref, l.position)] = l
 }
 
 // appendClosed encodes a chunk of closed letters.
@@ -105,17 +106,17 @@ func readClosed(s *state, id rowID, r *wire.Reader) {
 		return
 	}
 
-	x.chunks = append(x.chunks, make([]closedLetter, 0, closedChunk))
+	chunk := make([]closedLetter, 0, closedChunk)
 	for range n {
-		l := closedLetter{
+		chunk = append(chunk, closedLetter{
 			ref:      delivery.EmitterRef{ChannelIndex: r.Uint(), EmitterIndex: r.Uint()},
 			seq:      r.Uint(),
 			position: event.Position{Index: r.Uint(), Ordinal: r.Uint32()},
 			kind:     delivery.Kind(r.Byte()),
 			stamp:    r.Int(),
-		}
-		x.add(len(x.chunks)-1, l)
+		})
 	}
+	x.chunks = append(x.chunks, chunk)
 }
 
 // LetterLookup is the result of FindLetter. If neither Open nor Closed is set, the id is unknown or was

@@ -303,7 +303,7 @@ func TestAttemptsAreRememberedUntilTheRunIsResolved(t *testing.T) {
 	require.EqualValues(t, 5, letters[0].Attempts)
 	require.Equal(t, id, letters[0].BatchID, "a part of a batch has the id of the whole batch")
 	require.Equal(t, dumpOf(t, r.m), dumpOf(t, r.reopen()), "the state survives a restart")
-	require.Equal(t, DeadLetterID(e.EmitterRef, event.Position{Index: 2, Ordinal: 1}), letters[0].ID)
+	require.Equal(t, r.m.DeadLetterID(e.EmitterRef, event.Position{Index: 2, Ordinal: 1}), letters[0].ID)
 
 	got, ok := r.m.DeadLetterOf(e.EmitterRef, 2)
 	require.True(t, ok)

@@ -12,8 +12,8 @@ type fork struct {
 	id    [16]byte
 }
 
-// Fork gives all later events batch ids of their own. A restored cluster reuses the positions that the old one
-// assigned after the backup. With the same ids, a destination would drop new events as duplicates. Batches that
+// Fork gives all later events batch ids and dead-letter ids of their own. A restored cluster reuses the positions that
+// the old one assigned after the backup. With the same ids, a destination would drop new events as duplicates. Batches that
 // end at or before the applied index keep their ids, so that a destination recognizes those that it already has (P6).
 //
 // In two rare cases, such a batch has other events than the one that the old cluster delivered under its id. The old

@@ -214,6 +214,7 @@ func (l *loader) finish() (*state, error) {
 	l.s.index = l.head.index
 	l.s.term = l.head.term
 	l.s.owners = l.head.index
+	l.s.indexLetterIDs()
 	for _, c := range l.s.order {
 		l.s.countDedup(c)
 		l.s.activate(c)

@@ -10,16 +10,51 @@ import (
 	"penstock/internal/delivery"
 )
 
-// DeadLetterID returns the permanent id of a dead letter, as 32 hex digits:
+// DeadLetterID returns the permanent id of a dead letter, as 32 hex digits. The cluster id is that of the history that accepted
+// the event, so a restore keeps the ids of the letters that it restores, and no other event gets one of them.
 //
-//	SHA-256("penstock dead letter 1" | channel u64le | emitter u64le | index u64le | ordinal u64le), first 16 bytes
-func DeadLetterID(ref delivery.EmitterRef, p event.Position) string {
-	id := letterID(ref, p)
+//	SHA-256("penstock dead letter 1" | cluster id [16] | channel u64le | emitter u64le | index u64le | ordinal u64le),
+//	first 16 bytes
+func (m *Machine) DeadLetterID(ref delivery.EmitterRef, p event.Position) string {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+
+	id := m.mu.letterID(ref, p)
 	return hex.EncodeToString(id[:])
 }
 
-func letterID(ref delivery.EmitterRef, p event.Position) [16]byte {
-	return hashID("penstock dead letter 1", nil, ref.ChannelIndex, ref.EmitterIndex, p.Index, uint64(p.Ordinal))
+func (s *state) letterID(ref delivery.EmitterRef, p event.Position) [16]byte {
+	return letterID(s.clusterAt(p.Index), ref, p)
+}
+
+func letterID(cluster [16]byte, ref delivery.EmitterRef, p event.Position) [16]byte {
+	return hashID("penstock dead letter 1", cluster[:], ref.ChannelIndex, ref.EmitterIndex, p.Index, uint64(p.Ordinal))
+}
+
+// indexLetterIDs computes the ids of all open letters, closed letters and stuck batches. A loader calls it after the last row,
+// because the ids depend on the forks, whose table comes after theirs.
+func (s *state) indexLetterIDs() {
+	clear(s.open)
+	clear(s.closedLetters.byID)
+
+	for _, c := range s.order {
+		for _, e := range c.emitters {
+			for _, d := range e.letters {
+				s.indexLetters(e, d)
+			}
+			for _, t := range e.retries {
+				if !t.Head.IsZero() {
+					t.id = s.letterID(e.ref(), t.Head)
+				}
+			}
+		}
+	}
+
+	for _, chunk := range s.closedLetters.chunks {
+		for i := range chunk {
+			s.indexClosed(&chunk[i])
+		}
+	}
 }
 
 // BatchID returns the id of a batch, the same on every attempt, failover, restart and replay (P6, I6).

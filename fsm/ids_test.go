@@ -41,7 +41,7 @@ func TestALetterHasOneSpellingAndEveryPartOfItsPlaceChangesItsIDs(t *testing.T) 
 		far := event.Position{Index: 99}
 		job := Job{JobStart: command.JobStart{ID: [16]byte{15: byte(n & 1)}}}
 		for _, id := range []string{
-			DeadLetterID(ref, p),
+			m.DeadLetterID(ref, p),
 			m.BatchID(ref, p, far),
 			m.BatchID(ref, far, p),
 			KeptPoisonID(fmt.Sprint(n&3), p),

@@ -100,7 +100,7 @@ func appendLetters(dst []byte, e *emitter, id rowID) ([]byte, bool) {
 	return dst, true
 }
 
-func readLetters(s *state, e *emitter, id rowID, r *wire.Reader) {
+func readLetters(_ *state, e *emitter, id rowID, r *wire.Reader) {
 	d := &letterRange{
 		first:    id.nums[2],
 		row:      id.row,
@@ -142,9 +142,6 @@ func readLetters(s *state, e *emitter, id rowID, r *wire.Reader) {
 
 	e.letters = append(e.letters, d)
 	e.letterSlots += uint64(len(d.letters))
-	if r.Err() == nil {
-		s.indexLetters(e, d)
-	}
 }
 
 func markLettersDirty(s *state, e *emitter, _ table) {
@@ -155,7 +152,7 @@ func markLettersDirty(s *state, e *emitter, _ table) {
 
 // FailedDelivery describes an open dead letter, a poison delivery or a stuck batch (stuck.go).
 type FailedDelivery struct {
-	ID               string // stable: DeadLetterID
+	ID               string // stable: Machine.DeadLetterID
 	Channel, Emitter string
 	delivery.EmitterRef
 	Seq      uint64
@@ -188,7 +185,8 @@ type FailedDelivery struct {
 	StuckEvents int   // pending events of a stuck batch (see stuck.go); 0 for a real dead letter
 	StuckSince  int64 // time of a stuck batch's first failure, like At
 
-	batch [16]byte
+	// Name derives the ids from these.
+	cluster, batch [16]byte
 }
 
 // NeverSent reports whether d is poison that was left out of its batch, and so has no verdict of its emitter's
@@ -219,7 +217,7 @@ func (s *state) deadLetterOf(e *emitter, seq uint64) (FailedDelivery, bool) {
 	if l == nil || l.closed {
 		return FailedDelivery{}, false
 	}
-	return e.deadLetter(d, int(seq-d.first)), true
+	return s.deadLetter(e, d, int(seq-d.first)), true
 }
 
 func (d *letterRange) state() string {
@@ -233,22 +231,25 @@ func (d *letterRange) fingerprintOrDefault() delivery.Fingerprint {
 	return cmp.Or(d.fingerprint, delivery.StatusFingerprint(d.class, d.status))
 }
 
-// Name fills in ID and BatchID.
+// Name fills in ID and BatchID. A stuck batch has its id already.
 func (d *FailedDelivery) Name() {
-	d.ID = DeadLetterID(d.EmitterRef, d.Position)
+	if d.ID == "" {
+		id := letterID(d.cluster, d.EmitterRef, d.Position)
+		d.ID = hex.EncodeToString(id[:])
+	}
 	if d.batch != [16]byte{} {
 		d.BatchID = hex.EncodeToString(d.batch[:])
 	}
 }
 
-func (e *emitter) deadLetter(d *letterRange, i int) FailedDelivery {
-	l := e.unnamedLetter(d, i)
+func (s *state) deadLetter(e *emitter, d *letterRange, i int) FailedDelivery {
+	l := s.unnamedLetter(e, d, i)
 	l.Name()
 	return l
 }
 
 // unnamedLetter describes a dead letter without its ids, which are expensive to compute.
-func (e *emitter) unnamedLetter(d *letterRange, i int) FailedDelivery {
+func (s *state) unnamedLetter(e *emitter, d *letterRange, i int) FailedDelivery {
 	l := FailedDelivery{
 		Channel:      e.ch.spec.Name,
 		Emitter:      e.name,
@@ -269,6 +270,7 @@ func (e *emitter) unnamedLetter(d *letterRange, i int) FailedDelivery {
 		Epoch:        d.epoch,
 		Owner:        e.owner,
 		Fingerprint:  d.fingerprintOrDefault(),
+		cluster:      s.clusterAt(d.letters[i].position.Index),
 		batch:        d.batch,
 	}
 	l.MaxRetries = e.spec.DeadLetter.MaxRetries
@@ -365,7 +367,7 @@ func (m *Machine) letterPage(page []FailedDelivery, q LetterQuery) (_ []FailedDe
 				}
 			}
 
-			for l := range e.openLetters(q, after) {
+			for l := range m.mu.openLetters(e, q, after) {
 				if len(page) == q.Limit {
 					return page, next, true
 				}
@@ -378,7 +380,7 @@ func (m *Machine) letterPage(page []FailedDelivery, q LetterQuery) (_ []FailedDe
 }
 
 // openLetters iterates over the emitter's matching open letters with Seq > after. It leaves out their ids.
-func (e *emitter) openLetters(q LetterQuery, after uint64) func(func(FailedDelivery) bool) {
+func (s *state) openLetters(e *emitter, q LetterQuery, after uint64) func(func(FailedDelivery) bool) {
 	if q.State == StateParked || q.State == StateRetrying {
 		return e.stuckLetters(q.State, after)
 	}
@@ -397,7 +399,7 @@ func (e *emitter) openLetters(q LetterQuery, after uint64) func(func(FailedDeliv
 				if q.Replayable && (d.rejected(&d.letters[i]) || e.spec.DeadLetter.Exhausted(d.letters[i].replays)) {
 					continue
 				}
-				if !yield(e.unnamedLetter(d, i)) {
+				if !yield(s.unnamedLetter(e, d, i)) {
 					return
 				}
 			}
@@ -466,7 +468,7 @@ func (m *Machine) SettledBelow(ref delivery.EmitterRef) uint64 {
 		return 0
 	}
 
-	for oldest := range e.openLetters(LetterQuery{}, 0) {
+	for oldest := range m.mu.openLetters(e, LetterQuery{}, 0) {
 		return min(oldest.Seq, e.low+1)
 	}
 	return e.low + 1

@@ -39,7 +39,7 @@ func (s *state) addLetters(e *emitter, o *command.Outcome) {
 		}
 
 		d.letters = append(d.letters, letterSlot{position: positionOf(o, seq)})
-		s.open[letterID(e.ref(), positionOf(o, seq))] = letterRef{e, seq}
+		s.open[s.letterID(e.ref(), positionOf(o, seq))] = letterRef{e, seq}
 		if seq <= e.lettersCarriedTo && e.ch.carried.covers(seq) == nil {
 			e.lettersCarriedTo = seq - 1
 		}
@@ -102,7 +102,7 @@ func (s *state) updateLetter(e *emitter, d *letterRange, l *letterSlot, seq uint
 
 	s.markDirty(d.row)
 	l.closed = true
-	delete(s.open, letterID(e.ref(), l.position))
+	delete(s.open, s.letterID(e.ref(), l.position))
 	s.rememberClosed(closedLetter{
 		ref:      e.ref(),
 		seq:      seq,
@@ -131,7 +131,7 @@ func (s *state) updateLetter(e *emitter, d *letterRange, l *letterSlot, seq uint
 func (s *state) indexLetters(e *emitter, d *letterRange) {
 	for i := range d.letters {
 		if !d.letters[i].closed {
-			s.open[letterID(e.ref(), d.letters[i].position)] = letterRef{e, d.first + uint64(i)}
+			s.open[s.letterID(e.ref(), d.letters[i].position)] = letterRef{e, d.first + uint64(i)}
 		}
 	}
 }

@@ -150,7 +150,7 @@ func TestClosedLettersAreForgottenOldestFirstAlsoInTheCheckpoint(t *testing.T) {
 		r.report(e, o, command.Outcome{First: o.First, Last: o.Last, Kind: delivery.Discarded})
 		require.NoError(t, r.m.Checkpoint())
 		for _, p := range o.Positions {
-			ids = append(ids, DeadLetterID(e.EmitterRef, p))
+			ids = append(ids, r.m.DeadLetterID(e.EmitterRef, p))
 		}
 	}
 

@@ -292,7 +292,7 @@ func TestGoldenSnapshotOfAuditAndReplayRestoresForEver(t *testing.T) {
 	letters := m.DeadLetters("c", "a", "")
 	require.Len(t, letters, 1)
 	require.True(t, letters[0].Claimed)
-	gone := m.FindLetter(DeadLetterID(letters[0].EmitterRef, event.Position{Index: letters[0].Position.Index, Ordinal: 4}))
+	gone := m.FindLetter(m.DeadLetterID(letters[0].EmitterRef, event.Position{Index: letters[0].Position.Index, Ordinal: 4}))
 	require.True(t, gone.Closed)
 	require.Equal(t, delivery.Discarded, gone.Result)
 	require.Equal(t, b, snapshotOf(t, m), "a new snapshot has the same bytes")

@@ -30,6 +30,9 @@ func (s *state) initCluster(c command.ClusterInit) command.PlainResult {
 	case !s.cluster.set:
 		s.cluster = cluster{set: true, id: c.ClusterID, key: c.Key, name: c.Name}
 		s.markDirty(rowCluster)
+
+		// No node proposes events before this command, but the index must follow from the rows after any log.
+		s.indexLetterIDs()
 	}
 	return command.PlainResult{Status: command.OK}
 }

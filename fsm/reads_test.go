@@ -162,7 +162,7 @@ func (w *world) checkStuck(e EmitterInfo, pending []Batch) {
 
 		requireSame(w, retry.Parked && e.OnKeyFailure == "park", l.State == StateParked, "a batch is parked")
 		requireSame(w, int(b.Last-b.First+1)-len(w.m.ResolvedOf(e.EmitterRef, b.First, b.Last)), l.StuckEvents, "the stuck events")
-		requireSame(w, DeadLetterID(e.EmitterRef, retry.Head), l.ID, "the id of a stuck batch")
+		requireSame(w, w.m.DeadLetterID(e.EmitterRef, retry.Head), l.ID, "the id of a stuck batch")
 		requireSame(w, found(l, true), found(w.m.FindStuck(l.ID)), "a stuck batch by its id")
 		byState[l.State] = append(byState[l.State], l)
 	}

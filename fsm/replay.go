@@ -56,7 +56,7 @@ func (m *Machine) BatchLetters(ref delivery.EmitterRef, seq uint64) (all []Faile
 		return nil
 	}
 	if d.batch == [16]byte{} {
-		return []FailedDelivery{e.deadLetter(d, int(seq-d.first))}
+		return []FailedDelivery{m.mu.deadLetter(e, d, int(seq-d.first))}
 	}
 
 	// A batch has no gaps, so its letter ranges are adjacent.
@@ -71,7 +71,7 @@ func (m *Machine) BatchLetters(ref delivery.EmitterRef, seq uint64) (all []Faile
 		}
 		for i := range x.letters {
 			if !x.letters[i].closed {
-				all = append(all, e.deadLetter(x, i))
+				all = append(all, m.mu.deadLetter(e, x, i))
 			}
 		}
 	}

@@ -69,7 +69,7 @@ func TestARecordIsNeverInTwoReplays(t *testing.T) {
 
 	// A successful replay closes its letter.
 	require.Equal(t, command.OK, r.report(e, command.Outcome{First: 2, Last: 2, Kind: delivery.Replayed}))
-	id := DeadLetterID(e.EmitterRef, positions(l.Position.Index, 1, 1)[0])
+	id := r.m.DeadLetterID(e.EmitterRef, positions(l.Position.Index, 1, 1)[0])
 	require.Equal(t, []delivery.LetterState{resolved}, r.applyToLetters(claimOf(e, a, 2)).States)
 	found := r.m.FindLetter(id)
 	require.True(t, found.Closed)
@@ -319,7 +319,7 @@ func TestResolvedLettersAreRememberedWithinABound(t *testing.T) {
 
 	require.Equal(t, maxClosed, r.m.mu.closedLetters.size())
 	require.Len(t, r.m.mu.closedLetters.byID, maxClosed)
-	require.False(t, r.m.FindLetter(DeadLetterID(e.EmitterRef, positions(first, 0, 1)[0])).Closed)
+	require.False(t, r.m.FindLetter(r.m.DeadLetterID(e.EmitterRef, positions(first, 0, 1)[0])).Closed)
 	require.Equal(t, dumpOf(t, r.m), dumpOf(t, r.reopen()), "the state survives a restart")
 }
 

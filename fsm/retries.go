@@ -55,7 +55,7 @@ func (s *state) noteAttempt(e *emitter, o *command.Outcome) {
 	t.LastFailed = max(t.LastFailed, o.At)
 	t.Class, t.Status, t.Reason = o.Class, o.Status, o.Reason
 	t.Cause = o.Cause
-	t.setWait(e.ref(), o.Wait)
+	s.setWait(e, t, o.Wait)
 }
 
 // attemptsOf returns the total attempts at the outcome's batch, including those in o.
@@ -112,7 +112,7 @@ func readRetry(_ *state, e *emitter, id rowID, r *wire.Reader) {
 
 	if r.Len() > 0 {
 		t.Paused = r.Int()
-		t.setWait(e.ref(), command.ReadWait(r))
+		t.Wait = command.ReadWait(r)
 	}
 	if r.Len() > 0 {
 		t.Cause = command.ReadCause(r)

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"encoding/hex"
 	"go/ast"
 	"go/parser"
 	"go/token"
@@ -52,7 +53,9 @@ func TestIDsNeverChange(t *testing.T) {
 	first := event.Position{Index: 10, Ordinal: 2}
 	last := event.Position{Index: 11}
 	require.Equal(t, "c7492bf958875d310f56f00b1f322111", batchID([16]byte{1, 2}, delivery.EmitterRef{ChannelIndex: 3, EmitterIndex: 4}, first, last))
-	require.Equal(t, "b3f6aaf76904fbb4eb8d4a4ee81487a6", DeadLetterID(delivery.EmitterRef{ChannelIndex: 3, EmitterIndex: 4}, first))
+
+	letter := letterID([16]byte{1, 2}, delivery.EmitterRef{ChannelIndex: 3, EmitterIndex: 4}, first)
+	require.Equal(t, "3471924025c4090c40e8c35129723f85", hex.EncodeToString(letter[:]))
 }
 
 func FuzzReadSnapshot(f *testing.F) {

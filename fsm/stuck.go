@@ -16,10 +16,10 @@ const (
 	StateParked   = "parked"   // stuck, and its retries are used up
 )
 
-// setWait records the wait after the latest failed attempt.
-func (t *retry) setWait(ref delivery.EmitterRef, w command.Wait) {
+// setWait records the wait after the latest failed attempt at one of e's batches.
+func (s *state) setWait(e *emitter, t *retry, w command.Wait) {
 	if w.Head != t.Head {
-		t.id = letterID(ref, w.Head)
+		t.id = s.letterID(e.ref(), w.Head)
 	}
 	t.Wait = w
 }

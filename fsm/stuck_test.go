@@ -79,7 +79,7 @@ func TestDiscardResolvesAStuckBatchAndNoOtherPendingOne(t *testing.T) {
 	r.report(e, failed)
 
 	require.Empty(t, allLetters(r.m))
-	l, ok := r.reopen().FindStuck(DeadLetterID(e.EmitterRef, failed.Wait.Head))
+	l, ok := r.reopen().FindStuck(r.m.DeadLetterID(e.EmitterRef, failed.Wait.Head))
 	require.True(t, ok)
 	require.Equal(t, 2, l.StuckEvents)
 	require.Equal(t, []FailedDelivery{l}, r.m.DeadLetters("", "", StateParked))

@@ -11,7 +11,6 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/event"
-	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
@@ -161,7 +160,7 @@ func TestADeadLetterNamesItsEventAndTheCauseOfPoison(t *testing.T) {
 	require.Equal(t, 2, got.Poisoned)
 	show := func(i int, role string) (d apitype.DeadLetter) {
 		at := event.Position{Index: got.Index, Ordinal: uint32(i)}
-		s.call("GET", "/v1/dlq/"+fsm.DeadLetterID(em.EmitterRef, at), "", as(role)).ok(&d)
+		s.call("GET", "/v1/dlq/"+s.Machine.DeadLetterID(em.EmitterRef, at), "", as(role)).ok(&d)
 		return d
 	}
 	for i, kind := range []delivery.Kind{delivery.Poison, delivery.Poison, delivery.Dead} {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/dlq"
 	"penstock/fsm"
 	"penstock/internal/testkit/bubble"
 )
@@ -57,6 +58,22 @@ func TestExportCoversAllNodesByDefault(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, want, strings.Count(text, "\n"), query)
 		}
+	})
+}
+
+func TestExportOfOneNodeLeavesOutRecordsFromAnotherHistory(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s := newSurface(t)
+		letter := s.Machine.FindLetter(s.DeadLetters("n1", 1)[0]).Letter
+		own := dlq.Record{ID: letter.ID, State: dlq.Dead, EmitterRef: letter.EmitterRef, Seq: letter.Seq, Position: letter.Position}
+		foreign := own
+		foreign.ID = "255238ad639fd972f98dafde5b2a0e24"
+		require.NoError(t, s.api.deps.Volume.Append(t.Context(), []dlq.Record{foreign, own}))
+
+		text, err := s.downloadExport(t, "?all_nodes=0")
+		require.NoError(t, err)
+		require.Contains(t, text, own.ID)
+		require.NotContains(t, text, foreign.ID)
 	})
 }
 

@@ -45,7 +45,7 @@ func (s *Service) explainDeliveries(ctx context.Context, q Query, f found) []api
 	// Discarding a stuck batch and the progress of a job leave no outcome in the log, so check how the dead letter was
 	// closed.
 	for _, r := range open {
-		switch closed := s.machine.FindLetter(fsm.DeadLetterID(r.emitter.EmitterRef, f.pos)).Result; {
+		switch closed := s.machine.FindLetter(s.machine.DeadLetterID(r.emitter.EmitterRef, f.pos)).Result; {
 		case r.response.Next == nextNotSelected:
 			r.response.Next = whyNotSelected(unlimited, f, r.emitter, q.MayConsume(f.channel.Name))
 		case closed == delivery.Discarded && r.response.State == stateResolved:

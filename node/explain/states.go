@@ -137,7 +137,7 @@ func (s *States) settle(e Listed, deliveries []apitype.Delivery) (open []*resolv
 		if d.State != stateResolved {
 			continue
 		}
-		switch closed := s.service.machine.FindLetter(fsm.DeadLetterID(em.EmitterRef, e.Position)).Result; {
+		switch closed := s.service.machine.FindLetter(s.service.machine.DeadLetterID(em.EmitterRef, e.Position)).Result; {
 		case closed == delivery.Discarded:
 			d.State = "discarded"
 		case closed == delivery.Filtered:

@@ -140,7 +140,7 @@ func (x *cut) attached(t *testing.T, sink emit.Sink) (*owned, *replaySource) {
 func (x *cut) replay(r *replay.Replayer, seq uint64, force bool) emit.ReplayStatus {
 	id := [16]byte{byte(seq), 1}
 	x.Commit(command.AuditIntent{ID: id, Actor: "a", Action: "dlq.replay"})
-	all, err := r.Replay(x.T.Context(), replay.Claim{ID: id, Force: force}, []string{fsm.DeadLetterID(x.e.EmitterRef, x.all[seq-1].Position)}, false)
+	all, err := r.Replay(x.T.Context(), replay.Claim{ID: id, Force: force}, []string{x.Machine.DeadLetterID(x.e.EmitterRef, x.all[seq-1].Position)}, false)
 	require.NoError(x.T, err)
 	return all[0]
 }
@@ -288,7 +288,7 @@ func TestPoisonThatWasSentIsReplayedAsItWasSent(t *testing.T) {
 	_, l := x.replayer(t, nowhere{})
 	x.bury(delivery.Poison, 1, 4)
 
-	sent, state, err := l.Find(t.Context(), fsm.DeadLetterID(x.e.EmitterRef, x.all[2].Position))
+	sent, state, err := l.Find(t.Context(), x.Machine.DeadLetterID(x.e.EmitterRef, x.all[2].Position))
 	require.NoError(t, err)
 	require.Equal(t, delivery.LetterOpen, state)
 	require.True(t, sent.Shared)
@@ -303,7 +303,7 @@ func TestPoisonThatWasSentIsReplayedAsItWasSent(t *testing.T) {
 	require.Equal(t, []uint64{1, 3, 4}, seqs)
 
 	// The second event was poison when it was accepted, so it was never sent with the others.
-	kept, _, err := l.Find(t.Context(), fsm.DeadLetterID(x.e.EmitterRef, x.all[1].Position))
+	kept, _, err := l.Find(t.Context(), x.Machine.DeadLetterID(x.e.EmitterRef, x.all[1].Position))
 	require.NoError(t, err)
 	require.False(t, kept.Shared)
 }
@@ -332,7 +332,7 @@ func TestAReplayByIDEndsBeforeTheNextOwnerBegins(t *testing.T) {
 	x.bury(delivery.Dead, 1, 1)
 	sink := slow{make(chan struct{}), make(chan struct{})}
 	a, _ := x.attached(t, sink)
-	claim, ids := replay.Claim{ID: [16]byte{1}}, []string{fsm.DeadLetterID(x.e.EmitterRef, x.all[0].Position)}
+	claim, ids := replay.Claim{ID: [16]byte{1}}, []string{x.Machine.DeadLetterID(x.e.EmitterRef, x.all[0].Position)}
 	x.Commit(command.AuditIntent{ID: claim.ID, Actor: "a", Action: "dlq.replay"})
 
 	replayed := make(chan []emit.ReplayStatus, 1)

@@ -334,8 +334,9 @@ func (k *VolumeKeeper) mine(id string) bool {
 
 // keeps reports whether a record must stay although mine did not find it.
 func (k *VolumeKeeper) keeps(r *dlq.Record) bool {
+	// A record from another history of the cluster may name the same delivery, but it has another id.
 	e, ok := k.Machine.Emitter(r.EmitterRef)
-	if !ok {
+	if !ok || r.ID != k.Machine.DeadLetterID(r.EmitterRef, r.Position) {
 		return false
 	}
 	if e.Owner != k.NodeID {

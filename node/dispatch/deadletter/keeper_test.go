@@ -186,7 +186,7 @@ func TestALostEventKeepsNoOtherDeadLetterOutOfTheVolume(t *testing.T) {
 func (x *cut) record(seq uint64) dlq.Record {
 	d := x.all[seq-1]
 	return dlq.Record{
-		ID:         fsm.DeadLetterID(x.e.EmitterRef, d.Position),
+		ID:         x.Machine.DeadLetterID(x.e.EmitterRef, d.Position),
 		State:      dlq.Dead,
 		At:         x.Now(),
 		EmitterRef: x.e.EmitterRef,
@@ -248,7 +248,7 @@ func TestARecordIsKeptWhileItsOutcomeIsApplied(t *testing.T) {
 
 	for seq := uint64(1); seq <= n; seq++ {
 		at := event.Position{Index: b.Send("c", fmt.Sprint("k", seq)).Index}
-		r := dlq.Record{EmitterRef: e.EmitterRef, Seq: seq, Position: at}
+		r := dlq.Record{ID: b.Machine.DeadLetterID(e.EmitterRef, at), EmitterRef: e.EmitterRef, Seq: seq, Position: at}
 
 		// Keep checking the record until the outcome has been applied.
 		stop, began, kept := make(chan struct{}), make(chan struct{}), make(chan bool)
@@ -589,4 +589,21 @@ func TestARecordThatCannotBeRebuiltCausesNoLoop(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A volume can outlive its cluster's history, and then has records for the same deliveries under other ids.
+func TestARecordFromAnotherHistoryIsReplaced(t *testing.T) {
+	x := newCut(t)
+	x.bury(delivery.Dead, 1, 1)
+	volume, err := dlq.Open("/dlq", dlq.Config{NodeID: "n1", FS: memfs.New()})
+	require.NoError(t, err)
+	defer volume.Close()
+
+	foreign := x.record(1)
+	foreign.ID = "255238ad639fd972f98dafde5b2a0e24"
+	require.NoError(t, volume.Append(t.Context(), []dlq.Record{foreign}))
+
+	x.keeper(volume).Upkeep(t.Context())
+	require.True(t, volume.Holds(x.record(1).ID))
+	require.False(t, volume.Holds(foreign.ID))
 }

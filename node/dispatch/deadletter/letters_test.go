@@ -215,7 +215,7 @@ func TestAStuckBatchIsNotSentByADryRunOrToAnotherEmitter(t *testing.T) {
 		emit.ReplayWould:    {e.EmitterRef, request{DryRun: true}},
 		emit.ReplayNotFound: {delivery.EmitterRef{ChannelIndex: e.ChannelIndex}, request{}},
 	} {
-		statuses := statusForAll([]string{fsm.DeadLetterID(e.EmitterRef, head)}, emit.ReplayNotFound, "")
+		statuses := statusForAll([]string{w.Machine.DeadLetterID(e.EmitterRef, head)}, emit.ReplayNotFound, "")
 		newService(w).retryStuck(t.Context(), &owned{cfg: emit.Config{EmitterRef: c.ref}}, c.q, statuses)
 
 		require.Equal(t, want, statuses[0].State)

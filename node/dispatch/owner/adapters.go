@@ -96,15 +96,15 @@ type volumeWriter struct{ deps Deps }
 func (d *volumeWriter) Write(ctx context.Context, letters []emit.DeadLetter) error {
 	records := make([]dlq.Record, len(letters))
 	for i := range letters {
-		records[i] = record(&letters[i])
+		records[i] = record(d.deps.Machine, &letters[i])
 	}
 	return d.deps.Rows.admit(letters, func() error { return d.deps.Dead.Append(ctx, records) })
 }
 
 // record converts a dead letter for the volume, using the same id as the state machine.
-func record(l *emit.DeadLetter) dlq.Record {
+func record(m *fsm.Machine, l *emit.DeadLetter) dlq.Record {
 	r := dlq.Record{
-		ID:            fsm.DeadLetterID(l.EmitterRef, l.Position),
+		ID:            m.DeadLetterID(l.EmitterRef, l.Position),
 		State:         dlq.Dead,
 		At:            l.At,
 		Channel:       l.Channel,

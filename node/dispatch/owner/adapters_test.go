@@ -45,11 +45,12 @@ func TestTheNextOwnerLearnsAllThatWasReportedOfABatch(t *testing.T) {
 }
 
 func TestTheVolumeGetsEveryFieldOfADeadLetter(t *testing.T) {
+	b := testbed.New(t)
 	ref, p := delivery.EmitterRef{ChannelIndex: 2, EmitterIndex: 4}, event.Position{Index: 7, Ordinal: 3}
 	limits, history := delivery.Limits{MaxRetries: 6}, []delivery.Attempt{{Status: 410}}
 
 	require.Equal(t, dlq.Record{
-		ID:            fsm.DeadLetterID(ref, p),
+		ID:            b.Machine.DeadLetterID(ref, p),
 		State:         dlq.Dead,
 		Channel:       "c",
 		Emitter:       "e",
@@ -70,7 +71,7 @@ func TestTheVolumeGetsEveryFieldOfADeadLetter(t *testing.T) {
 		LastFailedAt:  time.Unix(2, 0),
 		At:            time.Unix(3, 0),
 		Limits:        limits,
-	}, record(&emit.DeadLetter{
+	}, record(b.Machine, &emit.DeadLetter{
 		Channel:     "c",
 		Emitter:     "e",
 		EmitterRef:  ref,

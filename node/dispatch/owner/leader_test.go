@@ -208,13 +208,14 @@ func TestALetterIsWrittenUnderTheIDTheStateMachineGivesIt(t *testing.T) {
 		History:    []delivery.Attempt{{At: at, Class: delivery.ClassPermanent, Status: 410, Reason: "gone", Body: untrusted.Stored([]byte("x"))}},
 		At:         at,
 	}
+	b := testbed.New(t)
 	v := &volume{}
-	require.NoError(t, (&volumeWriter{deps: Deps{Dead: v}}).Write(context.Background(), []emit.DeadLetter{l}))
+	require.NoError(t, (&volumeWriter{deps: Deps{Machine: b.Machine, Dead: v}}).Write(context.Background(), []emit.DeadLetter{l}))
 	l.Poison = true
-	require.NoError(t, (&volumeWriter{deps: Deps{Dead: v}}).Write(context.Background(), []emit.DeadLetter{l}))
+	require.NoError(t, (&volumeWriter{deps: Deps{Machine: b.Machine, Dead: v}}).Write(context.Background(), []emit.DeadLetter{l}))
 	require.Len(t, v.records, 2)
 	r := v.records[0]
-	require.Equal(t, fsm.DeadLetterID(delivery.EmitterRef{ChannelIndex: 2, EmitterIndex: 4}, p), r.ID)
+	require.Equal(t, b.Machine.DeadLetterID(delivery.EmitterRef{ChannelIndex: 2, EmitterIndex: 4}, p), r.ID)
 	require.Equal(t, dlq.Dead, r.State)
 	require.Equal(t, "n1", r.Owner)
 	require.Equal(t, uint64(5), r.Epoch)
@@ -224,7 +225,7 @@ func TestALetterIsWrittenUnderTheIDTheStateMachineGivesIt(t *testing.T) {
 	require.Equal(t, dlq.Poison, v.records[1].State)
 
 	v.err = errors.New("full")
-	require.ErrorIs(t, (&volumeWriter{deps: Deps{Dead: v}}).Write(context.Background(), []emit.DeadLetter{l}), v.err)
+	require.ErrorIs(t, (&volumeWriter{deps: Deps{Machine: b.Machine, Dead: v}}).Write(context.Background(), []emit.DeadLetter{l}), v.err)
 }
 
 type volume struct {
