@@ -55,6 +55,7 @@ type Status struct {
 	Blocked       string `json:"blocked,omitempty"`
 	OutOfCapacity bool   `json:"out_of_capacity,omitempty"` // as in Waiting
 	FullOfDelayed bool   `json:"full_of_delayed,omitempty"` // as in Waiting
+	NotMade       string `json:"not_made,omitempty"`        // as in Waiting
 
 	Queue *QueueStatus `json:"queue,omitempty"`
 
@@ -107,6 +108,7 @@ func (r *runner) status(now time.Time) Status {
 		ReadTo:        r.reader.after,
 		OutOfCapacity: r.reservation.denied,
 		FullOfDelayed: r.fullOfDelayed(),
+		NotMade:       r.deps.Target.Status().NotMade,
 		Latencies:     r.meter.latencies(),
 	}
 	r.mode.describe(&s, now)

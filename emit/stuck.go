@@ -84,6 +84,8 @@ type Waiting struct {
 	FullOfDelayed bool `json:"full_of_delayed,omitempty"`
 	// LastFailure is the reason of the emitter's latest failed attempt, with any event.
 	LastFailure string `json:"last_failure,omitempty"`
+	// NotMade is the reason why the emitter's latest attempt could not be made, such as a lack of space for a replay's copies.
+	NotMade string `json:"not_made,omitempty"`
 	// Blocked is the reason why the emitter cannot write dead letters, and so starts nothing.
 	Blocked string `json:"blocked,omitempty"`
 	// ReplaysThrottled is the remaining time for which a rate limit delays the emitter's replays.
@@ -118,6 +120,7 @@ func (r *runner) inspect(seq, orderKey uint64) Waiting {
 		OutOfCapacity:    r.reservation.denied,
 		FullOfDelayed:    r.fullOfDelayed(),
 		LastFailure:      r.mode.lastFailure(),
+		NotMade:          status.NotMade,
 		Blocked:          r.letters.cause,
 	}
 	w.Failures = slices.Clone(own.history)

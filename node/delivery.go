@@ -30,6 +30,7 @@ import (
 	"penstock/node/dispatch/pending"
 	"penstock/node/dispatch/queue"
 	"penstock/node/dispatch/routing"
+	"penstock/node/ingest"
 	"penstock/node/tracing"
 	"penstock/node/tracing/export"
 )
@@ -40,7 +41,7 @@ func (n *Node) openRunners() {
 	n.openIngest()
 	n.openSources()
 
-	n.queues = queue.New(queue.Deps{Machine: n.machine, Cluster: n.cluster, Append: n.ingest.Copy})
+	n.queues = queue.New(queue.Deps{Machine: n.machine, Cluster: n.cluster, Append: n.ingest.Copy, LacksSpace: ingest.LacksSpace})
 	sinks := n.sinkDeps()
 	sinks.Panics = factory.NewPanics(n.panics, n.log) // All sinks share it, so that the limit on log lines is the node's.
 

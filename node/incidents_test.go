@@ -341,7 +341,7 @@ var troubles = []trouble{
 		},
 		fix:      func(p *pilot) { p.controlMove("resume") },
 		within:   failureNamedWithin,
-		kind:     "move-stuck",
+		kind:     "job-stuck",
 		severity: apitype.Warning,
 		says:     []string{"exports/exports", "The task is paused"},
 	},

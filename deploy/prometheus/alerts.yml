@@ -70,11 +70,11 @@ groups:
             {{- else if eq $kind "ids-near-bound" }}Event ids for deduplication are close to their memory limit.
             {{- else if eq $kind "ids-nearly-full" }}The channel is close to its limit of event ids for deduplication.
             {{- else if eq $kind "issuer-unreachable" }}A node cannot fetch the signing keys of the OIDC issuer.
+            {{- else if eq $kind "job-stuck" }}A replay job or a move task is making no progress.
             {{- else if eq $kind "keys-parked" }}Failed events are blocking later events with the same order key.
             {{- else if eq $kind "ledger-unbalanced" }}An emitter's ledger does not balance, which is a bug in Penstock.
             {{- else if eq $kind "log-damaged" }}A node's log has damaged entries.
             {{- else if eq $kind "log-filling" }}Undelivered events and dead letters are filling the log.
-            {{- else if eq $kind "move-stuck" }}A task that moves messages between queues is making no progress.
             {{- else if eq $kind "no-backup" }}The cluster has no backup.
             {{- else if eq $kind "no-leader" }}The cluster has no leader, so it accepts no events.
             {{- else if eq $kind "no-spare-voter" }}The cluster has only two voters, so one failure would stop it.

@@ -403,3 +403,32 @@ func TestWithoutOtherTrafficAJobsFailuresAreFreeForAnHourButA500OnlyForFiveMinut
 		})
 	}
 }
+
+// A job closes its dead letters in order. If later batches took the space for their copies, the oldest might never get any,
+// and no letter would be closed to free more.
+func TestAJobGivesAScarceResourceToItsOldestBatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newHarness(t)
+		w.addEvents(20)
+
+		// Every batch but the first would fit at once.
+		var mu sync.Mutex
+		var made []uint64
+		w.deliver = func(_ context.Context, b *emit.Batch) emit.Result {
+			if b.First == 1 && time.Since(w.began) < time.Minute {
+				return emit.Result{NotMade: true}
+			}
+
+			mu.Lock()
+			defer mu.Unlock()
+			made = append(made, b.First)
+			return emit.Result{OK: true}
+		}
+
+		cfg := config()
+		cfg.Emitter.Concurrency = 8
+		w.replayBatches(w.newJob(cfg))
+		require.Len(t, made, 20)
+		require.EqualValues(t, 1, made[0])
+	})
+}

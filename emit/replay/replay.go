@@ -38,6 +38,7 @@ type Replay struct {
 	attempts context.Context // cancelling it aborts the running attempts
 	order    *laneOrder      // shared by Replays that may use the same lanes
 	slots    *slotPool
+	shortage shortage
 	rate     *rate.Limiter // events per second; nil if unlimited
 
 	mu      sync.Mutex
@@ -68,6 +69,10 @@ type (
 	noPermit     struct{ again time.Time } // zero means when an attempt ends
 )
 
+// notMade is the reason why the sink could not make an attempt.
+type notMade string
+
+func (n notMade) Error() string    { return string(n) }
 func (keyThrottled) Error() string { return "the destination has rate-limited its key" }
 func (noPermit) Error() string     { return "the throttle does not admit it" }
 
@@ -128,7 +133,25 @@ func (t *Turn) Send(ctx context.Context, s Supplier) error {
 func (p *Replay) attempt(ctx context.Context, b *emit.Batch, s Supplier) (emit.Result, error) {
 	p.slots.acquire(b.First)
 	defer p.slots.release()
+	defer p.shortage.leave(b.First)
 
+	// A job's batch keeps its slot while the sink lacks a resource, so that the oldest batches stay first.
+	for {
+		p.shortage.awaitOlder(ctx, b.First)
+		res, err := p.try(ctx, b, s)
+		if _, lacks := errors.AsType[notMade](err); !lacks || !p.rule.waits {
+			return res, err
+		}
+
+		p.shortage.join(b.First)
+		if !loop.Sleep(ctx, pollInterval) {
+			return res, err
+		}
+	}
+}
+
+// try is attempt for a batch that has its slot. It returns a notMade error instead of waiting for the sink.
+func (p *Replay) try(ctx context.Context, b *emit.Batch, s Supplier) (emit.Result, error) {
 	permit, err := p.awaitPermit(ctx, b, s)
 	if !permit.Granted() {
 		return emit.Result{OK: err == nil}, err
@@ -151,7 +174,7 @@ func (p *Replay) attempt(ctx context.Context, b *emit.Batch, s Supplier) (emit.R
 		}
 		return emit.Result{}, emit.ErrStopping
 	case target.NotMade:
-		return emit.Result{}, errors.New(sent.Reason)
+		return emit.Result{}, notMade(sent.Reason)
 	case target.CutOff:
 		return emit.Result{}, errCutOff
 	}

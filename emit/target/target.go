@@ -208,6 +208,8 @@ type Status struct {
 	// judged a batch. LastFailure is the latest attempt that did not succeed. They are zero if there is none.
 	LastOK, FailingSince time.Time
 	LastFailure          delivery.Attempt
+	// NotMade is the reason why the latest attempt could not be made, or "" if it was.
+	NotMade string
 	// ResponseTime is a moving mean of about the last eight attempts, or 0 before the first.
 	ResponseTime time.Duration
 
@@ -235,6 +237,7 @@ func (t *Target) Status() Status {
 		LastOK:       h.lastOK,
 		FailingSince: h.failingSince,
 		LastFailure:  h.lastFailure,
+		NotMade:      h.notMade,
 		ramping:      h.limit.current < h.limit.ceiling,
 		ResponseTime: h.responseTime,
 	}

@@ -39,6 +39,7 @@ type throttle struct {
 	failingSince   time.Time // only for Status, like lastFailure
 	lastFailure    delivery.Attempt
 	responseTime   time.Duration // only for Status
+	notMade        string        // only for Status
 
 	slowAfter    time.Duration // a failure that takes this long is a slow one
 	slowFailures slowFailures
@@ -175,6 +176,13 @@ func (t *throttle) leave(now time.Time, a ticket, sent *Sent) {
 	}
 	if a.probe {
 		t.breakerOf(kind).probing = false
+	}
+
+	switch sent.Fate {
+	case NotMade:
+		t.notMade = sent.Reason
+	case Responded:
+		t.notMade = ""
 	}
 
 	switch {

@@ -17,7 +17,7 @@ func (e *Emitter) LateLimit(failing bool) time.Duration {
 
 	limit := defaultLateAfter
 	if !failing {
-		limit = max(limit, e.attemptTimeout())
+		limit = max(limit, e.AttemptTimeout())
 	}
 
 	// Events must count as late before they expire, or an outage would leave nothing to report.
@@ -27,8 +27,8 @@ func (e *Emitter) LateLimit(failing bool) time.Duration {
 	return limit.Duration()
 }
 
-// attemptTimeout returns how long one attempt may take, or 0 for a kind without a timeout.
-func (e *Emitter) attemptTimeout() Duration {
+// AttemptTimeout returns how long one attempt may take, or 0 for a kind without a timeout.
+func (e *Emitter) AttemptTimeout() Duration {
 	switch {
 	case e.Webhook != nil:
 		return e.Webhook.Timeout

@@ -11,7 +11,7 @@ import (
 // The window does not include a pause, the time for which an event is parked, or a dead letter's wait for its turn.
 func (e *Emitter) RetryWindow(scan time.Duration) Duration {
 	// A round is the longest backoff plus one attempt.
-	round := e.Retry.Backoff.Max.Duration().Seconds() + e.attemptTimeout().Duration().Seconds()
+	round := e.Retry.Backoff.Max.Duration().Seconds() + e.AttemptTimeout().Duration().Seconds()
 	if e.Queue != nil {
 		round = e.Queue.Lease.Duration().Seconds()
 	}

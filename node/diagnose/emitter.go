@@ -25,6 +25,7 @@ type emitter struct {
 	runs     bool        // its owner runs it, or tries to
 	status   emit.Status // zero unless it runs
 	mismatch *mismatch   // nil unless its filter seems wrong
+	job      fsm.Job     // the unfinished job that its owner runs; zero if there is none
 	progress progress
 }
 
@@ -132,6 +133,10 @@ func (v *view) emitter(c *fsm.ChannelInfo, declared *spec.Emitter, row fsm.Balan
 	if s.Queue != nil {
 		e.Queue = &apitype.Queue{LastReceive: s.Queue.LastReceive.UTC()}
 		e.Queue.Waiting, e.Queue.Leased, e.Queue.Delayed = s.Queue.Divide(row.Pending)
+	}
+
+	if j, ok := v.deps.Machine.JobOf(e.ref); ok && j.TargetRef() == e.ref {
+		e.job = j
 	}
 
 	e.mismatch = v.mismatches.of(v.deps.Machine, e.ref)

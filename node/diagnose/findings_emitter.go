@@ -103,6 +103,9 @@ func (v *view) emitterFindings(e *emitter, groups []*deadletter.Group) (all []ap
 	if e.mismatch != nil {
 		all = append(all, v.mismatchFinding(e))
 	}
+	if f, ok := v.jobFinding(e, all); ok {
+		all = append(all, f)
+	}
 	all = append(all, v.queueFindings(e)...)
 	all = append(all, v.delayFindings(e, fsm.Window)...)
 

@@ -7,10 +7,6 @@ import (
 
 // queueFindings returns what is wrong with the workers of a queue. A lack of workers is reported by behindFinding.
 func (v *view) queueFindings(e *emitter) (all []apitype.Finding) {
-	if f, ok := v.moveFinding(e); ok {
-		all = append(all, f)
-	}
-
 	q := e.status.Queue
 	if q == nil {
 		return all

@@ -56,7 +56,7 @@ var (
 	emitterPaused       = declare("emitter-paused", ownProblem, "Events are waiting for an emitter that is paused.")
 	emitterMoved        = declare("emitter-moved", ownProblem, "The emitter failed from one node, and works from another.")
 	oftenReceived       = declare("often-received", problemDelivery, "Workers keep receiving the same message without deleting it.")
-	moveStuck           = declare("move-stuck", ownProblem, "A task that moves messages between queues is making no progress.")
+	jobStuck            = declare("job-stuck", ownProblem, "A replay job or a move task is making no progress.")
 	windowFilling       = declare("window-filling", ownProblem, "An old pending event limits how far the emitter can advance.")
 
 	// The log and its backups.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"penstock/fsm"
+	"penstock/fsm/command"
 	"penstock/internal/delivery"
 )
 
@@ -21,6 +22,7 @@ type progress struct {
 	ageRises bool         // the oldest event is older than the oldest one was at the start of the trend
 	advanced time.Time    // when another event last became the oldest, or zero if this node has not seen that
 	lossSeen time.Time    // when this node last noticed that more events were lost
+	jobMoved time.Time    // when this node last saw the emitter's job start, resume or advance
 }
 
 // waitingEvent is a pending event that is not known to be delayed or leased.
@@ -32,13 +34,14 @@ type waitingEvent struct {
 }
 
 // trackProgress looks at the emitters, so that their tracks are current even if nobody asks for the status. A cluster
-// without pending events has nothing to track.
+// without pending events or running jobs has nothing to track.
 func (s *Service) trackProgress(ctx context.Context) {
 	hasPending := func(c fsm.ChannelInfo) bool {
 		ledger, _ := s.deps.Machine.LedgerOf(c.Name)
 		return slices.ContainsFunc(ledger.Rows, func(row fsm.BalanceRow) bool { return row.Pending > 0 })
 	}
-	if !slices.ContainsFunc(s.deps.Machine.Channels(), hasPending) {
+	isRunning := func(j fsm.Job) bool { return j.State == command.JobRunning }
+	if !slices.ContainsFunc(s.deps.Machine.Channels(), hasPending) && !slices.ContainsFunc(s.deps.Machine.Jobs(), isRunning) {
 		return
 	}
 
@@ -62,6 +65,7 @@ func (v *view) progressOf(e *emitter) progress {
 	oldest := older(reported, unreported, time.Duration(fsm.StampError))
 	track.note(e, oldest.since, v.now)
 	track.noteOldest(oldest.seq, v.now)
+	track.noteJob(&e.job, v.now)
 	if e.Ledger.Lost > track.lost {
 		track.lost, track.lossSeen = e.Ledger.Lost, v.now
 	}
@@ -78,6 +82,7 @@ func (v *view) progressOf(e *emitter) progress {
 		began:    track.began,
 		advanced: track.advanced,
 		lossSeen: track.lossSeen,
+		jobMoved: track.jobMoved,
 		ageRises: len(track.ages) > 0 && v.now.Sub(oldest.since) > track.ages[0].age,
 	}
 }
@@ -201,6 +206,15 @@ type track struct {
 	advanced    time.Time   // see progress
 	lost        uint64      // events, at the last observation
 	lossSeen    time.Time   // see progress
+	job         jobPlace    // at the last observation
+	jobMoved    time.Time   // see progress
+}
+
+// jobPlace changes whenever a job advances, or is paused or resumed.
+type jobPlace struct {
+	id    [16]byte
+	state command.JobState
+	next  uint64
 }
 
 type ageSample struct {
@@ -260,6 +274,14 @@ func (t *track) noteOldest(seq uint64, now time.Time) {
 		t.advanced = now
 	}
 	t.oldestSeq = seq
+}
+
+// noteJob records how far the emitter's job has come. j is zero if there is none.
+func (t *track) noteJob(j *fsm.Job, now time.Time) {
+	if place := (jobPlace{j.ID, j.State, j.Next}); place != t.job {
+		t.job = place
+		t.jobMoved = now
+	}
 }
 
 // advance moves onTimeUntil up to the earliest time since which an event may have waited, which is zero if none waits.

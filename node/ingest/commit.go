@@ -11,6 +11,7 @@ import (
 	"penstock/internal/limit/cores"
 	"penstock/internal/limit/semaphore"
 	"penstock/node/ingest/intake"
+	"penstock/node/storage/retention"
 )
 
 // The receiving node does the expensive work on a request once: it checks the events against the channel's spec, encodes
@@ -73,12 +74,20 @@ func untilCurrent[T any](ch fsm.ChannelInfo, latest func() (fsm.ChannelInfo, err
 // commit checks the events against one version of the spec, and proposes them once. If the request is sampled, commit
 // gives a trace context to the elements of events that have none.
 func (s *Service) commit(ctx context.Context, ch fsm.ChannelInfo, offset *event.Offset, events []event.Event, policy intake.Policy) (Receipt, error) {
-	return s.commitIn(ctx, command.Request{}, ch, offset, events, policy)
+	return s.commitIn(ctx, plainRequest, ch, offset, events, policy)
 }
 
-// commitIn is commit for any command that ends with a request. carrier is that command without the request.
+// carrier describes a command that ends with a request.
+type carrier struct {
+	head     command.Command // the command without the request
+	replaces bool            // as in retention.Demand
+}
+
+var plainRequest = carrier{head: command.Request{}}
+
+// commitIn is commit for any command that ends with a request.
 func (s *Service) commitIn(
-	ctx context.Context, carrier command.Command, ch fsm.ChannelInfo, offset *event.Offset, events []event.Event, policy intake.Policy,
+	ctx context.Context, in carrier, ch fsm.ChannelInfo, offset *event.Offset, events []event.Event, policy intake.Policy,
 ) (r Receipt, err error) {
 	span := s.deps.Tracer.Ingest(ch.Name, events)
 	defer func() { span.End(r.RequestResult, err) }()
@@ -92,7 +101,7 @@ func (s *Service) commitIn(
 		return Receipt{}, err
 	}
 
-	cmd, err := s.encode(carrier.Append(nil), ch, offset, checked, poison)
+	cmd, err := s.encode(in.head.Append(nil), ch, offset, checked, poison)
 	if err != nil {
 		return Receipt{}, err
 	}
@@ -100,7 +109,7 @@ func (s *Service) commitIn(
 	// Check for space before proposing, because a committed request takes up the log even if it is then rejected. The
 	// reservation makes concurrent requests see this one until its result has arrived.
 	bytes := int64(len(cmd))
-	if err := s.reserveCapacity(ch, bytes, limitBacklog); err != nil {
+	if err := s.reserveCapacity(ch, retention.Demand{Bytes: bytes, Replaces: in.replaces}, limitBacklog); err != nil {
 		return Receipt{}, err
 	}
 	defer s.releaseCapacity(ch, bytes)

@@ -68,6 +68,15 @@ func ReasonOf(err error) Reason {
 	return NoResult
 }
 
+// LacksSpace reports whether a request was rejected because its channel, the log or a disk is full.
+func LacksSpace(err error) bool {
+	switch ReasonOf(err) {
+	case StorageFull, BacklogFull, QuotaFull:
+		return true
+	}
+	return false
+}
+
 // MayBeCommitted reports whether the events of a request that failed with err may be in the log all the same.
 func MayBeCommitted(err error) bool {
 	failed, known := errors.AsType[*cluster.ProposeError](err)

@@ -17,18 +17,19 @@ type inFlight struct {
 
 // reserveCapacity counts a command as in flight if checkCapacity allows it. After success the caller must call
 // releaseCapacity.
-func (s *Service) reserveCapacity(ch fsm.ChannelInfo, bytes int64, backlog backlogRule) error {
+func (s *Service) reserveCapacity(ch fsm.ChannelInfo, demand retention.Demand, backlog backlogRule) error {
 	f := &s.inFlight
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	own := f.byChannel[ch.Index]
-	if err := s.checkCapacity(ch, retention.Demand{Bytes: bytes, OwnInFlight: own, OthersInFlight: f.all - own}, backlog); err != nil {
+	demand.OwnInFlight = f.byChannel[ch.Index]
+	demand.OthersInFlight = f.all - demand.OwnInFlight
+	if err := s.checkCapacity(ch, demand, backlog); err != nil {
 		return err
 	}
 
-	f.all += bytes
-	f.byChannel[ch.Index] += bytes
+	f.all += demand.Bytes
+	f.byChannel[ch.Index] += demand.Bytes
 	return nil
 }
 

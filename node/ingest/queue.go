@@ -54,7 +54,7 @@ func (s *Service) enqueueValid(ctx context.Context, ch fsm.ChannelInfo, events [
 
 	var invalid []*intake.Violation
 	for len(events) > 0 {
-		receipt, err := s.enqueue(ctx, command.Request{}, ch, events, intake.FollowSpec)
+		receipt, err := s.enqueue(ctx, plainRequest, ch, events, intake.FollowSpec)
 		v, violates := errors.AsType[*intake.Violation](err)
 		if !violates {
 			return receipt, invalid, err
@@ -89,7 +89,7 @@ func (s *Service) enqueueValid(ctx context.Context, ch fsm.ChannelInfo, events [
 
 // enqueue commits one or more events under the latest spec. It fails with NoChannel if their queue is gone or draining,
 // because no emitter would then get them.
-func (s *Service) enqueue(ctx context.Context, carrier command.Command, ch fsm.ChannelInfo, events []event.Event, policy intake.Policy) (Receipt, error) {
+func (s *Service) enqueue(ctx context.Context, in carrier, ch fsm.ChannelInfo, events []event.Event, policy intake.Policy) (Receipt, error) {
 	to := string(events[0].Addressees())
 	latest := func() (fsm.ChannelInfo, error) { return s.latestChannel(ctx, ch.Name) }
 	return untilCurrent(ch, latest, func(ch fsm.ChannelInfo) (Receipt, error) {
@@ -103,13 +103,13 @@ func (s *Service) enqueue(ctx context.Context, carrier command.Command, ch fsm.C
 		if policy == intake.Unchecked {
 			ch.Spec.Emitters = ch.Spec.Emitters[i : i+1]
 		}
-		return s.commitIn(ctx, carrier, ch, nil, events, policy)
+		return s.commitIn(ctx, in, ch, nil, events, policy)
 	})
 }
 
 // Copy implements queue.Deps.Append. A failure is not counted, because the emitter retries it every second.
-func (s *Service) Copy(ctx context.Context, carrier command.Command, ch fsm.ChannelInfo, copies []event.Event) (event.Position, error) {
-	r, err := s.enqueue(ctx, carrier, ch, copies, intake.Unchecked)
+func (s *Service) Copy(ctx context.Context, head command.Command, ch fsm.ChannelInfo, copies []event.Event, replaces bool) (event.Position, error) {
+	r, err := s.enqueue(ctx, carrier{head, replaces}, ch, copies, intake.Unchecked)
 	if err != nil {
 		return event.Position{}, err
 	}

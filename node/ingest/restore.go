@@ -8,6 +8,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/spec"
+	"penstock/node/storage/retention"
 )
 
 // errRestoring rejects new events while a restore holds their channel.
@@ -48,7 +49,7 @@ func (s *Service) Restore(ctx context.Context, ch fsm.ChannelInfo, step command.
 
 	// The limit on an emitter's backlog does not apply, or one destination that is down could keep the channel closed.
 	bytes := int64(len(cmd))
-	if err := s.reserveCapacity(ch, bytes, ignoreBacklog); err != nil {
+	if err := s.reserveCapacity(ch, retention.Demand{Bytes: bytes}, ignoreBacklog); err != nil {
 		return err
 	}
 	defer s.releaseCapacity(ch, bytes)

@@ -132,7 +132,7 @@ func TestAFullDedupWindowNamesItsBound(t *testing.T) {
 
 func TestAFailedRedriveCountsNoRejectedEvent(t *testing.T) {
 	s, _, withoutQueue := newService(t)
-	_, err := s.Copy(t.Context(), command.Request{}, withoutQueue, oneEvent)
+	_, err := s.Copy(t.Context(), command.Request{}, withoutQueue, oneEvent, false)
 	require.Equal(t, NoChannel, ReasonOf(err), err)
 	require.Zero(t, testutil.ToFloat64(s.events.rejected))
 }

@@ -180,7 +180,7 @@ var Table = []Limit{
 		Type:   "int",
 		Small:  []int64{1},
 		Beyond: "copies are appended in several requests",
-		Probe:  Probe{Before: "at, err := s.deps.Append(ctx, command.Request{}, ch, copies[:n])", If: "n < len(copies)"},
+		Probe:  Probe{Before: "at, err := s.deps.Append(ctx, command.Request{}, ch, copies[:n], replaces)", If: "n < len(copies)"},
 	},
 	{
 		Name:   "turnEvents",

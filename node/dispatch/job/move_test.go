@@ -107,7 +107,7 @@ func (m *moveHarness) startMove(destination string, interval time.Duration) {
 }
 
 // appendStep stands in for the node's ingest.
-func (m *moveHarness) appendStep(_ context.Context, carrier command.Command, ch fsm.ChannelInfo, copies []event.Event) (event.Position, error) {
+func (m *moveHarness) appendStep(_ context.Context, carrier command.Command, ch fsm.ChannelInfo, copies []event.Event, _ bool) (event.Position, error) {
 	if err := m.beforeStep(); err != nil {
 		return event.Position{}, err
 	}

@@ -56,11 +56,11 @@ func (p Postponer) Postpone(ctx context.Context, emitter string, sender factory.
 		}
 	}
 
-	switch at, err := p.Service.appendCopies(ctx, to, copies); {
+	switch at, err := p.Service.appendCopies(ctx, to, copies, closesLetters(b)); {
 	case errors.Is(err, emit.ErrNoQueue):
 		return emit.Result{Class: delivery.ClassPermanent, Reason: "it is not due, and the emitter is draining or removed, so it takes no copy"}
 	case err != nil:
-		return emit.Result{Class: delivery.ClassTransient, Reason: "it is not due, and the channel takes no copy: " + err.Error()}
+		return p.Service.failedCopy(at, fmt.Errorf("it is not due, and the channel takes no copy: %w", err))
 	case len(copies) == 0:
 		return emit.Result{OK: true, Reason: "it is still delayed, and is sent when it is due"}
 	default:

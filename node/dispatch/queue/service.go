@@ -29,8 +29,11 @@ type Deps struct {
 	Machine *fsm.Machine
 	Cluster Cluster
 	// Append commits copies of events to a channel, and returns the position of the first. carrier is a command
-	// that ends with a request, without that request.
-	Append func(ctx context.Context, carrier command.Command, ch fsm.ChannelInfo, copies []event.Event) (event.Position, error)
+	// that ends with a request, without that request. replaces means that the copies take the place of pending events or dead
+	// letters of the same channel, which then don't count against its quota.
+	Append func(ctx context.Context, carrier command.Command, ch fsm.ChannelInfo, copies []event.Event, replaces bool) (event.Position, error)
+	// LacksSpace reports whether an error of Append means that there is no space for the copies at the moment.
+	LacksSpace func(error) bool
 }
 
 // Service serves the queues of the cluster. It is safe for concurrent use, and starts no goroutine.

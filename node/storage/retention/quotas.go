@@ -65,7 +65,12 @@ func RetryUse(own, all fsm.FailureCounts, maxOpen int64) fairshare.Use {
 }
 
 // Demand is a request, and what this node has proposed without a result so far. All are bytes as the log stores them.
-type Demand struct{ Bytes, OwnInFlight, OthersInFlight int64 }
+type Demand struct {
+	Bytes, OwnInFlight, OthersInFlight int64
+	// Replaces means that the request has copies that take the place of events which the channel still needs. It may be the
+	// only way to get rid of those, so their amount doesn't count against it.
+	Replaces bool
+}
 
 // inFlightWeight multiplies a channel's own bytes in flight. Two other nodes may have admitted as many, and other channels
 // see them twice between the write and the result.
@@ -74,7 +79,6 @@ const inFlightWeight = 4
 // CheckQuota returns an error for the producer if a channel may not add a request to the log. It is cheap unless the
 // log or the carried ranges are short.
 func CheckQuota(m *fsm.Machine, s wal.Stats, ch fsm.ChannelInfo, d Demand) error {
-	const remedy = "get its emitters to deliver, and replay or discard its dead letters"
 	s = withoutCopies(s)
 	limit := int64(capacity(s))
 	bytes := min(d.Bytes, limit/8) + inFlightWeight*d.OwnInFlight // a small log must still take a large request
@@ -82,6 +86,22 @@ func CheckQuota(m *fsm.Machine, s wal.Stats, ch fsm.ChannelInfo, d Demand) error
 	if !logShort && m.CarriedSpans() < fsm.MaxCarriedSpans/2 {
 		return nil
 	}
+
+	if !d.Replaces {
+		if err := checkHoldings(m, s, ch, logShort); err != nil {
+			return err
+		}
+	}
+
+	if logShort && !lastSpaceUse(m.Written(ch.Index, s.First), d.OthersInFlight, s).Fits(bytes) {
+		return fmt.Errorf("channel %s has reached its quota of the log, because it writes faster than the log is freed; retry later, or raise wal.max_bytes", ch.Name)
+	}
+	return nil
+}
+
+// checkHoldings returns an error if the events that a channel still needs have used up one of its quotas.
+func checkHoldings(m *fsm.Machine, s wal.Stats, ch fsm.ChannelInfo, logShort bool) error {
+	const remedy = "get its emitters to deliver, and replay or discard its dead letters"
 
 	each, all := m.Holdings()
 	var own fsm.Holding
@@ -95,11 +115,9 @@ func CheckQuota(m *fsm.Machine, s wal.Stats, ch fsm.ChannelInfo, d Demand) error
 	case !logShort:
 	case !needed.Fits(0):
 		return fmt.Errorf("channel %s has reached its quota of the log: its undelivered events take about %s, and the whole log has %s; %s, or raise wal.max_bytes",
-			ch.Name, humanize.Bytes(uint64(needed.Own)), humanize.Bytes(uint64(limit)), remedy)
+			ch.Name, humanize.Bytes(uint64(needed.Own)), humanize.Bytes(capacity(s)), remedy)
 	case !pinnedUse(own, all, s).Fits(0):
 		return fmt.Errorf("channel %s has reached its quota of the log, because its oldest undelivered event keeps it from being freed; %s, or raise wal.max_bytes", ch.Name, remedy)
-	case !lastSpaceUse(m.Written(ch.Index, s.First), d.OthersInFlight, s).Fits(bytes):
-		return fmt.Errorf("channel %s has reached its quota of the log, because it writes faster than the log is freed; retry later, or raise wal.max_bytes", ch.Name)
 	}
 	return nil
 }
