@@ -41,7 +41,8 @@ func (p *push) onRequested(d *attemptDone) {
 		d.batch.respond(ReplayNotSent, "the emitter is not ready for it; try again")
 	case d.sent.OK:
 		delete(p.chooser.throttled, d.batch.key)
-	case d.join == nil: // The leader of a join that is still waiting was delivered, and another member has failed.
+	case d.join == nil:
+		// A failed join says nothing about its leader, which may have been delivered while another member failed.
 		d.batch.respond(ReplayFailed, OneLine(d.sent.Reason))
 	}
 }

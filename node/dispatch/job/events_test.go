@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"log/slog"
 	"runtime"
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/node/dispatch/routing"
+	"penstock/node/ingest/intake"
 	"penstock/node/internal/testbed"
 )
 
@@ -53,6 +55,15 @@ func (h *harness) acceptAsInvalid(events ...event.Event) {
 		at := []event.Position{{Index: index, Ordinal: uint32(i)}}
 		require.Equal(h.t, command.OK, h.Report(e, command.Outcome{First: seq, Last: seq, Kind: delivery.Poison, Cause: delivery.CauseInvalid, Positions: at}))
 	}
+}
+
+// ingestAsInvalid is acceptAsInvalid for an event that first gets whatever the channel's present spec derives for it.
+func (h *harness) ingestAsInvalid(e event.Event) {
+	ch, _ := h.Machine.ChannelByIndex(h.Emitter("c", "e").ChannelIndex)
+	checked, poison, err := new(intake.Checker).Check(h.t.Context(), ch, []event.Event{e}, intake.KeepInvalid)
+	require.NoError(h.t, err)
+	require.Equal(h.t, []bool{true}, poison)
+	h.acceptAsInvalid(checked...)
 }
 
 // untyped returns an event that has its channel's default type, as after a failure of type_from.
@@ -204,6 +215,103 @@ func TestAReplayOfPoisonJudgesAndSendsItWithThePresentTypeAndKey(t *testing.T) {
 	})
 }
 
+// A type_from that points at another existing field gives the event a type, only not one of the channel's.
+func TestAReplayOfPoisonReplacesATypeThatCameFromTheWrongField(t *testing.T) {
+	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
+		h.channel.TypeFrom = "/object"
+		h.channel.Types = []string{"paid", "viewed"}
+		h.Put(h.channel)
+		h.ingestAsInvalid(untyped("a", `{"object":"event","status":"paid"}`))
+		h.channel.Emitters[0].Types = []string{"paid"}
+		h.Put(h.channel)
+		got := h.recordEvents()
+
+		// A replay before the correction must leave the letter open.
+		h.start(command.JobStart{Force: true}, "e")
+		h.finish(0, 1, 0, 0)
+
+		h.channel.TypeFrom = "/status"
+		h.Put(h.channel)
+		h.start(command.JobStart{Force: true}, "e")
+		h.finish(1, 0, 0, 0)
+		require.Equal(t, "paid", (*got)[0].Type)
+	})
+}
+
+func TestAReplayClosesNoPoisonWhoseTypeOrKeyIsInDoubt(t *testing.T) {
+	for name, c := range map[string]struct {
+		atIngest, atReplay func(*spec.Channel)
+	}{
+		"the stored type may have come from the producer or from the wrong field": {
+			atIngest: func(c *spec.Channel) { c.TypeFrom, c.Schema = "/object", spec.RawJSON(`{"required":["missing"]}`) },
+			atReplay: func(c *spec.Channel) { c.TypeFrom, c.Schema, c.Emitters[0].Types = "/status", nil, []string{"paid"} },
+		},
+		"the key is still missing": {
+			atIngest: func(c *spec.Channel) { c.KeyFrom = []string{"/missing"} },
+			atReplay: func(c *spec.Channel) {
+				c.Emitters[0].Filter = `has(event.extensions.partitionkey) && event.extensions.partitionkey == "u1"`
+			},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inVirtualTime(t, spec.OrderKey, 1, func(t *testing.T, h *harness) {
+				h.channel.KeyFrom = []string{"/user"}
+				c.atIngest(&h.channel)
+				h.Put(h.channel)
+				h.ingestAsInvalid(untyped("a", `{"object":"event","status":"paid","user":"u1"}`))
+				c.atReplay(&h.channel)
+				h.Put(h.channel)
+
+				h.start(command.JobStart{Force: true}, "e")
+				h.finish(0, 1, 0, 0)
+				require.Equal(t, 1, h.openLetters())
+			})
+		})
+	}
+}
+
+// A second replay will send the event that has failed, so the first must not send any later one with its key.
+func TestARangeReplayStopsAKeyThatWasBehindAPendingEvent(t *testing.T) {
+	for _, failover := range []bool{false, true} {
+		inVirtualTime(t, spec.OrderKey, 1, func(t *testing.T, h *harness) {
+			// The other key fills the job's window, so that it reads the last event long after the second.
+			const between = windowSteps + 100
+			h.sendWithKeys(slices.Concat([]string{"a", "a"}, slices.Repeat([]string{"b"}, between), []string{"a"})...)
+			for seq := uint64(2); seq <= between+3; seq++ {
+				h.resolve(seq)
+			}
+
+			h.start(command.JobStart{FromLog: true}, "e")
+			stop := h.own()
+			time.Sleep(time.Second)
+			h.resolve(1)
+			if !failover {
+				time.Sleep(5 * time.Minute)
+			}
+			stop()
+
+			h.finish(between, 2, 0, 0)
+		})
+	}
+}
+
+// The emitter can resolve a key's last event early, as when it is cancelled or turns out to be poison.
+func TestARangeReplayStillSeesAPendingEventAfterALaterOneOfItsKeyIsResolved(t *testing.T) {
+	inVirtualTime(t, spec.OrderKey, 1, func(t *testing.T, h *harness) {
+		h.sendWithKeys("a", "a", "a")
+		h.resolve(3)
+		h.start(command.JobStart{FromLog: true}, "e")
+		pending := h.service(h.log).newOfferer(new(h.job()), nil).pending
+		require.NoError(t, pending.scanUpTo(t.Context(), 2))
+
+		h.resolve(2)
+		reason, _, err := pending.obstacle(t.Context(), item{Delivery: emit.Delivery{Seq: 3, OrderKey: event.KeyHashOf("a")}})
+
+		require.NoError(t, err)
+		require.NotEmpty(t, reason)
+	})
+}
+
 // BenchmarkPendingKeys measures the pass over a backlog of a million events, each with a key of its own.
 func BenchmarkPendingKeys(b *testing.B) {
 	const backlog, perRequest = 1_000_000, 100
@@ -234,9 +342,9 @@ func BenchmarkPendingKeys(b *testing.B) {
 		require.NoError(b, pending.scanUpTo(b.Context(), backlog))
 	}
 
-	require.Len(b, pending.latest, maxPendingKeys)
+	require.Len(b, pending.byKey, maxPendingKeys)
 	withKeys := liveHeap()
-	pending.latest = nil
+	pending.byKey = nil
 	b.ReportMetric(float64(withKeys-liveHeap())/(1<<20), "MiB-of-keys")
 	runtime.KeepAlive(pending)
 }

@@ -13,8 +13,8 @@ import (
 	"penstock/node/storage/logread"
 )
 
-// maxPendingKeys limits the keys that a job remembers, which then take 9 MiB.
-const maxPendingKeys = 1 << 18
+// maxPendingKeys limits the keys that a job remembers, which then take 10 MiB.
+const maxPendingKeys = 1 << 17
 
 // pendingKeys keeps a job on an ordered channel from overtaking the first delivery of an earlier event with the same key. That
 // can only happen to an event that was never sent, such as a filtered one.
@@ -26,35 +26,55 @@ type pendingKeys struct {
 	reader  *logread.Reader
 	emitter delivery.EmitterRef
 	order   spec.Order
-	limit   int // of latest
+	limit   int // of byKey
 
 	scanned uint64 // the pending events up to this sequence number are known
 	hint    logread.Cursor
 
-	// latest has the last pending event of each key. The earlier ones are sent before it, so they need no entry.
-	latest map[uint64]uint64
-	// untracked spans the pending events whose keys did not fit into latest. It is empty if First is 0.
+	byKey map[uint64]pendingEnds
+	// untracked spans the pending events whose keys did not fit into byKey. It is empty if First is 0.
 	untracked fsm.Batch
+	// untrackedFailed is set once an event has failed because of those. Its key is unknown, so it stops all untracked keys.
+	untrackedFailed bool
 }
 
-// obstacle returns the reason why the event must not be sent now, or "". Successive calls must have ascending events.
-func (p *pendingKeys) obstacle(ctx context.Context, it item) (string, error) {
+// pendingEnds has the sequence numbers of a key's first and last pending event. The emitter sends them in order, so the last one
+// usually ends last. But it can be resolved early, as when it is cancelled, while the first is still stuck.
+type pendingEnds struct {
+	first, last uint64
+	failed      bool // an event has failed behind these, and no later one may overtake that event either
+}
+
+// obstacle returns the reason why the event must not be sent, or "". If this is the first such event of its key, it also returns
+// the key, which the job must keep blocked after a failover. Successive calls must have ascending events.
+func (p *pendingKeys) obstacle(ctx context.Context, it item) (reason string, blocked []uint64, _ error) {
 	key, ordered := p.keyOf(it.OrderKey)
 	if !ordered {
-		return "", nil
+		return "", nil, nil
 	}
 	if err := p.scanUpTo(ctx, it.Seq-1); err != nil {
-		return "", fmt.Errorf("read the pending events before sequence number %d: %w", it.Seq, err)
+		return "", nil, fmt.Errorf("read the pending events before sequence number %d: %w", it.Seq, err)
 	}
 
-	seq, tracked := p.latest[key]
-	switch {
-	case tracked && !p.machine.Resolved(p.emitter, seq):
-		return "an earlier event with its key is still pending; replay it once that one is delivered or discarded", nil
-	case !tracked && p.untracked.First != 0 && !p.machine.AllResolved(p.emitter, p.untracked.First, p.untracked.Last):
-		return fmt.Sprintf("earlier events of more than %d keys are still pending; replay it once the emitter has caught up", p.limit), nil
+	ends, tracked := p.byKey[key]
+	if !tracked {
+		mayOvertake := p.untracked.First != 0 && !p.machine.AllResolved(p.emitter, p.untracked.First, p.untracked.Last)
+		if !mayOvertake && !p.untrackedFailed {
+			return "", nil, nil
+		}
+		p.untrackedFailed = true
+		return fmt.Sprintf("earlier events of more than %d keys are still pending; replay it once the emitter has caught up", p.limit), nil, nil
 	}
-	return "", nil
+
+	if !ends.failed {
+		if p.machine.Resolved(p.emitter, ends.first) && p.machine.Resolved(p.emitter, ends.last) {
+			return "", nil, nil
+		}
+		ends.failed = true
+		p.byKey[key] = ends
+		blocked = []uint64{key}
+	}
+	return "an earlier event with its key is still pending; replay it once that one is delivered or discarded", blocked, nil
 }
 
 // keyOf returns the key by which the emitter orders an event, or false if it doesn't order that event.
@@ -96,12 +116,12 @@ func (p *pendingKeys) note(seq, orderKey uint64) {
 		return
 	}
 
-	if _, tracked := p.latest[key]; tracked || len(p.latest) < p.limit {
-		p.latest[key] = seq
+	if ends, tracked := p.byKey[key]; tracked || len(p.byKey) < p.limit {
+		ends.first = cmp.Or(ends.first, seq)
+		ends.last = seq
+		p.byKey[key] = ends
 		return
 	}
-	if p.untracked.First == 0 {
-		p.untracked.First = seq
-	}
+	p.untracked.First = cmp.Or(p.untracked.First, seq)
 	p.untracked.Last = seq
 }

@@ -110,7 +110,7 @@ type step struct {
 	accepted        int64 // stamp of the batch's first event
 	next            uint64
 	results         command.JobResults
-	rejected        command.JobResults // the events that fail without an attempt; they block no key
+	rejected        command.JobResults // the events that fail without an attempt
 	resolved        []uint64           // the dead letters to close as delivered
 	filtered        []uint64           // the poison to close as filtered
 	rejectedLetters []uint64           // the dead letters that the destination has rejected for good

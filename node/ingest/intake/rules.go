@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"penstock/event"
 	"penstock/internal/fields"
@@ -65,7 +64,7 @@ func (r rules) apply(ctx context.Context, e *event.Event) (*Violation, error) {
 	}
 
 	switch {
-	case len(r.spec.Types) > 0 && !slices.Contains(r.spec.Types, e.Type):
+	case !allowsType(r.spec, e.Type):
 		return &Violation{Field: "type", Reason: fmt.Sprintf("type %.128q is not among the channel's types", e.Type)}, nil
 	case compiled == nil && version != "":
 		return &Violation{Field: fieldDataSchema, Reason: fmt.Sprintf("%.128q is not among the channel's schemas", version)}, nil
