@@ -174,6 +174,8 @@ type Input struct {
 	ReminderAttempts []destination.Attempt
 	// DiscardCounts were read during the run, for the emitters whose events expire.
 	DiscardCounts []DiscardCount
+	// Recoveries have channels of their own, which no other check follows.
+	Recoveries []Recovery
 }
 
 // Summary is the overall status of one run, with the result of each check.
@@ -208,6 +210,7 @@ func Judge(in Input) Summary {
 		checkLeaders, checkClusterTime, checkWindows, checkBudgets, checkReactions, checkLiveness,
 		checkSelection, checkAtMostOnce, checkJobs, checkPauses, checkAudit, checkIsolation, checkWaits, checkBounds, checkQueues,
 		checkTransforms, checkDelays, checkExpiry, checkRejections, checkExhausted, checkPurges, checkReminders, checkFollowers,
+		checkRecoveries,
 	}
 	if !in.Expect.Swarm {
 		checks = append(checks, checkVacuity)

@@ -66,6 +66,23 @@ func (in *Input) replayAllButLast(job history.Job) {
 	}}
 }
 
+// recoverOneOfTwo records a recovery whose replay has sent the first of two events, and has skipped the second.
+func (in *Input) recoverOneOfTwo() {
+	in.Recoveries = []Recovery{{
+		Order:     "key",
+		Selection: Selection{Tenants: []string{"acme"}},
+		Events: []RecoveredEvent{
+			{ID: "first", Trait: history.Trait{Key: "a", Tenant: "acme"}},
+			{ID: "second", Trait: history.Trait{Key: "a", Tenant: "acme"}},
+		},
+		From:     second,
+		Job:      history.Job{State: "done", Total: 2, Delivered: 1, Skipped: 1},
+		Arrivals: map[string]int64{"first": 10 * second},
+	}}
+}
+
+func (in *Input) recovery() *Recovery { return &in.Recoveries[0] }
+
 // starve lets n1 lead for 40 s, in which the log of n2 stays behind.
 func (in *Input) starve() {
 	in.Expect.FeedNanos = 30 * second
@@ -172,6 +189,28 @@ func TestACheckOfFeaturesFailsUnlessThereIsAReason(t *testing.T) {
 		"a job that gives up for no reason": {"jobs", "nothing rejected them", func(in *Input) {
 			in.Actions = []history.Action{{Kind: history.LettersJob, From: 59 * second, Emitter: "hook", Receiver: "hook", Job: &history.Job{Total: 1, Failed: 1}}}
 		}, func(in *Input) { in.again(1, 60*second).Status = 400 }},
+		"a recovery that skips, unless the event is not selected": {"recoveries", "such as second", (*Input).recoverOneOfTwo,
+			func(in *Input) { in.recovery().Events[1].Trait.Tenant = "globex" }},
+		"a recovery that skips, unless the event is pending": {"recoveries", "such as second", (*Input).recoverOneOfTwo,
+			func(in *Input) { in.recovery().Events[1].Trait.Trouble = history.Rejected }},
+		"a recovery that sends too much": {"recoveries", "does not select", func(in *Input) {
+			in.recoverOneOfTwo()
+			in.recovery().Selection.Tenants = []string{"globex"}
+		}, func(in *Input) { clear(in.recovery().Arrivals) }},
+		"a recovery that gives up on an event that it should schedule": {"recoveries", "only 0 had a reason", func(in *Input) {
+			in.recoverOneOfTwo()
+			in.recovery().Job.Failed = 1
+			in.recovery().Delay, in.recovery().Reschedule = 5*time.Second, true
+		}, func(in *Input) { in.recovery().Reschedule = false }},
+		"a recovery that sends an event early": {"recoveries", "was not due", func(in *Input) {
+			in.recoverOneOfTwo()
+			in.recovery().Delay, in.recovery().Arrivals["second"] = 5*time.Second, 2*second
+		}, func(in *Input) { in.recovery().Delay = time.Second }},
+		"a recovery that overtakes a pending event": {"recoveries", "has overtaken", func(in *Input) {
+			in.recoverOneOfTwo()
+			in.recovery().Events[0].Trait.Trouble = history.Rejected
+			in.recovery().Arrivals = map[string]int64{"second": 10 * second}
+		}, func(in *Input) { in.recovery().Events[1].Trait.Key = "b" }},
 		"a job out of order": {"order per key", "first after", func(in *Input) {
 			in.again(2, second).Job = "j"
 			in.again(1, 2*second).Job = "j"

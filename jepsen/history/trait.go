@@ -80,4 +80,5 @@ type Job struct {
 	TooEarly  int    `json:"too_early"`
 	Gone      int    `json:"gone"`
 	Pending   int    `json:"pending"`
+	Expired   int    `json:"expired,omitempty"` // an upper bound, which Total excludes
 }

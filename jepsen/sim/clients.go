@@ -48,6 +48,11 @@ func (p plan) specs() map[string]string {
 		progress := channel{Name: progressChannel, Semantics: "at-least-once", Order: "none", Emitters: emitters}
 		specs[progressChannel] = string(progress.spec(p))
 	}
+	for _, s := range p.Steps {
+		if s.isRecovery() {
+			specs[s.Target] = string(recoverySpec(recoveryOf(s), false))
+		}
+	}
 	if p.overtakes() || p.cutsLog() {
 		bulk := channel{Name: bulkChannel, Semantics: "at-least-once", Order: "none"}
 		specs[bulkChannel] = string(bulk.spec(plan{Keep: false}))
@@ -186,7 +191,12 @@ func (r *run) endFlood(ctx context.Context) error {
 		r.violation(floodChannel, "it has %d open dead letters, and dead_letter.max_open is %d", open, maxOpen)
 	}
 
-	a := r.anyClient().Do(ctx, http.MethodDelete, "/v1/channels/"+floodChannel, url.Values{"discard": {"1"}}, "", nil)
+	return r.discardChannel(ctx, floodChannel)
+}
+
+// discardChannel deletes a channel with all that is pending, unless it is gone already.
+func (r *run) discardChannel(ctx context.Context, name string) error {
+	a := r.anyClient().Do(ctx, http.MethodDelete, "/v1/channels/"+name, url.Values{"discard": {"1"}}, "", nil)
 	if a.Status == http.StatusNotFound {
 		return nil
 	}

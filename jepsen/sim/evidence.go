@@ -131,6 +131,7 @@ func (r *run) evidence() check.Input {
 		in.Actions = append(in.Actions, *a)
 	}
 	in.DiscardCounts = r.discards
+	in.Recoveries = r.recovered
 
 	// Wait for the attempts and uploads that are still in flight.
 	time.Sleep(maxRequestLatency)
@@ -201,6 +202,9 @@ func (r *run) readHistories(in *check.Input) {
 	})
 	for _, e := range r.plan.progressEmitters() {
 		_, in.Attempts = workload.SplitAttempts(in.Attempts, e.Name) // their step has judged them
+	}
+	for _, k := range recoveries {
+		_, in.Attempts = workload.SplitAttempts(in.Attempts, k.name) // in.Recoveries has their arrivals
 	}
 
 	r.events.Lock()

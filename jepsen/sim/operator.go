@@ -57,6 +57,7 @@ type operator struct {
 	specs     map[string]channel            // as last applied
 	contracts map[string]*check.EmitterInfo // by emitter
 	actions   []*history.Action
+	recovered []check.Recovery
 	busy      map[string]bool
 }
 
@@ -182,7 +183,19 @@ func (a *action) changeSpec(change func(c *channel, target int)) {
 	a.applySpec(change)
 }
 
-// applySpec uses If-Match, so that a request which timed out cannot undo a later change.
+// putSpec uses If-Match, so that a request which timed out cannot undo a later change.
+func (a *action) putSpec(ctx context.Context, channel string, spec []byte) client.Response {
+	node, path := a.anyClient(), "/v1/channels/"+channel
+	current := node.Do(ctx, http.MethodGet, path, nil, "", nil)
+	if current.Outcome != client.Done {
+		return current
+	}
+
+	header := http.Header{"If-Match": {current.Header.Get("ETag")}, "Content-Type": {"application/json"}}
+	return node.DoWith(ctx, http.MethodPut, path, url.Values{"reason": {a.reason()}}, header, spec)
+}
+
+// applySpec applies change to the channel's spec, and tells the checkers.
 func (a *action) applySpec(change func(c *channel, target int)) {
 	c, i := a.channel()
 	if c.Emitters[i].Draining {
@@ -194,12 +207,7 @@ func (a *action) applySpec(change func(c *channel, target int)) {
 
 	var applied apitype.Applied
 	if !a.until("the spec is applied", func(ctx context.Context) error {
-		node, path := a.anyClient(), "/v1/channels/"+c.Name
-		response := node.Do(ctx, http.MethodGet, path, nil, "", nil)
-		if response.Outcome == client.Done {
-			header := http.Header{"If-Match": {response.Header.Get("ETag")}, "Content-Type": {"application/json"}}
-			response = node.DoWith(ctx, http.MethodPut, path, url.Values{"reason": {a.reason()}}, header, c.spec(a.plan))
-		}
+		response := a.putSpec(ctx, c.Name, c.spec(a.plan))
 		if response.Outcome != client.Done {
 			return errorOf(response)
 		}

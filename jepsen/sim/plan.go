@@ -150,6 +150,7 @@ func drawPlan(seed uint64) plan {
 		p.drawHistoryCopy()
 		p.drawInterruptions()
 	}
+	p.drawRecoveries()
 	p.Limits = limit.Draw(d.Rand)
 	return p
 }

@@ -18,9 +18,10 @@ func purgeType(a *action) { a.pauseAnd(func() { a.purge(pick(a.dice, types...)) 
 
 // purge counts the target's pending events of a type, or all of them, and discards those a moment later.
 func (a *action) purge(eventType string) {
+	c, _ := a.channel()
 	began := a.clock.Now()
 	request := apitype.PurgeRequest{PendingSelector: apitype.PendingSelector{Type: eventType}, DryRun: true}
-	counted, err := a.takePurgeSteps(request)
+	counted, err := a.takePurgeSteps(c.Name, request)
 	if err != nil || counted.Discarded+counted.Kept == 0 {
 		return
 	}
@@ -37,7 +38,7 @@ func (a *action) purge(eventType string) {
 	request.DryRun = false
 	request.Cursor = counted.Start
 	request.Reason = a.reason()
-	purged, err := a.takePurgeSteps(request)
+	purged, err := a.takePurgeSteps(c.Name, request)
 	if err != nil {
 		return
 	}
@@ -53,11 +54,10 @@ func (a *action) purge(eventType string) {
 	}
 }
 
-func (a *action) takePurgeSteps(request apitype.PurgeRequest) (total apitype.Purged, _ error) {
-	c, _ := a.channel()
+func (a *action) takePurgeSteps(channel string, request apitype.PurgeRequest) (total apitype.Purged, _ error) {
 	for {
 		var step apitype.Purged
-		if err := a.post(a.ctx, "/v1/emitters/"+c.Name+"/"+a.Target+"/purge", request, &step); err != nil {
+		if err := a.post(a.ctx, "/v1/emitters/"+channel+"/"+a.Target+"/purge", request, &step); err != nil {
 			return total, err
 		}
 

@@ -123,6 +123,20 @@ func TestAClusterReplaysOneEventAndIsMonitoredDuringAPartition(t *testing.T) {
 	require.Subset(t, r.Steps, map[string]int{"job-one-event": 1, "monitor": 1})
 }
 
+func TestAnOperatorRecoversFromEachMistake(t *testing.T) {
+	p := small()
+	p.Nodes = 1
+	want := map[string]int{}
+	for _, k := range recoveries {
+		p.Steps = append(p.Steps, step{Kind: k.name, Target: k.name, Seed: 1})
+		want[k.name] = 1
+	}
+
+	r := passes(t, p)
+	require.Subset(t, r.Steps, want)
+	require.Subset(t, r.Passed, map[string]int{"recoveries": 1})
+}
+
 func TestAClusterKeepsItsBatchesWhileATransformBreaksAndIsFixed(t *testing.T) {
 	systems.Only(t)
 	p := small(
