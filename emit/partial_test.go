@@ -187,3 +187,20 @@ func TestTheRestOfABatchWaitsUntilItsPartsAreCommitted(t *testing.T) {
 		require.Equal(t, []string{"c1", "c1"}, w.sentIDs())
 	})
 }
+
+// The emitter stops while it cannot write the dead letters of two events. The next Run must not take their rejection for
+// that of the whole batch, because it would then give up on the event that has only failed transiently.
+func TestAnUnwrittenRejectionOfSomeEventsDoesNotRejectTheirBatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newHarness(t)
+		failThreeEventsOnce(w)
+		w.write = func() error { return errRejected }
+		w.addBatchOf(5)
+		w.runAndStop(config(), time.Minute)
+
+		w.write = nil
+		w.runAndStop(config(), time.Minute)
+
+		require.Equal(t, delivery.Delivered, w.outcomeOf(5))
+	})
+}

@@ -84,7 +84,10 @@ func (r *runner) drained(now time.Time) (bool, error) {
 // stay pending and keep their attempt counts.
 func (r *runner) reportUnwritten() {
 	for _, l := range r.letters.abandon() {
-		if l.outcome.Attempts > 0 {
+		// A failed attempt always stands for a whole batch. The rejection of a part would thus end the retries of the other
+		// events too, so it is forgotten, as after a crash.
+		isPart := l.batch.pushed.partOf != nil
+		if l.outcome.Attempts > 0 && !isPart {
 			out := l.outcome
 			out.First, out.Last = l.batch.first, l.batch.last
 			r.outbox.note(l.batch, delivery.Failed, out)
