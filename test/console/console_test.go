@@ -170,7 +170,7 @@ func (s *story) hostileText(t *testing.T) {
 	}
 	b.fill("#reason", hostile)
 	b.click("#group", "Replay 1")
-	check("1 failed again")
+	check("0 delivered, 1 failed")
 	for _, page := range []string{"jobs", "events?channel=evil", "audit"} {
 		b.open(s.home + page)
 		check("<script>window.hacked=1</script>")
