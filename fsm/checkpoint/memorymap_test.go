@@ -32,7 +32,7 @@ func limitAddressSpace(t *testing.T) {
 // not wait for it, because the watchdog would take that for a hanging disk.
 func TestAWriteDoesNotWaitForAnOpenView(t *testing.T) {
 	if initialMapSize() == 0 {
-		t.Skip("the address space is limited")
+		t.Skip("under ulimit -v and on 32-bit systems, the store maps only its file, so a write may wait; run it with 64 bits and no such limit")
 	}
 
 	for name, prepare := range map[string]func(*Store) error{
