@@ -38,6 +38,9 @@ type Config struct {
 	// Fenced, if set, reports whether this node's state forbids attempts, because Epoch has ended or the emitter is paused. It
 	// covers the time until the Run is cancelled.
 	Fenced func() bool
+	// Outdated, if set, reports whether the emitter's settings have changed since this Config was made. Whatever supplies batches
+	// to a Run or to a job must then withhold new ones. Run itself doesn't ask, and finishes what it can until it is cancelled.
+	Outdated func() bool
 
 	// Recent, if set, remembers the attempts of NewTarget's result. Share it between all emitters of a node.
 	Recent *target.Recent

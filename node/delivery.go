@@ -45,6 +45,11 @@ func (n *Node) openRunners() {
 	sinks := n.sinkDeps()
 	sinks.Panics = factory.NewPanics(n.panics, n.log) // All sinks share it, so that the limit on log lines is the node's.
 
+	// The runners are made later, because they need the services below.
+	current := func(ctx context.Context, ref delivery.EmitterRef) (*emit.Control, error) {
+		return n.runners.Current(ctx, ref)
+	}
+
 	n.audit = audit.New(n.cluster, n.machine, time.Duration(n.cfg.Limits.AuditWindow), n.log)
 	n.pending = pending.New(pending.Deps{
 		NodeID:   n.cfg.MemberID(),
@@ -53,7 +58,8 @@ func (n *Node) openRunners() {
 		Reader:   n.reader,
 		Cluster:  n.cluster,
 		Sinks:    sinks,
-		Control:  func(ref delivery.EmitterRef) *emit.Control { return n.runners.Control(ref) }, // The runners are made later.
+		Control:  func(ref delivery.EmitterRef) *emit.Control { return n.runners.Control(ref) },
+		Current:  current,
 		Outdated: func(e *fsm.EmitterInfo) bool { return n.runners.Outdated(e) },
 		SentUpTo: func(e *fsm.EmitterInfo) (uint64, bool) { return n.runners.SentUpTo(e) },
 		Logger:   n.log,
@@ -70,6 +76,7 @@ func (n *Node) openRunners() {
 		Scan:    time.Duration(n.cfg.DeadLetter.Scan),
 		Logger:  n.log,
 		Pending: n.pending,
+		Current: current,
 	})
 	n.registry.MustRegister(audit.NewMetrics(n.machine, n.cluster.Now))
 

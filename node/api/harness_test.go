@@ -95,11 +95,12 @@ func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*limits)) *surface {
 		Reader:   logread.New(b.Log, b.Machine, 1<<20),
 		Cluster:  b,
 		Control:  func(delivery.EmitterRef) *emit.Control { return nil },
+		Current:  notRunning,
 		SentUpTo: func(*fsm.EmitterInfo) (uint64, bool) { return 0, false },
 		Outdated: func(*fsm.EmitterInfo) bool { return false },
 		Logger:   log,
 	})
-	letters := deadletter.New(deadletter.Deps{NodeID: "n1", Pending: deliveries, Machine: b.Machine, Cluster: b, Audit: auditor, Filters: filters, Volume: volume, Logger: log})
+	letters := deadletter.New(deadletter.Deps{NodeID: "n1", Pending: deliveries, Current: notRunning, Machine: b.Machine, Cluster: b, Audit: auditor, Filters: filters, Volume: volume, Logger: log})
 	places, secrets := cores.New(runtime.GOMAXPROCS(0)), secret.NewStore(secret.Policy{Env: []string{"TEST_*"}})
 	service := ingest.New(cfg.Config, ingest.Deps{
 		MaxOpen: 1_000_000,
@@ -290,3 +291,8 @@ func responseOf(t testing.TB, resp *http.Response, err error) response {
 type noSources struct{}
 
 func (noSources) Status(context.Context, string, bool) []apitype.Source { return nil }
+
+// notRunning stands for the runners of a node that runs no emitter.
+func notRunning(context.Context, delivery.EmitterRef) (*emit.Control, error) {
+	return nil, errors.New("the emitter is not running on n1")
+}

@@ -2,7 +2,9 @@ package deadletter
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -10,6 +12,8 @@ import (
 	"penstock/emit/replay"
 	"penstock/fsm"
 	"penstock/internal/delivery"
+	"penstock/internal/loop"
+	"penstock/internal/spec"
 )
 
 // RunReplays runs an emitter's scheduled and manual replays until ctx ends, and waits for them to finish. They
@@ -93,32 +97,105 @@ type request struct {
 const maxReplayTimeout = 60 * time.Second
 
 // replayHere replays dead letters on this node. The sender chose it from a state that may be out of date, so the emitter may
-// not be running here. If it has moved and this node does not know yet, the state machine rejects the claim.
+// not be running here. If it moves during the replay, the state machine rejects the claims.
 func (s *Service) replayHere(ctx context.Context, q request) ([]emit.ReplayStatus, error) {
 	ctx, cancel := context.WithTimeout(ctx, min(max(q.Within, time.Millisecond), maxReplayTimeout))
 	defer cancel()
 
-	s.mu.Lock()
-	a := s.mu.owned[q.Ref]
-	s.mu.Unlock()
-	if a == nil {
-		reason := "the emitter is not running on " + s.deps.NodeID + "; if this lasts, `penstock status` shows why"
-		return statusForAll(q.IDs, emit.ReplayNotSent, reason), nil
-	}
-
-	claim := replay.Claim{Force: q.Force, IgnoreFilter: q.IgnoreFilter}
-	copy(claim.ID[:], q.Intent)
-
-	// This node may not have applied the intent or the dead letters yet.
+	// This node may not have applied the intent, the dead letters or a change of the emitter's settings yet.
 	if _, err := s.deps.Cluster.ReadIndex(ctx); err != nil {
 		return statusForAll(q.IDs, emit.ReplayNotSent, err.Error()), nil
 	}
 
-	all, err := a.r.Replay(ctx, claim, q.IDs, q.DryRun)
+	running, err := s.awaitOwned(ctx, q.Ref)
+	if err != nil {
+		return statusForAll(q.IDs, emit.ReplayNotSent, err.Error()), nil
+	}
+	statuses, err := s.replayWith(ctx, running, q)
+	if err != nil {
+		return nil, err
+	}
+
+	// If the emitter has restarted meanwhile, its next runner sends what the last one has left.
+	for {
+		q.IDs = leftOver(statuses, running.cfg.Order)
+		if len(q.IDs) == 0 {
+			return statuses, nil
+		}
+
+		// Without a next runner, the statuses already say why these letters were not sent.
+		next, err := s.awaitOwned(ctx, q.Ref)
+		if err != nil || next == running {
+			return statuses, nil
+		}
+		running = next
+
+		later, err := s.replayWith(ctx, running, q)
+		if err != nil {
+			return nil, err
+		}
+		for i := range statuses {
+			if at := slices.Index(q.IDs, statuses[i].ID); at >= 0 {
+				statuses[i] = later[at]
+			}
+		}
+	}
+}
+
+// replayWith gives a request to one runner of its emitter.
+func (s *Service) replayWith(ctx context.Context, running *owned, q request) ([]emit.ReplayStatus, error) {
+	claim := replay.Claim{Force: q.Force, IgnoreFilter: q.IgnoreFilter}
+	copy(claim.ID[:], q.Intent)
+	statuses, err := running.r.Replay(ctx, claim, q.IDs, q.DryRun)
 
 	// An id can also name a stuck batch, which is still pending, so the emitter's Run has to send it.
-	s.retryStuck(ctx, a, q, all)
-	return all, err
+	s.retryStuck(ctx, running, q, statuses)
+	return statuses, err
+}
+
+// leftOver returns the ids that were not sent. On an ordered channel it returns none if another letter of the request may still
+// be open, because they could have been held back in order not to overtake it.
+func leftOver(statuses []emit.ReplayStatus, order spec.Order) (ids []string) {
+	for _, status := range statuses {
+		switch status.State {
+		case emit.ReplayNotSent:
+			ids = append(ids, status.ID)
+		case emit.ReplayFailed, emit.ReplayUnknown, emit.ReplayInProgress:
+			if order != spec.OrderNone {
+				return nil
+			}
+		}
+	}
+	return ids
+}
+
+// startPoll is the interval at which a request checks whether the replays of a new runner have started.
+const startPoll = 5 * time.Millisecond
+
+// awaitOwned returns the emitter once it runs on this node with its present settings, and takes replays.
+func (s *Service) awaitOwned(ctx context.Context, ref delivery.EmitterRef) (*owned, error) {
+	for {
+		// A paused queue runs, but never takes replays.
+		if name := s.pausedOf(fsm.EmitterInfo{EmitterRef: ref}); name != "" {
+			return nil, errors.New(replay.PausedDetail(name))
+		}
+
+		control, err := s.deps.Current(ctx, ref)
+		if err != nil {
+			return nil, err
+		}
+
+		s.mu.Lock()
+		running := s.mu.owned[ref]
+		s.mu.Unlock()
+		if running != nil && running.deps.Control == control {
+			return running, nil
+		}
+
+		if !loop.Sleep(ctx, startPoll) {
+			return nil, errors.New("the emitter is still starting on " + s.deps.NodeID + "; try again")
+		}
+	}
 }
 
 // UnknownEmitter returns an error that lists the emitters of c.

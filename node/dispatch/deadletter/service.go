@@ -43,6 +43,10 @@ type Deps struct {
 	Pending *pending.Service
 	Scan    time.Duration // interval of scheduled replays
 	Logger  *slog.Logger
+
+	// Current returns the control of an emitter once it runs on this node with the settings in this node's state. It waits for a
+	// restart, and fails if the emitter is not going to run here.
+	Current func(context.Context, delivery.EmitterRef) (*emit.Control, error)
 }
 
 // Service replays and discards dead letters. It is safe for concurrent use.

@@ -59,10 +59,15 @@ func (s supplier) send(ctx context.Context, turn *replay.Turn) {
 	}
 }
 
-// Ready removes the dead letters that were resolved since they were read.
+// Ready fails unless the job may send now. It also removes the dead letters that were resolved since they were read.
 func (s supplier) Ready() (err error) {
 	if j, _ := s.machine.Job(s.job.ID); j.State != command.JobRunning {
 		return errors.New("the job does not run")
+	}
+
+	// The job may have been started or resumed after a change, so it must wait for the runner that has the new settings.
+	if s.cfg.Outdated != nil && s.cfg.Outdated() {
+		return errors.New("the emitter is restarting with new settings")
 	}
 	if s.job.FromLog {
 		return nil

@@ -24,6 +24,7 @@ type control struct {
 	run        *emit.Control
 	target     *target.Target   // of run
 	started    *fsm.EmitterInfo // the emitter as the current or failed run knows it
+	stopped    <-chan struct{}  // closed once the runner of started has been told to stop
 	failed     error            // why the last run ended early, or could not start
 	catchingUp time.Time        // since when it waits for its first run
 }

@@ -28,25 +28,18 @@ func (r *Runners) taskOf(o fsm.Ownership) (task, bool) {
 		return sourceTask{&r.deps, info}, ok && info.Epoch == o.Epoch
 	}
 	info, ok := r.deps.Machine.Emitter(o.Ref)
-	return &emitterTask{runners: r, info: info, compared: info}, ok && info.Epoch == o.Epoch && info.Paused == o.Paused
+	return emitterTask{r, info, newSettings(r.deps.Machine, info)}, ok && info.Epoch == o.Epoch && info.Paused == o.Paused
 }
 
 type emitterTask struct {
 	runners  *Runners
 	info     fsm.EmitterInfo
-	compared fsm.EmitterInfo // the latest version with the same settings, which makes the next comparison cheap
+	settings *settings
 }
 
-func (t *emitterTask) run(ctx context.Context) bool { return t.runners.keepRunning(ctx, t.info) }
+func (t emitterTask) run(ctx context.Context) bool { return t.runners.keepRunning(ctx, t.info) }
 
-func (t *emitterTask) current() bool {
-	now, ok := t.runners.deps.Machine.Emitter(t.info.EmitterRef)
-	if !ok || !sameSettings(t.compared, now) {
-		return false
-	}
-	t.compared = now
-	return true
-}
+func (t emitterTask) current() bool { return !t.settings.outdated() }
 
 type sourceTask struct {
 	deps *Deps

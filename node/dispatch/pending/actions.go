@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"time"
 
@@ -31,7 +32,11 @@ func (s *Service) Retry(ctx context.Context, e fsm.EmitterInfo) (apitype.Retried
 }
 
 func (s *Service) retryHere(ctx context.Context, q retryRequest) (apitype.Retried, error) {
-	control, err := s.control(q.Ref)
+	// Leave time for the response to travel back.
+	ctx, cancel := context.WithTimeout(ctx, peer.TimeLeft(ctx)*9/10)
+	defer cancel()
+
+	control, err := s.currentControl(ctx, q.Ref)
 	if err != nil {
 		return apitype.Retried{}, err
 	}
@@ -67,6 +72,8 @@ type testRequest struct {
 	Ref    delivery.EmitterRef `json:"ref"`
 	Within time.Duration       `json:"within"`
 	Sample *apitype.Sample     `json:"sample,omitempty"`
+	// Version is that of the channel's spec at the node that asks.
+	Version uint64 `json:"version,omitempty"`
 }
 
 type tested struct {
@@ -78,7 +85,7 @@ type tested struct {
 // network and secrets are the ones that matter. ctx must have a deadline. sample may be nil.
 func (s *Service) Test(ctx context.Context, e fsm.EmitterInfo, sample *apitype.Sample, consumer bool) (apitype.EmitterTest, error) {
 	deadline, _ := ctx.Deadline()
-	request := testRequest{Ref: e.EmitterRef, Within: time.Until(deadline) * 8 / 10, Sample: sample}
+	request := testRequest{Ref: e.EmitterRef, Within: time.Until(deadline) * 8 / 10, Sample: sample, Version: e.ChannelVersion}
 
 	out, err := testMethod.Call(ctx, s.deps.Cluster, cmp.Or(e.Owner, s.deps.NodeID), request)
 	out.Response = out.RawResponse.For(consumer)
@@ -86,13 +93,20 @@ func (s *Service) Test(ctx context.Context, e fsm.EmitterInfo, sample *apitype.S
 }
 
 func (s *Service) testHere(ctx context.Context, q testRequest) (tested, error) {
+	ctx, cancel := context.WithTimeout(ctx, q.Within)
+	defer cancel()
+
+	// A test often follows a change, which this node may not have applied yet.
+	if e, _ := s.deps.Machine.Emitter(q.Ref); e.ChannelVersion < q.Version {
+		if _, err := s.deps.Cluster.ReadIndex(ctx); err != nil {
+			return tested{}, fmt.Errorf("catch up with the log: %w", err)
+		}
+	}
+
 	e, ok := s.deps.Machine.Emitter(q.Ref)
 	if !ok {
 		return tested{}, errors.New("node " + s.deps.Name + " does not know the emitter")
 	}
-
-	ctx, cancel := context.WithTimeout(ctx, q.Within)
-	defer cancel()
 
 	id := "test-" + uuid.NewString()
 	began := time.Now()

@@ -272,9 +272,7 @@ func TestARequestToSendEarlyWaitsForASlowCancellationOnlyUntilItsDeadline(t *tes
 
 	var duringCommit emit.ReplayStatus
 	b.AfterPropose = func([]byte) error {
-		stopped := b.service.deps.Control
-		b.service.deps.Control = func(delivery.EmitterRef) *emit.Control { return emit.NewControl() }
-		defer func() { b.service.deps.Control = stopped }()
+		b.service.deps.Current = func(context.Context, delivery.EmitterRef) (*emit.Control, error) { return emit.NewControl(), nil }
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()

@@ -41,7 +41,7 @@ func (s *Service) sendHere(ctx context.Context, id ID) (emit.ReplayStatus, error
 	ctx, cancel := context.WithTimeout(ctx, peer.TimeLeft(ctx)*9/10)
 	defer cancel()
 
-	control, err := s.control(id.Ref)
+	control, err := s.currentControl(ctx, id.Ref)
 	if err != nil {
 		return notSent(err), nil
 	}

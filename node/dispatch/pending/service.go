@@ -42,6 +42,8 @@ type Deps struct {
 
 	// Control returns the control of an emitter that runs on this node, or nil.
 	Control func(delivery.EmitterRef) *emit.Control
+	// Current returns that control once the emitter runs with the settings in this node's state. It waits for a restart.
+	Current func(context.Context, delivery.EmitterRef) (*emit.Control, error)
 	// Outdated reports whether an emitter still runs on this node with earlier settings.
 	Outdated func(*fsm.EmitterInfo) bool
 	// SentUpTo returns a sequence number above which no batch of an emitter has been sent, and whether the emitter still runs.
@@ -109,4 +111,13 @@ func (s *Service) control(ref delivery.EmitterRef) (*emit.Control, error) {
 		return nil, fmt.Errorf("the emitter is not running on %s; if this lasts, `penstock status` shows why", s.deps.Name)
 	}
 	return control, nil
+}
+
+// currentControl is control for a request that makes the emitter send. Such a request often follows a correction of the
+// settings, so it catches up with the log, and waits until the emitter runs with the latest ones.
+func (s *Service) currentControl(ctx context.Context, ref delivery.EmitterRef) (*emit.Control, error) {
+	if _, err := s.deps.Cluster.ReadIndex(ctx); err != nil {
+		return nil, fmt.Errorf("catch up with the log: %w", err)
+	}
+	return s.deps.Current(ctx, ref)
 }
