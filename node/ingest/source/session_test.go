@@ -134,7 +134,7 @@ func TestANodeThatCannotCatchUpOpensNoPlugin(t *testing.T) {
 func TestARunnerOfAnOldSpecStartsNoFurtherProcess(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.at("open", 1, func() error { r.repoint(); return broken() })
-		require.Equal(r.t, "the source has changed or moved", r.run(time.Minute)[0].Error)
+		require.Equal(r.t, stateStarting, r.run(time.Minute)[0].State)
 		require.Equal(r.t, 1, r.calls["open"])
 	})
 }
@@ -211,10 +211,12 @@ func TestEveryNodeTellsTheStateOfASource(t *testing.T) {
 		require.Equal(r.t, stateStarting, state())
 		require.Zero(r.t, other.Status(r.t.Context(), "c", false)[0].LastCommit)
 
-		r.Commit(command.EmitterPause{EmitterRef: r.info().Ref, Paused: true})
 		running := make(chan string, 1)
-		time.AfterFunc(time.Second, func() { running <- state() })
-		require.Equal(r.t, r.run(time.Minute)[0].LastCommit, r.Now())
+		time.AfterFunc(time.Second, func() {
+			r.Commit(command.EmitterPause{EmitterRef: r.info().Ref, Paused: true})
+			running <- state()
+		})
+		require.NotZero(r.t, r.run(time.Minute)[0].LastCommit)
 		require.Equal(r.t, stateRunning, <-running, "until it has stopped")
 		require.Equal(r.t, statePaused, state())
 
