@@ -40,7 +40,7 @@ type Allocator interface {
 }
 
 // Reserver can be implemented by a request body to count the memory of many short events, which is far more than the size
-// of the body. ParseHTTP calls Reserve at most once, before it allocates about n bytes for them. An error stops parsing.
+// of the body. Each parse calls Reserve at most once, before it allocates about n bytes for them. An error stops parsing.
 type Reserver interface{ Reserve(n int) error }
 
 type growFunc func(b []byte, size int) ([]byte, error)

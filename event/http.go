@@ -34,51 +34,89 @@ import (
 // On any error no events are returned. An invalid request yields an *Error. Other errors come from body,
 // including its Allocator, Reserver and Worker methods. The events' Data slices share one buffer.
 func ParseHTTP(h http.Header, body io.Reader, lim Limits, def Defaults, newID func() string) ([]Event, error) {
-	lim = lim.WithDefaults()
-	m, contentType, rejected := contentMode(h)
-	if rejected != nil {
-		return nil, rejected
-	}
-
-	// If the body is a single event, apply the event's limit while reading, so that an oversized one is never held whole.
-	limit, what := lim.BodyBytes, "body"
-	oneEvent := m == modeBinary || m == modeStructured || (m == modeJSON && def.Split == "")
-	if oneEvent && lim.EventBytes < limit {
-		limit, what = lim.EventBytes, "event"
-	}
-	b, err := readBody(h, body, limit, what)
+	upload, err := ReadHTTP(h, body, lim, def)
 	if err != nil {
 		return nil, err
 	}
+	return upload.Parse(def, newID)
+}
+
+// Upload is an ingest request whose body has been read. It can be parsed several times, with different defaults.
+type Upload struct {
+	header      http.Header
+	mode        mode
+	contentType string
+	content     []byte    // the body, decompressed
+	body        io.Reader // only for its Reserver and Worker methods
+	limits      Limits
+}
+
+// ReadHTTP is the first half of ParseHTTP. It needs def only to choose the limit on the body's size.
+func ReadHTTP(h http.Header, body io.Reader, lim Limits, def Defaults) (Upload, error) {
+	m, contentType, rejected := contentMode(h)
+	if rejected != nil {
+		return Upload{}, rejected
+	}
+	u := Upload{header: h, mode: m, contentType: contentType, body: body, limits: lim.WithDefaults()}
+
+	// If the body is a single event, apply the event's limit while reading, so that an oversized one is never held whole.
+	limit, what := u.sizeLimit(def)
+	var err error
+	u.content, err = readBody(h, body, limit, what)
+	return u, err
+}
+
+func (u *Upload) isOneEvent(def Defaults) bool {
+	return u.mode == modeBinary || u.mode == modeStructured || (u.mode == modeJSON && def.Split == "")
+}
+
+// sizeLimit returns the limit on the body in bytes, and what it is the limit of.
+func (u *Upload) sizeLimit(def Defaults) (limit int, what string) {
+	if u.isOneEvent(def) && u.limits.EventBytes < u.limits.BodyBytes {
+		return u.limits.EventBytes, "event"
+	}
+	return u.limits.BodyBytes, "body"
+}
+
+// Parse is the second half of ParseHTTP. It doesn't change the body, so the events of an earlier call stay valid.
+func (u *Upload) Parse(def Defaults, newID func() string) ([]Event, error) {
+	b, lim, work := u.content, u.limits, workOf(u.body)
+
+	// The body may have been read under defaults that would have split it.
+	if limit, what := u.sizeLimit(def); len(b) > limit {
+		return nil, overLimit(what, limit)()
+	}
 
 	// Parsing a large body needs a CPU slot. Ask for it only now, so that a slow upload doesn't hold one.
-	if err := workOf(body)(len(b)); err != nil {
+	if err := work(len(b)); err != nil {
 		return nil, err
 	}
 
 	var events []Event
-	switch m {
+	var rejected *Error
+	switch u.mode {
 	case modeBinary:
-		events, rejected = parseBinary(h, contentType, b, lim)
+		events, rejected = parseBinary(u.header, u.contentType, b, lim)
 	case modeStructured:
 		events, rejected = parseStructured(b, lim)
 	case modeBatch:
-		events, rejected = parseBatch(b, lim, &pauses{work: workOf(body)})
+		events, rejected = parseBatch(b, lim, &pauses{work: work})
 	default:
 		var w *wrapper
-		if w, rejected = newWrapper(h, def, newID); rejected != nil {
+		if w, rejected = newWrapper(u.header, def, newID); rejected != nil {
 			break
 		}
-		if oneEvent {
-			events, rejected = w.whole(b, contentType, lim)
+		if u.isOneEvent(def) {
+			events, rejected = w.whole(b, u.contentType, lim)
 			break
 		}
 
-		w.reserver, _ = body.(Reserver)
-		if m == modeJSON {
-			events, err = w.elements(b, def.Split, lim, &pauses{work: workOf(body)})
+		var err error
+		w.reserver, _ = u.body.(Reserver)
+		if u.mode == modeJSON {
+			events, err = w.elements(b, def.Split, lim, &pauses{work: work})
 		} else {
-			events, err = w.lines(b, m, lim, &pauses{work: workOf(body)})
+			events, err = w.lines(b, u.mode, lim, &pauses{work: work})
 		}
 		if err != nil {
 			return nil, err

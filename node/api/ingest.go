@@ -74,17 +74,24 @@ func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Re
 		return nil, prob
 	}
 
-	events, err := event.ParseHTTP(r.Header, request.Body(ctx, r.Body), a.deps.Ingest.Limits(), intake.Defaults(&ch.Spec, time.Now()), ingest.NewID)
+	upload, err := event.ReadHTTP(r.Header, request.Body(ctx, r.Body), a.deps.Ingest.Limits(), intake.Defaults(&ch.Spec, time.Time{}))
 	if err != nil {
 		request.RejectBody(ctx)
 		return nil, a.uploadProblem(w, err)
 	}
 
-	// Add the trace context first, so that its copies are charged to the request.
-	event.AddTrace(events, event.TraceOfHeader(r.Header))
-	receipt, err := request.Accept(ctx, ch, offset, events)
-	if err != nil {
+	receipt, err := request.Accept(ctx, ch, offset, func(defaults event.Defaults) ([]event.Event, error) {
+		events, err := upload.Parse(defaults, ingest.NewID)
+
+		// Add the trace context now, so that its copies are charged to the request.
+		event.AddTrace(events, event.TraceOfHeader(r.Header))
+		return events, err
+	})
+	if _, rejected := errors.AsType[*ingest.Error](err); rejected {
 		return nil, a.ingestProblem(err)
+	}
+	if err != nil {
+		return nil, a.uploadProblem(w, err)
 	}
 
 	response := responseOfReceipt(r, receipt)

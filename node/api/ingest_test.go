@@ -215,7 +215,7 @@ func TestABatchUnderAnOldSpecIsValidatedAgain(t *testing.T) {
 	proposals, changes = 0, 100
 	p := s.call("POST", ordersPath, batch("b"), batchType).problem(503, "not-committed")
 	require.Equal(t, "no", p.Committed)
-	require.Equal(t, 3, proposals, "the number of proposals is bounded")
+	require.Equal(t, 10, proposals, "the number of proposals is bounded")
 	require.Equal(t, uint64(1), accepted(t, s))
 }
 

@@ -12,6 +12,7 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/node/dispatch/queue"
+	"penstock/node/ingest"
 	"penstock/node/sqs"
 )
 
@@ -21,16 +22,38 @@ func queueOf(q sqs.Queue) queue.Queue { return queue.Queue{Name: q.Name, Ref: q.
 func (c *sqsCall) IDKey(q sqs.Queue) event.IDKey { return c.deps.Machine.IDKey(q.Ref.ChannelIndex) }
 
 // Send implements sqs.Messages. Queue has admitted the request.
-func (c *sqsCall) Send(ctx context.Context, q sqs.Queue, events []event.Event, malformed int) ([]sqs.Sent, error) {
+func (c *sqsCall) Send(ctx context.Context, q sqs.Queue, convert sqs.Converter) ([]sqs.Sent, error) {
+	latest := func() (sqs.Queue, error) {
+		if err := c.catchUp(ctx); err != nil {
+			return sqs.Queue{}, err
+		}
+		now, ok := c.localQueue(q.Name)
+		if !ok {
+			return now, sqs.NoQueue.Errorf("the queue %s was deleted", q.Name)
+		}
+		return now, nil
+	}
+
+	sent, err := ingest.UntilCurrent(q, latest, func(q sqs.Queue) ([]sqs.Sent, error) { return c.sendOnce(ctx, q, convert) })
+	if _, rejected := errors.AsType[*ingest.Error](err); rejected {
+		return nil, c.ingestError(err)
+	}
+	return sent, err
+}
+
+// sendOnce commits the messages under one version of the queue's spec. It checks the role each time, because the queue's name
+// may have passed to another channel.
+func (c *sqsCall) sendOnce(ctx context.Context, q sqs.Queue, convert sqs.Converter) ([]sqs.Sent, error) {
 	ctx, err := c.granted(ctx, needProducer, q.Channel.Name)
 	if err != nil {
 		return nil, err
 	}
 
 	ch := fsm.ChannelInfo{Name: q.Channel.Name, Index: q.Ref.ChannelIndex, Version: q.Version, Spec: *q.Channel}
+	events, malformed := convert(q)
 	receipt, invalid, err := c.send.Enqueue(ctx, ch, events, malformed)
 	if err != nil {
-		return nil, c.ingestError(err)
+		return nil, err
 	}
 
 	sent := make([]sqs.Sent, len(events))
@@ -48,7 +71,7 @@ func (c *sqsCall) Send(ctx context.Context, q sqs.Queue, events []event.Event, m
 }
 
 // Receive implements sqs.Messages. It has its own deadlines, and ends early if the client leaves or the node drains.
-func (c *sqsCall) Receive(_ context.Context, q sqs.Queue, most int, lease, wait time.Duration) ([]sqs.Leased, error) {
+func (c *sqsCall) Receive(_ context.Context, q sqs.Queue, most int, lease *time.Duration, wait time.Duration) ([]sqs.Leased, error) {
 	// Watch the client's input, because the request's own context outlives an orderly close.
 	client := inputOf(c.r.Context())
 	ctx, cancel := context.WithCancel(client)
@@ -67,7 +90,7 @@ func (c *sqsCall) Receive(_ context.Context, q sqs.Queue, most int, lease, wait 
 	}
 
 	got, err := c.deps.Queues.Receive(ctx, queueOf(q), queue.Poll{
-		Receive: emit.Receive{Worker: c.actor.Name, Most: most, Lease: lease},
+		Receive: emit.Receive{Worker: c.actor.Name, Most: most, Lease: *cmp.Or(lease, new(queue.DefaultLease))},
 		Wait:    wait,
 		Within:  c.timeout(),
 		Admit:   func() error { return c.admitLease(q) },
@@ -83,7 +106,23 @@ func (c *sqsCall) Receive(_ context.Context, q sqs.Queue, most int, lease, wait 
 	}
 
 	c.hold(bytes)
-	return c.leasedOf(q, got), nil
+	return c.leasedOf(c.queueAfter(ctx, q, got), got), nil
+}
+
+// queueAfter returns the queue with settings that are at least as new as the events that it has leased, which can be much newer
+// than the start of a long poll. If that fails, it returns older settings rather than leave the events leased to nobody.
+func (c *sqsCall) queueAfter(ctx context.Context, q sqs.Queue, got []emit.Received) sqs.Queue {
+	applied, _ := c.deps.Machine.Applied()
+	if slices.ContainsFunc(got, func(r emit.Received) bool { return r.Position.Index > applied }) {
+		ctx, cancel := context.WithTimeout(ctx, c.timeout())
+		defer cancel()
+		_, _ = c.deps.Cluster.ReadIndex(ctx)
+	}
+
+	if now, ok := c.localQueue(q.Name); ok && now.Ref == q.Ref {
+		return now
+	}
+	return q
 }
 
 // admitLease checks the role again, because the access key may have expired or been revoked during a long poll.
@@ -126,6 +165,7 @@ func (c *sqsCall) leasedOf(q sqs.Queue, got []emit.Received) []sqs.Leased {
 			Handle:        handles.Of(r.Receipt),
 			Position:      r.Position,
 			Event:         r.Event,
+			Form:          q.Body,
 			Receives:      r.Attempt,
 			FirstReceived: cal.Time(r.First),
 			Trace:         c.deps.TraceReceive(q.Channel.Name, q.Emitter.Name, r),

@@ -18,7 +18,8 @@
 // quota. It is never exempt, because whoever has seen it can send it again.
 //
 // Step 5 uses this node's copy of the spec, which may be out of date. So the command carries the spec's version. If
-// the state machine rejects it as stale, the service catches up and begins again at step 5.
+// the state machine rejects it as stale, the node catches up, builds the events again from the request, and repeats the steps
+// after that, except the charge.
 //
 // A source takes only steps 5 and 6 and the encoding here. It commits by itself, because its commands form a chain
 // and it never gives up (package source).

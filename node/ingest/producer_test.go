@@ -123,7 +123,7 @@ func TestARequestThatIsCheckedAgainKeepsItsOffsetAndGetsTheNewIDs(t *testing.T) 
 		Data:            []byte(`{"a":1,"b":2}`),
 	}}
 	offset := offsetAt("s", "p", 5, 5, false)
-	first, err := s.accept(t.Context(), old, offset, events)
+	first, err := enter(t, s).Accept(t.Context(), old, offset, parsed(events))
 	require.NoError(t, err)
 	require.False(t, first.Events[0].ServerID)
 	stored, _ := bed.Machine.Offset(c.Name, "s", "p")

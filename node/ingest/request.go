@@ -5,6 +5,7 @@ import (
 	"io"
 
 	"penstock/event"
+	"penstock/fsm/command"
 	"penstock/internal/limit/cores"
 	"penstock/node/access"
 )
@@ -16,15 +17,17 @@ type Producer struct {
 }
 
 // Request is one request of a producer or of a webhook's sender, from its admission to its response. An entrance gets
-// it from Enter or EnterWebhook, hands over its events in at most one call, and then calls Leave.
+// it from Enter or EnterWebhook, hands over its events, and then calls Leave. It may hand them over again after SpecChanged.
 //
 // A Request belongs to one goroutine, and must not be copied after its first use.
 type Request struct {
 	service     *Service
 	producer    Producer // zero for a webhook
 	reservation Reservation
-	// awaitsEvents is true until a producer's request has handed over its events.
-	awaitsEvents bool
+	// charged means that the producer's quota has been charged, which happens only on the first try.
+	charged bool
+	// uncounted is the number of events that Leave counts as rejected, unless the request has another result by then.
+	uncounted int
 }
 
 // Enter admits a producer's request before its events are read, so that a flood costs the node no parsing. It fails
@@ -44,7 +47,7 @@ func (s *Service) Enter(ctx context.Context, p Producer) (Request, error) {
 
 	// A producer may use the whole node, so its work doesn't count as a flood. RejectBody takes that back.
 	cores.Exempt(ctx)
-	return Request{service: s, producer: p, reservation: reservation, awaitsEvents: true}, nil
+	return Request{service: s, producer: p, reservation: reservation, uncounted: unreadRequest}, nil
 }
 
 // EnterWebhook is Enter for an inbound webhook from an address. While there is no capacity it calls freeCapacity, and
@@ -77,8 +80,7 @@ func (s *Service) RejectUnparsed(p Producer, bodyBytes int) {
 // admit reserves memory for a producer's events, checks their sources, and charges the quota. The charge includes the
 // malformed events, which the entrance has left out. admit returns the bytes that it has charged.
 func (r *Request) admit(ctx context.Context, channel string, offset *event.Offset, events []event.Event, malformed int) (int64, error) {
-	// From here on the caller counts the request by its events, so Leave must not count it again.
-	r.awaitsEvents = false
+	r.uncounted = len(events) + malformed
 
 	bytes, ok := r.reservation.keep(ctx, events)
 	if !ok {
@@ -90,7 +92,12 @@ func (r *Request) admit(ctx context.Context, channel string, offset *event.Offse
 
 	// A request with a wrong source is charged too, because it has already been read and parsed. One that only moves an
 	// offset counts as one event, because it costs a commit.
-	over := p.Access.Charge(p.Actor, int64(max(1, len(events)+malformed)), bytes)
+	var over *access.OverQuota
+	if !r.charged {
+		r.charged = true
+		over = p.Access.Charge(p.Actor, int64(max(1, len(events)+malformed)), bytes)
+	}
+
 	switch {
 	case forbidden != nil:
 		return 0, &Error{WrongSource, forbidden}
@@ -100,6 +107,12 @@ func (r *Request) admit(ctx context.Context, channel string, offset *event.Offse
 	return bytes, nil
 }
 
+// count adds the events that are not counted yet to the metrics, under the request's result.
+func (r *Request) count(result *command.RequestResult, err error) {
+	r.service.events.count(r.uncounted, result, err)
+	r.uncounted = 0
+}
+
 // Leave ends the request. Its body, and so the data of its events, must not be used afterwards. A producer's request that
 // has handed over no events was rejected by its entrance, and Leave counts it as one rejected event. Leave does nothing for
 // the zero value.
@@ -107,8 +120,8 @@ func (r *Request) Leave() {
 	if r.service == nil {
 		return
 	}
-	if r.awaitsEvents {
-		r.service.events.countRejected(unreadRequest)
+	if r.uncounted > 0 {
+		r.service.events.countRejected(r.uncounted)
 	}
 	r.reservation.Leave()
 }

@@ -23,6 +23,8 @@ type Reservation struct {
 	buffer int64 // size of the last buffer, which the events' data point into
 	events int64 // the part of bytes that the parser has reserved for events, until keep
 	body   pooledBody
+	// bodyReleased means that keep has given the body back, so that it cannot be parsed again.
+	bodyReleased bool
 }
 
 // The parser's buffers are at most bufferRatio times as large as the uncompressed body, plus bufferExtra.
@@ -78,6 +80,7 @@ func (r *Reservation) keep(ctx context.Context, events []event.Event) (charged i
 		}
 		r.body.release()
 		r.buffer = 0
+		r.bodyReleased = true
 	}
 
 	r.events = 0

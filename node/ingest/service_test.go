@@ -40,35 +40,9 @@ func newService(t *testing.T) (*Service, *testbed.Bed, fsm.ChannelInfo) {
 	}), bed, ch
 }
 
-func TestAcceptChecksEventsAgainAfterTheSpecHasChanged(t *testing.T) {
-	s, bed, old := newService(t)
-	stricter := orders
-	stricter.Types = []string{"other"}
-	bed.Put(stricter)
-	_, err := s.accept(t.Context(), old, nil, oneEvent)
-	require.Equal(t, Invalid, ReasonOf(err), err)
-}
-
-// The parser gave the events their ids under the old spec, so only the producer can start again.
-func TestAcceptRejectsIfTheSourceOfIDsHasChanged(t *testing.T) {
-	for _, c := range []struct {
-		before, after []string
-		rejected      bool
-	}{{nil, []string{"/id"}, true}, {[]string{"/id"}, nil, true}, {[]string{"/id"}, []string{"/other"}, false}} {
-		s, bed, _ := newService(t)
-		changed := orders
-		changed.IDFrom = c.before
-		old := bed.Put(changed)
-		changed.IDFrom = c.after
-		bed.Put(changed)
-
-		_, err := s.accept(t.Context(), old, nil, oneEvent)
-		if c.rejected {
-			require.Equal(t, SpecChanged, ReasonOf(err), "%+v: %v", c, err)
-		}
-		now, _ := bed.Machine.Channel(orders.Name)
-		require.Equal(t, c.rejected, now.Accepted == 0, "%+v: %v", c, err)
-	}
+// parsed is the Parser of a request whose events take nothing from the channel's defaults.
+func parsed(events []event.Event) Parser {
+	return func(event.Defaults) ([]event.Event, error) { return events, nil }
 }
 
 func TestOnlyProposalsWithAnUnknownOutcomeCountAsUnknown(t *testing.T) {
@@ -81,7 +55,7 @@ func TestOnlyProposalsWithAnUnknownOutcomeCountAsUnknown(t *testing.T) {
 		bed.BeforePropose = func(context.Context, []byte) error { return cause }
 		request, err := s.Enter(t.Context(), Producer{Access: open})
 		require.NoError(t, err)
-		_, err = request.Accept(t.Context(), ch, nil, oneEvent)
+		_, err = request.Accept(t.Context(), ch, nil, parsed(oneEvent))
 		request.Leave()
 		require.Equal(t, NoResult, ReasonOf(err))
 		require.ErrorIs(t, err, cause)
@@ -100,7 +74,7 @@ func TestAReusedIDCountsOnceAsARejectedEvent(t *testing.T) {
 		defer request.Leave()
 
 		events := []event.Event{{ID: "a", Source: "/s", Type: "t", Data: []byte(data), DataKind: event.DataJSON}}
-		_, err = request.Accept(t.Context(), ch, nil, events)
+		_, err = request.Accept(t.Context(), ch, nil, parsed(events))
 		return err
 	}
 

@@ -65,7 +65,7 @@ func (r *Request) AcceptWebhook(ctx context.Context, ch fsm.ChannelInfo, request
 	s := r.service
 	var events []event.Event // none before the signature is verified
 	latest := func() (fsm.ChannelInfo, error) { return s.latestWebhookChannel(ctx, ch.Name) }
-	receipt, err := untilCurrent(ch, latest, func(ch fsm.ChannelInfo) (receipt WebhookReceipt, err error) {
+	receipt, err := UntilCurrent(ch, latest, func(ch fsm.ChannelInfo) (receipt WebhookReceipt, err error) {
 		if request.IsUnsignedProbe(ch.Spec.Inbound) {
 			receipt.Reply = &inbound.Reply{}
 			return receipt, nil
@@ -93,8 +93,8 @@ func (r *Request) AcceptWebhook(ctx context.Context, ch fsm.ChannelInfo, request
 
 		events = message.Events(s.Limits(), NewID)
 		if len(events) == 0 { // an empty array
-			receipt.Index, _ = s.deps.Machine.Applied()
-			return receipt, nil
+			receipt.Receipt, err = s.confirmEmpty(ctx, ch)
+			return receipt, err
 		}
 
 		event.AddTrace(events, event.TraceOfHeader(request.Header))

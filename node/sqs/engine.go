@@ -35,15 +35,20 @@ type Messages interface {
 	// IDKey returns the key for the ids of the queue's events.
 	IDKey(q Queue) event.IDKey
 
-	// Send returns one result for each event. malformed is the number of other messages in the request, which this package
-	// has rejected, so events may be empty.
-	Send(ctx context.Context, q Queue, events []event.Event, malformed int) ([]Sent, error)
-	Receive(ctx context.Context, q Queue, most int, lease, wait time.Duration) ([]Leased, error)
+	// Send calls convert with q, and again with the latest queue of that name whenever it finds that the spec has changed. It
+	// returns one result for each event of the last call.
+	Send(ctx context.Context, q Queue, convert Converter) ([]Sent, error)
+	// Receive leases up to most events. Without a lease, they get the one that the queue has when they are leased.
+	Receive(ctx context.Context, q Queue, most int, lease *time.Duration, wait time.Duration) ([]Leased, error)
 	// Settle returns one result for each: nil, ErrHandle, ErrLeaseOver or ErrNotPending.
 	Settle(ctx context.Context, q Queue, all []Settlement) ([]error, error)
 	Count(ctx context.Context, q Queue) (Counts, error)
 	Purge(ctx context.Context, q Queue) error
 }
+
+// Converter turns the messages of a request into events for a queue. malformed is the number of messages that it has rejected,
+// so events may be empty.
+type Converter func(Queue) (events []event.Event, malformed int)
 
 // Use decides which role a caller needs.
 type Use uint8
@@ -77,6 +82,7 @@ type Leased struct {
 	ID, Handle          string
 	Position            event.Position
 	Event               *event.Event
+	Form                string      // the queue's body setting, which may be newer than the request
 	Trace               event.Trace // for the worker to continue
 	Receives            uint32
 	Sent, FirstReceived time.Time

@@ -26,10 +26,10 @@ func pack(e *event.Event, body []byte, attributes messageAttributes) {
 }
 
 // unpack returns the body and the attributes of any event.
-func unpack(l *Leased, form string) (body []byte, attributes messageAttributes) {
+func unpack(l *Leased) (body []byte, attributes messageAttributes) {
 	e := l.Event
 	if !e.IsMessage() {
-		return bodyOf(*e, form), attributesOf(l)
+		return bodyOf(*e, l.Form), attributesOf(l)
 	}
 
 	if text, ok := e.Extension(event.ExtensionMessageAttributes); ok {

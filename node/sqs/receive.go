@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"time"
 
 	"penstock/event"
 	"penstock/internal/spec"
@@ -37,12 +38,16 @@ func (c *call) receive(ctx context.Context) (any, error) {
 	}
 
 	limit := *cmp.Or(c.MaxNumberOfMessages, new(1))
-	leased, err := c.engine.Receive(ctx, c.queue, limit, seconds(c.VisibilityTimeout, c.queue.Lease), seconds(c.WaitTimeSeconds, c.queue.Wait))
+	var lease *time.Duration
+	if c.VisibilityTimeout != nil {
+		lease = new(seconds(c.VisibilityTimeout, 0))
+	}
+	leased, err := c.engine.Receive(ctx, c.queue, limit, lease, seconds(c.WaitTimeSeconds, c.queue.Wait))
 
 	messages := make([]receivedMessage, len(leased))
 	for i := range leased {
 		l := &leased[i]
-		body, attributes := unpack(l, c.queue.Body)
+		body, attributes := unpack(l)
 		maps.DeleteFunc(attributes, func(name string, _ messageAttribute) bool { return !asked(c.MessageAttributeNames, name) })
 		messages[i] = receivedMessage{l.ID, l.Handle, md5Of(body), body, c.systemAttributes(l), attributes.digest(), attributes}
 	}

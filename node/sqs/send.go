@@ -23,13 +23,40 @@ func (e *entry) size() int { return len(e.MessageBody) + e.MessageAttributes.siz
 
 // send commits the valid entries in one request.
 func (c *call) send(ctx context.Context, entries []entry) ([]entryResult, error) {
-	if err := c.checkFIFOBatch(entries); err != nil {
-		// The empty send checks the caller's role, and charges its quota for the malformed messages.
-		_, denied := c.engine.Send(ctx, c.queue, nil, len(entries))
-		return nil, cmp.Or(denied, err)
+	var (
+		results  []entryResult
+		valid    []*entryResult
+		batchErr error
+	)
+	sent, err := c.engine.Send(ctx, c.queue, func(q Queue) (events []event.Event, malformed int) {
+		c.queue = q
+
+		// Even if the whole batch is wrong, the engine checks the caller's role, and charges its quota for the messages.
+		if batchErr = c.checkFIFOBatch(entries); batchErr != nil {
+			return nil, len(entries)
+		}
+
+		results = make([]entryResult, len(entries))
+		events, valid = c.convert(entries, results)
+		return events, len(entries) - len(events)
+	})
+	if err := cmp.Or(err, batchErr); err != nil {
+		return nil, err
 	}
 
-	results := make([]entryResult, len(entries))
+	for i, s := range sent {
+		valid[i].MessageID = s.ID
+		valid[i].err = s.Rejection
+		if c.queue.FIFO() {
+			valid[i].SequenceNumber = sequenceNumber(s.Position)
+		}
+	}
+	return results, nil
+}
+
+// convert returns the events of the valid entries, and the elements of results that belong to them. The other elements get
+// their errors.
+func (c *call) convert(entries []entry, results []entryResult) ([]event.Event, []*entryResult) {
 	events := make([]event.Event, 0, len(entries))
 	var valid []*entryResult
 	key := c.engine.IDKey(c.queue)
@@ -51,15 +78,7 @@ func (c *call) send(ctx context.Context, entries []entry) ([]entryResult, error)
 	}
 
 	event.AddTrace(events, c.trace)
-	sent, err := c.engine.Send(ctx, c.queue, events, len(entries)-len(events))
-	for i, s := range sent {
-		valid[i].MessageID = s.ID
-		valid[i].err = s.Rejection
-		if c.queue.FIFO() {
-			valid[i].SequenceNumber = sequenceNumber(s.Position)
-		}
-	}
-	return results, err
+	return events, valid
 }
 
 // checkFIFOBatch rejects a whole batch if one entry has wrong parameters for a FIFO queue, as SQS does.

@@ -60,7 +60,8 @@ func (e *echo) Put(_ context.Context, c *spec.Channel, _ uint64, _ bool) error {
 	return nil
 }
 
-func (e *echo) Send(_ context.Context, _ Queue, events []event.Event, _ int) ([]Sent, error) {
+func (e *echo) Send(_ context.Context, q Queue, convert Converter) ([]Sent, error) {
+	events, _ := convert(q)
 	for _, one := range events {
 		_, err := event.ParseStructured(one.AppendStructured(nil)) // as a dead letter
 		require.NoError(e.t, err)
@@ -71,9 +72,9 @@ func (e *echo) Send(_ context.Context, _ Queue, events []event.Event, _ int) ([]
 	return make([]Sent, len(events)), nil
 }
 
-func (e *echo) Receive(_ context.Context, _ Queue, most int, lease, wait time.Duration) ([]Leased, error) {
+func (e *echo) Receive(_ context.Context, _ Queue, most int, lease *time.Duration, wait time.Duration) ([]Leased, error) {
 	require.True(e.t, most >= 1 && most <= 10, "most is out of range: %v", most)
-	require.True(e.t, lease >= 0 && lease <= spec.MaxLease, "lease is out of range: %v", lease)
+	require.True(e.t, lease == nil || (*lease >= 0 && *lease <= spec.MaxLease), "lease is out of range: %v", lease)
 	require.True(e.t, wait >= 0 && wait <= spec.MaxWait, "wait is out of range: %v", wait)
 	return e.sent, nil
 }
@@ -197,7 +198,7 @@ func TestAJSONBodyHasFieldsWhateverItsAttributesAre(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, event.DataJSON, e.DataKind)
 
-		gotBody, gotAttributes := unpack(&Leased{Event: &e}, spec.BodyData)
+		gotBody, gotAttributes := unpack(&Leased{Event: &e, Form: spec.BodyData})
 		require.Equal(t, body, string(gotBody))
 		require.Equal(t, attributes, gotAttributes)
 	}

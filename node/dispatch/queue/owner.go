@@ -90,13 +90,13 @@ func (s *Service) receiveAgain(ctx context.Context, c *emit.Control, q request) 
 	}
 
 	// Apply the limit again, because a try that was overtaken may have leased more events.
-	return c.ReceiveAgain(ctx, q.Receive, leases[:min(len(leases), q.Most)])
+	return c.ReceiveAgain(ctx, s.withLease(q), leases[:min(len(leases), q.Most)])
 }
 
 // receiveNew pays for a linearizable read only if the worker would otherwise get less than it wants, and will not wait.
 func (s *Service) receiveNew(ctx context.Context, c *emit.Control, q request) ([]emit.Received, error) {
 	q.AllOrNone = q.Latest
-	got, err := c.Receive(ctx, q.Receive)
+	got, err := c.Receive(ctx, s.withLease(q))
 	if !q.Latest || len(got) > 0 || err != nil {
 		return got, err
 	}
@@ -105,7 +105,21 @@ func (s *Service) receiveNew(ctx context.Context, c *emit.Control, q request) ([
 		return nil, err
 	}
 	q.AllOrNone = false
-	return c.Receive(ctx, q.Receive)
+	return c.Receive(ctx, s.withLease(q))
+}
+
+// withLease returns the request's receive, with the queue's present setting in the place of DefaultLease.
+func (s *Service) withLease(q request) emit.Receive {
+	if q.Lease != DefaultLease {
+		return q.Receive
+	}
+
+	// If the queue is gone, its Run cannot commit a lease of any length.
+	q.Lease = 0
+	if e, _ := s.deps.Machine.Emitter(q.Ref); e.Spec.Queue != nil {
+		q.Lease = e.Spec.Queue.Lease.Duration()
+	}
+	return q.Receive
 }
 
 // settleHere applies the settlements, and checks the state machine for events that the Run no longer has. A worker must not

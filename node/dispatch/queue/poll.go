@@ -15,6 +15,10 @@ import (
 	"penstock/internal/loop"
 )
 
+// DefaultLease, as the Lease of a Poll, asks for the queue's own setting. The owner looks it up when it leases the events,
+// because it may change during the wait.
+const DefaultLease time.Duration = -1
+
 // Poll is a worker's request for events.
 type Poll struct {
 	emit.Receive

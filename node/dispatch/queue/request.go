@@ -41,7 +41,8 @@ const (
 
 var errBadRequest = errors.New("the request for a queue is malformed, or comes from another version of Penstock")
 
-// encode puts the name first, where peerauth finds it. Integers are little-endian, and leases are in nanoseconds.
+// encode puts the name first, where peerauth finds it. Integers are little-endian, and leases are in nanoseconds. The
+// lease of a receive may be DefaultLease.
 //
 //	| name of the queue | 0x0A | version u8 = 1 | latest u8 | most u8 | channel u64 | emitter u64 | lease i64 |
 //	| id of the receive u64 | try u8 | length u32 | worker | { seq u64 | lease i64 | attempt u32 | acknowledge u8 } ... |
