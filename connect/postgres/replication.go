@@ -59,6 +59,9 @@ type replication struct {
 	acked       atomic.Uint64 // the LSN of the last checkpoint that this process has seen committed
 	released    atomic.Bool   // watch has closed the connection
 
+	// withoutSnapshot is the stored checkpoint less its snapshot, if it has one although the setting is now off. It never changes.
+	withoutSnapshot []byte
+
 	stopWatch context.CancelFunc
 	watching  sync.WaitGroup
 
@@ -99,6 +102,9 @@ func openReplication(ctx context.Context, c sourceConfig, pool *pgxpool.Pool, at
 	if !c.Snapshot || r.skip {
 		r.stream.at.Snapshot = nil
 	}
+	if at.Snapshot != nil && !c.Snapshot && !r.skip {
+		r.withoutSnapshot = r.stream.at.encode()
+	}
 
 	if err := r.open(ctx, c.Snapshot); err != nil {
 		r.disconnect()
@@ -133,6 +139,12 @@ func (r *replication) open(ctx context.Context, withSnapshot bool) (err error) {
 
 // Read ends a batch between two transactions, unless a transaction exceeds the request's limits.
 func (r *replication) Read(ctx context.Context, req *plugin.ReadRequest) (*plugin.SourceBatch, error) {
+	// An operator who wants a new snapshot turns the setting on again as soon as the source is running, which it is after its
+	// first Read. So the old snapshot must be forgotten with that Read, even if the server has much to resend.
+	if r.withoutSnapshot != nil && r.returned == nil {
+		return r.batchOf(nil, r.withoutSnapshot), nil
+	}
+
 	batch := &collector{limits: req}
 	if err := r.collect(ctx, batch); err != nil {
 		return nil, classify(err)
@@ -159,15 +171,20 @@ func (r *replication) Read(ctx context.Context, req *plugin.ReadRequest) (*plugi
 		return nil, nil
 	}
 
-	r.returned = at
 	r.nextCheckpoint = time.Now().Add(r.heartbeat)
 	r.offset = max(r.offset, r.stream.at.LSN)
 	r.skip = false
+	return r.batchOf(batch.records, at), nil
+}
+
+// batchOf returns the result of a Read, and remembers its checkpoint.
+func (r *replication) batchOf(records []*plugin.Record, at []byte) *plugin.SourceBatch {
+	r.returned = at
 	return &plugin.SourceBatch{
-		Records:    batch.records,
+		Records:    records,
 		Checkpoint: at,
 		Offsets:    []*plugin.Offset{{Partition: r.slot.name, Position: r.offset}},
-	}, nil
+	}
 }
 
 // collect fills the batch. The first batch after a skip stays empty, so that the new event ID suffix is committed before
@@ -342,6 +359,11 @@ func (r *replication) handle(ctx context.Context, data []byte) error {
 // Ack records the committed position. It leaves sending it to Read and watch, because Read may be blocked on the
 // connection.
 func (r *replication) Ack(_ context.Context, req *plugin.AckRequest) error {
+	// This position must not be confirmed, because it was returned before the server's history had been compared with ours.
+	if bytes.Equal(req.Checkpoint, r.withoutSnapshot) {
+		return nil
+	}
+
 	at, err := decodeCheckpoint(req.Checkpoint)
 	if err != nil {
 		return err

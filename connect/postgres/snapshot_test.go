@@ -310,6 +310,32 @@ func TestTurningTheSnapshotOffAndOnSendsATableThatWasAddedLater(t *testing.T) {
 	require.Equal(t, "public.u", h.events[0].Subject)
 }
 
+// The node reports a source as running after its first Read, and the operator then turns the snapshot on again.
+func TestTheFirstReadForgetsASnapshotThatWasTurnedOffEvenWhileTheServerResends(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	db := pgtest.New(t)
+	db.SQL(`CREATE TABLE t (n int PRIMARY KEY); CREATE PUBLICATION p FOR TABLE t`)
+	h := newHost(t, db, withSnapshot("p"))
+	h.finishSnapshot()
+
+	// Stop within a transaction, which the server has to send again from its start.
+	const rows = 20_000
+	db.SQL(fmt.Sprintf(`INSERT INTO t SELECT generate_series(1, %d)`, rows))
+	h.take(rows / 2)
+	h.instance = suite.Instance(t, pgtest.Config(db.Addr).With(withSnapshot("p")).With(suite.Map{"snapshot": false}))
+	h.restart()
+
+	first, err := h.source.Read(t.Context(), &plugin.ReadRequest{MaxRecords: 1000, MaxBytes: 1 << 20, MaxWaitMs: 1})
+	require.NoError(t, err)
+	require.NotNil(t, first)
+	h.commit(first)
+	require.False(t, h.snapshotEnded())
+
+	h.take(rows)
+	require.Len(t, h.events, rows)
+}
+
 func TestARowOfAChunkIsNotTakenForOneWithAKeyThatIsGone(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
