@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"slices"
-	"strings"
 
 	"penstock/fsm/command"
 	"penstock/internal/spec"
@@ -14,7 +13,7 @@ import (
 //
 // Emitters are matched by name. An existing one keeps its creation index, owner, epoch and progress, even if
 // its kind changes. A new one has its start resolved now. A removed one must have no pending or dead
-// deliveries, unless Discard is set. Changing or removing an emitter closes its open batch
+// deliveries and no unfinished job, unless Discard is set. Changing or removing an emitter closes its open batch
 // (docs/internals/design.md#batches).
 func (s *state) putChannel(p command.ChannelPut) command.ChannelResult {
 	want, err := s.parseSpec(p.Spec)
@@ -30,6 +29,7 @@ func (s *state) putChannel(p command.ChannelPut) command.ChannelResult {
 		return command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version}
 	}
 
+	losses := s.losses(c, want.Emitters)
 	if c == nil {
 		c = newChannel(s.create())
 		c.spec.Name = want.Name
@@ -78,7 +78,7 @@ func (s *state) putChannel(p command.ChannelPut) command.ChannelResult {
 	s.markDirty(c.rowTally)
 	s.activate(c)
 	s.entry.news.setupOf(c)
-	return command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version, Changed: true}
+	return command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version, Changed: true, Message: losses.Message()}
 }
 
 // rejectPut returns a failure and true if the spec cannot be applied. c is nil for a new channel.
@@ -106,9 +106,7 @@ func (s *state) rejectPut(c *channel, want *spec.Channel, p command.ChannelPut) 
 	case c != nil && c.selectionOverflow(want) != "":
 		res.Status, res.Message = command.TooMany, c.selectionOverflow(want)
 	case c != nil && !p.Discard:
-		res.Message = blockers(c, func(e *emitter) bool {
-			return !slices.ContainsFunc(want.Emitters, func(w spec.Emitter) bool { return w.Name == e.name })
-		})
+		res.Message = s.losses(c, want.Emitters).Detail
 		if res.Message != "" {
 			res.Status = command.HasDeliveries
 		}
@@ -118,18 +116,6 @@ func (s *state) rejectPut(c *channel, want *spec.Channel, p command.ChannelPut) 
 		res.Status, res.Message = s.rejectSources(c, want)
 	}
 	return res, res.Status != 0
-}
-
-// blockers describes the emitters whose removal would lose deliveries, or returns "".
-func blockers(c *channel, removed func(*emitter) bool) string {
-	var all []string
-	for _, e := range c.emitters {
-		if l := e.ledger(); removed(e) && l.Pending+l.Dead+l.Poison > 0 {
-			all = append(all, fmt.Sprintf("emitter %s has %d pending, %d dead and %d poison deliveries",
-				e.name, l.Pending, l.Dead, l.Poison))
-		}
-	}
-	return strings.Join(all, "; ")
 }
 
 // putEmitter updates or creates the emitter with the given name.
@@ -189,7 +175,7 @@ func (s *state) retireEmitter(c *channel, e *emitter) {
 }
 
 // rejectDelete reports whether the command must leave c, which may be nil, as it is.
-func rejectDelete(c *channel, d command.ChannelDelete) (command.ChannelResult, bool) {
+func (s *state) rejectDelete(c *channel, d command.ChannelDelete) (command.ChannelResult, bool) {
 	if c == nil {
 		return command.ChannelResult{Status: command.NoSuchChannel, Message: "no channel of that name"}, true
 	}
@@ -199,7 +185,7 @@ func rejectDelete(c *channel, d command.ChannelDelete) (command.ChannelResult, b
 		res.Status, res.Message = command.VersionMismatch, "the channel has changed"
 		return res, true
 	}
-	if why := blockers(c, func(*emitter) bool { return !d.Discard }); why != "" {
+	if why := s.losses(c, nil).Detail; why != "" && !d.Discard {
 		res.Status, res.Message = command.HasDeliveries, why
 		return res, true
 	}
@@ -209,11 +195,11 @@ func rejectDelete(c *channel, d command.ChannelDelete) (command.ChannelResult, b
 // deleteChannel removes a channel and all its state.
 func (s *state) deleteChannel(d command.ChannelDelete) command.ChannelResult {
 	c := s.names[d.Name]
-	if res, rejected := rejectDelete(c, d); rejected {
+	if res, rejected := s.rejectDelete(c, d); rejected {
 		return res
 	}
 
-	res := command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version, Changed: true}
+	res := command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version, Changed: true, Message: s.losses(c, nil).Message()}
 	for _, e := range c.emitters {
 		s.forget(e)
 	}

@@ -2,6 +2,7 @@ package command
 
 import (
 	"fmt"
+	"strings"
 
 	"penstock/event"
 	"penstock/fsm/internal/wire"
@@ -21,7 +22,7 @@ const (
 	StaleEpoch      Status = 6  // the owner or epoch has changed
 	NoSuchEmitter   Status = 7  // the emitter, the source or its channel does not exist
 	VersionMismatch Status = 8  // IfVersion does not match, or the source has moved on
-	HasDeliveries   Status = 9  // the removal would lose deliveries, and Discard is not set
+	HasDeliveries   Status = 9  // the removal would lose deliveries or disturb a job, and Discard is not set
 	TooMany         Status = 10 // a limit on channels, emitters, partitions, open intents or carried spans
 	NoSuchIntent    Status = 11 // the required audit intent is missing or closed (I9)
 	AlreadyClosed   Status = 12 // the intent has another outcome, or the source's request is already committed
@@ -109,7 +110,36 @@ type ChannelResult struct {
 	Index   uint64 // creation index of the channel
 	Version uint64 // of its spec
 	Changed bool   // false if the spec was identical
-	Message string // the reason for a rejection
+	Message string // the reason for a rejection, or else the change's Losses
+}
+
+// Losses is what a ChannelPut or ChannelDelete gives up with the emitters that it removes.
+type Losses struct {
+	Events uint64 // pending, dead and poison deliveries
+	Jobs   uint64 // unfinished jobs that are aborted
+	Detail string // for people; empty if nothing is given up
+}
+
+const lossCountsFormat = "%d %d"
+
+// Message returns the message of a successful ChannelResult. The counts come first, because a long message is cut.
+func (l Losses) Message() string {
+	if l.Detail == "" {
+		return ""
+	}
+	return fmt.Sprintf(lossCountsFormat, l.Events, l.Jobs) + ":" + l.Detail
+}
+
+// Losses is the inverse of Losses.Message. It returns zeros for a rejected command.
+func (r ChannelResult) Losses() Losses {
+	if r.Status != OK {
+		return Losses{}
+	}
+
+	counts, detail, _ := strings.Cut(r.Message, ":")
+	losses := Losses{Detail: detail}
+	_, _ = fmt.Sscanf(counts, lossCountsFormat, &losses.Events, &losses.Jobs) // An empty message leaves them zero.
+	return losses
 }
 
 // OutcomesResult is the result of Outcomes.
