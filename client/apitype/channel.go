@@ -67,6 +67,13 @@ type Applied struct {
 	Spec      json.RawMessage `json:"spec,omitempty"`
 	Version   uint64          `json:"version"`
 	Warnings  []string        `json:"warnings,omitempty"`
+
+	// Discarded counts the pending, dead and poison deliveries that were dropped with removed emitters.
+	Discarded uint64 `json:"discarded,omitempty"`
+	// AbortedJobs counts the unfinished jobs of removed emitters.
+	AbortedJobs uint64 `json:"aborted_jobs,omitempty"`
+	// RemovedSources names the sources that were removed. Their cleanup can drop a replication slot.
+	RemovedSources []string `json:"removed_sources,omitempty"`
 }
 
 // MaxComparedBytes limits the total size of the specs in a CompareRequest.

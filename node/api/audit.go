@@ -54,13 +54,19 @@ func checkReason(reason string, limit int) *problem {
 //
 // An action that changes nothing must write nothing, so callers check that first with a linearizable read.
 // If a concurrent change lands after that read, the action counts as having come first.
-func (a *backend) audited(ctx context.Context, action audit.Action, detail string, do func() *problem) (prob *problem) {
+func (a *backend) audited(ctx context.Context, action audit.Action, detail string, do func() *problem) *problem {
+	return a.auditedWith(ctx, action, func() (string, *problem) { return detail, do() })
+}
+
+// auditedWith is audited for an action whose detail is known only once it has run.
+func (a *backend) auditedWith(ctx context.Context, action audit.Action, do func() (detail string, prob *problem)) (prob *problem) {
 	if err := action.CheckChanges(); err != nil {
 		return a.reject(ctx, action, badSpec(err.Error()))
 	}
 
 	err := a.deps.Audit.Do(ctx, action, func([16]byte) (string, string) {
-		prob = do()
+		var detail string
+		detail, prob = do()
 		return outcomeOf(prob, detail)
 	})
 	if err != nil {

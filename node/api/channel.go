@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 
 	"penstock/client/apitype"
 	"penstock/fsm"
@@ -155,23 +154,24 @@ func (a channelAPI) applySpec(ctx context.Context, r *http.Request, action audit
 	}
 
 	if isOn(r, "dry_run") {
-		preview := a.dryRun(have, edit, want, discards(r))
+		preview := dryRun(have, edit, want)
 		preview.Changed = !same // reordering the emitters is a change, although no field differs
 		preview.Warnings = append(advice, a.warnings(ctx, want)...)
 		preview.TrialFailed = trial.Failed
 		preview.Untried = trial.Untried()
+		a.previewLosses(preview, want, cmd.Discard)
 		return putResponse{other: preview}, nil
 	}
 
 	result := command.ChannelResult{Index: ch.Index, Version: ch.Version}
 	if !same {
-		detail := a.discardDetail(have, want, cmd.Discard)
-		if result, prob = a.writeSpec(ctx, action, detail, have, want, cmd); prob != nil {
+		if result, prob = a.writeSpec(ctx, action, "", have, want, cmd); prob != nil {
 			return putResponse{}, prob
 		}
 	}
 
 	out := a.changeResponse(want.Name, result)
+	out.RemovedSources = missingSources(&have.Spec, want)
 	out.Warnings = append(advice, a.warnings(ctx, want)...)
 	return putResponse{usual: &out}, nil
 }
@@ -199,9 +199,8 @@ func badSpec(detail string) *problem {
 	return newProblem(http.StatusBadRequest, apitype.KindBadRequest, "bad channel spec", detail).notCommitted()
 }
 
-// dryRun returns the changes that an edit would make, and the reason if it would be rejected. want is the edit with its
-// kept values.
-func (a channelAPI) dryRun(have fsm.ChannelInfo, edit, want *spec.Channel, discard bool) *apitype.ChannelPreview {
+// dryRun returns the changes that an edit would make. want is the edit with its kept values.
+func dryRun(have fsm.ChannelInfo, edit, want *spec.Channel) *apitype.ChannelPreview {
 	out := &apitype.ChannelPreview{
 		Name:      want.Name,
 		Semantics: string(want.Semantics),
@@ -210,26 +209,10 @@ func (a channelAPI) dryRun(have fsm.ChannelInfo, edit, want *spec.Channel, disca
 		Version:   have.Version,
 	}
 
-	if !discard {
-		out.Rejected = a.deliveriesAtRisk(have, want)
-	}
 	for _, change := range spec.EditDiff(specOf(have), edit, want) {
 		out.Changes = append(out.Changes, apitype.Change(change))
 	}
 	return out
-}
-
-// deliveriesAtRisk describes the unresolved deliveries of the emitters that want removes, or returns "".
-func (a channelAPI) deliveriesAtRisk(ch fsm.ChannelInfo, want *spec.Channel) string {
-	var all []string
-	for _, old := range ch.Spec.Emitters {
-		e, ok := a.deps.Machine.EmitterNamed(ch.Index, old.Name)
-		stays := slices.ContainsFunc(want.Emitters, func(n spec.Emitter) bool { return n.Name == old.Name })
-		if ok && !stays && e.Pending+e.Dead+e.Poison > 0 {
-			all = append(all, fmt.Sprintf("emitter %s has %d pending, %d dead and %d poison deliveries", old.Name, e.Pending, e.Dead, e.Poison))
-		}
-	}
-	return strings.Join(all, "; ")
 }
 
 func (a channelAPI) deleteChannel(r *http.Request) (apitype.Applied, *problem) {
@@ -261,20 +244,14 @@ func (a channelAPI) deleteChannel(r *http.Request) (apitype.Applied, *problem) {
 		cmd.IfVersion = version
 	}
 
-	detail := a.discardDetail(ch, &spec.Channel{Name: ch.Name}, cmd.Discard)
-	result, prob := a.changeChannel(ctx, action, detail, cmd)
-	return a.changeResponse(ch.Name, result), prob
-}
+	result, prob := a.changeChannel(ctx, action, "", cmd)
+	if prob != nil {
+		return apitype.Applied{}, prob
+	}
 
-// discardDetail describes, for the audit trail, the deliveries that are discarded when have becomes want.
-func (a channelAPI) discardDetail(have fsm.ChannelInfo, want *spec.Channel, discard bool) string {
-	if !discard || have.Version == 0 {
-		return ""
-	}
-	if lost := a.deliveriesAtRisk(have, want); lost != "" {
-		return "discarded: " + lost
-	}
-	return ""
+	out := a.changeResponse(ch.Name, result)
+	out.RemovedSources = missingSources(&ch.Spec, &spec.Channel{})
+	return out, nil
 }
 
 // writeSpec is changeChannel for a command that gives the channel have the spec want. Every spec that comes from a caller
@@ -286,15 +263,18 @@ func (a channelAPI) writeSpec(ctx context.Context, action audit.Action, detail s
 	return a.changeChannel(ctx, action, detail, cmd)
 }
 
-// changeChannel commits and audits cmd, and records detail if it succeeds. It returns once this node has applied the change,
-// so that the client's next request sees it.
+// changeChannel commits and audits cmd, and on success records what the change has discarded, or else detail. It returns
+// once this node has applied the change, so that the client's next request sees it.
 func (a channelAPI) changeChannel(ctx context.Context, action audit.Action, detail string, cmd command.Command) (command.ChannelResult, *problem) {
 	var result command.ChannelResult
-	prob := a.audited(ctx, action, detail, func() (prob *problem) {
+	prob := a.auditedWith(ctx, action, func() (_ string, prob *problem) {
 		if result, prob = commit[command.ChannelResult](ctx, a.backend, cmd); prob != nil {
-			return prob
+			return "", prob
 		}
-		return channelProblem(result)
+		if lost := result.Losses().Detail; lost != "" {
+			return "discarded: " + lost, nil
+		}
+		return detail, channelProblem(result)
 	})
 	if prob != nil {
 		return result, prob
@@ -308,7 +288,16 @@ func (a channelAPI) changeChannel(ctx context.Context, action audit.Action, deta
 
 // changeResponse describes a channel after a change.
 func (a channelAPI) changeResponse(name string, result command.ChannelResult) apitype.Applied {
-	out := apitype.Applied{Name: name, Index: result.Index, Version: result.Version, Changed: result.Changed}
+	losses := result.Losses()
+	out := apitype.Applied{
+		Name:        name,
+		Index:       result.Index,
+		Version:     result.Version,
+		Changed:     result.Changed,
+		Discarded:   losses.Events,
+		AbortedJobs: losses.Jobs,
+	}
+
 	if ch, ok := a.deps.Machine.Channel(name); ok {
 		out.Semantics = string(ch.Spec.Semantics)
 		out.Spec = specJSON(ch.Spec.Redacted())
@@ -327,8 +316,7 @@ func channelProblem(r command.ChannelResult) *problem {
 	case command.Malformed:
 		return badSpec(r.Message)
 	case command.HasDeliveries:
-		return newProblem(http.StatusConflict, apitype.KindHasDeliveries, "channel not changed",
-			r.Message+"; set draining: true on an emitter to let it finish first").notCommitted()
+		return newProblem(http.StatusConflict, apitype.KindHasDeliveries, "channel not changed", r.Message+drainAdvice).notCommitted()
 	default:
 		return newProblem(http.StatusConflict, apitype.KindConflict, "channel not changed", r.Message).notCommitted()
 	}

@@ -78,7 +78,7 @@ func (a channelAPI) changeWarnings(have fsm.ChannelInfo, want *spec.Channel) []s
 	return append(out, a.localFileWarnings(want)...)
 }
 
-// removalWarnings names the emitters that want omits, because the caller may have expected a PUT to merge the specs.
+// removalWarnings names the emitters and sources that want omits, because the caller may have expected a PUT to merge the specs.
 func removalWarnings(have fsm.ChannelInfo, want *spec.Channel) []string {
 	var out []string
 	for _, old := range have.Spec.Emitters {
@@ -86,7 +86,7 @@ func removalWarnings(have fsm.ChannelInfo, want *spec.Channel) []string {
 			out = append(out, "this change removes emitter "+old.Name+", which is missing from the spec, so it gets no further events")
 		}
 	}
-	return out
+	return append(out, sourceRemovalWarnings(&have.Spec, want)...)
 }
 
 // startWarnings names the new emitters that start in the past of a channel with events. How far back they reach depends on what the other

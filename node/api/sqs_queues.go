@@ -192,10 +192,7 @@ func (c *sqsCall) Delete(ctx context.Context, q sqs.Queue) error {
 	}
 
 	cmd := command.ChannelDelete{Name: name, Discard: true, IfIndex: q.Ref.ChannelIndex, IfVersion: q.Version}
-	channels := channelAPI{backend: c.backend}
-	have, _ := c.deps.Machine.Channel(name)
-	detail := channels.discardDetail(have, &spec.Channel{Name: name}, cmd.Discard)
-	_, prob := channels.changeChannel(ctx, action, detail, cmd)
+	_, prob := channelAPI{backend: c.backend}.changeChannel(ctx, action, "", cmd)
 	return c.changeError(prob)
 }
 

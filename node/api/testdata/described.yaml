@@ -92,7 +92,7 @@ parameters:
   query timeout: {description: A shorter deadline than the node's., pattern: &duration '^([1-9][0-9]{0,5}(d|h|m|s|ms))+$', example: 10s}
   query stale: {description: Respond from the node's own state. That needs no majority.}
   query reason: &reason {description: "Why, for the audit trail.", maxLength: 1000, example: planned change}
-  query discard: {description: Drop the pending and dead deliveries that prevent the change.}
+  query discard: {description: Drop the pending and dead deliveries and abort the jobs that prevent the change.}
   query all_nodes: {description: "Export the records of the whole cluster, or fail. With false, the node exports only those that it stores.", default: true}
   query dry_run: {description: Only show what would change.}
   query only_failed: {description: List only failed attempts in recent_attempts.}

@@ -1,0 +1,51 @@
+package api
+
+import (
+	"slices"
+
+	"penstock/client/apitype"
+	"penstock/internal/spec"
+)
+
+// drainAdvice follows the reason why an emitter cannot be removed yet.
+const drainAdvice = "; set draining: true on an emitter to let it finish first"
+
+// previewLosses adds to a dry run what the removed emitters still have, which prevents the change unless the caller discards.
+func (a channelAPI) previewLosses(preview *apitype.ChannelPreview, want *spec.Channel, discard bool) {
+	detail := a.deps.Machine.Losses(want).Detail
+	switch {
+	case detail == "":
+	case discard:
+		preview.Warnings = append(preview.Warnings,
+			"this change discards the events and aborts the jobs of removed emitters, including any that arrive until it is applied: "+detail)
+	default:
+		preview.Rejected = detail + drainAdvice
+	}
+}
+
+// missingSources returns the names of the sources that c has and other lacks.
+func missingSources(c, other *spec.Channel) []string {
+	var names []string
+	for _, source := range c.Sources {
+		if !other.HasSource(source.Name) {
+			names = append(names, source.Name)
+		}
+	}
+	return names
+}
+
+// sourceRemovalWarnings names the sources that want omits, because applying the old spec again would not undo their cleanup.
+func sourceRemovalWarnings(have, want *spec.Channel) []string {
+	mayBeRenamed := slices.ContainsFunc(want.Sources, func(s spec.Source) bool { return !have.HasSource(s.Name) })
+
+	var out []string
+	for _, name := range missingSources(have, want) {
+		warning := "this change removes source " + name + ", which is missing from the spec, so its position is deleted; " +
+			"unless the source is paused, that can also drop a replication slot with changes that were not read yet"
+		if mayBeRenamed {
+			warning += "; a source with a new name does not inherit the position"
+		}
+		out = append(out, warning)
+	}
+	return out
+}
