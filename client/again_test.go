@@ -16,7 +16,7 @@ var settled = map[string]func(*Client) error{
 		_, err := c.PutChannel(ctx, "c", json.RawMessage(`{"name":"c"}`), PutOptions{})
 		return err
 	},
-	"DeleteChannel": func(c *Client) error { return c.DeleteChannel(ctx, "c", DeleteOptions{}) },
+	"DeleteChannel": func(c *Client) error { return errorOf(c.DeleteChannel(ctx, "c", DeleteOptions{})) },
 	"SetMember":     func(c *Client) error { return c.SetMember(ctx, "n4", "nonvoter") },
 	"DemoteMember":  func(c *Client) error { return c.DemoteMember(ctx, "n4", MemberOptions{}) },
 	"RemoveMember":  func(c *Client) error { _, err := c.RemoveMember(ctx, "n4", MemberOptions{}); return err },
@@ -79,8 +79,8 @@ func TestAnUnknownOutcomeStaysUnknownWhateverALaterNodeRejects(t *testing.T) {
 func TestAChannelThatIsGoneAfterAnUnknownOutcomeIsDeleted(t *testing.T) {
 	none := serve(t, func(w http.ResponseWriter, _ *http.Request) { problem(w, 404, "no-such-channel", "none") })
 	lost := serve(t, cut)
-	noError(t, connect(t, lost.URL, none.URL).DeleteChannel(ctx, "c", DeleteOptions{}))
-	holds(t, NotFound(connect(t, none.URL).DeleteChannel(ctx, "c", DeleteOptions{})), "with nothing sent before it is an error")
+	noError(t, errorOf(connect(t, lost.URL, none.URL).DeleteChannel(ctx, "c", DeleteOptions{})))
+	holds(t, NotFound(errorOf(connect(t, none.URL).DeleteChannel(ctx, "c", DeleteOptions{}))), "with nothing sent before it is an error")
 }
 
 func TestAnOwnChangeIsNotReportedAsThatOfSomebodyElse(t *testing.T) {
@@ -92,9 +92,12 @@ func TestAnOwnChangeIsNotReportedAsThatOfSomebodyElse(t *testing.T) {
 	lost, o, body := serve(t, cut), PutOptions{IfMatch: apitype.Channel{Index: 4, Version: 2}.ETag()}, json.RawMessage(`{}`)
 	_, err := connect(t, changed.URL).PutChannel(ctx, "c", body, o)
 	holds(t, ChangedMeanwhile(err), err)
-	holds(t, ChangedMeanwhile(connect(t, changed.URL).DeleteChannel(ctx, "c", DeleteOptions{IfMatch: o.IfMatch})))
+	holds(t, ChangedMeanwhile(errorOf(connect(t, changed.URL).DeleteChannel(ctx, "c", DeleteOptions{IfMatch: o.IfMatch}))))
 	_, err = connect(t, lost.URL, changed.URL).PutChannel(ctx, "c", body, o)
 	holds(t, !ChangedMeanwhile(err) && Unknown(err) && strings.Contains(err.Error(), "perhaps by this call"), err)
 	_, err = connect(t, lost.URL, changed.URL).PreviewChannel(ctx, "c", body, o)
 	holds(t, ChangedMeanwhile(err), "a dry run changes nothing", err)
 }
+
+// errorOf drops the result of a call.
+func errorOf[T any](_ T, err error) error { return err }

@@ -41,7 +41,7 @@ func (c *Client) LatestChannel(ctx context.Context, name string) (apitype.Channe
 
 // PutOptions are the options of PutChannel and PreviewChannel.
 type PutOptions struct {
-	// Discard allows a change that drops pending and dead deliveries.
+	// Discard allows a change that drops pending and dead deliveries, or aborts a job.
 	Discard bool
 	Reason  string // for the audit trail
 	// IfMatch, unless it is empty, is the ETag of the channel that the caller has read. The change and its preview
@@ -132,7 +132,7 @@ func (c *Client) UnchangedChannels(ctx context.Context, specs []json.RawMessage)
 
 // DeleteOptions are the options of DeleteChannel.
 type DeleteOptions struct {
-	// Discard allows deleting a channel that has pending or dead deliveries, which are then lost.
+	// Discard allows deleting a channel that has pending or dead deliveries or an unfinished job, which are then lost.
 	Discard bool
 	Reason  string // for the audit trail
 	// IfMatch, unless it is empty, is the ETag of the channel that the caller has read. The deletion fails if the
@@ -140,14 +140,16 @@ type DeleteOptions struct {
 	IfMatch string
 }
 
-// DeleteChannel deletes a channel. It needs Discard if deliveries are pending or dead. After an unknown
-// outcome it tries the next node, and then treats a missing channel as success.
-func (c *Client) DeleteChannel(ctx context.Context, name string, o DeleteOptions) error {
-	err := c.send(ctx, PutOptions(o).request(http.MethodDelete, name), nil, nil)
+// DeleteChannel deletes a channel, and returns what went with it. It needs Discard if deliveries are pending or dead, or a
+// job is unfinished. After an unknown outcome it tries the next node, and then treats a missing channel as success. The
+// result then has only the name.
+func (c *Client) DeleteChannel(ctx context.Context, name string, o DeleteOptions) (apitype.Applied, error) {
+	var out apitype.Applied
+	err := c.send(ctx, PutOptions(o).request(http.MethodDelete, name), nil, &out)
 	if Unknown(err) && NotFound(err) {
-		return nil
+		return apitype.Applied{Name: name}, nil
 	}
-	return err
+	return out, err
 }
 
 // Ledger returns the ledger of a channel.

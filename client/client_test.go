@@ -295,7 +295,7 @@ func TestChangesCarryTheirOptions(t *testing.T) {
 	a, err := c.PutChannel(ctx, "c", json.RawMessage(`{"name":"c"}`), PutOptions{Discard: true})
 	noError(t, err)
 	equal(t, apitype.Applied{Name: "c", Index: 4, Version: 2, Changed: true, Semantics: "at-least-once"}, a)
-	noError(t, c.DeleteChannel(ctx, "c", DeleteOptions{}))
+	noError(t, errorOf(c.DeleteChannel(ctx, "c", DeleteOptions{})))
 	noError(t, c.SetMember(ctx, "n4", "nonvoter"))
 	_, err = c.RemoveMember(ctx, "n4", MemberOptions{})
 	noError(t, err)

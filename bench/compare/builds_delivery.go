@@ -152,7 +152,9 @@ func (p *penstock) drainBacklog(ctx context.Context, events int, to endpoint) (f
 	if err := putChannel(ctx, c, channel, oneWebhook(to, "")); err != nil {
 		return 0, err
 	}
-	defer func() { _ = c.DeleteChannel(context.WithoutCancel(ctx), channel, client.DeleteOptions{Discard: true}) }()
+	defer func() {
+		_, _ = c.DeleteChannel(context.WithoutCancel(ctx), channel, client.DeleteOptions{Discard: true})
+	}()
 	if err := c.PauseEmitter(ctx, channel, "e", "bench"); err != nil {
 		return 0, err
 	}

@@ -182,7 +182,7 @@ func (p *penstock) withEmitters(ctx context.Context, name, emitters string, load
 	if err := putChannel(ctx, c, name, spec); err != nil {
 		return sent{}, err
 	}
-	defer func() { _ = c.DeleteChannel(context.WithoutCancel(ctx), name, client.DeleteOptions{Discard: true}) }()
+	defer func() { _, _ = c.DeleteChannel(context.WithoutCancel(ctx), name, client.DeleteOptions{Discard: true}) }()
 
 	// Give the leader time to choose an owner.
 	time.Sleep(500 * time.Millisecond)
@@ -252,7 +252,7 @@ func (p *penstock) timeNineteenEmitters(ctx context.Context, name, receiver, fir
 	if err := putChannel(ctx, c, name, spec); err != nil {
 		return 0, err
 	}
-	defer func() { _ = c.DeleteChannel(context.WithoutCancel(ctx), name, client.DeleteOptions{Discard: true}) }()
+	defer func() { _, _ = c.DeleteChannel(context.WithoutCancel(ctx), name, client.DeleteOptions{Discard: true}) }()
 
 	// Build the backlog while all emitters are paused.
 	const events = 10_000

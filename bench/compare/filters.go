@@ -100,7 +100,7 @@ func (r filterRow) measure(ctx context.Context, o options, p *penstock, receiver
 		return filterRun{}, err
 	}
 	defer func() {
-		_ = c.DeleteChannel(context.WithoutCancel(ctx), "filters", client.DeleteOptions{Discard: true})
+		_, _ = c.DeleteChannel(context.WithoutCancel(ctx), "filters", client.DeleteOptions{Discard: true})
 	}()
 
 	settled := func() error { return r.settled(ctx, c) }

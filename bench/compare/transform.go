@@ -89,7 +89,7 @@ func (r transformRow) measure(ctx context.Context, o options, p *penstock, recei
 		return 0, err
 	}
 	defer func() {
-		_ = c.DeleteChannel(context.WithoutCancel(ctx), "filters", client.DeleteOptions{Discard: true})
+		_, _ = c.DeleteChannel(context.WithoutCancel(ctx), "filters", client.DeleteOptions{Discard: true})
 	}()
 
 	delivered := func() error {

@@ -128,7 +128,7 @@ func (a *app) emitOnce(ctx context.Context, c *client.Client, f emitFlags, rec *
 	defer func() {
 		cleanupCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 		defer cancel()
-		if err := c.DeleteChannel(cleanupCtx, name, client.DeleteOptions{Discard: true}); err != nil {
+		if _, err := c.DeleteChannel(cleanupCtx, name, client.DeleteOptions{Discard: true}); err != nil {
 			a.notef("penstock: channel %s was not removed: %v", name, err)
 		}
 	}()

@@ -48,13 +48,14 @@ func (a *app) channelApplyCommand() *cobra.Command {
 A directory stands for all .yaml and .yml files in and below it, except for hidden ones.
 All files are validated first, and applying them twice changes nothing.
 
-The command prints the difference first. It applies nothing if a file lacks one of its channel's emitters, or if a new or
-changed expression fails on the channel's latest events. The full trial requires the consumer role as well as admin.
+The command prints the difference first. It applies nothing if a file lacks one of its channel's emitters or sources, or if
+a new or changed expression fails on the channel's latest events. The full trial requires the consumer role as well as admin.
 
 $(NAME) in a file is replaced by the value from --var or --var-file, so that one file can serve several environments.
 
 With --prune, the channels within --scope that are in no file are deleted, except those that an SQS client has created.
-A channel with pending events or dead letters is kept and makes the command fail, unless you also pass --discard.
+A channel with pending events, dead letters or an unfinished job is kept and makes the command fail, unless you also
+pass --discard. A channel with sources needs --remove-sources.
 The command asks for confirmation before it deletes channels or discards events.
 
 Run "penstock channel example" for a commented file. docs/reference/channels.md explains every field.`,
@@ -75,8 +76,9 @@ Run "penstock channel example" for a commented file. docs/reference/channels.md 
 
 	a.addChannelFileFlags(c, &files)
 	c.Flags().BoolVar(&flags.removeEmitters, "remove-emitters", false, "remove the emitters that are missing from their channel's file")
+	c.Flags().BoolVar(&flags.removeSources, "remove-sources", false, "remove the sources that are in no file, also with --prune; can drop a replication slot")
 	c.Flags().BoolVar(&flags.prune, "prune", false, "delete the channels within --scope that are in no file; implies --remove-emitters")
-	c.Flags().BoolVar(&flags.Discard, "discard", false, "drop the pending and dead deliveries of removed emitters and pruned channels")
+	c.Flags().BoolVar(&flags.Discard, "discard", false, "drop the pending and dead deliveries of removed emitters and pruned channels, and abort their jobs")
 	c.Flags().BoolVar(&flags.ignoreTrial, "ignore-trial", false, "apply even if an expression fails on the channel's latest events")
 	c.Flags().StringVar(&flags.Reason, "reason", "", "reason to record in the audit trail")
 	c.Flags().BoolVar(&flags.dryRun, "dry-run", false, "show the changes without applying them; fails if they would be rejected")
@@ -123,10 +125,7 @@ func (a *app) readChannels(file string) ([]spec.Channel, error) {
 // applySteps executes a plan and prints the result. It stops at the first channel that it cannot apply, because later steps
 // may depend on that channel, but it continues after a failed deletion.
 func (a *app) applySteps(ctx context.Context, c *client.Client, steps []channelStep, diff *channelsDiff, o client.PutOptions) error {
-	prune, err := newPruning(ctx, c, steps, o)
-	if err != nil {
-		return err
-	}
+	prune := newPruning(steps)
 
 	previews := map[string]apitype.ChannelPreview{}
 	for _, preview := range diff.Channels {
@@ -134,18 +133,21 @@ func (a *app) applySteps(ctx context.Context, c *client.Client, steps []channelS
 	}
 
 	applied, pruned := []apitype.Applied{}, []string{}
-	var failed error
+	var deletions []apitype.Applied
+	var failed, err error
 	for _, step := range steps {
 		if step.declared == nil {
+			var deleted apitype.Applied
 			err := prune.checkDeletable(step)
 			if err == nil {
-				err = pruneChannel(ctx, c, step, client.DeleteOptions{Discard: o.Discard, Reason: o.Reason})
+				deleted, err = pruneChannel(ctx, c, step, client.DeleteOptions{Discard: o.Discard, Reason: o.Reason})
 			}
 			if err != nil {
 				prune.keep(step.name)
 				failed = errors.Join(failed, fmt.Errorf("prune channel %q: %w", step.name, mentionDiscard(err, o.Discard)))
 			} else {
 				pruned = append(pruned, step.name)
+				deletions = append(deletions, deleted)
 			}
 			continue
 		}
@@ -171,31 +173,37 @@ func (a *app) applySteps(ctx context.Context, c *client.Client, steps []channelS
 	}
 
 	result := struct {
-		Channels []apitype.Applied `json:"channels"`
-		Pruned   []string          `json:"pruned,omitempty"`
-	}{applied, pruned}
+		Channels  []apitype.Applied `json:"channels"`
+		Pruned    []string          `json:"pruned,omitempty"`
+		Deletions []apitype.Applied `json:"deletions,omitempty"` // what went with each pruned channel
+	}{applied, pruned, deletions}
 	err = a.print(result, func(w io.Writer) {
 		row(w, "CHANNEL", "SEMANTICS", "VERSION", "RESULT")
 		for _, c := range applied {
-			row(w, c.Name, c.Semantics, c.Version, resultOf(c))
+			row(w, c.Name, c.Semantics, c.Version, withLosses(resultOf(c), c))
 		}
-		for _, name := range pruned {
-			row(w, name, "", "", "pruned")
+		for i, name := range pruned {
+			row(w, name, "", "", withLosses("pruned", deletions[i]))
 		}
 	})
 	return errors.Join(failed, err)
 }
 
 // pruneChannel deletes a channel, provided that it has not changed since the plan was made and has nothing pending. The
-// state machine checks both in the log entry that deletes the channel, so neither an event nor an SQS CreateQueue call can
+// state machine checks both in the log entry that deletes the channel, so no event, job or SQS CreateQueue call can
 // arrive between the check and the deletion.
-func pruneChannel(ctx context.Context, c *client.Client, step channelStep, o client.DeleteOptions) error {
+func pruneChannel(ctx context.Context, c *client.Client, step channelStep, o client.DeleteOptions) (apitype.Applied, error) {
 	o.IfMatch = apitype.ChannelETag(step.stored.index, step.stored.version)
-	err := retryTemporary(ctx, func() error { return c.DeleteChannel(ctx, step.name, o) })
+
+	var deleted apitype.Applied
+	err := retryTemporary(ctx, func() (err error) {
+		deleted, err = c.DeleteChannel(ctx, step.name, o)
+		return err
+	})
 	if p, ok := client.AsProblem(err); ok && p.Kind() == apitype.KindNoSuchChannel {
-		return nil
+		return apitype.Applied{Name: step.name}, nil
 	}
-	return err
+	return deleted, err
 }
 
 // unchangedChannels returns, by name, the channels that already match their spec and so need no request of their own.
@@ -415,7 +423,7 @@ func (a *app) channelDeleteCommand() *cobra.Command {
 	var o client.DeleteOptions
 	c := &cobra.Command{
 		Use:   "delete CHANNEL",
-		Short: "Delete a channel (needs --discard if it has pending or dead deliveries)",
+		Short: "Delete a channel and its sources (needs --discard if it has pending or dead deliveries, or a job)",
 		Args:  args(cobra.ExactArgs(1)),
 		RunE: func(cmd *cobra.Command, list []string) error {
 			c, err := a.connect()
@@ -424,24 +432,51 @@ func (a *app) channelDeleteCommand() *cobra.Command {
 			}
 			defer c.Close()
 
-			ledger, err := c.Ledger(cmd.Context(), list[0])
-			if err != nil {
-				return err
-			}
-			if err := a.confirm(cmd.Context(), c, "delete 1 channel", describeLoss(target{channel: list[0]}, ledger)); err != nil {
+			if err := a.confirmDeletion(cmd.Context(), c, list[0], o.Discard); err != nil {
 				return err
 			}
 
-			if err := c.DeleteChannel(cmd.Context(), list[0], o); err != nil {
+			deleted, err := c.DeleteChannel(cmd.Context(), list[0], o)
+			if err != nil {
 				return mentionDiscard(err, o.Discard)
 			}
-			return a.print(map[string]any{"deleted": list[0]}, func(w io.Writer) { row(w, "deleted", list[0]) })
+
+			result := struct {
+				Deleted        string   `json:"deleted"`
+				Discarded      uint64   `json:"discarded,omitempty"`
+				AbortedJobs    uint64   `json:"aborted_jobs,omitempty"`
+				RemovedSources []string `json:"removed_sources,omitempty"`
+			}{list[0], deleted.Discarded, deleted.AbortedJobs, deleted.RemovedSources}
+			return a.print(result, func(w io.Writer) { row(w, "deleted", withLosses(list[0], deleted)) })
 		},
 	}
 
-	c.Flags().BoolVar(&o.Discard, "discard", false, "drop its pending and dead deliveries")
+	c.Flags().BoolVar(&o.Discard, "discard", false, "drop its pending and dead deliveries, and abort its jobs")
 	c.Flags().StringVar(&o.Reason, "reason", "", "reason to record in the audit trail")
 	return a.withYesFlag(c)
+}
+
+// confirmDeletion shows what would go with a channel, and asks.
+func (a *app) confirmDeletion(ctx context.Context, c *client.Client, name string, discard bool) error {
+	ledger, err := c.Ledger(ctx, name)
+	if err != nil {
+		return err
+	}
+	ch, err := c.LatestChannel(ctx, name)
+	if err != nil {
+		return err
+	}
+	outline, err := spec.ParseOutline(ch.Spec)
+	if err != nil {
+		return err
+	}
+
+	details := []string{describeLoss(target{channel: name}, ledger)}
+	details = append(details, describeSources(name, sourceNames(outline))...)
+	if discard {
+		details = append(details, discardNotice)
+	}
+	return a.confirm(ctx, c, "delete 1 channel", details...)
 }
 
 // channelWithSources is the output of "channel show", which joins two responses.

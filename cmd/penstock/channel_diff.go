@@ -92,6 +92,8 @@ func newChannelsDiff(steps []channelStep) *channelsDiff {
 type undeclaredChannel struct {
 	Name     string `json:"name"`
 	Rejected string `json:"rejected,omitempty"` // why --prune would currently keep the channel
+
+	Sources []string `json:"sources,omitempty"` // the sources that would go with the channel
 }
 
 // diffSteps compares as much as the caller's role allows.
@@ -255,9 +257,18 @@ func redactNewValues(changes []apitype.Change, declared *spec.Channel) {
 
 // previewDeletions predicts which deletions would be rejected. A real deletion does not rely on it.
 func previewDeletions(ctx context.Context, c *client.Client, steps []channelStep, o client.PutOptions) ([]undeclaredChannel, error) {
-	prune, err := newPruning(ctx, c, steps, o)
-	if err != nil || len(prune.deleting) == 0 {
-		return nil, err
+	prune := newPruning(steps)
+	if len(prune.deleting) == 0 {
+		return nil, nil
+	}
+
+	var jobs []apitype.Job
+	err := retryTemporary(ctx, func() (err error) {
+		jobs, err = c.Jobs(ctx)
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("list the jobs: %w", err)
 	}
 
 	ledgers, err := c.Ledgers(ctx)
@@ -277,11 +288,13 @@ func previewDeletions(ctx context.Context, c *client.Client, steps []channelStep
 			continue
 		}
 
-		channel := undeclaredChannel{Name: step.name}
+		channel := undeclaredChannel{Name: step.name, Sources: sourceNames(step.stored.outline)}
 		if err := prune.checkDeletable(step); err != nil {
 			channel.Rejected = err.Error()
 		} else if n := unresolved[step.name]; n > 0 && !o.Discard {
 			channel.Rejected = "its emitters have " + humanize.Count(int(n), "pending, dead or poison event") + " (--discard drops them)"
+		} else if i := slices.IndexFunc(jobs, step.isNeededBy); i >= 0 && !o.Discard {
+			channel.Rejected = fmt.Sprintf("job %s is %s (--discard does not wait for it)", jobs[i].ID, jobs[i].State)
 		}
 		if channel.Rejected != "" {
 			prune.keep(step.name)
@@ -289,6 +302,12 @@ func previewDeletions(ctx context.Context, c *client.Client, steps []channelStep
 		undeclared = append(undeclared, channel)
 	}
 	return undeclared, nil
+}
+
+// isNeededBy reports whether an unfinished job belongs to the stored channel, or names one of its queues as the destination.
+func (s channelStep) isNeededBy(j apitype.Job) bool {
+	isDestination := j.Kind == apitype.JobMove && s.stored.hasQueue(j.To)
+	return j.EndedAt == "" && (j.Channel == s.name || isDestination)
 }
 
 // rejectedChanges returns an error for each declared channel that the cluster would reject.
@@ -336,6 +355,9 @@ func (d *channelsDiff) print(w io.Writer) {
 	}
 	for _, c := range d.Undeclared {
 		fmt.Fprintf(w, "channel %s: in no file; --prune deletes it\n", c.Name)
+		for _, source := range c.Sources {
+			fmt.Fprintf(w, "  - sources[%s]\n", source)
+		}
 	}
 }
 

@@ -144,6 +144,8 @@ func TestPruneKeepsWhatAJobOrARedriveStillNeeds(t *testing.T) {
 	}
 	responses["GET /v1/channels"] = `{"channels":[` + strings.Join(channels, ",") + `]}`
 	responses["DELETE /v1/channels/z-busy"] = "409 conflict"
+	responses["DELETE /v1/channels/replayed"] = "409 has-deliveries"
+	responses["DELETE /v1/channels/moved-to"] = "409 has-deliveries"
 	responses["GET /v1/jobs"] = `{"jobs":[{"id":"j1","channel":"replayed","state":"paused"},
 		{"id":"j2","kind":"move","channel":"sqs","to":"moved-to","state":"running"},
 		{"id":"j3","channel":"done","state":"done","ended_at":"2001-01-01T00:00:00Z"}]}`
@@ -152,11 +154,15 @@ func TestPruneKeepsWhatAJobOrARedriveStillNeeds(t *testing.T) {
 		code, _, errs := cli(t, f, fileWith("a", ""), strings.Fields(line)...)
 		require.NotZero(t, code)
 		for channel, why := range map[string]string{
-			"busy-dlq": `"z-busy" stays`, "busy-dlq2": `"busy-dlq" stays`, "sqs-dlq": `"sqs" stays`, "replayed": "j1 is paused", "moved-to": "j2 is running",
+			"busy-dlq": `"z-busy" stays`, "busy-dlq2": `"busy-dlq" stays`, "sqs-dlq": `"sqs" stays`,
 		} {
 			require.Regexp(t, `channel "`+channel+`".*`+why, errs)
 			require.NotContains(t, fmt.Sprint(f.requests), "DELETE /v1/channels/"+channel)
 		}
+
+		// A dry run predicts what a job needs. In a real one, the server decides.
+		require.Regexp(t, `channel "replayed".*(j1 is paused|409)`, errs)
+		require.Regexp(t, `channel "moved-to".*(j2 is running|409)`, errs)
 		require.NotRegexp(t, "done|idle", errs)
 		require.Contains(t, fmt.Sprint(f.requests), "GET /v1/channels?stale=0", "a node that is behind would hide a channel")
 	}

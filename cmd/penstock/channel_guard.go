@@ -19,6 +19,7 @@ type applyFlags struct {
 	client.PutOptions
 	dryRun, prune               bool
 	removeEmitters, ignoreTrial bool
+	removeSources               bool
 }
 
 // previewAndApply prints what the steps would change, and executes them unless that looks like a mistake. It checks all
@@ -63,6 +64,10 @@ func (a *app) previewAndApply(ctx context.Context, c *client.Client, steps []cha
 // check returns an error for each change that needs a flag which is not set.
 func (f applyFlags) check(diff *channelsDiff) error {
 	errs := diff.rejectedChanges()
+	if !f.removeSources {
+		errs = append(errs, checkSourceRemovals(diff)...)
+	}
+
 	for _, channel := range diff.Channels {
 		removed := removedEmitters(channel)
 		if len(removed) > 0 && !f.removeEmitters && !f.prune {
@@ -180,6 +185,12 @@ func (a *app) confirmLosses(ctx context.Context, c *client.Client, diff *channel
 		if i := slices.IndexFunc(ledgers, func(l apitype.Ledger) bool { return l.Channel == t.channel }); i >= 0 {
 			details = append(details, describeLoss(t, ledgers[i]))
 		}
+	}
+	for _, channel := range diff.Undeclared {
+		details = append(details, describeSources(channel.Name, channel.Sources)...)
+	}
+	if discard {
+		details = append(details, discardNotice)
 	}
 
 	var counts []string

@@ -1,42 +1,21 @@
 package main
 
-import (
-	"context"
-	"fmt"
-	"slices"
-
-	"penstock/client"
-	"penstock/client/apitype"
-)
+import "fmt"
 
 // pruning decides which undeclared channels are still needed. The command has to check this itself, because the state
-// machine protects only a channel's own events, and not the jobs and queues that rely on the channel.
+// machine protects a channel's events and jobs, but not the queues that redrive to it.
 type pruning struct {
-	jobs     []apitype.Job   // the unfinished jobs, or none with --discard
 	deleting map[string]bool // the channels that have been or will be deleted
 }
 
-func newPruning(ctx context.Context, c *client.Client, steps []channelStep, o client.PutOptions) (*pruning, error) {
+func newPruning(steps []channelStep) *pruning {
 	p := &pruning{deleting: map[string]bool{}}
 	for _, step := range steps {
 		if step.declared == nil {
 			p.deleting[step.name] = true
 		}
 	}
-
-	if len(p.deleting) == 0 || o.Discard {
-		return p, nil
-	}
-
-	err := retryTemporary(ctx, func() (err error) {
-		p.jobs, err = c.Jobs(ctx)
-		return err
-	})
-	if err != nil {
-		return nil, fmt.Errorf("list the jobs: %w", err)
-	}
-	p.jobs = slices.DeleteFunc(p.jobs, func(j apitype.Job) bool { return j.EndedAt != "" })
-	return p, nil
+	return p
 }
 
 // keep notes that a channel stays, so that its redrive targets stay too.
@@ -48,13 +27,6 @@ func (p *pruning) checkDeletable(step channelStep) error {
 	for _, source := range step.redrivenFrom {
 		if !p.deleting[source] {
 			return fmt.Errorf("channel %q stays, and has a redrive to it", source)
-		}
-	}
-
-	for _, j := range p.jobs {
-		isDestination := j.Kind == apitype.JobMove && step.stored.hasQueue(j.To)
-		if j.Channel == step.name || isDestination {
-			return fmt.Errorf("job %s is %s (--discard does not wait for it)", j.ID, j.State)
 		}
 	}
 	return nil

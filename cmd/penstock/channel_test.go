@@ -72,6 +72,7 @@ func TestEveryFieldOfAChannelIsExplained(t *testing.T) {
 
 func TestARejectionOfDroppingDeliveriesNamesDiscard(t *testing.T) {
 	f := newFake(t, map[string]string{
+		"GET /v1/channels/orders":           `{"spec":{}}`,
 		"GET /v1/channels/orders/ledger":    ledgerOK,
 		"PUT /v1/channels/orders?dry_run=1": "{}",
 		"PUT /v1/channels/orders":           "409 has-deliveries",

@@ -11,6 +11,7 @@ import (
 func TestBulkCommandsNameTheClusterAndTheCountAndAsk(t *testing.T) {
 	responses := map[string]string{
 		"GET /v1/cluster":                      cluster,
+		"GET /v1/channels/c":                   `{"spec":{}}`,
 		"GET /v1/channels/c/ledger":            troubledLedger,
 		"GET /v1/emitters/c/a":                 `{"kind":"queue","ledger":{"pending":9,"parked":7}}`,
 		"POST /v1/emitters/c/a/purge":          `{"discarded":9}`,

@@ -38,14 +38,15 @@ const devReadyTimeout = 4500 * time.Millisecond
 const sampleChannel = "demo"
 
 type devOptions struct {
-	files        []string
-	discard      bool
-	nodes        int
-	data         string
-	portBase     int
-	demo         bool
-	receiver     *demo.Receiver // nil without --demo
-	allowedHosts []string
+	files         []string
+	discard       bool
+	removeSources bool
+	nodes         int
+	data          string
+	portBase      int
+	demo          bool
+	receiver      *demo.Receiver // nil without --demo
+	allowedHosts  []string
 }
 
 // devCluster is what the nodes of a development cluster have in common.
@@ -120,6 +121,7 @@ The demo prints its instructions instead of the attempts.`,
 	f := c.Flags()
 	f.StringArrayVarP(&o.files, "file", "f", nil, "YAML file of channels, or a directory of such files, to apply and watch; may be given several times")
 	f.BoolVar(&o.discard, "discard", false, "drop the pending and dead deliveries of emitters that you remove from the file")
+	f.BoolVar(&o.removeSources, "remove-sources", false, "remove the sources that you remove from the file; can drop a replication slot")
 	f.IntVar(&o.nodes, "nodes", 3, "number of nodes")
 	f.StringVar(&o.data, "data", "", "directory for the nodes' data and the delivered files")
 	f.IntVar(&o.portBase, "port-base", 7070, "HTTP port of the first node; 0 picks free ports")
@@ -439,16 +441,32 @@ func createSampleChannel(ctx context.Context, c *client.Client, data string) err
 		return err
 	}
 
-	err = retryTemporary(ctx, func() error {
-		_, err := c.PutChannel(ctx, ch.Name, ch.Canonical(), client.PutOptions{})
-		return err
-	})
+	err = putSample(ctx, c, ch.Name, ch.Canonical())
 
-	// A kept data directory may have the user's own channel of this name, whose events must stay.
-	if p, ok := client.AsProblem(err); ok && p.Kind() == apitype.KindHasDeliveries {
+	// A kept data directory may have the user's own channel of this name, whose events and sources must stay.
+	p, responded := client.AsProblem(err)
+	if errors.Is(err, errHasSources) || (responded && p.Kind() == apitype.KindHasDeliveries) {
 		return nil
 	}
 	return err
+}
+
+var errHasSources = errors.New("a channel of this name has sources, which the sample would remove; use another data directory")
+
+// putSample applies a built-in channel, unless that would remove a source.
+func putSample(ctx context.Context, c *client.Client, name string, declared json.RawMessage) error {
+	return retryTemporary(ctx, func() error {
+		preview, err := c.PreviewChannel(ctx, name, declared, client.PutOptions{})
+		if err != nil {
+			return err
+		}
+		if len(removedSources(preview)) > 0 {
+			return errHasSources
+		}
+
+		_, err = c.PutChannel(ctx, name, declared, client.PutOptions{})
+		return err
+	})
 }
 
 // announceDevCluster prints the READY line, or its JSON form.
@@ -525,11 +543,7 @@ func (a *app) runDemo(ctx context.Context, c *client.Client, d *devCluster, addr
 	defer shop.Close()
 
 	for name, declared := range shop.Channels() {
-		err := retryTemporary(ctx, func() error {
-			_, err := c.PutChannel(ctx, name, declared, client.PutOptions{})
-			return err
-		})
-		if err != nil {
+		if err := putSample(ctx, c, name, declared); err != nil {
 			return fmt.Errorf("sample channel %s: %w", name, err)
 		}
 	}

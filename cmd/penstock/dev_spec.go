@@ -29,6 +29,8 @@ type devSpec struct {
 	options client.PutOptions
 	secrets *devSecrets
 
+	removeSources bool
+
 	loaded   devReading    // the latest reading that was loaded, even if it was invalid
 	declared []declaration // from the latest valid reading
 	applied  []string      // the channels of the latest reading that the cluster accepted
@@ -46,10 +48,11 @@ func (r devReading) equal(other devReading) bool {
 
 func newDevSpec(a *app, o devOptions) *devSpec {
 	return &devSpec{
-		app:     a,
-		paths:   o.files,
-		options: client.PutOptions{Discard: o.discard},
-		secrets: newDevSecrets(),
+		app:           a,
+		paths:         o.files,
+		options:       client.PutOptions{Discard: o.discard},
+		secrets:       newDevSecrets(),
+		removeSources: o.removeSources,
 	}
 }
 
@@ -149,6 +152,10 @@ func (s *devSpec) apply(ctx context.Context, c *client.Client) error {
 		if preview.Rejected != "" {
 			return s.locate(&channelError{preview.Name, errors.New(preview.Rejected + "; to drop them, restart `penstock dev` with --discard")})
 		}
+		if removed := removedSources(preview); len(removed) > 0 && !s.removeSources {
+			err := fmt.Errorf("the channel %s; if that is intended, restart `penstock dev` with --remove-sources", sourcesAtRisk(removed))
+			return s.locate(&channelError{preview.Name, err})
+		}
 	}
 
 	// The plan deletes nothing, so each step has a preview at the same index.
@@ -162,7 +169,7 @@ func (s *devSpec) apply(ctx context.Context, c *client.Client) error {
 		}
 
 		if applied.Changed {
-			s.app.notef("channel %s: %s", step.name, resultOf(applied))
+			s.app.notef("channel %s: %s", step.name, withLosses(resultOf(applied), applied))
 		}
 		if preview.Version > 0 {
 			for _, change := range preview.Changes {

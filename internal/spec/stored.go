@@ -38,13 +38,15 @@ func HasKey(b []byte, path string) bool {
 }
 
 // ParseOutline reads the outline of a stored spec, and ignores all other keys, so it also accepts the spec of a later
-// release. The outline is the channel's name, semantics and order, the names of its emitters and whether they drain, and
-// the names, redrives and origins of its queues. The result is incomplete, and must never be applied or compared.
+// release. The outline is the channel's name, semantics and order, the names of its sources, the names of its emitters and
+// whether they drain, and the names, redrives and origins of its queues. The result is incomplete, and must never be
+// applied or compared.
 func ParseOutline(stored []byte) (Channel, error) {
 	var outline struct {
 		Name      string
 		Semantics Semantics
 		Order     Order
+		Sources   []struct{ Name string }
 		Emitters  []struct {
 			Name     string
 			Draining bool
@@ -59,6 +61,9 @@ func ParseOutline(stored []byte) (Channel, error) {
 	}
 
 	c := Channel{Name: outline.Name, Semantics: outline.Semantics, Order: outline.Order}
+	for _, source := range outline.Sources {
+		c.Sources = append(c.Sources, Source{Name: source.Name})
+	}
 	for _, e := range outline.Emitters {
 		emitter := Emitter{Name: e.Name, Draining: e.Draining}
 		if q := e.Queue; q != nil {

@@ -66,7 +66,7 @@ func (r *restorable) apply(lines ...string) {
 
 func (r *restorable) deleteAndRestore() {
 	waitSaved(r.t, r.g)
-	require.NoError(r.t, r.g.client().DeleteChannel(r.t.Context(), "shop", client.DeleteOptions{Discard: true}))
+	require.NoError(r.t, errorOf(r.g.client().DeleteChannel(r.t.Context(), "shop", client.DeleteOptions{Discard: true})))
 	r.penstock("", "channel", "restore", "shop", "--config", r.g.nodes[0].Config, "--directory", r.t.TempDir())
 }
 

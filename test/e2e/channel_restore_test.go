@@ -325,7 +325,7 @@ func TestChannelRestoreBringsBackEveryPendingDeliveryUnderLoad(t *testing.T) {
 	s.awaitMoreResponses(http.StatusOK, 300)
 	ledger, err := s.api.Ledger(t.Context(), "shop")
 	require.NoError(t, err)
-	require.NoError(t, s.api.DeleteChannel(t.Context(), "shop", client.DeleteOptions{Discard: true}))
+	require.NoError(t, errorOf(s.api.DeleteChannel(t.Context(), "shop", client.DeleteOptions{Discard: true})))
 	s.awaitMoreResponses(http.StatusNotFound, shopProducers)
 	s.slow.Store(false)
 

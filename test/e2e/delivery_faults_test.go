@@ -303,7 +303,7 @@ func TestSlowAndFailingDestinationsDelayNoOther(t *testing.T) {
 	}
 	// Remove the finished phase's channel, so that each phase has the same number of active emitters.
 	over := func(channel string) {
-		require.NoError(t, b.c.DeleteChannel(context.Background(), channel, client.DeleteOptions{Discard: true}))
+		require.NoError(t, errorOf(b.c.DeleteChannel(context.Background(), channel, client.DeleteOptions{Discard: true})))
 	}
 	arrival, ack := phase("well", 0, 0)
 	waitDelivered(t, b.c, "well")

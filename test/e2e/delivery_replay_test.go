@@ -172,8 +172,8 @@ func TestDeletingAChannelIsAudited(t *testing.T) {
 	t.Parallel()
 	b := bury(t, 3)
 	ctx := context.Background()
-	require.Error(t, b.c.DeleteChannel(ctx, "orders", client.DeleteOptions{}))
-	require.NoError(t, b.c.DeleteChannel(ctx, "orders", client.DeleteOptions{Discard: true}))
+	require.Error(t, errorOf(b.c.DeleteChannel(ctx, "orders", client.DeleteOptions{})))
+	require.NoError(t, errorOf(b.c.DeleteChannel(ctx, "orders", client.DeleteOptions{Discard: true})))
 	for _, p := range b.nodes {
 		wait.For(t, p.ID+" shows both acts", func() error {
 			records, err := p.Client().Audit(ctx, 100)

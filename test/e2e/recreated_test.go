@@ -41,7 +41,7 @@ func TestTailFollowNoticesARecreatedChannel(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, first, "old-0")
 
-	require.NoError(t, c.DeleteChannel(ctx, "again", client.DeleteOptions{Discard: true}))
+	require.NoError(t, errorOf(c.DeleteChannel(ctx, "again", client.DeleteOptions{Discard: true})))
 	put()
 	_, err = c.Send(ctx, "again", batch("new", 0, 1), batchType, client.SendOptions{})
 	require.NoError(t, err)
@@ -58,3 +58,6 @@ func TestTailFollowNoticesARecreatedChannel(t *testing.T) {
 	}
 	require.Contains(t, said.String(), apitype.KindNoSuchChannel)
 }
+
+// errorOf drops the result of a call.
+func errorOf[T any](_ T, err error) error { return err }

@@ -36,7 +36,7 @@ func TestRollingUpgradeUnderLoadLosesNothing(t *testing.T) {
 	u.leadInTurnAtOldLevel()
 	u.checkLeaderRejectsForOldNode(n3)
 	// A deletion must remove the same rows on both builds.
-	require.NoError(t, u.c.DeleteChannel(t.Context(), "mixed", client.DeleteOptions{Discard: true, Reason: "test"}))
+	require.NoError(t, errorOf(u.c.DeleteChannel(t.Context(), "mixed", client.DeleteOptions{Discard: true, Reason: "test"})))
 
 	t.Log("all nodes are upgraded, and one holds the level")
 	u.restart(n3, next, fmt.Sprint("PENSTOCK_CLUSTER_MAX_FEATURE_LEVEL=", u.oldLevel))

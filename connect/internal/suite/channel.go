@@ -76,7 +76,7 @@ func (c *Cluster) specFile(channel Map) string {
 func (c *Cluster) Apply(channel Map) {
 	file := c.specFile(channel)
 	Eventually(c.t, "the channel", func() error {
-		if out, err := c.Run("channel", "apply", "-f", file, "--remove-emitters"); err != nil {
+		if out, err := c.Run("channel", "apply", "-f", file, "--remove-emitters", "--remove-sources"); err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
 		return nil
