@@ -25,6 +25,13 @@ func TestOnlyTheJobThatAppliesChannelsGetsTheAdminsToken(t *testing.T) {
 	require.NotContains(t, render(t, drillConfig.ValueFlags()...), "Job/drill-channels", "a drill must not reach real destinations")
 }
 
+func TestTheChartRemovesSourcesOnlyOnRequest(t *testing.T) {
+	systems.Only(t)
+
+	require.NotContains(t, fmt.Sprint(render(t, full)["Job/drill-channels"]), "--remove-sources", "pruning does not imply it")
+	require.Contains(t, fmt.Sprint(render(t, full, "--set=channels.removeSources=true")["Job/drill-channels"]), "--remove-sources")
+}
+
 func TestRenderedChartAppliesAndPrunesChannels(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()

@@ -88,7 +88,8 @@ channels:
   configMap: ""            # instead of files: a ConfigMap of your own with such files
   variables: {}            # the text for each $(NAME) in the files, which must not be empty
   scope: []                # the channels that the files are responsible for: names, or prefixes such as "shop.*"
-  prune: false             # delete the channels and emitters in the scope that are in no file, unless they have pending events or dead letters
+  prune: false             # delete the channels and emitters in the scope that are in no file, unless they have pending events, dead letters or jobs
+  removeSources: false     # remove the sources that are in no file, which prune alone refuses, because it can drop a replication slot
   extraArgs: []            # flags for a change that apply would otherwise refuse: --remove-emitters, --ignore-trial or --yes
 
 # Only the nodes may reach each other's Raft and gossip ports. The cluster's network plugin must enforce policies.

@@ -20,6 +20,9 @@
 {{- end }}
 {{- $args = concat $args (list "--prune" "--yes") }}
 {{- end }}
+{{- if $channels.removeSources }}
+{{- $args = append $args "--remove-sources" }}
+{{- end }}
 {{- $args = concat $args $channels.extraArgs }}
 {{- with $channels.files }}
 apiVersion: v1
