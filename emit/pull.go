@@ -71,6 +71,9 @@ type message struct {
 	listed   *list.Element // while it is ready
 	excused  uint32        // those of its attempts that do not count
 
+	// transformFailure is set if the transform has changed since an earlier receive, and now fails for the event.
+	transformFailure string
+
 	// These describe its latest lease.
 	received    time.Time
 	reason      string
@@ -87,7 +90,7 @@ const (
 	ready
 	leased
 	acknowledged // but not committed yet
-	spent        // its attempts are used up, and it is on its way out
+	spent        // it gets no further receive, and is on its way out
 	parked
 	expired // but its discard is not committed yet
 	messageStates
@@ -151,6 +154,7 @@ func (p *pull) enter(batch *trackedBatch, prior Prior) {
 	}
 	m.firstDue = batch.waitsSince()
 	m.excused = prior.Excused
+	m.transformFailure = OneLine(prior.TransformFailure)
 	batch.attempts = prior.Attempts
 	batch.firstFailed = prior.FirstFailed
 	batch.lastFailed = prior.LastFailed
@@ -164,9 +168,11 @@ func (p *pull) enter(batch *trackedBatch, prior Prior) {
 	switch {
 	case prior.Class == delivery.ClassLease:
 		p.resumeLease(m, prior)
+	case m.transformFailure != "":
+		p.offer(m)
 	case prior.Attempts > 0 && prior.Class == classUnparked && batch.blocked == 0:
 		p.makeReady(m)
-	case prior.Attempts > 0 && !p.usedUp(m) && batch.blocked == 0: // it was parked, and max_attempts has risen
+	case prior.Attempts > 0 && !p.usedUp(m) && batch.blocked == 0: // it was parked under an earlier spec
 		p.unpark(m)
 	default:
 		p.offer(m)
@@ -250,7 +256,7 @@ func (p *pull) offer(m *message) {
 	switch {
 	case m.blocked > 0 || p.awaitsFollowers(m):
 		p.setState(m, blocked)
-	case p.usedUp(m):
+	case p.isSpent(m):
 		p.setState(m, spent)
 		p.toGiveUp.push(m)
 	default:

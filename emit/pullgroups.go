@@ -29,7 +29,7 @@ func (p *pull) followers(head *message) (all []*message) {
 	group := p.groupOf(head)
 	for i := 1; i < min(len(group), p.cfg.Emitter.Queue.PerKey); i++ {
 		m := p.messages[group[i].first]
-		if m.state != blocked || p.usedUp(m) {
+		if m.state != blocked || p.isSpent(m) {
 			break
 		}
 		all = append(all, m)

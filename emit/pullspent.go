@@ -26,6 +26,26 @@ func (p *pull) usedUp(m *message) bool {
 	return limit > 0 && m.counted() >= limit
 }
 
+// isSpent reports whether m must not be offered again. If its transform fails, each receive of it would fail too, at the
+// expense of the workers and the other keys.
+func (p *pull) isSpent(m *message) bool { return p.usedUp(m) || m.transformFailure != "" }
+
+// spentCause tells whether only the transform keeps the spent message m from being offered.
+func (p *pull) spentCause(m *message) delivery.Cause {
+	if p.usedUp(m) {
+		return delivery.CauseOther
+	}
+	return delivery.CauseTransform
+}
+
+// redriveOf returns the queue that takes the spent message m, or "". A mistake in the transform moves no event.
+func (p *pull) redriveOf(m *message) string {
+	if p.spentCause(m) == delivery.CauseTransform {
+		return ""
+	}
+	return p.cfg.Emitter.Queue.Redrive
+}
+
 // giveUp starts to take the spent events out of the queue. A pause keeps them, so that an operator can allow more attempts.
 func (p *pull) giveUp(now time.Time) {
 	if p.cfg.Paused {
@@ -48,11 +68,12 @@ func (p *pull) giveUp(now time.Time) {
 			continue
 		}
 
+		redrives := p.redriveOf(m) != ""
 		p.run.slots.used++
 		p.run.memory.charge(m.trackedBatch, account)
 		p.run.background(func() func() {
 			b, err := p.run.deps.Queue.Load(m.first, m.position)
-			if err == nil && p.cfg.Emitter.Queue.Redrive != "" {
+			if err == nil && redrives {
 				err = p.run.deps.Queue.Redrive(p.run.attemptCtx, &b)
 			}
 			return func() { p.onSpent(m, b, err) } // if the Run has ended, the next one does it again
@@ -66,8 +87,13 @@ func (p *pull) onSpent(m *message, b Batch, err error) {
 	p.run.slots.used--
 	p.run.memory.release(m.trackedBatch)
 
-	to := p.cfg.Emitter.Queue.Redrive
+	to := p.redriveOf(m)
 	cause := fmt.Sprintf("retry.max_attempts %d used up", p.cfg.Emitter.Retry.MaxAttempts)
+	if p.spentCause(m) == delivery.CauseTransform {
+		cause = "the transform fails for it"
+		m.reason = m.transformFailure
+	}
+
 	switch {
 	case p.cfg.Resolved != nil && p.cfg.Resolved(m.first, m.last): // by a discard, or by a late outcome of the previous Run
 		p.run.finish(m.trackedBatch)
@@ -80,6 +106,7 @@ func (p *pull) onSpent(m *message, b Batch, err error) {
 		p.park(m, spentReason(m, err))
 	default:
 		out := m.newOutcome(p.cfg.Now())
+		out.Cause = p.spentCause(m)
 		out.Reason = spentReason(m, err)
 		m.id = b.ID
 		p.run.memory.load(m.trackedBatch, b.Deliveries)
@@ -113,7 +140,7 @@ func (p *pull) giveUpLater(m *message, err error) {
 // park makes m a stuck batch, which operators can retry or discard like that of any emitter.
 func (p *pull) park(m *message, reason string) {
 	p.setState(m, parked)
-	p.note(m, Outcome{Class: delivery.ClassTransient, Reason: reason, Head: m.position, Parked: true})
+	p.note(m, Outcome{Class: delivery.ClassTransient, Cause: p.spentCause(m), Reason: reason, Head: m.position, Parked: true})
 	p.run.memory.unload(m.trackedBatch)
 	p.run.stuck[m.trackedBatch] = stuckParked
 	p.parkedList = append(p.parkedList, m.trackedBatch)
@@ -157,6 +184,12 @@ func (p *pull) unpark(m *message) {
 	if p.cfg.Resolved != nil && p.cfg.Resolved(m.first, m.last) {
 		m.respond(ReplayResolved, "")
 		p.run.finish(m.trackedBatch)
+		return
+	}
+
+	if m.transformFailure != "" {
+		m.respond(ReplayFailed, m.transformFailure)
+		p.parkedList = append(p.parkedList, m.trackedBatch)
 		return
 	}
 

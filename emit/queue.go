@@ -167,7 +167,7 @@ func withEvents(ctx context.Context, leases []Received, deps *Deps) (got []Recei
 			if ctx.Err() != nil {
 				return nil, ErrNotServing // a retry of the receive finds its leases
 			}
-			if err != nil { // not expected, because the source makes poison of such an event
+			if err != nil { // rare, because the queue doesn't offer such an event
 				failure = fmt.Errorf("%w: %s: %w", ErrUnreadable, l.Position, err)
 				continue
 			}

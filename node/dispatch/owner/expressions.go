@@ -7,6 +7,7 @@ import (
 
 	"penstock/emit"
 	"penstock/internal/delivery"
+	"penstock/internal/spec"
 )
 
 // An event for which an expression fails becomes poison, and leaves its batch. A batch must have the same members at every
@@ -55,7 +56,7 @@ func (s *source) markUntransformable(ctx context.Context, b *emit.Batch) error {
 	}
 
 	// A pushed event with a recorded attempt keeps its history, and fails in its next attempt instead. A queue makes no
-	// attempts that could fail, and would offer the event forever.
+	// attempts that could fail, so it has to be told.
 	isQueue := s.emitter.Queue != nil
 	if b.Prior.Tried() && !isQueue {
 		return nil
@@ -65,15 +66,22 @@ func (s *source) markUntransformable(ctx context.Context, b *emit.Batch) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	if err != nil {
-		markExpressionFailed(d, delivery.TransformFailed+err.Error())
-		return nil
-	}
 
-	if isQueue {
+	switch {
+	case err != nil && b.Prior.Tried() && s.isOrdered():
+		// Poison would free the key while a worker holds the event, or while it is parked (P12).
+		b.Prior.TransformFailure = delivery.TransformFailed + err.Error()
+	case err != nil:
+		markExpressionFailed(d, delivery.TransformFailed+err.Error())
+	case isQueue:
 		d.Growth = max(0, len(out.Event.Data)-len(d.Event.Data))
 	}
 	return nil
+}
+
+func (s *source) isOrdered() bool {
+	e, _ := s.machine.Emitter(s.ref)
+	return e.Order != spec.OrderNone
 }
 
 // markDue sets the due time of each delivery. If deliver_at fails, the whole batch becomes poison. For a batch of several
