@@ -394,13 +394,16 @@ func (v *view) withoutWorkers(e *emitter) delay {
 	return d
 }
 
+// drainBeforeNewKeys belongs to any advice to use more keys, because a producer can change its keys without a warning from us.
+const drainBeforeNewKeys = "Let the backlog drain before you change the keys, because events with a new key overtake those that wait."
+
 func slowWorkers(e *emitter, t trend) delay {
 	rates := fmt.Sprintf("The workers acknowledge %s, while %s", perSecond(t.leaving), t.arrivals())
 	if e.status.OldestAwaitsKey {
 		return delay{
 			detail: "its events wait for earlier ones",
 			cause:  rates + ". The oldest event waits for an earlier one that a worker holds, because the channel is ordered",
-			remedy: "More workers would not help. Make them faster, or spread the events over more order keys.",
+			remedy: "More workers would not help. Make them faster, or spread the events over more order keys. " + drainBeforeNewKeys,
 		}
 	}
 	return delay{
@@ -434,7 +437,8 @@ func slowDestination(e *emitter, t trend) delay {
 	case s.AwaitsKeys:
 		d.detail = "events are waiting for earlier ones with the same key"
 		d.cause += ". The waiting events belong to " + humanize.Count(s.InFlight, "busy order key") + ", and each key is sent one request at a time"
-		d.remedy = "More concurrency would not help. Make the destination faster, send larger batches, or spread the events over more keys."
+		d.remedy = "More concurrency would not help. Make the destination faster, send larger batches, or spread the events over more keys. " +
+			drainBeforeNewKeys
 	case needed > spec.MaxConcurrency:
 		d.remedy = "Even the highest concurrency would not keep up. Make the destination faster, or send larger batches."
 	case needed > concurrency:
