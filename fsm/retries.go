@@ -127,6 +127,24 @@ func markRetriesDirty(s *state, e *emitter, _ table) {
 	}
 }
 
+// AttemptedEvents counts the pending events of an emitter that have had an attempt, which includes a queue's leases.
+func (m *Machine) AttemptedEvents(ref delivery.EmitterRef) (events uint64) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+
+	e := m.mu.emitter(ref)
+	if e == nil {
+		return 0
+	}
+
+	for first, t := range e.retries {
+		if b, ok := e.batches.find(first); ok && (t.Attempts > 0 || t.Attempted) {
+			events += uint64(e.pendingIn(b))
+		}
+	}
+	return events
+}
+
 // Retry returns the retry state of the batch containing first.
 func (m *Machine) Retry(ref delivery.EmitterRef, first uint64) (RetryInfo, bool) {
 	m.mu.RLock()

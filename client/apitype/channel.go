@@ -107,6 +107,8 @@ type ChannelPreview struct {
 	TrialFailed bool `json:"trial_failed,omitempty"`
 	// Untried says which new or changed expressions could not be tried, and why.
 	Untried []string `json:"untried,omitempty"`
+	// WouldLose counts, by emitter, the pending events that a change to at-most-once gives up, because they have had an attempt.
+	WouldLose map[string]uint64 `json:"would_lose,omitempty"`
 }
 
 // Change is one field that differs between two specs. From is empty for an addition, and To for a removal. From is redacted

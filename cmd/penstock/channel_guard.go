@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -56,6 +57,9 @@ func (a *app) previewAndApply(ctx context.Context, c *client.Client, steps []cha
 		return err
 	}
 	if err := a.confirmRescheduling(ctx, c, diff); err != nil {
+		return err
+	}
+	if err := a.confirmAtMostOnce(ctx, c, diff); err != nil {
 		return err
 	}
 	return a.applySteps(ctx, c, steps, diff, flags.PutOptions)
@@ -139,6 +143,26 @@ func (a *app) confirmRescheduling(ctx context.Context, c *client.Client, diff *c
 
 	a.printPreviewWarnings(diff)
 	return a.confirm(ctx, c, "affect "+humanize.Count(total, "pending event"), details...)
+}
+
+// confirmAtMostOnce asks before a change to at-most-once gives up the events that have had an attempt.
+func (a *app) confirmAtMostOnce(ctx context.Context, c *client.Client, diff *channelsDiff) error {
+	var total uint64
+	var details []string
+	for _, channel := range diff.Channels {
+		for _, emitter := range slices.Sorted(maps.Keys(channel.WouldLose)) {
+			n := channel.WouldLose[emitter]
+			total += n
+			details = append(details, fmt.Sprintf("%s: %s (retrying, parked or leased) would be given up as lost under at-most-once",
+				target{channel.Name, emitter}, humanize.Count(n, "event")))
+		}
+	}
+	if total == 0 {
+		return nil
+	}
+
+	a.printPreviewWarnings(diff)
+	return a.confirm(ctx, c, "give up "+humanize.Count(total, "pending event"), details...)
 }
 
 // riskToPending says what a change to an emitter's field may do to its pending events, or returns "" if it is harmless.

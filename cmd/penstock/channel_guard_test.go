@@ -42,6 +42,9 @@ func TestApplyStopsAtALikelyMistakeUnlessItsFlagAllowsIt(t *testing.T) {
 		{`"changes":[{"path":"emitters[b].deliver_at","from":"data.at","to":"data.att"}]`, "", "become poison", exitUsage},
 		{`"changes":[{"path":"emitters[b].expire_after","to":"5s"}]`, "", "may be discarded", exitUsage},
 		{`"changes":[{"path":"emitters[b].expire_after","from":"5s"}]`, "", "emitters[b].expire_after", exitOK},
+		{`"would_lose":{"b":2}`, "", "c/b: 2 events", exitUsage},
+		{`"would_lose":{"b":2}`, "--yes", "given up as lost", exitOK},
+		{`"changes":[{"path":"semantics","from":"at-least-once","to":"at-most-once"}]`, "", "~ semantics", exitOK},
 		{`"untried":["could not try"]`, "", "channel c: could not try", exitOK},
 		{`"changes":[{"path":"emitters[a].filter","from":"true"}]`, "", "emitters[a].filter", exitOK},
 	} {

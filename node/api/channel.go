@@ -154,7 +154,7 @@ func (a channelAPI) applySpec(ctx context.Context, r *http.Request, action audit
 	}
 
 	if isOn(r, "dry_run") {
-		preview := dryRun(have, edit, want)
+		preview := a.dryRun(have, edit, want)
 		preview.Changed = !same // reordering the emitters is a change, although no field differs
 		preview.Warnings = append(advice, a.warnings(ctx, want)...)
 		preview.TrialFailed = trial.Failed
@@ -200,13 +200,14 @@ func badSpec(detail string) *problem {
 }
 
 // dryRun returns the changes that an edit would make. want is the edit with its kept values.
-func dryRun(have fsm.ChannelInfo, edit, want *spec.Channel) *apitype.ChannelPreview {
+func (a channelAPI) dryRun(have fsm.ChannelInfo, edit, want *spec.Channel) *apitype.ChannelPreview {
 	out := &apitype.ChannelPreview{
 		Name:      want.Name,
 		Semantics: string(want.Semantics),
 		DryRun:    true,
 		Index:     have.Index,
 		Version:   have.Version,
+		WouldLose: a.wouldLose(have, want),
 	}
 
 	for _, change := range spec.EditDiff(specOf(have), edit, want) {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -45,12 +46,20 @@ func ifMatch(r *http.Request, ch fsm.ChannelInfo) (version uint64, prob *problem
 
 	current := apitype.ChannelETag(ch.Index, ch.Version)
 	for tag := range strings.SplitSeq(strings.Join(lines, ","), ",") {
-		if tag = strings.TrimSpace(tag); tag == current || tag == "*" {
+		if tag = strings.TrimSpace(tag); tag == "*" || originalTag(tag) == current {
 			return ch.Version, nil
 		}
 	}
 	return 0, preconditionFailed("the channel's ETag is " + current)
 }
+
+// proxiedTag matches a channel's ETag as a proxy that compresses responses may pass it on. nginx and Envoy make the tag weak,
+// while Caddy and Apache append the name of the encoding.
+var proxiedTag = regexp.MustCompile(`^(?:W/)?"(\d+-\d+)(?:-+[a-z][a-z0-9]*)*"$`)
+
+// originalTag undoes a proxy's changes to an ETag. The RFC wants a strong comparison, but this is as safe, because the tag names
+// a version of the channel rather than the bytes of a response.
+func originalTag(tag string) string { return proxiedTag.ReplaceAllString(tag, `"$1"`) }
 
 // mentionRetry adds a hint to a 412 if the channel already is as wanted. The change that the client has not seen is
 // then probably its own.
@@ -75,6 +84,9 @@ func (a channelAPI) changeWarnings(have fsm.ChannelInfo, want *spec.Channel) []s
 	out = append(out, want.SchemeWarnings()...)
 	out = append(out, a.movedEvents(have, want)...)
 	out = append(out, a.expiringEvents(have, want)...)
+	out = append(out, a.overtakingWarnings(have, want)...)
+	out = append(out, lossWarnings(a.wouldLose(have, want))...)
+	out = append(out, drainingWarnings(have, want)...)
 	return append(out, a.localFileWarnings(want)...)
 }
 
@@ -122,6 +134,20 @@ func (a channelAPI) startWarnings(have fsm.ChannelInfo, want *spec.Channel) []st
 				" --since TIME` instead of start, because using both can send events twice"
 		}
 		out = append(out, warning)
+	}
+	return out
+}
+
+// drainingWarnings names the emitters that are draining from the start, which the state machine never creates. An emitter that
+// has finished draining is not among them, because it stays in the stored spec.
+func drainingWarnings(have fsm.ChannelInfo, want *spec.Channel) []string {
+	var out []string
+	for _, e := range want.Emitters {
+		isListed := slices.ContainsFunc(have.Spec.Emitters, func(old spec.Emitter) bool { return old.Name == e.Name })
+		if e.Draining && !isListed {
+			out = append(out, "new emitter "+e.Name+" has draining: true, so it is not created and gets no events; "+
+				"if it should get them, remove draining")
+		}
 	}
 	return out
 }

@@ -73,6 +73,43 @@ func TestIfMatchPreventsALostUpdate(t *testing.T) {
 	require.NotEqual(t, first, s.putByKey("").header.Get("ETag"))
 }
 
+func TestIfMatchAcceptsATagThatACompressingProxyHasChanged(t *testing.T) {
+	s := newSurface(t)
+	bareTag := func(r response) string { return strings.Trim(r.header.Get("ETag"), `"`) }
+	deleted := bareTag(s.putByKey(""))
+	s.call("DELETE", "/v1/channels/orders", "").ok(nil)
+	current := bareTag(s.putByKey(""))
+
+	for i, form := range []string{`"%s-gzip"`, `"%s-zstd"`, `"%s-br"`, `"%s--gzip"`, `W/"%s"`, `W/"%s-gzip-zstd"`, `"1-1-br", W/"%s"`} {
+		put := func(tag string) response {
+			return s.putByKey(fmt.Sprintf(`,"type":"t%d"`, i), "If-Match: "+fmt.Sprintf(form, tag))
+		}
+		for _, other := range []string{deleted, current + "0", current + "-1", "1" + current} {
+			put(other).problem(412, "precondition-failed")
+		}
+
+		previous := current
+		current = bareTag(put(current).ok(nil))
+		put(previous).problem(412, "precondition-failed")
+	}
+
+	s.call("DELETE", "/v1/channels/orders", "", `If-Match: W/"`+current+`-gzip"`).ok(nil)
+}
+
+func TestANewEmitterThatIsAlreadyDrainingGetsAWarning(t *testing.T) {
+	s := newSurface(t)
+	const emitters = `,"emitters":[{"name":"old","kind":"stdout","draining":true},{"name":"copy","kind":"stdout","draining":true}]`
+	s.putByKey(`,"emitters":[{"name":"old","kind":"stdout"}]`).ok(nil)
+
+	var applied apitype.Applied
+	s.putByKey(emitters).ok(&applied)
+	require.Len(t, applied.Warnings, 1)
+	require.Contains(t, applied.Warnings[0], "new emitter copy has draining: true")
+
+	// A file may keep listing an emitter that is gone.
+	require.NotContains(t, s.putByKey(`,"type":"a"`+emitters).ok(nil).body, "warnings")
+}
+
 func TestADryRunShowsValuesAndUnreadableSecrets(t *testing.T) {
 	s := newSurface(t)
 	t.Setenv("TEST_SET", "whsec_MDEyMzQ1Njc4OWFiY2RlZg")
@@ -158,6 +195,10 @@ func TestANewEmitterThatStartsInThePastGetsAWarning(t *testing.T) {
 				}
 
 				require.Empty(t, warnings("", old))
+				if strings.Contains(c.emitters, drained) {
+					// This stores what a finished drain leaves: an entry in the spec, without an emitter.
+					warnings("", old+","+drained)
+				}
 				require.Empty(t, warnings("?dry_run=true", c.emitters), "the channel has no events yet")
 				s.call("POST", ordersPath, "{}", jsonType).ok(nil)
 
