@@ -29,7 +29,7 @@ func (s *state) putChannel(p command.ChannelPut) command.ChannelResult {
 		return command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version}
 	}
 
-	losses := s.losses(c, want.Emitters)
+	losses, lost := s.losses(c, want.Emitters)
 	if c == nil {
 		c = newChannel(s.create())
 		c.spec.Name = want.Name
@@ -78,7 +78,7 @@ func (s *state) putChannel(p command.ChannelPut) command.ChannelResult {
 	s.markDirty(c.rowTally)
 	s.activate(c)
 	s.entry.news.setupOf(c)
-	return command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version, Changed: true, Message: losses.Message()}
+	return command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version, Changed: true, Message: lost, Losses: losses}
 }
 
 // rejectPut returns a failure and true if the spec cannot be applied. c is nil for a new channel.
@@ -106,7 +106,7 @@ func (s *state) rejectPut(c *channel, want *spec.Channel, p command.ChannelPut) 
 	case c != nil && c.selectionOverflow(want) != "":
 		res.Status, res.Message = command.TooMany, c.selectionOverflow(want)
 	case c != nil && !p.Discard:
-		res.Message = s.losses(c, want.Emitters).Detail
+		_, res.Message = s.losses(c, want.Emitters)
 		if res.Message != "" {
 			res.Status = command.HasDeliveries
 		}
@@ -185,7 +185,7 @@ func (s *state) rejectDelete(c *channel, d command.ChannelDelete) (command.Chann
 		res.Status, res.Message = command.VersionMismatch, "the channel has changed"
 		return res, true
 	}
-	if why := s.losses(c, nil).Detail; why != "" && !d.Discard {
+	if _, why := s.losses(c, nil); why != "" && !d.Discard {
 		res.Status, res.Message = command.HasDeliveries, why
 		return res, true
 	}
@@ -199,7 +199,9 @@ func (s *state) deleteChannel(d command.ChannelDelete) command.ChannelResult {
 		return res
 	}
 
-	res := command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version, Changed: true, Message: s.losses(c, nil).Message()}
+	res := command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version, Changed: true}
+	res.Losses, res.Message = s.losses(c, nil)
+
 	for _, e := range c.emitters {
 		s.forget(e)
 	}

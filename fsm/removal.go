@@ -9,21 +9,20 @@ import (
 	"penstock/internal/spec"
 )
 
-// Losses returns what would be given up now if the channel got the spec want. Without Discard, the change is rejected
-// unless that is nothing.
-func (m *Machine) Losses(want *spec.Channel) command.Losses {
+// Losses counts and describes what would be given up now if the channel got the spec want. Without Discard, the change is
+// rejected unless the description is empty.
+func (m *Machine) Losses(want *spec.Channel) (losses command.Losses, description string) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	return m.mu.losses(m.mu.names[want.Name], want.Emitters)
 }
 
-// losses returns what is given up if c, which may be nil, keeps only the emitters with the names of those in staying.
-func (s *state) losses(c *channel, staying []spec.Emitter) command.Losses {
+// losses counts and describes what is given up if c, which may be nil, keeps only the emitters with the names of those in staying.
+func (s *state) losses(c *channel, staying []spec.Emitter) (losses command.Losses, description string) {
 	if c == nil {
-		return command.Losses{}
+		return command.Losses{}, ""
 	}
 
-	var losses command.Losses
 	var details []string
 	aborted := map[*Job]bool{}
 	for _, e := range c.emitters {
@@ -50,8 +49,7 @@ func (s *state) losses(c *channel, staying []spec.Emitter) command.Losses {
 	}
 
 	losses.Jobs = uint64(len(aborted))
-	losses.Detail = strings.Join(details, "; ")
-	return losses
+	return losses, strings.Join(details, "; ")
 }
 
 // moveInto returns an unfinished move task that may add events to e, or nil. A task without a destination returns the

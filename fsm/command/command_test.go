@@ -237,6 +237,11 @@ func TestGoldenResultsDecodeForEver(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, channel, gotChannel)
 
+	removal := ChannelResult{Status: OK, Index: 7, Version: 4, Changed: true, Message: "emitter x", Losses: Losses{Events: 300, Jobs: 1}}
+	gotRemoval, err := DecodeChannelResult(golden(t, "result-channel-losses", removal.Append(nil)))
+	require.NoError(t, err)
+	require.Equal(t, removal, gotRemoval)
+
 	outcomes, err := DecodeOutcomesResult(golden(t, "result-outcomes", OutcomesResult{Status: StaleEpoch}.Append(nil)))
 	require.NoError(t, err)
 	require.Equal(t, StaleEpoch, outcomes.Status)

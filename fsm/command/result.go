@@ -2,7 +2,6 @@ package command
 
 import (
 	"fmt"
-	"strings"
 
 	"penstock/event"
 	"penstock/fsm/internal/wire"
@@ -110,36 +109,14 @@ type ChannelResult struct {
 	Index   uint64 // creation index of the channel
 	Version uint64 // of its spec
 	Changed bool   // false if the spec was identical
-	Message string // the reason for a rejection, or else the change's Losses
+	Message string // the reason for a rejection, or else what the change has given up
+	Losses  Losses // zero after a rejection
 }
 
-// Losses is what a ChannelPut or ChannelDelete gives up with the emitters that it removes.
+// Losses counts what a ChannelPut or ChannelDelete gives up with the emitters that it removes.
 type Losses struct {
 	Events uint64 // pending, dead and poison deliveries
 	Jobs   uint64 // unfinished jobs that are aborted
-	Detail string // for people; empty if nothing is given up
-}
-
-const lossCountsFormat = "%d %d"
-
-// Message returns the message of a successful ChannelResult. The counts come first, because a long message is cut.
-func (l Losses) Message() string {
-	if l.Detail == "" {
-		return ""
-	}
-	return fmt.Sprintf(lossCountsFormat, l.Events, l.Jobs) + ":" + l.Detail
-}
-
-// Losses is the inverse of Losses.Message. It returns zeros for a rejected command.
-func (r ChannelResult) Losses() Losses {
-	if r.Status != OK {
-		return Losses{}
-	}
-
-	counts, detail, _ := strings.Cut(r.Message, ":")
-	losses := Losses{Detail: detail}
-	_, _ = fmt.Sscanf(counts, lossCountsFormat, &losses.Events, &losses.Jobs) // An empty message leaves them zero.
-	return losses
 }
 
 // OutcomesResult is the result of Outcomes.
@@ -197,11 +174,16 @@ func DecodeRequestResult(b []byte) (RequestResult, error) {
 	return res, closeResult(&r)
 }
 
-// Append appends | 0xB2 | 1 | status | index n | version n | changed b | message s |.
+// Append appends | 0xB2 | 1 | status | index n | version n | changed b | message s |, and then | events n | jobs n | if
+// there are losses.
 func (r ChannelResult) Append(dst []byte) []byte {
 	dst = wire.AppendUint(append(dst, resultChannel, version, byte(r.Status)), r.Index)
 	dst = wire.AppendBool(wire.AppendUint(dst, r.Version), r.Changed)
-	return wire.AppendString(dst, cutText(r.Message, maxText))
+	dst = wire.AppendString(dst, cutText(r.Message, maxText))
+	if r.Losses == (Losses{}) {
+		return dst
+	}
+	return wire.AppendUint(wire.AppendUint(dst, r.Losses.Events), r.Losses.Jobs)
 }
 
 // DecodeChannelResult reads the result of a ChannelPut or ChannelDelete.
@@ -212,6 +194,12 @@ func DecodeChannelResult(b []byte) (ChannelResult, error) {
 	}
 
 	res := ChannelResult{Status: status, Index: r.Uint(), Version: r.Uint(), Changed: r.Bool(), Message: r.String(maxText)}
+	if r.Len() > 0 {
+		res.Losses = Losses{Events: r.Uint(), Jobs: r.Uint()}
+		if res.Losses == (Losses{}) {
+			r.Fail("losses of zero")
+		}
+	}
 	return res, closeResult(&r)
 }
 

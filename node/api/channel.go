@@ -272,8 +272,8 @@ func (a channelAPI) changeChannel(ctx context.Context, action audit.Action, deta
 		if result, prob = commit[command.ChannelResult](ctx, a.backend, cmd); prob != nil {
 			return "", prob
 		}
-		if lost := result.Losses().Detail; lost != "" {
-			return "discarded: " + lost, nil
+		if result.Status == command.OK && result.Message != "" {
+			return "discarded: " + result.Message, nil
 		}
 		return detail, channelProblem(result)
 	})
@@ -289,14 +289,13 @@ func (a channelAPI) changeChannel(ctx context.Context, action audit.Action, deta
 
 // changeResponse describes a channel after a change.
 func (a channelAPI) changeResponse(name string, result command.ChannelResult) apitype.Applied {
-	losses := result.Losses()
 	out := apitype.Applied{
 		Name:        name,
 		Index:       result.Index,
 		Version:     result.Version,
 		Changed:     result.Changed,
-		Discarded:   losses.Events,
-		AbortedJobs: losses.Jobs,
+		Discarded:   result.Losses.Events,
+		AbortedJobs: result.Losses.Jobs,
 	}
 
 	if ch, ok := a.deps.Machine.Channel(name); ok {

@@ -12,7 +12,7 @@ const drainAdvice = "; set draining: true on an emitter to let it finish first"
 
 // previewLosses adds to a dry run what the removed emitters still have, which prevents the change unless the caller discards.
 func (a channelAPI) previewLosses(preview *apitype.ChannelPreview, want *spec.Channel, discard bool) {
-	detail := a.deps.Machine.Losses(want).Detail
+	_, detail := a.deps.Machine.Losses(want)
 	switch {
 	case detail == "":
 	case discard:
