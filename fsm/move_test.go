@@ -189,8 +189,7 @@ func TestAMoveStepIsRejectedIfItsDestinationHasPassedToAnotherChannel(t *testing
 	require.Equal(t, command.OK, r.applyStatus(task))
 	require.Equal(t, dumpOf(t, r.m), dumpOf(t, r.reopen()), "the scope survives a restart")
 
-	emptied := channelOf("former")
-	r.putWith(command.ChannelPut{Spec: emptied.Canonical(), Discard: true})
+	r.putChannel(channelOf("former"))
 	r.putChannel(channelOf("d", spec.NewQueue("e", "R")))
 
 	require.Equal(t, command.AlreadyClosed, r.moveStep(task, 1))

@@ -31,7 +31,7 @@ type Request struct{ Body []byte }
 type ChannelPut struct {
 	Spec      []byte
 	IfVersion uint64 // required current version; 0 skips the check
-	Discard   bool   // allow removing emitters with open deliveries or an unfinished job, and give those up
+	Discard   bool   // allow removing emitters with open deliveries, and discard those
 }
 
 // IfAbsent is the IfVersion of a ChannelPut that may only create its channel.

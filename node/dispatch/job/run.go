@@ -3,6 +3,7 @@ package job
 import (
 	"cmp"
 	"context"
+	"reflect"
 	"sync"
 
 	"golang.org/x/sync/semaphore"
@@ -11,6 +12,7 @@ import (
 	"penstock/emit/replay"
 	"penstock/fsm"
 	"penstock/internal/loop"
+	"penstock/internal/spec"
 )
 
 // The window holds the steps from the oldest unfinished one on. A larger batch has the window to itself.
@@ -33,6 +35,17 @@ func (s *Service) run(ctx context.Context, j *fsm.Job, cfg emit.Config, deps emi
 	defer cancelAttempts()
 	commitCtx, cancelCommits := loop.WithGrace(ctx, cfg.Grace+cfg.Drain)
 	defer cancelCommits()
+
+	// If the emitter's settings change, its owner ends this run. If the channel's do, the run ends itself, so that the next one
+	// checks the invalid events in the window again.
+	readUnder, _ := s.deps.Machine.ChannelByIndex(j.ChannelIndex)
+	outdated := func() bool {
+		if now, _ := s.deps.Machine.ChannelByIndex(j.ChannelIndex); !checksAlike(readUnder, now) {
+			stop()
+			return true
+		}
+		return cfg.Outdated != nil && cfg.Outdated()
+	}
 
 	var (
 		window  = make(chan *step, windowSteps)
@@ -61,7 +74,7 @@ func (s *Service) run(ctx context.Context, j *fsm.Job, cfg emit.Config, deps emi
 			turn := replay.Queue(&st.batch)
 			workers.Go(func() {
 				defer memory.Release(weight)
-				supplier{st, s.deps.Machine, j, &cfg}.send(ctx, turn)
+				supplier{st, s.deps.Machine, j, &cfg, outdated}.send(ctx, turn)
 			})
 			return true
 		})
@@ -74,4 +87,18 @@ func (s *Service) run(ctx context.Context, j *fsm.Job, cfg emit.Config, deps emi
 	stop()
 	workers.Wait()
 	return cmp.Or(err, readErr)
+}
+
+// checksAlike reports whether two versions of a channel are sure to give an invalid event the same verdict, type and key.
+func checksAlike(a, b fsm.ChannelInfo) bool {
+	if a.Version == b.Version {
+		return true
+	}
+
+	for _, c := range []*spec.Channel{&a.Spec, &b.Spec} {
+		c.Emitters = nil
+		c.Sources = nil
+		c.Retention = spec.Retention{}
+	}
+	return reflect.DeepEqual(a.Spec, b.Spec)
 }

@@ -36,6 +36,8 @@ type supplier struct {
 	machine *fsm.Machine
 	job     *fsm.Job
 	cfg     *emit.Config
+	// outdated reports whether the batch was built, or would be sent, under settings that have changed since.
+	outdated func() bool
 }
 
 // send delivers the batch or gives it up, unless ctx ends first. It ends the turn and the step.
@@ -65,9 +67,9 @@ func (s supplier) Ready() (err error) {
 		return errors.New("the job does not run")
 	}
 
-	// The job may have been started or resumed after a change, so it must wait for the runner that has the new settings.
-	if s.cfg.Outdated != nil && s.cfg.Outdated() {
-		return errors.New("the emitter is restarting with new settings")
+	// This follows the look at the job's state, because the job may have been started or resumed after a change (P18).
+	if s.outdated() {
+		return errors.New("the job is restarting with new settings")
 	}
 	if s.job.FromLog {
 		return nil
