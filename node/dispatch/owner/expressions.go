@@ -68,7 +68,7 @@ func (s *source) markUntransformable(ctx context.Context, b *emit.Batch) error {
 	}
 
 	switch {
-	case err != nil && b.Prior.Tried() && s.isOrdered():
+	case err != nil && b.Prior.Tried() && s.order != spec.OrderNone:
 		// Poison would free the key while a worker holds the event, or while it is parked (P12).
 		b.Prior.TransformFailure = delivery.TransformFailed + err.Error()
 	case err != nil:
@@ -77,11 +77,6 @@ func (s *source) markUntransformable(ctx context.Context, b *emit.Batch) error {
 		d.Growth = max(0, len(out.Event.Data)-len(d.Event.Data))
 	}
 	return nil
-}
-
-func (s *source) isOrdered() bool {
-	e, _ := s.machine.Emitter(s.ref)
-	return e.Order != spec.OrderNone
 }
 
 // markDue sets the due time of each delivery. If deliver_at fails, the whole batch becomes poison. For a batch of several
