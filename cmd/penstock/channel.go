@@ -269,7 +269,7 @@ func mentionDiscard(err error, discardGiven bool) error {
 	if !ok || p.Kind() != apitype.KindHasDeliveries || discardGiven {
 		return err
 	}
-	return fmt.Errorf("%w (--discard drops them)", err)
+	return fmt.Errorf("%w (--discard drops the events and aborts the job)", err)
 }
 
 //go:embed channel_example.yaml

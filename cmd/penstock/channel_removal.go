@@ -56,7 +56,7 @@ func checkSourceRemovals(diff *channelsDiff) []error {
 // describeSources returns a line of a question for each source that would be deleted with its channel.
 func describeSources(channel string, sources []string) []string {
 	return mapSlice(sources, func(source string) string {
-		return channel + "/" + source + ": this source and its position; unless it is paused, also what it holds upstream, such as a replication slot"
+		return channel + "/" + source + ": the source is removed with its position, which can also drop a replication slot unless you pause the source first"
 	})
 }
 

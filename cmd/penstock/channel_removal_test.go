@@ -82,7 +82,7 @@ func TestADeletionNamesItsSourcesAndReportsWhatWasReallyDiscarded(t *testing.T) 
 
 		code, out, errs := cli(t, withSourceAndBacklog(t), onlyChannelC, args...)
 		require.Zero(t, code, errs)
-		require.Contains(t, errs, "old/shop: this source")
+		require.Contains(t, errs, "old/shop: the source is removed")
 		require.Contains(t, errs, "events that arrive in the meantime")
 		require.Contains(t, out, "discarded 38 events, aborted 1 job, removed source shop")
 

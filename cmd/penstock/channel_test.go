@@ -81,7 +81,7 @@ func TestARejectionOfDroppingDeliveriesNamesDiscard(t *testing.T) {
 	for _, args := range []string{"channel delete orders --yes", "channel apply -f -"} {
 		code, _, errs := cli(t, f, channelExample, strings.Fields(args)...)
 		require.Equal(t, exitFailed, code)
-		require.Contains(t, errs, "(--discard drops them)", args)
+		require.Contains(t, errs, "(--discard drops the events", args)
 	}
 }
 

@@ -8,7 +8,7 @@ import (
 )
 
 // drainAdvice follows the reason why an emitter cannot be removed yet.
-const drainAdvice = "; set draining: true on an emitter to let it finish first"
+const drainAdvice = "; first keep the emitter and set draining: true for pending events, replay or discard dead letters, and let a job finish or cancel it"
 
 // previewLosses adds to a dry run what the removed emitters still have, which prevents the change unless the caller discards.
 func (a channelAPI) previewLosses(preview *apitype.ChannelPreview, want *spec.Channel, discard bool) {
@@ -43,7 +43,7 @@ func sourceRemovalWarnings(have, want *spec.Channel) []string {
 		warning := "this change removes source " + name + ", which is missing from the spec, so its position is deleted; " +
 			"unless the source is paused, that can also drop a replication slot with changes that were not read yet"
 		if mayBeRenamed {
-			warning += "; a source with a new name does not inherit the position"
+			warning += "; a source with a new name starts over, and may deliver records again"
 		}
 		out = append(out, warning)
 	}
