@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"slices"
+	"strings"
 
 	"penstock/fsm/command"
 	"penstock/internal/spec"
@@ -13,7 +14,7 @@ import (
 //
 // Emitters are matched by name. An existing one keeps its creation index, owner, epoch and progress, even if
 // its kind changes. A new one has its start resolved now. A removed one must have no pending or dead
-// deliveries and no unfinished job, unless Discard is set. Changing or removing an emitter closes its open batch
+// deliveries, unless Discard is set. Changing or removing an emitter closes its open batch
 // (docs/internals/design.md#batches).
 func (s *state) putChannel(p command.ChannelPut) command.ChannelResult {
 	want, err := s.parseSpec(p.Spec)
@@ -29,7 +30,7 @@ func (s *state) putChannel(p command.ChannelPut) command.ChannelResult {
 		return command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version}
 	}
 
-	losses, lost := s.losses(c, want.Emitters)
+	removal := s.removal(c, want.Emitters)
 	if c == nil {
 		c = newChannel(s.create())
 		c.spec.Name = want.Name
@@ -78,7 +79,7 @@ func (s *state) putChannel(p command.ChannelPut) command.ChannelResult {
 	s.markDirty(c.rowTally)
 	s.activate(c)
 	s.entry.news.setupOf(c)
-	return command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version, Changed: true, Message: lost, Losses: losses}
+	return command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version, Changed: true, Message: removal.Describe(), Losses: removal.Losses}
 }
 
 // rejectPut returns a failure and true if the spec cannot be applied. c is nil for a new channel.
@@ -106,7 +107,7 @@ func (s *state) rejectPut(c *channel, want *spec.Channel, p command.ChannelPut) 
 	case c != nil && c.selectionOverflow(want) != "":
 		res.Status, res.Message = command.TooMany, c.selectionOverflow(want)
 	case c != nil && !p.Discard:
-		_, res.Message = s.losses(c, want.Emitters)
+		res.Message = strings.Join(s.removal(c, want.Emitters).Deliveries, "; ")
 		if res.Message != "" {
 			res.Status = command.HasDeliveries
 		}
@@ -185,7 +186,7 @@ func (s *state) rejectDelete(c *channel, d command.ChannelDelete) (command.Chann
 		res.Status, res.Message = command.VersionMismatch, "the channel has changed"
 		return res, true
 	}
-	if _, why := s.losses(c, nil); why != "" && !d.Discard {
+	if why := strings.Join(s.removal(c, nil).Deliveries, "; "); why != "" && !d.Discard {
 		res.Status, res.Message = command.HasDeliveries, why
 		return res, true
 	}
@@ -200,7 +201,9 @@ func (s *state) deleteChannel(d command.ChannelDelete) command.ChannelResult {
 	}
 
 	res := command.ChannelResult{Status: command.OK, Index: c.index, Version: c.version, Changed: true}
-	res.Losses, res.Message = s.losses(c, nil)
+	removal := s.removal(c, nil)
+	res.Losses = removal.Losses
+	res.Message = removal.Describe()
 
 	for _, e := range c.emitters {
 		s.forget(e)

@@ -9,21 +9,34 @@ import (
 	"penstock/internal/spec"
 )
 
-// Losses counts and describes what would be given up now if the channel got the spec want. Without Discard, the change is
-// rejected unless the description is empty.
-func (m *Machine) Losses(want *spec.Channel) (losses command.Losses, description string) {
-	m.mu.RLock()
-	defer m.mu.RUnlock()
-	return m.mu.losses(m.mu.names[want.Name], want.Emitters)
+// Removal is what a channel gives up with the emitters that a change removes.
+type Removal struct {
+	command.Losses
+	// Deliveries describes their unresolved deliveries, for which the state machine rejects the change unless Discard is set.
+	Deliveries []string
+	// UnfinishedJobs describes the jobs that need them. Those are no reason for the state machine to reject the change, because it
+	// must apply older logs as they were applied at the time.
+	UnfinishedJobs []string
 }
 
-// losses counts and describes what is given up if c, which may be nil, keeps only the emitters with the names of those in staying.
-func (s *state) losses(c *channel, staying []spec.Emitter) (losses command.Losses, description string) {
+// Describe returns all of it in one line, or "" if nothing is given up.
+func (r Removal) Describe() string {
+	return strings.Join(slices.Concat(r.Deliveries, r.UnfinishedJobs), "; ")
+}
+
+// Removal returns what would be given up now if the channel got the spec want.
+func (m *Machine) Removal(want *spec.Channel) Removal {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.mu.removal(m.mu.names[want.Name], want.Emitters)
+}
+
+// removal returns what is given up if c, which may be nil, keeps only the emitters with the names of those in staying.
+func (s *state) removal(c *channel, staying []spec.Emitter) (r Removal) {
 	if c == nil {
-		return command.Losses{}, ""
+		return r
 	}
 
-	var details []string
 	aborted := map[*Job]bool{}
 	for _, e := range c.emitters {
 		if slices.ContainsFunc(staying, func(w spec.Emitter) bool { return w.Name == e.name }) {
@@ -31,25 +44,25 @@ func (s *state) losses(c *channel, staying []spec.Emitter) (losses command.Losse
 		}
 
 		if l := e.ledger(); l.Pending+l.Dead+l.Poison > 0 {
-			details = append(details, fmt.Sprintf("emitter %s has %d pending, %d dead and %d poison deliveries",
+			r.Deliveries = append(r.Deliveries, fmt.Sprintf("emitter %s has %d pending, %d dead and %d poison deliveries",
 				e.name, l.Pending, l.Dead, l.Poison))
 
 			// The pending events of a drained emitter were never meant for it, so they count as filtered.
 			if !e.drained(s) {
-				losses.Events += l.Pending + l.Dead + l.Poison
+				r.Events += l.Pending + l.Dead + l.Poison
 			}
 		}
 
 		if j := s.jobs.using(e.ref()); j != nil {
-			details = append(details, fmt.Sprintf("emitter %s is in use by job %s, which is %s", e.name, j.Name(), j.State))
+			r.UnfinishedJobs = append(r.UnfinishedJobs, fmt.Sprintf("emitter %s is in use by job %s, which is %s", e.name, j.Name(), j.State))
 			aborted[j] = true
 		} else if j := s.moveInto(e); j != nil {
-			details = append(details, fmt.Sprintf("emitter %s receives the events of job %s, which is %s", e.name, j.Name(), j.State))
+			r.UnfinishedJobs = append(r.UnfinishedJobs, fmt.Sprintf("emitter %s receives the events of job %s, which is %s", e.name, j.Name(), j.State))
 		}
 	}
 
-	losses.Jobs = uint64(len(aborted))
-	return losses, strings.Join(details, "; ")
+	r.Jobs = uint64(len(aborted))
+	return r
 }
 
 // moveInto returns an unfinished move task that may add events to e, or nil. A task without a destination returns the

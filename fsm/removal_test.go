@@ -10,17 +10,12 @@ import (
 	"penstock/internal/spec"
 )
 
-func (r *harness) statusOf(c command.Command) command.Status {
-	result, err := command.DecodeChannelResult(r.apply(c)[0])
-	require.NoError(r.t, err)
-	return result.Status
+// disturbsAJob reports whether an unfinished job needs an emitter that the spec leaves out.
+func (r *harness) disturbsAJob(want spec.Channel) bool {
+	return len(r.m.Removal(&want).UnfinishedJobs) > 0
 }
 
-func putOf(c spec.Channel) command.ChannelPut {
-	return command.ChannelPut{Spec: c.Canonical()}
-}
-
-func TestRemovalIsRefusedWhileAJobReadsFromTheEmitterOrSendsToIt(t *testing.T) {
+func TestARemovalNamesAJobThatReadsFromTheEmitterOrSendsToIt(t *testing.T) {
 	for _, state := range []command.JobState{command.JobRunning, command.JobPaused} {
 		r := newHarness(t)
 		from, to, idle := singlesEmitter("from"), singlesEmitter("to"), singlesEmitter("idle")
@@ -33,18 +28,20 @@ func TestRemovalIsRefusedWhileAJobReadsFromTheEmitterOrSendsToIt(t *testing.T) {
 		start := command.JobStart{ID: r.applyIntent(1), EmitterRef: r.emitter("c", 0).EmitterRef, Target: r.emitter("c", 1).EmitterIndex, FromLog: true}
 		r.apply(start, command.JobControl{ID: start.ID, State: state})
 
-		require.Equal(t, command.HasDeliveries, r.statusOf(command.ChannelDelete{Name: "c"}))
-		require.Equal(t, command.HasDeliveries, r.statusOf(putOf(channelOf("c", to, idle))))
-		require.Equal(t, command.HasDeliveries, r.statusOf(putOf(channelOf("c", from, idle))))
-		require.Equal(t, command.OK, r.statusOf(putOf(channelOf("c", from, to))))
-		require.Equal(t, state, r.m.Jobs()[0].State)
+		require.True(t, r.disturbsAJob(channelOf("c")))
+		require.True(t, r.disturbsAJob(channelOf("c", to, idle)))
+		require.True(t, r.disturbsAJob(channelOf("c", from, idle)))
+		require.False(t, r.disturbsAJob(channelOf("c", from, to)))
 
-		r.apply(command.JobControl{ID: start.ID, State: command.JobCancelled})
-		require.Equal(t, command.OK, r.statusOf(command.ChannelDelete{Name: "c"}))
+		// An older log may have such a removal without Discard, so it succeeds, and reports the job.
+		result, err := command.DecodeChannelResult(r.apply(command.ChannelDelete{Name: "c"})[0])
+		require.NoError(t, err)
+		require.Equal(t, command.OK, result.Status)
+		require.Equal(t, command.Losses{Jobs: 1}, result.Losses)
 	}
 }
 
-func TestRemovalIsRefusedWhileAMoveMaySendToTheQueue(t *testing.T) {
+func TestARemovalNamesAMoveThatMaySendToTheQueue(t *testing.T) {
 	// A move without a destination returns the events to the queues that redrive to its own.
 	for destination, needed := range map[string]string{"spare": "reserve", "": "orders"} {
 		r := newHarness(t)
@@ -61,8 +58,7 @@ func TestRemovalIsRefusedWhileAMoveMaySendToTheQueue(t *testing.T) {
 		require.Equal(t, command.OK, r.applyStatus(start))
 
 		for _, name := range []string{"orders", "reserve"} {
-			refused := r.statusOf(command.ChannelDelete{Name: name}) == command.HasDeliveries
-			require.Equal(t, name == needed, refused, "channel %s, during a move to %q", name, destination)
+			require.Equal(t, name == needed, r.disturbsAJob(channelOf(name)), "channel %s, during a move to %q", name, destination)
 		}
 	}
 }

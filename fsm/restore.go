@@ -236,6 +236,6 @@ func (m *Machine) SelectionOf(ref delivery.EmitterRef, seq uint64) spec.Selectio
 func (m *Machine) WouldDelete(d command.ChannelDelete) bool {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	_, rejected := rejectDelete(m.mu.names[d.Name], d)
+	_, rejected := m.mu.rejectDelete(m.mu.names[d.Name], d)
 	return !rejected
 }

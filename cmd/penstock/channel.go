@@ -190,7 +190,7 @@ func (a *app) applySteps(ctx context.Context, c *client.Client, steps []channelS
 }
 
 // pruneChannel deletes a channel, provided that it has not changed since the plan was made and has nothing pending. The
-// state machine checks both in the log entry that deletes the channel, so no event, job or SQS CreateQueue call can
+// state machine checks both in the log entry that deletes the channel, so neither an event nor an SQS CreateQueue call can
 // arrive between the check and the deletion.
 func pruneChannel(ctx context.Context, c *client.Client, step channelStep, o client.DeleteOptions) (apitype.Applied, error) {
 	o.IfMatch = apitype.ChannelETag(step.stored.index, step.stored.version)

@@ -21,7 +21,7 @@ const (
 	StaleEpoch      Status = 6  // the owner or epoch has changed
 	NoSuchEmitter   Status = 7  // the emitter, the source or its channel does not exist
 	VersionMismatch Status = 8  // IfVersion does not match, or the source has moved on
-	HasDeliveries   Status = 9  // the removal would lose deliveries or disturb a job, and Discard is not set
+	HasDeliveries   Status = 9  // the removal would lose deliveries, and Discard is not set
 	TooMany         Status = 10 // a limit on channels, emitters, partitions, open intents or carried spans
 	NoSuchIntent    Status = 11 // the required audit intent is missing or closed (I9)
 	AlreadyClosed   Status = 12 // the intent has another outcome, or the source's request is already committed

@@ -165,6 +165,9 @@ func (a channelAPI) applySpec(ctx context.Context, r *http.Request, action audit
 
 	result := command.ChannelResult{Index: ch.Index, Version: ch.Version}
 	if !same {
+		if prob := a.checkJobs(ctx, action, want, cmd.Discard); prob != nil {
+			return putResponse{}, prob
+		}
 		if result, prob = a.writeSpec(ctx, action, "", have, want, cmd); prob != nil {
 			return putResponse{}, prob
 		}
@@ -245,6 +248,9 @@ func (a channelAPI) deleteChannel(r *http.Request) (apitype.Applied, *problem) {
 		cmd.IfVersion = version
 	}
 
+	if prob := a.checkJobs(ctx, action, &spec.Channel{Name: ch.Name}, cmd.Discard); prob != nil {
+		return apitype.Applied{}, prob
+	}
 	result, prob := a.changeChannel(ctx, action, "", cmd)
 	if prob != nil {
 		return apitype.Applied{}, prob

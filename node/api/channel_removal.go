@@ -1,18 +1,31 @@
 package api
 
 import (
+	"context"
 	"slices"
 
 	"penstock/client/apitype"
+	"penstock/fsm/command"
 	"penstock/internal/spec"
+	"penstock/node/audit"
 )
 
 // drainAdvice follows the reason why an emitter cannot be removed yet.
 const drainAdvice = "; first keep the emitter and set draining: true for pending events, replay or discard dead letters, and let a job finish or cancel it"
 
+// checkJobs refuses a change that removes an emitter which an unfinished job needs, unless the caller discards. The caller must
+// have caught up with the log. The state machine makes the same check for deliveries.
+func (a channelAPI) checkJobs(ctx context.Context, action audit.Action, want *spec.Channel, discard bool) *problem {
+	removal := a.deps.Machine.Removal(want)
+	if discard || len(removal.UnfinishedJobs) == 0 {
+		return nil
+	}
+	return a.reject(ctx, action, channelProblem(command.ChannelResult{Status: command.HasDeliveries, Message: removal.Describe()}))
+}
+
 // previewLosses adds to a dry run what the removed emitters still have, which prevents the change unless the caller discards.
 func (a channelAPI) previewLosses(preview *apitype.ChannelPreview, want *spec.Channel, discard bool) {
-	_, detail := a.deps.Machine.Losses(want)
+	detail := a.deps.Machine.Removal(want).Describe()
 	switch {
 	case detail == "":
 	case discard:

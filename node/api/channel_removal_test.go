@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
 
@@ -72,5 +73,26 @@ func TestARemovalReportsWhatItDiscardedAtItsCommit(t *testing.T) {
 		result := s.call(method, path+"?discard=1", body).ok(nil).body
 		require.Contains(t, result, `"discarded":2`, method)
 		require.Contains(t, result, `"aborted_jobs":1`, method)
+	}
+}
+
+func TestARemovalIsRefusedWhileAJobNeedsTheEmitter(t *testing.T) {
+	const path = "/v1/channels/orders"
+	for method, body := range map[string]string{"PUT": noEmitters, "DELETE": ""} {
+		s := newSurface(t)
+		s.call("PUT", path, oneEmitter).ok(nil)
+		s.call("POST", ordersPath, "{}", jsonType).ok(nil)
+
+		// The job replays an event that was delivered, so nothing else prevents the removal.
+		e := s.Own(s.Emitter("orders", "e"), "n1")
+		s.Report(e, command.Outcome{First: 1, Last: 1, Kind: delivery.Delivered})
+		start := command.JobStart{ID: [16]byte{1}, EmitterRef: e.EmitterRef, Target: e.EmitterIndex, FromLog: true}
+		s.Commit(command.AuditIntent{ID: start.ID}, start)
+
+		refusal := s.call(method, path, body).problem(409, "has-deliveries")
+		require.Regexp(t, "^emitter e is in use by job", refusal.Detail, method)
+
+		s.Commit(command.JobControl{ID: start.ID, State: command.JobCancelled})
+		s.call(method, path, body).ok(nil)
 	}
 }
