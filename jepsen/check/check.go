@@ -176,6 +176,8 @@ type Input struct {
 	DiscardCounts []DiscardCount
 	// Recoveries have channels of their own, which no other check follows.
 	Recoveries []Recovery
+	// Changes have such a channel too. They are nil if the run had none.
+	Changes *Changes
 }
 
 // Summary is the overall status of one run, with the result of each check.
@@ -210,7 +212,7 @@ func Judge(in Input) Summary {
 		checkLeaders, checkClusterTime, checkWindows, checkBudgets, checkReactions, checkLiveness,
 		checkSelection, checkAtMostOnce, checkJobs, checkPauses, checkAudit, checkIsolation, checkWaits, checkBounds, checkQueues,
 		checkTransforms, checkDelays, checkExpiry, checkRejections, checkExhausted, checkPurges, checkReminders, checkFollowers,
-		checkRecoveries,
+		checkRecoveries, checkChanges,
 	}
 	if !in.Expect.Swarm {
 		checks = append(checks, checkVacuity)

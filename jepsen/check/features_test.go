@@ -83,6 +83,25 @@ func (in *Input) recoverOneOfTwo() {
 
 func (in *Input) recovery() *Recovery { return &in.Recoveries[0] }
 
+// sendAfterAChange records an event that was sent as soon as a change had returned, and that arrived with the new settings.
+func (in *Input) sendAfterAChange() {
+	in.Changes = &Changes{
+		Versions: []Version{{Label: "v0"}, {Label: "v1", Selection: Selection{From: second}}},
+		Events: map[string]*ChangedEvent{
+			"s e": {Trait: history.Trait{Type: "new"}, Sent: Moment{At: 2 * second, Version: 1}, AckedAt: 2 * second},
+		},
+		Attempts: []destination.Attempt{{At: 3 * second, Events: []string{"s e"}, HeaderLabel: "v1", URLLabel: "v1"}},
+	}
+}
+
+// sendWithOldSettings is like sendAfterAChange, but the event arrives with the settings from before the change.
+func (in *Input) sendWithOldSettings() {
+	in.sendAfterAChange()
+	in.Changes.Attempts[0].HeaderLabel, in.Changes.Attempts[0].URLLabel = "v0", "v0"
+}
+
+func (in *Input) changedEvent() *ChangedEvent { return in.Changes.Events["s e"] }
+
 // starve lets n1 lead for 40 s, in which the log of n2 stays behind.
 func (in *Input) starve() {
 	in.Expect.FeedNanos = 30 * second
@@ -211,6 +230,48 @@ func TestACheckOfFeaturesFailsUnlessThereIsAReason(t *testing.T) {
 			in.recovery().Events[0].Trait.Trouble = history.Rejected
 			in.recovery().Arrivals = map[string]int64{"second": 10 * second}
 		}, func(in *Input) { in.recovery().Events[1].Trait.Key = "b" }},
+		"old settings, unless the change had not returned": {"changes", "accepted under v1", (*Input).sendWithOldSettings,
+			func(in *Input) { in.changedEvent().Sent.Version = 0 }},
+		"old settings, unless a rollback had begun": {"changes", "accepted under v1", func(in *Input) {
+			in.sendWithOldSettings()
+			in.Changes.Versions = append(in.Changes.Versions, Version{Label: "v0", Selection: Selection{From: 4 * second}})
+		}, func(in *Input) { in.Changes.Versions[2].Selection.From = 3 * second }},
+		"old settings for an event that only the new ones select": {"changes", "accepted under v1", func(in *Input) {
+			in.sendWithOldSettings()
+			in.changedEvent().Sent.Version = 0
+			in.Changes.Versions[0].Selection.Types = []string{"old"}
+		}, func(in *Input) { in.changedEvent().Trait.Type = "old" }},
+		"old settings for a replay": {"changes", "replayed under v1", func(in *Input) {
+			in.sendWithOldSettings()
+			in.changedEvent().Sent = Moment{}
+			in.changedEvent().Replayed = &Moment{At: 2 * second, Version: 1}
+		}, func(in *Input) { in.changedEvent().Replayed.At = 4 * second }},
+		"the URL of other settings": {"changes", "to the URL of v0", func(in *Input) {
+			in.sendAfterAChange()
+			in.changedEvent().Sent.Version = 0
+			in.Changes.Attempts[0].URLLabel = "v0"
+		}, func(in *Input) { in.Changes.Attempts[0].HeaderLabel = "v0" }},
+		"the transform of other settings": {"changes", "without []", func(in *Input) {
+			in.sendAfterAChange()
+			in.Changes.Versions[1].Selection.Transform.LeavesOut = []string{"pad"}
+		}, func(in *Input) { in.Changes.Attempts[0].Lacks = map[string][]string{"s e": {"pad"}} }},
+		"the delay of old settings": {"changes", "before its delay", func(in *Input) {
+			in.sendAfterAChange()
+			in.Changes.Versions[1].Delay = 5 * time.Second
+		}, func(in *Input) { in.changedEvent().Sent.Version = 0 }},
+		"the selection of old settings": {"changes", "did not select", func(in *Input) {
+			in.sendAfterAChange()
+			in.Changes.Versions[1].Selection.Types = []string{"other"}
+		}, func(in *Input) { in.changedEvent().Sent.Version = 0 }},
+		"an event that follows a pause": {"changes", "was paused", func(in *Input) {
+			in.sendAfterAChange()
+			in.changedEvent().Sent.Paused, in.Changes.ResumedAt = true, 4*second
+		}, func(in *Input) { in.Changes.ResumedAt = 3 * second }},
+		"an at-most-once event that a change loses": {"changes", "never sent", func(in *Input) {
+			in.sendAfterAChange()
+			in.Changes.AtMostOnce, in.Changes.Attempts = true, nil
+			in.Faults = nil
+		}, func(in *Input) { in.fault("n1", second, 3*second) }},
 		"a job out of order": {"order per key", "first after", func(in *Input) {
 			in.again(2, second).Job = "j"
 			in.again(1, 2*second).Job = "j"

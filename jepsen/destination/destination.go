@@ -61,6 +61,9 @@ type Attempt struct {
 	Until      int64         `json:"until,omitempty"` // unix ns of the response
 	RetryAfter time.Duration `json:"retry_after,omitempty"`
 	Job        string        `json:"job,omitempty"` // as a sink is told
+	// HeaderLabel and URLLabel name the version of a webhook's settings, if that has a label.
+	HeaderLabel string `json:"header_label,omitempty"`
+	URLLabel    string `json:"url_label,omitempty"`
 	// Lacks has the fields that a transform has left out, sorted, by event.
 	Lacks map[string][]string `json:"lacks,omitempty"`
 	// Failed has the status of each event that a sink has not kept, although it kept the attempt.

@@ -34,9 +34,10 @@ type emitter struct {
 	Name, Kind         string
 	Batch, Concurrency int
 	Budget             check.Budget
-	Joins, Limited     bool // Limited gives it a rate
-	Structured         bool // webhook.mode
-	FailsInBody        bool // its destination always responds with 200, and reports failures in the body
+	Joins, Limited     bool   // Limited gives it a rate
+	Structured         bool   // webhook.mode
+	FailsInBody        bool   // its destination always responds with 200, and reports failures in the body
+	Label              string // names this version of a webhook's settings in a header and in the URL; not with FailsInBody
 	Transform          check.Transform
 	check.Timing
 	selection
@@ -291,6 +292,10 @@ func (e emitter) webhookSpec() object {
 	if e.FailsInBody {
 		webhook["url"] = url + "?" + failsInBodyParameter
 		webhook["classify"] = classifyByBody
+	}
+	if e.Label != "" {
+		webhook["url"] = url + "?" + labelName + "=" + e.Label
+		webhook["headers"] = object{labelName: e.Label}
 	}
 	if e.Structured {
 		webhook["mode"] = "structured"

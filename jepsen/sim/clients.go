@@ -52,6 +52,9 @@ func (p plan) specs() map[string]string {
 		if s.isRecovery() {
 			specs[s.Target] = string(recoverySpec(recoveryOf(s), false))
 		}
+		if s.Kind == changesName {
+			specs[changesName] = string(changesChannel(s).spec(p))
+		}
 	}
 	if p.overtakes() || p.cutsLog() {
 		bulk := channel{Name: bulkChannel, Semantics: "at-least-once", Order: "none"}

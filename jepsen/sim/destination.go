@@ -181,6 +181,9 @@ func (d *destinations) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		From:      d.run.hostAt(from).name,
 		Batch:     req.Header.Get("Penstock-Compaction-Id"),
 		WebhookID: req.Header.Get("Webhook-Id"),
+
+		HeaderLabel: req.Header.Get(labelName),
+		URLLabel:    req.URL.Query().Get(labelName),
 	}
 
 	events, err := destination.EventsOf(req.Header, body)

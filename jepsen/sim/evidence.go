@@ -16,6 +16,7 @@ import (
 	"penstock/jepsen/check"
 	"penstock/jepsen/client"
 	"penstock/jepsen/collect"
+	"penstock/jepsen/destination"
 	"penstock/jepsen/history"
 	"penstock/jepsen/oracle"
 	"penstock/jepsen/workload"
@@ -132,6 +133,7 @@ func (r *run) evidence() check.Input {
 	}
 	in.DiscardCounts = r.discards
 	in.Recoveries = r.recovered
+	in.Changes = r.changed
 
 	// Wait for the attempts and uploads that are still in flight.
 	time.Sleep(maxRequestLatency)
@@ -205,6 +207,12 @@ func (r *run) readHistories(in *check.Input) {
 	}
 	for _, k := range recoveries {
 		_, in.Attempts = workload.SplitAttempts(in.Attempts, k.name) // in.Recoveries has their arrivals
+	}
+
+	var ofChanges []destination.Attempt
+	ofChanges, in.Attempts = workload.SplitAttempts(in.Attempts, changesName)
+	if in.Changes != nil {
+		in.Changes.Attempts = ofChanges
 	}
 
 	r.events.Lock()

@@ -58,6 +58,7 @@ type operator struct {
 	contracts map[string]*check.EmitterInfo // by emitter
 	actions   []*history.Action
 	recovered []check.Recovery
+	changed   *check.Changes
 	busy      map[string]bool
 }
 
@@ -138,10 +139,14 @@ func errorOf(a client.Response) error {
 
 // post sends one request to any node. response may be nil.
 func (r *run) post(ctx context.Context, path string, request, response any) error {
+	return postTo(ctx, r.anyClient(), path, request, response)
+}
+
+func postTo(ctx context.Context, node *client.Client, path string, request, response any) error {
 	body, err := json.Marshal(request)
 	must(err)
 
-	a := r.anyClient().Do(ctx, http.MethodPost, path, nil, "application/json", body)
+	a := node.Do(ctx, http.MethodPost, path, nil, "application/json", body)
 	if a.Outcome != client.Done || response == nil {
 		return errorOf(a)
 	}
@@ -184,8 +189,8 @@ func (a *action) changeSpec(change func(c *channel, target int)) {
 }
 
 // putSpec uses If-Match, so that a request which timed out cannot undo a later change.
-func (a *action) putSpec(ctx context.Context, channel string, spec []byte) client.Response {
-	node, path := a.anyClient(), "/v1/channels/"+channel
+func (a *action) putSpec(ctx context.Context, node *client.Client, channel string, spec []byte) client.Response {
+	path := "/v1/channels/" + channel
 	current := node.Do(ctx, http.MethodGet, path, nil, "", nil)
 	if current.Outcome != client.Done {
 		return current
@@ -207,7 +212,7 @@ func (a *action) applySpec(change func(c *channel, target int)) {
 
 	var applied apitype.Applied
 	if !a.until("the spec is applied", func(ctx context.Context) error {
-		response := a.putSpec(ctx, c.Name, c.spec(a.plan))
+		response := a.putSpec(ctx, a.anyClient(), c.Name, c.spec(a.plan))
 		if response.Outcome != client.Done {
 			return errorOf(response)
 		}

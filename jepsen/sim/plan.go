@@ -151,6 +151,7 @@ func drawPlan(seed uint64) plan {
 		p.drawInterruptions()
 	}
 	p.drawRecoveries()
+	p.drawChanges()
 	p.Limits = limit.Draw(d.Rand)
 	return p
 }

@@ -209,23 +209,32 @@ func (r *recovery) sendAt(traits []history.Trait) (index uint64, sent bool) {
 	}
 
 	sentAt := r.clock.Now()
-	sent = r.until("its events are accepted", func(ctx context.Context) error {
-		path, query := "/v1/channels/"+r.Target+"/events", url.Values{"detail": {"1"}}
-		response := r.anyClient().Do(ctx, http.MethodPost, path, query, "application/cloudevents-batch+json", made(json.Marshal(batch)))
+	position, sent := r.ingest(r.anyClient, batch)
+	if sent {
+		made(fmt.Sscanf(position, "%d.", &index))
+	}
+
+	for i, p := range payloads {
+		r.evidence.Events = append(r.evidence.Events, check.RecoveredEvent{ID: p.ID(), Trait: traits[i], SentAt: sentAt, AckedAt: r.clock.Now()})
+	}
+	return index, sent
+}
+
+// ingest sends events to the channel that is the step's target until they are accepted, and returns the position of the first.
+func (a *action) ingest(node func() *client.Client, batch []object) (position string, sent bool) {
+	sent = a.until("its events are accepted", func(ctx context.Context) error {
+		path, query := "/v1/channels/"+a.Target+"/events", url.Values{"detail": {"1"}}
+		response := node().Do(ctx, http.MethodPost, path, query, "application/cloudevents-batch+json", made(json.Marshal(batch)))
 		if response.Outcome != client.Done {
 			return errorOf(response)
 		}
 
 		var result client.IngestResponse
 		must(json.Unmarshal(response.Body, &result))
-		_, err := fmt.Sscanf(cmp.Or(result.Events[0].DuplicateOf, result.Events[0].Position), "%d.", &index)
-		return err
+		position = cmp.Or(result.Events[0].DuplicateOf, result.Events[0].Position)
+		return nil
 	})
-
-	for i, p := range payloads {
-		r.evidence.Events = append(r.evidence.Events, check.RecoveredEvent{ID: p.ID(), Trait: traits[i], SentAt: sentAt, AckedAt: r.clock.Now()})
-	}
-	return index, sent
+	return position, sent
 }
 
 func (r *recovery) awaitPending(most uint64) bool {
@@ -243,7 +252,7 @@ func (r *recovery) hasPendingAtMost(ctx context.Context, most uint64) error {
 func (r *recovery) correct() bool {
 	r.evidence.From = r.clock.Now()
 	return r.until("the spec is corrected", func(ctx context.Context) error {
-		return errorOf(r.putSpec(ctx, r.Target, recoverySpec(r.evidence, true)))
+		return errorOf(r.putSpec(ctx, r.anyClient(), r.Target, recoverySpec(r.evidence, true)))
 	})
 }
 

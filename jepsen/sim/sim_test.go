@@ -137,6 +137,15 @@ func TestAnOperatorRecoversFromEachMistake(t *testing.T) {
 	require.Subset(t, r.Passed, map[string]int{"recoveries": 1})
 }
 
+func TestAChangeIsInForceWhenItReturns(t *testing.T) {
+	p := small(step{Kind: changesName, Target: changesName, Seed: 1})
+	p.Nodes = 1
+
+	r := passes(t, p)
+	require.Subset(t, r.Steps, map[string]int{changesName: 1})
+	require.Subset(t, r.Passed, map[string]int{"changes": 1})
+}
+
 func TestAClusterKeepsItsBatchesWhileATransformBreaksAndIsFixed(t *testing.T) {
 	systems.Only(t)
 	p := small(
