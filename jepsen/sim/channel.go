@@ -335,7 +335,7 @@ func (c channel) contract(p plan, e emitter) check.EmitterInfo {
 	}
 
 	info.GivesUp = !c.parks() && !info.AtMostOnce
-	if !p.Tight && e.Kind != "file" && !e.Delays() && e.ExpireAfter == 0 && c.keepsUp(p, e) && c.isolates(e) {
+	if !p.Tight && e.Kind != "file" && !e.Delays() && e.ExpireAfter == 0 && c.keepsUp(p, e) && c.isolates(p, e) {
 		info.Prompt = 5 * time.Second
 	}
 	return info
@@ -358,10 +358,16 @@ func (c channel) keepsUp(p plan, e emitter) bool {
 }
 
 // isolates applies the table "When failures delay other events" in docs/reference/retries.md.
-func (c channel) isolates(e emitter) bool {
+func (c channel) isolates(p plan, e emitter) bool {
 	if len(c.Troubles) == 0 {
 		return true
 	}
+
+	// The backlog of stuck keys can fill a shrunken spill, and the emitter is then out of capacity.
+	if p.Limits["spillKeys"] > 0 || p.Limits["spillBatches"] > 0 {
+		return false
+	}
+
 	hangs := slices.Contains(c.Troubles, history.Hanging)
 	return e.Batch == 1 && c.Order != "total" && (!hangs || (e.Concurrency == 16 && e.Kind == "webhook"))
 }
