@@ -117,6 +117,21 @@ func TestAGoodRunPasses(t *testing.T) {
 	require.Equal(t, Pass, v.Status, "%v", v.Why)
 }
 
+func TestNodesMayDifferOnlyBeforeAGapThatTheyReport(t *testing.T) {
+	for status, want := range map[int]Status{410: Pass, 503: Fail} {
+		in := good()
+
+		// The read at n2 shows the first event, fails, and goes on with the sixth.
+		var rest []history.Seen
+		in.final("n2", "orders", func(s []history.Seen) []history.Seen { rest = s[5:]; return s[:1] })
+		read := history.Op{F: history.FinalTail, Node: "n2", Channel: "orders"}
+		in.add("fn2", read, history.Fail, history.Op{Status: status})
+		in.add("fn2", read, history.OK, history.Op{Seen: rest})
+
+		require.Equal(t, want, checkDivergence(in, gather(in.Ops)).Status, "after a %d", status)
+	}
+}
+
 func TestEachCheckerFindsItsPlantedViolation(t *testing.T) {
 	without := func(i int) func([]history.Seen) []history.Seen {
 		return func(s []history.Seen) []history.Seen { return append(s[:i], s[i+1:]...) }

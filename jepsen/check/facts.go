@@ -2,6 +2,7 @@ package check
 
 import (
 	"cmp"
+	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -253,4 +254,22 @@ func number(id string) (uint64, bool) {
 	i := strings.LastIndexAny(id, "-/")
 	n, err := strconv.ParseUint(id[i+1:], 10, 64)
 	return n, err == nil
+}
+
+// unbrokenFinal returns, by node, what the final read of a channel showed after its last 410. A read can find an old event that
+// is still needed, and then a gap whose end depends on the time of the read.
+func (f *facts) unbrokenFinal(channel string) map[string][]history.Seen {
+	byNode := map[string][]history.Seen{}
+	for _, op := range f.ops {
+		if op.F != history.FinalTail || op.Channel != channel {
+			continue
+		}
+
+		if op.Type == history.OK {
+			byNode[op.Node] = append(byNode[op.Node], op.Seen...)
+		} else if op.Status == http.StatusGone && len(byNode[op.Node]) > 0 {
+			byNode[op.Node] = nil
+		}
+	}
+	return byNode
 }

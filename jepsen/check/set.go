@@ -252,8 +252,8 @@ func checkIncreasing(r *Result, channel, who string, seen []history.Seen) {
 	}
 }
 
-// checkDivergence verifies that all nodes return the same events at the same positions, starting at the first position that
-// all of them still have.
+// checkDivergence verifies that all nodes return the same events at the same positions, starting at the position from which
+// all of them still have every event.
 func checkDivergence(in Input, f *facts) *Result {
 	r := newResult("divergence")
 	if in.Expect.Bucket {
@@ -265,7 +265,8 @@ func checkDivergence(in Input, f *facts) *Result {
 
 	compared := 0
 	for _, channel := range in.Expect.Channels {
-		nodes := sortedKeys(f.final[channel])
+		final := f.unbrokenFinal(channel)
+		nodes := sortedKeys(final)
 		if len(nodes) < 2 {
 			r.unknown("channel %s was read whole on %d nodes", channel, len(nodes))
 			continue
@@ -273,7 +274,7 @@ func checkDivergence(in Input, f *facts) *Result {
 
 		// The last events may have been deleted between two reads.
 		if f.trimmed {
-			nodes = slices.DeleteFunc(nodes, func(n string) bool { return len(f.final[channel][n]) == 0 })
+			nodes = slices.DeleteFunc(nodes, func(n string) bool { return len(final[n]) == 0 })
 			if len(nodes) < 2 {
 				continue
 			}
@@ -281,18 +282,18 @@ func checkDivergence(in Input, f *facts) *Result {
 
 		start := ""
 		for _, n := range nodes {
-			if seen := f.final[channel][n]; len(seen) > 0 && (start == "" || comparePositions(seen[0].Position, start) > 0) {
+			if seen := final[n]; len(seen) > 0 && (start == "" || comparePositions(seen[0].Position, start) > 0) {
 				start = seen[0].Position
 			}
 		}
 
 		// A node that returns 410 for old indexes shortens the comparison, so record how much was compared.
-		reference := from(f.final[channel][nodes[0]], start)
+		reference := from(final[nodes[0]], start)
 		r.Numbers["compared "+channel] = int64(len(reference))
 		compared += len(reference)
 
 		for _, n := range nodes[1:] {
-			other := from(f.final[channel][n], start)
+			other := from(final[n], start)
 			if i, ok := firstDifference(reference, other); ok {
 				r.fail("channel %s: %s and %s differ at event %d: %s", channel, nodes[0], n, i, describe(reference, other, i))
 			}
