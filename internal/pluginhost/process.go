@@ -57,6 +57,10 @@ type Process struct {
 	pid     int
 	socket  string // set by the handshake
 
+	// secretValues are those that the process was started with. renewed is set if it is stopped in order to get others.
+	secretValues secretValues
+	renewed      atomic.Pointer[secretValues]
+
 	life context.Context // cancelling it kills the process, and its cause says why
 	end  context.CancelCauseFunc
 	done chan struct{}
@@ -83,8 +87,8 @@ func (h *Host) start(ctx context.Context, g spec.Plugin, id *plugin.Instance, se
 	ctx, cancel := context.WithTimeoutCause(ctx, startTimeout, fmt.Errorf("no handshake within %v", startTimeout))
 	defer cancel()
 
-	p := &Process{spec: g, done: make(chan struct{})}
-	if p.Instance, p.secrets, err = configure(ctx, g, id, secrets); err != nil {
+	p := &Process{spec: g, done: make(chan struct{}), secretValues: secretValues{}}
+	if p.Instance, p.secrets, err = configure(ctx, g, id, recorder{secrets, p.secretValues}); err != nil {
 		return nil, err
 	}
 

@@ -1,7 +1,6 @@
 package pluginhost
 
 import (
-	"context"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -13,12 +12,8 @@ import (
 	"penstock/plugin"
 )
 
-type secretsByReference map[string]string
-
-func (s secretsByReference) Read(_ context.Context, ref string) (string, error) { return s[ref], nil }
-
 func TestSecretsAreHiddenWhenQuotedOrWhenOneBeginsWithAnother(t *testing.T) {
-	secrets := secretsByReference{"${env:A}": "shop", "${env:B}": "shop-hunter2", "${env:C}": `hun"ter\2`}
+	secrets := secretValues{"${env:A}": "shop", "${env:B}": "shop-hunter2", "${env:C}": `hun"ter\2`}
 	g := spec.Plugin{Config: spec.RawJSON(`{"a": "${env:A}", "b": "${env:B}", "c": "${env:C}"}`)}
 	_, hide, err := configure(t.Context(), g, &plugin.Instance{}, secrets)
 	require.NoError(t, err)
@@ -37,7 +32,7 @@ func TestAPluginGetsTheInstanceRoleOnlyWithConsent(t *testing.T) {
 func TestASecretOfSeveralLinesStaysOutOfTheLog(t *testing.T) {
 	const key = "-----BEGIN PRIVATE KEY-----\r\nMC4CAQAwBQYDK2VwBCIEIHush\r\n-----END PRIVATE KEY-----\r\n"
 	g := spec.Plugin{Config: spec.RawJSON(`{"key": "${env:KEY}"}`)}
-	_, secrets, err := configure(t.Context(), g, &plugin.Instance{}, secretsByReference{"${env:KEY}": key})
+	_, secrets, err := configure(t.Context(), g, &plugin.Instance{}, secretValues{"${env:KEY}": key})
 	require.NoError(t, err)
 
 	var log strings.Builder

@@ -1,12 +1,13 @@
 package pluginhost
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"log/slog"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/semaphore"
 
 	"penstock/internal/loop"
 	"penstock/internal/spec"
@@ -29,6 +30,7 @@ type Supervisor struct {
 	log  *slog.Logger
 
 	current  atomic.Pointer[launch]
+	users    *semaphore.Weighted // each attempt holds 1, and a restart for new secrets holds allUsers
 	failures atomic.Uint64
 	stop     context.CancelFunc
 	stopped  chan struct{}
@@ -45,13 +47,14 @@ type launch struct {
 func newLaunch() *launch { return &launch{ready: make(chan struct{})} }
 
 // Supervise starts the plugin in the background, and again whenever it ends, until Close. id needs neither connector nor
-// configuration. Every start reads the secrets anew.
+// configuration. Every start gets the present secrets, and a sink is also restarted when they change (renewal.go).
 func (h *Host) Supervise(g spec.Plugin, id *plugin.Instance) *Supervisor {
 	ctx, stop := context.WithCancel(context.Background())
 	s := &Supervisor{
 		host:    h,
 		spec:    g,
 		id:      id,
+		users:   semaphore.NewWeighted(allUsers),
 		stop:    stop,
 		stopped: make(chan struct{}),
 		log:     h.cfg.Logger.With("channel", id.Channel, roleName(id), id.Name, "plugin", g.Name),
@@ -67,14 +70,23 @@ func (s *Supervisor) run(ctx context.Context) {
 	defer close(s.stopped)
 
 	var logged string
+	secrets := s.host.cfg.Secrets
 	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
 		l := s.current.Load()
 		began := time.Now()
-		err := s.runOnce(ctx, l)
+		err := s.runOnce(ctx, l, secrets)
 		s.current.Store(l.next)
 		if ctx.Err() != nil {
 			return
 		}
+
+		if l.process != nil && l.process.renewed.Load() != nil {
+			s.log.Info("restarting plugin, because its secrets have changed")
+			secrets = *l.process.renewed.Load()
+			backoff = minBackoff / 2 // This was no failure, so the next one waits for minBackoff.
+			continue
+		}
+		secrets = s.host.cfg.Secrets
 
 		s.failures.Add(1)
 		if time.Since(began) >= stableAfter {
@@ -99,8 +111,8 @@ func (s *Supervisor) run(ctx context.Context) {
 func exceededLimit(err error) bool { return errors.Is(err, errFlood) || errors.Is(err, errMemory) }
 
 // runOnce returns the reason why the process ended or did not start.
-func (s *Supervisor) runOnce(ctx context.Context, l *launch) error {
-	l.process, l.err = s.host.Start(ctx, s.spec, s.id)
+func (s *Supervisor) runOnce(ctx context.Context, l *launch, secrets Secrets) error {
+	l.process, l.err = s.host.start(ctx, s.spec, s.id, secrets)
 	l.next = newLaunch()
 	close(l.ready)
 	if l.err != nil {
@@ -108,6 +120,10 @@ func (s *Supervisor) runOnce(ctx context.Context, l *launch) error {
 	}
 
 	s.log.Info("plugin started", "pid", l.process.pid)
+	if s.id.Role == plugin.RoleSink && len(l.process.secretValues) > 0 {
+		s.watchSecrets(ctx, l.process)
+	}
+
 	select {
 	case <-l.process.Done():
 	case <-ctx.Done():
@@ -130,14 +146,6 @@ func (s *Supervisor) Process(ctx context.Context) (*Process, error) {
 		return nil, errStopped
 	case <-ctx.Done():
 		return nil, ctx.Err()
-	}
-}
-
-// RestartIfSecretsChanged ends p if it was started with secrets that have been rotated since.
-func (s *Supervisor) RestartIfSecretsChanged(ctx context.Context, p *Process) {
-	latest, _, err := configure(ctx, s.spec, s.id, s.host.cfg.Secrets)
-	if err == nil && !bytes.Equal(latest.Config, p.Instance.Config) {
-		p.Kill(errors.New("its secrets have changed"))
 	}
 }
 
