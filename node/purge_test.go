@@ -262,8 +262,12 @@ func TestAPurgeNamesTheDeadLettersAndTheJobThatItLeaves(t *testing.T) {
 		job := m.operate("jobs", `{"channel":"c","emitter":"mail","kind":"dead_letters"}`)
 
 		warnings := strings.Join(m.purge(params{}).Warnings, "\n")
-		require.Contains(t, warnings, "penstock dlq discard c/mail")
+		require.Contains(t, warnings, "penstock dlq list c/mail")
 		require.Contains(t, warnings, fmt.Sprint("penstock job cancel ", job["id"]))
+
+		// Only a type says which dead letters were sent by mistake too.
+		require.NotContains(t, warnings, "dlq discard")
+		require.Contains(t, fmt.Sprint(m.purge(params{"type": "p", "dry_run": true}).Warnings), "penstock dlq discard c/mail --type p")
 		m.requireFinally("p1")
 	})
 }

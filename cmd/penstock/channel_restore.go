@@ -683,7 +683,8 @@ func (r *channelRestore) printReport(report *channelRestoreReport) error {
 		}
 		if report.DeadLetterFile != "" {
 			row(w, "The dead letters are in "+report.DeadLetterFile+".")
-			row(w, "To send their events to all emitters again, without stored headers and SQS message attributes, run:")
+			row(w, "The command below sends their events again, without stored headers and SQS message attributes. All filters")
+			row(w, "decide anew, so one that reads event.headers can send them to another emitter, or to none.")
 			row(w, fmt.Sprintf("  penstock send %s %s", r.name, humanize.Shell(report.ResendFile)))
 		}
 	})

@@ -133,10 +133,16 @@ func (a statusAPI) leftByPurge(e fsm.EmitterInfo, purged apitype.PendingSelector
 		selection += " --type " + humanize.Shell(purged.Type)
 	}
 
-	// No discard matches a time limit, because a purge selects by the time of arrival, and a discard by the time of failure.
-	remedy := "drop them with `penstock dlq discard " + selection + " --reason REASON`"
-	if purged.Since != "" || purged.Until != "" {
+	// No discard matches a time limit, because a purge selects by the time of arrival, and a discard by the time of failure. Nor
+	// does a purge of everything show what was mistaken, because the good events are often replayed afterwards.
+	var remedy string
+	switch {
+	case purged.Since != "" || purged.Until != "":
 		remedy = "discard only those that you meant to purge, because the list ignores the time limit"
+	case purged.Type == "":
+		remedy = "discard only those that must never arrive, because you can't count on a replay to bring the others back"
+	default:
+		remedy = "drop them with `penstock dlq discard " + selection + " --reason REASON`"
 	}
 
 	if letters, _, _ := a.deps.Machine.FailedDeliveryPage(fsm.LetterQuery{Channel: e.Channel, Emitter: e.Emitter, Limit: 1}); len(letters) > 0 {
