@@ -63,11 +63,42 @@ func TestSendingAnExportAgainRunsAsPrinted(t *testing.T) {
 	var want, stored []map[string]any
 	for _, original := range events {
 		again := parse(original)
-		again["id"] = again["id"].(string) + "-again"
+		again["id"] = again["id"].(string) + "-again-fraud"
 		want = append(want, parse(original), again)
 	}
 	for _, line := range regexp.MustCompile(`(?m)^event (.*)`).FindAllStringSubmatch(out, -1) {
 		stored = append(stored, parse(line[1]))
 	}
 	require.ElementsMatch(t, want, stored)
+}
+
+func TestAnExportCanBeSentAgainToEachEmitterOfAChannel(t *testing.T) {
+	t.Parallel()
+	section := sectionOf(t, "docs/guides/routing.md", "### Send an export again")
+	forOther := strings.NewReplacer("fraud", "other")
+
+	// Each emitter's corrected filter skips the copies that are meant for the other one.
+	skipCopies := regexp.MustCompile("`(!event.*)`").FindStringSubmatch(section)[1]
+	setup := `filter() {
+			echo "channels: [{name: shop, semantics: at-most-once, order: none, emitters: [
+				{name: fraud, kind: file, filter: '$1'}, {name: other, kind: file, filter: '$2'}]}]" > shop.yaml
+			penstock channel apply -f shop.yaml --yes --ignore-trial
+		}
+		filter 'int(event.id) > 0' 'int(event.id) > 0'
+		curl -sS --fail-with-body 127.0.0.1:7070/v1/channels/shop/events -H 'Content-Type: application/cloudevents+json' \
+			-d '{"specversion":"1.0","source":"/eu/","type":"paid","id":"a","data":1}'
+		until [ "$(penstock dlq export | wc -l)" -eq 2 ]; do sleep 0.2; done
+		filter '` + forOther.Replace(skipCopies) + `' '` + skipCopies + `'`
+
+	out := runInTrialDirectory(t,
+		`mkdir /tmp/penstock-try; cd /tmp/penstock-try; export PENSTOCK_ADDR=127.0.0.1:7070`,
+		`penstock dev --nodes 1 --port-base 7070 --data data > dev.log 2>&1 &`,
+		`until penstock health --ready; do sleep 0.2; done`,
+		setup,
+		bashOf(section), `rm poison.ndjson`, forOther.Replace(bashOf(section)),
+		`until [ "$(penstock ledger shop --output json | grep -cE '"pending": ?0')" -eq 2 ]; do sleep 0.2; done`,
+		`penstock ledger shop --output json`,
+		`kill $(jobs -p); wait`)
+
+	require.Len(t, regexp.MustCompile(`"delivered": ?1\b`).FindAllString(out, -1), 2, out)
 }
