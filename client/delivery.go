@@ -16,7 +16,8 @@ type Delivery struct {
 	ID, Source string
 	// Type is signed only if AttributesSigned is true.
 	Type string
-	// Mark is the same for every delivery of this event, and for no other event. Store it to recognise duplicates.
+	// Mark is a hash of Source and ID, so it is the same at every emitter and in every channel. To recognise duplicates,
+	// store it together with a fixed name of your handler.
 	Mark string
 	// Attributes has all attributes by their CloudEvents names, such as subject, datacontenttype and traceparent.
 	Attributes map[string]string

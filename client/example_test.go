@@ -84,7 +84,7 @@ func ExampleVerifier_Handler() {
 		if err := json.Unmarshal(d.Data, &order); err != nil {
 			return errors.Join(client.ErrUnprocessable, err)
 		}
-		fmt.Println("book", order.Cents, "unless the database has", d.Mark)
+		fmt.Println("book", order.Cents, "unless the database has", "books "+d.Mark)
 		return nil
 	})
 

@@ -124,7 +124,10 @@ export interface Delivery {
   source: string;
   /** Signed only if attributesSigned is true. */
   type: string;
-  /** The same for every delivery of this event, and for no other event. Store it to recognise duplicates. */
+  /**
+   * A hash of source and id, so it is the same at every emitter and in every channel. To recognise duplicates, store it
+   * together with a fixed name of your handler.
+   */
   mark: string;
   /** All attributes by their CloudEvents names. */
   attributes: Record<string, string>;

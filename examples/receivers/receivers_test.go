@@ -14,6 +14,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -27,6 +28,8 @@ import (
 	"penstock/event"
 	"penstock/internal/spec"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/testcluster"
+	"penstock/internal/testkit/wait"
 )
 
 const (
@@ -43,11 +46,12 @@ func TestReceiversApplyEachEventOnce(t *testing.T) {
 		"go": {binary}, "python": {"/usr/bin/python3", "-B", "python/main.py"}, "node": {"node", "node/main.js"},
 	} {
 		t.Run(language, func(t *testing.T) {
-			db.query(t, "TRUNCATE payments, penstock_seen")
+			db.query(t, "TRUNCATE payments, mail_outbox, penstock_seen")
 			p := program{db, command}
 			t.Run("killed between any two steps", p.testKills)
 			t.Run("duplicates in every mode", p.testModes)
 			t.Run("concurrent duplicates", p.testConcurrentDuplicates)
+			t.Run("two emitters and one service", p.testTwoEmitters)
 			t.Run("forged requests", p.testForgeries)
 		})
 	}
@@ -135,6 +139,49 @@ func (p program) testConcurrentDuplicates(t *testing.T) {
 	}
 	requests.Wait()
 	require.Equal(t, "1", p.db.paid(t, "race"))
+}
+
+// testTwoEmitters runs the survey and the reminder of docs/guides/later.md, which send one event to two routes of a service.
+func (p program) testTwoEmitters(t *testing.T) {
+	address, _ := p.start(t)
+	c := testcluster.Start(t, testcluster.Options{Size: 1, Single: true, Env: []string{"PENSTOCK_SECRET_MAIL=" + secret}})
+	api := c.Client()
+
+	guide, err := os.ReadFile("../../docs/guides/later.md")
+	require.NoError(t, err)
+	recipe := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindStringSubmatch(string(guide))[1]
+	apply := exec.Command(c.Binary, "--addr", c.Nodes[0].HTTP, "channel", "apply", "-f", "-")
+	apply.Stdin = strings.NewReader(strings.NewReplacer(
+		"24h", "1s",
+		"https://mail.example.com", address,
+		"webhook: {", `webhook: {secrets: ["${env:PENSTOCK_SECRET_MAIL}"], `,
+	).Replace(recipe))
+	output(t, apply)
+
+	const booking = `{"specversion":"1.0","source":"/billing","id":"reminder-1043","type":"made","data":{"starts_at":"2020-01-05T14:00:00Z"}}`
+	response, err := http.Post("http://"+c.Nodes[0].HTTP+"/v1/channels/bookings/events", "application/cloudevents+json", strings.NewReader(booking))
+	require.NoError(t, err)
+	require.NoError(t, response.Body.Close())
+	require.Equal(t, 200, response.StatusCode)
+
+	wait.For(t, "both emitters deliver the event", func() error {
+		ledger, err := api.Ledger(t.Context(), "bookings")
+		if err == nil && ledger.Emitters[0].Delivered+ledger.Emitters[1].Delivered < 2 {
+			return fmt.Errorf("the ledger has %+v", ledger.Emitters)
+		}
+		return err
+	})
+
+	const mails = "SELECT string_agg(template, ' ' ORDER BY template) FROM mail_outbox"
+	require.Equal(t, "reminder survey", p.db.query(t, mails))
+
+	duplicate, err := event.ParseStructured([]byte(booking))
+	require.NoError(t, err)
+	for _, path := range []string{"/survey", "/remind", "/survey?again"} {
+		require.Equal(t, 204, deliver(t, address+path, duplicate), path)
+	}
+	require.Equal(t, 404, deliver(t, address+"/other", duplicate))
+	require.Equal(t, "reminder survey", p.db.query(t, mails), "each handler skips its own duplicate")
 }
 
 func (p program) testForgeries(t *testing.T) {

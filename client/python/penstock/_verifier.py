@@ -33,7 +33,10 @@ class Delivery:
     type: str
     """Signed only if attributes_signed is true."""
     mark: str
-    """The same for every delivery of this event, and for no other event. Store it to recognise duplicates."""
+    """A hash of source and id, so it is the same at every emitter and in every channel.
+
+    To recognise duplicates, store it together with a fixed name of your handler.
+    """
     attributes: dict[str, str]
     """All attributes by their CloudEvents names."""
     data: Any

@@ -1,4 +1,4 @@
-// Command payments records one payment for each event. See docs/guides/receiving.md.
+// Command payments records a payment, or queues a survey or a reminder, once for each event. See docs/guides/receiving.md.
 package main
 
 import (
@@ -20,6 +20,18 @@ import (
 
 const maxBody = 32 << 20
 
+type effect = func(context.Context, *sql.Tx, receiver.Event) error
+
+// handlers has a handler for each path. Its name is stored with the marks, so keep the name even if the path changes.
+var handlers = map[string]struct {
+	name    string
+	process effect
+}{
+	"/":       {"payment", pay},
+	"/survey": {"survey", queueMail("survey")},
+	"/remind": {"reminder", queueMail("reminder")},
+}
+
 func pay(ctx context.Context, tx *sql.Tx, e receiver.Event) error {
 	var payment struct{ Cents int }
 	if err := json.Unmarshal(e.Data, &payment); err != nil {
@@ -30,7 +42,20 @@ func pay(ctx context.Context, tx *sql.Tx, e receiver.Event) error {
 	return err
 }
 
+// queueMail writes to an outbox table, because a transaction can't undo an email.
+func queueMail(template string) effect {
+	return func(ctx context.Context, tx *sql.Tx, e receiver.Event) error {
+		_, err := tx.ExecContext(ctx, "INSERT INTO mail_outbox VALUES ($1, $2)", e.ID, template)
+		return err
+	}
+}
+
 func receive(db *sql.DB, r *http.Request) (status int, err error) {
+	handler, ok := handlers[r.URL.Path]
+	if !ok {
+		return http.StatusNotFound, nil
+	}
+
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
 		return http.StatusInternalServerError, err
@@ -42,7 +67,7 @@ func receive(db *sql.DB, r *http.Request) (status int, err error) {
 	}
 
 	for _, e := range events {
-		if err := receiver.Once(r.Context(), db, e, pay); err != nil {
+		if err := receiver.Once(r.Context(), db, handler.name, e, handler.process); err != nil {
 			return http.StatusInternalServerError, err
 		}
 	}

@@ -1,4 +1,4 @@
-// Records one payment for each event. See docs/guides/receiving.md.
+// Records a payment, or queues a survey or a reminder, once for each event. See docs/guides/receiving.md.
 "use strict";
 
 const http = require("node:http");
@@ -13,7 +13,21 @@ function pay(connection, event) {
   return connection.query("INSERT INTO payments VALUES ($1, $2)", [event.id, event.data.cents]);
 }
 
+// Writes to an outbox table, because a transaction can't undo an email.
+function queueMail(template) {
+  return (connection, event) => connection.query("INSERT INTO mail_outbox VALUES ($1, $2)", [event.id, template]);
+}
+
+// A handler's name is stored with the marks, so keep the name even if the path changes.
+const handlers = new Map([
+  ["/", { name: "payment", process: pay }],
+  ["/survey", { name: "survey", process: queueMail("survey") }],
+  ["/remind", { name: "reminder", process: queueMail("reminder") }],
+]);
+
 async function receive(request) {
+  const handler = handlers.get(request.url.split("?")[0]);
+  if (!handler) return 404;
   if (Number(request.headers["content-length"] ?? Infinity) > MAX_BODY) return 413;
   const body = await buffer(request);
   let events;
@@ -25,7 +39,7 @@ async function receive(request) {
   }
   const connection = await pool.connect();
   try {
-    for (const event of events) await receiver.once(connection, event, pay);
+    for (const event of events) await receiver.once(connection, handler.name, event, handler.process);
   } finally {
     connection.release();
   }

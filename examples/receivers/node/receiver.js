@@ -13,19 +13,22 @@ function verify(secret, headers, body) {
   const isStructured = headers["content-type"]?.startsWith("application/cloudevents");
   const event = isStructured ? structured(JSON.parse(body)) : binary(headers, body);
   // The ce-* headers are not signed, but the webhook-id is.
-  if (keyOf(event) !== headers["webhook-id"]) throw new Error("the event does not match the webhook-id");
+  if (markOf(event) !== headers["webhook-id"]) throw new Error("the event does not match the webhook-id");
   return [event];
 }
 
-// Awaits process(connection, event) unless the event was seen before. The effect and the mark commit together.
-// If a concurrent duplicate commits first, the mark fails and the effect is rolled back.
+// Awaits process(connection, event) unless this handler has already processed the event. Every emitter sends the same
+// mark, so give each handler a name of its own that never changes.
+//
+// The effect and the mark commit together. If a concurrent duplicate commits first, the mark fails and the effect is rolled back.
 // connection must be a single connection that no other request uses, not a pool.
-async function once(connection, event, process) {
+async function once(connection, handler, event, process) {
+  const key = `${handler} ${markOf(event)}`;
   await connection.query("BEGIN");
   try {
-    if (!(await seen(connection, event))) {
+    if (!(await seen(connection, key))) {
       await process(connection, event);
-      await mark(connection, event);
+      await remember(connection, key);
     }
     await connection.query("COMMIT");
   } catch (error) {
@@ -34,17 +37,17 @@ async function once(connection, event, process) {
   }
 }
 
-async function seen(connection, event) {
-  const result = await connection.query("SELECT 1 FROM penstock_seen WHERE event_key = $1", [keyOf(event)]);
+async function seen(connection, key) {
+  const result = await connection.query("SELECT 1 FROM penstock_seen WHERE event_key = $1", [key]);
   return result.rows.length > 0;
 }
 
-function mark(connection, event) {
-  return connection.query("INSERT INTO penstock_seen (event_key) VALUES ($1)", [keyOf(event)]);
+function remember(connection, key) {
+  return connection.query("INSERT INTO penstock_seen (event_key) VALUES ($1)", [key]);
 }
 
-// Identifies the event. It equals the webhook-id of a request that carries only this event.
-function keyOf({ source, id }) {
+// The mark is a hash of the source and the id. It equals the webhook-id of a request that carries only this event.
+function markOf({ source, id }) {
   const length = Buffer.alloc(8);
   length.writeUInt32BE(Buffer.byteLength(source), 4);
   return "evt_" + createHash("sha256").update(length).update(source).update(id).digest("hex").slice(0, 32);

@@ -25,24 +25,27 @@ def verify(secret, headers, body):
     else:
         attributes = [unquote(headers.get("ce-" + name, "")) for name in ("id", "source", "type")]
         event = Event(*attributes, json.loads(body) if body and _is_json(content_type) else body)
-    if _key(event) != webhook_id:  # the ce-* headers are not signed, but the webhook-id is
+    if _mark(event) != webhook_id:  # the ce-* headers are not signed, but the webhook-id is
         raise ValueError("the event does not match the webhook-id")
     return [event]
 
 
-def once(connection, event, process):
-    """Calls process(cursor, event) unless the event was seen before.
+def once(connection, handler, event, process):
+    """Calls process(cursor, event) unless this handler has already processed the event.
+
+    Every emitter sends the same mark, so give each handler a name of its own that never changes.
 
     The effect and the mark commit together, so process must write through the cursor. If a concurrent duplicate
     commits first, the mark fails and the effect is rolled back. No other thread may use the connection.
     """
     if getattr(connection, "autocommit", False) is True:
         raise ValueError("the connection must not be in autocommit mode")
+    key = f"{handler} {_mark(event)}"
     cursor = connection.cursor()
     try:
-        if not _seen(cursor, event):
+        if not _seen(cursor, key):
             process(cursor, event)
-            _mark(cursor, event)
+            _remember(cursor, key)
         connection.commit()
     except BaseException:
         connection.rollback()
@@ -51,17 +54,17 @@ def once(connection, event, process):
         cursor.close()
 
 
-def _seen(cursor, event):
-    cursor.execute("SELECT 1 FROM penstock_seen WHERE event_key = %s", (_key(event),))
+def _seen(cursor, key):
+    cursor.execute("SELECT 1 FROM penstock_seen WHERE event_key = %s", (key,))
     return cursor.fetchone() is not None
 
 
-def _mark(cursor, event):
-    cursor.execute("INSERT INTO penstock_seen (event_key) VALUES (%s)", (_key(event),))
+def _remember(cursor, key):
+    cursor.execute("INSERT INTO penstock_seen (event_key) VALUES (%s)", (key,))
 
 
-def _key(event):
-    """Identifies the event. It equals the webhook-id of a request that carries only this event."""
+def _mark(event):
+    """Hashes the source and the id. The result equals the webhook-id of a request that carries only this event."""
     source = event.source.encode()
     return "evt_" + hashlib.sha256(len(source).to_bytes(8, "big") + source + event.id.encode()).hexdigest()[:32]
 

@@ -26,8 +26,8 @@ type Event struct {
 	Data             []byte
 }
 
-// key identifies the event. It equals the webhook-id of a request that carries only this event.
-func (e Event) key() string {
+// mark is a hash of the source and the id. It equals the webhook-id of a request that carries only this event.
+func (e Event) mark() string {
 	text := binary.BigEndian.AppendUint64(nil, uint64(len(e.Source)))
 	sum := sha256.Sum256(append(text, e.Source+e.ID...))
 	return fmt.Sprintf("evt_%x", sum[:16])
@@ -50,7 +50,7 @@ func Verify(secret string, header http.Header, body []byte) ([]Event, error) {
 	}
 
 	// The ce-* headers are not signed, so check them against the webhook-id, which is.
-	if len(events) != 1 || events[0].key() != id {
+	if len(events) != 1 || events[0].mark() != id {
 		return nil, errors.New("the event does not match the webhook-id")
 	}
 	return events, nil
@@ -118,34 +118,38 @@ func isJSON(contentType string) bool {
 	return media == "" || strings.HasSuffix(media, "/json") || strings.HasSuffix(media, "+json")
 }
 
-// Once calls process unless the event was seen before. The effect and the mark commit together, so process
-// must write through tx. If a concurrent duplicate commits first, the mark fails and the effect is rolled back.
-func Once(ctx context.Context, db *sql.DB, e Event, process func(context.Context, *sql.Tx, Event) error) error {
+// Once calls process unless this handler has already processed the event. Every emitter sends the same mark, so give each
+// handler a name of its own that never changes.
+//
+// The effect and the mark commit together, so process must write through tx. If a concurrent duplicate commits first,
+// the mark fails and the effect is rolled back.
+func Once(ctx context.Context, db *sql.DB, handler string, e Event, process func(context.Context, *sql.Tx, Event) error) error {
 	tx, err := db.BeginTx(ctx, nil)
 	if err != nil {
 		return fmt.Errorf("begin: %w", err)
 	}
 	defer tx.Rollback()
 
-	if done, err := seen(ctx, tx, e); done || err != nil {
+	key := handler + " " + e.mark()
+	if done, err := seen(ctx, tx, key); done || err != nil {
 		return err
 	}
 
 	if err := process(ctx, tx, e); err != nil {
 		return fmt.Errorf("process: %w", err)
 	}
-	if err := mark(ctx, tx, e); err != nil {
+	if err := remember(ctx, tx, key); err != nil {
 		return fmt.Errorf("mark: %w", err)
 	}
 	return tx.Commit()
 }
 
-func seen(ctx context.Context, tx *sql.Tx, e Event) (found bool, err error) {
-	err = tx.QueryRowContext(ctx, "SELECT EXISTS (SELECT 1 FROM penstock_seen WHERE event_key = $1)", e.key()).Scan(&found)
+func seen(ctx context.Context, tx *sql.Tx, key string) (found bool, err error) {
+	err = tx.QueryRowContext(ctx, "SELECT EXISTS (SELECT 1 FROM penstock_seen WHERE event_key = $1)", key).Scan(&found)
 	return found, err
 }
 
-func mark(ctx context.Context, tx *sql.Tx, e Event) error {
-	_, err := tx.ExecContext(ctx, "INSERT INTO penstock_seen (event_key) VALUES ($1)", e.key())
+func remember(ctx context.Context, tx *sql.Tx, key string) error {
+	_, err := tx.ExecContext(ctx, "INSERT INTO penstock_seen (event_key) VALUES ($1)", key)
 	return err
 }
