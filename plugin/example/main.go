@@ -4,14 +4,15 @@ package main
 import (
 	"bufio"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"math"
 	"net/url"
 	"os"
 	"path/filepath"
-	"strconv"
 	"time"
 
 	"penstock/plugin"
@@ -44,33 +45,50 @@ func (c config) Check(_ context.Context, in *plugin.Instance) []*plugin.Finding 
 	return []*plugin.Finding{plugin.Checked("path", err)}
 }
 
-// source uses the position in the file as its checkpoint, and as the id of the line that starts there.
-type source struct {
-	config
-	file     *os.File
-	position int64
+// checkpoint identifies the last line that was read, so that the source notices if the file is truncated or replaced.
+type checkpoint struct {
+	Gaps       int // is part of each id, because positions repeat after a gap
+	Start, End int64
+	Checksum   uint32
 }
 
-func (s *source) Open(_ context.Context, req *plugin.OpenSourceRequest) (_ plugin.Source, err error) {
-	if err := req.Instance.DecodeConfig(&s.config); err != nil {
-		return nil, err
-	}
+type source struct {
+	config
+	last    checkpoint
+	skipped bool
+}
 
+func (s *source) Open(_ context.Context, req *plugin.OpenSourceRequest) (plugin.Source, error) {
 	if len(req.Checkpoint) > 0 {
-		if s.position, err = strconv.ParseInt(string(req.Checkpoint), 10, 64); err != nil {
+		if err := json.Unmarshal(req.Checkpoint, &s.last); err != nil {
 			return nil, err
 		}
 	}
-
-	s.file, err = os.Open(s.Path)
-	return s, err
+	if req.SkipGap {
+		s.last, s.skipped = checkpoint{Gaps: s.last.Gaps + 1}, true
+	}
+	return s, req.Instance.DecodeConfig(&s.config)
 }
 
 func (s *source) Read(_ context.Context, req *plugin.ReadRequest) (*plugin.SourceBatch, error) {
+	file, err := os.Open(s.Path)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+
+	lines := bufio.NewReader(io.NewSectionReader(file, s.last.Start, math.MaxInt64))
+	lastLine, err := io.ReadAll(io.LimitReader(lines, s.last.End-s.last.Start))
+	if err != nil {
+		return nil, err
+	}
+	if crc32.ChecksumIEEE(lastLine) != s.last.Checksum {
+		return nil, plugin.Gap(fmt.Errorf("the file was truncated or replaced, so lines after byte %d may be missing", s.last.End))
+	}
+
 	batch := &plugin.SourceBatch{}
-	start := s.position
-	lines := bufio.NewReader(io.NewSectionReader(s.file, start, math.MaxInt64))
-	for len(batch.Records) < int(req.MaxRecords) && s.position-start < int64(req.MaxBytes) {
+	limit := s.last.End + int64(req.MaxBytes)
+	for len(batch.Records) < int(req.MaxRecords) && s.last.End < limit {
 		line, err := lines.ReadBytes('\n')
 		if err == io.EOF {
 			// If the last line is unfinished, the next Read picks it up again.
@@ -80,29 +98,34 @@ func (s *source) Read(_ context.Context, req *plugin.ReadRequest) (*plugin.Sourc
 			return nil, err
 		}
 
+		s.last.Start = s.last.End
+		s.last.End += int64(len(line))
+		s.last.Checksum = crc32.ChecksumIEEE(line)
+
 		// The node keeps a line that is not JSON as poison.
 		batch.Records = append(batch.Records, &plugin.Record{Event: &plugin.Event{
-			Id:       fmt.Sprint(s.position),
+			Id:       fmt.Sprintf("%d-%d", s.last.Gaps, s.last.Start),
 			Source:   "file:" + url.PathEscape(s.Path),
 			Type:     "line",
 			DataKind: plugin.DataJSON,
 			Data:     line[:len(line)-1],
 		}})
-		s.position += int64(len(line))
 	}
-	if len(batch.Records) == 0 {
+	if len(batch.Records) == 0 && !s.skipped {
 		time.Sleep(time.Duration(req.MaxWaitMs) * time.Millisecond)
 		return nil, nil
 	}
 
-	batch.Checkpoint = fmt.Append(nil, s.position)
-	return batch, nil
+	// A skip ends with the next checkpoint, even if there are no records.
+	s.skipped = false
+	batch.Checkpoint, err = json.Marshal(s.last)
+	return batch, err
 }
 
 // A source for a queue would delete its messages in Ack, and its subscription in Cleanup.
 func (s *source) Ack(context.Context, *plugin.AckRequest) error   { return nil }
 func (s *source) Cleanup(context.Context, *plugin.Instance) error { return nil }
-func (s *source) Close() error                                    { return s.file.Close() }
+func (s *source) Close() error                                    { return nil }
 
 // sink delivers exactly once, because a duplicate delivery writes the same bytes under the same name.
 type sink struct {

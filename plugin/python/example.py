@@ -6,9 +6,10 @@ import os
 import tempfile
 import time
 from urllib.parse import quote
+from zlib import crc32
 
 from connector_pb2 import DATA_KIND_JSON, EXACTNESS_OVERWRITE, CheckResponse, Description, Event, Finding
-from penstock_plugin import Permanent, serve
+from penstock_plugin import Gap, Permanent, serve
 from sink_pb2 import CLASS_POISON, STATUS_DELIVERED, STATUS_FAILED, DeliverResponse
 from source_pb2 import SourceBatch
 
@@ -31,27 +32,38 @@ class Connector:
 
 
 class Source:
-    """Uses the position in the file as its checkpoint, and as the id of the line that starts there."""
+    """Checkpoints the last line that it read, so that it notices if the file is truncated or replaced."""
 
     def open(self, request):
-        self.file = open(path_of(request.instance), "rb")
-        self.position = int(request.checkpoint or 0)
+        self.path, self.skipped = path_of(request.instance), request.skip_gap
+        self.gaps, self.start, self.end, self.checksum = json.loads(request.checkpoint or "[0,0,0,0]")
+        if request.skip_gap:
+            self.gaps += 1  # part of each id, because positions repeat after a gap
+            self.start = self.end = self.checksum = 0
 
     def read(self, request):
-        batch, start = SourceBatch(), self.file.seek(self.position)
-        while len(batch.records) < request.max_records and self.position - start < request.max_bytes:
-            line = self.file.readline()
-            if not line.endswith(b"\n"):
-                break  # the next read gets an unfinished line again
-            # The node keeps a line that is not JSON as poison.
-            batch.records.add(event=Event(
-                id=str(self.position), source="file:" + quote(self.file.name), type="line",
-                data_kind=DATA_KIND_JSON, data=line[:-1]))
-            self.position += len(line)
-        if not batch.records:
+        batch, limit = SourceBatch(), self.end + request.max_bytes
+        with open(self.path, "rb") as file:
+            file.seek(self.start)
+            if crc32(file.read(self.end - self.start)) != self.checksum:
+                raise Gap(f"the file was truncated or replaced, so lines after byte {self.end} may be missing")
+
+            while len(batch.records) < request.max_records and self.end < limit:
+                line = file.readline()
+                if not line.endswith(b"\n"):
+                    break  # the next read gets an unfinished line again
+                self.start, self.end, self.checksum = self.end, self.end + len(line), crc32(line)
+                # The node keeps a line that is not JSON as poison.
+                batch.records.add(event=Event(
+                    id=f"{self.gaps}-{self.start}", source="file:" + quote(self.path), type="line",
+                    data_kind=DATA_KIND_JSON, data=line[:-1]))
+        if not batch.records and not self.skipped:
             time.sleep(request.max_wait_ms / 1000)
             return None
-        batch.checkpoint = b"%d" % self.position
+
+        # A skip ends with the next checkpoint, even if there are no records.
+        self.skipped = False
+        batch.checkpoint = json.dumps([self.gaps, self.start, self.end, self.checksum]).encode()
         return batch
 
     def ack(self, request):

@@ -20,11 +20,15 @@ _SERVING = b"\x08\x01"  # an encoded grpc.health.v1.HealthCheckResponse
 
 
 class Permanent(Exception):
-    """Another attempt would fail too. Exceptions other than Permanent and Auth are transient."""
+    """Another attempt would fail too. Exceptions other than Permanent, Auth and Gap are transient."""
 
 
 class Auth(Exception):
     """The other system rejects the credentials."""
+
+
+class Gap(Exception):
+    """A source's records may be missing. It stops until an operator decides, and open gets skip_gap if they accept the loss."""
 
 
 def serve(connector, source=None, sink=None, schema=None):
@@ -84,6 +88,8 @@ def _method(function, request_type):
             context.abort(grpc.StatusCode.FAILED_PRECONDITION, str(error))
         except Auth as error:
             context.abort(grpc.StatusCode.UNAUTHENTICATED, str(error))
+        except Gap as error:
+            context.abort(grpc.StatusCode.DATA_LOSS, str(error))
         except Exception as error:
             context.abort(grpc.StatusCode.UNKNOWN, f"{type(error).__name__}: {error}")
         return b"" if response is None else response.SerializeToString()

@@ -161,6 +161,58 @@ func TestTheExamplePluginsConformAndCopyEachLineOnceThroughKills(t *testing.T) {
 	}
 }
 
+func TestTheExampleSourcesReportAGapUnlessTheirFileOnlyGrows(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	dir := t.TempDir()
+	python, err := filepath.Abs("../../plugin/python/example.py")
+	require.NoError(t, err)
+	built, err := exec.Command("go", "build", "-o", dir, "penstock/plugin/example").CombinedOutput()
+	require.NoError(t, err, "%s", built)
+	g := startGroup(t, options{Size: 1, Single: true, Env: []string{"PENSTOCK_PLUGINS_EXECUTABLES=go=" + dir + "/example,python=" + python}})
+	c := g.client()
+
+	for _, change := range []struct {
+		name    string
+		lines   string
+		rotated bool
+	}{
+		{name: "emptied"},
+		{name: "shorter", lines: "4\n"},
+		{name: "longer", lines: "4\n5\n6\n7\n"},
+		{name: "rotated", lines: "4\n5\n6\n7\n", rotated: true},
+	} {
+		for _, language := range []string{"go", "python"} {
+			channel := language + "-" + change.name
+			path := filepath.Join(dir, channel)
+			require.NoError(t, os.WriteFile(path, []byte("1\n2\n3\n"), 0o600))
+			g.applyYAML(0, fmt.Sprintf(`channels: [{name: %s, semantics: at-least-once, order: none,
+  sources: [{name: in, plugin: {name: %s, connector: files, config: {path: %q}}}]}]`, channel, language, path))
+			wait.For(t, channel+" has the first lines", func() error { return atLeastAccepted(c, channel, 3) })
+
+			if change.rotated {
+				require.NoError(t, os.Rename(path, path+".1"))
+			}
+			require.NoError(t, os.WriteFile(path, []byte(change.lines), 0o600))
+			wait.For(t, channel+" stops at a gap", func() error {
+				sources, err := c.Sources(t.Context(), channel)
+				if err == nil && sources[0].GapSince.IsZero() {
+					return fmt.Errorf("the source is %+v", sources[0])
+				}
+				return err
+			})
+
+			// The new lines are at the positions of the old ones, but must not be taken for their duplicates.
+			lines := change.lines + "8\n"
+			require.NoError(t, os.WriteFile(path, []byte(lines), 0o600))
+			require.NoError(t, c.SkipGap(t.Context(), channel, "in", "the file was replaced"))
+			wait.For(t, channel+" has all new lines", func() error {
+				return atLeastAccepted(c, channel, uint64(3+strings.Count(lines, "\n")))
+			})
+		}
+	}
+}
+
 // With PENSTOCK_FULL=1 on a quiet machine, the test also judges the latency of ingest.
 func TestHostilePluginsHarmOnlyTheirOwnEmitters(t *testing.T) {
 	systems.Only(t)
