@@ -1,6 +1,7 @@
 package queues
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -16,6 +17,7 @@ import (
 
 	"penstock/internal/testkit/launch"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 func TestTheGoSDKSendsReceivesAndDeletesAtThreeNodes(t *testing.T) {
@@ -102,6 +104,44 @@ func (c *cluster) celery(t *testing.T) {
 	out, _ := os.ReadFile(log)
 	require.Equal(t, 3, strings.Count(string(out), "hello"), "%s", out)
 	require.EqualValues(t, 3, c.ledger("celery").Delivered, "%s", out)
+}
+
+// killOnce is a module that kills the process of Celery's pool when it starts its first task, as the OOM killer might.
+const killOnce = `
+import os, signal
+from celery.signals import task_prerun
+
+@task_prerun.connect
+def kill(**_):
+    if not os.path.exists("killed"):
+        open("killed", "w").close()
+        os.kill(os.getpid(), signal.SIGKILL)
+`
+
+func TestACeleryTaskRunsAgainAfterItsProcessIsKilled(t *testing.T) {
+	systems.Only(t)
+	systems.OnlyInAll(t)
+	c, dir := startCluster(t), t.TempDir()
+	tasks := strings.Replace(firstPythonBlock(t, "reference/sqs.md"), "127.0.0.1:7075", c.sqs[0], 1)
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "tasks.py"), []byte(tasks), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "kill_once.py"), []byte(killOnce), 0o600))
+	env, log := append(c.env(0), "PYTHONPATH="+dir), filepath.Join(dir, "log")
+	run(t, env, "/usr/bin/python3", "-c", `import tasks; tasks.greet.delay("world")`)
+
+	cmd := exec.Command("/usr/bin/python3", "-m", "celery", "--app", "tasks", "worker", "--concurrency", "1", "--include", "kill_once")
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), env...)
+	worker, err := launch.Start(cmd, log)
+	require.NoError(t, err)
+	defer worker.Kill()
+
+	wait.For(t, "the task runs to its end, and is deleted", func() error {
+		out, _ := os.ReadFile(log)
+		if row := c.ledger("celery"); !strings.Contains(string(out), "hello") || row.Pending > 0 {
+			return fmt.Errorf("the ledger has %+v, and Celery logged:\n%s", row, out)
+		}
+		return nil
+	})
+	require.FileExists(t, filepath.Join(dir, "killed"))
 }
 
 func firstPythonBlock(t *testing.T, page string) string {
