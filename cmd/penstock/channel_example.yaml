@@ -40,7 +40,7 @@ channels:
           # content_type: application/merge-patch+json  # example: needs mode: plain; a form or text also needs a transform
           # method: PUT            # example: instead of POST
           # path: '["orders", data.id]'  # example: segments that are appended to the url
-          # header_from: {Idempotency-Key: event.id}  # example: headers from the event
+          # header_from: {Idempotency-Key: 'sha256(json(["EMITTER", event.source, event.id]))'}  # example: headers from the event
           # fields: {/api_key: "${env:PENSTOCK_SECRET_KEY}"}  # example: a secret in the body; needs mode: plain
           # classify: 'response.body.ok ? "success" : "permanent"'  # example: an API that reports failures inside a 200
           # scheme: github         # example: sign like GitHub, for an unchanged handler

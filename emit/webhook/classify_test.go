@@ -272,6 +272,7 @@ func TestTheGuidesClassifyLinesDoWhatItSays(t *testing.T) {
 		redirects  = classifyInGuide(t, "does its work and then redirects")
 		byHeader   = classifyInGuide(t, "`x-amzn-ErrorType` header")
 		byBody     = classifyInGuide(t, "only in the body")
+		teams      = classifyInGuide(t, "Microsoft Teams")
 	)
 	require.Contains(t, delivery.RedirectAdvice, redirects)
 
@@ -297,6 +298,9 @@ func TestTheGuidesClassifyLinesDoWhatItSays(t *testing.T) {
 		{line: byBody, status: 400, body: `{"__type":"com.amazonaws#ProvisionedThroughputExceededException"}`, want: delivery.ClassRateLimited},
 		{line: byBody, status: 400, body: `{"__type":"ValidationException"}`, want: delivery.ClassPermanent},
 		{line: byBody, status: 200, body: "OK", want: delivery.ClassNone},
+		{line: teams, status: 202, want: delivery.ClassNone},
+		{line: teams, status: 200, body: "1", want: delivery.ClassNone},
+		{line: teams, status: 429, want: delivery.ClassRateLimited},
 	} {
 		bubble.Test(t, func(t *testing.T) {
 			result := deliverToHandler(t, func(w http.ResponseWriter, r *http.Request) {
@@ -306,6 +310,25 @@ func TestTheGuidesClassifyLinesDoWhatItSays(t *testing.T) {
 
 			require.Equal(t, c.want, result.Class, "%+v", c)
 			require.NotEqual(t, delivery.CauseUnclassified, result.Cause)
+		})
+	}
+}
+
+func TestTheReferencesClassifyExampleRetriesAMissingRoute(t *testing.T) {
+	page, err := os.ReadFile("../../docs/reference/channels.md")
+	require.NoError(t, err)
+	example := regexp.MustCompile("(?s)/unregister\n +classify: \\|\n(.*?)```").FindStringSubmatch(string(page))
+	require.NotNil(t, example)
+
+	for body, want := range map[string]delivery.Class{
+		`{"error":"unknown_device"}`: delivery.ClassNone,
+		`{"error":"Not Found"}`:      delivery.ClassTransient,
+		"404 page not found":         delivery.ClassTransient,
+		"":                           delivery.ClassTransient,
+	} {
+		bubble.Test(t, func(t *testing.T) {
+			result := deliverToHandler(t, respondJSON(http.StatusNotFound, body), withClassify(example[1]))
+			require.Equal(t, want, result.Class, body)
 		})
 	}
 }

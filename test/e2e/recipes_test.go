@@ -3,6 +3,7 @@ package e2e
 import (
 	"crypto/hmac"
 	"crypto/sha256"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -55,9 +56,13 @@ func startRecipeNode(t *testing.T, more string) recipeNode {
 	return k
 }
 
-// recipe returns the page's channel of this name.
+// recipe returns the channel of this name from the guide, or from the reference, which has the rarer recipes.
 func recipe(t *testing.T, channel string) string {
-	return printedIn(t, "apis.md", "  - name: "+channel+"\n    semantics")
+	page := "apis.md"
+	if channel == "devices" || channel == "orders" {
+		page = "../reference/expressions.md"
+	}
+	return printedIn(t, page, "  - name: "+channel+"\n    semantics")
 }
 
 var recipeHost = regexp.MustCompile(`https?://[a-z0-9.:-]+`)
@@ -70,6 +75,10 @@ func (k recipeNode) send(t *testing.T, channel, data string) {
 	status, response := k.post("/v1/channels/"+channel+"/events", "application/cloudevents+json",
 		[]byte(`{"specversion":"1.0","id":"e-1","source":"/shop","type":"t","data":`+data+`}`))
 	require.Equal(t, 200, status, response)
+}
+
+func hexSHA256(text string) string {
+	return fmt.Sprintf("%x", sha256.Sum256([]byte(text)))
 }
 
 func githubSignature(secret, body string) string {
@@ -133,7 +142,7 @@ func TestTheRecipesSendWhatTheirServicesDocument(t *testing.T) {
 	t.Run("PagerDuty", func(t *testing.T) {
 		k.apply(t, "incidents", k.standIn)
 		k.send(t, "incidents", `{"message":"`+strings.Repeat("x", 2000)+`"}`)
-		require.JSONEq(t, `{"routing_key":"the_secret_of_PAGERDUTY","event_action":"trigger","dedup_key":"e-1",
+		require.JSONEq(t, `{"routing_key":"the_secret_of_PAGERDUTY","event_action":"trigger","dedup_key":"`+hexSHA256(`["/shop","e-1"]`)+`",
 			"payload":{"summary":"`+strings.Repeat("x", 1024)+`","source":"/shop","severity":"error"}}`, k.next(t, "POST /v2/enqueue").body)
 	})
 
@@ -147,7 +156,7 @@ func TestTheRecipesSendWhatTheirServicesDocument(t *testing.T) {
 		require.Equal(t, "grant_type=client_credentials&scope=contacts.write", token.body)
 		r := k.next(t, "PUT /v2/contacts/4711")
 		require.Equal(t, "Bearer the-access-token", r.Header.Get("Authorization"))
-		require.Equal(t, "e-1", r.Header.Get("Idempotency-Key"))
+		require.Equal(t, hexSHA256(`["crm","/shop","e-1"]`), r.Header.Get("Idempotency-Key"))
 		require.Equal(t, `{"name":"Ada"}`, r.body)
 	})
 
@@ -192,6 +201,49 @@ func TestTheRecipesSendWhatTheirServicesDocument(t *testing.T) {
 		require.Contains(t, string(out), `{"id":1,"total":9.90,"country":"UK","items":[{"sku":"a"}]}`)
 		require.NotContains(t, string(out), "Ada")
 	})
+}
+
+func TestTheRecipesGiveEachEventAKeyOfItsOwn(t *testing.T) {
+	t.Parallel()
+	k := startRecipeNode(t, "")
+	k.apply(t, "incidents", k.standIn)
+	k.apply(t, "customers", k.standIn)
+
+	long := strings.Repeat("ü", 1000)
+	events := []struct{ source, id string }{
+		{"/eu", "42"}, {"/us", "42"}, {"/eu4", "2"}, {"/eu", long + "1"}, {"/eu", long + "2"},
+	}
+	dedupKeys, idempotencyKeys := map[string]bool{}, map[string]bool{}
+	for i, e := range events {
+		send := func(channel string) {
+			status, response := k.post("/v1/channels/"+channel+"/events", "application/cloudevents+json", fmt.Appendf(nil,
+				`{"specversion":"1.0","id":%q,"source":%q,"type":"t","data":{"message":"m","id":1,"name":"Ada"}}`, e.id, e.source))
+			require.Equal(t, 200, status, response)
+		}
+
+		send("incidents")
+		var incident struct {
+			Key string `json:"dedup_key"`
+		}
+		require.NoError(t, json.Unmarshal([]byte(k.next(t, "POST /v2/enqueue").body), &incident))
+		dedupKeys[incident.Key] = true
+
+		send("customers")
+		if i == 0 {
+			k.next(t, "POST /token")
+		}
+		idempotencyKeys[k.next(t, "PUT /v2/contacts/1").Header.Get("Idempotency-Key")] = true
+
+		require.Len(t, dedupKeys, i+1, "%+v", e)
+		require.Len(t, idempotencyKeys, i+1, "%+v", e)
+	}
+
+	// PagerDuty takes 255 characters, and so do most APIs in a header.
+	for _, keys := range []map[string]bool{dedupKeys, idempotencyKeys} {
+		for key := range keys {
+			require.Regexp(t, `^[!-~]{1,255}$`, key)
+		}
+	}
 }
 
 func TestAlertmanagerListsTheAlertsThatItsRecipeSends(t *testing.T) {

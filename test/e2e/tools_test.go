@@ -116,7 +116,7 @@ func (n toolTarget) events(least uint64) (all []event.Event) {
 	return all
 }
 
-func TestAlertmanagerSendsEachAlertAsOneEvent(t *testing.T) {
+func TestAlertmanagerSendsEveryChangeOfAnAlertAsAnEvent(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	n, address := startToolTarget(t, "alerts", options{}), launch.FreeAddr(t)
@@ -130,16 +130,34 @@ func TestAlertmanagerSendsEachAlertAsOneEvent(t *testing.T) {
 		status, response := roundTrip(t, req)
 		require.Equal(t, 200, status, response)
 	}
-	fire(`[{"labels":{"alertname":"DiskFull"}},{"labels":{"alertname":"NodeDown"}}]`)
-	require.Len(t, n.events(2), 2)
 
-	// The next notification repeats the alert that still fires.
-	fire(fmt.Sprintf(`[{"labels":{"alertname":"DiskFull"},"endsAt":%q}]`, time.Now().Format(time.RFC3339Nano)))
-	var got []string
-	for _, e := range n.events(3) {
-		got = append(got, e.Type+" "+regexp.MustCompile(`DiskFull|NodeDown`).FindString(string(e.Data)))
+	// The alert keeps its start when it fires again, as it does after Alertmanager has let it time out.
+	diskFull := fmt.Sprintf(`"labels":{"alertname":"DiskFull"},"startsAt":%q`, time.Now().Add(-time.Hour).Format(time.RFC3339))
+	fire(`[{` + diskFull + `},{"labels":{"alertname":"NodeDown"}}]`)
+	require.Len(t, n.events(2), 2, "each alert of a group is an event")
+
+	want := []string{"firing"}
+	for _, state := range []string{"resolved", "firing", "resolved"} {
+		endsAt := time.Now()
+		if state == "firing" {
+			endsAt = endsAt.Add(time.Hour)
+		}
+		fire(fmt.Sprintf(`[{%s,"endsAt":%q}]`, diskFull, endsAt.Format(time.RFC3339Nano)))
+		want = append(want, state)
+
+		wait.For(t, "the new state arrives", func() error {
+			var got []string
+			for _, e := range n.events(2) {
+				if strings.Contains(string(e.Data), "DiskFull") {
+					got = append(got, e.Type)
+				}
+			}
+			if !slices.Equal(slices.Compact(got), want) {
+				return fmt.Errorf("got %q, want %q", got, want)
+			}
+			return nil
+		})
 	}
-	require.ElementsMatch(t, []string{"firing DiskFull", "firing NodeDown", "resolved DiskFull"}, got)
 }
 
 // startSyslogNG returns a connection to syslog-ng. driver is the kind of its source: network or syslog.
