@@ -56,13 +56,9 @@ func startRecipeNode(t *testing.T, more string) recipeNode {
 	return k
 }
 
-// recipe returns the channel of this name from the guide, or from the reference, which has the rarer recipes.
+// recipe returns the page's channel of this name.
 func recipe(t *testing.T, channel string) string {
-	page := "apis.md"
-	if channel == "devices" || channel == "orders" {
-		page = "../reference/expressions.md"
-	}
-	return printedIn(t, page, "  - name: "+channel+"\n    semantics")
+	return printedIn(t, "apis.md", "  - name: "+channel+"\n    semantics")
 }
 
 var recipeHost = regexp.MustCompile(`https?://[a-z0-9.:-]+`)
