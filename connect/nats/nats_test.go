@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nkeys"
 	"github.com/stretchr/testify/require"
 
@@ -24,6 +25,20 @@ func TestSinkDropsADuplicateButNotAReplayJob(t *testing.T) {
 	require.Equal(t, []string{"1", "3", "1", "3"}, s.ids())
 }
 
+// The test imitates how a replicated stream of NATS 2.10 responds to the retry of a message that it has rejected.
+func TestADuplicateWithoutASequenceNumberIsNotDelivered(t *testing.T) {
+	s := startServer(t, nil)
+	opened := suite.OpenSink(t, Sink{}, suite.Instance(t, s.config(suite.Map{"subject": "s.a"}))).(*sink)
+
+	opened.config.Subject = "imitated"
+	_, err := opened.session.conn.Subscribe("imitated", func(m *nats.Msg) {
+		_ = m.Respond([]byte(`{"stream":"S","seq":0,"duplicate":true}`))
+	})
+	require.NoError(t, err)
+
+	require.Equal(t, "transient", suite.Deliver(t, opened, suite.Batch(1, "1")))
+}
+
 func TestARaisedMaxPayloadIsNoticed(t *testing.T) {
 	s := newServer(t, "authorization: {users: [{user: app, password: hunter2}], timeout: 30}\nmax_payload: 10000") // a reload keeps their connections
 	s.start()
@@ -39,6 +54,16 @@ func TestCheckSaysThatItHasNotTriedToPublish(t *testing.T) {
 	s := startServer(t, nil)
 	findings := Sink{}.Check(t.Context(), suite.Instance(t, s.config(suite.Map{"subject": "s.a"})))
 	require.True(t, findings[len(findings)-1].Warning)
+}
+
+func TestAReplicatedStreamNeedsNATS211(t *testing.T) {
+	for _, version := range []string{"2.9.25", "2.10.29"} {
+		require.ErrorContains(t, checkVersion(version, 3), "needs NATS 2.11")
+		require.NoError(t, checkVersion(version, 1))
+	}
+	for _, version := range []string{"2.11.0-RC.1", "2.15.3", "3.0.0", ""} {
+		require.NoError(t, checkVersion(version, 3))
+	}
 }
 
 func TestCheckNamesAFilterThatMatchesNothing(t *testing.T) {

@@ -77,7 +77,31 @@ func (Sink) Check(ctx context.Context, in *plugin.Instance) []*plugin.Finding {
 	if err != nil {
 		return []*plugin.Finding{plugin.Checked("configuration", err)}
 	}
-	return c.try(ctx, c.check, "permission to publish", "subscribers would get the message")
+
+	var outdated error
+	check := func(ctx context.Context, s *session) error {
+		outdated = checkVersion(s.conn.ConnectedServerVersion(), s.stream.CachedInfo().Config.Replicas)
+		return c.check(ctx, s)
+	}
+
+	findings := c.try(ctx, check, "permission to publish", "subscribers would get the message")
+	if outdated != nil {
+		findings = append(findings, plugin.Warning("server version", outdated))
+	}
+	return findings
+}
+
+// checkVersion reports a server that is too old for a stream with that many replicas. A version that it can't parse passes.
+func checkVersion(version string, replicas int) error {
+	var major, minor int
+	_, err := fmt.Sscanf(version, "%d.%d", &major, &minor)
+	tooOld := err == nil && major == 2 && minor < 11
+	if !tooOld || replicas <= 1 {
+		return nil
+	}
+
+	return fmt.Errorf("a replicated stream needs NATS 2.11 or later, because %s can reject the retries of a message "+
+		"until the duplicate window has passed", version)
 }
 
 // Open connects to NATS and returns the sink. It fails if the stream is unsuitable, for example if its duplicate window is
@@ -184,6 +208,10 @@ func (s *sink) publish(ctx context.Context, to *session, m *queue.Message) error
 		m.Result = plugin.Failed(plugin.ClassPoison, fmt.Errorf("publish %d bytes: %w", len(m.Body), err))
 	case err != nil:
 		return to.describe("publish to "+s.config.Subject, err)
+	case ack.Sequence == 0:
+		// A replicated stream of NATS 2.10 remembers an id even if it has rejected the message or has not stored it yet.
+		return fmt.Errorf("publish to %s: the server calls the message a duplicate, but has not stored it; if the stream was full, "+
+			"that lasts until its duplicate window has passed: upgrade to NATS 2.11 or later", s.config.Subject)
 	case ack.Duplicate:
 		m.Result = plugin.AlreadyThere()
 	default:
