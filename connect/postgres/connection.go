@@ -79,6 +79,7 @@ func (c connection) connect(ctx context.Context) (*pgxpool.Pool, error) {
 	conn.ConnectTimeout = cmp.Or(conn.ConnectTimeout, connectTimeout)
 	conn.RuntimeParams["application_name"] = cmp.Or(conn.RuntimeParams["application_name"], "penstock")
 	conn.RuntimeParams["client_encoding"] = "UTF8"
+	conn.OnNotice = noteCancelledWait
 	if err := c.requireTLS(conn); err != nil {
 		return nil, err
 	}

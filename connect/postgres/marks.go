@@ -35,6 +35,7 @@ const rejectPolicies = `SET LOCAL row_security = off`
 type marks struct {
 	table, owners string // quoted, with their schema
 	emitter       string // a uuid
+	name          string // the emitter's key, for people who read the table of owners
 	epoch         int64
 	pruned        atomic.Uint64 // the bound of the last DELETE
 }
@@ -69,7 +70,7 @@ func homeSchema(ctx context.Context, tx pgx.Tx, in *plugin.Instance) ([]string, 
 
 // openMarks finds or creates its tables in the schemas of path, and fences earlier owners.
 func openMarks(ctx context.Context, tx pgx.Tx, in *plugin.Instance, path []string) (m *marks, err error) {
-	m = &marks{emitter: emitterID(in), epoch: int64(in.Epoch)}
+	m = &marks{emitter: emitterID(in), name: in.Key(), epoch: int64(in.Epoch)}
 	if m.table, err = createTable(ctx, tx, path, marksTable, "emitter uuid, job bytea, seq bigint, PRIMARY KEY (emitter, job, seq)"); err != nil {
 		return nil, err
 	}
@@ -77,15 +78,20 @@ func openMarks(ctx context.Context, tx pgx.Tx, in *plugin.Instance, path []strin
 		return nil, err
 	}
 
-	stored, err := list[int64](ctx, tx, `INSERT INTO `+m.owners+` AS o VALUES ($1, $2, $3)
-		ON CONFLICT (emitter) DO UPDATE SET epoch = greatest(o.epoch, excluded.epoch) RETURNING epoch`, m.emitter, in.Key(), m.epoch)
+	return m, m.storeEpoch(ctx, tx)
+}
+
+// storeEpoch writes the emitter's row in the table of owners, even if that changes nothing. It never lowers the epoch.
+func (m *marks) storeEpoch(ctx context.Context, db querier) error {
+	stored, err := list[int64](ctx, db, `INSERT INTO `+m.owners+` AS o VALUES ($1, $2, $3)
+		ON CONFLICT (emitter) DO UPDATE SET epoch = greatest(o.epoch, excluded.epoch) RETURNING epoch`, m.emitter, m.name, m.epoch)
 	if err == nil && (len(stored) == 0 || stored[0] < m.epoch) {
 		err = errNoEffect
 	}
 	if err != nil {
-		return nil, fmt.Errorf("store the epoch in %s: %w", m.owners, err)
+		return fmt.Errorf("store the epoch in %s: %w", m.owners, err)
 	}
-	return m, nil
+	return nil
 }
 
 var errNoEffect = errors.New("a trigger or rule kept the statement from its effect: disable it")

@@ -294,16 +294,22 @@ func (s *sink) transact(ctx context.Context, conn *pgx.Conn, job string, deliver
 	}
 
 	fresh, err := pending.fresh(ctx, conn)
-	if err != nil || len(fresh) == 0 {
+	if err != nil {
 		return nil, err
 	}
 
-	if err := write(ctx, conn.PgConn(), fresh); err != nil {
-		return nil, asRejection(err)
+	if len(fresh) > 0 {
+		err = asRejection(write(ctx, conn.PgConn(), fresh))
+	} else {
+		// The marks may come from a commit that never reached the synchronous standby. A commit waits for the standby, and
+		// so for all earlier commits, only if its transaction has written something.
+		err = s.marks.storeEpoch(ctx, conn)
+	}
+	if err != nil {
+		return nil, err
 	}
 
-	_, err = conn.Exec(ctx, "commit")
-	return fresh, asRejection(err)
+	return fresh, asRejection(commitReplicated(ctx, conn.PgConn()))
 }
 
 // queueBegin begins a transaction of the sink without a round trip of its own.
@@ -312,6 +318,7 @@ func queueBegin(batch *pgx.Batch) {
 		batch.Queue(sql)
 	}
 	batch.Queue(rejectPolicies)
+	batch.Queue(sendWarnings)
 }
 
 func (s *sink) Close() error {
