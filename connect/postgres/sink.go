@@ -91,7 +91,7 @@ func (Sink) Open(ctx context.Context, in *plugin.Instance) (plugin.Sink, error) 
 }
 
 // open sets up the marks and the writer. It resolves the schema of each table once, so that a later change of search_path
-// cannot redirect the sink.
+// cannot redirect a running sink. The next start follows the new path, except for the marks, which stay where they are.
 func (s *sink) open(ctx context.Context, tx pgx.Tx, c sinkConfig, in *plugin.Instance) error {
 	path, err := searchPath(ctx, tx)
 	if err != nil {
@@ -106,7 +106,6 @@ func (s *sink) open(ctx context.Context, tx pgx.Tx, c sinkConfig, in *plugin.Ins
 		return err
 	}
 
-	path = slices.Concat(path, home)
 	if c.Table != "" {
 		table := &eventTable{pool: s.pool, name: c.Table}
 		s.writer = table

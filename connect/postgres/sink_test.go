@@ -168,3 +168,37 @@ func testApply(t *testing.T, db *pgtest.Server) {
 	forged.Ordered = true
 	require.Equal(t, "permanent poison", suite.Deliver(t, sink, forged))
 }
+
+func TestSinkFollowsANewSearchPathAndKeepsItsMarks(t *testing.T) {
+	systems.Only(t)
+	db := pgtest.New(t)
+	open := func(epoch uint64, schema string, config suite.Map) (plugin.Sink, error) {
+		in := suite.Instance(t, pgtest.Config(db.Addr).With(config).With(suite.Map{"url": pgtest.URL(db.Addr) + "&search_path=" + schema}))
+		in.Epoch = epoch
+		sink, err := Sink{}.Open(t.Context(), in)
+		if err == nil {
+			t.Cleanup(func() { sink.Close() })
+		}
+		return sink, err
+	}
+
+	for name, config := range bothSinks {
+		db.SQL(`DROP SCHEMA IF EXISTS trial, live CASCADE; CREATE SCHEMA trial; CREATE SCHEMA live; SET search_path = trial;` + createT)
+		old, err := open(1, "trial", config)
+		require.NoError(t, err)
+		require.Equal(t, "delivered", suite.Deliver(t, old, inserts(1, 1)))
+
+		// The event table is created in the new schema, but a target of apply must exist there.
+		if name == "apply" {
+			_, err := open(2, "live", config)
+			require.ErrorContains(t, err, "live.t does not exist")
+			db.SQL(`SET search_path = live;` + createT)
+		}
+
+		sink, err := open(2, "live", config)
+		require.NoError(t, err)
+		require.Equal(t, "already_there delivered", suite.Deliver(t, sink, inserts(1, 2)))
+		require.Equal(t, "1", db.SQL(`SELECT count(*) FROM trial.t`), "no later event goes to the old schema")
+		require.Equal(t, "1", db.SQL(`SELECT count(*) FROM live.t`))
+	}
+}
