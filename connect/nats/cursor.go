@@ -74,6 +74,7 @@ func newCursor(ctx context.Context, opened *session, config sourceConfig, req *p
 	case c.next > 0 && c.next < first && !req.SkipGap && c.removalIsGap():
 		return nil, removed(c.next, first)
 	case c.next < first:
+		c.logSkipTo(first)
 		c.next, c.at.Time = first, time.Time{}
 		c.floating = info.State.Msgs > 0
 	}
@@ -166,13 +167,16 @@ func (c *cursor) consumer(ctx context.Context, key string) (jetstream.Consumer, 
 // advance moves the cursor past the arrivals. It fails if they are out of order or if unread messages were removed from the
 // start of the stream.
 func (c *cursor) advance(ctx context.Context, arrivals []arrival) error {
+	batchStart := c.next
 	var firstGap uint64
 	for _, a := range arrivals {
 		seq := a.meta.Sequence
 		if seq.Consumer != c.received+1 || seq.Stream < c.next {
 			return fmt.Errorf("delivery %d with sequence %d is out of order; the source resumes at its offset", seq.Consumer, seq.Stream)
 		}
-		if firstGap == 0 && seq.Stream > c.next && !c.floating {
+		if c.floating {
+			c.logSkipTo(seq.Stream)
+		} else if firstGap == 0 && seq.Stream > c.next {
 			firstGap = c.next
 		}
 
@@ -189,9 +193,18 @@ func (c *cursor) advance(ctx context.Context, arrivals []arrival) error {
 	// A hole inside the stream is a deliberate deletion.
 	info, err := c.stream.Info(ctx)
 	if err == nil && info.State.FirstSeq > firstGap {
-		return removed(firstGap, info.State.FirstSeq)
+		// The arrivals before the hole are lost too, because the error drops their batch.
+		return removed(batchStart, info.State.FirstSeq)
 	}
 	return err
+}
+
+// logSkipTo logs the removed messages that the cursor passes over on its way to seq. It logs nothing if the source has no
+// position yet, or if a subject filter may not have matched them.
+func (c *cursor) logSkipTo(seq uint64) {
+	if c.next > 0 && c.next < seq && len(c.config.Subjects) == 0 {
+		slog.Warn("skipping messages that the stream has removed", "stream", c.config.Stream, "from", c.next, "to", seq-1)
+	}
 }
 
 // removalIsGap reports whether removing unread messages from the start of the stream counts as a gap. With a subject filter
