@@ -33,6 +33,28 @@ type puller struct {
 	handle   func(*nats.Msg) error
 }
 
+// subject returns the subject of the consumer's requests for messages.
+func (p puller) subject() string {
+	info := p.consumer.CachedInfo()
+	return fmt.Sprintf("%sCONSUMER.MSG.NEXT.%s.%s", jetstream.DefaultAPIPrefix, info.Stream, info.Name)
+}
+
+// checkPermission fails if the user may not pull, so that such a source never counts as running. It takes no message,
+// because the server ignores a request without a reply subject. A violation arrives before the response to the flush.
+func (p puller) checkPermission(ctx context.Context) error {
+	if err := p.conn.Publish(p.subject(), nil); err != nil {
+		return err
+	}
+	if err := p.conn.FlushWithContext(ctx); err != nil {
+		return err
+	}
+
+	if errors.Is(p.conn.LastError(), nats.ErrPermissionViolation) {
+		return errors.New("the user may not request messages") // describe adds the subject
+	}
+	return nil
+}
+
 // run pulls messages until ctx ends or an error occurs.
 func (p puller) run(ctx context.Context) error {
 	responses := make(chan *nats.Msg)
@@ -48,14 +70,13 @@ func (p puller) run(ctx context.Context) error {
 	}
 
 	info := p.consumer.CachedInfo()
-	subject := fmt.Sprintf("%sCONSUMER.MSG.NEXT.%s.%s", jetstream.DefaultAPIPrefix, info.Stream, info.Name)
 	messages := capAt(info.Config.MaxRequestBatch, pullMessages)
 	wait := capAt(info.Config.MaxRequestExpires, pullWait)
 	maxBytes := capAt(info.Config.MaxRequestMaxBytes, maxPullBytes)
 
 	for bytes := min(pullBytes, maxBytes); err == nil; {
 		request := fmt.Appendf(nil, `{"batch":%d,"max_bytes":%d,"expires":%d}`, messages, bytes, wait)
-		if err = p.conn.PublishRequest(subject, inbox, request); err != nil {
+		if err = p.conn.PublishRequest(p.subject(), inbox, request); err != nil {
 			break
 		}
 
@@ -82,8 +103,8 @@ func (p puller) receive(ctx context.Context, responses <-chan *nats.Msg, asked i
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-silence.C:
-			_, err := p.consumer.Info(ctx) // ctx has no deadline, so the library sets one
-			return err
+			// The server ends every request after pullWait, unless it has lost or forbidden the request.
+			return errors.New("the server does not respond to a request for messages")
 		case m := <-responses:
 			if m.Reply == "" {
 				return endOfRequest(m.Header, left == asked)

@@ -169,7 +169,12 @@ func (s *source) consume(ctx, sourceCtx context.Context, req *plugin.OpenSourceR
 		return err
 	}
 
-	s.pulling.Go(func() { s.stop(puller{s.conn, consumer, s.receive}.run(sourceCtx)) })
+	p := puller{s.conn, consumer, s.receive}
+	if err := p.checkPermission(ctx); err != nil {
+		return err
+	}
+
+	s.pulling.Go(func() { s.stop(p.run(sourceCtx)) })
 	return nil
 }
 

@@ -3,6 +3,7 @@ package nats
 import (
 	"bytes"
 	"cmp"
+	"errors"
 	"os"
 	"strings"
 	"testing"
@@ -169,4 +170,34 @@ func TestSourceReadsWhatTheSDKAndTheSinkWrite(t *testing.T) {
 	})
 	s.publish(&nats.Msg{Header: nats.Header{"CE-Specversion": {"1.0"}, "Ce-Subject": {"Euro%20%E2%82%AC"}}})
 	require.Equal(t, "Euro €", h.read("")[0].Subject)
+}
+
+func TestASourceThatMayNotPullSaysSo(t *testing.T) {
+	t.Parallel()
+	s := newServer(t, `authorization: {timeout: 30, users: [{user: app, password: hunter2, permissions: {publish: {deny: "nothing"}}}]}`)
+	s.start()
+	s.createStream(nil)
+
+	req := &plugin.OpenSourceRequest{Instance: suite.Instance(t, s.config(nil))}
+	running, err := Source{}.Open(t.Context(), req)
+	require.NoError(t, err)
+	defer running.Close()
+
+	s.reload(`"nothing"`, `"$JS.API.CONSUMER.MSG.NEXT.>"`)
+	requireDenied := func(err error) {
+		require.ErrorContains(t, err, "$JS.API.CONSUMER.MSG.NEXT.S.")
+		require.Equal(t, plugin.ClassAuth, plugin.ClassOf(err))
+	}
+
+	suite.Eventually(t, "an error of the running source", func() error {
+		if _, err = running.Read(t.Context(), &plugin.ReadRequest{MaxRecords: 1, MaxBytes: 1 << 20, MaxWaitMs: 500}); err == nil {
+			return errors.New("it has none")
+		}
+		return nil
+	})
+	requireDenied(err)
+	require.ErrorContains(t, err, "does not respond", "the first unanswered request is the error")
+
+	_, err = Source{}.Open(t.Context(), req)
+	requireDenied(err)
 }
