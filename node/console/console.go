@@ -21,6 +21,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -30,6 +31,7 @@ import (
 
 	"penstock/internal/accesslog"
 	"penstock/internal/browser"
+	"penstock/internal/humanize"
 	"penstock/internal/limit/cores"
 	"penstock/internal/limit/semaphore"
 	"penstock/internal/limit/unauthenticated"
@@ -196,7 +198,14 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// maxQuery limits the query string, which a page repeats in its links.
+const maxQuery = 16 << 10
+
 func (v *visit) serve() error {
+	if len(v.r.URL.RawQuery) > maxQuery {
+		v.query = url.Values{}
+		return rejection(http.StatusRequestURITooLong, "The query in the address is longer than the limit of "+humanize.Bytes(maxQuery)+".")
+	}
 	if browser.Foreign(v.r) && !followsLink(v.r) {
 		return rejection(http.StatusForbidden, "This request came from another site, so the console ignored it.")
 	}

@@ -36,13 +36,13 @@ func (v *visit) delayedActions(channel, id string) []action {
 	return []action{
 		{
 			Label:   "Send now",
-			URL:     link("delayed", "id", id, "do", "send", "back", v.With()),
+			URL:     link("delayed", "id", id, "do", "send", "back", v.returnAddress()),
 			Denied:  denied,
 			Command: command("delayed", "send", "--id", id),
 		},
 		{
 			Label:   "Cancel…",
-			URL:     link("delayed", "id", id, "do", "cancel", "back", v.With()),
+			URL:     link("delayed", "id", id, "do", "cancel", "back", v.returnAddress()),
 			Denied:  denied,
 			Command: command("delayed", "cancel", "--id", id) + " --reason REASON",
 			Class:   "dead",

@@ -24,11 +24,11 @@ func (v *visit) Demo() *demoView {
 
 	view := &demoView{
 		Text:   "The shop’s billing service rejects refunds, so they become dead letters. Fix it, and then replay them.",
-		Button: action{Label: "Fix billing", Class: "primary", URL: link("demo", "do", "fix", "back", v.With())},
+		Button: action{Label: "Fix billing", Class: "primary", URL: link("demo", "do", "fix", "back", v.returnAddress())},
 	}
 	if demo.Fixed() {
 		view.Text = "The shop’s billing service accepts refunds now. Replay the failed ones from the Dead letters page."
-		view.Button = action{Label: "Break it again", URL: link("demo", "do", "break", "back", v.With())}
+		view.Button = action{Label: "Break it again", URL: link("demo", "do", "break", "back", v.returnAddress())}
 	}
 	view.Button.Denied = v.Needs("operator", "")
 	return view

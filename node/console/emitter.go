@@ -203,7 +203,7 @@ var emitterActions = map[string]action{
 // emitterAction returns a button that leads back to this page.
 func (v *visit) emitterAction(verb, channel, name string) action {
 	a := emitterActions[verb]
-	a.URL = link("emitter", "channel", channel, "name", name, "do", verb, "back", v.With())
+	a.URL = link("emitter", "channel", channel, "name", name, "do", verb, "back", v.returnAddress())
 	a.Command = command("emitter", verb, channel+"/"+name)
 	a.Denied = v.Needs("operator", channel)
 

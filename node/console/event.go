@@ -115,7 +115,7 @@ func (v *visit) story(e apitype.Event, d apitype.Delivery) story {
 		if d.StuckEvents > 1 {
 			label = "Replay a batch of " + humanize.Count(d.StuckEvents, "event")
 		}
-		s.Replay = new(v.tryAction(label, e.Channel, d.DeadLetterID, d.State, v.With()))
+		s.Replay = new(v.tryAction(label, e.Channel, d.DeadLetterID, d.State, v.returnAddress()))
 	} else if e.Readable && slices.Contains([]string{"delivered", "discarded", "resolved"}, d.State) {
 		s.Replay = new(v.resendAction(e.Channel, d.Emitter, e.Position))
 	}

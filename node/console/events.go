@@ -400,7 +400,7 @@ func (v *visit) send() error {
 	header := http.Header{"Penstock-Source": {testSource}}
 	for name, value := range map[string]string{"Penstock-Type": kind, "Penstock-Key": key} {
 		if value != "" {
-			header.Set(name, value)
+			header.Set(name, percentEncoded(value))
 		}
 	}
 

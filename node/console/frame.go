@@ -46,6 +46,15 @@ func link(page string, pairs ...string) string { return linkWith(page, url.Value
 // With returns the address of this page with other values for some parameters.
 func (v *visit) With(pairs ...string) string { return linkWith(v.name, maps.Clone(v.query), pairs) }
 
+// RowLink is With for a link that every row of a table has. It leaves out the page's own parameters if they are too long to
+// repeat that often.
+func (v *visit) RowLink(pairs ...string) string {
+	return cmp.Or(localPage(v.With(pairs...)), link(v.name, pairs...))
+}
+
+// returnAddress is With for the page to which an action leads back. It returns "" for an address that done would ignore.
+func (v *visit) returnAddress(pairs ...string) string { return localPage(v.With(pairs...)) }
+
 func linkWith(page string, query url.Values, pairs []string) string {
 	for pair := range slices.Chunk(pairs, 2) {
 		query.Set(pair[0], pair[1])

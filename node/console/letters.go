@@ -183,7 +183,7 @@ func (v *visit) choose(g groupRow) (*chosenGroup, error) {
 
 	c.Replay = action{Label: "Replay " + count, URL: address("replay"), Denied: denied, Command: replayCommand(s, "")}
 	c.Retry = v.retryAction(g.Channel, g.Emitter, g.State == "parked")
-	c.Try = v.tryAction("Test with one", g.Channel, g.Example, g.State, v.With("group", g.ID))
+	c.Try = v.tryAction("Test with one", g.Channel, g.Example, g.State, v.returnAddress("group", g.ID))
 	c.Retry.Class = "primary"
 	c.Discard = action{
 		Label:   "Discard…",

@@ -35,8 +35,9 @@ const (
 	// issuerCost is the charge for a call to the issuer, which involves reading its CA and opening a TLS connection.
 	issuerCost = 5 * unauthenticated.Handshake
 
-	// maxForm leaves room for a spec or a test event in which the browser has escaped every byte.
-	maxForm = 4 << 20
+	// maxForm leaves room for a spec in which the browser has escaped every byte. Reading a form takes several times its
+	// size, in each of the console's slots.
+	maxForm = 4 * maxEditorBytes
 
 	// slotTimeout limits the wait for one of the console's slots.
 	slotTimeout = 10 * time.Second

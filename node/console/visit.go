@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"html/template"
 	"io"
@@ -81,8 +82,12 @@ func (v *visit) readForm(limit int64) error {
 	}
 
 	v.r.Body = http.MaxBytesReader(v.w, v.r.Body, limit)
-	if err := v.r.ParseForm(); err != nil {
-		return rejection(http.StatusBadRequest, fmt.Sprintf("The form could not be read: %.200s. The size limit is %s.", err, humanize.Bytes(uint64(limit))))
+	err := v.r.ParseForm()
+	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
+		return rejection(http.StatusRequestEntityTooLarge, "The form is larger than the limit of "+humanize.Bytes(uint64(limit))+".")
+	}
+	if err != nil {
+		return rejection(http.StatusBadRequest, fmt.Sprintf("The form could not be read: %.200s.", err))
 	}
 	return nil
 }
