@@ -48,9 +48,8 @@ func (c Cluster) Member(id string) (Member, bool) {
 
 // StateHash is the hash of the state at Index. Nodes at the same index have the same hash.
 type StateHash struct {
-	Index  uint64            `json:"index"`
-	Hash   string            `json:"hash"`
-	Tables map[string]string `json:"tables"`
+	Index uint64 `json:"index"`
+	Hash  string `json:"hash"`
 }
 
 // RingHash is taken before the first command at or after index K*4096, so nodes can be compared under load.

@@ -63,7 +63,6 @@ func TestResponsesKeepTheirBytes(t *testing.T) {
 
 		const file = "testdata/responses.txt"
 		text := hex.ReplaceAllString(got.String(), "HEX")
-		text = regexp.MustCompile(`"tables":\{.*?\}`).ReplaceAllString(text, `"tables":{}`) // a new table changes no type
 		if *update {
 			require.NoError(t, os.WriteFile(file, []byte(text), 0o644))
 		}

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -172,6 +173,18 @@ func TestClusterStatusShowsHashesAndMembers(t *testing.T) {
 	require.Equal(t, hash, got.StateHash.Hash)
 	require.Len(t, got.Members, 2)
 	require.Equal(t, "n2", got.Leader)
+}
+
+// A viewer knows all that goes into the hash of the channels' table except the redacted values, and so could guess those.
+func TestClusterStatusShowsNoHashOfASingleTable(t *testing.T) {
+	s := newSurface(t)
+	s.Put(orders())
+
+	var got json.RawMessage
+	s.get("/v1/cluster").ok(&got)
+
+	_, _, tables := s.Machine.StateHash()
+	require.NotContains(t, string(got), tables["channels"])
 }
 
 // troubled is a node that may lack acknowledged entries, and has unreadable ones.
