@@ -101,8 +101,8 @@ var pitfalls = map[string]map[string]example{
 			same: configHead + `  data_dir: "/a\nb"`,
 		},
 		"tokens": {
-			file: tokenHead + accessKey + "  deny:\n  - 'consumer:a\n\n    b'\n",
-			same: tokenHead + accessKey + `  deny: ["consumer:a\nb"]`,
+			file: "tokens:\n- name: a\n" + accessKey + "  allow:\n  - 'consumer:a\n\n    b'\n",
+			same: "tokens:\n- name: a\n" + accessKey + `  allow: ["consumer:a\nb"]`,
 		},
 	},
 

@@ -72,6 +72,9 @@ func (p *problems) text(path, value string) {
 	}
 }
 
+// NameRule describes the names that ValidName accepts.
+var NameRule = fmt.Sprintf("1 to %d of a-z, 0-9, '.', '_', '-', starting with a letter or digit", MaxNameBytes)
+
 // ValidName reports whether s can name a channel or an emitter: [a-z0-9][a-z0-9._-]{0,62}. Such a name is safe in a path, a
 // URL and a metric label.
 func ValidName(s string) bool {
@@ -94,7 +97,7 @@ func (p *problems) name(path, value string) {
 	if len(value) > MaxNameBytes {
 		value = strings.ToValidUTF8(value[:MaxNameBytes], "") + "..."
 	}
-	p.add(path, "%q is not a valid name; want 1 to %d of a-z, 0-9, '.', '_', '-', starting with a letter or digit", value, MaxNameBytes)
+	p.add(path, "%q is not a valid name; want %s", value, NameRule)
 }
 
 // Validate reports the invalid fields, one per line. It does not change c, so call ApplyDefaults first.
