@@ -408,7 +408,7 @@ func TestConfigVerbs(t *testing.T) {
 	require.NoError(t, os.WriteFile(path, []byte("node: {id: n1, dir: /x}\n"), 0o600))
 	code, _, errs = cli(t, nil, "", "config", "check", path)
 	require.Equal(t, exitFailed, code)
-	require.Contains(t, errs, path+":1:16: node.dir: \"/x\": unknown key")
+	require.Contains(t, errs, path+":1:16: node.dir: \"...\": unknown key")
 }
 
 func TestDevClusterIsThreeValidNodesOnTheDocumentedPorts(t *testing.T) {

@@ -100,10 +100,11 @@ func (s *settingFlags) overrides() (map[string]string, error) {
 	for _, f := range serverFlags {
 		take(f.flag, f.key)
 	}
-	for _, kv := range s.set {
+	for i, kv := range s.set {
 		k, v, ok := strings.Cut(kv, "=")
 		if !ok {
-			return nil, usageError{fmt.Errorf("--set %q: want KEY=VALUE", kv)}
+			// The argument is left out, because it may hold a password.
+			return nil, usageError{fmt.Errorf("--set number %d: want KEY=VALUE", i+1)}
 		}
 		overrides[k] = v
 	}

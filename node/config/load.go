@@ -178,7 +178,7 @@ func (s *schema) overrides(overrides map[string]string) error {
 			errs = append(errs, &Fault{
 				Where:   "flag",
 				Key:     key,
-				Value:   overrides[key],
+				Value:   hidden,
 				Allowed: "unknown key, want one of: " + s.keysOf(section),
 			})
 			continue

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -21,13 +22,37 @@ type Fault struct {
 	Allowed string
 }
 
-// Error returns a single line.
+// Error returns a single line, without the parts of the value that may be a secret.
 func (f *Fault) Error() string {
-	line := fmt.Sprintf("%s: %q: %s", f.Key, f.Value, f.Allowed)
+	value := strconv.Quote(quotable(f.Value))
+
+	// The errors of durations and sizes repeat the value.
+	allowed := strings.ReplaceAll(f.Allowed, strconv.Quote(f.Value), value)
+
+	line := fmt.Sprintf("%s: %s: %s", f.Key, value, allowed)
 	if f.Where != "" {
 		line = f.Where + ": " + line
 	}
 	return strings.ReplaceAll(line, "\n", " ")
+}
+
+// hidden stands for a value, or for the end of one, that an error leaves out.
+const hidden = "..."
+
+// harmlessStart matches a word or a list of words, up to where a secret may begin: at the query of a URL, at the value in
+// NAME=VALUE, or at a space, with which YAML appends a line that is indented too far.
+var harmlessStart = regexp.MustCompile(`^(, |[^\s?#=])*[\s?#=]?`)
+
+// quotable returns the part of a value that an error may quote.
+func quotable(value string) string {
+	// A password in a URL may contain any character, so only the @ after it gives it away.
+	if strings.Contains(value, "@") {
+		return hidden
+	}
+	if start := harmlessStart.FindString(value); start != value {
+		return start + hidden
+	}
+	return value
 }
 
 // fault returns a Fault that points to the origin of key.
@@ -118,7 +143,7 @@ func (s *schema) set(key string, o origin, text string) error {
 // setList gives a list setting its values.
 func (s *schema) setList(key string, o origin, values []string) error {
 	if s.fields[key].Kind() != reflect.Slice {
-		return &Fault{Where: o.where, Key: key, Value: strings.Join(values, ", "), Allowed: "want one value, not a list"}
+		return &Fault{Where: o.where, Key: key, Value: "[...]", Allowed: "want one value, not a list"}
 	}
 
 	o.text = strings.Join(values, ", ")

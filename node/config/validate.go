@@ -161,11 +161,11 @@ func (k *checker) listeners() []listener {
 // membership checks the seeds and the gossip keys.
 func (k *checker) membership() {
 	seen := map[string]bool{}
-	for _, seed := range k.Cluster.Seeds {
+	for i, seed := range k.Cluster.Seeds {
 		if err := checkDial(seed); err != nil {
-			k.bad("cluster.seeds", seed, err.Error()+" in each: "+strconv.Quote(seed))
+			k.bad("cluster.seeds", seed, fmt.Sprintf("item %d: %v", i+1, err))
 		} else if seen[seed] {
-			k.bad("cluster.seeds", seed, "want each seed once: "+strconv.Quote(seed))
+			k.bad("cluster.seeds", seed, fmt.Sprintf("item %d: want each seed once", i+1))
 		}
 		seen[seed] = true
 	}

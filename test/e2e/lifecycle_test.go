@@ -219,7 +219,7 @@ func TestBadSettingsEndTheStartWithOneLine(t *testing.T) {
 		"unknown unit":      {replace("drain: 10s", "drain: 5seconds"), []string{"drain", `"5seconds"`, "units d, h, m, s"}},
 		"negative":          {replace("drain: 10s", "drain: -1s"), []string{"drain", `"-1s"`, "negative"}},
 		"zero":              {replace("drain: 10s", "drain: 0"), []string{"drain", `"0"`, "1s to 1h"}},
-		"unknown key":       {replace("drain: 10s", "drian: 10s"), []string{"drian", `"10s"`, "drain"}},
+		"unknown key":       {replace("drain: 10s", "drian: 10s"), []string{"drian", "drain"}},
 		"port in use":       {strings.Replace(string(good), p.HTTP, taken.Addr().String(), 1), []string{"node.http", taken.Addr().String(), "in use"}},
 		"unknown storage":   {replace("storage: clustered", "storage: tape"), []string{"wal.storage", `"tape"`, "want clustered, disk or s3"}},
 	} {

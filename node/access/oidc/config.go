@@ -41,9 +41,9 @@ func secure(u *url.URL) bool {
 
 // CheckAlgorithms validates a list of signature algorithms.
 func CheckAlgorithms(names []string) error {
-	for _, name := range names {
+	for i, name := range names {
 		if !slices.Contains(supportedAlgorithms, name) {
-			return fmt.Errorf("%.32q is not supported, want any of %s", name, strings.Join(supportedAlgorithms, ", "))
+			return fmt.Errorf("item %d is not supported, want any of %s", i+1, strings.Join(supportedAlgorithms, ", "))
 		}
 	}
 	return nil
