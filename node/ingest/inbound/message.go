@@ -54,7 +54,8 @@ func (r Request) contentType(channel *spec.Channel) string {
 	body := bytes.TrimLeft(r.Body, " \t\r\n")
 	opensObjectOrArray := bytes.HasPrefix(body, []byte("{")) || bytes.HasPrefix(body, []byte("["))
 	idInBody := len(channel.IDFrom) > 0 || channel.Inbound.ID.Field != ""
-	isForm := channel.Inbound.Scheme == spec.SchemeSlack || bytes.HasPrefix(body, []byte("payload=")) || (idInBody && formStart.Match(body))
+	looksLikeForm := formStart.Match(body) && !multipartStart.Match(body)
+	isForm := channel.Inbound.Scheme == spec.SchemeSlack || bytes.HasPrefix(body, []byte("payload=")) || (idInBody && looksLikeForm)
 
 	switch {
 	case opensObjectOrArray && !payload.IsJSON(declared) && json.Valid(body):
@@ -68,6 +69,10 @@ func (r Request) contentType(channel *spec.Channel) string {
 }
 
 var formStart = regexp.MustCompile(`^[\w%+.~*\[\]-]+=`)
+
+// multipartStart matches a boundary and the start of a header below it. A boundary with an equals sign matches formStart too,
+// but a URL-encoded form has only one line.
+var multipartStart = regexp.MustCompile(`^--.*\n\S`)
 
 // beginsWithBoundary reports whether the body's first line is the multipart boundary in contentType. This keeps an attacker
 // from declaring a boundary that it has written into a text of the signed body.

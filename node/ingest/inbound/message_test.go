@@ -168,3 +168,27 @@ func TestSlacksHandshakeIsRecognizedOnlyByItsScheme(t *testing.T) {
 		}
 	}
 }
+
+func TestAMultipartFormWithAnEqualsSignInItsBoundaryKeepsItsFields(t *testing.T) {
+	c := channel(spec.Inbound{Scheme: spec.SchemeHMAC, ID: spec.Selector{Field: "/id"}})
+
+	// JavaMail and Python's email package write the first two.
+	for _, boundary := range []string{"----=_Part_0_1.2", "===============123==", "a=b"} {
+		contentType := `multipart/form-data; boundary="` + boundary + `"`
+		body := "--" + boundary + "\r\nContent-Disposition: form-data; name=\"id\"\r\n\r\n7\r\n--" + boundary + "--\r\n"
+
+		e := eventOf(request(body, "Content-Type", contentType), c)
+		require.Empty(t, poison(e))
+		require.Equal(t, contentType, e.DataContentType)
+	}
+}
+
+func TestAFormThatBeginsWithDashesCannotBeDeclaredMultipart(t *testing.T) {
+	c := channel(spec.Inbound{Scheme: spec.SchemeHMAC, ID: spec.Selector{Field: "/id"}})
+
+	for _, body := range []string{"--a=b&id=7", "--a=b&id=7&c=\r\n"} {
+		e := eventOf(request(body, "Content-Type", `multipart/form-data; boundary="`+strings.TrimSpace(body[2:])+`"`), c)
+		require.Empty(t, poison(e))
+		require.Equal(t, "application/x-www-form-urlencoded", e.DataContentType)
+	}
+}
