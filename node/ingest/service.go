@@ -14,6 +14,7 @@ import (
 	"penstock/fsm"
 	"penstock/internal/limit/cores"
 	"penstock/internal/secret"
+	"penstock/node/ingest/conflict"
 	"penstock/node/ingest/intake"
 	"penstock/node/tracing"
 	"penstock/wal"
@@ -66,6 +67,7 @@ type Service struct {
 	checker            intake.Checker
 	inFlight           inFlight
 	events             eventCounters
+	webhookConflicts   *conflict.Counter
 	secretWarnings     rate.Sometimes
 	forUnauthenticated sharedCatchUp
 }
@@ -80,7 +82,11 @@ func New(cfg Config, deps Deps) *Service {
 		secretWarnings: rate.Sometimes{Interval: time.Minute},
 		inFlight:       inFlight{byChannel: map[uint64]int64{}},
 	}
+	s.webhookConflicts = conflict.NewCounter("channel dropped inbound webhooks whose ids belong to different events", s.channelExists)
+
 	s.events = registerMetrics(deps.Metrics, s.Producers, s.Webhooks, s.Unverified)
+	deps.Metrics.MustRegister(conflictMetric{deps.Machine, s.webhookConflicts})
+
 	s.SetConfig(cfg)
 	return s
 }
@@ -114,11 +120,11 @@ func (s *Service) Cause(ctx context.Context, ch fsm.ChannelInfo, e event.Event) 
 }
 
 // ForgetDeleted frees the compiled schemas of deleted channels.
-func (s *Service) ForgetDeleted() {
-	s.checker.Forget(func(channelIndex uint64) bool {
-		_, ok := s.deps.Machine.ChannelByIndex(channelIndex)
-		return ok
-	})
+func (s *Service) ForgetDeleted() { s.checker.Forget(s.channelExists) }
+
+func (s *Service) channelExists(index uint64) bool {
+	_, ok := s.deps.Machine.ChannelByIndex(index)
+	return ok
 }
 
 // NewID returns an id for an event whose producer gave none.

@@ -104,7 +104,12 @@ func (r *Request) AcceptWebhook(ctx context.Context, ch fsm.ChannelInfo, request
 
 		// The first trace span starts here, so an unauthenticated caller cannot cause one.
 		receipt.Receipt, err = s.commit(ctx, ch, nil, events, intake.KeepInvalid)
-		return receipt, err
+		if err != nil {
+			return receipt, err
+		}
+
+		s.webhookConflicts.Note(ch.Index, receipt.Dups, s.deps.Logger, "channel", ch.Name)
+		return receipt, nil
 	})
 
 	s.events.count(len(events), &receipt.RequestResult, err)

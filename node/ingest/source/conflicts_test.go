@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
+	"penstock/node/ingest/conflict"
 	"penstock/plugin/pluginv1"
 )
 
@@ -70,10 +71,6 @@ func TestConflictsOfARemovedSourceAreForgotten(t *testing.T) {
 		r.put("other")
 		r.run(time.Second) // the cleanup
 		require.Equal(r.t, map[string]float64{"c/other": 0}, r.conflictsMetric())
-
-		r.move("n1")
-		r.run(time.Second)
-		require.Len(r.t, r.service.mu.conflicts, 1)
 	})
 }
 
@@ -90,7 +87,7 @@ func TestConflictsAreLoggedOnceInAnInterval(t *testing.T) {
 		r.play(versions("b", "c"), versions("d"))
 		r.run(time.Second)
 		r.play(versions("e"))
-		r.run(conflictLogInterval)
+		r.run(conflict.LogInterval)
 		require.Equal(r.t, 1, lines())
 		require.Regexp(r.t, `channel=c source=in .* total=2 stored_event=\d+\.0`, log.String())
 

@@ -36,12 +36,7 @@ func (s *Service) Collect(ch chan<- prometheus.Metric) {
 		count(eventsDesc, x.Accepted, x.Channel, x.Name, "accepted")
 		count(eventsDesc, x.Duplicates, x.Channel, x.Name, "duplicate")
 		count(eventsDesc, x.Poisoned, x.Channel, x.Name, "poisoned")
-
-		var conflicting uint64
-		if c := s.mu.conflicts[x.Index]; c != nil {
-			conflicting = c.total.Load()
-		}
-		count(conflictsDesc, conflicting, x.Channel, x.Name)
+		count(conflictsDesc, s.conflicts.Total(x.Index), x.Channel, x.Name)
 
 		r := s.mu.runners[x.Index]
 		if r == nil {

@@ -17,6 +17,7 @@ import (
 	"penstock/emit"
 	"penstock/event"
 	"penstock/fsm"
+	"penstock/node/ingest/conflict"
 	"penstock/node/tracing"
 )
 
@@ -60,11 +61,13 @@ type Deps struct {
 // Service runs sources. It is a prometheus.Collector, and is safe for concurrent use.
 type Service struct {
 	deps Deps
-	mu   struct {
+	// conflicts outlasts the runners, so that a pause or a move hides nothing from the metric.
+	conflicts *conflict.Counter
+
+	mu struct {
 		sync.Mutex
-		runners   map[uint64]*runner    // by creation index
-		conflicts map[uint64]*conflicts // by creation index
-		abandoned int                   // cleanups
+		runners   map[uint64]*runner // by creation index
+		abandoned int                // cleanups
 	}
 }
 
@@ -72,14 +75,18 @@ type Service struct {
 func New(deps Deps) *Service {
 	s := &Service{deps: deps}
 	s.mu.runners = map[uint64]*runner{}
-	s.mu.conflicts = map[uint64]*conflicts{}
+	s.conflicts = conflict.NewCounter("source dropped records whose ids belong to different events", func(index uint64) bool {
+		_, exists := s.deps.Machine.Source(index)
+		return exists
+	})
+
 	statusMethod.Handle(deps.Cluster, s.statusHere)
 	return s
 }
 
 // Run runs a source until ctx ends, or cleans up after a removed one. Calls for one source must not overlap.
 func (s *Service) Run(ctx context.Context, info fsm.SourceInfo) {
-	r := newRunner(s.deps, info, s.conflictsOf(info.Index))
+	r := newRunner(s.deps, info, s.conflicts)
 	s.mu.Lock()
 	s.mu.runners[info.Index] = r
 	s.mu.Unlock()
