@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -33,6 +34,7 @@ type cluster struct {
 	head     apitype.SourceOffset // the fingerprint; its requests are not counted
 	requests int
 	types    []string
+	header   http.Header // of the last request
 	// before and after the commit of request n
 	before, after func(n int) error
 }
@@ -58,6 +60,7 @@ func (c *cluster) Send(ctx context.Context, _ string, body []byte, contentType s
 		return apitype.SendResult{}, nil
 	}
 	c.requests++
+	c.header = o.Header
 	c.types = append(c.types, contentType)
 	if ctx.Err() != nil {
 		return apitype.SendResult{}, &client.UnknownError{Err: ctx.Err()}
@@ -386,4 +389,17 @@ func TestGrownFileResumesAtItsOffset(t *testing.T) {
 	c = &cluster{offset: &apitype.SourceOffset{Position: 4, Record: 2}}
 	require.NoError(t, New(Config{Source: "s"}, c).Stream(ctx, "stdin", bytes.NewBufferString("1\n2\n3\n")))
 	require.Equal(t, []string{"3"}, c.accepted, "a stream is read over to the offset")
+}
+
+func TestAttributesReachTheNodeAsTheyWereGiven(t *testing.T) {
+	for _, value := range []string{"https://x/a%2Fb", "100%25", `"quoted"`, "caf\u00e9"} {
+		c := &cluster{}
+		f := New(Config{EventSource: value, EventType: value, EventKey: value}, c)
+		require.NoError(t, f.Stream(ctx, "stdin", strings.NewReader("{}\n")))
+
+		c.header.Set("Content-Type", "application/json")
+		events, err := event.ParseHTTP(c.header, strings.NewReader("{}"), event.Limits{}, event.Defaults{}, func() string { return "1" })
+		require.NoError(t, err)
+		require.Equal(t, []string{value, value, value}, []string{events[0].Source, events[0].Type, events[0].OrderKey()})
+	}
 }
