@@ -117,7 +117,7 @@ func TestEveryRunOfTheYAMLParserWaitsForItsSlot(t *testing.T) {
 }
 
 func TestTheSpecTabShowsASpecThatIndentationWouldInflateAsJSON(t *testing.T) {
-	schema := strings.Repeat(`{"items":`, 90) + `{"examples":[` + strings.Repeat("0,", 15_000) + `0]}` + strings.Repeat("}", 90)
+	schema := strings.Repeat(`{"items":`, 90) + `{"examples":[` + strings.Repeat("0,", 15_000) + `"\ud83d\ude00"]}` + strings.Repeat("}", 90)
 
 	status, page := pageOf(asAdmin(withSchema(t, schema)), "GET", "channel?name=orders&tab=spec", "")
 	require.Equal(t, http.StatusOK, status)
