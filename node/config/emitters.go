@@ -65,19 +65,19 @@ func (k *checker) proxy() {
 		}
 	}
 
+	// The error leaves the address out, because it may have a password in any of several forms.
 	const key = "emitters.proxy"
+	reject := func(allowed string) {
+		k.errs = append(k.errs, &Fault{Where: k.origins[key].where, Key: key, Value: "REDACTED", Allowed: allowed})
+	}
+
 	switch address := k.Emitters.Proxy; {
 	case address == "" || reference.MatchString(address):
-	case strings.Contains(address, "@"): // k.bad would show the password
-		k.errs = append(k.errs, &Fault{
-			Where:   k.origins[key].where,
-			Key:     key,
-			Value:   "REDACTED",
-			Allowed: "a URL with credentials must be a reference, ${file:/path} or ${env:NAME}, to the whole URL",
-		})
+	case strings.Contains(address, "@"):
+		reject("a URL with credentials must be a reference, ${file:/path} or ${env:NAME}, to the whole URL")
 	default:
 		if _, err := webhook.ParseProxy(address, nil); err != nil {
-			k.bad(key, address, err.Error())
+			reject(err.Error())
 		}
 	}
 }

@@ -50,6 +50,7 @@ func TestErrorsQuoteNoPasswordInsideAValue(t *testing.T) {
 func TestErrorsQuoteNoValueThatIsMisplaced(t *testing.T) {
 	for file, key := range map[string]string{
 		"emitters: {proxi: " + password + "}":          "emitters.proxi",
+		"emitters: {proxy: 'h:1:u:" + password + "'}":  "emitters.proxy",
 		"console: {client_secret: [" + password + "]}": "console.client_secret",
 	} {
 		text := textOfLoad(t, file, nil, nil)
