@@ -57,7 +57,9 @@ func (s *state) removal(c *channel, staying []spec.Emitter) (r Removal) {
 			r.UnfinishedJobs = append(r.UnfinishedJobs, fmt.Sprintf("emitter %s is in use by job %s, which is %s", e.name, j.Name(), j.State))
 			aborted[j] = true
 		} else if j := s.moveInto(e); j != nil {
-			r.UnfinishedJobs = append(r.UnfinishedJobs, fmt.Sprintf("emitter %s receives the events of job %s, which is %s", e.name, j.Name(), j.State))
+			// Such a task belongs to the queue that it reads, so the removal doesn't abort it.
+			r.UnfinishedJobs = append(r.UnfinishedJobs, fmt.Sprintf(
+				"emitter %s receives the events of job %s, which is %s and would go on without moving them", e.name, j.Name(), j.State))
 		}
 	}
 

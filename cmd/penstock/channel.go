@@ -269,7 +269,7 @@ func mentionDiscard(err error, discardGiven bool) error {
 	if !ok || p.Kind() != apitype.KindHasDeliveries || discardGiven {
 		return err
 	}
-	return fmt.Errorf("%w (--discard drops the events and aborts the job)", err)
+	return fmt.Errorf("%w (--discard drops the events, and does not wait for a job)", err)
 }
 
 //go:embed channel_example.yaml

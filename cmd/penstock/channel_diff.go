@@ -315,7 +315,7 @@ func (d *channelsDiff) rejectedChanges() []error {
 	var all []error
 	for _, c := range d.Channels {
 		if c.Rejected != "" {
-			all = append(all, fmt.Errorf("channel %q would be rejected: %s (--discard drops the events and aborts the job)", c.Name, c.Rejected))
+			all = append(all, fmt.Errorf("channel %q would be rejected: %s (--discard drops the events, and does not wait for a job)", c.Name, c.Rejected))
 		}
 	}
 	return all

@@ -2,8 +2,8 @@ package main
 
 import "fmt"
 
-// pruning decides which undeclared channels are still needed. The command has to check this itself, because the state
-// machine protects a channel's events and jobs, but not the queues that redrive to it.
+// pruning decides which undeclared channels are still needed. The command has to check this itself, because the
+// cluster protects a channel's events and jobs, but not the queues that redrive to it.
 type pruning struct {
 	deleting map[string]bool // the channels that have been or will be deleted
 }

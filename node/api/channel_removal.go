@@ -14,7 +14,8 @@ import (
 const drainAdvice = "; first keep the emitter and set draining: true for pending events, replay or discard dead letters, and let a job finish or cancel it"
 
 // checkJobs refuses a change that removes an emitter which an unfinished job needs, unless the caller discards. The caller must
-// have caught up with the log. The state machine makes the same check for deliveries.
+// have caught up with the log. A job that starts after the check is still aborted, which the result reports. Deliveries have no such
+// window, because the state machine checks them.
 func (a channelAPI) checkJobs(ctx context.Context, action audit.Action, want *spec.Channel, discard bool) *problem {
 	removal := a.deps.Machine.Removal(want)
 	if discard || len(removal.UnfinishedJobs) == 0 {

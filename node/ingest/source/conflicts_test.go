@@ -63,7 +63,7 @@ func TestConflictsHaveAMetricOfTheirOwnAndStayDuplicatesInTheLedger(t *testing.T
 	})
 }
 
-func TestConflictsOfARemovedSourceAreForgotten(t *testing.T) {
+func TestConflictsOfARemovedSourceLeaveTheMetric(t *testing.T) {
 	withRig(t, func(r *rig) {
 		r.play(versions("a", "b"))
 		r.run(time.Second)
