@@ -5,6 +5,7 @@ import (
 	"context"
 	"reflect"
 	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sync/semaphore"
 
@@ -36,11 +37,13 @@ func (s *Service) run(ctx context.Context, j *fsm.Job, cfg emit.Config, deps emi
 	commitCtx, cancelCommits := loop.WithGrace(ctx, cfg.Grace+cfg.Drain)
 	defer cancelCommits()
 
-	// If the emitter's settings change, its owner ends this run. If the channel's do, the run ends itself, so that the next one
-	// checks the invalid events in the window again.
+	// If the emitter's settings change, its owner ends this run. If the channel's do, a run that has read invalid events ends
+	// itself, so that the next one checks them again. Any other run goes on, because a restart can repeat its whole window.
+	var readInvalid atomic.Bool
 	readUnder, _ := s.deps.Machine.ChannelByIndex(j.ChannelIndex)
 	outdated := func() bool {
-		if now, _ := s.deps.Machine.ChannelByIndex(j.ChannelIndex); !checksAlike(readUnder, now) {
+		now, _ := s.deps.Machine.ChannelByIndex(j.ChannelIndex)
+		if readInvalid.Load() && !checksAlike(readUnder, now) {
 			stop()
 			return true
 		}
@@ -59,6 +62,10 @@ func (s *Service) run(ctx context.Context, j *fsm.Job, cfg emit.Config, deps emi
 	workers.Go(func() {
 		defer close(window)
 		err := s.read(ctx, j, func(st *step) bool {
+			if st.readInvalid {
+				readInvalid.Store(true)
+			}
+
 			weight := st.weight()
 			if memory.Acquire(ctx, weight) != nil {
 				return false
@@ -99,6 +106,9 @@ func checksAlike(a, b fsm.ChannelInfo) bool {
 		c.Emitters = nil
 		c.Sources = nil
 		c.Retention = spec.Retention{}
+		c.Dedup = spec.Dedup{}
+		c.SilentAfter = 0
+		c.AcceptWarnings = nil
 	}
 	return reflect.DeepEqual(a.Spec, b.Spec)
 }

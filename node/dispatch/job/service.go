@@ -115,6 +115,7 @@ type step struct {
 	resolved        []uint64           // the dead letters to close as delivered
 	filtered        []uint64           // the poison to close as filtered
 	rejectedLetters []uint64           // the dead letters that the destination has rejected for good
+	readInvalid     bool               // an event that was accepted as invalid was read for it
 	made            bool               // the results are complete
 	done            chan struct{}      // closed when the fields no longer change
 }
