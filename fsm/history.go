@@ -1,5 +1,7 @@
 package fsm
 
+import "slices"
+
 // HistorySpan describes the events in a part of the log that are still within their channels' retention.keep. It is zero
 // if there are none. The state only knows the times of points, so Oldest can be up to a minute early, and Expires up to
 // a minute late.
@@ -32,6 +34,39 @@ func (m *Machine) HistoryIn(first, last uint64, now int64) HistorySpan {
 		span.Expires = max(span.Expires, m.mu.calendar.Add(newest, c.spec.Retention.Keep.Duration()))
 	}
 	return span
+}
+
+// KeepsEventsBelow reports whether raising the horizon to index would take an event that is within its channel's retention.keep
+// at the stamp now, and was accepted after the stamp since. It never reports that wrongly. If index divides a stretch, though, only
+// the stretch's first event counts, which is up to a minute older than the others.
+func (m *Machine) KeepsEventsBelow(index uint64, since, now int64) bool {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+
+	return slices.ContainsFunc(m.mu.order, func(c *channel) bool {
+		entry, stamp, ok := c.lastEventBelow(index)
+		return ok && entry >= m.mu.horizon && stamp > max(since, m.mu.keepCutoff(c, now))
+	})
+}
+
+// lastEventBelow returns the last entry below index that has events of the channel, and a lower bound on its stamp.
+func (c *channel) lastEventBelow(index uint64) (entry uint64, stamp int64, ok bool) {
+	beginsBelow := func(p *point) bool { return p.index < index }
+	begin, entries, ok := c.points.stretch(beginsBelow)
+	if !ok {
+		return 0, 0, false
+	}
+
+	// The state has the stamps of a stretch's first and last event only.
+	entry = entries.last(begin, index-1)
+	if endsLater := entries.last(begin, noIndex) > entry; endsLater {
+		start, _ := c.points.find(beginsBelow)
+		return entry, start.stamp, true
+	}
+	if next, ok := c.points.after(beginsBelow); ok {
+		return entry, next.prev, true
+	}
+	return entry, c.lastStamp, true
 }
 
 // stampsIn returns bounds on the stamps of the channel's events in the log entries first to last, if there are any.

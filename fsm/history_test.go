@@ -37,3 +37,28 @@ func TestHistorySpansOnlyTheKeptEventsInItsEntries(t *testing.T) {
 	require.Equal(t, spanOf(1, last), r.m.HistoryIn(1, entries[last], stamps[0]+keep))
 	require.Zero(t, r.m.HistoryIn(1, entries[last], stamps[last]+keep))
 }
+
+func TestKeepsEventsBelowReportsOnlyEventsWithinBothLimits(t *testing.T) {
+	r := newHarness(t)
+	r.putChannel(channelOf("c", singlesEmitter("e")))
+	channel, _ := r.m.ChannelByIndex(r.emitter("c", 0).ChannelIndex)
+	keep := int64(channel.Spec.Retention.Keep.Duration())
+
+	// Two stretches have two events each, ten seconds apart.
+	var entries []uint64
+	var stamps []int64
+	for _, pause := range []int64{pointSpan, 10 * second, pointSpan, 10 * second} {
+		r.stamp += pause
+		entries = append(entries, r.send("c", "").Index)
+		stamps = append(stamps, r.stamp)
+	}
+	require.False(t, r.m.KeepsEventsBelow(entries[0], 0, r.stamp), "no event is below the first")
+
+	// The newest event below the index decides, until it passes either limit.
+	for i, stamp := range stamps {
+		index := entries[i] + 1
+		require.True(t, r.m.KeepsEventsBelow(index, stamp-1, stamp+keep-1), "event %d", i)
+		require.False(t, r.m.KeepsEventsBelow(index, stamp, stamp+keep-1), "event %d", i)
+		require.False(t, r.m.KeepsEventsBelow(index, stamp-1, stamp+keep), "event %d", i)
+	}
+}

@@ -119,3 +119,19 @@ func TestASegmentEndsAfterItsSpanAlsoWithinOneAppend(t *testing.T) {
 		require.Equal(t, want, end, "entry %d", index)
 	}
 }
+
+func TestSegmentsEndByTimeUpToThreeQuartersOfTheLogButLeaveOneFree(t *testing.T) {
+	for limit, want := range map[float64]int{4: 3, 4.5: 3, 5: 4, 16: 12, 17: 13} {
+		cfg := testConfig(t, vfs.OS)
+		cfg.MaxBytes = int64(limit * float64(cfg.SegmentBytes))
+		cfg.SegmentSpan = time.Hour
+		cfg.TimeOf = func(e *raft.Log) time.Time { return time.Unix(int64(e.Index)*3600, 0) }
+		l, err := Open(t.TempDir(), cfg)
+		require.NoError(t, err)
+
+		// Each entry is late enough for a segment of its own.
+		require.NoError(t, l.StoreLogs(entries(1, 20, term1, 10)))
+		require.Equal(t, want, l.Stats().Segments, "in a log of %v segments", limit)
+		require.NoError(t, l.Close())
+	}
+}
