@@ -6,7 +6,7 @@
 //	DIR/active.jsonl                    new records are appended here
 //	DIR/sealed-0000000000000001.jsonl   older files in numerical order; never appended to
 //	DIR/quarantine.jsonl                invalid lines, byte for byte, mode 0600
-//	DIR/*.jsonl.tmp                     an interrupted rewrite; removed at startup
+//	DIR/*.jsonl.tmp                     an interrupted rewrite; removed at startup and by Prune
 //
 // It guarantees:
 //   - Append returns nil only when the records and their file's name are durable (I8).

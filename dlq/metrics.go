@@ -15,6 +15,8 @@ type Stats struct {
 	// Full is true while the volume is Rejecting, or would reject a record of usual size from the channel that uses the most
 	// space.
 	Full bool
+	// PruneFailing is true from a failed Prune until one succeeds.
+	PruneFailing bool
 }
 
 // Stats returns the current figures, after checking for externally deleted or changed files.
@@ -29,7 +31,7 @@ func (v *Volume) Stats() (Stats, error) {
 		return Stats{}, err
 	}
 
-	st := Stats{Bytes: v.bytes(), SealedFiles: len(v.sealed)}
+	st := Stats{Bytes: v.bytes(), SealedFiles: len(v.sealed), PruneFailing: v.pruneFailing}
 	st.Dead, st.Poison = v.index.dead, v.index.poison
 	for _, s := range append([]segment{v.active}, v.sealed...) {
 		st.OldestDead = oldest(st.OldestDead, s.oldestDead)
@@ -53,6 +55,7 @@ var (
 	oldestDesc       = prometheus.NewDesc("penstock_dlq_oldest_seconds", "Age of the oldest dead letter in this node's volume; 0 if there is none.", nil, nil)
 	maxAgeDesc       = prometheus.NewDesc("penstock_dlq_max_age_seconds", "dead_letter.max_age of this node; 0: no limit.", nil, nil)
 	fullDesc         = prometheus.NewDesc("penstock_dlq_full", "1 while a channel has used its whole quota of this node's dead-letter volume, so that its emitters are blocked.", nil, nil)
+	pruneFailingDesc = prometheus.NewDesc("penstock_dlq_prune_failing", "1 while this node cannot remove resolved records from its dead-letter volume, so that their erasure waits.", nil, nil)
 	poisonDesc       = prometheus.NewDesc("penstock_poison_depth", "Poison records in this node's volume.", nil, nil)
 	poisonOldestDesc = prometheus.NewDesc("penstock_poison_oldest_seconds", "Age of the oldest poison record in this node's volume; 0 if there is none.", nil, nil)
 )
@@ -73,7 +76,7 @@ func newMetrics(v *Volume) *metrics {
 
 // Describe implements prometheus.Collector.
 func (m *metrics) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{depthDesc, sizeDesc, maxBytesDesc, oldestDesc, maxAgeDesc, fullDesc, poisonDesc, poisonOldestDesc} {
+	for _, d := range []*prometheus.Desc{depthDesc, sizeDesc, maxBytesDesc, oldestDesc, maxAgeDesc, fullDesc, pruneFailingDesc, poisonDesc, poisonOldestDesc} {
 		ch <- d
 	}
 	m.writeFailures.Describe(ch)
@@ -98,18 +101,21 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 		return max(0, now.Sub(t).Seconds())
 	}
 	gauge := func(d *prometheus.Desc, x float64) { ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, x) }
+	flag := func(d *prometheus.Desc, set bool) {
+		if set {
+			gauge(d, 1)
+		} else {
+			gauge(d, 0)
+		}
+	}
 
 	gauge(depthDesc, float64(st.Dead))
 	gauge(sizeDesc, float64(st.Bytes))
 	gauge(maxBytesDesc, float64(m.v.cfg.MaxBytes))
 	gauge(oldestDesc, age(st.OldestDead))
 	gauge(maxAgeDesc, m.v.cfg.MaxAge.Seconds())
-
-	full := 0.0
-	if st.Full {
-		full = 1
-	}
-	gauge(fullDesc, full)
+	flag(fullDesc, st.Full)
+	flag(pruneFailingDesc, st.PruneFailing)
 	gauge(poisonDesc, float64(st.Poison))
 	gauge(poisonOldestDesc, age(st.OldestPoisoned))
 }

@@ -30,14 +30,10 @@ func (v *Volume) recover() error {
 			if err := v.moveAside(e.Name()); err != nil {
 				return err
 			}
-			continue
 		}
-		if isLeftover(e.Name()) {
-			if err := v.fs.Remove(v.path(e.Name())); err != nil {
-				return err
-			}
-			v.log.Info("removed the temporary file of an interrupted rewrite", "file", e.Name())
-		}
+	}
+	if err := v.removeLeftovers(entries); err != nil {
+		return err
 	}
 
 	// The entries are sorted by name, so sealed files are loaded in numerical order.
@@ -58,6 +54,21 @@ func (v *Volume) recover() error {
 	}
 
 	return v.recoverActive()
+}
+
+// removeLeftovers removes the temporary files among the directory's entries. v.mu must be held once the volume is open, so that
+// none of them is in use.
+func (v *Volume) removeLeftovers(entries []fs.DirEntry) error {
+	for _, e := range entries {
+		if e.IsDir() || !isLeftover(e.Name()) {
+			continue
+		}
+		if err := v.fs.Remove(v.path(e.Name())); err != nil {
+			return err
+		}
+		v.log.Info("removed the temporary file of an interrupted rewrite", "file", e.Name())
+	}
+	return nil
 }
 
 // recoverActive turns the last process's active file into a sealed one. New records then start in a new file, so they can
@@ -189,19 +200,14 @@ func (v *Volume) rewrite(name, target string, bad []span) (err error) {
 	defer func() { err = errors.Join(err, from.Close()) }()
 
 	tmp := v.path(target + tmpSuffix)
-	to, err := v.fs.OpenFile(tmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, fileMode)
+	err = v.writeTo(tmp, func(to vfs.File) error {
+		info, err := from.Stat()
+		if err != nil {
+			return err
+		}
+		return copySpans(to, from, goodSpans(bad, info.Size()))
+	})
 	if err != nil {
-		return err
-	}
-
-	info, err := from.Stat()
-	if err == nil {
-		err = copySpans(to, from, goodSpans(bad, info.Size()))
-	}
-	if err == nil {
-		err = to.Sync()
-	}
-	if err = errors.Join(err, to.Close()); err != nil {
 		return err
 	}
 

@@ -81,12 +81,13 @@ type Volume struct {
 	index       index
 	losses      uint64 // see Losses
 
-	broken      bool  // the active file may hold more than its durable size
-	dirUnsynced bool  // a name may not be durable yet
-	failing     error // the last write error, other than ErrFull
-	unopened    bool  // not opened yet; failing has the reason
-	closed      bool
-	rejected    map[string]rejection // the last one of each channel, for rejectionTTL
+	broken       bool  // the active file may hold more than its durable size
+	dirUnsynced  bool  // a name may not be durable yet
+	failing      error // the last write error, other than ErrFull
+	unopened     bool  // not opened yet; failing has the reason
+	pruneFailing bool  // see Stats
+	closed       bool
+	rejected     map[string]rejection // the last one of each channel, for rejectionTTL
 
 	replays      []Change       // failed replays that are not written yet, oldest first
 	replaysSince time.Time      // when the oldest of them was noted

@@ -130,8 +130,16 @@ var metricConditions = []condition{
 		severity:    apitype.Critical,
 		holds:       rose("dlq_write_failures_total", recently),
 		title:       "{node} cannot write dead letters",
-		consequence: "Their deliveries stay pending.",
+		consequence: "Their deliveries stay pending, and the erasure of resolved ones may have to wait.",
 		remedy:      seeLog,
+	},
+	{
+		kind:        volumeFailing,
+		severity:    apitype.Warning,
+		holds:       above("dlq_prune_failing", 0),
+		title:       "{node} cannot remove resolved dead letters from its volume",
+		consequence: "The erasure of their payloads waits, even beyond wal.max_age.",
+		remedy:      "Free some space on that disk. If it isn't full, see the node's log for the reason.",
 	},
 	{
 		kind:        volumeDamaged,
