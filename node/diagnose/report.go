@@ -2,12 +2,14 @@ package diagnose
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"penstock/client/apitype"
 	"penstock/cluster/peer"
 	"penstock/emit"
 	"penstock/internal/delivery"
+	"penstock/internal/untrusted"
 	"penstock/node/dispatch/owner"
 	"penstock/node/history"
 	"penstock/node/ingest/source"
@@ -67,9 +69,28 @@ func (s *Service) reportHere(ctx context.Context, _ struct{}) (*report, error) {
 
 	recent, _ := s.deps.Rings.Recent(s.deps.Cluster.Now())
 	for ref, status := range s.deps.Runners.Statuses(ctx) {
+		s.eraseResponse(ref, &status)
 		r.Emitters = append(r.Emitters, ownedEmitter{ref, status, recent[ref]})
 	}
 	return r, nil
+}
+
+// responseGrace is how long a failure's response is shown in any case. Together with the cache of reports, it stays within the
+// minute of P14.
+const responseGrace = 55 * time.Second
+
+// eraseResponse removes an old response from an emitter's last failure, unless every event that it may quote is still needed.
+func (s *Service) eraseResponse(ref delivery.EmitterRef, status *emit.Status) {
+	failure := status.LastFailure
+	if failure == nil || s.deps.Cluster.Now().Sub(failure.At) < responseGrace {
+		return
+	}
+
+	isUnneeded := func(seq uint64) bool { return !s.deps.Machine.NeedsPayload(ref.ChannelIndex, seq) }
+	if slices.ContainsFunc(status.Quotable, isUnneeded) {
+		status.LastFailure = new(*failure)
+		status.LastFailure.Body = untrusted.Text{}
+	}
 }
 
 // allReports returns the reports by node. It requests them on behalf of this node, because all callers share the result.
