@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"log/slog"
 	"math"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -23,7 +25,10 @@ import (
 	"penstock/internal/testkit/agekey"
 	"penstock/internal/testkit/bubble"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/vfs"
+	"penstock/internal/vfs/errfs"
 	"penstock/node/config"
+	"penstock/node/storage"
 	"penstock/node/storage/backup"
 	"penstock/node/storage/backup/archive"
 	"penstock/node/storage/backup/chain"
@@ -744,5 +749,46 @@ func TestBackupFailureFromBeforeTheFirstLeaderIsNotDatedBack(t *testing.T) {
 		e.putChannel("orders")
 		time.Sleep(10 * time.Second)
 		require.WithinDuration(t, e.node.cluster.Now(), e.node.uploader.Load().State().Failure.Since, time.Minute)
+	})
+}
+
+func TestARestoreThatIsInterruptedAfterTheBucketsHeadSaysHowToGoOn(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		backups := newMemoryBucket()
+		old := startBackedUp(t, single(t), backups)
+		old.putChannel("orders")
+		old.untilSaved()
+		old.end()
+		_, data, err := backups.fetch(t.Context(), chain.Request{})
+		require.NoError(t, err)
+
+		cfg := withBackupBucket(single(t))
+		cfg.WAL.Storage = config.StorageS3
+		cfg.WAL.S3.Bucket = "log"
+		restore := func(fsys vfs.FS, log *memoryBucket) error {
+			host := quiet(t).Host
+			host.FS = fsys
+			host.Bucket = log
+			_, err := storage.Restore(cfg, host, bytes.NewReader(data), backup.RestoreOptions{}, slog.New(slog.DiscardHandler), quiet(t).Fatal)
+			return err
+		}
+
+		// The restore fails at its first step after the head, where it marks the directory as a cache.
+		log := newMemoryBucket()
+		require.ErrorIs(t, restore(errfs.Wrap(vfs.OS, errfs.OnNth(errfs.Rename, "bucket-cache", 1, syscall.EIO, nil)), log), syscall.EIO)
+		require.ErrorContains(t, restore(vfs.OS, log), "empty "+cfg.Node.DataDir+" and start the node")
+
+		// The log of another restore must not be taken for this one's.
+		otherCfg, otherLog := cfg, newMemoryBucket()
+		otherCfg.Node.DataDir = t.TempDir()
+		restoreOnto(t, otherCfg, otherLog, data)
+		require.ErrorContains(t, restore(vfs.OS, otherLog), "restore into an unused prefix")
+
+		// The advice works.
+		require.NoError(t, os.RemoveAll(cfg.Node.DataDir))
+		restored := runOnBuckets(t, cfg, backups, log)
+		restored.until(func() bool { return restored.node.ready() == nil })
+		ask[apitype.Channel](restored.running, "GET /v1/channels/orders", "")
 	})
 }

@@ -8,16 +8,34 @@ import (
 
 	"github.com/google/uuid"
 
+	"penstock/cluster/replica"
+	"penstock/cluster/uid"
+	"penstock/node/storage/backup"
 	"penstock/node/storage/bucketlog"
 	"penstock/wal/bucket"
 )
 
 // checkUnused returns an error if the bucket has a log under the node's prefix.
 func (s *Storage) checkUnused(ctx context.Context, b *bucket.Bucket) error {
-	if _, err := b.Head(ctx); !errors.Is(err, bucket.ErrNotFound) {
-		return errors.Join(fmt.Errorf("wal.s3.prefix %q already has a log: restore into an unused prefix", s.cfg.WAL.S3.Prefix), err)
+	head, err := b.Head(ctx)
+	switch {
+	case errors.Is(err, bucket.ErrNotFound):
+		return nil
+	case err == nil && s.isUnfinishedRestoreOf(head.ClusterID):
+		return fmt.Errorf("an interrupted restore has already written the whole log to wal.s3.prefix %q: "+
+			"empty %s and start the node, which then reads that log", s.cfg.WAL.S3.Prefix, s.Dir.Path)
 	}
-	return nil
+	return errors.Join(fmt.Errorf("wal.s3.prefix %q already has a log: restore into an unused prefix", s.cfg.WAL.S3.Prefix), err)
+}
+
+// isUnfinishedRestoreOf reports whether the data directory has an unfinished restore that created the given cluster. Each restore
+// makes up a new id, and writes the bucket's head last, so a head with that id means that nothing is missing from the bucket.
+func (s *Storage) isUnfinishedRestoreOf(cluster uuid.UUID) bool {
+	if backup.CheckFinished(s.Dir) == nil {
+		return false
+	}
+	identity, err := replica.ReadIdentity(s.Dir, s.cfg.MemberID(), s.cfg.Cluster.Name)
+	return err == nil && identity.Get().ClusterID == uid.ID(cluster)
 }
 
 // exportToBucket makes the restored log and state the start of a log under an unused prefix.
