@@ -264,6 +264,8 @@ func TestAbsentOffsetIsAbsent(t *testing.T) {
 			fmt.Fprint(w, `{"source":"dir/file","partition":"0","position":0,"record":0,"closed":false}`)
 		case "/v1/channels/none/offsets/s/0":
 			problem(w, 404, "no-such-channel", "none")
+		case "/v1/channels/unrouted/offsets/s/0":
+			w.WriteHeader(404)
 		default:
 			problem(w, 404, "not-found", "no offset")
 		}
@@ -278,6 +280,8 @@ func TestAbsentOffsetIsAbsent(t *testing.T) {
 	holds(t, !ok)
 	_, _, err = c.Offset(ctx, "none", "s", "0")
 	holds(t, NotFound(err))
+	_, _, err = c.Offset(ctx, "unrouted", "s", "0")
+	holds(t, NotFound(err), "a proxy's 404 does not mean that there is no offset")
 }
 
 func TestChangesCarryTheirOptions(t *testing.T) {

@@ -13,6 +13,8 @@ type Retry struct {
 	For time.Duration
 	// Waiting, if set, is called with the error before each pause.
 	Waiting func(error)
+	// Also, if set, selects errors that are retried although they are not Retryable.
+	Also func(error) bool
 }
 
 // Do runs call until it succeeds, fails with an error that is not Retryable, or runs out of time, or until ctx ends. It
@@ -29,7 +31,8 @@ func (r Retry) Do(ctx context.Context, call func() error) error {
 		if Unknown(err) {
 			unknown = err
 		}
-		if ctx.Err() != nil || !Retryable(err) {
+		mayPass := Retryable(err) || (r.Also != nil && r.Also(err))
+		if ctx.Err() != nil || !mayPass {
 			return stillUnknown(err, unknown)
 		}
 

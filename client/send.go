@@ -72,7 +72,7 @@ func (c *Client) Send(ctx context.Context, channel string, body []byte, contentT
 func (c *Client) Offset(ctx context.Context, channel, source, partition string) (o apitype.SourceOffset, ok bool, err error) {
 	var out apitype.Offset
 	err = c.read(ctx, path("channels", channel, "offsets", source, partition), nil, &out)
-	if NotFound(err) && kindOf(err) != apitype.KindNoSuchChannel {
+	if kindOf(err) == apitype.KindNotFound {
 		return apitype.SourceOffset{}, false, nil
 	}
 	if err != nil {

@@ -32,7 +32,8 @@ With --source, the offset in the input is committed together with the events, an
 
   tail -f -n +1 app.log | penstock send orders --source app
 
-A last line without a newline then waits for the next run, unless you use --close.
+A last line without a newline then waits for the next run, unless you use --close. If the offset goes back, as
+in a restore, the command stops. Run it again, and it resends the lost lines.
 
 An event is dropped if the channel already has its id with different content, or if its producer has cancelled it.
 The rest of the input is still sent, and the exit code is then 1. The exit code is 5 if there was nothing to send.`,

@@ -11,9 +11,18 @@ import (
 
 func TestSendReportsThatItSentNothing(t *testing.T) {
 	f := newFake(t, nil)
-	f.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		fmt.Fprint(w, `{"position":4,"record":2,"accepted":1}`) // responds to both the offset and the events
+
+	// The offset is after the second line, until a request commits the third.
+	var committed atomic.Int64
+	committed.Store(2)
+	f.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Query().Get("partition") == "0" {
+			committed.Store(3)
+		}
+		lines := committed.Load()
+		fmt.Fprintf(w, `{"position":%d,"record":%d,"accepted":1}`, 2*lines, lines) // responds to both the offset and the events
 	})
+
 	code, _, errs := cli(t, f, "1\n2\n", "send", "c", "--source", "erp")
 	require.Equal(t, 5, code, errs)
 	require.Contains(t, errs, "nothing was sent")
@@ -21,13 +30,14 @@ func TestSendReportsThatItSentNothing(t *testing.T) {
 
 	code, _, errs = cli(t, f, "", "send", "c")
 	require.Equal(t, 5, code, errs)
-	code, _, errs = cli(t, f, "1\n2\n3\n", "send", "c", "--source", "erp")
-	require.Zero(t, code, errs)
-	require.Contains(t, errs, "skipped the input up to 4:2")
 
 	code, _, errs = cli(t, f, "1\n2\n3", "send", "c", "--source", "erp")
 	require.Equal(t, 5, code, errs)
 	require.Contains(t, errs, "line 3 was not sent")
+
+	code, _, errs = cli(t, f, "1\n2\n3\n", "send", "c", "--source", "erp")
+	require.Zero(t, code, errs)
+	require.Contains(t, errs, "skipped the input up to 4:2")
 }
 
 func TestSendFailsIfOtherEventsTookItsIDs(t *testing.T) {
