@@ -46,7 +46,7 @@ func (s *Standby) Check(now time.Time) {
 
 	s.warned = late
 	if late {
-		s.Logger.Warn("this standby has missed wal.max_age; to erase its old payloads now, stop it, empty its data directory and start it again")
+		s.Logger.Warn("this standby has missed wal.max_age; to erase its old payloads now, stop it, delete the directory wal in its data directory, and start it again")
 	} else {
 		s.Logger.Info("this standby meets wal.max_age again")
 	}
