@@ -7,6 +7,7 @@ import (
 	"net/http"
 
 	"penstock/client"
+	"penstock/client/apitype"
 )
 
 // A restore or a recovery can take the cluster back to before lines that it had acknowledged. The cluster keeps the larger of two
@@ -14,7 +15,8 @@ import (
 // tell that from an input with a gap, so the feed reads its offset before every attempt.
 //
 // The read is linearizable, and is compared only with what the cluster has confirmed. So neither a lagging node, a change of leader
-// nor an unknown outcome looks like a loss.
+// nor an unknown outcome looks like a loss. A whole restore could still fit between the read and the request, for example while the
+// client waits for an address that is down, which is one reason why the manual has operators stop such producers.
 
 // wentBackError means that the cluster has lost lines that it had acknowledged.
 type wentBackError struct {
@@ -30,7 +32,14 @@ func (e *wentBackError) Error() string {
 // uncheckedError means that an attempt was not made, because the offset could not be read.
 type uncheckedError struct{ cause error }
 
-func (e *uncheckedError) Error() string { return "check the source's offset: " + e.cause.Error() }
+func (e *uncheckedError) Error() string {
+	// The node's own text suggests a stale read, which can't help here.
+	if p, ok := client.AsProblem(e.cause); ok && p.Kind() == apitype.KindNoLeader {
+		return "check the source's offset: the cluster has no leader"
+	}
+	return "check the source's offset: " + e.cause.Error()
+}
+
 func (e *uncheckedError) Unwrap() error { return e.cause }
 
 // commit retries a request that moves an offset, unless the cluster has lost the lines before it.
