@@ -18,12 +18,13 @@ func TestTheCheckOfStoredResponsesFindsEveryQuoteAsPrinted(t *testing.T) {
 	check := regexp.MustCompile("(?s)```bash\n(.*?)```").FindStringSubmatch(section)[1]
 
 	// Each event's id selects its response.
-	const address = "ada@example.com"
+	const address = "lovelace@example.com"
 	responses := map[string]string{
 		"plain":     "no account for " + address,
 		"at-start":  address,
 		"cut":       address + strings.Repeat("ж", 600),
 		"latin-1":   "caf\xe9 " + address,
+		"escaped":   `{"name":"Ad\u00e1","email":"lovelace\u0040example.com"}`,
 		"binary":    "\x00\xff" + address,
 		"unrelated": "no account for bob@example.com \xff",
 	}
