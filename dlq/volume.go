@@ -430,9 +430,10 @@ func (v *Volume) append(channel string, lines []byte) error {
 		err = v.fs.SyncDir(v.dir)
 	}
 	if err != nil {
-		// Trust only the durable part of this file, and never write through this handle again.
+		// Trust only the durable part of this file, and never write through this handle again. The torn line goes at once, because
+		// a start on a full disk could not quarantine it, and would then prune nothing.
 		v.broken = true
-		return errors.Join(err, v.closeFile())
+		return errors.Join(err, v.file.Truncate(v.active.size), v.closeFile())
 	}
 
 	// The lines are durable, so they now count towards the file's size.
