@@ -120,8 +120,8 @@ func TestASegmentEndsAfterItsSpanAlsoWithinOneAppend(t *testing.T) {
 	}
 }
 
-func TestSegmentsEndByTimeUpToThreeQuartersOfTheLogButLeaveOneFree(t *testing.T) {
-	for limit, want := range map[float64]int{4: 3, 4.5: 3, 5: 4, 16: 12, 17: 13} {
+func TestSegmentsEndByTimeUpToThreeQuartersOfTheLogButNeverFarBeyond(t *testing.T) {
+	for limit, want := range map[float64]int{4: 3, 4.5: 3, 5: 4, 6: 4, 11: 8, 16: 12, 17: 13} {
 		cfg := testConfig(t, vfs.OS)
 		cfg.MaxBytes = int64(limit * float64(cfg.SegmentBytes))
 		cfg.SegmentSpan = time.Hour
