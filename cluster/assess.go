@@ -21,7 +21,7 @@ type assessment struct {
 	Fitness fitness.State `json:"fitness,omitempty"`
 }
 
-// assessMembers judges the members whenever this node leads (docs/internals/design.md#slow-nodes). A follower only keeps its
+// assessMembers judges the members whenever this node leads (docs/internals/design/delivery.md#slow-nodes). A follower only keeps its
 // timeline, so that it can tell a lag from the moment it is elected.
 func (c *Cluster) assessMembers(ctx context.Context) {
 	var (

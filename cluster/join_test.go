@@ -254,7 +254,7 @@ func TestInstallBelowTheEndOfADivergentLogRestartsRaft(t *testing.T) {
 }
 
 // A node that has lost its state and all snapshots cannot rebuild them from a compacted log. It fetches a snapshot from
-// a peer before Raft starts (docs/internals/design.md#snapshots-and-new-nodes).
+// a peer before Raft starts (docs/internals/design/replication.md#snapshots-and-new-nodes).
 func TestLostSnapshotsAndStateAreFetchedFromAPeer(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {

@@ -39,7 +39,7 @@ import (
 // because the epoch fence rejects the outcomes of a former owner (fsm/owners.go).
 
 // Lease is the owner lease, which gives this node the right to run the emitters it owns
-// (docs/internals/design.md#emitter-owners). It is measured on the monotonic clock, starting before the node requested
+// (docs/internals/design/delivery.md#emitter-owners). It is measured on the monotonic clock, starting before the node requested
 // it. A node whose lease has lapsed pauses, keeps its epochs, and resumes when the lease is renewed.
 type Lease interface {
 	// Valid reports whether the lease holds now.

@@ -44,7 +44,7 @@ func (m memberChange) fromVoter() bool { return m.Op == opRemove || m.Op == opDe
 var ErrRejected = errors.New("rejected")
 
 // These kinds of ErrRejected tell a caller whether to repeat a join, promotion, demotion or removal. Repeating one is always
-// safe, because a change that is already in effect succeeds (docs/internals/design.md#changing-members).
+// safe, because a change that is already in effect succeeds (docs/internals/design/membership.md#changing-members).
 var (
 	// ErrNotYet means that the obstacle can go away without a different request.
 	ErrNotYet = fmt.Errorf("%w", ErrRejected)

@@ -13,7 +13,7 @@ import (
 )
 
 // The removal of the last live member with some of the history waits until another member has copied it
-// (docs/internals/design.md#changing-members).
+// (docs/internals/design/membership.md#changing-members).
 
 // HistoryLoss says whether a removed member has taken history with it.
 type HistoryLoss string

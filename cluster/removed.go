@@ -12,7 +12,7 @@ import (
 )
 
 // A node counts as removed if it used to be a member and no longer is. It still has its keys, so this node rejects it by
-// name (docs/internals/design.md#removed-nodes). A node that was never a member is not rejected, because this node may
+// name (docs/internals/design/membership.md#removed-nodes). A node that was never a member is not rejected, because this node may
 // have missed its join.
 //
 // The peer store knows the former members that this node has seen. The replicated state lists the others.

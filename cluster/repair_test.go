@@ -368,7 +368,7 @@ func TestAnyDamageOfAMinorityAndItsNeighbourIsRepaired(t *testing.T) {
 	})
 }
 
-// An older copy of the log is restored (docs/internals/design.md#identity-and-bootstrap), and the node starts with a
+// An older copy of the log is restored (docs/internals/design/membership.md#identity-and-bootstrap), and the node starts with a
 // peer that was down. Together they would be a majority that lacks committed entries. The node must notice the loss,
 // from its own state or from a peer's memory, and withhold its vote (be in doubt) until it has caught up.
 func TestRestoredOlderLogNeverMakesAMajority(t *testing.T) {

@@ -17,7 +17,7 @@ const (
 )
 
 // Replacer gives a node that lost its vote store its place back under a new voter id
-// (docs/internals/design.md#voter-ids). It runs on every node and acts on the leader. The node's seat goes through
+// (docs/internals/design/membership.md#voter-ids). It runs on every node and acts on the leader. The node's seat goes through
 // these configurations:
 //
 //	old id     new id

@@ -36,7 +36,7 @@ const (
 )
 
 // timekeeper connects this node's copy of the cluster's time to its file and to the other nodes
-// (docs/internals/design.md#time).
+// (docs/internals/design/membership.md#time).
 type timekeeper struct {
 	*base
 	*clock.Clock

@@ -128,5 +128,5 @@
 //   - Without the lease, a Run neither starts attempts nor proposes. It resumes when the lease returns.
 //
 // The package stores nothing and knows nothing of Raft; node/dispatch/owner implements its interfaces. The decisions and
-// their costs are in docs/internals/design.md#delivering-events.
+// their costs are in docs/internals/design/delivery.md#delivering-events.
 package emit

@@ -6,7 +6,7 @@ import (
 	"penstock/internal/delivery"
 )
 
-// An emitter with expire_after discards a batch once all its events have expired (docs/internals/design.md#expiry). Each mode
+// An emitter with expire_after discards a batch once all its events have expired (docs/internals/design/delivery.md#expiry). Each mode
 // checks a batch when it is read, before it is attempted or leased, and once a second while it waits.
 
 // expirySlack is the longest time after its expiry at which an attempt at a batch may start. An emitter with a backlog always

@@ -10,7 +10,7 @@ import (
 )
 
 // A group is the messages of one lane. A receive takes its head, which is the only one that is ever ready, and up to
-// queue.per_key - 1 followers. Each has a lease of its own (docs/internals/design.md#queues).
+// queue.per_key - 1 followers. Each has a lease of its own (docs/internals/design/delivery.md#queues).
 //
 // Invariant (P12): while a message of a group is leased, the head is neither offered nor given up. That rule does not
 // read queue.per_key, so it also covers the leases from before a change of the spec.

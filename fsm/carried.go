@@ -30,7 +30,7 @@ import (
 // limit carrying stops, and only deliveries advance the floor.
 const MaxCarriedSpans = 1 << 20
 
-// carried tracks a channel's events that were copied to the end of the log (docs/internals/design.md#carrying), as runs
+// carried tracks a channel's events that were copied to the end of the log (docs/internals/design/retention.md#carrying), as runs
 // of consecutive sequence numbers. A run is kept while an emitter needs any of its events.
 //
 // Invariant: runs do not overlap, and ascend in both sequence number and position.

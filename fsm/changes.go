@@ -8,7 +8,7 @@ import (
 
 // A change is a command that may write a payload or end the need for one. The state remembers when changes happened, so
 // that each node can tell whether its log may hold a payload that nothing needs, and since when
-// (docs/internals/design.md#erasure).
+// (docs/internals/design/retention.md#erasure).
 //
 // Invariant: a payload that became unneeded in a period has no copy in the log after the period's last entry.
 

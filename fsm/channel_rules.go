@@ -15,7 +15,7 @@ import (
 // Emitters are matched by name. An existing one keeps its creation index, owner, epoch and progress, even if
 // its kind changes. A new one has its start resolved now. A removed one must have no pending or dead
 // deliveries, unless Discard is set. Changing or removing an emitter closes its open batch
-// (docs/internals/design.md#batches).
+// (docs/internals/design/delivery.md#batches).
 func (s *state) putChannel(p command.ChannelPut) command.ChannelResult {
 	want, err := s.parseSpec(p.Spec)
 	if err != nil || want.Name == "" {

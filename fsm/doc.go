@@ -68,5 +68,5 @@
 //
 // One goroutine calls Apply and Restore. All other methods are safe for concurrent use. Unless documented
 // otherwise, the process must exit after an error from Apply, Checkpoint or Restore (see I11,
-// docs/internals/design.md#checkpoints and docs/internals/design.md#versions-and-feature-levels).
+// docs/internals/design/retention.md#checkpoints and docs/internals/design/membership.md#versions-and-feature-levels).
 package fsm

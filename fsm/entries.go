@@ -9,7 +9,7 @@ import (
 )
 
 // entryDeltas lists the log entries that hold a channel's accepted events within one stretch, which runs from one point to the
-// next (points.go). This lets a reader skip other channels' entries (docs/internals/design.md#history-and-search). The
+// next (points.go). This lets a reader skip other channels' entries (docs/internals/design/retention.md#history-and-search). The
 // first entry is that of the point, and each further one is stored as a varint distance from the previous one. There
 // are fewer than pointEvents of them.
 type entryDeltas []byte

@@ -13,7 +13,7 @@ const firstLevel = 1
 // releaseLevel is the FeatureLevel of this release.
 const releaseLevel = firstLevel
 
-// features lists the additions to the spec since firstLevel (docs/internals/design.md#versions-and-feature-levels). A
+// features lists the additions to the spec since firstLevel (docs/internals/design/membership.md#versions-and-feature-levels). A
 // new command has its level in commands.go. A released line never changes, because every version must apply an old log
 // in the same way.
 //

@@ -15,7 +15,7 @@ import (
 	"penstock/internal/testkit/frozen"
 )
 
-// Skipping a command would make nodes diverge (docs/internals/design.md#versions-and-feature-levels).
+// Skipping a command would make nodes diverge (docs/internals/design/membership.md#versions-and-feature-levels).
 func TestUnknownCommandsStopTheMachine(t *testing.T) {
 	for name, raw := range map[string][]byte{
 		"kind":         {99, 1},

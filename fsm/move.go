@@ -8,7 +8,7 @@ import (
 	"penstock/internal/delivery"
 )
 
-// A move task is a job that takes the waiting events out of a queue (docs/internals/design.md#move-tasks).
+// A move task is a job that takes the waiting events out of a queue (docs/internals/design/delivery.md#move-tasks).
 //
 // Invariant: a pending event of the queue is either held by the task or open to workers, never both. The task's start and
 // its end each begin a new epoch, so no lease is committed by a Run that has divided the events in another way.

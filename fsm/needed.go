@@ -175,7 +175,7 @@ func (g *ranges) add(lo, hi uint64) bool {
 }
 
 // NeededEstimate estimates the needed and total uncompressed bytes between the floor and index. Their ratio
-// shows whether carrying is worthwhile (docs/internals/design.md#carrying). Carried events count only at their current
+// shows whether carrying is worthwhile (docs/internals/design/retention.md#carrying). Carried events count only at their current
 // location, because a backlog would otherwise be carried over and over.
 func (m *Machine) NeededEstimate(index uint64) (needed, total uint64) {
 	m.mu.RLock()

@@ -9,7 +9,7 @@ import (
 	"penstock/internal/spec"
 )
 
-// A queue needs no state of its own, because the lease of an event is its retry state (docs/internals/design.md#queues).
+// A queue needs no state of its own, because the lease of an event is its retry state (docs/internals/design/delivery.md#queues).
 
 // setSpec gives an emitter its spec, and keeps the index of queues up to date.
 func (s *state) setSpec(e *emitter, want *spec.Emitter) {

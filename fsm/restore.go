@@ -11,7 +11,7 @@ import (
 )
 
 // Restore is the progress of copying a deleted channel's pending deliveries from a backup
-// (docs/internals/design.md#restoring-one-channel). It stays after the last copy, so that a later run adds nothing. It
+// (docs/internals/design/backup.md#restoring-one-channel). It stays after the last copy, so that a later run adds nothing. It
 // is zero for a channel that was never restored.
 type Restore struct {
 	// ID names the moment of the backup. It is zero while the name is only reserved.

@@ -26,7 +26,7 @@ func rowKey(t table, parts ...uint64) string {
 }
 
 // sum is the hash of a row, or the word-by-word sum of a table's row hashes. Addition is commutative, so
-// updating the state hash only requires hashing the changed rows (docs/internals/design.md#state-hash).
+// updating the state hash only requires hashing the changed rows (docs/internals/design/retention.md#state-hash).
 type sum [4]uint64
 
 func (s *sum) add(o sum) {

@@ -12,7 +12,7 @@ const (
 	MaxOffsets = 65_536
 
 	// Window is how far beyond its low-water mark an emitter may report outcomes, in deliveries. It bounds
-	// the resolved set, which takes one bit for each (docs/internals/design.md#bounded-memory).
+	// the resolved set, which takes one bit for each (docs/internals/design/retention.md#bounded-memory).
 	Window = 1 << 28
 
 	hashInterval = 4096 // log indexes from one PeriodicHash to the next

@@ -7,7 +7,7 @@ import (
 	"penstock/fsm/internal/wire"
 )
 
-// After installing a snapshot, a node receives older entries again (docs/internals/design.md#snapshots-and-new-nodes).
+// After installing a snapshot, a node receives older entries again (docs/internals/design/replication.md#snapshots-and-new-nodes).
 // Remembering the latest terms lets it verify that they match before it skips them.
 const (
 	termSlots   = 8192

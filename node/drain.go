@@ -45,7 +45,7 @@ func (n *Node) delayDrain() {
 	}
 }
 
-// drain stops the node in the order required by docs/internals/design.md#clean-shutdown. It rejects new work, finishes
+// drain stops the node in the order required by docs/internals/design/interfaces.md#clean-shutdown. It rejects new work, finishes
 // accepted requests, commits known outcomes, transfers leadership, and syncs the log and checkpoint. Only then does it
 // write the clean-stop marker. If it runs out of time, the node exits with code 14 and no marker.
 func (n *Node) drain(servers []*http.Server, stopLoops func(), loopsDone <-chan struct{}) error {

@@ -206,7 +206,7 @@ type tailState struct {
 }
 
 // judgeEnd classifies block p of the newest segment, where no valid batch starts, as a clean end, a torn batch or damage
-// (docs/internals/design.md#torn-writes-and-damage).
+// (docs/internals/design/replication.md#torn-writes-and-damage).
 //
 // The end is clean if every sector from p on is zero or of an older generation. It is torn if the only other sectors
 // belong to the batch that starts at p, and every fully written block of that batch is valid. Damage is returned as an

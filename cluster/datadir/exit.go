@@ -7,7 +7,7 @@ import (
 	"penstock/internal/vfs"
 )
 
-// A server's exit codes are part of the public interface (docs/internals/design.md#public-interface).
+// A server's exit codes are part of the public interface (docs/internals/design/interfaces.md#public-interface).
 const (
 	ExitFailed      = 1
 	ExitDamage      = 3 // of the log, with no other copy to repair it from

@@ -1,5 +1,5 @@
 // Package fitness decides which voters are too slow for work, from their fsync times and their lag. It holds only the
-// rules: the leader feeds it with the nodes' reports and acts on the result. See docs/internals/design.md#slow-nodes.
+// rules: the leader feeds it with the nodes' reports and acts on the result. See docs/internals/design/delivery.md#slow-nodes.
 package fitness
 
 import (

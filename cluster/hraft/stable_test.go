@@ -270,7 +270,7 @@ func TestNoFlippedBitOfTheStableStoreBringsAnOlderVoteBack(t *testing.T) {
 }
 
 // A vote is stored with a checksum of its key and value (sealed). The stored bytes must match the v1 format, and reading
-// them must fail if any bit is flipped or the key is wrong, so that damage never goes unnoticed (design.md, invariant I10).
+// them must fail if any bit is flipped or the key is wrong, so that damage never goes unnoticed (I10).
 func TestVoteMatchesItsFixtureAndDamageIsDetected(t *testing.T) {
 	vote := sealValue([]byte("LastVoteCand"), []byte("n2"))
 	want, err := os.ReadFile("testdata/format/v1/vote")

@@ -9,7 +9,7 @@ import (
 // Anyone who reaches a port can open connections, and rejecting one costs about 40 µs of CPU, mostly in the kernel.
 // An unlimited flood would take a whole core and delay every commit. So a port accepts connections at a fixed rate,
 // and the kernel drops the excess almost for free. See
-// docs/internals/design.md#peer-authentication for the cost.
+// docs/internals/design/membership.md#peer-authentication for the cost.
 const (
 	acceptsPerSecond = 4000
 	acceptBurst      = 8 // covers the millisecond by which a sleep may be late

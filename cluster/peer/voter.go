@@ -6,7 +6,7 @@ import (
 	"penstock/cluster/uid"
 )
 
-// A voter id is Raft's id and address for one vote store of a node (docs/internals/design.md#voter-ids). It is the
+// A voter id is Raft's id and address for one vote store of a node (docs/internals/design/membership.md#voter-ids). It is the
 // node's name, an "@" and a tag of 16 hex digits. A directory that was created without required TLS has the bare name
 // as its voter id.
 const (

@@ -1,5 +1,5 @@
 // Package repair restores damaged log entries and missing snapshots from other nodes
-// (docs/internals/design.md#repair-and-doubt).
+// (docs/internals/design/replication.md#repair-and-doubt).
 //
 // Damage found at startup is repaired before Raft starts. The ports are already open then, so that several
 // damaged nodes can help each other. If no node has an entry, the log is cut there and the node is in doubt.

@@ -2,7 +2,7 @@ package repair_test
 
 import "slices"
 
-// This file is a model of repair and doubt (docs/internals/design.md#repair-and-doubt), which is small enough to try
+// This file is a model of repair and doubt (docs/internals/design/replication.md#repair-and-doubt), which is small enough to try
 // every order of events. It has the state of three nodes, the steps that change it, and the promises that must hold.
 // model_search_test.go has the search, and model_test.go says what it finds. The model shares no code with the cluster,
 // so when you change a function that is named here, change its rule too.
@@ -22,7 +22,7 @@ import "slices"
 //   - Raft may compare the term of a damaged entry. The real node waits for the repair first, or exits.
 //   - There are no snapshots, holes, pre-votes or changes of membership. A node that must take a new voter id never returns.
 //   - A start always notices a lost end of the log. The real mark lags a moment behind the log
-//     (docs/internals/design.md#torn-writes-and-damage).
+//     (docs/internals/design/replication.md#torn-writes-and-damage).
 //
 // It says nothing about five nodes, or about whether the cluster makes progress.
 
@@ -33,7 +33,7 @@ const (
 	cutRaisesDoubt     rule = "cutting off damage raises the doubt"              // Replica.DiscardDamage
 	lostEndRaisesDoubt rule = "a lost end of the log raises the doubt"           // Replica.checkLog, coverEnd, CompareEnd
 	doubtIsDurable     rule = "the doubt survives a restart"                     // replica.OpenDoubt
-	damageStillCounts  rule = "a vote counts the entries after damage"           // Replica.LogEnd, docs/internals/design.md#startup-checks
+	damageStillCounts  rule = "a vote counts the entries after damage"           // Replica.LogEnd, docs/internals/design/replication.md#startup-checks
 	oldVoteIsRejected  rule = "a vote store older than the log is rejected"      // Replica.CheckTerm
 	noVoteInDoubt      rule = "a node in doubt does not vote"                    // voteGuard.mayVote
 	noStandingInDoubt  rule = "a node in doubt does not stand for election"      // voteGuard.mayStand

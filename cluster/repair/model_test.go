@@ -81,7 +81,7 @@ func TestModelOfThreeNodesIsSafeWithoutSomeRules(t *testing.T) {
 
 // The model of log repair assumes that certain combinations of faults do not happen. Without each assumption the search
 // finds a violation, so these are the faults that the cluster does not survive
-// (docs/internals/design.md#repair-and-doubt).
+// (docs/internals/design/replication.md#repair-and-doubt).
 func TestModelNeedsItsAssumptions(t *testing.T) {
 	for assumption, want := range map[rule]outcome{
 		voteLossLeavesTrace:   twoLeaders,

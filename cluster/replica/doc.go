@@ -30,5 +30,5 @@
 //
 // A start does not read the whole log, so a running node may find damage later. If Raft needs such an entry and no peer
 // repairs it, the node exits. The next start knows of the damage, and the rules above apply
-// (docs/internals/design.md#startup-checks).
+// (docs/internals/design/replication.md#startup-checks).
 package replica

@@ -27,7 +27,7 @@ type DoubtNote struct {
 }
 
 // Doubt records that the log may have lost entries which this node acknowledged
-// (docs/internals/design.md#repair-and-doubt).
+// (docs/internals/design/replication.md#repair-and-doubt).
 //
 // Invariant: the note is durable before damaged entries are cut off, and stays until the doubt ends.
 type Doubt struct {

@@ -3,7 +3,7 @@
 //
 // Raft reads and writes snapshots through a Store. A leader labels an outgoing snapshot with an index below
 // that of its state, so that the receiver also gets the payloads of undelivered events
-// (docs/internals/design.md#snapshots-and-new-nodes). The file "install" records an installation until the log has
+// (docs/internals/design/replication.md#snapshots-and-new-nodes). The file "install" records an installation until the log has
 // caught up with the state. An installation resumes after a crash at any point.
 //
 // Only the Floor releases log. It keeps everything after the older snapshot, and every entry needed by the

@@ -43,7 +43,7 @@ const (
 	maxListedDeletions = 10
 )
 
-// channelRestore is one run of "penstock channel restore" (docs/internals/design.md#restoring-one-channel).
+// channelRestore is one run of "penstock channel restore" (docs/internals/design/backup.md#restoring-one-channel).
 type channelRestore struct {
 	*app
 	client *client.Client

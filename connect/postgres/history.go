@@ -20,7 +20,7 @@ import (
 //
 // The stream therefore starts at the slot, which was rolled back along with the server, rather than at the checkpoint. If
 // the slot has not yet passed the last transaction in the channel, the server must send that transaction again. Everything
-// after it is new, whichever history it belongs to. See docs/internals/design.md#the-postgresql-source for the full
+// after it is new, whichever history it belongs to. See docs/internals/design/connectors.md#the-postgresql-source for the full
 // argument.
 
 // errDiverged means that the server did not replay the last transaction in the channel.

@@ -75,7 +75,7 @@ func stackWithoutArguments() string {
 }
 
 // recoveringSink turns a panic into a failed attempt. Otherwise one event would end each node that takes its emitter over
-// (docs/internals/design.md#panics).
+// (docs/internals/design/delivery.md#panics).
 type recoveringSink struct {
 	sink.Sink
 	onPanic sink.OnPanic

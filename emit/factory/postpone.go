@@ -11,7 +11,7 @@ import (
 )
 
 // Postponer keeps a replay for later. A replay cannot wait for days, so it appends copies of the events that are addressed
-// to the emitter, as it does for a queue (docs/internals/design.md#delayed-events).
+// to the emitter, as it does for a queue (docs/internals/design/delivery.md#delayed-events).
 type Postponer interface {
 	// Order returns the order of the sender's channel, and Now the cluster's time in Unix nanoseconds.
 	Order(Sender) spec.Order

@@ -21,7 +21,7 @@ const maxGrowthInFlight = 64 << 20
 // transformingSink gives its sink a transformed copy of each batch.
 //
 // It never leaves an event out. The receiver would remember the batch's id, and drop a later attempt that has the event.
-// Only a committed verdict takes an event out of its batch (docs/internals/design.md#transforms).
+// Only a committed verdict takes an event out of its batch (docs/internals/design/delivery.md#transforms).
 type transformingSink struct {
 	sink.Sink
 	transformer    *emit.Transformer

@@ -10,7 +10,7 @@ import (
 
 // bbolt reads its file through a memory map, which it can enlarge only while no view is open. A write that outgrows the map
 // would therefore wait for a running snapshot, and the watchdog would take that for a hanging disk. So we begin with a map
-// that is far larger than the file, which takes addresses but no memory (docs/internals/design.md#checkpoints).
+// that is far larger than the file, which takes addresses but no memory (docs/internals/design/retention.md#checkpoints).
 
 const (
 	// largeMap is small enough for a kernel with 39-bit addresses, and for a test process with a thousand open files.

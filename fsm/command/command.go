@@ -71,7 +71,7 @@ type Outcomes struct {
 }
 
 // Carry copies old events that are still needed to the end of the log, so that old segments can be deleted
-// (docs/internals/design.md#carrying). It covers consecutive events of one channel. Their positions, ids, order and
+// (docs/internals/design/retention.md#carrying). It covers consecutive events of one channel. Their positions, ids, order and
 // delivery state do not change.
 type Carry struct {
 	ChannelIndex uint64

@@ -4,7 +4,7 @@
 // Every released format stays readable. Kinds have fixed numbers and their own version byte, and each version
 // has a fixture in testdata/format. Any change needs a new version, which nodes propose only once the
 // cluster's feature level allows it. An unknown kind or version yields ErrUnknown. The process must then
-// exit, because skipping a command would make nodes diverge (docs/internals/design.md#versions-and-feature-levels).
+// exit, because skipping a command would make nodes diverge (docs/internals/design/membership.md#versions-and-feature-levels).
 //
 // Decoders never panic, and their allocations are bounded by the input size. Decoded byte slices alias the
 // input. The package does no I/O itself, reads no clock and keeps no state.

@@ -15,7 +15,7 @@ const (
 	entryHead    = 10 + binary.MaxVarintLen32
 )
 
-// Entry is the payload of one Raft log entry: the stamp of the leader's clock (docs/internals/design.md#time) and the
+// Entry is the payload of one Raft log entry: the stamp of the leader's clock (docs/internals/design/membership.md#time) and the
 // commands, in order.
 type Entry struct {
 	Stamp    int64 // unix nanoseconds

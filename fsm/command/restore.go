@@ -2,7 +2,7 @@ package command
 
 import "penstock/fsm/internal/wire"
 
-// RestoreBegin starts the restore of a deleted channel (docs/internals/design.md#restoring-one-channel). It creates the
+// RestoreBegin starts the restore of a deleted channel (docs/internals/design/backup.md#restoring-one-channel). It creates the
 // channel from Spec, unless a channel of that name exists, which then keeps its own spec. Repeating it has no effect.
 // Its result is a ChannelResult.
 //

@@ -1,5 +1,5 @@
 // Package calendar converts between stamps, which are instants of the cluster's steady time in Unix nanoseconds, and the
-// calendar times that people read and type (docs/internals/design.md#time).
+// calendar times that people read and type (docs/internals/design/membership.md#time).
 //
 // Penstock stores and compares stamps, and converts them only where a time enters or leaves. There are two conversions:
 //

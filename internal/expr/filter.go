@@ -3,7 +3,7 @@
 // [Classifier] judges the response.
 //
 // An expression sees only its event or its response: no clock, no environment and no other event. The CEL library parses it
-// (parse.go). This package checks it (check.go) and evaluates it (docs/internals/design.md#expressions). Numbers are
+// (parse.go). This package checks it (check.go) and evaluates it (docs/internals/design/delivery.md#expressions). Numbers are
 // exact.
 //
 // Any consumer can send an expression in a search, so all work here is bounded. Compiling visits each part of the text

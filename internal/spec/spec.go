@@ -216,7 +216,7 @@ type Emitter struct {
 	// Automatic attempts after the retry budget.
 	DeadLetter DeadLetter `json:"dead_letter" yaml:"dead_letter"`
 
-	// Maximum number of concurrent attempts, besides [probes](../internals/design.md#throttling-and-circuit-breakers).
+	// Maximum number of concurrent attempts, besides [probes](../internals/design/delivery.md#throttling-and-circuit-breakers).
 	// Allowed: only 1 with order `total`; 0 selects the default.
 	// Default: 16; 1 with order `total`.
 	Concurrency int `json:"concurrency" yaml:"concurrency" range:"1 to 1024"`

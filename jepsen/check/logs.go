@@ -142,7 +142,7 @@ func compareAccepted(r *Result, in Input, f *facts, channel string, state oracle
 // a real difference or a false alarm.
 const DifferenceLine = "two nodes have different states"
 
-// checkStateHashes verifies that the same log gives the same state on every node (I4 in docs/internals/design.md).
+// checkStateHashes verifies that the same log gives the same state on every node (I4 in docs/internals/design/foundations.md).
 // A key of Hashes names either a log index, or the number of a hash in the node's list of periodic hashes. For the
 // latter, the value includes the index, so the nodes must agree on that too.
 func checkStateHashes(in Input, _ *facts) *Result {

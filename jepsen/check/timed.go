@@ -16,7 +16,7 @@ func Tolerance(d time.Duration) time.Duration { return max(d/100, time.Second) }
 func Forgotten(window time.Duration) time.Duration { return window + window/16 + Tolerance(window) }
 
 // behind returns how far the cluster's time may fall behind, beyond the tolerance. A standby takes it from a heartbeat,
-// which is as old as one PUT and one GET of a slow bucket (docs/internals/design.md#time). Nothing may make it run ahead.
+// which is as old as one PUT and one GET of a slow bucket (docs/internals/design/membership.md#time). Nothing may make it run ahead.
 func behind(in Input) time.Duration {
 	if in.Expect.Bucket {
 		return 8 * time.Second

@@ -13,7 +13,7 @@ import (
 	"strings"
 )
 
-// The ports of a node (docs/internals/design.md#public-interface). Every node has an address of its own, so all use the
+// The ports of a node (docs/internals/design/interfaces.md#public-interface). Every node has an address of its own, so all use the
 // same.
 const (
 	PortHTTP   = 7070

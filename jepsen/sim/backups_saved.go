@@ -176,7 +176,7 @@ func (b *backups) restoreSaved(frozen *store, request chain.Request) error {
 
 // prunedByUnawareClone recognizes a known limit: a clone prunes as usual until it sees an upload of the cluster, so it can
 // delete the saved moment of a cluster that cannot reach the bucket. That only excuses a failed restore if a later
-// moment remains, and nothing else is missing. See docs/internals/design.md#authenticating-the-backup-chain.
+// moment remains, and nothing else is missing. See docs/internals/design/backup.md#authenticating-the-backup-chain.
 func (b *backups) prunedByUnawareClone(frozen *store, request chain.Request) bool {
 	catalogs := made(chain.List(context.Background(), readerOf(frozen), request.ClusterID))
 	saved := seenState{clusterID: request.ClusterID, index: request.BeforeIndex - 1}

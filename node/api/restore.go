@@ -49,7 +49,7 @@ func (a channelAPI) latestRestore(ctx context.Context, name string) (apitype.Res
 	return progress, prob
 }
 
-// beginRestore reserves a channel's name, or begins its restore (docs/internals/design.md#restoring-one-channel).
+// beginRestore reserves a channel's name, or begins its restore (docs/internals/design/backup.md#restoring-one-channel).
 func (a channelAPI) beginRestore(r *http.Request, in body[apitype.RestoreRequest]) (apitype.RestoreProgress, *problem) {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()

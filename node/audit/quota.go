@@ -15,7 +15,7 @@ import (
 
 // The trail has a fixed size and drops its oldest records, so an operator could erase an action by burying it under
 // others. The quota prevents that by rejecting actions instead
-// (docs/internals/design.md#the-audit-trail).
+// (docs/internals/design/security.md#the-audit-trail).
 //
 // Records younger than the window are protected. Each caller has one account, and a second one for deleting channels.
 // The accounts share the trail by the rule of package fairshare. Usage is read from the replicated trail, so restarts

@@ -15,7 +15,7 @@ import (
 )
 
 // The rules for rejected requests are in docs/operate/runbook.md, for operators, and in
-// docs/internals/design.md#findings, with their reasons.
+// docs/internals/design/observability.md#findings, with their reasons.
 const (
 	// rejectionGrace is how long a channel must have rejected everything before that is critical.
 	rejectionGrace = time.Minute

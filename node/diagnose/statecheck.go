@@ -15,7 +15,7 @@ import (
 )
 
 // The same log must give the same state on every node (I4). So each node regularly asks all members for the hashes of their
-// states, and compares every two of them (docs/internals/design.md#state-hash). It reports what it finds, and stops nothing but the
+// states, and compares every two of them (docs/internals/design/retention.md#state-hash). It reports what it finds, and stops nothing but the
 // reliance on such a member's history.
 
 const hashesMethod peer.Method[struct{}, stateHashes] = "node.hashes"

@@ -33,7 +33,7 @@ const (
 )
 
 // memoryLimits returns the limits for a node with the given memory, which is 0 if unknown. Below ampleMemory, most shrink
-// in proportion. See docs/internals/design.md#bounded-memory.
+// in proportion. See docs/internals/design/retention.md#bounded-memory.
 func memoryLimits(c config.Config, memory int64) MemoryLimits {
 	if memory == 0 {
 		memory = ampleMemory

@@ -294,7 +294,7 @@ func TestWithoutAMajorityNothingIsReplayed(t *testing.T) {
 	require.Empty(t, b.receiver.Received("it"))
 }
 
-// The owner's volume fails under load (docs/internals/design.md#dead-letters). Another node takes the emitter and
+// The owner's volume fails under load (docs/internals/design/delivery.md#dead-letters). Another node takes the emitter and
 // writes the dead letters. Work continues when the volume is repaired.
 func TestAFailingVolumeMovesItsEmittersAndLosesNothing(t *testing.T) {
 	t.Parallel()

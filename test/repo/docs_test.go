@@ -132,7 +132,7 @@ var bareSectionNumber = regexp.MustCompile(`\s\(\d\.\d{1,2}\)|\[(?:\d\.\d{1,2}|0
 func TestTheDesignIsCitedByName(t *testing.T) {
 	reject := func(where, text string, citation *regexp.Regexp) {
 		for _, found := range citation.FindAllString(text, -1) {
-			t.Errorf("%s cites %q: name the section, as in docs/internals/design.md#carrying", where, found)
+			t.Errorf("%s cites %q: name the section, as in docs/internals/design/retention.md#carrying", where, found)
 		}
 	}
 
@@ -153,21 +153,25 @@ func TestTheDesignIsCitedByName(t *testing.T) {
 	}
 }
 
-func TestSectionsOfTheDesignHaveUniqueNamesAndAreInItsContents(t *testing.T) {
-	const page = "docs/internals/design.md"
-	design := readFile(t, page)
+func TestSectionsOfTheDesignHaveUniqueNamesAndAreInItsOverview(t *testing.T) {
+	const overview = "docs/internals/design/README.md"
+	contents := readFile(t, overview)
+	chapters, err := fs.Glob(root, "docs/internals/design/[a-z]*.md")
+	require.NoError(t, err)
+	require.NotEmpty(t, chapters)
 
 	seen := map[string]bool{}
-	for _, anchor := range anchors(design) {
-		require.NotRegexp(t, `^\d`, anchor, "headings must not be numbered")
-		require.False(t, seen[anchor], "two headings have the anchor %s", anchor)
-		seen[anchor] = true
-	}
+	for _, chapter := range chapters {
+		for _, anchor := range anchors(readFile(t, chapter)) {
+			require.NotRegexp(t, `^\d`, anchor, "headings must not be numbered")
+			require.False(t, seen[anchor], "two headings have the anchor %s", anchor)
+			seen[anchor] = true
+		}
 
-	contents, _, _ := strings.Cut(design, "\n### ")
-	for title := range defined(t, page, `(?m)^### (.+)$`) {
-		if !strings.Contains(contents, "["+title+"](#") {
-			t.Errorf("the contents of %s do not list %q", page, title)
+		for title := range defined(t, chapter, `(?m)^## (.+)$`) {
+			if !strings.Contains(contents, "["+title+"]("+path.Base(chapter)+"#") {
+				t.Errorf("%s does not list %q", overview, title)
+			}
 		}
 	}
 }
@@ -175,10 +179,10 @@ func TestSectionsOfTheDesignHaveUniqueNamesAndAreInItsContents(t *testing.T) {
 var ruleNumber = regexp.MustCompile(`\b(?:I\d{1,2}|P\d)\b`)
 
 func TestCitedPromisesAndInvariantsCanBeLookedUp(t *testing.T) {
-	rules := defined(t, "docs/internals/design.md", `(?m)^\| ([PI]\d+) \|`)
+	rules := defined(t, "docs/internals/design/foundations.md", `(?m)^\| ([PI]\d+) \|`)
 	look := func(where, text string) {
 		for _, n := range ruleNumber.FindAllString(text, -1) {
-			require.True(t, rules[n], "%s cites %s: docs/internals/design.md has no such promise or invariant", where, n)
+			require.True(t, rules[n], "%s cites %s: docs/internals/design/foundations.md has no such promise or invariant", where, n)
 		}
 	}
 	for _, s := range sources(t) {

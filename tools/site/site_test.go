@@ -37,7 +37,7 @@ func TestTheManualBuildsWithoutABrokenLink(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, string(search), "/operate/rotation.html#the-gossip-key")
 	require.Contains(t, string(search), "/concepts/ordering.html#parked-events")
-	require.NotContains(t, string(search), "/internals/design.html#")
+	require.NotContains(t, string(search), "/internals/design/")
 	require.NotContains(t, string(search), "/openapi.yaml.html#")
 }
 
@@ -48,7 +48,7 @@ func TestNavigationKeepsInternalsOutOfTheVisibleParts(t *testing.T) {
 	visible, hidden, _ := strings.Cut(string(files["SUMMARY.md"]), "- [Other pages]()")
 	require.Contains(t, visible, "docs/concepts/events.md")
 	require.NotContains(t, visible, "docs/internals/")
-	require.Contains(t, hidden, "docs/internals/design.md")
+	require.Contains(t, hidden, "docs/internals/design/README.md")
 }
 
 func TestThemeDefinesEveryVariableThatItUses(t *testing.T) {

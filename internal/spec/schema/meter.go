@@ -26,7 +26,7 @@ var (
 	errSlow  = errors.New("time limit reached")
 )
 
-// meter stops a running validation (docs/internals/design.md#schema-checks).
+// meter stops a running validation (docs/internals/design/ingest.md#schema-checks).
 //
 // The library takes no context, but it calls our code for formats and patterns. Every subschema therefore
 // gets a format that calls spend. To stop, spend panics and run recovers. The callbacks cannot tell one

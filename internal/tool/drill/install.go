@@ -25,7 +25,7 @@ const tokenFile = `tokens:
 //
 // The emitter "backlog" stays paused until the backup is restored, so every event is pending throughout all faults.
 // Delivered events would prove less, because a new node does not have to receive them
-// (docs/internals/design.md#snapshots-and-new-nodes).
+// (docs/internals/design/replication.md#snapshots-and-new-nodes).
 const (
 	live        = "live"
 	backlog     = "backlog"

@@ -13,7 +13,7 @@ import (
 )
 
 // A relocation moves an emitter that fails from its owner to another node. In one round, the emitter tries each node once.
-// See docs/internals/design.md#trying-another-node.
+// See docs/internals/design/delivery.md#trying-another-node.
 
 const (
 	// roundPause is how long an emitter stays where it is after it has failed from every node.

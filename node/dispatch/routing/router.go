@@ -1,6 +1,6 @@
 // Package routing applies the filters of the emitters that this node owns. A Router commits the verdicts for new
 // events, and a Gate decides for replays. A verdict also says whether the emitter's transform fails, unless
-// its batches are single events (docs/internals/design.md#transforms).
+// its batches are single events (docs/internals/design/delivery.md#transforms).
 //
 // The Router runs apart from delivery, so it also decides for an emitter that is paused or whose destination is down.
 // The state machine offers a batch for delivery only after all its events have a verdict. So a batch has the same

@@ -1,4 +1,4 @@
-// Package backup takes, verifies and loads backups (docs/internals/design.md#backup-and-restore,
+// Package backup takes, verifies and loads backups (docs/internals/design/backup.md#backup-and-restore,
 // docs/reference/backups.md#backup-files).
 //
 // A backup holds the replicated state at one index, and this node's log from the horizon up to that index. It

@@ -1,5 +1,5 @@
 // Package historycopy gives a node the history that its snapshot has left out
-// (docs/internals/design.md#copying-the-history).
+// (docs/internals/design/replication.md#copying-the-history).
 //
 // Once the node has caught up, it fetches the entries down to the horizon from other members, newest first, and adds them to
 // the old end of its log. From then on they are ordinary log. The log's base is the only record of the progress, so the copy

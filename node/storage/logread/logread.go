@@ -1,7 +1,7 @@
 // Package logread reads committed events from this node's log, for tail, search, explain and the emitters.
 //
 // It returns exactly the events that the state machine accepted, each once and at its original position, even
-// if it was carried since (docs/internals/design.md#carrying). A scan reads only the entries that hold events of its
+// if it was carried since (docs/internals/design/retention.md#carrying). A scan reads only the entries that hold events of its
 // channel, and never beyond the applied index. The package keeps a size-limited cache of decoded entries, writes
 // nothing, and does no authorization.
 package logread

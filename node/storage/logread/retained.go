@@ -12,7 +12,7 @@ import (
 
 // ForClients returns a Reader that shares r's cache, and treats an event as deleted once no delivery, dead letter or
 // retention.keep needs it. The log may hold it for much longer. Every route reads through such a Reader
-// (docs/internals/design.md#erasure).
+// (docs/internals/design/retention.md#erasure).
 //
 // At, Scan, Resume and Before apply the rule. Callers of Step and Numbered, which must count all events, ask Retains.
 // now is the cluster's time, so an event expires without a log entry.

@@ -1,5 +1,5 @@
 // Package chain keeps a continuous backup in a bucket, and reads it back for any moment
-// (docs/internals/design.md#continuous-backup, docs/internals/format/chain.md).
+// (docs/internals/design/backup.md#continuous-backup, docs/internals/format/chain.md).
 //
 // A chain is a full backup and the committed log after it. Committed entries are the same on all nodes (I2), and the
 // same log gives the same state (I4). So there is no head object and no fencing: the uploads of two leaders may

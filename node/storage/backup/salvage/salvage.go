@@ -1,5 +1,5 @@
 // Package salvage reads one channel out of a backup, for "penstock channel restore"
-// (docs/internals/design.md#restoring-one-channel). It works offline, and finds the same deliveries in the same order
+// (docs/internals/design/backup.md#restoring-one-channel). It works offline, and finds the same deliveries in the same order
 // each time, so that an interrupted restore can continue from a count.
 package salvage
 
