@@ -24,7 +24,7 @@ systems-deps: e2e-deps connect-deps receiver-deps client-deps plugin-deps consol
 	@$(MAKE) -s jepsen-deps || echo "could not install the tools of the fault harness: their tests will be left out"
 	@$(MAKE) -s docker-deps || echo "could not install Docker and Compose: their tests will be left out"
 
-# The programs of the tests that call systems.OnlyInAll. CONTRIBUTING.md lists them.
+# The programs of the tests that call systems.OnlyInAll. docs/internals/tests.md lists them.
 all-deps: race-deps systems-deps bin/oapi-codegen
 	@$(APT_INSTALL) awscli python3-celery python3-pycurl php-cli php-xml php-curl php-symfony-amazon-sqs-messenger
 	@command -v javac >/dev/null || $(APT_INSTALL) default-jdk-headless

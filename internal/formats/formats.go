@@ -10,7 +10,7 @@ import (
 )
 
 // Version is the version of the outermost formats. It never changes, because RejectOld would then reject the data of
-// releases. A change of a format needs a feature level instead (CONTRIBUTING.md).
+// releases. A change of a format needs a feature level instead (docs/internals/extending.md).
 const Version = 14
 
 // ErrTooOld means that data is intact, but has a version below Version. No release reads it.

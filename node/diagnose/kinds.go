@@ -7,7 +7,7 @@ import (
 	"penstock/internal/humanize"
 )
 
-// kind is one sort of finding. CONTRIBUTING.md says how to add one.
+// kind is one sort of finding. docs/internals/extending.md says how to add one.
 type kind string
 
 // A problem is what an alert is named after. Kinds that turn into each other during one incident share a problem,

@@ -1,5 +1,5 @@
 // Command mutate measures the package tests. It makes small changes to the product, called mutants, and lists those
-// that no test notices. CONTRIBUTING.md says how to use it. The bugs of jepsen/mutant are planted by hand instead.
+// that no test notices. docs/internals/tests.md says how to use it. The bugs of jepsen/mutant are planted by hand instead.
 //
 // Each package is compiled once, through an overlay that has all its sampled mutants behind a switch. Each test then
 // runs once without a mutant, and notes the mutants that it reaches. A mutant faces only those tests: first the ones

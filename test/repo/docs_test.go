@@ -197,7 +197,7 @@ func TestCitedPromisesAndInvariantsCanBeLookedUp(t *testing.T) {
 	}
 }
 
-// A reader cannot find the tests of a subject by a number. test/cases.md maps the numbers to the tests.
+// A reader cannot find the tests of a subject by a number.
 func TestCaseNumbersStayOutOfTestNamesAndComments(t *testing.T) {
 	const number = `(?:(?:[BFHQRSUVWXYZ]|Sec)\d\d|Hole\d+|[KL]\d{1,2})`
 	inComment := regexp.MustCompile(`\b` + number + `\b`)

@@ -28,7 +28,7 @@ func TestFixturesOfFormatsNeverChange(t *testing.T) {
 		case !listed:
 			t.Errorf("a fixture is new; run: sha256sum %s >> %s", path, list)
 		case sum != fmt.Sprintf("%x", sha256.Sum256([]byte(content))):
-			t.Errorf(`%s has changed, but users have data in that format; see "A change after a release" in CONTRIBUTING.md`, path)
+			t.Errorf(`%s has changed, but every release must read that format; see docs/internals/extending.md#a-change-after-a-release`, path)
 		}
 		delete(frozen, path)
 	}

@@ -23,7 +23,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-const rule = "other releases have the format of this fixture; see \"A change after a release\" in CONTRIBUTING.md"
+const rule = "other releases have the format of this fixture; see docs/internals/extending.md#a-change-after-a-release"
 
 // Missing reports whether the fixture at path, a file or a directory, does not exist. The caller must then write it.
 // The test goes on but fails, so that it cannot pass on a fixture that nobody has committed.
