@@ -16,6 +16,13 @@ func (c *Client) Cluster(ctx context.Context) (apitype.Cluster, error) {
 	return out, err
 }
 
+// Members lists the members of the cluster, as the responding node sees them.
+func (c *Client) Members(ctx context.Context) ([]apitype.Member, error) {
+	var out apitype.MemberList
+	err := c.get(ctx, path("cluster", "members"), nil, &out)
+	return out.Members, err
+}
+
 // SetMember makes a node a "nonvoter" or a "voter", and joins it first if necessary. To take a vote away, use DemoteMember.
 //
 // Like DemoteMember and RemoveMember, it succeeds if the change is already in effect, so repeat it while its error is

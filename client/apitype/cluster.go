@@ -59,6 +59,11 @@ type RingHash struct {
 	Hash  string `json:"hash"`
 }
 
+// MemberList has the members of the cluster, as one node sees them.
+type MemberList struct {
+	Members []Member `json:"members"`
+}
+
 // Member is one node of the cluster.
 type Member struct {
 	ID          string `json:"id"`

@@ -23,10 +23,14 @@ func (a *app) auditCommand() *cobra.Command {
 	var limit int
 	var filter client.AuditOptions
 	c := &cobra.Command{
-		Use:   "audit",
+		Use:   "audit [list]",
 		Short: "List the audit trail, newest first",
 		Long:  "List the audit trail, newest first. With --output json, each record includes all affected ids and spec changes.",
-		Args:  args(cobra.NoArgs),
+
+		// The trail has nothing but this list, so the verb that other commands need is optional here.
+		ValidArgs: []string{"list"},
+		Args:      args(cobra.MatchAll(cobra.MaximumNArgs(1), cobra.OnlyValidArgs)),
+
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if limit < 0 {
 				return usageError{fmt.Errorf("--limit: got %d, want a positive number, or 0 for all records", limit)}

@@ -48,6 +48,16 @@ func TestAuditPassesItsFiltersToTheNode(t *testing.T) {
 	}
 }
 
+func TestAuditTakesTheVerbListAndNoOther(t *testing.T) {
+	f := newFake(t, map[string]string{"GET /v1/audit": `{"records":[{"seq":1,"actor":"ada"}]}`})
+	code, out, errs := cli(t, f, "", "audit", "list", "--actor", "ada")
+	require.Zero(t, code, errs)
+	require.Contains(t, out, "ada")
+
+	code, _, errs = cli(t, f, "", "audit", "delete")
+	require.Equal(t, exitUsage, code, errs)
+}
+
 func TestAuditRejectsAnUnknownResultAndANegativeLimit(t *testing.T) {
 	for _, flag := range []string{"--result=failed", "--limit=-1"} {
 		code, _, errs := cli(t, nil, "", "audit", flag)

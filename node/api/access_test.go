@@ -149,6 +149,7 @@ var mayDo = map[string]string{
 	"GET /v1/tokens":                                          "operator admin",
 	"GET /v1/audit":                                           "operator admin",
 	"GET /v1/cluster":                                         "viewer operator admin",
+	"GET /v1/cluster/members":                                 "viewer operator admin",
 	"POST /v1/cluster/members":                                "admin",
 	"DELETE /v1/cluster/members/{id}":                         "admin",
 	"POST /v1/cluster/members/{id}/demote":                    "admin",

@@ -25,8 +25,8 @@ func (a *backend) lateReplay(ref delivery.EmitterRef, accepted int64) (warnings 
 	if !ok || a.deps.Cluster.Now().UnixNano() <= a.deps.Machine.Calendar().Add(accepted, window.Duration()) {
 		return nil
 	}
-	return []string{fmt.Sprintf("the destination of %s/%s must remember an event's id only for %s, and these events are older: "+
-		"if it has already processed one, it may do so again", e.Channel, e.Emitter, window)}
+	return []string{fmt.Sprintf("these events are older than the retry window of %s/%s, which is %s, so its destination may have "+
+		"forgotten their ids and may process them again", e.Channel, e.Emitter, window)}
 }
 
 // lateLetters returns the warnings of lateReplay for the open dead letters among ids, one per emitter.

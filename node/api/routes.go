@@ -333,6 +333,7 @@ func (a *API) table() []route {
 		},
 
 		{pattern: "GET /v1/cluster", need: needViewer, query: q(), handle: typed(nodes.clusterStatus)},
+		{pattern: "GET /v1/cluster/members", need: needViewer, query: q(), handle: typed(nodes.listMembers)},
 		{
 			pattern: "POST /v1/cluster/members",
 			need:    needAdmin,

@@ -175,6 +175,17 @@ func TestClusterStatusShowsHashesAndMembers(t *testing.T) {
 	require.Equal(t, "n2", got.Leader)
 }
 
+func TestTheListOfMembersIsThatOfTheClusterStatus(t *testing.T) {
+	s := newSurface(t)
+	var status apitype.Cluster
+	s.get("/v1/cluster").ok(&status)
+
+	var list apitype.MemberList
+	s.get("/v1/cluster/members").ok(&list)
+	require.Len(t, list.Members, 2)
+	require.Equal(t, status.Members, list.Members)
+}
+
 // A viewer knows all that goes into the hash of the channels' table except the redacted values, and so could guess those.
 func TestClusterStatusShowsNoHashOfASingleTable(t *testing.T) {
 	s := newSurface(t)

@@ -378,6 +378,7 @@ operations:
   POST /v1/jobs/{id}/cancel: {id: cancelJob, tag: jobs, summary: End a job, statuses: [409], parameters: *job}
 
   GET /v1/cluster: {id: getCluster, tag: cluster, summary: Show the members and this node's log}
+  GET /v1/cluster/members: {id: listMembers, tag: cluster, summary: List the members}
   POST /v1/cluster/members:
     id: addMember
     tag: cluster
