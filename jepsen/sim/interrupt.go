@@ -13,6 +13,7 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/cluster/datadir"
+	"penstock/jepsen/history"
 )
 
 // interruptions take a node away within a few fsyncs of a handover or a change of members, and require that the others go on
@@ -200,7 +201,7 @@ func (a *action) strike(c *change) {
 }
 
 // takeAway cuts the victim off, and usually kills it, until bringBack is called. That leaves a lost voter down, unless the run
-// has failed, because a cluster without a leader would then break most other checks too.
+// has failed, because a cluster without a leader would then break most other checks too. It also returns if a job may need it.
 func (a *action) takeAway(victim *host) (bringBack func()) {
 	// Reset the connections, because a cut alone would only delay what the victim has sent.
 	heal := a.cut([]*host{victim}, a.others(victim))
@@ -217,12 +218,27 @@ func (a *action) takeAway(victim *host) (bringBack func()) {
 	release := victim.hold(func() { victim.kill("killed") })
 	return func() {
 		heal()
-		if forGood && !a.failed() {
+		if forGood && !a.failed() && !a.jobMayNeed(victim) {
 			a.lost.Store(victim)
 			return
 		}
 		release()
 	}
+}
+
+// jobMayNeed reports whether a job is unfinished while the other nodes lack some of the history. The job then rightly waits for the
+// victim, which may be the only node that has it (P17).
+func (a *action) jobMayNeed(victim *host) bool {
+	lacksHistory := func(s apitype.Cluster) bool { return s.BaseIndex+1 > max(s.Horizon, firstPayload) }
+	for _, h := range a.others(victim) {
+		if !lacksHistory(a.statusOf(h)) {
+			return false
+		}
+	}
+
+	var list struct{ Jobs []history.Job }
+	err := a.clientOf(a.others(victim)[0]).GetJSON(a.ctx, "/v1/jobs", nil, &list)
+	return err == nil && slices.ContainsFunc(list.Jobs, func(j history.Job) bool { return j.State == "running" || j.State == "paused" })
 }
 
 // compareVoters notes the rare state in which the nodes have different voters.
