@@ -26,7 +26,8 @@ func TestAfterABurstASnapshotIsDueEarly(t *testing.T) {
 		// the last one.
 		dueWithin := func(grown int64, seconds int) (due bool) {
 			for range seconds * 4 {
-				due = q.due(grown, 0, grown, interval) || due
+				q.observe(logGrowth{sinceSnapshot: grown, payload: grown})
+				due = q.snapshotDue(interval) || due
 				time.Sleep(time.Second / 4)
 			}
 			return due
@@ -55,7 +56,8 @@ func TestAttemptsAtADeadDestinationDoNotKeepTheLogOfABurst(t *testing.T) {
 
 		due := false
 		for grown := int64(1 << 20); !due && grown < interval/2; grown += 2 << 10 { // 8 KiB a second
-			due = q.due(grown, 0, grown, interval)
+			q.observe(logGrowth{sinceSnapshot: grown, payload: grown})
+			due = q.snapshotDue(interval)
 			time.Sleep(time.Second / 4)
 		}
 
@@ -75,7 +77,8 @@ func TestLogOfABurstIsDroppedEvenIfASnapshotEndedTheBurst(t *testing.T) {
 
 		// The node checks four times a second, for a minute.
 		for range 60 * 4 {
-			if q.due(grown, between, grown, interval) {
+			q.observe(logGrowth{sinceSnapshot: grown, betweenSnapshots: between, payload: grown})
+			if q.snapshotDue(interval) {
 				taken++
 				between = grown
 				grown = 0
@@ -96,7 +99,8 @@ func TestAnIdleNodeTakesNoSnapshots(t *testing.T) {
 
 		// The node checks four times a second, for a minute.
 		for range 60 * 4 {
-			require.False(t, q.due(grown, between, payload, interval))
+			q.observe(logGrowth{sinceSnapshot: grown, betweenSnapshots: between, payload: payload})
+			require.False(t, q.snapshotDue(interval))
 			time.Sleep(time.Second / 4)
 		}
 	})

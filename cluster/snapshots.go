@@ -39,7 +39,11 @@ func (s *snapshotter) run(ctx context.Context) {
 			continue
 		}
 
-		due := grown >= interval || quiet.due(grown, log.Between.Load(), log.Payload.Load(), interval)
+		due := grown >= interval
+		if !due {
+			quiet.observe(logGrowth{sinceSnapshot: grown, betweenSnapshots: log.Between.Load(), payload: log.Payload.Load()})
+			due = quiet.snapshotDue(interval)
+		}
 		if !due || !s.mu.TryLock() {
 			continue
 		}
@@ -131,8 +135,16 @@ func (c *Cluster) LogMayGo() uint64 {
 // quietLog detects the end of a burst of writes. Two early snapshots then free the log of that burst, so that a restart
 // doesn't have to replay it.
 type quietLog struct {
-	since          time.Time
-	grown, payload int64 // as of since
+	since   time.Time // when the present quiet began
+	atStart logGrowth // as of since
+	latest  logGrowth
+}
+
+// logGrowth says how many bytes have been written to the log.
+type logGrowth struct {
+	sinceSnapshot    int64 // since the newest snapshot
+	betweenSnapshots int64 // between the two newest snapshots
+	payload          int64 // the total payload stored
 }
 
 const (
@@ -141,16 +153,23 @@ const (
 	quietWorth = 8         // an early snapshot must free at least 1/quietWorth of the interval
 )
 
-// due reports whether to snapshot early. grown is the bytes written since the last snapshot, between the bytes
-// between the last two, and payload the total payload stored.
-func (q *quietLog) due(grown, between, payload, interval int64) bool {
-	if q.since.IsZero() || grown < q.grown || payload-q.payload > quietBytes {
+// observe notes the log's present size. The quiet begins anew after a snapshot, or after more than a trickle of writes.
+func (q *quietLog) observe(now logGrowth) {
+	q.latest = now
+
+	snapshotTaken := now.sinceSnapshot < q.atStart.sinceSnapshot
+	busy := now.payload-q.atStart.payload > quietBytes
+	if q.since.IsZero() || snapshotTaken || busy {
 		q.since = time.Now()
-		q.grown = grown
-		q.payload = payload
-		return false
+		q.atStart = now
 	}
-	return grown > 0 && grown+between >= interval/quietWorth && time.Since(q.since) >= quietFor
+}
+
+// snapshotDue reports whether an early snapshot is worthwhile, given that a regular one is due after interval bytes.
+func (q *quietLog) snapshotDue(interval int64) bool {
+	// The log is retained from the older of two snapshots, so the bytes between them can be freed too.
+	freeable := q.latest.sinceSnapshot + q.latest.betweenSnapshots
+	return q.latest.sinceSnapshot > 0 && freeable >= interval/quietWorth && time.Since(q.since) >= quietFor
 }
 
 // transferMustYield implements snapshot.Floor.MustYield. A distant nonvoter may never keep up with ingest, and must not

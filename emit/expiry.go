@@ -61,15 +61,16 @@ func (r *runner) mayExpire() bool {
 
 // expiredBy returns the time up to which batches count as expired, or 0 if none does.
 //
-// On an ordered channel, that time stands still for expirySlack after a discard. A key waits for the discard's commit, and the
-// next events of a busy key would otherwise expire during every such wait.
+// That is normally the present. On an ordered channel, though, a key waits for the commit of a discard, and the next events of a
+// busy key would expire during every such wait, so that none was ever sent. Discards therefore come in rounds. The first one, in
+// expire, sets r.expiryRound, and for expirySlack only the batches that had expired by then count. The others may still be sent.
 func (r *runner) expiredBy() int64 {
 	if !r.mayExpire() {
 		return 0
 	}
 
 	now := r.dueBy()
-	if now < r.expiryRound+int64(expirySlack) {
+	if inRound := now < r.expiryRound+int64(expirySlack); inRound {
 		return min(now, r.expiryRound)
 	}
 	return now

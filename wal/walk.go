@@ -149,41 +149,49 @@ func (w *walker) damaged(err error) {
 	}
 }
 
-// segment walks one segment, over damage where it can.
-func (w *walker) segment(k link, m mark, markErr error) error {
-	s, err := newScanner(k.file, k.path, k.hdr)
+// segment walks one segment, and goes on behind damage where it can. markErr is set if the log's mark is unreliable.
+func (w *walker) segment(seg link, logMark mark, markErr error) error {
+	s, err := newScanner(seg.file, seg.path, seg.hdr)
 	if err != nil {
 		return err
 	}
-	s.sealedAt = k.sealedAt
+	s.sealedAt = seg.sealedAt
+
+	// An unreliable mark may have covered the last batch, so the scanner must not take that batch for a torn write.
 	s.noTear = markErr
-	if m.newest == k.hdr.number && k.hdr.kind != kindRepair {
-		s.markEnd = m.end
+
+	// The mark's end is a block number in the segment that it names. A repair rewrites the file, which may move its batches.
+	if logMark.newest == seg.hdr.number && seg.hdr.kind != kindRepair {
+		s.markEnd = logMark.end
 	}
 
 	if err := s.checkSize(); err != nil {
 		w.damaged(err)
 	}
 
+	// Block 0 is the segment's header.
 	w.skipped = false
-	index, p := k.hdr.start, uint32(1)
-	for p < s.limit() && (k.liveEnd == 0 || index < k.liveEnd) {
-		b, ok, err := s.batchAt(p)
+	index, block := seg.hdr.start, uint32(1)
+	for block < s.limit() && (seg.liveEnd == 0 || index < seg.liveEnd) {
+		b, ok, err := s.batchAt(block)
 		if err != nil {
 			return err
 		}
+
+		// A whole batch must continue the indexes, unless damage before it explains a gap.
 		if ok {
 			if b.firstIndex < index || (b.firstIndex > index && !w.skipped) {
 				w.damaged(s.damage(b.start, index, DamageRecord, "batch starts at index %d", b.firstIndex))
 			}
-			if index, err = w.batch(s, &b, k.liveEnd); err != nil {
+			if index, err = w.batch(s, &b, seg.liveEnd); err != nil {
 				return err
 			}
-			p += b.blocks
+			block += b.blocks
 			continue
 		}
 
-		err = w.judge(s, p, index)
+		// Anything else is the end of the log, a file that a live log has dropped meanwhile, or damage.
+		err = w.judge(s, block, index)
 		if err == nil {
 			return nil // the end, torn or not
 		}
@@ -191,19 +199,20 @@ func (w *walker) segment(k link, m mark, markErr error) error {
 		if !errors.As(err, &damage) {
 			return err
 		}
-		if gone(w.fs, k) {
+		if gone(w.fs, seg) {
 			return nil
 		}
 
+		// Report the damage, and go on at the next whole batch.
 		w.damaged(err)
 		w.skipped = true
-		if p, ok = s.resync(p + 1); !ok {
+		if block, ok = s.resync(block + 1); !ok {
 			return nil
 		}
 	}
 
-	if index < k.liveEnd && !w.skipped {
-		w.damaged(s.checkSealed(index, k.liveEnd))
+	if index < seg.liveEnd && !w.skipped {
+		w.damaged(s.checkSealed(index, seg.liveEnd))
 	}
 	return nil
 }

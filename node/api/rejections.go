@@ -135,30 +135,47 @@ func senderName(actor access.Actor, q *http.Request) string {
 
 // reasonOf returns the label for a problem, or "" if the problem does not count as a rejection.
 func reasonOf(p *problem, q *http.Request, takes senders) string {
-	switch kind := p.kind(); {
-	case takes == fromWebhooks && kind == apitype.KindNoSuchChannel:
-		return ""
-	case p.fault == faultNoPassword:
-		return reasonChallenge
-	case takes == fromWebhooks && kind == apitype.KindUnauthorized:
-		return "signature"
-	case takes == fromWebhooks:
-		return "inbound"
-	case takes == fromProducers && kind == apitype.KindUnauthorized && !hasCredential(q):
+	if takes == fromWebhooks {
+		return webhookReasonOf(p)
+	}
+
+	// A failure to sign in counts on every route. A request without a credential may only be waiting for the challenge.
+	kind := p.kind()
+	lacksCredential := takes == fromProducers && kind == apitype.KindUnauthorized && !hasCredential(q)
+	switch {
+	case p.fault == faultNoPassword, lacksCredential:
 		return reasonChallenge
 	case kind == apitype.KindUnauthorized, kind == apitype.KindForbidden:
 		return kind
 	case p.fault == faultUnverified:
 		return "unverified"
-	case takes != fromProducers, p.Committed == "unknown":
+	}
+
+	// Any other problem counts only if it has certainly kept a producer's events out.
+	if takes != fromProducers || p.Committed == "unknown" {
 		return ""
+	}
+
+	switch {
 	case kind == apitype.KindQuota:
 		return reasonQuota
 	case p.fault == faultUpload:
 		return "upload"
-	default:
-		return kind
 	}
+	return kind
+}
+
+// webhookReasonOf is reasonOf for an inbound webhook.
+func webhookReasonOf(p *problem) string {
+	switch kind := p.kind(); {
+	case kind == apitype.KindNoSuchChannel:
+		return "" // Anybody can make up a path, so this says nothing about a real sender.
+	case p.fault == faultNoPassword:
+		return reasonChallenge // This is a 401 too, but the sender will try again with its password.
+	case kind == apitype.KindUnauthorized:
+		return "signature"
+	}
+	return "inbound"
 }
 
 func hasCredential(q *http.Request) bool {

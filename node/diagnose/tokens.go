@@ -83,6 +83,7 @@ const (
 // tokenFindings returns at most one finding of each kind. tokens is the result of view.tokens. now is the wall clock,
 // because tokens expire by that.
 func tokenFindings(tokens []apitype.Token, now time.Time) (all []apitype.Finding) {
+	// A rotation leaves several tokens with one name, and the list has the one that lasts longest last.
 	newest := map[string]apitype.Token{}
 	for _, t := range tokens {
 		newest[t.Name] = t
@@ -90,15 +91,23 @@ func tokenFindings(tokens []apitype.Token, now time.Time) (all []apitype.Finding
 
 	var expired, expiring []apitype.Token
 	for _, t := range tokens {
-		successor := newest[t.Name]
+		if t.ExpiresAt.IsZero() || t.ExpiresAt.Sub(now) > tokenNotice {
+			continue
+		}
 		inUse := now.Sub(t.LastUsedAt) < tokenInUseFor
-		switch {
-		case t.ExpiresAt.IsZero() || t.ExpiresAt.Sub(now) > tokenNotice:
-		case now.After(t.ExpiresAt):
+
+		// An expired token matters only while somebody still tries it.
+		if now.After(t.ExpiresAt) {
 			if inUse && !t.LastUsedAt.Before(t.ExpiresAt) {
 				expired = append(expired, t)
 			}
-		case t.ID == successor.ID, inUse, t.LastUsedAt.After(successor.LastUsedAt):
+			continue
+		}
+
+		// One that is about to expire matters unless its users have moved on to a successor.
+		successor := newest[t.Name]
+		replaced := t.ID != successor.ID && !inUse && !t.LastUsedAt.After(successor.LastUsedAt)
+		if !replaced {
 			expiring = append(expiring, t)
 		}
 	}
