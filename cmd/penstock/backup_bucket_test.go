@@ -34,9 +34,11 @@ func TestBucketCommandsRejectAnUnclearMomentBeforeTheyReadAnything(t *testing.T)
 			require.Contains(t, errs, says)
 		}
 	}
+
 	code, _, errs := cli(t, nil, "", "restore", "--from", "file", "--before", "2027-01-05T14:03:07Z")
 	require.Equal(t, exitUsage, code)
 	require.Contains(t, errs, "a file holds only one moment")
+
 	code, _, errs = cli(t, nil, "", "restore", "--from", "s3://acme/prod")
 	require.Equal(t, exitUsage, code)
 	require.Contains(t, errs, "give --from-bucket")

@@ -109,6 +109,7 @@ func TestDownloadSaysWhetherItIsEncrypted(t *testing.T) {
 
 func TestEncryptToWritesNothingThatItsKeyCannotRestore(t *testing.T) {
 	key, plain := agekey.New(t), plainBackup(t)
+
 	for says, c := range map[string]struct{ stream, key string }{
 		"already encrypted": {encryptedBackup(t, agekey.New(t)), key.Public},
 		"cut off":           {plain[:len(plain)-1], key.Public},
@@ -116,9 +117,11 @@ func TestEncryptToWritesNothingThatItsKeyCannotRestore(t *testing.T) {
 	} {
 		dir := t.TempDir()
 		code, _, errs := cli(t, nodeWithBackup(t, c.stream), "", "backup", "--to", filepath.Join(dir, "b"), "--encrypt-to", c.key)
+
 		require.NotZero(t, code)
 		require.Contains(t, errs, says)
 		require.NotContains(t, errs, key.Private)
+
 		left, err := os.ReadDir(dir)
 		require.NoError(t, err)
 		require.Empty(t, left)

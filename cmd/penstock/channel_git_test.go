@@ -76,8 +76,10 @@ func TestADirectoryIsReadLikeAMountedConfigMap(t *testing.T) {
 		"z/deep/c.YAML": fileWith("c", ""), "z/loop": "-> ..", "z/same.yaml": "-> ../a.yaml",
 		".github/ci.yaml": "jobs: {}", ".#a.yaml": "-> nowhere", "README.md": "words",
 	})
+
 	channels, err := new(app).readChannelFiles([]string{dir})
 	require.NoError(t, err)
+
 	var names []string
 	for _, c := range channels {
 		names = append(names, c.Name)
@@ -109,6 +111,8 @@ func TestPruneDeletesOnlyTheVersionThatItHasSeen(t *testing.T) {
 		"GET /v1/channels": `{"channels":[{"name":"a","spec":{"name":"a"}},{"name":"b","index":7,"version":2,"spec":{"name":"b"}}]}`,
 		"GET /v1/jobs":     "{}", "PUT /v1/channels/a": "{}", "DELETE /v1/channels/b": "{}", "GET /v1/ledgers": "{}",
 	})
+
+	// The fake doesn't record headers, so capture the condition of the DELETE here.
 	respond, ifMatch := f.Config.Handler, make(chan string, 1)
 	f.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodDelete {
@@ -116,8 +120,10 @@ func TestPruneDeletesOnlyTheVersionThatItHasSeen(t *testing.T) {
 		}
 		respond.ServeHTTP(w, r)
 	})
+
 	code, _, errs := cli(t, f, fileWith("a", ""), "channel", "apply", "-f", "-", "--prune", "--scope=*", "--yes")
 	require.Zero(t, code, errs)
+	// The ETag consists of the index and the version that the list showed for b.
 	require.Equal(t, `"7-2"`, <-ifMatch)
 }
 

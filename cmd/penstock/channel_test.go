@@ -19,6 +19,7 @@ func TestEveryExampleOfAChannelIsAccepted(t *testing.T) {
 	code, out, errs := cli(t, nil, "", "channel", "example")
 	require.Zero(t, code, errs)
 	texts := []string{out, uncomment(out)}
+
 	doc, err := os.ReadFile("../../docs/reference/channels.md")
 	require.NoError(t, err)
 	receiving, err := os.ReadFile("../../docs/guides/receiving.md")
@@ -32,6 +33,7 @@ func TestEveryExampleOfAChannelIsAccepted(t *testing.T) {
 	for _, b := range blocks {
 		texts = append(texts, b[1])
 	}
+
 	for _, text := range texts {
 		channels, err := spec.ParseYAML([]byte(text))
 		require.NoError(t, err, text)

@@ -57,6 +57,7 @@ func TestChannelTestShowsEachVerdictWithoutACluster(t *testing.T) {
 	}, trialLines(t, nil, `{"price": 60.5}
 		[{"specversion":"1.0","id":"a","source":"/s","type":"ping","data":{"price":"60"}}, {"specversion":"1.0","id":"b","type":"t"}] {}`,
 		"shop", "--events", "-"))
+
 	require.Equal(t, []string{"1 t1 block_actions clicks match -"},
 		trialLines(t, nil, `payload={"type":"block_actions","trigger_id":"t1","n":1}`,
 			"slack", "--events", "-", "-H", "Content-Type: application/x-www-form-urlencoded"))
@@ -102,6 +103,7 @@ func TestChannelTestShowsWhatATransformBuilds(t *testing.T) {
         transform: data.without("/card", "/emial")
         webhook: {url: "https://crm.example", mode: plain, path: '["contacts", data.id]', fields: {/key: "${env:PENSTOCK_SECRET_CRM}"}}
 `), 0o600))
+
 	code, stdout, stderr := cli(t, nil, `{"id":"a b","card":1,"email":"x"} {"card":2}`, "channel", "test", "-f", file, "--events", "-")
 	require.Equal(t, exitFailed, code)
 	require.Contains(t, stdout, "For event 1, crm sends:\n  path: /contacts/a%20b\n  {\"email\":\"x\",\"id\":\"a b\"}\n  and the value of webhook.fields at /key\n")
@@ -122,6 +124,7 @@ func TestChannelTestShowsAFormAsItIsSent(t *testing.T) {
         transform: data.form
         webhook: {url: "https://sms.example", mode: plain, content_type: application/x-www-form-urlencoded}
 `), 0o600))
+
 	code, stdout, _ := cli(t, nil, `{"form":{"To":"+1"}} {"form":2}`, "channel", "test", "-f", file, "--events", "-")
 	require.Equal(t, exitFailed, code)
 	require.Contains(t, stdout, "For event 1, sms sends:\n  To=%2B1\n")

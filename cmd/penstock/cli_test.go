@@ -121,6 +121,7 @@ func TestTablesAndJSON(t *testing.T) {
 		"GET /v1/events/e1": explained,
 		"GET /v1/cluster":   cluster, "GET /v1/dlq": letters,
 	})
+
 	for name, args := range map[string][]string{
 		"channel-list": {"channel", "list"}, "ledger": {"ledger"}, "explain": {"explain", "e1"}, "cluster-status": {"cluster", "status"},
 		"dlq-list": {"dlq", "list"},
@@ -148,6 +149,7 @@ func TestExitCodes(t *testing.T) {
 	f := newFake(t, map[string]string{
 		"PUT /v1/channels/c": "504 unknown-outcome", "POST /v1/jobs/u/cancel": "504 unknown-outcome", "POST /v1/jobs/c/cancel": "409 conflict",
 	})
+
 	for _, c := range []struct {
 		want int
 		args string
@@ -193,6 +195,7 @@ func TestExitCodes(t *testing.T) {
 		}
 		require.Empty(t, out)
 	}
+
 	code, out, _ := cli(t, nil, "", "channel")
 	require.Zero(t, code)
 	require.Contains(t, out, "apply")
@@ -233,6 +236,7 @@ func TestChannelApplyPrintsTheSemantics(t *testing.T) {
 func TestApplyPutsOnlyTheChannelsThatChange(t *testing.T) {
 	const text = "channels:\n- {name: a, semantics: at-least-once, order: none}\n- {name: b, semantics: at-least-once, order: none}\n"
 	const a, b = `{"name":"a","version":2,"warnings":["mind this"]}`, `{"name":"b","version":1}`
+
 	for _, c := range []struct {
 		compared string
 		puts     int
@@ -294,6 +298,7 @@ func TestFullyRejectedCommandPrintsOnlyTheError(t *testing.T) {
 func TestTailPrintsEventsInOrder(t *testing.T) {
 	const event = `{"specversion":"1.0","id":"e%d","source":"/s","type":"t","datacontenttype":"application/json","data":{"a":  %d},"penstockindex":5,"penstockordinal":%d}` + "\n"
 	page := fmt.Sprintf(event, 0, 0, 0) + fmt.Sprintf(event, 1, 1, 1)
+
 	f := newFake(t, nil)
 	f.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Penstock-Applied", "9")
@@ -304,12 +309,15 @@ func TestTailPrintsEventsInOrder(t *testing.T) {
 			_, _ = io.WriteString(w, page)
 		}
 	})
+
 	code, out, errs := cli(t, f, "", "tail", "c", "-o", "json")
 	require.Zero(t, code, errs)
 	require.Equal(t, page, out, "as the node gave it, byte for byte")
+
 	code, out, errs = cli(t, f, "", "tail", "c")
 	require.Zero(t, code, errs)
 	require.Equal(t, "2026-01-02T03:04:05Z  t  /s  e0  {\"a\": 0}\n2026-01-02T03:04:05Z  t  /s  e1  {\"a\": 1}\n", out)
+
 	code, out, _ = cli(t, f, "", "tail", "c", "-f", "-n", "1")
 	require.Zero(t, code)
 	require.Equal(t, 1, strings.Count(out, "\n"))
@@ -376,11 +384,13 @@ func TestSendEndsWhileItWaitsForInput(t *testing.T) {
 	f := newFake(t, nil)
 	var out, errs bytes.Buffer
 	a := &app{stdin: stdin, stdout: &out, stderr: &errs, environ: []string{"PENSTOCK_ADDR=" + f.URL}}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan int, 1)
 	go func() { ended <- a.run(ctx, []string{"send", "c"}) }()
 	_, err := io.WriteString(more, "1\n") // it reads
 	require.NoError(t, err)
+
 	cancel()
 	select {
 	case code := <-ended:
@@ -395,9 +405,11 @@ func TestConfigVerbs(t *testing.T) {
 	require.Zero(t, code)
 	path := filepath.Join(t.TempDir(), "n.yaml")
 	require.NoError(t, os.WriteFile(path, []byte(out), 0o600))
+
 	code, _, errs := cli(t, nil, "", "config", "check", path)
 	require.Equal(t, exitFailed, code)
 	require.Contains(t, errs, "/etc/penstock/tls/gossip.key", "the key that it names is not there")
+
 	key := filepath.Join(t.TempDir(), "gossip.key")
 	code, _, errs = cli(t, nil, "", "cluster", "keygen", "--write", key)
 	require.Zero(t, code, errs)
@@ -405,6 +417,7 @@ func TestConfigVerbs(t *testing.T) {
 	code, out, errs = cli(t, nil, "", "config", "check", path)
 	require.Zero(t, code, errs)
 	require.Equal(t, "ok\n", out)
+
 	require.NoError(t, os.WriteFile(path, []byte("node: {id: n1, dir: /x}\n"), 0o600))
 	code, _, errs = cli(t, nil, "", "config", "check", path)
 	require.Equal(t, exitFailed, code)
@@ -415,6 +428,7 @@ func TestDevClusterIsThreeValidNodesOnTheDocumentedPorts(t *testing.T) {
 	o := devOptions{nodes: 3, data: "/d"}
 	ports, err := newDevPorts(7070, o.nodes)
 	require.NoError(t, err)
+
 	for i := range 3 {
 		c := devConfig(o, ports, i)
 		require.NoError(t, c.Validate())
@@ -423,9 +437,11 @@ func TestDevClusterIsThreeValidNodesOnTheDocumentedPorts(t *testing.T) {
 		require.Len(t, c.Cluster.Seeds, 3)
 		require.Empty(t, c.Warnings())
 	}
+
 	one := devConfig(devOptions{nodes: 1, data: "/d"}, ports, 0)
 	require.NoError(t, one.Validate())
 	require.True(t, one.Single())
+
 	ch, err := demoChannel("/d")
 	require.NoError(t, err)
 	require.Equal(t, "/d/out", ch.Emitters[0].File.Directory)

@@ -62,23 +62,37 @@ func TestAReplayThatWasNotFullyCountedNamesItsUpperBound(t *testing.T) {
 	require.Contains(t, errs, "resend up to 800 events")
 }
 
-func TestAProducersIDNeverNamesAnotherTarget(t *testing.T) {
-	for _, id := range []string{"payments", "delayed-6-8-1", letterID(1), "7.2"} {
+// A producer can give an event any id, even one that looks like a name or an id from Penstock. A command must then act on
+// that event, and never on the thing that its id resembles.
+func TestAnEventIDThatLooksLikeSomethingElseSelectsOnlyItsEvent(t *testing.T) {
+	const (
+		channel       = "c"   // holds the event
+		ownDeliveryID = "own" // Penstock's id for the event's dead letter or delayed delivery
+
+		likeAChannel      = "payments"
+		likeADelayedEvent = "delayed-6-8-1"
+		likeALogPosition  = "7.2" // The event's real position is 9.0.
+	)
+	likeADeadLetter := letterID(1) // Another dead letter really has this id.
+
+	for _, eventID := range []string{likeAChannel, likeADelayedEvent, likeADeadLetter, likeALogPosition} {
 		for _, command := range []string{"dlq replay", "dlq discard", "delayed cancel", "delayed send"} {
 			f := newFake(t, map[string]string{
-				"GET /v1/dlq/" + letterID(1): `{"channel":"c","emitter":"a"}`,
-				"GET /v1/dlq/own":            `{}`,
-				"GET /v1/channels/c/ledger":  troubledLedger,
-				"GET /v1/events/" + id: `{"events":[{"id":"` + id + `","channel":"c","position":"9.0",
-					"deliveries":[{"emitter":"a","dead_letter_id":"own","delayed_id":"own"}]}]}`,
+				"GET /v1/dlq/" + likeADeadLetter: `{"channel":"c","emitter":"a"}`,
+				"GET /v1/dlq/" + ownDeliveryID:   `{}`,
+				"GET /v1/channels/c/ledger":      troubledLedger,
+				"GET /v1/events/" + eventID: `{"events":[{"id":"` + eventID + `","channel":"c","position":"9.0",
+					"deliveries":[{"emitter":"a","dead_letter_id":"` + ownDeliveryID + `","delayed_id":"` + ownDeliveryID + `"}]}]}`,
 			})
 
-			cli(t, f, "", strings.Fields(command+" --reason r "+id)...)
-			require.Empty(t, f.changes(), "%s %s", command, id)
+			// The first argument is always a channel, so the id alone selects no event.
+			cli(t, f, "", strings.Fields(command+" --reason r "+eventID)...)
+			require.Empty(t, f.changes(), "%s %s", command, eventID)
 
-			_, _, errs := cli(t, f, "", strings.Fields(command+" --reason r c "+id)...)
+			// After the channel, the id selects the producer's event.
+			_, _, errs := cli(t, f, "", strings.Fields(command+" --reason r "+channel+" "+eventID)...)
 			require.Len(t, f.changes(), 1, errs)
-			require.Contains(t, f.changes()[0], "own")
+			require.Contains(t, f.changes()[0], ownDeliveryID)
 		}
 	}
 }

@@ -61,6 +61,7 @@ const fixed = `,"state":"ok","ledger":{"delivered":2400,"pending":0}`
 
 func TestEmitterRetryTellsWhatCameOfIt(t *testing.T) {
 	shorten(t, &retrySettleTime, 0)
+
 	for _, c := range []struct {
 		after, wait, says string
 		code              int

@@ -27,6 +27,7 @@ func TestTablesFit120Columns(t *testing.T) {
 		"GET /v1/channels/c/ledger": fmt.Sprintf(`{"channel":"c","balanced":true,
 			"emitters":[{"emitter":%q,"accepted":123456789012,"delivered":123456789012,"balanced":true}]}`, long),
 	})
+
 	for verb, kept := range map[string]string{
 		"dlq list": "\n" + id + " ", "audit": "5h ago", "cluster status": "penstock-0", "ledger c": "123456789012", "job list": id, "job show j": id,
 	} {
@@ -36,6 +37,7 @@ func TestTablesFit120Columns(t *testing.T) {
 		for line := range strings.SplitSeq(out, "\n") {
 			require.LessOrEqual(t, utf8.RuneCountInString(line), tableWidth, out)
 		}
+
 		_, out, _ = cli(t, f, "", strings.Fields(verb+" -o wide")...)
 		require.Contains(t, out, long)
 	}

@@ -15,6 +15,7 @@ func TestJSONOutputIsTheResponseOfTheAPI(t *testing.T) {
 	spec := json.RawMessage(`{"name":"c"}`)
 	channel := apitype.Channel{Name: "c", Index: 1, Version: 2, Spec: spec, FilesInDataDir: []string{"e"}}
 	cluster := apitype.Cluster{FeatureLevel: 1, Members: []apitype.Member{{ID: "n1"}}}
+
 	for _, c := range []struct {
 		command, route string
 		response       any
@@ -37,6 +38,7 @@ func TestJSONOutputIsTheResponseOfTheAPI(t *testing.T) {
 		if c.listedUnder != "" {
 			want = `{"` + c.listedUnder + `":[` + want + `]}`
 		}
+
 		_, stdout, stderr := cli(t, newFake(t, map[string]string{c.route: string(response)}), file, strings.Fields(c.command+" -o json")...)
 		require.JSONEq(t, want, stdout, "%s: %s", c.command, stderr)
 	}

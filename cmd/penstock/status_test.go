@@ -70,6 +70,7 @@ func TestStatusLeadsWithTheFindings(t *testing.T) {
 }
 
 func TestStatusCheckTellsWarningCriticalAndNoResponseApart(t *testing.T) {
+	// codes returns the exit codes without a check, with the default check, and with a check for critical findings only.
 	codes := func(f *fake) (all []int) {
 		for _, check := range []string{"--check=", "--check", "--check=critical"} {
 			code, _, _ := cli(t, f, "", "status", check)
@@ -77,9 +78,12 @@ func TestStatusCheckTellsWarningCriticalAndNoResponseApart(t *testing.T) {
 		}
 		return all
 	}
+
 	require.Equal(t, []int{0, 0, 0}, codes(statusOf(t, healthyStatus)))
 	require.Equal(t, []int{0, 1, 0}, codes(statusOf(t, strings.Replace(troubledStatus, "critical", "warning", 1))))
 	require.Equal(t, []int{0, 1, 1}, codes(statusOf(t, troubledStatus)))
+
+	// None of these nodes gives a status.
 	require.Equal(t, []int{1, 4, 4}, codes(&fake{Server: unreachable}))
 	require.Equal(t, []int{1, 4, 4}, codes(standbyNamed(t, "b")))
 	require.Equal(t, []int{1, 4, 4}, codes(newFake(t, map[string]string{"GET /v1/status": "401 unauthorized", "GET /v1/cluster": "401 unauthorized"})))

@@ -54,17 +54,21 @@ func TestExpectClusterSendsNothingToAnotherClusterOfTheSameCA(t *testing.T) {
 	require.Equal(t, exitOK, code, errs)
 	cert, err := tls.LoadX509KeyPair(filepath.Join(dir, "n1.pem"), filepath.Join(dir, "n1.key"))
 	require.NoError(t, err)
+
 	var requests atomic.Int32
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { requests.Add(1) }))
 	server.TLS = &tls.Config{Certificates: []tls.Certificate{cert}}
 	server.StartTLS()
 	defer server.Close()
+
 	ask := func(cluster string) string {
 		_, _, errs := cli(t, nil, "", "channel", "list", "--addr", server.URL, "--ca", filepath.Join(dir, "ca.pem"), "--expect-cluster", cluster)
 		return errs
 	}
+
 	require.Contains(t, ask("prod"), `not a node of cluster "prod"`)
 	require.Zero(t, requests.Load())
+
 	ask("staging")
 	require.NotZero(t, requests.Load())
 }

@@ -157,6 +157,7 @@ func TestCommandsSendTheTokenToTheNode(t *testing.T) {
 		shown = append(shown, r.Header.Get("Authorization"))
 		handler.ServeHTTP(w, r)
 	})
+
 	file := filepath.Join(t.TempDir(), "token")
 	require.NoError(t, os.WriteFile(file, []byte("from-a-file\n"), 0o600))
 	run := func(environ []string, args ...string) int {
@@ -164,12 +165,14 @@ func TestCommandsSendTheTokenToTheNode(t *testing.T) {
 		a := &app{stdin: strings.NewReader(""), stdout: &out, stderr: &errs, environ: append(environ, "PENSTOCK_ADDR="+f.URL)}
 		return a.run(t.Context(), append([]string{"channel", "list"}, args...))
 	}
+
 	require.Zero(t, run(nil))
 	require.Zero(t, run(nil, "--token-file", file))
 	require.Zero(t, run([]string{"PENSTOCK_TOKEN_FILE=" + file}))
 	require.Zero(t, run([]string{"PENSTOCK_TOKEN=from-the-environment", "PENSTOCK_TOKEN_FILE=" + file}))
 	require.Zero(t, run([]string{"PENSTOCK_TOKEN=from-the-environment"}, "--token-file", file), "a flag wins over a variable")
 	require.Equal(t, []string{"", "Bearer from-a-file", "Bearer from-a-file", "Bearer from-the-environment", "Bearer from-a-file"}, shown)
+
 	require.Equal(t, exitUsage, run(nil, "--token-file", file+".none"))
 	require.NoError(t, os.WriteFile(file, []byte("two tokens\n"), 0o600))
 	require.Equal(t, exitUsage, run(nil, "--token-file", file))
@@ -190,6 +193,7 @@ func listenAsServiceManager(t *testing.T) (l *net.UnixConn, socket string) {
 func TestNotifierReportsStatesToTheServiceManager(t *testing.T) {
 	l, socket := listenAsServiceManager(t)
 	n := notifier{socket: socket}
+
 	n.reloading() // SIGHUP must not make a node ready while it waits for its seeds
 	n.reloaded()
 	n.ready()
@@ -197,6 +201,7 @@ func TestNotifierReportsStatesToTheServiceManager(t *testing.T) {
 	n.reloaded()
 	n.stopping()
 	(&notifier{}).ready() // no service manager is listening
+
 	var got []string
 	b := make([]byte, 256)
 	require.NoError(t, l.SetReadDeadline(time.Now().Add(time.Minute)))
@@ -205,6 +210,7 @@ func TestNotifierReportsStatesToTheServiceManager(t *testing.T) {
 		require.NoError(t, err)
 		got = append(got, string(b[:k]))
 	}
+
 	require.Equal(t, "READY=1", got[0])
 	require.True(t, strings.HasPrefix(got[1], "RELOADING=1\nMONOTONIC_USEC="), got[1])
 	require.Equal(t, []string{"READY=1", "STOPPING=1"}, got[2:])

@@ -56,14 +56,18 @@ func TestWALVerifyFindsDamage(t *testing.T) {
 		}
 		return nil
 	}))
+
 	segments, err := filepath.Glob(filepath.Join(dir, "wal", "*00001.*"))
 	require.NoError(t, err)
 	require.Len(t, segments, 1)
 	segment := segments[0]
+
+	// Flip one bit inside the record in the middle of the log.
 	b, err := os.ReadFile(segment)
 	require.NoError(t, err)
 	b[at+60] ^= 0x10
 	require.NoError(t, os.WriteFile(segment, b, 0o600))
+
 	code, out, errs := cli(t, nil, "", "wal", "verify", dir)
 	require.Equal(t, exitDamage, code, "%s %s", out, errs)
 	require.Contains(t, errs, filepath.Base(segment))
