@@ -68,13 +68,14 @@ func TestFileWrittenByBboltPassesTheCheck(t *testing.T) {
 	require.NoError(t, File(vfs.OS, empty))
 }
 
-func TestEitherOfTheFirstTwoPagesIsEnough(t *testing.T) {
+func TestOneIntactMetaPageIsEnough(t *testing.T) {
 	for name, opts := range kinds {
 		_, content := made(t, opts)
 		size := max(opts.PageSize, 0)
 		if size == 0 {
 			size = os.Getpagesize()
 		}
+
 		for at := range 2 {
 			broken := bytes.Clone(content)
 			clear(broken[at*size : (at+1)*size])
@@ -82,6 +83,7 @@ func TestEitherOfTheFirstTwoPagesIsEnough(t *testing.T) {
 			require.NoError(t, err, name)
 			require.EqualValues(t, size, m.pageSize)
 		}
+
 		broken := bytes.Clone(content)
 		clear(broken[:2*size])
 		require.ErrorIs(t, check(bytes.NewReader(broken), int64(len(broken))), ErrDamaged, name)
@@ -118,6 +120,7 @@ func TestBboltReadsEveryFileThatPassesTheCheck(t *testing.T) {
 	for name, opts := range kinds {
 		path, content := made(t, opts)
 		random, passed, found := rand.New(rand.NewPCG(3, 4)), 0, 0
+
 		for i := range 200 {
 			broken := bytes.Clone(content)
 			switch at := random.IntN(len(broken)/1024) * 1024; i % 4 {
@@ -132,15 +135,18 @@ func TestBboltReadsEveryFileThatPassesTheCheck(t *testing.T) {
 			case 3: // a page that was written elsewhere
 				copy(broken[at:at+1024], content[random.IntN(len(broken)/1024)*1024:])
 			}
+
 			if err := check(bytes.NewReader(broken), int64(len(broken))); err != nil {
 				require.ErrorIs(t, err, ErrDamaged, name)
 				found++
 				continue
 			}
+
 			passed++
 			require.NoError(t, os.WriteFile(path, broken, 0o600))
 			walk(t, path, opts)
 		}
+
 		require.NotZero(t, passed, name)
 		require.Greater(t, found, 10, name)
 	}

@@ -49,6 +49,7 @@ func TestAFlippedBitInTheKeyOfABranchIsDamageEvenIfTheOrderHolds(t *testing.T) {
 	set(t, db, all)
 	content, err := os.ReadFile(db.Path())
 	require.NoError(t, err)
+
 	flipped := 0
 	for i := range all {
 		key := numbered(i)
@@ -60,6 +61,7 @@ func TestAFlippedBitInTheKeyOfABranchIsDamageEvenIfTheOrderHolds(t *testing.T) {
 		require.ErrorIs(t, check(bytes.NewReader(broken), int64(len(broken))), ErrDamaged, "key %d", i)
 		flipped++
 	}
+
 	require.Greater(t, flipped, 20)
 }
 

@@ -38,18 +38,23 @@ func TestAClientMaySendALimitedChainInAnyOrder(t *testing.T) {
 	root := subCA("root", nil)
 	store := must(Open(install(t, Directory(t.TempDir()), must(root.Issue(Node, "n1", nil, tomorrow)), root.Cert), n1))
 	url := "https://" + serve(t, NewPort(Require, store))
+
+	// With the client's own certificate, seven intermediates make the longest chain that is allowed.
 	issuer, intermediates := root, [][]byte{}
 	for i := range 7 {
 		issuer = subCA(fmt.Sprint("level ", i), &issuer.signer)
 		intermediates = append(intermediates, issuer.Cert)
 	}
+
 	ada := must(issuer.Issue(Client, "ada", nil, tomorrow))
 	get := func(rest [][]byte) string {
 		return text(caller(t, &Pair{slices.Concat(ada.Cert, slices.Concat(rest...)), ada.Key}, root)(url))
 	}
+
 	require.Equal(t, "HTTP/1.1 ada", get(intermediates))
 	slices.Reverse(intermediates)
 	require.Equal(t, "HTTP/1.1 ada", get(intermediates))
+
 	require.Equal(t, "failed", get(intermediates[:6]), "the chain does not reach the root")
 	require.Equal(t, "failed", get(append(intermediates, root.Cert)), "nine certificates")
 }

@@ -17,8 +17,10 @@ func TestAClientCACannotSignANode(t *testing.T) {
 		require.NoError(t, err)
 		content[name], content[name+".pem"], content[name+".key"] = string(ca.Cert), string(node.Cert), string(node.Key)
 	}
+
 	c, err := newCredentials(Files{Cert: "own.pem", Key: "own.key", CA: "own", ClientCA: "company"}, content, Identity{"prod", Node, "n1"})
 	require.NoError(t, err)
+
 	chain, err := parseCertificates([]byte(content["company.pem"]))
 	require.NoError(t, err)
 	_, err = c.verifyNode(chain, x509.ExtKeyUsageClientAuth, "n1")

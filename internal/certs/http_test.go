@@ -80,11 +80,13 @@ func TestTheHTTPPortServesAccordingToItsMode(t *testing.T) {
 	ada := must(ca.Issue(Client, "ada", nil, tomorrow))
 	expired := must(ca.Issue(Client, "ada", nil, time.Now().Add(-time.Minute)))
 	foreign := must(newCA().Issue(Client, "ada", nil, tomorrow))
+
 	for mode, plain := range map[Mode]string{Accept: "HTTP/1.1 plaintext", Require: "This port requires TLS"} {
 		port := NewPort(mode, store)
 		addr := serve(t, port)
 		silent := must(net.Dial("tcp", addr)) // must not hold up the others
 		defer silent.Close()
+
 		require.Contains(t, text(caller(t, nil)("http://"+addr)), plain)
 		for own, want := range map[*Pair]string{
 			nil:      "HTTP/1.1 anonymous",
@@ -94,6 +96,7 @@ func TestTheHTTPPortServesAccordingToItsMode(t *testing.T) {
 		} {
 			require.Equal(t, want, text(caller(t, own, ca)("https://"+addr)), mode)
 		}
+
 		require.EqualValues(t, 1, port.Plaintext())
 	}
 }

@@ -47,8 +47,10 @@ func TestACertificateHasExactlyOneWellFormedIdentity(t *testing.T) {
 		}
 		return IdentityOf(&cert)
 	}
+
 	require.Equal(t, n1, must(of("spiffe://prod/x", "penstock://prod/node/n1")))
 	require.Equal(t, Identity{"prod", Client, "ada@example.com"}, must(of("penstock://prod/client/ada@example.com")))
+
 	for _, uris := range [][]string{
 		{}, {"penstock://prod"}, {"penstock://prod/node/"}, {"penstock://prod/admin/n1"}, {"penstock://prod/node%2Fn1"},
 		{"penstock://prod/client/../node/n1"}, {"penstock://x@prod/node/n1"}, {"penstock://prod/node/n1?x"},
@@ -65,6 +67,7 @@ func TestBadFilesLeaveThePreviousCredentialsInUse(t *testing.T) {
 	store := must(Open(install(t, dir, good, ca.Cert), n1))
 	first := store.Current()
 	require.Equal(t, map[string]time.Time{"node": tomorrow, "ca": tomorrow.Add(time.Hour)}, first.Expiry())
+
 	serverOnly := must(sign(&x509.Certificate{
 		URIs:        []*url.URL{n1.uri()},
 		NotAfter:    tomorrow,
@@ -89,8 +92,10 @@ func TestBadFilesLeaveThePreviousCredentialsInUse(t *testing.T) {
 		require.ErrorContains(t, err, want)
 		require.Same(t, first, store.Current(), want)
 	}
+
 	install(t, dir, good, ca.Cert)
 	require.False(t, must(store.Reload()), "the same content is no change")
+
 	install(t, dir, next, ca.Cert)
 	require.True(t, must(store.Reload()))
 	require.False(t, first.Certificate().Equal(store.Current().Certificate()))
@@ -106,10 +111,12 @@ func TestANodeCertificateMayComeFromAnIntermediateCA(t *testing.T) {
 		}, parent))
 		return &Authority{Pair: pair, Cluster: "prod", signer: must(tls.X509KeyPair(pair.Cert, pair.Key))}
 	}
+
 	root := issuer("root", tomorrow.Add(time.Hour), nil)
 	middle := issuer("middle", tomorrow, &root.signer)
 	own := must(middle.Issue(Node, "n1", nil, tomorrow))
 	own.Cert = append(own.Cert, middle.Cert...)
+
 	store := must(Open(install(t, Directory(t.TempDir()), own, root.Cert), n1))
 	require.Equal(t, tomorrow, store.Current().Expiry()["ca"])
 }

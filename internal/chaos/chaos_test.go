@@ -46,11 +46,13 @@ func TestChaosKillsOnceWithinItsTimeAndReportsIt(t *testing.T) {
 		var said bytes.Buffer
 		kills := make(chan struct{}, 10)
 		stop := start(Settings{On: true, Min: 5 * time.Second, Max: 10 * time.Second}, slog.New(slog.NewTextHandler(&said, nil)), func() { kills <- struct{}{} })
+
 		for range 4 {
 			time.Sleep(time.Second)
 			Point("early")
 		}
 		require.Empty(t, kills, "not before the least time")
+
 		time.Sleep(time.Minute)
 		stop()
 		require.Len(t, kills, 1)
@@ -59,7 +61,7 @@ func TestChaosKillsOnceWithinItsTimeAndReportsIt(t *testing.T) {
 	})
 }
 
-func TestPrefersADangerousPoint(t *testing.T) {
+func TestChaosPrefersToKillAtADangerousPoint(t *testing.T) {
 	at := 0
 	for range 20 {
 		synctest.Test(t, func(t *testing.T) {
@@ -80,6 +82,7 @@ func TestPrefersADangerousPoint(t *testing.T) {
 			}
 		})
 	}
+
 	require.Greater(t, at, 15)
 }
 

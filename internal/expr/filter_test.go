@@ -134,6 +134,7 @@ func TestANumberMeansItsValue(t *testing.T) {
 		r := resultOf(t, `data.price * data.quantity > 100`, order(`{"quantity":2,"price":`+price+`}`))
 		require.Equal(t, Match, r.Verdict, "%s: %s", price, r.Reason)
 	}
+
 	e := order(`{"one":1.0,"ten":1e1,"tenth":0.1,"big":18446744073709551617,"odd":9007199254740993.0,"list":[1.0,2e0],"huge":1e999,"far":1e99999999}`)
 	for _, text := range []string{
 		`data.tenth + 0.2 == 0.3 && data.tenth * 3 == .3 && data.ten * 1.5 == 15`,
@@ -164,6 +165,7 @@ func TestOnlyAMissingOrNullFieldIsNoMatch(t *testing.T) {
 	} {
 		require.Equal(t, NoMatch, resultOf(t, text, e).Verdict, text)
 	}
+
 	for _, text := range []string{
 		`data.none == null && data.n != null && data.none in [null, 1] && type(data.none) == null_type`,
 		`!has(data.none) || data.none != "test"`, `data.card > 1 || data.n == 0`,
@@ -175,6 +177,7 @@ func TestOnlyAMissingOrNullFieldIsNoMatch(t *testing.T) {
 		r := resultOf(t, text, e)
 		require.Equal(t, Match, r.Verdict, "%s: %s", text, r.Reason)
 	}
+
 	for text, reason := range map[string]string{
 		`data.card > 1`:                       "1:11: > cannot take this string and number",
 		`data.absent || data.card > 1`:        "1:26: > cannot take this string and number",

@@ -20,6 +20,7 @@ func outcomeOf(t *testing.T, text string, e event.Event) string {
 }
 
 func TestTermsAndItemsCombineAlikeInEveryOrder(t *testing.T) {
+	// The letters stand for true, false, a missing field and a failure, as in outcomeOf.
 	items := map[rune]string{'t': `{"n":1}`, 'f': `{"n":0}`, 'm': `{}`, 'x': `{"n":"text"}`}
 	for _, c := range []struct{ terms, or, and, one string }{
 		{"tt", "t", "t", "f"}, {"tf", "t", "f", "t"}, {"tm", "t", "m", "t"}, {"tx", "t", "x", "x"}, {"ff", "f", "f", "f"},
@@ -51,6 +52,8 @@ func TestEveryComparisonHoldsOnItsSideOfTheBoundary(t *testing.T) {
 
 func TestAnOperationLooksAtAllOfItsOperands(t *testing.T) {
 	e := order(`{"l":[1,2],"empty":[],"m":{"a":1,"b":2},"s":"héllo","no":false,"zero":0,"null":null,"nulls":{"a":null},"neg":-1}`)
+
+	// The keys stand for true, false, a missing field and a failure, as in outcomeOf.
 	for want, texts := range map[string][]string{
 		"t": {
 			`data.l[1] == 2`, `1 in data.l`, `2 in data.l`, `"a" in data.nulls`, `data.m == {"b": 2, "a": 1}`, `data.l + [3] == [1, 2, 3]`,
@@ -150,6 +153,7 @@ func TestAnOperationThatCannotPayFails(t *testing.T) {
 		require.NoError(t, err, text)
 		whole := f.Match(in)
 		require.Equal(t, Match, whole.Verdict, text)
+
 		for left := range whole.Cost {
 			_, err := f.expression(&run{in: in, meter: meter{MaxCost - left}})
 			require.ErrorIs(t, err, errTooCostly, "%s with %d units", text, left)
@@ -160,6 +164,7 @@ func TestAnOperationThatCannotPayFails(t *testing.T) {
 func TestAFilterPaysForTheSizeOfWhatItTouches(t *testing.T) {
 	long := strings.Repeat("x", 1000*bytesPerUnit)
 	e := order(`{"s":"` + long + `","m":{"` + long + `":1},"big":1e2000,"part":1e-2000,"l":[` + strings.Repeat("1,", 999) + `1]}`)
+
 	for text, least := range map[string]uint64{
 		`data.s in data.m`: 1000, `data.s == data.s`: 1000, `size(data.s) > 0`: 1000, `data.s + "" != ""`: 1000, `data.s.endsWith(data.s)`: 1000,
 		`size(bytes(data.s)) > 0`: 2000, `data.m.all(k, true)`: 1000, `data.l.all(i, true)`: 1000, `data.l == data.l`: 1000, `1 in data.l`: 1000,
@@ -169,6 +174,7 @@ func TestAFilterPaysForTheSizeOfWhatItTouches(t *testing.T) {
 	} {
 		require.GreaterOrEqual(t, resultOf(t, text, e).Cost, least, text)
 	}
+
 	for _, text := range []string{`data.s.startsWith("x")`, `data.s == "x"`, `timestamp(0).getHours() > 0`, `size(data.l) > 0`} {
 		require.Less(t, resultOf(t, text, e).Cost, uint64(10), text)
 	}

@@ -28,11 +28,13 @@ func TestDeliverAtGivesATimeOrFailsAndIsNeverShortened(t *testing.T) {
 	} {
 		in := NewInput(event.Event{DataKind: event.DataJSON, Data: []byte(c.data)}).CommittedAt(committed.UnixNano())
 		out, err := NewTransform(spec.Transform{DeliverAt: c.expression}).Apply(in)
+
 		if c.failure != "" {
 			require.ErrorContains(t, err, c.failure, c)
 			require.NotContains(t, err.Error(), "secret")
 			continue
 		}
+
 		require.NoError(t, err, c)
 		require.Equal(t, c.want, out.DeliverAt.UTC().Format(time.RFC3339), c)
 	}

@@ -29,6 +29,7 @@ func TestATrialNamesAFieldThatNoEventHas(t *testing.T) {
 		for _, data := range []string{`{"cents":5,"items":[{"sku":"a"}]}`, `{"order":{"id":1}}`} {
 			trial.Add(NewInput(event.Event{Type: "t", DataContentType: "application/json", DataKind: event.DataJSON, Data: []byte(data)}))
 		}
+
 		require.Equal(t, want, trial.MissingField(), expression)
 	}
 }

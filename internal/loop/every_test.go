@@ -17,6 +17,7 @@ func TestEveryLogsTheFirstErrorAndTheRecovery(t *testing.T) {
 		var out strings.Builder
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
+
 		results := []error{nil, errors.New("first"), errors.New("second"), nil, nil, errors.New("third"), nil}
 		Every(ctx, time.Second, slog.New(slog.NewTextHandler(&out, nil)), "tick", func(context.Context) (err error) {
 			if len(results) == 0 {
@@ -26,6 +27,7 @@ func TestEveryLogsTheFirstErrorAndTheRecovery(t *testing.T) {
 			err, results = results[0], results[1:]
 			return err
 		})
+
 		var lines []string
 		for line := range strings.Lines(out.String()) {
 			_, rest, _ := strings.Cut(strings.TrimSpace(line), "level=")

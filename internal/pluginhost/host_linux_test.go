@@ -142,9 +142,11 @@ func TestAFrozenIdlePluginIsFoundByTheHealthCheckAndCannotDelayAStop(t *testing.
 		require.NoError(t, syscall.Kill(p.pid, syscall.SIGSTOP))
 		return p
 	}
+
 	watched, stopped := frozen(time.Second), frozen(time.Hour)
 	<-watched.Done()
 	require.ErrorContains(t, watched.Err(), "within its timeout of 1s")
+
 	stopped.Close()
 	require.ErrorIs(t, stopped.Err(), ErrStopIgnored)
 }

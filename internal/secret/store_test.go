@@ -80,6 +80,7 @@ func TestHangingReadsAreLimitedInTimeAndNumber(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewStore(Policy{})
 		var started atomic.Int32
+
 		for range 2 * maxReads {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			_, err := s.readWithContext(ctx, func() (string, error) {
@@ -90,6 +91,7 @@ func TestHangingReadsAreLimitedInTimeAndNumber(t *testing.T) {
 			cancel()
 			require.ErrorIs(t, err, context.DeadlineExceeded)
 		}
+
 		require.EqualValues(t, maxReads, started.Load())
 	})
 }

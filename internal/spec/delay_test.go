@@ -23,6 +23,7 @@ func TestADelayIsAtMostThirtyDaysAndDeliverAtNeedsSingleEventsWithoutOrder(t *te
 		c.emitter.Name, c.emitter.Kind = "e", KindStdout
 		channel := Channel{Name: "c", Semantics: AtLeastOnce, Order: c.order, Emitters: []Emitter{c.emitter}}
 		channel.ApplyDefaults()
+
 		if c.want == "" {
 			require.NoError(t, channel.Validate())
 		} else {

@@ -21,12 +21,14 @@ func TestAPluginsSpecHasNeitherPathsNorCredentials(t *testing.T) {
 	} {
 		channels, err := ParseYAML([]byte("channels: [{name: c, semantics: at-least-once, order: none, emitters: [{name: e, kind: plugin, plugin: " + plugin + "}]}]"))
 		require.NoError(t, err, plugin)
+
 		err = channels[0].Validate()
 		if want != "" {
 			require.ErrorContains(t, err, want)
 			require.NotContains(t, err.Error(), "hunter2")
 			continue
 		}
+
 		require.NoError(t, err)
 		stored, err := ParseJSON(channels[0].Canonical())
 		require.NoError(t, err)

@@ -26,10 +26,12 @@ func TestAQueueRejectsSettingsThatItWouldIgnore(t *testing.T) {
 	} {
 		all, err := ParseYAML([]byte("channels: [{name: c, semantics: at-least-once, order: none, emitters: [{name: q, kind: queue, " + more + "}]}]"))
 		require.NoError(t, err)
+
 		if want != "" {
 			require.ErrorContains(t, all[0].Validate(), want)
 			continue
 		}
+
 		require.NoError(t, all[0].Validate())
 		stored, err := ParseJSON(all[0].Canonical())
 		require.NoError(t, err)

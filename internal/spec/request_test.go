@@ -30,6 +30,7 @@ func TestUnusableMethodsAndFieldsAreRejected(t *testing.T) {
 		require.ErrorContains(t, err, want)
 		require.NotContains(t, err.Error(), "hush")
 	}
+
 	c := withWebhook(t, `mode: plain, method: PUT, fields: {/api_key: "${env:A}", /a/b: 1.10, /a/c: ""}`)
 	require.NoError(t, c.Validate())
 	c.Emitters[0].Batch.Events = 2
@@ -73,6 +74,7 @@ func TestASchemeByWhichNoHandlerCouldVerifyIsRejected(t *testing.T) {
 	} {
 		require.ErrorContains(t, withWebhook(t, keys).Validate(), want)
 	}
+
 	c := withWebhook(t, signed+`scheme: github, fields: {/a: b}`)
 	require.NoError(t, c.Validate())
 	c.Emitters[0].Batch.Events = 2
@@ -80,16 +82,29 @@ func TestASchemeByWhichNoHandlerCouldVerifyIsRejected(t *testing.T) {
 }
 
 func TestASchemeWarnsOfWhatItsHandlerDoesNotExpect(t *testing.T) {
-	const two = `secrets: ["${env:A}", "${env:B}"], `
-	require.Empty(t, withWebhook(t, two+`scheme: stripe`).SchemeWarnings())
+	const twoSecrets = `secrets: ["${env:A}", "${env:B}"], `
+
+	// Stripe's header can hold several signatures, so a second secret is no reason for a warning.
+	require.Empty(t, withWebhook(t, twoSecrets+`scheme: stripe`).SchemeWarnings())
+
+	// These patterns match parts of the warnings, which are joined with semicolons.
+	const (
+		bodyDiffers      = "has split.*has a transform"
+		typeDiffers      = "X-GitHub-Event may differ"
+		secretUnused     = "only the first secret signs"
+		noFurtherWarning = "[^;]*$"
+		noWarning        = "^$"
+	)
 	for scheme, want := range map[string]string{
-		SchemeGitHub:   "has split.*has a transform.*X-GitHub-Event may differ.*only the first secret signs$",
-		SchemeStripe:   "has split.*has a transform[^;]*$",
-		SchemeStandard: "^$",
+		SchemeGitHub:   bodyDiffers + ".*" + typeDiffers + ".*" + secretUnused + "$",
+		SchemeStripe:   bodyDiffers + noFurtherWarning, // Stripe has no header for the type
+		SchemeStandard: noWarning,                      // the default scheme imitates no sender
 	} {
-		c := withWebhook(t, two+`scheme: `+scheme)
+		// Split and the transform change the body that the handler gets, and TypeFrom changes the event type.
+		c := withWebhook(t, twoSecrets+`scheme: `+scheme)
 		c.Split, c.TypeFrom = "/a", "/b"
 		c.Emitters[0].Transform = "data"
+
 		require.Regexp(t, want, strings.Join(c.SchemeWarnings(), "; "))
 	}
 }

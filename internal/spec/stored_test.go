@@ -40,6 +40,7 @@ func TestUnusableURLsAreRejectedButStillLoad(t *testing.T) {
 		c, err := ParseJSON(withEmitter(`"kind":"webhook","webhook":{"url":"` + address + `"}`))
 		require.NoError(t, err)
 		require.Equal(t, address, c.Emitters[0].Webhook.URL)
+
 		if want == "" {
 			require.NoError(t, c.Validate(), address)
 		} else {

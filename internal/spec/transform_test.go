@@ -64,6 +64,7 @@ func TestAnExpressionThatYAMLMisreadsGetsAdviceOnQuoting(t *testing.T) {
 		_, err := ParseYAML([]byte(minimal + "  emitters:\n  - name: e\n    kind: webhook\n    " + line + "\n"))
 		return err
 	}
+
 	for _, line := range []string{
 		`transform: {"text": data.id}`,
 		`transform: {"text": "Order " + data.id}`,
@@ -80,6 +81,7 @@ func TestAnExpressionThatYAMLMisreadsGetsAdviceOnQuoting(t *testing.T) {
 		require.ErrorContains(t, parse(line), "put the value in single quotes", line)
 		require.NotContains(t, parse(line).Error(), "Go struct", line)
 	}
+
 	for _, line := range []string{
 		`filter: data.a != 1 && !data.b`,
 		`filter: '!data.b'`,
@@ -89,6 +91,7 @@ func TestAnExpressionThatYAMLMisreadsGetsAdviceOnQuoting(t *testing.T) {
 	} {
 		require.NoError(t, parse(line), line)
 	}
+
 	for _, line := range []string{`types: [a`, `webhook: {path: '["a"]', ulr: b}`} {
 		require.NotContains(t, parse(line).Error(), "single quotes", line)
 	}

@@ -27,6 +27,7 @@ func valid() Channel {
 func TestEachRuleRejectsWithItsField(t *testing.T) {
 	ok := valid()
 	require.NoError(t, ok.Validate())
+
 	for name, c := range map[string]struct {
 		change func(c *Channel)
 		want   string
@@ -127,8 +128,10 @@ func TestExactlyOnceIsRejectedWhereItCannotBeKept(t *testing.T) {
 		c.Emitters = c.Emitters[:2]
 		return c
 	}
+
 	ok := exact()
 	require.NoError(t, ok.Validate())
+
 	for want, change := range map[string]func(c *Channel){
 		"emitters[w].idempotent_by: none, but exactly-once":        func(c *Channel) { c.Emitters[0].IdempotentBy = ByNone },
 		"emitters[s].idempotent_by: none, but exactly-once":        func(c *Channel) { c.Emitters = valid().Emitters },
@@ -138,6 +141,7 @@ func TestExactlyOnceIsRejectedWhereItCannotBeKept(t *testing.T) {
 		change(&c)
 		require.ErrorContains(t, c.Validate(), want)
 	}
+
 	short := exact()
 	short.Dedup.Window = Duration(time.Second)
 	require.NoError(t, short.Validate(), "the window follows the producers, not retry.ttl")

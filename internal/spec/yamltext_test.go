@@ -25,10 +25,12 @@ channels:
           headers:
             TEXT: TEXT
 `, "TEXT", text))
+
 		w := c.Emitters[0].Webhook
 		for i, got := range []string{c.Name, c.Source, c.Type, c.Types[0], c.Types[1], w.URL, w.Headers[text]} {
 			require.Equal(t, text, got, "field %d", i)
 		}
+
 		require.Equal(t, `{"maximum":1.5}`, string(c.Schema))
 		require.Equal(t, 1000, c.Emitters[0].Concurrency)
 		require.True(t, w.DenyPrivate)

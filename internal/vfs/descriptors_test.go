@@ -38,6 +38,7 @@ func TestFilesAreOpenedThoughAllDescriptorsAreTaken(t *testing.T) {
 		c := &crowded{FS: OS}
 		c.keeper = KeepDescriptors(c)
 		defer c.keeper.Close()
+
 		open := func(i int) error {
 			f, err := c.keeper.OpenFile(filepath.Join(t.TempDir(), fmt.Sprint(i)), os.O_RDWR|os.O_CREATE, 0o600)
 			if err == nil {
@@ -45,9 +46,11 @@ func TestFilesAreOpenedThoughAllDescriptorsAreTaken(t *testing.T) {
 			}
 			return err
 		}
+
 		for i := range descriptorsKept {
 			require.NoError(t, open(i))
 		}
+
 		err := open(descriptorsKept)
 		require.True(t, NoDescriptor(err), "%v", err)
 		require.True(t, IsNoSpace(err), "a caller that creates a file retries")

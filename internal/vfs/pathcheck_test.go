@@ -28,8 +28,10 @@ func TestMovedOrReplacedFileIsReported(t *testing.T) {
 			f, err := os.Create(path)
 			require.NoError(t, err)
 			defer f.Close()
+
 			var p PathCheck
 			require.NoError(t, p.CheckFile(os.Stat, path, f))
+
 			require.NoError(t, take(path))
 			require.ErrorIs(t, p.CheckFile(os.Stat, path, f), ErrMisplaced)
 		})
@@ -43,10 +45,12 @@ func TestPathCheckRaisesNoFalseAlarm(t *testing.T) {
 	defer a.Close()
 	b := filepath.Join(t.TempDir(), "b")
 	require.NoError(t, os.WriteFile(b, nil, 0o600))
+
 	var p PathCheck
 	for range 3 {
 		require.NoError(t, p.CheckFile(os.Stat, b, a))
 	}
+
 	rejected := func(err error) func(string) (fs.FileInfo, error) {
 		return func(string) (fs.FileInfo, error) { return nil, err }
 	}

@@ -83,10 +83,12 @@ func TestPiecesHoldTheWrittenBytes(t *testing.T) {
 			require.NoError(t, err)
 			r := &recorder{File: f}
 			can := f.(vfs.Direct).SetDirect(true) == nil && f.(vfs.Direct).SetDirect(false) == nil
+
 			sent, err := write(t, r, size, longest)
 			require.NoError(t, err)
 			require.NoError(t, f.Sync())
 			require.NoError(t, f.Close())
+
 			got, err := os.ReadFile(name)
 			require.NoError(t, err)
 			require.True(t, string(sent) == string(got), "%d bytes in lines of up to %d", size, longest)
@@ -107,11 +109,14 @@ func TestPiecesUseThePageCacheWithoutDirectIO(t *testing.T) {
 			f, err := fsys.Create("/f")
 			require.NoError(t, err)
 			r.File = f
+
 			sent, err := write(t, r, 5*piece+1000, 3000)
 			require.NoError(t, err)
+
 			got, err := vfs.ReadFile(fsys, "/f")
 			require.NoError(t, err)
 			require.True(t, string(sent) == string(got))
+
 			require.Len(t, r.out, 5, "each piece is on the disk before the next, but for the little that is the Sync's")
 			for i, x := range r.out {
 				require.Equal(t, [2]int64{int64(i) * piece, piece}, x)

@@ -77,11 +77,14 @@ func TestFilesCanBeRenamedAndRemoved(t *testing.T) {
 		sub := filepath.Join(dir, "a", "b")
 		require.NoError(t, fsys.MkdirAll(sub, 0o700))
 		require.NoError(t, fsys.MkdirAll(sub, 0o700))
+
 		require.NoError(t, vfs.WriteFileAtomic(fsys, filepath.Join(sub, "x"), []byte("1"), 0o600))
 		require.NoError(t, vfs.WriteFileAtomic(fsys, filepath.Join(sub, "x"), []byte("22"), 0o600))
 		require.NoError(t, vfs.WriteFileAtomic(fsys, filepath.Join(sub, "y"), nil, 0o600))
+
 		require.NoError(t, fsys.Rename(filepath.Join(sub, "x"), filepath.Join(dir, "z")))
 		require.NoError(t, fsys.SyncDir(dir))
+
 		list, err := fsys.ReadDir(sub)
 		require.NoError(t, err)
 		require.Len(t, list, 1)
@@ -89,6 +92,7 @@ func TestFilesCanBeRenamedAndRemoved(t *testing.T) {
 		st, err := fsys.Stat(filepath.Join(dir, "z"))
 		require.NoError(t, err)
 		require.Equal(t, int64(2), st.Size())
+
 		require.Error(t, fsys.Remove(sub), "not empty")
 		require.NoError(t, fsys.Remove(filepath.Join(sub, "y")))
 		require.ErrorIs(t, fsys.Remove(filepath.Join(sub, "y")), fs.ErrNotExist)
@@ -114,6 +118,7 @@ func TestLockIsExclusive(t *testing.T) {
 func TestWriteFileAtomicSurvivesACrashAnywhere(t *testing.T) {
 	mem := memIn(t, "/d")
 	require.NoError(t, vfs.WriteFileAtomic(mem, "/d/f", []byte("old"), 0o600))
+
 	var clones []*memfs.FS
 	fsys := errfs.Wrap(mem, func(op errfs.Op) error {
 		for s, keep := range []float64{0, 1, 0.5, 0.5, 0.5, 0.5} {
@@ -122,11 +127,13 @@ func TestWriteFileAtomicSurvivesACrashAnywhere(t *testing.T) {
 		return nil
 	})
 	require.NoError(t, vfs.WriteFileAtomic(fsys, "/d/f", []byte("the new one"), 0o600))
+
 	for _, c := range clones {
 		b, err := vfs.ReadFile(c, "/d/f")
 		require.NoError(t, err)
 		require.Contains(t, []string{"old", "the new one"}, string(b))
 	}
+
 	b, err := vfs.ReadFile(mem.CrashClone(1, 0), "/d/f")
 	require.NoError(t, err)
 	require.Equal(t, "the new one", string(b))
@@ -148,20 +155,24 @@ func TestFreeBytesIsKnown(t *testing.T) {
 	})
 }
 
-func TestFullFileSystemSaysSo(t *testing.T) {
+func TestAFullFileSystemRejectsGrowthAndReportsItsFreeSpace(t *testing.T) {
 	m := memIn(t, "/d")
 	m.SetCapacity(10)
 	f, err := m.Create("/d/f")
 	require.NoError(t, err)
+
 	_, err = f.WriteAt([]byte("12345678"), 0)
 	require.NoError(t, err)
 	_, err = f.WriteAt([]byte("abc"), 8)
 	require.ErrorIs(t, err, syscall.ENOSPC)
+
 	_, err = f.WriteAt([]byte("abcdefgh"), 0)
 	require.NoError(t, err, "overwriting takes no space")
+
 	free, err := m.FreeBytes("/d")
 	require.NoError(t, err)
 	require.Equal(t, int64(2), free)
+
 	require.NoError(t, m.Remove("/d/f"))
 	free, err = m.FreeBytes("/d")
 	require.NoError(t, err)

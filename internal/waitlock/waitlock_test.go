@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestActiveNodesTakeTurnsWhileVirtualTimePasses(t *testing.T) {
+func TestLockHoldersTakeTurnsWhileVirtualTimePasses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var m Mutex
 		var holders sync.WaitGroup
@@ -21,8 +21,10 @@ func TestActiveNodesTakeTurnsWhileVirtualTimePasses(t *testing.T) {
 				time.Sleep(time.Hour)
 			})
 		}
+
 		synctest.Wait()
 		require.False(t, m.TryLock())
+
 		holders.Wait()
 		require.Equal(t, 5*time.Hour, time.Since(began))
 		require.True(t, m.TryLock())

@@ -55,6 +55,7 @@ func TestWatchIgnoresAPauseButKeepsCountingAHang(t *testing.T) {
 		began := time.Now()
 		var expired atomic.Int64
 		start(10*time.Second, func() { expired.Store(int64(time.Since(began))) }, now)
+
 		for range 5 { // five pauses, each longer than the limit
 			time.Sleep(1500 * time.Millisecond)
 			pause(time.Minute)
@@ -62,6 +63,7 @@ func TestWatchIgnoresAPauseButKeepsCountingAHang(t *testing.T) {
 		time.Sleep(500 * time.Millisecond) // 8 s have passed
 		synctest.Wait()
 		require.Zero(t, expired.Load(), "pauses count")
+
 		time.Sleep(20 * time.Second)
 		synctest.Wait()
 		require.NotZero(t, expired.Load(), "a hang after a pause is detected")

@@ -34,19 +34,23 @@ func TestABodyIsParsedInTheTurnThatInflatedIt(t *testing.T) {
 		c := New(1)
 		ctx := Begin(t.Context(), c, "a")
 		require.NoError(t, Spend(ctx, 4<<20))
+
 		go func() {
 			other := Begin(t.Context(), c, "b")
 			_ = Spend(other, 4<<20)
 			Leave(other)
 		}()
 		synctest.Wait()
+
 		time.Sleep(2 * turn)
 		begin := time.Now()
 		require.NoError(t, Spend(ctx, 4<<20))
 		require.True(t, c.slots.Wanted(), "the other one still waits")
+
 		require.NoError(t, GiveWay(ctx))
 		require.False(t, c.slots.Wanted(), "where it may be interrupted it lets others go first")
 		require.Equal(t, begin, time.Now())
+
 		Leave(ctx)
 		require.NoError(t, GiveWay(ctx))
 		require.Zero(t, c.Busy(), "work without a place does not take one")
@@ -58,6 +62,7 @@ func TestAfterATurnOthersGoFirst(t *testing.T) {
 		c := New(1)
 		ctx := Begin(t.Context(), c, "long")
 		require.NoError(t, Step(ctx))
+
 		var order []string
 		go func() {
 			other := Begin(t.Context(), c, "other")
@@ -66,8 +71,10 @@ func TestAfterATurnOthersGoFirst(t *testing.T) {
 			Leave(other)
 		}()
 		synctest.Wait()
+
 		require.NoError(t, Step(ctx))
 		require.Empty(t, order, "its turn is not over")
+
 		time.Sleep(turn)
 		require.NoError(t, Step(ctx))
 		require.Equal(t, []string{"other"}, order)
@@ -82,12 +89,15 @@ func TestWorkThatMayBlockHoldsItsPlaceBriefly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New(1)
 		ctx := Begin(t.Context(), c, "a")
+
 		enough, err := Briefly(ctx, func() { require.Equal(t, 1, c.Busy()) })
 		require.NoError(t, err)
 		require.True(t, enough)
 		require.Equal(t, 1, c.Busy())
+
 		time.Sleep(2 * turn)
 		require.Equal(t, 1, c.Busy(), "no timer is left")
+
 		enough, err = Briefly(ctx, func() {
 			time.Sleep(turn + 1)
 			require.Zero(t, c.Busy())
@@ -97,6 +107,7 @@ func TestWorkThatMayBlockHoldsItsPlaceBriefly(t *testing.T) {
 		})
 		require.NoError(t, err)
 		require.False(t, enough)
+
 		Leave(ctx)
 		require.Zero(t, c.Busy())
 	})
@@ -112,12 +123,15 @@ func TestUninterruptibleWorkDoesNotBlockOthers(t *testing.T) {
 			_ = Long(ctx, func() { <-end })
 		}()
 		synctest.Wait()
+
 		ctx := Begin(t.Context(), c, "other")
 		require.NoError(t, Step(ctx))
 		Leave(ctx)
+
 		short, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		require.ErrorIs(t, Long(short, func() { t.Error("two at once") }), semaphore.ErrNoSlot)
+
 		close(end)
 		synctest.Wait()
 		require.Zero(t, c.Busy())

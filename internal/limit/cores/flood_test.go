@@ -27,6 +27,7 @@ func TestOnlyAFloodWithoutUsefulWorkIsSlowed(t *testing.T) {
 			during, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 			defer cancel()
 			all := New(2)
+
 			var turns atomic.Int64
 			var wg sync.WaitGroup
 			for range c.clients {
@@ -40,6 +41,7 @@ func TestOnlyAFloodWithoutUsefulWorkIsSlowed(t *testing.T) {
 				})
 			}
 			wg.Wait()
+
 			require.InEpsilon(t, c.turns, turns.Load(), 0.1, name)
 		})
 	}

@@ -29,6 +29,7 @@ func TestOnlyAFloodYieldsItsCore(t *testing.T) {
 			if c.flooding {
 				all.slots.Throttle("a", 0, time.Hour)
 			}
+
 			ctx := Begin(t.Context(), all, "a")
 			Exempt(ctx) // keeps the used time from being reset
 			require.NoError(t, Step(ctx))
@@ -37,6 +38,7 @@ func TestOnlyAFloodYieldsItsCore(t *testing.T) {
 				require.NoError(t, c.step(ctx))
 			}
 			Leave(ctx)
+
 			require.Equal(t, c.yields, yields, name)
 			require.Equal(t, 20*yieldInterval, workOf(ctx).used, "%s pays only for its own time", name)
 		})

@@ -18,6 +18,7 @@ func TestOwnersAreServedInTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := NewFair(1, 1)
 		require.NoError(t, f.Acquire(t.Context(), "first"))
+
 		var got []string
 		enter := func(owner string) {
 			go func() {
@@ -28,16 +29,19 @@ func TestOwnersAreServedInTurn(t *testing.T) {
 			}()
 			synctest.Wait()
 		}
+
 		for range 1000 {
 			enter("many")
 		}
 		enter("one")
 		enter("two")
 		enter("two")
+
 		f.Release("first")
 		synctest.Wait()
 		require.Equal(t, []string{"many", "one", "two", "many", "two", "many", "many"}, got[:7])
 		require.Len(t, got, 1003)
+
 		require.Zero(t, f.Held())
 		require.False(t, f.Wanted())
 		require.Empty(t, f.mu.held)
@@ -47,8 +51,10 @@ func TestOwnersAreServedInTurn(t *testing.T) {
 
 func TestAWaitEndsWithItsContextAndReleasesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := NewFair(2, 1)
+		const slots, perOwner = 2, 1
+		f := NewFair(slots, perOwner)
 		require.NoError(t, f.Acquire(t.Context(), "a"))
+
 		for _, owner := range []string{"a", "a", "a"} { // there is a slot, but not for it
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			begin := time.Now()
@@ -59,6 +65,7 @@ func TestAWaitEndsWithItsContextAndReleasesNothing(t *testing.T) {
 			require.Equal(t, time.Second, time.Since(begin))
 		}
 		require.False(t, f.Wanted())
+
 		require.NoError(t, f.Acquire(t.Context(), "b"))
 		f.Release("a")
 		f.Release("b")
@@ -73,6 +80,7 @@ func TestSlotsAreNeitherLostNorDoubled(t *testing.T) {
 	f := NewFair(slots, 2)
 	inside := make(chan struct{}, slots)
 	done := make(chan error)
+
 	for i := range 64 {
 		go func() {
 			for range 200 {
@@ -94,6 +102,7 @@ func TestSlotsAreNeitherLostNorDoubled(t *testing.T) {
 			done <- nil
 		}()
 	}
+
 	for range 64 {
 		require.NoError(t, <-done)
 	}
@@ -108,11 +117,14 @@ func TestAThrottledOwnerPausesAndThenGetsOneSlotDuringItsProbation(t *testing.T)
 		f := NewFair(3, 3)
 		begin := time.Now()
 		f.Throttle("a", pause, probation)
+
 		require.NoError(t, f.Acquire(t.Context(), "b"))
 		require.Zero(t, time.Since(begin), "another owner")
+
 		require.NoError(t, f.Acquire(t.Context(), "a"))
 		require.Equal(t, pause, time.Since(begin))
 		require.True(t, f.Throttled("a"))
+
 		require.NoError(t, f.Acquire(t.Context(), "a"))
 		require.Equal(t, pause+probation, time.Since(begin))
 		require.False(t, f.Throttled("a"))

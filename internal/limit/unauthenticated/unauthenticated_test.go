@@ -86,6 +86,7 @@ func TestUnauthenticatedCallersGetAnEighthOfTheCores(t *testing.T) {
 				for i := range kept {
 					kept[i] = b.Open(fmt.Sprint(i))
 				}
+
 				used := attack.price * flood(n, d, func(i int) error { return attack.do(b, i) }, func() {})
 				require.LessOrEqual(t, used, 2*(d+burst)/8)
 				require.Greater(t, used, d/80)
@@ -123,10 +124,12 @@ func TestHonestCallersGetTheirTurnDuringAFlood(t *testing.T) {
 				require.NoError(t, err)
 				_, err = visit(b, "kubelet", false)
 				require.NoError(t, err)
+
 				var waited time.Duration
 				flood(200, 4*time.Second,
 					func(i int) error { _, err := visit(b, fmt.Sprint(i%test.addresses), false); return err },
 					func() { waited, err = visit(b, test.from, false) })
+
 				require.NoError(t, err)
 				require.Less(t, waited, test.within)
 			})
@@ -265,6 +268,7 @@ func TestAHeartbeatDoesNotWaitBehindUnauthenticatedCallersWhileTheBudgetHasSavin
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	const connections, pipelined = 100, 200
 	b := NewBudget(10_000)
+
 	var served atomic.Int64
 	var wg sync.WaitGroup
 	start := make(chan struct{})
@@ -281,6 +285,7 @@ func TestAHeartbeatDoesNotWaitBehindUnauthenticatedCallersWhileTheBudgetHasSavin
 			}
 		})
 	}
+
 	close(start)
 	var longest int64
 	for before := served.Load(); before < connections*pipelined; before = served.Load() {
@@ -288,6 +293,7 @@ func TestAHeartbeatDoesNotWaitBehindUnauthenticatedCallersWhileTheBudgetHasSavin
 		longest = max(longest, served.Load()-before)
 	}
 	wg.Wait()
+
 	require.Positive(t, longest)
 	require.Less(t, longest, int64(pipelined), "requests that were served while one heartbeat waited")
 }
@@ -297,13 +303,16 @@ func TestTheAdvanceOfAConnectionPaysOnlyForItsFirstRequest(t *testing.T) {
 		b := NewBudget(1)
 		a := b.Open("192.0.2.1")
 		defer a.Close()
+
 		require.NoError(t, a.Received([]byte("POST")))
 		b.book(burst) // a flood takes the savings
+
 		require.NoError(t, a.Begin(false))
 		debt := b.book(0)
 		a.End()
 		require.Less(t, b.book(0), debt, "the budget gets the rest of the advance back")
 		require.Zero(t, b.Waited())
+
 		require.NoError(t, a.Begin(true))
 		require.Positive(t, b.Waited())
 	})

@@ -89,6 +89,7 @@ func TestVisitsThatMultiplyByLevelAreBounded(t *testing.T) {
 		require.NoError(t, s.Check(context.Background(), decoded(t, c.fine)), name)
 		require.ErrorIs(t, s.check(t.Context(), decoded(t, c.costly), maxSteps/20, time.Time{}), errSteps, name)
 	}
+
 	err := compiled(t, `{"items":{"allOf":[{"$ref":"#"},{"$ref":"#"}]}}`).Check(t.Context(), decoded(t, nestedLists(40)))
 	require.ErrorContains(t, err, "more than 2000000 steps")
 }
@@ -104,6 +105,7 @@ func TestExpensiveKeywordsAreStopped(t *testing.T) {
 	members := func(n int) string {
 		return "{" + listOf(n, func(i int) string { return fmt.Sprintf(`"member%d":1`, i) }) + "}"
 	}
+
 	for name, c := range map[string]struct{ schema, fine, costly string }{
 		"enum":         {`{"items":{"enum":[` + numbers + `]}}`, `[1,2,3]`, "[" + listOf(500_000, always("1")) + "]"},
 		"long numbers": {`{"items":{"enum":[` + listOf(60, always(digits)) + `]}}`, `[` + digits + `]`, "[" + listOf(1000, always(digits)) + "]"},
@@ -117,6 +119,7 @@ func TestExpensiveKeywordsAreStopped(t *testing.T) {
 	} {
 		s := compiled(t, c.schema)
 		require.NoError(t, s.Check(context.Background(), decoded(t, c.fine)), name)
+
 		costly := decoded(t, c.costly)
 		err := s.Check(expiresAfter(t, 50), costly)
 		if !errors.Is(err, ErrUnchecked) {
@@ -175,12 +178,15 @@ func TestTheWaitForASlotEndsWithTheRequest(t *testing.T) {
 			defer cores.Leave(ctx)
 			return s.Check(ctx, decoded(t, doc))
 		}
+
 		go cores.Long(cores.Begin(t.Context(), slots, "attacker"), func() { <-t.Context().Done() })
 		synctest.Wait()
+
 		began := time.Now()
 		medium := "[" + listOf(freeSteps, always("1")) + "]"
 		require.NoError(t, check(medium), "a quick check does not wait for long ones")
 		require.ErrorIs(t, check("["+listOf(quickSteps, always("1"))+"]"), ErrUnchecked)
+
 		require.NoError(t, cores.Step(cores.Begin(t.Context(), slots, "attacker")))
 		require.ErrorIs(t, check(medium), ErrUnchecked)
 		require.Equal(t, 4*time.Second, time.Since(began))
@@ -193,6 +199,7 @@ func TestTheMeterDoesNotChangeTheLibrarysDecision(t *testing.T) {
 	docs := strings.Fields(`1 1.0 2 "a" "(" "2026-01-02" null {} {"a":1} {"a":2} {"b":1} {"type":"x"} {"required":["a","a"]} []
 		[1,1.0] [1,"1"] [1,"1/1"] [0,-0] [10,1e1] [null,null] [null,"<nil>"] [true,"true"] [[],{}] [[[],1],[[1]]]
 		[{"a":1,"b":2},{"b":2.0,"a":1}] [{"a":1},{"b":1}]`)
+
 	for _, raw := range []string{
 		`true`, `false`, tree, `{"uniqueItems":true}`, `{"not":{"uniqueItems":true}}`, `{"enum":[1,"a",{"a":1}]}`,
 		`{"enum":[{"a":1},{}],"unevaluatedProperties":false}`, `{"if":{"enum":[1,2]},"then":{"const":2},"else":{"pattern":"^a"}}`,
@@ -204,6 +211,7 @@ func TestTheMeterDoesNotChangeTheLibrarysDecision(t *testing.T) {
 		s := compiled(t, raw)
 		plain, err := compile(jsonschema.NewCompiler(), schemaName, decoded(t, raw))
 		require.NoError(t, err)
+
 		var wg sync.WaitGroup
 		for _, text := range docs {
 			doc := decoded(t, text)
@@ -281,8 +289,10 @@ func TestALargeEventIsCheckedWithoutLocatingTheViolation(t *testing.T) {
 	} {
 		s := compiled(t, c.schema)
 		many := listOf(explainSteps/2, always(c.of))
+
 		require.NoError(t, s.Check(context.Background(), decoded(t, "["+many+","+c.fits+"]")), name)
 		require.ErrorContains(t, s.Check(context.Background(), decoded(t, "["+many+","+c.not+"]")), judged, name)
+
 		require.NoError(t, s.Check(context.Background(), decoded(t, "["+c.of+","+c.fits+"]")), name)
 		require.ErrorContains(t, s.Check(context.Background(), decoded(t, "["+c.of+","+c.not+"]")), "at /1", name)
 	}

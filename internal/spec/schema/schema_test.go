@@ -16,11 +16,13 @@ func TestSchemaAcceptsValidAndRejectsInvalidData(t *testing.T) {
 		"$defs": {"item": {"type": "object", "properties": {"n": {"type": "integer", "maximum": 9007199254740993}}, "required": ["n"]}}
 	}`))
 	require.NoError(t, err)
+
 	check := func(doc string) error {
 		v, err := DecodeJSON([]byte(doc))
 		require.NoError(t, err)
 		return s.Check(context.Background(), v)
 	}
+
 	require.NoError(t, check(`{"id":"a","items":[{"n":9007199254740993},{"n":1.0,"more":true}]}`))
 	for doc, want := range map[string]string{
 		`{"id":"a","items":[{"n":9007199254740994}]}`: "at /items/0/n: maximum", // not the same float64
@@ -41,6 +43,7 @@ func TestInvalidOrExpensiveSchemaIsRejected(t *testing.T) {
 		fmt.Fprintf(&doubling, `"d%d":{"allOf":[{"$ref":"#/$defs/d%d"},{"$ref":"#/$defs/d%d"}]},`, i, i+1, i+1)
 	}
 	doubling.WriteString(`"d40":true}}`)
+
 	for name, c := range map[string]struct{ schema, want string }{
 		"type":            {`{"type":"objekt"}`, "at /type: value must be one of"},
 		"two problems":    {`{"type":"objekt","minLength":-1}`, "at /minLength"},
@@ -65,6 +68,7 @@ func TestInvalidOrExpensiveSchemaIsRejected(t *testing.T) {
 		require.ErrorContains(t, err, c.want, name)
 		require.NotContains(t, err.Error(), "\n", name)
 	}
+
 	for _, fine := range []string{
 		`{"$dynamicAnchor":"n","items":{"$dynamicRef":"#n"}}`,
 		`{"$schema":"https://json-schema.org/draft/2019-09/schema","$recursiveAnchor":true,"items":{"$recursiveRef":"#"}}`,

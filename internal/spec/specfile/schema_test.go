@@ -42,6 +42,7 @@ func TestTheSchemaHasTheEnumsOfTheValidation(t *testing.T) {
 			described[sorted(k.Values)] = true
 		}
 	}
+
 	for _, reach := range []func(*spec.Channel){
 		func(*spec.Channel) {},
 		func(c *spec.Channel) { c.Emitters[0].Kind = spec.KindQueue },
@@ -55,5 +56,6 @@ func TestTheSchemaHasTheEnumsOfTheValidation(t *testing.T) {
 			validated[sorted(strings.Split(m[1], ", "))] = true
 		}
 	}
+
 	require.Equal(t, slices.Sorted(maps.Keys(validated)), slices.Sorted(maps.Keys(described)))
 }

@@ -25,6 +25,7 @@ func TestAShortFileHasOnlyWhatDiffersFromTheDefaults(t *testing.T) {
         queue:
           name: jobs
 `
+
 	_, stored, err := ToJSON([]byte(file))
 	require.NoError(t, err)
 	short, err := FormatShort(stored)

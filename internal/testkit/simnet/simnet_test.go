@@ -46,11 +46,13 @@ func TestAStreamKeepsItsOrderThroughDelaysAndCuts(t *testing.T) {
 		end := p.Delay(a, b, time.Second)
 		p.write(t, "slow ")
 		end()
+
 		heal := p.Cut(a, b)
 		p.write(t, "held ")
 		time.AfterFunc(5*time.Second, heal)
 		p.write(t, "last")
 		p.sender.Kill()
+
 		began := time.Now()
 		got, err := io.ReadAll(p.to)
 		require.NoError(t, err)

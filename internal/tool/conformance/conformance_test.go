@@ -21,6 +21,7 @@ func TestMain(m *testing.M) {
 func TestTheSuiteFindsAPluginThatLies(t *testing.T) {
 	self, err := os.Executable()
 	require.NoError(t, err)
+
 	for detail, o := range map[string]Options{
 		"want STATUS_ALREADY_THERE": {Sink: `{"exactness":1}`},
 		"0 results for 10 events":   {Sink: `{"fault":"no-results"}`},
@@ -30,6 +31,7 @@ func TestTheSuiteFindsAPluginThatLies(t *testing.T) {
 		o.Wait, o.Logger = 200*time.Millisecond, slog.New(slog.DiscardHandler)
 		results, err := Run(t.Context(), o)
 		require.NoError(t, err)
+
 		last := results[len(results)-1]
 		require.False(t, last.OK)
 		require.Contains(t, last.Detail, detail)

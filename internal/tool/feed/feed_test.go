@@ -190,12 +190,14 @@ func TestWholeFilesAndCloudEventsPassThrough(t *testing.T) {
 	plain := `{"specversion":1,"id":"1","source":"/x"}`
 	c := &cluster{}
 	f := New(Config{}, c)
+
 	for _, path := range []string{
 		file(t, "pretty.json", "{\n  \"a\": 1\n}\n"), file(t, "ce.json", ce), file(t, "noext", "[1,2]"),
 		file(t, "mixed.ndjson", ce+"\n"+strings.Replace(ce, `"1"`, `"2"`, 1)+"\n"+plain+"\n"+strings.Replace(ce, `"1"`, `"3"`, 1)+"\n"),
 	} {
 		require.NoError(t, f.File(ctx, path))
 	}
+
 	require.Equal(t, []string{
 		"application/json", "application/cloudevents+json", "application/json",
 		"application/cloudevents-batch+json", "application/x-ndjson", "application/cloudevents-batch+json",
@@ -209,14 +211,18 @@ func TestSameFileAgainIsDuplicateUnlessFresh(t *testing.T) {
 	text, want := numbered(10)
 	path := file(t, "a.ndjson", text)
 	c := &cluster{}
+
 	for range 2 {
 		require.NoError(t, New(Config{}, c).File(ctx, path))
 	}
 	require.Equal(t, want, c.accepted)
+
 	require.NoError(t, New(Config{}, c).File(ctx, file(t, "a.ndjson", text)))
 	require.Len(t, c.accepted, 20, "another file with the same bytes is other events")
+
 	require.NoError(t, New(Config{Fresh: true}, c).File(ctx, path))
 	require.Len(t, c.accepted, 30)
+
 	for range 2 {
 		require.NoError(t, New(Config{}, c).Stream(ctx, "stdin", strings.NewReader("1\n")))
 	}
@@ -282,9 +288,11 @@ func TestLostResponsesAreRetriedUnderTheSameIDs(t *testing.T) {
 				return nil
 			},
 		}
+
 		f := New(Config{MaxEvents: 10}, c)
 		require.NoError(t, f.Stream(ctx, "stdin", strings.NewReader(text)))
 		require.Equal(t, want, c.accepted)
+
 		s := f.Summary()
 		require.Equal(t, uint64(1000), s.Sent)
 		require.Equal(t, s.Sent, s.Accepted+s.Duplicates)
@@ -335,11 +343,13 @@ func TestRejectedEventIsNamedByFileAndLine(t *testing.T) {
 func TestSourceKilledAtAnyPointResumesWithoutGapOrDuplicate(t *testing.T) {
 	text, want := numbered(500)
 	path := file(t, "a.ndjson", text)
+
 	for seed := range uint64(20) {
 		r := rand.New(rand.NewPCG(seed, 1))
 		c := &cluster{}
 		for runs := 0; ; runs++ {
 			require.Less(t, runs, 100)
+
 			killed, cancel := context.WithCancel(ctx)
 			at := c.requests + 1 + r.IntN(8)
 			die := func(n int) error {
@@ -355,12 +365,14 @@ func TestSourceKilledAtAnyPointResumesWithoutGapOrDuplicate(t *testing.T) {
 			} else {
 				c.after = die
 			}
+
 			err := New(Config{Source: "s", Partition: "p", Close: true, MaxEvents: 10 + r.IntN(10)}, c).File(killed, path)
 			cancel()
 			if err == nil {
 				break
 			}
 		}
+
 		require.Equal(t, want, c.accepted, "seed %d", seed)
 		require.Equal(t, apitype.SourceOffset{Position: uint64(len(text)), Record: 500, Closed: true}, *c.offset)
 	}

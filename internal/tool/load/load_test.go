@@ -77,6 +77,7 @@ func TestEveryEventHasAUniqueIDAndTheRequestedSize(t *testing.T) {
 			s := startNode(t, accept)
 			cfg := config(s)
 			cfg.Payload, cfg.Batch = payload, batch
+
 			for range 2 { // a second run repeats no id of the first
 				r, err := Run(context.Background(), cfg)
 				require.NoError(t, err)
@@ -86,6 +87,7 @@ func TestEveryEventHasAUniqueIDAndTheRequestedSize(t *testing.T) {
 				require.Positive(t, r.Latency.P50)
 				require.Empty(t, r.Faults)
 			}
+
 			require.Len(t, s.ids, 200)
 			for _, e := range s.events {
 				require.NotEmpty(t, e.ID)
@@ -145,10 +147,13 @@ func TestOutcomesAreCountedSeparately(t *testing.T) {
 			accept(w, events)
 		}
 	})
+
 	cfg := config(s)
 	cfg.Events, cfg.Batch = 500, 10
 	r, err := Run(context.Background(), cfg)
 	require.NoError(t, err)
+
+	// The 50 requests of 10 events get each of the five responses ten times.
 	require.Equal(t, r.Events, r.Accepted+r.Duplicates+r.Rejected+r.Unknown+r.NotSent)
 	require.EqualValues(t, 500, r.Events)
 	require.EqualValues(t, 190, r.Accepted)
@@ -169,12 +174,15 @@ func TestAnOpenLoopSeesAStallInEveryRequestItHeldUp(t *testing.T) {
 		once.Do(func() { time.Sleep(stall) })
 		accept(w, n)
 	})
+
 	cfg := config(s)
 	cfg.Connections, cfg.Rate, cfg.Events = 1, 100, 50 // due within half a second
 	r, err := Run(context.Background(), cfg)
 	require.NoError(t, err)
+
 	require.EqualValues(t, 50, r.Accepted)
 	require.True(t, r.Corrected)
+
 	// Of 50 requests, one each 10 ms, those due in the first 40 waited for the stall.
 	require.GreaterOrEqual(t, r.Latency.P50, 100.0, "half of the requests were held up by more than 100 ms")
 	require.GreaterOrEqual(t, r.Latency.Max, 400.0)

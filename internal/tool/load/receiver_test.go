@@ -14,6 +14,7 @@ import (
 func TestReceiverTakesBodiesOfAllSizes(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
+
 	var mu sync.Mutex
 	got := map[string]int64{}
 	r := &Receiver{Took: func(path string, size int64) {
@@ -23,10 +24,12 @@ func TestReceiverTakesBodiesOfAllSizes(t *testing.T) {
 	}}
 	served := make(chan error, 1)
 	go func() { served <- r.Serve(l) }()
+
 	transport := &http.Transport{MaxConnsPerHost: 2}
 	client := &http.Client{Transport: transport}
 	want := map[string]int64{}
 	var wg sync.WaitGroup
+
 	for path, size := range map[string]int{"/none": 0, "/small": 10, "/page": 4096, "/large": 3 << 20} {
 		want[path] = 6 * int64(size)
 		for i := range 6 {
@@ -49,6 +52,7 @@ func TestReceiverTakesBodiesOfAllSizes(t *testing.T) {
 	}
 	wg.Wait()
 	require.Equal(t, want, got)
+
 	require.NoError(t, l.Close())
 	require.NoError(t, <-served, "it hangs up on the idle connections")
 	transport.CloseIdleConnections()

@@ -19,9 +19,11 @@ func TestNthOperationFailsOnce(t *testing.T) {
 	require.NoError(t, err)
 	a, err := fsys.Create("/a1")
 	require.NoError(t, err)
+
 	require.NoError(t, b.Sync())
 	require.NoError(t, a.Sync())
 	require.False(t, fired.Load())
+
 	require.ErrorIs(t, a.Sync(), boom)
 	require.True(t, fired.Load())
 	require.NoError(t, a.Sync())

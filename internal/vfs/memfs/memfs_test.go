@@ -70,6 +70,7 @@ func TestUnsyncedNamesSurviveAsAPrefix(t *testing.T) {
 		write(t, f, name, name, 0, true)
 	}
 	require.NoError(t, f.Rename("a", "z"))
+
 	for seed := range uint64(50) {
 		names := f.CrashClone(seed, 0.5).root.entries
 		if names["z"] != nil {
@@ -107,17 +108,27 @@ func TestCloneIsIndependent(t *testing.T) {
 }
 
 func TestAPowerCutAfterAKillStillLosesUnsyncedData(t *testing.T) {
+	const (
+		synced, unsynced = true, false
+		seed             = 1
+		keepNoUnsynced   = 0 // the probability that an unsynced sector survives the power cut
+	)
+	durable, pending, tooLate := block('1'), block('2'), block('3')
+
 	f := New()
-	write(t, f, "a", block('1'), 0, true)
+	write(t, f, "a", durable, 0, synced)
 	require.NoError(t, f.SyncDir("/"))
-	write(t, f, "a", block('2'), 0, false)
-	write(t, f, "b", "new", 0, true)
-	next := f.Fork()
-	write(t, f, "a", block('3'), 0, true) // the killed process goes on
-	require.Equal(t, block('2'), content(t, next, "a"))
-	cut := next.CrashClone(1, 0)
-	require.Equal(t, block('1'), content(t, cut, "a"))
-	_, err := cut.Stat("b")
+	write(t, f, "a", pending, 0, unsynced)
+	write(t, f, "b", "new", 0, synced) // its content is synced, but its name is not
+
+	// A kill loses nothing that was written before it.
+	afterKill := f.Fork()
+	write(t, f, "a", tooLate, 0, synced) // the killed process goes on, but can't reach the fork
+	require.Equal(t, pending, content(t, afterKill, "a"))
+
+	afterPowerCut := afterKill.CrashClone(seed, keepNoUnsynced)
+	require.Equal(t, durable, content(t, afterPowerCut, "a"))
+	_, err := afterPowerCut.Stat("b")
 	require.ErrorIs(t, err, fs.ErrNotExist)
 }
 

@@ -59,8 +59,10 @@ func TestATunnelIsKeptUntilItOrItsPodEnds(t *testing.T) {
 	r, _ := scripted(t, `[ $1 = port-forward ] || exit 0
 		[ -e $0.tried ] || { touch $0.tried; echo pod is not running >&2; exit 1; }
 		echo "Forwarding from 127.0.0.1:$$ -> 7070"; exec sleep 600`)
+
 	_, err := r.Address(t.Context(), "drill-0")
 	require.ErrorContains(t, err, "pod is not running")
+
 	address := func() string {
 		a, err := r.Address(t.Context(), "drill-0")
 		require.NoError(t, err)
@@ -68,9 +70,11 @@ func TestATunnelIsKeptUntilItOrItsPodEnds(t *testing.T) {
 	}
 	first := address()
 	require.Equal(t, first, address())
+
 	require.NoError(t, r.Restart(t.Context(), "drill-0"))
 	second := address()
 	require.NotEqual(t, first, second)
+
 	r.Abandon("drill-0", first)
 	require.Equal(t, second, address(), "a late report about the old tunnel")
 	r.Abandon("drill-0", second)
