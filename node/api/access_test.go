@@ -182,15 +182,17 @@ func (s *surface) ask(pattern, token string) response {
 }
 
 // Every route of the router and every role, one by one.
-func TestRoleMatrix(t *testing.T) {
+func TestEachRouteAdmitsOnlyItsRoles(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s, tokens, _ := guarded(t)
+
 		var seen []string
 		for _, r := range s.api.table() {
 			seen = append(seen, r.pattern)
 			want, declared := mayDo[r.pattern]
 			require.True(t, declared, "%s: the matrix lists no roles for this route", r.pattern)
 			require.Equal(t, want == "everybody", r.need.Public(), "%s: a route without a role", r.pattern)
+
 			for name, token := range tokens {
 				a := s.ask(r.pattern, token)
 				passes := want == "everybody" || name == "all" || slices.Contains(strings.Fields(want), name)
@@ -200,6 +202,7 @@ func TestRoleMatrix(t *testing.T) {
 					require.Equal(t, "no", a.problem(403, "forbidden").Committed, "%s as %s", r.pattern, name)
 				}
 			}
+
 			for _, token := range []string{"", access.NewToken(), strings.Repeat("x", 5000)} {
 				a := s.ask(r.pattern, token)
 				if want == "everybody" {
@@ -210,6 +213,7 @@ func TestRoleMatrix(t *testing.T) {
 				require.Equal(t, `Bearer realm="penstock"`, a.header.Get("WWW-Authenticate"))
 			}
 		}
+
 		require.ElementsMatch(t, slices.Collect(maps.Keys(mayDo)), seen, "the matrix names no route that is gone")
 	})
 }
@@ -250,12 +254,14 @@ func matrixOf(routes []route) string {
 func TestAccessDocument(t *testing.T) {
 	s, _, _ := guarded(t)
 	const path, begin, end = "../../docs/reference/roles.md", "<!-- matrix -->\n", "<!-- /matrix -->"
+
 	b, err := os.ReadFile(path)
 	require.NoError(t, err)
 	head, rest, ok := strings.Cut(string(b), begin)
 	require.True(t, ok)
 	old, foot, ok := strings.Cut(rest, end)
 	require.True(t, ok)
+
 	want := "\n" + matrixOf(s.api.table()) + "\n"
 	if *update {
 		require.NoError(t, os.WriteFile(path, []byte(head+begin+want+end+foot), 0o644))
@@ -269,6 +275,7 @@ func TestWithoutTokensPrivilegedRoutesRespondOnLoopbackOnly(t *testing.T) {
 	open, err := access.Open(access.Config{})
 	require.NoError(t, err)
 	s.api.deps.Access = open
+
 	for _, r := range s.api.table() {
 		method, path, _ := strings.Cut(strings.NewReplacer("{channel}", "orders", "{id...}", "x", "{id}", "x").Replace(r.pattern), " ")
 		for _, from := range []string{"10.0.0.1:99", "[2001:db8::1]:99", "", "localhost", "[::ffff:10.0.0.1]:99"} {
@@ -284,6 +291,7 @@ func TestWithoutTokensPrivilegedRoutesRespondOnLoopbackOnly(t *testing.T) {
 	for _, action := range tr.take() {
 		require.True(t, strings.HasSuffix(action, "forbidden"), action)
 	}
+
 	for _, from := range []string{"127.0.0.1:99", "[::1]:99", "[::ffff:127.0.0.1]:99"} {
 		s.call("PUT", "/v1/channels/orders", `{"semantics":"at-least-once","order":"none"}`, "RemoteAddr: "+from).ok(nil)
 		s.call("POST", "/v1/cluster/members", `{"id":"n3"}`, "RemoteAddr: "+from).ok(nil)
@@ -330,17 +338,21 @@ func TestChannelActionsAndRejectionsAreAudited(t *testing.T) {
 func TestRejectionByTheExecutingNodeReturns403(t *testing.T) {
 	s, tokens, _ := guarded(t)
 	s.Put(orders())
+
 	var grant []byte
 	s.BeforePropose = func(ctx context.Context, _ []byte) error {
 		grant = peer.GrantOf(ctx)
 		return &cluster.ProposeError{Outcome: cluster.NotCommitted, Reason: cluster.ReasonForbidden, Err: fmt.Errorf("%w on node n2: no such token", peer.ErrForbidden)}
 	}
+
 	p := s.call("POST", ordersPath, batch("a"), batchType, "Authorization: Bearer "+tokens["producer"]).problem(403, "forbidden")
 	require.Equal(t, "no", p.Committed)
+
 	_, _, err := s.api.deps.Access.Admit(grant)
 	require.NoError(t, err, "the proposal names its caller")
 	require.Contains(t, string(grant), `"producer"`)
 	require.NotContains(t, string(grant), tokens["producer"])
+
 	s.MemberError = fmt.Errorf("call: %w", peer.ErrForbidden)
 	s.call("DELETE", "/v1/cluster/members/n3", "", "Authorization: Bearer "+tokens["admin"]).problem(403, "forbidden")
 }
@@ -396,12 +408,14 @@ func TestSwitchesAcceptOnlyTheirOwnValues(t *testing.T) {
 	changed.Retention.Keep *= 2
 	changed.ApplyDefaults()
 	as := "Authorization: Bearer " + tokens["all"]
+
 	for _, query := range []string{"dry_run=yes", "dry_run", "discard=yes"} {
 		p := s.call("PUT", "/v1/channels/orders?"+query, string(changed.Canonical()), as).problem(400, "bad-request")
 		require.Contains(t, p.Detail, "want 1 or 0")
 	}
 	now, _ := s.Machine.Channel("orders")
 	require.Equal(t, before.Version, now.Version)
+
 	for path, status := range map[string]int{
 		"/v1/dlq/export?state=posion": 400, "/v1/dlq/export?state=poison&channel=": 200, "/v1/dlq?state=posion": 400, "/v1/dlq?state=&stale=0": 200,
 		"/v1/audit?order=newst": 400, "/v1/audit?open=on": 400, "/v1/audit?order=newest&open=1": 200,
@@ -440,17 +454,20 @@ func TestWaitingTailEndsWhenItsTokenIsNoLongerValid(t *testing.T) {
 		s.Put(orders())
 		s.Send("orders", "a")
 		applied, _ := s.Machine.Applied()
+
 		got := make(chan response, 1)
 		go func() {
 			got <- s.call("GET", fmt.Sprintf("/v1/channels/orders/events?from=%d&wait=50s", applied+1), "", "Authorization: Bearer "+tokens["consumer"])
 		}()
 		synctest.Wait()
+
 		hash, err := access.Hash(access.NewToken())
 		require.NoError(t, err)
 		path := filepath.Join(t.TempDir(), "tokens.yaml")
 		require.NoError(t, os.WriteFile(path, fmt.Appendf(nil, "tokens:\n  - {name: new, hash: %q, allow: [viewer]}\n", hash), 0o600))
 		_, err = s.api.deps.Access.Load("${file:" + path + "}")
 		require.NoError(t, err)
+
 		s.Send("orders", "secret")
 		a := within(t, "the tail", 10*time.Second, got)
 		a.problem(401, "unauthorized")

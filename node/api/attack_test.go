@@ -95,9 +95,12 @@ func TestSlowReadersLockNoReaderOut(t *testing.T) {
 				s := newSurface(t)
 				s.Put(orders())
 				s.Send("orders", "a")
-				for i := range 34 {
+
+				const slowReaders = 34 // more than maxPages
+				for i := range slowReaders {
 					s.stall(from[i%len(from)], "GET", path, "")
 				}
+
 				start := time.Now()
 				s.get(path).ok(nil)
 				require.GreaterOrEqual(t, time.Since(start), slowTime, "%s: the number of responses in memory is limited", path)

@@ -94,9 +94,11 @@ func TestTheChangesOfASpecAreNoLargerThanItsVersions(t *testing.T) {
 				strings.Repeat("k", 20_000), strings.Join(children, ","))
 		}
 		s.call("PUT", "/v1/channels/c", specWith(0)).ok(nil)
+
 		var preview apitype.ChannelPreview
 		s.call("PUT", "/v1/channels/c?dry_run=1", specWith(1)).ok(&preview)
 		require.Equal(t, 1, len(preview.Changes))
+
 		s.call("PUT", "/v1/channels/c", specWith(1)).ok(nil)
 	})
 }
@@ -105,10 +107,12 @@ func TestTheTrailIsFilteredAndPagedInBothDirections(t *testing.T) {
 	s := newSurface(t)
 	as := s.withEntries(map[string]string{"ann": "allow: [admin, operator]", "bob": "allow: [admin]"})
 	const hooked = `{"semantics":"at-least-once","order":"none","emitters":[{"name":"e","kind":"stdout"}]}`
+
 	s.call("PUT", "/v1/channels/c", hooked, as["ann"]).ok(nil)
 	s.call("PUT", "/v1/channels/cc", hooked, as["bob"]).ok(nil)
 	s.call("POST", "/v1/emitters/c/e/pause", "", as["ann"]).ok(nil)
 	s.call("POST", "/v1/emitters/c/e/resume", "", as["bob"]).problem(403, "forbidden")
+
 	page := func(query string) (p apitype.AuditPage, seqs []uint64) {
 		s.call("GET", "/v1/audit?"+query, "", as["ann"]).ok(&p)
 		for _, r := range p.Records {
@@ -116,6 +120,7 @@ func TestTheTrailIsFilteredAndPagedInBothDirections(t *testing.T) {
 		}
 		return p, seqs
 	}
+
 	for query, want := range map[string][]uint64{
 		"actor=bob": {2, 4}, "actor=b": nil, "target=c": {1, 3, 4}, "target=c/e": {3, 4}, "result=rejected": {4},
 		"actor=bob&result=success": {2}, "after=1&before=4": {2, 3}, "after=3&before=2": nil, "order=newest&before=3": {2, 1},
@@ -123,10 +128,12 @@ func TestTheTrailIsFilteredAndPagedInBothDirections(t *testing.T) {
 		_, got := page(query)
 		require.Equal(t, want, got, query)
 	}
+
 	first, seqs := page("order=newest&target=c&limit=2")
 	last, rest := page(fmt.Sprint("order=newest&target=c&limit=2&before=", first.Before))
 	require.Equal(t, []uint64{4, 3, 1}, append(seqs, rest...))
 	require.Zero(t, first.Next+last.Next+last.Before)
+
 	for _, query := range []string{"result=fine", "before=x"} {
 		s.call("GET", "/v1/audit?"+query, "", as["ann"]).problem(400, "bad-request")
 	}

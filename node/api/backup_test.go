@@ -38,6 +38,7 @@ func TestBackupNeedsTheConsumerRoleOnEveryChannel(t *testing.T) {
 		require.NoError(t, os.WriteFile(path, []byte(`tokens: [{name: ada, hash: "`+hash+`", `+rules+`}]`), 0o600))
 		s.api.deps.Access, err = access.Open(access.Config{Tokens: "${file:" + path + "}"})
 		require.NoError(t, err)
+
 		require.Equal(t, want, s.call("POST", "/v1/cluster/backup", "", "Authorization: Bearer "+token).code, rules)
 		require.NotEqual(t, 200, s.call("POST", "/v1/cluster/backup?channel=orders", "", "Authorization: Bearer "+token).code, rules)
 	}

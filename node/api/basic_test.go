@@ -20,13 +20,16 @@ func basic(password string) string {
 func TestATokenIsAPasswordOnlyForSendingEvents(t *testing.T) {
 	s, tokens, _ := guarded(t)
 	s.Put(orders())
+
 	s.call("POST", ordersPath, "a", textType, basic(tokens["producer"])).ok(nil)
 	s.call("POST", ordersPath, "a", textType, basic(tokens["other"])).problem(403, "forbidden")
+
 	for _, wrong := range []string{basic(access.NewToken()), basic(""), "Authorization: Basic !", "X-None: 1"} {
 		a := s.call("POST", ordersPath, "a", textType, wrong)
 		a.problem(401, "unauthorized")
 		require.Equal(t, []string{`Bearer realm="penstock"`, `Basic realm="penstock"`}, a.header.Values("WWW-Authenticate"))
 	}
+
 	for _, r := range s.api.table() {
 		if r.need.Public() || r.takes == fromProducers {
 			continue

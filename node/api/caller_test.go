@@ -81,18 +81,23 @@ func TestOverQuotaIs429WithReasonAndRetryAfter(t *testing.T) {
 		"small": `allow: ["producer:orders"], quota: {bytes: 100B}`,
 		"free":  `allow: ["producer:orders"]`,
 	})
+
 	var ids []string
 	for i := range 1000 {
 		ids = append(ids, fmt.Sprint(i))
 	}
+
 	for name, rate := range map[string]string{"few": "2 events", "small": "100B"} {
 		s.call("POST", ordersPath, batch(ids...), batchType, as[name]).ok(nil)
+
+		// The first batch is let through, but it uses up the quota for minutes.
 		for _, body := range []string{batch(name), "not even parsed"} {
 			p := s.call("POST", ordersPath, body, batchType, as[name]).problem(429, "quota-exceeded")
 			require.Equal(t, "token "+name+" is over its quota of "+rate+" per second on this node", p.Detail)
 			require.Equal(t, "no", p.Committed)
 			require.Greater(t, p.RetryAfterSeconds, 300)
 		}
+
 		var got struct{ Accepted int }
 		s.call("POST", ordersPath, batch(name), batchType, as["free"]).ok(&got)
 		require.Equal(t, 1, got.Accepted, "the rejected event was not stored")

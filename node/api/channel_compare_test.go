@@ -55,11 +55,13 @@ func TestOneRequestGivesAllLedgers(t *testing.T) {
 		s.Put(c)
 		s.Send(name, "1")
 	}
+
 	for _, name := range names {
 		var one apitype.Ledger
 		s.get("/v1/channels/" + name + "/ledger").ok(&one)
 		want = append(want, one)
 	}
+
 	var all apitype.LedgerList
 	s.get("/v1/ledgers").ok(&all)
 	require.Equal(t, want, all.Ledgers)

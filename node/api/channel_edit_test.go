@@ -63,6 +63,7 @@ func TestAnEditKeepsTheRedactedValuesAndNoResponseShowsThem(t *testing.T) {
 func TestAKeptValueCannotBeSentElsewhere(t *testing.T) {
 	s, shown := withSecrets(t)
 	before := s.storedWebhook()
+
 	for _, address := range []string{
 		"https://evil.example/in?k=REDACTED&REDACTED", "http://x.example/in?k=REDACTED&REDACTED", "https://x.example/echo?k=REDACTED&REDACTED",
 		shownURL + "&to=evil", "https://x.example/in?echo=REDACTED&REDACTED", "https://x.example/in?REDACTED&k=REDACTED",
@@ -74,9 +75,11 @@ func TestAKeptValueCannotBeSentElsewhere(t *testing.T) {
 			require.NotContains(t, p.Detail, "hush")
 		}
 	}
+
 	require.Equal(t, before, s.storedWebhook())
 	require.Equal(t, "rejected", s.lastRecord().Result)
 	require.NotContains(t, s.get("/v1/audit").ok(nil).body, "hush")
+
 	s.call("PUT", editedPath, edited(shown, shownURL, "https://new.example/", "REDACTED", "new")).ok(nil)
 }
 

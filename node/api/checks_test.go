@@ -53,6 +53,7 @@ func TestABatchUnderAnOldSchemaIsCheckedAgain(t *testing.T) {
 	c := orders()
 	c.IDFrom = []string{"/id"}
 	s.Put(c)
+
 	s.BeforePropose = func(_ context.Context, cmd []byte) error {
 		if kind, _, _ := command.Split(cmd); kind == command.KindRequest && len(c.Schema) == 0 {
 			c.Schema, c.IDFrom = spec.RawJSON(orderSchema), []string{"/n"}
@@ -60,12 +61,15 @@ func TestABatchUnderAnOldSchemaIsCheckedAgain(t *testing.T) {
 		}
 		return nil
 	}
+
 	s.call("POST", ordersPath, `{"id":7,"n":1}`, "Content-Type: application/json").problem(400, "bad-event")
 	require.Zero(t, accepted(t, s))
+
 	c.Schema, c.IDFrom = nil, []string{"/id"}
 	s.Put(c)
 	var got apitype.SendResult
 	s.call("POST", ordersPath+"?detail=1", `{"id":"x","n":1}`, "Content-Type: application/json").ok(&got)
+
 	doc, err := schema.DecodeJSON([]byte(`{"n":1}`))
 	require.NoError(t, err)
 	want, err := spec.DeriveID(doc, []string{"/n"})
@@ -110,6 +114,7 @@ func TestADryRunShowsTheDifferenceAndChangesNothing(t *testing.T) {
 	c.Emitters = []spec.Emitter{hook("old")}
 	info := s.Put(c)
 	s.Send("orders", "a")
+
 	type would struct {
 		DryRun, Changed bool
 		Version         uint64
@@ -121,8 +126,10 @@ func TestADryRunShowsTheDifferenceAndChangesNothing(t *testing.T) {
 		s.call("PUT", "/v1/channels/"+url.PathEscape(c.Name)+"?dry_run=1"+more, string(c.Canonical())).ok(&w)
 		return w
 	}
+
 	before, _ := s.Machine.Applied()
 	require.False(t, put(c, "").Changed)
+
 	next := c
 	next.Emitters = []spec.Emitter{hook("new")}
 	next.Dedup.MaxKeys = 5
@@ -130,15 +137,19 @@ func TestADryRunShowsTheDifferenceAndChangesNothing(t *testing.T) {
 	require.True(t, w.Changed)
 	require.Contains(t, w.Rejected, "emitter old has 1 pending")
 	require.Empty(t, put(next, "&discard=1").Rejected)
+
 	text := fmt.Sprint(w.Changes)
 	require.Contains(t, text, "+ emitters[new]")
 	require.Contains(t, text, "- emitters[old]")
 	require.Contains(t, text, "~ dedup.max_keys: 0 -> 5")
+
 	fresh := orders()
 	fresh.Name = "fresh"
 	require.NotEmpty(t, put(fresh, "").Changes)
+
 	bad := strings.Replace(string(next.Canonical()), `"park"`, `"no"`, 1)
 	s.call("PUT", "/v1/channels/orders?dry_run=1", bad).problem(400, "bad-request")
+
 	after, _ := s.Machine.Applied()
 	require.Equal(t, before, after)
 	now, _ := s.Machine.Channel("orders")

@@ -33,6 +33,7 @@ func TestTheGoClientHasACallForEachRoute(t *testing.T) {
 	notForIt := regexp.MustCompile(`/inbound$|/events\.json$| /[^v]`) // for other services, generated clients and monitors
 	c, err := client.New(client.Config{Addresses: []string{"n1:7070"}, Transport: seen})
 	require.NoError(t, err)
+
 	for _, method := range reflect.ValueOf(c).Methods() {
 		if method.Type().NumIn() == 0 || method.Type().In(0) != reflect.TypeFor[context.Context]() {
 			continue
@@ -51,6 +52,7 @@ func TestTheGoClientHasACallForEachRoute(t *testing.T) {
 			method.Call(arguments)
 		}
 	}
+
 	require.NotContains(t, seen.patterns, "", "a call leads to no route")
 	for _, r := range s.api.table() {
 		require.True(t, seen.patterns[r.pattern] || notForIt.MatchString(r.pattern), "no call leads to %s", r.pattern)

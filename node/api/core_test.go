@@ -102,6 +102,7 @@ func TestNoRequestHoldsACoreWhileItsClientReads(t *testing.T) {
 		s := newSurface(t)
 		s.Put(orders())
 		s.Send("orders", "a")
+
 		for _, path := range []string{"/v1/channels/orders/events?from=1", "/v1/events/a", "/v1/dlq", "/v1/channels", "/metrics", "/v1/events/none"} {
 			client := slowClient{httptest.NewRecorder(), make(chan struct{})}
 			r := httptest.NewRequest(http.MethodGet, path, nil)
@@ -109,6 +110,7 @@ func TestNoRequestHoldsACoreWhileItsClientReads(t *testing.T) {
 			go s.api.ServeHTTP(client, r)
 			synctest.Wait()
 			require.Zero(t, s.api.deps.Cores.Busy(), path)
+
 			close(client.reads)
 			synctest.Wait()
 			require.NotEmpty(t, client.Body.String(), path)

@@ -119,10 +119,13 @@ func TestBodiesCutOffByADrainGetAResponse(t *testing.T) {
 		s := newSurface(t)
 		s.Put(orders())
 		server := s.serve()
+
 		got := post(t, server.URL+ordersPath, newSlowBody(t, "["))
 		require.Eventually(t, func() bool { return s.bodies() == 1 }, 5*time.Second, time.Millisecond)
+
 		s.api.BeginDrain()
 		s.api.CutBodies()
+
 		p := within(t, "the upload", 5*time.Second, got).problem(503, "shutting-down")
 		require.Equal(t, "no", p.Committed)
 		require.NoError(t, s.api.WaitDrained(context.Background()))
@@ -154,14 +157,17 @@ func TestABadBodyDuringADrainIsStillABadBody(t *testing.T) {
 		s := newSurface(t)
 		s.Put(orders())
 		s.BeforePropose = nil
+
 		r, w := io.Pipe()
 		server := s.serve()
 		got := post(t, server.URL+ordersPath, r)
 		require.Eventually(t, func() bool { return s.bodies() == 1 }, 5*time.Second, time.Millisecond)
+
 		s.api.BeginDrain()
 		_, err := io.WriteString(w, "no json")
 		require.NoError(t, err)
 		require.NoError(t, w.Close())
+
 		within(t, "the bad body", 5*time.Second, got).problem(400, "bad-event")
 	})
 }
@@ -198,14 +204,17 @@ func TestSlowBodyGetsAnEarlierDeadline(t *testing.T) {
 	r := bytes.NewReader(make([]byte, 400<<10))
 	b := &pacedBody{ReadCloser: io.NopCloser(r), drain: &d, rc: http.NewResponseController(rc), begun: time.Now(), timeout: 10 * time.Second}
 	require.Equal(t, 5*time.Second, b.deadline().Sub(b.begun))
+
 	for range 16 {
 		_, err := b.Read(make([]byte, 1<<10))
 		require.NoError(t, err)
 	}
 	require.Equal(t, 6*time.Second, rc.read.Sub(b.begun))
+
 	_, err := io.Copy(io.Discard, b)
 	require.NoError(t, err)
 	require.Equal(t, 10*time.Second, rc.read.Sub(b.begun), "never more than there is")
+
 	d.cutBodies()
 	d.extend(b.rc, time.Now().Add(time.Hour))
 	require.False(t, rc.read.After(time.Now()), "a body that was cut off gets no new deadline")
@@ -218,6 +227,7 @@ func TestConnectionIsReusableAfterTheBodyDeadline(t *testing.T) {
 		s.Put(orders())
 		server := s.serve()
 		client := oneConnection(t)
+
 		for i := range 3 {
 			resp, err := client.Post(server.URL+ordersPath, "application/cloudevents-batch+json", bytes.NewReader([]byte(batch("a"))))
 			responseOf(t, resp, err).ok(nil)
@@ -236,10 +246,12 @@ func TestConnectionIsReusableAfterASlowWriteWithoutABody(t *testing.T) {
 		s.BeforePropose = func(ctx context.Context, _ []byte) error { <-ctx.Done(); return nil }
 		server := s.serve()
 		client := oneConnection(t)
+
 		req, err := http.NewRequest("DELETE", server.URL+"/v1/channels/orders?timeout=100ms", nil)
 		require.NoError(t, err)
 		resp, err := client.Do(req)
 		responseOf(t, resp, err).ok(nil)
+
 		resp, err = client.Get(server.URL + "/v1/dlq")
 		responseOf(t, resp, err).ok(nil)
 	})
@@ -253,6 +265,7 @@ func TestARejectionReachesAClientThatStillSends(t *testing.T) {
 	server := s.serve()
 	client := &http.Client{Transport: &http.Transport{}}
 	defer client.CloseIdleConnections()
+
 	rejected := func(status int, kind string) {
 		for range 3 {
 			resp, err := client.Post(server.URL+ordersPath, "application/json", bytes.NewReader(make([]byte, 20<<20)))
@@ -260,6 +273,7 @@ func TestARejectionReachesAClientThatStillSends(t *testing.T) {
 			require.Equal(t, "no", responseOf(t, resp, err).problem(status, kind).Committed)
 		}
 	}
+
 	rejected(413, "too-large")
 	s.api.BeginDrain()
 	rejected(503, "shutting-down")
@@ -270,6 +284,7 @@ func TestAClientThatLeavesDoesNotUndoItsCommit(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		s.Put(orders())
+
 		ended := make(chan error, 1)
 		begun := make(chan struct{})
 		gone := make(chan struct{})
@@ -285,6 +300,7 @@ func TestAClientThatLeavesDoesNotUndoItsCommit(t *testing.T) {
 				return nil
 			}
 		}
+
 		server := s.serve()
 		ctx, cancel := context.WithCancel(context.Background())
 		req, err := http.NewRequestWithContext(ctx, "POST", server.URL+ordersPath, strings.NewReader(batch("a")))
@@ -296,6 +312,7 @@ func TestAClientThatLeavesDoesNotUndoItsCommit(t *testing.T) {
 		}()
 		_, err = oneConnection(t).Do(req)
 		require.Error(t, err)
+
 		close(gone)
 		require.NoError(t, <-ended)
 		require.NoError(t, s.api.WaitQuiet(context.Background()))

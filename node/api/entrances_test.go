@@ -94,6 +94,7 @@ func TestEveryEntranceCountsARejectionTheSame(t *testing.T) {
 	producers, all := []string{"HTTP", "SQS"}, []string{"HTTP", "SQS", "webhook"}
 	three := []string{"a", "b", "c"}
 	deleteChannel := func(s *surface) { s.Commit(command.ChannelDelete{Name: "orders", Discard: true}) }
+
 	for name, c := range map[string]struct {
 		at      []string
 		rights  string
@@ -227,6 +228,7 @@ func TestEveryEntranceCountsARejectionTheSame(t *testing.T) {
 					if c.before != nil {
 						c.before(s, entrances[at])
 					}
+
 					require.ErrorContains(t, entrances[at](s, c.data), c.says)
 					require.Equal(t, c.want, s.ingested())
 				})

@@ -43,11 +43,13 @@ func TestOnlyAConsumerOfTheChannelGetsTheEventItself(t *testing.T) {
 		as := s.withEntries(map[string]string{
 			"viewer": `allow: [viewer, "consumer:other"]`, "consumer": `allow: [viewer, "consumer:orders"]`,
 		})
+
 		var got apitype.Event
 		require.NotContains(t, s.call("GET", fmt.Sprint(ordersPath, "/", index), "", as["viewer"]).ok(&got).body, "hush")
 		require.Equal(t, "order.paid", got.Type)
 		require.Empty(t, got.Key)
 		require.Equal(t, 17, got.Size)
+
 		require.Equal(t, "k", s.eventAt(index, as["consumer"]).Key)
 		require.Equal(t, `{"specversion":"1.0","id":"a","source":"/shop","type":"order.paid","subject":"k","data":{"card":"<hush>"}}`,
 			string(s.eventAt(index, as["consumer"]).CloudEvent))
@@ -90,10 +92,12 @@ func TestALookupByPositionReturnsSoonAndGuessesNoOutcome(t *testing.T) {
 			s.Send("orders", fmt.Sprint(i))
 		}
 		require.Equal(t, command.OK, s.Report(em, outcome(delivery.Delivered, 1, s.Now())))
+
 		s.Log.(*testbed.MemLog).BeforeRead = func(uint64) error { time.Sleep(7 * time.Millisecond); return nil }
 		began := time.Now()
 		require.Equal(t, "resolved", s.eventAt(at).Deliveries[0].State)
 		require.Less(t, time.Since(began), 250*time.Millisecond)
+
 		require.Equal(t, "delivered", s.eventAt(at.String() + "?scan=3s").Deliveries[0].State)
 	})
 }

@@ -87,10 +87,12 @@ func TestAnotherContentTypeDoesNotMakeAReplayNew(t *testing.T) {
 			s, c := newSurface(t), orders()
 			c.IDFrom = test.idFrom
 			s.putInbound(c, spec.Inbound{Scheme: spec.SchemeGitHub, ID: test.selector}, "x")
+
 			types := []string{"application/json", "text/plain", "application/x-www-form-urlencoded", "not a type", ""}
 			if test.body[0] != '{' {
 				types[0], types[2] = types[2], types[0]
 			}
+
 			for i, contentType := range types {
 				var got apitype.SendResult
 				s.call("POST", inboundPath, test.body, "Content-Type: "+contentType, "X-Hub-Signature-256: sha256="+hexMAC("x", test.body)).ok(&got)
@@ -134,6 +136,7 @@ func TestTheDefaultWindowCoversTheSendersRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		require.Empty(t, s.applyStripe("", `,"dedup":{"max_keys":1000}`))
+
 		for i, wait := range []time.Duration{0, 700 * time.Second, 71 * time.Hour} {
 			time.Sleep(wait)
 			s.Advance(wait)
@@ -143,6 +146,7 @@ func TestTheDefaultWindowCoversTheSendersRetries(t *testing.T) {
 			s.call("POST", inboundPath, body, jsonType, "Stripe-Signature: t="+now+",v1="+hexMAC("x", now+"."+body)).ok(&got)
 			require.Equal(t, min(i, 1), got.Duplicates, wait)
 		}
+
 		require.Contains(t, fmt.Sprint(s.applyStripe("", `,"dedup":{"window":"10m"}`)), "a webhook for 72h")
 	})
 }

@@ -21,6 +21,7 @@ func TestASenderChoosesTheFormatAndThePlaceOfItsTimestamp(t *testing.T) {
 			return at.In(time.FixedZone("", 7200)).Format("2006-01-02T15:04:05.000Z07:00")
 		},
 	}
+
 	for sig, h := range map[string]spec.HMAC{
 		"Sig: v1=%.0s%s":        {TimestampHeader: "At"},
 		"Sig: t=%s,v1=00,v1=%s": {TimestampPrefix: "t="},
@@ -31,12 +32,15 @@ func TestASenderChoosesTheFormatAndThePlaceOfItsTimestamp(t *testing.T) {
 			send := func(signed, shown string) response {
 				return s.call("POST", inboundPath, "{}", jsonType, "At: "+shown, fmt.Sprintf(sig, shown, hexMAC("secret", signed+".{}")))
 			}
+
 			for format, write := range formats {
 				h.Header, h.Prefix, h.Signed, h.TimestampFormat = "Sig", "v1=", "{timestamp}.{body}", format
 				s.putInbound(orders(), spec.Inbound{Scheme: spec.SchemeHMAC, HMAC: h}, "secret")
+
 				old := write(time.Now().Add(-6 * time.Minute))
 				require.Contains(t, send(old, old).problem(401, "unauthorized").Detail, "away from this node's clock")
 				require.Contains(t, send(old, write(time.Now())).problem(401, "unauthorized").Detail, "does not match")
+
 				for other, write := range formats {
 					now := write(time.Now())
 					require.Equal(t, other == format, send(now, now).code == 200, "%s as %s in %s", other, format, sig)
@@ -52,12 +56,15 @@ func TestACompressedWebhookMayBeSignedInEitherForm(t *testing.T) {
 	send := func(wire, signed string) response {
 		return s.call("POST", inboundPath, wire, jsonType, "Content-Encoding: gzip", "X-Hub-Signature-256: sha256="+hexMAC("secret", signed))
 	}
+
 	small, large, bomb := `{"n":1}`, `"`+strings.Repeat("x", 50_000)+`"`, strings.Repeat(" ", 100_001)
 	send(gzipped(t, small), gzipped(t, small)).ok(nil)
 	send(gzipped(t, large), large).ok(nil)
 	send(small, small).ok(nil) // the header is wrong
+
 	send(gzipped(t, small), large).problem(401, "unauthorized")
 	send(gzipped(t, bomb), bomb).problem(413, "too-large")
+
 	require.Equal(t, []string{small, large, small}, s.stored(func(e event.Event) string { return string(e.Data) }))
 	requests, reserved := s.api.deps.Ingest.Webhooks.Load()
 	require.Zero(t, int64(requests)+reserved)

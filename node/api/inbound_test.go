@@ -211,6 +211,7 @@ func TestInboundRejectsNothingForItsContent(t *testing.T) {
 	c := orders()
 	c.Order, c.OnMissingKey, c.Schema = spec.OrderKey, spec.MissingKeyReject, spec.RawJSON(`{"required":["n"]}`)
 	s.putInbound(c, spec.Inbound{Scheme: spec.SchemeGitHub, Key: spec.Selector{Field: "/k"}, Source: spec.Selector{Field: "/s"}}, "x")
+
 	for i, body := range []string{
 		`{"k":7,"s":"a","n":1}`, // the only valid one
 		`{"k":7,"s":"a"}`, `{"s":"a","n":1}`, `{"k":7,"n":1}`, `{"k":7,"s":"\n","n":1}`, "{\xff\x00", "",
@@ -220,8 +221,10 @@ func TestInboundRejectsNothingForItsContent(t *testing.T) {
 		require.EqualValues(t, min(i, 1), got.Poisoned, body)
 		require.Equal(t, body, string(s.storedEvents()[i].Data))
 	}
+
 	valid := s.storedEvents()[0]
 	require.Equal(t, "a 7", valid.Source+" "+valid.OrderKey())
+
 	s.fromGitHub("x", strings.Repeat(" ", 201)).problem(413, "too-large")
 }
 

@@ -31,6 +31,7 @@ func TestARejectionOfPoisonNamesTheEvent(t *testing.T) {
 
 func TestSQSAndHTTPAgreeOnEveryReasonOfIngest(t *testing.T) {
 	s := newSurface(t)
+
 	var all []error
 	for reason := ingest.Invalid; reason <= ingest.NoResult; reason++ {
 		all = append(all, &ingest.Error{Reason: reason, Err: &event.Error{}})
@@ -46,11 +47,13 @@ func TestSQSAndHTTPAgreeOnEveryReasonOfIngest(t *testing.T) {
 			all = append(all, &ingest.Error{Reason: ingest.NoResult, Err: &cluster.ProposeError{Outcome: outcome, Reason: reason}})
 		}
 	}
+
 	kinds := map[int]sqs.Kind{
 		400: sqs.InvalidValue, 403: sqs.Denied, 404: sqs.NoQueue, 413: sqs.InvalidValue, 429: sqs.Throttled,
 		500: sqs.Unavailable, 503: sqs.Unavailable, 504: sqs.Unavailable, 507: sqs.Throttled,
 	}
 	onlyHTTP := []ingest.Reason{ingest.BadSignature, ingest.SecretUnusable, ingest.OffsetOwned, ingest.TooManyOffsets, ingest.ReusedID}
+
 	for _, err := range all {
 		reason := ingest.ReasonOf(err)
 		if slices.Contains(onlyHTTP, reason) {

@@ -61,8 +61,10 @@ func TestEveryOutcomeOfAProposalHasItsOwnResponse(t *testing.T) {
 			s.BeforePropose = func(context.Context, []byte) error {
 				return fmt.Errorf("wrapped: %w", &cluster.ProposeError{Outcome: c.outcome, Reason: c.reason, Err: errors.New("x")})
 			}
+
 			p := s.call("POST", ordersPath, batch("a"), batchType).problem(c.status, c.kind)
 			require.Equal(t, c.committed, p.Committed)
+
 			for _, change := range []response{
 				s.call("PUT", "/v1/channels/new", `{"semantics":"at-least-once","order":"none"}`),
 				s.call("DELETE", "/v1/channels/orders", ""),
@@ -71,6 +73,7 @@ func TestEveryOutcomeOfAProposalHasItsOwnResponse(t *testing.T) {
 			}
 		})
 	}
+
 	t.Run("any other error", func(t *testing.T) {
 		s := newSurface(t)
 		s.Put(orders())
@@ -124,6 +127,7 @@ func TestResponseSaysWhereEachEventIs(t *testing.T) {
 func TestBadEventsAreNamedExactly(t *testing.T) {
 	s := newSurface(t, func(c *limits) { c.Limits.EventBytes, c.Limits.BodyBytes = 2000, 4000 })
 	s.Put(orders())
+
 	for name, c := range map[string]struct{ body, contentType string }{
 		"ndjson":        {"{\"a\":1}\n{\"b\":2}\n  {\"c\":}\n", "application/x-ndjson"},
 		"batch":         {"[\n{\"specversion\":\"1.0\",\"id\":\"1\",\"source\":\"/s\",\"type\":\"t\"},\n {\"specversion\":\"1.0\",\"id\":\"2\",\"type\":\"t\"}]", "application/cloudevents-batch+json"},
@@ -140,6 +144,7 @@ func TestBadEventsAreNamedExactly(t *testing.T) {
 			golden(t, "problem-"+name+".json", a.body)
 		})
 	}
+
 	require.Zero(t, accepted(t, s), "all or nothing")
 }
 
@@ -265,17 +270,21 @@ func TestUploadsReserveOnlyReceivedBytes(t *testing.T) {
 		s := newSurface(t, func(c *limits) { c.Limits.BodyBytes, c.InFlightBytes = 1<<20, 4<<20 })
 		s.Put(orders())
 		server := s.serve()
+
 		var slow []<-chan response
 		for i := range 64 {
 			body := newSlowBody(t, "["+strings.Repeat(" ", i*100))
 			slow = append(slow, post(t, server.URL+ordersPath, body))
 		}
 		require.Eventually(t, func() bool { return s.bodies() == 64 }, 10*time.Second, time.Millisecond)
+
 		s.call("POST", ordersPath, batch("a"), batchType).ok(nil)
 		s.call("POST", ordersPath, batch("b="+strings.Repeat("x", 500_000)), batchType).ok(nil)
 		s.call("POST", ordersPath, zipped(t, batch("c="+strings.Repeat("x", 500_000))), batchType, "Content-Encoding: gzip").ok(nil)
+
 		_, held := s.reserved()
 		require.LessOrEqual(t, held, int64(64*16<<10))
+
 		s.api.CutBodies()
 		for _, one := range slow {
 			within(t, "a slow body", 10*time.Second, one)
@@ -414,13 +423,16 @@ func TestNoNewEventsWhileTooMuchIsUndelivered(t *testing.T) {
 		c.Emitters = []spec.Emitter{hook("billing")}
 		c.Retention.MaxUnresolved = 1 << 20
 		s.Put(c)
+
 		big := strings.Repeat("x", 300_000)
 		for i := range 4 {
 			s.call("POST", ordersPath, fmt.Sprintf("%q", big+fmt.Sprint(i)), "Content-Type: application/json").ok(nil)
 		}
+
 		p := s.call("POST", ordersPath, batch("a"), batchType).problem(429, "overloaded")
 		require.Contains(t, p.Detail, "billing")
 		require.Equal(t, "no", p.Committed)
+
 		orders, _ := s.api.deps.Machine.Channel("orders")
 		_, rejected := s.api.deps.Ingest.EncodeRecords(t.Context(), nil, orders, nil)
 		require.ErrorContains(t, rejected, "billing", "a source must wait too")

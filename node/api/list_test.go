@@ -83,6 +83,7 @@ func TestALongListIsCompleteButNeverWholeInMemory(t *testing.T) {
 			spec := `{"semantics":"at-least-once","order":"none","type":"` + strings.Repeat("<", 1500) + `"}`
 			s.call("PUT", fmt.Sprintf("/v1/channels/c%d?reason=%s", i, strings.Repeat("%01", 900)), spec).ok(nil)
 		}
+
 		var offsets apitype.OffsetList
 		var channels apitype.ChannelList
 		var trail apitype.AuditPage
@@ -93,6 +94,7 @@ func TestALongListIsCompleteButNeverWholeInMemory(t *testing.T) {
 			require.Greater(t, c.Body.Len(), 6*responsePart, path)
 			assert.Less(t, c.heap-before, 5*responsePart, path)
 		}
+
 		require.Len(t, offsets.Offsets, 3*n)
 		require.Len(t, channels.Channels, n+1)
 		require.Len(t, trail.Records, n)
@@ -105,10 +107,12 @@ func TestAReaderOfAListInPartsMustKeepTheSameSpeed(t *testing.T) {
 		s := newSurface(t)
 		s.putOffsets(400)
 		const path = "/v1/channels/orders/offsets"
+
 		for range maxPages / 2 {
 			go s.getMetered(path, slowTime*3/4)
 		}
 		synctest.Wait()
+
 		start := time.Now()
 		s.get(path).ok(nil)
 		require.Equal(t, slowTime, time.Since(start))
@@ -125,8 +129,11 @@ func TestFewLargeResponsesOfARouteAreInMemory(t *testing.T) {
 			w.Header().Set("Content-Type", "text/plain")
 			_, _ = w.Write(large)
 		}}).serve)
+
+		// The route's first large response lowers the number that it may hold from then on.
 		s.get("/metrics").ok(nil)
 		<-built
+
 		for i := range 12 {
 			s.stall(fmt.Sprint("127.0.0.", 2+i), "GET", "/metrics", "")
 		}

@@ -34,9 +34,11 @@ func TestStalledUploadsLockNoOtherProducerOut(t *testing.T) {
 				s := newSurface(t, func(c *limits) { c.InFlight, c.InFlightBytes = 64, 1<<20 })
 				s.Put(orders())
 				as := s.withEntries(map[string]string{"eve": `allow: ["producer:*"]`, "shop": `allow: ["producer:*"]`})
+
 				for range 64 {
 					s.stallUpload(as["eve"], sent)
 				}
+
 				body := batch("a=" + strings.Repeat("x", 30_000))
 				s.call("POST", ordersPath, body, batchType, as["eve"]).problem(429, "overloaded")
 				s.call("POST", ordersPath, body, batchType, as["shop"]).ok(nil)
@@ -77,6 +79,7 @@ func TestPaddingIsFreedBeforeTheCommit(t *testing.T) {
 		const padding = 8<<20 - 1
 		s := newSurface(t, func(c *limits) { c.Limits.BodyBytes = padding + 1 })
 		s.Put(orders())
+
 		live := func() int64 {
 			var m runtime.MemStats
 			runtime.GC()
@@ -84,10 +87,12 @@ func TestPaddingIsFreedBeforeTheCommit(t *testing.T) {
 			runtime.ReadMemStats(&m)
 			return int64(m.HeapAlloc)
 		}
+
 		body := zipped(t, "1"+strings.Repeat(" ", padding))
 		before, during := live(), int64(0)
 		s.BeforePropose = func(context.Context, []byte) error { during = live(); return nil }
 		s.call("POST", ordersPath, body, linesType, "Content-Encoding: gzip").ok(nil)
+
 		require.Less(t, during-before, int64(padding/2))
 	})
 }

@@ -24,13 +24,16 @@ func TestAWaitingReaderSkipsNothingOfARecreatedChannel(t *testing.T) {
 		s.Put(orders())
 		s.Send("orders", "old")
 		next := s.tail("?from=1").next
+
 		got := make(chan response)
 		begin := time.Now()
 		go func() { got <- s.get("/v1/channels/orders/events?wait=60s&from=" + next) }()
 		synctest.Wait()
+
 		s.recreate("new")
 		(<-got).problem(404, "no-such-channel")
 		require.Less(t, time.Since(begin), time.Second, "not at the end of the wait")
+
 		require.Equal(t, []string{"new"}, s.tail("?wait=60s&from="+next).ids, "the reader continues from its position")
 	})
 }
@@ -56,10 +59,12 @@ func TestAResponseNeverMixesTwoChannelsWithOneName(t *testing.T) {
 			s := newSurface(t)
 			s.Put(orders())
 			s.call("POST", ordersPath+"?source=s&offset=7:1", batch("old"), batchType).ok(nil)
+
 			give := s.busyCores() // the channel is looked up, then the response waits to be made
 			got := make(chan response)
 			go func() { got <- s.get("/v1/channels/orders" + path) }()
 			synctest.Wait()
+
 			s.recreate("new")
 			give()
 			(<-got).problem(404, "no-such-channel")

@@ -136,6 +136,7 @@ func TestAnActionThatChangesNothingWritesNothing(t *testing.T) {
 	s := newSurface(t)
 	ids := s.DeadLetters("n2", 1)
 	nobody := `{"ids":["` + strings.Repeat("0", len(ids[0])) + `"],"reason":"r"}`
+
 	writes := func(path, body string, entries uint64) map[string]any {
 		t.Helper()
 		before := s.Applied()
@@ -144,15 +145,20 @@ func TestAnActionThatChangesNothingWritesNothing(t *testing.T) {
 		require.Equal(t, entries, s.Applied()-before, path)
 		return out
 	}
-	writes("/v1/emitters/c/e/resume", "", 0)
-	writes("/v1/emitters/c/e/pause", "", 3)
-	require.Equal(t, true, writes("/v1/emitters/c/e/pause", "", 0)["paused"])
-	require.Equal(t, map[string]any{"forbidden": 1.0}, writes("/v1/dlq/replay", `{"ids":["`+ids[0]+`"]}`, 0)["counts"], "of a paused emitter")
-	writes("/v1/emitters/c/e/resume", "", 3)
-	require.Equal(t, map[string]any{"not_found": 1.0}, writes("/v1/dlq/replay", nobody, 0)["counts"])
-	require.Equal(t, map[string]any{"not_found": 1.0}, writes("/v1/dlq/discard", nobody, 0)["counts"])
-	writes("/v1/dlq/discard", `{"ids":["`+ids[0]+`"],"reason":"r"}`, 3)
-	require.Equal(t, map[string]any{"resolved": 1.0}, writes("/v1/dlq/discard", `{"ids":["`+ids[0]+`"],"reason":"r"}`, 0)["counts"])
+
+	const noEntries, auditedChange = 0, 3 // log entries: the intent, the command and the outcome
+	writes("/v1/emitters/c/e/resume", "", noEntries)
+	writes("/v1/emitters/c/e/pause", "", auditedChange)
+	require.Equal(t, true, writes("/v1/emitters/c/e/pause", "", noEntries)["paused"])
+
+	require.Equal(t, map[string]any{"forbidden": 1.0}, writes("/v1/dlq/replay", `{"ids":["`+ids[0]+`"]}`, noEntries)["counts"], "of a paused emitter")
+	writes("/v1/emitters/c/e/resume", "", auditedChange)
+
+	require.Equal(t, map[string]any{"not_found": 1.0}, writes("/v1/dlq/replay", nobody, noEntries)["counts"])
+	require.Equal(t, map[string]any{"not_found": 1.0}, writes("/v1/dlq/discard", nobody, noEntries)["counts"])
+
+	writes("/v1/dlq/discard", `{"ids":["`+ids[0]+`"],"reason":"r"}`, auditedChange)
+	require.Equal(t, map[string]any{"resolved": 1.0}, writes("/v1/dlq/discard", `{"ids":["`+ids[0]+`"],"reason":"r"}`, noEntries)["counts"])
 }
 
 // A letter has exactly one id. A second spelling would allow a second replay of the same event. Text of another length
@@ -164,6 +170,7 @@ func TestOnlyTheIDOfALetterNamesIt(t *testing.T) {
 		t.Fatal("the action must not be dispatched")
 		return nil, nil
 	}
+
 	for _, other := range []string{strings.ToUpper(ids[0]), ids[0] + "ab", ids[0] + ids[0], ids[0][:30], "x" + ids[0][1:]} {
 		for _, path := range []string{"/v1/dlq/replay", "/v1/dlq/discard"} {
 			status, out := s.post(path, `{"ids":["`+other+`"],"reason":"r"}`)
@@ -171,6 +178,7 @@ func TestOnlyTheIDOfALetterNamesIt(t *testing.T) {
 			require.Equal(t, map[string]any{"not_found": 1.0}, out["counts"], other)
 		}
 	}
+
 	n, _ := s.Machine.OpenIntents()
 	require.Zero(t, n, "each action has its outcome")
 }

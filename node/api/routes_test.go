@@ -20,6 +20,7 @@ func TestUnknownRoutesRespondWithAProblem(t *testing.T) {
 	for _, path := range []string{"/", "/v1", "/v1/nothing", "/v1/channels/orders/nothing", "/v2/channels"} {
 		s.get(path).problem(404, "no-such-route")
 	}
+
 	for _, c := range []struct{ method, path, allow string }{
 		{"PATCH", "/v1/channels/orders", "DELETE, GET, HEAD, PUT"},
 		{"DELETE", "/v1/channels/orders/events", "GET, HEAD, POST"},
@@ -42,6 +43,7 @@ func TestMembershipChangesAreMappedToTheCluster(t *testing.T) {
 	s.call("POST", "/v1/cluster/transfer", `{"to":"n2"}`).ok(nil)
 	s.call("POST", "/v1/cluster/snapshot", "").ok(nil)
 	require.Equal(t, []string{"add n3", "add n3", "promote n3", "remove n3", "transfer ", "transfer n2", "snapshot "}, s.Actions())
+
 	for _, bad := range []string{`{"id":"n3","suffrage":"king"}`, `{}`, `{"id":`, `{"id":"n3","x":1}`, `[]`} {
 		require.Equal(t, "no", s.call("POST", "/v1/cluster/members", bad).problem(400, "bad-request").Committed)
 	}

@@ -88,6 +88,7 @@ func TestASearchFindsTheEventsThatMeetAllCriteriaNewestFirst(t *testing.T) {
 				require.Equal(t, want, ids, "%s, page by page", query)
 			}
 		}
+
 		d := s.search("id=d").Events[0]
 		require.Equal(t, apitype.FoundEvent{
 			Position:   apitype.Position{Index: c.Position.Index + 1, Ordinal: 1},
@@ -123,10 +124,12 @@ func TestABadSearchNamesItsParameter(t *testing.T) {
 			name, _, _ := strings.Cut(query, "=")
 			require.Regexp(t, "^"+name, s.get(searchPath+query).problem(400, "bad-request").Detail)
 		}
+
 		p := s.get(searchPath+"filter="+url.QueryEscape("true &&\n  nothing")).problem(400, "bad-request")
 		require.Equal(t, "filter", p.Field)
 		require.Equal(t, 2, p.Line)
 		require.Equal(t, 3, p.Column)
+
 		s.get("/v1/channels/none/search").problem(404, "no-such-channel")
 	})
 }
@@ -138,17 +141,20 @@ func TestAPollGetsEachNewEventOnceAndReadsNoOldEntry(t *testing.T) {
 			require.Greater(t, index, seen)
 			return nil
 		}
+
 		for _, ids := range [][]string{{}, {"f"}, {}, {"g"}} {
 			s.Send("other", "")
 			for _, id := range ids {
 				s.Send("orders", id)
 			}
 			s.Send("other", "")
+
 			r := s.search(fmt.Sprint("after=", seen))
 			require.Equal(t, strings.Join(ids, " "), idsFound(r))
 			require.Zero(t, r.Next)
 			seen = r.ToIndex
 		}
+
 		require.Equal(t, seen+9, s.search(fmt.Sprint("stale=1&after=", seen+9)).ToIndex, "a node that is behind does not set the poll back")
 	})
 }
@@ -162,6 +168,7 @@ func TestASlowSearchRespondsInTimeWithItsProgress(t *testing.T) {
 				s.Send("orders", fmt.Sprint(i))
 			}
 			s.Log.(*testbed.MemLog).BeforeRead = func(uint64) error { time.Sleep(read); return nil }
+
 			began := time.Now()
 			r := s.search("id=0")
 			require.LessOrEqual(t, time.Since(began), 150*time.Millisecond+read)
@@ -170,6 +177,7 @@ func TestASlowSearchRespondsInTimeWithItsProgress(t *testing.T) {
 			require.EqualValues(t, r.ToIndex-r.ReachedIndex+1, r.Examined)
 			require.Less(t, r.FromIndex, r.ReachedIndex)
 			require.NotEmpty(t, r.ReachedAt)
+
 			ids, pages := s.searchAll("id=0")
 			require.Equal(t, "0", ids)
 			require.Greater(t, pages, 4)
@@ -206,14 +214,17 @@ func TestASearchFindsCarriedEventsAndSaysThatOthersAreDeleted(t *testing.T) {
 		at := carriedOrders(s, []string{"a", "b", "c"}, 1, 3)
 		s.api.deps.Search = search.New(s.Machine, s.api.deps.Reader, nil)
 		s.Send("orders", "d")
+
 		r := s.search("")
 		require.Equal(t, "d c a", idsFound(r))
 		require.True(t, r.PartlyDeleted)
 		require.Equal(t, at[1].Index+1, r.FirstIndex)
 		require.Equal(t, at[0].Index, r.FromIndex)
 		require.NotEmpty(t, r.HistoryFrom)
+
 		s.Advance(time.Hour)
 		require.False(t, s.search("since=1m").PartlyDeleted)
+
 		ids, _ := s.searchAll("limit=1")
 		require.Equal(t, "d c a", ids)
 		require.False(t, s.search(fmt.Sprint("after=", r.FirstIndex)).PartlyDeleted)
@@ -224,6 +235,7 @@ func TestAPageOfASearchStaysSmall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		s.Put(orders())
+
 		long := strings.Repeat("x", 4000)
 		for i := range 100 {
 			s.Commit(s.RequestOf("orders", jsonEvent(fmt.Sprint(i), long, long, `"`+strings.Repeat("ü", 5000)+`"`)))
@@ -231,9 +243,11 @@ func TestAPageOfASearchStaysSmall(t *testing.T) {
 		binary := testbed.Event("binary")
 		binary.DataKind, binary.Data = event.DataBinary, []byte{0xff, 0xfe}
 		s.Commit(s.RequestOf("orders", binary))
+
 		var r apitype.SearchResult
 		require.Less(t, len(s.get(searchPath+"limit=500").ok(&r).body), 600<<10)
 		require.NotZero(t, r.Next)
+
 		require.Empty(t, r.Events[0].Preview)
 		require.Equal(t, 2, r.Events[0].Size)
 		require.Equal(t, `"`+strings.Repeat("ü", 99), r.Events[1].Preview)
@@ -258,17 +272,21 @@ func TestASearchShowsEachDeliveryStateAndSelectsByIt(t *testing.T) {
 		s.Send("orders", "a", "b")
 		third := s.Send("orders", "c", "d")
 		s.Send("orders", "e")
+
 		dead := outcome(delivery.Dead, 3, s.Now())
 		dead.Class, dead.Positions = delivery.ClassPermanent, []event.Position{{Index: third.Index}}
 		require.Equal(t, command.OK, s.Report(em, outcome(delivery.Delivered, 1, s.Now()), dead, outcome(delivery.Delivered, 4, s.Now())))
+
 		for query, want := range map[string]string{
 			"": "e:pending d:delivered c:dead b:pending a:delivered", "id=c": "c:dead", "delivery=dead": "c:dead", "delivery=lost": "",
 			"delivery=pending&emitter=billing": "e:pending b:pending", "delivery=delivered": "d:delivered a:delivered",
 		} {
 			require.Equal(t, want, statesFound(s.search(query)), query)
 		}
+
 		ids, _ := s.searchAll("delivery=delivered&limit=1")
 		require.Equal(t, "d a", ids)
+
 		require.Equal(t, s.search("id=a").Events[0].AcceptedAt, s.search("id=none").HistoryFrom)
 	})
 }
@@ -330,12 +348,15 @@ func TestASearchByAFieldRespondsAfterAFewReadsHoweverLongTheLogIs(t *testing.T) 
 		for i := range 1000 {
 			s.Commit(s.RequestOf("orders", jsonEvent(fmt.Sprint("e", i), "t", "", fmt.Sprintf(`{"order":%d}`, i))))
 		}
+
 		log := s.Log.(*testbed.MemLog)
 		log.BeforeRead = func(uint64) error { time.Sleep(10 * time.Millisecond); return nil }
+
 		before := log.Reads()
 		r := s.search("field=order=0")
 		require.LessOrEqual(t, log.Reads()-before, 16)
 		require.NotEmpty(t, r.ReachedAt)
+
 		ids, _ := s.searchAll("field=order=0")
 		require.Equal(t, "e0", ids)
 	})

@@ -74,6 +74,7 @@ func TestAPageEndsBeforeAnEntryThatCannotBeRead(t *testing.T) {
 	for i := range 6 {
 		s.Send("orders", fmt.Sprint(i))
 	}
+
 	third, err := event.ParsePosition(s.tail("?limit=3").next)
 	require.NoError(t, err)
 	at := third.Index + 1 // where the fourth lies, or an entry before it
@@ -81,9 +82,11 @@ func TestAPageEndsBeforeAnEntryThatCannotBeRead(t *testing.T) {
 		at = third.Index
 	}
 	s.api.deps.Reader = logread.New(damagedLog{s.Log, at}, s.Machine, 1<<20)
+
 	p := s.tail("")
 	require.Equal(t, []string{"0", "1", "2"}, p.ids)
 	require.Equal(t, fmt.Sprint(at)+".0", p.next)
+
 	require.Equal(t, 500, s.get("/v1/channels/orders/events?from="+p.next).code)
 	require.NotEmpty(t, s.tail(fmt.Sprintf("?from=%d", at+1)).ids)
 }
@@ -124,6 +127,7 @@ func TestPagesOfAnySizeShowEveryEventOnce(t *testing.T) {
 	other := orders()
 	other.Name = "other"
 	s.Put(other)
+
 	var want []string
 	for i := range 6 {
 		ids := []string{fmt.Sprint(i, "a"), fmt.Sprint(i, "b"), fmt.Sprint(i, "c")}
@@ -131,6 +135,7 @@ func TestPagesOfAnySizeShowEveryEventOnce(t *testing.T) {
 		want = append(want, ids...)
 		s.Send("other", fmt.Sprint("y", i))
 	}
+
 	for _, limit := range []int{1, 2, 3, 4, 5, 7, 17, 18, 19, 1000} {
 		var got []string
 		next := "1"
@@ -143,6 +148,7 @@ func TestPagesOfAnySizeShowEveryEventOnce(t *testing.T) {
 				break
 			}
 		}
+
 		require.Equal(t, want, got, "limit %d", limit)
 		applied, _ := s.Machine.Applied()
 		require.Equal(t, event.Position{Index: applied + 1}.String(), next)
@@ -153,12 +159,14 @@ func TestAPageEndsWithinItsBytes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		s.Put(orders())
+
 		const events, size = 14, 700_000 // 10 MB in all, as base64 a third more
 		for i := range events {
 			e := testbed.Event(fmt.Sprint(i))
 			e.DataKind, e.Data = event.DataBinary, []byte(strings.Repeat("\x00", size))
 			s.Commit(s.RequestOf("orders", e))
 		}
+
 		var got []string
 		for next, pages := "1", 0; ; pages++ {
 			p := s.tail("?from=" + next)
@@ -182,6 +190,7 @@ func TestOversizedEventGetsItsOwnPage(t *testing.T) {
 		s.Commit(s.RequestOf("orders", testbed.Event("a")))
 		s.Commit(s.RequestOf("orders", big))
 		s.Commit(s.RequestOf("orders", testbed.Event("b")))
+
 		p := s.tail("?from=1")
 		require.Equal(t, []string{"a"}, p.ids)
 		p = s.tail("?from=" + p.next)
@@ -310,6 +319,7 @@ func TestLongScanReturnsShortPages(t *testing.T) {
 			s.Send("orders", fmt.Sprint(i))
 		}
 		s.Log.(*testbed.MemLog).BeforeRead = func(uint64) error { time.Sleep(maxTailScan / 8); return nil }
+
 		var got []string
 		next, pages := "1", 0
 		for ; len(got) < len(want); pages++ {
@@ -320,6 +330,7 @@ func TestLongScanReturnsShortPages(t *testing.T) {
 			require.NotEqual(t, next, p.next, "the position advances")
 			got, next = append(got, p.ids...), p.next
 		}
+
 		require.Greater(t, pages, 2)
 		require.Equal(t, want, got)
 		require.Zero(t, s.api.pages.Held())
@@ -334,11 +345,13 @@ func TestWaitContinuesThroughALongScan(t *testing.T) {
 		other := orders()
 		other.Name = "other"
 		s.Put(other)
+
 		for i := range 20 {
 			s.Send("other", fmt.Sprint(i))
 		}
 		s.Send("orders", "last")
 		s.Log.(*testbed.MemLog).BeforeRead = func(uint64) error { time.Sleep(maxTailScan / 8); return nil }
+
 		require.Equal(t, []string{"last"}, s.tail("?from=1&wait=60s").ids)
 	})
 }
@@ -350,21 +363,26 @@ func TestTailWaitsForTheNextEvent(t *testing.T) {
 		other := orders()
 		other.Name = "other"
 		s.Put(other)
+
 		applied, _ := s.Machine.Applied()
 		log := s.Log.(*testbed.MemLog)
 		got := make(chan tailed)
 		begin := time.Now()
 		go func() { got <- s.tail(fmt.Sprintf("?from=%d&wait=10s", applied+1)) }()
+
 		synctest.Wait()
 		require.Zero(t, s.api.pages.Held()+s.api.deps.Cores.Busy(), "a waiting tail holds no slot and no core")
+
 		before := log.Reads()
 		time.Sleep(time.Second)
 		require.Equal(t, before, log.Reads(), "the tail does not read the log while nothing is applied")
+
 		for range 100 {
 			s.Send("other", fmt.Sprint(time.Now()))
 			time.Sleep(time.Millisecond)
 		}
 		require.LessOrEqual(t, log.Reads()-before, 100, "each entry is read once")
+
 		s.Send("orders", "a")
 		p := <-got
 		require.Equal(t, []string{"a"}, p.ids)
@@ -391,10 +409,12 @@ func TestAWaitEndsInTime(t *testing.T) {
 				other := orders()
 				other.Name = "other"
 				s.Put(other)
+
 				applied, _ := s.Machine.Applied()
 				begin, got := time.Now(), make(chan tailed)
 				go func() { got <- s.tail(fmt.Sprintf("?from=%d&%s", applied+1, end.query)) }()
 				synctest.Wait()
+
 				end.action(s)
 				p := <-got
 				require.Empty(t, p.ids)
@@ -412,6 +432,7 @@ func TestOneClientGetsAtMostHalfOfThePageSlots(t *testing.T) {
 		s := newSurface(t)
 		s.Put(orders())
 		s.Send("orders", "a")
+
 		for range maxPages / 2 {
 			require.NoError(t, s.api.pages.Acquire(t.Context(), "slow"))
 		}
@@ -419,10 +440,12 @@ func TestOneClientGetsAtMostHalfOfThePageSlots(t *testing.T) {
 		defer cancel()
 		require.ErrorIs(t, s.api.pages.Acquire(ctx, "slow"), semaphore.ErrNoSlot)
 		require.Equal(t, []string{"a"}, s.tail("?from=1").ids, "stalled clients do not lock a reading client out")
+
 		for i := range maxPages / 2 {
 			require.NoError(t, s.api.pages.Acquire(t.Context(), fmt.Sprint(i)))
 		}
 		s.get("/v1/channels/orders/events?from=1").problem(429, "overloaded")
+
 		got := make(chan tailed)
 		go func() { got <- s.tail("?from=1") }()
 		synctest.Wait()

@@ -42,6 +42,7 @@ func TestUnchangedChannelIsNotWritten(t *testing.T) {
 func TestASourceOffsetThatIsKnownIsNotWrittenAgain(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
+
 	for _, x := range []struct {
 		offset string
 		writes uint64
@@ -50,6 +51,7 @@ func TestASourceOffsetThatIsKnownIsNotWrittenAgain(t *testing.T) {
 		s.call("POST", ordersPath+"?source=f&offset="+x.offset, "[]", batchType).ok(nil)
 		require.Equal(t, x.writes, s.Applied()-before, x.offset)
 	}
+
 	before := s.Applied()
 	s.call("POST", ordersPath+"?source=f&offset=6:1", batch("a"), batchType).ok(nil)
 	require.Equal(t, before+1, s.Applied(), "events are written even with a known offset")
@@ -60,14 +62,17 @@ func TestARejectedReadSaysThatStaleHelps(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
 	s.ReadIndexError = errors.New("no leader within 3s")
+
 	for _, path := range []string{"/v1/channels/orders/ledger", "/v1/channels/orders/offsets", "/v1/dlq", "/v1/events/x"} {
 		require.Contains(t, s.get(path).problem(503, "no-leader").Detail, "?stale=1", path)
 		require.NotEqual(t, 503, s.get(path+"?stale=1").code, path)
 	}
+
 	require.Contains(t, s.get("/v1/channels/bills").problem(503, "no-leader").Detail, "?stale=1")
 	s.get("/v1/channels").ok(nil)
 	s.get("/v1/channels?stale=0").problem(503, "no-leader")
 	s.get("/v1/channels/bills?stale=1").problem(404, "no-such-channel")
 	s.get("/v1/channels/bills/ledger?stale=1").problem(404, "no-such-channel")
+
 	require.NotContains(t, s.call("PUT", "/v1/channels/orders?dry_run=1", `{"semantics":"at-least-once","order":"none"}`).problem(503, "no-leader").Detail, "stale")
 }

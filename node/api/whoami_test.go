@@ -20,11 +20,13 @@ func TestWhoAmIAgreesWithWhatTheNodeAllows(t *testing.T) {
 		"blind":  `allow: [admin, "consumer:*"], deny: [viewer]`,
 		"prefix": `allow: ["consumer:pay*"], deny: ["consumer:pay-eu"]`,
 	})
+
 	callers := map[string]apitype.Caller{}
 	for name, header := range as {
 		var c apitype.Caller
 		s.call("GET", "/v1/whoami", "", header).ok(&c)
 		callers[name] = c
+
 		r := httptest.NewRequest("GET", "/", nil)
 		r.Header.Set("Authorization", strings.TrimPrefix(header, "Authorization: "))
 		actor, err := s.api.deps.Access.Identify(r)
@@ -36,6 +38,7 @@ func TestWhoAmIAgreesWithWhatTheNodeAllows(t *testing.T) {
 			}
 		}
 	}
+
 	require.Equal(t, apitype.Caller{
 		Name:       "mixed",
 		Credential: "token",

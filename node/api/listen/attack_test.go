@@ -35,6 +35,7 @@ func TestWaitingTailsGiveWayToOtherClients(t *testing.T) {
 	for _, attack := range []string{"GET /wait", "GET /wait?token=eve", "GET /?token=eve", "POST /console/login"} {
 		t.Run(attack, func(t *testing.T) {
 			l, from := listenForManyAddresses(t)
+
 			var waiting atomic.Int64
 			arrived, finish := make(chan struct{}, 1), make(chan struct{})
 			handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -48,8 +49,9 @@ func TestWaitingTailsGiveWayToOtherClients(t *testing.T) {
 					}
 				}
 			})
+
 			server := &httptest.Server{
-				Listener: Limit(l, Limits{limit, 4, limit, 0}),
+				Listener: Limit(l, Limits{Served: limit, Crowded: 4, PerAddress: limit, Local: 0}),
 				Config: &http.Server{
 					ConnContext: ConnContext,
 					Handler:     Handler(handler, func(r *http.Request) string { return r.URL.Query().Get("token") }),
@@ -59,6 +61,7 @@ func TestWaitingTailsGiveWayToOtherClients(t *testing.T) {
 			defer server.Close()
 			release := sync.OnceFunc(func() { close(finish) })
 			defer release()
+
 			served := func() {
 				select {
 				case <-arrived:
@@ -66,6 +69,7 @@ func TestWaitingTailsGiveWayToOtherClients(t *testing.T) {
 					require.Fail(t, "the request was rejected")
 				}
 			}
+
 			send := func(line string) net.Conn {
 				c, err := net.Dial("tcp", l.Addr().String())
 				require.NoError(t, err)
@@ -75,10 +79,13 @@ func TestWaitingTailsGiveWayToOtherClients(t *testing.T) {
 				served()
 				return c
 			}
+
 			honestTail, write := send("GET /wait?token=ada"), send("POST /wait?token=eve")
 			holdConnections(t, from, attack+" HTTP/1.1\r\nHost: x\r\n\r\n", served)
+
 			require.Equal(t, 200, readStatus(t, send("POST /?token=shop")))
 			require.Eventually(t, func() bool { return waiting.Load() <= limit }, time.Minute, time.Millisecond)
+
 			release()
 			require.Equal(t, 200, readStatus(t, honestTail), "a client with few connections keeps them")
 			require.Equal(t, 200, readStatus(t, write), "a write is never interrupted")

@@ -11,7 +11,7 @@ import (
 )
 
 func TestConnectionLimitIsLoweredToFitTheDescriptorLimit(t *testing.T) {
-	want := Limits{4096, 256, 1024, 16}
+	want := Limits{Served: 4096, Crowded: 256, PerAddress: 1024, Local: 16}
 	for name, c := range map[string]struct {
 		most, open, connections int
 		served                  int
@@ -32,12 +32,14 @@ func TestConnectionLimitIsLoweredToFitTheDescriptorLimit(t *testing.T) {
 			for range 2 {
 				got = d.fit(want, c.connections, slog.New(slog.NewTextHandler(&log, nil)))
 			}
+
 			require.Equal(t, c.served, got.Served)
 			if c.served == want.Served {
 				require.Equal(t, want, got)
 				require.Empty(t, log.String())
 				return
 			}
+
 			require.Less(t, c.open-c.connections+got.Served+got.Crowded+got.Local, max(c.most, 70))
 			require.Equal(t, 1, bytes.Count(log.Bytes(), []byte("limits.connections is lowered")), "the warning is logged once")
 			require.Contains(t, log.String(), "open_files_limit=")
@@ -48,8 +50,9 @@ func TestConnectionLimitIsLoweredToFitTheDescriptorLimit(t *testing.T) {
 func TestIdleConnectionsAreClosedWhenTheLimitDrops(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	limited := Limit(l, Limits{10, 1, 10, 1})
+	limited := Limit(l, Limits{Served: 10, Crowded: 1, PerAddress: 10, Local: 1})
 	defer limited.Close()
+
 	var dialled []net.Conn
 	for range 5 {
 		c, err := net.Dial("tcp", l.Addr().String())
@@ -60,9 +63,11 @@ func TestIdleConnectionsAreClosedWhenTheLimitDrops(t *testing.T) {
 		defer accepted.Close()
 		dialled = append(dialled, c)
 	}
-	limited.resize(Limits{2, 1, 10, 1})
+
+	limited.resize(Limits{Served: 2, Crowded: 1, PerAddress: 10, Local: 1})
 	limited.trim()
 	require.Equal(t, 2, limited.opened())
+
 	require.NoError(t, dialled[0].SetReadDeadline(time.Now().Add(time.Minute)))
 	_, err = dialled[0].Read(make([]byte, 1))
 	require.ErrorContains(t, err, "EOF", "the longest idle connection is closed")

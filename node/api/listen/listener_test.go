@@ -78,21 +78,25 @@ func TestConnectionsNearTheLimitGetARejection(t *testing.T) {
 func TestAFullListenerStillCloses(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	limited := Limit(l, Limits{1, 0, 1, 0})
+	limited := Limit(l, Limits{Served: 1, Crowded: 0, PerAddress: 1, Local: 0})
+
 	c, err := net.Dial("tcp", l.Addr().String())
 	require.NoError(t, err)
 	defer c.Close()
 	accepted, err := limited.Accept()
 	require.NoError(t, err)
 	defer accepted.Close()
+
 	got := make(chan error, 1)
 	go func() {
 		_, err := limited.Accept()
 		got <- err
 	}()
+
 	require.NoError(t, limited.Close())
 	require.ErrorIs(t, <-got, net.ErrClosed)
 	require.Error(t, limited.Close())
+
 	require.NoError(t, accepted.Close())
 	require.Error(t, accepted.Close(), "the slot is released only once")
 	require.Zero(t, limited.mu.open)
@@ -148,19 +152,21 @@ func (c disguisedConn) RemoteAddr() net.Addr { return c.remote }
 func TestOneAddressCannotLockOthersOut(t *testing.T) {
 	l, from := listenForManyAddresses(t)
 	server := &httptest.Server{
-		Listener: Limit(l, Limits{10, 2, 3, 0}),
+		Listener: Limit(l, Limits{Served: 10, Crowded: 2, PerAddress: 3, Local: 0}),
 		Config: &http.Server{
 			Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) }),
 		},
 	}
 	server.Start()
 	defer server.Close()
+
 	var held []net.Conn
 	for range 3 {
 		c := from("127.0.0.2")
 		require.Equal(t, 204, get(t, c, "/"))
 		held = append(held, c)
 	}
+
 	for range 20 {
 		c := from("127.0.0.2")
 		require.NoError(t, c.SetDeadline(time.Now().Add(time.Minute)))
@@ -168,7 +174,9 @@ func TestOneAddressCannotLockOthersOut(t *testing.T) {
 		require.Error(t, err)
 		require.False(t, errors.Is(err, os.ErrDeadlineExceeded), "closed at once")
 	}
+
 	require.Equal(t, 204, get(t, from("127.0.0.3"), "/"))
+
 	require.NoError(t, held[0].Close())
 	require.Eventually(t, func() bool { return tryGet(from("127.0.0.2")) == 204 }, time.Minute, 10*time.Millisecond, "its place is free again")
 }
@@ -189,7 +197,7 @@ func tryGet(c net.Conn) int {
 func TestManyAddressesCannotLockOthersOut(t *testing.T) {
 	l, from := listenForManyAddresses(t)
 	busy := make(chan struct{})
-	limited := Limit(l, Limits{4, 2, 3, 2})
+	limited := Limit(l, Limits{Served: 4, Crowded: 2, PerAddress: 3, Local: 2})
 	server := &httptest.Server{
 		Listener: limited,
 		Config: &http.Server{
@@ -205,6 +213,7 @@ func TestManyAddressesCannotLockOthersOut(t *testing.T) {
 	server.Start()
 	defer server.Close()
 	defer close(busy)
+
 	known, working := from("127.0.0.2"), from("127.0.0.3")
 	responses := bufio.NewReader(known)
 	ask := func(path string) int {
@@ -214,18 +223,22 @@ func TestManyAddressesCannotLockOthersOut(t *testing.T) {
 		require.NoError(t, err)
 		return resp.StatusCode
 	}
+
 	require.Equal(t, 204, ask("/?token=ada"))
 	go tryPath(working, "/busy")
+
 	var idle []net.Conn
 	for i := range 20 {
 		c := from("127.0.0." + strconv.Itoa(10+i))
 		require.Equal(t, 204, get(t, c, "/v1/channels"), "connection %d is served", i)
 		idle = append(idle, c)
 	}
+
 	require.NoError(t, idle[0].SetDeadline(time.Now().Add(time.Minute)))
 	_, err := io.ReadAll(idle[0])
 	require.False(t, errors.Is(err, os.ErrDeadlineExceeded), "the one that waited longest was closed")
 	require.Equal(t, 204, ask("/v1/channels"), "an authenticated connection stays open")
+
 	limited.mu.Lock()
 	require.LessOrEqual(t, limited.mu.open, 5)
 	limited.mu.Unlock()
