@@ -17,16 +17,18 @@ import (
 )
 
 func TestAnUnknownCommandHasAnExitCodeThatSystemdDoesNotRestart(t *testing.T) {
+	const unknown = 200 // as the kind of a command, a feature level or the first byte of an entry
 	for _, entry := range [][]byte{
-		command.AppendEntry(nil, 1, [][]byte{{200, 1}}),
-		command.AppendEntry(nil, 1, [][]byte{{byte(command.KindFeature), 200}}),
-		command.AppendEntry(nil, 1, [][]byte{command.Encode(command.Feature{Level: 200})}),
-		{200},
+		command.AppendEntry(nil, 1, [][]byte{{unknown, 1}}),
+		command.AppendEntry(nil, 1, [][]byte{{byte(command.KindFeature), unknown}}),
+		command.AppendEntry(nil, 1, [][]byte{command.Encode(command.Feature{Level: unknown})}),
+		{unknown},
 	} {
 		b := testbed.New(t)
 		_, err := (&storage.Storage{Machine: b.Machine}).StateMachine().Apply(b.Applied()+1, 1, entry)
 		require.Equal(t, 13, ExitCode(startError("cluster", err)), "%v", err)
 	}
+
 	unit, err := os.ReadFile("../deploy/systemd/penstock.service")
 	require.NoError(t, err)
 	require.Regexp(t, `(?m)^RestartPreventExitStatus=.*\b13\b`, string(unit))
@@ -35,9 +37,11 @@ func TestAnUnknownCommandHasAnExitCodeThatSystemdDoesNotRestart(t *testing.T) {
 func TestProfilesAreOffByDefaultAndRejectWebPages(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		require.Empty(t, config.Default().Node.Debug)
+
 		cfg := single(t)
 		cfg.Node.Debug = bubble.FreeAddr(t)
 		r := start(t, cfg)
+
 		for header, want := range map[string]int{
 			"Host: localhost": 200, "Host: evil.example": 403, "Host: localhost\r\nOrigin: http://evil.example": 403,
 		} {
@@ -49,6 +53,7 @@ func TestProfilesAreOffByDefaultAndRejectWebPages(t *testing.T) {
 			require.Equal(t, want, response.StatusCode, header)
 			require.NoError(t, c.Close())
 		}
+
 		r.stop()
 		require.NoError(t, r.wait())
 	})

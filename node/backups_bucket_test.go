@@ -232,9 +232,11 @@ func TestBucketOutageHoldsEntriesOnlyForALimitedTime(t *testing.T) {
 		store := newMemoryBucket()
 		e := startBackedUp(t, single(t), store)
 		saved := e.node.continuousBackup().Saved
+
 		store.inject(hanging)
 		e.churn()
 		require.LessOrEqual(t, e.node.wal.Stats().First, saved.Index+1)
+
 		time.Sleep(holdForBackup + 5*time.Second)
 		e.until(func() bool { return e.node.wal.Stats().First > saved.Index+1 })
 		require.Contains(t, e.backupFinding("backup-behind").Consequence, "no longer keep")
@@ -265,13 +267,16 @@ func TestBucketCheckFindsAMissingObjectAndStartsANewChain(t *testing.T) {
 			cfg, identities := encrypting(t, cfg)
 			e := startBackedUp(t, cfg, store)
 			e.sendSaved(3, "one")
+
 			logs := store.keys("/log/")
 			key := map[string]string{
 				"a piece in the middle": logs[len(logs)-2], "the last piece": logs[len(logs)-1], "the full backup": store.keys("/full/")[0],
 			}[lost]
 			require.NoError(t, store.Delete(t.Context(), key))
+
 			time.Sleep(2*time.Minute + 10*time.Second)
 			require.NotEmpty(t, e.backupFinding("backup-gap"), lost)
+
 			got, _, err := store.fetch(t.Context(), chain.Request{Identities: identities})
 			require.NoError(t, err, lost)
 			require.Equal(t, e.node.machine.Overview().Hash, got.StateHash, lost)
@@ -337,6 +342,7 @@ func TestBucketChainGoesOnWithoutAGapUnderANewLeader(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		store := newMemoryBucket()
 		nodes := startThreeBackedUp(t, store, func(int, *config.Config) {})
+
 		store.inject(hanging)
 		nodes[0].churn()
 		nodes[1].releaseLog() // would delete what only the leader has failed to upload
@@ -344,11 +350,13 @@ func TestBucketChainGoesOnWithoutAGapUnderANewLeader(t *testing.T) {
 		for _, e := range nodes {
 			require.Greater(t, e.unsavedSeconds(), 29.0)
 		}
+
 		nodes[1].lead()
 		nodes[0].end()
 		store.inject(nil)
 		nodes[1].sendSaved(1, "after")
 		nodes[2].untilSaved()
+
 		summary := store.summary(t)
 		require.Len(t, summary.Spans, 1)
 		got, _, err := store.fetch(t.Context(), chain.Request{})
@@ -368,9 +376,11 @@ func TestBucketLossIsReportedWhenNobodyUploads(t *testing.T) {
 			}
 		})
 		nodes[1].untilSaved()
+
 		nodes[2].lead()
 		nodes[2].post("/v1/channels/orders/events", "1\n")
 		time.Sleep(90 * time.Second)
+
 		for _, e := range nodes[:2] {
 			require.InDelta(t, 90, e.unsavedSeconds(), 10)
 		}
@@ -430,15 +440,18 @@ func TestBucketLacksOnlyTheEventsOfTheLastIntervalAndUpload(t *testing.T) {
 			time.Sleep(500 * time.Millisecond)
 			return nil
 		})
+
+		const maxLag = 17    // in events: the interval of one second, one upload, and one pause of the uploader
 		var indexes []uint64 // after each event
 		for i := range 50 {
 			e.post("/v1/channels/orders/events", "1\n")
 			indexes = append(indexes, e.node.cluster.Applied())
 			time.Sleep(100 * time.Millisecond)
-			if i >= 17 { // the interval of one second, one upload, and one pause of the uploader
-				require.GreaterOrEqual(t, store.summary(t).Spans[0].To.Index, indexes[i-17])
+			if i >= maxLag {
+				require.GreaterOrEqual(t, store.summary(t).Spans[0].To.Index, indexes[i-maxLag])
 			}
 		}
+
 		require.LessOrEqual(t, len(store.keys("/log/")), 10, "an upload has the entries of a whole interval")
 	})
 }
@@ -449,6 +462,7 @@ func TestBucketGetsNoExtraUploadsWhileAFullBackupWaitsForADownload(t *testing.T)
 		store, cfg := newUncutBucket(), single(t)
 		cfg.Backup.Every = spec.Duration(2 * time.Second)
 		e := startBackedUp(t, cfg, store)
+
 		download := func(context.Context, archive.Header, func(io.Writer) error) error {
 			before := store.clone().puts
 			for range 100 {
@@ -458,6 +472,7 @@ func TestBucketGetsNoExtraUploadsWhileAFullBackupWaitsForADownload(t *testing.T)
 			require.LessOrEqual(t, store.clone().puts-before, 25)
 			return nil
 		}
+
 		for e.node.backups.Take(t.Context(), backup.Requested, download) != nil {
 			time.Sleep(100 * time.Millisecond)
 		}

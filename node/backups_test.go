@@ -136,6 +136,7 @@ func TestBackupFixtureHasThreePendingEvents(t *testing.T) {
 			e.post("/v1/channels/orders/events", "\"one\"\n\"two\"\n\"three\"\n")
 			require.NoError(t, os.WriteFile(backupFixturePath, []byte(e.post("/v1/cluster/backup", "")), 0o644))
 		}
+
 		summary, err := backup.Verify(strings.NewReader(backupFixture(t)))
 		require.NoError(t, err)
 		require.Equal(t, &backup.Contents{Channels: 1, Emitters: 1, Pending: 3}, summary.Contents)
@@ -298,6 +299,7 @@ func TestHungBackupIsAbortedAndReleasesTheLog(t *testing.T) {
 			e := startExposed(t, single(t))
 			e.putChannel("orders")
 			limit(e.node.backups)
+
 			hung := func(ctx context.Context, h archive.Header, write func(io.Writer) error) error {
 				e.churn()
 				e.until(func() bool { return ctx.Err() != nil })
@@ -307,6 +309,7 @@ func TestHungBackupIsAbortedAndReleasesTheLog(t *testing.T) {
 				})
 				return write(io.Discard)
 			}
+
 			require.ErrorContains(t, e.node.backups.Take(t.Context(), backup.Requested, hung), reason)
 		}
 	})
@@ -322,9 +325,11 @@ func TestStopAbortsADownload(t *testing.T) {
 		noise := make([]byte, 400<<10)
 		rand.Read(noise)
 		e.post("/v1/channels/orders/events", fmt.Sprintf("\"%x\"\n", noise))
+
 		resp, err := bubble.Client(t).Post("http://"+cfg.Node.HTTP+"/v1/cluster/backup", "", http.NoBody)
 		require.NoError(t, err)
 		defer resp.Body.Close()
+
 		e.end()
 		_, err = io.Copy(io.Discard, resp.Body)
 		require.Error(t, err)

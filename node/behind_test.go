@@ -114,6 +114,7 @@ func TestAnEmitterThatIsBehindNamesItsLimit(t *testing.T) {
 				c.begin(s)
 				s.sellFor(80 * time.Second)
 				require.Contains(t, s.finds("emitter-behind", apitype.Critical, apitype.EmitterBehind), c.says)
+
 				s.fix()
 				time.Sleep(3 * time.Second)
 			})
@@ -127,11 +128,13 @@ func TestAResumedEmitterThatCatchesUpIsNeverCritical(t *testing.T) {
 		ask[any](s.running, "POST /v1/emitters/orders/billing/pause", "")
 		s.sellFor(90 * time.Second)
 		s.finds("emitter-paused", apitype.Warning, apitype.EmitterPaused)
+
 		ask[any](s.running, "POST /v1/emitters/orders/billing/resume", "")
 		for range 16 {
 			s.sellFor(5 * time.Second)
 			require.Equal(t, apitype.Warning, s.onlyFinding("emitter-behind").Severity)
 		}
+
 		s.fix()
 		time.Sleep(4 * time.Second)
 	})
@@ -237,11 +240,14 @@ func TestAFieldThatAProducerRenamesIsFoundButOneOfAnotherTypeIsNot(t *testing.T)
 			s.event = func(int) (string, string, string) { return eventType, "k", data }
 			s.sellFor(45 * time.Second)
 		}
+
 		sell("order.paid", `{"cents":5000}`)
 		sell("order.shipped", `{}`)
 		s.requireWell()
+
 		sell("order.paid", `{"amount":5000}`)
 		require.Contains(t, s.finds("filter-mismatch", apitype.Critical, apitype.EmitterDropping), "data.cents,")
+
 		sell("order.paid", `{"cents":5}`)
 		s.requireWell()
 	})
@@ -289,6 +295,7 @@ func TestSingleFailuresInABacklogAreNoFinding(t *testing.T) {
 				w.WriteHeader(http.StatusInternalServerError)
 			}
 		})
+
 		s.send(1000, "order.paid")
 		for range 70 {
 			time.Sleep(time.Second)

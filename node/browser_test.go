@@ -44,6 +44,7 @@ func TestWithoutHTTPSOnlyTheConsolesOwnPagesRunASearch(t *testing.T) {
 		s.putChannel("orders")
 		ask[map[string]any](s.running, "POST /v1/channels/orders/events", `{"card":"visa4111"}`)
 		s.logIn("root")
+
 		for _, search := range []string{"events?channel=orders&filter=has(data.card)", "find?q=some-id"} {
 			for _, referer := range []string{"", "http://wiki.example/"} {
 				require.Equal(t, 403, s.visit(search, nil, "User-Agent", chrome, "Referer", referer).StatusCode, "a fetch")
@@ -51,6 +52,7 @@ func TestWithoutHTTPSOnlyTheConsolesOwnPagesRunASearch(t *testing.T) {
 				require.Contains(t, linked.html, "may have come from another site")
 				require.NotContains(t, linked.html, "visa4111")
 			}
+
 			own := s.visit(search, nil, "User-Agent", chrome, "Referer", s.home)
 			require.Equal(t, 200, own.StatusCode)
 			require.NotContains(t, own.html, "another site")
@@ -64,6 +66,7 @@ func TestANodeWithoutTokensServesOnlyItsOwnNames(t *testing.T) {
 	cfg.Node.SQSURL = "https://queues.example:8443"
 	authorizer, err := access.Open(cfg.Access(nil, nil))
 	require.NoError(t, err)
+
 	for host, served := range map[string]bool{
 		"Penstock.example:7070": true, "queues.example": true, "10.0.0.7:7070": true, "localhost": true,
 		"evil.example:7070": false, "evil.penstock.example": false,

@@ -25,6 +25,7 @@ func TestAClientThatClosesItsSendingSideGetsItsResponse(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := start(t, single(t))
 		r.putChannel("orders")
+
 		for _, path := range []string{"/v1/channels/orders/ledger", "/v1/channels", "/metrics", "/v1/channels/orders/events?wait=1m"} {
 			for range 10 {
 				c := bubble.Dial(t, r.cfg.Node.HTTP)
@@ -32,12 +33,14 @@ func TestAClientThatClosesItsSendingSideGetsItsResponse(t *testing.T) {
 				_, err := io.WriteString(c, "GET "+path+" HTTP/1.1\r\nHost: localhost\r\n\r\n")
 				require.NoError(t, err)
 				require.NoError(t, c.(interface{ CloseWrite() error }).CloseWrite())
+
 				response, err := http.ReadResponse(bufio.NewReader(c), nil)
 				require.NoError(t, err)
 				require.Equal(t, 200, response.StatusCode, path)
 				require.NoError(t, c.Close())
 			}
 		}
+
 		r.stop()
 		require.NoError(t, r.wait())
 	})
@@ -49,13 +52,16 @@ func TestAStoppingNodeIsNotReadyButStillAccepts(t *testing.T) {
 		cfg.DrainDelay = spec.Duration(time.Hour)
 		r := start(t, cfg)
 		r.putChannel("orders")
+
 		r.stop()
 		require.Eventually(t, func() bool {
 			code, _ := r.request("GET", "/readyz", "", nil)
 			return code == 503
 		}, 20*time.Second, 5*time.Millisecond)
+
 		code, body := r.request("POST", "/v1/channels/orders/events", "application/json", strings.NewReader("1"))
 		require.Equal(t, 200, code, body)
+
 		close(r.hurry) // a second signal ends the delay
 		require.NoError(t, r.wait())
 		require.True(t, r.marker())
@@ -78,9 +84,11 @@ func TestTheSQSPortServesTheProbesOfALoadBalancer(t *testing.T) {
 			require.NoError(t, response.Body.Close())
 			return response.StatusCode
 		}
+
 		require.Equal(t, 200, probe("/healthz"))
 		require.Equal(t, 200, probe("/readyz"))
 		require.Equal(t, 403, probe("/v1/status"))
+
 		q.nodes[0].stop()
 		time.Sleep(time.Second)
 		require.Equal(t, 200, probe("/healthz"))
@@ -91,6 +99,7 @@ func TestTheSQSPortServesTheProbesOfALoadBalancer(t *testing.T) {
 func TestBusyConnectionsEndAtTheirAgeAndNoRequestFailsOrDoubles(t *testing.T) {
 	withQueues(t, 1, func(t *testing.T, q queues) {
 		q.declare("", "")
+
 		dials := map[string]int{}
 		transport := bubble.Transport(t)
 		dial := transport.DialContext
@@ -99,6 +108,7 @@ func TestBusyConnectionsEndAtTheirAgeAndNoRequestFailsOrDoubles(t *testing.T) {
 			return dial(ctx, network, address)
 		}
 		q.HTTP = &http.Client{Transport: transport} // it retries no POST
+
 		node := q.nodes[0].cfg.Node
 		for range 150 {
 			q.send("a")
@@ -111,6 +121,8 @@ func TestBusyConnectionsEndAtTheirAgeAndNoRequestFailsOrDoubles(t *testing.T) {
 			require.Equal(t, 200, response.StatusCode)
 			time.Sleep(time.Second)
 		}
+
+		// With a limits.connection_age of one minute, 150 seconds take three connections to each port.
 		require.Equal(t, map[string]int{node.HTTP: 3, node.SQS: 3}, dials)
 		require.Equal(t, "300 0 0", q.counts())
 	})
@@ -161,6 +173,8 @@ func TestAConnectionDoesNotExpireDuringAFlood(t *testing.T) {
 			return response.Close
 		}
 		require.False(t, closes())
+
+		// The connection reaches its age, but then requests without a token flood the node.
 		time.Sleep(time.Minute)
 		for began := time.Now(); time.Since(began) < time.Second; {
 			response, err := q.HTTP.Head("http://" + q.nodes[0].cfg.Node.HTTP + "/openapi.yaml")
@@ -168,6 +182,8 @@ func TestAConnectionDoesNotExpireDuringAFlood(t *testing.T) {
 			require.NoError(t, response.Body.Close())
 		}
 		require.False(t, closes())
+
+		// It ends once the flood is over.
 		time.Sleep(time.Second)
 		require.True(t, closes())
 	})

@@ -276,9 +276,11 @@ func TestEveryPageShowsHostileTextAsTextBehindAProxy(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s, _ := startTroubledSite(t)
 		s.logIn("root")
+
 		_, posts := s.crawl()
 		require.Contains(t, s.visit(startingWith(t, "replay?", posts), url.Values{"reason": {hostileText}}).html, "The replay has started")
 		time.Sleep(5 * time.Second)
+
 		pages, _ := s.crawl()
 		showing := map[string]bool{}
 		for address, p := range pages {
@@ -289,6 +291,7 @@ func TestEveryPageShowsHostileTextAsTextBehindAProxy(t *testing.T) {
 				showing[strings.TrimPrefix(p.at(), "/ops/console/")] = true
 			}
 		}
+
 		require.Subset(t, showing, map[string]bool{"": true, "find": true, "events": true, "event": true, "emitter": true, "dead-letters": true, "audit": true})
 	})
 }
@@ -299,6 +302,7 @@ func TestAViewerSeesNoPayloadAndCanDoNothing(t *testing.T) {
 		s.logIn("root")
 		_, posts := s.crawl()
 		require.Greater(t, len(posts), 15)
+
 		s.logIn("viewer")
 		pages, offered := s.crawl()
 		require.Empty(t, offered)
@@ -307,11 +311,13 @@ func TestAViewerSeesNoPayloadAndCanDoNothing(t *testing.T) {
 		for address, p := range pages {
 			require.NotContains(t, p.html, "SECRET", address)
 		}
+
 		for address := range posts {
 			rejected := s.visit(address, url.Values{"reason": {"why not"}, "data": {"{}"}})
 			require.Equal(t, 403, rejected.StatusCode, address)
 			require.Contains(t, rejected.html, "You do not have permission to do this")
 		}
+
 		trail, err := api.AuditPage(t.Context(), client.AuditOptions{Result: "rejected"})
 		require.NoError(t, err)
 		require.Contains(t, trail.Records[0].Actor, "viewer")
@@ -359,12 +365,14 @@ func TestASessionNeedsTheGossipKeyAndSurvivesItsRotation(t *testing.T) {
 			return "${file:" + file + "}"
 		}
 		old, next := newKey(), newKey()
+
 		tokens, err := sqsclient.WriteTokens(t.TempDir(), nil)
 		require.NoError(t, err)
 		cfg := single(t)
 		cfg.Auth.Tokens = tokens
 		browser := bubble.Client(t)
 		browser.Jar, _ = cookiejar.New(nil) // fails never
+
 		// Each start has the same log, as after a restore.
 		visitWith := func(page string, form url.Values, keys ...string) string {
 			cfg.Cluster.GossipKeys = keys
@@ -372,6 +380,7 @@ func TestASessionNeedsTheGossipKeyAndSurvivesItsRotation(t *testing.T) {
 			defer func() { s.stop(); require.NoError(t, s.wait()) }()
 			return s.visit(page, form).at()
 		}
+
 		require.Equal(t, "/console/", visitWith("login", url.Values{"token": {sqsclient.Token}}, old))
 		require.Equal(t, "/console/", visitWith("", nil, next, old))
 		require.Equal(t, "/console/login", visitWith("", nil, next))
@@ -384,14 +393,18 @@ func TestLoginsAndSearchesLeaveARecordWithoutTokensOrValues(t *testing.T) {
 		s.token = s.tokens["root"]
 		s.putChannel("orders")
 		s.tokens["nobody"] = access.NewToken()
+
 		for _, role := range []string{"nobody", "producer", "root"} {
 			s.logIn(role)
 		}
 		s.visit("events?channel=orders&key=CONFIDENTIAL", nil)
+
+		// Only the first 20 of the 101 failed logins with an unknown token get a line.
 		for range 100 {
 			s.logIn("nobody")
 		}
 		require.EqualValues(t, 81, s.metric(`penstock_node_access_records_total{kind="failed_login",line="suppressed"}`))
+
 		time.Sleep(time.Second)
 		synctest.Wait()
 		log := s.log.String()

@@ -16,22 +16,27 @@ import (
 func TestEveryMethodOfTheClusterThatMayWaitReleasesTheCPUSlotFirst(t *testing.T) {
 	adapter := reflect.ValueOf(new(Node).cluster) // has no cluster, so a call panics as soon as it gets there
 	var checked []string
+
 	for i := range adapter.NumMethod() {
 		name, method := adapter.Type().Method(i).Name, adapter.Method(i)
 		if method.Type().NumIn() == 0 || method.Type().In(0) != reflect.TypeFor[context.Context]() {
 			continue
 		}
+
 		slots := cores.New(1)
 		ctx := cores.Begin(t.Context(), slots, "caller")
 		require.NoError(t, cores.Step(ctx))
+
 		args := []reflect.Value{reflect.ValueOf(ctx)}
 		for len(args) < method.Type().NumIn() {
 			args = append(args, reflect.Zero(method.Type().In(len(args))))
 		}
+
 		require.Panics(t, func() { method.Call(args) }, name)
 		require.Zero(t, slots.Busy(), name)
 		checked = append(checked, name)
 	}
+
 	require.Subset(t, checked, []string{"Propose", "ReadIndex", "Call"})
 }
 

@@ -105,6 +105,7 @@ func TestAShortLingerIsShortOnAQuietCluster(t *testing.T) {
 		ask[apitype.Applied](c.leader, "PUT /v1/channels/c3", fmt.Sprintf(`{"semantics":"at-least-once","order":"none",
 			"emitters":[{"name":"e","kind":"webhook","batch":{"events":100,"linger":"2ms"},"webhook":{"url":%q}}]}`, c.url))
 		time.Sleep(time.Second)
+
 		fastest := time.Hour // one event may fall into the pause after a look
 		for range 3 {
 			time.Sleep(300 * time.Millisecond)
@@ -112,6 +113,7 @@ func TestAShortLingerIsShortOnAQuietCluster(t *testing.T) {
 			committed := time.Now()
 			fastest = min(fastest, (<-c.arrivals).Sub(committed))
 		}
+
 		require.Less(t, fastest, 20*time.Millisecond)
 	})
 }
@@ -119,6 +121,7 @@ func TestAShortLingerIsShortOnAQuietCluster(t *testing.T) {
 func TestEventsAndOutcomesShareEntriesAndFsyncs(t *testing.T) {
 	withTrio(t, func(t *testing.T, c *trio) {
 		const fsyncs = "penstock_wal_fsync_seconds_count"
+
 		for _, load := range []struct {
 			senders, each int
 			pause         time.Duration
@@ -135,9 +138,11 @@ func TestEventsAndOutcomesShareEntriesAndFsyncs(t *testing.T) {
 				})
 			}
 			senders.Wait()
+
 			events := float64(load.senders * load.each)
 			entries, syncs := float64(c.send(0)-first)/events, (c.follower.metric(fsyncs)-synced)/events
 			t.Logf("%d senders: %.2f entries, and %.2f fsyncs on a node, for each event", load.senders, entries, syncs)
+
 			require.Positive(t, syncs)
 			require.LessOrEqual(t, max(entries, syncs), load.most)
 		}
@@ -148,6 +153,7 @@ func TestAnIdleClusterSleepsAndEventsDoNotWakeIdleEmitters(t *testing.T) {
 	systems.Only(t)
 	withTrio(t, func(t *testing.T, c *trio) {
 		idle := wakeUps(func() { time.Sleep(10 * time.Second) }) / 10
+
 		perEvent := func() float64 {
 			return wakeUps(func() {
 				for range 50 {
@@ -155,9 +161,11 @@ func TestAnIdleClusterSleepsAndEventsDoNotWakeIdleEmitters(t *testing.T) {
 				}
 			}) / 50
 		}
+
 		alone := perEvent()
 		c.addChannels("idle", 50)
 		beside := perEvent()
+
 		t.Logf("wake-ups: %.0f in an idle second, %.0f for an event, and %.0f beside 50 idle emitters", idle, alone, beside)
 		require.Positive(t, idle)
 		require.Less(t, idle, 1200.0)

@@ -159,9 +159,11 @@ func TestAPreviewHasTheDueTimeOrSaysWhyThereIsNone(t *testing.T) {
 			require.Len(t, all.Previews, 1)
 			return all.Previews[0]
 		}
+
 		for _, emitters := range []string{"", `"emitters":[{"name":"draft",` + atItsTime + `}],`} {
 			due := time.Now().Add(time.Hour)
 			require.WithinDuration(t, due, preview(emitters, dueIn(time.Hour)).DueAt, 0)
+
 			tooFar := preview(emitters, dueIn(spec.MaxDelay+time.Hour))
 			require.Contains(t, tooFar.Error, "more than 30 days ahead")
 			require.Zero(t, tooFar.DueAt)
@@ -184,21 +186,25 @@ func TestAReplayOfAnEventThatIsNotDueWaitsForItsTime(t *testing.T) {
 				url := bubble.Server(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { arrived <- r.Header })).URL
 				hook := `{"name":"w","kind":"webhook","deliver_at":%q,"webhook":{"url":%q}}`
 				q.declare("", "", fmt.Sprintf(hook, "data.misspelt", url))
+
 				due := time.Now().Add(40 * time.Second)
 				q.operate("channels/c/events", dueIn(40*time.Second))
 				poison := q.letters("w", "poison")
 				require.Len(t, poison, 1)
+
 				q.declare("", "", fmt.Sprintf(hook, "data.at", url))
 				time.Sleep(2 * time.Second)
 				replay(q)
 				time.Sleep(2 * time.Second)
 				require.Empty(t, q.letters("w", "poison"))
 				require.Contains(t, q.fateAtW(poison[0].Position).Next, "waits for its time")
+
 				for node := range q.nodes {
 					q.restart(node)
 				}
 				time.Sleep(time.Until(due) - 100*time.Millisecond)
 				require.Empty(t, arrived)
+
 				time.Sleep(time.Second)
 				require.Len(t, arrived, 1)
 				require.NotContains(t, strings.ToLower(fmt.Sprint(<-arrived)), "penstockqueue")
@@ -257,9 +263,11 @@ func TestAChangedDelayMovesWaitingEventsAndADryRunSaysSo(t *testing.T) {
 		require.Contains(t, q.explain(id).Next, "it is delayed until")
 		require.NotEmpty(t, q.explain(id).DelayedID)
 		q.operate("channels/c/events", `1`)
+
 		applied := ask[apitype.Applied](q.nodes[0], "PUT /v1/channels/c?dry_run=1",
 			`{"semantics":"at-least-once","order":"none","emitters":[{"name":"q","kind":"queue","delay":"1s"}]}`)
 		require.Contains(t, fmt.Sprint(applied.Warnings), "reschedules up to 2 waiting events")
+
 		q.declare("", `"delay":"1s"`)
 		time.Sleep(2 * time.Second)
 		require.Equal(t, "1 0 1", q.counts())
@@ -274,6 +282,7 @@ func TestAFewLongDelaysNeitherFillASmallLogNorCauseRejections(t *testing.T) {
 		status, body := q.nodes[0].request("PUT", "/v1/channels/c", "application/json", strings.NewReader(
 			`{"semantics":"at-least-once","order":"none","emitters":[`+w.timed(atItsTime+`,"transform":"data.at"`)+`]}`))
 		require.Less(t, status, 300, body)
+
 		random := make([]byte, 96<<10)
 		for i := range 3 * logBytes / len(random) {
 			if i%100 == 0 {
@@ -283,8 +292,10 @@ func TestAFewLongDelaysNeitherFillASmallLogNorCauseRejections(t *testing.T) {
 			q.operate("channels/c/events", params{"at": nil, "pad": base64.StdEncoding.EncodeToString(random)})
 			time.Sleep(500 * time.Millisecond)
 		}
+
 		w.take()
 		require.EqualValues(t, 6, q.emitter("w").Delayed)
+
 		time.Sleep(10 * time.Minute)
 		require.Len(t, w.take(), 6)
 	}, func(cfg *config.Config) {

@@ -31,6 +31,7 @@ func TestDrainSucceedsIfOnlyTheHandoverTimesOut(t *testing.T) {
 					time.AfterFunc(d, func() { close(c) })
 					return c
 				}
+
 				began := time.Now()
 				err := waitLoops(ctx, after(test.atRest), after(test.done), leave)
 				require.Equal(t, test.fails, err != nil, err)

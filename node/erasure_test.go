@@ -292,17 +292,20 @@ func TestErasureMeetsItsDeadlineUnderTrafficBesideALargeBacklog(t *testing.T) {
 		c.declare("orders", "72h", webhookTo("/"))
 		c.send("jobs", marked("pending", "t"))
 		c.send("orders", marked("delivered", "t"))
+
 		noise := make([]byte, 100<<10)
 		for i := range 200 { // 26 MiB of 64, so that it takes several steps
 			_, _ = rand.Read(noise)
 			data, _ := json.Marshal(noise)
 			c.send("jobs", fmt.Sprintf(`{"specversion":"1.0","id":"%d","source":"/shop","type":"t","data":%s}`, i, data))
 		}
+
 		for i := range 60 {
 			time.Sleep(4 * time.Second)
 			c.send("orders", fmt.Sprintf(`{"specversion":"1.0","id":"%d","source":"/shop","type":"t"}`, i))
 			require.Less(t, c.metric(0, "retention_unerased_seconds"), shortMaxAge.Seconds())
 		}
+
 		require.Equal(t, []string{"pending"}, c.stored().names())
 		require.Contains(t, c.must("GET /v1/channels/jobs/ledger", ""), `"pending":201`)
 	})

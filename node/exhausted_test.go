@@ -104,6 +104,8 @@ func TestAttemptsAreCountedAcrossMovesAndRestarts(t *testing.T) {
 	for _, order := range []string{"none", "key"} {
 		t.Run(order, func(t *testing.T) {
 			withFailingHook(t, 3, order, threeAttempts, 500, func(t *testing.T, h *failingHook) {
+				const allowedAttempts = 3 + 5 // the retry budget, and then dead_letter.max_retries
+
 				// The first round moves the emitter while it has attempts left, and the second after the last one.
 				for range 2 {
 					for node := range h.nodes {
@@ -111,7 +113,7 @@ func TestAttemptsAreCountedAcrossMovesAndRestarts(t *testing.T) {
 						h.restart(node)
 					}
 					time.Sleep(40 * time.Second)
-					require.EqualValues(t, 3+5, h.attempts.Load())
+					require.EqualValues(t, allowedAttempts, h.attempts.Load())
 				}
 			})
 		})

@@ -41,6 +41,7 @@ func allowing(level uint32) cluster.Member {
 func TestFeaturesWaitForTheOldestMember(t *testing.T) {
 	c := &levelCluster{}
 	f := &features{level: c.level, cluster: c, log: slog.New(slog.DiscardHandler)}
+
 	for _, step := range []struct {
 		leader bool
 		oldest uint32
@@ -58,6 +59,7 @@ func TestFeaturesWaitForTheOldestMember(t *testing.T) {
 		if err := f.step(t.Context()); err != nil {
 			require.ErrorIs(t, err, loop.ErrIdle)
 		}
+
 		require.Equal(t, step.want, c.proposals, step.why)
 	}
 }

@@ -25,6 +25,7 @@ func TestSmallEventsKeepTheLogWithinItsBound(t *testing.T) {
 		code, body := r.request("PUT", "/v1/channels/orders", "application/json", strings.NewReader(
 			`{"semantics":"at-least-once","order":"none","retention":{"keep":"0s"},"emitters":[{"name":"out","kind":"stdout"}]}`))
 		require.Equal(t, 201, code, body)
+
 		client, most := &http.Client{Transport: bubble.Transport(t)}, 0.0
 		event := `"` + strings.Repeat("x", 98) + `"`
 		began := time.Now()
@@ -41,9 +42,11 @@ func TestSmallEventsKeepTheLogWithinItsBound(t *testing.T) {
 				most = max(most, r.metric("penstock_wal_retained_bytes"))
 			}
 		}
+
 		require.Greater(t, r.metric("penstock_wal_appended_bytes_total"), 40e6, "without a bound the log would be this large")
 		t.Logf("the log held at most %.1f MiB", most/(1<<20))
 		require.Less(t, most, float64(8<<20))
+
 		r.stop()
 		require.NoError(t, r.wait())
 	})

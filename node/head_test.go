@@ -53,6 +53,7 @@ func numbered(format string, n int) string {
 func TestAHeaderHasFewFields(t *testing.T) {
 	const get, post = "GET /healthz HTTP/1.1\r\nHost: localhost\r\n", "POST /v1/channels/orders/events HTTP/1.1\r\nHost: localhost\r\n"
 	lines := post + "Content-Type: application/x-ndjson\r\nContent-Length: 10000\r\n\r\n" + strings.Repeat("1\n", 5000)
+
 	for name, c := range map[string]struct {
 		text string
 		want []int

@@ -589,10 +589,12 @@ func TestStatusHasNoFindingForEventsThatAreNotDue(t *testing.T) {
 			{"name":"fixed","kind":"webhook","delay":"24h","webhook":{"url":"http://127.0.0.1:8080/"}},
 			{"name":"timed","kind":"webhook","deliver_at":"data.at","webhook":{"url":"http://127.0.0.1:8080/"}},
 			{"name":"tomorrow","kind":"queue","delay":"24h"}]}`)
+
 		for end := time.Now().Add(otherNamedWithin); time.Now().Before(end); time.Sleep(10 * time.Second) {
 			p.must("POST /v1/channels/later/events", dueIn(24*time.Hour))
 			require.Empty(t, describeFindings(p.status().Findings))
 		}
+
 		for _, e := range p.status().Emitters {
 			if e.Channel == "later" {
 				require.Equal(t, e.Ledger.Accepted, e.Delayed, e.Name)

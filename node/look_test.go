@@ -30,6 +30,7 @@ func TestNodeStopsWhenItsFilesAreRemoved(t *testing.T) {
 		}
 		return err
 	}
+
 	aside := func(path string) error { return os.Rename(path, path+".old") }
 	newest := func(change func(string) error) func(string) error {
 		return func(dir string) error {
@@ -40,6 +41,7 @@ func TestNodeStopsWhenItsFilesAreRemoved(t *testing.T) {
 			return change(files[len(files)-1])
 		}
 	}
+
 	for name, c := range map[string]struct {
 		file string
 		take func(path string) error
@@ -59,6 +61,7 @@ func TestNodeStopsWhenItsFilesAreRemoved(t *testing.T) {
 			cfg := single(t)
 			ctx, cancel := context.WithCancel(t.Context())
 			ready, fatals, done := make(chan Info, 1), make(chan int, 8), make(chan error, 1)
+
 			opts := quiet(t)
 			opts.Ready = func(i Info) { ready <- i }
 			opts.Fatal = func(code int, _ error) {
@@ -67,13 +70,16 @@ func TestNodeStopsWhenItsFilesAreRemoved(t *testing.T) {
 				default:
 				}
 			}
+
 			go func() { done <- Run(ctx, cfg, opts) }()
 			defer func() { cancel(); <-done }()
 			<-ready
+
 			r := &running{t: t, cfg: cfg}
 			r.putChannel("orders")
 			time.Sleep(2 * lookEvery) // each file was seen in its place
 			require.Empty(t, fatals)
+
 			require.NoError(t, c.take(filepath.Join(cfg.Node.DataDir, c.file)))
 			select {
 			case code := <-fatals:
@@ -81,6 +87,7 @@ func TestNodeStopsWhenItsFilesAreRemoved(t *testing.T) {
 			case <-time.After(3 * lookEvery):
 				require.Fail(t, "the node did not stop")
 			}
+
 			code, body := r.request("POST", "/v1/channels/orders/events", "application/x-ndjson", strings.NewReader("1\n"))
 			if !strings.HasPrefix(c.file, logDir) {
 				return // the process is over here, and this one is not

@@ -227,6 +227,7 @@ func TestAnUploadThatNeverEndsDoesNotFailADrain(t *testing.T) {
 			cfg.Drain = spec.Duration(end.drain)
 			r := start(t, cfg)
 			r.putChannel("orders")
+
 			upload, w := io.Pipe()
 			defer w.Close()
 			type result struct {
@@ -238,17 +239,20 @@ func TestAnUploadThatNeverEndsDoesNotFailADrain(t *testing.T) {
 				code, body := r.request("POST", "/v1/channels/orders/events", "application/x-ndjson", upload)
 				got <- result{code, body}
 			}()
+
 			_, err := io.WriteString(w, "1\n") // returns once the request is on its way
 			require.NoError(t, err)
 			require.Eventually(t, func() bool {
 				_, body := r.request("GET", "/metrics", "", nil)
 				return strings.Contains(body, `penstock_node_in_flight_requests 1`)
 			}, 5*time.Second, 5*time.Millisecond)
+
 			begin := time.Now()
 			end.action(r)
 			response := <-got
 			require.Equal(t, 503, response.code, response.body)
 			require.Contains(t, response.body, `"committed":"no"`)
+
 			require.NoError(t, r.wait())
 			require.True(t, r.marker())
 			require.Less(t, time.Since(begin), 10*time.Second)
@@ -325,6 +329,7 @@ func TestADirectoryInUseIsRejected(t *testing.T) {
 func TestPortInUseFailsTheStartAndReleasesEverything(t *testing.T) {
 	cfg := single(t)
 	cfg.Node.Debug = bubble.FreeAddr(t)
+
 	for key, addr := range map[string]string{
 		"node.http": cfg.Node.HTTP, "node.raft": cfg.Node.Raft, "node.gossip": cfg.Node.Gossip, "node.debug": cfg.Node.Debug,
 	} {
@@ -335,6 +340,7 @@ func TestPortInUseFailsTheStartAndReleasesEverything(t *testing.T) {
 		require.Equal(t, 1, ExitCode(err))
 		require.NoError(t, l.Close())
 	}
+
 	r := start(t, cfg) // the lock, the ports and the files are free
 	r.stop()
 	require.NoError(t, r.wait())
@@ -372,11 +378,13 @@ func TestADrainThatCannotCommitOutcomesFailsWithoutAMarker(t *testing.T) {
 		cfg := single(t)
 		cfg.Drain = spec.Duration(50 * time.Millisecond)
 		n := opened(t, cfg)
+
 		never := make(chan struct{})
 		err := n.drain(nil, func() {}, never)
 		require.Equal(t, datadir.ExitDrainFailed, ExitCode(err))
 		require.ErrorContains(t, err, "commit known outcomes")
 		require.NoFileExists(t, filepath.Join(cfg.Node.DataDir, cleanStopName))
+
 		lock, err := datadir.On(nil, cfg.Node.DataDir).Lock()
 		require.NoError(t, err, "the directory is still unlocked")
 		require.NoError(t, lock.Unlock())
@@ -387,11 +395,13 @@ func TestADrainBeforeTheNodeIsReadyIsClean(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		cfg := single(t)
 		cfg.WAL.Storage, cfg.Cluster.Seeds = config.StorageClustered, []string{cfg.Node.Gossip, bubble.FreeAddr(t)} // a peer that never comes
+
 		ctx, cancel := context.WithCancel(context.Background())
 		done := make(chan error, 1)
 		opts := quiet(t)
 		opts.GossipKeys = [][]byte{gossip.NewKey()}
 		go func() { done <- Run(ctx, cfg, opts) }()
+
 		require.Eventually(t, func() bool {
 			resp, err := bubble.Client(t).Get("http://" + cfg.Node.HTTP + "/readyz")
 			if err != nil {
@@ -400,6 +410,7 @@ func TestADrainBeforeTheNodeIsReadyIsClean(t *testing.T) {
 			defer resp.Body.Close()
 			return resp.StatusCode == 503
 		}, 10*time.Second, 10*time.Millisecond)
+
 		cancel()
 		select {
 		case err := <-done:
@@ -407,6 +418,7 @@ func TestADrainBeforeTheNodeIsReadyIsClean(t *testing.T) {
 		case <-time.After(20 * time.Second):
 			require.Fail(t, "the node did not stop")
 		}
+
 		require.FileExists(t, filepath.Join(cfg.Node.DataDir, cleanStopName))
 	})
 }
@@ -417,10 +429,12 @@ func TestMarkerIsWrittenBeforeTheDirectoryIsUnlocked(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		cfg := single(t)
 		n := opened(t, cfg)
+
 		require.NoError(t, n.closeParts())
 		_, err := datadir.On(nil, cfg.Node.DataDir).Lock()
 		require.Error(t, err, "closed, and still locked")
 		require.NoFileExists(t, filepath.Join(cfg.Node.DataDir, cleanStopName))
+
 		require.NoError(t, n.leave(nil))
 		next := storage.New(cfg, storage.Host{}, n.log, nil)
 		require.NoError(t, next.Claim())

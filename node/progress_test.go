@@ -168,6 +168,7 @@ func TestAnEmitterUnderAPerMinuteLimitThatIsTooLowStaysCritical(t *testing.T) {
 				w.WriteHeader(http.StatusTooManyRequests)
 			}
 		})
+
 		s.sellFor(12 * time.Minute)
 		for range 36 {
 			s.sellFor(5 * time.Second)

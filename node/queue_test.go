@@ -34,11 +34,13 @@ func TestAQueueCarriesAnEventOfTheHighestLimitThroughEachNode(t *testing.T) {
 	systems.Only(t)
 	withQueues(t, 3, func(t *testing.T, q queues) {
 		q.declare("", "")
+
 		random := make([]byte, event.MaxBodyBytes)
 		rand.Read(random)
 		text := base64.StdEncoding.EncodeToString(random)[:event.MaxBodyBytes-2]
 		code, body := q.nodes[0].request("POST", "/v1/channels/c/events", "application/json", strings.NewReader(`"`+text+`"`))
 		require.Equal(t, 200, code, body)
+
 		for node := range q.nodes {
 			time.Sleep(5 * time.Second)
 			messages := q.at(node).receive(1)
@@ -57,13 +59,16 @@ func TestALeaseAndItsHandleOutliveEveryNodeAndAChangeOfTheSpec(t *testing.T) {
 		q.declare(`"order":"key"`, "")
 		q.at(1).send("a1", "a2", "b1")
 		held := q.at(2).gets(600, "a1", "b1")
+
 		for node := range q.nodes {
 			q.restart(node)
 			q.at(node).gets(1)
 			q.at(node).must("ChangeMessageVisibility", handleOf(held[0], 600))
 		}
+
 		q.declare(`"order":"key"`, `"queue":{"lease":"1s"}`)
 		require.Equal(t, "1 2 0", q.counts())
+
 		q.at(1).ack(held...)
 		q.ack(q.gets(1, "a2")...)
 		require.EqualValues(t, 3, q.ledger("c")[0].Delivered)
@@ -128,10 +133,12 @@ func TestANewOwnerReadsOnUntilItFindsAnAcknowledgedEvent(t *testing.T) {
 		}
 		q.send("now")
 		held := q.gets(60, "now")
+
 		require.Equal(t, "0 1 400", q.counts())
 		time.Sleep(6 * time.Second)
 		require.Equal(t, "400 1 0", q.counts())
 		require.Equal(t, "later", q.receive(0)[0].Body)
+
 		q.restart(0)
 		q.ack(held...)
 		require.Equal(t, "400 0 0", q.counts())
@@ -143,12 +150,14 @@ func TestAFailingEventBecomesADeadLetterAndAReplayBringsItOnlyToItsQueue(t *test
 		q.declare("", `"filter":"data.n > 0","retry":{"max_attempts":2}`, `{"name":"out","kind":"stdout"}`, `{"name":"some","kind":"stdout","filter":"data.n > 0"}`)
 		q.operate("channels/c/events", `{"n":0}`)
 		q.operate("channels/c/events", `{"n":1}`)
+
 		m := q.as("aworkerkey").receive(30)[0]
 		q.must("ChangeMessageVisibility", handleOf(m, 0))
 		last := q.gets(1, m.Body)[0]
 		time.Sleep(2 * time.Second)
 		q.gets(1)
 		q.rejects("expired", "DeleteMessage", handleOf(last, 0))
+
 		story := func(state string) apitype.Delivery {
 			d := q.explain(m.MessageID)
 			require.Equal(t, state, d.State)
@@ -157,13 +166,16 @@ func TestAFailingEventBecomesADeadLetterAndAReplayBringsItOnlyToItsQueue(t *test
 			require.Equal(t, "received by everything; leased for 1s, and the lease ran out", d.RecentAttempts[1].Error)
 			return d
 		}
+
 		q.operate("dlq/replay", apitype.ActionRequest{IDs: []string{story("dead").DeadLetterID}})
 		require.Contains(t, story("delivered").Next, "as a copy")
 		again := q.gets(30, m.Body)[0]
 		require.Equal(t, m.MessageID, again.MessageID)
 		require.Equal(t, m.MessageAttributes, again.MessageAttributes)
+
 		q.send("no JSON, so the filter would fail")
 		q.ack(again, q.gets(30, "no JSON, so the filter would fail")[0])
+
 		for i, want := range []struct{ delivered, filtered uint64 }{{3, 1}, {2, 2}, {1, 3}} {
 			row := q.ledger("c")[i]
 			require.Equal(t, want.delivered, row.Delivered, row.Emitter)
@@ -178,14 +190,17 @@ func TestAParkedKeyWaitsForAnOperatorAlsoAfterARestart(t *testing.T) {
 		q.send("a1", "a2")
 		m := q.gets(1, "a1")[0]
 		require.Zero(t, q.ledger("c")[0].Parked, "a lease is no stuck key")
+
 		time.Sleep(time.Second)
 		q.restart(0)
 		q.gets(1)
 		require.EqualValues(t, 1, q.ledger("c")[0].Parked)
+
 		q.operate("emitters/c/q/retry", "{}")
 		q.restart(0)
 		q.gets(0, "a1")
 		require.EqualValues(t, 1, q.ledger("c")[0].Parked)
+
 		q.operate("dlq/discard", apitype.ActionRequest{IDs: []string{q.explain(m.MessageID).DeadLetterID}, Reason: "hopeless"})
 		time.Sleep(time.Second)
 		q.gets(1, "a2")
@@ -235,20 +250,25 @@ func TestAPausedQueueLetsItsWorkersFinishAndAPurgeDiscardsTheRest(t *testing.T) 
 		q.declare("", "")
 		q.send("a", "b")
 		held := q.gets(2, "a", "b")
+
 		q.operate("emitters/c/q/pause", "{}")
 		q.send("c")
 		q.must("SendMessage", params{"MessageBody": "d", "DelaySeconds": 2})
 		q.gets(1)
 		q.ack(held[0])
+
 		shown := ask[apitype.EmitterDetail](q.nodes[0], "GET /v1/emitters/c/q", "")
 		require.Equal(t, &apitype.Queue{Waiting: 1, Leased: 1, Delayed: 1}, shown.Queue)
+
 		q.operate("emitters/c/q/resume", "{}")
 		q.as("operator").must("PurgeQueue", nil)
 		q.send("e")
 		time.Sleep(3 * time.Second)
 		q.gets(1, "e")
+
 		require.EqualValues(t, 3, q.ledger("c")[0].Discarded)
 		require.Equal(t, "discarded", q.explain(held[1].MessageID).State)
+
 		require.EqualValues(t, 1, q.operate("emitters/c/q/purge", `{"reason":"r"}`)["discarded"])
 		require.Len(t, ask[apitype.AuditPage](q.nodes[0], "GET /v1/audit?action=emitter.purge", "").Records, 2)
 	})
@@ -257,6 +277,8 @@ func TestAPausedQueueLetsItsWorkersFinishAndAPurgeDiscardsTheRest(t *testing.T) 
 func TestEachMessageWakesOneLongPollAndNoneWhoseClientHasLeft(t *testing.T) {
 	withQueues(t, 3, func(t *testing.T, q queues) {
 		q.declare("", "")
+
+		// Half of the clients leave after a second, so 30 polls are still waiting when the 20 messages arrive.
 		got := make(chan int, 60)
 		for i := range cap(got) {
 			go func() {
@@ -268,12 +290,14 @@ func TestEachMessageWakesOneLongPollAndNoneWhoseClientHasLeft(t *testing.T) {
 			}()
 		}
 		time.Sleep(11 * time.Second) // longer than limits.request
+
 		began := time.Now()
 		q.send(slices.Repeat([]string{"a"}, 20)...)
 		for range 20 {
 			require.Equal(t, 1, <-got)
 		}
 		require.Less(t, time.Since(began), 200*time.Millisecond)
+
 		for range 10 {
 			require.Zero(t, <-got)
 		}
@@ -319,6 +343,7 @@ func TestAQueueAtItsQuotaOfLeasesRejectsAndForgetsNone(t *testing.T) {
 	withQueues(t, 1, func(t *testing.T, q queues) {
 		q.declare("", "")
 		q.send(slices.Repeat([]string{"a"}, 600)...)
+
 		var held []sqsclient.Message
 		for {
 			out, err := q.Call(t.Context(), "ReceiveMessage", params{"MaxNumberOfMessages": 10, "VisibilityTimeout": 600})
@@ -327,8 +352,10 @@ func TestAQueueAtItsQuotaOfLeasesRejectsAndForgetsNone(t *testing.T) {
 				break
 			}
 		}
+
 		q.restart(0)
 		require.Equal(t, fmt.Sprint(600-len(held), len(held), 0), q.counts())
+
 		for some := range slices.Chunk(held[:100], 10) {
 			q.ack(some...)
 		}
@@ -340,10 +367,12 @@ func TestAHundredReceivesAndAQueueWithoutWorkersAreFindings(t *testing.T) {
 	withQueues(t, 1, func(t *testing.T, q queues) {
 		q.must("CreateQueue", nil)
 		q.send("a")
+
 		for range 100 {
 			q.gets(0, "a")
 		}
 		time.Sleep(11 * time.Minute)
+
 		e := ask[apitype.EmitterDetail](q.nodes[0], "GET /v1/emitters/q/queue", "")
 		require.Equal(t, apitype.EmitterBehind, e.State)
 		require.Len(t, e.Findings, 2)
@@ -409,8 +438,10 @@ func TestANewOwnerFindsALeaseBehindMoreReadyEventsThanItCanTrack(t *testing.T) {
 		for range 70 {
 			q.operate("channels/c/events", make([]int, 1000))
 		}
+
 		q.must("SendMessage", params{"MessageBody": "now", "DelaySeconds": 0})
 		held := q.gets(600, "now")
+
 		q.declare("", "")
 		q.ack(held...)
 		require.Equal(t, "70000 0 0", q.counts())

@@ -98,13 +98,16 @@ func TestRecoverFixesDamageThatCostNoEntry(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		cfg := stoppedWithEvents(t)
 		overwrite(t, newestSegment(t, cfg), 20, []byte("damage"))
+
 		done, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops"})
 		require.NoError(t, err)
 		require.Empty(t, done.Holes)
+
 		r := start(t, cfg)
 		code, body := r.request("GET", "/v1/channels/orders/events", "", nil)
 		require.Equal(t, 200, code, body)
 		require.Equal(t, 3, strings.Count(body, "penstockindex"), body)
+
 		r.stop()
 		require.NoError(t, r.wait())
 	})

@@ -34,6 +34,7 @@ func TestRecoveryInterruptedBetweenTheRenamesIsResumed(t *testing.T) {
 			place, fresh := filepath.Join(cfg.Node.DataDir, logDir), filepath.Join(cfg.Node.DataDir, newLogDir)
 			require.NoError(t, os.Rename(place, fresh))
 			require.NoError(t, os.Mkdir(filepath.Join(cfg.Node.DataDir, damagedLogDir+"x"), 0o700))
+
 			if next == "a start" {
 				r := start(t, cfg)
 				code, body := r.request("GET", "/v1/channels/orders/events", "", nil)
@@ -46,6 +47,7 @@ func TestRecoveryInterruptedBetweenTheRenamesIsResumed(t *testing.T) {
 				require.NoError(t, err)
 				require.Greater(t, report.LastIndex, uint64(3))
 			}
+
 			require.NoDirExists(t, fresh)
 			require.DirExists(t, place)
 		})
@@ -93,12 +95,15 @@ func TestAClusterOfOneStartsAfterItsLogWasCut(t *testing.T) {
 		}
 		r.stop()
 		require.NoError(t, r.wait())
+
 		lost := damageEvents(t, cfg)
 		require.NoError(t, os.Remove(filepath.Join(cfg.Node.DataDir, "fsm.db"))) // as if the last checkpoint were older than the damage
+
 		done, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops"})
 		require.NoError(t, err)
 		require.Equal(t, lost, done.CutAt)
 		require.Greater(t, done.LastIndex, lost+1)
+
 		for range 2 {
 			r = start(t, cfg)
 			code, body := r.request("POST", "/v1/channels/orders/events", "application/x-ndjson", strings.NewReader("5\n"))
@@ -179,12 +184,14 @@ func TestInspectionKeepsALogWithoutItsMarkInDoubt(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		cfg := stoppedWithEvents(t)
 		require.NoError(t, os.Remove(filepath.Join(cfg.Node.DataDir, logDir, "mark")))
+
 		rejected := func(when string) {
 			err := Run(t.Context(), cfg, quiet(t))
 			require.Equal(t, datadir.ExitDamage, ExitCode(err), "%s: %v", when, err)
 			require.ErrorContains(t, err, "a cluster of one has no other copy", when)
 		}
 		rejected("before")
+
 		for range 2 {
 			plan, err := storage.Recover(cfg, storage.RecoverOptions{})
 			require.NoError(t, err)
@@ -192,14 +199,17 @@ func TestInspectionKeepsALogWithoutItsMarkInDoubt(t *testing.T) {
 			require.Contains(t, strings.Join(plan.MayLose, "\n"), "the log's mark is lost")
 			rejected("after a look")
 		}
+
 		done, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops"})
 		require.NoError(t, err)
 		require.Contains(t, strings.Join(readReport(t, done.Path).MayLose, "\n"), "the log's mark is lost")
+
 		r := start(t, cfg)
 		require.Eventually(t, func() bool { _, due := reportsOf(t, cfg); return len(due) == 0 }, 20*time.Second, 10*time.Millisecond)
 		code, body := r.request("GET", "/v1/audit", "", nil)
 		require.Equal(t, 200, code, body)
 		require.Contains(t, body, "the node was in doubt: the log's mark is lost")
+
 		r.stop()
 		require.NoError(t, r.wait())
 	})
@@ -212,14 +222,18 @@ func TestARecoveryThatCannotBeReportedIsNotBegun(t *testing.T) {
 		cfg := stoppedWithEvents(t)
 		before, err := os.ReadFile(filepath.Join(cfg.Node.DataDir, "identity"))
 		require.NoError(t, err)
+
 		plan, err := storage.Recover(cfg, storage.RecoverOptions{})
 		require.NoError(t, err)
 		n, err := storage.OpenOffline(cfg, nil)
 		require.NoError(t, err)
 		report := storage.RecoverReport{Recovery: plan.Recovery}
+
+		// A directory in the place of the report's file makes writing the report fail.
 		require.NoError(t, os.Mkdir(n.Dir.Join("recovered-"+report.At.Format("20060102T150405.000Z")+".json")+auditDue, 0o700))
 		require.ErrorContains(t, n.RecoverFrom(&report, n.RewriteLog), "nothing was changed")
 		require.NoError(t, n.CloseOffline())
+
 		after, err := os.ReadFile(filepath.Join(cfg.Node.DataDir, "identity"))
 		require.NoError(t, err)
 		require.Equal(t, before, after)
@@ -230,6 +244,7 @@ func TestARecoveryGivesOnlyLaterEventsNewBatchIDs(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		cfg := single(t)
+
 		idsAfterStart := func() (kept, later string) {
 			r := startExposed(t, cfg)
 			m := r.node.machine
@@ -241,9 +256,11 @@ func TestARecoveryGivesOnlyLaterEventsNewBatchIDs(t *testing.T) {
 			require.NoError(t, r.wait())
 			return kept, later
 		}
+
 		kept, later := idsAfterStart()
 		_, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops"})
 		require.NoError(t, err)
+
 		keptNow, laterNow := idsAfterStart()
 		require.Equal(t, kept, keptNow)
 		require.NotEqual(t, later, laterNow)

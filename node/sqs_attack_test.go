@@ -41,15 +41,18 @@ func (q queues) post(action, body string, missing int) net.Conn {
 func TestStalledUploadsWithAKeysIDGiveWayToALargeMessage(t *testing.T) {
 	withQueues(t, 1, func(t *testing.T, q queues) {
 		q.declare("", "")
+
 		for _, size := range []int{512 << 10, 128 << 10, 32 << 10, 20 << 10} {
 			for range 4 {
 				q.as("aworkerkey").post("SendMessage", strings.Repeat("x", size), 1)
 				time.Sleep(20 * time.Millisecond)
 			}
 		}
+
 		time.Sleep(time.Second)
 		require.Positive(t, q.nodes[0].metric("penstock_node_in_flight_requests"))
 		require.Greater(t, q.nodes[0].metric("penstock_node_in_flight_bytes"), float64(1<<20))
+
 		q.as("producer").send(strings.Repeat("a", 600<<10))
 	}, func(c *config.Config) { c.Limits.InFlightBytes = 8 << 20 })
 }
@@ -92,6 +95,7 @@ func TestAnUnreadResponseHoldsNoEscapedCopyOfItsMessage(t *testing.T) {
 	systems.Only(t)
 	bubble.Test(t, func(t *testing.T) { // not in parallel, because it measures the whole process
 		const receives, size = 8, 1 << 20
+
 		cfg := single(t)
 		cfg.Node.SQS = bubble.FreeAddr(t)
 		n, node := startOpened(t, cfg)
@@ -99,10 +103,12 @@ func TestAnUnreadResponseHoldsNoEscapedCopyOfItsMessage(t *testing.T) {
 		q := queues{t: t, nodes: []*running{node}}.at(0).as("any").on("q")
 		q.HTTP = bubble.Client(t)
 		q.declare("", "")
+
 		for range 2 * receives {
 			q.send(strings.Repeat(`"`, size))
 		}
 		time.Sleep(time.Second)
+
 		for action, body := range map[string]string{
 			"":               "Action=ReceiveMessage&QueueUrl=q&WaitTimeSeconds=1",
 			"ReceiveMessage": `{"QueueUrl":"q","WaitTimeSeconds":1}`,
@@ -110,6 +116,7 @@ func TestAnUnreadResponseHoldsNoEscapedCopyOfItsMessage(t *testing.T) {
 			read := make(chan struct{})
 			var got atomic.Int64
 			var handlers sync.WaitGroup
+
 			for range receives {
 				r := httptest.NewRequest(http.MethodPost, q.URL, strings.NewReader(body))
 				if action != "" {
@@ -118,6 +125,7 @@ func TestAnUnreadResponseHoldsNoEscapedCopyOfItsMessage(t *testing.T) {
 				handlers.Go(func() { port.ServeHTTP(lateReader{httptest.NewRecorder(), read, &got}, r) })
 				time.Sleep(200 * time.Millisecond)
 			}
+
 			unread := liveHeap()
 			close(read)
 			handlers.Wait()

@@ -67,10 +67,12 @@ func TestAttributesWithoutEffectReadBackAsSet(t *testing.T) {
 		read := func() map[string]string {
 			return q.must("GetQueueAttributes", params{"AttributeNames": []string{"All"}}).Attributes
 		}
+
 		q.must("CreateQueue", nil)
 		require.Equal(t, "false", read()["SqsManagedSseEnabled"])
 		require.NotContains(t, read(), "KmsMasterKeyId")
 		require.NotContains(t, read(), "KmsDataKeyReusePeriodSeconds")
+
 		for name, value := range map[string]string{
 			"SqsManagedSseEnabled": "true", "MessageRetentionPeriod": "60", "KmsDataKeyReusePeriodSeconds": "300", "Policy": `{ "Statement": [] }`,
 		} {
@@ -95,8 +97,10 @@ func TestGetCallerIdentityIsTheOnlyActionForASignatureOfSTS(t *testing.T) {
 			require.NoError(t, err)
 			return string(text)
 		}
+
 		require.Contains(t, post("sts", sqsclient.Secret, "GetCallerIdentity"), `"https://sts.amazonaws.com/doc/2011-06-15/"><GetCallerIdentityResult>`+
 			"<Arn>arn:aws:iam::000000000000:user/consumer</Arn><UserId>consumer</UserId><Account>000000000000</Account>")
+
 		require.Contains(t, post("sts", "wrong", "GetCallerIdentity"), "SignatureDoesNotMatch")
 		require.Contains(t, post("sts", sqsclient.Secret, "ListQueues"), "scoped to the service sts")
 		require.Contains(t, post("s3", sqsclient.Secret, "GetCallerIdentity"), "IncompleteSignature")

@@ -25,6 +25,7 @@ func TestEachRoleMayDoOnlyItsActions(t *testing.T) {
 		q.send("a")
 		in := handleOf(q.gets(0, "a")[0], 0)
 		in["MessageBody"] = "b"
+
 		for action, allowed := range map[string]string{
 			"SendMessage": "producer", "ReceiveMessage": "aworkerkey", "DeleteMessage": "aworkerkey", "PurgeQueue": "operator",
 			"GetQueueUrl": "aworkerkey producer operator onesource", "CreateQueue": "aworkerkey producer operator onesource",
@@ -42,14 +43,17 @@ func TestEachRoleMayDoOnlyItsActions(t *testing.T) {
 				}
 			}
 		}
+
 		for _, action := range []string{"DeleteQueue", "SetQueueAttributes"} {
 			in := params{"Attributes": params{"DelaySeconds": "1"}}
 			q.as("operator").on("other").rejects("AccessDenied", action, in)
 			q.rejects("channel apply", action, in)
 		}
+
 		q.as("withquota").on("new").rejects("AccessDenied", "CreateQueue", nil)
 		q.as("unknownkey").rejects("InvalidClientTokenId", "ListQueues", nil)
 		require.Equal(t, []string{q.URL + "/000000000000/q"}, q.as("aworkerkey").must("ListQueues", nil).QueueURLs)
+
 		q.nodes[0].token = sqsclient.Secret
 		status, _ := q.nodes[0].request("GET", "/v1/channels", "", nil)
 		require.Equal(t, 401, status, "a secret is no token")
@@ -60,10 +64,12 @@ func TestAQuotaLimitsSendsAndReceivesButNoAcknowledgement(t *testing.T) {
 	withQueues(t, 1, func(t *testing.T, q queues) {
 		q.declare("", "")
 		q.send("a", "b", "c")
+
 		limited := q.as("withquota")
 		held := limited.gets(30, "a", "b", "c")
 		limited.rejects("RequestThrottled", "ReceiveMessage", nil)
 		limited.rejects("RequestThrottled", "SendMessage", params{"MessageBody": "d"})
+
 		extend := func() error {
 			return limited.Each(t.Context(), "ChangeMessageVisibility", 10, func(int) params { return handleOf(held[0], 30) })
 		}
@@ -71,6 +77,7 @@ func TestAQuotaLimitsSendsAndReceivesButNoAcknowledgement(t *testing.T) {
 			require.NoError(t, extend())
 		}
 		require.ErrorContains(t, extend(), "RequestThrottled")
+
 		limited.ack(held...)
 	})
 }
@@ -92,9 +99,11 @@ func TestAHandleWorksOnlyAtTheQueueThatMadeIt(t *testing.T) {
 			q.send("a")
 			return handleOf(q.gets(30, "a")[0], 0)
 		}
+
 		old, foreign := first(q), first(q.on("Q"))
 		q.must("DeleteQueue", nil)
 		first(q)
+
 		q.rejects("ReceiptHandleIsInvalid", "DeleteMessage", old)
 		q.rejects("ReceiptHandleIsInvalid", "DeleteMessage", foreign)
 		require.Equal(t, "0 1 0", q.counts())
@@ -125,10 +134,12 @@ func TestARetriedSendIsStoredOnce(t *testing.T) {
 func TestABadEntryOfABatchFailsAlone(t *testing.T) {
 	withQueues(t, 1, func(t *testing.T, q queues) {
 		q.declare(`"schema":{"type":"integer"}`, "")
+
 		var entries []params
 		for i, body := range []any{"1", "{}", "\x01", "2", json.RawMessage(`"\ud800"`), "", "[]"} {
 			entries = append(entries, params{"Id": fmt.Sprint(i), "MessageBody": body})
 		}
+
 		var failed []string
 		for _, f := range q.must("SendMessageBatch", params{"Entries": entries}).Failed {
 			failed = append(failed, f.ID+" "+f.Code)
@@ -235,11 +246,13 @@ func TestBadRequestsGetTheErrorsOfSQS(t *testing.T) {
 		q.declare("", `"queue":{"name":"declared","redrive":"q"}`)
 		q.must("CreateQueue", params{"tags": params{"a": "b"}})
 		require.Equal(t, map[string]string{"a": "b"}, q.must("ListQueueTags", nil).Tags)
+
 		set := func(name, value string) params { return params{"Attributes": params{name: value}} }
 		entries := func(n int, id, body string) params {
 			return params{"Entries": slices.Repeat([]params{{"Id": id, "MessageBody": body}}, n)}
 		}
 		tooLong := strings.Repeat("x", 1<<20+1)
+
 		for _, c := range []struct {
 			want, action string
 			in           params
@@ -301,6 +314,7 @@ func TestTheIDOfAMessageShowsNeitherItsGroupNorItsContent(t *testing.T) {
 		const body, group = `{"code":"738204"}`, "patient-4711"
 		digest := fmt.Sprintf("%x", sha256.Sum256([]byte(body)))
 		ids := map[string]bool{}
+
 		for _, name := range []string{"a.fifo", "b.fifo", "c", "d"} {
 			q := q.on(name)
 			q.Invocation = "the same"
@@ -309,15 +323,18 @@ func TestTheIDOfAMessageShowsNeitherItsGroupNorItsContent(t *testing.T) {
 			} else {
 				q.must("CreateQueue", nil)
 			}
+
 			message := params{"MessageBody": body, "MessageGroupId": group}
 			sent := q.must("SendMessage", message)
 			q.restart(0)
 			require.Equal(t, sent.MessageID, q.must("SendMessage", message).MessageID, "the key is permanent")
+
 			id := ask[apitype.Explained](q.nodes[0], "GET /v1/events/"+sent.MessageID, "").Events[0].ID
 			require.NotContains(t, id, group)
 			require.NotContains(t, id, digest[:8])
 			ids[id] = true
 		}
+
 		require.Len(t, ids, 4, "a producer cannot test a guess in another channel")
 	})
 }
@@ -330,6 +347,7 @@ func TestAClientCanTagAndDeleteQueuesBeyondItsQuotaOfTheAuditTrail(t *testing.T)
 			for i := range 30 {
 				tags[fmt.Sprint(i)] = fmt.Sprint(n, strings.Repeat("\U0001F600", 250))
 			}
+
 			if n%2 == 0 {
 				q.must("CreateQueue", params{"Tags": tags})
 				continue
@@ -337,6 +355,7 @@ func TestAClientCanTagAndDeleteQueuesBeyondItsQuotaOfTheAuditTrail(t *testing.T)
 			q.must("TagQueue", params{"Tags": tags})
 			q.must("DeleteQueue", nil)
 		}
+
 		q.declare("", "")
 	})
 }

@@ -86,6 +86,7 @@ func TestAStartReadsNoMoreOfALongLogThanOfAShortOne(t *testing.T) {
 			require.NoError(t, r.wait())
 			return bytesUntilReady(t, killed)
 		}
+
 		require.LessOrEqual(t, readWith(64), 2*readWith(4))
 	})
 }
@@ -99,18 +100,23 @@ func TestAStartingNodeIsAliveButNotReadyAndLogsItsProgress(t *testing.T) {
 			}
 			return nil
 		})
+
 		time.Sleep(progressInterval + time.Second)
 		code, _ := r.request("GET", "/healthz", "", nil)
 		require.Equal(t, 200, code)
+
 		code, body := r.request("GET", "/readyz", "", nil)
 		require.Equal(t, 503, code)
 		require.Contains(t, body, "opening its log and state")
+
 		code, body = r.request("POST", "/v1/channels/orders/events", "application/json", strings.NewReader("1"))
 		require.Equal(t, 503, code, body)
+
 		code, page := r.request("GET", "/console/", "", nil)
 		close(diskResponds)
 		require.Equal(t, 503, code)
 		require.Contains(t, page, "<h1>This node is starting</h1>", "it is no standby")
+
 		r.awaitReady()
 		r.stop()
 		require.NoError(t, r.wait())

@@ -89,16 +89,19 @@ func TestALongPollGetsNothingAfterItsAccessKeyHasExpired(t *testing.T) {
 	withPilot(t, 1, nil, func(t *testing.T, p *pilot) {
 		text, err := os.ReadFile(filepath.Join(p.dir, "tokens.yaml"))
 		require.NoError(t, err)
+
 		sender, worker := p.queue(0, "exports"), p.queue(0, "exports")
 		worker.Key = "MAILER01"
 		p.write("tokens.yaml", fmt.Sprintf(`%s  - {name: mailer, access_key: {id: MAILER01, secret: "${file:%s}"}, allow: ["worker:*"], expires: %s}
 `, text, filepath.Join(p.dir, "secret"), time.Now().Add(10*time.Second).UTC().Format(time.RFC3339)))
 		time.Sleep(3 * time.Second)
+
 		polled := make(chan error)
 		go func() {
 			_, err := worker.Call(t.Context(), "ReceiveMessage", params{"WaitTimeSeconds": 20})
 			polled <- err
 		}()
+
 		time.Sleep(10 * time.Second)
 		_, err = sender.Call(t.Context(), "SendMessage", params{"MessageBody": "late"})
 		require.NoError(t, err)

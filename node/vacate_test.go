@@ -45,13 +45,16 @@ func TestANodeHasAllItsTimeToHandOverBeforeItLosesItsVote(t *testing.T) {
 						}
 					},
 				}
+
 				leaves := time.AfterFunc(test.leaves, func() { close(leaving) })
 				defer leaves.Stop()
 				ctx, cancel := context.WithTimeout(t.Context(), request)
 				defer cancel()
+
 				began := time.Now()
 				ctx, cancelChange := v.before(ctx, "a", false)
 				defer cancelChange()
+
 				require.Equal(t, test.waits, time.Since(began))
 				require.NoError(t, ctx.Err())
 				end, _ := ctx.Deadline()
@@ -67,6 +70,7 @@ func TestNothingIsHandedOverForAChangeThatIsRejected(t *testing.T) {
 	leaver := voters(true, true)
 	leaving, _ := json.Marshal(reported{Leaving: true})
 	leaver[1].MayOwn = acceptsEmitters(leaving)
+
 	for name, test := range map[string]struct {
 		members []cluster.Member
 		id      string
@@ -96,6 +100,7 @@ func TestNothingIsHandedOverForAChangeThatIsRejected(t *testing.T) {
 				limit:   time.Second,
 				vacate:  func(context.Context, string, []string) { moved = true },
 			}
+
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			_, cancelChange := v.before(ctx, test.id, test.force)

@@ -20,6 +20,7 @@ func TestOnlyAValidSignatureOfAKnownKeyAuthenticates(t *testing.T) {
 	secret, errForged := NewToken(), errors.New("forged")
 	g, err := withKey(mailerKey, secret+"\n")
 	require.NoError(t, err)
+
 	for _, c := range []struct {
 		id, signedWith string
 		want           error
@@ -33,6 +34,7 @@ func TestOnlyAValidSignatureOfAKnownKeyAuthenticates(t *testing.T) {
 		require.ErrorIs(t, err, c.want)
 		require.Equal(t, c.want == nil, a.Name == "mailer")
 	}
+
 	_, err = who(t, g, "Bearer "+secret)
 	require.Error(t, err, "the secret is no bearer token")
 }
@@ -41,6 +43,7 @@ func TestABadAccessKeyIsRejectedWithoutShowingItsSecret(t *testing.T) {
 	secret := NewToken()
 	hash, err := Hash(secret)
 	require.NoError(t, err)
+
 	for credential, want := range map[string]string{
 		mailerKey + `, hash: "` + hash + `"`:                   "not both",
 		`access_key: {id: SHORT, secret: "${env:SECRET}"}`:     "access_key.id",
@@ -51,6 +54,7 @@ func TestABadAccessKeyIsRejectedWithoutShowingItsSecret(t *testing.T) {
 		require.ErrorContains(t, err, want)
 		require.NotContains(t, err.Error(), secret)
 	}
+
 	_, err = withKey(mailerKey, "weak")
 	require.ErrorContains(t, err, "access_key.secret")
 }

@@ -44,12 +44,14 @@ func TestAnIssuerAloneDoesNotMakeLoopbackAdmin(t *testing.T) {
 	g := running(t, issuer, "")
 	_, err := g.Load("") // as at SIGHUP
 	require.NoError(t, err)
+
 	local, err := who(t, g)
 	require.ErrorIs(t, err, ErrUnknown)
 	for _, role := range Roles {
 		require.ErrorIs(t, g.Allow(local, NeedAny(role), "orders"), ErrUnknown)
 	}
 	require.ErrorIs(t, admit(g, grantOf(t, g, local, NeedAny(Admin), "")), ErrForbidden)
+
 	user, err := who(t, g, "Bearer "+issuer.Login("ada", "admin"))
 	require.ErrorContains(t, err, "matches no entry", "a group is not a role")
 	require.False(t, user.Known())
@@ -71,6 +73,7 @@ oidc:
 certificates:
   - {match: {cn: root}, allow: [admin]}
 `)
+
 	type c = map[string]any
 	for want, list := range map[bool][]c{
 		true: {
@@ -93,6 +96,8 @@ certificates:
 			require.Equal(t, want, admit(g, grantOf(t, g, a, NeedAny(Admin), "")) == nil, "the leader on %v", claims)
 		}
 	}
+
+	// A name loses its control characters and is cut short.
 	a, _ := who(t, g, "Bearer "+issuer.Sign(c{"sub": "a\x1b\u202e" + strings.Repeat("b", 999)}))
 	require.Regexp(t, `^oidc:a\?\?b{195}$`, a.Name)
 }
@@ -154,6 +159,7 @@ func withCertificate(t *testing.T, cn string, uris ...string) *http.Request {
 
 func TestRolesComeFromClientCertificates(t *testing.T) {
 	g := running(t, nil, certificateFile)
+
 	for name, r := range map[string]*http.Request{
 		"cert:ada":                  withCertificate(t, "ada", "penstock://prod/client/ada"),
 		"cert:n1":                   withCertificate(t, "n1"),
@@ -165,6 +171,7 @@ func TestRolesComeFromClientCertificates(t *testing.T) {
 		require.NoError(t, admit(g, grantOf(t, g, a, NeedAny(Admin), "")))
 		require.ErrorIs(t, g.Allow(a, NeedAny(Operator), ""), ErrForbidden)
 	}
+
 	header := func(name, value string) *http.Request {
 		r := withCertificate(t, "n1")
 		r.Header.Set(name, value)
@@ -172,6 +179,7 @@ func TestRolesComeFromClientCertificates(t *testing.T) {
 	}
 	unverified := withCertificate(t, "n1")
 	unverified.TLS.VerifiedChains = nil
+
 	for name, r := range map[string]*http.Request{
 		"a node":                   withCertificate(t, "n1", "penstock://prod/node/n1"),
 		"client and node":          withCertificate(t, "n1", "penstock://prod/client/ada", "penstock://prod/node/n1"),

@@ -173,16 +173,20 @@ func TestEachFieldOfACertificateMatchesOnlyItself(t *testing.T) {
 
 func TestACertificateCountsOnlyAsANamedClientWithoutAnyHeader(t *testing.T) {
 	g := running(t, nil, `certificates: [{match: {ou: platform}, allow: [admin]}]`)
+
 	for _, header := range []string{"", "Basic abc", "Bearer "} {
 		r := withCertificate(t, "n1")
 		r.Header.Set("Authorization", header)
 		require.False(t, g.Recognize(r).Known(), "%q", header)
 	}
+
 	for _, uris := range [][]string{{"spiffe://acme/x", "penstock://prod/node/n1"}, {"penstock://prod2/client/ada"}, {"penstock://prod/client"}} {
 		require.False(t, g.Recognize(withCertificate(t, "n1", uris...)).Known(), uris)
 	}
+
 	r := withCertificate(t, "")
 	require.False(t, g.Recognize(r).Known())
+
 	cert := r.TLS.VerifiedChains[0][0]
 	cert.EmailAddresses = []string{"a@example"}
 	require.Equal(t, "cert:a@example", g.Recognize(r).Name)
@@ -199,9 +203,11 @@ certificates:
 	r := withCertificate(t, "n1")
 	r.TLS.VerifiedChains[0][0].Subject.OrganizationalUnit = []string{"platform", "interns"}
 	a := g.Recognize(r)
+
 	for role, want := range map[Role]error{Operator: nil, Admin: ErrForbidden, Viewer: ErrForbidden} {
 		require.ErrorIs(t, admit(g, grantOf(t, g, a, NeedAny(role), "")), want, role)
 	}
+
 	require.ErrorIs(t, admit(g, []byte(`{"actor":"x","need":{"any":["admin"]},"via":"cert","claims":{"ou":["platform"]}}`)), ErrUnknown, "without an expiry")
 	require.ErrorIs(t, admit(g, []byte(`{"actor":"x","via":"token","expires":4102444800}`)), ErrForbidden, "without a token")
 }
@@ -216,6 +222,7 @@ certificates: [{match: {cn: ada}, allow: [viewer], quota: {events: 1}}]`)
 			require.NoError(t, err)
 			return a
 		}
+
 		require.Nil(t, g.Charge(login("ada"), 10, 0))
 		require.NotNil(t, g.Charge(login("ada"), 0, 0), "a new token starts no new quota")
 		require.Nil(t, g.Charge(login("bob"), 0, 0))
@@ -226,6 +233,7 @@ certificates: [{match: {cn: ada}, allow: [viewer], quota: {events: 1}}]`)
 func TestWithoutTokensEachSignOfAnotherSiteSufficesAlone(t *testing.T) {
 	g, err := Open(Config{Addresses: []string{"n1.example:7070"}})
 	require.NoError(t, err)
+
 	for _, c := range []struct {
 		host, site string
 		origins    []string
@@ -245,6 +253,7 @@ func TestWithoutTokensEachSignOfAnotherSiteSufficesAlone(t *testing.T) {
 		_, err := g.Identify(r)
 		require.ErrorIs(t, err, ErrForbidden, "%+v", c)
 	}
+
 	for _, need := range []Need{NeedAny(Operator), NeedAny(Admin), {Any: []Role{Operator}, Also: []Role{Consumer}}} {
 		require.ErrorIs(t, g.Allow(Actor{}, need, "orders"), ErrForbidden, "%s from another machine", need)
 	}

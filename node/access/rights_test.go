@@ -106,6 +106,7 @@ func TestAnEntryThatCouldMeanTwoThingsOrNothingIsRejected(t *testing.T) {
 	_, good := entry(t, "ok", "viewer")
 	_, namesake := entry(t, "ok", "viewer")
 	hash := strings.Repeat("0", 64)
+
 	for text, want := range map[string]string{
 		"tokens:\n" + good + namesake:                                             "tokens[1] (\"ok\"): name: another",
 		"tokens:\n" + good + strings.Replace(good, "name: ok", "name: other", 1):  "hash: another",
@@ -140,6 +141,7 @@ func TestAGrantTellsTheOtherNodeWhoAsksAndForWhichChannel(t *testing.T) {
 	g, a := tokenActor(t, "producer:orders")
 	grant := grantOf(t, g, a, NeedAny(Producer), "orders")
 	padded := func(size int) []byte { return fmt.Appendf(nil, "%-*s", size, grant) }
+
 	for range 2 { // the second time from the cache
 		got, channel, err := g.Admit(padded(maxGrantBytes))
 		require.NoError(t, err)
@@ -147,6 +149,7 @@ func TestAGrantTellsTheOtherNodeWhoAsksAndForWhichChannel(t *testing.T) {
 		require.Equal(t, "orders", channel)
 		require.True(t, got.Known())
 		require.Equal(t, "shop", g.NameIn(grant))
+
 		require.ErrorContains(t, admit(g, padded(maxGrantBytes+1)), "malformed")
 		require.Empty(t, g.NameIn([]byte(`{"actor": "shop", "need": 1}`)))
 	}
@@ -159,16 +162,19 @@ func TestAnOIDCTokenIsRecognizedOnlyAfterItWasVerified(t *testing.T) {
 	token := issuer.Sign(map[string]any{"groups": "ops", "email": "ada@example.com", "email_verified": true})
 	r := httptest.NewRequest("GET", "/", nil)
 	r.Header.Set("Authorization", "Bearer "+token)
+
 	require.False(t, g.Recognize(r).Known())
 	for range 2 {
 		_, err := g.Identify(r)
 		require.NoError(t, err)
 		require.Equal(t, "oidc:ada@example.com", g.Recognize(r).Name)
 	}
+
 	for _, forged := range []string{"a.b.c", NewToken()} {
 		_, err := who(t, g, "Bearer "+forged)
 		require.ErrorIs(t, err, ErrUnknown)
 	}
+
 	require.False(t, g.IssuerFailing())
 	require.False(t, running(t, nil, "").IssuerFailing())
 }
@@ -191,6 +197,7 @@ func TestTheLongerOfTwoDebtsDecidesTheWait(t *testing.T) {
 certificates:
   - {match: {ou: platform}, allow: ["producer:*"], quota: {events: 10}}
   - {match: {cn: "both*"}, quota: {bytes: 1KiB}}`)
+
 		for name, c := range map[string]struct {
 			events, bytes int64
 			wait          time.Duration
@@ -199,6 +206,7 @@ certificates:
 			require.Nil(t, g.Charge(a, c.events, c.bytes))
 			require.Equal(t, c.wait, g.Charge(a, 0, 0).RetryAfter, name)
 		}
+
 		require.Nil(t, g.Charge(Actor{}, 1, 1))
 	})
 }

@@ -38,8 +38,10 @@ func TestTheArchiveHasEachRecordOnceAndWaitsAnHourForAnOutcome(t *testing.T) {
 			Archive(ctx, b.Machine, store, func() time.Time { return b.Now().Add(d) })
 			return recordsIn(store.lines)
 		}
+
 		b.Commit(intent(1), outcome(1), intent(2), intent(3), intent(4), outcome(4))
 		require.Equal(t, []string{"1success"}, archiveAfter(0))
+
 		b.Commit(outcome(2))
 		require.Equal(t, []string{"1success", "2success"}, archiveAfter(openRecordTimeout-time.Minute))
 		require.Equal(t, []string{"1success", "2success", "3", "4success"}, archiveAfter(openRecordTimeout))

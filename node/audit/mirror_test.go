@@ -30,23 +30,28 @@ func TestTheMirrorHasEachIntentAndEachOutcomeOnce(t *testing.T) {
 	}
 	intend := func(n byte) { w.Commit(command.AuditIntent{ID: [16]byte{n}, Actor: "a", Action: "b"}) }
 	close := func(n byte) { w.Commit(command.AuditOutcome{ID: [16]byte{n}, Result: fsm.AuditSuccess}) }
+
 	m := mirror()
 	intend(1)
 	require.NoError(t, m.copy())
+
 	intend(2)
 	close(2)
 	require.NoError(t, m.copy())
 	require.NoError(t, m.copy())
+
 	f, err := os.OpenFile(path, os.O_APPEND|os.O_WRONLY, 0)
 	require.NoError(t, err)
 	_, err = f.WriteString(`{"seq":9,"op`) // a crash in the middle of a line
 	require.NoError(t, err)
 	require.NoError(t, f.Close())
+
 	close(1)
 	m = mirror()
 	require.NoError(t, m.copy())
 	intend(3)
 	require.NoError(t, m.copy())
+
 	b, err := os.ReadFile(path)
 	require.NoError(t, err)
 	seen := map[string]int{}
@@ -57,6 +62,7 @@ func TestTheMirrorHasEachIntentAndEachOutcomeOnce(t *testing.T) {
 		}
 	}
 	require.Equal(t, map[string]int{"01": 1, "01success": 1, "02": 1, "02success": 1, "03": 1}, seen)
+
 	info, err := os.Stat(path)
 	require.NoError(t, err)
 	require.Equal(t, os.FileMode(0o600), info.Mode().Perm())
@@ -69,11 +75,13 @@ func TestMirrorRetriesTheRecordsOfAFailedWrite(t *testing.T) {
 	m := &Mirror{FS: vfs.OS, Path: path, Machine: w.Machine, Logger: slog.New(slog.DiscardHandler)}
 	w.Commit(command.AuditIntent{ID: [16]byte{1}, Actor: "a", Action: "b"})
 	require.NoError(t, m.copy())
+
 	w.Commit(command.AuditOutcome{ID: [16]byte{1}, Result: fsm.AuditSuccess})
 	w.Commit(command.AuditIntent{ID: [16]byte{2}, Actor: "a", Action: "b"})
 	require.NoError(t, os.Rename(path, path+".aside"))
 	require.NoError(t, os.Mkdir(path, 0o700)) // cannot be written to
 	require.Error(t, m.copy())
+
 	require.NoError(t, os.Remove(path))
 	require.NoError(t, os.Rename(path+".aside", path))
 	f, err := os.OpenFile(path, os.O_APPEND|os.O_WRONLY, 0)
@@ -81,8 +89,10 @@ func TestMirrorRetriesTheRecordsOfAFailedWrite(t *testing.T) {
 	_, err = f.WriteString(`{"seq":2,"op`) // the part of it that was written
 	require.NoError(t, err)
 	require.NoError(t, f.Close())
+
 	w.Commit(command.AuditIntent{ID: [16]byte{3}, Actor: "a", Action: "b"})
 	require.NoError(t, m.copy())
+
 	b, err := os.ReadFile(path)
 	require.NoError(t, err)
 	seen := map[string]int{}
@@ -145,10 +155,12 @@ func TestAStoppingMirrorCopiesAllThatIsLeft(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		go mirrorOf(b, path).Run(ctx)
 		synctest.Wait()
+
 		b.Commit(intent(1))
 		time.Sleep(time.Second)
 		synctest.Wait()
 		require.Equal(t, []string{"1"}, recordsOf(t, path))
+
 		write(b, 2*mirrorPage+1, "ada", "dlq.replay", fsm.AuditSuccess)
 		cancel()
 		synctest.Wait()

@@ -152,6 +152,7 @@ func TestRotatedFilesAreDeletedByAgeOnly(t *testing.T) {
 		m := &Mirror{FS: vfs.OS, Path: filepath.Join(t.TempDir(), "audit.jsonl")}
 		require.NoError(t, m.append([]byte("evil deed\n")))
 		require.NoError(t, os.WriteFile(m.Path+".gz", nil, 0o600))
+
 		rotateAfter := func(d time.Duration) []string {
 			time.Sleep(d)
 			require.NoError(t, os.Truncate(m.Path, mirrorBytes+1))
@@ -160,9 +161,11 @@ func TestRotatedFilesAreDeletedByAgeOnly(t *testing.T) {
 			require.NoError(t, err)
 			return files
 		}
+
 		for n := range 5 {
 			require.Len(t, rotateAfter(time.Second), n+1)
 		}
+
 		require.Len(t, rotateAfter(mirrorKeep+time.Second), 1)
 		require.FileExists(t, m.Path+".gz", "other programs' files stay")
 	})
@@ -172,9 +175,11 @@ func TestRoutineActionsAreNeverRejectedAndLockNobodyOut(t *testing.T) {
 	b := testbed.New(t)
 	trail := newTrail(b)
 	require.NoError(t, trail.Do(t.Context(), Action{Actor: "app", Name: "channel.delete", Reason: "evil deed"}, succeed))
+
 	routine := largeAction("app")
 	routine.Name = "channel.delete"
 	routine.Routine = true
+
 	done := 0
 	for range 1000 { // more than the trail holds
 		require.NoError(t, trail.Do(t.Context(), routine, func([16]byte) (string, string) {
@@ -183,6 +188,7 @@ func TestRoutineActionsAreNeverRejectedAndLockNobodyOut(t *testing.T) {
 		}))
 	}
 	require.Equal(t, 1000, done)
+
 	require.Contains(t, b.Machine.Audit(fsm.AuditQuery{Newest: true})[0].Detail, "routine")
 	require.Equal(t, "evil deed", b.Machine.Audit(fsm.AuditQuery{})[0].Reason)
 	require.Greater(t, flood(t, largeAction("app"), trail), 60, "the caller's other actions")
@@ -193,10 +199,12 @@ func TestOneAdminCanCreateAndDeleteAllChannelsInADayWithARecordOfEach(t *testing
 	if systems.Race() { // it would take two minutes, and starts no goroutine
 		systems.RunsWith(t, "test-systems")
 	}
+
 	b := testbed.New(t)
 	trail := newTrail(b)
 	const channels = 10_000                        // the limit of a cluster
 	changes := []string{strings.Repeat("x", 1000)} // the spec
+
 	for _, action := range []Action{{Name: ChannelPut, Changes: changes}, {Name: ChannelDelete}} {
 		action.Actor = "root"
 		action.Targets = []string{"orders"}
@@ -204,6 +212,7 @@ func TestOneAdminCanCreateAndDeleteAllChannelsInADayWithARecordOfEach(t *testing
 			require.NoError(t, trail.Do(t.Context(), action, succeed))
 		}
 	}
+
 	records, _, _ := b.Machine.AuditSize()
 	require.Equal(t, 2*channels, records)
 }

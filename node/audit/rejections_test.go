@@ -16,6 +16,7 @@ import (
 // A month of rejections on every action must use only a small part of the trail's 10,000 records.
 func TestAFloodOfRejectionsDoesNotPushTheTrailOut(t *testing.T) {
 	systems.Only(t)
+
 	r, now, records, counted := newRejections(), time.Unix(1e9, 0), 0, 0
 	const hours = 24 * 30
 	for range hours * 60 * 6 { // every ten seconds of a month
@@ -27,13 +28,17 @@ func TestAFloodOfRejectionsDoesNotPushTheTrailOut(t *testing.T) {
 			}
 		}
 	}
+
 	require.Less(t, records, 10_000/3/2, "of a month, on each of three nodes")
 	require.Greater(t, counted, 11*(hours-48)*60*6, "the records say how many there were")
+
 	leaves, _ := r.record("operator", "1", now)
 	require.True(t, leaves, "another actor's rejections are still recorded")
+
 	leaves, without := r.record("viewer", "1", now.Add(25*time.Hour))
 	require.True(t, leaves, "the count resets after a quiet day")
 	require.Zero(t, without)
+
 	for i := range 2 * maxRejectionKinds {
 		r.record(fmt.Sprint(i), "1", now)
 	}

@@ -33,6 +33,7 @@ func TestAnActionIsOnRecordInFullBeforeItStarts(t *testing.T) {
 		if actionName != "dlq.replay" {
 			action.Targets, action.Changes = []string{"a"}, []string{"x" + strings.Repeat("é", 2*pieceBytes), "last"}
 		}
+
 		var want apitype.AuditRecord
 		require.NoError(t, newTrail(b).Do(t.Context(), action, func(id [16]byte) (string, string) {
 			want = apitype.AuditRecord{
@@ -50,6 +51,7 @@ func TestAnActionIsOnRecordInFullBeforeItStarts(t *testing.T) {
 			require.Equal(t, want, newest(b))
 			return fsm.AuditFailure, "detail"
 		}))
+
 		want.Open, want.Result, want.Detail, want.ClosedAt = false, fsm.AuditFailure, "detail", apitype.Timestamp(b.Now().UnixNano())
 		require.Equal(t, want, newest(b))
 		require.False(t, slices.ContainsFunc(action.stored(), func(piece string) bool { return !utf8.ValidString(piece) }))
@@ -81,6 +83,7 @@ func TestNoActionStartsUnlessItsIntentIsKnownToBeCommitted(t *testing.T) {
 	} {
 		b := testbed.New(t)
 		prepare(b)
+
 		require.ErrorIs(t, newTrail(b).Do(t.Context(), Action{Actor: "ada", Name: "dlq.replay"}, func([16]byte) (string, string) {
 			t.Error("the action has started")
 			return fsm.AuditSuccess, ""
@@ -94,6 +97,7 @@ func TestAnOutcomeIsRecordedWithoutItsClientAndAfterAnOutage(t *testing.T) {
 			b, end := testbed.New(t), time.Now().Add(outage)
 			ctx, cancel := context.WithCancel(peer.WithGrant(t.Context(), []byte("revoked")))
 			defer cancel()
+
 			trail := newTrail(b)
 			require.NoError(t, trail.Do(ctx, Action{Actor: "ada", Name: "dlq.replay"}, func(id [16]byte) (string, string) {
 				cancel()
@@ -106,6 +110,7 @@ func TestAnOutcomeIsRecordedWithoutItsClientAndAfterAnOutage(t *testing.T) {
 				return succeed(id)
 			}))
 			require.Equal(t, want, newest(b).Result)
+
 			trail.Reject(ctx, Action{Actor: "eve", Name: "dlq.replay"}, "forbidden")
 			require.Equal(t, want != "", newest(b).Result == fsm.AuditRejected)
 		})
@@ -145,6 +150,7 @@ func TestARecordIsChargedOnceForItsWindowAndForAsLongAsItIsOpen(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, trail.Do(t.Context(), Action{Actor: "ada", Name: "dlq.replay"}, succeed))
 	closed := b.Machine.Audit(fsm.AuditQuery{Newest: true})[0].At
+
 	for _, c := range []struct {
 		age     time.Duration
 		records int64

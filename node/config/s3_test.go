@@ -15,6 +15,7 @@ func TestBucketSettings(t *testing.T) {
 	c, err := Load(file, []string{"PENSTOCK_WAL_S3_PREFIX=eu/prod"}, nil)
 	require.NoError(t, err)
 	require.Equal(t, S3{Bucket: "events", Prefix: "eu/prod", Flush: ms(100)}, c.WAL.S3)
+
 	for setting, want := range map[string]string{
 		"wal.storage=disk":                            "nothing is written to a bucket",
 		"wal.s3.bucket=s3://events":                   "the name of one bucket",

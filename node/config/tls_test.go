@@ -13,15 +13,19 @@ func TestEachPortBeyondLoopbackMustRequireTLS(t *testing.T) {
 		load := func(more string) (Config, error) {
 			return Load(write(t, good+"tls: {cert: c, key: k, ca: a"+more+"}\n"), nil, flags)
 		}
+
 		_, err := load("")
 		require.NoError(t, err, "a certificate means require")
+
 		for _, mode := range []string{"off", "accept"} {
 			_, err = load(", " + port + ": " + mode)
 			require.ErrorContains(t, err, "is not loopback, and tls."+port+" is "+mode)
 		}
+
 		flags["node.insecure_plaintext"] = "true"
 		c, err := load(", " + port + ": accept")
 		require.NoError(t, err)
+
 		warnings := strings.Join(c.Warnings(), "\n")
 		require.Contains(t, warnings, "tls."+port+": accept")
 		require.Equal(t, port == "http", strings.Contains(warnings, "auth: not set"))
@@ -40,6 +44,7 @@ func TestAnIncompleteTLSSectionNamesTheMissingKey(t *testing.T) {
 		_, err := Load(write(t, good+"tls: {"+section+"}\n"), nil, nil)
 		require.ErrorContains(t, err, want)
 	}
+
 	_, err := Load(write(t, good+"tls: {cert: c, key: k, raft: off, gossip: off}\n"), nil, nil)
 	require.NoError(t, err, "HTTPS alone needs no CA")
 }

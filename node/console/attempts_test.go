@@ -17,6 +17,7 @@ func TestACurlCommandPassesHostileDataThroughAShell(t *testing.T) {
 	if _, err := exec.LookPath("bash"); err != nil {
 		t.Skip("needs bash")
 	}
+
 	for fields, body := range map[string]string{
 		`"data":{"a":"'; touch hacked; $(touch hacked) \\ !! %s"}`:        `{"a":"'; touch hacked; $(touch hacked) \\ !! %s"}`,
 		`"datacontenttype":"text/plain","data":"@/etc/passwd\n\u202e'\n"`: "@/etc/passwd\n\u202e'\n",
@@ -27,13 +28,16 @@ func TestACurlCommandPassesHostileDataThroughAShell(t *testing.T) {
 	} {
 		var event map[string]json.RawMessage
 		require.NoError(t, json.Unmarshal([]byte(`{"id":"$(touch hacked)'\r\nX: é",`+fields+`}`), &event))
+
 		line := curlOf(event, "w1")
 		require.Equal(t, line, visible(line), "the page shows the command unchanged")
+
 		shell := exec.Command("bash", "-c", `curl() { printf '%s\n' "$@" >arguments; cat; }; URL=there`+"\n"+line)
 		shell.Dir = t.TempDir()
 		out, err := shell.Output()
 		require.NoError(t, err, line)
 		require.Equal(t, body, string(out), line)
+
 		arguments, err := os.ReadFile(filepath.Join(shell.Dir, "arguments"))
 		require.NoError(t, err)
 		require.Contains(t, string(arguments), "\n-H\nce-id: $(touch%20hacked)'%0D%0AX:%20%C3%A9\n")

@@ -75,6 +75,7 @@ func TestOnlyAFailureOfTheEmittersExpressionsIsBlamedOnItsSpec(t *testing.T) {
 		e.status.LastFailure = &delivery.Attempt{Class: c.class, Cause: c.cause, Reason: e.LastFailure.Error}
 		e.channel = &fsm.ChannelInfo{Spec: spec.Channel{Semantics: spec.AtMostOnce}}
 		e.declared = new(spec.Emitter)
+
 		f, _ := new(view).stateFinding(e)
 		require.Equal(t, c.remedy, f.Remedy, c.reason)
 	}

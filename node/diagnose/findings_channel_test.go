@@ -101,6 +101,7 @@ func TestRejectionsWithoutACredentialAreCriticalOnlyIfTheyReplaceSteadyTraffic(t
 		withThree(t, emit.Status{}, func(t *testing.T, c *three) {
 			c.traffic(time.Minute, true, nil, test.gap)
 			test.before(c)
+
 			for _, d := range []time.Duration{4 * time.Minute, 2 * time.Hour} {
 				c.traffic(d, false, forged, test.gap)
 				require.Equal(t, test.want, c.found(t), "%s, after %s", name, d)

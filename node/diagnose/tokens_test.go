@@ -17,6 +17,7 @@ func TestATokenIsAFindingOnlyWhileSomebodyMustAct(t *testing.T) {
 		return apitype.Token{Name: name, ID: id, ExpiresAt: now.Add(expiresIn), LastUsedAt: now.Add(-usedAgo)}
 	}
 	successor := token("shop", "new", 90*day, time.Hour)
+
 	for name, c := range map[string]struct {
 		tokens []apitype.Token
 		want   string

@@ -86,14 +86,17 @@ func TestNextAttemptIsClampedToTheTTL(t *testing.T) {
 	s, em := hooked(t, func(c *spec.Channel) {
 		c.Emitters[0].Retry = spec.Retry{TTL: spec.Duration(time.Minute), Backoff: spec.Backoff{Min: spec.Duration(10 * time.Second), Max: spec.Duration(time.Hour)}}
 	})
+
 	s.Send("orders", "a")
 	first := s.Now()
 	for _, after := range []time.Duration{0, 20 * time.Second, 45 * time.Second} {
 		require.Equal(t, command.OK, s.Report(em, failed(1, first.Add(after), delivery.ClassTransient)))
 	}
+
 	due, err := time.Parse(time.RFC3339Nano, s.delivery("a").NextAttempt)
 	require.NoError(t, err)
 	require.Equal(t, first.Add(time.Minute), due)
+
 	require.Equal(t, command.OK, s.Report(em, failed(1, first.Add(55*time.Second), delivery.ClassTransient)))
 	due, err = time.Parse(time.RFC3339Nano, s.delivery("a").NextAttempt)
 	require.NoError(t, err)
@@ -107,9 +110,11 @@ func TestAParkedKeyIsTriedAtTheSlowestPace(t *testing.T) {
 	})
 	s.Send("orders", "a", "b")
 	first := s.Now()
+
 	require.Equal(t, command.OK, s.Report(em, failed(1, first, delivery.ClassTransient)))
 	require.NotContains(t, s.delivery("a").Next, "parked")
 	require.Contains(t, s.delivery("a").Next, "gives up after 2 attempts")
+
 	require.Equal(t, command.OK, s.Report(em, failed(1, first.Add(time.Second), delivery.ClassTransient)))
 	d := s.delivery("a")
 	require.Contains(t, d.Next, "parked")

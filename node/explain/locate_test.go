@@ -44,17 +44,20 @@ func TestAScanNumbersEventsWhereverTheLogBegins(t *testing.T) {
 	c.Retention.Keep = spec.Duration(time.Minute)
 	c.Dedup.Window = spec.Duration(time.Second)
 	s.Put(c)
+
 	other := orders()
 	other.Name = "other"
 	other.Retention.Keep = spec.Duration(time.Minute)
 	s.Put(other)
 	em := s.Own(s.Emitter("orders", "billing"), "n1")
+
 	for i := range 10 {
 		s.Send("orders", fmt.Sprint("old", i))
 	}
 	require.Equal(t, command.OK, s.Report(em, command.Outcome{First: 1, Last: 10, Kind: delivery.Delivered, Attempts: 1, At: 1}))
 	s.Send("orders", "x", "y") // 11 and 12
 	require.Equal(t, command.OK, s.Report(em, outcome(delivery.Delivered, 11, s.Now())))
+
 	s.Advance(30 * time.Second)
 	s.Send("other", "o")
 	s.Advance(50 * time.Second)
@@ -64,11 +67,13 @@ func TestAScanNumbersEventsWhereverTheLogBegins(t *testing.T) {
 		s.Advance(10 * time.Second)
 		s.Send("other", fmt.Sprint(s.Now()))
 	}
+
 	require.Empty(t, s.Machine.Lookup(event.IDHashOf("y")), "past the dedup window")
 	first := s.Machine.Horizon()
 	point, ok := s.Machine.Point(em.ChannelIndex, 10)
 	require.True(t, ok)
 	require.Less(t, point.Index, first, "the log begins between two points")
+
 	require.Equal(t, "pending", s.delivery("y").State)
 	require.Equal(t, "delivered", s.delivery("x").State)
 }
@@ -81,12 +86,15 @@ func TestAScanReadsEachEntryOnce(t *testing.T) {
 		c.Emitters = []spec.Emitter{hook("a"), hook("b"), hook("c")}
 		s.Put(c)
 	}
+
 	for range 20 {
 		s.Send("c0", "")
 	}
+
 	log := s.Log.(*testbed.MemLog)
 	before := log.Reads()
 	s.requireNotFound("none")
+
 	last, err := log.LastIndex()
 	require.NoError(t, err)
 	require.LessOrEqual(t, log.Reads()-before, int(last))

@@ -91,6 +91,7 @@ func TestAChannelOrAnIDsOwnTimeFindsAnOldEventAtOnce(t *testing.T) {
 		s, madeID := deepBed(t)
 		quiet, _ := s.Machine.Channel("quiet")
 		log := s.Log.(*testbed.MemLog)
+
 		for _, q := range []Query{{ID: "old", ChannelIndex: quiet.Index}, {ID: madeID}} {
 			before := log.Reads()
 			scans, err := s.lookUp(q)
@@ -98,6 +99,7 @@ func TestAChannelOrAnIDsOwnTimeFindsAnOldEventAtOnce(t *testing.T) {
 			require.Equal(t, 1, scans)
 			require.Less(t, log.Reads()-before, 100, q.ID)
 		}
+
 		_, err := s.lookUp(Query{ID: madeID, ChannelIndex: quiet.Index})
 		require.ErrorAs(t, err, new(*NotFoundError))
 	})

@@ -106,9 +106,11 @@ func TestAShortScanDoesNotTakeAReplayedDeadLetterForADiscardedOne(t *testing.T) 
 			s.Send("orders", "")
 		}
 		require.Equal(t, command.OK, s.Report(em, outcome(delivery.Replayed, 1, s.Now())))
+
 		s.Log.(*testbed.MemLog).BeforeRead = func(uint64) error { time.Sleep(3 * time.Second); return nil }
 		out, err := s.service.Event(t.Context(), Query{ID: "a", Scan: 10 * time.Second, MayConsume: func(string) bool { return true }})
 		require.NoError(t, err)
+
 		d := out.Events[0].Deliveries[0]
 		require.Equal(t, "delivered", d.State)
 		require.Equal(t, "nothing: a replay delivered it", d.Next)

@@ -37,12 +37,14 @@ func TestAdmissionForgetsACallerAfterItsLastRequest(t *testing.T) {
 }
 
 func TestARequestEntersOnlyWithinTheLimitItsQuotaAndTheReserve(t *testing.T) {
+	// Of 64 requests, one caller may run 7/8, which is 56. The last two are reserved for callers that run none yet.
 	for _, c := range []struct {
 		others, own int
 		enters      bool
 	}{{63, 0, true}, {64, 0, false}, {0, 55, true}, {0, 56, false}, {60, 1, true}, {61, 1, false}} {
 		a := newAdmission()
 		a.resize(64, 0)
+
 		for i := range c.own + c.others {
 			caller := "own"
 			if i >= c.own {
@@ -51,6 +53,7 @@ func TestARequestEntersOnlyWithinTheLimitItsQuotaAndTheReserve(t *testing.T) {
 			_, ok := a.Enter(caller)
 			require.True(t, ok)
 		}
+
 		_, ok := a.Enter("own")
 		require.Equal(t, c.enters, ok, "%+v", c)
 	}
@@ -89,14 +92,18 @@ func TestEventsOfAPaddedBodyDoNotPointIntoTheBufferThatIsGivenBack(t *testing.T)
 	a.resize(10, 64<<20)
 	r, _ := a.Enter("eve")
 	defer r.Leave()
+
 	buffer, err := r.Body(t.Context(), nil).Grow(nil, 1<<20)
 	require.NoError(t, err)
 	buffer = append(buffer, "ab"...)
 	events := []event.Event{{Data: buffer[:1]}, {Data: buffer[1:]}}
+
 	charged, ok := r.keep(t.Context(), events)
 	require.True(t, ok)
+
 	copy(buffer, "xx") // as the next request would
 	require.Equal(t, "ab", string(events[0].Data)+string(events[1].Data))
+
 	require.Greater(t, charged, int64(1<<20/8), "the padding counts for the quota")
 	_, counted := a.Load()
 	require.Equal(t, bytesOf(events), counted)
@@ -120,11 +127,13 @@ func TestAParserGetsNoBufferBeyondTheLimit(t *testing.T) {
 	require.True(t, other.Resize(400))
 	r, _ := a.Enter("own")
 	require.False(t, a.Crowded())
+
 	body := r.Body(t.Context(), nil)
 	buffer, err := body.Grow(nil, 300)
 	require.NoError(t, err)
 	buffer, err = body.Grow(buffer, 600)
 	require.NoError(t, err, "the old buffer no longer counts")
+
 	_, err = body.Grow(buffer, 601)
 	require.ErrorIs(t, err, ErrNoCapacity)
 	require.True(t, a.Crowded())
@@ -135,15 +144,18 @@ func TestShortLinesNeedCapacityBeforeTheyBecomeEvents(t *testing.T) {
 	a.resize(100, 1<<20)
 	other, _ := a.Enter("other")
 	require.True(t, other.Resize(1))
+
 	parse := func(lines int) (Reservation, error) {
 		r, _ := a.Enter("shipper")
 		body := r.Body(t.Context(), strings.NewReader(strings.Repeat("x\n", lines)))
 		_, err := event.ParseHTTP(http.Header{"Content-Type": {"text/plain"}}, body, event.Limits{}, event.Defaults{Source: "/s", Type: "t"}, NewID)
 		return r, err
 	}
+
 	r, err := parse(event.DefaultEvents)
 	require.ErrorIs(t, err, ErrNoCapacity)
 	r.Leave()
+
 	r, err = parse(2000)
 	require.NoError(t, err)
 	require.Greater(t, r.bytes, int64(100<<10))

@@ -11,6 +11,7 @@ func TestBodiesInUseNeverShareABuffer(t *testing.T) {
 	for _, size := range []int{1, bodyClassBytes - 1, bodyClassBytes, bodyClassBytes + 1, largeBody + 1, maxPooledBody, maxPooledBody + 1} {
 		var inUse [][]byte
 		fill := func(b []byte) []byte { return append(b, bytes.Repeat([]byte{byte(len(inUse))}, cap(b)-len(b))...) }
+
 		for range 3 {
 			var finished, p pooledBody
 			finished.grow(nil, size)
@@ -21,6 +22,7 @@ func TestBodiesInUseNeverShareABuffer(t *testing.T) {
 				inUse = append(inUse, b)
 			}
 		}
+
 		for i, b := range inUse {
 			require.Equal(t, size, bytes.Count(b, []byte{byte(i)}), "body %d", i)
 		}

@@ -37,6 +37,7 @@ func TestARequestIsSkippedOnlyIfItHasNoEventsAndMovesNoPartOfAnOffset(t *testing
 		s, bed, ch := newService(t)
 		first, err := s.accept(t.Context(), ch, offsetAt("s", "p", 5, 5, false), nil)
 		require.NoError(t, err)
+
 		got, err := s.accept(t.Context(), ch, c.offset, c.events)
 		require.NoError(t, err, name)
 		require.Equal(t, bed.Applied(), got.Index, name)
@@ -75,6 +76,7 @@ func TestALaggingNodeDoesNotConfirmAnOffsetThatIsGone(t *testing.T) {
 		offset := offsetAt("s", "p", 5, 5, false)
 		_, err := s.accept(t.Context(), ch, offset, nil)
 		require.NoError(t, err)
+
 		s.deps.Cluster = lagging{bed, func() { c.change(bed) }}
 		_, err = s.accept(t.Context(), ch, offset, nil)
 		require.Equal(t, c.want, ReasonOf(err), "%s: %v", name, err)
@@ -95,11 +97,14 @@ func TestAProducerGetsNoReceiptForARequestThatTheStateMachineRejects(t *testing.
 	c := orders
 	c.Sources, c.Dedup = []spec.Source{{Name: "in", Plugin: spec.Plugin{Name: "p"}}}, spec.Dedup{MaxKeys: 1, OnFull: spec.OnFullReject}
 	ch := bed.Put(c)
+
 	_, err := s.accept(t.Context(), ch, offsetAt("in", "p", 1, 1, false), oneEvent)
 	require.Equal(t, OffsetOwned, ReasonOf(err), err)
+
 	bed.Send(c.Name, "first")
 	_, err = s.accept(t.Context(), ch, nil, oneEvent)
 	require.Equal(t, DedupFull, ReasonOf(err), err)
+
 	bed.Commit(command.ChannelDelete{Name: c.Name, Discard: true})
 	_, err = s.accept(t.Context(), ch, nil, oneEvent)
 	require.Equal(t, NoChannel, ReasonOf(err), err)
@@ -113,6 +118,7 @@ func TestARequestThatIsCheckedAgainKeepsItsOffsetAndGetsTheNewIDs(t *testing.T) 
 	old := bed.Put(c)
 	c.IDFrom = []string{"/b"}
 	now := bed.Put(c)
+
 	events := []event.Event{{
 		ID:              "made",
 		ServerID:        true,
@@ -123,11 +129,13 @@ func TestARequestThatIsCheckedAgainKeepsItsOffsetAndGetsTheNewIDs(t *testing.T) 
 		Data:            []byte(`{"a":1,"b":2}`),
 	}}
 	offset := offsetAt("s", "p", 5, 5, false)
+
 	first, err := enter(t, s).Accept(t.Context(), old, offset, parsed(events))
 	require.NoError(t, err)
 	require.False(t, first.Events[0].ServerID)
 	stored, _ := bed.Machine.Offset(c.Name, "s", "p")
 	require.Equal(t, offset.SourceOffset, stored)
+
 	again, err := s.accept(t.Context(), now, nil, events)
 	require.NoError(t, err)
 	require.EqualValues(t, 1, again.Duplicates)
@@ -156,6 +164,7 @@ func TestAFullDiskOrLogStopsProducersAndSources(t *testing.T) {
 	} {
 		s, _, ch := newService(t)
 		s.deps.Log = stats
+
 		_, err := s.accept(t.Context(), ch, nil, oneEvent)
 		require.Equal(t, full, ReasonOf(err) == StorageFull, "%+v", stats)
 		_, err = s.EncodeRecords(t.Context(), nil, ch, oneEvent)
@@ -186,8 +195,10 @@ func TestASourcesInvalidRecordCommitsAsPoisonWhereAProducersIsRejected(t *testin
 	c.Types = []string{"t"}
 	ch := bed.Put(c)
 	records := []event.Event{oneEvent[0], {ID: "b", Source: "/s", Type: "other"}}
+
 	_, err := s.accept(t.Context(), ch, nil, records)
 	require.Equal(t, Invalid, ReasonOf(err))
+
 	cmd, err := s.EncodeRecords(t.Context(), command.EncodeRequest(nil), ch, records)
 	require.NoError(t, err)
 	result, err := command.CommitEncoded[command.RequestResult](t.Context(), bed, cmd)
@@ -200,15 +211,19 @@ func TestARequestThatCannotBeCheckedOrEncodedSaysWhyAndCommitsNothing(t *testing
 	s, bed, ch := newService(t)
 	before, broken := bed.Applied(), ch
 	broken.Spec.Schema = spec.RawJSON(`{"type":7}`)
+
 	_, err := s.accept(t.Context(), broken, nil, oneEvent)
 	require.Equal(t, BadSchema, ReasonOf(err), err)
 	_, err = s.EncodeRecords(t.Context(), nil, broken, oneEvent)
 	require.Equal(t, BadSchema, ReasonOf(err), err)
+
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	_, err = s.accept(ended, ch, nil, oneEvent)
 	require.Equal(t, OutOfTime, ReasonOf(err), err)
+
 	_, err = s.accept(t.Context(), ch, offsetAt("s", string(make([]byte, event.MaxOffsetNameBytes+1)), 1, 1, false), oneEvent)
 	require.Equal(t, Unencodable, ReasonOf(err), err)
+
 	require.Equal(t, before, bed.Applied())
 }

@@ -49,6 +49,7 @@ func TestOnlyProposalsWithAnUnknownOutcomeCountAsUnknown(t *testing.T) {
 	s, bed, ch := newService(t)
 	open, err := access.Open(access.Config{})
 	require.NoError(t, err)
+
 	for _, cause := range []error{
 		&cluster.ProposeError{Outcome: cluster.NotCommitted}, &cluster.ProposeError{Outcome: cluster.Unknown}, errors.New("other"),
 	} {
@@ -60,6 +61,7 @@ func TestOnlyProposalsWithAnUnknownOutcomeCountAsUnknown(t *testing.T) {
 		require.Equal(t, NoResult, ReasonOf(err))
 		require.ErrorIs(t, err, cause)
 	}
+
 	require.EqualValues(t, 2, testutil.ToFloat64(s.events.unknown))
 	require.EqualValues(t, 1, testutil.ToFloat64(s.events.rejected))
 }

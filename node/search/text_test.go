@@ -25,6 +25,7 @@ func TestAWordIsFoundWholeAndThroughEscapes(t *testing.T) {
 	} {
 		require.Equal(t, c.want, hasWord(withJSON(c.data), c.word), "%s in %s", c.word, c.data)
 	}
+
 	require.True(t, hasWord(&event.Event{ID: "order-17/0"}, "order-17"), "an Idempotency-Key")
 	require.True(t, hasWord(&event.Event{DataKind: event.DataBinary, DataContentType: "text/plain", Data: []byte(`C:\new 17`)}, "new"))
 }

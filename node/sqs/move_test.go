@@ -22,8 +22,10 @@ func TestMoveTasksSpeakTheQueryDialect(t *testing.T) {
 		r := httptest.NewRequest(http.MethodPost, "/", nil)
 		q, err := Decode(r, []byte(query))
 		require.NoError(t, err)
+
 		response := Response{Action: q.Action}
 		response.Result, response.Err = q.Do(t.Context(), &echo{t: t})
+
 		var body strings.Builder
 		Encode(&body, http.Header{}, r, response)
 		require.Contains(t, body.String(), want)

@@ -38,11 +38,13 @@ func verify(r *http.Request, secret, body string, now time.Time) error {
 
 func TestASignatureCoversTheWholeRequestForFifteenMinutes(t *testing.T) {
 	const secret = sqsclient.Secret
+
 	require.NoError(t, verify(signed("A"), secret, "body", signedAt.Add(maxSkew)))
 	require.Error(t, verify(signed("A"), secret, "body", signedAt.Add(maxSkew+1)))
 	require.Error(t, verify(signed("A"), secret, "body", signedAt.Add(-maxSkew-1)))
 	require.Error(t, verify(signed("A"), secret+"x", "body", signedAt))
 	require.Error(t, verify(signed("A"), secret, "other", signedAt))
+
 	for name, change := range map[string]func(*http.Request){
 		"method":          func(r *http.Request) { r.Method = http.MethodGet },
 		"host":            func(r *http.Request) { r.Host = "other" },
@@ -54,6 +56,7 @@ func TestASignatureCoversTheWholeRequestForFifteenMinutes(t *testing.T) {
 	} {
 		r := signed("")
 		require.NoError(t, verify(r, secret, "body", signedAt))
+
 		change(r)
 		require.Equal(t, http.StatusForbidden, KindOf(verify(r, secret, "body", signedAt)).Status, name)
 	}

@@ -217,17 +217,20 @@ func TestDataThatABodyCannotHoldArrivesAsAWholeEvent(t *testing.T) {
 func TestABodyIsTheSameAfterItWasEscapedInPieces(t *testing.T) {
 	e := &echo{t: t}
 	var want []string
+
 	for shift := range 4 {
 		body := strings.Repeat("a", shift) + strings.Repeat("\U0001F600", bodyPiece/2) + strings.Repeat("\"\\\r\n<\u2028", bodyPiece)
 		require.Equal(t, http.StatusOK, e.serve("", url.Values{"Action": {"SendMessage"}, "MessageBody": {body}}.Encode(), &struct{}{}))
 		want = append(want, body)
 	}
+
 	var out struct {
 		Messages []struct{ Body string }
 		InXML    []string `xml:"ReceiveMessageResult>Message>Body"`
 	}
 	e.serve("", "Action=ReceiveMessage", &out)
 	e.serve("ReceiveMessage", "{}", &out)
+
 	require.Len(t, out.Messages, len(want))
 	for i, body := range want {
 		require.True(t, out.InXML[i] == body, "message %d", i)
@@ -269,8 +272,10 @@ func TestTagsAndTheChangesOfATemporaryQueueAreRoutine(t *testing.T) {
 			return d.routine
 		}
 		lengthenLease := func(q Queue) { q.Lease += spec.Duration(time.Second) }
+
 		require.True(t, isRoutine(lengthenLease), "the creation")
 		require.True(t, isRoutine(lengthenLease))
+
 		time.Sleep(temporaryAge)
 		require.False(t, isRoutine(lengthenLease))
 		require.True(t, isRoutine(func(q Queue) { q.SQS.Tags["alive"] = "now" }))

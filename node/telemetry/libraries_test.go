@@ -13,17 +13,21 @@ import (
 func TestLibrariesAreBridged(t *testing.T) {
 	b, err := processBridge()
 	require.NoError(t, err)
+
 	value := func(c prometheus.Metric) *dto.Metric {
 		var m dto.Metric
 		require.NoError(t, c.Write(&m))
 		return &m
 	}
+
 	commits, wins := b.seconds["raft.commitTime"], b.counts["raft.state.leader"]
 	before, won := value(commits).GetHistogram().GetSampleSum(), value(wins).GetCounter().GetValue()
+
 	metrics.AddSample([]string{"raft", "commitTime"}, 1500)
 	metrics.IncrCounter([]string{"raft", "state", "leader"}, 1)
 	metrics.IncrCounterWithLabels([]string{"raft", "unknown"}, 1, []metrics.Label{{Name: "peer_id", Value: "x"}})
 	metrics.SetGauge([]string{"memberlist", "health", "score"}, 3)
+
 	// The sum is a float that other tests have added to, so allow for rounding.
 	require.GreaterOrEqual(t, value(commits).GetHistogram().GetSampleSum(), before+1.5-1e-6)
 	require.GreaterOrEqual(t, value(wins).GetCounter().GetValue()-won, 1.0)

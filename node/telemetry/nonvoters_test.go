@@ -31,6 +31,7 @@ func TestNonvoterLagIsTheAgeOfTheOldestMissingEntry(t *testing.T) {
 	}
 	log := raft.NewInmemStore()
 	require.NoError(t, log.StoreLogs([]*raft.Log{at(10, 10), {Index: 11, Type: raft.LogNoop}, at(12, 70), at(13, 80)}))
+
 	for name, c := range map[string]struct {
 		has    uint64
 		silent time.Duration

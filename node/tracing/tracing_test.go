@@ -156,6 +156,7 @@ func TestBatchesAndReplaysLinkToTheirSampledEvents(t *testing.T) {
 	for n := range 1000 {
 		many = append(many, parent(n+1, "01"))
 	}
+
 	for _, c := range []struct {
 		name  string
 		batch *sink.Batch
@@ -169,6 +170,7 @@ func TestBatchesAndReplaysLinkToTheirSampledEvents(t *testing.T) {
 		tracer, spans := recording(sdk.NeverSample())
 		to := new(destination)
 		tracer.Sink(to, "orders", "billing").Deliver(t.Context(), c.batch)
+
 		span := spans.Ended()[0]
 		require.Equal(t, c.name, span.Name())
 		require.False(t, span.Parent().IsValid())
@@ -217,8 +219,10 @@ func TestOffAllocatesNothingAndUnsampledNearlyNothing(t *testing.T) {
 			to.Deliver(context.Background(), b)
 		})
 	}
+
 	require.Zero(t, allocations(nil, make([]string, 100)...))
 	require.Zero(t, allocations(nil, parent(1, "01")))
+
 	tracer, _ := recording(sdk.NeverSample())
 	unsampled := allocations(tracer, make([]string, 100)...)
 	t.Log("an unsampled request:", unsampled, "and with a context:", allocations(tracer, parent(1, "00")))

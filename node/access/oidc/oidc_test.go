@@ -79,6 +79,7 @@ func TestAForgedHeaderIsRejectedBeforeTheLibrariesDecodeItOrPaysForItsSize(t *te
 	forged := func(members string) string {
 		return base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"RS256",`+members+`}`)) + ".e30.AAAA"
 	}
+
 	for name, members := range map[string]string{
 		"a slow number": `"a":1e-323`,
 		"many values":   `"a":[` + strings.Repeat("0,", 100) + `0]`,
@@ -89,8 +90,10 @@ func TestAForgedHeaderIsRejectedBeforeTheLibrariesDecodeItOrPaysForItsSize(t *te
 		_, err := v.Verify(t.Context(), forged(members), "")
 		require.ErrorIs(t, err, errHeader, name)
 	}
+
 	_, err := v.Verify(t.Context(), forged(`"typ":"JWT","exp":1800000000,"a":["b",{"c":true}]`), "")
 	require.ErrorContains(t, err, "signature", "an unusual header reaches the check of the signature")
+
 	require.Greater(t, Price(forged(`"a":"`+strings.Repeat("a", 10<<10)+`"`)), 10*Price(forged(`"a":""`)))
 }
 

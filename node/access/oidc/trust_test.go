@@ -54,9 +54,11 @@ func TestACachedTokenEndsWithItsLifeOrWithTheAgeOfTheKeys(t *testing.T) {
 			v, token := offline(t, life)
 			_, err := v.Verify(t.Context(), token, "")
 			require.NoError(t, err)
+
 			time.Sleep(min(life, maxKeyAge) - time.Nanosecond)
 			_, ok := v.Cached(token)
 			require.True(t, ok)
+
 			time.Sleep(2 * time.Nanosecond)
 			_, ok = v.Cached(token)
 			require.False(t, ok)
@@ -84,6 +86,8 @@ func TestTheCacheConfirmsOnlyTheWholeToken(t *testing.T) {
 func TestAVerifierTakesANewKeyAtOnceAndDropsAWithdrawnOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		v, token := offline(t, time.Hour)
+
+		// The issuer first has no key, then publishes the token's key, and then withdraws it.
 		none := setOf(t)
 		versions := []*keySet{none, v.keys.current(), none}
 		v.keys = newKeyCache(func(context.Context) (next *keySet, _ error) {
@@ -92,10 +96,12 @@ func TestAVerifierTakesANewKeyAtOnceAndDropsAWithdrawnOne(t *testing.T) {
 			}
 			return next, nil
 		}, slog.New(slog.DiscardHandler))
+
 		go v.Run(t.Context())
 		synctest.Wait()
 		_, err := v.Verify(t.Context(), token, "")
 		require.NoError(t, err)
+
 		time.Sleep(refreshInterval + time.Second)
 		_, err = v.Verify(t.Context(), token, "")
 		require.ErrorIs(t, err, errUnknownKey)
@@ -120,6 +126,7 @@ func TestARequestWaitsForAFetchThatBeganAfterIt(t *testing.T) {
 func TestOnlyStrongPublicKeysForSignaturesCount(t *testing.T) {
 	key := newKey(t)
 	ofBits := func(n uint) *rsa.PublicKey { return &rsa.PublicKey{N: new(big.Int).Lsh(big.NewInt(1), n-1), E: 65537} }
+
 	for name, c := range map[string]struct {
 		key    jose.JSONWebKey
 		counts bool
@@ -135,6 +142,7 @@ func TestOnlyStrongPublicKeysForSignaturesCount(t *testing.T) {
 	} {
 		require.Equal(t, c.counts, len(setOf(t, c.key).candidates(jose.Header{KeyID: "k", Algorithm: "ES256"})) == 1, name)
 	}
+
 	k := jose.JSONWebKey{Key: key.Public(), KeyID: "k"}
 	require.Len(t, setOf(t, jose.JSONWebKey{Key: key}, k, k, k, k, k).candidates(jose.Header{}), maxCandidates)
 }
@@ -168,10 +176,12 @@ func TestANodeRejectsAnIssuerThatAnAttackerCouldImitate(t *testing.T) {
 		_, err := New(Config{Issuer: issuer})
 		require.Equal(t, valid, err == nil, issuer)
 	}
+
 	for algorithm, valid := range map[string]bool{"EdDSA": true, "HS256": false, "none": false} {
 		_, err := New(Config{Issuer: "https://id.example", Algorithms: []string{"RS256", algorithm}})
 		require.Equal(t, valid, err == nil, algorithm)
 	}
+
 	for _, file := range []string{"no-such-file", "trust_test.go"} {
 		_, err := New(Config{Issuer: "https://id.example", CAFile: file})
 		require.ErrorContains(t, err, "auth.issuer_ca")

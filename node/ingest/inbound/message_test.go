@@ -46,6 +46,7 @@ func TestAnEventHasItsSendersIDAndTypeAndTheRawBody(t *testing.T) {
 		require.False(t, e.ServerID, c.scheme)
 		require.Empty(t, poison(e), c.scheme)
 		require.Equal(t, c.request.Body, e.Data)
+
 		at, err := time.Parse(time.RFC3339, e.Time)
 		require.NoError(t, err)
 		require.True(t, at.Equal(received))
@@ -69,6 +70,7 @@ func TestTheSpecsSelectorsGoBeforeTheSendersPlaces(t *testing.T) {
 		Key:    spec.Selector{Field: "/user"},
 	}
 	r := request(`{"id": "usual", "type": "usual", "kind": "k", "shop": "/s", "user": "u"}`, "Id", "i")
+
 	for _, c := range []*spec.Channel{channel(in), channel(in, "/shop")} {
 		e := eventOf(r, c)
 		require.Equal(t, "i", e.ID)
@@ -76,6 +78,7 @@ func TestTheSpecsSelectorsGoBeforeTheSendersPlaces(t *testing.T) {
 		require.Equal(t, "/s", e.Source)
 		require.Equal(t, "u", e.OrderKey())
 	}
+
 	derived, err := spec.DeriveID(map[string]any{"user": "u"}, []string{"/user"})
 	require.NoError(t, err)
 	require.Equal(t, derived, eventOf(r, channel(spec.Inbound{Scheme: spec.SchemeStripe}, "/user")).ID)
@@ -84,6 +87,7 @@ func TestTheSpecsSelectorsGoBeforeTheSendersPlaces(t *testing.T) {
 func TestAWebhookWithoutASelectedValueIsKeptAsPoison(t *testing.T) {
 	const body = `{"id": "i"}`
 	field, hash := spec.Selector{Field: "/none"}, event.IDKey{1}.ID("inbound data", []byte(body))
+
 	for _, c := range []struct {
 		channel    *spec.Channel
 		reason, id string
@@ -107,6 +111,7 @@ func TestTheUnsignedContentTypeCannotHideTheFieldsOfABody(t *testing.T) {
 	const json, text, multipart = "application/json", "text/plain", payload.MultipartForm + "; boundary=b"
 	plain, slack := channel(spec.Inbound{Scheme: spec.SchemeHMAC}), channel(spec.Inbound{Scheme: spec.SchemeSlack})
 	byField, derived := channel(spec.Inbound{Scheme: spec.SchemeHMAC, ID: spec.Selector{Field: "/id"}}), channel(*plain.Inbound, "/id")
+
 	for _, c := range []struct {
 		channel              *spec.Channel
 		body, declared, want string

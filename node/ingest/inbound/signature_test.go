@@ -88,11 +88,13 @@ func TestOnlyTheSignedBodyPassesAndOnlyWithTheSendersKey(t *testing.T) {
 		for _, rotation := range [][][]byte{keys("key"), keys("old", "key"), keys("key", "new")} {
 			require.NoError(t, request("body", header...).Verify(&s.spec, rotation), name)
 		}
+
 		require.ErrorContains(t, request("body", header...).Verify(&s.spec, keys("other")), "does not match", name)
 		require.ErrorContains(t, request("body", header...).Verify(&s.spec, nil), "does not match", name)
 		require.ErrorContains(t, request("body ", header...).Verify(&s.spec, keys("key")), "does not match", name)
 		require.ErrorContains(t, request("body").Verify(&s.spec, keys("key")), "no signature", name)
 		require.Error(t, request("body", header...).Verify(&spec.Inbound{Scheme: "unknown"}, keys("key")), name)
+
 		header[len(header)-1] += "z"
 		if s.spec.Scheme != spec.SchemeStandard { // there, the last candidate is a wrong one
 			require.Error(t, request("body", header...).Verify(&s.spec, keys("key")), "%s, with bytes after the signature", name)
@@ -148,6 +150,7 @@ func TestAnAttackerCannotMoveTheStartOfASignedBodyIntoTheID(t *testing.T) {
 func TestAReplayCannotBringAFreshTimestampBesideTheSignedOne(t *testing.T) {
 	const old, fresh = "1600000000", "1700000000"
 	stripe := ",v1=" + inHex(mac(sha256.New, old+".body"))
+
 	for _, c := range []struct {
 		sender string
 		header []string

@@ -101,6 +101,7 @@ func TestAProducersInvalidEventIsRejectedOrKeptAsItsChannelSays(t *testing.T) {
 	noFields := func(e *event.Event) { e.ServerID, e.DataContentType, e.DataKind = true, "image/png", event.DataBinary }
 	types, idFrom := []string{"t"}, []string{"/id"}
 	schemas := map[string]spec.RawJSON{"urn:v:1": spec.RawJSON(`{}`), "urn:v:2": spec.RawJSON(`{"type":"array"}`)}
+
 	for name, c := range map[string]struct {
 		spec  spec.Channel
 		spoil func(*event.Event)
@@ -132,6 +133,7 @@ func TestAProducersInvalidEventIsRejectedOrKeptAsItsChannelSays(t *testing.T) {
 		events := []event.Event{good, good, good, good}
 		c.spoil(&events[1])
 		c.spoil(&events[3])
+
 		checked, poison, err := new(Checker).Check(t.Context(), fsm.ChannelInfo{Spec: c.spec}, events, FollowSpec)
 		switch c.want {
 		case valid:
@@ -156,11 +158,13 @@ func TestIDFromReplacesOnlyTheServersIDsAlsoOfPoison(t *testing.T) {
 	invalid := made
 	invalid.Type = "other"
 	events := []event.Event{own, made, invalid}
+
 	checked, poison, err := new(Checker).Check(t.Context(), ch, events, FollowSpec)
 	require.NoError(t, err)
 	require.Equal(t, []bool{false, false, true}, poison)
 	require.Equal(t, []event.Event{own, made, invalid}, events, "a check under a newer spec must not see these ids")
 	require.Equal(t, own, checked[0])
+
 	id, err := spec.DeriveID(map[string]any{"id": "x"}, ch.Spec.IDFrom)
 	require.NoError(t, err)
 	for _, e := range checked[1:] {
@@ -192,12 +196,14 @@ func TestEachVersionOfEachChannelIsCheckedByItsOwnSchema(t *testing.T) {
 
 func TestAnEventThatCannotBeCheckedIsNeitherValidNorPoison(t *testing.T) {
 	events, broken := []event.Event{record(`{}`)}, spec.RawJSON(`{"type":7}`)
+
 	for _, c := range []spec.Channel{{Schema: broken}, {Schema: spec.RawJSON(`{}`), Schemas: map[string]spec.RawJSON{"urn:v:1": broken}}} {
 		_, _, err := new(Checker).Check(t.Context(), fsm.ChannelInfo{Spec: c}, events, KeepInvalid)
 		require.ErrorIs(t, err, ErrSchema)
 		_, err = new(Checker).Cause(t.Context(), fsm.ChannelInfo{Spec: c}, events[0])
 		require.ErrorIs(t, err, ErrSchema)
 	}
+
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	for _, c := range []spec.Channel{{}, {Schema: spec.RawJSON(`{}`)}} {

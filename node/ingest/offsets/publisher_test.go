@@ -180,14 +180,18 @@ func TestAThrottledTableCatchesUpAndClaimsNoProgressBefore(t *testing.T) {
 		for i := range 95 {
 			many[strconv.Itoa(i)] = 1
 		}
+
+		// The table accepts no writes for 600 rounds, and then ten in each round.
 		table.limit = table.puts
 		l.apply(11, many).run(600)
+
 		for range 10 {
 			require.Greater(t, l.metrics.lag(), 599.0)
 			require.EqualValues(t, 10, table.items[Through].Index)
 			table.limit += 10
 			l.run(1)
 		}
+
 		require.Equal(t, many, table.positions())
 		require.Zero(t, l.metrics.lag())
 	})
@@ -304,6 +308,7 @@ func TestOnlyAClusterRecoveredFromTheOwnerTakesTheTableByItself(t *testing.T) {
 				}
 				l := lead(table, "b").apply(20, at{"p": 5})
 				l.status.Supersedes = []string{"older", from}
+
 				require.Equal(t, from != "a", errors.Is(l.run(1).failure, errConflict))
 				require.Equal(t, want, table.positions())
 			})

@@ -74,6 +74,7 @@ func TestAGapSurvivesAFailedAck(t *testing.T) {
 			}
 			return nil
 		}
+
 		got := r.run(time.Minute)[0]
 		require.True(r.t, r.info().Gap.Open, "%+v", got)
 	})
@@ -117,6 +118,7 @@ func TestAGapIsRecordedAfterAnOutageAndWhileItsSourceStops(t *testing.T) {
 				return ctx.Err()
 			}
 			r.at("open", 1, gap)
+
 			r.run(stop)
 			require.True(r.t, r.info().Gap.Open, stop)
 			require.Equal(r.t, 1, r.calls["open"])

@@ -70,6 +70,7 @@ func TestAHostedPluginLearnsItsNameAndItsPoisonStaysPoisonWithACleanReason(t *te
 	}, func(t *testing.T, _ Hosted, p Plugin) {
 		require.NoError(t, p.Open(t.Context(), new(pluginv1.OpenSourceRequest)))
 		require.Equal(t, "in", name)
+
 		b, err := p.Read(t.Context(), new(pluginv1.ReadRequest))
 		require.NoError(t, err)
 		for i, want := range []string{"", "two lines", "no reason given"} {

@@ -277,8 +277,10 @@ func TestSlotThatAnotherSourceNamesIsNotDropped(t *testing.T) {
 				source := spec.Source{Name: name, Plugin: spec.Plugin{Name: "p", Config: spec.RawJSON(config)}}
 				r.Put(spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Sources: []spec.Source{source}})
 			}
+
 			put("in", tc.removed)
 			put("other", tc.other)
+
 			require.Len(r.t, r.run(time.Minute), 1)
 			require.Equal(r.t, tc.cleanups, r.calls["cleanup"], tc.other)
 			require.Equal(r.t, tc.abandoned, r.service.mu.abandoned, tc.other)
@@ -316,6 +318,7 @@ func TestNonsenseFromAPluginIsRejected(t *testing.T) {
 	extension := func(kind pluginv1.ExtensionKind) *pluginv1.SourceBatch {
 		return batchOf(&pluginv1.Event{Id: "1", Extensions: []*pluginv1.Extension{{Name: "x", Value: "1}", Kind: kind}}})
 	}
+
 	for want, response := range map[string]*pluginv1.SourceBatch{
 		"has no id":             batchOf(nil),
 		"max_records is 2":      batchOf(nil, nil, nil),

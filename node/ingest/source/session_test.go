@@ -67,12 +67,15 @@ func TestThePlaceOfALargeRecordCommitsOnlyWithItsLastPart(t *testing.T) {
 		large := record("a")
 		large.Records[0].Event.Data, large.Offsets = make([]byte, 2*recordBytes+1), []*pluginv1.Offset{{Partition: "p", Position: 5}}
 		s := r.play(large)
+
 		var moved []bool
 		r.at("response", -1, func() error {
 			info, offsets, _ := r.Machine.ResumePoint(r.info().Index)
 			moved = append(moved, len(info.Checkpoint) > 0, len(offsets) > 0, len(s.acked) > 0)
 			return nil
 		})
+
+		// The record commits in three parts. Each adds three values: has a checkpoint, has offsets, is acknowledged.
 		r.run(time.Second)
 		require.Equal(r.t, []bool{false, false, false, false, false, false, true, true, false}, moved)
 		require.Len(r.t, s.acked, 1)
@@ -85,8 +88,11 @@ func TestANewProcessResumesAtTheLastCheckpointAndAllOffsets(t *testing.T) {
 		first.Offsets = []*pluginv1.Offset{{Partition: "q", Position: 5, Record: 2, Closed: true}}
 		onlyOffsets := &pluginv1.SourceBatch{Offsets: []*pluginv1.Offset{{Partition: "p", Position: 9}}, Receipt: []byte("receipt")}
 		s := r.play(first, onlyOffsets)
+
+		// Each run opens the plugin anew.
 		r.run(time.Second)
 		r.run(time.Second)
+
 		require.Len(r.t, s.acked, 2, "an empty response gets no acknowledgement")
 		require.Equal(r.t, onlyOffsets.Receipt, s.acked[1].Receipt)
 		require.Equal(r.t, "a", string(s.opened[1].Checkpoint), "a batch without a checkpoint keeps the old one")
@@ -160,8 +166,10 @@ func TestASourceWaitsWhileTheDedupWindowIsFull(t *testing.T) {
 			Sources:   []spec.Source{r.info().Spec},
 			Dedup:     spec.Dedup{Window: spec.Duration(time.Hour), MaxKeys: 1, OnFull: spec.OnFullReject},
 		})
+
 		s := r.play(record("a"), record("b"))
 		got := r.run(dedupPause + time.Second)[0]
+
 		require.Equal(r.t, stateWaiting, got.State)
 		require.Equal(r.t, "the channel's dedup window is full", got.Error)
 		require.Len(r.t, s.acked, 1)
@@ -297,6 +305,7 @@ func TestEveryAttributeOfARecordReachesItsEvent(t *testing.T) {
 			Extensions:      []*pluginv1.Extension{{Name: "a", Value: "1"}, {Name: "b", Value: "2"}},
 		}), limits)
 		require.NoError(t, err)
+
 		require.Equal(t, []event.Event{{
 			ID:              "1",
 			Source:          "/s",
@@ -329,8 +338,11 @@ func TestAPluginGetsBackEveryPartOfItsPlace(t *testing.T) {
 	withRig(t, func(r *rig) {
 		offsets := []*pluginv1.Offset{{Partition: "q", Position: 5, Record: 2, Closed: true}}
 		s := r.play(&pluginv1.SourceBatch{Offsets: offsets}, &pluginv1.SourceBatch{Checkpoint: []byte("c")}, &pluginv1.SourceBatch{Receipt: []byte("r")})
+
+		// Each run opens the plugin anew.
 		r.run(time.Second)
 		r.run(time.Second)
+
 		require.Len(r.t, s.acked, 3)
 		require.Equal(r.t, "c", string(s.opened[1].Checkpoint))
 		for _, got := range []*pluginv1.Offset{s.acked[0].Offsets[0], s.opened[1].Offsets[0]} {
@@ -357,6 +369,7 @@ func TestABatchThatDidNotCommitIsNotAcknowledged(t *testing.T) {
 		withRig(t, func(r *rig) {
 			s := r.play(record("a"), record("b"))
 			r.at("propose", -1, func() error { return fault(r) })
+
 			r.run(time.Minute)
 			require.Empty(r.t, s.acked, name)
 			require.Zero(r.t, r.info().Accepted, name)

@@ -424,14 +424,26 @@ func TestAnErasureCarriesALargeBacklogOverSeveralRounds(t *testing.T) {
 	require.EqualValues(t, backlog+1, n.Machine.CarriedTotal().Events)
 }
 
-func TestADeadlineLeavesItsLongestKeepAlone(t *testing.T) {
-	for _, maxAge := range []time.Duration{30 * time.Second, 10 * time.Minute, time.Hour, 30 * 24 * time.Hour} {
-		d := Deadline(maxAge)
+// An erasure deletes some events before they reach wal.max_age. LongestKeep is the longest retention.keep that is promised
+// to be safe from that, so it must not exceed the age of the youngest event that an erasure can delete.
+func TestErasureSparesEventsYoungerThanLongestKeep(t *testing.T) {
+	// The state machine tracks changes in periods, each of which spans up to 1/periodParts of its age (fsm/changes.go).
+	const periodParts = 64
 
-		// An erasure begins a margin early, and takes along the younger events of the segment and of the period.
-		youngestErased := maxAge - d.margin() - d.SegmentSpan() - maxAge/64
-		require.Positive(t, d.LongestKeep())
-		require.LessOrEqual(t, d.LongestKeep(), youngestErased, maxAge)
+	// The fixed part of the margin dominates a short wal.max_age, and the proportional parts dominate a long one.
+	maxAges := []time.Duration{30 * time.Second, 10 * time.Minute, time.Hour, 30 * 24 * time.Hour}
+
+	for _, maxAge := range maxAges {
+		deadline := Deadline(maxAge)
+
+		// An erasure begins a margin before the deadline. Along with the event that is due, it deletes the younger events
+		// of the same period, and the rest of the segment in which that period ends.
+		ageWhenDue := maxAge - deadline.margin()
+		periodSpan := maxAge / periodParts
+		youngestErasedAge := ageWhenDue - periodSpan - deadline.SegmentSpan()
+
+		require.Positive(t, deadline.LongestKeep())
+		require.LessOrEqual(t, deadline.LongestKeep(), youngestErasedAge, maxAge)
 	}
 }
 

@@ -129,12 +129,14 @@ func TestSpansReachACollectorOverBothProtocols(t *testing.T) {
 	overHTTP, overGRPC := new(collector), new(collector)
 	web := httptest.NewServer(overHTTP)
 	defer web.Close()
+
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	server := grpc.NewServer()
 	wire.RegisterTraceServiceServer(server, overGRPC)
 	go server.Serve(l)
 	defer server.Stop()
+
 	for c, variables := range map[*collector][]string{
 		overHTTP: {"EXPORTER_OTLP_ENDPOINT=" + web.URL},
 		overGRPC: {"EXPORTER_OTLP_ENDPOINT=http://" + l.Addr().String(), "EXPORTER_OTLP_PROTOCOL=grpc"},
@@ -143,6 +145,7 @@ func TestSpansReachACollectorOverBothProtocols(t *testing.T) {
 		makeSpans(e, 1)
 		require.NoError(t, e.provider.ForceFlush(t.Context()))
 		e.Close()
+
 		for _, text := range []string{"sesame", `"renamed"`, `"n1"`} {
 			require.Contains(t, c.got.String(), text, variables)
 		}
@@ -191,11 +194,13 @@ func TestTheLogHasOneLineWhenSpansGetLostAndOneWhenThatEnds(t *testing.T) {
 				}
 				return nil
 			})
+
 			for range 40 {
 				makeSpans(e, map[bool]int{true: 1600, false: 10}[time.Now().Before(fixed)])
 				time.Sleep(10 * time.Second)
 			}
 			e.Close()
+
 			logged := strings.Split(strings.TrimSpace(log.String()), "\n")
 			require.Len(t, logged, 2)
 			require.Contains(t, logged[0], cause)

@@ -79,10 +79,12 @@ func TestFenceAdmitsOnlyALaterIndexOrGeneration(t *testing.T) {
 		if c.wins {
 			want = c.item
 		}
+
 		_, err := table.Put(t.Context(), first)
 		require.NoError(t, err)
 		got, err := table.Put(t.Context(), c.item)
 		require.NoError(t, err)
+
 		require.Equal(t, want, got, name)
 		require.Equal(t, []offsets.Item{want}, scan(t, table), name)
 	}
