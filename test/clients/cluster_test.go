@@ -125,10 +125,12 @@ func TestEachRealNodeAcceptsTheMostLinesThatFitIntoABody(t *testing.T) {
 	systems.Only(t)
 	c := startCluster(t, "")
 	c.put("logs", "")
+
 	var body []byte
 	for range event.DefaultEvents {
 		body = fmt.Appendf(body, "%s\n", randomLine(event.DefaultBodyBytes/event.DefaultEvents-1))
 	}
+
 	for _, n := range c.Nodes {
 		began := time.Now()
 		result, err := n.Client().Send(t.Context(), "logs", body, "text/plain",

@@ -152,8 +152,10 @@ func TestOutcomesAreTrueWhileRequestsAreCutAndLeadersDie(t *testing.T) {
 	if os.Getenv("PENSTOCK_FULL") == "1" {
 		events, kills = 100_000, 10
 	}
+
 	c := startCluster(t, "")
 	proxy := newSaboteur(t, c.Addresses())
+
 	var writers []*writer
 	for _, language := range allLanguages {
 		for _, channel := range []string{language, language + "-hasty"} {
@@ -162,9 +164,11 @@ func TestOutcomesAreTrueWhileRequestsAreCutAndLeadersDie(t *testing.T) {
 			writers = append(writers, &writer{driver: d, channel: channel, hasty: channel != language})
 		}
 	}
+
 	for round := range kills {
 		leader := c.leader()
 		kill := sync.OnceFunc(leader.Kill)
+
 		var writing sync.WaitGroup
 		for i, w := range writers {
 			writing.Go(func() {
@@ -175,20 +179,24 @@ func TestOutcomesAreTrueWhileRequestsAreCutAndLeadersDie(t *testing.T) {
 			})
 		}
 		writing.Wait()
+
 		for _, w := range writers {
 			w.until("all outcomes", func() bool { return len(w.outcomes) == w.events })
 			if round == 0 {
 				w.liveBefore = w.liveMiB()
 			}
 		}
+
 		<-leader.Process().Done()
 		leader.Start()
 	}
+
 	for _, w := range writers {
 		require.Empty(t, w.do(command{Op: "close"}).Error)
 	}
 	proxy.close()
 	c.leader()
+
 	t.Logf("%d kills of the leader; %d of %d requests broken", kills, proxy.faults.Load(), proxy.requests.Load())
 	for _, w := range writers {
 		w.check(c)

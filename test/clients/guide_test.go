@@ -57,12 +57,14 @@ func TestTheFirstExamplesOfTheGuideRunFromAFreshInstall(t *testing.T) {
 	systems.Only(t)
 	c := startCluster(t, "")
 	c.put("demo", "")
+
 	text, err := os.ReadFile("../../docs/guides/sending.md")
 	require.NoError(t, err)
 	reference, err := os.ReadFile("../../docs/reference/producers.md") // has the asyncio example
 	require.NoError(t, err)
 	text = append(text, reference...)
 	guide := strings.NewReplacer("/path/to/penstock", repository(t), "127.0.0.1:7070", c.Addresses()[0]).Replace(string(text))
+
 	clientPath := reflect.TypeFor[client.Client]().PkgPath()
 	projects := map[string]struct{ create, file, run string }{
 		"go": {"go mod init example.com/shop", "main.go",
@@ -70,17 +72,21 @@ func TestTheFirstExamplesOfTheGuideRunFromAFreshInstall(t *testing.T) {
 		"python":     {"/usr/bin/python3 -m venv venv; . venv/bin/activate", "main.py", "python main.py"},
 		"typescript": {"echo {} > package.json", "main.mjs", "node main.mjs"},
 	}
+
 	inParallel(t, func(t *testing.T, language string) {
 		m := regexp.MustCompile("(?s)```sh\n([^`]*)```\\s+```" + language + "\n(.*?)```").FindStringSubmatch(guide)
 		require.NotNil(t, m, "the guide has an install command, followed by an example")
 		install, example, p, dir := m[1], m[2], projects[language], t.TempDir()
 		require.LessOrEqual(t, strings.Count(example, "\n"), 10)
+
 		if language == "go" {
 			example = fmt.Sprintf(goProgram, clientPath, example)
 		}
 		require.NoError(t, os.WriteFile(filepath.Join(dir, p.file), []byte(example), 0o644))
+
 		require.Regexp(t, `(committed at|position) [1-9]\d*\.\d+`, bash(t, dir, p.create+"\n"+install+p.run))
 	}, allLanguages...)
+
 	asyncio := regexp.MustCompile("(?s)```python\n(import asyncio.*?)```").FindStringSubmatch(guide)
 	require.NotNil(t, asyncio)
 	require.Contains(t, bash(t, repository(t), "PYTHONPATH=client/python /usr/bin/python3 -B - <<'END'\n"+asyncio[1]+"END"), "committed at")

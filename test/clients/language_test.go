@@ -24,6 +24,7 @@ func TestTheLibrariesSurviveTheTrapsOfTheirLanguages(t *testing.T) {
 		"python":     "PYTHONPATH=../../client/python /usr/bin/python3 -B testdata/traps.py",
 		"typescript": "node testdata/traps.js",
 	}
+
 	inParallel(t, func(t *testing.T, language string) {
 		var seen sync.Map
 		s := newScripted(t, 1, func(c *call) {
@@ -39,12 +40,14 @@ func TestTheLibrariesSurviveTheTrapsOfTheirLanguages(t *testing.T) {
 				c.commit()
 			}
 		})
+
 		bash(t, ".", fmt.Sprintf("ADDRESS=%s %s", s.addresses[0], scripts[language]))
 	}, "python", "typescript")
 }
 
 func TestAProgramThatEndsSendsItsEventsOrCountsThem(t *testing.T) {
 	systems.Only(t)
+
 	const python = `
 import asyncio, multiprocessing, os, signal, sys, time
 from penstock import AsyncProducer, Event, Producer
@@ -54,14 +57,17 @@ def fill(shop):
 def new(kind=Producer):
     return kind(os.environ["ADDRESS"], "c", "/s")
 `
+
 	const node = `
 const { Producer } = require("../../client/typescript");
 const shop = new Producer({ addresses: process.env.ADDRESS, channel: "c", source: "/s" });
 for (let n = 0; n < 100; n++) shop.enqueue({ type: "t" });
 `
+
 	slow := func(c *call) { time.Sleep(200 * time.Millisecond); c.commit() }
 	away := func(c *call) { c.reject(apitype.Problem{Status: 503, Type: apitype.KindNoLeader}) }
 	inPython := func(program string) []string { return []string{"/usr/bin/python3", "-B", "-c", python + program} }
+
 	for name, test := range map[string]struct {
 		command []string
 		node    func(*call)
@@ -111,10 +117,12 @@ asyncio.run(main())`), away, 0, "100 events were cancelled"},
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := newScripted(t, 1, test.node)
+
 			ctx, cancel := context.WithTimeout(t.Context(), patience)
 			defer cancel()
 			cmd := exec.CommandContext(ctx, test.command[0], test.command[1:]...)
 			cmd.Env = append(os.Environ(), "PYTHONPATH=../../client/python", "ADDRESS="+s.addresses[0])
+
 			out, err := cmd.CombinedOutput()
 			require.NoError(t, err, "%s", out)
 			require.Regexp(t, test.output, string(out))

@@ -106,12 +106,15 @@ func TestOverloadSlowsTheCallerAndMemoryStaysFlat(t *testing.T) {
 			c.commit()
 		})
 		d := open(t, language, command{Addresses: s.addresses, MaxBytes: 4 << 20})
+
 		d.enqueueMany("a", warm, command{Pad: size})
 		d.expectRest(0, committed)
 		before := d.liveMiB()
+
 		d.enqueueMany("b", 7*warm, command{Pad: size})
 		_, stored := s.seen()
 		require.GreaterOrEqual(t, len(stored), d.events-4<<20/size, "the caller is ahead by no more than the bound")
+
 		d.expectRest(warm, committed)
 		after := d.liveMiB()
 		t.Logf("live memory: %d MiB after 32 MiB of events, %d MiB after 256 MiB", before, after)

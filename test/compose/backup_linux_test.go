@@ -29,15 +29,18 @@ func TestBackupFileOfComposePassesOnOnlyKnownSettings(t *testing.T) {
 	var f composeFile
 	readYAML(t, backupFile, &f)
 	values := map[string]string{"BUCKET": "acme-backups", "PREFIX": "prod", "REGION": "eu-central-1", "ENDPOINT": "https://s3.example", "TO": agekey.New(t).Public}
+
 	for _, name := range nodes {
 		environ := []string{"PENSTOCK_NODE_ID=" + name, "PENSTOCK_NODE_DATA_DIR=/data", "PENSTOCK_WAL_STORAGE=disk"}
 		for variable := range f.Services[name].Environment {
 			environ = append(environ, variable+"="+values[variable[strings.LastIndex(variable, "_")+1:]])
 		}
+
 		check := exec.Command(penstock(t), "config", "check", os.DevNull) // an unknown key of a known section is an error
 		check.Env = environ
 		out, err := check.CombinedOutput()
 		require.NoError(t, err, "%s", out)
+
 		require.Contains(t, f.Services[name].Environment, "PENSTOCK_BACKUP_ENCRYPT_TO")
 		require.Contains(t, f.Services[name].Environment, "AWS_SECRET_ACCESS_KEY")
 	}

@@ -152,11 +152,13 @@ func TestTokensOfComposeAreMadeOnce(t *testing.T) {
 func TestNodeConfigurationOfComposeIsAccepted(t *testing.T) {
 	var f composeFile
 	readYAML(t, "docker-compose.yml", &f)
+
 	binary, secrets := penstock(t), filepath.Join(t.TempDir(), "secrets")
 	require.NoError(t, quiet(nil, filepath.Join(root, "deploy/compose/make-tokens.sh"), secrets, binary))
 	tokens, err := os.ReadFile(filepath.Join(secrets, "tokens.yaml"))
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(filepath.Join(secrets, "tokens.yaml"), bytes.ReplaceAll(tokens, []byte("/etc/penstock"), []byte(secrets)), 0o600))
+
 	for _, name := range nodes {
 		cmd := exec.Command(binary, "config", "check", filepath.Join(root, "deploy/compose/penstock.yaml"))
 		cmd.Env = append(os.Environ(), "PENSTOCK_AUTH_TOKENS=${file:"+filepath.Join(secrets, "tokens.yaml")+"}", // where the host has them
@@ -170,6 +172,7 @@ func TestNodeConfigurationOfComposeIsAccepted(t *testing.T) {
 			}
 			cmd.Env = append(cmd.Env, k+"="+v)
 		}
+
 		out, err := cmd.CombinedOutput()
 		require.NoError(t, err, "%s: %s", name, out)
 	}
@@ -186,12 +189,15 @@ func TestSystemdUnitRestartsOnlyAfterRecoverableExits(t *testing.T) {
 			unit[key] = value
 		}
 	}
+
+	const wrongDirectory, newerFormat, removed = "11", "13", "15" // exit codes
 	require.Equal(t, "on-failure", unit["Restart"])
-	require.Equal(t, strings.Fields("11 13 15"), strings.Fields(unit["RestartPreventExitStatus"]))
+	require.Equal(t, []string{wrongDirectory, newerFormat, removed}, strings.Fields(unit["RestartPreventExitStatus"]))
 	require.Equal(t, "notify", unit["Type"])
 	require.Equal(t, "0", unit["StartLimitIntervalSec"], "DNS may come up long after the node")
 	require.Equal(t, "SIGPIPE", unit["RestartForceExitStatus"])
 	require.Equal(t, []string{"penstock", "penstock-dlq"}, strings.Fields(unit["StateDirectory"]))
+
 	for _, key := range []string{"WatchdogSec", "TimeoutStopSec"} {
 		seconds, err := strconv.Atoi(unit[key])
 		require.NoError(t, err, key)
@@ -221,12 +227,14 @@ func TestPrometheusAcceptsItsConfiguration(t *testing.T) {
 		} `yaml:"scrape_configs"`
 	}
 	readYAML(t, "deploy/compose/prometheus.yml", &f)
+
 	require.Len(t, f.RuleFiles, 1)
 	require.FileExists(t, filepath.Join(root, "deploy/compose", f.RuleFiles[0]))
 	require.Len(t, f.ScrapeConfigs, 1)
 	for i, name := range nodes {
 		require.Equal(t, fmt.Sprintf("%s:7070", name), f.ScrapeConfigs[0].StaticConfigs[0].Targets[i])
 	}
+
 	tool := os.Getenv("PROMTOOL")
 	if local, _ := filepath.Abs(root + "/bin/promtool"); tool == "" {
 		if _, err := os.Stat(local); err == nil {
@@ -236,6 +244,7 @@ func TestPrometheusAcceptsItsConfiguration(t *testing.T) {
 	if tool == "" {
 		t.Skip("no promtool; make test-systems downloads it")
 	}
+
 	// A separate test covers the rules. The token's path exists only in containers.
 	require.NoError(t, quiet(nil, tool, "check", "config", "--syntax-only", filepath.Join(root, "deploy/compose/prometheus.yml")))
 }

@@ -42,10 +42,13 @@ func TestTheDemoIsFixedByClicksAlone(t *testing.T) {
 	systems.Only(t)
 	home, api := startDemo(t)
 	b := startBrowser(t)
+
 	b.open(home)
 	b.checkAccessibility("demo")
+
 	b.click("#demo", "Fix billing")
 	b.shows("accepts refunds now")
+
 	wait.For(t, "no dead letter is left", func() error { // one may have failed just before the fix
 		if b.open(home + "dead-letters"); eval[bool](b, `document.querySelector("#group") === null`) {
 			return nil
@@ -54,6 +57,7 @@ func TestTheDemoIsFixedByClicksAlone(t *testing.T) {
 		b.comesToShow("The replay is done")
 		return fmt.Errorf("the page says: %s", b.text())
 	})
+
 	e, err := api.Emitter(t.Context(), "orders", "billing")
 	require.NoError(t, err)
 	require.Zero(t, e.Ledger.Dead)

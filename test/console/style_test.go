@@ -17,6 +17,7 @@ func TestTheStyleSheetHasNoDeclarationThatTheBrowserDrops(t *testing.T) {
 	text, err := os.ReadFile("../../node/console/static/console.css")
 	require.NoError(t, err)
 	sheet := regexp.MustCompile(`(?s)/\*.*?\*/`).ReplaceAllString(string(text), "")
+
 	declaration := regexp.MustCompile(`([\w-]+)\s*:\s*([^;!]+)`)
 	b, checked := startBrowser(t), 0
 	for _, block := range regexp.MustCompile(`\{([^{}]*)\}`).FindAllStringSubmatch(sheet, -1) {
@@ -27,5 +28,6 @@ func TestTheStyleSheetHasNoDeclarationThatTheBrowserDrops(t *testing.T) {
 			checked++
 		}
 	}
+
 	require.Greater(t, checked, 100)
 }

@@ -27,6 +27,7 @@ func TestDisastersLeadsFromTheLossOfAllDisksToDelivery(t *testing.T) {
 	t.Parallel()
 	key, bucket := agekey.New(t), testbucket.InMemory(t)
 	settings := fmt.Sprintf("backup: {s3: {bucket: %s, endpoint: %q}, encrypt_to: [%s], log_every: 200ms}\n", testbucket.Name, bucket.URL, key.Public)
+
 	out := runInTrialDirectory(t,
 		"export "+strings.Join(testbucket.Env, " "),
 		strings.Replace(threeNodes(t), "log: {format: text}\n", "log: {format: text}\n"+settings, 1),
@@ -41,6 +42,7 @@ func TestDisastersLeadsFromTheLossOfAllDisksToDelivery(t *testing.T) {
 		`penstock emitter resume orders/archive`,
 		`for n in $(cat before); do until grep -rqF --include='*.ndjson' "$n" n1 n2 n3; do sleep 0.2; done; done`,
 		`echo "all delivered after $SECONDS s"; kill -9 $(jobs -p)`)
+
 	require.Contains(t, out, " 0 are missing, after the restore")
 	require.Contains(t, out, "all delivered")
 	require.Regexp(t, `cluster\.promote.*success`, out)

@@ -98,11 +98,14 @@ func TestThreeNodesRunAsPrinted(t *testing.T) {
 	require.Contains(t, script, "make build\n")
 	script = strings.Replace(script, "make build\nexport PATH=$PWD/bin:$PATH\n", "", 1)
 	script = movePorts(strings.ReplaceAll(script, "/tmp/penstock-try", dir), launch.Ports(t, pagePorts))
+
 	before, after, found := strings.Cut(script, "cd / && rm -r")
 	require.True(t, found)
 	trap := "trap 'tail -n 5 " + dir + "/*.log; kill -9 $(jobs -p)' ERR\n"
+
 	out := bash(t, "set -E\n"+trap+before+"cat billing.log ledger.txt 2>/dev/null || true\ncd / && rm -r"+after, 4*time.Minute)
 	t.Log(out)
+
 	for _, want := range []string{
 		"rejected, as it should be", "warning: No backup is configured", "Found 1 event.",
 		"would_replay", `{"order": 1}`, `{"order": 2}`, "penstock_cluster_voters 3", "n4 ended with 15", "replace  n3  n5  done",
@@ -118,6 +121,7 @@ func TestEveryDocumentedCommandExists(t *testing.T) {
 	bin := binDir(t)
 	files, err := filepath.Glob(filepath.Join(root, "docs", "*", "*.md"))
 	require.NoError(t, err)
+
 	seen := map[string]string{}
 	help := func(verb string) string {
 		if _, ok := seen[verb]; !ok {
@@ -126,6 +130,7 @@ func TestEveryDocumentedCommandExists(t *testing.T) {
 		}
 		return seen[verb]
 	}
+
 	for _, file := range append(files, filepath.Join(root, "README.md")) {
 		b, err := os.ReadFile(file)
 		require.NoError(t, err)
@@ -142,6 +147,7 @@ func TestEveryDocumentedCommandExists(t *testing.T) {
 			}
 		}
 	}
+
 	require.Greater(t, len(seen), 40)
 }
 

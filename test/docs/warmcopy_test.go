@@ -47,6 +47,7 @@ func TestWarmCopyRunsAsPrinted(t *testing.T) {
 	t.Parallel()
 	add := sectionOf(t, "docs/reference/backups.md", "### Add the copy")
 	recovery := sectionOf(t, "docs/reference/backups.md", "### Fail over to the copy")
+
 	out := runInTrialDirectory(t, threeNodes(t), missing, load,
 		bashOf(add),
 		`touch stop; wait $(cat load.pid); cat acked.* > before`,
@@ -56,6 +57,7 @@ func TestWarmCopyRunsAsPrinted(t *testing.T) {
 		`penstock emitter resume orders/archive`,
 		`for n in $(cat before); do until grep -rqF --include='*.ndjson' "$n" n1 n2 n4; do sleep 0.2; done; done`,
 		`kill -9 $(cat n1.pid n2.pid n4.pid); echo all delivered`)
+
 	require.Regexp(t, `n4 +non-voter`, out)
 	require.Contains(t, out, " 0 are missing, after the recovery")
 	require.Contains(t, out, "all delivered")

@@ -265,6 +265,7 @@ func TestSIGHUPDoesNotTurnTokensOff(t *testing.T) {
 	t.Parallel()
 	g, k := startGuarded(t, options{Size: 1, Single: true}, oneOfEach)
 	p := g.nodes[0]
+
 	text, err := os.ReadFile(p.Config)
 	require.NoError(t, err)
 	var without []string
@@ -273,6 +274,7 @@ func TestSIGHUPDoesNotTurnTokensOff(t *testing.T) {
 			without = append(without, line)
 		}
 	}
+
 	require.NoError(t, os.WriteFile(p.Config, []byte(strings.Join(without, "")+"limits: {depth: 50}\n"), 0o600))
 	p.Signal(syscall.SIGHUP)
 	wait.For(t, "reloadable settings are applied, and the tokens need a restart", func() error {
@@ -283,6 +285,7 @@ func TestSIGHUPDoesNotTurnTokensOff(t *testing.T) {
 		}
 		return nil
 	})
+
 	status, response := p.ask("", "GET", "/v1/cluster", "")
 	require.Equal(t, 401, status, response)
 	status, response = p.ask(k.tokens["viewer"], "GET", "/v1/cluster", "")
@@ -295,24 +298,30 @@ func TestBenchSendsItsToken(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g, k := startGuarded(t, options{}, map[string][]string{"root": {"producer:*", "viewer", "operator", "admin"}, "viewer": {"viewer"}})
+
 	file := func(name string) string {
 		path := filepath.Join(k.dir, name+".token")
 		require.NoError(t, os.WriteFile(path, []byte(k.tokens[name]+"\n"), 0o600))
 		return path
 	}
 	root := file("root")
+
 	var r struct {
 		Events, Accepted, Delivered int64
 		ServerCPU                   *float64 `json:"server_cpu_seconds"`
 	}
+
 	bench(g, &r, "ingest", "measured", "--events", "200", "--batch", "10", "--connections", "3", "--to", "all", "--token-file", root)
 	require.EqualValues(t, 200, r.Accepted)
 	require.NotNil(t, r.ServerCPU)
 	require.Positive(t, *r.ServerCPU)
+
 	bench(g, &r, "emit", "--events", "200", "--token-file", root)
 	require.EqualValues(t, 200, r.Delivered)
+
 	stdout, _ := g.run(1, "", "bench", "ingest", "measured", "--events", "20", "--token-file", file("viewer"))
 	require.Contains(t, stdout, "403 forbidden")
+
 	_, stderr := g.run(1, "", "bench", "ingest", "measured", "--events", "20")
 	require.Contains(t, stderr, "401 unauthorized")
 	require.Contains(t, stderr, "--token-file")

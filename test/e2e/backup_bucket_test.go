@@ -226,6 +226,7 @@ func TestBackupMeasureCost(t *testing.T) {
 		uploaded.Add(max(r.ContentLength, 0))
 		server.ServeHTTP(w, r)
 	})
+
 	const anyKey = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
 	groups := []*group{
 		startGroup(t, options{SegmentBytes: "64MiB", SnapshotBytes: "64MiB"}),
@@ -235,19 +236,23 @@ func TestBackupMeasureCost(t *testing.T) {
 		g.leader().putOrders(fileEmitter("files", "out", ""))
 	}
 	waitSaved(t, groups[1])
+
 	cpu := func(g *group) (seconds float64) {
 		for _, p := range g.nodes {
 			seconds += p.metric("process_cpu_seconds_total")
 		}
 		return seconds
 	}
+
 	period := time.Duration(scale(t, 60, 10)) * time.Second
 	for _, cfg := range []load.Config{{Rate: 100, Batch: 1}, {Rate: 10_000, Batch: 100}} {
 		cfg.Events = math.MaxInt32
 		cfg.Duration = period
 		cfg.Connections = 16
+
 		requests.Store(0)
 		uploaded.Store(0)
+
 		var micros, events [2]float64
 		var loads sync.WaitGroup
 		for i, g := range groups {
@@ -259,6 +264,7 @@ func TestBackupMeasureCost(t *testing.T) {
 		}
 		loads.Wait()
 		waitSaved(t, groups[1])
+
 		t.Logf("%v events/s of 256 bytes in requests of %d, for %s: CPU of three nodes for each event %.1f µs without and %.1f µs with the backup; "+
 			"%.0f events, %d requests, %.0f bytes for each event", cfg.Rate, cfg.Batch, period, micros[0], micros[1],
 			events[1], requests.Load(), float64(uploaded.Load())/events[1])

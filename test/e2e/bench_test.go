@@ -24,6 +24,7 @@ func TestBenchIngestAgreesWithTheLedger(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{})
 	c, total, serverCPU := g.client(), int64(0), 0.0
+
 	for _, args := range [][]string{
 		{"--events", "300", "--connections", "4", "--in-flight", "3"},
 		{"--events", "2000", "--batch", "100", "--connections", "4", "--to", "leader"},
@@ -32,6 +33,7 @@ func TestBenchIngestAgreesWithTheLedger(t *testing.T) {
 	} {
 		var r load.Result
 		bench(g, &r, append([]string{"ingest", "counted"}, args...)...)
+
 		require.Equal(t, r.Events, r.Accepted, "%+v", r)
 		require.Zero(t, r.Duplicates+r.Rejected+r.Unknown+r.NotSent)
 		require.Equal(t, r.Requests, r.Succeeded)
@@ -44,12 +46,14 @@ func TestBenchIngestAgreesWithTheLedger(t *testing.T) {
 		if r.Rate > 0 {
 			require.LessOrEqual(t, r.Events, int64(r.Rate*r.Seconds)+int64(r.Batch), "the generator does not exceed its scheduled rate")
 		}
+
 		total += r.Accepted
 		wait.For(t, "the ledger of the node asked", func() error { return atLeastAccepted(c, "counted", uint64(total)) })
 		l, err := c.Ledger(t.Context(), "counted")
 		require.NoError(t, err)
 		require.Equal(t, uint64(total), l.Accepted)
 	}
+
 	require.Positive(t, serverCPU) // a single run may be shorter than a tick of the kernel
 }
 
@@ -58,12 +62,14 @@ func TestBenchEmitDeliversAllItCounts(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	g := startGroup(t, options{})
+
 	for _, args := range [][]string{{"--kind", "webhook", "--batch", "1"}, {"--kind", "webhook", "--batch", "100"}, {"--kind", "file", "--batch", "100"}} {
 		var r struct {
 			Events, Delivered, Requests int64
 			Rate                        float64 `json:"events_per_second"`
 		}
 		bench(g, &r, append([]string{"emit", "--events", "300"}, args...)...)
+
 		require.EqualValues(t, 300, r.Events)
 		require.EqualValues(t, 300, r.Delivered)
 		require.Positive(t, r.Rate)
@@ -74,6 +80,7 @@ func TestBenchEmitDeliversAllItCounts(t *testing.T) {
 			require.GreaterOrEqual(t, r.Requests, int64(3))
 		}
 	}
+
 	channels, err := g.client().Channels(t.Context())
 	require.NoError(t, err)
 	require.Empty(t, channels)

@@ -19,6 +19,7 @@ func TestNoRouteIgnoresPartOfABody(t *testing.T) {
 	p, ctx := g.nodes[0], context.Background()
 	_, err := g.client().PutChannel(ctx, "orders", channelSpec("orders", "", `{"name":"f","kind":"file"}`), client.PutOptions{})
 	require.NoError(t, err)
+
 	whole := map[string]string{ // each route's valid body, if not {}
 		"PUT /v1/channels/{channel}": string(channelSpec("orders", "", `{"name":"f","kind":"file"}`)),
 		"POST /v1/dlq/replay":        `{"ids":["none"],"reason":"r"}`,
@@ -26,6 +27,7 @@ func TestNoRouteIgnoresPartOfABody(t *testing.T) {
 		"POST /v1/cluster/members":   `{"id":"n9"}`,
 	}
 	path := strings.NewReplacer("{channel}", "orders", "{emitter}", "f", "{id}", "n9")
+
 	tried := 0
 	for route := range matrix(t) {
 		method, pattern, _ := strings.Cut(route, " ")
@@ -33,6 +35,7 @@ func TestNoRouteIgnoresPartOfABody(t *testing.T) {
 			continue
 		}
 		tried++
+
 		body, ok := whole[route]
 		if !ok {
 			body = `{}`
@@ -41,6 +44,7 @@ func TestNoRouteIgnoresPartOfABody(t *testing.T) {
 		if method == "DELETE" || pattern == "/v1/cluster/snapshot" || pattern == "/v1/cluster/backup" {
 			place = "takes no body"
 		}
+
 		for what, bad := range map[string]string{
 			"two objects":    body + body,
 			"two lines":      body + "\n" + body + "\n",
@@ -55,6 +59,7 @@ func TestNoRouteIgnoresPartOfABody(t *testing.T) {
 		}
 	}
 	require.Greater(t, tried, 9)
+
 	channels, err := g.client().Channels(ctx)
 	require.NoError(t, err)
 	require.Len(t, channels, 1, "nothing was done")

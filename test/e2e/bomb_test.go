@@ -73,22 +73,27 @@ func TestCompressionBombsAreRejectedWhileDecoding(t *testing.T) {
 	p, ctx := g.nodes[0], context.Background()
 	_, err := g.client().PutChannel(ctx, "orders", channelSpec("orders", ""), client.PutOptions{})
 	require.NoError(t, err)
+
 	const limit, parallel = 4 << 20, 10
 	large := scale(t, 2<<30, 256<<20)
+
 	inner := gzipOf(t, 64<<20)
 	var nested bytes.Buffer
 	w := gzip.NewWriter(&nested)
 	_, err = w.Write(inner)
 	require.NoError(t, err)
 	require.NoError(t, w.Close())
+
 	wrong := bytes.Clone(gzipOf(t, 0))
 	small := bytes.Buffer{}
 	w = gzip.NewWriter(&small)
 	_, err = w.Write([]byte(`{"n":1}`))
 	require.NoError(t, err)
 	require.NoError(t, w.Close())
+	// A gzip stream ends with four bytes of checksum and four bytes of length.
 	badSum := bytes.Clone(small.Bytes())
 	badSum[len(badSum)-8] ^= 1
+
 	for _, c := range []struct {
 		name, encoding string
 		body           []byte
@@ -125,9 +130,11 @@ func TestCompressionBombsAreRejectedWhileDecoding(t *testing.T) {
 			require.Less(t, p.allocated()-before, int64(4*limit*parallel), c.name)
 		}
 	}
+
 	ledger, err := g.client().Ledger(ctx, "orders")
 	require.NoError(t, err)
 	require.Zero(t, ledger.Accepted, "nothing was stored")
+
 	status, response := postEncoded(t, p, k.tokens["producer"], "gzip", small.Bytes(), true)
 	require.Equal(t, 200, status, response)
 }

@@ -76,29 +76,34 @@ func TestBucketMeasureRequestsAndLatency(t *testing.T) {
 	full, period := os.Getenv("PENSTOCK_FULL") == "1", time.Duration(scale(t, 20, 2))*time.Second
 	table := "\n| flush | load | events/s | p50 | PUTs/s | 30 days |\n|---|---|---:|---:|---:|---:|"
 	defer func() { t.Log(table) }()
+
 	for _, flush := range []time.Duration{50 * time.Millisecond, 100 * time.Millisecond}[:scale(t, 2, 1)] {
 		server, distant := testbucket.InMemory(t), &distantBucket{}
 		server.Inject(distant.serve)
 		p := startGroup(t, onBucket(server, "PENSTOCK_WAL_S3_FLUSH="+flush.String(), "PENSTOCK_LIMITS_CONNECTIONS_PER_ADDRESS=4096")).nodes[0]
 		p.putOrders(fileEmitter("files", t.TempDir(), ""))
 		waitOwned(t, p.Client(), "orders")
+
 		measure := func(name string, mostPerSecond float64, cfg load.Config) *load.Result {
 			cfg.Events, cfg.Duration = math.MaxInt32, period
 			row, result := distant.row(p, mostPerSecond, cfg)
 			table += fmt.Sprintf("\n| %s | %s | %s |", flush, name, row)
 			return result
 		}
+
 		busy := 1/flush.Seconds() + 1.5
 		measure("idle", 0.5, load.Config{})
 		slow := measure("single events", busy, load.Config{Rate: 100, Batch: 1, Connections: 64})
 		measure("requests of 100", busy, load.Config{Rate: 10_000, Batch: 100, Connections: 64})
 		closed := measure("10 requests of 100 in flight", busy, load.Config{Batch: 100, Connections: 10})
+
 		if full && flush == 50*time.Millisecond {
 			measure("1,000 single events in flight", busy, load.Config{Batch: 1, Connections: 1000})
 			measure("2,000 single events in flight", busy, load.Config{Batch: 1, Connections: 2000})
 			assert.Less(t, slow.Latency.P50, 100.0)
 			assert.GreaterOrEqual(t, closed.EventsPerSecond, 10_000.0)
 		}
+
 		p.Kill()
 	}
 }
@@ -126,53 +131,86 @@ func TestBucketMeasureTakeOver(t *testing.T) {
 	g := startGroup(t, onBucket(server, "PENSTOCK_WAL_S3_FLUSH=100ms"))
 	active, standby := g.nodes[0], g.add("n2")
 	active.putOrders(fileEmitter("files", t.TempDir(), ""))
+
 	limits := map[syscall.Signal]time.Duration{syscall.SIGTERM: 2 * time.Second, syscall.SIGKILL: 10 * time.Second}
 	for i, signal := range slices.Repeat([]syscall.Signal{syscall.SIGTERM, syscall.SIGKILL}, 3)[:scale(t, 6, 1)] {
 		standby.startAsStandby()
 		loadOrders(t, active, load.Config{Events: 3000, Duration: time.Minute, Rate: 1000, Batch: 10, Connections: 64})
+
 		began := time.Now()
 		active.Signal(signal)
 		standby.sendAt(i + 1)
 		took := time.Since(began)
 		t.Logf("active node %s: the standby acknowledges after %.1f s", signal, took.Seconds())
+
 		if os.Getenv("PENSTOCK_FULL") == "1" {
 			assert.Less(t, took, limits[signal])
 		}
+
 		active.WaitExit()
 		active, standby = standby, active
 	}
 }
 
-func TestBucketMeasureColdStart(t *testing.T) {
-	systems.Only(t)
-	events, server, distant := scale(t, 1_000_000, 20_000), startVersity(t), &distantBucket{}
+// backlogOnlyInBucket stores events for the paused emitter orders/files. It then kills the group's only node and deletes
+// its disks, so that the next start has to download everything from the bucket, which is distant from then on.
+func backlogOnlyInBucket(t *testing.T, events int) (*group, *distantBucket) {
+	server := startVersity(t)
 	opts := onBucket(server)
 	opts.SegmentBytes = "64MiB"
 	g := startGroup(t, opts)
-	p := g.nodes[0]
-	_, err := p.Client().PutChannel(t.Context(), "orders", channelSpec("orders", "", fileEmitter("files", t.TempDir(), "")), client.PutOptions{})
+	node := g.nodes[0]
+
+	_, err := node.Client().PutChannel(t.Context(), "orders", channelSpec("orders", "", fileEmitter("files", t.TempDir(), "")), client.PutOptions{})
 	require.NoError(t, err)
 	g.run(0, "", "emitter", "pause", "orders/files", "--reason", "backlog")
-	require.EqualValues(t, events, loadOrders(t, p, load.Config{Events: events, Duration: time.Hour, Batch: 100, Connections: 4}).Accepted)
-	p.Kill()
-	p.loseDisks()
+	sent := loadOrders(t, node, load.Config{Events: events, Duration: time.Hour, Batch: 100, Connections: 4})
+	require.EqualValues(t, events, sent.Accepted)
 
+	node.Kill()
+	node.loseDisks()
+
+	distant := &distantBucket{}
 	server.Inject(distant.serve)
-	began := time.Now()
-	p.Start()
-	p.WaitReady()
-	_, _, peak := p.memoryOf()
-	t.Logf("%d events: ready after %s, %d GETs, %.0f MiB, peak memory %d MiB", events, time.Since(began).Round(100*time.Millisecond),
-		distant.gets.Load(), p.metric("penstock_bucket_bytes_total")/(1<<20), peak>>20)
-	if systems.Full() {
-		require.Less(t, peak, int64(768<<20))
-	}
+	return g, distant
+}
 
+// The time runs from the start of a node with empty disks until it has downloaded a large backlog and is ready.
+func TestBucketMeasureColdStart(t *testing.T) {
+	systems.Only(t)
+	const memoryLimit int64 = 768 * mib
+	events := scale(t, 1_000_000, 20_000)
+	g, distant := backlogOnlyInBucket(t, events)
+	node := g.nodes[0]
+
+	began := time.Now()
+	node.Start()
+	node.WaitReady()
+
+	_, _, peakMemory := node.memoryOf()
+	t.Logf("%d events: ready after %s, %d GETs, %.0f MiB, peak memory %d MiB", events, time.Since(began).Round(100*time.Millisecond),
+		distant.gets.Load(), node.metric("penstock_bucket_bytes_total")/mib, peakMemory/mib)
+	if systems.Full() {
+		require.Less(t, peakMemory, memoryLimit)
+	}
+}
+
+// The time runs from SIGTERM to a node with a large backlog until its standby is ready.
+func TestBucketMeasureHandOverOfABacklog(t *testing.T) {
+	systems.Only(t)
+	events := scale(t, 1_000_000, 20_000)
+	g, _ := backlogOnlyInBucket(t, events)
+	active := g.nodes[0]
+	active.Start()
+	active.WaitReady()
 	standby := g.add("n2").startAsStandby()
-	began = time.Now()
-	p.Signal(syscall.SIGTERM)
+
+	began := time.Now()
+	active.Signal(syscall.SIGTERM)
 	standby.WaitReady()
 	t.Logf("hand-over in %s", time.Since(began))
+
+	// The whole backlog has survived both the cold start and the hand-over.
 	g.run(0, "", "emitter", "resume", "orders/files", "--reason", "backlog")
 	require.EqualValues(t, events, waitDelivered(t, standby.Client(), "orders").Emitters[0].Delivered)
 }

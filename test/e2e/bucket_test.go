@@ -244,6 +244,8 @@ func TestBucketReplacesADamagedCacheButNeverAnOnlyCopy(t *testing.T) {
 	p := g.nodes[0]
 	p.putOrders()
 	sendByID(t, p.Client(), "orders", batch("w", 0, 10))
+
+	// The bucket holds the log, so the node can replace any damaged local file.
 	for _, pattern := range []string{"wal/wal-*", "wal/mark", "fsm.db", "stable.db", "identity"} {
 		require.Zero(t, p.Terminate())
 		files, _ := filepath.Glob(filepath.Join(p.DataDir, pattern))
@@ -253,6 +255,8 @@ func TestBucketReplacesADamagedCacheButNeverAnOnlyCopy(t *testing.T) {
 		p.WaitReady()
 		require.Len(t, tailAll(t, p, "orders"), 10, pattern)
 	}
+
+	// With these settings the local log may be the only copy, so the node refuses to start.
 	require.Zero(t, p.Terminate())
 	for want, opts := range map[string]options{
 		"not under this prefix": onBucket(server, "PENSTOCK_WAL_S3_PREFIX=typo"),
@@ -261,7 +265,7 @@ func TestBucketReplacesADamagedCacheButNeverAnOnlyCopy(t *testing.T) {
 	} {
 		g.cluster.Env = opts.Env
 		p.Start()
-		require.Equal(t, 11, p.WaitExit())
+		require.Equal(t, exitForeign, p.WaitExit())
 		require.Contains(t, testcluster.Tail(p.Log, 500), want)
 	}
 }
@@ -273,13 +277,16 @@ func TestBucketIsFilledFromABackupAndBackedUpAgain(t *testing.T) {
 	p := g.nodes[0]
 	p.putOrders()
 	sendByID(t, p.Client(), "orders", batch("w", 0, 10))
+
 	server := testbucket.InMemory(t)
 	for i, opts := range []options{onBucket(server), onBucket(server, "PENSTOCK_WAL_S3_PREFIX=second"), {}} {
 		backup, _ := runPenstock(t, 0, "", "backup", "--to", "-", "--addr", p.HTTP)
 		require.Zero(t, p.Terminate())
+
 		g.cluster.Env = opts.Env
 		p.Start()
-		require.Equal(t, 11, p.WaitExit(), "the directory belongs to another log")
+		require.Equal(t, exitForeign, p.WaitExit(), "the directory belongs to another log")
+
 		restore := func() string {
 			p.loseDisks()
 			cmd := command("restore", "--from", "-", "--config", p.Config)
@@ -292,6 +299,7 @@ func TestBucketIsFilledFromABackupAndBackedUpAgain(t *testing.T) {
 			require.Contains(t, restore(), "already has a log")
 			p.loseDisks()
 		}
+
 		p.Start()
 		p.WaitReady()
 		sendByID(t, p.Client(), "orders", batch("w", 0, 11+i))
@@ -411,7 +419,7 @@ func TestBucketWithoutItsHeadIsReplacedFromTheActiveNodesDirectory(t *testing.T)
 	require.Contains(t, []int{3, 16}, p.WaitExit())
 	acked := w.halt()
 	p.Start() // as a supervisor would; this must leave the local log alone
-	require.Equal(t, 3, p.WaitExit())
+	require.Equal(t, exitDamage, p.WaitExit())
 	require.Contains(t, testcluster.Tail(p.Log, 500), "keep all data directories")
 
 	require.NoError(t, os.Remove(filepath.Join(p.DataDir, "bucket-cache")))

@@ -23,7 +23,9 @@ func TestCloudEventsHTTPScenarios(t *testing.T) {
 	dir := corpus(t, "cloudevents-conformance")
 	feature, err := os.ReadFile(filepath.Join(dir, "http-protocol-binding.feature"))
 	require.NoError(t, err)
+
 	g := startGroup(t, options{Size: 1, Single: true})
+
 	ran := 0
 	for _, s := range scenariosOf(string(feature)) {
 		for _, contentType := range s.examples {
@@ -31,10 +33,12 @@ func TestCloudEventsHTTPScenarios(t *testing.T) {
 			name := "ce" + string(rune('a'+ran))
 			_, err := g.client().PutChannel(context.Background(), name, channelSpec(name, ""), client.PutOptions{})
 			require.NoError(t, err)
+
 			fill := func(v string) string { return strings.ReplaceAll(v, "<contentType>", contentType) }
 			raw := strings.ReplaceAll(fill(s.request), "\n", "\r\n")
 			req, err := http.ReadRequest(bufio.NewReader(strings.NewReader(raw)))
 			require.NoError(t, err)
+
 			// The scenario's Content-Length assumes different white space, so the body is everything after the headers.
 			_, body, _ := strings.Cut(fill(s.request), "\n\n")
 			out, err := http.NewRequest("POST", "http://"+g.nodes[0].HTTP+"/v1/channels/"+name+"/events", strings.NewReader(body))
@@ -45,6 +49,7 @@ func TestCloudEventsHTTPScenarios(t *testing.T) {
 			response, _ := io.ReadAll(resp.Body)
 			resp.Body.Close()
 			require.Equal(t, 200, resp.StatusCode, "%s: %s", s.name, response)
+
 			got := tailAll(t, g.nodes[0], name)
 			require.Len(t, got, 1)
 			e, err := event.ParseStructured([]byte(got[0].raw))
@@ -55,6 +60,7 @@ func TestCloudEventsHTTPScenarios(t *testing.T) {
 			require.JSONEq(t, s.data, string(e.Data), s.name)
 		}
 	}
+
 	require.GreaterOrEqual(t, ran, 4, "the scenarios were read")
 }
 

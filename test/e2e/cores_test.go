@@ -126,6 +126,7 @@ func TestRequestsDoNotCostTheLeadership(t *testing.T) {
 		return req
 	}
 	pages := bare("GET", "/v1/channels/orders/events?limit=10000")
+
 	t.Run("bodies that inflate", crowd{of: 200, role: "producer", make: post}.attack)
 	t.Run("pages of events", crowd{of: 100, role: "consumer", make: pages}.attack)
 	t.Run("pages of the leader", crowd{of: 100, role: "consumer", make: pages, leaderOnly: true}.attack)

@@ -35,10 +35,12 @@ func TestNodeRecoversFromATornOrTruncatedLog(t *testing.T) {
 	require.NoError(t, err)
 	w := startWriters(t, "torn", g.addresses(), 4, 5)
 	w.waitAcks(200)
+
 	for i := range scale(t, 30, 2) {
 		for _, what := range []string{"zeros", "cut", "flipped"} {
 			p := g.follower()
 			p.Kill()
+
 			path, from, end := lastBatch(t, p)
 			at := from + 40 + int64(i*131)%(end-from-40)
 			switch what {
@@ -49,6 +51,7 @@ func TestNodeRecoversFromATornOrTruncatedLog(t *testing.T) {
 			case "flipped":
 				flipBit(t, path, at)
 			}
+
 			began := time.Now()
 			p.Start()
 			p.WaitReady()
@@ -56,12 +59,15 @@ func TestNodeRecoversFromATornOrTruncatedLog(t *testing.T) {
 			w.waitAcks(30)
 		}
 	}
+
 	acked := w.halt()
 	checkStored(t, g, "torn", acked)
+
 	// The node is alone, and only its peers can repair the damage. It waits, logs the reason, and stops on a signal.
 	for _, p := range g.nodes {
 		require.Equal(t, 0, p.Terminate())
 	}
+
 	p := g.nodes[0]
 	path, at := activeBit(t, p, 0)
 	flipBit(t, path, at)
@@ -73,9 +79,11 @@ func TestNodeRecoversFromATornOrTruncatedLog(t *testing.T) {
 		}
 		return nil
 	})
+
 	began := time.Now()
 	p.Terminate()
 	t.Logf("ended %s after SIGTERM", time.Since(began).Round(time.Millisecond))
+
 	for _, p := range g.nodes {
 		p.Start()
 	}
@@ -97,6 +105,7 @@ func TestZeroedAndEmptyFilesAreRepairedOrRejectedByName(t *testing.T) {
 	require.NoError(t, err)
 	w := startWriters(t, "zeros", g.addresses(), 4, 5)
 	w.waitAcks(300)
+
 	zeroTail := func(size int64) func(*testing.T, *process) {
 		return func(t *testing.T, p *process) {
 			paths := segments(t, p)
@@ -106,9 +115,11 @@ func TestZeroedAndEmptyFilesAreRepairedOrRejectedByName(t *testing.T) {
 			overwriteWith(t, path, at, make([]byte, end-at))
 		}
 	}
+
 	empty := func(name string) func(*testing.T, *process) {
 		return func(t *testing.T, p *process) { require.NoError(t, os.Truncate(filepath.Join(p.DataDir, name), 0)) }
 	}
+
 	zeroPages := func(name string) func(*testing.T, *process) {
 		return func(t *testing.T, p *process) {
 			path := filepath.Join(p.DataDir, name)
@@ -117,6 +128,7 @@ func TestZeroedAndEmptyFilesAreRepairedOrRejectedByName(t *testing.T) {
 			overwriteWith(t, path, 2*4096, make([]byte, max(4096, info.Size()-2*4096))) // some pages are free: all of them
 		}
 	}
+
 	for _, k := range []struct {
 		name   string
 		damage func(*testing.T, *process)
@@ -138,18 +150,21 @@ func TestZeroedAndEmptyFilesAreRepairedOrRejectedByName(t *testing.T) {
 			saved, err = os.ReadFile(filepath.Join(p.DataDir, k.file))
 			require.NoError(t, err)
 		}
+
 		k.damage(t, p)
 		p.Start()
 		if k.file != "" {
-			require.Equal(t, 10, p.WaitExit(), "%s: %s", k.name, testcluster.Tail(p.Log, 2000))
+			require.Equal(t, exitDisk, p.WaitExit(), "%s: %s", k.name, testcluster.Tail(p.Log, 2000))
 			require.Contains(t, testcluster.Tail(p.Log, 3000), filepath.Join(p.DataDir, k.file), k.name)
 			require.NoError(t, os.WriteFile(filepath.Join(p.DataDir, k.file), saved, 0o600))
 			p.Start()
 		}
+
 		p.WaitReady()
 		require.NotContains(t, testcluster.Tail(p.Log, 1<<20), "panic:", k.name)
 		w.waitAcks(30)
 	}
+
 	acked := w.halt()
 	stored := checkStored(t, g, "zeros", acked)
 	w.mu.Lock()
@@ -167,12 +182,14 @@ func TestEachAckFollowsAnFsyncOnAMajority(t *testing.T) {
 	g := startGroup(t, options{})
 	_, err := g.client().PutChannel(context.Background(), "synced", channelSpec("synced", ""), client.PutOptions{})
 	require.NoError(t, err)
+
 	var traces []string
 	var detach []func()
 	for _, p := range g.nodes {
 		path, end := straceWith(t, p, "-ttt", "-T", "-y", "-e", "trace=fdatasync")
 		traces, detach = append(traces, path), append(detach, end)
 	}
+
 	c := g.leader().Client()
 	type span struct{ from, to time.Time }
 	var acks []span
@@ -184,6 +201,7 @@ func TestEachAckFollowsAnFsyncOnAMajority(t *testing.T) {
 		}
 	}
 	require.NotEmpty(t, acks)
+
 	for _, end := range detach {
 		end()
 	}
@@ -191,6 +209,7 @@ func TestEachAckFollowsAnFsyncOnAMajority(t *testing.T) {
 	for _, path := range traces {
 		syncs = append(syncs, syncedAt(t, path))
 	}
+
 	for _, a := range acks {
 		nodes := 0
 		for _, list := range syncs {
@@ -218,25 +237,30 @@ func TestAWipedNodeUnderItsOldIdIsRejectedWithTheRemedy(t *testing.T) {
 	require.NoError(t, err)
 	w := startWriters(t, "wiped", g.addresses(), 4, 5)
 	w.waitAcks(300)
+
 	for round := range scale(t, 20, 2) {
 		victim := g.follower()
 		if round%2 == 1 {
 			victim = g.leader()
 		}
+
 		victim.Kill()
 		kept := victim.DataDir + ".kept"
 		require.NoError(t, os.Rename(victim.DataDir, kept))
+
 		victim.Start()
-		require.Equal(t, 11, victim.WaitExit(), "%s", testcluster.Tail(victim.Log, 2000))
+		require.Equal(t, exitForeign, victim.WaitExit(), "%s", testcluster.Tail(victim.Log, 2000))
 		require.Contains(t, testcluster.Tail(victim.Log, 4000), "bring the node back under a new id")
 		require.NotContains(t, testcluster.Tail(victim.Log, 1<<20), "panic:")
 		w.waitAcks(50)
+
 		// With its original disk, the node is accepted again.
 		require.NoError(t, os.RemoveAll(victim.DataDir))
 		require.NoError(t, os.Rename(kept, victim.DataDir))
 		victim.Start()
 		victim.WaitReady()
 	}
+
 	acked := w.halt()
 	checkStored(t, g, "wiped", acked)
 }

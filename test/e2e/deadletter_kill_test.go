@@ -147,12 +147,14 @@ func TestAtMostOnceThroughKillsAttemptsNothingTwice(t *testing.T) {
 	m := &flaky{tries: map[string]int{}, taken: map[string]int{}, ids: map[string]map[string]bool{}}
 	web := httptest.NewServer(m)
 	t.Cleanup(web.Close)
+
 	b := &buried{group: startGroup(t, options{})}
 	b.c = b.client()
 	spec := fmt.Appendf(nil, `{"name":"orders","semantics":"at-most-once","order":"none","emitters":[%s]}`, webhookEmitter("billing", web.URL, ""))
 	_, err := b.c.PutChannel(context.Background(), "orders", spec, client.PutOptions{})
 	require.NoError(t, err)
 	waitOwned(t, b.c, "orders")
+
 	sent := 0
 	for range scale(t, 10, 2) {
 		for range 20 {
@@ -165,6 +167,7 @@ func TestAtMostOnceThroughKillsAttemptsNothingTwice(t *testing.T) {
 		owner.Start()
 		owner.WaitReady()
 	}
+
 	var e apitype.LedgerRow
 	wait.For(t, "all resolved", func() error {
 		if e = b.ledger(b.c); e.Pending != 0 {
@@ -172,11 +175,13 @@ func TestAtMostOnceThroughKillsAttemptsNothingTwice(t *testing.T) {
 		}
 		return nil
 	})
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for id, n := range m.tries {
 		require.Equal(t, 1, n, "%s was attempted twice", id)
 	}
+
 	require.EqualValues(t, sent, e.Accepted)
 	require.Zero(t, e.Dead)
 	require.EqualValues(t, sent, e.Delivered+e.Lost)

@@ -201,6 +201,7 @@ func TestReplayWhoseOwnerIsKilledIsUnknownAndCanBeLookedUp(t *testing.T) {
 	b := bury(t, 10)
 	owner := b.owner(nil)
 	asked := b.other(owner).Client()
+
 	b.receiver.Script("it", destination.Step{Fault: destination.Hang})
 	type result struct {
 		res apitype.ActionResult
@@ -211,6 +212,7 @@ func TestReplayWhoseOwnerIsKilledIsUnknownAndCanBeLookedUp(t *testing.T) {
 		res, err := asked.Replay(context.Background(), apitype.ActionRequest{IDs: b.ids, Reason: "try"})
 		done <- result{res, err}
 	}()
+
 	wait.For(t, "attempts are under way", func() error {
 		if len(b.receiver.Received("it")) == 0 {
 			return fmt.Errorf("none yet")
@@ -218,11 +220,13 @@ func TestReplayWhoseOwnerIsKilledIsUnknownAndCanBeLookedUp(t *testing.T) {
 		return nil
 	})
 	owner.Kill()
+
 	r := <-done
 	if r.err == nil {
 		require.Len(t, r.res.Results, 10)
 		require.Equal(t, 10, r.res.Counts["unknown"], "%v", r.res.Results)
 	}
+
 	b.c = newClient(t, b.other(owner).HTTP, b.other(owner, b.other(owner)).HTTP)
 	b.owner(owner)
 	wait.For(t, "the intent is closed", func() error {
@@ -237,6 +241,7 @@ func TestReplayWhoseOwnerIsKilledIsUnknownAndCanBeLookedUp(t *testing.T) {
 		}
 		return fmt.Errorf("%+v", audit)
 	})
+
 	b.receiver.Script("it")
 	wait.For(t, "the second replay delivers", func() error {
 		letters, err := b.c.DeadLetters(context.Background(), client.DeadLetterFilter{})
@@ -256,9 +261,11 @@ func TestReplayWhoseOwnerIsKilledIsUnknownAndCanBeLookedUp(t *testing.T) {
 		}
 		return err
 	})
+
 	b.sameIDs()
 	e := b.ledger(b.c)
 	require.EqualValues(t, 10, e.Delivered)
+
 	owner.Start()
 	owner.WaitReady()
 	require.EqualValues(t, 10, b.ledger(owner.Client()).Delivered)
@@ -271,17 +278,20 @@ func TestWithoutAMajorityNothingIsReplayed(t *testing.T) {
 	b := bury(t, 3)
 	owner := b.owner(nil)
 	b.receiver.Script("it")
+
 	for _, p := range b.nodes {
 		if p != owner {
 			p.Kill()
 		}
 	}
+
 	_, err := owner.Client().Replay(context.Background(), apitype.ActionRequest{IDs: b.ids})
 	require.Error(t, err)
 	_, err = owner.Client().Discard(context.Background(), apitype.ActionRequest{IDs: b.ids, Reason: "x"})
 	require.Error(t, err)
 	time.Sleep(2 * time.Second)
 	require.Empty(t, b.receiver.Received("it"))
+
 	for _, p := range b.nodes {
 		if p != owner {
 			p.Start()
@@ -290,6 +300,7 @@ func TestWithoutAMajorityNothingIsReplayed(t *testing.T) {
 	for _, p := range b.nodes {
 		p.WaitReady()
 	}
+
 	require.EqualValues(t, 3, b.ledger(b.c).Dead)
 	require.Empty(t, b.receiver.Received("it"))
 }
@@ -300,12 +311,14 @@ func TestAFailingVolumeMovesItsEmittersAndLosesNothing(t *testing.T) {
 	t.Parallel()
 	b := bury(t, 5)
 	owner := b.owner(nil)
+
 	kept := owner.DeadLetterDir + ".kept"
 	// A node creates a missing directory again, so the owner must not run between the two steps.
 	owner.Signal(syscall.SIGSTOP)
 	require.NoError(t, os.Rename(owner.DeadLetterDir, kept))
 	require.NoError(t, os.WriteFile(owner.DeadLetterDir, nil, 0o600)) // from now on every operation on the volume fails
 	owner.Signal(syscall.SIGCONT)
+
 	sendByID(t, b.c, "orders", batch("d", 5, 20))
 	next := b.owner(owner)
 	wait.For(t, "the new owner writes the dead letters", func() error {
@@ -315,18 +328,21 @@ func TestAFailingVolumeMovesItsEmittersAndLosesNothing(t *testing.T) {
 		return nil
 	})
 	require.NotEqual(t, owner.ID, next.ID)
+
 	owner.Signal(syscall.SIGSTOP)
 	require.NoError(t, os.Remove(owner.DeadLetterDir))
 	require.NoError(t, os.Rename(kept, owner.DeadLetterDir))
 	owner.Signal(syscall.SIGCONT)
 	b.receiver.Script("it")
 	sendByID(t, b.c, "orders", batch("d", 25, 5))
+
 	wait.For(t, "delivery goes on", func() error {
 		if e := b.ledger(b.c); e.Delivered != 5 {
 			return fmt.Errorf("%+v", e)
 		}
 		return nil
 	})
+
 	wait.For(t, "every dead letter is in the new owner's volume", func() error {
 		letters, err := b.c.DeadLetters(context.Background(), client.DeadLetterFilter{})
 		if err != nil {

@@ -49,6 +49,7 @@ func TestNoInversionAcrossALeaderChange(t *testing.T) {
 	g := startGroup(t, options{})
 	c := g.client()
 	ctx := context.Background()
+
 	modes := map[string]*ordered{}
 	for _, order := range []string{"total", "key"} {
 		o := &ordered{seen: map[string]bool{}, arrived: map[string][]string{}}
@@ -60,6 +61,7 @@ func TestNoInversionAcrossALeaderChange(t *testing.T) {
 		_, err := c.PutChannel(ctx, order, spec, client.PutOptions{})
 		require.NoError(t, err)
 	}
+
 	sent := scale(t, 1000, 300)
 	send := func(from, to int) {
 		for i := from; i < to; i += 10 {
@@ -72,12 +74,14 @@ func TestNoInversionAcrossALeaderChange(t *testing.T) {
 			}
 		}
 	}
+
 	send(0, sent/3/10*10)
 	leader := g.leader()
 	leader.Kill()
 	send(sent/3/10*10, sent*2/3/10*10)
 	leader.Start()
 	leader.WaitReady()
+
 	l, err := c.Ledger(ctx, "total")
 	require.NoError(t, err)
 	if owner := g.byID(l.Emitters[0].Owner); owner != nil {
@@ -88,6 +92,7 @@ func TestNoInversionAcrossALeaderChange(t *testing.T) {
 	} else {
 		send(sent*2/3/10*10, sent)
 	}
+
 	for order, o := range modes {
 		waitDelivered(t, c, order)
 		o.mu.Lock()
@@ -226,11 +231,13 @@ func TestOnlyTheFailedDestinationIsReplayedAndACrashCanBeResumed(t *testing.T) {
 	t.Parallel()
 	b := newBuried(t, options{})
 	ctx := context.Background()
+
 	b.receiver.Script("it", destination.Step{Status: 410})
 	_, err := b.c.PutChannel(ctx, "orders", channelSpec("orders", "",
 		webhookEmitter("billing", b.web+"/hook/it", `"dead_letter":{"max_retries":0}`), webhookEmitter("two", b.web+"/hook/two", ""), webhookEmitter("three", b.web+"/hook/three", "")), client.PutOptions{})
 	require.NoError(t, err)
 	waitOwned(t, b.c, "orders")
+
 	sendByID(t, b.c, "orders", batch("d", 0, 50))
 	wait.For(t, "dead at one, delivered at two", func() error {
 		l, err := b.c.Ledger(ctx, "orders")
@@ -239,11 +246,13 @@ func TestOnlyTheFailedDestinationIsReplayedAndACrashCanBeResumed(t *testing.T) {
 		}
 		return nil
 	})
+
 	b.ids = ids(mustLetters(t, b))
 	require.Len(t, b.ids, 50)
 	for _, r := range b.receiver.Received("it") {
 		b.first[r.ID] = r
 	}
+
 	owner := b.owner(nil)
 	asked := b.other(owner).Client()
 	b.receiver.Script("it", destination.Step{Delay: destination.Duration(30 * time.Millisecond)})
@@ -253,6 +262,7 @@ func TestOnlyTheFailedDestinationIsReplayedAndACrashCanBeResumed(t *testing.T) {
 		res, err := asked.Replay(ctx, apitype.ActionRequest{IDs: b.ids, Reason: "fixed"})
 		t.Logf("the replay whose owner died: %v %v", res.Counts, err)
 	}()
+
 	wait.For(t, "20 are sent", func() error {
 		if n := len(b.receiver.Received("it")); n < 20 {
 			return fmt.Errorf("%d", n)
@@ -261,9 +271,11 @@ func TestOnlyTheFailedDestinationIsReplayedAndACrashCanBeResumed(t *testing.T) {
 	})
 	owner.Kill()
 	<-done
+
 	sentBefore := len(b.receiver.Received("it"))
 	b.c = newClient(t, b.other(owner).HTTP, b.other(owner, b.other(owner)).HTTP)
 	b.owner(owner)
+
 	resolved := 0
 	wait.For(t, "the rest is resumed", func() error {
 		res, err := b.c.Replay(ctx, apitype.ActionRequest{IDs: b.ids})
@@ -276,11 +288,13 @@ func TestOnlyTheFailedDestinationIsReplayedAndACrashCanBeResumed(t *testing.T) {
 		}
 		return nil
 	})
+
 	require.Greater(t, resolved, 10, "events delivered before the crash are not sent again")
 	b.sameIDs()
 	require.LessOrEqual(t, len(b.receiver.Received("it")), 50+4+sentBefore-20, "only replays in flight may arrive twice")
 	require.Len(t, b.receiver.Received("two"), 50, "the other destinations see nothing of it")
 	require.Len(t, b.receiver.Received("three"), 50)
+
 	unknown := false
 	for _, r := range b.trail("dlq.replay") {
 		require.False(t, r.Open)

@@ -172,8 +172,10 @@ func TestDeletingAChannelIsAudited(t *testing.T) {
 	t.Parallel()
 	b := bury(t, 3)
 	ctx := context.Background()
+
 	require.Error(t, errorOf(b.c.DeleteChannel(ctx, "orders", client.DeleteOptions{})))
 	require.NoError(t, errorOf(b.c.DeleteChannel(ctx, "orders", client.DeleteOptions{Discard: true})))
+
 	for _, p := range b.nodes {
 		wait.For(t, p.ID+" shows both acts", func() error {
 			records, err := p.Client().Audit(ctx, 100)
@@ -201,6 +203,7 @@ func TestLeaderKilledInMidReplay(t *testing.T) {
 	t.Parallel()
 	b := bury(t, 12)
 	ctx := context.Background()
+
 	owner := b.owner(nil)
 	leader := b.leader()
 	if leader == owner {
@@ -213,6 +216,7 @@ func TestLeaderKilledInMidReplay(t *testing.T) {
 			return nil
 		})
 	}
+
 	asked := b.other(owner, leader)
 	b.receiver.Script("it", destination.Step{Delay: destination.Duration(time.Second)})
 	type result struct {
@@ -224,6 +228,7 @@ func TestLeaderKilledInMidReplay(t *testing.T) {
 		res, err := asked.Client().Replay(ctx, apitype.ActionRequest{IDs: b.ids, Reason: "fixed"})
 		done <- result{res, err}
 	}()
+
 	wait.For(t, "attempts are under way", func() error {
 		if len(b.receiver.Received("it")) == 0 {
 			return fmt.Errorf("none yet")
@@ -231,12 +236,14 @@ func TestLeaderKilledInMidReplay(t *testing.T) {
 		return nil
 	})
 	leader.Kill()
+
 	r := <-done
 	require.NoError(t, r.err, "the request was begun, and gets a response")
 	require.Len(t, r.res.Results, 12)
 	for _, s := range r.res.Results {
 		require.Contains(t, []string{"delivered", "not_sent", "unknown"}, s.Status, "%v", r.res.Results)
 	}
+
 	b.c = newClient(t, owner.HTTP, asked.HTTP)
 	b.receiver.Script("it")
 	wait.For(t, "every id can be looked up, and open dead letters are delivered", func() error {
@@ -260,8 +267,10 @@ func TestLeaderKilledInMidReplay(t *testing.T) {
 		}
 		return nil
 	})
+
 	b.sameIDs()
 	require.EqualValues(t, 12, b.ledger(b.c).Delivered)
+
 	wait.For(t, "every intent has its outcome", func() error {
 		for _, r := range b.trail("dlq.replay") {
 			if r.Open {

@@ -212,15 +212,18 @@ func TestAtMostOnceAttemptsNothingTwiceWhateverTheStep(t *testing.T) {
 	s := startStepped(t, func(url string) []byte {
 		return fmt.Appendf(nil, `{"name":"orders","semantics":"at-most-once","order":"none","emitters":[%s]}`, webhookEmitter("billing", url, ""))
 	})
+
 	for range scale(t, 20, 1) {
 		for _, point := range []string{"emit.before_send", "emit.after_send", "emit.after_outcome"} {
 			s.killAt(point, func() { s.send(); time.Sleep(20 * time.Millisecond) })
 		}
 	}
+
 	e := s.settle()
 	require.Empty(t, s.look())
 	require.EqualValues(t, s.sent, e.Delivered+e.Lost)
 	require.NotZero(t, e.Lost)
+
 	s.m.mu.Lock()
 	defer s.m.mu.Unlock()
 	missed := 0
@@ -233,11 +236,13 @@ func TestAtMostOnceAttemptsNothingTwiceWhateverTheStep(t *testing.T) {
 		if missed++; missed > 50 {
 			continue // explain reads the log: a sample
 		}
+
 		x, err := s.c.Explain(context.Background(), id, client.ExplainOptions{})
 		require.NoError(t, err)
 		require.Len(t, x.Events, 1, id)
 		require.Equal(t, "lost", x.Events[0].Deliveries[0].State, "%s did not arrive", id)
 	}
+
 	require.LessOrEqual(t, missed, int(e.Lost), "events that missed the receiver count as lost")
 	require.LessOrEqual(t, int(e.Delivered), len(s.m.taken), "only events that the destination accepted count as delivered")
 	t.Logf("%d events, %d delivered, %d taken, %d lost", s.sent, e.Delivered, len(s.m.taken), e.Lost)

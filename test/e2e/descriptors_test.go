@@ -25,11 +25,13 @@ func TestIdleConnectionsLeaveDescriptorsForTheRest(t *testing.T) {
 	emitter := fmt.Sprintf(`{"name":"out","kind":"file","batch":{"events":1},"file":{"directory":%q}}`, out)
 	_, err := g.client().PutChannel(context.Background(), "c", channelSpec("c", "", emitter), client.PutOptions{})
 	require.NoError(t, err)
+
 	for range 200 {
 		c, err := net.DialTimeout("tcp", p.HTTP, 5*time.Second)
 		require.NoError(t, err)
 		defer c.Close()
 	}
+
 	const events = 40
 	for i := range events { // a segment holds about 10
 		status, response := p.post("/v1/channels/c/events", "application/json", fmt.Appendf(nil, "%q", strings.Repeat(fmt.Sprint(i), 50_000)))
@@ -41,6 +43,7 @@ func TestIdleConnectionsLeaveDescriptorsForTheRest(t *testing.T) {
 		}
 		return nil
 	})
+
 	log, err := os.ReadFile(p.Log)
 	require.NoError(t, err)
 	require.Contains(t, string(log), "limits.connections is lowered")

@@ -213,7 +213,7 @@ func TestProducersCarryOnWhileTheLeadersDiskFillsCompletely(t *testing.T) {
 		require.NoError(t, err)
 	}
 
-	require.Equal(t, 10, leader.WaitExit(), "the exit code for a disk fault")
+	require.Equal(t, exitDisk, leader.WaitExit(), "the exit code for a disk fault")
 
 	// With free space it rejoins, and nothing is missing.
 	leader.freeUp()

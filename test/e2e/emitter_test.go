@@ -104,10 +104,12 @@ func TestLastEventBeforeSilenceIsDeliveredAfterItsLinger(t *testing.T) {
 	_, err := c.PutChannel(ctx, "silence", channelSpec("silence", "", webhookEmitter("hook", hook.url(), `"batch":{"events":100,"linger":"1s"}`)), client.PutOptions{})
 	require.NoError(t, err)
 	waitOwned(t, c, "silence")
+
 	for i := range 3 {
 		sent := time.Now() // before the request, because the linger may begin long before a slow response arrives
 		_, err := c.Send(ctx, "silence", batch("s", i, 1), batchType, client.SendOptions{})
 		require.NoError(t, err)
+
 		wait.For(t, "delivered without a further event", func() error {
 			if n := hook.count(); n <= i {
 				return fmt.Errorf("%d requests", n)

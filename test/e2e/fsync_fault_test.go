@@ -31,12 +31,15 @@ func TestFailedFsyncEndsOnlyThatNode(t *testing.T) {
 		if leads {
 			victim = g.leader()
 		}
+
 		strace(t, victim, "error=EIO:when=1")
-		require.Equal(t, 10, victim.WaitExit(), "%s", testcluster.Tail(victim.Log, 2000))
+		require.Equal(t, exitDisk, victim.WaitExit(), "%s", testcluster.Tail(victim.Log, 2000))
 		ackAfter(t, w, time.Now())
+
 		victim.Start()
 		victim.WaitReady()
 	}
+
 	checkStored(t, g, "load", w.halt())
 }
 
@@ -47,6 +50,7 @@ func TestHungFsyncOfTheLeaderBlocksNoOtherNode(t *testing.T) {
 	t.Parallel()
 	g, w := tracedGroup(t)
 	victim := g.leader()
+
 	trace, detach := strace(t, victim, "delay_enter=60s:when=1")
 	wait.For(t, "a hung fsync", func() error {
 		if !bytes.Contains([]byte(testcluster.Tail(trace, 1<<20)), []byte("fdatasync(")) {
@@ -54,10 +58,12 @@ func TestHungFsyncOfTheLeaderBlocksNoOtherNode(t *testing.T) {
 		}
 		return nil
 	})
+
 	hung := time.Now()
 	took := ackAfter(t, w, hung.Add(50*time.Millisecond)) // acks from before the hang may still arrive
 	t.Logf("next ack %s after the fsync hung", took.Round(time.Millisecond))
 	require.NotEqual(t, victim, g.leader())
+
 	wait.For(t, "the stalled node gives up", func() error {
 		if !strings.Contains(testcluster.Tail(victim.Log, 1<<20), "exiting after a fatal error") {
 			return errors.New("not yet")
@@ -65,7 +71,8 @@ func TestHungFsyncOfTheLeaderBlocksNoOtherNode(t *testing.T) {
 		return nil
 	})
 	detach() // a thread that strace delays cannot end before
-	require.Equal(t, 10, victim.WaitExit(), "%s", testcluster.Tail(victim.Log, 2000))
+	require.Equal(t, exitDisk, victim.WaitExit(), "%s", testcluster.Tail(victim.Log, 2000))
+
 	victim.Start()
 	victim.WaitReady()
 	checkStored(t, g, "load", w.halt())

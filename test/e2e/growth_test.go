@@ -45,6 +45,7 @@ func TestMillionsOfPendingEventsKeepStartFastAndMemoryLow(t *testing.T) {
 		`"dedup":{"window":"1h","max_keys":20000000},"retention":{"keep":"0s","max_unresolved":"100GiB"}`,
 		webhookEmitter("hook", "http://127.0.0.1:1/", `"retry":{"ttl":"24h","backoff":{"min":"1s","max":"5s"}}`)), client.PutOptions{})
 	require.NoError(t, err)
+
 	began := time.Now()
 	const batch, writers = 1000, 4
 	var next atomic.Int64
@@ -65,12 +66,14 @@ func TestMillionsOfPendingEventsKeepStartFastAndMemoryLow(t *testing.T) {
 	wg.Wait()
 	t.Logf("%d events in %v", total, time.Since(began).Round(time.Second))
 	waitApplied(t, g)
+
 	limit := int64(1 << 30)
 	for _, p := range g.nodes {
 		rss, anon, peak := p.memoryOf()
 		t.Logf("%s with %d pending: %d MiB resident, %d MiB of it not of files, at most %d MiB", p.ID, total, rss>>20, anon>>20, peak>>20)
 		require.Less(t, p.memory(), limit)
 	}
+
 	for _, stop := range []func(p *process){func(p *process) { p.Kill() }, func(p *process) { p.Terminate() }} {
 		victim := g.follower()
 		stop(victim)
@@ -78,15 +81,18 @@ func TestMillionsOfPendingEventsKeepStartFastAndMemoryLow(t *testing.T) {
 		victim.Start()
 		victim.WaitReady()
 		took := time.Since(began)
+
 		rss, anon, peak := victim.memoryOf()
 		t.Logf("%s ready in %v: %d MiB resident, %d MiB of it not of files, at most %d MiB", victim.ID, took.Round(time.Millisecond), rss>>20, anon>>20, peak>>20)
 		if systems.Full() {
 			require.Less(t, took, 10*time.Second)
 		}
 		require.Less(t, victim.memory(), limit)
+
 		status, response := victim.post("/v1/channels/many/events", batchType, small(&bytes.Buffer{}, 9, int(took), 1))
 		require.Equal(t, http.StatusOK, status, response)
 	}
+
 	waitApplied(t, g)
 }
 
@@ -101,6 +107,7 @@ func TestALargeRetainedLogKeepsStartFastAndMemoryLow(t *testing.T) {
 	c := g.client()
 	_, err := c.PutChannel(ctx, "kept", channelSpec("kept", `"retention":{"keep":"24h"}`), client.PutOptions{})
 	require.NoError(t, err)
+
 	began := time.Now()
 	bulk(t, g.addresses(), "kept", total*mib)
 	p := g.nodes[0]
@@ -109,18 +116,21 @@ func TestALargeRetainedLogKeepsStartFastAndMemoryLow(t *testing.T) {
 	require.EqualValues(t, 1, max(s.FirstIndex, 1), "all is retained")
 	require.Greater(t, dirSize(t, filepath.Join(p.DataDir, "wal")), int64(total)*mib*9/10)
 	t.Logf("%d MiB in %v", total, time.Since(began).Round(time.Second))
+
 	for _, stop := range []func(){p.Kill, func() { p.Terminate() }} {
 		stop()
 		began := time.Now()
 		p.Start()
 		p.WaitReady()
 		took := time.Since(began)
+
 		rss, anon, peak := p.memoryOf()
 		t.Logf("ready in %v: %d MiB resident, %d MiB of it not of files, at most %d MiB", took.Round(time.Millisecond), rss>>20, anon>>20, peak>>20)
 		if systems.Full() {
 			require.Less(t, took, 10*time.Second)
 		}
 		require.Less(t, p.memory(), int64(1<<30))
+
 		status, response := p.do(http.MethodGet, "/v1/channels/kept/events?from=0&limit=1", "", nil)
 		require.Equal(t, http.StatusOK, status, response)
 		require.Contains(t, response, `"penstockindex"`)
@@ -131,18 +141,19 @@ func TestALargeRetainedLogKeepsStartFastAndMemoryLow(t *testing.T) {
 // trimmed. On each node, the median memory of the last third is at most a fifth above that of the second third.
 func TestMemoryIsFlatUnderFullLoad(t *testing.T) {
 	systems.Only(t)
-	minutes := scale(t, 600, 12) // seconds
+	seconds := scale(t, 600, 12)
 	g := startGroup(t, options{SegmentBytes: "8MiB", SnapshotBytes: "16MiB", Profiles: true})
 	ctx := context.Background()
-	window := fmt.Sprintf("%ds", max(minutes/10, 1))
+	window := fmt.Sprintf("%ds", max(seconds/10, 1))
 	_, err := g.client().PutChannel(ctx, "flat", channelSpec("flat",
 		`"dedup":{"window":"`+window+`"},"retention":{"keep":"0s"}`, fileEmitter("files", "out", "")), client.PutOptions{})
 	require.NoError(t, err)
+
 	w := startWriters(t, "flat", g.addresses(), 8, 100)
 	samples := map[string][]int64{}
 	third := scale(t, 20, 3) // samples
 	for range 3 * third {
-		time.Sleep(time.Duration(minutes) * time.Second / time.Duration(3*third))
+		time.Sleep(time.Duration(seconds) * time.Second / time.Duration(3*third))
 		w.waitAcks(200) // without load nothing grows
 		for _, p := range g.nodes {
 			samples[p.ID] = append(samples[p.ID], p.memory())
@@ -150,11 +161,13 @@ func TestMemoryIsFlatUnderFullLoad(t *testing.T) {
 	}
 	w.halt()
 	waitDelivered(t, g.client(), "flat")
+
 	for id, all := range samples {
 		second := slices.Sorted(slices.Values(all[third : 2*third]))[third/2]
 		last := slices.Sorted(slices.Values(all[2*third:]))[third/2]
 		t.Logf("%s: median of the second third %d MiB, of the last %d MiB; %d acks", id, second>>20, last>>20, w.count())
 		require.Less(t, last, max(second*12/10, second+64<<20))
 	}
+
 	waitApplied(t, g)
 }

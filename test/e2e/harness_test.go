@@ -23,6 +23,17 @@ import (
 	"penstock/plugin/pluginv1"
 )
 
+// These are the documented exit codes of the binary.
+const (
+	exitDamage      = 3  // The log is corrupt.
+	exitNothingSent = 5  // "penstock send" had nothing to send.
+	exitDisk        = 10 // A write failed or hung, or a file is missing or corrupt.
+	exitForeign     = 11 // The data directory belongs to another node or log, was wiped, or is an old copy.
+	exitInUse       = 12 // Another process uses the data directory.
+	exitDrainFailed = 14 // The node could not finish its shutdown in time.
+	exitRemoved     = 15 // The node was removed from the cluster.
+)
+
 // binary is the penstock under test.
 var binary string
 

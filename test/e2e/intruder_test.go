@@ -143,17 +143,21 @@ func TestAnUnauthenticatedCallerOnTheRaftPortReadsAndChangesNothing(t *testing.T
 	t.Parallel()
 	g, s := knownToAll(t)
 	before, leader := clusterOf(t, g.nodes[0]), g.leader()
+
 	read := endian.LittleEndian.AppendUint32(nil, 1)
 	for _, n := range []uint64{1, 10000, 0, 0} {
 		read = endian.LittleEndian.AppendUint64(read, n)
 	}
+
+	const cardNumber = "4111" // from the event that knownToAll has stored
 	for _, version := range versions {
 		response := s.say(leader.Raft, version, peerRequests, leader.ID, request("cluster.log-read", read))
-		require.NotContains(t, string(response), "4111", "version %d", version)
+		require.NotContains(t, string(response), cardNumber, "version %d", version)
 		require.Empty(t, response, "version %d", version)
 		s.say(leader.Raft, version, peerRequests, leader.ID, request("cluster.propose", append([]byte{4, 1, 6}, "orders\x01"...))) // deletes the channel
 		s.say(leader.Raft, version, peerRequests, leader.ID, request("cluster.propose", []byte{200, 1}))                           // an unknown command
 	}
+
 	unharmed(t, g, before)
 	require.Contains(t, testcluster.Tail(leader.Log, 1<<20), `"reason":"key"`, "the rejection is reported")
 }
@@ -165,20 +169,24 @@ func TestAnUnauthenticatedCallerOnTheGossipPortStopsNoNode(t *testing.T) {
 	t.Parallel()
 	g, s := knownToAll(t)
 	before := clusterOf(t, g.nodes[0])
+
 	label := s.name + "/" + hex.EncodeToString(s.cluster)
 	labelled := func(b []byte) []byte { return append(append([]byte{244, byte(len(label))}, label...), b...) }
 	empty := []byte("\x09\x82\xa4Algo\x00\xa3Buf\xa3\x00\x03\x02") // compressed, and nothing in it
 	bomb := labelled(inflating(60 << 10))
+
 	allocated := map[*process]int64{}
 	for _, p := range g.nodes {
 		allocated[p] = p.allocated()
 	}
+
 	for i, p := range g.nodes {
 		victim := g.nodes[(i+1)%len(g.nodes)]
 		for _, version := range versions {
 			s.impersonate(p, victim, version)
 			s.say(p.Gossip, version, gossips, "", labelled(empty))
 		}
+
 		conn, err := net.Dial("udp", p.Gossip)
 		require.NoError(t, err)
 		for range 20 {
@@ -188,10 +196,12 @@ func TestAnUnauthenticatedCallerOnTheGossipPortStopsNoNode(t *testing.T) {
 		conn.Close()
 	}
 	time.Sleep(6 * time.Second) // a round of hellos, in which a node would be told that it is another
+
 	unharmed(t, g, before)
 	for _, p := range g.nodes {
 		require.Less(t, p.allocated()-allocated[p], int64(100<<20), "%s decompressed an unauthenticated message", p.ID)
 	}
+
 	again := g.nodes[0] // and each is known again when it starts
 	again.Terminate()
 	again.Start()
@@ -241,16 +251,19 @@ func TestAnUnauthenticatedCallerKeepsNoRestartedNodeOut(t *testing.T) {
 	g, s := knownToAll(t)
 	leader := g.leader()
 	var restarted *process
+
 	ctx, stop := context.WithTimeout(context.Background(), 45*time.Second)
 	defer stop()
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer stop()
+
 	for _, p := range g.nodes {
 		if p != leader {
 			restarted = p
 		}
 	}
+
 	for _, p := range g.nodes {
 		if p == restarted {
 			continue
@@ -259,6 +272,7 @@ func TestAnUnauthenticatedCallerKeepsNoRestartedNodeOut(t *testing.T) {
 		wg.Go(func() { s.occupy(ctx, p.Raft, peerRequests, p.ID) })
 	}
 	time.Sleep(5 * time.Second)
+
 	restarted.Terminate()
 	restarted.Start()
 	restarted.WaitReady()

@@ -94,19 +94,25 @@ func TestReplayJobsFromTheCommandLine(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{Size: 1, Single: true})
 	dest := finishedEvents(g, 1000, http.StatusGone)
+
 	out, _ := g.run(0, "", "dlq", "replay", "orders/w", "--error", "4xx", "--since", "2h", "--wait", "--yes")
 	require.Regexp(t, `1000 +1000 +0 +0 +0 +0 +0`, out)
+
 	out, warnings := g.run(0, "", "replay", "orders/w", "--since", "2h", "--dry-run")
 	require.Regexp(t, `1000 +10 +0 +0 +0`, out)
 	require.Contains(t, warnings, "--new-ids")
+
 	g.run(0, "", "replay", "orders/w", "--since", "2h", "--new-ids", "--wait", "--yes")
 	out, _ = g.run(0, "", "job", "list")
 	require.Regexp(t, `(?s)delivered +done.*dead_letters +done`, out)
+
 	out, _ = g.run(0, "", "channel", "show", "orders")
 	require.Contains(t, out, "w must remember ids for at least 1h5m15s")
+
+	const windowSeconds = "3915" // 1h5m15s
 	dest.locked(func() {
 		require.Equal(t, 2000, len(dest.batchOf))
-		require.Equal(t, "3915", dest.window)
+		require.Equal(t, windowSeconds, dest.window)
 	})
 }
 
@@ -203,12 +209,15 @@ func TestJobLeavesARateLimitedKeyAlone(t *testing.T) {
 		event := fmt.Sprintf(`[{"specversion":"1.0","source":"s","type":"t","id":%q,"subject":%q}]`, id, key)
 		sendByID(t, g.client(), "orders", []byte(event))
 	}
+
 	send("first", "free")
 	send("second", "held")
 	g.awaitOutput(`"delivered": *2`, "ledger", "orders", "-o", "json")
+
 	limited.Store(true)
 	send("third", "held")
 	g.awaitOutput("Too Many Requests", "explain", "third")
+
 	g.run(0, "", "replay", "orders/w", "--since", "1h", "--yes")
 	g.awaitOutput(`"delivered": *[12]`, "job", "list", "-o", "json")
 	time.Sleep(time.Second)

@@ -131,15 +131,18 @@ func TestDeletedStateIsRebuilt(t *testing.T) {
 	ctx := context.Background()
 	_, err := c.PutChannel(ctx, "base", channelSpec("base", "", fileEmitter("files", "out", "")), client.PutOptions{})
 	require.NoError(t, err)
+
 	for i := range 20 {
 		status, response := g.nodes[0].post(fmt.Sprintf("/v1/channels/base/events?source=s&partition=%d&offset=%d:%d", i%3, i*100, i), batchType, batch("off", i*5, 5))
 		require.Equal(t, 200, status, response)
 	}
 	waitDelivered(t, c, "base")
 	waitApplied(t, g)
+
 	before, err := g.nodes[0].Client().Offsets(ctx, "base")
 	require.NoError(t, err)
 	require.Len(t, before, 3)
+
 	victim := g.follower()
 	require.Equal(t, 0, victim.Terminate())
 	states, err := filepath.Glob(filepath.Join(victim.DataDir, "fsm*"))
@@ -148,9 +151,11 @@ func TestDeletedStateIsRebuilt(t *testing.T) {
 	for _, s := range states {
 		require.NoError(t, os.RemoveAll(s))
 	}
+
 	victim.Start()
 	victim.WaitReady()
 	waitApplied(t, g)
+
 	after, err := victim.Client().Offsets(ctx, "base")
 	require.NoError(t, err)
 	require.Equal(t, before, after)

@@ -145,19 +145,23 @@ func (r *reminders) report(allowed time.Duration) time.Duration {
 func TestNoDelayedEventIsEarlyOrLostWhileTheLeaderAndTheOwnerAreKilled(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
+
 	// The owner waits for the wall clock, which is the receiver's too. But an event whose time precedes its commit is not delayed,
 	// and the short form may commit that late on a busy machine, while the cluster's time is ahead.
 	events, span, allowed := 500, 10*time.Second, 250*time.Millisecond
 	if systems.Full() {
 		events, span, allowed = 10_000, 40*time.Second, 0
 	}
+
 	r := startReminders(t, options{Size: 3})
 	from := time.Now().Add(span / 4)
 	r.send(events, from, span)
+
 	r.await(events/5, 2*time.Minute)
 	r.crash(r.leader())
 	r.await(events/2, 2*time.Minute)
 	r.crash(r.owner())
+
 	r.await(events, 2*time.Minute)
 	r.report(allowed)
 }

@@ -29,6 +29,7 @@ func TestRetriesOfAmbiguousOutcomesAreStoredOnce(t *testing.T) {
 	_, err := c.PutChannel(context.Background(), "keyed", channelSpec("keyed", "", fileEmitter("files", "out", "")), client.PutOptions{})
 	require.NoError(t, err)
 	w := startWriters(t, "keyed", g.addresses(), 6, 3)
+
 	for i := range scale(t, 50, 6) {
 		w.waitAcks(60)
 		leader := g.leader()
@@ -46,9 +47,11 @@ func TestRetriesOfAmbiguousOutcomesAreStoredOnce(t *testing.T) {
 			leader.WaitReady()
 		}
 	}
+
 	w.waitAcks(60)
 	acked := w.halt()
 	waitDelivered(t, c, "keyed")
+
 	stored := checkStored(t, g, "keyed", acked)
 	for _, s := range stored {
 		require.True(t, w.mu.sent[s.id], "%s was never sent", s.id)
@@ -65,18 +68,21 @@ func TestAnyTwoElectTheNewestLog(t *testing.T) {
 	c := g.client()
 	_, err := c.PutChannel(context.Background(), "power", channelSpec("power", ""), client.PutOptions{})
 	require.NoError(t, err)
+
 	orders := [][]int{{0, 1, 2}, {1, 2, 0}, {2, 0, 1}, {2, 1, 0}, {1, 0, 2}, {0, 2, 1}}
 	w := startWriters(t, "power", g.addresses(), 3, 3)
 	for round := range scale(t, 20, 6) {
 		w.waitAcks(30)
 		before, err := c.Cluster(context.Background())
 		require.NoError(t, err)
+
 		for i, p := range g.nodes {
 			if i == 1 {
 				time.Sleep(200 * time.Millisecond)
 			}
 			p.Kill()
 		}
+
 		order := orders[round%len(orders)]
 		acks := w.count()
 		for _, i := range order[:2] {
@@ -88,12 +94,14 @@ func TestAnyTwoElectTheNewestLog(t *testing.T) {
 			}
 			return nil
 		})
+
 		g.nodes[order[2]].Start()
 		g.nodes[order[2]].WaitReady()
 		after, err := c.Cluster(context.Background())
 		require.NoError(t, err)
 		require.LessOrEqual(t, after.Term, before.Term+5, "terms do not climb")
 	}
+
 	checkStored(t, g, "power", w.halt())
 }
 
@@ -196,16 +204,19 @@ func TestBadSettingsEndTheStartWithOneLine(t *testing.T) {
 	t.Parallel()
 	g := newGroup(t, options{})
 	p := g.nodes[0]
+
 	good, err := os.ReadFile(p.Config)
 	require.NoError(t, err)
 	replace := func(old, new string) string {
 		require.Contains(t, string(good), old)
 		return strings.Replace(string(good), old, new, 1)
 	}
+
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer taken.Close()
 	advertise := func(a string) string { return replace("debug: \"\"", `debug: "", advertise: "`+a+`"`) }
+
 	for name, v := range map[string]struct {
 		config string
 		says   []string // the key, the value, what is allowed
@@ -228,6 +239,7 @@ func TestBadSettingsEndTheStartWithOneLine(t *testing.T) {
 			require.NoError(t, os.WriteFile(p.Log, nil, 0o600))
 			p.Start()
 			require.NotZero(t, p.WaitExit())
+
 			_, said, found := strings.Cut("\n"+testcluster.Tail(p.Log, 4000), "\npenstock: ")
 			require.True(t, found, testcluster.Tail(p.Log, 4000))
 			require.Equal(t, 1, strings.Count(said, "\n"), "one line: %s", said)
@@ -236,6 +248,7 @@ func TestBadSettingsEndTheStartWithOneLine(t *testing.T) {
 			}
 		})
 	}
+
 	require.NoError(t, os.WriteFile(p.Config, good, 0o600))
 	for _, n := range g.nodes {
 		n.Start()
@@ -251,10 +264,12 @@ func TestLeftOverLockDoesNotBlock(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{Size: 1, Single: true})
 	p := g.nodes[0]
+
 	second := command("server", "--config", p.Config)
 	out, _ := second.CombinedOutput()
-	require.Equal(t, 12, second.ProcessState.ExitCode(), "%s", out)
+	require.Equal(t, exitInUse, second.ProcessState.ExitCode(), "%s", out)
 	require.NoError(t, p.Client().Ready(context.Background()), "the first process is undisturbed")
+
 	p.Kill()
 	// This very process takes over the pid that a lock file might name.
 	for _, f := range []string{"lock", "LOCK", "penstock.lock"} {
@@ -262,6 +277,7 @@ func TestLeftOverLockDoesNotBlock(t *testing.T) {
 			require.NoError(t, os.WriteFile(p.DataDir+"/"+f, fmt.Appendf(nil, "%d\n", os.Getpid()), 0o600))
 		}
 	}
+
 	p.Start()
 	p.WaitReady()
 }

@@ -91,6 +91,7 @@ func TestAFollowerThatWasAwayCatchesUp(t *testing.T) {
 	require.NoError(t, err)
 	w := startWriters(t, "away", g.addresses(), 4, 100)
 	w.waitAcks(2000)
+
 	victim := g.follower()
 	last, err := victim.Client().Cluster(ctx)
 	require.NoError(t, err)
@@ -103,6 +104,7 @@ func TestAFollowerThatWasAwayCatchesUp(t *testing.T) {
 		}
 		return err
 	})
+
 	began := time.Now()
 	victim.Start()
 	victim.WaitReady()
@@ -110,9 +112,11 @@ func TestAFollowerThatWasAwayCatchesUp(t *testing.T) {
 	acked := w.halt()
 	waitDelivered(t, c, "away")
 	waitApplied(t, g)
+
 	t.Logf("back after %v with %d installations; %d events", time.Since(began).Round(time.Millisecond), installs(t, victim), len(acked))
 	require.LessOrEqual(t, installs(t, victim), 2)
 	require.GreaterOrEqual(t, installs(t, victim), 1)
+
 	ids := deliveredFiles(t, g, "out")
 	for id := range acked {
 		require.Positive(t, ids[id], "%s", id)
@@ -132,8 +136,10 @@ func TestARestartWithALargeBacklogTakesLittleMemory(t *testing.T) {
 	_, err := c.PutChannel(ctx, "backlog", channelSpec("backlog", `"retention":{"keep":"0s"}`,
 		webhookEmitter("hook", hook.url(), `"retry":{"ttl":"24h","backoff":{"min":"200ms","max":"1s"}}`)), client.PutOptions{})
 	require.NoError(t, err)
+
 	bulk(t, g.addresses(), "backlog", total)
 	waitApplied(t, g)
+
 	for _, p := range g.nodes {
 		p.Kill()
 	}
@@ -145,8 +151,10 @@ func TestARestartWithALargeBacklogTakesLittleMemory(t *testing.T) {
 		p.WaitReady()
 	}
 	ready := time.Since(began)
+
 	hook.respondWith(200)
 	sendByID(t, c, "backlog", batch("after", 0, 10))
+
 	var most int64
 	drained := func() error {
 		for _, p := range g.nodes {
@@ -162,6 +170,7 @@ func TestARestartWithALargeBacklogTakesLittleMemory(t *testing.T) {
 		return nil
 	}
 	wait.Within(t, 300*time.Second, "the backlog drains", drained)
+
 	t.Logf("all ready in %v; a node used at most %d MiB", ready.Round(time.Millisecond), most>>20)
 	require.Less(t, most, int64(512*mib))
 }
@@ -178,10 +187,12 @@ func TestABurstDoesNotSlowIngestAfterIt(t *testing.T) {
 	_, err := g.client().PutChannel(ctx, "burst", channelSpec("burst", fmt.Sprintf(`"dedup":{"window":%q},"retention":{"keep":"0s"}`, window),
 		fileEmitter("files", "out", `"batch":{"events":1000,"linger":"200ms"}`)), client.PutOptions{})
 	require.NoError(t, err)
+
 	const normal = 20 // requests a second, of 20 events each
 	load := &steadyLoad{t: t, to: g.leader(), channel: "burst"}
 	load.run(normal, burst/10) // the first ones make files and connections
 	calm := p99Of(load.run(normal, burst/2))
+
 	var high time.Duration
 	bursts := func() (all []int64) { // gives the sizes of the files after it
 		for range 5 {
@@ -199,6 +210,7 @@ func TestABurstDoesNotSlowIngestAfterIt(t *testing.T) {
 		}
 		return all
 	}
+
 	first := bursts()
 	if systems.Full() {
 		wait.Within(t, 10*time.Minute, "p99 is within 1.5 times its old value", func() error {
@@ -208,12 +220,15 @@ func TestABurstDoesNotSlowIngestAfterIt(t *testing.T) {
 			return nil
 		})
 	}
+
 	time.Sleep(window) // the keys of the burst expire
 	second := bursts()
 	t.Logf("p99 %v before the burst, %v in it; files %v, after a second burst %v", calm, high, first, second)
+
 	for i := range first {
 		require.LessOrEqual(t, second[i], first[i]*3/2+4*mib, "free pages are used again")
 	}
+
 	waitDelivered(t, g.client(), "burst")
 }
 

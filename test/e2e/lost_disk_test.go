@@ -127,12 +127,15 @@ func TestLostDisksOfTwoInFiveHealUnderLoad(t *testing.T) {
 	require.NoError(t, err)
 	w := startWriters(t, "orders", g.addresses(), 1, 5)
 	w.waitAcks(100)
+
 	leader := g.leader()
 	lost := []*process{leader, g.nodes[(slices.Index(g.nodes, leader)+1)%5]}
 	loseDisks(lost...)
+
 	for _, p := range lost {
 		p.waitVoter(65 * time.Second)
 	}
+
 	w.waitAcks(100)
 	checkStored(t, g, "orders", w.halt())
 }

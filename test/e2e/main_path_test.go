@@ -65,6 +65,7 @@ func TestDevBecomesReadyAndStopsCleanly(t *testing.T) {
 	cmd.Stderr = os.Stderr
 	require.NoError(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
+
 	lines := bufio.NewScanner(stdout)
 	for lines.Scan() {
 		if strings.Contains(lines.Text(), "READY") {
@@ -130,15 +131,18 @@ func TestJSONCorpus(t *testing.T) {
 	g := startGroup(t, options{Size: 1, Single: true})
 	_, err := g.client().PutChannel(context.Background(), "json", channelSpec("json", ""), client.PutOptions{})
 	require.NoError(t, err)
+
 	files, err := filepath.Glob(filepath.Join(dir, "*.json"))
 	require.NoError(t, err)
 	require.Greater(t, len(files), 300)
 	hc := &http.Client{Timeout: time.Minute}
+
 	for _, f := range files {
 		b, err := os.ReadFile(f)
 		require.NoError(t, err)
 		resp, err := hc.Post("http://"+g.nodes[0].HTTP+"/v1/channels/json/events", "application/json", strings.NewReader(string(b)))
 		require.NoError(t, err, "%s", f)
+
 		var p struct {
 			Type         string
 			Line, Column int
@@ -146,6 +150,7 @@ func TestJSONCorpus(t *testing.T) {
 		}
 		_ = json.NewDecoder(resp.Body).Decode(&p)
 		resp.Body.Close()
+
 		switch name := filepath.Base(f); name[0] {
 		case 'y':
 			require.Equal(t, 200, resp.StatusCode, name)
@@ -158,6 +163,7 @@ func TestJSONCorpus(t *testing.T) {
 			require.Contains(t, []int{200, 400}, resp.StatusCode, name)
 		}
 	}
+
 	_, err = g.client().Send(context.Background(), "json", batch("after", 0, 10), batchType, client.SendOptions{})
 	require.NoError(t, err, "the node still takes events")
 }
@@ -167,12 +173,14 @@ func TestTailFollowPrintsNewEvents(t *testing.T) {
 	g := startGroup(t, options{})
 	_, err := g.client().PutChannel(context.Background(), "live", channelSpec("live", ""), client.PutOptions{})
 	require.NoError(t, err)
+
 	cmd := exec.Command(binary, "--addr", g.follower().HTTP, "--output", "json", "tail", "live", "-f")
 	cmd.SysProcAttr = launch.DiesWithParent()
 	stdout, err := cmd.StdoutPipe()
 	require.NoError(t, err)
 	require.NoError(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
+
 	lines := make(chan string)
 	go func() {
 		s := bufio.NewScanner(stdout)
@@ -181,6 +189,7 @@ func TestTailFollowPrintsNewEvents(t *testing.T) {
 		}
 		close(lines)
 	}()
+
 	for i := range 3 {
 		_, err := g.client().Send(context.Background(), "live", batch("tail", i, 1), batchType, client.SendOptions{})
 		require.NoError(t, err)

@@ -33,22 +33,27 @@ func TestAllNodesRestartUnderNewAddresses(t *testing.T) {
 	require.NoError(t, err)
 	sendByID(t, c, "moved", batch("before", 0, 50))
 	waitDelivered(t, c, "moved")
+
 	for _, p := range g.nodes {
 		p.Kill()
 	}
+
 	n1, n2, n3 := g.nodes[0], g.nodes[1], g.nodes[2]
 	n1.HTTP, n1.Raft, n1.Gossip = launch.FreeAddr(t), launch.FreeAddr(t), launch.FreeAddr(t)
 	n2.Raft, n3.Raft = n3.Raft, n2.Raft
 	n2.Gossip, n3.Gossip = n3.Gossip, n2.Gossip
 	n2.HTTP, n3.HTTP = n3.HTTP, n2.HTTP
+
 	// One seed is enough, because n1 tells the other nodes about each other.
 	for _, p := range g.nodes {
 		p.WriteConfig([]string{n1.Gossip})
 	}
+
 	began := time.Now()
 	for _, p := range g.nodes {
 		p.Start()
 	}
+
 	seen := map[uint64]string{}
 	wait.For(t, "a leader", func() error {
 		oneLeader(t, seen, g.nodes)
@@ -59,9 +64,11 @@ func TestAllNodesRestartUnderNewAddresses(t *testing.T) {
 	if systems.Full() {
 		require.Less(t, time.Since(began), 15*time.Second)
 	}
+
 	for until := time.Now().Add(3 * time.Second); time.Now().Before(until); time.Sleep(50 * time.Millisecond) {
 		oneLeader(t, seen, g.nodes)
 	}
+
 	for _, p := range g.nodes {
 		p.WaitReady()
 	}
@@ -135,7 +142,7 @@ func TestRecoverBringsBackOneNodeWithAllItHad(t *testing.T) {
 
 	found.WriteConfig([]string{survivor.Gossip, found.Gossip})
 	found.Start()
-	require.Equal(t, 11, found.WaitExit(), "a disk from before the recovery")
+	require.Equal(t, exitForeign, found.WaitExit(), "a disk from before the recovery")
 	require.Contains(t, testcluster.Tail(found.Log, 3000), "was recovered as")
 }
 
@@ -146,6 +153,7 @@ func TestTwoNodesCannotShareOneID(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{})
 	victim := g.follower()
+
 	for i, end := range []func(){func() { require.Equal(t, 0, victim.Terminate()) }, victim.Kill} {
 		end()
 		victim.HTTP, victim.Raft, victim.Gossip = launch.FreeAddr(t), launch.FreeAddr(t), launch.FreeAddr(t)
@@ -155,12 +163,15 @@ func TestTwoNodesCannotShareOneID(t *testing.T) {
 		victim.WaitReady()
 		t.Logf("ending %d: ready at a new address after %s", i, time.Since(began).Round(time.Millisecond))
 	}
+
 	twin := g.layout(victim.ID)
 	twin.DataDir, twin.DeadLetterDir, twin.Config, twin.Log = twin.DataDir+"-twin", twin.DeadLetterDir+"-twin", twin.Config+"-twin.yaml", twin.Log+"-twin"
 	twin.WriteConfig(append([]string{twin.Gossip}, g.cluster.Seeds...))
+
 	twin.Start()
-	require.Equal(t, 11, twin.WaitExit())
+	require.Equal(t, exitForeign, twin.WaitExit())
 	require.Contains(t, testcluster.Tail(twin.Log, 3000), "under a new id")
+
 	for _, p := range g.nodes {
 		p.WaitReady()
 	}
@@ -175,9 +186,11 @@ func TestGossipKeysAreRotatedBySignal(t *testing.T) {
 	put := func(path string, key byte) {
 		require.NoError(t, os.WriteFile(path, []byte(base64.StdEncoding.EncodeToString(bytes.Repeat([]byte{key}, 32))+"\n"), 0o600))
 	}
+
 	put(first, 1)
 	put(second, 1)
 	g := startGroup(t, options{Env: []string{"PENSTOCK_CLUSTER_GOSSIP_KEYS=${file:" + first + "},${file:" + second + "}"}})
+
 	steps := 0
 	everywhere := func(a, b byte) {
 		t.Helper()
@@ -194,9 +207,12 @@ func TestGossipKeysAreRotatedBySignal(t *testing.T) {
 			})
 		}
 	}
+
+	// Add key 2, move it to the front, and then drop key 1.
 	everywhere(1, 2)
 	everywhere(2, 1)
 	everywhere(2, 2)
+
 	p := g.join("n4")
 	wait.For(t, "n4 is alive to the others", func() error {
 		for _, m := range clusterOf(t, g.nodes[0]).Members {
@@ -206,6 +222,7 @@ func TestGossipKeysAreRotatedBySignal(t *testing.T) {
 		}
 		return nil
 	})
+
 	put(first, 1)
 	put(second, 1)
 	old := g.add("n5")

@@ -19,8 +19,6 @@ import (
 	"penstock/internal/testkit/wait"
 )
 
-const exitRemoved = 15
-
 // The cluster goes from 3 to 5 to 3 voters, and the leader is among the removed. A dead node is replaced, and
 // leadership moves repeatedly. Writes continue, and no acknowledged event is lost. Removed nodes that keep running do
 // no harm. Each change is audited.
@@ -118,19 +116,23 @@ func TestRemovedLeaderHandsOverFirst(t *testing.T) {
 	c := g.client()
 	_, err := c.PutChannel(context.Background(), "b40", channelSpec("b40", "", webhookEmitter("hook", hook.url(), "")), client.PutOptions{})
 	require.NoError(t, err)
+
 	w := startWriters(t, "b40", g.addresses(), 3, 2)
 	gaps := watchGaps(w)
+
 	for _, self := range []bool{true, false} {
 		leader := g.leader()
 		asked := leader
 		if !self {
 			asked = g.follower()
 		}
+
 		gaps.during(fmt.Sprintf("remove the leader, asked on itself: %v", self), func() { asked.cli("remove", leader.ID, "--force") })
 		require.Equal(t, exitRemoved, leader.WaitExit())
 		rest := g.nodes
 		g.leave(leader)
 		require.NotContains(t, g.leader().voters(), leader.ID)
+
 		wait.For(t, "its emitters have an owner", func() error {
 			l, err := g.leader().Client().Ledger(context.Background(), "b40")
 			if err != nil {
@@ -143,6 +145,7 @@ func TestRemovedLeaderHandsOverFirst(t *testing.T) {
 			}
 			return nil
 		})
+
 		// Join the node before its start, because a node that is not a member exits.
 		g.leader().cli("join", leader.ID)
 		leader.Start()
@@ -150,6 +153,7 @@ func TestRemovedLeaderHandsOverFirst(t *testing.T) {
 		leader.WaitReady()
 		g.nodes = rest
 	}
+
 	acked := w.halt()
 	l := waitDelivered(t, c, "b40")
 	checkStored(t, g, "b40", acked)

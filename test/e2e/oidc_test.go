@@ -175,18 +175,21 @@ func TestOIDCTokenExpiresDuringAWaitingRead(t *testing.T) {
 	t.Parallel()
 	c := startWithIssuer(t)
 	p := c.follower()
+
 	token := c.issuer.Sign(map[string]any{"groups": "shop", "exp": time.Now().Unix() + 10})
 	reader, ended := p.ClientAs(token), make(chan error, 1)
 	go func() {
 		_, err := reader.Tail(t.Context(), "orders", client.TailOptions{Wait: time.Minute}, func(client.TailEvent) error { return nil })
 		ended <- err
 	}()
+
 	wait.For(t, "the cached token expires", func() error {
 		if status, response := p.ask(token, "GET", ordersEvents, ""); status != 401 {
 			return fmt.Errorf("%d %s", status, response)
 		}
 		return nil
 	})
+
 	p.expect(200, c.cluster.Token, "POST", ordersEvents, "{}")
 	require.ErrorContains(t, <-ended, "while this request waited")
 }

@@ -30,6 +30,7 @@ func TestLongLinesAreTakenWholeOrRejectedWhole(t *testing.T) {
 	_, err := c.PutChannel(context.Background(), "long", channelSpec("long", "", webhookEmitter("hook", hook.url(), "")), client.PutOptions{})
 	require.NoError(t, err)
 	follower := g.follower()
+
 	const limit = 1 << 20
 	total := 0
 	for _, size := range []int{65_535, 65_536, 1_000_000, limit, limit + 1} {
@@ -45,12 +46,14 @@ func TestLongLinesAreTakenWholeOrRejectedWhole(t *testing.T) {
 			want = append(want, line)
 			body.WriteString(line + "\n")
 		}
+
 		status, response := follower.post("/v1/channels/long/events?detail=1", "application/x-ndjson", body.Bytes())
 		if size > limit {
 			require.Equal(t, 413, status, response)
 			require.Contains(t, response, strconv.Itoa(limit), "the limit is named")
 			continue
 		}
+
 		require.Equal(t, 200, status, response)
 		waitApplied(t, g)
 		got := tailAll(t, follower, "long")
@@ -62,12 +65,14 @@ func TestLongLinesAreTakenWholeOrRejectedWhole(t *testing.T) {
 		}
 		total += 5
 	}
+
 	waitDelivered(t, c, "long")
 	before := tailAll(t, follower, "long")
 	require.Equal(t, 0, follower.Terminate())
 	follower.Start()
 	follower.WaitReady()
 	require.Equal(t, before, tailAll(t, follower, "long"), "after a restart")
+
 	longest := 0
 	for _, p := range g.nodes {
 		files, err := filepath.Glob(filepath.Join(p.DeadLetterDir, "*.jsonl"))
@@ -91,20 +96,25 @@ func TestNumbersArriveAsTheyWereSent(t *testing.T) {
 	c := g.client()
 	_, err := c.PutChannel(context.Background(), "numbers", channelSpec("numbers", "", webhookEmitter("hook", hook.url(), "")), client.PutOptions{})
 	require.NoError(t, err)
+
 	data := `{"a":228930314431312345,"b":9007199254740993,"c":-0,"d":1e400,"e":0.1000,"f":1234567890123456789012345678901234567890}`
+
 	hook.respondWith(410)
 	status, response := g.nodes[0].post("/v1/channels/numbers/events", "application/json", []byte(data))
 	require.Equal(t, 200, status, response)
 	waitDelivered(t, c, "numbers")
+
 	hook.respondWith(200)
 	structured := `{"specversion":"1.0","id":"1","source":"/s","type":"t","data":` + data + `}`
 	status, response = g.nodes[0].post("/v1/channels/numbers/events", "application/cloudevents+json", []byte(structured))
 	require.Equal(t, 200, status, response)
 	waitDelivered(t, c, "numbers")
+
 	for _, r := range hook.all() {
 		require.Equal(t, data, string(r.body))
 	}
 	require.Len(t, hook.all(), 2)
+
 	for _, s := range tailAll(t, g.nodes[0], "numbers") {
 		require.Contains(t, s.raw, `"data":`+data)
 	}
@@ -135,6 +145,7 @@ func TestBadUTF8IsRejectedWithItsPosition(t *testing.T) {
 	c := g.client()
 	_, err := c.PutChannel(context.Background(), "text", channelSpec("text", "", webhookEmitter("hook", hook.url(), "")), client.PutOptions{})
 	require.NoError(t, err)
+
 	want := []string{}
 	for name, v := range map[string]struct {
 		value string
@@ -162,6 +173,7 @@ func TestBadUTF8IsRejectedWithItsPosition(t *testing.T) {
 			want = append(want, body)
 		}
 	}
+
 	waitDelivered(t, c, "text")
 	var got []string
 	for _, r := range hook.all() {

@@ -220,9 +220,11 @@ func TestHostilePluginsHarmOnlyTheirOwnEmitters(t *testing.T) {
 	if full {
 		phase = 30 * time.Second
 	}
+
 	g, sent := startWithTestPlugin(t), 0
 	c := g.client()
 	g.applyYAML(0, pluginChannel("good", "at-least-once", "name: test"))
+
 	p99 := func() time.Duration {
 		var took []time.Duration
 		for end := time.Now().Add(phase); time.Now().Before(end); time.Sleep(2 * time.Millisecond) {
@@ -234,22 +236,27 @@ func TestHostilePluginsHarmOnlyTheirOwnEmitters(t *testing.T) {
 		slices.Sort(took)
 		return took[len(took)*99/100]
 	}
+
 	before := p99()
+
 	faults := map[string]string{"no-results": "0 results for 1 events", "flood": "floods its output", "hang": "within its timeout", "leak": "max_memory"}
 	for fault := range faults {
 		g.applyYAML(0, pluginChannel(fault, "at-least-once", "name: test, timeout: 3s, max_memory: 64MiB, config: {fault: "+fault+"}"))
 		sendByID(t, c, fault, batch("w", 0, 1))
 	}
 	beside := p99()
+
 	for fault, reason := range faults {
 		g.nodes[0].awaitLogLine("plugin failed.*" + fault + ".*" + reason)
 		g.applyYAML(0, pluginChannel(fault, "at-least-once", "name: test"))
 	}
 	after := p99()
+
 	for fault := range faults {
 		require.EqualValues(t, 1, waitDelivered(t, c, fault).Emitters[0].Delivered, "the fixed plugin gets the event")
 	}
 	require.EqualValues(t, sent, waitDelivered(t, c, "good").Emitters[0].Delivered)
+
 	t.Logf("ingest p99: %v before, %v beside four hostile plugins, %v after", before, beside, after)
 	if full {
 		require.Less(t, beside, max(before, after)*5/4+time.Millisecond)

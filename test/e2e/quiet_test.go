@@ -49,9 +49,11 @@ func TestReadsAndNoOpChangesWriteNothingToTheLog(t *testing.T) {
 	systems.Only(t)
 	b := bury(t, 1)
 	spec := string(channelSpec("orders", "", webhookEmitter("billing", b.web+"/hook/it", `"dead_letter":{"max_retries":0}`)))
+
 	reads := []string{
 		"/v1/channels/orders/ledger", "/v1/channels/orders/offsets", "/v1/dlq", "/v1/dlq/" + b.ids[0], "/v1/audit", "/v1/events/d-0", "/v1/channels/nobody",
 	}
+
 	leader := b.leader().ID
 	acts := []struct {
 		method, path, body string
@@ -68,6 +70,7 @@ func TestReadsAndNoOpChangesWriteNothingToTheLog(t *testing.T) {
 		{"POST", "/v1/cluster/members", `{"id":"n9","suffrage":"voter"}`, 503},
 		{"DELETE", "/v1/cluster/members/n9", "", 404},
 	}
+
 	t.Run("with a majority", func(t *testing.T) {
 		before := b.awaitQuiet()
 		var wg sync.WaitGroup
@@ -92,6 +95,7 @@ func TestReadsAndNoOpChangesWriteNothingToTheLog(t *testing.T) {
 		wg.Wait()
 		require.Equal(t, before, b.logOf())
 	})
+
 	t.Run("polling the ledger", func(t *testing.T) {
 		before, polls := b.awaitQuiet(), scale(t, 10_000, 300)
 		const pollers = 10
@@ -109,10 +113,12 @@ func TestReadsAndNoOpChangesWriteNothingToTheLog(t *testing.T) {
 		wg.Wait()
 		require.Equal(t, before, b.logOf())
 	})
+
 	t.Run("without a majority", func(t *testing.T) {
 		for _, p := range b.nodes[1:] {
 			p.Kill()
 		}
+
 		wait.For(t, "a node without a leader", func() error {
 			s, err := b.nodes[0].Client().Cluster(t.Context())
 			if err == nil && s.Leader != "" {
@@ -120,6 +126,7 @@ func TestReadsAndNoOpChangesWriteNothingToTheLog(t *testing.T) {
 			}
 			return err
 		})
+
 		var wg sync.WaitGroup
 		ask := func(method, path, body, says string) {
 			wg.Go(func() {
@@ -137,6 +144,7 @@ func TestReadsAndNoOpChangesWriteNothingToTheLog(t *testing.T) {
 				}
 			})
 		}
+
 		for _, path := range reads {
 			ask("GET", path, "", "?stale=1")
 		}
@@ -153,6 +161,7 @@ func TestReadsAndNoOpChangesWriteNothingToTheLog(t *testing.T) {
 		ask("POST", "/v1/cluster/transfer", `{}`, "")
 		ask("DELETE", "/v1/cluster/members/n3", "", "")
 		wg.Wait()
+
 		_, errs := runPenstock(t, 1, "", "--addr", b.nodes[0].HTTP, "ledger", "orders")
 		require.Contains(t, errs, "--stale")
 		out, _ := runPenstock(t, 0, "", "--addr", b.nodes[0].HTTP, "ledger", "orders", "--stale")

@@ -118,13 +118,16 @@ func TestAHostileChannelFillsOnlyItsQuotaOfTheMemory(t *testing.T) {
 	size := min(most/40, 10_000)
 	n := startNeighbours(t, options{Env: []string{fmt.Sprint("PENSTOCK_DEAD_LETTER_MAX_OPEN=", most)}, Profiles: true}, nowhere(8)...)
 	idle := n.nodes[0].memory()
+
 	n.attack("poison is rejected", 15*time.Minute, func(i int) []byte { return poisonBatch(size*i, size) }, func(status int, response string) bool {
 		return status == 429 && strings.Contains(response, "dead_letter.max_open") &&
 			n.nodes[0].metric("penstock_fsm_poison_deliveries") > 0.8*float64(most)
 	})
+
 	status, response := n.nodes[0].post(evilPath, batchType, noisyBatch(0, 1, 16))
 	require.Equal(t, 200, status, "a valid event: %s", response)
 	n.unharmed()
+
 	for _, p := range n.nodes {
 		open := p.metric("penstock_fsm_poison_deliveries")
 		used := p.memory()
@@ -139,10 +142,12 @@ func TestAHostileChannelFillsOnlyItsQuotaOfTheLog(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
 	n := startNeighbours(t, options{SegmentBytes: "1MiB", SnapshotBytes: "1MiB", MaxBytes: "48MiB", TrailingEntries: 16}, nowhere(1)...)
+
 	n.attack("the backlog is rejected", wait.Limit, func(i int) []byte { return noisyBatch(100*i, 100, 5000) }, func(status int, response string) bool {
 		require.NotEqual(t, 507, status, response)
 		return status == 429 && strings.Contains(response, "quota of the log")
 	})
+
 	held := func() float64 { return n.nodes[0].metric("penstock_retention_pinned_ratio") / 2 } // a quota is half of this log
 	for range scale(t, 20, 1) {
 		for held() < 0.69 { // a pass begins at 11/16 in so small a log
@@ -157,6 +162,7 @@ func TestAHostileChannelFillsOnlyItsQuotaOfTheLog(t *testing.T) {
 			return nil
 		})
 	}
+
 	n.unharmed()
 }
 
@@ -166,6 +172,7 @@ func TestOperatorsFillOnlyTheirQuotaOfTheAuditTrail(t *testing.T) {
 	g, k := startGuarded(t, options{}, map[string][]string{
 		"eve": {"operator"}, "mallory": {"operator"}, "ada": {"operator"}, "admin": {"admin"}, "root": oneOfEach["root"],
 	})
+
 	putOrders(t, g.client(), knownSchemas, nowhere(1)...)
 	waitOwned(t, g.client(), "orders")
 	status, response := g.nodes[0].post("/v1/channels/orders/events", batchType, poisonBatch(0, 1))
@@ -173,6 +180,7 @@ func TestOperatorsFillOnlyTheirQuotaOfTheAuditTrail(t *testing.T) {
 	waitRow(t, g.client(), "e0", func(r apitype.LedgerRow) bool { return r.Poison == 1 })
 	_, response = g.leader().do("GET", "/v1/dlq", "", nil)
 	id := regexp.MustCompile(`"id": ?("[0-9a-f]{32}")`).FindStringSubmatch(response)[1]
+
 	as := func(name, method, path string, body []byte) (int, string) {
 		req, err := http.NewRequest(method, "http://"+g.nodes[0].HTTP+path, bytes.NewReader(body))
 		require.NoError(t, err)
@@ -180,6 +188,7 @@ func TestOperatorsFillOnlyTheirQuotaOfTheAuditTrail(t *testing.T) {
 		req.Header.Set("Content-Type", "application/json")
 		return roundTrip(t, req)
 	}
+
 	// A replay of poison without force changes nothing, but leaves a record with all its ids.
 	replay := fmt.Appendf(nil, `{"reason":%q,"ids":[%s%s]}`, strings.Repeat("x", 1000), id, strings.Repeat(`,"`+strings.Repeat("f", 64)+`"`, 49))
 	for _, name := range []string{"eve", "mallory"} {
@@ -189,6 +198,7 @@ func TestOperatorsFillOnlyTheirQuotaOfTheAuditTrail(t *testing.T) {
 		}
 		require.Contains(t, response, "the account of "+name+" has reached its quota of the audit trail")
 	}
+
 	status, response = as("ada", "POST", "/v1/emitters/orders/e0/pause", []byte(`{}`))
 	require.Equal(t, 200, status, response)
 	for i := range 50 {

@@ -69,14 +69,17 @@ func TestRateLimitOfOneTenantDoesNotSlowTheOthers(t *testing.T) {
 	if full {
 		events = 10_000
 	}
+
 	web := deliverBacklog(t, events, 100*time.Millisecond, map[string]func(int) bool{
 		"/healthy": func(int) bool { return true },
 		"/limited": func(id int) bool { return id%tenants != limited },
 	})
+
 	healthy, _ := web.awaitAccepted(t, "/healthy", events)
 	took, rejected := web.awaitAccepted(t, "/limited", events-events/tenants)
 	ratio := took.Seconds() / healthy.Seconds()
 	t.Logf("%.2f times the %s of a healthy destination; %d responses were 429", ratio, healthy, len(rejected))
+
 	require.NotEmpty(t, rejected)
 	require.False(t, slices.ContainsFunc(rejected, func(q gatewayRequest) bool { return q.id != limited }), "its later events wait")
 	if full {
@@ -93,6 +96,7 @@ func TestRateLimitOfADestinationIsUsedWithFewRejections(t *testing.T) {
 	if full {
 		events = 330 * limit
 	}
+
 	bucket, perSecond := rate.NewLimiter(limit, limit), map[int64]int{}
 	admits := map[string]func(int) bool{
 		"/token-bucket": func(int) bool { return bucket.Allow() },
@@ -102,6 +106,7 @@ func TestRateLimitOfADestinationIsUsedWithFewRejections(t *testing.T) {
 			return perSecond[second] <= limit
 		},
 	}
+
 	web := deliverBacklog(t, events, 2*time.Millisecond, admits)
 	for path := range admits {
 		t.Run(path[1:], func(t *testing.T) {

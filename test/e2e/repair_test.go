@@ -88,9 +88,11 @@ func TestRottenSegmentIsRepairedWhileItRuns(t *testing.T) {
 	require.NoError(t, err)
 	w := startWriters(t, "load", g.addresses(), 4, 5)
 	sealedUnderLoad(t, g, w)
+
 	for _, victim := range []*process{g.follower(), g.leader()} {
 		path, at := sealedBit(t, victim, 0)
 		flipBit(t, path, at)
+
 		wait.For(t, victim.ID+" repairs it", func() error {
 			if !strings.Contains(testcluster.Tail(victim.Log, 1<<20), "log segment repaired") {
 				return fmt.Errorf("nothing repaired yet")
@@ -99,6 +101,7 @@ func TestRottenSegmentIsRepairedWhileItRuns(t *testing.T) {
 		})
 		w.waitAcks(100)
 	}
+
 	checkStored(t, g, "load", w.halt())
 	for _, p := range g.nodes {
 		require.Equal(t, 0, p.Terminate(), "%s", testcluster.Tail(p.Log, 2000))
@@ -117,15 +120,18 @@ func TestDamagedClusterOfOneIsRejected(t *testing.T) {
 	w := startWriters(t, "one", g.addresses(), 2, 5)
 	w.waitAcks(200)
 	acked := w.halt()
+
 	p := g.nodes[0]
 	p.Kill()
 	path, at := activeBit(t, p, 0)
 	flipBit(t, path, at)
+
 	for range 2 {
 		p.Start()
-		require.Equal(t, 3, p.WaitExit(), "%s", testcluster.Tail(p.Log, 2000))
+		require.Equal(t, exitDamage, p.WaitExit(), "%s", testcluster.Tail(p.Log, 2000))
 		requireLogged(t, p, "a cluster of one has no other copy", "the reason")
 	}
+
 	flipBit(t, path, at)
 	p.Start()
 	p.WaitReady()
@@ -271,7 +277,7 @@ func flipStable(t *testing.T, g *group, w *writers) {
 		path := filepath.Join(victim.DataDir, "stable.db")
 		flipBit(t, path, at)
 		victim.Start()
-		require.Equal(t, 10, victim.WaitExit(), "%s", testcluster.Tail(victim.Log, 2000))
+		require.Equal(t, exitDisk, victim.WaitExit(), "%s", testcluster.Tail(victim.Log, 2000))
 		requireLogged(t, victim, "it holds this node's vote", "the reason and the remedy")
 		w.waitAcks(50)
 		flipBit(t, path, at)

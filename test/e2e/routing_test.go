@@ -118,11 +118,13 @@ func TestSixtyFiltersChangeWhileTheLeaderIsKilled(t *testing.T) {
 	systems.Only(t)
 	g := startGroup(t, options{})
 	c := g.client()
+
 	var hooks []*receiver
 	var want []map[string]bool
 	for range 60 {
 		hooks, want = append(hooks, startReceiver(t)), append(want, map[string]bool{})
 	}
+
 	for round := range scale(t, 14, 4) {
 		var emitters []string
 		for i, hook := range hooks {
@@ -130,15 +132,19 @@ func TestSixtyFiltersChangeWhileTheLeaderIsKilled(t *testing.T) {
 				fmt.Sprintf(`"filter":"(data.n + %d) %% 60 == %d","batch":{"events":%d}`, round, i, 1+i%2*200)))
 		}
 		putOrders(t, c, "", emitters...)
+
 		if round == 2 {
 			g.leader().Kill() // its emitters decide the next events only after the next change
 		}
+
 		sendByID(t, c, "orders", batch("w", 600*round, 600))
+		// The filter of emitter i selects event n if (n + round) % 60 == i.
 		for n := 600 * round; n < 600*(round+1); n++ {
 			want[(n+round)%60][fmt.Sprint("w-", n)] = true
 		}
 		waitRow(t, c, "e0", func(r apitype.LedgerRow) bool { return r.Owner != "" })
 	}
+
 	waitDelivered(t, c, "orders")
 	for i, hook := range hooks {
 		require.Equal(t, want[i], hook.takenIDs(t), "emitter %d", i)
@@ -149,6 +155,7 @@ func TestADeadDestinationRetainsOnlyItsFilteredEvents(t *testing.T) {
 	systems.Only(t)
 	g := startGroup(t, options{Size: 1, Single: true, SegmentBytes: "1MiB", SnapshotBytes: "1MiB", TrailingEntries: 16})
 	c, node, hooks := g.client(), g.nodes[0], []*receiver{startReceiver(t), startReceiver(t)}
+
 	var emitters []string
 	for i, hook := range hooks {
 		hook.respondWith(503)
@@ -156,6 +163,7 @@ func TestADeadDestinationRetainsOnlyItsFilteredEvents(t *testing.T) {
 			fmt.Sprintf(`"filter":"event.id.endsWith('50')","batch":{"events":%d,"linger":"5s"},%s`, 1+i*299, quickRetries)))
 	}
 	putOrders(t, c, `"retention":{"keep":"0s"}`, emitters...)
+
 	sent := 0
 	wait.For(t, "the log is a quarter of the events", func() error {
 		sendByID(t, c, "orders", noisyBatch(sent, 100, 4<<10))
@@ -165,11 +173,13 @@ func TestADeadDestinationRetainsOnlyItsFilteredEvents(t *testing.T) {
 		}
 		return nil
 	})
+
 	node.Kill() // the next owner has no event in memory
 	node.Start()
 	for _, hook := range hooks {
 		hook.respondWith(200)
 	}
+
 	waitDelivered(t, c, "orders")
 	for _, hook := range hooks {
 		require.Len(t, hook.takenIDs(t), sent/100)

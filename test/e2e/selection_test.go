@@ -52,18 +52,22 @@ func TestAReplayOfPoisonReachesOnlyTheEmittersThatSelectIt(t *testing.T) {
 		webhookEmitter("acme", acme.url(), `"filter":"data.tenant == 'acme'"`),
 		webhookEmitter("globex", globex.url(), `"filter":"data.tenant == 'globex'","batch":{"events":10}`),
 		webhookEmitter("pings", pings.url(), `"types":["ping"]`))
+
 	sendByID(t, c, "orders", cloudEvents(
 		`"id":"unknown","dataschema":"urn:v2","data":{"tenant":"acme"}`, `"id":"invalid","dataschema":"urn:v1","data":{"tenant":"acme"}`,
 		`"id":"theirs","dataschema":"urn:v2","data":{"tenant":"globex"}`))
+
 	for emitter, want := range map[string]map[string]int{
 		"acme": {"delivered": 2, "filtered": 1}, "globex": {"delivered": 1, "filtered": 2}, "pings": {"filtered": 3},
 	} {
 		require.Equal(t, want, replayed(t, c, apitype.ActionRequest{IDs: ids(lettersOf(t, c, emitter, 3)), Force: true}).Counts, emitter)
 		waitRow(t, c, emitter, func(r apitype.LedgerRow) bool { return r.Poison == 0 && r.Filtered == uint64(want["filtered"]) })
 	}
+
 	require.Equal(t, map[string]bool{"unknown": true, "invalid": true}, acme.takenIDs(t))
 	require.Equal(t, map[string]bool{"theirs": true}, globex.takenIDs(t))
 	require.Zero(t, pings.count())
+
 	x, err := c.Explain(t.Context(), "unknown", client.ExplainOptions{})
 	require.NoError(t, err)
 	require.Equal(t, "filtered", x.Events[0].Deliveries[1].State)
@@ -112,16 +116,19 @@ func TestEverythingSeesTheFieldsOfAForm(t *testing.T) {
 	c, hook := g.client(), startReceiver(t)
 	putOrders(t, c, `"inbound":{"scheme":"slack","secrets":["${env:PENSTOCK_SECRET_IN}"]},"schema":{"required":["actions"]},"key_from":["/trigger_id"]`,
 		webhookEmitter("a", hook.url(), `"filter":"data.actions[0].action_id == 'approve'"`))
+
 	for i, contentType := range []string{"application/x-www-form-urlencoded", "text/plain"} { // the signature does not cover it
 		body := "payload=" + url.QueryEscape(fmt.Sprintf(`{"type":"block_actions","trigger_id":"t%d","actions":[{"action_id":"approve"}]}`, i))
 		now, mac := fmt.Sprint(time.Now().Unix()), hmac.New(sha256.New, []byte("secret"))
 		mac.Write([]byte("v0:" + now + ":" + body))
+
 		req, err := http.NewRequest(http.MethodPost, "http://"+g.nodes[0].HTTP+"/v1/channels/orders/inbound", strings.NewReader(body))
 		require.NoError(t, err)
 		req.Header = http.Header{"Content-Type": {contentType}, "X-Slack-Request-Timestamp": {now}, "X-Slack-Signature": {fmt.Sprintf("v0=%x", mac.Sum(nil))}}
 		status, response := roundTrip(t, req)
 		require.Equal(t, 200, status, response)
 	}
+
 	require.EqualValues(t, 2, waitDelivered(t, c, "orders").Emitters[0].Delivered)
 	require.Contains(t, []string{"t0", "t1"}, hook.all()[0].header.Get("Ce-Partitionkey"))
 }

@@ -130,6 +130,7 @@ func TestSourceRunsAndReportsThroughEveryNodeWithTokens(t *testing.T) {
 	g, k := startGuarded(t, options{Env: counterEnv(t)}, oneOfEach)
 	c := declareCounting(t, g)
 	c.flowing()
+
 	for _, p := range g.nodes {
 		wait.For(t, "the owner's report through "+p.ID, func() error {
 			all, err := p.ClientAs(k.tokens["viewer"]).Sources(t.Context(), "numbers")
@@ -140,6 +141,7 @@ func TestSourceRunsAndReportsThroughEveryNodeWithTokens(t *testing.T) {
 		})
 		p.expect(403, k.tokens["producer"], "GET", "/v1/channels/numbers/sources", "")
 	}
+
 	g.follower().expect(200, k.tokens["operator"], "POST", "/v1/sources/numbers/in/pause", "")
 	c.await("the pause", func(s apitype.Source) bool { return s.State == "paused" })
 }

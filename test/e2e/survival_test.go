@@ -28,11 +28,13 @@ func TestLeaderKilledFiveTimes(t *testing.T) {
 	require.NoError(t, err)
 	w := startWriters(t, "load", g.addresses(), 4, 5)
 	w.waitAcks(200)
+
 	var took []time.Duration
 	for range 5 {
 		leader := g.leader()
 		leader.Kill()
 		killed := time.Now()
+
 		wait.For(t, "an ack by a new leader", func() error {
 			if w.lastAck.Load() > killed.UnixNano()+int64(20*time.Millisecond) {
 				return nil
@@ -40,6 +42,7 @@ func TestLeaderKilledFiveTimes(t *testing.T) {
 			return context.DeadlineExceeded
 		})
 		took = append(took, time.Unix(0, w.lastAck.Load()).Sub(killed).Round(time.Millisecond))
+
 		leader.Start()
 		restarted := time.Now()
 		leader.WaitReady()
@@ -47,10 +50,12 @@ func TestLeaderKilledFiveTimes(t *testing.T) {
 		w.waitAcks(100)
 	}
 	t.Logf("from kill to next ack: %v (median %v)", took, median(took))
+
 	acked := w.halt()
 	halted := time.Now()
 	waitDelivered(t, c, "load")
 	t.Logf("all delivered %s after the last event", time.Since(halted).Round(time.Millisecond))
+
 	stored := checkStored(t, g, "load", acked)
 	ids := deliveredFiles(t, g, "out")
 	require.Len(t, ids, len(stored), "each stored event is in exactly one file by name")
@@ -71,6 +76,7 @@ func TestAllKilledAtOnce(t *testing.T) {
 	_, err := c.PutChannel(context.Background(), "load", channelSpec("load", "", fileEmitter("files", "out", "")), client.PutOptions{})
 	require.NoError(t, err)
 	w := startWriters(t, "load", g.addresses(), 4, 5)
+
 	for range 2 {
 		w.waitAcks(300)
 		for _, p := range g.nodes {
@@ -86,6 +92,7 @@ func TestAllKilledAtOnce(t *testing.T) {
 			p.WaitReady()
 		}
 	}
+
 	w.waitAcks(100)
 	acked := w.halt()
 	waitDelivered(t, c, "load")
@@ -99,12 +106,14 @@ func TestWithoutQuorumNothingIsAcknowledged(t *testing.T) {
 	g := startGroup(t, options{})
 	_, err := g.client().PutChannel(context.Background(), "quiet", channelSpec("quiet", ""), client.PutOptions{})
 	require.NoError(t, err)
+
 	survivor := g.leader()
 	for _, p := range g.nodes {
 		if p != survivor {
 			p.Kill()
 		}
 	}
+
 	for i := range 5 {
 		status, response := survivor.post("/v1/channels/quiet/events?timeout=2s", batchType, batch("none", i, 1))
 		require.Contains(t, []int{503, 504}, status, "no quorum, no 2xx: %s", response)
@@ -123,19 +132,23 @@ func TestWipedMajorityIsRejected(t *testing.T) {
 	require.NoError(t, err)
 	before, err := g.nodes[0].Client().Cluster(context.Background())
 	require.NoError(t, err)
+
 	for _, p := range g.nodes {
 		p.Kill()
 	}
 	for _, p := range g.nodes[1:] {
 		require.NoError(t, os.RemoveAll(p.DataDir))
 	}
+
 	for _, p := range g.nodes {
 		p.Start()
 	}
+
 	for _, p := range g.nodes[1:] {
-		require.Equal(t, 11, p.WaitExit(), "a wiped node is rejected: %s", testcluster.Tail(p.Log, 2000))
+		require.Equal(t, exitForeign, p.WaitExit(), "a wiped node is rejected: %s", testcluster.Tail(p.Log, 2000))
 		require.Contains(t, testcluster.Tail(p.Log, 4000), "wiped")
 	}
+
 	require.Error(t, g.nodes[0].Client().Ready(context.Background()))
 	after, err := g.nodes[0].Client().Cluster(context.Background())
 	require.NoError(t, err)
@@ -150,9 +163,11 @@ func TestKilledSourceResumes(t *testing.T) {
 	c := g.client()
 	_, err := c.PutChannel(context.Background(), "lines", channelSpec("lines", ""), client.PutOptions{})
 	require.NoError(t, err)
+
 	const lines = 60_000
 	file, want := ndjsonFile(t, lines)
 	args := []string{"--addr", strings.Join(g.addresses(), ","), "send", "lines", "--source", "orders.ndjson", "--partition", "0", file}
+
 	interrupted := 0
 	for range 4 {
 		cmd := command(args...)
@@ -166,10 +181,12 @@ func TestKilledSourceResumes(t *testing.T) {
 		_ = cmd.Wait()
 	}
 	require.Equal(t, 4, interrupted)
+
 	last := command(args...)
 	_ = last.Run()
-	require.Contains(t, []int{0, 5}, last.ProcessState.ExitCode(), "5 if the killed runs had already sent everything")
-	runPenstock(t, 5, "", args...)
+	require.Contains(t, []int{0, exitNothingSent}, last.ProcessState.ExitCode(), "5 if the killed runs had already sent everything")
+	runPenstock(t, exitNothingSent, "", args...)
+
 	got := tailAll(t, g.nodes[0], "lines")
 	require.Len(t, got, lines)
 	for i, s := range got {
@@ -189,12 +206,14 @@ func TestClusterOfOneSurvivesSIGKILL(t *testing.T) {
 	_, err := c.PutChannel(context.Background(), "one", channelSpec("one", "", fileEmitter("files", "out", "")), client.PutOptions{})
 	require.NoError(t, err)
 	w := startWriters(t, "one", g.addresses(), 2, 5)
+
 	for range 3 {
 		w.waitAcks(100)
 		g.nodes[0].Kill()
 		g.nodes[0].Start()
 		g.nodes[0].WaitReady()
 	}
+
 	acked := w.halt()
 	waitDelivered(t, c, "one")
 	stored := checkStored(t, g, "one", acked)
@@ -213,8 +232,10 @@ func TestFailedDrainExits14AndTheNextStartReplays(t *testing.T) {
 	_, err := c.PutChannel(context.Background(), "drained", channelSpec("drained", "", webhookEmitter("hook", hook.url(), "")), client.PutOptions{})
 	require.NoError(t, err)
 	waitOwned(t, c, "drained")
+
 	w := startWriters(t, "drained", g.addresses(), 4, 5)
 	w.waitAcks(200)
+
 	l, err := c.Ledger(context.Background(), "drained")
 	require.NoError(t, err)
 	owner := g.byID(l.Emitters[0].Owner)
@@ -225,6 +246,7 @@ func TestFailedDrainExits14AndTheNextStartReplays(t *testing.T) {
 		}
 		return nil
 	})
+
 	// The quorum is lost during attempts that then succeed. So the owner has outcomes that it cannot commit.
 	for _, p := range g.nodes {
 		if p != owner {
@@ -233,8 +255,10 @@ func TestFailedDrainExits14AndTheNextStartReplays(t *testing.T) {
 	}
 	release()
 	time.Sleep(100 * time.Millisecond) // the responses arrive; the owner's lease still runs
-	require.Equal(t, 14, owner.Terminate(), "%s", testcluster.Tail(owner.Log, 3000))
+
+	require.Equal(t, exitDrainFailed, owner.Terminate(), "%s", testcluster.Tail(owner.Log, 3000))
 	require.NoFileExists(t, owner.DataDir+"/clean-stop")
+
 	for _, p := range g.nodes {
 		if p != owner {
 			p.Signal(syscall.SIGCONT)
@@ -243,6 +267,7 @@ func TestFailedDrainExits14AndTheNextStartReplays(t *testing.T) {
 	owner.Start()
 	owner.WaitReady()
 	require.Contains(t, testcluster.Tail(owner.Log, 20000), `"unclean":true`)
+
 	w.waitAcks(50)
 	acked := w.halt()
 	waitDelivered(t, c, "drained")
@@ -258,14 +283,17 @@ func TestCleanStopLeavesItsMarker(t *testing.T) {
 	require.NoError(t, err)
 	w := startWriters(t, "clean", g.addresses(), 2, 5)
 	w.waitAcks(100)
+
 	leader := g.leader()
 	require.Equal(t, 0, leader.Terminate(), "%s", testcluster.Tail(leader.Log, 3000))
 	require.FileExists(t, leader.DataDir+"/clean-stop")
 	w.waitAcks(50)
+
 	leader.Start()
 	leader.WaitReady()
 	require.Contains(t, testcluster.Tail(leader.Log, 20000), `"unclean":false`)
 	require.NoFileExists(t, leader.DataDir+"/clean-stop")
+
 	acked := w.halt()
 	waitDelivered(t, c, "clean")
 	checkStored(t, g, "clean", acked)
@@ -281,8 +309,10 @@ func TestKilledOwnerNeverShortensAFile(t *testing.T) {
 	c := g.client()
 	_, err := c.PutChannel(context.Background(), "files", channelSpec("files", "", fileEmitter("files", "out", `"start":"earliest","batch":{"events":1000,"linger":"200ms"}`)), client.PutOptions{})
 	require.NoError(t, err)
+
 	// With small requests, a batch of a thousand events spans hundreds of entries.
 	w := startWriters(t, "files", g.addresses(), 8, 5)
+
 	before := map[string]int64{}
 	for range scale(t, 10, 4) {
 		w.waitAcks(12_000)
@@ -296,12 +326,15 @@ func TestKilledOwnerNeverShortensAFile(t *testing.T) {
 		g.nodes[0].Start()
 		g.nodes[0].WaitReady()
 	}
+
 	acked := w.halt()
 	waitDelivered(t, c, "files")
+
 	after := fileSizes(t, g.nodes[0], "out")
 	for name, size := range before {
 		require.Equal(t, size, after[name], "%s keeps its bytes", name)
 	}
+
 	ids := deliveredFiles(t, g, "out")
 	missing := 0
 	for id := range acked {

@@ -179,11 +179,13 @@ func TestSyslogNGSurvivesABurstOfStackTraces(t *testing.T) {
 	systems.OnlyInAll(t)
 	t.Parallel()
 	n, c := startSyslogNG(t, "syslog")
+
 	log := func(text string) {
 		message := "<13>1 2026-01-02T03:04:05Z host app - - - " + text
 		_, err := fmt.Fprintf(c, "%d %s", len(message), message)
 		require.NoError(t, err)
 	}
+
 	for range 300 {
 		log(strings.Repeat("\tat com.example.Shop.pay(Shop.java:17)\n", 120))
 	}
@@ -191,6 +193,7 @@ func TestSyslogNGSurvivesABurstOfStackTraces(t *testing.T) {
 		log(strings.Repeat("x", 60_000))
 	}
 	log("the end")
+
 	all := n.events(300*120 + 200 + 1)
 	require.Equal(t, "the end", string(all[len(all)-1].Data))
 }
@@ -200,10 +203,12 @@ func TestSyslogNGSendsEachMessageAsOneEvent(t *testing.T) {
 	systems.OnlyInAll(t)
 	t.Parallel()
 	n, c := startSyslogNG(t, "network")
+
 	want := []string{"Zürich 100% a b", `{"looks":"like JSON"}`, "gr\xfc\xdfe"}
 	for _, text := range want {
 		fmt.Fprintf(c, "<13>Jan  2 03:04:05 host app: %s\n", text)
 	}
+
 	var got []string
 	for _, e := range n.events(3) {
 		require.Equal(t, "log.line", e.Type)
@@ -217,13 +222,16 @@ func TestCollectdSendsEachValueAsOneEventAfterAChallenge(t *testing.T) {
 	systems.OnlyInAll(t)
 	t.Parallel()
 	n := startToolTarget(t, "metrics", options{})
+
 	config := fmt.Sprintf("Hostname \"web1\"\nBaseDir \".\"\nPluginDir %q\nTypesDB %q\nInterval 0.1\nLoadPlugin memory\n",
 		toolPath(t, "collectd", "usr/lib/collectd"), toolPath(t, "collectd", "usr/share/collectd/types.db"))
 	startTool(t, "collectd", "usr/sbin/collectd", config+n.settings("# collectd.conf"), "-f", "-C", "config")
+
 	for _, e := range n.events(20) {
 		require.Equal(t, "memory", e.Type)
 		require.Regexp(t, `^\{"values":\[[^{]*"host":"web1"[^{]*\}$`, string(e.Data))
 	}
+
 	_, metrics := n.do("GET", "/metrics", "", nil)
 	require.Equal(t, []string{`{channel="metrics",reason="challenge"}`},
 		regexp.MustCompile(`\{channel="metrics",reason="[^"]*"\}`).FindAllString(metrics, -1))

@@ -148,8 +148,10 @@ func TestChartSelectsOnlyNodes(t *testing.T) {
 	systems.Only(t)
 	objects := render(t, minimal, "--set=serviceMonitor.enabled=true")
 	pod := objects["StatefulSet/drill"].at("spec.template")
+
 	spread := pod.list("spec.affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution")[0]
 	require.Equal(t, "kubernetes.io/hostname", spread.text("topologyKey"))
+
 	for _, selector := range []object{
 		objects["Service/drill"].at("spec.selector"),
 		objects["Service/drill-nodes"].at("spec.selector"),
@@ -159,6 +161,7 @@ func TestChartSelectsOnlyNodes(t *testing.T) {
 		require.Subset(t, pod.at("metadata.labels").value, selector.value)
 		require.NotSubset(t, objects["Pod/drill-test-fsync"].at("metadata.labels").value, selector.value)
 	}
+
 	scraped := objects["ServiceMonitor/drill"].at("spec.selector.matchLabels").value
 	require.Subset(t, objects["Service/drill-nodes"].at("metadata.labels").value, scraped)
 	require.NotSubset(t, objects["Service/drill"].at("metadata.labels").value, scraped)

@@ -26,18 +26,22 @@ func TestTheGoSDKSendsReceivesAndDeletesAtThreeNodes(t *testing.T) {
 		name, value, _ := strings.Cut(setting, "=")
 		t.Setenv(name, value)
 	}
+
 	at := func(node int) *sqs.Client {
 		cfg, err := config.LoadDefaultConfig(ctx, config.WithBaseEndpoint("https://"+c.sqs[node]))
 		require.NoError(t, err)
 		return sqs.NewFromConfig(cfg)
 	}
+
 	_, err := at(0).GetQueueUrl(ctx, &sqs.GetQueueUrlInput{QueueName: new("jobs")})
 	require.ErrorAs(t, err, new(*types.QueueDoesNotExist))
 	made, err := at(0).CreateQueue(ctx, &sqs.CreateQueueInput{QueueName: new("jobs")})
 	require.NoError(t, err)
+
 	attributes := map[string]types.MessageAttributeValue{"A.b": {DataType: new("Binary"), BinaryValue: []byte{0, 255}}}
 	sent, err := at(1).SendMessage(ctx, &sqs.SendMessageInput{QueueUrl: made.QueueUrl, MessageBody: new("grüß\r\n"), MessageAttributes: attributes})
 	require.NoError(t, err)
+
 	got, err := at(2).ReceiveMessage(ctx, &sqs.ReceiveMessageInput{QueueUrl: made.QueueUrl, MessageAttributeNames: []string{"All"}, WaitTimeSeconds: 20})
 	require.NoError(t, err)
 	require.Len(t, got.Messages, 1)
@@ -45,6 +49,7 @@ func TestTheGoSDKSendsReceivesAndDeletesAtThreeNodes(t *testing.T) {
 	require.Equal(t, *sent.MessageId, *m.MessageId)
 	require.Equal(t, "grüß\r\n", *m.Body)
 	require.Equal(t, attributes, m.MessageAttributes)
+
 	_, err = at(0).DeleteMessage(ctx, &sqs.DeleteMessageInput{QueueUrl: made.QueueUrl, ReceiptHandle: m.ReceiptHandle})
 	require.NoError(t, err)
 	require.EqualValues(t, 1, c.ledger("jobs").Delivered)
@@ -57,6 +62,7 @@ const servers = "../../bin/servers/"
 func TestClientsOfSQSWork(t *testing.T) {
 	systems.Only(t)
 	c, node := startCluster(t), 0
+
 	for name, command := range map[string][]string{
 		"boto3-json":  {servers + "boto3/bin/python", "testdata/sdk.py"},
 		"boto3-query": {"/usr/bin/python3", "testdata/sdk.py"},
@@ -77,11 +83,13 @@ func TestClientsOfSQSWork(t *testing.T) {
 			require.Zero(t, row.Pending, "%+v", row)
 		})
 	}
+
 	t.Run("gocloud", func(t *testing.T) {
 		systems.OnlyInAll(t)
 		out := run(t, c.env(1), servers+"gocloud/suite", "-test.v", "-test.run", "TestConformanceSQSTopic")
 		require.GreaterOrEqual(t, strings.Count(out, "--- PASS"), 13, out)
 	})
+
 	t.Run("celery", c.celery)
 }
 

@@ -129,15 +129,19 @@ func TestManyLeasesOutliveTheKillOfTheirOwner(t *testing.T) {
 	systems.Only(t)
 	c, n := startCluster(t), sized(6000, 120_000)
 	c.call("CreateQueue", nil)
+
 	c.send(n, 10, noise(1024), 0)
 	held := c.leaseAll()
 	require.Equal(t, n, len(held))
+
 	peak, owner := c.peakMiB(), c.ledger("q").Owner
 	c.Node(owner).Kill()
 	c.passes(fmt.Sprint("after the kill, with ", n, " leases"))
+
 	require.Empty(t, c.leaseAll())
 	c.deleteAll(held)
 	require.EqualValues(t, n+1, c.ledger("q").Delivered)
+
 	peak = max(peak, c.peakMiB())
 	t.Logf("the largest node has used %d MiB", peak)
 	if systems.Full() {
@@ -198,6 +202,7 @@ func TestARollingRestartUnderLoadDuplicatesNoMessage(t *testing.T) {
 	systems.Only(t)
 	c, ctx := startCluster(t), t.Context()
 	c.call("CreateQueue", nil)
+
 	var sent, received atomic.Uint64
 	var done atomic.Bool
 	var workers errgroup.Group
@@ -217,6 +222,7 @@ func TestARollingRestartUnderLoadDuplicatesNoMessage(t *testing.T) {
 			return err
 		})
 	}
+
 	for _, n := range c.Nodes {
 		time.Sleep(time.Second)
 		require.Zero(t, n.Terminate())
@@ -225,6 +231,7 @@ func TestARollingRestartUnderLoadDuplicatesNoMessage(t *testing.T) {
 	}
 	done.Store(true)
 	require.NoError(t, workers.Wait())
+
 	row, n := c.ledger("q"), sent.Load()
 	t.Logf("%d messages", n)
 	require.EqualValues(t, n, row.Accepted)

@@ -150,6 +150,7 @@ func TestNothingIsPublishedBeforeAllTestsAndBuildsHavePassed(t *testing.T) {
 			publishers = append(publishers, name)
 		}
 	}
+
 	require.Contains(t, checks, "test")
 	require.NotEmpty(t, publishers)
 	for _, name := range publishers {

@@ -21,6 +21,7 @@ var (
 
 func TestEveryLinkToADocumentLeadsSomewhere(t *testing.T) {
 	files := textFiles(t)
+
 	check := func(from, dir, link string) {
 		target, anchor, _ := strings.Cut(link, "#")
 		page := from
@@ -33,6 +34,7 @@ func TestEveryLinkToADocumentLeadsSomewhere(t *testing.T) {
 			t.Errorf("%s links to %s, but that page has no such heading", from, link)
 		}
 	}
+
 	for from, text := range files {
 		if strings.HasSuffix(from, ".md") {
 			for _, m := range markdownLink.FindAllStringSubmatch(text, -1) {
@@ -41,6 +43,7 @@ func TestEveryLinkToADocumentLeadsSomewhere(t *testing.T) {
 				}
 			}
 		}
+
 		if !strings.Contains(text, "docs/") {
 			continue
 		}
@@ -72,6 +75,7 @@ func TestTheIndexListsEveryPage(t *testing.T) {
 		if !ok || !strings.HasSuffix(page, ".md") || name == "README.md" {
 			continue
 		}
+
 		index := "docs/README.md"
 		if depth := strings.Count(name, "/"); depth > 1 && path.Base(name) != "README.md" {
 			index, name = path.Join(path.Dir(page), "README.md"), path.Base(name)
@@ -80,6 +84,7 @@ func TestTheIndexListsEveryPage(t *testing.T) {
 		} else if depth == 0 {
 			t.Errorf("%s belongs in one of the folders of docs", page)
 		}
+
 		if !strings.Contains(files[index], "("+name+")") {
 			t.Errorf("%s does not list %s", index, page)
 		}
@@ -185,11 +190,13 @@ func TestCitedPromisesAndInvariantsCanBeLookedUp(t *testing.T) {
 			require.True(t, rules[n], "%s cites %s: docs/internals/design/foundations.md has no such promise or invariant", where, n)
 		}
 	}
+
 	for _, s := range sources(t) {
 		for _, c := range s.file.Comments {
 			look(s.set.Position(c.Pos()).String(), c.Text())
 		}
 	}
+
 	designs, err := fs.Glob(root, "*/DESIGN.md")
 	require.NoError(t, err)
 	for _, d := range designs {
@@ -202,12 +209,14 @@ func TestCaseNumbersStayOutOfTestNamesAndComments(t *testing.T) {
 	const number = `(?:(?:[BFHQRSUVWXYZ]|Sec)\d\d|Hole\d+|[KL]\d{1,2})`
 	inComment := regexp.MustCompile(`\b` + number + `\b`)
 	inName := regexp.MustCompile(`^(?:Test|Fuzz)` + number)
+
 	for _, s := range sources(t) {
 		for _, c := range s.file.Comments {
 			if found := inComment.FindString(c.Text()); found != "" {
 				t.Errorf("%s cites %s: say what the case is about", s.set.Position(c.Pos()), found)
 			}
 		}
+
 		for _, d := range s.file.Decls {
 			if f, ok := d.(*ast.FuncDecl); ok && inName.MatchString(f.Name.Name) {
 				t.Errorf("%s: begin the name of %s with its subject", s.path, f.Name.Name)
@@ -218,6 +227,7 @@ func TestCaseNumbersStayOutOfTestNamesAndComments(t *testing.T) {
 
 func TestTestsThatDocumentsNameExist(t *testing.T) {
 	files := textFiles(t)
+
 	declared := regexp.MustCompile(`\nfunc (Test\w+)\(`)
 	tests := map[string]bool{}
 	for path, text := range files {
@@ -227,6 +237,7 @@ func TestTestsThatDocumentsNameExist(t *testing.T) {
 			}
 		}
 	}
+
 	for path, text := range files {
 		if !strings.HasSuffix(path, ".md") || path == "CONTRIBUTING.md" { // its names are examples
 			continue

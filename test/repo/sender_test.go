@@ -23,6 +23,7 @@ func TestOnlyTheTargetCallsASink(t *testing.T) {
 			return true
 		})
 	}
+
 	// The others are themselves sinks. They only pass the target's call on, with transformed data, within a span, or to
 	// recover from a panic.
 	require.Equal(t, []string{

@@ -14,6 +14,7 @@ func TestSystemsTestsCanBeFound(t *testing.T) {
 		if s.dir == "test/repo" || s.dir == "internal/testkit/systems" || under(s.dir, "connect") { // make test-connect runs all its tests
 			continue
 		}
+
 		require.False(t, strings.Contains(s.text, `"PENSTOCK_SYSTEMS"`),
 			"%s: call systems.Only instead of reading the variable", s.path)
 		for _, i := range s.file.Imports {
@@ -21,6 +22,7 @@ func TestSystemsTestsCanBeFound(t *testing.T) {
 				require.True(t, i.Name == nil, "%s: import systems under its own name", s.path)
 			}
 		}
+
 		lines := strings.Split(s.text, "\n")
 		for _, d := range s.file.Decls {
 			f, isFunc := d.(*ast.FuncDecl)

@@ -52,6 +52,7 @@ func TestRulesPassPromtool(t *testing.T) {
 	if tool == "" {
 		t.Skip("no promtool; make test-systems downloads it")
 	}
+
 	for _, args := range [][]string{{"check", "rules", "alerts.yml"}, {"test", "rules", "alerts_test.yml"}} {
 		cmd := exec.Command(tool, args...)
 		cmd.Dir = rules
@@ -62,6 +63,7 @@ func TestRulesPassPromtool(t *testing.T) {
 
 func TestEachAlertHasATestARunbookEntryAndARealMetric(t *testing.T) {
 	tests, runbook, text := read(t, rules+"/alerts_test.yml"), read(t, root+"/docs/operate/runbook.md"), read(t, rules+"/alerts.yml")
+
 	for _, name := range alerts(t) {
 		require.True(t, strings.Contains(tests, name+" fires"), name)
 		require.True(t, strings.Contains(tests, name+" is quiet"), name)
@@ -70,6 +72,7 @@ func TestEachAlertHasATestARunbookEntryAndARealMetric(t *testing.T) {
 			require.True(t, strings.Contains(text, "runbook_url: https://penstock.example/docs/operate/runbook.html#"+strings.ToLower(name)), name)
 		}
 	}
+
 	// The document is made from the registry of a node (TestMetricsDocument).
 	documented := read(t, root+"/docs/reference/metrics.md")
 	for _, metric := range regexp.MustCompile(`penstock_\w+`).FindAllString(text, -1) {

@@ -33,6 +33,7 @@ func TestTheChartAppliesAndPrunesChannelsAsPrinted(t *testing.T) {
 
 func TestAUserSendsAndExportsTheDeadLettersOfAllNodes(t *testing.T) {
 	begin(t)
+
 	shell(t, `penstock channel apply -f - <<END
 channels:
   - name: poisoned
@@ -44,6 +45,7 @@ channels:
 END
 		echo '{}' | penstock send poisoned --event-type invalid --token-file shop.token
 		until [ "$(penstock dlq export | wc -l)" = 3 ]; do sleep 1; done`)
+
 	follow(t, "Dead letters")
 	require.Equal(t, "3", shell(t, "wc -l < dead-letters.ndjson"))
 }
@@ -51,16 +53,19 @@ END
 func TestAnUpgradePausesBetweenPodsAndGivesThemARole(t *testing.T) {
 	begin(t)
 	follow(t, "Upgrade")
+
 	at := func(pod int, path string) time.Time {
 		when, err := time.Parse(time.RFC3339, ofPod(t, fmt.Sprint("prod-", pod), path))
 		require.NoError(t, err)
 		return when
 	}
+
 	for pod := range 2 { // a new pod is created when the old one has ended
 		pause := at(pod, ".metadata.creationTimestamp").Sub(at(pod+1, `.status.conditions[?(@.type=="Ready")].lastTransitionTime`))
 		t.Logf("prod-%d ended %s after prod-%d was ready", pod, pause, pod+1)
 		require.GreaterOrEqual(t, pause, 30*time.Second)
 	}
+
 	require.Equal(t, "prod", ofPod(t, "prod-0", ".spec.serviceAccountName"))
 	require.Equal(t, "platform", ofPod(t, "prod-0", ".metadata.labels.team"))
 	require.Contains(t, shell(t, "tr '\\0' '\\n' < /proc/"+processOf("prod-0")+"/environ"), "AWS_REGION=eu-west-1")
