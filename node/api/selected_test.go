@@ -8,6 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/client/apitype"
+	"penstock/cluster"
 	"penstock/internal/spec"
 )
 
@@ -108,4 +110,28 @@ func TestARangeThatEndsBeforeItBeginsIsRejected(t *testing.T) {
 	// Both ends are inclusive, so a range may be a single instant.
 	s.get("/v1/dlq?since=1h&until=1h").ok(nil)
 	s.get("/v1/dlq?since=2h&until=1h").ok(nil)
+}
+
+func TestADiscardThatFailsHalfwayReportsItsProgress(t *testing.T) {
+	s := newSurface(t)
+	s.DeadLetters("n1", 600)
+
+	// The leader is lost after the first part.
+	open := func() int { return len(s.Machine.DeadLetters("", "", "")) }
+	lost := false
+	s.BeforePropose = func(context.Context, []byte) error {
+		if open() < 600 && !lost {
+			lost = true
+			return &cluster.ProposeError{Outcome: cluster.NotCommitted, Reason: cluster.ReasonNoLeader}
+		}
+		return nil
+	}
+
+	response := s.call("POST", "/v1/dlq/discard/selected", `{"channel":"c","emitter":"e","reason":"r"}`)
+	require.Equal(t, 100, open())
+
+	var out apitype.Discarded
+	response.ok(&out)
+	require.EqualValues(t, 500, out.Discarded)
+	require.EqualValues(t, 100, out.Remaining)
 }

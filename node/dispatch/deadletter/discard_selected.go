@@ -75,8 +75,12 @@ func (s *Service) ApplyDiscard(ctx context.Context, action audit.Action, selecti
 		for {
 			from := max(0, len(rest)-discardBatch)
 			err = s.discardPart(ctx, command.Discard{EmitterRef: plan.emitter, Intent: intent}, rest[from:], &out)
+			if err != nil {
+				break
+			}
+
 			rest = rest[:from]
-			if err != nil || len(rest) == 0 || !time.Now().Before(stopAt) {
+			if len(rest) == 0 || !time.Now().Before(stopAt) {
 				break
 			}
 		}
