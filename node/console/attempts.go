@@ -110,7 +110,8 @@ func (v *visit) resendAction(channel, emitter string, at apitype.Position) actio
 		Label:   "Send again…",
 		Confirm: "Send it to " + emitter,
 		Denied:  v.Needs("operator", channel),
-		Help:    emitter + " will receive this event again with the same id, so a destination that deduplicates will ignore it.",
+		Help: "Sends this event to " + emitter + " with its original id, even if it was cancelled or discarded. " +
+			"The destination will process it, unless it deduplicates by that id and has seen it.",
 		URL:     link("resend", "channel", channel, "emitter", emitter, "position", at.String(), "back", eventPage(channel, at)),
 		Command: command("replay", channel+"/"+emitter, "--id", at.String(), "--wait"),
 	}
@@ -136,6 +137,12 @@ func (v *visit) resend() error {
 		return err
 	}
 
+	// Only the response to the start has the warnings.
+	var warnings []string
+	for _, warning := range job.Warnings {
+		warnings = append(warnings, capital(humanize.Sentence(warning)))
+	}
+
 	// Wait briefly for the result. A failed poll can be ignored, because the job continues regardless.
 	deadline := time.Now().Add(resendWaitTimeout)
 	for job.State == "running" && time.Now().Before(deadline) {
@@ -150,7 +157,8 @@ func (v *visit) resend() error {
 	n := notice{Command: v.resendAction(channel, emitter, at).Command}
 	switch {
 	case job.Delivered > 0:
-		n.Title = emitter + " has accepted the event again"
+		n.Title = emitter + " has accepted the event"
+		n.Text = strings.Join(warnings, " ")
 	case job.Failed > 0:
 		// The job may have failed the event without an attempt, which only the reason tells.
 		n.Title, n.Tone = "The event could not be delivered to "+emitter, "dead"
@@ -159,7 +167,7 @@ func (v *visit) resend() error {
 		}
 	case job.Pending > 0 && job.EndedAt == "":
 		n.Title, n.Tone = "The event is on its way to "+emitter, "pending"
-		n.Text = "You can follow or cancel the replay on the Jobs page."
+		n.Text = strings.Join(append(warnings, "You can follow or cancel the replay on the Jobs page."), " ")
 	default:
 		n.Title, n.Tone = "The event was not sent", "warn"
 		n.Text = cmp.Or(job.Detail, "The emitter no longer selects it, or the log no longer has it.")
