@@ -169,6 +169,10 @@ func (h *harness) own() (stop func()) {
 		Grace:        time.Second,
 		Drain:        time.Second,
 		Pending:      func() uint64 { return 0 },
+		Outdated: func() bool {
+			now, _ := h.Machine.Emitter(e.EmitterRef)
+			return now.Spec.Filter != e.Spec.Filter
+		},
 	}
 	ctx, cancel := context.WithCancel(h.t.Context())
 	var running sync.WaitGroup

@@ -38,8 +38,9 @@ func newProgress(deps Deps, j *fsm.Job, epoch uint64, stop func()) *progress {
 	}
 }
 
-// follow commits the window's steps in order, up to its end or to the first interrupted step.
-func (p *progress) follow(ctx context.Context, window <-chan *step) error {
+// follow commits the window's steps in order, up to its end or to the first interrupted step. mayAct reports whether the job is
+// running, under the settings with which its steps were read. stopped is closed when the run is over.
+func (p *progress) follow(ctx context.Context, window <-chan *step, mayAct func() bool, stopped <-chan struct{}) error {
 	tick := time.NewTicker(commitInterval)
 	defer tick.Stop()
 
@@ -61,6 +62,13 @@ func (p *progress) follow(ctx context.Context, window <-chan *step) error {
 				return p.commit(ctx)
 			}
 
+			// Closing poison as filtered is final, but has no attempt at which a pause or a corrected filter would be noticed.
+			if len(head.filtered) > 0 && !mayAct() {
+				if err := p.commit(ctx); err != nil || !p.awaitResumption(tick.C, mayAct, stopped) {
+					return err
+				}
+			}
+
 			next, done = window, nil
 			p.cmd.Add(head.results)
 			p.cmd.Add(head.rejected)
@@ -72,14 +80,31 @@ func (p *progress) follow(ctx context.Context, window <-chan *step) error {
 				continue
 			}
 		case <-tick.C:
-			if j, ok := p.deps.Machine.Job(p.cmd.ID); !ok || j.State.Final() {
-				p.stop()
-			}
+			p.stopIfEnded()
 		}
 
 		if err := p.commit(ctx); err != nil {
 			return err
 		}
+	}
+}
+
+// awaitResumption waits until the job may act again, and returns false if its run is stopped first.
+func (p *progress) awaitResumption(ticks <-chan time.Time, mayAct func() bool, stopped <-chan struct{}) bool {
+	for !mayAct() {
+		select {
+		case <-ticks:
+			p.stopIfEnded()
+		case <-stopped:
+			return false
+		}
+	}
+	return true
+}
+
+func (p *progress) stopIfEnded() {
+	if j, ok := p.deps.Machine.Job(p.cmd.ID); !ok || j.State.Final() {
+		p.stop()
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"penstock/emit"
 	"penstock/emit/replay"
 	"penstock/fsm"
+	"penstock/fsm/command"
 	"penstock/internal/loop"
 	"penstock/internal/spec"
 )
@@ -90,7 +91,11 @@ func (s *Service) run(ctx context.Context, j *fsm.Job, cfg emit.Config, deps emi
 		}
 	})
 
-	err := newProgress(s.deps, j, cfg.Epoch, stop).follow(commitCtx, window)
+	mayAct := func() bool {
+		now, _ := s.deps.Machine.Job(j.ID)
+		return now.State == command.JobRunning && !outdated()
+	}
+	err := newProgress(s.deps, j, cfg.Epoch, stop).follow(commitCtx, window, mayAct, ctx.Done())
 	stop()
 	workers.Wait()
 	return cmp.Or(err, readErr)
