@@ -121,6 +121,9 @@ func TestEveryDocumentedCommandExists(t *testing.T) {
 	bin := binDir(t)
 	files, err := filepath.Glob(filepath.Join(root, "docs", "*", "*.md"))
 	require.NoError(t, err)
+	chapters, err := filepath.Glob(filepath.Join(root, "docs", "internals", "design", "*.md"))
+	require.NoError(t, err)
+	files = append(files, chapters...)
 
 	seen := map[string]string{}
 	help := func(verb string) string {
