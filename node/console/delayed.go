@@ -35,10 +35,12 @@ func (v *visit) delayedActions(channel, id string) []action {
 	denied := v.Needs("operator", channel)
 	return []action{
 		{
-			Label:   "Send now",
+			Label:   "Send now…",
 			URL:     link("delayed", "id", id, "do", "send", "back", v.returnAddress()),
 			Denied:  denied,
 			Command: command("delayed", "send", "--id", id),
+			Confirm: "Send it now",
+			Help:    "Sends this event now, together with any other events in its batch. They can't be cancelled afterwards.",
 		},
 		{
 			Label:   "Cancel…",
@@ -77,6 +79,7 @@ func (v *visit) endDelay() error {
 	switch result.Status {
 	case "delivered":
 		n.Title = "The event was sent early"
+		n.Text = "Any other events in its batch were sent with it."
 	case "not_sent":
 		n.Title, n.Tone = "The event was not sent", "warn"
 	case apitype.Cancelled:

@@ -21,13 +21,18 @@ func (in *incident) sendOne() string {
 	return sent.Events[0].Position.String()
 }
 
-// sendAgain confirms "Send again" for an event, and returns the page that follows, with its notice.
+// sendAgain confirms "Send again" for an event, and returns the page that follows.
 func (in *incident) sendAgain(position string) string {
+	return in.postForm("resend?channel=orders&emitter=billing&position=" + position)
+}
+
+// postForm posts an empty form to the console, and returns the page that follows, with its notice.
+func (in *incident) postForm(address string) string {
 	browser := bubble.Client(in.t)
 	browser.Jar, _ = cookiejar.New(nil) // never fails
 	s := &site{running: in.running, home: "http://" + in.cfg.Node.HTTP + "/console/", browser: browser}
 
-	p := s.visit("resend?channel=orders&emitter=billing&position="+position, url.Values{})
+	p := s.visit(address, url.Values{})
 	require.Equal(in.t, http.StatusOK, p.StatusCode)
 	return p.html
 }
@@ -54,5 +59,24 @@ func TestSendAgainShowsTheWarningsOfItsJob(t *testing.T) {
 			`"emitters":[{"name":"billing","kind":"webhook","idempotent_by":"compaction-id","webhook":{"url":%q}}]}`, in.url))
 
 		require.Contains(t, in.sendAgain(in.sendOne()), "it will process the events again")
+	})
+}
+
+func TestSendNowSaysThatItSendsTheWholeBatch(t *testing.T) {
+	withIncident(t, "none", func(t *testing.T, in *incident) {
+		ask[apitype.Applied](in.running, "PUT /v1/channels/orders", fmt.Sprintf(`{"semantics":"at-least-once","order":"none","emitters":[`+
+			`{"name":"billing","kind":"webhook","delay":"1h","batch":{"events":3,"linger":"1m"},"webhook":{"url":%q}}]}`, in.url))
+		in.send(3, "order.created")
+		delayed := ask[apitype.DelayedPage](in.running, "GET /v1/channels/orders/delayed", "").Events
+		require.Len(t, delayed, 3)
+		before := in.page("GET", "emitter?channel=orders&name=billing")
+
+		after := in.postForm("delayed?do=send&id=" + url.QueryEscape(delayed[0].ID))
+		time.Sleep(2 * time.Second)
+
+		// One click has delivered all three events.
+		require.EqualValues(t, 3, ask[apitype.Emitter](in.running, "GET /v1/emitters/orders/billing", "").Ledger.Delivered)
+		require.Contains(t, before, "together with any other events in its batch")
+		require.Contains(t, after, "Any other events in its batch")
 	})
 }
