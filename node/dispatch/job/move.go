@@ -68,6 +68,12 @@ func (s *Service) move(ctx context.Context, j *fsm.Job, cfg emit.Config) error {
 	}
 
 	for m.progress.cmd.Next <= j.Last {
+		// The task may have been started or resumed after a change or a pause (P18), and the state machine doesn't check
+		// which runner moves a page. Run calls this again if the change is undone.
+		if cfg.Outdated != nil && cfg.Outdated() {
+			return nil
+		}
+
 		err := m.movePage(ctx)
 		if now, _ := m.Machine.Job(j.ID); ctx.Err() != nil || now.State != command.JobRunning {
 			return nil
