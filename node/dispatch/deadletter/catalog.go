@@ -67,6 +67,7 @@ type exampleKey struct {
 
 type example struct {
 	seq      uint64 // of the dead letter that it belongs to
+	epoch    uint64 // of that letter's emitter, when the response was fetched
 	response untrusted.Text
 	at       time.Time
 }
@@ -249,8 +250,7 @@ func (c *Catalog) keyOf(d *fsm.FailedDelivery) exampleKey {
 func (c *Catalog) exampleFor(d *fsm.FailedDelivery) (response untrusted.Text, ok bool) {
 	x, ok := c.examples.Get(c.keyOf(d))
 
-	// A response may quote the payload, so it must not be kept for longer than the payload is.
-	if ok && !c.deps.Machine.NeedsPayload(d.ChannelIndex, x.seq) {
+	if ok && !c.isStillStored(d.EmitterRef, x) {
 		c.examples.Remove(c.keyOf(d))
 		x, ok = example{}, false
 	}
@@ -265,6 +265,22 @@ func (c *Catalog) exampleFor(d *fsm.FailedDelivery) (response untrusted.Text, ok
 	return x.response, ok
 }
 
+// isStillStored reports whether an example's own record still has its response. The cache must not keep it for longer, because it
+// may quote any event of the batch, and an operator who erases one can find only the records (P14).
+func (c *Catalog) isStillStored(ref delivery.EmitterRef, x example) bool {
+	// A new owner rebuilds the records without their responses.
+	if e, _ := c.deps.Machine.Emitter(ref); e.Epoch != x.epoch {
+		return false
+	}
+
+	// A stuck batch is still pending.
+	if !c.deps.Machine.Resolved(ref, x.seq) {
+		return true
+	}
+	_, open := c.deps.Machine.DeadLetterOf(ref, x.seq)
+	return open
+}
+
 // fetchExamples caches the responses that exampleFor has asked for, until ctx ends. It checks the cache again first,
 // because several requests may have asked for the same group. Whenever the queue is empty, it wakes the waiting
 // requests.
@@ -273,7 +289,8 @@ func (c *Catalog) fetchExamples(ctx context.Context) {
 		select {
 		case d := <-c.wanted:
 			if x, ok := c.examples.Peek(c.keyOf(&d)); !ok || time.Since(x.at) > exampleAge {
-				c.examples.Add(c.keyOf(&d), example{d.Seq, c.responseTo(ctx, &d), time.Now()})
+				e, _ := c.deps.Machine.Emitter(d.EmitterRef)
+				c.examples.Add(c.keyOf(&d), example{d.Seq, e.Epoch, c.responseTo(ctx, &d), time.Now()})
 			}
 			if len(c.wanted) == 0 {
 				c.fetched.Fire()
