@@ -45,7 +45,7 @@ func (c config) Check(_ context.Context, in *plugin.Instance) []*plugin.Finding 
 	return []*plugin.Finding{plugin.Checked("path", err)}
 }
 
-// checkpoint identifies the last line that was read, so that the source notices if the file is truncated or replaced.
+// checkpoint identifies the last line that was read, so that the source notices most truncations and replacements.
 type checkpoint struct {
 	Gaps       int // is part of each id, because positions repeat after a gap
 	Start, End int64

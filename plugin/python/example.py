@@ -32,7 +32,7 @@ class Connector:
 
 
 class Source:
-    """Checkpoints the last line that it read, so that it notices if the file is truncated or replaced."""
+    """Checkpoints the last line that it read, so that it notices most truncations and replacements."""
 
     def open(self, request):
         self.path, self.skipped = path_of(request.instance), request.skip_gap
