@@ -73,14 +73,16 @@ type channelsDiff struct {
 	unchanged map[string]apitype.Applied
 	warned    bool // the warnings in Channels have been printed
 
-	stated map[string]specfile.Stated // by channel
+	stated    map[string]specfile.Stated // by channel
+	unchecked map[string]bool            // the channels for which no node could make a dry run
 }
 
 func newChannelsDiff(steps []channelStep) *channelsDiff {
 	diff := &channelsDiff{
-		Channels: []apitype.ChannelPreview{},
-		Skipped:  map[string][]string{},
-		stated:   map[string]specfile.Stated{},
+		Channels:  []apitype.ChannelPreview{},
+		Skipped:   map[string][]string{},
+		stated:    map[string]specfile.Stated{},
+		unchecked: map[string]bool{},
 	}
 	for _, step := range steps {
 		diff.stated[step.name] = step.stated
@@ -202,7 +204,7 @@ func previewSteps(ctx context.Context, c *client.Client, steps []channelStep, o 
 		if !isUnchanged {
 			var err error
 			followsChange := slices.ContainsFunc(step.after, func(name string) bool { return changes[name] })
-			preview, err = previewStep(ctx, c, step, o, followsChange)
+			preview, err = diff.previewStep(ctx, c, step, o, followsChange)
 			if err != nil {
 				return nil, &channelError{step.name, err}
 			}
@@ -220,7 +222,9 @@ func previewSteps(ctx context.Context, c *client.Client, steps []channelStep, o 
 
 // previewStep asks a node for a dry run of one step. The node validates the spec against the channels that exist now, so if
 // an earlier step changes a dependency (followsChange), a rejection proves nothing and becomes a warning.
-func previewStep(ctx context.Context, c *client.Client, step channelStep, o client.PutOptions, followsChange bool) (apitype.ChannelPreview, error) {
+func (d *channelsDiff) previewStep(
+	ctx context.Context, c *client.Client, step channelStep, o client.PutOptions, followsChange bool,
+) (apitype.ChannelPreview, error) {
 	var preview apitype.ChannelPreview
 	err := retryTemporary(ctx, func() (err error) {
 		preview, err = c.PreviewChannel(ctx, step.name, step.declared.Canonical(), o)
@@ -237,6 +241,8 @@ func previewStep(ctx context.Context, c *client.Client, step channelStep, o clie
 	if err != nil {
 		return preview, err
 	}
+
+	d.unchecked[step.name] = true
 	preview = previewRedacted(step, stored)
 	preview.Changed = true
 	preview.Warnings = []string{"it can be checked only after the channels that it depends on are applied; until then: " + p.Detail}

@@ -149,12 +149,24 @@ func (a *app) confirmRescheduling(ctx context.Context, c *client.Client, diff *c
 func (a *app) confirmAtMostOnce(ctx context.Context, c *client.Client, diff *channelsDiff) error {
 	var total uint64
 	var details []string
+	action := "give up "
 	for _, channel := range diff.Channels {
-		for _, emitter := range slices.Sorted(maps.Keys(channel.WouldLose)) {
-			n := channel.WouldLose[emitter]
-			total += n
-			details = append(details, fmt.Sprintf("%s: %s (retrying, parked or leased) would be given up as lost under at-most-once",
-				target{channel.Name, emitter}, humanize.Count(n, "event")))
+		atRisk, upTo := channel.WouldLose, ""
+
+		// Only a node's dry run counts the events that have had an attempt. Without one, any pending event may be among them.
+		if diff.unchecked[channel.Name] && becomesAtMostOnce(channel) {
+			var err error
+			atRisk, err = pendingByEmitter(ctx, c, channel.Name)
+			if err != nil {
+				return err
+			}
+			action, upTo = "give up as many as ", "up to "
+		}
+
+		for _, emitter := range slices.Sorted(maps.Keys(atRisk)) {
+			total += atRisk[emitter]
+			details = append(details, fmt.Sprintf("%s: %s%s (retrying, parked or leased) would be given up as lost under at-most-once",
+				target{channel.Name, emitter}, upTo, humanize.Count(atRisk[emitter], "event")))
 		}
 	}
 	if total == 0 {
@@ -162,7 +174,30 @@ func (a *app) confirmAtMostOnce(ctx context.Context, c *client.Client, diff *cha
 	}
 
 	a.printPreviewWarnings(diff)
-	return a.confirm(ctx, c, "give up "+humanize.Count(total, "pending event"), details...)
+	return a.confirm(ctx, c, action+humanize.Count(total, "pending event"), details...)
+}
+
+func becomesAtMostOnce(channel apitype.ChannelPreview) bool {
+	changesSemantics := slices.ContainsFunc(channel.Changes, func(c apitype.Change) bool { return c.Path == "semantics" })
+	return changesSemantics && channel.Semantics == string(spec.AtMostOnce)
+}
+
+// pendingByEmitter counts the pending events of a channel's emitters, and leaves out the emitters that have none.
+func pendingByEmitter(ctx context.Context, c *client.Client, channel string) (map[string]uint64, error) {
+	ledgers, err := c.Ledgers(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("read the ledgers: %w", err)
+	}
+
+	pending := map[string]uint64{}
+	for _, ledger := range ledgers {
+		for _, e := range ledger.Emitters {
+			if ledger.Channel == channel && !e.Removed && e.Pending > 0 {
+				pending[e.Emitter] = e.Pending
+			}
+		}
+	}
+	return pending, nil
 }
 
 // riskToPending says what a change to an emitter's field may do to its pending events, or returns "" if it is harmless.

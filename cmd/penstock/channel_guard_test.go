@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"net/http"
 	"strings"
 	"testing"
@@ -131,5 +132,30 @@ func TestAnUnsetVariableNeverTurnsASafeguardOff(t *testing.T) {
 		require.Equal(t, exitUsage, code, errs)
 		require.Contains(t, errs, says)
 		require.Empty(t, f.requests)
+	}
+}
+
+func TestApplyAsksBeforeAtMostOnceEvenIfNoNodeCanPreviewTheChange(t *testing.T) {
+	// The queue "work" passes from "first" to "c", so a node rejects the dry run for "c" until "first" has been applied.
+	file := fmt.Sprintf(`{"channels":[%s,{"name":"c","semantics":"at-most-once","order":"none","emitters":[
+		{"name":"b","kind":"queue"},{"name":"e0","kind":"queue","queue":{"name":"work"}}]}]}`, sketch{"first"}.specs()[0].Canonical())
+	stored := fmt.Sprintf(`{"channels":[{"name":"first","version":1,"spec":%s},{"name":"c","version":1,"spec":
+		{"name":"c","semantics":"at-least-once","order":"none","emitters":[{"name":"b","kind":"queue"}]}}]}`,
+		sketch{"first: work"}.specs()[0].Canonical())
+
+	for flags, want := range map[string]int{"": exitUsage, "--yes": exitOK} {
+		f := newFake(t, map[string]string{
+			"GET /v1/channels":             stored,
+			"GET /v1/ledgers":              `{"ledgers":[{"channel":"c","emitters":[{"emitter":"b","pending":2}]}]}`,
+			"PUT /v1/channels/first":       `{"name":"first","version":1,"changed":true}`,
+			"PUT /v1/channels/c?dry_run=1": "400 " + apitype.KindBadRequest,
+			"PUT /v1/channels/c":           `{"name":"c","version":2,"changed":true}`,
+		})
+
+		code, out, errs := cli(t, f, file, strings.Fields("channel apply -f - --remove-emitters "+flags)...)
+
+		require.Equal(t, want, code, out+errs)
+		require.Equal(t, want == exitOK, len(f.changes()) > 0)
+		require.Contains(t, errs, "c/b: up to 2 events")
 	}
 }
