@@ -3,6 +3,7 @@ package console
 import (
 	"net/http"
 	"slices"
+	"strconv"
 
 	"penstock/client/apitype"
 	"penstock/internal/humanize"
@@ -47,7 +48,11 @@ func (v *visit) source() error {
 		state = "has stopped at a gap"
 	}
 	for _, verb := range verbs {
-		view.Actions = append(view.Actions, v.sourceAction(verb, channel, view.Name))
+		a := v.sourceAction(verb, channel, view.Name)
+		if verb == "skip" {
+			a.URL += "&gap=" + gapID(view.Source)
+		}
+		view.Actions = append(view.Actions, a)
 	}
 
 	v.Live.Every = slowRefresh
@@ -100,7 +105,7 @@ func (v *visit) controlSource() (err error) {
 		err = v.api.RetryGap(v.ctx, channel, name, v.field("reason"))
 	case "skip":
 		n.Title += " is restarting"
-		err = v.api.SkipGap(v.ctx, channel, name, v.field("reason"))
+		err = v.skipGap(channel, name)
 	default:
 		err = errNoSuchAction
 	}
@@ -110,6 +115,27 @@ func (v *visit) controlSource() (err error) {
 
 	n.Command = v.sourceAction(verb, channel, name).Command
 	return v.done(sourcePage(channel, name), n)
+}
+
+// gapID distinguishes a source's present gap from its earlier and later ones.
+func gapID(s apitype.Source) string { return strconv.FormatInt(s.GapSince.UnixMilli(), 10) }
+
+// skipGap accepts only the gap that the form was made for, because a live refresh leaves an open form alone.
+func (v *visit) skipGap(channel, name string) error {
+	// A caller without the role goes straight to the API, which rejects and audits the request.
+	if v.Caller.Has("operator", channel) {
+		sources, err := v.api.Sources(v.ctx, channel)
+		if err != nil {
+			return err
+		}
+
+		isAtThatGap := func(s apitype.Source) bool { return s.Name == name && gapID(s) == v.Param("gap") }
+		if !slices.ContainsFunc(sources, isAtThatGap) {
+			return rejection(http.StatusConflict, "The source is no longer at the gap that this form was for. Reload its page.")
+		}
+	}
+
+	return v.api.SkipGap(v.ctx, channel, name, v.field("reason"))
 }
 
 func (v *visit) checkConnectors(channel string) (notice, error) {
