@@ -53,6 +53,7 @@ the nodes in --addr have, names what is missing, and fails. With --file, a faile
 	}
 
 	addSelector(c, &f.Selector)
+	c.Flag("state").Usage = "only events in this state: dead or poison"
 	c.Flags().StringVar(&file, "file", "", "write to this new file (mode 0600), which is named FILE.part until it is complete")
 	return c
 }
