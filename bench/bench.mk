@@ -18,7 +18,7 @@ bench: $(if $(findstring connectors,$(PARTS))$(findstring distant,$(PARTS)),buil
 bench-builds: build bin/compare ## compare with another binary: make bench-builds OLD=path/to/penstock
 	bin/compare -binary bin/penstock -old '$(OLD)' -dir $(BENCH_DIR) -seconds $(SECONDS) -parts builds $(ARGS)
 
-bench-bucket: build bin/versitygw ## the measurements of docs/reference/bucket.md, in six minutes
+bench-bucket: build bin/versitygw ## the measurements of docs/reference/bucket.md, in several minutes
 	PENSTOCK_FULL=1 $(GO) test -count=1 -timeout 30m -run TestBucketMeasure -v ./test/e2e
 
 bench-backup: build-core ## the costs in docs/operate/backup.md, in three minutes

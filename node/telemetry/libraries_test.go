@@ -9,8 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Metrics of libraries appear under our names and in seconds. Unknown ones are dropped.
-func TestLibrariesAreBridged(t *testing.T) {
+func TestLibraryMetricsReachOurCollectorsInSeconds(t *testing.T) {
 	b, err := processBridge()
 	require.NoError(t, err)
 
@@ -25,6 +24,8 @@ func TestLibrariesAreBridged(t *testing.T) {
 
 	metrics.AddSample([]string{"raft", "commitTime"}, 1500)
 	metrics.IncrCounter([]string{"raft", "state", "leader"}, 1)
+
+	// The bridge also has to cope with a metric that it doesn't know, and with a gauge.
 	metrics.IncrCounterWithLabels([]string{"raft", "unknown"}, 1, []metrics.Label{{Name: "peer_id", Value: "x"}})
 	metrics.SetGauge([]string{"memberlist", "health", "score"}, 3)
 

@@ -80,9 +80,7 @@ func TestNodeRecoversFromATornOrTruncatedLog(t *testing.T) {
 		return nil
 	})
 
-	began := time.Now()
-	p.Terminate()
-	t.Logf("ended %s after SIGTERM", time.Since(began).Round(time.Millisecond))
+	require.Equal(t, 0, p.Terminate())
 
 	for _, p := range g.nodes {
 		p.Start()
@@ -226,8 +224,7 @@ func TestEachAckFollowsAnFsyncOnAMajority(t *testing.T) {
 }
 
 // A follower, then the leader, loses its disk and starts under the same id. It exits with code 11 and names the
-// remedy. It never votes or panics, even when only two nodes are up. No event is lost, and the node returns under a new
-// id.
+// remedy, while the other two go on accepting events. No event is lost, and the node returns once it has its disk back.
 func TestAWipedNodeUnderItsOldIdIsRejectedWithTheRemedy(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()

@@ -193,8 +193,8 @@ func TestDeadLettersSurviveTheirOwner(t *testing.T) {
 	})
 }
 
-// The owner dies while ten replays hang at the destination. Every id gets a response, and the intent closes as
-// unknown. A second replay delivers each once more under the same ids.
+// The owner dies while ten replays hang at the destination. The request either fails or reports every id as unknown, and
+// the intent closes as unknown. A second replay delivers each once more under the same ids.
 func TestReplayWhoseOwnerIsKilledIsUnknownAndCanBeLookedUp(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
