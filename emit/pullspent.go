@@ -188,7 +188,7 @@ func (p *pull) unpark(m *message) {
 	}
 
 	if m.transformFailure != "" {
-		m.respond(ReplayFailed, m.transformFailure)
+		m.respond(ReplayNotSent, m.transformFailure)
 		p.parkedList = append(p.parkedList, m.trackedBatch)
 		return
 	}

@@ -56,7 +56,7 @@ func TestANewTransformDoesNotFreeTheKeyOfAParkedEvent(t *testing.T) {
 		require.Len(t, parked, 1)
 
 		// Neither kind of retry offers an event that no receive could return.
-		require.Equal(t, map[string]int{"failed": 1}, q.replay(apitype.ActionRequest{IDs: []string{parked[0].ID}}))
+		require.Equal(t, map[string]int{"not_sent": 1}, q.replay(apitype.ActionRequest{IDs: []string{parked[0].ID}}))
 		q.operate("emitters/c/q/retry", "{}")
 		q.gets(30)
 
