@@ -66,8 +66,6 @@ type exampleKey struct {
 }
 
 type example struct {
-	seq      uint64 // of the dead letter that it belongs to
-	epoch    uint64 // of that letter's emitter, when the response was fetched
 	response untrusted.Text
 	at       time.Time
 }
@@ -77,9 +75,12 @@ const (
 	maxNames    = 16_384
 	maxExamples = 2048
 
-	// exampleAge is the age at which an example is fetched again. By then, a stuck batch may fail differently, or an
-	// unreachable owner may be back.
-	exampleAge = time.Minute
+	// exampleAge is the age at which an example is fetched again, so that frequent requests never find it expired.
+	exampleAge = 30 * time.Second
+
+	// exampleLifetime is the age after which a response is no longer shown. It may quote an erased event, and an operator can
+	// find only the responses that the owner still has. Together with the cache of the status, this stays within the minute of P14.
+	exampleLifetime = 45 * time.Second
 )
 
 // NewCatalog returns an empty Catalog.
@@ -250,35 +251,17 @@ func (c *Catalog) keyOf(d *fsm.FailedDelivery) exampleKey {
 func (c *Catalog) exampleFor(d *fsm.FailedDelivery) (response untrusted.Text, ok bool) {
 	x, ok := c.examples.Get(c.keyOf(d))
 
-	if ok && !c.isStillStored(d.EmitterRef, x) {
-		c.examples.Remove(c.keyOf(d))
+	if x.response.Len() > 0 && time.Since(x.at) > exampleLifetime {
 		x, ok = example{}, false
 	}
 
-	mayChange := x.response.Len() == 0 || d.StuckEvents > 0
-	if !ok || (time.Since(x.at) > exampleAge && mayChange) {
+	if !ok || time.Since(x.at) > exampleAge {
 		select {
 		case c.wanted <- *d:
 		default: // the next request asks again
 		}
 	}
 	return x.response, ok
-}
-
-// isStillStored reports whether an example's own record still has its response. The cache must not keep it for longer, because it
-// may quote any event of the batch, and an operator who erases one can find only the records (P14).
-func (c *Catalog) isStillStored(ref delivery.EmitterRef, x example) bool {
-	// A new owner rebuilds the records without their responses.
-	if e, _ := c.deps.Machine.Emitter(ref); e.Epoch != x.epoch {
-		return false
-	}
-
-	// A stuck batch is still pending.
-	if !c.deps.Machine.Resolved(ref, x.seq) {
-		return true
-	}
-	_, open := c.deps.Machine.DeadLetterOf(ref, x.seq)
-	return open
 }
 
 // fetchExamples caches the responses that exampleFor has asked for, until ctx ends. It checks the cache again first,
@@ -289,8 +272,7 @@ func (c *Catalog) fetchExamples(ctx context.Context) {
 		select {
 		case d := <-c.wanted:
 			if x, ok := c.examples.Peek(c.keyOf(&d)); !ok || time.Since(x.at) > exampleAge {
-				e, _ := c.deps.Machine.Emitter(d.EmitterRef)
-				c.examples.Add(c.keyOf(&d), example{d.Seq, e.Epoch, c.responseTo(ctx, &d), time.Now()})
+				c.examples.Add(c.keyOf(&d), example{c.responseTo(ctx, &d), time.Now()})
 			}
 			if len(c.wanted) == 0 {
 				c.fetched.Fire()
