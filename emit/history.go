@@ -41,6 +41,14 @@ func (m *memory) shedResponse(batch *trackedBatch) {
 	}
 }
 
+// forgetResponses drops the response bodies of all remembered attempts.
+func (m *memory) forgetResponses(batch *trackedBatch) {
+	for i := range batch.history {
+		m.remembered -= batch.history[i].Body.Len()
+		batch.history[i].Body = untrusted.Text{}
+	}
+}
+
 func (m *memory) historiesFit(more int) bool {
 	total := m.remembered + more
 	return total <= m.limit/2 && m.histories.Grow(total, 100)

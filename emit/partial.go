@@ -40,6 +40,11 @@ func (p *push) divide(batch *trackedBatch, response Result) {
 		part := div.newPart(delivered)
 		p.run.resolve(part, delivery.Delivered, part.newOutcome(p.cfg.Now()))
 	}
+
+	// The earlier responses may quote the events that leave the batch, and the rest can stay pending indefinitely (P14).
+	if div.parts > 0 {
+		p.run.memory.forgetResponses(batch)
+	}
 	p.continueWhole(div)
 }
 
