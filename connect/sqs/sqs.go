@@ -2,12 +2,14 @@
 package sqs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
 	"path"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -42,7 +44,29 @@ func (s settings) validate() error {
 
 func (s settings) fifo() bool { return strings.HasSuffix(s.QueueURL, ".fifo") }
 
+// amazonQueueURL matches the current and the legacy form of a queue URL at Amazon. One of its groups is the region.
+var amazonQueueURL = regexp.MustCompile(
+	`^https?://(?:sqs(?:-fips)?\.([a-z0-9-]+)|([a-z0-9-]+)\.queue)\.(?:amazonaws\.com(?:\.cn)?|api\.aws)[:/]`)
+
+// checkRegion rejects a queue URL of another region. The SDK ignores the URL's host, so it would use the queue of the same
+// name in the configured region.
+func (s settings) checkRegion() error {
+	match := amazonQueueURL.FindStringSubmatch(s.QueueURL)
+	if match == nil {
+		return nil
+	}
+
+	if region := cmp.Or(match[1], match[2]); region != s.Region {
+		return fmt.Errorf("queue_url is in the region %s, but region is %s", region, s.Region)
+	}
+	return nil
+}
+
 func (s settings) newClient(ctx context.Context) (client, error) {
+	if err := s.checkRegion(); err != nil {
+		return client{}, err
+	}
+
 	c, err := s.Load(ctx)
 	if err != nil {
 		return client{}, err
