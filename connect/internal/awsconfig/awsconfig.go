@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"reflect"
+	"slices"
 	"strings"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -70,6 +71,9 @@ func (s Settings) Load(ctx context.Context) (aws.Config, error) {
 	// Endpoint and TLS come last, because they do not apply to STS.
 	if s.Endpoint != "" {
 		c.BaseEndpoint = &s.Endpoint
+
+		// Otherwise the SDK would prefer a service's endpoint from the environment, such as AWS_ENDPOINT_URL_S3.
+		c.ConfigSources = slices.Insert(c.ConfigSources, 0, any(sdk.EnvConfig{IgnoreConfiguredEndpoints: new(true)}))
 	}
 	if tlsConfig != nil {
 		c.HTTPClient = awshttp.NewBuildableClient().WithTransportOptions(func(t *http.Transport) { t.TLSClientConfig = tlsConfig })

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/sqs"
 	"github.com/stretchr/testify/require"
 )
 
@@ -50,4 +52,15 @@ func TestOtherResponsesOfTheCredentialsEndpointPassUnchanged(t *testing.T) {
 
 	_, err = retrieve(t, http.StatusNotFound, `{"code": "NotFound", "message": "no role"}`)
 	require.ErrorContains(t, err, "no role")
+}
+
+func TestEndpointTakesPrecedenceOverTheEnvironment(t *testing.T) {
+	t.Setenv("AWS_ENDPOINT_URL_S3", "https://environment.example.com")
+	t.Setenv("AWS_ENDPOINT_URL_SQS", "https://environment.example.com")
+
+	cfg, err := Settings{Region: "eu-west-1", Endpoint: "https://spec.example.com"}.Load(t.Context())
+	require.NoError(t, err)
+
+	require.Equal(t, "https://spec.example.com", *s3.NewFromConfig(cfg).Options().BaseEndpoint)
+	require.Equal(t, "https://spec.example.com", *sqs.NewFromConfig(cfg).Options().BaseEndpoint)
 }
