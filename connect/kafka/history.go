@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -175,9 +176,23 @@ func (s *source) checkGap(ctx context.Context, c *cursor, batch *kmsg.FetchRespo
 		slog.Warn("skipping records that Kafka has deleted", "partition", c.String(), "from", c.next, "to", b.start-1)
 		c.next, c.last = b.start, nil
 	default:
-		return plugin.Gap(fmt.Errorf("partition %v: Kafka has deleted the unread offsets %d to %d", c.partition, c.next, b.start-1))
+		return plugin.Gap(s.describeDeleted())
 	}
 	return nil
+}
+
+// describeDeleted names the unread offsets that Kafka has deleted in all partitions, because one skip passes them all. The
+// count comes first, since the node truncates a long message.
+func (s *source) describeDeleted() error {
+	var ranges []string
+	for _, p := range slices.SortedFunc(maps.Keys(s.layout.partitions), comparePartitions) {
+		if next, start := s.cursors[p].next, s.layout.partitions[p].start; next < start {
+			ranges = append(ranges, fmt.Sprintf("%d to %d of %v", next, start-1, p))
+		}
+	}
+
+	return fmt.Errorf("in %d of %d partitions, Kafka has deleted the unread offsets %s",
+		len(ranges), len(s.layout.partitions), strings.Join(ranges, ", "))
 }
 
 // findDivergence describes the evidence that the partition was rewritten since the cursor was committed, or returns "" if

@@ -66,6 +66,20 @@ func TestOneSkipPassesTheGapsOfAllPartitions(t *testing.T) {
 	require.Equal(t, []string{"kept", "kept"}, h.read(2))
 }
 
+func TestAGapNamesTheDeletedRecordsOfAllPartitions(t *testing.T) {
+	parallel(t)
+	h := newHost(topicIn(t, kafkatest.Shared(t), maxVerifyPartitions+2))
+	h.read(0)
+	h.close()
+
+	h.Produce(0, "lost", "kept")
+	h.DeleteBefore(0, 1)
+	h.Produce(maxVerifyPartitions+1, "lost", "lost", "lost", "kept")
+	h.DeleteBefore(maxVerifyPartitions+1, 3)
+
+	h.gap(fmt.Sprintf("offsets 0 to 0 of %[1]s/0, 0 to 2 of %[1]s/17", h.Name))
+}
+
 func TestRetentionThatPassesARunningSourceIsAGap(t *testing.T) {
 	h := newHost(startBrokers(t))
 	h.Produce(0, "a")
