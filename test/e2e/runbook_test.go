@@ -1,14 +1,20 @@
 package e2e
 
 import (
+	"os"
+	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"penstock/client"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/testcluster"
+	"penstock/internal/testkit/wait"
 )
 
 // recoverFromFirstNode recovers the stopped cluster from its first node, and replaces the other two with new ones.
@@ -53,6 +59,78 @@ func (r *receiver) countEventsOf(writer string) int {
 		}
 	}
 	return len(events)
+}
+
+// countKeptOf returns how many events of a writer a destination keeps if it drops every batch id that it has seen before.
+func (r *receiver) countKeptOf(writer string) int {
+	seen, events := map[string]bool{}, map[string]bool{}
+	for _, request := range r.all() {
+		id, body := request.header.Get("Penstock-Compaction-Id"), string(request.body)
+		if !seen[id] && strings.Contains(body, `"writer":"`+writer+`"`) {
+			events[body] = true
+		}
+		seen[id] = true
+	}
+	return len(events)
+}
+
+func TestTheStepsForElectedInDoubtDeliverTheEventsThatWerePending(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	ctx, g, hook := t.Context(), startGroup(t, options{}), startReceiver(t)
+	emitter := webhookEmitter("hook", hook.url(), `"idempotent_by":"compaction-id"`)
+	_, err := g.client().PutChannel(ctx, "orders", channelSpec("orders", "", emitter), client.PutOptions{})
+	require.NoError(t, err)
+
+	const events = 40
+	sendSingly := func(writer string) {
+		c := g.client()
+		for n := range events {
+			sendByID(t, c, "orders", batch(writer, n, 1))
+		}
+	}
+
+	// All disks lose some delivered events, along with the record of how long their logs were.
+	g.terminateAll()
+	for _, p := range g.nodes {
+		require.NoError(t, os.CopyFS(p.DataDir+".old", os.DirFS(p.DataDir)))
+	}
+	g.cluster.StartAll()
+	sendSingly("lost")
+	waitDelivered(t, g.client(), "orders")
+
+	g.terminateAll()
+	for _, p := range g.nodes {
+		require.NoError(t, os.RemoveAll(p.DataDir))
+		require.NoError(t, os.Rename(p.DataDir+".old", p.DataDir))
+		require.NoError(t, os.Remove(filepath.Join(p.DataDir, "wal", "mark")))
+	}
+	g.cluster.StartAll()
+
+	// New events take their positions, and are still pending when the cluster is recovered.
+	g.run(0, "", "emitter", "pause", "orders/hook", "--reason", "the destination drops events")
+	sendSingly("new")
+
+	alarm := regexp.MustCompile(`ALARM: too many voters are in doubt.*"last":(\d+)`).FindStringSubmatch(testcluster.Tail(g.leader().Log, 1<<20))
+	require.NotNil(t, alarm)
+	g.terminateAll()
+	g.recoverFromFirstNode()
+
+	deliverBacklog := func() {
+		g.run(0, "", "emitter", "resume", "orders/hook")
+		waitDelivered(t, g.client(), "orders")
+	}
+	if mentions(numberedSteps(t, "../../docs/operate/runbook.md", "### elected-in-doubt"), "Once an emitter has delivered") {
+		deliverBacklog()
+	}
+	g.run(0, "", "replay", "orders/hook", "--from-index", alarm[1], "--yes")
+	deliverBacklog()
+
+	wait.Until(t, time.Minute, func() bool {
+		jobs, _ := g.run(0, "", "job", "list")
+		return strings.Contains(jobs, " done ")
+	}, "the replay has not finished")
+	require.Equal(t, events, hook.countKeptOf("new"))
 }
 
 func TestTheStepsAfterLostEntriesDeliverTheEventsThatArriveMeanwhile(t *testing.T) {
