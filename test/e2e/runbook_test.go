@@ -169,3 +169,36 @@ func TestTheStepsAfterLostEntriesDeliverTheEventsThatArriveMeanwhile(t *testing.
 	waitDelivered(t, g.client(), "orders")
 	require.Equal(t, 20, hook.countEventsOf("meanwhile"))
 }
+
+func TestTheStepsForADamagedLogLetNewNodesJoinIfNoNodeHasTheEntry(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	g := startGroup(t, options{})
+	_, err := g.client().PutChannel(t.Context(), "orders", channelSpec("orders", "", webhookEmitter("hook", startReceiver(t).url(), "")), client.PutOptions{})
+	require.NoError(t, err)
+	g.run(0, "", "emitter", "pause", "orders/hook", "--reason", "build a backlog")
+	for n := range 20 {
+		sendByID(t, g.client(), "orders", batch("backlog", 10*n, 10))
+	}
+
+	// A snapshot covers the entry that every node loses, so they start with a hole in their logs.
+	waitApplied(t, g)
+	for _, p := range g.nodes {
+		status, response := p.post("/v1/cluster/snapshot", "", nil)
+		require.Equal(t, 200, status, response)
+	}
+	g.terminateAll()
+	lost := uint64(0)
+	for _, p := range g.nodes {
+		lost = flipEntry(t, p, lost)
+	}
+	g.cluster.StartAll()
+
+	g.terminateAll()
+	g.recoverFromFirstNode()
+	waitApplied(t, g)
+	for _, p := range g.nodes {
+		events, _ := runPenstock(t, 0, "", "tail", "orders", "--output", "json", "--addr", p.HTTP)
+		require.Equal(t, 190, strings.Count(events, "\n"), p.ID)
+	}
+}
