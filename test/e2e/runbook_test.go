@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"bytes"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -9,12 +10,18 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
 	"penstock/client"
+	"penstock/fsm"
+	"penstock/fsm/checkpoint"
+	fsmcommand "penstock/fsm/command"
 	"penstock/internal/testkit/systems"
 	"penstock/internal/testkit/testcluster"
 	"penstock/internal/testkit/wait"
+	"penstock/internal/vfs"
+	"penstock/wal"
 )
 
 // recoverFromFirstNode recovers the stopped cluster from its first node, and replaces the other two with new ones.
@@ -201,4 +208,68 @@ func TestTheStepsForADamagedLogLetNewNodesJoinIfNoNodeHasTheEntry(t *testing.T) 
 		events, _ := runPenstock(t, 0, "", "tail", "orders", "--output", "json", "--addr", p.HTTP)
 		require.Equal(t, 190, strings.Count(events, "\n"), p.ID)
 	}
+}
+
+// missEventsOf rebuilds the state of a stopped node as if a bug had made it skip the first entry with this writer's events.
+func (p *process) missEventsOf(writer string) {
+	t, state := p.g.t, filepath.Join(p.DataDir, "fsm.db")
+	require.NoError(t, os.Remove(state))
+	require.NoError(t, os.RemoveAll(filepath.Join(p.DataDir, "snapshots")))
+
+	store, err := checkpoint.Open(state, checkpoint.Config{})
+	require.NoError(t, err)
+	machine, err := fsm.Open(store, fsm.Config{})
+	require.NoError(t, err)
+
+	skipped := false
+	require.NoError(t, wal.Walk(vfs.OS, filepath.Join(p.DataDir, "wal"), func(r wal.Record) error {
+		if skipped || r.Type != raft.LogCommand {
+			return nil
+		}
+		if skipped = bytes.Contains(r.Data, []byte(writer)); skipped {
+			r.Data = fsmcommand.AppendEntry(nil, 0, [][]byte{fsmcommand.Encode(fsmcommand.Tick{})})
+		}
+		_, err := machine.Apply(r.Index, r.Term, bytes.Clone(r.Data))
+		return err
+	}))
+
+	require.True(t, skipped)
+	require.NoError(t, machine.Checkpoint())
+	require.NoError(t, store.Close())
+}
+
+func TestTheStepsForAWrongMajorityDeliverTheEventsThatItMissed(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	g, hook := startGroup(t, options{}), startReceiver(t)
+	_, err := g.client().PutChannel(t.Context(), "orders", channelSpec("orders", "", webhookEmitter("hook", hook.url(), "")), client.PutOptions{})
+	require.NoError(t, err)
+	g.run(0, "", "emitter", "pause", "orders/hook", "--reason", "build a backlog")
+	sendByID(t, g.client(), "orders", batch("missed", 0, 20))
+	waitApplied(t, g)
+	g.terminateAll()
+
+	// Two nodes miss those events, and deliver later ones under their sequence numbers.
+	wrong := &group{t: t, cluster: g.cluster, nodes: g.nodes[1:]}
+	for _, p := range wrong.nodes {
+		p.missEventsOf("missed")
+		p.Start()
+	}
+	sendByID(t, wrong.client(), "orders", batch("later", 0, 30))
+	wrong.run(0, "", "emitter", "resume", "orders/hook")
+	waitDelivered(t, wrong.client(), "orders")
+
+	// So the node that is right counts the missed events as delivered.
+	g.nodes[0].Start()
+	g.nodes[0].WaitReady()
+	g.terminateAll()
+	g.recoverFromFirstNode()
+	waitDelivered(t, g.client(), "orders")
+
+	page, err := os.ReadFile("../../docs/operate/runbook.md")
+	require.NoError(t, err)
+	if mentions([]string{string(page)}, "from one that is right, and continue with step 5") {
+		g.run(0, "", "replay", "orders/hook", "--since", "1h", "--yes", "--wait")
+	}
+	require.Equal(t, 20, hook.countEventsOf("missed"))
 }
