@@ -25,6 +25,10 @@ const (
 	bytesPerSecond, byteBurst = 256 << 10, 1 << 20
 
 	maxLine = 16 << 10
+
+	// lastLineAge is the age up to which a line is quoted when the process exits. An older one is unlikely to explain the exit, and
+	// may quote an event that has been erased (P14).
+	lastLineAge = 5 * time.Second
 )
 
 var (
@@ -39,7 +43,12 @@ type output struct {
 	logger       *slog.Logger
 	lines, bytes *rate.Limiter
 	dropped      atomic.Int64
-	last         atomic.Value // untrusted.Text
+	last         atomic.Pointer[outputLine]
+}
+
+type outputLine struct {
+	text untrusted.Text
+	at   time.Time
 }
 
 func newOutput(p *Process, logger *slog.Logger) *output {
@@ -74,9 +83,9 @@ func (o *output) log(line string) {
 
 	// Remember the last line for the exit error, but keep a panic message rather than the stack trace that follows it.
 	text := oneLine(o.secrets, line)
-	last, _ := o.last.Load().(untrusted.Text)
+	last, _ := o.recentLine()
 	if !bytes.HasPrefix(last.Bytes(), []byte("panic: ")) {
-		o.last.Store(text)
+		o.last.Store(&outputLine{text, time.Now()})
 	}
 
 	attrs := []any{"text", text.For(true)}
@@ -93,9 +102,18 @@ func unquote(value json.RawMessage) (text string) {
 	return text
 }
 
-// withLastLine adds the last line of output to the error that reports the exit of the process.
+// recentLine returns the remembered line, unless it is older than lastLineAge.
+func (o *output) recentLine() (text untrusted.Text, ok bool) {
+	last := o.last.Load()
+	if last == nil || time.Since(last.at) > lastLineAge {
+		return untrusted.Text{}, false
+	}
+	return last.text, true
+}
+
+// withLastLine adds the last line of recent output to the error that reports the exit of the process.
 func (o *output) withLastLine(exit error) error {
-	if last, ok := o.last.Load().(untrusted.Text); ok {
+	if last, ok := o.recentLine(); ok {
 		return last.Quote(fmt.Errorf("%w after some output", exit))
 	}
 	return exit
