@@ -84,3 +84,25 @@ func TestCheckRejectsASealedStreamAndPriorityGroups(t *testing.T) {
 	s.must("$JS.API.STREAM.UPDATE.S", `{"name":"S","subjects":["s.*"],"sealed":true}`)
 	require.Contains(t, suite.Problems(t, Sink{}, s.config(suite.Map{"subject": "s.a"})), "sealed")
 }
+
+// Such a stream confirms a message that no consumer wants, but doesn't store it.
+func TestSinkRejectsAnInterestStreamWithoutAConsumerForItsSubject(t *testing.T) {
+	s := startServer(t, suite.Map{"retention": "interest"})
+	config := s.config(suite.Map{"subject": "s.a"})
+	require.Contains(t, suite.Problems(t, Sink{}, config), "no consumer for s.a")
+
+	s.createConsumer(suite.Map{"filter_subject": "s.b"})
+	_, err := Sink{}.Open(t.Context(), suite.Instance(t, config))
+	require.ErrorContains(t, err, "no consumer for s.a")
+}
+
+func TestSinkDeliversToAnInterestStreamWithAConsumerForItsSubject(t *testing.T) {
+	for _, filter := range []suite.Map{{"filter_subject": "s.*"}, {"filter_subjects": []string{"s.b", "s.a"}}, nil} {
+		s := startServer(t, suite.Map{"retention": "interest"})
+		s.createConsumer(filter)
+
+		sink := suite.OpenSink(t, Sink{}, suite.Instance(t, s.config(suite.Map{"subject": "s.a"})))
+		require.Equal(t, "delivered", suite.Deliver(t, sink, suite.Batch(1, "1")))
+		require.Equal(t, []string{"1"}, s.ids(), filter)
+	}
+}

@@ -1,9 +1,11 @@
 package nats
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -40,7 +42,7 @@ func parseSink(in *plugin.Instance) (sinkConfig, error) {
 	return c, c.validate()
 }
 
-// check verifies that the stream accepts and confirms messages on the sink's subject, and deduplicates them for long
+// check verifies that the stream accepts, stores and confirms messages on the sink's subject, and deduplicates them for long
 // enough.
 func (c sinkConfig) check(ctx context.Context, s *session) error {
 	stream := s.stream.CachedInfo().Config
@@ -58,7 +60,36 @@ func (c sinkConfig) check(ctx context.Context, s *session) error {
 	if errors.Is(err, jetstream.ErrStreamNotFound) || (err == nil && name != c.Stream) {
 		return fmt.Errorf("its subjects %v do not include %s", stream.Subjects, c.Subject)
 	}
-	return err
+	if err != nil || stream.Retention != jetstream.InterestPolicy {
+		return err
+	}
+	return c.checkInterest(ctx, s)
+}
+
+// checkInterest verifies that a consumer wants the sink's subject. Otherwise a stream with interest retention would confirm
+// each message without storing it.
+func (c sinkConfig) checkInterest(ctx context.Context, s *session) error {
+	// Filters apply to the transformed subject, which we don't know, so any consumer has to do.
+	transforms := s.stream.CachedInfo().Config.SubjectTransform != nil
+	wantsSubject := func(filter string) bool { return transforms || overlap(filter, c.Subject) }
+
+	interested := false
+	consumers := s.stream.ListConsumers(ctx)
+	for consumer := range consumers.Info() {
+		filters := consumer.Config.FilterSubjects
+		if len(filters) == 0 {
+			filters = []string{cmp.Or(consumer.Config.FilterSubject, ">")}
+		}
+		interested = interested || slices.ContainsFunc(filters, wantsSubject)
+	}
+	if err := consumers.Err(); err != nil {
+		return fmt.Errorf("list its consumers: %w", err)
+	}
+
+	if !interested {
+		return fmt.Errorf("it has interest retention and no consumer for %s, so it would discard every message: create a durable consumer", c.Subject)
+	}
+	return nil
 }
 
 // Describe implements plugin.Checker.
