@@ -17,6 +17,7 @@ func TestAQueueURLOfAnotherRegionIsRejected(t *testing.T) {
 
 	for _, host := range []string{
 		"sqs.us-east-2.amazonaws.com", "sqs-fips.us-east-2.amazonaws.com", "sqs.us-east-2.api.aws", "us-east-2.queue.amazonaws.com",
+		"vpce-0a1b-2c3d.sqs.us-east-2.vpce.amazonaws.com",
 	} {
 		_, err := Sink{}.Open(t.Context(), in(host))
 		require.ErrorContains(t, err, "queue_url is in the region us-east-2, but region is eu-west-1", host)
@@ -24,6 +25,9 @@ func TestAQueueURLOfAnotherRegionIsRejected(t *testing.T) {
 		_, err = Source{}.Open(t.Context(), &plugin.OpenSourceRequest{Instance: in(host)})
 		require.ErrorContains(t, err, "queue_url is in the region us-east-2, but region is eu-west-1", host)
 	}
+
+	_, err := Sink{}.Open(t.Context(), in("queue.amazonaws.com"))
+	require.ErrorContains(t, err, "queue_url is in the region us-east-1, but region is eu-west-1")
 
 	for _, host := range []string{"sqs.eu-west-1.amazonaws.com", "eu-west-1.queue.amazonaws.com", "sqs.internal.example.com:9324"} {
 		suite.OpenSink(t, Sink{}, in(host))

@@ -44,9 +44,10 @@ func (s settings) validate() error {
 
 func (s settings) fifo() bool { return strings.HasSuffix(s.QueueURL, ".fifo") }
 
-// amazonQueueURL matches the current and the legacy form of a queue URL at Amazon. One of its groups is the region.
+// amazonQueueURL matches the current, VPC and legacy forms of a queue URL at Amazon. One of its groups is the region,
+// except in queue.amazonaws.com, which is in us-east-1.
 var amazonQueueURL = regexp.MustCompile(
-	`^https?://(?:sqs(?:-fips)?\.([a-z0-9-]+)|([a-z0-9-]+)\.queue)\.(?:amazonaws\.com(?:\.cn)?|api\.aws)[:/]`)
+	`^https?://(?:(?:vpce-[a-z0-9-]+\.)?sqs(?:-fips)?\.([a-z0-9-]+)(?:\.vpce)?|(?:([a-z0-9-]+)\.)?queue)\.(?:amazonaws\.com(?:\.cn)?|api\.aws)[:/]`)
 
 // checkRegion rejects a queue URL of another region. The SDK ignores the URL's host, so it would use the queue of the same
 // name in the configured region.
@@ -56,7 +57,7 @@ func (s settings) checkRegion() error {
 		return nil
 	}
 
-	if region := cmp.Or(match[1], match[2]); region != s.Region {
+	if region := cmp.Or(match[1], match[2], "us-east-1"); region != s.Region {
 		return fmt.Errorf("queue_url is in the region %s, but region is %s", region, s.Region)
 	}
 	return nil
