@@ -148,8 +148,8 @@ func (r *batches) collapsed(i int) bool {
 	return 0 <= i && i < len(r.chunks)-1 && len(r.chunks[i].pairs) == 1
 }
 
-// collapse replaces the closed chunk i and its collapsed neighbours by one run of single events, which keeps the list
-// contiguous. It returns the rows that have changed.
+// collapse forgets the batch boundaries in the closed chunk i, whose events must all be resolved, and merges it with any
+// neighbour that is already collapsed. It returns the rows that have changed or are gone.
 func (r *batches) collapse(i int) (rows []string) {
 	from, to := i, i
 	if r.collapsed(i - 1) {
@@ -163,6 +163,8 @@ func (r *batches) collapse(i int) (rows []string) {
 		rows = append(rows, c.row)
 	}
 
+	// The list must stay contiguous, so the first chunk is extended in place over the whole range. A single pair describes
+	// that range by counting each event as a batch of its own.
 	merged := r.chunks[from]
 	merged.last = r.chunks[to].last
 	merged.pairs = []batchPair{{length: 1, count: merged.last - merged.first + 1}}

@@ -270,46 +270,60 @@ func (w *world) needed(c ChannelInfo) map[uint64]bool {
 
 // NeededBelow tells the leader which events to copy forward (carry) before it can delete the log below an index.
 // Throughout random logs, it must list each such event once, and none that no emitter will read again.
-func TestTheLeaderIsToldOfEveryEventThatHoldsTheFloorAndOfNoOther(t *testing.T) {
+func TestNeededBelowListsEveryEventThatHoldsTheFloorAndNoOther(t *testing.T) {
+	type eventKey struct{ channelIndex, seq uint64 }
+
 	checkDuringRandomLogs(t, func(w *world) {
 		below := w.index + 1 - w.index%17 // at varying distances from the end of the log
 		all := w.m.NeededBelow(below, math.MaxInt32)
+
+		// A limit shortens the list, but never empties it.
 		for _, limit := range []int{1, 3} {
 			n := len(w.m.NeededBelow(below, limit))
 			w.requireThat(n <= limit, "a list keeps to its limit")
 			requireSame(w, len(all) > 0, n > 0, "a limited list has something")
 		}
 
-		listed := map[[2]uint64]uint64{} // locations, by channel and sequence number
-		for _, x := range all {
-			for seq := x.First; seq <= x.Last; seq++ {
-				_, twice := listed[[2]uint64{x.ChannelIndex, seq}]
+		// Expand the listed ranges into events. An event's location is the entry to which it was carried, or 0 if it never was.
+		listedLocations := map[eventKey]uint64{}
+		for _, listed := range all {
+			for seq := listed.First; seq <= listed.Last; seq++ {
+				key := eventKey{listed.ChannelIndex, seq}
+				_, twice := listedLocations[key]
 				w.requireThat(!twice, "an event is listed once")
-				listed[[2]uint64{x.ChannelIndex, seq}] = x.Location
+				listedLocations[key] = listed.Location
 			}
 		}
 
+		// Check the list against every event that was ever accepted.
 		for _, c := range w.m.Channels() {
 			needed := w.needed(c)
-			for i, x := range w.events[c.Index] {
+			for i, original := range w.events[c.Index] {
 				seq := uint64(i + 1)
+
+				// A carried event has a location, but keeps its original position and sequence number.
 				location := uint64(0)
 				if run, ok := w.m.Carried(c.Index, seq); ok && run.First <= seq {
 					location = run.Location
-					requireSame(w, x.Position, run.Position(seq), "the position of a carried event")
-					requireSame(w, found(seq, true), found(run.SeqAt(x.Position)), "the number of a carried event")
+					requireSame(w, original.Position, run.Position(seq), "the position of a carried event")
+					requireSame(w, found(seq, true), found(run.SeqAt(original.Position)), "the number of a carried event")
 					w.checkCarriedAround(c, run, seq)
 				}
 
-				at, isListed := listed[[2]uint64{c.Index, seq}]
-				w.requireThat(!isListed || (needed[seq] && at == location && at < below), "a listed event is needed, where the list says")
-				w.requireThat(!needed[seq] || isListed || max(location, x.Index) >= below, "a needed event is listed")
-				w.requireThat(!needed[seq] || w.m.Floor() <= max(location, x.Index), "the floor keeps a needed event")
+				listedAt, isListed := listedLocations[eventKey{c.Index, seq}]
+				if isListed {
+					w.requireThat(needed[seq] && listedAt == location && listedAt < below, "a listed event is needed, where the list says")
+				}
+				if needed[seq] {
+					newestCopy := max(location, original.Index)
+					w.requireThat(isListed || newestCopy >= below, "a needed event is listed")
+					w.requireThat(w.m.Floor() <= newestCopy, "the floor keeps a needed event")
+				}
 			}
 		}
 
-		needed, total := w.m.NeededEstimate(below)
-		w.requireThat(needed <= total, "the needed bytes are a part of all")
+		neededBytes, totalBytes := w.m.NeededEstimate(below)
+		w.requireThat(neededBytes <= totalBytes, "the needed bytes are a part of all")
 	})
 }
 

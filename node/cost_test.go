@@ -100,16 +100,21 @@ func TestAFollowerDeliversWithoutWaitingForTheNextEntry(t *testing.T) {
 	})
 }
 
-func TestAShortLingerIsShortOnAQuietCluster(t *testing.T) {
+// On a quiet cluster, no later entry closes a batch whose linger time has passed, so the leader's Ticker has to. With a linger
+// of 2 ms, it must do that well before its regular interval of 50 ms is over.
+func TestAQuietClusterDeliversSoonAfterAShortLinger(t *testing.T) {
 	withTrio(t, func(t *testing.T, c *trio) {
-		ask[apitype.Applied](c.leader, "PUT /v1/channels/c3", fmt.Sprintf(`{"semantics":"at-least-once","order":"none",
+		const channel = 3 // withTrio has created c0 to c2
+		ask[apitype.Applied](c.leader, fmt.Sprint("PUT /v1/channels/c", channel), fmt.Sprintf(`{"semantics":"at-least-once","order":"none",
 			"emitters":[{"name":"e","kind":"webhook","batch":{"events":100,"linger":"2ms"},"webhook":{"url":%q}}]}`, c.url))
-		time.Sleep(time.Second)
+		time.Sleep(time.Second) // lets the emitter start
 
-		fastest := time.Hour // one event may fall into the pause after a look
+		// The Ticker sleeps for one interval after it has checked for due batches, and an event that arrives during that
+		// sleep has to wait. So take the fastest of three.
+		fastest := time.Hour
 		for range 3 {
-			time.Sleep(300 * time.Millisecond)
-			c.send(3)
+			time.Sleep(300 * time.Millisecond) // lets the cluster become quiet
+			c.send(channel)
 			committed := time.Now()
 			fastest = min(fastest, (<-c.arrivals).Sub(committed))
 		}

@@ -65,17 +65,22 @@ func (p services) GRPCServer(_ *goplugin.GRPCBroker, g *grpc.Server) error {
 
 // sinkDescription returns the generated service description, modified so that Deliver decodes its batch into pooled memory.
 func sinkDescription() *grpc.ServiceDesc {
+	// Work on a copy, because the generated description is a global.
 	d := pluginv1.Sink_ServiceDesc
 	d.Methods = slices.Clone(d.Methods)
 
 	i := slices.IndexFunc(d.Methods, func(m grpc.MethodDesc) bool { return m.MethodName == "Deliver" })
-	deliver := d.Methods[i].Handler
-	d.Methods[i].Handler = func(service any, ctx context.Context, decode func(any) error, track grpc.UnaryServerInterceptor) (any, error) {
+	generatedHandler := d.Methods[i].Handler
+	d.Methods[i].Handler = func(service any, ctx context.Context, decode func(any) error, interceptor grpc.UnaryServerInterceptor) (any, error) {
+		// The codec uses pooled memory when it is asked to decode into a Loan, so wrap the batch in one.
 		var loan wire.Loan
-		response, err := deliver(service, ctx, func(batch any) error {
+		decodeIntoLoan := func(batch any) error {
 			loan.Batch = batch.(*SinkBatch)
 			return decode(&loan)
-		}, track)
+		}
+		response, err := generatedHandler(service, ctx, decodeIntoLoan, interceptor)
+
+		// Only the memory of a successful call is reused. After an error, it is left to the garbage collector.
 		if err == nil {
 			loan.Return()
 		}

@@ -146,7 +146,9 @@ func (l *Log) writeIndexes() {
 	}
 }
 
-// writeNextIndex reports whether an index was due. A failed write is not retried, because it costs only a scan.
+// writeNextIndex writes the index of the oldest intact, sealed segment that needs one. It returns false if there is no such
+// segment, or if the log has failed. A failed write is not retried, because without the index, the next start merely has to
+// scan the segment.
 func (l *Log) writeNextIndex() bool {
 	// The segment may be retired or found damaged during the write. This lock makes the removal of its index wait, so that
 	// no stale index is left behind.
@@ -161,17 +163,19 @@ func (l *Log) writeNextIndex() bool {
 		return false
 	}
 	seg := sealed[i]
-	seg.indexed = true
-	x := segmentIndex{header: seg.segmentHeader, end: seg.end, scrubbedAt: seg.scrubbedAt, offsets: seg.offsets}
+	seg.indexed = true // even if the write fails
+	index := segmentIndex{header: seg.segmentHeader, end: seg.end, scrubbedAt: seg.scrubbedAt, offsets: seg.offsets}
 	l.mu.Unlock()
 
-	return l.guard("write index", func() error {
+	// A disk that hangs fails the log, as with any other write. A write error doesn't, so it is only logged.
+	guardErr := l.guard("write index", func() error {
 		// Bypass l.fs, whose spare descriptors are reserved for essential files.
-		if err := x.write(l.cfg.FS, l.indexPath(x.header.number)); err != nil {
-			l.log.Warn("cannot write the index of a log segment; the next start reads the segment", "segment", x.header.number, "error", err)
+		if err := index.write(l.cfg.FS, l.indexPath(index.header.number)); err != nil {
+			l.log.Warn("cannot write the index of a log segment; the next start reads the segment", "segment", index.header.number, "error", err)
 		}
 		return nil
-	}) == nil
+	})
+	return guardErr == nil
 }
 
 func (x *segmentIndex) write(fsys vfs.FS, path string) error {

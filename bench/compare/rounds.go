@@ -33,11 +33,14 @@ type results struct {
 // note records one value of a figure.
 type note func(figure string, value float64)
 
-// load records the figures of one row.
+// toMicrosPerEvent converts the CPU time in a measured, which is in seconds per 100,000 events, to microseconds per event.
+const toMicrosPerEvent = 1e6 / 100_000
+
+// load records the rate, the median latency and the servers' CPU time that were measured under the named load.
 func (n note) load(name string, m measured) {
 	n(name+perSecond, m.rate)
 	n(name+latency, m.p50)
-	n(name+cpuPerEvent, 10*m.serverCPU)
+	n(name+cpuPerEvent, toMicrosPerEvent*m.serverCPU)
 }
 
 // turn is one setup's part of a round.

@@ -138,7 +138,7 @@ func (s singleRun) forwarding(ctx context.Context, c running) error {
 	forwarded, err := measureWarm(ctx, s.options, c, manyRequests.in(throughFollower))
 	c.note.load(manyInFlight, direct)
 	c.note.load(manyConnected, direct) // Each request in flight has its own connection, so only the rival differs.
-	c.note(forwardingCPU, 10*(forwarded.serverCPU-direct.serverCPU))
+	c.note(forwardingCPU, toMicrosPerEvent*(forwarded.serverCPU-direct.serverCPU))
 	return err
 }
 

@@ -27,43 +27,62 @@ func (s *surface) withEntries(entries map[string]string) map[string]string {
 	return headers
 }
 
-func TestAProducerCannotSilenceAnother(t *testing.T) {
-	const plain, erp = "Content-Type: application/x-ndjson", "Penstock-Source: erp/eu"
-	const offset = ordersPath + "?source=erp/eu&partition=p&offset=30:3"
+// A producer that could use another's source could make that one's events look like duplicates, or move its offset past
+// input that it has not sent yet. Here the token "shop" tries both against "erp", and also tries to read its offsets.
+func TestAProducerCannotUseTheSourceOrOffsetsOfAnother(t *testing.T) {
+	const (
+		ndjson     = "Content-Type: application/x-ndjson"
+		erpSource  = "Penstock-Source: erp/eu"
+		shopSource = "Penstock-Source: shop"
+		erpOffset  = ordersPath + "?source=erp/eu&partition=p&offset=30:3" // any position and record will do
+	)
+
 	s := newSurface(t)
 	s.Put(orders())
+
+	// A second channel derives the id of each event from its field n.
 	derived := orders()
 	derived.Name, derived.IDFrom = "orders2", []string{"/n"}
 	s.Put(derived)
+
+	// erp also owns "/s", the source of the events that batch makes, and "/channels/orders", the channel's default source.
 	as := s.withEntries(map[string]string{
 		"erp":    `allow: ["producer:orders* source=erp/*", "producer:orders source=/s", "producer:orders source=/channels/orders"]`,
 		"shop":   `allow: ["producer:orders* source=shop", "producer:bills"]`,
 		"viewer": `allow: [viewer]`,
 	})
-	// The same ids under its own source do no harm.
+
+	// shop may send the ids that erp uses below, as long as it does so under its own source.
 	for _, path := range []string{ordersPath, "/v1/channels/orders2/events"} {
-		s.call("POST", path, `{"n":7}`, plain, "Penstock-Source: shop", "Idempotency-Key: 7", as["shop"]).ok(nil)
+		s.call("POST", path, `{"n":7}`, ndjson, shopSource, "Idempotency-Key: 7", as["shop"]).ok(nil)
 	}
-	s.call("POST", offset+":closed", "", plain, as["shop"]).problem(403, "forbidden")
-	s.call("POST", offset, "{}", plain, "Penstock-Source: shop", as["shop"]).problem(403, "forbidden")
+
+	// It may neither close erp's offset, nor move it along with an event of its own.
+	s.call("POST", erpOffset+":closed", "", ndjson, as["shop"]).problem(403, "forbidden")
+	s.call("POST", erpOffset, "{}", ndjson, shopSource, as["shop"]).problem(403, "forbidden")
+
+	// Each request names one of erp's sources in a different way. shop is refused, and erp's event is then accepted as new.
+	// The source inside a CloudEvent wins over the header, and %65 is an escaped "e".
 	for name, c := range map[string]struct {
 		path, body string
 		headers    []string
 	}{
-		"offset":          {offset, "{}", []string{plain, erp}},
-		"event id":        {ordersPath, batch("7"), []string{batchType, "Penstock-Source: shop"}},
+		"offset":          {erpOffset, "{}", []string{ndjson, erpSource}},
+		"event id":        {ordersPath, batch("7"), []string{batchType, shopSource}},
 		"binary mode":     {ordersPath, "{}", []string{"Content-Type: application/json", "Ce-Specversion: 1.0", "Ce-Id: 7", "Ce-Type: t", "Ce-Source: %65rp/eu"}},
-		"Idempotency-Key": {ordersPath, "{}", []string{plain, erp, "Idempotency-Key: 7"}},
-		"default source":  {ordersPath, "{}", []string{plain, "Idempotency-Key: 7"}},
-		"derived id":      {"/v1/channels/orders2/events", `{"n":7}`, []string{plain, erp}},
+		"Idempotency-Key": {ordersPath, "{}", []string{ndjson, erpSource, "Idempotency-Key: 7"}},
+		"default source":  {ordersPath, "{}", []string{ndjson, "Idempotency-Key: 7"}},
+		"derived id":      {"/v1/channels/orders2/events", `{"n":7}`, []string{ndjson, erpSource}},
 	} {
-		p := s.call("POST", c.path, c.body, append(c.headers, as["shop"])...).problem(403, "forbidden")
-		require.Contains(t, p.Detail, `may only use ["shop"]`, name)
+		refusal := s.call("POST", c.path, c.body, append(c.headers, as["shop"])...).problem(403, "forbidden")
+		require.Contains(t, refusal.Detail, `may only use ["shop"]`, name)
+
 		var got struct{ Accepted int }
 		s.call("POST", c.path, c.body, append(c.headers, as["erp"])...).ok(&got)
 		require.Equal(t, 1, got.Accepted, name)
 	}
 
+	// shop cannot see erp's offset, while erp and a viewer can, and find it still open.
 	const offsets = "/v1/channels/orders/offsets"
 	s.call("GET", offsets+"/erp%2Feu/p", "", as["shop"]).problem(403, "forbidden")
 	require.NotContains(t, s.call("GET", offsets, "", as["shop"]).ok(nil).body, "erp")

@@ -133,16 +133,20 @@ func TestBodiesCutOffByADrainGetAResponse(t *testing.T) {
 	})
 }
 
-// A request accepted before the drain may start to read its body only after the cut-off.
-func TestABodyThatBeginsAfterTheCutIsCutOffToo(t *testing.T) {
+// A request that was accepted before the drain may not start to read its body until after CutBodies has interrupted the
+// running uploads. It must not hold up the shutdown either.
+func TestADrainAlsoInterruptsAnUploadThatBeginsAfterCutBodies(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
-	rc := &deadlines{}
 	s.api.BeginDrain()
 	s.api.CutBodies()
-	done := s.api.drain.reading(http.NewResponseController(rc), time.Now().Add(time.Hour))
+
+	// The upload asks for an hour to read its body.
+	recorded := &deadlines{}
+	done := s.api.drain.reading(http.NewResponseController(recorded), time.Now().Add(time.Hour))
 	done()
-	require.False(t, rc.read.After(time.Now()))
+
+	require.False(t, recorded.read.After(time.Now()), "the read deadline must have passed already")
 }
 
 type deadlines struct {

@@ -118,9 +118,14 @@ func TestPaddingAndBrokenBodiesCountAgainstTheQuota(t *testing.T) {
 	s.Put(orders())
 	const entry = `allow: ["producer:orders"], quota: {bytes: 1KiB}`
 	as := s.withEntries(map[string]string{"padded": entry, "broken": entry})
+
+	// A caller without debt may exceed its quota with one request. Each sends 500 KiB of spaces, one of them before a
+	// small valid batch and the other before invalid JSON.
 	padding := strings.Repeat(" ", 500<<10)
 	s.call("POST", ordersPath, padding+batch("a"), batchType, as["padded"]).ok(nil)
 	s.call("POST", ordersPath, padding+"]", batchType, as["broken"])
+
+	// Both were charged for the whole body, so even a small request is now over the quota.
 	for _, name := range []string{"padded", "broken"} {
 		s.call("POST", ordersPath, batch("b"), batchType, as[name]).problem(429, "quota-exceeded")
 	}

@@ -426,13 +426,15 @@ func TestAWaitEndsInTime(t *testing.T) {
 	}
 }
 
-// One consumer with 34 connections that did not read once locked all other consumers out.
+// A response holds a page slot until its client has read it. Without a limit for each client, a consumer that opens many
+// connections and never reads from them would lock all others out.
 func TestOneClientGetsAtMostHalfOfThePageSlots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		s.Put(orders())
 		s.Send("orders", "a")
 
+		// A slow client takes half of the slots and is refused another, while a second client can still read.
 		for range maxPages / 2 {
 			require.NoError(t, s.api.pages.Acquire(t.Context(), "slow"))
 		}
@@ -441,11 +443,13 @@ func TestOneClientGetsAtMostHalfOfThePageSlots(t *testing.T) {
 		require.ErrorIs(t, s.api.pages.Acquire(ctx, "slow"), semaphore.ErrNoSlot)
 		require.Equal(t, []string{"a"}, s.tail("?from=1").ids, "stalled clients do not lock a reading client out")
 
+		// Further clients take the other half, one slot each, so now a request is rejected.
 		for i := range maxPages / 2 {
 			require.NoError(t, s.api.pages.Acquire(t.Context(), fmt.Sprint(i)))
 		}
 		s.get("/v1/channels/orders/events?from=1").problem(429, "overloaded")
 
+		// A request succeeds if a slot is released while it waits.
 		got := make(chan tailed)
 		go func() { got <- s.tail("?from=1") }()
 		synctest.Wait()

@@ -63,7 +63,7 @@ type FilterError struct{ Err error }
 func (e *FilterError) Error() string { return "filter: " + e.Err.Error() }
 
 // Page returns the next page of a search. The error is a FilterError, semaphore.ErrNoSlot, or an error of package logread.
-// An error after the first step only ends the page. If it lasts, the next page returns it.
+// If the scan fails after it has made progress, the page just ends early. If the error persists, the next page returns it.
 func (s *Service) Page(ctx context.Context, q Query) (apitype.SearchResult, error) {
 	q.Until = cmp.Or(q.Until, math.MaxInt64)
 	p := newPage(q, explain.NewStates(s.machine, s.reader, q.ChannelIndex, q.Emitter), &counter{Service: s, channelIndex: q.ChannelIndex})
@@ -80,16 +80,21 @@ func (s *Service) Page(ctx context.Context, q Query) (apitype.SearchResult, erro
 		}
 	}
 
+	// The scan runs backwards, from the newest applied event or from q.Before, whichever is earlier.
 	applied, _ := s.machine.Applied()
 	start := event.Position{Index: applied + 1}
 	if !q.Before.IsZero() && q.Before.Compare(start) < 0 {
 		start = q.Before
 	}
 
-	in := logread.Range{ChannelIndex: q.ChannelIndex, Until: q.Until}
-	in.Lowest = max(q.ChannelIndex, min(q.After, applied)+1, s.machine.IndexBefore(q.ChannelIndex, q.Since))
-	next, err := s.scan(ctx, p, in, start)
-	if err != nil && next == start {
+	// It stops at the highest of three log indexes.
+	channelCreated := q.ChannelIndex
+	afterBound := min(q.After, applied) + 1 // q.After may come from a node that is ahead of this one
+	sinceBound := s.machine.IndexBefore(q.ChannelIndex, q.Since)
+	scanRange := logread.Range{ChannelIndex: q.ChannelIndex, Lowest: max(channelCreated, afterBound, sinceBound), Until: q.Until}
+
+	next, err := s.scan(ctx, p, scanRange, start)
+	if madeProgress := next != start; err != nil && !madeProgress {
 		return apitype.SearchResult{}, err
 	}
 
@@ -98,7 +103,7 @@ func (s *Service) Page(ctx context.Context, q Query) (apitype.SearchResult, erro
 	p.out.ReachedAt = p.calendar.Timestamp(p.reached)
 	p.out.ToIndex = max(applied, q.After) // another node may have been ahead
 
-	if err := s.noteRange(&p.out, in, q.Since); err != nil {
+	if err := s.noteRange(&p.out, scanRange, q.Since); err != nil {
 		return apitype.SearchResult{}, err
 	}
 

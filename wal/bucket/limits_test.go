@@ -90,14 +90,17 @@ func TestAReaderKeepsAFewRequestsAheadAndTellsAnInterruptionFromTheEnd(t *testin
 			return &stateReader{parts: parts}
 		}
 
+		// An uninterrupted reader returns all parts, and then io.EOF.
 		require.NoError(t, iotest.TestReader(read(t.Context()), bytes.Repeat([]byte("state"), 10)))
 
-		// Nobody consumes this reader before its context ends.
-		p.store.takeCount()
+		// Nobody consumes this reader before its context ends. partsAhead includes the part that a Read is waiting for, so
+		// without a Read, one request fewer is made.
+		p.store.takeCount() // resets the count
 		state := read(endingIn(t, time.Second))
 		time.Sleep(time.Minute)
 		require.Equal(t, partsAhead-1, p.store.takeCount()[methodGet], "one more starts when the reader waits")
 
+		// The remaining parts were never fetched, which must not look like the end of the snapshot.
 		_, err := io.ReadAll(state)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 	})

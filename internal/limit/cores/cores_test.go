@@ -57,12 +57,14 @@ func TestABodyIsParsedInTheTurnThatInflatedIt(t *testing.T) {
 	})
 }
 
-func TestAfterATurnOthersGoFirst(t *testing.T) {
+func TestALongRequestLetsAWaitingOneGoFirstOnceItsTurnIsOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		// The long request takes the only slot with its first step.
 		c := New(1)
-		ctx := Begin(t.Context(), c, "long")
-		require.NoError(t, Step(ctx))
+		long := Begin(t.Context(), c, "long")
+		require.NoError(t, Step(long))
 
+		// Another request queues for the slot.
 		var order []string
 		go func() {
 			other := Begin(t.Context(), c, "other")
@@ -72,14 +74,16 @@ func TestAfterATurnOthersGoFirst(t *testing.T) {
 		}()
 		synctest.Wait()
 
-		require.NoError(t, Step(ctx))
+		// During its turn, the long request keeps the slot.
+		require.NoError(t, Step(long))
 		require.Empty(t, order, "its turn is not over")
 
+		// After its turn, its next step lets the other request run, and then takes the slot back.
 		time.Sleep(turn)
-		require.NoError(t, Step(ctx))
+		require.NoError(t, Step(long))
 		require.Equal(t, []string{"other"}, order)
 		require.Equal(t, 1, c.Busy())
-		Leave(ctx)
+		Leave(long)
 	})
 }
 

@@ -76,9 +76,14 @@ func (b *filteredBacklog) eventsInFiles() (n int) {
 // file would replace the complete one.
 func TestAnOwnerThatDiesAfterOneCommandLeavesEveryFileComplete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newFilteredBacklog(t, 20_000)
+		const (
+			batchSize = 10_000 // the default of a file emitter
+			backlog   = 2 * batchSize
+			selected  = backlog / 2 // the filter selects every second event
+		)
+		b := newFilteredBacklog(t, backlog)
 
-		// The first owner writes both batches, but commits only one command.
+		// The first owner writes a file for each of the two batches, but commits only its first command of outcomes.
 		var commands atomic.Int32
 		b.BeforePropose = func(context.Context, []byte) error {
 			if commands.Add(1) > 1 {
@@ -87,13 +92,14 @@ func TestAnOwnerThatDiesAfterOneCommandLeavesEveryFileComplete(t *testing.T) {
 			return nil
 		}
 		b.runOwner(5 * time.Second)
-		require.Equal(t, 10_000, b.eventsInFiles())
+		require.Equal(t, selected, b.eventsInFiles())
 
+		// If that command had left part of a batch pending, the next owner would now overwrite its file with that part.
 		b.BeforePropose = nil
 		b.runOwner(5 * time.Second)
 
 		require.Zero(t, b.Emitter("orders", "out").Pending)
-		require.Equal(t, 10_000, b.eventsInFiles(), "the files have every event that counts as delivered")
+		require.Equal(t, selected, b.eventsInFiles(), "the files have every event that counts as delivered")
 	})
 }
 

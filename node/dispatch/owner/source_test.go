@@ -458,20 +458,26 @@ func TestAPendingEventWithoutItsPayloadIsAnErrorThatNamesIt(t *testing.T) {
 	require.Equal(t, []string{fmt.Sprintf("1-2: 1=a@%d.0", at.Index-1)}, ids(walk(t, s, 0)))
 }
 
-// An event may be resolved and then carried without its payload between the start of a read and its end.
+// While a batch is being read, one of its events may be resolved and then lose its payload in the log. The source must then
+// read the batch again without that event, instead of failing on the missing payload.
 func TestABatchIsReadAgainIfAnEventIsResolvedAndErasedMeanwhile(t *testing.T) {
+	// Events 1 and 2 make up one batch.
 	b := testbed.New(t)
 	b.Put(orders(cutting(2)))
 	e := owned(b)
 	first := b.Send("orders", "a").Index
 	second := b.Send("orders", "b").Index
 
-	s := sourceOf(b, 1)
-	resolve := sync.OnceFunc(func() {
+	// Event 2 is delivered and erased after the read has begun, just before the first entry is fetched from the log.
+	const cacheBytes = 1 // too small to hold an entry
+	s := sourceOf(b, cacheBytes)
+	resolveAndErase := sync.OnceFunc(func() {
 		require.Equal(t, command.OK, b.Report(e, delivered(2, 2)))
 		b.EraseInLog(second)
 	})
-	s.reader = logread.New(hookLog{Log: b.Log, before: func(uint64) { resolve() }}, b.Machine, 1)
+	s.reader = logread.New(hookLog{Log: b.Log, before: func(uint64) { resolveAndErase() }}, b.Machine, cacheBytes)
 
-	require.Equal(t, []string{fmt.Sprintf("1-2: 1=a@%d.0", first)}, ids(walk(t, s, 0)))
+	// The batch keeps its range 1-2, but holds only event 1, which has the id "a" and is the first of its log entry.
+	want := fmt.Sprintf("1-2: 1=a@%d.0", first)
+	require.Equal(t, []string{want}, ids(walk(t, s, 0)))
 }

@@ -427,6 +427,7 @@ func (s *Service) tellEmitter(ctx context.Context, ref delivery.EmitterRef, seqs
 	ctx, cancel := context.WithTimeout(ctx, peer.TimeLeft(ctx)/2)
 	defer cancel()
 
+	// Catch up with the log first, because the emitter drops only events whose cancellation is in this node's state.
 	if _, err := s.deps.Cluster.ReadIndex(ctx); err != nil {
 		return
 	}

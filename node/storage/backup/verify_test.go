@@ -30,9 +30,12 @@ func TestVerifyFindsInconsistenciesBehindValidChecksums(t *testing.T) {
 		want   string
 		change func(*archive.Header)
 	}{
+		// The header describes another state than the one in the backup.
 		{"its header says", func(h *archive.Header) { h.StateHash = "other" }},
 		{"its header says", func(h *archive.Header) { h.Index++ }},
 		{"its header says", func(h *archive.Header) { h.Term++ }},
+
+		// The log holds the entries after Base, so this leaves it empty, although the state has pending events.
 		{"needs entry", func(h *archive.Header) { h.Base = h.Index }},
 	} {
 		r, err := archive.NewReader(bytes.NewReader(fixture(t)))

@@ -39,17 +39,22 @@ func TestFetchAsksForTheHistoryOfAForkBehindAGap(t *testing.T) {
 	})
 }
 
+// Fetch detects a fork by comparing the end of a branch with the entry that the newest history has at the same index. If
+// the upload with that entry is damaged or missing, the restore succeeds, but lists the branch as Uncompared.
 func TestFetchReportsABranchThatItCouldNotCompare(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, h *harness) {
+		// The cluster uploads a full backup, a log of two entries, and another full backup.
 		h.step()
 		fork := h.uploader.ownProgress().Saved
 		h.Commit(command.Tick{})
 		h.Commit(command.Tick{})
 		h.uploadLog()
-		covering := h.catalog().logs[0].parts[0].key()
+		ownLog := h.catalog().logs[0].parts[0].key()
 		h.takeFull()
 		require.Empty(t, h.requireRestores(Request{}, h.Applied()).Uncompared)
 
+		// A clone of the cluster uploads a different entry after the first full backup. A different timestamp is enough to
+		// change its link, the hash by which entries are compared.
 		clone, err := h.uploader.readLog(fork, fork.Index+1)
 		require.NoError(t, err)
 		clone.entries[0].Data = command.AppendEntry(nil, h.Now().UnixNano()+1, nil)
@@ -57,14 +62,16 @@ func TestFetchReportsABranchThatItCouldNotCompare(t *testing.T) {
 		_, err = h.uploader.put(t.Context(), clone.name(), clone.write)
 		require.NoError(t, err)
 
+		// As long as the cluster's own log is intact, it proves the fork.
 		_, err = Fetch(t.Context(), h.store, Request{})
 		require.ErrorAs(t, err, new(*ForkError))
 
-		// The restore does not need the covering log, but only that log proves the fork.
+		// The restore starts from the second full backup, so it still works if that log is damaged or deleted.
 		want := []Moment{clone.name().end}
-		h.store.objects[covering][0] ^= 1
+		h.store.objects[ownLog][0] ^= 1
 		require.Equal(t, want, h.requireRestores(Request{}, h.Applied()).Uncompared)
-		delete(h.store.objects, covering)
+
+		delete(h.store.objects, ownLog)
 		require.Equal(t, want, h.requireRestores(Request{}, h.Applied()).Uncompared)
 	})
 }
