@@ -142,7 +142,7 @@ func (a *app) printRestore(cfg config.Config, report storage.RestoreReport) erro
 		}
 		row(w, "next:", next)
 		if len(report.Paused) > 0 {
-			row(w, "then:", "make sure that the old cluster is stopped, and run `penstock emitter resume CHANNEL`, and `source resume` for each source")
+			row(w, "then:", `make sure that the old cluster is stopped, and follow "After a restore" in docs/operate/recover.md before you resume emitters and sources`)
 		}
 	})
 }
