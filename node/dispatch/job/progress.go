@@ -64,8 +64,18 @@ func (p *progress) follow(ctx context.Context, window <-chan *step, mayAct func(
 
 			// Closing poison as filtered is final, but has no attempt at which a pause or a corrected filter would be noticed.
 			if len(head.filtered) > 0 && !mayAct() {
-				if err := p.commit(ctx); err != nil || !p.awaitResumption(tick.C, mayAct, stopped) {
+				if err := p.commit(ctx); err != nil {
 					return err
+				}
+
+				if !p.awaitResumption(tick.C, mayAct, stopped) {
+					if !p.hasEnded() {
+						return nil // The next run judges these letters again.
+					}
+
+					// No run follows, so leave them open, but go on to record what the later steps have already delivered.
+					head.results.Skipped -= uint64(len(head.filtered))
+					head.filtered = nil
 				}
 			}
 
@@ -103,9 +113,14 @@ func (p *progress) awaitResumption(ticks <-chan time.Time, mayAct func() bool, s
 }
 
 func (p *progress) stopIfEnded() {
-	if j, ok := p.deps.Machine.Job(p.cmd.ID); !ok || j.State.Final() {
+	if p.hasEnded() {
 		p.stop()
 	}
+}
+
+func (p *progress) hasEnded() bool {
+	j, ok := p.deps.Machine.Job(p.cmd.ID)
+	return !ok || j.State.Final()
 }
 
 // commit proposes the same command until it has a result or ctx ends.
