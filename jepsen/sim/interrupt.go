@@ -200,8 +200,8 @@ func (a *action) strike(c *change) {
 	a.requireProgress("during", without(survivors, c.subject))
 }
 
-// takeAway cuts the victim off, and usually kills it, until bringBack is called. That leaves a lost voter down, unless the run
-// has failed, because a cluster without a leader would then break most other checks too. It also returns if a job may need it.
+// takeAway cuts the victim off, and usually kills it, until bringBack is called. That leaves a lost voter down, unless a job
+// may need its history, or the run has failed, because a cluster without a leader would then break most other checks too.
 func (a *action) takeAway(victim *host) (bringBack func()) {
 	// Reset the connections, because a cut alone would only delay what the victim has sent.
 	heal := a.cut([]*host{victim}, a.others(victim))

@@ -184,7 +184,7 @@ func TestKilledSourceResumes(t *testing.T) {
 
 	last := command(args...)
 	_ = last.Run()
-	require.Contains(t, []int{0, exitNothingSent}, last.ProcessState.ExitCode(), "5 if the killed runs had already sent everything")
+	require.Contains(t, []int{0, exitNothingSent}, last.ProcessState.ExitCode(), "the killed runs may have already sent everything")
 	runPenstock(t, exitNothingSent, "", args...)
 
 	got := tailAll(t, g.nodes[0], "lines")

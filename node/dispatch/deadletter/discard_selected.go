@@ -61,7 +61,8 @@ func eventsIn(letters []plannedLetter) (n uint64) {
 }
 
 // ApplyDiscard gives up the letters under one audit intent. It stops early, without an error, when half of ctx's time
-// has passed. After an error that does not wrap audit.ErrNoIntent, some of them may be discarded.
+// has passed. After an error, the counts still have the parts that were committed. The part that failed counts as remaining,
+// although it may have been discarded too if its outcome is unknown.
 func (s *Service) ApplyDiscard(ctx context.Context, action audit.Action, selection string, plan DiscardPlan) (out apitype.Discarded, err error) {
 	out = plan.Counts
 	if len(plan.letters) == 0 {
