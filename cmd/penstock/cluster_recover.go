@@ -85,8 +85,14 @@ func localActor() string {
 }
 
 func printRecovery(w io.Writer, r *storage.RecoverReport) {
+	// Operators choose a survivor and rewind consumers by this index, so it leaves out the entries that are cut off.
+	last := r.LastIndex
+	if r.CutAt > 0 {
+		last = min(last, r.CutAt-1)
+	}
+
 	row(w, "node:", fmt.Sprintf("%s of cluster %s %s", r.Node, r.Cluster, r.OldClusterID))
-	row(w, "log LAST:", fmt.Sprintf("%d (from %d, term %d)", r.LastIndex, r.FirstIndex, r.Term))
+	row(w, "log LAST:", fmt.Sprintf("%d (from %d, term %d)", last, r.FirstIndex, r.Term))
 	row(w, "state:", fmt.Sprintf("%d, needed from %d on", r.State, r.Floor))
 	if u := r.Unknown; u != nil && u.Index != r.CutAt {
 		row(w, "unknown entry:", fmt.Sprintf("%d (%s): recover with the version that wrote it. If there is none: --cut-unknown %d", u.Index, u.Why, u.Index))

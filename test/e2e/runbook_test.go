@@ -210,6 +210,47 @@ func TestTheStepsForADamagedLogLetNewNodesJoinIfNoNodeHasTheEntry(t *testing.T) 
 	}
 }
 
+// The manual has the operator rewind each consumer that had read past the LAST that the recovery prints.
+func TestTheStepsForALostMajorityRewindAConsumerToWhereTheLogIsCut(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	g := startGroup(t, options{})
+	_, err := g.client().PutChannel(t.Context(), "orders", channelSpec("orders", ""), client.PutOptions{})
+	require.NoError(t, err)
+	send := func(writer string, requests int) {
+		c := g.client()
+		for n := range requests {
+			sendByID(t, c, "orders", batch(writer, 10*n, 10))
+		}
+	}
+
+	// The survivor has no saved state that covers its damaged entry, so the recovery cuts the log there.
+	send("old", 20)
+	waitApplied(t, g)
+	g.terminateAll()
+	survivor := g.nodes[0]
+	require.NoError(t, os.Remove(filepath.Join(survivor.DataDir, "fsm.db")))
+	require.NoError(t, os.RemoveAll(filepath.Join(survivor.DataDir, "snapshots")))
+	flipEntry(t, survivor, 0)
+
+	plan, _ := runPenstock(t, 1, "", "cluster", "recover", "--config", survivor.Config)
+	require.Contains(t, plan, "it is cut there")
+	last := regexp.MustCompile(`log LAST: +(\d+)`).FindStringSubmatch(plan)
+	require.NotNil(t, last, plan)
+
+	survivor.WriteConfig([]string{survivor.Gossip})
+	runPenstock(t, 0, "", "cluster", "recover", "--config", survivor.Config, "--yes", "--reason", "two disks lost")
+	for _, p := range slices.Clone(g.nodes[1:]) {
+		g.leave(p)
+	}
+	survivor.Start()
+	survivor.WaitReady()
+	send("new", 20)
+
+	events, _ := g.run(0, "", "tail", "orders", "--from", last[1], "--output", "json")
+	require.Equal(t, 200, strings.Count(events, `"writer":"new"`), plan)
+}
+
 // missEventsOf rebuilds the state of a stopped node as if a bug had made it skip the first entry with this writer's events.
 func (p *process) missEventsOf(writer string) {
 	t, state := p.g.t, filepath.Join(p.DataDir, "fsm.db")
