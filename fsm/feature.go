@@ -7,11 +7,15 @@ import (
 	"penstock/internal/spec"
 )
 
-// firstLevel is the feature level of the first release, and of a new cluster. It needs no gate.
-const firstLevel = 1
+// The feature levels. A rule that differs between them tests state.feature, so that every release applies an entry as
+// the release that committed it did.
+const (
+	firstLevel  = 1 // of 0.3.0, and of a new cluster's first entries; it needs no gate
+	secondLevel = 2 // of 0.4.0
+)
 
 // releaseLevel is the FeatureLevel of this release.
-const releaseLevel = firstLevel
+const releaseLevel = secondLevel
 
 // features lists the additions to the spec since firstLevel (docs/internals/design/membership.md#versions-and-feature-levels). A
 // new command has its level in commands.go. A released line never changes, because every version must apply an old log
