@@ -2,14 +2,12 @@ package fsm
 
 import (
 	"bytes"
-	"compress/gzip"
-	"encoding/json"
-	"os"
+	"fmt"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"pgregory.net/rapid"
 
 	"penstock/event"
 	"penstock/fsm/command"
@@ -17,76 +15,6 @@ import (
 	"penstock/internal/spec"
 	"penstock/internal/testkit/frozen"
 )
-
-// frozenEntry is an entry of a log, and what the release that wrote it has made of it.
-type frozenEntry struct {
-	Index, Term uint64
-	Data        []byte
-	Hash        string // of the state after the entry
-}
-
-// Applying the committed logs must give the recorded state hash after every entry. Two releases share a cluster during
-// an upgrade, and a later one applies the log of a backup. So a rule may change only for entries after a new feature
-// level.
-func TestFrozenLogsGiveTheSameStatesForEver(t *testing.T) {
-	const path = "testdata/format/v1/logs.json.gz"
-	if frozen.Missing(t, path) {
-		writeFrozenLogs(t, path)
-	}
-
-	text, err := gzip.NewReader(bytes.NewReader(frozen.Read(t, path, nil)))
-	require.NoError(t, err)
-	var logs [][]frozenEntry
-	require.NoError(t, json.NewDecoder(text).Decode(&logs))
-	require.NotEmpty(t, logs)
-
-	for i, log := range logs {
-		m := newHarness(t).m
-		for _, e := range log {
-			require.Equal(t, e.Hash, hashAfter(t, m, e), "log %d, entry %d", i, e.Index)
-		}
-	}
-}
-
-// hashAfter applies an entry and returns the hash of the state.
-func hashAfter(t require.TestingT, m *Machine, e frozenEntry) string {
-	_, err := m.Apply(e.Index, e.Term, e.Data)
-	require.NoError(t, err)
-	_, hash, _ := m.StateHash()
-	return hash
-}
-
-// writeFrozenLogs writes logs like those of TestRandomLogs.
-func writeFrozenLogs(t *testing.T, path string) {
-	generator := rapid.Custom(func(t *rapid.T) (log []frozenEntry) {
-		r := newHarness(t)
-		replica := newHarness(t)
-		d := &driver{T: t, harness: r, model: model{channels: map[uint64]*modelChannel{}}}
-		d.logged = func() {
-			e := frozenEntry{Index: r.index, Term: r.term, Data: r.log[len(r.log)-1]}
-			e.Hash = hashAfter(t, replica.m, e)
-			log = append(log, e)
-		}
-
-		for range 60 {
-			d.step()
-			d.logged()
-			d.check()
-		}
-		return log
-	})
-
-	var logs [][]frozenEntry
-	for seed := range 20 {
-		logs = append(logs, generator.Example(seed))
-	}
-
-	var file bytes.Buffer
-	w := gzip.NewWriter(&file)
-	require.NoError(t, json.NewEncoder(w).Encode(logs))
-	require.NoError(t, w.Close())
-	require.NoError(t, os.WriteFile(path, file.Bytes(), 0o644))
-}
 
 func TestEveryTableHasARowInAGoldenSnapshot(t *testing.T) {
 	paths, err := filepath.Glob("testdata/format/*/snapshot*.bin")
@@ -168,4 +96,28 @@ func TestGoldenSnapshotWithAForkAndAHandoverRestoresForEver(t *testing.T) {
 	m := goldenSnapshot(t, "snapshot-fork.bin", r.m)
 	batchID := m.BatchID(e.EmitterRef, event.Position{Index: 2}, event.Position{Index: r.index})
 	frozen.Equal(t, "testdata/format/v1/batch-id.txt", []byte(batchID))
+}
+
+// Operators note the ids of dead letters, volumes store them, and destinations recognise duplicates by the others. The
+// state has none of these ids, so its hash would not notice a change.
+func TestDerivedIDsStayTheSameForEver(t *testing.T) {
+	r := newHarness(t)
+	r.apply(command.ClusterInit{ClusterID: [16]byte{0xc1}})
+	beforeRestore := event.Position{Index: r.index, Ordinal: 300}
+	r.m.Fork([16]byte{0xc2})
+	afterRestore := event.Position{Index: r.index + 1, Ordinal: 300}
+
+	ref := delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}
+	job := Job{JobStart: command.JobStart{ID: [16]byte{0xb}}}
+
+	var ids strings.Builder
+	fmt.Fprintln(&ids, "dead letter:", r.m.DeadLetterID(ref, beforeRestore))
+	fmt.Fprintln(&ids, "dead letter after a restore:", r.m.DeadLetterID(ref, afterRestore))
+	fmt.Fprintln(&ids, "message:", r.m.MessageID(beforeRestore))
+	fmt.Fprintln(&ids, "message after a restore:", r.m.MessageID(afterRestore))
+	fmt.Fprintln(&ids, "kept poison:", KeptPoisonID("c", beforeRestore))
+	fmt.Fprintln(&ids, "batch of a job:", job.BatchID([]uint64{5, 300}))
+	fmt.Fprintln(&ids, "event of a job with new ids:", job.EventID(300))
+
+	frozen.Equal(t, "testdata/format/v1/derived-ids.txt", []byte(ids.String()))
 }

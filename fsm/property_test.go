@@ -55,9 +55,9 @@ type modelEmitter struct {
 }
 
 // TestRandomLogs checks I3 to I7 over random logs. At every index, the ledger balances and agrees with the model. The
-// floor passes no needed entry. Runs and positions never change, and neither the floor nor an offset goes down. At the
-// end, two more machines must hold the same state byte for byte. One was restarted at random moments. The other began
-// with a snapshot and received older entries again.
+// floor passes no needed entry. Runs and positions never change, and neither the floor nor an offset goes down. The
+// feature level rises at a random step. At the end, two more machines must hold the same state byte for byte. One was
+// restarted at random moments. The other began with a snapshot and received older entries again.
 func TestRandomLogs(t *testing.T) { rapid.Check(t, randomLog) }
 
 func randomLog(t *rapid.T) {
@@ -71,7 +71,13 @@ func randomLog(t *rapid.T) {
 	var snapshot []byte
 	var snapshotLen int
 
+	upgradeAt := rapid.IntRange(0, steps).Draw(t, "upgradeAt") // the highest value leaves the log at the first level
 	for i := range steps {
+		if i == upgradeAt {
+			require.Equal(t, command.OK, r.applyStatus(command.Feature{Level: FeatureLevel}))
+			d.logged()
+		}
+
 		d.step()
 		d.logged()
 		d.check()

@@ -50,9 +50,17 @@ func TestAMachineThatRestartsAfterEveryEntryIsTheSame(t *testing.T) {
 		w.checkNeededEventsAreKept(floor)
 	}
 
-	// Mix the world's ordinary steps with those of this file.
+	w.runWithEveryCommand(150)
+
+	require.EqualValues(t, FeatureLevel, w.m.Feature(), "choose a seed that raises the level")
+	require.Equal(t, dumpOf(t, w.m), dumpOf(t, quiet.m))
+	require.Equal(t, dumpOf(t, w.m), dumpOf(t, restarted.m))
+}
+
+// runWithEveryCommand mixes the world's ordinary steps with those of this file.
+func (w *world) runWithEveryCommand(rounds int) {
 	w.run(20)
-	for range 150 {
+	for range rounds {
 		w.runSteps(4)
 		for range 3 {
 			if emitters := w.m.Emitters(); len(emitters) > 0 {
@@ -61,9 +69,6 @@ func TestAMachineThatRestartsAfterEveryEntryIsTheSame(t *testing.T) {
 			}
 		}
 	}
-
-	require.Equal(t, dumpOf(t, w.m), dumpOf(t, quiet.m))
-	require.Equal(t, dumpOf(t, w.m), dumpOf(t, restarted.m))
 }
 
 // quietCopy encodes every row anew, so loading it fails if a row has changed without being marked.
