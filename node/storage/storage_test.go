@@ -122,5 +122,5 @@ func TestTheMarkerOfACacheKeepsItsBytes(t *testing.T) {
 	require.NoError(t, marker.Save(cacheMarker{ClusterID: [16]byte{1, 15: 2}, Discard: true}))
 	written, err := os.ReadFile(marker.Path())
 	require.NoError(t, err)
-	require.Equal(t, frozen.Read(t, "testdata/unfrozen/"+cacheMarkerName, written), written)
+	frozen.Equal(t, "testdata/format/"+cacheMarkerName, written)
 }

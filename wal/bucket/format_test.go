@@ -22,8 +22,7 @@ var sampleSegment = segment{
 // checkFixture checks that encoded equals the committed fixture and decodes to want. Any flipped byte or truncation must
 // count as damage, and a higher version as too new.
 func checkFixture[T any](t *testing.T, name string, want T, encoded []byte, decode func([]byte) (T, error)) {
-	data := frozen.Read(t, "testdata/unfrozen/"+name+".bin", encoded)
-	require.Equal(t, data, encoded, "if the change is intended, delete the fixture and describe the migration in CHANGELOG.md")
+	data := frozen.Equal(t, "testdata/format/"+name+".bin", encoded)
 
 	got, err := decode(data)
 	require.NoError(t, err)
