@@ -16,6 +16,7 @@ import (
 
 	"penstock/event"
 	"penstock/internal/delivery"
+	"penstock/internal/formats"
 )
 
 const fixture = "testdata/format/v1/records.jsonl"
@@ -137,7 +138,7 @@ func TestAnyChangedBitAndAnyCutIsNoticed(t *testing.T) {
 
 func TestNewerVersionIsDistinguishedFromDamage(t *testing.T) {
 	_, err := ParseLine([]byte(newerLine(t)))
-	require.ErrorIs(t, err, ErrTooNew)
+	require.ErrorIs(t, err, formats.ErrOtherVersion)
 }
 
 // newerLine is a line as a later version might write it.

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 
+	"penstock/internal/formats"
 	"penstock/internal/vfs"
 )
 
@@ -119,7 +120,7 @@ func (v *Volume) scrub(number uint64, name, target string) (segment, error) {
 			}
 
 			// A record from a newer version is not damaged, so fail the start instead of quarantining it.
-			if errors.Is(err, ErrTooNew) {
+			if errors.Is(err, formats.ErrOtherVersion) {
 				return fmt.Errorf("%s at byte %d: %w", name, at.from, err)
 			}
 		}

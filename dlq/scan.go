@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"io"
 	"math"
+
+	"penstock/internal/formats"
 )
 
 // records calls fn for each valid record in a file, and logs and skips damaged lines.
@@ -17,7 +19,7 @@ func (v *Volume) records(name string, size int64, fn func(Record) error) error {
 		if line != nil && whole {
 			r, err = ParseLine(line)
 		}
-		if errors.Is(err, ErrTooNew) {
+		if errors.Is(err, formats.ErrOtherVersion) {
 			return err
 		}
 		if err != nil {

@@ -187,7 +187,7 @@ func (v *Volume) checkDirectory() error {
 
 // isTransient reports whether err is a disk fault on an existing volume, not a configuration error.
 func (v *Volume) isTransient(err error) bool {
-	for _, permanent := range []error{vfs.ErrLocked, ErrForeign, ErrTooNew, formats.ErrTooOld, fs.ErrPermission} {
+	for _, permanent := range []error{vfs.ErrLocked, ErrForeign, formats.ErrOtherVersion, fs.ErrPermission} {
 		if errors.Is(err, permanent) {
 			return false
 		}
@@ -241,13 +241,10 @@ type identity struct {
 }
 
 func (id identity) checkVersion(dir string) error {
-	if id.Format > formats.Version {
-		return fmt.Errorf("%w: %s has format %d", ErrTooNew, dir, id.Format)
-	}
-	return formats.RejectOld("the dead-letter directory "+dir, id.Format)
+	return formats.Check("the dead-letter directory "+dir, id.Format, formats.Version)
 }
 
-// CheckVersion returns ErrTooNew or formats.ErrTooOld if another version wrote the volume in dir. It only reads, and
+// CheckVersion returns formats.ErrOtherVersion if another version wrote the volume in dir. It only reads, and
 // needs no lock. All other faults are left to Open.
 func CheckVersion(fsys vfs.FS, dir string) error {
 	var id identity

@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	"github.com/stretchr/testify/require"
 
+	"penstock/internal/formats"
 	"penstock/internal/vfs"
 	"penstock/internal/vfs/errfs"
 	"penstock/internal/vfs/memfs"
@@ -151,7 +152,7 @@ func TestNewerRecordsAreNeitherReadNorQuarantined(t *testing.T) {
 	writeFile(t, fsys, activeName, newerLine(t))
 
 	_, err := Open(dir, Config{NodeID: "n1", FS: fsys})
-	require.ErrorIs(t, err, ErrTooNew)
+	require.ErrorIs(t, err, formats.ErrOtherVersion)
 	require.Equal(t, newerLine(t), readFile(t, fsys, activeName))
 }
 

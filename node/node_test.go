@@ -28,13 +28,13 @@ import (
 	"penstock/dlq"
 	"penstock/emit/budget"
 	"penstock/fsm"
+	"penstock/internal/formats"
 	"penstock/internal/spec"
 	"penstock/internal/testkit/bubble"
 	"penstock/node/config"
 	"penstock/node/dispatch/owner"
 	"penstock/node/dispatch/routing"
 	"penstock/node/storage"
-	"penstock/wal"
 )
 
 // Names in the data directory. Operators know them, so these tests do not take them from package storage.
@@ -454,7 +454,7 @@ func TestExitCodesIdentifyTheCause(t *testing.T) {
 		{fmt.Errorf("wrapped: %w", &datadir.ExitError{Code: datadir.ExitDisk, Err: errors.New("x")}), 10},
 		{startError("data directory", &datadir.ExitError{Code: datadir.ExitInUse, Err: datadir.ErrInUse}), 12},
 		{startError("cluster", fmt.Errorf("x: %w", &datadir.ExitError{Code: datadir.ExitForeign, Err: datadir.ErrWiped})), 11},
-		{startError("log", fmt.Errorf("x: %w", wal.ErrTooNew)), 13},
+		{startError("log", fmt.Errorf("x: %w", formats.ErrOtherVersion)), 13},
 		{startError("state", errors.New("x")), 1},
 		{startError("state", fmt.Errorf("x: %w", &fsm.ErrTooNew{Version: 9})), 13},
 		{startError("state", &os.PathError{Op: "read", Path: "fsm.db", Err: syscall.EIO}), 10},

@@ -9,6 +9,8 @@ import (
 	"time"
 	"unsafe"
 
+	"penstock/internal/formats"
+
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 )
@@ -182,14 +184,14 @@ func TestAChangedByteOfAHeaderOrAMarkIsDamageAndNeverANewerFormat(t *testing.T) 
 			c.raw[at] ^= 2
 			err := c.decode(c.raw)
 			require.Error(t, err, "%s, byte %d", what, at)
-			require.NotErrorIs(t, err, ErrTooNew, "%s, byte %d", what, at)
+			require.NotErrorIs(t, err, formats.ErrOtherVersion, "%s, byte %d", what, at)
 			c.raw[at] ^= 2
 		}
 	}
 }
 
 // Each case edits the header of a segment or of the mark file, and fixes its checksum. What a later release could have
-// written gives ErrTooNew, and anything else is damage.
+// written gives formats.ErrOtherVersion, and anything else is damage.
 func TestWithRightChecksumsOnlyAHigherVersionOrAnUnknownFlagIsTooNew(t *testing.T) {
 	lay := newTwoSegmentLayout(t)
 	segment := segmentName(2)
@@ -222,10 +224,10 @@ func TestWithRightChecksumsOnlyAHigherVersionOrAnUnknownFlagIsTooNew(t *testing.
 		}
 
 		_, err := img.loadTolerant()
-		require.ErrorIs(t, err, ErrTooNew, what)
+		require.ErrorIs(t, err, formats.ErrOtherVersion, what)
 
 		walked, err := walkAll(t, img)
-		require.ErrorIs(t, err, ErrTooNew, what)
+		require.ErrorIs(t, err, formats.ErrOtherVersion, what)
 		require.Empty(t, walked, what)
 	}
 }

@@ -14,8 +14,6 @@ var (
 	// ErrStalled means that a write or fsync exceeded Config.StallTimeout. Time
 	// during which the process was paused does not count.
 	ErrStalled = errors.New("wal: disk stalled")
-	// ErrTooNew means that a newer version wrote the directory. The files are not damaged.
-	ErrTooNew = errors.New("wal: format is newer than this program")
 	// ErrInUse is returned if another process has the directory open.
 	ErrInUse = errors.New("wal: directory is in use")
 	// ErrNotContiguous rejects entries that would leave a gap, or overlap.

@@ -6,11 +6,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/internal/formats"
 	"penstock/internal/vfs"
 	"penstock/internal/vfs/memfs"
 )
 
-// Records have a field for a Raft group, which this release leaves at zero. Any other value must give ErrTooNew,
+// Records have a field for a Raft group, which this release leaves at zero. Any other value must give formats.ErrOtherVersion,
 // because repairing it as damage would destroy a later release's data.
 func TestARecordOfAnotherRaftGroupIsTooNewAndNotDamage(t *testing.T) {
 	for _, afterDamage := range []bool{false, true} {
@@ -45,7 +46,7 @@ func TestARecordOfAnotherRaftGroupIsTooNewAndNotDamage(t *testing.T) {
 			l.Close()
 		}
 
-		require.ErrorIs(t, err, ErrTooNew)
+		require.ErrorIs(t, err, formats.ErrOtherVersion)
 		require.ErrorContains(t, err, "group 7")
 		require.NotErrorAs(t, err, new(*DamageError))
 

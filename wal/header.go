@@ -194,13 +194,10 @@ func checkPreamble(raw []byte, magic string) error {
 	}
 
 	version := le.Uint32(raw[8:])
-	switch {
-	case version > formatVersion:
-		return fmt.Errorf("%w: version %d, this program knows %d", ErrTooNew, version, formatVersion)
-	case version == 0:
+	if version == 0 {
 		return fmt.Errorf("version 0")
 	}
-	return formats.RejectOld("the log", version)
+	return formats.Check("the log", version, formatVersion)
 }
 
 func (h *segmentHeader) decode(raw []byte) error {
@@ -211,7 +208,7 @@ func (h *segmentHeader) decode(raw []byte) error {
 		return fmt.Errorf("header CRC is %08x, want %08x", got, want)
 	}
 	if raw[21] != 0 || le.Uint16(raw[22:]) != 0 {
-		return fmt.Errorf("%w: unknown segment flags %02x %04x", ErrTooNew, raw[21], le.Uint16(raw[22:]))
+		return fmt.Errorf("%w: unknown segment flags %02x %04x", formats.ErrOtherVersion, raw[21], le.Uint16(raw[22:]))
 	}
 
 	*h = segmentHeader{

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"penstock/internal/formats"
 	"penstock/internal/vfs"
 )
 
@@ -107,7 +108,7 @@ func (m *mark) decode(raw []byte) error {
 
 	flags := le.Uint32(raw[20:])
 	if f := flags &^ markClosed; f != 0 {
-		return fmt.Errorf("%w: unknown mark flags %08x", ErrTooNew, f)
+		return fmt.Errorf("%w: unknown mark flags %08x", formats.ErrOtherVersion, f)
 	}
 
 	*m = mark{
@@ -166,7 +167,7 @@ func readMark(fsys vfs.FS, dir string) (m mark, markErr, err error) {
 		}
 
 		switch {
-		case isOtherVersion(err):
+		case errors.Is(err, formats.ErrOtherVersion):
 			return mark{}, nil, fmt.Errorf("%s: %w", path, err)
 		case err != nil:
 			markErr = fmt.Errorf("mark slot %d: %w", slot, err)

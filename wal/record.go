@@ -7,6 +7,8 @@ import (
 	"math"
 	"time"
 
+	"penstock/internal/formats"
+
 	"github.com/hashicorp/raft"
 )
 
@@ -102,7 +104,7 @@ func (h *recordHeader) decode(b *[recordHeaderSize]byte) error {
 		return errRecordCRC
 	}
 	if group := le.Uint16(b[10:]); group != 0 {
-		return fmt.Errorf("%w: record of Raft group %d, this version has only group 0", ErrTooNew, group)
+		return fmt.Errorf("%w: record of Raft group %d, this version has only group 0", formats.ErrOtherVersion, group)
 	}
 	if b[8] == 0 || b[9]&^recordFlags != 0 {
 		return errRecordField

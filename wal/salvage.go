@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"math"
+
+	"penstock/internal/formats"
 )
 
 // maxLost bounds the number of entries in one gap, to guard against an inconsistent header.
@@ -41,7 +43,7 @@ func (sv *salvager) run(cause *DamageError) (end uint32, err error) {
 		}
 
 		err = b.records(func(*recordHeader, int) error { return nil })
-		if isOtherVersion(err) {
+		if errors.Is(err, formats.ErrOtherVersion) {
 			return p, fmt.Errorf("%s: %w", sv.path, err)
 		}
 		if ok && err == nil && b.firstIndex == sv.next {

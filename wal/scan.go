@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"hash/crc32"
 
+	"penstock/internal/formats"
 	"penstock/internal/vfs"
 )
 
@@ -429,7 +430,7 @@ func (s *scanner) collect(out *found, b *batch, index, liveEnd uint64) error {
 	switch {
 	case err == nil || errors.Is(err, errStop):
 		return nil
-	case isOtherVersion(err):
+	case errors.Is(err, formats.ErrOtherVersion):
 		return fmt.Errorf("%s: %w", s.path, err)
 	case errors.Is(err, errHole):
 		return s.damage(b.start, s.hdr.start+uint64(out.n), DamageHole, "%w", err)

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"penstock/internal/formats"
 	"penstock/internal/testkit/systems"
 	"penstock/internal/vfs"
 	"penstock/internal/vfs/memfs"
@@ -388,7 +389,7 @@ func TestNewerFormatIsTooNewNotDamaged(t *testing.T) {
 		})
 
 		_, err := newer.openAndCompare(t, m)
-		require.ErrorIs(t, err, ErrTooNew, name)
+		require.ErrorIs(t, err, formats.ErrOtherVersion, name)
 		require.NotErrorAs(t, err, new(*DamageError))
 	}
 }

@@ -10,12 +10,7 @@ import (
 	"penstock/internal/vfs"
 )
 
-// isOtherVersion reports whether err is about an intact file that this program cannot read.
-func isOtherVersion(err error) bool {
-	return errors.Is(err, ErrTooNew) || errors.Is(err, formats.ErrTooOld)
-}
-
-// CheckVersion returns ErrTooNew or formats.ErrTooOld if another version wrote the log in dir. It only reads, and needs
+// CheckVersion returns formats.ErrOtherVersion if another version wrote the log in dir. It only reads, and needs
 // no lock. The first file with an intact preamble decides. All other faults are left to Open.
 func CheckVersion(fsys vfs.FS, dir string) error {
 	entries, _ := fsys.ReadDir(dir)
@@ -32,7 +27,7 @@ func CheckVersion(fsys vfs.FS, dir string) error {
 		if err == nil {
 			return nil
 		}
-		if isOtherVersion(err) {
+		if errors.Is(err, formats.ErrOtherVersion) {
 			return fmt.Errorf("%s: %w", path, err)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"penstock/internal/formats"
 	"penstock/internal/vfs"
 )
 
@@ -127,7 +128,7 @@ func (w *walker) openOnce() (chainLoader, error) {
 		return chainLoader{}, fmt.Errorf("wal: no log in %s: %w", w.dir, fs.ErrNotExist)
 	case errors.Is(merr, errNoMark):
 		merr = &DamageError{File: filepath.Join(w.dir, markName), Kind: DamageMark, Err: errNoMark}
-	case isOtherVersion(merr):
+	case errors.Is(merr, formats.ErrOtherVersion):
 		return chainLoader{}, merr
 	}
 

@@ -43,9 +43,6 @@ var (
 	// ErrInUse means that another process holds the directory.
 	ErrInUse = errors.New("the data directory is in use by another process")
 
-	// ErrTooNew means that a newer version wrote the directory.
-	ErrTooNew = errors.New("the data directory was written by a newer version")
-
 	// ErrDamaged means that a required file is missing or corrupt.
 	ErrDamaged = errors.New("the data directory is damaged")
 )

@@ -40,7 +40,7 @@ func EncodeSealed(magic string, version uint32, body []byte) []byte {
 	return append(b, body...)
 }
 
-// DecodeSealed returns the body of a sealed file, or ErrDamaged, ErrTooNew or formats.ErrTooOld.
+// DecodeSealed returns the body of a sealed file, or ErrDamaged or formats.ErrOtherVersion.
 func DecodeSealed(name, magic string, version uint32, b []byte) ([]byte, error) {
 	if len(b) < sealedHeader || string(b[:4]) != magic {
 		return nil, Damaged("%s: not a file of this kind (%d bytes)", name, len(b))
@@ -55,14 +55,10 @@ func DecodeSealed(name, magic string, version uint32, b []byte) ([]byte, error) 
 		return nil, Damaged("%s: checksum %08x, expected %08x", name, got, want)
 	}
 
-	found := binary.LittleEndian.Uint32(b[4:])
-	if found == version {
-		return body, nil
-	}
-	if err := formats.RejectOld(name, found); err != nil && found < version {
+	if err := formats.Check(name, binary.LittleEndian.Uint32(b[4:]), version); err != nil {
 		return nil, &ExitError{Code: ExitVersion, Err: err}
 	}
-	return nil, Exit(ExitVersion, ErrTooNew, "%s: version %d, this program reads %d", name, found, version)
+	return body, nil
 }
 
 // Sealed is one sealed file. Only one caller may change it at a time.
@@ -103,11 +99,11 @@ func (s Sealed) Load(v any) error {
 	return nil
 }
 
-// CheckVersion returns ErrTooNew or formats.ErrTooOld if another version wrote the file. It only reads, and leaves all
+// CheckVersion returns formats.ErrOtherVersion if another version wrote the file. It only reads, and leaves all
 // other faults to Load.
 func (s Sealed) CheckVersion() error {
 	err := s.Load(new(json.RawMessage))
-	if errors.Is(err, ErrTooNew) || errors.Is(err, formats.ErrTooOld) {
+	if errors.Is(err, formats.ErrOtherVersion) {
 		return err
 	}
 	return nil

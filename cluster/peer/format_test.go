@@ -3,7 +3,7 @@ package peer
 import (
 	"bufio"
 	"bytes"
-	"os"
+	"fmt"
 	"path/filepath"
 	"testing"
 
@@ -42,17 +42,14 @@ func TestPeerMessagesMatchTheirFixtures(t *testing.T) {
 }
 
 func TestHeaderOfAnotherVersionIsRejectedWithItsReason(t *testing.T) {
-	earlier, err := os.ReadFile("testdata/header-before-0.3.0")
-	require.NoError(t, err)
-	_, err = readHeader(bytes.NewReader(earlier))
-	require.ErrorIs(t, err, ErrVersion)
-	require.ErrorContains(t, err, "from a build before 0.3.0")
+	for _, version := range []byte{headerVersion - 1, headerVersion + 1} {
+		header := Header{Kind: KindHello, From: "n1"}.encode()
+		header[len(headerMagic)] = version
 
-	later := Header{Kind: KindHello, From: "n1"}.encode()
-	later[4]++ // The version follows four bytes of magic.
-	_, err = readHeader(bytes.NewReader(later))
-	require.ErrorIs(t, err, ErrVersion)
-	require.NotContains(t, err.Error(), "before 0.3.0")
+		_, err := readHeader(bytes.NewReader(header))
+		require.ErrorIs(t, err, ErrVersion)
+		require.ErrorContains(t, err, fmt.Sprintf("%d, this node speaks %d", version, headerVersion))
+	}
 }
 
 func FuzzReadHeader(f *testing.F) {

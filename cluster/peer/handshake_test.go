@@ -7,7 +7,6 @@ import (
 	"io"
 	"log/slog"
 	"net"
-	"os"
 	"slices"
 	"sync"
 	"testing"
@@ -225,9 +224,9 @@ func TestAnotherVersionIsRejectedWithTheReason(t *testing.T) {
 	conn, err := net.Dial("tcp", l.ln.Addr().String())
 	require.NoError(t, err)
 	defer conn.Close()
-	old, err := os.ReadFile("testdata/header-before-0.3.0")
-	require.NoError(t, err)
-	_, err = conn.Write(old)
+	other := testHeader.encode()
+	other[len(headerMagic)] = headerVersion - 1
+	_, err = conn.Write(other)
 	require.NoError(t, err)
 	require.Equal(t, "version", <-rejected)
 

@@ -83,10 +83,7 @@ func readHeader(r io.Reader) (Header, error) {
 	if string(b[:4]) != headerMagic || fromLen > maxNodeID || toLen > maxVoterID {
 		return Header{}, fmt.Errorf("%w: % x", errBadHeader, b[:8])
 	}
-	if b[4] < headerVersion {
-		return Header{}, fmt.Errorf("%w: %d, from a build before 0.3.0; this node speaks %d", ErrVersion, b[4], headerVersion)
-	}
-	if b[4] > headerVersion {
+	if b[4] != headerVersion {
 		return Header{}, fmt.Errorf("%w: %d, this node speaks %d", ErrVersion, b[4], headerVersion)
 	}
 

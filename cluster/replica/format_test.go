@@ -11,6 +11,7 @@ import (
 
 	"penstock/cluster/datadir"
 	"penstock/cluster/uid"
+	"penstock/internal/formats"
 	"penstock/internal/testkit/frozen"
 )
 
@@ -81,6 +82,6 @@ func TestEveryFlippedBitIsSeen(t *testing.T) {
 func TestNewerVersionIsNotDamage(t *testing.T) {
 	b := datadir.EncodeSealed(identityMagic, identityVersion+1, []byte("{}"))
 	_, err := datadir.DecodeSealed("identity", identityMagic, identityVersion, b)
-	require.ErrorIs(t, err, datadir.ErrTooNew)
+	require.ErrorIs(t, err, formats.ErrOtherVersion)
 	require.Equal(t, datadir.ExitVersion, datadir.ExitCodeOf(err, 0))
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"penstock/cluster/datadir"
+	"penstock/internal/formats"
 	"penstock/internal/vfs"
 )
 
@@ -92,7 +93,7 @@ func decodeStateHeader(b []byte) (index, term uint64, err error) {
 		return 0, 0, errors.New("snapshot: state header: checksum")
 	}
 	if v := binary.LittleEndian.Uint32(b[4:]); v != stateVersion {
-		return 0, 0, datadir.Exit(datadir.ExitVersion, datadir.ErrTooNew, "snapshot state version %d, this program reads %d", v, stateVersion)
+		return 0, 0, datadir.Exit(datadir.ExitVersion, formats.ErrOtherVersion, "snapshot state version %d, this program reads %d", v, stateVersion)
 	}
 	return binary.LittleEndian.Uint64(b[8:]), binary.LittleEndian.Uint64(b[16:]), nil
 }
@@ -198,7 +199,7 @@ func readSnapMeta(fsys vfs.FS, path string) (*Meta, error) {
 		return nil, datadir.Damaged("snapshot %s: not a snapshot", filepath.Base(path))
 	}
 	if v := binary.LittleEndian.Uint32(head[4:]); v != snapVersion {
-		return nil, datadir.Exit(datadir.ExitVersion, datadir.ErrTooNew, "snapshot %s: version %d, this program reads %d", filepath.Base(path), v, snapVersion)
+		return nil, datadir.Exit(datadir.ExitVersion, formats.ErrOtherVersion, "snapshot %s: version %d, this program reads %d", filepath.Base(path), v, snapVersion)
 	}
 
 	metaLen := int64(binary.LittleEndian.Uint32(tail))
@@ -278,7 +279,7 @@ func checkHeaderAndState(data io.Reader, check StateCheck) error {
 	}
 
 	_, _, err := decodeStateHeader(head)
-	if errors.Is(err, datadir.ErrTooNew) {
+	if errors.Is(err, formats.ErrOtherVersion) {
 		return nil // a restore reports that, with its own exit code
 	}
 	if err != nil {

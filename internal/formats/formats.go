@@ -9,20 +9,19 @@ import (
 	"fmt"
 )
 
-// Version is the version of the outermost formats. It never changes, because RejectOld would then reject the data of
+// Version is the version of the outermost formats. It never changes, because nodes would then refuse the data of
 // releases. A change of a format needs a feature level instead (docs/internals/extending.md).
 const Version = 14
 
-// ErrTooOld means that data is intact, but has a version below Version. No release reads it.
-var ErrTooOld = errors.New("was written by a build before 0.3.0")
+// ErrOtherVersion means that data is intact, but that only another version of Penstock can read it.
+var ErrOtherVersion = errors.New("written by another version of Penstock")
 
-// RejectOld returns an error that wraps ErrTooOld if found is the version of an earlier build, and nil otherwise. No
-// build wrote version 0. name is the subject of the message, such as a path. The caller must not have changed the data.
-func RejectOld(name string, found uint32) error {
-	if found == 0 || found >= Version {
+// Check returns an error that wraps ErrOtherVersion unless the version that was found is the wanted one. name is the
+// subject of the message, such as a path. The caller must not have changed the data.
+func Check(name string, found, want uint32) error {
+	if found == want {
 		return nil
 	}
-	return fmt.Errorf("%s %w (format %d, this program reads %d) and was left unchanged: use it with the build that wrote it, "+
-		"and give this one empty directories or an unused bucket prefix",
-		name, ErrTooOld, found, Version)
+	return fmt.Errorf("%s was %w (format %d, this program reads %d) and was left unchanged: use the version that wrote it",
+		name, ErrOtherVersion, found, want)
 }

@@ -11,14 +11,10 @@ import (
 	"penstock/fsm/command"
 	"penstock/internal/formats"
 	"penstock/internal/vfs"
-	"penstock/node/storage/backup/archive"
-	"penstock/wal"
 )
 
 // otherVersion lists the errors for intact files and log entries that this version cannot read.
-var otherVersion = []error{
-	formats.ErrTooOld, wal.ErrTooNew, checkpoint.ErrTooNew, dlq.ErrTooNew, datadir.ErrTooNew, archive.ErrTooNew, command.ErrUnknown,
-}
+var otherVersion = []error{formats.ErrOtherVersion, checkpoint.ErrTooNew, command.ErrUnknown}
 
 // IsOtherVersion reports whether err is about intact data that only another version of Penstock can read.
 func IsOtherVersion(err error) bool {

@@ -42,8 +42,8 @@ type Bucket struct {
 }
 
 // Open checks that the store honours conditional writes, and returns ErrUnsuited or ErrRejected otherwise. It
-// waits for an unreachable store until ctx ends. For the log of another version it returns ErrTooNew or
-// formats.ErrTooOld, and writes nothing.
+// waits for an unreachable store until ctx ends. For the log of another version it returns
+// formats.ErrOtherVersion, and writes nothing.
 func Open(ctx context.Context, store Store, metrics *Metrics, logger *slog.Logger) (*Bucket, error) {
 	b := &Bucket{
 		store:    store,

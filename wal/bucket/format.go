@@ -61,12 +61,8 @@ func unframe(key, magic string, b []byte) (body []byte, err error) {
 		return nil, damaged("%s has a wrong checksum", key)
 	}
 
-	version := le.Uint32(b[4:])
-	if err := formats.RejectOld("the log in the bucket", version); err != nil {
-		return nil, err
-	}
-	if version != formatVersion {
-		return nil, fmt.Errorf("%w: %s has version %d, and this program reads %d", ErrTooNew, key, version, formatVersion)
+	if err := formats.Check("the log in the bucket", le.Uint32(b[4:]), formatVersion); err != nil {
+		return nil, fmt.Errorf("%s: %w", key, err)
 	}
 	return b[8:end], nil
 }

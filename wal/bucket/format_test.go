@@ -7,6 +7,7 @@ import (
 	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
 
+	"penstock/internal/formats"
 	"penstock/internal/testkit/frozen"
 )
 
@@ -40,7 +41,7 @@ func checkFixture[T any](t *testing.T, name string, want T, encoded []byte, deco
 	// Raise the version, which follows the four bytes of the magic, and replace the checksum at the end.
 	data[4]++
 	_, err = decode(endFrame(data[:len(data)-4]))
-	require.ErrorIs(t, err, ErrTooNew)
+	require.ErrorIs(t, err, formats.ErrOtherVersion)
 }
 
 func TestFixturesDecodeAndEveryDamagedByteIsNoticed(t *testing.T) {

@@ -47,7 +47,6 @@ var (
 var (
 	ErrFenced   = errors.New("another process has taken over the log in the bucket")
 	ErrDamaged  = errors.New("the log in the bucket is damaged")
-	ErrTooNew   = errors.New("a newer version wrote the log in the bucket")
 	ErrUnsuited = errors.New("this store cannot hold a log")
 	ErrClosed   = errors.New("the writer is closed")
 )

@@ -99,7 +99,7 @@ func WithExitCode(err error) error {
 		return &datadir.ExitError{Code: datadir.ExitFenced, Err: fmt.Errorf("%w; start this node again, and it becomes a standby", err)}
 	case errors.Is(err, bucket.ErrDamaged):
 		return &datadir.ExitError{Code: datadir.ExitDamage, Err: err}
-	case errors.Is(err, bucket.ErrTooNew), errors.Is(err, formats.ErrTooOld):
+	case errors.Is(err, formats.ErrOtherVersion):
 		return &datadir.ExitError{Code: datadir.ExitVersion, Err: err}
 	case errors.Is(err, bucket.ErrClosed): // the node stopped while the bucket was away
 		return &datadir.ExitError{Code: datadir.ExitDrainFailed, Err: err}

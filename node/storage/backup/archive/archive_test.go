@@ -97,10 +97,7 @@ func TestEveryCutAndEveryChangedByteIsDetected(t *testing.T) {
 		changed, want := slices.Clone(b), ErrDamaged
 		changed[i] ^= 1 << (i % 8)
 		if i >= len(magic) && i < len(magic)+4 {
-			want = ErrTooNew
-			if binary.LittleEndian.Uint32(changed[len(magic):]) < version {
-				want = formats.ErrTooOld
-			}
+			want = formats.ErrOtherVersion
 		}
 		_, err = decode(changed)
 		require.ErrorIs(t, err, want, "change at %d", i)
@@ -151,7 +148,7 @@ func FuzzReader(f *testing.F) {
 
 		for _, in := range [][]byte{start, framed.Bytes()} {
 			c, err := decode(in)
-			if errors.Is(err, ErrDamaged) || errors.Is(err, ErrTooNew) || errors.Is(err, formats.ErrTooOld) {
+			if errors.Is(err, ErrDamaged) || errors.Is(err, formats.ErrOtherVersion) {
 				continue
 			}
 			require.NoError(t, err)

@@ -51,8 +51,6 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 var (
 	// ErrDamaged means that the input is incomplete, corrupt, or not a backup.
 	ErrDamaged = errors.New("the backup is damaged")
-	// ErrTooNew means that a later version of Penstock wrote the backup.
-	ErrTooNew = errors.New("the backup needs a newer version of Penstock")
 )
 
 // Header describes a backup. It holds the state at Index, and the entries after Base up to Index.

@@ -31,7 +31,7 @@ type Reader struct {
 	payload []byte
 }
 
-// NewReader reads the header of a backup. It returns ErrTooNew or formats.ErrTooOld for one of another version.
+// NewReader reads the header of a backup. It returns formats.ErrOtherVersion for one of another version.
 func NewReader(in io.Reader) (*Reader, error) {
 	r := &Reader{in: bufio.NewReader(in), sum: sha256.New()}
 	preamble, err := r.take(nil, len(magic)+4)
@@ -42,12 +42,8 @@ func NewReader(in io.Reader) (*Reader, error) {
 		return nil, r.damaged("it does not start with %q; is it compressed or encrypted?", magic)
 	}
 
-	found := binary.LittleEndian.Uint32(preamble[len(magic):])
-	if err := formats.RejectOld("the backup", found); err != nil {
+	if err := formats.Check("the backup", binary.LittleEndian.Uint32(preamble[len(magic):]), version); err != nil {
 		return nil, err
-	}
-	if found != version {
-		return nil, fmt.Errorf("%w: it has format %d, and this version reads %d", ErrTooNew, found, version)
 	}
 	r.sum.Write(preamble)
 

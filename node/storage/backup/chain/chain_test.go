@@ -21,6 +21,7 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/formats"
 	"penstock/internal/testkit/frozen"
 	"penstock/node/storage/backup/archive"
 	"penstock/node/storage/backup/encryption"
@@ -281,7 +282,7 @@ func afterBackupFixture(t *testing.T, entry []byte, hash string, to ...age.Recip
 func TestFetchStopsAtACommandOfANewerVersion(t *testing.T) {
 	store, _ := afterBackupFixture(t, command.AppendEntry(nil, someTime.UnixNano(), [][]byte{{250, 1}}), "")
 	_, err := Fetch(t.Context(), store, Request{})
-	require.ErrorIs(t, err, archive.ErrTooNew)
+	require.ErrorIs(t, err, formats.ErrOtherVersion)
 	require.NotContains(t, err.Error(), "--before-index", "a newer version can read all of it")
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/formats"
 	"penstock/node/storage/backup/archive"
 	"penstock/node/storage/backup/encryption"
 	"penstock/wal/bucket"
@@ -100,7 +101,7 @@ type termStart struct{ index, term uint64 }
 // against every hash that the nodes have recorded on the way. It holds the state in memory, but no entries, because the
 // log of a day can be far larger than any disk of a node.
 //
-// A failed download gives ErrNotRead, and the log of a later version archive.ErrTooNew. A gap or a damaged object gives a
+// A failed download gives ErrNotRead, and the log of a later version formats.ErrOtherVersion. A gap or a damaged object gives a
 // BrokenError, which wraps archive.ErrDamaged unless a key would help. Several histories give a ForkError, and a
 // moment that only another history reaches gives an OtherHistoryError.
 func Fetch(ctx context.Context, store bucket.Store, request Request) (*Fetched, error) {
@@ -378,7 +379,7 @@ func (f *Fetched) rollForward(ctx context.Context, catalog *Catalog, run []*uplo
 
 		good := f.moment()
 		err := d.next(f.apply)
-		if errors.Is(err, ErrNotRead) || errors.Is(err, archive.ErrTooNew) {
+		if errors.Is(err, ErrNotRead) || errors.Is(err, formats.ErrOtherVersion) {
 			return err // The chain may be intact, so there is no reason to give up its end.
 		}
 		if err != nil {
@@ -466,7 +467,9 @@ func (f *Fetched) endsAt(e archive.Entry, entry command.Entry) bool {
 
 // tooNew wraps the error for an entry that cannot be applied. Its checksum was right, so some version wrote it that way.
 // Skipping it would produce a state that the cluster never had.
-func tooNew(err error) error { return fmt.Errorf("%w: %w", archive.ErrTooNew, err) }
+func tooNew(err error) error {
+	return fmt.Errorf("the backup was %w: %w", formats.ErrOtherVersion, err)
+}
 
 func (f *Fetched) checkHash(h archive.Header) error {
 	if index, hash, _ := f.machine.StateHash(); index != h.Index || hash != h.StateHash {

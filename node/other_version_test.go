@@ -69,7 +69,7 @@ func describeTree(t *testing.T, root string) map[string]string {
 
 func requireRejectedAsOld(t *testing.T, err error, name string) {
 	t.Helper()
-	require.ErrorIs(t, err, formats.ErrTooOld)
+	require.ErrorIs(t, err, formats.ErrOtherVersion)
 	require.ErrorContains(t, err, name)
 	require.NotContains(t, err.Error(), "damage")
 	require.Equal(t, datadir.ExitVersion, ExitCode(err))
@@ -131,7 +131,7 @@ func TestLogOfAnEarlierBuildIsNotInspectedAsDamaged(t *testing.T) {
 	for _, without := range [][]string{nil, {"data/wal/mark"}} {
 		dir := filepath.Join(earlierBuild(t, without...), "data", "wal")
 		err := wal.Walk(vfs.OS, dir, func(r wal.Record) error { return fmt.Errorf("entry %d was read", r.Index) })
-		require.ErrorIs(t, err, formats.ErrTooOld)
+		require.ErrorIs(t, err, formats.ErrOtherVersion)
 		require.ErrorContains(t, err, dir)
 		require.NotErrorAs(t, err, new(*wal.DamageError))
 	}
@@ -142,11 +142,11 @@ func TestBackupOfAnEarlierBuildIsRejectedBeforeAnyWrite(t *testing.T) {
 		old, err := os.ReadFile(filepath.Join(earlierBuild(t), "old.backup"))
 		require.NoError(t, err)
 		_, err = backup.Verify(bytes.NewReader(old))
-		require.ErrorIs(t, err, formats.ErrTooOld)
+		require.ErrorIs(t, err, formats.ErrOtherVersion)
 
 		cfg := single(t)
 		_, err = restoreFrom(cfg, string(old), backup.RestoreOptions{})
-		require.ErrorIs(t, err, formats.ErrTooOld)
+		require.ErrorIs(t, err, formats.ErrOtherVersion)
 		require.Len(t, describeTree(t, cfg.Node.DataDir), 1, "the data directory is still empty")
 	})
 }

@@ -38,7 +38,7 @@ func TestCommandsNameTheDataOfAnEarlierBuild(t *testing.T) {
 		code, _, stderr := cli(t, nil, string(content), c.args...)
 		require.Equal(t, datadir.ExitVersion, code, "%v: %s", c.args, stderr)
 		require.Contains(t, stderr, c.want)
-		require.Contains(t, stderr, "written by a build before 0.3.0")
+		require.Contains(t, stderr, "written by another version of Penstock")
 		require.NoDirExists(t, empty, "%v", c.args)
 	}
 }
