@@ -121,3 +121,8 @@ func TestDerivedIDsStayTheSameForEver(t *testing.T) {
 
 	frozen.Equal(t, "testdata/format/v1/derived-ids.txt", []byte(ids.String()))
 }
+
+func TestTheClusterlessIDOfALetterIsTheOneInOldVolumes(t *testing.T) {
+	ref := delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}
+	require.Equal(t, "09be976a336fcc3ad5d7b2e13316693a", ClusterlessLetterID(ref, event.Position{Index: 1, Ordinal: 300}))
+}

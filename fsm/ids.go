@@ -23,6 +23,13 @@ func (m *Machine) DeadLetterID(ref delivery.EmitterRef, p event.Position) string
 	return hex.EncodeToString(id[:])
 }
 
+// ClusterlessLetterID returns the id that format 14 gave a dead letter before 0.3.0, which volumes may still have. It is
+// DeadLetterID without the cluster id, so it may stand for another event in another history.
+func ClusterlessLetterID(ref delivery.EmitterRef, p event.Position) string {
+	id := hashID("penstock dead letter 1", nil, ref.ChannelIndex, ref.EmitterIndex, p.Index, uint64(p.Ordinal))
+	return hex.EncodeToString(id[:])
+}
+
 func (s *state) letterID(ref delivery.EmitterRef, p event.Position) [16]byte {
 	return letterID(s.clusterAt(p.Index), ref, p)
 }
