@@ -71,6 +71,7 @@ type process struct {
 	damaged     atomic.Bool // a step has damaged its checkpoint
 	knowsDamage atomic.Bool // a snapshot has met that damage, and the finding is due
 
+	pinned    bool       // it has cluster.max_feature_level
 	encryptTo []string   // its backup.encrypt_to
 	clone     *cloneView // set if it runs on a copy of a disk, and has no host
 }
@@ -117,6 +118,9 @@ func (h *host) config() config.Config {
 
 	if newDice(p.Seed + 2).oneIn(2) {
 		c.Limits.DeliveryMemory = 16 << 20 // the least allowed, so that emitters compete for it
+	}
+	if h.run.pinned() {
+		c.Cluster.MaxFeatureLevel = pinnedLevel
 	}
 	if p.Flood {
 		c.DeadLetter.MaxOpen = maxOpen
@@ -206,6 +210,7 @@ func (h *host) start() {
 		Sizes:   h.sizes(),
 	}
 
+	p.pinned = cfg.Cluster.MaxFeatureLevel != 0
 	p.encryptTo = cfg.Backup.EncryptTo
 	h.run.note(history.Fault{Phase: history.Started, Targets: []string{h.name}, Wall: time.Now().UnixNano()})
 

@@ -149,6 +149,7 @@ func drawPlan(seed uint64) plan {
 		p.drawCrashLoop(d)
 		p.drawHistoryCopy()
 		p.drawInterruptions()
+		p.drawUpgrade()
 	}
 	p.drawRecoveries()
 	p.drawChanges()

@@ -56,6 +56,7 @@ type run struct {
 	offsetWriters []*workload.OffsetWriter
 	*operator
 	loaded   atomic.Bool // the clients have begun
+	unpinned atomic.Bool // a step has removed cluster.max_feature_level
 	restored atomic.Bool
 	lost     atomic.Pointer[host] // a voter that is down for good, or nil
 	cutAt    int64                // the time on clock at which a first step had cut the log, or 0
@@ -182,6 +183,7 @@ func (r *run) underLoad() {
 
 	r.takeSteps()
 	r.within("all healthy", healthTimeout, r.healthy)
+	r.awaitLevel()
 	endWork()
 
 	// Keep the destinations failing a little longer, because the last healthy events must arrive in time despite that.

@@ -114,6 +114,17 @@ func passes(t *testing.T, p plan) result {
 	return f.result
 }
 
+func TestTheFeatureLevelRisesUnderLoadOnceEveryNodeHasRestartedWithoutItsPin(t *testing.T) {
+	r := passes(t, small(
+		step{At: time.Second, Kind: unpinName, Target: "all"},
+		step{At: 2 * time.Second, Kind: "restart", Target: "n1"},
+		step{At: 5 * time.Second, Kind: "restart", Target: "n2"},
+		step{At: 8 * time.Second, Kind: "restart", Target: "n3"},
+	))
+
+	require.Contains(t, r.Reached, levelRaisedUnderLoad)
+}
+
 func TestAClusterReplaysOneEventAndIsMonitoredDuringAPartition(t *testing.T) {
 	r := passes(t, small(
 		step{At: 3 * time.Second, Kind: "job-one-event", Target: "a1"},
