@@ -6,6 +6,16 @@ import (
 	"penstock/cluster/replica"
 )
 
+// foundingLevel returns the highest feature level that all members of a new cluster have stated in their hellos. Unlike
+// Member.FeatureLimit it ignores their health, because nobody has reported yet, and there is no upgrade to undo.
+func (c *Cluster) foundingLevel() uint64 {
+	level := c.cfg.FeatureMax
+	for _, m := range c.Members() {
+		level = min(level, m.FeatureMax)
+	}
+	return uint64(level)
+}
+
 // checkFeatureLevel rejects a new member that could not apply this cluster's log.
 func (c *Config) checkFeatureLevel(p replica.Peer) error {
 	if c.FeatureLevel == nil {

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -12,6 +13,26 @@ import (
 	"penstock/internal/testkit/bubble"
 	"penstock/internal/testkit/wait"
 )
+
+func TestANewClusterBeginsAtTheHighestLevelThatAllItsMembersAllow(t *testing.T) {
+	t.Parallel()
+	for lowest := range 3 {
+		bubble.Run(t, fmt.Sprint("n", lowest+1), func(t *testing.T) {
+			nodes := newTestNodes(t, 3)
+			for _, n := range nodes {
+				n.cfg.FeatureMax = 4
+				n.cfg.InitCommands = func(_ [16]byte, _ string, level uint64) [][]byte {
+					return [][]byte{fmt.Append(nil, "level ", level)}
+				}
+			}
+			nodes[lowest].cfg.FeatureMax = 3
+
+			startAll(nodes)
+
+			require.Equal(t, []string{"level 3"}, awaitLeader(t, nodes...).sm.commands())
+		})
+	}
+}
 
 // The cluster's feature level says which features all members must support. It is 3 here, so a node whose build
 // supports at most 2 cannot join.

@@ -394,7 +394,7 @@ func newTestNode(t *testing.T, id string) *testNode {
 		Network:       bubble.Network(t),
 		Clock:         testClock(),
 		AppendEntry:   toyAppendEntry,
-		InitCommand:   func(id [16]byte, name string) []byte { return []byte("init " + name) },
+		InitCommands:  func(_ [16]byte, name string, _ uint64) [][]byte { return [][]byte{[]byte("init " + name)} },
 		TrailingLogs:  1,
 		Logger:        testLogger(id),
 		GossipKeys:    [][]byte{testKey},

@@ -264,21 +264,23 @@ func (c *Cluster) prepare(t *leaderTerm) bool {
 	return c.proposeInit(t) && c.openCalendar(t, change)
 }
 
-// proposeInit commits the first command of a new cluster, unless an earlier leader has done so. It reports false if the
+// proposeInit commits the first entry of a new cluster, unless an earlier leader has done so. It reports false if the
 // term ends first. An invalid command ends the process.
 func (c *Cluster) proposeInit(t *leaderTerm) bool {
-	for c.cfg.InitCommand != nil {
+	for c.cfg.InitCommands != nil {
 		if applied, _ := c.replica.State.Applied(); applied != 0 {
 			return true
 		}
 
-		command := c.cfg.InitCommand(c.replica.ClusterID(), c.cfg.Name)
-		if err := c.check(command); err != nil {
-			c.life.fatal(datadir.ExitFailed, fmt.Errorf("the first command of the cluster: %w", err))
-			return false
+		commands := c.cfg.InitCommands(c.replica.ClusterID(), c.cfg.Name, c.foundingLevel())
+		for _, command := range commands {
+			if err := c.check(command); err != nil {
+				c.life.fatal(datadir.ExitFailed, fmt.Errorf("the first entry of the cluster: %w", err))
+				return false
+			}
 		}
 
-		err := await(t.ctx, t.raft.Apply(c.buildEntry([][]byte{command}), enqueueTimeout))
+		err := await(t.ctx, t.raft.Apply(c.buildEntry(commands), enqueueTimeout))
 		if err == nil {
 			continue
 		}

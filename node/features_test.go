@@ -2,7 +2,9 @@ package node
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
+	"net/http"
 	"slices"
 	"testing"
 
@@ -12,6 +14,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/loop"
+	"penstock/internal/testkit/bubble"
 )
 
 // levelCluster is a cluster that commits each feature level at once.
@@ -61,6 +64,24 @@ func TestFeaturesWaitForTheOldestMember(t *testing.T) {
 		}
 
 		require.Equal(t, step.want, c.proposals, step.why)
+	}
+}
+
+// Otherwise the first requests to a new cluster could be refused a feature, or get the rules of an earlier release.
+func TestANewClusterHasItsFeatureLevelAsSoonAsItIsReady(t *testing.T) {
+	for pin, want := range map[int]uint64{0: fsm.FeatureLevel, 1: 1} {
+		bubble.Run(t, fmt.Sprint("max_feature_level ", pin), func(t *testing.T) {
+			cfg := single(t)
+			cfg.Cluster.MaxFeatureLevel = pin
+			r := start(t, cfg)
+
+			_, status := r.do(http.MethodGet, "/v1/cluster", "")
+			require.EqualValues(t, want, status["feature_level"])
+
+			r.stop()
+			require.NoError(t, r.wait())
+			require.NotContains(t, r.log.String(), "feature level raised", "the first entry has the level")
+		})
 	}
 }
 

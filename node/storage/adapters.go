@@ -109,3 +109,9 @@ func InitCommand(clusterID [16]byte, name string) []byte {
 	rand.Read(cmd.Key[:])
 	return command.Encode(cmd)
 }
+
+// FoundingCommands returns the first entry of a new cluster. It has the feature level, so that no request meets the rules of
+// a lower one.
+func FoundingCommands(clusterID [16]byte, name string, level uint64) [][]byte {
+	return [][]byte{InitCommand(clusterID, name), command.Encode(command.Feature{Level: level})}
+}
