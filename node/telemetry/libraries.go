@@ -3,6 +3,7 @@ package telemetry
 import (
 	"sync"
 
+	gossipmetrics "github.com/hashicorp/go-metrics"
 	metrics "github.com/hashicorp/go-metrics/compat"
 	"github.com/prometheus/client_golang/prometheus"
 )
@@ -78,7 +79,16 @@ var processBridge = sync.OnceValues(func() (*bridge, error) {
 	cfg.EnableHostname = false
 	cfg.EnableRuntimeMetrics = false
 	cfg.EnableTypePrefix = false
-	_, err := metrics.NewGlobal(cfg, b)
+	if _, err := metrics.NewGlobal(cfg, b); err != nil {
+		return nil, err
+	}
+
+	// Raft's compat package forwards to armon/go-metrics, while memberlist uses its successor, which has its own global sink.
+	gossipConfig := gossipmetrics.DefaultConfig("")
+	gossipConfig.EnableHostname = false
+	gossipConfig.EnableRuntimeMetrics = false
+	gossipConfig.EnableTypePrefix = false
+	_, err := gossipmetrics.NewGlobal(gossipConfig, gossipBridge{b})
 	return b, err
 })
 
@@ -132,3 +142,21 @@ func (b *bridge) AddSampleWithLabels(key []string, v float32, _ []metrics.Label)
 
 // EmitKey implements metrics.MetricSink.
 func (b *bridge) EmitKey([]string, float32) {}
+
+// gossipBridge is the bridge for memberlist's metrics library, whose labels have another type.
+type gossipBridge struct{ *bridge }
+
+// SetGaugeWithLabels implements gossipmetrics.MetricSink.
+func (b gossipBridge) SetGaugeWithLabels(key []string, v float32, _ []gossipmetrics.Label) {
+	b.SetGauge(key, v)
+}
+
+// IncrCounterWithLabels implements gossipmetrics.MetricSink.
+func (b gossipBridge) IncrCounterWithLabels(key []string, v float32, _ []gossipmetrics.Label) {
+	b.IncrCounter(key, v)
+}
+
+// AddSampleWithLabels implements gossipmetrics.MetricSink.
+func (b gossipBridge) AddSampleWithLabels(key []string, v float32, _ []gossipmetrics.Label) {
+	b.AddSample(key, v)
+}

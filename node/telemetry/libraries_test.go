@@ -1,9 +1,11 @@
 package telemetry
 
 import (
+	"io"
 	"testing"
 
 	metrics "github.com/hashicorp/go-metrics/compat"
+	"github.com/hashicorp/memberlist"
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 	"github.com/stretchr/testify/require"
@@ -32,4 +34,27 @@ func TestLibraryMetricsReachOurCollectorsInSeconds(t *testing.T) {
 	// The sum is a float that other tests have added to, so allow for rounding.
 	require.GreaterOrEqual(t, value(commits).GetHistogram().GetSampleSum(), before+1.5-1e-6)
 	require.GreaterOrEqual(t, value(wins).GetCounter().GetValue()-won, 1.0)
+}
+
+// The real library sends the packet, because only that shows which global sink it reports to.
+func TestMemberlistReportsToOurCollectors(t *testing.T) {
+	b, err := processBridge()
+	require.NoError(t, err)
+
+	sentBytes := func() float64 {
+		var m dto.Metric
+		require.NoError(t, b.counts["memberlist.udp.sent"].Write(&m))
+		return m.GetCounter().GetValue()
+	}
+	before := sentBytes()
+
+	cfg := memberlist.DefaultLocalConfig()
+	cfg.Transport = new(memberlist.MockNetwork).NewTransport(cfg.Name)
+	cfg.LogOutput = io.Discard
+	list, err := memberlist.Create(cfg)
+	require.NoError(t, err)
+	defer list.Shutdown()
+
+	require.NoError(t, list.SendBestEffort(list.LocalNode(), []byte("hello")))
+	require.Greater(t, sentBytes(), before)
 }
