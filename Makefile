@@ -1,9 +1,8 @@
-# "make help" lists the targets. build, demo and test need only Go. The others install what they need: see tools/deps.mk.
+# "make help" lists the targets. build, install, demo and test need only Go. The others install what they need: see tools/deps.mk.
 
 GO       ?= go
 REVISION := $(shell git describe --always --exclude '*' --dirty 2>/dev/null || echo unknown)
-# Only "make release" builds binaries with the bare version.
-VERSION  ?= $(shell cat VERSION)-dev.$(REVISION)
+VERSION  ?= $(shell cat VERSION)$(shell deploy/release/is-release.sh || echo -dev.$(REVISION))
 LDFLAGS  := -s -w -X main.version=$(VERSION) -X main.revision=$(REVISION)
 
 # Every go command gets the same flags, also those that tests start, so that each package is compiled once. No binary
@@ -17,7 +16,7 @@ export PENSTOCK_BINARY := $(CURDIR)/bin/penstock
 COMPILE := GOGC=400 $(GO)
 MAKEFLAGS += --no-print-directory
 
-.PHONY: build build-core demo help clean test test-race compile-race rerun test-e2e test-systems test-connect test-all test-kubernetes test-upgrade soak
+.PHONY: build build-core install demo help clean test test-race compile-race rerun test-e2e test-systems test-connect test-all test-kubernetes test-upgrade soak
 .PHONY: check-gofmt format check rules mutants fuzz screenshots site sim sim-mutants jepsen jepsen-short jepsen-mutants jepsen-chaos bin/report bin/jepsen bin/sim
 
 build: build-core ## bin/penstock, and the connectors in bin/penstock-connect
@@ -25,6 +24,10 @@ build: build-core ## bin/penstock, and the connectors in bin/penstock-connect
 
 build-core: ## only bin/penstock
 	@$(COMPILE) build -ldflags '$(LDFLAGS)' -o bin/penstock ./cmd/penstock
+
+install: ## penstock and penstock-connect, into GOBIN or else ~/go/bin
+	$(COMPILE) install -ldflags '$(LDFLAGS)' ./cmd/penstock
+	$(COMPILE) -C connect install -ldflags '$(LDFLAGS)' ./cmd/penstock-connect
 
 demo: ## three nodes and a webhook, through a killed leader, an outage and a replay
 	@tools/build-with-progress.sh $(MAKE) build-core

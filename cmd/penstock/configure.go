@@ -5,6 +5,8 @@ import (
 	"io"
 	"net"
 	"runtime"
+	"runtime/debug"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -81,6 +83,14 @@ func (a *app) configCommand() *cobra.Command {
 
 // The Makefile sets these through the linker, from the file VERSION and from git.
 var version, revision = "dev", ""
+
+// A binary from "go install" gets no flags for the linker, but Go records the version of its module.
+func init() {
+	info, ok := debug.ReadBuildInfo()
+	if ok && version == "dev" && strings.HasPrefix(info.Main.Version, "v") {
+		version = strings.TrimPrefix(info.Main.Version, "v")
+	}
+}
 
 func (a *app) versionCommand() *cobra.Command {
 	return &cobra.Command{

@@ -125,8 +125,42 @@ publish-chart() {
 }
 
 # Go finds the version of a module in a subfolder by a tag with that folder's name.
+#
+# "go install" rejects a module that has replace lines, with which a clone finds its own libraries. So the two programs
+# are tagged on a commit beside the branch, where they require the released libraries instead. The release's own tag
+# keeps those lines, so there the server also becomes a module of its own.
 publish-modules() {
-	git push --atomic origin "HEAD:refs/tags/client/v$version" "HEAD:refs/tags/plugin/v$version"
+	local module split core programs
+	module=$(git show HEAD:go.mod | sed -n 's/^module //p')
+
+	# The commits are made without the working tree. They have the release's time, so a second run makes the same ones.
+	export GIT_INDEX_FILE=$work/index TZ=UTC
+	export GIT_{AUTHOR,COMMITTER}_{NAME=Penstock,EMAIL=,DATE="$(git log -1 --format='@%ct +0000')"}
+	git read-tree HEAD
+
+	with_released_libraries go.mod | stage go.mod
+	with_released_libraries connect/go.mod | stage connect/go.mod
+	with_released_libraries go.mod | sed "s|^module .*|&/cmd/penstock|" | stage cmd/penstock/go.mod
+	split=$(git commit-tree -p HEAD -m "release: make the server a module" "$(git write-tree)")
+
+	# The server takes its other packages from that first commit, because under the release's tag the root module
+	# contains cmd/penstock too, and Go would find the package twice.
+	core=v0.0.0-$(git log -1 --format=%cd --date=format-local:%Y%m%d%H%M%S "$split")-${split:0:12}
+	{ git show "$split:cmd/penstock/go.mod" && printf '\nrequire %s %s\n' "$module" "$core"; } | stage cmd/penstock/go.mod
+	programs=$(git commit-tree -p "$split" -m "release: the programs of $version, for go install" "$(git write-tree)")
+
+	git push --atomic origin "HEAD:refs/tags/"{client,plugin}"/v$version" "$programs:refs/tags/"{cmd/penstock,connect}"/v$version"
+}
+
+# Usage: with_released_libraries GO-MOD
+# Prints the file with this release's version for client and plugin, and without their replace lines.
+with_released_libraries() {
+	git show "HEAD:$1" | sed -E -e '/^replace \S+ => \./d' -e "s#(/(client|plugin)) v0\.0\.0\$#\1 v$version#"
+}
+
+# Usage: stage FILE <CONTENT
+stage() {
+	git update-index --add --cacheinfo "100644,$(git hash-object -w --stdin),$1"
 }
 
 publish-npm() {

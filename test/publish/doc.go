@@ -1,2 +1,3 @@
-// Package publish tests that the modules client and plugin work for others once the repository has an address.
+// Package publish tests that others can install the programs, and import the modules client and plugin, once the
+// repository has an address.
 package publish

@@ -39,7 +39,7 @@ func newPublisher(t *testing.T) *publisher {
 	// No step needs Go. Go's telemetry and Git's maintenance would go on writing while the test removes its directories.
 	p.env = []string{"HOME=" + t.TempDir(), "PATH=" + os.Getenv("PATH"), "GO=true", "ADDRESS=" + address}
 	p.shell(`printf '[user]\nname = test\nemail = test@example.com\n[maintenance]\nauto = false\n' >~/.gitconfig`)
-	p.shell(`cd "$0" && git ls-files -z Makefile VERSION LICENSE CHANGELOG.md go.mod '*.mk' deploy client tools |
+	p.shell(`cd "$0" && git ls-files -z Makefile VERSION LICENSE CHANGELOG.md go.mod connect/go.mod '*.mk' deploy client tools |
 		tar -c --null -T - | tar -x -C "$1"`, absolute(t, root), p.clone)
 	p.shell(`git init -q && git add -Af && git commit -qm test`)
 	// Without root, the programs are installed in the repository.
@@ -120,6 +120,35 @@ func TestReleaseCheckRejectsAWrongTagModulePathOrChangelog(t *testing.T) {
 	run(t, p.make("release-check", tag))
 }
 
+func TestOnlyACleanCheckoutOfTheReleaseIsBuiltWithTheBareVersion(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	p := newPublisher(t)
+	p.shell(`echo /bin/ >.git/info/exclude && echo 9.0.0 >VERSION`)
+
+	for _, step := range []struct {
+		state, script string
+		isRelease     bool
+	}{
+		{"before the release", `echo '## 9.0.0 (unreleased)' >CHANGELOG.md && git commit -qam open`, false},
+		{"the commit that completes the heading", `echo '## 9.0.0' >CHANGELOG.md && git commit -qam release`, true},
+		{"a changed file", `echo >>LICENSE`, false},
+		{"a new file", `git checkout -q LICENSE && touch new.go`, false},
+		{"a later commit", `git add new.go && git commit -qm later`, false},
+		{"a shallow clone of it", `git rev-parse HEAD >.git/shallow`, false},
+		{"a shallow clone of the tag", `git tag v9.0.0`, true},
+		{"the heading's commit, if the tag is elsewhere", `rm .git/shallow && git checkout -q HEAD^`, false},
+		{"a source archive", `git checkout -q v9.0.0 && rm -rf .git`, false},
+	} {
+		p.shell(step.script)
+		want := "main.version=9.0.0-dev."
+		if step.isRelease {
+			want = "main.version=9.0.0 "
+		}
+		require.Contains(t, p.shell("make --dry-run build-core"), want, step.state)
+	}
+}
+
 func TestPublishedChartNamesThePublishedImageOfAllPlatforms(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
@@ -150,9 +179,16 @@ func TestModuleTagsCanBePushedAgainButNeverMove(t *testing.T) {
 	p := newPublisher(t)
 	p.shell(`git init -q --bare "$0" && git remote add origin "$0"`, t.TempDir())
 	run(t, p.make("publish-modules"))
-	run(t, p.make("publish-modules"))
-	want := fmt.Sprintf("%[1]s\trefs/tags/client/v%[2]s\n%[1]s\trefs/tags/plugin/v%[2]s", p.shell("git rev-parse HEAD"), p.version)
-	require.Equal(t, want, p.shell("git ls-remote origin"))
+	tags := p.shell("git ls-remote origin")
+	require.Len(t, strings.Split(tags, "\n"), 4)
+	for _, library := range []string{"client", "plugin"} {
+		require.Contains(t, tags, fmt.Sprintf("%s\trefs/tags/%s/v%s", p.shell("git rev-parse HEAD"), library, p.version))
+	}
+	require.Empty(t, p.shell("git status --porcelain"))
+
+	// A maintainer who repeats the step has another name, time and time zone than the workflow.
+	run(t, p.make("publish-modules", "GIT_AUTHOR_NAME=other", "GIT_COMMITTER_DATE=2030-01-01T00:00:00", "TZ=JST-9"))
+	require.Equal(t, tags, p.shell("git ls-remote origin"))
 
 	p.shell(`git commit -qm later --allow-empty`)
 	p.requireFailure(p.make("publish-modules"), "already exists")

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"runtime/debug"
+	"strings"
 
 	"penstock/connect/kafka"
 	"penstock/connect/nats"
@@ -17,6 +19,14 @@ import (
 
 // These variables are set at build time.
 var version, revision = "dev", "unknown"
+
+// A binary from "go install" gets no flags for the linker, but Go records the version of its module.
+func init() {
+	info, ok := debug.ReadBuildInfo()
+	if ok && version == "dev" && strings.HasPrefix(info.Main.Version, "v") {
+		version = strings.TrimPrefix(info.Main.Version, "v")
+	}
+}
 
 var connectors = map[string]plugin.Connector{
 	"kafka":    {Source: kafka.Source{}, Sink: kafka.Sink{}},
