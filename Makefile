@@ -17,7 +17,7 @@ COMPILE := GOGC=400 $(GO)
 MAKEFLAGS += --no-print-directory
 
 .PHONY: build build-core install demo help clean test test-race compile-race rerun test-e2e test-systems test-connect test-all test-kubernetes test-upgrade soak
-.PHONY: check-gofmt format check rules mutants fuzz screenshots site sim sim-mutants jepsen jepsen-short jepsen-mutants jepsen-chaos bin/report bin/jepsen bin/sim
+.PHONY: check-gofmt format lint check rules mutants fuzz screenshots site sim sim-mutants jepsen jepsen-short jepsen-mutants jepsen-chaos bin/report bin/jepsen bin/sim
 
 build: build-core ## bin/penstock, and the connectors in bin/penstock-connect
 	$(COMPILE) -C connect build -ldflags '$(LDFLAGS)' -o ../bin/penstock-connect ./cmd/penstock-connect
@@ -91,7 +91,10 @@ format: format-deps ## format the Go code, the libraries for Python and TypeScri
 MAC          := GOOS=darwin GOARCH=arm64
 MAC_PACKAGES  = $$($(MAC) $(GO) list -e ./... | grep -v "^$$($(GO) list -m)/test/") ./test/demo ./test/e2e ./test/repo ./test/report
 
-check: check-gofmt format-deps bin/staticcheck ## formatting, go vet and staticcheck, in all modules with product code; go vet also in bench, and for macOS
+lint: lint-deps ## only the linters and type checkers for Python, JavaScript, TypeScript and shell scripts
+	@tools/lint/run.sh
+
+check: check-gofmt format-deps lint bin/staticcheck ## formatting, make lint, go vet and staticcheck; go vet also in bench, and for macOS
 	$(RUFF) --check
 	$(PRETTIER) --check
 	$(COMPILE) vet ./... penstock/client/... penstock/plugin/...

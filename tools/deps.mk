@@ -8,7 +8,7 @@ INSTALL     := tools/servers/install.sh
 
 .PHONY: race-deps e2e-deps systems-deps all-deps connect-deps postgresql-deps receiver-deps client-deps plugin-deps
 .PHONY: scheme-deps console-deps queue-deps tools-deps openapi-deps chart-deps docker-deps jepsen-deps kubernetes-deps release-deps generate
-.PHONY: site-deps library-deps publish-deps workflow-deps format-deps
+.PHONY: site-deps library-deps publish-deps workflow-deps format-deps lint-deps
 
 race-deps:
 	@command -v gcc >/dev/null || $(APT_INSTALL) gcc libc6-dev
@@ -42,17 +42,22 @@ receiver-deps: postgresql-deps bin/node_modules
 	@$(APT_INSTALL) python3-psycopg2
 	@command -v node >/dev/null || $(APT_INSTALL) nodejs
 
-# The clients in Python and TypeScript are installed as a user would, and checked against their types. Their verifiers
-# run in one web framework each.
+# The clients in Python and TypeScript are installed as a user would. Their verifiers run in one web framework each.
 client-deps:
 	@$(APT_INSTALL) python3-venv python3-pytest
 	@{ command -v node && command -v npm; } >/dev/null || $(APT_INSTALL) nodejs npm
-	@$(INSTALL) typescript esbuild mypy fastify flask
+	@$(INSTALL) esbuild fastify flask
 
 # The formatters of those two clients. Prettier also formats the style sheets and the script of the console.
 format-deps:
 	@$(APT_INSTALL) python3-venv
 	@$(INSTALL) ruff prettier
+
+# The linters and type checkers of tools/lint/run.sh.
+lint-deps:
+	@$(APT_INSTALL) python3-venv
+	@{ command -v node && command -v npm; } >/dev/null || $(APT_INSTALL) nodejs npm
+	@$(INSTALL) ruff eslint shellcheck mypy typescript
 
 # The example plugin in Python is tested directly, in an image, and under systemd.
 plugin-deps:

@@ -92,17 +92,6 @@ func TestTheFirstExamplesOfTheGuideRunFromAFreshInstall(t *testing.T) {
 	require.Contains(t, bash(t, repository(t), "PYTHONPATH=client/python /usr/bin/python3 -B - <<'END'\n"+asyncio[1]+"END"), "committed at")
 }
 
-// The drivers use each part of their library, so they are checked too.
-func TestTheLibrariesMatchTheirTypes(t *testing.T) {
-	systems.Only(t)
-	scripts := map[string]string{
-		"python": "MYPYPATH=client/python bin/servers/mypy/bin/mypy --strict --cache-dir /dev/null test/clients/testdata/driver.py",
-		"typescript": "bin/servers/typescript/node_modules/.bin/tsc --noEmit --strict --allowJs --checkJs --target es2022 --lib es2022 " +
-			"--module node16 --typeRoots bin/servers/typescript/node_modules/@types --types node test/clients/testdata/driver.js",
-	}
-	inParallel(t, func(t *testing.T, language string) { bash(t, repository(t), scripts[language]) }, "python", "typescript")
-}
-
 func TestThePackagesHaveTheVersionOfPenstock(t *testing.T) {
 	version, err := os.ReadFile("../../VERSION")
 	require.NoError(t, err)

@@ -39,6 +39,8 @@ declare -A versions=(
 	[ruff]=0.17.8
 	[prettier]=3.10.3
 	[mypy]=1.18.2
+	[eslint]=9.39.5
+	[shellcheck]=0.11.0
 	[express]=5.3.0
 	[fastify]=5.12.10
 	[hono]=4.13.28
@@ -126,7 +128,7 @@ fetch() {
 	postgresql-18) from_conda "postgresql=$version" ;;
 	pgbouncer) from_debian pgbouncer $(apt-cache depends pgbouncer | grep -oE 'libevent-[0-9a-z.-]+|libc-?ares2') ;;
 	seaweedfs) from_conda "seaweedfs=$version" ;;
-	jq | mdbook | actionlint | crane | gh) from_conda "$name=$version" ;;
+	jq | mdbook | shellcheck | actionlint | crane | gh) from_conda "$name=$version" ;;
 	opentofu) from_conda "opentofu=$version" terraform-provider-aws=6.46.0 ;;
 	helm) from_conda "kubernetes-helm=$version" ;;
 	kubernetes-1.34) from_conda kubernetes-{server,client}="$version" kubernetes-helm=4.2.0 etcd=3.4.16 coredns=1.8.4 ;;
@@ -147,6 +149,11 @@ fetch() {
 	typescript)
 		need npm "apt-get install npm"
 		npm install --silent --no-package-lock --prefix "$dir" "typescript@$version" @types/node@18.19.130
+		;;
+	eslint) # version 10 needs a newer Node than Debian 12 has
+		need npm "apt-get install npm"
+		npm install --silent --no-package-lock --prefix "$dir" "eslint@$version" "@eslint/js@$version" \
+			globals@17.14.0 typescript-eslint@8.79.0 "typescript@${versions[typescript]}"
 		;;
 	hono)
 		need npm "apt-get install npm"
