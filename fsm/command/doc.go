@@ -1,10 +1,10 @@
 // Package command encodes log entries, the commands in them, and the state machine's results. See
 // docs/internals/format/command.md for the formats. [Commit] is the one way to commit a command.
 //
-// Every released format stays readable. Kinds have fixed numbers and their own version byte, and each version
-// has a fixture in testdata/format. Any change needs a new version, which nodes propose only once the
-// cluster's feature level allows it. An unknown kind or version yields ErrUnknown. The process must then
-// exit, because skipping a command would make nodes diverge (docs/internals/design/membership.md#versions-and-feature-levels).
+// Every released format stays readable. Kinds have fixed numbers, and each has a fixture in testdata/format. An unknown
+// kind or version yields ErrUnknown. The process must then exit, because skipping a command would make nodes diverge
+// (docs/internals/design/membership.md#versions-and-feature-levels). An unknown field is only ErrMalformed, so a released
+// command never changes. It gets a successor of a new kind, which nodes propose once the cluster's feature level allows it.
 //
 // Decoders never panic, and their allocations are bounded by the input size. Decoded byte slices alias the
 // input. The package does no I/O itself, reads no clock and keeps no state.
