@@ -213,6 +213,25 @@ var troubles = []trouble{
 		says:     []string{"n2"},
 	},
 	{
+		name:  "a node keeps the pin of an upgrade",
+		nodes: 3,
+		tune: func(c *config.Config) {
+			if c.Node.ID == "n2" {
+				c.Cluster.MaxFeatureLevel = 1
+			}
+		},
+		begin: func(*pilot) {},
+		fix: func(p *pilot) {
+			p.nodes[1].stop()
+			p.nodes[1].cfg.Cluster.MaxFeatureLevel = 0
+			p.startNode(1)
+		},
+		within:   failureNamedWithin,
+		kind:     "feature-level-held",
+		severity: apitype.Warning,
+		says:     []string{"feature level 1", "cluster.max_feature_level pins the level on n2."},
+	},
+	{
 		name:     "the destination rejects our signature",
 		begin:    billingResponds(401, "bad signature"),
 		fix:      retryBilling,

@@ -18,6 +18,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -135,7 +136,11 @@ func withPilot(t *testing.T, size int, tune func(*config.Config), test func(t *t
 			actors.Go(func() { act(ctx) })
 		}
 		time.Sleep(time.Minute)
-		require.Empty(t, p.status().Findings)
+
+		// A pin works only if it is there from the start, so it is the one trouble with which a pilot may begin.
+		if !slices.ContainsFunc(p.nodes, func(n *pilotNode) bool { return n.cfg.Cluster.MaxFeatureLevel > 0 }) {
+			require.Empty(t, p.status().Findings)
+		}
 		test(t, p)
 	})
 }

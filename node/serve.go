@@ -279,6 +279,9 @@ func (n *Node) openDiagnosis() {
 		Backups:           n.backups.Metrics.State,
 		BackupEvery:       time.Duration(n.cfg.Backup.Every),
 		BackupWarn:        n.cfg.Backup.Warn,
+		Version:           n.opts.Version,
+		SupportedLevel:    fsm.FeatureLevel,
+		PinnedLevel:       uint64(n.cfg.Cluster.MaxFeatureLevel),
 	})
 
 	n.registry.MustRegister(n.diagnosis)

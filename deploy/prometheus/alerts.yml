@@ -65,6 +65,7 @@ groups:
             {{- else if eq $kind "emitter-moved" }}The emitter failed from one node, and works from another.
             {{- else if eq $kind "emitter-paused" }}Events are waiting for an emitter that is paused.
             {{- else if eq $kind "erasure-overdue" }}A node still holds payloads that are older than wal.max_age.
+            {{- else if eq $kind "feature-level-held" }}A member or a setting keeps the feature level down, so new features and fixes are switched off.
             {{- else if eq $kind "filter-mismatch" }}The emitter's filter matches no events.
             {{- else if eq $kind "frequent-takeovers" }}The active node keeps changing, which interrupts ingest.
             {{- else if eq $kind "ids-near-bound" }}Event ids for deduplication are close to their memory limit.

@@ -33,6 +33,7 @@ var (
 	nodeSlow        = declare("node-slow", problemNode, "A node is much slower than the others, which have taken over its work.")
 	seedWaiting     = declare("seed-waiting", ownProblem, "A seed node is running, but has not been joined to the cluster.")
 	noSpareVoter    = declare("no-spare-voter", ownProblem, "The cluster has only two voters, so one failure would stop it.")
+	levelHeld       = declare("feature-level-held", ownProblem, "A member or a setting keeps the feature level down, so new features and fixes are switched off.")
 	timeUnconfirmed = declare("time-unconfirmed", ownProblem, "The clocks have jumped forward, and the new time needs to be confirmed.")
 
 	// Channels.

@@ -32,6 +32,7 @@ type report struct {
 	Sources    map[uint64]source.Health `json:"sources"`
 	Tokens     []apitype.Token          `json:"tokens,omitempty"`
 
+	Level       levelReport        `json:"level,omitzero"`
 	Differences []comparison       `json:"differences,omitempty"`
 	Resources   *apitype.Resources `json:"resources,omitempty"`
 }
@@ -46,7 +47,8 @@ func (s *Service) reportHere(ctx context.Context, _ struct{}) (*report, error) {
 	s.restoreOutcomes()
 	r := &report{
 		Uptime:     time.Since(s.started),
-		Conditions: s.conditions.held(),
+		Conditions: slices.Concat(s.conditions.held(), s.levelConditions()),
+		Level:      s.levelReport(),
 		Rejected:   s.rejections.all(),
 		Sources:    s.deps.Sources(""),
 		Backup:     s.backupReport(),

@@ -74,6 +74,12 @@ type Deps struct {
 	BackupEvery time.Duration
 	BackupWarn  bool
 
+	// Version and SupportedLevel describe this node's binary, and PinnedLevel is the setting cluster.max_feature_level.
+	// All three are optional.
+	Version        string
+	SupportedLevel uint64
+	PinnedLevel    uint64
+
 	// CertificateExpiry is optional. See cluster.Cluster.CertificateExpiry.
 	CertificateExpiry func(node string) time.Time
 }
