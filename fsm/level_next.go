@@ -4,8 +4,8 @@ package fsm
 
 import "penstock/internal/spec"
 
-// FeatureLevel is one too high with the build tag nextlevel. The test of a rolling upgrade uses such a binary as the next
-// release. Never run it on real data: no release can read a cluster that has reached this level.
+// FeatureLevel is one too high with the build tag nextlevel. A test uses such a binary as the next release, to see how this
+// one will treat it. Never run it on real data: no release can read a cluster that has reached this level.
 const FeatureLevel = releaseLevel + 1
 
 func init() {

@@ -30,6 +30,7 @@ const (
 	exitDisk        = 10 // A write failed or hung, or a file is missing or corrupt.
 	exitForeign     = 11 // The data directory belongs to another node or log, was wiped, or is an old copy.
 	exitInUse       = 12 // Another process uses the data directory.
+	exitNewerData   = 13 // The data needs a feature level that the binary does not know.
 	exitDrainFailed = 14 // The node could not finish its shutdown in time.
 	exitRemoved     = 15 // The node was removed from the cluster.
 )

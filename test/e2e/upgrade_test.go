@@ -1,304 +1,208 @@
 package e2e
 
+// These tests upgrade from the last release to this build. "make test-upgrade" builds that release, and runs them.
+// Each lets the release leave work behind, upgrades, compares what the API shows, and then finishes the work.
+//
+//	upgrade_test.go              the ways to upgrade
+//	upgrade_work_test.go         the kinds of work that are left behind; add a new feature here
+//	upgrade_steps_test.go        the requests of which that work consists
+//	upgrade_compare_test.go      what is compared, and what may differ
+//	upgrade_harness_test.go      the cluster
+//	upgrade_destination_test.go  the webhooks' destination
+
 import (
 	"fmt"
 	"net/http"
-	"os"
-	"os/exec"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"penstock/client"
 	"penstock/client/apitype"
-	"penstock/internal/testkit/destination"
-	"penstock/internal/testkit/systems"
 	"penstock/internal/testkit/wait"
 )
 
-// The test upgrades from the binary under test to one with the build tag nextlevel. That one knows one more feature
-// level, with one feature: this type of a channel.
-const nextLevelType = "next-level"
-
-// Every node leads a mixed cluster with each binary: on the way up, or on the way back while the level is held.
-func TestRollingUpgradeUnderLoadLosesNothing(t *testing.T) {
-	systems.Only(t)
-	old, next := binary, buildNextLevel(t)
-	u := startUpgrade(t, old)
+// This follows docs/operate/upgrade.md, and takes one node back on the way.
+func TestUpgradeOneNodeAtATimeUnderLoad(t *testing.T) {
+	u := startUpgrade(t)
 	n1, n2, n3 := u.nodes[0], u.nodes[1], u.nodes[2]
+	u.leaveWork("before")
+	before := u.record()
+	u.startLoad()
 
-	u.restart(n1, next)
-	u.leadInTurnAtOldLevel()
-	u.useFeatures("mixed")
-	u.restart(n2, next)
-	u.leadInTurnAtOldLevel()
-	u.checkLeaderRejectsForOldNode(n3)
-	// A deletion must remove the same rows on both builds.
-	require.NoError(t, errorOf(u.c.DeleteChannel(t.Context(), "mixed", client.DeleteOptions{Discard: true, Reason: "test"})))
-
-	t.Log("all nodes are upgraded, and one holds the level")
-	u.restart(n3, next, fmt.Sprint("PENSTOCK_CLUSTER_MAX_FEATURE_LEVEL=", u.oldLevel))
-	u.leadInTurnAtOldLevel()
-	u.checkRejected(n3, "waiting for n3")
-
-	t.Log("one node goes back, with files that the next release wrote")
-	u.snapshot(n1)
-	u.restart(n1, old)
-	u.restart(n3, next)
-	u.leadInTurnAtOldLevel()
-
-	t.Log("the level rises after the last upgrade")
-	u.restart(n1, next)
-	for _, p := range u.nodes {
-		wait.For(t, p.ID+" accepts the new feature", func() error {
-			if status, body := p.putNewFeature(); status >= 300 {
-				return fmt.Errorf("%d %s", status, body)
-			}
-			return nil
-		})
-		require.EqualValues(t, u.oldLevel+1, p.metric("penstock_fsm_feature_level"))
-	}
-	u.checkOldNodeCannotJoin()
-
-	t.Log("going back now fails, and does no harm")
-	require.Zero(t, n2.Terminate())
-	n2.Binary = old
-	n2.Start()
-	require.Equal(t, 13, n2.WaitExit())
-	n2.Binary = next
-	n2.Start()
-	n2.WaitReady()
-	u.checkNothingLost()
-}
-
-// Both binaries of the test above come from one source. Only this one shows that two releases work together.
-func TestRollingUpgradeFromThePreviousReleaseLosesNothing(t *testing.T) {
-	systems.Only(t)
-	previous := os.Getenv("PENSTOCK_PREVIOUS")
-	if previous == "" {
-		systems.RunsWith(t, "test-upgrade")
-	}
-	u := startUpgrade(t, previous)
-	leadInTurn := func() {
-		for _, leader := range u.nodes {
-			u.makeLeader(leader)
-			u.load.waitAcks(100)
-		}
-		u.checkSameHashes()
-	}
-	n1, n2, n3 := u.nodes[0], u.nodes[1], u.nodes[2]
-
-	u.restart(n1, binary)
-	leadInTurn()
-	u.useFeatures("mixed")
-	u.restart(n2, binary)
-	leadInTurn()
-
-	t.Log("one node goes back, with files that this build wrote")
-	u.snapshot(n1)
-	u.restart(n1, previous)
-	leadInTurn()
-
-	u.restart(n1, binary)
-	u.restart(n3, binary)
-	u.checkNothingLost()
-}
-
-func (u *upgrade) restart(p *process, binary string, env ...string) {
-	require.Zero(u.t, p.Terminate())
-	u.load.waitAcks(100)
-	p.Binary, u.cluster.Env = binary, env
-	p.Start()
-	p.WaitReady()
-}
-
-func (u *upgrade) snapshot(p *process) {
-	wait.For(u.t, "a snapshot on "+p.ID, func() error { return p.Client().Snapshot(u.t.Context()) })
-}
-
-func (p *process) putNewFeature() (status int, body string) {
-	spec := channelSpec("new", `"type":"`+nextLevelType+`"`, `{"name":"e","kind":"stdout"}`)
-	return p.do(http.MethodPut, "/v1/channels/new", "application/json", spec)
-}
-
-// leadInTurnAtOldLevel checks that every upgraded node rejects the new feature, whichever node leads.
-func (u *upgrade) leadInTurnAtOldLevel() {
-	for _, leader := range u.nodes {
+	t.Log("one node is upgraded, and both versions take requests and lead")
+	u.restart(n1, u.next)
+	for _, leader := range []*process{n1, n3} {
 		u.makeLeader(leader)
-		u.load.waitAcks(100)
-		for _, p := range u.nodes {
-			require.EqualValues(u.t, u.oldLevel, p.metric("penstock_fsm_feature_level"))
-			if p.Binary != binary {
-				u.checkRejected(p, nextLevelType+" needs feature level")
-			}
-		}
+		u.checkEverydayRequests(n1)
+		u.checkEverydayRequests(n3)
+		u.checkSameState()
 	}
-	u.checkSameHashes()
+	u.leaveWork("mixed")
+	u.checkSameState()
+	u.awaitLevelWarning(n3, "An older version is still running on n2 and n3.")
+
+	t.Log("with two nodes upgraded, one goes back with files that this build wrote")
+	u.restart(n2, u.next)
+	u.makeLeader(n2)
+	u.snapshot(n1)
+	u.restart(n1, u.previous)
+	u.checkSameState()
+
+	t.Log("the level rises only with the last node")
+	u.restart(n1, u.next)
+	u.checkLevelIsStill(u.previous.level)
+	u.restart(n3, u.next)
+	u.awaitLevel(u.next.level)
+
+	u.stopLoad()
+	u.checkUnchanged(before)
+	u.finishWork()
 }
 
-func (u *upgrade) checkRejected(p *process, reason string) {
-	wait.For(u.t, p.ID+" rejects the new feature", func() error {
-		status, body := p.putNewFeature()
-		if status >= 500 { // an election
-			return fmt.Errorf("%d %s", status, body)
-		}
-		require.Equal(u.t, http.StatusConflict, status, body)
-		require.Contains(u.t, body, reason)
-		return nil
-	})
+// After a kill, this build applies the release's last log entries again, and must get the states that the release got.
+func TestUpgradeAfterAKillOfAllNodes(t *testing.T) {
+	u := startUpgrade(t)
+	u.leaveWork("before")
+	before := u.record()
+
+	// With its snapshot, one node keeps the state that the release has computed, which the others must match.
+	u.snapshot(u.nodes[0])
+	u.killAll()
+	u.startAll(u.next)
+	u.awaitLevel(u.next.level)
+
+	u.checkUnchanged(before)
+	u.checkPreviousReleaseIsRefused()
+	u.finishWork()
 }
 
-// checkLeaderRejectsForOldNode sends the feature to the only old node, which does not recognize it as new, and so forwards it.
-func (u *upgrade) checkLeaderRejectsForOldNode(old *process) {
-	wait.For(u.t, "the leader rejects the new feature", func() error {
-		u.makeLeader(u.nodes[0])
-		status, body := old.putNewFeature()
-		if strings.Contains(body, nextLevelType+" needs feature level") {
-			return nil
-		}
-		old.do(http.MethodDelete, "/v1/channels/new", "", nil) // the old node may have won an election
-		return fmt.Errorf("%d %s", status, body)
-	})
+func TestUpgradeUnderAPinnedLevelCanBeRolledBack(t *testing.T) {
+	u := startUpgrade(t)
+	n1, n2, n3 := u.nodes[0], u.nodes[1], u.nodes[2]
+	pin := fmt.Sprint("PENSTOCK_CLUSTER_MAX_FEATURE_LEVEL=", u.previous.level)
+	u.leaveWork("before")
+	before := u.record()
+
+	t.Log("this build works under the pin")
+	u.stopAll()
+	u.startAll(u.next, pin)
+	u.checkUnchanged(before)
+	u.leaveWork("pinned")
+	u.checkLevelIsStill(u.previous.level)
+	u.awaitLevelWarning(n1, "cluster.max_feature_level pins the level on n1, n2 and n3.")
+
+	t.Log("the release finishes the work, from a snapshot of this build on one node and from its checkpoints on the others")
+	u.snapshot(n1)
+	u.stopAll()
+	u.startAll(u.previous)
+	u.checkUnchanged(before)
+	u.finishWork()
+
+	t.Log("in a second upgrade, one pin is enough to hold the level")
+	u.restart(n3, u.next, pin)
+	u.restart(n2, u.next)
+	u.restart(n1, u.next)
+	u.awaitLevelWarning(n1, "cluster.max_feature_level pins the level on n3.")
+	u.checkLevelIsStill(u.previous.level)
+
+	u.restart(n3, u.next)
+	u.awaitLevel(u.next.level)
+	u.checkSameState()
 }
 
-// checkSameHashes compares the states of the running versions at one index. The load pauses for that.
-func (u *upgrade) checkSameHashes() {
-	u.load.pause.Lock()
-	defer u.load.pause.Unlock()
-	waitApplied(u.t, u.group)
-}
+func TestUpgradeByRestoringABackupOfTheRelease(t *testing.T) {
+	u := startUpgrade(t)
+	u.leaveWork("before")
+	before := u.record()
+	backup := filepath.Join(t.TempDir(), "backup")
+	u.mustRun(u.previous, "backup", "--to", backup, "--reason", "before the upgrade")
+	u.killAll()
 
-func (u *upgrade) checkOldNodeCannotJoin() {
-	n4 := u.add("n4") // runs the old release
-	n4.Start()
-	wait.For(u.t, "the old node is rejected for its level", func() error {
-		err := u.c.SetMember(u.t.Context(), "n4", "nonvoter")
-		require.Error(u.t, err)
-		if strings.Contains(err.Error(), "node n4 allows at most") {
-			return nil
-		}
-		return err
-	})
-	n4.Kill()
-	u.nodes = u.nodes[:3]
-}
-
-// upgrade is a cluster with dead letters in the channel "orders", and steady load on the channel "load".
-type upgrade struct {
-	*buried
-	load     *writers
-	oldLevel int // the feature level of the old binary
-}
-
-// startUpgrade lets the old binary write dead letters, delivered files, snapshots and a log after them.
-func startUpgrade(t *testing.T, old string) *upgrade {
-	t.Helper()
-	u := &upgrade{buried: buryIn(t, options{Binary: old}, 10)}
-	u.oldLevel = int(u.nodes[0].metric("penstock_fsm_supported_feature_level"))
-	spec := channelSpec("load", "", fileEmitter("files", "out", ""))
-	_, err := u.c.PutChannel(t.Context(), "load", spec, client.PutOptions{})
-	require.NoError(t, err)
-	waitOwned(t, u.c, "load")
-	u.load = startWriters(t, "load", u.addresses(), 3, 5)
-	t.Cleanup(func() { u.load.halt() })
-	u.load.waitAcks(500)
+	t.Log("this build restores one node, and two more join it")
+	u.layOutCluster()
+	first := u.nodes[0]
+	runOnBackup(t, "", "backup", "verify", backup)
+	restored := runOnBackup(t, "", "restore", "--from", backup, "--config", first.Config)
+	u.isRestored = true
 	for _, p := range u.nodes {
-		u.snapshot(p)
+		u.start(p, u.next)
 	}
-	u.load.waitAcks(500)
-	return u
+	for _, p := range u.nodes[1:] {
+		first.cli("join", p.ID, "--voter")
+	}
+	u.cluster.WaitReady()
+	u.awaitLevel(u.next.level)
+
+	for _, emitter := range restored.Paused {
+		if !u.paused[emitter] {
+			u.resume(emitter)
+		}
+	}
+	u.checkUnchanged(before)
+	u.finishWork()
 }
 
-func (u *upgrade) makeLeader(p *process) {
-	u.t.Helper()
-	wait.For(u.t, p.ID+" leads", func() error {
-		if u.leader() == p {
-			return nil
-		}
-		return u.c.Transfer(u.t.Context(), p.ID)
+// checkEverydayRequests takes a channel from its creation to its deletion, with all requests going to one node.
+func (u *upgrade) checkEverydayRequests(via *process) {
+	// An election can leave the outcome of any request open, so a failed round starts again with another channel.
+	wait.For(u.t, "everyday requests through "+via.ID, func() error {
+		u.rounds++
+		return u.everydayRequests(via.Client(), fmt.Sprint("everyday-", u.rounds))
 	})
 }
 
-// checkNothingLost checks events, state hashes, deliveries, remembered ids and dead letters.
-func (u *upgrade) checkNothingLost() {
-	t := u.t
-	acked := u.load.halt()
-	waitDelivered(t, u.c, "load")
-	stored := checkStored(t, u.group, "load", acked)
-	delivered := deliveredFiles(t, u.group, "out")
-	for id := range acked {
-		require.Positive(t, delivered[id], "%s was acknowledged but not delivered", id)
+func (u *upgrade) everydayRequests(c *client.Client, channel string) error {
+	const letters = 3
+	ctx, hook := u.t.Context(), channel+"/hook"
+
+	u.destination.failWith(hook, http.StatusUnprocessableEntity)
+	if _, err := c.PutChannel(ctx, channel, channelSpec(channel, "", u.webhook(hook, oneAttempt)), client.PutOptions{}); err != nil {
+		return fmt.Errorf("create the channel: %w", err)
+	}
+	sendByID(u.t, c, channel, numbered(0, letters, failing))
+	letter := u.awaitLetters(channel, "dead", letters)[0]
+
+	if _, err := c.DeadLetter(ctx, letter.ID); err != nil {
+		return fmt.Errorf("show a dead letter: %w", err)
 	}
 
-	sendByID(t, u.c, "orders", batch("d", 0, len(u.ids)))
-	require.EqualValues(t, len(u.ids), u.ledger(u.c).Accepted, "ids that the old build accepted are duplicates")
+	u.destination.repair(hook)
+	replayed, err := c.Replay(ctx, apitype.ActionRequest{IDs: []string{letter.ID}, Reason: "repaired"})
+	if err != nil || replayed.Counts["delivered"] != 1 {
+		return fmt.Errorf("replay a dead letter: %+v, %v", replayed, err)
+	}
 
-	u.receiver.Script("it")
-	wait.For(t, "the old build's dead letters are replayed", func() error {
-		result, err := u.c.Replay(t.Context(), apitype.ActionRequest{IDs: u.ids, Reason: "upgraded"})
-		if err == nil && u.ledger(u.c).Dead > 0 {
-			return fmt.Errorf("results: %v", result.Counts)
-		}
-		return err
-	})
-	u.sameIDs()
-	require.EqualValues(t, len(u.ids), u.ledger(u.c).Delivered)
-	waitApplied(t, u.group)
-	t.Logf("%d events acknowledged, %d stored", len(acked), len(stored))
+	if _, err := c.Status(ctx, 1); err != nil {
+		return fmt.Errorf("get the status: %w", err)
+	}
+	if _, err := c.DeleteChannel(ctx, channel, client.DeleteOptions{Discard: true, Reason: "done"}); err != nil {
+		return fmt.Errorf("delete the channel with its dead letters: %w", err)
+	}
+	return nil
 }
 
-// buildNextLevel builds the stand-in for the next release.
-func buildNextLevel(t *testing.T) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), "penstock")
-	build := exec.CommandContext(t.Context(), "go", "build", "-tags", "nextlevel", "-o", path, "penstock/cmd/penstock")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	out, err := build.CombinedOutput()
-	require.NoError(t, err, "%s", out)
-	return path
-}
+// checkPreviousReleaseIsRefused checks that the release can neither return nor join once the level has risen.
+func (u *upgrade) checkPreviousReleaseIsRefused() {
+	if !u.raisesLevel() {
+		return
+	}
 
-// useFeatures creates a channel, and leaves it with offsets, verdicts, a parked key, dead letters, a job and a paused
-// emitter.
-func (u *upgrade) useFeatures(channel string) {
-	t, ctx := u.t, u.t.Context()
-	u.receiver.Script(channel, destination.Step{Status: 410})
-	u.receiver.Script(channel+"-copies", destination.Step{})
-	spec := fmt.Appendf(nil, `{"name":%q,"semantics":"at-least-once","order":"key","on_missing_key":"unordered","emitters":[%s,%s]}`, channel,
-		webhookEmitter("failing", u.web+"/hook/"+channel, `"filter":"data.n % 2 == 0","dead_letter":{"max_retries":0}`),
-		webhookEmitter("copies", u.web+"/hook/"+channel+"-copies", `"rate":"1000/s"`))
-	_, err := u.c.PutChannel(ctx, channel, spec, client.PutOptions{})
-	require.NoError(t, err)
-	sendByID(t, u.c, channel, batch("unordered", 0, 10))
-	keyed := `[{"specversion":"1.0","id":"k","source":"/s","type":"t","subject":"key","data":{"n":0}}]`
-	_, err = u.c.Send(ctx, channel, []byte(keyed), batchType, client.SendOptions{Source: "file", Offset: &apitype.SourceOffset{Position: 7}})
-	require.NoError(t, err)
+	member := u.nodes[1]
+	require.Zero(u.t, member.Terminate())
+	u.start(member, u.previous)
+	require.Equal(u.t, exitNewerData, member.WaitExit())
+	u.start(member, u.next)
+	member.WaitReady()
 
-	dead := u.awaitLetters(channel, "dead", 5)
-	u.awaitLetters(channel, "parked", 1)
-	_, err = u.c.Discard(ctx, apitype.ActionRequest{IDs: []string{dead[0].ID}, Reason: "test"})
-	require.NoError(t, err)
-	job, err := u.c.StartJob(ctx, apitype.JobRequest{Kind: apitype.JobDeadLetters, To: "copies", Selector: apitype.Selector{Channel: channel, Emitter: "failing"}})
-	require.NoError(t, err)
-	wait.For(t, "the job has copied the dead letters", func() error {
-		if job, err := u.c.Job(ctx, job.ID); err != nil || job.Delivered != 4 {
-			return fmt.Errorf("%+v, %v", job, err)
-		}
-		return nil
+	outsider := u.add("n4")
+	u.start(outsider, u.previous)
+	u.leave(outsider)
+	wait.For(u.t, "the refusal of a new member for its level", func() error {
+		err := u.c.SetMember(u.t.Context(), outsider.ID, "nonvoter")
+		require.Error(u.t, err)
+		return mustContain(err.Error(), "node n4 allows at most")
 	})
-	require.NoError(t, u.c.PauseEmitter(ctx, channel, "failing", "test"))
-}
-
-func (u *upgrade) awaitLetters(channel, state string, want int) (letters []apitype.DeadLetter) {
-	u.t.Helper()
-	wait.For(u.t, fmt.Sprint(want, " letters in the state ", state), func() (err error) {
-		letters, err = u.c.DeadLetters(u.t.Context(), client.DeadLetterFilter{Selector: apitype.Selector{Channel: channel, State: state}})
-		if err == nil && len(letters) != want {
-			err = fmt.Errorf("there are %d", len(letters))
-		}
-		return err
-	})
-	return letters
+	outsider.Kill()
 }
