@@ -68,9 +68,11 @@ WITH_SERVERS := $(PENSTOCK_SYSTEMS)$(PENSTOCK_FULL)
 rerun: $(if $(WITH_SERVERS),build,build-core) bin/report ## one test, as a failure prints it: make rerun PACKAGE=./wal TEST=TestX
 	@$(if $(WITH_SERVERS),,test/isolate.sh) test/run.sh rerun -- $(ARGS)
 
-test-upgrade: build-core ## a rolling upgrade from a released binary, and back: make test-upgrade FROM=path/to/penstock
-	PENSTOCK_SYSTEMS=1 PENSTOCK_PREVIOUS=$(or $(realpath $(FROM)),$(error FROM must be the binary of the previous release)) \
-		$(GO) test -vet=off -count=1 -run '^TestRollingUpgradeFromThePreviousReleaseLosesNothing$$' ./test/e2e $(ARGS)
+# The commit of the last release. A step in RELEASING.md moves it on.
+LAST_RELEASE := 85cc2a57edc3a85d6b94416c4903753fc82ce94b
+
+test-upgrade: build-core bin/report ## upgrades from the last release, which it builds from Git's history; FROM=FILE takes that binary instead
+	@test/upgrade.sh $(LAST_RELEASE) '$(FROM)' $(ARGS)
 
 soak: all-deps build bin/report ## the long forms of tests, in hours and 40 GiB of disk; SOAK=TestX selects
 	@PENSTOCK_FULL=1 test/run.sh soak connect -- -v -run '$(or $(SOAK),.)' $(ARGS)

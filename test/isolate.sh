@@ -14,7 +14,7 @@ unset HTTPS_PROXY https_proxy HTTP_PROXY http_proxy NO_PROXY no_proxy
 for name in ${!PENSTOCK_*} ${!AWS_*} ${!OTEL_*}; do
 	case $name in
 	# These configure the tests themselves.
-	PENSTOCK_BINARY | PENSTOCK_SYSTEMS | PENSTOCK_ALL | PENSTOCK_FULL | PENSTOCK_CORPUS) ;;
+	PENSTOCK_BINARY | PENSTOCK_PREVIOUS | PENSTOCK_SYSTEMS | PENSTOCK_ALL | PENSTOCK_FULL | PENSTOCK_CORPUS) ;;
 	PENSTOCK_TEST_* | PENSTOCK_WRITE_*) ;;
 	*) unset "$name" ;;
 	esac

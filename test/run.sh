@@ -74,6 +74,9 @@ smoke() { go_test -count=1 -run '^TestPayloadsSentToAFollowerAreDeliveredByteFor
 
 e2e() { go_test -count=1 -parallel 3 $(with_tests ./test/... | grep -vxF "$module/test/repo"); }
 
+# test/upgrade.sh provides the binary of the last release. Four clusters at once would crowd a machine with two cores.
+upgrade() { go_test -count=1 -parallel 2 -run '^TestUpgrade' ./test/e2e; }
+
 # systems_in DIRECTORY runs the tests of a package that call systems.Only. TestSystemsTestsCanBeFound checks that every call
 # is written in the form that this function looks for.
 systems_call='systems.Only(t)'

@@ -21,6 +21,7 @@ jobs:
           - target: demo
           - target: test-race
           - target: test-e2e
+          - target: test-upgrade
           - target: test-systems
           - target: check
           - target: sim
@@ -43,5 +44,6 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
+          fetch-depth: 0 # make test-upgrade builds the last release from the history
       - uses: ./.github/actions/tools
       - run: make ${{ matrix.target }}

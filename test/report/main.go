@@ -63,7 +63,7 @@ func run(resultsPath string, command []string) error {
 // makeRerun turns a go test command into a call of "make rerun" with the same settings, but without a package or a test.
 func makeRerun(command []string, getenv func(string) string) string {
 	words := []string{"make", "rerun"}
-	for _, name := range append(systems.Variables(), "RAPID_SEED") {
+	for _, name := range append(systems.Variables(), "RAPID_SEED", "PENSTOCK_PREVIOUS") {
 		if value := getenv(name); value != "" {
 			words = append(words, name+"="+value)
 		}
