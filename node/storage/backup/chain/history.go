@@ -268,11 +268,14 @@ func (r historyReader) agree(ctx context.Context, a, b *upload) (bool, error) {
 
 // belongsTo reports whether the tip is a moment in the history that ends with head.
 func (r historyReader) belongsTo(ctx context.Context, tip, head *upload) (bool, error) {
-	// Find the first upload of that history which reaches the tip's index.
-	var covering *upload
+	// Find the first upload of that history which reaches the tip's index, and the first which goes beyond it.
+	var covering, beyond *upload
 	for _, u := range r.catalog.leadingTo(head.endPoint()).furthestFirst() {
 		if u.end.Index < tip.end.Index {
 			break
+		}
+		if u.end.Index > tip.end.Index {
+			beyond = u
 		}
 		if covering == nil || u.kind == logKind || u.end.Index < covering.end.Index {
 			covering = u
@@ -295,9 +298,10 @@ func (r historyReader) belongsTo(ctx context.Context, tip, head *upload) (bool, 
 	}
 
 	// The entries cannot be compared, as after a gap. But within one history, a lower index is not written later. The
-	// slack is for a full backup, which is dated a little after its last entry.
+	// slack is for a full backup, which is dated a little after its state was frozen. An upload with the same index proves
+	// nothing, because an idle cluster takes full backups long after its last entry.
 	const slack = time.Minute
-	return tip.end.ClusterTime().Before(covering.end.ClusterTime().Add(slack)), nil
+	return beyond == nil || tip.end.ClusterTime().Before(beyond.end.ClusterTime().Add(slack)), nil
 }
 
 // linkAt returns the link of an entry according to an upload, or unknownLink if the upload cannot tell.

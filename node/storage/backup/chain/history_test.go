@@ -1,11 +1,16 @@
 package chain
 
 import (
+	"context"
+	"io"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"penstock/fsm/command"
+	"penstock/node/storage/backup"
+	"penstock/node/storage/backup/archive"
 )
 
 func TestFetchAsksForTheHistoryOfAForkBehindAGap(t *testing.T) {
@@ -107,5 +112,60 @@ func TestFetchNamesTheCloneThatHasContinuedTheUploadsBeforeAGap(t *testing.T) {
 		require.ErrorAs(t, err, &other)
 		require.Equal(t, []Moment{clone.name().end}, other.Histories)
 		h.requireRestores(Request{BeforeIndex: lastSaved.Index + 1, History: other.Histories[0].Link}, lastSaved.Index)
+	})
+}
+
+// saveTicks commits and uploads some entries, and returns the saved moment.
+func (h *harness) saveTicks(entries int) Moment {
+	h.t.Helper()
+	for range entries {
+		h.Commit(command.Tick{})
+	}
+	h.uploadLog()
+	return h.uploader.ownProgress().Saved
+}
+
+// An upload of the log is dated by its last entry, and a full backup by the time at which it was taken. So an idle cluster
+// can have two uploads that end at the same entry, but are hours apart.
+func TestFetchDoesNotTakeALateFullBackupOfTheSameEntryForAFork(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		h.step()
+		first := h.Applied()
+		saved := h.saveTicks(2)
+
+		// A node that no longer has the entry begins a chain without its link.
+		require.NoError(t, h.take(t.Context(), backup.Continuous, func(ctx context.Context, header archive.Header, write func(io.Writer) error) error {
+			end := Moment{Index: saved.Index, Time: saved.Time.Add(time.Hour), Link: unknownLink}
+			name := uploadName{cluster: someCluster, kind: fullKind, base: header.Base, baseLink: unknownLink, end: end}
+			_, err := h.uploader.put(ctx, name, write)
+			return err
+		}))
+		h.requireRestoresFrom(first)
+
+		// The same holds if the older chain goes on.
+		h.Advance(2 * time.Hour)
+		h.saveTicks(2)
+		h.requireRestoresFrom(first)
+	})
+}
+
+func TestFetchTakesAnEarlierEntryThatWasWrittenLaterForAFork(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		h.step()
+		fork := h.saveTicks(1)
+		h.Commit(command.Tick{})
+		h.Commit(command.Tick{})
+		h.uploader.startChain(h.uploader.momentNow(h.Applied()))
+		h.step()
+
+		// An hour after the gap, an old copy of the disks writes its own entry at an index within that gap.
+		clone, err := h.uploader.readLog(fork, fork.Index+1)
+		require.NoError(t, err)
+		clone.header.Created = clone.header.Created.Add(time.Hour)
+		_, err = h.uploader.put(t.Context(), clone.name(), clone.write)
+		require.NoError(t, err)
+
+		_, err = Fetch(t.Context(), h.store, Request{})
+		require.ErrorAs(t, err, new(*ForkError))
 	})
 }
