@@ -252,11 +252,23 @@ func (l *fullLoader) restore(ctx context.Context, histories historyReader) (*Fet
 		if len(run) > 0 {
 			end = run[len(run)-1]
 		}
-		if err := histories.checkUnambiguous(ctx, end); err != nil {
-			return nil, err
+
+		// Ask for the history before the long download, unless only the entries show where the request ends.
+		if l.request.Until == nil {
+			if err := histories.checkUnambiguous(ctx, l.request, end); err != nil {
+				return nil, err
+			}
 		}
 
-		if err := f.rollForward(ctx, catalog, run); err != nil {
+		err = f.rollForward(ctx, catalog, run)
+		if l.request.Until != nil {
+			// The histories must also share the next entry, because that is the one at which Until has stopped.
+			searched := Request{History: l.request.History, BeforeIndex: f.read + 2}
+			if err := histories.checkUnambiguous(ctx, searched, end); err != nil {
+				return nil, err
+			}
+		}
+		if err != nil {
 			return nil, cmp.Or(firstRecoverable(skipped), errors.Join(append(skipped, err)...))
 		}
 

@@ -125,9 +125,15 @@ func (c *Catalog) furthestFirst() []*upload {
 type ForkError struct {
 	// Histories has the newest moment of each. Its Link selects it as Request.History.
 	Histories []Moment
+	// Chosen is the Request.History that fits all of them, or "" if the request had none.
+	Chosen string
 }
 
 func (e *ForkError) Error() string {
+	if e.Chosen != "" {
+		return fmt.Sprintf("--history %s fits %d histories of this cluster, because they part after it or on the other side of a gap, "+
+			"so pass one of these instead:%s", e.Chosen, len(e.Histories), listHistories(e.Histories))
+	}
 	return fmt.Sprintf("found %d histories of this cluster, because a clone or an old copy of its disks has written to the same prefix, "+
 		"so choose one with --history:%s", len(e.Histories), listHistories(e.Histories))
 }
@@ -177,7 +183,10 @@ func withOtherHistories(err error, request Request, chosen, all *Catalog) error 
 
 // reaches reports whether the requested moment lies within a span. It is false if the request is for the newest moment.
 func (c *Catalog) reaches(request Request) bool {
-	return slices.ContainsFunc(c.Spans(), func(s Span) bool { return !request.excludes(s.From) && request.excludes(s.To) })
+	return slices.ContainsFunc(c.Spans(), func(s Span) bool {
+		endsThere := s.To.Index+1 == request.BeforeIndex
+		return !request.excludes(s.From) && (endsThere || request.excludes(s.To))
+	})
 }
 
 // historyReader tells the histories in an authentic catalog apart.
@@ -225,8 +234,9 @@ func (r historyReader) isRequested(tip *upload) bool {
 	return slices.ContainsFunc(way, func(u *upload) bool { return u.end.Link == r.request.History })
 }
 
-// checkUnambiguous returns a ForkError if any branch contradicts the one that ends with the given upload.
-func (r historyReader) checkUnambiguous(ctx context.Context, end *upload) error {
+// checkUnambiguous returns a ForkError if any branch contradicts the one that ends with the given upload, unless the
+// choice between them makes no difference to the request.
+func (r historyReader) checkUnambiguous(ctx context.Context, request Request, end *upload) error {
 	heads := []*upload{end} // One upload stands for each history.
 	for _, tip := range r.catalog.tips() {
 		known, err := r.agreesWithAny(ctx, tip, heads)
@@ -237,16 +247,53 @@ func (r historyReader) checkUnambiguous(ctx context.Context, end *upload) error 
 			heads = append(heads, tip)
 		}
 	}
-	if len(heads) == 1 {
+	if len(heads) == 1 || r.endsBeforeFork(request, heads) {
 		return nil
 	}
 
-	fork := &ForkError{}
+	fork := &ForkError{Chosen: request.History}
 	for _, head := range heads {
 		fork.Histories = append(fork.Histories, head.end)
 	}
 	slices.SortStableFunc(fork.Histories, func(a, b Moment) int { return cmp.Compare(b.Index, a.Index) })
 	return fork
+}
+
+// endsBeforeFork reports whether the requested moment is the same in each of the histories that end with heads.
+//
+// One choice can leave several histories, because a chain fits every branch on the other side of a gap. Without this rule,
+// forks on both sides of a gap would leave no value of Request.History that selects the cluster's own branch.
+func (r historyReader) endsBeforeFork(request Request, heads []*upload) bool {
+	// A link identifies all entries before it, so the chosen one settles the moments that lead to it.
+	var chosen []point
+	for _, u := range r.catalog.uploads() {
+		if u.end.Link == request.History && u.end.Link != unknownLink {
+			chosen = append(chosen, u.endPoint())
+		}
+	}
+	if r.catalog.leadingTo(chosen...).settles(request) {
+		return true
+	}
+
+	shared := r.catalog
+	for _, head := range heads {
+		leadsToHead := map[*upload]bool{}
+		for _, u := range r.catalog.leadingTo(head.endPoint()).uploads() {
+			leadsToHead[u] = true
+		}
+		shared = shared.filter(func(u *upload) bool { return leadsToHead[u] })
+	}
+	return shared.settles(request)
+}
+
+// settles reports whether the catalog's own uploads decide the requested moment, whichever entries follow them.
+func (c *Catalog) settles(request Request) bool {
+	// The date of a full backup proves nothing, because another history may have later entries with an earlier time.
+	endsRequest := func(u *upload) bool {
+		hasLastIndex := request.BeforeIndex > 0 && u.end.Index+1 >= request.BeforeIndex
+		return hasLastIndex || (u.kind == logKind && request.excludes(u.end))
+	}
+	return c.reaches(request) && slices.ContainsFunc(c.uploads(), endsRequest)
 }
 
 func (r historyReader) agreesWithAny(ctx context.Context, tip *upload, heads []*upload) (bool, error) {

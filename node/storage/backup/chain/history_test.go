@@ -115,6 +115,22 @@ func TestFetchNamesTheCloneThatHasContinuedTheUploadsBeforeAGap(t *testing.T) {
 	})
 }
 
+// uploadAsClone uploads the entries after a moment up to index, like a clone whose last entry is its own. It returns the
+// end of that upload.
+func (h *harness) uploadAsClone(after Moment, index uint64) Moment {
+	h.t.Helper()
+	piece, err := h.uploader.readLog(after, index)
+	require.NoError(h.t, err)
+	require.Equal(h.t, index, piece.header.Index, "the entries fit into one upload")
+
+	last := &piece.entries[len(piece.entries)-1]
+	last.Data = command.AppendEntry(nil, h.Now().UnixNano()+1, nil)
+	piece.endLink = someKey.link(*last)
+	_, err = h.uploader.put(h.t.Context(), piece.name(), piece.write)
+	require.NoError(h.t, err)
+	return piece.name().end
+}
+
 // saveTicks commits and uploads some entries, and returns the saved moment.
 func (h *harness) saveTicks(entries int) Moment {
 	h.t.Helper()
@@ -123,6 +139,111 @@ func (h *harness) saveTicks(entries int) Moment {
 	}
 	h.uploadLog()
 	return h.uploader.ownProgress().Saved
+}
+
+// twoClones has the moments of a bucket in which each of two clones has forked on its own side of a gap:
+//
+//	                /-- firstClone
+//	full -- shared -+-- beforeGap    (gap)    full -- newest
+//	                \------------------------------------------ secondClone
+//
+// The second clone has the cluster's entries up to its last one.
+type twoClones struct{ shared, firstClone, beforeGap, newest, secondClone Moment }
+
+func (h *harness) withTwoClonesAroundAGap() (m twoClones) {
+	h.step()
+	m.shared = h.saveTicks(2)
+	m.beforeGap = h.saveTicks(2)
+	m.firstClone = h.uploadAsClone(m.shared, m.shared.Index+1)
+
+	h.Commit(command.Tick{})
+	h.uploader.startChain(h.uploader.momentNow(h.Applied()))
+	h.step()
+	m.newest = h.saveTicks(1)
+	m.secondClone = h.uploadAsClone(m.shared, m.newest.Index)
+	return m
+}
+
+func TestFetchDoesNotAskForTheHistoryOfAMomentThatAllOfThemShare(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		m := h.withTwoClonesAroundAGap()
+
+		// The chosen history fits both branches before the gap, but they only part later.
+		h.requireRestores(Request{BeforeIndex: m.shared.Index, History: m.newest.Link}, m.shared.Index-1)
+		h.requireRestores(Request{BeforeIndex: m.shared.Index + 1, History: m.newest.Link}, m.shared.Index)
+	})
+}
+
+func TestFetchStopsAskingOnceTheChosenHistoryHasTheMoment(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		m := h.withTwoClonesAroundAGap()
+
+		for index := m.shared.Index + 1; index <= m.beforeGap.Index; index++ {
+			// Nothing shows which of the branches before the gap the newest chain continues.
+			_, err := Fetch(t.Context(), h.store, Request{BeforeIndex: index + 1, History: m.newest.Link})
+			var forked *ForkError
+			require.ErrorAs(t, err, &forked)
+			require.Equal(t, []Moment{m.beforeGap, m.firstClone}, forked.Histories)
+
+			// Both the newest chain and the second clone fit this answer, but they only part after it.
+			h.requireRestores(Request{BeforeIndex: index + 1, History: m.beforeGap.Link}, index)
+			require.ErrorContains(t, err, "--history "+m.newest.Link+" fits 2 histories")
+		}
+
+		// The same answer leaves later moments open.
+		for _, beforeIndex := range []uint64{m.beforeGap.Index + 2, 0} {
+			_, err := Fetch(t.Context(), h.store, Request{BeforeIndex: beforeIndex, History: m.beforeGap.Link})
+			var forked *ForkError
+			require.ErrorAs(t, err, &forked)
+			require.ElementsMatch(t, []Moment{m.newest, m.secondClone}, forked.Histories)
+		}
+	})
+}
+
+func TestUntilNeedsOnlyTheHistoryUpToTheEntryThatItFinds(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		m := h.withTwoClonesAroundAGap()
+		until := func(history Moment, index uint64) Request {
+			return Request{
+				Before:  m.shared.Time, // selects the first full backup
+				History: history.Link,
+				Until:   func(e archive.Entry, _ command.Entry) bool { return e.Index == index },
+			}
+		}
+
+		h.requireRestores(until(m.newest, m.shared.Index), m.shared.Index-1)
+		h.requireRestores(until(m.beforeGap, m.beforeGap.Index), m.beforeGap.Index-1)
+
+		// The other branch has another entry there, at which the search might not have ended.
+		_, err := Fetch(t.Context(), h.store, until(m.newest, m.shared.Index+1))
+		require.ErrorAs(t, err, new(*ForkError))
+
+		_, err = Fetch(t.Context(), h.store, until(m.beforeGap, m.newest.Index))
+		require.ErrorAs(t, err, new(*ForkError))
+	})
+}
+
+func TestFetchAsksForTheHistoryOfATimeAtWhichOnlyTheCloneHadMovedOn(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		h.step()
+		shared := h.saveTicks(1)
+
+		// The idle cluster takes a full backup of the shared entry, an hour after a clone has written the next one.
+		h.takeFull()
+		h.Advance(time.Minute)
+		h.saveTicks(1)
+		clone, err := h.uploader.readLog(shared, shared.Index+1)
+		require.NoError(t, err)
+		clone.header.Created = shared.Time.Add(time.Second)
+		clone.entries[0].Data = command.AppendEntry(nil, clone.header.Created.UnixNano(), nil)
+		clone.endLink = someKey.link(clone.entries[0])
+		_, err = h.uploader.put(t.Context(), clone.name(), clone.write)
+		require.NoError(t, err)
+
+		_, err = Fetch(t.Context(), h.store, Request{Before: shared.Time.Add(time.Minute)})
+		require.ErrorAs(t, err, new(*ForkError))
+		h.requireRestores(Request{Before: shared.Time}, shared.Index-1)
+	})
 }
 
 // An upload of the log is dated by its last entry, and a full backup by the time at which it was taken. So an idle cluster
