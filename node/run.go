@@ -74,6 +74,8 @@ type Options struct {
 	Host    storage.Host
 	Network vnet.Network
 	Plugins pluginhost.StandIn
+	// OmitProcessMetrics leaves out the metrics of the real process, which would make two runs of the simulator differ.
+	OmitProcessMetrics bool
 
 	Sizes Sizes
 

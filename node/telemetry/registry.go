@@ -29,7 +29,7 @@ type Registry struct {
 	merged   *prometheus.GaugeVec
 }
 
-// NewRegistry returns a registry with the metrics of the process.
+// NewRegistry returns a registry that has only its own metric.
 func NewRegistry() *Registry {
 	r := &Registry{
 		Registry: prometheus.NewRegistry(),
@@ -40,8 +40,13 @@ func NewRegistry() *Registry {
 			Help: "How many have no series of their own, by kind: channels, emitters (with sources), and troubled for those of both that need attention.",
 		}, []string{"kind"}),
 	}
-	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), r.merged)
+	r.MustRegister(r.merged)
 	return r
+}
+
+// RegisterProcess adds the metrics of the process and of Go's runtime.
+func (r *Registry) RegisterProcess() {
+	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 }
 
 // Register implements prometheus.Registerer.
