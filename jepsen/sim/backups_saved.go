@@ -83,6 +83,16 @@ func (b *backups) runClone(ctx context.Context, h *host, lasts time.Duration) {
 	b.logs.write("sim", fmt.Sprint("the clone has ended: ", err))
 }
 
+// forkLine is what a leader logs when it finds another history in the bucket.
+const forkLine = "another copy of this cluster has written to the bucket"
+
+// checkForkReport is called when a node has logged forkLine.
+func (b *backups) checkForkReport(host string) {
+	if len(b.store.frozen().byClone) == 0 {
+		b.violation(host, "it reports another copy of the cluster, but no clone has written to the bucket")
+	}
+}
+
 // watchSaved checks the moments that status calls saved, until ctx ends. A restore is costly, so it checks one now and
 // then, and each time that the keys in use have changed.
 func (b *backups) watchSaved(ctx context.Context) {
@@ -249,13 +259,19 @@ func fetchOwnHistory(frozen *store, request chain.Request) (*chain.Fetched, erro
 	return fetched, err
 }
 
-// fetchAcrossGap fetches a moment of the chosen history. If a clone has continued the uploads before a gap, it follows the
-// advice to choose that clone's history. Of several, it takes one that has the cluster's own entry at that moment.
+// fetchAcrossGap fetches a moment of the chosen history. If the moment is on the other side of a gap, where a clone has
+// continued the uploads or has forked from them, it follows the advice to choose another history. Of several, it takes one that
+// has the cluster's own entry at that moment.
 func fetchAcrossGap(frozen *store, request chain.Request) (*chain.Fetched, error) {
 	ctx := context.Background()
 	fetched, err := chain.Fetch(ctx, readerOf(frozen), request)
-	other, advised := errors.AsType[*chain.OtherHistoryError](err)
-	if !advised {
+
+	var advised []chain.Moment
+	if other, ok := errors.AsType[*chain.OtherHistoryError](err); ok {
+		advised = other.Histories
+	} else if fork, ok := errors.AsType[*chain.ForkError](err); ok {
+		advised = fork.Histories
+	} else {
 		return fetched, err
 	}
 
@@ -264,7 +280,7 @@ func fetchAcrossGap(frozen *store, request chain.Request) (*chain.Fetched, error
 	if ownErr != nil {
 		return nil, errors.Join(err, ownErr)
 	}
-	for _, history := range other.Histories {
+	for _, history := range advised {
 		request.History = history.Link
 		if fetched, err := chain.Fetch(ctx, readerOf(frozen), request); err == nil && fetched.Header.StateHash == own.Header.StateHash {
 			return fetched, nil

@@ -83,6 +83,9 @@ func (w lineWriter) Write(p []byte) (int, error) {
 		if strings.Contains(line, rewriteLine) {
 			w.run.checkRewrite(w.host)
 		}
+		if strings.Contains(line, forkLine) {
+			w.run.backups.checkForkReport(w.host)
+		}
 		if strings.Contains(line, check.DifferenceLine) {
 			w.run.violation(w.host, "it reports a difference: %s", line[strings.Index(line, "first="):len(line)-1])
 		}

@@ -82,6 +82,7 @@ func TestTheProductHasEachLogLineThatARunLooksFor(t *testing.T) {
 		require.True(t, bytes.Contains(product, []byte(part)), part)
 	}
 	require.True(t, bytes.Contains(product, []byte(check.DifferenceLine)))
+	require.True(t, bytes.Contains(product, []byte(forkLine)))
 }
 
 func small(steps ...step) plan {
