@@ -208,6 +208,8 @@ func (h *host) start() {
 		Network: p.network,
 		Plugins: p.startPlugin,
 		Sizes:   h.sizes(),
+
+		OmitProcessMetrics: true,
 	}
 
 	p.pinned = cfg.Cluster.MaxFeatureLevel != 0

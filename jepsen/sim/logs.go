@@ -4,6 +4,8 @@ import (
 	"bufio"
 	"context"
 	"fmt"
+	"hash"
+	"hash/fnv"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -19,6 +21,8 @@ type logs struct {
 	run *run
 	mu  sync.Mutex
 	out *bufio.Writer
+	// trace sums up the lines, each with the position of the schedule at that moment.
+	trace hash.Hash64
 
 	cue atomic.Pointer[cue]
 }
@@ -38,15 +42,29 @@ func (l *logs) Level() slog.Level {
 }
 
 func newLogs(r *run) *logs {
-	return &logs{run: r, out: bufio.NewWriter(made(os.Create(filepath.Join(r.dir, "nodes.log"))))}
+	return &logs{
+		run:   r,
+		out:   bufio.NewWriter(made(os.Create(filepath.Join(r.dir, "nodes.log")))),
+		trace: fnv.New64a(),
+	}
 }
 
 // write flushes each line, so that the file is complete after a panic.
 func (l *logs) write(who, line string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	fmt.Fprintf(l.out, "%9.4f %-3s %s\n", float64(l.run.clock.Now())/1e9, who, strings.TrimSpace(line))
+
+	line = fmt.Sprintf("%9.4f %-3s %s\n", float64(l.run.clock.Now())/1e9, who, strings.TrimSpace(line))
+	fmt.Fprint(l.trace, line, schedulePosition())
+	fmt.Fprint(l.out, line)
 	must(l.out.Flush())
+}
+
+// fingerprint returns a value that two runs share only if they have logged the same lines and made the same random choices.
+func (l *logs) fingerprint() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return fmt.Sprintf("%016x", l.trace.Sum64()^schedulePosition())
 }
 
 // of returns the logger of one process. It falls silent when life ends.

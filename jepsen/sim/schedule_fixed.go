@@ -14,6 +14,9 @@ import (
 // scheduleIsFixed is true because this file only compiles with the runtime that the command in ./build provides.
 const scheduleIsFixed = true
 
+// schedulePosition changes with every random choice of a run.
+func schedulePosition() uint64 { return runtime.SchedulePosition() }
+
 // fixSchedule makes the order of goroutines and all random numbers follow from the plan. It must be called in the bubble,
 // before any other goroutine starts there.
 func fixSchedule(t *testing.T, p plan) {

@@ -8,3 +8,5 @@ import "testing"
 const scheduleIsFixed = false
 
 func fixSchedule(*testing.T, plan) {}
+
+func schedulePosition() uint64 { return 0 }

@@ -215,6 +215,16 @@ func TestRunsOfOneSeedShareTheirScheduleUnlessToldToVary(t *testing.T) {
 	require.Equal(t, []uint64{0, 1, 2}, schedules(options{seed: 7, runs: 3, vary: true}))
 }
 
+func TestRunsThatShareTheirScheduleMustTakeTheSameCourse(t *testing.T) {
+	var s search
+	require.NoError(t, s.checkRepeats(plan{Seed: 7}, "a"))
+	require.NoError(t, s.checkRepeats(plan{Seed: 7, Schedule: 1}, "b"))
+	require.NoError(t, s.checkRepeats(plan{Seed: 8}, "c"))
+	require.NoError(t, s.checkRepeats(plan{Seed: 7}, "a"))
+
+	require.ErrorContains(t, s.checkRepeats(plan{Seed: 7}, "b"), "seed 7")
+}
+
 func TestAClonesDeletionsAreOnlyExcusedUntilItSeesAnUploadOfTheCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, s := t.Context(), newStore()

@@ -32,19 +32,25 @@ func main() {
 }
 
 func build(output string, withBugs bool) error {
-	tools, err := findToolchain()
-	if err != nil {
-		return err
-	}
-
 	files := map[string]string{}
 	if withBugs {
+		var err error
 		if files, err = mutant.Apply("."); err != nil {
 			return err
 		}
 	}
 
 	if err := patchLimits(".", files); err != nil {
+		return err
+	}
+
+	return compile("./jepsen/sim", output, files)
+}
+
+// compile builds a program with the given contents of files, by path, and with the changed runtime if that is possible.
+func compile(program, output string, files map[string]string) error {
+	tools, err := findToolchain()
+	if err != nil {
 		return err
 	}
 
@@ -68,7 +74,7 @@ func build(output string, withBugs bool) error {
 	if err != nil {
 		return fmt.Errorf("write the overlay: %w", err)
 	}
-	return goCommand(append(args, "-overlay", overlay, "./jepsen/sim")...).Run()
+	return goCommand(append(args, "-overlay", overlay, program)...).Run()
 }
 
 // toolchain holds the variables of "go env" that decide whether the runtime can be changed.

@@ -9,14 +9,36 @@ import (
 	"strings"
 )
 
-// goRelease is the release whose runtime the hooks were written for. Before you raise it, check that a failing seed still
-// fails again, because a new runtime can have new sources of randomness.
+// goRelease is the release whose runtime the hooks were written for. Before you raise it, check that a few seeds still
+// repeat with -runs, because a new runtime can have new sources of randomness.
 const goRelease = "go1.26"
 
-// addedFile becomes part of the package runtime. It has the functions that the hooks call.
-//
-//go:embed schedule.go.txt
-var addedFile string
+// These files become part of the package runtime. They have the functions that the hooks call.
+var (
+	//go:embed schedule.go.txt
+	scheduleFile string
+	//go:embed maphash.go.txt
+	mapHashFile string
+)
+
+// mapsDir is the package that implements maps, relative to the runtime.
+const mapsDir = "../internal/runtime/maps/"
+
+// In mapsDir, every call of a key's own hash function becomes a call of hashKey, which maphash.go.txt defines.
+const (
+	hasherCall  = "typ.Hasher("
+	hashKeyCall = "hashKey(typ, "
+	hashKeyFile = `package maps
+
+import (
+	"internal/abi"
+	"unsafe"
+)
+
+//go:linkname hashKey
+func hashKey(typ *abi.MapType, key unsafe.Pointer, seed uintptr) uintptr
+`
+)
 
 // hook inserts code into a file of the runtime, after a text that must occur exactly once. The code stays on the same line,
 // so that the line numbers in a stack trace still match the toolchain's source.
@@ -26,8 +48,14 @@ var hooks = []hook{
 	// Maps hash their keys in the same way in every process.
 	{"alg.go", "\tkey[i] = bootstrapRand()", "; key[i] = splitMix64(uint64(i + 1))"},
 
+	// Addresses decide in which of a map's tables a key is, so a map keeps to one table for up to 7,168 keys instead of 896.
+	{mapsDir + "table.go", "const maxTableCapacity = 1024", " * 8"},
+
 	// The seed decides math/rand, the order of maps, the choice of a select, and the order of timers that are due together.
-	{"rand.go", "func rand() uint64 {", " if inFixedBubble() { return fixedSchedule.values.next() }"},
+	// Packages are initialized before the seed is known, so the numbers that they draw, as for their maps, are constant.
+	{"rand.go", "func rand() uint64 {", " if inFixedBubble() { return fixedSchedule.values.next() };" +
+		" if initializingPackages() { return fixedSchedule.initial.next() }"},
+	{"proc.go", "\tclose(main_init_done)", "; fixedSchedule.initialized = true"},
 	{"select.go", "j := cheaprandn(uint32(norder + 1))", "; if inFixedBubble() { j = uint32(fixedSchedule.order.next() % uint64(norder+1)) }"},
 	{"time.go", "t.rand = cheaprand()", "; if inFixedBubble() { t.rand = uint32(fixedSchedule.order.next()) }"},
 
@@ -53,7 +81,13 @@ func patchRuntime(tools toolchain) (map[string]string, error) {
 	}
 
 	dir := filepath.Join(tools.GOROOT, "src", "runtime")
-	files := map[string]string{filepath.Join(dir, "fixedschedule.go"): addedFile}
+	files, err := redirectHashing(filepath.Join(dir, mapsDir))
+	if err != nil {
+		return nil, err
+	}
+	files[filepath.Join(dir, "fixedschedule.go")] = scheduleFile
+	files[filepath.Join(dir, "fixedmaphash.go")] = mapHashFile
+
 	for _, h := range hooks {
 		path := filepath.Join(dir, h.file)
 		if files[path] == "" {
@@ -68,6 +102,37 @@ func patchRuntime(tools toolchain) (map[string]string, error) {
 			return nil, fmt.Errorf("runtime/%s of %s contains %q %d times instead of once", h.file, tools.GOVERSION, h.after, n)
 		}
 		files[path] = strings.Replace(files[path], h.after, h.after+h.code, 1)
+	}
+	return files, nil
+}
+
+// redirectHashing returns the new contents of the files in dir that hash the key of a map, by path.
+func redirectHashing(dir string) (map[string]string, error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, fmt.Errorf("read the runtime: %w", err)
+	}
+
+	files := map[string]string{filepath.Join(dir, "hashkey.go"): hashKeyFile}
+	for _, entry := range entries {
+		if filepath.Ext(entry.Name()) != ".go" || strings.HasSuffix(entry.Name(), "_test.go") {
+			continue
+		}
+
+		path := filepath.Join(dir, entry.Name())
+		source, err := os.ReadFile(path)
+		if err != nil {
+			return nil, fmt.Errorf("read the runtime: %w", err)
+		}
+
+		// A map would lose keys if one of its operations went on using the other hash.
+		changed := strings.ReplaceAll(string(source), hasherCall, hashKeyCall)
+		if strings.Contains(changed, ".Hasher(") {
+			return nil, fmt.Errorf("%s hashes a key in another way than by %q", path, hasherCall)
+		}
+		if changed != string(source) {
+			files[path] = changed
+		}
 	}
 	return files, nil
 }

@@ -2,10 +2,15 @@ package main
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"penstock/internal/testkit/systems"
 )
 
 // fakeToolchain has a runtime that consists of the texts which the hooks look for.
@@ -13,6 +18,7 @@ func fakeToolchain(t *testing.T) (tools toolchain, runtimeDir string) {
 	tools = toolchain{GOVERSION: goRelease + ".3", GOROOT: t.TempDir(), GOMODCACHE: t.TempDir()}
 	runtimeDir = filepath.Join(tools.GOROOT, "src", "runtime")
 	require.NoError(t, os.MkdirAll(runtimeDir, 0o755))
+	require.NoError(t, os.MkdirAll(filepath.Join(runtimeDir, mapsDir), 0o755))
 
 	sources := map[string]string{}
 	for _, h := range hooks {
@@ -65,4 +71,39 @@ func TestTheOverlayIsRefusedIfAHookHasLostItsPlace(t *testing.T) {
 	_, err := patchRuntime(tools)
 
 	require.ErrorContains(t, err, "runtime/select.go")
+}
+
+func TestTheOverlayIsRefusedIfAMapHashesAKeyInAnotherWay(t *testing.T) {
+	tools, dir := fakeToolchain(t)
+	require.NoError(t, os.WriteFile(filepath.Join(dir, mapsDir, "map.go"), []byte("hash := m.typ().Hasher(key, m.seed)"), 0o644))
+
+	_, err := patchRuntime(tools)
+
+	require.ErrorContains(t, err, "hashes a key in another way")
+}
+
+func TestTheChangedRuntimeMakesTheSameChoicesInEveryProcess(t *testing.T) {
+	systems.Only(t)
+	tools, err := findToolchain()
+	require.NoError(t, err)
+	if _, err := patchRuntime(tools); err != nil {
+		t.Skip(err)
+	}
+
+	program := filepath.Join(t.TempDir(), "choices")
+	require.NoError(t, compile("./testdata/choices", program, map[string]string{}))
+	choices := func(args ...string) []string {
+		cmd := exec.CommandContext(t.Context(), program, args...)
+		cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
+		output, err := cmd.CombinedOutput()
+		require.NoError(t, err, "%s", output)
+		return strings.Split(string(output), "\n")
+	}
+
+	first, second := choices(), choices("at", "other", "addresses")
+
+	require.Len(t, second, len(first))
+	for i := range first {
+		assert.Equal(t, first[i], second[i])
+	}
 }
