@@ -3,6 +3,7 @@ package memfs
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"math"
 	"os"
@@ -39,9 +40,12 @@ func (f *FS) OpenMapped(name string, flag int, perm os.FileMode) (*os.File, erro
 // realFile creates an unnamed file with the given content. It prefers a directory in memory, where an fsync costs nothing.
 // The garbage collector closes the file.
 func realFile(content []byte) (*os.File, error) {
-	f, err := os.CreateTemp("/dev/shm", "memfs")
+	// Two runs of one seed of the simulator draw the same names, and a collision would make one of them draw again.
+	prefix := fmt.Sprintf("memfs-%d-", os.Getpid())
+
+	f, err := os.CreateTemp("/dev/shm", prefix)
 	if err != nil {
-		f, err = os.CreateTemp("", "memfs")
+		f, err = os.CreateTemp("", prefix)
 	}
 	if err != nil {
 		return nil, err
