@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -49,11 +50,15 @@ func newLogs(r *run) *logs {
 	}
 }
 
+// memoryAddress matches the pointers in some of Raft's lines, which differ between two runs.
+var memoryAddress = regexp.MustCompile(`=0x[0-9a-f]{8,}`)
+
 // write flushes each line, so that the file is complete after a panic.
 func (l *logs) write(who, line string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 
+	line = memoryAddress.ReplaceAllLiteralString(line, "=POINTER")
 	line = fmt.Sprintf("%9.4f %-3s %s\n", float64(l.run.clock.Now())/1e9, who, strings.TrimSpace(line))
 	fmt.Fprint(l.trace, line, schedulePosition())
 	fmt.Fprint(l.out, line)
