@@ -255,7 +255,7 @@ func (l *fullLoader) restore(ctx context.Context, histories historyReader) (*Fet
 
 		// Ask for the history before the long download, unless only the entries show where the request ends.
 		if l.request.Until == nil {
-			if err := histories.checkUnambiguous(ctx, l.request, end); err != nil {
+			if err := histories.checkUnambiguous(ctx, l.request, full, end); err != nil {
 				return nil, err
 			}
 		}
@@ -264,7 +264,7 @@ func (l *fullLoader) restore(ctx context.Context, histories historyReader) (*Fet
 		if l.request.Until != nil {
 			// The histories must also share the next entry, because that is the one at which Until has stopped.
 			searched := Request{History: l.request.History, BeforeIndex: f.read + 2}
-			if err := histories.checkUnambiguous(ctx, searched, end); err != nil {
+			if err := histories.checkUnambiguous(ctx, searched, full, end); err != nil {
 				return nil, err
 			}
 		}

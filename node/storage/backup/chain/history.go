@@ -234,9 +234,9 @@ func (r historyReader) isRequested(tip *upload) bool {
 	return slices.ContainsFunc(way, func(u *upload) bool { return u.end.Link == r.request.History })
 }
 
-// checkUnambiguous returns a ForkError if any branch contradicts the one that ends with the given upload, unless the
+// checkUnambiguous returns a ForkError if any branch contradicts the one that a restore follows from full to end, unless the
 // choice between them makes no difference to the request.
-func (r historyReader) checkUnambiguous(ctx context.Context, request Request, end *upload) error {
+func (r historyReader) checkUnambiguous(ctx context.Context, request Request, full, end *upload) error {
 	heads := []*upload{end} // One upload stands for each history.
 	for _, tip := range r.catalog.tips() {
 		known, err := r.agreesWithAny(ctx, tip, heads)
@@ -247,7 +247,7 @@ func (r historyReader) checkUnambiguous(ctx context.Context, request Request, en
 			heads = append(heads, tip)
 		}
 	}
-	if len(heads) == 1 || r.endsBeforeFork(request, heads) {
+	if len(heads) == 1 || r.endsBeforeFork(request, full, heads) {
 		return nil
 	}
 
@@ -259,11 +259,11 @@ func (r historyReader) checkUnambiguous(ctx context.Context, request Request, en
 	return fork
 }
 
-// endsBeforeFork reports whether the requested moment is the same in each of the histories that end with heads.
+// endsBeforeFork reports whether a restore that begins at full gives the same moment in each of the histories that end with heads.
 //
 // One choice can leave several histories, because a chain fits every branch on the other side of a gap. Without this rule,
 // forks on both sides of a gap would leave no value of Request.History that selects the cluster's own branch.
-func (r historyReader) endsBeforeFork(request Request, heads []*upload) bool {
+func (r historyReader) endsBeforeFork(request Request, full *upload, heads []*upload) bool {
 	// A link identifies all entries before it, so the chosen one settles the moments that lead to it.
 	var chosen []point
 	for _, u := range r.catalog.uploads() {
@@ -271,7 +271,7 @@ func (r historyReader) endsBeforeFork(request Request, heads []*upload) bool {
 			chosen = append(chosen, u.endPoint())
 		}
 	}
-	if r.catalog.leadingTo(chosen...).settles(request) {
+	if r.catalog.leadingTo(chosen...).settles(request, full) {
 		return true
 	}
 
@@ -283,11 +283,16 @@ func (r historyReader) endsBeforeFork(request Request, heads []*upload) bool {
 		}
 		shared = shared.filter(func(u *upload) bool { return leadsToHead[u] })
 	}
-	return shared.settles(request)
+	return shared.settles(request, full)
 }
 
-// settles reports whether the catalog's own uploads decide the requested moment, whichever entries follow them.
-func (c *Catalog) settles(request Request) bool {
+// settles reports whether the catalog's own uploads decide the requested moment, whichever entries follow them. The restore
+// must begin at one of them, because another history's full backup may be dated before that moment too.
+func (c *Catalog) settles(request Request, full *upload) bool {
+	if !slices.Contains(c.fulls, full) {
+		return false
+	}
+
 	// The date of a full backup proves nothing, because another history may have later entries with an earlier time.
 	endsRequest := func(u *upload) bool {
 		hasLastIndex := request.BeforeIndex > 0 && u.end.Index+1 >= request.BeforeIndex
@@ -344,11 +349,16 @@ func (r historyReader) belongsTo(ctx context.Context, tip, head *upload) (bool, 
 		r.uncompared[tip] = true
 	}
 
+	// An idle cluster takes full backups long after its last entry, so only a later entry limits the time of one.
+	limit := covering
+	if tip.kind == fullKind && covering.end.Index == tip.end.Index {
+		limit = beyond
+	}
+
 	// The entries cannot be compared, as after a gap. But within one history, a lower index is not written later. The
-	// slack is for a full backup, which is dated a little after its state was frozen. An upload with the same index proves
-	// nothing, because an idle cluster takes full backups long after its last entry.
+	// slack is for a full backup, which is dated a little after its state was frozen.
 	const slack = time.Minute
-	return beyond == nil || tip.end.ClusterTime().Before(beyond.end.ClusterTime().Add(slack)), nil
+	return limit == nil || tip.end.ClusterTime().Before(limit.end.ClusterTime().Add(slack)), nil
 }
 
 // linkAt returns the link of an entry according to an upload, or unknownLink if the upload cannot tell.

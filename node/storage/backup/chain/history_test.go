@@ -3,6 +3,7 @@ package chain
 import (
 	"context"
 	"io"
+	"strings"
 	"testing"
 	"time"
 
@@ -131,6 +132,17 @@ func (h *harness) uploadAsClone(after Moment, index uint64) Moment {
 	return piece.name().end
 }
 
+// uploadFullAs uploads a full backup of the present state that begins a chain, and is named for the given moment.
+func (h *harness) uploadFullAs(end Moment) {
+	h.t.Helper()
+	put := func(ctx context.Context, header archive.Header, write func(io.Writer) error) error {
+		name := uploadName{cluster: someCluster, kind: fullKind, base: header.Base, baseLink: unknownLink, end: end}
+		_, err := h.uploader.put(ctx, name, write)
+		return err
+	}
+	require.NoError(h.t, h.take(h.t.Context(), backup.Continuous, put))
+}
+
 // saveTicks commits and uploads some entries, and returns the saved moment.
 func (h *harness) saveTicks(entries int) Moment {
 	h.t.Helper()
@@ -255,12 +267,7 @@ func TestFetchDoesNotTakeALateFullBackupOfTheSameEntryForAFork(t *testing.T) {
 		saved := h.saveTicks(2)
 
 		// A node that no longer has the entry begins a chain without its link.
-		require.NoError(t, h.take(t.Context(), backup.Continuous, func(ctx context.Context, header archive.Header, write func(io.Writer) error) error {
-			end := Moment{Index: saved.Index, Time: saved.Time.Add(time.Hour), Link: unknownLink}
-			name := uploadName{cluster: someCluster, kind: fullKind, base: header.Base, baseLink: unknownLink, end: end}
-			_, err := h.uploader.put(ctx, name, write)
-			return err
-		}))
+		h.uploadFullAs(Moment{Index: saved.Index, Time: saved.Time.Add(time.Hour), Link: unknownLink})
 		h.requireRestoresFrom(first)
 
 		// The same holds if the older chain goes on.
@@ -287,6 +294,41 @@ func TestFetchTakesAnEarlierEntryThatWasWrittenLaterForAFork(t *testing.T) {
 		require.NoError(t, err)
 
 		_, err = Fetch(t.Context(), h.store, Request{})
+		require.ErrorAs(t, err, new(*ForkError))
+	})
+}
+
+// The cluster can't have had a state before it wrote the last entry of that state.
+func TestFetchTakesAFullBackupFromLongBeforeItsEntryForAFork(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		h.step()
+		h.Advance(2 * time.Hour)
+		own := h.saveTicks(2)
+		h.uploadFullAs(Moment{Index: own.Index, Time: own.Time.Add(-time.Hour), Link: unknownLink})
+
+		_, err := Fetch(t.Context(), h.store, Request{})
+		require.ErrorAs(t, err, new(*ForkError))
+	})
+}
+
+func TestFetchNeverBeginsAtAClonesFullBackupForAMomentOfTheChosenHistory(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		h.step()
+		h.saveTicks(2)
+		h.Advance(30 * time.Second)
+		beforeGap := h.saveTicks(2)
+
+		h.Advance(5 * time.Minute)
+		h.Commit(command.Tick{})
+		h.uploader.startChain(h.uploader.momentNow(h.Applied()))
+		h.step()
+		newest := h.saveTicks(1)
+
+		// The clone's backup is from just before the requested moment, and gets further than any other from that time.
+		clonesLink := strings.Repeat("a", len(newest.Link))
+		h.uploadFullAs(Moment{Index: newest.Index, Time: beforeGap.Time.Add(-20 * time.Second), Link: clonesLink})
+
+		_, err := Fetch(t.Context(), h.store, Request{History: beforeGap.Link, Before: beforeGap.Time.Add(-10 * time.Second)})
 		require.ErrorAs(t, err, new(*ForkError))
 	})
 }
