@@ -84,10 +84,11 @@ func (a *app) configCommand() *cobra.Command {
 // The Makefile sets these through the linker, from the file VERSION and from git.
 var version, revision = "dev", ""
 
-// A binary from "go install" gets no flags for the linker, but Go records the version of its module.
+// A binary from "go install" gets no flags for the linker, but Go records the version of its module. Only a downloaded
+// module has a checksum. In a clone Go makes up a version from the history, which is no release.
 func init() {
 	info, ok := debug.ReadBuildInfo()
-	if ok && version == "dev" && strings.HasPrefix(info.Main.Version, "v") {
+	if ok && version == "dev" && info.Main.Sum != "" {
 		version = strings.TrimPrefix(info.Main.Version, "v")
 	}
 }

@@ -155,7 +155,7 @@ publish-modules() {
 # Usage: with_released_libraries GO-MOD
 # Prints the file with this release's version for client and plugin, and without their replace lines.
 with_released_libraries() {
-	git show "HEAD:$1" | sed -E -e '/^replace \S+ => \./d' -e "s#(/(client|plugin)) v0\.0\.0\$#\1 v$version#"
+	git show "HEAD:$1" | sed -E -e '/^replace [^ ]+ => \./d' -e "s#(/(client|plugin)) v0\.0\.0\$#\1 v$version#"
 }
 
 # Usage: stage FILE <CONTENT
