@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	metrics "github.com/hashicorp/go-metrics"
 	"github.com/hashicorp/memberlist"
 )
 
@@ -55,6 +56,9 @@ func (t *transport) listen(label string, keys *Keyring) {
 		if err != nil || !safePacket(buf[:n], label, keys) {
 			continue
 		}
+
+		// memberlist counts what it sends, but leaves this metric to the transport.
+		metrics.IncrCounter([]string{"memberlist", "udp", "received"}, float32(n))
 
 		select {
 		case t.packetCh <- &memberlist.Packet{Buf: bytes.Clone(buf[:n]), From: from, Timestamp: time.Now()}:
