@@ -121,6 +121,8 @@ func (h *heldLevel) finding() apitype.Finding {
 		causes = append(causes, "The setting cluster.max_feature_level pins the level on "+names+".")
 		remedies = append(remedies, "Once you no longer need to roll back, remove the setting or PENSTOCK_CLUSTER_MAX_FEATURE_LEVEL from "+
 			names+", and restart one node at a time.")
+	} else {
+		remedies = append(remedies, "You can't roll back after that, unless you set cluster.max_feature_level first.")
 	}
 
 	f := apitype.Finding{
