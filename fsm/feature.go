@@ -10,7 +10,7 @@ import (
 // The feature levels. A rule that differs between them tests state.feature, so that every release applies an entry as
 // the release that committed it did.
 const (
-	firstLevel  = 1 // of 0.3.0, and of a new cluster's first entries; it needs no gate
+	firstLevel  = 1 // of 0.3.0, and of an empty state; it needs no gate
 	secondLevel = 2 // of 0.4.0
 )
 
