@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/cluster"
 	"penstock/fsm/command"
 	"penstock/node/storage/backup"
 	"penstock/node/storage/backup/archive"
@@ -330,5 +331,23 @@ func TestFetchNeverBeginsAtAClonesFullBackupForAMomentOfTheChosenHistory(t *test
 
 		_, err := Fetch(t.Context(), h.store, Request{History: beforeGap.Link, Before: beforeGap.Time.Add(-10 * time.Second)})
 		require.ErrorAs(t, err, new(*ForkError))
+	})
+}
+
+// The uploads of a later leader have entries that a deposed one lacks, just like those of a clone.
+func TestOnlyALeaderThatHasConfirmedItsTermReportsAFork(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, h *harness) {
+		h.step()
+		own := h.saveTicks(1)
+		h.uploadFullAs(Moment{Index: own.Index + 10, Time: own.Time, Link: unknownLink})
+
+		h.ReadIndexError = cluster.ErrNoLeader // Another node leads, although this one does not know that yet.
+		err := h.schedule.check(t.Context())
+		require.Zero(t, h.uploader.mu.fork)
+		require.ErrorIs(t, err, cluster.ErrNoLeader, "so that the check is repeated")
+
+		h.ReadIndexError = nil
+		require.NoError(t, h.schedule.check(t.Context()))
+		require.NotZero(t, h.uploader.mu.fork)
 	})
 }

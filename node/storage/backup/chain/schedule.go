@@ -206,7 +206,12 @@ func (s *schedule) check(ctx context.Context) error {
 
 	counted := found.counted.filter(isReadable)
 	s.reportGaps(counted, counted.Summary(), newest, before.Saved)
-	s.reportFork(found.foreign, newest)
+
+	foreign, err := s.confirmForeign(ctx, found.foreign, catalog, before.Progress)
+	if err != nil {
+		return err
+	}
+	s.reportFork(foreign, newest)
 
 	s.catalog = found.counted
 	s.strays = found.strays
@@ -256,11 +261,25 @@ func (s *schedule) noteAnchor(way *Catalog) {
 	s.mu.sinceFull = sinceFull
 }
 
+// confirmForeign returns the upload of another history that this node may report, or nil. suspect is the one that a survey has found.
+//
+// The cluster's own uploads look foreign to a node that lags. So only the leader reports one, and only after it has made sure
+// that no other node has taken over, and has compared again.
+func (s *schedule) confirmForeign(ctx context.Context, suspect *upload, catalog *Catalog, known Progress) (*upload, error) {
+	if suspect == nil || !s.deps.Cluster.IsLeader() {
+		return nil, nil
+	}
+
+	if _, err := s.deps.Cluster.ReadIndex(ctx); err != nil {
+		return nil, fmt.Errorf("confirm that this node still leads: %w", err)
+	}
+	return s.survey(catalog, known).foreign, nil
+}
+
 // reportFork logs the latest upload of another history and records it for State, or clears the record if foreign is nil.
-// Only the leader reports a fork, because a follower may lag.
 func (s *schedule) reportFork(foreign *upload, own Moment) {
 	var fork Failure
-	if foreign != nil && s.deps.Cluster.IsLeader() {
+	if foreign != nil {
 		fork.Since = foreign.end.ClusterTime()
 		fork.Error = fmt.Sprintf("an upload that ends at %s has entries that this cluster never had", foreign.end)
 		s.deps.Logger.Warn("another copy of this cluster has written to the bucket of the backup",

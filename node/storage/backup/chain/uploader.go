@@ -46,6 +46,7 @@ type Sizes struct {
 type Cluster interface {
 	Status() cluster.Status
 	IsLeader() bool
+	ReadIndex(context.Context) (uint64, error)
 	Committed() uint64
 	Now() time.Time
 	HoldLog() *snapshot.Hold
