@@ -16,7 +16,7 @@ import (
 )
 
 // leaderTerm is one term of this node as leader. It accepts proposals once ready is closed. By then all earlier
-// entries are applied, the clock is set, and the cluster's first command is committed.
+// entries are applied, the clock is set, and the cluster's first entry is committed.
 type leaderTerm struct {
 	*base
 	self  string // this node's voter id
@@ -226,7 +226,7 @@ func (c *Cluster) lead(t *leaderTerm) {
 	t.commits.run(t.ctx, why)
 }
 
-// prepare passes the barrier, sets the clock and the calendar, and proposes the first command of a new cluster. It
+// prepare passes the barrier, sets the clock and the calendar, and proposes the first entry of a new cluster. It
 // reports whether the term is ready for proposals. It ends the process if a leadership transfer hangs or the clock
 // cannot be saved.
 func (c *Cluster) prepare(t *leaderTerm) bool {
@@ -285,7 +285,7 @@ func (c *Cluster) proposeInit(t *leaderTerm) bool {
 			continue
 		}
 
-		c.logger.Info("the first command was not committed", "term", t.term, "error", err)
+		c.logger.Info("the first entry was not committed", "term", t.term, "error", err)
 		if !loop.Sleep(t.ctx, 20*time.Millisecond) {
 			return false
 		}
