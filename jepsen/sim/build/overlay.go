@@ -71,13 +71,21 @@ var hooks = []hook{
 	{"proc.go", "func runqput(pp *p, gp *g, next bool) {", " if fixedSchedule.on && gp.bubble == nil { next = false }"},
 }
 
-// patchRuntime returns the new contents of the runtime's files, by path. Its error says why this toolchain cannot be used.
-func patchRuntime(tools toolchain) (map[string]string, error) {
+// checkSupported returns an error unless the toolchain has the right version, and lies where Go allows an overlay.
+func (tools toolchain) checkSupported() error {
 	if !strings.HasPrefix(tools.GOVERSION, goRelease+".") {
-		return nil, fmt.Errorf("the changes to the runtime are for %s, but this is %s", goRelease, tools.GOVERSION)
+		return fmt.Errorf("the changes to the runtime are for %s, but this is %s", goRelease, tools.GOVERSION)
 	}
 	if rel, err := filepath.Rel(tools.GOMODCACHE, tools.GOROOT); err == nil && filepath.IsLocal(rel) {
-		return nil, errors.New("the toolchain is in the module cache, where Go allows no overlay; install it from https://go.dev/dl")
+		return errors.New("the toolchain is in the module cache, where Go allows no overlay; install it from https://go.dev/dl")
+	}
+	return nil
+}
+
+// patchRuntime returns the new contents of the runtime's files, by path. Its error says why this toolchain cannot be used.
+func patchRuntime(tools toolchain) (map[string]string, error) {
+	if err := tools.checkSupported(); err != nil {
+		return nil, err
 	}
 
 	dir := filepath.Join(tools.GOROOT, "src", "runtime")

@@ -86,9 +86,12 @@ func TestTheChangedRuntimeMakesTheSameChoicesInEveryProcess(t *testing.T) {
 	systems.Only(t)
 	tools, err := findToolchain()
 	require.NoError(t, err)
-	if _, err := patchRuntime(tools); err != nil {
-		t.Skip(err)
+	if err := tools.checkSupported(); err != nil {
+		t.Skipf("the simulator can't fix its schedule with this installation of Go: %v", err)
 	}
+
+	_, err = patchRuntime(tools)
+	require.NoError(t, err, "the hooks must fit every supported toolchain")
 
 	program := filepath.Join(t.TempDir(), "choices")
 	require.NoError(t, compile("./testdata/choices", program, map[string]string{}))
