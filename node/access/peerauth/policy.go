@@ -99,6 +99,7 @@ var methods = map[string]policy{
 	"history.extent":     {nodes: true},
 	"dlq.records":        {roles: operator, channels: (*Checker).namedChannel},
 	"dlq.attempts":       {roles: viewer, nodes: true},
+	"dlq.hand-over":      {nodes: true},
 
 	"delayed.list":            {roles: viewer},
 	"delayed.send":            {roles: operator, channels: (*Checker).channelOfRef},
