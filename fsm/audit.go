@@ -24,6 +24,8 @@ const (
 	AuditRejected = "rejected"
 	AuditTimeout  = "timeout"
 	AuditUnknown  = "unknown"
+
+	AuditCancelled = "cancelled" // only for the end of a job
 )
 
 // AuditRecord describes one operator action: its intent and, once known, its outcome.
@@ -35,7 +37,7 @@ type AuditRecord struct {
 	Targets                          []string
 
 	Open     bool   // without an outcome yet
-	Result   string // success | failure | rejected | timeout | unknown
+	Result   string // AuditSuccess or another of those constants
 	Detail   string
 	ClosedAt int64
 }

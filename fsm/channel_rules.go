@@ -226,6 +226,11 @@ func (s *state) forget(e *emitter) {
 	if j := s.jobs.using(e.ref()); j != nil {
 		s.endJob(j, command.JobAborted, "emitter "+e.name+" was removed")
 	}
+	for _, j := range s.jobs {
+		if j.TargetRef() == e.ref() {
+			s.jobStopped(j) // No owner is left to report that.
+		}
+	}
 
 	for _, d := range e.letters {
 		for i := range d.letters {

@@ -37,6 +37,7 @@ var commands = [command.LastKind + 1]commandDef{
 	command.KindCancel:         {rule: apply((*state).cancel), heavy: true, routine: true},
 	command.KindRestoreBegin:   {rule: apply((*state).beginRestore)},
 	command.KindRestoreRequest: {rule: applyOrStop((*state).applyRestoreRequest), routine: true},
+	command.KindJobSteps:       {rule: apply((*state).finishSteps), heavy: true, routine: true, needs: feature{level: secondLevel, name: "job steps in any order"}},
 }
 
 // commandDef says how the state machine treats one kind of command.

@@ -65,6 +65,9 @@ func (m *Machine) CheckEnabled(b []byte) error {
 	return nil
 }
 
+// Allows reports whether the cluster's feature level allows a kind of command. Once true, that stays so.
+func (m *Machine) Allows(kind command.Kind) bool { return m.Feature() >= commands[kind].needs.level }
+
 // usedByPut reports whether an encoded ChannelPut uses the feature. It leaves malformed input to Apply.
 func (f feature) usedByPut(b []byte) bool {
 	c, err := command.Decode(b)

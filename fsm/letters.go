@@ -17,6 +17,7 @@ type letterRange struct {
 	first   uint64
 	letters []letterSlot
 
+	// From feature level 2, a failed replay overwrites the description of the failure (setLatestFailure).
 	poison   bool
 	class    delivery.Class
 	cause    delivery.Cause
@@ -353,7 +354,7 @@ func (m *Machine) letterPage(page []FailedDelivery, q LetterQuery) (_ []FailedDe
 			continue
 		}
 		for _, e := range c.byIndex() {
-			if (q.Emitter != "" && e.name != q.Emitter) || (q.Replayable && m.mu.jobs.overLetters(e.ref()) != nil) {
+			if (q.Emitter != "" && e.name != q.Emitter) || (q.Replayable && m.mu.jobOverLetters(e.ref(), anyJob) != nil) {
 				continue
 			}
 

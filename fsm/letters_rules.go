@@ -65,6 +65,11 @@ func (e *emitter) insertLetters(d *letterRange) {
 
 // updateLetters applies a replay outcome or a discard to the open dead letters in its range.
 func (s *state) updateLetters(e *emitter, o *command.Outcome) {
+	// A retried proposal finds no claim.
+	if o.Kind == delivery.ReplayFailed && s.feature >= secondLevel && e.claims[o.First] != nil {
+		s.setLatestFailure(e, o)
+	}
+
 	for i := max(e.lettersAt(o.First)-1, 0); i < len(e.letters) && e.letters[i].first <= o.Last; {
 		d := e.letters[i]
 		open := false
@@ -125,6 +130,68 @@ func (s *state) updateLetter(e *emitter, d *letterRange, l *letterSlot, seq uint
 	default:
 		e.discarded++
 	}
+}
+
+// setLatestFailure makes a failed replay the failure by which its open dead letters are shown, grouped and selected. It returns
+// their ranges, which have no other open letters. The stamp stays, because a selection by time means the first failure.
+func (s *state) setLatestFailure(e *emitter, o *command.Outcome) (changed []*letterRange) {
+	s.splitLetters(e, o.First)
+	s.splitLetters(e, o.Last+1)
+
+	for _, d := range e.letters[max(e.lettersAt(o.First)-1, 0):e.lettersAt(o.Last)] {
+		from := min(o.First-min(o.First, d.first), uint64(len(d.letters)))
+		to := min(o.Last-d.first, uint64(len(d.letters))-1) + 1
+		if from >= to || !anyOpen(d.letters[from:to]) {
+			continue
+		}
+
+		// A rejection is final, or a 400 followed by a 503 would resume the scheduled replays.
+		for i := range d.letters {
+			l := &d.letters[i]
+			l.replayRejected = d.rejected(l) || delivery.RejectedForGood(o.Class, o.Cause)
+		}
+
+		d.class, d.status, d.reason = o.Class, o.Status, o.Reason
+		d.fingerprint = o.Fingerprint
+		d.at = o.At
+
+		// Having been left out of its batch decides a letter's batch id, and whether the filter applies again.
+		if !d.cause.LeftOut() && !o.Cause.LeftOut() {
+			d.cause = o.Cause
+		}
+
+		s.markDirty(d.row)
+		changed = append(changed, d)
+	}
+
+	s.entry.news.letters.add(e.ch)
+	return changed
+}
+
+// splitLetters lets a new range begin at seq, if the range that contains seq has open letters on both sides of that place.
+func (s *state) splitLetters(e *emitter, seq uint64) {
+	d, l := e.letterAt(seq)
+	if l == nil {
+		return
+	}
+	before, rest := d.letters[:seq-d.first], d.letters[seq-d.first:]
+	if !anyOpen(before) || !anyOpen(rest) {
+		return
+	}
+
+	second := *d
+	second.first = seq
+	second.letters = rest
+	second.row = rowKey(tableDead, e.ch.index, e.index, seq)
+	d.letters = slices.Clip(before)
+
+	e.insertLetters(&second)
+	s.markDirty(d.row)
+	s.markDirty(second.row)
+}
+
+func anyOpen(letters []letterSlot) bool {
+	return slices.ContainsFunc(letters, func(l letterSlot) bool { return !l.closed })
 }
 
 // indexLetters adds the open letters of d to the index by id.

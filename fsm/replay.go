@@ -132,7 +132,7 @@ func (s *state) claimLetter(e *emitter, seq uint64, c *command.ReplayClaim) deli
 		}
 		return delivery.LetterInProgress
 	}
-	if j := s.jobs.overLetters(e.ref()); j != nil && (c.Scheduled || (j.Next <= seq && seq <= j.Last)) {
+	if s.jobOverLetters(e.ref(), func(j *Job) bool { return c.Scheduled || (j.Next <= seq && seq <= j.Last) }) != nil {
 		return delivery.LetterInProgress
 	}
 

@@ -21,9 +21,10 @@ type RetryInfo struct {
 	Cause                   delivery.Cause
 	Status                  uint16
 	Reason                  string
-	Attempted               bool  // at-most-once: the only attempt was allowed, so it may have been made
-	Paused                  int64 // nanoseconds for which the emitter was paused since FirstFailed
-	command.Wait                  // after the last attempt
+	Fingerprint             delivery.Fingerprint // only of a stuck batch, and only from feature level 2
+	Attempted               bool                 // at-most-once: the only attempt was allowed, so it may have been made
+	Paused                  int64                // nanoseconds for which the emitter was paused since FirstFailed
+	command.Wait                                 // after the last attempt
 }
 
 // noteAttempt updates the retry state of the batch containing o.First.
@@ -56,6 +57,11 @@ func (s *state) noteAttempt(e *emitter, o *command.Outcome) {
 	t.Class, t.Status, t.Reason = o.Class, o.Status, o.Reason
 	t.Cause = o.Cause
 	s.setWait(e, t, o.Wait)
+
+	t.Fingerprint = 0
+	if s.feature >= secondLevel && !o.Wait.Head.IsZero() {
+		t.Fingerprint = o.Fingerprint
+	}
 }
 
 // attemptsOf returns the total attempts at the outcome's batch, including those in o.
@@ -76,7 +82,7 @@ func (e *emitter) attemptsOf(o *command.Outcome) (attempts uint32) {
 //
 //	key    channel, emitter, first seq
 //	value  attempts n, first failed z, last failed z, class n, status n, reason s, attempted b; if any of the rest is set:
-//	       paused z, command.Wait; if set: cause n
+//	       paused z, command.Wait; with a fingerprint: cause 1, fingerprint n; otherwise, if set: cause 1
 func appendRetry(dst []byte, e *emitter, id rowID) ([]byte, bool) {
 	t := e.retries[id.nums[2]]
 	if t == nil {
@@ -90,8 +96,11 @@ func appendRetry(dst []byte, e *emitter, id rowID) ([]byte, bool) {
 	if t.Paused != 0 || t.Wait != (command.Wait{}) || t.Cause != delivery.CauseOther {
 		dst = t.Wait.Append(wire.AppendInt(dst, t.Paused))
 	}
-	if t.Cause != delivery.CauseOther {
+	if t.Cause != delivery.CauseOther || t.Fingerprint != 0 {
 		dst = append(dst, byte(t.Cause))
+	}
+	if t.Fingerprint != 0 {
+		dst = wire.AppendUint(dst, uint64(t.Fingerprint))
 	}
 	return dst, true
 }
@@ -114,8 +123,15 @@ func readRetry(_ *state, e *emitter, id rowID, r *wire.Reader) {
 		t.Paused = r.Int()
 		t.Wait = command.ReadWait(r)
 	}
-	if r.Len() > 0 {
+	switch {
+	case r.Len() == 1:
 		t.Cause = command.ReadCause(r)
+	case r.Len() > 1:
+		t.Cause = delivery.Cause(r.Byte())
+		t.Fingerprint = delivery.Fingerprint(r.Uint32())
+		if !t.Cause.Known() || t.Fingerprint == 0 || t.Head.IsZero() {
+			r.Fail("cause %d with fingerprint %s", t.Cause, t.Fingerprint)
+		}
 	}
 
 	e.retries[id.nums[2]] = t

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"encoding/hex"
 	"slices"
 
@@ -72,7 +73,7 @@ func (e *emitter) stuckLetter(seq uint64) (FailedDelivery, bool) {
 		At:          t.LastFailed,
 		Epoch:       e.epoch,
 		Owner:       e.owner,
-		Fingerprint: delivery.StatusFingerprint(t.Class, t.Status),
+		Fingerprint: cmp.Or(t.Fingerprint, delivery.StatusFingerprint(t.Class, t.Status)),
 		StuckSince:  t.FirstFailed,
 	}
 	l.StuckEvents = e.pendingIn(c)

@@ -119,6 +119,20 @@ func samples() map[string]Command {
 		"restore-request": RestoreRequest{ID: id, Offset: 299, Body: []byte("\x01an event batch")},
 		"job-move":        JobMove{ID: id, EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Seqs: []uint64{5, 299}, Body: []byte("\x01an event batch")},
 		"job-control":     JobControl{ID: id, State: JobPaused},
+		"job-steps": JobSteps{
+			ID:         id,
+			Epoch:      4,
+			Node:       "n2",
+			Finished:   []SeqRange{{First: 5, Next: 9}, {First: 200, Next: 300}},
+			JobResults: JobResults{Delivered: 2, Failed: 1, Skipped: 4, Failures: []JobFailure{{p(1000, 4), 1, 410, "gone"}}},
+			Discarded:  3,
+			Resolved:   []uint64{5, 299},
+			Filtered:   []uint64{6},
+			FailedLetters: []Outcome{
+				{First: 7, Last: 7, Kind: delivery.ReplayFailed, Attempts: 1, At: 99, Class: delivery.ClassPermanent, Status: 410, Reason: "gone", Fingerprint: 1 << 31},
+			},
+			Stopped: true,
+		},
 		"job-progress": JobProgress{
 			ID:       id,
 			Epoch:    4,

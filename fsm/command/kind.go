@@ -40,6 +40,7 @@ const (
 	KindCancel         Kind = 31
 	KindRestoreBegin   Kind = 32
 	KindRestoreRequest Kind = 33
+	KindJobSteps       Kind = 34
 
 	LastKind Kind = iota // the number of lines above
 )
@@ -82,6 +83,7 @@ var kinds = [LastKind + 1]struct {
 	KindCancel:         {"cancel", decodeCancel},
 	KindRestoreBegin:   {"restore-begin", decodeRestoreBegin},
 	KindRestoreRequest: {"restore-request", decodeRestoreRequest},
+	KindJobSteps:       {"job-steps", decodeJobSteps},
 }
 
 // String returns the name used in docs/internals/format/command.md.

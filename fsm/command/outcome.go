@@ -26,7 +26,7 @@ type Outcome struct {
 	Batch [16]byte
 	// Wait is for Failed only.
 	Wait Wait
-	// Fingerprint is for Dead and Poison only.
+	// Fingerprint is for failures only.
 	Fingerprint delivery.Fingerprint
 }
 
@@ -151,6 +151,9 @@ func appendOutcome(dst []byte, o *Outcome) []byte {
 	return dst
 }
 
+// smallestOutcome is the size of an outcome whose every varint is one byte.
+const smallestOutcome = 16
+
 func readOutcome(r *wire.Reader) Outcome {
 	var o Outcome
 	o.First = r.Uint()
@@ -253,8 +256,7 @@ func (c Outcomes) Append(dst []byte) []byte {
 func decodeOutcomes(r *wire.Reader) Command {
 	c := Outcomes{EmitterRef: readEmitterRef(r), Epoch: r.Uint(), Node: r.String(maxName)}
 
-	const smallest = 16 // bytes of an outcome whose every varint is one byte
-	n := r.Count(smallest)
+	n := r.Count(smallestOutcome)
 	if n > 0 {
 		c.Outcomes = make([]Outcome, 0, min(n, 1024))
 	}

@@ -70,6 +70,7 @@ var commands = map[command.Kind]policy{
 	command.KindClusterInit: {nodes: true},
 	command.KindTick:        {nodes: true},
 	command.KindJobProgress: {nodes: true},
+	command.KindJobSteps:    {nodes: true},
 	command.KindJobMove:     {nodes: true},
 	command.KindCancel:      {nodes: true}, // the owner computes the due times
 	command.KindVerdicts:    {nodes: true},
