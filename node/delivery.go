@@ -232,6 +232,7 @@ func (n *Node) openJobs() {
 		Cluster:    n.cluster,
 		Filters:    n.filters,
 		Queues:     n.queues,
+		Records:    n.volume,
 		Logger:     n.log,
 		PageEvents: n.opts.Sizes.MovePageEvents,
 	})

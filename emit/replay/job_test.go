@@ -350,25 +350,25 @@ func TestAJobLearnsOfEachBlockedLaneOnceAndNamesTheFirstCause(t *testing.T) {
 		return p.Queue(&w.batches[len(w.batches)-1])
 	}
 
-	// End takes the description of an undelivered batch, and returns the keys that this newly blocks.
-	require.Equal(t, []uint64{1}, queueBatchWithKeys(1).End("the first"))
+	queueBatchWithKeys(1).End("the first")
 
 	// The second batch is held up by key 1, and so blocks key 2 as well.
 	second := queueBatchWithKeys(1, 2)
 	require.ErrorIs(t, second.Send(t.Context(), new(fakeSupplier)), ErrBehind)
-	require.Equal(t, []uint64{2}, second.End("the second"))
+	require.Equal(t, []uint64{1, 2}, second.Lanes())
+	second.End("the second")
 
 	// The third is held up by key 2, but turns out to be resolved, so key 3 stays free.
 	resolved := queueBatchWithKeys(2, 3)
 	last := queueBatchWithKeys(3)
 	require.ErrorContains(t, resolved.Send(t.Context(), new(fakeSupplier)), "behind the first")
-	require.Empty(t, resolved.End(""))
+	resolved.End("")
 	require.NoError(t, last.Send(t.Context(), new(fakeSupplier)), "a batch that needs no delivery blocks nothing")
 	last.End("")
 	require.Empty(t, p.order.newest, "a long job does not keep its ended turns")
 
 	p.cfg.Order = spec.OrderTotal
-	require.Empty(t, p.Queue(new(emit.Batch)).End("empty"), "a batch without events is in no lane")
+	require.Empty(t, p.Queue(new(emit.Batch)).Lanes(), "a batch without events is in no lane")
 }
 
 // An empty batch normally counts as done at once. After the job has stopped, Send must return ErrStopping even for that.

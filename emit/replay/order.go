@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 
 	"penstock/emit"
@@ -73,17 +74,19 @@ func (t *Turn) wait(ctx context.Context) error {
 	return nil
 }
 
+// Lanes returns the lanes of the turn's batch.
+func (t *Turn) Lanes() []uint64 { return slices.Clone(t.lanes) }
+
 // End releases the turns that wait for this one. If the batch was not delivered, pass its description in undelivered. The
-// waiting batches are then not sent, nor is any later batch of this Replay in the same lanes, and End returns the newly
-// blocked lanes.
-func (t *Turn) End(undelivered string) (blocked []uint64) {
+// waiting batches are then not sent, nor is any later batch of this Replay in the same lanes.
+func (t *Turn) End(undelivered string) {
 	defer close(t.done)
 
 	if undelivered == "" {
 		t.blocker = ""
 	} else {
 		t.blocker = cmp.Or(t.blocker, undelivered)
-		blocked = t.replay.Block(t.lanes, t.blocker)
+		t.replay.Block(t.lanes, t.blocker)
 	}
 
 	o := t.replay.order
@@ -94,22 +97,16 @@ func (t *Turn) End(undelivered string) (blocked []uint64) {
 			delete(o.newest, lane)
 		}
 	}
-	return blocked
 }
 
-// Block stops the Replay in these lanes because of the batch that undelivered describes. It returns the lanes that were
-// not blocked before.
-func (p *Replay) Block(lanes []uint64, undelivered string) (blocked []uint64) {
+// Block stops the Replay in these lanes because of the batch that undelivered describes.
+func (p *Replay) Block(lanes []uint64, undelivered string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
 	for _, lane := range lanes {
-		if p.blocked[lane] == "" {
-			p.blocked[lane] = undelivered
-			blocked = append(blocked, lane)
-		}
+		p.blocked[lane] = cmp.Or(p.blocked[lane], undelivered)
 	}
-	return blocked
 }
 
 // blockerOf describes the undelivered batch that blocks one of the lanes, or returns "" if none is blocked.

@@ -39,7 +39,7 @@ var rules = map[target.Kind]kindRule{
 	target.Scheduled: {parallel: 1, rate: 20},
 
 	// A job sends a range of dead letters, possibly to another emitter, or a range of delivered events. It sets its own
-	// rate. It makes far fewer attempts than an emitter, because its cursor cannot move past a batch that is being retried.
+	// rate. It makes far fewer attempts than an emitter, because an operator is waiting for its end.
 	target.Job: {attempts: 5, waits: true},
 }
 

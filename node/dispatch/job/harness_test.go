@@ -14,11 +14,13 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
+	"penstock/dlq"
 	"penstock/emit"
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
+	"penstock/internal/loop"
 	"penstock/internal/spec"
 	"penstock/node/dispatch/routing"
 	"penstock/node/internal/testbed"
@@ -38,11 +40,14 @@ type harness struct {
 	response    func(*emit.Batch) emit.Result
 	registry    *prometheus.Registry
 	metrics     *emit.Metrics
-	pendingKeys int // see Deps.PendingKeys
+	pendingKeys int           // see Deps.PendingKeys
+	slowness    time.Duration // is added to the time of each attempt
+	stopCause   error         // with which an owner stops
 
 	mu       sync.Mutex
 	attempts int
 	taken    []taken
+	noted    []dlq.Change
 
 	atOnce, mostAtOnce int // attempts that run
 }
@@ -52,7 +57,17 @@ type taken struct {
 	id, batch string
 }
 
+// inVirtualTime runs a test at the newest feature level.
 func inVirtualTime(t *testing.T, order spec.Order, batch int, test func(*testing.T, *harness)) {
+	atFirstLevel(t, order, batch, func(t *testing.T, h *harness) {
+		h.raiseLevel()
+		test(t, h)
+	})
+}
+
+func (h *harness) raiseLevel() { h.Commit(command.Feature{Level: fsm.FeatureLevel}) }
+
+func atFirstLevel(t *testing.T, order spec.Order, batch int, test func(*testing.T, *harness)) {
 	bed := testbed.New(t)
 	synctest.Test(t, func(t *testing.T) {
 		h := &harness{Bed: bed, t: t, log: bed.Log, response: func(*emit.Batch) emit.Result { return emit.Result{OK: true} }}
@@ -73,15 +88,19 @@ func inVirtualTime(t *testing.T, order spec.Order, batch int, test func(*testing
 }
 
 // Deliver takes between 10 and 70 ms, so concurrent batches overtake each other.
-func (h *harness) Deliver(_ context.Context, b *emit.Batch) emit.Result {
+func (h *harness) Deliver(ctx context.Context, b *emit.Batch) emit.Result {
 	h.mu.Lock()
 	h.atOnce++
 	h.mostAtOnce = max(h.mostAtOnce, h.atOnce)
 	h.mu.Unlock()
 	time.Sleep(time.Duration(7-b.First%7) * 10 * time.Millisecond)
+	cutOff := h.slowness > 0 && !loop.Sleep(ctx, h.slowness)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.atOnce--
+	if cutOff {
+		return emit.Result{Class: delivery.ClassTransient}
+	}
 	h.attempts++
 	res := h.response(b)
 	for _, d := range b.Deliveries {
@@ -90,6 +109,13 @@ func (h *harness) Deliver(_ context.Context, b *emit.Batch) emit.Result {
 		}
 	}
 	return res
+}
+
+func (h *harness) NoteReplays(_ context.Context, failed []dlq.Change) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.noted = append(h.noted, failed...)
+	return nil
 }
 
 func (h *harness) Close() error { return nil }
@@ -149,6 +175,7 @@ func (h *harness) service(log logread.Log) *Service {
 		Log:     logread.NewClusterLog("n1", log, h.Machine, h.Bed),
 		Reader:  logread.New(log, h.Machine, 1<<20),
 		Cluster: h.Bed,
+		Records: h,
 		Filters: routing.NewWorkers(),
 		Logger:  slog.New(slog.DiscardHandler),
 
@@ -160,27 +187,29 @@ func (h *harness) service(log logread.Log) *Service {
 func (h *harness) own() (stop func()) {
 	e := h.Own(h.Emitter("c", h.job().To), "n1")
 	cfg := emit.Config{
-		Channel:      e.Channel,
-		EmitterRef:   e.EmitterRef,
-		Emitter:      e.Spec,
-		Epoch:        e.Epoch,
-		Order:        e.Order,
-		OnKeyFailure: e.OnKeyFailure,
-		Grace:        time.Second,
-		Drain:        time.Second,
-		Pending:      func() uint64 { return 0 },
+		Channel:       e.Channel,
+		EmitterRef:    e.EmitterRef,
+		Emitter:       e.Spec,
+		Epoch:         e.Epoch,
+		Order:         e.Order,
+		OnKeyFailure:  e.OnKeyFailure,
+		Grace:         time.Second,
+		HandoverGrace: 10 * time.Second,
+		Now:           time.Now,
+		Drain:         time.Second,
+		Pending:       func() uint64 { return 0 },
 		Outdated: func() bool {
 			now, _ := h.Machine.Emitter(e.EmitterRef)
 			return now.Spec.Filter != e.Spec.Filter
 		},
 	}
-	ctx, cancel := context.WithCancel(h.t.Context())
+	ctx, cancel := context.WithCancelCause(h.t.Context())
 	var running sync.WaitGroup
 	running.Go(func() {
 		h.service(h.log).Run(ctx, cfg, emit.Deps{Lease: testbed.Lease{}, Target: emit.NewTarget(cfg, h, testbed.Lease{}, h.metrics)})
 	})
 	stop = func() {
-		cancel()
+		cancel(h.stopCause)
 		running.Wait()
 	}
 	h.t.Cleanup(stop)

@@ -40,12 +40,13 @@ const (
 // pending, so the next owner can begin the page again.
 type mover struct {
 	Deps
-	task     *fsm.Job
-	cfg      emit.Config
-	progress *progress
-	pace     *rate.Limiter   // its burst is the size of a page
-	blocked  map[uint64]bool // the order keys of which an event stays in the queue
-	hint     logread.Cursor
+	task    *fsm.Job
+	cfg     emit.Config
+	report  *report
+	next    uint64          // the task's cursor
+	pace    *rate.Limiter   // its burst is the size of a page
+	blocked map[uint64]bool // the order keys of which an event stays in the queue
+	hint    logread.Cursor
 
 	timetable *emit.Timetable // nil until its first use
 }
@@ -53,12 +54,13 @@ type mover struct {
 // move works on a move task until it ends or is paused, ctx ends, or an error occurs.
 func (s *Service) move(ctx context.Context, j *fsm.Job, cfg emit.Config) error {
 	m := mover{
-		Deps:     s.deps,
-		task:     j,
-		cfg:      cfg,
-		progress: newProgress(s.deps, j, cfg.Epoch, nil),
-		pace:     rate.NewLimiter(rate.Inf, s.deps.PageEvents),
-		blocked:  map[uint64]bool{},
+		Deps:    s.deps,
+		task:    j,
+		cfg:     cfg,
+		report:  newReport(s.deps, j.ID, cfg.Epoch),
+		next:    j.Next,
+		pace:    rate.NewLimiter(rate.Inf, s.deps.PageEvents),
+		blocked: map[uint64]bool{},
 	}
 	if every := time.Duration(j.Interval); every > 0 {
 		m.pace = rate.NewLimiter(rate.Every(every), min(max(1, int(pageTime/every)), m.PageEvents))
@@ -67,7 +69,7 @@ func (s *Service) move(ctx context.Context, j *fsm.Job, cfg emit.Config) error {
 		m.blocked[key] = true
 	}
 
-	for m.progress.cmd.Next <= j.Last {
+	for m.next <= j.Last {
 		// The task may have been started or resumed after a change or a pause (P18), and the state machine doesn't check
 		// which runner moves a page. Run calls this again if the change is undone.
 		if cfg.Outdated != nil && cfg.Outdated() {
@@ -92,7 +94,7 @@ func (m *mover) movePage(ctx context.Context) error {
 	}
 
 	// If the cursor did not move, the queue's filter has not been evaluated for the next event yet.
-	if next == m.progress.cmd.Next {
+	if next == m.next {
 		return m.awaitVerdicts(ctx)
 	}
 
@@ -105,14 +107,20 @@ func (m *mover) movePage(ctx context.Context) error {
 		}
 	}
 
-	m.progress.cmd.Next = next
-	return m.progress.commit(ctx)
+	return m.advanceTo(ctx, next)
+}
+
+// advanceTo commits the results of the events before next.
+func (m *mover) advanceTo(ctx context.Context, next uint64) error {
+	m.report.finish(m.next, next)
+	m.next = next
+	return m.report.commit(ctx)
 }
 
 // awaitVerdicts waits a little for the verdict of the next event, or fails the rest of the task if it can't come. After too many
 // failures of the filter, the verdicts wait until the queue has made poison of them, which it can't while the task holds them.
 func (m *mover) awaitVerdicts(ctx context.Context) error {
-	next := m.progress.cmd.Next
+	next := m.next
 	if undecided := m.Machine.UndecidedOf(m.task.EmitterRef); !undecided.AwaitsPoison || undecided.First > next {
 		loop.Sleep(ctx, pollInterval)
 		return nil
@@ -124,7 +132,7 @@ func (m *mover) awaitVerdicts(ctx context.Context) error {
 	}
 
 	left := m.task.Last + 1 - next
-	m.progress.cmd.Add(command.JobResults{
+	m.report.Add(command.JobResults{
 		Failed: left,
 		Failures: []command.JobFailure{{
 			Position: first.Position,
@@ -133,8 +141,7 @@ func (m *mover) awaitVerdicts(ctx context.Context) error {
 				"let the queue run until the failed events have become poison, then start another move",
 		}},
 	})
-	m.progress.cmd.Next = m.task.Last + 1
-	return m.progress.commit(ctx)
+	return m.advanceTo(ctx, m.task.Last+1)
 }
 
 // readPage returns the next events by their destination, and the cursor after them. It counts those that stay.
@@ -142,7 +149,7 @@ func (m *mover) readPage(ctx context.Context) (byQueue map[string][]emit.Deliver
 	byQueue = map[string][]emit.Delivery{}
 	queue, _ := m.Machine.Emitter(m.task.EmitterRef)
 	last := min(queue.DecidedSeq, m.task.Last)
-	next = m.progress.cmd.Next
+	next = m.next
 
 	var events int
 	var bytes uint64
@@ -197,7 +204,7 @@ func (m *mover) load(ctx context.Context, b fsm.Batch) (item, error) {
 
 // destinationOf returns the queue to which an event moves. If the event stays, it counts that and returns "".
 func (m *mover) destinationOf(it *item) string {
-	results := &m.progress.cmd.JobResults
+	results := &m.report.JobResults
 
 	// Skip an event that no worker would receive.
 	if it.Invalid || it.Event.Addressees().Excludes(m.task.Emitter) {
@@ -252,5 +259,5 @@ func (m *mover) delayed(it *item) bool {
 }
 
 func (m *mover) fail(it *item, reason string) {
-	m.progress.cmd.Add(command.JobResults{Failed: 1, Failures: []command.JobFailure{{Position: it.Position, Events: 1, Reason: "not moved: " + reason}}})
+	m.report.Add(command.JobResults{Failed: 1, Failures: []command.JobFailure{{Position: it.Position, Events: 1, Reason: "not moved: " + reason}}})
 }

@@ -45,7 +45,7 @@ type pendingEnds struct {
 	failed      bool // an event has failed behind these, and no later one may overtake that event either
 }
 
-// obstacle returns the reason why the event must not be sent, or "". If this is the first such event of its key, it also returns
+// obstacle returns the reason why the event must not be sent, or "". It then also returns
 // the key, which the job must keep blocked after a failover. Successive calls must have ascending events.
 func (p *pendingKeys) obstacle(ctx context.Context, it item) (reason string, blocked []uint64, _ error) {
 	key, ordered := p.keyOf(it.OrderKey)
@@ -72,9 +72,8 @@ func (p *pendingKeys) obstacle(ctx context.Context, it item) (reason string, blo
 		}
 		ends.failed = true
 		p.byKey[key] = ends
-		blocked = []uint64{key}
 	}
-	return "an earlier event with its key is still pending; replay it once that one is delivered or discarded", blocked, nil
+	return "an earlier event with its key is still pending; replay it once that one is delivered or discarded", []uint64{key}, nil
 }
 
 // keyOf returns the key by which the emitter orders an event, or false if it doesn't order that event.

@@ -2,157 +2,181 @@ package job
 
 import (
 	"context"
-	"fmt"
+	"maps"
 	"slices"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"penstock/fsm"
 	"penstock/fsm/command"
-	"penstock/internal/loop"
 )
 
-// A job commits its progress after commitInterval, or earlier if the command lists commitItems letters and keys.
+// A job commits its progress after commitInterval, or earlier if the command lists commitItems letters and keys. A failure
+// counts as failureItems, because it has a reason.
 const (
 	commitInterval = 200 * time.Millisecond
 	commitItems    = 8192
+	failureItems   = 16
 )
 
-// progress collects the results of consecutive steps and commits them.
+// progress decides when the results of a run's steps are committed.
 type progress struct {
-	deps Deps
-	cmd  command.JobProgress
-	stop func() // called when the job has ended
+	*report
+	job    *fsm.Job
+	window *semaphore.Weighted
+	// mayAct reports whether the job is running, under the settings with which its steps were read.
+	mayAct func() bool
+	// stop ends the run. Its running attempts still finish.
+	stop func()
+
+	held    map[uint64]*step // finished steps that can't be reported yet, by their first sequence number
+	blocked map[uint64]bool  // the order keys that the job's results have already
+	// retrying has the last failures of the dead letters whose steps were interrupted.
+	retrying []command.Outcome
 }
 
-func newProgress(deps Deps, j *fsm.Job, epoch uint64, stop func()) *progress {
-	return &progress{
-		deps: deps,
-		stop: stop,
-		cmd: command.JobProgress{
-			ID:    j.ID,
-			Epoch: epoch,
-			Node:  deps.NodeID,
-			From:  j.Next,
-			Next:  j.Next,
-		},
+func newProgress(r *report, j *fsm.Job) *progress {
+	p := &progress{report: r, job: j, held: map[uint64]*step{}, blocked: map[uint64]bool{}}
+	for _, key := range j.Blocked {
+		p.blocked[key] = true
 	}
+	return p
 }
 
-// follow commits the window's steps in order, up to its end or to the first interrupted step. mayAct reports whether the job is
-// running, under the settings with which its steps were read. stopped is closed when the run is over.
-func (p *progress) follow(ctx context.Context, window <-chan *step, mayAct func() bool, stopped <-chan struct{}) error {
+// follow commits the results of the steps that arrive on ended, until that is closed. stopped is closed when the run is over.
+func (p *progress) follow(ctx context.Context, ended <-chan *step, stopped <-chan struct{}) error {
 	tick := time.NewTicker(commitInterval)
 	defer tick.Stop()
 
-	var (
-		head *step
-		next = window        // nil while there is a head
-		done <-chan struct{} // the head's, or nil
-	)
-	for {
+	for ended != nil || (len(p.held) > 0 && stopped != nil) {
 		select {
-		case head = <-next:
-			if head == nil {
-				return p.commit(ctx)
+		case st, open := <-ended:
+			if open {
+				p.take(st)
+			} else {
+				ended = nil
 			}
-			next, done = nil, head.done
-			continue
-		case <-done:
-			if !head.made {
-				return p.commit(ctx)
-			}
-
-			// Closing poison as filtered is final, but has no attempt at which a pause or a corrected filter would be noticed.
-			if len(head.filtered) > 0 && !mayAct() {
-				if err := p.commit(ctx); err != nil {
-					return err
-				}
-
-				if !p.awaitResumption(tick.C, mayAct, stopped) {
-					if !p.hasEnded() {
-						return nil // The next run judges these letters again.
-					}
-
-					// No run follows, so leave them open, but go on to record what the later steps have already delivered.
-					head.results.Skipped -= uint64(len(head.filtered))
-					head.filtered = nil
-				}
-			}
-
-			next, done = window, nil
-			p.cmd.Add(head.results)
-			p.cmd.Add(head.rejected)
-			p.cmd.Filtered = append(p.cmd.Filtered, head.filtered...)
-			p.cmd.Next = head.next
-			p.cmd.Resolved = append(p.cmd.Resolved, head.resolved...)
-			p.cmd.Rejected = append(p.cmd.Rejected, head.rejectedLetters...)
-			if len(p.cmd.Resolved)+len(p.cmd.Filtered)+len(p.cmd.Rejected)+len(p.cmd.Blocked) < commitItems {
+			if p.items() < commitItems {
 				continue
 			}
+		case <-stopped:
+			stopped = nil
 		case <-tick.C:
-			p.stopIfEnded()
+			p.reportHeld()
+			if p.hasEnded() {
+				p.stop()
+			}
 		}
 
 		if err := p.commit(ctx); err != nil {
 			return err
 		}
 	}
+
+	p.reportHeld()
+
+	// A failure changes the cause of a dead letter, so a job that went on might no longer select it.
+	if p.deps.Machine.JobIsStopping(p.ID) {
+		p.FailedLetters = append(p.FailedLetters, p.retrying...)
+		p.Stopped = true
+	}
+	return p.commit(ctx)
 }
 
-// awaitResumption waits until the job may act again, and returns false if its run is stopped first.
-func (p *progress) awaitResumption(ticks <-chan time.Time, mayAct func() bool, stopped <-chan struct{}) bool {
-	for !mayAct() {
-		select {
-		case <-ticks:
-			p.stopIfEnded()
-		case <-stopped:
-			return false
-		}
+func (p *progress) items() int {
+	return len(p.Finished) + len(p.Resolved) + len(p.Filtered) + len(p.Blocked) + failureItems*len(p.FailedLetters)
+}
+
+func (p *progress) take(st *step) {
+	if !st.made {
+		p.reportInterrupted(st)
+		return
 	}
+
+	p.held[st.first] = st
+	for st != nil && p.tryReport(st) {
+		st = p.held[st.next]
+	}
+}
+
+func (p *progress) reportHeld() {
+	for _, first := range slices.Sorted(maps.Keys(p.held)) {
+		p.tryReport(p.held[first])
+	}
+}
+
+// tryReport adds a held step to the report and frees its place in the window, unless it has to wait.
+func (p *progress) tryReport(st *step) bool {
+	// Closing poison as filtered is final, but has no attempt at which a pause or a corrected filter would be noticed. So it
+	// waits for the step before it, as all steps do below feature level 2.
+	closesPoison := len(st.filtered) > 0
+	if st.previous != nil && !st.previous.reported && (closesPoison || !p.deps.Machine.Allows(command.KindJobSteps)) {
+		return false
+	}
+
+	if closesPoison && !p.mayAct() {
+		if !p.hasEnded() {
+			return false // If the run ends first, the next one judges these letters again.
+		}
+		st.results.Skipped -= uint64(len(st.filtered))
+		st.filtered = nil
+	}
+
+	p.finish(st.first, st.next)
+	p.addResults(st.results)
+	p.addResults(st.rejected)
+	p.Discarded += st.discarded
+	p.resolve(st)
+	p.Filtered = append(p.Filtered, st.filtered...)
+	p.FailedLetters = append(p.FailedLetters, st.failedLetters...)
+
+	st.reported = true
+	st.previous = nil
+	delete(p.held, st.first)
+	p.window.Release(st.weight)
 	return true
 }
 
-func (p *progress) stopIfEnded() {
-	if p.hasEnded() {
-		p.stop()
+// addResults adds each blocked key only once. Every step names its own, because any of them may be committed first.
+func (p *progress) addResults(results command.JobResults) {
+	results.Blocked = slices.DeleteFunc(results.Blocked, func(key uint64) bool {
+		known := p.blocked[key]
+		p.blocked[key] = true
+		return known
+	})
+	p.Add(results)
+}
+
+// reportInterrupted reports the events that the destination has taken from a batch whose others were still being retried. The
+// rest of the step stays unfinished.
+func (p *progress) reportInterrupted(st *step) {
+	if !p.deps.Machine.Allows(command.KindJobSteps) {
+		return
+	}
+	p.retrying = append(append(p.retrying, st.failedLetters...), st.retrying...)
+
+	// A batch of dead letters can reach beyond its step, but only a finished part keeps a report from counting twice.
+	before := len(p.Finished)
+	for _, seq := range st.delivered {
+		if st.first <= seq && seq < st.next {
+			p.finish(seq, seq+1)
+		}
+	}
+	if len(p.Finished) > before {
+		p.Delivered += uint64(len(st.delivered))
+		p.resolve(st)
+	}
+}
+
+// resolve closes the dead letters that a step has delivered.
+func (p *progress) resolve(st *step) {
+	if p.job.Resolves() {
+		p.Resolved = append(p.Resolved, st.delivered...)
 	}
 }
 
 func (p *progress) hasEnded() bool {
-	j, ok := p.deps.Machine.Job(p.cmd.ID)
+	j, ok := p.deps.Machine.Job(p.ID)
 	return !ok || j.State.Final()
-}
-
-// commit proposes the same command until it has a result or ctx ends.
-func (p *progress) commit(ctx context.Context) error {
-	if p.cmd.Next == p.cmd.From {
-		return nil
-	}
-
-	// The dead letters and the poison of one batch can interleave, so the lists may be out of order.
-	slices.Sort(p.cmd.Resolved)
-	slices.Sort(p.cmd.Rejected)
-	res, err := p.propose(ctx)
-	for err != nil && loop.Sleep(ctx, pollInterval) {
-		res, err = p.propose(ctx)
-	}
-	if err != nil {
-		return fmt.Errorf("commit progress: %w", err)
-	}
-	if res.Status != command.OK {
-		return fmt.Errorf("commit progress: %s: %s", res.Status, res.Message)
-	}
-
-	p.cmd.From = p.cmd.Next
-	p.cmd.JobResults = command.JobResults{}
-	p.cmd.Resolved = nil
-	p.cmd.Filtered = nil
-	p.cmd.Rejected = nil
-	return nil
-}
-
-func (p *progress) propose(ctx context.Context) (command.PlainResult, error) {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
-	return command.Commit[command.PlainResult](ctx, p.deps.Cluster, p.cmd)
 }

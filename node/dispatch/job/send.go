@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"penstock/dlq"
 	"penstock/emit"
 	"penstock/emit/replay"
 	"penstock/fsm"
@@ -33,37 +34,40 @@ const failedEvent = "an event that failed"
 // supplier is the replay.Supplier of one step's batch.
 type supplier struct {
 	*step
-	machine *fsm.Machine
-	job     *fsm.Job
-	cfg     *emit.Config
+	deps *Deps
+	job  *fsm.Job
+	cfg  *emit.Config
 	// outdated reports whether the batch was built, or would be sent, under settings that have changed since.
 	outdated func() bool
 }
 
-// send delivers the batch or gives it up, unless ctx ends first. It ends the turn and the step.
-func (s supplier) send(ctx context.Context, turn *replay.Turn) {
-	defer close(s.done)
+// send delivers the batch or gives it up, unless ctx ends first. It then passes the step to ended, and ends the turn.
+func (s supplier) send(ctx context.Context, turn *replay.Turn, ended chan<- *step) {
 	err := turn.Send(ctx, s)
 	behind := errors.Is(err, replay.ErrBehind)
 	if behind {
 		s.fail(s.batch.Deliveries, emit.Result{Reason: "not sent: " + err.Error()})
 	}
-
 	s.made = err == nil || behind
+
+	var undelivered string
+	if s.results.Failed > 0 && (!s.job.FromLog || s.cfg.OnKeyFailure == "park") {
+		undelivered = failedEvent
+		s.results.Blocked = turn.Lanes()
+	}
 
 	// Free the events, because the step may stay in the window for a long time.
 	s.batch.Deliveries = nil
 
-	if s.results.Failed > 0 && (!s.job.FromLog || s.cfg.OnKeyFailure == "park") {
-		s.results.Blocked = turn.End(failedEvent)
-	} else {
-		turn.End("")
-	}
+	// This comes before the end of the turn. Otherwise the next step of a key could be committed first, and after a crash
+	// this one would be sent again behind it.
+	ended <- s.step
+	turn.End(undelivered)
 }
 
 // Ready fails unless the job may send now. It also removes the dead letters that were resolved since they were read.
 func (s supplier) Ready() (err error) {
-	if j, _ := s.machine.Job(s.job.ID); j.State != command.JobRunning {
+	if j, _ := s.deps.Machine.Job(s.job.ID); j.State != command.JobRunning {
 		return errors.New("the job does not run")
 	}
 
@@ -76,7 +80,7 @@ func (s supplier) Ready() (err error) {
 	}
 
 	s.batch.Deliveries = slices.DeleteFunc(s.batch.Deliveries, func(d emit.Delivery) bool {
-		letter, open := s.machine.DeadLetterOf(s.job.EmitterRef, d.Seq)
+		letter, open := s.deps.Machine.DeadLetterOf(s.job.EmitterRef, d.Seq)
 		if letter.Claimed && s.job.Resolves() {
 			err = errors.New("a replay that began before the job has the dead letter")
 		}
@@ -93,6 +97,8 @@ func (supplier) Reserve() error { return nil }
 // if the batch gets no further attempt (v.Last).
 func (s supplier) Settle(charged replay.AttemptResult) {
 	var rest []emit.Delivery
+	s.retrying = nil
+
 	parks := s.cfg.OnKeyFailure == "park" && len(emit.LaneKeys(s.cfg.Order, s.batch.Deliveries)) > 0
 	for run, res := range charged.Runs(s.batch.Deliveries) {
 		switch {
@@ -100,11 +106,12 @@ func (s supplier) Settle(charged replay.AttemptResult) {
 			s.succeed(run)
 		case charged.Last, res.Class.BlamesEvents():
 			s.fail(run, res)
-			s.noteRejection(run, res)
+			s.failedLetters = append(s.failedLetters, s.recordFailure(run, res, 1)...)
 			// The sink has held back the later events. A retry would let them overtake the rejected one.
 			charged.Last = charged.Last || (parks && res.Class == delivery.ClassPermanent)
 		default:
 			rest = append(rest, run...)
+			s.retrying = append(s.retrying, s.recordFailure(run, res, 0)...)
 		}
 	}
 	s.batch.Deliveries = rest
@@ -112,21 +119,45 @@ func (s supplier) Settle(charged replay.AttemptResult) {
 
 func (s supplier) succeed(deliveries []emit.Delivery) {
 	s.results.Delivered += uint64(len(deliveries))
-	if s.job.Resolves() {
-		for i := range deliveries {
-			s.resolved = append(s.resolved, deliveries[i].Seq)
-		}
+	for i := range deliveries {
+		s.delivered = append(s.delivered, deliveries[i].Seq)
 	}
 }
 
-// noteRejection keeps the schedule from replaying dead letters that their destination has now rejected for good.
-func (s supplier) noteRejection(deliveries []emit.Delivery, res emit.Result) {
-	if !s.job.Resolves() || !delivery.RejectedForGood(res.Class, res.Cause) {
-		return
+// recordFailure adds a failed attempt to the records of dead letters, and returns the outcomes that would make it their cause.
+// replays is 1 if the job gives them up, because all of its attempts together count as one failed replay.
+func (s supplier) recordFailure(deliveries []emit.Delivery, res emit.Result, replays uint32) (outcomes []command.Outcome) {
+	if !s.job.Resolves() {
+		return nil
 	}
+	attempt := delivery.Attempt{At: s.cfg.Now(), Class: res.Class, Status: res.Status, Reason: emit.OneLine(res.Reason), Body: res.Body}
+
+	var changes []dlq.Change
 	for i := range deliveries {
-		s.rejectedLetters = append(s.rejectedLetters, deliveries[i].Seq)
+		if letter, open := s.deps.Machine.DeadLetterOf(s.job.EmitterRef, deliveries[i].Seq); open {
+			changes = append(changes, dlq.Change{ID: letter.ID, RedeliveryCount: int(letter.Redeliveries + replays), Attempt: &attempt})
+		}
 	}
+	if err := s.deps.Records.NoteReplays(context.Background(), changes); err != nil {
+		s.deps.Logger.Warn("cannot write the result of a replay to the dead-letter volume", "error", err)
+	}
+
+	fingerprint := delivery.FingerprintOf(s.cfg.IDKey, attempt)
+	for _, r := range emit.ContiguousRanges(deliveries) {
+		outcomes = append(outcomes, command.Outcome{
+			First:       r.First,
+			Last:        r.Last,
+			Kind:        delivery.ReplayFailed,
+			Attempts:    replays,
+			At:          attempt.At.UnixNano(),
+			Class:       attempt.Class,
+			Cause:       res.Cause,
+			Status:      uint16(attempt.Status),
+			Reason:      attempt.Reason,
+			Fingerprint: fingerprint,
+		})
+	}
+	return outcomes
 }
 
 func (s *step) fail(deliveries []emit.Delivery, res emit.Result) {

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"time"
 
+	"penstock/dlq"
 	"penstock/emit"
 	"penstock/fsm"
 	"penstock/fsm/command"
@@ -32,6 +33,11 @@ type Cluster interface {
 	ReadIndex(ctx context.Context) (uint64, error)
 }
 
+// Records is the part of dlq.Volume that keeps the responses to failed replays.
+type Records interface {
+	NoteReplays(ctx context.Context, failed []dlq.Change) error
+}
+
 // Deps are the parts a Service works with. All but the last two are required.
 type Deps struct {
 	NodeID  string
@@ -41,6 +47,7 @@ type Deps struct {
 	Cluster Cluster
 	Filters *routing.Workers
 	Queues  Queues
+	Records Records
 	Logger  *slog.Logger
 
 	// PageEvents replaces the number of events in a page of a move task, and PendingKeys the number of pending keys that a
@@ -62,10 +69,14 @@ func New(deps Deps) *Service {
 }
 
 // Run works on the jobs that send to one emitter until ctx ends. Call it on the emitter's owner, with the arguments
-// of its emit.Run. Running attempts then get cfg.Grace to finish, and their results cfg.Drain to commit.
+// of its emit.Run. Running attempts then get as long to finish as that Run's own, and their results cfg.Drain to commit.
 func (s *Service) Run(ctx context.Context, cfg emit.Config, deps emit.Deps) {
 	for loop.Sleep(ctx, pollInterval) {
 		changed := s.deps.Machine.ChannelChanged(cfg.EmitterRef.ChannelIndex)
+		if err := s.reportStopped(ctx, cfg); err != nil && ctx.Err() == nil {
+			s.deps.Logger.Warn("cannot report the end of a replay job", "channel", cfg.Channel, "emitter", cfg.Emitter.Name, "error", err)
+		}
+
 		j, ok := s.deps.Machine.JobOf(cfg.EmitterRef)
 		if !ok || j.TargetRef() != cfg.EmitterRef || j.State != command.JobRunning {
 			select {
@@ -86,6 +97,18 @@ func (s *Service) Run(ctx context.Context, cfg emit.Config, deps emit.Deps) {
 	}
 }
 
+// reportStopped completes the jobs that ended while this node wasn't running them, and so have no attempts.
+func (s *Service) reportStopped(ctx context.Context, cfg emit.Config) error {
+	for _, id := range s.deps.Machine.StoppingJobs(cfg.EmitterRef) {
+		r := newReport(s.deps, id, cfg.Epoch)
+		r.Stopped = true
+		if err := r.commit(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // resume continues a job. It catches up with the log first, because a stale cursor would redeliver batches.
 func (s *Service) resume(ctx context.Context, id [16]byte, cfg emit.Config, deps emit.Deps) error {
 	readCtx, cancel := context.WithTimeout(ctx, callTimeout)
@@ -104,33 +127,11 @@ func (s *Service) resume(ctx context.Context, id [16]byte, cfg emit.Config, deps
 	}
 }
 
-// step moves a job's cursor to next. It has one batch, or only events that are not sent.
-type step struct {
-	batch           emit.Batch
-	bytes           uint64
-	accepted        int64 // stamp of the batch's first event
-	next            uint64
-	results         command.JobResults
-	rejected        command.JobResults // the events that fail without an attempt
-	resolved        []uint64           // the dead letters to close as delivered
-	filtered        []uint64           // the poison to close as filtered
-	rejectedLetters []uint64           // the dead letters that the destination has rejected for good
-	readInvalid     bool               // an event that was accepted as invalid was read for it
-	made            bool               // the results are complete
-	done            chan struct{}      // closed when the fields no longer change
-}
-
-// read yields the job's remaining steps in log order, until yield returns false or ctx ends.
+// read yields the job's unfinished steps in log order, until yield returns false or ctx ends.
 func (s *Service) read(ctx context.Context, j *fsm.Job, yield func(*step) bool) error {
-	c := &cutter{job: j, yield: yield, open: new(step)}
-	read := s.readLetters
+	c := &cutter{job: j, yield: yield}
 	if j.FromLog {
-		read = s.readEvents
+		return s.readEvents(ctx, j, c)
 	}
-	if err := read(ctx, j, c); err != nil {
-		return err
-	}
-
-	c.cut(j.Last + 1)
-	return nil
+	return s.readLetters(ctx, j, c)
 }
