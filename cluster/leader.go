@@ -32,6 +32,7 @@ type leaderTerm struct {
 	commits *groupCommit
 	grants  *grants
 	reads   readGroup
+	leavers leavers
 }
 
 func (t *leaderTerm) isReady() bool {

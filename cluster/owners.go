@@ -192,7 +192,8 @@ type OwnerNode struct {
 	Live bool
 	// Silent is the time since it last got a lease or was cleared to return, or else since this leader's election.
 	Silent time.Duration
-	// Eligible means that the node is a live and fit voter with all needed entries, and passes Config.AcceptsEmitters.
+	// Eligible means that the node is a live and fit voter with all needed entries, passes Config.AcceptsEmitters,
+	// and is not waiting for its removal.
 	Eligible bool
 }
 
@@ -240,7 +241,7 @@ func (c *Cluster) Owners() (nodes []OwnerNode, mayMove bool) {
 		// A returning node has a lease before it reports. Until then it keeps its emitters and gets no new ones.
 		r, known := c.view.reports.ofVoter(s.oldest())
 		n.Live = n.Live && known && now.Sub(r.heard) < reportFresh
-		n.Eligible = n.Live && voters[id] && c.mayOwn(r) && c.view.isFit(s.oldest())
+		n.Eligible = n.Live && voters[id] && c.mayOwn(r) && c.view.isFit(s.oldest()) && !t.leavers.has(id, now)
 		nodes = append(nodes, n)
 	}
 

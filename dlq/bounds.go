@@ -341,7 +341,7 @@ func (v *Volume) merge(i int) error {
 	// From here on the newer file also contains every record of the older one.
 	for h, p := range v.index.at {
 		if p.number() == older.number {
-			v.index.at[h] = indexEntry(newer.number<<1) | p&1
+			v.index.at[h] = newIndexEntry(newer.number, p.state())
 		}
 	}
 
@@ -352,6 +352,9 @@ func (v *Volume) merge(i int) error {
 	newer.replaced += older.replaced
 	for channel, bytes := range older.channels {
 		newer.charge(channel, bytes)
+	}
+	for ref := range older.emitters {
+		newer.noteEmitter(ref)
 	}
 	newer.oldestDead = oldest(older.oldestDead, newer.oldestDead)
 	newer.oldestPoisoned = oldest(older.oldestPoisoned, newer.oldestPoisoned)

@@ -234,6 +234,6 @@ func TestAMergeKeepsTheStateOfEachRecordAndTheQuotaOfItsChannel(t *testing.T) {
 
 	// The index still knows which record is the poison one, so resolving it lowers the right count.
 	require.NoError(t, v.Update(t.Context(), []Change{{ID: poison.ID, Resolved: true}}))
-	require.Equal(t, 1, v.index.dead)
-	require.Zero(t, v.index.poison)
+	require.Equal(t, 1, v.index.count(Dead))
+	require.Zero(t, v.index.count(Poison))
 }

@@ -17,6 +17,7 @@ import (
 	"penstock/event"
 	"penstock/internal/delivery"
 	"penstock/internal/formats"
+	"penstock/internal/testkit/frozen"
 )
 
 const fixture = "testdata/format/v1/records.jsonl"
@@ -63,6 +64,16 @@ func TestFixtureOfVersion1DecodesForEver(t *testing.T) {
 		require.Empty(t, cmp.Diff(fixtureRecords()[i], r))
 		require.True(t, json.Valid(line), "any JSON tool can read it")
 	}
+}
+
+func TestFixtureOfAParkedEventDecodesForEver(t *testing.T) {
+	parked := record(1)
+	parked.State = Parked
+
+	line := frozen.Equal(t, "testdata/format/v1/parked.jsonl", []byte(lineOf(t, parked)))
+	got, err := ParseLine(line)
+	require.NoError(t, err)
+	require.Empty(t, cmp.Diff(parked, got))
 }
 
 // Operators read the files with their own tools, so each JSON line must have the documented fields.

@@ -100,7 +100,7 @@ func resolved(numbers ...int) (changes []Change) {
 func noneKnownOpen(string) bool { return false }
 
 // allOpen makes Rebuild accept every record.
-func allOpen(string) bool { return true }
+func allOpen(*Record) bool { return true }
 
 // sealAfter makes a volume seal its active file once that holds n test records.
 func sealAfter(n int64) func(*Config) {

@@ -2,6 +2,7 @@ package dlq
 
 import (
 	"bytes"
+	"slices"
 
 	"github.com/cespare/xxhash/v2"
 )
@@ -9,25 +10,30 @@ import (
 // index maps each id to the file with its latest record. It takes about 24 bytes per id, or 120 MB for 5 GB
 // of 1 kB records. Ids with the same 64-bit hash count as one, but Get compares the full id.
 type index struct {
-	at           map[uint64]indexEntry
-	dead, poison int
+	at     map[uint64]indexEntry
+	counts [len(states)]int
 }
 
-// indexEntry is the number of the file that holds the latest record of an id, and whether it is poison.
+// states lists the states in the order of their numbers in an indexEntry.
+var states = [...]State{Dead, Poison, Parked}
+
+// indexEntry is the number of the file that holds the latest record of an id, and the state of that record.
 type indexEntry uint64
 
+const stateBits = 2
+
 func newIndexEntry(number uint64, s State) indexEntry {
-	p := indexEntry(number << 1)
-	if s == Poison {
-		p |= 1
-	}
-	return p
+	return indexEntry(number<<stateBits) | indexEntry(stateNumber(s))
 }
 
-func (p indexEntry) number() uint64 { return uint64(p >> 1) }
-func (p indexEntry) poison() bool   { return p&1 == 1 }
+func stateNumber(s State) int { return max(0, slices.Index(states[:], s)) }
+
+func (p indexEntry) number() uint64 { return uint64(p >> stateBits) }
+func (p indexEntry) state() State   { return states[p&(1<<stateBits-1)] }
 
 func newIndex() index { return index{at: map[uint64]indexEntry{}} }
+
+func (x *index) count(s State) int { return x.counts[stateNumber(s)] }
 
 func hashID(id []byte) uint64 { return xxhash.Sum64(id) }
 
@@ -40,21 +46,11 @@ func (x *index) put(h uint64, p indexEntry) (before uint64, duplicate bool) {
 	}
 
 	x.at[h] = p
-	if p.poison() {
-		x.poison++
-	} else {
-		x.dead++
-	}
+	x.counts[stateNumber(p.state())]++
 	return old.number(), duplicate
 }
 
-func (x *index) sub(p indexEntry) {
-	if p.poison() {
-		x.poison--
-	} else {
-		x.dead--
-	}
-}
+func (x *index) sub(p indexEntry) { x.counts[stateNumber(p.state())]-- }
 
 // drop forgets an id.
 func (x *index) drop(h uint64) {
@@ -86,11 +82,10 @@ func headOf(line []byte) (id []byte, state State, ok bool) {
 	}
 
 	word, _, ok := bytes.Cut(rest, []byte(`"`))
-	switch {
-	case ok && string(word) == string(Dead):
-		return id, Dead, true
-	case ok && string(word) == string(Poison):
-		return id, Poison, true
+	for _, known := range states {
+		if ok && string(word) == string(known) {
+			return id, known, true
+		}
 	}
 	return nil, "", false
 }

@@ -32,7 +32,7 @@ func (v *Volume) Stats() (Stats, error) {
 	}
 
 	st := Stats{Bytes: v.bytes(), SealedFiles: len(v.sealed), PruneFailing: v.pruneFailing}
-	st.Dead, st.Poison = v.index.dead, v.index.poison
+	st.Dead, st.Poison = v.index.count(Dead), v.index.count(Poison)
 	for _, s := range append([]segment{v.active}, v.sealed...) {
 		st.OldestDead = oldest(st.OldestDead, s.oldestDead)
 		st.OldestPoisoned = oldest(st.OldestPoisoned, s.oldestPoisoned)

@@ -12,21 +12,27 @@ import (
 	"penstock/internal/untrusted"
 )
 
-// State distinguishes dead letters from poison.
+// State distinguishes dead letters, poison and parked events.
 type State string
 
 // The states of a record.
 const (
 	Dead   State = "dead"
 	Poison State = "poison"
+	// Parked needs feature level 2, because 0.3.0 would move such a line to the quarantine, where it is never erased.
+	Parked State = "parked"
 )
 
-// Record is the stored form of a dead letter or poison delivery.
+// CauseRebuilt is the Cause of a record that was made from the log, which lacks the attempts and their responses. It is a
+// part of the format, and must never change.
+const CauseRebuilt = "rebuilt from the log"
+
+// Record is the stored form of a dead letter, a poison delivery or a parked event.
 type Record struct {
 	// ID is set by the caller, and must be the same for a delivery on every node and every retry.
 	ID    string
 	State State
-	// At is deadLetteredAt of a dead letter and poisonedAt of a poison record.
+	// At is deadLetteredAt, poisonedAt or parkedAt, depending on the state.
 	At time.Time
 
 	Channel, Emitter string
@@ -55,6 +61,9 @@ type Record struct {
 	// Event is the undelivered event, with its data unchanged.
 	Event event.Event
 }
+
+// Rebuilt reports whether the record lacks the attempts from before it was written.
+func (r *Record) Rebuilt() bool { return r.Cause == CauseRebuilt }
 
 // ConvertTimes applies convert to every time in the record, including zero times.
 func (r *Record) ConvertTimes(convert func(time.Time) time.Time) {
@@ -97,9 +106,12 @@ func (r *Record) line() *line {
 		Event:         eventLine(&r.Event),
 	}
 
-	if r.State == Poison {
+	switch r.State {
+	case Poison:
 		l.PoisonedAt = optional(r.At)
-	} else {
+	case Parked:
+		l.ParkedAt = optional(r.At)
+	default:
 		l.DeadLetteredAt = optional(r.At)
 	}
 
@@ -162,6 +174,8 @@ func (l *line) record() (Record, error) {
 		r.At = value(l.DeadLetteredAt)
 	case Poison:
 		r.At = value(l.PoisonedAt)
+	case Parked:
+		r.At = value(l.ParkedAt)
 	default:
 		return Record{}, fmt.Errorf("dead letter: state %q", l.State)
 	}

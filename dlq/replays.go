@@ -27,9 +27,9 @@ func (v *Volume) RewritePause() time.Duration {
 	return rewritePause(v.bytes())
 }
 
-// NoteReplays adds failed replays to their records. Get, Lines and Export show them at once, but the files follow only in a
-// later Maintain, in Close, or when too many have collected. A crash or a failed write loses them, which is harmless because
-// the replicated state counts the replays.
+// NoteReplays adds failed replays, or further failures of parked events, to their records. Every reader sees them at once, but the
+// files follow only in a later Maintain, in Close, or when too many have collected. A crash or a failed write loses their
+// responses. The replicated state has the rest.
 func (v *Volume) NoteReplays(ctx context.Context, failed []Change) error {
 	if len(failed) == 0 {
 		return nil
@@ -43,7 +43,8 @@ func (v *Volume) NoteReplays(ctx context.Context, failed []Change) error {
 	full := len(v.replays) >= maxUnwrittenReplays
 	v.mu.Unlock()
 
-	if !full {
+	erases := slices.ContainsFunc(failed, func(c Change) bool { return c.ForgetResponses })
+	if !full && !erases {
 		return nil
 	}
 	return v.writeReplays(ctx)

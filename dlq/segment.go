@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"penstock/internal/delivery"
 )
 
 // segment describes one record file.
@@ -18,7 +20,8 @@ type segment struct {
 	records                    int       // lines, including those with a duplicate id
 	replaced                   int       // lines superseded by a later record
 	oldestDead, oldestPoisoned time.Time
-	channels                   map[string]int64 // bytes by channel
+	channels                   map[string]int64             // bytes by channel
+	emitters                   map[delivery.EmitterRef]bool // those with a line in the file
 }
 
 // matches reports whether the file still is as the volume left it.
@@ -43,13 +46,23 @@ func (s *segment) charge(channel string, bytes int64) {
 	s.channels[channel] += bytes
 }
 
-func (s *segment) note(state State, at time.Time) {
+func (s *segment) note(ref delivery.EmitterRef, state State, at time.Time) {
 	s.records++
-	if state == Poison {
-		s.oldestPoisoned = oldest(s.oldestPoisoned, at)
-	} else {
+	s.noteEmitter(ref)
+
+	switch state {
+	case Dead:
 		s.oldestDead = oldest(s.oldestDead, at)
+	case Poison:
+		s.oldestPoisoned = oldest(s.oldestPoisoned, at)
 	}
+}
+
+func (s *segment) noteEmitter(ref delivery.EmitterRef) {
+	if s.emitters == nil {
+		s.emitters = map[delivery.EmitterRef]bool{}
+	}
+	s.emitters[ref] = true
 }
 
 const (

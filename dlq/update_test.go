@@ -40,7 +40,7 @@ func failedReplay(id string, count int) Change {
 	return Change{
 		ID:              id,
 		RedeliveryCount: count,
-		Attempt:         &delivery.Attempt{At: startTime.Add(time.Hour), Class: delivery.ClassTransient, Status: 502, Reason: "again"},
+		Attempt:         &delivery.Attempt{At: startTime.Add(time.Duration(count) * time.Hour), Class: delivery.ClassTransient, Status: 502, Reason: "again"},
 	}
 }
 
@@ -61,7 +61,7 @@ func TestAFailedReplayIsWrittenIntoTheRecordAndTheOthersStayByteForByte(t *testi
 	require.NoError(t, err)
 	require.True(t, ok)
 	require.Equal(t, 4, got.RedeliveryCount)
-	require.Equal(t, record(1).AttemptCount+1, got.AttemptCount)
+	require.Equal(t, record(1).AttemptCount+3, got.AttemptCount, "two replays were never noted, but count")
 	require.Equal(t, "again", got.Attempts[2].Reason)
 	require.Equal(t, record(1).ID, got.ID, "ids never change")
 	require.Equal(t, record(1).Event, got.Event)

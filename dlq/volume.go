@@ -92,6 +92,9 @@ type Volume struct {
 	replays      []Change       // failed replays that are not written yet, oldest first
 	replaysSince time.Time      // when the oldest of them was noted
 	replaysMu    waitlock.Mutex // is held while they are written, and taken before mu
+
+	// mergeMu keeps a record from being added or handed over while another one of its id is merged. It is taken first.
+	mergeMu waitlock.Mutex
 }
 
 const (
@@ -364,7 +367,7 @@ func (v *Volume) appendLines(ctx context.Context, lines []byte, records []Record
 
 // count adds a record to the index and to the statistics of segment s, which has the given number.
 func (v *Volume) count(s *segment, number uint64, r *Record) {
-	s.note(r.State, r.At)
+	s.note(r.EmitterRef, r.State, r.At)
 
 	// When an older file is read again, the records of later files still supersede its own.
 	hash := hashID([]byte(r.ID))

@@ -30,7 +30,7 @@ func (r *runner) wantsMore() bool {
 	}
 
 	// A dead letter keeps its payload for its first write, even if the budget has no room.
-	awaitsVolume := r.letters.blocks() || r.memory.enoughAhead(r.letters.unwritten())
+	awaitsVolume := r.letters.blocks() || r.memory.enoughAhead(r.unwritten())
 	wanted := !awaitsVolume && r.mode.wantsMore()
 	return wanted || r.mode.mustRead()
 }
@@ -41,7 +41,7 @@ func (c *Control) Saturated(ctx context.Context) (bool, error) {
 	response := make(chan bool, 1)
 	err := c.call(ctx, func(r *runner) {
 		hasEnough := !r.mode.wantsMore() || r.farAhead()
-		response <- hasEnough && !r.reader.busy && r.letters.unwritten() == 0 && r.outbox.empty()
+		response <- hasEnough && !r.reader.busy && r.unwritten() == 0 && r.outbox.empty()
 	})
 	if err != nil {
 		return false, err

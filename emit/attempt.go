@@ -19,7 +19,7 @@ import (
 //
 //	delivered                         the outcome is queued, and the next batch of its key may go at once
 //	failed, with retries left         the failure is queued for commit, and the batch waits for its backoff
-//	failed for good, or budget spent  the batch becomes dead letters (letterwriter.go), or is parked (held.go)
+//	failed for good, or budget spent  the batch becomes dead letters (letterwriter.go), or is parked (parkwriter.go, held.go)
 //	poison                            the batch becomes dead letters, even on a channel that parks
 //	withheld, not made or cut off     the batch returns to the schedule, and its retry budget is not charged
 //
@@ -283,21 +283,38 @@ func (p *push) spent(batch *trackedBatch, class delivery.Class) string {
 
 // retryLater reports the failed attempt, and sets the time of the next one, unless that is up to an operator.
 func (p *push) retryLater(batch *trackedBatch, out Outcome) {
+	wasParked := p.run.stuck[batch] == stuckParked
 	next := p.plan(batch, out.Class, out.RetryAfter)
 	if p.run.stuck[batch] != notStuck {
 		out.Head = batch.deliveries[0].Position
 		out.Parked = next.Parked
+		out.Fingerprint = p.cfg.FingerprintOf(&out, batch.responseTo(&out))
+		batch.pushed.fingerprint = out.Fingerprint
 	}
 
+	// next.At is in the cluster's time, while the schedule uses the local monotonic clock, so carry over only the wait.
+	batch.due = time.Now().Add(next.At.Sub(batch.lastFailed))
+
+	switch {
+	case !out.Parked, wasParked && batch.repeatsMistakeInSpec():
+		p.awaitRetry(batch, out)
+	case wasParked:
+		// An operator may send it again at any moment, so it must not wait for the volume.
+		p.run.recordParked(batch, out, next.Spent, nil)
+		p.awaitRetry(batch, out)
+	default:
+		p.run.recordParked(batch, out, next.Spent, func() { p.awaitRetry(batch, out) })
+	}
+}
+
+// awaitRetry reports a failed attempt, and returns the batch to the schedule.
+func (p *push) awaitRetry(batch *trackedBatch, out Outcome) {
 	// The failure is committed so that the next owner can continue the count and the backoff. The retry does not wait for
 	// that.
 	p.run.outbox.note(batch, delivery.Failed, out)
 
-	// next.At is in the cluster's time, while the schedule uses the local monotonic clock, so carry over only the wait.
-	now := time.Now()
-	batch.due = now.Add(next.At.Sub(batch.lastFailed))
 	p.holdIfLast(batch, delivery.Attempt{Class: out.Class, Status: out.Status, Cause: out.Cause, Reason: out.Reason}, out.Parked)
-	p.schedule.add(batch, now)
+	p.schedule.add(batch, time.Now())
 	p.run.memory.shed(batch)
 	p.run.memory.shedResponse(batch)
 }

@@ -14,6 +14,7 @@ import (
 	"penstock/internal/delivery"
 	"penstock/internal/limit/cores"
 	"penstock/internal/spec"
+	"penstock/internal/untrusted"
 )
 
 // Config identifies the emitter of a Run and sets its limits.
@@ -81,6 +82,8 @@ type Config struct {
 	// Resolved, if set, reports whether all deliveries from first to last are resolved. Run polls it for
 	// stuck and spilled batches, because operators may discard them.
 	Resolved func(first, last uint64) bool
+	// RecordsParked, if set, reports whether parked events get records, which depends on the cluster's feature level.
+	RecordsParked func() bool
 }
 
 // Deps holds the dependencies of a Run. All are required unless marked.
@@ -199,6 +202,12 @@ func (d Deps) validate() error {
 		return errors.New("source, proposer, dead letters, lease and target are required")
 	}
 	return nil
+}
+
+// FingerprintOf returns the fingerprint of the failure that out reports. Operators group failed events by it. The response is
+// untrusted text and stays out of the log, so an outcome carries only this hash.
+func (c *Config) FingerprintOf(out *Outcome, response untrusted.Text) delivery.Fingerprint {
+	return delivery.FingerprintOf(c.IDKey, delivery.Attempt{Class: out.Class, Status: out.Status, Reason: out.Reason, Body: response})
 }
 
 func (c *Config) atMostOnce() bool { return c.Semantics == spec.AtMostOnce }

@@ -85,17 +85,22 @@ func TestTheOwnerNamesTheBatchAtTheHeadOfAChainOfLanes(t *testing.T) {
 			require.Equal(t, inFailedBatch, lists429, c)
 		}
 
+		cfg := config()
+		failure := Outcome{Class: delivery.ClassRateLimited, Status: 429, Reason: "slow down"}
+		failed, err := w.control.Inspect(t.Context(), 1, 1)
+		require.NoError(t, err)
 		require.Equal(t, Outcome{
-			First:      1,
-			Last:       2,
-			Kind:       delivery.Failed,
-			Attempts:   1,
-			At:         w.began,
-			Class:      delivery.ClassRateLimited,
-			Status:     429,
-			Reason:     "slow down",
-			RetryAfter: 50 * time.Second,
-			Head:       w.batches[0].Deliveries[0].Position,
+			First:       1,
+			Last:        2,
+			Fingerprint: cfg.FingerprintOf(&failure, failed.Response),
+			Kind:        delivery.Failed,
+			Attempts:    1,
+			At:          w.began,
+			Class:       delivery.ClassRateLimited,
+			Status:      429,
+			Reason:      "slow down",
+			RetryAfter:  50 * time.Second,
+			Head:        w.batches[0].Deliveries[0].Position,
 		}, w.outcomes[0])
 
 		w.inLoop(func(r *runner) {
@@ -107,7 +112,7 @@ func TestTheOwnerNamesTheBatchAtTheHeadOfAChainOfLanes(t *testing.T) {
 
 		// A stopped Run answers neither request.
 		stopCleanly(t, stop)
-		_, err := w.control.Inspect(t.Context(), 1, 1)
+		_, err = w.control.Inspect(t.Context(), 1, 1)
 		require.ErrorContains(t, err, "stopping")
 		require.Equal(t, ReplayNotSent, w.control.Retry(t.Context(), 1).State)
 	})

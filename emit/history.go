@@ -32,6 +32,14 @@ func (m *memory) remember(batch *trackedBatch, out Outcome, body untrusted.Text)
 	batch.history = append(batch.history, a)
 }
 
+// responseTo returns the response to the failure that out reports, if the batch remembers it.
+func (batch *trackedBatch) responseTo(out *Outcome) untrusted.Text {
+	if n := len(batch.history); n > 0 && batch.history[n-1].Reason == out.Reason {
+		return batch.history[n-1].Body
+	}
+	return untrusted.Text{}
+}
+
 // shedResponse drops the response body of the attempt that was just remembered, if memory is short. It is only for a batch
 // that waits for a retry, so that a dead letter always has its last response.
 func (m *memory) shedResponse(batch *trackedBatch) {

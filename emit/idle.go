@@ -46,6 +46,6 @@ func (r *runner) watchIdle() *idleState {
 func (r *runner) isIdle() bool {
 	overdue := !r.delays.overdueSince(r.cfg.Now()).IsZero()
 	tracks := r.waiting > 0 || overdue || r.slots.used > 0 || (r.reservation.size > 0 && r.delays.len() == 0)
-	writes := !r.outbox.empty() || r.letters.blocked || r.letters.unwritten() > 0
+	writes := !r.outbox.empty() || r.letters.blocked || r.unwritten() > 0
 	return r.reader.busy && !tracks && !writes && !r.stop.stopping && r.mode.nextStart().IsZero() && r.mode.idle()
 }

@@ -25,8 +25,8 @@ import (
 // emitter starts no new attempts, since each could add another letter that has nowhere to go. A full volume therefore delays
 // events. It loses none, although they can reach their expire_after meanwhile.
 //
-// The events themselves stay in the log. So when the emitter moves or the volume is lost, the owner rebuilds the records from
-// there, without that history (node/dispatch/deadletter/keeper.go).
+// The events themselves stay in the log. So if the volume is lost, the owner rebuilds the records from there, without that
+// history (node/dispatch/deadletter/keeper.go). After a move, the former owner hands its records over.
 
 // letterWriter writes dead letters to the volume, one write at a time. The loop goroutine calls its methods.
 type letterWriter struct {
@@ -70,13 +70,9 @@ func (w *letterWriter) add(batch *trackedBatch, kind delivery.Kind, class delive
 		out.Reason = cause
 	}
 
-	// Operators group dead letters by their failure, including the response body. That body is untrusted text and stays out
-	// of the log, so the outcome carries only a hash.
-	failure := delivery.Attempt{Class: class, Status: out.Status, Reason: out.Reason}
-	if n := len(batch.history); n > 0 && batch.history[n-1].Reason == out.Reason {
-		failure.Body = batch.history[n-1].Body
+	if out.Fingerprint == 0 {
+		out.Fingerprint = w.cfg.FingerprintOf(&out, batch.responseTo(&out))
 	}
-	out.Fingerprint = delivery.FingerprintOf(w.cfg.IDKey, failure)
 	w.queued = append(w.queued, unwrittenLetter{batch: batch, kind: kind, outcome: out, cause: cause})
 }
 
@@ -85,8 +81,10 @@ func (w *letterWriter) unwritten() int { return len(w.queued) + len(w.writing) }
 
 // blocks reports whether the emitter must start no reads and attempts, because the volume fails or lags.
 func (w *letterWriter) blocks() bool {
-	return w.blocked || w.unwritten() >= max(64, 2*w.cfg.Emitter.Concurrency)
+	return w.blocked || w.unwritten() >= w.maxUnwritten()
 }
+
+func (w *letterWriter) maxUnwritten() int { return max(64, 2*w.cfg.Emitter.Concurrency) }
 
 // due returns the time of the next write. ok is false if nothing is queued, a write is running, or memory is lacking.
 func (w *letterWriter) due() (at time.Time, ok bool) {

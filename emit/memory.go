@@ -233,7 +233,7 @@ func (r *runner) acquireMemory(batch *trackedBatch) (*attemptAccount, bool) {
 	if batch.attempts > 0 && r.slots.retries > 0 {
 		need += r.memory.limit / 4
 	}
-	others := r.slots.used + r.letters.unwritten()
+	others := r.slots.used + r.unwritten()
 	if batch.deliveries == nil && others > 0 && !r.memory.fits(need) {
 		return nil, false
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"penstock/internal/delivery"
+	"penstock/internal/untrusted"
 )
 
 // giveUpPause is the wait after an event could not be read or moved.
@@ -103,7 +104,7 @@ func (p *pull) onSpent(m *message, b Batch, err error) {
 	case err == nil && to != "":
 		p.conclude(m, delivery.Moved, "to the queue "+to)
 	case p.run.parks(m.trackedBatch):
-		p.park(m, spentReason(m, err))
+		p.parkRecorded(m, b, cause, spentReason(m, err))
 	default:
 		out := m.newOutcome(p.cfg.Now())
 		out.Cause = p.spentCause(m)
@@ -137,10 +138,25 @@ func (p *pull) giveUpLater(m *message, err error) {
 	p.toGiveUp.push(m)
 }
 
+// parkRecorded parks the spent message m once it has a record. b has its event.
+func (p *pull) parkRecorded(m *message, b Batch, cause, reason string) {
+	out := m.newOutcome(p.cfg.Now())
+	out.Class = delivery.ClassTransient
+	out.Cause = p.spentCause(m)
+	out.Reason = reason
+	out.Head = m.position
+	out.Parked = true
+	out.Fingerprint = p.cfg.FingerprintOf(&out, untrusted.Text{})
+
+	m.id = b.ID
+	p.run.memory.load(m.trackedBatch, b.Deliveries)
+	p.run.recordParked(m.trackedBatch, out, cause, func() { p.park(m, out) })
+}
+
 // park makes m a stuck batch, which operators can retry or discard like that of any emitter.
-func (p *pull) park(m *message, reason string) {
+func (p *pull) park(m *message, out Outcome) {
 	p.setState(m, parked)
-	p.note(m, Outcome{Class: delivery.ClassTransient, Cause: p.spentCause(m), Reason: reason, Head: m.position, Parked: true})
+	p.note(m, out)
 	p.run.memory.unload(m.trackedBatch)
 	p.run.stuck[m.trackedBatch] = stuckParked
 	p.parkedList = append(p.parkedList, m.trackedBatch)

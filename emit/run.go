@@ -35,6 +35,7 @@ func Run(ctx context.Context, cfg Config, deps Deps) error {
 	r.reader.close()
 	r.outbox.running.Wait()
 	r.letters.running.Wait()
+	r.parked.running.Wait()
 	r.waitAttempts()
 	r.memory.close()
 	r.reservation.account.Set(0)
@@ -47,7 +48,7 @@ func Run(ctx context.Context, cfg Config, deps Deps) error {
 
 // runner is the state of one Run. The loop goroutine owns all fields except channels, contexts and
 // interfaces. Other goroutines do the blocking work: the attempts, and at most three reads, one proposal
-// and one dead-letter write. They report through buffered channels, so their sends never block.
+// and two writes of records. They report through buffered channels, so their sends never block.
 type runner struct {
 	cfg   Config
 	deps  Deps
@@ -58,6 +59,7 @@ type runner struct {
 	reader  *reader
 	outbox  *outbox
 	letters *letterWriter
+	parked  parkWriter
 	memory  memory
 
 	attemptCtx context.Context
@@ -138,6 +140,7 @@ func newRunner(ctx context.Context, cfg Config, deps Deps) *runner {
 	r.reader = newReader(ctx, deps.Source, r.log)
 	r.outbox = newOutbox(&r.cfg, deps, r.meter, r.log)
 	r.letters = newLetterWriter(&r.cfg, deps.DeadLetters, r.log)
+	r.parked.done = make(chan error, 1)
 
 	// Attempts and writes outlive ctx, so that a stopping Run can finish them and commit their outcomes (stop.go). Otherwise
 	// every planned move would cause duplicates.
@@ -220,6 +223,8 @@ func (r *runner) loop(ctx context.Context) error {
 			r.outbox.notify()
 		case err := <-r.letters.done:
 			r.onWritten(err)
+		case err := <-r.parked.done:
+			r.onParkedWritten(err)
 		case <-timer.C:
 		}
 
@@ -239,6 +244,7 @@ func (r *runner) startDue(now time.Time) *idleState {
 	r.startReads(now)
 	r.mode.start(now)
 	r.writeLetters(now)
+	r.writeParked()
 	r.memory.settle()
 	r.outbox.flush(r.writeCtx, now, r.stop.stopping)
 
@@ -336,5 +342,8 @@ func (r *runner) everySecond(now time.Time) {
 
 // mayStart reports whether the runner may start new attempts.
 func (r *runner) mayStart() bool {
-	return !r.leaseLost && !r.stop.stopping && !r.letters.blocks()
+	return !r.leaseLost && !r.stop.stopping && !r.letters.blocks() && r.parked.unwritten() < r.letters.maxUnwritten()
 }
+
+// unwritten returns the number of batches whose records are queued or being written.
+func (r *runner) unwritten() int { return r.letters.unwritten() + r.parked.unwritten() }

@@ -68,7 +68,7 @@ func (r *runner) drained(now time.Time) (bool, error) {
 
 	r.reportUnwritten()
 	busy := r.slots.used > 0 && now.Before(r.stop.leaveAt)
-	if !busy && r.letters.unwritten() == 0 && r.outbox.empty() {
+	if !busy && r.unwritten() == 0 && r.outbox.empty() {
 		return true, nil
 	}
 	if now.Before(r.stop.drainAt) {
@@ -76,7 +76,7 @@ func (r *runner) drained(now time.Time) (bool, error) {
 	}
 
 	r.stopWrites()
-	left := r.letters.unwritten() + r.outbox.uncommitted()
+	left := r.unwritten() + r.outbox.uncommitted()
 	return true, fmt.Errorf("%w: %d left", ErrNotDrained, left)
 }
 

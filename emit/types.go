@@ -40,8 +40,9 @@ type Outcome struct {
 	// Positions lists the positions of First..Last. It is set for Dead and Poison.
 	Positions []event.Position
 	// BatchID is the id for a replay, which is that of the whole batch unless failRun has chosen another. It is set for Dead
-	// and Poison, like Fingerprint.
-	BatchID     string
+	// and Poison.
+	BatchID string
+	// Fingerprint is set for Dead, Poison and ReplayFailed, and for Failed together with Head.
 	Fingerprint delivery.Fingerprint
 	// RetryAfter is the delay that the destination requested, or the length of a lease. It is set for Failed.
 	RetryAfter time.Duration
@@ -55,7 +56,7 @@ type Outcome struct {
 	Parked bool
 }
 
-// DeadLetter is a delivery that was given up, with everything to be recorded on this node's volume.
+// DeadLetter is a delivery that was given up or parked, with everything to be recorded on this node's volume.
 type DeadLetter struct {
 	Channel, Emitter string
 	delivery.EmitterRef
@@ -67,6 +68,10 @@ type DeadLetter struct {
 	Event    event.Event
 	// Poison distinguishes poison from an ordinary dead letter.
 	Poison bool
+	// Parked means that the delivery stays pending. Shrunk then says that its batch has lost events since the last write, which
+	// earlier responses may quote.
+	Parked, Shrunk bool
+
 	Class  delivery.Class
 	Status int
 	// Cause names the rule that ended the retries. Reason is the error of the last attempt.
@@ -97,7 +102,8 @@ type Proposer interface {
 
 // DeadLetterWriter writes dead letters to this node's volume.
 type DeadLetterWriter interface {
-	// Write returns nil only after an fsync of file and directory (I8). After an error, Run retries it.
+	// Write returns nil only after an fsync of file and directory (I8). After an error, Run retries it. The letters of one
+	// call are either all parked or none is. For those, it may defer the write if they have records, and Run doesn't retry.
 	Write(ctx context.Context, letters []DeadLetter) error
 }
 

@@ -108,6 +108,9 @@ func (s *state) raiseFeature(f command.Feature) (command.PlainResult, error) {
 	return command.PlainResult{Status: command.OK}, nil
 }
 
+// RecordsParked reports whether every node can read the records of parked events, so that owners may write them.
+func (m *Machine) RecordsParked() bool { return m.Feature() >= secondLevel }
+
 // Feature returns the feature level of the cluster.
 func (m *Machine) Feature() uint64 {
 	m.mu.RLock()

@@ -232,7 +232,7 @@ func (n *Node) openJobs() {
 		Cluster:    n.cluster,
 		Filters:    n.filters,
 		Queues:     n.queues,
-		Records:    n.volume,
+		Records:    n.deadLetters,
 		Logger:     n.log,
 		PageEvents: n.opts.Sizes.MovePageEvents,
 	})

@@ -214,16 +214,18 @@ func TestTheResultOfAReplayIsProposedUntilItIsCommittedAndThenReachesTheVolume(t
 		require.Equal(t, emit.ReplayFailed, replayAll(t, r, operator, forReal)[0])
 		require.Equal(t, (20+40+80)*time.Millisecond, time.Since(w.began), "the pauses after the three failed proposals")
 
+		failure := delivery.Attempt{Class: delivery.ClassPermanent, Status: 400, Reason: "bad ", Body: untrusted.Stored([]byte("body"))}
 		require.Equal(t, []emit.Outcome{
 			{
-				First:    1,
-				Last:     3,
-				Kind:     delivery.ReplayFailed,
-				Attempts: 1,
-				At:       w.began,
-				Class:    delivery.ClassPermanent,
-				Status:   400,
-				Reason:   "bad ",
+				First:       1,
+				Last:        3,
+				Fingerprint: delivery.FingerprintOf(r.cfg.IDKey, failure),
+				Kind:        delivery.ReplayFailed,
+				Attempts:    1,
+				At:          w.began,
+				Class:       delivery.ClassPermanent,
+				Status:      400,
+				Reason:      "bad ",
 			},
 		}, store.outcomes)
 		require.Equal(t, Result{

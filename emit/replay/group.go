@@ -263,6 +263,9 @@ func (g *letterGroup) finish(res emit.Result) {
 	var outcomes []emit.Outcome
 	for run, res := range res.Runs(g.batch.Deliveries) {
 		out, _ := g.outcomeOf(res, at)
+		if out.Kind == delivery.ReplayFailed {
+			out.Fingerprint = g.cfg.FingerprintOf(&out, res.Body)
+		}
 		for _, p := range emit.ContiguousRanges(run) {
 			if len(outcomes) >= reasonsPerReplay {
 				out.Reason = ""

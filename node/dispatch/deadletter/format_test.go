@@ -12,4 +12,5 @@ func TestCallsBetweenNodesKeepTheirFields(t *testing.T) {
 		recordsMethod.Messages(),
 		replayMethod.Messages(),
 	)
+	frozen.JSON(t, "testdata/format/hand-over.txt", handOverMethod.Messages())
 }

@@ -142,7 +142,7 @@ func TestARebuiltRecordHasAllThatTheClusterKnows(t *testing.T) {
 		Cause:           got.Cause,
 		Reason:          "no",
 		RedeliveryCount: 2,
-		AttemptCount:    6,
+		AttemptCount:    8, // with the replays
 		LastFailedAt:    at,
 		Limits:          delivery.Limits{TTL: 1, MaxAttempts: 2, MaxRetries: 3},
 	}, got)

@@ -9,7 +9,11 @@ import (
 	"time"
 
 	"penstock/cluster/peer"
+	"penstock/dlq"
+	"penstock/fsm"
+	"penstock/internal/delivery"
 	"penstock/internal/limit/cores"
+	"penstock/node/storage/logread"
 )
 
 // recordsMethod asks an owner for the records of dead letters.
@@ -24,6 +28,8 @@ type recordsRequest struct {
 const (
 	// recordsBytes is the size at which a response is cut off. Its last record may exceed the limit.
 	recordsBytes = 1 << 20
+	// recordsPerRequest is the number of ids from which a request is sent.
+	recordsPerRequest = 1000
 	// recordsTimeout limits the wait for one response.
 	recordsTimeout = 20 * time.Second
 )
@@ -34,16 +40,61 @@ type records struct {
 	Lines []byte   `json:"lines"`
 }
 
-// Export writes the records of dead letters from their owner's volume, and returns their number. It leaves out those
-// that were resolved meanwhile. It fails if the owner lacks the record of an open one, as just after a move. channel is
-// that of all the ids, or "" if they are from several.
-func (s *Service) Export(ctx context.Context, w io.Writer, owner, channel string, ids []string) (int, error) {
+// Export writes the records of dead letters or parked batches from their owner's volume, and returns their number. It leaves out
+// those that were resolved meanwhile. It fails if the owner lacks the record of an open one, as just after a move. channel is
+// that of all the letters, or "" if they are from several.
+func (s *Service) Export(ctx context.Context, w io.Writer, owner, channel string, letters []fsm.FailedDelivery) (int, error) {
 	if owner == "" {
 		return 0, errors.New("an emitter with dead letters has no owner at the moment")
 	}
 
+	// A parked batch has a record for each event, so a request is limited by events.
 	n := 0
-	for ids = slices.Clone(ids); len(ids) > 0; {
+	var events []fsm.FailedDelivery
+	var cursor logread.Cursor
+	for i := range letters {
+		if i > 0 && letters[i].ChannelIndex != letters[i-1].ChannelIndex {
+			cursor = logread.Cursor{}
+		}
+		more, err := s.eventsOf(ctx, &letters[i], &cursor)
+		if err != nil {
+			return n, err
+		}
+
+		events = append(events, more...)
+		if len(events) < recordsPerRequest && i < len(letters)-1 {
+			continue
+		}
+		written, err := s.exportEvents(ctx, w, owner, channel, events)
+		n += written
+		if err != nil {
+			return n, err
+		}
+		events = events[:0]
+	}
+	return n, nil
+}
+
+func (s *Service) eventsOf(ctx context.Context, d *fsm.FailedDelivery, cursor *logread.Cursor) ([]fsm.FailedDelivery, error) {
+	if d.State != fsm.StateParked {
+		return []fsm.FailedDelivery{*d}, nil
+	}
+
+	events, err := parkedEvents(ctx, s.deps.Machine, s.deps.Reader, d, cursor)
+	if err != nil {
+		return nil, fmt.Errorf("read a parked batch: %w", err)
+	}
+	return events, nil
+}
+
+func (s *Service) exportEvents(ctx context.Context, w io.Writer, owner, channel string, events []fsm.FailedDelivery) (int, error) {
+	ids := make([]string, len(events))
+	for i := range events {
+		ids[i] = events[i].ID
+	}
+
+	n := 0
+	for len(ids) > 0 {
 		got, err := s.recordsOf(ctx, owner, recordsRequest{Channel: channel, IDs: ids})
 		if err != nil {
 			return n, fmt.Errorf("read the dead letters of node %s: %w", owner, err)
@@ -59,7 +110,10 @@ func (s *Service) Export(ctx context.Context, w io.Writer, owner, channel string
 		}
 	}
 
-	if slices.ContainsFunc(ids, func(id string) bool { return s.Find(id).Open }) {
+	isMissing := func(d fsm.FailedDelivery) bool {
+		return slices.Contains(ids, d.ID) && unfinished(s.deps.Machine, &dlq.Record{EmitterRef: d.EmitterRef, Seq: d.Seq})
+	}
+	if slices.ContainsFunc(events, isMissing) {
 		return n, fmt.Errorf("node %s lacks some records, because it has not written them yet or their files were removed", owner)
 	}
 	return n, nil
@@ -80,9 +134,15 @@ func (s *Service) recordsHere(ctx context.Context, q recordsRequest) (records, e
 		if _, err := s.deps.Cluster.ReadIndex(ctx); err != nil {
 			return records{}, fmt.Errorf("catch up with the log: %w", err)
 		}
-		q.IDs = slices.DeleteFunc(q.IDs, func(id string) bool { return s.deps.Machine.FindLetter(id).Letter.Channel != q.Channel })
+		q.IDs = slices.DeleteFunc(q.IDs, func(id string) bool {
+			return !s.deps.Machine.FindLetter(id).Open && s.deps.Volume.StateOf(id) != dlq.Parked
+		})
 	}
 
-	found, lines, err := s.deps.Volume.Lines(ctx, q.IDs, recordsBytes)
+	inChannel := func(ref delivery.EmitterRef) bool {
+		e, _ := s.deps.Machine.Emitter(ref)
+		return q.Channel == "" || e.Channel == q.Channel
+	}
+	found, lines, err := s.deps.Volume.Lines(ctx, q.IDs, inChannel, recordsBytes)
 	return records{IDs: found, Lines: lines}, err
 }

@@ -70,6 +70,7 @@ func New(deps Deps) *Service {
 	replayMethod.Handle(deps.Cluster, s.replayHere)
 	attemptsMethod.Handle(deps.Cluster, s.attemptsHere)
 	recordsMethod.Handle(deps.Cluster, s.recordsHere)
+	handOverMethod.Handle(deps.Cluster, s.takeOver)
 	return s
 }
 

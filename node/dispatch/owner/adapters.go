@@ -3,6 +3,7 @@ package owner
 import (
 	"context"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"sync/atomic"
 
@@ -15,8 +16,10 @@ import (
 
 // DeadLetterVolume stores this node's dead-letter records.
 type DeadLetterVolume interface {
-	// Append returns once the records are fsynced, file and directory (I8).
-	Append(ctx context.Context, records []dlq.Record) error
+	// Merge returns once the records are fsynced, file and directory (I8).
+	Merge(ctx context.Context, records []dlq.Record) error
+	StateOf(id string) dlq.State
+	NoteReplays(ctx context.Context, failed []dlq.Change) error
 }
 
 // proposer commits an emitter's outcomes.
@@ -94,11 +97,39 @@ type volumeWriter struct{ deps Deps }
 // Write returns once the records are fsynced. It fails while the channel has reached its quota of the volume or of the
 // memory.
 func (d *volumeWriter) Write(ctx context.Context, letters []emit.DeadLetter) error {
+	if len(letters) > 0 && letters[0].Parked {
+		return d.writeParked(ctx, letters)
+	}
+
 	records := make([]dlq.Record, len(letters))
 	for i := range letters {
 		records[i] = record(d.deps.Machine, &letters[i])
 	}
-	return d.deps.Rows.admit(letters, func() error { return d.deps.Dead.Append(ctx, records) })
+	return d.deps.Rows.admit(letters, func() error { return d.deps.Dead.Merge(ctx, records) })
+}
+
+// writeParked writes the records of newly parked events. The others only get their latest failure, which saves a copy of the
+// payload at each retry.
+func (d *volumeWriter) writeParked(ctx context.Context, letters []emit.DeadLetter) error {
+	var records []dlq.Record
+	var failures []dlq.Change
+	for i := range letters {
+		r := record(d.deps.Machine, &letters[i])
+		if d.deps.Dead.StateOf(r.ID) != dlq.Parked {
+			records = append(records, r)
+			continue
+		}
+
+		if n := len(r.Attempts); n > 0 {
+			failures = append(failures, dlq.Change{
+				ID:              r.ID,
+				AttemptCount:    r.AttemptCount,
+				Attempt:         &r.Attempts[n-1],
+				ForgetResponses: letters[i].Shrunk,
+			})
+		}
+	}
+	return errors.Join(d.deps.Dead.Merge(ctx, records), d.deps.Dead.NoteReplays(ctx, failures))
 }
 
 // record converts a dead letter for the volume, using the same id as the state machine.
@@ -128,6 +159,9 @@ func record(m *fsm.Machine, l *emit.DeadLetter) dlq.Record {
 	}
 	if l.Poison {
 		r.State = dlq.Poison
+	}
+	if l.Parked {
+		r.State = dlq.Parked
 	}
 	return r
 }

@@ -233,7 +233,11 @@ type volume struct {
 	err     error
 }
 
-func (v *volume) Append(_ context.Context, records []dlq.Record) error {
+func (v *volume) StateOf(string) dlq.State { return "" }
+
+func (v *volume) NoteReplays(context.Context, []dlq.Change) error { return nil }
+
+func (v *volume) Merge(_ context.Context, records []dlq.Record) error {
 	v.records = append(v.records, records...)
 	return v.err
 }
