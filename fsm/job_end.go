@@ -18,13 +18,10 @@ func (s *state) isStopping(j *Job) bool {
 	return j.State.Final() && s.audit.open > 0 && s.audit.openIntent(j.endRecordID())
 }
 
-// JobIsStopping reports whether a job has ended, but may still have attempts running.
-func (m *Machine) JobIsStopping(id [16]byte) bool {
-	m.mu.RLock()
-	defer m.mu.RUnlock()
-
-	j := m.mu.jobs.byID(id)
-	return j != nil && m.mu.isStopping(j)
+func (s *state) copyOf(j *Job) Job {
+	c := *j
+	c.Stopping = s.isStopping(j)
+	return c
 }
 
 // StoppingJobs returns the ids of the stopping jobs that send to an emitter.

@@ -9,8 +9,8 @@ import (
 )
 
 // shortage lines up the batches of a job whose attempts could not be made for lack of a resource, and holds back all later ones.
-// A job closes its dead letters in order. So if later batches took the space for their copies, they would free none, and the
-// oldest could wait forever. The zero value is ready for use.
+// Below feature level 2, a job closes its dead letters in order. So if later batches took the space for their copies, they would
+// free none, and the oldest could wait forever. The zero value is ready for use.
 type shortage struct {
 	mu      sync.Mutex
 	waiting []uint64 // the first sequence number of each batch, ascending

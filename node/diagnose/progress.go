@@ -212,9 +212,10 @@ type track struct {
 
 // jobPlace changes whenever a job advances, or is paused or resumed.
 type jobPlace struct {
-	id    [16]byte
-	state command.JobState
-	next  uint64
+	id     [16]byte
+	state  command.JobState
+	next   uint64
+	events uint64 // with a result, which can lie behind next
 }
 
 type ageSample struct {
@@ -278,7 +279,7 @@ func (t *track) noteOldest(seq uint64, now time.Time) {
 
 // noteJob records how far the emitter's job has come. j is zero if there is none.
 func (t *track) noteJob(j *fsm.Job, now time.Time) {
-	if place := (jobPlace{j.ID, j.State, j.Next}); place != t.job {
+	if place := (jobPlace{j.ID, j.State, j.Next, j.Events()}); place != t.job {
 		t.job = place
 		t.jobMoved = now
 	}

@@ -77,7 +77,7 @@ func (p *progress) follow(ctx context.Context, ended <-chan *step, stopped <-cha
 	p.reportHeld()
 
 	// A failure changes the cause of a dead letter, so a job that went on might no longer select it.
-	if p.deps.Machine.JobIsStopping(p.ID) {
+	if now, _ := p.deps.Machine.Job(p.ID); now.Stopping {
 		p.FailedLetters = append(p.FailedLetters, p.retrying...)
 		p.Stopped = true
 	}

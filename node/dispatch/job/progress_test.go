@@ -119,10 +119,10 @@ func TestAJobThatIsCancelledWhileNobodyRunsItStopsWithItsNextOwner(t *testing.T)
 		h.finished(3, delivery.Dead, 503)
 		h.start(command.JobStart{}, "e")
 		h.control(command.JobCancelled)
-		require.True(t, h.Machine.JobIsStopping(h.job().ID))
+		require.True(t, h.job().Stopping)
 
 		h.runFor(time.Second)
-		require.False(t, h.Machine.JobIsStopping(h.job().ID))
+		require.False(t, h.job().Stopping)
 		require.Zero(t, h.attempts)
 	})
 }
@@ -201,4 +201,30 @@ func TestALetterThatIsBeingRetriedKeepsItsCauseUntilItsJobEnds(t *testing.T) {
 		require.EqualValues(t, 429, letter().Status)
 		require.Zero(t, letter().Redeliveries, "the job has not given it up")
 	})
+}
+
+func TestTheReplayOfAGroupSendsAPluginOnlyThatPartOfABatch(t *testing.T) {
+	for kind, want := range map[string][]uint64{spec.KindPlugin: {2, 4}, spec.KindStdout: {1, 2, 3, 4}} {
+		inVirtualTime(t, spec.OrderNone, 4, func(t *testing.T, h *harness) {
+			if kind == spec.KindPlugin {
+				h.channel.Emitters[0].Kind = kind
+				h.channel.Emitters[0].Stdout = nil
+				h.channel.Emitters[0].Plugin = &spec.Plugin{Name: "sink"}
+				h.Put(h.channel)
+			}
+			h.finished(4, delivery.Dead, 400)
+
+			// The first replay gives the batch two causes.
+			tooLong := sink.Failure{Class: delivery.ClassPermanent, Reason: "too long"}
+			noTable := sink.Failure{Class: delivery.ClassPermanent, Reason: "no such table"}
+			h.reject(1, emit.Result{Class: delivery.ClassPermanent, Failures: map[uint64]sink.Failure{1: tooLong, 2: noTable, 3: tooLong, 4: noTable}})
+			h.start(command.JobStart{}, "e")
+			h.finish(0, 4, 0, 0)
+
+			h.reject(0, emit.Result{})
+			h.start(command.JobStart{Group: command.Group{Fingerprint: h.Machine.DeadLetters("", "", "")[1].Fingerprint}}, "e")
+			h.finish(uint64(len(want)), 0, 0, 0)
+			require.Equal(t, want, h.seqs())
+		})
+	}
 }
