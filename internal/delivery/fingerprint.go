@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
-	"unicode"
 
 	"penstock/event"
 )
@@ -20,9 +19,9 @@ type Fingerprint uint32
 // masked, so two responses with the same cause may end differently.
 const significantBytes = 200
 
-// FingerprintOf hashes class, status, reason and response of an attempt. It ignores every word with a digit or an @, so
-// ids, amounts, times and addresses make no difference. The result is stored, so a change only splits old groups from
-// new ones. The hash is keyed, because viewers see the fingerprint but not the response.
+// FingerprintOf hashes class, status, reason and response of an attempt. It ignores every word with a digit or an @ unless
+// it is an error code, so ids, amounts, times and addresses make no difference. The result is stored, so a change only splits
+// old groups from new ones. The hash is keyed, because viewers see the fingerprint but not the response.
 func FingerprintOf(key event.IDKey, a Attempt) Fingerprint {
 	sum := key.Sum("fingerprint", fmt.Appendf(nil, "%d %d %s\n%s", a.Class, a.Status, masked(a.Reason), masked(a.Body.For(true))))
 	return Fingerprint(binary.BigEndian.Uint32(sum[:]) | 1<<31)
@@ -34,19 +33,21 @@ func StatusFingerprint(class Class, status uint16) Fingerprint {
 	return 1<<24 | Fingerprint(class)<<16 | Fingerprint(status)
 }
 
-// masked returns the first words of text, leaving out those that contain a digit or an @.
+// masked returns the first words of text that contain neither a digit nor an @, and all of its error codes.
 func masked(text string) string {
 	var out strings.Builder
-	isSeparator := func(r rune) bool {
-		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("-_.@", r)
-	}
+	words := wordsOf(text)
 
-	for word := range strings.FieldsFuncSeq(text, isSeparator) {
-		if out.Len() >= significantBytes {
-			break
+	for i, w := range words {
+		isEarly := out.Len() < significantBytes
+		keep := isEarly
+		if strings.ContainsAny(w.text, "0123456789@") {
+			// A code may follow a long message, but the last word of a long response may have been cut.
+			keep = (isEarly || w.after != "") && isErrorCode(words, i)
 		}
-		if !strings.ContainsAny(word, "0123456789@") {
-			out.WriteString(word + " ")
+
+		if keep {
+			out.WriteString(w.text + " ")
 		}
 	}
 	return out.String()
