@@ -380,7 +380,7 @@ func TestDeadLettersWithARepeatedTimeCanBeDiscardedAsCounted(t *testing.T) {
 		time.Sleep(15 * time.Second)
 
 		group := ask[apitype.Groups](q.nodes[0], "GET /v1/dlq/groups", "").Groups[0]
-		request := apitype.DiscardRequest{Selector: group.Selector, Reason: "test data", DryRun: true}
+		request := apitype.DiscardRequest{Selector: *group.Selector, Reason: "test data", DryRun: true}
 		counted := ask[apitype.Discarded](q.nodes[0], "POST /v1/dlq/discard/selected", request)
 		require.EqualValues(t, 1, counted.Selected)
 

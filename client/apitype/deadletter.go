@@ -63,9 +63,9 @@ type DeadLetterPage struct {
 // ActionRequest asks for a replay or a discard of 1 to 50 dead letters.
 type ActionRequest struct {
 	IDs    []string `json:"ids"`
-	Reason string   `json:"reason,omitempty"`  // required for a discard
+	Reason string   `json:"reason,omitempty"`  // required for a discard, except in a dry run
 	Force  bool     `json:"force,omitempty"`   // replay: poison too
-	DryRun bool     `json:"dry_run,omitempty"` // replay: only list the planned attempts
+	DryRun bool     `json:"dry_run,omitempty"` // only say what would be done
 
 	// IgnoreFilter makes a replay include events that the receiving emitter would filter out. It requires the consumer
 	// role.
@@ -86,4 +86,9 @@ type ActionStatus struct {
 	ID     string `json:"id"`
 	Status string `json:"status"`
 	Detail string `json:"detail,omitempty"`
+
+	// Events is the size of the id's batch, if the action takes several events at once. Batch is then the same for all ids of
+	// that batch.
+	Events int    `json:"events,omitempty"`
+	Batch  string `json:"batch,omitempty"`
 }

@@ -24,11 +24,8 @@ type Groups struct {
 	Groups []Group `json:"groups"`
 	Events uint64  `json:"events"`
 
-	// Complete is false while the node is still reading event types or responses. Repeat the request to get them. Unread
-	// counts the events whose type has not been read yet. They appear in groups without a type, or are omitted if the
-	// selector has a type.
-	Complete bool   `json:"complete"`
-	Unread   uint64 `json:"unread,omitempty"`
+	// Complete is false while the node is still fetching example responses. Repeat the request to get them.
+	Complete bool `json:"complete"`
 }
 
 // Group counts the events that failed at one emitter for one cause.
@@ -36,10 +33,11 @@ type Group struct {
 	Channel string `json:"channel"`
 	Emitter string `json:"emitter"`
 	State   string `json:"state"`
-	Type    string `json:"type,omitempty"` // empty if it is not known
+	Type    string `json:"type,omitempty"` // only that of the request's selector
 
-	// Fingerprint identifies the combination of class, status, reason and destination response, ignoring ids and numbers in
-	// them. It is empty for the group that collects an emitter's rarest causes, which has no type, class or example either.
+	// Fingerprint identifies the combination of class, status, reason and destination response, ignoring ids and numbers
+	// other than error codes. It is empty for the group that collects an emitter's rarest causes, which has no class, example
+	// or selector either.
 	Fingerprint string `json:"fingerprint,omitempty"`
 	Class       string `json:"class,omitempty"`
 	Status      int    `json:"status,omitempty"`
@@ -54,9 +52,9 @@ type Group struct {
 	Reason   string `json:"reason"`
 	Response string `json:"response,omitempty"`
 
-	// Selector chooses the group's events for a discard or a replay job, and leaves out later failures. Send it with Events
-	// as AtMost, because it can match other groups too if the group has no usable type or no fingerprint.
-	Selector Selector `json:"selector"`
+	// Selector chooses exactly the group's events, and leaves out later failures. Send it with Events as AtMost, because an
+	// older event joins the group if it fails again for this cause. It is nil for the group of the rarest causes.
+	Selector *Selector `json:"selector,omitempty"`
 }
 
 // DiscardRequest discards the selected dead letters of one emitter.

@@ -12,6 +12,7 @@ import (
 	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/fsm"
+	"penstock/node/audit"
 )
 
 // auditPageSize is the most records that a node returns at once.
@@ -60,7 +61,7 @@ func (a *app) auditCommand() *cobra.Command {
 					if r.Detail == "" {
 						r.Detail = abbreviateIDs(r.Changes)
 					}
-					row(w, r.Seq, toSeconds(r.At), r.Actor, r.Action, abbreviateIDs(r.IDs), result, r.Detail, r.Reason, r.RequestID)
+					row(w, r.Seq, toSeconds(r.At), r.Actor, r.Action, abbreviateTargets(r.IDs), result, r.Detail, r.Reason, r.RequestID)
 				}
 			}, "REQUEST"))
 		},
@@ -69,7 +70,7 @@ func (a *app) auditCommand() *cobra.Command {
 	c.Flags().IntVarP(&limit, "limit", "n", 50, "maximum number of records, or 0 for all")
 	c.Flags().StringVar(&filter.Action, "action", "", "show only this action, or those with a prefix such as channel.*")
 	c.Flags().StringVar(&filter.Actor, "actor", "", "show only the actions of this token or identity")
-	c.Flags().StringVar(&filter.Target, "target", "", "show only actions on this channel, CHANNEL/EMITTER or node; those on single events match only the id from dlq list or delayed list")
+	c.Flags().StringVar(&filter.Target, "target", "", "show only actions on this channel, CHANNEL/EMITTER, node, job, event:ID, or id from a list")
 	c.Flags().StringVar(&filter.Result, "result", "", "show only this result: "+strings.Join(auditResults, ", "))
 	c.Flags().Uint64Var(&filter.Before, "before", 0, "show only records that are older than the one with this `SEQ`")
 	c.Flags().BoolVar(&filter.OpenOnly, "open", false, "show only operations without an outcome")
@@ -97,6 +98,17 @@ func newestAuditRecords(ctx context.Context, c *client.Client, query client.Audi
 		}
 		query.Before = page.Before
 	}
+}
+
+// abbreviateTargets abbreviates the targets of a record. For an action on events, it shows the first emitter and the first event.
+func abbreviateTargets(targets []string) string {
+	events := slices.DeleteFunc(slices.Clone(targets), func(t string) bool { return !strings.HasPrefix(t, audit.EventPrefix) })
+	if len(events) == 0 {
+		return abbreviateIDs(targets)
+	}
+
+	emitters := targets[:slices.Index(targets, events[0])]
+	return abbreviateIDs(emitters) + " " + abbreviateIDs(events)
 }
 
 // abbreviateIDs abbreviates a list to its first id and the number of others.

@@ -25,11 +25,7 @@ func (a *app) withYesFlag(c *cobra.Command) *cobra.Command {
 // confirm announces an action that destroys or resends in bulk, and returns nil if the operator agrees or has passed --yes.
 // action completes the sentence "This will ..." and includes the count. Each of the details gets a line below it.
 func (a *app) confirm(ctx context.Context, c *client.Client, action string, details ...string) error {
-	a.notef("On %s, this will %s.", a.describeCluster(ctx, c), action)
-	for _, detail := range details {
-		a.notef("  %s", sanitize(detail))
-	}
-
+	a.announce(ctx, c, action, details...)
 	if a.yes {
 		return nil
 	}
@@ -40,6 +36,14 @@ func (a *app) confirm(ctx context.Context, c *client.Client, action string, deta
 		return errors.New("nothing was changed")
 	}
 	return nil
+}
+
+// announce is confirm without the question.
+func (a *app) announce(ctx context.Context, c *client.Client, action string, details ...string) {
+	a.notef("On %s, this will %s.", a.describeCluster(ctx, c), action)
+	for _, detail := range details {
+		a.notef("  %s", sanitize(detail))
+	}
 }
 
 // canAsk reports whether a person can see a question and answer it.

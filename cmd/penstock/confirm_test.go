@@ -81,6 +81,8 @@ func TestAnEventIDThatLooksLikeSomethingElseSelectsOnlyItsEvent(t *testing.T) {
 				"GET /v1/dlq/" + likeADeadLetter: `{"channel":"c","emitter":"a"}`,
 				"GET /v1/dlq/" + ownDeliveryID:   `{}`,
 				"GET /v1/channels/c/ledger":      troubledLedger,
+				"POST /v1/dlq/replay":            `{"results":[{}]}`,
+				"POST /v1/dlq/discard":           `{"results":[{}]}`,
 				"GET /v1/events/" + eventID: `{"events":[{"id":"` + eventID + `","channel":"c","position":"9.0",
 					"deliveries":[{"emitter":"a","dead_letter_id":"` + ownDeliveryID + `","delayed_id":"` + ownDeliveryID + `"}]}]}`,
 			})
@@ -100,7 +102,8 @@ func TestAnEventIDThatLooksLikeSomethingElseSelectsOnlyItsEvent(t *testing.T) {
 func TestAProducersIDNeverDiscardsTheRestOfItsBatch(t *testing.T) {
 	id := letterID(1)
 	f := newFake(t, map[string]string{
-		"GET /v1/dlq/" + id: `{"channel":"c","emitter":"a","events":3}`,
+		"GET /v1/dlq/" + id:    `{"channel":"c","emitter":"a","events":3}`,
+		"POST /v1/dlq/discard": `{"results":[{}]}`,
 		"GET /v1/events/" + id: `{"events":[{"id":"` + id + `","channel":"c","position":"9.0",
 			"deliveries":[{"emitter":"a","dead_letter_id":"` + id + `"}]}]}`,
 	})
@@ -116,7 +119,8 @@ func TestAProducersIDNeverDiscardsTheRestOfItsBatch(t *testing.T) {
 func TestExplainSuggestsAWorkingCommandForABlockedKey(t *testing.T) {
 	id := letterID(1)
 	f := newFake(t, map[string]string{
-		"GET /v1/dlq/" + id: `{"channel":"c","emitter":"a"}`,
+		"GET /v1/dlq/" + id:   `{"channel":"c","emitter":"a"}`,
+		"POST /v1/dlq/replay": `{"results":[{}]}`,
 		"GET /v1/events/o1": `{"events":[{"id":"o1","channel":"c","position":"9.0",
 			"deliveries":[{"emitter":"a","state":"pending","dead_letter_id":"` + id + `"}]}]}`,
 	})

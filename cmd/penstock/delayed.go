@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -152,7 +153,7 @@ Events that arrive after it has started are kept. This also works while an emitt
 	c.Flags().BoolVar(&flags.DryRun, "dry-run", false, "count the selected events without cancelling them")
 
 	c.RunE = func(cmd *cobra.Command, list []string) error {
-		if flags.Reason == "" && !flags.DryRun {
+		if strings.TrimSpace(flags.Reason) == "" && !flags.DryRun {
 			return usageError{errors.New("--reason is required for the audit trail")}
 		}
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -25,11 +26,11 @@ Without event ids, the command counts the matching events and asks for confirmat
 Events that fail after the count are kept, and so are parked events unless you pass --state parked.`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, list []string) error {
-			if r.Reason == "" && !r.DryRun {
+			if strings.TrimSpace(r.Reason) == "" && !r.DryRun {
 				return usageError{errors.New("--reason is required for the audit trail")}
 			}
 
-			hasSelectors := r.Selector != apitype.Selector{} || r.DryRun
+			hasSelectors := r.Selector != apitype.Selector{}
 			return a.withEvents(cmd, list, hasSelectors, func(f eventFinder, events []eventRef) error {
 				return a.discard(cmd.Context(), f, events, r)
 			})
@@ -52,7 +53,7 @@ func (a *app) discard(ctx context.Context, f eventFinder, events []eventRef, r a
 	if err != nil {
 		return err
 	}
-	return a.runActionByID(ctx, discardByID, ids, apitype.ActionRequest{Reason: r.Reason})
+	return a.runActionByID(ctx, discardByID, ids, apitype.ActionRequest{Reason: r.Reason, DryRun: r.DryRun})
 }
 
 // discardResult is the result of a discard for one emitter. Selected and Until come from the initial count.
@@ -72,6 +73,9 @@ func (a *app) discardSelected(ctx context.Context, c *client.Client, r apitype.D
 		counts := map[string]uint64{}
 		for _, d := range parts {
 			counts[r.Channel+"/"+d.Emitter] = d.Selected
+		}
+		if isStuck(r.State) {
+			a.notef("The count includes all events of the selected batches, whatever their types.")
 		}
 		if err := a.confirmCounts(ctx, c, "permanently discard", counts); err != nil {
 			return err
@@ -125,9 +129,9 @@ func (a *app) discardCounted(ctx context.Context, c *client.Client, r apitype.Di
 		d := &parts[i]
 		r.Emitter = d.Emitter
 		r.Until = d.Until
-		r.AtMost = d.Selected
 
 		for d.Remaining = d.Selected; d.Remaining > 0; {
+			r.AtMost = d.Selected - d.Discarded.Discarded
 			bar.show(done, total, "discarded "+humanize.Number(done)+" of "+humanize.Count(total, "event"))
 			step, err := retryWhileScanning(ctx, func() (apitype.Discarded, error) { return c.DiscardSelected(ctx, r) })
 			if err == nil && step.Discarded == 0 && step.Remaining >= d.Remaining {

@@ -134,28 +134,24 @@ func retryWhileScanning[T any](ctx context.Context, read func() (T, error)) (T, 
 }
 
 func (a *app) showGroups(ctx context.Context, c *client.Client, s apitype.Selector) error {
-	all, err := a.completeGroups(ctx, c, s)
+	all, err := completeGroups(ctx, c, s)
 	if err != nil {
 		return err
 	}
 
 	if !all.Complete {
-		defer a.warn([]string{"the node is still reading, so some types or responses are missing, and --type may miss events; try again shortly"})
+		defer a.warn([]string{"the node is still fetching some of the responses; try again shortly"})
 	}
 	return a.printPage(all, func(p *page) { p.groups(all, s) })
 }
 
-// completeGroups asks until the node has read all types and responses, for at most retryTimeout.
-func (a *app) completeGroups(ctx context.Context, c *client.Client, s apitype.Selector) (apitype.Groups, error) {
-	bar := a.progress()
-	defer bar.end()
-
+// completeGroups asks until the node has fetched all responses, for at most retryTimeout.
+func completeGroups(ctx context.Context, c *client.Client, s apitype.Selector) (apitype.Groups, error) {
 	for deadline := time.Now().Add(retryTimeout); ; {
 		all, err := retryWhileScanning(ctx, func() (apitype.Groups, error) { return c.Groups(ctx, s) })
 		if err != nil || all.Complete || time.Now().After(deadline) || !loop.Sleep(ctx, scanPollInterval) {
 			return all, err
 		}
-		bar.show(all.Events-min(all.Unread, all.Events), all.Events, "reading types and responses")
 	}
 }
 
@@ -197,19 +193,18 @@ func (p *page) group(g apitype.Group, s apitype.Selector) {
 	p.paragraph("  ", g.Reason+" "+quoted(g.Response))
 	p.paragraph("  ", fmt.Sprintf("The first failed %s ago, and the last %s ago.", humanize.Duration(time.Since(g.First)), humanize.Duration(time.Since(g.Last))))
 
-	selectsOtherTypes := g.Type == "" || g.Selector.Type != g.Type
 	switch {
+	case g.Selector == nil:
+		p.paragraph("  ", "These get groups of their own once the larger ones are gone. This lists the events of all causes:")
 	case isStuck(g.State):
 		p.paragraph("  ", "This resends all of the emitter's retrying and parked events:")
-	case selectsOtherTypes && g.Fingerprint != "":
-		p.paragraph("  ", "This also resends any other types that failed for the same reason:")
 	}
 	p.line(cyan, "    "+nextCommand(g, s))
 }
 
 // nextCommand returns the command to suggest for a group, which is usually one that sends its events again.
 func nextCommand(g apitype.Group, s apitype.Selector) string {
-	if isStuck(g.State) {
+	if g.Selector != nil && isStuck(g.State) {
 		return "penstock emitter retry " + g.Channel + "/" + g.Emitter
 	}
 
@@ -221,13 +216,13 @@ func nextCommand(g apitype.Group, s apitype.Selector) string {
 	}
 
 	flags.WriteString(" " + g.Channel + "/" + g.Emitter)
-	add("type", g.Selector.Type)
+	add("type", g.Type)
 	add("fingerprint", g.Fingerprint)
 	add("since", s.Since)
 	add("until", s.Until)
 
 	switch {
-	case g.Fingerprint == "":
+	case g.Selector == nil:
 		// This group collects the rarest causes, which have nothing in common to select them by.
 		return "penstock dlq list" + flags.String() + " --state " + g.State
 	case g.State == statePoison:

@@ -22,7 +22,8 @@ const (
 
 // actionByID is a replay or a discard by id.
 type actionByID struct {
-	do func(*client.Client, context.Context, apitype.ActionRequest) (apitype.ActionResult, error)
+	verb string // completes "This will"
+	do   func(*client.Client, context.Context, apitype.ActionRequest) (apitype.ActionResult, error)
 
 	// successStatuses do not make the command fail.
 	successStatuses []string
@@ -33,11 +34,16 @@ type actionByID struct {
 
 var (
 	replayByID = actionByID{
+		verb:            "resend",
 		do:              (*client.Client).Replay,
 		successStatuses: []string{"delivered", "filtered", "resolved", "would_replay", "would_filter"},
 		stopStatuses:    []string{"failed", "not_sent", "unknown", "in_progress"},
 	}
-	discardByID = actionByID{do: (*client.Client).Discard, successStatuses: []string{"discarded", "resolved"}}
+	discardByID = actionByID{
+		verb:            "permanently discard",
+		do:              (*client.Client).Discard,
+		successStatuses: []string{"discarded", "resolved", "would_discard"},
+	}
 )
 
 // actionResults joins the responses to several requests. Intent and RequestID are those of the first.
@@ -73,11 +79,68 @@ func (r *actionResults) count(statuses ...string) (n int) {
 	return n
 }
 
+// planned counts the ids that a dry run would act on, and the other events of their batches.
+func (r *actionResults) planned() (selected, others int) {
+	batches := map[string]bool{}
+	for _, s := range r.Results {
+		if s.Status != "would_replay" && s.Status != "would_discard" {
+			continue
+		}
+
+		selected++
+		if s.Batch == "" {
+			continue
+		}
+		if !batches[s.Batch] {
+			batches[s.Batch] = true
+			others += s.Events
+		}
+		others--
+	}
+	return selected, others
+}
+
+// confirmBatches announces an action that takes more events than the operator has named. It asks only a person, because the
+// ids in a script are its confirmation.
+func (a *app) confirmBatches(ctx context.Context, c *client.Client, action actionByID, ids []string, r apitype.ActionRequest) error {
+	if r.DryRun {
+		return nil
+	}
+
+	var plan actionResults
+	r.DryRun = true
+	err := action.run(ctx, c, ids, r, &plan, a.progress())
+	if isProblem(err, apitype.KindBadRequest) {
+		return nil // The action itself reports a mistake, unless the node is only too old for this dry run.
+	}
+	if err != nil {
+		return err
+	}
+
+	selected, others := plan.planned()
+	if others <= 0 {
+		return nil
+	}
+
+	total := action.verb + " " + humanize.Count(selected+others, "event")
+	parts := humanize.Number(selected) + " selected, and " + humanize.Number(others) + " more in their batches"
+	if !a.canAsk() {
+		a.announce(ctx, c, total, parts)
+		return nil
+	}
+	return a.confirm(ctx, c, total, parts)
+}
+
 // runActionByID applies the action to the ids and prints the results. It fails if any id failed, and uses exitUnknown if any
 // outcome is unknown.
 func (a *app) runActionByID(ctx context.Context, action actionByID, ids []string, r apitype.ActionRequest) error {
 	var all actionResults
-	failed := a.withClient(func(c *client.Client) error { return action.run(ctx, c, ids, r, &all, a.progress()) })
+	failed := a.withClient(func(c *client.Client) error {
+		if err := a.confirmBatches(ctx, c, action, ids, r); err != nil {
+			return err
+		}
+		return action.run(ctx, c, ids, r, &all, a.progress())
+	})
 	if len(all.Results) == 0 {
 		return failed
 	}

@@ -82,7 +82,7 @@ func (a *app) eventArguments(cmd *cobra.Command, list []string, hasSelectors boo
 		return t, nil, usageError{errors.New("the event's id is empty")}
 	}
 	if hasSelectors && len(events) > 0 {
-		return t, nil, usageError{errors.New("event ids cannot be combined with flags that apply to a whole channel or emitter, such as --type, --to or the count of --dry-run")}
+		return t, nil, usageError{errors.New("event ids cannot be combined with flags that apply to a whole channel or emitter, such as --type or --to")}
 	}
 	return t, events, nil
 }

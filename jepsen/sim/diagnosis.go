@@ -69,12 +69,16 @@ func discardGroup(a *action) {
 	}
 
 	g := pick(a.dice, all.Groups...)
+	if g.Selector == nil {
+		return
+	}
+
 	record := a.record(history.Discard)
 	record.Events = int(g.Events)
 
 	var result apitype.Discarded
 	err = a.post(a.ctx, "/v1/dlq/discard/selected", apitype.DiscardRequest{
-		Selector: g.Selector,
+		Selector: *g.Selector,
 		AtMost:   g.Events,
 		Reason:   a.reason(),
 	}, &result)

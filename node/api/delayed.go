@@ -145,6 +145,8 @@ func (a delayedAPI) targetOf(ctx context.Context, r *http.Request, in body[apity
 		return nil, a.reject(ctx, action, newProblem(http.StatusNotFound, apitype.KindNotFound, "no such delayed event",
 			fmt.Sprintf("%.64q is not the id of a delayed event; penstock delayed list prints the ids", r.PathValue("id"))).notCommitted())
 	}
+
+	action.Targets = []string{e.Channel + "/" + e.Emitter, r.PathValue("id")}
 	if prob := a.requireOperator(ctx, action, e.Channel); prob != nil {
 		return nil, prob
 	}

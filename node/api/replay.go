@@ -7,10 +7,15 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
+	"strings"
 	"time"
 
 	"penstock/client/apitype"
 	"penstock/emit/replay"
+	"penstock/fsm"
+	"penstock/internal/humanize"
+	"penstock/internal/limit/cores"
 	"penstock/node/access"
 	"penstock/node/audit"
 	"penstock/node/dispatch/deadletter"
@@ -46,10 +51,10 @@ func (a deadLetterAPI) replay(r *http.Request, in body[apitype.ActionRequest]) (
 	}
 
 	var warnings []string
-	out, prob := a.resolve(r, action, func(ctx context.Context) (deadletter.Result, error) {
+	out, prob := a.resolve(r, action, req.IDs, func(ctx context.Context, action audit.Action) (deadletter.Result, error) {
 		// Compute the warnings first, because a successful replay closes the dead letters.
 		warnings = a.lateLetters(req.IDs)
-		return a.deps.DeadLetters.Replay(ctx, action, deadletter.ReplayOptions{
+		return a.deps.DeadLetters.Replay(ctx, action, req.IDs, deadletter.ReplayOptions{
 			Force:           req.Force,
 			DryRun:          req.DryRun,
 			IgnoreFilter:    req.IgnoreFilter,
@@ -73,10 +78,8 @@ func (a deadLetterAPI) discard(r *http.Request, in body[apitype.ActionRequest]) 
 	prob = cmp.Or(prob, checkAction(req))
 	switch {
 	case prob != nil:
-	case req.Reason == "":
+	case strings.TrimSpace(req.Reason) == "" && !req.DryRun:
 		prob = badRequest("reason: required for a discard").notCommitted()
-	case req.DryRun: // ignoring it would discard for real
-		prob = badRequest("dry_run: not supported for a discard").notCommitted()
 	case req.IgnoreFilter:
 		prob = badRequest("ignore_filter: not supported for a discard").notCommitted()
 	}
@@ -85,11 +88,14 @@ func (a deadLetterAPI) discard(r *http.Request, in body[apitype.ActionRequest]) 
 	if prob != nil {
 		return apitype.ActionResult{}, a.reject(r.Context(), action, prob)
 	}
-	return a.resolve(r, action, func(ctx context.Context) (deadletter.Result, error) { return a.deps.DeadLetters.Discard(ctx, action) })
+	return a.resolve(r, action, req.IDs, func(ctx context.Context, action audit.Action) (deadletter.Result, error) {
+		return a.deps.DeadLetters.Discard(ctx, action, req.IDs, req.DryRun)
+	})
 }
 
-// resolve runs a replay or discard. It catches up first, because the operator may have the ids from another node.
-func (a deadLetterAPI) resolve(r *http.Request, action audit.Action, do func(context.Context) (deadletter.Result, error)) (apitype.ActionResult, *problem) {
+// resolve runs a replay or discard. It catches up first, because the operator may have the ids from another node. do gets
+// the action with all of its targets.
+func (a deadLetterAPI) resolve(r *http.Request, action audit.Action, ids []string, do func(context.Context, audit.Action) (deadletter.Result, error)) (apitype.ActionResult, *problem) {
 	timeout, _ := timeoutOf(r, maxReplayWait) // already validated by the guard
 	ctx, cancel := context.WithTimeout(r.Context(), timeout)
 	defer cancel()
@@ -100,11 +106,14 @@ func (a deadLetterAPI) resolve(r *http.Request, action audit.Action, do func(con
 
 	// The caller must be an operator of every channel concerned. Only the state knows those, so this check follows the
 	// catch-up.
-	if prob := a.requireOperator(ctx, action, a.deps.DeadLetters.ChannelsOf(action.Targets)...); prob != nil {
+	named := a.lookUp(ids)
+	action.Targets = slices.Concat(named.emitters, ids)
+	if prob := a.requireOperator(ctx, action, named.channels...); prob != nil {
 		return apitype.ActionResult{}, prob
 	}
 
-	result, err := do(ctx)
+	action.Targets = slices.Concat(named.emitters, a.eventTargets(ctx, named.open), ids)
+	result, err := do(ctx, action)
 	if errors.Is(err, access.ErrForbidden) {
 		return apitype.ActionResult{}, notAllowed(err)
 	}
@@ -120,7 +129,55 @@ func (a deadLetterAPI) resolve(r *http.Request, action audit.Action, do func(con
 		out.Intent = hex.EncodeToString(result.Intent[:])
 	}
 	for _, st := range result.Statuses {
-		out.Results = append(out.Results, apitype.ActionStatus{ID: st.ID, Status: string(st.State), Detail: st.Detail})
+		batch := result.Batches[st.ID]
+		status := apitype.ActionStatus{ID: st.ID, Status: string(st.State), Detail: st.Detail, Events: batch.Events, Batch: batch.FirstID}
+		if batch.Events > 0 && status.Detail == "" {
+			status.Detail = "a batch of " + humanize.Count(batch.Events, "event")
+		}
+		out.Results = append(out.Results, status)
 	}
 	return out, nil
+}
+
+// namedLetters is what the ids of a request stand for.
+type namedLetters struct {
+	open []fsm.FailedDelivery
+	// These include the channels and emitters of recently closed letters. An emitter is CHANNEL/EMITTER.
+	channels, emitters []string
+}
+
+// lookUp leaves out the ids that this node's state doesn't have.
+func (a deadLetterAPI) lookUp(ids []string) (named namedLetters) {
+	for _, id := range ids {
+		found := a.deps.DeadLetters.Find(id)
+		ref := found.EmitterRef
+		if found.Open {
+			named.open = append(named.open, found.Letter)
+			ref = found.Letter.EmitterRef
+		}
+
+		if ch, exists := a.deps.Machine.ChannelByIndex(ref.ChannelIndex); exists {
+			named.channels = append(named.channels, ch.Name)
+		}
+		if e, exists := a.deps.Machine.Emitter(ref); exists {
+			named.emitters = append(named.emitters, e.Channel+"/"+e.Emitter)
+		}
+	}
+
+	slices.Sort(named.emitters)
+	named.emitters = slices.Compact(named.emitters)
+	return named
+}
+
+// eventTargets names the letters' events for the audit trail, because the id of a dead letter means nothing once it is resolved.
+func (a deadLetterAPI) eventTargets(ctx context.Context, letters []fsm.FailedDelivery) (targets []string) {
+	// The action goes on to wait for other nodes, which needs no core.
+	defer cores.Leave(ctx)
+
+	names := make([]apitype.DeadLetter, len(letters))
+	a.nameEvents(ctx, letters, names, namedBytes)
+	for i, d := range letters {
+		targets = append(targets, audit.EventTarget(cmp.Or(names[i].EventID, apitype.Position(d.Position).String())))
+	}
+	return targets
 }

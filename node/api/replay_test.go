@@ -79,7 +79,8 @@ func TestRejectedRequestsLeaveARejectionAndNothingElse(t *testing.T) { // P9
 		"all":            {"/v1/dlq/replay", `{"all":true}`, 400},
 		"no JSON":        {"/v1/dlq/discard", `ids`, 400},
 		"without reason": {"/v1/dlq/discard", `{"ids":["` + ids[0] + `"]}`, 400},
-		"dry discard":    {"/v1/dlq/discard", `{"ids":["` + ids[0] + `"],"reason":"r","dry_run":true}`, 400},
+		"only spaces":    {"/v1/dlq/discard", `{"ids":["` + ids[0] + `"],"reason":" \t"}`, 400},
+		"spaces for all": {"/v1/dlq/discard/selected", `{"channel":"c","emitter":"e","reason":" "}`, 400},
 		"pause":          {"/v1/emitters/c/nobody/pause", ``, 404},
 	} {
 		before := len(s.Machine.Audit(fsm.AuditQuery{Limit: 1000}))
@@ -91,6 +92,17 @@ func TestRejectedRequestsLeaveARejectionAndNothingElse(t *testing.T) { // P9
 	}
 	require.Len(t, s.Machine.DeadLetters("", "", ""), 1)
 	require.False(t, s.Machine.Emitters()[0].Paused)
+}
+
+func TestADryRunOfADiscardByIDChangesNothing(t *testing.T) {
+	s := newSurface(t)
+	ids := s.DeadLetters("n1", 1)
+	before := s.Applied()
+
+	code, out := s.post("/v1/dlq/discard", `{"ids":["`+ids[0]+`"],"dry_run":true}`)
+	require.Equal(t, 200, code, out)
+	require.Equal(t, map[string]any{"would_discard": 1.0}, out["counts"])
+	require.Equal(t, before, s.Applied())
 }
 
 func TestAnUnknownEmitterListsTheExistingOnes(t *testing.T) {

@@ -1,11 +1,18 @@
 package audit
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
 	"penstock/fsm"
 )
+
+// EventPrefix marks the targets that are events. A producer chooses an event's id, so it could otherwise pass for a channel.
+const EventPrefix = "event:"
+
+// EventTarget returns the target for an event's id, which it shortens so that fifty of them make a small record.
+func EventTarget(id string) string { return fmt.Sprintf("%s%.128s", EventPrefix, id) }
 
 // Filter selects records. An empty field matches all.
 type Filter struct {

@@ -111,11 +111,12 @@ func (v *visit) event() error {
 func (v *visit) story(e apitype.Event, d apitype.Delivery) story {
 	s := story{Delivery: d, EmitterURL: emitterPage(e.Channel, d.Emitter), Steps: v.timeline(e.ExplainedEvent, d)}
 	if d.DeadLetterID != "" {
-		label := "Replay to " + d.Emitter
-		if d.StuckEvents > 1 {
-			label = "Replay a batch of " + humanize.Count(d.StuckEvents, "event")
+		s.Replay = new(v.tryAction("Replay to "+d.Emitter, e.Channel, d.DeadLetterID, d.State, v.returnAddress()))
+		if n, known := v.batchSize(*s.Replay, d.DeadLetterID, d.State); n > 1 {
+			s.Replay.Label = "Replay a batch of " + humanize.Count(n, "event")
+		} else if !known {
+			s.Replay.Label += ", with any others of its batch"
 		}
-		s.Replay = new(v.tryAction(label, e.Channel, d.DeadLetterID, d.State, v.returnAddress()))
 	} else if e.Readable && slices.Contains([]string{"delivered", "discarded", "resolved"}, d.State) {
 		s.Replay = new(v.resendAction(e.Channel, d.Emitter, e.Position))
 	}

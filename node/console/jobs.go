@@ -87,3 +87,6 @@ func (v *visit) controlJob() error {
 	}
 	return v.done(link("job", "id", id), notice{Title: "The job is " + state, Command: command("job", verb, id)})
 }
+
+// Unmoved counts the events that a move task has not taken out of its queue.
+func (j jobView) Unmoved() uint64 { return j.Failed + j.Skipped + j.Pending }

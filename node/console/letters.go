@@ -2,6 +2,7 @@ package console
 
 import (
 	"cmp"
+	"context"
 	"crypto/sha256"
 	"fmt"
 	"io"
@@ -21,6 +22,9 @@ const (
 
 	// discardTimeout limits how long a single click keeps discarding.
 	discardTimeout = 20 * time.Second
+
+	// dryRunTimeout limits how long a page waits for the numbers on its buttons.
+	dryRunTimeout = time.Second
 )
 
 // selector reads the fields that selectorPairs writes.
@@ -83,15 +87,17 @@ func (g groupRow) Message() string {
 	return strings.TrimPrefix(cmp.Or(g.Response, g.Reason), g.Label()+" ")
 }
 
-// chosenGroup is the selected group with its actions. The actions cover only failures up to the group's last one, so Count
-// cannot grow.
+// chosenGroup is the selected group with its actions. The group of the rarest causes has none, because it has no selector.
 type chosenGroup struct {
 	groupRow
-	Count                       uint64 // above Events if the selector also matches other groups
+	Sends                       uint64 // the events that a replay sends
 	Letters                     apitype.DeadLetterPage
 	Replay, Try, Discard, Retry action
 	Export                      action
 }
+
+// Others counts the events that a replay sends only because they share a batch with those of the group.
+func (c chosenGroup) Others() uint64 { return c.Sends - min(c.Sends, c.Events) }
 
 func (v *visit) deadLetters() error {
 	groups, err := v.api.Groups(v.ctx, v.selector())
@@ -101,7 +107,7 @@ func (v *visit) deadLetters() error {
 
 	view := lettersView{Groups: groups, Filtered: v.selector() != apitype.Selector{}}
 	for _, g := range groups.Groups {
-		id := sha256.Sum256(fmt.Appendf(nil, "%q", []string{g.Channel, g.Emitter, g.State, g.Type, g.Fingerprint}))
+		id := sha256.Sum256(fmt.Appendf(nil, "%q", []string{g.Channel, g.Emitter, g.State, g.Fingerprint}))
 		view.Rows = append(view.Rows, groupRow{Group: g, ID: fmt.Sprintf("%.8x", id)})
 	}
 
@@ -145,6 +151,10 @@ func (view lettersView) States() (parts []string) {
 
 func (view lettersView) title() string {
 	states, causes := view.States(), humanize.Count(len(view.Groups.Groups), "cause")
+	if slices.ContainsFunc(view.Groups.Groups, func(g apitype.Group) bool { return g.Selector == nil }) {
+		causes = "at least " + causes
+	}
+
 	switch {
 	case len(states) > 1:
 		return humanize.Number(view.Events) + " failed events, " + causes
@@ -158,60 +168,101 @@ func (view lettersView) title() string {
 
 // choose loads the newest dead letters of a group and builds its actions.
 func (v *visit) choose(g groupRow) (*chosenGroup, error) {
-	c := &chosenGroup{groupRow: g, Count: g.Events}
-	s := g.Selector
-
-	// Without an exact type or a fingerprint, the selector may match other groups too.
-	if s.Type == "" || strings.HasSuffix(s.Type, "*") || s.Fingerprint == "" {
-		wider, err := v.api.Groups(v.ctx, s)
-		if err != nil {
-			return nil, err
-		}
-		c.Count = wider.Events
+	c := &chosenGroup{groupRow: g, Sends: g.Events}
+	if g.Selector == nil {
+		return c, nil
 	}
+	s := *g.Selector
 
 	var err error
 	if c.Letters, err = v.api.NewestDeadLetters(v.ctx, s, lettersPerPage, v.Param("after")); err != nil {
 		return nil, err
 	}
 
-	count := humanize.Number(c.Count)
 	denied := v.Needs("operator", g.Channel)
-	address := func(name string) string {
-		return link(name, append(selectorPairs(s), "count", fmt.Sprint(c.Count))...)
+	address := func(name string, count uint64) string {
+		return link(name, append(selectorPairs(s), "count", fmt.Sprint(count))...)
 	}
 
-	c.Replay = action{Label: "Replay " + count, URL: address("replay"), Denied: denied, Command: replayCommand(s, "")}
-	c.Retry = v.retryAction(g.Channel, g.Emitter, g.State == "parked")
 	c.Try = v.tryAction("Test with one", g.Channel, g.Example, g.State, v.returnAddress("group", g.ID))
+	if n, known := v.batchSize(c.Try, g.Example, g.State); n > 1 {
+		c.Try.Label += " batch (" + humanize.Count(n, "event") + ")"
+	} else if !known {
+		c.Try.Label += " event or batch"
+	}
+
+	isStuck := g.State == "parked" || g.State == "retrying"
+	if !isStuck && denied == "" {
+		c.Sends = v.replaySize(s, g.Events)
+	}
+
+	// A replay that sends nothing may still close poison as filtered.
+	c.Replay = action{Label: "Replay " + humanize.Number(c.Sends), URL: address("replay", max(c.Sends, 1)), Denied: denied, Command: replayCommand(s, "")}
+	c.Retry = v.retryAction(g.Channel, g.Emitter, g.State == "parked")
 	c.Retry.Class = "primary"
 	c.Discard = action{
 		Label:   "Discard…",
 		Class:   "dead",
-		Confirm: "Discard " + humanize.Count(c.Count, "event"),
+		Confirm: "Discard " + humanize.Count(g.Events, "event"),
 		Reason:  true,
-		URL:     address("discard"),
+		URL:     address("discard", g.Events),
 		Denied:  denied,
 		Help:    "These events will never be delivered to " + g.Emitter + ". This cannot be undone.",
 		Command: dlqCommand("discard", s, "--reason", "TEXT"),
 	}
 	c.Export = action{
 		Label:   "Export",
-		URL:     address("export"),
+		URL:     address("export", g.Events),
 		Denied:  cmp.Or(denied, v.Needs("consumer", g.Channel)),
 		Command: dlqCommand("export", s),
 	}
 
 	// A stuck batch is listed under its first event, but the actions reach all of its events.
-	listed := c.Letters.DeadLetters
-	if len(listed) > 0 && listed[0].Events > 1 {
-		c.Try.Label = "Test with one batch"
-	}
-	isStuck := g.State == "parked" || g.State == "retrying"
-	if isStuck && uint64(len(listed)) < c.Count {
+	if isStuck && uint64(len(c.Letters.DeadLetters)) < g.Events {
 		c.Discard.Help = "Each batch is discarded whole, including its good events and those of other types. " + c.Discard.Help
 	}
 	return c, nil
+}
+
+// dryRunContext returns the context for a dry run. Those of one page share their time.
+func (v *visit) dryRunContext() (context.Context, context.CancelFunc) {
+	if v.dryRunsEnd.IsZero() {
+		v.dryRunsEnd = time.Now().Add(dryRunTimeout)
+	}
+	return context.WithDeadline(v.ctx, v.dryRunsEnd)
+}
+
+// replaySize returns the number of events that a replay of a group would send. If the dry run fails, that is the group's own
+// number, which is safe because the API rejects a replay that would send more than its button says.
+func (v *visit) replaySize(s apitype.Selector, events uint64) uint64 {
+	ctx, cancel := v.dryRunContext()
+	defer cancel()
+
+	preview, err := v.api.PreviewJob(ctx, replayRequest(s))
+	if err != nil || !preview.Complete {
+		return events
+	}
+	return preview.Selected
+}
+
+// batchSize returns the number of events that the button for one dead letter sends. known is false if the dry run has failed.
+func (v *visit) batchSize(button action, id, state string) (events int, known bool) {
+	if button.Denied != "" {
+		return 0, true
+	}
+
+	ctx, cancel := v.dryRunContext()
+	defer cancel()
+
+	out, err := v.api.Replay(ctx, apitype.ActionRequest{IDs: []string{id}, Force: state == "poison", DryRun: true})
+	if err != nil {
+		return 0, false
+	}
+	return max(out.Results[0].Events, 1), true
+}
+
+func replayRequest(s apitype.Selector) apitype.JobRequest {
+	return apitype.JobRequest{Kind: apitype.JobDeadLetters, Selector: s, Force: s.State == "poison"}
 }
 
 func replayCommand(s apitype.Selector, rate string) string {
@@ -252,13 +303,19 @@ func (v *visit) tryOne() error {
 		Quoted:  result.Detail,
 		Command: v.tryAction("", "", id, state, "").Command,
 	}
+
+	subject := "The event"
+	if result.Events > 1 {
+		subject = "The batch of " + humanize.Count(result.Events, "event")
+	}
+
 	switch result.Status {
 	case "delivered":
-		n.Title = "The event was replayed, and the destination accepted it"
+		n.Title = subject + " was replayed, and the destination accepted it"
 	case "failed":
-		n.Title, n.Tone = "The event was replayed, but it failed again", "dead"
+		n.Title, n.Tone = subject+" was replayed, but it failed again", "dead"
 	case "not_sent":
-		n.Title, n.Tone = "The event was not sent", "warn"
+		n.Title, n.Tone = subject+" was not sent", "warn"
 	default:
 		n.Title, n.Tone = "The result of the replay: "+strings.ReplaceAll(result.Status, "_", " "), "warn"
 	}
@@ -270,7 +327,7 @@ func (v *visit) tryOne() error {
 func (v *visit) confirmed() (apitype.Selector, uint64, error) {
 	s := v.selector()
 	count, err := strconv.ParseUint(v.Param("count"), 10, 64)
-	if err != nil || count == 0 || s.Until == "" {
+	if err != nil || count == 0 || s.Until == "" || s.Fingerprint == "" {
 		return s, 0, errNoSuchAction
 	}
 	return s, count, nil
@@ -282,13 +339,9 @@ func (v *visit) replay() error {
 		return err
 	}
 
-	request := apitype.JobRequest{
-		Kind:     apitype.JobDeadLetters,
-		Selector: s,
-		AtMost:   count,
-		Force:    s.State == "poison",
-		Reason:   v.field("reason"),
-	}
+	request := replayRequest(s)
+	request.AtMost = count
+	request.Reason = v.field("reason")
 	if rate := v.field("rate"); rate != "" {
 		request.Rate = rate + "/s"
 	}
@@ -341,7 +394,11 @@ func (v *visit) discard() error {
 }
 
 func (v *visit) export() error {
-	s := v.selector()
+	s, _, err := v.confirmed()
+	if err != nil {
+		return err
+	}
+
 	sent, err := v.download("dead-letters.ndjson", func(w io.Writer) error {
 		return v.api.Export(v.ctx, client.DeadLetterFilter{Selector: s}, w)
 	})

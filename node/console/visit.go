@@ -31,6 +31,8 @@ type visit struct {
 	query   url.Values
 	api     *client.Client
 
+	dryRunsEnd time.Time // zero before the first one
+
 	NodeID  string
 	Caller  apitype.Caller
 	Session bool           // the caller has logged in, and so can log out

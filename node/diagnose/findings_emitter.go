@@ -352,15 +352,14 @@ func verb(n uint64, singular, plural string) string {
 	return plural
 }
 
-// causes summarizes the groups of failed events in one state by describing the largest. subject is the event type, if all
-// groups have the same one.
+// causes summarizes the groups of failed events in one state by describing the cause with the most events.
 type causes struct {
-	text, subject string
-	first, last   time.Time
-	example       *apitype.FindingEvent // the newest event of the largest group
-	rejected      bool                  // the destination has judged the events of the largest group
-	inSpec        bool                  // the emitter's own spec has failed for them
-	status        int                   // of the response to them
+	text        string
+	first, last time.Time
+	example     *apitype.FindingEvent // the newest event of the largest group
+	rejected    bool                  // the destination has judged the events of the largest group
+	inSpec      bool                  // the emitter's own spec has failed for them
+	status      int                   // of the response to them
 
 	// These count the events of all groups that wait for an operator.
 	rejectedEvents, exhaustedEvents uint64
@@ -369,7 +368,6 @@ type causes struct {
 func (v *view) causesOf(e *emitter, groups []*deadletter.Group, state string) (c causes) {
 	var largest apitype.Group
 	count := 0
-	types := map[string]bool{}
 	for _, of := range groups {
 		if of.Newest.State != state {
 			continue
@@ -377,20 +375,20 @@ func (v *view) causesOf(e *emitter, groups []*deadletter.Group, state string) (c
 
 		// A selector without a calendar keeps the times in the cluster's time, like those of all findings.
 		g := of.For(v.consumer(e.Channel), deadletter.Selector{})
-		count++
-		if count == 1 {
+		count += of.Causes
+
+		// The rarest causes together may have more events than any other.
+		if largest.Events == 0 && !of.Rest {
 			c.inSpec = of.Newest.Cause.InSpec()
 			c.status = g.Status
 			largest = g
 			c.example = v.example(e, of.Newest.Seq)
-			c.first = g.First
 			c.rejected = delivery.RejectedForGood(of.Newest.Class, of.Newest.Cause)
 		}
 
 		c.rejectedEvents += of.Rejected
 		c.exhaustedEvents += of.Exhausted
-		types[g.Type] = true
-		if g.First.Before(c.first) {
+		if c.first.IsZero() || g.First.Before(c.first) {
 			c.first = g.First
 		}
 		if g.Last.After(c.last) {
@@ -405,9 +403,6 @@ func (v *view) causesOf(e *emitter, groups []*deadletter.Group, state string) (c
 		c.text = "The cause: " + c.text
 	default:
 		c.text = fmt.Sprintf("The most frequent of %d causes: %s", count, c.text)
-	}
-	if len(types) == 1 && largest.Type != "" {
-		c.subject = fmt.Sprintf("%.80s", largest.Type)
 	}
 	return c
 }
@@ -453,9 +448,6 @@ func (v *view) parkedFinding(e *emitter, groups []*deadletter.Group) apitype.Fin
 		f.Remedy = "Fix the emitter's spec and retry the emitter, or discard " + v.parkedEvents(e) + "."
 	}
 	f.Remedy += redirectAdvice(c.status) + tooLargeAdvice(e.declared, c.status)
-	if c.subject != "" {
-		f.Title += ", " + verb(e.ParkedKeys, "", "all ") + "at " + c.subject
-	}
 	return keysParked.of(severity(v.isLate(e)), f)
 }
 
@@ -473,15 +465,12 @@ func (v *view) deadFinding(e *emitter, groups []*deadletter.Group) apitype.Findi
 		Command:     "penstock dlq replay" + selector(e) + " --wait",
 	}
 
-	switch {
-	case ongoing && c.rejected:
-		f.Title = e.String() + " rejects " + cmp.Or(c.subject, "events")
+	if ongoing && c.rejected {
+		f.Title = e.String() + " rejects events"
 		f.Consequence = humanize.Count(n, "event") + verb(n, " is a dead letter", " are dead letters") + " so far."
 		if v.deliversOthers(e) {
 			f.Consequence += " Other events are still being delivered, at " + perSecond(e.Recent.Delivered) + "."
 		}
-	case c.subject != "":
-		f.Title += " of " + c.subject
 	}
 	f.Consequence += c.notResent()
 	f.Remedy += redirectAdvice(c.status) + tooLargeAdvice(e.declared, c.status)
@@ -504,9 +493,6 @@ func (v *view) poisonFinding(e *emitter, groups []*deadletter.Group) apitype.Fin
 		Consequence: "Poison events are kept, but are not retried automatically.",
 		Remedy:      "Fix the producer or the spec. Then replay the events with force, or discard them.",
 		Command:     "penstock dlq" + selector(e),
-	}
-	if c.subject != "" {
-		f.Title += " of " + c.subject
 	}
 	if e.loses() {
 		f.Remedy = "Fix the producer or the spec. An at-most-once channel can't replay, so export the events and send them again " +

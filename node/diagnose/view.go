@@ -244,8 +244,8 @@ func roughly(rate float64) (magnitude int) {
 	return magnitude
 }
 
-// allGroups returns the groups of dead letters for the findings. It caches them, so that it uses at most 1% of a core once
-// their types have been read. The findings take their counts from the ledger, so only a cause can be slightly stale.
+// allGroups returns the groups of dead letters for the findings. It caches them, so that it uses at most 1% of a core.
+// The findings take their counts from the ledger, so only a cause can be slightly stale.
 func (s *Service) allGroups(ctx context.Context) deadletter.Groups {
 	// Release the core, because we may have to wait for another request that is computing the groups.
 	cores.Leave(ctx)
@@ -258,14 +258,10 @@ func (s *Service) allGroups(ctx context.Context) deadletter.Groups {
 
 		began := time.Now()
 		groups, err := s.deps.Catalog.Groups(ctx, deadletter.Every("", ""), s.deps.Cluster.Now())
-		switch took := time.Since(began); {
-		case err != nil || len(groups.All) == 0 || (!groups.Complete && groups.Unread == 0):
+		if err != nil || len(groups.All) == 0 || !groups.Complete {
 			return groups, 0
-		case !groups.Complete:
-			return groups, time.Second
-		default:
-			return groups, min(100*(took-groups.Waited), 10*time.Second)
 		}
+		return groups, min(100*(time.Since(began)-groups.Waited), 10*time.Second)
 	})
 }
 

@@ -460,7 +460,7 @@ refine:
   Cancellation.status: {enum: [cancelled, too_late, not_pending]}
   Group.state: &letterState {enum: [dead, poison, parked, retrying]}
   ResolvedLetter.state: {enum: [replayed, discarded, filtered]}
-  ActionStatus.status: {enum: [delivered, discarded, failed, not_sent, not_found, resolved, in_progress, forbidden, unknown, filtered, would_replay, would_filter]}
+  ActionStatus.status: {enum: [delivered, discarded, failed, not_sent, not_found, resolved, in_progress, forbidden, unknown, filtered, would_replay, would_filter, would_discard]}
   Job.kind: {enum: [dead_letters, delivered, move]}
   Job.state: &jobState {enum: [running, paused, cancelled, done, aborted]}
   JobChanged.state: *jobState

@@ -21,18 +21,17 @@ import (
 // Catalog knows the two things about dead letters that the replicated state lacks: the types of their events, which are
 // in the log, and examples of the destinations' responses, which are in their owners' volumes.
 //
-// It reads them on demand, and caches them. A request reads only briefly, and leaves the rest to Run. A Catalog is safe for
-// concurrent use.
+// It reads them on demand, and caches them, so a selection by type that runs out of time gets further when it is repeated.
+// A Catalog is safe for concurrent use.
 type Catalog struct {
 	deps     CatalogDeps
-	behind   chan struct{}           // a request has left types unread
 	wanted   chan fsm.FailedDelivery // letters whose response is wanted as an example
 	examples *lru.Cache[exampleKey, example]
 	fetched  loop.Signal // fires when wanted has been emptied
 
 	mu    sync.Mutex
 	types map[blockKey]block           // under 100 bytes for each open dead letter
-	names []string                     // names[0] is "", for a type that is unreadable, too long or one too many
+	names []string                     // names[0] is "", for a type that is unread, too long or one too many
 	index map[uint64]map[string]uint16 // by channel, so that one with many types does not crowd out the others
 }
 
@@ -48,7 +47,7 @@ type CatalogDeps struct {
 }
 
 // block holds the types of consecutive events, because a map entry for each event would dominate the time of a count. A
-// value is 1 plus an index into names, or 0 if the type has not been read.
+// value is an index into names.
 type block [16]uint16
 
 type blockKey struct{ channelIndex, number uint64 }
@@ -62,7 +61,6 @@ type exampleKey struct {
 	delivery.EmitterRef
 	fingerprint delivery.Fingerprint
 	state       string
-	eventType   string
 }
 
 type example struct {
@@ -85,7 +83,7 @@ const (
 
 // NewCatalog returns an empty Catalog.
 func NewCatalog(deps CatalogDeps) *Catalog {
-	c := &Catalog{deps: deps, behind: make(chan struct{}, 1), wanted: make(chan fsm.FailedDelivery, maxExampled)}
+	c := &Catalog{deps: deps, wanted: make(chan fsm.FailedDelivery, maxExampled)}
 	c.examples, _ = lru.New[exampleKey, example](maxExamples) // fails only for a size below 1
 	c.types = map[blockKey]block{}
 	c.names = []string{""}
@@ -93,47 +91,17 @@ func NewCatalog(deps CatalogDeps) *Catalog {
 	return c
 }
 
-// Run reads the types and examples that requests had no time for, until ctx ends.
-func (c *Catalog) Run(ctx context.Context) {
-	var examples sync.WaitGroup
-	defer examples.Wait()
-	examples.Go(func() { c.fetchExamples(ctx) })
-
-	for {
-		select {
-		case <-c.behind:
-			c.readTypes(cores.Begin(ctx, c.deps.Cores, "node: types of dead letters"))
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-func (c *Catalog) readTypes(ctx context.Context) {
-	defer cores.Leave(ctx)
-	types := c.newTypeReader(ctx)
-	defer types.close()
-
-	for _, state := range []string{"", fsm.StateParked} {
-		for d := range c.deps.Machine.Letters(fsm.LetterQuery{State: state}) {
-			if _, ok := types.listed(d); !ok {
-				return
-			}
-		}
-	}
-}
-
-// known returns the cached type of d's event. ok is false if it has not been read yet.
-func (c *Catalog) known(d *fsm.FailedDelivery) (eventType string, ok bool) {
+// known returns the cached type of d's event, or "".
+func (c *Catalog) known(d *fsm.FailedDelivery) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	key, at := placeOf(d)
 	i := c.types[key][at]
-	return c.names[max(i, 1)-1], i != 0
+	return c.names[i]
 }
 
-// remember caches the type of d's event. It returns the type as it is listed, which is "" if it exceeds a limit.
-func (c *Catalog) remember(d *fsm.FailedDelivery, eventType string) string {
+// remember caches the type of d's event, unless it exceeds a limit.
+func (c *Catalog) remember(d *fsm.FailedDelivery, eventType string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.index[d.ChannelIndex] == nil {
@@ -153,9 +121,8 @@ func (c *Catalog) remember(d *fsm.FailedDelivery, eventType string) string {
 
 	key, at := placeOf(d)
 	b := c.types[key]
-	b[at] = i + 1
+	b[at] = i
 	c.types[key] = b
-	return c.names[i]
 }
 
 // forgetResolved bounds the memory. Once most remembered events are resolved, it forgets all, and they are read again.
@@ -190,23 +157,9 @@ func (c *Catalog) newTypeReader(ctx context.Context) *typeReader {
 
 func (t *typeReader) close() { t.reader.EndTurn() }
 
-// listed returns the type for a group, which is "" if it cannot be known. ok is false if the context has ended first.
-func (t *typeReader) listed(d *fsm.FailedDelivery) (eventType string, ok bool) {
-	if eventType, ok = t.known(d); ok || t.ctx.Err() != nil {
-		return eventType, ok
-	}
-
-	eventType, err := t.read(d)
-	if err != nil {
-		// Don't cache the failure, because the event may be readable later.
-		return "", t.ctx.Err() == nil
-	}
-	return t.remember(d, eventType), true
-}
-
-// exact returns the type even if it is not listed. It is "" if the event is lost or deleted.
-func (t *typeReader) exact(d *fsm.FailedDelivery) (string, error) {
-	if eventType, _ := t.known(d); eventType != "" {
+// typeOf returns the type of d's event. It is "" if the event is lost or deleted.
+func (t *typeReader) typeOf(d *fsm.FailedDelivery) (string, error) {
+	if eventType := t.known(d); eventType != "" {
 		return eventType, nil
 	}
 	eventType, err := t.read(d)
@@ -242,14 +195,11 @@ func (t *typeReader) read(d *fsm.FailedDelivery) (string, error) {
 	return e.Type, err
 }
 
-func (c *Catalog) keyOf(d *fsm.FailedDelivery) exampleKey {
-	eventType, _ := c.known(d)
-	return exampleKey{d.EmitterRef, d.Fingerprint, d.State, eventType}
-}
+func keyOf(d *fsm.FailedDelivery) exampleKey { return exampleKey{d.EmitterRef, d.Fingerprint, d.State} }
 
 // exampleFor returns a response to d or to another letter of its group. ok is false while it is being fetched.
 func (c *Catalog) exampleFor(d *fsm.FailedDelivery) (response untrusted.Text, ok bool) {
-	x, ok := c.examples.Get(c.keyOf(d))
+	x, ok := c.examples.Get(keyOf(d))
 
 	if x.response.Len() > 0 && time.Since(x.at) > exampleLifetime {
 		x, ok = example{}, false
@@ -264,15 +214,15 @@ func (c *Catalog) exampleFor(d *fsm.FailedDelivery) (response untrusted.Text, ok
 	return x.response, ok
 }
 
-// fetchExamples caches the responses that exampleFor has asked for, until ctx ends. It checks the cache again first,
+// Run caches the responses that exampleFor has asked for, until ctx ends. It checks the cache again first,
 // because several requests may have asked for the same group. Whenever the queue is empty, it wakes the waiting
 // requests.
-func (c *Catalog) fetchExamples(ctx context.Context) {
+func (c *Catalog) Run(ctx context.Context) {
 	for {
 		select {
 		case d := <-c.wanted:
-			if x, ok := c.examples.Peek(c.keyOf(&d)); !ok || time.Since(x.at) > exampleAge {
-				c.examples.Add(c.keyOf(&d), example{c.responseTo(ctx, &d), time.Now()})
+			if x, ok := c.examples.Peek(keyOf(&d)); !ok || time.Since(x.at) > exampleAge {
+				c.examples.Add(keyOf(&d), example{c.responseTo(ctx, &d), time.Now()})
 			}
 			if len(c.wanted) == 0 {
 				c.fetched.Fire()
@@ -283,10 +233,17 @@ func (c *Catalog) fetchExamples(ctx context.Context) {
 	}
 }
 
-// responseTo returns the response to the attempt that made d a dead letter, or else the reason why its event is invalid.
+// responseTo returns the response that d is grouped by, or else the reason why its event is invalid.
 func (c *Catalog) responseTo(ctx context.Context, d *fsm.FailedDelivery) (response untrusted.Text) {
+	key := c.deps.Machine.IDKey(d.ChannelIndex)
 	for _, a := range c.deps.Attempts(ctx, *d) {
-		if a.At.UnixNano() <= d.At { // later ones are replays
+		failure := delivery.Attempt{Class: d.Class, Status: int(d.Status), Reason: d.Reason, Body: a.Response}
+		if a.Response.Len() > 0 && delivery.FingerprintOf(key, failure) == d.Fingerprint {
+			return a.Response
+		}
+
+		// An earlier release may have made the fingerprint in another way. Its cause is never that of a replay.
+		if a.Status == int(d.Status) && a.At.UnixNano() <= d.At {
 			response = a.Response
 		}
 	}

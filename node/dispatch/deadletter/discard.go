@@ -13,30 +13,51 @@ import (
 	"penstock/node/audit"
 )
 
-// discarded is the state of an id that Discard gave up.
-const discarded emit.ReplayState = "discarded"
+// These are the states of an id that Discard has given up, or would give up in place of a dry run.
+const (
+	discarded    emit.ReplayState = "discarded"
+	wouldDiscard emit.ReplayState = "would_discard"
+)
 
-// Discard gives up the dead letters in action.Targets. The notes on Replay apply here too.
-func (s *Service) Discard(ctx context.Context, action audit.Action) (res Result, err error) {
-	groups, statuses := s.group(action.Targets)
-	if len(groups) == 0 {
-		return res, res.fill(action.Targets, statuses)
+// Discard gives up the dead letters with these ids. The notes on Replay apply here too.
+func (s *Service) Discard(ctx context.Context, action audit.Action, ids []string, dryRun bool) (res Result, err error) {
+	groups, statuses := s.group(ids)
+	res.Batches = s.stuckBatches(ids)
+	if dryRun {
+		s.planDiscard(groups, statuses)
+	}
+	if dryRun || len(groups) == 0 {
+		err = res.fill(ids, statuses)
+		return res, err
 	}
 
 	auditErr := s.deps.Audit.Do(ctx, action, func(intent [16]byte) (result, detail string) {
 		res.Intent = intent
-		for owner, ids := range groups {
-			for id, st := range s.discard(ctx, intent, owner.place, ids) {
+		for owner, group := range groups {
+			for id, st := range s.discard(ctx, intent, owner.place, group) {
 				statuses[id] = st
 			}
 		}
 
-		if err = res.fill(action.Targets, statuses); err != nil {
+		if err = res.fill(ids, statuses); err != nil {
 			err = fmt.Errorf("discard: %w", err)
 		}
 		return res.outcome(err)
 	})
 	return res, errors.Join(auditErr, err)
+}
+
+// planDiscard gives the ids of the groups the statuses of a dry run.
+func (s *Service) planDiscard(groups map[ownedBy][]string, statuses map[string]emit.ReplayStatus) {
+	for _, group := range groups {
+		for _, id := range group {
+			st := emit.ReplayStatus{ID: id, State: wouldDiscard}
+			if s.Find(id).Letter.Claimed {
+				st.State = emit.ReplayInProgress
+			}
+			statuses[id] = st
+		}
+	}
 }
 
 // discard proposes to discard the given dead letters of one emitter, and returns the status of each by id.
@@ -69,9 +90,6 @@ func (s *Service) discard(ctx context.Context, intent [16]byte, ref delivery.Emi
 			st.Detail = err.Error()
 		case states[i] == delivery.LetterOpen:
 			st.State = discarded
-			if n := bySeq[seq].StuckEvents; n > 1 {
-				st.Detail = fmt.Sprintf("a batch of %d events", n)
-			}
 		case states[i] == delivery.LetterInProgress:
 			st.State = emit.ReplayInProgress
 		case states[i] == delivery.LetterResolved:

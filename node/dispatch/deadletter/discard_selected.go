@@ -91,6 +91,9 @@ func (s *Service) ApplyDiscard(ctx context.Context, action audit.Action, selecti
 		if err != nil {
 			return fsm.AuditUnknown, detail + ", then: " + err.Error()
 		}
+		if out.InReplay > 0 {
+			return fsm.AuditFailure, fmt.Sprintf("%s, and %d left because they were being replayed", detail, out.InReplay)
+		}
 		return fsm.AuditSuccess, detail
 	})
 	return out, errors.Join(auditErr, err)

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"penstock/client/apitype"
@@ -19,13 +18,12 @@ import (
 
 const (
 	// An emitter shows at most maxShown groups in each state. The rest are one group. While the letters are counted, it
-	// has up to maxCounted, so that a large group is found although rare causes came first.
+	// has up to maxCounted groups, and only a number for each further cause.
 	maxShown   = 20
 	maxCounted = 2000
 	// maxExampled is the number of groups, the largest, that get an example of a response.
 	maxExampled = 64
-	// A request reads types for readTimeout, and waits for examples for exampleWait.
-	readTimeout = 100 * time.Millisecond
+	// exampleWait is how long a request waits for examples.
 	exampleWait = 50 * time.Millisecond
 
 	hourSteps = 30
@@ -33,17 +31,16 @@ const (
 
 // Groups are dead letters and parked batches by cause. They must not be changed.
 type Groups struct {
-	All      []*Group // the largest first
-	Unread   uint64   // as in apitype.Groups
-	Complete bool
+	All      []*Group      // the largest first
+	Complete bool          // no example is still being fetched
 	Waited   time.Duration // for examples, which takes no CPU
 }
 
 // Group is apitype.Group before it is shown to a caller.
 type Group struct {
 	Newest   fsm.FailedDelivery // with its id; it stands for the whole group, unless Rest is set
-	Type     string
-	Rest     bool // it collects the rarest causes
+	Rest     bool               // it collects the rarest causes
+	Causes   int                // 1, unless Rest is set
 	Events   uint64
 	First    int64 // stamp
 	Previous int64 // the stamp of the letter before Newest, or 0
@@ -54,31 +51,14 @@ type Group struct {
 	Rejected, Exhausted uint64
 }
 
-// groupKey identifies a group within one emitter and state. The zero value is the group that collects the rarest causes.
-type groupKey struct {
-	fingerprint delivery.Fingerprint
-	eventType   string
+// groupOf returns an empty group for the cause of d.
+func groupOf(d *fsm.FailedDelivery) *Group {
+	return &Group{Newest: *d, First: FailedAt(d), Causes: 1}
 }
 
-// tally counts the groups of one emitter in one state.
-type tally map[groupKey]*Group
-
-// add counts a failed delivery in the group for its fingerprint and event type. Beyond maxCounted groups, new combinations
-// share one catch-all group.
-func (t tally) add(d *fsm.FailedDelivery, eventType string, now int64) {
-	key := groupKey{d.Fingerprint, eventType}
-	g := t[key]
-	if g == nil && len(t) >= maxCounted {
-		key = groupKey{}
-		g = t[key]
-	}
-
+// add counts a failed delivery.
+func (g *Group) add(d *fsm.FailedDelivery, now int64) {
 	at := FailedAt(d)
-	if g == nil {
-		g = &Group{Type: key.eventType, Rest: key == groupKey{}, First: at, Newest: *d}
-		t[key] = g
-	}
-
 	if g.Events > 0 {
 		g.Previous = max(g.Previous, min(at, FailedAt(&g.Newest)))
 	}
@@ -99,34 +79,85 @@ func (t tally) add(d *fsm.FailedDelivery, eventType string, now int64) {
 	}
 }
 
-// shown returns the largest groups, and one for the rest.
-func (t tally) shown() (all []*Group) {
-	rest := t[groupKey{}]
-	delete(t, groupKey{})
-	all = slices.SortedFunc(maps.Values(t), largestFirst)
+// merge adds the events of another group.
+func (g *Group) merge(other *Group) {
+	g.Previous = max(g.Previous, other.Previous, min(FailedAt(&other.Newest), FailedAt(&g.Newest)))
+	g.Causes += other.Causes
+	g.Events += other.Events
+	g.Rejected += other.Rejected
+	g.Exhausted += other.Exhausted
+	g.First = min(g.First, other.First)
+	if FailedAt(&other.Newest) > FailedAt(&g.Newest) {
+		g.Newest = other.Newest
+	}
+	for i, n := range other.LastHour {
+		g.LastHour[i] += n
+	}
+}
 
-	for _, g := range all[min(len(all), maxShown):] {
+// tally counts the causes of one emitter in one state.
+type tally struct {
+	groups map[delivery.Fingerprint]*Group
+	// only has the causes that get a group. If it is nil, those are the first maxCounted.
+	only []delivery.Fingerprint
+
+	// rest has the events of the causes without a group, and ungrouped their number by cause.
+	rest      *Group
+	ungrouped map[delivery.Fingerprint]uint64
+}
+
+func newTally(only []delivery.Fingerprint) *tally {
+	return &tally{groups: map[delivery.Fingerprint]*Group{}, only: only, ungrouped: map[delivery.Fingerprint]uint64{}}
+}
+
+func (t *tally) add(d *fsm.FailedDelivery, now int64) {
+	g := t.groups[d.Fingerprint]
+	switch {
+	case g != nil:
+	case len(t.groups) < maxCounted && (t.only == nil || slices.Contains(t.only, d.Fingerprint)):
+		g = groupOf(d)
+		t.groups[d.Fingerprint] = g
+	default:
+		if t.rest == nil {
+			t.rest = groupOf(d)
+		}
+		t.ungrouped[d.Fingerprint] += Events(d)
+		g = t.rest
+		g.Causes = len(t.ungrouped)
+	}
+	g.add(d, now)
+}
+
+// largestCauses returns the maxShown causes with the most events, whether or not they have a group.
+func (t *tally) largestCauses() []delivery.Fingerprint {
+	events := maps.Clone(t.ungrouped)
+	for cause, g := range t.groups {
+		events[cause] = g.Events
+	}
+
+	causes := slices.SortedFunc(maps.Keys(events), func(a, b delivery.Fingerprint) int {
+		return cmp.Or(cmp.Compare(events[b], events[a]), cmp.Compare(a, b))
+	})
+	return causes[:min(len(causes), maxShown)]
+}
+
+// shown returns the largest groups, and one for the rest.
+func (t *tally) shown() []*Group {
+	all := slices.SortedFunc(maps.Values(t.groups), largestFirst)
+	n := min(len(all), maxShown)
+
+	rest := t.rest
+	for _, g := range all[n:] {
 		if rest == nil {
-			rest = &Group{Rest: true, First: g.First, Newest: g.Newest}
-		}
-		if rest.Events > 0 {
-			rest.Previous = max(rest.Previous, min(FailedAt(&g.Newest), FailedAt(&rest.Newest)))
-		}
-		rest.Previous = max(rest.Previous, g.Previous)
-		rest.Events += g.Events
-		rest.Rejected += g.Rejected
-		rest.Exhausted += g.Exhausted
-		rest.First = min(rest.First, g.First)
-		if FailedAt(&g.Newest) > FailedAt(&rest.Newest) {
-			rest.Newest = g.Newest
-		}
-		for i, n := range g.LastHour {
-			rest.LastHour[i] += n
+			rest = g
+		} else {
+			rest.merge(g)
 		}
 	}
 
-	all = slices.Clone(all[:min(len(all), maxShown)])
+	all = slices.Clone(all[:n])
 	if rest != nil {
+		rest.Rest = true
 		all = append(all, rest)
 	}
 	return all
@@ -138,103 +169,83 @@ func largestFirst(a, b *Group) int {
 }
 
 // Groups counts the selected letters by cause. Without a state in s, it counts the parked batches too. The counts are
-// always current, but types and examples are only included if they can be read quickly.
+// always current, but examples are only included if they can be fetched quickly. ctx is as for Select.
 func (c *Catalog) Groups(ctx context.Context, s Selector, now time.Time) (out Groups, err error) {
-	reading, cancel := context.WithTimeout(ctx, readTimeout)
-	defer cancel()
-	count := counter{out: &out, rule: s.rule(), types: c.newTypeReader(reading), now: now.UnixNano()}
-	defer count.types.close()
-
 	states := []string{s.State}
 	if s.State == "" {
 		states = append(states, fsm.StateParked)
 	}
-	for _, state := range states {
-		if err := count.walk(ctx, fsm.LetterQuery{Channel: s.Channel, Emitter: s.Emitter, State: state}); err != nil {
+	for _, s.State = range states {
+		groups, err := c.count(ctx, s, now.UnixNano(), nil)
+		if err != nil {
 			return Groups{}, fmt.Errorf("group dead letters: %w", err)
 		}
+		out.All = append(out.All, groups...)
 	}
 
 	slices.SortFunc(out.All, largestFirst)
-	if out.Unread > 0 {
-		loop.Poke(c.behind)
+	for _, g := range out.All {
+		g.Newest.Name()
 	}
 
 	// Release the core while another goroutine fetches the examples.
 	cores.Leave(ctx)
 	began := time.Now()
-	out.Complete = c.addExamples(ctx, out.All) && out.Unread == 0
+	out.Complete = c.addExamples(ctx, out.All)
 	out.Waited = time.Since(began)
 	return out, nil
 }
 
-// counter is the state of one call of Groups. The letters are ordered by emitter, so it holds the tallies of only one
-// emitter at a time.
-type counter struct {
-	out     *Groups
-	rule    *rule
-	types   *typeReader
-	now     int64
-	emitter delivery.EmitterRef
-	byState map[string]tally
-}
+// count returns the groups of the selected letters. only is as in a tally. The letters are ordered by emitter, so it holds
+// the tallies of only one emitter at a time.
+func (c *Catalog) count(ctx context.Context, s Selector, now int64, only []delivery.Fingerprint) (groups []*Group, err error) {
+	type recount struct {
+		Selector
+		largest []delivery.Fingerprint
+	}
+	var recounts []recount
 
-// walk counts the dead letters that match both q and the counter's rule.
-func (c *counter) walk(ctx context.Context, q fsm.LetterQuery) error {
-	defer c.endEmitter()
-	seen := 0
-	for d := range c.types.deps.Machine.Letters(q) {
-		seen++
-		if seen%1024 == 0 {
-			if err := cores.Step(ctx); err != nil {
-				return err
+	var emitter delivery.EmitterRef
+	byState := map[string]*tally{}
+	endEmitter := func() {
+		for state, t := range byState {
+			if t.rest == nil || only != nil {
+				groups = append(groups, t.shown()...)
+				continue
 			}
+
+			// A large cause may have come after maxCounted rare ones, and it needs a group for an operator to act on it.
+			again := s
+			again.Channel, again.Emitter, again.State = t.rest.Newest.Channel, t.rest.Newest.Emitter, state
+			recounts = append(recounts, recount{again, t.largestCauses()})
 		}
-		if c.rule.selects(d) {
-			c.add(d)
+		clear(byState)
+	}
+
+	err = c.Select(ctx, s, fsm.LetterCursor{}, func(d *fsm.FailedDelivery) bool {
+		if d.EmitterRef != emitter {
+			endEmitter()
+			emitter = d.EmitterRef
 		}
-	}
-	return nil
-}
-
-func (c *counter) add(d *fsm.FailedDelivery) {
-	eventType, ok := c.types.listed(d)
-
-	// When selecting by type, read unlisted types too, so that the groups show what a replay or a discard would select.
-	if ok && eventType == "" && c.rule.Type != "" {
-		var err error
-		eventType, err = c.types.exact(d)
-		ok = err == nil
-	}
-
-	if !ok {
-		c.out.Unread += Events(d)
-	}
-	if !c.rule.SelectsType(eventType) {
-		return
-	}
-
-	if c.byState == nil || d.EmitterRef != c.emitter {
-		c.endEmitter()
-		c.emitter = d.EmitterRef
-		c.byState = map[string]tally{}
-	}
-	t := c.byState[d.State]
-	if t == nil {
-		t = tally{}
-		c.byState[d.State] = t
-	}
-	t.add(d, eventType, c.now)
-}
-
-func (c *counter) endEmitter() {
-	for _, t := range c.byState {
-		for _, g := range t.shown() {
-			g.Newest.Name()
-			c.out.All = append(c.out.All, g)
+		if byState[d.State] == nil {
+			byState[d.State] = newTally(only)
 		}
+		byState[d.State].add(d, now)
+		return true
+	})
+	if err != nil {
+		return nil, err
 	}
-	c.byState = nil
+	endEmitter()
+
+	for _, r := range recounts {
+		more, err := c.count(ctx, r.Selector, now, r.largest)
+		if err != nil {
+			return nil, err
+		}
+		groups = append(groups, more...)
+	}
+	return groups, nil
 }
 
 // addExamples sets the example responses of the largest groups. It returns false if some are still being fetched.
@@ -266,15 +277,15 @@ func (g *Group) For(consumer bool, query Selector) apitype.Group {
 		Channel:  d.Channel,
 		Emitter:  d.Emitter,
 		State:    d.State,
+		Type:     query.Job.Type,
 		Events:   g.Events,
 		Reason:   "other causes",
 		First:    cal.Time(g.First),
 		Last:     cal.Time(FailedAt(d)),
 		LastHour: g.LastHour[:],
-		Selector: g.selector(query),
 	}
 	if !g.Rest {
-		out.Type = g.Type
+		out.Selector = g.selector(query)
 		out.Fingerprint = d.Fingerprint.String()
 		out.Class = d.Class.String()
 		out.Status = int(d.Status)
@@ -285,29 +296,21 @@ func (g *Group) For(consumer bool, query Selector) apitype.Group {
 	return out
 }
 
-// selector narrows the query to the group, as far as the criteria of a job allow.
-func (g *Group) selector(query Selector) apitype.Selector {
+// selector narrows the query to the group, and to the failures so far.
+func (g *Group) selector(query Selector) *apitype.Selector {
 	d := &g.Newest
-	s := apitype.Selector{
-		Channel: d.Channel,
-		Emitter: d.Emitter,
-		State:   d.State,
-		Type:    query.Job.Type,
-		Error:   query.Job.Error,
-		Until:   query.Calendar.Cursor(FailedAt(d)),
-	}
-	if !g.Rest || query.Job.Fingerprint != 0 {
-		s.Fingerprint = d.Fingerprint.String()
+	s := &apitype.Selector{
+		Channel:     d.Channel,
+		Emitter:     d.Emitter,
+		State:       d.State,
+		Type:        query.Job.Type,
+		Error:       query.Job.Error,
+		Fingerprint: d.Fingerprint.String(),
+		Until:       query.Calendar.Cursor(FailedAt(d)),
 	}
 
-	// A selector can't name a type that is too long, or one with an asterisk, which it would reject or treat as a prefix.
-	hasType := g.Type != "" && len(g.Type) <= maxType && !strings.Contains(g.Type, "*")
-	if hasType {
-		s.Type = g.Type
-	}
-
-	// Without a type, only the times set the group apart from others. The query's own since may be an age, which moves on.
-	if !hasType || query.Job.Since != 0 {
+	// The query's own since may be an age, which moves on.
+	if query.Job.Since != 0 {
 		s.Since = query.Calendar.Cursor(g.First)
 	}
 	return s

@@ -17,6 +17,7 @@ import (
 	"penstock/internal/delivery"
 	"penstock/internal/limit/cores"
 	"penstock/internal/spec"
+	"penstock/internal/untrusted"
 	"penstock/node/internal/testbed"
 	"penstock/node/storage/logread"
 )
@@ -68,21 +69,64 @@ func (f failing) selector(in apitype.Selector) Selector {
 	return s
 }
 
-// groups asks until all types are read.
 func (f failing) groups() []apitype.Group { return f.groupsOf(Every("", "")) }
 
 func (f failing) groupsOf(query Selector) (all []apitype.Group) {
-	for {
-		groups, err := f.catalog.Groups(f.T.Context(), query, f.Now())
-		require.NoError(f.T, err)
-		if groups.Unread > 0 {
-			continue
-		}
-		for _, g := range groups.All {
-			all = append(all, g.For(true, query))
-		}
-		return all
+	groups, err := f.catalog.Groups(f.T.Context(), query, f.Now())
+	require.NoError(f.T, err)
+	for _, g := range groups.All {
+		all = append(all, g.For(true, query))
 	}
+	return all
+}
+
+func TestOneCauseIsOneGroupWhateverTheTypes(t *testing.T) {
+	f := newFailing(t)
+	f.fail(3, "order.paid", 1<<31)
+	f.fail(2, "order.shipped", 1<<31)
+
+	groups := f.groups()
+	require.Len(t, groups, 1)
+	require.EqualValues(t, 5, groups[0].Events)
+	require.Empty(t, groups[0].Type)
+
+	groups = f.groupsOf(f.selector(apitype.Selector{Type: "order.paid"}))
+	require.Len(t, groups, 1)
+	require.EqualValues(t, 3, groups[0].Events)
+	require.Equal(t, "order.paid", groups[0].Type)
+}
+
+func TestALargeCauseHasItsGroupAfterThousandsOfRareOnes(t *testing.T) {
+	const rare, common = maxCounted + 5, 50
+
+	f := newFailing(t)
+	for i := range delivery.Fingerprint(rare) {
+		f.fail(1, "t", 1<<31|i)
+	}
+	f.fail(common, "t", 0)
+
+	groups, err := f.catalog.Groups(t.Context(), Every("", ""), f.Now())
+	require.NoError(t, err)
+	require.Len(t, groups.All, maxShown+1)
+
+	rest, largest := groups.All[0], groups.All[1]
+	require.True(t, rest.Rest)
+	require.EqualValues(t, rare+1-maxShown, rest.Events)
+	require.EqualValues(t, rare+1-maxShown, rest.Causes)
+	require.EqualValues(t, common, largest.Events)
+}
+
+func TestAGroupsExampleIsTheResponseThatItIsGroupedBy(t *testing.T) {
+	f := newFailing(t)
+	var attempts []Attempt
+	for _, response := range []string{"cannot parse", "card declined", "no address"} {
+		attempts = append(attempts, Attempt{At: f.Now(), Status: 422, Response: untrusted.Stored([]byte(response))})
+	}
+	f.catalog.deps.Attempts = func(context.Context, fsm.FailedDelivery) []Attempt { return attempts }
+
+	d := fsm.FailedDelivery{EmitterRef: f.Emitter("c", "e").EmitterRef, Class: delivery.ClassPermanent, Status: 422}
+	d.Fingerprint = delivery.FingerprintOf(f.Machine.IDKey(d.ChannelIndex), delivery.Attempt{Class: d.Class, Status: 422, Body: attempts[1].Response})
+	require.Equal(t, "card declined", f.catalog.responseTo(t.Context(), &d).For(true))
 }
 
 func TestRareCausesAreOneGroupAndTheCountsAddUp(t *testing.T) {
@@ -102,13 +146,13 @@ func TestRareCausesAreOneGroupAndTheCountsAddUp(t *testing.T) {
 	require.EqualValues(t, rare+common, sum)
 	require.Len(t, groups, maxShown+1)
 
-	require.Equal(t, "common", groups[0].Type)
 	require.Equal(t, "010201a6", groups[0].Fingerprint)
 	require.Equal(t, uint32(common), groups[0].LastHour[hourSteps-1])
 
 	// The common cause takes one of the groups that are shown, which leaves 11 rare causes without one.
 	require.Equal(t, "other causes", groups[1].Reason)
 	require.Empty(t, groups[1].Fingerprint)
+	require.Nil(t, groups[1].Selector, "no selector can leave out the other groups")
 	require.Equal(t, uint64(11), groups[1].Events)
 	require.Zero(t, groups[1].LastHour[hourSteps-1])
 }
@@ -132,18 +176,22 @@ func TestAGroupsSelectorChoosesWhatTheQueryCountedForIt(t *testing.T) {
 			fail(5, "order.paid", 1)
 			fail(4, "order.*", 1)
 			fail(3, "order."+strings.Repeat("x", maxType), 1)
-			for i := range maxShown + 5 {
-				fail(1, fmt.Sprint("order.rare", i), 1)
-				fail(1, fmt.Sprint("refund.rare", i), 2)
+			for i := range delivery.Fingerprint(maxShown + 5) {
+				fail(1, "order.rare", 2+i)
+				fail(1, "refund.rare", 2+i)
+				fail(1, "order.paid", 1)
 			}
 
 			groups := f.groupsOf(f.selector(query))
-			require.Len(t, groups, maxShown+1)
+			require.NotEmpty(t, groups)
 			fail(1, "order.paid", 1)
 			f.Advance(time.Hour)
 
 			for _, g := range groups {
-				plan, err := f.catalog.PlanDiscard(t.Context(), f.selector(g.Selector))
+				if g.Fingerprint == "" {
+					continue
+				}
+				plan, err := f.catalog.PlanDiscard(t.Context(), f.selector(*g.Selector))
 				require.NoError(t, err)
 				require.Equal(t, g.Events, plan.Counts.Selected, "%+v", g.Selector)
 			}
@@ -187,8 +235,7 @@ func TestATypeBeyondTheCatalogsLimitCanStillBeSelected(t *testing.T) {
 		f.fail(1, fmt.Sprint("type", i), 0)
 	}
 	f.fail(2, "late", 0)
-	require.Empty(t, f.groups()[1].Type)
-	require.Equal(t, uint64(2), f.groups()[1].Events)
+	require.EqualValues(t, 2, f.groupsOf(f.selector(apitype.Selector{Type: "late"}))[0].Events)
 	doomed, err := f.catalog.PlanDiscard(t.Context(), f.selector(apitype.Selector{Type: "late"}))
 	require.NoError(t, err)
 	require.EqualValues(t, 2, doomed.Counts.Selected)

@@ -157,7 +157,7 @@ func TestTheOwnerGetsEachOptionOfAReplayAndNoOther(t *testing.T) {
 		w.OnCall = func(_ string, body []byte) ([]byte, error) { return nil, json.Unmarshal(body, &q) }
 		o.MayIgnoreFilter = func(string) error { return nil }
 
-		a, err := s.Replay(t.Context(), audit.Action{Actor: "a", Targets: []string{ids[0], ids[0]}}, o)
+		a, err := s.Replay(t.Context(), audit.Action{Actor: "a"}, []string{ids[0], ids[0]}, o)
 		require.NoError(t, err)
 
 		require.Equal(t, ids, q.IDs)
@@ -173,7 +173,7 @@ func TestIgnoringAFilterNeedsTheRightAlsoInADryRun(t *testing.T) {
 	ids, s, denied := w.DeadLetters("n2", 1), newService(w), errors.New("denied")
 	for _, dryRun := range []bool{false, true} {
 		o := ReplayOptions{DryRun: dryRun, IgnoreFilter: true, MayIgnoreFilter: func(channel string) error { return map[string]error{"c": denied}[channel] }}
-		a, err := s.Replay(t.Context(), audit.Action{Actor: "a", Targets: ids}, o)
+		a, err := s.Replay(t.Context(), audit.Action{Actor: "a"}, ids, o)
 		require.ErrorIs(t, err, denied)
 		require.Empty(t, a.Statuses)
 	}

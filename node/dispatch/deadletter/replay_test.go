@@ -41,7 +41,7 @@ func TestAResponseOfAnOwnerThatDoesNotAddUpIsUnknown(t *testing.T) {
 			return response(q)
 		}
 
-		a, err := s.Replay(t.Context(), audit.Action{Actor: "a", Name: "dlq.replay", Targets: ids}, ReplayOptions{})
+		a, err := s.Replay(t.Context(), audit.Action{Actor: "a", Name: "dlq.replay"}, ids, ReplayOptions{})
 		require.NoError(t, err, name)
 		require.Equal(t, map[emit.ReplayState]int{emit.ReplayUnknown: 2}, a.Counts, name)
 		rec, _ := w.Machine.AuditOf(a.Intent)
@@ -56,7 +56,7 @@ func TestAResponseOfAnOwnerThatDoesNotAddUpIsUnknown(t *testing.T) {
 		return json.Marshal(statusForAll(q.IDs, emit.ReplayDelivered, ""))
 	}
 
-	a, err := s.Replay(t.Context(), audit.Action{Actor: "a", Targets: []string{ids[0], "ff", ids[0], ids[1]}}, ReplayOptions{})
+	a, err := s.Replay(t.Context(), audit.Action{Actor: "a"}, []string{ids[0], "ff", ids[0], ids[1]}, ReplayOptions{})
 	require.NoError(t, err)
 	require.Equal(t, map[emit.ReplayState]int{emit.ReplayDelivered: 3, emit.ReplayNotFound: 1}, a.Counts)
 }
@@ -107,12 +107,12 @@ func TestAReplayOfAPausedEmitterIsForbiddenAndSaysWhy(t *testing.T) {
 	e := w.Emitter("c", "e")
 	w.Commit(command.EmitterPause{EmitterRef: e.EmitterRef, Paused: true})
 
-	a, err := s.Replay(t.Context(), audit.Action{Actor: "a", Name: "dlq.replay", Targets: ids}, ReplayOptions{})
+	a, err := s.Replay(t.Context(), audit.Action{Actor: "a", Name: "dlq.replay"}, ids, ReplayOptions{})
 	require.NoError(t, err)
 	require.Equal(t, map[emit.ReplayState]int{emit.ReplayForbidden: 2}, a.Counts)
 	require.Contains(t, a.Statuses[0].Detail, "paused")
 
-	a, err = s.Discard(t.Context(), audit.Action{Actor: "a", Name: "dlq.discard", Reason: "r", Targets: ids[:1]})
+	a, err = s.Discard(t.Context(), audit.Action{Actor: "a", Name: "dlq.discard", Reason: "r"}, ids[:1], false)
 	require.NoError(t, err)
 	require.Equal(t, map[emit.ReplayState]int{discarded: 1}, a.Counts)
 }

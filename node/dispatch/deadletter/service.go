@@ -16,6 +16,7 @@ import (
 	"penstock/emit/replay"
 	"penstock/fsm"
 	"penstock/internal/delivery"
+	"penstock/internal/humanize"
 	"penstock/node/audit"
 	"penstock/node/dispatch/pending"
 	"penstock/node/dispatch/routing"
@@ -100,21 +101,23 @@ type Result struct {
 	Intent   [16]byte
 	Statuses []emit.ReplayStatus
 	Counts   map[emit.ReplayState]int
+	Batches  map[string]Batch // by id, for those that the action doesn't take alone
 }
 
-// Replay asks the owners to replay the dead letters in action.Targets, under one audit intent. It looks the ids up
+// Replay asks the owners to replay the dead letters with these ids, under one audit intent. It looks the ids up
 // in this node's state, so the caller should do a linearizable read first. If there is nothing to do, it leaves
 // no record. After audit.ErrNoIntent nothing was done.
-func (s *Service) Replay(ctx context.Context, action audit.Action, o ReplayOptions) (res Result, err error) {
-	groups, statuses := s.group(action.Targets)
+func (s *Service) Replay(ctx context.Context, action audit.Action, ids []string, o ReplayOptions) (res Result, err error) {
+	groups, statuses := s.group(ids)
 	if err := s.checkOverride(groups, o); err != nil {
 		s.deps.Audit.Reject(ctx, action, "forbidden: ignore_filter")
 		return res, err
 	}
 
 	s.rejectPaused(groups, statuses)
+	res.Batches = s.replayBatches(ctx, ids)
 	if o.DryRun || len(groups) == 0 {
-		return s.replay(ctx, action.Targets, groups, statuses, o, res)
+		return s.replay(ctx, ids, groups, statuses, o, res)
 	}
 
 	// The intent is committed before any owner is asked (I9). Its id becomes the id of the owners' claims, and the state
@@ -122,7 +125,7 @@ func (s *Service) Replay(ctx context.Context, action audit.Action, o ReplayOptio
 	action.Reason = o.auditReason(action.Reason)
 	auditErr := s.deps.Audit.Do(ctx, action, func(intent [16]byte) (result, detail string) {
 		res.Intent = intent
-		res, err = s.replay(ctx, action.Targets, groups, statuses, o, res)
+		res, err = s.replay(ctx, ids, groups, statuses, o, res)
 		return res.outcome(err)
 	})
 	return res, errors.Join(auditErr, err)
@@ -180,20 +183,6 @@ func ownerTimeout(ctx context.Context) time.Duration {
 		return maxReplayTimeout
 	}
 	return max(time.Until(at)*9/10, time.Millisecond)
-}
-
-// ChannelsOf returns the channels of the dead letters and stuck batches with these ids, including recently closed ones. It
-// leaves out the ids that this node's state doesn't have.
-func (s *Service) ChannelsOf(ids []string) (channels []string) {
-	for _, id := range ids {
-		found := s.Find(id)
-		if found.Open {
-			channels = append(channels, found.Letter.Channel)
-		} else if ch, exists := s.deps.Machine.ChannelByIndex(found.ChannelIndex); exists {
-			channels = append(channels, ch.Name)
-		}
-	}
-	return channels
 }
 
 type ownedBy struct {
@@ -280,7 +269,30 @@ func (a *Result) text() string {
 		parts = append(parts, fmt.Sprintf("%d %s", n, state))
 	}
 	slices.Sort(parts)
+
+	if n := a.unnamedEvents(); n > 0 {
+		parts = append(parts, "with "+humanize.Count(n, "more event")+" of the same batches")
+	}
 	return strings.Join(parts, ", ")
+}
+
+// unnamedEvents counts the events that were sent or discarded only because they share a batch with one of the ids.
+func (a *Result) unnamedEvents() (n int) {
+	named := map[string]bool{}
+	batches := map[Batch]bool{}
+	for _, st := range a.Statuses {
+		b, inBatch := a.Batches[st.ID]
+		taken := slices.Contains([]emit.ReplayState{emit.ReplayDelivered, emit.ReplayFailed, emit.ReplayUnknown, discarded}, st.State)
+		if inBatch && taken {
+			named[st.ID] = true
+			batches[b] = true
+		}
+	}
+
+	for b := range batches {
+		n += b.Events
+	}
+	return n - len(named)
 }
 
 // askOwner sends the request to the owner of its emitter, because only that node may send to the destination. A failed call
