@@ -96,7 +96,7 @@ func TestTheConsoleOffersNoActionOnOtherCauses(t *testing.T) {
 }
 
 func TestAGroupFollowsTheLatestFailureWithItsResponse(t *testing.T) {
-	for _, order := range []string{"none"} {
+	for _, order := range []string{"none", "key"} {
 		t.Run(order, func(t *testing.T) {
 			withIncident(t, order, func(t *testing.T, in *incident) {
 				in.rejectRefunds("code 1001")

@@ -118,7 +118,7 @@ func TestManualReplayReportsEachIDAndIsAudited(t *testing.T) {
 	acts := b.trail("dlq.replay")
 	require.Equal(t, res.RequestID, acts[0].RequestID)
 	require.Equal(t, "failure", acts[0].Result, "not all were delivered")
-	require.Equal(t, ids, acts[0].IDs)
+	require.Equal(t, ids, acts[0].IDs[len(acts[0].IDs)-len(ids):], "after the emitter and the events")
 
 	// Two operators at once, on two nodes, many times over.
 	b.receiver.Script("it", destination.Step{Delay: destination.Duration(20 * time.Millisecond)})

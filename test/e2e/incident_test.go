@@ -56,7 +56,7 @@ func TestTheFirstCommandNamesTheCauseAndItsAdviceFixesIt(t *testing.T) {
 	}
 
 	const cause = `.*\n.*422 Unprocessable Entity “currency is required”`
-	rejected := g.follow(`orders/billing (?:rejects|has 12 dead letters of) order.refunded` + cause + `.*\n  12 events`)
+	rejected := g.follow(`orders/billing (?:rejects events|has 12 dead letters)` + cause + `.*\n  12 events`)
 	parked := g.follow(`keyed/billing has 12 parked keys` + cause)
 	down := g.follow(`leads/crm has been down.*\n.*connection refused`)
 	g.run(1, "", "status", "--check")

@@ -234,19 +234,8 @@ func (c *Catalog) Run(ctx context.Context) {
 }
 
 // responseTo returns the response that d is grouped by, or else the reason why its event is invalid.
-func (c *Catalog) responseTo(ctx context.Context, d *fsm.FailedDelivery) (response untrusted.Text) {
-	key := c.deps.Machine.IDKey(d.ChannelIndex)
-	for _, a := range c.deps.Attempts(ctx, *d) {
-		failure := delivery.Attempt{Class: d.Class, Status: int(d.Status), Reason: d.Reason, Body: a.Response}
-		if a.Response.Len() > 0 && delivery.FingerprintOf(key, failure) == d.Fingerprint {
-			return a.Response
-		}
-
-		// An earlier release may have made the fingerprint in another way. Its cause is never that of a replay.
-		if a.Status == int(d.Status) && a.At.UnixNano() <= d.At {
-			response = a.Response
-		}
-	}
+func (c *Catalog) responseTo(ctx context.Context, d *fsm.FailedDelivery) untrusted.Text {
+	response := responseOf(d, c.deps.Machine.IDKey(d.ChannelIndex), c.deps.Attempts(ctx, *d))
 
 	ch, ok := c.deps.Machine.ChannelByIndex(d.ChannelIndex)
 	if !ok || d.State != fsm.StatePoison || response.Len() > 0 {
