@@ -18,7 +18,7 @@ import (
 // auditPageSize is the most records that a node returns at once.
 const auditPageSize = 1000
 
-var auditResults = []string{fsm.AuditSuccess, fsm.AuditFailure, fsm.AuditRejected, fsm.AuditTimeout, fsm.AuditUnknown}
+var auditResults = []string{fsm.AuditSuccess, fsm.AuditFailure, fsm.AuditCancelled, fsm.AuditRejected, fsm.AuditTimeout, fsm.AuditUnknown}
 
 func (a *app) auditCommand() *cobra.Command {
 	var limit int
@@ -100,8 +100,12 @@ func newestAuditRecords(ctx context.Context, c *client.Client, query client.Audi
 	}
 }
 
-// abbreviateTargets abbreviates the targets of a record. For an action on events, it shows the first emitter and the first event.
+// abbreviateTargets abbreviates the targets of a record. It keeps the emitter beside the job or the first event.
 func abbreviateTargets(targets []string) string {
+	if len(targets) == 2 {
+		return strings.Join(targets, " ")
+	}
+
 	events := slices.DeleteFunc(slices.Clone(targets), func(t string) bool { return !strings.HasPrefix(t, audit.EventPrefix) })
 	if len(events) == 0 {
 		return abbreviateIDs(targets)

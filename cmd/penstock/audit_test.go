@@ -64,3 +64,14 @@ func TestAuditRejectsAnUnknownResultAndANegativeLimit(t *testing.T) {
 		require.Equal(t, exitUsage, code, errs)
 	}
 }
+
+func TestAuditShowsTheEmitterOfAJobAndOfAnActionByID(t *testing.T) {
+	f := newFake(t, map[string]string{"GET /v1/audit": `{"records":[
+		{"action":"job.end","ids":["j1","c/a"],"result":"cancelled"},
+		{"action":"dlq.replay","ids":["c/a","event:o-1","event:o-2","d1","d2"]}]}`})
+
+	code, out, errs := cli(t, f, "", "audit", "--result", "cancelled")
+	require.Zero(t, code, errs)
+	require.Regexp(t, `job.end +j1 c/a +cancelled`, out)
+	require.Regexp(t, `dlq.replay +c/a event:o-1 \+1 `, out)
+}

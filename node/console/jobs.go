@@ -48,6 +48,10 @@ func (v *visit) job() error {
 	view := jobView{Job: j}
 	if j.State == "running" || j.State == "paused" {
 		view.Actions = []action{v.jobAction(pauseVerb(j.State == "paused"), j), v.jobAction("cancel", j)}
+	}
+
+	// A cancelled job's counts still change until its last attempts have finished.
+	if j.EndedAt == "" {
 		v.Live.Every = fastRefresh
 	}
 

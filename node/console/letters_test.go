@@ -30,3 +30,13 @@ func TestAnEventThatWasNotSentIsNotSaidToHaveFailed(t *testing.T) {
 		require.Contains(t, string(page), "the emitter has no owner now", action)
 	}
 }
+
+func TestAMovesPageCountsAllTheEventsThatItHasLeft(t *testing.T) {
+	c := withAPI("s", func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = io.WriteString(w, `{"kind":"move","state":"done","ended_at":"2026-01-02T03:04:05Z","total":12,"failed":7,"skipped":5}`)
+	})
+
+	page, err := io.ReadAll(ask(c, "GET", "job?id=j", "", logIn(c)).Body)
+	require.NoError(t, err)
+	require.Contains(t, string(page), "it has left up to 12 events in the queue")
+}
