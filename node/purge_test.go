@@ -150,6 +150,8 @@ func TestAPurgeKeepsItsLastBatchIfThatWasSentWithLaterEvents(t *testing.T) {
 		m.post("r4")
 
 		m.requirePurge(params{"cursor": counted.Start}, 2, 1)
+		record := ask[apitype.AuditPage](m.nodes[0], "GET /v1/audit?action=emitter.purge", "").Records[0]
+		require.Equal(t, "failure", record.Result, "the command line exits with 1")
 		m.requireFinally("p3,r4")
 	})
 }

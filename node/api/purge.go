@@ -85,6 +85,11 @@ func (a *backend) purgeAll(ctx context.Context, action audit.Action, e fsm.Emitt
 			prob = noSuchEmitter("the emitter was removed during the request")
 		}
 		counts = command.PurgeCountsOf(result)
+
+		// For a paused emitter, a second step deals with the kept events, and has a record of its own.
+		if counts.Kept > 0 && !e.Paused {
+			return fsm.AuditFailure, purgeDetail(counts)
+		}
 		return outcomeOf(prob, purgeDetail(counts))
 	})
 	if err != nil {
@@ -110,7 +115,12 @@ func (a statusAPI) purgeSelected(ctx context.Context, action audit.Action, e fsm
 		if result, stepErr = a.deps.Pending.PurgeSelected(ctx, &e, step); stepErr != nil {
 			return auditResultOf(stepErr), stepErr.Error() + " (" + selection + ")"
 		}
-		return fsm.AuditSuccess, purgeDetail(result.PurgeCounts) + " (" + selection + ")"
+
+		detail := purgeDetail(result.PurgeCounts) + " (" + selection + ")"
+		if result.Kept > 0 {
+			return fsm.AuditFailure, detail
+		}
+		return fsm.AuditSuccess, detail
 	})
 	if err != nil {
 		return result, a.actionProblem(err)
